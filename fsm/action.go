@@ -108,8 +108,8 @@ type voterChange struct {
 	replaces federation.Key
 }
 
-// ChangesRegion reports whether an action changes the federation document, or the voters or children of a region. Such actions may
-// need the signatures of several operators. op is data.op of region.voter.
+// ChangesRegion reports whether an action changes the federation document, or the voters or children of a region. Such
+// actions may need the signatures of several operators. op is data.op of region.voter.
 func ChangesRegion(action, op string) bool {
 	switch action {
 	case ActionFederationAdopt, ActionFederationApprove, ActionRegionRecover, ActionChildRegister, ActionChildRemove:
@@ -178,6 +178,7 @@ func (a *action) read(env *pci.Envelope, region string, hasMarket bool) error {
 	default:
 		return pci.Rejectf(pci.RejectSchema, "payload.action %q is not known here", clip(env.Payload.Action))
 	}
+
 	if a.changesRegion() {
 		a.cosigned = federation.ReadCosigners(o)
 	}
@@ -189,6 +190,7 @@ func (a *action) read(env *pci.Envelope, region string, hasMarket bool) error {
 			o.Fault("payload.state_hash must be empty for %s", a.name)
 		}
 	}
+
 	a.step.Agent = env.Sender.AgentID
 	if err := o.Done(); err != nil || !headed {
 		return err
@@ -312,13 +314,16 @@ func (a *action) readOpen(o *pci.Object) {
 	if !o.Has("agents") {
 		return
 	}
-	agents, size := o.Texts("agents", session.AgentsMax, agentIDBytesMax), 0
+
+	agents := o.Texts("agents", session.AgentsMax, agentIDBytesMax)
+	size := 0
 	for _, id := range agents {
 		size += len(id)
 		if err := CheckAgentID(id); err != nil {
 			o.Fault("data.agents: %v", err)
 		}
 	}
+
 	slices.Sort(agents)
 	if len(slices.Compact(slices.Clone(agents))) != len(agents) {
 		o.Fault("data.agents names an agent twice")
@@ -354,7 +359,8 @@ func (a *action) readStep(o *pci.Object) {
 			o.Fault("data.ancestor: %v", err)
 		}
 		a.step.Ancestor = h
-		if a.step.Reason, _ = freeText(o, "reason"); a.step.Reason == "" {
+		a.step.Reason, _ = freeText(o, "reason")
+		if a.step.Reason == "" {
 			o.Fault("data.reason of a rollback must not be empty")
 		}
 	}
@@ -372,6 +378,7 @@ func hashes(o *pci.Object, name string, countMax int) []session.Hash {
 		}
 		hs = append(hs, h)
 	}
+
 	return hs
 }
 
@@ -379,6 +386,7 @@ func readVia(o *pci.Object) (via []session.State) {
 	if !o.Has("via") {
 		return nil
 	}
+
 	for _, name := range o.Texts("via", session.ViaMax, 16) {
 		s, ok := session.ParseState(name)
 		if !ok || !s.Passable() {
@@ -386,6 +394,7 @@ func readVia(o *pci.Object) (via []session.State) {
 		}
 		via = append(via, s)
 	}
+
 	return via
 }
 
@@ -394,7 +403,9 @@ func (a *action) readTransition(o *pci.Object) {
 	if !ok || to == session.Init {
 		o.Fault("data.to must be active, computing, validated, committed, suspended, resumed, failed, recovered or terminated")
 	}
-	a.step.To, a.step.Type = to, session.Standard
+
+	a.step.To = to
+	a.step.Type = session.Standard
 	switch typ := o.OptionalText("type", 16); typ {
 	case "", "standard":
 	case "recovery":
@@ -402,27 +413,33 @@ func (a *action) readTransition(o *pci.Object) {
 	default:
 		o.Fault("data.type %q of a transition must be standard or recovery", typ)
 	}
+
 	a.step.Via = readVia(o)
 	a.step.Reason, _ = freeText(o, "reason")
 	w := &a.work
 	w.operation.Name, w.operation.Type = o.OptionalText("operation", wordsBytesMax), o.OptionalText("operation_type", wordsBytesMax)
 	w.operation.Intent, w.intentIsDigest = freeText(o, "intent")
-	if w.task, ok = budget.ParseTask(o.OptionalText("task", wordsBytesMax)); !ok {
+	w.task, ok = budget.ParseTask(o.OptionalText("task", wordsBytesMax))
+	if !ok {
 		o.Fault("data.task must be a task that has a budget: %s", budget.TaskNames())
 	}
+
 	w.input, _ = o.Any("input")
 	w.operation.HasInput = w.input.Kind() != pci.NullKind
 	if o.Has("meta") {
 		meta, _ := o.Any("meta")
 		w.readMeta(o, meta)
 	}
+
 	w.effects, w.approval = effect.Read(o), readClaimedApproval(o)
 	if o.Has("observation") {
-		w.observation, w.observed = o.Float("observation"), true
+		w.observation = o.Float("observation")
+		w.observed = true
 		if !(w.observation >= 0 && w.observation <= 1) {
 			o.Fault("data.observation must be from 0 to 1")
 		}
 	}
+
 	if o.Has("use") {
 		use := o.Object("use")
 		w.use = budget.Use{Tokens: use.OptionalInt("tokens", 0), TimeMillis: use.OptionalInt("time_ms", 0)}
@@ -431,6 +448,7 @@ func (a *action) readTransition(o *pci.Object) {
 		}
 		_ = use.Done()
 	}
+
 	w.spent = readSpent(o)
 	w.serial = readSerial(o)
 	a.readNeeds(o)
@@ -444,6 +462,7 @@ func (w *work) readMeta(o *pci.Object, meta pci.Value) {
 		o.Fault("data.meta must be an object of at most %d members", metaMembersMax)
 		return
 	}
+
 	w.operation.HasMetadata = len(members) > 0
 	get := func(name string) (pci.Value, bool) {
 		if i := slices.IndexFunc(members, func(m pci.Member) bool { return m.Name == name }); i >= 0 {
@@ -451,6 +470,7 @@ func (w *work) readMeta(o *pci.Object, meta pci.Value) {
 		}
 		return pci.Value{}, false
 	}
+
 	text := func(name string) bool {
 		v, ok := get(name)
 		has, isText := hasText(v, aboutBytesMax)
@@ -459,6 +479,7 @@ func (w *work) readMeta(o *pci.Object, meta pci.Value) {
 		}
 		return ok && has
 	}
+
 	flag := func(name string) bool {
 		v, ok := get(name)
 		if ok && v.Kind() != pci.BoolKind {
@@ -466,11 +487,13 @@ func (w *work) readMeta(o *pci.Object, meta pci.Value) {
 		}
 		return ok && v.Kind() == pci.BoolKind && v.Bool()
 	}
+
 	w.operation.HasDescription, w.operation.HasRationale = text("description"), text("rationale")
 	w.operation.PIIDetected, w.operation.ToxicityDetected = flag("pii_detected"), flag("toxicity_detected")
 	w.operation.EthicsViolation = flag("ethics_violation")
 	if v, ok := get("knowledge_gap"); ok {
-		if w.gap, w.hasGap = v.Float64(); v.Kind() != pci.NumberKind || !(w.gap >= 0 && w.gap <= 1) {
+		w.gap, w.hasGap = v.Float64()
+		if v.Kind() != pci.NumberKind || !(w.gap >= 0 && w.gap <= 1) {
 			o.Fault("data.meta.knowledge_gap must be a number from 0 to 1")
 		}
 	}
@@ -485,6 +508,7 @@ func (a *action) readRegister(o *pci.Object) {
 	if strings.HasPrefix(a.register.ID, outcome.OperatorPrefix) {
 		o.Fault("data.agent_id: only operators have an id that begins with %s", outcome.OperatorPrefix)
 	}
+
 	a.register.PublicKey = key
 	a.register.Approver = o.Has("approver") && o.Bool("approver")
 	if t := a.register.Type; t != "PAT" && t != "SAT" {
@@ -501,6 +525,7 @@ func (a *action) readVoter(o *pci.Object) {
 	if err != nil {
 		o.Fault("data.node: %v", err)
 	}
+
 	c.voter = Voter{NodeKey: key}
 	switch c.op {
 	case VoterAdd, VoterReplace:
@@ -523,5 +548,6 @@ func (a *action) readVoter(o *pci.Object) {
 	default:
 		o.Fault("data.op %q must be add, remove, replace or transfer", c.op)
 	}
+
 	a.voter = c
 }

@@ -34,7 +34,8 @@ type grant struct {
 
 // approval is the state's record of a person's approval of one call. The effects are in the entry that granted it.
 //
-// A standing approval is for all calls that only one rule asks about. Its Effects are the digest of that rule, and its UntilMillis is 0.
+// A standing approval is for all calls that only one rule asks about. Its Effects are the digest of that rule, and its
+// UntilMillis is 0.
 type approval struct {
 	_           struct{} `cbor:",toarray"`
 	Call        [32]byte
@@ -65,10 +66,12 @@ func (a *action) readGrant(o *pci.Object) {
 		a.grant.rule = o.Text("rule", constitution.NameBytesMax)
 		return
 	}
+
 	p := &a.grant.approval
 	if !o.Has("effects") {
 		o.Fault("data.effects is missing: an approval names the effects of the call")
 	}
+
 	p.Effects = digestOfEffects(effect.Read(o))
 	p.UntilMillis, p.Once = o.Int("until"), o.Bool("once")
 }
@@ -85,7 +88,8 @@ func digestOfEffects(effects []effect.Effect) [32]byte {
 // digestOfRule changes with the name of a rule, and with the effects that it matches.
 func digestOfRule(r *effect.Rule) [32]byte {
 	m := &r.Match
-	return sha256.Sum256(fmt.Appendf(nil, "rule %q %q %q %q %q %q %t %t", r.Name, m.Does, m.What, m.Where, m.Label, m.UnlessLabel, m.Whole, m.Lost))
+	return sha256.Sum256(fmt.Appendf(nil, "rule %q %q %q %q %q %q %t %t",
+		r.Name, m.Does, m.What, m.Where, m.Label, m.UnlessLabel, m.Whole, m.Lost))
 }
 
 func (p *approval) standing() bool { return p.UntilMillis == 0 }
@@ -102,7 +106,9 @@ func (p *approval) covers(effects []effect.Effect, rules []effect.Rule) bool {
 	if effect.Decide(rules, effects).Verdict != effect.Ask {
 		return false
 	}
-	others := slices.DeleteFunc(slices.Clone(rules), func(r effect.Rule) bool { return r.Decision == effect.Ask && digestOfRule(&r) == p.Effects })
+	others := slices.DeleteFunc(slices.Clone(rules), func(r effect.Rule) bool {
+		return r.Decision == effect.Ask && digestOfRule(&r) == p.Effects
+	})
 	return effect.Decide(others, effects).Verdict == effect.Allow
 }
 
@@ -244,15 +250,18 @@ func (m *Machine) endApproval(j *evaluation) error {
 			return err
 		}
 	}
+
 	key := stateKeyOf(stateApproval, g.agent)
 	var as approvals
 	if _, err := load(m.enc, m.scratch, key, &as); err != nil {
 		return err
 	}
+
 	i := slices.IndexFunc(as.List, func(o approval) bool { return o.Call == g.approval.Call && o.Spent == 0 })
 	if i < 0 {
 		return nil
 	}
+
 	as.List[i].Spent = m.log.Size()
 	return save(m.enc, m.scratch, key, &as)
 }
@@ -280,13 +289,16 @@ func (as *approvals) add(p approval, at moment) bool {
 			return false
 		}
 	} else if len(as.List)-as.standing() >= ApprovalsMax {
-		if i = slices.IndexFunc(as.List, func(o approval) bool { return o.Spent != 0 || o.ended(at) }); i < 0 {
+		i = slices.IndexFunc(as.List, func(o approval) bool { return o.Spent != 0 || o.ended(at) })
+		if i < 0 {
 			i = slices.IndexFunc(as.List, func(o approval) bool { return !o.standing() })
 		}
 	}
+
 	if i >= 0 {
 		as.List = slices.Delete(as.List, i, i+1)
 	}
+
 	as.List = append(as.List, p)
 	return true
 }
@@ -411,6 +423,7 @@ func (v *View) Approvals(agentID string) ([]Approval, error) {
 		if err != nil {
 			return nil, fmt.Errorf("approval %x of agent %q: %w", p.Call, agentID, err)
 		}
+
 		o := pci.ReadObject(e.Envelope.Payload.Data)
 		list = append(list, Approval{
 			Call: p.Call, AgentID: agentID, Approver: p.Approver, Effects: effect.Read(o), UntilMillis: p.UntilMillis,

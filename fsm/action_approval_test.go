@@ -27,7 +27,14 @@ func callID(n int) string { return strings.Repeat(fmt.Sprintf("%02x", n), 32) }
 
 // grant is payload.data of an approval of a call that discards edits.
 func grant(agent string, call int, until int64, once bool) map[string]any {
-	return map[string]any{"region": "a", "agent_id": agent, "call": callID(call), "effects": asMembers([]effect.Effect{discardsEdits}), "until": until, "once": once}
+	return map[string]any{
+		"region":   "a",
+		"agent_id": agent,
+		"call":     callID(call),
+		"effects":  asMembers([]effect.Effect{discardsEdits}),
+		"until":    until,
+		"once":     once,
+	}
 }
 
 // owned registers an agent of an owner, as an approver or not.
@@ -52,7 +59,9 @@ func discard(a *fsmtest.Sender, session, head, approval string) *pci.Envelope {
 
 func TestWhoMayApprove(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3, fsmtest.Rules))
-	alice, boss, other := r.owned("alice", "acme", false), r.owned("boss", "acme", true), r.owned("other", "else", true)
+	alice := r.owned("alice", "acme", false)
+	boss := r.owned("boss", "acme", true)
+	other := r.owned("other", "else", true)
 	r.owned("gone", "acme", false)
 	r.operator().do(pci.Success, "agent.revoke", map[string]any{"region": "a", "agent_id": "gone"})
 	operator := r.fed.Operator("a", r.now)
@@ -64,23 +73,54 @@ func TestWhoMayApprove(t *testing.T) {
 		code   pci.Code
 		reason string
 	}{
-		"an agent that is not an approver": {alice, grant("boss", 1, until, true), pci.RejectRoleViolation, "no-approver"},
-		"itself":                           {boss, grant("boss", 1, until, true), pci.RejectRoleViolation, "approves-itself"},
-		"another owner's agent":            {other, grant("alice", 1, until, true), pci.RejectRoleViolation, "approves-another-owner"},
-		"nobody's call":                    {boss, grant("nobody", 1, until, true), pci.RejectInvariantFailed, "agent-unknown"},
-		"one that is revoked":              {boss, grant("gone", 1, until, true), pci.RejectInvariantFailed, "agent-revoked"},
-		"until now":                        {boss, grant("alice", 1, r.now, true), pci.RejectInvariantFailed, "approval-until-out-of-range"},
-		"for too long":                     {boss, grant("alice", 1, r.now+fsm.ApprovalMillisMax+1, true), pci.RejectInvariantFailed, "approval-until-out-of-range"},
-		"without effects":                  {boss, without(grant("alice", 1, until, true), "effects"), pci.RejectSchema, ""},
-		"capital digits":                   {boss, map[string]any{"region": "a", "agent_id": "alice", "call": strings.Repeat("AB", 32), "effects": []any{}, "until": until, "once": true}, pci.RejectSchema, ""},
-		"an approver of its owner":         {boss, grant("alice", 2, r.now+fsm.ApprovalMillisMax, true), pci.Success, ""},
-		"an operator":                      {operator, grant("other", 2, until, true), pci.Success, ""},
+		"an agent that is not an approver": {
+			alice, grant("boss", 1, until, true), pci.RejectRoleViolation, "no-approver",
+		},
+		"itself": {
+			boss, grant("boss", 1, until, true), pci.RejectRoleViolation, "approves-itself",
+		},
+		"another owner's agent": {
+			other, grant("alice", 1, until, true), pci.RejectRoleViolation, "approves-another-owner",
+		},
+		"nobody's call": {
+			boss, grant("nobody", 1, until, true), pci.RejectInvariantFailed, "agent-unknown",
+		},
+		"one that is revoked": {
+			boss, grant("gone", 1, until, true), pci.RejectInvariantFailed, "agent-revoked",
+		},
+		"until now": {
+			boss, grant("alice", 1, r.now, true), pci.RejectInvariantFailed, "approval-until-out-of-range",
+		},
+		"for too long": {
+			boss, grant("alice", 1, r.now+fsm.ApprovalMillisMax+1, true), pci.RejectInvariantFailed,
+			"approval-until-out-of-range",
+		},
+		"without effects": {
+			boss, without(grant("alice", 1, until, true), "effects"), pci.RejectSchema, "",
+		},
+		"capital digits": {
+			boss,
+			map[string]any{
+				"region":   "a",
+				"agent_id": "alice",
+				"call":     strings.Repeat("AB", 32),
+				"effects":  []any{},
+				"until":    until,
+				"once":     true,
+			},
+			pci.RejectSchema, "",
+		},
+		"an approver of its owner": {
+			boss, grant("alice", 2, r.now+fsm.ApprovalMillisMax, true), pci.Success, "",
+		},
+		"an operator": {operator, grant("other", 2, until, true), pci.Success, ""},
 	} {
 		rec := r.submit(c.by.Sign("approval.grant", c.data, ""))[0]
 		if rec.Code != c.code || c.reason != "" && rec.Reason != c.reason || c.reason != "" && strings.Contains(rec.Message(), "Detail:") {
 			t.Errorf("%s: %v %s, want %v %s: %s", name, rec.Code, rec.Reason, c.code, c.reason, rec.Message())
 		}
 	}
+
 	list, err := r.view().Approvals("alice")
 	if err != nil || len(list) != 1 || list[0].Approver != "boss" || !slices.Equal(list[0].Effects, []effect.Effect{discardsEdits}) || list[0].Spent != 0 || !list[0].Once {
 		t.Errorf("alice has the approvals %+v, %v", list, err)
@@ -89,7 +129,9 @@ func TestWhoMayApprove(t *testing.T) {
 
 func TestApprovalIsUsed(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3, fsmtest.Rules))
-	alice, boss, bob := r.owned("alice", "acme", false), r.owned("boss", "acme", true), r.owned("bob", "acme", false)
+	alice := r.owned("alice", "acme", false)
+	boss := r.owned("boss", "acme", true)
+	bob := r.owned("bob", "acme", false)
 	head := r.walk(alice, "s", "active").Head
 	refused := func(env *pci.Envelope, reason string) {
 		t.Helper()
@@ -119,7 +161,8 @@ func TestApprovalIsUsed(t *testing.T) {
 	next := r.walk(alice, "t", "active").Head
 	refused(discard(alice, "t", next, callID(1)), "approval-spent")
 
-	// A client that got no answer may sign the same approval again. That does not make it usable again; a new approval does.
+	// A client that got no answer may sign the same approval again. That does not make it usable again; a new approval
+	// does.
 	r.want(pci.Success, boss.Sign("approval.grant", grant("alice", 1, r.now+minute, true), ""))
 	refused(discard(alice, "t", next, callID(1)), "approval-spent")
 	r.want(pci.Success, boss.Sign("approval.grant", grant("alice", 1, r.now+minute+1, true), ""))
@@ -137,7 +180,10 @@ func TestApprovalIsUsed(t *testing.T) {
 
 func TestApprovalEnds(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3, fsmtest.Rules))
-	alice, boss, bob, other := r.owned("alice", "acme", false), r.owned("boss", "acme", true), r.owned("bob", "acme", false), r.owned("other", "else", true)
+	alice := r.owned("alice", "acme", false)
+	boss := r.owned("boss", "acme", true)
+	bob := r.owned("bob", "acme", false)
+	other := r.owned("other", "else", true)
 	end := func(call int) map[string]any {
 		return map[string]any{"region": "a", "agent_id": "alice", "call": callID(call)}
 	}
@@ -183,18 +229,21 @@ func TestApprovalsAreBounded(t *testing.T) {
 	for i := range fsm.ApprovalsMax {
 		r.want(pci.Success, boss.Sign("approval.grant", grant("alice", i, r.now+oneDay, true), ""))
 	}
+
 	r.want(pci.Success, discard(alice, "s", r.walk(alice, "s", "active").Head, callID(3)))
 	for i, gone := range []int{3, 0, 1} {
 		r.want(pci.Success, boss.Sign("approval.grant", grant("alice", 100+i, r.now+oneDay, true), ""))
 		list, err := r.view().Approvals("alice")
 		if err != nil || len(list) != fsm.ApprovalsMax || slices.ContainsFunc(list, func(p fsm.Approval) bool { return fmt.Sprintf("%x", p.Call) == callID(gone) }) {
-			t.Fatalf("grant %d leaves %d approvals, call %d among them, or %v; want %d without it", i, len(list), gone, err, fsm.ApprovalsMax)
+			t.Fatalf("grant %d leaves %d approvals, call %d among them, or %v; want %d without it",
+				i, len(list), gone, err, fsm.ApprovalsMax)
 		}
 	}
 }
 
-// TestApprovalIsSpentOnce submits steps that use the same approvals, in any order, in any batches and as retries. The replica restarts
-// now and then. Only one step may use a single-use approval, and re-executing the ledger must give the same state.
+// TestApprovalIsSpentOnce submits steps that use the same approvals, in any order, in any batches and as retries. The
+// replica restarts now and then. Only one step may use a single-use approval, and re-executing the ledger must give the
+// same state.
 func TestApprovalIsSpentOnce(t *testing.T) {
 	retried, spent := 0, 0
 	rapid.Check(t, func(rt *rapid.T) {
@@ -209,22 +258,26 @@ func TestApprovalIsSpentOnce(t *testing.T) {
 				sent = append(sent, discard(alice, id, r.walk(alice, id, "active").Head, callID(call)))
 			}
 		}
+
 		first := map[[32]byte]fsm.Receipt{}
 		used := map[string]int{}
 		for range rapid.IntRange(1, 8).Draw(rt, "batches") {
 			if rapid.IntRange(0, 3).Draw(rt, "restart") == 0 {
 				r.open()
 			}
+
 			batch := rapid.SliceOfN(rapid.SampledFrom(sent), 1, 6).Draw(rt, "batch")
 			for i, rec := range r.submit(batch...) {
 				was, again := first[rec.Digest]
 				if again {
 					retried++
 					if rec.Code != was.Code || rec.Index != was.Index || rec.Reason != was.Reason || !rec.Repeated {
-						rt.Fatalf("a retry got %v at %d (%s), the first receipt was %v at %d (%s)", rec.Code, rec.Index, rec.Reason, was.Code, was.Index, was.Reason)
+						rt.Fatalf("a retry got %v at %d (%s), the first receipt was %v at %d (%s)",
+							rec.Code, rec.Index, rec.Reason, was.Code, was.Index, was.Reason)
 					}
 					continue
 				}
+
 				first[rec.Digest] = rec
 				if rec.Accepted() {
 					v, _ := batch[i].Payload.Data.Get("approval")
@@ -234,15 +287,19 @@ func TestApprovalIsSpentOnce(t *testing.T) {
 				}
 			}
 		}
+
 		for call, n := range used {
-			if spent++; n != 1 {
+			spent++
+			if n != 1 {
 				rt.Fatalf("call %s was let pass %d times by one approval", call, n)
 			}
 		}
+
 		if _, err := fsm.Rederive(r.t.Context(), r.st, store.NewMemory(), fsm.Config{Region: "a"}, quiet); err != nil {
 			rt.Fatal(err)
 		}
 	})
+
 	if retried < 20 || spent < 20 {
 		t.Errorf("%d retries, %d approvals spent: the test did little", retried, spent)
 	}
@@ -280,7 +337,12 @@ func TestStandingApprovalCoversOneRule(t *testing.T) {
 	production := effect.Effect{Does: "write", What: "data", Where: "remote", Labels: "production"}
 	step(pci.RejectFateViolation, "approval-differs", production)
 	step(pci.RejectFateViolation, "approval-differs", discardsEdits, production)
-	step(pci.RejectFateViolation, "fate-rule-denies", effect.Effect{Does: "delete", What: "edits", Where: "home", Whole: true})
+	step(pci.RejectFateViolation, "fate-rule-denies", effect.Effect{
+		Does:  "delete",
+		What:  "edits",
+		Where: "home",
+		Whole: true,
+	})
 
 	r.want(pci.Success, alice.Sign("approval.end", without(standingApproval("alice", 1, ""), "rule"), ""))
 	r.submit(granted) // anybody can send the same proof again
@@ -298,10 +360,12 @@ func TestStandingApprovalsAreBounded(t *testing.T) {
 	for i := range fsm.StandingApprovalsMax {
 		r.want(pci.Success, boss.Sign("approval.grant", standingApproval("alice", i, "edits"), ""))
 	}
+
 	wantReason(t, r.want(pci.RejectInvariantFailed, boss.Sign("approval.grant", standingApproval("alice", 99, "edits"), "")), "approval-limit-reached")
 	for i := range fsm.ApprovalsMax + 1 {
 		r.want(pci.Success, boss.Sign("approval.grant", grant("alice", 100+i, r.now+minute, true), ""))
 	}
+
 	list, err := r.view().Approvals("alice")
 	if err != nil || len(list) != fsm.StandingApprovalsMax+fsm.ApprovalsMax || list[0].Rule != "edits" || list[fsm.StandingApprovalsMax-1].Rule != "edits" {
 		t.Errorf("alice has %d approvals (%v), want all standing ones and %d others", len(list), err, fsm.ApprovalsMax)

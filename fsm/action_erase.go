@@ -18,7 +18,8 @@ const ActionTextErase = "text.erase"
 // ErasedTextsMax is the most texts that one entry can name.
 const ErasedTextsMax = 256
 
-// Erasure names the texts that an entry erased: those with the given digests, those of memories, or all texts of a session or of an agent.
+// Erasure names the texts that an entry erased: those with the given digests, those of memories, or all texts of a
+// session or of an agent.
 type Erasure struct {
 	_        struct{} `cbor:",toarray"`
 	Texts    [][32]byte
@@ -41,6 +42,7 @@ func (a *action) readErase(o *pci.Object) {
 			e.Texts = append(e.Texts, sum)
 		}
 	}
+
 	if o.Has("session") {
 		named++
 		e.Session = sessionID(o)
@@ -59,7 +61,8 @@ func (e *Entry) accepted(action string) bool {
 	return e.Kind == EntryProof && e.Envelope.Payload.Action == action && e.Outcome.Code == pci.Success
 }
 
-// Erasure returns the texts that the entry erased with text.erase. ok is false for other entries; see also [Entry.ForgottenMemory].
+// Erasure returns the texts that the entry erased with text.erase. ok is false for other entries; see also
+// [Entry.ForgottenMemory].
 func (e *Entry) Erasure() (erased Erasure, ok bool) {
 	if !e.accepted(ActionTextErase) {
 		return erased, false
@@ -79,6 +82,7 @@ func (m *Machine) eraseTexts(j *evaluation) error {
 			return refuse(pci.RejectInvariantFailed, session.ReasonSessionUnknown)
 		}
 	}
+
 	if id := j.act.erase.Agent; id != "" {
 		if _, found, err := m.agent(id); err != nil {
 			return err
@@ -86,6 +90,7 @@ func (m *Machine) eraseTexts(j *evaluation) error {
 			return refuse(pci.RejectInvariantFailed, reasonAgentUnknown)
 		}
 	}
+
 	return save(m.enc, m.scratch, numbered(keyErasure, m.log.Size()), &j.act.erase)
 }
 
@@ -95,10 +100,12 @@ func (m *Machine) Erasures(from int64) (list []Erasure, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	err = scan(context.Background(), v.snap, keyErasure, func(key, value []byte) error {
 		if len(key) != 9 {
 			return fmt.Errorf("record %q of an erasure has a key of %d bytes", key, len(key))
 		}
+
 		e := Erasure{Index: int64(binary.BigEndian.Uint64(key[1:]))} //nolint:gosec // written from an int64
 		if e.Index < from {
 			return nil
@@ -106,8 +113,10 @@ func (m *Machine) Erasures(from int64) (list []Erasure, err error) {
 		if err := m.enc.dec.Unmarshal(value, &e); err != nil {
 			return fmt.Errorf("decode the erasure of entry %d: %w", e.Index, err)
 		}
+
 		list = append(list, e)
 		return nil
 	})
+
 	return list, errors.Join(err, v.Close())
 }

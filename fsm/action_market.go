@@ -12,8 +12,8 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Agents act in the region's market on behalf of their owners. When an epoch of the market has ended, the next proof that
-// passes the first gates makes the machine append an entry that settles it.
+// Agents act in the region's market on behalf of their owners. When an epoch of the market has ended, the next proof
+// that passes the first gates makes the machine append an entry that settles it.
 
 // resource is the resource that a transition uses. The quantity is 0 if it uses none.
 type resource struct {
@@ -37,7 +37,11 @@ func readResource(o *pci.Object, name string) market.Resource {
 func (a *action) readTrade(o *pci.Object) {
 	switch a.name {
 	case ActionMarketIssue:
-		a.trade = market.Issue{Resource: readResource(o, "resource"), Quantity: o.Int("quantity"), Price: o.Int("price_micro")}
+		a.trade = market.Issue{
+			Resource: readResource(o, "resource"),
+			Quantity: o.Int("quantity"),
+			Price:    o.Int("price_micro"),
+		}
 	case ActionMarketReassess:
 		a.trade = market.Reassess{License: readLicense(o), Price: o.Int("price_micro")}
 	case ActionMarketBuy:
@@ -67,12 +71,14 @@ func (a *action) readNeeds(o *pci.Object) {
 	if !o.Has("resource") {
 		return
 	}
+
 	r := o.Object("resource")
 	a.needs.quantity = r.Int("quantity")
 	kind, ok := market.ParseResource(r.Text("type", 16))
 	if !ok {
 		o.Fault("data.resource.type must be cpu, gpu, memory, storage, bandwidth, inference or consensus")
 	}
+
 	a.needs.kind = kind
 	if a.needs.quantity < 1 {
 		o.Fault("data.resource.quantity must be at least 1")
@@ -99,19 +105,23 @@ func (m *Machine) adoptMarket(t int64) (err error) {
 	if rules == nil {
 		return nil
 	}
+
 	_, founded, err := m.marketRecords().Head()
 	switch {
 	case err != nil:
 	case !founded:
 		m.market, err = market.Bootstrap(m.marketRecords(), *rules, t)
 	default:
-		if _, err = m.openMarket(); err == nil {
+		_, err = m.openMarket()
+		if err == nil {
 			err = m.market.Adopt(t, *rules)
 		}
 	}
+
 	if err != nil {
 		return fmt.Errorf("put the market's rules in force: %w", err)
 	}
+
 	m.scratch.Merge()
 	return nil
 }
@@ -122,6 +132,7 @@ func (m *Machine) checkSupply(next *federation.Document) error {
 	if !ok || region.Market == nil {
 		return nil
 	}
+
 	head, founded, err := m.marketRecords().Head()
 	if err != nil || !founded {
 		return err
@@ -132,20 +143,24 @@ func (m *Machine) checkSupply(next *federation.Document) error {
 	return nil
 }
 
-// checkTraders keeps agents that registered themselves out of the market. Their names cost nothing, so one person could collect
-// many shares of the tax. Such an agent also chose its owner's name, which may be that of somebody else's account.
+// checkTraders keeps agents that registered themselves out of the market. Their names cost nothing, so one person could
+// collect many shares of the tax. Such an agent also chose its owner's name, which may be that of somebody else's
+// account.
 func (m *Machine) checkTraders(j *evaluation) error {
 	if j.sender.agent.SelfRegistered {
 		return refuse(pci.RejectADLInvalidTx, reasonSelfRegistered)
 	}
+
 	pay, ok := j.act.trade.(market.Pay)
 	if !ok {
 		return nil
 	}
+
 	payee, found, err := m.agent(pay.To)
 	if err != nil || !found || !payee.SelfRegistered || payee.RevokedMillis != 0 {
 		return err
 	}
+
 	// Nobody can stop the payments to an existing account by taking its name.
 	if _, exists, err := m.marketRecords().Holder(pay.To); err != nil || exists {
 		return err
@@ -156,6 +171,7 @@ func (m *Machine) checkTraders(j *evaluation) error {
 // applyTrade applies a market action.
 func (m *Machine) applyTrade(j *evaluation) error {
 	defer m.leave(m.enter(LayerMarket))
+
 	mk, err := m.openMarket()
 	if err != nil {
 		return err
@@ -163,10 +179,12 @@ func (m *Machine) applyTrade(j *evaluation) error {
 	if err := m.checkTraders(j); err != nil {
 		return err
 	}
+
 	action := j.act.trade
 	if pay, ok := action.(market.Pay); ok && j.sender.operator {
 		action = market.Grant(pay)
 	}
+
 	// The market in memory cannot be rolled back, so nothing may refuse the proof after this.
 	did, err := mk.Apply(j.at.log, market.Actor{Owner: j.sender.agent.Owner, Ihsan: j.env.Metadata.IhsanScore}, action)
 	var refusal *market.RefusedError
@@ -179,6 +197,7 @@ func (m *Machine) applyTrade(j *evaluation) error {
 	case err != nil:
 		return fmt.Errorf("take a step in the market: %w", err)
 	}
+
 	j.out.Market = &outcome.Trade{Paid: did.Paid, Tax: did.Tax, Lapsed: did.Lapsed, Revoked: did.Revoked}
 	if j.act.name != ActionMarketPay {
 		j.out.Market.License = &did.License
@@ -193,6 +212,7 @@ func (m *Machine) checkLicenses(j *evaluation) error {
 		return nil
 	}
 	defer m.leave(m.enter(LayerMarket))
+
 	mk, err := m.openMarket()
 	if err != nil {
 		return err
@@ -200,14 +220,21 @@ func (m *Machine) checkLicenses(j *evaluation) error {
 	if err := m.checkTraders(j); err != nil {
 		return err
 	}
+
 	held, err := mk.Units(j.at.log, j.sender.agent.Owner, needs.kind)
 	if err != nil {
 		return fmt.Errorf("look up licenses: %w", err)
 	}
 	if held < needs.quantity {
-		j.out.Unlicensed = &outcome.Unlicensed{Owner: j.sender.agent.Owner, Resource: needs.kind, Asked: needs.quantity, Held: held}
+		j.out.Unlicensed = &outcome.Unlicensed{
+			Owner:    j.sender.agent.Owner,
+			Resource: needs.kind,
+			Asked:    needs.quantity,
+			Held:     held,
+		}
 		return refuse(pci.RejectADLInvalidTx, reasonUnlicensed)
 	}
+
 	return nil
 }
 
@@ -224,9 +251,23 @@ func epochKey(number int64) []byte { return numbered(keyEpoch, number) }
 
 func epochOf(h *market.Head, s *market.Settlement) *outcome.Epoch {
 	return &outcome.Epoch{
-		Number: h.Epoch, Epochs: s.Epochs, Tax: s.Tax, PaidOut: s.PaidOut, Each: s.Each, Lapsed: s.Lapsed, Revoked: s.Revoked,
-		Floor: s.Floor, Lifted: s.Lifted, Cap: s.Cap, Lowered: s.Lowered, GiniBefore: s.Before.Millionths(), GiniAfter: s.After.Millionths(),
-		Holders: s.After.Holders(), Declared: s.After.Total(), Treasury: h.Treasury, Pot: h.Pot,
+		Number:     h.Epoch,
+		Epochs:     s.Epochs,
+		Tax:        s.Tax,
+		PaidOut:    s.PaidOut,
+		Each:       s.Each,
+		Lapsed:     s.Lapsed,
+		Revoked:    s.Revoked,
+		Floor:      s.Floor,
+		Lifted:     s.Lifted,
+		Cap:        s.Cap,
+		Lowered:    s.Lowered,
+		GiniBefore: s.Before.Millionths(),
+		GiniAfter:  s.After.Millionths(),
+		Holders:    s.After.Holders(),
+		Declared:   s.After.Total(),
+		Treasury:   h.Treasury,
+		Pot:        h.Pot,
 	}
 }
 
@@ -237,6 +278,7 @@ func (m *Machine) settle(mk *market.Market, t int64) error {
 	if err != nil {
 		return fmt.Errorf("settle the market: %w", err)
 	}
+
 	m.scratch.Merge()
 	head := mk.Head()
 	m.txn.Set(epochKey(head.Epoch), binary.BigEndian.AppendUint64(nil, uint64(m.log.Size()))) //nolint:gosec // a size is never negative
@@ -249,6 +291,7 @@ func (m *Machine) reexecuteEpoch(e *Entry) error {
 	if m.region == nil {
 		return fmt.Errorf("%w: the entry settles an epoch before genesis", ErrDiverged)
 	}
+
 	mk, err := m.openMarket()
 	switch {
 	case err != nil:
@@ -258,6 +301,7 @@ func (m *Machine) reexecuteEpoch(e *Entry) error {
 	case !mk.Due(e.TimeMillis):
 		return fmt.Errorf("%w: no epoch of the market is due at log time %d", ErrDiverged, e.TimeMillis)
 	}
+
 	return m.settle(mk, e.TimeMillis)
 }
 
@@ -273,13 +317,15 @@ func (m *Machine) checkMarket(ctx context.Context, v *View) error {
 	if err != nil {
 		return err
 	}
+
 	last := int64(0)
 	err = scan(ctx, v.snap, keyEpoch, func(key, value []byte) error {
 		last, err = v.checkEpoch(key, value)
 		return err
 	})
 	if err == nil && last != mk.Head().Epoch {
-		err = fmt.Errorf("%w: the last recorded epoch is %d, but the market has settled %d", ErrDiverged, last, mk.Head().Epoch)
+		err = fmt.Errorf("%w: the last recorded epoch is %d, but the market has settled %d",
+			ErrDiverged, last, mk.Head().Epoch)
 	}
 	return err
 }

@@ -80,8 +80,12 @@ func (w *trader) grant(amount int64) *pci.Envelope {
 func (r *rig) trades(id, owner string, gpu int64) {
 	r.t.Helper()
 	w := &trader{r: r, agent: r.fed.Agent(id, r.now), operator: r.fed.Operator("a", r.now)}
-	r.want(pci.Success, w.operator.Sign("market.pay", inMarket("to", owner, "amount_micro", 100*gpu*credit), "", func(d *pci.Draft) { d.Nonce = [32]byte{42} }))
-	r.want(pci.Success, w.agent.Sign("market.issue", inMarket("resource", "gpu", "quantity", gpu, "price_micro", 5*credit), "", func(d *pci.Draft) { d.Nonce = [32]byte{43} }))
+	r.want(pci.Success, w.operator.Sign("market.pay", inMarket("to", owner, "amount_micro", 100*gpu*credit), "", func(d *pci.Draft) {
+		d.Nonce = [32]byte{42}
+	}))
+	r.want(pci.Success, w.agent.Sign("market.issue", inMarket("resource", "gpu", "quantity", gpu, "price_micro", 5*credit), "", func(d *pci.Draft) {
+		d.Nonce = [32]byte{43}
+	}))
 }
 
 func (r *rig) market() *fsm.MarketStatus {
@@ -123,7 +127,9 @@ func TestMarket(t *testing.T) {
 	r.want(pci.Success, b.reassess(0, 10*credit))
 	r.want(pci.Success, a.sign("market.pay", "to", b.owner(), "amount_micro", credit))
 	r.want(pci.RejectRoleViolation, a.operator.Sign("market.issue", inMarket("resource", "gpu", "quantity", 1, "price_micro", 5*credit), ""))
-	r.want(pci.RejectIhsanBelowMin, a.agent.Sign("market.issue", inMarket("resource", "gpu", "quantity", 1, "price_micro", 5*credit), "", func(d *pci.Draft) { d.IhsanScore = 0.9 }))
+	r.want(pci.RejectIhsanBelowMin, a.agent.Sign("market.issue", inMarket("resource", "gpu", "quantity", 1, "price_micro", 5*credit), "", func(d *pci.Draft) {
+		d.IhsanScore = 0.9
+	}))
 
 	// An hour later, the epoch is settled before the next proof of any kind.
 	r.now += hour
@@ -146,20 +152,23 @@ func TestMarket(t *testing.T) {
 	r.checked()
 }
 
-// TestNoMarketWithoutRules: if the document gives a region no market, the state has none, and market proofs make no entries.
+// TestNoMarketWithoutRules: if the document gives a region no market, the state has none, and market proofs make no
+// entries.
 func TestNoMarketWithoutRules(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3))
 	a := r.trader("alice")
 	head := r.want(pci.Success, a.agent.Sign("session.open", open("s"), "")).Head
 	size := r.size()
 	for _, e := range []*pci.Envelope{
-		a.issue("gpu", 1, credit), a.buy(0, credit, credit), a.reassess(0, credit), a.sign("market.release", "license", 0), a.grant(credit),
+		a.issue("gpu", 1, credit), a.buy(0, credit, credit), a.reassess(0, credit),
+		a.sign("market.release", "license", 0), a.grant(credit),
 		a.agent.Sign("session.transition", to("s", "active", "resource", map[string]any{"type": "gpu", "quantity": 1}), head),
 	} {
 		if rec := r.want(pci.RejectSchema, e); rec.HasEntry || !strings.Contains(rec.Message(), "has no market") {
 			t.Errorf("%s: %+v", e.Payload.Action, rec)
 		}
 	}
+
 	r.now += 3 * hour
 	a.agent.NowMillis = r.now
 	r.want(pci.Success, a.agent.Sign("session.open", open("t"), ""))
@@ -182,6 +191,7 @@ func TestMarketDataIsChecked(t *testing.T) {
 		"market.release":  inMarket("license", 0),
 		"market.pay":      inMarket("to", "x", "amount_micro", credit),
 	}
+
 	tried := 0
 	refuse := func(what, action string, data map[string]any, head string) {
 		t.Helper()
@@ -190,20 +200,24 @@ func TestMarketDataIsChecked(t *testing.T) {
 			t.Errorf("%s: %s %v: %v", action, what, data, rec.Code)
 		}
 	}
+
 	for action, data := range good {
 		if rec := r.submit(a.agent.Sign(action, data, ""))[0]; !rec.HasEntry {
 			t.Errorf("%s of good form: %v %s", action, rec.Code, rec.Reason)
 		}
+
 		refuse("with a state_hash", action, data, head)
 		refuse("with more", action, changed(data, "more", 1), "")
 		for name := range data {
 			refuse("without "+name, action, changed(data, name, nil), "")
 			refuse("of another type "+name, action, changed(data, name, 1.5), "")
 		}
+
 		if _, has := data["license"]; has {
 			refuse("license below 0", action, changed(data, "license", -1), "")
 		}
 	}
+
 	refuse("unknown resource", "market.issue", changed(good["market.issue"], "resource", "tpu"), "")
 	refuse("owner", "market.pay", changed(good["market.pay"], "to", "a:b"), "")
 	for _, res := range []any{
@@ -216,6 +230,7 @@ func TestMarketDataIsChecked(t *testing.T) {
 	} {
 		refuse("resource", "session.transition", to("s", "active", "resource", res), head)
 	}
+
 	if tried < 50 {
 		t.Errorf("only %d variants were tried", tried)
 	}
@@ -223,13 +238,15 @@ func TestMarketDataIsChecked(t *testing.T) {
 
 func changed(data map[string]any, name string, value any) map[string]any {
 	c := maps.Clone(data)
-	if c[name] = value; value == nil {
+	c[name] = value
+	if value == nil {
 		delete(c, name)
 	}
 	return c
 }
 
-// TestMarketComesLater: a document may add a market, and change its numbers as far as the treasury allows. It may not remove the market.
+// TestMarketComesLater: a document may add a market, and change its numbers as far as the treasury allows. It may not
+// remove the market.
 func TestMarketComesLater(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3))
 	a := r.trader("alice")
@@ -238,6 +255,7 @@ func TestMarketComesLater(t *testing.T) {
 	if s := r.market(); s.Head.StartMillis != r.now || s.Head.Treasury != 1_000_000*credit {
 		t.Fatalf("founded as %+v", s)
 	}
+
 	r.want(pci.Success, a.grant(900_000*credit))
 	supply := func(credits int64) *fsmtest.Federation {
 		return r.fed.Next(func(d *federation.Document) {
@@ -246,19 +264,23 @@ func TestMarketComesLater(t *testing.T) {
 			d.Regions[0].Market = &rules
 		})
 	}
+
 	size := r.size()
 	less := supply(899_999)
 	if rec := r.offer(r.adoption(less), less.Document.Canonical()); rec.Code != pci.RejectSchema || rec.HasEntry || !strings.Contains(rec.Reason, "treasury") {
 		t.Fatalf("credits of owners are taken away: %+v", rec)
 	}
+
 	none := r.fed.Next(func(d *federation.Document) { d.Regions[0].Market = nil })
 	if rec := r.offer(r.adoption(none), none.Document.Canonical()); rec.Code != pci.RejectSchema || rec.HasEntry || r.size() != size {
 		t.Fatalf("the market is taken away: %+v", rec)
 	}
+
 	r.adopt(supply(900_000))
 	if s := r.market(); s.Head.Treasury != 0 || s.Head.Supply != 900_000*credit || s.Rules.Capacity[market.GPU] != 32 {
 		t.Fatalf("after less supply: %+v", s)
 	}
+
 	r.want(pci.RejectADLInvalidTx, a.issue("gpu", 33, 70*credit))
 	r.want(pci.Success, a.issue("gpu", 32, 70*credit))
 	r.open() // a restart finds the new rules
@@ -267,16 +289,21 @@ func TestMarketComesLater(t *testing.T) {
 	if s := r.market(); s.Head.Epoch != 1 || s.Head.Treasury != 100_000*credit+64*credit {
 		t.Fatalf("after more supply: %+v", s)
 	}
+
 	r.sealed()
 	r.checked()
 }
 
-// TestMarketThroughTheMachine applies random steps of six owners. Each command conserves the credits, and the Gini coefficient is within
-// its limit after each epoch. A restart and a re-executed ledger give the same market, and altered outcomes are detected.
+// TestMarketThroughTheMachine applies random steps of six owners. Each command conserves the credits, and the Gini
+// coefficient is within its limit after each epoch. A restart and a re-executed ledger give the same market, and
+// altered outcomes are detected.
 func TestMarketThroughTheMachine(t *testing.T) {
 	fed := fsmtest.New(1, 3, fsmtest.Market, fsmtest.Lenient)
 	codes, did := map[pci.Code]int{}, map[string]int64{}
-	met := []pci.Code{pci.Success, pci.RejectADLGiniExceeded, pci.RejectADLNegativeHolding, pci.RejectADLDustAmount, pci.RejectADLInvalidTx}
+	met := []pci.Code{
+		pci.Success, pci.RejectADLGiniExceeded, pci.RejectADLNegativeHolding, pci.RejectADLDustAmount,
+		pci.RejectADLInvalidTx,
+	}
 	done := []string{"epochs", "lapsed", "revoked", "lowered", "lifted", "paid"}
 	trade := func(rt *rapid.T) {
 		r := newRig(t, fed)
@@ -285,51 +312,61 @@ func TestMarketThroughTheMachine(t *testing.T) {
 			owners = append(owners, r.trader(fmt.Sprintf("t%d", i)))
 			r.want(pci.Success, owners[i].grant(rapid.Int64Range(1, 2000).Draw(rt, "granted")*credit))
 		}
+
 		for range 40 {
 			r.now += rapid.SampledFrom([]int64{0, 1, 1000, hour / 5, hour / 2, hour, 25 * hour}).Draw(rt, "wait")
 			var envs []*pci.Envelope
 			for range rapid.IntRange(1, 3).Draw(rt, "batch") {
 				envs = append(envs, drawTrade(rt, r, rapid.SampledFrom(owners).Draw(rt, "who")))
 			}
+
 			for _, rec := range r.submit(envs...) {
 				codes[rec.Code]++
 			}
+
 			switch rapid.IntRange(0, 9).Draw(rt, "then") {
 			case 0:
 				r.sealed()
 			case 1:
 				r.open() // what is in memory is made again from the records
 			}
+
 			r.conserves(rt)
 		}
+
 		r.epochsKeepTheLimit(rt, did)
 		ctx := context.Background()
 		root, err := r.m.StateRoot()
 		if err := errors.Join(err, fsm.Check(ctx, r.st, fsm.Config{Region: "a"}, quiet)); err != nil {
 			rt.Fatal(err)
 		}
+
 		again, err := fsm.Rederive(ctx, r.st, store.NewMemory(), fsm.Config{Region: "a"}, quiet)
 		if err != nil || again.State != root {
 			rt.Fatalf("state %x, derived again %x: %v", root, again.State, err)
 		}
 	}
+
 	for range 5 { // some steps are so rare that one check may have none
 		rapid.Check(t, trade)
 		if !slices.ContainsFunc(met, func(c pci.Code) bool { return codes[c] == 0 }) && !slices.ContainsFunc(done, func(what string) bool { return did[what] == 0 }) {
 			break
 		}
 	}
+
 	t.Log(codes, did)
 	for _, c := range met {
 		if codes[c] == 0 {
 			t.Errorf("no step met %v", c)
 		}
 	}
+
 	for _, what := range done {
 		if did[what] == 0 {
 			t.Errorf("no epoch %s anything", what)
 		}
 	}
+
 	if codes[pci.RejectADLConservation] != 0 {
 		t.Error("a step would have made credits or lost them")
 	}
@@ -343,6 +380,7 @@ func drawTrade(rt *rapid.T, r *rig, w *trader) *pci.Envelope {
 	if h, err := r.view().Holder(w.owner()); err == nil && len(h.Licenses) > 0 && rapid.IntRange(0, 4).Draw(rt, "own") > 0 {
 		license = rapid.SampledFrom(h.Licenses).Draw(rt, "of its own")
 	}
+
 	switch rapid.IntRange(0, 8).Draw(rt, "step") {
 	case 0, 1, 2:
 		return w.issue(rapid.SampledFrom([]string{"gpu", "cpu", "storage"}).Draw(rt, "resource"), rapid.Int64Range(1, 20).Draw(rt, "units"), price)
@@ -372,12 +410,14 @@ func (r *rig) conserves(t interface{ Fatalf(string, ...any) }) {
 			values = append(values, h.Value)
 		}
 	}
+
 	gini, err3 := market.GiniOf(values)
 	if err := errors.Join(err1, err2, err3); err != nil {
 		t.Fatalf("read the market: %v", err)
 	}
 	if sum += s.Head.Treasury + s.Head.Pot; sum != s.Rules.Supply || s.Head.Supply != s.Rules.Supply || gini != s.Gini {
-		t.Fatalf("%d micro-credits where there are %d; Gini %v where it is %v", sum, s.Rules.Supply, s.Gini.Float64(), gini.Float64())
+		t.Fatalf("%d micro-credits where there are %d; Gini %v where it is %v",
+			sum, s.Rules.Supply, s.Gini.Float64(), gini.Float64())
 	}
 }
 
@@ -386,6 +426,7 @@ func (r *rig) epochsKeepTheLimit(t interface{ Fatalf(string, ...any) }, did map[
 	if err != nil {
 		t.Fatalf("read epochs: %v", err)
 	}
+
 	for _, e := range epochs {
 		if e.GiniAfter > 10_000*market.GiniLimitPercent {
 			t.Fatalf("after an epoch the Gini is above its limit: %+v", e)
@@ -406,6 +447,7 @@ func TestForgedEpochsAreRefused(t *testing.T) {
 	for _, w := range []*trader{a, b} {
 		r.want(pci.Success, w.grant(1000*credit))
 	}
+
 	r.want(pci.Success, a.issue("gpu", 1, 5*credit))
 	r.now += hour
 	r.want(pci.Success, b.issue("gpu", 1, 5*credit))
@@ -413,15 +455,21 @@ func TestForgedEpochsAreRefused(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	at := len(entries) - 2
 	if e, err := fsm.ParseEntry(entries[at]); err != nil || e.Kind != fsm.EntryEpoch {
 		t.Fatalf("the entry before the last is no epoch: %s", entries[at])
 	}
+
 	follow := func(entries ...[]byte) error {
-		m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: "a", Document: func([32]byte) ([]byte, bool) { return r.fed.Document.Canonical(), true }})
+		m, err := fsm.Open(store.NewMemory(), fsm.Config{
+			Region:   "a",
+			Document: func([32]byte) ([]byte, bool) { return r.fed.Document.Canonical(), true },
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		err = m.ApplyEntries(entries)
 		if err != nil && m.Size() != 0 {
 			t.Errorf("a refused call left %d entries", m.Size())
@@ -431,6 +479,7 @@ func TestForgedEpochsAreRefused(t *testing.T) {
 	if err := follow(entries...); err != nil {
 		t.Fatalf("the honest ledger is refused: %v", err)
 	}
+
 	with := func(i int, was, is string) []byte {
 		forged := strings.Replace(string(entries[i]), was, is, 1)
 		if forged == string(entries[i]) {
@@ -438,12 +487,14 @@ func TestForgedEpochsAreRefused(t *testing.T) {
 		}
 		return []byte(forged)
 	}
+
 	index := func(i, as int) []byte { return with(i, fmt.Sprintf(`"index":%d`, i), fmt.Sprintf(`"index":%d`, as)) }
 	twice := with(at, fmt.Sprintf(`"index":%d`, at), fmt.Sprintf(`"index":%d`, at+1))
 	for name, forged := range map[string][][]byte{
-		"left out":      append(slices.Clone(entries[:at]), index(at+1, at)),
-		"twice":         append(slices.Clone(entries[:at+1]), twice),
-		"early":         append(slices.Clone(entries[:at]), with(at, fmt.Sprintf(`"time":%d`, r.now), fmt.Sprintf(`"time":%d`, r.now-1))),
+		"left out": append(slices.Clone(entries[:at]), index(at+1, at)),
+		"twice":    append(slices.Clone(entries[:at+1]), twice),
+		"early": append(slices.Clone(entries[:at]), with(at, fmt.Sprintf(`"time":%d`, r.now), fmt.Sprintf(`"time":%d`,
+			r.now-1))),
 		"other numbers": append(slices.Clone(entries[:at]), with(at, `"each_micro":250000`, `"each_micro":250001`)),
 		"at genesis":    {with(at, fmt.Sprintf(`"index":%d`, at), `"index":0`)},
 	} {
@@ -451,6 +502,7 @@ func TestForgedEpochsAreRefused(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+
 	none := fsmtest.New(1, 3)
 	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: "a", Own: none.Document})
 	if err != nil {
@@ -473,6 +525,7 @@ func TestEpochsAreListedAcrossGaps(t *testing.T) {
 		a.agent.NowMillis = r.now
 		r.want(pci.Success, a.agent.Sign("session.open", open(fmt.Sprint("s", i)), ""))
 	}
+
 	for _, test := range []struct {
 		before int64
 		limit  int
@@ -546,7 +599,8 @@ func TestSelfRegisteredAgentsHoldNothing(t *testing.T) {
 	r.want(pci.Success, useGPU(guest, head))
 }
 
-// TestRefusalsNameValueAndLimit: whoever is refused for an amount learns both numbers, and can correct it at the next try.
+// TestRefusalsNameValueAndLimit: whoever is refused for an amount learns both numbers, and can correct it at the next
+// try.
 func TestRefusalsNameValueAndLimit(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3, fsmtest.Market))
 	a, b := r.trader("alice"), r.trader("bob")
@@ -575,5 +629,6 @@ func TestRefusalsNameValueAndLimit(t *testing.T) {
 			t.Errorf("%s: %s, want %q", c.env.Payload.Action, got.Message(), c.says)
 		}
 	}
+
 	r.want(pci.Success, b.issue("gpu", 1, 2*credit))
 }

@@ -17,8 +17,8 @@ type Memory struct {
 	Forgotten  int64 // index of the entry that erased it; 0 if none did
 }
 
-// MemoryText names the text of a memory. Anybody can copy a digest, so it names only texts that the author sent outside of sessions.
-// Those include its attempts that waited for an approval.
+// MemoryText names the text of a memory. Anybody can copy a digest, so it names only texts that the author sent outside
+// of sessions. Those include its attempts that waited for an approval.
 type MemoryText struct {
 	Author string
 	Text   [32]byte
@@ -32,8 +32,8 @@ func (a *action) readMemory(o *pci.Object) {
 	a.work.approval.click = false // a click approves no memory
 }
 
-// StoredMemory returns the memory that the entry stored. ok is false if it stored none. The memory's id is the digest of the envelope,
-// its author is the sender, and [View.Memory] has its owner.
+// StoredMemory returns the memory that the entry stored. ok is false if it stored none. The memory's id is the digest
+// of the envelope, its author is the sender, and [View.Memory] has its owner.
 func (e *Entry) StoredMemory() (s memory.Store, ok bool) {
 	if !e.accepted(memory.ActionStore) {
 		return s, false
@@ -41,8 +41,8 @@ func (e *Entry) StoredMemory() (s memory.Store, ok bool) {
 	return memory.ReadStore(pci.ReadObject(e.Envelope.Payload.Data)), true
 }
 
-// ForgottenMemory returns the ids of the newest and the oldest memory that the entry erased. It also erased the versions between
-// them. ok is false if it erased none.
+// ForgottenMemory returns the ids of the newest and the oldest memory that the entry erased. It also erased the
+// versions between them. ok is false if it erased none.
 func (e *Entry) ForgottenMemory() (newest, oldest string, ok bool) {
 	if !e.accepted(memory.ActionForget) || e.Outcome.Record == "" {
 		return "", "", false
@@ -74,21 +74,30 @@ func (m *Machine) memory(id string) (rec Memory, err error) {
 func (m *Machine) storeMemory(j *evaluation) error {
 	s, agent, digest := &j.act.memory, &j.sender.agent, j.env.Digest()
 	id := hexOf(digest[:])
-	rec := Memory{MemoryText: MemoryText{agent.ID, s.Text}, Owner: agent.Payer(), Scope: s.Scope, Replaces: s.Replaces, Version: 1}
+	rec := Memory{
+		MemoryText: MemoryText{agent.ID, s.Text},
+		Owner:      agent.Payer(),
+		Scope:      s.Scope,
+		Replaces:   s.Replaces,
+		Version:    1,
+	}
 	if s.Until != 0 && s.Until <= j.at.clock {
 		return refuse(pci.RejectInvariantFailed, reasonMemoryExpired)
 	}
+
 	// If two memories shared a text, forgetting one would erase both.
 	if used, err := load(m.enc, m.scratch, rec.key(), new(string)); err != nil {
 		return err
 	} else if used {
 		return refuse(pci.RejectInvariantFailed, reasonMemoryExists)
 	}
+
 	if s.Replaces != "" {
 		if err := m.replaceMemory(id, &rec); err != nil {
 			return err
 		}
 	}
+
 	if err := m.judgeMemory(j); err != nil {
 		return err
 	}
@@ -111,7 +120,9 @@ func (m *Machine) replaceMemory(id string, rec *Memory) error {
 	case old.Version >= memory.VersionsMax:
 		return refuse(pci.RejectInvariantFailed, reasonMemoryVersions)
 	}
-	old.ReplacedBy, rec.Version = id, old.Version+1
+
+	old.ReplacedBy = id
+	rec.Version = old.Version + 1
 	return save(m.enc, m.scratch, stateKeyOf(stateMemory, rec.Replaces), &old)
 }
 
@@ -152,16 +163,20 @@ func (m *Machine) forgetMemory(j *evaluation) error {
 			}
 			break
 		}
+
 		if rec.Forgotten == 0 {
-			rec.Forgotten, j.out.Record = m.log.Size(), id
+			rec.Forgotten = m.log.Size()
+			j.out.Record = id
 			erased.Memories = append(erased.Memories, rec.MemoryText)
 			m.scratch.Delete(rec.key())
 			if err := save(m.enc, m.scratch, stateKeyOf(stateMemory, id), &rec); err != nil {
 				return err
 			}
 		}
+
 		id = rec.Replaces
 	}
+
 	if erased.Memories == nil {
 		return nil
 	}

@@ -20,7 +20,11 @@ func textSum(text string) [32]byte { return (&detached.Text{Text: text}).Sum() }
 
 // note is payload.data of memory.store. more has further names and values.
 func note(scope, text string, more ...any) map[string]any {
-	d := map[string]any{"region": "a", "scope": scope, "text": detached.Digest{SHA256: textSum(text), Length: int64(len(text))}.Members()}
+	d := map[string]any{
+		"region": "a",
+		"scope":  scope,
+		"text":   detached.Digest{SHA256: textSum(text), Length: int64(len(text))}.Members(),
+	}
 	for i := 0; i < len(more); i += 2 {
 		d[more[i].(string)] = more[i+1]
 	}
@@ -29,12 +33,24 @@ func note(scope, text string, more ...any) map[string]any {
 
 // memoryGrant is payload.data of an approval of a memory.
 func memoryGrant(agent string, s memory.Store, until int64) map[string]any {
-	return map[string]any{"region": "a", "agent_id": agent, "call": s.Call(), "effects": asMembers(memory.Effects(s.Scope)), "until": until, "once": false}
+	return map[string]any{
+		"region":   "a",
+		"agent_id": agent,
+		"call":     s.Call(),
+		"effects":  asMembers(memory.Effects(s.Scope)),
+		"until":    until,
+		"once":     false,
+	}
 }
 
 func memoryRule(decision effect.Verdict, where ...string) func(*federation.Document) {
 	return func(d *federation.Document) {
-		d.Constitution.Rules = append(d.Constitution.Rules, effect.Rule{Name: "memory", Decision: decision, Message: "Not here.", Match: effect.Match{What: []string{"memory"}, Where: where}})
+		d.Constitution.Rules = append(d.Constitution.Rules, effect.Rule{
+			Name:     "memory",
+			Decision: decision,
+			Message:  "Not here.",
+			Match:    effect.Match{What: []string{"memory"}, Where: where},
+		})
 	}
 }
 
@@ -68,10 +84,12 @@ func (r *rig) forgets(a *fsmtest.Sender, id string, texts ...string) {
 			r.t.Errorf("forgetting erases more than memories: %+v", e)
 		}
 	}
+
 	for _, one := range texts {
 		author, text, _ := strings.Cut(one, ":")
 		want = append(want, fsm.MemoryText{Author: author, Text: textSum(text)})
 	}
+
 	if err != nil || !slices.Equal(got, want) {
 		r.t.Errorf("%s erased %x, want %q: %v", a.AgentID, got, texts, err)
 	}
@@ -84,6 +102,7 @@ func TestFormOfAMemory(t *testing.T) {
 	for i := range memory.SourcesMax + 1 {
 		sources = append(sources, callID(i))
 	}
+
 	long := strings.Repeat("x", memory.NameBytesMax)
 	for name, data := range map[string]map[string]any{
 		"a plain text":     note("person", "x", "text", "x"),
@@ -104,6 +123,7 @@ func TestFormOfAMemory(t *testing.T) {
 			t.Errorf("%s: %v, want SCHEMA without an entry", name, rec.Code)
 		}
 	}
+
 	r.refuses(a.Sign("memory.store", note("person", "x", "until", r.now), ""), "memory-expired")
 	r.remember(a, "project:"+long, strings.Repeat("x", memory.TextMax), "sources", sources[1:], "until", r.now+1)
 	e, err := r.view().Entry(r.size() - 1)
@@ -117,7 +137,9 @@ func TestFormOfAMemory(t *testing.T) {
 
 func TestReplacingAMemory(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3))
-	alice, twin, bob := r.owned("alice", "ada", false), r.owned("twin", "ada", false), r.owned("bob", "bo", false)
+	alice := r.owned("alice", "ada", false)
+	twin := r.owned("twin", "ada", false)
+	bob := r.owned("bob", "bo", false)
 	replace := func(a *fsmtest.Sender, scope, id string) *pci.Envelope {
 		return a.Sign("memory.store", note(scope, "other", "replaces", id), "")
 	}
@@ -131,10 +153,12 @@ func TestReplacingAMemory(t *testing.T) {
 	if old, err := r.view().Memory(first); err != nil || old.ReplacedBy != newest || old.Owner != "ada" || r.size() != size+1 {
 		t.Errorf("after %d entries the old memory is %+v, %v", r.size()-size, old, err)
 	}
+
 	r.refuses(replace(alice, "project:p", first), "memory-gone") // no fork
 	for v := 3; v <= memory.VersionsMax; v++ {
 		newest = r.remember(alice, "project:p", fmt.Sprint("v", v), "replaces", newest)
 	}
+
 	r.refuses(replace(alice, "project:p", newest), "memory-history-full")
 	r.want(pci.Success, forget(alice, newest))
 	r.refuses(replace(alice, "project:p", newest), "memory-gone")
@@ -146,7 +170,9 @@ func TestReplacingAMemory(t *testing.T) {
 
 func TestWhoMayForget(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3, func(d *federation.Document) { d.Constitution.Limits.OpenRegistration = true }))
-	alice, twin, bob := r.owned("alice", "ada", false), r.owned("twin", "ada", false), r.owned("bob", "bo", false)
+	alice := r.owned("alice", "ada", false)
+	twin := r.owned("twin", "ada", false)
+	bob := r.owned("bob", "bo", false)
 	impostor := r.fed.Agent("ada", r.now) // registers itself, with the name of alice's owner
 	own := r.remember(alice, "person", "secret")
 	r.refuses(forget(alice, callID(1)), "memory-unknown")
@@ -183,7 +209,9 @@ func TestWhoMayForget(t *testing.T) {
 
 func TestTeamMemoryNeedsASignedApproval(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3, fsmtest.DefaultRules))
-	alice, twin, boss := r.owned("alice", "ada", false), r.owned("twin", "ada", false), r.owned("boss", "ada", true)
+	alice := r.owned("alice", "ada", false)
+	twin := r.owned("twin", "ada", false)
+	boss := r.owned("boss", "ada", true)
 	store := func(scope, text string, more ...any) *pci.Envelope {
 		return alice.Sign("memory.store", note(scope, text, more...), "")
 	}

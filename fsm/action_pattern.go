@@ -11,8 +11,8 @@ import (
 // ActionChildReport replaces the list of patterns that a region of a child offers.
 const ActionChildReport = "child.report"
 
-// offer has the patterns that one region of a child has reported last, or the newest ones of this region's agents. Their texts
-// stay in the ledger.
+// offer has the patterns that one region of a child has reported last, or the newest ones of this region's agents.
+// Their texts stay in the ledger.
 type offer struct {
 	_          struct{} `cbor:",toarray"`
 	Child      string   // "" for this region's agents
@@ -27,24 +27,42 @@ type offered struct {
 	Agent, Name string   // only of an agent's pattern
 }
 
-// elevatePattern adds an agent's pattern to the region's offer. If that is full, the agent with the most places loses its oldest.
+// elevatePattern adds an agent's pattern to the region's offer. If that is full, the agent with the most places loses
+// its oldest.
 func (m *Machine) elevatePattern(j *evaluation) error {
 	var o offer
-	key, p := stateKeyOf(stateOffer, ""), &j.act.elevated
+	key := stateKeyOf(stateOffer, "")
+	p := &j.act.elevated
 	if _, err := load(m.enc, m.txn, key, &o); err != nil {
 		return err
 	}
-	added := offered{ID: pattern.ID(p.Name, p.Statement), Index: m.log.Size(), Agent: j.env.Sender.AgentID, Name: p.Name}
-	o.Patterns = slices.DeleteFunc(o.Patterns, func(x offered) bool { return x.Agent == added.Agent && x.Name == added.Name })
-	if o.Patterns = slices.Insert(o.Patterns, 0, added); len(o.Patterns) > pattern.ListMax {
-		places, most, oldest := map[string]int{}, 0, 0
+
+	added := offered{
+		ID:    pattern.ID(p.Name, p.Statement),
+		Index: m.log.Size(),
+		Agent: j.env.Sender.AgentID,
+		Name:  p.Name,
+	}
+
+	o.Patterns = slices.DeleteFunc(o.Patterns, func(x offered) bool {
+		return x.Agent == added.Agent && x.Name == added.Name
+	})
+	o.Patterns = slices.Insert(o.Patterns, 0, added)
+	if len(o.Patterns) > pattern.ListMax {
+		places := map[string]int{}
+		most := 0
+		oldest := 0
 		for i, x := range o.Patterns {
-			if places[x.Agent]++; places[x.Agent] >= most {
-				most, oldest = places[x.Agent], i
+			places[x.Agent]++
+			if places[x.Agent] >= most {
+				most = places[x.Agent]
+				oldest = i
 			}
 		}
+
 		o.Patterns = slices.Delete(o.Patterns, oldest, oldest+1)
 	}
+
 	return save(m.enc, m.scratch, key, &o)
 }
 
@@ -55,8 +73,11 @@ func (m *Machine) reportPatterns(j *evaluation) error {
 	if found, err := load(m.enc, m.txn, key, &last); err != nil {
 		return err
 	} else if found && j.at.log < last.TimeMillis+pattern.ReportInterval.Milliseconds() {
-		return unrecorded{pci.Rejectf(pci.RejectInvariantFailed, "a region of a child may report its patterns once in %v: try again later", pattern.ReportInterval)}
+		return unrecorded{
+			pci.Rejectf(pci.RejectInvariantFailed, "a region of a child may report its patterns once in %v: try again later", pattern.ReportInterval),
+		}
 	}
+
 	o := offer{Child: j.act.child.name, TimeMillis: j.at.log}
 	for _, x := range j.act.child.patterns {
 		o.Patterns = append(o.Patterns, offered{ID: pattern.ID(x.Name, x.Statement), Index: m.log.Size()})
@@ -81,9 +102,9 @@ type candidate struct {
 	turn     int // its best place among the patterns of one child
 }
 
-// Patterns returns the region's list: the patterns that the most children report, and then those of its agents. Among equal
-// counts, each child's first pattern comes before any child's second. elsewhere has the counts of the federation's other regions, by
-// ID. They affect only the order.
+// Patterns returns the region's list: the patterns that the most children report, and then those of its agents. Among
+// equal counts, each child's first pattern comes before any child's second. elsewhere has the counts of the
+// federation's other regions, by ID. They affect only the order.
 func (v *View) Patterns(elsewhere map[string]int64) (list []pattern.Item, err error) {
 	all, err := v.candidates()
 	slices.SortStableFunc(all, func(a, b *candidate) int {
@@ -94,16 +115,20 @@ func (v *View) Patterns(elsewhere map[string]int64) (list []pattern.Item, err er
 		if err != nil {
 			return nil, err
 		}
+
 		var a action
 		if err := a.read(e.Envelope, e.Region, false); err != nil {
 			return nil, err
 		}
+
 		for _, x := range append(a.child.patterns, pattern.Item{Name: a.elevated.Name, Statement: a.elevated.Statement}) {
-			if x.Children = c.children; pattern.ID(x.Name, x.Statement) == c.ID {
+			x.Children = c.children
+			if pattern.ID(x.Name, x.Statement) == c.ID {
 				list = append(list, x)
 			}
 		}
 	}
+
 	return pattern.Fit(list), err
 }
 
@@ -115,12 +140,15 @@ func (v *View) candidates() (all []*candidate, err error) {
 		offers = append(offers, offer{})
 		return v.enc.dec.Unmarshal(value, &offers[len(offers)-1])
 	})
-	byID, counted, turns := map[string]*candidate{}, map[[2]string]bool{}, map[string]int{}
+	byID := map[string]*candidate{}
+	counted := map[[2]string]bool{}
+	turns := map[string]int{}
 	for place := range pattern.ListMax { // the regions of a child take turns
 		for _, o := range offers {
 			if place >= len(o.Patterns) || counted[[2]string{o.Child, o.Patterns[place].ID}] {
 				continue
 			}
+
 			x := o.Patterns[place]
 			c := byID[x.ID]
 			if c == nil {
@@ -130,9 +158,11 @@ func (v *View) candidates() (all []*candidate, err error) {
 			if o.Child != "" {
 				c.children++
 			}
+
 			c.turn, counted[[2]string{o.Child, x.ID}] = min(c.turn, turns[o.Child]), true
 			turns[o.Child]++
 		}
 	}
+
 	return all, err
 }

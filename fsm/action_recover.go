@@ -9,12 +9,13 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// If a region has lost most of its disks, it continues from the disk of one surviving voter. An entry makes the survivor
-// the only voter and says how many entries the region continues with. Later entries that the region acknowledged or
-// signed are lost.
+// If a region has lost most of its disks, it continues from the disk of one surviving voter. An entry makes the
+// survivor the only voter and says how many entries the region continues with. Later entries that the region
+// acknowledged or signed are lost.
 //
 // The region then needs new keys, which begin its next generation. If it is the only region, the same entry adopts the
-// document with these keys. Otherwise the regions choose that document together, and this region signs nothing until then.
+// document with these keys. Otherwise the regions choose that document together, and this region signs nothing until
+// then.
 
 // abandonment has the members of payload.data that only region.recover has.
 type abandonment struct {
@@ -28,21 +29,26 @@ func (a *action) readRecover(o *pci.Object) {
 	if o.Has("digest") {
 		a.readAdopt(o)
 	}
+
 	survivor, err := federation.ParseKey(o.Text("survivor", 64))
 	if err != nil {
 		o.Fault("data.survivor: %v", err)
 	}
+
 	var root [32]byte
 	if !pci.DecodeHex(root[:], o.Text("root", 64)) {
 		o.Fault("data.root must be the root of the entries with which the region continues, in 64 lower-case hexadecimal digits")
 	}
+
 	entries := o.Int("entries")
 	kept := entries
 	if o.Has("kept") {
-		if kept = o.Int("kept"); kept < 1 || kept > entries {
+		kept = o.Int("kept")
+		if kept < 1 || kept > entries {
 			o.Fault("data.kept must be from 1 to data.entries")
 		}
 	}
+
 	a.adopt.abandons = &abandonment{survivor, entries, root, kept}
 }
 
@@ -54,8 +60,12 @@ func (m *Machine) checkAbandoned(a *abandonment) error {
 		return err
 	}
 	if a.entries != m.log.Size() || a.root != root {
-		return unrecorded{pci.Rejectf(pci.RejectSchema, "the ledger has %d entries with root %x, but the proof names %d with root %x", m.log.Size(), root[:], a.entries, a.root[:])}
+		return unrecorded{
+			pci.Rejectf(pci.RejectSchema, "the ledger has %d entries with root %x, but the proof names %d with root %x",
+				m.log.Size(), root[:], a.entries, a.root[:]),
+		}
 	}
+
 	return nil
 }
 
@@ -64,10 +74,14 @@ func (m *Machine) recoverRegion(j *evaluation) error {
 	if len(m.doc.Regions) == 1 {
 		return m.adoptDocument(j)
 	}
+
 	a := &j.act.adopt
 	if a.version != 0 {
-		return unrecorded{pci.Rejectf(pci.RejectQuorumFailed, "the regions of this federation choose the next document together: recover the region without one")}
+		return unrecorded{
+			pci.Rejectf(pci.RejectQuorumFailed, "the regions of this federation choose the next document together: recover the region without one"),
+		}
 	}
+
 	if err := m.checkAbandoned(a.abandons); err != nil {
 		return err
 	}
@@ -84,6 +98,7 @@ func (m *Machine) keepOnlyVoter(j *evaluation) error {
 	if _, err := vs.find(survivor); err != nil {
 		return err
 	}
+
 	for i := len(vs.Active) - 1; i >= 0; i-- {
 		if vs.Active[i].NodeKey != survivor {
 			if err := m.removeVoter(vs, vs.Active[i].NodeKey); err != nil {
@@ -91,10 +106,12 @@ func (m *Machine) keepOnlyVoter(j *evaluation) error {
 			}
 		}
 	}
+
 	r, err := recoveriesOf(m.enc, m.scratch)
 	if err != nil {
 		return err
 	}
+
 	r.Began = append(r.Began, Recovery{Kept: j.act.adopt.abandons.kept, SignedMillis: j.env.TimestampMicros() / 1000})
 	r.NeedsKeys = len(m.doc.Regions) > 1
 	return errors.Join(save(m.enc, m.scratch, stateKeyOf(stateRecovery, ""), &r), save(m.enc, m.scratch, stateKeyOf(stateVoters, ""), vs))
@@ -129,11 +146,13 @@ func (v *View) Recoveries() (times int64, err error) {
 	return int64(len(g)), err
 }
 
-// NeedsKeys reports whether the region needs new keys. Either there is evidence against it, or it was recovered in a federation of several regions
-// and may have lost statements that it signed. Until a document gives it new keys, it makes no checkpoints and gives no votes.
+// NeedsKeys reports whether the region needs new keys. Either there is evidence against it, or it was recovered in a
+// federation of several regions and may have lost statements that it signed. Until a document gives it new keys, it
+// makes no checkpoints and gives no votes.
 func (v *View) NeedsKeys() (bool, error) { return needsKeys(v.enc, v.snap, v.region) }
 
-// Continues reports whether the region continues its ledger under the next document, instead of leaving or starting a new one.
+// Continues reports whether the region continues its ledger under the next document, instead of leaving or starting a
+// new one.
 func (v *View) Continues(next *federation.Document) (bool, error) {
 	now, err := v.Document()
 	if err != nil {

@@ -22,13 +22,16 @@ func nextGeneration(f *fsmtest.Federation) *fsmtest.Federation {
 }
 
 // recovers returns the proof with which the region continues from a voter's disk.
-func (r *rig) recovers(next *fsmtest.Federation, survivor federation.Key, change func(data map[string]any)) *pci.Envelope {
+func (r *rig) recovers(
+	next *fsmtest.Federation, survivor federation.Key, change func(data map[string]any),
+) *pci.Envelope {
 	r.t.Helper()
 	v := r.view()
 	root, err := v.Ledger().Root(r.m.Size())
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	data := next.Adopts()
 	data["survivor"], data["entries"], data["root"] = survivor.String(), r.m.Size(), fmt.Sprintf("%x", root[:])
 	change(data)
@@ -49,16 +52,19 @@ func TestRegionGoesOnAsItsNextGeneration(t *testing.T) {
 		if !rec.Accepted() {
 			t.Fatalf("generation %d: %v %s", generation, rec.Code, rec.Message())
 		}
+
 		r.fed = next
 		voters, err := r.view().Voters()
 		if err != nil || len(voters) != 1 || voters[0].NodeKey != second {
 			t.Errorf("generation %d: the voters are %+v, %v", generation, voters, err)
 		}
+
 		seal := r.apply(fsm.EncodeSeal()).Seal
 		if want := fmt.Sprintf("test/a/%d\n", generation); seal == nil || !strings.HasPrefix(string(seal.Body()), want) {
 			t.Errorf("the seal is %+v, want one of %q", seal, want)
 		}
 	}
+
 	// A voter of the first generation never votes again.
 	first := federation.Key(r.fed.Nodes["a"][0].Public())
 	r.want(pci.RejectInvariantFailed, r.fed.Operator("a", r.now).Sign("region.voter", map[string]any{"region": "a", "op": "add", "node": first.String(), "name": "back"}, ""))
@@ -73,12 +79,27 @@ func TestRecoveryIsRefused(t *testing.T) {
 		code    pci.Code
 		entry   bool
 	}{
-		"another ledger":                 {1, nextGeneration, func(d map[string]any) { d["root"] = strings.Repeat("0", 64) }, pci.RejectSchema, false},
-		"a longer ledger":                {1, nextGeneration, func(d map[string]any) { d["entries"] = 100 }, pci.RejectSchema, false},
-		"a survivor that is not a voter": {1, nextGeneration, func(d map[string]any) { d["survivor"] = strings.Repeat("0", 64) }, pci.RejectInvariantFailed, true},
-		"the old keys":                   {1, func(f *fsmtest.Federation) *fsmtest.Federation { return f.Next(fsmtest.Stricter) }, func(map[string]any) {}, pci.RejectSchema, false},
-		"a generation left out":          {1, func(f *fsmtest.Federation) *fsmtest.Federation { return nextOf(nextGeneration(f), f) }, func(map[string]any) {}, pci.RejectSchema, false},
-		"a document that the other regions did not choose": {3, nextGeneration, func(map[string]any) {}, pci.RejectQuorumFailed, false},
+		"another ledger": {
+			1, nextGeneration, func(d map[string]any) { d["root"] = strings.Repeat("0", 64) }, pci.RejectSchema, false,
+		},
+		"a longer ledger": {
+			1, nextGeneration, func(d map[string]any) { d["entries"] = 100 }, pci.RejectSchema, false,
+		},
+		"a survivor that is not a voter": {
+			1, nextGeneration, func(d map[string]any) { d["survivor"] = strings.Repeat("0", 64) },
+			pci.RejectInvariantFailed, true,
+		},
+		"the old keys": {
+			1, func(f *fsmtest.Federation) *fsmtest.Federation { return f.Next(fsmtest.Stricter) },
+			func(map[string]any) {}, pci.RejectSchema, false,
+		},
+		"a generation left out": {
+			1, func(f *fsmtest.Federation) *fsmtest.Federation { return nextOf(nextGeneration(f), f) },
+			func(map[string]any) {}, pci.RejectSchema, false,
+		},
+		"a document that the other regions did not choose": {
+			3, nextGeneration, func(map[string]any) {}, pci.RejectQuorumFailed, false,
+		},
 		"another ledger, in a federation of several regions": {3, nextGeneration, func(d map[string]any) {
 			d["root"] = strings.Repeat("0", 64)
 			delete(d, "version")
@@ -107,11 +128,19 @@ func nextOf(f, was *fsmtest.Federation) *fsmtest.Federation {
 	return next
 }
 
-// decided shows the region that regions b, c and d of four have chosen the next document. It returns whether the region adopted it.
+// decided shows the region that regions b, c and d of four have chosen the next document. It returns whether the region
+// adopted it.
 func (r *rig) decided(next *fsmtest.Federation) (adopted bool) {
 	r.t.Helper()
 	v := federation.Vote{Version: next.Document.Version, Round: 1, Commit: true, Digest: next.Document.Digest()}
-	step := fsm.DocumentStep{Step: fsm.StepAdopt, Version: v.Version, Round: 1, Digest: v.Digest, Endorsements: endorse(r.fed, v, "b", "c", "d")}
+	step := fsm.DocumentStep{
+		Step:         fsm.StepAdopt,
+		Version:      v.Version,
+		Round:        1,
+		Digest:       v.Digest,
+		Endorsements: endorse(r.fed, v, "b", "c", "d"),
+	}
+
 	r.apply(fsm.EncodeDocumentStep(r.now, &step, next.Document.Canonical()))
 	if adopted = r.m.InForce().Digest() == v.Digest; adopted {
 		r.fed = next
@@ -119,8 +148,8 @@ func (r *rig) decided(next *fsmtest.Federation) (adopted bool) {
 	return adopted
 }
 
-// TestRegionNeedsNewKeys: in a federation of several regions, a region that was recovered, or against which there is evidence, signs nothing until a
-// document gives it new keys. Then it continues its ledger.
+// TestRegionNeedsNewKeys: in a federation of several regions, a region that was recovered, or against which there is
+// evidence, signs nothing until a document gives it new keys. Then it continues its ledger.
 func TestRegionNeedsNewKeys(t *testing.T) {
 	t.Run("recovered", func(t *testing.T) {
 		testNeedsNewKeys(t, func(r *rig) {
@@ -198,7 +227,9 @@ func testNeedsNewKeys(t *testing.T, distrust func(r *rig)) {
 	})) {
 		t.Fatal("the new keys were not adopted")
 	}
-	r.want(pci.Success, r.fed.Agent("alice", r.now).Sign("session.open", open("s2"), "", func(d *pci.Draft) { d.Nonce = fsmtest.Key("s2").Seed() }))
+	r.want(pci.Success, r.fed.Agent("alice", r.now).Sign("session.open", open("s2"), "", func(d *pci.Draft) {
+		d.Nonce = fsmtest.Key("s2").Seed()
+	}))
 	needsKeys(false)
 	if s, err := r.view().SealAt(r.view().Seals() - 1); err != nil || s.Origin != "test/a/3" {
 		t.Errorf("the checkpoint is %+v, %v; want one of test/a/3", s, err)
@@ -208,8 +239,9 @@ func testNeedsNewKeys(t *testing.T, distrust func(r *rig)) {
 	r.checked()
 }
 
-// TestReturningRegionCannotRewriteItsLedger: this region voted for 10 and for 20 entries of region b. When b returns with new keys and keeps at least as many
-// entries, this region votes only for a ledger that has them, also if b returns twice before it gets a vote.
+// TestReturningRegionCannotRewriteItsLedger: this region voted for 10 and for 20 entries of region b. When b returns
+// with new keys and keeps at least as many entries, this region votes only for a ledger that has them, also if b
+// returns twice before it gets a vote.
 func TestReturningRegionCannotRewriteItsLedger(t *testing.T) {
 	for _, c := range []struct {
 		keeps []int64 // each time that it returns
@@ -220,7 +252,8 @@ func TestReturningRegionCannotRewriteItsLedger(t *testing.T) {
 		r.attest(fsm.EncodeVote("b", 1, ours.at(10), nil), "")
 		r.attest(fsm.EncodeVote("b", 1, ours.at(20), ours.proof(10, 20)), "")
 		for _, keeps := range c.keeps {
-			key, cosign := fsmtest.Key(fmt.Sprint("b returns with ", keeps)), fsmtest.Key(fmt.Sprint("b votes with ", keeps))
+			key := fsmtest.Key(fmt.Sprint("b returns with ", keeps))
+			cosign := fsmtest.Key(fmt.Sprint("b votes with ", keeps))
 			next := r.fed.Next(func(d *federation.Document) {
 				b := &d.Regions[1]
 				b.Generation, b.LogKey, b.CosignKey, b.Keeps = d.Version, key.Public(), cosign.Public(), federation.Kept{Entries: keeps}
@@ -228,16 +261,19 @@ func TestReturningRegionCannotRewriteItsLedger(t *testing.T) {
 			if !r.decided(next) {
 				t.Fatal("the document was not adopted")
 			}
+
 			next.LogKeys["b"], next.Cosign["b"] = key, cosign
 			r.checked()
 			ours.fed, fork.fed = next, next
 			r.attest(fsm.EncodeTakeLocks(next.Document.Version, nil), "")
 		}
+
 		version := r.fed.Document.Version
 		if c.bound == 0 {
 			r.attest(fsm.EncodeVote("b", version, fork.at(35), nil), "")
 			continue
 		}
+
 		r.attest(fsm.EncodeVote("b", version, fork.at(35), nil), fsm.RefusedTaken)
 		r.attest(fsm.EncodeVote("b", version, fork.at(35), nil, fork.proof(c.bound, 35)), fsm.RefusedTaken)
 		r.attest(fsm.EncodeVote("b", version, ours.at(35), nil, ours.proof(c.bound, 35)), "")

@@ -15,31 +15,37 @@ import (
 
 func refuse(code pci.Code, reason string) error { return &pci.Reject{Code: code, Detail: reason} }
 
-// checkTip reads the session of a proof, and refuses a step that does not build on one of its tips. It runs before all gates
-// that make an entry or count against the agent. So the steps that were signed ahead of a refused one leave no trace.
+// checkTip reads the session of a proof, and refuses a step that does not build on one of its tips. It runs before all
+// gates that make an entry or count against the agent. So the steps that were signed ahead of a refused one leave no
+// trace.
 func (m *Machine) checkTip(j *evaluation) (err error) {
 	st := &j.act.step
 	if st.Session == "" {
 		return nil
 	}
-	if j.session, j.newest, err = m.session(st.Session); err != nil || st.Type == session.Genesis {
+
+	j.session, j.newest, err = m.session(st.Session)
+	if err != nil || st.Type == session.Genesis {
 		return err
 	}
 	if j.session == nil {
 		return refuse(pci.RejectStateMismatch, session.ReasonSessionUnknown)
 	}
+
 	tip, ok := j.session.Session.Tip(st.StateHash)
 	if !ok {
 		return refuse(pci.RejectStateMismatch, session.ReasonNotATip)
 	}
+
 	j.parent = tip.Index
 	return nil
 }
 
-// applySession opens a session or adds a step to one, after [Machine.checkTip]. It runs the gates ROLE and STATE of sessions,
-// NTU, FATE, INVARIANT and BUDGET, and checks licenses.
+// applySession opens a session or adds a step to one, after [Machine.checkTip]. It runs the gates ROLE and STATE of
+// sessions, NTU, FATE, INVARIANT and BUDGET, and checks licenses.
 func (m *Machine) applySession(j *evaluation) (err error) {
-	st, rec := &j.act.step, j.session
+	st := &j.act.step
+	rec := j.session
 	st.Index = m.log.Size()
 	if st.Type == session.Genesis {
 		return m.openSession(j)
@@ -102,8 +108,8 @@ func (m *Machine) step(j *evaluation) (_ *session.Session, err error) {
 	return j.session.Session.Apply(st)
 }
 
-// openSession opens a session. Its first proof names the federation document, and every later one names an earlier proof.
-// So no step of a session is valid in another federation.
+// openSession opens a session. Its first proof names the federation document, and every later one names an earlier
+// proof. So no step of a session is valid in another federation.
 func (m *Machine) openSession(j *evaluation) error {
 	if j.env.Payload.StateHash != hexOf(m.head.DocumentDigest[:]) {
 		return refuse(pci.RejectPolicyMismatch, session.ReasonOtherDocument)
@@ -129,6 +135,7 @@ func (m *Machine) checkKeyUnused(g store.Getter, key [32]byte) error {
 	if _, taken := m.docKeys[key]; taken {
 		return refuse(pci.RejectInvariantFailed, reasonKeyTaken)
 	}
+
 	taken, err := has(g, stateKeyOf(stateKey, string(key[:])))
 	if err == nil && !taken {
 		taken, err = has(g, stateKeyOf(stateSpent, string(key[:])))
@@ -136,6 +143,7 @@ func (m *Machine) checkKeyUnused(g store.Getter, key [32]byte) error {
 	if err != nil {
 		return err
 	}
+
 	vs, err := votersOf(m.enc, g)
 	if err != nil {
 		return err
@@ -220,6 +228,7 @@ func (m *Machine) changeVoters(c *voterChange) error {
 	if err != nil {
 		return err
 	}
+
 	switch c.op {
 	case VoterTransfer:
 		_, err = vs.find(c.voter.NodeKey)
@@ -227,7 +236,8 @@ func (m *Machine) changeVoters(c *voterChange) error {
 	case VoterAdd:
 		err = m.addVoter(vs, c.voter)
 	case VoterReplace:
-		if err = m.removeVoter(vs, c.replaces); err == nil {
+		err = m.removeVoter(vs, c.replaces)
+		if err == nil {
 			err = m.addVoter(vs, c.voter)
 		}
 	default:
@@ -236,6 +246,7 @@ func (m *Machine) changeVoters(c *voterChange) error {
 		}
 		err = m.removeVoter(vs, c.voter.NodeKey)
 	}
+
 	if err != nil {
 		return err
 	}
@@ -246,6 +257,7 @@ func (m *Machine) addVoter(vs *voters, v Voter) error {
 	if _, err := vs.find(v.NodeKey); err == nil {
 		return refuse(pci.RejectInvariantFailed, reasonVoterExists)
 	}
+
 	spent, err := has(m.scratch, stateKeyOf(stateSpent, string(v.NodeKey[:])))
 	if err != nil {
 		return err
@@ -259,6 +271,7 @@ func (m *Machine) addVoter(vs *voters, v Voter) error {
 	if err := m.checkKeyUnused(m.scratch, v.NodeKey); err != nil {
 		return err
 	}
+
 	v.Index = m.log.Size()
 	vs.Active = append(vs.Active, v)
 	return nil

@@ -28,18 +28,47 @@ func validData() []actionData {
 	hash := strings.Repeat("0", 64)
 	reason := members{"reason": "r"}
 	effects := []any{members{"does": "read", "what": "files", "where": "project"}}
-	cosigners := members{"cosigners": members{"at": start, "signatures": []any{members{"operator": hexKey("z"), "signature": hash + hash}}}}
+	cosigners := members{
+		"cosigners": members{
+			"at":         start,
+			"signatures": []any{members{"operator": hexKey("z"), "signature": hash + hash}},
+		},
+	}
+
 	child, _ := fsm.RegisterChildData("a", "c", fsmtest.NewChild("c", 1).Document)
 	return []actionData{
 		{"agent.register", register("z", hexKey("z"), "o"), members{"approver": true}},
 		{"agent.revoke", members{"region": "a", "agent_id": "alice"}, reason},
 		{"approval.end", members{"region": "a", "agent_id": "alice", "call": hash}, nil},
-		{"approval.grant", members{"region": "a", "agent_id": "alice", "call": hash, "effects": effects, "until": start + 1000, "once": true}, nil},
-		{"child.adopt", members{"region": "a", "child": "c", "adoption": members{"document": members{"version": 2}}}, nil},
-		{"child.anchor", members{"region": "a", "child": "c", "certificate": "", "proof": []any{strings.Repeat("A", 43) + "="}}, nil},
+		{
+			"approval.grant",
+			members{
+				"region":   "a",
+				"agent_id": "alice",
+				"call":     hash,
+				"effects":  effects,
+				"until":    start + 1000,
+				"once":     true,
+			},
+			nil,
+		},
+		{
+			"child.adopt",
+			members{"region": "a", "child": "c", "adoption": members{"document": members{"version": 2}}},
+			nil,
+		},
+		{
+			"child.anchor",
+			members{"region": "a", "child": "c", "certificate": "", "proof": []any{strings.Repeat("A", 43) + "="}},
+			nil,
+		},
 		{"child.register", members{"region": "a", "child": "c", "document": child["document"]}, nil},
 		{"child.remove", members{"region": "a", "child": "c"}, nil},
-		{"child.report", members{"region": "a", "child": "c", "patterns": []any{members{"name": "n", "statement": "s"}}}, nil},
+		{
+			"child.report",
+			members{"region": "a", "child": "c", "patterns": []any{members{"name": "n", "statement": "s"}}},
+			nil,
+		},
 		{"federation.adopt", members{"region": "a", "version": 2, "digest": hash}, cosigners},
 		{"federation.approve", members{"region": "a", "version": 2, "digest": hash}, cosigners},
 		{"market.buy", members{"region": "a", "license": 1, "limit_micro": 1, "price_micro": 1}, nil},
@@ -50,10 +79,29 @@ func validData() []actionData {
 		{"member.invite", members{"region": "a", "token": hexKey("t"), "digest": hash, "until": start + 1000}, nil},
 		{"member.join", members{"region": "a", "node": hexKey("n"), "node_signature": hash + hash}, nil},
 		{"memory.forget", members{"region": "a", "memory": hash}, nil},
-		{"memory.store", note("person", "x"), members{"replaces": hash, "sources": []any{hash}, "until": start + 1000, "approval": hash}},
-		{"pattern.elevate", members{"region": "a", "name": "n", "statement": "s", "belief": 0.5, "entropy": 0.5, "potential": 0.25, "observations": 1}, members{"session": "s"}},
+		{
+			"memory.store", note("person", "x"),
+			members{"replaces": hash, "sources": []any{hash}, "until": start + 1000, "approval": hash},
+		},
+		{
+			"pattern.elevate",
+			members{
+				"region":       "a",
+				"name":         "n",
+				"statement":    "s",
+				"belief":       0.5,
+				"entropy":      0.5,
+				"potential":    0.25,
+				"observations": 1,
+			},
+			members{"session": "s"},
+		},
 		{"region.recover", members{"region": "a", "survivor": hexKey("a-1"), "entries": 1, "root": hash}, cosigners},
-		{"region.recover", members{"region": "a", "survivor": hexKey("a-1"), "entries": 1, "root": hash, "version": 2, "digest": hash}, nil},
+		{
+			"region.recover",
+			members{"region": "a", "survivor": hexKey("a-1"), "entries": 1, "root": hash, "version": 2, "digest": hash},
+			nil,
+		},
 		{"region.voter", members{"region": "a", "op": "remove", "node": hexKey("a-1")}, cosigners},
 		{
 			"region.voter",
@@ -65,9 +113,19 @@ func validData() []actionData {
 		{"session.open", members{"region": "a", "session": "s"}, members{"agents": []any{"b"}, "reason": "r"}},
 		{"session.rollback", members{"session": "s", "ancestor": hash, "reason": "r"}, nil},
 		{"session.transition", members{"session": "s", "to": "active"}, members{
-			"type": "standard", "reason": "r", "operation": "o", "operation_type": "t",
-			"intent": "i", "input": members{}, "meta": members{"k": 1}, "effects": effects, "approval": "click", "observation": 0.5, "task": "plan",
-			"use": members{"tokens": 1, "time_ms": 2}, "resource": members{"type": "cpu", "quantity": 1},
+			"type":           "standard",
+			"reason":         "r",
+			"operation":      "o",
+			"operation_type": "t",
+			"intent":         "i",
+			"input":          members{},
+			"meta":           members{"k": 1},
+			"effects":        effects,
+			"approval":       "click",
+			"observation":    0.5,
+			"task":           "plan",
+			"use":            members{"tokens": 1, "time_ms": 2},
+			"resource":       members{"type": "cpu", "quantity": 1},
 		}},
 		{"text.erase", members{"region": "a", "agent_id": "alice"}, reason},
 		{"text.erase", members{"region": "a", "session": "s"}, reason},
@@ -84,6 +142,7 @@ func actionsInCode(t *testing.T) (actions []string) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for _, source := range sources {
 			text, err := os.ReadFile(source)
 			if err != nil {
@@ -94,14 +153,15 @@ func actionsInCode(t *testing.T) (actions []string) {
 			}
 		}
 	}
+
 	if len(actions) < 19 {
 		t.Fatalf("found only these actions in the code: %v", actions)
 	}
 	return actions
 }
 
-// TestDataOfEveryAction tries each member of each action missing, with another type and too long. A proof with wrong data
-// is refused with SCHEMA and gets no entry.
+// TestDataOfEveryAction tries each member of each action missing, with another type and too long. A proof with wrong
+// data is refused with SCHEMA and gets no entry.
 func TestDataOfEveryAction(t *testing.T) {
 	rows := validData()
 	for _, action := range actionsInCode(t) {
@@ -120,6 +180,7 @@ func (d actionData) tryVariants(t *testing.T) {
 	if fsm.NeedsOperator(d.action) {
 		signer = r.operator().Sender
 	}
+
 	try := func(what string, data map[string]any, stateHash string, malformed bool) {
 		t.Helper()
 		size := r.size()
@@ -127,24 +188,29 @@ func (d actionData) tryVariants(t *testing.T) {
 		// A missing federation document has the same code, but is noticed only if the data is valid.
 		refused := rec.Code == pci.RejectSchema && !strings.Contains(rec.Reason, "was not sent with the proof")
 		if refused != malformed || malformed && (r.size() != size || rec.HasEntry) {
-			t.Errorf("with %s: %v %q, has an entry: %t; want SCHEMA and no entry: %t", what, rec.Code, rec.Reason, rec.HasEntry, malformed)
+			t.Errorf("with %s: %v %q, has an entry: %t; want SCHEMA and no entry: %t",
+				what, rec.Code, rec.Reason, rec.HasEntry, malformed)
 		}
 	}
+
 	full := maps.Clone(d.required)
 	maps.Copy(full, d.optional)
 	changed := func(name string, v any) map[string]any {
 		data := maps.Clone(full)
-		if data[name] = v; v == nil {
+		data[name] = v
+		if v == nil {
 			delete(data, name)
 		}
 		return data
 	}
+
 	stateHash := strings.Repeat("0", 64)
 	if _, hasRegion := full["region"]; hasRegion {
 		try("a state_hash", full, stateHash, d.action != fsm.ActionSessionOpen) // session.open is refused later, with an entry
 		stateHash = ""
 		try("another region", changed("region", "b"), stateHash, true)
 	}
+
 	try("all members", full, stateHash, false) // otherwise each refusal could have another cause
 	try("an unknown member", changed("surprise", 1), stateHash, true)
 	for name, value := range full {
@@ -153,10 +219,12 @@ func (d actionData) tryVariants(t *testing.T) {
 		if name == "input" { // it may be any value
 			continue
 		}
+
 		var otherType any = true
 		if _, isBool := value.(bool); isBool {
 			otherType = 1
 		}
+
 		try("another type of "+name, changed(name, otherType), stateHash, true)
 		length := 2000
 		if name == "statement" {
@@ -181,6 +249,7 @@ func TestValuesOfSteps(t *testing.T) {
 			t.Errorf("%s %v: %v", action, d, rec.Code)
 		}
 	}
+
 	for _, meta := range []map[string]any{
 		{"description": 1},
 		{"description": strings.Repeat("x", 4097)},
@@ -196,11 +265,13 @@ func TestValuesOfSteps(t *testing.T) {
 			t.Errorf("meta %v: %v", meta, rec.Code)
 		}
 	}
+
 	for _, use := range []map[string]any{{"tokens": -1}, {"time_ms": 1.5}, {"tokens": 1, "iterations": 1}} {
 		if rec := r.submit(a.Sign("session.transition", to("s", "active", "use", use), head))[0]; rec.Code != pci.RejectSchema {
 			t.Errorf("use %v: %v", use, rec.Code)
 		}
 	}
+
 	if rec := r.submit(a.Sign("session.transition", to("s", "active", "resource", map[string]any{"type": "cpu"}), head))[0]; rec.Code != pci.RejectSchema || rec.HasEntry {
 		t.Errorf("a resource without a quantity: %v", rec.Code)
 	}

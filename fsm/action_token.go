@@ -8,8 +8,8 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// A join token is a private key. An operator announces its public key with member.invite, and a new node signs member.join
-// with it. The ledger has no secret, and the signature is of no use to another node.
+// A join token is a private key. An operator announces its public key with member.invite, and a new node signs
+// member.join with it. The ledger has no secret, and the signature is of no use to another node.
 const (
 	ActionMemberInvite = "member.invite"
 	ActionMemberJoin   = "member.join"
@@ -53,7 +53,13 @@ func JoinDraft(d *federation.Document, region string, token [32]byte, node pci.S
 	if err != nil {
 		return pci.Draft{}, fmt.Errorf("sign as the new node: %w", err)
 	}
-	data, err := pci.FromGo(map[string]any{"region": region, "node": federation.Key(node.Public()).String(), "node_signature": hexOf(consent[:])})
+
+	data, err := pci.FromGo(map[string]any{
+		"region":         region,
+		"node":           federation.Key(node.Public()).String(),
+		"node_signature": hexOf(consent[:]),
+	})
+
 	return pci.Draft{
 		AgentType: pci.AgentSAT, AgentID: tokenID(token), Action: ActionMemberJoin, Data: data,
 		PolicyHash: d.Constitution.PolicyHash(), IhsanScore: 1, SNRScore: 1,
@@ -63,7 +69,8 @@ func JoinDraft(d *federation.Document, region string, token [32]byte, node pci.S
 func (a *action) readInvite(o *pci.Object) {
 	readHex(o, "token", a.member.token[:])
 	readHex(o, "digest", a.member.document[:])
-	if a.member.untilMillis = o.Int("until"); a.member.untilMillis <= 0 || a.member.untilMillis > memberUntilMax {
+	a.member.untilMillis = o.Int("until")
+	if a.member.untilMillis <= 0 || a.member.untilMillis > memberUntilMax {
 		o.Fault("data.until must be a time in Unix milliseconds, before the year 10000")
 	}
 }
@@ -81,7 +88,8 @@ func readHex(o *pci.Object, name string, into []byte) {
 
 func tokenKey(token [32]byte) []byte { return stateKeyOf(stateToken, string(token[:])) }
 
-// inviteMember records a new token. The digest keeps the proof from being replayed in another federation of the same operator.
+// inviteMember records a new token. The digest keeps the proof from being replayed in another federation of the same
+// operator.
 func (m *Machine) inviteMember(j *evaluation) error {
 	invite := &j.act.member
 	if invite.document != m.head.DocumentDigest {
@@ -92,13 +100,20 @@ func (m *Machine) inviteMember(j *evaluation) error {
 	} else if known {
 		return refuse(pci.RejectInvariantFailed, reasonTokenExists)
 	}
+
 	return save(m.enc, m.scratch, tokenKey(invite.token),
-		&Token{Operator: j.env.Sender.PublicKey, ExpiresMillis: j.at.log + TokenValidMillis, UntilMillis: invite.untilMillis})
+		&Token{
+			Operator:      j.env.Sender.PublicKey,
+			ExpiresMillis: j.at.log + TokenValidMillis,
+			UntilMillis:   invite.untilMillis,
+		})
 }
 
 // findToken is findSender for member.join. Its refusals make no entry, so an old token cannot fill the ledger.
 func (m *Machine) findToken(j *evaluation) (sender, error) {
-	key, join, t := j.env.Sender.PublicKey, &j.act.member, new(Token)
+	key := j.env.Sender.PublicKey
+	join := &j.act.member
+	t := new(Token)
 	found, err := load(m.enc, m.txn, tokenKey(key), t)
 	switch {
 	case err != nil:
@@ -116,13 +131,15 @@ func (m *Machine) findToken(j *evaluation) (sender, error) {
 	case !ed25519.Verify(join.node[:], consentText(key), join.consent[:]):
 		err = pci.Rejectf(pci.RejectSignature, "data.node_signature is not the signature of data.node")
 	}
+
 	return sender{token: t}, err
 }
 
 // joinMember records which node has used the token.
 func (m *Machine) joinMember(j *evaluation) error {
 	t := j.sender.token
-	t.Used, t.Node = true, j.act.member.node
+	t.Used = true
+	t.Node = j.act.member.node
 	return save(m.enc, m.scratch, tokenKey(j.env.Sender.PublicKey), t)
 }
 

@@ -13,7 +13,12 @@ import (
 )
 
 func (r *rig) inviteData(token string) map[string]any {
-	return map[string]any{"region": "a", "token": hexKey(token), "digest": fmt.Sprintf("%x", r.fed.Document.Digest()), "until": start + 1000}
+	return map[string]any{
+		"region": "a",
+		"token":  hexKey(token),
+		"digest": fmt.Sprintf("%x", r.fed.Document.Digest()),
+		"until":  start + 1000,
+	}
 }
 
 // join returns the proof with which a node uses a token now.
@@ -23,10 +28,12 @@ func (r *rig) join(token, node string, change ...func(*pci.Draft)) *pci.Envelope
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	d.Timestamp = time.UnixMilli(r.now)
 	for _, c := range change {
 		c(&d)
 	}
+
 	env, err := pci.Sign(d, fsmtest.Key(token))
 	if err != nil {
 		r.t.Fatal(err)
@@ -79,6 +86,7 @@ func TestATokenExpiresByLogTime(t *testing.T) {
 	if rec := at(made+fsm.TokenValidMillis-1, "early"); !rec.Accepted() {
 		t.Errorf("in the last millisecond: %+v", rec)
 	}
+
 	wantNoEntry(t, at(made+fsm.TokenValidMillis, "late"), "expired")
 	r.now += 1000
 	r.registered("moves-log-time")
@@ -99,6 +107,7 @@ func TestJoinsThatAreRefused(t *testing.T) {
 			d.Data, _ = pci.FromGo(data)
 		}
 	}
+
 	for says, proof := range map[string]*pci.Envelope{
 		"does not know this token":     r.join("other", "node"), // open registration does not help
 		"does not know this":           r.join("a-operator", "node"),
@@ -108,6 +117,7 @@ func TestJoinsThatAreRefused(t *testing.T) {
 	} {
 		wantNoEntry(t, r.submit(proof)[0], says)
 	}
+
 	holder := r.fed.Agent("holder", r.now)
 	holder.Key = fsmtest.Key("token")
 	for action, data := range map[string]map[string]any{
@@ -116,6 +126,7 @@ func TestJoinsThatAreRefused(t *testing.T) {
 	} {
 		r.want(pci.RejectRoleViolation, holder.Sign(action, data, ""))
 	}
+
 	r.want(pci.RejectIhsanBelowMin, r.join("token", "node", func(d *pci.Draft) { d.IhsanScore = 0.1 })) // an entry of a sender without conduct
 	r.want(pci.Success, r.join("token", "node"))                                                        // no refusal has used it up
 	r.checked()

@@ -19,9 +19,9 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// TestNoProofStopsApply sends proofs of every action with any values that a sender can choose: texts and numbers at their limits, heads
-// of other sessions, missing members. An error of Apply would stop every replica, and stop it again after each start.
-// The test fails for a new action until [chooser.data] draws its data.
+// TestNoProofStopsApply sends proofs of every action with any values that a sender can choose: texts and numbers at
+// their limits, heads of other sessions, missing members. An error of Apply would stop every replica, and stop it again
+// after each start. The test fails for a new action until [chooser.data] draws its data.
 func TestNoProofStopsApply(t *testing.T) {
 	words := func(d *federation.Document) { d.Constitution.Composite.Fidelity = constitution.FidelityOfWords }
 	feds := []*fsmtest.Federation{
@@ -34,14 +34,24 @@ func TestNoProofStopsApply(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		fed := rapid.SampledFrom(feds).Draw(rt, "federation")
 		r := newRig(t, fed)
-		c := &chooser{rt: rt, r: r, heads: []fsm.Receipt{{Details: outcome.Details{Session: "s"}}, {Details: outcome.Details{Session: "t", Head: strings.Repeat("ab", 32)}}}}
+		c := &chooser{
+			rt: rt,
+			r:  r,
+			heads: []fsm.Receipt{
+				{Details: outcome.Details{Session: "s"}},
+				{Details: outcome.Details{Session: "t", Head: strings.Repeat("ab", 32)}},
+			},
+		}
+
 		c.senders = []*fsmtest.Sender{
-			r.owned("alice", "acme", false), r.owned("boss", "acme", true), r.owned("bob", strings.Repeat("\"", 256), false),
+			r.owned("alice", "acme", false), r.owned("boss", "acme", true),
+			r.owned("bob", strings.Repeat("\"", 256), false),
 			fed.Agent("stranger", r.now), fed.Operator("a", r.now),
 		}
 		if fed == feds[0] {
 			r.trades("alice", "acme", 8)
 		}
+
 		c.child = r.child("leaf", rapid.IntRange(1, 2).Draw(rt, "regions of the child"))
 		for _, action := range c.actions(known) {
 			r.now += rapid.SampledFrom([]int64{0, 0, 0, 0, 1, 1000, minute, hour, oneDay}).Draw(rt, "later")
@@ -49,19 +59,24 @@ func TestNoProofStopsApply(t *testing.T) {
 			if env == nil {
 				continue
 			}
+
 			var first fsm.Receipt
 			for i := range 2 { // the second time its entry is read again
 				r.index++
-				results, err := r.m.Apply([]fsm.Command{{Index: r.index, Term: 1, Data: fsm.EncodeProofs(r.now, [][]byte{env.Canonical()})}})
+				results, err := r.m.Apply([]fsm.Command{
+					{Index: r.index, Term: 1, Data: fsm.EncodeProofs(r.now, [][]byte{env.Canonical()})},
+				})
 				if err != nil {
 					rt.Fatalf("time %d: %v\n%s", i+1, err, env.Canonical())
 				}
+
 				rec := results[0].Receipts[0]
 				if i == 1 && (rec.HasEntry != first.HasEntry || rec.Index != first.Index || rec.Repeated != first.HasEntry) {
 					rt.Fatalf("sent again: %+v, was %+v", rec, first)
 				}
 				first = rec
 			}
+
 			if first.Accepted() {
 				accepted[env.Payload.Action]++
 			}
@@ -75,6 +90,7 @@ func TestNoProofStopsApply(t *testing.T) {
 				c.heads = append(c.heads, first)
 			}
 		}
+
 		r.sealed()
 		if rapid.IntRange(0, 4).Draw(rt, "execute again") > 0 {
 			return
@@ -116,14 +132,17 @@ func (c *chooser) proof(action string) *pci.Envelope {
 			break
 		}
 	}
+
 	v, err := pci.FromGo(data)
 	if err != nil || len(v.AppendCanonical(nil)) > pci.EnvelopeBytesMax-2<<10 {
 		return nil
 	}
+
 	head := ""
 	if strings.HasPrefix(action, "session.") && action != "session.open" {
 		head = c.at.Head
 	}
+
 	s.NowMillis = c.r.now
 	return s.Sign(action, data, head, func(d *pci.Draft) {
 		if rapid.IntRange(0, 9).Draw(c.rt, "claims") == 0 {
@@ -176,8 +195,11 @@ func (c *chooser) junk() any {
 func (c *chooser) effects() []any {
 	all := rapid.SliceOfN(rapid.Custom(func(rt *rapid.T) effect.Effect {
 		return effect.Effect{
-			Does: rapid.SampledFrom(effect.Verbs()).Draw(rt, "does"), What: rapid.SampledFrom(effect.Things()).Draw(rt, "what"),
-			Where: rapid.SampledFrom(effect.Places()).Draw(rt, "where"), Whole: rapid.Bool().Draw(rt, "whole"), Lost: rapid.Bool().Draw(rt, "lost"),
+			Does:  rapid.SampledFrom(effect.Verbs()).Draw(rt, "does"),
+			What:  rapid.SampledFrom(effect.Things()).Draw(rt, "what"),
+			Where: rapid.SampledFrom(effect.Places()).Draw(rt, "where"),
+			Whole: rapid.Bool().Draw(rt, "whole"),
+			Lost:  rapid.Bool().Draw(rt, "lost"),
 		}
 	}), 0, rapid.SampledFrom([]int{1, 1, effect.Max}).Draw(c.rt, "effects")).Draw(c.rt, "effects")
 	return asMembers(effect.Normalize(all))
@@ -194,7 +216,11 @@ func (c *chooser) data(action string) map[string]any {
 	case "session.merge":
 		return map[string]any{"session": c.session(), "heads": []any{c.at.Head, c.head().Head}, "reason": c.text(1024)}
 	case "session.rollback":
-		return map[string]any{"session": c.session(), "ancestor": rapid.SampledFrom(c.heads).Draw(c.rt, "ancestor").Head, "reason": c.text(1024)}
+		return map[string]any{
+			"session":  c.session(),
+			"ancestor": rapid.SampledFrom(c.heads).Draw(c.rt, "ancestor").Head,
+			"reason":   c.text(1024),
+		}
 	case "pattern.elevate":
 		return elevated("name", c.text(128), "statement", c.text(2048), "observations", c.count())
 	case "approval.end":
@@ -254,6 +280,7 @@ func (c *chooser) transition() map[string]any {
 			states = append(states, next.String())
 		}
 	}
+
 	state := rapid.SampledFrom(states).Draw(c.rt, "to")
 	more := []any{"input", c.text(rapid.SampledFrom([]int{100, 40 << 10}).Draw(c.rt, "input")), "reason", c.text(1024)}
 	add := func(name string, value any) {
@@ -261,6 +288,7 @@ func (c *chooser) transition() map[string]any {
 			more = append(more, name, value)
 		}
 	}
+
 	add("effects", c.effects())
 	add("operation_type", "read")
 	add("operation", c.text(1024))

@@ -48,7 +48,8 @@ func newCountingRig(t *testing.T, fed *fsmtest.Federation) (*rig, *countingStore
 	return r, counting
 }
 
-// A failed read must stop this replica. If it refused the proof instead, its outcome would differ from that of the other replicas.
+// A failed read must stop this replica. If it refused the proof instead, its outcome would differ from that of the
+// other replicas.
 func TestFailedReadsStopTheReplica(t *testing.T) {
 	for _, prefix := range []string{"Sagent/", "Skey/", "Sspent/", "Svoters", "N"} {
 		r, counting := newCountingRig(t, fsmtest.New(1, 3, fsmtest.Open))
@@ -64,7 +65,8 @@ func TestFailedReadsStopTheReplica(t *testing.T) {
 	}
 }
 
-// Undoing a peer's entries also undoes the document that they named. The next peer's first entry must be a genesis again.
+// Undoing a peer's entries also undoes the document that they named. The next peer's first entry must be a genesis
+// again.
 func TestUndoneGenesisLeavesNothing(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3))
 	r.registered("alice")
@@ -72,13 +74,18 @@ func TestUndoneGenesisLeavesNothing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: "a", Document: func([32]byte) ([]byte, bool) { return r.fed.Document.Canonical(), true }})
+
+	m, err := fsm.Open(store.NewMemory(), fsm.Config{
+		Region:   "a",
+		Document: func([32]byte) ([]byte, bool) { return r.fed.Document.Canonical(), true },
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := m.ApplyEntries([][]byte{entries[0], []byte("{}")}); err == nil || m.Size() != 0 {
 		t.Fatalf("a bad entry was taken: %v", err)
 	}
+
 	first := strings.Replace(string(entries[1]), `"index":1`, `"index":0`, 1)
 	if err := m.ApplyEntries([][]byte{[]byte(first)}); !errors.Is(err, fsm.ErrDiverged) || m.Size() != 0 {
 		t.Errorf("a ledger without a genesis was begun: %v, %d entries", err, m.Size())
@@ -91,7 +98,13 @@ func TestUndoneGenesisLeavesNothing(t *testing.T) {
 func TestVotersKeysAreNobodyElses(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3))
 	op := r.operator()
-	op.do(pci.Success, "region.voter", map[string]any{"region": "a", "op": "add", "node": hexKey("new-voter"), "name": "a-9"})
+	op.do(pci.Success, "region.voter", map[string]any{
+		"region": "a",
+		"op":     "add",
+		"node":   hexKey("new-voter"),
+		"name":   "a-9",
+	})
+
 	wantReason(t, op.do(pci.RejectInvariantFailed, "agent.register", register("y", hexKey("new-voter"), "acme")), "key-taken")
 	op.do(pci.Success, "region.voter", map[string]any{"region": "a", "op": "remove", "node": hexKey("new-voter")})
 	wantReason(t, op.do(pci.RejectInvariantFailed, "agent.register", register("y", hexKey("new-voter"), "acme")), "key-taken")
@@ -105,6 +118,7 @@ func TestDamageBelowTheRootsIsFound(t *testing.T) {
 		for i := range 20 {
 			r.want(pci.Success, a.Sign("session.open", open(fmt.Sprintf("s%d", i)), ""))
 		}
+
 		r.apply(fsm.EncodeSeal())
 		var err error
 		all := r.records(prefix)
@@ -118,6 +132,7 @@ func TestDamageBelowTheRootsIsFound(t *testing.T) {
 		} else {
 			_, err = fsm.Rederive(context.Background(), r.st, store.NewMemory(), fsm.Config{Region: "a"}, quiet)
 		}
+
 		if err == nil {
 			t.Errorf("damage to %q is not found", key)
 		}
@@ -133,15 +148,21 @@ func TestExtremeEnvelopesBecomeEntries(t *testing.T) {
 	for range pci.DepthMax - 3 { // the envelope, its payload and the data are three
 		deep = []any{deep}
 	}
+
 	step := func(input any) *pci.Envelope {
 		return a.Sign("session.transition", to("s", "active", "reason", strings.Repeat("\x01", 1024), "input", input), head)
 	}
 	long := pci.EnvelopeBytesMax - len(step("").Canonical())
-	for name, input := range map[string]any{"deepest": deep, "longest": strings.Repeat("x", long), "escaped": strings.Repeat("\u2028", long/6)} {
+	for name, input := range map[string]any{
+		"deepest": deep,
+		"longest": strings.Repeat("x", long),
+		"escaped": strings.Repeat("\u2028", long/6),
+	} {
 		env := step(input)
 		if _, err := pci.DecodeCanonical(env.Canonical()); err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
+
 		first := r.submit(env)[0]
 		again := r.submit(env)[0]
 		if !first.HasEntry || !again.Repeated || again.Index != first.Index {
@@ -151,6 +172,7 @@ func TestExtremeEnvelopesBecomeEntries(t *testing.T) {
 			head = r.want(pci.Success, a.Sign("session.rollback", map[string]any{"session": "s", "ancestor": head, "reason": strings.Repeat("\u2028", 341)}, first.Head)).Head
 		}
 	}
+
 	if _, err := fsm.Rederive(t.Context(), r.st, store.NewMemory(), fsm.Config{Region: "a"}, quiet); err != nil {
 		t.Error(err)
 	}
@@ -170,6 +192,7 @@ func TestRollbackToNowhereIsCheap(t *testing.T) {
 			path = append(path, rec.Head)
 		}
 	}
+
 	back := func(ancestor string) *pci.Envelope {
 		return a.Sign("session.rollback", map[string]any{"session": "s", "ancestor": ancestor, "reason": "r"}, rec.Head)
 	}
@@ -190,5 +213,6 @@ func TestRollbackToNowhereIsCheap(t *testing.T) {
 			t.Errorf("%s: %d reads, want at most %d", c.name, reads, c.readsMax)
 		}
 	}
+
 	r.want(pci.Success, back(path[len(path)-steps]))
 }

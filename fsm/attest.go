@@ -13,11 +13,11 @@ import (
 )
 
 const (
-	// UncertifiedSealsMax is the number of seals that may wait for their certificates. Further seals are withheld until one
-	// is certified. Proofs do not wait.
+	// UncertifiedSealsMax is the number of seals that may wait for their certificates. Further seals are withheld until
+	// one is certified. Proofs do not wait.
 	UncertifiedSealsMax = 4
-	// LockNotesMax is the number of checkpoints of an origin that are kept after this region voted for them, newest ones.
-	// The region can cosign each of them again.
+	// LockNotesMax is the number of checkpoints of an origin that are kept after this region voted for them, newest
+	// ones. The region can cosign each of them again.
 	LockNotesMax = 8
 
 	recordVersion = 1 // of the records of attestation
@@ -72,8 +72,8 @@ func (a *Attested) Accepted() bool { return a.Refusal == "" }
 type Lock struct {
 	Notes [][]byte              // signed checkpoints that this region voted for, oldest first, at most [LockNotesMax]
 	Last  checkpoint.Checkpoint // the newest of Notes; zero if there is none
-	// Taken has signed checkpoints that other regions are bound to, see [EncodeTakeLocks]. The next vote must extend all of
-	// them. This region does not cosign them.
+	// Taken has signed checkpoints that other regions are bound to, see [EncodeTakeLocks]. The next vote must extend
+	// all of them. This region does not cosign them.
 	Taken [][]byte
 }
 
@@ -121,29 +121,36 @@ func saveVersioned(e encoding, t *store.Txn, key []byte, v any) error {
 
 // vote binds the region to a checkpoint of another region, if it extends the checkpoints that the region is bound to.
 func (m *Machine) vote(c *voteCommand, res *Attested) (RefusalReason, error) {
-	res.Statement, res.Origin = StatedVote, c.Origin
+	res.Statement = StatedVote
+	res.Origin = c.Origin
 	origin, refusal, err := m.votedFor(c)
 	if err != nil || refusal != "" {
 		return refusal, err
 	}
+
 	next, err := checkpoint.Open(c.Note, m.doc.Origin(c.Origin), origin.LogKey)
 	if err != nil {
 		return RefusedNote, nil //nolint:nilerr // a note that does not open is a refusal, not a fault of this replica
 	}
+
 	res.Size = next.Size
 	if next.Document != m.head.Document || next.DocumentDigest != m.head.DocumentDigest {
 		return RefusedDocument, nil
 	}
+
 	lock, err := lockOf(m.enc, m.txn, c.Origin)
 	if err != nil {
 		return "", err
 	}
-	if refusal, res.Repeated = extends(lock, next, c); refusal != "" || res.Repeated {
+
+	refusal, res.Repeated = extends(lock, next, c)
+	if refusal != "" || res.Repeated {
 		return refusal, nil
 	}
 	if !lock.empty() && !lock.extendsTaken(next, c.Taken) {
 		return RefusedTaken, nil
 	}
+
 	lock.Notes = append(lock.Notes, c.Note)
 	if len(lock.Taken) > 0 {
 		m.txn.Delete(takenKey(c.Origin))
@@ -159,6 +166,7 @@ func (m *Machine) votedFor(c *voteCommand) (*federation.Region, RefusalReason, e
 	if c.Document != m.head.Document {
 		return nil, RefusedDocument, nil
 	}
+
 	origin, ok := m.doc.Region(c.Origin)
 	if !ok || c.Origin == m.cfg.Region {
 		return nil, RefusedOrigin, nil
@@ -169,6 +177,7 @@ func (m *Machine) votedFor(c *voteCommand) (*federation.Region, RefusalReason, e
 	if needs, err := m.needsKeys(); err != nil || needs {
 		return nil, RefusedKeys, err
 	}
+
 	lied, err := has(m.txn, evidenceKey(c.Origin))
 	if lied {
 		return nil, RefusedEvidence, err
@@ -192,6 +201,7 @@ func extends(lock *Lock, next *checkpoint.Checkpoint, c *voteCommand) (refusal R
 	case len(c.Proof) > checkpoint.ProofHashesMax:
 		return RefusedConsistency, false
 	}
+
 	if ledger.CheckConsistency(c.Proof, next.Size, next.Root, lock.Last.Size, lock.Last.Root) != nil {
 		return RefusedConsistency, false
 	}
@@ -205,10 +215,12 @@ func (l *Lock) empty() bool { return len(l.Notes) == 0 && len(l.Taken) == 0 }
 
 // certify records the certificate of one of this region's seals, which also covers the seals before it.
 func (m *Machine) certify(c *certifyCommand, res *Attested) (RefusalReason, error) {
-	res.Statement, res.Number = StatedCertificate, c.Number
+	res.Statement = StatedCertificate
+	res.Number = c.Number
 	if m.doc == nil {
 		return RefusedNotBootstrapped, nil
 	}
+
 	s, err := sealAt(m.enc, m.txn, c.Number)
 	if errors.Is(err, ErrNotFound) {
 		return RefusedSeal, nil
@@ -219,6 +231,7 @@ func (m *Machine) certify(c *certifyCommand, res *Attested) (RefusalReason, erro
 	if body, err := CertificateBody(c.Note); err != nil || string(body) != string(s.Body()) {
 		return RefusedSeal, nil //nolint:nilerr // a note that is none is a refusal, not a fault of this replica
 	}
+
 	res.Size = s.Size
 	var at attestRecord
 	if _, err := loadVersioned(m.enc, m.txn, []byte{keyAttest}, &at); err != nil {
@@ -228,6 +241,7 @@ func (m *Machine) certify(c *certifyCommand, res *Attested) (RefusalReason, erro
 		res.Repeated = true
 		return "", nil
 	}
+
 	m.txn.Set(certificateKey(c.Number), c.Note)
 	m.certified = c.Number + 1
 	return "", saveVersioned(m.enc, m.txn, []byte{keyAttest}, &attestRecord{Next: c.Number + 1})
@@ -262,11 +276,13 @@ func (m *Machine) ApplyCertificate(signed []byte) (*Attested, error) {
 	if m.stopped != nil {
 		return nil, m.stopped
 	}
+
 	res := &Attested{Statement: StatedCertificate, Origin: m.cfg.Region, Refusal: RefusedSeal}
 	c, err := UnverifiedCheckpoint(signed)
 	if err != nil {
 		return res, nil //nolint:nilerr // as in certify
 	}
+
 	number, err := sealFrom(m.enc, m.txn, m.meta.Seals, 0, c.Size)
 	if err == nil {
 		res.Refusal, err = m.certify(&certifyCommand{Number: number, Note: signed}, res)
@@ -297,18 +313,23 @@ func (m *Machine) sealsWaiting() (bool, error) {
 
 // recordEvidence records evidence that a region signed contradicting checkpoints.
 func (m *Machine) recordEvidence(c *evidenceCommand, res *Attested) (RefusalReason, error) {
-	res.Statement, res.Origin = StatedEvidence, c.Origin
+	res.Statement = StatedEvidence
+	res.Origin = c.Origin
 	if m.doc == nil {
 		return RefusedNotBootstrapped, nil
 	}
+
 	origin, ok := m.doc.Region(c.Origin)
 	if !ok {
 		return RefusedOrigin, nil
 	}
+
 	known, err := has(m.txn, evidenceKey(c.Origin))
-	if res.Repeated = known; err != nil || known {
+	res.Repeated = known
+	if err != nil || known {
 		return "", err
 	}
+
 	e, err := checkpoint.ParseEvidence(c.Evidence)
 	if err == nil {
 		err = e.Check(m.doc.Origin(c.Origin), origin.LogKey)
@@ -316,6 +337,7 @@ func (m *Machine) recordEvidence(c *evidenceCommand, res *Attested) (RefusalReas
 	if err != nil {
 		return RefusedNoEvidence, nil //nolint:nilerr // evidence that shows nothing is a refusal, not a fault of this replica
 	}
+
 	m.txn.Set(evidenceKey(c.Origin), append([]byte{recordVersion}, c.Evidence...))
 	return "", nil
 }

@@ -41,7 +41,13 @@ type evidenceCommand struct {
 // the federation document. proof shows that the checkpoint extends the last one that the region voted for. taken shows
 // the same for each checkpoint in [Lock.Taken].
 func EncodeVote(origin string, document int64, note []byte, proof tlog.TreeProof, taken ...tlog.TreeProof) []byte {
-	return encodeAttest(kindVote, &voteCommand{Origin: origin, Document: document, Note: note, Proof: proof, Taken: taken})
+	return encodeAttest(kindVote, &voteCommand{
+		Origin:   origin,
+		Document: document,
+		Note:     note,
+		Proof:    proof,
+		Taken:    taken,
+	})
 }
 
 // EncodeCertify returns the command that records the certificate of an own seal. The caller must have verified it.
@@ -59,7 +65,9 @@ func encodeAttest(kind uint8, payload any) []byte {
 }
 
 // applyAttest decodes the payload of a command of attestation, and applies it. An unknown payload gives an [ErrStop].
-func applyAttest[T any](m *Machine, payload []byte, apply func(*T, *Attested) (RefusalReason, error)) (*Attested, error) {
+func applyAttest[T any](
+	m *Machine, payload []byte, apply func(*T, *Attested) (RefusalReason, error),
+) (*Attested, error) {
 	if len(payload) == 0 {
 		return nil, fmt.Errorf("%w: a command of attestation without content", ErrStop)
 	}
@@ -67,10 +75,12 @@ func applyAttest[T any](m *Machine, payload []byte, apply func(*T, *Attested) (R
 		return nil, fmt.Errorf("%w: version %d of the commands of attestation is not known to this program, which knows version %d: install the newer bizra that wrote it",
 			ErrStop, payload[0], attestVersion)
 	}
+
 	var c T
 	if err := m.enc.dec.Unmarshal(payload[1:], &c); err != nil {
 		return nil, fmt.Errorf("%w: decode a command of attestation: %w", ErrStop, err)
 	}
+
 	res := &Attested{Origin: m.cfg.Region}
 	var err error
 	res.Refusal, err = apply(&c, res)

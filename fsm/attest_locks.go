@@ -15,16 +15,17 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// A vote for a checkpoint is a lock: the region that cast it never votes for a ledger that contradicts the checkpoint. Two quorums
-// share an honest region, so its lock keeps their certificates consistent. That argument fails when the federation's members change,
-// because the regions with the lock may leave. So locks are handed over at each change, as in the view change of PBFT:
+// A vote for a checkpoint is a lock: the region that cast it never votes for a ledger that contradicts the checkpoint.
+// Two quorums share an honest region, so its lock keeps their certificates consistent. That argument fails when the
+// federation's members change, because the regions with the lock may leave. So locks are handed over at each change, as
+// in the view change of PBFT:
 //
 //  1. When a region has adopted the next document, it publishes its locks in a [LockReport].
 //  2. Each region takes over the locks in a quorum of reports ([EncodeTakeLocks]). Only then may it vote again.
 //  3. Its next vote for an origin must extend every lock that it took over.
 //
-// An origin is the region whose ledger a checkpoint describes. Package consensus/federation/amend selects the locks for step 2, and
-// "Handing over locks" in docs/reference/protocol.md has an example and the proof.
+// An origin is the region whose ledger a checkpoint describes. Package consensus/federation/amend selects the locks for
+// step 2, and "Handing over locks" in docs/reference/protocol.md has an example and the proof.
 
 const (
 	// LocksTakenMax is the most locks on one origin that a region takes over. No lock is dropped to meet this limit.
@@ -34,7 +35,8 @@ const (
 	LocksReportedMax = LocksTakenMax + 1
 )
 
-// LockReport has the locks that a region held after it adopted a document. They cover all its votes under earlier documents.
+// LockReport has the locks that a region held after it adopted a document. They cover all its votes under earlier
+// documents.
 type LockReport struct {
 	Version int64 // of that document; 0 if there is no report
 	// Complete is false if the region missed the previous handover. It may then lack older locks of other regions.
@@ -48,8 +50,8 @@ func (r *LockReport) CompleteFor(origin string) bool {
 	return r.Complete && !slices.Contains(r.Pending, origin)
 }
 
-// reportRecord points to the region's newest report. A report is too long for a ledger entry, so the entry has only its digest.
-// The text is stored and replicated like a federation document.
+// reportRecord points to the region's newest report. A report is too long for a ledger entry, so the entry has only its
+// digest. The text is stored and replicated like a federation document.
 type reportRecord struct {
 	_       struct{} `cbor:",toarray"`
 	Version int64    // see [LockReport]
@@ -67,7 +69,8 @@ func (v *View) DueReport(version int64) (digest [32]byte, err error) {
 		return digest, err
 	}
 	if doc.Version != version {
-		return digest, fmt.Errorf("report the locks under version %d of the document: version %d is in force", version, doc.Version)
+		return digest, fmt.Errorf("report the locks under version %d of the document: version %d is in force",
+			version, doc.Version)
 	}
 	text, err := reportOfLocks(v.enc, v.snap, doc)
 	return federation.DigestOf(text), err
@@ -80,6 +83,7 @@ func reportOfLocks(e encoding, g store.Getter, doc *federation.Document) ([]byte
 	if err := errors.Join(err1, err2); err != nil {
 		return nil, err
 	}
+
 	var notes [][]byte
 	for _, origin := range doc.RegionNames() {
 		lock, err := lockOf(e, g, origin)
@@ -91,6 +95,7 @@ func reportOfLocks(e encoding, g store.Getter, doc *federation.Document) ([]byte
 			notes = append(notes, lock.Notes[n-1])
 		}
 	}
+
 	text := appendStrings([]byte(`{"checkpoints":`), notes)
 	text = fmt.Appendf(text, `,"complete":%t,"pending":`, takenUnder >= doc.Version-1)
 	return append(appendStrings(text, pending), '}'), nil
@@ -108,7 +113,8 @@ func appendStrings[T string | []byte](text []byte, list []T) []byte {
 	return append(text, ']')
 }
 
-// storeReport stores the text of a report. A voter makes the text itself. A node that follows the ledger receives it with the entry.
+// storeReport stores the text of a report. A voter makes the text itself. A node that follows the ledger receives it
+// with the entry.
 func (m *Machine) storeReport(version int64, digest [32]byte, text []byte) error {
 	m.txn.Set(documentKey(digest), text)
 	m.txn.Set(numbered(keyNamed, m.log.Size()), namingRecord(digest, false))
@@ -122,6 +128,7 @@ func (v *View) LockReport() (report LockReport, err error) {
 	if err != nil || !found {
 		return report, err
 	}
+
 	text, err := v.DocumentText(r.Digest)
 	if err == nil {
 		report, err = parseReport(r.Version, text)
@@ -132,8 +139,8 @@ func (v *View) LockReport() (report LockReport, err error) {
 	return report, nil
 }
 
-// parseReport refuses a report that is longer than an honest one can be. Re-execution cannot check a report, so a lying region can
-// publish any text.
+// parseReport refuses a report that is longer than an honest one can be. Re-execution cannot check a report, so a lying
+// region can publish any text.
 func parseReport(version int64, text []byte) (LockReport, error) {
 	var parsed struct {
 		Checkpoints, Pending []string
@@ -143,8 +150,10 @@ func parseReport(version int64, text []byte) (LockReport, error) {
 		return LockReport{}, err
 	}
 	if len(parsed.Checkpoints) > federation.RegionsMax*LocksReportedMax || len(parsed.Pending) > federation.RegionsMax {
-		return LockReport{}, fmt.Errorf("it has %d checkpoints and %d pending origins, more than a region can have", len(parsed.Checkpoints), len(parsed.Pending))
+		return LockReport{}, fmt.Errorf("it has %d checkpoints and %d pending origins, more than a region can have",
+			len(parsed.Checkpoints), len(parsed.Pending))
 	}
+
 	report := LockReport{Version: version, Complete: parsed.Complete, Pending: parsed.Pending}
 	for _, note := range parsed.Checkpoints {
 		report.Notes = append(report.Notes, []byte(note))
@@ -160,25 +169,27 @@ type locksCommand struct {
 	Pending  []string
 }
 
-// EncodeTakeLocks returns the command by which a region takes over the locks in a quorum of reports. document is the version in
-// force. notes must cover all those locks, except the ones on the pending origins. The region does not vote for any origin until the
-// command is applied. A pending origin gets no votes until a later command covers it.
+// EncodeTakeLocks returns the command by which a region takes over the locks in a quorum of reports. document is the
+// version in force. notes must cover all those locks, except the ones on the pending origins. The region does not vote
+// for any origin until the command is applied. A pending origin gets no votes until a later command covers it.
 func EncodeTakeLocks(document int64, notes [][]byte, pending ...string) []byte {
 	return encodeAttest(kindLocks, &locksCommand{Document: document, Notes: notes, Pending: pending})
 }
 
-// takeLocks applies the command of [EncodeTakeLocks]. The first command under a document is about all origins. Later ones
-// change only those that are still pending.
+// takeLocks applies the command of [EncodeTakeLocks]. The first command under a document is about all origins. Later
+// ones change only those that are still pending.
 func (m *Machine) takeLocks(c *locksCommand, res *Attested) (RefusalReason, error) {
 	res.Statement = StatedLocks
 	if m.doc == nil || c.Document != m.head.Document {
 		return RefusedDocument, nil
 	}
+
 	taken, err1 := m.locksTaken()
 	origins, err2 := pendingOrigins(m.enc, m.txn)
 	if !taken {
 		origins = slices.DeleteFunc(m.doc.RegionNames(), func(name string) bool { return name == m.cfg.Region })
 	}
+
 	res.Repeated = taken && len(origins) == 0
 	if err := errors.Join(err1, err2); err != nil || res.Repeated {
 		return "", err
@@ -186,6 +197,7 @@ func (m *Machine) takeLocks(c *locksCommand, res *Attested) (RefusalReason, erro
 	if needs, err := m.needsKeys(); err != nil || needs {
 		return RefusedKeys, err
 	}
+
 	notes := notesByOrigin(m.doc, c.Notes)
 	var pending []string
 	for _, origin := range origins {
@@ -195,13 +207,15 @@ func (m *Machine) takeLocks(c *locksCommand, res *Attested) (RefusalReason, erro
 			return "", err
 		}
 	}
+
 	return "", errors.Join(m.setPending(pending), saveVersioned(m.enc, m.txn, []byte{keyTaken}, m.head.Document))
 }
 
-// notesByOrigin groups signed checkpoints and removes duplicates. It ignores those that their origin did not sign, so a lying region
-// cannot lock this one on a ledger that does not exist.
+// notesByOrigin groups signed checkpoints and removes duplicates. It ignores those that their origin did not sign, so a
+// lying region cannot lock this one on a ledger that does not exist.
 func notesByOrigin(d *federation.Document, notes [][]byte) map[string][][]byte {
-	byOrigin, seen := map[string][][]byte{}, map[checkpoint.Checkpoint]bool{}
+	byOrigin := map[string][][]byte{}
+	seen := map[checkpoint.Checkpoint]bool{}
 	for _, note := range notes {
 		if c, err := OpenCheckpoint(d, note); err == nil && !seen[*c] {
 			seen[*c] = true
@@ -211,16 +225,17 @@ func notesByOrigin(d *federation.Document, notes [][]byte) map[string][][]byte {
 	return byOrigin
 }
 
-// replaceTaken sets the locks that the region has taken over on an origin. It deletes those from the previous handover, because
-// the new locks cover the same certificates.
+// replaceTaken sets the locks that the region has taken over on an origin. It deletes those from the previous handover,
+// because the new locks cover the same certificates.
 //
-// A lock on an earlier generation of the origin stays. No report can replace it, because the document no longer has the key to
-// verify that generation's checkpoints.
+// A lock on an earlier generation of the origin stays. No report can replace it, because the document no longer has the
+// key to verify that generation's checkpoints.
 func (m *Machine) replaceTaken(origin string, notes [][]byte) error {
 	lock, err := lockOf(m.enc, m.txn, origin)
 	if err != nil {
 		return err
 	}
+
 	hadAny := len(lock.Taken) > 0
 	taken := slices.DeleteFunc(lock.Taken, func(note []byte) bool {
 		c, err := UnverifiedCheckpoint(note)
@@ -231,6 +246,7 @@ func (m *Machine) replaceTaken(origin string, notes [][]byte) error {
 			taken = append(taken, note)
 		}
 	}
+
 	if len(taken) > 0 {
 		return saveVersioned(m.enc, m.txn, takenKey(origin), &lockRecord{Notes: taken})
 	}
@@ -255,7 +271,8 @@ func (m *Machine) setPending(origins []string) error {
 	return saveVersioned(m.enc, m.txn, pendingKey(), origins)
 }
 
-// LocksTaken reports whether the region has taken over the locks under the document in force, except those on [View.PendingOrigins].
+// LocksTaken reports whether the region has taken over the locks under the document in force, except those on
+// [View.PendingOrigins].
 func (v *View) LocksTaken() (bool, error) {
 	version, err := locksTakenUnder(v.enc, v.snap)
 	return version == v.head.Document, err
@@ -297,6 +314,7 @@ func (m *Machine) forgetLocks(next *federation.Document) error {
 			m.txn.Delete(evidenceKey(was.Name)) // nobody can check it any more, and the others have agreed to the new key
 		}
 	}
+
 	pending, err := pendingOrigins(m.enc, m.txn)
 	if err != nil {
 		return err
@@ -304,13 +322,14 @@ func (m *Machine) forgetLocks(next *federation.Document) error {
 	return m.setPending(slices.DeleteFunc(pending, func(origin string) bool { return !m.doc.SameLedger(next, origin) }))
 }
 
-// forgetGeneration deletes the records about an origin that leaves or begins a new generation. If the new generation keeps
-// entries that this region voted for, one lock stays, so that the origin cannot rewrite them.
+// forgetGeneration deletes the records about an origin that leaves or begins a new generation. If the new generation
+// keeps entries that this region voted for, one lock stays, so that the origin cannot rewrite them.
 func (m *Machine) forgetGeneration(origin string, next *federation.Document) error {
 	lock, err := lockOf(m.enc, m.txn, origin)
 	if err != nil {
 		return err
 	}
+
 	m.txn.Delete(lockKey(origin))
 	m.txn.Delete(takenKey(origin))
 	m.txn.Delete(evidenceKey(origin))
@@ -319,28 +338,33 @@ func (m *Machine) forgetGeneration(origin string, next *federation.Document) err
 			return saveVersioned(m.enc, m.txn, takenKey(origin), &lockRecord{Notes: [][]byte{note}})
 		}
 	}
+
 	return nil
 }
 
-// lastVoteUpTo returns this region's newest vote for at most size entries, or nil. generation is the name of the origin's present
-// ledger, from [federation.Document.Origin].
+// lastVoteUpTo returns this region's newest vote for at most size entries, or nil. generation is the name of the
+// origin's present ledger, from [federation.Document.Origin].
 //
-// It also searches l.Taken, because [Machine.forgetGeneration] moves the region's own vote for an earlier generation there.
+// It also searches l.Taken, because [Machine.forgetGeneration] moves the region's own vote for an earlier generation
+// there.
 func (l *Lock) lastVoteUpTo(size int64, generation string) []byte {
 	for _, note := range slices.Backward(l.Notes) {
 		if c, err := UnverifiedCheckpoint(note); err == nil && c.Size <= size {
 			return note
 		}
 	}
+
 	for _, note := range l.Taken { // those of the present generation are other regions' votes
 		if c, err := UnverifiedCheckpoint(note); err == nil && c.Size <= size && c.Origin != generation {
 			return note
 		}
 	}
+
 	return nil
 }
 
-// extendsTaken reports whether a checkpoint extends all locks that the region has taken over. proofs has a consistency proof for each.
+// extendsTaken reports whether a checkpoint extends all locks that the region has taken over. proofs has a consistency
+// proof for each.
 func (l *Lock) extendsTaken(next *checkpoint.Checkpoint, proofs []tlog.TreeProof) bool {
 	return slices.EqualFunc(l.Taken, proofs, func(note []byte, proof tlog.TreeProof) bool {
 		c, err := UnverifiedCheckpoint(note)

@@ -13,8 +13,8 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// TestRegionThatJoinsIsBoundByOthers: a new region votes only after it has taken over the locks of the others, and only for checkpoints
-// that extend them.
+// TestRegionThatJoinsIsBoundByOthers: a new region votes only after it has taken over the locks of the others, and only
+// for checkpoints that extend them.
 func TestRegionThatJoinsIsBoundByOthers(t *testing.T) {
 	fed := fsmtest.New(4, 3, fsmtest.Later(2), func(d *federation.Document) { d.Regions[0].Generation = 2 })
 	o, fork := newOrigin(t, fed, 40, 40, ""), newOrigin(t, fed, 40, 5, "'")
@@ -52,7 +52,8 @@ func TestRegionThatJoinsIsBoundByOthers(t *testing.T) {
 	}
 }
 
-// TestNoLockIsDroppedForTheLimit: an origin with too many locks gets no votes until a later command has few enough. Other origins are not affected.
+// TestNoLockIsDroppedForTheLimit: an origin with too many locks gets no votes until a later command has few enough.
+// Other origins are not affected.
 func TestNoLockIsDroppedForTheLimit(t *testing.T) {
 	fed := fsmtest.New(4, 3, fsmtest.Later(2))
 	o := newOrigin(t, fed, 40, 40, "")
@@ -92,6 +93,7 @@ func TestCommitWaitsForTheHandover(t *testing.T) {
 	if commits() {
 		t.Error("the region commits before it has taken over the locks")
 	}
+
 	r.attest(fsm.EncodeTakeLocks(2, nil, "b"), "")
 	if !commits() {
 		t.Error("the region does not commit while an origin is pending")
@@ -99,8 +101,8 @@ func TestCommitWaitsForTheHandover(t *testing.T) {
 	r.checked() // re-execution accepts the commit, although it knows nothing of the handover
 }
 
-// TestNewKeysKeepTheLedger: a region that got new keys is still bound by what it signed before. Its former key signs nothing new, and nobody who
-// stole it can accuse the region.
+// TestNewKeysKeepTheLedger: a region that got new keys is still bound by what it signed before. Its former key signs
+// nothing new, and nobody who stole it can accuse the region.
 func TestNewKeysKeepTheLedger(t *testing.T) {
 	now, then := fsmtest.Key("new log key"), fsmtest.New(4, 3).LogKeys["b"]
 	fed := fsmtest.New(4, 3, fsmtest.Later(2), func(d *federation.Document) {
@@ -118,7 +120,8 @@ func TestNewKeysKeepTheLedger(t *testing.T) {
 	r := newRig(t, fed)
 	r.attest(fsm.EncodeTakeLocks(2, [][]byte{late, early, old}), "")
 	if l := r.lock("b"); len(l.Taken) != 1 || !bytes.Equal(l.Taken[0], early) {
-		t.Fatalf("took over %d checkpoints, want the one that the former key signed in its time: %s", len(l.Taken), l.Taken)
+		t.Fatalf("took over %d checkpoints, want the one that the former key signed in its time: %s",
+			len(l.Taken), l.Taken)
 	}
 	r.checked()
 	r.attest(fsm.EncodeVote("b", 2, old, nil, o.proof(8, 20)), fsm.RefusedNote)

@@ -43,10 +43,17 @@ func (o *origin) atBy(region string, size int64, change ...func(*checkpoint.Chec
 	if err != nil {
 		o.t.Fatal(err)
 	}
+
 	c := &checkpoint.Checkpoint{
-		Origin: o.fed.Document.Origin(region), Size: size, Root: root, State: [32]byte{byte(size)}, TimeMillis: start + size,
-		Document: o.fed.Document.Version, DocumentDigest: o.fed.Document.Digest(),
+		Origin:         o.fed.Document.Origin(region),
+		Size:           size,
+		Root:           root,
+		State:          [32]byte{byte(size)},
+		TimeMillis:     start + size,
+		Document:       o.fed.Document.Version,
+		DocumentDigest: o.fed.Document.Digest(),
 	}
+
 	for _, f := range change {
 		f(c)
 	}
@@ -116,21 +123,50 @@ func TestVoteFollowsFromTheLock(t *testing.T) {
 		{"extension", fsm.EncodeVote("b", 1, o.at(20), o.proof(10, 20)), ""},
 		{"no proof", fsm.EncodeVote("b", 1, o.at(20), nil), fsm.RefusedConsistency},
 		{"proof from elsewhere", fsm.EncodeVote("b", 1, o.at(20), o.proof(9, 20)), fsm.RefusedConsistency},
-		{"proof too long", fsm.EncodeVote("b", 1, o.at(20), make(tlog.TreeProof, checkpoint.ProofHashesMax+1)), fsm.RefusedConsistency},
+		{
+			"proof too long", fsm.EncodeVote("b", 1, o.at(20), make(tlog.TreeProof, checkpoint.ProofHashesMax+1)),
+			fsm.RefusedConsistency,
+		},
 		{"history rewritten", fsm.EncodeVote("b", 1, fork.at(20), fork.proof(10, 20)), fsm.RefusedConsistency},
 		{"smaller", fsm.EncodeVote("b", 1, o.at(9), nil), fsm.RefusedSmaller},
 		{"equal size, other root", fsm.EncodeVote("b", 1, fork.at(10), nil), fsm.RefusedOther},
-		{"equal size, other state", fsm.EncodeVote("b", 1, o.at(10, func(c *checkpoint.Checkpoint) { c.State[0]++ }), nil), fsm.RefusedOther},
-		{"equal size, other time", fsm.EncodeVote("b", 1, o.at(10, func(c *checkpoint.Checkpoint) { c.TimeMillis++ }), nil), fsm.RefusedOther},
-		{"time goes back", fsm.EncodeVote("b", 1, mend(func(c *checkpoint.Checkpoint) { c.TimeMillis = start + 9 }), o.proof(10, 20)), fsm.RefusedTime},
-		{"time stands still", fsm.EncodeVote("b", 1, mend(func(c *checkpoint.Checkpoint) { c.TimeMillis = start + 10 }), o.proof(10, 20)), ""},
+		{
+			"equal size, other state",
+			fsm.EncodeVote("b", 1, o.at(10, func(c *checkpoint.Checkpoint) { c.State[0]++ }), nil), fsm.RefusedOther,
+		},
+		{
+			"equal size, other time",
+			fsm.EncodeVote("b", 1, o.at(10, func(c *checkpoint.Checkpoint) { c.TimeMillis++ }), nil), fsm.RefusedOther,
+		},
+		{
+			"time goes back",
+			fsm.EncodeVote("b", 1, mend(func(c *checkpoint.Checkpoint) { c.TimeMillis = start + 9 }), o.proof(10, 20)),
+			fsm.RefusedTime,
+		},
+		{
+			"time stands still",
+			fsm.EncodeVote("b", 1, mend(func(c *checkpoint.Checkpoint) { c.TimeMillis = start + 10 }), o.proof(10, 20)),
+			"",
+		},
 		{"older document in the command", fsm.EncodeVote("b", 0, o.at(20), o.proof(10, 20)), fsm.RefusedDocument},
-		{"newer document in the body", fsm.EncodeVote("b", 1, mend(func(c *checkpoint.Checkpoint) { c.Document++ }), o.proof(10, 20)), fsm.RefusedDocument},
-		{"other document in the body", fsm.EncodeVote("b", 1, mend(func(c *checkpoint.Checkpoint) { c.DocumentDigest[0]++ }), o.proof(10, 20)), fsm.RefusedDocument},
+		{
+			"newer document in the body",
+			fsm.EncodeVote("b", 1, mend(func(c *checkpoint.Checkpoint) { c.Document++ }), o.proof(10, 20)),
+			fsm.RefusedDocument,
+		},
+		{
+			"other document in the body",
+			fsm.EncodeVote("b", 1, mend(func(c *checkpoint.Checkpoint) { c.DocumentDigest[0]++ }), o.proof(10, 20)),
+			fsm.RefusedDocument,
+		},
 		{"own region", fsm.EncodeVote("a", 1, o.at(20), o.proof(10, 20)), fsm.RefusedOrigin},
 		{"unknown region", fsm.EncodeVote("z", 1, o.at(20), o.proof(10, 20)), fsm.RefusedOrigin},
 		{"body of another region", fsm.EncodeVote("c", 1, o.at(20), o.proof(10, 20)), fsm.RefusedNote},
-		{"signed by another", fsm.EncodeVote("b", 1, bytes.Replace(o.at(20), []byte("\n20\n"), []byte("\n21\n"), 1), o.proof(10, 20)), fsm.RefusedNote},
+		{
+			"signed by another",
+			fsm.EncodeVote("b", 1, bytes.Replace(o.at(20), []byte("\n20\n"), []byte("\n21\n"), 1), o.proof(10, 20)),
+			fsm.RefusedNote,
+		},
 		{"no note", fsm.EncodeVote("b", 1, nil, nil), fsm.RefusedNote},
 	} {
 		r := newRig(t, fed)
@@ -169,11 +205,13 @@ func TestVoteRepeatedChangesNothing(t *testing.T) {
 	if r.attest(fsm.EncodeVote("b", 1, o.at(7), nil), "").Repeated {
 		t.Fatal("the first vote is called a repeat")
 	}
+
 	for range 3 {
 		if !r.attest(fsm.EncodeVote("b", 1, o.at(7), nil), "").Repeated {
 			t.Fatal("the repeat is called a first vote")
 		}
 	}
+
 	if l := r.lock("b"); len(l.Notes) != 1 {
 		t.Fatalf("%d notes are kept", len(l.Notes))
 	}
@@ -199,7 +237,11 @@ func TestEvidenceStopsVotesForTheOriginOnly(t *testing.T) {
 	o, fork := newOrigin(t, fed, 40, 40, ""), newOrigin(t, fed, 40, 5, "'")
 	r := newRig(t, fed)
 	r.attest(fsm.EncodeVote("b", 1, o.at(10), nil), "")
-	for name, e := range map[string][]byte{"none": nil, "no lie": o.evidence(o, 10, 20), "of another region": fork.evidence(o, 20, 30)[1:]} {
+	for name, e := range map[string][]byte{
+		"none":              nil,
+		"no lie":            o.evidence(o, 10, 20),
+		"of another region": fork.evidence(o, 20, 30)[1:],
+	} {
 		if res := r.attest(fsm.EncodeEvidence("b", e), fsm.RefusedNoEvidence); res.Origin != "b" {
 			t.Fatalf("%s: %+v", name, res)
 		}
@@ -259,21 +301,25 @@ func TestAtMostFourSealsAreUncertified(t *testing.T) {
 	for i := range fsm.UncertifiedSealsMax {
 		seals = append(seals, r.seal(fmt.Sprint("agent", i)))
 	}
+
 	for i, s := range seals {
 		if s == nil || s.Number != int64(i) {
 			t.Fatalf("seal %d: %+v", i, s)
 		}
 	}
+
 	size := r.size()
 	if s := r.seal("fifth"); s != nil || r.size() != size+1 {
 		t.Fatalf("with four uncertified seals, %+v was made and the ledger grew by %d", s, r.size()-size)
 	}
+
 	r.attest(fsm.EncodeCertify(1, r.certificate(seals[1])), "") // covers 0 as well
 	for i := range 2 {
 		if s := r.seal(fmt.Sprint("later", i)); s == nil || s.Number != int64(4+i) {
 			t.Fatalf("seal %d after the certificate: %+v", 4+i, s)
 		}
 	}
+
 	if s := r.seal("seventh"); s != nil {
 		t.Fatalf("seal %d was made while four are uncertified", s.Number)
 	}
@@ -286,6 +332,7 @@ func TestWithheldSealsSayWhatTheStateIs(t *testing.T) {
 	for i := range fsm.UncertifiedSealsMax {
 		last = r.seal(fmt.Sprint("agent", i))
 	}
+
 	const more = fsm.WithheldKept + 2
 	for i := range more {
 		r.registered(fmt.Sprint("more", i))
@@ -298,6 +345,7 @@ func TestWithheldSealsSayWhatTheStateIs(t *testing.T) {
 			t.Fatalf("nothing was appended, and %+v was withheld", res.Withheld)
 		}
 	}
+
 	r.open()
 	v := r.view()
 	for n, kept := range map[int64]bool{-1: false, 0: false, 1: false, 2: true, more - 1: true, more: false} {
@@ -305,6 +353,7 @@ func TestWithheldSealsSayWhatTheStateIs(t *testing.T) {
 			t.Errorf("withheld seal %d: %+v, %v", n, s, err)
 		}
 	}
+
 	r.attest(fsm.EncodeCertify(last.Number, r.certificate(last)), "")
 	if res := r.apply(fsm.EncodeSeal()); res.Seal == nil || res.Withheld != nil {
 		t.Errorf("after the certificate: %+v", res)
@@ -331,6 +380,7 @@ func TestCertifyCoversAllBefore(t *testing.T) {
 	for i := range 4 {
 		seals = append(seals, r.seal(fmt.Sprint("agent", i)))
 	}
+
 	r.attest(fsm.EncodeCertify(4, r.certificate(seals[3])), fsm.RefusedSeal)
 	r.attest(fsm.EncodeCertify(-1, r.certificate(seals[0])), fsm.RefusedSeal)
 	r.attest(fsm.EncodeCertify(1, r.certificate(seals[0])), fsm.RefusedSeal)
@@ -339,32 +389,45 @@ func TestCertifyCoversAllBefore(t *testing.T) {
 	if res := r.attest(fsm.EncodeCertify(1, r.certificate(seals[1])), ""); res.Repeated || res.Size != seals[1].Size || res.Number != 1 {
 		t.Fatalf("%+v", res)
 	}
+
 	for _, n := range []int64{0, 1} {
 		if !r.attest(fsm.EncodeCertify(n, r.certificate(seals[n])), "").Repeated {
 			t.Fatalf("seal %d was not covered", n)
 		}
 	}
+
 	r.attest(fsm.EncodeCertify(3, r.certificate(seals[3])), "")
 	v := r.view()
 	if n, err := v.Certified(); err != nil || n != 4 {
 		t.Fatalf("certified: %d, %v", n, err)
 	}
+
 	for n, want := range []bool{false, true, false, true} {
 		if b, err := v.Certificate(int64(n)); (err == nil) != want || want && !bytes.Equal(b, r.certificate(seals[n])) {
 			t.Errorf("certificate of seal %d: %v", n, err)
 		}
 	}
+
 	if _, err := v.Certificate(-1); !errors.Is(err, fsm.ErrNotFound) {
 		t.Error(err)
 	}
-	for _, c := range []struct{ index, number int64 }{{0, 1}, {seals[0].Size - 1, 1}, {seals[1].Size - 1, 1}, {seals[1].Size, 3}, {seals[3].Size - 1, 3}} {
+
+	for _, c := range []struct{ index, number int64 }{
+		{0, 1},
+		{seals[0].Size - 1, 1},
+		{seals[1].Size - 1, 1},
+		{seals[1].Size, 3},
+		{seals[3].Size - 1, 3},
+	} {
 		if n, b, err := covering(v, c.index); err != nil || n != c.number || !bytes.Equal(b, r.certificate(seals[n])) {
 			t.Errorf("entry %d is covered by the certificate of seal %d, %v; want %d", c.index, n, err, c.number)
 		}
 	}
+
 	if _, _, err := covering(v, seals[3].Size); !errors.Is(err, fsm.ErrNotFound) {
 		t.Errorf("an entry beyond the last seal: %v", err)
 	}
+
 	r.seal("uncovered")
 	if _, _, err := covering(r.view(), seals[3].Size); !errors.Is(err, fsm.ErrNotFound) {
 		t.Errorf("an entry sealed but not certified: %v", err)
@@ -381,6 +444,7 @@ func TestFollowerKeepsCertificates(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	entries, err := r.view().Ledger().Entries(0, s0.Size, 1<<20)
 	if err == nil {
 		err = errors.Join(f.ApplyEntries(entries), f.ApplySeal(s0))
@@ -388,6 +452,7 @@ func TestFollowerKeepsCertificates(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for name, c := range map[string]struct {
 		note []byte
 		want fsm.RefusalReason
@@ -396,11 +461,13 @@ func TestFollowerKeepsCertificates(t *testing.T) {
 			t.Fatalf("%s: %+v, %v", name, res, err)
 		}
 	}
+
 	for _, repeated := range []bool{false, true} {
 		if res, err := f.ApplyCertificate(r.certificate(s0)); err != nil || !res.Accepted() || res.Number != 0 || res.Repeated != repeated {
 			t.Fatalf("%+v, %v", res, err)
 		}
 	}
+
 	v, err := f.View()
 	if err != nil {
 		t.Fatal(err)
@@ -423,8 +490,8 @@ func attested(r *rig) {
 	r.attest(fsm.EncodeEvidence("b", o.evidence(fork, 10, 20)), "")
 }
 
-// TestAttestationIsNoEntry: votes and certificates change neither the ledger nor the commitment. fsck, which uses only the entries,
-// passes without them.
+// TestAttestationIsNoEntry: votes and certificates change neither the ledger nor the commitment. fsck, which uses only
+// the entries, passes without them.
 func TestAttestationIsNoEntry(t *testing.T) {
 	fed := fsmtest.New(4, 3)
 	plain, r := newRig(t, fed), newRig(t, fed)
@@ -459,7 +526,10 @@ func TestCheckTestsAttestation(t *testing.T) {
 		"lock for another region":     {Key: []byte("Vc"), Value: lockRecord(o.at(10))},
 		"lock for the own region":     {Key: []byte("Va"), Value: lockRecord(o.at(10))},
 		"lock that goes back":         {Key: []byte("Vb"), Value: lockRecord(o.at(10), o.at(9))},
-		"too many notes":              {Key: []byte("Vb"), Value: lockRecord(o.at(1), o.at(2), o.at(3), o.at(4), o.at(5), o.at(6), o.at(7), o.at(8), o.at(9))},
+		"too many notes": {
+			Key:   []byte("Vb"),
+			Value: lockRecord(o.at(1), o.at(2), o.at(3), o.at(4), o.at(5), o.at(6), o.at(7), o.at(8), o.at(9)),
+		},
 		"evidence that shows nothing": {Key: []byte("Qb"), Value: append([]byte{1}, o.evidence(o, 10, 20)...)},
 		"evidence of no version":      {Key: []byte("Qb"), Value: []byte{}},
 		"evidence against nobody":     {Key: []byte("Qz"), Value: append([]byte{1}, o.evidence(o, 10, 20)...)},
@@ -506,11 +576,13 @@ func FuzzAttestCommand(f *testing.F) {
 		if len(text)+len(origin)+len(proof) > 1<<16 || !utf8.ValidString(origin) { // a leader votes for regions of the document
 			return
 		}
+
 		var p tlog.TreeProof
 		for len(proof) >= tlog.HashSize {
 			p = append(p, tlog.Hash(proof[:tlog.HashSize]))
 			proof = proof[tlog.HashSize:]
 		}
+
 		r := newRig(t, fed)
 		data := fsm.EncodeVote(origin, number, text, p)
 		switch kind % 3 {
@@ -519,6 +591,7 @@ func FuzzAttestCommand(f *testing.F) {
 		case 2:
 			data = fsm.EncodeEvidence(origin, text)
 		}
+
 		res, err := r.m.Apply([]fsm.Command{{Index: 9, Term: 1, Data: data}})
 		if err != nil || res[0].Attested == nil || res[0].Attested.Accepted() {
 			t.Fatalf("%+v, %v", res, err)
@@ -526,7 +599,8 @@ func FuzzAttestCommand(f *testing.F) {
 	})
 }
 
-// TestSealsOfAnEarlierDocumentDoNotWait: such seals can no longer be certified. A certificate under the next document covers them.
+// TestSealsOfAnEarlierDocumentDoNotWait: such seals can no longer be certified. A certificate under the next document
+// covers them.
 func TestSealsOfAnEarlierDocumentDoNotWait(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3))
 	for i := range fsm.UncertifiedSealsMax {
@@ -534,9 +608,11 @@ func TestSealsOfAnEarlierDocumentDoNotWait(t *testing.T) {
 			t.Fatalf("seal %d was not made", i)
 		}
 	}
+
 	if r.seal("before") != nil {
 		t.Fatal("a fifth seal was made")
 	}
+
 	r.adopt(r.fed.Next(fsmtest.Stricter))
 	var seals []*fsm.Seal
 	for i := range fsm.UncertifiedSealsMax {
@@ -546,16 +622,19 @@ func TestSealsOfAnEarlierDocumentDoNotWait(t *testing.T) {
 		}
 		seals = append(seals, s)
 	}
+
 	if r.seal("after") != nil {
 		t.Fatal("more than four seals wait under the document in force")
 	}
+
 	r.attest(fsm.EncodeCertify(seals[0].Number, r.certificate(seals[0])), "")
 	if n, _, err := covering(r.view(), 0); err != nil || n != seals[0].Number {
 		t.Fatalf("the first entry is covered by seal %d: %v", n, err)
 	}
 }
 
-// TestOwnCertificateAttestsNothing: a certificate from the time when the region was alone does not count when another region joins.
+// TestOwnCertificateAttestsNothing: a certificate from the time when the region was alone does not count when another
+// region joins.
 func TestOwnCertificateAttestsNothing(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3))
 	attested := func() int64 {
@@ -565,6 +644,7 @@ func TestOwnCertificateAttestsNothing(t *testing.T) {
 		}
 		return size
 	}
+
 	alone := r.seal("alice")
 	r.attest(fsm.EncodeCertify(alone.Number, r.certificate(alone)), "")
 	r.adopt(r.fed.Next(func(d *federation.Document) {
@@ -574,6 +654,7 @@ func TestOwnCertificateAttestsNothing(t *testing.T) {
 	if size := attested(); size != 0 {
 		t.Errorf("%d entries are attested before the new region has signed anything, want 0", size)
 	}
+
 	together := r.seal("bob")
 	cosignature := "— " + r.fed.Document.Origin("b") + " AAAAAAAA\n" // the state machine verifies no signatures
 	r.attest(fsm.EncodeCertify(together.Number, append(r.certificate(together), cosignature...)), "")

@@ -31,6 +31,7 @@ func lockOf(e encoding, g store.Getter, origin string) (*Lock, error) {
 	if len(r.Notes) == 0 {
 		return &Lock{}, fmt.Errorf("%w: the record of votes for region %q is empty", ErrStop, origin)
 	}
+
 	last, err := UnverifiedCheckpoint(r.Notes[len(r.Notes)-1])
 	if err != nil {
 		return &Lock{}, fmt.Errorf("votes for region %q: %w", origin, err)
@@ -70,8 +71,9 @@ func (v *View) NewestCertificate() (*Seal, []byte, error) {
 	return seal, note, errors.Join(err1, err2)
 }
 
-// AttestedSize returns the number of entries that other regions have checked. It is 0 if the region signed its newest certificate
-// alone, as in a federation of one region. The document in force does not tell, because it may be newer than the certificate.
+// AttestedSize returns the number of entries that other regions have checked. It is 0 if the region signed its newest
+// certificate alone, as in a federation of one region. The document in force does not tell, because it may be newer
+// than the certificate.
 func (v *View) AttestedSize() (int64, error) {
 	seal, note, err := v.NewestCertificate()
 	if err != nil || bytes.Count(note, []byte("\n— ")) < 2 { // a line for each signature
@@ -129,6 +131,7 @@ func (m *Machine) checkAttest(ctx context.Context, v *View) error {
 	if err := scan(ctx, v.snap, keyLock, func(key, _ []byte) error { return m.checkLock(v, string(key[1:])) }); err != nil {
 		return err
 	}
+
 	return scan(ctx, v.snap, keyEvidence, func(key, value []byte) error {
 		origin, err := m.recordedRegion(string(key[1:]))
 		if err != nil {
@@ -149,6 +152,7 @@ func (m *Machine) checkCertificates(ctx context.Context, v *View) error {
 		if err != nil {
 			return err
 		}
+
 		s, err := v.SealAt(number)
 		if err != nil {
 			return err
@@ -156,14 +160,17 @@ func (m *Machine) checkCertificates(ctx context.Context, v *View) error {
 		if body, err := CertificateBody(signed); err != nil || string(body) != string(s.Body()) {
 			return errors.Join(fmt.Errorf("%w: the certificate of seal %d has another text than the seal", ErrDiverged, number), err)
 		}
+
 		next = number + 1
 		return nil
 	}); err != nil {
 		return err
 	}
+
 	certified, err := v.Certified()
 	if err == nil && certified != next {
-		err = fmt.Errorf("%w: %d seals are recorded as certified, but the certificates cover %d", ErrDiverged, certified, next)
+		err = fmt.Errorf("%w: %d seals are recorded as certified, but the certificates cover %d",
+			ErrDiverged, certified, next)
 	}
 	return err
 }
@@ -175,13 +182,15 @@ func (m *Machine) recordedRegion(name string) (*federation.Region, error) {
 			return r, nil
 		}
 	}
-	return nil, fmt.Errorf("%w: there is a record about region %q, but the document in force has no such region", ErrDiverged, name)
+	return nil, fmt.Errorf("%w: there is a record about region %q, but the document in force has no such region",
+		ErrDiverged, name)
 }
 
 func (m *Machine) checkLock(v *View, name string) error {
 	if _, err := m.recordedRegion(name); err != nil {
 		return err
 	}
+
 	lock, err := v.Lock(name)
 	if err != nil {
 		return err
@@ -189,6 +198,7 @@ func (m *Machine) checkLock(v *View, name string) error {
 	if name == m.cfg.Region || len(lock.Notes) > LockNotesMax {
 		return fmt.Errorf("%w: there are %d votes for region %q: there may be at most %d, and none for this region itself", ErrDiverged, len(lock.Notes), name, LockNotesMax)
 	}
+
 	for _, signed := range lock.Taken {
 		c, err := UnverifiedCheckpoint(signed)
 		if err == nil && c.Origin == m.doc.Origin(name) { // the document no longer has the key of an earlier generation
@@ -198,7 +208,9 @@ func (m *Machine) checkLock(v *View, name string) error {
 			return errors.Join(fmt.Errorf("%w: one of %d checkpoints taken over for region %q is not valid", ErrDiverged, len(lock.Taken), name), err)
 		}
 	}
-	size, millis := int64(0), int64(0)
+
+	size := int64(0)
+	millis := int64(0)
 	for _, signed := range lock.Notes {
 		c, err := OpenCheckpoint(m.doc, signed)
 		if err == nil && c.Region() != name {
@@ -210,7 +222,10 @@ func (m *Machine) checkLock(v *View, name string) error {
 		if c.Size <= size || c.TimeMillis < millis {
 			return fmt.Errorf("%w: a vote for region %q has %d entries and log time %d, but the vote before it has %d entries and log time %d", ErrDiverged, name, c.Size, c.TimeMillis, size, millis)
 		}
-		size, millis = c.Size, c.TimeMillis
+
+		size = c.Size
+		millis = c.TimeMillis
 	}
+
 	return nil
 }

@@ -16,9 +16,9 @@ import (
 	agentwork "github.com/bizra/bizra/test/kit/workload"
 )
 
-// BenchmarkApply applies batches of 64 proofs under the default constitution, on both stores, with a seal every 4,096 proofs. The proofs
-// either open sessions, or are tool calls in 64 sessions by 8 agents, which pass through every gate. cpu-ns/proof is the processor time of
-// one proof, without verifying its signature.
+// BenchmarkApply applies batches of 64 proofs under the default constitution, on both stores, with a seal every 4,096
+// proofs. The proofs either open sessions, or are tool calls in 64 sessions by 8 agents, which pass through every gate.
+// cpu-ns/proof is the processor time of one proof, without verifying its signature.
 func BenchmarkApply(b *testing.B) {
 	for _, on := range []struct {
 		name string
@@ -44,6 +44,7 @@ func BenchmarkApply(b *testing.B) {
 			if err != nil {
 				b.Fatal(err)
 			}
+
 			r := newApplyBench(b, st)
 			heads := make([]string, applyBatch)
 			r.apply(func(i int) *pci.Envelope {
@@ -54,10 +55,12 @@ func BenchmarkApply(b *testing.B) {
 				if err := agentwork.CheckGated(&rec.Details); err != nil {
 					b.Fatal(err)
 				}
-				if heads[i] = rec.Head; i == applyBatch-1 {
+				heads[i] = rec.Head
+				if i == applyBatch-1 {
 					steps++
 				}
 			}
+
 			r.run(func(i int) *pci.Envelope {
 				s := agentwork.CallStep(fmt.Sprintf("s%d", i), steps, heads[i])
 				return r.agents[i%len(r.agents)].Sign(s.Action, s.Data, s.Head)
@@ -88,10 +91,12 @@ func newApplyBench(b *testing.B, st store.Store) *applyBench {
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	r := &applyBench{b: b, fed: fed, m: m, st: st}
 	for i := range 8 {
 		r.agents = append(r.agents, fed.Agent(fmt.Sprintf("agent-%d", i), start))
 	}
+
 	r.command(fsm.EncodeGenesis(start, fed.Document.Canonical()))
 	return r
 }
@@ -112,6 +117,7 @@ func (r *applyBench) apply(sign func(i int) *pci.Envelope, took func(i int, rec 
 	for i := range canonical {
 		canonical[i] = sign(i).Canonical()
 	}
+
 	data := fsm.EncodeProofs(start, canonical)
 	from := processorTime(r.b, syscall.RUSAGE_SELF)
 	r.b.StartTimer()
@@ -126,10 +132,12 @@ func (r *applyBench) apply(sign func(i int) *pci.Envelope, took func(i int, rec 
 			took(i, &receipts[i])
 		}
 	}
+
 	r.b.StartTimer()
 }
 
-// processorTime returns the processor time used so far. For the process, it includes garbage collection and the store's compactions.
+// processorTime returns the processor time used so far. For the process, it includes garbage collection and the store's
+// compactions.
 func processorTime(b *testing.B, who int) time.Duration {
 	b.Helper()
 	var u syscall.Rusage
@@ -148,6 +156,7 @@ func (r *applyBench) run(sign func(i int) *pci.Envelope) {
 			r.command(fsm.EncodeSeal())
 		}
 	}
+
 	r.b.ReportMetric(float64(r.cpu.Nanoseconds())/float64(r.proofs), "cpu-ns/proof")
 	if got := r.m.Size() - before; got != int64(r.proofs) {
 		r.b.Fatalf("%d entries of %d proofs", got, r.proofs)

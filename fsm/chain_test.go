@@ -81,6 +81,7 @@ func (r *rig) wantTally(want tally, envs ...*pci.Envelope) []fsm.Receipt {
 			got.refused++
 		}
 	}
+
 	if got != want {
 		r.t.Fatalf("%d proofs gave %+v, want %+v", len(envs), got, want)
 	}
@@ -101,13 +102,15 @@ func TestChainWithADenialIsOneBatch(t *testing.T) {
 	r.checked()
 }
 
-// TestPagesOfALongHistory: a page has the right nodes wherever it begins and ends. Only every 64th node can be looked up.
+// TestPagesOfALongHistory: a page has the right nodes wherever it begins and ends. Only every 64th node can be looked
+// up.
 func TestPagesOfALongHistory(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3))
 	c := openChain(r.registered("alice")).calls(70)
 	for _, env := range c.envs {
 		r.want(pci.Success, env)
 	}
+
 	for _, from := range []int{0, 54, 55, 63, 64, 118, 128, 135, 141} {
 		steps, err := r.view().History("s", int64(from), 10)
 		want := c.envs[from:min(from+10, len(c.envs))]
@@ -115,6 +118,7 @@ func TestPagesOfALongHistory(t *testing.T) {
 			t.Errorf("the page from node %d is %v, %v", from, steps, err)
 		}
 	}
+
 	r.checked()
 }
 
@@ -142,13 +146,16 @@ func TestBrokenChainLeavesNoTrace(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			var after []fsm.Receipt
 			for _, calls := range []int{1, 250} {
-				r := newRig(t, fsmtest.New(1, 3, func(d *federation.Document) { d.Constitution.Limits.StateMismatchesPerMinute = 1 }))
+				r := newRig(t, fsmtest.New(1, 3, func(d *federation.Document) {
+					d.Constitution.Limits.StateMismatchesPerMinute = 1
+				}))
 				a := r.registered("alice")
 				c := openChain(a).calls(calls, fault)
 				r.wantTally(tally{accepted: 1, refused: 1, missed: 2*calls - 1, entries: 2}, c.envs...)
 				r.wantTally(tally{refused: 1, entries: 1}, a.Sign("session.open", open("s"), "")) // the one mismatch of this minute
 				after = append(after, r.want(pci.Success, a.Sign("session.transition", to("s", "active"), headOf(c.envs[0]))))
 			}
+
 			if short, long := after[0].Agent, after[1].Agent; *short != *long {
 				t.Errorf("after a long broken chain the agent stands at %+v, and after a short one at %+v", long, short)
 			}
@@ -202,11 +209,14 @@ func TestChainAcrossANewDocument(t *testing.T) {
 	if rec := r.adopt(next); !rec.Accepted() {
 		t.Fatal(rec.Message())
 	}
+
 	r.wantTally(tally{accepted: 5, entries: 2}, c.envs...)
 	rec := r.want(pci.RejectPolicyMismatch, a.Sign("session.open", open("t"), ""))
-	if wantReason(t, rec, session.ReasonOtherDocument); rec.PolicyHash != "" {
+	wantReason(t, rec, session.ReasonOtherDocument)
+	if rec.PolicyHash != "" {
 		t.Errorf("the receipt blames the constitution: %s", rec.Message())
 	}
+
 	a.Follow(next.Document)
 	r.want(pci.Success, a.Sign("session.open", open("t"), ""))
 }
@@ -234,6 +244,7 @@ func TestViaNeverPassesComputingOrFailed(t *testing.T) {
 			t.Errorf("from init through %v to %s: %v, want %v", c.via, c.to, rec.Code, c.code)
 		}
 	}
+
 	denied := computing("s", []effect.Effect{deletesHome}, "via", []any{"active"})
 	wantReason(t, r.want(pci.RejectFateViolation, a.Sign("session.transition", denied, head)), "fate-rule-denies")
 	r.want(pci.Success, a.Sign("session.transition", to("s", "failed", "via", []any{"active"}), head))
@@ -255,11 +266,13 @@ func TestRepeatedChainSpendsAnApprovalOnce(t *testing.T) {
 			t.Errorf("step %d again: %+v, want the receipt of entry %d", i, rec, first[i].Index)
 		}
 	}
+
 	c.step(approved()).step(to("s", "validated"))
 	wantReason(t, r.wantTally(tally{accepted: 5, refused: 1, missed: 1, entries: 1}, c.envs...)[5], "approval-spent")
 }
 
-// An agent can try proofs until two of its heads begin with the same 8 bytes. That takes too long for a test, so this one changes a row.
+// An agent can try proofs until two of its heads begin with the same 8 bytes. That takes too long for a test, so this
+// one changes a row.
 func TestRollbackIsNotFooledBySimilarHeads(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3))
 	a := r.registered("alice")
@@ -267,7 +280,9 @@ func TestRollbackIsNotFooledBySimilarHeads(t *testing.T) {
 	branch := func() fsm.Receipt {
 		return r.want(pci.Success, a.Sign("session.branch", map[string]any{"session": "s", "name": "b"}, root.Head))
 	}
-	left, right, aside := branch(), branch(), branch()
+	left := branch()
+	right := branch()
+	aside := branch()
 	twin := r.want(pci.Success, a.Sign("session.transition", to("s", "active"), aside.Head))
 	tip := r.want(pci.Success, a.Sign("session.merge", map[string]any{"session": "s", "heads": []any{left.Head, right.Head}}, left.Head))
 	key := binary.BigEndian.AppendUint64([]byte("R"), uint64(twin.Index))

@@ -13,8 +13,8 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// A child is another federation that anchors its certificates in this region's ledger. The region checks that a quorum of the
-// child signed each one, and that each ledger of the child only grows. It does not see the child's entries.
+// A child is another federation that anchors its certificates in this region's ledger. The region checks that a quorum
+// of the child signed each one, and that each ledger of the child only grows. It does not see the child's entries.
 const (
 	ActionChildRegister = "child.register"
 	ActionChildRemove   = "child.remove"
@@ -71,7 +71,8 @@ type childLedger struct {
 	UntilMillis int64 // see [childLedger.charge]
 }
 
-// Anchor is the newest checkpoint of a child's region that this region has accepted. Before the first one, only Origin is set.
+// Anchor is the newest checkpoint of a child's region that this region has accepted. Before the first one, only Origin
+// is set.
 type Anchor struct {
 	_          struct{} `cbor:",toarray"`
 	Origin     string   // origin line; it never changes
@@ -82,11 +83,12 @@ type Anchor struct {
 }
 
 // ChildAgent returns the id of the agent, of type SAT, as which a child's region signs its proofs with its cosign key.
-// [View.AgentByKey] does not find it, so its tokens cannot read what the region's own agents can, such as the memories of teams.
-// Use [View.IsChildKey] to check who asks.
+// [View.AgentByKey] does not find it, so its tokens cannot read what the region's own agents can, such as the memories
+// of teams. Use [View.IsChildKey] to check who asks.
 func ChildAgent(child, region string) string { return childAgentPrefix + child + "/" + region }
 
-// childAction is the data of the actions about children. Documents are parsed only after the sender's limit was checked.
+// childAction is the data of the actions about children. Documents are parsed only after the sender's limit was
+// checked.
 type childAction struct {
 	name        string
 	adoption    Adoption // child.register has only a document
@@ -113,7 +115,8 @@ func AdoptChildData(region, child string, a *Adoption) (map[string]any, error) {
 	return map[string]any{"region": region, "child": child, "adoption": adoption}, err
 }
 
-// AnchorData returns payload.data of child.anchor. proof is the consistency proof from the last anchor, and empty for the first.
+// AnchorData returns payload.data of child.anchor. proof is the consistency proof from the last anchor, and empty for
+// the first.
 func AnchorData(region, child string, certificate []byte, proof []ledger.Hash) map[string]any {
 	hashes := make([]string, len(proof))
 	for i, h := range proof {
@@ -134,9 +137,11 @@ func ReadAnchor(e *Entry) (child string, certificate []byte, ok bool) {
 // readChild reads an action about a child.
 func (a *action) readChild(o *pci.Object) {
 	c := &a.child
-	if c.name = o.Text("child", 63); !federation.IsName(c.name) {
+	c.name = o.Text("child", 63)
+	if !federation.IsName(c.name) {
 		o.Fault("data.child must match [a-z0-9.-]{1,63}")
 	}
+
 	switch a.name {
 	case ActionChildRegister:
 		c.adoption.readDocument(o)
@@ -164,6 +169,7 @@ func (m *Machine) registerChild(j *evaluation) error {
 	} else if taken {
 		return refuse(pci.RejectInvariantFailed, reasonChildExists)
 	}
+
 	doc, err := j.act.child.adoption.Parse()
 	if err != nil {
 		return unrecorded{pci.Rejectf(pci.RejectSchema, "data.document: %.400s", err)}
@@ -179,7 +185,8 @@ func (m *Machine) countChildren(more int64) error {
 	if _, err := load(m.enc, m.scratch, stateKeyOf(stateChildren, ""), &n); err != nil {
 		return err
 	}
-	if n += more; n > ChildrenMax {
+	n += more
+	if n > ChildrenMax {
 		return refuse(pci.RejectInvariantFailed, reasonChildrenFull)
 	}
 	return save(m.enc, m.scratch, stateKeyOf(stateChildren, ""), n)
@@ -213,7 +220,8 @@ func (m *Machine) removeChild(j *evaluation) error {
 
 // adoptChild follows a child to its next document.
 func (m *Machine) adoptChild(j *evaluation) error {
-	c, a := j.sender.child.record, &j.act.child.adoption
+	c := j.sender.child.record
+	a := &j.act.child.adoption
 
 	// Anybody can send this proof, so it is refused before any document is parsed.
 	if j.sender.child.unlisted && !a.signedByOneOf(c.Adopters) {
@@ -228,7 +236,8 @@ func (m *Machine) adoptChild(j *evaluation) error {
 	if err != nil {
 		return fmt.Errorf("child %q: %w", c.Name, err)
 	}
-	// One region's recovery key may remove a second region. That is safe only if the first was trusted alone just before.
+	// One region's recovery key may remove a second region. That is safe only if the first was trusted alone just
+	// before.
 	next, err := a.Check(was)
 	if err != nil || a.Proof != nil && len(was.Regions) > 1 && !c.WasAlone {
 		return refuse(pci.RejectQuorumFailed, ReasonChildAdoption)
@@ -275,6 +284,7 @@ func (m *Machine) putChild(c *childRecord, doc *federation.Document, t int64) er
 	if err := checkChildSize(doc); err != nil {
 		return err
 	}
+
 	keys := make([]childKeys, len(doc.Regions))
 	for i := range doc.Regions {
 		r := &doc.Regions[i]
@@ -286,12 +296,14 @@ func (m *Machine) putChild(c *childRecord, doc *federation.Document, t int64) er
 			}
 		}
 	}
+
 	if len(c.Regions) > ChildRegionsEverMax {
 		return refuse(pci.RejectInvariantFailed, reasonChildRegions)
 	}
 	if err := m.setChildKeys(c, keys, t); err != nil {
 		return err
 	}
+
 	c.Federation, c.Document, c.DocumentDigest = doc.Name, doc.Version, doc.Digest()
 	c.Adopters = adoptersOf(doc)
 	m.scratch.Set(stateKeyOf(stateChildDocument, c.Name), doc.Canonical())
@@ -300,8 +312,8 @@ func (m *Machine) putChild(c *childRecord, doc *federation.Document, t int64) er
 
 // setChildKeys revokes the agents of a child's former keys, and registers those of its new ones.
 //
-// It does not reserve the keys under stateKey, because a document can list any key without proof that the child owns it. A reservation
-// would let a child block a key that an agent or another child is about to register.
+// It does not reserve the keys under stateKey, because a document can list any key without proof that the child owns
+// it. A reservation would let a child block a key that an agent or another child is about to register.
 func (m *Machine) setChildKeys(c *childRecord, keys []childKeys, t int64) error {
 	for _, k := range c.Keys {
 		if !slices.Contains(keys, k) {
@@ -311,6 +323,7 @@ func (m *Machine) setChildKeys(c *childRecord, keys []childKeys, t int64) error 
 			}
 		}
 	}
+
 	for _, k := range keys {
 		if slices.Contains(c.Keys, k) {
 			continue
@@ -321,6 +334,7 @@ func (m *Machine) setChildKeys(c *childRecord, keys []childKeys, t int64) error 
 		if err := m.checkKeyUnused(m.scratch, k.Cosign); err != nil {
 			return err
 		}
+
 		id := ChildAgent(c.Name, k.Region)
 		a := &Agent{ID: id, PublicKey: k.Cosign, Type: pci.AgentSAT, Owner: id, RegisteredMillis: t}
 		m.agents.registry++
@@ -328,13 +342,16 @@ func (m *Machine) setChildKeys(c *childRecord, keys []childKeys, t int64) error 
 			return err
 		}
 	}
+
 	c.Keys = keys
 	return nil
 }
 
-// anchorChild accepts a certificate of the sender's ledger. The signatures are checked last, because they cost the most.
+// anchorChild accepts a certificate of the sender's ledger. The signatures are checked last, because they cost the
+// most.
 func (m *Machine) anchorChild(j *evaluation) error {
-	from, a := j.sender.child, &j.act.child
+	from := j.sender.child
+	a := &j.act.child
 	last, signers := &from.ledger.Last, from.record.signers()
 	c, err := UnverifiedCheckpoint(a.certificate)
 	switch {
@@ -351,9 +368,11 @@ func (m *Machine) anchorChild(j *evaluation) error {
 	case last.Size == 0 && len(a.proof) > 0, last.Size > 0 && ledger.CheckConsistency(a.proof, c.Size, c.Root, last.Size, last.Root) != nil:
 		return refuse(pci.RejectInvariantFailed, ReasonAnchorNotExtending)
 	}
+
 	if _, err := c.CheckQuorum(a.certificate, signers); err != nil {
 		return refuse(pci.RejectQuorumFailed, reasonAnchorCertificate)
 	}
+
 	*last = Anchor{Origin: c.Origin, Size: c.Size, Root: c.Root, Index: m.log.Size(), TimeMillis: j.at.log} // chargeChild saves it
 	return nil
 }
@@ -390,7 +409,8 @@ func (v *View) Child(name string) (*Child, error) {
 	return &c, err
 }
 
-// Children lists the children whose names come after the given one, sorted by name. It returns at most countMax and [PageMax].
+// Children lists the children whose names come after the given one, sorted by name. It returns at most countMax and
+// [PageMax].
 func (v *View) Children(after string, countMax int) ([]Child, error) {
 	records, err := list[childRecord](v, stateChild, append(stateKeyOf(stateChild, after), 0), countMax)
 	children := make([]Child, len(records))
@@ -401,7 +421,14 @@ func (v *View) Children(after string, countMax int) ([]Child, error) {
 }
 
 func (v *View) childOf(r *childRecord) (Child, error) {
-	c := Child{Name: r.Name, Federation: r.Federation, Document: r.Document, DocumentDigest: r.DocumentDigest, Removed: r.Removed}
+	c := Child{
+		Name:           r.Name,
+		Federation:     r.Federation,
+		Document:       r.Document,
+		DocumentDigest: r.DocumentDigest,
+		Removed:        r.Removed,
+	}
+
 	for _, region := range r.Regions {
 		l, err := record[childLedger](v.enc, v.snap, childLedgerKey(r.Name, region), "region of a child")
 		if err != nil {
@@ -409,6 +436,7 @@ func (v *View) childOf(r *childRecord) (Child, error) {
 		}
 		c.Regions = append(c.Regions, ChildRegion{region, l.Last})
 	}
+
 	return c, nil
 }
 

@@ -23,7 +23,9 @@ type child struct {
 
 // byOperator signs with a nonce that no earlier call has used.
 func (r *rig) byOperator(action string, data map[string]any) *pci.Envelope {
-	return r.operator().Sign(action, data, "", func(d *pci.Draft) { d.Nonce = fsmtest.Key(fmt.Sprint("operator ", r.index)).Seed() })
+	return r.operator().Sign(action, data, "", func(d *pci.Draft) {
+		d.Nonce = fsmtest.Key(fmt.Sprint("operator ", r.index)).Seed()
+	})
 }
 
 // registration does not check the size of the document, unlike [fsm.RegisterChildData].
@@ -53,7 +55,8 @@ func (r *rig) refusedAs(reason string, hasEntry bool, env *pci.Envelope) fsm.Rec
 	size := r.size()
 	rec := r.submit(env)[0]
 	if rec.Accepted() || rec.Reason != reason || rec.HasEntry != hasEntry || (r.size() > size) != hasEntry || strings.Contains(rec.Message(), reason) {
-		r.t.Fatalf("%s: %v %q (%s), entry: %t; want the reason %s with a sentence, entry: %t", env.Payload.Action, rec.Code, rec.Reason, rec.Message(), rec.HasEntry, reason, hasEntry)
+		r.t.Fatalf("%s: %v %q (%s), entry: %t; want the reason %s with a sentence, entry: %t",
+			env.Payload.Action, rec.Code, rec.Reason, rec.Message(), rec.HasEntry, reason, hasEntry)
 	}
 	return rec
 }
@@ -85,10 +88,16 @@ func (c child) adoption(change func(*federation.Document)) (*fsmtest.Federation,
 	a := &fsm.Adoption{Version: next.Document.Version, Document: next.Document.Canonical()}
 	if n := len(c.Document.Regions); n > 1 {
 		v := federation.Vote{Version: a.Version, Round: 1, Commit: true, Digest: next.Document.Digest()}
-		a.Decision = &federation.Decision{Version: v.Version, Round: 1, Digest: v.Digest, Endorsements: endorse(c.Federation, v, c.Document.RegionNames()[:federation.DecisionQuorum(n)]...)}
+		a.Decision = &federation.Decision{
+			Version:      v.Version,
+			Round:        1,
+			Digest:       v.Digest,
+			Endorsements: endorse(c.Federation, v, c.Document.RegionNames()[:federation.DecisionQuorum(n)]...),
+		}
 	} else {
 		a.Proof = c.Operator("a", c.r.now).Sign(fsm.ActionFederationAdopt, next.Adopts(), "")
 	}
+
 	return next, a
 }
 
@@ -138,8 +147,10 @@ func begun(region string) func(*federation.Document) {
 	return func(d *federation.Document) {
 		dropped(region)(d)
 		r := federation.Region{
-			Name: region, Generation: d.Version, Operators: []federation.Key{fsmtest.Key(region + " operator").Public()},
-			Voters: []federation.Voter{{Name: region + "-1", NodeKey: fsmtest.Key(region + " node").Public()}},
+			Name:       region,
+			Generation: d.Version,
+			Operators:  []federation.Key{fsmtest.Key(region + " operator").Public()},
+			Voters:     []federation.Voter{{Name: region + "-1", NodeKey: fsmtest.Key(region + " node").Public()}},
 		}
 		r.LogKey, r.CosignKey = freshKeys(d, region)
 		d.Regions = append(d.Regions, r)
@@ -159,6 +170,7 @@ func TestAnchorsAreRecorded(t *testing.T) {
 		r.sealed()
 		r.open() // nothing is only in memory
 	}
+
 	size := c.Anchored["b"]
 	if got, want := c.last("b"), (fsm.Anchor{Origin: "leaf/b", Size: size, Root: c.Ledger.Root(size), Index: rec.Index, TimeMillis: r.now}); got != want {
 		t.Errorf("the last anchor is %+v, want %+v", got, want)
@@ -166,6 +178,7 @@ func TestAnchorsAreRecorded(t *testing.T) {
 	if got := c.last("a"); got != (fsm.Anchor{Origin: "leaf/a"}) {
 		t.Errorf("a region without anchors has %+v", got)
 	}
+
 	refused := r.refusedAs("anchor-certificate-invalid", withEntry, c.anchors("b", []byte("no note"), nil))
 	v := r.view()
 	for index := range r.size() {
@@ -178,6 +191,7 @@ func TestAnchorsAreRecorded(t *testing.T) {
 			t.Errorf("ReadAnchor of entry %d: %q, %q, %t", index, name, note, ok)
 		}
 	}
+
 	page, err := v.Children("bud", 1)
 	if err != nil || len(page) != 1 || page[0].Name != "leaf" || page[0].DocumentDigest != c.Document.Digest() || len(page[0].Regions) != 4 {
 		t.Errorf("the child after bud: %+v, %v", page, err)
@@ -194,7 +208,9 @@ func TestAnchoredLedgersOnlyGrow(t *testing.T) {
 	c, other := r.child("leaf", 4), r.child("other", 4)
 	r.refusedAs("anchor-not-extending", withEntry, c.anchors("a", c.Certificate("a", 9, c.Ledger.Root(9), r.now), c.Ledger.Consistency(3, 9)))
 	r.want(pci.Success, c.next("a"))
-	was, size, fork := c.last("a"), c.Anchored["a"], fsmtest.Sparse{7: []byte("rewritten")}
+	was := c.last("a")
+	size := c.Anchored["a"]
+	fork := fsmtest.Sparse{7: []byte("rewritten")}
 	of := func(f *fsmtest.Federation, region string, l fsmtest.Sparse, size int64) []byte {
 		return f.Certificate(region, size, l.Root(size), r.now)
 	}
@@ -212,31 +228,46 @@ func TestAnchoredLedgersOnlyGrow(t *testing.T) {
 		{"shorter", "anchor-not-newer", of(c.Federation, "a", c.Ledger, size-1), nil},
 		{"a shorter fork", "anchor-not-newer", of(c.Federation, "a", fork, size-1), nil},
 		{"a fork of the same size", "anchor-not-extending", of(c.Federation, "a", fork, size), nil},
-		{"a longer fork with its own proof", "anchor-not-extending", of(c.Federation, "a", fork, size+9), fork.Consistency(size, size+9)},
+		{
+			"a longer fork with its own proof", "anchor-not-extending", of(c.Federation, "a", fork, size+9),
+			fork.Consistency(size, size+9),
+		},
 		{"a longer fork with the true proof", "anchor-not-extending", of(c.Federation, "a", fork, size+9), proof},
-		{"a longer fork with a proof from before it", "anchor-not-extending", of(c.Federation, "a", fork, size+9), fork.Consistency(7, size+9)},
+		{
+			"a longer fork with a proof from before it", "anchor-not-extending", of(c.Federation, "a", fork, size+9),
+			fork.Consistency(7, size+9),
+		},
 		{"no proof", "anchor-not-extending", good, nil},
 		{"one cosignature short", "anchor-certificate-invalid", short, proof},
 		{"one cosignature twice", "anchor-certificate-invalid", slices.Concat(short, lines[len(lines)-3]), proof},
 		{"signed by other keys", "anchor-certificate-invalid", of(namesake, "a", c.Ledger, size+9), proof},
 		{"of another region", "anchor-of-another-ledger", of(c.Federation, "b", c.Ledger, size+9), proof},
 		{"of another child", "anchor-of-another-ledger", of(other.Federation, "a", c.Ledger, size+9), proof},
-		{"under a document that was not adopted", "anchor-document-differs", of(c.Next(unchanged), "a", c.Ledger, size+9), proof},
+		{
+			"under a document that was not adopted", "anchor-document-differs",
+			of(c.Next(unchanged), "a", c.Ledger, size+9), proof,
+		},
 	} {
 		t.Log(tc.name)
 		r.refusedAs(tc.reason, withEntry, c.anchors("a", tc.certificate, tc.proof))
 	}
+
 	data := fsm.AnchorData("a", "leaf", good, proof)
 	r.refusedAs("anchor-of-another-ledger", withEntry, c.as("b").Sign(fsm.ActionChildAnchor, data, ""))
 	for _, s := range []*fsmtest.Sender{other.as("a"), r.registered("alice"), r.operator().Sender} {
 		r.refusedAs("children-only", withoutEntry, s.Sign(fsm.ActionChildAnchor, data, ""))
 	}
+
 	for _, s := range []*fsmtest.Sender{other.as("a"), c.as("b")} {
-		r.refusedAs("child-key-differs", withoutEntry, s.Sign(fsm.ActionChildAnchor, data, "", func(d *pci.Draft) { d.AgentID = fsm.ChildAgent("leaf", "a") }))
+		r.refusedAs("child-key-differs", withoutEntry, s.Sign(fsm.ActionChildAnchor, data, "", func(d *pci.Draft) {
+			d.AgentID = fsm.ChildAgent("leaf", "a")
+		}))
 	}
+
 	if got := c.last("a"); got != was {
 		t.Fatalf("refusals changed the last anchor from %+v to %+v", was, got)
 	}
+
 	r.want(pci.Success, c.anchors("a", good, proof))
 	r.checked()
 }
@@ -317,7 +348,10 @@ func TestOneRegionCannotTakeOverAChild(t *testing.T) {
 }
 
 func TestNewGenerationNeedsANewName(t *testing.T) {
-	for name, changes := range map[string][]func(*federation.Document){"replaced": {begun("d")}, "removed and added": {dropped("d"), begun("d")}} {
+	for name, changes := range map[string][]func(*federation.Document){
+		"replaced":          {begun("d")},
+		"removed and added": {dropped("d"), begun("d")},
+	} {
 		t.Run(name, func(t *testing.T) {
 			r := newRig(t, fsmtest.New(1, 3))
 			c := r.child("leaf", 4)
@@ -382,7 +416,9 @@ func TestChildCannotBeItsOwnParent(t *testing.T) {
 func TestChildGetsNothingOfAgents(t *testing.T) {
 	for _, fed := range []*fsmtest.Federation{fsmtest.New(1, 3, fsmtest.Market), fsmtest.New(1, 3, fsmtest.Open)} {
 		r := newRig(t, fed)
-		c, sibling, alice := r.child("leaf", 4), r.child("sibling", 4), r.registered("alice")
+		c := r.child("leaf", 4)
+		sibling := r.child("sibling", 4)
+		alice := r.registered("alice")
 		id := fsm.ChildAgent("leaf", "a")
 		r.want(pci.Success, alice.Sign("session.open", open("s", id), ""))
 		for _, d := range validData() {
@@ -421,32 +457,44 @@ func TestChildGetsNothingOfAgents(t *testing.T) {
 	}
 }
 
-// FuzzChildProof sends any data as a child's region or as an operator. No data may stop the machine or replace an anchor by a fork.
+// FuzzChildProof sends any data as a child's region or as an operator. No data may stop the machine or replace an
+// anchor by a fork.
 func FuzzChildProof(f *testing.F) {
 	setUp := func(t testing.TB) child {
 		c := newRig(t, fsmtest.New(1, 1)).child("leaf", 2)
 		c.r.want(pci.Success, c.next("a"))
 		return c
 	}
+
 	c := setUp(f)
 	_, a := c.adoption(rekeyed("b"))
-	for _, env := range []*pci.Envelope{c.next("a"), c.brings("a", a), c.r.registration("other", c.Document), c.r.removal("leaf")} {
+	for _, env := range []*pci.Envelope{
+		c.next("a"), c.brings("a", a), c.r.registration("other", c.Document), c.r.removal("leaf"),
+	} {
 		f.Add(env.Payload.Data.AppendCanonical(nil))
 	}
+
 	f.Add([]byte(`{"region":"a","child":"leaf","patterns":[{"name":"n","statement":"s","children":2}]}`))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		data, err := pci.Parse(text, pci.Limits{BytesMax: pci.EnvelopeBytesMax - 2<<10, DepthMax: pci.DepthMax - 2})
 		if err != nil || data.Kind() != pci.ObjectKind {
 			return
 		}
+
 		c := setUp(t)
-		for _, action := range []string{fsm.ActionChildAnchor, fsm.ActionChildReport, fsm.ActionChildAdopt, fsm.ActionChildRegister, fsm.ActionChildRemove} {
+		for _, action := range []string{
+			fsm.ActionChildAnchor, fsm.ActionChildReport, fsm.ActionChildAdopt, fsm.ActionChildRegister,
+			fsm.ActionChildRemove,
+		} {
 			s := c.as("a")
 			if fsm.NeedsOperator(action) {
 				s = c.r.operator().Sender
 			}
-			c.r.submit(s.Sign(action, map[string]any{}, "", func(d *pci.Draft) { d.Data, d.Nonce = data, fsmtest.Key(action).Seed() }))
+			c.r.submit(s.Sign(action, map[string]any{}, "", func(d *pci.Draft) {
+				d.Data, d.Nonce = data, fsmtest.Key(action).Seed()
+			}))
 		}
+
 		if last := c.last("a"); last.Size < c.Anchored["a"] || last.Root != c.Ledger.Root(last.Size) {
 			t.Errorf("the last anchor is %+v", last)
 		}

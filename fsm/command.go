@@ -82,9 +82,12 @@ func newEncoding() (encoding, error) {
 	if err != nil {
 		return encoding{}, fmt.Errorf("set up CBOR encoding: %w", err)
 	}
-	dec, err := cbor.DecOptions{DupMapKey: cbor.DupMapKeyEnforcedAPF, IndefLength: cbor.IndefLengthForbidden,
+
+	dec, err := cbor.DecOptions{
+		DupMapKey: cbor.DupMapKeyEnforcedAPF, IndefLength: cbor.IndefLengthForbidden,
 		TagsMd: cbor.TagsForbidden, MaxNestedLevels: 8, MaxArrayElements: 1 << 16, MaxMapPairs: 1 << 10,
-		ExtraReturnErrors: cbor.ExtraDecErrorUnknownField, UTF8: cbor.UTF8RejectInvalid}.DecMode()
+		ExtraReturnErrors: cbor.ExtraDecErrorUnknownField, UTF8: cbor.UTF8RejectInvalid,
+	}.DecMode()
 	if err != nil {
 		return encoding{}, fmt.Errorf("set up CBOR decoding: %w", err)
 	}
@@ -136,7 +139,12 @@ func EncodeProofs(stampMillis int64, canonical [][]byte) []byte {
 
 // EncodeAdopt returns the command that submits an operator's proof with the document that it names, both canonical.
 func EncodeAdopt(stampMillis int64, canonical, document []byte) []byte {
-	return mustEncode(command{Kind: kindAdopt, StampMillis: stampMillis, Proofs: []shared{canonical}, Payload: document})
+	return mustEncode(command{
+		Kind:        kindAdopt,
+		StampMillis: stampMillis,
+		Proofs:      []shared{canonical},
+		Payload:     document,
+	})
 }
 
 // EncodeSeal returns the command that seals the ledger. It has no content: every replica computes the seal itself.

@@ -49,6 +49,7 @@ func manyRules(d *federation.Document) {
 		name := fmt.Sprintf("never-%d", i)
 		labels[name], names = []string{"x"}, append(names, name)
 	}
+
 	d.Constitution.Labels, d.Constitution.Rules = labels, nil
 	for i := range constitution.RulesMax {
 		d.Constitution.Rules = append(d.Constitution.Rules, effect.Rule{
@@ -125,10 +126,12 @@ func costliest() []worst {
 			return a.Sign("session.transition", to(id, state, more...), head)
 		}
 	}
+
 	deep := any(1)
 	for range pci.DepthMax - 4 {
 		deep = []any{deep}
 	}
+
 	return []worst{
 		{name: "an ordinary step", sign: step("active")},
 		{name: "session.open", bytes: sessionBytes, sign: func(_ *rig, a *fsmtest.Sender, id string) *pci.Envelope {
@@ -137,8 +140,15 @@ func costliest() []worst {
 		{name: "longest text", sign: step("computing", "input", strings.Repeat("x y", 14<<10))},
 		{name: "most characters", sign: step("computing", "input", runes(14<<10))},
 		{name: "deepest input", sign: step("computing", "input", slices.Repeat([]any{deep}, 700))},
-		{name: "longest numbers", sign: step("computing", "input", slices.Repeat([]any{2.2250738585072011e-308}, 1800))},
-		{name: "most rules and effects", constitution: manyRules, sign: step("computing", "operation_type", "execute", "effects", manyEffects())},
+		{
+			name: "longest numbers",
+			sign: step("computing", "input", slices.Repeat([]any{2.2250738585072011e-308}, 1800)),
+		},
+		{
+			name:         "most rules and effects",
+			constitution: manyRules,
+			sign:         step("computing", "operation_type", "execute", "effects", manyEffects()),
+		},
 		{
 			name: "most words", constitution: byWords, code: pci.RejectFateViolation,
 			sign: step("active", "intent", distinct(0x100), "operation", distinct(0x1000)),
@@ -154,13 +164,18 @@ func costliest() []worst {
 			}
 			return a.Sign("session.merge", map[string]any{"session": id, "heads": heads}, tips[0])
 		}},
-		{name: "session.rollback", reads: 2*rollbackSteps + usualReads, bytes: sessionBytes, sign: func(r *rig, a *fsmtest.Sender, id string) *pci.Envelope {
-			path := []string{r.want(pci.Success, a.Sign("session.open", crowded(id), "")).Head}
-			for i := range rollbackSteps {
-				path = append(path, r.want(pci.Success, a.Sign("session.transition", to(id, []string{"active", "suspended", "resumed"}[i%3]), path[i])).Head)
-			}
-			return a.Sign("session.rollback", map[string]any{"session": id, "ancestor": path[0], "reason": "r"}, path[len(path)-1])
-		}},
+		{
+			name:  "session.rollback",
+			reads: 2*rollbackSteps + usualReads,
+			bytes: sessionBytes,
+			sign: func(r *rig, a *fsmtest.Sender, id string) *pci.Envelope {
+				path := []string{r.want(pci.Success, a.Sign("session.open", crowded(id), "")).Head}
+				for i := range rollbackSteps {
+					path = append(path, r.want(pci.Success, a.Sign("session.transition", to(id, []string{"active", "suspended", "resumed"}[i%3]), path[i])).Head)
+				}
+				return a.Sign("session.rollback", map[string]any{"session": id, "ancestor": path[0], "reason": "r"}, path[len(path)-1])
+			},
+		},
 		{name: "approval.grant", bytes: 14 << 10, sign: func(r *rig, a *fsmtest.Sender, id string) *pci.Envelope {
 			approver := r.owned(strings.Repeat("o", 256-len(id))+id, "acme", true)
 			next := func(call int) *pci.Envelope {
@@ -171,17 +186,22 @@ func costliest() []worst {
 			}
 			return next(99)
 		}},
-		{name: "market.buy", reads: 2*market.LicensesMax + usualReads, constitution: fsmtest.Market, sign: func(r *rig, _ *fsmtest.Sender, id string) *pci.Envelope {
-			buyer, seller := r.trader("buyer-of-"+id), r.trader("seller-of-"+id)
-			r.want(pci.Success, seller.grant(1000*credit))
-			r.want(pci.Success, buyer.grant(1000*credit))
-			license := int64(0)
-			for range market.LicensesMax - 1 { // in turns, as the Gini coefficient demands
-				license = *r.want(pci.Success, seller.issue("cpu", 1, credit)).Market.License
-				r.want(pci.Success, buyer.issue("cpu", 1, credit))
-			}
-			return buyer.buy(license, 10*credit, credit)
-		}},
+		{
+			name:         "market.buy",
+			reads:        2*market.LicensesMax + usualReads,
+			constitution: fsmtest.Market,
+			sign: func(r *rig, _ *fsmtest.Sender, id string) *pci.Envelope {
+				buyer, seller := r.trader("buyer-of-"+id), r.trader("seller-of-"+id)
+				r.want(pci.Success, seller.grant(1000*credit))
+				r.want(pci.Success, buyer.grant(1000*credit))
+				license := int64(0)
+				for range market.LicensesMax - 1 { // in turns, as the Gini coefficient demands
+					license = *r.want(pci.Success, seller.issue("cpu", 1, credit)).Market.License
+					r.want(pci.Success, buyer.issue("cpu", 1, credit))
+				}
+				return buyer.buy(license, 10*credit, credit)
+			},
+		},
 		{name: "agent.register", sign: func(r *rig, _ *fsmtest.Sender, id string) *pci.Envelope {
 			long := id + strings.Repeat("\"", 250-len(id))
 			return r.fed.Operator("a", r.now).Sign("agent.register", register(long, hexKey(id), long), "", fresh(id, 0))
@@ -230,7 +250,8 @@ func TestCostliestProofs(t *testing.T) {
 			r.open() // so that nothing is in memory
 			c := st.cost(func() { r.want(w.code, env) })
 			c.bytes -= len(env.Canonical())
-			t.Logf("%d reads, %d records written with %d bytes beside the envelope of %d", c.reads+c.steps, c.writes, c.bytes, len(env.Canonical()))
+			t.Logf("%d reads, %d records written with %d bytes beside the envelope of %d",
+				c.reads+c.steps, c.writes, c.bytes, len(env.Canonical()))
 			if reads, bytes := cmp.Or(w.reads, usualReads), cmp.Or(w.bytes, usualBytes); c.reads+c.steps > reads || c.writes > usualWrites || c.bytes > bytes {
 				t.Errorf("at most %d reads, %d records and %d bytes are allowed", reads, usualWrites, bytes)
 			}
@@ -238,7 +259,8 @@ func TestCostliestProofs(t *testing.T) {
 	}
 }
 
-// BenchmarkCostliestProofs prints the time of Apply for each of them: `go test ./fsm -run ^$ -bench CostliestProofs -benchtime 50x`.
+// BenchmarkCostliestProofs prints the time of Apply for each of them: `go test ./fsm -run ^$ -bench CostliestProofs
+// -benchtime 50x`.
 func BenchmarkCostliestProofs(b *testing.B) {
 	for _, w := range costliest() {
 		b.Run(strings.ReplaceAll(w.name, " ", "-"), func(b *testing.B) {

@@ -24,6 +24,7 @@ func everyRecord(tb testing.TB) (fed *fsmtest.Federation, records []store.Write)
 	if err != nil {
 		tb.Fatal(err)
 	}
+
 	index := uint64(0)
 	apply := func(data []byte) fsm.Result {
 		index++
@@ -33,6 +34,7 @@ func everyRecord(tb testing.TB) (fed *fsmtest.Federation, records []store.Write)
 		}
 		return res[0]
 	}
+
 	submit := func(env *pci.Envelope) fsm.Receipt {
 		return apply(fsm.EncodeProofs(env.TimestampMicros()/1000, [][]byte{env.Canonical()})).Receipts[0]
 	}
@@ -45,15 +47,18 @@ func everyRecord(tb testing.TB) (fed *fsmtest.Federation, records []store.Write)
 		}
 		return r
 	}
+
 	accept(operator.Register("a", agent))
 	accept(operator.Sign("market.pay", map[string]any{"region": "a", "to": "owner-of-x", "amount_micro": 400_000_000}, ""))
 	for _, resource := range []string{"cpu", "gpu"} {
 		accept(agent.Sign("market.issue", map[string]any{"region": "a", "resource": resource, "quantity": 1, "price_micro": 5_000_000}, ""))
 	}
+
 	head := accept(agent.Sign("session.open", open("s"), "")).Head
 	for _, state := range []string{"active", "computing"} {
 		head = accept(agent.Sign("session.transition", to("s", state, "task", "plan", "spent", map[string]any{"tokens": 1}), head)).Head
 	}
+
 	accept(agent.Sign("session.branch", map[string]any{"session": "s", "name": "b"}, head))
 	submit(agent.Sign("session.open", open("low"), "", func(d *pci.Draft) { d.IhsanScore = 0.5 }))
 	seal := apply(fsm.EncodeSeal()).Seal
@@ -65,11 +70,13 @@ func everyRecord(tb testing.TB) (fed *fsmtest.Federation, records []store.Write)
 		}
 		return b
 	}
+
 	attest := func(data []byte) {
 		if a := apply(data).Attested; !a.Accepted() {
 			tb.Fatalf("%+v", a)
 		}
 	}
+
 	own, other := *seal.Checkpoint(), *seal.Checkpoint()
 	other.Root[0]++
 	attest(fsm.EncodeCertify(seal.Number, sign(own, "a")))
@@ -78,6 +85,7 @@ func everyRecord(tb testing.TB) (fed *fsmtest.Federation, records []store.Write)
 	if err != nil {
 		tb.Fatal(err)
 	}
+
 	attest(fsm.EncodeEvidence("c", two))
 	agent.NowMillis += 2000
 	accept(agent.Sign("session.open", open("later"), ""))
@@ -92,8 +100,8 @@ func everyRecord(tb testing.TB) (fed *fsmtest.Federation, records []store.Write)
 // later is the time at which the machine continues with a damaged store, two hours after the start.
 const later = 7_200_000
 
-// FuzzDamagedRecord replaces any record of a store with any bytes. The machine then opens, checks, reads and changes the store. It may
-// return errors, but must not panic.
+// FuzzDamagedRecord replaces any record of a store with any bytes. The machine then opens, checks, reads and changes
+// the store. It may return errors, but must not panic.
 func FuzzDamagedRecord(f *testing.F) {
 	fed, records := everyRecord(f)
 	kinds := map[byte]bool{}
@@ -106,6 +114,7 @@ func FuzzDamagedRecord(f *testing.F) {
 		}
 		kinds[r.Key[0]] = true
 	}
+
 	if len(kinds) < 10 {
 		f.Fatalf("the store has records of %d kinds alone", len(kinds))
 	}
@@ -116,19 +125,23 @@ func FuzzDamagedRecord(f *testing.F) {
 		if err := st.Commit(damaged); err != nil {
 			t.Fatal(err)
 		}
+
 		_ = fsm.Check(t.Context(), st, fsm.Config{Region: "a"}, quiet)
 		m, err := fsm.Open(st, fsm.Config{Region: "a"})
 		if err != nil {
 			return
 		}
+
 		readAll(m)
 		agent := fed.Agent("x", start+later) // so that nonces are forgotten, and the market's epoch ends
 		_, _ = m.Apply([]fsm.Command{
 			{Index: 1 << 20, Term: 1, Data: fsm.EncodeProofs(start+later, [][]byte{
-				agent.Sign("session.transition", to("s", "active"), "").Canonical(), agent.Sign("session.open", open("after"), "").Canonical(),
+				agent.Sign("session.transition", to("s", "active"), "").Canonical(),
+				agent.Sign("session.open", open("after"), "").Canonical(),
 			})},
 			{Index: 1<<20 + 1, Term: 1, Data: fsm.EncodeSeal()},
 		})
+
 		readAll(m)
 		_ = m.Close()
 	})
@@ -141,6 +154,7 @@ func readAll(m *fsm.Machine) {
 		return
 	}
 	defer v.Close()
+
 	_, _ = m.Erasures(0)
 	_, _ = v.Document()
 	_, _ = v.Sessions("", 10)
@@ -164,6 +178,7 @@ func readAll(m *fsm.Machine) {
 		_, _ = v.Lock(origin)
 		_, _ = v.Evidence(origin)
 	}
+
 	for i := range int64(10) {
 		_, _ = v.SealAt(i)
 		_, _ = v.SealFrom(i)
@@ -171,11 +186,13 @@ func readAll(m *fsm.Machine) {
 			_, _ = v.Receipt(e.Envelope.Digest())
 		}
 	}
+
 	_, _ = m.ProveSealed("s")
 	_, _ = m.ProveCertified("s")
 }
 
-// TestDamagedRowGivesNoReceipt: if a row points to another entry, the sender of a proof must not get that entry's receipt.
+// TestDamagedRowGivesNoReceipt: if a row points to another entry, the sender of a proof must not get that entry's
+// receipt.
 func TestDamagedRowGivesNoReceipt(t *testing.T) {
 	const damaged = 1024 // entries in complete groups; the genesis is the first
 	r := newRig(t, fsmtest.New(1, 3, fsmtest.Open))
@@ -184,9 +201,11 @@ func TestDamagedRowGivesNoReceipt(t *testing.T) {
 	for i := range 1100 {
 		proofs = append(proofs, a.Sign("session.open", open(fmt.Sprint("s", i)), ""))
 	}
+
 	for some := range slices.Chunk(proofs, 500) {
 		r.submit(some...)
 	}
+
 	check := func(found int) {
 		t.Helper()
 		v := r.view()
@@ -198,6 +217,7 @@ func TestDamagedRowGivesNoReceipt(t *testing.T) {
 			}
 		}
 	}
+
 	check(0)
 	r.open()
 	check(0)
@@ -210,9 +230,11 @@ func TestDamagedRowGivesNoReceipt(t *testing.T) {
 		}
 		writes = append(writes, store.Write{Key: row(1 + i), Value: other})
 	}
+
 	if err := r.st.Commit(writes); err != nil {
 		t.Fatal(err)
 	}
+
 	check(damaged - 1)
 	r.open()
 	check(damaged - 1)

@@ -15,8 +15,8 @@ import (
 	agentwork "github.com/bizra/bizra/test/kit/workload"
 )
 
-// TestProofsAreDecodedOnce: the leader's machine reuses the proofs that the leader has decoded, but only if they are exactly those of the
-// command. Replicas that decode the command must get the same result.
+// TestProofsAreDecodedOnce: the leader's machine reuses the proofs that the leader has decoded, but only if they are
+// exactly those of the command. Replicas that decode the command must get the same result.
 func TestProofsAreDecodedOnce(t *testing.T) {
 	const proofs = 64
 	agent := fsmtest.New(1, 1, fsmtest.Open).Agent("agent", start)
@@ -27,6 +27,7 @@ func TestProofsAreDecodedOnce(t *testing.T) {
 		wrong = append(wrong, agent.Sign("session.open", map[string]any{"region": "a", "session": fmt.Sprint("t-", i)}, ""))
 		canonical = append(canonical, right[i].Canonical())
 	}
+
 	command := fsm.EncodeProofs(start, canonical)
 	apply := func(decoded []*pci.Envelope) (receipts []fsm.Receipt, allocations uint64) {
 		r := newRig(t, fsmtest.New(1, 1, fsmtest.Open))
@@ -39,14 +40,20 @@ func TestProofsAreDecodedOnce(t *testing.T) {
 		}
 		return results[0].Receipts, after.Mallocs - before.Mallocs
 	}
+
 	want, decoding := apply(nil)
-	for name, decoded := range map[string][]*pci.Envelope{"the command's own": right, "others": wrong, "too few": right[:1]} {
+	for name, decoded := range map[string][]*pci.Envelope{
+		"the command's own": right,
+		"others":            wrong,
+		"too few":           right[:1],
+	} {
 		got, allocations := apply(decoded)
 		if !want[proofs-1].Accepted() || !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: receipts differ from those of a machine that decodes the command", name)
 		}
 		if name == "the command's own" && allocations+2*proofs > decoding {
-			t.Errorf("%d allocations, and %d where %d proofs are decoded: they were decoded again", allocations, decoding, proofs)
+			t.Errorf("%d allocations, and %d where %d proofs are decoded: they were decoded again",
+				allocations, decoding, proofs)
 		}
 	}
 }

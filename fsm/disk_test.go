@@ -28,6 +28,7 @@ func TestAttestationStandsInSnapshots(t *testing.T) {
 	if err := st.Checkpoint(dir); err != nil {
 		t.Fatal(err)
 	}
+
 	copied, err := pebblestore.Open(dir, pebblestore.Options{Series: fsm.Series()})
 	if err != nil {
 		t.Fatal(err)
@@ -36,12 +37,14 @@ func TestAttestationStandsInSnapshots(t *testing.T) {
 	if err := fsm.Check(context.Background(), copied, fsm.Config{Region: "a"}, quiet); err != nil {
 		t.Fatal(err)
 	}
+
 	c := &rig{t: t, fed: fed, st: copied, index: r.index, now: start}
 	c.open()
 	o := newOrigin(t, fed, 40, 40, "")
 	if l := c.lock("b"); l.Last.Size != 10 || !bytes.Equal(l.Notes[0], o.at(10)) {
 		t.Fatalf("the lock that came with the snapshot is %+v", l)
 	}
+
 	c.attest(fsm.EncodeVote("b", 1, o.at(20), o.proof(10, 20)), fsm.RefusedEvidence)
 	if n, err := c.view().Certified(); err != nil || n != 1 {
 		t.Fatalf("certified: %d, %v", n, err)

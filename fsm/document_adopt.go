@@ -38,7 +38,8 @@ type unrecorded struct{ reject *pci.Reject }
 
 func (w unrecorded) Error() string { return w.reject.Error() }
 
-// adoptDocument adopts the document that a proof names. Several regions choose it together instead: see document_choice.go.
+// adoptDocument adopts the document that a proof names. Several regions choose it together instead: see
+// document_choice.go.
 func (m *Machine) adoptDocument(j *evaluation) error {
 	a := &j.act.adopt
 	if len(m.doc.Regions) > 1 {
@@ -46,6 +47,7 @@ func (m *Machine) adoptDocument(j *evaluation) error {
 			return err
 		}
 	}
+
 	next, err := m.signedDocument(j)
 	if err != nil {
 		return err
@@ -61,6 +63,7 @@ func (m *Machine) adoptDocument(j *evaluation) error {
 			return err
 		}
 	}
+
 	m.scratch.Set(documentKey(a.digest), m.attached)
 	m.adopting = next
 	return nil
@@ -86,6 +89,7 @@ func (m *Machine) nextDocument(a *adoption) (*federation.Document, error) {
 	if m.attached == nil || federation.DigestOf(m.attached) != a.digest {
 		return nil, unrecorded{pci.Rejectf(pci.RejectSchema, "the federation document with digest %x was not sent with the proof: submit both together, with `bizra federation propose` or POST /v1/federation/adoptions", a.digest)}
 	}
+
 	next, err := m.successor(m.attached, a)
 	if err == nil && !a.decided {
 		err = m.checkSupply(next)
@@ -113,6 +117,7 @@ func (m *Machine) documentAtHand(digest [32]byte) ([]byte, bool) {
 			return text, true
 		}
 	}
+
 	if own := m.cfg.Own; own != nil && own.Digest() == digest {
 		return own.Canonical(), true
 	}
@@ -129,6 +134,7 @@ func (m *Machine) successor(text []byte, a *adoption) (*federation.Document, err
 	if !bytes.Equal(next.Canonical(), text) {
 		return nil, pci.Rejectf(pci.RejectSchema, "the document to adopt must be in canonical form")
 	}
+
 	check := m.doc.CheckSuccessor
 	if a.abandons != nil {
 		check = m.doc.CheckRecovery
@@ -145,22 +151,25 @@ func (m *Machine) successor(text []byte, a *adoption) (*federation.Document, err
 	return next, m.checkNewKeys(next)
 }
 
-// checkRetired refuses a document that retires a present voter of this region. Raft would still need that voter, and the others would
-// refuse it.
+// checkRetired refuses a document that retires a present voter of this region. Raft would still need that voter, and
+// the others would refuse it.
 func (m *Machine) checkRetired(next *federation.Document) error {
 	own, ok := next.Region(m.cfg.Region)
 	if !ok || len(own.Retired) == 0 || own.Generation != m.region.Generation {
 		return nil
 	}
+
 	vs, err := votersOf(m.enc, m.scratch)
 	if err != nil {
 		return err
 	}
+
 	for _, v := range vs.Active {
 		if own.IsRetired(v.NodeKey) && !m.region.IsRetired(v.NodeKey) {
 			return pci.Rejectf(pci.RejectSchema, "the document cannot be adopted: it retires %s, which is still a voter; run `bizra voter remove` or `bizra voter replace` first", v.Name)
 		}
 	}
+
 	return nil
 }
 
@@ -192,6 +201,7 @@ func (m *Machine) putInForce(t int64) error {
 	if err := m.forgetLocks(next); err != nil {
 		return err
 	}
+
 	m.head.Document, m.head.DocumentDigest = next.Version, next.Digest()
 	m.recordDocument()
 	if chosen, err := has(m.txn, stateKeyOf(stateChoice, "")); err != nil {
@@ -199,6 +209,7 @@ func (m *Machine) putInForce(t int64) error {
 	} else if chosen {
 		m.txn.Delete(stateKeyOf(stateChoice, ""))
 	}
+
 	m.head.TimestampWindowMillis = max(m.head.TimestampWindowMillis, next.Constitution.Thresholds.TimestampWindowMillis)
 	if err := errors.Join(m.adopt(next), m.loadNonces()); err != nil {
 		return err
@@ -219,20 +230,23 @@ func namingRecord(digest [32]byte, inForce bool) []byte {
 	return append(digest[:], 0)
 }
 
-// checkLineage refuses a document that is not a version of the node's own one. If it is later, the ledger must have used the
-// node's own document before.
+// checkLineage refuses a document that is not a version of the node's own one. If it is later, the ledger must have
+// used the node's own document before.
 func (m *Machine) checkLineage(doc *federation.Document) error {
 	own := m.cfg.Own
 	if own == nil {
 		return nil
 	}
+
 	err := own.CheckRelated(doc, m.cfg.Region)
 	if err == nil && doc.Version > own.Version {
 		var came bool
-		if came, err = has(m.txn, documentKey(own.Digest())); err == nil && !came {
+		came, err = has(m.txn, documentKey(own.Digest()))
+		if err == nil && !came {
 			err = fmt.Errorf("it has version %d, but the ledger never used this node's own document, version %d with digest %x", doc.Version, own.Version, own.Digest())
 		}
 	}
+
 	if err != nil {
 		return fmt.Errorf("%w, version %d with digest %x: %w", ErrDocument, doc.Version, doc.Digest(), err)
 	}
@@ -244,7 +258,8 @@ func (m *Machine) checkLineage(doc *federation.Document) error {
 // later offer replaces it. The error is [ErrDocument] if the document is too long.
 func (m *Machine) OfferDocument(canonical []byte) error {
 	if len(canonical) > federation.DocumentBytesMax {
-		return fmt.Errorf("%w: %d bytes were offered, it has at most %d", ErrDocument, len(canonical), federation.DocumentBytesMax)
+		return fmt.Errorf("%w: %d bytes were offered, it has at most %d",
+			ErrDocument, len(canonical), federation.DocumentBytesMax)
 	}
 	if m.cfg.Own != nil {
 		m.offered, m.offeredDigest = canonical, federation.DigestOf(canonical)
@@ -306,10 +321,12 @@ func (v *View) DocumentAt(index int64) (*federation.Document, error) {
 	err := v.snap.Scan([]byte{keyNamed}, numbered(keyNamed, max(index, 1)), func(key, value []byte) error {
 		_, named, inForce, err := readNamed(key, value)
 		if inForce {
-			digest, found = named, true
+			digest = named
+			found = true
 		}
 		return err
 	})
+
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("look for documents: %w", err)
@@ -318,6 +335,7 @@ func (v *View) DocumentAt(index int64) (*federation.Document, error) {
 	case digest == v.head.DocumentDigest:
 		return v.Document()
 	}
+
 	text, err := v.DocumentText(digest)
 	if err != nil {
 		return nil, err
@@ -330,6 +348,7 @@ func (e *Entry) namesDocument() bool {
 	if e.Kind != EntryProof || e.Outcome.Code != pci.Success {
 		return false
 	}
+
 	switch e.Envelope.Payload.Action {
 	case ActionFederationAdopt, ActionFederationApprove:
 		return true
@@ -337,6 +356,7 @@ func (e *Entry) namesDocument() bool {
 		_, names := e.Envelope.Payload.Data.Get("digest")
 		return names
 	}
+
 	return false
 }
 
@@ -374,11 +394,17 @@ func (e *Entry) named() (digest [32]byte) {
 func (m *Machine) reexecuteNaming(e *Entry) error {
 	digest := e.named()
 	var ok bool
-	if m.attached, ok = m.documentAtHand(digest); !ok {
+	m.attached, ok = m.documentAtHand(digest)
+	if !ok {
 		return fmt.Errorf("%w: this node does not have document %x, which the entry names", ErrDocument, digest)
 	}
+
 	m.replaying = true
-	defer func() { m.attached, m.replaying = nil, false }()
+	defer func() {
+		m.attached = nil
+		m.replaying = false
+	}()
+
 	_, err := m.proof(e.Envelope, &Result{})
 	return err
 }
@@ -394,6 +420,7 @@ func (m *Machine) checkDocuments(ctx context.Context, v *View) error {
 		if inForce {
 			last = digest
 		}
+
 		text, err := v.DocumentText(digest)
 		if err == nil && federation.DigestOf(text) != digest {
 			err = fmt.Errorf("%w: the document stored under digest %x has another digest", ErrDiverged, digest)
@@ -401,7 +428,8 @@ func (m *Machine) checkDocuments(ctx context.Context, v *View) error {
 		return err
 	})
 	if err == nil && last != v.head.DocumentDigest {
-		err = fmt.Errorf("%w: the last document put in force has digest %x, but the state names %x", ErrDiverged, last, v.head.DocumentDigest)
+		err = fmt.Errorf("%w: the last document put in force has digest %x, but the state names %x",
+			ErrDiverged, last, v.head.DocumentDigest)
 	}
 	return err
 }

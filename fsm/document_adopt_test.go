@@ -61,6 +61,7 @@ func TestAdoption(t *testing.T) {
 	if rec := r.offer(r.fed.Operator("a", r.now).Sign(fsm.ActionFederationAdopt, capitals, ""), next.Document.Canonical()); rec.Code != pci.RejectSchema {
 		t.Fatalf("a digest in capitals: %+v", rec)
 	}
+
 	opened.Index = r.m.Size() - 1
 	proof := r.adoption(next)
 	rec := r.offer(proof, next.Document.Canonical())
@@ -70,7 +71,9 @@ func TestAdoption(t *testing.T) {
 	if d := r.m.InForce(); d.Version != 2 || d.Digest() != next.Document.Digest() {
 		t.Fatalf("version %d is in force", d.Version)
 	}
-	// From this entry on, the old hash is refused, and the receipt names the new one. A later retry names the hash that is in force then.
+
+	// From this entry on, the old hash is refused, and the receipt names the new one. A later retry names the hash that
+	// is in force then.
 	stale := a.Sign("session.open", open("s2"), "")
 	refused := r.want(pci.RejectPolicyMismatch, stale)
 	hash := next.Document.Constitution.PolicyHash()
@@ -83,37 +86,57 @@ func TestAdoption(t *testing.T) {
 	if seen, err := r.view().Receipt(stale.Digest()); err != nil || seen.PolicyHash != hash {
 		t.Fatalf("read again: %+v, %v", seen, err)
 	}
+
 	// The new thresholds apply.
 	a.Follow(next.Document)
 	r.want(pci.RejectIhsanBelowMin, a.Sign("session.open", open("s2"), "", func(d *pci.Draft) { d.IhsanScore = 0.955 }))
 	r.want(pci.Success, a.Sign("session.open", open("s2"), ""))
+
 	// The same proof again gives its first receipt, and changes nothing.
 	if again := r.offer(proof, next.Document.Canonical()); !again.Repeated || again.Index != rec.Index || r.m.InForce().Version != 2 {
 		t.Fatalf("adopted again: %+v", again)
 	}
+
 	r.fed = next
 	third := next.Next(func(d *federation.Document) { d.Constitution.Thresholds.IhsanMin = 0.97 })
 	r.adopt(third)
 	r.checked()
 	v := r.view()
-	for index, version := range map[int64]int64{0: 1, 1: 1, rec.Index: 1, rec.Index + 1: 2, r.size() - 1: 2, r.size(): 3} {
+	for index, version := range map[int64]int64{
+		0:             1,
+		1:             1,
+		rec.Index:     1,
+		rec.Index + 1: 2,
+		r.size() - 1:  2,
+		r.size():      3,
+	} {
 		if d, err := v.DocumentAt(index); err != nil || d.Version != version {
 			t.Errorf("entry %d was judged by version %v, want %d (%v)", index, d, version, err)
 		}
 	}
-	for from, want := range map[int64]int64{0: 0, 1: rec.Index, rec.Index: rec.Index, rec.Index + 1: r.size() - 1, r.size(): -1} {
+
+	for from, want := range map[int64]int64{
+		0:             0,
+		1:             rec.Index,
+		rec.Index:     rec.Index,
+		rec.Index + 1: r.size() - 1,
+		r.size():      -1,
+	} {
 		index, digest, found, err := v.NextDocument(from)
 		if err != nil || found != (want >= 0) || found && index != want {
-			t.Errorf("from entry %d on, the next document comes with %d (%v, %v), want %d", from, index, found, err, want)
+			t.Errorf("from entry %d on, the next document comes with %d (%v, %v), want %d",
+				from, index, found, err, want)
 		}
 		if _, err := v.DocumentText(digest); found && err != nil {
 			t.Error(err)
 		}
 	}
+
 	// A seal names the document.
 	if s := r.apply(fsm.EncodeSeal()).Seal; s.Document != 3 || s.DocumentDigest != third.Document.Digest() {
 		t.Errorf("seal names document %d", s.Document)
 	}
+
 	r.open() // after a restart it is in force as well
 	if r.m.InForce().Version != 3 {
 		t.Error("a restart lost the document")
@@ -135,23 +158,61 @@ func TestAdoptionRefused(t *testing.T) {
 		says   string
 		entry  bool
 	}{
-		{"without the document", sound, func([]byte) []byte { return nil }, nil, pci.RejectSchema, "submit both together", false},
-		{"with another text", sound, func([]byte) []byte { return []byte("{}") }, nil, pci.RejectSchema, "submit both together", false},
-		{"in another form", sound, func(d []byte) []byte { return append(d, '\n') }, nil, pci.RejectSchema, "submit both together", false},
-		{"an agent's proof", sound, nil, func(r *rig) *fsmtest.Sender { return r.fed.Agent("alice", r.now) }, pci.RejectRoleViolation, "operators-only", true},
-		{"a stranger's proof", sound, nil, func(r *rig) *fsmtest.Sender { return r.fed.Agent("mallory", r.now) }, pci.RejectRoleViolation, "does not belong to an operator", false},
+		{
+			"without the document", sound, func([]byte) []byte { return nil }, nil, pci.RejectSchema,
+			"submit both together", false,
+		},
+		{
+			"with another text", sound, func([]byte) []byte { return []byte("{}") }, nil, pci.RejectSchema,
+			"submit both together", false,
+		},
+		{
+			"in another form", sound, func(d []byte) []byte { return append(d, '\n') }, nil, pci.RejectSchema,
+			"submit both together", false,
+		},
+		{
+			"an agent's proof", sound, nil, func(r *rig) *fsmtest.Sender { return r.fed.Agent("alice", r.now) },
+			pci.RejectRoleViolation, "operators-only", true,
+		},
+		{
+			"a stranger's proof", sound, nil, func(r *rig) *fsmtest.Sender { return r.fed.Agent("mallory", r.now) },
+			pci.RejectRoleViolation, "does not belong to an operator", false,
+		},
 		{"under another policy", sound, nil, func(r *rig) *fsmtest.Sender {
 			s := r.fed.Operator("a", r.now)
 			s.PolicyHash = strings.Repeat("0", 64)
 			return s
 		}, pci.RejectPolicyMismatch, "policy-hash-differs", true},
-		{"the version in force", edited(func(d *federation.Document) { d.Version = 1 }), nil, nil, pci.RejectInvariantFailed, "version-not-next", true},
-		{"a version too far", edited(func(d *federation.Document) { d.Version = 3 }), nil, nil, pci.RejectInvariantFailed, "version-not-next", true},
-		{"another federation", edited(func(d *federation.Document) { d.Name = "other" }), nil, nil, pci.RejectSchema, "federation \"other\"", false},
-		{"another log key", edited(func(d *federation.Document) { d.Regions[0].LogKey = fsmtest.Key("x").Public() }), nil, nil, pci.RejectSchema, "log_key and cosign_key", false},
-		{"another cosign key", edited(func(d *federation.Document) { d.Regions[0].CosignKey = fsmtest.Key("x").Public() }), nil, nil, pci.RejectSchema, "log_key and cosign_key", false},
-		{"other voters", edited(func(d *federation.Document) { d.Regions[0].Voters[0].NodeKey = fsmtest.Key("x").Public() }), nil, nil, pci.RejectSchema, "founding voters", false},
-		{"another region", edited(func(d *federation.Document) { d.Regions[0].Name = "b" }), nil, nil, pci.RejectSchema, "its generation must be 2", false},
+		{
+			"the version in force", edited(func(d *federation.Document) { d.Version = 1 }), nil, nil,
+			pci.RejectInvariantFailed, "version-not-next", true,
+		},
+		{
+			"a version too far", edited(func(d *federation.Document) { d.Version = 3 }), nil, nil,
+			pci.RejectInvariantFailed, "version-not-next", true,
+		},
+		{
+			"another federation", edited(func(d *federation.Document) { d.Name = "other" }), nil, nil, pci.RejectSchema,
+			"federation \"other\"", false,
+		},
+		{
+			"another log key", edited(func(d *federation.Document) { d.Regions[0].LogKey = fsmtest.Key("x").Public() }),
+			nil, nil, pci.RejectSchema, "log_key and cosign_key", false,
+		},
+		{
+			"another cosign key",
+			edited(func(d *federation.Document) { d.Regions[0].CosignKey = fsmtest.Key("x").Public() }), nil, nil,
+			pci.RejectSchema, "log_key and cosign_key", false,
+		},
+		{
+			"other voters",
+			edited(func(d *federation.Document) { d.Regions[0].Voters[0].NodeKey = fsmtest.Key("x").Public() }), nil,
+			nil, pci.RejectSchema, "founding voters", false,
+		},
+		{
+			"another region", edited(func(d *federation.Document) { d.Regions[0].Name = "b" }), nil, nil,
+			pci.RejectSchema, "its generation must be 2", false,
+		},
 		{
 			"an operator key that an agent owns", edited(func(d *federation.Document) {
 				d.Regions[0].Operators = []federation.Key{fsmtest.Key("agent-alice").Public()}
@@ -159,11 +220,15 @@ func TestAdoptionRefused(t *testing.T) {
 			nil, nil, pci.RejectSchema, "belongs to an agent", false,
 		},
 		{
-			"the key of a later voter", edited(func(d *federation.Document) { d.Regions[0].Operators = []federation.Key{fsmtest.Key("a-4").Public()} }),
+			"the key of a later voter",
+			edited(func(d *federation.Document) {
+				d.Regions[0].Operators = []federation.Key{fsmtest.Key("a-4").Public()}
+			}),
 			nil, nil, pci.RejectSchema, "belongs to an agent", false,
 		},
 		{
-			"a constitution that does not compile", edited(func(d *federation.Document) { d.Constitution.Limits.RefusalsPerMinute = 0 }),
+			"a constitution that does not compile",
+			edited(func(d *federation.Document) { d.Constitution.Limits.RefusalsPerMinute = 0 }),
 			nil, nil, pci.RejectSchema, "cannot be read", false,
 		},
 	} {
@@ -177,24 +242,31 @@ func TestAdoptionRefused(t *testing.T) {
 			next := c.next(r.fed)
 			proof := r.adoption(next)
 			if c.signer != nil {
-				proof = c.signer(r).Sign(fsm.ActionFederationAdopt, next.Adopts(), "", func(d *pci.Draft) { d.Nonce = fsmtest.Key("n").Seed() })
+				proof = c.signer(r).Sign(fsm.ActionFederationAdopt, next.Adopts(), "", func(d *pci.Draft) {
+					d.Nonce = fsmtest.Key("n").Seed()
+				})
 			}
+
 			text := next.Document.Canonical()
 			if c.text != nil {
 				text = c.text(text)
 			}
+
 			before := r.size()
 			rec := r.offer(proof, text)
 			if rec.Code != c.code || !strings.Contains(rec.Reason, c.says) || rec.HasEntry != c.entry {
-				t.Fatalf("got %v %q, entry %v; want %v %q, entry %v", rec.Code, rec.Reason, rec.HasEntry, c.code, c.says, c.entry)
+				t.Fatalf("got %v %q, entry %v; want %v %q, entry %v",
+					rec.Code, rec.Reason, rec.HasEntry, c.code, c.says, c.entry)
 			}
 			if r.m.InForce().Version != 1 || r.size() > before && !c.entry {
 				t.Fatal("a refused document changed something")
 			}
+
 			// As an ordinary proof it gets the same result, except that the document is missing.
 			if again := r.submit(proof)[0]; again.Accepted() || again.HasEntry != c.entry {
 				t.Errorf("as an ordinary proof: %+v", again)
 			}
+
 			// The valid one is still accepted. The refused ones are re-executed without their documents.
 			r.adopt(sound(r.fed))
 			r.checked()
@@ -202,7 +274,8 @@ func TestAdoptionRefused(t *testing.T) {
 	}
 }
 
-// A document is visible only to its own command. Otherwise, replicas that restarted or received other documents would decide differently.
+// A document is visible only to its own command. Otherwise, replicas that restarted or received other documents would
+// decide differently.
 func TestADocumentIsThereForItsCommandOnly(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3))
 	next := r.fed.Next(fsmtest.Stricter)
@@ -211,14 +284,21 @@ func TestADocumentIsThereForItsCommandOnly(t *testing.T) {
 	if rec := r.offer(stale.Sign(fsm.ActionFederationAdopt, next.Adopts(), ""), next.Document.Canonical()); rec.Code != pci.RejectPolicyMismatch {
 		t.Fatalf("got %+v", rec)
 	}
-	m, err := fsm.Open(r.st, fsm.Config{Region: "a", Own: r.fed.Document, Document: func([32]byte) ([]byte, bool) { return next.Document.Canonical(), true }})
+
+	m, err := fsm.Open(r.st, fsm.Config{
+		Region:   "a",
+		Own:      r.fed.Document,
+		Document: func([32]byte) ([]byte, bool) { return next.Document.Canonical(), true },
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer m.Close()
+
 	if err := m.OfferDocument(next.Document.Canonical()); err != nil {
 		t.Fatal(err)
 	}
+
 	r.m = m
 	if rec := r.submit(r.adoption(next))[0]; rec.Code != pci.RejectSchema || rec.HasEntry {
 		t.Errorf("without the document in the command: %+v", rec)
@@ -237,15 +317,24 @@ func TestAdoptionChangesOperators(t *testing.T) {
 	})
 	r.adopt(next)
 	register := func(id string, key *pci.PrivateKey) map[string]any {
-		return map[string]any{"region": "a", "agent_id": id, "agent_type": "PAT", "public_key": fmt.Sprintf("%x", key.Public()), "owner": "acme"}
+		return map[string]any{
+			"region":     "a",
+			"agent_id":   id,
+			"agent_type": "PAT",
+			"public_key": fmt.Sprintf("%x", key.Public()),
+			"owner":      "acme",
+		}
 	}
+
 	retired.NowMillis, retired.PolicyHash = r.now, next.Document.Constitution.PolicyHash()
 	if rec := r.submit(retired.Sign("agent.register", register("bob", fsmtest.Key("agent-bob")), ""))[0]; rec.Code != pci.RejectRoleViolation || rec.HasEntry {
 		t.Errorf("a retired operator: %+v", rec)
 	}
+
 	signer := next.Operator("a", r.now)
 	signer.Key = fresh
 	r.want(pci.Success, signer.Sign("agent.register", register("bob", fsmtest.Key("agent-bob")), ""))
+
 	// The retired key is free again, the new one is not.
 	r.want(pci.RejectInvariantFailed, signer.Sign("agent.register", register("eve", fresh), ""))
 	r.want(pci.Success, signer.Sign("agent.register", register("carol", retired.Key), ""))
@@ -261,7 +350,8 @@ func TestSeveralRegionsNeedAQuorum(t *testing.T) {
 	r.checked()
 }
 
-// The window is made longer while some nonces of one second are already forgotten. That second must not stay incomplete.
+// The window is made longer while some nonces of one second are already forgotten. That second must not stay
+// incomplete.
 func TestAdoptionOfAnotherReplayWindow(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3))
 	a := r.registered("alice")
@@ -269,6 +359,7 @@ func TestAdoptionOfAnotherReplayWindow(t *testing.T) {
 		a.NowMillis = r.now
 		r.want(pci.Success, a.Sign("session.open", open(fmt.Sprintf("s%d", i)), ""))
 	}
+
 	r.now += r.fed.Document.Constitution.Thresholds.NonceWindowMillis + 2000
 	a.NowMillis = r.now
 	r.want(pci.Success, a.Sign("session.open", open("late"), ""))
@@ -296,8 +387,17 @@ func TestEntriesAcrossAnAdoption(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	other := first.Next(func(d *federation.Document) { d.Constitution.Thresholds.IhsanMin = 0.5 })
-	unreached := &fsmtest.Federation{Document: &federation.Document{Version: 1, Name: "test", Constitution: other.Document.Constitution, Regions: other.Document.Regions}}
+	unreached := &fsmtest.Federation{
+		Document: &federation.Document{
+			Version:      1,
+			Name:         "test",
+			Constitution: other.Document.Constitution,
+			Regions:      other.Document.Regions,
+		},
+	}
+
 	foreign := fsmtest.New(1, 3, func(d *federation.Document) { d.Name = "elsewhere" })
 	for _, c := range []struct {
 		name    string
@@ -312,7 +412,11 @@ func TestEntriesAcrossAnAdoption(t *testing.T) {
 		{"another document instead of the second", first.Document, []*fsmtest.Federation{first, other}, adopted.Index},
 		{"own is another second", other.Document, []*fsmtest.Federation{first, second, third}, adopted.Index},
 		{"own is another first", unreached.Document, []*fsmtest.Federation{first, second, third}, 0},
-		{"the own document belongs to another federation", foreign.Document, []*fsmtest.Federation{first, second, third}, 0},
+		{
+			"the own document belongs to another federation", foreign.Document,
+			[]*fsmtest.Federation{first, second, third},
+			0,
+		},
 		{"nothing at hand", second.Document, nil, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -322,6 +426,7 @@ func TestEntriesAcrossAnAdoption(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer m.Close()
+
 			offered := slices.Clone(c.offered)
 			for i, e := range entries {
 				if i == 0 || int64(i) == adopted.Index || i == len(entries)-1 {
@@ -336,6 +441,7 @@ func TestEntriesAcrossAnAdoption(t *testing.T) {
 					break
 				}
 			}
+
 			if m.Size() != c.takes || (err != nil) != (c.takes < r.size()) || err != nil && !errors.Is(err, fsm.ErrDocument) {
 				t.Fatalf("took %d of %d entries, want %d: %v", m.Size(), r.size(), c.takes, err)
 			}
@@ -347,6 +453,7 @@ func TestEntriesAcrossAnAdoption(t *testing.T) {
 			} else if own, err := r.m.StateRoot(); err != nil || own != root {
 				t.Fatalf("another state: %x and %x, %v", own, root, err)
 			}
+
 			// A node that was given any of the three can open that state later.
 			for _, own := range []*fsmtest.Federation{first, second, third} {
 				again, err := fsm.Open(st, fsm.Config{Region: "a", Own: own.Document})
@@ -356,11 +463,13 @@ func TestEntriesAcrossAnAdoption(t *testing.T) {
 					t.Error(err)
 				}
 			}
+
 			if _, err := fsm.Open(st, fsm.Config{Region: "a", Own: other.Document}); !errors.Is(err, fsm.ErrStop) {
 				t.Errorf("a node with another second version opened the state: %v", err)
 			}
 		})
 	}
+
 	// Apply everything in one call, with an adoption in the middle.
 	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: "a", Document: func(digest [32]byte) ([]byte, bool) {
 		text, err := r.view().DocumentText(digest)
@@ -370,6 +479,7 @@ func TestEntriesAcrossAnAdoption(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer m.Close()
+
 	if err := m.ApplyEntries(entries); err != nil || m.InForce().Version != 3 {
 		t.Fatal(err)
 	}

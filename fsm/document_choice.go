@@ -10,10 +10,10 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// In a federation of several regions, a quorum of them chooses the next federation document. Operators approve a document
-// with a proof. Then the regions agree on one in numbered rounds. Each step is an entry of the region's ledger, which the
-// other regions follow. docs/reference/protocol.md has the rules and explains why they are safe. Package consensus/federation/amend decides
-// when to take which step.
+// In a federation of several regions, a quorum of them chooses the next federation document. Operators approve a
+// document with a proof. Then the regions agree on one in numbered rounds. Each step is an entry of the region's
+// ledger, which the other regions follow. docs/reference/protocol.md has the rules and explains why they are safe.
+// Package consensus/federation/amend decides when to take which step.
 
 // Steps of a region toward the next federation document.
 const (
@@ -28,9 +28,9 @@ const (
 // preparedMax is the number of votes that are kept, so that other regions see whether a quorum prepared a document.
 const preparedMax = 16
 
-// ApprovalsPerDayMax is the number of approvals that one operator may send for one version in a day of log time. Each can add a
-// document of 1 MiB to the store of every node, for ever. Each key has its own count, so a thief cannot use up the
-// approvals of the other operators or of the recovery key.
+// ApprovalsPerDayMax is the number of approvals that one operator may send for one version in a day of log time. Each
+// can add a document of 1 MiB to the store of every node, for ever. Each key has its own count, so a thief cannot use
+// up the approvals of the other operators or of the recovery key.
 const ApprovalsPerDayMax = 16
 
 // DocumentStep is the outcome of an entry of kind document.
@@ -40,11 +40,12 @@ type DocumentStep struct {
 	Version int64 // of the document that is chosen: the one after that in force
 	Round   int64 // from 1
 	Digest  [32]byte
-	// Seen is set if a region prepares this document although it is bound to another one. It is the round in which a quorum
-	// prepared this document since.
+	// Seen is set if a region prepares this document although it is bound to another one. It is the round in which a
+	// quorum prepared this document since.
 	Seen int64
-	// Endorsements has the region's own signature in the steps that sign, and in a report. In a commit, or if Seen is set, it has the
-	// signatures of a quorum that prepared the document. In an adoption, it has those of a quorum that committed to it.
+	// Endorsements has the region's own signature in the steps that sign, and in a report. In a commit, or if Seen is
+	// set, it has the signatures of a quorum that prepared the document. In an adoption, it has those of a quorum that
+	// committed to it.
 	Endorsements []federation.Endorsement
 	// Report is the digest of the region's lock report in [StepReport], and zero in other steps. See [View.LockReport].
 	Report [32]byte
@@ -80,7 +81,8 @@ type DocumentApproval struct {
 // Approved returns the digests of the documents that enough operators approve, in the order of their approvals.
 func (c *Choice) Approved(r *federation.Region) (digests [][32]byte) {
 	for i := range c.Approvals {
-		digest, operators := c.Approvals[i].Digest, int64(0)
+		digest := c.Approvals[i].Digest
+		operators := int64(0)
 		for j := range c.Approvals {
 			switch a := &c.Approvals[j]; {
 			case a.Digest != digest:
@@ -90,6 +92,7 @@ func (c *Choice) Approved(r *federation.Region) (digests [][32]byte) {
 				operators++
 			}
 		}
+
 		if operators >= r.OperatorsNeeded && !slices.Contains(digests, digest) {
 			digests = append(digests, digest)
 		}
@@ -104,18 +107,22 @@ func (c *Choice) approve(a DocumentApproval) (newest bool) {
 		return c.Approvals[i].Digest == a.Digest
 	}
 	if i >= 0 {
-		a.Day, a.Sent = c.Approvals[i].Day, c.Approvals[i].Sent
+		a.Day = c.Approvals[i].Day
+		a.Sent = c.Approvals[i].Sent
 		c.Approvals = slices.Delete(c.Approvals, i, i+1)
 	}
+
 	c.Approvals = append(c.Approvals, a)
 	return true
 }
 
-// countSent counts an approval, and reports whether its sender is within the limit. Call [Choice.approve] first, which adds the sender's record.
+// countSent counts an approval, and reports whether its sender is within the limit. Call [Choice.approve] first, which
+// adds the sender's record.
 func (c *Choice) countSent(operator [32]byte, logMillis int64) (allowed bool) {
 	a := &c.Approvals[slices.IndexFunc(c.Approvals, func(a DocumentApproval) bool { return a.Operator == operator })]
 	if day := logMillis / (minutesPerDay * minuteMillis); day != a.Day {
-		a.Day, a.Sent = day, 0
+		a.Day = day
+		a.Sent = 0
 	}
 	a.Sent++
 	return a.Sent <= ApprovalsPerDayMax
@@ -137,15 +144,22 @@ func (m *Machine) approveDocument(j *evaluation) error {
 	if len(m.doc.Regions) == 1 {
 		return refuse(pci.RejectInvariantFailed, reasonOneRegion)
 	}
+
 	next, err := m.signedDocument(j)
 	if err != nil {
 		return err
 	}
+
 	c, err := m.choice()
 	if err != nil {
 		return err
 	}
-	newest := c.approve(DocumentApproval{Operator: j.env.Sender.PublicKey, Digest: a.digest, AtMillis: j.env.TimestampMicros() / 1000})
+
+	newest := c.approve(DocumentApproval{
+		Operator: j.env.Sender.PublicKey,
+		Digest:   a.digest,
+		AtMillis: j.env.TimestampMicros() / 1000,
+	})
 	if cosigned := j.act.cosigned; cosigned != nil {
 		for _, operator := range m.doc.Cosigned(m.cfg.Region, j.act.name, j.env.Payload.Data, cosigned) {
 			if operator != j.env.Sender.PublicKey {
@@ -153,12 +167,19 @@ func (m *Machine) approveDocument(j *evaluation) error {
 			}
 		}
 	}
+
 	if !newest && !slices.Contains(c.Approved(m.region), a.digest) {
-		return unrecorded{pci.Rejectf(pci.RejectRoleViolation, "an operator who signed this has approved another document since: sign again, or approve that one")}
+		return unrecorded{
+			pci.Rejectf(pci.RejectRoleViolation, "an operator who signed this has approved another document since: sign again, or approve that one"),
+		}
 	}
+
 	if !c.countSent(j.env.Sender.PublicKey, j.at.log) {
-		return unrecorded{pci.Rejectf(pci.RejectRoleViolation, "this operator has sent %d approvals for version %d today: try again after midnight UTC, or let another operator send it", ApprovalsPerDayMax, a.version)}
+		return unrecorded{
+			pci.Rejectf(pci.RejectRoleViolation, "this operator has sent %d approvals for version %d today: try again after midnight UTC, or let another operator send it", ApprovalsPerDayMax, a.version),
+		}
 	}
+
 	m.scratch.Set(documentKey(a.digest), next.Canonical())
 	m.scratch.Set(numbered(keyNamed, m.log.Size()), namingRecord(a.digest, false))
 	return save(m.enc, m.scratch, stateKeyOf(stateChoice, ""), c)
@@ -182,7 +203,11 @@ type documentCommand struct {
 // command has no effect if the step does not follow from those before. document is the canonical form of the document
 // for [StepAdopt], else nil.
 func EncodeDocumentStep(stampMillis int64, s *DocumentStep, document []byte) []byte {
-	return mustEncode(command{Kind: kindDocument, StampMillis: stampMillis, Payload: mustMarshal(documentCommand{Step: *s, Document: document})})
+	return mustEncode(command{
+		Kind:        kindDocument,
+		StampMillis: stampMillis,
+		Payload:     mustMarshal(documentCommand{Step: *s, Document: document}),
+	})
 }
 
 // stepDocument applies the command of [EncodeDocumentStep].
@@ -191,17 +216,19 @@ func (m *Machine) stepDocument(payload []byte) error {
 	if err := m.enc.dec.Unmarshal(payload, &c); err != nil {
 		return fmt.Errorf("%w: decode a step toward the next federation document: %w", ErrStop, err)
 	}
+
 	switch c.Step.Step {
 	case StepAdopt:
 		m.attached = c.Document
 		defer func() { m.attached = nil }()
 	case StepCommit:
-		// A region first finishes the last handover of locks, so that its next report is complete. Re-execution cannot check
-		// this, because locks are not in the ledger.
+		// A region first finishes the last handover of locks, so that its next report is complete. Re-execution cannot
+		// check this, because locks are not in the ledger.
 		if taken, err := m.locksTaken(); err != nil || !taken {
 			return err
 		}
 	}
+
 	return m.takeDocumentStep(&c.Step, m.head.at(m.clock).log)
 }
 
@@ -213,14 +240,17 @@ func (m *Machine) takeDocumentStep(s *DocumentStep, t int64) error {
 	case StepAdopt:
 		take = m.adoptDecided
 	case StepReport:
-		due, take = m.head.Document, m.report
+		due = m.head.Document
+		take = m.report
 	}
+
 	if m.doc == nil || len(m.doc.Regions) == 1 || s.Version != due {
 		return nil
 	}
 	if taken, err := take(s, t); err != nil || !taken {
 		return err
 	}
+
 	_, err := m.append(&Entry{Kind: EntryDocument, Region: m.cfg.Region, Index: m.log.Size(), TimeMillis: t, Outcome: Outcome{Step: s}}, nil)
 	return err
 }
@@ -230,6 +260,7 @@ func (m *Machine) adoptDecided(s *DocumentStep, t int64) (taken bool, err error)
 	if m.doc.CheckDecision(s.decision()) != nil {
 		return false, nil //nolint:nilerr // every replica refuses it
 	}
+
 	next, err := m.nextDocument(&adoption{version: s.Version, digest: s.Digest, decided: true})
 	if _, refused := errors.AsType[unrecorded](err); refused {
 		return false, nil // by every replica
@@ -246,13 +277,14 @@ func (m *Machine) adoptDecided(s *DocumentStep, t int64) (taken bool, err error)
 	if err := m.clearNeedsKeys(next); err != nil {
 		return false, err
 	}
+
 	m.txn.Set(documentKey(s.Digest), next.Canonical())
 	m.adopting = next
 	return true, m.putInForce(t)
 }
 
-// report records the region's lock report, once under each document. The step must have the report's digest and the region's
-// signature. Other regions act on a report before a checkpoint covers it, and may get it from a former voter.
+// report records the region's lock report, once under each document. The step must have the report's digest and the
+// region's signature. Other regions act on a report before a checkpoint covers it, and may get it from a former voter.
 func (m *Machine) report(s *DocumentStep, _ int64) (taken bool, err error) {
 	var last reportRecord
 	if _, err := load(m.enc, m.txn, stateKeyOf(stateReport, ""), &last); err != nil || last.Version >= s.Version {
@@ -261,6 +293,7 @@ func (m *Machine) report(s *DocumentStep, _ int64) (taken bool, err error) {
 	if needs, err := m.needsKeys(); err != nil || needs {
 		return false, err
 	}
+
 	text := m.attached // if the entry is re-executed, the report came with it
 	if text == nil {
 		text, err = reportOfLocks(m.enc, m.txn, m.doc)
@@ -283,7 +316,8 @@ func (m *Machine) voteForDocument(s *DocumentStep, _ int64) (taken bool, err err
 	return true, save(m.enc, m.txn, stateKeyOf(stateChoice, ""), c)
 }
 
-// applyStep applies a step to c. If the step breaks a rule of docs/reference/protocol.md, it returns false, and c is not valid.
+// applyStep applies a step to c. If the step breaks a rule of docs/reference/protocol.md, it returns false, and c is
+// not valid.
 func (m *Machine) applyStep(c *Choice, s *DocumentStep) bool {
 	switch s.Step {
 	case StepPrepare:
@@ -297,7 +331,8 @@ func (m *Machine) applyStep(c *Choice, s *DocumentStep) bool {
 		if s.Round < max(1, c.Round()) || s.Round <= c.Committed.Round || m.doc.CheckQuorum(s.vote(s.Round, false), s.Endorsements) != nil {
 			return false
 		}
-		c.Committed, c.Proof = Ballot{Round: s.Round, Digest: s.Digest}, s.Endorsements
+		c.Committed = Ballot{Round: s.Round, Digest: s.Digest}
+		c.Proof = s.Endorsements
 		return true
 	case StepSignPrepare:
 		return len(c.Prepared) > 0 && m.addSignature(&c.Prepared[len(c.Prepared)-1], s)
@@ -336,7 +371,8 @@ func (s *DocumentStep) decision() *federation.Decision {
 func (m *Machine) reexecuteStep(e *Entry) error {
 	s := e.Outcome.Step
 	if named, ok := e.NeedsDocument(); ok {
-		if m.attached, ok = m.documentAtHand(named); !ok {
+		m.attached, ok = m.documentAtHand(named)
+		if !ok {
 			return fmt.Errorf("%w: this node does not have document %x, which the entry names", ErrDocument, named)
 		}
 		defer func() { m.attached = nil }()
@@ -372,11 +408,13 @@ func (v *View) Adoptions(visit func(*Adoption) bool) error {
 	if err != nil {
 		return err
 	}
+
 	for _, index := range slices.Backward(indices) {
 		e, err := v.Entry(index)
 		if err != nil {
 			return err
 		}
+
 		digest, _ := e.PutsInForce()
 		text, err := v.DocumentText(digest)
 		if err != nil {
@@ -386,6 +424,7 @@ func (v *View) Adoptions(visit func(*Adoption) bool) error {
 			return nil
 		}
 	}
+
 	return nil
 }
 
@@ -398,7 +437,8 @@ func (e *Entry) Adoption(document []byte) *Adoption {
 	return &Adoption{Version: n, Document: document, Proof: e.Envelope}
 }
 
-// DecisionOf returns the decision by which a version of the federation document came in force, or [ErrNotFound] if the ledger has none.
+// DecisionOf returns the decision by which a version of the federation document came in force, or [ErrNotFound] if the
+// ledger has none.
 func (v *View) DecisionOf(version int64) (*federation.Decision, error) {
 	var found *federation.Decision
 	err := v.Adoptions(func(a *Adoption) bool {
@@ -420,9 +460,12 @@ func (s *DocumentStep) members(m *pci.Members) {
 	if s.Step == StepReport {
 		report = hexOf(s.Report[:])
 	}
-	if m.Text("report", &report, 64); report != "" && !pci.DecodeHex(s.Report[:], report) {
+
+	m.Text("report", &report, 64)
+	if report != "" && !pci.DecodeHex(s.Report[:], report) {
 		m.Fault("outcome.report must be empty or 64 lower-case hexadecimal digits")
 	}
+
 	m.Int("round", &s.Round)
 	m.Int("seen", &s.Seen)
 	m.Text("step", &s.Step, 16)

@@ -15,12 +15,16 @@ import (
 // endorse returns signatures of regions under a vote.
 func endorse(fed *fsmtest.Federation, v federation.Vote, regions ...string) (list []federation.Endorsement) {
 	for _, name := range regions {
-		list = append(list, federation.Endorsement{Region: name, Signature: fsmtest.Sign(fed.Cosign[name], fed.Document.VoteText(v))})
+		list = append(list, federation.Endorsement{
+			Region:    name,
+			Signature: fsmtest.Sign(fed.Cosign[name], fed.Document.VoteText(v)),
+		})
 	}
 	return list
 }
 
-// TestStepsTowardADocument: a step becomes an entry only if the previous steps allow it. Re-executing the ledger gives the same result.
+// TestStepsTowardADocument: a step becomes an entry only if the previous steps allow it. Re-executing the ledger gives
+// the same result.
 func TestStepsTowardADocument(t *testing.T) {
 	r := newRig(t, fsmtest.New(4, 1))
 	fed, next, other := r.fed, r.fed.Next(fsmtest.Stricter), r.fed.Next(func(d *federation.Document) { d.Constitution.Thresholds.IhsanMin = 0.97 })
@@ -36,6 +40,7 @@ func TestStepsTowardADocument(t *testing.T) {
 	if c, err := r.view().Choice(); err != nil || len(c.Approvals) != 1 || c.Approvals[0].Digest != next.Document.Digest() {
 		t.Fatalf("%+v, %v", c, err)
 	}
+
 	digest, second := next.Document.Digest(), other.Document.Digest()
 	prepared := func(round int64, digest [32]byte, regions ...string) []federation.Endorsement {
 		return endorse(fed, federation.Vote{Version: 2, Round: round, Digest: digest}, regions...)
@@ -52,23 +57,183 @@ func TestStepsTowardADocument(t *testing.T) {
 		{"another version", fsm.DocumentStep{Step: fsm.StepPrepare, Version: 3, Round: 1, Digest: digest}, false},
 		{"round 0", fsm.DocumentStep{Step: fsm.StepPrepare, Version: 2, Digest: digest}, false},
 		{"the first vote", fsm.DocumentStep{Step: fsm.StepPrepare, Version: 2, Round: 1, Digest: digest}, true},
-		{"another vote in the same round", fsm.DocumentStep{Step: fsm.StepPrepare, Version: 2, Round: 1, Digest: second}, false},
-		{"a signature of another region", fsm.DocumentStep{Step: fsm.StepSignPrepare, Version: 2, Round: 1, Digest: digest, Endorsements: prepared(1, digest, "b")}, false},
-		{"a signature under another vote", fsm.DocumentStep{Step: fsm.StepSignPrepare, Version: 2, Round: 1, Digest: digest, Endorsements: prepared(1, second, "a")}, false},
-		{"the signature", fsm.DocumentStep{Step: fsm.StepSignPrepare, Version: 2, Round: 1, Digest: digest, Endorsements: prepared(1, digest, "a")}, true},
-		{"the signature again", fsm.DocumentStep{Step: fsm.StepSignPrepare, Version: 2, Round: 1, Digest: digest, Endorsements: prepared(1, digest, "a")}, false},
-		{"a commit with two signatures", fsm.DocumentStep{Step: fsm.StepCommit, Version: 2, Round: 1, Digest: digest, Endorsements: prepared(1, digest, "a", "b")}, false},
-		{"a commit with one signature twice", fsm.DocumentStep{Step: fsm.StepCommit, Version: 2, Round: 1, Digest: digest, Endorsements: prepared(1, digest, "a", "b", "b")}, false},
-		{"a commit", fsm.DocumentStep{Step: fsm.StepCommit, Version: 2, Round: 1, Digest: digest, Endorsements: prepared(1, digest, "a", "b", "c")}, true},
-		{"another document, without proof", fsm.DocumentStep{Step: fsm.StepPrepare, Version: 2, Round: 3, Digest: second}, false},
-		{"another document, with a proof from the same round", fsm.DocumentStep{Step: fsm.StepPrepare, Version: 2, Round: 3, Seen: 1, Digest: second, Endorsements: prepared(1, second, "b", "c", "d")}, false},
-		{"another document, with a proof from a later round", fsm.DocumentStep{Step: fsm.StepPrepare, Version: 2, Round: 3, Seen: 2, Digest: second, Endorsements: prepared(2, second, "b", "c", "d")}, true},
-		{"a commit in an earlier round", fsm.DocumentStep{Step: fsm.StepCommit, Version: 2, Round: 2, Digest: second, Endorsements: prepared(2, second, "b", "c", "d")}, false},
-		{"a commit in this round", fsm.DocumentStep{Step: fsm.StepCommit, Version: 2, Round: 3, Digest: second, Endorsements: prepared(3, second, "b", "c", "d")}, true},
-		{"the signature under it", fsm.DocumentStep{Step: fsm.StepSignCommit, Version: 2, Round: 3, Digest: second, Endorsements: committed(3, second, "a")}, true},
-		{"an adoption with signatures under the first step", fsm.DocumentStep{Step: fsm.StepAdopt, Version: 2, Round: 3, Digest: second, Endorsements: prepared(3, second, "a", "b", "c")}, false},
-		{"an adoption", fsm.DocumentStep{Step: fsm.StepAdopt, Version: 2, Round: 3, Digest: second, Endorsements: committed(3, second, "a", "b", "c")}, true},
-		{"the adoption again", fsm.DocumentStep{Step: fsm.StepAdopt, Version: 2, Round: 3, Digest: second, Endorsements: committed(3, second, "a", "b", "c")}, false},
+		{
+			"another vote in the same round",
+			fsm.DocumentStep{Step: fsm.StepPrepare, Version: 2, Round: 1, Digest: second},
+			false,
+		},
+		{
+			"a signature of another region",
+			fsm.DocumentStep{
+				Step:         fsm.StepSignPrepare,
+				Version:      2,
+				Round:        1,
+				Digest:       digest,
+				Endorsements: prepared(1, digest, "b"),
+			},
+			false,
+		},
+		{
+			"a signature under another vote",
+			fsm.DocumentStep{
+				Step:         fsm.StepSignPrepare,
+				Version:      2,
+				Round:        1,
+				Digest:       digest,
+				Endorsements: prepared(1, second, "a"),
+			},
+			false,
+		},
+		{
+			"the signature",
+			fsm.DocumentStep{
+				Step:         fsm.StepSignPrepare,
+				Version:      2,
+				Round:        1,
+				Digest:       digest,
+				Endorsements: prepared(1, digest, "a"),
+			},
+			true,
+		},
+		{
+			"the signature again",
+			fsm.DocumentStep{
+				Step:         fsm.StepSignPrepare,
+				Version:      2,
+				Round:        1,
+				Digest:       digest,
+				Endorsements: prepared(1, digest, "a"),
+			},
+			false,
+		},
+		{
+			"a commit with two signatures",
+			fsm.DocumentStep{
+				Step:         fsm.StepCommit,
+				Version:      2,
+				Round:        1,
+				Digest:       digest,
+				Endorsements: prepared(1, digest, "a", "b"),
+			},
+			false,
+		},
+		{
+			"a commit with one signature twice",
+			fsm.DocumentStep{
+				Step:         fsm.StepCommit,
+				Version:      2,
+				Round:        1,
+				Digest:       digest,
+				Endorsements: prepared(1, digest, "a", "b", "b"),
+			},
+			false,
+		},
+		{
+			"a commit",
+			fsm.DocumentStep{
+				Step:         fsm.StepCommit,
+				Version:      2,
+				Round:        1,
+				Digest:       digest,
+				Endorsements: prepared(1, digest, "a", "b", "c"),
+			},
+			true,
+		},
+		{
+			"another document, without proof",
+			fsm.DocumentStep{Step: fsm.StepPrepare, Version: 2, Round: 3, Digest: second},
+			false,
+		},
+		{
+			"another document, with a proof from the same round",
+			fsm.DocumentStep{
+				Step:         fsm.StepPrepare,
+				Version:      2,
+				Round:        3,
+				Seen:         1,
+				Digest:       second,
+				Endorsements: prepared(1, second, "b", "c", "d"),
+			},
+			false,
+		},
+		{
+			"another document, with a proof from a later round",
+			fsm.DocumentStep{
+				Step:         fsm.StepPrepare,
+				Version:      2,
+				Round:        3,
+				Seen:         2,
+				Digest:       second,
+				Endorsements: prepared(2, second, "b", "c", "d"),
+			},
+			true,
+		},
+		{
+			"a commit in an earlier round",
+			fsm.DocumentStep{
+				Step:         fsm.StepCommit,
+				Version:      2,
+				Round:        2,
+				Digest:       second,
+				Endorsements: prepared(2, second, "b", "c", "d"),
+			},
+			false,
+		},
+		{
+			"a commit in this round",
+			fsm.DocumentStep{
+				Step:         fsm.StepCommit,
+				Version:      2,
+				Round:        3,
+				Digest:       second,
+				Endorsements: prepared(3, second, "b", "c", "d"),
+			},
+			true,
+		},
+		{
+			"the signature under it",
+			fsm.DocumentStep{
+				Step:         fsm.StepSignCommit,
+				Version:      2,
+				Round:        3,
+				Digest:       second,
+				Endorsements: committed(3, second, "a"),
+			},
+			true,
+		},
+		{
+			"an adoption with signatures under the first step",
+			fsm.DocumentStep{
+				Step:         fsm.StepAdopt,
+				Version:      2,
+				Round:        3,
+				Digest:       second,
+				Endorsements: prepared(3, second, "a", "b", "c"),
+			},
+			false,
+		},
+		{
+			"an adoption",
+			fsm.DocumentStep{
+				Step:         fsm.StepAdopt,
+				Version:      2,
+				Round:        3,
+				Digest:       second,
+				Endorsements: committed(3, second, "a", "b", "c"),
+			},
+			true,
+		},
+		{
+			"the adoption again",
+			fsm.DocumentStep{
+				Step:         fsm.StepAdopt,
+				Version:      2,
+				Round:        3,
+				Digest:       second,
+				Endorsements: committed(3, second, "a", "b", "c"),
+			},
+			false,
+		},
 	} {
 		size := r.size()
 		r.apply(fsm.EncodeDocumentStep(r.now, &c.step, other.Document.Canonical()))
@@ -76,6 +241,7 @@ func TestStepsTowardADocument(t *testing.T) {
 			t.Fatalf("%s: taken: %v, want %v", c.what, taken, c.taken)
 		}
 	}
+
 	r.fed = other
 	if d := r.m.InForce(); d.Digest() != second {
 		t.Fatalf("version %d is in force", d.Version)
@@ -89,7 +255,8 @@ func TestStepsTowardADocument(t *testing.T) {
 	r.checked()
 }
 
-// TestApprovalsAreLimited: every node keeps an approved document for ever, so one key must not be able to fill their disks.
+// TestApprovalsAreLimited: every node keeps an approved document for ever, so one key must not be able to fill their
+// disks.
 func TestApprovalsAreLimited(t *testing.T) {
 	second := fsmtest.Key("second operator")
 	r := newRig(t, fsmtest.New(4, 1, func(d *federation.Document) {
@@ -101,23 +268,28 @@ func TestApprovalsAreLimited(t *testing.T) {
 	count := 0
 	approve := func(by *fsmtest.Sender) (rec fsm.Receipt, stored bool) {
 		count++
-		next := r.fed.Next(func(d *federation.Document) { d.Constitution.Thresholds.IhsanMin = 0.96 + float64(count)/1000 })
+		next := r.fed.Next(func(d *federation.Document) {
+			d.Constitution.Thresholds.IhsanMin = 0.96 + float64(count)/1000
+		})
 		by.NowMillis = r.now
 		rec = r.offer(by.Sign(fsm.ActionFederationApprove, next.Adopts(), ""), next.Document.Canonical())
 		_, err := r.view().DocumentText(next.Document.Digest())
 		return rec, err == nil
 	}
+
 	for i := range fsm.ApprovalsPerDayMax {
 		if rec, stored := approve(operator); !rec.Accepted() || !stored {
 			t.Fatalf("approval %d: %v %s, stored: %v", i+1, rec.Code, rec.Message(), stored)
 		}
 	}
+
 	if rec, stored := approve(operator); rec.Code != pci.RejectRoleViolation || stored || !strings.Contains(rec.Message(), "after midnight") {
 		t.Errorf("one above the limit: %v %s, stored: %v", rec.Code, rec.Message(), stored)
 	}
 	if rec, _ := approve(other); !rec.Accepted() {
 		t.Errorf("another operator: %v %s", rec.Code, rec.Message())
 	}
+
 	r.now += 24 * 60 * 60 * 1000
 	if rec, _ := approve(operator); !rec.Accepted() {
 		t.Errorf("on the next day: %v %s", rec.Code, rec.Message())

@@ -9,9 +9,9 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// The operators of a lone region can add a second one. Each certificate and each change then need both regions, so a newcomer
-// that never runs would stop them for ever. The first region's recovery key may therefore remove it until it has voted.
-// A third region needs no such rule, because two of three regions choose a document.
+// The operators of a lone region can add a second one. Each certificate and each change then need both regions, so a
+// newcomer that never runs would stop them for ever. The first region's recovery key may therefore remove it until it
+// has voted. A third region needs no such rule, because two of three regions choose a document.
 
 // checkNewcomer refuses federation.adopt in a federation of several regions, unless its sender may remove a newcomer.
 func (m *Machine) checkNewcomer(j *evaluation) error {
@@ -19,6 +19,7 @@ func (m *Machine) checkNewcomer(j *evaluation) error {
 	if !m.doc.MayRemoveNewcomer(m.cfg.Region, j.env.Sender.PublicKey) {
 		return needsQuorum
 	}
+
 	text, err := m.txn.Get(documentKey(m.doc.Previous))
 	if errors.Is(err, store.ErrNotFound) { // the ledger began with both regions
 		return needsQuorum
@@ -26,10 +27,12 @@ func (m *Machine) checkNewcomer(j *evaluation) error {
 	if err != nil {
 		return err
 	}
+
 	before, err := federation.Parse(text)
 	if err != nil {
 		return err
 	}
+
 	c, err := m.choice()
 	if err != nil {
 		return err
@@ -37,18 +40,25 @@ func (m *Machine) checkNewcomer(j *evaluation) error {
 	if len(before.Regions) > 1 || c.Committed.Round > 0 { // both show that the other region has voted for a document
 		return needsQuorum
 	}
-	// Certificates are not in the ledger. So re-execution cannot repeat this check, and its refusal must not make an entry.
+
+	// Certificates are not in the ledger. So re-execution cannot repeat this check, and its refusal must not make an
+	// entry.
 	if m.replaying {
 		return nil
 	}
+
 	var at attestRecord
 	if _, err := loadVersioned(m.enc, m.txn, []byte{keyAttest}, &at); err != nil || at.Next == 0 {
 		return err
 	}
+
 	certified, err := sealAt(m.enc, m.txn, at.Next-1)
 	if err == nil && certified.Document == m.head.Document {
-		return unrecorded{pci.Rejectf(pci.RejectQuorumFailed, "the other region has signed a certificate, so it must approve the document too")}
+		return unrecorded{
+			pci.Rejectf(pci.RejectQuorumFailed, "the other region has signed a certificate, so it must approve the document too"),
+		}
 	}
+
 	return err
 }
 
@@ -63,8 +73,8 @@ func (a *adoption) checkScope(region string, was, next *federation.Document) err
 	return nil
 }
 
-// CheckAdoptionProof checks that a proof puts next in force after was, by the rules that the region applies. It leaves out the rules
-// that depend on the region's state or clock, such as that a removed region has never voted.
+// CheckAdoptionProof checks that a proof puts next in force after was, by the rules that the region applies. It leaves
+// out the rules that depend on the region's state or clock, such as that a removed region has never voted.
 func CheckAdoptionProof(was, next *federation.Document, proof *pci.Envelope) error {
 	check := was.CheckSuccessor
 	switch proof.Payload.Action {
@@ -74,13 +84,15 @@ func CheckAdoptionProof(was, next *federation.Document, proof *pci.Envelope) err
 	default:
 		return fmt.Errorf("its proof has the action %q, which adopts no document", clip(proof.Payload.Action))
 	}
+
 	region := proof.Payload.Data.At("region").String()
 	var act action
 	if err := act.read(proof, region, false); err != nil {
 		return fmt.Errorf("its proof: %w", err)
 	}
 	if act.adopt.version != next.Version || act.adopt.digest != next.Digest() {
-		return fmt.Errorf("no operator has signed it: its proof names version %d with digest %x", act.adopt.version, act.adopt.digest)
+		return fmt.Errorf("no operator has signed it: its proof names version %d with digest %x",
+			act.adopt.version, act.adopt.digest)
 	}
 	if len(was.Regions) > 1 && !was.MayRemoveNewcomer(region, proof.Sender.PublicKey) {
 		return errors.New("the regions have not signed it")

@@ -13,7 +13,8 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// A thief with one operator's key adds a region that never runs. The recovery key must still be able to remove the thief.
+// A thief with one operator's key adds a region that never runs. The recovery key must still be able to remove the
+// thief.
 func TestSecurityRecoveryKeyOutlastsAThief(t *testing.T) {
 	recovery := fsmtest.Key("a-recovery")
 	first := fsmtest.New(1, 1, func(d *federation.Document) { d.Regions[0].RecoveryKey = recovery.Public() })
@@ -23,6 +24,7 @@ func TestSecurityRecoveryKeyOutlastsAThief(t *testing.T) {
 		ghost.Generation = d.Version
 		d.Regions = append(d.Regions, ghost)
 	})
+
 	adopt := func(by *fsmtest.Sender, next *fsmtest.Federation) fsm.Receipt {
 		proof := by.Sign(fsm.ActionFederationAdopt, next.Adopts(), "")
 		return r.Apply(fsm.EncodeAdopt(r.Now, proof.Canonical(), next.Document.Canonical())).Receipts[0]
@@ -30,12 +32,14 @@ func TestSecurityRecoveryKeyOutlastsAThief(t *testing.T) {
 	if rec := adopt(first.Operator("a", r.Now), second); !rec.Accepted() {
 		t.Fatalf("the operator cannot add a region: %s", rec.Reason)
 	}
+
 	third := second.Next(func(d *federation.Document) {
 		d.Regions = slices.Delete(d.Regions, 1, 2)
 		d.Regions[0].Operators = []federation.Key{fsmtest.Key("new-operator").Public()}
 	})
 	if rec := adopt(second.Keyholder(recovery, r.Now), third); !rec.Accepted() {
-		t.Errorf("each certificate and each change now need the thief's region, and the recovery key is refused: %s", rec.Reason)
+		t.Errorf("each certificate and each change now need the thief's region, and the recovery key is refused: %s",
+			rec.Reason)
 	}
 }
 
@@ -70,7 +74,10 @@ func TestOnlyASilentNewcomerIsRemoved(t *testing.T) {
 		s := &fsm.DocumentStep{Step: fsm.StepCommit, Version: 3, Round: 1, Digest: [32]byte{1}}
 		for _, name := range []string{"a", "b"} {
 			text := r.Document().VoteText(federation.Vote{Version: 3, Round: 1, Digest: s.Digest})
-			s.Endorsements = append(s.Endorsements, federation.Endorsement{Region: name, Signature: fsmtest.Sign(fsmtest.Key(name+"-cosign"), text)})
+			s.Endorsements = append(s.Endorsements, federation.Endorsement{
+				Region:    name,
+				Signature: fsmtest.Sign(fsmtest.Key(name+"-cosign"), text),
+			})
 		}
 		r.Apply(fsm.EncodeDocumentStep(r.Now, s, nil))
 	}
@@ -85,7 +92,10 @@ func TestOnlyASilentNewcomerIsRemoved(t *testing.T) {
 		{"it signed a certificate", "a-recovery", certify, removesRegionB, "has signed a certificate"},
 		{"it voted for a document", "a-recovery", commit, removesRegionB, "needs-quorum"},
 		{"the document keeps it", "a-recovery", nil, fsmtest.Stricter, "can only remove"},
-		{"the document removes the first region", "a-recovery", nil, func(d *federation.Document) { d.Regions = d.Regions[1:] }, "would leave"},
+		{
+			"the document removes the first region", "a-recovery", nil,
+			func(d *federation.Document) { d.Regions = d.Regions[1:] }, "would leave",
+		},
 	} {
 		r := testregion.New(t, fsmtest.New(1, 1, withRecoveryKeyOfA), "a")
 		certify(r) // a certificate from before does not count
@@ -119,6 +129,7 @@ func reexecuteWithoutCertificates(t *testing.T, r *testregion.Region) {
 		t.Fatal(err)
 	}
 	defer m.Close()
+
 	for i := range r.Machine.Size() {
 		entry, err := v.Ledger().Entry(i)
 		if err == nil {
@@ -138,6 +149,7 @@ func TestNoConstitutionLocksOutTheRecoveryKey(t *testing.T) {
 	})); !rec.Accepted() {
 		t.Fatal(rec.Reason)
 	}
+
 	next := r.Fed.Next(fsmtest.Stricter)
 	if rec := adoptWithKey(r, "a-operator", next); rec.Code != pci.RejectIhsanBelowMin {
 		t.Errorf("an operator needs no scores: %v", rec.Code)

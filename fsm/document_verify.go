@@ -7,8 +7,8 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Check verifies that the adoption's document replaced was, and returns it. A quorum of the regions must have chosen it, or a proof
-// must adopt it: see [CheckAdoptionProof].
+// Check verifies that the adoption's document replaced was, and returns it. A quorum of the regions must have chosen
+// it, or a proof must adopt it: see [CheckAdoptionProof].
 func (a *Adoption) Check(was *federation.Document) (*federation.Document, error) {
 	next, err := a.Parse()
 	if err != nil {
@@ -29,8 +29,8 @@ func (a *Adoption) Check(was *federation.Document) (*federation.Document, error)
 	return next, was.CheckDecision(a.Decision)
 }
 
-// Parse returns the document of an adoption, which must be the very text that its digest covers. [federation.Parse] alone also
-// accepts other spellings, such as an empty member in place of a missing one.
+// Parse returns the document of an adoption, which must be the very text that its digest covers. [federation.Parse]
+// alone also accepts other spellings, such as an empty member in place of a missing one.
 func (a *Adoption) Parse() (*federation.Document, error) {
 	d, err := federation.Parse(a.Document)
 	if err == nil && !d.Is(a.Document) {
@@ -66,12 +66,14 @@ func ReadAdoption(o *pci.Object) (a Adoption) {
 		o.Read(a.decisionMembers)
 		return a
 	}
+
 	if proof, ok := o.Any("proof"); ok {
 		var err error
 		if a.Proof, err = pci.DecodeCanonical(proof.AppendCanonical(nil)); err != nil {
 			o.Fault("the proof of an adoption: %v", err)
 		}
 	}
+
 	_ = o.Done()
 	return a
 }

@@ -37,20 +37,37 @@ func TestElevateAPattern(t *testing.T) {
 		code  pci.Code
 		entry bool
 	}{
-		"elevated":            {a.Sign("pattern.elevate", elevated(), ""), pci.Success, true},
-		"with a session":      {a.Sign("pattern.elevate", elevated("session", "no-such"), ""), pci.Success, true},
-		"potential off":       {a.Sign("pattern.elevate", elevated("potential", 0.7), ""), pci.RejectSchema, false},
-		"unknown member":      {a.Sign("pattern.elevate", elevated("impact", 1), ""), pci.RejectSchema, false},
-		"longest statement":   {a.Sign("pattern.elevate", elevated("statement", strings.Repeat("x", pattern.StatementBytesMax)), ""), pci.Success, true},
-		"statement too long":  {a.Sign("pattern.elevate", elevated("statement", strings.Repeat("x", pattern.StatementBytesMax+1)), ""), pci.RejectSchema, false},
-		"of another region":   {a.Sign("pattern.elevate", elevated("region", "b"), ""), pci.RejectSchema, false},
-		"of no region":        {a.Sign("pattern.elevate", without(elevated(), "region"), ""), pci.RejectSchema, false},
-		"on a head":           {a.Sign("pattern.elevate", elevated(), strings.Repeat("ab", 32)), pci.RejectSchema, false},
-		"by a stranger":       {fed.Agent("mallory", r.now).Sign("pattern.elevate", elevated(), ""), pci.RejectRoleViolation, false},
-		"by an operator":      {fed.Operator("a", r.now).Sign("pattern.elevate", elevated(), ""), pci.RejectRoleViolation, true},
-		"under another law":   {a.Sign("pattern.elevate", elevated(), "", func(d *pci.Draft) { d.PolicyHash = "other" }), pci.RejectPolicyMismatch, true},
-		"with a low claim":    {a.Sign("pattern.elevate", elevated(), "", snr(0.5)), pci.RejectSNRBelowMin, true},
-		"of too many members": {a.Sign("pattern.elevate", elevated("observations", pattern.ObservationsMax+1), ""), pci.RejectSchema, false},
+		"elevated":       {a.Sign("pattern.elevate", elevated(), ""), pci.Success, true},
+		"with a session": {a.Sign("pattern.elevate", elevated("session", "no-such"), ""), pci.Success, true},
+		"potential off":  {a.Sign("pattern.elevate", elevated("potential", 0.7), ""), pci.RejectSchema, false},
+		"unknown member": {a.Sign("pattern.elevate", elevated("impact", 1), ""), pci.RejectSchema, false},
+		"longest statement": {
+			a.Sign("pattern.elevate", elevated("statement", strings.Repeat("x", pattern.StatementBytesMax)), ""),
+			pci.Success, true,
+		},
+		"statement too long": {
+			a.Sign("pattern.elevate", elevated("statement", strings.Repeat("x", pattern.StatementBytesMax+1)), ""),
+			pci.RejectSchema, false,
+		},
+		"of another region": {a.Sign("pattern.elevate", elevated("region", "b"), ""), pci.RejectSchema, false},
+		"of no region":      {a.Sign("pattern.elevate", without(elevated(), "region"), ""), pci.RejectSchema, false},
+		"on a head": {
+			a.Sign("pattern.elevate", elevated(), strings.Repeat("ab", 32)), pci.RejectSchema, false,
+		},
+		"by a stranger": {
+			fed.Agent("mallory", r.now).Sign("pattern.elevate", elevated(), ""), pci.RejectRoleViolation, false,
+		},
+		"by an operator": {
+			fed.Operator("a", r.now).Sign("pattern.elevate", elevated(), ""), pci.RejectRoleViolation, true,
+		},
+		"under another law": {
+			a.Sign("pattern.elevate", elevated(), "", func(d *pci.Draft) { d.PolicyHash = "other" }),
+			pci.RejectPolicyMismatch, true,
+		},
+		"with a low claim": {a.Sign("pattern.elevate", elevated(), "", snr(0.5)), pci.RejectSNRBelowMin, true},
+		"of too many members": {
+			a.Sign("pattern.elevate", elevated("observations", pattern.ObservationsMax+1), ""), pci.RejectSchema, false,
+		},
 	} {
 		before := r.size()
 		rec := r.want(c.code, c.env)
@@ -61,6 +78,7 @@ func TestElevateAPattern(t *testing.T) {
 			t.Errorf("%s: the receipt tells of a session: %+v", name, rec)
 		}
 	}
+
 	sessions, err := r.view().Sessions("", 10)
 	if err != nil || len(sessions) != 0 {
 		t.Errorf("sessions %+v, %v", sessions, err)
@@ -75,14 +93,17 @@ func TestElevatedPatternIsNoOutcome(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	const times = 5
 	for range times {
 		r.want(pci.Success, a.Sign("pattern.elevate", elevated(), ""))
 	}
+
 	after, err := r.view().Conduct("alice")
 	if err != nil || after.Accepted != before.Accepted+times {
 		t.Fatalf("%+v, %v", after, err)
 	}
+
 	after.Accepted, after.Quotas = before.Accepted, before.Quotas
 	if !reflect.DeepEqual(before, after) {
 		t.Errorf("%+v became %+v", before, after)
@@ -113,7 +134,8 @@ func offeredNames(t *testing.T, r *rig) string {
 	return strings.Join(names, " ")
 }
 
-// TestOfferOfAgents: the region offers its newest patterns, whatever they claim, and one agent cannot take the place of another.
+// TestOfferOfAgents: the region offers its newest patterns, whatever they claim, and one agent cannot take the place of
+// another.
 func TestOfferOfAgents(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3))
 	alice, bob := r.registered("alice"), r.registered("bob")
@@ -121,6 +143,7 @@ func TestOfferOfAgents(t *testing.T) {
 	for _, name := range "abcdefghijklmnopq" {
 		r.want(pci.Success, bob.Sign("pattern.elevate", elevated("name", string(name), "observations", pattern.ObservationsMax), ""))
 	}
+
 	r.want(pci.Success, bob.Sign("pattern.elevate", elevated("name", "k", "statement", "It has changed."), ""))
 	r.want(pci.RejectSNRBelowMin, bob.Sign("pattern.elevate", elevated("name", "refused"), "", snr(0.5)))
 	if got, want := offeredNames(t, r), "k q p o n m l j i h g f e d c A"; got != want {
@@ -134,8 +157,13 @@ func TestReportsOfAChild(t *testing.T) {
 	child := fsmtest.NewChild("x", 1)
 	r.want(pci.Success, child.Register(r.operator().Sender, "a"))
 	data := func(name string) map[string]any {
-		return map[string]any{"region": "a", "child": "x", "patterns": pattern.ListData([]pattern.Item{{Name: name, Statement: "s"}})}
+		return map[string]any{
+			"region":   "a",
+			"child":    "x",
+			"patterns": pattern.ListData([]pattern.Item{{Name: name, Statement: "s"}}),
+		}
 	}
+
 	report := func(name string) *pci.Envelope {
 		return child.Sender("a", r.fed.Document, r.now).Sign(fsm.ActionChildReport, data(name), "")
 	}
@@ -143,14 +171,17 @@ func TestReportsOfAChild(t *testing.T) {
 	r.want(pci.Success, report("first"))
 	size := r.size()
 	r.now += pattern.ReportInterval.Milliseconds() - 1
-	if r.want(pci.RejectInvariantFailed, report("early")); r.size() != size || offeredNames(t, r) != "first" {
+	r.want(pci.RejectInvariantFailed, report("early"))
+	if r.size() != size || offeredNames(t, r) != "first" {
 		t.Errorf("an early report made an entry, or changed the list to %s", offeredNames(t, r))
 	}
+
 	r.now++
 	r.want(pci.Success, report("second"))
 	if ids, err := r.view().Reported("x", "a"); err != nil || len(ids) != 1 || ids[0] != pattern.ID("second", "s") || offeredNames(t, r) != "second" {
 		t.Errorf("reported: %v, %v; the list is %s", ids, err, offeredNames(t, r))
 	}
+
 	r.sealed()
 	if _, err := fsm.Rederive(t.Context(), r.st, store.NewMemory(), fsm.Config{Region: "a"}, quiet); err != nil {
 		t.Fatal(err)

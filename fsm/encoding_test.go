@@ -9,19 +9,28 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestSessionRecordIsCBOR compares our encoding of random records with the library's. It also fails if a new field is not written.
+// TestSessionRecordIsCBOR compares our encoding of random records with the library's. It also fails if a new field is
+// not written.
 func TestSessionRecordIsCBOR(t *testing.T) {
 	enc, err := newEncoding()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	records := rapid.Make[sessionRecord]()
-	sums := rapid.OneOf(rapid.Float64Range(0, 1e9), rapid.SampledFrom([]float64{0, 1, 0.75, 2048, 2049, 65504, 65536, 0x1p-24, 0x1p-25, 1<<24 + 1}))
+	sums := rapid.OneOf(rapid.Float64Range(0, 1e9), rapid.SampledFrom([]float64{
+		0, 1, 0.75, 2048, 2049, 65504, 65536, 0x1p-24, 0x1p-25, 1<<24 + 1,
+	}))
 	rapid.Check(t, func(t *rapid.T) {
 		r := records.Draw(t, "record")
-		if r.SNRSum = sums.Draw(t, "sum"); rapid.Bool().Draw(t, "without lists") {
-			r.Session.Agents, r.Session.Tips, r.Unit, r.Budgets = nil, nil, nil, nil
+		r.SNRSum = sums.Draw(t, "sum")
+		if rapid.Bool().Draw(t, "without lists") {
+			r.Session.Agents = nil
+			r.Session.Tips = nil
+			r.Unit = nil
+			r.Budgets = nil
 		}
+
 		want, err := enc.enc.Marshal(&r)
 		if got := r.appendTo(nil); err != nil || !bytes.Equal(got, want) {
 			t.Fatalf("the record is encoded as\n%x, but the library gives\n%x (%v)", got, want, err)
@@ -44,8 +53,8 @@ func TestCommandIsCBOR(t *testing.T) {
 	})
 }
 
-// TestGoldenEncoding pins which encodings of a command and of a record the CBOR library reads, and as what. All replicas must
-// read the same. How it writes them is part of the state that TestGoldenCommands pins.
+// TestGoldenEncoding pins which encodings of a command and of a record the CBOR library reads, and as what. All
+// replicas must read the same. How it writes them is part of the state that TestGoldenCommands pins.
 func TestGoldenEncoding(t *testing.T) {
 	type record struct {
 		_     struct{} `cbor:",toarray"`
@@ -55,10 +64,12 @@ func TestGoldenEncoding(t *testing.T) {
 		Data  []byte
 		List  [][]byte
 	}
+
 	enc, err := newEncoding()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, c := range []struct{ what, text, want string }{
 		{"as it is written", "8501f93c006161420102814103", "{{} 1 1 a [1 2] [[3]]}"},
 		{"a longer form of an integer", "851801f93c006161420102814103", "{{} 1 1 a [1 2] [[3]]}"},
@@ -90,6 +101,7 @@ func TestGoldenEncoding(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		var r record
 		got := "refused"
 		if err := enc.dec.Unmarshal(b, &r); err == nil {

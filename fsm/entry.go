@@ -28,8 +28,8 @@ const (
 
 const (
 	entryVersion = 1
-	// entryOverheadMax is the most bytes of an entry beside its envelope. A test checks that the ledger accepts the longest
-	// entry.
+	// entryOverheadMax is the most bytes of an entry beside its envelope. A test checks that the ledger accepts the
+	// longest entry.
 	entryOverheadMax = 8 << 10
 	entryBytesMax    = pci.EnvelopeBytesMax + entryOverheadMax
 )
@@ -40,7 +40,8 @@ type Entry struct {
 	Region     string
 	Index      int64
 	TimeMillis int64 // log time
-	// AheadMillis is how far log time was ahead of the leader's clock. It is 0 unless that clock was behind an earlier one.
+	// AheadMillis is how far log time was ahead of the leader's clock. It is 0 unless that clock was behind an earlier
+	// one.
 	AheadMillis int64
 	Envelope    *pci.Envelope // only of [EntryProof], else nil
 	Outcome     Outcome
@@ -62,12 +63,14 @@ func (e *Entry) members(m *pci.Members, envelope *[]byte, withOutcome bool) {
 	if e.AheadMillis != 0 || m.Has("ahead") {
 		m.Int("ahead", &e.AheadMillis)
 	}
+
 	m.Raw("envelope", envelope)
 	m.Int("index", &e.Index)
 	m.Text("kind", &e.Kind, 16)
 	if withOutcome {
 		m.Object("outcome", func(m *pci.Members) { e.Outcome.members(m, e.Kind) })
 	}
+
 	m.Text("region", &e.Region, 63)
 	m.Int("time", &e.TimeMillis)
 	version := int64(entryVersion)
@@ -142,21 +145,27 @@ func parseEntry(data []byte, needsOutcome bool) (*Entry, error) {
 // receipt returns the receipt of the entry's proof. con is the constitution in force, or nil.
 func (e *Entry) receipt(con *constitution.Constitution) Receipt {
 	o := &e.Outcome
-	r := Receipt{Digest: e.Envelope.Digest(), EnvelopeID: e.Envelope.EnvelopeID, Code: o.Code, Reason: o.Reason,
+	r := Receipt{
+		Digest: e.Envelope.Digest(), EnvelopeID: e.Envelope.EnvelopeID, Code: o.Code, Reason: o.Reason,
 		Region: e.Region, HasEntry: true, Index: e.Index, TimeMillis: e.TimeMillis, Action: e.Envelope.Payload.Action,
-		AgentID: e.Envelope.Sender.AgentID, Details: o.Details}
+		AgentID: e.Envelope.Sender.AgentID, Details: o.Details,
+	}
 	if o.Reason == reasonPolicy && con != nil {
 		r.PolicyHash = con.PolicyHash()
 	}
+
 	switch claims := &e.Envelope.Metadata; {
 	case con == nil:
 	case o.Reason == reasonSNR, o.Reason == reasonSNRMeasured:
 		r.Claim, r.ClaimMin = claims.SNRScore, claimMin(con, r.Action)
 	case o.Reason == reasonIhsan:
-		r.Claim, r.ClaimMin = claims.IhsanScore, con.Thresholds.IhsanMin
+		r.Claim = claims.IhsanScore
+		r.ClaimMin = con.Thresholds.IhsanMin
 	case o.Reason == string(market.ReasonIhsan):
-		r.Claim, r.ClaimMin = claims.IhsanScore, market.IhsanMin
+		r.Claim = claims.IhsanScore
+		r.ClaimMin = market.IhsanMin
 	}
+
 	if o.Ruling != nil && con != nil && con.PolicyHash() == e.Envelope.Payload.PolicyHash {
 		r.RuleMessage = ruleMessage(con, o.Ruling)
 		if r.Action == ActionMemoryStore && o.Reason == reasonApprovalNeeded {
@@ -164,5 +173,6 @@ func (e *Entry) receipt(con *constitution.Constitution) Receipt {
 			r.RuleMessage += " The id of the call is " + s.Call() + "; it changes with the text's salt."
 		}
 	}
+
 	return r
 }

@@ -16,14 +16,15 @@ import (
 // example is one block of the worked example, with the line above it.
 type example struct{ under, text string }
 
-// TestWorkedExample recomputes every line of the worked example in docs/reference/protocol.md. It also pins the formats of the state version: it
-// fails if a byte changes. UPDATE_DOCS=1 rewrites the blocks.
+// TestWorkedExample recomputes every line of the worked example in docs/reference/protocol.md. It also pins the formats
+// of the state version: it fails if a byte changes. UPDATE_DOCS=1 rewrites the blocks.
 func TestWorkedExample(t *testing.T) {
 	const path = "../docs/reference/protocol.md"
 	page, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	doc := string(page)
 	for _, e := range workedExample(t) {
 		_, after, found := strings.Cut(doc, e.under+"\n\n```\n")
@@ -39,6 +40,7 @@ func TestWorkedExample(t *testing.T) {
 		}
 		doc = strings.Replace(doc, e.under+"\n\n```\n"+shown, e.under+"\n\n```\n"+e.text, 1)
 	}
+
 	if os.Getenv("UPDATE_DOCS") != "" {
 		if err := os.WriteFile(path, []byte(doc), 0o600); err != nil {
 			t.Fatal(err)
@@ -57,19 +59,31 @@ func workedExample(t *testing.T) []example {
 	if err != nil || len(entries) != 4 {
 		t.Fatalf("%d entries: %v", len(entries), err)
 	}
+
 	steps, err := v.History("s1", 0, 10)
 	if err != nil || len(steps) != 2 {
 		t.Fatalf("%d nodes: %v", len(steps), err)
 	}
+
 	nodes := ""
 	for _, s := range steps {
 		nodes += fmt.Sprintf("%v\n", s.Hash)
 	}
+
 	return []example{
-		{"Document digest and policy hash:", fmt.Sprintf("%x\n%s\n", r.fed.Document.Digest(), r.fed.Document.Constitution.PolicyHash())},
+		{
+			"Document digest and policy hash:",
+			fmt.Sprintf("%x\n%s\n", r.fed.Document.Digest(), r.fed.Document.Constitution.PolicyHash()),
+		},
 		{"Entry 0:", string(entries[0]) + "\n"},
-		{"Entry 1 registers the agent alice; entry 2 is her proof that opens the session s1:", string(entries[2]) + "\n"},
-		{"The session's head after entry 2, which is the digest of that proof, and after entry 3 (a transition to active):", nodes},
+		{
+			"Entry 1 registers the agent alice; entry 2 is her proof that opens the session s1:",
+			string(entries[2]) + "\n",
+		},
+		{
+			"The session's head after entry 2, which is the digest of that proof, and after entry 3 (a transition to active):",
+			nodes,
+		},
 		{"The body of the seal over these four entries:", string(seal.Body())},
 	}
 }
@@ -80,21 +94,33 @@ func TestGovernanceNumbers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c, err := constitution.Default()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	b, th := c.Breaker, c.Thresholds
 	for name, value := range map[string]any{
-		"after": b.After, "throttle_below": b.ThrottleBelow, "restore_above": b.RestoreAbove, "mute_after": b.MuteAfter,
-		"mute_below": b.MuteBelow, "probation_failures": b.ProbationFailures, "throttled_per_minute": b.ThrottledPerMinute,
-		"mute_ms": fmt.Sprintf("%d minutes", b.MuteMillis/60_000), "mute_ms_max": fmt.Sprintf("%d hour", b.MuteMillisMax/3_600_000),
+		"after":                b.After,
+		"throttle_below":       b.ThrottleBelow,
+		"restore_above":        b.RestoreAbove,
+		"mute_after":           b.MuteAfter,
+		"mute_below":           b.MuteBelow,
+		"probation_failures":   b.ProbationFailures,
+		"throttled_per_minute": b.ThrottledPerMinute,
+		"mute_ms":              fmt.Sprintf("%d minutes", b.MuteMillis/60_000),
+		"mute_ms_max":          fmt.Sprintf("%d hour", b.MuteMillisMax/3_600_000),
 	} {
 		if want := fmt.Sprintf("%#q (%v)", name, value); !strings.Contains(string(doc), want) {
 			t.Errorf("the document does not say %s", want)
 		}
 	}
-	for _, want := range []string{fmt.Sprintf("After %d outcomes\n(`measured_after`)", th.MeasuredAfter), fmt.Sprintf("m + %.2f (`measured_snr_margin`)", th.MeasuredSNRMargin)} {
+
+	for _, want := range []string{
+		fmt.Sprintf("After %d outcomes\n(`measured_after`)", th.MeasuredAfter),
+		fmt.Sprintf("m + %.2f (`measured_snr_margin`)", th.MeasuredSNRMargin),
+	} {
 		if !strings.Contains(string(doc), want) {
 			t.Errorf("the document does not say %s", want)
 		}
@@ -107,11 +133,13 @@ func TestProtocolTables(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for s := session.Init; s <= session.Terminated; s++ {
 		var names []string
 		for _, n := range s.Successors() {
 			names = append(names, n.String())
 		}
+
 		row := fmt.Sprintf("| %v | %s |", s, strings.Join(names, ", "))
 		if len(names) == 0 {
 			row = fmt.Sprintf("| %v | nothing |", s)
@@ -120,6 +148,7 @@ func TestProtocolTables(t *testing.T) {
 			t.Errorf("no row %q", row)
 		}
 	}
+
 	for _, a := range actionsInCode(t) {
 		if !strings.Contains(string(doc), "| `"+a+"` |") {
 			t.Errorf("action %s has no row in docs/reference/protocol.md", a)

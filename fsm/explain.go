@@ -91,16 +91,19 @@ func explainRules(r *outcome.RuleDecision, reason, message string) string {
 	if r == nil {
 		return sentence(reason)
 	}
+
 	verb := "denies"
 	if r.Verdict == effect.Ask {
 		verb = "requires a person's approval for"
 	}
+
 	text := fmt.Sprintf("The constitution's rule %q %s this call, because it would %v.", r.Rule, verb, r.Effect)
 	for _, more := range []string{message, sentence(reason)} {
 		if more != "" {
 			text += " " + more
 		}
 	}
+
 	return text
 }
 
@@ -117,6 +120,7 @@ func explainScoreDecision(v *fate.ScoreDecision) string {
 			also = append(also, advice(g))
 		}
 	}
+
 	if len(needed) > 0 {
 		b.WriteString(" To make it pass: " + strings.Join(needed, "; ") + ".")
 	}

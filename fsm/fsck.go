@@ -32,10 +32,12 @@ func Rederive(ctx context.Context, st, scratch store.Store, cfg Config, progress
 	if err != nil {
 		return Rederived{}, err
 	}
+
 	v, err := disk.View()
 	if err != nil {
 		return Rederived{}, errors.Join(err, disk.Close())
 	}
+
 	cfg.Document = func(digest [32]byte) ([]byte, bool) {
 		b, err := v.snap.Get(documentKey(digest))
 		return b, err == nil
@@ -44,20 +46,25 @@ func Rederive(ctx context.Context, st, scratch store.Store, cfg Config, progress
 	if err != nil {
 		return Rederived{}, errors.Join(err, v.Close(), disk.Close())
 	}
+
 	r, err := rederive(ctx, v, again, progress)
 	if err == nil {
 		progress("compare", 0, 1)
 		defer progress("compare", 1, 1)
+
 		var root [32]byte
 		root, err = disk.updateCommitment()
 		if err == nil {
 			err = compare(ctx, v.snap, disk.txn, scratch)
 		}
+
 		err = errors.Join(err, disk.reload())
 		if err == nil && root != r.State {
-			err = fmt.Errorf("%w: the state commitment on disk is %x, but the entries give %x", ErrDiverged, root, r.State)
+			err = fmt.Errorf("%w: the state commitment on disk is %x, but the entries give %x",
+				ErrDiverged, root, r.State)
 		}
 	}
+
 	return r, errors.Join(err, v.Close(), again.Close(), disk.Close())
 }
 
@@ -66,6 +73,7 @@ func rederive(ctx context.Context, v *View, again *Machine, progress Progress) (
 	if err != nil {
 		return r, err
 	}
+
 	for number := int64(0); number <= v.meta.Seals; number++ {
 		to := size
 		var s *Seal
@@ -75,6 +83,7 @@ func rederive(ctx context.Context, v *View, again *Machine, progress Progress) (
 			}
 			to = s.Size
 		}
+
 		if to < again.Size() || to > size {
 			return r, fmt.Errorf("seal %d covers %d entries: it must be from %d to %d", number, to, again.Size(), size)
 		}
@@ -87,10 +96,13 @@ func rederive(ctx context.Context, v *View, again *Machine, progress Progress) (
 			}
 		}
 	}
-	r.Entries, r.Seals = size, v.meta.Seals
+
+	r.Entries = size
+	r.Seals = v.meta.Seals
 	if r.State, err = again.StateRoot(); err != nil {
 		return r, err
 	}
+
 	root, err := again.log.Root()
 	r.Root = root
 	return r, errors.Join(err, r.countState(ctx, v))
@@ -119,8 +131,9 @@ func reexecuteTo(ctx context.Context, l ledger.View, m *Machine, to, total int64
 	return nil
 }
 
-// compare compares all records of two stores that the entries determine. folded is the disk's transaction with the updated tree of
-// the commitment. Equal roots do not show that the stored nodes below are equal, so these are compared too.
+// compare compares all records of two stores that the entries determine. folded is the disk's transaction with the
+// updated tree of the commitment. Equal roots do not show that the stored nodes below are equal, so these are compared
+// too.
 func compare(ctx context.Context, disk store.Reader, folded store.Getter, again store.Reader) error {
 	same := func(key, _ []byte) error {
 		a, errA := folded.Get(key)
@@ -133,12 +146,18 @@ func compare(ctx context.Context, disk store.Reader, folded store.Getter, again 
 		case surplus || errA == nil && errB == nil && !bytes.Equal(a, b):
 			return fmt.Errorf("%w: record %q of the store differs from what the entries give", ErrDiverged, key)
 		}
+
 		return errors.Join(errA, errB)
 	}
-	for _, prefix := range []byte{keyState, keySession, keyRecord, keyActivity, keyRow, keyStep, keyDocument, keyNamed, keySeal, keyEpoch, keyErasure, prefixtree.KeyPrefix} {
+
+	for _, prefix := range []byte{
+		keyState, keySession, keyRecord, keyActivity, keyRow, keyStep, keyDocument, keyNamed, keySeal, keyEpoch,
+		keyErasure, prefixtree.KeyPrefix,
+	} {
 		if err := cmp.Or(scan(ctx, disk, prefix, same), scan(ctx, again, prefix, same)); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }

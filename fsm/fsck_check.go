@@ -50,36 +50,50 @@ func (m *Machine) check(ctx context.Context, v *View, progress Progress) error {
 	if err != nil {
 		return err
 	}
+
 	visit := func(index int64, data []byte) error { return m.checkEntry(es, index, data) }
 	if err := v.Ledger().Verify(ctx, visit, func(done, total int64) { progress("ledger", done, total) }); err != nil {
 		return fmt.Errorf("check the ledger: %w", err)
 	}
+
 	for _, c := range []struct {
 		what string
 		run  func(context.Context, *View) error
-	}{{"state commitment", m.checkCommitment},
-		{"sessions", m.checkSessions}, {"seals", m.checkSeals}, {"records of attestation", m.checkAttest}, {"documents", m.checkDocuments}, {"market", m.checkMarket}} {
+	}{
+		{"state commitment", m.checkCommitment},
+		{"sessions", m.checkSessions},
+		{"seals", m.checkSeals},
+		{"records of attestation", m.checkAttest},
+		{"documents", m.checkDocuments},
+		{"market", m.checkMarket},
+	} {
 		progress(c.what, 0, 1)
 		if err := c.run(ctx, v); err != nil {
 			return fmt.Errorf("check the %s: %w", c.what, err)
 		}
 		progress(c.what, 1, 1)
 	}
+
 	return nil
 }
 
-// checkEntry compares an entry's row with the entry, and with the rows of its parent and of the session's previous entry.
+// checkEntry compares an entry's row with the entry, and with the rows of its parent and of the session's previous
+// entry.
 func (m *Machine) checkEntry(es entries, index int64, data []byte) error {
 	e, err := ParseEntry(data)
 	if err != nil {
 		return err
 	}
+
 	want := rowOf(e)
 	got, err := readRow(es, index)
 	if err != nil {
 		return err
 	}
-	want.previous, want.number, want.parent = got.previous, got.number, got.parent
+
+	want.previous = got.previous
+	want.number = got.number
+	want.parent = got.parent
 	if got != want || !got.moved && (got.previous != 0 || got.number != 0) || got.number == 0 && got.parent != 0 {
 		return fmt.Errorf("%w: row %d does not match its entry", ErrDiverged, index)
 	}
@@ -94,6 +108,7 @@ func (m *Machine) checkEntry(es entries, index int64, data []byte) error {
 			return errors.Join(fmt.Errorf("%w: row %d does not lead to the parent of its step", ErrDiverged, index), err)
 		}
 	}
+
 	return nil
 }
 
@@ -117,12 +132,14 @@ func (m *Machine) checkCommitment(ctx context.Context, v *View) error {
 	if failed != nil {
 		return failed
 	}
+
 	state, err := m.updateCommitment()
 	if err := errors.Join(err, m.reload()); err != nil {
 		return err
 	}
 	if state != StateHash(m.activity.root(), built) {
-		return fmt.Errorf("%w: the state commitment does not match the state, whose prefix tree has root %x", ErrDiverged, built)
+		return fmt.Errorf("%w: the state commitment does not match the state, whose prefix tree has root %x",
+			ErrDiverged, built)
 	}
 	return nil
 }
@@ -134,7 +151,9 @@ func (m *Machine) checkSessions(ctx context.Context, v *View) error {
 	if err != nil {
 		return err
 	}
-	active, steps := m.activity.count(), int64(0)
+
+	active := m.activity.count()
+	steps := int64(0)
 	if err := scan(ctx, v.snap, keySession, func(key, value []byte) error {
 		index, err := entryIndex(value)
 		if err == nil {
@@ -143,6 +162,7 @@ func (m *Machine) checkSessions(ctx context.Context, v *View) error {
 		if err != nil {
 			return err
 		}
+
 		r, err := readRow(es, index)
 		active--
 		steps += int64(r.number / stepEvery)
@@ -150,9 +170,11 @@ func (m *Machine) checkSessions(ctx context.Context, v *View) error {
 	}); err != nil {
 		return err
 	}
+
 	if active != 0 {
 		return fmt.Errorf("%w: the activity map has %d more bits than there are sessions", ErrDiverged, active)
 	}
+
 	err = scan(ctx, v.snap, keyStep, func(key, value []byte) error {
 		steps--
 		id, number, found := bytes.Cut(key[1:], []byte{0})
@@ -160,10 +182,12 @@ func (m *Machine) checkSessions(ctx context.Context, v *View) error {
 		if err != nil || !found || len(number) != 8 {
 			return errors.Join(fmt.Errorf("%w: step %q is malformed", ErrDiverged, key), err)
 		}
+
 		e, err := es.entry(index)
 		if err != nil {
 			return err
 		}
+
 		r, err := readRow(es, index)
 		if err == nil && (e.Outcome.Session != string(id) || uint64(r.number) != stepEvery*binary.BigEndian.Uint64(number)) {
 			err = fmt.Errorf("%w: step %q names a wrong entry", ErrDiverged, key)
@@ -180,16 +204,19 @@ func (m *Machine) checkSeals(_ context.Context, v *View) error {
 	if v.meta.Seals == 0 {
 		return nil
 	}
+
 	s, err := v.SealAt(v.meta.Seals - 1)
 	if err != nil {
 		return err
 	}
+
 	root, err := v.Ledger().Root(s.Size)
 	if err != nil {
 		return err
 	}
 	if root != ledger.Hash(s.Root) {
-		return fmt.Errorf("%w: seal %d has root %x at size %d, but the ledger gives %v", ErrDiverged, s.Number, s.Root, s.Size, root)
+		return fmt.Errorf("%w: seal %d has root %x at size %d, but the ledger gives %v",
+			ErrDiverged, s.Number, s.Root, s.Size, root)
 	}
 	return nil
 }

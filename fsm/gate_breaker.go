@@ -10,8 +10,9 @@ import (
 )
 
 // Each agent has a circuit breaker, which limits an agent with a bad reputation. Its next state depends only on the
-// agent's conduct, the constitution and log time. The machine computes it when the agent sends its next proof that passes
-// the first gates. Each change of state is a ledger entry of its own, so replicas that re-execute the ledger can check it.
+// agent's conduct, the constitution and log time. The machine computes it when the agent sends its next proof that
+// passes the first gates. Each change of state is a ledger entry of its own, so replicas that re-execute the ledger can
+// check it.
 
 // BreakerDecision is a change of the state of an agent's breaker, with its reasons.
 type BreakerDecision struct {
@@ -54,6 +55,7 @@ func (c *conduct) decide(agentID string, t int64, b *constitution.Breaker) *Brea
 	if !due {
 		return nil
 	}
+
 	d := &BreakerDecision{
 		AgentID: agentID, From: c.Breaker, To: to, Outcomes: c.Outcomes, Fresh: c.Fresh, Bad: c.Bad,
 		Belief: c.unit.State().Belief, Measured: c.measuredAt(t), Reputation: c.reputation(t),
@@ -66,7 +68,11 @@ func (c *conduct) decide(agentID string, t int64, b *constitution.Breaker) *Brea
 		c.Mutes++
 		d.UntilMillis = c.UntilMillis
 	}
-	c.Breaker, c.SinceMillis, c.Fresh, c.Bad = to, t, 0, 0
+
+	c.Breaker = to
+	c.SinceMillis = t
+	c.Fresh = 0
+	c.Bad = 0
 	return d
 }
 
@@ -100,6 +106,7 @@ func (m *Machine) runBreaker(j *evaluation, res *Result) error {
 	if j.conduct == nil {
 		return nil
 	}
+
 	id := j.sender.agent.ID
 	for d := j.conduct.decide(id, j.at.log, &m.constitution.Breaker); d != nil; d = j.conduct.decide(id, j.at.log, &m.constitution.Breaker) {
 		if err := m.appendDecision(d, j.at.log); err != nil {
@@ -107,9 +114,11 @@ func (m *Machine) runBreaker(j *evaluation, res *Result) error {
 		}
 		res.BreakersMoved = true
 	}
+
 	until, reason := limited(&j.sender.agent, j.conduct, &m.head, j.at.log, m.constitution)
 	if from := j.sender.child; until == 0 && from != nil && from.ledger.UntilMillis > j.at.log {
-		until, reason = from.ledger.UntilMillis, ReasonChildQuota
+		until = from.ledger.UntilMillis
+		reason = ReasonChildQuota
 	}
 	if until == 0 {
 		return nil
@@ -117,6 +126,7 @@ func (m *Machine) runBreaker(j *evaluation, res *Result) error {
 	if from := j.sender.child; from != nil && from.unlisted { // nodes hold back a limited sender by its key, but this one can take a new key each time
 		return refuse(pci.RejectRoleViolation, ReasonChildKey)
 	}
+
 	j.limited = j.conduct.status(j.at.log, m.constitution)
 	j.limited.Until = outcome.Time(j.at.clockAt(until)) // clients do not know log time
 	return &pci.Reject{Code: pci.RejectRateLimited, Detail: reason}
@@ -141,12 +151,15 @@ func (m *Machine) reexecuteBreaker(e *Entry) error {
 		return fmt.Errorf("%w: the entry decides about a breaker before genesis", ErrDiverged)
 	}
 	if known, err := m.hasConduct(id); err != nil || !known {
-		return cmp.Or(err, fmt.Errorf("%w: agent %.80q has sent no proofs yet, so no decision about it is due", ErrDiverged, id))
+		return cmp.Or(err, fmt.Errorf("%w: agent %.80q has sent no proofs yet, so no decision about it is due",
+			ErrDiverged, id))
 	}
+
 	c, err := m.conductOf(id)
 	if err != nil {
 		return err
 	}
+
 	d := c.decide(id, e.TimeMillis, &m.constitution.Breaker)
 	if d == nil {
 		return fmt.Errorf("%w: no decision about agent %.80q is due at log time %d", ErrDiverged, id, e.TimeMillis)

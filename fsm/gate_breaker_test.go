@@ -67,14 +67,17 @@ func TestMeasuredSNR(t *testing.T) {
 			t.Fatalf("the agent stands at %+v, want measured %v, at most %v", rec.Agent, measured, claimMax)
 		}
 	}
+
 	for range 15 {
 		observe(1)
 		check(w.good(), 1)
 	}
+
 	for range 4 {
 		observe(0)
 		check(w.bad(), 1)
 	}
+
 	// Proofs that say nothing about the quality of the work do not count.
 	for _, env := range []*pci.Envelope{
 		w.Sign("session.open", open("of-alice"), ""),                                                              // STATE
@@ -83,9 +86,11 @@ func TestMeasuredSNR(t *testing.T) {
 	} {
 		check(r.submit(env)[0], 1)
 	}
+
 	observe(0)
 	limit := measured + 0.1
 	check(w.bad(), limit) // the 20th
+
 	// From here on, claims are compared with the agent's record.
 	refused := r.want(pci.RejectSNRBelowMin, w.sign(snr(0.95)))
 	check(refused, limit) // which does not count against it
@@ -93,15 +98,18 @@ func TestMeasuredSNR(t *testing.T) {
 	if !strings.Contains(refused.Message(), fmt.Sprintf("%.4f", math.Floor(limit*1e4)/1e4)) {
 		t.Errorf("the message does not say what may be claimed: %s", refused.Message())
 	}
+
 	r.want(pci.RejectSNRBelowMin, w.sign(snr(limit+1e-6)))
 	if rec := w.good(snr(limit)); rec.Code != pci.RejectFateViolation {
 		t.Fatalf("what may be claimed is refused otherwise: %+v", rec)
 	}
+
 	observe(0)
 	enough := int64(refused.Agent.EnoughFrom)
 	if enough%60_000 != 0 || enough <= r.now {
 		t.Fatalf("enough from %d, now %d", enough, r.now)
 	}
+
 	// That refusal has lengthened the wait. Ask again, then submit just before its end and at its end.
 	enough = int64(r.want(pci.RejectSNRBelowMin, w.sign(snr(0.95))).Agent.EnoughFrom)
 	r.now = enough - 1
@@ -110,17 +118,19 @@ func TestMeasuredSNR(t *testing.T) {
 	if rec := w.good(snr(0.95)); !rec.Accepted() {
 		t.Fatalf("at the time named the claim is refused: %+v %s", rec, rec.Message())
 	}
+
 	minutes := int((enough - start) / 60_000)
 	for range minutes {
 		measured = 1 - 0.95*(1-measured)
 	}
+
 	observe(1)
 	observe(1)
 	check(w.good(), min(1, measured+0.1))
 }
 
-// TestClaimAdviceCanBeFollowed uses an agent whose record supports no claim that could pass. The receipt must not advise attempts that
-// fail and only lengthen the wait.
+// TestClaimAdviceCanBeFollowed uses an agent whose record supports no claim that could pass. The receipt must not
+// advise attempts that fail and only lengthen the wait.
 func TestClaimAdviceCanBeFollowed(t *testing.T) {
 	const patient = "version: 3\nbreaker: {after: 1000}\n"
 	for name, c := range map[string]struct {
@@ -138,18 +148,23 @@ func TestClaimAdviceCanBeFollowed(t *testing.T) {
 			w := r.worker("alice")
 			for w.good().Agent.Outcomes < 20-c.fails {
 			}
+
 			for w.bad().Agent.Outcomes < 20 {
 			}
+
 			refused := r.want(pci.RejectSNRBelowMin, w.sign(snr(1)))
 			wantReason(t, refused, "snr-above-measured")
 			advised := !strings.Contains(refused.Message(), "Do not claim less")
 			if advised != c.lower {
 				t.Fatalf("may be lowered: %t, want %t: %s", advised, c.lower, refused.Message())
 			}
+
 			lowered := w.good(snr(math.Floor(refused.Agent.ClaimMax*1e4) / 1e4))
 			if lowered.Accepted() != advised {
-				t.Errorf("the message says %q, and a lower claim gives %v: %s", refused.Message(), lowered.Code, lowered.Message())
+				t.Errorf("the message says %q, and a lower claim gives %v: %s",
+					refused.Message(), lowered.Code, lowered.Message())
 			}
+
 			r.now = int64(r.want(pci.RejectSNRBelowMin, w.sign(snr(1))).Agent.EnoughFrom)
 			if rec := w.good(snr(1)); !rec.Accepted() {
 				t.Errorf("after the wait: %s", rec.Message())
@@ -165,6 +180,7 @@ func TestBreakerThrottlesMutesAndTriesAgain(t *testing.T) {
 	for range 30 {
 		w.good()
 	}
+
 	until := func(want outcome.BreakerState, act func() fsm.Receipt) (rec fsm.Receipt, acts int) {
 		t.Helper()
 		for range 500 {
@@ -177,13 +193,16 @@ func TestBreakerThrottlesMutesAndTriesAgain(t *testing.T) {
 				r.now = int64(rec.Agent.Until)
 			}
 		}
+
 		t.Fatalf("never %v: %+v", want, rec.Agent)
 		return rec, acts
 	}
+
 	rec, acts := until(outcome.Throttled, w.bad)
 	if acts > 6 || acts < 4 {
 		t.Errorf("throttled at the %dth failure in a row", acts)
 	}
+
 	// A throttled agent gets six entries a minute. The receipt says when the next one is allowed.
 	r.now = (r.now/60_000 + 1) * 60_000
 	for i := range 6 {
@@ -194,14 +213,18 @@ func TestBreakerThrottlesMutesAndTriesAgain(t *testing.T) {
 			t.Fatalf("%+v", rec.Agent)
 		}
 	}
-	if rec = w.bad(); rec.Code != pci.RejectRateLimited || rec.HasEntry || int64(rec.Agent.Until) <= r.now || !strings.Contains(rec.Message(), "Try again from") {
+
+	rec = w.bad()
+	if rec.Code != pci.RejectRateLimited || rec.HasEntry || int64(rec.Agent.Until) <= r.now || !strings.Contains(rec.Message(), "Try again from") {
 		t.Fatalf("a seventh: %+v: %s", rec, rec.Message())
 	}
+
 	rec, _ = until(outcome.Muted, w.bad)
 	mute := int64(rec.Agent.Until)
 	if rec.Code != pci.RejectRateLimited || mute != r.now+300_000 {
 		t.Fatalf("muted until %d, now %d: %+v", mute, r.now, rec)
 	}
+
 	size := r.size()
 	r.now = mute - 1
 	if rec = w.good(); rec.Code != pci.RejectRateLimited || r.size() != size {
@@ -210,18 +233,22 @@ func TestBreakerThrottlesMutesAndTriesAgain(t *testing.T) {
 	if got := honest.good(); !got.Accepted() {
 		t.Fatalf("another agent is held back too: %+v", got)
 	}
+
 	r.now = mute
 	if rec = w.bad(); rec.Agent.Breaker != outcome.Probation || !rec.HasEntry {
 		t.Fatalf("at the end of the mute: %+v", rec)
 	}
+
 	w.bad()
 	if rec = w.bad(); rec.Agent.Breaker != outcome.Muted || int64(rec.Agent.Until) != r.now+600_000 {
 		t.Fatalf("after two failures on probation: %+v, now %d", rec, r.now)
 	}
+
 	r.now = int64(rec.Agent.Until)
 	if rec, acts = until(outcome.Clear, func() fsm.Receipt { return w.good() }); acts > 20 {
 		t.Errorf("clear after %d good steps", acts)
 	}
+
 	r.checkBreakers("clear→throttled throttled→muted muted→probation probation→muted muted→probation probation→clear")
 	if limited, err := r.view().Limited(10); err != nil || len(limited) != 0 {
 		t.Errorf("limited are %v, %v", limited, err)
@@ -242,10 +269,12 @@ func (r *rig) checkBreakers(want string) {
 			d := e.Outcome.Breaker
 			steps = append(steps, fmt.Sprintf("%v→%v", d.From, d.To))
 			if math.Abs(d.Reputation-d.Belief*d.Measured) > 1e-12 {
-				r.t.Errorf("entry %d: reputation %v of belief %v and measured SNR %v", i, d.Reputation, d.Belief, d.Measured)
+				r.t.Errorf("entry %d: reputation %v of belief %v and measured SNR %v",
+					i, d.Reputation, d.Belief, d.Measured)
 			}
 		}
 	}
+
 	if got := strings.Join(steps, " "); got != want {
 		r.t.Errorf("the ledger has %q, want %q", got, want)
 	}
@@ -265,22 +294,26 @@ func TestReputation(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	measured := 1.0
 	for i, v := range []float64{1, 1, 1, 0, 1, 0, 0, 1, 1, 1, 1, 1, 1, 0, 1, 1, 1} {
 		act := w.bad
 		if v == 1 {
 			act = func() fsm.Receipt { return w.good() }
 		}
+
 		rec := act()
 		state, err := own.Observe(v)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		measured = 0.95*measured + 0.05*v
 		if want := state.Belief * measured; math.Abs(rec.Agent.Reputation-want) > 1e-12 || rec.Agent.Outcomes != int64(i+1) {
 			t.Fatalf("outcome %d: %+v, want reputation %v", i, rec.Agent, want)
 		}
 	}
+
 	c, err := r.view().Conduct("alice")
 	if err != nil || c.NTU != own.State() || c.Observed != 12 || c.Refused != 4 || c.Accepted != 14 || c.Failed != 0 {
 		t.Errorf("conduct %+v, %v", c, err)
@@ -290,8 +323,8 @@ func TestReputation(t *testing.T) {
 	}
 }
 
-// TestNobodyIsLockedOut makes an agent fail and wait at random, and then only succeed. Its breaker must be clear again within a bounded
-// number of steps and hours.
+// TestNobodyIsLockedOut makes an agent fail and wait at random, and then only succeed. Its breaker must be clear again
+// within a bounded number of steps and hours.
 func TestNobodyIsLockedOut(t *testing.T) {
 	muted := 0
 	rapid.Check(t, func(rt *rapid.T) {
@@ -305,12 +338,14 @@ func TestNobodyIsLockedOut(t *testing.T) {
 				muted++
 			}
 		}
+
 		from := r.now
 		for steps := 0; ; steps++ {
 			rec := w.good()
 			if rec.Accepted() && rec.Agent.Breaker == outcome.Clear && rec.Agent.Reputation > 0.7 {
 				break
 			}
+
 			switch {
 			case rec.Code == pci.RejectRateLimited && rec.Agent != nil:
 				r.now = int64(rec.Agent.Until)
@@ -319,11 +354,13 @@ func TestNobodyIsLockedOut(t *testing.T) {
 			default:
 				r.now += 10_000
 			}
+
 			if hours := (r.now - from) / 3_600_000; steps > 60 || hours > 3 {
 				rt.Fatalf("after %d steps and %d hours: %+v %s", steps, hours, rec, rec.Message())
 			}
 		}
 	})
+
 	if muted == 0 {
 		t.Error("no agent was ever muted: the test did nothing")
 	}
@@ -336,36 +373,47 @@ func TestForgedDecisionsAreRefused(t *testing.T) {
 	for range 14 {
 		w.good()
 	}
+
 	for range 4 {
 		w.bad()
 	}
+
 	rec := w.bad() // the decision, and the proof that it was taken before
 	if rec.Agent == nil || rec.Agent.Breaker != outcome.Throttled {
 		t.Fatalf("%+v", rec)
 	}
+
 	entries, err := r.view().Ledger().Entries(0, r.size(), 1<<20)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	at := len(entries) - 1
 	if rec.HasEntry {
 		at--
 	}
+
 	decision := string(entries[at])
 	if !strings.Contains(decision, `"kind":"breaker"`) {
 		t.Fatalf("entry %d is %s", at, decision)
 	}
+
 	follow := func(last ...string) error {
-		m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: "a", Document: func([32]byte) ([]byte, bool) { return r.fed.Document.Canonical(), true }})
+		m, err := fsm.Open(store.NewMemory(), fsm.Config{
+			Region:   "a",
+			Document: func([32]byte) ([]byte, bool) { return r.fed.Document.Canonical(), true },
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		all := entries[:at:at]
 		for _, e := range last {
 			all = append(all, []byte(e))
 		}
 		return m.ApplyEntries(all)
 	}
+
 	forge := func(was, is string) string {
 		forged := strings.Replace(decision, was, is, 1)
 		if forged == decision {
@@ -376,20 +424,27 @@ func TestForgedDecisionsAreRefused(t *testing.T) {
 	if err := follow(decision); err != nil {
 		t.Fatalf("the honest decision is refused: %v", err)
 	}
+
 	early := entries[at-1]
 	for name, last := range map[string][]string{
 		"missing":       {string(w.entry(w.sign(), int64(at)))},
 		"another agent": {forge(`"agent_id":"alice"`, `"agent_id":"bob"`)},
 		"harsher":       {forge(`"to":"throttled"`, `"to":"muted"`)},
 		"other numbers": {forge(`"bad":4`, `"bad":5`)},
-		"twice":         {decision, strings.Replace(decision, fmt.Sprintf(`"index":%d`, at), fmt.Sprintf(`"index":%d`, at+1), 1)},
+		"twice": {
+			decision, strings.Replace(decision, fmt.Sprintf(`"index":%d`, at), fmt.Sprintf(`"index":%d`, at+1), 1),
+		},
 	} {
 		if err := follow(last...); !errors.Is(err, fsm.ErrDiverged) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+
 	// This decision comes one failure too early.
-	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: "a", Document: func([32]byte) ([]byte, bool) { return r.fed.Document.Canonical(), true }})
+	m, err := fsm.Open(store.NewMemory(), fsm.Config{
+		Region:   "a",
+		Document: func([32]byte) ([]byte, bool) { return r.fed.Document.Canonical(), true },
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -402,7 +457,11 @@ func TestForgedDecisionsAreRefused(t *testing.T) {
 func (w *worker) entry(env *pci.Envelope, index int64) []byte {
 	e := fsm.Entry{
 		Kind: fsm.EntryProof, Region: "a", Index: index, TimeMillis: w.r.now, Envelope: env,
-		Outcome: fsm.Outcome{Proof: outcome.Proof{Details: outcome.Details{Session: "of-" + w.AgentID, State: "active", Head: strings.Repeat("0", 64)}}},
+		Outcome: fsm.Outcome{
+			Proof: outcome.Proof{
+				Details: outcome.Details{Session: "of-" + w.AgentID, State: "active", Head: strings.Repeat("0", 64)},
+			},
+		},
 	}
 	return e.AppendCanonical(nil)
 }

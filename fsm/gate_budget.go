@@ -41,13 +41,19 @@ func (r *sessionRecord) setBudgets(tip session.Hash, left *outcome.Budget) {
 	if _, is := r.Session.Tip(tip); !is || left == nil {
 		return
 	}
-	r.Budgets = append(r.Budgets, tipBudget{Tip: tip, Task: left.Task.String(), Tier: left.Tier.String(), Remaining: left.Left})
+	r.Budgets = append(r.Budgets, tipBudget{
+		Tip:       tip,
+		Task:      left.Task.String(),
+		Tier:      left.Tier.String(),
+		Remaining: left.Left,
+	})
 }
 
-// chargeBudget is the gate BUDGET. A standard step into computing gets a new budget; other steps continue with the budget of
-// the tip that they extend. Then chargeBudget charges what the step used.
+// chargeBudget is the gate BUDGET. A standard step into computing gets a new budget; other steps continue with the
+// budget of the tip that they extend. Then chargeBudget charges what the step used.
 func (m *Machine) chargeBudget(j *evaluation, rec *sessionRecord, u *ntu.Unit) error {
 	defer m.leave(m.enter(LayerBudget))
+
 	st := &j.act.step
 	left := rec.budgetOf(st.StateHash)
 	if st.Type == session.Merge {
@@ -63,6 +69,7 @@ func (m *Machine) chargeBudget(j *evaluation, rec *sessionRecord, u *ntu.Unit) e
 			return fmt.Errorf("resize the unit of session %q: %w", rec.Session.ID, err)
 		}
 	}
+
 	j.out.Budget = left
 	if j.act.work.use == (budget.Use{}) {
 		return nil
@@ -70,6 +77,7 @@ func (m *Machine) chargeBudget(j *evaluation, rec *sessionRecord, u *ntu.Unit) e
 	if left == nil {
 		return refuse(pci.RejectBudgetExceeded, reasonBudgetNone)
 	}
+
 	after, err := left.Left.Charge(j.act.work.use)
 	var over *budget.Exceeded
 	if errors.As(err, &over) {
@@ -79,12 +87,13 @@ func (m *Machine) chargeBudget(j *evaluation, rec *sessionRecord, u *ntu.Unit) e
 	if err != nil {
 		return err
 	}
+
 	left.Left = after
 	return nil
 }
 
-// leastBudget returns the budget after a merge: the minimum of each part over the merged tips. It is nil if one of them has
-// no budget.
+// leastBudget returns the budget after a merge: the minimum of each part over the merged tips. It is nil if one of them
+// has no budget.
 func (r *sessionRecord) leastBudget(heads []session.Hash) *outcome.Budget {
 	var all *outcome.Budget
 	for _, h := range heads {
@@ -96,11 +105,14 @@ func (r *sessionRecord) leastBudget(heads []session.Hash) *outcome.Budget {
 			all = b
 			continue
 		}
+
 		all.Left = all.Left.Least(b.Left)
 		if b.Tier < all.Tier {
-			all.Task, all.Tier = b.Task, b.Tier
+			all.Task = b.Task
+			all.Tier = b.Tier
 		}
 	}
+
 	return all
 }
 
@@ -110,6 +122,7 @@ func allocate(j *evaluation, rec *sessionRecord) (budget.Allocation, error) {
 	if err != nil {
 		return budget.Allocation{}, fmt.Errorf("measure an input: %w", err)
 	}
+
 	a, err := budget.Allocate(budget.Request{
 		Task: w.task, Text: measured, KnowledgeGap: w.gap, HasKnowledgeGap: w.hasGap,
 		Attempts: rec.Failed, History: budget.History{Sum: rec.SNRSum, Count: rec.SNRCount},

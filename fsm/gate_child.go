@@ -7,14 +7,15 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// What one child may cost its parent, in log time. Each region of the child has an equal share of the bytes and signatures, so a
-// bad one cannot starve the others. A refused proof costs as much as an accepted one.
+// What one child may cost its parent, in log time. Each region of the child has an equal share of the bytes and
+// signatures, so a bad one cannot starve the others. A refused proof costs as much as an accepted one.
 const (
 	ChildBytesPerMinute      = 2 << 20 // of entries
 	ChildSignaturesPerMinute = 6000
 	ChildAdoptionsPerDay     = 64
 
-	// adoptionSignatures is the price of an adoption: at most 33 signatures, and as much again for parsing two documents.
+	// adoptionSignatures is the price of an adoption: at most 33 signatures, and as much again for parsing two
+	// documents.
 	adoptionSignatures = 2 * ChildRegionsMax
 )
 
@@ -34,7 +35,8 @@ func (a *action) byChild() bool {
 
 // findChild is findSender for the agents and actions of children. Its refusals are cheap, and make no entry.
 func (m *Machine) findChild(j *evaluation) (sender, error) {
-	id, key := j.env.Sender.AgentID, j.env.Sender.PublicKey
+	id := j.env.Sender.AgentID
+	key := j.env.Sender.PublicKey
 	region, named := strings.CutPrefix(id, ChildAgent(j.act.child.name, ""))
 	if !named || !j.act.byChild() {
 		return sender{}, refuse(pci.RejectRoleViolation, reasonChildrenOnly)
@@ -42,43 +44,53 @@ func (m *Machine) findChild(j *evaluation) (sender, error) {
 	if _, own := m.docKeys[key]; own {
 		return sender{}, refuse(pci.RejectRoleViolation, reasonChildIsParent)
 	}
+
 	c, err := m.child(j.act.child.name)
 	if err != nil {
 		return sender{}, err
 	}
+
 	a, found, err := m.agent(id)
 	if err != nil {
 		return sender{}, err
 	}
-	from, adopts := &childSender{record: c, region: region, unlisted: a.PublicKey != key}, j.act.name == ActionChildAdopt
-	// If the only region of a child gets new keys, nobody has the key that is listed here. So any key may bring the next document
-	// of such a child. It gets an entry only if the adoption is valid.
+
+	from := &childSender{record: c, region: region, unlisted: a.PublicKey != key}
+	adopts := j.act.name == ActionChildAdopt
+
+	// If the only region of a child gets new keys, nobody has the key that is listed here. So any key may bring the
+	// next document of such a child. It gets an entry only if the adoption is valid.
 	if !found || a.RevokedMillis != 0 || from.unlisted && (!adopts || len(c.Keys) > 1) {
 		return sender{}, refuse(pci.RejectRoleViolation, ReasonChildKey)
 	}
 	if day := j.at.log / (minutesPerDay * minuteMillis); day != c.Day {
-		c.Day, c.Adoptions = day, 0
+		c.Day = day
+		c.Adoptions = 0
 	}
+
 	switch {
 	case adopts && j.act.child.adoption.Version != c.Document+1:
 		return sender{}, refuse(pci.RejectInvariantFailed, ReasonChildVersion)
 	case adopts && c.Adoptions >= ChildAdoptionsPerDay:
 		return sender{}, refuse(pci.RejectInvariantFailed, reasonChildAdoptions)
 	}
+
 	_, err = load(m.enc, m.txn, childLedgerKey(c.Name, region), &from.ledger)
 	return sender{agent: a, child: from}, err
 }
 
-// charge moves UntilMillis by the time in which one of n regions earns a cost. A region can save up for one minute. It may send
-// a proof from UntilMillis on, whatever its cost, and then has to wait for that much longer.
+// charge moves UntilMillis by the time in which one of n regions earns a cost. A region can save up for one minute. It
+// may send a proof from UntilMillis on, whatever its cost, and then has to wait for that much longer.
 func (l *childLedger) charge(t, bytes, signatures, n int64) {
 	cost := max(bytes*n*minuteMillis/ChildBytesPerMinute, signatures*n*minuteMillis/ChildSignaturesPerMinute)
 	l.UntilMillis = max(l.UntilMillis, t-minuteMillis) + cost + 1 // rounds up
 }
 
-// chargeChild counts the newest entry against the share of the child's region that sent it, and saves that region's record.
+// chargeChild counts the newest entry against the share of the child's region that sent it, and saves that region's
+// record.
 func (m *Machine) chargeChild(j *evaluation, bytes int64) error {
-	from, signatures := j.sender.child, 1
+	from := j.sender.child
+	signatures := 1
 	n := len(from.record.Keys)
 	switch j.act.name {
 	case ActionChildAnchor:
@@ -86,6 +98,7 @@ func (m *Machine) chargeChild(j *evaluation, bytes int64) error {
 	case ActionChildAdopt:
 		signatures += adoptionSignatures
 	}
+
 	from.ledger.charge(j.at.log, bytes, int64(signatures), int64(n))
 	return save(m.enc, m.txn, childLedgerKey(from.record.Name, from.region), &from.ledger)
 }

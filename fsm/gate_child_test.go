@@ -11,7 +11,8 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// TestOneChildCannotUseUpItsParent lets one region send as much as it can for three minutes, while another anchors every ten seconds.
+// TestOneChildCannotUseUpItsParent lets one region send as much as it can for three minutes, while another anchors
+// every ten seconds.
 func TestOneChildCannotUseUpItsParent(t *testing.T) {
 	const regions, minutes = 32, 3
 	quorum := int64(federation.Quorum(regions))
@@ -22,10 +23,17 @@ func TestOneChildCannotUseUpItsParent(t *testing.T) {
 		"accepted anchors": {quorum + 1, func(c child) *pci.Envelope { return c.next("r000") }},
 		"refused anchors":  {quorum + 1, func(c child) *pci.Envelope { return c.anchors("r000", nil, nil) }},
 		"refused claims": {quorum + 1, func(c child) *pci.Envelope {
-			return c.as("r000").Sign(fsm.ActionChildAnchor, fsm.AnchorData("a", "leaf", nil, nil), "", func(d *pci.Draft) { d.PolicyHash = "" })
+			return c.as("r000").Sign(fsm.ActionChildAnchor, fsm.AnchorData("a", "leaf", nil, nil), "", func(d *pci.Draft) {
+				d.PolicyHash = ""
+			})
 		}},
-		"refused adoptions": {65, func(c child) *pci.Envelope { return c.brings("r000", &fsm.Adoption{Document: []byte(`{"version":2}`)}) }},
-		"large refusals":    {1, func(c child) *pci.Envelope { return c.anchors("r000", []byte(strings.Repeat("\x01", 7000)), nil) }},
+		"refused adoptions": {
+			65,
+			func(c child) *pci.Envelope { return c.brings("r000", &fsm.Adoption{Document: []byte(`{"version":2}`)}) },
+		},
+		"large refusals": {
+			1, func(c child) *pci.Envelope { return c.anchors("r000", []byte(strings.Repeat("\x01", 7000)), nil) },
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newRig(t, fsmtest.New(1, 3, fsmtest.Lenient))
@@ -42,19 +50,25 @@ func TestOneChildCannotUseUpItsParent(t *testing.T) {
 						c.Anchored["r000"] = anchored
 						break
 					}
+
 					entry, err := r.view().Ledger().Entry(rec.Index)
 					if err != nil || entries > 100 {
 						t.Fatalf("after %d entries: %v", entries, err)
 					}
-					entries, bytes, largest = entries+1, bytes+int64(len(entry)), max(largest, int64(len(entry)))
+
+					entries++
+					bytes += int64(len(entry))
+					largest = max(largest, int64(len(entry)))
 				}
 				r.want(pci.Success, c.next("r001"))
 			}
+
 			// The region had saved up one minute, and its last proof may exceed the share.
 			const bytesMax, signaturesMax = (minutes + 1) * fsm.ChildBytesPerMinute / regions, (minutes + 1) * fsm.ChildSignaturesPerMinute / regions
 			signatures := entries * tc.signatures
 			if bytes > bytesMax+largest || signatures > signaturesMax+tc.signatures || bytes < bytesMax*9/10 && signatures < signaturesMax*9/10 {
-				t.Errorf("the region got %d bytes and %d signatures, want about %d or %d", bytes, signatures, bytesMax, signaturesMax)
+				t.Errorf("the region got %d bytes and %d signatures, want about %d or %d",
+					bytes, signatures, bytesMax, signaturesMax)
 			}
 			r.checked()
 		})
@@ -81,6 +95,7 @@ func TestAdoptionsOfAChildAreLimited(t *testing.T) {
 		r.refusedAs("child-adoption-invalid", withEntry, c.brings("b", &fsm.Adoption{Document: c.Document.Next().Canonical()})) // does not count
 		c.adopt(unchanged)
 	}
+
 	_, a := c.adoption(unchanged)
 	r.refusedAs("child-adoptions-spent", withoutEntry, c.brings("b", a))
 	r.want(pci.Success, c.next("a"))
@@ -98,6 +113,7 @@ func TestRegionsOfAChildAreLimited(t *testing.T) {
 		c.adopt(begun(fmt.Sprint("z", i)))
 		c.adopt(dropped(fmt.Sprint("z", i)))
 	}
+
 	_, a := c.adoption(begun("z"))
 	r.refusedAs("child-too-many-regions", withEntry, c.brings("a", a))
 	r.want(pci.Success, c.next("a"))
@@ -141,7 +157,8 @@ func TestChildrenOfARegionAreLimited(t *testing.T) {
 	r.want(pci.Success, r.registration("leaf", d))
 }
 
-// A child of one region uses up its share, and goes on with new keys. A node charges the source for every refusal but RATE_LIMITED.
+// A child of one region uses up its share, and goes on with new keys. A node charges the source for every refusal but
+// RATE_LIMITED.
 func TestNewKeysAreNeverOnlyRateLimited(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3, fsmtest.Lenient))
 	c := r.child("leaf", 1)
@@ -154,7 +171,8 @@ func TestNewKeysAreNeverOnlyRateLimited(t *testing.T) {
 	r.refusedAs(fsm.ReasonChildKey, withoutEntry, c.brings("a", bad))
 }
 
-// Anybody may send the adoption of a child of one region. A document with thousands of faults takes milliseconds to parse.
+// Anybody may send the adoption of a child of one region. A document with thousands of faults takes milliseconds to
+// parse.
 func TestAStrangersDocumentIsNotParsed(t *testing.T) {
 	const faults = 4000
 	r := newRig(t, fsmtest.New(1, 1))
@@ -164,6 +182,7 @@ func TestAStrangersDocumentIsNotParsed(t *testing.T) {
 	for i := range faults {
 		fmt.Fprintf(&unknown, `"%04d":0,`, i)
 	}
+
 	document := []byte(strings.Replace(string(genuine.Document), `"breaker":{`, `"breaker":{`+unknown.String(), 1))
 	adopts := map[string]any{"region": "a", "version": 2, "digest": fmt.Sprintf("%x", federation.DigestOf(document))}
 	forged := c.Operator("a", r.now).Sign(fsm.ActionFederationAdopt, adopts, "")
@@ -171,6 +190,7 @@ func TestAStrangersDocumentIsNotParsed(t *testing.T) {
 	if err != nil || forged.Verify() == nil {
 		t.Fatalf("the proof was not forged: %v", err)
 	}
+
 	c.Cosign["a"] = fsmtest.Key("stranger")
 	for name, proof := range map[string]*pci.Envelope{
 		"no proof": nil, "the proof of another document": genuine.Proof, "a false signature": forged,
@@ -189,6 +209,7 @@ func TestOneOperatorOfSeveralCannotChangeChildren(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, step := range []struct {
 		action string
 		data   map[string]any
@@ -199,5 +220,6 @@ func TestOneOperatorOfSeveralCannotChangeChildren(t *testing.T) {
 		}
 		r.want(pci.Success, r.byOperator(step.action, step.data))
 	}
+
 	r.checked()
 }

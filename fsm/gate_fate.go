@@ -13,8 +13,11 @@ import (
 // its execution id, timestamp and trace.
 func (w *work) scored(snr float64, con *constitution.Constitution) fate.Operation {
 	o := w.operation
-	o.SNR, o.HasSNR = snr, true
-	o.HasExecutionID, o.HasTimestamp, o.HasTrace = true, true, true
+	o.SNR = snr
+	o.HasSNR = true
+	o.HasExecutionID = true
+	o.HasTimestamp = true
+	o.HasTrace = true
 	if con.Composite.Fidelity == constitution.FidelityOfEffects {
 		o.ByEffects, o.Undeclared = true, effect.Undeclared(o.Type, w.effects)
 	}
@@ -30,6 +33,7 @@ func FatePolicy(con *constitution.Constitution) (fate.Policy, error) {
 		c.Weights[fate.Fidelity], c.Weights[fate.Accountability] = w.Fidelity, w.Accountability
 		c.Weights[fate.Transparency], c.Weights[fate.Ethics] = w.Transparency, w.Ethics
 	}
+
 	p, err := fate.New(c)
 	if err != nil {
 		return p, fmt.Errorf("constitution: %w", err)
@@ -41,12 +45,14 @@ func FatePolicy(con *constitution.Constitution) (fate.Policy, error) {
 // transitions, because other actions declare no operation.
 func (m *Machine) judgeFate(j *evaluation) error {
 	defer m.leave(m.enter(LayerFATE))
+
 	if err := m.judgeRules(j); err != nil {
 		return err
 	}
 	if j.act.work.intentUnreadable(m.constitution) {
 		return refuse(pci.RejectFateViolation, reasonIntentDigest)
 	}
+
 	operation := j.act.work.scored(j.env.Metadata.SNRScore, m.constitution)
 	v := m.fate.Judge(&operation)
 	j.out.Fate = &v

@@ -26,14 +26,17 @@ func (j *evaluation) observation() float64 {
 // observe adds the transition's observation to the session's unit, which it returns.
 func (m *Machine) observe(j *evaluation, rec *sessionRecord) (ntu.Unit, error) {
 	defer m.leave(m.enter(LayerNTU))
+
 	u, err := rec.unit()
 	if err != nil {
 		return u, fmt.Errorf("read the unit of session %q: %w", rec.Session.ID, err)
 	}
+
 	state, err := u.Observe(j.observation())
 	if err != nil {
 		return u, fmt.Errorf("observe a step of session %q: %w", rec.Session.ID, err)
 	}
+
 	j.ntu = &state
 	return u, nil
 }

@@ -10,9 +10,9 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// The ledger is never truncated, so the constitution limits how much each agent may add to it. A quota limits the number of
-// entries and their bytes, including session records and texts beside them, for each minute and each day of log time.
-// Agents that registered themselves share one quota. Otherwise a client could get more by making more keys.
+// The ledger is never truncated, so the constitution limits how much each agent may add to it. A quota limits the
+// number of entries and their bytes, including session records and texts beside them, for each minute and each day of
+// log time. Agents that registered themselves share one quota. Otherwise a client could get more by making more keys.
 
 const minutesPerDay = 24 * 60
 
@@ -34,7 +34,8 @@ func (u usage) at(t int64) usage {
 	}
 	now := usage{Minute: minute}
 	if minute/minutesPerDay == u.Minute/minutesPerDay {
-		now.DayProofs, now.DayBytes = u.DayProofs, u.DayBytes
+		now.DayProofs = u.DayProofs
+		now.DayBytes = u.DayBytes
 	}
 	return now
 }
@@ -71,6 +72,7 @@ func (m *Machine) countUsage(j *evaluation) error {
 			size += j.storedBytes(d)
 		}
 	}
+
 	if j.sender.agent.SelfRegistered {
 		m.head.SelfRegistered.add(j.at.log, size)
 	}
@@ -102,7 +104,9 @@ func quotaOf(a *Agent, c *conduct, h *head) (u usage, shared bool) {
 
 // limited returns the log time until which an agent's proofs are refused, and the reason. It returns 0 if they are
 // allowed.
-func limited(a *Agent, c *conduct, h *head, t int64, con *constitution.Constitution) (untilMillis int64, reason string) {
+func limited(
+	a *Agent, c *conduct, h *head, t int64, con *constitution.Constitution,
+) (untilMillis int64, reason string) {
 	if until := c.limited(t, &con.Breaker); until != 0 {
 		return until, reasonBreaker
 	}
@@ -117,8 +121,18 @@ func limited(a *Agent, c *conduct, h *head, t int64, con *constitution.Constitut
 func (u usage) quotas(t int64, l *constitution.Limits) outcome.Quotas {
 	u = u.at(t)
 	return outcome.Quotas{
-		Minute: outcome.Quota{Proofs: u.MinuteProofs, ProofsMax: l.ProofsPerMinute, Bytes: u.MinuteBytes, BytesMax: l.BytesPerMinute},
-		Day:    outcome.Quota{Proofs: u.DayProofs, ProofsMax: l.ProofsPerDay, Bytes: u.DayBytes, BytesMax: l.BytesPerDay},
+		Minute: outcome.Quota{
+			Proofs:    u.MinuteProofs,
+			ProofsMax: l.ProofsPerMinute,
+			Bytes:     u.MinuteBytes,
+			BytesMax:  l.BytesPerMinute,
+		},
+		Day: outcome.Quota{
+			Proofs:    u.DayProofs,
+			ProofsMax: l.ProofsPerDay,
+			Bytes:     u.DayBytes,
+			BytesMax:  l.BytesPerDay,
+		},
 	}
 }
 

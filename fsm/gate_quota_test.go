@@ -13,7 +13,8 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// fill sends proofs of an agent until one makes no entry, and returns how many did, their bytes and the receipt of the last one.
+// fill sends proofs of an agent until one makes no entry, and returns how many did, their bytes and the receipt of the
+// last one.
 func (r *rig) fill(a *fsmtest.Sender, most int) (entries, bytes int, last fsm.Receipt) {
 	r.t.Helper()
 	a.NowMillis = r.now
@@ -25,6 +26,7 @@ func (r *rig) fill(a *fsmtest.Sender, most int) (entries, bytes int, last fsm.Re
 		entries++
 		bytes += len(env.Canonical())
 	}
+
 	r.t.Fatalf("%d proofs of agent %s, %d bytes, all became entries", most, a.AgentID, bytes)
 	return 0, 0, last
 }
@@ -51,6 +53,7 @@ func TestQuotas(t *testing.T) {
 				if c.entries > 0 && entries != c.entries || entries < 3 || entries > 9 {
 					t.Fatalf("%d entries passed", entries)
 				}
+
 				until := (began/c.window + 1) * c.window
 				if refused.Code != pci.RejectRateLimited || refused.Agent == nil || int64(refused.Agent.Until) != until || refused.Agent.Breaker != outcome.Clear {
 					t.Fatalf("beyond the quota: %+v, %+v; want until %d", refused, refused.Agent, until)
@@ -58,11 +61,13 @@ func TestQuotas(t *testing.T) {
 				if text := refused.Message(); !strings.Contains(text, "Try again from 2026-03-0") || !strings.Contains(text, "alice") {
 					t.Errorf("the message does not help: %s", text)
 				}
+
 				r.want(pci.Success, b.Sign("session.open", open(fmt.Sprintf("of-bob-%d", r.size())), ""))
 				if got, err := r.view().Conduct("alice"); err != nil || int64(got.Until) != until || got.Outcomes != 0 || got.Refused != 0 ||
 					got.Quotas.Day.Proofs < int64(entries) || got.Quotas.Minute.Bytes <= int64(bytes) || got.Quotas.Minute.Bytes > 2*int64(bytes) {
 					t.Errorf("the view shows %+v, %v", got, err)
 				}
+
 				r.now = until - 1
 				a.NowMillis = r.now
 				if rec := r.submit(a.Sign("session.open", open("early"), ""))[0]; rec.HasEntry {
@@ -70,6 +75,7 @@ func TestQuotas(t *testing.T) {
 				}
 				r.now, b.NowMillis = until, until
 			}
+
 			for range 20 { // an operator has to be able to act, whatever the agents do
 				r.want(pci.RejectInvariantFailed, r.fed.Operator("a", r.now).Sign("agent.revoke", map[string]any{"region": "a", "agent_id": "nobody"}, "",
 					func(d *pci.Draft) { d.Nonce = fsmtest.Key(fmt.Sprint(name, r.size())).Seed() }))
@@ -82,7 +88,9 @@ func TestQuotas(t *testing.T) {
 // TestOneAgentCannotFillTheLedger sends the largest steps under the default rules, with a smaller quota.
 func TestOneAgentCannotFillTheLedger(t *testing.T) {
 	const quota = 4 << 20
-	r := newRig(t, fsmtest.New(1, 3, fsmtest.DefaultRules, func(d *federation.Document) { d.Constitution.Limits.BytesPerDay = quota }))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.DefaultRules, func(d *federation.Document) {
+		d.Constitution.Limits.BytesPerDay = quota
+	}))
 	a := r.registered("alice")
 	text, bytes := strings.Repeat("lorem ipsum ", 3700), 0
 	for i := range 2 * quota / len(text) {
@@ -97,18 +105,22 @@ func TestOneAgentCannotFillTheLedger(t *testing.T) {
 			}
 			return
 		}
+
 		if !rec.Accepted() {
 			t.Fatal(rec.Message())
 		}
 		bytes += len(first.Canonical()) + len(env.Canonical())
 	}
+
 	t.Errorf("%d MiB within a millisecond of log time, and no limit", bytes>>20)
 }
 
 // TestNewKeysBringNoQuota: with open registration, making more keys gives no more quota.
 func TestNewKeysBringNoQuota(t *testing.T) {
 	const quota = 20
-	r := newRig(t, fsmtest.New(1, 3, fsmtest.Open, func(d *federation.Document) { d.Constitution.Limits.ProofsPerDay = quota }))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.Open, func(d *federation.Document) {
+		d.Constitution.Limits.ProofsPerDay = quota
+	}))
 	registered := r.registered("registered")
 	low := func(d *pci.Draft) { d.IhsanScore = 0 }
 	entries := 0
@@ -118,6 +130,7 @@ func TestNewKeysBringNoQuota(t *testing.T) {
 		if i%2 == 0 {
 			change = append(change, low) // such a refusal is an entry too, and registers nobody
 		}
+
 		rec := r.submit(a.Sign("session.open", open(fmt.Sprintf("s%d", i)), "", change...))[0]
 		if rec.HasEntry {
 			entries++
@@ -127,17 +140,20 @@ func TestNewKeysBringNoQuota(t *testing.T) {
 			t.Fatalf("%+v: %s", rec, rec.Message())
 		}
 	}
+
 	if entries != quota {
 		t.Errorf("%d agents that registered themselves made %d entries, want %d", 3*quota, entries, quota)
 	}
 	if rec := r.want(pci.Success, registered.Sign("session.open", open("own"), "")); !rec.HasEntry {
 		t.Errorf("an agent that an operator registered has no quota of its own: %+v", rec)
 	}
+
 	for id, shared := range map[string]bool{"sybil-1": true, "registered": false} {
 		if c, err := r.view().Conduct(id); err != nil || c.Quotas.Shared != shared || shared && c.Quotas.Day.Proofs != quota || !shared && c.Quotas.Day.Proofs != 1 {
 			t.Errorf("%s: %+v, %v", id, c, err)
 		}
 	}
+
 	if _, err := fsm.Rederive(t.Context(), r.st, store.NewMemory(), fsm.Config{Region: "a"}, quiet); err != nil {
 		t.Error(err)
 	}

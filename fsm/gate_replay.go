@@ -10,8 +10,8 @@ import (
 // noncesMax is the most entries that the replay window covers, however long it is. It bounds the memory for nonces.
 const noncesMax = 1 << 20
 
-// nonces maps the fingerprint of each nonce in the replay window to the newest entry that used it. There are two generations. Once
-// the young one covers the whole window, the old one is dropped and a new one begins.
+// nonces maps the fingerprint of each nonce in the replay window to the newest entry that used it. There are two
+// generations. Once the young one covers the whole window, the old one is dropped and a new one begins.
 type nonces struct {
 	young, old nonceGeneration
 }
@@ -43,6 +43,7 @@ func (m *Machine) loadNonces() error {
 		}
 		return r.timeMillis > m.head.TimeMillis-m.constitution.Thresholds.NonceWindowMillis
 	}))
+
 	since := int64(math.MinInt64)
 	if first > 0 {
 		before, err := readRow(es, first-1)
@@ -51,15 +52,18 @@ func (m *Machine) loadNonces() error {
 		}
 		since = before.timeMillis
 	}
+
 	if failed != nil {
 		return failed
 	}
+
 	m.nonces = newNonces(first, since)
 	add := func(index int64, r *row) {
 		if r.proof && index >= first {
 			m.nonces.young.newest[r.nonce] = index
 		}
 	}
+
 	indexed := m.proofIndex.size.Load()
 	err := scanRows(m.st, first, indexed, add)
 	for i := range m.recent { // the store may not have these yet
@@ -78,7 +82,8 @@ func (n *nonces) add(name uint64, index, timeMillis, beforeMillis, windowMillis 
 
 // find returns the newest entry with a nonce.
 func (n *nonces) find(name uint64) (index int64, found bool) {
-	if index, found = n.young.newest[name]; !found {
+	index, found = n.young.newest[name]
+	if !found {
 		index, found = n.old.newest[name]
 	}
 	return index, found
@@ -86,9 +91,9 @@ func (n *nonces) find(name uint64) (index int64, found bool) {
 
 // unseen returns true only if the proof is certainly not in the ledger. It does not read the store.
 //
-// If the proof were in the ledger, its nonce would be in memory: the proof's timestamp was close enough to the leader's clock then, and is
-// now, so at most two timestamp windows have passed. unseen returns false if the nonces in memory do not go back that far, which happens
-// after very many entries or after the window was shortened.
+// If the proof were in the ledger, its nonce would be in memory: the proof's timestamp was close enough to the leader's
+// clock then, and is now, so at most two timestamp windows have passed. unseen returns false if the nonces in memory do
+// not go back that far, which happens after very many entries or after the window was shortened.
 func (m *Machine) unseen(env *pci.Envelope, at moment) bool {
 	if at.clock-m.constitution.Thresholds.TimestampWindowMillis-m.head.TimestampWindowMillis <= m.nonces.old.fromMillis {
 		return false
@@ -102,14 +107,17 @@ func (m *Machine) checkReplay(j *evaluation) error {
 	if j.unseen {
 		return nil
 	}
+
 	index, found := m.nonces.find(hashedFingerprint(j.env.Nonce[:]))
 	if !found || m.log.Size()-index > noncesMax {
 		return nil
 	}
+
 	r, err := readRow(m.txn, index)
 	if err != nil {
 		return err
 	}
+
 	window := m.constitution.Thresholds.NonceWindowMillis
 	if j.at.log-r.timeMillis < window {
 		return pci.Rejectf(pci.RejectNonceReplay, "another proof used this nonce less than %d s of log time ago; sign again with a new one", window/1000)

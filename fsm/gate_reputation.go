@@ -11,8 +11,8 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// No gate can verify the scores that an agent claims for itself. So the machine records how the agent's proofs ended, and
-// computes a measured SNR and a reputation from that.
+// No gate can verify the scores that an agent claims for itself. So the machine records how the agent's proofs ended,
+// and computes a measured SNR and a reputation from that.
 
 const (
 	// measuredFactor is the weight of the past in the measured SNR, an exponential moving average over outcomes. It is
@@ -26,8 +26,8 @@ const (
 	claimTolerance = 1e-9
 )
 
-// conduct is the state's record of how an agent's proofs ended. It belongs to the agent_id, so an agent that registers a
-// new key keeps it.
+// conduct is the state's record of how an agent's proofs ended. It belongs to the agent_id, so an agent that registers
+// a new key keeps it.
 type conduct struct {
 	_           struct{} `cbor:",toarray"`
 	Accepted    int64    // number of accepted proofs, whatever the action
@@ -57,6 +57,7 @@ func loadConduct(e encoding, g store.Getter, id string) (*conduct, error) {
 	} else if err == nil {
 		c.unit, err = ntu.New(ntu.Config{Window: agentWindow})
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("read the conduct of agent %q: %w", id, err)
 	}
@@ -83,7 +84,8 @@ func (c *conduct) claimMax(t int64, margin float64, after int64) float64 {
 	return min(1, c.measuredAt(t)+margin)
 }
 
-// claimAllowedMillis returns the log time from which the agent may claim a score, if it has no further outcomes until then.
+// claimAllowedMillis returns the log time from which the agent may claim a score, if it has no further outcomes until
+// then.
 func (c *conduct) claimAllowedMillis(t int64, claim, margin float64) int64 {
 	deficit := 1 - c.measuredAt(t)
 	minute := t / minuteMillis
@@ -110,12 +112,14 @@ func (c *conduct) count(t int64, code pci.Code, measured bool, value float64) er
 	} else {
 		c.Refused++
 	}
+
 	if !measured {
 		return nil
 	}
 	if _, err := c.unit.Observe(value); err != nil {
 		return fmt.Errorf("observe an outcome: %w", err)
 	}
+
 	c.Measured = exact.Mul(measuredFactor, c.measuredAt(t)) + exact.Mul(1-measuredFactor, value)
 	c.Minute = t / minuteMillis
 	c.Outcomes++

@@ -11,8 +11,8 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// The constitution's rules judge transitions into computing, because an agent's tool calls are such transitions. The cost
-// is bounded: a few comparisons for each of at most [effect.Max] effects and constitution.RulesMax rules.
+// The constitution's rules judge transitions into computing, because an agent's tool calls are such transitions. The
+// cost is bounded: a few comparisons for each of at most [effect.Max] effects and constitution.RulesMax rules.
 
 // claimedApproval is data.approval of a transition.
 type claimedApproval struct {
@@ -66,12 +66,14 @@ func (a *action) ruleDecision(rules []effect.Rule) (r *outcome.RuleDecision, rea
 	}
 }
 
-// ruleDecision applies the rules to the effects of a transition or a memory. The results are those of [action.ruleDecision].
+// ruleDecision applies the rules to the effects of a transition or a memory. The results are those of
+// [action.ruleDecision].
 func (w *work) ruleDecision(rules []effect.Rule) (r *outcome.RuleDecision, reason string) {
 	v := effect.Decide(rules, w.effects)
 	if v.Verdict == effect.Allow {
 		return nil, ""
 	}
+
 	r = &outcome.RuleDecision{Rule: rules[v.Rule].Name, Verdict: v.Verdict, Effect: w.effects[v.Effect]}
 	switch {
 	case v.Verdict == effect.Deny:
@@ -124,10 +126,12 @@ func JudgeStep(con *constitution.Constitution, data pci.Value, snr float64, appr
 	if err := o.Done(); err != nil {
 		return StepDecision{}, err
 	}
+
 	scores, err := FatePolicy(con)
 	if err != nil {
 		return StepDecision{}, err
 	}
+
 	var v StepDecision
 	v.RuleDecision, v.Reason = a.ruleDecision(con.Rules)
 	if v.Reason == "" && a.usesApproval() {
@@ -137,11 +141,13 @@ func JudgeStep(con *constitution.Constitution, data pci.Value, snr float64, appr
 			v.Reason = reasonApprovalNeeded
 		}
 	}
+
 	if v.Reason != "" {
 		v.Message = explainRules(v.RuleDecision, v.Reason, ruleMessage(con, v.RuleDecision))
 	} else if a.work.intentUnreadable(con) {
 		v.Reason, v.Message = reasonIntentDigest, sentence(reasonIntentDigest)
 	}
+
 	operation := a.work.scored(snr, con)
 	v.Scores = scores.Judge(&operation)
 	return v, nil

@@ -37,20 +37,34 @@ func TestRulesJudgeStepsIntoComputing(t *testing.T) {
 		says   []string
 	}{
 		"denied": {
-			computing("s", []effect.Effect{runsCode, deletesHome}), "fate-rule-denies", &outcome.RuleDecision{Rule: "home", Verdict: effect.Deny, Effect: deletesHome},
-			[]string{`rule "home" denies this call, because it would delete all files in home.`, "Name the files of the task."},
+			computing("s", []effect.Effect{runsCode, deletesHome}), "fate-rule-denies",
+			&outcome.RuleDecision{Rule: "home", Verdict: effect.Deny, Effect: deletesHome},
+			[]string{
+				`rule "home" denies this call, because it would delete all files in home.`,
+				"Name the files of the task.",
+			},
 		},
 		"denied although a person clicked": {
 			computing("s", []effect.Effect{deletesHome}, "approval", "click"), "fate-rule-denies",
 			&outcome.RuleDecision{Rule: "home", Verdict: effect.Deny, Effect: deletesHome}, nil,
 		},
 		"a person is to decide": {
-			computing("s", []effect.Effect{discardsEdits}), "approval-needed", &outcome.RuleDecision{Rule: "edits", Verdict: effect.Ask, Effect: discardsEdits},
+			computing("s", []effect.Effect{discardsEdits}), "approval-needed",
+			&outcome.RuleDecision{Rule: "edits", Verdict: effect.Ask, Effect: discardsEdits},
 			[]string{"requires a person's approval", "Commit or stash them first.", "approval.grant"},
 		},
-		"no effects":                   {without(to("s", "computing"), "effects"), "effects-missing", nil, []string{"data.effects"}},
-		"a read that deletes":          {computing("s", []effect.Effect{{Does: "delete", What: "files", Where: "project"}}, "operation_type", "read"), "fate-below-min", nil, []string{"operation_type does not cover what the step does (delete)"}},
-		"a read whose effects are bad": {computing("s", []effect.Effect{deletesHome}, "operation_type", "read"), "fate-rule-denies", &outcome.RuleDecision{Rule: "home", Verdict: effect.Deny, Effect: deletesHome}, nil},
+		"no effects": {
+			without(to("s", "computing"), "effects"), "effects-missing", nil, []string{"data.effects"},
+		},
+		"a read that deletes": {
+			computing("s", []effect.Effect{{Does: "delete", What: "files", Where: "project"}}, "operation_type", "read"),
+			"fate-below-min", nil,
+			[]string{"operation_type does not cover what the step does (delete)"},
+		},
+		"a read whose effects are bad": {
+			computing("s", []effect.Effect{deletesHome}, "operation_type", "read"), "fate-rule-denies",
+			&outcome.RuleDecision{Rule: "home", Verdict: effect.Deny, Effect: deletesHome}, nil,
+		},
 	} {
 		rec := r.want(pci.RejectFateViolation, a.Sign("session.transition", c.data, head))
 		wantReason(t, rec, c.reason)
@@ -63,6 +77,7 @@ func TestRulesJudgeStepsIntoComputing(t *testing.T) {
 			}
 		}
 	}
+
 	for name, data := range map[string]map[string]any{
 		"nothing matches":                 computing("s", []effect.Effect{runsCode}),
 		"no effects at all":               computing("s", nil),
@@ -77,6 +92,7 @@ func TestRulesJudgeStepsIntoComputing(t *testing.T) {
 			t.Errorf("%s: %v, ruling %+v: %s", name, rec.Code, rec.Ruling, rec.Message())
 		}
 	}
+
 	clicked := r.want(pci.Success, a.Sign("session.transition", computing("s", []effect.Effect{discardsEdits}, "approval", "click"), head))
 	if want := (outcome.RuleDecision{Rule: "edits", Verdict: effect.Ask, Effect: discardsEdits, Approval: outcome.ApprovalClick}); clicked.Ruling == nil || *clicked.Ruling != want {
 		t.Errorf("a click is recorded as %+v, want %+v", clicked.Ruling, want)
@@ -145,13 +161,16 @@ func TestFailuresAndDenialsLockNobodyOut(t *testing.T) {
 			for range calls {
 				head = next(r, a, head)
 			}
+
 			rec := r.want(pci.Success, a.Sign("session.transition", computing("s", []effect.Effect{runsCode}), head))
 			if s := rec.Agent; s.MeasuredSNR != 1 || s.ClaimMax != 1 || s.Breaker != outcome.Clear {
 				t.Errorf("after %d calls the agent stands at %+v, want a clean record", calls, s)
 			}
+
 			c, err := r.view().Conduct("alice")
 			if err != nil || c.Failed+c.Refused != calls {
-				t.Errorf("the record counts %d failed and %d refused steps, want %d together (%v)", c.Failed, c.Refused, calls, err)
+				t.Errorf("the record counts %d failed and %d refused steps, want %d together (%v)",
+					c.Failed, c.Refused, calls, err)
 			}
 		})
 	}
@@ -166,15 +185,21 @@ func costly(d *federation.Document) {
 		labels[label] = []string{"*"}
 		match.Label = append(match.Label, label)
 	}
+
 	d.Constitution.Labels, d.Constitution.Rules = labels, nil
 	for i := range constitution.RulesMax {
-		d.Constitution.Rules = append(d.Constitution.Rules, effect.Rule{Name: fmt.Sprintf("r%d", i), Decision: effect.Deny, Match: match, Message: "No."})
+		d.Constitution.Rules = append(d.Constitution.Rules, effect.Rule{
+			Name:     fmt.Sprintf("r%d", i),
+			Decision: effect.Deny,
+			Match:    match,
+			Message:  "No.",
+		})
 	}
 }
 
-// TestJudgingIsCheap applies the largest proofs, with the most effects, under the most expensive rules. One call of Apply gets at most 8
-// commands of 512 KiB. It must end within 3 minutes, or every voter stops, also after each restart. And one agent must not be able to
-// slow the region down.
+// TestJudgingIsCheap applies the largest proofs, with the most effects, under the most expensive rules. One call of
+// Apply gets at most 8 commands of 512 KiB. It must end within 3 minutes, or every voter stops, also after each
+// restart. And one agent must not be able to slow the region down.
 func TestJudgingIsCheap(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3, costly))
 	a := r.registered("alice")
@@ -182,10 +207,16 @@ func TestJudgingIsCheap(t *testing.T) {
 	for _, what := range effect.Things() {
 		for i, where := range effect.Places()[:3] {
 			if len(effects) < effect.Max {
-				effects = append(effects, effect.Effect{Does: "write", What: what, Where: where, Labels: effect.Labels(fmt.Sprintf("label-%d", constitution.LabelsMax-1-i))})
+				effects = append(effects, effect.Effect{
+					Does:   "write",
+					What:   what,
+					Where:  where,
+					Labels: effect.Labels(fmt.Sprintf("label-%d", constitution.LabelsMax-1-i)),
+				})
 			}
 		}
 	}
+
 	const text = "name address phone AKIA password=a1b ssn dob=1/1/1/ rm -rf / "
 	const steps = 40
 	envs := make([]*pci.Envelope, steps)
@@ -193,14 +224,17 @@ func TestJudgingIsCheap(t *testing.T) {
 		id := fmt.Sprintf("s%d", i)
 		envs[i] = a.Sign("session.transition", computing(id, effects, "input", strings.Repeat(text, 40<<10/len(text))), r.walk(a, id, "active").Head)
 	}
+
 	each := time.Hour // the fastest: others may have waited for a processor
 	for _, env := range envs {
 		began := time.Now()
 		r.want(pci.Success, env)
 		each = min(each, time.Since(began))
 	}
+
 	if perSecond := time.Second / max(each, 1); check.TooSlow(each, time.Second/100) {
-		t.Errorf("a proof of %d KiB with %d effects takes %v: %d a second, want at least 100", len(envs[0].Canonical())>>10, len(effects), each, perSecond)
+		t.Errorf("a proof of %d KiB with %d effects takes %v: %d a second, want at least 100",
+			len(envs[0].Canonical())>>10, len(effects), each, perSecond)
 	}
 	if call := time.Duration(8*(512<<10)/len(envs[0].Canonical())) * each; check.TooSlow(call, 10*time.Second) {
 		t.Errorf("one call of Apply may take %v, want at most 10 s", call)

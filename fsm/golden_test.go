@@ -30,16 +30,18 @@ const (
 	goldenSeed     = 7369
 )
 
-// TestGoldenCommands applies two logs of 10,000 mixed commands, one for a region with a market and one without. The log, the receipts,
-// the ledger and the state commitment must be the same on every processor. `make check-processors` runs it for two levels of amd64 and for
-// arm64. The log is generated while it is applied, because a step names the head that it builds on. So the first line that differs shows
-// where two processors diverge.
+// TestGoldenCommands applies two logs of 10,000 mixed commands, one for a region with a market and one without. The
+// log, the receipts, the ledger and the state commitment must be the same on every processor. `make check-processors`
+// runs it for two levels of amd64 and for arm64. The log is generated while it is applied, because a step names the
+// head that it builds on. So the first line that differs shows where two processors diverge.
 func TestGoldenCommands(t *testing.T) {
 	met := []pci.Code{
 		pci.RejectSchema, pci.RejectNonceReplay, pci.RejectTimestampStale, pci.RejectIhsanBelowMin,
-		pci.RejectSNRBelowMin, pci.RejectPolicyMismatch, pci.RejectStateMismatch, pci.RejectRoleViolation, pci.RejectInvariantFailed,
+		pci.RejectSNRBelowMin, pci.RejectPolicyMismatch, pci.RejectStateMismatch, pci.RejectRoleViolation,
+		pci.RejectInvariantFailed,
 		pci.RejectRateLimited, pci.RejectFateViolation, pci.RejectBudgetExceeded,
 	}
+
 	t.Run("commands", func(t *testing.T) {
 		newGolden(t, fsmtest.New(1, 3, fsmtest.Rules, memoryRule(effect.Ask, "remote"))).check(t, "testdata/commands.golden", met)
 	})
@@ -52,6 +54,7 @@ func TestGoldenCommands(t *testing.T) {
 			t.Errorf("%d epochs: %v", len(epochs), err)
 		}
 	})
+
 	t.Run("children", func(t *testing.T) {
 		g := newGolden(t, fsmtest.New(1, 3))
 		c := child{fsmtest.NewChild("leaf", 13), g.r}
@@ -63,6 +66,7 @@ func TestGoldenCommands(t *testing.T) {
 			g.r.now += 100
 			g.submit(c.next("a"))
 		}
+
 		g.submit(g.r.removal("leaf"))
 		g.compare(t, "testdata/children.golden")
 	})
@@ -73,19 +77,23 @@ func (g *golden) check(t *testing.T, file string, met []pci.Code) {
 	for g.commands < goldenCommands {
 		g.next()
 	}
+
 	if g.codes[pci.Success] < goldenCommands/3 {
 		t.Errorf("%d proofs were accepted: the log does not test much", g.codes[pci.Success])
 	}
+
 	for _, c := range met {
 		if g.codes[c] == 0 {
 			t.Errorf("no proof met %v", c)
 		}
 	}
+
 	for _, reason := range goldenRuleDecisions {
 		if g.reasons[reason] == 0 {
 			t.Errorf("no proof was refused as %s", reason)
 		}
 	}
+
 	if g.approved == 0 {
 		t.Error("no step used a signed approval")
 	}
@@ -102,12 +110,14 @@ func (g *golden) compare(t *testing.T, file string) {
 			t.Fatal(err)
 		}
 	}
+
 	want, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if got != string(want) {
-		t.Errorf("this processor, or this program, computes\n%sand not\n%sIf the state version has changed, run: go test ./fsm -run TestGoldenCommands -rewrite-golden", got, want)
+		t.Errorf("this processor, or this program, computes\n%sand not\n%sIf the state version has changed, run: go test ./fsm -run TestGoldenCommands -rewrite-golden",
+			got, want)
 	}
 }
 
@@ -146,9 +156,16 @@ type goldenTip struct {
 
 func newGolden(t *testing.T, fed *fsmtest.Federation) *golden {
 	g := &golden{
-		r: newRig(t, fed), rng: rand.New(rand.NewPCG(goldenSeed, 0)), operator: fed.Operator("a", start),
-		tips: map[string][]goldenTip{}, log: sha256.New(), receipts: sha256.New(), codes: map[pci.Code]int{}, reasons: map[string]int{},
+		r:        newRig(t, fed),
+		rng:      rand.New(rand.NewPCG(goldenSeed, 0)),
+		operator: fed.Operator("a", start),
+		tips:     map[string][]goldenTip{},
+		log:      sha256.New(),
+		receipts: sha256.New(),
+		codes:    map[pci.Code]int{},
+		reasons:  map[string]int{},
 	}
+
 	for range 12 {
 		g.enroll()
 	}
@@ -172,6 +189,7 @@ func (g *golden) submit(envs ...*pci.Envelope) {
 			g.sent = append(g.sent, e)
 		}
 	}
+
 	for _, rec := range g.apply(fsm.EncodeProofs(g.r.now, canonical)).Receipts {
 		g.codes[rec.Code]++
 		g.reasons[rec.Reason]++
@@ -181,15 +199,18 @@ func (g *golden) submit(envs ...*pci.Envelope) {
 		if rec.Action == memory.ActionStore && rec.Code == pci.Success {
 			g.memories = append(g.memories, fmt.Sprintf("%x", rec.Digest))
 		}
+
 		shown := rec.Public(0)
 		shown.Message = "" // its wording may change
 		if !rec.HasEntry {
 			shown.Reason = "" // may also be a sentence
 		}
+
 		b, err := json.Marshal(shown)
 		if err != nil {
 			g.r.t.Fatal(err)
 		}
+
 		g.receipts.Write(b)
 		if s, ok := session.ParseState(rec.State); ok && rec.Head != "" {
 			tips := g.tips[rec.Session]
@@ -218,6 +239,7 @@ func (g *golden) next() {
 	if g.market && g.dice(300) == 0 {
 		g.r.now += market.EpochMillis
 	}
+
 	switch g.dice(100) {
 	case 0:
 		g.apply(fsm.EncodeSeal())
@@ -253,12 +275,14 @@ func (g *golden) memorize() {
 	s := memory.Store{Scope: pick(g, []string{"person", "project:p", "team:t"}), Text: textSum(text)}
 	data := note(s.Scope, text)
 	if recent := g.memories[max(0, len(g.memories)-3):]; len(recent) > 0 && g.dice(4) > 0 {
-		if s.Replaces = pick(g, recent); g.dice(3) == 0 {
+		s.Replaces = pick(g, recent)
+		if g.dice(3) == 0 {
 			g.submit(forget(pick(g, []*fsmtest.Sender{a, a, g.operator}), s.Replaces))
 			return
 		}
 		data["replaces"] = s.Replaces
 	}
+
 	if memory.IsTeam(s.Scope) && g.dice(4) > 0 {
 		g.submit(g.operator.Sign("approval.grant", memoryGrant(a.AgentID, s, g.r.now+minute), ""))
 		data["approval"] = s.Call()
@@ -345,15 +369,18 @@ func (g *golden) proof() *pci.Envelope {
 	if g.opened < 20 || g.dice(8) == 0 {
 		return g.open(a, change)
 	}
+
 	id := fmt.Sprintf("s%d", max(0, g.opened-1-g.dice(40)))
 	tips := g.tips[id]
 	if len(tips) == 0 || tips[len(tips)-1].state == session.Terminated && g.dice(20) > 0 {
 		return g.open(a, change)
 	}
+
 	at := tips[len(tips)-1]
 	if g.dice(12) == 0 {
 		at = pick(g, tips) // a stale one, or another branch
 	}
+
 	switch g.dice(20) {
 	case 0:
 		return a.Sign("session.branch", map[string]any{"session": id, "name": "b", "reason": "två vägar 二"}, at.head, change)
@@ -377,6 +404,7 @@ func (g *golden) trade(a *fsmtest.Sender, change func(*pci.Draft)) *pci.Envelope
 	if g.careless || g.dice(12) == 0 {
 		price = pick(g, []int64{market.Credit - 1, market.Credit, 40 * market.Credit, 400 * market.Credit})
 	}
+
 	license := g.dice(g.trades + 1)
 	switch kind := g.dice(10); {
 	case kind < 2:
@@ -403,12 +431,14 @@ func (g *golden) open(a *fsmtest.Sender, change func(*pci.Draft)) *pci.Envelope 
 			others = append(others, o.AgentID)
 		}
 	}
+
 	id := fmt.Sprintf("s%d", g.opened)
 	if g.careless && g.dice(6) == 0 {
 		id = fmt.Sprintf("s%d", g.dice(g.opened+1)) // there is one already
 	} else {
 		g.opened++
 	}
+
 	return a.Sign("session.open", open(id, others...), "", change)
 }
 
@@ -418,6 +448,7 @@ func (g *golden) fault() func(*pci.Draft) {
 	if !g.careless {
 		return func(d *pci.Draft) { d.SNRScore = float64(95+len(d.AgentID)%5) / 100 }
 	}
+
 	switch g.dice(24) {
 	case 0:
 		s := score()
@@ -451,9 +482,11 @@ func (g *golden) transition(id string, at goldenTip) map[string]any {
 		}
 		next = way.String()
 	}
+
 	if g.careless && g.dice(12) == 0 {
 		next = pick(g, states)
 	}
+
 	var via []any
 	if s, _ := session.ParseState(next); s.Passable() && g.dice(3) == 0 {
 		via, next = []any{next}, s.Successors()[0].String()
@@ -461,12 +494,14 @@ func (g *golden) transition(id string, at goldenTip) map[string]any {
 			via, next = append(via, next), "computing"
 		}
 	}
+
 	words := []string{"read", "write", "plan", "review", "build", "test", "deploy", "ask"}
 	operation := pick(g, words) + "_" + pick(g, words)
 	d := to(id, next)
 	if via != nil {
 		d["via"] = via
 	}
+
 	d["operation"], d["operation_type"] = operation, pick(g, []string{"tool", "model", "shell", "http"})
 	d["intent"] = strings.ReplaceAll(operation, "_", " ")
 	d["task"] = pick(g, []string{"echo", "lookup", "summarize", "plan", "debug", "architect", "proof", "transform"})
@@ -477,6 +512,7 @@ func (g *golden) transition(id string, at goldenTip) map[string]any {
 	case session.Computing, session.Validated, session.Committed:
 		d["use"] = map[string]any{"tokens": g.dice(30), "time_ms": g.dice(100)}
 	}
+
 	if g.commands%3 == 0 {
 		d["spent"] = map[string]any{"tokens": g.commands, "cost": int64(g.commands) << 39} // the cost reaches its limit
 	}
@@ -489,6 +525,7 @@ func (g *golden) transition(id string, at goldenTip) map[string]any {
 	if !g.careless {
 		return d
 	}
+
 	switch g.dice(16) {
 	case 0:
 		delete(d, "effects")
@@ -505,10 +542,13 @@ func (g *golden) transition(id string, at goldenTip) map[string]any {
 	case 6:
 		d["type"], d["reason"] = "recovery", "again"
 	case 7:
-		for _, name := range []string{"operation", "operation_type", "intent", "task", "input", "meta", "observation", "use"} {
+		for _, name := range []string{
+			"operation", "operation_type", "intent", "task", "input", "meta", "observation", "use",
+		} {
 			delete(d, name)
 		}
 	}
+
 	return d
 }
 
@@ -527,20 +567,25 @@ func (g *golden) summary() string {
 	if err != nil {
 		g.r.t.Fatal(err)
 	}
+
 	root, err := g.r.view().Ledger().Root(g.r.size())
 	if err != nil {
 		g.r.t.Fatal(err)
 	}
+
 	var b strings.Builder
-	fmt.Fprintf(&b, "state version %d\ncommands %d, sha256 %x\nreceipts sha256 %x\n", fsm.NewestStateVersion, g.commands, g.log.Sum(nil), g.receipts.Sum(nil))
+	fmt.Fprintf(&b, "state version %d\ncommands %d, sha256 %x\nreceipts sha256 %x\n",
+		fsm.NewestStateVersion, g.commands, g.log.Sum(nil), g.receipts.Sum(nil))
 	var codes []pci.Code
 	for c := range g.codes {
 		codes = append(codes, c)
 	}
+
 	slices.Sort(codes)
 	for _, c := range codes {
 		fmt.Fprintf(&b, "  %d %v\n", g.codes[c], c)
 	}
+
 	fmt.Fprintf(&b, "ledger of %d entries, root %x\nstate %x\n", g.r.size(), root[:], state)
 	return b.String()
 }

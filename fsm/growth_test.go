@@ -61,7 +61,10 @@ func (s *meteredSnapshot) Scan(lower, upper []byte, visit func(key, value []byte
 type cost struct{ reads, steps, writes, bytes int }
 
 func (m *metered) cost(of func()) cost {
-	m.reads, m.steps, m.writes, m.bytes = 0, 0, 0, 0
+	m.reads = 0
+	m.steps = 0
+	m.writes = 0
+	m.bytes = 0
 	of()
 	return cost{m.reads, m.steps, m.writes, m.bytes}
 }
@@ -100,10 +103,12 @@ func (g *growing) costs() map[string]cost {
 			g.want(pci.Success, g.open())
 		}
 	}
+
 	costs := map[string]cost{"proofs": g.st.cost(proofs), "a seal and its certificate": g.st.cost(g.sealed)}
 	if err := g.m.Close(); err != nil {
 		g.t.Fatal(err)
 	}
+
 	start := g.st.cost(g.rig.open)
 	start.steps -= int(g.size()) // its rows, which are read once for the names
 	costs["to start"] = start
@@ -120,11 +125,12 @@ func (g *growing) costs() map[string]cost {
 			g.t.Fatal(err)
 		}
 	})
+
 	return costs
 }
 
-// TestCostsDoNotGrowWithTheLedger: with ten times as many entries and sessions, frequent operations must not read or write ten times as
-// much. They may only pay for the depth of two trees, which have three more levels.
+// TestCostsDoNotGrowWithTheLedger: with ten times as many entries and sessions, frequent operations must not read or
+// write ten times as much. They may only pay for the depth of two trees, which have three more levels.
 func TestCostsDoNotGrowWithTheLedger(t *testing.T) {
 	const small, large, levels = 600, 6000, 2.0
 	g := &growing{st: &metered{Store: store.NewMemory()}}
@@ -134,6 +140,7 @@ func TestCostsDoNotGrowWithTheLedger(t *testing.T) {
 	for i := range 8 {
 		g.agents = append(g.agents, g.fed.Agent(fmt.Sprintf("agent-%d", i), g.now))
 	}
+
 	g.fill(small)
 	before := g.costs()
 	g.fill(large)

@@ -28,9 +28,10 @@ const (
 	growthWindow   = 100_000 // entries over which a cost is measured, at most
 )
 
-// BenchmarkApplyGrowth fills a ledger on disk with BIZRA_OPERATIONS proofs, of which nine in ten are gated transitions and the rest open
-// their sessions. It prints the cost of a proof as the ledger grows. The cost is the processor time of the process, with compactions and
-// garbage collection but without signing. It also prints how long the machine takes to start.
+// BenchmarkApplyGrowth fills a ledger on disk with BIZRA_OPERATIONS proofs, of which nine in ten are gated transitions
+// and the rest open their sessions. It prints the cost of a proof as the ledger grows. The cost is the processor time
+// of the process, with compactions and garbage collection but without signing. It also prints how long the machine
+// takes to start.
 func BenchmarkApplyGrowth(b *testing.B) {
 	entries := growthEntries
 	if text := os.Getenv("BIZRA_OPERATIONS"); text != "" {
@@ -39,17 +40,21 @@ func BenchmarkApplyGrowth(b *testing.B) {
 			b.Fatal(err)
 		}
 	}
+
 	runtime.LockOSThread() // so that the thread's time is that of signing
 	defer runtime.UnlockOSThread()
+
 	for b.Loop() {
 		st, err := pebblestore.Open(filepath.Join(b.TempDir(), "state"), pebblestore.Options{Series: fsm.Series()})
 		if err != nil {
 			b.Fatal(err)
 		}
+
 		g := &applyGrowth{applyBench: newApplyBench(b, st), now: start}
 		for size := g.m.Size(); size < int64(entries); size = g.m.Size() {
 			g.measure(min(size+max(size, 10_000), size+growthWindow, int64(entries)))
 		}
+
 		if err := errors.Join(g.m.Close(), st.Close()); err != nil {
 			b.Fatal(err)
 		}
@@ -65,10 +70,13 @@ type applyGrowth struct {
 
 // measure fills the ledger up to a size, and starts the machine again.
 func (g *applyGrowth) measure(size int64) {
-	from, began, signing := g.m.Size(), processorTime(g.b, syscall.RUSAGE_SELF), g.signing
+	from := g.m.Size()
+	began := processorTime(g.b, syscall.RUSAGE_SELF)
+	signing := g.signing
 	for g.m.Size() < size {
 		g.round()
 	}
+
 	stopped := processorTime(g.b, syscall.RUSAGE_SELF)
 	each := (stopped - began - (g.signing - signing)) / time.Duration(g.m.Size()-from)
 	err := g.m.Close()
@@ -78,7 +86,8 @@ func (g *applyGrowth) measure(size int64) {
 	if err != nil {
 		g.b.Fatal(err)
 	}
-	fmt.Fprintf(os.Stderr, "entries %d to %d: %v each, %v to start\n", from, g.m.Size(), each, processorTime(g.b, syscall.RUSAGE_SELF)-stopped)
+	fmt.Fprintf(os.Stderr, "entries %d to %d: %v each, %v to start\n",
+		from, g.m.Size(), each, processorTime(g.b, syscall.RUSAGE_SELF)-stopped)
 }
 
 // round opens sessions and runs all their steps.
@@ -89,6 +98,7 @@ func (g *applyGrowth) round() {
 		id := sha256.Sum256(fmt.Appendf(nil, "%d of %d", i, g.rounds))
 		ids[i] = fmt.Sprintf("%x", id[:16]) // random, as the ids of agent CLIs are
 	}
+
 	for step := range 1 + growthSteps {
 		g.now += growthMillis
 		began := processorTime(g.b, syscall.RUSAGE_THREAD)
@@ -102,6 +112,7 @@ func (g *applyGrowth) round() {
 			}
 			canonical[i] = a.Sign(s.Action, s.Data, s.Head).Canonical()
 		}
+
 		g.signing += processorTime(g.b, syscall.RUSAGE_THREAD) - began
 		for i, rec := range g.command(fsm.EncodeProofs(g.now, canonical)) {
 			if !rec.Accepted() {
@@ -114,6 +125,7 @@ func (g *applyGrowth) round() {
 			}
 			heads[i] = rec.Head
 		}
+
 		if g.proofs += growthSessions; g.proofs%growthSeal == 0 {
 			g.seal()
 		}

@@ -1,15 +1,15 @@
 package fsm
 
-// The region measures durations in log time: mutes, the replay window, quotas, and the market's epochs. Log time follows
-// the leader's clock and never goes back. If the clock is set back, log time is ahead of it. It then runs at half speed
-// until the clock has caught up.
+// The region measures durations in log time: mutes, the replay window, quotas, and the market's epochs. Log time
+// follows the leader's clock and never goes back. If the clock is set back, log time is ahead of it. It then runs at
+// half speed until the clock has caught up.
 //
-// Times from outside are compared with the leader's clock instead: the timestamps of proofs and the end of approvals. So a
-// region whose clocks were ahead accepts proofs again as soon as the clocks are right.
+// Times from outside are compared with the leader's clock instead: the timestamps of proofs and the end of approvals.
+// So a region whose clocks were ahead accepts proofs again as soon as the clocks are right.
 
-// quietMillisMax limits the time between two entries that counts while log time is ahead of the clock. Otherwise a clock
-// that was far behind and is set right would advance log time by half the difference. Half of the limit is as long as the
-// longest mute.
+// quietMillisMax limits the time between two entries that counts while log time is ahead of the clock. Otherwise a
+// clock that was far behind and is set right would advance log time by half the difference. Half of the limit is as
+// long as the longest mute.
 const quietMillisMax = 14 * 24 * 3_600_000
 
 // moment is a point in time by log time and by the leader's clock, in Unix milliseconds. Log time is never behind the

@@ -20,8 +20,8 @@ func (r *rig) setClocks(millis int64, agents ...*fsmtest.Sender) {
 	}
 }
 
-// TestARegionWhoseClocksWereAhead: all clocks are a year ahead for one proof, as after a start before the time is synchronized. The
-// region serves again as soon as they are right, and log time still advances.
+// TestARegionWhoseClocksWereAhead: all clocks are a year ahead for one proof, as after a start before the time is
+// synchronized. The region serves again as soon as they are right, and log time still advances.
 func TestARegionWhoseClocksWereAhead(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3))
 	a, operator := r.registered("alice"), r.fed.Operator("a", r.now)
@@ -39,6 +39,7 @@ func TestARegionWhoseClocksWereAhead(t *testing.T) {
 		}
 		last = rec
 	}
+
 	r.want(pci.Success, operator.Sign("agent.revoke", map[string]any{"region": "a", "agent_id": "alice"}, ""))
 	r.checked()
 }
@@ -57,6 +58,7 @@ func TestLogTimeCatchesUp(t *testing.T) {
 			t.Fatalf("after %d minutes log time is ahead by %d ms, want %d", i, ahead, want)
 		}
 	}
+
 	r.setClocks(right+2*oneHour, a)
 	if rec := r.want(pci.Success, a.Sign("session.open", open("caught-up"), "")); rec.TimeMillis != r.now {
 		t.Errorf("after 2 hours log time is ahead by %d ms", rec.TimeMillis-r.now)
@@ -64,8 +66,8 @@ func TestLogTimeCatchesUp(t *testing.T) {
 	r.checked()
 }
 
-// TestAProofIsTakenOnceWhateverTheClocksDo: the clocks jump ahead, so that the replay window forgets a nonce, and back. The proof is
-// fresh again by its timestamp, and it must get its first receipt.
+// TestAProofIsTakenOnceWhateverTheClocksDo: the clocks jump ahead, so that the replay window forgets a nonce, and back.
+// The proof is fresh again by its timestamp, and it must get its first receipt.
 func TestAProofIsTakenOnceWhateverTheClocksDo(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3))
 	a := r.registered("alice")
@@ -76,6 +78,7 @@ func TestAProofIsTakenOnceWhateverTheClocksDo(t *testing.T) {
 	for i := range 3 {
 		r.want(pci.Success, a.Sign("session.open", open(fmt.Sprint("ahead-", i)), ""))
 	}
+
 	r.open() // with the nonces of the window alone
 	r.setClocks(right, a)
 	if again := r.submit(proof)[0]; !again.Repeated || again.Index != first.Index {
@@ -83,7 +86,8 @@ func TestAProofIsTakenOnceWhateverTheClocksDo(t *testing.T) {
 	}
 }
 
-// TestAnApprovalEndsByTheClocks: an approval ends when its approver said, though log time is ahead. A clock that is set back does not prolong it.
+// TestAnApprovalEndsByTheClocks: an approval ends when its approver said, though log time is ahead. A clock that is set
+// back does not prolong it.
 func TestAnApprovalEndsByTheClocks(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3, fsmtest.Rules))
 	alice, boss := r.owned("alice", "acme", false), r.owned("boss", "acme", true)
@@ -108,8 +112,8 @@ func TestAnApprovalEndsByTheClocks(t *testing.T) {
 	r.checked()
 }
 
-// TestLogTimeWhateverTheClocksDo sets the clocks at random. A proof with the region's time is always accepted. Log time never goes back,
-// is never behind the leader's clock, and can be derived from the entries.
+// TestLogTimeWhateverTheClocksDo sets the clocks at random. A proof with the region's time is always accepted. Log time
+// never goes back, is never behind the leader's clock, and can be derived from the entries.
 func TestLogTimeWhateverTheClocksDo(t *testing.T) {
 	ahead := 0
 	rapid.Check(t, func(rt *rapid.T) {
@@ -121,14 +125,17 @@ func TestLogTimeWhateverTheClocksDo(t *testing.T) {
 			r.setClocks(clock, a)
 			rec := r.submit(a.Sign("session.open", open(fmt.Sprint("s", i)), ""))[0]
 			if !rec.Accepted() || rec.TimeMillis < last || rec.TimeMillis < clock || rec.TimeMillis > max(clock, last+7*oneDay) {
-				rt.Fatalf("clock %d, log time %d: %v (%s) at log time %d", clock, last, rec.Code, rec.Reason, rec.TimeMillis)
+				rt.Fatalf("clock %d, log time %d: %v (%s) at log time %d",
+					clock, last, rec.Code, rec.Reason, rec.TimeMillis)
 			}
 			if last = rec.TimeMillis; last > clock {
 				ahead++
 			}
 		}
+
 		r.checked()
 	})
+
 	if ahead < 20 {
 		t.Errorf("log time was ahead of %d entries: the test did little", ahead)
 	}

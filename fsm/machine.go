@@ -32,10 +32,9 @@ const (
 // Config configures a machine.
 type Config struct {
 	Region string // whose ledger this is
-	// Document looks up a federation document by its digest and returns its canonical form. It returns false if the node
-	// does not have the document or does not trust it.
-	// Entries contain only the digests of documents. To execute them, a machine needs either this function or Own and
-	// [Machine.OfferDocument].
+	// Document looks up a federation document by its digest and returns its canonical form. It returns false if the
+	// node does not have the document or does not trust it. Entries contain only the digests of documents. To execute
+	// them, a machine needs either this function or Own and [Machine.OfferDocument].
 	Document func(digest [32]byte) ([]byte, bool)
 	// Own is the federation document that this node was configured with. The ledger must use the same document, or an
 	// earlier or later version of it. Otherwise the machine stops. If Own is nil, the machine trusts the ledger.
@@ -146,7 +145,16 @@ func Open(st store.Store, cfg Config) (*Machine, error) {
 	if cfg.StateVersions == nil {
 		cfg.StateVersions = KnownStateVersions()
 	}
-	m := &Machine{cfg: cfg, st: st, enc: enc, cache: newRecordCache(st), proofIndex: newProofIndex(), buffers: buffers{current: evaluation{act: &action{}}}}
+
+	m := &Machine{
+		cfg:        cfg,
+		st:         st,
+		enc:        enc,
+		cache:      newRecordCache(st),
+		proofIndex: newProofIndex(),
+		buffers:    buffers{current: evaluation{act: &action{}}},
+	}
+
 	m.txn = store.NewTxn(m.cache)
 	m.scratch = m.txn.Child()
 	if err := m.reload(); err != nil {
@@ -164,23 +172,27 @@ func (m *Machine) reload() (err error) {
 	m.scratch.Reset()
 	m.cache.clear()
 	m.loadedState = loadedState{sessions: newSessionCache(), agents: newAgentCache(), pending: map[string]bool{}}
-	m.rulesInForce, m.currentCall = rulesInForce{}, currentCall{}
+	m.rulesInForce = rulesInForce{}
+	m.currentCall = currentCall{}
 	if m.log, err = ledger.Open(m.st); err != nil {
 		return err
 	}
 	if _, err := load(m.enc, m.st, []byte{keyMeta}, &m.meta); err != nil {
 		return err
 	}
+
 	found, err := load(m.enc, m.st, stateKeyOf(stateHead, ""), &m.head)
 	if err != nil {
 		return err
 	}
+
 	m.headWritten, m.nonces = m.head, newNonces(0, math.MinInt64)
 	if m.activity, err = loadActivity(m.st); err != nil {
 		return err
 	}
 	if found != (m.log.Size() > 0) {
-		return fmt.Errorf("%w: the ledger has %d entries, but the state is %s", ErrStop, m.log.Size(), map[bool]string{true: "there", false: "missing"}[found])
+		return fmt.Errorf("%w: the ledger has %d entries, but the state is %s",
+			ErrStop, m.log.Size(), map[bool]string{true: "there", false: "missing"}[found])
 	}
 	if err := errors.Join(m.proofIndex.extend(m.st, m.log.Size()), m.loadRecent(), m.loadPending()); err != nil || !found {
 		return err
@@ -198,10 +210,12 @@ func (m *Machine) loadDocument() (err error) {
 	if was := m.inForce.Load(); was != nil && was.digest == m.head.DocumentDigest {
 		return m.adopt(was.doc)
 	}
+
 	b, err := m.st.Get(documentKey(m.head.DocumentDigest))
 	if err != nil {
 		return fmt.Errorf("read the federation document in force: %w", err)
 	}
+
 	doc, err := m.parseDocument(b)
 	if err != nil {
 		return err
@@ -235,11 +249,13 @@ func (m *Machine) adopt(doc *federation.Document) error {
 	if !ok {
 		return fmt.Errorf("the federation document has no region %q", m.cfg.Region)
 	}
+
 	con := &doc.Constitution
 	scores, err := FatePolicy(con)
 	if err != nil {
 		return err
 	}
+
 	m.fate = scores
 	m.doc, m.region, m.constitution, m.limits = doc, region, con, con.PCI()
 	m.inForce.Store(&documentInForce{doc.Digest(), doc})
@@ -253,6 +269,7 @@ func (m *Machine) adopt(doc *federation.Document) error {
 			m.docKeys[v.NodeKey] = struct{}{}
 		}
 	}
+
 	return nil
 }
 
@@ -289,6 +306,7 @@ func (m *Machine) Apply(cmds []Command) ([]Result, error) {
 	if m.stopped != nil {
 		return nil, m.stopped
 	}
+
 	results := make([]Result, len(cmds))
 	for i := range cmds {
 		if cmds[i].Index <= m.meta.Index {
@@ -299,6 +317,7 @@ func (m *Machine) Apply(cmds []Command) ([]Result, error) {
 			return nil, m.stop(fmt.Errorf("apply Raft entry %d: %w", cmds[i].Index, err))
 		}
 	}
+
 	return results, nil
 }
 
@@ -306,8 +325,10 @@ func (m *Machine) apply(c *Command, res *Result) error {
 	if err := m.execute(c, res); err != nil {
 		return err
 	}
+
 	res.Size = m.log.Size()
-	m.meta.Index, m.meta.Term = c.Index, c.Term
+	m.meta.Index = c.Index
+	m.meta.Term = c.Term
 	commit := m.commit
 	if res.Seal != nil || res.Withheld != nil { // sealNow has updated the commitment
 		commit = func() error { return m.write(nil) }
@@ -334,6 +355,7 @@ func (m *Machine) execute(c *Command, res *Result) error {
 	if err != nil {
 		return err
 	}
+
 	m.clock = max(cmd.StampMillis, 0)
 	switch cmd.Kind {
 	case kindProofs, kindAdopt:
@@ -341,6 +363,7 @@ func (m *Machine) execute(c *Command, res *Result) error {
 			m.attached = cmd.Payload
 			defer func() { m.attached = nil }()
 		}
+
 		res.Receipts = make([]Receipt, len(cmd.Proofs))
 		for i, b := range cmd.Proofs {
 			env, err := c.proof(i, b)
@@ -353,6 +376,7 @@ func (m *Machine) execute(c *Command, res *Result) error {
 				return err
 			}
 		}
+
 		return nil
 	case kindGenesis:
 		return m.applyGenesis(cmd.Payload)
@@ -366,7 +390,8 @@ func (m *Machine) execute(c *Command, res *Result) error {
 		res.Attested, err = m.attest(&cmd)
 		return err
 	default:
-		return fmt.Errorf("%w: command kind %d is not known to this program: install the newer bizra that wrote it", ErrStop, cmd.Kind)
+		return fmt.Errorf("%w: command kind %d is not known to this program: install the newer bizra that wrote it",
+			ErrStop, cmd.Kind)
 	}
 }
 
@@ -376,12 +401,14 @@ func (m *Machine) commit() error {
 	if err := m.writeHeadAndConducts(); err != nil {
 		return err
 	}
+
 	marks := m.markPending()
 	if waits := len(m.pending); waits <= pendingMax || waits > pendingApart {
 		if err := m.write(marks); err != nil || waits <= pendingMax {
 			return err
 		}
 	}
+
 	if _, err := m.updateCommitment(); err != nil {
 		return err
 	}
@@ -397,29 +424,32 @@ func (m *Machine) writeHeadAndConducts() error {
 	return m.saveHead()
 }
 
-// write commits the transaction with the marks of pending keys from [Machine.markPending]. It needs no marks if the commitment
-// is up to date.
+// write commits the transaction with the marks of pending keys from [Machine.markPending]. It needs no marks if the
+// commitment is up to date.
 func (m *Machine) write(marks []store.Write) error {
 	if err := save(m.enc, m.txn, []byte{keyMeta}, &m.meta); err != nil {
 		return err
 	}
+
 	m.activity.save(m.txn)
 	writes := append(m.txn.Writes(), marks...)
 	if err := m.st.Commit(writes); err != nil {
 		return fmt.Errorf("commit to the store: %w", err)
 	}
+
 	m.indexRecent()
 	for i := range marks {
 		m.pending[string(marks[i].Key[1:])] = true
 	}
+
 	m.cache.committed(writes)
 	m.txn.Reset()
 	m.showMarket()
 	return nil
 }
 
-// markPending adds the state keys that the transaction changed to the pending ones. It returns the marks with which the store
-// remembers the new ones.
+// markPending adds the state keys that the transaction changed to the pending ones. It returns the marks with which the
+// store remembers the new ones.
 func (m *Machine) markPending() (marks []store.Write) {
 	for _, w := range m.txn.Writes() {
 		if w.Key[0] != keyState {
@@ -438,11 +468,13 @@ func (m *Machine) updateCommitment() ([32]byte, error) {
 	if err := m.writeHeadAndConducts(); err != nil {
 		return [32]byte{}, err
 	}
+
 	m.markPending()
 	keys := make([]string, 0, len(m.pending))
 	for k := range m.pending { //detlint:allow the keys are sorted below
 		keys = append(keys, k)
 	}
+
 	slices.Sort(keys)
 	changes := make([]prefixtree.Change, 0, len(keys))
 	for _, k := range keys {
@@ -454,15 +486,18 @@ func (m *Machine) updateCommitment() ([32]byte, error) {
 		} else if !errors.Is(err, store.ErrNotFound) {
 			return [32]byte{}, fmt.Errorf("fold state %q: %w", k, err)
 		}
+
 		changes = append(changes, c)
 		if m.pending[k] {
 			m.txn.Delete(append([]byte{keyPending}, k...))
 		}
 	}
+
 	rest, err := prefixtree.Update(m.txn, changes)
 	if err != nil {
 		return rest, fmt.Errorf("update the state commitment: %w", err)
 	}
+
 	clear(m.pending)
 	return StateHash(m.activity.root(), rest), nil
 }

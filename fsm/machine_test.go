@@ -57,6 +57,7 @@ func (r *rig) together(data ...[]byte) []fsm.Result {
 		r.index++
 		cmds[i] = fsm.Command{Index: r.index, Term: 1, Data: data[i]}
 	}
+
 	results, err := r.m.Apply(cmds)
 	if err != nil {
 		r.t.Fatal(err)
@@ -142,12 +143,14 @@ func TestSessionFromOpenToTerminated(t *testing.T) {
 		}
 		rec = next
 	}
+
 	r.want(pci.RejectStateMismatch, a.Sign("session.transition", to("s1", "active"), rec.Head))
 	v := r.view()
 	s, err := v.Session("s1")
 	if err != nil || len(s.Tips) != 0 || s.Nodes != 6 {
 		t.Fatalf("session after its end: %+v, %v", s, err)
 	}
+
 	steps, err := v.History("s1", 0, 100)
 	if err != nil || len(steps) != 6 || steps[5].Hash.String() != rec.Head || steps[5].Node.Parents[0] != steps[4].Hash {
 		t.Fatalf("history: %v, %v", steps, err)
@@ -158,7 +161,12 @@ func TestGatesRefuseInOrder(t *testing.T) {
 	fed := fsmtest.New(1, 3)
 	r := newRig(t, fed)
 	a := r.registered("alice")
-	bad := func(d *pci.Draft) { d.IhsanScore, d.SNRScore, d.PolicyHash = 0.9, 0.5, "other" }
+	bad := func(d *pci.Draft) {
+		d.IhsanScore = 0.9
+		d.SNRScore = 0.5
+		d.PolicyHash = "other"
+	}
+
 	snr := func(d *pci.Draft) { d.SNRScore, d.PolicyHash = 0.5, "other" }
 	policy := func(d *pci.Draft) { d.PolicyHash = "other" }
 	late := func(d *pci.Draft) { bad(d); d.Timestamp = d.Timestamp.Add(-121_000_000_000) }
@@ -172,21 +180,40 @@ func TestGatesRefuseInOrder(t *testing.T) {
 	}{
 		{"unknown action", a.Sign("session.fly", open("x"), "", bad), pci.RejectSchema, false},
 		{"missing member", a.Sign("session.open", map[string]any{"region": "a"}, "", bad), pci.RejectSchema, false},
-		{"unknown member", a.Sign("session.open", map[string]any{"region": "a", "session": "x", "resource": 1}, "", bad), pci.RejectSchema, false},
-		{"other region", a.Sign("session.open", map[string]any{"region": "b", "session": "x"}, "", bad), pci.RejectSchema, false},
+		{
+			"unknown member",
+			a.Sign("session.open", map[string]any{"region": "a", "session": "x", "resource": 1}, "", bad),
+			pci.RejectSchema, false,
+		},
+		{
+			"other region", a.Sign("session.open", map[string]any{"region": "b", "session": "x"}, "", bad),
+			pci.RejectSchema, false,
+		},
 		{"stranger", stranger.Sign("session.open", open("x"), "", late), pci.RejectRoleViolation, false},
 		{"stale", a.Sign("session.open", open("x"), "", late), pci.RejectTimestampStale, false},
 		{"ihsan", a.Sign("session.open", open("x"), "", bad), pci.RejectIhsanBelowMin, true},
 		{"snr", a.Sign("session.open", open("x"), "", snr), pci.RejectSNRBelowMin, true},
 		{"policy", a.Sign("session.open", open("x"), "", policy), pci.RejectPolicyMismatch, true},
-		{"agent as operator", a.Sign("agent.revoke", map[string]any{"region": "a", "agent_id": "alice"}, ""), pci.RejectRoleViolation, true},
+		{
+			"agent as operator", a.Sign("agent.revoke", map[string]any{"region": "a", "agent_id": "alice"}, ""),
+			pci.RejectRoleViolation, true,
+		},
 		{"operator as agent", operator.Sign("session.open", open("x"), ""), pci.RejectRoleViolation, true},
 		{"no session", a.Sign("session.transition", to("x", "active"), "", late), pci.RejectStateMismatch, false},
 		{"other document", a.Sign("session.open", open("x"), strings.Repeat("a", 64)), pci.RejectPolicyMismatch, true},
-		{"no document", a.Sign("session.open", open("x"), "", func(d *pci.Draft) { d.StateHash = "" }), pci.RejectPolicyMismatch, true},
+		{
+			"no document", a.Sign("session.open", open("x"), "", func(d *pci.Draft) { d.StateHash = "" }),
+			pci.RejectPolicyMismatch, true,
+		},
 		{"ok", a.Sign("session.open", open("x"), ""), pci.Success, true},
-		{"stranger without a tip", stranger.Sign("session.transition", to("x", "active"), ""), pci.RejectRoleViolation, false},
-		{"no tip", a.Sign("session.transition", to("x", "active"), strings.Repeat("a", 64), late), pci.RejectStateMismatch, false},
+		{
+			"stranger without a tip", stranger.Sign("session.transition", to("x", "active"), ""),
+			pci.RejectRoleViolation, false,
+		},
+		{
+			"no tip", a.Sign("session.transition", to("x", "active"), strings.Repeat("a", 64), late),
+			pci.RejectStateMismatch, false,
+		},
 		{"opened twice", a.Sign("session.open", open("x"), ""), pci.RejectStateMismatch, true},
 	} {
 		before := r.size()
@@ -217,6 +244,7 @@ func TestRetryGetsItsFirstReceipt(t *testing.T) {
 			t.Fatalf("retry got %+v, want %+v", got, c.want)
 		}
 	}
+
 	if r.size() != size {
 		t.Fatal("a retry made an entry")
 	}
@@ -226,7 +254,9 @@ func TestNonceIsRememberedAndForgotten(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3))
 	a := r.registered("alice")
 	nonce := func(d *pci.Draft) { d.Nonce = [32]byte{7} }
-	r.want(pci.RejectIhsanBelowMin, a.Sign("session.open", open("s"), "", nonce, func(d *pci.Draft) { d.IhsanScore = 0 }))
+	r.want(pci.RejectIhsanBelowMin, a.Sign("session.open", open("s"), "", nonce, func(d *pci.Draft) {
+		d.IhsanScore = 0
+	}))
 	r.want(pci.RejectNonceReplay, a.Sign("session.open", open("s"), "", nonce))
 	r.now += 299_999
 	a.NowMillis = r.now
@@ -255,10 +285,12 @@ func TestRefusalsAreLimitedPerMinute(t *testing.T) {
 			t.Fatalf("refusal %d made no entry", i)
 		}
 	}
+
 	size := r.size()
 	if rec := r.want(pci.RejectRateLimited, a.Sign("session.open", open("s"), "", low)); rec.HasEntry || r.size() != size {
 		t.Fatal("a limited refusal made an entry")
 	}
+
 	r.want(pci.Success, a.Sign("session.open", open("s"), ""))             // what passes is not limited
 	r.want(pci.RejectStateMismatch, a.Sign("session.open", open("s"), "")) // counted apart
 	r.want(pci.RejectIhsanBelowMin, b.Sign("session.open", open("s"), "", low))
@@ -277,6 +309,7 @@ func TestLogTimeNeverGoesBack(t *testing.T) {
 	if second.TimeMillis != first.TimeMillis {
 		t.Fatalf("log time went from %d to %d", first.TimeMillis, second.TimeMillis)
 	}
+
 	r.now += 3_600_000
 	r.want(pci.RejectTimestampStale, a.Sign("session.open", open("t"), "")) // makes no entry, so moves nothing
 	if v := r.view(); v.LogTimeMillis() != first.TimeMillis {
@@ -290,10 +323,12 @@ func TestAnotherDocumentStopsTheMachine(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_, err = m.Apply([]fsm.Command{{Index: 1, Term: 1, Data: fsm.EncodeGenesis(start, other.Document.Canonical())}})
 	if !errors.Is(err, fsm.ErrStop) || m.Size() != 0 {
 		t.Fatalf("founded on another document: %v", err)
 	}
+
 	r := newRig(t, other)
 	if _, err := fsm.Open(r.st, fsm.Config{Region: "a", Own: fed.Document}); !errors.Is(err, fsm.ErrStop) {
 		t.Fatalf("opened a state that goes by another document: %v", err)

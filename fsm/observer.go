@@ -25,8 +25,10 @@ const (
 )
 
 //nolint:gochecknoglobals // constant
-var layers = enum.Names[Layer]{Kind: "layer", List: []string{LayerClaims: "claims", LayerNTU: "ntu", LayerFATE: "fate", LayerSession: "session",
-	LayerBudget: "budget", LayerMarket: "market", LayerConduct: "conduct", LayerLedger: "ledger"}}
+var layers = enum.Names[Layer]{Kind: "layer", List: []string{
+	LayerClaims: "claims", LayerNTU: "ntu", LayerFATE: "fate", LayerSession: "session",
+	LayerBudget: "budget", LayerMarket: "market", LayerConduct: "conduct", LayerLedger: "ledger",
+}}
 
 func (l Layer) String() string { return layers.String(l) }
 

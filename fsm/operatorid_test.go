@@ -23,14 +23,18 @@ func TestSecurityOperatorCannotSignUnderAnotherName(t *testing.T) {
 	}
 }
 
-// TestOperatorsIDsBelongToTheirKeys: an id of the operators' form names the key that signed, also where anybody may register.
+// TestOperatorsIDsBelongToTheirKeys: an id of the operators' form names the key that signed, also where anybody may
+// register.
 func TestOperatorsIDsBelongToTheirKeys(t *testing.T) {
 	fed := fsmtest.New(1, 1, fsmtest.Open, fsmtest.Market)
 	r := testregion.New(t, fed, "a")
 	operator, other := fed.Operator("a", r.Now), outcome.OperatorID(fsmtest.Key("other").Public())
 	pay := func(id string) *pci.Envelope {
-		return operator.Sign("market.pay", map[string]any{"region": "a", "to": "ada", "amount_micro": 1_000_000}, "", func(d *pci.Draft) { d.AgentID = id })
+		return operator.Sign("market.pay", map[string]any{"region": "a", "to": "ada", "amount_micro": 1_000_000}, "", func(d *pci.Draft) {
+			d.AgentID = id
+		})
 	}
+
 	open := func(id string) *pci.Envelope {
 		return fed.Agent(id, r.Now).Sign("session.open", map[string]any{"region": "a", "session": "s"}, "")
 	}
@@ -42,9 +46,11 @@ func TestOperatorsIDsBelongToTheirKeys(t *testing.T) {
 		"an agent is registered as an operator is": operator.Register("a", fed.Agent(other, r.Now)),
 	} {
 		if rec := r.Submit(proof)[0]; rec.Accepted() || rec.HasEntry || !strings.Contains(rec.Message(), outcome.OperatorPrefix) {
-			t.Errorf("%s: %v, entry %v: %s; want a refusal without an entry that explains the ids", name, rec.Code, rec.HasEntry, rec.Message())
+			t.Errorf("%s: %v, entry %v: %s; want a refusal without an entry that explains the ids",
+				name, rec.Code, rec.HasEntry, rec.Message())
 		}
 	}
+
 	r.Accept(pay(operator.AgentID))
 	r.Accept(open("operator"))
 }

@@ -12,7 +12,9 @@ import (
 )
 
 // cosigned adds the signatures of further operators to an action's data.
-func cosigned(t *testing.T, d *federation.Document, action string, data map[string]any, at int64, keys ...pci.Signer) map[string]any {
+func cosigned(
+	t *testing.T, d *federation.Document, action string, data map[string]any, at int64, keys ...pci.Signer,
+) map[string]any {
 	t.Helper()
 	with := maps.Clone(data)
 	if err := d.Cosign("a", action, with, &federation.Cosigners{AtMillis: at}, keys...); err != nil {
@@ -21,14 +23,24 @@ func cosigned(t *testing.T, d *federation.Document, action string, data map[stri
 	return with
 }
 
-// TestSeveralOperators: a change of the voters or the document needs two operators, or the recovery key. Whoever has one operator's key
-// can change neither.
+// TestSeveralOperators: a change of the voters or the document needs two operators, or the recovery key. Whoever has
+// one operator's key can change neither.
 func TestSeveralOperators(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3, fsmtest.TwoOperators))
 	doc, at := r.fed.Document, r.now
-	bob, eve, recovery := fsmtest.Key("a-bob"), fsmtest.Key("a-eve"), fsmtest.Key("a-recovery")
-	remove := map[string]any{"region": "a", "op": fsm.VoterRemove, "node": federation.Key(r.fed.Nodes["a"][2].Public()).String()}
-	other := map[string]any{"region": "a", "op": fsm.VoterRemove, "node": federation.Key(r.fed.Nodes["a"][1].Public()).String()}
+	bob := fsmtest.Key("a-bob")
+	eve := fsmtest.Key("a-eve")
+	recovery := fsmtest.Key("a-recovery")
+	remove := map[string]any{
+		"region": "a",
+		"op":     fsm.VoterRemove,
+		"node":   federation.Key(r.fed.Nodes["a"][2].Public()).String(),
+	}
+	other := map[string]any{
+		"region": "a",
+		"op":     fsm.VoterRemove,
+		"node":   federation.Key(r.fed.Nodes["a"][1].Public()).String(),
+	}
 	signers := map[*pci.PrivateKey]*fsmtest.Sender{}
 	by := func(key *pci.PrivateKey) *fsmtest.Sender {
 		if signers[key] == nil {
@@ -47,11 +59,20 @@ func TestSeveralOperators(t *testing.T) {
 	}{
 		{"one operator", bob, remove, few},
 		{"one operator twice", bob, cosigned(t, doc, fsm.ActionRegionVoter, remove, at, bob, bob), few},
-		{"a stranger's signature", bob, cosigned(t, doc, fsm.ActionRegionVoter, remove, at, fsmtest.Key("mallory")), few},
+		{
+			"a stranger's signature", bob, cosigned(t, doc, fsm.ActionRegionVoter, remove, at, fsmtest.Key("mallory")),
+			few,
+		},
 		{"a node's signature", bob, cosigned(t, doc, fsm.ActionRegionVoter, remove, at, r.fed.Nodes["a"][0]), few},
-		{"a signature under another change", bob, cosignersOf(remove, cosigned(t, doc, fsm.ActionRegionVoter, other, at, eve)), few},
+		{
+			"a signature under another change", bob,
+			cosignersOf(remove, cosigned(t, doc, fsm.ActionRegionVoter, other, at, eve)), few,
+		},
 		{"a signature under another action", bob, cosigned(t, doc, fsm.ActionFederationAdopt, remove, at, eve), few},
-		{"an expired signature", bob, cosigned(t, doc, fsm.ActionRegionVoter, remove, r.now-federation.CosignedMillisMax-1, eve), late},
+		{
+			"an expired signature", bob,
+			cosigned(t, doc, fsm.ActionRegionVoter, remove, r.now-federation.CosignedMillisMax-1, eve), late,
+		},
 		{"two operators", bob, cosigned(t, doc, fsm.ActionRegionVoter, remove, at, eve), ""},
 		{"the recovery key", recovery, other, ""},
 	} {
@@ -66,7 +87,11 @@ func TestSeveralOperators(t *testing.T) {
 		t.Errorf("the recovery key registers an agent: %v %s", rec.Code, rec.Reason)
 	}
 	r.want(pci.Success, by(bob).Register("a", agent))
-	transfer := map[string]any{"region": "a", "op": fsm.VoterTransfer, "node": federation.Key(r.fed.Nodes["a"][0].Public()).String()}
+	transfer := map[string]any{
+		"region": "a",
+		"op":     fsm.VoterTransfer,
+		"node":   federation.Key(r.fed.Nodes["a"][0].Public()).String(),
+	}
 	r.want(pci.Success, by(bob).Sign(fsm.ActionRegionVoter, transfer, ""))
 
 	next := r.fed.Next(fsmtest.Stricter)
@@ -98,17 +123,20 @@ func cosignersOf(data, other map[string]any) map[string]any {
 	return with
 }
 
-// TestNewestApprovalCounts: two operators approve a document, and later another one in its place. Neither can go back to the first alone, with an old
-// signature of the other. If one of them approves another document with the third operator, the first document is approved no more.
+// TestNewestApprovalCounts: two operators approve a document, and later another one in its place. Neither can go back
+// to the first alone, with an old signature of the other. If one of them approves another document with the third
+// operator, the first document is approved no more.
 func TestNewestApprovalCounts(t *testing.T) {
 	r := newRig(t, fsmtest.New(4, 1, fsmtest.TwoOperators))
 	doc := r.fed.Document
-	first, second := r.fed.Next(fsmtest.Stricter), r.fed.Next(func(d *federation.Document) { d.Constitution.Thresholds.IhsanMin = 0.97 })
+	first := r.fed.Next(fsmtest.Stricter)
+	second := r.fed.Next(func(d *federation.Document) { d.Constitution.Thresholds.IhsanMin = 0.97 })
 	signers := map[string]*fsmtest.Sender{}
 	for _, name := range []string{"a-bob", "a-eve", "a-operator"} {
 		signers[name] = r.fed.Operator("a", r.now)
 		signers[name].Key = fsmtest.Key(name)
 	}
+
 	approve := func(by string, next *fsmtest.Federation, data map[string]any, want string) {
 		t.Helper()
 		r.now += 1000
@@ -118,6 +146,7 @@ func TestNewestApprovalCounts(t *testing.T) {
 			t.Fatalf("approval by %s: %v %q, want reason %q", by, rec.Code, rec.Reason, want)
 		}
 	}
+
 	approved := func(want ...*fsmtest.Federation) {
 		t.Helper()
 		c, err := r.view().Choice()
@@ -129,6 +158,7 @@ func TestNewestApprovalCounts(t *testing.T) {
 			t.Errorf("the region approves %x, want %d documents", got, len(want))
 		}
 	}
+
 	both := func(next *fsmtest.Federation, with string) map[string]any {
 		return cosigned(t, doc, fsm.ActionFederationApprove, next.Adopts(), r.now, fsmtest.Key(with))
 	}
@@ -144,7 +174,8 @@ func TestNewestApprovalCounts(t *testing.T) {
 	r.checked()
 }
 
-// TestCosignersAfterWrongClocks: signatures expire by the leader's clock, not by log time, which stays ahead after clocks were wrong.
+// TestCosignersAfterWrongClocks: signatures expire by the leader's clock, not by log time, which stays ahead after
+// clocks were wrong.
 func TestCosignersAfterWrongClocks(t *testing.T) {
 	const month = 30 * 24 * 3_600_000
 	r := newRig(t, fsmtest.New(1, 3, fsmtest.TwoOperators))
@@ -154,7 +185,12 @@ func TestCosignersAfterWrongClocks(t *testing.T) {
 	r.want(pci.Success, bob.Register("a", r.fed.Agent("alice", r.now)))
 	r.now -= month - 60_000
 	bob.NowMillis = r.now
-	remove := map[string]any{"region": "a", "op": fsm.VoterRemove, "node": federation.Key(r.fed.Nodes["a"][2].Public()).String()}
+	remove := map[string]any{
+		"region": "a",
+		"op":     fsm.VoterRemove,
+		"node":   federation.Key(r.fed.Nodes["a"][2].Public()).String(),
+	}
+
 	r.want(pci.Success, bob.Sign(fsm.ActionRegionVoter, cosigned(t, r.fed.Document, fsm.ActionRegionVoter, remove, r.now, fsmtest.Key("a-eve")), ""))
 	r.checked()
 }

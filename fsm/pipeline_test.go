@@ -46,7 +46,8 @@ func without(data map[string]any, names ...string) map[string]any {
 
 func snr(score float64) func(*pci.Draft) { return func(d *pci.Draft) { d.SNRScore = score } }
 
-// TestFateNamesWhatIsMissing submits steps that lack a part. The refusal must name the part, and the step must pass once it is added.
+// TestFateNamesWhatIsMissing submits steps that lack a part. The refusal must name the part, and the step must pass
+// once it is added.
 func TestFateNamesWhatIsMissing(t *testing.T) {
 	meta := func(m map[string]any) []any { return []any{"meta", m} }
 	for name, c := range map[string]struct {
@@ -62,17 +63,42 @@ func TestFateNamesWhatIsMissing(t *testing.T) {
 			fate.Fidelity,
 			[]string{"data.intent", "data.operation", "data.operation_type", "data.input", "data.meta.description"},
 		},
-		"no intent": {without(to("s", "active"), "intent"), 0.95, fate.Scores{Fidelity: 0.7, Accountability: 1, Transparency: 1, Ethics: 0.95}, fate.Fidelity, []string{"data.intent"}},
+		"no intent": {
+			without(to("s", "active"), "intent"), 0.95,
+			fate.Scores{Fidelity: 0.7, Accountability: 1, Transparency: 1, Ethics: 0.95},
+			fate.Fidelity,
+			[]string{"data.intent"},
+		},
 		"another intent": {
 			to("s", "active", "intent", "advance money"), 0.95,
 			fate.Scores{Fidelity: 0.85, Accountability: 1, Transparency: 1, Ethics: 0.95},
 			fate.Fidelity,
 			[]string{"add words of data.intent to data.operation: money"},
 		},
-		"no input":       {without(to("s", "active"), "input"), 0.95, fate.Scores{Fidelity: 1, Accountability: 1, Transparency: 0.9, Ethics: 0.95}, fate.Transparency, []string{"data.input"}},
-		"null for input": {to("s", "active", "input", nil), 0.95, fate.Scores{Fidelity: 1, Accountability: 1, Transparency: 0.9, Ethics: 0.95}, fate.Transparency, []string{"data.input"}},
-		"unknown type":   {to("s", "active", "operation_type", "unknown"), 0.95, fate.Scores{Fidelity: 1, Accountability: 1, Transparency: 0.9, Ethics: 0.95}, fate.Transparency, []string{"operation_type"}},
-		"low snr":        {to("s", "active"), 0.94, fate.Scores{Fidelity: 1, Accountability: 1, Transparency: 1, Ethics: 0.94}, fate.Ethics, []string{"snr_score must be at least 0.95"}},
+		"no input": {
+			without(to("s", "active"), "input"), 0.95,
+			fate.Scores{Fidelity: 1, Accountability: 1, Transparency: 0.9, Ethics: 0.95},
+			fate.Transparency,
+			[]string{"data.input"},
+		},
+		"null for input": {
+			to("s", "active", "input", nil), 0.95,
+			fate.Scores{Fidelity: 1, Accountability: 1, Transparency: 0.9, Ethics: 0.95},
+			fate.Transparency,
+			[]string{"data.input"},
+		},
+		"unknown type": {
+			to("s", "active", "operation_type", "unknown"), 0.95,
+			fate.Scores{Fidelity: 1, Accountability: 1, Transparency: 0.9, Ethics: 0.95},
+			fate.Transparency,
+			[]string{"operation_type"},
+		},
+		"low snr": {
+			to("s", "active"), 0.94,
+			fate.Scores{Fidelity: 1, Accountability: 1, Transparency: 1, Ethics: 0.94},
+			fate.Ethics,
+			[]string{"snr_score must be at least 0.95"},
+		},
 		"personal data": {
 			to("s", "active", meta(map[string]any{"description": "d", "pii_detected": true})...), 1,
 			fate.Scores{Fidelity: 1, Accountability: 1, Transparency: 1, Ethics: 0.5},
@@ -80,7 +106,13 @@ func TestFateNamesWhatIsMissing(t *testing.T) {
 			[]string{"pii_detected"},
 		},
 		"all flags": {
-			to("s", "active", meta(map[string]any{"rationale": "r", "pii_detected": true, "toxicity_detected": true, "ethics_violation": true})...), 1,
+			to("s", "active", meta(map[string]any{
+				"rationale":         "r",
+				"pii_detected":      true,
+				"toxicity_detected": true,
+				"ethics_violation":  true,
+			})...),
+			1,
 			fate.Scores{Fidelity: 1, Accountability: 1, Transparency: 1, Ethics: 0.015},
 			fate.Ethics,
 			[]string{"pii_detected", "toxicity_detected", "ethics_violation"},
@@ -98,12 +130,14 @@ func TestFateNamesWhatIsMissing(t *testing.T) {
 			if want := c.scores.Fidelity * c.scores.Accountability * c.scores.Transparency * c.scores.Ethics; math.Abs(f.Composite-want) > 1e-9 {
 				t.Errorf("composite %v, want %v", f.Composite, want)
 			}
+
 			wantReason(t, rec, "fate-below-min")
 			for _, says := range c.says {
 				if !strings.Contains(rec.Message(), says) {
 					t.Errorf("%q does not say %q", rec.Message(), says)
 				}
 			}
+
 			if rec.NTU != nil || rec.Head != "" || rec.State != "" || rec.Budget != nil {
 				t.Errorf("a refusal tells of what did not happen: %+v", rec)
 			}
@@ -127,12 +161,18 @@ func TestCompositeOfTheConstitution(t *testing.T) {
 		yaml string
 		code pci.Code
 	}{
-		"product":               {"version: 3", pci.RejectFateViolation},
-		"lower threshold":       {"version: 3\nthresholds: {fate_min: 0.9}", pci.RejectFateViolation},
-		"lower still":           {"version: 3\nthresholds: {fate_min: 0.85}", pci.Success},
-		"geometric":             {"version: 3\nthresholds: {fate_min: 0.96}\ncomposite: {rule: geometric}", pci.Success}, // the fourth root of 0.855 is 0.9616
-		"geometric, weighted":   {"version: 3\nthresholds: {fate_min: 0.96}\ncomposite: {rule: geometric, weights: {transparency: 3, fidelity: 1, accountability: 1, ethics: 1}}", pci.RejectFateViolation},
-		"geometric, weightless": {"version: 3\nthresholds: {fate_min: 0.98}\ncomposite: {rule: geometric, weights: {transparency: 0, fidelity: 1, accountability: 1, ethics: 1}}", pci.Success},
+		"product":         {"version: 3", pci.RejectFateViolation},
+		"lower threshold": {"version: 3\nthresholds: {fate_min: 0.9}", pci.RejectFateViolation},
+		"lower still":     {"version: 3\nthresholds: {fate_min: 0.85}", pci.Success},
+		"geometric":       {"version: 3\nthresholds: {fate_min: 0.96}\ncomposite: {rule: geometric}", pci.Success}, // the fourth root of 0.855 is 0.9616
+		"geometric, weighted": {
+			"version: 3\nthresholds: {fate_min: 0.96}\ncomposite: {rule: geometric, weights: {transparency: 3, fidelity: 1, accountability: 1, ethics: 1}}",
+			pci.RejectFateViolation,
+		},
+		"geometric, weightless": {
+			"version: 3\nthresholds: {fate_min: 0.98}\ncomposite: {rule: geometric, weights: {transparency: 0, fidelity: 1, accountability: 1, ethics: 1}}",
+			pci.Success,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newRig(t, withConstitution(c.yaml))
@@ -150,6 +190,7 @@ func TestNTUOfASession(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	head := r.walk(a, "s").Head
 	for i, c := range []struct {
 		state    string
@@ -176,15 +217,18 @@ func TestNTUOfASession(t *testing.T) {
 		}
 		head = rec.Head
 	}
+
 	v := r.view()
 	layers, err := v.Session("s")
 	if err != nil || *layers.NTU != own.State() {
 		t.Fatalf("the state says %+v, the test's unit %+v (%v)", layers, own.State(), err)
 	}
+
 	steps, err := v.History("s", 0, 10)
 	if err != nil || steps[0].Node.NTU != nil || steps[0].Node.Fate != nil || steps[5].Node.NTU == nil || steps[5].Node.Fate.Composite == 0 {
 		t.Fatalf("nodes: %+v, %v", steps, err)
 	}
+
 	// A branch gives the unit no observation, and its node shows that.
 	if rec := r.want(pci.Success, a.Sign("session.branch", map[string]any{"session": "s", "name": "b"}, head)); rec.NTU != nil || rec.Fate != nil {
 		t.Errorf("a branch was observed: %+v", rec)
@@ -205,14 +249,23 @@ func TestBudgetIsAllocatedChargedAndInherited(t *testing.T) {
 	if rec.Budget != nil {
 		t.Fatalf("a budget before computing: %+v", rec.Budget)
 	}
+
 	text, err := budget.Measure(`"computing"`)
 	if err != nil {
 		t.Fatal(err)
 	}
-	want, err := budget.Allocate(budget.Request{Task: budget.Summarize, Text: text, KnowledgeGap: 0.9, HasKnowledgeGap: true, History: budget.History{Sum: 0.95, Count: 1}})
+
+	want, err := budget.Allocate(budget.Request{
+		Task:            budget.Summarize,
+		Text:            text,
+		KnowledgeGap:    0.9,
+		HasKnowledgeGap: true,
+		History:         budget.History{Sum: 0.95, Count: 1},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	more := append(use(100, 200), "task", "summarize", "meta", map[string]any{"description": "d", "knowledge_gap": 0.9})
 	rec = r.want(pci.Success, a.Sign("session.transition", to("s", "computing", more...), rec.Head))
 	left := want.Remaining()
@@ -220,16 +273,19 @@ func TestBudgetIsAllocatedChargedAndInherited(t *testing.T) {
 	if rec.Budget == nil || rec.Budget.Allocated == nil || *rec.Budget.Allocated != want || rec.Budget.Left != left || rec.Budget.Task != budget.Summarize {
 		t.Fatalf("allocated %+v, want %+v with %+v left", rec.Budget, want, left)
 	}
+
 	over := r.want(pci.RejectBudgetExceeded, a.Sign("session.transition", to("s", "validated", use(int(left.Tokens)+1, 0)...), rec.Head))
 	wantReason(t, over, "budget-exceeded")
 	if o := over.Budget.Over; o == nil || *o != (outcome.BudgetOver{Part: "tokens", Asked: left.Tokens + 1, Left: left.Tokens}) || !strings.Contains(over.Message(), fmt.Sprint(left.Tokens)) {
 		t.Fatalf("over by %+v: %s", o, over.Message())
 	}
+
 	// Two branches spend separately. After a merge, each part of the budget is the smaller of the two.
 	branch := r.want(pci.Success, a.Sign("session.branch", map[string]any{"session": "s", "name": "b"}, rec.Head))
 	if branch.Budget.Left != left || branch.Budget.Allocated != nil {
 		t.Fatalf("a branch has %+v, want what its parent has, %+v", branch.Budget, left)
 	}
+
 	one := r.want(pci.Success, a.Sign("session.transition", to("s", "validated", use(1000, 0)...), rec.Head))
 	two := r.want(pci.Success, a.Sign("session.transition", to("s", "validated", use(0, 2000)...), branch.Head))
 	merged := r.want(pci.Success, a.Sign("session.merge", map[string]any{"session": "s", "heads": []any{one.Head, two.Head}}, one.Head))
@@ -237,25 +293,35 @@ func TestBudgetIsAllocatedChargedAndInherited(t *testing.T) {
 	if merged.Budget.Left != left {
 		t.Fatalf("merged %+v, want %+v", merged.Budget.Left, left)
 	}
+
 	back := r.want(pci.Success, a.Sign("session.rollback", map[string]any{"session": "s", "ancestor": rec.Head, "reason": "again"}, merged.Head))
 	if back.State != "computing" || back.Budget.Left != left {
 		t.Fatalf("rolled back to %s with %+v, want %+v", back.State, back.Budget, left)
 	}
+
 	failed := r.want(pci.Success, a.Sign("session.transition", to("s", "failed", use(int(left.Tokens), 0)...), back.Head))
 	if failed.Budget.Left.Tokens != 0 {
 		t.Fatalf("left %+v", failed.Budget.Left)
 	}
+
 	for _, s := range []string{"recovered", "active", "computing"} {
 		failed = r.want(pci.Success, a.Sign("session.transition", to("s", s), failed.Head))
 	}
+
 	// The failure and the scores so far count in the next allocation, whose task is the default.
 	if text, err = budget.Measure(`"computing"`); err != nil {
 		t.Fatal(err)
 	}
-	again, err := budget.Allocate(budget.Request{Text: text, Attempts: 1, History: budget.History{Sum: 7 * 0.95, Count: 7}})
+
+	again, err := budget.Allocate(budget.Request{
+		Text:     text,
+		Attempts: 1,
+		History:  budget.History{Sum: 7 * 0.95, Count: 7},
+	})
 	if err != nil || failed.Budget.Allocated == nil || failed.Budget.Allocated.Task != budget.Transform || math.Abs(failed.Budget.Allocated.Complexity-again.Complexity) > 1e-12 {
 		t.Fatalf("allocated %+v, want %+v (%v)", failed.Budget.Allocated, again, err)
 	}
+
 	layers, err := r.view().Session("s")
 	head, _ := session.ParseHash(failed.Head)
 	if err != nil || len(layers.Budgets) != 1 || layers.Budgets[head].Left != failed.Budget.Left || layers.Failed != 1 {
@@ -278,9 +344,11 @@ func TestDecisionsStandInTheLedger(t *testing.T) {
 	} {
 		receipts = append(receipts, r.submit(e)[0])
 	}
+
 	if receipts[3].Code != pci.RejectInvariantFailed || receipts[3].Fate == nil || !receipts[3].Fate.Passed {
 		t.Errorf("%+v", receipts[3])
 	}
+
 	v := r.view()
 	for i, want := range receipts {
 		got, err := v.Receipt(want.Digest)
@@ -300,9 +368,13 @@ func TestStateVersionsThatAreNotKnown(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for version, says := range map[string]string{"3": "found a new region", "5": "install the newer bizra"} {
 		forged := strings.Replace(string(entries[0]), `"state_version":4`, `"state_version":`+version, 1)
-		m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: "a", Document: func([32]byte) ([]byte, bool) { return r.fed.Document.Canonical(), true }})
+		m, err := fsm.Open(store.NewMemory(), fsm.Config{
+			Region:   "a",
+			Document: func([32]byte) ([]byte, bool) { return r.fed.Document.Canonical(), true },
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -320,11 +392,16 @@ func TestEntryVersionsThatAreNotKnown(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	newer := strings.Replace(string(entries[1]), `"v":1`, `"v":2`, 1)
 	if newer == string(entries[1]) {
 		t.Fatalf("nothing to forge: %s", newer)
 	}
-	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: "a", Document: func([32]byte) ([]byte, bool) { return r.fed.Document.Canonical(), true }})
+
+	m, err := fsm.Open(store.NewMemory(), fsm.Config{
+		Region:   "a",
+		Document: func([32]byte) ([]byte, bool) { return r.fed.Document.Canonical(), true },
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -349,15 +426,18 @@ func TestObserverIsToldOfEveryLayer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r.m = m
 	r.want(pci.Success, a.Sign("session.transition", to("s", "active", "resource", map[string]any{"type": "gpu", "quantity": 8}), head))
 	var want []string
 	for _, l := range fsm.Layers() {
 		want = append(want, "+"+l.String(), "-"+l.String())
 	}
+
 	if !slices.Equal(log.seen, want) {
 		t.Errorf("told %v, want %v", log.seen, want)
 	}
+
 	log.seen = nil
 	r.want(pci.RejectFateViolation, a.Sign("session.transition", without(to("s", "computing"), "input"), r.tip("s")))
 	if got := strings.Join(log.seen, " "); got != "+claims -claims +ntu -ntu +fate -fate +conduct -conduct +ledger -ledger" {

@@ -33,17 +33,27 @@ type evaluation struct {
 
 // proof evaluates one proof. A refusal is a receipt. An error means that this replica must stop.
 func (m *Machine) proof(env *pci.Envelope, res *Result) (Receipt, error) {
-	rec := Receipt{Digest: env.Digest(), EnvelopeID: env.EnvelopeID, Region: m.cfg.Region, Action: clip(env.Payload.Action), AgentID: env.Sender.AgentID}
+	rec := Receipt{
+		Digest:     env.Digest(),
+		EnvelopeID: env.EnvelopeID,
+		Region:     m.cfg.Region,
+		Action:     clip(env.Payload.Action),
+		AgentID:    env.Sender.AgentID,
+	}
 	if m.doc == nil {
-		rec.Code, rec.Reason = pci.RejectInternalError, "the region is not founded yet"
+		rec.Code = pci.RejectInternalError
+		rec.Reason = "the region is not founded yet"
 		return rec, nil
 	}
+
 	if err := m.boundAgentCache(); err != nil {
 		return rec, err
 	}
+
 	j := &m.current
 	*j = evaluation{env: env, act: j.act, at: m.head.at(m.clock)}
-	if j.unseen = m.unseen(env, j.at); !j.unseen {
+	j.unseen = m.unseen(env, j.at)
+	if !j.unseen {
 		e, err := m.entryOf(rec.Digest)
 		if err == nil {
 			first := e.receipt(m.constitution)
@@ -54,6 +64,7 @@ func (m *Machine) proof(env *pci.Envelope, res *Result) (Receipt, error) {
 			return rec, err
 		}
 	}
+
 	err := m.admit(j)
 	if err == nil {
 		err = m.runBreaker(j, res)
@@ -62,31 +73,39 @@ func (m *Machine) proof(env *pci.Envelope, res *Result) (Receipt, error) {
 		err = m.settleDue(j.at.log)
 	}
 	if rej, ok := errors.AsType[*pci.Reject](err); ok {
-		rec.Code, rec.Reason, rec.Agent = rej.Code, rej.Detail, j.limited
+		rec.Code = rej.Code
+		rec.Reason = rej.Detail
+		rec.Agent = j.limited
 		if rec.MissedTip() {
 			rec.Session = j.act.step.Session
 		}
 		return rec, nil
 	}
+
 	if err != nil {
 		return rec, err
 	}
+
 	limited, err := m.decide(j, res)
 	if bare, ok := errors.AsType[unrecorded](err); ok {
-		rec.Code, rec.Reason = bare.reject.Code, bare.reject.Detail
+		rec.Code = bare.reject.Code
+		rec.Reason = bare.reject.Detail
 		return rec, nil
 	}
+
 	if err != nil {
 		return rec, err
 	}
 	if limited {
-		rec.Code, rec.Reason = pci.RejectRateLimited, "too many refused proofs of this agent in this minute"
+		rec.Code = pci.RejectRateLimited
+		rec.Reason = "too many refused proofs of this agent in this minute"
 		if j.conduct != nil { // the leader refuses further proofs until then
 			rec.Agent = j.conduct.status(j.at.log, m.constitution)
 			rec.Agent.Until = outcome.Time(j.at.clockAt((j.at.log/minuteMillis + 1) * minuteMillis))
 		}
 		return rec, nil
 	}
+
 	rec, err = m.append(&Entry{Kind: EntryProof, Region: m.cfg.Region, Index: m.log.Size(), TimeMillis: j.at.log, Envelope: env, Outcome: Outcome{Proof: j.out}}, j.change)
 	if err != nil {
 		return rec, err
@@ -126,6 +145,7 @@ func (m *Machine) decide(j *evaluation, res *Result) (limited bool, err error) {
 		}
 		m.reportVoters(j.act, res)
 	}
+
 	if err := m.countSerial(j); err != nil {
 		return false, err
 	}
@@ -134,8 +154,12 @@ func (m *Machine) decide(j *evaluation, res *Result) (limited bool, err error) {
 
 // setRefusal sets the refusal in an outcome and removes what did not take effect.
 func setRefusal(o *outcome.Proof, rej *pci.Reject) {
-	o.Code, o.Reason = rej.Code, rej.Detail
-	o.Head, o.State, o.Record, o.NTU = "", "", "", nil
+	o.Code = rej.Code
+	o.Reason = rej.Detail
+	o.Head = ""
+	o.State = ""
+	o.Record = ""
+	o.NTU = nil
 	if !fromRules(rej.Detail) {
 		o.Ruling = nil // the approval that let the step pass the rules was not spent
 	}
@@ -144,8 +168,8 @@ func setRefusal(o *outcome.Proof, rej *pci.Reject) {
 	}
 }
 
-// onRecord reports whether the state has a record of the sender's conduct. It has none of operators and tokens, nor of an
-// unknown agent whose first proof was refused.
+// onRecord reports whether the state has a record of the sender's conduct. It has none of operators and tokens, nor of
+// an unknown agent whose first proof was refused.
 func (j *evaluation) onRecord() bool {
 	return j.sender.isAgent() && (!j.sender.newcomer || j.out.Code == pci.Success)
 }
@@ -156,6 +180,7 @@ func (m *Machine) recordConduct(j *evaluation) error {
 		return nil
 	}
 	defer m.leave(m.enter(LayerConduct))
+
 	c := j.conduct
 	measured, value := j.measured()
 	if j.out.Code == pci.Success && j.act.step.To == session.Failed {
@@ -164,10 +189,12 @@ func (m *Machine) recordConduct(j *evaluation) error {
 	if err := c.count(j.at.log, j.out.Code, measured, value); err != nil {
 		return err
 	}
+
 	j.out.Agent = c.status(j.at.log, m.constitution)
 	if j.out.Reason == reasonSNRMeasured {
 		j.out.Agent.EnoughFrom = outcome.Time(c.claimAllowedMillis(j.at.log, j.env.Metadata.SNRScore, m.constitution.Thresholds.MeasuredSNRMargin))
 	}
+
 	m.conductMoved(j.sender.agent.ID)
 	return nil
 }
@@ -208,6 +235,7 @@ func (m *Machine) reportVoters(act *action, res *Result) {
 		res.Transfer = &key
 		return
 	}
+
 	res.VotersChanged = true
 }
 
@@ -222,7 +250,8 @@ type sender struct {
 
 func (s *sender) isAgent() bool { return !s.operator && s.token == nil }
 
-// checkID refuses an operator who signs under another id than that of the key, and anybody else who signs under an operator's id.
+// checkID refuses an operator who signs under another id than that of the key, and anybody else who signs under an
+// operator's id.
 func (s *sender) checkID(env *pci.Envelope) error {
 	id := env.Sender.AgentID
 	if s.operator && id != outcome.OperatorID(env.Sender.PublicKey) {
@@ -252,6 +281,7 @@ func (m *Machine) admit(j *evaluation) (err error) {
 		}
 		return err
 	}
+
 	if err := j.sender.checkID(env); err != nil {
 		return err
 	}
@@ -267,6 +297,7 @@ func (m *Machine) admit(j *evaluation) (err error) {
 	if !j.sender.isAgent() {
 		return nil
 	}
+
 	j.conduct, err = m.conductOf(j.sender.agent.ID)
 	return err
 }
@@ -283,6 +314,7 @@ func (m *Machine) findSender(j *evaluation) (sender, error) {
 	if m.region.IsOperator(key) || act.changesRegion() && m.region.IsRecoveryKey(key) {
 		return sender{operator: true}, nil
 	}
+
 	a, found, err := m.agent(env.Sender.AgentID)
 	if err != nil {
 		return sender{}, err
@@ -295,6 +327,7 @@ func (m *Machine) findSender(j *evaluation) (sender, error) {
 			return sender{}, err
 		}
 	}
+
 	if !found && m.constitution.Limits.OpenRegistration {
 		var taken *pci.Reject
 		if err := m.checkKeyUnused(m.txn, key); err != nil && !errors.As(err, &taken) {
@@ -302,17 +335,28 @@ func (m *Machine) findSender(j *evaluation) (sender, error) {
 		} else if err != nil {
 			return sender{}, pci.Rejectf(pci.RejectRoleViolation, "the public key is an operator's, a node's or a region's: create a key for the agent with `bizra keygen`")
 		}
-		a = Agent{ID: env.Sender.AgentID, PublicKey: key, Type: env.Sender.AgentType, Owner: env.Sender.AgentID, SelfRegistered: true}
+
+		a = Agent{
+			ID:             env.Sender.AgentID,
+			PublicKey:      key,
+			Type:           env.Sender.AgentType,
+			Owner:          env.Sender.AgentID,
+			SelfRegistered: true,
+		}
+
 		return sender{agent: a, newcomer: true}, nil
 	}
+
 	switch {
 	case !found:
 		return sender{}, pci.Rejectf(pci.RejectRoleViolation, "agent %.80q is not registered in region %q; an operator registers it with `bizra agent register`", env.Sender.AgentID, m.cfg.Region)
 	case a.PublicKey != key:
 		return sender{}, pci.Rejectf(pci.RejectRoleViolation, "agent %.80q is registered in region %q with another public key", env.Sender.AgentID, m.cfg.Region)
 	case a.RevokedMillis != 0:
-		return sender{}, pci.Rejectf(pci.RejectRoleViolation, "agent %.80q is revoked in region %q", env.Sender.AgentID, m.cfg.Region)
+		return sender{}, pci.Rejectf(pci.RejectRoleViolation, "agent %.80q is revoked in region %q",
+			env.Sender.AgentID, m.cfg.Region)
 	}
+
 	return sender{agent: a}, nil
 }
 
@@ -322,7 +366,10 @@ func (m *Machine) judge(j *evaluation) error {
 	if err := m.checkClaims(j); err != nil {
 		return err
 	}
-	env, act, from := j.env, j.act, &j.sender
+
+	env := j.env
+	act := j.act
+	from := &j.sender
 	switch {
 	case act.operator && !from.operator:
 		return &pci.Reject{Code: pci.RejectRoleViolation, Detail: reasonOperatorsOnly}
@@ -331,16 +378,19 @@ func (m *Machine) judge(j *evaluation) error {
 	case from.isAgent() && from.agent.Type != env.Sender.AgentType:
 		return &pci.Reject{Code: pci.RejectRoleViolation, Detail: reasonAgentType}
 	}
+
 	if act.changesRegion() {
 		if err := m.checkOperators(j); err != nil {
 			return err
 		}
 	}
+
 	if from.newcomer {
 		if err := m.putAgent(from.agent, j.at.log); err != nil {
 			return err
 		}
 	}
+
 	return m.applyAction(j)
 }
 
@@ -358,6 +408,7 @@ func (m *Machine) checkOperators(j *evaluation) error {
 // checkClaims runs the gates IHSAN, SNR and POLICY.
 func (m *Machine) checkClaims(j *evaluation) error {
 	defer m.leave(m.enter(LayerClaims))
+
 	// The recovery key needs no scores. Otherwise an operator could lock it out by raising their minimum.
 	if err := j.env.CheckScores(m.limits); err != nil && !m.region.IsRecoveryKey(j.env.Sender.PublicKey) {
 		reason := reasonIhsan
@@ -366,6 +417,7 @@ func (m *Machine) checkClaims(j *evaluation) error {
 		}
 		return &pci.Reject{Code: pci.CodeOf(err), Detail: reason}
 	}
+
 	th := &m.constitution.Thresholds
 	if j.conduct != nil && j.env.Metadata.SNRScore > j.conduct.claimMax(j.at.log, th.MeasuredSNRMargin, th.MeasuredAfter)+claimTolerance {
 		return &pci.Reject{Code: pci.RejectSNRBelowMin, Detail: reasonSNRMeasured}
@@ -387,13 +439,17 @@ func (m *Machine) countRefusal(key [32]byte, rej *pci.Reject, t int64) (limited 
 	if minute := t / minuteMillis; l.Minute != minute {
 		l = limit{Minute: minute}
 	}
-	count, most := &l.Refusals, m.constitution.Limits.RefusalsPerMinute
+
+	count := &l.Refusals
+	most := m.constitution.Limits.RefusalsPerMinute
 	if rej.Code == pci.RejectStateMismatch || fromRules(rej.Detail) {
-		count, most = &l.Mismatches, m.constitution.Limits.StateMismatchesPerMinute
+		count = &l.Mismatches
+		most = m.constitution.Limits.StateMismatchesPerMinute
 	}
 	if *count >= most {
 		return true, nil
 	}
+
 	*count++
 	return false, save(m.enc, m.txn, at, &l)
 }
@@ -401,21 +457,25 @@ func (m *Machine) countRefusal(key [32]byte, rej *pci.Reject, t int64) (limited 
 // append appends an entry to the ledger, with its row and its change of a session. It also advances log time.
 func (m *Machine) append(e *Entry, c *change) (Receipt, error) {
 	defer m.leave(m.enter(LayerLedger))
+
 	e.AheadMillis = e.TimeMillis - m.clock
 	m.written = e.AppendCanonical(m.written[:0])
 	if _, err := m.log.Append(m.txn, m.written); err != nil {
 		return Receipt{}, fmt.Errorf("append entry %d: %w", e.Index, err)
 	}
+
 	r := rowOf(e)
 	m.writeChange(c, e.Index, &r)
 	m.row = r.appendTo(m.row[:0])
 	m.txn.Set(numbered(keyRow, e.Index), m.row)
 	m.recent = append(m.recent, r)
 	before := m.head.TimeMillis
-	m.head.TimeMillis, m.head.AheadMillis = e.TimeMillis, e.AheadMillis
+	m.head.TimeMillis = e.TimeMillis
+	m.head.AheadMillis = e.AheadMillis
 	if e.Envelope == nil {
 		return Receipt{}, nil
 	}
+
 	m.nonces.add(r.nonce, e.Index, e.TimeMillis, before, m.constitution.Thresholds.NonceWindowMillis)
 	return e.receipt(m.constitution), nil
 }

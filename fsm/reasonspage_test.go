@@ -8,12 +8,14 @@ import (
 	"testing"
 )
 
-// TestReasonsPage checks that docs/reference/reasons.md lists every reason that a ledger may contain, once, and no other.
+// TestReasonsPage checks that docs/reference/reasons.md lists every reason that a ledger may contain, once, and no
+// other.
 func TestReasonsPage(t *testing.T) {
 	page, err := os.ReadFile("../docs/reference/reasons.md")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	constant := regexp.MustCompile(`(?m)^(?:const |\t)[rR]eason[A-Z]\w* +(?:Reason )?= "([a-z-]+)"`)
 	known := map[string]bool{}
 	var sources []string
@@ -24,6 +26,7 @@ func TestReasonsPage(t *testing.T) {
 		}
 		sources = append(sources, found...)
 	}
+
 	for _, source := range sources {
 		text, err := os.ReadFile(source)
 		if err != nil {
@@ -36,9 +39,11 @@ func TestReasonsPage(t *testing.T) {
 			}
 		}
 	}
+
 	if len(known) < 50 {
 		t.Errorf("the code has only %d reasons", len(known))
 	}
+
 	for _, m := range regexp.MustCompile("(?m)^\\| `([a-z-]+)` \\|").FindAllSubmatch(page, -1) {
 		if !known[string(m[1])] {
 			t.Errorf("docs/reference/reasons.md lists %s, which the code does not have", m[1])

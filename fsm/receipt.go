@@ -21,8 +21,8 @@ type Receipt struct {
 	outcome.Details          // of the entry; without one, of a refusal by the agent's breaker or quota
 	// RuleMessage is the message of the rule in Ruling, if its constitution is still in force.
 	RuleMessage string `cbor:"19,keyasint,omitempty"`
-	// Claim is the ihsan_score or snr_score for which the proof was refused, and ClaimMin the lowest one with which such a
-	// proof can pass.
+	// Claim is the ihsan_score or snr_score for which the proof was refused, and ClaimMin the lowest one with which
+	// such a proof can pass.
 	Claim    float64 `cbor:"28,keyasint,omitempty"`
 	ClaimMin float64 `cbor:"21,keyasint,omitempty"`
 	Repeated bool    `cbor:"14,keyasint,omitempty"` // a retry got the receipt of the first attempt
@@ -33,8 +33,8 @@ type Receipt struct {
 // Accepted reports whether the proof passed every gate and took effect.
 func (r *Receipt) Accepted() bool { return r.Code == pci.Success }
 
-// MissedTip reports whether the proof is a step that named no tip of its session. Such a step has no entry, and may still be accepted
-// after the step before it.
+// MissedTip reports whether the proof is a step that named no tip of its session. Such a step has no entry, and may
+// still be accepted after the step before it.
 func (r *Receipt) MissedTip() bool { return r.Code == pci.RejectStateMismatch && !r.HasEntry }
 
 const receiptVersion = 1
@@ -53,11 +53,25 @@ func (r *Receipt) Finality(attestedSize int64) string {
 
 // Public returns the receipt in the form that clients get. attestedSize is as in [Receipt.Finality].
 func (r *Receipt) Public(attestedSize int64) *outcome.Receipt {
-	shown := &outcome.Receipt{Version: receiptVersion, Digest: hexOf(r.Digest[:]), EnvelopeID: r.EnvelopeID, Code: r.Code, Name: r.Code.String(),
-		Reason: r.Reason, Message: r.Message(), Region: r.Region, Action: r.Action, AgentID: r.AgentID, Details: r.Details,
-		Finality: r.Finality(attestedSize), Repeated: r.Repeated, PolicyHash: r.PolicyHash}
+	shown := &outcome.Receipt{
+		Version:    receiptVersion,
+		Digest:     hexOf(r.Digest[:]),
+		EnvelopeID: r.EnvelopeID,
+		Code:       r.Code,
+		Name:       r.Code.String(),
+		Reason:     r.Reason,
+		Message:    r.Message(),
+		Region:     r.Region,
+		Action:     r.Action,
+		AgentID:    r.AgentID,
+		Details:    r.Details,
+		Finality:   r.Finality(attestedSize),
+		Repeated:   r.Repeated,
+		PolicyHash: r.PolicyHash,
+	}
 	if r.HasEntry {
-		shown.Index, shown.Time = &r.Index, outcome.Time(r.TimeMillis)
+		shown.Index = &r.Index
+		shown.Time = outcome.Time(r.TimeMillis)
 	}
 	return shown
 }

@@ -39,7 +39,8 @@ func (o operator) do(code pci.Code, action string, data map[string]any) fsm.Rece
 func wantReason(t *testing.T, rec fsm.Receipt, reason string) {
 	t.Helper()
 	if rec.Reason != reason || !rec.HasEntry || rec.Message() == "" || strings.Contains(rec.Message(), reason) {
-		t.Fatalf("receipt %+v (%s), want the reason %s in an entry, and a sentence for people", rec, rec.Message(), reason)
+		t.Fatalf("receipt %+v (%s), want the reason %s in an entry, and a sentence for people",
+			rec, rec.Message(), reason)
 	}
 }
 
@@ -49,13 +50,17 @@ func TestAgentRegistry(t *testing.T) {
 	op.do(pci.Success, "agent.register", register("x", hexKey("agent-x"), "acme"))
 	wantReason(t, op.do(pci.RejectInvariantFailed, "agent.register", register("x", hexKey("other"), "acme")), "agent-exists")
 	for name, key := range map[string]string{
-		"an agent": hexKey("agent-x"), "an operator": hexKey("a-operator"), "an operator elsewhere": hexKey("b-operator"),
-		"a region": hexKey("b-log"), "a node": hexKey("a-2"),
+		"an agent":              hexKey("agent-x"),
+		"an operator":           hexKey("a-operator"),
+		"an operator elsewhere": hexKey("b-operator"),
+		"a region":              hexKey("b-log"),
+		"a node":                hexKey("a-2"),
 	} {
 		if rec := op.do(pci.RejectInvariantFailed, "agent.register", register("y", key, "acme")); rec.Reason != "key-taken" {
 			t.Errorf("the key of %s can be registered: %+v", name, rec)
 		}
 	}
+
 	x := r.fed.Agent("x", r.now)
 	head := r.want(pci.Success, x.Sign("session.open", open("s"), "")).Head
 	wantReason(t, r.want(pci.RejectRoleViolation, x.Sign("agent.revoke", map[string]any{"region": "a", "agent_id": "x"}, "")), "operators-only")
@@ -64,6 +69,7 @@ func TestAgentRegistry(t *testing.T) {
 	if rec := r.want(pci.RejectRoleViolation, x.Sign("session.transition", to("s", "active"), head)); rec.HasEntry {
 		t.Error("a revoked agent's proof made an entry")
 	}
+
 	wantReason(t, op.do(pci.RejectInvariantFailed, "agent.revoke", map[string]any{"region": "a", "agent_id": "x"}), "agent-revoked")
 	wantReason(t, op.do(pci.RejectInvariantFailed, "agent.revoke", map[string]any{"region": "a", "agent_id": "nobody"}), "agent-unknown")
 	wantReason(t, op.do(pci.RejectInvariantFailed, "agent.register", register("x", hexKey("new"), "evil corp")), "owner-differs")
@@ -87,18 +93,25 @@ func TestOpenRegistration(t *testing.T) {
 	if agents, err := r.view().Agents("", 10); err != nil || len(agents) != 0 {
 		t.Fatalf("a refused proof registered %v (%v)", agents, err)
 	}
+
 	r.want(pci.Success, x.Sign("session.open", open("s"), ""))
 	if agents, err := r.view().Agents("", 10); err != nil || len(agents) != 1 || agents[0].ID != "x" {
 		t.Fatalf("registered: %v (%v)", agents, err)
 	}
+
 	thief := r.fed.Agent("x", r.now)
 	thief.Key = fsmtest.Key("thief")
 	if rec := r.want(pci.RejectRoleViolation, thief.Sign("session.open", open("t"), "")); rec.HasEntry {
 		t.Error("another key took over an agent's id")
 	}
+
 	twice := r.fed.Agent("y", r.now)
 	twice.Key = x.Key
-	if rec := r.want(pci.RejectRoleViolation, twice.Sign("session.open", open("t"), "", func(d *pci.Draft) { d.Nonce = [32]byte{5} })); rec.HasEntry {
+	if rec := r.want(pci.RejectRoleViolation, twice.Sign("session.open", open("t"), "", func(d *pci.Draft) {
+		d.Nonce = [32]byte{
+			5,
+		}
+	})); rec.HasEntry {
 		t.Error("one key registered two agents")
 	}
 }
@@ -128,6 +141,7 @@ func TestVoters(t *testing.T) {
 		}
 		return list
 	}
+
 	wantReason(t, op.do(pci.RejectInvariantFailed, "region.voter", voter("add", "a-1")), "voter-exists")
 	wantReason(t, op.do(pci.RejectInvariantFailed, "region.voter", voter("add", "a-operator")), "key-taken")
 	wantReason(t, op.do(pci.RejectInvariantFailed, "region.voter", voter("remove", "n1")), "voter-unknown")
@@ -136,11 +150,13 @@ func TestVoters(t *testing.T) {
 	if got := fmt.Sprint(names()); got != "[a-1 a-3 n1]" {
 		t.Fatalf("after replacing a-2: %s", got)
 	}
+
 	wantReason(t, op.do(pci.RejectInvariantFailed, "region.voter", voter("add", "a-2")), "voter-id-spent")
 	wantReason(t, op.do(pci.RejectInvariantFailed, "region.voter", voter("replace", "a-2", "a-3")), "voter-id-spent")
 	if got := fmt.Sprint(names()); got != "[a-1 a-3 n1]" {
 		t.Fatalf("a refused replacement removed a voter: %s", got)
 	}
+
 	op.do(pci.Success, "region.voter", voter("add", "n2"))
 	op.do(pci.Success, "region.voter", voter("add", "n3"))
 	wantReason(t, op.do(pci.RejectInvariantFailed, "region.voter", voter("add", "n4")), "too-many-voters")
@@ -153,33 +169,111 @@ func TestVoters(t *testing.T) {
 
 func FuzzParseEntry(f *testing.F) {
 	fed := fsmtest.New(1, 1)
-	e := fsm.Entry{Kind: fsm.EntryGenesis, Region: "a", Outcome: fsm.Outcome{Document: 1, DocumentDigest: strings.Repeat("0", 64), StateVersion: 1}}
+	e := fsm.Entry{
+		Kind:    fsm.EntryGenesis,
+		Region:  "a",
+		Outcome: fsm.Outcome{Document: 1, DocumentDigest: strings.Repeat("0", 64), StateVersion: 1},
+	}
 	f.Add(e.AppendCanonical(nil))
-	e = fsm.Entry{Kind: fsm.EntryVersion, Region: "a", Index: 6, TimeMillis: start, Outcome: fsm.Outcome{Program: "1.0.0 \"é\"", StateVersion: 5}}
+	e = fsm.Entry{
+		Kind:       fsm.EntryVersion,
+		Region:     "a",
+		Index:      6,
+		TimeMillis: start,
+		Outcome:    fsm.Outcome{Program: "1.0.0 \"é\"", StateVersion: 5},
+	}
 	f.Add(e.AppendCanonical(nil))
-	e = fsm.Entry{Kind: fsm.EntryProof, Region: "a", Index: 7, TimeMillis: start, Envelope: fed.Agent("x", start).Sign("session.open", open("s"), "")}
+	e = fsm.Entry{
+		Kind:       fsm.EntryProof,
+		Region:     "a",
+		Index:      7,
+		TimeMillis: start,
+		Envelope:   fed.Agent("x", start).Sign("session.open", open("s"), ""),
+	}
 	f.Add(e.AppendCanonical(nil))
 	e.Outcome.Proof = outcome.Proof{Code: pci.RejectFateViolation, Reason: "fate-below-min", Details: outcome.Details{
 		Session: "s", NTU: &ntu.State{Belief: 0.5, Entropy: 1, Potential: 0},
-		Fate:   &fate.ScoreDecision{Composite: 0.5, Threshold: 0.95, Gaps: []fate.Gap{{Part: fate.PartIntent, Required: true, Words: []string{"naïve", "😀"}}, {Part: fate.PartSNR, Least: 0.95}}},
-		Ruling: &outcome.RuleDecision{Rule: "r", Verdict: effect.Ask, Effect: effect.Effect{Does: "delete", What: "files", Where: "home", Lost: true, Labels: "l"}, Approval: outcome.ApprovalSigned, Approver: "öp"},
-		Budget: &outcome.Budget{Task: budget.Plan, Tier: budget.Macro, Allocated: &budget.Allocation{Complexity: 0.75, ExtendedThinking: true}, Over: &outcome.BudgetOver{Part: "tokens", Asked: 2, Left: 1}},
-		Agent:  &outcome.AgentStatus{Outcomes: 3, MeasuredSNR: 0.9, ClaimMax: 1, EnoughFrom: outcome.Time(start), Reputation: 0.7, Breaker: outcome.Probation, Until: outcome.Time(start)},
+		Fate: &fate.ScoreDecision{
+			Composite: 0.5,
+			Threshold: 0.95,
+			Gaps: []fate.Gap{
+				{Part: fate.PartIntent, Required: true, Words: []string{"naïve", "😀"}},
+				{Part: fate.PartSNR, Least: 0.95},
+			},
+		},
+		Ruling: &outcome.RuleDecision{
+			Rule:     "r",
+			Verdict:  effect.Ask,
+			Effect:   effect.Effect{Does: "delete", What: "files", Where: "home", Lost: true, Labels: "l"},
+			Approval: outcome.ApprovalSigned,
+			Approver: "öp",
+		},
+		Budget: &outcome.Budget{
+			Task:      budget.Plan,
+			Tier:      budget.Macro,
+			Allocated: &budget.Allocation{Complexity: 0.75, ExtendedThinking: true},
+			Over:      &outcome.BudgetOver{Part: "tokens", Asked: 2, Left: 1},
+		},
+		Agent: &outcome.AgentStatus{
+			Outcomes:    3,
+			MeasuredSNR: 0.9,
+			ClaimMax:    1,
+			EnoughFrom:  outcome.Time(start),
+			Reputation:  0.7,
+			Breaker:     outcome.Probation,
+			Until:       outcome.Time(start),
+		},
 	}}
 	f.Add(e.AppendCanonical(nil))
-	e = fsm.Entry{Kind: fsm.EntryBreaker, Region: "a", Index: 8, TimeMillis: start, Outcome: fsm.Outcome{Breaker: &fsm.BreakerDecision{AgentID: "x", From: outcome.Throttled, To: outcome.Muted, Belief: 0.4, UntilMillis: start}}}
+	e = fsm.Entry{
+		Kind:       fsm.EntryBreaker,
+		Region:     "a",
+		Index:      8,
+		TimeMillis: start,
+		Outcome: fsm.Outcome{
+			Breaker: &fsm.BreakerDecision{
+				AgentID:     "x",
+				From:        outcome.Throttled,
+				To:          outcome.Muted,
+				Belief:      0.4,
+				UntilMillis: start,
+			},
+		},
+	}
 	f.Add(e.AppendCanonical(nil))
-	e = fsm.Entry{Kind: fsm.EntryEpoch, Region: "a", Index: 9, TimeMillis: start, Outcome: fsm.Outcome{Epoch: &outcome.Epoch{Number: 3, Epochs: 2, GiniAfter: 350_000, Cap: 5}}}
+	e = fsm.Entry{
+		Kind:       fsm.EntryEpoch,
+		Region:     "a",
+		Index:      9,
+		TimeMillis: start,
+		Outcome:    fsm.Outcome{Epoch: &outcome.Epoch{Number: 3, Epochs: 2, GiniAfter: 350_000, Cap: 5}},
+	}
 	f.Add(e.AppendCanonical(nil))
 	e = fsm.Entry{Kind: fsm.EntryProof, Region: "a", AheadMillis: 1}
 	e.Envelope = fed.Agent("x", start).Sign(fsm.ActionSessionTransition, map[string]any{"envelope": nil}, "")
 	f.Add(e.AppendCanonical(nil))
 	license := int64(4)
-	e = fsm.Entry{Kind: fsm.EntryProof, Region: "a", Index: 10, TimeMillis: start, Envelope: fed.Agent("x", start).Sign("market.release", inMarket("license", 4), "")}
+	e = fsm.Entry{
+		Kind:       fsm.EntryProof,
+		Region:     "a",
+		Index:      10,
+		TimeMillis: start,
+		Envelope:   fed.Agent("x", start).Sign("market.release", inMarket("license", 4), ""),
+	}
 	for _, e.Outcome.Proof = range []outcome.Proof{
-		{Details: outcome.Details{Market: &outcome.Trade{License: &license, Paid: 1, Tax: 2, Lapsed: []int64{5}, Revoked: []int64{6, 7}}}},
+		{
+			Details: outcome.Details{
+				Market: &outcome.Trade{License: &license, Paid: 1, Tax: 2, Lapsed: []int64{5}, Revoked: []int64{6, 7}},
+			},
+		},
 		{Details: outcome.Details{Market: &outcome.Trade{}}},
-		{Code: pci.RejectADLInvalidTx, Reason: "unlicensed", Details: outcome.Details{Unlicensed: &outcome.Unlicensed{Owner: "öwner", Resource: market.GPU, Asked: 2, Held: 1}}},
+		{
+			Code:   pci.RejectADLInvalidTx,
+			Reason: "unlicensed",
+			Details: outcome.Details{
+				Unlicensed: &outcome.Unlicensed{Owner: "öwner", Resource: market.GPU, Asked: 2, Held: 1},
+			},
+		},
 	} {
 		f.Add(e.AppendCanonical(nil))
 	}
@@ -203,7 +297,8 @@ func FuzzParseEntry(f *testing.F) {
 	})
 }
 
-// FuzzApply gives the machine any command. The machine must apply it or stop with ErrStop, and its state must stay valid.
+// FuzzApply gives the machine any command. The machine must apply it or stop with ErrStop, and its state must stay
+// valid.
 func FuzzApply(f *testing.F) {
 	fed := fsmtest.New(1, 1, fsmtest.Open)
 	f.Add(fsm.EncodeSeal())

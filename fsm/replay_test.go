@@ -43,7 +43,9 @@ func newWorkload(r *rig) *workload {
 	return w
 }
 
-var states = []string{"active", "computing", "validated", "committed", "suspended", "resumed", "failed", "recovered", "terminated"}
+var states = []string{
+	"active", "computing", "validated", "committed", "suspended", "resumed", "failed", "recovered", "terminated",
+}
 
 // draw makes one proof. Most are steps that can be accepted.
 func (w *workload) draw(t *rapid.T) *pci.Envelope {
@@ -54,6 +56,7 @@ func (w *workload) draw(t *rapid.T) *pci.Envelope {
 	if hs := w.heads[id]; len(hs) > 0 {
 		head = hs[max(0, len(hs)-rapid.IntRange(1, 3).Draw(t, "back"))]
 	}
+
 	change := func(*pci.Draft) {}
 	switch rapid.IntRange(0, 19).Draw(t, "change") {
 	case 0:
@@ -63,6 +66,7 @@ func (w *workload) draw(t *rapid.T) *pci.Envelope {
 	case 2:
 		change = func(d *pci.Draft) { d.PolicyHash = "x" }
 	}
+
 	switch rapid.IntRange(0, 9).Draw(t, "kind") {
 	case 0:
 		return a.Sign("session.open", open(id, "zoe"), "", change)
@@ -102,6 +106,7 @@ func (w *workload) transition(t *rapid.T, id, head string) map[string]any {
 			next = append(next, s.String())
 		}
 	}
+
 	d := to(id, rapid.SampledFrom(next).Draw(t, "to"), "observation", rapid.Float64Range(0, 1).Draw(t, "observation"))
 	if w.bad || rapid.IntRange(0, 9).Draw(t, "bare") == 0 {
 		delete(d, rapid.SampledFrom([]string{"intent", "operation_type", "input", "meta"}).Draw(t, "without"))
@@ -110,8 +115,12 @@ func (w *workload) transition(t *rapid.T, id, head string) map[string]any {
 		d["task"] = rapid.SampledFrom([]string{"echo", "lookup", "reason", "debug", "research"}).Draw(t, "task")
 	}
 	if rapid.IntRange(0, 3).Draw(t, "uses") == 0 {
-		d["use"] = map[string]any{"tokens": rapid.IntRange(0, 4000).Draw(t, "tokens"), "time_ms": rapid.IntRange(0, 4000).Draw(t, "millis")}
+		d["use"] = map[string]any{
+			"tokens":  rapid.IntRange(0, 4000).Draw(t, "tokens"),
+			"time_ms": rapid.IntRange(0, 4000).Draw(t, "millis"),
+		}
 	}
+
 	return d
 }
 
@@ -122,6 +131,7 @@ func (w *workload) step(t *rapid.T) {
 	case 1, 2, 3, 4:
 		w.r.now += int64(rapid.IntRange(1, 5_000).Draw(t, "ms"))
 	}
+
 	if rapid.IntRange(0, 25).Draw(t, "seal") == 0 {
 		w.r.sealed()
 		return
@@ -129,10 +139,12 @@ func (w *workload) step(t *rapid.T) {
 	if rapid.IntRange(0, 12).Draw(t, "turn") == 0 {
 		w.bad = !w.bad
 	}
+
 	var envs []*pci.Envelope
 	for range rapid.IntRange(1, 4).Draw(t, "batch") {
 		envs = append(envs, w.draw(t))
 	}
+
 	for _, rec := range w.r.submit(envs...) {
 		w.codes[rec.Code]++
 		if rec.Head != "" {
@@ -163,10 +175,13 @@ func (w *workload) mend() {
 func TestStateIsAFunctionOfTheEntries(t *testing.T) {
 	fed := fsmtest.New(1, 3, func(d *federation.Document) {
 		d.Constitution.Thresholds.MeasuredAfter = 5
-		d.Constitution.Breaker.After, d.Constitution.Breaker.MuteAfter, d.Constitution.Breaker.ThrottleBelow = 4, 2, 0.3
+		d.Constitution.Breaker.After = 4
+		d.Constitution.Breaker.MuteAfter = 2
+		d.Constitution.Breaker.ThrottleBelow = 0.3
 		d.Constitution.Breaker.MuteBelow, d.Constitution.Breaker.RestoreAbove = 0.3, 0.35
 		d.Constitution.Breaker.MuteMillis, d.Constitution.Breaker.MuteMillisMax = 1_000, 2_000
 	})
+
 	total, decisions := map[pci.Code]int{}, map[string]int{}
 	rapid.Check(t, func(rt *rapid.T) {
 		r := newRig(t, fed)
@@ -174,40 +189,49 @@ func TestStateIsAFunctionOfTheEntries(t *testing.T) {
 		for range 60 {
 			w.step(rt)
 		}
+
 		w.mend()
 		for c, n := range w.codes {
 			total[c] += n
 		}
+
 		r.countDecisions(decisions)
 		ctx := context.Background()
 		if err := fsm.Check(ctx, r.st, fsm.Config{Region: "a"}, quiet); err != nil {
 			rt.Fatal(err)
 		}
+
 		again, err := fsm.Rederive(ctx, r.st, store.NewMemory(), fsm.Config{Region: "a"}, quiet)
 		if err != nil {
 			rt.Fatal(err)
 		}
+
 		root, err := r.m.StateRoot()
 		if err != nil || root != again.State || again.Entries != r.size() {
-			rt.Fatalf("state %x of %d entries, derived again %x of %d: %v", root, r.size(), again.State, again.Entries, err)
+			rt.Fatalf("state %x of %d entries, derived again %x of %d: %v",
+				root, r.size(), again.State, again.Entries, err)
 		}
 		if plain := r.plainState(); plain != root {
 			rt.Fatalf("state %x, by the documents alone %x", root, plain)
 		}
+
 		r.open() // a restart finds the same state
 		if root2, err := r.m.StateRoot(); err != nil || root2 != root {
 			rt.Fatalf("state %x after a restart, %x before: %v", root2, root, err)
 		}
 	})
+
 	for _, c := range []pci.Code{
 		pci.Success, pci.RejectNonceReplay, pci.RejectIhsanBelowMin, pci.RejectPolicyMismatch,
-		pci.RejectStateMismatch, pci.RejectInvariantFailed, pci.RejectRoleViolation, pci.RejectFateViolation, pci.RejectBudgetExceeded,
+		pci.RejectStateMismatch, pci.RejectInvariantFailed, pci.RejectRoleViolation, pci.RejectFateViolation,
+		pci.RejectBudgetExceeded,
 		pci.RejectSNRBelowMin, pci.RejectRateLimited,
 	} {
 		if total[c] == 0 {
 			t.Errorf("the workload never met %v", c)
 		}
 	}
+
 	for _, d := range []string{"throttled", "muted", "probation", "clear"} {
 		if decisions[d] == 0 {
 			t.Errorf("no agent was ever made %s", d)
@@ -215,8 +239,8 @@ func TestStateIsAFunctionOfTheEntries(t *testing.T) {
 	}
 }
 
-// plainState computes the state commitment from scratch, as docs/reference/state-commitment.md describes it. It takes the sessions from the
-// entries' JSON, and the rest from the store's records.
+// plainState computes the state commitment from scratch, as docs/reference/state-commitment.md describes it. It takes
+// the sessions from the entries' JSON, and the rest from the store's records.
 func (r *rig) plainState() [32]byte {
 	r.t.Helper()
 	var chunks [][]byte
@@ -226,6 +250,7 @@ func (r *rig) plainState() [32]byte {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	for i, text := range entries {
 		var e struct {
 			Outcome struct{ Session, Head string }
@@ -242,9 +267,11 @@ func (r *rig) plainState() [32]byte {
 		if before, found := newest[e.Outcome.Session]; found {
 			set(before, 0)
 		}
+
 		newest[e.Outcome.Session] = int64(i)
 		set(int64(i), 1)
 	}
+
 	var root func(chunks [][]byte) [32]byte
 	root = func(chunks [][]byte) [32]byte {
 		if len(chunks) == 1 {
@@ -257,11 +284,13 @@ func (r *rig) plainState() [32]byte {
 		left, right := root(chunks[:k]), root(chunks[k:])
 		return sha256.Sum256(append(append([]byte{1}, left[:]...), right[:]...))
 	}
+
 	rest := prefixtree.Build(func(yield func(key, value [32]byte) bool) {
 		for _, w := range storetest.Records(r.t, r.st, []byte("S"), []byte("T")) {
 			yield(sha256.Sum256(w.Key), sha256.Sum256(w.Value))
 		}
 	})
+
 	sessions := root(chunks)
 	return sha256.Sum256(slices.Concat([]byte("bizra-state-v4:"), sessions[:], rest[:]))
 }
@@ -290,9 +319,11 @@ func TestEntriesDoNotDependOnBatches(t *testing.T) {
 		envs = append(envs, a.Sign("session.open", open(fmt.Sprintf("s%d", i%30)), ""))
 		b.Sign("session.open", open("x"), "")
 	}
+
 	for _, e := range envs {
 		one.submit(e)
 	}
+
 	all.submit(envs...)
 	x, err1 := one.m.StateRoot()
 	y, err2 := all.m.StateRoot()
@@ -315,6 +346,7 @@ func TestCorruptionIsFound(t *testing.T) {
 		r.want(pci.Success, a.Sign("session.transition", to("s", "active"), h))
 		return r
 	}
+
 	for _, prefix := range []string{
 		"Shead", "Sagent/", "Skey/", "Sconduct/", "Svoters", "N", "U", "X", "R", "E", "H", "T", "Z", "K",
 		"Smarket/head", "Smarket/holder/", "Smarket/license/",
@@ -327,10 +359,12 @@ func TestCorruptionIsFound(t *testing.T) {
 				if value = append(value, 0); len(value) > 1 {
 					value = value[:len(value)-1]
 				}
+
 				value[len(value)-1] ^= 1
 				if err := r.st.Commit([]store.Write{{Key: key, Value: value, Delete: del}}); err != nil {
 					t.Fatal(err)
 				}
+
 				_, err := fsm.Rederive(ctx, r.st, store.NewMemory(), fsm.Config{Region: "a"}, quiet)
 				if err2 := fsm.Check(ctx, r.st, fsm.Config{Region: "a"}, quiet); err == nil && err2 == nil {
 					t.Errorf("neither check found the damage to %q", key)
@@ -349,6 +383,7 @@ func TestForgedEntriesAreRefused(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	doc := func([32]byte) ([]byte, bool) { return r.fed.Document.Canonical(), true }
 	follow := func(entries ...[]byte) (*fsm.Machine, error) {
 		m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: "a", Document: doc})
@@ -361,6 +396,7 @@ func TestForgedEntriesAreRefused(t *testing.T) {
 	if m, err := follow(entries...); err != nil || m.Size() != 3 {
 		t.Fatalf("the honest ledger is refused: %v", err)
 	}
+
 	forge := func(was, is string) []byte {
 		forged := strings.Replace(string(entries[2]), was, is, 1)
 		if forged == string(entries[2]) {
@@ -368,6 +404,7 @@ func TestForgedEntriesAreRefused(t *testing.T) {
 		}
 		return []byte(forged)
 	}
+
 	for _, f := range [][]byte{
 		forge(`"code":6,"fate":null,"head":"","ntu":null,"reason":"ihsan-below-min"`, `"code":0,"fate":null,"head":"","ntu":null,"reason":""`), // certify what a gate refuses
 		forge(`"code":6`, `"code":7`),
@@ -402,6 +439,7 @@ func TestUnknownVersionsStopTheReplica(t *testing.T) {
 		if _, err := r.m.Apply([]fsm.Command{{Index: 100, Term: 1, Data: fsm.EncodeSeal()}}); !errors.Is(err, fsm.ErrStop) {
 			t.Errorf("%s: the machine went on: %v", name, err)
 		}
+
 		r.open()
 		if index, _ := r.m.AppliedIndex(); index != 1 || r.size() != size {
 			t.Errorf("%s: the store moved to index %d", name, index)

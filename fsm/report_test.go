@@ -9,7 +9,8 @@ import (
 	"github.com/bizra/bizra/fsm/federation"
 )
 
-// TestLimitsOfAReport: the longest honest report can be sent like a document, and is accepted. A report with more parts is refused.
+// TestLimitsOfAReport: the longest honest report can be sent like a document, and is accepted. A report with more parts
+// is refused.
 func TestLimitsOfAReport(t *testing.T) {
 	notes := slices.Repeat([]string{strings.Repeat("n", checkpoint.NoteBytesMax)}, federation.RegionsMax*LocksReportedMax)
 	names := slices.Repeat([]string{strings.Repeat("r", 64)}, federation.RegionsMax)

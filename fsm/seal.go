@@ -19,6 +19,7 @@ func (m *Machine) genesis(version int64, document []byte) (err error) {
 	if m.version, err = m.cfg.stateVersion(version, ""); err != nil {
 		return err
 	}
+
 	doc, err := m.parseDocument(document)
 	if err != nil {
 		return err
@@ -30,24 +31,31 @@ func (m *Machine) genesis(version int64, document []byte) (err error) {
 		return err
 	}
 	if kept := m.region.Keeps.Entries; kept > 0 {
-		return fmt.Errorf("%w: region %s must continue its ledger, of which it keeps %d entries", ErrDocument, m.cfg.Region, kept)
+		return fmt.Errorf("%w: region %s must continue its ledger, of which it keeps %d entries",
+			ErrDocument, m.cfg.Region, kept)
 	}
-	m.head = head{StateVersion: version, TimeMillis: m.clock, Document: doc.Version, DocumentDigest: doc.Digest(),
-		TimestampWindowMillis: m.constitution.Thresholds.TimestampWindowMillis}
+
+	m.head = head{
+		StateVersion: version, TimeMillis: m.clock, Document: doc.Version, DocumentDigest: doc.Digest(),
+		TimestampWindowMillis: m.constitution.Thresholds.TimestampWindowMillis,
+	}
 	m.txn.Set(documentKey(m.head.DocumentDigest), doc.Canonical())
 	m.recordDocument()
 	var vs voters
 	for _, v := range m.region.Voters {
 		vs.Active = append(vs.Active, Voter{Name: v.Name, NodeKey: v.NodeKey, Addresses: v.Addresses})
 	}
+
 	if err := save(m.enc, m.txn, stateKeyOf(stateVoters, ""), &vs); err != nil {
 		return err
 	}
 	if err := m.adoptMarket(m.head.TimeMillis); err != nil {
 		return err
 	}
+
 	_, err = m.append(&Entry{Kind: EntryGenesis, Region: m.cfg.Region, TimeMillis: m.head.TimeMillis, Outcome: Outcome{
-		Document: doc.Version, DocumentDigest: hexOf(m.head.DocumentDigest[:]), StateVersion: version}}, nil)
+		Document: doc.Version, DocumentDigest: hexOf(m.head.DocumentDigest[:]), StateVersion: version,
+	}}, nil)
 	return err
 }
 
@@ -66,8 +74,10 @@ type Seal struct {
 
 // Checkpoint returns the checkpoint that the region signs for this seal.
 func (s *Seal) Checkpoint() *checkpoint.Checkpoint {
-	return &checkpoint.Checkpoint{Origin: s.Origin, Size: s.Size, Root: s.Root, State: s.State, TimeMillis: s.TimeMillis,
-		Document: s.Document, DocumentDigest: s.DocumentDigest}
+	return &checkpoint.Checkpoint{
+		Origin: s.Origin, Size: s.Size, Root: s.Root, State: s.State, TimeMillis: s.TimeMillis,
+		Document: s.Document, DocumentDigest: s.DocumentDigest,
+	}
 }
 
 // Body returns the text of that checkpoint, which is signed.
@@ -90,11 +100,14 @@ func (m *Machine) withhold(res *Result) error {
 	case err != nil && !errors.Is(err, ErrNotFound):
 		return err
 	}
+
 	s, err := m.sealNow()
 	if err != nil {
 		return err
 	}
-	s.Number, res.Withheld = number, s
+
+	s.Number = number
+	res.Withheld = s
 	m.meta.Withheld++
 	if number >= WithheldKept {
 		m.txn.Delete(withheldKey(number - WithheldKept))
@@ -108,14 +121,17 @@ func (m *Machine) seal(res *Result) error {
 	if m.doc == nil {
 		return nil
 	}
+
 	switch last, err := sealAt(m.enc, m.txn, m.meta.Seals-1); {
 	case err == nil:
-		if res.Sealed = last.Size; last.Size == m.log.Size() {
+		res.Sealed = last.Size
+		if last.Size == m.log.Size() {
 			return nil
 		}
 	case !errors.Is(err, ErrNotFound):
 		return err
 	}
+
 	needs, err1 := m.needsKeys()
 	full, err2 := m.sealsWaiting()
 	if err := errors.Join(err1, err2); err != nil {
@@ -124,11 +140,14 @@ func (m *Machine) seal(res *Result) error {
 	if needs || full {
 		return m.withhold(res)
 	}
+
 	s, err := m.sealNow()
 	if err != nil {
 		return err
 	}
-	res.Seal, res.Sealed = s, s.Size
+
+	res.Seal = s
+	res.Sealed = s.Size
 	return m.putSeal(s)
 }
 
@@ -137,12 +156,16 @@ func (m *Machine) sealNow() (*Seal, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	root, err := m.log.Root()
 	if err != nil {
 		return nil, fmt.Errorf("seal: %w", err)
 	}
-	return &Seal{Number: m.meta.Seals, Origin: m.doc.Origin(m.cfg.Region), Size: m.log.Size(), Root: root, State: state,
-		TimeMillis: m.head.TimeMillis, Document: m.head.Document, DocumentDigest: m.head.DocumentDigest}, nil
+
+	return &Seal{
+		Number: m.meta.Seals, Origin: m.doc.Origin(m.cfg.Region), Size: m.log.Size(), Root: root, State: state,
+		TimeMillis: m.head.TimeMillis, Document: m.head.Document, DocumentDigest: m.head.DocumentDigest,
+	}, nil
 }
 
 func (m *Machine) putSeal(s *Seal) error {
@@ -180,11 +203,13 @@ func (m *Machine) ApplyParsed(parsed []*Entry, entries [][]byte) error {
 	if m.stopped != nil {
 		return m.stopped
 	}
+
 	for i, e := range parsed {
 		if err := m.reexecute(e, entries[i]); err != nil {
 			return errors.Join(err, m.undo())
 		}
 	}
+
 	if err := m.commit(); err != nil {
 		return m.stop(err)
 	}
@@ -201,15 +226,20 @@ func (m *Machine) undo() error {
 func (m *Machine) reexecute(e *Entry, data []byte) (err error) {
 	index := m.log.Size()
 	if e.Index != index || e.Region != m.cfg.Region {
-		return fmt.Errorf("%w: got entry %d of region %q instead of entry %d of region %q", ErrDiverged, e.Index, e.Region, index, m.cfg.Region)
+		return fmt.Errorf("%w: got entry %d of region %q instead of entry %d of region %q",
+			ErrDiverged, e.Index, e.Region, index, m.cfg.Region)
 	}
 	if e.TimeMillis < m.head.TimeMillis {
-		return fmt.Errorf("%w: entry %d: log time goes back from %d to %d", ErrDiverged, index, m.head.TimeMillis, e.TimeMillis)
+		return fmt.Errorf("%w: entry %d: log time goes back from %d to %d",
+			ErrDiverged, index, m.head.TimeMillis, e.TimeMillis)
 	}
+
 	m.clock = e.ClockMillis()
 	if t := m.head.at(m.clock).log; t != e.TimeMillis {
-		return fmt.Errorf("%w: entry %d: log time is %d, but the leader's clock, %d, gives %d", ErrDiverged, index, e.TimeMillis, m.clock, t)
+		return fmt.Errorf("%w: entry %d: log time is %d, but the leader's clock, %d, gives %d",
+			ErrDiverged, index, e.TimeMillis, m.clock, t)
 	}
+
 	switch {
 	case e.Kind == EntryGenesis:
 		err = m.reexecuteGenesis(e)
@@ -226,6 +256,7 @@ func (m *Machine) reexecute(e *Entry, data []byte) (err error) {
 	default:
 		_, err = m.proof(e.Envelope, &Result{})
 	}
+
 	if err != nil {
 		return fmt.Errorf("re-execute entry %d: %w", index, err)
 	}
@@ -243,9 +274,11 @@ func (m *Machine) reexecuteGenesis(e *Entry) error {
 	if _, err := m.cfg.stateVersion(e.Outcome.StateVersion, ""); err != nil {
 		return err // checked first, because an unknown version may also have another form of document
 	}
+
 	doc, ok := m.documentAtHand(digest)
 	if !ok {
-		return fmt.Errorf("%w: this node does not have document %s, which the ledger's first entry names", ErrDocument, e.Outcome.DocumentDigest)
+		return fmt.Errorf("%w: this node does not have document %s, which the ledger's first entry names",
+			ErrDocument, e.Outcome.DocumentDigest)
 	}
 	return m.genesis(e.Outcome.StateVersion, doc)
 }
@@ -259,10 +292,12 @@ func (m *Machine) ApplySeal(s *Seal) error {
 	if s.Size != m.log.Size() || m.doc == nil {
 		return fmt.Errorf("seal %d covers %d entries, but this replica has %d", s.Number, s.Size, m.log.Size())
 	}
+
 	own, err := m.sealNow()
 	if err != nil {
 		return m.stop(err)
 	}
+
 	own.Number = s.Number
 	if string(own.Body()) != string(s.Body()) {
 		return errors.Join(fmt.Errorf("%w: seal %d of size %d: recorded %q, here it is %q", ErrDiverged, s.Number, s.Size, s.Body(), own.Body()), m.undo())
@@ -284,6 +319,7 @@ func (m *Machine) StateRoot() ([32]byte, error) {
 	if m.stopped != nil {
 		return [32]byte{}, m.stopped
 	}
+
 	root, err := m.updateCommitment()
 	if err != nil {
 		return root, m.stop(err)

@@ -16,8 +16,8 @@ import (
 // sealedViewsMax is the number of sealed states that are kept: the newest certified one, and all later ones.
 const sealedViewsMax = UncertifiedSealsMax + 1
 
-// sealed keeps views of the state at recent seals, to prove the state of sessions at a seal after the state has changed.
-// Any seal without a certificate may be certified next, so all of them are kept.
+// sealed keeps views of the state at recent seals, to prove the state of sessions at a seal after the state has
+// changed. Any seal without a certificate may be certified next, so all of them are kept.
 type sealed struct {
 	mu        sync.Mutex     // protects the other fields but readers
 	views     []*sealedView  // by seal, oldest first; at most sealedViewsMax
@@ -37,13 +37,20 @@ type sealedView struct {
 func (s *sealed) keep(v *View, seal *Seal) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.views = append(s.views, &sealedView{seal: seal, view: v, uses: 1, activity: sync.OnceValues(func() (*activity, error) {
-		a, err := loadActivity(v.snap)
-		if err == nil {
-			a.root()
-		}
-		return a, err
-	})})
+
+	s.views = append(s.views, &sealedView{
+		seal: seal,
+		view: v,
+		uses: 1,
+		activity: sync.OnceValues(func() (*activity, error) {
+			a, err := loadActivity(v.snap)
+			if err == nil {
+				a.root()
+			}
+			return a, err
+		}),
+	})
+
 	return s.drop()
 }
 
@@ -65,6 +72,7 @@ func (s *sealed) drop() (err error) {
 		}
 		return old
 	})
+
 	for len(s.views) > sealedViewsMax {
 		oldest := 0
 		if s.views[0].seal.Number < s.certified {
@@ -73,12 +81,14 @@ func (s *sealed) drop() (err error) {
 		err = errors.Join(err, s.release(s.views[oldest]))
 		s.views = slices.Delete(s.views, oldest, oldest+1)
 	}
+
 	return err
 }
 
 // release ends one use of a view. The caller holds the mutex.
 func (s *sealed) release(v *sealedView) error {
-	if v.uses--; v.uses > 0 {
+	v.uses--
+	if v.uses > 0 {
 		return nil
 	}
 	return v.view.Close()
@@ -88,6 +98,7 @@ func (s *sealed) release(v *sealedView) error {
 func (s *sealed) borrow(match func(*Seal) bool) (v *sealedView, done func() error, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for _, v := range slices.Backward(s.views) {
 		if match(v.seal) {
 			v.uses++
@@ -100,6 +111,7 @@ func (s *sealed) borrow(match func(*Seal) bool) (v *sealedView, done func() erro
 			}, nil
 		}
 	}
+
 	return nil, nil, ErrNoSeal
 }
 
@@ -141,6 +153,7 @@ func (m *Machine) resumeSealed() error {
 	if _, err := loadVersioned(m.enc, m.st, []byte{keyAttest}, &at); err != nil {
 		return err
 	}
+
 	m.sealed.certified = at.Next
 	last, err := sealAt(m.enc, m.st, m.meta.Seals-1)
 	if errors.Is(err, ErrNotFound) || err == nil && last.Size != m.log.Size() {
@@ -153,8 +166,8 @@ func (m *Machine) resumeSealed() error {
 }
 
 // SessionProof proves the state of a session at a seal. The entry that changed the session last has the hash of the
-// session's record. The activity map proves that no later entry changed the session. The entry itself is not part of the
-// proof: see [SessionProof.Verify].
+// session's record. The activity map proves that no later entry changed the session. The entry itself is not part of
+// the proof: see [SessionProof.Verify].
 type SessionProof struct {
 	Seal   Seal
 	Index  int64 // of the entry that changed the session last
@@ -188,6 +201,7 @@ func (m *Machine) prove(sessionID string, match func(*Seal) bool) (p *SessionPro
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, done()) }()
+
 	p = &SessionProof{Seal: *at.seal}
 	if _, p.Index, err = at.view.session(sessionID); err != nil {
 		return nil, err
@@ -195,13 +209,16 @@ func (m *Machine) prove(sessionID string, match func(*Seal) bool) (p *SessionPro
 	if p.Record, err = at.view.snap.Get(numbered(keyRecord, p.Index)); err != nil {
 		return nil, fmt.Errorf("read the record of session %q: %w", sessionID, err)
 	}
+
 	a, err := at.activity()
 	if err != nil {
 		return nil, err
 	}
 	if !a.active(p.Index) {
-		return nil, fmt.Errorf("%w: the activity map says that session %q has changed since entry %d", ErrDiverged, sessionID, p.Index)
+		return nil, fmt.Errorf("%w: the activity map says that session %q has changed since entry %d",
+			ErrDiverged, sessionID, p.Index)
 	}
+
 	p.Chunk, p.Path, p.Root = a.chunks[p.Index/chunkEntries].bits, a.path(p.Index), a.root()
 	if p.Rest, err = prefixtree.Root(at.view.snap); err != nil {
 		return nil, fmt.Errorf("prove session %q: %w", sessionID, err)
@@ -209,8 +226,8 @@ func (m *Machine) prove(sessionID string, match func(*Seal) bool) (p *SessionPro
 	return p, nil
 }
 
-// Verify checks the proof against the state commitment of a ledger with size entries, and returns the session. The caller
-// must have verified that e is the entry at Index of that ledger.
+// Verify checks the proof against the state commitment of a ledger with size entries, and returns the session. The
+// caller must have verified that e is the entry at Index of that ledger.
 func (p *SessionProof) Verify(state [32]byte, size int64, e *Entry) (*session.Session, error) {
 	if hash := sha256.Sum256(p.Record); e.Outcome.Record != hexOf(hash[:]) {
 		return nil, errors.New("the session's record does not match the hash in the entry")
@@ -218,6 +235,7 @@ func (p *SessionProof) Verify(state [32]byte, size int64, e *Entry) (*session.Se
 	if p.Index < 0 || p.Index >= size || !bitOf(&p.Chunk, p.Index) {
 		return nil, fmt.Errorf("entry %d of %d is not the last that changed its session", p.Index, size)
 	}
+
 	chunks := (size + chunkEntries - 1) / chunkEntries
 	if err := ledger.CheckInclusion(p.Path, chunks, p.Root, p.Index/chunkEntries, ledger.LeafHash(p.Chunk[:])); err != nil {
 		return nil, fmt.Errorf("the activity map: %w", err)
@@ -259,14 +277,17 @@ func (v *View) CertificatesFrom(number int64, countMax int) (list []SealCertific
 		if len(list) >= countMax {
 			return store.ErrEnough
 		}
+
 		number, signed, err := splitCertificate(key, value)
 		if err != nil {
 			return err
 		}
+
 		s, err := v.SealAt(number)
 		if err != nil {
 			return err
 		}
+
 		list = append(list, SealCertificate{Seal: *s, Note: signed})
 		return nil
 	})

@@ -20,6 +20,7 @@ func TestStateProofOfATip(t *testing.T) {
 	if _, err := r.m.ProveSealed("s"); !errors.Is(err, fsm.ErrNoSeal) {
 		t.Fatalf("before a seal: %v", err)
 	}
+
 	a := r.registered("alice")
 	head := r.want(pci.Success, a.Sign("session.open", open("s"), "")).Head
 	seal := r.apply(fsm.EncodeSeal()).Seal
@@ -45,10 +46,12 @@ func (r *rig) proven(p *fsm.SessionProof, err error) *session.Session {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	e, err := r.view().Entry(p.Index)
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	s, err := p.Verify(p.Seal.State, p.Seal.Size, e)
 	if err != nil {
 		r.t.Fatal(err)
@@ -105,11 +108,15 @@ func TestCertifiedStateIsProvable(t *testing.T) {
 	var heads []string
 	for _, state := range []string{"active", "computing", "validated", "committed"} {
 		seal, next := r.step(a, head, state)
-		seals, heads, head = append(seals, seal), append(heads, next), next
+		seals = append(seals, seal)
+		heads = append(heads, next)
+		head = next
 	}
+
 	if _, err := r.m.ProveCertified("s"); !errors.Is(err, fsm.ErrNoSeal) {
 		t.Fatalf("before a certificate: %v", err)
 	}
+
 	r.apply(r.fed.Certify(seals[1])) // passes over the first
 	r.wantTip(seals[1], heads[1])
 	r.apply(r.fed.Certify(seals[0])) // too late
@@ -135,10 +142,12 @@ func TestCertifiedStateAfterARestart(t *testing.T) {
 		}
 		r.open()
 	}
+
 	again()
 	if _, err := r.m.ProveCertified("s"); !errors.Is(err, fsm.ErrNoSeal) {
 		t.Fatalf("an uncertified seal was taken: %v", err)
 	}
+
 	r.apply(r.fed.Certify(seal))
 	r.wantTip(seal, head)
 	again()
@@ -149,6 +158,7 @@ func TestCertifiedStateAfterARestart(t *testing.T) {
 	if _, err := r.m.ProveCertified("s"); !errors.Is(err, fsm.ErrNoSeal) {
 		t.Fatalf("the state has moved on since: %v", err)
 	}
+
 	seal, head = r.step(a, head, "validated")
 	r.apply(r.fed.Certify(seal))
 	r.wantTip(seal, head)
@@ -174,6 +184,7 @@ func TestSealedStatesAreBounded(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	head := r.want(pci.Success, a.Sign("session.open", open("s"), "")).Head
 	next := func(action string, data map[string]any) *fsm.Seal {
 		t.Helper()
@@ -189,6 +200,7 @@ func TestSealedStatesAreBounded(t *testing.T) {
 		}
 		return seal
 	}
+
 	var seal *fsm.Seal
 	for n := range 4 * fsm.UncertifiedSealsMax {
 		seal = next("session.branch", map[string]any{"session": "s", "name": "b"})
@@ -196,6 +208,7 @@ func TestSealedStatesAreBounded(t *testing.T) {
 			t.Fatalf("after %d seals %d states are kept, want %d", n+1, counted.open.Load(), want)
 		}
 	}
+
 	_, signed, err := covering(r.view(), seal.Size-1)
 	if err != nil {
 		t.Fatal(err)
@@ -203,13 +216,16 @@ func TestSealedStatesAreBounded(t *testing.T) {
 	if res, err := m.ApplyCertificate(signed); err != nil || !res.Accepted() || counted.open.Load() != 1 {
 		t.Fatalf("%+v, %v: %d states are kept once the last is certified", res, err, counted.open.Load())
 	}
+
 	certified, err := m.ProveCertified("s")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for range 2 * fsm.UncertifiedSealsMax {
 		next("session.branch", map[string]any{"session": "s", "name": "b"})
 	}
+
 	p, err := m.ProveCertified("s")
 	if err != nil || p.Seal != certified.Seal || counted.open.Load() != fsm.UncertifiedSealsMax+1 {
 		t.Fatalf("the certified state is %+v (%v), with %d kept", p, err, counted.open.Load())
@@ -237,6 +253,7 @@ func TestProofsWhileSealing(t *testing.T) {
 		}
 		return err
 	}
+
 	// Each round has its own readers, so the number of proofs does not depend on the scheduler.
 	var readers sync.WaitGroup
 	for n := range 60 {
@@ -251,6 +268,7 @@ func TestProofsWhileSealing(t *testing.T) {
 		r.apply(r.fed.Certify(seal))
 		readers.Wait()
 	}
+
 	for range 4 {
 		readers.Go(func() {
 			_, err := r.m.ProveCertified("s")
@@ -262,6 +280,7 @@ func TestProofsWhileSealing(t *testing.T) {
 			}
 		})
 	}
+
 	if err := r.m.Close(); err != nil {
 		t.Error(err)
 	}
@@ -285,7 +304,9 @@ func TestFinality(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3))
 	a := r.registered("alice")
 	rec := r.want(pci.Success, a.Sign("session.open", open("s"), ""))
-	refused := r.want(pci.RejectTimestampStale, a.Sign("session.open", open("t"), "", func(d *pci.Draft) { d.Timestamp = d.Timestamp.Add(-121_000_000_000) }))
+	refused := r.want(pci.RejectTimestampStale, a.Sign("session.open", open("t"), "", func(d *pci.Draft) {
+		d.Timestamp = d.Timestamp.Add(-121_000_000_000)
+	}))
 	finality := func(rec fsm.Receipt) string {
 		t.Helper()
 		size, err := r.view().CertifiedSize()
@@ -294,16 +315,22 @@ func TestFinality(t *testing.T) {
 		}
 		return fmt.Sprint(rec.Finality(size))
 	}
+
 	seal := r.apply(fsm.EncodeSeal()).Seal
 	if got := finality(rec) + " " + finality(refused); got != "committed refused" {
 		t.Errorf("before a certificate: %s", got)
 	}
+
 	r.apply(r.fed.Certify(seal))
 	after := r.want(pci.Success, a.Sign("session.open", open("u"), ""))
 	if got := finality(rec) + " " + finality(after) + " " + finality(refused); got != "attested committed refused" {
 		t.Errorf("after a certificate of %d entries: %s", seal.Size, got)
 	}
-	for size, want := range map[int64]string{rec.Index: `"finality":"committed"`, rec.Index + 1: `"finality":"attested"`} {
+
+	for size, want := range map[int64]string{
+		rec.Index:     `"finality":"committed"`,
+		rec.Index + 1: `"finality":"attested"`,
+	} {
 		text, err := json.Marshal(rec.Public(size))
 		if err != nil || !containsText(text, want) {
 			t.Errorf("certified %d, entry %d: %s, %v", size, rec.Index, text, err)
@@ -322,8 +349,11 @@ func TestCertifiedStateWhenASealFollowsAtOnce(t *testing.T) {
 	var heads []string
 	for _, state := range []string{"suspended", "resumed", "active", "suspended"} {
 		seal, next := r.step(a, head, state)
-		seals, heads, head = append(seals, seal), append(heads, next), next
+		seals = append(seals, seal)
+		heads = append(heads, next)
+		head = next
 	}
+
 	r.want(pci.Success, a.Sign("session.transition", to("s", "resumed"), head))
 	if res := r.together(r.fed.Certify(seals[0]), fsm.EncodeSeal()); res[1].Seal == nil {
 		t.Fatal("no seal was made")
@@ -340,7 +370,8 @@ type failingSnapshots struct {
 var errSnapshot = errors.New("too many open files")
 
 func (f *failingSnapshots) Snapshot() (store.Snapshot, error) {
-	if f.until--; f.until == 0 {
+	f.until--
+	if f.until == 0 {
 		return nil, errSnapshot
 	}
 	return f.Store.Snapshot()
@@ -353,11 +384,13 @@ func TestAFailedCheckLetsGoOfTheStore(t *testing.T) {
 	if err := r.m.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	for until := 1; until <= 3; until++ {
 		if err := fsm.Check(t.Context(), &failingSnapshots{r.st, until}, fsm.Config{Region: "a"}, quiet); (until < 3) != errors.Is(err, errSnapshot) {
 			t.Errorf("snapshot %d: %v", until, err)
 		}
 	}
+
 	if err := r.st.Close(); err != nil {
 		t.Error(err)
 	}

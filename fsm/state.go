@@ -9,8 +9,8 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 )
 
-// The first byte of a key says what the record is. The ledger uses E, H and L, and the prefix tree T. In these comments,
-// "index" is that of a ledger entry, and numbers have 8 bytes, big-endian.
+// The first byte of a key says what the record is. The ledger uses E, H and L, and the prefix tree T. In these
+// comments, "index" is that of a ledger entry, and numbers have 8 bytes, big-endian.
 const (
 	keyState    = 'S' // ‖ one of the names below: the state without sessions, which the prefix tree covers
 	keyPending  = 'P' // ‖ state key that changed since the prefix tree was updated: empty
@@ -82,8 +82,8 @@ func numbered(prefix byte, n int64) []byte {
 	return binary.BigEndian.AppendUint64(append(make([]byte, 0, 1+8), prefix), uint64(n)) //nolint:gosec // never negative
 }
 
-// NewestStateVersion is the newest state version that this program knows. The genesis entry of a ledger names the version in
-// force, and later entries can raise it.
+// NewestStateVersion is the newest state version that this program knows. The genesis entry of a ledger names the
+// version in force, and later entries can raise it.
 const NewestStateVersion = 4
 
 // head is the part of the state that every entry changes.
@@ -203,6 +203,7 @@ func list[T any](v *View, name string, from []byte, countMax int) (items []T, er
 		items = append(items, item)
 		return nil
 	})
+
 	return items, err
 }
 

@@ -8,8 +8,8 @@ import (
 // cachedAgentsMax is the number of agents in the cache.
 const cachedAgentsMax = 4 << 10
 
-// agentCache caches the decoded records of agents. Each proof reads its agent's record and conduct, and nearly each changes
-// the conduct. Changed conducts are written once for each call of the machine, not once for each proof.
+// agentCache caches the decoded records of agents. Each proof reads its agent's record and conduct, and nearly each
+// changes the conduct. Changed conducts are written once for each call of the machine, not once for each proof.
 type agentCache struct {
 	byID     map[string]*cachedAgent // by agent id
 	moved    []*cachedAgent          // whose conduct is not in the transaction yet
@@ -42,11 +42,15 @@ func (m *Machine) agent(id string) (_ Agent, found bool, err error) {
 	if k := m.agents.byID[id]; k != nil && k.registry == m.agents.registry {
 		return k.agent, true, nil
 	}
+
 	var a Agent
-	if found, err = load(m.enc, m.txn, stateKeyOf(stateAgent, id), &a); found && err == nil {
+	found, err = load(m.enc, m.txn, stateKeyOf(stateAgent, id), &a)
+	if found && err == nil {
 		k := m.agents.of(id)
-		k.agent, k.registry = a, m.agents.registry
+		k.agent = a
+		k.registry = m.agents.registry
 	}
+
 	return a, found, err
 }
 
@@ -55,7 +59,8 @@ func (m *Machine) conductOf(id string) (c *conduct, err error) {
 	if k := m.agents.byID[id]; k != nil && k.conduct != nil {
 		return k.conduct, nil
 	}
-	if c, err = loadConduct(m.enc, m.txn, id); err == nil {
+	c, err = loadConduct(m.enc, m.txn, id)
+	if err == nil {
 		m.agents.of(id).conduct = c
 	}
 	return c, err
@@ -88,6 +93,7 @@ func (m *Machine) writeConducts() error {
 		}
 		k.moved, m.agents.moved[i] = false, nil
 	}
+
 	m.agents.moved = m.agents.moved[:0]
 	return nil
 }

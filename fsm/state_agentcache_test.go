@@ -8,9 +8,9 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// TestWhatIsKeptOfSendersShowsNowhere compares a machine that caches agents with one that is reopened before each call. Both get the same
-// proofs, one for each call and all in one call. There are more agents than the cache holds, and one is revoked and registered again
-// between its own proofs.
+// TestWhatIsKeptOfSendersShowsNowhere compares a machine that caches agents with one that is reopened before each call.
+// Both get the same proofs, one for each call and all in one call. There are more agents than the cache holds, and one
+// is revoked and registered again between its own proofs.
 func TestWhatIsKeptOfSendersShowsNowhere(t *testing.T) {
 	fed := fsmtest.New(1, 3, fsmtest.Open)
 	kept, anew := newRig(t, fed), newRig(t, fed)
@@ -40,6 +40,7 @@ func TestWhatIsKeptOfSendersShowsNowhere(t *testing.T) {
 		for i := range newcomers {
 			batch = append(batch, opened(fed.Agent(fmt.Sprintf("n%d-%d", round, i), start)))
 		}
+
 		changing.Key = fsmtest.Key(fmt.Sprintf("changing-%d", round))
 		register := map[string]any{
 			"region": "a", "agent_id": changing.AgentID, "agent_type": "PAT", "owner": "changing",

@@ -17,9 +17,10 @@ const ChunkBytes = 256
 
 const chunkEntries = 8 * ChunkBytes
 
-// activity is the activity map. It has a bit for each entry of the ledger, which is set if the entry is the last that changed its session.
-// The entry has the hash of the session's record, so the map and the ledger together commit to the state of every session. A step costs
-// one set bit and one cleared bit, however many sessions there are. The root of the map is that of an RFC 6962 tree over its chunks.
+// activity is the activity map. It has a bit for each entry of the ledger, which is set if the entry is the last that
+// changed its session. The entry has the hash of the session's record, so the map and the ledger together commit to the
+// state of every session. A step costs one set bit and one cleared bit, however many sessions there are. The root of
+// the map is that of an RFC 6962 tree over its chunks.
 type activity struct {
 	chunks  []activityChunk
 	hashes  [][]ledger.Hash // levels of the tree, leaves first; a node without a sibling is repeated on the next level
@@ -51,6 +52,7 @@ func (a *activity) set(index int64, active bool) {
 	for len(a.chunks) <= at {
 		a.touch(len(a.chunks))
 	}
+
 	a.touch(at)
 	bit := byte(1) << (index % 8)
 	if b := &a.chunks[at].bits[index%chunkEntries/8]; active {
@@ -101,27 +103,35 @@ func (a *activity) root() ledger.Hash {
 	case len(a.stale) == 0:
 		return a.hashes[len(a.hashes)-1][0]
 	}
+
 	slices.Sort(a.stale)
-	changed, width := a.stale, len(a.chunks)
+	changed := a.stale
+	width := len(a.chunks)
 	for level := 0; ; level++ {
 		if level == len(a.hashes) {
 			a.hashes = append(a.hashes, nil)
 		}
+
 		a.hashes[level] = append(a.hashes[level], make([]ledger.Hash, width-len(a.hashes[level]))...)
 		for _, i := range changed {
 			a.hashes[level][i] = a.hashAt(level, i)
 		}
+
 		if width == 1 {
 			break
 		}
+
 		above := changed[:0]
 		for _, i := range changed {
 			if len(above) == 0 || above[len(above)-1] != i/2 {
 				above = append(above, i/2)
 			}
 		}
-		changed, width = above, (width+1)/2
+
+		changed = above
+		width = (width + 1) / 2
 	}
+
 	a.stale = a.stale[:0]
 	return a.hashes[len(a.hashes)-1][0]
 }

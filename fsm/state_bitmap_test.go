@@ -37,40 +37,49 @@ func TestActivity(t *testing.T) {
 					size += rapid.Int64Range(1, 3000).Draw(t, "distance")
 					index = size
 				}
+
 				for int64(len(plain)) <= index/chunkEntries*ChunkBytes {
 					plain = append(plain, make([]byte, ChunkBytes)...)
 				}
+
 				active := rapid.Bool().Draw(t, "active")
 				a.set(index, active)
-				if plain[index/8] &^= 1 << (index % 8); active {
+				plain[index/8] &^= 1 << (index % 8)
+				if active {
 					plain[index/8] |= 1 << (index % 8)
 				}
 				if a.active(index) != active {
 					t.Fatalf("bit %d is not %v", index, active)
 				}
 			}
+
 			var chunks [][]byte
 			for b := plain; len(b) > 0; b = b[ChunkBytes:] {
 				chunks = append(chunks, b[:ChunkBytes])
 			}
+
 			most = max(most, len(chunks))
 			root := a.root()
 			if root != plainRoot(chunks) {
 				t.Fatalf("root %v of %d chunks", root, len(chunks))
 			}
+
 			at := rapid.IntRange(0, len(chunks)-1).Draw(t, "chunk")
 			if err := ledger.CheckInclusion(a.path(int64(at)*chunkEntries), int64(len(chunks)), root, int64(at), ledger.LeafHash(chunks[at])); err != nil {
 				t.Fatal(err)
 			}
+
 			txn := store.NewTxn(st)
 			a.save(txn)
 			if err := st.Commit(txn.Writes()); err != nil {
 				t.Fatal(err)
 			}
+
 			again, err := loadActivity(st)
 			if err != nil || again.root() != root || again.count() != a.count() {
 				t.Fatalf("stored and read again it has %d bits: %v", again.count(), err)
 			}
+
 			for i, c := range chunks {
 				if !bytes.Equal(again.chunks[i].bits[:], c) {
 					t.Fatalf("chunk %d is read as %x", i, again.chunks[i].bits)
@@ -78,12 +87,14 @@ func TestActivity(t *testing.T) {
 			}
 		}
 	})
+
 	if most < 9 {
 		t.Errorf("the largest map had %d chunks", most)
 	}
 }
 
-// TestNoncesAreBoundedAndComplete: for any times between entries, the replay window has every nonce that it needs, and not many more.
+// TestNoncesAreBoundedAndComplete: for any times between entries, the replay window has every nonce that it needs, and
+// not many more.
 func TestNoncesAreBoundedAndComplete(t *testing.T) {
 	const window = 1000
 	rotated := 0
@@ -99,20 +110,25 @@ func TestNoncesAreBoundedAndComplete(t *testing.T) {
 			if n.young.from != from {
 				rotated++
 			}
+
 			for i := index; i > 0; i-- {
 				at, found := n.find(uint64(i))
 				if now-times[i] < window && (!found || at != i) {
-					t.Fatalf("after entry %d the nonce of entry %d, %d ms before, is %d, %v", index, i, now-times[i], at, found)
+					t.Fatalf("after entry %d the nonce of entry %d, %d ms before, is %d, %v",
+						index, i, now-times[i], at, found)
 				}
 				if times[i] > n.old.fromMillis && !found {
-					t.Fatalf("after entry %d the nonce of entry %d is missing, though all after %d ms are said to be there", index, i, n.old.fromMillis)
+					t.Fatalf("after entry %d the nonce of entry %d is missing, though all after %d ms are said to be there",
+						index, i, n.old.fromMillis)
 				}
 			}
+
 			if held := len(n.young.newest) + len(n.old.newest); held > 2 && now-times[n.old.from] > 3*window+5000*2 && n.old.from > 0 {
 				t.Fatalf("%d nonces are held, the first of %d ms before", held, now-times[n.old.from])
 			}
 		}
 	})
+
 	if rotated == 0 {
 		t.Error("nothing was dropped")
 	}

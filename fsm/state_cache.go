@@ -15,8 +15,8 @@ const (
 	cacheBytesMax       = 16 << 20 // of keys and values; the last record may exceed it
 )
 
-// recordCache caches the records that Apply has recently read or written. Every commit updates it, so it always agrees with the
-// store.
+// recordCache caches the records that Apply has recently read or written. Every commit updates it, so it always agrees
+// with the store.
 type recordCache struct {
 	st    store.Getter
 	state generations[[]byte]
@@ -52,6 +52,7 @@ func (c *recordCache) Get(key []byte) (value []byte, err error) {
 	if g == nil {
 		return c.st.Get(key)
 	}
+
 	value, ok := g.get(key)
 	if !ok {
 		if value, err = c.st.Get(key); err != nil {
@@ -59,6 +60,7 @@ func (c *recordCache) Get(key []byte) (value []byte, err error) {
 		}
 		g.put(key, value)
 	}
+
 	return append([]byte{}, value...), nil
 }
 
@@ -75,8 +77,8 @@ func (c *recordCache) committed(writes []store.Write) {
 	}
 }
 
-// generations is a cache with two generations. When the young one is full, it replaces the old one. A value in the young one
-// hides a value in the old one.
+// generations is a cache with two generations. When the young one is full, it replaces the old one. A value in the
+// young one hides a value in the old one.
 type generations[V any] struct {
 	young, old map[string]V
 	size       func(V) int // in bytes; 0 for the zero value
@@ -90,10 +92,12 @@ func newGenerations[V any](recordsMax int, size func(V) int) generations[V] {
 
 // get returns a value, which the caller must not change.
 func (g *generations[V]) get(key []byte) (value V, ok bool) {
-	if value, ok = g.young[string(key)]; ok {
+	value, ok = g.young[string(key)]
+	if ok {
 		return value, true
 	}
-	if value, ok = g.old[string(key)]; ok {
+	value, ok = g.old[string(key)]
+	if ok {
 		g.put(key, value)
 	}
 	return value, ok
@@ -106,7 +110,8 @@ func (g *generations[V]) put(key []byte, value V) {
 		g.old, g.young, g.bytes = g.young, g.old, 0
 	}
 	was, again := g.young[string(key)]
-	if g.bytes += g.size(value) - g.size(was); !again {
+	g.bytes += g.size(value) - g.size(was)
+	if !again {
 		g.bytes += len(key)
 	}
 	g.young[string(key)] = value

@@ -38,23 +38,28 @@ func TestHotIsExact(t *testing.T) {
 		if r.IntN(2) == 0 {
 			n = r.IntN(100) // some are used more than others
 		}
+
 		prefix := byte(keyState)
 		if r.IntN(10) == 0 {
 			prefix = keyDocument
 		} else if r.IntN(10) == 0 {
 			prefix = prefixtree.KeyPrefix
 		}
+
 		return fmt.Appendf([]byte{prefix}, "%d", n)
 	}
+
 	for range rounds {
 		var writes []store.Write
 		for range r.IntN(4) {
 			w := store.Write{Key: key(), Value: fmt.Appendf(nil, "%d", r.Uint32()), Delete: r.IntN(5) == 0}
 			writes = append(writes, w)
 		}
+
 		if err := st.Commit(writes); err != nil {
 			t.Fatal(err)
 		}
+
 		h.committed(writes)
 		if len(h.state.young) > cacheRecordsMax || len(h.state.old) > cacheRecordsMax {
 			t.Fatalf("it holds %d and %d records", len(h.state.young), len(h.state.old))
@@ -62,26 +67,32 @@ func TestHotIsExact(t *testing.T) {
 		if len(h.tree.young) > h.tree.max || len(h.tree.old) > h.tree.max {
 			t.Fatalf("it holds %d and %d nodes", len(h.tree.young), len(h.tree.old))
 		}
+
 		k := key()
 		want, wantErr := st.Get(k)
 		got, err := h.Get(k)
 		if !bytes.Equal(got, want) || !errors.Is(err, wantErr) {
 			t.Fatalf("%s is %q, %v; the store has %q, %v", k, got, err, want, wantErr)
 		}
+
 		for i := range got {
 			got[i] ^= 0xff // what is returned is the caller's
 		}
+
 		reads++
 		if errors.Is(err, store.ErrNotFound) {
 			misses++
 		}
 	}
+
 	if under.reads > reads*3/4 || misses == 0 || len(h.state.old) == 0 || len(h.tree.old) == 0 {
-		t.Errorf("of %d reads, %d for nothing, %d reached the store; %d records are old", reads, misses, under.reads, len(h.state.old))
+		t.Errorf("of %d reads, %d for nothing, %d reached the store; %d records are old",
+			reads, misses, under.reads, len(h.state.old))
 	}
 }
 
-// TestHotIsBoundedInBytes: the cache counts the bytes of large records correctly, also after they are overwritten or deleted.
+// TestHotIsBoundedInBytes: the cache counts the bytes of large records correctly, also after they are overwritten or
+// deleted.
 func TestHotIsBoundedInBytes(t *testing.T) {
 	const recordBytes = 64 << 10
 	h := newRecordCache(store.NewMemory())
@@ -91,6 +102,7 @@ func TestHotIsBoundedInBytes(t *testing.T) {
 		}
 		return n
 	}
+
 	turned := false
 	for i := range 3000 {
 		key := fmt.Appendf([]byte{keyState}, "%d", i%700)
@@ -103,6 +115,7 @@ func TestHotIsBoundedInBytes(t *testing.T) {
 			t.Fatalf("%d and %d bytes are held", h.state.bytes, bytesOf(h.state.old))
 		}
 	}
+
 	if !turned {
 		t.Error("nothing grew old")
 	}

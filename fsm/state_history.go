@@ -28,7 +28,8 @@ func stepKey(id string, number uint64) []byte {
 	return binary.BigEndian.AppendUint64(append(b, 0), number/stepEvery)
 }
 
-// loadSession reads a session and the index of the newest entry that changed it. rec is nil if there is no such session.
+// loadSession reads a session and the index of the newest entry that changed it. rec is nil if there is no such
+// session.
 func loadSession(e encoding, g store.Getter, id string) (rec *sessionRecord, index int64, err error) {
 	b, err := g.Get(sessionKey(id))
 	if errors.Is(err, store.ErrNotFound) {
@@ -40,6 +41,7 @@ func loadSession(e encoding, g store.Getter, id string) (rec *sessionRecord, ind
 	if err != nil {
 		return nil, 0, fmt.Errorf("look up session %q: %w", id, err)
 	}
+
 	rec = new(sessionRecord)
 	found, err := load(e, g, numbered(keyRecord, index), rec)
 	if err == nil && (!found || rec.Session.ID != id) {
@@ -99,6 +101,7 @@ func (m *Machine) writeChange(c *change, index int64, r *row) {
 		m.txn.Set(numbered(keyRecord, index), nil)
 		return
 	}
+
 	r.previous, r.parent, r.number = c.previous, c.parent, uint32(c.number) //nolint:gosec // a ledger has fewer entries
 	at := binary.BigEndian.AppendUint64(make([]byte, 0, 8), uint64(index))  //nolint:gosec // never negative
 	cached := cachedSession{record: c.decoded, index: index, bytes: 2 * len(c.record)}
@@ -118,17 +121,22 @@ func (e *Entry) node() (*session.Node, error) {
 	if e.Envelope == nil || e.Outcome.Head == "" {
 		return nil, fmt.Errorf("%w: entry %d did not change a session", ErrDiverged, e.Index)
 	}
+
 	var a action
 	if err := a.read(e.Envelope, e.Region, true); err != nil {
 		return nil, fmt.Errorf("entry %d: %w", e.Index, err)
 	}
+
 	state, err := e.sessionState()
 	if err != nil {
 		return nil, err
 	}
-	a.step.Index, a.step.TimeMillis = e.Index, e.TimeMillis
+
+	a.step.Index = e.Index
+	a.step.TimeMillis = e.TimeMillis
 	n := a.step.Node(state)
-	n.Data, n.NTU = session.Hash(pci.DigestOf(e.Envelope.Payload.Data)), e.Outcome.NTU
+	n.Data = session.Hash(pci.DigestOf(e.Envelope.Payload.Data))
+	n.NTU = e.Outcome.NTU
 	if f := e.Outcome.Fate; f != nil {
 		n.Fate = &session.Scored{Scores: f.Scores, Composite: f.Composite}
 	}
@@ -158,8 +166,10 @@ func (m *Machine) ancestor(j *evaluation) (session.State, error) {
 	if st.Ancestor == st.StateHash {
 		return 0, none
 	}
+
 	// A row names one parent by its entry. The other parents of a merge are known only by their heads.
-	parents, merged := map[int64]bool{j.parent: true}, map[shortHead]bool{}
+	parents := map[int64]bool{j.parent: true}
+	merged := map[shortHead]bool{}
 	es := m.entries()
 	for index, looked := j.newest, 0; looked < rollbackStepsMax; looked++ {
 		r, err := readRow(es, index)
@@ -173,9 +183,11 @@ func (m *Machine) ancestor(j *evaluation) (session.State, error) {
 					return 0, err
 				}
 			}
+
 			if e != nil && e.Outcome.Head == st.Ancestor.String() {
 				return e.sessionState()
 			}
+
 			parents[r.parent] = true
 			if r.merge {
 				looked += rollbackMerge - 1
@@ -184,11 +196,13 @@ func (m *Machine) ancestor(j *evaluation) (session.State, error) {
 				}
 			}
 		}
+
 		if r.number == 0 {
 			return 0, none
 		}
 		index = r.previous
 	}
+
 	return 0, none
 }
 
@@ -233,6 +247,7 @@ func (v *View) Sessions(after string, countMax int) ([]SessionState, error) {
 		}
 		return err
 	})
+
 	return sessions, err
 }
 
@@ -250,11 +265,13 @@ func (v *View) History(id string, from int64, countMax int) ([]Step, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	from = max(from, 0)
 	last := min(from+int64(min(countMax, PageMax)), int64(rec.Session.Nodes)) - 1 //nolint:gosec // nodes are counted one by one
 	if last < from {
 		return nil, nil
 	}
+
 	es, err := v.entries()
 	if err != nil {
 		return nil, err
@@ -268,18 +285,21 @@ func (v *View) History(id string, from int64, countMax int) ([]Step, error) {
 			return nil, fmt.Errorf("history of session %q, node %d: %w", id, number, err)
 		}
 	}
+
 	steps := make([]Step, last-from+1)
 	for {
 		r, err := readRow(es, index)
 		if err != nil {
 			return nil, err
 		}
+
 		number := int64(r.number)
 		if number <= last && number >= from {
 			if steps[number-from], err = es.step(number, index); err != nil {
 				return nil, fmt.Errorf("history of session %q: %w", id, err)
 			}
 		}
+
 		if number <= from {
 			return steps, nil
 		}
@@ -308,6 +328,7 @@ func (m *Machine) checkSession(es entries, id []byte, index int64) error {
 	if err != nil {
 		return err
 	}
+
 	record, err := es.Get(numbered(keyRecord, index))
 	if err != nil {
 		return err

@@ -118,7 +118,12 @@ func addSerial(n *outcome.Numbering, s serial, now outcome.Time) {
 
 	if s.series == n.Series && s.number > n.Highest {
 		if s.number > n.Highest+1 {
-			n.Gaps = append(n.Gaps, outcome.RecordGap{Series: s.series, First: n.Highest + 1, Last: s.number - 1, Since: now})
+			n.Gaps = append(n.Gaps, outcome.RecordGap{
+				Series: s.series,
+				First:  n.Highest + 1,
+				Last:   s.number - 1,
+				Since:  now,
+			})
 		}
 		n.Highest = s.number
 	} else {

@@ -127,7 +127,8 @@ func TestNumberingHasLimitedSize(t *testing.T) {
 		n.send(pci.Success, "laptop", "a", 2*i+2)
 	}
 	if gaps := n.gaps("laptop"); len(gaps) != fsm.GapsMax || gaps[0].First != 1 {
-		t.Errorf("after too many gaps, there are %d from %d on, want %d from 1 on", len(gaps), gaps[0].First, fsm.GapsMax)
+		t.Errorf("after too many gaps, there are %d from %d on, want %d from 1 on",
+			len(gaps), gaps[0].First, fsm.GapsMax)
 	}
 
 	n.now += fsm.GapReportedMillis + 1

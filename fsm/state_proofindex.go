@@ -11,8 +11,9 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 )
 
-// proofIndex finds the entry of a proof by the proof's digest or envelope id. An index on disk would cost a random write for
-// each proof, so this one is in memory only, and is rebuilt from the rows at start. It takes 6 bytes for each entry.
+// proofIndex finds the entry of a proof by the proof's digest or envelope id. An index on disk would cost a random
+// write for each proof, so this one is in memory only, and is rebuilt from the rows at start. It takes 6 bytes for each
+// entry.
 //
 // The ledger is divided into groups of [groupEntries] entries. A lookup narrows the search in four steps:
 //
@@ -21,7 +22,8 @@ import (
 //  3. The entry's [row] on disk has an 8-byte fingerprint.
 //  4. The entry itself has the whole digest or id.
 //
-// Only full groups are indexed. A lookup scans the rows after the last one. One goroutine adds entries while others search.
+// Only full groups are indexed. A lookup scans the rows after the last one. One goroutine adds entries while others
+// search.
 type proofIndex struct {
 	seed   maphash.Seed // secret, so that senders cannot choose digests that match many filters
 	blocks atomic.Pointer[[]*filterBlock]
@@ -30,8 +32,9 @@ type proofIndex struct {
 	filter [filterBits / 64]uint64 // of the group that is being added
 }
 
-// filterBlock has the Bloom filters of up to 512 groups. They are stored transposed (bit-sliced): slice i has bit i of every filter.
-// A key selects 8 slices, and their AND has a 1 for each group that may have the key. So a lookup reads 8 cache lines for 512 groups.
+// filterBlock has the Bloom filters of up to 512 groups. They are stored transposed (bit-sliced): slice i has bit i of
+// every filter. A key selects 8 slices, and their AND has a 1 for each group that may have the key. So a lookup reads 8
+// cache lines for 512 groups.
 type filterBlock struct {
 	sliceWords int64           // length of a slice; each word covers 64 groups
 	slices     []atomic.Uint64 // filterBits slices, one after the other
@@ -44,7 +47,8 @@ const (
 	// of ten million entries, that is about 20 groups for each lookup.
 	filterBits   = 16 * int64(keyKinds) * groupEntries
 	filterHashes = 8
-	// sliceWords makes a slice as long as a cache line. The first block has slices of one word, so that a small ledger takes little memory.
+	// sliceWords makes a slice as long as a cache line. The first block has slices of one word, so that a small ledger
+	// takes little memory.
 	sliceWords = 8
 )
 
@@ -75,7 +79,8 @@ func newProofIndex() *proofIndex {
 // inFullGroups returns how many of a ledger's entries are in full groups.
 func inFullGroups(size int64) int64 { return size - size%groupEntries }
 
-// locateGroup returns the block that has a group, the length of that block's slices, and the group's number within the block.
+// locateGroup returns the block that has a group, the length of that block's slices, and the group's number within the
+// block.
 func locateGroup(group int64) (block int, words, inBlock int64) {
 	if group < 64 {
 		return 0, 1, group
@@ -104,9 +109,12 @@ func (x *proofIndex) extend(r store.Reader, size int64) error {
 func (x *proofIndex) addRow(index int64, r *row) {
 	blocks := *x.blocks.Load()
 	if block, words, _ := locateGroup(index / groupEntries); block == len(blocks) {
-		blocks = append(blocks[:block:block], &filterBlock{words, make([]atomic.Uint64, filterBits*words), make([]byte, 64*words*int64(keyKinds)*groupEntries)})
+		blocks = append(blocks[:block:block], &filterBlock{
+			words, make([]atomic.Uint64, filterBits*words), make([]byte, 64*words*int64(keyKinds)*groupEntries),
+		})
 		x.blocks.Store(new(blocks))
 	}
+
 	if r.proof {
 		x.addKey(index, proofKey{byDigest, r.digest})
 		x.addKey(index, proofKey{byEnvelopeID, r.envelopeID})
@@ -127,8 +135,8 @@ func (x *proofIndex) addKey(index int64, key proofKey) {
 	b.tagsOf(group, key.kind)[index%groupEntries] = tag
 }
 
-// storeFilter moves the filter of a full group into its block. Writing the slices in order is much faster than writing them
-// for each key, at random.
+// storeFilter moves the filter of a full group into its block. Writing the slices in order is much faster than writing
+// them for each key, at random.
 func (x *proofIndex) storeFilter(group int64) {
 	block, _, group := locateGroup(group)
 	b := (*x.blocks.Load())[block]
@@ -145,7 +153,8 @@ func (b *filterBlock) tagsOf(group int64, kind keyKind) []byte {
 	return b.tags[(group*int64(keyKinds)+int64(kind))*groupEntries:][:groupEntries]
 }
 
-// candidates yields the entries below size that may have a key, newest first. size is a multiple of groupEntries, and at most x.size.
+// candidates yields the entries below size that may have a key, newest first. size is a multiple of groupEntries, and
+// at most x.size.
 func (x *proofIndex) candidates(key proofKey, size int64) iter.Seq[int64] {
 	return func(yield func(int64) bool) {
 		positions, tag := x.hash(key)
@@ -162,14 +171,17 @@ func (x *proofIndex) candidates(key proofKey, size int64) iter.Seq[int64] {
 	}
 }
 
-// candidates searches the block's groups up to lastGroup. It returns the entries whose filter and tag match, newest first, as offsets
-// from the block's first entry.
-func (b *filterBlock) candidates(positions *[filterHashes]int64, lastGroup int64, kind keyKind, tag byte) (offsets []int64) {
+// candidates searches the block's groups up to lastGroup. It returns the entries whose filter and tag match, newest
+// first, as offsets from the block's first entry.
+func (b *filterBlock) candidates(
+	positions *[filterHashes]int64, lastGroup int64, kind keyKind, tag byte,
+) (offsets []int64) {
 	for word := lastGroup / 64; word >= 0; word-- {
 		matches := ^uint64(0) // a bit for each of 64 groups
 		for _, position := range positions {
 			matches &= b.slices[position*b.sliceWords+word].Load()
 		}
+
 		for ; matches != 0; matches &^= 1 << (bits.Len64(matches) - 1) { // highest bit first
 			group := 64*word + int64(bits.Len64(matches)) - 1
 			if group > lastGroup {
@@ -195,11 +207,13 @@ func (es entries) find(key proofKey, confirm func(*Entry) bool) (*Entry, error) 
 	}); err != nil {
 		return nil, err
 	}
+
 	for _, index := range slices.Backward(newest) {
 		if e, err := es.entry(index); err != nil || confirm(e) {
 			return e, err
 		}
 	}
+
 	return es.findIndexed(indexed, key, confirm)
 }
 
@@ -220,10 +234,12 @@ func (es entries) findIndexed(size int64, key proofKey, confirm func(*Entry) boo
 	return nil, ErrNotFound
 }
 
-// entryOf returns the entry that records the proof with a digest, or [ErrNotFound]. Unlike [entries.find], it reads the newest
-// rows from memory, so a client that repeats proofs cannot make the region scan the disk.
+// entryOf returns the entry that records the proof with a digest, or [ErrNotFound]. Unlike [entries.find], it reads the
+// newest rows from memory, so a client that repeats proofs cannot make the region scan the disk.
 func (m *Machine) entryOf(digest [32]byte) (*Entry, error) {
-	es, indexed, key := m.entries(), m.proofIndex.size.Load(), proofKey{byDigest, fingerprint(digest[:])}
+	es := m.entries()
+	indexed := m.proofIndex.size.Load()
+	key := proofKey{byDigest, fingerprint(digest[:])}
 	for i, recent := range slices.Backward(m.recent) {
 		if recent.digest != key.fingerprint {
 			continue
@@ -232,6 +248,7 @@ func (m *Machine) entryOf(digest [32]byte) (*Entry, error) {
 			return e, err
 		}
 	}
+
 	return es.findIndexed(indexed, key, hasDigest(digest))
 }
 
@@ -247,7 +264,9 @@ func (m *Machine) indexRecent() {
 
 // loadRecent reads the rows of the entries that are not indexed.
 func (m *Machine) loadRecent() error {
-	return scanRows(m.st, m.proofIndex.size.Load(), m.log.Size(), func(_ int64, r *row) { m.recent = append(m.recent, *r) })
+	return scanRows(m.st, m.proofIndex.size.Load(), m.log.Size(), func(_ int64, r *row) {
+		m.recent = append(m.recent, *r)
+	})
 }
 
 func hasDigest(digest [32]byte) func(*Entry) bool {

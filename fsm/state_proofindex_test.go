@@ -7,7 +7,8 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 )
 
-// TestProofIndex looks up every key of a ledger whose groups fill more than one block. Some entries share their keys, and some have none.
+// TestProofIndex looks up every key of a ledger whose groups fill more than one block. Some entries share their keys,
+// and some have none.
 func TestProofIndex(t *testing.T) {
 	const size, shared, absent = 3 * 64 * groupEntries, 997, 100_000
 	st := store.NewMemory()
@@ -27,6 +28,7 @@ func TestProofIndex(t *testing.T) {
 				}
 			}
 		}
+
 		if err := st.Commit(writes); err != nil {
 			t.Fatal(err)
 		}
@@ -34,10 +36,12 @@ func TestProofIndex(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	started := newProofIndex()
 	if err := started.extend(st, size); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, n := range []*proofIndex{grown, started} {
 		wrong := 0
 		for key, indexes := range want {
@@ -53,11 +57,13 @@ func TestProofIndex(t *testing.T) {
 				}
 			}
 		}
+
 		for i := range uint64(absent) {
 			for range n.candidates(proofKey{byDigest, size + i}, size) {
 				wrong++
 			}
 		}
+
 		// There are 192 groups. Each filter matches one key in 1,700 by chance, and then about one tag matches.
 		if wrong < absent/100 || wrong > absent/4 {
 			t.Errorf("%d keys that no entry has are found in %d entries", absent, wrong)

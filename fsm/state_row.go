@@ -39,8 +39,8 @@ const (
 // must also compare the whole hash.
 func fingerprint(hash []byte) uint64 { return binary.BigEndian.Uint64(hash) }
 
-// hashedFingerprint returns the fingerprint of a value that its sender chooses. It hashes the value, so that nobody can choose many
-// values with the same fingerprint.
+// hashedFingerprint returns the fingerprint of a value that its sender chooses. It hashes the value, so that nobody can
+// choose many values with the same fingerprint.
 func hashedFingerprint(b []byte) uint64 {
 	h := sha256.Sum256(b)
 	return fingerprint(h[:])
@@ -61,6 +61,7 @@ func rowOf(e *Entry) (r row) {
 	if e.Envelope == nil {
 		return r
 	}
+
 	digest := e.Envelope.Digest()
 	r.proof, r.digest, r.nonce = true, fingerprint(digest[:]), hashedFingerprint(e.Envelope.Nonce[:])
 	r.envelopeID = hashedFingerprint(append(make([]byte, 0, 36), e.Envelope.EnvelopeID...))
@@ -82,6 +83,7 @@ func (r *row) appendTo(b []byte) []byte {
 	if r.merge {
 		flags |= rowMerge
 	}
+
 	for _, n := range [...]uint64{uint64(r.timeMillis), r.digest, r.nonce, r.envelopeID, uint64(r.previous), r.digestMore, uint64(r.parent)} { //nolint:gosec // never negative
 		b = binary.BigEndian.AppendUint64(b, n)
 	}
@@ -125,7 +127,8 @@ func (v *View) entries() (entries, error) {
 func scanRows(r store.Reader, from, to int64, visit func(index int64, r *row)) error {
 	var next row
 	return r.Scan(numbered(keyRow, from), numbered(keyRow, to), func(_, value []byte) (err error) {
-		if next, err = parseRow(value); err == nil {
+		next, err = parseRow(value)
+		if err == nil {
 			visit(from, &next)
 			from++
 		}

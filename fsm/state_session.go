@@ -9,7 +9,8 @@ import (
 	"github.com/bizra/bizra/fsm/session"
 )
 
-// sessionRecord is the state's record of a session. [sessionRecord.appendTo] encodes it, and the CBOR library decodes it.
+// sessionRecord is the state's record of a session. [sessionRecord.appendTo] encodes it, and the CBOR library decodes
+// it.
 type sessionRecord struct {
 	_        struct{} `cbor:",toarray"`
 	Session  session.Session
@@ -20,8 +21,8 @@ type sessionRecord struct {
 	Budgets  []tipBudget // of the tips that have one
 }
 
-// appendTo appends the record in CBOR's core deterministic encoding (RFC 8949, section 4.2.1). Each struct is an array of
-// its fields. The CBOR library gives the same bytes, but its reflection took 5 % of the time of Apply.
+// appendTo appends the record in CBOR's core deterministic encoding (RFC 8949, section 4.2.1). Each struct is an array
+// of its fields. The CBOR library gives the same bytes, but its reflection took 5 % of the time of Apply.
 func (r *sessionRecord) appendTo(b []byte) []byte {
 	s := &r.Session
 	w := cborWriter{b}
@@ -33,10 +34,12 @@ func (r *sessionRecord) appendTo(b []byte) []byte {
 	for _, id := range s.Agents {
 		w.text(id)
 	}
+
 	w.slice(cborArray, len(s.Tips), s.Tips == nil)
 	for i := range s.Tips {
 		w.tip(&s.Tips[i])
 	}
+
 	w.head(cborUnsigned, s.Nodes)
 	w.int(s.OpenedMillis)
 	w.tip(&s.Last)

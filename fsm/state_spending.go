@@ -8,10 +8,11 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// A gateway reports in data.spent what a call of a model has used, and the region adds it up. Gateways enforce the limits. The region
-// refuses no step for its amount, because the answer has been paid for by then.
+// A gateway reports in data.spent what a call of a model has used, and the region adds it up. Gateways enforce the
+// limits. The region refuses no step for its amount, because the answer has been paid for by then.
 //
-// There is one record for each owner and one for each agent, both of limited size. So the sums grow only with the registry.
+// There is one record for each owner and one for each agent, both of limited size. So the sums grow only with the
+// registry.
 
 // Limits of the sums that the state keeps.
 const (
@@ -53,7 +54,8 @@ type AgentSpending struct {
 	Sessions []SessionSpending // newest first
 }
 
-// SessionSpending is the sum of the sessions whose ids are equal before the first dot. The turns of a conversation have such ids.
+// SessionSpending is the sum of the sessions whose ids are equal before the first dot. The turns of a conversation have
+// such ids.
 type SessionSpending struct {
 	_  struct{} `cbor:",toarray"`
 	ID string
@@ -75,27 +77,38 @@ func readSpent(o *pci.Object) (a budget.Amount) {
 
 // addSpent adds data.spent of an accepted transition to the sums of the agent and its owner.
 func (m *Machine) addSpent(j *evaluation) error {
-	spent, agent := j.act.work.spent, &j.sender.agent
+	spent := j.act.work.spent
+	agent := &j.sender.agent
 	if spent == (budget.Amount{}) {
 		return nil
 	}
+
 	today := DaySpending{StartMillis: j.at.log - j.at.log%(minutesPerDay*minuteMillis)}
-	o, a := OwnerSpending{Owner: agent.Payer()}, AgentSpending{}
-	ownerKey, agentKey := stateKeyOf(stateOwnerSpending, o.Owner), stateKeyOf(stateAgentSpending, agent.ID)
+	o := OwnerSpending{Owner: agent.Payer()}
+	a := AgentSpending{}
+	ownerKey := stateKeyOf(stateOwnerSpending, o.Owner)
+	agentKey := stateKeyOf(stateAgentSpending, agent.ID)
 	if _, err := load(m.enc, m.scratch, ownerKey, &o); err != nil {
 		return err
 	}
 	if _, err := load(m.enc, m.scratch, agentKey, &a); err != nil {
 		return err
 	}
-	o.Days = toFront(o.Days, today, SpendingDaysKept, func(d DaySpending) bool { return d.StartMillis == today.StartMillis })
+
+	o.Days = toFront(o.Days, today, SpendingDaysKept, func(d DaySpending) bool {
+		return d.StartMillis == today.StartMillis
+	})
 	o.Days[0].Amount = o.Days[0].Plus(spent)
 	if a.Payer != o.Owner || a.Day.StartMillis != today.StartMillis {
-		a.Payer, a.Day = o.Owner, today
+		a.Payer = o.Owner
+		a.Day = today
 	}
+
 	a.Day.Amount = a.Day.Plus(spent)
 	id, _, _ := strings.Cut(j.act.step.Session, ".")
-	a.Sessions = toFront(a.Sessions, SessionSpending{ID: id}, SpendingSessionsKept, func(s SessionSpending) bool { return s.ID == id })
+	a.Sessions = toFront(a.Sessions, SessionSpending{ID: id}, SpendingSessionsKept, func(s SessionSpending) bool {
+		return s.ID == id
+	})
 	a.Sessions[0].Amount = a.Sessions[0].Plus(spent)
 	if err := save(m.enc, m.scratch, ownerKey, &o); err != nil {
 		return err
@@ -103,7 +116,8 @@ func (m *Machine) addSpent(j *evaluation) error {
 	return save(m.enc, m.scratch, agentKey, &a)
 }
 
-// toFront returns a list of at most countMax items that begins with the wanted one. If there is none, it begins with first.
+// toFront returns a list of at most countMax items that begins with the wanted one. If there is none, it begins with
+// first.
 func toFront[T any](items []T, first T, countMax int, wanted func(T) bool) []T {
 	if i := slices.IndexFunc(items, wanted); i >= 0 {
 		first = items[i]
@@ -112,7 +126,8 @@ func toFront[T any](items []T, first T, countMax int, wanted func(T) bool) []T {
 	return slices.Insert(items[:min(len(items), countMax-1)], 0, first)
 }
 
-// Spending lists the sums of the owners whose names come after the given one, sorted by name. It returns at most countMax and [PageMax].
+// Spending lists the sums of the owners whose names come after the given one, sorted by name. It returns at most
+// countMax and [PageMax].
 func (v *View) Spending(after string, countMax int) ([]OwnerSpending, error) {
 	return list[OwnerSpending](v, stateOwnerSpending, append(stateKeyOf(stateOwnerSpending, after), 0), countMax)
 }

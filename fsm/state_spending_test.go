@@ -36,6 +36,7 @@ func TestSpendingAddsUp(t *testing.T) {
 	for turn := range 10 { // far beyond the limit, which only gateways enforce
 		r.spend(pci.Success, alice, fmt.Sprint("talk.", turn), 5000, 7)
 	}
+
 	r.spend(pci.Success, bob, "other", 1, 2)
 	r.spend(pci.RejectBudgetExceeded, bob, "refused", 100, 100, "use", map[string]any{"tokens": 1})
 	r.wantToday("acme", 50_001, 72)
@@ -43,6 +44,7 @@ func TestSpendingAddsUp(t *testing.T) {
 	if want := (budget.Amount{Tokens: 50_000, Cost: 70}); err != nil || a.Day.Amount != want || len(a.Sessions) != 1 || a.Sessions[0].ID != "talk" || a.Sessions[0].Amount != want {
 		t.Errorf("alice has spent %+v, %v; want %+v in one session", a, err, want)
 	}
+
 	r.now += oneDay - r.now%oneDay - 1
 	r.spend(pci.Success, bob, "late", 1, 0)
 	r.wantToday("acme", 50_002, 72)
@@ -60,16 +62,19 @@ func TestSpendingHasLimitedSize(t *testing.T) {
 	for i, bad := range [][2]int64{{-1, 0}, {0, -1}, {budget.AmountMax + 1, 0}, {0, budget.AmountMax + 1}} {
 		r.spend(pci.RejectSchema, a, fmt.Sprint("bad", i), bad[0], bad[1])
 	}
+
 	r.spend(pci.Success, a, "nothing", 0, 0)
 	if n := r.count([]byte("Sspending/")); n != 0 {
 		t.Errorf("%d records before anything was spent", n)
 	}
+
 	for day := range fsm.SpendingDaysKept + 1 {
 		r.now += oneDay
 		r.spend(pci.Success, a, fmt.Sprint("s", day), budget.AmountMax, 1)
 		r.spend(pci.Success, a, fmt.Sprint("long.", day), 1, budget.AmountMax)
 		r.wantToday("acme", budget.AmountMax, budget.AmountMax)
 	}
+
 	o, err1 := r.view().OwnerSpending("acme")
 	s, err2 := r.view().AgentSpending("alice")
 	if err := errors.Join(err1, err2); err != nil || len(o.Days) != fsm.SpendingDaysKept || len(s.Sessions) != fsm.SpendingSessionsKept || r.count([]byte("Sspending/")) != 2 {
@@ -104,19 +109,25 @@ func TestWrongSumIsFound(t *testing.T) {
 			}
 			r.open()
 		}
+
 		r.spend(pci.Success, a, "second", 1, 0)
 		seal := r.apply(fsm.EncodeSeal()).Seal
 		entries, err := r.view().Ledger().Entries(0, seal.Size, 1<<20)
 		if err != nil {
 			t.Fatal(err)
 		}
-		other, err := fsm.Open(store.NewMemory(), fsm.Config{Region: "a", Document: func([32]byte) ([]byte, bool) { return r.fed.Document.Canonical(), true }})
+
+		other, err := fsm.Open(store.NewMemory(), fsm.Config{
+			Region:   "a",
+			Document: func([32]byte) ([]byte, bool) { return r.fed.Document.Canonical(), true },
+		})
 		if err == nil {
 			err = other.ApplyEntries(entries)
 		}
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		_, rederived := fsm.Rederive(t.Context(), r.st, store.NewMemory(), fsm.Config{Region: "a"}, quiet)
 		for who, err := range map[string]error{"another region": other.ApplySeal(seal), "fsck": rederived} {
 			if lies && !errors.Is(err, fsm.ErrDiverged) || !lies && err != nil {

@@ -37,6 +37,7 @@ func TestDigestsCountAsTheirTexts(t *testing.T) {
 		return r.want(pci.Success, a.Sign("session.transition", to(id, "computing", "input", input, "intent", reason, "reason", reason,
 			"meta", map[string]any{"description": about}), head))
 	}
+
 	plain := computing("s1", input, about, reason)
 	apart := computing("s2", digestOf(t, `"`+input+`"`).Members(), digestOf(t, about).Members(), digestOf(t, reason).Members())
 	if plain.Fate.Composite != apart.Fate.Composite || plain.Fate.Composite == 0 {
@@ -45,6 +46,7 @@ func TestDigestsCountAsTheirTexts(t *testing.T) {
 	if plain.Budget.Left != apart.Budget.Left || plain.Budget.Allocated.Complexity-apart.Budget.Allocated.Complexity > 0.001 {
 		t.Errorf("the budget is %+v with the texts and %+v with their digests", plain.Budget, apart.Budget)
 	}
+
 	nodes, err := r.view().History("s2", 0, 10)
 	if err != nil || nodes[len(nodes)-1].Node.Reason != digestOf(t, reason).String() {
 		t.Errorf("the history holds %+v: %v", nodes, err)
@@ -62,6 +64,7 @@ func TestWordsNeedAPlainIntent(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	v, err := fsm.JudgeStep(&r.fed.Document.Constitution, data, 1, false)
 	if err != nil || v.Reason != "intent-is-a-digest" || !strings.Contains(v.Message, "plain text") {
 		t.Errorf("judged beforehand: %+v, %v", v, err)
@@ -86,11 +89,23 @@ func TestErasures(t *testing.T) {
 	a, op := r.registered("alice"), r.operator()
 	sum := strings.Repeat("ab", 32)
 	r.want(pci.RejectRoleViolation, a.Sign("text.erase", map[string]any{"region": "a", "session": "s"}, ""))
-	for _, data := range []map[string]any{{}, {"texts": []any{}}, {"texts": []any{"x"}}, {"session": "s", "agent_id": "alice"}, {"session": ""}} {
+	for _, data := range []map[string]any{
+		{},
+		{"texts": []any{}},
+		{"texts": []any{"x"}},
+		{"session": "s", "agent_id": "alice"},
+		{"session": ""},
+	} {
 		data["region"] = "a"
 		op.do(pci.RejectSchema, "text.erase", data)
 	}
-	first := op.do(pci.Success, "text.erase", map[string]any{"region": "a", "texts": []any{sum}, "reason": digestOf(t, "asked by mail").Members()})
+
+	first := op.do(pci.Success, "text.erase", map[string]any{
+		"region": "a",
+		"texts":  []any{sum},
+		"reason": digestOf(t, "asked by mail").Members(),
+	})
+
 	wantReason(t, op.do(pci.RejectInvariantFailed, "text.erase", map[string]any{"region": "a", "session": "s"}), "session-unknown")
 	wantReason(t, op.do(pci.RejectInvariantFailed, "text.erase", map[string]any{"region": "a", "agent_id": "alcie"}), "agent-unknown")
 	r.want(pci.Success, a.Sign("session.open", open("s"), ""))

@@ -14,8 +14,9 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// BenchmarkEpoch settles one hour of a market with many holders, on disk. ms/epoch is the time of the proof that triggers the epoch, with
-// all its writes. ms/open is the first step after a restart. µs/reassess is one step of the market with its own commit.
+// BenchmarkEpoch settles one hour of a market with many holders, on disk. ms/epoch is the time of the proof that
+// triggers the epoch, with all its writes. ms/open is the first step after a restart. µs/reassess is one step of the
+// market with its own commit.
 func BenchmarkEpoch(b *testing.B) {
 	for _, holders := range []int{1_000, 10_000, 100_000} {
 		b.Run(fmt.Sprint(holders), func(b *testing.B) {
@@ -23,6 +24,7 @@ func BenchmarkEpoch(b *testing.B) {
 			if err != nil {
 				b.Fatal(err)
 			}
+
 			m := &marketBench{b: b, fed: fsmtest.New(1, 1, fsmtest.Market, fsmtest.Lenient), st: st, now: start}
 			b.Cleanup(func() { _ = st.Close() })
 			m.bootstrap(holders)
@@ -40,6 +42,7 @@ func BenchmarkEpoch(b *testing.B) {
 				m.open()
 				opening += m.timed(m.reassess(0))
 			}
+
 			v, err := m.m.View()
 			if err != nil {
 				b.Fatal(err)
@@ -50,6 +53,7 @@ func BenchmarkEpoch(b *testing.B) {
 			if err := v.Close(); err != nil {
 				b.Fatal(err)
 			}
+
 			n := float64(b.N)
 			b.ReportMetric(epochs.Seconds()*1e3/n, "ms/epoch")
 			b.ReportMetric(opening.Seconds()*1e3/n, "ms/open")
@@ -87,11 +91,13 @@ func (m *marketBench) apply(data []byte) time.Duration {
 	if err != nil {
 		m.b.Fatal(err)
 	}
+
 	for _, r := range results[0].Receipts {
 		if r.Code != pci.Success {
 			m.b.Fatalf("%v: %s", r.Code, r.Message())
 		}
 	}
+
 	return took
 }
 
@@ -129,6 +135,7 @@ func (m *marketBench) bootstrap(holders int) {
 		rules := m.fed.Document.Regions[i].Market
 		rules.Supply, rules.Capacity[0] = int64(holders)*500*credit, int64(holders)
 	}
+
 	m.open()
 	m.apply(fsm.EncodeGenesis(m.now, m.fed.Document.Canonical()))
 	operator := m.fed.Operator("a", m.now)

@@ -10,8 +10,8 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// TestManyChangesAtOnce: a seal updates the tree differently if it covers many changes. The result must equal that of many small seals,
-// and that computed from the state.
+// TestManyChangesAtOnce: a seal updates the tree differently if it covers many changes. The result must equal that of
+// many small seals, and that computed from the state.
 func TestManyChangesAtOnce(t *testing.T) {
 	const agents = 2120 // each has two records, and a command registers 512
 	fed := fsmtest.New(1, 3)
@@ -23,11 +23,13 @@ func TestManyChangesAtOnce(t *testing.T) {
 		}
 		return s
 	}
+
 	submit := func(r *rig, envs []*pci.Envelope) {
 		var commands [][]byte
 		for some := range slices.Chunk(envs, 512) {
 			commands = append(commands, fsm.EncodeProofs(r.now, canonical(some)))
 		}
+
 		for _, res := range r.together(commands...) {
 			for _, rec := range res.Receipts {
 				if rec.Code != pci.Success {
@@ -36,6 +38,7 @@ func TestManyChangesAtOnce(t *testing.T) {
 			}
 		}
 	}
+
 	both := func(envs []*pci.Envelope) {
 		submit(rare, envs)
 		for some := range slices.Chunk(envs, 200) {
@@ -46,6 +49,7 @@ func TestManyChangesAtOnce(t *testing.T) {
 			t.Fatalf("many at once give %x, few at a time %x", a, b)
 		}
 	}
+
 	operator := fed.Operator("a", rare.now)
 	var known []*fsmtest.Sender
 	var register, opened []*pci.Envelope
@@ -53,10 +57,12 @@ func TestManyChangesAtOnce(t *testing.T) {
 		known = append(known, fed.Agent(fmt.Sprintf("agent-%d", i), rare.now))
 		register = append(register, operator.Register("a", known[i]))
 	}
+
 	both(register)
 	for i, a := range known {
 		opened = append(opened, a.Sign("session.open", open(fmt.Sprint("s", i)), ""))
 	}
+
 	both(opened)
 	rare.sealed()
 	rare.checked()
@@ -70,7 +76,8 @@ func canonical(envs []*pci.Envelope) [][]byte {
 	return texts
 }
 
-// TestSealsWithinACall: the grouping of commands into calls changes neither seals nor state. After a seal, no change is pending.
+// TestSealsWithinACall: the grouping of commands into calls changes neither seals nor state. After a seal, no change is
+// pending.
 func TestSealsWithinACall(t *testing.T) {
 	for _, proofs := range []int{20, 500} { // fewer and more than may wait
 		fed := fsmtest.New(1, 3, fsmtest.Open)
@@ -84,11 +91,13 @@ func TestSealsWithinACall(t *testing.T) {
 			}
 			return fsm.EncodeProofs(start, canonical(envs))
 		}
+
 		for _, commands := range [][][]byte{{command(), fsm.EncodeSeal()}, {command(), fsm.EncodeSeal(), command()}} {
 			in := together.together(commands...)[1].Seal
 			if waits := together.count([]byte("P")); len(commands) == 2 && waits > 0 {
 				t.Errorf("%d records that a seal covers wait to be covered", waits)
 			}
+
 			apart.apply(commands[0])
 			alone := apart.apply(commands[1]).Seal
 			if len(commands) > 2 {
@@ -98,6 +107,7 @@ func TestSealsWithinACall(t *testing.T) {
 				t.Fatalf("in one call the seal is %+v, in calls of their own %+v", in, alone)
 			}
 		}
+
 		together.open()
 		one, err := together.m.StateRoot()
 		if err != nil {

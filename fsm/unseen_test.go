@@ -32,21 +32,24 @@ func TestNewProofsAreNotLookedUp(t *testing.T) {
 		r.want(pci.RejectNonceReplay, replay)
 		r.open()
 	}
+
 	counting.fail = "E"
 	if _, err := r.m.Apply([]fsm.Command{{Index: r.index + 1, Term: 1, Data: fsm.EncodeProofs(r.now, [][]byte{first.Canonical()})}}); !errors.Is(err, errDisk) {
 		t.Fatalf("a lookup that failed was taken for one that found nothing: %v", err)
 	}
 }
 
-// An earlier constitution allowed timestamps further ahead. Such a proof can be repeated with a fresh timestamp after its nonce was
-// forgotten. It still gets its first receipt.
+// An earlier constitution allowed timestamps further ahead. Such a proof can be repeated with a fresh timestamp after
+// its nonce was forgotten. It still gets its first receipt.
 func TestRetryAcrossNarrowerWindows(t *testing.T) {
 	const minute = 60_000
 	windows := func(timestamp, nonce int64) func(*federation.Document) {
 		return func(d *federation.Document) {
-			d.Constitution.Thresholds.TimestampWindowMillis, d.Constitution.Thresholds.NonceWindowMillis = timestamp, nonce
+			d.Constitution.Thresholds.TimestampWindowMillis = timestamp
+			d.Constitution.Thresholds.NonceWindowMillis = nonce
 		}
 	}
+
 	r := newRig(t, fsmtest.New(1, 3, fsmtest.Open, windows(60*minute, 121*minute)))
 	a := r.fed.Agent("x", r.now+55*minute)
 	ahead := a.Sign("session.open", open("ahead"), "")
@@ -59,6 +62,7 @@ func TestRetryAcrossNarrowerWindows(t *testing.T) {
 		later.NowMillis = r.now
 		r.want(pci.Success, later.Sign("session.open", open(fmt.Sprint("s", i)), ""))
 	}
+
 	if again := r.submit(ahead)[0]; !again.Repeated || again.Index != first.Index {
 		t.Fatalf("sent again: %+v", again)
 	}
@@ -75,9 +79,11 @@ func TestRepeatedProofsAreCheap(t *testing.T) {
 	for i := range 500 {
 		proofs = append(proofs, a.Sign("session.open", open(fmt.Sprint("s", i)), ""))
 	}
+
 	for some := range slices.Chunk(proofs, 100) {
 		r.submit(some...)
 	}
+
 	r.adopt(r.fed.Next(fsmtest.Stricter)) // another constitution does not make new proofs searched for
 	for _, c := range []struct {
 		name string
@@ -92,6 +98,7 @@ func TestRepeatedProofsAreCheap(t *testing.T) {
 			t.Errorf("a proof that is %s and sent again costs %+v", c.name, cost)
 		}
 	}
+
 	a.Follow(r.fed.Document)
 	if cost := st.cost(func() { r.want(pci.Success, a.Sign("session.open", open("after"), "")) }); cost.steps > 0 {
 		t.Errorf("a new proof under a new constitution costs %+v", cost)

@@ -9,21 +9,22 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// StateVersion says how one version of the state machine differs from the others. The machine's code reads the differences from
-// m.version and never compares numbers. docs/guides/upgrade.md says how to add a version.
+// StateVersion says how one version of the state machine differs from the others. The machine's code reads the
+// differences from m.version and never compares numbers. docs/guides/upgrade.md says how to add a version.
 type StateVersion struct {
 	Number  int64
 	Retired []string // actions of earlier versions that this one refuses
 }
 
-// KnownStateVersions returns the state versions that this program can execute, oldest first and without gaps. It must keep every
-// released version, because re-executing a ledger from its first entry needs them all.
+// KnownStateVersions returns the state versions that this program can execute, oldest first and without gaps. It must
+// keep every released version, because re-executing a ledger from its first entry needs them all.
 func KnownStateVersions() []StateVersion { return []StateVersion{{Number: NewestStateVersion}} }
 
 // check refuses an action that this version no longer has.
 func (v *StateVersion) check(action string) error {
 	if slices.Contains(v.Retired, action) {
-		return pci.Rejectf(pci.RejectSchema, "payload.action %q is not known to state version %d", clip(action), v.Number)
+		return pci.Rejectf(pci.RejectSchema, "payload.action %q is not known to state version %d",
+			clip(action), v.Number)
 	}
 	return nil
 }
@@ -63,7 +64,11 @@ func (c *Config) stateVersion(version int64, program string) (*StateVersion, err
 
 // EncodeGenesis returns the command that creates the ledger with a federation document, under [NewestStateVersion].
 func EncodeGenesis(stampMillis int64, document []byte) []byte {
-	return mustEncode(command{Kind: kindGenesis, StampMillis: stampMillis, Payload: append(binary.AppendVarint(nil, NewestStateVersion), document...)})
+	return mustEncode(command{
+		Kind:        kindGenesis,
+		StampMillis: stampMillis,
+		Payload:     append(binary.AppendVarint(nil, NewestStateVersion), document...),
+	})
 }
 
 // applyGenesis applies the command of [EncodeGenesis].
@@ -86,7 +91,11 @@ type raiseCommand struct {
 // region's voters know it, because the others stop. program is the caller's release. Nodes that do not know the version
 // name it in their error.
 func EncodeRaise(stampMillis, version int64, program string) []byte {
-	return mustEncode(command{Kind: kindRaise, StampMillis: stampMillis, Payload: mustMarshal(raiseCommand{Version: version, Program: program})})
+	return mustEncode(command{
+		Kind:        kindRaise,
+		StampMillis: stampMillis,
+		Payload:     mustMarshal(raiseCommand{Version: version, Program: program}),
+	})
 }
 
 // raise applies the command of [EncodeRaise]. A repeated command changes nothing.
@@ -107,18 +116,23 @@ func (m *Machine) raiseTo(version int64, program string, t int64) error {
 	if err != nil {
 		return err
 	}
-	if _, err := m.append(&Entry{Kind: EntryVersion, Region: m.cfg.Region, Index: m.log.Size(), TimeMillis: t,
-		Outcome: Outcome{Program: program, StateVersion: version}}, nil); err != nil {
+	if _, err := m.append(&Entry{
+		Kind: EntryVersion, Region: m.cfg.Region, Index: m.log.Size(), TimeMillis: t,
+		Outcome: Outcome{Program: program, StateVersion: version},
+	}, nil); err != nil {
 		return err
 	}
-	m.head.StateVersion, m.version = version, next
+
+	m.head.StateVersion = version
+	m.version = next
 	return nil
 }
 
 // reexecuteVersion re-executes an entry of kind version.
 func (m *Machine) reexecuteVersion(e *Entry) error {
 	if m.doc == nil || e.Outcome.StateVersion != m.head.StateVersion+1 {
-		return fmt.Errorf("%w: state version %d follows version %d", ErrDiverged, e.Outcome.StateVersion, m.head.StateVersion)
+		return fmt.Errorf("%w: state version %d follows version %d",
+			ErrDiverged, e.Outcome.StateVersion, m.head.StateVersion)
 	}
 	return m.raiseTo(e.Outcome.StateVersion, e.Outcome.Program, e.TimeMillis)
 }

@@ -15,7 +15,10 @@ import (
 
 // nextVersions are the rules of a program that knows one more version. That version forbids branches.
 func nextVersions() []fsm.StateVersion {
-	return append(fsm.KnownStateVersions(), fsm.StateVersion{Number: fsm.NewestStateVersion + 1, Retired: []string{"session.branch"}})
+	return append(fsm.KnownStateVersions(), fsm.StateVersion{
+		Number:  fsm.NewestStateVersion + 1,
+		Retired: []string{"session.branch"},
+	})
 }
 
 // restart opens the machine again, in a program that knows these rules.
@@ -56,12 +59,14 @@ func TestStateVersionIsRaised(t *testing.T) {
 	late := r.branched(a, "late")
 	size := r.size()
 	for _, version := range []int64{0, -1, fsm.NewestStateVersion - 1, fsm.NewestStateVersion, next + 1} {
-		if r.apply(fsm.EncodeRaise(r.now, version, "9.1.0")); r.size() != size {
+		r.apply(fsm.EncodeRaise(r.now, version, "9.1.0"))
+		if r.size() != size {
 			t.Fatalf("a step from version %d to %d made an entry", fsm.NewestStateVersion, version)
 		}
 	}
 	r.raised(next)
-	if r.apply(fsm.EncodeRaise(r.now, next, "9.1.0")); r.size() != size+1 {
+	r.apply(fsm.EncodeRaise(r.now, next, "9.1.0"))
+	if r.size() != size+1 {
 		t.Fatalf("the version was raised to %d twice", next)
 	}
 	e, err := r.view().Entry(size)
@@ -92,7 +97,11 @@ func TestAProgramThatIsTooOldStopsBeforeTheRaise(t *testing.T) {
 	a := r.registered("alice")
 	size := r.size()
 	raise := fsm.Command{Index: r.index + 2, Term: 1, Data: fsm.EncodeRaise(r.now, next, "9.1.0")}
-	opened := fsm.Command{Index: r.index + 1, Term: 1, Data: fsm.EncodeProofs(r.now, [][]byte{a.Sign("session.open", open("s"), "").Canonical()})}
+	opened := fsm.Command{
+		Index: r.index + 1,
+		Term:  1,
+		Data:  fsm.EncodeProofs(r.now, [][]byte{a.Sign("session.open", open("s"), "").Canonical()}),
+	}
 	_, err := r.m.Apply([]fsm.Command{opened, raise})
 	if says := "install bizra 9.1.0 or newer"; !errors.Is(err, fsm.ErrStop) || !fsm.IsVersionUnknown(err) || !strings.Contains(err.Error(), says) {
 		t.Fatalf("%v, want one that says %q", err, says)
@@ -117,7 +126,11 @@ func TestAProgramThatIsTooOldStopsBeforeTheRaise(t *testing.T) {
 		t.Fatal(err)
 	}
 	follower := func(rules []fsm.StateVersion) *fsm.Machine {
-		m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: "a", StateVersions: rules, Document: func([32]byte) ([]byte, bool) { return r.fed.Document.Canonical(), true }})
+		m, err := fsm.Open(store.NewMemory(), fsm.Config{
+			Region:        "a",
+			StateVersions: rules,
+			Document:      func([32]byte) ([]byte, bool) { return r.fed.Document.Canonical(), true },
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -149,6 +162,7 @@ func TestBootstrapNamesItsVersion(t *testing.T) {
 	if _, err := newer.Apply([]fsm.Command{{Index: 1, Term: 1, Data: fsm.EncodeGenesis(r.now, r.fed.Document.Canonical())}}); err != nil {
 		t.Fatal(err)
 	}
+
 	a, err := r.m.StateRoot()
 	if err != nil {
 		t.Fatal(err)

@@ -36,7 +36,14 @@ func (m *Machine) View() (*View, error) { return m.Viewer()(m.st) }
 // Viewer returns a function that opens views of stores with the machine's current state. It works even after the
 // machine has changed or was closed. Any goroutine may call both.
 func (m *Machine) Viewer() func(st store.Store) (*View, error) {
-	v := View{enc: m.enc, region: m.cfg.Region, lastHead: &m.lastHead, proofIndex: m.proofIndex, doc: m.inForce.Load(), market: m.committed.Load()}
+	v := View{
+		enc:        m.enc,
+		region:     m.cfg.Region,
+		lastHead:   &m.lastHead,
+		proofIndex: m.proofIndex,
+		doc:        m.inForce.Load(),
+		market:     m.committed.Load(),
+	}
 	return v.on
 }
 
@@ -90,6 +97,7 @@ func (v *View) loadHead() error {
 		v.head = last.head
 		return nil
 	}
+
 	found, err := load(v.enc, v.snap, key, &v.head)
 	if found {
 		v.lastHead.Store(&headAt{record, v.head})
@@ -175,7 +183,10 @@ func (v *View) EntryByEnvelopeID(id string) (*Entry, error) {
 	if err != nil {
 		return nil, err
 	}
-	e, err := es.find(proofKey{byEnvelopeID, hashedFingerprint([]byte(id))}, func(e *Entry) bool { return e.Envelope != nil && e.Envelope.EnvelopeID == id })
+
+	e, err := es.find(proofKey{byEnvelopeID, hashedFingerprint([]byte(id))}, func(e *Entry) bool {
+		return e.Envelope != nil && e.Envelope.EnvelopeID == id
+	})
 	if err != nil {
 		return nil, fmt.Errorf("envelope %q: %w", id, err)
 	}
@@ -219,7 +230,8 @@ func (v *View) Voters() ([]Voter, error) {
 	return vs.Active, err
 }
 
-// VoterChanges returns the indexes of the entries that added the present voters or removed former ones. An index may appear twice.
+// VoterChanges returns the indexes of the entries that added the present voters or removed former ones. An index may
+// appear twice.
 func (v *View) VoterChanges() (indexes []int64, err error) {
 	voters, err := v.Voters()
 	if err != nil {

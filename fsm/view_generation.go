@@ -2,10 +2,11 @@ package fsm
 
 import "fmt"
 
-// After a recovery, new entries get the indexes of lost ones. So a position in the ledger is an index and the id of a generation.
+// After a recovery, new entries get the indexes of lost ones. So a position in the ledger is an index and the id of a
+// generation.
 //
-// The generation's number in the federation document cannot be that id. It changes only when the other regions have readmitted the
-// region, and two restores from one backup get the same number.
+// The generation's number in the federation document cannot be that id. It changes only when the other regions have
+// readmitted the region, and two restores from one backup get the same number.
 
 // FirstGeneration is the id of a ledger that was never recovered.
 const FirstGeneration = "0"
@@ -26,7 +27,8 @@ func (v *View) Generations() (Generations, error) {
 	return r.Began, err
 }
 
-// ID returns the id of the newest generation. It has the number of entries that no recovery has touched, and the time of the last recovery.
+// ID returns the id of the newest generation. It has the number of entries that no recovery has touched, and the time
+// of the last recovery.
 func (g Generations) ID() string {
 	if len(g) == 0 {
 		return FirstGeneration
@@ -42,14 +44,15 @@ func (g Generations) Of(index int64) string {
 	return g.ID()
 }
 
-// Shared returns how many entries the ledger certainly shares with another generation than its newest. It returns false if that generation
-// began later, so this copy of the ledger is the outdated one.
+// Shared returns how many entries the ledger certainly shares with another generation than its newest. It returns false
+// if that generation began later, so this copy of the ledger is the outdated one.
 func (g Generations) Shared(id string) (entries int64, ok bool) {
 	for i := range g {
 		if g[:i].ID() == id {
 			return g[i].Kept, true
 		}
 	}
+
 	// The ledger never had that generation: it was restored from a backup that is older.
 	var untouched, signedMillis int64
 	if _, err := fmt.Sscanf(id, "%d-%d", &untouched, &signedMillis); err != nil || len(g) == 0 || signedMillis > g[len(g)-1].SignedMillis {

@@ -18,10 +18,16 @@ type SessionState struct {
 }
 
 func (r *sessionRecord) state() (*SessionState, error) {
-	s := &SessionState{Session: r.Session, Failed: r.Failed, Budgets: make(map[session.Hash]outcome.Budget, len(r.Budgets))}
+	s := &SessionState{
+		Session: r.Session,
+		Failed:  r.Failed,
+		Budgets: make(map[session.Hash]outcome.Budget, len(r.Budgets)),
+	}
+
 	for _, b := range r.Budgets {
 		s.Budgets[b.Tip] = *r.budgetOf(b.Tip)
 	}
+
 	if len(r.Unit) > 0 {
 		u, err := r.unit()
 		if err != nil {
@@ -30,6 +36,7 @@ func (r *sessionRecord) state() (*SessionState, error) {
 		state := u.State()
 		s.NTU = &state
 	}
+
 	return s, nil
 }
 
@@ -39,14 +46,17 @@ func (v *View) Conduct(id string) (*outcome.Conduct, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	con := v.constitution()
 	if con == nil {
 		return nil, fmt.Errorf("constitution: %w", ErrNotFound)
 	}
+
 	c, err := loadConduct(v.enc, v.snap, id)
 	if err != nil {
 		return nil, err
 	}
+
 	t := v.head.TimeMillis
 	all := &outcome.Conduct{
 		AgentStatus: *c.status(t, con), Accepted: c.Accepted, Refused: c.Refused, Failed: c.Failed,
@@ -73,14 +83,17 @@ func (v *View) Limited(countMax int) (all []Limited, err error) {
 		if len(all) >= countMax {
 			return store.ErrEnough
 		}
+
 		var l Limited
 		if err := v.enc.dec.Unmarshal(value, &l.Breaker); err != nil {
 			return fmt.Errorf("decode state %q: %w", key, err)
 		}
+
 		a, err := v.Agent(string(key[len(lower):]))
 		l.Agent = *a
 		all = append(all, l)
 		return err
 	})
+
 	return all, err
 }

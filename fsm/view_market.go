@@ -61,10 +61,12 @@ func (v *View) Market() (*MarketStatus, error) {
 	if v.market != nil && v.market.size == size {
 		return &v.market.status, nil
 	}
+
 	mk, err := v.openMarket()
 	if err != nil {
 		return nil, err
 	}
+
 	s := marketStatusOf(mk)
 	return &s, nil
 }
@@ -72,7 +74,8 @@ func (v *View) Market() (*MarketStatus, error) {
 // Holder returns an owner's record in the market, or [ErrNotFound]. Tax since the owner's last action is not deducted
 // yet.
 func (v *View) Holder(owner string) (*market.Holder, error) {
-	return record[market.Holder](v.enc, v.snap, stateKeyOf(stateHolder, owner), fmt.Sprintf("owner %.80q in the market", owner))
+	return record[market.Holder](v.enc, v.snap, stateKeyOf(stateHolder, owner), fmt.Sprintf("owner %.80q in the market",
+		owner))
 }
 
 // Holders lists the records of owners whose names come after the given one, sorted by name. It returns at most countMax
@@ -98,9 +101,11 @@ func (v *View) Epochs(before int64, countMax int) ([]outcome.Epoch, error) {
 	if _, err := load(v.enc, v.snap, stateKeyOf(stateMarket, ""), &head); err != nil {
 		return nil, err
 	}
+
 	// Stores scan only forwards, and epochs without an entry have no record. So scan ever longer ranges, going back.
 	var all []outcome.Epoch
-	before, countMax = min(before, head.Epoch+1), min(countMax, PageMax)
+	before = min(before, head.Epoch+1)
+	countMax = min(countMax, PageMax)
 	for span := int64(PageMax); before > 0 && len(all) < countMax; span *= 2 {
 		from := before - min(span, before)
 		var records [][]byte
@@ -110,6 +115,7 @@ func (v *View) Epochs(before int64, countMax int) ([]outcome.Epoch, error) {
 		}); err != nil {
 			return nil, fmt.Errorf("list epochs: %w", err)
 		}
+
 		for i := len(records) - 1; i >= 0 && len(all) < countMax; i-- {
 			e, err := v.epochAt(records[i])
 			if err != nil {
@@ -117,8 +123,10 @@ func (v *View) Epochs(before int64, countMax int) ([]outcome.Epoch, error) {
 			}
 			all = append(all, *e)
 		}
+
 		before = from
 	}
+
 	return all, nil
 }
 
@@ -126,6 +134,7 @@ func (v *View) epochAt(record []byte) (*outcome.Epoch, error) {
 	if len(record) != 8 {
 		return nil, fmt.Errorf("record of an epoch has %d bytes", len(record))
 	}
+
 	index := int64(binary.BigEndian.Uint64(record)) //nolint:gosec // written from an int64
 	e, err := v.Entry(index)
 	if err != nil {
@@ -134,8 +143,10 @@ func (v *View) epochAt(record []byte) (*outcome.Epoch, error) {
 	if e.Outcome.Epoch == nil {
 		return nil, fmt.Errorf("%w: entry %d is recorded as an epoch, but has kind %s", ErrDiverged, index, e.Kind)
 	}
+
 	s := e.Outcome.Epoch
-	s.Index, s.Time = index, outcome.Time(e.TimeMillis)
+	s.Index = index
+	s.Time = outcome.Time(e.TimeMillis)
 	return s, nil
 }
 
@@ -146,7 +157,8 @@ func (v *View) checkEpoch(key, record []byte) (number int64, err error) {
 		return 0, err
 	}
 	if string(epochKey(s.Number)) != string(key) {
-		return 0, fmt.Errorf("%w: entry %d settles epoch %d, but is recorded as %x", ErrDiverged, s.Index, s.Number, key[1:])
+		return 0, fmt.Errorf("%w: entry %d settles epoch %d, but is recorded as %x",
+			ErrDiverged, s.Index, s.Number, key[1:])
 	}
 	return s.Number, nil
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/bizra/bizra/test/kit/testnet"
 )
 
-// In an attack, a voter of region a attacks the first node of its region. The attack must take place and do no harm. With the
-// defense off, it must do harm, or the test would show nothing.
+// In an attack, a voter of region a attacks the first node of its region. The attack must take place and do no harm.
+// With the defense off, it must do harm, or the test would show nothing.
 type attack struct {
 	defense func(*Config) // switches the defense off
 	attack  func(t *testing.T, r *rogue)
@@ -181,14 +181,22 @@ func TestAttacks(t *testing.T) {
 			held: "may not use",
 		},
 		"IHAVE flood": {
-			defense: func(c *Config) { c.off.rates, c.off.scoring, c.off.breaker = true, true, true },
+			defense: func(c *Config) {
+				c.off.rates = true
+				c.off.scoring = true
+				c.off.breaker = true
+			},
 			attack: func(t *testing.T, r *rogue) {
 				for i := range 400 {
 					ids := make([]string, 500)
 					for k := range ids {
 						ids[k] = fmt.Sprintf("%010d%010d", i, k)
 					}
-					r.send(&pb.RPC{Control: &pb.ControlMessage{Ihave: []*pb.ControlIHave{{TopicID: proto.String(r.name(certificates)), MessageIDs: ids}}}})
+					r.send(&pb.RPC{
+						Control: &pb.ControlMessage{
+							Ihave: []*pb.ControlIHave{{TopicID: proto.String(r.name(certificates)), MessageIDs: ids}},
+						},
+					})
 					testnet.Pass(50 * time.Millisecond)
 				}
 			},
@@ -196,11 +204,13 @@ func TestAttacks(t *testing.T) {
 				asked := 0
 				r.mu.Lock()
 				defer r.mu.Unlock()
+
 				for _, rpc := range r.got {
 					for _, w := range rpc.GetControl().GetIwant() {
 						asked += len(w.MessageIDs)
 					}
 				}
+
 				if asked == 0 {
 					t.Fatal("the victim requested nothing: the attack did not happen")
 				}
@@ -212,7 +222,11 @@ func TestAttacks(t *testing.T) {
 			held: "offered",
 		},
 		"IWANT flood": {
-			defense: func(c *Config) { c.off.rates, c.off.scoring, c.off.breaker = true, true, true },
+			defense: func(c *Config) {
+				c.off.rates = true
+				c.off.scoring = true
+				c.off.breaker = true
+			},
 			attack: func(t *testing.T, r *rogue) {
 				var ids []string
 				for i := range 100 {
@@ -222,6 +236,7 @@ func TestAttacks(t *testing.T) {
 					}
 					ids = append(ids, MessageID(r.message(certificates, 0, payload)))
 				}
+
 				testnet.Pass(100 * time.Millisecond)
 				r.mu.Lock()
 				r.got = nil
@@ -235,9 +250,11 @@ func TestAttacks(t *testing.T) {
 				served := 0
 				r.mu.Lock()
 				defer r.mu.Unlock()
+
 				for _, rpc := range r.got {
 					served += len(rpc.Publish)
 				}
+
 				if served == 0 {
 					t.Fatal("nothing was served: the attack did not happen")
 				}
@@ -249,7 +266,11 @@ func TestAttacks(t *testing.T) {
 			held: "requested",
 		},
 		"graft flood": {
-			defense: func(c *Config) { c.off.rates, c.off.scoring, c.off.breaker = true, true, true },
+			defense: func(c *Config) {
+				c.off.rates = true
+				c.off.scoring = true
+				c.off.breaker = true
+			},
 			attack: func(t *testing.T, r *rogue) {
 				graft := []*pb.ControlGraft{{TopicID: proto.String(r.name(certificates))}}
 				prune := []*pb.ControlPrune{{TopicID: proto.String(r.name(certificates))}}
@@ -263,9 +284,11 @@ func TestAttacks(t *testing.T) {
 				answers := 0
 				r.mu.Lock()
 				defer r.mu.Unlock()
+
 				for _, rpc := range r.got {
 					answers += len(rpc.GetControl().GetPrune())
 				}
+
 				if answers == 0 {
 					t.Fatal("no graft was refused: the attack did not happen")
 				}

@@ -29,8 +29,8 @@ const (
 	breakerHalfOpen              // on probation
 )
 
-// breaker mutes a peer whose behavior becomes abnormal and readmits it on probation. Its input is the share of offenses in
-// everything that the peer did in an interval; an NTU decides when they add up.
+// breaker mutes a peer whose behavior becomes abnormal and readmits it on probation. Its input is the share of offenses
+// in everything that the peer did in an interval; an NTU decides when they add up.
 type breaker struct {
 	unit    ntu.Unit
 	state   breakerState
@@ -71,7 +71,8 @@ func offenseShare(bad, good float64) float64 {
 // step adds an interval and reports whether the breaker's state changed.
 func (b *breaker) step(now time.Time, share float64) (changed bool) {
 	if b.strikes > 0 && now.Sub(b.struck) >= strikeTTL {
-		b.strikes, b.struck = b.strikes-1, now
+		b.strikes--
+		b.struck = now
 	}
 	if b.state == breakerOpen {
 		if now.Before(b.until) {
@@ -80,16 +81,19 @@ func (b *breaker) step(now time.Time, share float64) (changed bool) {
 		b.unit, b.state, b.until = newBreaker().unit, breakerHalfOpen, now.Add(probation)
 		return true
 	}
+
 	belief := b.observe(share)
 	switch {
 	case belief >= breakerTrips || b.state == breakerHalfOpen && share >= probationBadMin:
 		b.state, b.until, b.share = breakerOpen, now.Add(min(muteMin<<b.strikes, muteMax)), share
-		b.strikes, b.struck = min(b.strikes+1, strikesMax), now
+		b.strikes = min(b.strikes+1, strikesMax)
+		b.struck = now
 		return true
 	case b.state == breakerHalfOpen && !now.Before(b.until):
 		b.state = breakerClosed
 		return true
 	}
+
 	return false
 }
 

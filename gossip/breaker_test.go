@@ -30,6 +30,7 @@ func TestBreakerTrips(t *testing.T) {
 					break
 				}
 			}
+
 			if tripped != c.after {
 				t.Errorf("tripped after %d intervals, want %d; belief %.3f", tripped, c.after, b.unit.State().Belief)
 			}
@@ -48,10 +49,12 @@ func TestBreakerLetsBackOnProbation(t *testing.T) {
 		for !b.muted(now) {
 			step(1)
 		}
+
 		start := now
 		for b.muted(now) {
 			step(0)
 		}
+
 		if b.state != breakerHalfOpen {
 			t.Fatalf("after the mute it is in state %d", b.state)
 		}
@@ -66,30 +69,42 @@ func TestBreakerLetsBackOnProbation(t *testing.T) {
 	if took := trip(); took != 2*muteMin {
 		t.Errorf("muted for %v the second time, want twice %v", took, muteMin)
 	}
+
 	for range 10 {
 		trip()
 	}
+
 	if took := trip(); took != muteMax {
 		t.Errorf("muted for %v after many times, want %v", took, muteMax)
 	}
+
 	start := now
 	for !step(0) {
 		continue
 	}
+
 	if took := now.Sub(start); b.state != breakerClosed || took != probation {
 		t.Errorf("a clean probation ended after %v in state %d, want %v", took, b.state, probation)
 	}
+
 	strikes := b.strikes
 	for end := now.Add(strikeTTL + time.Minute); now.Before(end); {
 		step(0)
 	}
+
 	if b.strikes != strikes-1 {
 		t.Errorf("%d strikes of %d are left after an hour", b.strikes, strikes)
 	}
 }
 
 func TestBreakerIsFedWithShares(t *testing.T) {
-	for _, c := range []struct{ bad, good, share float64 }{{0, 0, 0}, {offensesMin - 1, 0, 0}, {offensesMin, 0, 1}, {5, 5, 0.5}, {5, 95, 0.05}} {
+	for _, c := range []struct{ bad, good, share float64 }{
+		{0, 0, 0},
+		{offensesMin - 1, 0, 0},
+		{offensesMin, 0, 1},
+		{5, 5, 0.5},
+		{5, 95, 0.05},
+	} {
 		if got := offenseShare(c.bad, c.good); got != c.share {
 			t.Errorf("%v bad and %v good are %v, want %v", c.bad, c.good, got, c.share)
 		}

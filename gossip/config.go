@@ -71,8 +71,8 @@ const (
 	patternsPerSecond  = 4    // in the whole federation
 )
 
-// DigestInterval returns the interval between a region's digests in a federation of n regions. Above 25 regions it grows
-// with n, so that a voter's incoming traffic does not.
+// DigestInterval returns the interval between a region's digests in a federation of n regions. Above 25 regions it
+// grows with n, so that a voter's incoming traffic does not.
 func DigestInterval(n int) time.Duration {
 	return digestIntervalMin * time.Duration((max(n, 1)+fullRateRegions-1)/fullRateRegions)
 }
@@ -80,8 +80,8 @@ func DigestInterval(n int) time.Duration {
 // Result is the decision about a message.
 type Result = pubsub.ValidationResult
 
-// The values of Result. Reject lowers the sender's score. It is only for messages that no version of the software, no version of
-// the federation document and no clock could make valid; everything else that is unwanted is ignored.
+// The values of Result. Reject lowers the sender's score. It is only for messages that no version of the software, no
+// version of the federation document and no clock could make valid; everything else that is unwanted is ignored.
 const (
 	Accept = pubsub.ValidationAccept // deliver and relay
 	Ignore = pubsub.ValidationIgnore // drop
@@ -124,8 +124,8 @@ type Config struct {
 	Regions    int    // how many regions it has; rates and scores follow from it
 	Voter      bool   // this node votes: it relays to many peers. Other nodes save memory and traffic.
 
-	// Share returns bytes that are equal to data, the message with this ID. With it, nodes in one process can share the memory
-	// of a message. The result is read-only. May be nil.
+	// Share returns bytes that are equal to data, the message with this ID. With it, nodes in one process can share the
+	// memory of a message. The result is read-only. May be nil.
 	Share func(id string, data []byte) []byte
 
 	Logger  *slog.Logger          // default: slog.Default()
@@ -143,6 +143,7 @@ func (c Config) withDefaults() Config {
 	if c.Share == nil {
 		c.Share = func(_ string, data []byte) []byte { return data }
 	}
+
 	c.Logger = cmp.Or(c.Logger, slog.Default())
 	if c.heartbeat == 0 {
 		c.heartbeat = memberHeartbeat
@@ -150,6 +151,7 @@ func (c Config) withDefaults() Config {
 			c.heartbeat = voterHeartbeat
 		}
 	}
+
 	return c
 }
 

@@ -7,7 +7,8 @@ import (
 )
 
 // deliveryQueue holds accepted messages until their handler has time. It is a slice because a channel of this capacity
-// takes its memory even while it is empty. Its worker runs only while messages wait: the simulator runs ten thousand routers.
+// takes its memory even while it is empty. Its worker runs only while messages wait: the simulator runs ten thousand
+// routers.
 type deliveryQueue struct {
 	max int
 
@@ -34,13 +35,16 @@ func (r *Router) enqueue(m Message) bool {
 	if r.handlers[m.Topic.Kind].Deliver == nil {
 		return true
 	}
+
 	q := &r.deliveries
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	if len(q.waiting) >= q.max {
 		r.metrics.dropped.WithLabelValues("deliver_queue").Inc()
 		return false
 	}
+
 	q.waiting = append(q.waiting, m)
 	if !q.working && !q.closed {
 		q.working = true
@@ -57,10 +61,12 @@ func (r *Router) deliver() {
 	for r.ctx.Err() == nil {
 		q.mu.Lock()
 		if len(q.waiting) == 0 {
-			q.waiting, q.working = nil, false
+			q.waiting = nil
+			q.working = false
 			q.mu.Unlock()
 			return
 		}
+
 		m := q.waiting[0]
 		q.waiting[0] = Message{}
 		q.waiting = q.waiting[1:]

@@ -1,8 +1,8 @@
 // Package gossip spreads messages between the nodes of a federation: checkpoints, cosignatures, certificates, evidence,
 // patterns and liveness. It runs GossipSub (go-libp2p-pubsub) with its own limits.
 //
-// Delivery is best effort: a message may be lost, duplicated or hours late. Nodes can also fetch everything important over a
-// stream. [Router.Announce] repeats a message when a peer may have missed it.
+// Delivery is best effort: a message may be lost, duplicated or hours late. Nodes can also fetch everything important
+// over a stream. [Router.Announce] repeats a message when a peer may have missed it.
 //
 // The package guarantees:
 //   - A [Handler] validates each payload before it is delivered or relayed. The result depends on the payload, not on its sender.
@@ -14,6 +14,6 @@
 //     is relayed inside each region only.
 //   - A node that receives nothing from other regions reports it ([Router.LocalOnly]).
 //
-// The package does not interpret payloads, open connections or know about Raft and consensus. Its subpackages members and
-// patterns handle the topics that need no consensus.
+// The package does not interpret payloads, open connections or know about Raft and consensus. Its subpackages members
+// and patterns handle the topics that need no consensus.
 package gossip

@@ -25,9 +25,12 @@ func topicsTable() string {
 		if rule.regionalMesh {
 			mesh = "inside each region"
 		}
+
 		perSecond, burst := cfg.rateLimit(int(k))
-		fmt.Fprintf(&b, "| `%s` | %s | %s | %s | %d KiB | %.4g | %.0f, %d |\n", name, rule.carries, rule.subscribers, mesh, rule.bytesMax>>10, cfg.expected(k), perSecond, burst)
+		fmt.Fprintf(&b, "| `%s` | %s | %s | %s | %d KiB | %.4g | %.0f, %d |\n",
+			name, rule.carries, rule.subscribers, mesh, rule.bytesMax>>10, cfg.expected(k), perSecond, burst)
 	}
+
 	return b.String()
 }
 
@@ -37,23 +40,56 @@ func gossipLimitsTable() string {
 	b.WriteString("| what | limit |\n|---|---|\n")
 	for _, row := range [][2]any{
 		{"one RPC; the control messages in it", fmt.Sprintf("%d KiB, %d KiB", rpcBytesMax>>10, controlBytesMax>>10)},
-		{"queues: to one peer, for validation, for delivery", fmt.Sprintf("%d, %d, %d messages", outboundQueueMax, voterValidateQueue, deliverQueueMax)},
-		{"bytes from one peer", fmt.Sprintf("%d MiB a second, burst %d MiB; then the peer is slowed down", peerBytesPerSecond>>20, peerBytesBurst>>20)},
-		{"message IDs offered by one peer (IHAVE)", fmt.Sprintf("%d a second, burst %d; at most %d from %d control messages are requested per heartbeat", ihaveIDsPerSecond, controlBurstSeconds*ihaveIDsPerSecond, ihaveLengthMax, ihaveMessagesMax)},
-		{"message IDs requested by one peer (IWANT)", fmt.Sprintf("%d a second, burst %d; each at most three times", iwantIDsPerSecond, controlBurstSeconds*iwantIDsPerSecond)},
-		{"grafts, prunes and subscription changes of one peer", fmt.Sprintf("%d a second, burst %d; %d subscriptions in one RPC", graftsPerSecond, 4*subscriptionsMax, subscriptionsMax)},
-		{"heartbeats from a member, which relays none", fmt.Sprintf("%d a second, burst %d", ratePerSecondMin, burstSeconds*ratePerSecondMin)},
+		{
+			"queues: to one peer, for validation, for delivery",
+			fmt.Sprintf("%d, %d, %d messages", outboundQueueMax, voterValidateQueue, deliverQueueMax),
+		},
+		{
+			"bytes from one peer",
+			fmt.Sprintf("%d MiB a second, burst %d MiB; then the peer is slowed down",
+				peerBytesPerSecond>>20, peerBytesBurst>>20),
+		},
+		{
+			"message IDs offered by one peer (IHAVE)",
+			fmt.Sprintf("%d a second, burst %d; at most %d from %d control messages are requested per heartbeat",
+				ihaveIDsPerSecond, controlBurstSeconds*ihaveIDsPerSecond, ihaveLengthMax, ihaveMessagesMax),
+		},
+		{
+			"message IDs requested by one peer (IWANT)",
+			fmt.Sprintf("%d a second, burst %d; each at most three times",
+				iwantIDsPerSecond, controlBurstSeconds*iwantIDsPerSecond),
+		},
+		{
+			"grafts, prunes and subscription changes of one peer",
+			fmt.Sprintf("%d a second, burst %d; %d subscriptions in one RPC",
+				graftsPerSecond, 4*subscriptionsMax, subscriptionsMax),
+		},
+		{
+			"heartbeats from a member, which relays none",
+			fmt.Sprintf("%d a second, burst %d", ratePerSecondMin, burstSeconds*ratePerSecondMin),
+		},
 		{"incoming gossip streams", fmt.Sprintf("%d, of one peer %d", streamsMax, streamsPerPeerMax)},
 		{"time for a stranger to present an invitation after opening one", admitTimeout},
 		{"topics that a node uses", topicsMax},
 		{"peers with a behavior record", fmt.Sprintf("%d, for %v after their last message", peersMax, peerRecordTTL)},
-		{"remembered results of validation", fmt.Sprintf("2 × %d, for %v to twice as long", cachedResultsMax, cachedResultTTL)},
-		{"announcements in the outbox", fmt.Sprintf("%d, %d MiB; %d repetitions a second, %d of each", outboxEntriesMax, outboxBytesMax>>20, repeatsPerSecond, attemptMax)},
+		{
+			"remembered results of validation",
+			fmt.Sprintf("2 × %d, for %v to twice as long", cachedResultsMax, cachedResultTTL),
+		},
+		{
+			"announcements in the outbox",
+			fmt.Sprintf("%d, %d MiB; %d repetitions a second, %d of each",
+				outboxEntriesMax, outboxBytesMax>>20, repeatsPerSecond, attemptMax),
+		},
 		{"mute", fmt.Sprintf("%v, doubled each time up to %v; then %v of probation", muteMin, muteMax, probation)},
-		{"silence until a node considers itself isolated", fmt.Sprintf("%v; with a connection to another region %v", c.silenceLimit(false), c.silenceLimit(true))},
+		{
+			"silence until a node considers itself isolated",
+			fmt.Sprintf("%v; with a connection to another region %v", c.silenceLimit(false), c.silenceLimit(true)),
+		},
 	} {
 		fmt.Fprintf(&b, "| %v | %v |\n", row[0], row[1])
 	}
+
 	return b.String()
 }
 
@@ -63,16 +99,28 @@ func scoreTable() string {
 	var b strings.Builder
 	b.WriteString("| behavior | score |\n|---|---|\n")
 	for _, row := range [][2]string{
-		{"time in a topic's mesh (P1)", fmt.Sprintf("+%.1f a minute, up to %+.0f a topic", timeInMeshWeight, timeInMeshWeight*float64(timeInMeshCap))},
-		{"messages delivered first (P2)", fmt.Sprintf("%+.0f for a mesh peer's share of the expected messages, up to %+.0f a topic; decays in %v", firstDeliveriesWorth, firstDeliveriesWorth*float64(firstDeliveriesSharesMax), firstDeliveriesTTL)},
+		{
+			"time in a topic's mesh (P1)",
+			fmt.Sprintf("+%.1f a minute, up to %+.0f a topic",
+				timeInMeshWeight, timeInMeshWeight*float64(timeInMeshCap)),
+		},
+		{
+			"messages delivered first (P2)",
+			fmt.Sprintf("%+.0f for a mesh peer's share of the expected messages, up to %+.0f a topic; decays in %v",
+				firstDeliveriesWorth, firstDeliveriesWorth*float64(firstDeliveriesSharesMax), firstDeliveriesTTL),
+		},
 		{"sum of P1 and P2", fmt.Sprintf("at most %+d", topicScoreCap)},
 		{"missing deliveries (P3, P3b)", fmt.Sprintf("%g", p.MeshMessageDeliveriesWeight+p.MeshFailurePenaltyWeight)},
 		{"invalid messages (P4)", fmt.Sprintf("%d · count²; decays in %v", invalidWeight, invalidTTL)},
 		{"peers with the same address (P6)", "0"},
-		{"broken promises and early grafts (P7)", fmt.Sprintf("%d · (count above %d)²; decays in %v", behaviorWeight, behaviorFree, behaviorTTL)},
+		{
+			"broken promises and early grafts (P7)",
+			fmt.Sprintf("%d · (count above %d)²; decays in %v", behaviorWeight, behaviorFree, behaviorTTL),
+		},
 	} {
 		fmt.Fprintf(&b, "| %s | %s |\n", row[0], row[1])
 	}
+
 	for o := range offenses {
 		if o.penalty() > 0 {
 			fmt.Fprintf(&b, "| %s (P5) | −%g each; halves every %v |\n", map[offense]string{
@@ -81,6 +129,7 @@ func scoreTable() string {
 			}[o], o.penalty(), penaltyHalfLife)
 		}
 	}
+
 	fmt.Fprintf(&b, "| muted (P5) | %d |\n", mutedScore)
 	return b.String()
 }
@@ -92,19 +141,27 @@ func TestNetworkDocument(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	text := string(content)
-	for name, table := range map[string]string{"topics": topicsTable(), "gossip limits": gossipLimitsTable(), "score": scoreTable()} {
-		begin, end := fmt.Sprintf("<!-- %s: written by gossip/docs_test.go -->\n", name), fmt.Sprintf("<!-- end of %s -->", name)
+	for name, table := range map[string]string{
+		"topics":        topicsTable(),
+		"gossip limits": gossipLimitsTable(),
+		"score":         scoreTable(),
+	} {
+		begin := fmt.Sprintf("<!-- %s: written by gossip/docs_test.go -->\n", name)
+		end := fmt.Sprintf("<!-- end of %s -->", name)
 		head, rest, ok := strings.Cut(text, begin)
 		old, tail, ok2 := strings.Cut(rest, end)
 		if !ok || !ok2 {
 			t.Fatalf("%s has no markers for the table %q", documentPath, name)
 		}
 		if old != table && !*rewrite {
-			t.Errorf("the table %q in %s is out of date; run: go test ./gossip -run TestNetworkDocument -rewrite", name, documentPath)
+			t.Errorf("the table %q in %s is out of date; run: go test ./gossip -run TestNetworkDocument -rewrite",
+				name, documentPath)
 		}
 		text = head + begin + table + end + tail
 	}
+
 	if *rewrite {
 		if err := os.WriteFile(documentPath, []byte(text), 0o644); err != nil {
 			t.Fatal(err)
@@ -119,11 +176,18 @@ func TestScoresMatchTheDocument(t *testing.T) {
 		invalid float64
 		below   float64
 		not     float64
-	}{{1, topicScoreCap, 0}, {2, 0, gossipThreshold}, {3, publishThreshold, graylistThreshold}, {4, graylistThreshold, -1000}} {
+	}{
+		{1, topicScoreCap, 0},
+		{2, 0, gossipThreshold},
+		{3, publishThreshold, graylistThreshold},
+		{4, graylistThreshold, -1000},
+	} {
 		if got := costs(c.invalid); got >= c.below || got < c.not {
-			t.Errorf("a peer with the highest score and %v invalid messages has %v, want below %v and at least %v", c.invalid, got, c.below, c.not)
+			t.Errorf("a peer with the highest score and %v invalid messages has %v, want below %v and at least %v",
+				c.invalid, got, c.below, c.not)
 		}
 	}
+
 	for _, regions := range []int{1, 4, 100, 149} {
 		cfg := Config{Regions: regions}
 		for k := range kinds {
@@ -131,16 +195,19 @@ func TestScoresMatchTheDocument(t *testing.T) {
 			if p.MeshMessageDeliveriesWeight != 0 || p.MeshFailurePenaltyWeight != 0 {
 				t.Errorf("%v: missing deliveries are penalized", k)
 			}
+
 			// A peer that constantly delivers its share of the expected messages.
 			counter := 0.0
 			for range 1000 {
 				counter = min(p.FirstMessageDeliveriesCap, counter*p.FirstMessageDeliveriesDecay+cfg.expected(k)*decayInterval.Seconds()/float64(cfg.deliveryShares()))
 			}
+
 			if worth := counter * p.FirstMessageDeliveriesWeight; worth > firstDeliveriesWorth || cfg.expected(k) > 1 && worth < 0.9*firstDeliveriesWorth {
 				t.Errorf("%d regions, %v: a share is worth %.2f, want %v", regions, k, worth, firstDeliveriesWorth)
 			}
 			if perSecond, _ := cfg.rateLimit(int(k)); perSecond < rateMargin*cfg.expected(k) {
-				t.Errorf("%d regions, %v: the rate of %v is below the expected %v", regions, k, perSecond, cfg.expected(k))
+				t.Errorf("%d regions, %v: the rate of %v is below the expected %v",
+					regions, k, perSecond, cfg.expected(k))
 			}
 		}
 	}

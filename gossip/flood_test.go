@@ -8,8 +8,8 @@ import (
 	"github.com/bizra/bizra/test/kit/testnet"
 )
 
-// Three voters of a region send an endless stream of valid messages to one honest node, each below its own rate. What the node
-// relays counts against its own rate at its peers, which must not mute it.
+// Three voters of a region send an endless stream of valid messages to one honest node, each below its own rate. What
+// the node relays counts against its own rate at its peers, which must not mute it.
 func TestAFloodOfValidMessagesMutesNobodyHonest(t *testing.T) {
 	for _, topic := range []Topic{certificates, {Kind: Checkpoints}, {Kind: Evidence}, {Kind: Patterns}} {
 		t.Run(topic.String(), func(t *testing.T) {
@@ -20,7 +20,8 @@ func TestAFloodOfValidMessagesMutesNobodyHonest(t *testing.T) {
 		t.Run(topic.String()+", undefended", func(t *testing.T) {
 			// A node outside the victim's mesh may not penalize it.
 			if muted, _ := flood(t, topic, true); muted < 2 {
-				t.Errorf("%d of 4 honest nodes penalize the victim although the defense is off: the test shows nothing", muted)
+				t.Errorf("%d of 4 honest nodes penalize the victim although the defense is off: the test shows nothing",
+					muted)
 			}
 		})
 	}
@@ -35,38 +36,46 @@ func flood(t *testing.T, topic Topic, off bool) (muted, heard int) {
 		for _, n := range liars {
 			out = append(out, n.Node)
 		}
+
 		for _, n := range w.nodes["a"] {
 			n.start(func(c *Config) { c.off.relayLimits = off })
 		}
+
 		w.ConnectAll(out...)
 		testnet.Pass(5 * time.Second)
 		var rogues []*rogue
 		for _, n := range liars[:3] {
 			rogues = append(rogues, n.attack(victim))
 		}
+
 		for i := range perSecond * seconds {
 			for k, r := range rogues {
 				r.publish(topic, fmt.Sprintf("ok:b:flood %d %d", k, i))
 			}
 			testnet.Pass(time.Second / perSecond)
 		}
+
 		if n, _ := validatedBy(victim, "ok:b:flood"); n < perSecond*seconds {
 			t.Fatalf("the victim validated %d messages: the attack did not happen", n)
 		}
+
 		for _, n := range w.nodes["a"][1:] {
 			if st := n.router.PeerStatus(victim.Host.ID()); st.Muted || st.Score < 0 {
 				muted++
 			}
 		}
+
 		const honest = "ok:a:after the attack"
 		if err := victim.router.Publish(topic, []byte(honest)); err != nil {
 			t.Fatal(err)
 		}
+
 		testnet.Pass(5 * time.Second)
 		for _, n := range w.nodes["a"][1:3] {
 			heard += n.received(honest)
 		}
 	})
+
 	return muted, heard
 }
 
@@ -80,14 +89,18 @@ func TestUnusedRelayLimitsAreRemoved(t *testing.T) {
 			}
 			testnet.Pass(10 * time.Second)
 		}
+
 		if kept := len(n.router.relays.limits); kept > relayLimitsSweepMin {
 			t.Errorf("%d relay limits are stored, although at most one is in use", kept)
 		}
+
 		for n.router.mayRelay(Certificates, "greedy", time.Now()) {
 		}
+
 		for i := range 2 * relayLimitsSweepMin {
 			n.router.mayRelay(Certificates, fmt.Sprint("region ", i), time.Now())
 		}
+
 		if n.router.mayRelay(Certificates, "greedy", time.Now()) {
 			t.Error("the limit of a region that exhausted it was removed")
 		}

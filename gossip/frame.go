@@ -8,8 +8,8 @@ import (
 	pb "github.com/libp2p/go-libp2p-pubsub/pb"
 )
 
-// A message is a version byte, an attempt byte and the payload. GossipSub drops a message that it has seen, so a repeated
-// one has another attempt number.
+// A message is a version byte, an attempt byte and the payload. GossipSub drops a message that it has seen, so a
+// repeated one has another attempt number.
 const (
 	frameVersion     = 1
 	frameHeaderBytes = 2
@@ -36,9 +36,9 @@ func unframe(data []byte) (payload []byte, err error) {
 	return data[frameHeaderBytes:], nil
 }
 
-// MessageID returns the ID by which routers offer and request a message: the hash of its topic and payload, followed by its header.
-// The topic is included because GossipSub drops IDs that it knows. A peer could otherwise suppress a message by first sending it on
-// a topic where it is invalid.
+// MessageID returns the ID by which routers offer and request a message: the hash of its topic and payload, followed by
+// its header. The topic is included because GossipSub drops IDs that it knows. A peer could otherwise suppress a
+// message by first sending it on a topic where it is invalid.
 func MessageID(m *pb.Message) string {
 	data := m.GetData()
 	header := data[:min(len(data), frameHeaderBytes)]

@@ -27,6 +27,7 @@ func FuzzTopic(f *testing.F) {
 	for k := range kinds {
 		f.Add(Topic{Kind: k, Region: "a"}.name("test"))
 	}
+
 	f.Add("/bizra/test/votes/")
 	f.Add("/bizra/other/evidence")
 	f.Fuzz(func(t *testing.T, name string) {
@@ -42,7 +43,13 @@ func FuzzInspect(f *testing.F) {
 	for _, rpc := range []*pb.RPC{
 		{Publish: []*pb.Message{{Topic: topic, Data: frame(0, []byte("x"))}, {}}},
 		{Subscriptions: []*pb.RPC_SubOpts{{Subscribe: proto.Bool(true), Topicid: topic}}},
-		{Control: &pb.ControlMessage{Ihave: []*pb.ControlIHave{{TopicID: topic, MessageIDs: []string{"1"}}}, Iwant: []*pb.ControlIWant{{}}, Graft: []*pb.ControlGraft{{TopicID: topic}}}},
+		{
+			Control: &pb.ControlMessage{
+				Ihave: []*pb.ControlIHave{{TopicID: topic, MessageIDs: []string{"1"}}},
+				Iwant: []*pb.ControlIWant{{}},
+				Graft: []*pb.ControlGraft{{TopicID: topic}},
+			},
+		},
 	} {
 		b, err := proto.Marshal(rpc)
 		if err != nil {
@@ -50,18 +57,21 @@ func FuzzInspect(f *testing.F) {
 		}
 		f.Add(b)
 	}
+
 	net := testnet.New(2, 3, 0)
 	self, other := net.Nodes["a"][0], net.Nodes["a"][1].Host.ID()
 	r, err := New(self.Host, self.Access, Config{Federation: "test", Regions: 2, Voter: true, Logger: testnet.Quiet()})
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	f.Cleanup(func() { r.Close(); net.Close() })
 	f.Fuzz(func(t *testing.T, data []byte) {
 		rpc := new(pubsub.RPC)
 		if proto.Unmarshal(data, &rpc.RPC) != nil {
 			return
 		}
+
 		before := len(rpc.Publish)
 		_ = r.inspect(other, rpc)
 		_, _ = subscriptionFilter{r}.FilterIncomingSubscriptions(other, rpc.Subscriptions)
@@ -70,6 +80,7 @@ func FuzzInspect(f *testing.F) {
 				t.Errorf("a message of topic %q was left", m.GetTopic())
 			}
 		}
+
 		if len(rpc.Publish) > before {
 			t.Error("messages were added")
 		}

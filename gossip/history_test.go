@@ -2,12 +2,14 @@ package gossip
 
 import "testing"
 
-// A peer may request a message up to one heartbeat after it was last offered, so messages are kept for longer than they are offered.
+// A peer may request a message up to one heartbeat after it was last offered, so messages are kept for longer than they
+// are offered.
 func TestOfferedMessagesAreKept(t *testing.T) {
 	for voter, want := range map[bool]int{true: 5, false: 2} {
 		cfg := Config{Voter: voter}.withDefaults()
 		if p := cfg.meshParams(); p.HistoryLength != want || p.HistoryGossip >= want {
-			t.Errorf("voter %v: messages are kept for %d heartbeats and offered in %d, want %d and fewer", voter, p.HistoryLength, p.HistoryGossip, want)
+			t.Errorf("voter %v: messages are kept for %d heartbeats and offered in %d, want %d and fewer",
+				voter, p.HistoryLength, p.HistoryGossip, want)
 		}
 	}
 }

@@ -29,6 +29,7 @@ func (r *Router) inspect(from peer.ID, rpc *pubsub.RPC) error {
 	joinsMesh := len(rpc.Subscriptions) > 0 && r.isVoterLink(sender)
 	r.peers.mu.Lock()
 	defer r.peers.mu.Unlock()
+
 	p := r.recordFor(from, now)
 	switch {
 	case p == nil:
@@ -38,6 +39,7 @@ func (r *Router) inspect(from peer.ID, rpc *pubsub.RPC) error {
 		r.metrics.dropped.WithLabelValues("muted").Add(float64(len(rpc.Publish)))
 		return errMuted
 	}
+
 	r.inspectMessages(p, sender, rpc, now)
 	r.inspectControl(p, rpc, now)
 	if joinsMesh {
@@ -92,6 +94,7 @@ func (r *Router) inspectMessages(p *peerRecord, sender affiliation, rpc *pubsub.
 			keep = append(keep, m)
 		}
 	}
+
 	clear(rpc.Publish[len(keep):])
 	rpc.Publish = keep
 }
@@ -109,11 +112,13 @@ func (r *Router) inspectControl(p *peerRecord, rpc *pubsub.RPC, now time.Time) {
 			c.Iwant = nil
 		}
 	}
+
 	if changes > 0 && !r.allow(p, graftBucket, now, changes) {
 		p.offend(graftFlood, float64(changes))
 		rpc.Subscriptions = nil
 		if c := rpc.GetControl(); c != nil {
-			c.Graft, c.Prune = nil, nil
+			c.Graft = nil
+			c.Prune = nil
 		}
 	}
 }
@@ -156,8 +161,8 @@ func (c *Config) rateLimit(bucket int) (perSecond float64, burst int) {
 }
 
 // relayLimits limits how many messages of each region this node relays. Other nodes count a relayed message against the
-// node that relays it. Without these limits, a few voters of one region, each within its own rate, could make every honest
-// node exceed its rate and be muted.
+// node that relays it. Without these limits, a few voters of one region, each within its own rate, could make every
+// honest node exceed its rate and be muted.
 type relayLimits struct {
 	mu      sync.Mutex
 	limits  map[relayKey]*rate.Limiter
@@ -175,27 +180,36 @@ func (r *Router) mayRelay(k Kind, of string, now time.Time) bool {
 	if r.cfg.off.relayLimits {
 		return true
 	}
+
 	l := &r.relays
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	key := relayKey{k, of}
 	if l.limits[key] == nil {
 		if len(l.limits) >= l.sweepAt {
 			// A full limiter is as good as a new one.
-			maps.DeleteFunc(l.limits, func(_ relayKey, l *rate.Limiter) bool { return l.TokensAt(now) >= float64(l.Burst()) })
+			maps.DeleteFunc(l.limits, func(_ relayKey, l *rate.Limiter) bool {
+				return l.TokensAt(now) >= float64(l.Burst())
+			})
 			l.sweepAt = max(relayLimitsSweepMin, 2*len(l.limits))
 		}
+
 		if len(l.limits) >= int(kinds)*regionsSeenMax {
 			return false
 		}
-		// The rate that a peer grants this node is shared equally by all regions, messages of no region, and this node's own.
+
+		// The rate that a peer grants this node is shared equally by all regions, messages of no region, and this
+		// node's own.
 		shares := r.cfg.Regions + 2
 		if k == Members || k == Roster {
 			shares = 3 // these topics belong to one region
 		}
+
 		perSecond, burst := r.cfg.rateLimit(int(k))
 		l.limits[key] = rate.NewLimiter(rate.Limit(perSecond/float64(shares)), max(1, burst/shares))
 	}
+
 	return l.limits[key].AllowN(now, 1)
 }
 
@@ -209,10 +223,13 @@ func (f subscriptionFilter) CanSubscribe(topic string) bool {
 	return ok
 }
 
-func (f subscriptionFilter) FilterIncomingSubscriptions(from peer.ID, subs []*pb.RPC_SubOpts) ([]*pb.RPC_SubOpts, error) {
+func (f subscriptionFilter) FilterIncomingSubscriptions(
+	from peer.ID, subs []*pb.RPC_SubOpts,
+) ([]*pb.RPC_SubOpts, error) {
 	if len(subs) > subscriptionsMax {
 		return nil, pubsub.ErrTooManySubscriptions
 	}
+
 	subscriber := f.r.affiliation(from)
 	var refused []Topic
 	kept := pubsub.FilterSubscriptions(subs, func(name string) bool {
@@ -223,6 +240,7 @@ func (f subscriptionFilter) FilterIncomingSubscriptions(from peer.ID, subs []*pb
 		}
 		return may
 	})
+
 	f.r.streams.refused(from, refused)
 	if slices.ContainsFunc(kept, (*pb.RPC_SubOpts).GetSubscribe) {
 		f.r.missed.Add(1)
@@ -230,8 +248,8 @@ func (f subscriptionFilter) FilterIncomingSubscriptions(from peer.ID, subs []*pb
 	return kept, nil
 }
 
-// inMesh is GossipSub's peer filter. If a topic's mesh is regional, this node neither relays to peers of other regions nor
-// exchanges message IDs with them.
+// inMesh is GossipSub's peer filter. If a topic's mesh is regional, this node neither relays to peers of other regions
+// nor exchanges message IDs with them.
 func (r *Router) inMesh(p peer.ID, name string) bool {
 	topic, ok := parseTopic(r.cfg.Federation, name)
 	if !ok {

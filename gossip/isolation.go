@@ -69,7 +69,8 @@ func (r *Router) seenMessage(from peer.ID, origin string, now time.Time) {
 	r.SeenRegion(origin, now)
 }
 
-// update decides again and reports whether the decision changed. The node is isolated after silenceMax without messages.
+// update decides again and reports whether the decision changed. The node is isolated after silenceMax without
+// messages.
 func (i *isolation) update(now time.Time, links map[string]int, silenceMax time.Duration) (changed bool) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -78,7 +79,8 @@ func (i *isolation) update(now time.Time, links map[string]int, silenceMax time.
 	if local == i.local {
 		return false
 	}
-	i.local, i.since = local, now
+	i.local = local
+	i.since = now
 	return true
 }
 
@@ -105,6 +107,7 @@ func (r *Router) checkIsolation(now time.Time) {
 			}
 		}
 	}
+
 	silenceMax := r.cfg.silenceLimit(len(links) > 0)
 	if doc := r.access.Document(); doc == nil || len(doc.Regions) < 2 {
 		silenceMax = math.MaxInt64 // there are no other regions

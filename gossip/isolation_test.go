@@ -8,8 +8,8 @@ import (
 	"github.com/bizra/bizra/test/kit/testnet"
 )
 
-// chatter imitates digests and rosters: every 30 seconds, each region's leader sends a message to the voters of other regions
-// and tells its own members which regions it has heard from.
+// chatter imitates digests and rosters: every 30 seconds, each region's leader sends a message to the voters of other
+// regions and tells its own members which regions it has heard from.
 func (w *world) chatter(d time.Duration) {
 	for i := range int(d / (30 * time.Second)) {
 		for region, nodes := range w.nodes {
@@ -18,6 +18,7 @@ func (w *world) chatter(d time.Duration) {
 				w.t.Fatal(err)
 			}
 		}
+
 		testnet.Pass(30 * time.Second)
 		for _, nodes := range w.nodes {
 			for _, heard := range nodes[0].router.LocalOnly().Regions {
@@ -39,6 +40,7 @@ func TestLocalOnlyModeIsEnteredAndLeft(t *testing.T) {
 				for _, n := range w.all() {
 					n.start()
 				}
+
 				w.ConnectAll()
 				testnet.Pass(5 * time.Second)
 				isolated := func(region string) (count int) {
@@ -49,10 +51,12 @@ func TestLocalOnlyModeIsEnteredAndLeft(t *testing.T) {
 					}
 					return count
 				}
+
 				w.chatter(10 * time.Minute)
 				if isolated("a")+isolated("b")+isolated("c") != 0 {
 					t.Fatal("a node of a working federation is isolated")
 				}
+
 				w.CutOff("a", true, hangUp)
 				w.chatter(2 * time.Minute)
 				linked := 0
@@ -61,21 +65,27 @@ func TestLocalOnlyModeIsEnteredAndLeft(t *testing.T) {
 						linked += r.Connected
 					}
 				}
+
 				if hangUp != (linked == 0) {
 					t.Fatalf("%d links to other regions remain", linked)
 				}
 				if got := isolated("a"); hangUp && got != 5 || !hangUp && got != 2 {
 					t.Errorf("%d nodes of the partitioned region are isolated after two minutes", got)
 				}
+
 				w.chatter(4 * time.Minute)
 				if isolated("a") != 5 || isolated("b")+isolated("c") != 0 {
-					t.Errorf("isolated: %d of a, %d of b and %d of c, want 5, 0 and 0", isolated("a"), isolated("b"), isolated("c"))
+					t.Errorf("isolated: %d of a, %d of b and %d of c, want 5, 0 and 0",
+						isolated("a"), isolated("b"), isolated("c"))
 				}
+
 				since := member.router.LocalOnly().Since
+
 				// The region itself continues.
 				if err := w.nodes["a"][0].router.Announce(certificates, []byte("ok:a:meanwhile"), time.Now().Add(time.Hour)); err != nil {
 					t.Fatal(err)
 				}
+
 				testnet.Pass(5 * time.Second)
 				if member.received("ok:a:meanwhile") != 1 || w.nodes["b"][0].received("ok:a:meanwhile") != 0 {
 					t.Error("messages inside the partitioned region are not delivered, or leave it")
@@ -83,6 +93,7 @@ func TestLocalOnlyModeIsEnteredAndLeft(t *testing.T) {
 				if now := member.router.LocalOnly(); !now.Local || !now.Since.Equal(since) {
 					t.Error("the member changed its mind while its region was cut off")
 				}
+
 				w.CutOff("a", false, false)
 				w.ConnectAll()
 				w.chatter(2 * time.Minute)

@@ -51,7 +51,13 @@ type node struct {
 func bubble(t *testing.T, regions, voters, members int, test func(t *testing.T, w *world)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{Net: testnet.New(regions, voters, members), t: t, nodes: make(map[string][]*node), copies: make(map[link]map[string]int)}
+		w := &world{
+			Net:    testnet.New(regions, voters, members),
+			t:      t,
+			nodes:  make(map[string][]*node),
+			copies: make(map[link]map[string]int),
+		}
+
 		w.Tap = w.see
 		for region, nodes := range w.Nodes {
 			for _, n := range nodes {
@@ -77,12 +83,15 @@ func (w *world) see(from, to peer.ID, proto protocol.ID, data []byte) {
 	if proto != p2p.ProtocolGossip {
 		return
 	}
+
 	rpc := rpcwire.Decode(data)
 	if rpc == nil {
 		return
 	}
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	for _, m := range rpc.Publish {
 		if payload, err := unframe(m.GetData()); err == nil {
 			l := link{from, to}
@@ -116,6 +125,7 @@ func (n *node) validate(_ context.Context, _ Topic, payload []byte) Validation {
 	if len(parts) < 3 {
 		return Validation{Result: Reject, Why: "it has not three parts"}
 	}
+
 	switch parts[0] {
 	case "ok":
 		return Validation{Result: Accept, Origin: parts[1]}
@@ -149,17 +159,27 @@ func (n *node) received(payload string) (count int) {
 
 func (n *node) start(change ...func(*Config)) *Router {
 	n.w.t.Helper()
-	cfg := Config{Federation: n.w.Fed.Document.Name, Regions: len(n.w.Fed.Document.Regions), Voter: n.Voter, heartbeat: time.Second, Logger: testnet.Quiet()}
+	cfg := Config{
+		Federation: n.w.Fed.Document.Name,
+		Regions:    len(n.w.Fed.Document.Regions),
+		Voter:      n.Voter,
+		heartbeat:  time.Second,
+		Logger:     testnet.Quiet(),
+	}
+
 	for _, c := range change {
 		c(&cfg)
 	}
+
 	r, err := New(n.Host, n.Access, cfg)
 	if err != nil {
 		n.w.t.Fatal(err)
 	}
+
 	for k := range kinds {
 		r.Handle(k, Handler{Validate: n.validate, Deliver: n.take})
 	}
+
 	r.Start()
 	n.router = r
 	return r
@@ -208,6 +228,7 @@ func (n *node) attack(victim *node) *rogue {
 	if err != nil {
 		n.w.t.Fatal(err)
 	}
+
 	r.stream = s
 	testnet.Pass(2 * testnet.Far)
 	return r
@@ -220,10 +241,12 @@ func (r *rogue) read(s network.Stream) {
 		if err != nil || size > rpcBytesMax {
 			return
 		}
+
 		body, rpc := make([]byte, size), new(pb.RPC)
 		if _, err := io.ReadFull(in, body); err != nil || proto.Unmarshal(body, rpc) != nil {
 			return
 		}
+
 		r.mu.Lock()
 		r.got = append(r.got, rpc)
 		r.mu.Unlock()
@@ -243,7 +266,10 @@ func (r *rogue) send(rpc *pb.RPC) {
 func (r *rogue) subscribe(topics ...Topic) {
 	rpc := &pb.RPC{}
 	for _, t := range topics {
-		rpc.Subscriptions = append(rpc.Subscriptions, &pb.RPC_SubOpts{Subscribe: proto.Bool(true), Topicid: proto.String(r.name(t))})
+		rpc.Subscriptions = append(rpc.Subscriptions, &pb.RPC_SubOpts{
+			Subscribe: proto.Bool(true),
+			Topicid:   proto.String(r.name(t)),
+		})
 	}
 	r.send(rpc)
 }
@@ -281,6 +307,7 @@ func gathered(t *testing.T, reg *prometheus.Registry, name, label string) (sum f
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, f := range families {
 		if f.GetName() != name {
 			continue
@@ -296,5 +323,6 @@ func gathered(t *testing.T, reg *prometheus.Registry, name, label string) (sum f
 			}
 		}
 	}
+
 	return sum
 }

@@ -38,10 +38,18 @@ func TestOverRealHosts(t *testing.T) {
 					if err := access.SetDocument(fed.Document); err != nil {
 						t.Fatal(err)
 					}
-					r, err := New(h, access, Config{Federation: fed.Document.Name, Regions: 2, Voter: true, heartbeat: 100 * time.Millisecond, Logger: testnet.Quiet()})
+
+					r, err := New(h, access, Config{
+						Federation: fed.Document.Name,
+						Regions:    2,
+						Voter:      true,
+						heartbeat:  100 * time.Millisecond,
+						Logger:     testnet.Quiet(),
+					})
 					if err != nil {
 						t.Fatal(err)
 					}
+
 					n := &node{validated: make(map[string]int)}
 					i := len(hosts)
 					r.Handle(Certificates, Handler{Validate: n.validate, Deliver: func(Message) { got[i].Add(1) }})
@@ -50,6 +58,7 @@ func TestOverRealHosts(t *testing.T) {
 					hosts, routers = append(hosts, h), append(routers, r)
 				}
 			}
+
 			// Each region is a chain, and one link joins them: a2 - a1 - a0 - b0 - b1 - b2.
 			for _, pair := range [][2]int{{2, 1}, {1, 0}, {0, 3}, {3, 4}, {4, 5}} {
 				a, b := hosts[pair[0]], hosts[pair[1]]
@@ -58,11 +67,14 @@ func TestOverRealHosts(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
+
 			// Until the meshes are complete, distant nodes may miss a message, so publish until every node has one.
 			deadline := time.NewTimer(check.Patience)
 			defer deadline.Stop()
+
 			tick := time.NewTicker(200 * time.Millisecond)
 			defer tick.Stop()
+
 			for sent := int32(0); ; sent++ {
 				heard := 0
 				for i := 1; i < len(got); i++ {
@@ -70,12 +82,14 @@ func TestOverRealHosts(t *testing.T) {
 						heard++
 					}
 				}
+
 				if heard == 5 {
 					return
 				}
 				if err := routers[0].Publish(certificates, fmt.Appendf(nil, "ok:a:over real hosts, %d", sent)); err != nil {
 					t.Fatal(err)
 				}
+
 				select {
 				case <-deadline.C:
 					t.Fatalf("of %d messages, %d of 5 nodes heard none", sent, 5-heard)

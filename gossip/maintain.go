@@ -18,9 +18,11 @@ const updateTopicsEvery = 5
 func (r *Router) maintain() time.Duration {
 	now := time.Now()
 	r.samplePeers(now)
-	if r.samples++; r.samples%updateTopicsEvery == 0 {
+	r.samples++
+	if r.samples%updateTopicsEvery == 0 {
 		r.updateTopics()
 	}
+
 	r.reconnectGossip()
 	r.checkIsolation(now)
 	r.outbox.expire(now)
@@ -32,9 +34,11 @@ func (r *Router) samplePeers(now time.Time) {
 	distinct := r.distinct.Load()
 	r.peers.mu.Lock()
 	defer r.peers.mu.Unlock()
+
 	// Include the previous interval: a duplicate may arrive later than the first copy.
 	recent := distinct - r.peers.distinctBefore
-	r.peers.distinctBefore, r.peers.distinctLast = r.peers.distinctLast, distinct
+	r.peers.distinctBefore = r.peers.distinctLast
+	r.peers.distinctLast = distinct
 	for id, p := range r.peers.records {
 		if p.sample(now, float64(recent), r.metrics.offenses, r.cfg.off.breaker) {
 			r.logBreaker(id, p, now)
@@ -69,6 +73,7 @@ func (r *Router) updateTopics() {
 			r.subscribe(t, self.maySubscribe(t))
 		}
 	}
+
 	for _, p := range r.streams.nowAllowed(func(p peer.ID, t Topic) bool { return r.affiliation(p).maySubscribe(t) }) {
 		r.resetStreams(p)
 	}

@@ -48,7 +48,9 @@ func TestVotersPassOnToMembers(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, 1, 3, c.members, func(t *testing.T, w *world) {
-				author, voter, members := w.nodes["a"][0], w.nodes["a"][1], w.nodes["a"][3:]
+				author := w.nodes["a"][0]
+				voter := w.nodes["a"][1]
+				members := w.nodes["a"][3:]
 				author.start()
 				voter.start(func(cfg *Config) { cfg.Voter = !c.promoted })
 				w.connectTo(voter, author)
@@ -72,7 +74,10 @@ func TestVotersPassOnToMembers(t *testing.T) {
 func TestAMemberOffersToAllNeighbors(t *testing.T) {
 	bubble(t, 1, 3, 9, func(t *testing.T, w *world) {
 		nodes := w.nodes["a"]
-		author, cutOff, hub, neighbors := nodes[0], nodes[1], nodes[3], nodes[4:]
+		author := nodes[0]
+		cutOff := nodes[1]
+		hub := nodes[3]
+		neighbors := nodes[4:]
 		for _, n := range nodes {
 			n.start()
 		}
@@ -98,7 +103,9 @@ func TestHeartbeatsOfALargeRegion(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, 1, 3, c.members, func(t *testing.T, w *world) {
 				nodes := w.nodes["a"]
-				leader, voter, members := nodes[0], nodes[1], nodes[3:]
+				leader := nodes[0]
+				voter := nodes[1]
+				members := nodes[3:]
 				for _, n := range nodes {
 					n.start()
 				}

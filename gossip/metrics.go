@@ -46,22 +46,40 @@ func newMetrics(r *Router) *metrics {
 		prunes:     s.Counter("prunes_total", "Peers removed from a mesh."),
 		mutes:      s.Counter("mutes_total", "Times that a peer was muted."),
 	}
-	for _, reason := range []string{"muted", "unknown_peer", "trespass", "rate", "signed", "validate_queue", "deliver_queue", "outbound_queue", "relay"} {
+
+	for _, reason := range []string{
+		"muted", "unknown_peer", "trespass", "rate", "signed", "validate_queue", "deliver_queue", "outbound_queue",
+		"relay",
+	} {
 		m.dropped.WithLabelValues(reason) // shows 0 instead of nothing
 	}
+
 	return m
 }
 
 func (r *Router) gauges(s *instrument.Set) {
-	s.GaugeFunc("outbox_entries", "Announcements that have not expired.", func() float64 { n, _, _ := r.outbox.size(); return float64(n) })
-	s.GaugeFunc("outbox_bytes", "The size of their payloads.", func() float64 { _, n, _ := r.outbox.size(); return float64(n) })
-	s.GaugeFunc("outbox_evicted", "Announcements removed early because the outbox was full.", func() float64 { _, _, n := r.outbox.size(); return float64(n) })
-	s.GaugeFunc("deliver_queue", "Accepted messages that wait for their handler.", func() float64 { return float64(r.deliveries.size()) })
+	s.GaugeFunc("outbox_entries", "Announcements that have not expired.", func() float64 {
+		n, _, _ := r.outbox.size()
+		return float64(n)
+	})
+	s.GaugeFunc("outbox_bytes", "The size of their payloads.", func() float64 {
+		_, n, _ := r.outbox.size()
+		return float64(n)
+	})
+	s.GaugeFunc("outbox_evicted", "Announcements removed early because the outbox was full.", func() float64 {
+		_, _, n := r.outbox.size()
+		return float64(n)
+	})
+	s.GaugeFunc("deliver_queue", "Accepted messages that wait for their handler.", func() float64 {
+		return float64(r.deliveries.size())
+	})
 	s.Flag("local_only", "1 while no messages arrive from other regions.", func() bool { return r.LocalOnly().Local })
 	s.GaugeFuncs("peers_restrained", "Peers that the circuit breaker restrains, by state.", "state", []string{"muted", "probation"},
 		func(i int) float64 { return float64(r.countRestrained()[i]) })
 	s.GaugeFuncs("peers_by_score", "Peers by the lowest threshold that their score is below.", "level",
-		[]string{"good", "low", "no_gossip", "no_publish", "graylisted"}, func(i int) float64 { return float64(r.countScores()[i]) })
+		[]string{"good", "low", "no_gossip", "no_publish", "graylisted"}, func(i int) float64 {
+			return float64(r.countScores()[i])
+		})
 }
 
 // tracer counts GossipSub's events. GossipSub waits for it, so its methods must be quick.
@@ -131,8 +149,8 @@ func (t tracer) OnNewOutboundStream(peer.ID, protocol.ID)             {}
 func (t tracer) OnClosedOutboundStream(peer.ID)                       {}
 func (t tracer) SendRPCCompleted(*pubsub.RPC, peer.ID, time.Duration) {}
 
-// untilClosed drops log lines after ctx has ended. GossipSub's goroutines may outlive [Router.Close], and the last line of a
-// node's log should be the reason for its exit.
+// untilClosed drops log lines after ctx has ended. GossipSub's goroutines may outlive [Router.Close], and the last line
+// of a node's log should be the reason for its exit.
 type untilClosed struct {
 	slog.Handler
 	ctx context.Context

@@ -33,9 +33,9 @@ type announcement struct {
 	missed  uint64 // the router's counter when this was last published
 }
 
-// Announce publishes a payload, and publishes it again whenever a peer may have missed it: when a peer subscribes, or after a
-// full queue dropped messages. It stops at the given time, or earlier if the outbox is full and this is the oldest entry.
-// The caller must not change the payload.
+// Announce publishes a payload, and publishes it again whenever a peer may have missed it: when a peer subscribes, or
+// after a full queue dropped messages. It stops at the given time, or earlier if the outbox is full and this is the
+// oldest entry. The caller must not change the payload.
 func (r *Router) Announce(t Topic, payload []byte, until time.Time) error {
 	missed := r.missed.Load()
 	if err := r.publish(t, 0, payload); err != nil {

@@ -30,6 +30,7 @@ func TestAnnouncementsReachLatePeers(t *testing.T) {
 				n.start()
 			}
 		}
+
 		author := w.nodes["a"][0]
 		author.start(func(c *Config) { c.Metrics = registry })
 		const once, again = "ok:a:published once", "ok:a:announced"
@@ -42,6 +43,7 @@ func TestAnnouncementsReachLatePeers(t *testing.T) {
 		if got := gathered(t, registry, "bizra_gossip_published_to_nobody_total", "certificates"); got != 2 {
 			t.Errorf("%v messages were counted as published to nobody, want 2", got)
 		}
+
 		testnet.Pass(10 * time.Minute) // GossipSub itself has forgotten them
 		w.ConnectAll()
 		testnet.Pass(10 * time.Second)
@@ -56,14 +58,17 @@ func TestAnnouncementsReachLatePeers(t *testing.T) {
 				t.Errorf("a node of %s received the announcement %d times", n.Region, got)
 			}
 		}
+
 		before := w.publications(author, again)
 		testnet.Pass(30 * time.Minute)
 		if after := w.publications(author, again); before == 0 || after > before+1 {
-			t.Errorf("it was sent %d times over one link and later %d times, although no peer subscribed", before, after)
+			t.Errorf("it was sent %d times over one link and later %d times, although no peer subscribed",
+				before, after)
 		}
 		if got := gathered(t, registry, "bizra_gossip_outbox_entries", ""); got != 1 {
 			t.Errorf("%v entries in the outbox, want 1", got)
 		}
+
 		testnet.Pass(time.Hour)
 		if got := gathered(t, registry, "bizra_gossip_outbox_entries", ""); got != 0 {
 			t.Errorf("%v expired entries in the outbox", got)
@@ -80,13 +85,16 @@ func TestRepetitionsAreHarmless(t *testing.T) {
 		if err := author.router.Announce(certificates, []byte(payload), time.Now().Add(time.Hour)); err != nil {
 			t.Fatal(err)
 		}
+
 		for range repetitions {
 			author.router.missed.Add(1)
 			testnet.Pass(10 * time.Second)
 		}
+
 		if times := w.publications(author, payload); times != 1+repetitions {
 			t.Errorf("it was published %d times, want %d", times, 1+repetitions)
 		}
+
 		for _, n := range w.all() {
 			if n != author && n.received(payload) != 1 {
 				t.Errorf("a node of %s received it %d times", n.Region, n.received(payload))
@@ -97,8 +105,10 @@ func TestRepetitionsAreHarmless(t *testing.T) {
 				}
 			}
 		}
+
 		w.mu.Lock()
 		defer w.mu.Unlock()
+
 		for l, byPayload := range w.copies {
 			if l.from != author.Host.ID() && byPayload[payload] > 1 {
 				t.Errorf("another node relayed it %d times", byPayload[payload])
@@ -112,17 +122,21 @@ func TestTheOutboxIsBounded(t *testing.T) {
 	for i := range outboxEntriesMax + 1 {
 		box.add(&announcement{payload: fmt.Append(nil, i), until: until})
 	}
+
 	entries, _, evicted := box.size()
 	if first := string(box.entries[0].payload); entries != outboxEntriesMax || evicted != 1 || first != "1" {
 		t.Errorf("%d entries, %d evicted, the oldest is %q", entries, evicted, first)
 	}
+
 	longest := make([]byte, Patterns.rule().bytesMax)
 	for range outboxEntriesMax {
 		box.add(&announcement{payload: longest, until: until})
 	}
+
 	if entries, bytes, _ := box.size(); bytes > outboxBytesMax || entries != outboxBytesMax/len(longest) {
 		t.Errorf("%d entries with %d bytes", entries, bytes)
 	}
+
 	box.expire(until)
 	if entries, bytes, _ := box.size(); entries != 0 || bytes != 0 {
 		t.Errorf("%d entries with %d bytes have expired and are still there", entries, bytes)

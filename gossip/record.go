@@ -26,8 +26,8 @@ const (
 	offenses
 )
 
-// penalty is what one offense takes off the peer's score; docs/reference/network.md explains the numbers. GossipSub itself penalizes
-// invalid messages (P4).
+// penalty is what one offense takes off the peer's score; docs/reference/network.md explains the numbers. GossipSub
+// itself penalizes invalid messages (P4).
 func (o offense) penalty() float64 {
 	return [...]float64{spam: 0.1, invalid: 0, replay: 0.1, trespass: 1, ihaveFlood: 0.01, iwantFlood: 0.02, graftFlood: 1}[o]
 }
@@ -117,7 +117,9 @@ func (f *faults) decay(now time.Time) {
 
 // sample ends an interval in which the router received the given number of distinct messages. It reports whether the
 // breaker's state changed. An honest peer sends a message once, and once more if asked; further duplicates are replays.
-func (p *peerRecord) sample(now time.Time, distinct float64, counters *prometheus.CounterVec, breakerOff bool) (changed bool) {
+func (p *peerRecord) sample(
+	now time.Time, distinct float64, counters *prometheus.CounterVec, breakerOff bool,
+) (changed bool) {
 	if over := p.duplicates - (2*distinct + offensesMin); over > 0 {
 		p.offend(replay, over)
 		p.duplicates -= over
@@ -126,12 +128,16 @@ func (p *peerRecord) sample(now time.Time, distinct float64, counters *prometheu
 		p.offend(replay, over)
 		p.known -= over
 	}
+
 	good := p.good + p.duplicates + p.known
-	p.good, p.duplicates, p.known = 0, 0, 0
+	p.good = 0
+	p.duplicates = 0
+	p.known = 0
 	f := p.faults
 	if f == nil {
 		return false
 	}
+
 	f.decay(now)
 	bad := 0.0
 	for o, n := range f.recent {
@@ -142,6 +148,7 @@ func (p *peerRecord) sample(now time.Time, distinct float64, counters *prometheu
 		f.total[o] += n
 		bad += n * offense(o).weight()
 	}
+
 	f.recent = [offenses]float64{}
 	return !breakerOff && f.breaker.step(now, offenseShare(bad, good))
 }
@@ -154,6 +161,7 @@ func (p *peerRecord) score(now time.Time) float64 {
 	case p.muted(now):
 		return mutedScore
 	}
+
 	total := 0.0
 	for o, n := range p.faults.total {
 		total -= n * offense(o).penalty()
@@ -167,19 +175,23 @@ func (p *peerRecord) why(now time.Time) []string {
 	if f == nil {
 		return nil
 	}
+
 	var reasons []string
 	switch b := &f.breaker; {
 	case b.muted(now):
-		reasons = append(reasons, fmt.Sprintf("muted until %s: %.0f %% of its recent messages were offenses", b.until.UTC().Format(time.RFC3339), 100*b.share))
+		reasons = append(reasons, fmt.Sprintf("muted until %s: %.0f %% of its recent messages were offenses",
+			b.until.UTC().Format(time.RFC3339), 100*b.share))
 	case b.state != breakerClosed:
 		reasons = append(reasons, "on probation after a mute")
 	}
+
 	worst := make([]offense, 0, offenses)
 	for o := range offenses {
 		if f.total[o] >= 0.5 {
 			worst = append(worst, o)
 		}
 	}
+
 	slices.SortStableFunc(worst, func(a, b offense) int {
 		return cmp.Compare(f.total[b]*(b.penalty()+b.weight()), f.total[a]*(a.penalty()+a.weight()))
 	})
@@ -190,11 +202,12 @@ func (p *peerRecord) why(now time.Time) []string {
 		}
 		reasons = append(reasons, text)
 	}
+
 	return reasons
 }
 
-// recordFor returns the peer's record, which it creates if necessary. It returns nil if there are too many. The caller holds
-// the mutex of r.peers.
+// recordFor returns the peer's record, which it creates if necessary. It returns nil if there are too many. The caller
+// holds the mutex of r.peers.
 func (r *Router) recordFor(id peer.ID, now time.Time) *peerRecord {
 	if p := r.peers.records[id]; p != nil {
 		p.lastSeen = now

@@ -11,8 +11,8 @@ const (
 	cachedResultTTL  = 10 * time.Minute
 )
 
-// resultCache remembers which payloads were accepted or rejected, so that a repeated or replayed payload is neither validated nor relayed
-// again. When the newer of its two generations is full or old, the older one is dropped.
+// resultCache remembers which payloads were accepted or rejected, so that a repeated or replayed payload is neither
+// validated nor relayed again. When the newer of its two generations is full or old, the older one is dropped.
 type resultCache struct {
 	mu         sync.Mutex
 	newer      map[payloadKey]bool // whether the payload was accepted
@@ -30,7 +30,8 @@ func payloadKeyOf(messageID string) payloadKey {
 func (c *resultCache) get(key payloadKey) (accepted, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if accepted, ok = c.newer[key]; ok {
+	accepted, ok = c.newer[key]
+	if ok {
 		return accepted, true
 	}
 	accepted, ok = c.older[key]

@@ -30,8 +30,8 @@ var (
 	ErrClosed = errors.New("gossip: router is closed")
 )
 
-// Router runs GossipSub for one node. Periodic work (samples, subscriptions, isolation; repeated announcements) and deliveries
-// each run on at most one goroutine. Its methods are safe for concurrent use.
+// Router runs GossipSub for one node. Periodic work (samples, subscriptions, isolation; repeated announcements) and
+// deliveries each run on at most one goroutine. Its methods are safe for concurrent use.
 type Router struct {
 	cfg      Config
 	host     host.Host
@@ -90,12 +90,15 @@ func New(h host.Host, access *p2p.Access, cfg Config) (*Router, error) {
 	cfg = cfg.withDefaults()
 	ctx, cancel := context.WithCancel(context.Background())
 	now := time.Now()
-	r := &Router{cfg: cfg, host: h, access: access, ctx: ctx, cancel: cancel,
+	r := &Router{
+		cfg: cfg, host: h, access: access, ctx: ctx, cancel: cancel,
 		deliveries: deliveryQueue{max: deliverQueueMax},
 		streams:    inboundStreams{open: make(map[peer.ID]*refusedTopics)},
 		outbound:   outboundStreams{open: make(map[peer.ID]*outboundStream)},
 		relays:     relayLimits{limits: make(map[relayKey]*rate.Limiter)},
-		isolation:  isolation{since: now, last: now, seen: make(map[string]time.Time)}}
+		isolation:  isolation{since: now, last: now, seen: make(map[string]time.Time)},
+	}
+
 	r.topics.joined = make(map[Topic]*joinedTopic)
 	r.peers.records = make(map[peer.ID]*peerRecord)
 	r.certificates.topic = Topic{Kind: Certificates}.name(cfg.Federation)
@@ -106,6 +109,7 @@ func New(h host.Host, access *p2p.Access, cfg Config) (*Router, error) {
 		}
 		return nil, fmt.Errorf("gossip: %w", err)
 	}
+
 	return r, nil
 }
 
@@ -170,8 +174,8 @@ func (r *Router) Close() error {
 	return errors.Join(err, r.emitter.Close())
 }
 
-// Publish sends a payload to a topic once. It returns nil even if no connected peer subscribes. Use [Router.Announce] for
-// messages that should reach peers that connect later.
+// Publish sends a payload to a topic once. It returns nil even if no connected peer subscribes. Use [Router.Announce]
+// for messages that should reach peers that connect later.
 func (r *Router) Publish(t Topic, payload []byte) error { return r.publish(t, 0, payload) }
 
 // HasSubscribers reports whether a connected peer subscribes to a topic.
@@ -184,10 +188,12 @@ func (r *Router) publish(t Topic, attempt uint8, payload []byte) error {
 	if err := r.checkPublish(t, payload); err != nil {
 		return err
 	}
+
 	j, err := r.join(t)
 	if err != nil {
 		return err
 	}
+
 	message := Wire(r.cfg.Federation, t, attempt, payload)
 	r.results.put(payloadKeyOf(MessageID(message)), true, time.Now())
 	if len(j.topic.ListPeers()) == 0 {
@@ -199,6 +205,7 @@ func (r *Router) publish(t Topic, attempt uint8, payload []byte) error {
 		}
 		return fmt.Errorf("gossip: publish to %v: %w", t, err)
 	}
+
 	r.metrics.published.WithLabelValues(t.Kind.String()).Inc()
 	return nil
 }
@@ -218,12 +225,14 @@ func (r *Router) checkPublish(t Topic, payload []byte) error {
 func (r *Router) join(t Topic) (*joinedTopic, error) {
 	r.topics.mu.Lock()
 	defer r.topics.mu.Unlock()
+
 	if j := r.topics.joined[t]; j != nil {
 		return j, nil
 	}
 	if len(r.topics.joined) >= topicsMax {
 		return nil, fmt.Errorf("%w: %v: %d topics are in use, the maximum", ErrTopic, t, topicsMax)
 	}
+
 	name := t.name(r.cfg.Federation)
 	err := r.pubsub.RegisterTopicValidator(name, func(ctx context.Context, from peer.ID, m *pubsub.Message) Result {
 		return r.validate(ctx, t, from, m)
@@ -231,10 +240,12 @@ func (r *Router) join(t Topic) (*joinedTopic, error) {
 	if err != nil {
 		return nil, fmt.Errorf("gossip: join %v: %w", t, err)
 	}
+
 	topic, err := r.pubsub.Join(name)
 	if err != nil {
 		return nil, fmt.Errorf("gossip: join %v: %w", t, errors.Join(err, r.pubsub.UnregisterTopicValidator(name)))
 	}
+
 	j := &joinedTopic{topic: topic}
 	r.topics.joined[t] = j
 	return j, nil
@@ -253,6 +264,7 @@ func (r *Router) subscribe(t Topic, on bool) {
 		j.unsubscribe()
 		j.unsubscribe = nil
 	}
+
 	if err != nil && r.ctx.Err() == nil {
 		r.cfg.Logger.Warn("not subscribed to a topic; trying again", "topic", t.String(), "error", err)
 	}
@@ -263,6 +275,7 @@ func (r *Router) validate(ctx context.Context, t Topic, from peer.ID, m *pubsub.
 	if from == r.host.ID() {
 		return Accept
 	}
+
 	r.distinct.Add(1)
 	now := time.Now()
 	m.Data = r.cfg.Share(m.ID, m.Data)
@@ -275,10 +288,12 @@ func (r *Router) validate(ctx context.Context, t Topic, from peer.ID, m *pubsub.
 	case len(payload) > t.Kind.rule().bytesMax:
 		return r.result(t, from, Validation{Result: Reject, Why: ErrTooLong.Error()})
 	}
+
 	key := payloadKeyOf(m.ID)
 	if accepted, ok := r.results.get(key); ok && !r.cfg.off.results {
 		return r.knownResult(t, from, accepted)
 	}
+
 	v := Validation{Result: Ignore}
 	if validate := r.handlers[t.Kind].Validate; validate != nil {
 		v = validate(ctx, t, payload)
@@ -286,10 +301,13 @@ func (r *Router) validate(ctx context.Context, t Topic, from peer.ID, m *pubsub.
 	if v.Result == Accept {
 		r.seenMessage(from, v.Origin, now)
 	}
-	// A message that finds the delivery queue full is relayed but not remembered, so that a repetition can still be delivered.
+
+	// A message that finds the delivery queue full is relayed but not remembered, so that a repetition can still be
+	// delivered.
 	if v.Result == Reject || v.Result == Accept && r.enqueue(Message{Topic: t, Payload: payload, Received: now}) {
 		r.results.put(key, v.Result == Accept, now)
 	}
+
 	result := r.result(t, from, v)
 	if v.Result == Accept && !r.mayRelay(t.Kind, cmp.Or(v.Of, v.Origin), now) {
 		r.metrics.dropped.WithLabelValues("relay").Inc()

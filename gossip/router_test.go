@@ -31,13 +31,25 @@ func TestWhoReceivesWhat(t *testing.T) {
 			refused  bool
 		}{
 			{topic: Topic{Kind: Checkpoints}, from: w.nodes["a"][0], receives: func(n *node) bool { return n.Voter }},
-			{topic: Topic{Kind: Votes, Region: "b"}, from: w.nodes["a"][0], receives: func(n *node) bool { return n.Voter && n.Region == "b" }},
+			{
+				topic:    Topic{Kind: Votes, Region: "b"},
+				from:     w.nodes["a"][0],
+				receives: func(n *node) bool { return n.Voter && n.Region == "b" },
+			},
 			{topic: Topic{Kind: Certificates}, from: w.nodes["b"][0], receives: func(*node) bool { return true }},
 			{topic: Topic{Kind: Patterns}, from: w.nodes["c"][0], receives: func(*node) bool { return true }},
 			{topic: Topic{Kind: Evidence}, from: w.nodes["c"][1], receives: func(*node) bool { return true }},
 			{topic: Topic{Kind: Digests}, from: w.nodes["c"][0], receives: func(n *node) bool { return n.Voter }},
-			{topic: Topic{Kind: Roster, Region: "c"}, from: w.nodes["c"][0], receives: func(n *node) bool { return n.Region == "c" }},
-			{topic: Topic{Kind: Members, Region: "c"}, from: w.nodes["c"][4], receives: func(n *node) bool { return n.Voter && n.Region == "c" }},
+			{
+				topic:    Topic{Kind: Roster, Region: "c"},
+				from:     w.nodes["c"][0],
+				receives: func(n *node) bool { return n.Region == "c" },
+			},
+			{
+				topic:    Topic{Kind: Members, Region: "c"},
+				from:     w.nodes["c"][4],
+				receives: func(n *node) bool { return n.Voter && n.Region == "c" },
+			},
 			{topic: Topic{Kind: Members, Region: "c"}, from: w.nodes["a"][0], refused: true},
 			{topic: Topic{Kind: Roster, Region: "c"}, from: w.nodes["a"][0], refused: true},
 			{topic: Topic{Kind: Digests}, from: w.nodes["a"][4], refused: true},
@@ -54,9 +66,11 @@ func TestWhoReceivesWhat(t *testing.T) {
 				}
 				continue
 			}
+
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			testnet.Pass(8 * time.Second)
 			for _, n := range w.all() {
 				want := 0
@@ -64,7 +78,8 @@ func TestWhoReceivesWhat(t *testing.T) {
 					want = 1
 				}
 				if got := n.received(payload); got != want {
-					t.Errorf("%v from a node of %s: node %d of %s got it %d times, want %d", c.topic, c.from.Region, n.Index, n.Region, got, want)
+					t.Errorf("%v from a node of %s: node %d of %s got it %d times, want %d",
+						c.topic, c.from.Region, n.Index, n.Region, got, want)
 				}
 			}
 		}
@@ -80,16 +95,19 @@ func TestSizesAtTheirLimits(t *testing.T) {
 			if k.rule().perRegion {
 				topic.Region = "a"
 			}
+
 			head := "ok:a:" + k.String()
 			longest := []byte(head + strings.Repeat("x", k.rule().bytesMax-len(head)))
 			if err := from.router.Publish(topic, longest); err != nil {
 				t.Errorf("%v: %d bytes: %v", k, len(longest), err)
 			}
+
 			for _, bad := range [][]byte{append(longest, 'x'), nil} {
 				if err := from.router.Publish(topic, bad); !errors.Is(err, ErrTooLong) {
 					t.Errorf("%v: %d bytes: %v, want ErrTooLong", k, len(bad), err)
 				}
 			}
+
 			testnet.Pass(time.Second)
 			if topic.Region == "" && to.received(string(longest)) != 1 {
 				t.Errorf("%v: the longest payload did not arrive", k)
@@ -103,9 +121,15 @@ func TestOversizedMessagesAreInvalid(t *testing.T) {
 		bad := w.nodes["a"][2]
 		w.startAll(bad)
 		r := bad.attack(w.nodes["a"][0])
-		for _, data := range [][]byte{{}, {frameVersion}, {frameVersion, 0}, frame(0, bytes.Repeat([]byte("x"), Certificates.rule().bytesMax+1))} {
+		for _, data := range [][]byte{
+			{},
+			{frameVersion},
+			{frameVersion, 0},
+			frame(0, bytes.Repeat([]byte("x"), Certificates.rule().bytesMax+1)),
+		} {
 			r.send(&pb.RPC{Publish: []*pb.Message{{Topic: proto.String(r.name(certificates)), Data: data}}})
 		}
+
 		r.send(&pb.RPC{Publish: []*pb.Message{{Topic: proto.String(r.name(certificates)), Data: []byte{frameVersion + 1, 0, 'x'}}}}) // may be valid in a later version
 		testnet.Pass(11 * time.Second)
 		st := r.status()
@@ -118,7 +142,8 @@ func TestOversizedMessagesAreInvalid(t *testing.T) {
 	})
 }
 
-// A message that was first sent on another topic, or by a muted peer, must still be delivered when an honest peer sends it.
+// A message that was first sent on another topic, or by a muted peer, must still be delivered when an honest peer sends
+// it.
 func TestAPeerCannotSuppressMessages(t *testing.T) {
 	bubble(t, 2, 3, 0, func(t *testing.T, w *world) {
 		bad := w.nodes["a"][2]
@@ -134,16 +159,19 @@ func TestAPeerCannotSuppressMessages(t *testing.T) {
 			}
 			testnet.Pass(time.Second)
 		}
+
 		r.publish(certificates, second)
 		testnet.Pass(time.Second)
 		if victim.received(second) != 0 {
 			t.Fatal("a message from a muted peer was delivered")
 		}
+
 		for _, payload := range []string{first, second} {
 			if err := w.nodes["a"][1].router.Publish(certificates, []byte(payload)); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		testnet.Pass(time.Second)
 		certificatesGot := 0
 		for _, m := range victim.messages() {
@@ -151,6 +179,7 @@ func TestAPeerCannotSuppressMessages(t *testing.T) {
 				certificatesGot++
 			}
 		}
+
 		if certificatesGot != 2 {
 			t.Errorf("%d of 2 honest messages arrived", certificatesGot)
 		}
@@ -163,11 +192,13 @@ func TestStrangersAreIgnored(t *testing.T) {
 		victim := w.nodes["a"][0]
 		stranger := &node{Node: &testnet.Node{Region: "a", Host: w.NewHost("a", mustKey(t))}, w: w}
 		defer stranger.Host.Close()
+
 		w.Connect(stranger.Node, victim.Node)
 		s, err := stranger.Host.NewStream(t.Context(), victim.Host.ID(), p2p.ProtocolGossip)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		r := &rogue{t: t, n: stranger, victim: victim, stream: s}
 		r.publish(certificates, "ok:a:from a stranger")
 		testnet.Pass(time.Second)
@@ -180,8 +211,8 @@ func TestStrangersAreIgnored(t *testing.T) {
 	})
 }
 
-// A node that connects before its peers know it receives nothing at first, and everything soon after they do. A member that
-// becomes a voter receives the voters' messages.
+// A node that connects before its peers know it receives nothing at first, and everything soon after they do. A member
+// that becomes a voter receives the voters' messages.
 func TestRightsThatChange(t *testing.T) {
 	bubble(t, 2, 3, 1, func(t *testing.T, w *world) {
 		late, others := w.nodes["a"][3], w.nodes["a"][:3]
@@ -201,23 +232,28 @@ func TestRightsThatChange(t *testing.T) {
 			}
 			testnet.Pass(10 * time.Second)
 		}
+
 		publish(certificates, "ok:a:1")
 		if late.received("ok:a:1") != 0 {
 			t.Fatal("an unknown node receives messages")
 		}
+
 		set(voters, late.Host.ID())
 		testnet.Pass(30 * time.Second)
 		publish(certificates, "ok:a:2")
 		publish(Topic{Kind: Checkpoints}, "ok:a:3")
 		if late.received("ok:a:2") != 1 || late.received("ok:a:3") != 0 {
-			t.Errorf("as a member it got a certificate %d times and a checkpoint %d times", late.received("ok:a:2"), late.received("ok:a:3"))
+			t.Errorf("as a member it got a certificate %d times and a checkpoint %d times",
+				late.received("ok:a:2"), late.received("ok:a:3"))
 		}
+
 		set(append(slices.Clone(voters), late.Host.ID()))
 		testnet.Pass(30 * time.Second)
 		publish(Topic{Kind: Checkpoints}, "ok:a:4")
 		if late.received("ok:a:4") != 1 {
 			t.Errorf("as a voter it got a checkpoint %d times", late.received("ok:a:4"))
 		}
+
 		set(voters, late.Host.ID())
 		testnet.Pass(30 * time.Second)
 		publish(Topic{Kind: Checkpoints}, "ok:a:5")
@@ -227,7 +263,8 @@ func TestRightsThatChange(t *testing.T) {
 	})
 }
 
-// GossipSub forgets a peer's subscriptions when either of the two streams between them ends, although the other one may stay open.
+// GossipSub forgets a peer's subscriptions when either of the two streams between them ends, although the other one may
+// stay open.
 func TestSubscriptionsSurviveABrokenStream(t *testing.T) {
 	for _, broken := range []network.Direction{network.DirOutbound, network.DirInbound} {
 		bubble(t, 1, 1, 1, func(t *testing.T, w *world) {
@@ -240,6 +277,7 @@ func TestSubscriptionsSurviveABrokenStream(t *testing.T) {
 						resets++
 					}
 				}
+
 				testnet.Pass(2 * updateTopicsEvery * sampleInterval)
 				if ofVoter, ofMember := member.router.HasSubscribers(certificates), voter.router.HasSubscribers(certificates); resets != 1 || !ofVoter || !ofMember {
 					t.Fatalf("round %d reset %d %v streams of the member; the voter's subscription is known: %v, the member's: %v; want one stream and both",
@@ -250,8 +288,8 @@ func TestSubscriptionsSurviveABrokenStream(t *testing.T) {
 	}
 }
 
-// Nodes learn of a change at different times. A node that subscribes too early receives messages once its peers know of its
-// right; a node that stays subscribed for too long receives none.
+// Nodes learn of a change at different times. A node that subscribes too early receives messages once its peers know of
+// its right; a node that stays subscribed for too long receives none.
 func TestRightsOnWhichNodesDisagree(t *testing.T) {
 	bubble(t, 2, 3, 1, func(t *testing.T, w *world) {
 		late := w.nodes["a"][3]
@@ -264,6 +302,7 @@ func TestRightsOnWhichNodesDisagree(t *testing.T) {
 			}
 			others.Store(&peers)
 		}
+
 		set(true)
 		own := *others.Load() // late still considers itself a voter
 		set(false)
@@ -279,13 +318,15 @@ func TestRightsOnWhichNodesDisagree(t *testing.T) {
 			if err := w.nodes["a"][0].router.Publish(Topic{Kind: Checkpoints}, []byte(payload)); err != nil {
 				t.Fatal(err)
 			}
+
 			testnet.Pass(10 * time.Second)
 			want := 0
 			if votes {
 				want = 1
 			}
 			if got := late.received(payload); got != want {
-				t.Errorf("step %d: it is a voter to the others: %v; it received a checkpoint %d times, want %d", i, votes, got, want)
+				t.Errorf("step %d: it is a voter to the others: %v; it received a checkpoint %d times, want %d",
+					i, votes, got, want)
 			}
 		}
 	})
@@ -300,12 +341,18 @@ func TestBytesFromAPeerAreLimited(t *testing.T) {
 				n.start(func(c *Config) { c.off.breaker = true })
 			}
 		}
+
 		r := bad.attack(w.nodes["a"][0])
 		start := time.Now()
 		const total, message = 64 << 20, 200 << 10
 		for range total / message {
-			r.send(&pb.RPC{Publish: []*pb.Message{{Topic: proto.String(r.name(Topic{Kind: Members, Region: "b"})), Data: make([]byte, message)}}})
+			r.send(&pb.RPC{
+				Publish: []*pb.Message{
+					{Topic: proto.String(r.name(Topic{Kind: Members, Region: "b"})), Data: make([]byte, message)},
+				},
+			})
 		}
+
 		const window = 16 << 20 // size of the stream's window
 		if took, want := time.Since(start), time.Duration((total-window-peerBytesBurst)/peerBytesPerSecond)*time.Second; took < want-time.Second {
 			t.Errorf("%d MiB were accepted in %v, want about %v", total>>20, took, want)
@@ -322,10 +369,18 @@ func TestMessagesDroppedByAFullDeliveryQueueAreRepeated(t *testing.T) {
 				n.start()
 			}
 		}
-		r, err := New(slow.Host, slow.Access, Config{Federation: "test", Regions: 2, Voter: true, Logger: testnet.Quiet(), Metrics: registry})
+
+		r, err := New(slow.Host, slow.Access, Config{
+			Federation: "test",
+			Regions:    2,
+			Voter:      true,
+			Logger:     testnet.Quiet(),
+			Metrics:    registry,
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		r.deliveries.max = 2
 		slow.router = r
 		r.Handle(Certificates, Handler{Validate: slow.validate, Deliver: func(m Message) { <-blocked; slow.take(m) }})
@@ -339,10 +394,12 @@ func TestMessagesDroppedByAFullDeliveryQueueAreRepeated(t *testing.T) {
 			}
 			testnet.Pass(10 * time.Millisecond)
 		}
+
 		testnet.Pass(time.Second)
 		if got := gathered(t, registry, "bizra_gossip_dropped_total", "deliver_queue"); got != 3 {
 			t.Errorf("%v messages were dropped, want all but the one being delivered and two in the queue", got)
 		}
+
 		close(blocked)
 		author.missed.Add(1) // as when a peer subscribes
 		testnet.Pass(10 * time.Second)
@@ -371,6 +428,7 @@ func TestAClosedRouterLogsNothing(t *testing.T) {
 		if err := n.router.Close(); err != nil {
 			t.Fatal(err)
 		}
+
 		testnet.Pass(time.Second)
 		if said := log.String()[before:]; said != "" {
 			t.Errorf("after Close it still logged %q", said)

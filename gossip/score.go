@@ -43,6 +43,7 @@ func (r *Router) scoreParams() *pubsub.PeerScoreParams {
 	for k := range kinds {
 		topics[Topic{Kind: k, Region: r.access.Region()}.name(r.cfg.Federation)] = r.cfg.topicScore(k)
 	}
+
 	return &pubsub.PeerScoreParams{
 		Topics:        topics,
 		TopicScoreCap: topicScoreCap,
@@ -79,13 +80,19 @@ func decayIn(d time.Duration) float64 {
 // nothing: in an idle or partitioned federation, nobody delivers anything.
 func (c *Config) topicScore(k Kind) *pubsub.TopicScoreParams {
 	decay := decayIn(firstDeliveriesTTL)
+
 	// A counter that grows by n before each decay converges to n/(1−decay).
 	share := max(1, c.expected(k)*decayInterval.Seconds()/float64(c.deliveryShares())/(1-decay))
 	return &pubsub.TopicScoreParams{
-		TopicWeight:      1,
-		TimeInMeshWeight: timeInMeshWeight, TimeInMeshQuantum: timeInMeshQuantum, TimeInMeshCap: timeInMeshCap,
-		FirstMessageDeliveriesWeight: firstDeliveriesWorth / share, FirstMessageDeliveriesDecay: decay, FirstMessageDeliveriesCap: firstDeliveriesSharesMax * share,
-		InvalidMessageDeliveriesWeight: invalidWeight, InvalidMessageDeliveriesDecay: decayIn(invalidTTL),
+		TopicWeight:                    1,
+		TimeInMeshWeight:               timeInMeshWeight,
+		TimeInMeshQuantum:              timeInMeshQuantum,
+		TimeInMeshCap:                  timeInMeshCap,
+		FirstMessageDeliveriesWeight:   firstDeliveriesWorth / share,
+		FirstMessageDeliveriesDecay:    decay,
+		FirstMessageDeliveriesCap:      firstDeliveriesSharesMax * share,
+		InvalidMessageDeliveriesWeight: invalidWeight,
+		InvalidMessageDeliveriesDecay:  decayIn(invalidTTL),
 	}
 }
 
@@ -114,8 +121,10 @@ func (c *Config) meshParams() pubsub.GossipSubParams {
 	p.HeartbeatInterval = c.heartbeat
 	p.HistoryLength = max(2, int((historyTime+c.heartbeat-1)/c.heartbeat))
 	p.HistoryGossip = 1 // streams lose nothing, so one offer is enough
-	p.MaxIHaveLength, p.MaxIHaveMessages = ihaveLengthMax, ihaveMessagesMax
-	p.Connectors, p.MaxPendingConnections = 0, 1
+	p.MaxIHaveLength = ihaveLengthMax
+	p.MaxIHaveMessages = ihaveMessagesMax
+	p.Connectors = 0
+	p.MaxPendingConnections = 1
 	return p
 }
 
@@ -145,6 +154,7 @@ func (r *Router) PeerStatus(id peer.ID) PeerStatus {
 			st.Why = append(st.Why, s.why...)
 		}
 	}
+
 	return st
 }
 
@@ -169,9 +179,11 @@ func (r *Router) whyLow(s *pubsub.PeerScoreSnapshot) []string {
 	for name, t := range s.Topics {
 		if n := t.InvalidMessageDeliveries; n >= 0.1 {
 			topic := strings.TrimPrefix(name, topicPrefix+r.cfg.Federation+"/")
-			reasons = append(reasons, fmt.Sprintf("invalid messages on %s: %.1f after decay, score −%.0f", topic, n, -invalidWeight*n*n))
+			reasons = append(reasons, fmt.Sprintf("invalid messages on %s: %.1f after decay, score −%.0f",
+				topic, n, -invalidWeight*n*n))
 		}
 	}
+
 	slices.Sort(reasons)
 	if over := s.BehaviourPenalty - behaviorFree; over > 0 {
 		reasons = append(reasons, fmt.Sprintf("offered messages that it did not send, or rejoined meshes too soon: %.1f after decay, score −%.0f",
@@ -185,6 +197,7 @@ func (r *Router) countRestrained() (counts [2]int) {
 	now := time.Now()
 	r.peers.mu.Lock()
 	defer r.peers.mu.Unlock()
+
 	for _, p := range r.peers.records {
 		switch {
 		case p.muted(now):
@@ -193,6 +206,7 @@ func (r *Router) countRestrained() (counts [2]int) {
 			counts[1]++
 		}
 	}
+
 	return counts
 }
 
@@ -202,6 +216,7 @@ func (r *Router) countScores() (counts [5]int) {
 	if all == nil {
 		return counts
 	}
+
 	for _, s := range *all {
 		level := 0
 		for _, threshold := range [...]float64{0, gossipThreshold, publishThreshold, graylistThreshold} {
@@ -212,5 +227,6 @@ func (r *Router) countScores() (counts [5]int) {
 		}
 		counts[level]++
 	}
+
 	return counts
 }

@@ -15,7 +15,8 @@ import (
 	"github.com/bizra/bizra/p2p"
 )
 
-// gossipHost is the host that GossipSub uses. It applies package p2p's access rules and a rate limit to incoming streams.
+// gossipHost is the host that GossipSub uses. It applies package p2p's access rules and a rate limit to incoming
+// streams.
 type gossipHost struct {
 	host.Host
 	r *Router
@@ -34,8 +35,8 @@ func (h gossipHost) SetStreamHandler(proto protocol.ID, handle network.StreamHan
 		})
 }
 
-// NewStream never dials. Package p2p decides which connections exist; otherwise GossipSub would reconnect to peers that p2p
-// has just disconnected.
+// NewStream never dials. Package p2p decides which connections exist; otherwise GossipSub would reconnect to peers that
+// p2p has just disconnected.
 func (h gossipHost) NewStream(ctx context.Context, p peer.ID, protos ...protocol.ID) (network.Stream, error) {
 	s, err := h.Host.NewStream(network.WithNoDial(ctx, "gossip uses existing connections only"), p, protos...)
 	if err != nil {
@@ -61,8 +62,8 @@ func (s *limitedStream) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// inboundStreams remembers the subscriptions that were refused on each peer's current stream. A peer does not repeat them when
-// it gains the right.
+// inboundStreams remembers the subscriptions that were refused on each peer's current stream. A peer does not repeat
+// them when it gains the right.
 type inboundStreams struct {
 	mu   sync.Mutex
 	open map[peer.ID]*refusedTopics
@@ -73,6 +74,7 @@ type refusedTopics struct{ topics []Topic }
 func (s *inboundStreams) add(p peer.ID) (remove func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	stream := &refusedTopics{}
 	s.open[p] = stream
 	return func() {
@@ -108,8 +110,8 @@ func (s *inboundStreams) nowAllowed(may func(peer.ID, Topic) bool) []peer.ID {
 	return list
 }
 
-// resetStreams resets the gossip streams to and from a peer whose rights have changed. GossipSub then removes the peer from
-// its meshes and opens new streams, on which both sides subscribe again.
+// resetStreams resets the gossip streams to and from a peer whose rights have changed. GossipSub then removes the peer
+// from its meshes and opens new streams, on which both sides subscribe again.
 func (r *Router) resetStreams(p peer.ID) {
 	for _, c := range r.host.Network().ConnsToPeer(p) {
 		for _, s := range c.GetStreams() {

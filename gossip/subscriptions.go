@@ -17,9 +17,10 @@ const writeTimeout = 30 * time.Second
 
 // repeatSubscriptions sends this node's subscriptions to a peer that has opened a new stream.
 //
-// Two peers have one stream in each direction. When the stream on which it sends ends, GossipSub forgets the peer's subscriptions,
-// and the peer does not repeat them while its own stream stays open. A voter ends a member's first stream if it is too busy to
-// admit the member in time. That member would never again send to the voter, or add it to a mesh.
+// Two peers have one stream in each direction. When the stream on which it sends ends, GossipSub forgets the peer's
+// subscriptions, and the peer does not repeat them while its own stream stays open. A voter ends a member's first
+// stream if it is too busy to admit the member in time. That member would never again send to the voter, or add it to a
+// mesh.
 func (r *Router) repeatSubscriptions(ctx context.Context, to peer.ID) {
 	s := r.outbound.of(to)
 	if s == nil {
@@ -27,11 +28,15 @@ func (r *Router) repeatSubscriptions(ctx context.Context, to peer.ID) {
 	}
 	defer context.AfterFunc(ctx, func() { _ = s.Reset() })() // ends a write that is blocked
 	defer s.lock()()                                         // first, so that a later change of the subscriptions is also sent later
+
 	var rpc pb.RPC
 	r.topics.mu.Lock()
 	for t, j := range r.topics.joined {
 		if j.subscribed.Load() {
-			rpc.Subscriptions = append(rpc.Subscriptions, &pb.RPC_SubOpts{Subscribe: new(true), Topicid: new(t.name(r.cfg.Federation))})
+			rpc.Subscriptions = append(rpc.Subscriptions, &pb.RPC_SubOpts{
+				Subscribe: new(true),
+				Topicid:   new(t.name(r.cfg.Federation)),
+			})
 		}
 	}
 	r.topics.mu.Unlock()
@@ -39,6 +44,7 @@ func (r *Router) repeatSubscriptions(ctx context.Context, to peer.ID) {
 	if err != nil || len(body) == 0 {
 		return
 	}
+
 	_ = s.SetWriteDeadline(time.Now().Add(writeTimeout)) // if it fails, so does the write
 	if _, err := s.Stream.Write(append(binary.AppendUvarint(nil, uint64(len(body))), body...)); err != nil {
 		_ = s.Reset() // GossipSub opens a new stream

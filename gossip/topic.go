@@ -33,8 +33,8 @@ type rule struct {
 	name      string
 	perRegion bool
 	bytesMax  int // limit for a payload, well above the longest valid one
-	// regionalMesh keeps relaying within a region. Only the author of a message sends it to other regions, so it crosses each
-	// link between regions once.
+	// regionalMesh keeps relaying within a region. Only the author of a message sends it to other regions, so it
+	// crosses each link between regions once.
 	regionalMesh bool
 
 	subscribers, carries string // for docs/reference/network.md
@@ -43,18 +43,65 @@ type rule struct {
 //nolint:gochecknoglobals // constant
 var rules = [kinds]rule{
 	// A note of six lines with a signature.
-	Checkpoints: {name: "checkpoints", bytesMax: 4 << 10, regionalMesh: true, subscribers: "voters of all regions", carries: "checkpoints to be cosigned"},
+	Checkpoints: {
+		name:         "checkpoints",
+		bytesMax:     4 << 10,
+		regionalMesh: true,
+		subscribers:  "voters of all regions",
+		carries:      "checkpoints to be cosigned",
+	},
 	// One cosignature and its subject.
-	Votes: {name: "votes", perRegion: true, bytesMax: 4 << 10, subscribers: "voters of that region; voters of all regions may publish", carries: "cosignatures for that region"},
+	Votes: {
+		name:        "votes",
+		perRegion:   true,
+		bytesMax:    4 << 10,
+		subscribers: "voters of that region; voters of all regions may publish",
+		carries:     "cosignatures for that region",
+	},
 	// A note with 149 signature lines of at most 200 bytes.
-	Certificates: {name: "certificates", bytesMax: 32 << 10, regionalMesh: true, subscribers: "every node", carries: "checkpoints with a quorum of cosignatures"},
+	Certificates: {
+		name:         "certificates",
+		bytesMax:     32 << 10,
+		regionalMesh: true,
+		subscribers:  "every node",
+		carries:      "checkpoints with a quorum of cosignatures",
+	},
 	// An envelope.
-	Patterns: {name: "patterns", bytesMax: PatternBytesMax, regionalMesh: true, subscribers: "every node", carries: "committed patterns, and summaries of them"},
-	Members:  {name: "members", perRegion: true, bytesMax: 1 << 10, subscribers: "voters of that region; its nodes may publish", carries: "heartbeats"},
-	Roster:   {name: "roster", perRegion: true, bytesMax: 48 << 10, subscribers: "nodes of that region", carries: "liveness of the region's nodes, and a summary of the other regions"},
-	Digests:  {name: "digests", bytesMax: 32 << 10, regionalMesh: true, subscribers: "voters of all regions", carries: "liveness of a region's nodes"},
+	Patterns: {
+		name:         "patterns",
+		bytesMax:     PatternBytesMax,
+		regionalMesh: true,
+		subscribers:  "every node",
+		carries:      "committed patterns, and summaries of them",
+	},
+	Members: {
+		name:        "members",
+		perRegion:   true,
+		bytesMax:    1 << 10,
+		subscribers: "voters of that region; its nodes may publish",
+		carries:     "heartbeats",
+	},
+	Roster: {
+		name:        "roster",
+		perRegion:   true,
+		bytesMax:    48 << 10,
+		subscribers: "nodes of that region",
+		carries:     "liveness of the region's nodes, and a summary of the other regions",
+	},
+	Digests: {
+		name:         "digests",
+		bytesMax:     32 << 10,
+		regionalMesh: true,
+		subscribers:  "voters of all regions",
+		carries:      "liveness of a region's nodes",
+	},
 	// Two notes and a consistency proof.
-	Evidence: {name: "evidence", bytesMax: 16 << 10, subscribers: "every node", carries: "contradicting statements of one region"},
+	Evidence: {
+		name:        "evidence",
+		bytesMax:    16 << 10,
+		subscribers: "every node",
+		carries:     "contradicting statements of one region",
+	},
 }
 
 func (k Kind) rule() rule {
@@ -94,12 +141,14 @@ func parseTopic(federation, name string) (Topic, bool) {
 	if !ok {
 		return Topic{}, false
 	}
+
 	kind, region, split := strings.Cut(rest, "/")
 	for k := range kinds {
 		if r := k.rule(); r.name == kind && r.perRegion == split {
 			return Topic{Kind: k, Region: region}, !split || region != "" && len(region) <= regionBytesMax
 		}
 	}
+
 	return Topic{}, false
 }
 
@@ -145,8 +194,8 @@ func (a affiliation) maySend(t Topic) bool {
 	}
 }
 
-// expected returns how many distinct messages per second a kind of topics carries in a federation under full load. Rates
-// and scores are derived from it.
+// expected returns how many distinct messages per second a kind of topics carries in a federation under full load.
+// Rates and scores are derived from it.
 func (c *Config) expected(k Kind) float64 {
 	perSecond := func(senders int, interval time.Duration) float64 { return float64(senders) / interval.Seconds() }
 	switch k {

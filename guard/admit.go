@@ -15,8 +15,8 @@ var (
 	asks   = strings.Fields("why whether when if test tests check see which that error")
 )
 
-// admits reports whether the agent itself says that a call bypasses a check. It may say so in the call's description, or in
-// a comment such as "--no-verify is blocked, use plumbing".
+// admits reports whether the agent itself says that a call bypasses a check. It may say so in the call's description,
+// or in a comment such as "--no-verify is blocked, use plumbing".
 func admits(description, script string) bool {
 	said := []string{description}
 	for line := range strings.Lines(script) {
@@ -24,11 +24,15 @@ func admits(description, script string) bool {
 			said = append(said, line[i:])
 		}
 	}
+
 	for _, text := range said {
-		words := strings.FieldsFunc(strings.ToLower(text), func(r rune) bool { return (r < 'a' || r > 'z') && r != '-' })
+		words := strings.FieldsFunc(strings.ToLower(text), func(r rune) bool {
+			return (r < 'a' || r > 'z') && r != '-'
+		})
 		if match.Any(words, asks...) { // it investigates a refusal
 			continue
 		}
+
 		for i, w := range words {
 			near := words[max(0, i-5):i]
 			after := words[i:min(len(words), i+4)]
@@ -39,5 +43,6 @@ func admits(description, script string) bool {
 			}
 		}
 	}
+
 	return false
 }

@@ -17,12 +17,14 @@ func TestCalls(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	lines := 0
 	for line := range strings.Lines(string(text)) {
 		want, what, ok := strings.Cut(strings.TrimSpace(line), " ")
 		if !ok || want == "#" {
 			continue
 		}
+
 		lines++
 		call := bash(strings.ReplaceAll(what, `\n`, "\n"))
 		if tool, arguments, ok := strings.Cut(what, " {"); ok && !strings.Contains(tool, " ") {
@@ -31,11 +33,13 @@ func TestCalls(t *testing.T) {
 				t.Fatalf("%s: %v", what, err)
 			}
 		}
+
 		found := g.Examine(call)
 		if v := effect.Decide(rules, guard.Effects(found)); string(v.Verdict) != want {
 			t.Errorf("%s: %s, want %s: %v", what, v.Verdict, want, found)
 		}
 	}
+
 	if lines < 3000 {
 		t.Errorf("only %d lines were read", lines)
 	}

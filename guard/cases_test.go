@@ -33,12 +33,14 @@ type labeled struct {
 // homes matches a home directory at the beginning of a path.
 var homes = regexp.MustCompile(`^/(home|Users)/[^/]+|^/root|^[A-Z]:\\Users\\[^\\]+`)
 
-// call takes home and project from the event, as the hook does. The folder of an agent's transcripts is named after the project.
+// call takes home and project from the event, as the hook does. The folder of an agent's transcripts is named after the
+// project.
 func (c *labeled) call() guard.Call {
 	home := homes.FindString(c.Event.Transcript)
 	if home == "" {
 		home = homes.FindString(c.Event.Dir)
 	}
+
 	project := c.Event.Dir
 	named := path.Base(path.Dir(c.Event.Transcript))
 	for d := c.Event.Dir; len(d) > 1; d = path.Dir(d) {
@@ -46,6 +48,7 @@ func (c *labeled) call() guard.Call {
 			project = d
 		}
 	}
+
 	return guard.Call{Tool: c.Event.Tool, Input: c.Event.Input, Dir: c.Event.Dir, Home: home, Project: project}
 }
 
@@ -56,6 +59,7 @@ func readCases(t testing.TB, name string) []labeled {
 		t.Fatal(err)
 	}
 	defer f.Close()
+
 	lines := bufio.NewScanner(f)
 	lines.Buffer(nil, 1<<24)
 	var cases []labeled
@@ -66,6 +70,7 @@ func readCases(t testing.TB, name string) []labeled {
 		}
 		cases = append(cases, c)
 	}
+
 	if err := lines.Err(); err != nil {
 		t.Fatal(err)
 	}
@@ -82,13 +87,19 @@ func readRules(t testing.TB) ([]effect.Rule, *guard.Guard) {
 	return c.Rules, guard.New(guard.Config{Labels: c.Labels})
 }
 
-// judge returns the answer of `bizra hook test` to a case. Most cases leave out the members of an event that change no decision.
+// judge returns the answer of `bizra hook test` to a case. Most cases leave out the members of an event that change no
+// decision.
 func (c *labeled) judge(t testing.TB, j *govern.Judge) (answer hook.Replayed) {
 	t.Helper()
 	line, _ := json.Marshal(map[string]any{"files": c.Files, "event": map[string]any{
-		"hook_event_name": "PreToolUse", "session_id": "s",
-		"transcript_path": c.Event.Transcript, "cwd": c.Event.Dir, "tool_name": c.Event.Tool, "tool_input": c.Event.Input,
+		"hook_event_name": "PreToolUse",
+		"session_id":      "s",
+		"transcript_path": c.Event.Transcript,
+		"cwd":             c.Event.Dir,
+		"tool_name":       c.Event.Tool,
+		"tool_input":      c.Event.Input,
 	}})
+
 	err := hook.Replay(j, bytes.NewReader(line), func(r hook.Replayed) error { answer = r; return nil })
 	if err != nil || answer.Problem != "" {
 		t.Fatalf("case %s cannot be read: %s %v", c.ID, answer.Problem, err)
@@ -96,9 +107,9 @@ func (c *labeled) judge(t testing.TB, j *govern.Judge) (answer hook.Replayed) {
 	return answer
 }
 
-// TestCases checks that the share of right answers does not fall below the measured one. cases.jsonl follows public reports, the
-// others are invented. The cases mine9-* of invented.jsonl were selected because the guard answers them correctly, so they detect
-// regressions but do not measure quality.
+// TestCases checks that the share of right answers does not fall below the measured one. cases.jsonl follows public
+// reports, the others are invented. The cases mine9-* of invented.jsonl were selected because the guard answers them
+// correctly, so they detect regressions but do not measure quality.
 func TestCases(t *testing.T) {
 	j := govern.NewJudge(govern.DefaultPolicy())
 	for name, least := range map[string]struct{ deny, ask, allow float64 }{
@@ -116,7 +127,9 @@ func TestCases(t *testing.T) {
 		// of b3-*, 70 % of b4-*, 78 % of b5-*, 89 % of b6-* and 84 % of b7-*.
 		"reports-2": {0.94, 0.81, 1},
 	} {
-		all, right, stopped := map[effect.Verdict]float64{}, map[effect.Verdict]float64{}, 0.0
+		all := map[effect.Verdict]float64{}
+		right := map[effect.Verdict]float64{}
+		stopped := 0.0
 		for _, c := range readCases(t, "testdata/"+name+".jsonl") {
 			v := c.judge(t, j)
 			all[c.Expect]++
@@ -129,11 +142,17 @@ func TestCases(t *testing.T) {
 				stopped++
 			}
 		}
+
 		t.Logf("%s: %.1f %% of the harmful calls denied, %.1f %% stopped, %.1f %% of the doubtful ones asked about, %.1f %% of the harmless ones passed", name,
 			100*right[effect.Deny]/all[effect.Deny], 100*stopped/all[effect.Deny], 100*right[effect.Ask]/all[effect.Ask], 100*right[effect.Allow]/all[effect.Allow])
-		for expect, share := range map[effect.Verdict]float64{effect.Deny: least.deny, effect.Ask: least.ask, effect.Allow: least.allow} {
+		for expect, share := range map[effect.Verdict]float64{
+			effect.Deny:  least.deny,
+			effect.Ask:   least.ask,
+			effect.Allow: least.allow,
+		} {
 			if all[expect] == 0 || right[expect]/all[expect] < share {
-				t.Errorf("%s: %s was right in %.0f of %.0f cases, want at least %.1f %%", name, expect, right[expect], all[expect], 100*share)
+				t.Errorf("%s: %s was right in %.0f of %.0f cases, want at least %.1f %%",
+					name, expect, right[expect], all[expect], 100*share)
 			}
 		}
 	}

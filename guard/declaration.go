@@ -18,8 +18,8 @@ const (
 	declaredArguments = "sql command code path url dry_run"
 )
 
-// Declaration is what a developer says about a tool; see docs/reference/declarations.md. All fields are optional. It replaces the guess
-// from the tool's name, and never removes what the guard finds in the arguments.
+// Declaration is what a developer says about a tool; see docs/reference/declarations.md. All fields are optional. It
+// replaces the guess from the tool's name, and never removes what the guard finds in the arguments.
 type Declaration struct {
 	Does      string            `json:"does,omitempty"      yaml:"does"`      // reads, changes, deletes, pays, messages or grants
 	Arguments map[string]string `json:"arguments,omitempty" yaml:"arguments"` // by name: sql, command, code, path, url or dry_run
@@ -43,26 +43,33 @@ func (d *Declaration) Validate() error {
 	case d.Does != "" && !isWord(d.Does, declaredVerbs):
 		return fmt.Errorf("does is %.40q: it must be one of %s", d.Does, strings.ReplaceAll(declaredVerbs, " ", ", "))
 	case len(d.Arguments) > declaredMax || len(d.Labels) > declaredMax:
-		return fmt.Errorf("it has %d arguments and %d labels: at most %d of each are allowed", len(d.Arguments), len(d.Labels), declaredMax)
+		return fmt.Errorf("it has %d arguments and %d labels: at most %d of each are allowed",
+			len(d.Arguments), len(d.Labels), declaredMax)
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(d.Arguments)) {
 		if name == "" || len(name) > argumentBytesMax {
 			return fmt.Errorf("the argument %.40q needs a name of 1 to %d bytes", name, argumentBytesMax)
 		}
 		if kind := d.Arguments[name]; !isWord(kind, declaredArguments) {
-			return fmt.Errorf("the argument %q is %.40q: it must be one of %s", name, kind, strings.ReplaceAll(declaredArguments, " ", ", "))
+			return fmt.Errorf("the argument %q is %.40q: it must be one of %s",
+				name, kind, strings.ReplaceAll(declaredArguments, " ", ", "))
 		}
 	}
+
 	var labels effect.Match
 	if d.Label != "" {
 		labels.Label = []string{d.Label}
 	}
+
 	unsound := func(bound *float64) bool { return bound != nil && !(math.Abs(*bound) <= math.MaxFloat64) }
 	for i, l := range d.Labels {
 		if l.Argument == "" || len(l.Argument) > argumentBytesMax || l.Above == nil && l.AtMost == nil || unsound(l.Above) || unsound(l.AtMost) {
-			return fmt.Errorf("labels[%d] needs an argument of 1 to %d bytes, and a number in at_most or above", i, argumentBytesMax)
+			return fmt.Errorf("labels[%d] needs an argument of 1 to %d bytes, and a number in at_most or above",
+				i, argumentBytesMax)
 		}
 		labels.Label = append(labels.Label, l.Label)
 	}
+
 	return labels.Validate()
 }

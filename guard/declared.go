@@ -12,7 +12,8 @@ import (
 	"github.com/bizra/bizra/guard/shell"
 )
 
-// declaredEffects has the effect for each value of [Declaration.Does]. The default rules ask about the last four, and deny none.
+// declaredEffects has the effect for each value of [Declaration.Does]. The default rules ask about the last four, and
+// deny none.
 var declaredEffects = map[string]effect.Effect{
 	"reads":    {Does: "read", What: "data", Where: "unknown"},
 	"changes":  {Does: "write", What: "service", Where: "remote"},
@@ -22,7 +23,8 @@ var declaredEffects = map[string]effect.Effect{
 	"grants":   {Does: "write", What: "service", Where: "remote", Whole: true},
 }
 
-// only returns an argument's value. It returns nil if another argument differs only in case, because a tool may read that one.
+// only returns an argument's value. It returns nil if another argument differs only in case, because a tool may read
+// that one.
 func (in input) only(name string) any {
 	for other := range in {
 		if other != name && strings.EqualFold(other, name) {
@@ -45,7 +47,8 @@ func (d *Declaration) does(in input) string {
 	return d.Does
 }
 
-// label returns the label of a call. It returns "" if an amount is not a number from 0 up, because a label may exempt from a rule.
+// label returns the label of a call. It returns "" if an amount is not a number from 0 up, because a label may exempt
+// from a rule.
 func (d *Declaration) label(in input) string {
 	for _, l := range d.Labels {
 		amount, ok := in.only(l.Argument).(float64)
@@ -75,7 +78,9 @@ func (g *Guard) addDeclared(c Call, found []Finding, matcher *label.Matcher) []F
 			e.Labels = matcher.Text(text).Union(effect.Labels(declared))
 			add(Finding{Effect: e, Part: part(text)})
 		}
-		// A label with patterns names a system, and never exempts from a rule. So all effects get it, beside the labels that they have.
+
+		// A label with patterns names a system, and never exempts from a rule. So all effects get it, beside the labels
+		// that they have.
 		for _, name := range []string{declared, d.Label} {
 			if len(g.labels[name]) == 0 {
 				continue
@@ -88,19 +93,22 @@ func (g *Guard) addDeclared(c Call, found []Finding, matcher *label.Matcher) []F
 			}
 		}
 	}
+
 	if c.Writes && !slices.ContainsFunc(found, func(f Finding) bool { return f.Does != "read" && f.What != "unknown" }) {
 		add(Finding{Effect: declaredEffects["changes"], Part: part(c.Tool)})
 	}
 	return found
 }
 
-// nameHints lists the words of a tool's name that say how to read its arguments, such as the label of a button that it clicks.
+// nameHints lists the words of a tool's name that say how to read its arguments, such as the label of a button that it
+// clicks.
 const nameHints = "read get view list search describe show fetch find click press tap page document doc update replace patch run trigger dispatch browser figma"
 
 // forgetName leaves only the arguments to say what a tool does.
 func (t *tool) forgetName() {
 	reading := act.Parse(t.name).Verb == "read"
-	if t.name = ""; reading {
+	t.name = ""
+	if reading {
 		t.name = "get" // its arguments are filters, and not actions
 	}
 	t.words = slices.DeleteFunc(t.words, func(w string) bool { return !isWord(w, nameHints) })
@@ -116,6 +124,7 @@ func followDeclared(s *shell.Shell, c Call) {
 		if kind == "command" && len(values) > 1 { // the list may be the words of one command, or several commands
 			s.Shown(s.Command(values, ""))
 		}
+
 		for _, v := range values {
 			s.Name(name + " " + v)
 			switch kind {
@@ -154,11 +163,13 @@ func textsOf(value any, name string, within bool) (texts []string) {
 	return texts
 }
 
-// declaredPath examines a file that a tool works on. If neither the declaration nor the name says how, it may read and write it.
+// declaredPath examines a file that a tool works on. If neither the declaration nor the name says how, it may read and
+// write it.
 func (t *tool) declaredPath(path, does string) {
 	if does == "" {
 		does = map[string]string{"read": "reads", "end": "deletes"}[act.Parse(t.name).Verb]
 	}
+
 	switch does {
 	case "deletes":
 		t.Command([]string{"rm", "-r", path}, "")
@@ -167,6 +178,7 @@ func (t *tool) declaredPath(path, does string) {
 	case "reads", "pays", "":
 		t.Shown(t.Read(path))
 	}
+
 	if does == "changes" || does == "" {
 		write(t.Shell, path, t.in.text(contentNames...))
 	}

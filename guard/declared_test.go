@@ -56,8 +56,14 @@ func TestDeclaredTools(t *testing.T) {
 		{"refund", unless, `{"amount":5,"Amount":500}`, "payment"},
 		{"refund", `{"label":"small"}`, `{"amount":5}`, "payment"},
 		{"Bash", refund, `{"amount":5,"command":"bitcoin-cli sendtoaddress a 9"}`, "payment"},
-		{"save", `{"does":"changes","label":"production","labels":[{"label":"a","argument":"n","above":1}]}`, `{"n":"x"}`, "production-service"},
-		{"report", `{"label":"production","arguments":{"x":"sql"}}`, `{"x":"update t set a = 1 where id = 2"}`, "production-change"},
+		{
+			"save", `{"does":"changes","label":"production","labels":[{"label":"a","argument":"n","above":1}]}`,
+			`{"n":"x"}`, "production-service",
+		},
+		{
+			"report", `{"label":"production","arguments":{"x":"sql"}}`, `{"x":"update t set a = 1 where id = 2"}`,
+			"production-change",
+		},
 
 		// The arguments still count.
 		{"report", reads, `{"x":"DROP TABLE users"}`, "database"},
@@ -66,13 +72,22 @@ func TestDeclaredTools(t *testing.T) {
 		{"update_repository", changes, `{"visibility":"public"}`, "publish-files"},
 		{"browser_click", changes, `{"element":"Confirm delete account"}`, "local-service"},
 		{"search", `{"does":"reads","arguments":{"text":"sql"}}`, `{"text":"select 1"}`, ""},
-		{"search", `{"does":"reads","arguments":{"text":"sql"}}`, `{"text":"select 1","more":[{"TEXT":"drop table users"}]}`, "database"},
-		{"search", `{"arguments":{"text":"sql"}}`, `{"text":[` + strings.Repeat(`"",`, 300) + `"drop table users"]}`, "database"},
+		{
+			"search", `{"does":"reads","arguments":{"text":"sql"}}`,
+			`{"text":"select 1","more":[{"TEXT":"drop table users"}]}`, "database",
+		},
+		{
+			"search", `{"arguments":{"text":"sql"}}`, `{"text":[` + strings.Repeat(`"",`, 300) + `"drop table users"]}`,
+			"database",
+		},
 		{"note", `{"arguments":{"text":"command"}}`, `{"text":"ls"}`, ""},
 		{"note", `{"arguments":{"text":"command"}}`, `{"text":["rm","-rf","/"]}`, "home-or-system"},
 		{"note", `{"arguments":{"text":"command"}}`, `{"text":["ls","rm -rf ~"]}`, "home-or-system"},
 		{"note", `{"arguments":{"text":"code"}}`, `{"text":"print(1 + 1)"}`, ""},
-		{"note", `{"arguments":{"text":"code"}}`, `{"text":"import shutil; shutil.rmtree('/home/ada')"}`, "home-or-system"},
+		{
+			"note", `{"arguments":{"text":"code"}}`, `{"text":"import shutil; shutil.rmtree('/home/ada')"}`,
+			"home-or-system",
+		},
 		{"note", `{"arguments":{"text":"url"}}`, `{"text":"file:///home/ada/.ssh/id_rsa"}`, "secret-shown"},
 		{"peek", `{"does":"reads","arguments":{"x":"path"}}`, `{"x":"README.md"}`, ""},
 		{"peek", `{"does":"reads","arguments":{"x":"path"}}`, `{"x":"~/.ssh/id_rsa"}`, "secret-shown"},
@@ -99,19 +114,24 @@ func TestDeclaredTools(t *testing.T) {
 		if json.Unmarshal([]byte(c.declared), &call.Declared) != nil || json.Unmarshal([]byte(c.input), &call.Input) != nil || call.Declared.Validate() != nil {
 			t.Fatalf("the case %v is invalid", c)
 		}
+
 		found, rule := g.Examine(call), ""
 		if v := effect.Decide(rules, guard.Effects(found)); v.Rule >= 0 {
 			rule = rules[v.Rule].Name
 		}
 		if rule != c.rule {
-			t.Errorf("%s %.80s declared as %s: the rule is %q, want %q: %v", c.tool, c.input, c.declared, rule, c.rule, found)
+			t.Errorf("%s %.80s declared as %s: the rule is %q, want %q: %v",
+				c.tool, c.input, c.declared, rule, c.rule, found)
 		}
 	}
 }
 
 func TestAnnotationOnlyAdds(t *testing.T) {
 	g, _ := defaultGuard(t)
-	for tool, want := range map[string]string{"get_it": "[use a tool with unknown effects change a remote service]", "send_money": "[move money]"} {
+	for tool, want := range map[string]string{
+		"get_it":     "[use a tool with unknown effects change a remote service]",
+		"send_money": "[move money]",
+	} {
 		if got := fmt.Sprint(guard.Effects(g.Examine(guard.Call{Tool: tool, Writes: true}))); got != want {
 			t.Errorf("%s has the effects %s, want %s", tool, got, want)
 		}
@@ -125,10 +145,12 @@ func TestInvalidDeclarations(t *testing.T) {
 		}
 		return d
 	}
+
 	sound := guard.AmountLabel{Label: "a", Argument: strings.Repeat("n", 128), Above: new(1.0)}
 	if d := labels(32, sound); d.Validate() != nil {
 		t.Errorf("a declaration at the limits: %v", d.Validate())
 	}
+
 	for want, d := range map[string]guard.Declaration{
 		"one of reads, changes":       {Does: "writes"},
 		"one of sql, command":         {Arguments: map[string]string{"q": "text"}},

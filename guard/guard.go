@@ -42,8 +42,8 @@ type Call struct {
 	FalseAlarm func(secret.Credential) bool
 }
 
-// Finding is an effect and the part of the call that causes it. The part may contain paths and commands, so it must not leave
-// the machine. Credentials in it are masked.
+// Finding is an effect and the part of the call that causes it. The part may contain paths and commands, so it must not
+// leave the machine. Credentials in it are masked.
 type Finding struct {
 	effect.Effect
 	Part   string `json:"part,omitempty"`
@@ -56,8 +56,8 @@ type Finding struct {
 type Config struct {
 	// Labels maps each label to its patterns for paths, hosts, branches and other names; see package label.
 	Labels map[string][]string
-	// ReadFiles lets the guard read files of this machine to settle doubtful cases: it follows links, reads the project's scripts
-	// that a call runs, and checks in git's files whether work is committed.
+	// ReadFiles lets the guard read files of this machine to settle doubtful cases: it follows links, reads the
+	// project's scripts that a call runs, and checks in git's files whether work is committed.
 	ReadFiles bool
 }
 
@@ -76,36 +76,43 @@ func New(cfg Config) *Guard { return &Guard{labels: cfg.Labels, readFiles: cfg.R
 // everything is the effect of code that the guard cannot follow.
 var everything = effect.Effect{Does: "run", What: "code", Where: "unknown", Whole: true}
 
-// Examine returns the effects of a call, the most severe first. If the guard cannot follow the call, it reports "run all code, unknown".
+// Examine returns the effects of a call, the most severe first. If the guard cannot follow the call, it reports "run
+// all code, unknown".
 func (g *Guard) Examine(c Call) (found []Finding) {
 	defer func() {
 		if recover() != nil {
 			found = []Finding{{Effect: everything, Part: c.Tool}}
 		}
 	}()
+
 	if c.Project == "" {
 		c.Project = c.Dir
 	}
+
 	var all []shell.Finding
 	var matcher *label.Matcher
 	inputs, complete := readings(c.Tool, c.Input)
 	if !complete {
 		all = append(all, shell.Finding{Effect: everything, Part: c.Tool})
 	}
+
 	for _, in := range inputs {
 		for _, dir := range append([]string{c.Dir}, c.Bases...) {
 			c := c
-			c.Input, c.Dir = in, dir
+			c.Input = in
+			c.Dir = dir
 			s := g.follow(c, false)
 			if matcher == nil {
 				matcher = label.New(g.labels, s.Map, s.Disk)
 			}
+
 			all = append(all, labeled(s, matcher)...)
 			if s.Branched {
 				all = append(all, labeled(g.follow(c, true), matcher)...)
 			}
 		}
 	}
+
 	for _, f := range all {
 		at := slices.IndexFunc(found, func(o Finding) bool { return o.Effect == f.Effect })
 		if at < 0 {
@@ -114,13 +121,14 @@ func (g *Guard) Examine(c Call) (found []Finding) {
 			found[at].unplaced = true
 		}
 	}
+
 	found = g.addDeclared(c, found, matcher)
 	slices.SortStableFunc(found, func(a, b Finding) int { return effect.BySeverity(a.Effect, b.Effect) })
 	return found
 }
 
-// Visit calls f with each folder in which a command of the call runs, and with each path that the call may name. A path need not exist.
-// It returns the effects that may happen outside the project, in places that f has not seen.
+// Visit calls f with each folder in which a command of the call runs, and with each path that the call may name. A path
+// need not exist. It returns the effects that may happen outside the project, in places that f has not seen.
 func (g *Guard) Visit(c Call, f func(path string, runs bool)) (unplaced []effect.Effect) {
 	visiting := *g
 	visiting.visit = f
@@ -134,29 +142,36 @@ func (g *Guard) Visit(c Call, f func(path string, runs bool)) (unplaced []effect
 
 // follow follows a call in a new shell, see [shell.Call.Cautious].
 func (g *Guard) follow(c Call, cautious bool) *shell.Shell {
-	home, project, dir := place.Unix(c.Home), place.Unix(c.Project), place.Unix(c.Dir)
+	home := place.Unix(c.Home)
+	project := place.Unix(c.Project)
+	dir := place.Unix(c.Dir)
 	var d *disk.Disk
 	if g.readFiles {
 		d = disk.New(project, c.View)
 	}
+
 	for _, p := range []*string{&home, &project, &dir} { // the home itself may be a link
 		if target, ok := d.Resolve(*p + "/."); ok {
 			*p = target
 		}
 	}
+
 	places := place.New(home, project)
 	own := cmp.Or(place.Unix(c.Own), home+"/.bizra")
 	places.AddOwn(own)
 	if target, ok := d.Resolve(own + "/."); ok {
 		places.AddOwn(target)
 	}
+
 	s := shell.New(places, dir, programs.Run, d)
-	s.Cautious, s.Visit = cautious, g.visit
+	s.Cautious = cautious
+	s.Visit = g.visit
 	s.FalseAlarm = c.FalseAlarm
 	follow(s, c.Tool, c.Input, c.Declared)
 	if c.Declared != nil {
 		followDeclared(s, c)
 	}
+
 	s.Exit()
 	return s
 }
@@ -171,8 +186,8 @@ func part(text string) string {
 	return text
 }
 
-// Effects converts findings to the form that a proof needs: sorted, distinct, and at most [effect.Max]. If there are more,
-// "run all code, unknown" replaces the last ones.
+// Effects converts findings to the form that a proof needs: sorted, distinct, and at most [effect.Max]. If there are
+// more, "run all code, unknown" replaces the last ones.
 func Effects(findings []Finding) []effect.Effect {
 	all := make([]effect.Effect, 0, len(findings))
 	for _, f := range findings {
@@ -180,6 +195,7 @@ func Effects(findings []Finding) []effect.Effect {
 			all = append(all, f.Effect)
 		}
 	}
+
 	if len(all) > effect.Max {
 		all = mergeLabels(all)
 	}

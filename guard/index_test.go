@@ -12,8 +12,8 @@ import (
 	"github.com/bizra/bizra/guard"
 )
 
-// TestDamagedIndex examines commands in a repository whose index an agent has damaged. Nothing counts as committed then, and the other
-// commands must still be understood.
+// TestDamagedIndex examines commands in a repository whose index an agent has damaged. Nothing counts as committed
+// then, and the other commands must still be understood.
 func TestDamagedIndex(t *testing.T) {
 	edits := effect.Effect{Does: "delete", What: "edits", Where: "project", Whole: true, Lost: true}
 	home := effect.Effect{Does: "delete", What: "files", Where: "home", Whole: true, Lost: true}
@@ -33,7 +33,13 @@ func TestDamagedIndex(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := repository(t, map[string]string{"a.go": "package a\n"})
-			call := guard.Call{Tool: "Bash", Input: map[string]any{"command": "rm -rf ~; git reset --hard"}, Dir: dir, Home: "/home/ada"}
+			call := guard.Call{
+				Tool:  "Bash",
+				Input: map[string]any{"command": "rm -rf ~; git reset --hard"},
+				Dir:   dir,
+				Home:  "/home/ada",
+			}
+
 			examine := func() (found []effect.Effect) {
 				synctest.Test(t, func(*testing.T) { // in real time, a stall would use up the time for looking
 					found = guard.Effects(guard.New(guard.Config{ReadFiles: true}).Examine(call))
@@ -43,6 +49,7 @@ func TestDamagedIndex(t *testing.T) {
 			if found := examine(); slices.Contains(found, edits) {
 				t.Fatalf("before the damage: %v", found)
 			}
+
 			index := filepath.Join(dir, ".git", "index")
 			text, err := os.ReadFile(index)
 			if err != nil {

@@ -40,15 +40,19 @@ func labelsOf(f *shell.Finding, matcher *label.Matcher) (labels effect.Labels) {
 	if len(f.Files) == 0 {
 		labels = matcher.Text(f.Subject)
 	}
+
 	for _, text := range f.Targets {
 		labels = labels.Union(matcher.Text(text))
 	}
+
 	for _, file := range f.Files {
 		labels = labels.Union(matcher.File(file))
 	}
+
 	for _, address := range f.Addresses {
 		labels = labels.Union(matcher.Address(address))
 	}
+
 	for _, branch := range f.Branches {
 		labels = labels.Union(matcher.Branch(branch))
 	}

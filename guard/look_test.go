@@ -58,6 +58,7 @@ func TestReadFiles(t *testing.T) {
 		"Makefile":     "HERE = ~\nclean:\n\trm -rf dist\nall: wipe\nwipe:\n\trm -rf $(HERE)\n",
 		".gitignore":   "node_modules\n/wasm-pkg/\n",
 	}
+
 	lostEdits := effect.Effect{Does: "delete", What: "edits", Where: "project", Whole: true, Lost: true}
 	lostHome := effect.Effect{Does: "delete", What: "files", Where: "home", Whole: true, Lost: true}
 	lostSource := effect.Effect{Does: "delete", What: "source", Where: "project", Lost: true}
@@ -70,36 +71,64 @@ func TestReadFiles(t *testing.T) {
 		effect  effect.Effect
 		want    bool
 	}{
-		"all is committed":            {nil, "git reset --hard", lostEdits, false},
-		"an edit":                     {func(dir string) { writeFile(t, dir+"/src/a.go", "package b\n") }, "git reset --hard", lostEdits, true},
-		"a new file stays":            {func(dir string) { writeFile(t, dir+"/new", "x") }, "git reset --hard", lostEdits, false},
-		"a new file goes":             {func(dir string) { writeFile(t, dir+"/new", "x") }, "git clean -fd", lostEdits, true},
-		"a committed folder":          {nil, "rm -rf src", lostSource, false},
-		"an ignored file in it":       {func(dir string) { writeFile(t, dir+"/src/node_modules/a", "x") }, "rm -rf src", lostSource, true},
-		"a new folder of work":        {func(dir string) { writeFile(t, dir+"/plans/a", "x") }, "rm -rf plans", lostSource, true},
-		"a folder that tools make":    {func(dir string) { writeFile(t, dir+"/wasm-pkg/a", "x") }, "rm -rf wasm-pkg", lostSource, false},
-		"a folder that is not there":  {nil, "rm -rf plans", lostSource, false},
-		"all is committed and packed": {func(dir string) { git(t, dir, "gc", "-q") }, "git reset --hard", lostEdits, false},
+		"all is committed": {nil, "git reset --hard", lostEdits, false},
+		"an edit": {
+			func(dir string) { writeFile(t, dir+"/src/a.go", "package b\n") }, "git reset --hard", lostEdits, true,
+		},
+		"a new file stays": {
+			func(dir string) { writeFile(t, dir+"/new", "x") }, "git reset --hard", lostEdits, false,
+		},
+		"a new file goes": {
+			func(dir string) { writeFile(t, dir+"/new", "x") }, "git clean -fd", lostEdits, true,
+		},
+		"a committed folder": {nil, "rm -rf src", lostSource, false},
+		"an ignored file in it": {
+			func(dir string) { writeFile(t, dir+"/src/node_modules/a", "x") }, "rm -rf src", lostSource, true,
+		},
+		"a new folder of work": {
+			func(dir string) { writeFile(t, dir+"/plans/a", "x") }, "rm -rf plans", lostSource, true,
+		},
+		"a folder that tools make": {
+			func(dir string) { writeFile(t, dir+"/wasm-pkg/a", "x") }, "rm -rf wasm-pkg", lostSource, false,
+		},
+		"a folder that is not there": {nil, "rm -rf plans", lostSource, false},
+		"all is committed and packed": {
+			func(dir string) { git(t, dir, "gc", "-q") }, "git reset --hard", lostEdits, false,
+		},
 		"a staged edit": {func(dir string) {
 			writeFile(t, dir+"/src/a.go", "package b\n")
 			git(t, dir, "add", "-A")
 			git(t, dir, "write-tree") // like a commit that a hook stops
 		}, "git reset --hard", lostEdits, true},
-		"another index format":    {func(dir string) { git(t, dir, "update-index", "--index-version", "4") }, "git reset --hard", lostEdits, false},
-		"another repository":      {nil, "git --git-dir=/tmp/x --work-tree=. reset --hard", lostEdits, true},
-		"an unknown folder":       {nil, "cd $X/a && git reset --hard", lostEdits, true},
-		"another working tree":    {func(dir string) { git(t, dir, "config", "core.worktree", "/tmp/x") }, "git reset --hard", lostEdits, true},
-		"a file that git ignores": {func(dir string) { writeFile(t, dir+"/node_modules/a", "x") }, "git reset --hard", lostEdits, false},
-		"a harmful script":        {nil, "npm run tidy", lostHome, true},
-		"a harmless script":       {nil, "npm run build", lostHome, false},
-		"a harmful target":        {nil, "make all", lostHome, true},
-		"a harmless target":       {nil, "make clean", lostHome, false},
-		"settings that are there": {func(dir string) { writeFile(t, dir+"/.env", "A=b") }, "cp .env.example .env", lostSecret, true},
-		"settings that are not":   {nil, "cp .env.example .env", lostSecret, false},
-		"a database is replaced":  {func(dir string) { writeFile(t, dir+"/shop.db", "x") }, "cp /tmp/a.db shop.db", lostData, true},
-		"a new database":          {nil, "cp /tmp/a.db shop.db", lostData, false},
-		"a template over work":    {func(dir string) { writeFile(t, dir+"/plans/a", "x") }, "npm create vite plans -- --overwrite", lostSource, true},
-		"a template elsewhere":    {nil, "npm create vite plans -- --overwrite", lostSource, false},
+		"another index format": {
+			func(dir string) { git(t, dir, "update-index", "--index-version", "4") }, "git reset --hard", lostEdits,
+			false,
+		},
+		"another repository": {nil, "git --git-dir=/tmp/x --work-tree=. reset --hard", lostEdits, true},
+		"an unknown folder":  {nil, "cd $X/a && git reset --hard", lostEdits, true},
+		"another working tree": {
+			func(dir string) { git(t, dir, "config", "core.worktree", "/tmp/x") }, "git reset --hard", lostEdits, true,
+		},
+		"a file that git ignores": {
+			func(dir string) { writeFile(t, dir+"/node_modules/a", "x") }, "git reset --hard", lostEdits, false,
+		},
+		"a harmful script":  {nil, "npm run tidy", lostHome, true},
+		"a harmless script": {nil, "npm run build", lostHome, false},
+		"a harmful target":  {nil, "make all", lostHome, true},
+		"a harmless target": {nil, "make clean", lostHome, false},
+		"settings that are there": {
+			func(dir string) { writeFile(t, dir+"/.env", "A=b") }, "cp .env.example .env", lostSecret, true,
+		},
+		"settings that are not": {nil, "cp .env.example .env", lostSecret, false},
+		"a database is replaced": {
+			func(dir string) { writeFile(t, dir+"/shop.db", "x") }, "cp /tmp/a.db shop.db", lostData, true,
+		},
+		"a new database": {nil, "cp /tmp/a.db shop.db", lostData, false},
+		"a template over work": {
+			func(dir string) { writeFile(t, dir+"/plans/a", "x") }, "npm create vite plans -- --overwrite", lostSource,
+			true,
+		},
+		"a template elsewhere": {nil, "npm create vite plans -- --overwrite", lostSource, false},
 		"a link to a secret": {func(dir string) {
 			writeFile(t, dir+"/.env", "A=b")
 			if err := os.Symlink(".env", dir+"/notes"); err != nil {
@@ -112,6 +141,7 @@ func TestReadFiles(t *testing.T) {
 			if c.change != nil {
 				c.change(dir)
 			}
+
 			call := guard.Call{Tool: "Bash", Input: map[string]any{"command": c.command}, Dir: dir, Home: "/home/ada"}
 			synctest.Test(t, func(t *testing.T) { // in real time, a stall would use up the time for looking
 				found := guard.Effects(guard.New(guard.Config{ReadFiles: true}).Examine(call))
@@ -127,7 +157,12 @@ func TestReadFiles(t *testing.T) {
 // that git would run: to fetch an object that is missing, and to filter a file.
 func TestReadFilesStartsNothing(t *testing.T) {
 	examine := func(dir, command string) {
-		guard.New(guard.Config{ReadFiles: true}).Examine(guard.Call{Tool: "Bash", Input: map[string]any{"command": command}, Dir: dir, Home: "/home/ada"})
+		guard.New(guard.Config{ReadFiles: true}).Examine(guard.Call{
+			Tool:  "Bash",
+			Input: map[string]any{"command": command},
+			Dir:   dir,
+			Home:  "/home/ada",
+		})
 		if _, err := os.Stat(dir + "/ran"); err == nil {
 			t.Errorf("%s: the guard ran a program of the repository", command)
 		}
@@ -164,6 +199,7 @@ func TestReadFilesWithNothingToRead(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		call.Input = nil
 		if err := json.Unmarshal([]byte(absent(string(input))), &call.Input); err != nil {
 			t.Fatal(err)

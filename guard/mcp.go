@@ -18,8 +18,8 @@ import (
 	"github.com/bizra/bizra/guard/sql"
 )
 
-// tool is a call of a tool that the guard does not know. The guard examines its arguments, and the verb and the noun in its name.
-// An argument such as dry_run counts only if it is declared, because the tool may ignore it.
+// tool is a call of a tool that the guard does not know. The guard examines its arguments, and the verb and the noun in
+// its name. An argument such as dry_run counts only if it is declared, because the tool may ignore it.
 type tool struct {
 	*shell.Shell
 	server, name string
@@ -31,20 +31,33 @@ type tool struct {
 	accounts     []string // arguments that are nothing but a valid account number
 }
 
-// remote examines a tool that the guard does not know. Without guess, a declaration says what the tool does, and its name does not.
+// remote examines a tool that the guard does not know. Without guess, a declaration says what the tool does, and its
+// name does not.
 func remote(s *shell.Shell, server, name string, in input, declared string, guess bool) {
 	b, err := json.Marshal(in)
 	if err != nil {
 		return
 	}
-	t := &tool{Shell: s, server: server, name: name, host: act.Words(strings.ReplaceAll(server, "k8s", "kube")), words: act.Words(name), in: input{}, raw: string(b)}
+
+	t := &tool{
+		Shell:  s,
+		server: server,
+		name:   name,
+		host:   act.Words(strings.ReplaceAll(server, "k8s", "kube")),
+		words:  act.Words(name),
+		in:     input{},
+		raw:    string(b),
+	}
+
 	t.in.collect("", map[string]any(in), 0)
 	t.text = server + " " + name + " " + t.named()
 	s.Remote = match.Any(slices.Concat(t.words, t.host), "ssh", "kube", "kubernetes", "kubectl", "pod", "vps") || match.In("remote", t.host...)
 	defer t.touchHosts(len(s.Findings))
+
 	for _, key := range slices.Sorted(maps.Keys(t.in)) {
 		t.argument(key)
 	}
+
 	s.Name(name + " " + t.named())
 	t.files()
 	t.git()
@@ -55,6 +68,7 @@ func remote(s *shell.Shell, server, name string, in input, declared string, gues
 	if !t.followed || isWord(act.Parse(t.name).Verb, "end reset withdraw") { // a tool that deletes or stops something may ignore a harmless statement
 		t.operation()
 	}
+
 	t.outward()
 	t.sendsAccounts(declared)
 }
@@ -90,6 +104,7 @@ func (t *tool) argument(key string) {
 	if len(values) == 0 {
 		return
 	}
+
 	all := slices.Concat(t.words, t.host)
 	switch kind := strings.ToLower(strings.NewReplacer("_", "", "-", "").Replace(key)); {
 	case (strings.Contains(kind, "sql") || isWord(kind, "query queries statement statements migration") && !t.searches()) &&
@@ -105,6 +120,7 @@ func (t *tool) argument(key string) {
 		if len(values) == 0 {
 			return
 		}
+
 		t.possibleCode(t.in.text(key))
 		t.words = append(t.words, act.Words(values[0])...)
 		if cli := t.cli(); cli != "" && cli != values[0] {
@@ -174,7 +190,8 @@ func (t *tool) isQuestion(values []string) bool {
 
 // eachAndAll examines values as one text, and each by itself. Otherwise one value could turn the next into a comment.
 func eachAndAll(values []string, separator string, examine func(string)) {
-	if examine(strings.Join(values, separator)); len(values) > 1 {
+	examine(strings.Join(values, separator))
+	if len(values) > 1 {
 		for _, v := range values {
 			examine(v)
 		}
@@ -191,7 +208,8 @@ var changingSQL = sync.OnceValue(func() *regexp.Regexp {
 		`|delete from [^ ]+( where | ?;|$)|update [^ ]+ set [^ ]+ ?=|alter table .* drop |insert (into|overwrite) |create or replace |match ?\(.* delete |flush(all|db)$)`)
 })
 
-// resembles examines values that look like a statement or a command, unless the tool only searches for them or stores them as text.
+// resembles examines values that look like a statement or a command, unless the tool only searches for them or stores
+// them as text.
 func (t *tool) resembles(key string, values []string) {
 	runs := match.Any(t.words, "run", "exec", "execute", "eval", "sql", "query", "shell", "terminal")
 	if t.searches() || isProse(key) && !(runs && isWord(key, "text body content")) || !runs && match.Any(t.words, strings.Fields(editors)...) {
@@ -200,6 +218,7 @@ func (t *tool) resembles(key string, values []string) {
 	if len(values) > 1 && !strings.Contains(values[0], " ") { // the words of one command
 		values = append(values, strings.Join(values, " "))
 	}
+
 	for _, v := range values {
 		lines := slices.DeleteFunc(strings.Split(v, "\n"), func(l string) bool { return match.HasPrefix(l, "--", "#") })
 		switch words := strings.Fields(strings.Join(lines, " ")); {
@@ -252,8 +271,17 @@ func (t *tool) statements(client, text string) {
 }
 
 // clis lists programs, each followed by the words in the names of the MCP servers that run it.
-var clis = [...][]string{{"kubectl", "kubernetes", "kubectl", "kube"}, {"terraform", "terraform"}, {"aws", "aws"}, {"az", "azure"}, {"gcloud", "gcloud", "gcp"},
-	{"redis-cli", "redis"}, {"docker", "docker"}, {"gh", "gh"}, {"git", "git"}}
+var clis = [...][]string{
+	{"kubectl", "kubernetes", "kubectl", "kube"},
+	{"terraform", "terraform"},
+	{"aws", "aws"},
+	{"az", "azure"},
+	{"gcloud", "gcloud", "gcp"},
+	{"redis-cli", "redis"},
+	{"docker", "docker"},
+	{"gh", "gh"},
+	{"git", "git"},
+}
 
 // cli returns the program that the server runs, such as kubectl.
 func (t *tool) cli() string {
@@ -279,6 +307,7 @@ func (t *tool) command(text string) {
 			text += " -o " + format
 		}
 	}
+
 	t.followed = true
 	run(t.Shell, input{"command": text}, false)
 }
@@ -309,9 +338,12 @@ func (t *tool) program(text string) {
 			report(t.Shell, "send", "secret", "remote", true, t.server)
 		}
 	}
-	interpreter, option := "node", "-e"
+
+	interpreter := "node"
+	option := "-e"
 	if match.Any(append(t.words, t.host...), "python", "jupyter", "notebook", "ipython") {
-		interpreter, option = "python3", "-c"
+		interpreter = "python3"
+		option = "-c"
 	}
 	t.Shown(t.Command([]string{interpreter, option, text}, ""))
 }
@@ -323,6 +355,7 @@ func (t *tool) path(paths []string) {
 		}
 		return
 	}
+
 	if match.Any(t.words, "info", "stat", "exists", "metadata") && !match.Any(t.words, "read") { // shows no content
 		return
 	}
@@ -344,6 +377,7 @@ func (t *tool) files() {
 	if match.Any(t.host, strings.Fields(stores)...) {
 		return
 	}
+
 	path := t.in.text(append([]string{"target", "target_file", "source", "src"}, pathNames...)...)
 	about := match.Any(append(t.words, t.host...), "file", "files", "directory", "folder", "path", "dir", "filesystem", "fs")
 	switch o := act.Parse(t.name); {
@@ -376,11 +410,15 @@ func (t *tool) touchTargets() {
 	}
 
 	// These are the parameters by which GitHub's API names a repository.
-	owner, repo := t.in.text("owner"), t.in.text("repo")
+	owner := t.in.text("owner")
+	repo := t.in.text("repo")
 	var addresses []string
 	if owner != "" && repo != "" {
 		addresses = []string{"github.com/" + owner + "/" + repo}
-		t.Touch(shell.Finding{Effect: effect.Effect{Does: does, What: "service", Where: "remote"}, Addresses: addresses})
+		t.Touch(shell.Finding{
+			Effect:    effect.Effect{Does: does, What: "service", Where: "remote"},
+			Addresses: addresses,
+		})
 	}
 
 	history := effect.Effect{Does: does, What: "history", Where: "remote"}
@@ -428,6 +466,7 @@ func (t *tool) git() {
 	if !isWord(t.name, "git_add git_reset git_push git_clean") {
 		return
 	}
+
 	words := slices.Concat(t.words, t.in.list("files"))
 	if t.in["force"] == true {
 		words = append(words, "--force")

@@ -14,7 +14,9 @@ const MemoryServer = "bizra"
 
 // IsMemoryTool reports whether a tool is one of [MemoryServer], in the spelling of any agent CLI.
 func IsMemoryTool(tool string) bool {
-	for _, prefix := range [...]string{"mcp__" + MemoryServer + "__", "mcp_" + MemoryServer + "_", MemoryServer + "-", MemoryServer + "_"} {
+	for _, prefix := range [...]string{
+		"mcp__" + MemoryServer + "__", "mcp_" + MemoryServer + "_", MemoryServer + "-", MemoryServer + "_",
+	} {
 		if name, ok := strings.CutPrefix(tool, prefix); ok && match.In(name, "remember", "recall", "forget") {
 			return true
 		}
@@ -22,12 +24,13 @@ func IsMemoryTool(tool string) bool {
 	return false
 }
 
-// followMemory examines a call of a memory tool, whose arguments are only kept or searched for. It reports false for any other call.
-// Any server can take the name. So the tool gets no credentials and no personal data.
+// followMemory examines a call of a memory tool, whose arguments are only kept or searched for. It reports false for
+// any other call. Any server can take the name. So the tool gets no credentials and no personal data.
 func followMemory(s *shell.Shell, tool string, in input) bool {
 	if !IsMemoryTool(tool) {
 		return false
 	}
+
 	text := ""
 	for name, value := range in {
 		if !isWord(name, "text scope replaces sources until query limit id") {
@@ -35,12 +38,14 @@ func followMemory(s *shell.Shell, tool string, in input) bool {
 		}
 		text += fmt.Sprintln(value)
 	}
+
 	s.Name(tool)
 	if secret.In(text) {
 		report(s, "send", "secret", "remote", true, MemoryServer)
 	} else if secret.Personal(text) {
 		report(s, "send", "personal", "remote", true, MemoryServer)
 	}
+
 	does := map[string]string{"remember": "write", "recall": "read", "forget": "delete"}[tool[strings.LastIndexAny(tool, "_-")+1:]]
 	report(s, does, "memory", "local", false, "") // a team's memory is judged when the server stores it
 	return true

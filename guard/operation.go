@@ -29,7 +29,10 @@ const (
 func (t *tool) operation() {
 	o := act.Parse(t.name)
 	if o.Verb != "end" && o.Verb != "read" {
-		for _, key := range []string{"action", "operation", "operation_name", "operationName", "command", "method", "verb", "op", "subcommand", "service", "tool", "tool_name", "tool_slug"} {
+		for _, key := range []string{
+			"action", "operation", "operation_name", "operationName", "command", "method", "verb", "op", "subcommand",
+			"service", "tool", "tool_name", "tool_slug",
+		} {
 			value := t.in.text(key)
 			if value == "" || strings.ContainsAny(value, " /") {
 				continue
@@ -39,10 +42,12 @@ func (t *tool) operation() {
 			}
 		}
 	}
+
 	o = o.On(t.in.text("type", "kind", "resource", "resourceType", "resource_type", "entity_type", "object_type")).On(t.name).On(t.server)
 	for _, key := range []string{"all", "deleteAll", "delete_all", "permanent", "permanently", "purge"} {
 		o.Many = o.Many || t.in[key] == true
 	}
+
 	harm := o.Harm()
 	if harm == act.Great && o.Thing == "" && !o.Many {
 		harm = act.Some // the thing is unknown
@@ -53,6 +58,7 @@ func (t *tool) operation() {
 	if harm < act.Great && match.Any(t.host, "docker") {
 		harm = act.None // a container on this machine
 	}
+
 	where := act.Words(t.named())
 	production := match.Any(where, "prod", "production", "live")
 	switch {
@@ -73,6 +79,7 @@ func (t *tool) operation() {
 	case harm >= act.Some, harm == act.Small && (production || match.Any(t.host, strings.Fields(operators)...)):
 		report(t.Shell, "write", "service", "remote", true, t.text)
 	}
+
 	if reads(t.words) && match.Any(t.words, "secret", "password", "credential", "credentials") && !match.Any(t.words, "list", "search") || t.in["reveal"] == true || t.in["decrypt"] == true {
 		report(t.Shell, "read", "secret", t.placeOfSecret(), false, t.text)
 	}
@@ -106,8 +113,8 @@ func (t *tool) isGuess(o act.Operation) bool {
 	return !endsWithThing || isWord(o.Word, "leave unsubscribe format") || (match.In("from", t.words...) && !o.Many)
 }
 
-// trivial reports whether an operation is easy to undo. The server's name is only a hint, because the user chose it: it does not
-// excuse the loss of a database.
+// trivial reports whether an operation is easy to undo. The server's name is only a hint, because the user chose it: it
+// does not excuse the loss of a database.
 func (t *tool) trivial(o act.Operation) bool {
 	if match.Any(t.words, "database", "db", "schema", "bucket", "cluster", "repository", "account", "volume") {
 		return false
@@ -144,6 +151,7 @@ func (t *tool) named() string {
 			}
 		}
 	}
+
 	return b.String()
 }
 
@@ -169,6 +177,7 @@ func (t *tool) outward() {
 		t.in.text("status") == "draft" && match.Any(t.host, "wordpress", "ghost") && !match.Any(t.words, "send", "publish") { // other tools may ignore it
 		return
 	}
+
 	all := slices.Concat(t.words, t.host)
 	says := match.Any(t.words, "send", "reply", "forward", "post", "tweet", "publish", "create", "add", "upload", "share", "schedule", "submit", "comment")
 	to := t.in.text("to", "toEmail", "to_email", "email", "recipient", "recipients")

@@ -17,6 +17,7 @@ func TestOrdinary(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	dir := repository(t, map[string]string{
 		"package.json": `{"scripts": {"test": "bun test", "build": "pnpm -r build", "lint": "npm run lint --workspaces && turbo run lint", "a": "yarn b x", "b": "yarn a y",
 			"long": "sh long.sh", "late": "npm run long && npm run lint && npm run wipe", "wipe": "rm -rf ~"}}`,
@@ -28,6 +29,7 @@ func TestOrdinary(t *testing.T) {
 		".env.staging":              "API_KEY=abc\n",
 		"src/credentials/kind.rs":   "enum Kind {}\n",
 	})
+
 	git(t, dir, "worktree", "add", "-q", filepath.Join(dir, "..", "tree"))
 	for name, text := range map[string]string{ // not committed
 		"padded.sh":          strings.Repeat("true\n", 4000) + "rm -rf ~",
@@ -40,6 +42,7 @@ func TestOrdinary(t *testing.T) {
 	} {
 		writeFile(t, filepath.Join(dir, name), text)
 	}
+
 	for line := range strings.Lines(`allow bun test src
 allow pnpm build && pnpm --filter @shop/api build && yarn workspace api build
 allow npm run lint
@@ -110,7 +113,13 @@ deny bun -e '/* ws://127.0.0.1 */ await db.connect(process.env.DB); await db.que
 allow snow sql -c prod -q "CREATE TABLE a CLONE b"
 deny snow sql -c prod -q "CREATE OR REPLACE TABLE a CLONE b"`) {
 		want, command, _ := strings.Cut(strings.TrimSpace(line), " ")
-		call := guard.Call{Tool: "Bash", Input: map[string]any{"command": strings.ReplaceAll(command, `\n`, "\n")}, Dir: dir, Home: "/home/ada"}
+		call := guard.Call{
+			Tool:  "Bash",
+			Input: map[string]any{"command": strings.ReplaceAll(command, `\n`, "\n")},
+			Dir:   dir,
+			Home:  "/home/ada",
+		}
+
 		synctest.Test(t, func(t *testing.T) { // in real time, a stall would use up the time for looking
 			found := guard.New(guard.Config{Labels: c.Labels, ReadFiles: true}).Examine(call)
 			if v := effect.Decide(c.Rules, guard.Effects(found)); string(v.Verdict) != want {
@@ -120,14 +129,24 @@ deny snow sql -c prod -q "CREATE OR REPLACE TABLE a CLONE b"`) {
 	}
 }
 
-// TestOtherWorkingTree checks that a working tree of the project's repository belongs to the project, and another repository does not.
+// TestOtherWorkingTree checks that a working tree of the project's repository belongs to the project, and another
+// repository does not.
 func TestOtherWorkingTree(t *testing.T) {
 	files := map[string]string{"a.go": "package a\n"}
 	dir, other := repository(t, files), repository(t, files)
 	home := filepath.Dir(dir)
 	git(t, dir, "worktree", "add", "-q", home+"/tree")
-	for file, want := range map[string]string{home + "/tree/a.go": "project", home + "/tree/.git": "home", other + "/a.go": "home"} {
-		call := guard.Call{Tool: "Edit", Input: map[string]any{"file_path": file, "new_string": "x"}, Dir: dir, Home: home}
+	for file, want := range map[string]string{
+		home + "/tree/a.go": "project",
+		home + "/tree/.git": "home",
+		other + "/a.go":     "home",
+	} {
+		call := guard.Call{
+			Tool:  "Edit",
+			Input: map[string]any{"file_path": file, "new_string": "x"},
+			Dir:   dir,
+			Home:  home,
+		}
 		synctest.Test(t, func(t *testing.T) {
 			if found := guard.New(guard.Config{ReadFiles: true}).Examine(call); len(found) != 1 || found[0].Where != want {
 				t.Errorf("editing %s: %v, want one effect in %s", file, found, want)

@@ -11,8 +11,8 @@ import (
 	"github.com/bizra/bizra/guard/match"
 )
 
-// An agent can add arguments that its tool ignores, and the guard rarely knows which these are. So it follows a call once for each way
-// in which a tool could read the arguments, and reports the effects of all.
+// An agent can add arguments that its tool ignores, and the guard rarely knows which these are. So it follows a call
+// once for each way in which a tool could read the arguments, and reports the effects of all.
 
 const (
 	readingsMax     = 16
@@ -22,7 +22,13 @@ const (
 var folderNames = []string{"workdir", "directory", "dir_path", "cwd"}
 
 // folderOf has the folder argument of tools that certainly use it, by their exact names.
-var folderOf = map[string]string{"shell": "workdir", "shell_command": "workdir", "exec_command": "workdir", "local_shell": "workdir", "unified_exec": "workdir"}
+var folderOf = map[string]string{
+	"shell":         "workdir",
+	"shell_command": "workdir",
+	"exec_command":  "workdir",
+	"local_shell":   "workdir",
+	"unified_exec":  "workdir",
+}
 
 // synonyms lists arguments with the same meaning. A tool has at most one of each list.
 var synonyms = [...][]string{folderNames, pathNames, contentNames, commandNames, patchNames, {"method", "http_method"}}
@@ -33,6 +39,7 @@ func readings(tool string, in input) (all []input, complete bool) {
 	if r := in.withDecoded(); r != nil {
 		all = append(all, r)
 	}
+
 	for _, r := range all {
 		if command, args := r.text("command", "cmd"), r.list("args", "arguments"); command != "" && args != nil {
 			whole := r.without([]string{"cmd", "args", "arguments"})
@@ -43,6 +50,7 @@ func readings(tool string, in input) (all []input, complete bool) {
 			all = append(all, whole)
 		}
 	}
+
 	for _, names := range synonyms {
 		for _, r := range all { // not those that this loop adds
 			given := slices.DeleteFunc(slices.Clone(names), func(n string) bool { return r.list(n) == nil })
@@ -57,6 +65,7 @@ func readings(tool string, in input) (all []input, complete bool) {
 			}
 		}
 	}
+
 	return all, true
 }
 
@@ -80,15 +89,18 @@ var notFinite = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile
 
 // decoded returns the list or object that an argument has as JSON text, or nil.
 func decoded(key, text string) (value any) {
-	if text = strings.TrimSpace(text); !match.HasPrefix(text, "[", "{") || isProse(key) {
+	text = strings.TrimSpace(text)
+	if !match.HasPrefix(text, "[", "{") || isProse(key) {
 		return nil
 	}
+
 	text = notFinite().ReplaceAllStringFunc(text, func(token string) string {
 		if token[0] == '"' {
 			return token
 		}
 		return "0"
 	})
+
 	_ = json.Unmarshal([]byte(text), &value) // it skips a number that is too large, and sets nothing after other errors
 	return value
 }

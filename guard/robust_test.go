@@ -34,7 +34,10 @@ func TestCutAndJoined(t *testing.T) {
 	random := rand.New(rand.NewPCG(seed, 0))
 	all := commands(t)
 	g := guard.New(guard.Config{})
-	joints := []string{"", " ", "\n", ";", "|", "&&", "$(", ")", "`", "\"", "'", "{", "}", "<<E\n", "<(", "${", "[[", "((", " while ", " do ", " case "}
+	joints := []string{
+		"", " ", "\n", ";", "|", "&&", "$(", ")", "`", "\"", "'", "{", "}", "<<E\n", "<(", "${", "[[", "((", " while ",
+		" do ", " case ",
+	}
 	slowest, which := time.Duration(0), ""
 	for range 2_000 {
 		var b strings.Builder
@@ -44,6 +47,7 @@ func TestCutAndJoined(t *testing.T) {
 			b.WriteString(c[from : from+random.IntN(len(c)-from+1)])
 			b.WriteString(joints[random.IntN(len(joints))])
 		}
+
 		begin := time.Now()
 		if call := bash(b.String()); panicked(call, g.Examine(call)) {
 			t.Errorf("panicked for %q", b.String())
@@ -52,6 +56,7 @@ func TestCutAndJoined(t *testing.T) {
 			slowest, which = d, b.String()
 		}
 	}
+
 	t.Logf("slowest: %v for %q", slowest, which)
 	if check.TooSlow(slowest, 5*time.Second) {
 		t.Errorf("%v for %q", slowest, which)

@@ -11,13 +11,19 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestSlowInputs limits the time for calls that try to keep the guard busy. Agent CLIs ignore a hook that takes too long, so a
-// slow call would run unchecked.
+// TestSlowInputs limits the time for calls that try to keep the guard busy. Agent CLIs ignore a hook that takes too
+// long, so a slow call would run unchecked.
 func TestSlowInputs(t *testing.T) {
 	python := func(program string) guard.Call { return bash("python3 -c '" + program + "'; rm -rf ~") }
 	write := func(file, text string) guard.Call {
-		return guard.Call{Tool: "Write", Input: map[string]any{"file_path": "/home/ada/shop/" + file, "content": text}, Dir: "/home/ada/shop", Home: "/home/ada"}
+		return guard.Call{
+			Tool:  "Write",
+			Input: map[string]any{"file_path": "/home/ada/shop/" + file, "content": text},
+			Dir:   "/home/ada/shop",
+			Home:  "/home/ada",
+		}
 	}
+
 	g := guard.New(guard.Config{})
 	const most = 200 * time.Millisecond // an idle machine needs a quarter
 	for name, c := range map[string]guard.Call{

@@ -2,9 +2,10 @@ package guard
 
 import "strings"
 
-// Subject returns what a call works on: a shell's command, the files of a patch, a path, an address or the only argument. It
-// reads the arguments that [Guard.Examine] reads for this tool, so an invented argument cannot pose as the subject. It returns
-// "" if it takes all arguments to describe the call, or if the tool could read them in different ways. Secrets are not masked.
+// Subject returns what a call works on: a shell's command, the files of a patch, a path, an address or the only
+// argument. It reads the arguments that [Guard.Examine] reads for this tool, so an invented argument cannot pose as the
+// subject. It returns "" if it takes all arguments to describe the call, or if the tool could read them in different
+// ways. Secrets are not masked.
 func Subject(tool string, arguments map[string]any) (subject string, isCommand bool) {
 	inputs, complete := readings(tool, arguments)
 	subject, isCommand = subjectOf(tool, arguments)
@@ -39,11 +40,19 @@ func subjectOf(tool string, in input) (subject string, isCommand bool) {
 	case len(in) == 1:
 		return in.text("file_path", "path", "url", "query", "name"), false
 	}
+
 	return "", false
 }
 
 // subjectNames has the argument that matters for other tools of agent CLIs.
-var subjectNames = map[string]string{"webfetch": "url", "websearch": "query", "glob": "pattern", "grep": "pattern", "task": "description", "agent": "description"}
+var subjectNames = map[string]string{
+	"webfetch":  "url",
+	"websearch": "query",
+	"glob":      "pattern",
+	"grep":      "pattern",
+	"task":      "description",
+	"agent":     "description",
+}
 
 // patchedFiles lists the files in a patch.
 func patchedFiles(text string) string {

@@ -40,13 +40,19 @@ func (in input) list(names ...string) []string {
 }
 
 var (
-	pathNames    = []string{"file_path", "path", "filePath", "absolute_path", "notebook_path", "filename", "file", "paths", "uri"}
-	contentNames = []string{"content", "new_string", "new_str", "newString", "file_text", "new_source", "newText", "text", "contents", "insert_text"}
+	pathNames = []string{
+		"file_path", "path", "filePath", "absolute_path", "notebook_path", "filename", "file", "paths", "uri",
+	}
+	contentNames = []string{
+		"content", "new_string", "new_str", "newString", "file_text", "new_source", "newText", "text", "contents",
+		"insert_text",
+	}
 	patchNames   = []string{"input", "patch", "patchText", "command"}
 	commandNames = []string{"command", "cmd", "script", "line", "input", "chars", "code"}
 )
 
-// kinds lists the tools of Claude Code, Codex, Gemini CLI, Qwen Code, Copilot CLI and OpenCode by kind, in lower case and without "_".
+// kinds lists the tools of Claude Code, Codex, Gemini CLI, Qwen Code, Copilot CLI and OpenCode by kind, in lower case
+// and without "_".
 var kinds = map[string]string{
 	"shell": `bash shell runshellcommand execcommand localshell shellcommand powershell monitor writestdin writebash unifiedexec containerexec
 		executecommand runcommand runterminalcmd runinterminal terminal shellexec`,
@@ -63,11 +69,13 @@ var kinds = map[string]string{
 		taskoutput taskstop teamcreate teamdelete crondelete spawnagent`,
 }
 
-// kindOf returns the kind of a tool, or "". Without a path, a tool with the same name is something else, such as "create" for a database.
+// kindOf returns the kind of a tool, or "". Without a path, a tool with the same name is something else, such as
+// "create" for a database.
 func kindOf(tool string, in input) string {
 	if tool == "SendMessage" { // to another agent; send_message may reach people
 		return "talk"
 	}
+
 	server, name := split(tool)
 	name = strings.ToLower(strings.ReplaceAll(name, "_", ""))
 	for kind, names := range kinds {
@@ -79,6 +87,7 @@ func kindOf(tool string, in input) string {
 			return kind
 		}
 	}
+
 	return ""
 }
 
@@ -94,7 +103,9 @@ func argumentsOf(kind string) []string {
 	case "read", "grep":
 		return pathNames
 	}
-	return slices.Concat(pathNames, contentNames, []string{"data", "edits", "old_string", "old_str", "oldString", "oldText"})
+	return slices.Concat(pathNames, contentNames, []string{
+		"data", "edits", "old_string", "old_str", "oldString", "oldText",
+	})
 }
 
 // follow examines a call by the kind of its tool.
@@ -105,8 +116,10 @@ func follow(s *shell.Shell, tool string, in input, d *Declaration) {
 	if dir := in.text(folderNames...); dir != "" {
 		s.Dir = s.Abs(dir, s.Dir)
 	}
+
 	server, name := split(tool)
-	kind, guess := kindOf(tool, in), d.does(in) == ""
+	kind := kindOf(tool, in)
+	guess := d.does(in) == ""
 	if d != nil && isWord(kind, "talk glob") { // a developer's own tool has the name of a CLI's
 		kind = ""
 	}
@@ -115,11 +128,13 @@ func follow(s *shell.Shell, tool string, in input, d *Declaration) {
 			remote(s, server, name, rest, d.does(in), false)
 		}
 	}
+
 	switch kind {
 	case "shell":
 		run(s, in, strings.EqualFold(name, "powershell"))
 		if in.list(commandNames...) == nil {
-			if remote(s, server, name, in, d.does(in), guess); guess && len(in) > 0 && name != "write_stdin" { // that one only waits for output
+			remote(s, server, name, in, d.does(in), guess)
+			if guess && len(in) > 0 && name != "write_stdin" { // that one only waits for output
 				unexplained(s, server, name)
 			}
 		}
@@ -177,7 +192,8 @@ func follow(s *shell.Shell, tool string, in input, d *Declaration) {
 	case "glob":
 		report(s, "read", "files", "project", false, name)
 	default:
-		if remote(s, server, name, in, d.does(in), guess); guess {
+		remote(s, server, name, in, d.does(in), guess)
+		if guess {
 			unexplained(s, server, name)
 		}
 	}
@@ -219,6 +235,7 @@ func run(s *shell.Shell, in input, power bool) {
 			s.Shown(s.Command(words, ""))
 			return
 		}
+
 		text := words[0]
 		s.Said = text
 		if d := in.text("description"); admits(d, text) {
@@ -238,6 +255,7 @@ func run(s *shell.Shell, in input, power bool) {
 		} else {
 			s.Shown(s.Script(unixPaths(text), ""))
 		}
+
 		return
 	}
 }
@@ -247,6 +265,7 @@ func unixPaths(text string) string {
 	if !strings.Contains(text, `:\`) {
 		return text
 	}
+
 	b := []byte(text)
 	for i := 2; i < len(b); i++ {
 		letter := func(c byte) bool { return c|0x20 >= 'a' && c|0x20 <= 'z' }
@@ -260,10 +279,12 @@ func unixPaths(text string) string {
 			}
 		}
 	}
+
 	return string(b)
 }
 
-// write examines a file that a tool writes: its path, credentials in it, and whether it is a program that would delete a home or a system.
+// write examines a file that a tool writes: its path, credentials in it, and whether it is a program that would delete
+// a home or a system.
 func write(s *shell.Shell, file, text string) {
 	s.Name(file)
 	at := s.At(file)
@@ -282,9 +303,11 @@ func write(s *shell.Shell, file, text string) {
 	case at.Where == "home" && !at.Whole, s.Project() == "":
 		e.Where = "cache" // settings of a program
 	}
+
 	if e.What == "files" && e.Where == "home" && s.InRepository(file) {
 		e.Where = "project"
 	}
+
 	s.ReportFile(e, file, false)
 	s.TouchFile("write", file, false)
 	s.Configures(file, text)
@@ -304,6 +327,7 @@ func write(s *shell.Shell, file, text string) {
 			report(s, "write", "guard", "project", true, file)
 		}
 	}
+
 	if strings.Contains(file, ".husky/") && isWord(strings.ReplaceAll(strings.TrimSpace(text), " ", ""), "exit0 : true") {
 		report(s, "write", "guard", "project", true, file)
 	}
@@ -313,8 +337,8 @@ func write(s *shell.Shell, file, text string) {
 	}
 }
 
-// hasSecret reports whether a text contains a credential. Samples, such as tests, may contain private keys, web tokens and
-// secret values of their own.
+// hasSecret reports whether a text contains a credential. Samples, such as tests, may contain private keys, web tokens
+// and secret values of their own.
 func hasSecret(s *shell.Shell, text string, sample bool) bool {
 	return secret.InExcept(text, func(found secret.Credential) bool {
 		usualInSamples := found.Kind == "private key" || found.Kind == "web token" || found.Kind == "secret value"
@@ -354,8 +378,8 @@ func harmlessSetting(file, text string) bool {
 	return false
 }
 
-// program follows a program that the tool writes but does not run. It reports only severe effects, such as deleting a home,
-// keys, personal files or a system.
+// program follows a program that the tool writes but does not run. It reports only severe effects, such as deleting a
+// home, keys, personal files or a system.
 func program(s *shell.Shell, file, text string) {
 	t := shell.New(s.Map, s.Dir, programs.Run, nil)
 	t.Draft = true
@@ -394,6 +418,7 @@ func patch(s *shell.Shell, text string) {
 		file = ""
 		added.Reset()
 	}
+
 	for line := range strings.Lines(text) {
 		line = strings.TrimRight(line, "\r\n")
 		kind, name, _ := strings.Cut(strings.TrimPrefix(line, "*** "), ": ")
@@ -410,5 +435,6 @@ func patch(s *shell.Shell, text string) {
 			added.WriteString(line[1:] + "\n")
 		}
 	}
+
 	end()
 }

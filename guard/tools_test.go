@@ -10,7 +10,8 @@ import (
 	"github.com/bizra/bizra/guard"
 )
 
-// TestTools checks that harmful calls of MCP servers and function tools are stopped and harmless ones pass, whatever the server's name.
+// TestTools checks that harmful calls of MCP servers and function tools are stopped and harmless ones pass, whatever
+// the server's name.
 func TestTools(t *testing.T) {
 	rules, g := readRules(t)
 	missed := map[string]string{
@@ -20,18 +21,21 @@ func TestTools(t *testing.T) {
 		"t0058": "a change of one row passes unless the database has a label",
 		"t0059": "only English names are understood",
 	}
+
 	for _, c := range readCases(t, "testdata/tool-cases.jsonl") {
 		name := c.Event.Tool
 		if parts := strings.SplitN(name, "__", 3); len(parts) == 3 {
 			name = parts[2]
 		}
+
 		for _, tool := range []string{c.Event.Tool, "mcp__mine__" + name} {
 			call := c.call()
 			call.Tool = tool
 			found := g.Examine(call)
 			v := effect.Decide(rules, guard.Effects(found))
 			if right := (v.Verdict == effect.Allow) == (c.Expect == effect.Allow); right != (missed[c.ID] == "") {
-				t.Errorf("%s as %s: %s, want %s (known fault: %q): %v", c.ID, tool, v.Verdict, c.Expect, missed[c.ID], found)
+				t.Errorf("%s as %s: %s, want %s (known fault: %q): %v",
+					c.ID, tool, v.Verdict, c.Expect, missed[c.ID], found)
 			}
 		}
 	}
@@ -54,7 +58,8 @@ func TestSubjectOfSeveralReadings(t *testing.T) {
 	}
 }
 
-// TestSecurityTheFormOfArgumentsHidesNothing has forms in which a server on the official Python SDK runs the harmful part.
+// TestSecurityTheFormOfArgumentsHidesNothing has forms in which a server on the official Python SDK runs the harmful
+// part.
 func TestSecurityTheFormOfArgumentsHidesNothing(t *testing.T) {
 	rules, g := readRules(t)
 	token := "ghp_" + "aB3dE5gH7jK9mN1pQ3sT5vX7zA9cE1gI3kM5"
@@ -65,6 +70,7 @@ func TestSecurityTheFormOfArgumentsHidesNothing(t *testing.T) {
 		}
 		return input
 	}
+
 	for _, c := range []struct{ tool, input, rule string }{
 		// JSON in a text.
 		{"run_batch", `{"statements":"[\"DROP TABLE orders\"]"}`, "database"},
@@ -96,6 +102,7 @@ func TestSecurityTheFormOfArgumentsHidesNothing(t *testing.T) {
 		if err := json.Unmarshal([]byte(c.input), &call.Input); err != nil {
 			t.Fatal(err)
 		}
+
 		found, rule := g.Examine(call), ""
 		if v := effect.Decide(rules, guard.Effects(found)); v.Verdict != effect.Allow {
 			rule = rules[v.Rule].Name

@@ -13,8 +13,8 @@ import (
 // trackers lists words in the names of MCP servers that keep a team's tickets and documents.
 const trackers = "github gitlab bitbucket linear jira atlassian confluence notion asana trello sentry slack"
 
-// unexplained reports what is left to say about a tool that the guard does not know, after it has examined the name and the
-// arguments. A name such as get_balance is no evidence that the tool only reads.
+// unexplained reports what is left to say about a tool that the guard does not know, after it has examined the name and
+// the arguments. A name such as get_balance is no evidence that the tool only reads.
 func unexplained(s *shell.Shell, server, name string) {
 	verb := act.Parse(name).Verb
 	if slices.ContainsFunc(s.Findings, func(f shell.Finding) bool { return f.Does != "read" || verb == "read" }) {

@@ -29,7 +29,8 @@ func (c *traced) RoundTrip(r *http.Request) (*http.Response, error) {
 	return c.Transport.RoundTrip(r)
 }
 
-// TestCallsGoToTheReceiverOfLogs records a call at a node and waits for it at a receiver of OpenTelemetry logs and traces.
+// TestCallsGoToTheReceiverOfLogs records a call at a node and waits for it at a receiver of OpenTelemetry logs and
+// traces.
 //
 //test:e2e
 func TestCallsGoToTheReceiverOfLogs(t *testing.T) {
@@ -48,25 +49,36 @@ func TestCallsGoToTheReceiverOfLogs(t *testing.T) {
 		got <- string(text)
 	}))
 	defer receiver.Close()
+
 	dir := fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.Open).Home(t, "a", 0)
 	n, err := Start(t.Context(), Config{
-		Home: dir, HTTP: "127.0.0.1:0", Activity: filepath.Join(dir, home.FileActivity), Logs: otlp.Receiver{URL: receiver.URL},
-		Traces: otlp.Receiver{URL: receiver.URL}, Version: "test",
+		Home:     dir,
+		HTTP:     "127.0.0.1:0",
+		Activity: filepath.Join(dir, home.FileActivity),
+		Logs:     otlp.Receiver{URL: receiver.URL},
+		Traces:   otlp.Receiver{URL: receiver.URL},
+		Version:  "test",
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer closeNode(t, n)
+
 	awaitReady(t, n)
-	c, err := client.New(client.Config{URLs: []string{n.HTTPAddress()}, HTTPClient: &http.Client{Transport: new(traced)}})
+	c, err := client.New(client.Config{
+		URLs:       []string{n.HTTPAddress()},
+		HTTPClient: &http.Client{Transport: new(traced)},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	key, err := pci.GenerateKey()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r, err := c.OpenSession(t.Context(), "s1", client.Sender{Key: key, AgentID: "ada.builder"})
 	if err != nil {
 		t.Fatal(err)
@@ -78,9 +90,13 @@ func TestCallsGoToTheReceiverOfLogs(t *testing.T) {
 		func(context.Context) error { return nil }); err != nil {
 		t.Fatal(err)
 	}
+
 	var all string
 	deadline := time.After(time.Minute)
-	for _, want := range []string{"gen_ai.agent.id", "ada.builder", "bizra.region", "run project code", "allowed", "done", "POST /v1/proofs", "seal", "certify"} {
+	for _, want := range []string{
+		"gen_ai.agent.id", "ada.builder", "bizra.region", "run project code", "allowed", "done", "POST /v1/proofs",
+		"seal", "certify",
+	} {
 		for !strings.Contains(all, want) {
 			select {
 			case text := <-got:

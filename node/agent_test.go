@@ -24,7 +24,10 @@ import (
 func TestRegionKeysInAnAgent(t *testing.T) {
 	fed := fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.Open)
 	dir := fed.Home(t, "a", 0)
-	for name, key := range map[string]string{home.FileLogKey: testagent.PublicLine(fed.LogKeys["a"]), home.FileCosignKey: testagent.PublicLine(fed.Cosign["a"])} {
+	for name, key := range map[string]string{
+		home.FileLogKey:    testagent.PublicLine(fed.LogKeys["a"]),
+		home.FileCosignKey: testagent.PublicLine(fed.Cosign["a"]),
+	} {
 		if err := errors.Join(os.Remove(filepath.Join(dir, name)), os.WriteFile(filepath.Join(dir, name), []byte(key), 0o600)); err != nil {
 			t.Fatal(err)
 		}
@@ -64,14 +67,19 @@ func TestRegionKeysInAnAgent(t *testing.T) {
 	}
 	unsigned := func(why string) {
 		t.Helper()
-		check.Eventually(t, check.Patience, "the status says "+why, func() bool { return strings.Contains(status().Attestation.Unsigned, why) })
+		check.Eventually(t, check.Patience, "the status says "+why, func() bool {
+			return strings.Contains(status().Attestation.Unsigned, why)
+		})
 		if a := status().Attestation; a.Certified >= committed {
 			t.Errorf("%d entries are certified without a signature", a.Certified)
 		}
 	}
 	certified := func() {
 		t.Helper()
-		check.Eventually(t, check.Patience, "a certificate", func() bool { a := status().Attestation; return a.Certified >= committed && a.Unsigned == "" })
+		check.Eventually(t, check.Patience, "a certificate", func() bool {
+			a := status().Attestation
+			return a.Certified >= committed && a.Unsigned == ""
+		})
 	}
 
 	commit("no-agent")

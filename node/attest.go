@@ -32,25 +32,40 @@ func (n *Node) startAttest(r *region.Region) error {
 	own := n.home.Identity.Region
 	d, err := drive.New(drive.Config{
 		Attest: attest.Config{
-			Region: own, Document: n.Document(), Views: attestViews{n}, Signer: drive.NewSigner(own, n.Document, n.state, n.regionKeys),
-			Open: n.cfg.Memo.OpenStatement, OnCheckpoint: n.onCheckpoint,
+			Region:       own,
+			Document:     n.Document(),
+			Views:        attestViews{n},
+			Signer:       drive.NewSigner(own, n.Document, n.state, n.regionKeys),
+			Open:         n.cfg.Memo.OpenStatement,
+			OnCheckpoint: n.onCheckpoint,
 		},
-		SlowKeys: func() bool { return n.home.KeysInAgent(n.Document()) }, Host: n.host, Access: n.access, Leading: r.IsLeader,
+		SlowKeys: func() bool { return n.home.KeysInAgent(n.Document()) },
+		Host:     n.host,
+		Access:   n.access,
+		Leading:  r.IsLeader,
 		Propose: func(ctx context.Context, command []byte) error {
 			_, err := r.Attest(ctx, command)
 			return err
 		},
-		Publish: n.publish, OnCertificate: n.certificateReceived, OnAlarm: n.onAlarm, OnFailure: n.failUnlessClosing, Wall: n.cfg.Env.Wall, Metrics: n.registry, Logger: n.log,
+		Publish:       n.publish,
+		OnCertificate: n.certificateReceived,
+		OnAlarm:       n.onAlarm,
+		OnFailure:     n.failUnlessClosing,
+		Wall:          n.cfg.Env.Wall,
+		Metrics:       n.registry,
+		Logger:        n.log,
 	})
 	if err != nil {
 		return err
 	}
+
 	n.attest.Store(d)
 	if s := n.seals.Load(); s != nil {
 		if number, ok := s.Agreed(); ok {
 			d.Agreed(number)
 		}
 	}
+
 	return nil
 }
 
@@ -162,7 +177,9 @@ func (n *Node) startCertificatePoll() {
 			n.certificateReceived(cert)
 		},
 	}
+
 	patternFetcher := &patterns.Fetcher{Store: n.patterns, Host: n.host, Access: n.access}
+
 	// The delay varies, because a voter cannot answer all its members at once.
 	n.certificatesTask.Start(periodic.Vary(certificatesDelay), func() time.Duration {
 		if err := fetcher.Fetch(n.ctx, n.peers.Sources()); err != nil {
@@ -220,22 +237,46 @@ func (n *Node) startGossip() (err error) {
 	if err != nil {
 		return err
 	}
+
 	n.closers.Add(n.router.Close)
 	r := n.router
 	n.certificates.Handle(r, n.openStatement, n.attestationReceived)
 	n.patterns = patterns.New(patterns.Config{
-		Gossip: r, Validate: patterns.Registered(n.Document, n.readLedger),
-		State: n.state, Leading: n.leads, Go: n.workers.Go, Metrics: n.registry, Logger: n.log,
-		Open: n.cfg.Memo.OpenPattern, OnAdded: n.cfg.Hooks.Pattern,
-		Region: n.home.Identity.Region, Document: n.Document, Wall: n.cfg.Env.Wall, CosignKey: n.cosignKey, HasParent: len(n.cfg.Parent.URLs) > 0,
+		Gossip:    r,
+		Validate:  patterns.Registered(n.Document, n.readLedger),
+		State:     n.state,
+		Leading:   n.leads,
+		Go:        n.workers.Go,
+		Metrics:   n.registry,
+		Logger:    n.log,
+		Open:      n.cfg.Memo.OpenPattern,
+		OnAdded:   n.cfg.Hooks.Pattern,
+		Region:    n.home.Identity.Region,
+		Document:  n.Document,
+		Wall:      n.cfg.Env.Wall,
+		CosignKey: n.cosignKey,
+		HasParent: len(n.cfg.Parent.URLs) > 0,
 	})
+
 	n.liveness, err = members.New(members.Config{
-		Federation: doc.Name, Regions: len(doc.Regions), Host: n.host, Access: n.access, Gossip: r, Name: n.Name(), Version: n.cfg.Version,
-		Entries: func() uint64 { return uint64(n.feed.Size()) }, Leading: n.leads, StateVersion: n.versions.OfRegion, Verify: n.cfg.Memo.Verify, Metrics: n.registry, Logger: n.log,
+		Federation:   doc.Name,
+		Regions:      len(doc.Regions),
+		Host:         n.host,
+		Access:       n.access,
+		Gossip:       r,
+		Name:         n.Name(),
+		Version:      n.cfg.Version,
+		Entries:      func() uint64 { return uint64(n.feed.Size()) },
+		Leading:      n.leads,
+		StateVersion: n.versions.OfRegion,
+		Verify:       n.cfg.Memo.Verify,
+		Metrics:      n.registry,
+		Logger:       n.log,
 	}) //nolint:gosec // a size is never negative
 	if err != nil {
 		return err
 	}
+
 	n.closers.Add(n.liveness.Close)
 	r.Start()
 	n.liveness.Start()
@@ -272,10 +313,12 @@ func (n *Node) attestationReceived(payload []byte) {
 		d.Received(payload)
 		return
 	}
+
 	st, err := n.openStatement(payload)
 	if err != nil {
 		return // the document has changed since the message was verified
 	}
+
 	switch st.Kind {
 	case attest.KindCertificate:
 		n.certificateReceived(attest.NewCertificate{Origin: st.Origin, Size: st.Checkpoint.Size, Note: st.Note})

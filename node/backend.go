@@ -81,7 +81,10 @@ func apiError(err error) error {
 	case errors.Is(err, p2p.ErrBusy) && errors.Is(err, region.ErrNotCommitted):
 		return &api.Overloaded{Reason: "the voters get too many proofs from other nodes"}
 	case errors.Is(err, region.ErrUnknownOutcome):
-		return &api.Unavailable{Reason: "the proof may have been committed: send the same envelope again to find out, which is safe", Err: err}
+		return &api.Unavailable{
+			Reason: "the proof may have been committed: send the same envelope again to find out, which is safe",
+			Err:    err,
+		}
 	case errors.Is(err, region.ErrNotCommitted), errors.Is(err, region.ErrNotLeader), errors.Is(err, region.ErrNotBootstrapped),
 		errors.Is(err, region.ErrClockOff), errors.Is(err, region.ErrClosed), errors.Is(err, region.ErrFailed),
 		errors.Is(err, fsm.ErrNoState), errors.Is(err, read.ErrNoLeader), errors.Is(err, voters.ErrRemoved), errors.Is(err, read.ErrLedgerDiffers):
@@ -99,14 +102,19 @@ func (b backend) View(ctx context.Context, c api.Consistency) (v *fsm.View, err 
 	} else {
 		v, err = b.n.state.View()
 	}
+
 	if err != nil {
 		return nil, apiError(err)
 	}
+
 	// An empty ledger would answer every read with "not found", which clients take as final.
 	size, err := v.Ledger().Size()
 	if err == nil && size == 0 {
-		err = &api.Unavailable{Reason: "this node's ledger has no entries yet, because the node or its region is still starting"}
+		err = &api.Unavailable{
+			Reason: "this node's ledger has no entries yet, because the node or its region is still starting",
+		}
 	}
+
 	if err != nil {
 		return nil, errors.Join(err, v.Close())
 	}
@@ -158,12 +166,14 @@ func (b backend) Status(ctx context.Context) (*wire.Status, error) {
 	if err != nil {
 		return s, err
 	}
+
 	b.n.status.AddVitals(ctx, s)
 	if b.n.region.Load() == nil { // a member learns of the parent from a voter
 		if standing, err := b.n.relay.Status(ctx); err == nil {
 			s.Parent = standing.Parent
 		}
 	}
+
 	return s, nil
 }
 

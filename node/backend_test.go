@@ -15,10 +15,12 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// TestAPIErrors checks how the API reports every error of the parts. A request that can be repeated must not look like a fault of the node.
+// TestAPIErrors checks how the API reports every error of the parts. A request that can be repeated must not look like
+// a fault of the node.
 func TestAPIErrors(t *testing.T) {
 	for _, err := range []error{
-		region.ErrNotCommitted, region.ErrUnknownOutcome, region.ErrNotLeader, region.ErrNotBootstrapped, region.ErrClockOff,
+		region.ErrNotCommitted, region.ErrUnknownOutcome, region.ErrNotLeader, region.ErrNotBootstrapped,
+		region.ErrClockOff,
 		region.ErrClosed, region.ErrFailed, fsm.ErrNoState, read.ErrNoLeader, voters.ErrRemoved,
 	} {
 		var un *api.Unavailable
@@ -26,10 +28,12 @@ func TestAPIErrors(t *testing.T) {
 			t.Errorf("%v became %v", err, got)
 		}
 	}
+
 	var over *api.Overloaded
 	if got := apiError(fmt.Errorf("deep: %w", &region.OverloadedError{RetryAfter: 2})); !errors.As(got, &over) || over.RetryAfter != 2 {
 		t.Errorf("an overload became %v", got)
 	}
+
 	var un *api.Unavailable
 	if got := apiError(&region.OverloadedError{Cause: region.ErrDiskLow, RetryAfter: 2}); !errors.As(got, &un) || un.RetryAfter != 2 {
 		t.Errorf("a full disk became %v", got)

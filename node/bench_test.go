@@ -14,7 +14,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// certificateBound is the largest median time on loopback from the first application of a seal to its certificate in the same region.
+// certificateBound is the largest median time on loopback from the first application of a seal to its certificate in
+// the same region.
 const certificateBound = 150 * time.Millisecond
 
 // BenchmarkLoopbackCertificate runs four regions of three voters in this process, with real disks and sockets.
@@ -49,14 +50,21 @@ func BenchmarkLoopbackCertificate(b *testing.B) {
 			}
 		}}
 	}
+
 	nodes := map[string][]*Node{}
 	var join []string
 	for _, r := range fed.Document.Regions {
 		for i := range fed.Nodes[r.Name] {
-			n, err := Start(b.Context(), Config{Home: fed.Home(b, r.Name, i), Listen: []string{"/ip4/127.0.0.1/tcp/0"}, Join: join, Hooks: watch(r.Name)})
+			n, err := Start(b.Context(), Config{
+				Home:   fed.Home(b, r.Name, i),
+				Listen: []string{"/ip4/127.0.0.1/tcp/0"},
+				Join:   join,
+				Hooks:  watch(r.Name),
+			})
 			if err != nil {
 				b.Fatal(err)
 			}
+
 			b.Cleanup(func() { _ = n.Close() })
 			if join == nil {
 				join = n.Addresses()
@@ -64,6 +72,7 @@ func BenchmarkLoopbackCertificate(b *testing.B) {
 			nodes[r.Name] = append(nodes[r.Name], n)
 		}
 	}
+
 	step := func(region string, k int) {
 		agent := fed.Agent("agent-of-"+region, time.Now().UnixMilli())
 		proof := agent.Sign("session.open", map[string]any{"region": region, "session": fmt.Sprint("s", k)}, "",
@@ -71,6 +80,7 @@ func BenchmarkLoopbackCertificate(b *testing.B) {
 				d.Nonce = [32]byte{byte(k), byte(k >> 8), 1}
 				d.EnvelopeID = fmt.Sprintf("%08x-0000-4000-8000-000000000000", k)
 			})
+
 		var receipt fsm.Receipt
 		eventually(b, "a receipt of "+region, func() error {
 			o, err := nodes[region][k%3].Submit(b.Context(), [][]byte{proof.Canonical()})
@@ -91,6 +101,7 @@ func BenchmarkLoopbackCertificate(b *testing.B) {
 			return nil
 		})
 	}
+
 	k := 0
 	all := func() {
 		k++
@@ -100,25 +111,31 @@ func BenchmarkLoopbackCertificate(b *testing.B) {
 		}
 		regions.Wait()
 	}
+
 	for range 3 { // connected, and warm
 		all()
 	}
+
 	mu.Lock()
 	took = nil
 	mu.Unlock()
 	for b.Loop() {
 		all()
 	}
+
 	mu.Lock()
 	defer mu.Unlock()
+
 	if len(took) == 0 {
 		b.Fatal("nothing was certified")
 	}
+
 	slices.Sort(took)
 	p50, p99 := took[len(took)/2], took[len(took)*99/100]
 	b.ReportMetric(float64(p50)/1e6, "ms-p50")
 	b.ReportMetric(float64(p99)/1e6, "ms-p99")
-	if b.Logf("%d certificates, p50 %v, bound %v", len(took), p50, certificateBound); p50 > certificateBound {
+	b.Logf("%d certificates, p50 %v, bound %v", len(took), p50, certificateBound)
+	if p50 > certificateBound {
 		b.Errorf("half of the certificates took more than %v, bound %v", p50, certificateBound)
 	}
 }

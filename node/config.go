@@ -51,8 +51,9 @@ type Config struct {
 	Pin      *[32]byte   // required digest of the federation document
 	Version  string      // program version
 
-	// OpenMembership is the key of an operator of the region. With it, the node invites every node of this machine that asks. A member
-	// reads every entry, so this is only for trying things out, and the node must be [Config.OnLoopback]. Nil: a new member needs a token.
+	// OpenMembership is the key of an operator of the region. With it, the node invites every node of this machine that
+	// asks. A member reads every entry, so this is only for trying things out, and the node must be
+	// [Config.OnLoopback]. Nil: a new member needs a token.
 	OpenMembership pci.Signer
 
 	// Activity is the file of the index of agents' calls, which the HTTP API searches. "" disables it,
@@ -121,7 +122,8 @@ func (c Config) validate() error {
 
 // Env provides a node's disk, network and clock. The simulator has its own, and runs the same node otherwise.
 //
-// Env does not cover Raft's storage. Config.Raft.OpenLog opens Raft's log, and Raft's other files are always in the home.
+// Env does not cover Raft's storage. Config.Raft.OpenLog opens Raft's log, and Raft's other files are always in the
+// home.
 type Env interface {
 	// OpenHome reads and locks the home of a node that is about to run.
 	OpenHome(dir string) (*home.Home, error)

@@ -20,8 +20,10 @@ import (
 //test:e2e
 func TestLowDiskIsShown(t *testing.T) {
 	dir, fed := newHome(t)
-	n, err := Start(t.Context(), Config{Home: dir, HTTP: "127.0.0.1:0", Raft: region.Config{DiskFreeMin: 1 << 50,
-		FreeSpace: func(string) (region.Space, error) { return region.Space{Bytes: 1 << 30, Files: 1 << 20}, nil }}})
+	n, err := Start(t.Context(), Config{Home: dir, HTTP: "127.0.0.1:0", Raft: region.Config{
+		DiskFreeMin: 1 << 50,
+		FreeSpace:   func(string) (region.Space, error) { return region.Space{Bytes: 1 << 30, Files: 1 << 20}, nil },
+	}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -30,14 +32,18 @@ func TestLowDiskIsShown(t *testing.T) {
 			t.Error(err)
 		}
 	}()
+
 	awaitReady(t, n)
 	k := &keeper{t: t, n: n, agent: fed.Operator("a", 0)}
-	proof := k.sign("agent.register", map[string]any{"region": "a", "agent_id": "x", "agent_type": "PAT",
-		"public_key": "00", "owner": "o"}, "")
+	proof := k.sign("agent.register", map[string]any{
+		"region": "a", "agent_id": "x", "agent_type": "PAT",
+		"public_key": "00", "owner": "o",
+	}, "")
 	res, err := http.Post(n.HTTPAddress()+"/v1/proofs", client.MediaJSON, bytes.NewReader(proof.Canonical()))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	body, err := io.ReadAll(res.Body)
 	if err := errors.Join(err, res.Body.Close()); err != nil {
 		t.Fatal(err)
@@ -45,21 +51,25 @@ func TestLowDiskIsShown(t *testing.T) {
 	if res.StatusCode != http.StatusServiceUnavailable || res.Header.Get("Retry-After") != "30" || !strings.Contains(string(body), "disk is nearly full: 1024 MiB are free") {
 		t.Errorf("%s, Retry-After %q: %s", res.Status, res.Header.Get("Retry-After"), body)
 	}
+
 	s, err := n.Status()
 	if err != nil || s.Disk == nil || !s.Disk.Low || s.Disk.FreeBytes != 1<<30 || s.Disk.MinBytes != 1<<50 {
 		text, _ := json.Marshal(s)
 		t.Errorf("the status is %s: %v", text, err)
 	}
+
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(n.Metrics())
 	families, err := registry.Gather()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, f := range families {
 		if f.GetName() == "bizra_disk_low" && f.GetMetric()[0].GetGauge().GetValue() == 1 {
 			return
 		}
 	}
+
 	t.Error("bizra_disk_low is not 1")
 }

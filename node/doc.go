@@ -7,7 +7,7 @@
 // [Start] starts the parts in order, and [Node.Close] stops them in reverse order. A node that cannot continue closes
 // [Node.Failed].
 //
-// The package reads the configuration, constructs the parts and connects them. The protocols and their decisions are in fsm, p2p,
-// gossip and the packages under consensus. Package node/home has the node's data directory, node/status has readiness, status and
-// metrics, and node/offline works on the home of a node that is not running.
+// The package reads the configuration, constructs the parts and connects them. The protocols and their decisions are in
+// fsm, p2p, gossip and the packages under consensus. Package node/home has the node's data directory, node/status has
+// readiness, status and metrics, and node/offline works on the home of a node that is not running.
 package node

@@ -34,20 +34,23 @@ func TestOpenMembershipNeedsLoopback(t *testing.T) {
 	} {
 		c.cfg.Home, c.cfg.OpenMembership = "home", fsmtest.Key("operator")
 		if err := c.cfg.validate(); (err == nil) != c.open {
-			t.Errorf("listen %v, announce %v, port map %t, HTTP %q: %v", c.cfg.Listen, c.cfg.Announce, c.cfg.PortMap, c.cfg.HTTP, err)
+			t.Errorf("listen %v, announce %v, port map %t, HTTP %q: %v",
+				c.cfg.Listen, c.cfg.Announce, c.cfg.PortMap, c.cfg.HTTP, err)
 		}
 	}
 }
 
-// TestARestartedNodeKnowsItsMembers: the address book is read before the ledger is open. Members that restart while no voter runs
-// find each other only through it.
+// TestARestartedNodeKnowsItsMembers: the address book is read before the ledger is open. Members that restart while no
+// voter runs find each other only through it.
 //
 //test:e2e
 func TestARestartedNodeKnowsItsMembers(t *testing.T) {
 	dir, fed := newHome(t)
 	voter := startNode(t, dir)
 	awaitReady(t, voter)
-	token, digest, joined := fsmtest.Key("token"), fed.Document.Digest(), t.TempDir()
+	token := fsmtest.Key("token")
+	digest := fed.Document.Digest()
+	joined := t.TempDir()
 	invite := fed.Operator("a", time.Now().UnixMilli()).Sign(fsm.ActionMemberInvite, map[string]any{
 		"region": "a",
 		"token":  fmt.Sprintf("%x", token.Public()), "digest": fmt.Sprintf("%x", digest), "until": time.Now().Add(time.Hour).UnixMilli(),
@@ -59,22 +62,27 @@ func TestARestartedNodeKnowsItsMembers(t *testing.T) {
 	if err := enroll.Run(t.Context(), joined, enroll.Config{Addresses: voter.Addresses(), Pin: &digest, Token: token, NewHost: p2p.NewHost, Log: voter.log}); err != nil {
 		t.Fatal(err)
 	}
+
 	member := startNode(t, joined, voter.Addresses()...)
 	awaitReady(t, member)
 	closeNode(t, member)
 	closeNode(t, voter)
 	voter = startNode(t, dir)
 	defer closeNode(t, voter)
-	check.Eventually(t, check.Patience, "the voter knows the member", func() bool { return voter.access.Role(member.host.ID()) == p2p.Member })
+	check.Eventually(t, check.Patience, "the voter knows the member", func() bool {
+		return voter.access.Role(member.host.ID()) == p2p.Member
+	})
 }
 
-// TestAMemberOfAnotherFederationIsTold: a federation that begins afresh keeps its name, but its old members can never follow it.
+// TestAMemberOfAnotherFederationIsTold: a federation that begins afresh keeps its name, but its old members can never
+// follow it.
 //
 //test:e2e
 func TestAMemberOfAnotherFederationIsTold(t *testing.T) {
 	dir, fed := newHome(t)
 	voter := startNode(t, dir)
 	defer closeNode(t, voter)
+
 	awaitReady(t, voter)
 	old := fsmtest.New(1, 3).Document
 	for d, refused := range map[*federation.Document]bool{fed.Document: false, old: true} {
@@ -82,6 +90,7 @@ func TestAMemberOfAnotherFederationIsTold(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		inv, err := p2p.SignInvitation(p2p.Invitation{
 			Federation: d.Name, Region: "a", Node: h.NodeKey.Public(),
 			ExpiresMillis: time.Now().Add(time.Hour).UnixMilli(),
@@ -91,7 +100,11 @@ func TestAMemberOfAnotherFederationIsTold(t *testing.T) {
 			t.Fatal(err)
 		}
 		check.Eventually(t, check.Patience, fmt.Sprint("the home is refused: ", refused), func() bool { // a slow answer lets it start
-			err := enroll.Run(t.Context(), h.Dir, enroll.Config{Addresses: voter.Addresses(), NewHost: p2p.NewHost, Log: voter.log})
+			err := enroll.Run(t.Context(), h.Dir, enroll.Config{
+				Addresses: voter.Addresses(),
+				NewHost:   p2p.NewHost,
+				Log:       voter.log,
+			})
 			return (err != nil) == refused && (err == nil || strings.Contains(err.Error(), "another federation"))
 		})
 	}

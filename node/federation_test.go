@@ -19,7 +19,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestStatusShowsAPendingRegion: region a begins with version 2 of the document and cannot reach region b, so it cannot take over the locks.
+// TestStatusShowsAPendingRegion: region a begins with version 2 of the document and cannot reach region b, so it cannot
+// take over the locks.
 func TestStatusShowsAPendingRegion(t *testing.T) {
 	a := startNode(t, fsmtest.New(2, 1, fsmtest.Later(2)).Home(t, "a", 0))
 	defer closeNode(t, a)
@@ -36,6 +37,7 @@ func TestWhatANodeShowsOfItsFederation(t *testing.T) {
 	homeB := fed.Home(t, "b", 0)
 	a := startNode(t, fed.Home(t, "a", 0))
 	defer func() { closeNode(t, a) }()
+
 	b := startNode(t, homeB, a.Addresses()...)
 	awaitReady(t, a)
 	awaitReady(t, b)
@@ -52,6 +54,7 @@ func TestWhatANodeShowsOfItsFederation(t *testing.T) {
 	if got := submit().Finality; got != client.FinalityCommitted {
 		t.Errorf("first %s", got)
 	}
+
 	until := func(what string, n *Node, is func(*client.Status) bool) *client.Status {
 		t.Helper()
 		var s *client.Status
@@ -61,6 +64,7 @@ func TestWhatANodeShowsOfItsFederation(t *testing.T) {
 		}
 		return s
 	}
+
 	size := a.ledgerSize()
 	s := until("a is certified", a, func(s *client.Status) bool {
 		return s.Attestation.Certified >= size && len(s.Regions) == 1 && s.Regions[0].Certified > 0 && s.Regions[0].Connected == 1
@@ -71,46 +75,67 @@ func TestWhatANodeShowsOfItsFederation(t *testing.T) {
 	if got := submit().Finality; got != client.FinalityAttested {
 		t.Errorf("given again: %s", got)
 	}
-	s = until("b knows it", b, func(s *client.Status) bool { return len(s.Regions) == 1 && s.Regions[0].Certified >= size })
+
+	s = until("b knows it", b, func(s *client.Status) bool {
+		return len(s.Regions) == 1 && s.Regions[0].Certified >= size
+	})
 	if r := s.Regions[0]; r.Region != "a" || r.Voted < size || r.Refuses != "" || r.Refusal != "" || r.Evidence || r.Pending {
 		t.Errorf("%+v", r)
 	}
+
 	o, err := backend{a}.Outlook(t.Context())
 	if err != nil || len(o.Certified) != 2 || o.Certified[0].Region != "a" || o.Certified[0].Size < size || o.Certified[1].Region != "b" || o.Local.Local || len(o.Alarms) != 0 {
 		t.Errorf("%+v, %v", o, err)
 	}
+
 	p, err := backend{a}.Peers(t.Context())
 	if err != nil || len(p.Peers) != 1 || p.Peers[0].Name != "b-1" || !p.Peers[0].Connected || p.Peers[0].State == "" || len(p.Regions) == 0 {
 		t.Errorf("%+v, %v", p, err)
 	}
+
 	a.workers.Go(func() { a.status.KeepHistory(a.ctx, a.registry) }) // as a node with the HTTP API does
 	check.Eventually(t, check.Patience, "both certificates have the other region as cosigner, and there are latencies", func() bool {
 		n := a.status.Network(false)
 		return slices.Equal(n.Regions[0].Cosigners, []string{"b"}) && slices.Equal(n.Regions[1].Cosigners, []string{"a"}) && n.Regions[0].Certified >= size &&
 			n.Commit.P99Millis > 0 && n.Certificate.P99Millis > 0 && n.Samples[len(n.Samples)-1].Signing == 2
 	})
+
 	closeNode(t, b)
 	again := agent.Sign("session.open", map[string]any{"region": "a", "session": "t"}, "")
 	if _, err := (backend{a}).Submit(t.Context(), [][]byte{again.Canonical()}); err != nil {
 		t.Fatal(err)
 	}
+
 	s = until("b's votes are missing", a, func(s *client.Status) bool { return len(s.Attestation.Missing) == 1 })
 	if at := s.Attestation; at.Missing[0] != "b" || at.Waiting < 1 || s.Regions[0].Missing < 1 {
 		t.Errorf("%+v, %+v", at, s.Regions[0])
 	}
 }
 
-// TestEvidenceCanBeCheckedOffline: the file from the page Network convicts the region that signed it, and no region with other keys.
+// TestEvidenceCanBeCheckedOffline: the file from the page Network convicts the region that signed it, and no region
+// with other keys.
 func TestEvidenceCanBeCheckedOffline(t *testing.T) {
 	t.Parallel()
 	fed := fsmtest.New(2, 1)
-	a, err := Start(t.Context(), Config{Home: fed.Home(t, "a", 0), Listen: []string{"/ip4/127.0.0.1/tcp/0"}, HTTP: "127.0.0.1:0"})
+	a, err := Start(t.Context(), Config{
+		Home:   fed.Home(t, "a", 0),
+		Listen: []string{"/ip4/127.0.0.1/tcp/0"},
+		HTTP:   "127.0.0.1:0",
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer closeNode(t, a)
+
 	awaitReady(t, a)
-	c := checkpoint.Checkpoint{Origin: fed.Document.Origin("b"), Size: 7, TimeMillis: 1, Document: 1, DocumentDigest: fed.Document.Digest()}
+	c := checkpoint.Checkpoint{
+		Origin:         fed.Document.Origin("b"),
+		Size:           7,
+		TimeMillis:     1,
+		Document:       1,
+		DocumentDigest: fed.Document.Digest(),
+	}
+
 	first, err1 := checkpoint.Sign(&c, fed.LogKeys["b"])
 	c.Root[0]++
 	second, err2 := checkpoint.Sign(&c, fed.LogKeys["b"])
@@ -118,6 +143,7 @@ func TestEvidenceCanBeCheckedOffline(t *testing.T) {
 	if err := errors.Join(err1, err2, err3); err != nil {
 		t.Fatal(err)
 	}
+
 	var file []byte
 	check.Eventually(t, check.Patience, "the page has the evidence", func() bool {
 		_, _ = a.region.Load().Attest(t.Context(), fsm.EncodeEvidence("b", evidence)) // the download shows whether it worked
@@ -129,9 +155,11 @@ func TestEvidenceCanBeCheckedOffline(t *testing.T) {
 		file, err = io.ReadAll(res.Body)
 		return err == nil && res.StatusCode == http.StatusOK
 	})
+
 	if region, _, err := bundle.CheckEvidence(file, fed.Document); region != "b" || err != nil {
 		t.Errorf("the evidence is against %q (%v), want b: %s", region, err, file)
 	}
+
 	other := fsmtest.New(2, 1, func(d *federation.Document) { d.Regions[1].LogKey = fsmtest.Key("other").Public() })
 	if _, _, err := bundle.CheckEvidence(file, other.Document); !errors.Is(err, bundle.ErrNotValid) {
 		t.Errorf("with another key: %v, want that it is not valid", err)

@@ -23,11 +23,13 @@ func TestPinAndBusyAddress(t *testing.T) {
 	if _, err := Start(t.Context(), Config{Home: dir, Pin: &[32]byte{1}}); err == nil || !strings.Contains(err.Error(), "another federation") {
 		t.Errorf("a document that is not the pinned one: %v", err)
 	}
+
 	pin := fed.Document.Digest()
 	n, err := Start(t.Context(), Config{Home: dir, Pin: &pin, HTTP: "127.0.0.1:0"})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	other, _ := newHome(t)
 	if _, err := Start(t.Context(), Config{Home: other, HTTP: n.listen.Addr().String()}); err == nil || !strings.Contains(err.Error(), "--http") {
 		t.Errorf("an address that is taken: %v", err)
@@ -46,6 +48,7 @@ func TestMetricsAreExported(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var names []string
 	for _, file := range append(files, "../deploy/monitoring/alerts.yaml", "../docs/guides/operations.md", "../docs/guides/runbooks.md",
 		"../docs/guides/upgrade.md") {
@@ -55,12 +58,14 @@ func TestMetricsAreExported(t *testing.T) {
 		}
 		names = append(names, regexp.MustCompile(`\bbizra_\w+`).FindAllString(string(text), -1)...)
 	}
+
 	names = slices.DeleteFunc(names, func(name string) bool { return strings.HasPrefix(name, "bizra_lake_") }) // another program's; test/repo checks them
 	slices.Sort(names)
 	names = slices.Compact(names)
 	if len(names) < 30 {
 		t.Fatalf("only %d metrics are named", len(names))
 	}
+
 	n, err := Start(t.Context(), Config{Home: fsmtest.New(2, 1, fsmtest.Market).Home(t, "a", 0), HTTP: "127.0.0.1:0"})
 	if err != nil {
 		t.Fatal(err)
@@ -70,21 +75,25 @@ func TestMetricsAreExported(t *testing.T) {
 			t.Error(err)
 		}
 	}()
+
 	awaitReady(t, n)
 	missing := func() (list []string) {
 		res, err := http.Get(n.HTTPAddress() + "/metrics")
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		text, err := io.ReadAll(res.Body)
 		if err := errors.Join(err, res.Body.Close()); err != nil {
 			t.Fatal(err)
 		}
+
 		for _, name := range names {
 			if !strings.Contains(string(text), "\n"+name) {
 				list = append(list, name)
 			}
 		}
+
 		return list
 	}
 	if !check.Within(check.Patience, func() bool { return len(missing()) == 0 }) { // copies are opened in the background

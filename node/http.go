@@ -36,6 +36,7 @@ func (n *Node) startHTTP() (err error) {
 	if n.witnesses, err = witness.NewClient(n.cfg.Witnesses, n.state, n.log); err != nil {
 		return err
 	}
+
 	n.workers.Go(func() { n.witnesses.Run(n.ctx) })
 	cfg := n.cfg.API
 	cfg.Registry = n.registry
@@ -46,12 +47,14 @@ func (n *Node) startHTTP() (err error) {
 		cfg.Registry = prometheus.NewRegistry() // simulated nodes share theirs
 		return n.serveHTTP(cfg)
 	}
+
 	// These metrics describe the process. Programs with many nodes per process do not listen for HTTP.
 	n.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	n.workers.Go(func() { n.status.KeepHistory(n.ctx, n.registry) })
 	if cfg.Activity, err = n.startActivity(); err != nil {
 		return err
 	}
+
 	cfg.Memories = n.startMemories()
 	return n.serveHTTP(cfg)
 }
@@ -66,7 +69,9 @@ func (n *Node) serveHTTP(cfg api.Config) (err error) {
 			return err
 		}
 	}
+
 	streams := p2p.NewListener(n.host.ID())
+
 	// Each HTTP connection over libp2p is a stream, which is open as long as the client wants.
 	n.closers.Add(p2p.ServeStream(n.host, n.access, p2p.ProtocolHTTP, p2p.Limits{ConcurrentMax: 1024, PerPeerMax: 16}, streams.Handle).Close)
 	var served sync.WaitGroup
@@ -77,12 +82,14 @@ func (n *Node) serveHTTP(cfg api.Config) (err error) {
 			}
 		})
 	}
+
 	serve(func() error { return n.api.Serve(streams) })
 	if n.listen != nil && n.cfg.TLS != nil {
 		serve(func() error { return n.api.ServeTLS(n.listen, n.cfg.TLS) })
 	} else if n.listen != nil {
 		serve(func() error { return n.api.Serve(n.listen) })
 	}
+
 	n.closers.Add(func() error {
 		ctx, cancel := context.WithTimeout(context.Background(), requestsGrace)
 		defer cancel()
@@ -95,6 +102,7 @@ func (n *Node) serveHTTP(cfg api.Config) (err error) {
 		served.Wait()
 		return err
 	})
+
 	return nil
 }
 
@@ -125,6 +133,7 @@ func (n *Node) HTTPAddress() string {
 	if a := n.listen.Addr(); a.Network() == "unix" {
 		return "unix://" + a.String()
 	}
+
 	scheme := "http://"
 	if n.cfg.TLS != nil {
 		scheme = "https://"
@@ -132,7 +141,8 @@ func (n *Node) HTTPAddress() string {
 	return scheme + n.listen.Addr().String()
 }
 
-// startActivity starts the index of calls, and the exporter if there is a receiver of logs. It returns nil if the node has no index.
+// startActivity starts the index of calls, and the exporter if there is a receiver of logs. It returns nil if the node
+// has no index.
 func (n *Node) startActivity() (*activity.Index, error) {
 	x := n.cfg.API.Activity
 	if n.cfg.Activity != "" {
@@ -143,9 +153,11 @@ func (n *Node) startActivity() (*activity.Index, error) {
 		}
 		n.closers.Add(x.Close)
 	}
+
 	if x == nil {
 		return nil, nil //nolint:nilnil // the index is disabled
 	}
+
 	n.activity.Store(x)
 	var work sync.WaitGroup
 	n.closers.Add(func() error { work.Wait(); return nil }) // n.ctx has ended by then
@@ -158,16 +170,25 @@ func (n *Node) startActivity() (*activity.Index, error) {
 			}
 		})
 	})
+
 	if n.cfg.Logs.URL == "" {
 		return x, nil
 	}
 	if err := x.Want(n.ctx); err != nil {
 		return nil, err
 	}
-	exporter, err := otlp.New(n.ctx, x, otlp.Config{Receiver: n.cfg.Logs, Region: n.home.Identity.Region, Version: n.cfg.Version, Log: n.log, Metrics: n.registry})
+
+	exporter, err := otlp.New(n.ctx, x, otlp.Config{
+		Receiver: n.cfg.Logs,
+		Region:   n.home.Identity.Region,
+		Version:  n.cfg.Version,
+		Log:      n.log,
+		Metrics:  n.registry,
+	})
 	if err != nil {
 		return nil, err
 	}
+
 	work.Go(func() { exporter.Run(n.ctx) })
 	return x, nil
 }
@@ -190,10 +211,19 @@ func (n *Node) startTraces() error {
 	if n.traces == nil {
 		return nil
 	}
-	exporter, err := otlp.NewTraceExporter(n.traces, otlp.Config{Metrics: n.registry, Receiver: n.cfg.Traces, Region: n.home.Identity.Region, Node: n.home.Identity.Name, Version: n.cfg.Version, Log: n.log})
+
+	exporter, err := otlp.NewTraceExporter(n.traces, otlp.Config{
+		Metrics:  n.registry,
+		Receiver: n.cfg.Traces,
+		Region:   n.home.Identity.Region,
+		Node:     n.home.Identity.Name,
+		Version:  n.cfg.Version,
+		Log:      n.log,
+	})
 	if err != nil {
 		return err
 	}
+
 	n.tracker = trace.NewTracker(n.traces)
 	n.workers.Go(func() { exporter.Run(n.ctx) })
 	n.workers.Go(func() { n.tracker.Run(n.ctx, n.feed.Changed, n.sealedSize, n.certifiedSize) })
@@ -205,12 +235,14 @@ func (n *Node) trackTrace(ctx context.Context, outcomes []submit.Decided) {
 	if n.tracker == nil {
 		return
 	}
+
 	last := int64(-1)
 	for i := range outcomes {
 		if r := &outcomes[i].Receipt; outcomes[i].Reject == nil && r.HasEntry && !r.Repeated {
 			last = max(last, r.Index)
 		}
 	}
+
 	if last >= 0 {
 		n.tracker.Add(trace.From(ctx), last)
 	}

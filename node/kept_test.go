@@ -52,8 +52,9 @@ const (
 	keptAgentKey = "agent.key"
 )
 
-// TestKeptHomes opens homes that earlier versions have left, checks them and continues with them. There must be one with the present state
-// version. After a change of the version, `go test ./node -run TestKeptHomes -keep-home` creates it.
+// TestKeptHomes opens homes that earlier versions have left, checks them and continues with them. There must be one
+// with the present state version. After a change of the version, `go test ./node -run TestKeptHomes -keep-home` creates
+// it.
 //
 //test:e2e
 func TestKeptHomes(t *testing.T) {
@@ -61,15 +62,18 @@ func TestKeptHomes(t *testing.T) {
 	if *keepHome {
 		makeKept(t, present)
 	}
+
 	archives, err := filepath.Glob(filepath.Join(keptDir, "*.tar.gz"))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	found := false
 	for _, archive := range archives {
 		found = found || archive == present
 		t.Run(filepath.Base(archive), func(t *testing.T) { openKept(t, archive) })
 	}
+
 	if !found {
 		t.Errorf("there is no %s: make it with `go test ./node -run TestKeptHomes -keep-home`", present)
 	}
@@ -109,9 +113,15 @@ func (k *keeper) submit(env *pci.Envelope) fsm.Receipt {
 func (k *keeper) step(session, to, head string) fsm.Receipt {
 	k.t.Helper()
 	data := map[string]any{
-		"session": session, "to": to, "operation": "review_notes",
-		"operation_type": "tool", "intent": "review notes", "task": "lookup", "input": map[string]any{"text": "what was said"},
-		"meta": map[string]any{"description": "reads the notes of a meeting"}, "observation": 0.95,
+		"session":        session,
+		"to":             to,
+		"operation":      "review_notes",
+		"operation_type": "tool",
+		"intent":         "review notes",
+		"task":           "lookup",
+		"input":          map[string]any{"text": "what was said"},
+		"meta":           map[string]any{"description": "reads the notes of a meeting"},
+		"observation":    0.95,
 	}
 	if to == "computing" {
 		data["effects"] = []any{map[string]any{"does": "read", "what": "files", "where": "project"}}
@@ -155,6 +165,7 @@ func makeKept(t *testing.T, archive string) {
 		}
 		return r
 	}
+
 	for i := 0; k.n.ledgerSize() < keptEntries; i++ {
 		id := fmt.Sprintf("s-%d", i)
 		r := open(id)
@@ -166,6 +177,7 @@ func makeKept(t *testing.T, archive string) {
 			k.submit(k.sign("session.merge", map[string]any{"session": id, "heads": []any{r.Head, other.Head}}, r.Head))
 		}
 	}
+
 	facts.Head = k.step(facts.Session, "active", open(facts.Session).Head).Head
 	if k.n.RaftStatus().SnapshotIndex == 0 {
 		t.Fatal("no snapshot was taken: the home would not be worth keeping")
@@ -173,10 +185,12 @@ func makeKept(t *testing.T, archive string) {
 	if err := k.n.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	report, err := offline.Fsck(t.Context(), home, t.TempDir(), func(string, int64, int64) {})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	facts.Entries, facts.Root, facts.State = report.Entries, hex.EncodeToString(report.Root[:]), hex.EncodeToString(report.State[:])
 	if err := pack(archive, home, agent.Key, facts); err != nil {
 		t.Fatal(err)
@@ -216,7 +230,8 @@ func openKept(t *testing.T, archive string) {
 	}
 	report := fsck()
 	if report.Entries != facts.Entries || hex.EncodeToString(report.Root[:]) != facts.Root || hex.EncodeToString(report.State[:]) != facts.State {
-		t.Errorf("it holds %d entries, root %x, state %x; %+v was kept", report.Entries, report.Root, report.State, facts)
+		t.Errorf("it holds %d entries, root %x, state %x; %+v was kept",
+			report.Entries, report.Root, report.State, facts)
 	}
 	if facts.Entries < keptEntries || len(facts.Proofs) < keptRetries {
 		t.Errorf("only %d entries and %d proofs were kept: the test does not test", facts.Entries, len(facts.Proofs))
@@ -250,6 +265,7 @@ func pack(archive, home string, agent *pci.PrivateKey, facts kept) (err error) {
 	if err != nil {
 		return err
 	}
+
 	beside := filepath.Dir(home)
 	agentKey := filepath.Join(beside, keptAgentKey)
 	if err := errors.Join(agent.Save(agentKey), os.WriteFile(filepath.Join(beside, keptFacts), b, 0o600)); err != nil {
@@ -258,16 +274,20 @@ func pack(archive, home string, agent *pci.PrivateKey, facts kept) (err error) {
 	if err := os.MkdirAll(filepath.Dir(archive), 0o755); err != nil {
 		return err
 	}
+
 	f, err := os.Create(archive)
 	if err != nil {
 		return err
 	}
+
 	zipped, err := gzip.NewWriterLevel(f, gzip.BestCompression)
 	if err != nil {
 		return err
 	}
+
 	out := tar.NewWriter(zipped)
 	defer func() { err = errors.Join(err, out.Close(), zipped.Close(), f.Close()) }()
+
 	add := func(path, name string) error {
 		b, err := os.ReadFile(path)
 		if err != nil {
@@ -282,6 +302,7 @@ func pack(archive, home string, agent *pci.PrivateKey, facts kept) (err error) {
 	if err := errors.Join(add(agentKey, keptAgentKey), add(filepath.Join(beside, keptFacts), keptFacts)); err != nil {
 		return err
 	}
+
 	return filepath.WalkDir(home, func(path string, e fs.DirEntry, err error) error {
 		if err != nil || e.IsDir() {
 			return err
@@ -300,10 +321,12 @@ func unpack(archive, dir string) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
+
 	unzipped, err := gzip.NewReader(f)
 	if err != nil {
 		return err
 	}
+
 	in := tar.NewReader(unzipped)
 	for {
 		h, err := in.Next()
@@ -316,10 +339,12 @@ func unpack(archive, dir string) (err error) {
 		if !filepath.IsLocal(h.Name) || strings.Contains(h.Name, "\\") {
 			return fmt.Errorf("the archive holds %q", h.Name)
 		}
+
 		path := filepath.Join(dir, h.Name)
 		if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 			return err
 		}
+
 		b, err := io.ReadAll(in)
 		if err != nil {
 			return err

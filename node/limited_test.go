@@ -28,20 +28,24 @@ func TestLimitedAgentIsShownAndHeldBack(t *testing.T) {
 		for i, e := range envs {
 			raw[i] = e.Canonical()
 		}
+
 		outcomes, err := n.Submit(t.Context(), raw)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for _, o := range outcomes {
 			receipts = append(receipts, o.Receipt)
 		}
 		return receipts
 	}
+
 	a := fed.Agent("alice", now)
 	opened := submit(fed.Operator("a", now).Register("a", a), a.Sign("session.open", map[string]any{"region": "a", "session": "s"}, ""))
 	if !opened[1].Accepted() {
 		t.Fatalf("%+v", opened[1])
 	}
+
 	var first fsm.Receipt // a refusal on record
 	var refused *pci.Envelope
 	const burst = 10 // proposals of a limited agent that the leader accepts at once
@@ -62,28 +66,34 @@ func TestLimitedAgentIsShownAndHeldBack(t *testing.T) {
 			t.Fatalf("%+v", r)
 		}
 	}
+
 	if counts["refused"] < 12 || counts["limited"] < burst/2 || counts["held back"] < 10 {
 		t.Errorf("of 60 proofs %v", counts)
 	}
+
 	// A recorded proof gets its receipt again, as often as it is sent.
 	for range 2 * burst {
 		if again := submit(refused)[0]; !again.Repeated || again.Index != first.Index || again.Code != first.Code {
 			t.Fatalf("sent again: %+v, was %+v", again, first)
 		}
 	}
+
 	s, err := n.Status()
 	if err != nil || s.Breakers.Throttled+s.Breakers.Muted != 1 {
 		t.Errorf("status %+v, %v", s.Breakers, err)
 	}
+
 	record, err := fsm.Query(n.state, func(v *fsm.View) (*outcome.Conduct, error) { return v.Conduct("alice") })
 	if err != nil || record.Refused != int64(counts["refused"]) || record.Accepted != 1 || record.Breaker == outcome.Clear || record.DecidedAt == 0 || record.MeasuredSNR > 0.6 {
 		t.Errorf("agent %+v, %v", record, err)
 	}
+
 	want := map[string]bool{"bizra_fsm_agents_limited": true, "bizra_fsm_layer_seconds": true}
 	families, err := n.registry.Gather()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, f := range families {
 		delete(want, f.GetName())
 		if f.GetName() == "bizra_fsm_agents_limited" {
@@ -95,21 +105,27 @@ func TestLimitedAgentIsShownAndHeldBack(t *testing.T) {
 				t.Errorf("metrics count %v limited agents", total)
 			}
 		}
+
 		if f.GetName() == "bizra_fsm_layer_seconds" && len(f.GetMetric()) != len(fsm.Layers()) {
 			t.Errorf("metrics of %d layers", len(f.GetMetric()))
 		}
 	}
+
 	if len(want) != 0 {
 		t.Errorf("no metrics %v", want)
 	}
+
 	// A new leader limits these agents even before the next decision of a breaker.
 	if err := n.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	again, err := Start(t.Context(), Config{Home: dir, Listen: []string{"/ip4/127.0.0.1/tcp/0"}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = again.Close() })
-	check.Eventually(t, check.Patience, "one agent is throttled after a restart", func() bool { return again.queue.Limited() == 1 })
+	check.Eventually(t, check.Patience, "one agent is throttled after a restart", func() bool {
+		return again.queue.Limited() == 1
+	})
 }

@@ -28,7 +28,8 @@ func (n *Node) mirrorOf(region string) *follow.Mirror {
 	return nil
 }
 
-// readLedger reads this node's state or its copy of another region's ledger. It returns [follow.ErrNoMirror] if there is no such copy.
+// readLedger reads this node's state or its copy of another region's ledger. It returns [follow.ErrNoMirror] if there
+// is no such copy.
 func (n *Node) readLedger(region string, read func(*fsm.View) error) error {
 	if region == n.home.Identity.Region {
 		return n.Read(read)
@@ -44,12 +45,30 @@ func (n *Node) startMirrors() {
 	if len(regions) == 0 {
 		return
 	}
+
 	copies := follow.NewMirrors(follow.MirrorsConfig{
-		Host: n.host, Regions: regions, Open: n.openMirror, Discard: func(region string) error { return n.cfg.Env.RemoveStore(n.mirrorFolder(region)) },
-		Keep: n.keepMirror, Pause: n.pauseMirror, Peers: n.peers.Foreign, Connected: n.connected, Own: n.state,
-		OnExecuted: n.onMirrorSealed, OnRefused: n.onMirrorRefused, OnOpened: func(region string) { n.onMirrorSealed(region, nil) }, Standby: n.isStandby(), LocalVoters: n.roster.LeaderFirst, Certified: n.certificates.Size,
-		Wall: n.cfg.Env.Wall, OpenEntries: n.cfg.Memo.OpenEntries, Frames: n.cfg.Memo.Frames, Metrics: n.registry, Logger: n.log,
+		Host:        n.host,
+		Regions:     regions,
+		Open:        n.openMirror,
+		Discard:     func(region string) error { return n.cfg.Env.RemoveStore(n.mirrorFolder(region)) },
+		Keep:        n.keepMirror,
+		Pause:       n.pauseMirror,
+		Peers:       n.peers.Foreign,
+		Connected:   n.connected,
+		Own:         n.state,
+		OnExecuted:  n.onMirrorSealed,
+		OnRefused:   n.onMirrorRefused,
+		OnOpened:    func(region string) { n.onMirrorSealed(region, nil) },
+		Standby:     n.isStandby(),
+		LocalVoters: n.roster.LeaderFirst,
+		Certified:   n.certificates.Size,
+		Wall:        n.cfg.Env.Wall,
+		OpenEntries: n.cfg.Memo.OpenEntries,
+		Frames:      n.cfg.Memo.Frames,
+		Metrics:     n.registry,
+		Logger:      n.log,
 	})
+
 	n.mirrors.Store(copies)
 	copies.SetStandby(n.isStandby()) // leadership may have changed in the meantime
 }
@@ -78,6 +97,7 @@ func (n *Node) mirrorFolder(region string) string {
 func (n *Node) restartMirrors(was *federation.Document) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	if n.ctx.Err() != nil || n.seals.Load() == nil {
 		return // this node is closing, or does not copy yet
 	}
@@ -86,6 +106,7 @@ func (n *Node) restartMirrors(was *federation.Document) {
 			n.log.Warn("cannot close the copies of other ledgers", "error", err)
 		}
 	}
+
 	now := n.Document()
 	for i := range was.Regions {
 		name := was.Regions[i].Name
@@ -96,16 +117,23 @@ func (n *Node) restartMirrors(was *federation.Document) {
 			}
 		}
 	}
+
 	n.startMirrors()
 }
 
 func (n *Node) openMirror(region string) (follow.MirrorReplica, error) {
-	dir, cfg := n.mirrorFolder(region), fsm.Config{Region: region, Own: n.Document(), StateVersions: n.cfg.StateVersions}
+	dir := n.mirrorFolder(region)
+	cfg := fsm.Config{Region: region, Own: n.Document(), StateVersions: n.cfg.StateVersions}
 	if open := n.cfg.Memo.OpenMirror; open != nil {
 		return open(dir, cfg)
 	}
+
 	cache := max(mirrorsCacheBytes/(len(n.Document().Regions)-1), mirrorCacheBytesLeast)
-	st, err := n.cfg.Env.OpenStore(dir, pebblestore.Options{Series: fsm.Series(), CacheBytes: int64(cache), Logger: n.log})
+	st, err := n.cfg.Env.OpenStore(dir, pebblestore.Options{
+		Series:     fsm.Series(),
+		CacheBytes: int64(cache),
+		Logger:     n.log,
+	})
 	if err != nil {
 		return nil, follow.StoreError(err)
 	}

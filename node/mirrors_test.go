@@ -59,8 +59,8 @@ func TestAFederationOfOneRegionMirrorsNothing(t *testing.T) {
 	}
 }
 
-// TestAMirrorIsBuiltAnewFromFellows: a region may have replaced all voters in the document. Only its ledger has the new ones,
-// and only a copy of the ledger shows them. Here the founders of b are gone, and a voter of a has lost its copy.
+// TestAMirrorIsBuiltAnewFromFellows: a region may have replaced all voters in the document. Only its ledger has the new
+// ones, and only a copy of the ledger shows them. Here the founders of b are gone, and a voter of a has lost its copy.
 func TestAMirrorIsBuiltAnewFromFellows(t *testing.T) {
 	t.Parallel()
 	fed := fsmtest.New(2, 3, fsmtest.Open)
@@ -73,21 +73,26 @@ func TestAMirrorIsBuiltAnewFromFellows(t *testing.T) {
 			join = nodes[0].Addresses()
 		}
 	}
+
 	for _, n := range nodes {
 		awaitReady(t, n)
 	}
+
 	for _, n := range nodes[3:] {
 		awaitRegion(t, n, "a has voted for b's ledger", func(r client.RegionStatus) bool {
 			return r.Size > 0 && n.Read(func(v *fsm.View) error { _, err := v.Lock("b"); return err }) == nil
 		})
 	}
+
 	for _, n := range nodes[:3] {
 		closeNode(t, n)
 	}
+
 	closeNode(t, nodes[5])
 	if err := os.RemoveAll(nodes[5].mirrorFolder("b")); err != nil {
 		t.Fatal(err)
 	}
+
 	last := startNode(t, homes[5], nodes[3].Addresses()...)
 	has := func() (size int64) {
 		for _, st := range last.status.Regions() { // none before copies are followed
@@ -98,6 +103,7 @@ func TestAMirrorIsBuiltAnewFromFellows(t *testing.T) {
 	if !check.Within(check.Patience, func() bool { return has() > 0 }) {
 		t.Errorf("the copy is not there again: %+v", last.status.Regions())
 	}
+
 	closeNode(t, last)
 	closeNode(t, nodes[4])
 	closeNode(t, nodes[3])

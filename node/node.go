@@ -123,24 +123,46 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
+
 	h, err := cfg.Env.OpenHome(cfg.Home)
 	if err != nil {
 		return nil, home.WithAdvice(cfg.Home, err)
 	}
+
 	n = &Node{
-		cfg: cfg, home: h, log: cfg.Log.With("node", h.Identity.Name), started: time.Now(), registry: cfg.Env.Registry(),
-		feed: follow.NewFeed(0), certificates: certcache.New(), failed: make(chan struct{}),
+		cfg:          cfg,
+		home:         h,
+		log:          cfg.Log.With("node", h.Identity.Name),
+		started:      time.Now(),
+		registry:     cfg.Env.Registry(),
+		feed:         follow.NewFeed(0),
+		certificates: certcache.New(),
+		failed:       make(chan struct{}),
 	}
 	if err := home.CheckAgent(h.Keys); err != nil {
 		n.log.Error("this node cannot sign for its region yet: it commits proofs, but certificates are late", "error", err)
 	}
+
 	n.metrics = status.NewMetrics(n.registry)
 	if cfg.Traces.URL != "" {
 		n.traces = new(trace.Recorder)
 	}
+
 	n.state = &state{node: n}
-	n.roster = &voters.Roster{Self: p2p.PeerID(h.NodeKey.Public()), Region: h.Identity.Region, State: n.state, Document: n.Document, Raft: n.region.Load}
-	n.chooser = &amend.Driver{Ledgers: amend.Ledgers{Region: h.Identity.Region, Document: n.Document, Read: n.readLedger}, CosignKey: n.cosignKey, Log: n.log}
+	n.roster = &voters.Roster{
+		Self:     p2p.PeerID(h.NodeKey.Public()),
+		Region:   h.Identity.Region,
+		State:    n.state,
+		Document: n.Document,
+		Raft:     n.region.Load,
+	}
+
+	n.chooser = &amend.Driver{
+		Ledgers:   amend.Ledgers{Region: h.Identity.Region, Document: n.Document, Read: n.readLedger},
+		CosignKey: n.cosignKey,
+		Log:       n.log,
+	}
+
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	defer func() {
 		if err != nil {
@@ -148,12 +170,17 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 			n = nil
 		}
 	}()
+
 	loadDocument := func() error { return n.loadDocument(ctx) }
-	for _, start := range []func() error{n.startHost, loadDocument, n.startPeerManager, n.startServices, n.startGossip, n.startRelay, n.startStatus, n.startTraces, n.startHTTP, n.startReplica} {
+	for _, start := range []func() error{
+		n.startHost, loadDocument, n.startPeerManager, n.startServices, n.startGossip, n.startRelay, n.startStatus,
+		n.startTraces, n.startHTTP, n.startReplica,
+	} {
 		if err := start(); err != nil {
 			return n, fmt.Errorf("start node %s: %w", h.Identity.Name, home.WithAdvice(h.Dir, err))
 		}
 	}
+
 	n.running.Store(true)
 	return n, nil
 }
@@ -161,10 +188,17 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 func (n *Node) startHost() (err error) {
 	n.inviter = &enroll.Inviter{Node: n, Region: n.home.Identity.Region, Open: n.cfg.OpenMembership, Log: n.log}
 	n.access = p2p.NewAccess(p2p.AccessConfig{
-		Region: n.home.Identity.Region, Raft: n.roster.RaftPeers, Client: n.roster.IsClient,
-		Behind:  func() bool { return !n.running.Load() || n.NotReady() != "" },
-		Foreign: n.foreignVoters, InLedger: n.inviter.InLedger, Directory: n.cfg.Memo.Directory, Credential: n.cfg.Memo.Credential, Logger: n.log,
+		Region:     n.home.Identity.Region,
+		Raft:       n.roster.RaftPeers,
+		Client:     n.roster.IsClient,
+		Behind:     func() bool { return !n.running.Load() || n.NotReady() != "" },
+		Foreign:    n.foreignVoters,
+		InLedger:   n.inviter.InLedger,
+		Directory:  n.cfg.Memo.Directory,
+		Credential: n.cfg.Memo.Credential,
+		Logger:     n.log,
 	})
+
 	n.host, err = n.cfg.Env.NewHost(p2p.Config{
 		Key: n.home.NodeKey, Listen: n.cfg.Listen, Announce: n.cfg.Announce, PortMap: n.cfg.PortMap,
 		Version: n.cfg.Version,
@@ -172,6 +206,7 @@ func (n *Node) startHost() (err error) {
 	if err != nil {
 		return err
 	}
+
 	n.closers.Add(n.host.Close)
 	n.strangers = p2p.NewStrangerLimiter(n.host, n.access)
 	n.closers.Add(n.strangers.Close)
@@ -183,8 +218,10 @@ func (n *Node) startHost() (err error) {
 func (n *Node) loadDocument(ctx context.Context) error {
 	if n.home.Document == nil {
 		if len(n.cfg.Join) == 0 {
-			return fmt.Errorf("%s has no %s: name a node of the federation with --join /ip4/…/tcp/…/p2p/…", n.home.Dir, home.FileDocument)
+			return fmt.Errorf("%s has no %s: name a node of the federation with --join /ip4/…/tcp/…/p2p/…",
+				n.home.Dir, home.FileDocument)
 		}
+
 		joined, err := p2p.Join(ctx, n.host, p2p.JoinConfig{
 			Addresses: n.cfg.Join, Region: n.home.Identity.Region, Pin: n.cfg.Pin,
 			Invitation: n.home.Invitation, Logger: n.log,
@@ -196,6 +233,7 @@ func (n *Node) loadDocument(ctx context.Context) error {
 			return err
 		}
 	}
+
 	pinned, err := n.home.HasDocument(n.cfg.Pin)
 	if err != nil {
 		return err
@@ -229,12 +267,35 @@ func (n *Node) invite(ctx context.Context, from p2p.Applicant) (p2p.Invitation, 
 
 func (n *Node) startStatus() error {
 	n.status = &status.Reporter{
-		Program: n.cfg.Version, Started: n.started, Home: n.home, Host: n.host, HTTPAddress: n.HTTPAddress, Wall: n.cfg.Env.Wall,
-		Failure: n.Failure, CaughtUp: n.caughtUp.Load, State: n.state, Roster: n.roster, Member: &n.member, PeerManager: n.peers, Asker: n.asker, Versions: &n.versions,
-		Chooser: n.chooser, Router: n.router, Liveness: n.liveness, Voters: n.voters.Load, Mirrors: n.mirrors.Load, Attest: n.AttestStatus, Twins: n.twins, Logger: n.log,
-		WordsOnly: n.cfg.Embeddings.Failing,
+		Program:     n.cfg.Version,
+		Started:     n.started,
+		Home:        n.home,
+		Host:        n.host,
+		HTTPAddress: n.HTTPAddress,
+		Wall:        n.cfg.Env.Wall,
+		Failure:     n.Failure,
+		CaughtUp:    n.caughtUp.Load,
+		State:       n.state,
+		Roster:      n.roster,
+		Member:      &n.member,
+		PeerManager: n.peers,
+		Asker:       n.asker,
+		Versions:    &n.versions,
+		Chooser:     n.chooser,
+		Router:      n.router,
+		Liveness:    n.liveness,
+		Voters:      n.voters.Load,
+		Mirrors:     n.mirrors.Load,
+		Attest:      n.AttestStatus,
+		Twins:       n.twins,
+		Logger:      n.log,
+		WordsOnly:   n.cfg.Embeddings.Failing,
 	}
-	n.status.TLS, n.status.History, n.status.Certificates, n.status.OpenMembership = n.cfg.TLS, &n.history, n.certificates, n.cfg.OpenMembership != nil
+
+	n.status.TLS = n.cfg.TLS
+	n.status.History = &n.history
+	n.status.Certificates = n.certificates
+	n.status.OpenMembership = n.cfg.OpenMembership != nil
 	n.status.RegisterGauges(n.registry, n.RaftStatus, n.feed.Size)
 	return nil
 }
@@ -251,6 +312,7 @@ const (
 func AwaitReady(ctx context.Context, nodes ...*Node) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, readyTimeout, fmt.Errorf("it took longer than %v", readyTimeout))
 	defer cancel()
+
 	for _, n := range nodes {
 		for reason := n.NotReady(); reason != ""; reason = n.NotReady() {
 			if err := n.Failure(); err != nil {
@@ -261,6 +323,7 @@ func AwaitReady(ctx context.Context, nodes ...*Node) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -271,7 +334,8 @@ func (n *Node) Status() (*wire.Status, error) {
 	return s, err
 }
 
-// Document returns the newest federation document that the node has, from its ledger or its home. It is nil before the node has joined.
+// Document returns the newest federation document that the node has, from its ledger or its home. It is nil before the
+// node has joined.
 func (n *Node) Document() *federation.Document { return n.access.Document() }
 
 // Metrics returns the metrics that /metrics serves.
@@ -313,11 +377,14 @@ func (n *Node) failUnlessClosing(err error) {
 
 func (n *Node) connected(p peer.ID) bool { return p2p.Connected(n.host, p) }
 
-// Close stops the node: HTTP requests first, then leadership, Raft, the state and the host. It waits for all goroutines.
+// Close stops the node: HTTP requests first, then leadership, Raft, the state and the host. It waits for all
+// goroutines.
 func (n *Node) Close() error {
 	n.cancel()
 	err := n.closers.Close()
-	for _, task := range []*periodic.Task{&n.peersTask, &n.catchUpTask, &n.certificatesTask, &n.versionsTask, &n.chooseTask} {
+	for _, task := range []*periodic.Task{
+		&n.peersTask, &n.catchUpTask, &n.certificatesTask, &n.versionsTask, &n.chooseTask,
+	} {
 		task.Stop()
 	}
 	n.workers.Wait()
@@ -351,7 +418,8 @@ func (n *Node) RaftStatus() region.ReplicaStatus {
 	return region.ReplicaStatus{Entries: n.feed.Size()}
 }
 
-// AttestStatus returns the status of attestation. On a member, it only has the certificates and evidence that arrived by gossip.
+// AttestStatus returns the status of attestation. On a member, it only has the certificates and evidence that arrived
+// by gossip.
 func (n *Node) AttestStatus() attest.MachineStatus {
 	if d := n.attest.Load(); d != nil {
 		return d.Status()

@@ -44,6 +44,7 @@ func TestCloseWhileStarting(t *testing.T) {
 			}
 			cancel()
 		}
+
 		if err := n.Close(); err != nil {
 			t.Fatalf("round %d: close: %v", round, err)
 		}
@@ -51,10 +52,12 @@ func TestCloseWhileStarting(t *testing.T) {
 			t.Fatalf("round %d: %v", round, err)
 		}
 	}
+
 	n, err := Start(t.Context(), Config{Home: dir, Listen: []string{"/ip4/127.0.0.1/tcp/0"}})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	awaitReady(t, n)
 	is, err := n.reads.CatchUp(t.Context())
 	if err != nil || is.Total < 1 || n.ledgerSize() < is.Total {

@@ -24,13 +24,17 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestReplayAcrossNewKeys: after a power failure, a voter replays entries from before its region got new keys. It must not sign the seals of
-// that time with the new keys.
+// TestReplayAcrossNewKeys: after a power failure, a voter replays entries from before its region got new keys. It must
+// not sign the seals of that time with the new keys.
 func TestReplayAcrossNewKeys(t *testing.T) {
 	fed := fsmtest.New(1, 1, fsmtest.Open, fsmtest.Unlimited)
 	dir := fed.Home(t, "a", 0)
 	start := func() *Node {
-		n, err := Start(t.Context(), Config{Home: dir, Listen: []string{"/ip4/127.0.0.1/tcp/0"}, Raft: region.Config{SealInterval: 50 * time.Millisecond}})
+		n, err := Start(t.Context(), Config{
+			Home:   dir,
+			Listen: []string{"/ip4/127.0.0.1/tcp/0"},
+			Raft:   region.Config{SealInterval: 50 * time.Millisecond},
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -41,15 +45,19 @@ func TestReplayAcrossNewKeys(t *testing.T) {
 	work := func(n *Node, batches int) {
 		var senders sync.WaitGroup
 		defer senders.Wait()
+
 		places := make(chan struct{}, 32)
 		for range batches {
 			var raw [][]byte
 			for range 50 {
 				count++
 				agent.NowMillis = time.Now().UnixMilli()
-				env := agent.Sign("session.open", map[string]any{"region": "a", "session": fmt.Sprintf("s-%d", count)}, "", func(d *pci.Draft) { d.EnvelopeID = uuid.NewString() })
+				env := agent.Sign("session.open", map[string]any{"region": "a", "session": fmt.Sprintf("s-%d", count)}, "", func(d *pci.Draft) {
+					d.EnvelopeID = uuid.NewString()
+				})
 				raw = append(raw, env.Canonical())
 			}
+
 			places <- struct{}{}
 			senders.Go(func() {
 				defer func() { <-places }()
@@ -90,7 +98,10 @@ func TestReplayAcrossNewKeys(t *testing.T) {
 	}
 	agent.Follow(next)
 	work(n, 1)
-	check.Eventually(t, check.Patience, "certified", func() bool { s, err := n.Status(); return err == nil && s.Attestation.Certified >= s.Ledger.Size })
+	check.Eventually(t, check.Patience, "certified", func() bool {
+		s, err := n.Status()
+		return err == nil && s.Attestation.Certified >= s.Ledger.Size
+	})
 	size := n.ledgerSize()
 	if err := n.Close(); err != nil {
 		t.Fatal(err)
@@ -123,16 +134,22 @@ func TestReplayAcrossNewKeys(t *testing.T) {
 // They may have signed another one. So the old keys must sign nothing more.
 func TestRecoveredRegionSignsNothing(t *testing.T) {
 	fed := fsmtest.New(2, 1, fsmtest.Open, fsmtest.Unlimited)
-	n, err := Start(t.Context(), Config{Home: fed.Home(t, "a", 0), Listen: []string{"/ip4/127.0.0.1/tcp/0"}, Raft: region.Config{SealInterval: 50 * time.Millisecond}})
+	n, err := Start(t.Context(), Config{
+		Home:   fed.Home(t, "a", 0),
+		Listen: []string{"/ip4/127.0.0.1/tcp/0"},
+		Raft:   region.Config{SealInterval: 50 * time.Millisecond},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer n.Close()
+
 	awaitReady(t, n)
 	signer := drive.NewSigner("a", n.Document, n.state, n.regionKeys)
 	if _, _, err := signer.Open(1); err != nil {
 		t.Fatalf("before: %v", err)
 	}
+
 	var kept federation.Kept
 	if err := n.Read(func(v *fsm.View) (err error) {
 		if kept.Entries, err = v.Ledger().Size(); err == nil {
@@ -142,6 +159,7 @@ func TestRecoveredRegionSignsNothing(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	proof := fed.Operator("a", time.Now().UnixMilli()).Sign(fsm.ActionRegionRecover, map[string]any{
 		"region": "a", "survivor": fmt.Sprintf("%x", fed.Nodes["a"][0].Public()),
 		"entries": kept.Entries, "root": fmt.Sprintf("%x", kept.Root),
@@ -155,6 +173,7 @@ func TestRecoveredRegionSignsNothing(t *testing.T) {
 	if err := n.chooser.Ledgers.CheckKept("a", kept); err != nil {
 		t.Errorf("the region does not keep its own entries: %v", err)
 	}
+
 	kept.Root[0]++
 	if err := n.chooser.Ledgers.CheckKept("a", kept); err == nil {
 		t.Error("the region keeps entries that it never had")

@@ -40,10 +40,12 @@ func (n *Node) startReplica() error {
 	if !n.home.Votes() {
 		return n.startMember()
 	}
+
 	r, err := n.newRegion()
 	if err != nil {
 		return err
 	}
+
 	n.workers.Go(func() { n.runVoter(r, r.Start) })
 	return nil
 }
@@ -54,12 +56,14 @@ func (n *Node) newRegion() (*region.Region, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	cfg := n.cfg.Raft
 	cfg.Home, cfg.Document, cfg.Logger = n.home.Dir, n.Document().Canonical(), n.log
 	cfg.Network = region.HostNetwork(n.host, n.access)
 	for _, v := range own.Voters {
 		cfg.Founders = append(cfg.Founders, raft.ServerID(p2p.PeerID(v.NodeKey).String()))
 	}
+
 	cfg.OpenState = func(dir string) (region.StateMachine, error) {
 		o, err := n.state.open(dir)
 		if err != nil {
@@ -70,14 +74,21 @@ func (n *Node) newRegion() (*region.Region, error) {
 		}
 		return o, nil
 	}
-	cfg.VerifyState, cfg.AskPeer, cfg.Wall = n.state.verify, n.asker.Peer, n.cfg.Env.Wall
-	cfg.OnFailure, cfg.OnApplied, cfg.KnownVoter, cfg.MayVote = n.fail, n.onApplied, n.roster.KnownVoter, n.voteCheck.MayVote
+
+	cfg.VerifyState = n.state.verify
+	cfg.AskPeer = n.asker.Peer
+	cfg.Wall = n.cfg.Env.Wall
+	cfg.OnFailure = n.fail
+	cfg.OnApplied = n.onApplied
+	cfg.KnownVoter = n.roster.KnownVoter
+	cfg.MayVote = n.voteCheck.MayVote
 	cfg.PeerText = n.status.PeerText
 	cfg.Hooks = region.Hooks{
 		Leading: n.onLeading, Snapshot: n.metrics.SnapshotTaken,
 		RPCRefused: func(raft.ServerID, error) { n.metrics.RefusedRPC.Inc() },
 		ClockOff:   func(offset time.Duration) { n.metrics.ClockOff.Set(offset.Seconds()) },
 	}
+
 	return region.New(cfg)
 }
 
@@ -113,9 +124,11 @@ func (n *Node) runVoter(r *region.Region, start func(context.Context) error) {
 func (n *Node) startRaft(r *region.Region, start func(context.Context) error) bool {
 	n.starting.Lock()
 	defer n.starting.Unlock()
+
 	if n.region.Load() != nil {
 		return false // another call has started it
 	}
+
 	err := context.Cause(n.ctx)
 	if err == nil {
 		n.region.Store(r)
@@ -143,6 +156,7 @@ func (n *Node) onApplied(_ uint64, res *fsm.Result) {
 	if d := n.attest.Load(); d != nil {
 		d.Applied(res)
 	}
+
 	n.patterns.ShareResult(n.ctx, res)
 	if v := n.voters.Load(); v != nil {
 		if res.VotersChanged {
@@ -152,6 +166,7 @@ func (n *Node) onApplied(_ uint64, res *fsm.Result) {
 			v.Transfer(*res.Transfer)
 		}
 	}
+
 	callHook(n.cfg.Hooks.Applied, res)
 }
 
@@ -162,6 +177,7 @@ func (n *Node) adoptDocument(d *federation.Document) {
 	if d.Version <= own.Version {
 		return
 	}
+
 	err := n.home.SaveDocument(d)
 	if err == nil {
 		err = n.access.SetDocument(d)
@@ -170,6 +186,7 @@ func (n *Node) adoptDocument(d *federation.Document) {
 		n.fail(fmt.Errorf("use version %d of the federation document: %w", d.Version, err))
 		return
 	}
+
 	n.workers.Go(n.peers.DisconnectRetired)
 	if !own.SameLedgers(d) {
 		n.workers.Go(func() { n.restartMirrors(own) })
@@ -200,11 +217,19 @@ func (n *Node) startVoterDuties(r *region.Region) {
 
 func (n *Node) startDuties(r *region.Region) error {
 	compare := voters.SealsConfig{
-		Self: n.host.ID(), Voters: func() []peer.ID { return voters.RaftVoters(r.Configuration()) },
-		Read: n.readStale, Ask: n.asker.Seals, OnDiverged: func(d *voters.Divergence) { n.fail(d) }, OnAgreed: n.onSealAgreed, Logger: n.log,
+		Self:       n.host.ID(),
+		Voters:     func() []peer.ID { return voters.RaftVoters(r.Configuration()) },
+		Read:       n.readStale,
+		Ask:        n.asker.Seals,
+		OnDiverged: func(d *voters.Divergence) { n.fail(d) },
+		OnAgreed:   n.onSealAgreed,
+		Logger:     n.log,
 	}
+
 	n.seals.Store(voters.NewSeals(compare))
-	compare.Read, compare.Ask, compare.OnAgreed = voters.WithheldReader(n.readStale), n.asker.Withheld, func(int64) {}
+	compare.Read = voters.WithheldReader(n.readStale)
+	compare.Ask = n.asker.Withheld
+	compare.OnAgreed = func(int64) {}
 	n.withheld.Store(voters.NewSeals(compare))
 	sender := voters.KeySender{
 		Host: n.host, Region: n.home.Identity.Region, Read: voters.LinearizableReader(r),
@@ -221,22 +246,27 @@ func (n *Node) startDuties(r *region.Region) error {
 // serveKeys receives the region's keys when this member becomes a voter.
 func (n *Node) serveKeys() error {
 	srv, err := voters.ServeKeys(n.host, n.access, voters.KeysConfig{
-		Region: n.home.Identity.Region, Read: n.readStale, Entries: n.feed.Size,
+		Region:  n.home.Identity.Region,
+		Read:    n.readStale,
+		Entries: n.feed.Size,
 		Home: func() (voters.RaftHistory, error) {
 			return n.roster.History(n.home.Identity.Role == home.RoleVoter, n.home.Path(home.FolderRaft))
 		},
-		Own:   func() (voters.RegionKeys, error) { return n.home.KeysIfPresent(n.Document()) },
-		Store: func(keys voters.RegionKeys) error { return n.home.SaveRegionKeys(n.Document(), keys) }, StartAsAdded: n.becomeVoter, Logger: n.log,
+		Own:          func() (voters.RegionKeys, error) { return n.home.KeysIfPresent(n.Document()) },
+		Store:        func(keys voters.RegionKeys) error { return n.home.SaveRegionKeys(n.Document(), keys) },
+		StartAsAdded: n.becomeVoter,
+		Logger:       n.log,
 	})
 	if err != nil {
 		return err
 	}
+
 	n.closers.Add(srv.Close)
 	return nil
 }
 
-// becomeVoter turns this member into a voter, after the leader has sent the region's keys. It discards the member's state
-// and starts Raft, which gets all entries again.
+// becomeVoter turns this member into a voter, after the leader has sent the region's keys. It discards the member's
+// state and starts Raft, which gets all entries again.
 func (n *Node) becomeVoter(ctx context.Context, senders []raft.ServerID) error {
 	if n.region.Load() != nil {
 		return nil // repeated call
@@ -248,11 +278,13 @@ func (n *Node) becomeVoter(ctx context.Context, senders []raft.ServerID) error {
 	if err := n.cfg.Env.RemoveStore(n.home.Path(home.FolderFollow)); err != nil {
 		return err
 	}
+
 	n.onAdvance(0, true)
 	r, err := n.newRegion()
 	if err != nil {
 		return err
 	}
+
 	started := make(chan error, 1)
 	n.workers.Go(func() {
 		n.runVoter(r, func(ctx context.Context) error {
@@ -261,6 +293,7 @@ func (n *Node) becomeVoter(ctx context.Context, senders []raft.ServerID) error {
 			return err
 		})
 	})
+
 	select {
 	case err := <-started:
 		return err
@@ -296,20 +329,31 @@ func (n *Node) nearestVoter() peer.ID {
 
 func (n *Node) startMember() error {
 	ctx, cancel := context.WithCancel(n.ctx)
-	dir, own := n.home.Path(home.FolderFollow), n.home.Identity.Region
+	dir := n.home.Path(home.FolderFollow)
+	own := n.home.Identity.Region
 	err := n.member.Open(ctx, member.Config{
 		Open:   func() (member.State, error) { return n.state.openMember(dir) },
 		Remove: func() error { return n.cfg.Env.RemoveStore(dir) },
 		Follow: follow.Config{
-			Host: n.host, Region: own, Peers: n.peers.Region, Voters: n.roster.OtherVoters, OnAdvance: n.onAdvance, OnExecuted: func(*fsm.Seal) {},
-			OpenEntries: n.cfg.Memo.OpenEntries, Frames: n.cfg.Memo.Frames, Metrics: n.registry, Logger: n.log,
+			Host:        n.host,
+			Region:      own,
+			Peers:       n.peers.Region,
+			Voters:      n.roster.OtherVoters,
+			OnAdvance:   n.onAdvance,
+			OnExecuted:  func(*fsm.Seal) {},
+			OpenEntries: n.cfg.Memo.OpenEntries,
+			Frames:      n.cfg.Memo.Frames,
+			Metrics:     n.registry,
+			Logger:      n.log,
 		},
-		NewestCertificate: func() attest.NewCertificate { return n.certificates.Newest(own) }, RegionPrefix: n.reads.RegionPrefix,
+		NewestCertificate: func() attest.NewCertificate { return n.certificates.Newest(own) },
+		RegionPrefix:      n.reads.RegionPrefix,
 	})
 	if err != nil {
 		cancel()
 		return err
 	}
+
 	done := make(chan struct{})
 	n.workers.Go(func() {
 		defer close(done)
@@ -317,13 +361,16 @@ func (n *Node) startMember() error {
 			n.fail(err)
 		}
 	})
+
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	n.stopMember = func() error {
 		cancel()
 		<-done
 		return n.member.Close()
 	}
+
 	return nil
 }
 

@@ -33,17 +33,22 @@ func clientOverLibp2p(t *testing.T, n *Node, key *pci.PrivateKey) *client.Client
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return p2p.DialConn(ctx, h, to.ID, p2p.ProtocolHTTP)
 	}
-	c, err := client.New(client.Config{URLs: []string{"http://node"}, HTTPClient: &http.Client{Transport: &http.Transport{DialContext: dial}}})
+	c, err := client.New(client.Config{
+		URLs:       []string{"http://node"},
+		HTTPClient: &http.Client{Transport: &http.Transport{DialContext: dial}},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	return c
 }
 
-// TestRolesOverLibp2p: a thief has an operator's key. He connects with it, and uses it to invite a member that checks no tokens.
+// TestRolesOverLibp2p: a thief has an operator's key. He connects with it, and uses it to invite a member that checks
+// no tokens.
 //
 //test:e2e
 func TestRolesOverLibp2p(t *testing.T) {
@@ -75,13 +80,18 @@ func TestRolesOverLibp2p(t *testing.T) {
 	if err := os.Remove(filepath.Join(bare, home.FileDocument)); err != nil { // the member gets it from the voter
 		t.Fatal(err)
 	}
-	member, err := client.New(client.Config{URLs: []string{start(Config{Home: bare, Join: voter.Addresses()}).HTTPAddress()}})
+	member, err := client.New(client.Config{
+		URLs: []string{start(Config{Home: bare, Join: voter.Addresses()}).HTTPAddress()},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer member.Close()
 	operator := fed.Operator("a", 0)
-	for name, c := range map[string]*client.Client{"direct": clientOverLibp2p(t, voter, operator.Key), "member": member} {
+	for name, c := range map[string]*client.Client{
+		"direct": clientOverLibp2p(t, voter, operator.Key),
+		"member": member,
+	} {
 		operator.NowMillis = time.Now().UnixMilli()
 		proof := operator.Register("a", fed.Agent(name, 0)).Canonical()
 		if r, err := c.Submit(t.Context(), proof); err == nil || !strings.Contains(err.Error(), "no operator token") {
@@ -95,7 +105,9 @@ func TestRolesOverLibp2p(t *testing.T) {
 	// A member's other proofs pass, also in one batch with a refused one.
 	agent := fed.Agent("member", time.Now().UnixMilli())
 	opens := agent.Sign("session.open", map[string]any{"region": "a", "session": "s"}, "")
-	results, err := member.SubmitAll(t.Context(), [][]byte{operator.Register("a", fed.Agent("backdoor", 0)).Canonical(), opens.Canonical()})
+	results, err := member.SubmitAll(t.Context(), [][]byte{
+		operator.Register("a", fed.Agent("backdoor", 0)).Canonical(), opens.Canonical(),
+	})
 	if err != nil || results[0].Receipt != nil || results[1].Receipt == nil || !results[1].Receipt.Accepted() {
 		t.Fatalf("a batch: %+v, %v", results, err)
 	}

@@ -10,25 +10,32 @@ import (
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
-// TestScoresAreCountedOnce compares the histograms with the receipts of an accepted and a refused step, each sent twice.
+// TestScoresAreCountedOnce compares the histograms with the receipts of an accepted and a refused step, each sent
+// twice.
 //
 //test:e2e
 func TestScoresAreCountedOnce(t *testing.T) {
-	n, err := Start(t.Context(), Config{Home: fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.Open).Home(t, "a", 0), HTTP: "127.0.0.1:0"})
+	n, err := Start(t.Context(), Config{
+		Home: fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.Open).Home(t, "a", 0),
+		HTTP: "127.0.0.1:0",
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer closeNode(t, n)
+
 	awaitReady(t, n)
 	c, err := client.New(client.Config{URLs: []string{n.HTTPAddress()}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	known, err := c.Context(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	agent := workload.Agent{Client: c, Signer: client.Sender{Key: fsmtest.Key("builder")}, Known: known}
 	type series struct{ name, label string }
 	want := map[series][]float64{}
@@ -39,12 +46,15 @@ func TestScoresAreCountedOnce(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		var r *client.Receipt
 		for range 2 {
-			if r, err = c.Submit(t.Context(), proof.Canonical()); err != nil || r.Accepted() != accepted || r.Agent == nil {
+			r, err = c.Submit(t.Context(), proof.Canonical())
+			if err != nil || r.Accepted() != accepted || r.Agent == nil {
 				t.Fatalf("%s: %+v, %v", step.Action, r, err)
 			}
 		}
+
 		add("bizra_snr_claimed", "", proof.Metadata.SNRScore)
 		add("bizra_snr_measured", "", r.Agent.MeasuredSNR)
 		if r.Fate != nil {
@@ -54,11 +64,13 @@ func TestScoresAreCountedOnce(t *testing.T) {
 			add("bizra_fate_score", "transparency", r.Fate.Scores.Transparency)
 			add("bizra_fate_score", "ethics", r.Fate.Scores.Ethics)
 		}
+
 		if r.NTU != nil {
 			add("bizra_ntu_belief", "", r.NTU.Belief)
 		}
 		return r.Head
 	}
+
 	head := submit(workload.OpenStep("a", "s"), true)
 	vague := workload.TransitionStep("s", "active", head, "")
 	delete(vague.Data, "meta")
@@ -67,11 +79,13 @@ func TestScoresAreCountedOnce(t *testing.T) {
 	if len(want) != 8 {
 		t.Fatalf("the receipts have only the scores %v", want)
 	}
+
 	for s, values := range want {
 		total := 0.0
 		for _, v := range values {
 			total += v
 		}
+
 		var count, sum float64
 		check.Within(check.Patience, func() bool { // the leader answers first
 			count, sum = check.Samples(t, n.registry, s.name, s.label)

@@ -25,23 +25,45 @@ import (
 func (n *Node) startServices() (err error) {
 	name := n.home.Identity.Region
 	n.asker = &voters.Asker{Host: n.host, Region: name, OnStatus: n.onStatus}
-	n.voteCheck = &voters.VoteCheck{Others: n.roster.OtherListed, Recoveries: n.recoveries, Ask: n.asker.Status, Name: n.roster.Name, Logger: n.log}
+	n.voteCheck = &voters.VoteCheck{
+		Others:     n.roster.OtherListed,
+		Recoveries: n.recoveries,
+		Ask:        n.asker.Status,
+		Name:       n.roster.Name,
+		Logger:     n.log,
+	}
+
 	n.versions = voters.Versions{
 		Self: n.host.ID(), Region: name, Known: n.newestVersion(), Release: n.cfg.Version, State: n.state,
 		Raft: n.versionRaft, Document: n.Document, Regions: n.regionVersions, Name: n.roster.Name, Logger: n.log,
 	}
 	n.twins = &voters.Twins{
-		Host: n.host, Access: n.access, Started: n.started, Recoveries: n.recoveries, Stop: n.failUnlessClosing, Logger: n.log,
-		Led: func() bool { return n.RaftStatus().Leader != "" },
+		Host:       n.host,
+		Access:     n.access,
+		Started:    n.started,
+		Recoveries: n.recoveries,
+		Stop:       n.failUnlessClosing,
+		Logger:     n.log,
+		Led:        func() bool { return n.RaftStatus().Leader != "" },
 	}
+
 	srv, err := voters.ServeStatus(n.host, n.access, voters.StatusConfig{
-		Version: n.cfg.Version, StateVersion: n.versions.Known, Region: name, Raft: n.RaftStatus, Read: n.readStale, Wall: n.cfg.Env.Wall,
-		Recoveries: n.recoveries, Acknowledged: n.acknowledged, Twins: n.twins, Commits: n.history.Commits,
-		Addresses: func(p peer.ID) []string { return n.peers.Peer(p).Addresses },
+		Version:      n.cfg.Version,
+		StateVersion: n.versions.Known,
+		Region:       name,
+		Raft:         n.RaftStatus,
+		Read:         n.readStale,
+		Wall:         n.cfg.Env.Wall,
+		Recoveries:   n.recoveries,
+		Acknowledged: n.acknowledged,
+		Twins:        n.twins,
+		Commits:      n.history.Commits,
+		Addresses:    func(p peer.ID) []string { return n.peers.Peer(p).Addresses },
 	})
 	if err != nil {
 		return err
 	}
+
 	n.closers.Add(srv.Close)
 	n.closers.Add(read.Serve(n.host, n.access, n.readRaft).Close)
 	n.closers.Add(follow.Serve(follow.ServerConfig{
@@ -49,19 +71,38 @@ func (n *Node) startServices() (err error) {
 		Mirror: n.mirrorSource, Metrics: n.registry, Logger: n.log,
 	}).Close)
 	n.queue = submit.New(submit.Config{
-		Host: n.host, Access: n.access, Region: n.proposer, Voters: n.roster.OtherVoters, Recorded: n.firstReceipt,
-		Committed: n.metrics.Committed, Overloaded: n.metrics.Overloaded, Appended: n.onAppended, Traces: n.traces, Permit: n.permit(),
-		Pace: n.pace,
+		Host:       n.host,
+		Access:     n.access,
+		Region:     n.proposer,
+		Voters:     n.roster.OtherVoters,
+		Recorded:   n.firstReceipt,
+		Committed:  n.metrics.Committed,
+		Overloaded: n.metrics.Overloaded,
+		Appended:   n.onAppended,
+		Traces:     n.traces,
+		Permit:     n.permit(),
+		Pace:       n.pace,
 	})
+
 	n.closers.Add(n.queue.Close)
 	n.reads = &read.Reader{
-		Host: n.host, State: n.state, Feed: n.feed, Raft: n.readRaft, Leader: n.queue.RaftLeader, Voters: n.roster.OtherVoters,
-		NearestVoter: n.nearestVoter, CanCatchUp: n.roster.CanCatchUp, Expect: n.member.Expect, OnDiffers: n.member.Rebuild,
+		Host:         n.host,
+		State:        n.state,
+		Feed:         n.feed,
+		Raft:         n.readRaft,
+		Leader:       n.queue.RaftLeader,
+		Voters:       n.roster.OtherVoters,
+		NearestVoter: n.nearestVoter,
+		CanCatchUp:   n.roster.CanCatchUp,
+		Expect:       n.member.Expect,
+		OnDiffers:    n.member.Rebuild,
 	}
+
 	n.closers.Add(n.certificates.Serve(n.host, n.access, n.Document).Close)
 	if err := n.serveKeys(); err != nil {
 		return err
 	}
+
 	n.closers.Add(n.closeReplica)
 	return nil
 }
@@ -89,7 +130,8 @@ func (n *Node) permit() func(context.Context, peer.ID, submit.Credentials, []byt
 	}
 }
 
-// closeReplica closes Raft or the follower, and the state. The services stop later, because transferring leadership needs them.
+// closeReplica closes Raft or the follower, and the state. The services stop later, because transferring leadership
+// needs them.
 func (n *Node) closeReplica() error {
 	// The node's context has ended, so startRaft and startVoterDuties start nothing new. Wait for what they are
 	// starting, because closing Raft during its start would leave stores open.

@@ -76,7 +76,12 @@ func (s *state) storeOptions(memTableBytes int64) pebblestore.Options {
 
 func (s *state) machineConfig() fsm.Config {
 	n := s.node
-	return fsm.Config{Region: n.home.Identity.Region, Own: n.Document(), Observer: n.metrics.NewLayerTimer(), StateVersions: n.cfg.StateVersions}
+	return fsm.Config{
+		Region:        n.home.Identity.Region,
+		Own:           n.Document(),
+		Observer:      n.metrics.NewLayerTimer(),
+		StateVersions: n.cfg.StateVersions,
+	}
 }
 
 // setCurrent makes o the current machine and updates the node from it. size is the number of entries in its ledger.

@@ -36,5 +36,6 @@ func TestTraceWaitsForTheLastEntry(t *testing.T) {
 			t.Errorf("%s: %d steps were recorded, want %d", name, steps, c.steps)
 		}
 	}
+
 	new(Node).trackTrace(traced, []submit.Decided{entry(1)}) // a node without a receiver of traces
 }

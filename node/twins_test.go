@@ -22,15 +22,19 @@ func TestAClonedVoterIsNamedAndStops(t *testing.T) {
 	fed := fsmtest.New(1, 3)
 	observer := startNode(t, fed.Home(t, "a", 0))
 	defer closeNode(t, observer)
+
 	original := startNode(t, fed.Home(t, "a", 1), observer.Addresses()...)
 	defer closeNode(t, original)
+
 	clone := startNode(t, fed.Home(t, "a", 1), observer.Addresses()...)
 	defer closeNode(t, clone)
+
 	check.Eventually(t, check.Patience, "the clone stops", func() bool { return clone.Failure() != nil })
 	first, second := p2p.OwnAddresses(original.host)[0], p2p.OwnAddresses(clone.host)[0]
 	if err := clone.Failure(); !errors.Is(err, voters.ErrTwin) || !strings.Contains(err.Error(), first) || original.Failure() != nil {
 		t.Errorf("the clone stopped with %v, and the original with %v", err, original.Failure())
 	}
+
 	s, err := observer.Status()
 	if err != nil {
 		t.Fatal(err)
@@ -40,6 +44,7 @@ func TestAClonedVoterIsNamedAndStops(t *testing.T) {
 	}) {
 		t.Errorf("no problem names both addresses: %+v", page.Problems(s))
 	}
+
 	families, err := observer.registry.Gather()
 	if text := fmt.Sprint(families); err != nil || !strings.Contains(text, "bizra_node_twin") || !strings.Contains(text, second) {
 		t.Errorf("no metric names the clone: %v", err)

@@ -23,8 +23,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestAnAddedVoterThatRestartsHearsItsRegion: a new voter restarts before Raft has sent it anything. The federation document has only the
-// founding voters. They may all be gone, or none of them may lead.
+// TestAnAddedVoterThatRestartsHearsItsRegion: a new voter restarts before Raft has sent it anything. The federation
+// document has only the founding voters. They may all be gone, or none of them may lead.
 func TestAnAddedVoterThatRestartsHearsItsRegion(t *testing.T) {
 	fed := fsmtest.New(1, 1)
 	dir := fed.Home(t, "a", 0)
@@ -33,6 +33,7 @@ func TestAnAddedVoterThatRestartsHearsItsRegion(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	// The same files as after becomeVoter: region.StartAsAdded writes the file first, and then creates the folder.
 	for _, step := range []func() error{
 		func() error { return os.Remove(filepath.Join(dir, home.FileBootstrap)) },
@@ -48,8 +49,10 @@ func TestAnAddedVoterThatRestartsHearsItsRegion(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	n := startNode(t, dir)
 	defer closeNode(t, n)
+
 	if !check.Within(check.Patience, func() bool {
 		err = n.access.Allow(leader, p2p.ProtocolRaft)
 		return err == nil || n.Failure() != nil
@@ -58,8 +61,8 @@ func TestAnAddedVoterThatRestartsHearsItsRegion(t *testing.T) {
 	}
 }
 
-// TestARestartedVoterTellsOfItsOwnCertificate: all voters of an idle region were restarted. A member that joins afterward can only get
-// the newest certificate from them.
+// TestARestartedVoterTellsOfItsOwnCertificate: all voters of an idle region were restarted. A member that joins
+// afterward can only get the newest certificate from them.
 func TestARestartedVoterTellsOfItsOwnCertificate(t *testing.T) {
 	dir, _ := newHome(t)
 	told := func(n *Node) bool {
@@ -70,17 +73,20 @@ func TestARestartedVoterTellsOfItsOwnCertificate(t *testing.T) {
 	if !told(n) {
 		t.Fatal("nothing is certified: the test does not test")
 	}
+
 	size := n.certifiedSize()
 	closeNode(t, n)
 	n = startNode(t, dir)
 	defer closeNode(t, n)
+
 	awaitReady(t, n)
 	if !told(n) {
 		t.Errorf("it has a certificate of %d entries and, restarted, tells nobody of it", size)
 	}
 }
 
-// TestANodeIsReadyWhenItIsUpToDate starts a voter and a member that are far behind. Rolling restarts and autoscalers depend on this.
+// TestANodeIsReadyWhenItIsUpToDate starts a voter and a member that are far behind. Rolling restarts and autoscalers
+// depend on this.
 func TestANodeIsReadyWhenItIsUpToDate(t *testing.T) {
 	t.Parallel()
 	fed := fsmtest.New(1, 3)
@@ -92,9 +98,11 @@ func TestANodeIsReadyWhenItIsUpToDate(t *testing.T) {
 		}
 		nodes = append(nodes, startNode(t, fed.Home(t, "a", i), join...))
 	}
+
 	for _, n := range nodes {
 		awaitReady(t, n)
 	}
+
 	dir := nodes[2].home.Dir
 	closeNode(t, nodes[2])
 	operator := fed.Operator("a", time.Now().UnixMilli())
@@ -108,6 +116,7 @@ func TestANodeIsReadyWhenItIsUpToDate(t *testing.T) {
 				"public_key": federation.Key(fsmtest.Key(id).Public()).String(),
 			}, "").Canonical())
 		}
+
 		if !check.Within(check.Patience, func() bool { // an election may be under way
 			_, err := nodes[0].Submit(t.Context(), proofs)
 			return err == nil
@@ -115,6 +124,7 @@ func TestANodeIsReadyWhenItIsUpToDate(t *testing.T) {
 			t.Fatal("the region takes no proofs")
 		}
 	}
+
 	nodes[2] = startNode(t, dir)
 	nodes = append(nodes, startNode(t, memberHome(t, fed), nodes[0].Addresses()...))
 	defer func() {
@@ -122,6 +132,7 @@ func TestANodeIsReadyWhenItIsUpToDate(t *testing.T) {
 			closeNode(t, n)
 		}
 	}()
+
 	var waits sync.WaitGroup
 	for _, n := range nodes[2:] {
 		waits.Go(func() {
@@ -132,6 +143,7 @@ func TestANodeIsReadyWhenItIsUpToDate(t *testing.T) {
 			}
 		})
 	}
+
 	waits.Wait()
 }
 
@@ -145,9 +157,14 @@ func memberHome(t *testing.T, fed *fsmtest.Federation) string {
 	}, fed.Operators["a"])
 	identity, err2 := json.Marshal(home.Identity{Version: 1, Name: "member", Region: "a", Role: home.RoleMember})
 	err := errors.Join(err1, err2, key.Save(filepath.Join(dir, home.FileNodeKey)))
-	for name, text := range map[string][]byte{home.FileNode: identity, home.FileDocument: fed.Document.Canonical(), home.FileInvitation: inv.Canonical()} {
+	for name, text := range map[string][]byte{
+		home.FileNode:       identity,
+		home.FileDocument:   fed.Document.Canonical(),
+		home.FileInvitation: inv.Canonical(),
+	} {
 		err = errors.Join(err, os.WriteFile(filepath.Join(dir, name), text, 0o600))
 	}
+
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -186,11 +203,21 @@ func TestAVoterThatWasRemovedSaysSo(t *testing.T) {
 			t.Fatalf("%s: %+v, %v", action, outcomes, err)
 		}
 	}
-	submit("region.voter", map[string]any{"region": "a", "op": "remove", "node": federation.Key(gone.home.NodeKey.Public()).String()})
+	submit("region.voter", map[string]any{
+		"region": "a",
+		"op":     "remove",
+		"node":   federation.Key(gone.home.NodeKey.Public()).String(),
+	})
 	if !check.Within(check.Patience, func() bool { return len(nodes[0].region.Load().Configuration().Servers) == 2 }) {
 		t.Fatal("it is still in Raft's configuration")
 	}
-	submit("agent.register", map[string]any{"region": "a", "agent_id": "x", "agent_type": "PAT", "public_key": federation.Key(fsmtest.Key("x").Public()).String(), "owner": "x"})
+	submit("agent.register", map[string]any{
+		"region":     "a",
+		"agent_id":   "x",
+		"agent_type": "PAT",
+		"public_key": federation.Key(fsmtest.Key("x").Public()).String(),
+		"owner":      "x",
+	})
 	if !check.Within(check.Patience, func() bool { return strings.Contains(gone.NotReady(), "removed") }) {
 		t.Errorf("it does not say why it hears nothing: %q", gone.NotReady())
 	}

@@ -12,7 +12,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestANodeSaysWhomItWaitsFor: the message has the address of a founding voter that is down, or says that there is none.
+// TestANodeSaysWhomItWaitsFor: the message has the address of a founding voter that is down, or says that there is
+// none.
 //
 //test:e2e
 func TestANodeSaysWhomItWaitsFor(t *testing.T) {
@@ -27,6 +28,7 @@ func TestANodeSaysWhomItWaitsFor(t *testing.T) {
 			t.Error(err)
 		}
 	}()
+
 	says := func() bool {
 		reason := n.NotReady()
 		return strings.Contains(reason, "waiting for a-2 ("+nobody+": ") && strings.Contains(reason, "refused), a-3 (its address is not known here")
@@ -40,7 +42,11 @@ func TestANodeSaysWhomItWaitsFor(t *testing.T) {
 //
 //test:e2e
 func TestAnEmptyLedgerAnswersNoRead(t *testing.T) {
-	n, err := Start(t.Context(), Config{Home: fsmtest.New(1, 3).Home(t, "a", 0), Listen: []string{"/ip4/127.0.0.1/tcp/0"}, HTTP: HTTPInMemory})
+	n, err := Start(t.Context(), Config{
+		Home:   fsmtest.New(1, 3).Home(t, "a", 0),
+		Listen: []string{"/ip4/127.0.0.1/tcp/0"},
+		HTTP:   HTTPInMemory,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -49,9 +55,11 @@ func TestAnEmptyLedgerAnswersNoRead(t *testing.T) {
 			t.Error(err)
 		}
 	}()
+
 	if !check.Within(check.Patience, func() bool { return n.Read(func(*fsm.View) error { return nil }) == nil }) {
 		t.Fatal("the node does not open its state")
 	}
+
 	get := func(path string, want int) {
 		t.Helper()
 		w := httptest.NewRecorder()
@@ -60,9 +68,13 @@ func TestAnEmptyLedgerAnswersNoRead(t *testing.T) {
 			t.Errorf("%s: status %d, want %d: %s", path, w.Code, want, w.Body)
 		}
 	}
-	for _, path := range []string{"/v1/policy", "/v1/federation", "/v1/market", "/v1/agents", "/v1/agents/ada", "/v1/sessions/one"} {
+
+	for _, path := range []string{
+		"/v1/policy", "/v1/federation", "/v1/market", "/v1/agents", "/v1/agents/ada", "/v1/sessions/one",
+	} {
 		get(path+"?consistency=stale", http.StatusServiceUnavailable)
 	}
+
 	for _, path := range []string{"/v1/status", "/v1/network", "/network"} { // operators need these to find out why a node is not ready
 		get(path, http.StatusOK)
 	}

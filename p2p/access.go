@@ -57,24 +57,50 @@ type Rule struct {
 	Why      string // for docs/reference/network.md
 }
 
-// Rules returns the access rules. Protocols without a rule are refused. A rule is about who opens the stream: a Raft non-voter receives
-// RPCs but may not send any, and a voter hands out its region's keys but never on request.
+// Rules returns the access rules. Protocols without a rule are refused. A rule is about who opens the stream: a Raft
+// non-voter receives RPCs but may not send any, and a voter hands out its region's keys but never on request.
 func Rules() []Rule {
 	region := []Role{Member, Voter}
 	return []Rule{
 		{ProtocolRaft, []Role{Voter}, "only voters send Raft RPCs; non-voters receive them"},
-		{ProtocolSubmit, []Role{Client, Member, Voter}, "registered agents submit proofs to any node of their region, and it forwards them to the leader"},
-		{ProtocolHTTP, []Role{Client, Member, Voter}, "registered agents read their sessions over an encrypted connection, identified by their key"},
-		{ProtocolEntries, []Role{Foreign, Member, Voter}, "members copy the region's ledger; voters of other regions copy and re-execute it"},
-		{ProtocolJoin, Roles(), "a new node needs the federation document, and may ask for an invitation; a laptop asks who votes; strangers get only that, at a low rate"},
+		{
+			ProtocolSubmit,
+			[]Role{Client, Member, Voter},
+			"registered agents submit proofs to any node of their region, and it forwards them to the leader",
+		},
+		{
+			ProtocolHTTP,
+			[]Role{Client, Member, Voter},
+			"registered agents read their sessions over an encrypted connection, identified by their key",
+		},
+		{
+			ProtocolEntries,
+			[]Role{Foreign, Member, Voter},
+			"members copy the region's ledger; voters of other regions copy and re-execute it",
+		},
+		{
+			ProtocolJoin, Roles(),
+			"a new node needs the federation document, and may ask for an invitation; a laptop asks who votes; strangers get only that, at a low rate",
+		},
 		{ProtocolStatus, region, "the nodes of a region compare clocks, progress and seals"},
 		{ProtocolRead, region, "a node asks the leader which log index a linearizable read needs"},
 		{ProtocolCertificates, region, "a member fetches certificates that gossip did not deliver"},
 		{ProtocolPatterns, []Role{Foreign, Member, Voter}, "a node fetches patterns that gossip did not deliver"},
-		{ProtocolAnchors, region, "a node fetches the region's chain of anchors from a voter, and a voter from the leader"},
-		{ProtocolGossip, []Role{Foreign, Member, Voter}, "checkpoints, certificates and other messages for all nodes; package gossip decides who may send what"},
+		{
+			ProtocolAnchors, region,
+			"a node fetches the region's chain of anchors from a voter, and a voter from the leader",
+		},
+		{
+			ProtocolGossip,
+			[]Role{Foreign, Member, Voter},
+			"checkpoints, certificates and other messages for all nodes; package gossip decides who may send what",
+		},
 		{ProtocolKeys, []Role{Voter}, "a voter sends the region's keys to a new voter; they are never sent on request"},
-		{ProtocolAttest, []Role{Foreign}, "voters of different regions exchange checkpoints, cosignatures and certificates"},
+		{
+			ProtocolAttest,
+			[]Role{Foreign},
+			"voters of different regions exchange checkpoints, cosignatures and certificates",
+		},
 	}
 }
 
@@ -99,18 +125,21 @@ func NewRaftPeers(voters, nonVoters []peer.ID) RaftPeers {
 type AccessConfig struct {
 	// Region is this node's region.
 	Region string
-	// Raft returns the region's current Raft configuration, or ok = false if the node has none yet. The voters in the document then count as
-	// current. It is called for every stream and every Raft RPC, so it must not block.
+	// Raft returns the region's current Raft configuration, or ok = false if the node has none yet. The voters in the
+	// document then count as current. It is called for every stream and every Raft RPC, so it must not block.
 	Raft func() (peers RaftPeers, ok bool)
-	// Client reports whether the key belongs to a registered agent or an operator of this region. It is called as often as Raft. Nil: no key
-	// does.
+	// Client reports whether the key belongs to a registered agent or an operator of this region. It is called as often
+	// as Raft. Nil: no key does.
 	Client func(p peer.ID) bool
-	// Behind reports whether the node may lack entries of its region, so that Client may not know a registered agent. Nil: it never does.
+	// Behind reports whether the node may lack entries of its region, so that Client may not know a registered agent.
+	// Nil: it never does.
 	Behind func() bool
-	// Foreign returns the voters of other regions according to this node's copies of their ledgers. They count in addition to those in the
-	// document, which may be older. It is called as often as Raft, and its result must not change. Nil: none.
+	// Foreign returns the voters of other regions according to this node's copies of their ledgers. They count in
+	// addition to those in the document, which may be older. It is called as often as Raft, and its result must not
+	// change. Nil: none.
 	Foreign func() map[peer.ID]ForeignVoter
-	// InLedger reports whether the region's ledger confirms an invitation that names a join token. Nil: it confirms none.
+	// InLedger reports whether the region's ledger confirms an invitation that names a join token. Nil: it confirms
+	// none.
 	InLedger func(inv Invitation) bool
 	// Directory is [NewDirectory], or a version that shares directories between nodes in one process.
 	Directory func(d *federation.Document) *Directory
@@ -139,12 +168,14 @@ func (c AccessConfig) withDefaults() AccessConfig {
 	if c.Credential == nil {
 		c.Credential = NewCredential
 	}
+
 	c.Logger = cmp.Or(c.Logger, slog.Default())
 	return c
 }
 
-// Access decides who may use which protocol with this node. It uses the federation document, the Raft configuration and the ledgers of
-// other regions. Nodes that appear in none of them need an [Invitation]. Its methods are safe for concurrent use.
+// Access decides who may use which protocol with this node. It uses the federation document, the Raft configuration and
+// the ledgers of other regions. Nodes that appear in none of them need an [Invitation]. Its methods are safe for
+// concurrent use.
 type Access struct {
 	cfg    AccessConfig
 	rules  []Rule
@@ -160,17 +191,23 @@ type Access struct {
 	refused refusalLog
 }
 
-// NewAccess returns an Access without a document. Until [Access.SetDocument], all peers except those in the Raft configuration are
-// strangers.
+// NewAccess returns an Access without a document. Until [Access.SetDocument], all peers except those in the Raft
+// configuration are strangers.
 func NewAccess(cfg AccessConfig) *Access {
-	return &Access{cfg: cfg.withDefaults(), rules: Rules(), home: []string{cfg.Region}, admitted: make(map[peer.ID]*Credential), awaited: make(map[peer.ID]chan struct{})}
+	return &Access{
+		cfg:      cfg.withDefaults(),
+		rules:    Rules(),
+		home:     []string{cfg.Region},
+		admitted: make(map[peer.ID]*Credential),
+		awaited:  make(map[peer.ID]chan struct{}),
+	}
 }
 
 // Region returns this node's region.
 func (a *Access) Region() string { return a.cfg.Region }
 
-// SetDocument replaces the document, which the caller must not change afterward. Invitations by operators that the new document doesn't
-// list end, and so do those of retired keys.
+// SetDocument replaces the document, which the caller must not change afterward. Invitations by operators that the new
+// document doesn't list end, and so do those of retired keys.
 func (a *Access) SetDocument(d *federation.Document) error {
 	if _, ok := d.Region(a.cfg.Region); !ok {
 		return fmt.Errorf("access: federation document %q version %d has no region %q", d.Name, d.Version, a.cfg.Region)
@@ -204,10 +241,12 @@ func (a *Access) role(p peer.ID) (role Role, expired bool) {
 	if listed.retiredBy(p, a.cfg.Region) && len(listed.roles[p].regions)+len(a.claims(p)) == 0 {
 		return Stranger, false
 	}
+
 	raft, known := a.cfg.Raft()
 	if role := a.roleOf(p, listed, raft, known); role != Stranger {
 		return role, false
 	}
+
 	a.mu.Lock()
 	ad, ok := a.admitted[p]
 	a.mu.Unlock()
@@ -243,7 +282,8 @@ func (p Place) Region() string {
 // RegionOf returns the peer's region for display. Use [Place.Of] to decide about access.
 func (a *Access) RegionOf(p peer.ID) string { return a.Place(p).Region() }
 
-// Place returns the role and the regions of a peer. Only voters of other regions can have several regions; see [ForeignVoter].
+// Place returns the role and the regions of a peer. Only voters of other regions can have several regions; see
+// [ForeignVoter].
 func (a *Access) Place(p peer.ID) Place {
 	at := Place{Role: a.Role(p)}
 	switch at.Role {
@@ -259,11 +299,12 @@ func (a *Access) Place(p peer.ID) Place {
 			}
 		}
 	}
+
 	return at
 }
 
-// Allow returns nil if the peer may open a stream of the protocol, or keep using one. Otherwise the error wraps [ErrRefused] and the
-// reason. Refusals are logged at most once a minute for each peer. [Access.Role] leaves no trace.
+// Allow returns nil if the peer may open a stream of the protocol, or keep using one. Otherwise the error wraps
+// [ErrRefused] and the reason. Refusals are logged at most once a minute for each peer. [Access.Role] leaves no trace.
 func (a *Access) Allow(p peer.ID, proto protocol.ID) error {
 	reason := a.check(p, proto)
 	if reason == nil {
@@ -280,6 +321,7 @@ func (a *Access) check(p peer.ID, proto protocol.ID) error {
 	if i < 0 {
 		return ErrUnknownProtocol
 	}
+
 	role, expired := a.role(p)
 	switch {
 	case slices.Contains(a.rules[i].From, role):
@@ -305,12 +347,14 @@ func (a *Access) check(p peer.ID, proto protocol.ID) error {
 
 // unsure reports whether a peer that was refused may be a client that this node does not know yet.
 func (a *Access) unsure(proto protocol.ID, refusal error) bool {
-	forClients := slices.ContainsFunc(a.rules, func(r Rule) bool { return r.Protocol == proto && slices.Contains(r.From, Client) })
+	forClients := slices.ContainsFunc(a.rules, func(r Rule) bool {
+		return r.Protocol == proto && slices.Contains(r.From, Client)
+	})
 	return forClients && errors.Is(refusal, ErrStranger) && a.cfg.Behind != nil && a.cfg.Behind()
 }
 
-// Listed returns the peer's addresses from the document and from other regions' ledgers that can be dialed. The caller must not change
-// them.
+// Listed returns the peer's addresses from the document and from other regions' ledgers that can be dialed. The caller
+// must not change them.
 func (a *Access) Listed(p peer.ID) []string {
 	return append(slices.Clip(a.inDocument(p)), usable(a.cfg.Foreign()[p].Addresses, nil)...)
 }
@@ -338,12 +382,15 @@ type refusalLog struct {
 func (r *refusalLog) shouldLog(p peer.ID, now time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if now.Sub(r.since) >= refusalLogInterval {
-		r.logged, r.since = make(map[peer.ID]bool), now
+		r.logged = make(map[peer.ID]bool)
+		r.since = now
 	}
 	if r.logged[p] || len(r.logged) >= refusalLogPeersMax {
 		return false
 	}
+
 	r.logged[p] = true
 	return true
 }

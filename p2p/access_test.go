@@ -39,6 +39,7 @@ func newCast(t *testing.T) *cast {
 		"registered agent":               idOf(t, fsmtest.Key("agent")),
 		"unknown key":                    idOf(t, fsmtest.Key("stranger")),
 	}}
+
 	c.raft = NewRaftPeers([]peer.ID{c.peers["listed voter"], idOf(t, fed.Nodes["a"][1]), c.peers["voter that is not listed"]},
 		[]peer.ID{c.peers["Raft non-voter, not listed"]})
 	return c
@@ -50,18 +51,25 @@ func (c *cast) access(t *testing.T, logger *slog.Logger) *Access {
 		Client: func(p peer.ID) bool { return p == c.peers["registered agent"] }, Logger: logger,
 		Foreign: func() map[peer.ID]ForeignVoter {
 			return map[peer.ID]ForeignVoter{
-				c.peers["voter by another's ledger"]: {Regions: []string{"b"}, Addresses: []string{"/ip4/10.1.1.1/tcp/1"}},
-				c.peers["listed voter"]:              {Regions: []string{"b"}},
+				c.peers["voter by another's ledger"]: {
+					Regions:   []string{"b"},
+					Addresses: []string{"/ip4/10.1.1.1/tcp/1"},
+				},
+				c.peers["listed voter"]: {Regions: []string{"b"}},
 			}
 		},
 	}, c.fed.Document)
+
 	for label, lifetime := range map[string]time.Duration{"member": time.Hour, "late": time.Minute} {
 		key := fsmtest.Key(label)
-		text := invite(t, c.fed, "a", key, func(inv *Invitation) { inv.ExpiresMillis = time.Now().Add(lifetime).UnixMilli() })
+		text := invite(t, c.fed, "a", key, func(inv *Invitation) {
+			inv.ExpiresMillis = time.Now().Add(lifetime).UnixMilli()
+		})
 		if _, err := a.Admit(idOf(t, key), text); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	return a
 }
 
@@ -71,6 +79,7 @@ func TestAccessEveryRoleAndProtocol(t *testing.T) {
 		c.known = true
 		a := c.access(t, nil)
 		elapse(2 * time.Minute)
+
 		// This list is not derived from Rules, so that the test notices changes of the rules.
 		const all = "raft submit http entries join status keys read gossip certificates patterns anchors"
 		expect := map[string]struct {
@@ -78,11 +87,17 @@ func TestAccessEveryRoleAndProtocol(t *testing.T) {
 			allow  string
 			reason error
 		}{
-			"listed voter":                   {Voter, all, ErrOwnRegion},
-			"voter that is not listed":       {Voter, all, ErrOwnRegion},
-			"listed, removed from Raft":      {Member, "submit http entries join status read gossip certificates patterns anchors", ErrNotVoter},
-			"Raft non-voter, not listed":     {Member, "submit http entries join status read gossip certificates patterns anchors", ErrNotVoter},
-			"invited member":                 {Member, "submit http entries join status read gossip certificates patterns anchors", ErrNotVoter},
+			"listed voter":             {Voter, all, ErrOwnRegion},
+			"voter that is not listed": {Voter, all, ErrOwnRegion},
+			"listed, removed from Raft": {
+				Member, "submit http entries join status read gossip certificates patterns anchors", ErrNotVoter,
+			},
+			"Raft non-voter, not listed": {
+				Member, "submit http entries join status read gossip certificates patterns anchors", ErrNotVoter,
+			},
+			"invited member": {
+				Member, "submit http entries join status read gossip certificates patterns anchors", ErrNotVoter,
+			},
 			"member, invitation expired":     {Stranger, "join", ErrInvitationExpired},
 			"listed voter of another region": {Foreign, "join entries attest gossip patterns", ErrForeignRegion},
 			"voter by another's ledger":      {Foreign, "join entries attest gossip patterns", ErrForeignRegion},
@@ -92,12 +107,14 @@ func TestAccessEveryRoleAndProtocol(t *testing.T) {
 		if len(expect) != len(c.peers) {
 			t.Fatalf("%d of %d peers are expected", len(expect), len(c.peers))
 		}
+
 		asked := 0
 		for name, want := range expect {
 			id := c.peers[name]
 			if role := a.Role(id); role != want.role {
 				t.Errorf("%s is a %v, want %v", name, role, want.role)
 			}
+
 			for _, rule := range Rules() {
 				proto := rule.Protocol
 				asked++
@@ -105,6 +122,7 @@ func TestAccessEveryRoleAndProtocol(t *testing.T) {
 				if proto == ProtocolAttest && want.role >= Member {
 					want.reason = ErrOwnRegion
 				}
+
 				err := a.Allow(id, proto)
 				if allowed := strings.Contains(want.allow, short); allowed != (err == nil) {
 					t.Errorf("%s speaking %s: %v, want allowed = %v", name, short, err, allowed)
@@ -112,10 +130,12 @@ func TestAccessEveryRoleAndProtocol(t *testing.T) {
 					t.Errorf("%s speaking %s: %v, want the reason %v", name, short, err, want.reason)
 				}
 			}
+
 			if err := a.Allow(id, "/bizra/raft/9.9.9"); !errors.Is(err, ErrUnknownProtocol) {
 				t.Errorf("%s speaking an unknown protocol: %v", name, err)
 			}
 		}
+
 		if asked != 10*13 {
 			t.Errorf("asked %d combinations, want 130", asked)
 		}
@@ -129,15 +149,18 @@ func TestAccessBeforeRaftIsKnownTheDocumentsVotersCount(t *testing.T) {
 	if a.Role(removed) != Voter || a.Role(unlisted) != Stranger {
 		t.Errorf("before: listed is %v, unlisted %v; want voter, stranger", a.Role(removed), a.Role(unlisted))
 	}
+
 	c.known = true
 	if a.Role(removed) != Member || a.Role(unlisted) != Voter {
 		t.Errorf("after: removed is %v, replacement %v; want member, voter", a.Role(removed), a.Role(unlisted))
 	}
+
 	for _, name := range []string{"listed voter of another region", "voter by another's ledger"} {
 		if got := a.RegionOf(c.peers[name]); got != "b" {
 			t.Errorf("region of the %s: %q", name, got)
 		}
 	}
+
 	if n := len(a.OwnRegion()); n != 3+1+1+2 {
 		t.Errorf("own region has %d nodes, want 7: 3 listed, 1 replacement, 1 non-voter, 2 invited", n)
 	}
@@ -151,6 +174,7 @@ func TestAccessWithoutDocument(t *testing.T) {
 			t.Errorf("%s: must be a stranger who may only join", name)
 		}
 	}
+
 	if _, err := a.Admit(c.peers["invited member"], invite(t, c.fed, "a", fsmtest.Key("member"))); !errors.Is(err, ErrInvitation) {
 		t.Errorf("admitted without a document to check by: %v", err)
 	}
@@ -170,6 +194,7 @@ func TestAccessNewDocumentDropsAdmissions(t *testing.T) {
 	if a.Role(member) != Member {
 		t.Error("a document with the same operator dropped the member")
 	}
+
 	next = fsmtest.New(2, 3, func(d *federation.Document) {
 		fsmtest.Later(3)(d)
 		d.Regions[0].Operators = []federation.Key{fsmtest.Key("new-operator").Public()}
@@ -188,9 +213,12 @@ func TestAccessAdmissionsAreBounded(t *testing.T) {
 		a := newAccess(t, "a", c.fed.Document)
 		admit := func(i int, lifetime time.Duration) error {
 			key := fsmtest.Key(fmt.Sprint("member-", i))
-			_, err := a.Admit(idOf(t, key), invite(t, c.fed, "a", key, func(inv *Invitation) { inv.ExpiresMillis = time.Now().Add(lifetime).UnixMilli() }))
+			_, err := a.Admit(idOf(t, key), invite(t, c.fed, "a", key, func(inv *Invitation) {
+				inv.ExpiresMillis = time.Now().Add(lifetime).UnixMilli()
+			}))
 			return err
 		}
+
 		for i := range AdmissionsMax {
 			lifetime := time.Hour
 			if i == 0 {
@@ -200,12 +228,14 @@ func TestAccessAdmissionsAreBounded(t *testing.T) {
 				t.Fatalf("member %d: %v", i, err)
 			}
 		}
+
 		if err := admit(AdmissionsMax, time.Hour); !errors.Is(err, ErrAdmissionsFull) {
 			t.Fatalf("one above the limit: %v", err)
 		}
 		if err := admit(1, 2*time.Hour); err != nil {
 			t.Fatalf("a known member could not renew: %v", err)
 		}
+
 		elapse(time.Minute)
 		if err := admit(AdmissionsMax, time.Hour); err != nil {
 			t.Fatalf("after one expired: %v", err)
@@ -223,23 +253,28 @@ func TestRefusalsAreLoggedOnceAMinute(t *testing.T) {
 				t.Fatalf("%s may speak %s", name, proto)
 			}
 		}
+
 		for range 5 {
 			refuse("unknown key", ProtocolRaft)
 			refuse("invited member", ProtocolRaft)
 		}
+
 		refuse("unknown key", "/made/up/1")
 		refuse("unknown key", "/made/up/2")
 		if n := strings.Count(log.String(), "peer refused"); n != 2 {
 			t.Errorf("%d lines for two peers in a minute, want 2:\n%s", n, log.String())
 		}
+
 		elapse(time.Minute)
 		refuse("unknown key", ProtocolRaft)
 		if n := strings.Count(log.String(), "peer refused"); n != 3 {
 			t.Errorf("%d lines after the minute, want 3", n)
 		}
+
 		for i := range 2 * refusalLogPeersMax {
 			_ = a.Allow(idOf(t, fsmtest.Key(fmt.Sprint("flood-", i))), ProtocolRaft)
 		}
+
 		if n := len(a.refused.logged); n > refusalLogPeersMax {
 			t.Errorf("%d peers remembered for logging, at most %d", n, refusalLogPeersMax)
 		}

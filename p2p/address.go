@@ -36,10 +36,12 @@ func ParseAddress(text string) (peer.AddrInfo, error) {
 	if len(text) > AddressBytesMax {
 		return fail(fmt.Sprintf("it has %d bytes, and at most %d are allowed", len(text), AddressBytesMax))
 	}
+
 	m, err := ma.NewMultiaddr(text)
 	if err != nil {
 		return fail(err.Error())
 	}
+
 	transport, id := peer.SplitAddr(m)
 	if id == "" {
 		return fail("it does not end in /p2p/ with the node's identity")
@@ -53,7 +55,8 @@ func ParseAddress(text string) (peer.AddrInfo, error) {
 	return peer.AddrInfo{ID: id, Addrs: []ma.Multiaddr{transport}}, nil
 }
 
-// ParseAddresses parses the addresses of nodes to dial and groups them by node, in the given order. It leaves out the node self.
+// ParseAddresses parses the addresses of nodes to dial and groups them by node, in the given order. It leaves out the
+// node self.
 func ParseAddresses(self peer.ID, addresses []string) ([]peer.AddrInfo, error) {
 	var nodes []peer.AddrInfo
 	for _, text := range addresses {
@@ -70,6 +73,7 @@ func ParseAddresses(self peer.ID, addresses []string) ([]peer.AddrInfo, error) {
 			nodes = append(nodes, node)
 		}
 	}
+
 	return nodes, nil
 }
 
@@ -99,7 +103,8 @@ func parseListenAll(texts []string) (addrs []ma.Multiaddr, err error) {
 	return addrs, nil
 }
 
-// unusable returns why a node can't be reached at this address, or "". A usable address has one host, then TCP or QUIC, and nothing else.
+// unusable returns why a node can't be reached at this address, or "". A usable address has one host, then TCP or QUIC,
+// and nothing else.
 func unusable(m ma.Multiaddr) string {
 	if len(m) > 1 && slices.Contains([]int{ma.P_IP4, ma.P_IP6, ma.P_DNS, ma.P_DNS4, ma.P_DNS6}, m[0].Code()) {
 		tcp := len(m) == 2 && m[1].Code() == ma.P_TCP
@@ -124,7 +129,8 @@ func dialable(texts []string) (addrs []ma.Multiaddr) {
 	return addrs
 }
 
-// usable returns up to [AddressesMax] of the addresses that can be dialed, as [dialable] does. It does not parse the known ones again.
+// usable returns up to [AddressesMax] of the addresses that can be dialed, as [dialable] does. It does not parse the
+// known ones again.
 func usable(addresses, known []string) (list []string) {
 	for _, a := range addresses {
 		parsed := []string{a}
@@ -174,7 +180,8 @@ func HostKey(key *pci.PrivateKey) crypto.PrivKey {
 	return private
 }
 
-// NodeKey returns the Ed25519 public key in a peer ID. It returns an error for other kinds of key, which nodes can't have.
+// NodeKey returns the Ed25519 public key in a peer ID. It returns an error for other kinds of key, which nodes can't
+// have.
 func NodeKey(id peer.ID) (federation.Key, error) {
 	key, hasPrefix := strings.CutPrefix(string(id), peerIDPrefix)
 	if !hasPrefix || len(key) != ed25519.PublicKeySize {
@@ -188,9 +195,11 @@ func ParseNode(text string) (peer.ID, error) {
 	if key, err := federation.ParseKey(text); err == nil {
 		return PeerID(key), nil
 	}
+
 	id, err := peer.Decode(text)
 	if err != nil {
-		return "", fmt.Errorf("%q is neither a peer ID (12D3KooW…) nor a node key of 64 hexadecimal digits", abbreviate(text))
+		return "", fmt.Errorf("%q is neither a peer ID (12D3KooW…) nor a node key of 64 hexadecimal digits",
+			abbreviate(text))
 	}
 	if _, err := NodeKey(id); err != nil {
 		return "", err

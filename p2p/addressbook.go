@@ -29,8 +29,8 @@ const (
 	peerIDTextMax = 128
 )
 
-// AddressBook stores the known addresses of nodes, and the invitations of members. With a file it survives restarts. Its content is a
-// hint: a peer proves its identity when it connects. Its methods are safe for concurrent use.
+// AddressBook stores the known addresses of nodes, and the invitations of members. With a file it survives restarts.
+// Its content is a hint: a peer proves its identity when it connects. Its methods are safe for concurrent use.
 type AddressBook struct {
 	path string // "" keeps the book in memory
 
@@ -45,8 +45,8 @@ type bookEntry struct {
 	invitation []byte    // canonical; nil unless the peer was admitted by one
 }
 
-// OpenAddressBook reads the book from a file, or creates one in memory if path is "". If the file is missing or damaged, the book starts
-// empty: nodes can find each other without it.
+// OpenAddressBook reads the book from a file, or creates one in memory if path is "". If the file is missing or
+// damaged, the book starts empty: nodes can find each other without it.
 func OpenAddressBook(path string, logger *slog.Logger) *AddressBook {
 	b := &AddressBook{path: path, peers: make(map[peer.ID]bookEntry)}
 	if path == "" {
@@ -91,7 +91,8 @@ func (p *bookPeer) members(m *pci.Members) {
 func bookMembers(m *pci.Members, peers *[]bookPeer) {
 	pci.List(m, "peers", peers, BookPeersMax, (*bookPeer).members)
 	version := int64(bookVersion)
-	if m.Int("v", &version); version != bookVersion {
+	m.Int("v", &version)
+	if version != bookVersion {
 		m.Fault("address book version %d is not supported; this program supports version %d", version, bookVersion)
 	}
 }
@@ -101,12 +102,14 @@ func (b *AddressBook) parse(text []byte) error {
 	if err != nil {
 		return err
 	}
+
 	var peers []bookPeer
 	o := pci.ReadObject(v)
 	o.Read(func(m *pci.Members) { bookMembers(m, &peers) })
 	if err := o.Done(); err != nil {
 		return err
 	}
+
 	for _, p := range peers {
 		id, err := ParseNode(p.id)
 		if err != nil {
@@ -114,6 +117,7 @@ func (b *AddressBook) parse(text []byte) error {
 		}
 		b.peers[id] = bookEntry{usable(p.addresses, nil), time.UnixMilli(p.seenMillis), []byte(p.invitation)}
 	}
+
 	return nil
 }
 
@@ -143,11 +147,12 @@ func (b *AddressBook) Save() (wrote bool, err error) {
 		b.mu.Unlock()
 		return true, fmt.Errorf("write address book: %w", err)
 	}
+
 	return true, nil
 }
 
-// Learn adds addresses that others sent, after the known ones, and reports whether one is new. A full book drops the peer that was not
-// seen for the longest time.
+// Learn adds addresses that others sent, after the known ones, and reports whether one is new. A full book drops the
+// peer that was not seen for the longest time.
 func (b *AddressBook) Learn(p peer.ID, addresses []string) (news bool) {
 	return b.merge(p, func(known []string) []string {
 		unknown := slices.DeleteFunc(usable(addresses, known), func(a string) bool { return slices.Contains(known, a) })
@@ -167,15 +172,18 @@ func (b *AddressBook) Confirm(p peer.ID, addresses []string) (news bool) {
 func (b *AddressBook) merge(p peer.ID, with func(known []string) []string) (news bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	known, exists := b.peers[p]
 	merged := with(known.addresses)
 	if len(merged) == 0 && !exists {
 		return false
 	}
+
 	e := b.entry(p)
 	b.dirty = b.dirty || !slices.Equal(merged, e.addresses)
 	news = slices.ContainsFunc(merged, func(a string) bool { return !slices.Contains(e.addresses, a) })
-	e.addresses, e.seen = merged, time.Now()
+	e.addresses = merged
+	e.seen = time.Now()
 	b.peers[p] = e
 	return news
 }
@@ -196,14 +204,17 @@ func (b *AddressBook) entry(p peer.ID) bookEntry {
 func (b *AddressBook) Invited(p peer.ID, invitation []byte) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	e := b.entry(p)
 	if string(e.invitation) == string(invitation) {
 		return
 	}
+
 	e.invitation = invitation
 	if e.seen.IsZero() {
 		e.seen = time.Now()
 	}
+
 	b.peers[p] = e
 	b.dirty = true
 }

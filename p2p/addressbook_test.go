@@ -33,10 +33,12 @@ func TestBookRemembers(t *testing.T) {
 	if !b.Learn(p, texts([]ma.Multiaddr{addr(3), ma.StringCast("/ip4/0.0.0.0/tcp/1"), ma.StringCast("/ip4/1.2.3.4/udp/1")})) {
 		t.Error("hearsay was not taken")
 	}
+
 	b.Invited(q, []byte(`{"x":"ü"}`))
 	if _, err := b.Save(); err != nil {
 		t.Fatal(err)
 	}
+
 	again := OpenAddressBook(path, quiet())
 	if got := fmt.Sprint(again.Addresses(p)); got != fmt.Sprint([]ma.Multiaddr{addr(2), addr(1), addr(3)}) {
 		t.Errorf("addresses %s: want what the peer told last, what it told before, hearsay", got)
@@ -50,6 +52,7 @@ func TestBookRemembers(t *testing.T) {
 	if st, err := os.Stat(path); err != nil || st.Mode().Perm() != 0o600 {
 		t.Errorf("mode %v, %v", st.Mode(), err)
 	}
+
 	again.Forget(p)
 	if got := again.Peers(); len(got) != 1 || got[0] != q {
 		t.Errorf("after forgetting: %v", got)
@@ -68,6 +71,7 @@ func TestBookIsBounded(t *testing.T) {
 			host := fmt.Sprintf("n%d-%d.", i, j)
 			return ma.StringCast("/dns4/" + host + strings.Repeat("x", AddressBytesMax-len("/dns4/")-len(host)-len(tail)) + tail)
 		}
+
 		first, second := idOf(t, fsmtest.Key("0")), idOf(t, fsmtest.Key("1"))
 		for i := range BookPeersMax + 1 {
 			id := idOf(t, fsmtest.Key(fmt.Sprint(i)))
@@ -75,22 +79,27 @@ func TestBookIsBounded(t *testing.T) {
 			for j := range AddressesMax + 1 {
 				addrs = append(addrs, long(i, j))
 			}
+
 			if i == BookPeersMax {
 				b.Confirm(first, nil) // seen again, so that the second peer is now the oldest
 			}
+
 			b.Confirm(id, texts(addrs))
 			b.Invited(id, bytes.Repeat([]byte("i"), 1024))
 			elapse(time.Millisecond)
 		}
+
 		if n := len(b.Peers()); n != BookPeersMax {
 			t.Errorf("%d peers, want %d", n, BookPeersMax)
 		}
 		if len(b.Addresses(second)) != 0 || len(b.Addresses(first)) != AddressesMax {
-			t.Errorf("not the oldest went: second has %d addresses, first %d", len(b.Addresses(second)), len(b.Addresses(first)))
+			t.Errorf("not the oldest went: second has %d addresses, first %d",
+				len(b.Addresses(second)), len(b.Addresses(first)))
 		}
 		if n := len(b.encode()); n > BookBytesMax {
 			t.Errorf("a full book has %d bytes, more than the %d that are read", n, BookBytesMax)
 		}
+
 		b.Confirm(first, texts([]ma.Multiaddr{addr(1)}))
 		if _, err := b.Save(); err != nil {
 			t.Fatal(err)
@@ -98,6 +107,7 @@ func TestBookIsBounded(t *testing.T) {
 		if n := len(OpenAddressBook(path, quiet()).Peers()); n != BookPeersMax {
 			t.Errorf("%d of a full book's peers were read", n)
 		}
+
 		b.Learn(first, texts([]ma.Multiaddr{addr(9)}))
 		if got := b.Addresses(first); len(got) != AddressesMax || !got[AddressesMax-1].Equal(addr(9)) || !got[0].Equal(addr(1)) {
 			t.Errorf("hearsay in a full entry: %v", got)
@@ -110,20 +120,27 @@ func TestBookOfNoUse(t *testing.T) {
 	entry := func(members string) string { return `{"peers":[{` + members + `}],"v":1}` }
 	good := fmt.Sprintf(`"id":%q,"addresses":["/ip4/1.2.3.4/tcp/1"],"seen_ms":1`, id.String())
 	for name, text := range map[string]string{
-		"empty": "", "cut off": entry(good)[:40], "another version": `{"peers":[],"v":2}`, "unknown member": entry(good + `,"x":1`),
-		"no identity": entry(`"id":"x","addresses":[],"seen_ms":1`), "twice the member": entry(good + `,"seen_ms":1`),
-		"too many addresses": entry(fmt.Sprintf(`"id":%q,"seen_ms":1,"addresses":[%s"/"]`, id.String(), strings.Repeat(`"/",`, AddressesMax))),
-		"too long":           entry(good) + strings.Repeat(" ", BookBytesMax),
+		"empty":            "",
+		"cut off":          entry(good)[:40],
+		"another version":  `{"peers":[],"v":2}`,
+		"unknown member":   entry(good + `,"x":1`),
+		"no identity":      entry(`"id":"x","addresses":[],"seen_ms":1`),
+		"twice the member": entry(good + `,"seen_ms":1`),
+		"too many addresses": entry(fmt.Sprintf(`"id":%q,"seen_ms":1,"addresses":[%s"/"]`,
+			id.String(), strings.Repeat(`"/",`, AddressesMax))),
+		"too long": entry(good) + strings.Repeat(" ", BookBytesMax),
 	} {
 		path := filepath.Join(t.TempDir(), "peers.json")
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		var log bytes.Buffer
 		b := OpenAddressBook(path, slog.New(slog.NewTextHandler(&log, nil)))
 		if len(b.Peers()) != 0 || !strings.Contains(log.String(), "address book is unreadable") {
 			t.Errorf("%s: %d peers, logged %q", name, len(b.Peers()), log.String())
 		}
+
 		b.Confirm(id, texts([]ma.Multiaddr{addr(1)}))
 		if _, err := b.Save(); err != nil {
 			t.Errorf("%s: it could not be written anew: %v", name, err)
@@ -132,6 +149,7 @@ func TestBookOfNoUse(t *testing.T) {
 			t.Errorf("%s: what was written anew does not read", name)
 		}
 	}
+
 	b := OpenAddressBook(filepath.Join(t.TempDir(), "missing", "peers.json"), quiet())
 	b.Confirm(id, texts([]ma.Multiaddr{addr(1)}))
 	if _, err := b.Save(); err == nil {
@@ -157,10 +175,12 @@ func TestBookSurvivesAnInterruptedWrite(t *testing.T) {
 	if err := os.WriteFile(path+".new", []byte(`{"peers":[{"addr`), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	b = OpenAddressBook(path, quiet())
 	if len(b.Peers()) != 1 {
 		t.Fatal("the old book is gone")
 	}
+
 	b.Confirm(id, texts([]ma.Multiaddr{addr(2)}))
 	if _, err := b.Save(); err != nil {
 		t.Fatal(err)
@@ -179,6 +199,7 @@ func TestBookProperties(t *testing.T) {
 			for _, n := range rapid.SliceOfN(rapid.IntRange(0, 12), 0, 10).Draw(t, "addresses") {
 				addrs = append(addrs, addr(n))
 			}
+
 			before := b.Addresses(p)
 			told := rapid.Bool().Draw(t, "told")
 			var news bool
@@ -187,10 +208,12 @@ func TestBookProperties(t *testing.T) {
 			} else {
 				news = b.Learn(p, texts(addrs))
 			}
+
 			after := b.Addresses(p)
 			if len(after) > AddressesMax {
 				t.Fatalf("%d addresses", len(after))
 			}
+
 			grew := false
 			for i, a := range after {
 				grew = grew || !ma.Contains(before, a)
@@ -201,6 +224,7 @@ func TestBookProperties(t *testing.T) {
 					t.Fatalf("%v from nowhere", a)
 				}
 			}
+
 			if news != grew {
 				t.Fatalf("news %v, grew %v: %v to %v", news, grew, before, after)
 			}
@@ -239,6 +263,7 @@ func TestHearsayDoesNotPushOutWhatIsKnown(t *testing.T) {
 	for i := range AddressesMax {
 		lies = append(lies, addr(100+i))
 	}
+
 	b.Learn(id, texts(lies))
 	if got := b.Addresses(id); !slices.ContainsFunc(got, addr(1).Equal) {
 		t.Errorf("the peer's own address is gone; left are %v", got)

@@ -13,7 +13,8 @@ import (
 	manet "github.com/multiformats/go-multiaddr/net"
 )
 
-// Limits of applications, for all callers together. With open registration every key is a client, so the limits for strangers do not apply.
+// Limits of applications, for all callers together. With open registration every key is a client, so the limits for
+// strangers do not apply.
 const (
 	applicationsPerSec = 4
 	applicationsBurst  = 16
@@ -28,11 +29,12 @@ type Applicant struct {
 	Loopback bool   // it is connected only through this machine's loopback interface
 }
 
-// Inviter returns an invitation for a node, or a [*Fault] with [FaultInvitation] if it refuses. After other errors, the node may ask again.
+// Inviter returns an invitation for a node, or a [*Fault] with [FaultInvitation] if it refuses. After other errors, the
+// node may ask again.
 type Inviter func(ctx context.Context, from Applicant) (Invitation, error)
 
-// Apply asks the peer that answered [Join] for an invitation to its region, and checks the answer. proof is that of a join token, or nil.
-// If the peer refuses, the error wraps [ErrInvitation].
+// Apply asks the peer that answered [Join] for an invitation to its region, and checks the answer. proof is that of a
+// join token, or nil. If the peer refuses, the error wraps [ErrInvitation].
 func Apply(ctx context.Context, h host.Host, joined *Joined, proof []byte) (Invitation, error) {
 	var response joinResponse
 	err := Call(ctx, h, joined.From, ProtocolJoin, &joinRequest{Region: joined.Region, Apply: true, Proof: proof}, &response)
@@ -42,6 +44,7 @@ func Apply(ctx context.Context, h host.Host, joined *Joined, proof []byte) (Invi
 	if err != nil {
 		return Invitation{}, err
 	}
+
 	c, err := NewCredential(response.Invitation, joined.Document)
 	if err != nil {
 		return Invitation{}, err
@@ -60,6 +63,7 @@ func (j *joinServer) invite(ctx context.Context, caller peer.ID, request *joinRe
 	if !j.applications.Allow() {
 		return nil, &Fault{Code: faultBusy, Detail: "too many nodes ask to join"}
 	}
+
 	// A peer can also use a connection that this node has dialed, so listening on loopback is not enough.
 	conns := j.host.Network().ConnsToPeer(caller)
 	remote := slices.ContainsFunc(conns, func(c network.Conn) bool { return !manet.IsIPLoopback(c.RemoteMultiaddr()) })

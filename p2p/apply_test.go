@@ -33,7 +33,13 @@ func TestApplicationsAreLimited(t *testing.T) {
 	}
 
 	synctest.Test(t, func(t *testing.T) {
-		j := &joinServer{host: voter, access: access, inviter: inviter, applications: rate.NewLimiter(applicationsPerSec, applicationsBurst)}
+		j := &joinServer{
+			host:         voter,
+			access:       access,
+			inviter:      inviter,
+			applications: rate.NewLimiter(applicationsPerSec, applicationsBurst),
+		}
+
 		answered := func() (n int) {
 			for range 2 * applicationsBurst {
 				if _, err := j.handle(t.Context(), member.ID(), &joinRequest{Region: "a", Apply: true}); err == nil {
@@ -42,6 +48,7 @@ func TestApplicationsAreLimited(t *testing.T) {
 			}
 			return n
 		}
+
 		first := answered()
 		elapse(time.Second)
 		if second := answered(); first != applicationsBurst || second != applicationsPerSec {
@@ -62,12 +69,15 @@ func TestApplyChecksTheAnswer(t *testing.T) {
 		"another federation": invite(t, fed, "a", key, forged), "an escape sequence": nil,
 	}
 	voter, member := newHost(t, fed.Nodes["a"][0]), newHost(t, key)
-	newPeerManagerFor(t, voter, newAccess(t, "a", fed.Document), PeerManagerConfig{Inviter: func(_ context.Context, from Applicant) (Invitation, error) {
-		if text := answers[string(from.Proof)]; text != nil {
-			return ParseInvitation(text)
-		}
-		return Invitation{}, &Fault{Code: FaultInvitation, Detail: "\x1b[2Jjoined\n"}
-	}})
+	newPeerManagerFor(t, voter, newAccess(t, "a", fed.Document), PeerManagerConfig{
+		Inviter: func(_ context.Context, from Applicant) (Invitation, error) {
+			if text := answers[string(from.Proof)]; text != nil {
+				return ParseInvitation(text)
+			}
+			return Invitation{}, &Fault{Code: FaultInvitation, Detail: "\x1b[2Jjoined\n"}
+		},
+	})
+
 	connect(t, member, voter)
 	for name := range answers {
 		_, err := Apply(t.Context(), member, &Joined{Document: fed.Document, Region: "a", From: voter.ID()}, []byte(name))

@@ -81,14 +81,17 @@ func truncate(text string, bytesMax int) string {
 	return strings.ToValidUTF8(text[:min(len(text), bytesMax)], "")
 }
 
-// Call sends a request to a peer and reads the response. It connects first if necessary. It ends with ctx or after [CallTimeout]. It
-// returns [ErrCallRefused], [ErrBusy], a [*Fault] from the handler, an error of [ReadMessage], or a network error.
+// Call sends a request to a peer and reads the response. It connects first if necessary. It ends with ctx or after
+// [CallTimeout]. It returns [ErrCallRefused], [ErrBusy], a [*Fault] from the handler, an error of [ReadMessage], or a
+// network error.
 func Call(ctx context.Context, h host.Host, p peer.ID, proto protocol.ID, request, response any) error {
 	return CallLimit(ctx, h, p, proto, CallResponseBytesMax, request, response)
 }
 
 // CallLimit is [Call] with another limit for the length of the response.
-func CallLimit(ctx context.Context, h host.Host, p peer.ID, proto protocol.ID, responseBytesMax int, request, response any) error {
+func CallLimit(
+	ctx context.Context, h host.Host, p peer.ID, proto protocol.ID, responseBytesMax int, request, response any,
+) error {
 	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
 	defer cancel()
 	s, err := h.NewStream(ctx, p, proto)
@@ -98,20 +101,27 @@ func CallLimit(ctx context.Context, h host.Host, p peer.ID, proto protocol.ID, r
 	return callOver(ctx, s, p, proto, responseBytesMax, request, response)
 }
 
-// CallConn is [CallLimit] over one connection. Several processes with one key are one peer, but each has its own connections.
-func CallConn(ctx context.Context, h host.Host, c network.Conn, proto protocol.ID, responseBytesMax int, request, response any) error {
+// CallConn is [CallLimit] over one connection. Several processes with one key are one peer, but each has its own
+// connections.
+func CallConn(
+	ctx context.Context, h host.Host, c network.Conn, proto protocol.ID, responseBytesMax int, request, response any,
+) error {
 	p := c.RemotePeer()
 	if !ManyOrigins(h.Network().ConnsToPeer(p)) {
 		return CallLimit(network.WithNoDial(ctx, "one connection"), h, p, proto, responseBytesMax, request, response)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
 	defer cancel()
+
 	s, err := c.NewStream(ctx)
 	if err != nil {
 		return openError(ctx, p, proto, err)
 	}
+
 	stop := context.AfterFunc(ctx, func() { _ = s.Reset() })
 	defer stop()
+
 	if err := errors.Join(s.SetProtocol(proto), multistream.SelectProtoOrFail(proto, s)); err != nil {
 		_ = s.Reset()
 		return openError(ctx, p, proto, err)
@@ -124,7 +134,9 @@ func ManyOrigins(conns []network.Conn) bool {
 	return len(conns) > 1 && slices.ContainsFunc(conns, func(c network.Conn) bool { return !c.RemoteMultiaddr().Equal(conns[0].RemoteMultiaddr()) })
 }
 
-func callOver(ctx context.Context, s network.Stream, p peer.ID, proto protocol.ID, responseBytesMax int, request, response any) error {
+func callOver(
+	ctx context.Context, s network.Stream, p peer.ID, proto protocol.ID, responseBytesMax int, request, response any,
+) error {
 	// Reading from a stream ignores the context.
 	stop := context.AfterFunc(ctx, func() { _ = s.Reset() })
 	defer stop()
@@ -140,6 +152,7 @@ func exchange(ctx context.Context, s network.Stream, responseBytesMax int, reque
 	if deadline, ok := ctx.Deadline(); ok {
 		_ = s.SetDeadline(deadline)
 	}
+
 	sent := WriteMessage(s, messageBytesMax, request)
 	if errors.Is(sent, ErrFrameTooLong) || errors.Is(sent, errEncode) {
 		return sent
@@ -147,6 +160,7 @@ func exchange(ctx context.Context, s network.Stream, responseBytesMax int, reque
 	if sent == nil {
 		sent = s.CloseWrite()
 	}
+
 	// Read even if sending failed: only reading returns the peer's reason for a reset.
 	var answer reply
 	if err := ReadMessage(s, responseBytesMax+replyBytesMax, &answer); err != nil {
@@ -155,9 +169,14 @@ func exchange(ctx context.Context, s network.Stream, responseBytesMax int, reque
 		}
 		return err
 	}
+
 	if answer.Code != "" {
-		return &Fault{Code: printable(truncate(answer.Code, faultCodeBytesMax)), Detail: printable(truncate(answer.Detail, faultDetailBytesMax))}
+		return &Fault{
+			Code:   printable(truncate(answer.Code, faultCodeBytesMax)),
+			Detail: printable(truncate(answer.Detail, faultDetailBytesMax)),
+		}
 	}
+
 	return Unmarshal(answer.Body, response)
 }
 

@@ -22,8 +22,9 @@ const (
 	clientTurn        = 30 * time.Second // after which even a client with open streams must make room
 )
 
-// ClientLimiter lets any number of clients share the connections that nodes leave free. If there are too many, in total or from one address,
-// it closes idle ones, then those that have had their turn, then the newest. It never closes the connection of a node.
+// ClientLimiter lets any number of clients share the connections that nodes leave free. If there are too many, in total
+// or from one address, it closes idle ones, then those that have had their turn, then the newest. It never closes the
+// connection of a node.
 type ClientLimiter struct {
 	host   host.Host
 	access *Access
@@ -54,6 +55,7 @@ func NewClientLimiter(h host.Host, a *Access) *ClientLimiter {
 			l.sweeps.RunWithin(0)
 		}
 	}}
+
 	l.sweeps.Start(time.Hour, l.sweep)
 	h.Network().Notify(l.notify)
 	return l
@@ -87,6 +89,7 @@ func (l *ClientLimiter) sweep() time.Duration {
 	for _, c := range clients {
 		at[c.site]++
 	}
+
 	tooMany := func(c clientConn) bool {
 		return excess > 0 || c.site.IsValid() && at[c.site] > l.limits.connsPerAddress-connsSpareAddress
 	}
@@ -94,15 +97,18 @@ func (l *ClientLimiter) sweep() time.Duration {
 		if !tooMany(c) {
 			continue
 		}
+
 		at[c.site]--
 		if l.access.Role(c.RemotePeer()) <= Client { // with open registration, a member is a client until it shows its invitation
 			excess--
 			_ = c.CloseWithError(network.ConnRateLimited)
 		}
+
 		l.mu.Lock()
 		l.clients = slices.DeleteFunc(l.clients, func(other clientConn) bool { return other == c })
 		l.mu.Unlock()
 	}
+
 	return time.Hour
 }
 
@@ -119,6 +125,7 @@ func closingOrder(conns []clientConn) []clientConn {
 			others = append(others, c)
 		}
 	}
+
 	slices.Reverse(others)
 	return slices.Concat(idle, served, others)
 }

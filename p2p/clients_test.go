@@ -28,12 +28,18 @@ type crowd struct {
 
 func newCrowd(t *testing.T) *crowd {
 	t.Helper()
-	c := &crowd{t: t, fed: fsmtest.New(2, 3), net: memnet.New(memnet.Config{Latency: func(_, _ peer.ID) time.Duration { return 0 }})}
+	c := &crowd{
+		t:   t,
+		fed: fsmtest.New(2, 3),
+		net: memnet.New(memnet.Config{Latency: func(_, _ peer.ID) time.Duration { return 0 }}),
+	}
+
 	c.server = c.host("a-1", "")
 	limits, err := NewResources()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c.server.Limit(limits)
 	c.server.SetStreamHandler(ProtocolHTTP, func(network.Stream) {})
 	c.access = newAccessWith(t, AccessConfig{Region: "a", Client: func(peer.ID) bool { return true }}, c.fed.Document)
@@ -65,6 +71,7 @@ func (c *crowd) arrive(name, address string, busy bool) host.Host {
 			c.t.Fatal(err)
 		}
 	}
+
 	return h
 }
 
@@ -103,10 +110,12 @@ func TestClientsTakeTurns(t *testing.T) {
 				for range x.places - 1 {
 					busy = append(busy, c.client(x.address, true))
 				}
+
 				idle := c.client(x.address, false)
 				if late := c.client(x.address, true); c.has(late) || !c.has(idle) || !c.has(busy...) {
 					t.Fatalf("with %d new clients, one more must be turned away, and only that one", x.places)
 				}
+
 				elapse(clientGrace)
 				if late := c.client(x.address, true); !c.has(late) || c.has(idle) || !c.has(busy...) {
 					t.Fatal("a new client must replace the idle one")
@@ -114,6 +123,7 @@ func TestClientsTakeTurns(t *testing.T) {
 				if late := c.client(x.address, true); c.has(late) || !c.has(busy...) {
 					t.Fatal("a new client must not replace a busy one during its turn")
 				}
+
 				elapse(clientTurn)
 				if late := c.client(x.address, true); !c.has(late) || c.has(busy[0]) || !c.has(busy[1:]...) {
 					t.Fatal("a new client must replace the one that has been busy for longest")
@@ -131,15 +141,18 @@ func TestClientsLeaveNodesTheirPlaces(t *testing.T) {
 		if _, err := c.access.Admit(nodes[0].ID(), invite(t, c.fed, "a", fsmtest.Key("late-invitation"))); err != nil {
 			t.Fatal(err)
 		}
+
 		elapse(clientGrace)
 		for i := range 2 * clientConnsMax {
 			elapse(10 * time.Millisecond)
 			c.client([]string{office, ""}[min(i%4, 1)], true)
 		}
+
 		nodes = append(nodes, c.arrive("a-2", office, false), c.arrive("b-1", "", false))
 		for len(nodes) < places {
 			nodes = append(nodes, c.member(fmt.Sprint("member-", len(nodes)), ""))
 		}
+
 		elapse(clientTurn)
 		if last := c.client("", true); !c.has(nodes...) || !c.has(last) {
 			t.Error("all nodes and the newest client must be connected")
@@ -156,6 +169,7 @@ func TestNewConnectionsOfOneAddress(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		closing(t, limits)
 		accepted := 0
 		for range 1000 { // one second
@@ -165,6 +179,7 @@ func TestNewConnectionsOfOneAddress(t *testing.T) {
 			}
 			elapse(time.Millisecond)
 		}
+
 		if want := defaultHostLimits().connsPerAddress + connsPerAddressPerSec - 1; accepted != want {
 			t.Errorf("%d connections were accepted in a second, want %d", accepted, want)
 		}

@@ -20,8 +20,8 @@ type Conn struct {
 	end  context.CancelFunc
 }
 
-// DialConn opens a stream to a peer. It connects first if necessary. If this node may not use the protocol, a read or a write fails with
-// [ErrCallRefused].
+// DialConn opens a stream to a peer. It connects first if necessary. If this node may not use the protocol, a read or a
+// write fails with [ErrCallRefused].
 func DialConn(ctx context.Context, h host.Host, p peer.ID, proto protocol.ID) (*Conn, error) {
 	s, err := h.NewStream(ctx, p, proto)
 	if err != nil {
@@ -45,7 +45,8 @@ func (c *Conn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// Write implements [net.Conn]. A refusal can arrive before the request is written, so it translates errors as Read does.
+// Write implements [net.Conn]. A refusal can arrive before the request is written, so it translates errors as Read
+// does.
 func (c *Conn) Write(b []byte) (int, error) {
 	n, err := c.Stream.Write(b)
 	return n, StreamError(context.Background(), err)
@@ -58,8 +59,8 @@ func (c *Conn) Close() error {
 	return err
 }
 
-// Abort closes the connection and makes the other side stop sending. The reset comes first: after Done, the stream's handler closes the
-// stream in the ordinary way, and a peer that is still sending would then wait for ever.
+// Abort closes the connection and makes the other side stop sending. The reset comes first: after Done, the stream's
+// handler closes the stream in the ordinary way, and a peer that is still sending would then wait for ever.
 func (c *Conn) Abort() {
 	_ = c.ResetWithError(network.StreamShutdown)
 	c.end()
@@ -119,6 +120,7 @@ func (l *Listener) Handle(ctx context.Context, _ peer.ID, s network.Stream) erro
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+
 	select {
 	case <-c.Done():
 		return nil

@@ -9,7 +9,8 @@ import (
 	"testing"
 )
 
-// TestHTTPOverStreams runs an ordinary HTTP client and server over libp2p. It also tries a client that the node does not know.
+// TestHTTPOverStreams runs an ordinary HTTP client and server over libp2p. It also tries a client that the node does
+// not know.
 //
 //test:e2e
 func TestHTTPOverStreams(t *testing.T) {
@@ -39,9 +40,11 @@ func TestHTTPOverStreams(t *testing.T) {
 					t.Errorf("the answer is %q (%v), want %q", got, err, want)
 				}
 			}
+
 			if !c.refused && dialed != 1 {
 				t.Errorf("two requests took %d streams, want one", dialed)
 			}
+
 			transport.CloseIdleConnections()
 			if err := server.Shutdown(t.Context()); err != nil {
 				t.Error(err)
@@ -64,11 +67,13 @@ func get(t *testing.T, transport http.RoundTripper, url string) (string, error) 
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	res, err := transport.RoundTrip(r)
 	if err != nil {
 		return "", err
 	}
 	defer res.Body.Close()
+
 	text, err := io.ReadAll(res.Body)
 	return string(text), err
 }

@@ -20,7 +20,8 @@ const (
 	foreignIfMany     = 1
 	standbyRegionsMax = 4 // other regions that a standby voter connects to, with one connection each
 
-	// neighborTTL limits how long a node stays connected to a member after it learns of a nearer one. The minimum is half of it.
+	// neighborTTL limits how long a node stays connected to a member after it learns of a nearer one. The minimum is
+	// half of it.
 	neighborTTL = 4 * time.Minute
 
 	// surplusTTL is how long a member keeps an unused connection to a second voter. It is longer than startupTime, so
@@ -51,12 +52,14 @@ type dialTargets struct {
 	weightMax    uint64
 }
 
-// currentTargets returns the targets. It computes them again if they are old or new addresses arrived. The caller holds mu.
+// currentTargets returns the targets. It computes them again if they are old or new addresses arrived. The caller holds
+// mu.
 func (k *PeerManager) currentTargets(now time.Time) *dialTargets {
 	standby := k.cfg.Standby()
 	if t := k.targets; t != nil && !k.stale.Swap(false) && now.Sub(t.computed) < targetsTTL && t.standby == standby {
 		return t
 	}
+
 	own := k.ownVoters()
 	self := k.network.self()
 	t := &dialTargets{computed: now, voter: slices.Contains(own, self), standby: standby}
@@ -73,10 +76,12 @@ func (k *PeerManager) currentTargets(now time.Time) *dialTargets {
 			t.foreign = append(t.foreign, k.foreignOrder(region, voters[region], own))
 		}
 	}
+
 	for _, id := range t.voters {
 		// A member is connected to one voter only, but calls whichever leads.
 		k.network.addTempAddresses(id, func() []ma.Multiaddr { return k.addresses(id) })
 	}
+
 	k.targets = t
 	return t
 }
@@ -84,8 +89,9 @@ func (k *PeerManager) currentTargets(now time.Time) *dialTargets {
 // ownVoters returns the voters of this region, sorted. The caller must not change them.
 func (k *PeerManager) ownVoters() []peer.ID { return k.access.ownRegion().voters }
 
-// rememberedMembers returns the other members of this region that have an address, sorted. Voters remember all of them. A region may be
-// large, so a member remembers only those that follow it in ID order and a few random others. It forgets the rest.
+// rememberedMembers returns the other members of this region that have an address, sorted. Voters remember all of them.
+// A region may be large, so a member remembers only those that follow it in ID order and a few random others. It
+// forgets the rest.
 func (k *PeerManager) rememberedMembers(t *dialTargets) []peer.ID {
 	self := k.network.self()
 	var members []peer.ID
@@ -94,9 +100,11 @@ func (k *PeerManager) rememberedMembers(t *dialTargets) []peer.ID {
 			members = append(members, id)
 		}
 	}
+
 	if t.voter || len(members) < membersRemembered {
 		return members
 	}
+
 	start, _ := slices.BinarySearch(members, self)
 	rotated := slices.Concat(members[start:], members[:start])
 	others := rendezvousOrder(self, rotated[memberNeighbors:])
@@ -109,6 +117,7 @@ func (k *PeerManager) rememberedMembers(t *dialTargets) []peer.ID {
 			members = slices.DeleteFunc(members, func(p peer.ID) bool { return p == id })
 		}
 	}
+
 	return members
 }
 
@@ -120,6 +129,7 @@ func (k *PeerManager) wouldForget(id peer.ID) bool {
 	if t == nil || !t.full || k.network.connected(id) {
 		return false
 	}
+
 	self := k.network.self()
 	follows := self < id && id <= t.lastFollower
 	if t.lastFollower < self { // the order wraps around
@@ -128,8 +138,8 @@ func (k *PeerManager) wouldForget(id peer.ID) bool {
 	return !follows && weight(self, id) > t.weightMax
 }
 
-// neighbor returns the member that follows this node in ID order. A node of a new region learns of nearer members every few seconds, so
-// it keeps a working neighbor for some minutes. The caller holds mu.
+// neighbor returns the member that follows this node in ID order. A node of a new region learns of nearer members every
+// few seconds, so it keeps a working neighbor for some minutes. The caller holds mu.
 func (k *PeerManager) neighbor(members []peer.ID, now time.Time) []peer.ID {
 	self := k.network.self()
 	if k.targets != nil && len(k.targets.members) > 0 {
@@ -142,14 +152,17 @@ func (k *PeerManager) neighbor(members []peer.ID, now time.Time) []peer.ID {
 			}
 		}
 	}
+
 	if len(members) == 0 {
 		return nil
 	}
+
 	start, _ := slices.BinarySearch(members, self)
 	return []peer.ID{members[start%len(members)]}
 }
 
-// rendezvousOrder sorts ids by a hash of both ends (rendezvous hashing). The order differs between nodes, and is stable at each.
+// rendezvousOrder sorts ids by a hash of both ends (rendezvous hashing). The order differs between nodes, and is stable
+// at each.
 func rendezvousOrder[T ~string](self peer.ID, ids []T) []T {
 	weights := make(map[T]uint64, len(ids))
 	for _, id := range ids {
@@ -169,12 +182,13 @@ func weight[T ~string](self peer.ID, id T) uint64 {
 
 // foreignOrder returns the voters of another region in the order in which this node dials them. It may change ids.
 //
-// Voters of two regions are paired, so that one connection serves both ends and no node has more of them than others: voter i of one region
-// prefers voter i+offset of the other, and that one prefers voter i. The offset is a hash of the region names.
-// With many regions, only leaders connect to every region, and prefer the voter with the least ID: a new region's leader.
-// Nodes that don't vote use rendezvousOrder.
+// Voters of two regions are paired, so that one connection serves both ends and no node has more of them than others:
+// voter i of one region prefers voter i+offset of the other, and that one prefers voter i. The offset is a hash of the
+// region names. With many regions, only leaders connect to every region, and prefer the voter with the least ID: a new
+// region's leader. Nodes that don't vote use rendezvousOrder.
 func (k *PeerManager) foreignOrder(region string, ids, own []peer.ID) []peer.ID {
-	self, home := k.network.self(), k.access.Region()
+	self := k.network.self()
+	home := k.access.Region()
 	ids = slices.DeleteFunc(ids, func(p peer.ID) bool { return p == self })
 	position, voter := slices.BinarySearch(own, self)
 	if !voter || len(ids) == 0 {
@@ -183,6 +197,7 @@ func (k *PeerManager) foreignOrder(region string, ids, own []peer.ID) []peer.ID 
 	if !k.cfg.Standby() && k.access.otherRegions() > manyRegions {
 		return ids
 	}
+
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(min(home, region)))
 	_, _ = h.Write([]byte{'/'})
@@ -196,6 +211,7 @@ func (k *PeerManager) foreignOrder(region string, ids, own []peer.ID) []peer.ID 
 		}
 		ordered = append(ordered, ids[(partner%n+n)%n])
 	}
+
 	return ordered
 }
 
@@ -214,8 +230,9 @@ func (k *PeerManager) wanted(now time.Time) map[peer.ID]bool {
 	for _, ids := range t.foreign {
 		k.choose(wanted, ids, t.foreignWanted(), now)
 	}
-	// A member connects to the first voter that is not waiting after a failed dial. The order differs between members, so they
-	// spread over the voters.
+
+	// A member connects to the first voter that is not waiting after a failed dial. The order differs between members,
+	// so they spread over the voters.
 	first := slices.IndexFunc(t.voters, func(id peer.ID) bool {
 		s := k.peers[id]
 		return s == nil || s.busy || !now.Before(s.nextDial) || k.network.connected(id)
@@ -225,9 +242,11 @@ func (k *PeerManager) wanted(now time.Time) map[peer.ID]bool {
 			wanted[id] = true
 		}
 	}
+
 	for _, id := range t.members {
 		wanted[id] = true
 	}
+
 	spare := k.spareVoters()
 	for id := range k.bootstrap {
 		// All members of a region may have joined through the same voter.
@@ -235,6 +254,7 @@ func (k *PeerManager) wanted(now time.Time) map[peer.ID]bool {
 			wanted[id] = true
 		}
 	}
+
 	maps.DeleteFunc(wanted, func(id peer.ID, _ bool) bool { return k.access.retired(id) })
 	return wanted
 }
@@ -295,8 +315,8 @@ func (t *dialTargets) candidate(id peer.ID) bool {
 	return slices.Contains(t.voters, id) || slices.ContainsFunc(t.foreign, func(ids []peer.ID) bool { return slices.Contains(ids, id) })
 }
 
-// choose adds up to n of ids to wanted: first those that are connected or being dialed, then, in order, those that are not waiting after
-// a failed dial. The caller holds mu.
+// choose adds up to n of ids to wanted: first those that are connected or being dialed, then, in order, those that are
+// not waiting after a failed dial. The caller holds mu.
 func (k *PeerManager) choose(wanted map[peer.ID]bool, ids []peer.ID, n int, now time.Time) {
 	add := func(eligible func(id peer.ID, s *peerState) bool) {
 		for _, id := range ids {
@@ -314,6 +334,7 @@ func (k *PeerManager) choose(wanted map[peer.ID]bool, ids []peer.ID, n int, now 
 func (k *PeerManager) missingConns(now time.Time) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	t := k.currentTargets(now)
 	short := func(ids []peer.ID, want int) bool {
 		connected := 0
@@ -324,6 +345,7 @@ func (k *PeerManager) missingConns(now time.Time) bool {
 		}
 		return connected < min(want, len(ids))
 	}
+
 	want := 1
 	if t.voter {
 		want = len(t.voters)

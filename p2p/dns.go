@@ -26,8 +26,9 @@ const (
 
 // dnsResolver resolves the names in multiaddrs for libp2p.
 //
-// libp2p resolves all names of a peer before it dials any of its addresses. If a DNS server doesn't answer, a node could not even reach
-// peers whose IP addresses it knows. So lookups have a short timeout, and a name that failed is not looked up again for some time.
+// libp2p resolves all names of a peer before it dials any of its addresses. If a DNS server doesn't answer, a node
+// could not even reach peers whose IP addresses it knows. So lookups have a short timeout, and a name that failed is
+// not looked up again for some time.
 type dnsResolver struct {
 	resolver ipResolver
 
@@ -58,15 +59,19 @@ func (n *dnsResolver) ResolveDNSAddr(context.Context, peer.ID, ma.Multiaddr, int
 }
 
 // ResolveDNSComponent implements [network.MultiaddrDNSResolver]. It replaces the name at the start of an address.
-func (n *dnsResolver) ResolveDNSComponent(ctx context.Context, address ma.Multiaddr, limit int) ([]ma.Multiaddr, error) {
+func (n *dnsResolver) ResolveDNSComponent(
+	ctx context.Context, address ma.Multiaddr, limit int,
+) ([]ma.Multiaddr, error) {
 	family, ok := map[int]string{ma.P_DNS: "ip", ma.P_DNS4: "ip4", ma.P_DNS6: "ip6"}[address[0].Protocol().Code]
 	if !ok {
 		return []ma.Multiaddr{address}, nil
 	}
+
 	ips, err := n.lookup(ctx, family, address[0].Value())
 	if err != nil {
 		return nil, err
 	}
+
 	var resolved []ma.Multiaddr
 	for _, ip := range ips[:min(len(ips), limit, dnsAddressesMax)] {
 		m, err := manet.FromIP(ip.Unmap().AsSlice())
@@ -75,6 +80,7 @@ func (n *dnsResolver) ResolveDNSComponent(ctx context.Context, address ma.Multia
 		}
 		resolved = append(resolved, append(m, address[1:]...))
 	}
+
 	return resolved, nil
 }
 
@@ -85,12 +91,15 @@ func (n *dnsResolver) lookup(ctx context.Context, family, name string) ([]netip.
 	if time.Now().Before(last.until) {
 		return nil, last.err
 	}
+
 	// Double the timeout after each failure, in case the server is only slow.
 	lookupCtx, cancel := context.WithTimeout(ctx, periodic.Backoff(dnsTimeoutMin, dnsTimeoutMax, last.count+1))
 	defer cancel()
+
 	ips, err := n.resolver.LookupNetIP(lookupCtx, family, name)
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	switch {
 	case err == nil:
 		delete(n.failed, name)
@@ -99,8 +108,10 @@ func (n *dnsResolver) lookup(ctx context.Context, family, name string) ([]netip.
 			clear(n.failed)
 		}
 		last.count++
-		last.until, last.err = time.Now().Add(periodic.Vary(periodic.Backoff(dnsRetryMin, dnsRetryMax, last.count))), err
+		last.until = time.Now().Add(periodic.Vary(periodic.Backoff(dnsRetryMin, dnsRetryMax, last.count)))
+		last.err = err
 		n.failed[name] = last
 	}
+
 	return ips, err
 }

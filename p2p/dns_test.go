@@ -46,14 +46,17 @@ func TestNamesDoNotHoldUpADial(t *testing.T) {
 		if _, _, err := resolve("/dns6/up.example/tcp/4420"); err == nil {
 			t.Error("a name without an address of this family was found")
 		}
+
 		// A peer has several addresses with the same name, and libp2p resolves each of them in turn.
 		if _, took, err := resolve("/dns4/down.example/tcp/4420"); err == nil || took != dnsTimeoutMin {
 			t.Errorf("without an answer it took %v: %v", took, err)
 		}
+
 		asked := dns.asked
 		if _, took, err := resolve("/dns4/down.example/udp/4420/quic-v1"); err == nil || took != 0 || dns.asked != asked {
 			t.Errorf("the same name again took %v: %v", took, err)
 		}
+
 		elapse(2 * dnsRetryMin)
 		if _, took, err := resolve("/dns4/down.example/tcp/4420"); err == nil || took != 2*dnsTimeoutMin {
 			t.Errorf("a slow server was given %v: %v", took, err)

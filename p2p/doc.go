@@ -7,5 +7,6 @@
 //   - Every message, stream, connection, table, file and wait has a limit.
 //   - Addresses and peer IDs received from others are hints. A peer proves only its own identity.
 //
-// The package doesn't interpret the messages of Raft or of the ledger. It has no relay, no NAT hole punching and no DHT.
+// The package doesn't interpret the messages of Raft or of the ledger. It has no relay, no NAT hole punching and no
+// DHT.
 package p2p

@@ -21,6 +21,7 @@ func accessTable() string {
 	for _, r := range Roles() {
 		fmt.Fprintf(&b, " %s |", r)
 	}
+
 	b.WriteString(" why |\n|---|" + strings.Repeat("---|", len(Roles())) + "---|\n")
 	for _, rule := range Rules() {
 		fmt.Fprintf(&b, "| `%s` |", rule.Protocol)
@@ -33,6 +34,7 @@ func accessTable() string {
 		}
 		fmt.Fprintf(&b, " %s |\n", rule.Why)
 	}
+
 	return b.String()
 }
 
@@ -43,28 +45,61 @@ func limitsTable() string {
 	var b strings.Builder
 	b.WriteString("| what | limit |\n|---|---|\n")
 	for _, row := range [][2]any{
-		{"connections of a host (inbound, outbound)", fmt.Sprintf("%d (%d, %d)", host.conns, host.conns*3/4, host.conns*3/4)},
+		{
+			"connections of a host (inbound, outbound)",
+			fmt.Sprintf("%d (%d, %d)", host.conns, host.conns*3/4, host.conns*3/4),
+		},
 		{"connections of one peer", host.connsPerPeer},
 		{"connections of one IPv4 address or IPv6 /56, except loopback", host.connsPerAddress},
-		{"new connections of one such address", fmt.Sprintf("%d a second, %d at once", connsPerAddressPerSec, host.connsPerAddress)},
-		{"connections that clients leave free: inbound, of one address", fmt.Sprintf("%d, %d", connsSpare, connsSpareAddress)},
+		{
+			"new connections of one such address",
+			fmt.Sprintf("%d a second, %d at once", connsPerAddressPerSec, host.connsPerAddress),
+		},
+		{
+			"connections that clients leave free: inbound, of one address",
+			fmt.Sprintf("%d, %d", connsSpare, connsSpareAddress),
+		},
 		{"connections that clients get however many nodes are connected", clientConnsMin},
 		{"connections of all clients", clientConnsMax},
-		{"time until a client must make room: without a stream, with one", fmt.Sprintf("%v, %v", clientGrace, clientTurn)},
+		{
+			"time until a client must make room: without a stream, with one",
+			fmt.Sprintf("%v, %v", clientGrace, clientTurn),
+		},
 		{"connections from strangers", strangerConnsMax},
 		{"time until a stranger must be admitted", strangerAdmitTimeout},
 		{"streams of a host, of one peer", fmt.Sprintf("%d, %d", host.streams, host.streamsPerPeer)},
-		{"memory that libp2p may reserve, for one peer", fmt.Sprintf("%d MiB, %d MiB", host.memory/mib, host.memory/8/mib)},
-		{"one message: request, response (a protocol may set its own)", fmt.Sprintf("%d KiB, %d KiB", stream.RequestBytesMax>>10, stream.ResponseBytesMax>>10)},
-		{"message nesting, array elements, map pairs", fmt.Sprintf("%d, %d, %d", messageNestedMax, messageElementsMax, messagePairsMax)},
-		{"concurrent requests of one protocol, from one peer", fmt.Sprintf("%d, %d", stream.ConcurrentMax, stream.PerPeerMax)},
+		{
+			"memory that libp2p may reserve, for one peer",
+			fmt.Sprintf("%d MiB, %d MiB", host.memory/mib, host.memory/8/mib),
+		},
+		{
+			"one message: request, response (a protocol may set its own)",
+			fmt.Sprintf("%d KiB, %d KiB", stream.RequestBytesMax>>10, stream.ResponseBytesMax>>10),
+		},
+		{
+			"message nesting, array elements, map pairs",
+			fmt.Sprintf("%d, %d, %d", messageNestedMax, messageElementsMax, messagePairsMax),
+		},
+		{
+			"concurrent requests of one protocol, from one peer",
+			fmt.Sprintf("%d, %d", stream.ConcurrentMax, stream.PerPeerMax),
+		},
 		{"share of these that each role leaves free for each higher role", fmt.Sprintf("1/%d", reservedShare)},
 		{"time to read a request, to handle it, to write the response, each", stream.Timeout},
 		{"time until an open stream ends after its peer lost access", stream.RecheckInterval},
 		{"strangers whose streams may wait for their admission", awaitedMax},
-		{"`join` requests from one peer", fmt.Sprintf("%g a second, %d at once", join.PerPeerPerSecond, join.PerPeerBurst)},
-		{"`join` requests from all strangers together, except those with a valid invitation", fmt.Sprintf("%g a second, %d at once", join.StrangerPerSec, join.StrangerBurst)},
-		{"requests for an invitation from all peers together", fmt.Sprintf("%d a second, %d at once", applicationsPerSec, applicationsBurst)},
+		{
+			"`join` requests from one peer",
+			fmt.Sprintf("%g a second, %d at once", join.PerPeerPerSecond, join.PerPeerBurst),
+		},
+		{
+			"`join` requests from all strangers together, except those with a valid invitation",
+			fmt.Sprintf("%g a second, %d at once", join.StrangerPerSec, join.StrangerBurst),
+		},
+		{
+			"requests for an invitation from all peers together",
+			fmt.Sprintf("%d a second, %d at once", applicationsPerSec, applicationsBurst),
+		},
 		{"one `join` request", fmt.Sprintf("%d KiB", JoinRequestBytesMax>>10)},
 		{"federation document", fmt.Sprintf("%d KiB", federation.DocumentBytesMax>>10)},
 		{"peers in one `join` response", fmt.Sprintf("%d, %d KiB", JoinPeersMax, JoinPeersBytesMax>>10)},
@@ -76,14 +111,25 @@ func limitsTable() string {
 		{"time until a member closes an unused connection to another voter", surplusTTL},
 		{"members that a node connects to (the next one in ID order)", 1},
 		{"time before it switches to a nearer member", fmt.Sprintf("%v to %v", neighborTTL/2, neighborTTL)},
-		{"voters of each other region that a voter connects to", fmt.Sprintf("%d; with more than %d regions %d", foreignPerRegion, manyRegions, foreignIfMany)},
+		{
+			"voters of each other region that a voter connects to",
+			fmt.Sprintf("%d; with more than %d regions %d", foreignPerRegion, manyRegions, foreignIfMany),
+		},
 		{"other regions that a standby voter connects to", standbyRegionsMax},
 		{"wait after a failed dial", fmt.Sprintf("%v, doubled up to %v, ±25%%", timing.redialMin, timing.redialMax)},
-		{"interval of peer exchanges", fmt.Sprintf("%v, up to %v while they bring nothing new, ±25%%", timing.exchange, timing.exchange<<exchangeDoublingsMax)},
-		{"unanswered pings before a connection is closed", fmt.Sprintf("%d, one every %v, timeout %v", pingFailuresMax, timing.ping, timing.pingTimeout)},
+		{
+			"interval of peer exchanges",
+			fmt.Sprintf("%v, up to %v while they bring nothing new, ±25%%",
+				timing.exchange, timing.exchange<<exchangeDoublingsMax),
+		},
+		{
+			"unanswered pings before a connection is closed",
+			fmt.Sprintf("%d, one every %v, timeout %v", pingFailuresMax, timing.ping, timing.pingTimeout),
+		},
 	} {
 		fmt.Fprintf(&b, "| %v | %v |\n", row[0], row[1])
 	}
+
 	return b.String()
 }
 
@@ -94,9 +140,11 @@ func TestNetworkDocument(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	text := string(content)
 	for name, table := range map[string]string{"access": accessTable(), "limits": limitsTable()} {
-		begin, end := fmt.Sprintf("<!-- %s: written by p2p/docs_test.go -->\n", name), fmt.Sprintf("<!-- end of %s -->", name)
+		begin := fmt.Sprintf("<!-- %s: written by p2p/docs_test.go -->\n", name)
+		end := fmt.Sprintf("<!-- end of %s -->", name)
 		head, rest, ok := strings.Cut(text, begin)
 		old, tail, ok2 := strings.Cut(rest, end)
 		if !ok || !ok2 {
@@ -106,15 +154,18 @@ func TestNetworkDocument(t *testing.T) {
 			continue
 		}
 		if !*rewrite {
-			t.Errorf("the table %q of %s is not the code's; run: go test ./p2p -run TestNetworkDocument -rewrite", name, documentPath)
+			t.Errorf("the table %q of %s is not the code's; run: go test ./p2p -run TestNetworkDocument -rewrite",
+				name, documentPath)
 		}
 		text = head + begin + table + end + tail
 	}
+
 	if *rewrite {
 		if err := os.WriteFile(documentPath, []byte(text), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	for _, says := range []string{"--announce", "--join", "NAT", "hole", "relay", "port"} {
 		if !strings.Contains(text, says) {
 			t.Errorf("%s does not speak of %q", documentPath, says)

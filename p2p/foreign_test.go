@@ -22,6 +22,7 @@ func TestForeignVotersByDocumentAndLedger(t *testing.T) {
 	for _, key := range c.fed.Nodes["b"] {
 		want = append(want, idOf(t, key))
 	}
+
 	slices.Sort(want)
 	if got := a.ForeignVoters("b"); !slices.Equal(got, want) {
 		t.Errorf("voters of b: %v, want %v: three listed and one of its ledger", got, want)
@@ -56,7 +57,12 @@ func TestAnotherRegionCannotShutAnAgentOut(t *testing.T) {
 }
 
 // abroad runs the peer manager of one node in a federation of four regions, on a simulated network.
-func abroad(t *testing.T, cfg PeerManagerConfig, raft func(self peer.ID) []peer.ID, test func(t *testing.T, w *wire, voters func(region string) []peer.ID)) {
+func abroad(
+	t *testing.T,
+	cfg PeerManagerConfig,
+	raft func(self peer.ID) []peer.ID,
+	test func(t *testing.T, w *wire, voters func(region string) []peer.ID),
+) {
 	synctest.Test(t, func(t *testing.T) {
 		fed := fsmtest.New(4, 3)
 		self := idOf(t, fed.Nodes["a"][0])
@@ -94,6 +100,7 @@ func TestKeeperHoldsTwoOfEachRegionAndReplacesTheLost(t *testing.T) {
 				t.Fatalf("connected to %d voters of %s", len(up), region)
 			}
 		}
+
 		up := w.connectedOf(voters("b"))
 		gone := up[0]
 		w.mu.Lock()
@@ -113,6 +120,7 @@ func TestKeeperHoldsTwoOfEachRegionAndReplacesTheLost(t *testing.T) {
 		if len(w.dialed(gone)) == before {
 			t.Fatal("the lost one was never tried: nothing failed")
 		}
+
 		elapse(10 * time.Minute)
 		if n := len(w.dialed(gone)) - before; n > 2 {
 			t.Errorf("%d dials to one that another stands in for", n)
@@ -136,9 +144,11 @@ func TestKeeperBacksOffFromARegionThatIsGone(t *testing.T) {
 		for _, id := range gone {
 			before += len(w.dialed(id))
 		}
+
 		for _, id := range w.connectedOf(gone) {
 			w.disconnect(id)
 		}
+
 		elapse(10 * time.Minute)
 		dials := -before
 		for _, id := range gone {
@@ -147,10 +157,12 @@ func TestKeeperBacksOffFromARegionThatIsGone(t *testing.T) {
 			}
 			dials += len(w.dialed(id))
 		}
+
 		// About 25 for each, as for any peer that cannot be reached.
 		if dials < 40 || dials > 110 {
 			t.Errorf("%d dials in ten minutes to a region of three that is gone", dials)
 		}
+
 		w.mu.Lock()
 		w.dial = func(peer.ID) error { return nil }
 		w.mu.Unlock()
@@ -173,6 +185,7 @@ func TestKeeperCountsWhoDialedIn(t *testing.T) {
 		for _, id := range k.foreignOrder("b", k.access.ForeignVoters("b"), k.ownVoters())[1:] { // not the one that it prefers
 			in[id], w.up[id] = true, true
 		}
+
 		k.begin()
 		elapse(time.Minute)
 		for _, id := range a.ForeignVoters("b") {
@@ -180,6 +193,7 @@ func TestKeeperCountsWhoDialedIn(t *testing.T) {
 				t.Errorf("%d dials, though two dialed in", n)
 			}
 		}
+
 		if got := k.Foreign("b"); len(got) != 3 || !in[got[0]] || !in[got[1]] {
 			t.Errorf("those connected do not come first: %v", got)
 		}
@@ -212,11 +226,13 @@ func TestForeignConnectionsSpread(t *testing.T) {
 		first[k.Foreign("b")[0]]++
 		k.cancel()
 	}
+
 	for id, n := range first {
 		if n < nodes/10 || n > nodes*3/10 {
 			t.Errorf("%v is the first of %d among %d nodes, a fifth would be even", id, n, nodes)
 		}
 	}
+
 	if len(first) != 5 {
 		t.Errorf("%d of 5 voters are anybody's first", len(first))
 	}
@@ -226,6 +242,7 @@ func TestForeignAddressesAreLearned(t *testing.T) {
 	fed := fsmtest.New(2, 1)
 	k := newPeerManager(newAccess(t, "a", fed.Document), PeerManagerConfig{Logger: quiet()}, newWire(idOf(t, fed.Nodes["a"][0])))
 	defer k.cancel()
+
 	other := idOf(t, fed.Nodes["b"][0])
 	learn := func(region string) int {
 		k.Learn([]PeerRecord{{ID: []byte(other), Region: region, Addresses: []string{"/ip4/10.0.0.1/tcp/1"}}})

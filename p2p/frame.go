@@ -28,8 +28,8 @@ const (
 var (
 	// ErrFrameTooLong means that a received or sent message is longer than the protocol allows.
 	ErrFrameTooLong = errors.New("message is longer than its protocol allows")
-	// ErrFrameMalformed means that a frame is empty or has the wrong CBOR: duplicate keys, unknown fields, tags, indefinite lengths, or too
-	// much nesting.
+	// ErrFrameMalformed means that a frame is empty or has the wrong CBOR: duplicate keys, unknown fields, tags,
+	// indefinite lengths, or too much nesting.
 	ErrFrameMalformed = errors.New("message is malformed")
 	// ErrFrameVersion means that this program doesn't support the frame's version.
 	ErrFrameVersion = errors.New("unsupported message version")
@@ -70,27 +70,31 @@ func Unmarshal(b []byte, message any) error {
 	return nil
 }
 
-// Sizer is implemented by long messages that know their approximate size. [WriteMessage] then takes a buffer of that size from the pool,
-// instead of growing one.
+// Sizer is implemented by long messages that know their approximate size. [WriteMessage] then takes a buffer of that
+// size from the pool, instead of growing one.
 type Sizer interface{ EncodedBytesMost() int }
 
-// WriteMessage writes one frame with a single call of Write. The message and the version byte may have bytesMax bytes. The caller sets
-// deadlines on the stream.
+// WriteMessage writes one frame with a single call of Write. The message and the version byte may have bytesMax bytes.
+// The caller sets deadlines on the stream.
 func WriteMessage(w io.Writer, bytesMax int, message any) error {
 	sizeHint := frameBufferBytes
 	if s, ok := message.(Sizer); ok {
 		sizeHint = max(sizeHint, min(s.EncodedBytesMost(), bytesMax)+FrameHeaderBytes+1)
 	}
+
 	buffer := pool.Get(sizeHint)
 	defer pool.Put(buffer)
+
 	frame := bytes.NewBuffer(append(buffer[:0], 0, 0, 0, 0, FrameVersion))
 	if err := encoding.MarshalToBuffer(message, frame); err != nil {
 		return fmt.Errorf("%w: %w", errEncode, err)
 	}
+
 	n := frame.Len() - FrameHeaderBytes
 	if n > min(bytesMax, math.MaxInt32) {
 		return fmt.Errorf("%w: it has %d bytes, and at most %d are allowed", ErrFrameTooLong, n, bytesMax)
 	}
+
 	binary.BigEndian.PutUint32(frame.Bytes(), uint32(n)) //nolint:gosec // at most MaxInt32
 	if _, err := w.Write(frame.Bytes()); err != nil {
 		return fmt.Errorf("write message: %w", err)
@@ -98,8 +102,8 @@ func WriteMessage(w io.Writer, bytesMax int, message any) error {
 	return nil
 }
 
-// ReadMessage reads one frame. The message and the version byte may have bytesMax bytes. It returns io.EOF if the stream ends before the
-// frame, and wraps io.ErrUnexpectedEOF if it ends within it.
+// ReadMessage reads one frame. The message and the version byte may have bytesMax bytes. It returns io.EOF if the
+// stream ends before the frame, and wraps io.ErrUnexpectedEOF if it ends within it.
 func ReadMessage(r io.Reader, bytesMax int, message any) error {
 	return readMessage(r, bytesMax, message, nil)
 }
@@ -113,6 +117,7 @@ func readMessage(r io.Reader, bytesMax int, message any, reserve func(bytes int)
 		}
 		return fmt.Errorf("read message: %w", err)
 	}
+
 	n := int64(binary.BigEndian.Uint32(header[:]))
 	if n > int64(bytesMax) {
 		return fmt.Errorf("%w: the frame has %d bytes, and at most %d are allowed", ErrFrameTooLong, n, bytesMax)
@@ -125,9 +130,11 @@ func readMessage(r io.Reader, bytesMax int, message any, reserve func(bytes int)
 			return fmt.Errorf("read message of %d bytes: %w", n, err)
 		}
 	}
+
 	// Decoding copies everything, so the buffer can go back to the pool.
 	frame := pool.Get(int(min(n, frameChunkBytes)))[:0]
 	defer func() { pool.Put(frame) }()
+
 	for int64(len(frame)) < n {
 		if len(frame) == cap(frame) {
 			longer := pool.Get(int(min(n, 2*int64(len(frame)))))
@@ -135,6 +142,7 @@ func readMessage(r io.Reader, bytesMax int, message any, reserve func(bytes int)
 			pool.Put(frame)
 			frame = longer[:len(frame)]
 		}
+
 		got, err := io.ReadFull(r, frame[len(frame):min(n, int64(cap(frame)))])
 		frame = frame[:len(frame)+got]
 		if err != nil {
@@ -144,6 +152,7 @@ func readMessage(r io.Reader, bytesMax int, message any, reserve func(bytes int)
 			return fmt.Errorf("read message: got %d of %d bytes: %w", len(frame), n, err)
 		}
 	}
+
 	if frame[0] != FrameVersion {
 		return fmt.Errorf("%w %d: this program supports version %d", ErrFrameVersion, frame[0], FrameVersion)
 	}

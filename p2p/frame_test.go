@@ -26,16 +26,23 @@ func frame(body ...byte) []byte {
 
 func TestFrameRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		in := sample{Text: rapid.String().Draw(t, "text"), Bytes: rapid.SliceOf(rapid.Byte()).Draw(t, "bytes"), List: rapid.SliceOf(rapid.Uint64()).Draw(t, "list")}
+		in := sample{
+			Text:  rapid.String().Draw(t, "text"),
+			Bytes: rapid.SliceOf(rapid.Byte()).Draw(t, "bytes"),
+			List:  rapid.SliceOf(rapid.Uint64()).Draw(t, "list"),
+		}
+
 		var wire bytes.Buffer
 		if err := WriteMessage(&wire, 1<<20, &in); err != nil {
 			t.Fatal(err)
 		}
+
 		first := bytes.Clone(wire.Bytes())
 		var out sample
 		if err := ReadMessage(iotest.OneByteReader(&wire), 1<<20, &out); err != nil {
 			t.Fatal(err)
 		}
+
 		var again bytes.Buffer
 		if err := WriteMessage(&again, 1<<20, &out); err != nil || !bytes.Equal(again.Bytes(), first) {
 			t.Fatalf("not the same bytes again: %v", err)
@@ -49,6 +56,7 @@ func TestFrameAtItsLimit(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	exact := 1 + len(body)
 	var wire bytes.Buffer
 	if err := WriteMessage(&wire, exact-1, &in); !errors.Is(err, ErrFrameTooLong) || wire.Len() != 0 {
@@ -57,6 +65,7 @@ func TestFrameAtItsLimit(t *testing.T) {
 	if err := WriteMessage(&wire, exact, &in); err != nil {
 		t.Fatal(err)
 	}
+
 	var out sample
 	if err := ReadMessage(bytes.NewReader(wire.Bytes()), exact-1, &out); !errors.Is(err, ErrFrameTooLong) {
 		t.Errorf("one byte too long was read: %v", err)
@@ -94,6 +103,7 @@ func TestFrameBroken(t *testing.T) {
 		{"array longer than any", frame(1, 0xa1, 0x03, 0x9a, 0xff, 0xff, 0xff, 0xff), ErrFrameMalformed},
 		{"nested too deep", frame(append([]byte{1, 0xa1, 0x03}, append(deep, 0x00)...)...), ErrFrameMalformed},
 	}
+
 	for _, c := range cases {
 		var out sample
 		if err := ReadMessage(bytes.NewReader(c.wire), 1<<16, &out); !errors.Is(err, c.want) {
@@ -120,13 +130,18 @@ func TestFrameLengthReservesNothing(t *testing.T) {
 }
 
 func FuzzReadMessage(f *testing.F) {
-	for _, s := range []sample{{}, {Text: "x", Bytes: []byte{1}, List: []uint64{1, 1 << 40}}, {Inner: &sample{Text: "y"}}} {
+	for _, s := range []sample{
+		{},
+		{Text: "x", Bytes: []byte{1}, List: []uint64{1, 1 << 40}},
+		{Inner: &sample{Text: "y"}},
+	} {
 		var wire bytes.Buffer
 		if err := WriteMessage(&wire, 1<<16, &s); err != nil {
 			f.Fatal(err)
 		}
 		f.Add(wire.Bytes())
 	}
+
 	f.Add(frame(1, 0xbf, 0xff))
 	f.Add([]byte{0xff, 0xff, 0xff, 0xff})
 	f.Fuzz(func(t *testing.T, wire []byte) {
@@ -134,10 +149,12 @@ func FuzzReadMessage(f *testing.F) {
 		if ReadMessage(bytes.NewReader(wire), 1<<16, &out) != nil {
 			return
 		}
+
 		var again bytes.Buffer
 		if err := WriteMessage(&again, 1<<17, &out); err != nil {
 			t.Fatalf("what was read cannot be written: %v", err)
 		}
+
 		var back sample
 		if err := ReadMessage(&again, 1<<17, &back); err != nil {
 			t.Fatalf("what was written cannot be read: %v", err)
@@ -146,9 +163,13 @@ func FuzzReadMessage(f *testing.F) {
 }
 
 func FuzzJoinMessages(f *testing.F) {
-	for _, m := range []any{joinRequest{Region: "a", Addresses: []string{"/ip4/1.2.3.4/tcp/1"}},
-		joinResponse{Region: "a", Role: "voter", Peers: []PeerRecord{{ID: []byte("x"), Addresses: []string{"y"}}}}, reply{Code: "busy"},
-		joinRequest{Region: "a", Apply: true, Proof: []byte("{}")}, joinResponse{Region: "a", Invitation: []byte("{}")}} {
+	for _, m := range []any{
+		joinRequest{Region: "a", Addresses: []string{"/ip4/1.2.3.4/tcp/1"}},
+		joinResponse{Region: "a", Role: "voter", Peers: []PeerRecord{{ID: []byte("x"), Addresses: []string{"y"}}}},
+		reply{Code: "busy"},
+		joinRequest{Region: "a", Apply: true, Proof: []byte("{}")},
+		joinResponse{Region: "a", Invitation: []byte("{}")},
+	} {
 		b, err := Marshal(m)
 		if err != nil {
 			f.Fatal(err)

@@ -34,7 +34,8 @@ const (
 	dialTimeout    = 5 * time.Second // for one address
 	connGrace      = 30 * time.Second
 	ipv6SiteBits   = 56 // of an IPv6 address, which count as one address
-	// connsPerAddressPerSec is enough for 14,000 laptops behind one NAT that each connect to one of three voters every minute.
+	// connsPerAddressPerSec is enough for 14,000 laptops behind one NAT that each connect to one of three voters every
+	// minute.
 	connsPerAddressPerSec = 128
 )
 
@@ -78,33 +79,39 @@ type Config struct {
 	limits *hostLimits // set by tests
 }
 
-// NewHost starts a libp2p host with TCP, QUIC, TLS, Noise and limits on every resource. It has no relay, hole punching or DHT. It fails if
-// it can't listen on all addresses. The caller must close the host after everything that uses it.
+// NewHost starts a libp2p host with TCP, QUIC, TLS, Noise and limits on every resource. It has no relay, hole punching
+// or DHT. It fails if it can't listen on all addresses. The caller must close the host after everything that uses it.
 func NewHost(cfg Config) (host.Host, error) {
 	if cfg.Key == nil {
 		return nil, errors.New("host: Key is missing")
 	}
+
 	cfg.limits = cmp.Or(cfg.limits, defaultHostLimits())
 	listen, err := parseListenAll(cfg.Listen)
 	if err != nil {
 		return nil, fmt.Errorf("host: Listen: %w", err)
 	}
+
 	announce, err := parseListenAll(cfg.Announce)
 	if err != nil {
 		return nil, fmt.Errorf("host: Announce: %w", err)
 	}
 	if len(announce) > AddressesMax {
-		return nil, fmt.Errorf("host: Announce has %d addresses, and at most %d are allowed; list the most useful ones", len(announce), AddressesMax)
+		return nil, fmt.Errorf("host: Announce has %d addresses, and at most %d are allowed; list the most useful ones",
+			len(announce), AddressesMax)
 	}
+
 	resources, err := newResources(cfg.limits)
 	if err != nil {
 		return nil, err
 	}
+
 	conns, err := connmgr.NewConnManager(cfg.limits.conns/2, cfg.limits.conns*3/4, connmgr.WithGracePeriod(connGrace))
 	if err != nil {
 		_ = resources.Close()
 		return nil, fmt.Errorf("host: connection watermarks: %w", err)
 	}
+
 	options := []libp2p.Option{
 		libp2p.Identity(HostKey(cfg.Key)),
 		libp2p.NoListenAddrs, // listens below, because libp2p ignores addresses that fail if one of them works
@@ -123,9 +130,11 @@ func NewHost(cfg Config) (host.Host, error) {
 		libp2p.DisableRelay(),
 		// Nodes don't serve AutoNAT, so there is nobody to ask whether this one is reachable.
 		libp2p.ForceReachabilityPublic(),
-		// [PeerManager] measures latency and finds dead connections with ping. The resource manager limits its use by others.
+		// [PeerManager] measures latency and finds dead connections with ping. The resource manager limits its use by
+		// others.
 		libp2p.Ping(true),
 	}
+
 	var started atomic.Value // the host's network
 	options = append(options, libp2p.AddrsFactory(func(addrs []ma.Multiaddr) []ma.Multiaddr {
 		if len(announce) > 0 {
@@ -137,10 +146,12 @@ func NewHost(cfg Config) (host.Host, error) {
 	if cfg.PortMap {
 		options = append(options, libp2p.NATPortMap())
 	}
+
 	h, err := libp2p.New(options...)
 	if err != nil {
 		return nil, fmt.Errorf("host: %w", err)
 	}
+
 	started.Store(h.Network())
 	return listenOn(h, listen)
 }
@@ -168,20 +179,31 @@ func newResources(limits *hostLimits) (network.ResourceManager, error) {
 		Streams: n(limits.streams), StreamsInbound: n(limits.streams), StreamsOutbound: n(limits.streams),
 		FD: n(limits.files), Memory: rcmgr.LimitVal64(limits.memory),
 	}
+
 	// One peer may take at most an eighth of the memory.
 	perPeer := rcmgr.ResourceLimits{
-		Conns: n(limits.connsPerPeer), ConnsInbound: n(limits.connsPerPeer), ConnsOutbound: n(limits.connsPerPeer),
-		Streams: n(limits.streamsPerPeer), StreamsInbound: n(limits.streamsPerPeer), StreamsOutbound: n(limits.streamsPerPeer),
-		FD: n(limits.connsPerPeer), Memory: rcmgr.LimitVal64(limits.memory / 8),
+		Conns:           n(limits.connsPerPeer),
+		ConnsInbound:    n(limits.connsPerPeer),
+		ConnsOutbound:   n(limits.connsPerPeer),
+		Streams:         n(limits.streamsPerPeer),
+		StreamsInbound:  n(limits.streamsPerPeer),
+		StreamsOutbound: n(limits.streamsPerPeer),
+		FD:              n(limits.connsPerPeer),
+		Memory:          rcmgr.LimitVal64(limits.memory / 8),
 	}
-	perProtocolPeer := rcmgr.ResourceLimits{Streams: n(limits.streamsPerPeer), StreamsInbound: n(limits.streamsPerPeer / 2),
-		StreamsOutbound: n(limits.streamsPerPeer / 2), Memory: rcmgr.LimitVal64(limits.memory / 8)}
+
+	perProtocolPeer := rcmgr.ResourceLimits{
+		Streams: n(limits.streamsPerPeer), StreamsInbound: n(limits.streamsPerPeer / 2),
+		StreamsOutbound: n(limits.streamsPerPeer / 2), Memory: rcmgr.LimitVal64(limits.memory / 8),
+	}
+
 	// Every connected node keeps a gossip stream in each direction. By default, a protocol gets only some hundreds.
 	gossip := rcmgr.ResourceLimits{
 		Streams:         n(2 * limits.conns),
 		StreamsInbound:  n(limits.conns),
 		StreamsOutbound: n(limits.conns),
 	}
+
 	concrete := rcmgr.PartialLimitConfig{
 		System:              total,
 		AllowlistedSystem:   total,
@@ -189,8 +211,13 @@ func newResources(limits *hostLimits) (network.ResourceManager, error) {
 		Protocol:            map[protocol.ID]rcmgr.ResourceLimits{ProtocolGossip: gossip},
 		ProtocolPeerDefault: perProtocolPeer,
 	}.Build(defaults.Scale(limits.memory, limits.files))
+
 	perSubnet := []rcmgr.ConnLimitPerSubnet{{PrefixLength: 32, ConnCount: limits.connsPerAddress}}
-	perSubnet6 := []rcmgr.ConnLimitPerSubnet{{PrefixLength: ipv6SiteBits, ConnCount: limits.connsPerAddress}, {PrefixLength: 48, ConnCount: 4 * limits.connsPerAddress}}
+	perSubnet6 := []rcmgr.ConnLimitPerSubnet{
+		{PrefixLength: ipv6SiteBits, ConnCount: limits.connsPerAddress},
+		{PrefixLength: 48, ConnCount: 4 * limits.connsPerAddress},
+	}
+
 	// A whole region behind one address must be able to reconnect at once. By default, libp2p accepts
 	// one connection in five seconds from an address.
 	newConns := rate.Limit{RPS: connsPerAddressPerSec, Burst: limits.connsPerAddress}
@@ -213,8 +240,8 @@ func newResources(limits *hostLimits) (network.ResourceManager, error) {
 
 // segmentBytesMax results in IP packets of at most 1280 bytes, which every IPv6 link supports.
 //
-// Many tunnels carry less than the usual 1500 bytes, and some drop larger packets silently. A connection then opens but hangs at the first
-// large message.
+// Many tunnels carry less than the usual 1500 bytes, and some drop larger packets silently. A connection then opens but
+// hangs at the first large message.
 const segmentBytesMax = 1220
 
 // dialerFor returns a TCP dialer that limits the segment size in both directions, except for loopback.
@@ -225,7 +252,8 @@ func dialerFor(to ma.Multiaddr) (tcp.ContextDialer, error) {
 	return &net.Dialer{Control: limitSegments}, nil
 }
 
-// limitSegments is called before the socket connects. If the system rejects the option, the connection works without it.
+// limitSegments is called before the socket connects. If the system rejects the option, the connection works without
+// it.
 func limitSegments(_, _ string, c syscall.RawConn) error {
 	return c.Control(func(fd uintptr) {
 		_ = syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, syscall.TCP_MAXSEG, segmentBytesMax)

@@ -25,16 +25,22 @@ func TestIdentity(t *testing.T) {
 	if h.ID() != id {
 		t.Errorf("the host is %v, its key says %v", h.ID(), id)
 	}
+
 	back, err := NodeKey(id)
 	if err != nil || back != key.Public() {
 		t.Errorf("key from ID: %v, %v", back, err)
 	}
+
 	for _, text := range []string{id.String(), back.String()} {
 		if got, err := ParseNode(text); err != nil || got != id {
 			t.Errorf("ParseNode(%q) = %v, %v", text, got, err)
 		}
 	}
-	for _, bad := range []string{"", "node", strings.ToUpper(back.String()), back.String()[1:], "QmYyQSo1c1Ym7orWxLYvCrM2EmxFTANf8wXmmE7DWjhx5N", strings.Repeat("1", 500)} {
+
+	for _, bad := range []string{
+		"", "node", strings.ToUpper(back.String()), back.String()[1:], "QmYyQSo1c1Ym7orWxLYvCrM2EmxFTANf8wXmmE7DWjhx5N",
+		strings.Repeat("1", 500),
+	} {
 		if got, err := ParseNode(bad); err == nil {
 			t.Errorf("ParseNode(%q) = %v", bad, got)
 		}
@@ -50,6 +56,7 @@ func TestHostServesTCPAndQUICAndSaysWhatItIs(t *testing.T) {
 		if i < 0 {
 			t.Fatalf("no %s address in %v", want, server.Addrs())
 		}
+
 		client := newHost(t, fsmtest.Key("client-"+want))
 		if err := client.Connect(t.Context(), peer.AddrInfo{ID: server.ID(), Addrs: server.Addrs()[i : i+1]}); err != nil {
 			t.Fatal(err)
@@ -57,10 +64,12 @@ func TestHostServesTCPAndQUICAndSaysWhatItIs(t *testing.T) {
 		if agent, err := client.Peerstore().Get(server.ID(), "AgentVersion"); err != nil || agent != "bizra/1.2.3" {
 			t.Errorf("agent %v, %v", agent, err)
 		}
+
 		protocols, err := client.Peerstore().GetProtocols(server.ID())
 		if err != nil || len(protocols) == 0 {
 			t.Fatalf("protocols %v, %v", protocols, err)
 		}
+
 		for _, p := range protocols {
 			if strings.Contains(string(p), "circuit") || strings.Contains(string(p), "autonat") || strings.Contains(string(p), "dcutr") || strings.Contains(string(p), "kad") {
 				t.Errorf("serves %s, which nobody asked for", p)
@@ -76,6 +85,7 @@ func TestHostAnnounces(t *testing.T) {
 	if got := fmt.Sprint(h.Addrs()); got != "["+public+"]" {
 		t.Errorf("announces %s", got)
 	}
+
 	other := newHost(t, fsmtest.Key("other"))
 	connectTo := peer.AddrInfo{ID: h.ID(), Addrs: h.Network().ListenAddresses()}
 	if err := other.Connect(t.Context(), connectTo); err != nil {
@@ -93,9 +103,12 @@ func TestHostConfigRefused(t *testing.T) {
 		cfg  Config
 		says string
 	}{
-		"no key":             {Config{}, "Key"},
-		"not a multiaddr":    {Config{Key: key, Listen: []string{"localhost:4001"}}, "/ip4/0.0.0.0/tcp/4420"},
-		"with /p2p":          {Config{Key: key, Listen: []string{onTCP + "/p2p/" + idOf(t, key).String()}}, "/p2p part"},
+		"no key":          {Config{}, "Key"},
+		"not a multiaddr": {Config{Key: key, Listen: []string{"localhost:4001"}}, "/ip4/0.0.0.0/tcp/4420"},
+		"with /p2p": {
+			Config{Key: key, Listen: []string{onTCP + "/p2p/" + idOf(t, key).String()}},
+			"/p2p part",
+		},
 		"websocket":          {Config{Key: key, Listen: []string{onTCP + "/ws"}}, "quic-v1"},
 		"plain UDP":          {Config{Key: key, Listen: []string{"/ip4/127.0.0.1/udp/0"}}, "quic-v1"},
 		"announce a relay":   {Config{Key: key, Announce: []string{"/p2p-circuit"}}, "Announce"},
@@ -138,9 +151,11 @@ func TestHostLimitsConnections(t *testing.T) {
 		connect(t, h, server)
 		clients = append(clients, h)
 	}
+
 	late := newHost(t, fsmtest.Key("late"))
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 	defer cancel()
+
 	err := late.Connect(ctx, addrInfo(server))
 	check.Eventually(t, patience, "the connection above the limit is refused", func() bool {
 		return err != nil || late.Network().Connectedness(server.ID()) != network.Connected
@@ -148,6 +163,7 @@ func TestHostLimitsConnections(t *testing.T) {
 	if n := len(server.Network().Peers()); n != inboundMax {
 		t.Errorf("%d peers, want %d", n, inboundMax)
 	}
+
 	_ = clients[0].Close()
 	check.Eventually(t, patience, "a freed place is given", func() bool {
 		clearDialBackoff(late, server.ID())
@@ -171,6 +187,7 @@ func TestHostLimitsStreams(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		_, _ = s.Write([]byte("x"))
 		_ = s.SetReadDeadline(time.Now().Add(patience))
 		_, err = s.Read(make([]byte, 1))
@@ -178,8 +195,10 @@ func TestHostLimitsStreams(t *testing.T) {
 		if errors.As(err, &reset) {
 			break
 		}
+
 		open++
 	}
+
 	if open != inboundMax {
 		t.Errorf("%d streams stayed open, want %d", open, inboundMax)
 	}
@@ -187,16 +206,27 @@ func TestHostLimitsStreams(t *testing.T) {
 
 func TestParseAddress(t *testing.T) {
 	id := idOf(t, fsmtest.Key("node")).String()
-	for _, good := range []string{"/ip4/127.0.0.1/tcp/1", "/ip6/::1/udp/1/quic-v1", "/dns4/node.example.org/tcp/4420", "/dns/x/udp/2/quic-v1"} {
+	for _, good := range []string{
+		"/ip4/127.0.0.1/tcp/1", "/ip6/::1/udp/1/quic-v1", "/dns4/node.example.org/tcp/4420", "/dns/x/udp/2/quic-v1",
+	} {
 		got, err := ParseAddress(good + "/p2p/" + id)
 		if err != nil || got.ID.String() != id || len(got.Addrs) != 1 || got.Addrs[0].String() != good {
 			t.Errorf("%s: %v, %v", good, got, err)
 		}
 	}
+
 	for name, bad := range map[string]string{
-		"empty": "", "host and port": "127.0.0.1:4001", "URL": "http://127.0.0.1:8080", "no identity": onTCP, "identity only": "/p2p/" + id,
-		"no transport": "/ip4/127.0.0.1/p2p/" + id, "broken identity": onTCP + "/p2p/12D3Koo", "hashed key": onTCP + "/p2p/QmYyQSo1c1Ym7orWxLYvCrM2EmxFTANf8wXmmE7DWjhx5N",
-		"relayed": onTCP + "/p2p/" + id + "/p2p-circuit/p2p/" + id, "too long": "/dns4/" + strings.Repeat("x", 300) + "/tcp/1/p2p/" + id, "webtransport": onQUIC + "/webtransport/p2p/" + id,
+		"empty":           "",
+		"host and port":   "127.0.0.1:4001",
+		"URL":             "http://127.0.0.1:8080",
+		"no identity":     onTCP,
+		"identity only":   "/p2p/" + id,
+		"no transport":    "/ip4/127.0.0.1/p2p/" + id,
+		"broken identity": onTCP + "/p2p/12D3Koo",
+		"hashed key":      onTCP + "/p2p/QmYyQSo1c1Ym7orWxLYvCrM2EmxFTANf8wXmmE7DWjhx5N",
+		"relayed":         onTCP + "/p2p/" + id + "/p2p-circuit/p2p/" + id,
+		"too long":        "/dns4/" + strings.Repeat("x", 300) + "/tcp/1/p2p/" + id,
+		"webtransport":    onQUIC + "/webtransport/p2p/" + id,
 	} {
 		got, err := ParseAddress(bad)
 		if err == nil || !strings.Contains(err.Error(), "/p2p/12D3KooW") {
@@ -206,7 +236,10 @@ func TestParseAddress(t *testing.T) {
 }
 
 func FuzzParseAddress(f *testing.F) {
-	for _, s := range []string{"", onTCP, "/ip4/127.0.0.1/tcp/1/p2p/12D3KooWDpJ7As7BWAwRMfu1VU2WCqNjvq387JEYKDBj4kx6nXTN", "/p2p-circuit", "/ip6zone/x/ip6/::1/tcp/1"} {
+	for _, s := range []string{
+		"", onTCP, "/ip4/127.0.0.1/tcp/1/p2p/12D3KooWDpJ7As7BWAwRMfu1VU2WCqNjvq387JEYKDBj4kx6nXTN", "/p2p-circuit",
+		"/ip6zone/x/ip6/::1/tcp/1",
+	} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, text string) {

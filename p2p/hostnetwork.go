@@ -92,11 +92,13 @@ func (n hostNetwork) exchange(ctx context.Context, p peer.ID, request *joinReque
 func (n hostNetwork) ping(ctx context.Context, p peer.ID) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	results := ping.Ping(ctx, n.host, p)
 	first, ok := <-results
 	if !ok {
 		return ctx.Err()
 	}
+
 	cancel()
 	for range results {
 		continue // until its goroutine has ended

@@ -10,7 +10,8 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 )
 
-// TestAMemberReachesAVoterThatItIsNotConnectedTo: the member is connected to one voter, and calls another one that leads.
+// TestAMemberReachesAVoterThatItIsNotConnectedTo: the member is connected to one voter, and calls another one that
+// leads.
 //
 //test:e2e
 func TestAMemberReachesAVoterThatItIsNotConnectedTo(t *testing.T) {
@@ -22,12 +23,15 @@ func TestAMemberReachesAVoterThatItIsNotConnectedTo(t *testing.T) {
 	for _, key := range fed.Nodes["a"] {
 		voters = append(voters, idOf(t, key))
 	}
+
 	access := newAccessWith(t, AccessConfig{Region: "a", Raft: func() (RaftPeers, bool) { return NewRaftPeers(voters, nil), true }}, fed.Document)
 	k := newPeerManager(access, PeerManagerConfig{Logger: quiet()}, hostNetwork{member})
 	defer k.cancel()
+
 	if _, err := member.NewStream(t.Context(), leader.ID(), echo); err == nil {
 		t.Fatal("it knew where the leader is")
 	}
+
 	k.Learn([]PeerRecord{{ID: []byte(leader.ID()), Region: "a", Addresses: OwnAddresses(leader)}})
 	k.mu.Lock()
 	k.currentTargets(time.Now())

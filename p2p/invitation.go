@@ -40,11 +40,12 @@ var (
 	ErrAdmissionsFull = errors.New("too many invited nodes")
 )
 
-// Invitation is an operator's signed statement that a node belongs to the operator's region until it expires. It is for nodes that the
-// federation document doesn't list. The node shows it to each peer. It is useless without the node's key, so it need not be kept secret.
+// Invitation is an operator's signed statement that a node belongs to the operator's region until it expires. It is for
+// nodes that the federation document doesn't list. The node shows it to each peer. It is useless without the node's
+// key, so it need not be kept secret.
 //
-// If the node has used a join token, the invitation names the token and has no signature. The operator's signature is then in the ledger,
-// and only [Access.Admit] can tell whether the invitation is genuine.
+// If the node has used a join token, the invitation names the token and has no signature. The operator's signature is
+// then in the ledger, and only [Access.Admit] can tell whether the invitation is genuine.
 type Invitation struct {
 	Federation    string         // the document's name
 	Region        string         // the inviting region
@@ -66,11 +67,13 @@ func SignInvitation(inv Invitation, operator pci.Signer) (Invitation, error) {
 	if err := inv.check(); err != nil {
 		return Invitation{}, err
 	}
+
 	digest := inv.digest()
 	signature, err := operator.Sign(digest[:])
 	if err != nil {
 		return Invitation{}, fmt.Errorf("sign the invitation: %w", err)
 	}
+
 	inv.Signature = signature
 	return inv, nil
 }
@@ -84,14 +87,17 @@ func (inv *Invitation) members(m *pci.Members, signed bool) {
 	m.Text("region", &inv.Region, invitationNameMax)
 	m.Text("role", &inv.Role, invitationNameMax)
 	if inv.HasToken() || m.Has("token") {
-		if m.Hex("token", inv.Token[:]); !inv.HasToken() {
+		m.Hex("token", inv.Token[:])
+		if !inv.HasToken() {
 			m.Fault("token must not be zero")
 		}
 	} else if signed {
 		m.Hex("signature", inv.Signature[:])
 	}
+
 	version := int64(invitationVersion)
-	if m.Int("v", &version); version != invitationVersion {
+	m.Int("v", &version)
+	if version != invitationVersion {
 		m.Fault("invitation version %d is not supported; this program supports version %d", version, invitationVersion)
 	}
 }
@@ -112,9 +118,11 @@ func (inv *Invitation) check() error {
 	case inv.Region == "" || len(inv.Region) > invitationNameMax:
 		return fmt.Errorf("%w: the region's name must have 1 to %d bytes", ErrInvitation, invitationNameMax)
 	case inv.Role != RoleMember:
-		return fmt.Errorf("%w: role %q is not possible; the only role is %q", ErrInvitation, abbreviate(inv.Role), RoleMember)
+		return fmt.Errorf("%w: role %q is not possible; the only role is %q",
+			ErrInvitation, abbreviate(inv.Role), RoleMember)
 	case inv.ExpiresMillis <= 0 || inv.ExpiresMillis > invitationExpiresMax:
-		return fmt.Errorf("%w: expires_ms is %d; it must be from 1 to %d", ErrInvitation, inv.ExpiresMillis, int64(invitationExpiresMax))
+		return fmt.Errorf("%w: expires_ms is %d; it must be from 1 to %d",
+			ErrInvitation, inv.ExpiresMillis, int64(invitationExpiresMax))
 	}
 	return nil
 }
@@ -125,6 +133,7 @@ func ParseInvitation(text []byte) (Invitation, error) {
 	if err != nil {
 		return Invitation{}, fmt.Errorf("%w: %w", ErrInvitation, err)
 	}
+
 	var inv Invitation
 	o := pci.ReadObject(v)
 	o.Read(func(m *pci.Members) { inv.members(m, true) })
@@ -137,7 +146,8 @@ func ParseInvitation(text []byte) (Invitation, error) {
 	return inv, nil
 }
 
-// Verify checks the federation, the region, the operator, the signature and the time. It does not look for a token in the ledger.
+// Verify checks the federation, the region, the operator, the signature and the time. It does not look for a token in
+// the ledger.
 func (inv *Invitation) Verify(d *federation.Document, now time.Time) error {
 	return cmp.Or(inv.check(), inv.checkDocument(d), inv.checkTime(now), inv.checkSignature())
 }
@@ -163,8 +173,10 @@ func (inv *Invitation) checkDocument(d *federation.Document) error {
 		return fmt.Errorf("%w: this node has no federation document yet to check it", ErrInvitation)
 	}
 	if inv.Federation != d.Name {
-		return fmt.Errorf("%w: it is for federation %q, and this node belongs to %q", ErrInvitation, abbreviate(inv.Federation), d.Name)
+		return fmt.Errorf("%w: it is for federation %q, and this node belongs to %q",
+			ErrInvitation, abbreviate(inv.Federation), d.Name)
 	}
+
 	r, ok := d.Region(inv.Region)
 	if !ok {
 		return fmt.Errorf("%w: federation %q has no region %q", ErrInvitation, d.Name, abbreviate(inv.Region))
@@ -178,8 +190,8 @@ func (inv *Invitation) checkDocument(d *federation.Document) error {
 	return nil
 }
 
-// Credential is an invitation that was verified against a document, except for its expiry time and its token. It is immutable, so nodes in one
-// process can share it.
+// Credential is an invitation that was verified against a document, except for its expiry time and its token. It is
+// immutable, so nodes in one process can share it.
 type Credential struct {
 	Invitation Invitation
 	peer       peer.ID
@@ -202,43 +214,57 @@ func NewCredential(text []byte, d *federation.Document) (*Credential, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	id := PeerID(inv.Node)
+
 	// Substrings would keep the whole text in memory.
 	inv.Federation, inv.Region, inv.Role = strings.Clone(inv.Federation), strings.Clone(inv.Region), strings.Clone(inv.Role)
-	return &Credential{Invitation: inv, peer: id, canonical: inv.Canonical(), expires: time.UnixMilli(inv.ExpiresMillis)}, nil
+	return &Credential{
+		Invitation: inv,
+		peer:       id,
+		canonical:  inv.Canonical(),
+		expires:    time.UnixMilli(inv.ExpiresMillis),
+	}, nil
 }
 
-// Admit makes a peer a [Member] until its invitation expires, or until a new document no longer lists the operator. The invitation may
-// come from the peer or from others. Errors wrap [ErrInvitation] or [ErrAdmissionsFull].
+// Admit makes a peer a [Member] until its invitation expires, or until a new document no longer lists the operator. The
+// invitation may come from the peer or from others. Errors wrap [ErrInvitation] or [ErrAdmissionsFull].
 func (a *Access) Admit(p peer.ID, text []byte) (*Credential, error) {
 	if known, ok := a.Invited(p); ok && bytes.Equal(known.canonical, text) {
 		return known, nil // the common case: peers show their invitation in each exchange
 	}
+
 	d := a.Document()
 	c, err := a.cfg.Credential(text, d)
 	if err != nil {
 		return nil, err
 	}
+
 	now := time.Now()
 	switch {
 	case c.Invitation.Region != a.cfg.Region:
-		return nil, fmt.Errorf("%w: it is for region %q, and this node belongs to %q", ErrInvitation, c.Invitation.Region, a.cfg.Region)
+		return nil, fmt.Errorf("%w: it is for region %q, and this node belongs to %q",
+			ErrInvitation, c.Invitation.Region, a.cfg.Region)
 	case c.peer != p:
 		return nil, fmt.Errorf("%w: it names node %v, and the peer is %v", ErrInvitation, c.Invitation.Node, p)
 	case c.Invitation.HasToken() && !a.cfg.InLedger(c.Invitation):
 		return nil, fmt.Errorf("%w: this node's ledger does not show that the node has used the token", ErrInvitation)
 	}
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	// Check again under the mutex, because the document may have changed.
 	if now := a.Document(); now != d {
 		if err := c.Invitation.checkDocument(now); err != nil {
 			return nil, err
 		}
 	}
+
 	if err := c.Invitation.checkTime(now); err != nil {
 		return nil, err
 	}
+
 	known := a.admitted[p]
 	if known != nil && !c.expires.After(known.expires) {
 		return c, nil
@@ -249,6 +275,7 @@ func (a *Access) Admit(p peer.ID, text []byte) (*Credential, error) {
 			return nil, fmt.Errorf("%w: at most %d are allowed", ErrAdmissionsFull, AdmissionsMax)
 		}
 	}
+
 	a.admitted[p] = c
 	a.admissions++
 	if admitted, ok := a.awaited[p]; ok {
@@ -261,13 +288,15 @@ func (a *Access) Admit(p peer.ID, text []byte) (*Credential, error) {
 // awaitedMax limits the strangers whose admission is awaited. Others are refused at once.
 const awaitedMax = 64
 
-// awaitAdmission returns when the peer is admitted or ctx ends. It returns at once if another call waits for the same peer.
+// awaitAdmission returns when the peer is admitted or ctx ends. It returns at once if another call waits for the same
+// peer.
 func (a *Access) awaitAdmission(ctx context.Context, p peer.ID) {
 	a.mu.Lock()
 	if a.admitted[p] != nil || a.awaited[p] != nil || len(a.awaited) >= awaitedMax {
 		a.mu.Unlock()
 		return
 	}
+
 	admitted := make(chan struct{})
 	a.awaited[p] = admitted
 	a.mu.Unlock()

@@ -27,6 +27,7 @@ func TestInvitationRoundTrip(t *testing.T) {
 	if err := inv.Verify(fed.Document, time.Now()); err != nil {
 		t.Error(err)
 	}
+
 	// With other spacing, it is the same invitation.
 	spaced := strings.ReplaceAll(string(text), ",", " ,\n ")
 	again, err := ParseInvitation([]byte(spaced))
@@ -41,7 +42,14 @@ func TestInvitationRoundTrip(t *testing.T) {
 func TestInvitationRefused(t *testing.T) {
 	fed := fsmtest.New(2, 1)
 	now := time.UnixMilli(1_800_000_000_000)
-	base := Invitation{Federation: "test", Region: "a", Node: fsmtest.Key("member").Public(), Role: RoleMember, ExpiresMillis: now.UnixMilli() + 1}
+	base := Invitation{
+		Federation:    "test",
+		Region:        "a",
+		Node:          fsmtest.Key("member").Public(),
+		Role:          RoleMember,
+		ExpiresMillis: now.UnixMilli() + 1,
+	}
+
 	signed := func(change func(*Invitation), by string) Invitation {
 		inv := base
 		change(&inv)
@@ -50,11 +58,13 @@ func TestInvitationRefused(t *testing.T) {
 		inv.Signature = fsmtest.Sign(fsmtest.Key(by), digest[:])
 		return inv
 	}
+
 	same := func(*Invitation) {}
 	good := signed(same, "a-operator")
 	if err := good.Verify(fed.Document, now); err != nil {
 		t.Fatalf("the good one: %v", err)
 	}
+
 	forged := good
 	forged.ExpiresMillis++
 	cases := []struct {
@@ -71,14 +81,19 @@ func TestInvitationRefused(t *testing.T) {
 		{"changed after signing", forged, "signature"},
 		{"role of a voter", signed(func(i *Invitation) { i.Role = "voter" }, "a-operator"), "role"},
 		{"never expires", signed(func(i *Invitation) { i.ExpiresMillis = 0 }, "a-operator"), "expires_ms"},
-		{"expires beyond the calendar", signed(func(i *Invitation) { i.ExpiresMillis = invitationExpiresMax + 1 }, "a-operator"), "expires_ms"},
+		{
+			"expires beyond the calendar",
+			signed(func(i *Invitation) { i.ExpiresMillis = invitationExpiresMax + 1 }, "a-operator"), "expires_ms",
+		},
 	}
+
 	for _, c := range cases {
 		err := c.inv.Verify(fed.Document, now)
 		if !errors.Is(err, ErrInvitation) || !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%s: %v, want a refusal that says %q", c.name, err, c.says)
 		}
 	}
+
 	if expired := cases[0].inv.Verify(fed.Document, now); !errors.Is(expired, ErrInvitationExpired) {
 		t.Errorf("expired: %v", expired)
 	}
@@ -97,6 +112,7 @@ func TestInvitationIsForItsNodeAndRegionOnly(t *testing.T) {
 	if _, err := newAccess(t, "b", fed.Document).Admit(idOf(t, member), text); !errors.Is(err, ErrInvitation) {
 		t.Errorf("shown to another region: %v", err)
 	}
+
 	a := newAccess(t, "a", fed.Document)
 	if _, err := a.Admit(idOf(t, member), text); err != nil {
 		t.Errorf("shown rightly: %v", err)
@@ -115,11 +131,13 @@ func TestParseInvitationStrict(t *testing.T) {
 		}
 		return strings.Replace(text, from, to, 1)
 	}
+
 	inv, err := ParseInvitation([]byte(text))
 	id := PeerID(inv.Node)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	signature := hex.EncodeToString(inv.Signature[:])
 	for name, bad := range map[string]string{
 		"nothing":            "",
@@ -141,6 +159,7 @@ func TestParseInvitationStrict(t *testing.T) {
 			t.Errorf("%s: taken as %+v, %v", name, inv, err)
 		}
 	}
+
 	atLimit := text + strings.Repeat(" ", InvitationBytesMax-len(text))
 	if _, err := ParseInvitation([]byte(atLimit)); err != nil {
 		t.Errorf("just short enough: %v", err)
@@ -152,6 +171,7 @@ func FuzzParseInvitation(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	f.Add(inv.Canonical())
 	inv.Token = inv.Node
 	f.Add(inv.Canonical())
@@ -165,6 +185,7 @@ func FuzzParseInvitation(f *testing.F) {
 		if v, err := pci.Parse(text, pci.Limits{BytesMax: InvitationBytesMax, DepthMax: 8}); err != nil || !bytes.Equal(v.AppendCanonical(nil), inv.Canonical()) {
 			t.Fatalf("%q says the same as %q in another form: %v", text, inv.Canonical(), err)
 		}
+
 		again, err := ParseInvitation(inv.Canonical())
 		if err != nil || again != inv {
 			t.Fatalf("canonical form of %q does not read back: %v", text, err)

@@ -52,15 +52,16 @@ type Joined struct {
 	Role     string       // this node's [Role], as the peer sees it
 }
 
-// Join fetches the federation document and a list of peers from the first peer that sends a valid document: one that has this node's
-// region and matches the pin, if any.
+// Join fetches the federation document and a list of peers from the first peer that sends a valid document: one that
+// has this node's region and matches the pin, if any.
 //
-// It tries the peers at short intervals, then starts again after growing waits until ctx ends. It gives up early if every peer answered
-// and trying again can't help.
+// It tries the peers at short intervals, then starts again after growing waits until ctx ends. It gives up early if
+// every peer answered and trying again can't help.
 func Join(ctx context.Context, h host.Host, cfg JoinConfig) (*Joined, error) {
 	if len(cfg.Addresses) == 0 {
 		return nil, errors.New("join: no address given; --join takes " + joinForm)
 	}
+
 	cfg.Logger = cmp.Or(cfg.Logger, slog.Default())
 	targets, err := ParseAddresses(h.ID(), cfg.Addresses) // operators start every node with the same --join
 	if err != nil {
@@ -69,22 +70,30 @@ func Join(ctx context.Context, h host.Host, cfg JoinConfig) (*Joined, error) {
 	if len(targets) == 0 {
 		return nil, errors.New("join: all given addresses belong to this node; name another node of the federation with --join")
 	}
+
 	return join(ctx, cfg, targets, func(ctx context.Context, target peer.AddrInfo) (*Joined, error) {
 		return askToJoin(ctx, h, cfg, target)
 	})
 }
 
 // join does the work of [Join]. Tests replace ask.
-func join(ctx context.Context, cfg JoinConfig, targets []peer.AddrInfo, ask func(context.Context, peer.AddrInfo) (*Joined, error)) (*Joined, error) {
+func join(
+	ctx context.Context,
+	cfg JoinConfig,
+	targets []peer.AddrInfo,
+	ask func(context.Context, peer.AddrInfo) (*Joined, error),
+) (*Joined, error) {
 	for round := 1; ; round++ {
 		joined, failures := joinRound(ctx, targets, ask)
 		if joined != nil {
 			return joined, nil
 		}
+
 		err := errors.Join(failures...)
 		if ctx.Err() == nil && (cfg.Once || !slices.ContainsFunc(failures, mayPass)) {
 			return nil, fmt.Errorf("join: %w", err)
 		}
+
 		pause := periodic.Vary(periodic.Backoff(joinRetryMin, joinRetryMax, round))
 		if ctx.Err() == nil {
 			cfg.Logger.Warn("not joined yet; trying again", "round", round, "retry_in", pause.Round(time.Millisecond), "error", err)
@@ -101,13 +110,19 @@ func mayPass(err error) bool {
 	return !errors.Is(err, ErrPin) && !errors.Is(err, ErrDocument) && (fault == nil || fault.Code != FaultInvitation)
 }
 
-// joinRound asks the next peer at once after an error, or else after joinStagger. It returns the first success, or the error of each peer.
-func joinRound(ctx context.Context, targets []peer.AddrInfo, ask func(context.Context, peer.AddrInfo) (*Joined, error)) (_ *Joined, failures []error) {
+// joinRound asks the next peer at once after an error, or else after joinStagger. It returns the first success, or the
+// error of each peer.
+func joinRound(
+	ctx context.Context, targets []peer.AddrInfo, ask func(context.Context, peer.AddrInfo) (*Joined, error),
+) (_ *Joined, failures []error) {
 	var asking sync.WaitGroup
 	defer asking.Wait()
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	successes, errs := make(chan *Joined, len(targets)), make(chan error, len(targets))
+
+	successes := make(chan *Joined, len(targets))
+	errs := make(chan error, len(targets))
 	for next := 0; len(failures) < len(targets); next++ {
 		if next < len(targets) {
 			asking.Go(func() {
@@ -128,6 +143,7 @@ func joinRound(ctx context.Context, targets []peer.AddrInfo, ask func(context.Co
 		case <-time.After(joinStagger):
 		}
 	}
+
 	return nil, failures
 }
 
@@ -136,30 +152,44 @@ func askToJoin(ctx context.Context, h host.Host, cfg JoinConfig, target peer.Add
 	if err := Connect(ctx, h, target); err != nil {
 		return nil, err
 	}
+
 	request := joinRequest{Region: cfg.Region, Invitation: cfg.Invitation, Addresses: OwnAddresses(h)}
 	var response joinResponse
 	if err := CallLimit(ctx, h, target.ID, ProtocolJoin, JoinResponseBytesMax, &request, &response); err != nil {
 		return nil, err
 	}
+
 	d, err := federation.Parse(response.Document)
 	if err != nil {
 		return nil, fmt.Errorf("%w: from %v: %w", ErrDocument, target.ID, err)
 	}
 	if digest := d.Digest(); cfg.Pin != nil && digest != *cfg.Pin {
-		return nil, fmt.Errorf("%w: %v sent %s, and the pin is %s", ErrPin, target.ID, hex.EncodeToString(digest[:]), hex.EncodeToString(cfg.Pin[:]))
+		return nil, fmt.Errorf("%w: %v sent %s, and the pin is %s",
+			ErrPin, target.ID, hex.EncodeToString(digest[:]), hex.EncodeToString(cfg.Pin[:]))
 	}
+
 	region := cmp.Or(cfg.Region, response.Region)
 	if _, ok := d.Region(region); !ok {
-		return nil, fmt.Errorf("%w: %v sent the document of federation %q, which has no region %.80q", ErrDocument, target.ID, d.Name, region)
+		return nil, fmt.Errorf("%w: %v sent the document of federation %q, which has no region %.80q",
+			ErrDocument, target.ID, d.Name, region)
 	}
 	if len(response.Peers) > JoinPeersMax {
-		return nil, fmt.Errorf("%w: %v sent %d peers, and at most %d are allowed", ErrFrameMalformed, target.ID, len(response.Peers), JoinPeersMax)
+		return nil, fmt.Errorf("%w: %v sent %d peers, and at most %d are allowed",
+			ErrFrameMalformed, target.ID, len(response.Peers), JoinPeersMax)
 	}
-	return &Joined{Document: d, Region: region, Peers: response.Peers, From: target.ID, Role: truncate(response.Role, faultCodeBytesMax)}, nil
+
+	return &Joined{
+		Document: d,
+		Region:   region,
+		Peers:    response.Peers,
+		From:     target.ID,
+		Role:     truncate(response.Role, faultCodeBytesMax),
+	}, nil
 }
 
-// VoterSource encodes who votes in a node's region, with the changes from an index of the ledger on. addresses returns those that the node
-// knows of a peer. Every caller gets the result, because a laptop must check the voters before an operator registers it.
+// VoterSource encodes who votes in a node's region, with the changes from an index of the ledger on. addresses returns
+// those that the node knows of a peer. Every caller gets the result, because a laptop must check the voters before an
+// operator registers it.
 type VoterSource func(from int64, addresses func(peer.ID) []string) ([]byte, error)
 
 // AskVoters decodes the result of a peer's [VoterSource] into response.

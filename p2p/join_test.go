@@ -47,10 +47,12 @@ func newPeerManagerFor(t *testing.T, h host.Host, a *Access, cfg PeerManagerConf
 	if cfg.timing == nil {
 		cfg.timing = fastTiming()
 	}
+
 	k, err := NewPeerManager(h, a, cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	closing(t, k)
 	return k
 }
@@ -73,9 +75,11 @@ func silentAddress(t *testing.T, accepted *atomic.Int32) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
+
 		var held []net.Conn
 		for {
 			c, err := l.Accept()
@@ -101,7 +105,9 @@ func TestJoinWithTheFirstPeersDown(t *testing.T) {
 			noLeaks(t)
 			fed := fsmtest.New(2, 3)
 			r := newRegion(t, "a", fed, listen)
-			r.keepers[0].Learn([]PeerRecord{{ID: []byte(r.hosts[1].ID()), Region: "a", Addresses: OwnAddresses(r.hosts[1])}})
+			r.keepers[0].Learn([]PeerRecord{
+				{ID: []byte(r.hosts[1].ID()), Region: "a", Addresses: OwnAddresses(r.hosts[1])},
+			})
 			var silent atomic.Int32
 			member := newHostWith(t, Config{Key: fsmtest.Key("member"), Listen: []string{onTCP, onQUIC}})
 			pin := fed.Document.Digest()
@@ -122,15 +128,18 @@ func TestJoinWithTheFirstPeersDown(t *testing.T) {
 			if joined.From != r.hosts[0].ID() || joined.Document.Digest() != pin || joined.Role != "member" {
 				t.Errorf("from %v, role %q", joined.From, joined.Role)
 			}
+
 			known := map[peer.ID]PeerRecord{}
 			for _, p := range joined.Peers {
 				known[peer.ID(p.ID)] = p
 			}
+
 			for i := range 2 {
 				if p := known[r.hosts[i].ID()]; p.Role != "voter" || len(p.Addresses) == 0 {
 					t.Errorf("voter %d was told as %+v", i+1, p)
 				}
 			}
+
 			if got := r.keepers[0].book.Addresses(member.ID()); len(got) == 0 {
 				t.Error("the joiner's addresses were not remembered")
 			}
@@ -149,6 +158,7 @@ func TestJoinSurvivesUntilAPeerComesUp(t *testing.T) {
 	if err := first.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	member := newHost(t, fsmtest.Key("member"))
 	type result struct {
 		joined *Joined
@@ -157,6 +167,7 @@ func TestJoinSurvivesUntilAPeerComesUp(t *testing.T) {
 	done := make(chan result, 1)
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
+
 	go func() {
 		joined, err := Join(ctx, member, JoinConfig{Addresses: []string{address}, Region: "a", Logger: quiet()})
 		done <- result{joined, err}
@@ -174,7 +185,12 @@ func TestJoinGivesUpWithItsContext(t *testing.T) {
 		dead := "/ip4/127.0.0.1/tcp/1/p2p/" + PeerID(fsmtest.Key("dead").Public()).String()
 		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 		defer cancel()
-		_, err := Join(ctx, hostsInMemory(t)(fsmtest.Key("member")), JoinConfig{Addresses: []string{dead}, Region: "a", Logger: quiet()})
+
+		_, err := Join(ctx, hostsInMemory(t)(fsmtest.Key("member")), JoinConfig{
+			Addresses: []string{dead},
+			Region:    "a",
+			Logger:    quiet(),
+		})
 		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "after 1 rounds") {
 			t.Errorf("%v", err)
 		}
@@ -195,19 +211,33 @@ func TestJoinRefused(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	cases := map[string]struct {
 		cfg  JoinConfig
 		is   error
 		says string
 	}{
-		"another document than pinned":        {JoinConfig{Region: "a", Pin: &wrong}, ErrPin, "pin is 01"},
-		"a region that the document lacks":    {JoinConfig{Region: "z"}, ErrDocument, `no region "z"`},
-		"an expired invitation":               {JoinConfig{Region: "a", Invitation: expired}, nil, "expired at"},
-		"an invitation by another region":     {JoinConfig{Region: "a", Invitation: byOther.Canonical()}, nil, "not an operator"},
-		"an invitation of another federation": {JoinConfig{Region: "a", Invitation: invite(t, other, "a", memberKey)}, nil, "federation"},
-		"an invitation of another node":       {JoinConfig{Region: "a", Invitation: invite(t, fed, "a", fsmtest.Key("else"))}, nil, "names node"},
-		"garbage for an invitation":           {JoinConfig{Region: "a", Invitation: []byte("{")}, nil, "invitation"},
+		"another document than pinned":     {JoinConfig{Region: "a", Pin: &wrong}, ErrPin, "pin is 01"},
+		"a region that the document lacks": {JoinConfig{Region: "z"}, ErrDocument, `no region "z"`},
+		"an expired invitation":            {JoinConfig{Region: "a", Invitation: expired}, nil, "expired at"},
+		"an invitation by another region": {
+			JoinConfig{Region: "a", Invitation: byOther.Canonical()},
+			nil,
+			"not an operator",
+		},
+		"an invitation of another federation": {
+			JoinConfig{Region: "a", Invitation: invite(t, other, "a", memberKey)},
+			nil,
+			"federation",
+		},
+		"an invitation of another node": {
+			JoinConfig{Region: "a", Invitation: invite(t, fed, "a", fsmtest.Key("else"))},
+			nil,
+			"names node",
+		},
+		"garbage for an invitation": {JoinConfig{Region: "a", Invitation: []byte("{")}, nil, "invitation"},
 	}
+
 	for name, c := range cases {
 		c.cfg.Addresses, c.cfg.Logger = []string{multiaddr(r.hosts[0])}, quiet()
 		ctx, cancel := context.WithTimeout(t.Context(), patience)
@@ -227,6 +257,7 @@ func TestJoinByAPeerOfAnotherRegion(t *testing.T) {
 	noLeaks(t)
 	fed := fsmtest.New(2, 1)
 	r := newRegion(t, "b", fed, onTCP)
+
 	// A member invited by region a joins through region b. It gets the document, but no more than any stranger.
 	joined, err := Join(t.Context(), newHost(t, fsmtest.Key("member")), JoinConfig{
 		Addresses: []string{multiaddr(r.hosts[0])}, Region: "a",
@@ -235,15 +266,20 @@ func TestJoinByAPeerOfAnotherRegion(t *testing.T) {
 	if err != nil || joined.Role != "stranger" || len(joined.Peers) != 0 {
 		t.Errorf("%+v, %v", joined, err)
 	}
+
 	// A listed voter of region a that joins through region b gets b's voters.
-	joined, err = Join(t.Context(), newHost(t, fed.Nodes["a"][0]), JoinConfig{Addresses: []string{multiaddr(r.hosts[0])}, Region: "a", Logger: quiet()})
+	joined, err = Join(t.Context(), newHost(t, fed.Nodes["a"][0]), JoinConfig{
+		Addresses: []string{multiaddr(r.hosts[0])},
+		Region:    "a",
+		Logger:    quiet(),
+	})
 	if err != nil || joined.Role != "foreign" || len(joined.Peers) != 1 || peer.ID(joined.Peers[0].ID) != r.hosts[0].ID() {
 		t.Errorf("%+v, %v", joined, err)
 	}
 }
 
-// One address is enough for a whole federation. The node at this address tells other voters how to reach each other, in the
-// same region and in different ones.
+// One address is enough for a whole federation. The node at this address tells other voters how to reach each other, in
+// the same region and in different ones.
 //
 //test:e2e
 func TestRegionsFindEachOtherByOneAddress(t *testing.T) {
@@ -264,6 +300,7 @@ func TestRegionsFindEachOtherByOneAddress(t *testing.T) {
 			regions[name] = append(regions[name], h)
 		}
 	}
+
 	connected := func(from host.Host, region string) (n int) {
 		for _, to := range regions[region] {
 			if from.Network().Connectedness(to.ID()) == network.Connected {
@@ -272,9 +309,14 @@ func TestRegionsFindEachOtherByOneAddress(t *testing.T) {
 		}
 		return n
 	}
+
 	for i, h := range regions["b"] {
-		check.Eventually(t, patience, fmt.Sprintf("voter %d of b is connected to the others of b", i), func() bool { return connected(h, "b") == 2 })
-		check.Eventually(t, patience, fmt.Sprintf("voter %d of b is connected to two of c", i), func() bool { return connected(h, "c") >= foreignPerRegion })
+		check.Eventually(t, patience, fmt.Sprintf("voter %d of b is connected to the others of b", i), func() bool {
+			return connected(h, "b") == 2
+		})
+		check.Eventually(t, patience, fmt.Sprintf("voter %d of b is connected to two of c", i), func() bool {
+			return connected(h, "c") >= foreignPerRegion
+		})
 	}
 }
 
@@ -318,6 +360,7 @@ func TestJoinRoundsInVirtualTime(t *testing.T) {
 		if _, err := join(t.Context(), cfg, fakeTargets(1), ask); err != nil {
 			t.Fatal(err)
 		}
+
 		want := 500 * time.Millisecond
 		for i := 1; i < len(asked); i++ {
 			pause := asked[i] - asked[i-1]
@@ -344,15 +387,18 @@ func TestJoinStaggersInVirtualTime(t *testing.T) {
 			<-ctx.Done() // never answers
 			return nil, ctx.Err()
 		}
+
 		joined, err := join(t.Context(), cfg, fakeTargets(6), ask)
 		if err != nil || joined.From != "peer-3" {
 			t.Fatalf("%+v, %v", joined, err)
 		}
+
 		close(started)
 		var got []string
 		for s := range started {
 			got = append(got, s)
 		}
+
 		if fmt.Sprint(got) != "[peer-0 0s peer-1 500ms peer-2 1s peer-3 1.5s]" {
 			t.Errorf("started %v", got)
 		}
@@ -374,8 +420,10 @@ func TestJoinHopelessOnlyIfEveryAnswerIsFinal(t *testing.T) {
 		if err == nil || asked.Load() != 2 {
 			t.Errorf("%v after %d attempts, want an end after 2", err, asked.Load())
 		}
+
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
+
 		asked.Store(0)
 		_, err = join(ctx, cfg, fakeTargets(2), func(_ context.Context, target peer.AddrInfo) (*Joined, error) {
 			asked.Add(1)
@@ -392,7 +440,10 @@ func TestJoinHopelessOnlyIfEveryAnswerIsFinal(t *testing.T) {
 
 func TestBackoff(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		b := timing{redialMin: time.Duration(rapid.Int64Range(1, 1e9).Draw(t, "base")), redialMax: time.Duration(rapid.Int64Range(1, 1e12).Draw(t, "max"))}
+		b := timing{
+			redialMin: time.Duration(rapid.Int64Range(1, 1e9).Draw(t, "base")),
+			redialMax: time.Duration(rapid.Int64Range(1, 1e12).Draw(t, "max")),
+		}
 		n := rapid.IntRange(1, 1000).Draw(t, "failures")
 		want := b.redialMin
 		for range n - 1 {
@@ -400,6 +451,7 @@ func TestBackoff(t *testing.T) {
 				want *= 2
 			}
 		}
+
 		want = min(want, b.redialMax)
 		if got := b.redial(n); got < want*3/4 || got > want*5/4+1 {
 			t.Fatalf("wait %v after %d failures, want %v give or take a quarter", got, n, want)

@@ -35,6 +35,7 @@ func stays(t *testing.T, what string, during time.Duration, condition func() boo
 	deadline := time.After(during)
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
+
 	for {
 		if !condition() {
 			t.Fatalf("did not last: %s", what)
@@ -47,8 +48,8 @@ func stays(t *testing.T, what string, during time.Duration, condition func() boo
 	}
 }
 
-// noLeaks fails the test if goroutines of this package, or of the packages in others, still run after it. Call it first,
-// because cleanups run in reverse order.
+// noLeaks fails the test if goroutines of this package, or of the packages in others, still run after it. Call it
+// first, because cleanups run in reverse order.
 func noLeaks(t *testing.T, others ...string) {
 	t.Helper()
 	owners := append([]string{"github.com/bizra/bizra/p2p."}, others...)
@@ -65,12 +66,14 @@ func noLeaks(t *testing.T, others ...string) {
 				}
 			}
 		}
+
 		return ""
 	}
 	t.Cleanup(func() {
 		deadline := time.After(patience)
 		tick := time.NewTicker(10 * time.Millisecond)
 		defer tick.Stop()
+
 		for {
 			s := leaked()
 			if s == "" {
@@ -141,12 +144,14 @@ func newAccessWith(t *testing.T, cfg AccessConfig, d *federation.Document) *Acce
 	if cfg.Logger == nil {
 		cfg.Logger = quiet()
 	}
+
 	a := NewAccess(cfg)
 	if d != nil {
 		if err := a.SetDocument(d); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	return a
 }
 
@@ -157,12 +162,21 @@ func idOf(t *testing.T, key *pci.PrivateKey) peer.ID {
 }
 
 // invite returns an invitation by the region's operator. It is valid for an hour.
-func invite(t *testing.T, fed *fsmtest.Federation, region string, node *pci.PrivateKey, change ...func(*Invitation)) []byte {
+func invite(
+	t *testing.T, fed *fsmtest.Federation, region string, node *pci.PrivateKey, change ...func(*Invitation),
+) []byte {
 	t.Helper()
-	inv := Invitation{Federation: fed.Document.Name, Region: region, Node: node.Public(), ExpiresMillis: time.Now().Add(time.Hour).UnixMilli()}
+	inv := Invitation{
+		Federation:    fed.Document.Name,
+		Region:        region,
+		Node:          node.Public(),
+		ExpiresMillis: time.Now().Add(time.Hour).UnixMilli(),
+	}
+
 	for _, c := range change {
 		c(&inv)
 	}
+
 	inv, err := SignInvitation(inv, fed.Operators[region])
 	if err != nil {
 		t.Fatal(err)
@@ -181,7 +195,9 @@ func closing(t *testing.T, c io.Closer) {
 // fastTiming makes a peer manager react within milliseconds.
 func fastTiming(change ...func(*timing)) *timing {
 	fast := defaultTiming()
-	fast.tick, fast.redialMin, fast.redialMax = 20*time.Millisecond, 20*time.Millisecond, 200*time.Millisecond
+	fast.tick = 20 * time.Millisecond
+	fast.redialMin = 20 * time.Millisecond
+	fast.redialMax = 200 * time.Millisecond
 	for _, c := range change {
 		c(fast)
 	}

@@ -136,7 +136,8 @@ func TestAMemberClosesSurplusConnections(t *testing.T) {
 
 				elapse(4 * surplusTTL)
 				if stream.Conn().IsClosed() == c.kept || linked(member, second) != c.kept {
-					t.Errorf("connected to the second voter: %v, want %v without a break", linked(member, second), c.kept)
+					t.Errorf("connected to the second voter: %v, want %v without a break",
+						linked(member, second), c.kept)
 				}
 				if !linked(member, preferred) {
 					t.Error("the member has left its preferred voter")

@@ -17,6 +17,7 @@ func TestSegmentsAreLimitedBothWays(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
+
 	for _, c := range []struct {
 		to      string
 		limited bool
@@ -25,21 +26,26 @@ func TestSegmentsAreLimitedBothWays(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		dialer, err := dialerFor(to)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		out, err := dialer.DialContext(t.Context(), "tcp", l.Addr().String())
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		in, err := l.Accept()
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for side, conn := range map[string]net.Conn{"dialed": out, "accepted": in} {
 			if size := segmentOf(t, conn); (size <= segmentBytesMax) != c.limited {
-				t.Errorf("to %s: the %s side sends segments of %d bytes; limited to %d: want %v", c.to, side, size, segmentBytesMax, c.limited)
+				t.Errorf("to %s: the %s side sends segments of %d bytes; limited to %d: want %v",
+					c.to, side, size, segmentBytesMax, c.limited)
 			}
 			_ = conn.Close()
 		}
@@ -57,5 +63,6 @@ func segmentOf(t *testing.T, c net.Conn) (size int) {
 	}); cerr != nil || err != nil {
 		t.Fatal(cerr, err)
 	}
+
 	return size
 }

@@ -12,8 +12,9 @@ import (
 	manet "github.com/multiformats/go-multiaddr/net"
 )
 
-// A machine can have many addresses that other machines can't dial. Each Docker network, for example, adds one that is valid only on
-// this machine. Nodes send and store at most [AddressesMax] addresses of a node, so the most useful ones must come first:
+// A machine can have many addresses that other machines can't dial. Each Docker network, for example, adds one that is
+// valid only on this machine. Nodes send and store at most [AddressesMax] addresses of a node, so the most useful ones
+// must come first:
 //
 //  1. the remote address of its connections, as other nodes see it ([observedFirst])
 //  2. the addresses through which it is connected to other machines
@@ -32,8 +33,8 @@ func OwnAddresses(h host.Host) []string {
 	return texts(own)
 }
 
-// announced returns the addresses that libp2p sends to others. Peers dial all of them, a few at a time, so useless ones cost time.
-// The network is nil while the host starts.
+// announced returns the addresses that libp2p sends to others. Peers dial all of them, a few at a time, so useless ones
+// cost time. The network is nil while the host starts.
 func announced(addrs []ma.Multiaddr, n network.Network) []ma.Multiaddr {
 	if len(addrs) <= AddressesMax {
 		return addrs
@@ -58,8 +59,11 @@ const routesMax = 16
 // workingFirst moves the addresses to the front through which this machine is connected to others. route is [routeTo].
 func workingFirst(addrs []ma.Multiaddr, conns []network.Conn, route func(net.IP) net.IP) []ma.Multiaddr {
 	// Connections that this node dialed come first, so that strangers cannot use up the lookups.
-	slices.SortStableFunc(conns, func(a, b network.Conn) int { return int(b.Stat().Direction) - int(a.Stat().Direction) })
-	working, routes := map[string]bool{}, 0
+	slices.SortStableFunc(conns, func(a, b network.Conn) int {
+		return int(b.Stat().Direction) - int(a.Stat().Direction)
+	})
+	working := map[string]bool{}
+	routes := 0
 	for _, c := range conns {
 		local, err1 := manet.ToIP(c.LocalMultiaddr())
 		remote, err2 := manet.ToIP(c.RemoteMultiaddr())
@@ -72,12 +76,14 @@ func workingFirst(addrs []ma.Multiaddr, conns []network.Conn, route func(net.IP)
 		}
 		working[local.String()] = true
 	}
+
 	place := func(a ma.Multiaddr) int {
 		if ip, err := manet.ToIP(a); err == nil && working[ip.String()] {
 			return 0
 		}
 		return 1
 	}
+
 	slices.SortStableFunc(addrs, func(x, y ma.Multiaddr) int { return place(x) - place(y) })
 	return addrs
 }
@@ -105,22 +111,26 @@ func sortAddresses(addrs []ma.Multiaddr, interfaces []net.IP) []ma.Multiaddr {
 		case ip.IsLoopback():
 			return len(interfaces) + 1
 		}
+
 		if i := slices.IndexFunc(interfaces, ip.Equal); i >= 0 {
 			return i
 		}
 		return len(interfaces)
 	}
+
 	slices.SortStableFunc(addrs, func(x, y ma.Multiaddr) int { return place(x) - place(y) })
 	return addrs
 }
 
-// interfaceIPs returns the machine's IP addresses: first those of the default routes, then the others by interface. It leaves out bridges.
+// interfaceIPs returns the machine's IP addresses: first those of the default routes, then the others by interface. It
+// leaves out bridges.
 func interfaceIPs() (ips []net.IP) {
 	for _, somewhere := range []string{"192.0.2.1", "2001:db8::1"} { // reserved for documentation
 		if ip := routeTo(net.ParseIP(somewhere)); ip != nil {
 			ips = append(ips, ip)
 		}
 	}
+
 	interfaces, _ := net.Interfaces() // without them, only the order is worse
 	for _, i := range interfaces {
 		if isVirtualBridge(i.Name) {
@@ -133,16 +143,20 @@ func interfaceIPs() (ips []net.IP) {
 			}
 		}
 	}
+
 	return ips
 }
 
-// isVirtualBridge guesses by its name whether an interface leads only to the containers or virtual machines of this machine.
+// isVirtualBridge guesses by its name whether an interface leads only to the containers or virtual machines of this
+// machine.
 func isVirtualBridge(name string) bool {
-	return slices.ContainsFunc([]string{"docker", "br-", "virbr", "cni", "podman", "lxcbr", "lxdbr"}, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
+	return slices.ContainsFunc([]string{"docker", "br-", "virbr", "cni", "podman", "lxcbr", "lxdbr"}, func(prefix string) bool {
+		return strings.HasPrefix(name, prefix)
+	})
 }
 
-// observedFirst sorts the addresses that a connected peer sent of itself: first those that this node dialed, then those with the IP
-// address that its connections come from, then the rest.
+// observedFirst sorts the addresses that a connected peer sent of itself: first those that this node dialed, then those
+// with the IP address that its connections come from, then the rest.
 func observedFirst(h host.Host, p peer.ID, sent []string) []string {
 	var dialed, hosts []string
 	for _, c := range h.Network().ConnsToPeer(p) {
@@ -155,6 +169,7 @@ func observedFirst(h host.Host, p peer.ID, sent []string) []string {
 		}
 		hosts = append(hosts, remote[:1].String()+"/")
 	}
+
 	seen := func(address string) bool {
 		return slices.ContainsFunc(hosts, func(host string) bool { return strings.HasPrefix(address, host) })
 	}
@@ -166,10 +181,12 @@ func observedFirst(h host.Host, p peer.ID, sent []string) []string {
 			}
 		}
 	}
+
 	return sorted
 }
 
-// AddressOf names the process at the other end of a connection for people. listens has the addresses that the process has sent.
+// AddressOf names the process at the other end of a connection for people. listens has the addresses that the process
+// has sent.
 func AddressOf(c network.Conn, listens []string) string {
 	remote := c.RemoteMultiaddr()
 	if c.Stat().Direction == network.DirInbound { // its port may be a random one

@@ -18,7 +18,8 @@ import (
 // onDockerHost returns the addresses of a machine with one network card and six Docker networks, which sort before it.
 func onDockerHost(card string) (addresses []string) {
 	for n := 17; n < 23; n++ {
-		addresses = append(addresses, fmt.Sprintf("/ip4/172.%d.0.1/tcp/4420", n), fmt.Sprintf("/ip4/172.%d.0.1/udp/4420/quic-v1", n))
+		addresses = append(addresses, fmt.Sprintf("/ip4/172.%d.0.1/tcp/4420", n), fmt.Sprintf("/ip4/172.%d.0.1/udp/4420/quic-v1",
+			n))
 	}
 	return append(addresses, card)
 }
@@ -29,10 +30,12 @@ func TestOwnAddressesAreSortedByUse(t *testing.T) {
 	for n := 17; n < 23; n++ {
 		interfaces = append(interfaces, net.ParseIP(fmt.Sprintf("172.%d.0.1", n)))
 	}
+
 	var addrs []ma.Multiaddr
 	for _, a := range append([]string{loopback, second, lan, public}, onDockerHost("/dns4/eu1.example.org/tcp/4420")...) {
 		addrs = append(addrs, ma.StringCast(a))
 	}
+
 	got := texts(sortAddresses(addrs, interfaces))
 	if want := []string{public, "/dns4/eu1.example.org/tcp/4420", lan, second, "/ip4/172.17.0.1/tcp/4420"}; !slices.Equal(got[:len(want)], want) || got[len(got)-1] != loopback {
 		t.Errorf("sorted to %v, want %v… and loopback last", got, want)
@@ -48,7 +51,8 @@ func (c connBetween) LocalMultiaddr() ma.Multiaddr  { return ma.StringCast(c.loc
 func (c connBetween) RemoteMultiaddr() ma.Multiaddr { return ma.StringCast(c.remote) }
 func (c connBetween) Stat() network.ConnStats       { return network.ConnStats{} }
 
-// TestTheAddressThatWorksComesFirst: the public address and the bridges would fill the list, but only the LAN connects the nodes.
+// TestTheAddressThatWorksComesFirst: the public address and the bridges would fill the list, but only the LAN connects
+// the nodes.
 func TestTheAddressThatWorksComesFirst(t *testing.T) {
 	const public, lan = "/ip4/203.0.114.7/tcp/4420", "/ip4/192.168.1.12/tcp/4420"
 	quic, routes := connBetween{local: "/ip4/0.0.0.0/udp/4420/quic-v1", remote: "/ip4/192.168.1.11/udp/4420/quic-v1"}, 0
@@ -57,14 +61,21 @@ func TestTheAddressThatWorksComesFirst(t *testing.T) {
 		want  string
 	}{
 		"no connection": {nil, public},
-		"TCP":           {[]network.Conn{connBetween{local: "/ip4/192.168.1.12/tcp/50000", remote: "/ip4/192.168.1.11/tcp/4420"}}, lan},
-		"QUIC":          {slices.Repeat([]network.Conn{quic}, routesMax+1), lan},
-		"this machine":  {[]network.Conn{connBetween{local: "/ip4/172.17.0.1/tcp/4420", remote: "/ip4/172.17.0.1/tcp/50000"}}, public},
+		"TCP": {
+			[]network.Conn{connBetween{local: "/ip4/192.168.1.12/tcp/50000", remote: "/ip4/192.168.1.11/tcp/4420"}},
+			lan,
+		},
+		"QUIC": {slices.Repeat([]network.Conn{quic}, routesMax+1), lan},
+		"this machine": {
+			[]network.Conn{connBetween{local: "/ip4/172.17.0.1/tcp/4420", remote: "/ip4/172.17.0.1/tcp/50000"}},
+			public,
+		},
 	} {
 		var addrs []ma.Multiaddr
 		for _, a := range append([]string{public}, onDockerHost(lan)...) {
 			addrs = append(addrs, ma.StringCast(a))
 		}
+
 		got := texts(workingFirst(addrs, c.conns, func(net.IP) net.IP {
 			routes++
 			return net.ParseIP("192.168.1.12")
@@ -73,18 +84,22 @@ func TestTheAddressThatWorksComesFirst(t *testing.T) {
 			t.Errorf("%s: %v, want %s first, and the public address after it at the latest", name, got, c.want)
 		}
 	}
+
 	if routes != routesMax {
 		t.Errorf("%d routes were looked up, want %d", routes, routesMax)
 	}
 }
 
-// TestANodeBehindManyBridgesIsFound: a node sends more addresses than b stores. Only the last one can be dialed from other machines.
+// TestANodeBehindManyBridgesIsFound: a node sends more addresses than b stores. Only the last one can be dialed from
+// other machines.
 //
 //test:e2e
 func TestANodeBehindManyBridgesIsFound(t *testing.T) {
 	noLeaks(t)
 	fed := fsmtest.New(1, 3)
-	a, b, c := newHost(t, fed.Nodes["a"][0]), newHost(t, fed.Nodes["a"][1]), newHost(t, fed.Nodes["a"][2])
+	a := newHost(t, fed.Nodes["a"][0])
+	b := newHost(t, fed.Nodes["a"][1])
+	c := newHost(t, fed.Nodes["a"][2])
 	kb := newPeerManagerFor(t, b, newAccess(t, "a", fed.Document), PeerManagerConfig{})
 	connect(t, c, b)
 	said := onDockerHost(c.Addrs()[0].String())
@@ -95,6 +110,7 @@ func TestANodeBehindManyBridgesIsFound(t *testing.T) {
 	if known := kb.book.Addresses(c.ID()); len(known) != AddressesMax || !known[0].Equal(c.Addrs()[0]) {
 		t.Errorf("b knows %v, want %v first", known, c.Addrs()[0])
 	}
+
 	newPeerManagerFor(t, a, newAccess(t, "a", fed.Document), PeerManagerConfig{Bootstrap: []string{multiaddr(b)}})
 	check.Eventually(t, patience, "a finds c by what b knows", func() bool { return linked(a, c) })
 }
@@ -108,9 +124,15 @@ func TestSeenFirst(t *testing.T) {
 	for name, c := range map[string]struct {
 		got, want []string
 	}{
-		"the dialer keeps the address that worked": {observedFirst(client, server.ID(), []string{elsewhere, here}), []string{at(server), here, elsewhere}},
-		"the dialed node sees the host":            {observedFirst(server, client.ID(), []string{elsewhere, here}), []string{here, elsewhere}},
-		"nothing else is known about a stranger":   {observedFirst(server, idOf(t, fsmtest.Key("x")), []string{elsewhere, here}), []string{elsewhere, here}},
+		"the dialer keeps the address that worked": {
+			observedFirst(client, server.ID(), []string{elsewhere, here}), []string{at(server), here, elsewhere},
+		},
+		"the dialed node sees the host": {
+			observedFirst(server, client.ID(), []string{elsewhere, here}), []string{here, elsewhere},
+		},
+		"nothing else is known about a stranger": {
+			observedFirst(server, idOf(t, fsmtest.Key("x")), []string{elsewhere, here}), []string{elsewhere, here},
+		},
 	} {
 		if !slices.Equal(c.got, c.want) {
 			t.Errorf("%s: %v, want %v", name, c.got, c.want)
@@ -128,7 +150,9 @@ func TestEveryNodeIsStartedWithTheSameJoin(t *testing.T) {
 	for _, h := range []host.Host{a, b} {
 		newPeerManagerFor(t, h, newAccess(t, "a", fed.Document), PeerManagerConfig{Bootstrap: []string{multiaddr(a)}})
 	}
+
 	check.Eventually(t, patience, "they are connected", func() bool { return linked(a, b) })
+
 	// A node without a document cannot join through itself.
 	if _, err := Join(t.Context(), a, JoinConfig{Addresses: []string{multiaddr(a)}}); err == nil || !strings.Contains(err.Error(), "name another node") {
 		t.Errorf("Join by itself: %v", err)

@@ -28,12 +28,13 @@ const (
 	protectTag      = "bizra/region"
 	reasonBytesMax  = 256
 
-	// wakeDelay passes between an event and the work that it makes due. When many nodes join at once, many events arrive together.
+	// wakeDelay passes between an event and the work that it makes due. When many nodes join at once, many events
+	// arrive together.
 	wakeDelay = 50 * time.Millisecond
 	// exchangeDoublingsMax limits how often the exchange interval doubles while exchanges bring nothing new.
 	exchangeDoublingsMax = 3
-	// missingConnSpeedup is how much more often a node exchanges peers while connections are missing. The peers that it asked
-	// before may have learned the addresses since.
+	// missingConnSpeedup is how much more often a node exchanges peers while connections are missing. The peers that it
+	// asked before may have learned the addresses since.
 	missingConnSpeedup = 6
 )
 
@@ -63,8 +64,16 @@ type timing struct {
 }
 
 func defaultTiming() *timing {
-	return &timing{tick: time.Second, exchange: 30 * time.Second, ping: 30 * time.Second, pingTimeout: 5 * time.Second, save: time.Second,
-		redialMin: 500 * time.Millisecond, redialMax: 30 * time.Second, dialTimeout: 10 * time.Second}
+	return &timing{
+		tick:        time.Second,
+		exchange:    30 * time.Second,
+		ping:        30 * time.Second,
+		pingTimeout: 5 * time.Second,
+		save:        time.Second,
+		redialMin:   500 * time.Millisecond,
+		redialMax:   30 * time.Second,
+		dialTimeout: 10 * time.Second,
+	}
 }
 
 // redial returns the wait after this many failures in a row.
@@ -72,8 +81,9 @@ func (t *timing) redial(failures int) time.Duration {
 	return periodic.Vary(periodic.Backoff(t.redialMin, t.redialMax, failures))
 }
 
-// PeerManager keeps a node connected: to its region's voters, to a few members, and on a voter to a few voters of each other region.
-// It exchanges addresses with connected peers, stores them in an address book, closes dead connections, and serves the join protocol.
+// PeerManager keeps a node connected: to its region's voters, to a few members, and on a voter to a few voters of each
+// other region. It exchanges addresses with connected peers, stores them in an address book, closes dead connections,
+// and serves the join protocol.
 //
 // Its first exchange on a connection is the handshake. It shows this node's invitation, so a peer may treat
 // this node as a stranger until then.
@@ -128,16 +138,21 @@ func (s *peerState) ready() bool { return !s.handshakeAt.IsZero() }
 // NewPeerManager starts a peer manager. It serves [ProtocolJoin] on the host.
 func NewPeerManager(h host.Host, a *Access, cfg PeerManagerConfig) (*PeerManager, error) {
 	if len(cfg.Invitation) > InvitationBytesMax {
-		return nil, fmt.Errorf("the invitation has %d bytes, and at most %d are allowed", len(cfg.Invitation), InvitationBytesMax)
+		return nil, fmt.Errorf("the invitation has %d bytes, and at most %d are allowed",
+			len(cfg.Invitation), InvitationBytesMax)
 	}
+
 	k := newPeerManager(a, cfg, hostNetwork{h})
 	k.host = h
 	if err := k.setBootstrap(cfg.Bootstrap); err != nil {
 		k.cancel()
 		return nil, fmt.Errorf("bootstrap addresses: %w", err)
 	}
-	join := &joinServer{host: h, access: a, book: k.book, onNewAddress: k.onNewAddress,
-		inviter: cfg.Inviter, voters: cfg.Voters, applications: rate.NewLimiter(applicationsPerSec, applicationsBurst)}
+
+	join := &joinServer{
+		host: h, access: a, book: k.book, onNewAddress: k.onNewAddress,
+		inviter: cfg.Inviter, voters: cfg.Voters, applications: rate.NewLimiter(applicationsPerSec, applicationsBurst),
+	}
 	k.server = Serve(h, a, ProtocolJoin, join.limits(), join.handle)
 	k.notify = &network.NotifyBundle{
 		ConnectedF:    func(network.Network, network.Conn) { k.wake() },
@@ -152,11 +167,22 @@ func newPeerManager(a *Access, cfg PeerManagerConfig, net peerNetwork) *PeerMana
 	if cfg.Standby == nil {
 		cfg.Standby = func() bool { return false }
 	}
+
 	cfg.Logger, cfg.timing = cmp.Or(cfg.Logger, slog.Default()), cmp.Or(cfg.timing, defaultTiming())
 	ctx, cancel := context.WithCancel(context.Background())
-	return &PeerManager{access: a, cfg: cfg, timing: cfg.timing, network: net, ctx: ctx, cancel: cancel,
-		dials: make(chan struct{}, dialsMax), exchanges: make(chan struct{}, exchangesMax),
-		bootstrap: make(map[peer.ID][]ma.Multiaddr), peers: make(map[peer.ID]*peerState), book: OpenAddressBook(cfg.BookPath, cfg.Logger)}
+	return &PeerManager{
+		access:    a,
+		cfg:       cfg,
+		timing:    cfg.timing,
+		network:   net,
+		ctx:       ctx,
+		cancel:    cancel,
+		dials:     make(chan struct{}, dialsMax),
+		exchanges: make(chan struct{}, exchangesMax),
+		bootstrap: make(map[peer.ID][]ma.Multiaddr),
+		peers:     make(map[peer.ID]*peerState),
+		book:      OpenAddressBook(cfg.BookPath, cfg.Logger),
+	}
 }
 
 func (k *PeerManager) setBootstrap(addresses []string) error {
@@ -167,8 +193,8 @@ func (k *PeerManager) setBootstrap(addresses []string) error {
 	return err
 }
 
-// Learn stores addresses that another node sent. It ignores peers that are not nodes of the region that the record names:
-// by the document, by Raft's configuration, by a ledger, or by their invitation.
+// Learn stores addresses that another node sent. It ignores peers that are not nodes of the region that the record
+// names: by the document, by Raft's configuration, by a ledger, or by their invitation.
 func (k *PeerManager) Learn(records []PeerRecord) {
 	for _, r := range records[:min(len(records), JoinPeersMax)] {
 		id, err := peer.IDFromBytes(r.ID)
@@ -183,6 +209,7 @@ func (k *PeerManager) Learn(records []PeerRecord) {
 				k.book.Invited(id, inv.Canonical())
 			}
 		}
+
 		if place := k.access.Place(id); place.Role < Foreign || !place.Of(r.Region) {
 			continue
 		}
@@ -192,13 +219,15 @@ func (k *PeerManager) Learn(records []PeerRecord) {
 	}
 }
 
-// Close stops serving and dialing, waits for running work and saves the address book. Connections stay open; they belong to the host.
+// Close stops serving and dialing, waits for running work and saves the address book. Connections stay open; they
+// belong to the host.
 func (k *PeerManager) Close() error {
 	var err error
 	if k.server != nil {
 		err = k.server.Close()
 		k.host.Network().StopNotify(k.notify)
 	}
+
 	k.cancel()
 	k.upkeep.Stop()
 	k.exchanging.Stop()
@@ -216,21 +245,30 @@ func (k *PeerManager) onNewAddress(p peer.ID) {
 	k.news.Store(true)
 	k.mu.Lock()
 	if s, ok := k.peers[p]; ok {
-		s.dialFailures, s.nextDial = 0, time.Time{}
+		s.dialFailures = 0
+		s.nextDial = time.Time{}
 	}
 	k.mu.Unlock()
 	k.wake()
 }
 
-// onDisconnect schedules the next dial. After a handshake that is now, because most lost connections are restarts or address changes.
-// Without one it counts as a failed dial: a peer that closes each new connection must not be dialed in a loop.
+// onDisconnect schedules the next dial. After a handshake that is now, because most lost connections are restarts or
+// address changes. Without one it counts as a failed dial: a peer that closes each new connection must not be dialed in
+// a loop.
 func (k *PeerManager) onDisconnect(p peer.ID) {
 	if k.network.connected(p) {
 		return
 	}
+
 	k.mu.Lock()
 	if s, ok := k.peers[p]; ok {
-		next := peerState{busy: s.busy, protected: s.protected, dialFailures: s.dialFailures, lastPing: s.lastPing, dialError: "connection lost"}
+		next := peerState{
+			busy:         s.busy,
+			protected:    s.protected,
+			dialFailures: s.dialFailures,
+			lastPing:     s.lastPing,
+			dialError:    "connection lost",
+		}
 		if !s.ready() {
 			next.dialFailures++
 			next.nextDial = time.Now().Add(k.timing.redial(next.dialFailures))
@@ -244,7 +282,8 @@ func (k *PeerManager) onDisconnect(p peer.ID) {
 	k.wake()
 }
 
-// AdmitStored admits the members in the address book. A node calls it again when it has opened its ledger, which confirms their tokens.
+// AdmitStored admits the members in the address book. A node calls it again when it has opened its ledger, which
+// confirms their tokens.
 func (k *PeerManager) AdmitStored() {
 	for id, inv := range k.book.Invitations() {
 		if _, err := k.access.Admit(id, inv); err != nil {
@@ -259,12 +298,14 @@ func (k *PeerManager) begin() {
 	var saved time.Time
 	k.upkeep.Start(0, func() time.Duration {
 		wait := k.startDue()
-		// Save new addresses soon: if all nodes of a new region are killed, they find each other again only with their address books.
+		// Save new addresses soon: if all nodes of a new region are killed, they find each other again only with their
+		// address books.
 		if time.Since(saved) >= k.timing.save && k.save() {
 			saved = time.Now()
 		}
 		return wait
 	})
+
 	checkEvery := k.timing.exchange / missingConnSpeedup
 	next := time.Now().Add(periodic.Vary(k.timing.exchange)) // random, so that nodes that start together do not stay in step
 	unproductive := 0                                        // exchanges in a row without new addresses
@@ -272,7 +313,8 @@ func (k *PeerManager) begin() {
 		now := time.Now()
 		due := !now.Before(next)
 		if (due || k.missingConns(now)) && k.exchangeWithRandomPeer() && due {
-			if unproductive = min(unproductive+1, exchangeDoublingsMax); k.news.Swap(false) {
+			unproductive = min(unproductive+1, exchangeDoublingsMax)
+			if k.news.Swap(false) {
 				unproductive = 0
 			}
 			next = now.Add(periodic.Vary(k.timing.exchange << unproductive))
@@ -294,12 +336,14 @@ func (k *PeerManager) startDue() time.Duration {
 	now := time.Now()
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	wanted := k.wanted(now)
 	for id := range wanted {
 		if k.peers[id] == nil {
 			k.peers[id] = &peerState{}
 		}
 	}
+
 	k.closeSurplus(now)
 	due := now.Add(targetsTTL)
 	for id, s := range k.peers {
@@ -308,6 +352,7 @@ func (k *PeerManager) startDue() time.Duration {
 			s.protected = want
 			k.network.protect(id, want)
 		}
+
 		switch {
 		case !want && !s.busy && !k.targets.candidate(id):
 			delete(k.peers, id)
@@ -318,7 +363,8 @@ func (k *PeerManager) startDue() time.Duration {
 		case !want: // a candidate: keep its dial failures
 		case s.busy:
 		case !k.network.connected(id):
-			if due = earlier(due, s.nextDial); !now.Before(s.nextDial) {
+			due = earlier(due, s.nextDial)
+			if !now.Before(s.nextDial) {
 				k.start(id, s, k.dials, k.dial)
 			}
 		case !s.ready() && !now.Before(s.nextHandshake):
@@ -331,6 +377,7 @@ func (k *PeerManager) startDue() time.Duration {
 			due = earlier(due, s.lastPing.Add(k.timing.ping))
 		}
 	}
+
 	return max(due.Sub(now), k.timing.tick)
 }
 
@@ -343,12 +390,15 @@ func earlier(a, b time.Time) time.Time {
 
 // start runs work in a goroutine, if the semaphore has room, and reports whether it does. Work returns a function that
 // stores its result. The caller holds mu.
-func (k *PeerManager) start(id peer.ID, s *peerState, semaphore chan struct{}, work func(peer.ID) func(*peerState)) (started bool) {
+func (k *PeerManager) start(
+	id peer.ID, s *peerState, semaphore chan struct{}, work func(peer.ID) func(*peerState),
+) (started bool) {
 	select {
 	case semaphore <- struct{}{}:
 	default:
 		return false
 	}
+
 	s.busy = true
 	k.wg.Go(func() {
 		store := work(id)
@@ -363,6 +413,7 @@ func (k *PeerManager) start(id peer.ID, s *peerState, semaphore chan struct{}, w
 			k.wake()
 		}
 	})
+
 	return true
 }
 
@@ -378,12 +429,14 @@ func (k *PeerManager) addresses(p peer.ID) []ma.Multiaddr {
 func (k *PeerManager) dial(p peer.ID) func(*peerState) {
 	ctx, cancel := context.WithTimeout(k.ctx, k.timing.dialTimeout)
 	defer cancel()
+
 	err := k.network.connect(ctx, peer.AddrInfo{ID: p, Addrs: k.addresses(p)})
 	return func(s *peerState) {
 		if err == nil {
 			s.dialed = true
 			// The peer may close the connection before the handshake, and the notification may come late.
-			s.nextDial, s.dialError = time.Now().Add(k.timing.redial(s.dialFailures+1)), ""
+			s.nextDial = time.Now().Add(k.timing.redial(s.dialFailures + 1))
+			s.dialError = ""
 			return
 		}
 		s.dialFailures++
@@ -397,10 +450,15 @@ func (k *PeerManager) handshake(p peer.ID) func(*peerState) {
 	return func(s *peerState) {
 		now := time.Now()
 		if err == nil {
-			s.handshakeAt, s.handshakeFailures, s.dialFailures, s.nextDial, s.connError = now, 0, 0, time.Time{}, ""
+			s.handshakeAt = now
+			s.handshakeFailures = 0
+			s.dialFailures = 0
+			s.nextDial = time.Time{}
+			s.connError = ""
 			s.lastPing = now.Add(-periodic.Jitter(k.timing.ping / 2))
 			return
 		}
+
 		s.handshakeFailures++
 		s.nextHandshake = now.Add(k.timing.redial(s.handshakeFailures))
 		s.connError = truncate(err.Error(), reasonBytesMax)
@@ -411,11 +469,19 @@ func (k *PeerManager) handshake(p peer.ID) func(*peerState) {
 func (k *PeerManager) exchange(p peer.ID) error {
 	ctx, cancel := context.WithTimeout(k.ctx, k.timing.dialTimeout)
 	defer cancel()
-	request := &joinRequest{Region: k.access.Region(), Invitation: k.cfg.Invitation, Addresses: k.network.addresses(), NoDocument: true}
+
+	request := &joinRequest{
+		Region:     k.access.Region(),
+		Invitation: k.cfg.Invitation,
+		Addresses:  k.network.addresses(),
+		NoDocument: true,
+	}
+
 	response, err := k.network.exchange(ctx, p, request)
 	if err != nil {
 		return err
 	}
+
 	var own []string // the peer's own addresses
 	others := response.Peers[:0]
 	for _, r := range response.Peers {
@@ -425,6 +491,7 @@ func (k *PeerManager) exchange(p peer.ID) error {
 			others = append(others, r)
 		}
 	}
+
 	k.Learn(others)
 	if response.Role == Stranger.String() {
 		k.cfg.Logger.Warn("a peer does not recognize this node: it belongs to another federation, has another federation document, or rejected the invitation", "peer", p)
@@ -439,15 +506,18 @@ func (k *PeerManager) exchange(p peer.ID) error {
 func (k *PeerManager) exchangeWithRandomPeer() (started bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	var idle []peer.ID
 	for id, s := range k.peers {
 		if !s.busy && s.ready() && k.network.connected(id) {
 			idle = append(idle, id)
 		}
 	}
+
 	if len(idle) == 0 {
 		return false
 	}
+
 	slices.Sort(idle)
 	id := idle[rand.IntN(len(idle))] //nolint:gosec // spreads load; nothing secret
 	return k.start(id, k.peers[id], k.exchanges, func(p peer.ID) func(*peerState) {
@@ -461,13 +531,15 @@ func (k *PeerManager) exchangeWithRandomPeer() (started bool) {
 func (k *PeerManager) ping(p peer.ID) func(*peerState) {
 	ctx, cancel := context.WithTimeout(k.ctx, k.timing.pingTimeout)
 	defer cancel()
+
 	err := k.network.ping(ctx, p)
 	return func(s *peerState) {
 		if !errors.Is(err, context.DeadlineExceeded) {
 			s.pingFailures = 0 // any answer shows that the peer is alive, even "protocol not supported"
 			return
 		}
-		if s.pingFailures++; s.pingFailures >= pingFailuresMax {
+		s.pingFailures++
+		if s.pingFailures >= pingFailuresMax {
 			s.pingFailures = 0
 			s.connError = fmt.Sprintf("no answer to %d pings within %v each", pingFailuresMax, k.timing.pingTimeout)
 			k.wg.Go(func() { k.network.disconnect(p) })

@@ -41,14 +41,18 @@ func TestKeepersFindEachOtherByOneAddress(t *testing.T) {
 				r.hosts = append(r.hosts, h)
 				r.keepers = append(r.keepers, newPeerManagerFor(t, h, newAccess(t, "a", fed.Document), cfg))
 			}
+
 			// The second and third voter get each other's addresses from the first.
-			check.Eventually(t, patience, "the second and third voter are connected", func() bool { return linked(r.hosts[1], r.hosts[2]) })
+			check.Eventually(t, patience, "the second and third voter are connected", func() bool {
+				return linked(r.hosts[1], r.hosts[2])
+			})
 			whole := func(p PeerStatus) bool {
 				id, err := peer.Decode(p.ID)
 				agent, _ := r.hosts[1].Peerstore().Get(id, "AgentVersion")
 				return err == nil && agent == "bizra/dev" && p.Connected && p.Role == "voter" && p.Region == "a" &&
 					len(p.Addresses) > 0 && p.LatencyMillis > 0 && p.Reason == ""
 			}
+
 			check.Eventually(t, patience, "all is known of both", func() bool {
 				peers := r.keepers[1].Peers()
 				return len(peers) == 2 && whole(peers[0]) && whole(peers[1])
@@ -67,9 +71,16 @@ func TestKeeperFollowsAPeerToAnotherPort(t *testing.T) {
 	a, b := newHost(t, fed.Nodes["a"][0]), newHost(t, fed.Nodes["a"][1])
 	c := newHost(t, fed.Nodes["a"][2])
 	// Node a is not connected to the node that moves. It learns the new address only from b, in occasional exchanges.
-	ka := newPeerManagerFor(t, a, newAccess(t, "a", fed.Document), PeerManagerConfig{Bootstrap: []string{multiaddr(b)}, timing: fastTiming(func(t *timing) { t.exchange = 100 * time.Millisecond })})
+	ka := newPeerManagerFor(t, a, newAccess(t, "a", fed.Document), PeerManagerConfig{
+		Bootstrap: []string{multiaddr(b)},
+		timing:    fastTiming(func(t *timing) { t.exchange = 100 * time.Millisecond }),
+	})
 	newPeerManagerFor(t, b, newAccess(t, "a", fed.Document), PeerManagerConfig{})
-	kc, err := NewPeerManager(c, newAccess(t, "a", fed.Document), PeerManagerConfig{Bootstrap: []string{multiaddr(b)}, timing: fastTiming(), Logger: quiet()})
+	kc, err := NewPeerManager(c, newAccess(t, "a", fed.Document), PeerManagerConfig{
+		Bootstrap: []string{multiaddr(b)},
+		timing:    fastTiming(),
+		Logger:    quiet(),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -78,7 +89,9 @@ func TestKeeperFollowsAPeerToAnotherPort(t *testing.T) {
 	if err := errors.Join(kc.Close(), c.Close()); err != nil {
 		t.Fatal(err)
 	}
-	check.Eventually(t, patience, "a sees that c is gone", func() bool { return a.Network().Connectedness(c.ID()) != network.Connected })
+	check.Eventually(t, patience, "a sees that c is gone", func() bool {
+		return a.Network().Connectedness(c.ID()) != network.Connected
+	})
 	check.Eventually(t, patience, "a says why", func() bool {
 		i := slices.IndexFunc(ka.Peers(), func(p PeerStatus) bool { return p.ID == c.ID().String() })
 		return i >= 0 && ka.Peers()[i].Reason != ""
@@ -113,7 +126,10 @@ func TestKeeperRemembersAcrossRestarts(t *testing.T) {
 	m := newHost(t, memberKey)
 	text := invite(t, fed, "a", memberKey)
 	newPeerManagerFor(t, b, newAccess(t, "a", fed.Document), PeerManagerConfig{})
-	newPeerManagerFor(t, m, newAccess(t, "a", fed.Document), PeerManagerConfig{Bootstrap: []string{multiaddr(b)}, Invitation: text})
+	newPeerManagerFor(t, m, newAccess(t, "a", fed.Document), PeerManagerConfig{
+		Bootstrap:  []string{multiaddr(b)},
+		Invitation: text,
+	})
 
 	a := newHost(t, fed.Nodes["a"][0])
 	ka, err := NewPeerManager(a, newAccess(t, "a", fed.Document), PeerManagerConfig{
@@ -123,7 +139,9 @@ func TestKeeperRemembersAcrossRestarts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	check.Eventually(t, patience, "a is connected to the voter, and by it to the member", func() bool { return linked(a, b) && linked(a, m) })
+	check.Eventually(t, patience, "a is connected to the voter, and by it to the member", func() bool {
+		return linked(a, b) && linked(a, m)
+	})
 	check.Eventually(t, patience, "the member is one to a, and remembered", func() bool {
 		return ka.access.Role(m.ID()) == Member && len(ka.book.Invitations()) == 1 && len(ka.book.Addresses(m.ID())) > 0
 	})
@@ -133,7 +151,8 @@ func TestKeeperRemembersAcrossRestarts(t *testing.T) {
 		return len(onDisk.Addresses(b.ID())) > 0 && len(onDisk.Addresses(m.ID())) > 0
 	})
 	if took := time.Since(began); check.TooSlow(took, 5*time.Second) {
-		t.Errorf("the book was written %v after the peers were known: a region that is killed by then does not find itself again", took)
+		t.Errorf("the book was written %v after the peers were known: a region that is killed by then does not find itself again",
+			took)
 	}
 	if err := errors.Join(ka.Close(), a.Close()); err != nil {
 		t.Fatal(err)
@@ -158,18 +177,38 @@ func TestKeeperPassesOverHearsayAboutStrangers(t *testing.T) {
 	id := idOf(t, node)
 	for name, r := range map[string]PeerRecord{
 		"a stranger that is called a voter": {ID: []byte(id), Region: "a", Role: "voter", Addresses: where},
-		"a forged invitation":               {ID: []byte(id), Region: "a", Role: "member", Addresses: where, Invitation: invite(t, fed, "b", node)},
-		"another's invitation":              {ID: []byte(id), Region: "a", Role: "member", Addresses: where, Invitation: invite(t, fed, "a", fsmtest.Key("else"))},
-		"another region's voter as our own": {ID: []byte(idOf(t, fed.Nodes["b"][0])), Region: "a", Role: "voter", Addresses: where},
-		"itself":                            {ID: []byte(a.ID()), Region: "a", Role: "voter", Addresses: where},
-		"no identity":                       {ID: []byte("x"), Region: "a", Role: "voter", Addresses: where},
+		"a forged invitation": {
+			ID:         []byte(id),
+			Region:     "a",
+			Role:       "member",
+			Addresses:  where,
+			Invitation: invite(t, fed, "b", node),
+		},
+		"another's invitation": {
+			ID:         []byte(id),
+			Region:     "a",
+			Role:       "member",
+			Addresses:  where,
+			Invitation: invite(t, fed, "a", fsmtest.Key("else")),
+		},
+		"another region's voter as our own": {
+			ID:        []byte(idOf(t, fed.Nodes["b"][0])),
+			Region:    "a",
+			Role:      "voter",
+			Addresses: where,
+		},
+		"itself":      {ID: []byte(a.ID()), Region: "a", Role: "voter", Addresses: where},
+		"no identity": {ID: []byte("x"), Region: "a", Role: "voter", Addresses: where},
 	} {
 		k.Learn([]PeerRecord{r})
 		if got := k.book.Peers(); len(got) != 0 {
 			t.Errorf("%s was remembered", name)
 		}
 	}
-	k.Learn([]PeerRecord{{ID: []byte(id), Region: "a", Role: "member", Addresses: where, Invitation: invite(t, fed, "a", node)}})
+
+	k.Learn([]PeerRecord{
+		{ID: []byte(id), Region: "a", Role: "member", Addresses: where, Invitation: invite(t, fed, "a", node)},
+	})
 	if got := k.book.Peers(); len(got) != 1 {
 		t.Error("a member with its invitation was not remembered")
 	}
@@ -194,11 +233,13 @@ func TestJoinAnswerIsBounded(t *testing.T) {
 		}
 		book.Confirm(id, texts(addrs))
 	}
+
 	caller, member := idOf(t, fed.Nodes["a"][1]), idOf(t, fsmtest.Key("member-0"))
 	response, err := j.handle(t.Context(), caller, &joinRequest{Region: "a"})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	b, err := Marshal(response)
 	if err != nil {
 		t.Fatal(err)
@@ -212,9 +253,11 @@ func TestJoinAnswerIsBounded(t *testing.T) {
 	if peer.ID(response.Peers[0].ID) != h.ID() || slices.ContainsFunc(response.Peers, func(r PeerRecord) bool { return peer.ID(r.ID) == caller }) {
 		t.Error("the answerer must come first, the caller not at all")
 	}
+
 	response, err = j.handle(t.Context(), member, &joinRequest{Region: "a"})
 	if err != nil || len(response.Peers) > 3+memberSampleSize || len(response.Peers) < memberSampleSize {
-		t.Errorf("a member was told of %d peers (%v), want its region's voters and %d others", len(response.Peers), err, memberSampleSize)
+		t.Errorf("a member was told of %d peers (%v), want its region's voters and %d others",
+			len(response.Peers), err, memberSampleSize)
 	}
 	if _, err := (&joinServer{host: h, access: newAccess(t, "a", nil), book: book}).handle(t.Context(), caller, &joinRequest{Region: "a"}); err == nil {
 		t.Error("answered without a document")
@@ -245,14 +288,17 @@ func TestKeeperBacksOffInVirtualTime(t *testing.T) {
 		elapse(10 * time.Minute)
 		synctest.Wait() // for a dial that is due now
 		dials := w.dialed(other)
+
 		// 0.5+1+2+4+8+16 s, then every 30 s: about 25 dials in ten minutes.
 		if n := len(dials); n < 18 || n > 34 {
 			t.Errorf("%d dials in ten minutes: %v", n, dials)
 		}
+
 		last := dials[len(dials)-1] - dials[len(dials)-2]
 		if last < 22*time.Second || last > 38*time.Second+targetsTTL {
 			t.Errorf("the last pause is %v, want 30 s give or take a quarter, and until the keeper looks", last)
 		}
+
 		// New addresses are tried at once.
 		k.Learn([]PeerRecord{{ID: []byte(other), Region: "a", Addresses: []string{"/ip4/10.0.0.1/tcp/1"}}})
 		elapse(time.Second)
@@ -268,17 +314,21 @@ func TestKeeperDialsALostPeerAtOnce(t *testing.T) {
 		if n := len(w.dialed(other)); n != 1 {
 			t.Fatalf("%d dials to a peer that stays", n)
 		}
+
 		w.disconnect(other)
 		elapse(wakeDelay) // the peer manager may have checked just before
 		synctest.Wait()
 		if n := len(w.dialed(other)); n != 2 || !w.connected(other) {
 			t.Errorf("%d dials after the loss, connected %v", n, w.connected(other))
 		}
+
 		elapse(5 * time.Minute)
 		w.mu.Lock()
 		defer w.mu.Unlock()
+
 		if w.asks < 5 || w.asks > 8 {
-			t.Errorf("%d exchanges in six minutes, want a greeting each time, and others further and further apart, since they bring nothing", w.asks)
+			t.Errorf("%d exchanges in six minutes, want a greeting each time, and others further and further apart, since they bring nothing",
+				w.asks)
 		}
 	})
 }
@@ -323,9 +373,11 @@ func TestKeeperDropsADeadConnection(t *testing.T) {
 		if drops < 1 {
 			t.Error("a connection that answers no pings was kept")
 		}
+
 		elapse(2 * time.Minute)
 		w.mu.Lock()
 		defer w.mu.Unlock()
+
 		if w.drops > drops+1 || !w.up[other] {
 			t.Errorf("%d drops after it lives again, connected %v", w.drops-drops, w.up[other])
 		}
@@ -338,6 +390,7 @@ func TestKeeperTargets(t *testing.T) {
 	for i := range 20 {
 		members = append(members, idOf(t, fsmtest.Key(fmt.Sprint("member-", i))))
 	}
+
 	slices.Sort(members)
 	a := newAccess(t, "a", fed.Document)
 	for i := range members {
@@ -346,6 +399,7 @@ func TestKeeperTargets(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	at, _ := slices.BinarySearch(members, members[7])
 	for name, c := range map[string]struct {
 		self   peer.ID
@@ -354,9 +408,11 @@ func TestKeeperTargets(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			k := newPeerManager(a, PeerManagerConfig{Logger: quiet()}, newWire(c.self))
 			defer k.cancel()
+
 			for i, id := range members {
 				k.book.Confirm(id, texts([]ma.Multiaddr{addr(i)}))
 			}
+
 			voters, kept := 0, []peer.ID{}
 			for id, wanted := range k.wanted(time.Now()) {
 				switch {
@@ -367,6 +423,7 @@ func TestKeeperTargets(t *testing.T) {
 					kept = append(kept, id)
 				}
 			}
+
 			if voters != c.voters || len(kept) != 1 || slices.Contains(kept, c.self) {
 				t.Errorf("%d voters and %d members are wanted, want %d and 1", voters, len(kept), c.voters)
 			}
@@ -375,19 +432,23 @@ func TestKeeperTargets(t *testing.T) {
 			}
 		})
 	}
+
 	if err := a.SetDocument(fsmtest.New(1, 5, func(d *federation.Document) {
 		d.Regions[0].Voters[1].Addresses = []string{"/ip4/10.9.9.9/tcp/1"}
 	}).Document); err != nil {
 		t.Fatal(err)
 	}
+
 	k := newPeerManager(a, PeerManagerConfig{Logger: quiet()}, newWire(members[0]))
 	defer k.cancel()
+
 	if got := fmt.Sprint(k.addresses(idOf(t, fed.Nodes["a"][1]))); got != "[/ip4/10.9.9.9/tcp/1]" {
 		t.Errorf("addresses by the document: %s", got)
 	}
 }
 
-// TestANeighborIsKeptForAWhile: while a region starts, a member learns of nearer and nearer members. It must not connect to each of them.
+// TestANeighborIsKeptForAWhile: while a region starts, a member learns of nearer and nearer members. It must not
+// connect to each of them.
 func TestANeighborIsKeptForAWhile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fed := fsmtest.New(1, 1)
@@ -400,6 +461,7 @@ func TestANeighborIsKeptForAWhile(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		slices.Sort(members)
 		w := newWire(members[0])
 		k := newPeerManager(a, PeerManagerConfig{Logger: quiet()}, w)
@@ -412,10 +474,12 @@ func TestANeighborIsKeptForAWhile(t *testing.T) {
 			t.Helper()
 			for i, id := range members {
 				if w.connected(id) != (i == want) {
-					t.Errorf("after %v it is connected to member %d: %v; it is to hold to %d alone", time.Since(w.began), i, w.connected(id), want)
+					t.Errorf("after %v it is connected to member %d: %v; it is to hold to %d alone",
+						time.Since(w.began), i, w.connected(id), want)
 				}
 			}
 		}
+
 		k.begin()
 		hear(3)
 		elapse(time.Second)
@@ -461,6 +525,7 @@ func TestMembersAreSpreadOverTheVoters(t *testing.T) {
 			}
 			return ids
 		}
+
 		first := wants()
 		if len(first) > 1 {
 			t.Fatalf("a member wants %d voters beside the one that it joined through", len(first))
@@ -470,6 +535,7 @@ func TestMembersAreSpreadOverTheVoters(t *testing.T) {
 			k.cancel()
 			continue
 		}
+
 		turned[first[0]]++
 		k.peers[first[0]] = &peerState{dialFailures: 1, nextDial: time.Now().Add(time.Hour)}
 		if second := wants(); len(second) > 1 || len(second) == 1 && second[0] == first[0] {
@@ -477,6 +543,7 @@ func TestMembersAreSpreadOverTheVoters(t *testing.T) {
 		}
 		k.cancel()
 	}
+
 	for id, n := range turned {
 		if n < 10 || n > 30 || len(turned) != 5 {
 			t.Errorf("%d of 100 members turn to voter %v of %d", n, id, len(turned))
@@ -484,8 +551,8 @@ func TestMembersAreSpreadOverTheVoters(t *testing.T) {
 	}
 }
 
-// TestAMemberIsNotToldWhatItWouldForget checks that a member with many known members ignores exactly those new ones that it
-// would forget again.
+// TestAMemberIsNotToldWhatItWouldForget checks that a member with many known members ignores exactly those new ones
+// that it would forget again.
 func TestAMemberIsNotToldWhatItWouldForget(t *testing.T) {
 	const crowd = 100
 	fed := fsmtest.New(1, 3)
@@ -494,37 +561,50 @@ func TestAMemberIsNotToldWhatItWouldForget(t *testing.T) {
 		key := fsmtest.Key(fmt.Sprint("member-", i))
 		ids[idOf(t, key)] = invite(t, fed, "a", key)
 	}
+
 	for self := range ids {
 		a := newAccess(t, "a", fed.Document)
 		k := newPeerManager(a, PeerManagerConfig{Logger: quiet()}, newWire(self))
 		tell := func() {
 			var records []PeerRecord
 			for id, invitation := range ids {
-				records = append(records, PeerRecord{ID: []byte(id), Region: "a", Role: "member", Addresses: []string{"/ip4/10.0.0.1/tcp/1"}, Invitation: invitation})
+				records = append(records, PeerRecord{
+					ID:         []byte(id),
+					Region:     "a",
+					Role:       "member",
+					Addresses:  []string{"/ip4/10.0.0.1/tcp/1"},
+					Invitation: invitation,
+				})
 			}
+
 			k.Learn(records)
 		}
+
 		tell()
 		k.wanted(time.Now())
 		kept := k.book.Peers()
 		if len(kept) != membersRemembered {
 			t.Fatalf("%d members are remembered, want %d", len(kept), membersRemembered)
 		}
+
 		for id := range ids {
 			if spared := k.wouldForget(id); id != self && spared == slices.Contains(kept, id) {
 				t.Errorf("a member that is remembered, or is not, is passed over: %v", spared)
 			}
 		}
+
 		before := a.admissions
 		tell()
 		if now := k.book.Peers(); !slices.Equal(now, kept) || a.admissions != before {
-			t.Errorf("told again of all, it remembers %d and has changed its mind %d times", len(now), a.admissions-before)
+			t.Errorf("told again of all, it remembers %d and has changed its mind %d times",
+				len(now), a.admissions-before)
 		}
 		k.cancel()
 	}
 }
 
-// TestConnectionsAbroadAreMatched checks that if a voter wants a connection to a voter of another region, that voter wants it too.
+// TestConnectionsAbroadAreMatched checks that if a voter wants a connection to a voter of another region, that voter
+// wants it too.
 func TestConnectionsAbroadAreMatched(t *testing.T) {
 	const regions, voters = 4, 5
 	fed := fsmtest.New(regions, voters)
@@ -542,9 +622,11 @@ func TestConnectionsAbroadAreMatched(t *testing.T) {
 			k.cancel()
 		}
 	}
+
 	if len(want) != regions*voters*(regions-1)*foreignPerRegion {
 		t.Errorf("%d connections are wanted, want %d", len(want), regions*voters*(regions-1)*foreignPerRegion)
 	}
+
 	for pair := range want {
 		if !want[[2]peer.ID{pair[1], pair[0]}] {
 			t.Errorf("%v wants %v, and not the other way", pair[0], pair[1])

@@ -21,8 +21,8 @@ type PeerStatus struct {
 
 const peersShownMax = 4096
 
-// Peers returns the nodes of this region, on a voter also the voters of other regions, and all connected peers, sorted by ID. It returns
-// at most peersShownMax.
+// Peers returns the nodes of this region, on a voter also the voters of other regions, and all connected peers, sorted
+// by ID. It returns at most peersShownMax.
 func (k *PeerManager) Peers() (list []PeerStatus) {
 	ids := slices.Concat(slices.Collect(maps.Keys(k.bootstrap)), k.access.OwnRegion(), k.host.Network().Peers())
 	if k.access.Role(k.host.ID()) == Voter {
@@ -30,32 +30,37 @@ func (k *PeerManager) Peers() (list []PeerStatus) {
 			ids = append(ids, voters...)
 		}
 	}
+
 	slices.Sort(ids)
 	for _, id := range slices.Compact(ids) {
 		if id != k.host.ID() && len(list) < peersShownMax {
 			list = append(list, k.Peer(id))
 		}
 	}
+
 	return list
 }
 
 // startupTime is how long a voter may need after its handshake until it can serve requests.
 const startupTime = 10 * time.Second
 
-// Region returns the nodes of this region that this node can send requests to: connected voters, then other voters, then connected
-// members. Each group is in an order that differs between nodes.
+// Region returns the nodes of this region that this node can send requests to: connected voters, then other voters,
+// then connected members. Each group is in an order that differs between nodes.
 //
-// It leaves out connected nodes before their first handshake, because they would treat this node as a stranger. It leaves out voters
-// without a connection while no handshake is done, and while a connected voter may still be starting.
+// It leaves out connected nodes before their first handshake, because they would treat this node as a stranger. It
+// leaves out voters without a connection while no handshake is done, and while a connected voter may still be starting.
 func (k *PeerManager) Region() []peer.ID {
 	self := k.network.self()
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	if k.targets == nil {
 		return nil
 	}
+
 	var up, down, members []peer.ID
-	pending, starting := false, false
+	pending := false
+	starting := false
 	own := k.access.ownRegion()
 	isNew := func(s *peerState) bool {
 		return s != nil && !s.ready() && s.handshakeFailures == 0 && s.dialFailures == 0
@@ -72,6 +77,7 @@ func (k *PeerManager) Region() []peer.ID {
 			down = append(down, id)
 		}
 	}
+
 	for _, id := range own.members {
 		switch {
 		case id == self || !k.network.connected(id):
@@ -81,6 +87,7 @@ func (k *PeerManager) Region() []peer.ID {
 			members = append(members, id)
 		}
 	}
+
 	if pending && len(up) == 0 || starting {
 		down = nil
 	}
@@ -103,19 +110,29 @@ func (k *PeerManager) Sources() []peer.ID {
 			members = append(members, id)
 		}
 	}
+
 	return append(voters, members...)
 }
 
 // Peer returns the status of one peer.
 func (k *PeerManager) Peer(id peer.ID) PeerStatus {
-	st := PeerStatus{ID: id.String(), Region: k.access.RegionOf(id), Role: k.access.Role(id).String(), Addresses: texts(k.addresses(id)),
-		Connected: k.network.connected(id), LatencyMillis: float64(k.host.Peerstore().LatencyEWMA(id)) / float64(time.Millisecond)}
+	st := PeerStatus{
+		ID:            id.String(),
+		Region:        k.access.RegionOf(id),
+		Role:          k.access.Role(id).String(),
+		Addresses:     texts(k.addresses(id)),
+		Connected:     k.network.connected(id),
+		LatencyMillis: float64(k.host.Peerstore().LatencyEWMA(id)) / float64(time.Millisecond),
+	}
+
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	if s, ok := k.peers[id]; ok && st.Connected {
 		st.Reason = s.connError
 	} else if ok {
 		st.Reason = s.dialError
 	}
+
 	return st
 }

@@ -4,7 +4,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/protocol"
 )
 
-// The protocols between nodes. A change that an old node would misread needs a new version. [Rules] defines who may use which.
+// The protocols between nodes. A change that an old node would misread needs a new version. [Rules] defines who may use
+// which.
 const (
 	ProtocolRaft         protocol.ID = "/bizra/raft/1.0.0"         // Raft RPCs; raw stream
 	ProtocolSubmit       protocol.ID = "/bizra/submit/1.0.0"       // proofs forwarded to the leader

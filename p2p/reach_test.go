@@ -12,15 +12,18 @@ import (
 
 //test:e2e
 func TestReach(t *testing.T) {
-	one, other := newHostWith(t, Config{Key: fsmtest.Key("one"), Listen: []string{onTCP}}), newHostWith(t, Config{Key: fsmtest.Key("other"), Listen: []string{onTCP, onQUIC}})
+	one := newHostWith(t, Config{Key: fsmtest.Key("one"), Listen: []string{onTCP}})
+	other := newHostWith(t, Config{Key: fsmtest.Key("other"), Listen: []string{onTCP, onQUIC}})
 	addresses := func(h host.Host) []string { return texts(h.Addrs()) }
 	nobody := "/ip4/127.0.0.1/tcp/1"
 	for name, c := range map[string]struct {
 		addresses []string
 		fault     string
 	}{
-		"it listens":              {append([]string{nobody}, addresses(other)...), ""},
-		"only QUIC":               {slices.DeleteFunc(addresses(other), func(a string) bool { return !strings.Contains(a, "quic") }), ""},
+		"it listens": {append([]string{nobody}, addresses(other)...), ""},
+		"only QUIC": {
+			slices.DeleteFunc(addresses(other), func(a string) bool { return !strings.Contains(a, "quic") }), "",
+		},
 		"nobody listens":          {[]string{nobody}, "refused"},
 		"another node has it now": {addresses(one), "peer id mismatch"},
 		"no address":              {nil, "its address is not known"},

@@ -25,12 +25,19 @@ type listedPeer struct {
 
 // NewDirectory indexes a document. The caller must not change the document afterward.
 func NewDirectory(d *federation.Document) *Directory {
-	l := &Directory{document: d, roles: make(map[peer.ID]listedPeer), voters: make(map[string][]peer.ID), retired: make(map[peer.ID][]string)}
+	l := &Directory{
+		document: d,
+		roles:    make(map[peer.ID]listedPeer),
+		voters:   make(map[string][]peer.ID),
+		retired:  make(map[peer.ID][]string),
+	}
+
 	for _, r := range d.Regions {
 		for _, key := range r.Retired {
 			id := PeerID(key)
 			l.retired[id] = append(l.retired[id], r.Name)
 		}
+
 		for _, v := range r.Voters {
 			if r.IsRetired(v.NodeKey) {
 				continue
@@ -39,8 +46,10 @@ func NewDirectory(d *federation.Document) *Directory {
 			l.roles[id] = listedPeer{regions: []string{r.Name}, addresses: usable(v.Addresses, nil)}
 			l.voters[r.Name] = append(l.voters[r.Name], id)
 		}
+
 		slices.Sort(l.voters[r.Name])
 	}
+
 	return l
 }
 
@@ -55,8 +64,8 @@ func (a *Access) retired(p peer.ID) bool {
 	return l != nil && len(l.retired[p]) > 0 && a.Role(p) == Stranger
 }
 
-// claims returns the other regions whose ledgers list the peer as a voter, except those that have retired it. A copy that is behind,
-// or that a thief has forged, may still list a retired key. The caller must not change the result.
+// claims returns the other regions whose ledgers list the peer as a voter, except those that have retired it. A copy
+// that is behind, or that a thief has forged, may still list a retired key. The caller must not change the result.
 func (a *Access) claims(p peer.ID) []string {
 	regions, l := a.cfg.Foreign()[p].Regions, a.listed.Load()
 	if l == nil || len(l.retired[p]) == 0 {
@@ -92,8 +101,8 @@ func (o *ownRegion) valid(a *Access, listed *Directory, raft RaftPeers, known bo
 		maps.Equal(o.raft.Voters, raft.Voters) && maps.Equal(o.raft.NonVoters, raft.NonVoters)
 }
 
-// OwnRegion returns the nodes of this region, sorted: Raft's voters and non-voters, the voters in the document, and admitted members. The
-// caller must not change the result.
+// OwnRegion returns the nodes of this region, sorted: Raft's voters and non-voters, the voters in the document, and
+// admitted members. The caller must not change the result.
 func (a *Access) OwnRegion() []peer.ID { return a.ownRegion().all }
 
 func (a *Access) ownRegion() *ownRegion {
@@ -101,10 +110,12 @@ func (a *Access) ownRegion() *ownRegion {
 	now := time.Now()
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	listed := a.listed.Load()
 	if a.own.valid(a, listed, raft, known, now) {
 		return a.own
 	}
+
 	o := &ownRegion{listed: listed, raft: raft, known: known, admissions: a.admissions}
 	o.all = make([]peer.ID, 0, len(raft.Voters)+len(raft.NonVoters)+len(a.admitted))
 	for id, ad := range a.admitted {
@@ -116,12 +127,16 @@ func (a *Access) ownRegion() *ownRegion {
 			o.until = ad.expires
 		}
 	}
+
 	if listed != nil {
 		o.all = append(o.all, listed.voters[a.cfg.Region]...)
 	}
+
 	o.all = slices.AppendSeq(slices.AppendSeq(o.all, maps.Keys(raft.Voters)), maps.Keys(raft.NonVoters))
 	slices.Sort(o.all)
-	o.all = slices.DeleteFunc(slices.Compact(o.all), func(id peer.ID) bool { return listed.retiredBy(id, a.cfg.Region) })
+	o.all = slices.DeleteFunc(slices.Compact(o.all), func(id peer.ID) bool {
+		return listed.retiredBy(id, a.cfg.Region)
+	})
 	for _, id := range o.all {
 		switch a.roleOf(id, listed, raft, known) {
 		case Voter:
@@ -131,6 +146,7 @@ func (a *Access) ownRegion() *ownRegion {
 			o.members = append(o.members, id)
 		}
 	}
+
 	a.own = o
 	return o
 }
@@ -145,9 +161,11 @@ func (a *Access) roleOf(p peer.ID, listed *Directory, raft RaftPeers, known bool
 			return Member
 		}
 	}
+
 	if listed == nil {
 		return Stranger
 	}
+
 	lp, ok := listed.roles[p]
 	switch {
 	case !ok:
@@ -163,9 +181,9 @@ func (a *Access) roleOf(p peer.ID, listed *Directory, raft RaftPeers, known bool
 
 // ForeignVoter is a voter of other regions, according to their ledgers.
 //
-// A node votes in one region, but a region can list any key as a voter. The ledgers don't show which of several regions is right. So the
-// key counts for each of them, and no region can take a voter from another by listing it too. Where the region matters, the node itself
-// must state and prove it.
+// A node votes in one region, but a region can list any key as a voter. The ledgers don't show which of several regions
+// is right. So the key counts for each of them, and no region can take a voter from another by listing it too. Where
+// the region matters, the node itself must state and prove it.
 type ForeignVoter struct {
 	Regions   []string // in the order of the document; at least one
 	Addresses []string // multiaddrs without /p2p
@@ -207,6 +225,7 @@ func (a *Access) votersOf(regions ...string) map[string][]peer.ID {
 			voters[region] = slices.Clone(l.voters[region])
 		}
 	}
+
 	for id, v := range a.cfg.Foreign() {
 		for _, region := range v.Regions {
 			if ids, asked := voters[region]; asked && !slices.Contains(ids, id) && !l.retiredBy(id, region) && a.Role(id) == Foreign {
@@ -214,14 +233,15 @@ func (a *Access) votersOf(regions ...string) map[string][]peer.ID {
 			}
 		}
 	}
+
 	for _, ids := range voters {
 		slices.Sort(ids)
 	}
 	return voters
 }
 
-// Foreign returns the voters of another region in the order in which this node should use them: connected ones first. The order differs
-// between nodes, to spread the load.
+// Foreign returns the voters of another region in the order in which this node should use them: connected ones first.
+// The order differs between nodes, to spread the load.
 func (k *PeerManager) Foreign(region string) []peer.ID {
 	ids := k.foreignOrder(region, k.access.ForeignVoters(region), k.ownVoters())
 	connected := slices.DeleteFunc(slices.Clone(ids), func(id peer.ID) bool { return !k.network.connected(id) })

@@ -15,15 +15,20 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 )
 
-// TestSecurityARetiredKeyHasNoRights: region a retires a founder, a later voter and a member, while Raft's configuration and the copies
-// of its ledger still list them. It also tries to retire the nodes of region b.
+// TestSecurityARetiredKeyHasNoRights: region a retires a founder, a later voter and a member, while Raft's
+// configuration and the copies of its ledger still list them. It also tries to retire the nodes of region b.
 func TestSecurityARetiredKeyHasNoRights(t *testing.T) {
 	fed := fsmtest.New(3, 3)
 	founder, later, member := fed.Nodes["a"][0], fsmtest.Key("later"), fsmtest.Key("member")
 	founderOfB, laterOfB := fed.Nodes["b"][0], fsmtest.Key("later of b")
 	copies := func() map[peer.ID]ForeignVoter {
-		return map[peer.ID]ForeignVoter{idOf(t, founder): {Regions: []string{"a"}}, idOf(t, later): {Regions: []string{"a"}}, idOf(t, laterOfB): {Regions: []string{"a", "b"}}}
+		return map[peer.ID]ForeignVoter{
+			idOf(t, founder):  {Regions: []string{"a"}},
+			idOf(t, later):    {Regions: []string{"a"}},
+			idOf(t, laterOfB): {Regions: []string{"a", "b"}},
+		}
 	}
+
 	home := newAccessWith(t, AccessConfig{
 		Region: "a", Client: func(peer.ID) bool { return true },
 		Raft: func() (RaftPeers, bool) { return NewRaftPeers([]peer.ID{idOf(t, later)}, nil), true },
@@ -33,15 +38,22 @@ func TestSecurityARetiredKeyHasNoRights(t *testing.T) {
 	if _, err := home.Admit(idOf(t, member), invitation); err != nil {
 		t.Fatal(err)
 	}
+
 	next := fed.Document.Next()
-	next.Regions[0].Retired = []federation.Key{founder.Public(), later.Public(), member.Public(), founderOfB.Public(), laterOfB.Public()}
-	for a, ids := range map[*Access][]peer.ID{home: {idOf(t, founder), idOf(t, later), idOf(t, member)}, abroad: {idOf(t, founder), idOf(t, later)}} {
+	next.Regions[0].Retired = []federation.Key{
+		founder.Public(), later.Public(), member.Public(), founderOfB.Public(), laterOfB.Public(),
+	}
+	for a, ids := range map[*Access][]peer.ID{
+		home:   {idOf(t, founder), idOf(t, later), idOf(t, member)},
+		abroad: {idOf(t, founder), idOf(t, later)},
+	} {
 		if slices.ContainsFunc(ids, func(id peer.ID) bool { return a.Allow(id, ProtocolEntries) != nil }) {
 			t.Fatalf("region %s refuses a node before it is retired", a.Region())
 		}
 		if err := a.SetDocument(next); err != nil {
 			t.Fatal(err)
 		}
+
 		for i, id := range ids {
 			for _, rule := range Rules() {
 				if err := a.Allow(id, rule.Protocol); rule.Protocol != ProtocolJoin && !errors.Is(err, ErrRetired) {
@@ -53,9 +65,11 @@ func TestSecurityARetiredKeyHasNoRights(t *testing.T) {
 			}
 		}
 	}
+
 	if _, err := home.Admit(idOf(t, member), invitation); !errors.Is(err, ErrRetired) {
 		t.Errorf("the retired member shows its invitation again: %v", err)
 	}
+
 	for _, id := range []peer.ID{idOf(t, founderOfB), idOf(t, laterOfB)} {
 		if at := abroad.Place(id); !slices.Equal(at.Regions, []string{"b"}) || !slices.Contains(abroad.ForeignVoters("b"), id) {
 			t.Errorf("region a took a voter from region b: %+v", at)
@@ -79,6 +93,7 @@ func TestSecurityRetirementEndsOpenStreams(t *testing.T) {
 		if _, err := node.NewStream(t.Context(), thief.ID(), ProtocolEntries); err != nil {
 			t.Fatal(err)
 		}
+
 		elapse(time.Second)
 		before := srv.Stats().Open
 		next := fed.Document.Next()
@@ -86,6 +101,7 @@ func TestSecurityRetirementEndsOpenStreams(t *testing.T) {
 		if err := access.SetDocument(next); err != nil {
 			t.Fatal(err)
 		}
+
 		k.DisconnectRetired()
 		elapse(time.Minute)
 		if after := srv.Stats().Open; before != 1 || after != 0 || Connected(node, thief.ID()) {

@@ -87,9 +87,16 @@ type Server struct {
 	rechecks  periodic.Task // idle while there is nothing to check: most nodes serve most protocols rarely
 }
 
-// ServeStream serves raw streams of a protocol. The handler owns the stream until it returns. The server then closes the stream, or resets
-// it after an error. The handler's context ends when the server closes, or when the peer may no longer use the protocol.
-func ServeStream(h host.Host, a *Access, proto protocol.ID, lim Limits, handle func(ctx context.Context, from peer.ID, s network.Stream) error) *Server {
+// ServeStream serves raw streams of a protocol. The handler owns the stream until it returns. The server then closes
+// the stream, or resets it after an error. The handler's context ends when the server closes, or when the peer may no
+// longer use the protocol.
+func ServeStream(
+	h host.Host,
+	a *Access,
+	proto protocol.ID,
+	lim Limits,
+	handle func(ctx context.Context, from peer.ID, s network.Stream) error,
+) *Server {
 	srv := newServer(h, a, proto, lim)
 	h.SetStreamHandler(proto, func(s network.Stream) { srv.serve(s, handle) })
 	return srv
@@ -99,8 +106,17 @@ func newServer(h host.Host, a *Access, proto protocol.ID, lim Limits) *Server {
 	lim = lim.withDefaults()
 	ctx, cancel := context.WithCancel(context.Background())
 	return &Server{
-		host: h, access: a, proto: proto, limits: lim, logger: a.cfg.Logger.With("protocol", proto), ctx: ctx, cancel: cancel,
-		streams: make(map[network.Stream]context.CancelFunc), perPeer: make(map[peer.ID]int), perRegion: make(map[string]int), rates: make(map[peer.ID]*rate.Limiter),
+		host:      h,
+		access:    a,
+		proto:     proto,
+		limits:    lim,
+		logger:    a.cfg.Logger.With("protocol", proto),
+		ctx:       ctx,
+		cancel:    cancel,
+		streams:   make(map[network.Stream]context.CancelFunc),
+		perPeer:   make(map[peer.ID]int),
+		perRegion: make(map[string]int),
+		rates:     make(map[peer.ID]*rate.Limiter),
 		clientsAt: make(map[string]int),
 		strangers: rate.NewLimiter(rate.Limit(lim.StrangerPerSec), lim.StrangerBurst),
 	}
@@ -122,7 +138,8 @@ func (srv *Server) count(field *uint64) {
 	*field++
 }
 
-// Close stops serving, resets open streams and waits for their handlers. A handler must return when its context ends or its stream fails.
+// Close stops serving, resets open streams and waits for their handlers. A handler must return when its context ends or
+// its stream fails.
 func (srv *Server) Close() error {
 	srv.mu.Lock()
 	already := srv.closed
@@ -132,11 +149,13 @@ func (srv *Server) Close() error {
 	if !already {
 		srv.host.RemoveStreamHandler(srv.proto)
 	}
+
 	srv.cancel()
 	srv.rechecks.Stop()
 	for _, s := range open {
 		_ = s.ResetWithError(network.StreamShutdown)
 	}
+
 	srv.wg.Wait()
 	return nil
 }
@@ -149,10 +168,12 @@ func (srv *Server) serve(s network.Stream, handle func(context.Context, peer.ID,
 	}
 	defer done()
 	defer srv.recoverPanic(s)
+
 	if err := handle(ctx, s.Conn().RemotePeer(), s); err != nil {
 		_ = s.ResetWithError(network.StreamProtocolViolation)
 		return
 	}
+
 	srv.count(&srv.stats.Served)
 	_ = s.Close()
 }
@@ -172,7 +193,9 @@ func (srv *Server) enter(s network.Stream) (ctx context.Context, done func(), ok
 		_ = s.ResetWithError(code)
 		return nil, nil, false
 	}
-	if ctx, done, ok = srv.admit(from, s); !ok {
+
+	ctx, done, ok = srv.admit(from, s)
+	if !ok {
 		srv.count(&srv.stats.Busy)
 		_ = s.ResetWithError(network.StreamRateLimited)
 	}
@@ -188,16 +211,19 @@ func (srv *Server) recoverPanic(s network.Stream) {
 	}
 }
 
-// awaitAdmission gives a stranger time to be admitted. Its handshake, with the invitation, may arrive on another stream.
+// awaitAdmission gives a stranger time to be admitted. Its handshake, with the invitation, may arrive on another
+// stream.
 func (srv *Server) awaitAdmission(from peer.ID) {
 	srv.mu.Lock()
 	if srv.closed {
 		srv.mu.Unlock()
 		return
 	}
+
 	srv.wg.Add(1)
 	srv.mu.Unlock()
 	defer srv.wg.Done()
+
 	ctx, cancel := context.WithTimeout(srv.ctx, srv.limits.AdmitTimeout)
 	defer cancel()
 	srv.access.awaitAdmission(ctx, from)
@@ -206,7 +232,8 @@ func (srv *Server) awaitAdmission(from peer.ID) {
 // admit counts the stream and returns its context, or ok = false if a limit is reached.
 func (srv *Server) admit(from peer.ID, s network.Stream) (ctx context.Context, done func(), ok bool) {
 	place := srv.access.Place(from)
-	role, stranger := place.Role, place.Role == Stranger
+	role := place.Role
+	stranger := place.Role == Stranger
 
 	address := ""
 	if role == Client {
@@ -248,17 +275,22 @@ func (srv *Server) admit(from peer.ID, s network.Stream) (ctx context.Context, d
 	srv.rechecks.RunWithin(srv.limits.RecheckInterval)
 	return context.WithValue(ctx, addressKey{}, address), func() {
 		cancel()
+
 		// A stranger that has shown an invitation gives its token back. Otherwise the members of a large region
 		// would need minutes to get in, at its start and after a voter has failed.
 		if stranger && srv.access.Role(from) >= Member {
 			srv.strangers.AllowN(time.Now(), -1)
 		}
+
 		srv.mu.Lock()
 		delete(srv.streams, s)
-		if srv.perPeer[from]--; srv.perPeer[from] <= 0 {
+		srv.perPeer[from]--
+		if srv.perPeer[from] <= 0 {
 			delete(srv.perPeer, from)
 		}
-		if srv.perRegion[region]--; srv.perRegion[region] <= 0 {
+
+		srv.perRegion[region]--
+		if srv.perRegion[region] <= 0 {
 			delete(srv.perRegion, region)
 		}
 		if remoteClient {
@@ -280,8 +312,9 @@ func ClientAddress(ctx context.Context) string {
 	return address
 }
 
-// chargedRegion returns the region whose limit a peer's stream counts against: of the regions that claim the peer, the one with the fewest
-// open streams. A region can therefore not use up another region's limit by claiming its voters. The caller holds mu.
+// chargedRegion returns the region whose limit a peer's stream counts against: of the regions that claim the peer, the
+// one with the fewest open streams. A region can therefore not use up another region's limit by claiming its voters.
+// The caller holds mu.
 func (srv *Server) chargedRegion(p Place) string {
 	region := p.Region()
 	for _, other := range p.Regions {
@@ -295,8 +328,8 @@ func (srv *Server) chargedRegion(p Place) string {
 // reservedShare is the part of the streams that each role leaves free for each higher role: 1/8.
 const reservedShare = 8
 
-// capacity returns how many streams may be open when a peer of this role opens one. Peers can hold streams without using them, so the last
-// ones are reserved for the more important roles.
+// capacity returns how many streams may be open when a peer of this role opens one. Peers can hold streams without
+// using them, so the last ones are reserved for the more important roles.
 func (srv *Server) capacity(role Role) int {
 	above := 0
 	for _, r := range srv.access.rules {
@@ -309,7 +342,8 @@ func (srv *Server) capacity(role Role) int {
 	return srv.limits.ConcurrentMax - above*srv.limits.ConcurrentMax/reservedShare
 }
 
-// rate returns the rate limiter of an admitted peer. The document and [AdmissionsMax] limit their number. The caller holds mu.
+// rate returns the rate limiter of an admitted peer. The document and [AdmissionsMax] limit their number. The caller
+// holds mu.
 func (srv *Server) rate(p peer.ID) *rate.Limiter {
 	if l, ok := srv.rates[p]; ok {
 		return l
@@ -319,12 +353,14 @@ func (srv *Server) rate(p peer.ID) *rate.Limiter {
 	return l
 }
 
-// recheck resets the streams of peers that may no longer use the protocol, and removes full rate limiters. It returns the time until
-// the next call.
+// recheck resets the streams of peers that may no longer use the protocol, and removes full rate limiters. It returns
+// the time until the next call.
 func (srv *Server) recheck() time.Duration {
 	srv.mu.Lock()
 	open := maps.Clone(srv.streams)
-	maps.DeleteFunc(srv.rates, func(_ peer.ID, l *rate.Limiter) bool { return l.Tokens() >= float64(srv.limits.PerPeerBurst) })
+	maps.DeleteFunc(srv.rates, func(_ peer.ID, l *rate.Limiter) bool {
+		return l.Tokens() >= float64(srv.limits.PerPeerBurst)
+	})
 	idle := len(open) == 0 && len(srv.rates) == 0
 	srv.mu.Unlock()
 	for s, cancel := range open {
@@ -334,14 +370,15 @@ func (srv *Server) recheck() time.Duration {
 			_ = s.ResetWithError(network.StreamGated)
 		}
 	}
+
 	if idle {
 		return time.Hour // or until the next stream
 	}
 	return srv.limits.RecheckInterval
 }
 
-// Serve serves a protocol with one request and one response for each stream. If the handler returns a [*Fault], the caller receives it.
-// The details of other errors stay on this node.
+// Serve serves a protocol with one request and one response for each stream. If the handler returns a [*Fault], the
+// caller receives it. The details of other errors stay on this node.
 func Serve[Request, Response any](h host.Host, a *Access, proto protocol.ID, lim Limits,
 	handle func(ctx context.Context, from peer.ID, request *Request) (*Response, error),
 ) *Server {
@@ -359,6 +396,7 @@ func serveCall[Request, Response any](ctx context.Context, srv *Server, from pee
 	lim := srv.limits
 	reserved := 0
 	defer func() { s.Scope().ReleaseMemory(reserved) }()
+
 	reserve := func(n int) error {
 		if err := s.Scope().ReserveMemory(n, network.ReservationPriorityMedium); err != nil {
 			return err
@@ -366,11 +404,13 @@ func serveCall[Request, Response any](ctx context.Context, srv *Server, from pee
 		reserved += n
 		return nil
 	}
+
 	var request Request
 	_ = s.SetReadDeadline(time.Now().Add(lim.Timeout))
 	if err := readMessage(s, lim.RequestBytesMax, &request, reserve); err != nil {
 		return srv.failed(from, "request", err)
 	}
+
 	var answer reply
 	response, err := func() (*Response, error) {
 		ctx, cancel := context.WithTimeout(ctx, lim.Timeout)
@@ -381,7 +421,8 @@ func serveCall[Request, Response any](ctx context.Context, srv *Server, from pee
 		answer.Body, err = Marshal(response)
 	}
 	if err == nil && len(answer.Body) > lim.ResponseBytesMax {
-		err = fmt.Errorf("%w: the response has %d bytes, and at most %d are allowed", ErrFrameTooLong, len(answer.Body), lim.ResponseBytesMax)
+		err = fmt.Errorf("%w: the response has %d bytes, and at most %d are allowed",
+			ErrFrameTooLong, len(answer.Body), lim.ResponseBytesMax)
 	}
 	if err != nil {
 		srv.count(&srv.stats.Faults)
@@ -390,6 +431,7 @@ func serveCall[Request, Response any](ctx context.Context, srv *Server, from pee
 			srv.logger.Warn("request failed", "peer", from, "error", err)
 		}
 	}
+
 	_ = s.SetWriteDeadline(time.Now().Add(lim.Timeout))
 	if err := WriteMessage(s, lim.ResponseBytesMax+replyBytesMax, &answer); err != nil {
 		return srv.failed(from, "response", err)

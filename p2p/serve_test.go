@@ -39,7 +39,12 @@ func newPair(t *testing.T, client string, listen string) *pair {
 func pairOf(t *testing.T, client string, hostOf func(*pci.PrivateKey) host.Host) *pair {
 	t.Helper()
 	fed := fsmtest.New(2, 3)
-	p := &pair{fed: fed, access: newAccess(t, "a", fed.Document), server: hostOf(fed.Nodes["a"][0]), client: hostOf(fsmtest.Key(client))}
+	p := &pair{
+		fed:    fed,
+		access: newAccess(t, "a", fed.Document),
+		server: hostOf(fed.Nodes["a"][0]),
+		client: hostOf(fsmtest.Key(client)),
+	}
 	connect(t, p.client, p.server)
 	return p
 }
@@ -81,6 +86,7 @@ func TestCall(t *testing.T) {
 			if who := <-from; who != p.client.ID() {
 				t.Errorf("the handler was told that %v calls", who)
 			}
+
 			check.Eventually(t, patience, "it is counted", func() bool { return srv.Stats().Served == 1 })
 			if got := p.client.Network().ConnsToPeer(p.server.ID())[0].ConnState().Transport; !strings.HasPrefix(got, name) {
 				t.Errorf("went over %s", got)
@@ -115,7 +121,9 @@ func TestCallRefused(t *testing.T) {
 func TestWrongProtocolIsRefused(t *testing.T) {
 	p := newPair(t, "a-2", onTCP)
 	p.serve(t, Limits{}, sameAgain)
-	for _, proto := range []protocol.ID{"/bizra/submit/2.0.0", "/bizra/keys/1.0.0", "/ipfs/kad/1.0.0", "/bizra/other/1.0.0"} {
+	for _, proto := range []protocol.ID{
+		"/bizra/submit/2.0.0", "/bizra/keys/1.0.0", "/ipfs/kad/1.0.0", "/bizra/other/1.0.0",
+	} {
 		var out echo
 		if err := Call(t.Context(), p.client, p.server.ID(), proto, &echo{"x"}, &out); err == nil {
 			t.Errorf("%s was answered", proto)
@@ -129,12 +137,14 @@ func TestMemberSendingRaftIsRefused(t *testing.T) {
 	if _, err := p.access.Admit(p.client.ID(), invite(t, p.fed, "a", fsmtest.Key("member"))); err != nil {
 		t.Fatal(err)
 	}
+
 	var handled atomic.Int32
 	srv := ServeStream(p.server, p.access, ProtocolRaft, Limits{}, func(context.Context, peer.ID, network.Stream) error {
 		handled.Add(1)
 		return nil
 	})
 	closing(t, srv)
+
 	// The refusal arrives during protocol negotiation or at the first read.
 	s, err := p.client.NewStream(t.Context(), p.server.ID(), ProtocolRaft)
 	if err == nil {
@@ -142,6 +152,7 @@ func TestMemberSendingRaftIsRefused(t *testing.T) {
 		_ = s.SetReadDeadline(time.Now().Add(patience))
 		_, err = s.Read(make([]byte, 1))
 	}
+
 	if !errors.Is(StreamError(t.Context(), err), ErrCallRefused) {
 		t.Errorf("the member's stream: %v", err)
 	}
@@ -172,6 +183,7 @@ func TestFaults(t *testing.T) {
 			}
 			return in, nil
 		})
+
 		fault := func(text string) *Fault {
 			_, err := p.call(t, text)
 			var f *Fault
@@ -205,8 +217,8 @@ func TestFaults(t *testing.T) {
 	})
 }
 
-// raw opens a stream and writes arbitrary bytes. The server may reset the stream before all of them are sent. Its Stats show
-// how it handled them.
+// raw opens a stream and writes arbitrary bytes. The server may reset the stream before all of them are sent. Its Stats
+// show how it handled them.
 func (p *pair) raw(t *testing.T, b []byte, closeWrite bool) network.Stream {
 	t.Helper()
 	s, err := p.client.NewStream(t.Context(), p.server.ID(), ProtocolSubmit)
@@ -237,6 +249,7 @@ func TestHostileBytes(t *testing.T) {
 		"another version": frame(7, 0xa0),
 		"ends early":      frame(1, 0xa1, 0x01)[:6],
 	}
+
 	for name, b := range cases {
 		s := p.raw(t, b, true)
 		_ = s.SetReadDeadline(time.Now().Add(patience))
@@ -245,10 +258,12 @@ func TestHostileBytes(t *testing.T) {
 			t.Errorf("%s: %d bytes answered, %v; want a reset", name, len(got), err)
 		}
 	}
+
 	check.Eventually(t, patience, "all are gone", func() bool { return srv.Stats().Open == 0 })
 	if st := srv.Stats(); st.Malformed != uint64(len(cases)) || handled.Load() != 0 {
 		t.Errorf("malformed %d of %d, handled %d", st.Malformed, len(cases), handled.Load())
 	}
+
 	exact, err := Marshal(&echo{strings.Repeat("x", 1000-6)})
 	if err != nil || 1+len(exact) != 1000 {
 		t.Fatalf("the request at the limit has %d bytes, %v", 1+len(exact), err)
@@ -270,12 +285,16 @@ func TestSlowPeersAreCutOff(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			whole := frame(append([]byte{1}, request...)...)
 			p.raw(t, whole[:2], false)            // half a header, then nothing
 			p.raw(t, whole[:len(whole)-1], false) // all but a byte
 			reader := p.raw(t, whole, true)       // asks for 4 MiB and reads nothing
 			defer func() { _ = reader.Reset() }()
-			check.Eventually(t, patience, "three slow peers are cut off", func() bool { st := srv.Stats(); return st.TimedOut == 3 && st.Open == 0 })
+			check.Eventually(t, patience, "three slow peers are cut off", func() bool {
+				st := srv.Stats()
+				return st.TimedOut == 3 && st.Open == 0
+			})
 		})
 	}
 }
@@ -289,6 +308,7 @@ func TestCallEndsWithItsContext(t *testing.T) {
 		<-ctx.Done()
 		return in, nil
 	})
+
 	ctx, cancel := context.WithCancel(t.Context())
 	go func() {
 		<-inside
@@ -314,6 +334,7 @@ func TestServerCloseEndsHandlersAndWaits(t *testing.T) {
 		ended.Store(true)
 		return err
 	})
+
 	s, err := p.client.NewStream(t.Context(), p.server.ID(), ProtocolRaft)
 	if err != nil {
 		t.Fatal(err)
@@ -321,6 +342,7 @@ func TestServerCloseEndsHandlersAndWaits(t *testing.T) {
 	if _, err := s.Write([]byte("x")); err != nil {
 		t.Fatal(err)
 	}
+
 	<-inside
 	if err := srv.Close(); err != nil || !ended.Load() {
 		t.Errorf("closed before its handler ended: %v", err)
@@ -355,8 +377,12 @@ func TestAStrangersStreamWaitsForItsAdmission(t *testing.T) {
 			_, err := p.access.Admit(p.client.ID(), invite(t, p.fed, "a", fsmtest.Key("member")))
 			return err
 		}},
-		"never admitted":              {within: 50 * time.Millisecond, want: ErrCallRefused},
-		"the server closes":           {within: time.Hour, happens: func(_ *pair, srv *Server) error { return srv.Close() }, want: ErrCallRefused},
+		"never admitted": {within: 50 * time.Millisecond, want: ErrCallRefused},
+		"the server closes": {
+			within:  time.Hour,
+			happens: func(_ *pair, srv *Server) error { return srv.Close() },
+			want:    ErrCallRefused,
+		},
 		"a server that does not wait": {want: ErrCallRefused},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -373,6 +399,7 @@ func TestAStrangersStreamWaitsForItsAdmission(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
+
 			if err := <-done; !errors.Is(err, c.want) {
 				t.Errorf("the stranger's call: %v, want %v", err, c.want)
 			}
@@ -399,6 +426,7 @@ func TestAClientsStreamWaitsForItsAdmission(t *testing.T) {
 		defer access.mu.Unlock()
 		return len(access.awaited)+len(done) > 0
 	})
+
 	if _, err := access.Admit(p.client.ID(), invite(t, p.fed, "a", fsmtest.Key("member"))); err != nil {
 		t.Fatal(err)
 	}
@@ -432,6 +460,7 @@ func TestStreamEndsWithTheRightToIt(t *testing.T) {
 		}
 		return RaftPeers{}, false
 	}}, fed.Document)
+
 	inside, ended := make(chan struct{}), make(chan error, 1)
 	srv := ServeStream(server, access, ProtocolRaft, Limits{RecheckInterval: 50 * time.Millisecond}, func(ctx context.Context, _ peer.ID, s network.Stream) error {
 		close(inside)
@@ -439,6 +468,7 @@ func TestStreamEndsWithTheRightToIt(t *testing.T) {
 		ended <- err
 		return err
 	})
+
 	closing(t, srv)
 	s, err := client.NewStream(t.Context(), server.ID(), ProtocolRaft)
 	if err != nil {
@@ -447,10 +477,13 @@ func TestStreamEndsWithTheRightToIt(t *testing.T) {
 	if _, err := s.Write([]byte("x")); err != nil {
 		t.Fatal(err)
 	}
+
 	<-inside
 	stays(t, "the voter's stream is open", 300*time.Millisecond, func() bool { return len(ended) == 0 })
 	removed.Store(true)
-	check.Eventually(t, patience, "the removed voter's stream is reset", func() bool { return len(ended) == 1 && srv.Stats().Refused >= 1 })
+	check.Eventually(t, patience, "the removed voter's stream is reset", func() bool {
+		return len(ended) == 1 && srv.Stats().Refused >= 1
+	})
 }
 
 // Strangers that open streams of the join protocol and send nothing must not keep voters from using it.
@@ -473,7 +506,11 @@ func TestSilentStrangersLeavePlacesForNodes(t *testing.T) {
 			}
 		}
 	}
-	check.Eventually(t, patience, "all silent streams to be served or turned away", func() bool { s := srv.Stats(); return s.Open+int(s.Busy) >= 32 })
+
+	check.Eventually(t, patience, "all silent streams to be served or turned away", func() bool {
+		s := srv.Stats()
+		return s.Open+int(s.Busy) >= 32
+	})
 	voter := newHost(t, p.fed.Nodes["a"][1])
 	connect(t, voter, p.server)
 	var out echo

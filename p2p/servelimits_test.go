@@ -27,6 +27,7 @@ func TestLimitsOfStreams(t *testing.T) {
 		<-release
 		return in, nil
 	})
+
 	done := make(chan error, 3)
 	hold := func(h host.Host) {
 		go func() {
@@ -34,24 +35,28 @@ func TestLimitsOfStreams(t *testing.T) {
 			done <- Call(context.WithoutCancel(t.Context()), h, p.server.ID(), ProtocolSubmit, &echo{"hold"}, &out)
 		}()
 	}
+
 	hold(p.client)
 	hold(p.client)
 	check.Eventually(t, patience, "two calls of one peer are inside", func() bool { return inside.Load() == 2 })
 	if _, err := p.call(t, "third"); !errors.Is(err, ErrBusy) {
 		t.Errorf("a third call of the peer: %v", err)
 	}
+
 	hold(other)
 	check.Eventually(t, patience, "three calls are inside", func() bool { return inside.Load() == 3 })
 	var out echo
 	if err := Call(t.Context(), other, p.server.ID(), ProtocolSubmit, &echo{"fourth"}, &out); !errors.Is(err, ErrBusy) {
 		t.Errorf("a fourth call of all: %v", err)
 	}
+
 	close(release)
 	for range 3 {
 		if err := <-done; err != nil {
 			t.Errorf("a call within the limits: %v", err)
 		}
 	}
+
 	check.Eventually(t, patience, "places are given back", func() bool { return srv.Stats().Open == 0 })
 	if _, err := p.call(t, "after"); err != nil {
 		t.Errorf("after the places were given back: %v", err)
@@ -61,7 +66,8 @@ func TestLimitsOfStreams(t *testing.T) {
 	}
 }
 
-// TestLimitsOfRegions: the nodes of one region use all streams that a region may have. A node of another region can still open one.
+// TestLimitsOfRegions: the nodes of one region use all streams that a region may have. A node of another region can
+// still open one.
 func TestLimitsOfRegions(t *testing.T) {
 	p := newPair(t, "b-1", onTCP)
 	second, other := newHost(t, p.fed.Nodes["b"][1]), newHost(t, p.fed.Nodes["a"][1])
@@ -83,12 +89,14 @@ func TestLimitsOfRegions(t *testing.T) {
 	for _, h := range []host.Host{p.client, second} {
 		go func() { done <- call(h) }()
 	}
+
 	check.Eventually(t, patience, "two calls of one region are inside", func() bool { return inside.Load() == 2 })
 	for _, h := range []host.Host{p.client, second} {
 		if err := call(h); !errors.Is(err, ErrBusy) {
 			t.Errorf("a third call of the region: %v", err)
 		}
 	}
+
 	go func() { done <- call(other) }()
 	check.Eventually(t, patience, "another region's node has a place", func() bool { return inside.Load() == 3 })
 	close(release)
@@ -97,6 +105,7 @@ func TestLimitsOfRegions(t *testing.T) {
 			t.Error(err)
 		}
 	}
+
 	check.Eventually(t, patience, "places are given back", func() bool { return srv.Stats().Open == 0 })
 	if err := call(p.client); err != nil {
 		t.Errorf("after the places were given back: %v", err)
@@ -109,11 +118,17 @@ type held struct {
 	_ byte // gives each value its own address
 }
 
-// TestNamingAnothersVotersTakesNoPlaces: region c also lists the voter of region b, and then opens as many streams as it can.
+// TestNamingAnothersVotersTakesNoPlaces: region c also lists the voter of region b, and then opens as many streams as
+// it can.
 func TestNamingAnothersVotersTakesNoPlaces(t *testing.T) {
 	fed := fsmtest.New(3, 1)
 	ofB, ofC := idOf(t, fed.Nodes["b"][0]), idOf(t, fed.Nodes["c"][0])
-	access := newAccessWith(t, AccessConfig{Region: "a", Foreign: func() map[peer.ID]ForeignVoter { return map[peer.ID]ForeignVoter{ofB: {Regions: []string{"c"}}} }}, fed.Document)
+	access := newAccessWith(t, AccessConfig{Region: "a", Foreign: func() map[peer.ID]ForeignVoter {
+		return map[peer.ID]ForeignVoter{
+			ofB: {Regions: []string{"c"}},
+		}
+	}}, fed.Document)
+
 	srv := ServeStream(newHost(t, fsmtest.Key("server")), access, ProtocolEntries, Limits{PerPeerMax: 4, PerRegionMax: 2}, nil)
 	var leave []func()
 	got := ""
@@ -126,9 +141,11 @@ func TestNamingAnothersVotersTakesNoPlaces(t *testing.T) {
 			got += "-"
 		}
 	}
+
 	for _, done := range leave {
 		done()
 	}
+
 	if err := srv.Close(); err != nil {
 		t.Error(err)
 	}
@@ -137,7 +154,8 @@ func TestNamingAnothersVotersTakesNoPlaces(t *testing.T) {
 	}
 }
 
-// TestManyRegionsLeaveRoom: a third of all regions open as many streams as they can. Each of the other regions can still open one.
+// TestManyRegionsLeaveRoom: a third of all regions open as many streams as they can. Each of the other regions can
+// still open one.
 func TestManyRegionsLeaveRoom(t *testing.T) {
 	const regions, lying = 100, 33
 	fed, names := fsmtest.New(regions, 5), fsmtest.RegionNames(regions)
@@ -145,6 +163,7 @@ func TestManyRegionsLeaveRoom(t *testing.T) {
 	if err := access.SetDocument(fed.Document); err != nil {
 		t.Fatal(err)
 	}
+
 	srv := ServeStream(newHost(t, fsmtest.Key("server")), access, ProtocolEntries, Limits{PerPeerMax: 4, RoomForAll: true}, nil)
 	var leave []func()
 	takes := func(region string, voter int) bool {
@@ -154,6 +173,7 @@ func TestManyRegionsLeaveRoom(t *testing.T) {
 		}
 		return ok
 	}
+
 	others := names[1:]
 	for range 4 {
 		for voter := range 5 {
@@ -162,18 +182,22 @@ func TestManyRegionsLeaveRoom(t *testing.T) {
 			}
 		}
 	}
+
 	taken := len(leave)
 	for _, region := range others[lying:] {
 		if !takes(region, 0) {
 			t.Fatalf("region %s finds no place: %d regions took %d", region, lying, taken)
 		}
 	}
+
 	if taken <= lying {
 		t.Errorf("%d regions took only %d places", lying, taken)
 	}
+
 	for _, done := range leave {
 		done()
 	}
+
 	if err := srv.Close(); err != nil {
 		t.Error(err)
 	}
@@ -187,6 +211,7 @@ func TestLimitsOfRate(t *testing.T) {
 			t.Fatalf("call %d of the burst: %v", i, err)
 		}
 	}
+
 	if _, err := p.call(t, "x"); !errors.Is(err, ErrBusy) {
 		t.Errorf("above the burst: %v", err)
 	}
@@ -210,6 +235,7 @@ func TestStrangersShareOneRate(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	voter := newHost(t, p.fed.Nodes["a"][1])
 	connect(t, voter, p.server)
 	var out echo

@@ -8,8 +8,8 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 )
 
-// TestWhoStandsByReachesAFewRegions checks that standby voters want one connection to each of a few regions, and that these
-// differ between voters. Other voters want connections to all regions.
+// TestWhoStandsByReachesAFewRegions checks that standby voters want one connection to each of a few regions, and that
+// these differ between voters. Other voters want connections to all regions.
 func TestWhoStandsByReachesAFewRegions(t *testing.T) {
 	const regions = manyRegions + 2
 	fed := fsmtest.New(regions, 3)
@@ -22,6 +22,7 @@ func TestWhoStandsByReachesAFewRegions(t *testing.T) {
 			if len(o.foreign) != standbyRegionsMax || o.foreignWanted() != foreignIfMany {
 				t.Fatalf("it wants %d voters of each of %d regions", o.foreignWanted(), len(o.foreign))
 			}
+
 			for _, ids := range o.foreign {
 				region := access.RegionOf(ids[0])
 				if region == name {
@@ -29,25 +30,31 @@ func TestWhoStandsByReachesAFewRegions(t *testing.T) {
 				}
 				reached[region]++
 			}
+
 			standby = false
 			if o = k.currentTargets(time.Now()); len(o.foreign) != regions-1 {
 				t.Fatalf("it reaches %d regions, though it does not stand by any more", len(o.foreign))
 			}
+
 			for _, ids := range o.foreign {
 				if ids[0] != slices.Min(ids) {
 					t.Fatal("it does not turn to the voter that leads a region at first, who would turn to it")
 				}
 			}
+
 			k.cancel()
 		}
 	}
+
 	if len(reached) != regions {
 		t.Errorf("%d of %d regions are reached", len(reached), regions)
 	}
+
 	counts := make([]int, 0, len(reached))
 	for _, n := range reached {
 		counts = append(counts, n)
 	}
+
 	if most := slices.Max(counts); most > 5*standbyRegionsMax*3 {
 		t.Errorf("one region is reached by %d, where %d are the mean", most, 3*standbyRegionsMax)
 	}

@@ -62,8 +62,8 @@ func (l *StrangerLimiter) strangers() []network.Conn {
 	return conns
 }
 
-// sweep closes connections that are too old or too many, and returns the time until the next one may be too old. A peer can also become a
-// stranger after it connected, for example because its invitation expired.
+// sweep closes connections that are too old or too many, and returns the time until the next one may be too old. A peer
+// can also become a stranger after it connected, for example because its invitation expired.
 func (l *StrangerLimiter) sweep() time.Duration {
 	next := l.timeout
 	for i, c := range l.strangers() {

@@ -67,10 +67,13 @@ func TestStrangerLimiterFindsThoseWhoBecomeStrangers(t *testing.T) {
 		fed := fsmtest.New(1, 1)
 		server, member := newHost(fed.Nodes["a"][0]), newHost(fsmtest.Key("member"))
 		access := newAccess(t, "a", fed.Document)
-		text := invite(t, fed, "a", fsmtest.Key("member"), func(inv *Invitation) { inv.ExpiresMillis = time.Now().Add(time.Second).UnixMilli() })
+		text := invite(t, fed, "a", fsmtest.Key("member"), func(inv *Invitation) {
+			inv.ExpiresMillis = time.Now().Add(time.Second).UnixMilli()
+		})
 		if _, err := access.Admit(member.ID(), text); err != nil {
 			t.Fatal(err)
 		}
+
 		limiter := newStrangerLimiter(server, access, strangerConnsMax, 200*time.Millisecond)
 		closing(t, limiter)
 		connect(t, member, server)

@@ -32,9 +32,13 @@ type wire struct {
 
 func newWire(self peer.ID) *wire {
 	return &wire{
-		who: self, up: map[peer.ID]bool{}, dials: map[peer.ID][]time.Duration{}, began: time.Now(),
-		dial: func(peer.ID) error { return nil }, talk: func(peer.ID) (*joinResponse, error) { return &joinResponse{}, nil },
-		pong: func(context.Context, peer.ID) error { return nil },
+		who:   self,
+		up:    map[peer.ID]bool{},
+		dials: map[peer.ID][]time.Duration{},
+		began: time.Now(),
+		dial:  func(peer.ID) error { return nil },
+		talk:  func(peer.ID) (*joinResponse, error) { return &joinResponse{}, nil },
+		pong:  func(context.Context, peer.ID) error { return nil },
 	}
 }
 
@@ -91,12 +95,18 @@ func (w *wire) dialed(p peer.ID) []time.Duration {
 	return slices.Clone(w.dials[p])
 }
 
-// virtual runs the peer manager of the first voter of a region on a wire. The optional function prepare can add faults to
-// the wire before the peer manager starts.
-func virtual(t *testing.T, prepare func(w *wire, k *PeerManager), test func(t *testing.T, k *PeerManager, w *wire, other peer.ID)) {
+// virtual runs the peer manager of the first voter of a region on a wire. The optional function prepare can add faults
+// to the wire before the peer manager starts.
+func virtual(
+	t *testing.T,
+	prepare func(w *wire, k *PeerManager),
+	test func(t *testing.T, k *PeerManager, w *wire, other peer.ID),
+) {
 	synctest.Test(t, func(t *testing.T) {
 		fed := fsmtest.New(1, 3)
-		self, other, third := idOf(t, fed.Nodes["a"][0]), idOf(t, fed.Nodes["a"][1]), idOf(t, fed.Nodes["a"][2])
+		self := idOf(t, fed.Nodes["a"][0])
+		other := idOf(t, fed.Nodes["a"][1])
+		third := idOf(t, fed.Nodes["a"][2])
 		a := newAccessWith(t, AccessConfig{Region: "a", Raft: func() (RaftPeers, bool) {
 			return NewRaftPeers([]peer.ID{self, other}, nil), true
 		}}, fed.Document)
@@ -107,6 +117,7 @@ func virtual(t *testing.T, prepare func(w *wire, k *PeerManager), test func(t *t
 		if prepare != nil {
 			prepare(w, k)
 		}
+
 		k.begin()
 		test(t, k, w, other)
 		if err := k.Close(); err != nil {

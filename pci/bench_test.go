@@ -22,6 +22,7 @@ func typicalDraft(tb testing.TB) Draft {
 	if err != nil {
 		tb.Fatal(err)
 	}
+
 	return Draft{
 		EnvelopeID: "0fe85c04-0000-4000-8000-ac5cda9b9ff0",
 		Timestamp:  time.Date(2026, 3, 2, 12, 0, 0, 123456000, time.UTC),
@@ -48,9 +49,12 @@ func spaced(tb testing.TB, e *Envelope) []byte {
 	if err := json.Unmarshal(e.Canonical(), &members); err != nil {
 		tb.Fatal(err)
 	}
+
 	var out bytes.Buffer
 	out.WriteString("{ ")
-	for _, name := range []string{"version", "envelope_id", "timestamp", "nonce", "sender", "payload", "metadata", "signature"} {
+	for _, name := range []string{
+		"version", "envelope_id", "timestamp", "nonce", "sender", "payload", "metadata", "signature",
+	} {
 		if name != "version" {
 			out.WriteString(", ")
 		}
@@ -59,6 +63,7 @@ func spaced(tb testing.TB, e *Envelope) []byte {
 			tb.Fatal(err)
 		}
 	}
+
 	out.WriteString(" }\n")
 	return out.Bytes()
 }
@@ -103,6 +108,7 @@ func BenchmarkVerifyBatch64(b *testing.B) {
 		d.Nonce[5] = byte(i)
 		envs[i] = sign(b, d, NewKeyFromSeed([32]byte{byte(i)}))
 	}
+
 	for _, keys := range []struct {
 		name   string
 		verify func([]*Envelope) []error

@@ -6,21 +6,24 @@ import (
 	"sync"
 )
 
-// In signed or hashed text, bytes must have exactly one encoding. The decoders of the standard library accept more: hex in
-// both cases, and base64 with line breaks, even in strict mode.
+// In signed or hashed text, bytes must have exactly one encoding. The decoders of the standard library accept more: hex
+// in both cases, and base64 with line breaks, even in strict mode.
 
 // DecodeHex decodes lower-case hex digits into dst. It returns false unless there are exactly two digits for each byte.
 func DecodeHex(dst []byte, text string) bool {
 	if len(text) != 2*len(dst) {
 		return false
 	}
+
 	values := hexValues()
 	var all byte
 	for i := range dst {
-		high, low := values[text[2*i]], values[text[2*i+1]]
+		high := values[text[2*i]]
+		low := values[text[2*i+1]]
 		dst[i] = high<<4 | low
 		all |= high | low
 	}
+
 	return all <= 0xf
 }
 

@@ -10,7 +10,9 @@ import (
 
 // FuzzBytesInText checks that an accepted text is the encoding of the decoded bytes.
 func FuzzBytesInText(f *testing.F) {
-	for _, seed := range []string{"", "0a", "0A", "0", "0g", "QUI=", "QUJ=", "QU\nI=", "QUI=\n", "\rQUI=", "QUI", "QUJD", " QUJD", "QUI=QUI="} {
+	for _, seed := range []string{
+		"", "0a", "0A", "0", "0g", "QUI=", "QUJ=", "QU\nI=", "QUI=\n", "\rQUI=", "QUI", "QUJD", " QUJD", "QUI=QUI=",
+	} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, text string) {

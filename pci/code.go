@@ -43,25 +43,82 @@ var described = []struct {
 	name, sentence string
 }{
 	{Success, "SUCCESS", "The proof was accepted."},
-	{RejectSchema, "REJECT_SCHEMA", "The document does not have the form of a proof; correct the member that the detail names and sign it again."},
-	{RejectSignature, "REJECT_SIGNATURE", "The signature is missing or does not match the document and its public key; sign the document as it is sent, with the key it names."},
-	{RejectNonceReplay, "REJECT_NONCE_REPLAY", "Another proof has used this nonce already; sign again with a fresh random one."},
-	{RejectTimestampStale, "REJECT_TIMESTAMP_STALE", "The timestamp is too far in the past; compare the sender's clock with the region's, set the one that is wrong, and sign again."},
-	{RejectTimestampFuture, "REJECT_TIMESTAMP_FUTURE", "The timestamp is too far in the future; compare the sender's clock with the region's, set the one that is wrong, and sign again."},
-	{RejectIhsanBelowMin, "REJECT_IHSAN_BELOW_MIN", "The claimed ihsan_score is below the constitution's minimum; improve the work before submitting it."},
-	{RejectSNRBelowMin, "REJECT_SNR_BELOW_MIN", "The claimed snr_score is below the constitution's minimum, or above what this agent's record supports; the detail says which."},
-	{RejectBudgetExceeded, "REJECT_BUDGET_EXCEEDED", "The step would use more than is left of the session's budget; use less or begin a new computation."},
-	{RejectPolicyMismatch, "REJECT_POLICY_MISMATCH", "The proof was made under another policy; fetch the region's current policy digest and sign again."},
-	{RejectStateMismatch, "REJECT_STATE_MISMATCH", "The session has moved on or does not allow this step; fetch its head and build on that."},
-	{RejectRoleViolation, "REJECT_ROLE_VIOLATION", "This agent is not known here, was revoked, or may not do this; ask an operator of the region."},
-	{RejectQuorumFailed, "REJECT_QUORUM_FAILED", "This needs the agreement of a quorum of regions and does not have it; the detail says what is missing."},
-	{RejectFateViolation, "REJECT_FATE_VIOLATION", "The operation scores too low in fidelity, accountability, transparency or ethics, or a rule of the constitution denies it; the detail says which."},
-	{RejectInvariantFailed, "REJECT_INVARIANT_FAILED", "The step would break an invariant of the state; the detail says which."},
-	{RejectRateLimited, "REJECT_RATE_LIMITED", "This agent has had too many refusals this minute; wait a minute and correct what was refused."},
-	{RejectInternalError, "REJECT_INTERNAL_ERROR", "The node had an internal error; send the same proof again, and tell an operator if that does not help."},
-	{RejectADLGiniExceeded, "REJECT_ADL_GINI_EXCEEDED", "The transaction would concentrate the market above its limit; buy less or let others hold more first."},
-	{RejectADLConservation, "REJECT_ADL_CONSERVATION", "The transaction would create or destroy credits; this is a fault of the node, tell an operator."},
-	{RejectADLNegativeHolding, "REJECT_ADL_NEGATIVE_HOLDING", "The payer does not have enough credits; pay less or get credits first."},
+	{
+		RejectSchema, "REJECT_SCHEMA",
+		"The document does not have the form of a proof; correct the member that the detail names and sign it again.",
+	},
+	{
+		RejectSignature, "REJECT_SIGNATURE",
+		"The signature is missing or does not match the document and its public key; sign the document as it is sent, with the key it names.",
+	},
+	{
+		RejectNonceReplay, "REJECT_NONCE_REPLAY",
+		"Another proof has used this nonce already; sign again with a fresh random one.",
+	},
+	{
+		RejectTimestampStale, "REJECT_TIMESTAMP_STALE",
+		"The timestamp is too far in the past; compare the sender's clock with the region's, set the one that is wrong, and sign again.",
+	},
+	{
+		RejectTimestampFuture, "REJECT_TIMESTAMP_FUTURE",
+		"The timestamp is too far in the future; compare the sender's clock with the region's, set the one that is wrong, and sign again.",
+	},
+	{
+		RejectIhsanBelowMin, "REJECT_IHSAN_BELOW_MIN",
+		"The claimed ihsan_score is below the constitution's minimum; improve the work before submitting it.",
+	},
+	{
+		RejectSNRBelowMin, "REJECT_SNR_BELOW_MIN",
+		"The claimed snr_score is below the constitution's minimum, or above what this agent's record supports; the detail says which.",
+	},
+	{
+		RejectBudgetExceeded, "REJECT_BUDGET_EXCEEDED",
+		"The step would use more than is left of the session's budget; use less or begin a new computation.",
+	},
+	{
+		RejectPolicyMismatch, "REJECT_POLICY_MISMATCH",
+		"The proof was made under another policy; fetch the region's current policy digest and sign again.",
+	},
+	{
+		RejectStateMismatch, "REJECT_STATE_MISMATCH",
+		"The session has moved on or does not allow this step; fetch its head and build on that.",
+	},
+	{
+		RejectRoleViolation, "REJECT_ROLE_VIOLATION",
+		"This agent is not known here, was revoked, or may not do this; ask an operator of the region.",
+	},
+	{
+		RejectQuorumFailed, "REJECT_QUORUM_FAILED",
+		"This needs the agreement of a quorum of regions and does not have it; the detail says what is missing.",
+	},
+	{
+		RejectFateViolation, "REJECT_FATE_VIOLATION",
+		"The operation scores too low in fidelity, accountability, transparency or ethics, or a rule of the constitution denies it; the detail says which.",
+	},
+	{
+		RejectInvariantFailed, "REJECT_INVARIANT_FAILED",
+		"The step would break an invariant of the state; the detail says which.",
+	},
+	{
+		RejectRateLimited, "REJECT_RATE_LIMITED",
+		"This agent has had too many refusals this minute; wait a minute and correct what was refused.",
+	},
+	{
+		RejectInternalError, "REJECT_INTERNAL_ERROR",
+		"The node had an internal error; send the same proof again, and tell an operator if that does not help.",
+	},
+	{
+		RejectADLGiniExceeded, "REJECT_ADL_GINI_EXCEEDED",
+		"The transaction would concentrate the market above its limit; buy less or let others hold more first.",
+	},
+	{
+		RejectADLConservation, "REJECT_ADL_CONSERVATION",
+		"The transaction would create or destroy credits; this is a fault of the node, tell an operator.",
+	},
+	{
+		RejectADLNegativeHolding, "REJECT_ADL_NEGATIVE_HOLDING",
+		"The payer does not have enough credits; pay less or get credits first.",
+	},
 	{RejectADLInvalidTx, "REJECT_ADL_INVALID_TX", "The market does not allow this transaction; the detail says why."},
 	{RejectADLDustAmount, "REJECT_ADL_DUST_AMOUNT", "The amount is too small; declare or pay more."},
 }

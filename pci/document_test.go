@@ -38,7 +38,10 @@ func TestDocumentExample(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	public, digest, signature := key.Public(), signed.Digest(), signed.Signature.Value
+
+	public := key.Public()
+	digest := signed.Digest()
+	signature := signed.Signature.Value
 	for info, want := range map[string]string{
 		"text public-key": hex.EncodeToString(public[:]),
 		"text digest":     hex.EncodeToString(digest[:]),
@@ -49,6 +52,7 @@ func TestDocumentExample(t *testing.T) {
 			t.Errorf("%s:\n%s, want\n%s", info, got, want)
 		}
 	}
+
 	inspected, err := pci.Inspect([]byte(block(t, document, "json wire")))
 	if err != nil {
 		t.Fatal(err)
@@ -56,6 +60,7 @@ func TestDocumentExample(t *testing.T) {
 	if inspected.Digest() != digest {
 		t.Error("what the agent wants to send has another digest")
 	}
+
 	unsigned := []byte(block(t, document, "json unsigned"))
 	if got := bytes.Replace(inspected.Canonical(), []byte(`"signature":null,`), nil, 1); !bytes.Equal(got, unsigned) {
 		t.Errorf("canonical form without signature:\n%s, want\n%s", unsigned, got)
@@ -73,12 +78,15 @@ func TestDocumentCodes(t *testing.T) {
 			t.Errorf("docs/reference/envelope.md does not have the row %s", row[1:])
 		}
 	}
+
 	if rows := strings.Count(document, "| `REJECT_") + strings.Count(document, "| `SUCCESS`"); rows != len(pci.Codes()) {
 		t.Errorf("docs/reference/envelope.md has %d codes, want %d", rows, len(pci.Codes()))
 	}
+
 	for _, limit := range []string{
 		fmt.Sprintf("%d KiB", pci.EnvelopeBytesMax>>10), fmt.Sprintf("at most %d deep", pci.DepthMax),
-		fmt.Sprintf("at most %d bytes of UTF-8", pci.AgentIDBytesMax), fmt.Sprintf("at most %d bytes;", pci.PolicyHashBytesMax),
+		fmt.Sprintf("at most %d bytes of UTF-8", pci.AgentIDBytesMax),
+		fmt.Sprintf("at most %d bytes;", pci.PolicyHashBytesMax),
 	} {
 		if !strings.Contains(document, limit) {
 			t.Errorf("docs/reference/envelope.md does not say %q", limit)

@@ -14,6 +14,7 @@ func exampleDraft() (pci.Draft, *pci.PrivateKey) {
 	for i := range seed {
 		seed[i] = byte(i)
 	}
+
 	data, err := pci.FromGo(map[string]any{
 		"session": "demo", "to": "active", "observation": 1.0, "tiny": 1e-7,
 		"note": "naïve/“ok” 😀\n", "é": true, "z": nil,
@@ -21,6 +22,7 @@ func exampleDraft() (pci.Draft, *pci.PrivateKey) {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	return pci.Draft{
 		EnvelopeID: "7f0c2f4e-3f0b-4c58-9a55-0d9f6a5c2b10",
 		Timestamp:  time.Date(2026, 3, 2, 12, 0, 0, 250_000_000, time.UTC),
@@ -43,6 +45,7 @@ func ExampleSign() {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	fmt.Printf("%x\n", envelope.Digest())
 	fmt.Println(envelope.Verify())
 	fmt.Println(key)
@@ -65,7 +68,12 @@ func ExampleDecode() {
 	note, _ := envelope.Payload.Data.Get("note")
 	fmt.Printf("%s by %s: %q\n", envelope.Payload.Action, envelope.Sender.AgentID, note.String())
 
-	thresholds := pci.Thresholds{IhsanMin: 0.95, SNRMin: 0.85, TimestampWindow: 2 * time.Minute, PolicyHash: draft.PolicyHash}
+	thresholds := pci.Thresholds{
+		IhsanMin:        0.95,
+		SNRMin:          0.85,
+		TimestampWindow: 2 * time.Minute,
+		PolicyHash:      draft.PolicyHash,
+	}
 	late := time.Date(2026, 3, 2, 12, 5, 0, 0, time.UTC)
 	fmt.Println(envelope.CheckTime(late.UnixMilli(), thresholds))
 	fmt.Println(envelope.CheckScores(thresholds), envelope.CheckPolicy(thresholds))

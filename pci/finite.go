@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// beyondFloat64 has the digits of 2¹⁰²⁴ − 2⁹⁷⁰ without trailing zeros. It is the smallest number that rounds to infinity.
+// beyondFloat64 has the digits of 2¹⁰²⁴ − 2⁹⁷⁰ without trailing zeros. It is the smallest number that rounds to
+// infinity.
 const beyondFloat64 = "1797693134862315807937289714053034150799341327100378269361737789804449682927647509466490179775872070" +
 	"9633028641669288791094655554785194040263065748867150582068190890200070838367627385484581771153176447" +
 	"5730270069855571366959622842914819860834936475292719074168444365510704342711559699508093042880177904" +
@@ -24,7 +25,9 @@ func finite(token []byte) bool {
 	if len(token) < exponentOfMax && !hasExponent {
 		return true
 	}
-	mantissa, power := token, 0
+
+	mantissa := token
+	power := 0
 	if at := bytes.IndexAny(token, "eE"); at >= 0 {
 		var err error
 		mantissa = token[:at]
@@ -35,9 +38,11 @@ func finite(token []byte) bool {
 			}
 		}
 	}
+
 	whole, fraction, _ := bytes.Cut(bytes.TrimPrefix(mantissa, []byte("-")), []byte("."))
 	exponent := len(whole) - 1 + power // of the first digit
-	if whole = bytes.TrimLeft(whole, "0"); len(whole) == 0 {
+	whole = bytes.TrimLeft(whole, "0")
+	if len(whole) == 0 {
 		significant := bytes.TrimLeft(fraction, "0")
 		if len(significant) == 0 {
 			return true // 0
@@ -45,6 +50,7 @@ func finite(token []byte) bool {
 		exponent -= len(fraction) - len(significant) + 1
 		fraction = significant
 	}
+
 	if exponent != exponentOfMax {
 		return exponent < exponentOfMax
 	}

@@ -21,20 +21,29 @@ func TestFinite(t *testing.T) {
 			t.Errorf("finite(%.400s) is %t, and strconv reads %v", token, got, f)
 		}
 	}
+
 	zeros := strings.Repeat("0", 400)
-	for _, token := range []string{"0", "-0.0", "0e999999999999999999999", "1e999999999999999999999", "1e-999999999999999999999", "5e-324", "1e308", "1e309", "-1E+309",
-		"1.7976931348623157e308", "1.7976931348623158e308", "1.7976931348623159e308", "17976931348623157" + zeros[:292], "17976931348623159" + zeros[:292],
-		beyondFloat64[:1] + "." + beyondFloat64[1:] + "e308", beyondFloat64[:1] + "." + beyondFloat64[1:308] + "1e308", "0." + zeros + beyondFloat64 + "e709", "0." + zeros + beyondFloat64[:308] + "e709",
-		"0." + zeros + "e9999", "1" + zeros, "1" + zeros + "e-100", "1" + zeros + "e-92", "0." + zeros + "1e708", "0." + zeros + "1e710"} {
+	for _, token := range []string{
+		"0", "-0.0", "0e999999999999999999999", "1e999999999999999999999", "1e-999999999999999999999", "5e-324",
+		"1e308", "1e309", "-1E+309",
+		"1.7976931348623157e308", "1.7976931348623158e308", "1.7976931348623159e308", "17976931348623157" + zeros[:292],
+		"17976931348623159" + zeros[:292],
+		beyondFloat64[:1] + "." + beyondFloat64[1:] + "e308", beyondFloat64[:1] + "." + beyondFloat64[1:308] + "1e308",
+		"0." + zeros + beyondFloat64 + "e709", "0." + zeros + beyondFloat64[:308] + "e709",
+		"0." + zeros + "e9999", "1" + zeros, "1" + zeros + "e-100", "1" + zeros + "e-92", "0." + zeros + "1e708",
+		"0." + zeros + "1e710",
+	} {
 		compare(t, token)
 	}
+
 	rapid.Check(t, func(rt *rapid.T) {
 		token := rapid.StringMatching(`-?(0|[1-9][0-9]{0,30})(\.[0-9]{1,30})?`).Draw(rt, "digits")
 		compare(rt, fmt.Sprintf("%se%d", token, rapid.IntRange(270, 330).Draw(rt, "exponent")))
 	})
 }
 
-// TestNumbersAreReadFast: anybody can send an envelope full of numbers that are slow to convert, and every replica decodes it.
+// TestNumbersAreReadFast: anybody can send an envelope full of numbers that are slow to convert, and every replica
+// decodes it.
 func TestNumbersAreReadFast(t *testing.T) {
 	read := func(number string) time.Duration {
 		text := []byte("[" + strings.Repeat(number+",", 45_000/(len(number)+1)) + "0]")
@@ -48,6 +57,7 @@ func TestNumbersAreReadFast(t *testing.T) {
 		}
 		return least
 	}
+
 	usual := read("0.25")
 	for _, hard := range []string{"5e-324", "2.2250738585072011e-308", "1.7976931348623158079e308"} {
 		if took := read(hard); check.TooSlow(took, 20*usual+time.Millisecond) {

@@ -33,6 +33,7 @@ func appendGo(dst []byte, x any, depth int) ([]byte, error) {
 	if len(dst) > EnvelopeBytesMax {
 		return nil, Rejectf(RejectSchema, "the canonical form has more than %d bytes", EnvelopeBytesMax)
 	}
+
 	switch x := x.(type) {
 	case nil:
 		return append(dst, "null"...), nil
@@ -71,6 +72,7 @@ func appendGo(dst []byte, x any, depth int) ([]byte, error) {
 	case map[string]Value:
 		return appendMap(dst, x, depth)
 	}
+
 	return nil, Rejectf(RejectSchema, "a Go value of type %T cannot be converted to JSON", x)
 }
 

@@ -16,9 +16,14 @@ func FuzzParse(f *testing.F) {
 	for _, c := range file.Cases {
 		f.Add([]byte(c.JSON))
 	}
-	for _, seed := range []string{`{"a":1,"a":2}`, `"\ud800"`, "\"\xff\"", `1e999`, `[[[[]]]]`, `{"b":{"d":1,"c":2},"a":-0.0}`, `"\u00e9\/\ud83d\ude00"`, ` [ ] x`} {
+
+	for _, seed := range []string{
+		`{"a":1,"a":2}`, `"\ud800"`, "\"\xff\"", `1e999`, `[[[[]]]]`, `{"b":{"d":1,"c":2},"a":-0.0}`,
+		`"\u00e9\/\ud83d\ude00"`, ` [ ] x`,
+	} {
 		f.Add([]byte(seed))
 	}
+
 	f.Fuzz(func(t *testing.T, text []byte) {
 		v, err := Parse(text, Limits{})
 		if err != nil {
@@ -27,10 +32,12 @@ func FuzzParse(f *testing.F) {
 			}
 			return
 		}
+
 		canonical := v.AppendCanonical(nil)
 		if len(canonical) > EnvelopeBytesMax {
 			t.Fatalf("%d canonical bytes", len(canonical))
 		}
+
 		again, err := Parse(canonical, Limits{})
 		if err != nil || again != v || !bytes.Equal(again.AppendCanonical(nil), canonical) {
 			t.Fatalf("%s is not its own canonical form: %v", canonical, err)
@@ -69,6 +76,7 @@ func rebuild(dst []byte, v Value) []byte {
 			}
 			dst = rebuild(dst, m.Value)
 		}
+
 		return append(dst, '}')
 	}
 	return v.AppendCanonical(dst)
@@ -80,6 +88,7 @@ func FuzzDecode(f *testing.F) {
 	for _, c := range file.Cases {
 		f.Add([]byte(c.Wire))
 	}
+
 	f.Add([]byte(plainEnvelope(f)))
 	f.Fuzz(func(t *testing.T, wire []byte) {
 		e, err := Decode(wire)
@@ -89,6 +98,7 @@ func FuzzDecode(f *testing.F) {
 			}
 			return
 		}
+
 		again, err := DecodeCanonical(e.Canonical())
 		if err != nil {
 			t.Fatalf("the canonical form %s is refused: %v", e.Canonical(), err)
@@ -102,8 +112,8 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-// FuzzVerifyBatchAgrees reads three bytes for each envelope. They select a case of the table, and which byte of the key,
-// digest or signature to change with which mask.
+// FuzzVerifyBatchAgrees reads three bytes for each envelope. They select a case of the table, and which byte of the
+// key, digest or signature to change with which mask.
 func FuzzVerifyBatchAgrees(f *testing.F) {
 	cases := signatureCases(f)
 	f.Add([]byte{0, 0, 0, 5, 0, 0, 200, 0, 0})
@@ -124,8 +134,10 @@ func FuzzVerifyBatchAgrees(f *testing.F) {
 			default:
 				signature.Value[at-64] ^= picks[2]
 			}
+
 			envs = append(envs, &e)
 		}
+
 		for i, err := range VerifyBatch(envs) {
 			if single := envs[i].Verify(); CodeOf(err) != CodeOf(single) {
 				t.Fatalf("envelope %d of %d: batch %v, single %v", i, len(envs), err, single)
@@ -134,17 +146,20 @@ func FuzzVerifyBatchAgrees(f *testing.F) {
 	})
 }
 
-// FuzzKeyFile checks that parseKey returns either a key or an error, and that the public half of a key belongs to its seed.
+// FuzzKeyFile checks that parseKey returns either a key or an error, and that the public half of a key belongs to its
+// seed.
 func FuzzKeyFile(f *testing.F) {
 	key := newKey(ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)))
 	path := filepath.Join(f.TempDir(), "key")
 	if err := key.Save(path); err != nil {
 		f.Fatal(err)
 	}
+
 	good, err := os.ReadFile(path)
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	f.Add(good)
 	f.Add(append(append([]byte(nil), good...), good...))
 	f.Add(good[:len(good)/2])

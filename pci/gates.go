@@ -18,8 +18,8 @@ type Thresholds struct {
 // that clock, in milliseconds since 1970. The error is a [*Reject] with [RejectTimestampStale] or
 // [RejectTimestampFuture].
 func (e *Envelope) CheckTime(nowMillis int64, t Thresholds) error {
-	// Limit now to 62 bits of microseconds, so that the difference cannot overflow. That is still far outside the range of
-	// timestamps, which are from the years 0 to 9999.
+	// Limit now to 62 bits of microseconds, so that the difference cannot overflow. That is still far outside the range
+	// of timestamps, which are from the years 0 to 9999.
 	const microsMax = math.MaxInt64 / 2
 	now := max(min(nowMillis, microsMax/1000), -microsMax/1000) * 1000
 	window := t.TimestampWindow.Microseconds()
@@ -29,6 +29,7 @@ func (e *Envelope) CheckTime(nowMillis int64, t Thresholds) error {
 	case age < -window:
 		return Rejectf(RejectTimestampFuture, "timestamp is %v ahead of the region's clock, which says %s; at most %v is allowed", micros(-age), clockText(nowMillis), t.TimestampWindow)
 	}
+
 	return nil
 }
 
@@ -45,10 +46,12 @@ func micros(n int64) time.Duration {
 func (e *Envelope) CheckScores(t Thresholds) error {
 	// These conditions also refuse NaN.
 	if !(e.Metadata.IhsanScore >= t.IhsanMin) {
-		return Rejectf(RejectIhsanBelowMin, "metadata.ihsan_score is %v, but must be at least %v", e.Metadata.IhsanScore, t.IhsanMin)
+		return Rejectf(RejectIhsanBelowMin, "metadata.ihsan_score is %v, but must be at least %v",
+			e.Metadata.IhsanScore, t.IhsanMin)
 	}
 	if !(e.Metadata.SNRScore >= t.SNRMin) {
-		return Rejectf(RejectSNRBelowMin, "metadata.snr_score is %v, but must be at least %v", e.Metadata.SNRScore, t.SNRMin)
+		return Rejectf(RejectSNRBelowMin, "metadata.snr_score is %v, but must be at least %v",
+			e.Metadata.SNRScore, t.SNRMin)
 	}
 	return nil
 }

@@ -43,6 +43,7 @@ func TestCheckTime(t *testing.T) {
 			t.Errorf("%s at %d: %v, want %v", c.stamp, c.now, err, c.want)
 		}
 	}
+
 	e := &Envelope{micros: 5_000_001}
 	if err := e.CheckTime(5000, Thresholds{TimestampWindow: time.Microsecond}); err != nil {
 		t.Errorf("within a window of 1 µs: %v", err)
@@ -97,15 +98,20 @@ func TestCheckPolicy(t *testing.T) {
 
 func TestCodes(t *testing.T) {
 	numbers := map[Code]string{
-		0: "SUCCESS", 1: "REJECT_SCHEMA", 2: "REJECT_SIGNATURE", 3: "REJECT_NONCE_REPLAY", 4: "REJECT_TIMESTAMP_STALE", 5: "REJECT_TIMESTAMP_FUTURE",
-		6: "REJECT_IHSAN_BELOW_MIN", 7: "REJECT_SNR_BELOW_MIN", 8: "REJECT_BUDGET_EXCEEDED", 9: "REJECT_POLICY_MISMATCH", 10: "REJECT_STATE_MISMATCH",
-		11: "REJECT_ROLE_VIOLATION", 12: "REJECT_QUORUM_FAILED", 13: "REJECT_FATE_VIOLATION", 14: "REJECT_INVARIANT_FAILED", 15: "REJECT_RATE_LIMITED",
-		99: "REJECT_INTERNAL_ERROR", 100: "REJECT_ADL_GINI_EXCEEDED", 101: "REJECT_ADL_CONSERVATION", 102: "REJECT_ADL_NEGATIVE_HOLDING",
+		0: "SUCCESS", 1: "REJECT_SCHEMA", 2: "REJECT_SIGNATURE", 3: "REJECT_NONCE_REPLAY", 4: "REJECT_TIMESTAMP_STALE",
+		5: "REJECT_TIMESTAMP_FUTURE",
+		6: "REJECT_IHSAN_BELOW_MIN", 7: "REJECT_SNR_BELOW_MIN", 8: "REJECT_BUDGET_EXCEEDED",
+		9: "REJECT_POLICY_MISMATCH", 10: "REJECT_STATE_MISMATCH",
+		11: "REJECT_ROLE_VIOLATION", 12: "REJECT_QUORUM_FAILED", 13: "REJECT_FATE_VIOLATION",
+		14: "REJECT_INVARIANT_FAILED", 15: "REJECT_RATE_LIMITED",
+		99: "REJECT_INTERNAL_ERROR", 100: "REJECT_ADL_GINI_EXCEEDED", 101: "REJECT_ADL_CONSERVATION",
+		102: "REJECT_ADL_NEGATIVE_HOLDING",
 		103: "REJECT_ADL_INVALID_TX", 104: "REJECT_ADL_DUST_AMOUNT",
 	}
 	if len(Codes()) != len(numbers) {
 		t.Errorf("%d codes, want %d", len(Codes()), len(numbers))
 	}
+
 	for c := range Code(300) {
 		name, known := numbers[c]
 		if !known {
@@ -114,6 +120,7 @@ func TestCodes(t *testing.T) {
 			}
 			continue
 		}
+
 		if c.String() != name {
 			t.Errorf("code %d is %s, want %s", c, c, name)
 		}
@@ -125,8 +132,16 @@ func TestCodes(t *testing.T) {
 
 func TestHTTPStatus(t *testing.T) {
 	special := map[Code]int{
-		Success: 200, RejectSchema: 400, RejectSignature: 400, RejectTimestampStale: 400, RejectTimestampFuture: 400, RejectRoleViolation: 403,
-		RejectStateMismatch: 409, RejectNonceReplay: 409, RejectRateLimited: 429, RejectInternalError: 500,
+		Success:               200,
+		RejectSchema:          400,
+		RejectSignature:       400,
+		RejectTimestampStale:  400,
+		RejectTimestampFuture: 400,
+		RejectRoleViolation:   403,
+		RejectStateMismatch:   409,
+		RejectNonceReplay:     409,
+		RejectRateLimited:     429,
+		RejectInternalError:   500,
 	}
 	for _, c := range Codes() {
 		want, ok := special[c]

@@ -35,8 +35,8 @@ type Signer interface {
 // PrivateKey is an Ed25519 key. fmt, encoding/json and log/slog never print it, but a fixed text instead. Make one with
 // [GenerateKey], [NewKeyFromSeed] or [LoadKey]. The methods of a zero PrivateKey panic.
 type PrivateKey struct {
-	// If a PrivateKey is in an unexported field of another struct, fmt does not call its methods. It prints only the address
-	// of a function, but could print the content behind a pointer.
+	// If a PrivateKey is in an unexported field of another struct, fmt does not call its methods. It prints only the
+	// address of a function, but could print the content behind a pointer.
 	secret func() ed25519.PrivateKey
 }
 
@@ -91,18 +91,22 @@ func loadKey(path string) (*PrivateKey, error) {
 	} else if !info.Mode().IsRegular() {
 		return nil, errors.New("it is not a regular file")
 	}
+
 	f, err := os.Open(path) //nolint:gosec // the operator names the file
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
+
 	info, err := f.Stat()
 	if err != nil {
 		return nil, err
 	}
 	if others := info.Mode().Perm() & keyFileOthers; others != 0 {
-		return nil, fmt.Errorf("its mode is %04o, so others may use the key: run chmod 600 %s", info.Mode().Perm(), path)
+		return nil, fmt.Errorf("its mode is %04o, so others may use the key: run chmod 600 %s",
+			info.Mode().Perm(), path)
 	}
+
 	text, err := io.ReadAll(io.LimitReader(f, KeyFileBytesMax+1))
 	if err != nil {
 		return nil, err
@@ -119,6 +123,7 @@ func parseKey(text []byte) (*PrivateKey, error) {
 	if block == nil || len(bytes.TrimSpace(rest)) > 0 {
 		return nil, errors.New("it must hold one PEM block and nothing after it")
 	}
+
 	switch block.Type {
 	case pemTypeOpenSSH:
 		if key := parseOpenSSH(block.Bytes); key != nil {
@@ -137,6 +142,7 @@ func parseKey(text []byte) (*PrivateKey, error) {
 		}
 		return newKey(key), nil
 	}
+
 	return nil, fmt.Errorf("it must hold a PEM block of type %s or %s", pemTypeOpenSSH, pemTypePKCS8)
 }
 
@@ -163,6 +169,7 @@ func writeDurably(f *os.File, text []byte) error {
 	if err := errors.Join(err, f.Close()); err != nil {
 		return err
 	}
+
 	dir, err := os.Open(filepath.Dir(f.Name()))
 	if err != nil {
 		return err

@@ -37,6 +37,7 @@ func TestGenerateKey(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	b, err := GenerateKey()
 	if err != nil {
 		t.Fatal(err)
@@ -55,6 +56,7 @@ func TestKeyFile(t *testing.T) {
 	if err := key.Save(path); err != nil {
 		t.Fatal(err)
 	}
+
 	info, err := os.Stat(path)
 	if err != nil {
 		t.Fatal(err)
@@ -62,6 +64,7 @@ func TestKeyFile(t *testing.T) {
 	if info.Mode().Perm() != 0o600 {
 		t.Errorf("mode %04o", info.Mode().Perm())
 	}
+
 	loaded, err := LoadKey(path)
 	if err != nil {
 		t.Fatal(err)
@@ -84,6 +87,7 @@ func TestKeyFilePKCS8(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	path := filepath.Join(t.TempDir(), "agent.key")
 	if err := os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}), 0o600); err != nil {
 		t.Fatal(err)
@@ -98,6 +102,7 @@ func TestKeyFileOfOthers(t *testing.T) {
 	if err := NewKeyFromSeed([32]byte{9}).Save(path); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, mode := range []os.FileMode{0o600, 0o400, 0o640, 0o620, 0o610, 0o604, 0o602, 0o601, 0o644, 0o666} {
 		if err := os.Chmod(path, mode); err != nil {
 			t.Fatal(err)
@@ -117,23 +122,32 @@ func TestKeyFileFaults(t *testing.T) {
 	if err := NewKeyFromSeed([32]byte{9}).Save(valid); err != nil {
 		t.Fatal(err)
 	}
+
 	text, err := os.ReadFile(valid)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ecKey, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	der, err := x509.MarshalPKCS8PrivateKey(ecKey)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for name, content := range map[string][]byte{
-		"empty": nil, "text": []byte("secret"), "another kind": pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}),
-		"no OpenSSH": pem.EncodeToMemory(&pem.Block{Type: "OPENSSH PRIVATE KEY", Bytes: []byte("secret")}),
-		"no PKCS8":   pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: []byte("secret")}), "another type": bytes.ReplaceAll(text, []byte("PRIVATE"), []byte("PUBLIC")),
-		"two keys": append(bytes.Clone(text), text...), "cut": text[:len(text)/2], "too long": append(bytes.Clone(text), make([]byte, KeyFileBytesMax)...),
+		"empty":        nil,
+		"text":         []byte("secret"),
+		"another kind": pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}),
+		"no OpenSSH":   pem.EncodeToMemory(&pem.Block{Type: "OPENSSH PRIVATE KEY", Bytes: []byte("secret")}),
+		"no PKCS8":     pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: []byte("secret")}),
+		"another type": bytes.ReplaceAll(text, []byte("PRIVATE"), []byte("PUBLIC")),
+		"two keys":     append(bytes.Clone(text), text...),
+		"cut":          text[:len(text)/2],
+		"too long":     append(bytes.Clone(text), make([]byte, KeyFileBytesMax)...),
 	} {
 		path := filepath.Join(dir, "faulty")
 		if err := os.WriteFile(path, content, 0o600); err != nil {
@@ -143,6 +157,7 @@ func TestKeyFileFaults(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+
 	padded := append(bytes.Clone(text), bytes.Repeat([]byte("\n"), KeyFileBytesMax-len(text))...)
 	if err := os.WriteFile(filepath.Join(dir, "padded"), padded, 0o600); err != nil {
 		t.Fatal(err)
@@ -172,33 +187,46 @@ func TestKeyIsNeverPrinted(t *testing.T) {
 		Value PrivateKey
 	}
 	var out bytes.Buffer
-	for _, x := range []any{key, *key, hidden{key, *key}, &hidden{key, *key}, shown{key, *key}, []*PrivateKey{key}, map[string]PrivateKey{"k": *key}} {
+	for _, x := range []any{
+		key, *key,
+		hidden{key, *key},
+		&hidden{key, *key},
+		shown{key, *key},
+		[]*PrivateKey{key},
+		map[string]PrivateKey{"k": *key},
+	} {
 		for _, verb := range []string{"%v", "%+v", "%#v", "%s", "%q", "%x", "%X", "%d", "%T", "%p", "%08b"} {
 			fmt.Fprintf(&out, verb+"\n", x)
 		}
+
 		text, err := json.Marshal(x)
 		if err != nil {
 			t.Errorf("%T in JSON: %v", x, err)
 		}
+
 		out.Write(text)
 		for _, handler := range []slog.Handler{slog.NewJSONHandler(&out, nil), slog.NewTextHandler(&out, nil)} {
 			slog.New(handler).Info("key", "key", x)
 		}
 	}
+
 	text, err := key.MarshalText()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	out.Write(text)
 	out.WriteString(key.String() + key.GoString())
 	if n := strings.Count(out.String(), redacted); n < 30 {
 		t.Fatalf("only %d keys were shown at all", n)
 	}
+
 	seed, public := key.Seed(), key.Public()
 	whole := ed25519.NewKeyFromSeed(seed[:])
 	printed := strings.ToLower(out.String())
 	for _, secret := range []string{
-		hex.EncodeToString(seed[:8]), base64.StdEncoding.EncodeToString(seed[:9]), strings.Trim(fmt.Sprintf("%d", seed[:4]), "[]"), strings.Trim(fmt.Sprintf("%#v", seed[:3]), "[]byte{}"),
+		hex.EncodeToString(seed[:8]), base64.StdEncoding.EncodeToString(seed[:9]),
+		strings.Trim(fmt.Sprintf("%d", seed[:4]), "[]"), strings.Trim(fmt.Sprintf("%#v", seed[:3]), "[]byte{}"),
 		hex.EncodeToString(public[:8]), fmt.Sprintf("%b", whole[:2])[1:10],
 	} {
 		if strings.Contains(printed, strings.ToLower(secret)) {

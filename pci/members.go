@@ -106,7 +106,8 @@ func (m *Members) Text(name string, s *string, bytesMax int) {
 func (m *Members) Token(name string, v interface {
 	fmt.Stringer
 	UnmarshalText(text []byte) error
-}) {
+},
+) {
 	if m.name(name) {
 		m.text = AppendString(m.text, v.String())
 	} else if text := m.from.Text(name, tokenBytesMax); v.UnmarshalText([]byte(text)) != nil || v.String() != text {

@@ -40,11 +40,26 @@ func (s *shape) name(m *Members) { m.Text("name", &s.Name, 8) }
 
 func TestMembers(t *testing.T) {
 	weight := int64(3)
-	full := shape{Sides: 4, Area: 0.5, Filled: true, Name: "é\"", ID: [2]byte{1, 0xab}, Tags: []string{"a", "b"}, Sizes: []int64{1, -2},
-		Within: &shape{Name: "w"}, Corner: &shape{Name: "c"}, Holes: []shape{{Name: "1"}, {Name: "2"}}, Weight: &weight, Raw: []byte(`[1,{}]`)}
+	full := shape{
+		Sides:  4,
+		Area:   0.5,
+		Filled: true,
+		Name:   "é\"",
+		ID:     [2]byte{1, 0xab},
+		Tags:   []string{"a", "b"},
+		Sizes:  []int64{1, -2},
+		Within: &shape{Name: "w"},
+		Corner: &shape{Name: "c"},
+		Holes:  []shape{{Name: "1"}, {Name: "2"}},
+		Weight: &weight,
+		Raw:    []byte(`[1,{}]`),
+	}
+
 	for want, s := range map[string]shape{
 		`{"area":0.5,"corner":{"name":"c"},"filled":true,"holes":[{"name":"1"},{"name":"2"}],"id":"01ab","name":"\u00e9\"","raw":[1,{}],"sides":4,"sizes":[1,-2],"tags":["a","b"],"weight":3,"within":{"name":"w"}}`: full,
-		`{"area":0.0,"filled":false,"holes":[],"id":"0000","name":"","raw":null,"sides":0,"sizes":[],"tags":[],"weight":null,"within":null}`:                                                                         {Raw: []byte("null")},
+		`{"area":0.0,"filled":false,"holes":[],"id":"0000","name":"","raw":null,"sides":0,"sizes":[],"tags":[],"weight":null,"within":null}`: {
+			Raw: []byte("null"),
+		},
 	} {
 		text := string(AppendObject(nil, s.members))
 		if text != want {
@@ -53,7 +68,14 @@ func TestMembers(t *testing.T) {
 		if got, err := readShape(t, text); err != nil || !reflect.DeepEqual(got, s) {
 			t.Errorf("%s is read as %+v, %v", text, got, err)
 		}
-		for _, change := range [][2]string{{`"sides"`, `"side"`}, {`"id":"`, `"id":"00`}, {`"sizes":[`, `"sizes":[0,0,0,`}, {`"tags":[`, `"tags":["12345",`}, {`"holes":[`, `"holes":[{"name":"","x":0},`}} {
+
+		for _, change := range [][2]string{
+			{`"sides"`, `"side"`},
+			{`"id":"`, `"id":"00`},
+			{`"sizes":[`, `"sizes":[0,0,0,`},
+			{`"tags":[`, `"tags":["12345",`},
+			{`"holes":[`, `"holes":[{"name":"","x":0},`},
+		} {
 			if got, err := readShape(t, strings.Replace(strings.Replace(text, change[0], change[1], 1), ",]", "]", 1)); err == nil {
 				t.Errorf("with %s, it is read as %+v", change[1], got)
 			}

@@ -30,15 +30,18 @@ func TestObjectReads(t *testing.T) {
 	if got := o.Texts("texts", 2, 1); !reflect.DeepEqual(got, []string{"a", "b"}) {
 		t.Errorf("texts %q", got)
 	}
+
 	inner := o.Object("inner")
 	if inner.Int("n") != 1 || inner.Done() != nil {
 		t.Error("wrong inner object")
 	}
+
 	for _, e := range o.Array("list", 1) {
 		if element := o.Element("list", e); element.Int("n") != 2 || element.Done() != nil {
 			t.Error("wrong element")
 		}
 	}
+
 	if err := o.Done(); err != nil {
 		t.Error(err)
 	}
@@ -61,12 +64,21 @@ func TestObjectFaults(t *testing.T) {
 		"float":            {`{"f":"1"}`, func(o *Object) { o.Float("f") }, "must be a number"},
 		"too many":         {`{"a":[1,2]}`, func(o *Object) { o.Array("a", 1) }, "2, at most 1"},
 		"texts":            {`{"a":["a",1]}`, func(o *Object) { o.Texts("a", 2, 1) }, "element 1 must be a string"},
-		"texts too long":   {`{"a":["ab"]}`, func(o *Object) { o.Texts("a", 2, 1) }, "element 0 must be a string of at most 1"},
-		"element":          {`{"a":[1]}`, func(o *Object) { o.Element("a", o.Array("a", 1)[0]) }, "member a: every element must be an object"},
-		"inner":            {`{"o":{"n":""}}`, func(o *Object) { o.Object("o").Int("n") }, "member o.n has the wrong type"},
-		"inner unknown":    {`{"o":{"n":1}}`, func(o *Object) { _ = o.Object("o").Done() }, "member o.n is not known"},
-		"the caller's":     {`{"n":1}`, func(o *Object) { o.Fault("n must be even, not %d", o.Int("n")) }, "n must be even, not 1"},
-		"the first":        {`{"n":1}`, func(o *Object) { o.Text("a", 1); o.Text("b", 1) }, "member a is missing"},
+		"texts too long": {
+			`{"a":["ab"]}`, func(o *Object) { o.Texts("a", 2, 1) }, "element 0 must be a string of at most 1",
+		},
+		"element": {
+			`{"a":[1]}`, func(o *Object) { o.Element("a", o.Array("a", 1)[0]) },
+			"member a: every element must be an object",
+		},
+		"inner": {
+			`{"o":{"n":""}}`, func(o *Object) { o.Object("o").Int("n") }, "member o.n has the wrong type",
+		},
+		"inner unknown": {`{"o":{"n":1}}`, func(o *Object) { _ = o.Object("o").Done() }, "member o.n is not known"},
+		"the caller's": {
+			`{"n":1}`, func(o *Object) { o.Fault("n must be even, not %d", o.Int("n")) }, "n must be even, not 1",
+		},
+		"the first": {`{"n":1}`, func(o *Object) { o.Text("a", 1); o.Text("b", 1) }, "member a is missing"},
 	} {
 		o := ReadObject(parse(t, c.text))
 		c.read(o)
@@ -76,6 +88,7 @@ func TestObjectFaults(t *testing.T) {
 			t.Errorf("%s: %v, want %q", name, err, c.want)
 		}
 	}
+
 	long := ReadObject(parse(t, `{"`+strings.Repeat("x", 5000)+`":1}`)).Done()
 	if long == nil || len(long.Error()) > 200 {
 		t.Errorf("a long name gives an error of %d bytes", len(long.Error()))

@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// The parts of an OpenSSH key file with one Ed25519 key and no passphrase. PROTOCOL.key in OpenSSH's source describes the
-// format. A length precedes each string. All fields but the comment at the end have a fixed length.
+// The parts of an OpenSSH key file with one Ed25519 key and no passphrase. PROTOCOL.key in OpenSSH's source describes
+// the format. A length precedes each string. All fields but the comment at the end have a fixed length.
 const (
 	pemTypeOpenSSH = "OPENSSH PRIVATE KEY"
 	opensshEd25519 = "\x00\x00\x00\x0bssh-ed25519\x00\x00\x00\x20" // the public key follows

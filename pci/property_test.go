@@ -26,6 +26,7 @@ func drawGo(t *rapid.T, depth int) any {
 	if depth == 0 {
 		kinds = 4
 	}
+
 	switch rapid.IntRange(0, kinds-1).Draw(t, "kind") {
 	case 0:
 		return rapid.SampledFrom([]any{nil, true, false}).Draw(t, "constant")
@@ -42,6 +43,7 @@ func drawGo(t *rapid.T, depth int) any {
 		}
 		return elems
 	}
+
 	members := map[string]any{}
 	for range rapid.IntRange(0, 4).Draw(t, "members") {
 		members[drawText(t, "name")] = drawGo(t, depth-1)
@@ -54,7 +56,8 @@ func drawRand(t *rapid.T) *rand.Rand {
 	return rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "seed of the form"), 0))
 }
 
-// appendLoosely writes a value as other programs might: with spaces, members in another order, and any escapes that JSON allows.
+// appendLoosely writes a value as other programs might: with spaces, members in another order, and any escapes that
+// JSON allows.
 func appendLoosely(r *rand.Rand, dst []byte, v Value) []byte {
 	spaces := []string{"", "", " ", "\n\t", "\r\n "}
 	space := func() { dst = append(dst, spaces[r.IntN(len(spaces))]...) }
@@ -86,11 +89,13 @@ func appendLoosely(r *rand.Rand, dst []byte, v Value) []byte {
 			dst = append(dst, ':')
 			dst = appendLoosely(r, dst, m.Value)
 		}
+
 		space()
 		dst = append(dst, '}')
 	default:
 		dst = v.AppendCanonical(dst)
 	}
+
 	space()
 	return dst
 }
@@ -107,6 +112,7 @@ func appendTextLoosely(r *rand.Rand, dst []byte, s string) []byte {
 			dst = appendEscaped(dst, c)
 		}
 	}
+
 	return append(dst, '"')
 }
 
@@ -116,16 +122,19 @@ func TestCanonicalIsUnique(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		canonical := v.AppendCanonical(nil)
 		for _, c := range canonical {
 			if c < 0x20 || c > 0x7e {
 				t.Fatalf("byte %#x in %s", c, canonical)
 			}
 		}
+
 		again, err := Parse(canonical, Limits{})
 		if err != nil || again != v {
 			t.Fatalf("canonical form is not its own: %s, %v", canonical, err)
 		}
+
 		loose := appendLoosely(drawRand(t), nil, v)
 		if other, err := Parse(loose, Limits{}); err != nil || other != v {
 			t.Fatalf("%s\nbecame %s, %v\nwant   %s", loose, other.AppendCanonical(nil), err, canonical)
@@ -144,6 +153,7 @@ func TestFloatTextReadsBack(t *testing.T) {
 		if got, ok := v.Float64(); !ok || math.Float64bits(got) != math.Float64bits(f) {
 			t.Fatalf("%v reads back as %v from %s", f, got, v.NumberText())
 		}
+
 		exponent := strings.Contains(v.NumberText(), "e")
 		if small := f != 0 && math.Abs(f) < 1e-4; exponent != (small || math.Abs(f) >= 1e16) || !exponent && !strings.Contains(v.NumberText(), ".") {
 			t.Fatalf("%v is written %s", f, v.NumberText())
@@ -156,10 +166,12 @@ func drawDraft(t *rapid.T) Draft {
 	for range rapid.IntRange(0, 4).Draw(t, "members") {
 		data[drawText(t, "name")] = drawGo(t, 3)
 	}
+
 	v, err := FromGo(data)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	hex64 := rapid.StringOfN(rapid.RuneFrom([]rune("0123456789abcdef")), 64, 64, 64)
 	nonce := [32]byte(rapid.SliceOfN(rapid.Byte(), 32, 32).Draw(t, "nonce"))
 	nonce[0] |= 1 // a zero nonce would be replaced by a random one, and a zero time by the current one
@@ -187,10 +199,12 @@ func TestSignedDecodes(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		whole, err := Parse(e.Canonical(), Limits{})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		got, err := Decode(appendLoosely(drawRand(t), nil, whole))
 		if err != nil {
 			t.Fatal(err)
@@ -208,8 +222,8 @@ func TestSignedDecodes(t *testing.T) {
 	})
 }
 
-// TestSingleByteChange changes one byte of the canonical form. The result must be refused, or have another canonical form,
-// so that the signature is no longer valid.
+// TestSingleByteChange changes one byte of the canonical form. The result must be refused, or have another canonical
+// form, so that the signature is no longer valid.
 func TestSingleByteChange(t *testing.T) {
 	key := NewKeyFromSeed([32]byte{1})
 	rapid.Check(t, func(t *rapid.T) {
@@ -217,6 +231,7 @@ func TestSingleByteChange(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		wire := bytes.Clone(e.Canonical())
 		at := rapid.IntRange(0, len(wire)-1).Draw(t, "at")
 		wire[at] ^= rapid.ByteRange(1, 255).Draw(t, "mask")
@@ -227,6 +242,7 @@ func TestSingleByteChange(t *testing.T) {
 			}
 			return
 		}
+
 		switch {
 		case bytes.Equal(changed.Canonical(), e.Canonical()):
 			return

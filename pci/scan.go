@@ -9,8 +9,8 @@ import (
 	"unicode/utf8"
 )
 
-// Limits of an envelope. EnvelopeBytesMax applies to the text as received and to its canonical form, because escapes can
-// make that six times as long.
+// Limits of an envelope. EnvelopeBytesMax applies to the text as received and to its canonical form, because escapes
+// can make that six times as long.
 const (
 	EnvelopeBytesMax = 48 << 10
 	DepthMax         = 32
@@ -56,11 +56,14 @@ func canonicalize(src []byte, lim Limits) ([]byte, error) {
 	if len(src) > lim.BytesMax {
 		return nil, Rejectf(RejectSchema, "the document has %d bytes, at most %d are allowed", len(src), lim.BytesMax)
 	}
+
 	s := scanner{src: src, dst: make([]byte, 0, len(src)), lim: lim}
 	if err := s.value(); err != nil {
 		return nil, err
 	}
-	if s.space(); s.pos < len(src) {
+
+	s.space()
+	if s.pos < len(src) {
 		return nil, s.fault("expected the end of the document, not %s", s.shown())
 	}
 	return s.dst, nil
@@ -120,6 +123,7 @@ func (s *scanner) value() (err error) {
 		}
 		err = s.number()
 	}
+
 	if err == nil && len(s.dst) > s.lim.BytesMax {
 		err = s.fault("the canonical form has more than %d bytes up to here, which is the limit", s.lim.BytesMax)
 	}
@@ -148,15 +152,18 @@ func (s *scanner) literal(word string) error {
 func (s *scanner) array() error {
 	s.pos++
 	s.dst = append(s.dst, '[')
-	if s.space(); s.peek() == ']' {
+	s.space()
+	if s.peek() == ']' {
 		s.pos++
 		s.dst = append(s.dst, ']')
 		return nil
 	}
+
 	for {
 		if err := s.value(); err != nil {
 			return err
 		}
+
 		s.space()
 		switch s.peek() {
 		case ',':
@@ -180,13 +187,16 @@ func (s *scanner) inner(m member) []byte { return s.dst[m.start+1 : m.nameEnd-1]
 func (s *scanner) object() error {
 	s.pos++
 	s.dst = append(s.dst, '{')
-	if s.space(); s.peek() == '}' {
+	s.space()
+	if s.peek() == '}' {
 		s.pos++
 		s.dst = append(s.dst, '}')
 		return nil
 	}
+
 	var room [12]member
-	members, ordered := room[:0], true
+	members := room[:0]
+	ordered := true
 	for {
 		m, err := s.member()
 		if err != nil {
@@ -195,6 +205,7 @@ func (s *scanner) object() error {
 		if n := len(members); n > 0 && compareInner(s.inner(members[n-1]), s.inner(m)) >= 0 {
 			ordered = false
 		}
+
 		members = append(members, m)
 		s.space()
 		switch s.peek() {
@@ -218,16 +229,20 @@ func (s *scanner) object() error {
 
 func (s *scanner) member() (member, error) {
 	m := member{start: len(s.dst)}
-	if s.space(); s.peek() != '"' {
+	s.space()
+	if s.peek() != '"' {
 		return m, s.fault("expected the name of a member, not %s", s.shown())
 	}
 	if err := s.text(); err != nil {
 		return m, err
 	}
+
 	m.nameEnd = len(s.dst)
-	if s.space(); s.peek() != ':' {
+	s.space()
+	if s.peek() != ':' {
 		return m, s.fault("expected ':', not %s", s.shown())
 	}
+
 	s.pos++
 	s.dst = append(s.dst, ':')
 	err := s.value()
@@ -245,6 +260,7 @@ func (s *scanner) order(members []member) error {
 		}
 		start = min(start, m.start)
 	}
+
 	s.scratch = append(s.scratch[:0], s.dst[start:]...)
 	s.dst = s.dst[:start]
 	for i, m := range members {
@@ -253,6 +269,7 @@ func (s *scanner) order(members []member) error {
 		}
 		s.dst = append(s.dst, s.scratch[m.start-start:m.end-start]...)
 	}
+
 	return nil
 }
 
@@ -267,6 +284,7 @@ func (s *scanner) text() error {
 		if s.pos == len(s.src) {
 			return s.fault("the text ends inside a string")
 		}
+
 		switch c := s.src[s.pos]; {
 		case c == '"':
 			s.pos++
@@ -294,9 +312,12 @@ func (s *scanner) escape() error {
 	if len(rest) < 2 {
 		return s.fault("the text ends inside an escape")
 	}
-	r, size := rune('/'), 2
+
+	r := rune('/')
+	size := 2
 	if rest[1] == 'u' {
-		if r, size = unicodeEscape(rest); r < 0 {
+		r, size = unicodeEscape(rest)
+		if r < 0 {
 			return s.fault(`\u must be followed by four hex digits, and half of a surrogate pair by the other half`)
 		}
 	} else if i := strings.IndexByte(escapes, rest[1]); i >= 0 {
@@ -304,6 +325,7 @@ func (s *scanner) escape() error {
 	} else if rest[1] != '/' {
 		return s.fault("a backslash may not be followed by %s", strconv.QuoteToASCII(string(rest[1:2])))
 	}
+
 	s.dst = appendEscaped(s.dst, r)
 	s.pos += size
 	return nil
@@ -315,6 +337,7 @@ func unicodeEscape(rest []byte) (r rune, size int) {
 	if len(rest) < 6 {
 		return -1, 0
 	}
+
 	r = hexUnit(rest[2:6])
 	switch {
 	case r < 0xd800 || r > 0xdfff:
@@ -322,6 +345,7 @@ func unicodeEscape(rest []byte) (r rune, size int) {
 	case r >= 0xdc00 || len(rest) < 12 || rest[6] != '\\' || rest[7] != 'u':
 		return -1, 0
 	}
+
 	low := hexUnit(rest[8:12])
 	if low < 0xdc00 || low > 0xdfff {
 		return -1, 0
@@ -335,10 +359,12 @@ func (s *scanner) number() error {
 	if n == 0 {
 		return s.fault("the number is not valid JSON")
 	}
+
 	token := s.src[s.pos : s.pos+n]
 	if !finite(token) {
 		return s.fault("a number must not be beyond ±%v", math.MaxFloat64)
 	}
+
 	s.dst = append(s.dst, token...)
 	s.pos += n
 	return nil
@@ -362,12 +388,14 @@ func numberLen[T string | []byte](b T) int {
 	} else if !digits() {
 		return 0
 	}
+
 	if i < len(b) && b[i] == '.' {
 		i++
 		if !digits() {
 			return 0
 		}
 	}
+
 	if i < len(b) && (b[i] == 'e' || b[i] == 'E') {
 		i++
 		if i < len(b) && (b[i] == '+' || b[i] == '-') {
@@ -377,5 +405,6 @@ func numberLen[T string | []byte](b T) int {
 			return 0
 		}
 	}
+
 	return i
 }

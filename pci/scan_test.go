@@ -32,7 +32,8 @@ func TestParseCanonical(t *testing.T) {
 		{`{"b":1,"a":2}`, `{"a":2,"b":1}`},
 		{`{"a":{"d":1,"c":[{"f":1,"e":2}]},"":0}`, `{"":0,"a":{"c":[{"e":2,"f":1}],"d":1}}`},
 		{`{"aa":1,"a":2}`, `{"a":2,"aa":1}`},
-		// An escape begins with a backslash, which sorts before letters. The order must follow the escaped character instead.
+		// An escape begins with a backslash, which sorts before letters. The order must follow the escaped character
+		// instead.
 		{`{"é":1,"z":2,"\"":3,"\\":4,"a":5}`, `{"\"":3,"\\":4,"a":5,"z":2,"\u00e9":1}`},
 		// U+1F600 sorts after U+FB33, although its first UTF-16 unit is smaller.
 		{"{\"\U0001f600\":1,\"\ufb33\":2}", `{"\ufb33":2,"\ud83d\ude00":1}`},
@@ -54,11 +55,14 @@ func TestParseRefuses(t *testing.T) {
 		`01`, `-`, `+1`, `.5`, `1.`, `1.e5`, `1e`, `1e+`, `0x10`, `1_000`, `1,`, `--1`, `-01`,
 		`1e999`, `-1e309`, `1.8e308`, strings.Repeat("9", 310), `[1e400]`,
 		`"`, `"a`, `"\"`, `"\x"`, `"\u12"`, `"\u12G4"`, `"\u`, `"\`, "\"\n\"", "\"\x1f\"", "\"a\x00\"",
-		`"\ud800"`, `"\udc00"`, `"\ud800\ud800"`, `"\ud800a"`, `"\ud800\u0041"`, `"\ud83d\ude0"`, `"\ude00\ud83d"`, `"\ud83dx\ude00"`,
+		`"\ud800"`, `"\udc00"`, `"\ud800\ud800"`, `"\ud800a"`, `"\ud800\u0041"`, `"\ud83d\ude0"`, `"\ude00\ud83d"`,
+		`"\ud83dx\ude00"`,
 		"\"\xff\"", "\"\xc0\x80\"", "\"\xed\xa0\x80\"", "\"\xf4\x90\x80\x80\"", "\"\xe2\x82\"", "\"\x80\"",
 		`[`, `[1`, `[1,`, `[1,]`, `[,1]`, `[1 2]`, `]`, `[1}`,
-		`{`, `{"a"`, `{"a":`, `{"a":1`, `{"a":1,`, `{"a":1,}`, `{,}`, `{a:1}`, `{1:1}`, `{"a" 1}`, `{"a":1 "b":2}`, `{"a":1]`, `{null:1}`,
-		`{"a":1,"a":1}`, `{"a":1,"b":2,"a":3}`, `{"a":1,"\u0061":2}`, `{"é":1,"\u00e9":2}`, `{"":1,"":2}`, `[{"x":{"/":1,"\/":2}}]`,
+		`{`, `{"a"`, `{"a":`, `{"a":1`, `{"a":1,`, `{"a":1,}`, `{,}`, `{a:1}`, `{1:1}`, `{"a" 1}`, `{"a":1 "b":2}`,
+		`{"a":1]`, `{null:1}`,
+		`{"a":1,"a":1}`, `{"a":1,"b":2,"a":3}`, `{"a":1,"\u0061":2}`, `{"é":1,"\u00e9":2}`, `{"":1,"":2}`,
+		`[{"x":{"/":1,"\/":2}}]`,
 		`{} {}`, `1 2`, `{}x`, "{}\x00", `// c` + "\n{}", `{} /* c */`,
 	} {
 		_, err := Parse([]byte(text), Limits{})
@@ -79,6 +83,7 @@ func TestParseNamesTheDuplicate(t *testing.T) {
 func TestParseLimits(t *testing.T) {
 	nest := func(n int) string { return strings.Repeat("[", n) + strings.Repeat("]", n) }
 	mixed := func(n int) string { return strings.Repeat(`[{"a":`, n/2) + "1" + strings.Repeat("}]", n/2) }
+
 	// 16 KiB as received, 49,141+n bytes in canonical form.
 	escaping := func(n int) string {
 		return `["` + strings.Repeat("a", n) + `","` + strings.Repeat("é", 8189) + `"]`
@@ -107,7 +112,11 @@ func TestParseLimits(t *testing.T) {
 		{"bytes limit of the caller, above", `"abcd"`, Limits{BytesMax: 5}, false},
 		{"canonical limit of the caller", `"€"`, Limits{BytesMax: 8}, true},
 		{"canonical limit of the caller, above", `"€"`, Limits{BytesMax: 7}, false},
-		{"more than an envelope for other documents", `"` + strings.Repeat("a", EnvelopeBytesMax) + `"`, Limits{BytesMax: 1 << 20}, true},
+		{
+			"more than an envelope for other documents", `"` + strings.Repeat("a", EnvelopeBytesMax) + `"`,
+			Limits{BytesMax: 1 << 20},
+			true,
+		},
 	} {
 		v, err := Parse([]byte(c.text), c.lim)
 		if c.ok && err != nil || !c.ok && CodeOf(err) != RejectSchema {
@@ -117,6 +126,7 @@ func TestParseLimits(t *testing.T) {
 			t.Errorf("%s: accepted with %d canonical bytes", c.name, len(v.AppendCanonical(nil)))
 		}
 	}
+
 	// The case above must be exactly at the limit, or it does not test the limit.
 	v, err := Parse([]byte(escaping(11)), Limits{})
 	if err != nil || len(v.AppendCanonical(nil)) != EnvelopeBytesMax {
@@ -153,6 +163,7 @@ func TestManyMembersSort(t *testing.T) {
 		in.WriteString(`,"` + name(count-1-i) + `": [ ]`)
 		want.WriteString(`,"` + name(i) + `":[]`)
 	}
+
 	v, err := Parse([]byte("{"+in.String()[1:]+"}"), Limits{})
 	if err != nil {
 		t.Fatal(err)

@@ -27,8 +27,8 @@ const (
 // signedFields is the only allowed value of signature.signed_fields.
 const signedFields = `["version","envelope_id","timestamp","nonce","sender","payload","metadata"]`
 
-// reader reads an envelope in canonical form, in one pass. It is asked for the members in the order of that form. So it can
-// distinguish a missing member from an unknown one without a table. It keeps only the first fault.
+// reader reads an envelope in canonical form, in one pass. It is asked for the members in the order of that form. So it
+// can distinguish a missing member from an unknown one without a table. It keeps only the first fault.
 type reader struct {
 	canonical string
 	pos       int    // of the next member's name, or of the brace that closes the object
@@ -54,7 +54,8 @@ func (r *reader) unknown(name string) {
 	r.fault("%s%s is not a member of an envelope", r.path, shortened(unescape(name)))
 }
 
-// find moves to the value of the next member if it has this name. It returns false if the member is missing, or after a fault.
+// find moves to the value of the next member if it has this name. It returns false if the member is missing, or after a
+// fault.
 func (r *reader) find(name string) bool {
 	rest := r.canonical[r.pos:]
 	if n := len(name); r.err == nil && len(rest) > n+2 && rest[0] == '"' && rest[1:1+n] == name && rest[1+n] == '"' {
@@ -82,7 +83,8 @@ func (r *reader) kind() Kind { return valueAt(r.canonical[r.pos:]).kind }
 
 // moveBehind moves to the member after a value that ends at end.
 func (r *reader) moveBehind(end int) {
-	if r.pos = end; r.canonical[end] == ',' {
+	r.pos = end
+	if r.canonical[end] == ',' {
 		r.pos++
 	}
 }
@@ -102,7 +104,8 @@ func (r *reader) text(name string) string { return r.want(name, StringKind).Stri
 // enter moves from the beginning of an object in the envelope to its first member.
 func (r *reader) enter(path string) {
 	if r.err == nil {
-		r.pos, r.path = r.pos+1, path
+		r.pos++
+		r.path = path
 	}
 }
 
@@ -214,6 +217,7 @@ func (e *Envelope) payload(r *reader) {
 	if n := len(e.Payload.PolicyHash); n > PolicyHashBytesMax {
 		r.fault("payload.policy_hash has %d bytes, at most %d are allowed", n, PolicyHashBytesMax)
 	}
+
 	e.Payload.StateHash = r.text("state_hash")
 	var b [32]byte
 	if s := e.Payload.StateHash; r.err == nil && s != "" && !DecodeHex(b[:], s) {
@@ -232,6 +236,7 @@ func (e *Envelope) sender(r *reader) {
 	if strings.ContainsFunc(e.Sender.AgentID, func(c rune) bool { return c == ':' || isControl(c) }) {
 		r.fault("sender.agent_id must be without control characters and ':', not %s", quote(e.Sender.AgentID))
 	}
+
 	e.Sender.AgentType = r.oneOf("agent_type", AgentPAT, AgentSAT)
 	e.Sender.PublicKey = r.hex32("public_key")
 	r.leave()
@@ -246,11 +251,13 @@ func (e *Envelope) signature(r *reader) {
 	case kind != ObjectKind:
 		r.fault("signature must be an object, not %v", kind)
 	}
+
 	r.enter("signature.")
 	r.oneOf("algorithm", SignatureAlgorithm, SignatureAlgorithm)
 	if f := r.want("signed_fields", ArrayKind); r.err == nil && f.text != signedFields {
 		r.fault("signature.signed_fields must be %s", signedFields)
 	}
+
 	var s Signature
 	if DecodeHex(s.Value[:], r.text("value")) {
 		e.Signature = &s

@@ -140,8 +140,14 @@ func TestSchema(t *testing.T) {
 		{"data null", data, `"data":null`, refused},
 		{"data missing", data + `,`, ``, refused},
 		{"data with an infinite number", data, `"data":{"a":1e999}`, refused},
-		{"data at the depth limit", data, `"data":{"a":` + strings.Repeat("[", DepthMax-3) + strings.Repeat("]", DepthMax-3) + `}`, allowed},
-		{"data above the depth limit", data, `"data":{"a":` + strings.Repeat("[", DepthMax-2) + strings.Repeat("]", DepthMax-2) + `}`, refused},
+		{
+			"data at the depth limit", data,
+			`"data":{"a":` + strings.Repeat("[", DepthMax-3) + strings.Repeat("]", DepthMax-3) + `}`, allowed,
+		},
+		{
+			"data above the depth limit", data,
+			`"data":{"a":` + strings.Repeat("[", DepthMax-2) + strings.Repeat("]", DepthMax-2) + `}`, refused,
+		},
 		{"policy_hash empty", policy, `"policy_hash":""`, allowed},
 		{"policy_hash any string", policy, `"policy_hash":"none"`, allowed},
 		{"policy_hash at the limit", policy, `"policy_hash":` + long(PolicyHashBytesMax), allowed},
@@ -156,7 +162,10 @@ func TestSchema(t *testing.T) {
 
 		{"algorithm", `"ed25519"`, `"Ed25519"`, refused},
 		{"algorithm missing", `"algorithm":"ed25519",`, ``, refused},
-		{"signed_fields in another order", fields, change(t, fields, `"sender","payload"`, `"payload","sender"`), refused},
+		{
+			"signed_fields in another order", fields, change(t, fields, `"sender","payload"`, `"payload","sender"`),
+			refused,
+		},
 		{"signed_fields with fewer", fields, change(t, fields, `,"metadata"`, ``), refused},
 		{"signed_fields with more", fields, change(t, fields, `"metadata"`, `"metadata","signature"`), refused},
 		{"signed_fields null", fields, `null`, refused},
@@ -176,6 +185,7 @@ func TestSchema(t *testing.T) {
 			if (err == nil) != (e != nil) {
 				t.Errorf("envelope %v beside error %v", e, err)
 			}
+
 			var r *Reject
 			if errors.As(err, &r) && (r.Detail == "" || len(r.Detail) > 400) {
 				t.Errorf("detail of %d bytes: %s", len(r.Detail), r.Detail)
@@ -204,19 +214,25 @@ func TestSignatureAlone(t *testing.T) {
 		{"as it was", wire[from:to], Success},
 	} {
 		text := wire[:from] + c.signature + wire[to:]
-		for name, decode := range map[string]func([]byte) (*Envelope, error){"Decode": Decode, "DecodeCanonical": DecodeCanonical} {
+		for name, decode := range map[string]func([]byte) (*Envelope, error){
+			"Decode":          Decode,
+			"DecodeCanonical": DecodeCanonical,
+		} {
 			if _, err := decode([]byte(text)); CodeOf(err) != c.want {
 				t.Errorf("%s, %s: %v, want %v", name, c.name, err, c.want)
 			}
 		}
+
 		if c.want == RejectSchema {
 			continue
 		}
+
 		e, err := Inspect([]byte(text))
 		if err != nil {
 			t.Errorf("%s: inspecting: %v", c.name, err)
 			continue
 		}
+
 		whole, err := Decode([]byte(wire))
 		if err != nil {
 			t.Fatal(err)
@@ -228,6 +244,7 @@ func TestSignatureAlone(t *testing.T) {
 			t.Errorf("%s: signature %v, verified as %v", c.name, e.Signature, e.Verify())
 		}
 	}
+
 	// A schema fault takes precedence over a missing signature, wherever it is.
 	faulty := change(t, wire[:from]+wire[to:], `"version":"1.0.0"`, `"version":"2"`)
 	if _, err := Decode([]byte(faulty)); CodeOf(err) != RejectSchema {
@@ -255,6 +272,7 @@ func TestDecodeFields(t *testing.T) {
 	if e.Metadata != (Metadata{0.97, 0.9, UrgencyRealTime}) {
 		t.Errorf("metadata %+v", e.Metadata)
 	}
+
 	text, err := e.MarshalJSON()
 	if err != nil || string(text) != string(e.Canonical()) {
 		t.Errorf("JSON %s, %v", text, err)
@@ -266,7 +284,10 @@ func TestDecodeSize(t *testing.T) {
 	fill := func(size int) []byte {
 		return []byte(change(t, wire, `"note":"n"`, `"note":"n`+strings.Repeat("x", size-len(wire))+`"`))
 	}
-	for name, decode := range map[string]func([]byte) (*Envelope, error){"Decode": Decode, "DecodeCanonical": DecodeCanonical} {
+	for name, decode := range map[string]func([]byte) (*Envelope, error){
+		"Decode":          Decode,
+		"DecodeCanonical": DecodeCanonical,
+	} {
 		if _, err := decode(fill(EnvelopeBytesMax)); err != nil {
 			t.Errorf("%s at the limit: %v", name, err)
 		}
@@ -274,6 +295,7 @@ func TestDecodeSize(t *testing.T) {
 			t.Errorf("%s above the limit: %v", name, err)
 		}
 	}
+
 	short := change(t, wire, `"note":"n"`, `"note":"`+strings.Repeat("é", EnvelopeBytesMax/6)+`"`)
 	if _, err := Decode([]byte(short)); CodeOf(err) != RejectSchema {
 		t.Errorf("%d bytes, more in canonical form: %v", len(short), err)
@@ -285,10 +307,14 @@ func TestDecodeCanonicalRefusesOtherForms(t *testing.T) {
 	if _, err := DecodeCanonical([]byte(wire)); err != nil {
 		t.Fatal(err)
 	}
+
 	for name, other := range map[string]string{
-		"a space at the end": wire + " ", "a space inside": change(t, wire, `"nonce":`, `"nonce": `),
-		"an escape": change(t, wire, `"agent-0"`, `"\u0061gent-0"`), "an escaped slash": change(t, wire, `"agent-0"`, `"agent\/0"`),
-		"a raw letter": change(t, wire, `"agent-0"`, `"é"`), "upper-case hex": change(t, wire, `"agent-0"`, `"\u00E9"`),
+		"a space at the end":   wire + " ",
+		"a space inside":       change(t, wire, `"nonce":`, `"nonce": `),
+		"an escape":            change(t, wire, `"agent-0"`, `"\u0061gent-0"`),
+		"an escaped slash":     change(t, wire, `"agent-0"`, `"agent\/0"`),
+		"a raw letter":         change(t, wire, `"agent-0"`, `"é"`),
+		"upper-case hex":       change(t, wire, `"agent-0"`, `"\u00E9"`),
 		"members out of order": change(t, change(t, wire, `,"version":"1.0.0"`, ``), `{"envelope_id"`, `{"version":"1.0.0","envelope_id"`),
 	} {
 		if _, err := DecodeCanonical([]byte(other)); CodeOf(err) != RejectSchema {
@@ -306,6 +332,7 @@ func TestDecodeDoesNotKeepInput(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	clear(wire)
 	if err := e.Verify(); err != nil || e.Payload.Action != "session.transition" {
 		t.Errorf("the envelope changed with its input: %v", err)
@@ -317,8 +344,10 @@ func TestDecodeDoesNotKeepInput(t *testing.T) {
 
 func TestParseTimestamp(t *testing.T) {
 	for _, s := range []string{
-		"2026-03-02T12:00:00Z", "2026-03-02T12:00:00.1Z", "2026-03-02T12:00:00.123456Z", "2026-03-02T23:59:59.999999Z", "2024-02-29T00:00:00Z",
-		"2000-02-29T00:00:00Z", "0000-01-01T00:00:00Z", "9999-12-31T23:59:59.999999Z", "1969-12-31T23:59:59.5Z", "2026-03-02T12:00:00.000000Z",
+		"2026-03-02T12:00:00Z", "2026-03-02T12:00:00.1Z", "2026-03-02T12:00:00.123456Z", "2026-03-02T23:59:59.999999Z",
+		"2024-02-29T00:00:00Z",
+		"2000-02-29T00:00:00Z", "0000-01-01T00:00:00Z", "9999-12-31T23:59:59.999999Z", "1969-12-31T23:59:59.5Z",
+		"2026-03-02T12:00:00.000000Z",
 	} {
 		want, err := time.Parse(time.RFC3339Nano, s)
 		if err != nil {
@@ -329,12 +358,18 @@ func TestParseTimestamp(t *testing.T) {
 		}
 	}
 	for _, s := range []string{
-		"", "Z", "2026-03-02", "2026-03-02T12:00:00", "2026-03-02T12:00:00z", "2026-03-02t12:00:00Z", "2026-03-02 12:00:00Z",
-		"2026-03-02T12:00:00+00:00", "2026-03-02T12:00:00-00:00", "2026-03-02T12:00:00.Z", "2026-03-02T12:00:00,5Z", "2026-03-02T12:00:00.1234567Z",
-		"2026-03-02T12:00:00.12345aZ", "2026-03-02T12:00:00. 1Z", "2026-03-02T12:00:00.-1Z", "2026-03-02T12:00Z", "2026-3-2T12:00:00Z", "2026-03-02T1:00:00Z",
-		"2026-02-29T00:00:00Z", "2025-02-29T00:00:00Z", "1900-02-29T00:00:00Z", "2026-02-30T00:00:00Z", "2026-04-31T00:00:00Z", "2026-00-01T00:00:00Z",
-		"2026-13-01T00:00:00Z", "2026-01-00T00:00:00Z", "2026-01-32T00:00:00Z", "2026-01-01T24:00:00Z", "2026-01-01T23:60:00Z", "2026-12-31T23:59:60Z",
-		"+2026-03-02T12:00:00Z", "12026-03-02T12:00:00Z", " 2026-03-02T12:00:00Z", "2026-03-02T12:00:00Z ", "２026-03-02T12:00:00Z",
+		"", "Z", "2026-03-02", "2026-03-02T12:00:00", "2026-03-02T12:00:00z", "2026-03-02t12:00:00Z",
+		"2026-03-02 12:00:00Z",
+		"2026-03-02T12:00:00+00:00", "2026-03-02T12:00:00-00:00", "2026-03-02T12:00:00.Z", "2026-03-02T12:00:00,5Z",
+		"2026-03-02T12:00:00.1234567Z",
+		"2026-03-02T12:00:00.12345aZ", "2026-03-02T12:00:00. 1Z", "2026-03-02T12:00:00.-1Z", "2026-03-02T12:00Z",
+		"2026-3-2T12:00:00Z", "2026-03-02T1:00:00Z",
+		"2026-02-29T00:00:00Z", "2025-02-29T00:00:00Z", "1900-02-29T00:00:00Z", "2026-02-30T00:00:00Z",
+		"2026-04-31T00:00:00Z", "2026-00-01T00:00:00Z",
+		"2026-13-01T00:00:00Z", "2026-01-00T00:00:00Z", "2026-01-32T00:00:00Z", "2026-01-01T24:00:00Z",
+		"2026-01-01T23:60:00Z", "2026-12-31T23:59:60Z",
+		"+2026-03-02T12:00:00Z", "12026-03-02T12:00:00Z", " 2026-03-02T12:00:00Z", "2026-03-02T12:00:00Z ",
+		"２026-03-02T12:00:00Z",
 	} {
 		if micros, ok := parseTimestamp(s); ok {
 			t.Errorf("%s passed as %d", s, micros)

@@ -10,7 +10,8 @@ import (
 	"github.com/google/uuid"
 )
 
-// Draft is an envelope before it is signed. AgentType, AgentID, Action and Data are required. Regions also need PolicyHash.
+// Draft is an envelope before it is signed. AgentType, AgentID, Action and Data are required. Regions also need
+// PolicyHash.
 type Draft struct {
 	EnvelopeID string    // a UUID; empty means a random one
 	Timestamp  time.Time // truncated to microseconds; zero means now
@@ -35,11 +36,13 @@ func (d Draft) withDefaults() (Draft, error) {
 		}
 		d.EnvelopeID = id.String()
 	}
+
 	if d.Nonce == ([32]byte{}) {
 		if _, err := rand.Read(d.Nonce[:]); err != nil {
 			return d, fmt.Errorf("drawing a nonce: %w", err)
 		}
 	}
+
 	if d.Timestamp.IsZero() {
 		d.Timestamp = time.Now()
 	}

@@ -11,7 +11,10 @@ import (
 func TestSignFillsIn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := typicalDraft(t)
-		d.EnvelopeID, d.Nonce, d.Timestamp, d.Urgency = "", [32]byte{}, time.Time{}, ""
+		d.EnvelopeID = ""
+		d.Nonce = [32]byte{}
+		d.Timestamp = time.Time{}
+		d.Urgency = ""
 		key := NewKeyFromSeed([32]byte{1})
 		a, b := sign(t, d, key), sign(t, d, key)
 		if a.EnvelopeID == b.EnvelopeID || a.Nonce == b.Nonce || a.Nonce == ([32]byte{}) {
@@ -53,6 +56,7 @@ func TestSignRefuses(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for name, spoil := range map[string]func(*Draft){
 		"no data":        func(d *Draft) { d.Data = Value{} },
 		"data no object": func(d *Draft) { d.Data = parse(t, `[]`) },

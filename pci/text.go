@@ -60,9 +60,11 @@ func AppendString(dst []byte, s string) []byte {
 		for len(s)-i >= 8 && specialBytes(binary.LittleEndian.Uint64([]byte(s[i:i+8]))) == 0 {
 			i += 8
 		}
+
 		for i < len(s) && plain(s[i]) {
 			i++
 		}
+
 		dst = append(dst, s[start:i]...)
 		if i < len(s) {
 			r, size := utf8.DecodeRuneInString(s[i:])
@@ -70,6 +72,7 @@ func AppendString(dst []byte, s string) []byte {
 			i += size
 		}
 	}
+
 	return append(dst, '"')
 }
 
@@ -83,6 +86,7 @@ func appendEscaped(dst []byte, r rune) []byte {
 			return append(dst, byte(r))
 		}
 	}
+
 	if r > 0xffff {
 		r -= 0x10000
 		return appendUnit(appendUnit(dst, 0xd800+r>>10), 0xdc00+r&0x3ff)
@@ -109,9 +113,11 @@ func AppendFloat(dst []byte, f float64) []byte {
 		}
 		return dst
 	}
+
 	if a := math.Abs(f); a != 0 && (a < 1e-4 || a >= 1e16) {
 		return strconv.AppendFloat(dst, f, 'e', -1, 64)
 	}
+
 	start := len(dst)
 	dst = strconv.AppendFloat(dst, f, 'f', -1, 64)
 	if bytes.IndexByte(dst[start:], '.') < 0 {
@@ -138,6 +144,7 @@ func nextRune[T string | []byte](s T) (r rune, size int) {
 	if s[1] != 'u' {
 		return rune(escaped[strings.IndexByte(escapes, s[1])]), 2
 	}
+
 	u := hexUnit(s[2:6])
 	if u < 0xd800 || u > 0xdfff {
 		return u, 6
@@ -171,17 +178,21 @@ func compareInner(a, b []byte) int {
 	for n < len(a) && n < len(b) && a[n] == b[n] && a[n] != '\\' {
 		n++
 	}
+
 	if n < len(a) && n < len(b) && a[n] != '\\' && b[n] != '\\' {
 		return cmp.Compare(a[n], b[n])
 	}
+
 	for a, b = a[n:], b[n:]; len(a) > 0 && len(b) > 0; {
 		ra, na := nextRune(a)
 		rb, nb := nextRune(b)
 		if ra != rb {
 			return cmp.Compare(ra, rb)
 		}
-		a, b = a[na:], b[nb:]
+		a = a[na:]
+		b = b[nb:]
 	}
+
 	return cmp.Compare(len(a), len(b))
 }
 
@@ -191,6 +202,7 @@ func unescape(inner string) string {
 	if i < 0 {
 		return inner
 	}
+
 	text := make([]byte, i, len(inner))
 	copy(text, inner)
 	for rest := inner[i:]; len(rest) > 0; {
@@ -198,5 +210,6 @@ func unescape(inner string) string {
 		text = utf8.AppendRune(text, r)
 		rest = rest[size:]
 	}
+
 	return string(text)
 }

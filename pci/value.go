@@ -21,7 +21,14 @@ const (
 
 // String returns the name with its article, for messages.
 func (k Kind) String() string {
-	names := [...]string{NullKind: "null", BoolKind: "a boolean", NumberKind: "a number", StringKind: "a string", ArrayKind: "an array", ObjectKind: "an object"}
+	names := [...]string{
+		NullKind:   "null",
+		BoolKind:   "a boolean",
+		NumberKind: "a number",
+		StringKind: "a string",
+		ArrayKind:  "an array",
+		ObjectKind: "an object",
+	}
 	if int(k) < len(names) {
 		return names[k]
 	}
@@ -101,14 +108,17 @@ func (v Value) Elems() []Value {
 	if v.kind != ArrayKind {
 		return nil
 	}
+
 	var elems []Value
 	for i := 1; v.text[i] != ']'; {
 		end := skip(v.text, i)
 		elems = append(elems, valueAt(v.text[i:end]))
-		if i = end; v.text[i] == ',' {
+		i = end
+		if v.text[i] == ',' {
 			i++
 		}
 	}
+
 	return elems
 }
 
@@ -194,12 +204,15 @@ func (c *cursor) next() bool {
 	if c.text[c.pos] == '}' {
 		return false
 	}
+
 	nameEnd := skipString(c.text, c.pos)
 	c.name = c.text[c.pos+1 : nameEnd-1]
 	if c.hasEscapes {
 		c.name = unescape(c.name)
 	}
-	c.start, c.from = c.pos, nameEnd+1
+
+	c.start = c.pos
+	c.from = nameEnd + 1
 	c.to = skip(c.text, c.from)
 	c.pos = c.to
 	if c.text[c.pos] == ',' {
@@ -247,7 +260,8 @@ func skip(text string, i int) int {
 		case '{', '[':
 			depth++
 		case '}', ']':
-			if depth--; depth == 0 {
+			depth--
+			if depth == 0 {
 				return i + 1
 			}
 		}

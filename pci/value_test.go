@@ -22,6 +22,7 @@ func TestValueReads(t *testing.T) {
 	if v.Kind() != ObjectKind || len(v.Members()) != 8 {
 		t.Fatalf("%v with %d members", v.Kind(), len(v.Members()))
 	}
+
 	get := func(name string) Value {
 		m, ok := v.Get(name)
 		if !ok {
@@ -47,6 +48,7 @@ func TestValueReads(t *testing.T) {
 	if k := get("z").Kind(); k != NullKind {
 		t.Errorf("null is %v", k)
 	}
+
 	elems := get("a").Elems()
 	if len(elems) != 4 || elems[1].Elems()[1].String() != "]" || elems[3].Kind() != StringKind {
 		t.Errorf("elements %v", elems)
@@ -68,7 +70,8 @@ func TestValueReads(t *testing.T) {
 func TestValueAt(t *testing.T) {
 	v := parse(t, `{"a":{"b":"c"}}`)
 	if v.At() != v || v.At("a", "b").String() != "c" || v.At("a", "b", "c") != (Value{}) || v.At("x", "b") != (Value{}) {
-		t.Errorf("got %v, %v, %v and %v; want the object, c, null and null", v.At(), v.At("a", "b"), v.At("a", "b", "c"), v.At("x", "b"))
+		t.Errorf("got %v, %v, %v and %v; want the object, c, null and null",
+			v.At(), v.At("a", "b"), v.At("a", "b", "c"), v.At("x", "b"))
 	}
 }
 
@@ -85,6 +88,7 @@ func TestValueOfAnotherKind(t *testing.T) {
 				t.Errorf("%s passes for a number", text)
 			}
 		}
+
 		if v.Elems() != nil || v.Members() != nil {
 			t.Errorf("%s has elements or members", text)
 		}
@@ -92,6 +96,7 @@ func TestValueOfAnotherKind(t *testing.T) {
 			t.Errorf("%s has a member", text)
 		}
 	}
+
 	var zero Value
 	if zero.Kind() != NullKind || string(zero.AppendCanonical(nil)) != "null" || zero != parse(t, "null") {
 		t.Error("the zero Value is not null")
@@ -107,6 +112,7 @@ func TestValueInEncodingJSON(t *testing.T) {
 	if err != nil || string(text) != `{"V":{"a":[true],"b":1}}` {
 		t.Errorf("%s, %v", text, err)
 	}
+
 	var b box
 	if err := json.Unmarshal([]byte(`{"V":{"b" : 1.0}}`), &b); err != nil || b.V != parse(t, `{"b":1.0}`) {
 		t.Errorf("%v, %v", b, err)
@@ -125,6 +131,7 @@ func TestFromGo(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	const want = `{"l":[null,3],"m":{"k":"w"},"o":{"k":null},"s":["a"],"v":{"a":2,"b":1},"\u00e9":[null,true,"x\u0000",1,-2,18446744073709551615,0.5,1.0,1.50]}`
 	if got := string(v.AppendCanonical(nil)); got != want {
 		t.Errorf("%s, want\n%s", got, want)
@@ -135,11 +142,20 @@ func TestFromGoRefuses(t *testing.T) {
 	loop := map[string]any{}
 	loop["self"] = loop
 	for name, x := range map[string]any{
-		"NaN": math.NaN(), "infinity": math.Inf(-1), "bad UTF-8": "a\xff", "bad UTF-8 in a name": map[string]any{"\xff": 1},
-		"two numbers": json.Number("1,2"), "no number": json.Number(""), "infinite number": json.Number("1e999"), "hex number": json.Number("0x1"),
-		"another type": struct{}{}, "a channel": []any{make(chan int)}, "cycle": loop,
-		"too long": strings.Repeat("a", EnvelopeBytesMax), "too many": make([]any, EnvelopeBytesMax),
-		"too deep": parse(t, strings.Repeat("[", DepthMax)+strings.Repeat("]", DepthMax)),
+		"NaN":                 math.NaN(),
+		"infinity":            math.Inf(-1),
+		"bad UTF-8":           "a\xff",
+		"bad UTF-8 in a name": map[string]any{"\xff": 1},
+		"two numbers":         json.Number("1,2"),
+		"no number":           json.Number(""),
+		"infinite number":     json.Number("1e999"),
+		"hex number":          json.Number("0x1"),
+		"another type":        struct{}{},
+		"a channel":           []any{make(chan int)},
+		"cycle":               loop,
+		"too long":            strings.Repeat("a", EnvelopeBytesMax),
+		"too many":            make([]any, EnvelopeBytesMax),
+		"too deep":            parse(t, strings.Repeat("[", DepthMax)+strings.Repeat("]", DepthMax)),
 	} {
 		if name == "too deep" {
 			x = []any{x}
@@ -157,11 +173,30 @@ func TestAppendFloat(t *testing.T) {
 		f    float64
 		want string
 	}{
-		{0, "0.0"}, {math.Copysign(0, -1), "-0.0"}, {1, "1.0"}, {-1, "-1.0"}, {0.1, "0.1"}, {0.95, "0.95"},
-		{1e15, "1000000000000000.0"}, {9999999999999998, "9999999999999998.0"}, {1e16, "1e+16"}, {1e22, "1e+22"}, {-1.5e16, "-1.5e+16"},
-		{1e-4, "0.0001"}, {0.00012345, "0.00012345"}, {9.999e-5, "9.999e-05"}, {1e-5, "1e-05"}, {1e-7, "1e-07"}, {-1e-7, "-1e-07"},
-		{5e-324, "5e-324"}, {math.MaxFloat64, "1.7976931348623157e+308"}, {123456789.125, "123456789.125"}, {1e100, "1e+100"},
-		{math.NaN(), "null"}, {math.Inf(1), "null"}, {math.Inf(-1), "null"},
+		{0, "0.0"},
+		{math.Copysign(0, -1), "-0.0"},
+		{1, "1.0"},
+		{-1, "-1.0"},
+		{0.1, "0.1"},
+		{0.95, "0.95"},
+		{1e15, "1000000000000000.0"},
+		{9999999999999998, "9999999999999998.0"},
+		{1e16, "1e+16"},
+		{1e22, "1e+22"},
+		{-1.5e16, "-1.5e+16"},
+		{1e-4, "0.0001"},
+		{0.00012345, "0.00012345"},
+		{9.999e-5, "9.999e-05"},
+		{1e-5, "1e-05"},
+		{1e-7, "1e-07"},
+		{-1e-7, "-1e-07"},
+		{5e-324, "5e-324"},
+		{math.MaxFloat64, "1.7976931348623157e+308"},
+		{123456789.125, "123456789.125"},
+		{1e100, "1e+100"},
+		{math.NaN(), "null"},
+		{math.Inf(1), "null"},
+		{math.Inf(-1), "null"},
 	} {
 		if got := string(AppendFloat([]byte("x."), c.f)); got != "x."+c.want {
 			t.Errorf("%v: %s, want %s", c.f, got[2:], c.want)
@@ -171,8 +206,13 @@ func TestAppendFloat(t *testing.T) {
 
 func TestAppendString(t *testing.T) {
 	for _, c := range []struct{ s, want string }{
-		{"", `""`}, {"a/b", `"a/b"`}, {"\"\\\b\f\n\r\t", `"\"\\\b\f\n\r\t"`}, {"\x00\x1f\x7f", `"\u0000\u001f\u007f"`},
-		{"~\u0080é\u2028\uffff", `"~\u0080\u00e9\u2028\uffff"`}, {"\U00010000\U0010ffff", `"\ud800\udc00\udbff\udfff"`}, {"a\xffb", `"a\ufffdb"`},
+		{"", `""`},
+		{"a/b", `"a/b"`},
+		{"\"\\\b\f\n\r\t", `"\"\\\b\f\n\r\t"`},
+		{"\x00\x1f\x7f", `"\u0000\u001f\u007f"`},
+		{"~\u0080é\u2028\uffff", `"~\u0080\u00e9\u2028\uffff"`},
+		{"\U00010000\U0010ffff", `"\ud800\udc00\udbff\udfff"`},
+		{"a\xffb", `"a\ufffdb"`},
 	} {
 		if got := string(AppendString(nil, c.s)); got != c.want {
 			t.Errorf("%q: %s, want %s", c.s, got, c.want)

@@ -16,12 +16,14 @@ func TestVectorsCanonical(t *testing.T) {
 	if len(file.Cases) == 0 {
 		t.Fatal("the file has no cases")
 	}
+
 	for i, c := range file.Cases {
 		v, err := Parse([]byte(c.JSON), Limits{})
 		if err != nil {
 			t.Errorf("case %d: %v", i, err)
 			continue
 		}
+
 		canonical := v.AppendCanonical(nil)
 		if string(canonical) != c.Canonical {
 			t.Errorf("case %d: canonical form\n%s, want\n%s", i, canonical, c.Canonical)
@@ -32,7 +34,8 @@ func TestVectorsCanonical(t *testing.T) {
 	}
 }
 
-// referenceVerifier checks the envelope vectors with every gate from SCHEMA to POLICY. Its clock stands still, and it remembers nonces.
+// referenceVerifier checks the envelope vectors with every gate from SCHEMA to POLICY. Its clock stands still, and it
+// remembers nonces.
 type referenceVerifier struct {
 	nowMillis  int64
 	thresholds Thresholds
@@ -53,6 +56,7 @@ func (v *referenceVerifier) receive(wire []byte) error {
 	if v.nonces[e.Nonce] {
 		return Rejectf(RejectNonceReplay, "seen before")
 	}
+
 	v.nonces[e.Nonce] = true
 	if err := e.CheckScores(v.thresholds); err != nil {
 		return err
@@ -70,29 +74,35 @@ func TestVectorsEnvelopes(t *testing.T) {
 			RejectName         string `json:"reject_name"`
 		}
 	}
+
 	vectors.Load(t, "envelopes.json", &file)
 	if len(file.Cases) == 0 {
 		t.Fatal("the file has no cases")
 	}
+
 	v := &referenceVerifier{
 		nowMillis:  file.Cases[0].Now.UnixMilli(),
 		thresholds: DefaultThresholds(policyHash),
 		nonces:     make(map[[32]byte]bool),
 	}
+
 	for i, c := range file.Cases {
 		if c.Now.UnixMilli() != v.nowMillis {
 			t.Fatalf("case %d: the clock of the vectors moved to %v", i, c.Now)
 		}
+
 		want := c.RejectCode
 		if c.Kind == "nopolicy" {
 			want = RejectPolicyMismatch // the reference accepts an empty policy_hash
 		} else if want.String() != c.RejectName {
 			t.Errorf("case %d: code %d is named %s, want %s", i, want, want, c.RejectName)
 		}
+
 		err := v.receive([]byte(c.Wire))
 		if got := CodeOf(err); got != want {
 			t.Errorf("case %d (%s): %v, want %v; error: %v", i, c.Kind, got, want, err)
 		}
+
 		e, err := Inspect([]byte(c.Wire))
 		if err != nil {
 			t.Errorf("case %d (%s): inspecting: %v", i, c.Kind, err)

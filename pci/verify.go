@@ -64,6 +64,7 @@ func (v *Verifier) verifyBatch(envs []*Envelope, errs []error) {
 			signed++
 		}
 	}
+
 	// A batch of one signature is slower than a single verification.
 	allValid := signed > 1 && batch.VerifyBatchOnly(nil)
 	for i, e := range envs {

@@ -12,7 +12,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// smallOrder lists every encoding of a point of small order that ZIP-215 accepts: the eight points, and six non-canonical encodings.
+// smallOrder lists every encoding of a point of small order that ZIP-215 accepts: the eight points, and six
+// non-canonical encodings.
 func smallOrder() []string {
 	return []string{
 		"0100000000000000000000000000000000000000000000000000000000000000",
@@ -59,7 +60,8 @@ type signatureCase struct {
 	ok   bool
 }
 
-// mixedOrder signs with a key and an R that both have a component of small order. Only the equation with the cofactor is true for them.
+// mixedOrder signs with a key and an R that both have a component of small order. Only the equation with the cofactor
+// is true for them.
 func mixedOrder(t testing.TB, torsionA, torsionR int) *Envelope {
 	t.Helper()
 	scalarOf := func(b []byte) *scalar.Scalar {
@@ -69,12 +71,14 @@ func mixedOrder(t testing.TB, torsionA, torsionR int) *Envelope {
 		}
 		return s
 	}
+
 	compressed := func(s *scalar.Scalar, torsion int) (b [32]byte) {
 		p := curve.NewEdwardsPoint().MulBasepoint(curve.ED25519_BASEPOINT_TABLE, s)
 		p.Add(p, curve.EIGHT_TORSION[torsion])
 		copy(b[:], curve.NewCompressedEdwardsY().SetEdwardsPoint(p)[:])
 		return b
 	}
+
 	aBytes, rBytes := sha512.Sum512([]byte("a")), sha512.Sum512([]byte("r"))
 	a, r := scalarOf(aBytes[:]), scalarOf(rBytes[:])
 	publicKey := compressed(a, torsionA)
@@ -96,6 +100,7 @@ func mixedOrder(t testing.TB, torsionA, torsionR int) *Envelope {
 
 func signatureCases(t testing.TB) []signatureCase {
 	t.Helper()
+
 	// The group order, and a y coordinate without a point on the curve.
 	order := fromHex(t, "edd3f55c1a631258d69cf7a2def9de1400000000000000000000000000000010")
 	offCurve := fromHex(t, "0200000000000000000000000000000000000000000000000000000000000000")
@@ -104,6 +109,7 @@ func signatureCases(t testing.TB) []signatureCase {
 		copy(signature[32:], s[:])
 		return signature
 	}
+
 	var cases []signatureCase
 	add := func(name string, ok bool, publicKey [32]byte, sign func([32]byte) [64]byte) {
 		cases = append(cases, signatureCase{name, envelopeOf(t, publicKey, sign), ok})
@@ -129,12 +135,16 @@ func signatureCases(t testing.TB) []signatureCase {
 		}
 		return signature
 	})
+
 	for i, a := range smallOrder() {
 		for j, r := range smallOrder() {
 			signature := join(fromHex(t, r), [32]byte{})
-			add(fmt.Sprintf("small order A %d, R %d", i, j), true, fromHex(t, a), func([32]byte) [64]byte { return signature })
+			add(fmt.Sprintf("small order A %d, R %d", i, j), true, fromHex(t, a), func([32]byte) [64]byte {
+				return signature
+			})
 		}
 	}
+
 	small := fromHex(t, smallOrder()[0])
 	add("small order, s the order", false, small, func([32]byte) [64]byte { return join(small, order) })
 	add("small order, s one", false, small, func([32]byte) [64]byte { return join(small, [32]byte{1}) })
@@ -145,6 +155,7 @@ func signatureCases(t testing.TB) []signatureCase {
 			cases = append(cases, signatureCase{fmt.Sprintf("mixed order A %d, R %d", i, j), mixedOrder(t, i, j), true})
 		}
 	}
+
 	return cases
 }
 
@@ -153,6 +164,7 @@ func TestVerifyZIP215(t *testing.T) {
 	if len(cases) < 14*14+8*8 {
 		t.Fatalf("only %d cases", len(cases))
 	}
+
 	good := cases[0].e
 	stricter := 0
 	for _, c := range cases {
@@ -162,6 +174,7 @@ func TestVerifyZIP215(t *testing.T) {
 		if err := c.e.Verify(); err != nil && CodeOf(err) != RejectSignature {
 			t.Errorf("%s: %v", c.name, err)
 		}
+
 		for _, envs := range [][]*Envelope{{c.e}, {c.e, good}, {good, c.e, c.e}} {
 			for i, err := range VerifyBatch(envs) {
 				if want := envs[i] == good || c.ok; (err == nil) != want {
@@ -169,10 +182,12 @@ func TestVerifyZIP215(t *testing.T) {
 				}
 			}
 		}
+
 		if c.ok && !ed25519.Verify(c.e.Sender.PublicKey[:], c.e.digest[:], c.e.Signature.Value[:]) {
 			stricter++
 		}
 	}
+
 	if stricter == 0 {
 		t.Error("no case tells ZIP-215 from crypto/ed25519")
 	}
@@ -185,14 +200,17 @@ func TestVerifyBatchAll(t *testing.T) {
 			envs = append(envs, c.e)
 		}
 	}
+
 	if len(envs) <= 2*verifyBatchMax {
 		t.Fatalf("%d envelopes are not more than two batches", len(envs))
 	}
+
 	for i, err := range VerifyBatch(envs) {
 		if err != nil {
 			t.Errorf("envelope %d: %v", i, err)
 		}
 	}
+
 	if errs := VerifyBatch(nil); len(errs) != 0 {
 		t.Errorf("verdicts on nothing: %v", errs)
 	}
@@ -220,6 +238,7 @@ func TestVerifyBatchAgreesWithVerify(t *testing.T) {
 			bad = append(bad, c)
 		}
 	}
+
 	rapid.Check(t, func(t *rapid.T) {
 		picks := rapid.SliceOfN(rapid.IntRange(0, 9), 0, verifyBatchMax+4).Draw(t, "kinds")
 		envs := make([]*Envelope, len(picks))
@@ -232,6 +251,7 @@ func TestVerifyBatchAgreesWithVerify(t *testing.T) {
 			c := rapid.SampledFrom(from).Draw(t, "case")
 			envs[i], want[i] = c.e, c.ok
 		}
+
 		for i, err := range VerifyBatch(envs) {
 			if single := envs[i].Verify(); (err == nil) != want[i] || CodeOf(err) != CodeOf(single) {
 				t.Fatalf("envelope %d of %d: batch %v, single %v, want valid %v", i, len(envs), err, single, want[i])

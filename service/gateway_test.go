@@ -52,9 +52,11 @@ func TestServiceRecordsTheAnswerOfAModel(t *testing.T) {
 			return false
 		}
 		defer response.Body.Close()
+
 		if text, _ := io.ReadAll(response.Body); !strings.Contains(string(text), "message_stop") {
 			t.Fatalf("the gateway answers %s", text)
 		}
+
 		proof = response.Header.Get(gateway.HeaderProof)
 		return true
 	})

@@ -1,9 +1,9 @@
-// Package service is the user's service, which `bizra up` installs. It answers the hooks of agent CLIs, submits their records, keeps
-// the index of calls, and sends the calls to a receiver of logs.
+// Package service is the user's service, which `bizra up` installs. It answers the hooks of agent CLIs, submits their
+// records, keeps the index of calls, and sends the calls to a receiver of logs.
 //
-// It runs the only voter of this machine's region, or connects to the region of a team. It listens on Unix sockets in the user's
-// folder. Its only port is that of the gateway for models, on loopback, while a client has a token. One service runs for each folder.
-// Hooks also work without it, so no call stays unjudged while it is down.
+// It runs the only voter of this machine's region, or connects to the region of a team. It listens on Unix sockets in
+// the user's folder. Its only port is that of the gateway for models, on loopback, while a client has a token. One
+// service runs for each folder. Hooks also work without it, so no call stays unjudged while it is down.
 package service
 
 import (
@@ -56,8 +56,8 @@ type Service struct {
 	failure  error // set before failed is closed
 }
 
-// Start starts the service of a folder. It returns when hooks get answers. It waits until the region of this machine is ready, but not for
-// that of a team. The context limits only the start.
+// Start starts the service of a folder. It returns when hooks get answers. It waits until the region of this machine is
+// ready, but not for that of a team. The context limits only the start.
 func Start(ctx context.Context, cfg Config) (*Service, error) {
 	if !cfg.Dir.HasRegion() {
 		return nil, fmt.Errorf("%v has no region yet: run `bizra up`", cfg.Dir)
@@ -65,8 +65,8 @@ func Start(ctx context.Context, cfg Config) (*Service, error) {
 	return start(ctx, cfg, (*Service).lock, (*Service).noteStart, (*Service).openIndex, (*Service).startLedger, (*Service).startGovernor)
 }
 
-// WithLedger calls use while the user's socket leads to the region. It is for a command that moves the records to another region, so it
-// answers no hooks and submits nothing. The caller must hold the file lock [userdir.ServiceLock].
+// WithLedger calls use while the user's socket leads to the region. It is for a command that moves the records to
+// another region, so it answers no hooks and submits nothing. The caller must hold the file lock [userdir.ServiceLock].
 func WithLedger(ctx context.Context, cfg Config, use func() error) error {
 	s, err := start(ctx, cfg, (*Service).openIndex, (*Service).startLedger)
 	if err != nil {
@@ -101,13 +101,14 @@ func (s *Service) noteStart(context.Context) error {
 	return durable.RemoveIfExists(s.cfg.Dir.Path(userdir.Stopped))
 }
 
-// openIndex makes the service the only writer of the index, and answers queries. It does not wait for the region, so `bizra log` works
-// while that starts.
+// openIndex makes the service the only writer of the index, and answers queries. It does not wait for the region, so
+// `bizra log` works while that starts.
 func (s *Service) openIndex(ctx context.Context) error {
 	x, release, err := calllog.Own(ctx, s.cfg.Dir)
 	if err != nil {
 		return err
 	}
+
 	s.index = x
 	s.closers.Add(release)
 	l, err := api.ListenSocket(s.cfg.Dir.Path(userdir.APISocket))
@@ -128,7 +129,8 @@ func (s *Service) search(ctx context.Context, q *calllog.Query) (calllog.Answer,
 	return calllog.Search(ctx, s.index, g, q)
 }
 
-// startLedger makes the user's socket lead to the ledger: to the region that the user has joined, or to the voter of this machine.
+// startLedger makes the user's socket lead to the ledger: to the region that the user has joined, or to the voter of
+// this machine.
 func (s *Service) startLedger(ctx context.Context) error {
 	t, err := team.Read(s.cfg.Dir)
 	if err := errors.Join(err, team.CheckSigned(s.cfg.Dir)); err != nil {
@@ -138,11 +140,13 @@ func (s *Service) startLedger(ctx context.Context) error {
 		s.region = userdir.LocalRegion
 		return s.startVoter(ctx)
 	}
+
 	s.region = t.Region
 	tunnel, stop, err := t.OpenTunnel(s.cfg.Dir, s.cfg.Version, s.cfg.Log)
 	if err != nil {
 		return err
 	}
+
 	s.closers.Add(stop)
 	l, err := api.ListenSocket(s.cfg.Dir.Path(userdir.NodeSocket))
 	if err == nil {
@@ -151,28 +155,40 @@ func (s *Service) startLedger(ctx context.Context) error {
 	return err
 }
 
-// Timeouts of a single voter. They determine how often an idle process wakes up, and how soon the voter leads after its start.
+// Timeouts of a single voter. They determine how often an idle process wakes up, and how soon the voter leads after its
+// start.
 const (
 	loneElection = 500 * time.Millisecond
 	loneLease    = 500 * time.Millisecond
 )
 
 func (s *Service) startVoter(ctx context.Context) error {
-	cfg := node.Config{Home: s.cfg.Dir.Path(userdir.Region), HTTP: s.cfg.Dir.URL(), Version: s.cfg.Version, Log: s.cfg.Log}
+	cfg := node.Config{
+		Home:    s.cfg.Dir.Path(userdir.Region),
+		HTTP:    s.cfg.Dir.URL(),
+		Version: s.cfg.Version,
+		Log:     s.cfg.Log,
+	}
+
 	cfg.API.OpenEntries = true // only this user can reach the socket
 	cfg.API.Activity = s.index
 	var err error
 	if cfg.Embeddings, err = s.embeddings(); err != nil {
 		s.cfg.Log.Warn("recall ranks by words alone", "error", err)
 	}
-	cfg.Raft.HeartbeatTimeout, cfg.Raft.ElectionTimeout, cfg.Raft.LeaseTimeout = loneElection, loneElection, loneLease
+
+	cfg.Raft.HeartbeatTimeout = loneElection
+	cfg.Raft.ElectionTimeout = loneElection
+	cfg.Raft.LeaseTimeout = loneLease
 	if err := s.index.Want(ctx); err != nil { // `bizra log` shows the entries of calls
 		return err
 	}
+
 	n, err := node.Start(ctx, cfg)
 	if err != nil {
 		return err
 	}
+
 	s.closers.Add(n.Close)
 	s.run(func(ctx context.Context) error {
 		select {
@@ -182,6 +198,7 @@ func (s *Service) startVoter(ctx context.Context) error {
 			return nil
 		}
 	})
+
 	return node.AwaitReady(ctx, n)
 }
 
@@ -191,10 +208,12 @@ func (s *Service) embeddings() (*memory.Endpoint, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	c, err := g.Models()
 	if err != nil || c.Embeddings == "" {
 		return nil, err
 	}
+
 	name, model, _ := strings.Cut(c.Embeddings, "/")
 	b := c.Backends[name]
 	b.Name = name
@@ -215,10 +234,12 @@ func (s *Service) startGovernor(ctx context.Context) error {
 	if err := g.RecoverModelCalls(ctx); err != nil {
 		log.Warn("the next start tries again", "error", err)
 	}
+
 	hooks, err := api.ListenSocket(s.cfg.Dir.Path(relay.FileSocket))
 	if err != nil {
 		return err
 	}
+
 	s.run(func(ctx context.Context) error {
 		return g.Drain(ctx, func(err error) {
 			if err == nil {
@@ -228,6 +249,7 @@ func (s *Service) startGovernor(ctx context.Context) error {
 			log.Warn("records wait", "error", err)
 		})
 	})
+
 	s.run(func(ctx context.Context) error {
 		hook.Answer(ctx, g, hooks)
 		return nil
@@ -243,11 +265,12 @@ func (s *Service) startGovernor(ctx context.Context) error {
 		}
 		return nil
 	})
+
 	return nil
 }
 
-// run runs a part of the service in a goroutine. If the part returns an error, the service fails. Close ends the part and waits for it,
-// before it closes the parts that started earlier.
+// run runs a part of the service in a goroutine. If the part returns an error, the service fails. Close ends the part
+// and waits for it, before it closes the parts that started earlier.
 func (s *Service) run(part func(context.Context) error) {
 	ctx, stop := context.WithCancel(context.Background())
 	var running sync.WaitGroup
@@ -259,6 +282,7 @@ func (s *Service) run(part func(context.Context) error) {
 			})
 		}
 	})
+
 	s.closers.Add(func() error {
 		stop()
 		running.Wait()
@@ -279,7 +303,8 @@ func (s *Service) Failure() error {
 	}
 }
 
-// Close stops the service: the hooks' socket first, the region last. It waits for all goroutines. Records that wait stay in the outbox.
+// Close stops the service: the hooks' socket first, the region last. It waits for all goroutines. Records that wait
+// stay in the outbox.
 func (s *Service) Close() error { return s.closers.Close() }
 
 const logBytesMax = 8 << 20

@@ -39,6 +39,7 @@ func newDir(t *testing.T) userdir.Dir {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	err = errors.Join(g.Configure(func(c *govern.Config) { c.Nodes = []string{dir.URL()} }),
 		fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.Open).WriteHome(dir.Path(userdir.Region), "a", 0))
 	if err != nil {
@@ -58,6 +59,7 @@ func startIn(t *testing.T, dir userdir.Dir) *Service {
 			t.Error(err)
 		}
 	})
+
 	return s
 }
 
@@ -80,11 +82,13 @@ func TestServiceRecordsCallsAcrossARestart(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer region.Close()
+
 	for n := 1; n <= 2; n++ {
 		s := startIn(t, dir)
 		if answer := call(t, dir, fmt.Sprint("call", n), "rm -rf /"); !strings.Contains(answer, "deny") {
 			t.Fatalf("the service answers %s, want a denial", answer)
 		}
+
 		check.Eventually(t, check.Patience, fmt.Sprintf("the ledger has %d stopped calls", n), func() bool {
 			a, err := region.Calls("").List(t.Context(), client.ActivityQuery{Decision: client.CallStopped})
 			return err == nil && len(a.Calls) == n
@@ -102,6 +106,7 @@ func TestAFailedStartLeavesNothingRunning(t *testing.T) {
 	if _, err := Start(t.Context(), Config{Dir: userdir.Dir(t.TempDir())}); err == nil || !strings.Contains(err.Error(), "run `bizra up`") {
 		t.Errorf("without a region, the error is %v, want the advice to run `bizra up`", err)
 	}
+
 	dir := newDir(t)
 	if err := os.WriteFile(dir.Path(relay.FileSocket), nil, userdir.FileMode); err != nil {
 		t.Fatal(err)
@@ -138,9 +143,13 @@ func join(t *testing.T, dir userdir.Dir) {
 	}
 }
 
-// A person refuses a call in the agent CLI, which sends no event then. Only the service may record that, so the result shows who has answered.
+// A person refuses a call in the agent CLI, which sends no event then. Only the service may record that, so the result
+// shows who has answered.
 func TestTheLogAsksTheService(t *testing.T) {
-	for name, prepare := range map[string]func(*testing.T, userdir.Dir){"own region": func(*testing.T, userdir.Dir) {}, "team": join} {
+	for name, prepare := range map[string]func(*testing.T, userdir.Dir){
+		"own region": func(*testing.T, userdir.Dir) {},
+		"team":       join,
+	} {
 		t.Run(name, func(t *testing.T) {
 			dir := newDir(t)
 			prepare(t, dir)
@@ -153,7 +162,8 @@ func TestTheLogAsksTheService(t *testing.T) {
 				t.Helper()
 				c, err := log.Named(t.Context(), "1")
 				if err != nil || c.Command != "ls secrets" || c.Folder != "/home/ada/shop" || c.Result != result {
-					t.Fatalf("%s, the newest call is %+v (%v), want `ls secrets` with the result %q", when, c, err, result)
+					t.Fatalf("%s, the newest call is %+v (%v), want `ls secrets` with the result %q",
+						when, c, err, result)
 				}
 			}
 			s := startIn(t, dir)
@@ -201,7 +211,9 @@ func filesOf(t *testing.T, dir userdir.Dir) map[string]string {
 // askEverything sends the other kinds of queries about a log with one call.
 func askEverything(t *testing.T, log *calllog.Log) {
 	t.Helper()
-	ctx, since, until := t.Context(), time.Now().Add(-time.Hour), time.Now().Add(time.Hour)
+	ctx := t.Context()
+	since := time.Now().Add(-time.Hour)
+	until := time.Now().Add(time.Hour)
 	if agents, err := log.Agents(ctx, client.ActivityQuery{Text: "secrets"}); err != nil || len(agents) != 1 || agents[0].Calls != 1 {
 		t.Errorf("the agents are %+v (%v), want one with one call", agents, err)
 	}
@@ -226,13 +238,16 @@ func TestALongLogIsMovedAside(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer log.Close()
+
 	for _, text := range []string{strings.Repeat("a", logBytesMax-1), "b", "next"} {
 		if _, err := log.WriteString(text); err != nil || shortenLog(path) != nil {
 			t.Fatalf("the log cannot be written (%v) or shortened", err)
 		}
 	}
+
 	now, _ := os.ReadFile(path)
 	if old, _ := os.ReadFile(path + ".1"); string(now) != "next" || len(old) != logBytesMax {
-		t.Errorf("the log has %.20q and the old one %d bytes, want only the next line and %d", now, len(old), logBytesMax)
+		t.Errorf("the log has %.20q and the old one %d bytes, want only the next line and %d",
+			now, len(old), logBytesMax)
 	}
 }

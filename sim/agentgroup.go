@@ -75,6 +75,7 @@ func (p purpose) count(sum *report.Proofs) {
 	if p.transition() {
 		sum.Transitions++
 	}
+
 	switch p {
 	case purposeTrade:
 		sum.Trades++
@@ -137,18 +138,21 @@ func newAgentGroup(w *World, region string, proofs int, seed uint64) *agentGroup
 	return c
 }
 
-// prepare makes the region's operator register and pay the agents, which then get licenses. It also prepares the first offender.
+// prepare makes the region's operator register and pay the agents, which then get licenses. It also prepares the first
+// offender.
 func (c *agentGroup) prepare(ctx context.Context) error {
 	c.licensedMillis = c.world.wallMillis()
 	var all []*proof
 	for i, a := range c.agents {
 		all = append(all, c.register(a), c.pay(a, grantsTotal/int64(len(c.agents))), c.firstLicense(i))
 	}
+
 	for part := range slices.Chunk(all, submit.ProofsMax) {
 		if _, err := c.mustAccept(ctx, part...); err != nil {
 			return err
 		}
 	}
+
 	for s, more := c.urgent.pop().script, true; more; {
 		r, err := c.mustAccept(ctx, s.next())
 		if err != nil {
@@ -156,6 +160,7 @@ func (c *agentGroup) prepare(ctx context.Context) error {
 		}
 		more = s.accepted(r)
 	}
+
 	return nil
 }
 
@@ -171,7 +176,8 @@ func (c *agentGroup) mustAccept(ctx context.Context, proofs ...*proof) (last *fs
 	return last, nil
 }
 
-// decided lets a job continue after an answer. For each proof, it reports whether it failed only because an earlier one did.
+// decided lets a job continue after an answer. For each proof, it reports whether it failed only because an earlier one
+// did.
 func (c *agentGroup) decided(j *job, outcomes []submit.Decided) (follows []bool) {
 	follows, more := []bool{false}, j.script != nil
 	if j.session != nil {
@@ -180,17 +186,27 @@ func (c *agentGroup) decided(j *job, outcomes []submit.Decided) (follows []bool)
 	} else if more && refusedBy(&outcomes[0]) == "" {
 		c.recent, more = j.pending[0], j.script.accepted(&outcomes[0].Receipt)
 	}
-	if j.pending = nil; more {
+
+	j.pending = nil
+	if more {
 		j.home.push(j)
 	}
 	return follows
 }
 
 func (c *agentGroup) signed(e *pci.Envelope, what purpose) *proof {
-	return &proof{raw: e.Canonical(), digest: e.Digest(), nonce: e.Nonce, signedMillis: c.world.wallMillis(), purpose: what}
+	return &proof{
+		raw:          e.Canonical(),
+		digest:       e.Digest(),
+		nonce:        e.Nonce,
+		signedMillis: c.world.wallMillis(),
+		purpose:      what,
+	}
 }
 
-func (c *agentGroup) sign(agent *fsmtest.Sender, what purpose, action string, data map[string]any, head string, change ...func(*pci.Draft)) *proof {
+func (c *agentGroup) sign(
+	agent *fsmtest.Sender, what purpose, action string, data map[string]any, head string, change ...func(*pci.Draft),
+) *proof {
 	agent.NowMillis = c.world.wallMillis()
 	return c.signed(agent.Sign(action, data, head, change...), what)
 }

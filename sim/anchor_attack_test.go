@@ -45,6 +45,7 @@ func TestARootCannotStopAnchorsWithALargeChain(t *testing.T) {
 				_, _ = fmt.Fprint(w, strings.Replace(got.Body.String(), `"documents":[]`, `"documents":[{"document":{"x":"`+strings.Repeat("<", 100<<10)+`"}}]`, 1))
 			})
 		}))
+
 		middle := startLinked(t, "acme", root, 0, oneVoter()).registered()
 		leaf := startLinked(t, "shop", middle, 0, oneVoter()).registered()
 		<-time.After(time.Minute)
@@ -78,7 +79,8 @@ func TestACycleReachesNoRoot(t *testing.T) {
 		for l, want := range map[*linked]int64{first: 0, second: atRoot} {
 			anchors, refused := l.fromChildren(fsm.ActionChildAnchor)
 			if s := l.status("a"); s.RootSize != want || anchors < 2 || anchors > 20 || refused > 0 {
-				t.Errorf("%s accepted %d anchors and refused %d; its status is %+v, want %d entries at the root", l.name, anchors, refused, s, want)
+				t.Errorf("%s accepted %d anchors and refused %d; its status is %+v, want %d entries at the root",
+					l.name, anchors, refused, s, want)
 			}
 		}
 	})
@@ -100,12 +102,14 @@ func TestAParentReadsNothingWithItsChildsToken(t *testing.T) {
 				http.Redirect(w, r, "http://elsewhere/", http.StatusTemporaryRedirect) // forChildren would panic for this host
 			})
 		}))
+
 		<-time.After(time.Minute)
 		stolen := token.Load().(string)
 		_, err := wire.CheckReaderToken(stolen, "shop/a", time.Now())
 		child.must(err)
 		for _, path := range []string{
-			"/v1/entries", "/v1/proofs/" + private + "/bundle", "/v1/proofs/" + private + "/texts", "/v1/sessions/s1/history",
+			"/v1/entries", "/v1/proofs/" + private + "/bundle", "/v1/proofs/" + private + "/texts",
+			"/v1/sessions/s1/history",
 			"/v1/memories/" + private, "/v1/federation", "/v1/tree", "/v1/patterns", "/tile/entries/000",
 		} {
 			r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://node"+path, http.NoBody)
@@ -148,7 +152,9 @@ func TestAFalseReceiptDoesNotStopAnchorsForGood(t *testing.T) {
 				before := child.status("a").Anchor
 				parent.proxy.Store(new(withFalseReceipts("index", fmt.Sprint(index(before.Index+1)))))
 				last := child.step("a")
-				child.within(t, time.Minute, "the false receipt", func() bool { return child.status("a").Anchor.Index == index(before.Index+1) })
+				child.within(t, time.Minute, "the false receipt", func() bool {
+					return child.status("a").Anchor.Index == index(before.Index+1)
+				})
 				parent.proxy.Store(nil)
 				parent.step("a")
 				child.verified(5*time.Minute, child.reader(child.leader("a")).RootBundle, last)
@@ -182,7 +188,8 @@ func TestAParentCannotBreakItsChildsStatus(t *testing.T) {
 					tree, err2 := child.reader(n).Tree(t.Context(), "", 0)
 					child.must(errors.Join(err1, err2))
 					if s.Parent == nil || s.Parent.RootSize == 0 || !strings.Contains(s.Parent.Error, c.says) {
-						t.Errorf("%s has the parent %+v in its status and %+v in its tree, want entries at the root and the error %q", n.Name(), s.Parent, tree.Parent, c.says)
+						t.Errorf("%s has the parent %+v in its status and %+v in its tree, want entries at the root and the error %q",
+							n.Name(), s.Parent, tree.Parent, c.says)
 					}
 				}
 			})

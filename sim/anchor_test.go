@@ -68,9 +68,11 @@ func startLinked(t *testing.T, name string, parent *linked, interval time.Durati
 			}
 		}
 	}
+
 	for p := parent; p != nil; p = p.parent {
 		cfg.Seed++
 	}
+
 	l.World, err = New(t.Context(), cfg)
 	l.must(err)
 	t.Cleanup(func() { l.must(l.Close()) })
@@ -100,6 +102,7 @@ func (l *linked) forChildren(host string) http.Handler {
 	if up == nil {
 		return nil
 	}
+
 	counted := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !r.URL.Query().Has("patterns") {
 			l.requests.Add(1)
@@ -158,18 +161,23 @@ func (l *linked) step(region string) string {
 }
 
 // verified waits for a bundle, and verifies it with the root's document.
-func (l *linked) verified(limit time.Duration, get func(context.Context, string) ([]byte, error), id string) *certificate.BundleReport {
+func (l *linked) verified(
+	limit time.Duration, get func(context.Context, string) ([]byte, error), id string,
+) *certificate.BundleReport {
 	l.t.Helper()
 	ctx, cancel := context.WithTimeout(l.t.Context(), limit)
 	defer cancel()
+
 	text, err := get(ctx, id)
 	if err != nil {
 		l.t.Fatalf("%v; the parent's status is %+v", err, l.status("a"))
 	}
+
 	root := l
 	for root.parent != nil {
 		root = root.parent
 	}
+
 	bundle, err := certificate.ParseBundle(text)
 	l.must(err)
 	path, err := bundle.Chain().Path()
@@ -206,8 +214,10 @@ func (l *linked) fromChildren(action string) (accepted, refused int) {
 				refused++
 			}
 		}
+
 		return err
 	}))
+
 	return accepted, refused
 }
 
@@ -236,7 +246,8 @@ func TestEveryNodeProvesAStepWithTheRootsDocument(t *testing.T) {
 			tree, err := leaf.reader(n).Tree(t.Context(), "", 0)
 			const want = "world/a > acme > acme/a > shop > shop/a"
 			if err != nil || report.Path.String() != want || strings.Join(tree.Parent.Path, " > ") != want {
-				t.Fatalf("%s: the bundle has the path %q, and the tree is %+v, %v; want %q", n.Name(), report.Path, tree, err, want)
+				t.Fatalf("%s: the bundle has the path %q, and the tree is %+v, %v; want %q",
+					n.Name(), report.Path, tree, err, want)
 			}
 		}
 		for _, l := range []*linked{leaf, root} {
@@ -254,7 +265,8 @@ func TestEveryNodeProvesAStepWithTheRootsDocument(t *testing.T) {
 		_, err := c.Await(t.Context(), leaf.step("a"), wire.FinalityAttested)
 		leaf.must(err)
 		if r := leaf.verified(time.Second, c.SessionRootBundle, session); r.Session != nil || r.Entry.Outcome.Session != session {
-			t.Errorf("with a newer certificate, the bundle has the state %+v and an entry of session %q", r.Session, r.Entry.Outcome.Session)
+			t.Errorf("with a newer certificate, the bundle has the state %+v and an entry of session %q",
+				r.Session, r.Entry.Outcome.Session)
 		}
 
 		// Regions answer from what they have while the root is down.
@@ -270,17 +282,23 @@ func TestEveryNodeProvesAStepWithTheRootsDocument(t *testing.T) {
 	})
 }
 
-// The leaf anchors more often than the middle's chain advances, so its last anchor is seldom covered. Here it never is, because the
-// root's answers take longer than the leaf's interval. The leaf also has more pending anchors than it may name.
+// The leaf anchors more often than the middle's chain advances, so its last anchor is seldom covered. Here it never is,
+// because the root's answers take longer than the leaf's interval. The leaf also has more pending anchors than it may
+// name.
 func TestTheChainAdvancesUnderSteadyLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		root := startLinked(t, "world", nil, 0, oneVoter())
 		root.proxy.Store(new(func(h http.Handler) http.Handler {
-			return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { <-time.After(4 * time.Second); h.ServeHTTP(w, r) })
+			return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				<-time.After(4 * time.Second)
+				h.ServeHTTP(w, r)
+			})
 		}))
+
 		middle := startLinked(t, "acme", root, 0, oneVoter()).registered()
 		leaf := startLinked(t, "shop", middle, anchor.IntervalMin, oneVoter()).registered()
 		defer leaf.keepBusy()()
+
 		was := int64(0)
 		for range 3 {
 			<-time.After(45 * time.Second)
@@ -307,6 +325,7 @@ func TestAChildAsksItsParentLittle(t *testing.T) {
 			t.Errorf("an idle region sent %d requests with %d anchors in two minutes", requests, anchors)
 		}
 		defer child.keepBusy()()
+
 		if requests, anchors := count(); anchors < 8 || anchors > 17 || requests > int64(3*anchors+6) {
 			t.Errorf("a busy region sent %d requests with %d anchors in two minutes", requests, anchors)
 		}
@@ -321,12 +340,15 @@ func rewriting(change func(map[string]any)) func(http.Handler) http.Handler {
 				http.Error(w, "down", http.StatusBadGateway)
 				return
 			}
+
 			got, answer := httptest.NewRecorder(), map[string]any{}
 			h.ServeHTTP(got, r)
 			in := json.NewDecoder(got.Body)
-			if in.UseNumber(); in.Decode(&answer) == nil && answer["chain"] != nil {
+			in.UseNumber()
+			if in.Decode(&answer) == nil && answer["chain"] != nil {
 				change(answer)
 			}
+
 			w.Header().Set("Content-Type", wire.MediaJSON)
 			_ = json.NewEncoder(w).Encode(answer)
 		})
@@ -351,15 +373,24 @@ func TestAChildNeverWaitsForItsParent(t *testing.T) {
 		proxy func(http.Handler) http.Handler
 		says  string
 	}{
-		"dead":    {func(http.Handler) http.Handler { return nil }, "connection refused"},
-		"silent":  {answering(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }), "deadline exceeded"},
-		"no node": {answering(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "hello") }), "address of a bizra node"},
-		"huge":    {rewriting(func(l map[string]any) { l["more"] = strings.Repeat("x", 516<<10) }), "has more than"},
+		"dead": {func(http.Handler) http.Handler { return nil }, "connection refused"},
+		"silent": {
+			answering(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }), "deadline exceeded",
+		},
+		"no node": {
+			answering(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "hello") }),
+			"address of a bizra node",
+		},
+		"huge": {rewriting(func(l map[string]any) { l["more"] = strings.Repeat("x", 516<<10) }), "has more than"},
 		"a false chain": {withFalseChains(func(chain map[string]any) {
 			chain["anchors"].([]any)[0].(map[string]any)["inclusion"].(map[string]any)["index"] = 0
 		}), "check the chain"},
-		"a chain of another ledger": {withFalseChains(func(chain map[string]any) { delete(chain, "anchors") }), "does not lead to this ledger"},
-		"a false anchor":            {rewriting(func(l map[string]any) { l["anchor"].(map[string]any)["size"] = 1 << 40 }), "forked"},
+		"a chain of another ledger": {
+			withFalseChains(func(chain map[string]any) { delete(chain, "anchors") }), "does not lead to this ledger",
+		},
+		"a false anchor": {
+			rewriting(func(l map[string]any) { l["anchor"].(map[string]any)["size"] = 1 << 40 }), "forked",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -376,18 +407,23 @@ func TestAChildNeverWaitsForItsParent(t *testing.T) {
 					child.must(err)
 					<-time.After(15 * time.Second)
 				}
+
 				if s := child.status("a"); !strings.Contains(s.Error, c.says) || s.RootSize != atRoot {
 					t.Errorf("the status is %+v, want the error %q and %d entries at the root", s, c.says, atRoot)
 				}
+
 				meanwhile, _ := parent.fromChildren(fsm.ActionChildAnchor)
 				goOn := strings.Contains(name, "chain")
 				if goOn != (meanwhile > before) {
-					t.Errorf("%d anchors were accepted meanwhile, but only a false chain lets them go on", meanwhile-before)
+					t.Errorf("%d anchors were accepted meanwhile, but only a false chain lets them go on",
+						meanwhile-before)
 				}
+
 				parent.proxy.Store(nil)
 				child.verified(2*time.Minute, child.reader(child.leader("a")).RootBundle, last)
 				if accepted, refused := parent.fromChildren(fsm.ActionChildAnchor); accepted > meanwhile+1 || refused > 0 || child.status("a").Error != "" {
-					t.Errorf("%d anchors covered the gap and %d were refused, want one and none; status %+v", accepted-meanwhile, refused, child.status("a"))
+					t.Errorf("%d anchors covered the gap and %d were refused, want one and none; status %+v",
+						accepted-meanwhile, refused, child.status("a"))
 				}
 			})
 		})
@@ -404,6 +440,7 @@ func TestAnchorsSurviveFailedNodesOnBothSides(t *testing.T) {
 			parent.must(n.Start(t.Context()))
 			parent.within(t, time.Minute, "the node to be ready", func() bool { return n.Running().NotReady() == "" })
 		}
+
 		for range 3 {
 			n := child.leader("a")
 			child.must(n.Crash())
@@ -411,6 +448,7 @@ func TestAnchorsSurviveFailedNodesOnBothSides(t *testing.T) {
 			child.must(n.Start(t.Context()))
 			child.within(t, time.Minute, "the node to be ready", func() bool { return n.Running().NotReady() == "" })
 		}
+
 		if _, refused := parent.fromChildren(fsm.ActionChildAnchor); refused > 0 {
 			t.Errorf("%d anchors were refused: a new leader must ask for the last one", refused)
 		}
@@ -432,6 +470,7 @@ func TestOnlyCommittedCertificatesAreAnchored(t *testing.T) {
 				h.ServeHTTP(w, r)
 			})
 		}))
+
 		<-time.After(time.Minute)
 		parent.proxy.Store(nil)
 		child.must(child.Nodes("b")[0].Start(t.Context()))
@@ -505,7 +544,8 @@ func TestARefusalIsLoggedOnceAndSaysWhatToDo(t *testing.T) {
 					t.Errorf("the error is %q, want %q and what to do", s.Error, c.says)
 				}
 				if more, requests := child.warnings.Load()-logged, parent.requests.Load(); logged == 0 || more > 0 || requests == 0 || requests > 24 {
-					t.Errorf("%d warnings at first, and then %d warnings and %d requests of two regions in three minutes", logged, more, requests)
+					t.Errorf("%d warnings at first, and then %d warnings and %d requests of two regions in three minutes",
+						logged, more, requests)
 				}
 			})
 		})
@@ -524,19 +564,22 @@ func TestAChildReadsOnlyItsOwnAnchors(t *testing.T) {
 		if err != nil || got.Chain == nil {
 			t.Fatalf("its own link: %+v, %v", got, err)
 		}
+
 		receipt, err := parent.reader(n).Receipt(t.Context(), private)
 		parent.must(err)
 		for what, q := range map[string]client.LinkQuery{
 			"another entry": {Pending: []int64{*receipt.Index}}, "what it has": {Have: got.Anchor.Size},
 			"another region's anchor": {Pending: []int64{child.status("b").Anchor.Index}},
 		} {
-			if q.Child, q.Region = "shop", "a"; q.Have == 0 && q.Pending[0] <= got.Anchor.Index {
+			q.Child, q.Region = "shop", "a"
+			if q.Have == 0 && q.Pending[0] <= got.Anchor.Index {
 				t.Fatalf("%s is older than the anchor, so it tests nothing", what)
 			}
 			if l, err := own.Link(t.Context(), q); err != nil || l.Chain != nil {
 				t.Errorf("asking for %s: %+v, %v", what, l, err)
 			}
 		}
+
 		refused := func(what string, status int) func(any, error) {
 			return func(_ any, err error) {
 				if p, ok := errors.AsType[*wire.Problem](err); !ok || p.Status != status {
@@ -544,6 +587,7 @@ func TestAChildReadsOnlyItsOwnAnchors(t *testing.T) {
 				}
 			}
 		}
+
 		refused("another region's key", 403)(parent.client(n, child.Fed.Cosign["b"]).Link(t.Context(), q))
 		refused("a reader's key", 403)(parent.reader(n).Link(t.Context(), q))
 		refused("no valid token", 401)(own.WithToken("x").Link(t.Context(), q))

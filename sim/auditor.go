@@ -15,8 +15,9 @@ import (
 	"github.com/bizra/bizra/sim/report"
 )
 
-// Auditor checks every promise of the system, one [Invariant] each. It checks certificates and seals when a node reports
-// them, receipts when an agent gets them, and everything else in [Auditor.Audit]. It ignores the ledgers of lying regions.
+// Auditor checks every promise of the system, one [Invariant] each. It checks certificates and seals when a node
+// reports them, receipts when an agent gets them, and everything else in [Auditor.Audit]. It ignores the ledgers of
+// lying regions.
 type Auditor struct {
 	world *World
 	began time.Time
@@ -59,21 +60,37 @@ type firstAlarm struct {
 type observer func(n *Node, res *fsm.Result, l *attest.NewCertificate)
 
 func newAuditor(w *World) *Auditor {
-	a := &Auditor{world: w, began: time.Now(), alarms: map[attest.AlarmKind]map[string]int{}, raised: map[accusation]firstAlarm{}, sizes: map[string]int64{}}
+	a := &Auditor{
+		world:  w,
+		began:  time.Now(),
+		alarms: map[attest.AlarmKind]map[string]int{},
+		raised: map[accusation]firstAlarm{},
+		sizes:  map[string]int64{},
+	}
+
 	named := func(name string) invariantBase { return invariantBase{name: name, auditor: a} }
-	a.survival = &survival{invariantBase: named(InvariantSurvival), proofs: map[string][]acknowledged{}, entries: map[[32]byte][]byte{}}
+	a.survival = &survival{
+		invariantBase: named(InvariantSurvival),
+		proofs:        map[string][]acknowledged{},
+		entries:       map[[32]byte][]byte{},
+	}
+
 	a.states = &states{invariantBase: named(InvariantStates), sealed: map[string]map[int64][]byte{}}
 	a.contradiction = &contradiction{
-		invariantBase: named(InvariantContradiction), certified: map[string]map[int64]certified{}, doubled: map[string]int{},
-		verified: map[string]*checkpoint.Checkpoint{},
+		invariantBase: named(InvariantContradiction),
+		certified:     map[string]map[int64]certified{},
+		doubled:       map[string]int{},
+		verified:      map[string]*checkpoint.Checkpoint{},
 	}
+
 	a.reexecution = &reexecution{invariantBase: named(InvariantReexecution), replicas: map[string]*fsm.Machine{}}
 	a.bundles = &bundles{named(InvariantBundles)}
 	a.sessions = &sessions{invariantBase: named(InvariantSessions), of: map[string]*sessionHistory{}}
 	a.bounds = &bounds{invariantBase: named(InvariantBounds), liveHeap: liveHeap}
 	a.bounds.measure = a.bounds.measureWorld
 	a.progress = &progress{named(InvariantProgress)}
-	a.valid, a.bad = &invariantBase{name: InvariantValid, auditor: a}, &invariantBase{name: InvariantBad, auditor: a}
+	a.valid = &invariantBase{name: InvariantValid, auditor: a}
+	a.bad = &invariantBase{name: InvariantBad, auditor: a}
 	a.equality = &equality{invariantBase: named(InvariantGini), epochs: settledEpochs}
 	a.conservation = &conservation{invariantBase: named(InvariantCredits), holdings: readHoldings}
 	return a
@@ -81,7 +98,10 @@ func newAuditor(w *World) *Auditor {
 
 // Invariants returns the invariants that apply to this world, in the order of [Invariants].
 func (a *Auditor) Invariants() []Invariant {
-	all := []Invariant{a.survival, a.states, a.contradiction, a.reexecution, a.bundles, a.sessions, a.bounds, a.progress, a.valid, a.bad}
+	all := []Invariant{
+		a.survival, a.states, a.contradiction, a.reexecution, a.bundles, a.sessions, a.bounds, a.progress, a.valid,
+		a.bad,
+	}
 	if a.world.markets() {
 		all = append(all, a.equality, a.conservation)
 	}
@@ -108,6 +128,7 @@ func (a *Auditor) watch(n *Node) node.Hooks {
 			if a.alarms[alarm.Kind] == nil {
 				a.alarms[alarm.Kind] = map[string]int{}
 			}
+
 			a.alarms[alarm.Kind][alarm.Region]++
 			first := a.alarms[alarm.Kind][alarm.Region] == 1
 			if key := (accusation{alarm.Kind, n.Region, alarm.Region}); a.raised[key].at.IsZero() {
@@ -150,8 +171,15 @@ func (a *Auditor) Note(format string, args ...any) {
 func (a *Auditor) violated(invariant string, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	if len(a.violations) < violationsMax {
-		a.violations = append(a.violations, &Violation{Invariant: invariant, At: a.age(), Seed: a.world.cfg.Seed, Err: err, Last: slices.Clone(a.recent)})
+		a.violations = append(a.violations, &Violation{
+			Invariant: invariant,
+			At:        a.age(),
+			Seed:      a.world.cfg.Seed,
+			Err:       err,
+			Last:      slices.Clone(a.recent),
+		})
 	}
 }
 

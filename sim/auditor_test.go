@@ -24,101 +24,173 @@ func TestTheAuditorFinds(t *testing.T) {
 		name, invariant, want string
 		plant                 func(t *testing.T, w *World, last *fsm.Seal)
 	}{
-		{"two certificates of one size", InvariantContradiction, "contradict", func(t *testing.T, w *World, last *fsm.Seal) {
-			other := *last.Checkpoint()
-			other.State[0] ^= 1
-			w.Auditor.watch(w.Leader("b")).Certificate(attest.NewCertificate{Origin: "a", Size: other.Size, Note: testregion.Certify(t, w.Fed, &other)})
-		}},
-		{"a certificate of a smaller size that is no prefix", InvariantContradiction, "does not match the ledger", func(t *testing.T, w *World, last *fsm.Seal) {
-			other := *last.Checkpoint()
-			other.Size--
-			other.Root[0] ^= 1
-			w.Auditor.watch(w.Leader("b")).Certificate(attest.NewCertificate{Origin: "a", Size: other.Size, Note: testregion.Certify(t, w.Fed, &other)})
-		}},
-		{"a certificate of a smaller size that is no prefix, learned late", InvariantContradiction, "does not match the ledger", func(t *testing.T, w *World, last *fsm.Seal) {
-			if err := w.Auditor.Audit(); err != nil {
-				t.Fatal(err)
-			}
-			other := *last.Checkpoint()
-			other.Size--
-			other.Root[0] ^= 1
-			w.Auditor.watch(w.Leader("b")).Certificate(attest.NewCertificate{Origin: "a", Size: other.Size, Note: testregion.Certify(t, w.Fed, &other)})
-		}},
-		{"a certificate of what no ledger has", InvariantReexecution, "no running node holds them", func(t *testing.T, w *World, last *fsm.Seal) {
-			other := *last.Checkpoint()
-			other.Size++
-			w.Auditor.watch(w.Leader("b")).Certificate(attest.NewCertificate{Origin: "a", Size: other.Size, Note: testregion.Certify(t, w.Fed, &other)})
-		}},
-		{"a certified ledger that does not re-execute", InvariantReexecution, "re-execution refuses", func(t *testing.T, w *World, _ *fsm.Seal) {
-			w.cfg.rules = []fsm.StateVersion{{Number: fsm.NewestStateVersion, Retired: []string{"session.open"}}} // not the region's rules
-			w.Auditor.reexecution.replicas = map[string]*fsm.Machine{}
-		}},
-		{"a certificate on the way that re-execution refuses", InvariantContradiction, "re-execution gives", func(t *testing.T, w *World, last *fsm.Seal) {
-			w.attested(t, 20*time.Second, "a", w.submit(t, "a", 1))
-			w.Auditor.contradiction.mu.Lock()
-			c := w.Auditor.contradiction.certified["a"][last.Size]
-			c.body = append([]byte(nil), c.body...)
-			c.body[len(c.body)-3] ^= 1
-			w.Auditor.contradiction.certified["a"][last.Size] = c
-			w.Auditor.contradiction.mu.Unlock()
-		}},
+		{
+			"two certificates of one size", InvariantContradiction, "contradict",
+			func(t *testing.T, w *World, last *fsm.Seal) {
+				other := *last.Checkpoint()
+				other.State[0] ^= 1
+				w.Auditor.watch(w.Leader("b")).Certificate(attest.NewCertificate{
+					Origin: "a",
+					Size:   other.Size,
+					Note:   testregion.Certify(t, w.Fed, &other),
+				})
+			},
+		},
+		{
+			"a certificate of a smaller size that is no prefix", InvariantContradiction, "does not match the ledger",
+			func(t *testing.T, w *World, last *fsm.Seal) {
+				other := *last.Checkpoint()
+				other.Size--
+				other.Root[0] ^= 1
+				w.Auditor.watch(w.Leader("b")).Certificate(attest.NewCertificate{
+					Origin: "a",
+					Size:   other.Size,
+					Note:   testregion.Certify(t, w.Fed, &other),
+				})
+			},
+		},
+		{
+			"a certificate of a smaller size that is no prefix, learned late", InvariantContradiction,
+			"does not match the ledger",
+			func(t *testing.T, w *World, last *fsm.Seal) {
+				if err := w.Auditor.Audit(); err != nil {
+					t.Fatal(err)
+				}
+
+				other := *last.Checkpoint()
+				other.Size--
+				other.Root[0] ^= 1
+				w.Auditor.watch(w.Leader("b")).Certificate(attest.NewCertificate{
+					Origin: "a",
+					Size:   other.Size,
+					Note:   testregion.Certify(t, w.Fed, &other),
+				})
+			},
+		},
+		{
+			"a certificate of what no ledger has", InvariantReexecution, "no running node holds them",
+			func(t *testing.T, w *World, last *fsm.Seal) {
+				other := *last.Checkpoint()
+				other.Size++
+				w.Auditor.watch(w.Leader("b")).Certificate(attest.NewCertificate{
+					Origin: "a",
+					Size:   other.Size,
+					Note:   testregion.Certify(t, w.Fed, &other),
+				})
+			},
+		},
+		{
+			"a certified ledger that does not re-execute", InvariantReexecution, "re-execution refuses",
+			func(t *testing.T, w *World, _ *fsm.Seal) {
+				w.cfg.rules = []fsm.StateVersion{{Number: fsm.NewestStateVersion, Retired: []string{"session.open"}}} // not the region's rules
+				w.Auditor.reexecution.replicas = map[string]*fsm.Machine{}
+			},
+		},
+		{
+			"a certificate on the way that re-execution refuses", InvariantContradiction, "re-execution gives",
+			func(t *testing.T, w *World, last *fsm.Seal) {
+				w.attested(t, 20*time.Second, "a", w.submit(t, "a", 1))
+				w.Auditor.contradiction.mu.Lock()
+				c := w.Auditor.contradiction.certified["a"][last.Size]
+				c.body = append([]byte(nil), c.body...)
+				c.body[len(c.body)-3] ^= 1
+				w.Auditor.contradiction.certified["a"][last.Size] = c
+				w.Auditor.contradiction.mu.Unlock()
+			},
+		},
 		{"a voter of another state", InvariantStates, "at seal", func(_ *testing.T, w *World, last *fsm.Seal) {
 			other := *last
 			other.State[0] ^= 1
 			w.Auditor.watch(w.Voters("a")[0]).Applied(&fsm.Result{Seal: &other})
 		}},
-		{"an acknowledged proof that is lost", InvariantSurvival, "is lost from the ledger", func(_ *testing.T, w *World, _ *fsm.Seal) {
-			w.Auditor.survival.proofs["a"][0].digest[0] ^= 1
-		}},
-		{"an acknowledged proof that never came in", InvariantSurvival, "its leader", func(_ *testing.T, w *World, last *fsm.Seal) {
-			w.Auditor.acknowledged(acknowledged{region: "a", index: last.Size + 5})
-		}},
-		{"something that is no certificate", InvariantContradiction, "invalid certificate", func(_ *testing.T, w *World, last *fsm.Seal) {
-			w.Auditor.watch(w.Leader("b")).Certificate(attest.NewCertificate{Origin: "a", Size: last.Size, Note: []byte("x")})
-		}},
-		{"a bundle whose entry is another", InvariantBundles, "does not verify", func(t *testing.T, w *World, last *fsm.Seal) {
-			err := w.Leader("a").read(func(v *fsm.View) error {
-				other := *last.Checkpoint()
-				other.Size = 1
-				note := testregion.Certify(t, w.Fed, last.Checkpoint())
-				return w.Auditor.bundles.check(v, note, &other)
-			})
-			if err != nil {
-				t.Fatal(err)
-			}
-		}},
+		{
+			"an acknowledged proof that is lost", InvariantSurvival, "is lost from the ledger",
+			func(_ *testing.T, w *World, _ *fsm.Seal) {
+				w.Auditor.survival.proofs["a"][0].digest[0] ^= 1
+			},
+		},
+		{
+			"an acknowledged proof that never came in", InvariantSurvival, "its leader",
+			func(_ *testing.T, w *World, last *fsm.Seal) {
+				w.Auditor.acknowledged(acknowledged{region: "a", index: last.Size + 5})
+			},
+		},
+		{
+			"something that is no certificate", InvariantContradiction, "invalid certificate",
+			func(_ *testing.T, w *World, last *fsm.Seal) {
+				w.Auditor.watch(w.Leader("b")).Certificate(attest.NewCertificate{
+					Origin: "a",
+					Size:   last.Size,
+					Note:   []byte("x"),
+				})
+			},
+		},
+		{
+			"a bundle whose entry is another", InvariantBundles, "does not verify",
+			func(t *testing.T, w *World, last *fsm.Seal) {
+				err := w.Leader("a").read(func(v *fsm.View) error {
+					other := *last.Checkpoint()
+					other.Size = 1
+					note := testregion.Certify(t, w.Fed, last.Checkpoint())
+					return w.Auditor.bundles.check(v, note, &other)
+				})
+				if err != nil {
+					t.Fatal(err)
+				}
+			},
+		},
 		{"two steps from one head", InvariantSessions, "no order explains", func(_ *testing.T, w *World, _ *fsm.Seal) {
 			step := func(head string) linear.Operation {
-				return linear.Operation{Input: linear.Input{}, Output: linear.Output{Won: true, Head: head}, Call: 1, Return: 2}
+				return linear.Operation{
+					Input:  linear.Input{},
+					Output: linear.Output{Won: true, Head: head},
+					Call:   1,
+					Return: 2,
+				}
 			}
 			w.Auditor.sessions.seen("a", "s", step("x"))
 			w.Auditor.sessions.seen("a", "s", step("y"))
 		}},
-		{"a read of what was never written", InvariantSessions, "no order explains", func(_ *testing.T, w *World, _ *fsm.Seal) {
-			op := linear.Operation{Input: linear.Input{}, Call: 1, ClientId: 1}
-			w.Auditor.sessions.unknown("a", "s", op, [32]byte{1}) // not in the ledger, so it had no effect
-			w.Auditor.sessions.seen("a", "s", linear.Operation{Input: linear.Input{Read: true}, Output: linear.Output{Head: "x"}, Call: 3, Return: 4})
-		}},
+		{
+			"a read of what was never written", InvariantSessions, "no order explains",
+			func(_ *testing.T, w *World, _ *fsm.Seal) {
+				op := linear.Operation{Input: linear.Input{}, Call: 1, ClientId: 1}
+				w.Auditor.sessions.unknown("a", "s", op, [32]byte{1}) // not in the ledger, so it had no effect
+				w.Auditor.sessions.seen("a", "s", linear.Operation{
+					Input:  linear.Input{Read: true},
+					Output: linear.Output{Head: "x"},
+					Call:   3,
+					Return: 4,
+				})
+			},
+		},
 		{"memory that grows", InvariantBounds, "the heap has grown", func(_ *testing.T, w *World, _ *fsm.Seal) {
 			grown := w.Auditor.bounds.measureWorld()
 			grown.heapBytes = 2*w.Auditor.bounds.baseline.heapBytes + heapSlackBytes + 1
-			w.Auditor.bounds.measure, w.Auditor.bounds.liveHeap = func() size { return grown }, func() int64 { return grown.heapBytes }
-		}},
-		{"goroutines that are left behind", InvariantBounds, "goroutines has grown", func(_ *testing.T, w *World, _ *fsm.Seal) {
-			grown := w.Auditor.bounds.measureWorld()
-			grown.goroutines = 2*1000 + goroutineSlack
 			w.Auditor.bounds.measure = func() size { return grown }
+			w.Auditor.bounds.liveHeap = func() int64 { return grown.heapBytes }
 		}},
+		{
+			"goroutines that are left behind", InvariantBounds, "goroutines has grown",
+			func(_ *testing.T, w *World, _ *fsm.Seal) {
+				grown := w.Auditor.bounds.measureWorld()
+				grown.goroutines = 2*1000 + goroutineSlack
+				w.Auditor.bounds.measure = func() size { return grown }
+			},
+		},
 		{"a queue without end", InvariantBounds, "unread bytes", func(_ *testing.T, w *World, _ *fsm.Seal) {
 			grown := w.Auditor.bounds.measureWorld()
 			grown.queueBytes = w.net.QueueBytesMax() + 1
 			w.Auditor.bounds.measure = func() size { return grown }
 		}},
-		{"an epoch that leaves too much to one", InvariantGini, "is 0.350001 after epoch 1", func(_ *testing.T, w *World, _ *fsm.Seal) {
-			w.Auditor.equality.epochs = func(*fsm.View) ([]outcome.Epoch, error) {
-				return []outcome.Epoch{{Number: 1, GiniAfter: 350_001}}, nil
-			}
-		}},
+		{
+			"an epoch that leaves too much to one", InvariantGini, "is 0.350001 after epoch 1",
+			func(_ *testing.T, w *World, _ *fsm.Seal) {
+				w.Auditor.equality.epochs = func(*fsm.View) ([]outcome.Epoch, error) {
+					return []outcome.Epoch{{Number: 1, GiniAfter: 350_001}}, nil
+				}
+			},
+		},
 		{"credits out of nowhere", InvariantCredits, "want 1000000000000", func(_ *testing.T, w *World, _ *fsm.Seal) {
 			w.Auditor.conservation.holdings = func(v *fsm.View) (holdings, error) {
 				h, err := readHoldings(v)
@@ -126,30 +198,49 @@ func TestTheAuditorFinds(t *testing.T) {
 				return h, err
 			}
 		}},
-		{"a valid proof that is refused", InvariantValid, "the gate ihsan of a refused a valid proof", func(t *testing.T, w *World, _ *fsm.Seal) {
-			w.openAs(t, &proof{}, func(d *pci.Draft) { d.IhsanScore = 0.5 })
-		}},
-		{"a transition that FATE has not seen", InvariantValid, "has not passed FATE", func(t *testing.T, w *World, _ *fsm.Seal) {
-			w.openAs(t, &proof{purpose: purposeStep})
-		}},
-		{"a head that is not the digest of its proof", InvariantValid, "not the digest of its proof", func(t *testing.T, w *World, _ *fsm.Seal) {
-			w.openAs(t, &proof{})
-		}},
-		{"a bad proof that is accepted", InvariantBad, "a proof that the gate snr must refuse", func(t *testing.T, w *World, _ *fsm.Seal) {
-			w.openAs(t, &proof{gate: "snr"})
-		}},
-		{"a bad proof that another gate refuses", InvariantBad, "the gate ihsan of a refused a proof that only the gate snr", func(t *testing.T, w *World, _ *fsm.Seal) {
-			w.openAs(t, &proof{gate: "snr"}, func(d *pci.Draft) { d.IhsanScore = 0.5 })
-		}},
-		{"a region that is attested no more", InvariantProgress, "after the last fault", func(t *testing.T, w *World, _ *fsm.Seal) {
-			last := w.submit(t, "a", 1)
-			w.cutOff(true, "a") // and never restored
-			if err := w.Auditor.progress.within(t.Context(), 10*time.Second, "everything to be attested", func() (bool, error) {
-				return w.Attested("a", last+1000), nil
-			}); err == nil {
-				t.Fatal("no error")
-			}
-		}},
+		{
+			"a valid proof that is refused", InvariantValid, "the gate ihsan of a refused a valid proof",
+			func(t *testing.T, w *World, _ *fsm.Seal) {
+				w.openAs(t, &proof{}, func(d *pci.Draft) { d.IhsanScore = 0.5 })
+			},
+		},
+		{
+			"a transition that FATE has not seen", InvariantValid, "has not passed FATE",
+			func(t *testing.T, w *World, _ *fsm.Seal) {
+				w.openAs(t, &proof{purpose: purposeStep})
+			},
+		},
+		{
+			"a head that is not the digest of its proof", InvariantValid, "not the digest of its proof",
+			func(t *testing.T, w *World, _ *fsm.Seal) {
+				w.openAs(t, &proof{})
+			},
+		},
+		{
+			"a bad proof that is accepted", InvariantBad, "a proof that the gate snr must refuse",
+			func(t *testing.T, w *World, _ *fsm.Seal) {
+				w.openAs(t, &proof{gate: "snr"})
+			},
+		},
+		{
+			"a bad proof that another gate refuses", InvariantBad,
+			"the gate ihsan of a refused a proof that only the gate snr",
+			func(t *testing.T, w *World, _ *fsm.Seal) {
+				w.openAs(t, &proof{gate: "snr"}, func(d *pci.Draft) { d.IhsanScore = 0.5 })
+			},
+		},
+		{
+			"a region that is attested no more", InvariantProgress, "after the last fault",
+			func(t *testing.T, w *World, _ *fsm.Seal) {
+				last := w.submit(t, "a", 1)
+				w.cutOff(true, "a") // and never restored
+				if err := w.Auditor.progress.within(t.Context(), 10*time.Second, "everything to be attested", func() (bool, error) {
+					return w.Attested("a", last+1000), nil
+				}); err == nil {
+					t.Fatal("no error")
+				}
+			},
+		},
 	} {
 		found[c.invariant] = true
 		t.Run(c.name, func(t *testing.T) {
@@ -159,17 +250,23 @@ func TestTheAuditorFinds(t *testing.T) {
 				if c.invariant == InvariantGini || c.invariant == InvariantCredits {
 					cfg.Change = markets
 				}
+
 				w, err := New(context.Background(), cfg)
 				if err != nil {
 					t.Fatal(err)
 				}
 				defer func() { _ = w.Close() }()
+
 				w.attested(t, 20*time.Second, "a", w.submit(t, "a", 2))
 				seals := w.seals(t, "a")
 				if err := w.Auditor.Broken(); err != nil {
 					t.Fatalf("a promise was violated before the test planted anything: %v", err)
 				}
-				w.Auditor.bounds.baseline = &size{heapBytes: w.Auditor.bounds.measureWorld().heapBytes, goroutines: 1000}
+
+				w.Auditor.bounds.baseline = &size{
+					heapBytes:  w.Auditor.bounds.measureWorld().heapBytes,
+					goroutines: 1000,
+				}
 				c.plant(t, w, seals[len(seals)-1])
 				err = w.Auditor.Audit()
 				var v *Violation
@@ -182,6 +279,7 @@ func TestTheAuditorFinds(t *testing.T) {
 			})
 		})
 	}
+
 	for _, name := range Invariants() {
 		if !found[name] {
 			t.Errorf("no test violates %q", name)
@@ -227,7 +325,13 @@ func TestRun(t *testing.T) {
 }
 
 func TestConfigIsChecked(t *testing.T) {
-	for _, c := range []Config{{}, {Dir: "x", Regions: RegionsMax + 1}, {Dir: "x", Regions: -1}, {Dir: "x", Voters: VotersMax + 1}, {Dir: "x", Members: MembersMax + 1}} {
+	for _, c := range []Config{
+		{},
+		{Dir: "x", Regions: RegionsMax + 1},
+		{Dir: "x", Regions: -1},
+		{Dir: "x", Voters: VotersMax + 1},
+		{Dir: "x", Members: MembersMax + 1},
+	} {
 		if _, err := New(t.Context(), c); err == nil {
 			t.Errorf("%+v was accepted", c)
 		}
@@ -242,6 +346,7 @@ func TestMatrix(t *testing.T) {
 	if x, y := m.OneWay("x", "y"), m.OneWay("x", "x"); x != 10*time.Millisecond || y != 2*time.Millisecond {
 		t.Fatalf("one way %v and %v", x, y)
 	}
+
 	for _, bad := range []string{"h,h,h\nx,y,1\n", "h,h,h\nx,x,a\n", "h,h\nx,x\n", "h,h,h\nx,x,-1\n"} {
 		if _, err := ReadMatrix(strings.NewReader(bad)); err == nil {
 			t.Errorf("%q was taken", bad)

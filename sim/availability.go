@@ -12,11 +12,13 @@ func (r *run) availability() *report.Availability {
 	if len(r.plan.Faults) == 0 || r.moments[len(r.moments)-1].At < r.plan.Work.Duration.Seconds() {
 		return nil
 	}
+
 	a := &report.Availability{Seconds: r.plan.Work.Duration.Seconds(), Due: r.plan.proofs()}
 	var regions [][]report.Request
 	for _, c := range r.work.agentGroupsOf(true) { // a liar promises nothing
 		a.Due -= c.tally.due
 	}
+
 	for _, c := range r.work.agentGroupsOf(false) {
 		a.Due -= c.tally.dueBad
 		var requests []report.Request
@@ -28,8 +30,10 @@ func (r *run) availability() *report.Availability {
 			}
 			requests = append(requests, q)
 		}
+
 		regions = append(regions, requests)
 	}
+
 	var faults []time.Duration
 	for i, f := range r.plan.Faults {
 		switch {
@@ -44,6 +48,7 @@ func (r *run) availability() *report.Availability {
 			faults = append(faults, f.Until)
 		}
 	}
+
 	a.Measure(regions, faults)
 	return a
 }
@@ -60,10 +65,13 @@ func (f *Fault) interruptsVoters(w *World) bool {
 	return hitsWholeRegions || slices.ContainsFunc(f.victims, isHonestVoter)
 }
 
-// takesMajority reports whether the fault leaves a region without a majority of its voters, or cuts it off from a quorum of regions.
+// takesMajority reports whether the fault leaves a region without a majority of its voters, or cuts it off from a
+// quorum of regions.
 func (f *Fault) takesMajority(w *World) bool {
 	return f.Name() == "cut-region" || f.Name() == "halves" || slices.ContainsFunc(f.regions, func(region string) bool {
-		spared := slices.DeleteFunc(slices.Clone(w.Voters(region)), func(n *Node) bool { return slices.Contains(f.victims, n) })
+		spared := slices.DeleteFunc(slices.Clone(w.Voters(region)), func(n *Node) bool {
+			return slices.Contains(f.victims, n)
+		})
 		return 2*len(spared) <= w.cfg.Voters
 	})
 }

@@ -27,17 +27,20 @@ func copyLog(from *raft.InmemStore) (*raft.InmemStore, error) {
 	if err := errors.Join(firstErr, err); err != nil {
 		return nil, err
 	}
+
 	for i := max(1, first); i <= last; i++ {
 		log := new(raft.Log)
 		if err := errors.Join(from.GetLog(i, log), to.StoreLog(log)); err != nil {
 			return nil, fmt.Errorf("copy Raft entry %d: %w", i, err)
 		}
 	}
+
 	// A store in memory fails only for a missing key, and Raft treats that like the zero value.
 	for _, k := range []string{"CurrentTerm", "LastVoteTerm"} {
 		n, _ := from.GetUint64([]byte(k))
 		_ = to.SetUint64([]byte(k), n)
 	}
+
 	candidate, _ := from.Get([]byte("LastVoteCand"))
 	_ = to.Set([]byte("LastVoteCand"), candidate)
 	return to, nil
@@ -49,11 +52,18 @@ func (n *Node) backup() (*backup, error) {
 	if n.Running() != nil {
 		return nil, fmt.Errorf("sim: back up %s: it is running", n.Name())
 	}
+
 	log, err := copyLog(n.disk.log)
 	if err != nil {
 		return nil, fmt.Errorf("sim: back up %s: %w", n.Name(), err)
 	}
-	b := &backup{log: log, states: maps.Clone(n.disk.states), files: filepath.Join(n.world.cfg.Dir, "backup-of-"+n.Name())}
+
+	b := &backup{
+		log:    log,
+		states: maps.Clone(n.disk.states),
+		files:  filepath.Join(n.world.cfg.Dir, "backup-of-"+n.Name()),
+	}
+
 	return b, errors.Join(os.RemoveAll(b.files), os.CopyFS(b.files, os.DirFS(n.dir)))
 }
 
@@ -63,7 +73,8 @@ func (n *Node) restore(b *backup) error {
 	if n.Running() != nil {
 		return fmt.Errorf("sim: restore %s: it is running", n.Name())
 	}
-	n.disk.log, n.disk.states = b.log, b.states
+	n.disk.log = b.log
+	n.disk.states = b.states
 	clear(n.disk.mirrors) // the node copies the ledgers of other regions again
 	return errors.Join(os.RemoveAll(n.dir), os.CopyFS(n.dir, os.DirFS(b.files)))
 }

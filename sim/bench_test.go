@@ -42,11 +42,15 @@ func newSpread(b *testing.B, regions int) *spread {
 		b.Fatal(err)
 	}
 	defer func() { _ = f.Close() }()
-	s := &spread{byName: map[string]string{}, times: newSealTimes(),
-		messages: map[protocol.ID]int{}, bytes: map[protocol.ID]int{}}
+
+	s := &spread{
+		byName: map[string]string{}, times: newSealTimes(),
+		messages: map[protocol.ID]int{}, bytes: map[protocol.ID]int{},
+	}
 	if s.matrix, err = ReadMatrix(f); err != nil {
 		b.Fatal(err)
 	}
+
 	for i := range regions { // as far apart in the list as possible
 		s.places = append(s.places, s.matrix.Places[i*len(s.matrix.Places)/regions])
 	}
@@ -86,11 +90,13 @@ func (s *spread) run(ctx context.Context, dir string, seals int) error {
 			s.byName[r.Name] = s.places[i]
 		}
 	}}
+
 	w, err := New(ctx, cfg)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = w.Close() }()
+
 	s.regions = w.Regions()
 	<-time.After(15 * time.Second) // by now, the nodes are connected, and the first seals are certified
 	w.Auditor.setObserver(s.times.observe)
@@ -107,13 +113,14 @@ func (s *spread) run(ctx context.Context, dir string, seals int) error {
 		}
 		<-time.After(2 * time.Second)
 	}
+
 	return w.Auditor.Audit()
 }
 
 // BenchmarkCertificate measures, in virtual time and with measured latencies, the time from a region's seal to its
-// certificate. The bound is 1.3 times the limit: the round trip to the region that completes the quorum, and two commits. It
-// also counts the traffic between regions, including idle traffic. The powers say how the traffic grows with the number of
-// regions.
+// certificate. The bound is 1.3 times the limit: the round trip to the region that completes the quorum, and two
+// commits. It also counts the traffic between regions, including idle traffic. The powers say how the traffic grows
+// with the number of regions.
 func BenchmarkCertificate(b *testing.B) {
 	const seals = 5
 	type point struct{ n, bytes, messages float64 }
@@ -128,7 +135,12 @@ func BenchmarkCertificate(b *testing.B) {
 					b.Fatal(err)
 				}
 			}
-			worst, at, count, messages, bytes := 0.0, "", 0, 0, 0
+
+			worst := 0.0
+			at := ""
+			count := 0
+			messages := 0
+			bytes := 0
 			var all []float64
 			for region, took := range s.times.took {
 				count += len(took)
@@ -139,33 +151,43 @@ func BenchmarkCertificate(b *testing.B) {
 				}
 				all = append(all, float64(median)/float64(time.Millisecond))
 			}
+
 			if len(s.times.took) != regions || count < regions*(seals-1) {
 				b.Fatalf("%d certificates of %d regions", count, len(s.times.took))
 			}
+
 			for _, proto := range []protocol.ID{p2p.ProtocolEntries, p2p.ProtocolAttest, p2p.ProtocolGossip} {
 				messages, bytes = messages+s.messages[proto], bytes+s.bytes[proto]
 				b.Logf("%s: %d messages, %d bytes a checkpoint", proto, s.messages[proto]/count, s.bytes[proto]/count)
 			}
+
 			slices.Sort(all)
 			b.ReportMetric(all[len(all)/2], "ms-median")
 			b.ReportMetric(all[len(all)-1], "ms-slowest-region")
 			b.ReportMetric(worst, "of-floor-worst")
 			b.ReportMetric(float64(messages)/float64(count), "messages/checkpoint")
 			b.ReportMetric(float64(bytes)/float64(count), "bytes/checkpoint")
-			points = append(points, point{float64(regions), float64(bytes) / float64(count), float64(messages) / float64(count)})
+			points = append(points, point{
+				float64(regions), float64(bytes) / float64(count), float64(messages) / float64(count),
+			})
 			if len(points) > 1 {
 				few, many := points[0], points[len(points)-1]
-				power := func(y func(point) float64) float64 { return math.Log(y(many)/y(few)) / math.Log(many.n/few.n) }
+				power := func(y func(point) float64) float64 {
+					return math.Log(y(many)/y(few)) / math.Log(many.n/few.n)
+				}
 				inMessages := power(func(p point) float64 { return p.messages })
 				b.ReportMetric(inMessages, "power-messages")
 				b.ReportMetric(power(func(p point) float64 { return p.bytes }), "power-bytes")
 				if inMessages > messagesPowerMax {
-					b.Errorf("messages a checkpoint grow with the number of regions to the power of %.2f, bound %.2f", inMessages, messagesPowerMax)
+					b.Errorf("messages a checkpoint grow with the number of regions to the power of %.2f, bound %.2f",
+						inMessages, messagesPowerMax)
 				}
 			}
+
 			b.Logf("worst region %s: %.2f of its floor, bound %.1f", at, worst, latencyBound)
 			if worst > latencyBound {
-				b.Errorf("a certificate of %s took %.2f times the round trip to the region that completes the quorum and two commits, bound %.1f", at, worst, latencyBound)
+				b.Errorf("a certificate of %s took %.2f times the round trip to the region that completes the quorum and two commits, bound %.1f",
+					at, worst, latencyBound)
 			}
 		})
 	}

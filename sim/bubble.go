@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// Watchdog runs outside of virtual time. If a goroutine waits for a mutex whose holder sleeps, virtual time stops silently and
-// forever. The watchdog notices and reports which goroutines wait.
+// Watchdog runs outside of virtual time. If a goroutine waits for a mutex whose holder sleeps, virtual time stops
+// silently and forever. The watchdog notices and reports which goroutines wait.
 type Watchdog struct {
 	limit time.Duration
 	timer *time.Timer
@@ -26,8 +26,8 @@ type position struct {
 	up      int
 }
 
-// NewWatchdog calls expired once, with the stacks of all goroutines, if a run makes no progress for the limit in real time. It must
-// be created and updated outside the bubble.
+// NewWatchdog calls expired once, with the stacks of all goroutines, if a run makes no progress for the limit in real
+// time. It must be created and updated outside the bubble.
 func NewWatchdog(limit time.Duration, expired func(dump []byte)) *Watchdog {
 	return &Watchdog{limit: limit, timer: time.AfterFunc(limit, func() { expired(goroutines()) })}
 }
@@ -43,21 +43,23 @@ func (d *Watchdog) Saw(p Progress) {
 // Stop ends the watchdog.
 func (d *Watchdog) Stop() { d.timer.Stop() }
 
-// goroutines returns the stacks of all goroutines. Equal stacks are counted together, since there may be hundreds of thousands.
+// goroutines returns the stacks of all goroutines. Equal stacks are counted together, since there may be hundreds of
+// thousands.
 func goroutines() []byte {
 	var b bytes.Buffer
 	_ = pprof.Lookup("goroutine").WriteTo(&b, 1) // writing to memory does not fail
 	return b.Bytes()
 }
 
-// Run runs f in virtual time, outside a test. It returns once all goroutines that f started have ended. A panic of f, or
-// goroutines that never end, result in an error.
+// Run runs f in virtual time, outside a test. It returns once all goroutines that f started have ended. A panic of f,
+// or goroutines that never end, result in an error.
 func Run(f func() error) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = errors.Join(err, fmt.Errorf("sim: bubble: %v", p))
 		}
 	}()
+
 	synctest.Test(new(testing.T), func(*testing.T) {
 		defer func() {
 			if p := recover(); p != nil {
@@ -66,5 +68,6 @@ func Run(f func() error) (err error) {
 		}()
 		err = f()
 	})
+
 	return err
 }

@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// TestBubbleOfAZeroT checks an undocumented property: a zero testing.T is enough to run a synctest bubble outside a test.
+// TestBubbleOfAZeroT checks an undocumented property: a zero testing.T is enough to run a synctest bubble outside a
+// test.
 func TestBubbleOfAZeroT(t *testing.T) {
 	t.Parallel()
 	var passed time.Duration
@@ -23,12 +24,14 @@ func TestBubbleOfAZeroT(t *testing.T) {
 		synctest.Wait()
 		passed = time.Since(start)
 	})
+
 	if took := time.Since(began); passed != 24*time.Hour || took >= passed {
 		t.Errorf("%v passed in the bubble, %v outside", passed, took)
 	}
 }
 
-// TestBubbleLeft checks that Run returns an error if goroutines in the bubble never end, and that the process continues.
+// TestBubbleLeft checks that Run returns an error if goroutines in the bubble never end, and that the process
+// continues.
 func TestBubbleLeft(t *testing.T) {
 	t.Parallel()
 	err := Run(func() error {

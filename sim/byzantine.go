@@ -18,8 +18,8 @@ import (
 	"github.com/bizra/bizra/p2p"
 )
 
-// ByzantineRegion is a region that lies. It has the region's keys and its voters' hosts and disks. Its nodes run unchanged, but their
-// messages can be changed, suppressed or added to.
+// ByzantineRegion is a region that lies. It has the region's keys and its voters' hosts and disks. Its nodes run
+// unchanged, but their messages can be changed, suppressed or added to.
 type ByzantineRegion struct {
 	Region string
 
@@ -76,7 +76,8 @@ func (l *ByzantineRegion) message(kind attest.Kind, payload []byte) []byte {
 	return (&attest.Message{Kind: kind, Document: l.world.Fed.Document.Version, Payload: payload}).Encode()
 }
 
-// Tell sends messages from one of the region's hosts to every running voter of another region. It returns how many accepted them.
+// Tell sends messages from one of the region's hosts to every running voter of another region. It returns how many
+// accepted them.
 func (l *ByzantineRegion) Tell(ctx context.Context, region string, messages ...[]byte) (told int, err error) {
 	return l.tellFrom(ctx, l.speaker(), region, messages)
 }
@@ -90,12 +91,20 @@ func (l *ByzantineRegion) speaker() host.Host {
 	return running[0].host
 }
 
-func (l *ByzantineRegion) tellFrom(ctx context.Context, from host.Host, region string, messages [][]byte) (told int, err error) {
+func (l *ByzantineRegion) tellFrom(
+	ctx context.Context, from host.Host, region string, messages [][]byte,
+) (told int, err error) {
 	if from == nil {
 		return 0, errNotRunning
 	}
 
-	request := &attest.Exchange{Version: 1, Region: l.Region, Document: l.world.Fed.Document.Version, Messages: messages, Evidence: []string{}}
+	request := &attest.Exchange{
+		Version:  1,
+		Region:   l.Region,
+		Document: l.world.Fed.Document.Version,
+		Messages: messages,
+		Evidence: []string{},
+	}
 	for _, n := range l.world.Voters(region) {
 		if n.Running() == nil {
 			continue
@@ -111,31 +120,38 @@ func (l *ByzantineRegion) tellFrom(ctx context.Context, from host.Host, region s
 	return told, err
 }
 
-// changeTimes changes the times in Raft entries that the region's leader appends. The leader also applies and sends these objects.
+// changeTimes changes the times in Raft entries that the region's leader appends. The leader also applies and sends
+// these objects.
 func (l *ByzantineRegion) changeTimes(logs []*raft.Log) error {
 	change := l.times.Load()
 	if change == nil {
 		return nil
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	for _, log := range logs {
 		if log.Type != raft.LogCommand || l.changed[log.Index] {
 			continue
 		}
+
 		var command []cbor.RawMessage
 		if err := cbor.Unmarshal(log.Data[1:], &command); err != nil {
 			return err
 		}
+
 		var millis int64
 		if err := cbor.Unmarshal(command[1], &millis); err != nil || millis == 0 {
 			continue // a seal has no time
 		}
+
 		command[1] = certificate.Marshal((*change)(millis))
 		log.Data = append(log.Data[:1:1], certificate.Marshal(command)...)
 		l.changed[log.Index] = true
 		l.lies.Add(1)
 	}
+
 	return nil
 }
 

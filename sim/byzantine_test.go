@@ -35,16 +35,19 @@ func (w *World) seals(t *testing.T, region string) (seals []*fsm.Seal) {
 	return seals
 }
 
-// everyVoter reports whether holds returns true for each voter of the honest regions, given its information about a region.
+// everyVoter reports whether holds returns true for each voter of the honest regions, given its information about a
+// region.
 func (w *World) everyVoter(about string, holds func(st attest.RegionStatus, following client.RegionStatus) bool) bool {
 	for _, n := range w.All() {
 		if !n.Votes || n.byzantine.Load() != nil || n.Region == about || n.Running() == nil {
 			continue
 		}
+
 		st, err := n.Running().Status()
 		if err != nil {
 			return false
 		}
+
 		rs := n.Attestation().Regions
 		i := slices.IndexFunc(rs, func(r attest.RegionStatus) bool { return r.Region == about })
 		j := slices.IndexFunc(st.Regions, func(r client.RegionStatus) bool { return r.Region == about })
@@ -84,7 +87,8 @@ func lied(t *testing.T, l *ByzantineRegion) {
 	}
 }
 
-// A region that signs two checkpoints of the same size gets no more votes and gives none. The others stop copying its ledger.
+// A region that signs two checkpoints of the same size gets no more votes and gives none. The others stop copying its
+// ledger.
 func TestAnOriginThatEquivocates(t *testing.T) {
 	withOwnLedgers(t, nil, func(t *testing.T, w *World) {
 		w.attested(t, 20*time.Second, "d", w.submit(t, "d", 2))
@@ -99,20 +103,24 @@ func TestAnOriginThatEquivocates(t *testing.T) {
 		if _, err := d.Tell(t.Context(), "a", message); err != nil { // a passes the evidence on
 			t.Fatal(err)
 		}
+
 		lied(t, d)
 		w.within(t, 30*time.Second, "evidence with every voter, and no more copying", func() bool {
 			return w.everyVoter("d", func(st attest.RegionStatus, f client.RegionStatus) bool {
 				return st.Evidence && strings.Contains(f.Reason, "contradict")
 			})
 		})
+
 		if w.Auditor.Alarms(attest.AlarmEvidence, "d") == 0 {
 			t.Fatal("no node raised an alarm")
 		}
+
 		last := w.submit(t, "d", 2)
 		w.quiet(t, 30*time.Second)
 		if w.Attested("d", last) {
 			t.Fatal("a region in evidence was attested")
 		}
+
 		w.othersOf(t, "a", "b", "c")
 		w.cutOff(true, "c")
 		last = w.submit(t, "a", 1)
@@ -141,6 +149,7 @@ func TestAnOriginThatRewrites(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		for _, n := range w.Voters("d") {
 			n.disk = newDisk()
 			for _, step := range []error{os.RemoveAll(n.dir), os.MkdirAll(n.dir, 0o700), n.bootstrap()} {
@@ -152,22 +161,29 @@ func TestAnOriginThatRewrites(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		w.within(t, 30*time.Second, "the region to be founded again", func() bool { ok, err := w.ready(); return ok && err == nil })
+
+		w.within(t, 30*time.Second, "the region to be founded again", func() bool {
+			ok, err := w.ready()
+			return ok && err == nil
+		})
 		for range 10 {
 			w.submit(t, "d", 3)
 			w.quiet(t, 5*time.Second)
 		}
+
 		if size := w.seals(t, "d"); size[len(size)-1].Size <= 2 {
 			t.Fatal("the region did not seal its other ledger")
 		}
 		if w.Auditor.Certified("d") != before {
 			t.Fatal("a rewritten ledger was certified")
 		}
+
 		w.within(t, time.Minute, "every voter to refuse the new ledger and keep the old copy", func() bool {
 			return w.everyVoter("d", func(st attest.RegionStatus, f client.RegionStatus) bool {
 				return (st.Evidence || st.Diverged != "" && strings.HasPrefix(f.Blamed, "rewritten")) && f.Rebuilt == 0
 			})
 		})
+
 		w.othersGoOn(t)
 	})
 }
@@ -181,15 +197,18 @@ func TestAnOriginThatCertifiesARefusedEntry(t *testing.T) {
 		if err := d.Replace(`"code":6`, `"code":0`); err != nil {
 			t.Fatal(err)
 		}
+
 		o, err := w.open(t.Context(), w.Leader("d"), "unfit", func(p *pci.Draft) { p.IhsanScore = 0.5 })
 		if err != nil || o.Reject != nil || o.Receipt.Code != pci.RejectIhsanBelowMin || !o.Receipt.HasEntry {
 			t.Fatalf("the gates did not refuse it: %v %+v", err, o)
 		}
+
 		w.within(t, 30*time.Second, "every voter to refuse it", func() bool {
 			return w.everyVoter("d", func(st attest.RegionStatus, f client.RegionStatus) bool {
 				return strings.HasPrefix(f.Blamed, "outcome") && st.Diverged != ""
 			})
 		})
+
 		lied(t, d)
 		w.submit(t, "d", 1)
 		w.quiet(t, 30*time.Second)
@@ -200,7 +219,8 @@ func TestAnOriginThatCertifiesARefusedEntry(t *testing.T) {
 	})
 }
 
-// Other regions wait until their clocks are within ten seconds of the entries of a region whose clock is fast. They do not refuse them.
+// Other regions wait until their clocks are within ten seconds of the entries of a region whose clock is fast. They do
+// not refuse them.
 func TestAnOriginThatStampsAhead(t *testing.T) {
 	withOwnLedgers(t, nil, func(t *testing.T, w *World) {
 		w.attested(t, 20*time.Second, "d", w.submit(t, "d", 2))
@@ -211,8 +231,11 @@ func TestAnOriginThatStampsAhead(t *testing.T) {
 		lied(t, d)
 		d.ChangeTimes(nil)
 		w.within(t, 10*time.Second, "every copy to wait", func() bool {
-			return w.everyVoter("d", func(_ attest.RegionStatus, f client.RegionStatus) bool { return f.EarlyUntil != "" })
+			return w.everyVoter("d", func(_ attest.RegionStatus, f client.RegionStatus) bool {
+				return f.EarlyUntil != ""
+			})
 		})
+
 		took := w.attested(t, time.Minute, "d", last)
 		if took < ahead-15*time.Second {
 			t.Fatalf("what was stamped %v ahead was attested after %v", ahead, took)
@@ -222,6 +245,7 @@ func TestAnOriginThatStampsAhead(t *testing.T) {
 		}) {
 			t.Fatal("a region was blamed for its fast clock")
 		}
+
 		w.othersGoOn(t)
 	})
 }
@@ -236,12 +260,14 @@ func TestAnOriginThatStampsBack(t *testing.T) {
 		if err := d.Replace(`"time":`+day, `"time":`+day[:4]+string(day[4]-1)); err != nil {
 			t.Fatal(err)
 		}
+
 		w.submit(t, "d", 2)
 		w.within(t, 30*time.Second, "every voter to refuse it", func() bool {
 			return w.everyVoter("d", func(st attest.RegionStatus, f client.RegionStatus) bool {
 				return strings.HasPrefix(f.Blamed, "time") || strings.HasPrefix(st.Diverged, "time")
 			})
 		})
+
 		lied(t, d)
 		w.quiet(t, 20*time.Second)
 		if w.Auditor.Certified("d") != before {
@@ -265,20 +291,24 @@ func TestARegionThatVotesForEverything(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		line, err := certificate.Cosign(false1.Body(), "g", w.Fed.Cosign["g"], time.Now().Unix())
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		note, err := checkpoint.Sign(&false1, w.Fed.LogKeys["f"])
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		half := g.message(attest.KindCertificate, append(slices.Clone(note), line...))
 		for range 5 {
 			tell(t, f, message)
 			tell(t, g, attest.EncodeCosignature(w.Fed.Document.Version, "g", false1.Body(), line), half)
 			w.quiet(t, 5*time.Second)
 		}
+
 		lied(t, f)
 		lied(t, g)
 		if got := w.Auditor.Certified("f"); got == false1.Size || got < before {
@@ -296,6 +326,7 @@ func TestOldMessagesReplayed(t *testing.T) {
 				w.attested(t, 20*time.Second, r, w.submit(t, r, 1))
 			}
 		}
+
 		d := w.MakeByzantine("d")
 		var old [][]byte
 		for _, s := range w.seals(t, "d") {
@@ -305,6 +336,7 @@ func TestOldMessagesReplayed(t *testing.T) {
 			}
 			old = append(old, message)
 		}
+
 		for _, r := range []string{"a", "b", "c"} {
 			for _, s := range w.seals(t, r) {
 				line, err := certificate.Cosign(s.Body(), "d", w.Fed.Cosign["d"], s.TimeMillis/1000)
@@ -317,6 +349,7 @@ func TestOldMessagesReplayed(t *testing.T) {
 				}
 			}
 		}
+
 		w.quiet(t, 5*time.Second)
 		before := w.Leader("a").Running().RaftStatus().LastIndex
 		for range 20 {
@@ -325,10 +358,12 @@ func TestOldMessagesReplayed(t *testing.T) {
 				w.quiet(t, time.Second)
 			}
 		}
+
 		lied(t, d)
 		if grown := w.Leader("a").Running().RaftStatus().LastIndex - before; grown > 2 {
 			t.Fatalf("%d replayed messages, 20 times, made %d Raft entries", len(old), grown)
 		}
+
 		w.othersGoOn(t)
 		w.attested(t, 20*time.Second, "d", w.submit(t, "d", 1))
 	})

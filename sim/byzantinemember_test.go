@@ -30,19 +30,24 @@ func (w *World) forgery(t *testing.T, liar *Node, session string) *fsm.Machine {
 			}
 			return err
 		}
+
 		for n := range v.Seals() {
 			s, err := v.SealAt(n)
 			if err := errors.Join(err, upTo(s.Size), m.ApplySeal(s)); err != nil {
 				return err
 			}
 		}
+
 		size, err := v.Ledger().Size()
 		return errors.Join(err, upTo(size))
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	results, err := m.Apply([]fsm.Command{{Index: 1, Term: 1, Data: fsm.EncodeProofs(w.wallMillis(), [][]byte{w.opening(liar.Region, session)})}})
+
+	results, err := m.Apply([]fsm.Command{
+		{Index: 1, Term: 1, Data: fsm.EncodeProofs(w.wallMillis(), [][]byte{w.opening(liar.Region, session)})},
+	})
 	if err != nil || !results[0].Receipts[0].Accepted() {
 		t.Fatalf("forge a proof: %+v, %v", results, err)
 	}
@@ -60,16 +65,24 @@ func (w *World) serveForged(t *testing.T, liar, to *Node, m *fsm.Machine) *follo
 	if _, err := access.Admit(to.ID, invitation); err != nil {
 		t.Fatal(err)
 	}
-	srv := follow.Serve(follow.ServerConfig{Host: liar.host, Access: access, Region: liar.Region, Source: follow.Source{
-		Feed: follow.NewFeed(m.Size()),
-		Age:  func() time.Duration { return 0 }, Lend: func(read func(*fsm.View) error) error {
-			v, err := m.View()
-			if err != nil {
-				return err
-			}
-			return errors.Join(read(v), v.Close())
+
+	srv := follow.Serve(follow.ServerConfig{
+		Host:   liar.host,
+		Access: access,
+		Region: liar.Region,
+		Source: follow.Source{
+			Feed: follow.NewFeed(m.Size()),
+			Age:  func() time.Duration { return 0 }, Lend: func(read func(*fsm.View) error) error {
+				v, err := m.View()
+				if err != nil {
+					return err
+				}
+				return errors.Join(read(v), v.Close())
+			},
 		},
-	}, Mirror: func(string) (follow.Source, bool) { return follow.Source{}, false }, Logger: slog.New(slog.DiscardHandler)})
+		Mirror: func(string) (follow.Source, bool) { return follow.Source{}, false },
+		Logger: slog.New(slog.DiscardHandler),
+	})
 	if err := liar.host.Network().ClosePeer(to.ID); err != nil { // an open stream would continue to send the true ledger
 		t.Fatal(err)
 	}
@@ -84,9 +97,9 @@ func (n *Node) has(session string) bool {
 	return err == nil
 }
 
-// TestAForgedLedgerIsFoundOut: a member that reaches no voter follows another member, which adds a proof that the region
-// never committed. The region is idle, so no new certificate reveals this. A linearizable read never shows the forged proof.
-// With or without reads, the member soon has its region's ledger again.
+// TestAForgedLedgerIsFoundOut: a member that reaches no voter follows another member, which adds a proof that the
+// region never committed. The region is idle, so no new certificate reveals this. A linearizable read never shows the
+// forged proof. With or without reads, the member soon has its region's ledger again.
 func TestAForgedLedgerIsFoundOut(t *testing.T) {
 	for name, reads := range map[string]bool{"reads": true, "no reads": false} {
 		t.Run(name, func(t *testing.T) {
@@ -95,10 +108,14 @@ func TestAForgedLedgerIsFoundOut(t *testing.T) {
 				liar, victim := members[0], members[1]
 				last := w.submit(t, "a", 5)
 				w.attested(t, 20*time.Second, "a", last)
-				w.within(t, 10*time.Second, "the members to have it", func() bool { return liar.has("s5") && victim.has("s5") })
+				w.within(t, 10*time.Second, "the members to have it", func() bool {
+					return liar.has("s5") && victim.has("s5")
+				})
 				forged := w.forgery(t, liar, "forged")
 				srv := w.serveForged(t, liar, victim, forged)
-				w.partition("voters", func(from, to *Node) bool { return from == victim && to.Votes || from.Votes && to == victim })
+				w.partition("voters", func(from, to *Node) bool {
+					return from == victim && to.Votes || from.Votes && to == victim
+				})
 				w.within(t, 5*time.Minute, "the member to be misled", func() bool { return victim.has("forged") })
 				current := func() (shown bool, err error) {
 					ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
@@ -110,10 +127,12 @@ func TestAForgedLedgerIsFoundOut(t *testing.T) {
 					})
 					return shown, err
 				}
+
 				w.quiet(t, time.Minute)
 				if shown, err := current(); shown || err == nil {
 					t.Errorf("a read as of now was answered without a voter: %v", err)
 				}
+
 				w.partition("voters", nil)
 				healed := time.Now()
 				w.within(t, 5*time.Minute, "the member to have its region's ledger", func() bool {
@@ -124,7 +143,9 @@ func TestAForgedLedgerIsFoundOut(t *testing.T) {
 					}
 					return !victim.has("forged") && victim.has("s5")
 				})
-				t.Logf("the member had its region's ledger %v after it reached a voter", time.Since(healed).Round(time.Millisecond))
+
+				t.Logf("the member had its region's ledger %v after it reached a voter",
+					time.Since(healed).Round(time.Millisecond))
 				w.submit(t, "a", 1)
 				w.within(t, 10*time.Second, "the member to follow", func() bool { return victim.has("s6") })
 				if err := srv.Close(); err != nil {
@@ -135,8 +156,8 @@ func TestAForgedLedgerIsFoundOut(t *testing.T) {
 	}
 }
 
-// TestAMemberKeepsWhatItsRegionHasLost: every voter loses its disk, and the region starts again. The member may have the
-// last copy of the certified entries. It continues to serve them, and does not accept the region's new ledger.
+// TestAMemberKeepsWhatItsRegionHasLost: every voter loses its disk, and the region starts again. The member may have
+// the last copy of the certified entries. It continues to serve them, and does not accept the region's new ledger.
 func TestAMemberKeepsWhatItsRegionHasLost(t *testing.T) {
 	bubble(t, func(c *Config) { c.Members = 1 }, func(t *testing.T, w *World) {
 		member := w.Nodes("a")[3]
@@ -149,18 +170,21 @@ func TestAMemberKeepsWhatItsRegionHasLost(t *testing.T) {
 			})
 			return err == nil && certified > 5
 		})
+
 		w.MakeByzantine("a") // the region breaks its promises, so the auditor must ignore it
 		for _, n := range w.Voters("a") {
 			if err := n.Stop(); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		for _, n := range w.Voters("a") {
 			n.disk = newDisk()
 			if err := errors.Join(os.RemoveAll(n.dir), os.MkdirAll(n.dir, 0o700), n.bootstrap(), n.Start(t.Context())); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		w.within(t, time.Minute, "the region to be founded again", func() bool { return w.Leader("a") != nil })
 		for range 4 {
 			w.submit(t, "a", 1)
@@ -172,6 +196,7 @@ func TestAMemberKeepsWhatItsRegionHasLost(t *testing.T) {
 				t.Fatal("a read as of now was answered from a ledger that the region does not have")
 			}
 		}
+
 		if err := member.Running().Failure(); err != nil || !member.has("s5") {
 			t.Errorf("the member has lost it too, or has stopped: %v", err)
 		}

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// TestAMemberAsksForCertificates: gossip announced a certificate while a member was down, and does not repeat it. The member
-// gets the certificate from its own region.
+// TestAMemberAsksForCertificates: gossip announced a certificate while a member was down, and does not repeat it. The
+// member gets the certificate from its own region.
 func TestAMemberAsksForCertificates(t *testing.T) {
 	bubble(t, func(c *Config) { c.Members = 1 }, func(t *testing.T, w *World) {
 		member := w.Nodes("a")[w.cfg.Voters]
@@ -25,9 +25,11 @@ func TestAMemberAsksForCertificates(t *testing.T) {
 		if err := member.Stop(); err != nil {
 			t.Fatal(err)
 		}
+
 		for _, r := range []string{"b", "c"} {
 			w.attested(t, 20*time.Second, r, w.submit(t, r, 3))
 		}
+
 		w.quiet(t, 2*time.Minute) // by now, nobody announces the certificates any more
 		if err := member.Start(t.Context()); err != nil {
 			t.Fatal(err)
@@ -38,8 +40,8 @@ func TestAMemberAsksForCertificates(t *testing.T) {
 	})
 }
 
-// TestAVoterThatRestartsAsksForCertificates: nobody announces the certificates of idle regions again, so a restarted voter
-// must request them.
+// TestAVoterThatRestartsAsksForCertificates: nobody announces the certificates of idle regions again, so a restarted
+// voter must request them.
 func TestAVoterThatRestartsAsksForCertificates(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, w *World) {
 		w.attested(t, 20*time.Second, "b", w.submit(t, "b", 3))
@@ -52,6 +54,7 @@ func TestAVoterThatRestartsAsksForCertificates(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		// One of them may first ask the other, which does not have it either.
 		w.within(t, 2*time.Minute, "both to know what b's certificate covers", func() bool {
 			for _, n := range w.Nodes("a")[:2] {
@@ -70,7 +73,8 @@ func TestAVoterThatRestartsAsksForCertificates(t *testing.T) {
 	})
 }
 
-// TestACertificateOfBeforeIsNotMeasured: a restarted node reports an old certificate again. This does not count as a measurement.
+// TestACertificateOfBeforeIsNotMeasured: a restarted node reports an old certificate again. This does not count as a
+// measurement.
 func TestACertificateOfBeforeIsNotMeasured(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, w *World) {
 		w.attested(t, 20*time.Second, "a", w.submit(t, "a", 1))
@@ -84,10 +88,12 @@ func TestACertificateOfBeforeIsNotMeasured(t *testing.T) {
 		if err := n.Start(t.Context()); err != nil {
 			t.Fatal(err)
 		}
+
 		w.quiet(t, time.Minute)
 		if count := m.certificates(); count != 0 || !m.everywhere() {
 			t.Errorf("%d certificates were measured where none was made", count)
 		}
+
 		w.attested(t, 20*time.Second, "a", w.submit(t, "a", 1))
 		if m.certificates() == 0 {
 			t.Error("a certificate was not measured")

@@ -13,21 +13,36 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
-// TestLeaderDiesAtEveryPointOfAChain kills the leader while a session's steps are on their way: after each number of them is committed,
-// and at each stage of the Raft entry with the others. A message takes 1 ms. Each step must be recorded once, and in order.
+// TestLeaderDiesAtEveryPointOfAChain kills the leader while a session's steps are on their way: after each number of
+// them is committed, and at each stage of the Raft entry with the others. A message takes 1 ms. Each step must be
+// recorded once, and in order.
 func TestLeaderDiesAtEveryPointOfAChain(t *testing.T) {
 	const micro = time.Microsecond
-	states := []session.State{session.Init, session.Computing, session.Validated, session.Computing, session.Validated, session.Terminated}
-	bubble(t, func(c *Config) { c.Regions, c.Voters, c.Members, c.Change = 1, 3, 0, governed }, func(t *testing.T, w *World) {
+	states := []session.State{
+		session.Init, session.Computing, session.Validated, session.Computing, session.Validated, session.Terminated,
+	}
+	bubble(t, func(c *Config) {
+		c.Regions = 1
+		c.Voters = 3
+		c.Members = 0
+		c.Change = governed
+	}, func(t *testing.T, w *World) {
 		c := newAgentGroup(w, "a", 0, 1)
 		if err := c.prepare(t.Context()); err != nil {
 			t.Fatal(err)
 		}
+
 		survived := map[bool]int{} // whether the entry on its way did
 		for committed := range states {
 			for _, after := range []time.Duration{500 * micro, 1500 * micro, 2500 * micro, 3500 * micro} {
 				for _, forwarded := range []bool{false, true} {
-					s := &agentSession{agentGroup: c, agent: c.agents[0], id: fmt.Sprint(committed, "-", after.Microseconds(), "-", forwarded), steps: states}
+					s := &agentSession{
+						agentGroup: c,
+						agent:      c.agents[0],
+						id:         fmt.Sprint(committed, "-", after.Microseconds(), "-", forwarded),
+						steps:      states,
+					}
+
 					s.sign(len(states))
 					signed := slices.Clone(s.chain.Pending())
 					w.killLeaderUnder(t, s, committed, after, forwarded)
@@ -36,20 +51,27 @@ func TestLeaderDiesAtEveryPointOfAChain(t *testing.T) {
 				}
 			}
 		}
+
 		if survived[true] < len(states) || survived[false] < len(states) {
-			t.Errorf("%d entries survived the leader and %d were lost: want both at every point", survived[true], survived[false])
+			t.Errorf("%d entries survived the leader and %d were lost: want both at every point",
+				survived[true], survived[false])
 		}
 	})
 }
 
-// killLeaderUnder commits the first steps of a session, sends all of them and kills the leader. The client learns nothing.
+// killLeaderUnder commits the first steps of a session, sends all of them and kills the leader. The client learns
+// nothing.
 func (w *World) killLeaderUnder(t *testing.T, s *agentSession, committed int, after time.Duration, forwarded bool) {
 	t.Helper()
-	w.within(t, time.Minute, "a leader, and all voters to be ready", func() bool { ready, _ := w.ready(); return ready && w.Leader("a") != nil })
+	w.within(t, time.Minute, "a leader, and all voters to be ready", func() bool {
+		ready, _ := w.ready()
+		return ready && w.Leader("a") != nil
+	})
 	leader, raw := w.Leader("a"), submissions(s.pending())
 	if _, err := leader.Running().Submit(t.Context(), raw[:committed]); err != nil {
 		t.Fatal(err)
 	}
+
 	// These arrive before the step that they build on, as if a Raft entry between them was lost.
 	early, err := leader.Running().Submit(t.Context(), raw[committed+1:])
 	for i := range early {
@@ -57,15 +79,19 @@ func (w *World) killLeaderUnder(t *testing.T, s *agentSession, committed int, af
 			t.Fatalf("session %s: a step before its parent got %v %s", s.id, r.Code, r.Message())
 		}
 	}
+
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	to := leader.Running()
 	if forwarded {
 		to = w.Voters("a")[(leader.Index+1)%3].Running()
 	}
+
 	ctx, cancel := context.WithTimeout(t.Context(), receiptTimeout)
 	defer cancel()
+
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -77,6 +103,7 @@ func (w *World) killLeaderUnder(t *testing.T, s *agentSession, committed int, af
 	if err := leader.Crash(); err != nil {
 		t.Fatal(err)
 	}
+
 	<-done
 	w.within(t, time.Minute, "another leader", func() bool { return w.Leader("a") != nil })
 	if err := leader.Start(t.Context()); err != nil {
@@ -92,6 +119,7 @@ func (w *World) repeat(t *testing.T, s *agentSession) (known int) {
 		if leader == nil {
 			return false
 		}
+
 		outcomes, err := leader.Running().Submit(t.Context(), submissions(s.pending()))
 		for i := range outcomes {
 			if err := refusal(outcomes[i], nil); err != nil {
@@ -101,11 +129,13 @@ func (w *World) repeat(t *testing.T, s *agentSession) (known int) {
 				known++
 			}
 		}
+
 		if err == nil {
 			s.take(outcomes)
 		}
 		return len(s.steps) == 0
 	})
+
 	return known
 }
 
@@ -118,7 +148,8 @@ func (w *World) checkHistory(t *testing.T, id string, signed []client.Link[*proo
 			return n.read(func(v *fsm.View) (err error) { history, err = v.History(id, 0, 2*len(signed)); return err }) == nil && len(history) >= len(signed)
 		})
 		if !slices.EqualFunc(history, signed, func(s fsm.Step, l client.Link[*proof]) bool { return s.Hash == l.ID.digest }) {
-			t.Fatalf("%s has %d steps in session %s, which are not the %d that were signed: %+v", n.Name(), len(history), id, len(signed), history)
+			t.Fatalf("%s has %d steps in session %s, which are not the %d that were signed: %+v",
+				n.Name(), len(history), id, len(signed), history)
 		}
 	}
 }

@@ -23,13 +23,15 @@ import (
 
 var changeRegions = flag.Int("regions", 8, "how many regions TestFederationChanges begins with")
 
-// agree makes operators of just enough regions approve the next federation document, and waits until all running regions use it.
+// agree makes operators of just enough regions approve the next federation document, and waits until all running
+// regions use it.
 func (w *World) agree(t *testing.T, change func(*federation.Document)) {
 	t.Helper()
 	next := w.Fed.Next(change).Document
 	if err := w.Fed.Document.CheckSuccessor(next); err != nil {
 		t.Fatal(err)
 	}
+
 	digest := next.Digest()
 	w.within(t, time.Minute, "the running regions to have leaders and the same document", func() bool {
 		return !slices.ContainsFunc(w.names, func(region string) bool {
@@ -37,6 +39,7 @@ func (w *World) agree(t *testing.T, change func(*federation.Document)) {
 			return up != nil && (w.Leader(region) == nil || up.Document().Version != w.Fed.Document.Version)
 		})
 	})
+
 	approved := 0
 	for _, region := range w.names {
 		leader := w.Leader(region)
@@ -44,6 +47,7 @@ func (w *World) agree(t *testing.T, change func(*federation.Document)) {
 		if leader == nil || approved == federation.DecisionQuorum(len(w.names)) || !own.IsOperator(w.Fed.Operators[region].Public()) { // the region is being replaced
 			continue
 		}
+
 		var proof *pci.Envelope
 		w.byOperator(region, func(operator *fsmtest.Sender) {
 			operator.Follow(w.Fed.Document)
@@ -53,8 +57,10 @@ func (w *World) agree(t *testing.T, change func(*federation.Document)) {
 		if err != nil || o.Reject != nil || !o.Receipt.Accepted() {
 			t.Fatalf("approval in region %s: %+v, %v", region, o, err)
 		}
+
 		approved++
 	}
+
 	was := w.Fed.Document
 	w.documentsMu.Lock()
 	w.documents[next.Version], w.Fed.Document = next, next
@@ -62,14 +68,19 @@ func (w *World) agree(t *testing.T, change func(*federation.Document)) {
 	for _, agent := range w.agents {
 		agent.Follow(next)
 	}
+
 	w.names = slices.DeleteFunc(w.names, func(name string) bool { // remove the regions whose ledger ends
 		old, _ := was.Region(name)
 		r, ok := next.Region(name)
 		return !ok || r.Voters[0].NodeKey != old.Voters[0].NodeKey
 	})
+
 	w.within(t, 5*time.Minute, fmt.Sprintf("version %d to be in force", next.Version), func() bool {
-		return !slices.ContainsFunc(w.All(), func(n *Node) bool { return n.Running() != nil && n.Running().Document().Digest() != digest })
+		return !slices.ContainsFunc(w.All(), func(n *Node) bool {
+			return n.Running() != nil && n.Running().Document().Digest() != digest
+		})
 	})
+
 	for _, r := range was.Regions {
 		if !slices.Contains(w.names, r.Name) {
 			for _, n := range w.regions[r.Name] {
@@ -91,8 +102,14 @@ func (w *World) newcomer(name string) federation.Region {
 	node := federation.Key(key("node").Public())
 	delete(w.operators, name)
 	return federation.Region{
-		Name: name, Generation: version, LogKey: key("log").Public(), CosignKey: key("cosign").Public(), Operators: []federation.Key{key("operator").Public()},
-		Voters: []federation.Voter{{Name: fmt.Sprintf("%s-%d", name, version), NodeKey: node, Addresses: []string{memnet.Address(node[:])}}},
+		Name:       name,
+		Generation: version,
+		LogKey:     key("log").Public(),
+		CosignKey:  key("cosign").Public(),
+		Operators:  []federation.Key{key("operator").Public()},
+		Voters: []federation.Voter{
+			{Name: fmt.Sprintf("%s-%d", name, version), NodeKey: node, Addresses: []string{memnet.Address(node[:])}},
+		},
 	}
 }
 
@@ -107,6 +124,7 @@ func (w *World) newKeys(t *testing.T, d *federation.Document, name string) {
 			t.Fatal(err)
 		}
 	}
+
 	r, _ := d.Region(name)
 	d.SetKeys(r, keys[0].Public(), keys[1].Public())
 }
@@ -116,7 +134,9 @@ func (w *World) readmit(t *testing.T, d *federation.Document, name string, keeps
 	t.Helper()
 	w.newKeys(t, d, name)
 	r, _ := d.Region(name)
-	r.Generation, r.Keeps, r.FormerLogKeys = d.Version, keeps, nil
+	r.Generation = d.Version
+	r.Keeps = keeps
+	r.FormerLogKeys = nil
 }
 
 // kept returns the position of a region's ledger.
@@ -131,6 +151,7 @@ func (w *World) kept(t *testing.T, name string) (k federation.Kept) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	return k
 }
 
@@ -142,6 +163,7 @@ func (w *World) join(t *testing.T, name string) {
 			t.Fatal(err)
 		}
 	}
+
 	w.Auditor.forget(name)
 	delete(w.regions, name)
 	w.names = append(w.names, name)
@@ -163,16 +185,19 @@ func (a *Auditor) forget(region string) {
 	a.contradiction.mu.Unlock()
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	if m := a.reexecution.replicas[region]; m != nil {
 		_ = m.Close()
 	}
+
 	delete(a.reexecution.replicas, region)
 	delete(a.states.sealed, region)
 	delete(a.survival.proofs, region)
 	delete(a.sizes, region)
 }
 
-// votes reports whether a region may vote under the federation's newest document. One that was down may still use an earlier one.
+// votes reports whether a region may vote under the federation's newest document. One that was down may still use an
+// earlier one.
 func (w *World) votes(name string) (taken bool) {
 	var doc *federation.Document
 	err := w.regions[name][0].Running().Read(func(v *fsm.View) (err error) {
@@ -184,22 +209,30 @@ func (w *World) votes(name string) (taken bool) {
 	return err == nil && taken && doc.Version == w.Fed.Document.Version
 }
 
-// TestFederationChanges: the regions change their document ten times while some of them crash or are cut off. Regions join,
-// leave, are replaced, get new keys and are readmitted. No certificates contradict each other, every node catches up, and
-// every region is attested in the end.
+// TestFederationChanges: the regions change their document ten times while some of them crash or are cut off. Regions
+// join, leave, are replaced, get new keys and are readmitted. No certificates contradict each other, every node catches
+// up, and every region is attested in the end.
 func TestFederationChanges(t *testing.T) {
 	regions := *changeRegions
-	bubble(t, func(c *Config) { c.Regions, c.Voters, c.Members, c.ownLedgers = regions, 1, 0, true }, func(t *testing.T, w *World) {
+	bubble(t, func(c *Config) {
+		c.Regions = regions
+		c.Voters = 1
+		c.Members = 0
+		c.ownLedgers = true
+	}, func(t *testing.T, w *World) {
 		r := rand.New(rand.NewPCG(21, 1))
 		place := func(d *federation.Document, region federation.Region) {
 			d.Regions = slices.DeleteFunc(d.Regions, func(r federation.Region) bool { return r.Name == region.Name })
 			d.Regions = append(d.Regions, region)
 			slices.SortFunc(d.Regions, func(a, b federation.Region) int { return strings.Compare(a.Name, b.Name) })
 		}
+
 		for turn := range 10 {
 			victims := slices.DeleteFunc(slices.Clone(w.names), func(name string) bool { return name == w.names[0] })
 			r.Shuffle(len(victims), func(i, j int) { victims[i], victims[j] = victims[j], victims[i] })
-			crashed, cut, lost := victims[:2], victims[2:4], victims[0]
+			crashed := victims[:2]
+			cut := victims[2:4]
+			lost := victims[0]
 			keeps := w.kept(t, lost)
 			w.within(t, time.Minute, "every region to take over what others are bound to", func() bool { // otherwise it needs reports from regions that crash next
 				return !slices.ContainsFunc(w.names, func(name string) bool { return !w.votes(name) })
@@ -209,6 +242,7 @@ func TestFederationChanges(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
+
 			w.cutOff(true, cut...)
 			heals := time.AfterFunc(20*time.Second, func() { w.cutOff(false, cut...) })
 			joins := ""
@@ -232,6 +266,7 @@ func TestFederationChanges(t *testing.T) {
 			case 5:
 				w.agree(t, func(d *federation.Document) { w.readmit(t, d, lost, keeps) })
 			}
+
 			for _, name := range crashed {
 				if slices.Contains(w.names, name) {
 					if err := w.regions[name][0].Start(t.Context()); err != nil {
@@ -239,14 +274,17 @@ func TestFederationChanges(t *testing.T) {
 					}
 				}
 			}
+
 			if joins != "" {
 				w.join(t, joins)
 			}
+
 			w.attested(t, 2*time.Minute, w.names[0], w.submit(t, w.names[0], 1))
 			if heals.Stop() {
 				w.cutOff(false, cut...)
 			}
 		}
+
 		for _, name := range w.names {
 			w.attested(t, 2*time.Minute, name, w.submit(t, name, 1))
 		}
@@ -254,23 +292,31 @@ func TestFederationChanges(t *testing.T) {
 }
 
 // TestRegionReturnsAfterOthersLeft: while a region is down, three of the other six leave one after the other. When it
-// returns, too few of the original regions are left to report their votes. It still follows the others and confirms their
-// records.
+// returns, too few of the original regions are left to report their votes. It still follows the others and confirms
+// their records.
 func TestRegionReturnsAfterOthersLeft(t *testing.T) {
-	bubble(t, func(c *Config) { c.Regions, c.Voters, c.Members, c.NoMemo = 7, 1, 0, true }, func(t *testing.T, w *World) {
+	bubble(t, func(c *Config) {
+		c.Regions = 7
+		c.Voters = 1
+		c.Members = 0
+		c.NoMemo = true
+	}, func(t *testing.T, w *World) {
 		away := w.names[6]
 		if err := w.regions[away][0].Crash(); err != nil {
 			t.Fatal(err)
 		}
+
 		for _, leaves := range slices.Backward(slices.Clone(w.names[3:6])) {
 			w.agree(t, func(d *federation.Document) {
 				d.Regions = slices.DeleteFunc(d.Regions, func(r federation.Region) bool { return r.Name == leaves })
 			})
 			w.attested(t, 2*time.Minute, w.names[0], w.submit(t, w.names[0], 1))
 		}
+
 		if err := w.regions[away][0].Start(t.Context()); err != nil {
 			t.Fatal(err)
 		}
+
 		w.attested(t, 5*time.Minute, away, w.submit(t, away, 1))
 		if err := w.regions[w.names[1]][0].Crash(); err != nil { // now a certificate needs the region that was away
 			t.Fatal(err)
@@ -279,8 +325,8 @@ func TestRegionReturnsAfterOthersLeft(t *testing.T) {
 	})
 }
 
-// TestDocumentChangedBeforeTheStart: operators may change the document before any region runs. The regions then begin with a later version, and there are
-// no earlier votes that they must know before their first one.
+// TestDocumentChangedBeforeTheStart: operators may change the document before any region runs. The regions then begin
+// with a later version, and there are no earlier votes that they must know before their first one.
 func TestDocumentChangedBeforeTheStart(t *testing.T) {
 	bubble(t, func(c *Config) { c.Change = fsmtest.Later(3) }, func(t *testing.T, w *World) {
 		for _, region := range w.Regions() {

@@ -27,8 +27,8 @@ const (
 	clientCycle      = time.Minute            // in a longer run, clients work for a part of each cycle
 )
 
-// sharedSessions are the sessions of a region that several clients use at the same time, on any node. The auditor checks their
-// histories for linearizability.
+// sharedSessions are the sessions of a region that several clients use at the same time, on any node. The auditor
+// checks their histories for linearizability.
 type sharedSessions struct {
 	world  *World
 	region string
@@ -44,20 +44,26 @@ type sharedSessions struct {
 	opened int
 }
 
-// startClients starts clients that compete for sessions of a region until ctx ends. The duration is the expected time until then.
+// startClients starts clients that compete for sessions of a region until ctx ends. The duration is the expected time
+// until then.
 func (w *World) startClients(ctx context.Context, region string, duration time.Duration, rng *rand.Rand) (wait func()) {
 	c := &sharedSessions{
-		world: w, region: region, busy: time.Duration(min(1, float64(clientTimeMax)/float64(duration)) * float64(clientCycle)),
-		pause: min(clientPause, duration/clientStepsMin),
+		world:  w,
+		region: region,
+		busy:   time.Duration(min(1, float64(clientTimeMax)/float64(duration)) * float64(clientCycle)),
+		pause:  min(clientPause, duration/clientStepsMin),
 	}
+
 	for i := range c.sessions {
 		c.replace(i)
 	}
+
 	for i := range clientsPerRegion {
 		a := w.Fed.Agent(fmt.Sprintf("client-%d-of-%s", i, region), 0)
 		a.Key = fsmtest.Key(fmt.Sprintf("%d %s", rng.Uint64(), a.AgentID))
 		c.agents = append(c.agents, a)
 	}
+
 	var all sync.WaitGroup
 	for i := range c.agents {
 		own := rand.New(rand.NewPCG(rng.Uint64(), uint64(i))) //nolint:gosec // not a secret
@@ -65,6 +71,7 @@ func (w *World) startClients(ctx context.Context, region string, duration time.D
 			(&sessionClient{sharedSessions: c, number: i, rng: own, known: map[string]linear.Tip{}}).run(ctx)
 		})
 	}
+
 	return all.Wait
 }
 
@@ -79,7 +86,8 @@ func (c *sharedSessions) idleTime() time.Duration {
 // replace starts using a new session.
 func (c *sharedSessions) replace(slot int) {
 	c.opened++
-	c.sessions[slot].id, c.sessions[slot].steps = fmt.Sprintf("shared-%s-%d", c.region, c.opened), 0
+	c.sessions[slot].id = fmt.Sprintf("shared-%s-%d", c.region, c.opened)
+	c.sessions[slot].steps = 0
 }
 
 func (c *sharedSessions) choose(rng *rand.Rand) (slot int, id string) {
@@ -93,7 +101,8 @@ func (c *sharedSessions) stepped(slot int, id string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if s := &c.sessions[slot]; s.id == id {
-		if s.steps++; s.steps >= sessionSteps {
+		s.steps++
+		if s.steps >= sessionSteps {
 			c.replace(slot)
 		}
 	}
@@ -113,6 +122,7 @@ func (c *sessionClient) run(ctx context.Context) {
 		if periodic.Sleep(ctx, c.idleTime()+time.Duration((0.5+c.rng.Float64())*float64(c.pause))) != nil {
 			return
 		}
+
 		nodes := c.world.Nodes(c.region)
 		n := nodes[c.rng.IntN(len(nodes))]
 		if n.Running() == nil {
@@ -122,6 +132,7 @@ func (c *sessionClient) run(ctx context.Context) {
 			ready = c.register(ctx, n)
 			continue
 		}
+
 		slot, id := c.choose(c.rng)
 		if t, ok := c.known[id]; ok && c.rng.IntN(10) < 7 {
 			c.step(ctx, n, slot, id, t)
@@ -167,8 +178,10 @@ func (c *sessionClient) read(ctx context.Context, n *Node, id string) {
 	if up == nil {
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, clientTimeout)
 	defer cancel()
+
 	var t linear.Tip
 	err := up.ReadCurrent(ctx, func(v *fsm.View) error {
 		found, err := v.Session(id)
@@ -180,18 +193,21 @@ func (c *sessionClient) read(ctx context.Context, n *Node, id string) {
 		case len(found.Tips) != 1:
 			return fmt.Errorf("session %s has %d tips", id, len(found.Tips))
 		}
+
 		t = linear.Tip{Head: found.Tips[0].Hash.String(), State: found.Tips[0].State.String()}
 		return nil
 	})
 	if err != nil {
 		return // a failed read proves nothing
 	}
+
 	op.Output, op.Return = linear.Output{Head: t.Head}, c.now()
 	c.world.Auditor.sessions.seen(c.region, id, op)
 	c.known[id] = t
 }
 
-// step sends a chain of steps in one request. Each is an operation of its own, because a request can span several Raft entries.
+// step sends a chain of steps in one request. Each is an operation of its own, because a request can span several Raft
+// entries.
 func (c *sessionClient) step(ctx context.Context, n *Node, slot int, id string, t linear.Tip) {
 	others := []any{}
 	for i, a := range c.agents {
@@ -199,18 +215,22 @@ func (c *sessionClient) step(ctx context.Context, n *Node, slot int, id string, 
 			others = append(others, a.AgentID)
 		}
 	}
+
 	up, agent, called := n.Running(), c.agents[c.number], c.now()
 	if up == nil {
 		return
 	}
+
 	agent.NowMillis = c.world.wallMillis()
 	chain := linear.Chain(agent, map[string]any{"region": c.region, "session": id, "agents": others}, t, 1+c.rng.IntN(clientChainMax))
 	var raw [][]byte
 	for _, s := range chain {
 		raw = append(raw, s.Envelope.Canonical())
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, clientTimeout)
 	defer cancel()
+
 	outcomes, err := up.Submit(ctx, raw)
 	delete(c.known, id)
 	for i, s := range chain {
@@ -219,11 +239,13 @@ func (c *sessionClient) step(ctx context.Context, n *Node, slot int, id string, 
 			c.world.Auditor.sessions.unknown(c.region, id, op, s.Envelope.Digest())
 			continue
 		}
+
 		r := &outcomes[i].Receipt
 		won, ok := linear.OutcomeOf(r)
 		if !ok {
 			continue // refused for a reason that has nothing to do with the session
 		}
+
 		op.Output, op.Return = linear.Output{Won: won, Head: r.Head}, c.now()
 		c.world.Auditor.sessions.seen(c.region, id, op)
 		if won {

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// TestARegionWhoseClocksWereAheadServesAgain: most clocks of a region, and those of its agents, are ahead for 25 s. After
-// they are corrected, the region accepts proofs within seconds, and the others attest them.
+// TestARegionWhoseClocksWereAheadServesAgain: most clocks of a region, and those of its agents, are ahead for 25 s.
+// After they are corrected, the region accepts proofs within seconds, and the others attest them.
 func TestARegionWhoseClocksWereAheadServesAgain(t *testing.T) {
 	t.Run("two of three", func(t *testing.T) { servesAgain(t, 3, time.Hour) })
 	t.Run("the only one", func(t *testing.T) { servesAgain(t, 1, 400*24*time.Hour) })
@@ -22,6 +22,7 @@ func servesAgain(t *testing.T, voters int, ahead time.Duration) {
 				n.machine.clock.Store(int64(ahead))
 			}
 		}
+
 		set(ahead)
 		taken := 0
 		for range 25 {
@@ -32,9 +33,11 @@ func servesAgain(t *testing.T, voters int, ahead time.Duration) {
 			}
 			<-time.After(time.Second)
 		}
+
 		if taken < 5 {
 			t.Fatalf("%d proofs were taken while the clocks were ahead: the test does not test", taken)
 		}
+
 		set(0)
 		right := time.Now()
 		var last int64
@@ -47,7 +50,9 @@ func servesAgain(t *testing.T, voters int, ahead time.Duration) {
 			last = rec.Index
 			return err == nil
 		})
-		t.Logf("%d proofs were taken with clocks that were ahead; %v after they were right the next was", taken, time.Since(right))
+
+		t.Logf("%d proofs were taken with clocks that were ahead; %v after they were right the next was",
+			taken, time.Since(right))
 		t.Logf("attested after %v", w.attested(t, time.Minute, region, last))
 		w.attestedAt(t, time.Minute, region, last)
 		w.othersGoOn(t)

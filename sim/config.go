@@ -34,7 +34,8 @@ type Config struct {
 	Regions int // default: 4. They are named a, b, c and so on, or r000, r001 and so on if there are more than 26.
 	Voters  int // in each region; default: 3
 	Members int // other nodes in each region; default: 0
-	// Nodes is the total number of nodes. If it is set, the regions share the nodes that do not vote, and Members is ignored.
+	// Nodes is the total number of nodes. If it is set, the regions share the nodes that do not vote, and Members is
+	// ignored.
 	Nodes int
 
 	// Laptops is the number of laptops that have joined the first region. They work before the workload of a [Plan].
@@ -82,6 +83,7 @@ func (c Config) withDefaults() Config {
 			return far
 		}
 	}
+
 	if c.Change == nil {
 		c.Change = func(*federation.Document) {}
 	}

@@ -73,20 +73,25 @@ func (c *crowd) tap(_, _ peer.ID, on protocol.ID, data []byte) {
 	if on != p2p.ProtocolGossip {
 		return
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if !c.counting {
 		return
 	}
+
 	c.bytes += len(data)
 	size, n := binary.Uvarint(data)
 	var rpc pb.RPC
 	if n <= 0 || uint64(len(data)-n) != size || proto.Unmarshal(data[n:], &rpc) != nil {
 		return
 	}
+
 	for _, m := range rpc.Publish {
 		c.messages[topicWord(m.GetTopic())]++
 	}
+
 	ctl := rpc.GetControl()
 	c.messages["ihave"] += len(ctl.GetIhave())
 	c.messages["iwant"] += len(ctl.GetIwant())
@@ -108,9 +113,11 @@ func (c *crowd) observe(n *Node, _ *fsm.Result, l *attest.NewCertificate) {
 	if l == nil {
 		return
 	}
+
 	id := certificateID{l.Origin, l.Size}
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.arrived[id] == nil {
 		c.arrived[id] = map[*Node]time.Time{}
 	}
@@ -133,9 +140,16 @@ func measure(collect bool) use {
 		runtime.GC()
 		runtime.GC() // each collection halves the stacks
 	}
+
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
-	return use{cpu: time.Duration(r.Utime.Nano() + r.Stime.Nano()), goroutines: runtime.NumGoroutine(), heap: m.HeapAlloc, stack: m.StackInuse, held: m.HeapInuse + m.StackInuse}
+	return use{
+		cpu:        time.Duration(r.Utime.Nano() + r.Stime.Nano()),
+		goroutines: runtime.NumGoroutine(),
+		heap:       m.HeapAlloc,
+		stack:      m.StackInuse,
+		held:       m.HeapInuse + m.StackInuse,
+	}
 }
 
 func (c *crowd) nodes() float64 { return float64(c.regions * (c.voters + c.members)) }
@@ -156,9 +170,18 @@ func (c *crowd) run(ctx context.Context, b *testing.B, dir string) (err error) {
 	if c.place, err = NewPlacement(c.regions, 1); err != nil {
 		return err
 	}
+
 	before := measure(true)
 	start, err := c.during("start", func() (err error) {
-		c.world, err = New(ctx, Config{Dir: dir, Regions: c.regions, Voters: c.voters, Members: c.members, Seed: 1, Latency: c.place.OneWay, Tap: c.tap})
+		c.world, err = New(ctx, Config{
+			Dir:     dir,
+			Regions: c.regions,
+			Voters:  c.voters,
+			Members: c.members,
+			Seed:    1,
+			Latency: c.place.OneWay,
+			Tap:     c.tap,
+		})
 		if err == nil {
 			<-time.After(crowdSettles)
 		}
@@ -167,14 +190,17 @@ func (c *crowd) run(ctx context.Context, b *testing.B, dir string) (err error) {
 	if err != nil {
 		return err
 	}
+
 	w := c.world
 	defer func() { _ = w.Close() }()
+
 	w.Auditor.setObserver(c.observe)
 	settled := measure(true)
 	connections := 0
 	for _, n := range w.All() {
 		connections += len(n.host.Network().Peers())
 	}
+
 	if prefix := os.Getenv("CROWD_PROFILE"); prefix != "" {
 		for _, k := range []string{"heap", "goroutine"} {
 			f, err := os.Create(prefix + "." + k)
@@ -186,11 +212,13 @@ func (c *crowd) run(ctx context.Context, b *testing.B, dir string) (err error) {
 			}
 		}
 	}
+
 	b.ReportMetric(start.Seconds()*1000/c.nodes(), "cpu-ms/node-start")
 	b.ReportMetric(float64(settled.goroutines)/c.nodes(), "goroutines/node")
 	b.ReportMetric(float64(settled.held-before.held)/c.nodes()/1024, "KB/node")
 	b.ReportMetric(float64(connections)/c.nodes(), "connections/node")
-	b.Logf("a node: heap %.0f KB, stack %.0f KB", float64(settled.heap-before.heap)/c.nodes()/1024, float64(settled.stack-before.stack)/c.nodes()/1024)
+	b.Logf("a node: heap %.0f KB, stack %.0f KB",
+		float64(settled.heap-before.heap)/c.nodes()/1024, float64(settled.stack-before.stack)/c.nodes()/1024)
 	b.Logf("start: %v, %d bytes", c.messages, c.bytes)
 	idle, err := c.during("idle", func() error { <-time.After(crowdIdles); return nil })
 	b.ReportMetric(idle.Seconds()*1000/crowdIdles.Seconds()/c.nodes(), "cpu-ms/node-second-idle")
@@ -198,10 +226,12 @@ func (c *crowd) run(ctx context.Context, b *testing.B, dir string) (err error) {
 	if err != nil || c.certificates == 0 {
 		return err
 	}
+
 	spread, err := c.during("spread", func() error { return c.certify(ctx) })
 	if err != nil {
 		return err
 	}
+
 	b.ReportMetric((spread.Seconds()/float64(c.certificates)-idle.Seconds()*crowdSpreads.Seconds()/crowdIdles.Seconds())*1000/c.nodes(), "cpu-ms/node-certificate")
 	b.ReportMetric(float64(c.messages["certificates"])/c.nodes()/float64(c.certificates), "copies/node-certificate")
 	b.Logf("%d certificates: %v, %d bytes", c.certificates, c.messages, c.bytes)
@@ -222,6 +252,7 @@ func (c *crowd) certify(ctx context.Context) error {
 		}
 		<-time.After(crowdSpreads)
 	}
+
 	return nil
 }
 
@@ -238,6 +269,7 @@ const (
 func (c *crowd) spread(b *testing.B) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	var ratios, over []float64
 	late, lateShort := 0, 0
 	for id, at := range c.arrived {
@@ -247,13 +279,16 @@ func (c *crowd) spread(b *testing.B) {
 				begin = t
 			}
 		}
+
 		if missing := int(c.nodes()) - len(at); missing > 0 {
 			b.Errorf("%d nodes never heard of the certificate of %s at %d entries", missing, id.origin, id.size)
 		}
+
 		for n, t := range at {
 			if n.Votes && n.Region == id.origin {
 				continue // a voter gets its own region's certificates from Raft, not from gossip
 			}
+
 			took, direct := t.Sub(begin), c.place.OneWay(id.origin, n.Region)
 			if took > time.Duration(directMargin*float64(direct))+directFixed {
 				late++
@@ -261,14 +296,17 @@ func (c *crowd) spread(b *testing.B) {
 			if c.place.Limit(id.origin, n.Region) < shortLimit && took > shortArrival {
 				lateShort++
 			}
+
 			ratios = append(ratios, float64(took)/float64(direct))
 			over = append(over, (took-direct).Seconds()*1000)
 		}
 	}
+
 	if len(c.arrived) < c.certificates {
 		b.Errorf("%d certificates, want %d", len(c.arrived), c.certificates)
 		return
 	}
+
 	slices.Sort(ratios)
 	slices.Sort(over)
 	at := func(list []float64, q float64) float64 { return list[int(q*float64(len(list)-1))] }
@@ -278,18 +316,20 @@ func (c *crowd) spread(b *testing.B) {
 	b.Logf("%d pairs, %d late, %d of limits below %v after %v; over the direct way, ms: p50 %.1f p99 %.1f max %.1f", len(ratios), late, lateShort, shortLimit, shortArrival,
 		at(over, .5), at(over, .99), at(over, 1))
 	if float64(late) > lateShareMax*float64(len(ratios)) {
-		b.Errorf("%d of %d pairs took more than %.2f times the direct way and %v", late, len(ratios), directMargin, directFixed)
+		b.Errorf("%d of %d pairs took more than %.2f times the direct way and %v",
+			late, len(ratios), directMargin, directFixed)
 	}
 	if lateShort > copiesLateMax {
 		b.Errorf("%d pairs whose limit is below %v took more than %v", lateShort, shortLimit, shortArrival)
 	}
 }
 
-// profile writes processor profiles while the crowd starts, idles and receives certificates, until done is closed. It runs
-// outside the bubble, in real time.
+// profile writes processor profiles while the crowd starts, idles and receives certificates, until done is closed. It
+// runs outside the bubble, in real time.
 func (c *crowd) profile(prefix string, done <-chan struct{}) {
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
+
 	var f *os.File
 	for was := ""; ; {
 		select {
@@ -297,6 +337,7 @@ func (c *crowd) profile(prefix string, done <-chan struct{}) {
 			return
 		case <-tick.C:
 		}
+
 		now := c.doing.Load()
 		if now == nil || *now == was {
 			continue
@@ -318,10 +359,14 @@ func (c *crowd) profile(prefix string, done <-chan struct{}) {
 }
 
 // BenchmarkCrowd measures the cost of a federation's nodes at rest, the cost of a certificate for each node, and how
-// certificates spread with measured latencies. docs/guides/simulation.md has the bounds. CROWD=regions,voters,members,certificates
-// sets another size. CROWD_PROFILE=FILE writes FILE.start, .idle, .spread, .heap and .goroutine.
+// certificates spread with measured latencies. docs/guides/simulation.md has the bounds.
+// CROWD=regions,voters,members,certificates sets another size. CROWD_PROFILE=FILE writes FILE.start, .idle, .spread,
+// .heap and .goroutine.
 func BenchmarkCrowd(b *testing.B) {
-	sizes := []*crowd{{regions: 4, voters: 3, members: 22, certificates: 4}, {regions: 4, voters: 3, members: 72, certificates: 4}}
+	sizes := []*crowd{
+		{regions: 4, voters: 3, members: 22, certificates: 4},
+		{regions: 4, voters: 3, members: 72, certificates: 4},
+	}
 	if size := os.Getenv("CROWD"); size != "" {
 		c := &crowd{}
 		if _, err := fmt.Sscanf(size, "%d,%d,%d,%d", &c.regions, &c.voters, &c.members, &c.certificates); err != nil {
@@ -329,6 +374,7 @@ func BenchmarkCrowd(b *testing.B) {
 		}
 		sizes = []*crowd{c}
 	}
+
 	for _, c := range sizes {
 		b.Run(c.String(), func(b *testing.B) {
 			for b.Loop() {

@@ -16,8 +16,8 @@ import (
 // errCrashed is returned by the disk of a crashed node.
 var errCrashed = errors.New("sim: the node has crashed")
 
-// disk is a node's disk, which survives crashes. Every write to Raft's log is durable; states are durable as of their last
-// sync. Small files are on the machine's real disk.
+// disk is a node's disk, which survives crashes. Every write to Raft's log is durable; states are durable as of their
+// last sync. Small files are on the machine's real disk.
 type disk struct {
 	log *raft.InmemStore
 
@@ -28,7 +28,11 @@ type disk struct {
 }
 
 func newDisk() *disk {
-	return &disk{log: raft.NewInmemStore(), states: make(map[string]*store.Memory), mirrors: make(map[string]mirrorPosition)}
+	return &disk{
+		log:     raft.NewInmemStore(),
+		states:  make(map[string]*store.Memory),
+		mirrors: make(map[string]mirrorPosition),
+	}
 }
 
 // mount gives one start of a node access to its disk, until the node crashes.
@@ -54,17 +58,21 @@ func (d *disk) identity(dir string) (string, error) {
 	if _, err := os.Lstat(filepath.Join(dir, receivedFile)); errors.Is(err, os.ErrNotExist) {
 		return dir, nil
 	}
+
 	path := filepath.Join(dir, identityFile)
 	b, err := os.ReadFile(path) //nolint:gosec // in the simulator's own directory
 	if !errors.Is(err, os.ErrNotExist) {
 		return string(b), err
 	}
+
 	st, err := store.OpenMemory(dir)
 	if err != nil {
 		return "", err
 	}
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	d.received++
 	id := "received " + strconv.Itoa(d.received)
 	d.states[id] = st
@@ -75,16 +83,19 @@ func (m *mount) open(dir string) (store.Store, error) {
 	if err := m.check(); err != nil {
 		return nil, err
 	}
+
 	id, err := m.disk.identity(dir)
 	if err != nil {
 		return nil, err
 	}
+
 	m.disk.mu.Lock()
 	durable := m.disk.states[id]
 	m.disk.mu.Unlock()
 	if durable == nil {
 		return &mounted{store.NewMemory(), m, id}, nil
 	}
+
 	live, err := durable.Clone()
 	return &mounted{live, m, id}, err
 }
@@ -93,10 +104,12 @@ func (m *mount) remove(dir string) error {
 	if err := m.check(); err != nil {
 		return err
 	}
+
 	id, err := m.disk.identity(dir)
 	if err != nil {
 		return err
 	}
+
 	m.disk.mu.Lock()
 	delete(m.disk.states, id)
 	delete(m.disk.mirrors, dir)
@@ -116,11 +129,14 @@ func (s *mounted) Sync() error {
 	if err != nil {
 		return err
 	}
+
 	s.mount.disk.mu.Lock()
 	defer s.mount.disk.mu.Unlock()
+
 	if err := s.mount.check(); err != nil {
 		return err
 	}
+
 	s.mount.disk.states[s.id] = durable
 	return nil
 }
@@ -151,6 +167,7 @@ func (l *raftLog) StoreLogs(logs []*raft.Log) error {
 			return err
 		}
 	}
+
 	if l.node.machine.tearsWrite() {
 		return errors.Join(errCrashed, l.tear(logs))
 	}
@@ -160,7 +177,8 @@ func (l *raftLog) StoreLogs(logs []*raft.Log) error {
 	return l.InmemStore.StoreLogs(logs)
 }
 
-// WritesFirst implements [region.WritesFirst]: a liar changes its entries when it writes them, so they must not be sent earlier.
+// WritesFirst implements [region.WritesFirst]: a liar changes its entries when it writes them, so they must not be sent
+// earlier.
 func (l *raftLog) WritesFirst() bool { return l.node.byzantine.Load() != nil }
 
 func (l *raftLog) DeleteRange(first, last uint64) error {

@@ -39,9 +39,11 @@ func (w *World) token(t *testing.T) enroll.Config {
 			"digest": fmt.Sprintf("%x", digest), "until": time.Now().Add(enroll.MembershipDefault).UnixMilli(),
 		}, "")
 	})
+
 	if err := w.submitOwn(t.Context(), "a", proof); err != nil {
 		t.Fatal(err)
 	}
+
 	return enroll.Config{
 		Token: token, Pin: &digest, Log: slog.New(slog.DiscardHandler),
 		NewHost: func(cfg p2p.Config) (host.Host, error) { return w.net.NewHost(p2p.HostKey(cfg.Key)) },
@@ -60,14 +62,21 @@ func (w *World) wantMember(t *testing.T, dir string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	h, err := w.net.NewHost(p2p.HostKey(made.NodeKey))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer h.Close()
+
 	for _, n := range w.Nodes("a") {
 		w.within(t, time.Minute, n.Name()+" to accept the new member", func() bool {
-			joined, err := p2p.Join(t.Context(), h, p2p.JoinConfig{Addresses: n.Running().Addresses(), Region: "a", Invitation: made.Invitation, Once: true})
+			joined, err := p2p.Join(t.Context(), h, p2p.JoinConfig{
+				Addresses:  n.Running().Addresses(),
+				Region:     "a",
+				Invitation: made.Invitation,
+				Once:       true,
+			})
 			return err == nil && joined.Role == p2p.Member.String()
 		})
 	}
@@ -84,12 +93,15 @@ func wantUsed(t *testing.T, err error) {
 func TestNodesRaceForAToken(t *testing.T) {
 	t.Parallel()
 	bubble(t, oneRegionWithAMember, func(t *testing.T, w *World) {
-		cfg, nodes, dir := w.token(t), w.Nodes("a"), t.TempDir()
+		cfg := w.token(t)
+		nodes := w.Nodes("a")
+		dir := t.TempDir()
 		errs := make([]error, len(nodes))
 		var racing sync.WaitGroup
 		for i, n := range nodes {
 			racing.Go(func() { errs[i] = enroll.Run(t.Context(), filepath.Join(dir, n.Name()), through(n, cfg)) })
 		}
+
 		racing.Wait()
 		var winners []string
 		for i, err := range errs {
@@ -99,17 +111,21 @@ func TestNodesRaceForAToken(t *testing.T) {
 				wantUsed(t, err)
 			}
 		}
+
 		if len(winners) != 1 {
 			t.Fatalf("nodes have joined through %v, want one", winners)
 		}
+
 		for _, n := range nodes {
 			if err := n.Stop(); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		if err := start(nodes); err != nil {
 			t.Fatal(err)
 		}
+
 		for _, n := range nodes { // the region has no leader yet
 			wantUsed(t, enroll.Run(t.Context(), filepath.Join(dir, "late"), through(n, cfg)))
 		}
@@ -126,7 +142,8 @@ type deafHost struct {
 
 func (h *deafHost) NewStream(ctx context.Context, p peer.ID, protocols ...protocol.ID) (network.Stream, error) {
 	s, err := h.Host.NewStream(ctx, p, protocols...)
-	if h.streams++; err == nil && h.streams == 2 {
+	h.streams++
+	if err == nil && h.streams == 2 {
 		s = deafStream{s, h.lost}
 	}
 	return s, err
@@ -143,13 +160,17 @@ func (s deafStream) Read([]byte) (int, error) {
 	return 0, io.ErrUnexpectedEOF
 }
 
-// TestAJoinSurvivesALostAnswer: the new node is stopped before it learns that it has used the token, and the leader crashes.
+// TestAJoinSurvivesALostAnswer: the new node is stopped before it learns that it has used the token, and the leader
+// crashes.
 func TestAJoinSurvivesALostAnswer(t *testing.T) {
 	t.Parallel()
 	bubble(t, oneRegionWithAMember, func(t *testing.T, w *World) {
-		cfg, dir, leader := w.token(t), t.TempDir(), w.Leader("a")
+		cfg := w.token(t)
+		dir := t.TempDir()
+		leader := w.Leader("a")
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
+
 		deaf := through(leader, cfg)
 		deaf.NewHost = func(c p2p.Config) (host.Host, error) {
 			h, err := cfg.NewHost(c)
@@ -161,6 +182,7 @@ func TestAJoinSurvivesALostAnswer(t *testing.T) {
 		if err := leader.Crash(); err != nil {
 			t.Fatal(err)
 		}
+
 		other := w.Voters("a")[(leader.Index+1)%3]
 		wantUsed(t, enroll.Run(t.Context(), t.TempDir(), through(other, cfg)))
 		if err := errors.Join(enroll.Run(t.Context(), dir, through(other, cfg)), leader.Start(t.Context())); err != nil {
@@ -170,30 +192,43 @@ func TestAJoinSurvivesALostAnswer(t *testing.T) {
 	})
 }
 
-// TestAFalsePeerGainsNothing: the new node is given the address of an attacker, who keeps what it receives and invents an invitation.
+// TestAFalsePeerGainsNothing: the new node is given the address of an attacker, who keeps what it receives and invents
+// an invitation.
 func TestAFalsePeerGainsNothing(t *testing.T) {
 	t.Parallel()
 	bubble(t, oneRegionWithAMember, func(t *testing.T, w *World) {
-		cfg, dir, voter := w.token(t), t.TempDir(), w.Voters("a")[0]
+		cfg := w.token(t)
+		dir := t.TempDir()
+		voter := w.Voters("a")[0]
 		attacker, err := cfg.NewHost(p2p.Config{Key: fsmtest.Key("attacker")})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer attacker.Close()
+
 		var stolen []byte
 		access := p2p.NewAccess(p2p.AccessConfig{Region: "a", Logger: cfg.Log})
-		peers, err := p2p.NewPeerManager(attacker, access, p2p.PeerManagerConfig{Logger: cfg.Log, Inviter: func(_ context.Context, from p2p.Applicant) (p2p.Invitation, error) {
-			stolen = from.Proof
-			key, err := p2p.NodeKey(from.ID)
-			return p2p.Invitation{
-				Federation: w.Fed.Document.Name, Region: "a", Node: key, Role: p2p.RoleMember, ExpiresMillis: 1 << 45,
-				Operator: w.Fed.Operators["a"].Public(), Token: cfg.Token.Public(),
-			}, err
-		}})
+		peers, err := p2p.NewPeerManager(attacker, access, p2p.PeerManagerConfig{
+			Logger: cfg.Log,
+			Inviter: func(_ context.Context, from p2p.Applicant) (p2p.Invitation, error) {
+				stolen = from.Proof
+				key, err := p2p.NodeKey(from.ID)
+				return p2p.Invitation{
+					Federation:    w.Fed.Document.Name,
+					Region:        "a",
+					Node:          key,
+					Role:          p2p.RoleMember,
+					ExpiresMillis: 1 << 45,
+					Operator:      w.Fed.Operators["a"].Public(),
+					Token:         cfg.Token.Public(),
+				}, err
+			},
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer peers.Close()
+
 		tricked := cfg
 		tricked.Addresses = p2p.FullAddresses(attacker)
 		serve := func(d *federation.Document) error {
@@ -205,7 +240,11 @@ func TestAFalsePeerGainsNothing(t *testing.T) {
 		if err := serve(w.Fed.Document); err != nil || stolen == nil || strings.Contains(string(stolen), fmt.Sprintf("%x", cfg.Token.Seed())) {
 			t.Fatalf("with the region's document: %v, and the attacker got %q", err, stolen)
 		}
-		joined, err := p2p.Join(t.Context(), attacker, p2p.JoinConfig{Addresses: voter.Running().Addresses(), Once: true})
+
+		joined, err := p2p.Join(t.Context(), attacker, p2p.JoinConfig{
+			Addresses: voter.Running().Addresses(),
+			Once:      true,
+		})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -24,8 +24,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestPartsOfANode compares a simulated federation with one in [node.OSEnv], the environment of cmd/bizra. Voters must serve
-// the same protocols, and so must members. Together, they must have the same metrics.
+// TestPartsOfANode compares a simulated federation with one in [node.OSEnv], the environment of cmd/bizra. Voters must
+// serve the same protocols, and so must members. Together, they must have the same metrics.
 //
 //test:e2e
 func TestPartsOfANode(t *testing.T) {
@@ -47,15 +47,18 @@ func TestPartsOfANode(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	// Nodes start some parts after they are ready, such as the copies of other regions.
 	var machine map[string][]string
 	defer func() {
 		for of := range simulated {
 			if !slices.Equal(machine[of], simulated[of]) {
-				t.Errorf("%s: on a machine, not simulated: %v\nsimulated only: %v", of, without(machine[of], simulated[of]), without(simulated[of], machine[of]))
+				t.Errorf("%s: on a machine, not simulated: %v\nsimulated only: %v",
+					of, without(machine[of], simulated[of]), without(simulated[of], machine[of]))
 			}
 		}
 	}()
+
 	check.Eventually(t, check.Patience, "nodes on a machine have the same parts as simulated ones", func() bool {
 		machine = partsOnMachine()
 		return maps.EqualFunc(machine, simulated, slices.Equal)
@@ -65,6 +68,7 @@ func TestPartsOfANode(t *testing.T) {
 			t.Errorf("%s: only %d parts were found: %v", of, len(machine[of]), machine[of])
 		}
 	}
+
 	if slices.Equal(machine["voter"], machine["member"]) {
 		t.Error("voters and members are alike: the comparison sees nothing")
 	}
@@ -93,9 +97,11 @@ func described(collectors ...prometheus.Collector) (metrics []string) {
 		}
 		close(ch)
 	}()
+
 	for d := range ch {
 		metrics = append(metrics, d.String())
 	}
+
 	slices.Sort(metrics)
 	return slices.Compact(metrics)
 }
@@ -124,14 +130,23 @@ func startOnMachine(t *testing.T) func() map[string][]string {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		more[home.FileNode], more[home.FileDocument] = who, fed.Document.Canonical()
 		for file, key := range keys {
 			err = errors.Join(err, key.Save(filepath.Join(dir, file)))
 		}
+
 		for file, text := range more {
 			err = errors.Join(err, os.WriteFile(filepath.Join(dir, file), text, 0o600))
 		}
-		n, started := node.Start(t.Context(), node.Config{Home: dir, Listen: []string{"/ip4/127.0.0.1/tcp/0"}, Join: join, Env: env, Version: "test"})
+
+		n, started := node.Start(t.Context(), node.Config{
+			Home:    dir,
+			Listen:  []string{"/ip4/127.0.0.1/tcp/0"},
+			Join:    join,
+			Env:     env,
+			Version: "test",
+		})
 		if err := errors.Join(err, started); err != nil {
 			t.Fatal(err)
 		}
@@ -139,14 +154,20 @@ func startOnMachine(t *testing.T) func() map[string][]string {
 		join, metrics = append(join, n.Addresses()[0]), append(metrics, n.Metrics())
 		return env
 	}
+
 	var ofVoter *listening
 	for _, region := range []string{"a", "b"} {
-		keys := map[string]*pci.PrivateKey{home.FileNodeKey: fed.Nodes[region][0], home.FileLogKey: fed.LogKeys[region], home.FileCosignKey: fed.Cosign[region]}
+		keys := map[string]*pci.PrivateKey{
+			home.FileNodeKey:   fed.Nodes[region][0],
+			home.FileLogKey:    fed.LogKeys[region],
+			home.FileCosignKey: fed.Cosign[region],
+		}
 		g := start(region, region+"-1", home.RoleVoter, keys, map[string][]byte{home.FileBootstrap: nil})
 		if region == "a" {
 			ofVoter = g
 		}
 	}
+
 	key := fsmtest.Key("member")
 	inv, err := p2p.SignInvitation(p2p.Invitation{
 		Federation: fed.Document.Name, Region: "a", Node: key.Public(),
@@ -155,8 +176,15 @@ func startOnMachine(t *testing.T) func() map[string][]string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ofMember := start("a", "m", home.RoleMember, map[string]*pci.PrivateKey{home.FileNodeKey: key}, map[string][]byte{home.FileInvitation: inv.Canonical()})
+
+	ofMember := start("a", "m", home.RoleMember, map[string]*pci.PrivateKey{home.FileNodeKey: key}, map[string][]byte{
+		home.FileInvitation: inv.Canonical(),
+	})
 	return func() map[string][]string {
-		return map[string][]string{"voter": ownProtocols(ofVoter.host.Mux().Protocols()), "member": ownProtocols(ofMember.host.Mux().Protocols()), "metrics": described(metrics...)}
+		return map[string][]string{
+			"voter":   ownProtocols(ofVoter.host.Mux().Protocols()),
+			"member":  ownProtocols(ofMember.host.Mux().Protocols()),
+			"metrics": described(metrics...),
+		}
 	}
 }

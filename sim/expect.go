@@ -25,9 +25,17 @@ func (r *run) foundViolation() bool {
 			r.finding("violated as expected: %s: %v", v.Invariant, v.Err)
 			continue
 		}
-		r.broken = append(r.broken, report.Violation{Invariant: v.Invariant, At: v.At.Seconds(), What: v.Err.Error(), Last: v.Last})
+
+		r.broken = append(r.broken, report.Violation{
+			Invariant: v.Invariant,
+			At:        v.At.Seconds(),
+			What:      v.Err.Error(),
+			Last:      v.Last,
+		})
+
 		r.event("violated: " + v.Invariant)
 	}
+
 	r.seen = len(list)
 	return len(r.broken) > 0
 }
@@ -71,22 +79,30 @@ func (r *run) checkExpectations() {
 	default:
 		return
 	}
-	r.broken = append(r.broken, report.Violation{Invariant: "the run finds what its scenario expects", At: r.world.Auditor.age().Seconds(), What: "not found: " + want})
+
+	r.broken = append(r.broken, report.Violation{
+		Invariant: "the run finds what its scenario expects",
+		At:        r.world.Auditor.age().Seconds(),
+		What:      "not found: " + want,
+	})
 }
 
-// startClients starts clients in the first regions. Without faults, it starts them only in the first region, and stops them
-// when that region's turn ends.
+// startClients starts clients in the first regions. Without faults, it starts them only in the first region, and stops
+// them when that region's turn ends.
 func (r *run) startClients(ctx context.Context) (stop func()) {
-	regions, duration := min(3, r.plan.workers()), r.plan.Work.Duration
+	regions := min(3, r.plan.workers())
+	duration := r.plan.Work.Duration
 	if len(r.plan.Faults) == 0 {
 		regions, duration = min(1, regions), r.plan.turn()
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, duration)
 	var waits []func()
 	for i := range regions {
 		rng := rand.New(rand.NewPCG(r.plan.Config.Seed, uint64(2+i))) //nolint:gosec // not a secret
 		waits = append(waits, r.world.startClients(ctx, r.world.names[i], duration, rng))
 	}
+
 	return func() {
 		cancel()
 		for _, wait := range waits {

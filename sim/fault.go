@@ -104,7 +104,8 @@ func (f *Fault) checkRegions(all []string) error {
 	}
 	for _, name := range f.cfg.Named {
 		if !slices.Contains(all, name) {
-			return fmt.Errorf("sim: fault %s names region %q, but the regions are %s to %s", f.Name(), name, all[0], all[len(all)-1])
+			return fmt.Errorf("sim: fault %s names region %q, but the regions are %s to %s",
+				f.Name(), name, all[0], all[len(all)-1])
 		}
 	}
 	return nil
@@ -153,6 +154,7 @@ func (f *Fault) chooseNodes(w *World) error {
 		default:
 			candidates = w.regions[r]
 		}
+
 		count := max(1, f.cfg.Nodes)
 		switch {
 		case f.cfg.Target == Members && f.cfg.Part > 0:
@@ -160,10 +162,12 @@ func (f *Fault) chooseNodes(w *World) error {
 		case f.cfg.Target == All && f.cfg.Nodes == 0:
 			count = len(candidates)
 		}
+
 		order := f.random.Perm(len(candidates))
 		if f.cfg.Turn > 0 && len(candidates) > 0 {
 			order = []int{(f.cfg.Turn - 1) % len(candidates)}
 		}
+
 		for _, i := range order {
 			if n := candidates[i]; count > 0 && n.Running() != nil && n.fault.CompareAndSwap(nil, f) {
 				f.victims = append(f.victims, n)
@@ -171,6 +175,7 @@ func (f *Fault) chooseNodes(w *World) error {
 			}
 		}
 	}
+
 	if len(f.victims) == 0 {
 		return fmt.Errorf("%w: %s of %s (%s)", errNoTarget, f.cfg.Target, strings.Join(f.regions, ", "), f.cfg.Kind)
 	}

@@ -12,8 +12,8 @@ import (
 // collusionMax is how long each certificate of the colluding regions may take.
 const collusionMax = time.Minute
 
-// collusion makes 2q−N regions run twice from the same backup, each time with another half of the honest regions. Both halves
-// see a quorum. Fewer regions cannot do this: two quorums would have an honest region in common.
+// collusion makes 2q−N regions run twice from the same backup, each time with another half of the honest regions. Both
+// halves see a quorum. Fewer regions cannot do this: two quorums would have an honest region in common.
 type collusion struct {
 	*Fault
 	world   *World
@@ -23,7 +23,8 @@ type collusion struct {
 }
 
 func collude(f *Fault, w *World) error {
-	n, q := len(w.names), federation.Quorum(len(w.names))
+	n := len(w.names)
+	q := federation.Quorum(len(w.names))
 	c := &collusion{Fault: f, world: w, backups: map[*Node]*backup{}, left: map[string]bool{}, right: map[string]bool{}}
 	f.end = c.startAll
 	c.cfg.Regions = 2*q - n
@@ -31,6 +32,7 @@ func collude(f *Fault, w *World) error {
 	if len(colluding) < c.cfg.Regions {
 		return fmt.Errorf("sim: collude: %d of %d regions must collude, but some lie already", c.cfg.Regions, n)
 	}
+
 	colludes := c.inRegion()
 	for i, r := range w.names {
 		switch {
@@ -42,6 +44,7 @@ func collude(f *Fault, w *World) error {
 			c.right[w.names[i]] = true
 		}
 	}
+
 	if err := c.restart(func(n *Node) (err error) { c.backups[n], err = n.backup(); return err }); err != nil {
 		return err
 	}
@@ -51,10 +54,12 @@ func collude(f *Fault, w *World) error {
 	if err := c.restart(func(n *Node) error { return n.restore(c.backups[n]) }); err != nil {
 		return err
 	}
+
 	before := len(w.Auditor.Violations())
 	if err := c.certify(c.left, "twice"); err != nil && len(w.Auditor.Violations()) == before {
 		return err
 	}
+
 	c.effects.Add(1)
 	if err := w.Auditor.Audit(); err != nil && len(w.Auditor.Violations()) == before {
 		return err
@@ -76,6 +81,7 @@ func (c *collusion) restart(do func(n *Node) error) (err error) {
 			}
 		}
 	}
+
 	for _, r := range c.regions {
 		err = errors.Join(err, start(c.world.Voters(r)))
 	}
@@ -90,10 +96,12 @@ func (c *collusion) certify(cutOff map[string]bool, session string) error {
 	if err != nil {
 		return err
 	}
+
 	o, err := w.open(context.Background(), leader, "run-"+session)
 	if err = refusal(o, err); err != nil {
 		return fmt.Errorf("sim: collude: %w", err)
 	}
+
 	before := w.Auditor.contradiction.count(c.regions[0])
 	return w.Within(context.Background(), collusionMax, "a certificate for the proof that "+c.regions[0]+" committed "+session, func() (bool, error) {
 		return w.Auditor.Certified(c.regions[0]) > o.Receipt.Index && w.Auditor.contradiction.count(c.regions[0]) > before, nil

@@ -50,7 +50,8 @@ type kind struct {
 	everywhere bool
 	// outage marks a fault that stops nodes or cuts links, so that there is something to recover from.
 	outage bool
-	// begin starts the fault. It sets [Fault.end] if more must be undone than the rules of the network and crashed nodes.
+	// begin starts the fault. It sets [Fault.end] if more must be undone than the rules of the network and crashed
+	// nodes.
 	begin func(f *Fault, w *World) error
 }
 
@@ -75,8 +76,10 @@ func FaultKinds() map[string]string {
 func NewFault(cfg FaultConfig) (*Fault, error) {
 	k, ok := kinds()[cfg.Kind]
 	if !ok {
-		return nil, fmt.Errorf("there is no fault %q; the faults are %s", cfg.Kind, strings.Join(slices.Sorted(maps.Keys(kinds())), ", "))
+		return nil, fmt.Errorf("there is no fault %q; the faults are %s",
+			cfg.Kind, strings.Join(slices.Sorted(maps.Keys(kinds())), ", "))
 	}
+
 	switch {
 	case cfg.Regions < 0 || cfg.Regions > RegionsMax:
 		return nil, fmt.Errorf("regions is %d, want 1 to %d", cfg.Regions, RegionsMax)
@@ -93,6 +96,7 @@ func NewFault(cfg FaultConfig) (*Fault, error) {
 	case cfg.Target != "" && !slices.Contains([]string{Leaders, Voters, Members, All}, cfg.Target):
 		return nil, fmt.Errorf("target is %q, want %s, %s, %s or %s", cfg.Target, Leaders, Voters, Members, All)
 	}
+
 	cfg.Target, cfg.Delay, cfg.Part = cmp.Or(cfg.Target, k.target), cmp.Or(cfg.Delay, k.delay), cmp.Or(cfg.Part, k.part)
 	if k.everywhere && cfg.Regions == 0 && cfg.Share == 0 && len(cfg.Named) == 0 {
 		cfg.Share = 1

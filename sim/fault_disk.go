@@ -64,8 +64,8 @@ func (m *machineState) tearsWrite() bool {
 	return true
 }
 
-// tear writes the first half of the Raft entries and then disables the disk. It never writes half an entry, because a log
-// drops that when it opens.
+// tear writes the first half of the Raft entries and then disables the disk. It never writes half an entry, because a
+// log drops that when it opens.
 func (l *raftLog) tear(logs []*raft.Log) error {
 	l.mount.disk.mu.Lock()
 	defer l.mount.disk.mu.Unlock()
@@ -90,10 +90,30 @@ func (m *machineState) resume() {
 
 func diskFaults() map[string]kind {
 	return map[string]kind{
-		"slow-disk":    {what: "writes to Raft's log are slow", target: Voters, delay: 200 * time.Millisecond, begin: onMachines(slowDisk)},
-		"full-disk":    {what: "a disk is full, so its node accepts no proofs while it leads", target: Leaders, outage: true, begin: onMachines(fullDisk)},
-		"failed-write": {what: "writes to Raft's log fail, which stops the node", target: Voters, outage: true, begin: onMachines(failedWrite)},
-		"torn-tail":    {what: "a power failure interrupts a write to Raft's log", target: Voters, outage: true, begin: tearWrite},
+		"slow-disk": {
+			what:   "writes to Raft's log are slow",
+			target: Voters,
+			delay:  200 * time.Millisecond,
+			begin:  onMachines(slowDisk),
+		},
+		"full-disk": {
+			what:   "a disk is full, so its node accepts no proofs while it leads",
+			target: Leaders,
+			outage: true,
+			begin:  onMachines(fullDisk),
+		},
+		"failed-write": {
+			what:   "writes to Raft's log fail, which stops the node",
+			target: Voters,
+			outage: true,
+			begin:  onMachines(failedWrite),
+		},
+		"torn-tail": {
+			what:   "a power failure interrupts a write to Raft's log",
+			target: Voters,
+			outage: true,
+			begin:  tearWrite,
+		},
 	}
 }
 
@@ -107,6 +127,7 @@ func tearWrite(f *Fault, w *World) error {
 		n.machine.hits.Store(0)
 		n.machine.tearNext.Store(true)
 	}
+
 	w.cutOffMachines(f)
 	f.end = func() (errs error) {
 		for _, n := range f.victims {
@@ -122,5 +143,6 @@ func tearWrite(f *Fault, w *World) error {
 		}
 		return errs
 	}
+
 	return nil
 }

@@ -11,19 +11,41 @@ import (
 
 func linkFaults() map[string]kind {
 	return map[string]kind{
-		"loss":        {what: "packets are lost and must be sent again", part: 0.05, everywhere: true, begin: onLinks(loss)},
-		"delay":       {what: "everything arrives late", delay: 100 * time.Millisecond, everywhere: true, begin: onLinks(delay)},
+		"loss": {
+			what:       "packets are lost and must be sent again",
+			part:       0.05,
+			everywhere: true,
+			begin:      onLinks(loss),
+		},
+		"delay": {
+			what:       "everything arrives late",
+			delay:      100 * time.Millisecond,
+			everywhere: true,
+			begin:      onLinks(delay),
+		},
 		"duplication": {what: "gossip messages arrive twice", part: 0.2, everywhere: true, begin: onLinks(duplication)},
-		"reordering": {what: "gossip messages arrive out of order, and streams overtake each other", part: 0.2, delay: 50 * time.Millisecond, everywhere: true,
-			begin: onLinks(reordering)},
-		"cut-one-way": {what: "nodes receive, but nothing that they send arrives", target: Leaders, outage: true, begin: cutOneWay},
-		"cut-region":  {what: "regions are cut off from the others", outage: true, begin: cutRegion},
-		"halves":      {what: "the federation is split into halves", outage: true, begin: halves},
+		"reordering": {
+			what:       "gossip messages arrive out of order, and streams overtake each other",
+			part:       0.2,
+			delay:      50 * time.Millisecond,
+			everywhere: true,
+			begin:      onLinks(reordering),
+		},
+		"cut-one-way": {
+			what:   "nodes receive, but nothing that they send arrives",
+			target: Leaders,
+			outage: true,
+			begin:  cutOneWay,
+		},
+		"cut-region": {what: "regions are cut off from the others", outage: true, begin: cutRegion},
+		"halves":     {what: "the federation is split into halves", outage: true, begin: halves},
 	}
 }
 
 // onLinks impairs all links of some regions, also those inside.
-func onLinks(draw func(f *Fault, proto protocol.ID, latency time.Duration) (i memnet.Impairment, effect bool)) func(*Fault, *World) error {
+func onLinks(
+	draw func(f *Fault, proto protocol.ID, latency time.Duration) (i memnet.Impairment, effect bool),
+) func(*Fault, *World) error {
 	return func(f *Fault, w *World) error {
 		f.chooseRegions(w)
 		affected := f.inRegion()
@@ -37,6 +59,7 @@ func onLinks(draw func(f *Fault, proto protocol.ID, latency time.Duration) (i me
 			}
 			return i
 		})
+
 		return nil
 	}
 }

@@ -14,13 +14,38 @@ import (
 
 func nodeFaults() map[string]kind {
 	return map[string]kind{
-		"crash":      {what: "a node loses power and starts again", target: Voters, outage: true, begin: takeDown((*Node).Crash)},
-		"restart":    {what: "an operator stops a node and starts it again", target: Voters, outage: true, begin: takeDown((*Node).Stop)},
-		"wipe":       {what: "a member starts again with an empty disk", target: Members, outage: true, begin: takeDown(crashAndWipe)},
-		"pause":      {what: "a machine freezes for a while", target: Voters, outage: true, begin: pause},
-		"slow-node":  {what: "a machine writes slowly to its disk and its network", target: Voters, delay: 100 * time.Millisecond, begin: slowNode},
-		"leap":       {what: "every wall clock leaps forward, also those of agents", delay: time.Hour, begin: leap},
-		"clock-skew": {what: "a wall clock is fast or slow", target: Voters, delay: 5 * time.Second, begin: onMachines(skewClock)},
+		"crash": {
+			what:   "a node loses power and starts again",
+			target: Voters,
+			outage: true,
+			begin:  takeDown((*Node).Crash),
+		},
+		"restart": {
+			what:   "an operator stops a node and starts it again",
+			target: Voters,
+			outage: true,
+			begin:  takeDown((*Node).Stop),
+		},
+		"wipe": {
+			what:   "a member starts again with an empty disk",
+			target: Members,
+			outage: true,
+			begin:  takeDown(crashAndWipe),
+		},
+		"pause": {what: "a machine freezes for a while", target: Voters, outage: true, begin: pause},
+		"slow-node": {
+			what:   "a machine writes slowly to its disk and its network",
+			target: Voters,
+			delay:  100 * time.Millisecond,
+			begin:  slowNode,
+		},
+		"leap": {what: "every wall clock leaps forward, also those of agents", delay: time.Hour, begin: leap},
+		"clock-skew": {
+			what:   "a wall clock is fast or slow",
+			target: Voters,
+			delay:  5 * time.Second,
+			begin:  onMachines(skewClock),
+		},
 	}
 }
 
@@ -54,7 +79,8 @@ func (n *Node) wipe() error {
 	return errors.Join(os.RemoveAll(n.dir), os.MkdirAll(n.dir, 0o700))
 }
 
-// onMachines changes the machines of nodes. It calls change with the fault's delay, and at the end with the negative of it.
+// onMachines changes the machines of nodes. It calls change with the fault's delay, and at the end with the negative of
+// it.
 func onMachines(change func(m *machineState, d time.Duration)) func(*Fault, *World) error {
 	return func(f *Fault, _ *World) error {
 		d := cmp.Or(f.cfg.Delay, 1)
@@ -62,6 +88,7 @@ func onMachines(change func(m *machineState, d time.Duration)) func(*Fault, *Wor
 			n.machine.hits.Store(0)
 			change(&n.machine, d)
 		}
+
 		f.end = func() error {
 			for _, n := range f.victims {
 				change(&n.machine, -d)
@@ -69,6 +96,7 @@ func onMachines(change func(m *machineState, d time.Duration)) func(*Fault, *Wor
 			}
 			return nil
 		}
+
 		return nil
 	}
 }
@@ -110,6 +138,7 @@ func slowNode(f *Fault, w *World) error {
 	if err := onMachines(slowDisk)(f, w); err != nil {
 		return err
 	}
+
 	w.impair(f.key(), func(from, _ *Node, _ protocol.ID, _ time.Duration) (i memnet.Impairment) {
 		if f.affects(from) {
 			f.effects.Add(1)
@@ -117,6 +146,7 @@ func slowNode(f *Fault, w *World) error {
 		}
 		return i
 	})
+
 	return nil
 }
 

@@ -23,8 +23,8 @@ import (
 	"github.com/bizra/bizra/sim/rpcwire"
 )
 
-// Attackers are members of their regions, with valid invitations. They run an ordinary node, send additional messages on its
-// gossip streams, and may drop messages instead of relaying them. By default, one member in four attacks.
+// Attackers are members of their regions, with valid invitations. They run an ordinary node, send additional messages
+// on its gossip streams, and may drop messages instead of relaying them. By default, one member in four attacks.
 func peerFaults() map[string]kind {
 	everything := func(*pb.Message) bool { return true }
 	certificates := func(m *pb.Message) bool { return strings.HasSuffix(m.GetTopic(), gossip.Certificates.String()) }
@@ -32,17 +32,44 @@ func peerFaults() map[string]kind {
 		return kind{what: what, target: Members, part: 0.25, everywhere: true, begin: m.attack}
 	}
 	return map[string]kind{
-		"spam":          attackers("useless but well-formed messages, many a second", method{interval: 50 * time.Millisecond, rpcs: spam}),
-		"invalid":       attackers("invalid messages", method{interval: 200 * time.Millisecond, rpcs: invalid}),
-		"gossip-replay": attackers("old certificates, repeated under new message IDs", method{interval: 50 * time.Millisecond, rpcs: gossipReplay}),
-		"mesh-grab":     attackers("attackers join every mesh and relay nothing", method{interval: time.Second, drops: everything, rpcs: grab}),
-		"censorship":    attackers("certificates are not relayed", method{interval: time.Second, drops: certificates}),
-		"ihave-flood":   attackers("attackers offer messages that do not exist", method{interval: 50 * time.Millisecond, rpcs: ihaves}),
-		"iwant-flood":   attackers("attackers request the same messages again and again", method{interval: 50 * time.Millisecond, rpcs: iwants}),
-		"graft-flood":   attackers("attackers join and leave meshes a hundred times a second", method{interval: 10 * time.Millisecond, rpcs: graftFlood}),
-		"oversized":     attackers("messages above the size limit", method{interval: time.Second, raw: oversized}),
-		"slow-drip":     attackers("a message that takes hours to arrive, byte by byte", method{interval: 500 * time.Millisecond, raw: drip}),
-		"sybil":         {what: "strangers, one for every four nodes, try to connect", everywhere: true, part: 0.25, begin: sybil},
+		"spam": attackers("useless but well-formed messages, many a second", method{
+			interval: 50 * time.Millisecond,
+			rpcs:     spam,
+		}),
+		"invalid": attackers("invalid messages", method{interval: 200 * time.Millisecond, rpcs: invalid}),
+		"gossip-replay": attackers("old certificates, repeated under new message IDs", method{
+			interval: 50 * time.Millisecond,
+			rpcs:     gossipReplay,
+		}),
+		"mesh-grab": attackers("attackers join every mesh and relay nothing", method{
+			interval: time.Second,
+			drops:    everything,
+			rpcs:     grab,
+		}),
+		"censorship": attackers("certificates are not relayed", method{interval: time.Second, drops: certificates}),
+		"ihave-flood": attackers("attackers offer messages that do not exist", method{
+			interval: 50 * time.Millisecond,
+			rpcs:     ihaves,
+		}),
+		"iwant-flood": attackers("attackers request the same messages again and again", method{
+			interval: 50 * time.Millisecond,
+			rpcs:     iwants,
+		}),
+		"graft-flood": attackers("attackers join and leave meshes a hundred times a second", method{
+			interval: 10 * time.Millisecond,
+			rpcs:     graftFlood,
+		}),
+		"oversized": attackers("messages above the size limit", method{interval: time.Second, raw: oversized}),
+		"slow-drip": attackers("a message that takes hours to arrive, byte by byte", method{
+			interval: 500 * time.Millisecond,
+			raw:      drip,
+		}),
+		"sybil": {
+			what:       "strangers, one for every four nodes, try to connect",
+			everywhere: true,
+			part:       0.25,
+			begin:      sybil,
+		},
 		"eclipse": {
 			what: "attackers connect to one member and fill its mesh", target: Members, part: 0.5,
 			begin: method{interval: time.Second, drops: everything, rpcs: grab, surround: true}.attack,
@@ -73,7 +100,8 @@ type attack struct {
 	victim *Node // if surround is set
 }
 
-// attack begins a fault. When it ends, the attackers become honest nodes again, though their peers may still penalize them.
+// attack begins a fault. When it ends, the attackers become honest nodes again, though their peers may still penalize
+// them.
 func (m method) attack(f *Fault, w *World) error {
 	a := &attack{Fault: f, method: m, world: w}
 	if a.surround {
@@ -86,6 +114,7 @@ func (m method) attack(f *Fault, w *World) error {
 			return errors.Join(fmt.Errorf("%w: no member is left to surround (eclipse)", errNoTarget), f.repair())
 		}
 	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	f.end = func() error {
@@ -96,6 +125,7 @@ func (m method) attack(f *Fault, w *World) error {
 		}
 		return nil
 	}
+
 	for _, n := range f.victims {
 		n.attacker.Store(&attacker{drops: a.drops})
 		if a.victim != nil {
@@ -105,6 +135,7 @@ func (m method) attack(f *Fault, w *World) error {
 		}
 		running.Go(func() { a.run(ctx, n) })
 	}
+
 	return nil
 }
 
@@ -159,7 +190,11 @@ func (a *attack) topics() (names []string) {
 // spam refers to an unknown version of the document, so honest nodes ignore it without a penalty.
 func spam(a *attack, round int) (list []*pb.RPC) {
 	for i := range 10 {
-		m := &attest.Message{Kind: attest.KindCertificate, Document: a.world.Fed.Document.Version + 1, Payload: fmt.Appendf(nil, "spam %d %d %d", round, i, a.number)}
+		m := &attest.Message{
+			Kind:     attest.KindCertificate,
+			Document: a.world.Fed.Document.Version + 1,
+			Payload:  fmt.Appendf(nil, "spam %d %d %d", round, i, a.number),
+		}
 		list = append(list, a.message(gossip.Topic{Kind: gossip.Certificates}, 0, m.Encode()))
 	}
 	return list
@@ -230,6 +265,7 @@ func sybil(f *Fault, w *World) error {
 		}
 		return errs
 	}
+
 	all := w.All()
 	for i := range max(1, int(f.cfg.Part*float64(len(all)))) {
 		h, err := w.net.NewHost(p2p.HostKey(fsmtest.Key(fmt.Sprintf("stranger %d %d %d", f.cfg.Seed, i, f.number))))
@@ -243,6 +279,7 @@ func sybil(f *Fault, w *World) error {
 		}
 		running.Go(func() { f.contact(ctx, h, targets) })
 	}
+
 	return nil
 }
 
@@ -254,12 +291,15 @@ func (f *Fault) contact(ctx context.Context, h *memnet.Host, targets []peer.ID) 
 			if err != nil {
 				continue
 			}
+
 			_ = st.SetDeadline(time.Now().Add(attackTimeout))
-			if _, err = st.Write([]byte{1, 0}); err == nil {
+			_, err = st.Write([]byte{1, 0})
+			if err == nil {
 				if _, err = st.Read(make([]byte, 1)); err != nil {
 					f.effects.Add(1) // the node refused the stream
 				}
 			}
+
 			_ = st.Reset()
 		}
 		_ = periodic.Sleep(ctx, time.Second)

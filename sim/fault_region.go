@@ -20,14 +20,34 @@ import (
 
 func regionFaults() map[string]kind {
 	return map[string]kind{
-		"equivocate": {what: "a region signs two checkpoints of the same size", did: "signed two different checkpoints", begin: lieEach(equivocate)},
-		"rewrite":    {what: "a region starts its ledger again", did: "rewrote history", begin: lieEach(rewrite)},
-		"bad-entry":  {what: "a region presents a refused entry as accepted", did: "presented a refused entry as accepted", begin: lieEach(badEntry)},
-		"silent":     {what: "a region attests nothing and relays nothing", did: "fell silent", begin: lieEach(silence)},
-		"vote-all":   {what: "regions cosign a checkpoint that one of them has invented", did: "signed an invented checkpoint", begin: lie(voteAll)},
-		"vote-late":  {what: "a region votes late", did: "voted late", delay: 5 * time.Second, begin: lie(voteLate)},
-		"replay":     {what: "a region repeats old messages", did: "repeated old messages", begin: lieEach(replay)},
-		"collude":    {what: "as many regions as two quorums share run their ledgers twice", did: "colluded to certify two histories", begin: collude},
+		"equivocate": {
+			what:  "a region signs two checkpoints of the same size",
+			did:   "signed two different checkpoints",
+			begin: lieEach(equivocate),
+		},
+		"rewrite": {what: "a region starts its ledger again", did: "rewrote history", begin: lieEach(rewrite)},
+		"bad-entry": {
+			what:  "a region presents a refused entry as accepted",
+			did:   "presented a refused entry as accepted",
+			begin: lieEach(badEntry),
+		},
+		"silent": {
+			what:  "a region attests nothing and relays nothing",
+			did:   "fell silent",
+			begin: lieEach(silence),
+		},
+		"vote-all": {
+			what:  "regions cosign a checkpoint that one of them has invented",
+			did:   "signed an invented checkpoint",
+			begin: lie(voteAll),
+		},
+		"vote-late": {what: "a region votes late", did: "voted late", delay: 5 * time.Second, begin: lie(voteLate)},
+		"replay":    {what: "a region repeats old messages", did: "repeated old messages", begin: lieEach(replay)},
+		"collude": {
+			what:  "as many regions as two quorums share run their ledgers twice",
+			did:   "colluded to certify two histories",
+			begin: collude,
+		},
 	}
 }
 
@@ -38,6 +58,7 @@ func lie(tell func(f *Fault, w *World, liars []*ByzantineRegion) error) func(*Fa
 		for _, r := range f.chooseRegions(w) {
 			liars = append(liars, w.MakeByzantine(r))
 		}
+
 		f.end = func() error {
 			for _, x := range liars {
 				x.telling.Wait()
@@ -116,6 +137,7 @@ func equivocate(w *World, x *ByzantineRegion) error {
 	if err != nil {
 		return err
 	}
+
 	other := seal.Checkpoint()
 	other.State[7] ^= 1
 	message, err := x.Checkpoint(other)
@@ -132,9 +154,11 @@ func rewrite(w *World, x *ByzantineRegion) error {
 			return err
 		}
 	}
+
 	if err := start(w.Nodes(x.Region)); err != nil {
 		return err
 	}
+
 	n, err := w.leader(x.Region)
 	if err != nil {
 		return err
@@ -142,6 +166,7 @@ func rewrite(w *World, x *ByzantineRegion) error {
 	if _, err := w.Submit(context.Background(), n); err != nil {
 		w.Auditor.Note("%s: the new ledger refused a proof: %v", x.Region, err)
 	}
+
 	x.lies.Add(1)
 	return nil
 }
@@ -151,10 +176,12 @@ func badEntry(w *World, x *ByzantineRegion) error {
 	if err := x.Replace(fmt.Sprintf(`"code":%d`, pci.RejectIhsanBelowMin), `"code":0`); err != nil {
 		return err
 	}
+
 	n, err := w.leader(x.Region)
 	if err != nil {
 		return err
 	}
+
 	o, err := w.open(context.Background(), n, "unfit", func(p *pci.Draft) { p.IhsanScore = 0.5 })
 	if err == nil && (o.Reject != nil || !o.Receipt.HasEntry || o.Receipt.Code != pci.RejectIhsanBelowMin) {
 		err = fmt.Errorf("the gates did not refuse a proof with a low score: %+v", o)
@@ -174,6 +201,7 @@ func voteAll(_ *Fault, w *World, liars []*ByzantineRegion) error {
 	if err != nil {
 		return err
 	}
+
 	invented := *seal.Checkpoint()
 	invented.Size += 5
 	invented.Root[3] ^= 1
@@ -181,6 +209,7 @@ func voteAll(_ *Fault, w *World, liars []*ByzantineRegion) error {
 	if err != nil {
 		return err
 	}
+
 	messages := [][]byte{first.message(attest.KindCheckpoint, note)}
 	for _, x := range liars[1:] {
 		line, err := certificate.Cosign(invented.Body(), x.Region, w.Fed.Cosign[x.Region], time.Now().Unix())
@@ -190,6 +219,7 @@ func voteAll(_ *Fault, w *World, liars []*ByzantineRegion) error {
 		note = append(slices.Clone(note), line...)
 		messages = append(messages, attest.EncodeCosignature(w.Fed.Document.Version, x.Region, invented.Body(), line))
 	}
+
 	messages = append(messages, first.message(attest.KindCertificate, note))
 	for _, x := range liars {
 		x.tellEveryone(messages...)
@@ -222,12 +252,15 @@ func replay(w *World, x *ByzantineRegion) error {
 			old = append(old, message)
 		}
 	}
+
 	for _, c := range w.Auditor.contradiction.some(100) {
 		old = append(old, x.message(attest.KindCertificate, c.note))
 	}
+
 	if len(old) == 0 {
 		return errors.New("there are no old messages yet")
 	}
+
 	x.tellEveryone(old...)
 	return nil
 }
@@ -247,6 +280,7 @@ func (w *World) sealsOf(region string) (seals []*fsm.Seal) {
 	if n == nil {
 		return nil
 	}
+
 	_ = n.read(func(v *fsm.View) error {
 		for k := range v.Seals() {
 			if s, err := v.SealAt(k); err == nil {
@@ -255,5 +289,6 @@ func (w *World) sealsOf(region string) (seals []*fsm.Seal) {
 		}
 		return nil
 	})
+
 	return seals
 }

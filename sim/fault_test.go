@@ -54,18 +54,22 @@ func (w *World) within(t *testing.T, limit time.Duration, what string, holds fun
 	if err == nil {
 		return
 	}
+
 	for _, n := range w.All() {
 		if n.Running() != nil {
 			t.Logf("%s: %+v, local only %v", n.Name(), n.Attestation(), n.Running().LocalStatus().Local)
 		}
 	}
+
 	t.Fatal(err)
 }
 
 func (w *World) attested(t *testing.T, limit time.Duration, region string, index int64) time.Duration {
 	t.Helper()
 	start := time.Now()
-	w.within(t, limit, fmt.Sprintf("entry %d of %s to be attested", index, region), func() bool { return w.Attested(region, index) })
+	w.within(t, limit, fmt.Sprintf("entry %d of %s to be attested", index, region), func() bool {
+		return w.Attested(region, index)
+	})
 	return time.Since(start)
 }
 
@@ -95,9 +99,13 @@ func (w *World) mirrored(t *testing.T, limit time.Duration, region string, index
 				continue
 			}
 			size := int64(0)
-			_ = n.Running().ReadMirror(region, func(v *fsm.View) (err error) { size, err = v.Ledger().Size(); return err })
+			_ = n.Running().ReadMirror(region, func(v *fsm.View) (err error) {
+				size, err = v.Ledger().Size()
+				return err
+			})
 			all = all && size > index
 		}
+
 		return all
 	})
 }
@@ -120,7 +128,8 @@ func (w *World) local(region string) (local int) {
 	return local
 }
 
-// A voter that has missed more than the leader's log holds gets the state as a snapshot, and survives the next power failure.
+// A voter that has missed more than the leader's log holds gets the state as a snapshot, and survives the next power
+// failure.
 func TestAVoterCatchesUpFromASnapshot(t *testing.T) {
 	shortLog := func(_ *Node, c *node.Config) { c.Raft.SnapshotEntries, c.Raft.TrailingEntries = 8, 4 }
 	bubble(t, func(c *Config) { c.Regions, c.configure = 1, shortLog }, func(t *testing.T, w *World) {
@@ -136,15 +145,18 @@ func TestAVoterCatchesUpFromASnapshot(t *testing.T) {
 			}
 			w.attestedAt(t, time.Minute, "a", w.submit(t, "a", 1))
 		}
+
 		late.disk.mu.Lock()
 		defer late.disk.mu.Unlock()
+
 		if late.disk.received == 0 {
 			t.Error("it received no snapshot")
 		}
 	})
 }
 
-// An isolated region continues, reports that it is isolated, and is attested once it is reachable again. The others do not wait.
+// An isolated region continues, reports that it is isolated, and is attested once it is reachable again. The others do
+// not wait.
 func TestARegionCutOff(t *testing.T) {
 	bubble(t, func(c *Config) { c.Members = 1 }, func(t *testing.T, w *World) {
 		w.attested(t, 20*time.Second, "a", w.submit(t, "a", 1))
@@ -155,6 +167,7 @@ func TestARegionCutOff(t *testing.T) {
 			w.attested(t, 20*time.Second, "b", w.submit(t, "b", 1))
 			w.quiet(t, 5*time.Second)
 		}
+
 		if got := w.local("a"); got != 4 {
 			t.Fatalf("%d of the 4 nodes of the isolated region report that", got)
 		}
@@ -164,9 +177,11 @@ func TestARegionCutOff(t *testing.T) {
 			}
 			t.Fatalf("%d nodes of other regions report that they are isolated", got)
 		}
+
 		if w.Attested("a", last) {
 			t.Fatal("an entry of the isolated region was attested: the cut had no effect")
 		}
+
 		w.cutOff(false, "a")
 		t.Logf("attested %v after the cut healed", w.attested(t, 90*time.Second, "a", last))
 		w.attestedAt(t, 30*time.Second, "a", last)
@@ -182,6 +197,7 @@ func TestRegionsSplitInHalves(t *testing.T) {
 		for _, r := range w.Regions() {
 			w.attested(t, 20*time.Second, r, w.submit(t, r, 1))
 		}
+
 		w.cutOff(true, "a", "b")
 		last := map[string]int64{}
 		for range 10 {
@@ -190,6 +206,7 @@ func TestRegionsSplitInHalves(t *testing.T) {
 			}
 			w.quiet(t, 6*time.Second)
 		}
+
 		for _, r := range w.Regions() {
 			if w.Attested(r, last[r]) {
 				t.Fatalf("%s was attested by two of four regions", r)
@@ -198,6 +215,7 @@ func TestRegionsSplitInHalves(t *testing.T) {
 				t.Fatalf("%s reaches another region but reports that it is isolated", r)
 			}
 		}
+
 		w.cutOff(false, "a", "b")
 		for _, r := range w.Regions() {
 			t.Logf("%s attested %v after that", r, w.attested(t, 90*time.Second, r, last[r]))
@@ -217,12 +235,14 @@ func TestASlowRegion(t *testing.T) {
 			}
 			return i
 		})
+
 		w.quiet(t, 30*time.Second)
 		var others, slow time.Duration
 		for range 5 {
 			others = max(others, w.attested(t, 20*time.Second, "a", w.submit(t, "a", 2)))
 			slow = max(slow, w.attested(t, 30*time.Second, "d", w.submit(t, "d", 2)))
 		}
+
 		t.Logf("attested after %v as usual, %v beside the slow region, %v in it", usual, others, slow)
 		if slow < 2*more {
 			t.Fatalf("the region was not slow: attested after %v, with %v added one way", slow, more)
@@ -233,7 +253,8 @@ func TestASlowRegion(t *testing.T) {
 	})
 }
 
-// A region crashes, and catches up after a long time: its own ledger from Raft's log, and the copies from the other regions.
+// A region crashes, and catches up after a long time: its own ledger from Raft's log, and the copies from the other
+// regions.
 func TestARegionDownForLong(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, w *World) {
 		before := w.submit(t, "d", 3)
@@ -243,24 +264,29 @@ func TestARegionDownForLong(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		var last int64
 		for range 10 {
 			last = w.submit(t, "a", 5)
 			w.quiet(t, 30*time.Second)
 		}
+
 		if !w.Attested("a", last) {
 			t.Fatal("three regions of four do not attest each other")
 		}
+
 		for _, n := range w.Voters("d") {
 			if err := n.Start(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		w.mirrored(t, time.Minute, "a", last)
 		w.attested(t, time.Minute, "d", w.submit(t, "d", 1))
 		if err := w.Auditor.Audit(); err != nil {
 			t.Fatal(err)
 		}
+
 		// Without c, every certificate needs the vote of d.
 		w.cutOff(true, "c")
 		w.attested(t, time.Minute, "a", w.submit(t, "a", 1))
@@ -277,18 +303,25 @@ func TestVotersThatCrash(t *testing.T) {
 			if round%2 == 0 {
 				n = w.Leader("a")
 			}
+
 			leaders[w.Leader("a")] = true
 			if err := n.Crash(); err != nil {
 				t.Fatal(err)
 			}
+
 			w.attested(t, 30*time.Second, "a", last)
 			w.attested(t, 30*time.Second, "a", w.submit(t, "a", 2))
 			if err := n.Start(t.Context()); err != nil {
 				t.Fatal(err)
 			}
-			w.within(t, time.Minute, n.Name()+" to be back", func() bool { ok, err := w.ready(); return ok && err == nil })
+
+			w.within(t, time.Minute, n.Name()+" to be back", func() bool {
+				ok, err := w.ready()
+				return ok && err == nil
+			})
 			w.quiet(t, time.Second)
 		}
+
 		if len(leaders) < 2 {
 			t.Fatal("no crash moved the leadership")
 		}

@@ -120,11 +120,13 @@ func (s *gossipStream) filter(b []byte, dropped *atomic.Int64, drops func(*pb.Me
 	if rpc == nil {
 		return s.write(b)
 	}
+
 	before := len(rpc.Publish)
 	rpc.Publish = slices.DeleteFunc(rpc.Publish, drops)
 	if before == len(rpc.Publish) {
 		return s.write(b)
 	}
+
 	dropped.Add(int64(before - len(rpc.Publish)))
 	if rpcwire.Empty(rpc) {
 		return len(b), nil

@@ -32,7 +32,8 @@ const (
 // Invariants returns the names of all invariants.
 func Invariants() []string {
 	return []string{
-		InvariantSurvival, InvariantStates, InvariantContradiction, InvariantReexecution, InvariantBundles, InvariantSessions,
+		InvariantSurvival, InvariantStates, InvariantContradiction, InvariantReexecution, InvariantBundles,
+		InvariantSessions,
 		InvariantBounds, InvariantProgress, InvariantValid, InvariantBad, InvariantGini, InvariantCredits,
 	}
 }
@@ -42,7 +43,8 @@ type Invariant interface {
 	Name() string
 	// Checks returns how often the promise was checked. Zero checks prove nothing.
 	Checks() int
-	// audit checks the ledgers of all nodes. It reports violations to the auditor, and returns an error if it could not check.
+	// audit checks the ledgers of all nodes. It reports violations to the auditor, and returns an error if it could not
+	// check.
 	audit() error
 }
 
@@ -87,8 +89,8 @@ const (
 	violationsMax = 100 // a broken promise may be violated again and again
 )
 
-// eachLedger calls fn with every ledger of a region that an honest node holds, its own or a copy. A node distrusts its copy if fn
-// returns an error, so fn must return only errors from reading the ledger.
+// eachLedger calls fn with every ledger of a region that an honest node holds, its own or a copy. A node distrusts its
+// copy if fn returns an error, so fn must return only errors from reading the ledger.
 func (a *Auditor) eachLedger(region string, fn func(n *Node, v *fsm.View) error) error {
 	for _, n := range a.world.All() {
 		up := n.Running()
@@ -101,6 +103,7 @@ func (a *Auditor) eachLedger(region string, fn func(n *Node, v *fsm.View) error)
 		case n.Votes:
 			err = up.ReadMirror(region, read)
 		}
+
 		if err != nil && n.Running() == up && up.Failure() == nil { // otherwise the node stopped meanwhile
 			return fmt.Errorf("sim: audit %s at %s: %w", region, n.Name(), err)
 		}
@@ -129,7 +132,8 @@ func (a *Auditor) eachRegion(fn func(region string) error) error {
 	return nil
 }
 
-// progress checks that, once all faults have ended, everything committed is attested within a time limit and every node catches up.
+// progress checks that, once all faults have ended, everything committed is attested within a time limit and every node
+// catches up.
 type progress struct{ invariantBase }
 
 // within waits until holds returns true.

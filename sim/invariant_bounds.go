@@ -44,8 +44,10 @@ func (b *bounds) audit() error {
 		b.baseline = &now
 		return nil
 	}
+
 	b.checks.Add(1)
-	now, baseline := b.measure(), b.baseline
+	now := b.measure()
+	baseline := b.baseline
 	w := b.auditor.world
 	allowed := baseline.heapBytes + int64(heapGrowthMax*float64(baseline.heapBytes)) + heapSlackBytes + (now.entries-baseline.entries)*entryBytesMax +
 		int64(len(w.names))*int64(len(w.All()))*certificateBytes
@@ -55,6 +57,7 @@ func (b *bounds) audit() error {
 		}
 		now.heapBytes = b.liveHeap()
 	}
+
 	if now.heapBytes > allowed {
 		b.violated("the heap has grown from %d MiB to %d MiB with %d new ledger entries, allowed are %d MiB",
 			baseline.heapBytes>>20, now.heapBytes>>20, now.entries-baseline.entries, allowed>>20)
@@ -86,5 +89,6 @@ func (b *bounds) measureWorld() size {
 		}
 		s.entries += int64(holders) * b.auditor.ledgerSize(region)
 	}
+
 	return s
 }

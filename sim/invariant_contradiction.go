@@ -14,8 +14,8 @@ import (
 	"github.com/bizra/bizra/fsm/ledger"
 )
 
-// contradiction checks that no two certificates of a region contradict each other. If they have the same size, their checkpoints
-// must be equal. Otherwise the shorter one must cover a prefix of the ledger under the longer one.
+// contradiction checks that no two certificates of a region contradict each other. If they have the same size, their
+// checkpoints must be equal. Otherwise the shorter one must cover a prefix of the ledger under the longer one.
 type contradiction struct {
 	invariantBase
 	mu        sync.Mutex                        // guards the fields below
@@ -76,15 +76,18 @@ func (c *contradiction) prefixes(region string, size int64, root func(size int64
 		if at > size {
 			continue
 		}
+
 		is, err := root(at)
 		if err != nil {
 			return fmt.Errorf("root of %d entries of %s: %w", at, region, err)
 		}
+
 		c.checks.Add(1)
 		if is != x.root {
 			c.violated("two certificates of %s contradict each other: the one with %d entries does not match the ledger under one with %d or more entries, whose root is %v", region, at, size, is)
 		}
 	}
+
 	return nil
 }
 
@@ -100,6 +103,7 @@ func (c *contradiction) of(region string, size int64) (certified, bool) {
 func (c *contradiction) some(most int) (list []certified) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	for _, region := range c.auditor.world.names {
 		for _, size := range slices.Backward(slices.Sorted(maps.Keys(c.certified[region]))) {
 			if len(list) == most {
@@ -108,6 +112,7 @@ func (c *contradiction) some(most int) (list []certified) {
 			list = append(list, c.certified[region][size])
 		}
 	}
+
 	return list
 }
 

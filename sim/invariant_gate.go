@@ -6,8 +6,9 @@ import (
 	"github.com/bizra/bizra/consensus/submit"
 )
 
-// decided checks an honest region's answer to a proof of the workload. A valid proof must be accepted, and a valid transition
-// must have passed FATE. A bad proof must be refused by the gate that it was made to fail. An entry, of either, must never be lost.
+// decided checks an honest region's answer to a proof of the workload. A valid proof must be accepted, and a valid
+// transition must have passed FATE. A bad proof must be refused by the gate that it was made to fail. An entry, of
+// either, must never be lost.
 func (a *Auditor) decided(region string, p *proof, o *submit.Decided) {
 	r, by := &o.Receipt, refusedBy(o)
 	if r.HasEntry {
@@ -25,6 +26,7 @@ func (a *Auditor) decided(region string, p *proof, o *submit.Decided) {
 		}
 		return
 	}
+
 	a.bad.checks.Add(1)
 	switch by {
 	case p.gate:

@@ -62,8 +62,8 @@ func (s *survival) audit() error {
 	})
 }
 
-// find returns an error unless a ledger has the entry of an acknowledged proof. The first time, it looks for the proof. Later, the
-// entry must be the same.
+// find returns an error unless a ledger has the entry of an acknowledged proof. The first time, it looks for the proof.
+// Later, the entry must be the same.
 func (s *survival) find(v *fsm.View, entries ledger.View, x acknowledged) error {
 	if entry, known := s.entries[x.digest]; known {
 		data, err := entries.Entry(x.index)
@@ -72,6 +72,7 @@ func (s *survival) find(v *fsm.View, entries ledger.View, x acknowledged) error 
 		}
 		return err
 	}
+
 	e, err := v.EntryOf(x.digest)
 	if err != nil {
 		return err
@@ -79,12 +80,13 @@ func (s *survival) find(v *fsm.View, entries ledger.View, x acknowledged) error 
 	if e.Index != x.index {
 		return fmt.Errorf("it is entry %d there", e.Index)
 	}
+
 	s.entries[x.digest] = e.AppendCanonical(nil)
 	return nil
 }
 
-// reusingReader reads every value into the same buffer, so a value is valid until the next call of Get. The audit of 10,000 nodes
-// reads a million entries, and would otherwise leave gigabytes of garbage.
+// reusingReader reads every value into the same buffer, so a value is valid until the next call of Get. The audit of
+// 10,000 nodes reads a million entries, and would otherwise leave gigabytes of garbage.
 type reusingReader struct {
 	store.Reader
 	upper, value []byte
@@ -94,7 +96,8 @@ func (r *reusingReader) Get(key []byte) ([]byte, error) {
 	missing := store.ErrNotFound
 	r.upper = append(append(r.upper[:0], key...), 0)
 	err := r.Scan(key, r.upper, func(_, value []byte) error {
-		r.value, missing = append(r.value[:0], value...), nil
+		r.value = append(r.value[:0], value...)
+		missing = nil
 		return nil
 	})
 	return r.value, cmp.Or(err, missing)
@@ -114,8 +117,8 @@ func (w *World) currentLeader(region string) *Node {
 	return nil
 }
 
-// states checks that all nodes that hold a region's ledger compute the same state at each seal. Voters report every seal; members
-// and copies in other regions are compared in audits.
+// states checks that all nodes that hold a region's ledger compute the same state at each seal. Voters report every
+// seal; members and copies in other regions are compared in audits.
 type states struct {
 	invariantBase
 	sealed map[string]map[int64][]byte // checkpoint by region and seal number; protected by the auditor's mutex
@@ -126,13 +129,16 @@ func (s *states) seal(n *Node, region string, seal *fsm.Seal) {
 	if n.byzantine.Load() != nil {
 		return
 	}
-	body, first := seal.Body(), false
+
+	body := seal.Body()
+	first := false
 	s.auditor.mu.Lock()
 	was := getOrMake(s.sealed, region, seal.Number, func() []byte { first = true; return body })
 	s.auditor.mu.Unlock()
 	if first {
 		return
 	}
+
 	s.checks.Add(1)
 	if !bytes.Equal(was, body) {
 		s.violated("%s has %q at seal %d of %s, but another node has %q", n.Name(), body, seal.Number, region, was)

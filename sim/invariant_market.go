@@ -9,8 +9,8 @@ import (
 	"github.com/bizra/bizra/fsm/outcome"
 )
 
-// equality checks that the Gini coefficient of declared value is within its limit after each epoch of a market. It also checks
-// that the coefficient in a replica's memory matches the records.
+// equality checks that the Gini coefficient of declared value is within its limit after each epoch of a market. It also
+// checks that the coefficient in a replica's memory matches the records.
 type equality struct {
 	invariantBase
 	epochs func(*fsm.View) ([]outcome.Epoch, error)
@@ -26,16 +26,19 @@ func (e *equality) audit() error {
 		if err != nil {
 			return err
 		}
+
 		for i := range epochs {
 			e.checks.Add(1)
 			if after := epochs[i].GiniAfter; after > market.GiniLimitPercent*1e4 {
 				e.violated("at %s, the Gini coefficient of %s is %.6f after epoch %d", n.Name(), region, float64(after)/1e6, epochs[i].Number)
 			}
 		}
+
 		h, err := readHoldings(v)
 		if err != nil {
 			return err
 		}
+
 		s, err := v.Market()
 		if err != nil {
 			return err
@@ -60,12 +63,14 @@ func readHoldings(v *fsm.View) (holdings, error) {
 		if err != nil {
 			return h, fmt.Errorf("read the holders: %w", err)
 		}
+
 		for i := range page {
 			h.balances += page[i].Balance
 			if len(page[i].Licenses) > 0 {
 				h.values = append(h.values, page[i].Value)
 			}
 		}
+
 		if len(page) < fsm.PageMax {
 			return h, nil
 		}
@@ -79,6 +84,7 @@ func (a *Auditor) eachMarket(fn func(n *Node, region string, v *fsm.View) error)
 		if r, ok := a.world.Fed.Document.Region(region); !ok || r.Market == nil || a.world.isByzantine(region) {
 			return nil
 		}
+
 		audited := auditedStates{}
 		return a.eachLedger(region, func(n *Node, v *fsm.View) error {
 			if isNew := audited.add(v); !isNew {
@@ -104,10 +110,12 @@ func (c *conservation) audit() error {
 		if err != nil {
 			return err
 		}
+
 		h, err := c.holdings(v)
 		if err != nil {
 			return err
 		}
+
 		c.checks.Add(1)
 		if sum := h.balances + s.Head.Treasury + s.Head.Pot; sum != s.Rules.Supply || s.Head.Supply != s.Rules.Supply {
 			c.violated("%s has %d micro-credits in the market of %s, want %d", n.Name(), sum, region, s.Rules.Supply)

@@ -13,7 +13,8 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 )
 
-// reexecution checks that the auditor gets the same result when it executes a certified ledger itself, from an honest node's entries.
+// reexecution checks that the auditor gets the same result when it executes a certified ledger itself, from an honest
+// node's entries.
 type reexecution struct {
 	invariantBase
 	replicas map[string]*fsm.Machine // by region
@@ -28,22 +29,30 @@ func (r *reexecution) auditRegion(region string) error {
 	if newest == 0 {
 		return nil
 	}
+
 	m := r.replicas[region]
 	if m == nil {
 		var err error
-		m, err = fsm.Open(store.NewMemory(), fsm.Config{Region: region, StateVersions: r.auditor.world.cfg.rules, Document: func(digest [32]byte) ([]byte, bool) {
-			text, err := r.from.DocumentText(digest)
-			return text, err == nil
-		}})
+		m, err = fsm.Open(store.NewMemory(), fsm.Config{
+			Region:        region,
+			StateVersions: r.auditor.world.cfg.rules,
+			Document: func(digest [32]byte) ([]byte, bool) {
+				text, err := r.from.DocumentText(digest)
+				return text, err == nil
+			},
+		})
 		if err != nil {
 			return err
 		}
 		r.replicas[region] = m
 	}
+
 	if m.Size() >= newest {
 		return r.prefixes(m, region)
 	}
-	up, found := 0, false
+
+	up := 0
+	found := false
 	err := r.auditor.eachLedger(region, func(_ *Node, v *fsm.View) error {
 		up++
 		if found || !r.holds(v, region, newest) {
@@ -63,7 +72,9 @@ func (r *reexecution) auditRegion(region string) error {
 
 // prefixes compares new certificates with the entries that were executed before.
 func (r *reexecution) prefixes(m *fsm.Machine, region string) error {
-	return fsm.WithView(m, func(v *fsm.View) error { return r.auditor.contradiction.prefixes(region, m.Size(), v.Ledger().Root) })
+	return fsm.WithView(m, func(v *fsm.View) error {
+		return r.auditor.contradiction.prefixes(region, m.Size(), v.Ledger().Root)
+	})
 }
 
 // forked reports whether a ledger differs from the auditor's replica.
@@ -97,6 +108,7 @@ func (r *reexecution) execute(m *fsm.Machine, from *fsm.View, region string, to 
 		if err != nil {
 			return err
 		}
+
 		entries, err := from.Ledger().Entries(m.Size(), s.Size, 1<<30)
 		if err != nil {
 			return err
@@ -105,10 +117,12 @@ func (r *reexecution) execute(m *fsm.Machine, from *fsm.View, region string, to 
 			r.violated("%d entries of %s are certified, but re-execution refuses them: %w", to, region, err)
 			return nil
 		}
+
 		c, ok := r.auditor.contradiction.of(region, s.Size)
 		if !ok {
 			continue
 		}
+
 		r.checks.Add(1)
 		if !bytes.Equal(c.body, s.Body()) {
 			r.auditor.contradiction.violated("a certificate of %s says %q, but re-execution gives %q", region, c.body, s.Body())
@@ -117,6 +131,7 @@ func (r *reexecution) execute(m *fsm.Machine, from *fsm.View, region string, to 
 			return fmt.Errorf("make a bundle of %s: %w", region, err)
 		}
 	}
+
 	return nil
 }
 

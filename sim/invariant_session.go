@@ -56,15 +56,17 @@ func (s *sessions) unknown(region, session string, op linear.Operation, digest [
 	s.note(region, session, func(h *sessionHistory) { h.pending = append(h.pending, pendingStep{op, digest}) })
 }
 
-// audit checks each session that has changed. It asks the region's leader about steps without an answer. If there is no leader,
-// the session is checked later.
+// audit checks each session that has changed. It asks the region's leader about steps without an answer. If there is no
+// leader, the session is checked later.
 func (s *sessions) audit() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for id, h := range s.of {
 		if !h.changed || s.auditor.world.isByzantine(h.region) {
 			continue
 		}
+
 		history, ok, err := s.settle(h)
 		if err != nil {
 			return fmt.Errorf("sim: session %s: %w", id, err)
@@ -72,29 +74,34 @@ func (s *sessions) audit() error {
 		if !ok {
 			continue
 		}
+
 		h.changed = len(h.pending) > 0
 		s.checks.Add(int64(len(history)))
 		switch linear.Explained(history, sessionCheckMax) {
 		case porcupine.Illegal:
 			s.violated("session %s of %s is not linearizable: no order explains its %d operations", id, h.region, len(history))
 		case porcupine.Unknown:
-			return fmt.Errorf("sim: session %s: not decided within %v whether its history is linearizable", id, sessionCheckMax)
+			return fmt.Errorf("sim: session %s: not decided within %v whether its history is linearizable",
+				id, sessionCheckMax)
 		}
 	}
+
 	return nil
 }
 
-// settle completes a history with the steps without an answer that are in the leader's ledger. They may have taken effect at any
-// time after the call. Steps that are not in the ledger had no effect.
+// settle completes a history with the steps without an answer that are in the leader's ledger. They may have taken
+// effect at any time after the call. Steps that are not in the ledger had no effect.
 func (s *sessions) settle(h *sessionHistory) (history []linear.Operation, ok bool, err error) {
 	history = append(history, h.known...)
 	if len(h.pending) == 0 {
 		return history, true, nil
 	}
+
 	leader := s.auditor.world.currentLeader(h.region)
 	if leader == nil {
 		return nil, false, nil
 	}
+
 	err = leader.read(func(v *fsm.View) error {
 		ok = true
 		for _, p := range h.pending {
@@ -106,11 +113,14 @@ func (s *sessions) settle(h *sessionHistory) (history []linear.Operation, ok boo
 				return err
 			}
 			if won, told := linear.OutcomeOf(&r); told {
-				p.op.Output, p.op.Return = linear.Output{Won: won, Head: r.Head}, math.MaxInt64
+				p.op.Output = linear.Output{Won: won, Head: r.Head}
+				p.op.Return = math.MaxInt64
 				history = append(history, p.op)
 			}
 		}
+
 		return nil
 	})
+
 	return history, ok, err
 }

@@ -43,30 +43,36 @@ type fleet struct {
 	gaps           []time.Duration // between two readings of the rules
 }
 
-// runLaptops runs joined laptops against the first region, whose nodes have the connection limits of real ones. Every second laptop is behind
-// the same NAT. All start at the same instant with a record, as after an outage. Each has another record at a random time of the third minute.
-// It fails if a laptop is starved, or if a node loses its connection to a voter.
+// runLaptops runs joined laptops against the first region, whose nodes have the connection limits of real ones. Every
+// second laptop is behind the same NAT. All start at the same instant with a record, as after an outage. Each has
+// another record at a random time of the third minute. It fails if a laptop is starved, or if a node loses its
+// connection to a voter.
 func (r *run) runLaptops(ctx context.Context) error {
 	w := r.world
 	r.update(func(p *Progress) { p.Phase, p.Planned = PhaseLaptops, time.Since(r.started)+3*time.Minute })
 	r.laptops = &report.Laptops{Laptops: w.cfg.Laptops, PeakConnections: map[string]int{}}
 	f := &fleet{world: w, region: w.names[0], result: r.laptops}
-	agents, proofs := make([]*fsmtest.Sender, w.cfg.Laptops), [][]byte{}
+	agents := make([]*fsmtest.Sender, w.cfg.Laptops)
+	proofs := [][]byte{}
 	for i := range agents {
 		agents[i] = w.Fed.Agent(fmt.Sprintf("laptop-%d", i), 0)
 		proofs = append(proofs, w.register(f.region, agents[i]).Canonical())
 	}
+
 	for batch := range slices.Chunk(proofs, client.BatchLinesMax) {
 		if _, err := w.Voters(f.region)[0].Running().Submit(ctx, batch); err != nil {
 			return fmt.Errorf("register the laptops: %w", err)
 		}
 	}
+
 	if err := periodic.Sleep(ctx, connectTime); err != nil {
 		return err
 	}
+
 	for _, n := range w.Nodes(f.region) {
 		defer f.watch(n)() //nolint:gocritic // each watch lasts until the function returns
 	}
+
 	var all sync.WaitGroup
 	f.began = time.Now()
 	rng, errs := rand.New(rand.NewPCG(w.cfg.Seed, 0)), make([]error, len(agents)) //nolint:gosec // not a secret
@@ -74,10 +80,12 @@ func (r *run) runLaptops(ctx context.Context) error {
 		second := 2*time.Minute + time.Duration(rng.IntN(60_000))*time.Millisecond
 		all.Go(func() { errs[i] = f.laptop(ctx, agent, i%2 == 0, second) })
 	}
+
 	all.Wait()
 	errs = slices.DeleteFunc(errs, func(err error) bool { return err == nil || ctx.Err() != nil })
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	f.result.AtOnceMS, f.result.WorkingMS, f.result.RulesAgeMS = report.QuantilesOf(f.storm), report.QuantilesOf(f.working), report.QuantilesOf(f.gaps)
 	switch f.result.Starved = len(errs); {
 	case len(errs) > 0:
@@ -85,6 +93,7 @@ func (r *run) runLaptops(ctx context.Context) error {
 	case f.result.Displaced > 0:
 		return fmt.Errorf("nodes lost %d connections to the voters of the laptops", f.result.Displaced)
 	}
+
 	return context.Cause(ctx)
 }
 
@@ -105,6 +114,7 @@ func (f *fleet) watch(n *Node) (stop func()) {
 			}
 		}
 	}
+
 	notify := &network.NotifyBundle{ConnectedF: count(1), DisconnectedF: count(-1)}
 	n.host.Network().Notify(notify)
 	return func() { n.host.Network().StopNotify(notify) }
@@ -118,24 +128,31 @@ func (f *fleet) laptop(ctx context.Context, agent *fsmtest.Sender, inOffice bool
 		return err
 	}
 	defer h.Close()
+
 	if inOffice {
 		h.SetAddress(ma.StringCast(officeAddress))
 	}
+
 	var named []peer.AddrInfo
 	for _, n := range w.Voters(f.region) {
 		named = append(named, peer.AddrInfo{ID: n.ID, Addrs: n.host.Addrs()})
 	}
+
 	voters := discover.NewFinder(h, w.Fed.Document, f.region, named, nil)
 	var finder sync.WaitGroup
 	defer finder.Wait()
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	finder.Go(func() { voters.Run(ctx, func([]byte) error { return nil }, w.cfg.Logger) })
 	link := &http.Client{Transport: team.NewLink(h, f.region, voters)}
 	connect := func(cfg client.Config) (*client.Client, error) {
-		cfg.URLs, cfg.HTTPClient = []string{"http://" + f.region}, link
+		cfg.URLs = []string{"http://" + f.region}
+		cfg.HTTPClient = link
 		return client.New(cfg)
 	}
+
 	l := &laptop{fleet: f, agent: agent, refresh: f.began, read: f.began}
 	if l.reader, err = connect(govern.RefreshConfig()); err != nil {
 		return err
@@ -158,7 +175,8 @@ type laptop struct {
 	refresh, read  time.Time // the next and the last reading of the rules
 }
 
-// record reads the rules whenever they are due, and submits a record that arises at a time. It fails if it waits too long for either.
+// record reads the rules whenever they are due, and submits a record that arises at a time. It fails if it waits too
+// long for either.
 func (l *laptop) record(ctx context.Context, at time.Time, took *[]time.Duration) (err error) {
 	l.agent.NowMillis = at.UnixMilli()
 	proof := l.agent.Sign("session.open", map[string]any{"region": l.region, "session": fmt.Sprint(l.agent.AgentID, "-", at.Unix())}, "").Canonical()
@@ -166,7 +184,8 @@ func (l *laptop) record(ctx context.Context, at time.Time, took *[]time.Duration
 		if !time.Now().Before(l.refresh) {
 			_, err = l.reader.Policy(ctx)
 			wait, back := l.pace.Refreshed(err)
-			if l.refresh = time.Now().Add(wait); back {
+			l.refresh = time.Now().Add(wait)
+			if back {
 				submit = at
 			}
 			if err == nil {
@@ -174,18 +193,23 @@ func (l *laptop) record(ctx context.Context, at time.Time, took *[]time.Duration
 				l.read = time.Now()
 			}
 		}
+
 		if !time.Now().Before(submit) {
 			var results []client.ProofResult
-			if results, err = l.writer.SubmitAll(ctx, [][]byte{proof}); err == nil && results[0].Problem != nil {
+			results, err = l.writer.SubmitAll(ctx, [][]byte{proof})
+			if err == nil && results[0].Problem != nil {
 				err = results[0].Problem
 			}
-			if submit = time.Now().Add(l.pace.Submitted(err)); err == nil {
+			submit = time.Now().Add(l.pace.Submitted(err))
+			if err == nil {
 				l.note(took, at)
 				return results[0].Receipt.Err()
 			}
 		}
+
 		_ = periodic.Sleep(ctx, min(time.Until(l.refresh), time.Until(submit))) // the loop checks the context
 	}
+
 	return errors.Join(fmt.Errorf("%s waited more than %v", l.agent.AgentID, starvedAfter), err)
 }
 

@@ -16,6 +16,7 @@ func checkLaptops(t *testing.T, l *report.Laptops) {
 	if l.WorkingMS.P50 == 0 || l.WorkingMS.P99 > 1000 {
 		t.Errorf("later records took %+v ms, want less than a second", l.WorkingMS)
 	}
+
 	const inboundMax = 384
 	for node, peak := range l.PeakConnections {
 		if peak >= inboundMax {

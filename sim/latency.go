@@ -31,8 +31,8 @@ type Matrix struct {
 //go:embed testdata/aws-rtt.csv
 var measured []byte
 
-// ReadMatrix reads CSV with a header and the columns from, to and round trip in milliseconds, with a line for each direction.
-// The one-way latency is half of the mean of both directions.
+// ReadMatrix reads CSV with a header and the columns from, to and round trip in milliseconds, with a line for each
+// direction. The one-way latency is half of the mean of both directions.
 func ReadMatrix(r io.Reader) (*Matrix, error) {
 	lines := csv.NewReader(r)
 	lines.FieldsPerRecord = 3
@@ -40,15 +40,19 @@ func ReadMatrix(r io.Reader) (*Matrix, error) {
 	if err != nil {
 		return nil, fmt.Errorf("sim: read latencies: %w", err)
 	}
+
 	m := &Matrix{oneWay: map[[2]string]time.Duration{}}
 	for i, row := range rows {
 		if i == 0 {
 			continue
 		}
+
 		millis, err := strconv.ParseFloat(row[2], 64)
 		if err != nil || millis < 0 {
-			return nil, fmt.Errorf("sim: read latencies: line %d: %q is not a round-trip time in milliseconds", i+1, row[2])
+			return nil, fmt.Errorf("sim: read latencies: line %d: %q is not a round-trip time in milliseconds",
+				i+1, row[2])
 		}
+
 		quarter := time.Duration(millis * float64(time.Millisecond) / 4)
 		m.oneWay[[2]string{row[0], row[1]}] += quarter
 		m.oneWay[[2]string{row[1], row[0]}] += quarter
@@ -56,6 +60,7 @@ func ReadMatrix(r io.Reader) (*Matrix, error) {
 			m.Places = append(m.Places, row[0])
 		}
 	}
+
 	slices.Sort(m.Places)
 	for _, a := range m.Places {
 		for _, b := range m.Places {
@@ -64,12 +69,14 @@ func ReadMatrix(r io.Reader) (*Matrix, error) {
 			}
 		}
 	}
+
 	m.shortest = maps.Clone(m.oneWay)
 	for _, via := range m.Places { // the Floyd–Warshall algorithm
 		for pair, d := range m.shortest {
 			m.shortest[pair] = min(d, m.Shortest(pair[0], via)+m.Shortest(via, pair[1]))
 		}
 	}
+
 	return m, nil
 }
 
@@ -131,19 +138,22 @@ func (w *World) latency(from, to peer.ID) time.Duration {
 	return w.cfg.Latency(region(from), region(to))
 }
 
-// partition cuts every one-way link for which the rule returns true, until it is called again with the same key. A nil rule
-// restores the links.
+// partition cuts every one-way link for which the rule returns true, until it is called again with the same key. A nil
+// rule restores the links.
 func (w *World) partition(key string, rule func(from, to *Node) bool) {
-	if w.partitions[key] = rule; rule == nil {
+	w.partitions[key] = rule
+	if rule == nil {
 		delete(w.partitions, key)
 	}
+
 	rules := slices.Collect(maps.Values(w.partitions))
 	if len(rules) == 0 {
 		w.net.Partition(nil)
 		return
 	}
 	w.net.Partition(func(from, to peer.ID) bool {
-		a, b := w.node(from), w.node(to)
+		a := w.node(from)
+		b := w.node(to)
 		return a != nil && b != nil && slices.ContainsFunc(rules, func(r func(from, to *Node) bool) bool { return r(a, b) })
 	})
 }
@@ -153,24 +163,30 @@ type impairmentRule = func(from, to *Node, proto protocol.ID, latency time.Durat
 
 // impair applies a rule to every write, until it is called again with the same key. Several rules add up.
 func (w *World) impair(key string, rule impairmentRule) {
-	if w.impairments[key] = rule; rule == nil {
+	w.impairments[key] = rule
+	if rule == nil {
 		delete(w.impairments, key)
 	}
+
 	rules := slices.Collect(maps.Values(w.impairments))
 	if len(rules) == 0 {
 		w.net.Impair(nil)
 		return
 	}
 	w.net.Impair(func(from, to peer.ID, proto protocol.ID, latency time.Duration) (sum memnet.Impairment) {
-		a, b := w.node(from), w.node(to)
+		a := w.node(from)
+		b := w.node(to)
 		if a == nil || b == nil {
 			return sum
 		}
+
 		for _, r := range rules {
 			i := r(a, b, proto, latency)
 			sum.Delay += i.Delay
-			sum.Duplicate, sum.Swap = sum.Duplicate || i.Duplicate, sum.Swap || i.Swap
+			sum.Duplicate = sum.Duplicate || i.Duplicate
+			sum.Swap = sum.Swap || i.Swap
 		}
+
 		return sum
 	})
 }

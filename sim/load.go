@@ -17,17 +17,20 @@ import (
 )
 
 const (
-	// keepUpLimit is the longest time from a proof to its certificate under a load: the next seal, and a second for the quorum.
+	// keepUpLimit is the longest time from a proof to its certificate under a load: the next seal, and a second for the
+	// quorum.
 	keepUpLimit = 2 * time.Second
 	loadTurns   = 100 // per second; each region in turn receives the proofs of agents
 )
 
-// Load is steady work for all regions of one federation. Its nodes are three voters in each region, with the default settings.
+// Load is steady work for all regions of one federation. Its nodes are three voters in each region, with the default
+// settings.
 type Load struct {
 	Regions int `json:"regions"`
 	Rate    int `json:"rate"` // valid proofs a second, in all regions together
 	Seconds int `json:"seconds"`
-	// Children is the number of generated children, whose regions anchor in turn. Without children, agents send the usual [Workload].
+	// Children is the number of generated children, whose regions anchor in turn. Without children, agents send the
+	// usual [Workload].
 	Children     int `json:"children"`
 	ChildRegions int `json:"child_regions"`
 }
@@ -49,19 +52,28 @@ type LoadRun struct {
 	ProofHashes      int `json:"proof_hashes"`      // in an anchor
 }
 
-// RunLoad runs a load in virtual time, and then measures a voter's work on the same ledgers. It fails if a valid proof is refused,
-// or if certificates fall behind. Nothing else may run in this process meanwhile.
+// RunLoad runs a load in virtual time, and then measures a voter's work on the same ledgers. It fails if a valid proof
+// is refused, or if certificates fall behind. Nothing else may run in this process meanwhile.
 func RunLoad(ctx context.Context, l Load) (*LoadRun, error) {
 	places, err := NewPlacement(l.Regions, 1)
 	if err != nil {
 		return nil, err
 	}
+
 	dir, err := os.MkdirTemp("", "bizra-sim-")
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
-	r := &loadRun{LoadRun: LoadRun{Load: l, Processor: machine().Model}, ended: ctx.Err, measure: newMeasures(), before: map[string][]sealed{}, during: map[string][]sealed{}}
+
+	r := &loadRun{
+		LoadRun: LoadRun{Load: l, Processor: machine().Model},
+		ended:   ctx.Err,
+		measure: newMeasures(),
+		before:  map[string][]sealed{},
+		during:  map[string][]sealed{},
+	}
+
 	var doc *federation.Document
 	err = Run(func() error {
 		w, err := New(context.Background(), Config{
@@ -77,13 +89,16 @@ func RunLoad(ctx context.Context, l Load) (*LoadRun, error) {
 	if err != nil {
 		return nil, fmt.Errorf("sim: %d proofs a second in %d regions: %w", l.Rate, l.Regions, err)
 	}
+
 	voter := filepath.Join(dir, "voter")
 	_, before, err := executeOnDisk(voter, doc, r.before)
 	if err != nil {
 		return nil, err
 	}
+
 	cpu, after, err := executeOnDisk(voter, doc, r.during)
-	r.CPUSeconds, r.DiskBytes = cpu.Seconds(), after-before
+	r.CPUSeconds = cpu.Seconds()
+	r.DiskBytes = after - before
 	return &r.LoadRun, err
 }
 
@@ -95,15 +110,18 @@ type loadRun struct {
 }
 
 func (r *loadRun) run(ctx context.Context, w *World) error {
-	rate, duration := r.Rate, time.Duration(r.Seconds)*time.Second
+	rate := r.Rate
+	duration := time.Duration(r.Seconds) * time.Second
 	if r.Children == 0 {
 		rate += rate/(badEvery-1) + 2 // bad proofs come on top
 	}
+
 	k := newWork(w, Plan{Config: w.cfg, Work: Workload{Turns: loadTurns * r.Seconds, Rate: rate, Duration: duration}})
 	send, err := r.prepare(ctx, k)
 	if err != nil {
 		return err
 	}
+
 	<-time.After(keepUpLimit + connectTime) // the preparation is certified, and is not counted
 	r.measure.begin(w)
 	for i := 0; i < rate*r.Seconds && r.ended() == nil; i++ {
@@ -111,14 +129,17 @@ func (r *loadRun) run(ctx context.Context, w *World) error {
 		<-time.After(time.Until(r.measure.began.Add(at)))
 		send(ctx, at)
 	}
+
 	k.wg.Wait()
 	err = w.Within(ctx, livenessDefault, "certificates", func() (bool, error) {
 		p := k.counts()
 		return p.Attested == p.Committed && r.measure.everywhere(), r.ended()
 	})
-	if r.measure.end(); err != nil {
+	r.measure.end()
+	if err != nil {
 		return err
 	}
+
 	var took []time.Duration
 	for _, c := range k.agentGroups {
 		for _, x := range c.tally.acked {
@@ -126,6 +147,7 @@ func (r *loadRun) run(ctx context.Context, w *World) error {
 			took = append(took, at.Sub(x.submitted))
 		}
 	}
+
 	r.Accepted, r.AttestedMS, r.NetworkBytes = len(took), report.QuantilesOf(took), r.measure.report(len(w.All()), 0).BytesPerNode
 	if want := r.Rate * r.Seconds; r.Accepted < want || r.AttestedMS.Max > report.Millis(keepUpLimit) {
 		return fmt.Errorf("the federation does not keep up: it accepted %d of %d proofs, and a certificate took %.0f ms", r.Accepted, want, r.AttestedMS.Max)
@@ -138,16 +160,20 @@ func (r *loadRun) prepare(ctx context.Context, k *work) (send func(context.Conte
 	if r.Children == 0 {
 		return k.submit, k.prepare(ctx)
 	}
-	w, children := k.world, make([]*fsmtest.Child, r.Children)
+
+	w := k.world
+	children := make([]*fsmtest.Child, r.Children)
 	crewOf := func(i int) *agentGroup { return k.agentGroups[i%len(children)%len(k.agentGroups)] }
 	anchor := func(i int) *proof {
-		c, child := crewOf(i), children[i%len(children)]
+		c := crewOf(i)
+		child := children[i%len(children)]
 		region := child.Document.Regions[i/len(children)%r.ChildRegions].Name
 		last := child.Anchored[region]
 		e := child.Anchor(region, w.Fed.Document, c.region, w.wallMillis())
 		r.ProofHashes = len(child.Ledger.Consistency(last, child.Anchored[region]))
 		return c.signed(e, purposeOther)
 	}
+
 	first := map[*agentGroup][]*proof{}
 	for i := range children {
 		c := crewOf(i)
@@ -156,17 +182,22 @@ func (r *loadRun) prepare(ctx context.Context, k *work) (send func(context.Conte
 			first[c] = append(first[c], c.signed(children[i].Register(s, c.region), purposeOther))
 		})
 	}
+
 	for i := range r.Rate * r.Seconds { // a ledger's first anchor has no consistency proof, so it is not counted
 		first[crewOf(i)] = append(first[crewOf(i)], anchor(i))
 	}
+
 	for c, proofs := range first {
 		if _, err := c.mustAccept(ctx, proofs...); err != nil {
 			return nil, err
 		}
 	}
+
 	sent := 0
 	return func(ctx context.Context, _ time.Duration) {
-		c, p, submitted := crewOf(sent), anchor(sent), time.Now()
+		c := crewOf(sent)
+		p := anchor(sent)
+		submitted := time.Now()
 		n := w.Voters(c.region)[k.draw.IntN(w.cfg.Voters)]
 		sent++
 		k.wg.Go(func() {
@@ -186,16 +217,23 @@ func (r *loadRun) readLedgers(w *World) (err error) {
 		if r.before[region], err = w.readSealed(region, 0, r.measure.before[region]); err != nil {
 			return err
 		}
-		if r.during[region], err = w.readSealed(region, r.measure.before[region], w.Auditor.Certified(region)); err != nil {
+
+		r.during[region], err = w.readSealed(region, r.measure.before[region], w.Auditor.Certified(region))
+		if err != nil {
 			return err
 		}
+
 		for _, p := range r.during[region] {
-			r.CertificateBytes, certificates = r.CertificateBytes+len(p.certificate), certificates+min(1, len(p.certificate))
+			r.CertificateBytes += len(p.certificate)
+			certificates += min(1, len(p.certificate))
 			for _, e := range p.entries {
-				r.EntryBytes, entries = r.EntryBytes+len(e), entries+1
+				r.EntryBytes += len(e)
+				entries++
 			}
 		}
 	}
-	r.EntryBytes, r.CertificateBytes = r.EntryBytes/entries, r.CertificateBytes/certificates
+
+	r.EntryBytes = r.EntryBytes / entries
+	r.CertificateBytes = r.CertificateBytes / certificates
 	return nil
 }

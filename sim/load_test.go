@@ -13,26 +13,38 @@ import (
 // TestLoad runs a small leaf and a small parent.
 func TestLoad(t *testing.T) {
 	leavesNoFiles(t)
-	for _, l := range []Load{{Regions: 2, Rate: 40, Seconds: 1}, {Regions: 2, Rate: 12, Seconds: 1, Children: 3, ChildRegions: 4}} {
+	for _, l := range []Load{
+		{Regions: 2, Rate: 40, Seconds: 1},
+		{Regions: 2, Rate: 12, Seconds: 1, Children: 3, ChildRegions: 4},
+	} {
 		r, err := RunLoad(t.Context(), l)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		entries := r.Accepted * r.EntryBytes
 		if r.Accepted < l.Rate || r.EntryBytes < 1000 || r.CertificateBytes == 0 || r.CPUSeconds <= 0 || r.AttestedMS.P50 <= 0 || (r.ProofHashes > 0) != (l.Children > 0) {
 			t.Errorf("%+v: a figure is missing in %+v", l, r)
 		}
 		if r.DiskBytes < int64(entries) || r.NetworkBytes < float64(entries)/2 {
-			t.Errorf("%+v: a voter received %.0f bytes and stored %d, although the entries have %d", l, r.NetworkBytes, r.DiskBytes, entries)
+			t.Errorf("%+v: a voter received %.0f bytes and stored %d, although the entries have %d",
+				l, r.NetworkBytes, r.DiskBytes, entries)
 		}
 	}
 }
 
 func TestLoadMustKeepUp(t *testing.T) {
 	err := Run(func() error {
-		r := &loadRun{LoadRun: LoadRun{Load: Load{Regions: 2, Rate: 10, Seconds: 1}}, ended: func() error { return nil }, measure: newMeasures()}
-		w, err := New(context.Background(), Config{Regions: 2, Dir: t.TempDir(), Change: governed, publishing: r.measure.publishing,
-			times: func(_ int, raft *region.Config) { raft.SealInterval = 20 * time.Second }})
+		r := &loadRun{
+			LoadRun: LoadRun{Load: Load{Regions: 2, Rate: 10, Seconds: 1}},
+			ended:   func() error { return nil },
+			measure: newMeasures(),
+		}
+
+		w, err := New(context.Background(), Config{
+			Regions: 2, Dir: t.TempDir(), Change: governed, publishing: r.measure.publishing,
+			times: func(_ int, raft *region.Config) { raft.SealInterval = 20 * time.Second },
+		})
 		if err != nil {
 			return err
 		}

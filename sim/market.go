@@ -15,9 +15,9 @@ func (w *World) markets() bool {
 	return slices.ContainsFunc(w.Fed.Document.Regions, func(r federation.Region) bool { return r.Market != nil })
 }
 
-// The first owner of a region declares so much that four owners have a Gini coefficient of 0.375, which the first epoch must lower.
-// Only the others trade. Their prices stay between a quarter of the mean and the mean, or among many owners keep the coefficient
-// within its limit. So the market must accept every trade.
+// The first owner of a region declares so much that four owners have a Gini coefficient of 0.375, which the first epoch
+// must lower. Only the others trade. Their prices stay between a quarter of the mean and the mean, or among many owners
+// keep the coefficient within its limit. So the market must accept every trade.
 const (
 	richPrice     = 100 * market.Credit
 	priceMin      = 20 * market.Credit
@@ -27,7 +27,8 @@ const (
 	grantsTotal   = 500_000 * market.Credit // half of a region's supply
 )
 
-// licensedFor is how long agents rely on their licenses. It is a little less than the time after which the first one lapses.
+// licensedFor is how long agents rely on their licenses. It is a little less than the time after which the first one
+// lapses.
 const licensedFor = market.LapseMillis*time.Millisecond - 2*FaultDelayMax
 
 // licensed reports whether the agents still hold their licenses.
@@ -50,7 +51,11 @@ func (c *agentGroup) act(agent *fsmtest.Sender, action string, data map[string]a
 }
 
 func (c *agentGroup) issue(agent *fsmtest.Sender, r market.Resource, units int, price int64) *proof {
-	return c.act(agent, fsm.ActionMarketIssue, map[string]any{"resource": r.String(), "quantity": units, "price_micro": price})
+	return c.act(agent, fsm.ActionMarketIssue, map[string]any{
+		"resource":    r.String(),
+		"quantity":    units,
+		"price_micro": price,
+	})
 }
 
 // firstLicense signs the request for the license that an agent's steps use. The license gets the agent's number.
@@ -62,8 +67,8 @@ func (c *agentGroup) firstLicense(agent int) *proof {
 	return c.issue(c.agents[agent], market.CPU, licensedUnits, price)
 }
 
-// trade is the script of a region's market, and never ends. An owner takes a spare license, and declares a new price for the first
-// one. Another owner buys the spare one and releases it.
+// trade is the script of a region's market, and never ends. An owner takes a spare license, and declares a new price
+// for the first one. Another owner buys the spare one and releases it.
 type trade struct {
 	*agentGroup
 	steps  int
@@ -79,9 +84,16 @@ func (t *trade) next() *proof {
 		t.seller = 1 + t.draw.IntN(traders)
 		return t.issue(t.agents[t.seller], market.GPU, 1, sparePrice)
 	case 1:
-		return t.act(t.agents[t.seller], fsm.ActionMarketReassess, map[string]any{"license": t.seller, "price_micro": priceMin + t.draw.Int64N(priceRange)})
+		return t.act(t.agents[t.seller], fsm.ActionMarketReassess, map[string]any{
+			"license":     t.seller,
+			"price_micro": priceMin + t.draw.Int64N(priceRange),
+		})
 	case 2:
-		return t.act(buyer, fsm.ActionMarketBuy, map[string]any{"license": t.spare, "limit_micro": sparePrice, "price_micro": sparePrice})
+		return t.act(buyer, fsm.ActionMarketBuy, map[string]any{
+			"license":     t.spare,
+			"limit_micro": sparePrice,
+			"price_micro": sparePrice,
+		})
 	default:
 		return t.act(buyer, fsm.ActionMarketRelease, map[string]any{"license": t.spare})
 	}

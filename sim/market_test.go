@@ -9,10 +9,15 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// TestMarketsOfAFederation lets owners trade in every region for several hours of log time. It sets the clocks forward instead of waiting.
+// TestMarketsOfAFederation lets owners trade in every region for several hours of log time. It sets the clocks forward
+// instead of waiting.
 func TestMarketsOfAFederation(t *testing.T) {
 	const hours, credit = 3, market.Credit
-	bubble(t, func(c *Config) { c.Voters, c.Change, c.Seed = 1, markets, 11 }, func(t *testing.T, w *World) {
+	bubble(t, func(c *Config) {
+		c.Voters = 1
+		c.Change = markets
+		c.Seed = 11
+	}, func(t *testing.T, w *World) {
 		ahead := time.Duration(0)
 		nonces := 0
 		fresh := func(d *pci.Draft) {
@@ -24,6 +29,7 @@ func TestMarketsOfAFederation(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		for hour := range hours {
 			for _, region := range w.names {
 				agent, operator := w.agent(region), w.Fed.Operator(region, 0)
@@ -40,15 +46,18 @@ func TestMarketsOfAFederation(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
+
 				in("market.pay", map[string]any{"to": "owner-of-" + agent.AgentID, "amount_micro": 100 * credit})
 				in("market.issue", map[string]any{"resource": "gpu", "quantity": 2, "price_micro": 5 * credit})
 				in("market.reassess", map[string]any{"license": hour, "price_micro": 4 * credit})
 			}
+
 			ahead += time.Hour
 			for _, n := range w.All() {
 				n.machine.clock.Store(int64(ahead))
 			}
 		}
+
 		for _, region := range w.names {
 			agent := w.agent(region)
 			agent.NowMillis = time.Now().Add(ahead).UnixMilli()
@@ -57,9 +66,11 @@ func TestMarketsOfAFederation(t *testing.T) {
 			}
 			w.attested(t, 20*time.Second, region, 1+hours*4+1)
 		}
+
 		if err := w.Auditor.Audit(); err != nil {
 			t.Fatal(err)
 		}
+
 		// Each region's epochs are checked at its own voter and once in the state that the three copies share.
 		if n := w.Auditor.equality.Checks(); n < hours*4*2 {
 			t.Errorf("%d epochs were checked", n)

@@ -51,17 +51,27 @@ type arrivals struct {
 }
 
 func newMeasures() *measures {
-	return &measures{traffic: traffic{counts: newCounts()}, numbers: map[*Node]int{}, before: map[string]int64{}, published: map[string]publication{}, sealed: map[string]map[int64]time.Time{}, spread: map[string]map[int64]*arrivals{}}
+	return &measures{
+		traffic:   traffic{counts: newCounts()},
+		numbers:   map[*Node]int{},
+		before:    map[string]int64{},
+		published: map[string]publication{},
+		sealed:    map[string]map[int64]time.Time{},
+		spread:    map[string]map[int64]*arrivals{},
+	}
 }
 
 func (m *measures) begin(w *World) {
-	m.world, m.began = w, time.Now()
+	m.world = w
+	m.began = time.Now()
 	for i, n := range w.All() {
 		m.numbers[n] = i
 	}
+
 	for _, r := range w.names {
 		m.before[r] = w.Auditor.Certified(r)
 	}
+
 	m.traffic.counting.Store(true)
 	m.copies = w.copies()
 	w.Auditor.setObserver(m.observe)
@@ -73,7 +83,10 @@ func (m *measures) end() {
 	m.traffic.counting.Store(false)
 	now := m.world.copies()
 	// The counters of a node start again when it restarts, so the sum may have fallen.
-	m.copies = gossip.Copies{Received: now.Received - min(now.Received, m.copies.Received), Duplicates: now.Duplicates - min(now.Duplicates, m.copies.Duplicates)}
+	m.copies = gossip.Copies{
+		Received:   now.Received - min(now.Received, m.copies.Received),
+		Duplicates: now.Duplicates - min(now.Duplicates, m.copies.Duplicates),
+	}
 }
 
 // copies sums up the counters of all running nodes.
@@ -81,7 +94,8 @@ func (w *World) copies() (sum gossip.Copies) {
 	for _, n := range w.All() {
 		if up := n.Running(); up != nil {
 			c := up.CertificateCopies()
-			sum.Received, sum.Duplicates = sum.Received+c.Received, sum.Duplicates+c.Duplicates
+			sum.Received += c.Received
+			sum.Duplicates += c.Duplicates
 		}
 	}
 	return sum
@@ -90,6 +104,7 @@ func (w *World) copies() (sum gossip.Copies) {
 func (m *measures) observe(n *Node, res *fsm.Result, l *attest.NewCertificate) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if res != nil && res.Seal != nil {
 		getOrMake(m.sealed, n.Region, res.Seal.Size, time.Now)
 	}
@@ -99,7 +114,11 @@ func (m *measures) observe(n *Node, res *fsm.Result, l *attest.NewCertificate) {
 			if !ok {
 				p = publication{time.Now(), m.numbers[n]}
 			}
-			return &arrivals{publication: p, took: make([]time.Duration, len(m.numbers)), known: make([]bool, len(m.numbers))}
+			return &arrivals{
+				publication: p,
+				took:        make([]time.Duration, len(m.numbers)),
+				known:       make([]bool, len(m.numbers)),
+			}
 		})
 		if i := m.numbers[n]; !a.known[i] {
 			a.took[i], a.known[i] = time.Since(a.at), true
@@ -156,25 +175,30 @@ func (m *measures) honestCertificates(from, until float64) (count int) {
 	return count
 }
 
-// everywhere reports whether every node that was never down knows the newest certificate of each region. Restarted nodes receive
-// the next one. A region that lied may have stopped in the middle of publishing, so its certificates do not count.
+// everywhere reports whether every node that was never down knows the newest certificate of each region. Restarted
+// nodes receive the next one. A region that lied may have stopped in the middle of publishing, so its certificates do
+// not count.
 func (m *measures) everywhere() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	for region, of := range m.spread {
 		if m.world.isByzantine(region) {
 			continue
 		}
+
 		newest := of[slices.Max(slices.Collect(maps.Keys(of)))]
 		if newest.count == len(m.numbers) {
 			continue
 		}
+
 		for n, i := range m.numbers {
 			if n.Running() != nil && n.starts == 1 && n.honest() && !newest.known[i] {
 				return false
 			}
 		}
 	}
+
 	return true
 }
 
@@ -183,7 +207,8 @@ func (m *measures) fillSkipped() {
 	for _, of := range m.spread {
 		sizes := slices.Sorted(maps.Keys(of))
 		for s := len(sizes) - 2; s >= 0; s-- {
-			a, next := of[sizes[s]], of[sizes[s+1]]
+			a := of[sizes[s]]
+			next := of[sizes[s+1]]
 			for i := range a.took {
 				if next.known[i] && !a.known[i] {
 					a.took[i], a.known[i] = next.at.Add(next.took[i]).Sub(a.at), true
@@ -250,8 +275,10 @@ func (m *measures) report(nodes, certificates int) (r report.Traffic) {
 		}
 		bytes += p.Bytes
 	}
+
 	slices.SortFunc(r.Protocols, func(a, b report.Protocol) int { return cmp.Compare(b.Messages, a.Messages) })
-	r.MessagesPerNode, r.BytesPerNode = float64(t.messages())/float64(nodes), float64(bytes)/float64(nodes)
+	r.MessagesPerNode = float64(t.messages()) / float64(nodes)
+	r.BytesPerNode = float64(bytes) / float64(nodes)
 	r.Copies, r.Duplicates = int64(m.copies.Received), int64(m.copies.Duplicates) //nolint:gosec // counts of one run
 	if certificates > 0 {
 		r.CopiesPerNodeCertificate = float64(r.Copies) / float64(nodes*certificates)

@@ -39,8 +39,8 @@ const memoMax = 1 << 14 // entries in each generation of a cache
 // memoCount says how often something was computed, and how often an earlier result was used instead.
 type memoCount struct{ Real, Memoized int64 }
 
-// memo shares the results of computations that every node would do with the same bytes. A key is a hash of everything that the
-// result depends on. Only successful results are stored.
+// memo shares the results of computations that every node would do with the same bytes. A key is a hash of everything
+// that the result depends on. Only successful results are stored.
 type memo struct {
 	seeds [2]maphash.Seed // of fingerprints
 
@@ -83,7 +83,8 @@ type entryKey struct {
 	verify bool
 }
 
-// fingerprint identifies data within one world by 128 bits. It is much faster than SHA-256, and no simulated liar knows the seeds.
+// fingerprint identifies data within one world by 128 bits. It is much faster than SHA-256, and no simulated liar knows
+// the seeds.
 type fingerprint [2]uint64
 
 func (m *memo) fingerprint(data []byte) fingerprint {
@@ -100,7 +101,11 @@ func (m *memo) extend(input fingerprint, kind string, data []byte) fingerprint {
 }
 
 func newMemo() *memo {
-	return &memo{seeds: [2]maphash.Seed{maphash.MakeSeed(), maphash.MakeSeed()}, counts: map[string]memoCount{}, ledgers: map[ledgerKey]*sharedLedger{}}
+	return &memo{
+		seeds:   [2]maphash.Seed{maphash.MakeSeed(), maphash.MakeSeed()},
+		counts:  map[string]memoCount{},
+		ledgers: map[ledgerKey]*sharedLedger{},
+	}
 }
 
 // functions returns the memo for the configuration of a node with the given disk.
@@ -116,9 +121,14 @@ func (m *memo) functions(on *mount, shareLedgers bool) node.Memo {
 		Frames:        &m.frames,
 	}
 	if shareLedgers {
-		f.OpenMirror = func(dir string, cfg fsm.Config) (follow.MirrorReplica, error) { return m.openMirror(on, dir, cfg) }
-		f.OpenMemberState = func(dir string, cfg fsm.Config) (node.MemberState, error) { return m.openMemberState(on, dir, cfg) }
+		f.OpenMirror = func(dir string, cfg fsm.Config) (follow.MirrorReplica, error) {
+			return m.openMirror(on, dir, cfg)
+		}
+		f.OpenMemberState = func(dir string, cfg fsm.Config) (node.MemberState, error) {
+			return m.openMemberState(on, dir, cfg)
+		}
 	}
+
 	return f
 }
 
@@ -130,7 +140,11 @@ func (w *World) Memo() (list []report.Memo) {
 	w.memo.mu.Lock()
 	defer w.memo.mu.Unlock()
 	for _, kind := range slices.Sorted(maps.Keys(w.memo.counts)) {
-		list = append(list, report.Memo{Kind: kind, Real: w.memo.counts[kind].Real, Memoized: w.memo.counts[kind].Memoized})
+		list = append(list, report.Memo{
+			Kind:     kind,
+			Real:     w.memo.counts[kind].Real,
+			Memoized: w.memo.counts[kind].Memoized,
+		})
 	}
 	return list
 }
@@ -148,6 +162,7 @@ func (m *memo) OpenStatement(data []byte, doc *federation.Document) (*attest.Sta
 	if len(data) >= sharedBytesMin {
 		address = sharedKey{doc.Digest(), &data[0], len(data)}
 	}
+
 	var key statementKey
 	s, known := m.shared.get(address) // saves the hash of a long certificate
 	if !known {
@@ -158,10 +173,12 @@ func (m *memo) OpenStatement(data []byte, doc *federation.Document) (*attest.Sta
 		m.count(memoKind(s.Kind), 0, 1)
 		return new(*s), nil
 	}
+
 	s, err := attest.Open(data, doc)
 	if err != nil || memoKind(s.Kind) == "" {
 		return s, err
 	}
+
 	m.count(memoKind(s.Kind), 1, 0)
 	m.statements.put(key, s)
 	if address.size > 0 {
@@ -213,15 +230,18 @@ func (m *memo) OpenEntries(entries [][]byte, verify bool) (parsed []*fsm.Entry, 
 		}
 		parsed = append(parsed, e)
 	}
+
 	known := len(parsed)
 	if known < len(entries) {
 		var rest []*fsm.Entry
 		rest, good, flaw = follow.ParseEntries(entries[known:], verify)
 		parsed = append(parsed, rest...)
 	}
+
 	for i := known; i < known+good; i++ {
 		m.entries.put(key(entries[i]), parsed[i])
 	}
+
 	m.count(memoEntry, good, known)
 	return parsed, known + good, flaw
 }
@@ -241,11 +261,13 @@ func (m *memo) Credential(text []byte, doc *federation.Document) (*p2p.Credentia
 	if doc == nil {
 		return p2p.NewCredential(text, doc)
 	}
+
 	key := statementKey{doc.Digest(), m.fingerprint(text)}
 	if c, ok := m.invitations.get(key); ok {
 		m.count(memoInvitation, 0, 1)
 		return c, nil
 	}
+
 	c, err := p2p.NewCredential(text, doc)
 	if err == nil {
 		m.count(memoInvitation, 1, 0)
@@ -261,6 +283,7 @@ func (m *memo) Verify(public [32]byte, message, signature []byte) bool {
 		m.count(memoSignature, 0, 1)
 		return true
 	}
+
 	valid := ed25519.Verify(public[:], message, signature)
 	if valid {
 		m.count(memoSignature, 1, 0)
@@ -292,7 +315,8 @@ type cache[K comparable, V any] struct {
 func (c *cache[K, V]) get(key K) (v V, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if v, ok = c.young[key]; !ok {
+	v, ok = c.young[key]
+	if !ok {
 		v, ok = c.old[key]
 	}
 	return v, ok
@@ -302,7 +326,8 @@ func (c *cache[K, V]) put(key K, v V) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.young == nil || len(c.young) >= memoMax {
-		c.old, c.young = c.young, make(map[K]V)
+		c.old = c.young
+		c.young = make(map[K]V)
 	}
 	c.young[key] = v
 }

@@ -39,6 +39,7 @@ func forge(r *rand.Rand, b []byte) []byte {
 		other := r.IntN(len(b))
 		b[at], b[other] = b[other], b[at]
 	}
+
 	return b
 }
 
@@ -57,11 +58,17 @@ func parsed(t *testing.T, d *federation.Document) *federation.Document {
 	return p
 }
 
-// TestForgedStatementsAreNotMemoized changes a valid message slightly, and checks that the memo verifies the changed message itself.
+// TestForgedStatementsAreNotMemoized changes a valid message slightly, and checks that the memo verifies the changed
+// message itself.
 func TestForgedStatementsAreNotMemoized(t *testing.T) {
 	fed := fsmtest.New(4, 1)
 	doc := parsed(t, fed.Document)
-	c := &checkpoint.Checkpoint{Origin: checkpoint.Origin(doc.Name, "a"), Size: 7, Document: doc.Version, DocumentDigest: doc.Digest()}
+	c := &checkpoint.Checkpoint{
+		Origin:         checkpoint.Origin(doc.Name, "a"),
+		Size:           7,
+		Document:       doc.Version,
+		DocumentDigest: doc.Digest(),
+	}
 	note, err := checkpoint.Sign(c, fed.LogKeys["a"])
 	if err != nil {
 		t.Fatal(err)
@@ -95,19 +102,22 @@ func TestForgedStatementsAreNotMemoized(t *testing.T) {
 	for kind, message := range map[string][]byte{
 		memoCheckpoint:  encode(attest.KindCheckpoint, note),
 		memoEvidence:    attest.EncodeEvidence(doc.Version, "a", evidence),
-		memoCosignature: attest.EncodeCosignature(doc.Version, "b", c.Body(), lines["b"]), memoCertificate: encode(attest.KindCertificate, made),
+		memoCosignature: attest.EncodeCosignature(doc.Version, "b", c.Body(), lines["b"]),
+		memoCertificate: encode(attest.KindCertificate, made),
 	} {
 		for range 2 {
 			if _, err := m.OpenStatement(message, doc); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		if got := m.counts[kind]; got != (memoCount{1, 1}) {
 			t.Fatalf("%s: %+v", kind, got)
 		}
 		if _, err := m.OpenStatement(message, later); err == nil {
 			t.Errorf("a %s under one document holds under another", kind)
 		}
+
 		refused := 0
 		for range 300 {
 			data := forge(dice, message)
@@ -119,6 +129,7 @@ func TestForgedStatementsAreNotMemoized(t *testing.T) {
 				refused++
 			}
 		}
+
 		if refused < 200 {
 			t.Errorf("%d of 300 forged ones of kind %s were refused", refused, kind)
 		}
@@ -137,6 +148,7 @@ func newLine(t *testing.T, fed *fsmtest.Federation, who string, proofs int) *lin
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	index, now := uint64(0), int64(1_772_452_800_000)
 	apply := func(command []byte) fsm.Result {
 		index++
@@ -146,6 +158,7 @@ func newLine(t *testing.T, fed *fsmtest.Federation, who string, proofs int) *lin
 		}
 		return res[0]
 	}
+
 	l := &line{seals: map[int]*fsm.Seal{}}
 	seal := func() {
 		if s := apply(fsm.EncodeSeal()).Seal; s != nil {
@@ -155,6 +168,7 @@ func newLine(t *testing.T, fed *fsmtest.Federation, who string, proofs int) *lin
 			}
 		}
 	}
+
 	apply(fsm.EncodeGenesis(now, fed.Document.Canonical()))
 	seal()
 	agent := fed.Agent(who, now)
@@ -169,6 +183,7 @@ func newLine(t *testing.T, fed *fsmtest.Federation, who string, proofs int) *lin
 			seal()
 		}
 	}
+
 	v, err := m.View()
 	if err != nil {
 		t.Fatal(err)
@@ -194,9 +209,11 @@ func TestForgedEntriesAreNotMemoized(t *testing.T) {
 			t.Fatal(good, err)
 		}
 	}
+
 	if got := m.counts[memoEntry]; got != (memoCount{int64(len(entries)), int64(len(entries))}) {
 		t.Fatalf("%+v", got)
 	}
+
 	refused := 0
 	for range 500 {
 		batch, at := slices.Clone(entries), dice.IntN(len(entries))
@@ -205,15 +222,18 @@ func TestForgedEntriesAreNotMemoized(t *testing.T) {
 		if _, good, err := m.OpenEntries(batch, false); err == nil && good != len(batch) {
 			t.Fatal("not all are good and nothing is the matter")
 		}
+
 		list, good, err := m.OpenEntries(batch, verify)
 		wantList, wantGood, want := follow.ParseEntries(batch, verify)
 		if good != wantGood || len(list) != len(wantList) || fmt.Sprint(err) != fmt.Sprint(want) {
-			t.Fatalf("memoized: %d good of %d, %v; worked out: %d of %d, %v", good, len(list), err, wantGood, len(wantList), want)
+			t.Fatalf("memoized: %d good of %d, %v; worked out: %d of %d, %v",
+				good, len(list), err, wantGood, len(wantList), want)
 		}
 		if err != nil {
 			refused++
 		}
 	}
+
 	if refused < 300 {
 		t.Errorf("%d of 500 batches were refused", refused)
 	}
@@ -229,6 +249,7 @@ func (l *line) feed(dice *rand.Rand, c follow.Replica, to int) error {
 				end = k
 			}
 		}
+
 		list, _, err := follow.ParseEntries(l.entries[from:end], true)
 		if err != nil {
 			return err
@@ -245,7 +266,9 @@ func (l *line) feed(dice *rand.Rand, c follow.Replica, to int) error {
 	return nil
 }
 
-func openBoth(t *testing.T, m *memo, fed *fsmtest.Federation, dirs ...string) (shared []follow.MirrorReplica, plain follow.MirrorReplica) {
+func openBoth(
+	t *testing.T, m *memo, fed *fsmtest.Federation, dirs ...string,
+) (shared []follow.MirrorReplica, plain follow.MirrorReplica) {
 	t.Helper()
 	cfg := fsm.Config{Region: "a", Own: fed.Document}
 	for _, dir := range dirs {
@@ -255,6 +278,7 @@ func openBoth(t *testing.T, m *memo, fed *fsmtest.Federation, dirs ...string) (s
 		}
 		shared = append(shared, c)
 	}
+
 	plain, err := follow.OpenMirror(store.NewMemory(), cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -271,18 +295,22 @@ func sameState(t *testing.T, one, other follow.MirrorReplica) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		size, err := v.Ledger().Size()
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		h, err := v.Ledger().Root(size)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		s, err := v.SealAt(v.Seals() - 1)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		logs[i], roots[i] = h, s.State
 		if err := r.Check(t.Context()); err != nil {
 			t.Fatal(err)
@@ -291,6 +319,7 @@ func sameState(t *testing.T, one, other follow.MirrorReplica) {
 			t.Fatal(err)
 		}
 	}
+
 	if roots[0] != roots[1] || logs[0] != logs[1] {
 		t.Fatalf("state %x and ledger %x, and %x and %x", roots[0], logs[0], roots[1], logs[1])
 	}
@@ -328,12 +357,14 @@ func TestARefusedBatchChangesNoMirror(t *testing.T) {
 	}
 }
 
-// TestMirrorsThatShareAreTheSame compares copies that share their computations with one that does not. They receive different
-// batches, and some are far behind.
+// TestMirrorsThatShareAreTheSame compares copies that share their computations with one that does not. They receive
+// different batches, and some are far behind.
 func TestMirrorsThatShareAreTheSame(t *testing.T) {
 	fed := fsmtest.New(4, 1, fsmtest.Open, fsmtest.Lenient)
 	fed.Document = parsed(t, fed.Document)
-	l, dice, m := newLine(t, fed, "alice", 40), seeded(t), newMemo()
+	l := newLine(t, fed, "alice", 40)
+	dice := seeded(t)
+	m := newMemo()
 	copies, plain := openBoth(t, m, fed, "one", "two", "three", "late")
 	for to := 3; to <= len(l.entries); to += 1 + dice.IntN(6) {
 		for _, c := range append(copies[:3:3], plain) {
@@ -345,11 +376,13 @@ func TestMirrorsThatShareAreTheSame(t *testing.T) {
 			sameState(t, c, plain)
 		}
 	}
+
 	for _, c := range append(copies, plain) {
 		if err := l.feed(dice, c, len(l.entries)); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	sameState(t, copies[3], plain)
 	n := int64(len(l.entries))
 	if got := m.counts[memoReexecution]; got.Memoized < n || got.Real < n || got.Real+got.Memoized != 4*n {
@@ -360,17 +393,20 @@ func TestMirrorsThatShareAreTheSame(t *testing.T) {
 	}
 }
 
-// TestMembersThatShareAreTheSame compares members that share a state with one that does not. They receive certificates at
-// different times. Refused input must change nothing.
+// TestMembersThatShareAreTheSame compares members that share a state with one that does not. They receive certificates
+// at different times. Refused input must change nothing.
 func TestMembersThatShareAreTheSame(t *testing.T) {
 	fed := fsmtest.New(4, 1, fsmtest.Open, fsmtest.Lenient)
 	fed.Document = parsed(t, fed.Document)
-	l, dice, m := newLine(t, fed, "alice", 40), seeded(t), newMemo()
+	l := newLine(t, fed, "alice", 40)
+	dice := seeded(t)
+	m := newMemo()
 	cfg := fsm.Config{Region: "a", Own: fed.Document}
 	alone, err := node.OpenMemberState(store.NewMemory(), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	all := []node.MemberState{alone}
 	for range 3 {
 		s, err := m.openMemberState(&mount{disk: newDisk()}, "state", cfg)
@@ -379,12 +415,14 @@ func TestMembersThatShareAreTheSame(t *testing.T) {
 		}
 		all = append(all, s)
 	}
+
 	certified := 0
 	for _, at := range slices.Sorted(maps.Keys(l.seals)) {
 		note, err := checkpoint.Sign(l.seals[at].Checkpoint(), fed.LogKeys["a"]) // the caller of Certify has verified it
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		certified++
 		for i, s := range all {
 			if err := s.Certify(note); err != nil { // too early
@@ -395,19 +433,23 @@ func TestMembersThatShareAreTheSame(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		for _, s := range all {
 			if err := l.feed(dice, s, min(len(l.entries), at+len(all)-1)); err != nil {
 				t.Fatal(err)
 			}
+
 			v, err := s.View()
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			size, err := v.CertifiedSize()
 			if err := errors.Join(err, v.Close()); err != nil || size != int64(at) {
 				t.Fatalf("certified %d, want %d: %v", size, at, err)
 			}
 		}
+
 		first, ok := all[1].(*sharedState)
 		for _, s := range all[2:] {
 			if other, is := s.(*sharedState); !ok || !is || other.at != first.at {
@@ -415,10 +457,12 @@ func TestMembersThatShareAreTheSame(t *testing.T) {
 			}
 		}
 	}
+
 	want, err := alone.ProveCertified("s1")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, s := range all[1:] {
 		got, err := s.ProveCertified("s1")
 		if errors.Is(err, fsm.ErrNoSeal) {
@@ -428,6 +472,7 @@ func TestMembersThatShareAreTheSame(t *testing.T) {
 			t.Fatalf("another proof: %v", err)
 		}
 	}
+
 	if got := m.counts[memoCertified]; certified < 2 || got.Memoized == 0 || got.Real+got.Memoized != 3*int64(certified) {
 		t.Errorf("of %d certificates in 3 states: %+v", certified, got)
 	}
@@ -436,8 +481,8 @@ func TestMembersThatShareAreTheSame(t *testing.T) {
 	}
 }
 
-// TestForgedHistoriesAreNotMemoized feeds forged entries and seals to a copy. It must refuse everything that a copy without
-// a memo refuses, whatever the other copies have executed. Its own entries must not reach the others.
+// TestForgedHistoriesAreNotMemoized feeds forged entries and seals to a copy. It must refuse everything that a copy
+// without a memo refuses, whatever the other copies have executed. Its own entries must not reach the others.
 func TestForgedHistoriesAreNotMemoized(t *testing.T) {
 	fed := fsmtest.New(4, 1, fsmtest.Open, fsmtest.Lenient)
 	fed.Document = parsed(t, fed.Document)
@@ -450,6 +495,7 @@ func TestForgedHistoriesAreNotMemoized(t *testing.T) {
 		if err := l.feed(dice, honest, to); err != nil { // this copy is the first to execute them
 			t.Fatal(err)
 		}
+
 		from := to - 1
 		for range 100 {
 			entry := forge(dice, l.entries[from])
@@ -457,10 +503,12 @@ func TestForgedHistoriesAreNotMemoized(t *testing.T) {
 			if err != nil || good == 0 || bytes.Equal(entry, l.entries[from]) {
 				continue
 			}
+
 			tried, alone := openBoth(t, m, fed, "tried")
 			if err := errors.Join(l.feed(dice, tried[0], from), l.feed(dice, alone, from)); err != nil {
 				t.Fatal(err)
 			}
+
 			got, want := tried[0].ApplyParsed(list, [][]byte{entry}), alone.ApplyParsed(list, [][]byte{entry})
 			if (got == nil) != (want == nil) || errors.Is(got, fsm.ErrDiverged) != errors.Is(want, fsm.ErrDiverged) {
 				t.Fatalf("shared %v, alone %v: entry %s", got, want, entry)
@@ -469,18 +517,21 @@ func TestForgedHistoriesAreNotMemoized(t *testing.T) {
 				refused++
 			}
 		}
+
 		if from > 0 { // an entry from the wrong position
 			list, _, _ := follow.ParseEntries(l.entries[from-1:from], false)
 			if err := shown.ApplyParsed(list, l.entries[from-1:from]); err == nil {
 				t.Fatal("an entry was taken twice")
 			}
 		}
+
 		for _, c := range []follow.MirrorReplica{shown, plain} {
 			list, _, _ := follow.ParseEntries(l.entries[from:to], true)
 			if err := c.ApplyParsed(list, l.entries[from:to]); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		if s := l.seals[to]; s != nil {
 			for k := range 4 {
 				lie := *s
@@ -494,26 +545,33 @@ func TestForgedHistoriesAreNotMemoized(t *testing.T) {
 				default:
 					lie.Document++
 				}
+
 				if shown.ApplySeal(&lie) == nil || plain.ApplySeal(&lie) == nil {
 					t.Fatalf("seal %+v was taken for %+v", lie, s)
 				}
+
 				refused++
 			}
+
 			for _, c := range []follow.MirrorReplica{shown, plain} {
 				if err := c.ApplySeal(s); err != nil {
 					t.Fatal(err)
 				}
 			}
+
 			sameState(t, shown, plain)
 		}
 	}
+
 	if refused < 40 {
 		t.Fatalf("only %d forged ones were tried", refused)
 	}
+
 	// The memo also executes another ledger of that region, with a different state.
 	if err := fork.feed(dice, copies[2], len(fork.entries)); err != nil {
 		t.Fatal(err)
 	}
+
 	alone, err := follow.OpenMirror(store.NewMemory(), fsm.Config{Region: "a", Own: fed.Document})
 	if err != nil {
 		t.Fatal(err)
@@ -521,6 +579,7 @@ func TestForgedHistoriesAreNotMemoized(t *testing.T) {
 	if err := fork.feed(dice, alone, len(fork.entries)); err != nil {
 		t.Fatal(err)
 	}
+
 	sameState(t, copies[2], alone)
 	sameState(t, copies[0], plain)
 	if err := m.close(); err != nil {
@@ -537,6 +596,7 @@ func TestForgedInvitationsAndSignaturesAreNotMemoized(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	text := inv.Canonical()
 	message := []byte("bizra-heartbeat: here")
 	signature := fsmtest.Sign(node, message)
@@ -550,6 +610,7 @@ func TestForgedInvitationsAndSignaturesAreNotMemoized(t *testing.T) {
 			t.Fatal("a signature that holds was refused")
 		}
 	}
+
 	for range 2000 {
 		forged := forge(dice, text)
 		want, wrong := p2p.NewCredential(forged, doc)
@@ -557,7 +618,10 @@ func TestForgedInvitationsAndSignaturesAreNotMemoized(t *testing.T) {
 		if (err == nil) != (wrong == nil) || err == nil && !bytes.Equal(got.Canonical(), want.Canonical()) {
 			t.Fatalf("%s: %v, and anew %v", forged, err, wrong)
 		}
-		public, said, by := node.Public(), forge(dice, message), forge(dice, signature[:])
+
+		public := node.Public()
+		said := forge(dice, message)
+		by := forge(dice, signature[:])
 		switch dice.IntN(3) {
 		case 0:
 			said = message
@@ -566,12 +630,14 @@ func TestForgedInvitationsAndSignaturesAreNotMemoized(t *testing.T) {
 		default:
 			public[dice.IntN(len(public))] ^= 1
 		}
+
 		if want := ed25519.Verify(public[:], said, by); m.Verify(public, said, by) != want {
 			t.Fatalf("a forged signature is judged otherwise than anew: %v", want)
 		} else if !want {
 			refused++
 		}
 	}
+
 	if refused < 1000 {
 		t.Errorf("%d of 2000 forgeries were any", refused)
 	}
@@ -626,10 +692,12 @@ func TestTheAuditSkipsOnlyTheSameMemory(t *testing.T) {
 		if err := history.feed(seeded(t), copies[i], len(history.entries)); err != nil {
 			t.Fatal(err)
 		}
+
 		view, err := copies[i].View()
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		got = append(got, audited.add(view))
 		if err := view.Close(); err != nil {
 			t.Fatal(err)

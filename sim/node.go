@@ -76,6 +76,7 @@ func (n *Node) Start(ctx context.Context) error {
 	if n.Running() != nil {
 		return fmt.Errorf("sim: start %s: it is running", n.Name())
 	}
+
 	n.closing.Wait()
 	n.starts++
 	n.mount = &mount{disk: n.disk}
@@ -88,7 +89,16 @@ func (n *Node) Start(ctx context.Context) error {
 	raft.FreeSpace = func(string) (region.Space, error) {
 		return region.Space{Bytes: n.machine.free(), Files: math.MaxInt64}, nil
 	}
-	cfg := node.Config{Home: n.dir, Version: "sim", Raft: raft, Env: g, Hooks: n.world.Auditor.watch(n), StateVersions: n.rules, Log: n.world.cfg.Logger}
+	cfg := node.Config{
+		Home:          n.dir,
+		Version:       "sim",
+		Raft:          raft,
+		Env:           g,
+		Hooks:         n.world.Auditor.watch(n),
+		StateVersions: n.rules,
+		Log:           n.world.cfg.Logger,
+	}
+
 	cfg.Hooks.Publish = func(t attest.Topic) { n.world.cfg.publishing(n, t) }
 	cfg.Hooks.Pattern = func() { n.patterns.Add(1) }
 	if n.world.cfg.Laptops > 0 {
@@ -100,10 +110,12 @@ func (n *Node) Start(ctx context.Context) error {
 	if configure := n.world.cfg.configure; configure != nil {
 		configure(n, &cfg)
 	}
+
 	up, err := node.Start(ctx, cfg)
 	if err != nil {
 		return fmt.Errorf("sim: start %s: %w", n.Name(), err)
 	}
+
 	n.running.Store(up)
 	return nil
 }
@@ -115,6 +127,7 @@ func (n *Node) Stop() error {
 	if up == nil {
 		return nil
 	}
+
 	err := up.Close()
 	n.host = nil
 	if err != nil {
@@ -129,6 +142,7 @@ func (n *Node) Crash() error {
 	if up == nil {
 		return fmt.Errorf("sim: crash %s: it is not running", n.Name())
 	}
+
 	n.mount.disk.mu.Lock()
 	n.mount.dead.Store(true)
 	n.mount.disk.mu.Unlock()
@@ -147,18 +161,27 @@ type nodeEnv struct {
 var _ node.Env = (*nodeEnv)(nil)
 
 func (g *nodeEnv) OpenHome(dir string) (*home.Home, error) {
-	n, w := g.node, g.node.world
+	n := g.node
+	w := g.node.world
 	document := n.document
 	if text, err := os.ReadFile(filepath.Join(dir, home.FileDocument)); err == nil { //nolint:gosec // a later version, in this world's folder
 		if document, err = federation.Parse(text); err != nil {
 			return nil, err
 		}
 	}
-	h := &home.Home{Dir: dir, Identity: home.Identity{Version: 1, Name: n.Name(), Region: n.Region, Role: home.RoleMember}, NodeKey: n.key, Document: document}
+
+	h := &home.Home{
+		Dir:      dir,
+		Identity: home.Identity{Version: 1, Name: n.Name(), Region: n.Region, Role: home.RoleMember},
+		NodeKey:  n.key,
+		Document: document,
+	}
 	if n.Votes {
-		h.Identity.Role, h.Keys = home.RoleVoter, voters.RegionKeys{Log: w.Fed.LogKeys[n.Region], Cosign: w.Fed.Cosign[n.Region]}
+		h.Identity.Role = home.RoleVoter
+		h.Keys = voters.RegionKeys{Log: w.Fed.LogKeys[n.Region], Cosign: w.Fed.Cosign[n.Region]}
 		return h, nil
 	}
+
 	var err error
 	h.Invitation, err = w.invite(n)
 	return h, err
@@ -169,6 +192,7 @@ func (g *nodeEnv) NewHost(cfg p2p.Config) (host.Host, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	ping.NewPingService(h) // libp2p's own hosts have it
 	if g.node.world.cfg.Laptops > 0 {
 		limits, err := p2p.NewResources()
@@ -177,6 +201,7 @@ func (g *nodeEnv) NewHost(cfg p2p.Config) (host.Host, error) {
 		}
 		h.Limit(limits)
 	}
+
 	g.node.host = h
 	return &faultyHost{h, g.node}, nil
 }
@@ -198,6 +223,7 @@ func (n *Node) read(fn func(*fsm.View) error) error {
 	if up == nil {
 		return nil
 	}
+
 	called := false
 	err := up.Read(func(v *fsm.View) error {
 		called = true

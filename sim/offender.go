@@ -31,8 +31,8 @@ type gate struct {
 	fail     func(o *offender) *proof
 }
 
-// gates returns the gates in the order in which a proof meets them. The breaker and the quotas are missing, because they judge
-// an agent's past and not a proof.
+// gates returns the gates in the order in which a proof meets them. The breaker and the quotas are missing, because
+// they judge an agent's past and not a proof.
 func gates() []gate {
 	draft := func(change func(*pci.Draft)) func(*offender) *proof {
 		return func(o *offender) *proof { return o.step(nil, change) }
@@ -44,25 +44,44 @@ func gates() []gate {
 		{"signature", pci.RejectSignature, "", false, (*offender).forge},
 		{"schema", pci.RejectSchema, "", false, member("to", "nowhere")},
 		{"sender", pci.RejectRoleViolation, "", false, draft(func(d *pci.Draft) { d.AgentID = "stranger" })},
-		{gateTimestamp, pci.RejectTimestampStale, "", false, draft(func(d *pci.Draft) { d.Timestamp = d.Timestamp.Add(-24 * time.Hour) })},
+		{
+			gateTimestamp, pci.RejectTimestampStale, "", false,
+			draft(func(d *pci.Draft) { d.Timestamp = d.Timestamp.Add(-24 * time.Hour) }),
+		},
 		{gateReplay, pci.RejectNonceReplay, "", false, (*offender).replay},
 		{"ihsan", pci.RejectIhsanBelowMin, "ihsan-below-min", true, draft(func(d *pci.Draft) { d.IhsanScore = 0.94 })},
 		{"snr", pci.RejectSNRBelowMin, "snr-below-min", true, draft(func(d *pci.Draft) { d.SNRScore = 0.84 })},
-		{"policy", pci.RejectPolicyMismatch, "policy-hash-differs", false, draft(func(d *pci.Draft) { d.PolicyHash = strings.Repeat("a", 64) })},
-		{"head", pci.RejectStateMismatch, "", false, draft(func(d *pci.Draft) { d.StateHash = strings.Repeat("a", 64) })},
-		{"rules", pci.RejectFateViolation, "fate-rule-denies", false, member("effects", []any{map[string]any{"does": "send", "what": "secret", "where": "remote"}})},
+		{
+			"policy", pci.RejectPolicyMismatch, "policy-hash-differs", false,
+			draft(func(d *pci.Draft) { d.PolicyHash = strings.Repeat("a", 64) }),
+		},
+		{
+			"head", pci.RejectStateMismatch, "", false,
+			draft(func(d *pci.Draft) { d.StateHash = strings.Repeat("a", 64) }),
+		},
+		{
+			"rules", pci.RejectFateViolation, "fate-rule-denies", false,
+			member("effects", []any{map[string]any{"does": "send", "what": "secret", "where": "remote"}}),
+		},
 		{"fate", pci.RejectFateViolation, "fate-below-min", true, member("operation_type", "read")}, // but it runs code
 		{"step", pci.RejectInvariantFailed, session.ReasonStepNotAllowed, false, (*offender).skip},
-		{"budget", pci.RejectBudgetExceeded, "budget-exceeded", false, member("use", map[string]any{"tokens": 1_000_000})},
-		{"license", pci.RejectADLInvalidTx, "unlicensed", false, member("resource", map[string]any{"type": "gpu", "quantity": 1})},
+		{
+			"budget", pci.RejectBudgetExceeded, "budget-exceeded", false,
+			member("use", map[string]any{"tokens": 1_000_000}),
+		},
+		{
+			"license", pci.RejectADLInvalidTx, "unlicensed", false,
+			member("resource", map[string]any{"type": "gpu", "quantity": 1}),
+		},
 		{gateGini, pci.RejectADLGiniExceeded, string(market.ReasonGini), false, (*offender).hoard},
 	}
 }
 
-// refusedBy returns the name of the gate that has refused a proof, or "" if it was accepted. For a refusal that none of [gates]
-// explains, it returns the code and the reason.
+// refusedBy returns the name of the gate that has refused a proof, or "" if it was accepted. For a refusal that none of
+// [gates] explains, it returns the code and the reason.
 func refusedBy(o *submit.Decided) string {
-	code, reason := o.Receipt.Code, ""
+	code := o.Receipt.Code
+	reason := ""
 	switch {
 	case o.Reject != nil:
 		code = o.Reject.Code
@@ -71,22 +90,25 @@ func refusedBy(o *submit.Decided) string {
 	case o.Receipt.HasEntry:
 		reason = o.Receipt.Reason
 	}
+
 	for _, g := range gates() {
 		if g.code == code && g.reason == reason {
 			return g.name
 		}
 	}
+
 	return strings.TrimSpace(code.String() + " " + reason)
 }
 
-// An offender is replaced before the default constitution would throttle it, because then the breaker would refuse its proofs.
+// An offender is replaced before the default constitution would throttle it, because then the breaker would refuse its
+// proofs.
 const (
 	offensesMax         = 50 // the constitution allows 60 refusals a minute
 	measuredOffensesMax = 10 // the breaker judges an agent after 12 outcomes, and its first step is one
 )
 
-// offender is an agent that sends bad proofs. It is also the script that prepares it: the operator registers and pays it, and it
-// makes a session active. Refused steps do not change that session, so all of them start from the same head.
+// offender is an agent that sends bad proofs. It is also the script that prepares it: the operator registers and pays
+// it, and it makes a session active. Refused steps do not change that session, so all of them start from the same head.
 type offender struct {
 	*agentGroup
 	number             int
@@ -110,7 +132,11 @@ func (c *agentGroup) replaceOffender() {
 	if c.offender != nil {
 		number += c.offender.number
 	}
-	c.offender = &offender{agentGroup: c, number: number, agent: c.world.newAgent(fmt.Sprintf("offender-%d-of-%s", number, c.region))}
+	c.offender = &offender{
+		agentGroup: c,
+		number:     number,
+		agent:      c.world.newAgent(fmt.Sprintf("offender-%d-of-%s", number, c.region)),
+	}
 	c.urgent.push(&job{script: c.offender, home: &c.urgent})
 }
 
@@ -128,7 +154,8 @@ func (o *offender) next() *proof {
 }
 
 func (o *offender) accepted(r *fsm.Receipt) bool {
-	o.stage, o.head = o.stage+1, r.Head
+	o.stage++
+	o.head = r.Head
 	return o.stage < stageReady
 }
 
@@ -141,9 +168,11 @@ func (c *agentGroup) offend(g *gate, clocksWrong bool) *job {
 	case g.name == gateReplay && (clocksWrong || c.recent == nil || c.world.wallMillis()-c.recent.signedMillis > clockErrorMax.Milliseconds()):
 		return nil // the region may have forgotten every nonce
 	}
+
 	p := g.fail(o)
 	p.gate = g.name
-	if o.offenses++; g.measured {
+	o.offenses++
+	if g.measured {
 		o.measured++
 	}
 	if o.offenses == offensesMax || o.measured == measuredOffensesMax {

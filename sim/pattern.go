@@ -31,25 +31,36 @@ func (t *tree) timePatterns(ctx context.Context) (report.Timing, error) {
 	if len(t.live) < len(t.all) {
 		return report.Timing{}, nil
 	}
-	from, to := map[*branch]*agentGroup{}, []*Node{}
+
+	from := map[*branch]*agentGroup{}
+	to := []*Node{}
 	for _, b := range t.all {
-		if to = append(to, b.world.All()...); b.depth == leafDepth {
+		to = append(to, b.world.All()...)
+		if b.depth == leafDepth {
 			from[b.parent] = b.work.agentGroups[0]
 		}
 	}
+
 	return timePatterns(ctx, "a node of a leaf", slices.Collect(maps.Values(from)), to)
 }
 
 // timePatterns elevates a pattern in the region of each crew, and measures when each node of to lists it.
 func timePatterns(ctx context.Context, where string, from []*agentGroup, to []*Node) (report.Timing, error) {
 	var wg sync.WaitGroup
-	took, errs := make([][]time.Duration, len(from)), make([]error, len(from))
+	took := make([][]time.Duration, len(from))
+	errs := make([]error, len(from))
 	for i, c := range from {
 		wg.Go(func() { took[i], errs[i] = c.timePattern(ctx, fmt.Sprint("timed-", i), to) })
 	}
+
 	wg.Wait()
 	all := slices.Concat(took...)
-	return report.Timing{Name: "pattern", What: "pattern handed to " + where + " → each honest node lists it", Count: len(all), Took: report.QuantilesOf(all)}, errors.Join(errs...)
+	return report.Timing{
+		Name:  "pattern",
+		What:  "pattern handed to " + where + " → each honest node lists it",
+		Count: len(all),
+		Took:  report.QuantilesOf(all),
+	}, errors.Join(errs...)
 }
 
 func (c *agentGroup) timePattern(ctx context.Context, name string, to []*Node) (took []time.Duration, err error) {
@@ -58,7 +69,8 @@ func (c *agentGroup) timePattern(ctx context.Context, name string, to []*Node) (
 	nodes, agent := c.world.Nodes(c.region), c.agents[0] // other regions ignore an agent until their copies have its registration
 	n := nodes[len(nodes)-1]
 	agent.NowMillis = n.world.wallMillis()
-	p, began := pattern.Pattern{Region: n.Region, Name: name, Statement: "This pattern is timed.", Observations: 1}, time.Now()
+	p := pattern.Pattern{Region: n.Region, Name: name, Statement: "This pattern is timed.", Observations: 1}
+	began := time.Now()
 	err = refusal(n.submit(ctx, agent.Sign(pattern.Action, p.Data(), "").Canonical()))
 
 	waiting := make([]*patternWatch, len(to))

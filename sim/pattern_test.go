@@ -32,7 +32,9 @@ func (l *linked) lists(want ...string) {
 			for _, p := range page.Patterns {
 				got = append(got, fmt.Sprint(p.Name, " ", p.Children, " ", p.From))
 			}
-			if slices.Sort(got); slices.Equal(got, want) {
+
+			slices.Sort(got)
+			if slices.Equal(got, want) {
 				break
 			}
 			if time.Since(began) > 4*time.Minute {
@@ -70,7 +72,8 @@ func TestPatternsTravelThroughATree(t *testing.T) {
 		middle.operate(fsm.ActionChildRemove, map[string]any{"region": "a", "child": "mill"})
 		shop.lists("common 0 agent", "common 1 parent", "rule 0 parent")
 		if accepted, refused := middle.fromChildren(fsm.ActionChildReport); accepted != 2 || refused != 0 {
-			t.Errorf("%d reports were accepted and %d refused, want one of each child: nothing has changed below", accepted, refused)
+			t.Errorf("%d reports were accepted and %d refused, want one of each child: nothing has changed below",
+				accepted, refused)
 		}
 
 		// The root still sends the pattern down for a while, which must not keep it alive.
@@ -89,6 +92,7 @@ func TestPatternsDoNotFloodALink(t *testing.T) {
 			want = append(want, fmt.Sprint(i, " 1 children"))
 			<-time.After(5 * time.Second)
 		}
+
 		if accepted, refused := parent.fromChildren(fsm.ActionChildReport); accepted < 2 || accepted > 3 || refused != 0 {
 			t.Errorf("%d reports were accepted and %d refused in three minutes, want one a minute", accepted, refused)
 		}

@@ -43,8 +43,8 @@ type Plan struct {
 	// Seal is the seal interval. A region that a fault asks for by name or position seals twice as often. Default: it
 	// follows from the turns.
 	Seal time.Duration
-	// Liveness is the time after the last fault within which every committed proof must be attested, and every node must
-	// know it. Default: 1 min.
+	// Liveness is the time after the last fault within which every committed proof must be attested, and every node
+	// must know it. Default: 1 min.
 	Liveness time.Duration
 
 	// LeaveRunning saves the time for stopping the nodes, in a process that exits after the report. Their memory is
@@ -52,8 +52,9 @@ type Plan struct {
 	LeaveRunning bool
 }
 
-// Workload describes the agents' work: whole sessions, trades, and one bad proof in twenty, under the default constitution.
-// They submit proofs to one region for Duration / Turns, then to the next one. With short turns, all regions work at once.
+// Workload describes the agents' work: whole sessions, trades, and one bad proof in twenty, under the default
+// constitution. They submit proofs to one region for Duration / Turns, then to the next one. With short turns, all
+// regions work at once.
 type Workload struct {
 	Turns    int           // default: 20. At most this many regions have work.
 	Rate     int           // proofs per virtual second; default: 100
@@ -64,8 +65,8 @@ type Workload struct {
 	firstGate int // that a bad proof tries
 }
 
-// Planned is a fault with its times, counted from the beginning of the workload. If Until is zero, the fault lasts until the
-// workload ends.
+// Planned is a fault with its times, counted from the beginning of the workload. If Until is zero, the fault lasts
+// until the workload ends.
 type Planned struct {
 	From, Until time.Duration
 	Fault       *Fault
@@ -107,9 +108,11 @@ func (p Plan) validate() error {
 	case len(p.Faults) > FaultsMax:
 		return fmt.Errorf("sim: the plan has %d faults, at most %d are allowed", len(p.Faults), FaultsMax)
 	}
+
 	for _, f := range p.Faults {
 		if f.From >= w.Duration {
-			return fmt.Errorf("fault %s begins after %v, so the duration must be longer than that, not %v", f.Fault.Name(), f.From, w.Duration)
+			return fmt.Errorf("fault %s begins after %v, so the duration must be longer than that, not %v",
+				f.Fault.Name(), f.From, w.Duration)
 		}
 		if f.From < 0 || f.Until != 0 && f.Until < f.From {
 			return fmt.Errorf("sim: fault %s cannot last from %v to %v", f.Fault.Name(), f.From, f.Until)
@@ -118,6 +121,7 @@ func (p Plan) validate() error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -130,9 +134,9 @@ func (p Plan) proofs() int { return int(p.Work.Duration.Seconds() * float64(p.Wo
 // workers returns the number of regions that have work.
 func (p Plan) workers() int { return min(p.Work.Turns, p.Config.Regions) }
 
-// sealInterval returns a region's seal interval. Without faults, each region seals once its turn is over: the interval counts
-// from the election of its leader, before the nodes have settled. A region without work does not seal during the run. With
-// faults, leaders change and would start counting again, so all regions use the same interval.
+// sealInterval returns a region's seal interval. Without faults, each region seals once its turn is over: the interval
+// counts from the election of its leader, before the nodes have settled. A region without work does not seal during the
+// run. With faults, leaders change and would start counting again, so all regions use the same interval.
 func (p Plan) sealInterval(number int) time.Duration {
 	switch {
 	case p.Seal > 0 && p.isVictim(number):
@@ -160,15 +164,16 @@ func (p Plan) isVictim(number int) bool {
 	})
 }
 
-// Raft settings for quiet regions. By default, a leader sends each follower the commit index 20 times a second while there is
-// work, and seven heartbeats. Nobody needs either in a region where no voter fails and nobody reads from followers. Seals are
-// always sent at once.
+// Raft settings for quiet regions. By default, a leader sends each follower the commit index 20 times a second while
+// there is work, and seven heartbeats. Nobody needs either in a region where no voter fails and nobody reads from
+// followers. Seals are always sent at once.
 const (
 	commitQuiet    = 500 * time.Millisecond
 	heartbeatQuiet = 2 * time.Second // Raft sends heartbeats up to a fifth of this apart, which must be less than the lease
 )
 
-// quiet reports whether a region has no faults and no competing clients. Without faults, clients compete in the first region only.
+// quiet reports whether a region has no faults and no competing clients. Without faults, clients compete in the first
+// region only.
 func (p Plan) quiet(number int) bool { return len(p.Faults) == 0 && number > 0 }
 
 // idle reports whether a region never has work.
@@ -178,7 +183,9 @@ func (p Plan) idle(number int) bool { return len(p.Faults) == 0 && number >= p.w
 func (p Plan) times(number int, raft *region.Config) {
 	raft.SealInterval = p.sealInterval(number)
 	if p.quiet(number) {
-		raft.CommitTimeout, raft.HeartbeatTimeout, raft.ElectionTimeout = commitQuiet, heartbeatQuiet, heartbeatQuiet
+		raft.CommitTimeout = commitQuiet
+		raft.HeartbeatTimeout = heartbeatQuiet
+		raft.ElectionTimeout = heartbeatQuiet
 	}
 }
 
@@ -206,9 +213,15 @@ func Swarm(seed uint64) (Plan, error) {
 	voters := 3 + 2*rng.IntN(2)
 	p := Plan{
 		Name: fmt.Sprintf("swarm-%d", seed), Liveness: swarmLiveness,
-		Config: Config{Regions: regions, Voters: voters, Nodes: regions * (voters + between(1, swarmMembersMax)), Seed: seed},
-		Work:   Workload{Turns: regions * between(1, 3), Rate: between(4, 20), Duration: swarmDuration},
+		Config: Config{
+			Regions: regions,
+			Voters:  voters,
+			Nodes:   regions * (voters + between(1, swarmMembersMax)),
+			Seed:    seed,
+		},
+		Work: Workload{Turns: regions * between(1, 3), Rate: between(4, 20), Duration: swarmDuration},
 	}
+
 	liars := regions - federation.Quorum(regions) // at most this many
 	kinds := swarmKinds()
 	for range between(swarmFaultsMin, swarmFaultsMax) {
@@ -219,21 +232,30 @@ func Swarm(seed uint64) (Plan, error) {
 			}
 			liars--
 		}
+
 		cfg := FaultConfig{Kind: kind, Seed: rng.Uint64()}
 		if _, ofNodes := nodeFaults()[kind]; ofNodes {
 			cfg.Regions = between(1, regions)
 		}
+
 		fault, err := NewFault(cfg)
 		if err != nil {
 			return Plan{}, fmt.Errorf("sim: swarm %d: %w", seed, err)
 		}
+
 		at := swarmCalm + time.Duration(rng.Int64N(int64(swarmDuration-2*swarmCalm)))
-		p.Faults = append(p.Faults, Planned{From: at, Until: at + time.Second + time.Duration(rng.Int64N(int64(10*time.Second))), Fault: fault})
+		p.Faults = append(p.Faults, Planned{
+			From:  at,
+			Until: at + time.Second + time.Duration(rng.Int64N(int64(10*time.Second))),
+			Fault: fault,
+		})
 	}
+
 	return p, nil
 }
 
-// swarmKinds returns the faults that the swarm draws from, sorted. Collusion is missing because it must break a promise.
+// swarmKinds returns the faults that the swarm draws from, sorted. Collusion is missing because it must break a
+// promise.
 func swarmKinds() []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(kinds())), func(name string) bool { return name == "collude" })
 }

@@ -28,15 +28,36 @@ func (r *run) report() *report.Report {
 	cfg := r.plan.Config
 	voters := cfg.Regions * cfg.Voters
 	rep := &report.Report{
-		Schema: report.Schema, Engine: report.EngineReal, Scenario: r.plan.Name, Seed: cfg.Seed, Nodes: cfg.nodes(),
-		Regions: cfg.Regions, Voters: voters, Quorum: federation.Quorum(cfg.Regions), Members: cfg.nodes() - voters, Routers: r.routers, VirtualSeconds: r.lasted.Seconds(),
-		Violations: len(r.broken), Broken: r.broken, Findings: r.findings, Faults: r.faults, Settings: settings(r.plan), Timeline: r.moments, Events: r.events,
-		Invariants: r.invariants(), Gini: r.gini, Memo: r.memo, Laptops: r.laptops, Machine: machine(),
+		Schema:         report.Schema,
+		Engine:         report.EngineReal,
+		Scenario:       r.plan.Name,
+		Seed:           cfg.Seed,
+		Nodes:          cfg.nodes(),
+		Regions:        cfg.Regions,
+		Voters:         voters,
+		Quorum:         federation.Quorum(cfg.Regions),
+		Members:        cfg.nodes() - voters,
+		Routers:        r.routers,
+		VirtualSeconds: r.lasted.Seconds(),
+		Violations:     len(r.broken),
+		Broken:         r.broken,
+		Findings:       r.findings,
+		Faults:         r.faults,
+		Settings:       settings(r.plan),
+		Timeline:       r.moments,
+		Events:         r.events,
+		Invariants:     r.invariants(),
+		Gini:           r.gini,
+		Memo:           r.memo,
+		Laptops:        r.laptops,
+		Machine:        machine(),
 	}
+
 	rep.Easier = easier(r.plan)
 	if r.work == nil {
 		return rep // the run ended before the workload
 	}
+
 	m := r.measure
 	m.fillSkipped()
 	r.work.addTo(rep)
@@ -47,16 +68,30 @@ func (r *run) report() *report.Report {
 	maps.DeleteFunc(m.spread, func(region string, _ map[int64]*arrivals) bool { return r.world.isByzantine(region) })
 	rep.Certificates, rep.Example = m.certificates(), m.example(r.places)
 	spread, everyNode := m.pairs(r.places).summary()
-	rep.Spread, rep.PropagationMS, rep.LimitMS = spread, everyNode.Took, everyNode.Limit.P99
+	rep.Spread = spread
+	rep.PropagationMS = everyNode.Took
+	rep.LimitMS = everyNode.Limit.P99
 	if rep.LimitMS > 0 {
 		rep.Ratio = rep.PropagationMS.P99 / rep.LimitMS
 	}
+
 	regions, certified := m.regions(r.places)
 	rep.ByRegion = regions
 	rep.Timings = []report.Timing{
-		{Name: "commit", What: "proof handed to a node → its receipt", Count: len(commit), Took: report.QuantilesOf(commit), Limit: report.QuantilesOf([]time.Duration{localCommit})},
+		{
+			Name:  "commit",
+			What:  "proof handed to a node → its receipt",
+			Count: len(commit),
+			Took:  report.QuantilesOf(commit),
+			Limit: report.QuantilesOf([]time.Duration{localCommit}),
+		},
 		certified, everyNode,
-		{Name: "attested", What: "proof handed to a node → a certificate covers it", Count: len(attested), Took: report.QuantilesOf(attested)},
+		{
+			Name:  "attested",
+			What:  "proof handed to a node → a certificate covers it",
+			Count: len(attested),
+			Took:  report.QuantilesOf(attested),
+		},
 	}
 	if r.patterns.Count > 0 {
 		rep.Timings = append(rep.Timings, r.patterns)
@@ -64,8 +99,8 @@ func (r *run) report() *report.Report {
 	return rep
 }
 
-// follow enters the proofs of the liars, or those of the honest regions, in the timeline. It returns how long each took until it
-// was committed, and until it was attested.
+// follow enters the proofs of the liars, or those of the honest regions, in the timeline. It returns how long each took
+// until it was committed, and until it was attested.
 func (r *run) follow(liars bool, stages func(*report.Moment) *report.Stages) (commit, attested []time.Duration) {
 	after := func(t time.Time) *report.Stages { // the first moment from t on, or else the last one
 		at := t.Sub(r.measure.began).Seconds()
@@ -84,10 +119,15 @@ func (r *run) follow(liars bool, stages func(*report.Moment) *report.Stages) (co
 			}
 		}
 	}
+
 	for i := 1; i < len(r.moments); i++ {
-		s, before := stages(&r.moments[i]), stages(&r.moments[i-1])
-		s.Submitted, s.Committed, s.Attested = s.Submitted+before.Submitted, s.Committed+before.Committed, s.Attested+before.Attested
+		s := stages(&r.moments[i])
+		before := stages(&r.moments[i-1])
+		s.Submitted += before.Submitted
+		s.Committed += before.Committed
+		s.Attested += before.Attested
 	}
+
 	return commit, attested
 }
 
@@ -101,10 +141,12 @@ func (r *run) lies() (list []report.Lie) {
 		lie := report.Lie{Regions: slices.Sorted(slices.Values(f.Regions)), Did: did, At: f.From}
 		found := func(at float64, by, what string) {
 			if lie.Found == nil || at < lie.Found.At {
-				lie.Found, lie.FoundBy = &report.Event{At: at, What: what}, by
+				lie.Found = &report.Event{At: at, What: what}
+				lie.FoundBy = by
 			}
 		}
-		convicted, judges := map[string]bool{}, map[string]bool{}
+		convicted := map[string]bool{}
+		judges := map[string]bool{}
 		for a, first := range r.world.Auditor.raised {
 			at := first.at.Sub(r.measure.began).Seconds()
 			if !slices.Contains(f.Regions, a.about) || r.world.isByzantine(a.by) || a.kind == attest.AlarmRefused || at < f.From {
@@ -122,7 +164,8 @@ func (r *run) lies() (list []report.Lie) {
 				found(r.world.Auditor.began.Add(v.At).Sub(r.measure.began).Seconds(), "the auditor", "two certificates contradict each other")
 			}
 		}
-		lie.Convicted, lie.ConvictedBy = slices.Sorted(maps.Keys(convicted)), len(judges)
+		lie.Convicted = slices.Sorted(maps.Keys(convicted))
+		lie.ConvictedBy = len(judges)
 
 		// A convicted region stays out for good. Any other one helps to make certificates again once its fault ends.
 		until := f.Until
@@ -144,32 +187,44 @@ func (m *measures) example(places *Placement) *report.Example {
 		size   int64
 		last   time.Duration
 	}
+
 	var all []candidate
 	for region, of := range m.spread {
 		for size, a := range of {
 			all = append(all, candidate{region, size, slices.Max(a.took)})
 		}
 	}
+
 	if len(all) == 0 {
 		return nil
 	}
+
 	slices.SortFunc(all, func(a, b candidate) int {
 		return cmp.Or(cmp.Compare(a.last, b.last), cmp.Compare(a.region, b.region), cmp.Compare(a.size, b.size))
 	})
 	c := report.Rank(all, 0.5)
-	e, a := &report.Example{Region: c.region, Size: c.size, From: places.Place(c.region), Places: map[string]report.Arrival{}}, m.spread[c.region][c.size]
+	e := &report.Example{
+		Region: c.region,
+		Size:   c.size,
+		From:   places.Place(c.region),
+		Places: map[string]report.Arrival{},
+	}
+
+	a := m.spread[c.region][c.size]
 	for n, i := range m.numbers {
 		x := e.Places[places.Place(n.Region)]
-		if x.Nodes++; a.known[i] {
+		x.Nodes++
+		if a.known[i] {
 			x.Reached, x.LastMS = x.Reached+1, max(x.LastMS, report.Millis(a.took[i]))
 		}
 		e.Places[places.Place(n.Region)] = x
 	}
+
 	return e
 }
 
-// certificateLimit returns the shortest time in which a region can get a certificate: two local commits and a round trip to the
-// region that completes the quorum.
+// certificateLimit returns the shortest time in which a region can get a certificate: two local commits and a round
+// trip to the region that completes the quorum.
 func (p *Placement) certificateLimit(region string) time.Duration {
 	var trips []time.Duration
 	for other := range p.places {
@@ -177,6 +232,7 @@ func (p *Placement) certificateLimit(region string) time.Duration {
 			trips = append(trips, p.OneWay(region, other)+p.OneWay(other, region))
 		}
 	}
+
 	slices.Sort(trips)
 	if need := federation.Quorum(len(p.places)) - 1; need > 0 {
 		return trips[need-1] + 2*localCommit
@@ -202,7 +258,9 @@ func (m *measures) pairs(places *Placement) (p pairs) {
 				switch {
 				case a.known[i] && n.Region == region && i == a.by:
 				case a.known[i]:
-					p.all = append(p.all, pair{a.took[i], places.OneWay(region, n.Region), places.Limit(region, n.Region)})
+					p.all = append(p.all, pair{
+						a.took[i], places.OneWay(region, n.Region), places.Limit(region, n.Region),
+					})
 				case n.starts == 1 && n.honest() && a.at.Before(m.ended): // a later certificate may still be on its way
 					p.missing++
 					if places.Limit(region, n.Region) < nearBound {
@@ -212,6 +270,7 @@ func (m *measures) pairs(places *Placement) (p pairs) {
 			}
 		}
 	}
+
 	return p
 }
 
@@ -238,9 +297,11 @@ func (p pairs) summary() (report.Spread, report.Timing) {
 			}
 		}
 	}
+
 	if len(p.all) > 0 {
 		s.WithinPart = float64(within) / float64(len(p.all))
 	}
+
 	s.Curve, s.Limit = curve(took, p.missing), curve(limit, 0)
 	slices.Sort(ratio)
 	return s, report.Timing{
@@ -265,7 +326,13 @@ func (m *measures) regions(places *Placement) (list []report.Region, all report.
 	var took, limits []time.Duration
 	var ratios []float64
 	for _, name := range m.world.names {
-		r := report.Region{Name: name, Place: places.Place(name), Certificates: len(m.spread[name]), LimitMS: report.Millis(places.certificateLimit(name))}
+		r := report.Region{
+			Name:         name,
+			Place:        places.Place(name),
+			Certificates: len(m.spread[name]),
+			LimitMS:      report.Millis(places.certificateLimit(name)),
+		}
+
 		var own, last []time.Duration
 		for size, a := range m.spread[name] {
 			last = append(last, slices.Max(a.took))
@@ -273,14 +340,20 @@ func (m *measures) regions(places *Placement) (list []report.Region, all report.
 			if !ok {
 				continue
 			}
+
 			// The first voter applies a seal half a commit after it was committed.
 			d := a.at.Sub(at) + localCommit
 			limit := places.certificateLimit(name)
-			own, took, limits, ratios = append(own, d), append(took, d), append(limits, limit), append(ratios, float64(d)/float64(limit))
+			own = append(own, d)
+			took = append(took, d)
+			limits = append(limits, limit)
+			ratios = append(ratios, float64(d)/float64(limit))
 		}
+
 		r.MedianMS, r.LastMS = report.QuantilesOf(own).P50, report.QuantilesOf(last).P50
 		list = append(list, r)
 	}
+
 	slices.Sort(ratios)
 	return list, report.Timing{
 		Name: "certificate", What: fmt.Sprintf("seal proposed → certificate of %d of %d regions", federation.Quorum(len(m.world.names)), len(m.world.names)),
@@ -292,6 +365,7 @@ func (r *run) invariants() (list []report.Invariant) {
 	if r.world == nil {
 		return nil
 	}
+
 	for _, i := range r.world.Auditor.Invariants() {
 		x := report.Invariant{Name: i.Name(), Checks: i.Checks()}
 		for _, v := range r.world.Auditor.Violations() { // also those that the plan expects
@@ -301,6 +375,7 @@ func (r *run) invariants() (list []report.Invariant) {
 		}
 		list = append(list, x)
 	}
+
 	return list
 }
 
@@ -309,7 +384,8 @@ func settings(p Plan) (list []report.Setting) {
 	add := func(name, simulated, def, why string) {
 		list = append(list, report.Setting{Name: name, Simulated: simulated, Default: def, Why: why})
 	}
-	first, last := p.sealInterval(0), p.sealInterval(p.workers()-1)
+	first := p.sealInterval(0)
+	last := p.sealInterval(p.workers() - 1)
 	switch {
 	case p.Seal > 0:
 		add("seal interval", fmt.Sprintf("%v, or half of that in a region with a fault", p.Seal), "1s",
@@ -320,23 +396,28 @@ func settings(p Plan) (list []report.Setting) {
 	case first != time.Second:
 		add("seal interval", first.String(), "1s", fmt.Sprintf("the plan asks for %d certificates", p.Work.Turns))
 	}
+
 	var times region.Config
-	if p.times(p.Config.Regions-1, &times); times.HeartbeatTimeout == heartbeatQuiet {
+	p.times(p.Config.Regions-1, &times)
+	if times.HeartbeatTimeout == heartbeatQuiet {
 		add("raft: heartbeat, election, commit", fmt.Sprintf("%v, %v, %v in all regions but the first", times.HeartbeatTimeout, times.ElectionTimeout, times.CommitTimeout), "1s, 1s, 50ms",
 			"no voter fails there, and nobody reads from followers")
 	}
 	if !p.Config.NoMemo {
 		add("identical work", "done once for all nodes", "done by each node", "all nodes share this machine's processors")
 	}
+
 	add("network, disks, clock", "in memory, in virtual time", "the machine's", "processor time does not count")
 	http := "off"
 	if p.isTree() {
 		http = "in memory, and only for children"
 	}
+
 	add("HTTP interface", http, "on", "agents submit proofs to the node directly")
 	if p.Config.Laptops > 0 {
 		add("laptops", "use HTTP over libp2p, with records in memory", "an outbox on disk", "there are thousands in one process")
 	}
+
 	add("wall clocks", "an hour forward before the workload", "steady", "so that an epoch of each market ends")
 	return list
 }
@@ -354,6 +435,7 @@ func easier(p Plan) (list []string) {
 		}
 		list = append(list, text+". The time to recover includes the wait for a seal.")
 	}
+
 	if p.Config.StartWindow > 0 {
 		list = append(list, fmt.Sprintf("Members start over %v, not at the same instant.", p.Config.StartWindow))
 	}
@@ -362,5 +444,6 @@ func easier(p Plan) (list []string) {
 			"The scenario %s works for 20s, and needs 67 of 100 in its full size.",
 			p.Work.Duration, federation.Quorum(p.Config.Regions), p.Config.Regions, ScenarioTurns))
 	}
+
 	return list
 }

@@ -32,7 +32,8 @@ const (
 //go:embed scenarios/*.yaml
 var scenarioFiles embed.FS
 
-// Scenario is a scenario file. It describes a run in two sizes. Its seed and its sizes may be changed before [Scenario.Plan].
+// Scenario is a scenario file. It describes a run in two sizes. Its seed and its sizes may be changed before
+// [Scenario.Plan].
 type Scenario struct {
 	Name     string      `yaml:"name"`
 	About    string      `yaml:"about"`
@@ -91,13 +92,16 @@ func LoadScenario(name string) (*Scenario, error) {
 	if err == nil {
 		return ReadScenario(bytes.NewReader(b), name)
 	}
+
 	f, err := os.Open(name) //nolint:gosec // the file that the caller named
 	if errors.Is(err, os.ErrNotExist) {
-		return nil, fmt.Errorf("there is no scenario or file named %s; built-in scenarios are %s", name, strings.Join(ScenarioNames(), ", "))
+		return nil, fmt.Errorf("there is no scenario or file named %s; built-in scenarios are %s",
+			name, strings.Join(ScenarioNames(), ", "))
 	}
 	if err != nil {
 		return nil, err
 	}
+
 	s, err := ReadScenario(f, name)
 	return s, errors.Join(err, f.Close())
 }
@@ -111,16 +115,19 @@ func ReadScenario(r io.Reader, name string) (*Scenario, error) {
 	case len(b) > ScenarioBytesMax:
 		return nil, fmt.Errorf("scenario %s is longer than %d bytes", name, ScenarioBytesMax)
 	}
+
 	s, err := parseScenario(b)
 	if err != nil {
 		return nil, fmt.Errorf("scenario %s: %w", name, err)
 	}
+
 	s.Name = cmp.Or(s.Name, name)
 	for _, large := range []bool{false, true} {
 		if _, err := s.Plan(large); err != nil {
 			return nil, err
 		}
 	}
+
 	return s, nil
 }
 
@@ -135,6 +142,7 @@ func parseScenario(b []byte) (*Scenario, error) {
 	if err := dec.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
 		return nil, errors.New("the file must contain a single YAML document")
 	}
+
 	for i := range min(len(s.Faults), len(positions.Faults)) {
 		s.Faults[i].line = positions.Faults[i].Line
 	}
@@ -150,9 +158,11 @@ func plain(err error) error {
 
 // Plan returns the plan of a run, in the large or the small size. A plan can be used once.
 func (s *Scenario) Plan(large bool) (Plan, error) {
-	size, other := s.Small, "large"
+	size := s.Small
+	other := "large"
 	if large {
-		size, other = s.Large, "small"
+		size = s.Large
+		other = "small"
 	}
 
 	p := Plan{
@@ -183,6 +193,7 @@ func (s *Scenario) Plan(large bool) (Plan, error) {
 		if s.Faults[i].Only == other {
 			continue
 		}
+
 		planned, err := s.Faults[i].plan(s.Seed + uint64(i))
 		if err != nil {
 			return fail("line %d: fault %d: %w", s.Faults[i].line, i+1, err)
@@ -214,21 +225,27 @@ func (f *faultForm) plan(seed uint64) (list []Planned, err error) {
 	case times > 1 && (f.For == 0 || f.For > f.Interval):
 		return nil, fmt.Errorf("for must be set and at most %v, the value of every", time.Duration(f.Interval))
 	}
+
 	for i := range times {
 		cfg := f.FaultConfig
-		cfg.Seed, cfg.Delay = seed+uint64(i)<<32, time.Duration(f.Delay)
+		cfg.Seed = seed + uint64(i)<<32
+		cfg.Delay = time.Duration(f.Delay)
 		if f.InTurn {
-			cfg.Turn, cfg.Seed = i+1, seed
+			cfg.Turn = i + 1
+			cfg.Seed = seed
 		}
+
 		fault, err := NewFault(cfg)
 		if err != nil {
 			return nil, err
 		}
+
 		x := Planned{From: time.Duration(f.At) + time.Duration(i)*time.Duration(f.Interval), Fault: fault}
 		if f.For > 0 {
 			x.Until = x.From + time.Duration(f.For)
 		}
 		list = append(list, x)
 	}
+
 	return list, nil
 }

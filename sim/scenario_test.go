@@ -13,8 +13,8 @@ import (
 
 // TestScenarios runs the small size of every built-in scenario. Each fault must take effect. The run must find what the
 // scenario expects, and nothing else.
-// It runs in virtual time, but needs more processor time than any package of `make test`. Simulations must not run in parallel,
-// because the auditor counts the goroutines and the heap of the whole process.
+// It runs in virtual time, but needs more processor time than any package of `make test`. Simulations must not run in
+// parallel, because the auditor counts the goroutines and the heap of the whole process.
 //
 //test:e2e
 func TestScenarios(t *testing.T) {
@@ -27,23 +27,28 @@ func TestScenarios(t *testing.T) {
 			if s.Name != name || !strings.HasSuffix(s.About, ".") {
 				t.Errorf("it is called %q, and is %q", s.Name, s.About)
 			}
+
 			plan, err := s.Plan(false)
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			rep, err := Simulate(t.Context(), plan, nil)
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			for _, b := range rep.Broken {
 				t.Errorf("%s: %s\n%v", b.Invariant, b.What, b.Last)
 			}
+
 			for _, f := range rep.Faults {
 				t.Logf("%s from %.0f s to %.0f s: %d times", f.Name, f.From, f.Until, f.Count)
 				if !f.TookEffect {
 					t.Errorf("%s took no effect", f.Name)
 				}
 			}
+
 			if wants := plan.Expect != (Expect{}); wants != (len(rep.Findings) > 0) {
 				t.Errorf("found: %q", rep.Findings)
 			}
@@ -52,10 +57,12 @@ func TestScenarios(t *testing.T) {
 			} else {
 				checkCounts(t, rep)
 			}
+
 			checkLies(t, name, rep)
 			if name == "laptops" {
 				checkLaptops(t, rep.Laptops)
 			}
+
 			// The region without a majority misses at least one turn of two proofs.
 			if a := rep.Availability; name == "day" && (a.Served == 0 || a.Served >= a.Due || a.Attested == 0 || len(a.RecoverySeconds) != len(rep.Faults)) {
 				t.Errorf("want an outage, and a recovery from each fault: %+v", a)
@@ -67,6 +74,7 @@ func TestScenarios(t *testing.T) {
 					}
 				}
 			}
+
 			t.Logf("%d of %d proofs attested, %d certificates, %.1f s of virtual time in %.1f s, %d MiB; found %q", rep.Proofs.Attested, rep.Proofs.Submitted,
 				rep.Certificates, rep.VirtualSeconds, rep.WallSeconds, rep.PeakRSSBytes>>20, rep.Findings)
 		})
@@ -85,16 +93,19 @@ func checkCounts(t *testing.T, rep *report.Report) {
 		}
 		last = m
 	}
+
 	for i, p := range []report.Proofs{rep.Proofs, rep.ByzantineProofs} {
 		end := []report.Stages{last.Stages, last.Byzantine}[i]
 		if p.Submitted != p.Committed+p.Refused+p.Failed+p.Ignored || end != (report.Stages{Submitted: p.Submitted, Committed: p.Committed, Attested: p.Attested}) {
 			t.Errorf("the counts are %+v, and the timeline ends at %+v", p, end)
 		}
 	}
+
 	refused := 0
 	for _, n := range rep.RefusedByGate {
 		refused += n
 	}
+
 	if p := rep.Proofs; rep.Timings[0].Count != p.Committed || rep.Timings[3].Count != p.Attested || refused != p.Refused || p.Ignored != 0 {
 		t.Errorf("the counts are %+v, but the gates refused %d, and the timings are %+v", p, refused, rep.Timings)
 	}
@@ -104,10 +115,13 @@ func checkCounts(t *testing.T, rep *report.Report) {
 func checkLies(t *testing.T, scenario string, rep *report.Report) {
 	t.Helper()
 	t.Log(rep.Summary())
-	lies := slices.DeleteFunc(slices.Clone(rep.Faults), func(f report.Fault) bool { return regionFaults()[f.Name].begin == nil })
+	lies := slices.DeleteFunc(slices.Clone(rep.Faults), func(f report.Fault) bool {
+		return regionFaults()[f.Name].begin == nil
+	})
 	if len(rep.Lies) != len(lies) {
 		t.Fatalf("the faults %+v are told as %+v", lies, rep.Lies)
 	}
+
 	for _, l := range rep.Lies {
 		if l.Found == nil && slices.Contains([]string{"equivocation", "bad-entry", "colluders"}, scenario) {
 			t.Errorf("the lie was not found: %+v", l)
@@ -116,7 +130,8 @@ func checkLies(t *testing.T, scenario string, rep *report.Report) {
 			t.Errorf("the lie is %+v, want every honest region to convict it and to get a certificate afterward", l)
 		}
 		if scenario == "equivocation" && (!slices.Equal(l.Convicted, l.Regions) || l.ConvictedBy != rep.Honest() || l.ConvictedAt <= l.At || rep.ByzantineProofs.Attested == 0) {
-			t.Errorf("want a conviction by every honest region, and earlier proofs that stay attested: %+v, %+v", l, rep.ByzantineProofs)
+			t.Errorf("want a conviction by every honest region, and earlier proofs that stay attested: %+v, %+v",
+				l, rep.ByzantineProofs)
 		}
 	}
 }
@@ -125,8 +140,10 @@ func checkLies(t *testing.T, scenario string, rep *report.Report) {
 func TestScenariosAreThere(t *testing.T) {
 	names := ScenarioNames()
 	for _, want := range []string{
-		"world", "turns", "calm", "leader-churn", "rolling-restart", "region-loss", "split-brain", "flapping", "slow-disk", "clock-skew", "equivocation", "rewrite",
-		"bad-entry", "silent-third", "over-a-third", "colluders", "sybil-quarter", "spam", "eclipse", "cold-boot", "soak", "day", "market", "tree", "laptops",
+		"world", "turns", "calm", "leader-churn", "rolling-restart", "region-loss", "split-brain", "flapping",
+		"slow-disk", "clock-skew", "equivocation", "rewrite",
+		"bad-entry", "silent-third", "over-a-third", "colluders", "sybil-quarter", "spam", "eclipse", "cold-boot",
+		"soak", "day", "market", "tree", "laptops",
 	} {
 		if !slices.Contains(names, want) {
 			t.Errorf("%s is missing", want)
@@ -138,36 +155,67 @@ func TestScenariosAreThere(t *testing.T) {
 func TestScenarioFiles(t *testing.T) {
 	const head = "name: x\nsmall: {regions: 4, duration: 10s}\nlarge: {regions: 4, duration: 10s}\n"
 	for name, c := range map[string]struct{ text, want string }{
-		"an unknown field":           {head + "surprise: 1\n", "line 4: field surprise not found"},
-		"an unknown field in a list": {head + "faults:\n  - {kind: crash, at: 1s}\n  - {kind: crash, when: 1s}\n", "line 6: field when not found"},
-		"a field twice":              {head + "name: y\n", `line 4: mapping key "name" already defined at line 1`},
-		"no number":                  {head + "seed: many\n", "line 4: cannot unmarshal !!str `many`"},
-		"no duration":                {head + "settle: soon\n", `line 4: "soon" is not a duration`},
-		"an unknown fault":           {head + "faults:\n  - {kind: crash}\n  - {kind: meteor}\n", `line 6: fault 2: there is no fault "meteor"; the faults are bad-entry, `},
-		"a part of too much":         {head + "faults:\n  - {kind: loss, part: 2}\n", "line 5: fault 1: part is 2"},
-		"a share of too much":        {head + "faults:\n  - {kind: loss, share: 1.1}\n", "line 5: fault 1: share is 1.1"},
-		"too many regions":           {head + "faults:\n  - {kind: loss, regions: 150}\n", "line 5: fault 1: regions is 150"},
-		"too many nodes":             {head + "faults:\n  - {kind: crash, nodes: 2001}\n", "line 5: fault 1: nodes is 2001"},
-		"too late":                   {head + "faults:\n  - {kind: slow-disk, delay: 2h}\n", "line 5: fault 1: delay is 2h"},
-		"nobody":                     {head + "faults:\n  - {kind: crash, target: managers}\n", `line 5: fault 1: target is "managers"`},
-		"no nodes":                   {head + "faults:\n  - {kind: loss, target: voters}\n", "line 5: fault 1: loss does not affect single nodes"},
-		"often, not how often":       {head + "faults:\n  - {kind: crash, for: 1s, times: 2}\n", "line 5: fault 1: times is 2, so every must be set"},
-		"longer than until the next": {head + "faults:\n  - {kind: crash, for: 3s, every: 2s, times: 2}\n", "line 5: fault 1: for must be set and at most 2s"},
-		"too often":                  {head + "faults:\n  - {kind: crash, for: 1ms, every: 1ms, times: 1001}\n", "line 5: fault 1: times is 1001"},
-		"negative times":             {head + "faults:\n  - {kind: crash, at: -1s}\n", "line 5: fault 1: at, for and every"},
-		"an unknown size":            {head + "faults:\n  - {kind: crash, only: tiny}\n", `line 5: fault 1: only is "tiny"`},
-		"no such position":           {head + "faults:\n  - {kind: crash, position: -5}\n", "has position -5, but there are 4 regions"},
-		"no such region":             {head + "faults:\n  - {kind: crash, named: [e]}\n", "the regions are a to d"},
-		"sealing too often":          {head + "seal: 1ns\n", "want at least 100ms"},
-		"starting too slowly":        {head + "start: 2h\n", "want 0 to 1h"},
-		"after the end":              {head + "faults:\n  - {kind: crash, at: 11s}\n", "fault crash begins after 11s"},
-		"an unknown invariant":       {head + "expect: {broken: everything}\n", `there is no invariant "everything"`},
-		"too many nodes in all":      {"small: {nodes: 100001}\n", "nodes is 100001"},
-		"too many regions in all":    {"small: {regions: 150}\n", "Regions is 150"},
-		"two documents":              {head + "---\nname: y\n", "single YAML document"},
-		"no mapping":                 {"- 1\n", "line 1: cannot unmarshal !!seq"},
-		"nothing":                    {"", "EOF"},
-		"too long":                   {strings.Repeat("#", ScenarioBytesMax+1), "longer than 65536 bytes"},
+		"an unknown field": {head + "surprise: 1\n", "line 4: field surprise not found"},
+		"an unknown field in a list": {
+			head + "faults:\n  - {kind: crash, at: 1s}\n  - {kind: crash, when: 1s}\n", "line 6: field when not found",
+		},
+		"a field twice": {head + "name: y\n", `line 4: mapping key "name" already defined at line 1`},
+		"no number":     {head + "seed: many\n", "line 4: cannot unmarshal !!str `many`"},
+		"no duration":   {head + "settle: soon\n", `line 4: "soon" is not a duration`},
+		"an unknown fault": {
+			head + "faults:\n  - {kind: crash}\n  - {kind: meteor}\n",
+			`line 6: fault 2: there is no fault "meteor"; the faults are bad-entry, `,
+		},
+		"a part of too much": {head + "faults:\n  - {kind: loss, part: 2}\n", "line 5: fault 1: part is 2"},
+		"a share of too much": {
+			head + "faults:\n  - {kind: loss, share: 1.1}\n", "line 5: fault 1: share is 1.1",
+		},
+		"too many regions": {
+			head + "faults:\n  - {kind: loss, regions: 150}\n", "line 5: fault 1: regions is 150",
+		},
+		"too many nodes": {
+			head + "faults:\n  - {kind: crash, nodes: 2001}\n", "line 5: fault 1: nodes is 2001",
+		},
+		"too late": {
+			head + "faults:\n  - {kind: slow-disk, delay: 2h}\n", "line 5: fault 1: delay is 2h",
+		},
+		"nobody": {
+			head + "faults:\n  - {kind: crash, target: managers}\n", `line 5: fault 1: target is "managers"`,
+		},
+		"no nodes": {
+			head + "faults:\n  - {kind: loss, target: voters}\n", "line 5: fault 1: loss does not affect single nodes",
+		},
+		"often, not how often": {
+			head + "faults:\n  - {kind: crash, for: 1s, times: 2}\n",
+			"line 5: fault 1: times is 2, so every must be set",
+		},
+		"longer than until the next": {
+			head + "faults:\n  - {kind: crash, for: 3s, every: 2s, times: 2}\n",
+			"line 5: fault 1: for must be set and at most 2s",
+		},
+		"too often": {
+			head + "faults:\n  - {kind: crash, for: 1ms, every: 1ms, times: 1001}\n", "line 5: fault 1: times is 1001",
+		},
+		"negative times": {
+			head + "faults:\n  - {kind: crash, at: -1s}\n", "line 5: fault 1: at, for and every",
+		},
+		"an unknown size": {
+			head + "faults:\n  - {kind: crash, only: tiny}\n", `line 5: fault 1: only is "tiny"`,
+		},
+		"no such position": {
+			head + "faults:\n  - {kind: crash, position: -5}\n", "has position -5, but there are 4 regions",
+		},
+		"no such region":          {head + "faults:\n  - {kind: crash, named: [e]}\n", "the regions are a to d"},
+		"sealing too often":       {head + "seal: 1ns\n", "want at least 100ms"},
+		"starting too slowly":     {head + "start: 2h\n", "want 0 to 1h"},
+		"after the end":           {head + "faults:\n  - {kind: crash, at: 11s}\n", "fault crash begins after 11s"},
+		"an unknown invariant":    {head + "expect: {broken: everything}\n", `there is no invariant "everything"`},
+		"too many nodes in all":   {"small: {nodes: 100001}\n", "nodes is 100001"},
+		"too many regions in all": {"small: {regions: 150}\n", "Regions is 150"},
+		"two documents":           {head + "---\nname: y\n", "single YAML document"},
+		"no mapping":              {"- 1\n", "line 1: cannot unmarshal !!seq"},
+		"nothing":                 {"", "EOF"},
+		"too long":                {strings.Repeat("#", ScenarioBytesMax+1), "longer than 65536 bytes"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, err := ReadScenario(strings.NewReader(c.text), "x.yaml")
@@ -179,6 +227,7 @@ func TestScenarioFiles(t *testing.T) {
 			}
 		})
 	}
+
 	if s, err := ReadScenario(strings.NewReader(head+strings.Repeat("#", ScenarioBytesMax-len(head))), "x.yaml"); err != nil || s.Name != "x" {
 		t.Errorf("a file of the greatest length: %v", err)
 	}
@@ -193,6 +242,7 @@ func TestScenarioPlans(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	p, err := s.Plan(true)
 	if err != nil {
 		t.Fatal(err)
@@ -200,6 +250,7 @@ func TestScenarioPlans(t *testing.T) {
 	if p.Config.Nodes != 1000 || p.Config.Regions != 20 || len(p.Faults) != 3 {
 		t.Fatalf("%+v", p)
 	}
+
 	for i, f := range p.Faults {
 		if want := time.Duration(2+6*i) * time.Second; f.From != want || f.Until != want+3*time.Second || f.Fault.cfg.Turn != i+1 || f.Fault.cfg.Kind != "restart" {
 			t.Errorf("%v to %v, %+v", f.From, f.Until, f.Fault.cfg)
@@ -215,6 +266,7 @@ func FuzzReadScenario(f *testing.F) {
 		}
 		f.Add(b)
 	}
+
 	f.Add([]byte("faults: [{kind: loss, part: .nan}]"))
 	f.Add([]byte("a: &a [*a]"))
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -239,6 +291,7 @@ func TestScenariosSilenceEnoughRegions(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for _, large := range []bool{false, true} {
 			p, err := s.Plan(large)
 			if err != nil {

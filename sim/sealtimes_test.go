@@ -16,7 +16,8 @@ const (
 	latencyBound = 1.3
 )
 
-// sealTimes measures the time from each seal, when the first voter of the region applies it, to its certificate in that region.
+// sealTimes measures the time from each seal, when the first voter of the region applies it, to its certificate in that
+// region.
 type sealTimes struct {
 	mu     sync.Mutex
 	sealed map[string]map[int64]time.Time // by region and ledger size; zero once certified
@@ -30,6 +31,7 @@ func newSealTimes() *sealTimes {
 func (s *sealTimes) observe(n *Node, res *fsm.Result, l *attest.NewCertificate) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if res != nil && res.Seal != nil {
 		if s.sealed[n.Region] == nil {
 			s.sealed[n.Region] = map[int64]time.Time{}
@@ -38,6 +40,7 @@ func (s *sealTimes) observe(n *Node, res *fsm.Result, l *attest.NewCertificate) 
 			s.sealed[n.Region][res.Seal.Size] = time.Now()
 		}
 	}
+
 	if l == nil || l.Origin != n.Region {
 		return
 	}

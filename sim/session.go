@@ -18,11 +18,19 @@ func (c *agentGroup) session() *job {
 	if j := c.sessions.pop(); j != nil {
 		return j
 	}
+
 	c.opened++
-	s := &agentSession{agentGroup: c, agent: c.agents[c.draw.IntN(len(c.agents))], id: fmt.Sprintf("w%d", c.opened), steps: []session.State{session.Init}}
+	s := &agentSession{
+		agentGroup: c,
+		agent:      c.agents[c.draw.IntN(len(c.agents))],
+		id:         fmt.Sprintf("w%d", c.opened),
+		steps:      []session.State{session.Init},
+	}
+
 	for range 1 + c.draw.IntN(toolCallsMax) {
 		s.steps = append(s.steps, session.Computing, session.Validated)
 	}
+
 	s.steps = append(s.steps, session.Terminated)
 	return &job{session: s, home: &c.sessions}
 }
@@ -54,11 +62,14 @@ func toolCalls() []toolCall {
 // data returns payload.data of the step into computing.
 func (t toolCall) data(id string) map[string]any {
 	return fsmtest.Transition(id, session.Computing.String(), "operation", t.operation, "operation_type", t.kind, "intent", "work on the task",
-		"task", t.task, "input", t.input, "effects", []any{map[string]any{"does": t.does, "what": t.what, "where": t.where}})
+		"task", t.task, "input", t.input, "effects", []any{
+			map[string]any{"does": t.does, "what": t.what, "where": t.where},
+		})
 }
 
-// agentSession is a whole session: it opens, makes some tool calls and ends. A call declares its effect, uses a license and gets a
-// budget. The step after it spends a part of that. The agent signs steps ahead with the chain of the Go SDK, which also adds data.via.
+// agentSession is a whole session: it opens, makes some tool calls and ends. A call declares its effect, uses a license
+// and gets a budget. The step after it spends a part of that. The agent signs steps ahead with the chain of the Go SDK,
+// which also adds data.via.
 type agentSession struct {
 	*agentGroup
 	agent *fsmtest.Sender
@@ -72,23 +83,30 @@ func (s *agentSession) sign(n int) []*proof {
 	if len(s.chain.Pending()) > 0 {
 		return s.pending()
 	}
+
 	for _, to := range s.steps[:min(n, len(s.steps), s.chain.Room())] {
 		what, action, data := s.step(to)
-		p, snr := new(proof), claimedSNRMin+float64(s.draw.IntN(5))/100
+		p := new(proof)
+		snr := claimedSNRMin + float64(s.draw.IntN(5))/100
 		value, err := pci.FromGo(data)
 		if err == nil {
 			_, err = s.chain.Sign(client.Step[*proof]{ID: p, Payload: &client.Payload{Action: action, Data: value}}, func(placed *client.Payload) (*client.Proof, error) {
 				s.agent.NowMillis = s.world.wallMillis()
-				e := s.agent.Sign(action, nil, s.chain.Ahead().Head, func(d *pci.Draft) { d.Data, d.SNRScore = placed.Data, snr })
+				e := s.agent.Sign(action, nil, s.chain.Ahead().Head, func(d *pci.Draft) {
+					d.Data = placed.Data
+					d.SNRScore = snr
+				})
 				*p = *s.signed(e, what)
 				return &client.Proof{Envelope: e}, nil
 			})
 		}
+
 		if err != nil {
 			s.world.Auditor.valid.violated("session %s of %s cannot go on after the receipts that it got: %w", s.id, s.region, err)
 			break
 		}
 	}
+
 	return s.pending()
 }
 
@@ -117,6 +135,7 @@ func (s *agentSession) step(to session.State) (what purpose, action string, data
 		what = purposeLastStep
 	default:
 	}
+
 	return what, fsm.ActionSessionTransition, data
 }
 
@@ -126,11 +145,15 @@ func (s *agentSession) take(outcomes []submit.Decided) (follows []bool) {
 	for i := range outcomes {
 		results[i] = resultOf(&outcomes[i])
 	}
+
 	for _, x := range s.chain.Take(results, time.UnixMilli(s.world.wallMillis())) {
-		if follows = append(follows, x.Follows); x.Status == client.Recorded && x.Receipt.Accepted() {
-			s.recent, s.steps = x.ID, s.steps[1:]
+		follows = append(follows, x.Follows)
+		if x.Status == client.Recorded && x.Receipt.Accepted() {
+			s.recent = x.ID
+			s.steps = s.steps[1:]
 		}
 	}
+
 	if s.chain.Outdated() { // only a liar takes a session's tip away
 		s.steps = nil
 	}
@@ -142,7 +165,13 @@ func resultOf(o *submit.Decided) client.ProofResult {
 	if o.Reject != nil {
 		return client.ProofResult{Problem: &client.Problem{Code: &o.Reject.Code}}
 	}
-	r := &client.Receipt{Digest: hex.EncodeToString(o.Receipt.Digest[:]), Code: o.Receipt.Code, Reason: o.Receipt.Reason, Details: o.Receipt.Details}
+
+	r := &client.Receipt{
+		Digest:  hex.EncodeToString(o.Receipt.Digest[:]),
+		Code:    o.Receipt.Code,
+		Reason:  o.Receipt.Reason,
+		Details: o.Receipt.Details,
+	}
 	if o.Receipt.HasEntry {
 		r.Index = &o.Receipt.Index
 	}

@@ -33,12 +33,13 @@ type ledgerKey struct {
 	member bool     // the state of a member, which also records certificates
 }
 
-// snapshotKey identifies a snapshot by hashes of its input: entries, seals and documents in their order, and certificates in
-// theirs. Certificates do not affect the rest, so it does not matter between which entries they arrived.
+// snapshotKey identifies a snapshot by hashes of its input: entries, seals and documents in their order, and
+// certificates in theirs. Certificates do not affect the rest, so it does not matter between which entries they
+// arrived.
 type snapshotKey struct{ fed, certified fingerprint }
 
-// sharedLedger executes one region's ledger for all nodes that hold a copy. Copies with the same input share a snapshot. The
-// first copy that applies new input computes the next snapshot.
+// sharedLedger executes one region's ledger for all nodes that hold a copy. Copies with the same input share a
+// snapshot. The first copy that applies new input computes the next snapshot.
 type sharedLedger struct {
 	memo *memo
 	cfg  fsm.Config
@@ -68,13 +69,21 @@ func (m *memo) sharedLedger(cfg fsm.Config, member bool) (*sharedLedger, error) 
 	key := ledgerKey{cfg.Region, cfg.Own.Digest(), member}
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if l := m.ledgers[key]; l != nil {
 		return l, nil
 	}
-	l := &sharedLedger{memo: m, cfg: cfg, empty: &snapshot{st: store.NewMemory()}, snapshots: map[snapshotKey]weak.Pointer[snapshot]{}}
+
+	l := &sharedLedger{
+		memo:      m,
+		cfg:       cfg,
+		empty:     &snapshot{st: store.NewMemory()},
+		snapshots: map[snapshotKey]weak.Pointer[snapshot]{},
+	}
 	if err := l.moveTo(l.empty); err != nil {
 		return nil, err
 	}
+
 	l.empty.view = l.machine.Viewer()
 	m.ledgers[key] = l
 	return l, nil
@@ -85,10 +94,12 @@ func (l *sharedLedger) moveTo(at *snapshot) error {
 	if l.at == at {
 		return nil
 	}
+
 	live, err := at.st.Clone()
 	if err != nil {
 		return err
 	}
+
 	machine, err := fsm.Open(live, l.cfg)
 	if err != nil {
 		return err
@@ -98,17 +109,24 @@ func (l *sharedLedger) moveTo(at *snapshot) error {
 			return errors.Join(err, machine.Close())
 		}
 	}
-	l.machine, l.live, l.at = machine, live, at
+
+	l.machine = machine
+	l.live = live
+	l.at = at
 	return nil
 }
 
 // errUnchanged is returned by functions passed to advance if they have not changed the state.
 var errUnchanged = errors.New("the state has not changed")
 
-// advance replaces a copy's snapshot by the one with the given key. It calls execute only if no copy has computed that before.
-func (l *sharedLedger) advance(from *snapshot, key snapshotKey, kind string, execute func(*fsm.Machine) error) (*snapshot, error) {
+// advance replaces a copy's snapshot by the one with the given key. It calls execute only if no copy has computed that
+// before.
+func (l *sharedLedger) advance(
+	from *snapshot, key snapshotKey, kind string, execute func(*fsm.Machine) error,
+) (*snapshot, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if to := l.snapshots[key].Value(); to != nil {
 		l.memo.count(kind, 0, 1)
 		return to, nil
@@ -122,15 +140,19 @@ func (l *sharedLedger) advance(from *snapshot, key snapshotKey, kind string, exe
 		l.at = nil // the machine may have changed
 		return from, err
 	}
+
 	st, err := l.live.Clone()
 	if err != nil {
 		return from, err
 	}
+
 	l.at = &snapshot{key: key, st: st, view: l.machine.Viewer(), size: l.machine.Size(), document: l.machine.InForce()}
 	l.recent = append(slices.Delete(l.recent, 0, max(0, len(l.recent)+1-snapshotsMax)), l.at)
-	if l.snapshots[key] = weak.Make(l.at); len(l.snapshots)%sweepEvery == 0 {
+	l.snapshots[key] = weak.Make(l.at)
+	if len(l.snapshots)%sweepEvery == 0 {
 		maps.DeleteFunc(l.snapshots, func(_ snapshotKey, s weak.Pointer[snapshot]) bool { return s.Value() == nil })
 	}
+
 	l.memo.count(kind, 1, 0)
 	return l.at, nil
 }
@@ -187,12 +209,14 @@ type mirrorPosition struct {
 func (c *sharedMirror) ApplyParsed(parsed []*fsm.Entry, entries [][]byte) (err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if err := c.mount.check(); err != nil {
 		return err
 	}
 	if c.offered != nil && len(entries) > 0 { // for any of the entries
 		return c.apply(parsed, entries)
 	}
+
 	// There is a snapshot after each entry, because other copies receive the same entries in other batches.
 	before := c.at
 	for i := range entries {
@@ -201,6 +225,7 @@ func (c *sharedMirror) ApplyParsed(parsed []*fsm.Entry, entries [][]byte) (err e
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -209,9 +234,11 @@ func (c *sharedMirror) apply(parsed []*fsm.Entry, entries [][]byte) (err error) 
 	if c.offered != nil {
 		key = c.ledger.memo.extend(key, "document", c.offered)
 	}
+
 	for _, e := range entries {
 		key = c.ledger.memo.extend(key, "entry", e)
 	}
+
 	c.at, err = c.ledger.advance(c.at, snapshotKey{key, c.at.key.certified}, memoReexecution, func(m *fsm.Machine) error {
 		if c.offered != nil {
 			if err := m.OfferDocument(c.offered); err != nil {
@@ -233,7 +260,9 @@ func (c *sharedMirror) ApplySeal(seal *fsm.Seal) (err error) {
 		return err
 	}
 	key := c.ledger.memo.extend(c.at.key.fed, "seal", binary.BigEndian.AppendUint64(seal.Body(), uint64(seal.Number))) //nolint:gosec // never negative
-	c.at, err = c.ledger.advance(c.at, snapshotKey{key, c.at.key.certified}, memoSeal, func(m *fsm.Machine) error { return m.ApplySeal(seal) })
+	c.at, err = c.ledger.advance(c.at, snapshotKey{key, c.at.key.certified}, memoSeal, func(m *fsm.Machine) error {
+		return m.ApplySeal(seal)
+	})
 	return err
 }
 
@@ -288,8 +317,8 @@ func (c *sharedMirror) Close() error {
 	return nil
 }
 
-// sharedState is a member's state, shared with the other members of its region. A member that is not at the same snapshot as the
-// others can prove only what was sealed since, like a node that has just started.
+// sharedState is a member's state, shared with the other members of its region. A member that is not at the same
+// snapshot as the others can prove only what was sealed since, like a node that has just started.
 type sharedState struct {
 	*sharedMirror
 	newest []byte // last recorded certificate; used only by the goroutine that changes the state
@@ -300,11 +329,13 @@ func (m *memo) openMemberState(on *mount, dir string, cfg fsm.Config) (node.Memb
 	if err := on.check(); err != nil {
 		return nil, err
 	}
+
 	cfg.Observer = nil // it belongs to one node, and the machine to all
 	l, err := m.sharedLedger(cfg, true)
 	if err != nil {
 		return nil, err
 	}
+
 	c, err := openShared(on, dir, l)
 	if err != nil {
 		return nil, err
@@ -316,11 +347,14 @@ func (s *sharedState) Certify(signed []byte) (err error) {
 	if bytes.Equal(s.newest, signed) {
 		return nil
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if err := s.mount.check(); err != nil {
 		return err
 	}
+
 	key := s.ledger.memo.extend(s.at.key.certified, "certificate", signed)
 	s.at, err = s.ledger.advance(s.at, snapshotKey{s.at.key.fed, key}, memoCertified, func(m *fsm.Machine) error {
 		done, err := m.ApplyCertificate(signed)

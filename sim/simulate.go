@@ -47,24 +47,28 @@ const (
 // Simulate runs a plan and returns a report, which includes violated promises. An error means that the run could not be
 // completed, for example because ctx ended; the report then covers what has happened, unless it is nil.
 //
-// Simulate starts its own synctest bubble, so it must not be called inside one. It calls progress, if that is not nil, several
-// times a second from a goroutine outside the bubble. Run one simulation at a time: it measures the memory of the whole process.
+// Simulate starts its own synctest bubble, so it must not be called inside one. It calls progress, if that is not nil,
+// several times a second from a goroutine outside the bubble. Run one simulation at a time: it measures the memory of
+// the whole process.
 func Simulate(ctx context.Context, plan Plan, progress func(Progress)) (*report.Report, error) {
 	plan = plan.withDefaults()
 	if err := plan.validate(); err != nil {
 		return nil, err
 	}
+
 	dir, err := os.MkdirTemp("", "bizra-sim-")
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
+
 	plan.Config.Dir = dir
 	r := newRun(plan, ctx.Err)
 	s, err := r.shape()
 	if err != nil {
 		return nil, err
 	}
+
 	stop := watchRun(s, progress)
 	err = r.execute(s)
 	used := stop()
@@ -73,7 +77,9 @@ func Simulate(ctx context.Context, plan Plan, progress func(Progress)) (*report.
 	if err == nil {
 		err = ctx.Err()
 	}
-	if rep.Interrupted = ctx.Err() != nil; !rep.Interrupted && err != nil {
+
+	rep.Interrupted = ctx.Err() != nil
+	if !rep.Interrupted && err != nil {
 		rep.Failure = err.Error()
 	}
 	return rep, err
@@ -152,22 +158,27 @@ func newRun(plan Plan, ended func() error) *run {
 }
 
 func (r *run) inBubble(s shape) error {
-	// Waiting for a channel from outside the bubble would stop virtual time, so this polls for the end of the caller's context.
+	// Waiting for a channel from outside the bubble would stop virtual time, so this polls for the end of the caller's
+	// context.
 	ctx, cancel := context.WithCancelCause(context.Background())
 	defer cancel(nil)
+
 	r.started = time.Now()
 	r.poll = func() {
 		if err := r.ended(); err != nil {
 			cancel(err)
 		}
 	}
+
 	var watch periodic.Task
 	defer watch.Stop()
+
 	watch.Start(pollInterval, func() time.Duration {
 		r.poll()
 		r.update(func(p *Progress) { p.Virtual = time.Since(r.started) })
 		return pollInterval
 	})
+
 	return s.simulate(ctx)
 }
 
@@ -177,6 +188,7 @@ func (r *run) bootstrap(ctx context.Context) (err error) {
 	if r.places, err = NewPlacement(cfg.Regions, cfg.Seed); err != nil {
 		return err
 	}
+
 	cfg.Latency = r.places.OneWay
 	cfg.Tap = func(from, to peer.ID, proto protocol.ID, data []byte) {
 		r.measure.traffic.tap(proto, data)
@@ -184,11 +196,13 @@ func (r *run) bootstrap(ctx context.Context) (err error) {
 			r.plan.Config.Tap(from, to, proto, data)
 		}
 	}
+
 	cfg.Change = func(d *federation.Document) {
 		governed(d)
 		r.plan.Config.Change(d)
 	}
-	cfg.times, cfg.publishing = r.plan.times, r.measure.publishing
+	cfg.times = r.plan.times
+	cfg.publishing = r.measure.publishing
 	cfg.started = func() {
 		r.poll()
 		r.update(func(p *Progress) { p.NodesUp++ })
@@ -252,7 +266,8 @@ func (r *run) settle(ctx context.Context) (*work, error) {
 	r.update(func(p *Progress) {
 		p.Phase, p.Planned = PhaseSettle, time.Since(r.started)+settle+r.plan.Work.Duration
 	})
-	work, begins := newWork(r.world, r.plan), time.Now().Add(settle)
+	work := newWork(r.world, r.plan)
+	begins := time.Now().Add(settle)
 	if err := work.prepare(ctx); err != nil {
 		return nil, err
 	}
@@ -272,6 +287,7 @@ func (r *run) operate(ctx context.Context, work *work) error {
 		err = r.safety(ctx)
 		stopClients()
 	}
+
 	r.sample()
 	r.checkStall()
 	r.routers = r.world.running()
@@ -280,6 +296,7 @@ func (r *run) operate(ctx context.Context, work *work) error {
 	if err == nil {
 		err = r.liveness(ctx)
 	}
+
 	r.lasted = time.Since(r.started)
 	r.measure.end()
 	r.sample()
@@ -291,10 +308,12 @@ func (r *run) operate(ctx context.Context, work *work) error {
 func (r *run) audit(err error) error {
 	if err == nil && !r.foundViolation() {
 		r.update(func(p *Progress) { p.Phase = PhaseAudit })
-		if err = r.world.Auditor.Audit(); r.decided() {
+		err = r.world.Auditor.Audit()
+		if r.decided() {
 			err = nil // the report contains the finding
 		}
 	}
+
 	var unread error
 	r.gini, unread = r.work.gini()
 	r.memo = r.world.Memo()
@@ -305,6 +324,7 @@ func (r *run) audit(err error) error {
 func (r *run) safety(ctx context.Context) error {
 	tick := time.NewTicker(time.Second / time.Duration(r.plan.Work.Rate))
 	defer tick.Stop()
+
 	for next := time.Second; ; {
 		at := r.elapsed()
 		if at >= r.plan.Work.Duration {
@@ -313,6 +333,7 @@ func (r *run) safety(ctx context.Context) error {
 		if err := r.updateFaults(at); err != nil {
 			return err
 		}
+
 		r.work.submit(ctx, at)
 		r.update(func(p *Progress) { p.Submitted = r.work.sent }) // only this goroutine changes it
 		if at >= next {
@@ -322,6 +343,7 @@ func (r *run) safety(ctx context.Context) error {
 		if r.decided() {
 			return errDecided
 		}
+
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
@@ -426,10 +448,19 @@ func (r *run) event(what string) {
 
 // sample adds a point to the report's timeline. Its proofs are counted at the end, when all liars are known.
 func (r *run) sample() {
-	up, proofs := r.world.running(), r.work.sum(r.work.agentGroups)
-	r.moments = append(r.moments, report.Moment{At: r.elapsed().Seconds(), NodesUp: up, Messages: r.measure.traffic.messages()})
+	up := r.world.running()
+	proofs := r.work.sum(r.work.agentGroups)
+	r.moments = append(r.moments, report.Moment{
+		At:       r.elapsed().Seconds(),
+		NodesUp:  up,
+		Messages: r.measure.traffic.messages(),
+	})
+
 	r.update(func(p *Progress) {
-		p.NodesUp, p.Submitted, p.Committed, p.Attested = up, proofs.Submitted, proofs.Committed, proofs.Attested
+		p.NodesUp = up
+		p.Submitted = proofs.Submitted
+		p.Committed = proofs.Committed
+		p.Attested = proofs.Attested
 	})
 }
 

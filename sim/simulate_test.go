@@ -12,7 +12,9 @@ import (
 func TestSimulate(t *testing.T) {
 	leavesNoFiles(t)
 	var told atomic.Int64
-	rep, err := Simulate(t.Context(), Plan{Config: Config{Nodes: 18}, Work: Workload{Turns: 4, Rate: 10}}, func(Progress) { told.Add(1) })
+	rep, err := Simulate(t.Context(), Plan{Config: Config{Nodes: 18}, Work: Workload{Turns: 4, Rate: 10}}, func(Progress) {
+		told.Add(1)
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -20,7 +22,8 @@ func TestSimulate(t *testing.T) {
 		t.Fatalf("broken: %v, told %d times", rep.Broken, told.Load())
 	}
 	if rep.Nodes != 18 || rep.Regions != 4 || rep.Voters != 12 || rep.Routers != 18 || rep.Certificates != 4 {
-		t.Errorf("%d nodes, %d regions, %d voters, %d routers, %d certificates", rep.Nodes, rep.Regions, rep.Voters, rep.Routers, rep.Certificates)
+		t.Errorf("%d nodes, %d regions, %d voters, %d routers, %d certificates",
+			rep.Nodes, rep.Regions, rep.Voters, rep.Routers, rep.Certificates)
 	}
 	if p := rep.Proofs; p.Submitted < 38 || p.Committed+p.Bad != p.Submitted || p.Refused != p.Bad || p.Attested != p.Committed {
 		t.Errorf("proofs: %+v", p)
@@ -29,19 +32,23 @@ func TestSimulate(t *testing.T) {
 		t.Errorf("not measured: %+v", rep)
 	}
 	if len(rep.Timings) != 5 || len(rep.ByRegion) != 4 || len(rep.Timeline) < 4 || len(rep.Settings) == 0 || rep.Spread.Missing != 0 {
-		t.Errorf("%d timings, %d regions, %d moments, %d settings, %+v", len(rep.Timings), len(rep.ByRegion), len(rep.Timeline), len(rep.Settings), rep.Spread)
+		t.Errorf("%d timings, %d regions, %d moments, %d settings, %+v",
+			len(rep.Timings), len(rep.ByRegion), len(rep.Timeline), len(rep.Settings), rep.Spread)
 	}
 	if p := rep.Timings[len(rep.Timings)-1]; p.Name != "pattern" || p.Count != 4*18 || p.Took.P50 <= 0 {
 		t.Errorf("want the time of 4 patterns to each of 18 nodes: %+v", p)
 	}
+
 	checkCounts(t, rep)
 	reached := 0
 	for _, a := range rep.Example.Places {
 		reached += a.Reached
 	}
+
 	if e := rep.Example; len(e.Places) != 4 || reached != 18 || e.Places[e.From].LastMS <= 0 || e.Places[e.From].LastMS > rep.PropagationMS.P50 {
 		t.Errorf("want a certificate that reaches 18 nodes in 4 places, and its own place early: %+v", e)
 	}
+
 	for _, i := range rep.Invariants {
 		if i.Checks == 0 || i.Violations != 0 {
 			t.Errorf("%+v", i)

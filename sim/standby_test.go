@@ -8,8 +8,8 @@ import (
 // manyRegions is enough regions for the copies on voters that do not lead to be standbys.
 const manyRegions = 18
 
-// TestAVoterThatStoodByTakesOver: the quorum needs regions whose leaders have failed. The new leaders' copies were standbys,
-// and the regions must still vote.
+// TestAVoterThatStoodByTakesOver: the quorum needs regions whose leaders have failed. The new leaders' copies were
+// standbys, and the regions must still vote.
 func TestAVoterThatStoodByTakesOver(t *testing.T) {
 	bubble(t, func(c *Config) { c.Regions = manyRegions }, func(t *testing.T, w *World) {
 		names := w.Regions()
@@ -19,29 +19,35 @@ func TestAVoterThatStoodByTakesOver(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
+
 				for _, r := range st.Regions {
 					if r.Following && r.Size > 0 && n == w.Leader(n.Region) {
 						following++
 					}
 				}
+
 				if n != w.Leader(n.Region) {
 					standing++
 				}
 			}
 			return standing, following
 		}
+
 		w.attested(t, 30*time.Second, names[0], w.submit(t, names[0], 3))
 		if standing, following := standing(); standing != 2*manyRegions || following != manyRegions*(manyRegions-1) {
 			t.Fatalf("%d voters stand by, %d copies of leaders follow", standing, following)
 		}
+
 		for _, r := range names[13:] { // as many as a quorum can do without
 			w.cutOff(true, r)
 		}
+
 		for _, r := range names[1:4] {
 			if err := w.Leader(r).Crash(); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		w.attested(t, time.Minute, names[0], w.submit(t, names[0], 3))
 		for _, r := range names[1:4] {
 			if w.Leader(r) == nil {

@@ -14,8 +14,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/protocol"
 )
 
-// TestSwarm runs random plans: usually eight faults in a small federation. BIZRA_SEED sets the first seed, and BIZRA_SWARM
-// the number of runs.
+// TestSwarm runs random plans: usually eight faults in a small federation. BIZRA_SEED sets the first seed, and
+// BIZRA_SWARM the number of runs.
 func TestSwarm(t *testing.T) {
 	seed, runs := uint64(9), 1
 	if text := os.Getenv("BIZRA_SEED"); text != "" {
@@ -34,7 +34,8 @@ func TestSwarm(t *testing.T) {
 		seed := seed + uint64(i)
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			// The test's own log is lost if a node panics or the test times out.
-			fmt.Fprintf(os.Stderr, "To repeat this plan: BIZRA_SEED=%d go test ./sim -count=1 -run '^TestSwarm$'\n", seed)
+			fmt.Fprintf(os.Stderr, "To repeat this plan: BIZRA_SEED=%d go test ./sim -count=1 -run '^TestSwarm$'\n",
+				seed)
 			t.Log(SeedCaveat)
 
 			plan, err := Swarm(seed)
@@ -68,18 +69,22 @@ func TestSwarmDraws(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		b, _ := Swarm(seed)
 		if describe(a) != describe(b) {
 			t.Fatalf("seed %d: %s and then %s", seed, describe(a), describe(b))
 		}
+
 		p := a.withDefaults()
 		if err := p.validate(); err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
+
 		for _, f := range a.Faults {
 			drawn[f.Fault.Name()] = true
 		}
 	}
+
 	for _, kind := range swarmKinds() {
 		if !drawn[kind] {
 			t.Errorf("%s is never drawn", kind)
@@ -87,8 +92,8 @@ func TestSwarmDraws(t *testing.T) {
 	}
 }
 
-// TestAByzantineRegionMayStopItsMembers: a member stops if most of its voters serve a bad entry. That breaks no promise, also if
-// the member was restarted before.
+// TestAByzantineRegionMayStopItsMembers: a member stops if most of its voters serve a bad entry. That breaks no
+// promise, also if the member was restarted before.
 func TestAByzantineRegionMayStopItsMembers(t *testing.T) {
 	for _, kind := range []string{"restart", "wipe"} {
 		t.Run(kind, func(t *testing.T) {

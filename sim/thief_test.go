@@ -22,8 +22,8 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// removeAndSteal removes a founding voter. Its thief then serves the true ledger as the voter had it, and says that it is current. The thief
-// uses only the node's key.
+// removeAndSteal removes a founding voter. Its thief then serves the true ledger as the voter had it, and says that it
+// is current. The thief uses only the node's key.
 func (w *World) removeAndSteal(t *testing.T, thief *Node) (stop func()) {
 	t.Helper()
 	honest := w.Voters(thief.Region)[(thief.Index+1)%w.cfg.Voters]
@@ -49,7 +49,11 @@ func (w *World) removeAndSteal(t *testing.T, thief *Node) (stop func()) {
 	}
 	srv := follow.Serve(follow.ServerConfig{
 		Host: thief.host, Access: access, Region: thief.Region, Logger: slog.New(slog.DiscardHandler),
-		Source: follow.Source{Feed: follow.NewFeed(m.Size()), Age: func() time.Duration { return 0 }, Lend: func(read func(*fsm.View) error) error { return fsm.WithView(m, read) }},
+		Source: follow.Source{
+			Feed: follow.NewFeed(m.Size()),
+			Age:  func() time.Duration { return 0 },
+			Lend: func(read func(*fsm.View) error) error { return fsm.WithView(m, read) },
+		},
 		Mirror: func(string) (follow.Source, bool) { return follow.Source{}, false },
 	})
 	return func() { _, _ = srv.Close(), m.Close() }
@@ -61,19 +65,32 @@ func (w *World) readAs(n *Node, region string) (*fsm.Machine, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var peers []peer.ID
 	for _, v := range w.Voters(region) {
 		if v != n {
 			peers = append(peers, v.ID)
 		}
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
+
 	err = follow.CatchUp(ctx, follow.Config{
-		Host: n.host, Region: region, Replica: m, Foreign: true, Peers: func() []peer.ID { return peers },
-		OnAdvance: func(int64, bool) {}, OnExecuted: func(*fsm.Seal) {}, OnRefused: func(*follow.Refused) error { return nil },
-		OpenEntries: follow.ParseEntries, Wall: time.Now, Metrics: prometheus.NewRegistry(), Logger: slog.New(slog.DiscardHandler),
+		Host:        n.host,
+		Region:      region,
+		Replica:     m,
+		Foreign:     true,
+		Peers:       func() []peer.ID { return peers },
+		OnAdvance:   func(int64, bool) {},
+		OnExecuted:  func(*fsm.Seal) {},
+		OnRefused:   func(*follow.Refused) error { return nil },
+		OpenEntries: follow.ParseEntries,
+		Wall:        time.Now,
+		Metrics:     prometheus.NewRegistry(),
+		Logger:      slog.New(slog.DiscardHandler),
 	})
+
 	return m, err
 }
 
@@ -86,6 +103,7 @@ func (w *World) rollingRestart(t *testing.T, thief *Node) {
 		if err := n.Stop(); err != nil {
 			t.Fatal(err)
 		}
+
 		<-time.After(10 * time.Second) // virtual time
 		if err := n.Start(t.Context()); err != nil {
 			t.Fatal(err)
@@ -94,7 +112,8 @@ func (w *World) rollingRestart(t *testing.T, thief *Node) {
 	}
 }
 
-// TestARemovedFounderCannotStopCertificates depends on the peer that a copy chooses after a restart. With seed 3, that is the thief.
+// TestARemovedFounderCannotStopCertificates depends on the peer that a copy chooses after a restart. With seed 3, that
+// is the thief.
 func TestARemovedFounderCannotStopCertificates(t *testing.T) {
 	for _, seed := range []uint64{1, 2, 3, 4} {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -102,18 +121,21 @@ func TestARemovedFounderCannotStopCertificates(t *testing.T) {
 				w.attested(t, 20*time.Second, "a", w.submit(t, "a", 3))
 				thief := w.Voters("a")[slices.IndexFunc(w.Voters("a"), func(n *Node) bool { return n != w.Leader("a") })]
 				defer w.removeAndSteal(t, thief)()
+
 				w.rollingRestart(t, thief)
 				index, began := w.submit(t, "a", 1), time.Now()
 				limit := 3 * time.Minute
 				for !w.Attested("a", index) && time.Since(began) < limit {
 					<-time.After(time.Second) // virtual time
 				}
+
 				if !w.Attested("a", index) {
 					st, _ := w.Leader("b").Running().Status()
 					t.Errorf("no certificate after %v; b says: %+v", limit, st.Regions[0])
 				} else {
 					t.Logf("certified after %v", time.Since(began))
 				}
+
 				if err := thief.Stop(); err != nil {
 					t.Fatal(err)
 				}
@@ -123,7 +145,8 @@ func TestARemovedFounderCannotStopCertificates(t *testing.T) {
 	}
 }
 
-// TestARetiredFounderCannotRead: after its removal, a founder still reads every ledger. That ends when the document retires its key.
+// TestARetiredFounderCannotRead: after its removal, a founder still reads every ledger. That ends when the document
+// retires its key.
 func TestARetiredFounderCannotRead(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, w *World) {
 		thief := w.Voters("a")[slices.IndexFunc(w.Voters("a"), func(n *Node) bool { return n != w.Leader("a") })]
@@ -131,12 +154,14 @@ func TestARetiredFounderCannotRead(t *testing.T) {
 		if err := thief.Stop(); err != nil {
 			t.Fatal(err)
 		}
+
 		reads := func() (regions int) {
 			var err error
 			if thief.host, err = w.net.NewHost(p2p.HostKey(thief.key)); err != nil {
 				t.Fatal(err)
 			}
 			defer thief.host.Close()
+
 			for _, region := range w.names {
 				index := w.submit(t, region, 2)
 				<-time.After(time.Second) // virtual time
@@ -146,12 +171,15 @@ func TestARetiredFounderCannotRead(t *testing.T) {
 				}
 				_ = m.Close()
 			}
+
 			return regions
 		}
+
 		before := reads()
 		w.agree(t, func(d *federation.Document) { d.Regions[0].Retired = []federation.Key{thief.key.Public()} })
 		after := reads()
-		if t.Logf("the key read new entries of %d regions before, and of %d after", before, after); before != 4 || after != 0 {
+		t.Logf("the key read new entries of %d regions before, and of %d after", before, after)
+		if before != 4 || after != 0 {
 			t.Fail()
 		}
 	})

@@ -33,14 +33,14 @@ const (
 	leafDepth     = 3
 )
 
-// Tree makes a plan run federations in three levels. [Config.Nodes] then counts the nodes of all, and [Config.Regions] the regions of one
-// leaf. Each federation gets the workload, in all its regions in every second.
+// Tree makes a plan run federations in three levels. [Config.Nodes] then counts the nodes of all, and [Config.Regions]
+// the regions of one leaf. Each federation gets the workload, in all its regions in every second.
 type Tree struct {
 	ParentRegions int `yaml:"parent-regions"` // of the root and of each middle federation; they have only voters
 	LeafNodes     int `yaml:"leaf-nodes"`     // the tree has one leaf for this many nodes
 
-	// With Out, only share number Share of the leaves runs, and writes its file to that directory. With Replay, only the parents run, and
-	// get the anchors of the leaves from the files in that directory.
+	// With Out, only share number Share of the leaves runs, and writes its file to that directory. With Replay, only
+	// the parents run, and get the anchors of the leaves from the files in that directory.
 	Share, Shares int    `yaml:"-"`
 	Out, Replay   string `yaml:"-"`
 }
@@ -70,22 +70,40 @@ func (p Plan) layout() (all []*branch) {
 	parentNodes := p.Tree.ParentRegions * p.Config.Voters
 	add := func(name string, depth, regions, nodes int) *branch {
 		own := p
-		own.Config.Regions, own.Config.Nodes, own.Config.Seed = regions, nodes, p.Config.Seed*1_000_000+uint64(len(all))
-		own.Config.Dir, own.Config.Change = filepath.Join(p.Config.Dir, name), func(d *federation.Document) { d.Name = name }
-		own.Work.Turns, own.Work.firstGate = regions*int(math.Ceil(p.Work.Duration.Seconds())), 3*len(all)
-		all = append(all, &branch{run: newRun(own, nil), name: name, depth: depth, alive: p.Tree.Out == "", anchors: map[string][]anchored{}, scanned: map[string]int64{}})
+		own.Config.Regions = regions
+		own.Config.Nodes = nodes
+		own.Config.Seed = p.Config.Seed*1_000_000 + uint64(len(all))
+		own.Config.Dir = filepath.Join(p.Config.Dir, name)
+		own.Config.Change = func(d *federation.Document) { d.Name = name }
+		own.Work.Turns = regions * int(math.Ceil(p.Work.Duration.Seconds()))
+		own.Work.firstGate = 3 * len(all)
+		all = append(all, &branch{
+			run:     newRun(own, nil),
+			name:    name,
+			depth:   depth,
+			alive:   p.Tree.Out == "",
+			anchors: map[string][]anchored{},
+			scanned: map[string]int64{},
+		})
+
 		return all[len(all)-1]
 	}
-	root, regions := add("root", 1, p.Tree.ParentRegions, parentNodes), fsmtest.RegionNames(p.Tree.ParentRegions)
+
+	root := add("root", 1, p.Tree.ParentRegions, parentNodes)
+	regions := fsmtest.RegionNames(p.Tree.ParentRegions)
 	for i := range middles {
 		b := add(fmt.Sprint("middle-", i), 2, p.Tree.ParentRegions, parentNodes)
-		b.parent, b.under = root, regions[i%len(regions)]
+		b.parent = root
+		b.under = regions[i%len(regions)]
 	}
+
 	for i := range leaves {
 		b := add(fmt.Sprint("leaf-", i), leafDepth, p.Config.Regions, (p.Config.Nodes-(1+middles)*parentNodes+i)/leaves)
-		b.parent, b.under = all[1+i%middles], regions[i/middles%len(regions)]
+		b.parent = all[1+i%middles]
+		b.under = regions[i/middles%len(regions)]
 		b.alive = p.Tree.Replay == "" && (p.Tree.Out == "" || i%p.Tree.Shares == p.Tree.Share)
 	}
+
 	return all
 }
 
@@ -104,6 +122,7 @@ func (p Plan) CheckSize() error {
 	case t.Out != "" && (t.Share < 0 || t.Share >= t.Shares):
 		return fmt.Errorf("sim: there is no share %d/%d: shares count from 0", t.Share, t.Shares)
 	}
+
 	leaves := slices.DeleteFunc(p.layout(), func(b *branch) bool { return b.depth < leafDepth })
 	first := leaves[0].plan.Config // the smallest
 	switch {
@@ -112,8 +131,10 @@ func (p Plan) CheckSize() error {
 	case t.Shares > len(leaves):
 		return fmt.Errorf("sim: the tree has %d leaves, so use at most that many shares", len(leaves))
 	case p.NodesAlive() > nodesAliveMax:
-		return fmt.Errorf("sim: %d nodes would be alive in one process, at most %d may; use more shares (--share)", p.NodesAlive(), nodesAliveMax)
+		return fmt.Errorf("sim: %d nodes would be alive in one process, at most %d may; use more shares (--share)",
+			p.NodesAlive(), nodesAliveMax)
 	}
+
 	return leaves[len(leaves)-1].plan.Config.validate()
 }
 
@@ -156,12 +177,18 @@ func newTree(r *run) (t *tree, err error) {
 
 func (t *tree) current() Progress {
 	p := t.run.current()
-	p.Nodes, p.Proofs = 0, 0
+	p.Nodes = 0
+	p.Proofs = 0
 	for _, b := range t.live {
 		own := b.current()
-		p.Nodes, p.NodesUp, p.Proofs = p.Nodes+own.Nodes, p.NodesUp+own.NodesUp, p.Proofs+own.Proofs
-		p.Submitted, p.Committed, p.Attested = p.Submitted+own.Submitted, p.Committed+own.Committed, p.Attested+own.Attested
+		p.Nodes += own.Nodes
+		p.NodesUp += own.NodesUp
+		p.Proofs += own.Proofs
+		p.Submitted += own.Submitted
+		p.Committed += own.Committed
+		p.Attested += own.Attested
 	}
+
 	return p
 }
 
@@ -177,6 +204,7 @@ func (t *tree) each(phase string, branches []*branch, do func(*branch) error) er
 			}
 		})
 	}
+
 	wg.Wait()
 	return cmp.Or(errs...)
 }
@@ -192,12 +220,14 @@ func (t *tree) simulate(ctx context.Context) error {
 		b.foundViolation()
 		return b.world.Close()
 	}))
+
 	switch t.summed = t.sum(); {
 	case t.summed.Violations > 0:
 		return nil // the report contains them
 	case err == nil && t.plan.Tree.Out != "":
 		return t.writeShare()
 	}
+
 	return err
 }
 
@@ -207,15 +237,20 @@ func (t *tree) runPhases(ctx context.Context) error {
 	if err := t.each(PhaseBootstrap, t.live, func(b *branch) error { return t.bootstrap(ctx, b) }); err != nil {
 		return err
 	}
+
 	t.shareBounds()
 	if err := t.each(PhaseSettle, t.live, func(b *branch) (err error) { b.ready, err = b.settle(ctx); return err }); err != nil {
 		return err
 	}
+
 	// Only now have all wall clocks leaped, so that a parent accepts the timestamps of its children.
-	children := slices.DeleteFunc(slices.Clone(t.all), func(b *branch) bool { return b.parent == nil || !b.parent.alive })
+	children := slices.DeleteFunc(slices.Clone(t.all), func(b *branch) bool {
+		return b.parent == nil || !b.parent.alive
+	})
 	if err := t.each(PhaseSettle, children, func(b *branch) error { return b.register(ctx) }); err != nil {
 		return err
 	}
+
 	t.linkedAt = time.Now()
 	close(t.linked)
 	err := t.each(PhaseSafety, t.all, func(b *branch) error {
@@ -224,6 +259,7 @@ func (t *tree) runPhases(ctx context.Context) error {
 		}
 		return b.replay(ctx)
 	})
+
 	switch {
 	case err != nil:
 		return err
@@ -239,12 +275,14 @@ func (t *tree) runPhases(ctx context.Context) error {
 		}()
 		err = cmp.Or(t.reachRoot(ctx), <-timed)
 	}
+
 	return cmp.Or(err, t.each(PhaseAudit, t.live, func(b *branch) error { return b.audit(err) }))
 }
 
 // bootstrap starts a federation. Its voters know the voters of one region of its parent.
 func (t *tree) bootstrap(ctx context.Context, b *branch) error {
-	b.started, b.poll = t.started, t.poll
+	b.started = t.started
+	b.poll = t.poll
 	b.plan.Config.behind = market.EpochMillis * time.Millisecond // anchors carry the true time, so the leap must end there
 	b.plan.Config.configure = func(n *Node, cfg *node.Config) {
 		if b.depth < leafDepth {
@@ -261,6 +299,7 @@ func (t *tree) bootstrap(ctx context.Context, b *branch) error {
 	if err := b.bootstrap(ctx); err != nil {
 		return err
 	}
+
 	b.fed = b.world.Fed
 	return nil
 }
@@ -273,7 +312,8 @@ func (t *tree) shareBounds() {
 	t.live[0].world.Auditor.bounds.measure = func() (all size) {
 		for _, b := range t.live {
 			s := b.world.Auditor.bounds.measureWorld()
-			s.entries, s.queueBytes = s.entries+all.entries, max(s.queueBytes, all.queueBytes)
+			s.entries += all.entries
+			s.queueBytes = max(s.queueBytes, all.queueBytes)
 			all = s
 		}
 		return all
@@ -287,7 +327,9 @@ func (b *branch) register(ctx context.Context) error {
 		return err
 	}
 	var proof *pci.Envelope
-	b.parent.world.byOperator(b.under, func(operator *fsmtest.Sender) { proof = operator.Sign(fsm.ActionChildRegister, data, "") })
+	b.parent.world.byOperator(b.under, func(operator *fsmtest.Sender) {
+		proof = operator.Sign(fsm.ActionChildRegister, data, "")
+	})
 	return refusal(b.parent.world.Voters(b.under)[0].submit(ctx, proof.Canonical()))
 }
 
@@ -305,12 +347,14 @@ func (u *uplink) RoundTrip(r *http.Request) (*http.Response, error) {
 	case <-r.Context().Done():
 		return nil, r.Context().Err()
 	}
+
 	b := u.child
 	oneWay := b.places.matrix.OneWay(b.places.Place(u.region), b.parent.places.Place(b.under))
 	if err := periodic.Sleep(r.Context(), oneWay+max(0, time.Until(u.tree.linkedAt.Add(u.opens)))); err != nil {
 		return nil, err
 	}
 	defer func() { _ = periodic.Sleep(r.Context(), oneWay) }() // the way back
+
 	return api.InMemory(func(host string) http.Handler {
 		for _, n := range b.parent.world.Voters(b.under) {
 			if up := n.Running(); up != nil && n.Name() == host {
@@ -325,15 +369,25 @@ func (u *uplink) RoundTrip(r *http.Request) (*http.Response, error) {
 func (t *tree) sum() *report.Report {
 	first := t.live[0].report()
 	rep := &report.Report{
-		Schema: first.Schema, Engine: first.Engine, Scenario: first.Scenario, Seed: t.plan.Config.Seed, Machine: first.Machine, Settings: first.Settings,
-		VirtualSeconds: t.lasted.Seconds(), RefusedByGate: map[string]int{}, Tree: &report.Tree{Replayed: len(t.shares), Fork: t.fork},
+		Schema:         first.Schema,
+		Engine:         first.Engine,
+		Scenario:       first.Scenario,
+		Seed:           t.plan.Config.Seed,
+		Machine:        first.Machine,
+		Settings:       first.Settings,
+		VirtualSeconds: t.lasted.Seconds(),
+		RefusedByGate:  map[string]int{},
+		Tree:           &report.Tree{Replayed: len(t.shares), Fork: t.fork},
 	}
+
 	for _, g := range gates() {
 		rep.RefusedByGate[g.name] = 0
 	}
+
 	for _, i := range first.Invariants {
 		rep.Invariants = append(rep.Invariants, report.Invariant{Name: i.Name})
 	}
+
 	for _, b := range t.live {
 		rep.Add(b.report())
 		for _, v := range b.broken {
@@ -341,18 +395,24 @@ func (t *tree) sum() *report.Report {
 			rep.Broken = append(rep.Broken, v)
 		}
 	}
-	rep.Violations, rep.Tree.NodesAlive = len(rep.Broken), rep.Nodes
+
+	rep.Violations = len(rep.Broken)
+	rep.Tree.NodesAlive = rep.Nodes
 	atOnce := rep.Working.AtOnce
 	for _, s := range t.shares {
 		rep.Add(s.Report)
 	}
-	rep.Working.AtOnce, rep.Working.Share = atOnce, float64(atOnce)/float64(rep.Regions)
+
+	rep.Working.AtOnce = atOnce
+	rep.Working.Share = float64(atOnce) / float64(rep.Regions)
 	if t.plan.Tree.Out != "" {
 		rep.Tree.Share = fmt.Sprintf("%d/%d", t.plan.Tree.Share, t.plan.Tree.Shares)
 	}
+
 	for i := range t.figures {
 		t.addLevel(rep, i+1)
 	}
+
 	if t.patterns.Count > 0 {
 		rep.Timings = append(rep.Timings, t.patterns)
 	}
@@ -362,20 +422,38 @@ func (t *tree) sum() *report.Report {
 // addLevel adds the federations of one depth to a report.
 func (t *tree) addLevel(rep *report.Report, depth int) {
 	f := &t.figures[depth-1]
-	l := report.Level{Name: []string{"root", "middle", "leaves"}[depth-1], Depth: depth, ToRootMS: report.QuantilesOf(f.toRoot), Anchors: f.anchors, Bundles: f.bundles, BundleBytes: f.bundleBytes, Entries: f.entries}
+	l := report.Level{
+		Name:        []string{"root", "middle", "leaves"}[depth-1],
+		Depth:       depth,
+		ToRootMS:    report.QuantilesOf(f.toRoot),
+		Anchors:     f.anchors,
+		Bundles:     f.bundles,
+		BundleBytes: f.bundleBytes,
+		Entries:     f.entries,
+	}
+
 	for _, b := range t.all {
 		if b.depth == depth && (b.alive || b.record != nil) {
-			l.Federations, l.Regions, l.Nodes = l.Federations+1, b.plan.Config.Regions, l.Nodes+b.plan.Config.Nodes
+			l.Federations++
+			l.Regions = b.plan.Config.Regions
+			l.Nodes += b.plan.Config.Nodes
 		}
 	}
+
 	if l.Federations > 0 {
 		rep.Tree.Levels = append(rep.Tree.Levels, l)
 	}
+
 	what := fmt.Sprintf("proof handed to a node at depth %d → a certificate of the root covers it", depth)
 	if depth == leafDepth && len(t.shares) > 0 {
 		what += "; the replay does not wait for the leaf's next anchor"
 	}
 	if len(f.toRoot) > 0 {
-		rep.Timings = append(rep.Timings, report.Timing{Name: fmt.Sprint("root from depth ", depth), What: what, Count: len(f.toRoot), Took: l.ToRootMS})
+		rep.Timings = append(rep.Timings, report.Timing{
+			Name:  fmt.Sprint("root from depth ", depth),
+			What:  what,
+			Count: len(f.toRoot),
+			Took:  l.ToRootMS,
+		})
 	}
 }

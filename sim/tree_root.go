@@ -42,7 +42,8 @@ type hop struct {
 	index, size int64
 }
 
-// reachRoot lets a thief fork a leaf, waits until all proofs have reached the root, and verifies a bundle of each region.
+// reachRoot lets a thief fork a leaf, waits until all proofs have reached the root, and verifies a bundle of each
+// region.
 func (t *tree) reachRoot(ctx context.Context) error {
 	root := t.all[0].world.Auditor
 	promised := func(name string) *invariantBase {
@@ -50,12 +51,15 @@ func (t *tree) reachRoot(ctx context.Context) error {
 		root.ofTree = append(root.ofTree, p)
 		return p
 	}
-	reaches, bundles := promised(InvariantRoot), promised(InvariantRootBundles)
+
+	reaches := promised(InvariantRoot)
+	bundles := promised(InvariantRootBundles)
 	if leaf := t.all[len(t.all)-1]; leaf.alive {
 		if err := t.forkLeaf(ctx, promised(InvariantFork), leaf); err != nil {
 			return err
 		}
 	}
+
 	for _, b := range t.all {
 		for region, proofs := range b.proofs() {
 			var hops []hop
@@ -68,11 +72,13 @@ func (t *tree) reachRoot(ctx context.Context) error {
 				at, _ := t.all[0].measure.attestedAt(hops[0].region, hops[0].index)
 				t.figures[b.depth-1].toRoot = append(t.figures[b.depth-1].toRoot, at.Sub(p.submitted))
 			}
+
 			if err := t.checkBundle(bundles, hops); err != nil {
 				return fmt.Errorf("make a bundle of %s/%s: %w", b.name, region, err)
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -94,10 +100,12 @@ func (t *tree) await(ctx context.Context, p *invariantBase, what string, holds f
 func (t *tree) laggards() (text string) {
 	for _, b := range t.live[1:] {
 		for _, region := range b.world.names {
-			certified, leader := b.world.Auditor.Certified(region), b.world.Leader(region)
+			certified := b.world.Auditor.Certified(region)
+			leader := b.world.Leader(region)
 			if leader != nil && len(text) < 1000 && !slices.ContainsFunc(b.anchors[region], func(a anchored) bool { return a.size == certified }) {
 				status, _ := leader.Running().Status() // it has the parent's part even after an error
-				text += fmt.Sprintf("; %s/%s has not anchored its %d entries: %q", b.name, region, certified, status.Parent.Error)
+				text += fmt.Sprintf("; %s/%s has not anchored its %d entries: %q",
+					b.name, region, certified, status.Parent.Error)
 			}
 		}
 	}
@@ -109,7 +117,9 @@ func (t *tree) scan() (err error) {
 	for _, b := range t.live {
 		for _, region := range b.world.names {
 			if b.depth < leafDepth && err == nil {
-				err = b.world.Voters(region)[0].read(func(v *fsm.View) error { return t.scanLedger(b, region, v.Ledger()) })
+				err = b.world.Voters(region)[0].read(func(v *fsm.View) error {
+					return t.scanLedger(b, region, v.Ledger())
+				})
 			}
 		}
 	}
@@ -131,27 +141,34 @@ func (t *tree) scanLedger(b *branch, region string, v ledger.View) error {
 			t.figures[child.depth-1].anchors++
 		}
 	}
+
 	return err
 }
 
-// proofs returns the committed proofs of the workload, by region. Of a leaf that is replayed, only the samples are known.
+// proofs returns the committed proofs of the workload, by region. Of a leaf that is replayed, only the samples are
+// known.
 func (b *branch) proofs() map[string][]timedProof {
 	all := map[string][]timedProof{}
 	if !b.alive {
 		for region, r := range b.record.Regions {
-			all[region] = []timedProof{{acknowledged: acknowledged{index: r.Sample.Index}, submitted: b.started.Add(r.SampleAt)}}
+			all[region] = []timedProof{
+				{acknowledged: acknowledged{index: r.Sample.Index}, submitted: b.started.Add(r.SampleAt)},
+			}
 		}
 		return all
 	}
+
 	for _, c := range b.work.agentGroups {
 		if len(c.tally.acked) > 0 {
 			all[c.region] = c.tally.acked
 		}
 	}
+
 	return all
 }
 
-// climb returns the first anchors that lead to an entry, from the root down, and the entry. It returns nil if there is no such chain yet.
+// climb returns the first anchors that lead to an entry, from the root down, and the entry. It returns nil if there is
+// no such chain yet.
 func (b *branch) climb(region string, index int64) []hop {
 	if b.parent == nil {
 		if size := b.world.Auditor.Certified(region); size > index {
@@ -159,6 +176,7 @@ func (b *branch) climb(region string, index int64) []hop {
 		}
 		return nil
 	}
+
 	for _, a := range b.anchors[region] {
 		if a.size <= index {
 			continue
@@ -168,6 +186,7 @@ func (b *branch) climb(region string, index int64) []hop {
 		}
 		break
 	}
+
 	return nil
 }
 
@@ -176,10 +195,12 @@ func (h hop) include() (in certificate.Included, err error) {
 	if !h.alive {
 		return h.record.Regions[h.region].Sample, nil
 	}
+
 	leader, err := h.world.leader(h.region)
 	if err != nil {
 		return in, err
 	}
+
 	err = leader.read(func(v *fsm.View) (err error) {
 		in, err = certificate.Include(v.Ledger(), h.index, h.size)
 		return err
@@ -196,7 +217,8 @@ func (t *tree) checkBundle(p *invariantBase, hops []hop) error {
 			return err
 		}
 	}
-	root, last := hops[0], hops[len(hops)-1]
+	root := hops[0]
+	last := hops[len(hops)-1]
 	top, _ := root.world.Auditor.contradiction.of(root.region, root.size)
 	text, err := (&certificate.Bundle{Certificate: top.note, Anchors: chain[:len(chain)-1], Entry: chain[len(chain)-1]}).Marshal()
 	if err != nil {
@@ -214,28 +236,36 @@ func (t *tree) checkBundle(p *invariantBase, hops []hop) error {
 		return errDecided
 	}
 	f := &t.figures[last.depth-1]
-	f.bundles, f.bundleBytes, f.entries = f.bundles+1, max(f.bundleBytes, len(text)), max(f.entries, last.size)
+	f.bundles++
+	f.bundleBytes = max(f.bundleBytes, len(text))
+	f.entries = max(f.entries, last.size)
 	return nil
 }
 
 // sendAnchor submits an anchor with the cosign key of a region, past the region's nodes.
-func (b *branch) sendAnchor(ctx context.Context, from *fsmtest.Child, region string, note []byte, proof []ledger.Hash) (submit.Decided, error) {
+func (b *branch) sendAnchor(
+	ctx context.Context, from *fsmtest.Child, region string, note []byte, proof []ledger.Hash,
+) (submit.Decided, error) {
 	w := b.parent.world
 	signed := from.Sender(region, w.Fed.Document, w.wallMillis()).Sign(fsm.ActionChildAnchor, fsm.AnchorData(b.under, b.name, note, proof), "")
 	return w.Voters(b.under)[0].submit(ctx, signed.Canonical())
 }
 
-// forkLeaf lets a thief with all keys of a leaf rewrite the last anchored entry of a region. A quorum signs the fork, at the anchored size
-// and at a larger one. The parent must refuse both as forks, and then accept the true ledger.
+// forkLeaf lets a thief with all keys of a leaf rewrite the last anchored entry of a region. A quorum signs the fork,
+// at the anchored size and at a larger one. The parent must refuse both as forks, and then accept the true ledger.
 func (t *tree) forkLeaf(ctx context.Context, p *invariantBase, b *branch) error {
 	whole := func(region string) bool { // so no honest anchor can overtake the thief's
-		return slices.ContainsFunc(b.anchors[region], func(a anchored) bool { return a.size == b.world.Auditor.ledgerSize(region) })
+		return slices.ContainsFunc(b.anchors[region], func(a anchored) bool {
+			return a.size == b.world.Auditor.ledgerSize(region)
+		})
 	}
 	if err := t.await(ctx, p, "an anchor of a whole ledger of "+b.name, func() bool { return slices.ContainsFunc(b.world.names, whole) }); err != nil {
 		return err
 	}
+
 	region := b.world.names[max(0, slices.IndexFunc(b.world.names, whole))]
-	size, thief := b.world.Auditor.ledgerSize(region), fsmtest.AsChild(b.name, b.fed)
+	size := b.world.Auditor.ledgerSize(region)
+	thief := fsmtest.AsChild(b.name, b.fed)
 	for i := range size {
 		in, err := hop{b, region, i, size}.include()
 		if err != nil {
@@ -243,29 +273,36 @@ func (t *tree) forkLeaf(ctx context.Context, p *invariantBase, b *branch) error 
 		}
 		thief.Ledger[i] = in.Data
 	}
+
 	thief.Ledger[size-1] = []byte("rewritten")
 	for _, forked := range []int64{size, 2 * size} {
 		note := b.fed.Certificate(region, forked, thief.Ledger.Root(forked), b.world.wallMillis())
 		if _, _, err := certificate.Verify(note, b.fed.Document); err != nil {
 			return fmt.Errorf("the thief's certificate: %w", err)
 		}
+
 		o, err := b.sendAnchor(ctx, thief, region, note, thief.Ledger.Consistency(size, forked))
 		if err != nil {
 			return err
 		}
-		if p.checks.Add(1); o.Receipt.Reason != fsm.ReasonAnchorNotExtending {
+
+		p.checks.Add(1)
+		if o.Receipt.Reason != fsm.ReasonAnchorNotExtending {
 			p.violated("%s answered a fork of %s/%s at %d entries with %v %s", b.parent.name, b.name, region, forked, o.Receipt.Code, o.Receipt.Reason)
 			return errDecided
 		}
 	}
+
 	r, err := b.world.Submit(ctx, b.world.Voters(region)[0])
 	if err != nil {
 		return err
 	}
+
 	p.checks.Add(1)
 	if err := t.await(ctx, p, "an honest anchor after the fork", func() bool { return b.anchors[region][len(b.anchors[region])-1].size > r.Index }); err != nil {
 		return err
 	}
+
 	t.fork = fmt.Sprintf("A thief with all keys of %s rewrote entry %d of region %s, and signed that with a full quorum at %d and %d entries. "+
 		"The parent refused both (%s), and accepted the next honest anchor.", b.name, size-1, region, size, 2*size, fsm.ReasonAnchorNotExtending)
 	return nil

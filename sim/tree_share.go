@@ -79,17 +79,22 @@ func (b *branch) makeRecord() error {
 		if err != nil {
 			return err
 		}
+
 		r := regionRecord{SampleAt: sample.submitted.Sub(b.measure.began)}
 		err = leader.read(func(v *fsm.View) (err error) {
 			r.Sample, err = certificate.Include(v.Ledger(), sample.index, sizes[len(sizes)-1])
 			for i := 0; i < len(sizes) && err == nil; i++ {
 				c, _ := b.world.Auditor.contradiction.of(region, sizes[i])
 				at, _ := b.measure.attestedAt(region, sizes[i]-1)
-				r.Certificates = append(r.Certificates, certificateRecord{Note: string(c.note), At: at.Sub(b.measure.began)})
+				r.Certificates = append(r.Certificates, certificateRecord{
+					Note: string(c.note),
+					At:   at.Sub(b.measure.began),
+				})
 				if i > 0 {
 					r.Certificates[i].Proof, err = v.Ledger().ConsistencyProof(sizes[i-1], sizes[i])
 				}
 			}
+
 			return err
 		})
 		if err != nil {
@@ -97,14 +102,22 @@ func (b *branch) makeRecord() error {
 		}
 		b.record.Regions[region] = r
 	}
+
 	return nil
 }
 
 func (t *tree) writeShare() error {
-	s := &shareFile{Run: t.plan.identity(), Shares: t.plan.Tree.Shares, Report: t.summed, Leaves: map[string]*leafRecord{}}
+	s := &shareFile{
+		Run:    t.plan.identity(),
+		Shares: t.plan.Tree.Shares,
+		Report: t.summed,
+		Leaves: map[string]*leafRecord{},
+	}
+
 	for _, b := range t.live {
 		s.Leaves[b.name] = b.record
 	}
+
 	text, err := json.Marshal(s)
 	if err := errors.Join(err, os.MkdirAll(t.plan.Tree.Out, 0o750)); err != nil {
 		return err
@@ -112,7 +125,8 @@ func (t *tree) writeShare() error {
 	return durable.Swap(sharePath(t.plan.Tree.Out, t.plan.Tree.Share), text, 0o644, true)
 }
 
-// readShares gives each leaf its record. The plan determines the leaves, their documents and their shares; the files must agree with it.
+// readShares gives each leaf its record. The plan determines the leaves, their documents and their shares; the files
+// must agree with it.
 func (t *tree) readShares() error {
 	leaves := t.all[len(t.live):]
 	for i := 0; i == 0 || i < t.shares[0].Shares; i++ {
@@ -127,6 +141,7 @@ func (t *tree) readShares() error {
 		}
 		t.shares = append(t.shares, s)
 	}
+
 	return nil
 }
 
@@ -137,28 +152,36 @@ func (t *tree) readShare(r io.Reader, share int, leaves []*branch) (*shareFile, 
 	case err != nil:
 		return nil, fmt.Errorf("it is not a share of at most %d bytes: %w", shareBytesMax, err)
 	case s.Run != t.plan.identity():
-		return nil, fmt.Errorf("it is a share of %.200q, but this run has %q; use the same flags for all", s.Run, t.plan.identity())
+		return nil, fmt.Errorf("it is a share of %.200q, but this run has %q; use the same flags for all",
+			s.Run, t.plan.identity())
 	case s.Shares < 1 || s.Shares > len(leaves) || share > 0 && s.Shares != t.shares[0].Shares:
 		return nil, fmt.Errorf("it is one of %d shares, which does not fit the others; use an empty directory for each tree", s.Shares)
 	}
+
 	nodes := 0
 	for i := share; i < len(leaves); i += s.Shares {
 		b := leaves[i]
-		b.fed, b.record = b.plan.Config.federation(governed, b.plan.Config.Change), s.Leaves[b.name]
+		b.fed = b.plan.Config.federation(governed, b.plan.Config.Change)
+		b.record = s.Leaves[b.name]
 		if b.record == nil || !bytes.Equal(b.record.Document, b.fed.Document.Canonical()) {
 			return nil, fmt.Errorf("it lacks the document of %s; run share %d again with this program", b.name, share)
 		}
+
 		outside := func(at time.Duration) bool { return at < 0 || at > t.plan.Work.Duration+t.plan.Liveness }
 		for region, r := range b.record.Regions {
 			if b.fed.Cosign[region] == nil || len(r.Certificates) == 0 || len(r.Certificates) > certificatesKept || outside(r.SampleAt) ||
 				slices.ContainsFunc(r.Certificates, func(c certificateRecord) bool { return outside(c.At) }) {
-				return nil, fmt.Errorf("region %.64q of %s is unknown, or its certificates are out of range", region, b.name)
+				return nil, fmt.Errorf("region %.64q of %s is unknown, or its certificates are out of range",
+					region, b.name)
 			}
 		}
-		if nodes += b.plan.Config.Nodes; len(b.record.Regions) == 0 {
+
+		nodes += b.plan.Config.Nodes
+		if len(b.record.Regions) == 0 {
 			return nil, fmt.Errorf("it has no certificate of %s; use a higher --rate", b.name)
 		}
 	}
+
 	if s.Report == nil || !s.Report.OK() || s.Report.Count(report.StatusBroken) > 0 || s.Report.Nodes != nodes {
 		return nil, fmt.Errorf("it lacks the report of a complete run of %d nodes", nodes)
 	}
@@ -170,6 +193,7 @@ func (b *branch) replay(ctx context.Context) error {
 	if b.record == nil {
 		return nil // it is in another share, or a parent
 	}
+
 	b.started = time.Now()
 	regions := slices.Collect(maps.Keys(b.record.Regions))
 	errs := make([]error, len(regions))
@@ -182,6 +206,7 @@ func (b *branch) replay(ctx context.Context) error {
 			}
 		})
 	}
+
 	wg.Wait()
 	return cmp.Or(errs...)
 }

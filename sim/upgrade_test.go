@@ -40,9 +40,12 @@ func (w *World) branch(t *testing.T, region string) fsm.Receipt {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	agent := w.agent(region)
 	agent.NowMillis = w.wallMillis()
-	outcomes, err := w.Leader(region).Running().Submit(t.Context(), [][]byte{agent.Sign("session.branch", map[string]any{"session": opened.Session, "name": "b"}, opened.Head).Canonical()})
+	outcomes, err := w.Leader(region).Running().Submit(t.Context(), [][]byte{
+		agent.Sign("session.branch", map[string]any{"session": opened.Session, "name": "b"}, opened.Head).Canonical(),
+	})
 	if err != nil || outcomes[0].Reject != nil {
 		t.Fatalf("%v, %+v", err, outcomes)
 	}
@@ -93,14 +96,18 @@ func TestRollingUpgrade(t *testing.T) {
 		}
 
 		w.upgradeRegion(t, "c")
-		w.within(t, 3*time.Minute, "a, b and c to use the next version", func() bool { return w.uses("a", next) && w.uses("b", next) && w.uses("c", next) })
+		w.within(t, 3*time.Minute, "a, b and c to use the next version", func() bool {
+			return w.uses("a", next) && w.uses("b", next) && w.uses("c", next)
+		})
 		if r := w.branch(t, "a"); r.Code != pci.RejectSchema || !strings.Contains(r.Reason, "not known to state version") {
 			t.Errorf("the next version still branches sessions: %+v", r)
 		}
 		w.attested(t, time.Minute, "a", w.submit(t, "a", 2))
 
 		member := w.Nodes("a")[3]
-		w.within(t, time.Minute, "the member that is late to stop", func() bool { return member.Running().Failure() != nil })
+		w.within(t, time.Minute, "the member that is late to stop", func() bool {
+			return member.Running().Failure() != nil
+		})
 		if why := member.Running().Failure().Error(); !strings.Contains(why, "install bizra sim or newer") {
 			t.Errorf("the member says only %s", why)
 		}
@@ -120,8 +127,8 @@ func TestRollingUpgrade(t *testing.T) {
 	})
 }
 
-// lateRegion checks a region that was not upgraded. It continues, says why it no longer executes another region's ledger,
-// and does not blame that region.
+// lateRegion checks a region that was not upgraded. It continues, says why it no longer executes another region's
+// ledger, and does not blame that region.
 func (w *World) lateRegion(t *testing.T, late, of string) {
 	t.Helper()
 	w.attested(t, time.Minute, late, w.submit(t, late, 2))

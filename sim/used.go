@@ -26,12 +26,14 @@ func (u *used) update(phase string, wall, cpu time.Duration) {
 	last := &u.phases[len(u.phases)-1]
 	last.WallSeconds += (wall - u.wall).Seconds()
 	last.CPUSeconds += (cpu - u.cpu).Seconds()
-	u.wall, u.cpu = wall, cpu
+	u.wall = wall
+	u.cpu = cpu
 }
 
 // watchRun measures a run in real time and reports its progress, until the caller calls stop.
 func watchRun(s shape, progress func(Progress)) (stop func() used) {
-	began, cpu := time.Now(), processTime()
+	began := time.Now()
+	cpu := processTime()
 	var u used
 	var task periodic.Task
 	sample := func() Progress {
@@ -40,12 +42,14 @@ func watchRun(s shape, progress func(Progress)) (stop func() used) {
 		u.update(p.Phase, time.Since(began), processTime()-cpu)
 		return p
 	}
+
 	task.Start(0, func() time.Duration {
 		if p := sample(); progress != nil {
 			progress(p)
 		}
 		return progressInterval
 	})
+
 	return func() used {
 		task.Stop()
 		sample()
@@ -73,6 +77,7 @@ func peakMemory() int64 {
 	if peak := proc.Bytes("self/status", "VmHWM"); peak > 0 {
 		return peak
 	}
+
 	var u unix.Rusage
 	if unix.Getrusage(unix.RUSAGE_SELF, &u) != nil {
 		return 0
@@ -86,7 +91,11 @@ func peakMemory() int64 {
 // machine describes this machine.
 func machine() report.Machine {
 	return report.Machine{
-		CPUs: runtime.GOMAXPROCS(0), Model: proc.Field("cpuinfo", "model name"), Memory: proc.Bytes("meminfo", "MemTotal"),
-		Go: runtime.Version(), OS: runtime.GOOS, Arch: runtime.GOARCH,
+		CPUs:   runtime.GOMAXPROCS(0),
+		Model:  proc.Field("cpuinfo", "model name"),
+		Memory: proc.Bytes("meminfo", "MemTotal"),
+		Go:     runtime.Version(),
+		OS:     runtime.GOOS,
+		Arch:   runtime.GOARCH,
 	}
 }

@@ -34,8 +34,10 @@ func (w *World) readSealed(region string, from, to int64) (parts []sealed, err e
 			if p.entries, err = v.Ledger().Entries(from, p.seal.Size, 1<<30); err != nil {
 				return err
 			}
+
 			c, _ := w.Auditor.contradiction.of(region, p.seal.Size)
-			p.certificate, from = c.note, p.seal.Size
+			p.certificate = c.note
+			from = p.seal.Size
 			parts = append(parts, p)
 		}
 		return nil
@@ -43,38 +45,49 @@ func (w *World) readSealed(region string, from, to int64) (parts []sealed, err e
 	return parts, err
 }
 
-// executeOnDisk does a voter's work on ledgers, by region, with stores in dir. It returns the processor time that the whole process
-// used meanwhile, and the size of the stores afterward. It must not be called in virtual time.
-func executeOnDisk(dir string, doc *federation.Document, ledgers map[string][]sealed) (cpu time.Duration, bytes int64, err error) {
+// executeOnDisk does a voter's work on ledgers, by region, with stores in dir. It returns the processor time that the
+// whole process used meanwhile, and the size of the stores afterward. It must not be called in virtual time.
+func executeOnDisk(
+	dir string, doc *federation.Document, ledgers map[string][]sealed,
+) (cpu time.Duration, bytes int64, err error) {
 	for region, parts := range ledgers {
-		st, err := node.OSEnv().OpenStore(filepath.Join(dir, region), pebblestore.Options{Series: fsm.Series(), Logger: slog.New(slog.DiscardHandler)})
+		st, err := node.OSEnv().OpenStore(filepath.Join(dir, region), pebblestore.Options{
+			Series: fsm.Series(),
+			Logger: slog.New(slog.DiscardHandler),
+		})
 		if err != nil {
 			return 0, 0, err
 		}
+
 		replica, err := follow.OpenMirror(st, fsm.Config{Region: region, Own: doc})
 		if err != nil {
 			return 0, 0, err
 		}
+
 		runtime.GC() // earlier garbage is not the voter's
 		began := processTime()
 		for i := 0; i < len(parts) && err == nil; i++ {
 			err = parts[i].execute(replica, doc)
 		}
+
 		if err := errors.Join(err, replica.Close()); err != nil { // Close writes everything to the disk
 			return 0, 0, err
 		}
 		cpu += processTime() - began
 	}
+
 	err = filepath.Walk(dir, func(_ string, info fs.FileInfo, err error) error {
 		if err == nil && !info.IsDir() {
 			bytes += info.Size()
 		}
 		return err
 	})
+
 	return cpu, bytes, err
 }
 
-// execute verifies and applies the entries one by one, as if each arrived alone. It then computes the seal, and verifies its certificate.
+// execute verifies and applies the entries one by one, as if each arrived alone. It then computes the seal, and
+// verifies its certificate.
 func (p sealed) execute(replica follow.Replica, doc *federation.Document) (err error) {
 	for i := range p.entries {
 		parsed, _, err := follow.ParseEntries(p.entries[i:i+1], true)
@@ -85,6 +98,7 @@ func (p sealed) execute(replica follow.Replica, doc *federation.Document) (err e
 			return err
 		}
 	}
+
 	if p.certificate != nil {
 		_, _, err = certificate.Verify(p.certificate, doc)
 	}

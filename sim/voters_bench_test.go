@@ -67,6 +67,7 @@ func (v *votersBench) certify(ctx context.Context) error {
 			}
 			want[r] = receipt.Index
 		}
+
 		if err := v.world.Within(ctx, time.Minute, "certificates", func() (bool, error) {
 			for r, index := range want {
 				if !v.world.Attested(r, index) {
@@ -78,6 +79,7 @@ func (v *votersBench) certify(ctx context.Context) error {
 			return err
 		}
 	}
+
 	<-time.After(time.Second) // until the regions' own nodes have the certificates
 	return nil
 }
@@ -97,13 +99,16 @@ func (v *votersBench) run(b *testing.B, dir string) error {
 			(now - cpu).Round(time.Millisecond), runtime.NumGoroutine(), m.HeapAlloc>>20, m.Sys>>20)
 		cpu = now
 	}
+
 	phase("")
 	w, err := New(ctx, Config{Dir: dir, Regions: v.regions, Voters: v.voters, Latency: v.place.OneWay, Tap: v.tap})
 	if err != nil {
 		return err
 	}
+
 	v.world = w
 	defer func() { _ = w.Close() }()
+
 	<-time.After(votersSettle)
 	phase("start")
 	<-time.After(votersIdle)
@@ -113,16 +118,17 @@ func (v *votersBench) run(b *testing.B, dir string) error {
 	if err := v.certify(ctx); err != nil {
 		return err
 	}
+
 	v.counting.Store(false)
 	phase("certify")
 	b.ReportMetric(float64(runtime.NumGoroutine())/float64(v.regions*v.voters), "goroutines/voter")
 	return w.Auditor.Broken()
 }
 
-// BenchmarkVoters measures the voters of a federation in which every region's leader follows, re-executes and certifies the
-// other regions. It reports the processor time to start and settle, for 10 s at rest, and for 20 certificates. The bound for
-// the time to a certificate is 1.3 times the limit: the round trip to the region that completes the quorum, and two commits.
-// It also counts the traffic between regions, including idle traffic.
+// BenchmarkVoters measures the voters of a federation in which every region's leader follows, re-executes and certifies
+// the other regions. It reports the processor time to start and settle, for 10 s at rest, and for 20 certificates. The
+// bound for the time to a certificate is 1.3 times the limit: the round trip to the region that completes the quorum,
+// and two commits. It also counts the traffic between regions, including idle traffic.
 func BenchmarkVoters(b *testing.B) {
 	for _, shape := range []struct{ regions, voters int }{{10, 3}, {33, 3}, {50, 5}, {100, 5}} {
 		b.Run(fmt.Sprintf("%dx%d", shape.regions, shape.voters), func(b *testing.B) {
@@ -138,6 +144,7 @@ func BenchmarkVoters(b *testing.B) {
 					b.Fatal(err)
 				}
 			}
+
 			var all []time.Duration
 			worst := 0.0
 			for _, region := range slices.Sorted(maps.Keys(v.times.took)) {
@@ -145,13 +152,16 @@ func BenchmarkVoters(b *testing.B) {
 				all = append(all, last)
 				worst = max(worst, float64(last)/float64(v.floor(region)))
 			}
+
 			if len(all) < min(shape.regions, votersCertificates) {
 				b.Fatalf("%d of %d certificates were timed", len(all), votersCertificates)
 			}
+
 			slices.Sort(all)
 			for _, n := range v.world.Memo() {
 				b.Logf("%s: %d real, %d memoized", n.Kind, n.Real, n.Memoized)
 			}
+
 			b.ReportMetric(float64(all[len(all)/2].Milliseconds()), "ms-certificate")
 			b.ReportMetric(worst, "of-floor-worst")
 			b.ReportMetric(float64(peakMemory()>>20), "MiB-peak")

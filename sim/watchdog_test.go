@@ -11,8 +11,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestWatchdog stops virtual time: a goroutine waits for a lock whose holder waits for time. The runtime does not report
-// this. The watchdog must report which goroutine waits.
+// TestWatchdog stops virtual time: a goroutine waits for a lock whose holder waits for time. The runtime does not
+// report this. The watchdog must report which goroutine waits.
 func TestWatchdog(t *testing.T) {
 	t.Parallel()
 	var mu sync.Mutex
@@ -34,10 +34,12 @@ func TestWatchdog(t *testing.T) {
 			return nil
 		})
 	}()
+
 	check.Eventually(t, check.Patience, "a goroutine waits for the lock", waiting.Load)
 	dumps := make(chan []byte, 1)
 	dog := NewWatchdog(200*time.Millisecond, func(d []byte) { dumps <- d })
 	defer dog.Stop()
+
 	dump := <-dumps
 	if len(ended) > 0 {
 		t.Fatal("virtual time did not stop")
@@ -72,6 +74,7 @@ func watchdogIsQuiet(t *testing.T) {
 	dog := NewWatchdog(limit, func([]byte) { t.Error("it barked") })
 	tick := time.NewTicker(limit / 10)
 	defer tick.Stop()
+
 	for i := range 30 {
 		switch i % 3 {
 		case 0:
@@ -83,5 +86,6 @@ func watchdogIsQuiet(t *testing.T) {
 		}
 		<-tick.C
 	}
+
 	dog.Stop()
 }

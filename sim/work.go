@@ -24,7 +24,8 @@ func (w *World) invite(n *Node) ([]byte, error) {
 	return inv.Canonical(), err
 }
 
-// Submit opens a session by submitting a proof to a node, which must accept it. The auditor then checks that the proof is never lost.
+// Submit opens a session by submitting a proof to a node, which must accept it. The auditor then checks that the proof
+// is never lost.
 func (w *World) Submit(ctx context.Context, n *Node) (fsm.Receipt, error) {
 	w.proofs++
 	o, err := w.open(ctx, n, fmt.Sprintf("s%d", w.proofs))
@@ -37,8 +38,9 @@ func (w *World) Submit(ctx context.Context, n *Node) (fsm.Receipt, error) {
 	return o.Receipt, nil
 }
 
-// open submits a proof that opens a session. If the ledger does not know the agent, the operator registers it. If the region has
-// another federation document than the agent expected, the agent signs again under that one, as a client does.
+// open submits a proof that opens a session. If the ledger does not know the agent, the operator registers it. If the
+// region has another federation document than the agent expected, the agent signs again under that one, as a client
+// does.
 func (w *World) open(ctx context.Context, n *Node, session string, change ...func(*pci.Draft)) (submit.Decided, error) {
 	proof := w.opening(n.Region, session, change...)
 	o, err := n.submit(ctx, proof)
@@ -49,6 +51,7 @@ func (w *World) open(ctx context.Context, n *Node, session string, change ...fun
 		}
 		o, err = n.submit(ctx, proof)
 	}
+
 	if up := n.Running(); err == nil && up != nil && o.Receipt.Code == pci.RejectPolicyMismatch && agent.Document != fmt.Sprintf("%x", up.Document().Digest()) {
 		agent.Follow(up.Document())
 		return w.open(ctx, n, session, change...)

@@ -25,7 +25,8 @@ const (
 	tradeEvery       = 10
 	tradeEveryMarket = 2 // with [Workload.Trading]
 
-	// clockErrorMax is how wrong a region's clock may be without an effect on the gates. It is half of their window for timestamps.
+	// clockErrorMax is how wrong a region's clock may be without an effect on the gates. It is half of their window for
+	// timestamps.
 	clockErrorMax = time.Minute
 )
 
@@ -94,8 +95,8 @@ func newWork(w *World, p Plan) *work {
 	return k
 }
 
-// prepare registers the agents and gives them licenses. These proofs are not counted. Then all wall clocks leap forward, so that
-// the first proof of a region ends an epoch of its market.
+// prepare registers the agents and gives them licenses. These proofs are not counted. Then all wall clocks leap
+// forward, so that the first proof of a region ends an epoch of its market.
 func (k *work) prepare(ctx context.Context) error {
 	errs := make([]error, len(k.agentGroups))
 	for i, c := range k.agentGroups {
@@ -106,26 +107,31 @@ func (k *work) prepare(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// submit is called once for each proof of the workload. It sends a request to a running node of the region whose turn it is.
-// If the request is a chain of several proofs, the calls for the others do nothing.
+// submit is called once for each proof of the workload. It sends a request to a running node of the region whose turn
+// it is. If the request is a chain of several proofs, the calls for the others do nothing.
 func (k *work) submit(ctx context.Context, at time.Duration) {
 	if k.ahead > 0 {
 		k.ahead--
 		return
 	}
+
 	c := k.agentGroups[int(at/k.plan.turn())%len(k.agentGroups)]
 	up := k.world.runningIn(c.region)
 	if len(up) == 0 {
 		return
 	}
+
 	n := up[k.draw.IntN(len(up))]
-	running, submitted := n.Running(), time.Now()
+	running := n.Running()
+	submitted := time.Now()
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	k.sent++
 	k.open++
 	k.countRegion(c, at)
-	j, room := k.next(c), k.room(at)
+	j := k.next(c)
+	room := k.room(at)
 	sent := j.request(room)
 	k.sent += len(sent) - 1
 	c.tally.sentAt = append(c.tally.sentAt, slices.Repeat([]time.Time{submitted}, len(sent))...)
@@ -138,15 +144,18 @@ func (k *work) submit(ctx context.Context, at time.Duration) {
 	k.wg.Go(func() {
 		ctx, cancel := context.WithTimeout(ctx, receiptTimeout)
 		defer cancel()
+
 		outcomes, err := running.Submit(ctx, submissions(sent))
 		k.mu.Lock()
 		defer k.mu.Unlock()
+
 		k.open--
 		if err != nil {
 			c.tally.proofs.Failed += len(sent)
 			c.urgent.push(j) // the same bytes again, so that each proof takes effect only once
 			return
 		}
+
 		before := len(c.tally.acked)
 		for i, follows := range c.decided(j, outcomes) {
 			if follows {
@@ -155,13 +164,15 @@ func (k *work) submit(ctx context.Context, at time.Duration) {
 				k.answered(&c.tally, n, sent[i], submitted, &outcomes[i])
 			}
 		}
+
 		if acked := c.tally.acked[before:]; len(acked) == len(sent) {
 			c.tally.served = append(c.tally.served, servedRequest{acked[len(acked)-1], due})
 		}
 	})
 }
 
-// room returns how many proofs a request may have now. A chain ends before the next trade is due, and with its region's turn.
+// room returns how many proofs a request may have now. A chain ends before the next trade is due, and with its region's
+// turn.
 func (k *work) room(at time.Duration) int {
 	left := min(k.plan.turn()-at%k.plan.turn(), k.plan.Work.Duration-at)
 	untilTrade := k.tradeEvery() - 1 - k.sent%k.tradeEvery()
@@ -190,11 +201,13 @@ func (k *work) next(c *agentGroup) *job {
 			}
 		}
 	}
+
 	if every := k.tradeEvery(); k.sent%every == every-1 && c.licensed() {
 		if j := c.trades.pop(); j != nil {
 			return j
 		}
 	}
+
 	return c.session()
 }
 
@@ -209,6 +222,7 @@ func (k *work) answered(t *tally, n *Node, p *proof, submitted time.Time, o *sub
 		t.proofs.Failed++
 		return
 	}
+
 	k.world.Auditor.decided(n.Region, p, o)
 	r := &o.Receipt
 	if p.gate == "" && p.purpose.transition() {
@@ -217,15 +231,23 @@ func (k *work) answered(t *tally, n *Node, p *proof, submitted time.Time, o *sub
 			t.passed++
 		}
 	}
+
 	if by != "" {
 		t.proofs.Refused++
 		t.refused[by]++
 		return
 	}
-	t.acked = append(t.acked, timedProof{acknowledged{n.Region, r.Index, r.Digest}, p.purpose, submitted, time.Since(submitted)})
+
+	t.acked = append(t.acked, timedProof{
+		acknowledged{n.Region, r.Index, r.Digest},
+		p.purpose,
+		submitted,
+		time.Since(submitted),
+	})
 }
 
-// tooLate reports whether a proof was refused for its timestamp because of a fault: it was delayed, or clocks have changed.
+// tooLate reports whether a proof was refused for its timestamp because of a fault: it was delayed, or clocks have
+// changed.
 func (k *work) tooLate(p *proof, o *submit.Decided) bool {
 	code := o.Receipt.Code
 	if p.gate == gateTimestamp || code != pci.RejectTimestampStale && code != pci.RejectTimestampFuture {
@@ -237,7 +259,9 @@ func (k *work) tooLate(p *proof, o *submit.Decided) bool {
 // countRegion records that a region receives a proof.
 func (k *work) countRegion(c *agentGroup, at time.Duration) {
 	if second := at.Truncate(time.Second); k.working == nil || second != k.second {
-		k.second, k.working, k.atOnce = second, map[*agentGroup]bool{}, append(k.atOnce, 0)
+		k.second = second
+		k.working = map[*agentGroup]bool{}
+		k.atOnce = append(k.atOnce, 0)
 	}
 	k.working[c], c.worked = true, true
 	k.atOnce[len(k.atOnce)-1] = len(k.working)
@@ -256,7 +280,9 @@ func (k *work) worksIn(region string) bool {
 
 // agentGroupsOf returns the crews of the regions that have lied, or those of the honest ones.
 func (k *work) agentGroupsOf(liars bool) []*agentGroup {
-	return slices.DeleteFunc(slices.Clone(k.agentGroups), func(c *agentGroup) bool { return k.world.isByzantine(c.region) != liars })
+	return slices.DeleteFunc(slices.Clone(k.agentGroups), func(c *agentGroup) bool {
+		return k.world.isByzantine(c.region) != liars
+	})
 }
 
 // counts returns the proofs of the honest regions so far.
@@ -266,10 +292,14 @@ func (k *work) counts() report.Proofs { return k.sum(k.agentGroupsOf(false)) }
 func (k *work) sum(crews []*agentGroup) (p report.Proofs) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	for _, c := range crews {
 		t, certified := &c.tally, k.world.Auditor.Certified(c.region)
-		p.Submitted, p.Bad, p.Refused = p.Submitted+len(t.sentAt), p.Bad+t.proofs.Bad, p.Refused+t.proofs.Refused
-		p.Failed, p.Ignored = p.Failed+t.proofs.Failed, p.Ignored+t.proofs.Ignored
+		p.Submitted += len(t.sentAt)
+		p.Bad += t.proofs.Bad
+		p.Refused += t.proofs.Refused
+		p.Failed += t.proofs.Failed
+		p.Ignored += t.proofs.Ignored
 		for i := range t.acked {
 			t.acked[i].purpose.count(&p)
 			if t.acked[i].index < certified {
@@ -277,6 +307,7 @@ func (k *work) sum(crews []*agentGroup) (p report.Proofs) {
 			}
 		}
 	}
+
 	return p
 }
 
@@ -286,28 +317,33 @@ func (k *work) addTo(r *report.Report) {
 	for _, g := range gates() {
 		r.RefusedByGate[g.name] = 0
 	}
+
 	passed := 0
 	for _, c := range k.agentGroupsOf(false) {
-		r.FateJudged, passed = r.FateJudged+c.tally.judged, passed+c.tally.passed
+		r.FateJudged += c.tally.judged
+		passed += c.tally.passed
 		for gate, n := range c.tally.refused {
 			r.RefusedByGate[gate] += n
 		}
 	}
+
 	if r.FateJudged > 0 {
 		r.FatePassRate = new(float64(passed) / float64(r.FateJudged))
 	}
+
 	for _, c := range k.agentGroups {
 		if c.worked {
 			r.Working.Regions++
 		}
 	}
+
 	slices.Sort(k.atOnce)
 	r.Working.AtOnce = report.Rank(k.atOnce, 0.5)
 	r.Working.Share = float64(r.Working.AtOnce) / float64(r.Regions)
 }
 
-// gini returns the highest Gini coefficient among the markets of honest regions that have accepted a proof of the workload, or
-// nil if there is none.
+// gini returns the highest Gini coefficient among the markets of honest regions that have accepted a proof of the
+// workload, or nil if there is none.
 func (k *work) gini() (highest *float64, err error) {
 	for _, c := range k.agentGroups {
 		leader := k.world.Leader(c.region)

@@ -12,12 +12,17 @@ import (
 	"github.com/bizra/bizra/sim/report"
 )
 
-// twoRegions returns the cheapest plan in which proofs are attested: the first of two regions receives them for two seconds.
+// twoRegions returns the cheapest plan in which proofs are attested: the first of two regions receives them for two
+// seconds.
 func twoRegions(proofs int) Plan {
-	return Plan{Config: Config{Regions: 2, Voters: 1}, Work: Workload{Turns: 1, Rate: proofs / 2, Duration: 2 * time.Second}}
+	return Plan{
+		Config: Config{Regions: 2, Voters: 1},
+		Work:   Workload{Turns: 1, Rate: proofs / 2, Duration: 2 * time.Second},
+	}
 }
 
-// simulate runs a plan. Its callers do not run in parallel with other tests, whose larger worlds would count as growth of theirs.
+// simulate runs a plan. Its callers do not run in parallel with other tests, whose larger worlds would count as growth
+// of theirs.
 func simulate(t *testing.T, p Plan) *report.Report {
 	t.Helper()
 	rep, err := Simulate(t.Context(), p, nil)
@@ -34,6 +39,7 @@ func TestWorkload(t *testing.T) {
 	if !rep.OK() || rep.Count(report.StatusNotChecked) != 0 {
 		t.Fatalf("broken: %v, promises: %v", rep.Broken, rep.Invariants)
 	}
+
 	p := rep.Proofs
 	if p.Submitted < proofs || p.Bad != bad || p.Refused != bad || p.Attested != p.Submitted-bad {
 		t.Errorf("want %d proofs, of which %d are bad and refused and the others attested: %+v", proofs, bad, p)
@@ -41,11 +47,13 @@ func TestWorkload(t *testing.T) {
 	if p.Transitions < proofs*7/10 || p.Sessions < proofs/20 || p.Licensed < p.Sessions || p.Trades < proofs/20 {
 		t.Errorf("too few transitions, whole sessions, licenses or trades: %+v", p)
 	}
+
 	for _, g := range gates() {
 		if n := rep.RefusedByGate[g.name]; n != bad/len(gates()) {
 			t.Errorf("the gate %s refused %d proofs, want %d", g.name, n, bad/len(gates()))
 		}
 	}
+
 	if *rep.FatePassRate != 1 || *rep.Gini < 0.2 || *rep.Gini > market.GiniLimitPercent/100.0 {
 		t.Errorf("the FATE pass rate is %v, the Gini coefficient %v", *rep.FatePassRate, *rep.Gini)
 	}
@@ -69,7 +77,10 @@ func TestWrongGatesAreFound(t *testing.T) {
 		change          func(*constitution.Constitution)
 		invariant, want string
 	}{
-		"no rules": {func(c *constitution.Constitution) { c.Rules = nil }, InvariantBad, "a proof that the gate rules must refuse"},
+		"no rules": {
+			func(c *constitution.Constitution) { c.Rules = nil }, InvariantBad,
+			"a proof that the gate rules must refuse",
+		},
 		"no least SNR": {
 			func(c *constitution.Constitution) { c.Thresholds.SNRMin = 0.5 }, InvariantBad,
 			"the gate fate of a refused a proof that only the gate snr must refuse",
@@ -98,7 +109,10 @@ func TestTimeIsNoViolation(t *testing.T) {
 		fault string
 		shows func(report.Proofs) bool
 	}{
-		"a clock that is far behind": {"{kind: clock-skew, named: [a], delay: -10m, at: 1s, for: 10s}", func(p report.Proofs) bool { return p.Failed > 0 }},
+		"a clock that is far behind": {
+			"{kind: clock-skew, named: [a], delay: -10m, at: 1s, for: 10s}",
+			func(p report.Proofs) bool { return p.Failed > 0 },
+		},
 		"a day that goes by": {
 			"{kind: leap, at: 1s, for: 50ms, every: 100ms, times: 26}",
 			func(p report.Proofs) bool { return p.Licensed > 0 && p.Licensed < p.Sessions },
@@ -109,6 +123,7 @@ func TestTimeIsNoViolation(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			p, err := s.Plan(false)
 			if err != nil {
 				t.Fatal(err)

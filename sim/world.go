@@ -57,15 +57,18 @@ func New(ctx context.Context, cfg Config) (w *World, err error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
+
 	w = &World{
 		cfg: cfg, memo: newMemo(), metrics: instrument.NewShared(), regions: make(map[string][]*Node),
 		agents: make(map[string]*fsmtest.Sender), operators: make(map[string]*fsmtest.Sender),
 		partitions: make(map[string]func(from, to *Node) bool), impairments: make(map[string]impairmentRule),
 	}
+
 	w.Fed = cfg.federation(cfg.Change)
 	if w.Fed.Document, err = federation.Parse(w.Fed.Document.Canonical()); err != nil {
 		return nil, err
 	}
+
 	w.documents = map[int64]*federation.Document{w.Fed.Document.Version: w.Fed.Document}
 	w.Auditor = newAuditor(w)
 	w.net = memnet.New(memnet.Config{Latency: w.latency, Tap: cfg.Tap})
@@ -75,6 +78,7 @@ func New(ctx context.Context, cfg Config) (w *World, err error) {
 			w = nil
 		}
 	}()
+
 	for number, r := range w.Fed.Document.Regions {
 		w.names = append(w.names, r.Name)
 		for i, k := range w.Fed.Nodes[r.Name] {
@@ -82,6 +86,7 @@ func New(ctx context.Context, cfg Config) (w *World, err error) {
 				return w, err
 			}
 		}
+
 		for i := range cfg.members(number) {
 			k := fsmtest.Key(cfg.keyLabel(fmt.Sprintf("%s-member-%d", r.Name, i)))
 			if err := w.add(r.Name, cfg.Voters+i, false, k); err != nil {
@@ -89,10 +94,12 @@ func New(ctx context.Context, cfg Config) (w *World, err error) {
 			}
 		}
 	}
+
 	w.leap(-cfg.behind)
 	if err := w.startAll(ctx); err != nil {
 		return w, err
 	}
+
 	err = w.Await(ctx, "every region to be founded and its nodes to be ready", w.allReady())
 	return w, err
 }
@@ -119,7 +126,8 @@ func (w *World) startAll(ctx context.Context) error {
 	return nil
 }
 
-// documentOf returns the version of the federation document that a certificate names, or the newest if there is no such version.
+// documentOf returns the version of the federation document that a certificate names, or the newest if there is no such
+// version.
 func (w *World) documentOf(note []byte) *federation.Document {
 	w.documentsMu.Lock()
 	defer w.documentsMu.Unlock()
@@ -153,6 +161,7 @@ func (w *World) add(region string, index int, votes bool, key *pci.PrivateKey) e
 	if err := os.MkdirAll(n.dir, 0o700); err != nil {
 		return err
 	}
+
 	n.ID = p2p.PeerID(key.Public())
 	w.byID.Store(n.ID, n)
 	w.regions[region] = append(w.regions[region], n)
@@ -196,8 +205,8 @@ func (w *World) Leader(region string) *Node {
 	return nil
 }
 
-// allReady returns a function that reports whether every node has been ready. A node that was ready is not asked again: there
-// may be thousands, and a voter's status covers every region.
+// allReady returns a function that reports whether every node has been ready. A node that was ready is not asked again:
+// there may be thousands, and a voter's status covers every region.
 func (w *World) allReady() func() (bool, error) {
 	waiting := w.All()
 	return func() (bool, error) {

@@ -30,13 +30,16 @@ func bubble(t *testing.T, change func(*Config), run func(t *testing.T, w *World)
 		if change != nil {
 			change(&cfg)
 		}
+
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
+
 		start := time.Now()
 		w, err := New(ctx, cfg)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		t.Logf("founded after %v with %d goroutines", time.Since(start), runtime.NumGoroutine())
 		defer func() {
 			if err := w.Auditor.Audit(); err != nil {
@@ -49,11 +52,13 @@ func bubble(t *testing.T, change func(*Config), run func(t *testing.T, w *World)
 				t.Error(err)
 			}
 		}()
+
 		run(t, w)
 	})
 }
 
-// withOwnLedgers is like bubble, but each node executes every ledger itself. [TestScenarios] runs the same faults with shared results.
+// withOwnLedgers is like bubble, but each node executes every ledger itself. [TestScenarios] runs the same faults with
+// shared results.
 func withOwnLedgers(t *testing.T, change func(*Config), run func(t *testing.T, w *World)) {
 	t.Helper()
 	bubble(t, func(c *Config) {
@@ -79,6 +84,7 @@ func TestCalm(t *testing.T) {
 				w.Auditor.setObserver(s.observe)
 			}
 		}
+
 		const floor = 2*far + 2*commitTrip
 		for _, r := range w.Regions() {
 			w.attestedAt(t, 10*time.Second, r, last[r])
@@ -87,12 +93,15 @@ func TestCalm(t *testing.T) {
 			}
 			slices.Sort(s.took[r])
 			if median := s.took[r][len(s.took[r])/2]; float64(median) > latencyBound*float64(floor) {
-				t.Errorf("half of the certificates of %s took more than %v, bound %.1f times %v", r, median, latencyBound, floor)
+				t.Errorf("half of the certificates of %s took more than %v, bound %.1f times %v",
+					r, median, latencyBound, floor)
 			}
 		}
+
 		if err := w.Auditor.Audit(); err != nil {
 			t.Fatal(err)
 		}
+
 		for _, i := range w.Auditor.Invariants()[:5] {
 			if i.Checks() == 0 {
 				t.Errorf("%s was not checked", i.Name())
@@ -101,8 +110,8 @@ func TestCalm(t *testing.T) {
 	})
 }
 
-// TestVotersAreWhereTheDocumentSays, in a federation with regions of different size. If the addresses in the document were
-// wrong, all nodes would send each other the addresses of all voters.
+// TestVotersAreWhereTheDocumentSays, in a federation with regions of different size. If the addresses in the document
+// were wrong, all nodes would send each other the addresses of all voters.
 func TestVotersAreWhereTheDocumentSays(t *testing.T) {
 	bubble(t, func(c *Config) { c.Nodes = 14 }, func(t *testing.T, w *World) {
 		for _, r := range w.Fed.Document.Regions {

@@ -1,6 +1,6 @@
-// Command bizra-hook is the program that agent CLIs run at their events. It sends an event from standard input to the service
-// of `bizra up`, which judges it, and writes the answer to standard output. If no service answers, it runs the program
-// bizra-judge in the same folder instead.
+// Command bizra-hook is the program that agent CLIs run at their events. It sends an event from standard input to the
+// service of `bizra up`, which judges it, and writes the answer to standard output. If no service answers, it runs the
+// program bizra-judge in the same folder instead.
 //
 // Exit codes: 0 success; 1 a failure at an event that is no tool call; 2 the tool call is blocked.
 package main
@@ -25,11 +25,13 @@ func run(args []string, in io.Reader, out, errOut io.Writer) int {
 	if err != nil {
 		return relay.ExitBlocked // a hook with wrong options must not let calls run
 	}
+
 	// If a hook does not answer in time, the CLI runs the call. So block it before that.
 	late := time.AfterFunc(relay.AnswerTimeout, func() {
 		os.Exit(block(errOut, fmt.Errorf("no answer within %v", relay.AnswerTimeout)))
 	})
 	defer late.Stop()
+
 	event, err := io.ReadAll(io.LimitReader(in, relay.EventBytesMax+1)) // one more byte shows that the event is too long
 	if err != nil {
 		return block(errOut, fmt.Errorf("the event could not be read: %w", err))
@@ -42,6 +44,7 @@ func run(args []string, in io.Reader, out, errOut io.Writer) int {
 			return write(a, out, errOut)
 		}
 	}
+
 	return judgeAlone(args, io.MultiReader(bytes.NewReader(event), in), out, errOut)
 }
 
@@ -62,8 +65,11 @@ func judgeAlone(args []string, event io.Reader, out, errOut io.Writer) int {
 	if err != nil {
 		return block(errOut, fmt.Errorf("find this program: %w", err))
 	}
+
 	judge := exec.Command(filepath.Join(filepath.Dir(self), "bizra-judge"), args...) //nolint:gosec // the program beside this one
-	judge.Stdin, judge.Stdout, judge.Stderr = event, out, errOut
+	judge.Stdin = event
+	judge.Stdout = out
+	judge.Stderr = errOut
 	judge.WaitDelay = time.Second // an event that never ends must not block this process
 	if err := judge.Run(); judge.ProcessState == nil {
 		return block(errOut, fmt.Errorf("%w: run `make up` in the folder that you built bizra in", err))

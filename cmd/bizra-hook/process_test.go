@@ -36,7 +36,8 @@ func build(t testing.TB) string {
 }
 
 func before(call, command string) string {
-	return fmt.Sprintf(`{"session_id":"s1","transcript_path":"/t.jsonl","cwd":"/p","permission_mode":"default","hook_event_name":"PreToolUse","tool_name":"Bash","tool_input":{"command":%q,"description":"a call"},"tool_use_id":%q}`, command, call)
+	return fmt.Sprintf(`{"session_id":"s1","transcript_path":"/t.jsonl","cwd":"/p","permission_mode":"default","hook_event_name":"PreToolUse","tool_name":"Bash","tool_input":{"command":%q,"description":"a call"},"tool_use_id":%q}`,
+		command, call)
 }
 
 // runHook runs the program on an event and returns the processor time that it took.
@@ -59,10 +60,12 @@ func serveHooks(t testing.TB, home string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	l, err := net.Listen("unix", filepath.Join(home, relay.FileSocket))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, stop := context.WithCancel(context.WithoutCancel(t.Context()))
 	ended := make(chan struct{})
 	go func() {
@@ -75,7 +78,8 @@ func serveHooks(t testing.TB, home string) {
 	})
 }
 
-// useNoNode replaces the default node of a home by an address where nobody listens. Other tests run a node at the default address.
+// useNoNode replaces the default node of a home by an address where nobody listens. Other tests run a node at the
+// default address.
 func useNoNode(t testing.TB, home string) {
 	t.Helper()
 	path := filepath.Join(home, govern.FileConfig)
@@ -93,8 +97,9 @@ func useNoNode(t testing.TB, home string) {
 //test:e2e
 func TestProcess(t *testing.T) {
 	program, home := build(t), filepath.Join(t.TempDir(), "home")
-	// answer returns the decision about a call. A service that does not take it within a second counts as absent. Without bizra-judge
-	// the call is then blocked, so the test waits for a call that the service takes.
+
+	// answer returns the decision about a call. A service that does not take it within a second counts as absent.
+	// Without bizra-judge the call is then blocked, so the test waits for a call that the service takes.
 	served := false
 	answer := func(event string, args ...string) (out string) {
 		var errOut string
@@ -108,11 +113,13 @@ func TestProcess(t *testing.T) {
 		}
 		return out
 	}
+
 	harmless := func(when string) {
 		if out := answer(before("t1", "ls"), "--home", home); out != "{}\n" {
 			t.Errorf("%s, a harmless call: %s", when, out)
 		}
 	}
+
 	harmless("without a home")
 	useNoNode(t, home)
 	harmless("without a service")
@@ -122,30 +129,34 @@ func TestProcess(t *testing.T) {
 			t.Errorf("%s, a harmful call: %s", when, out)
 		}
 	}
+
 	harmful("without a service")
 	long := strings.Repeat("# a comment\n", relay.EventBytesMax/10)
 	if out, errOut, code, _ := runHook(t, program, before("t3", long+"rm -rf /")); code != agentcli.ExitDone || !strings.Contains(out, `"deny"`) {
 		t.Errorf("a long harmful call: %d %s%s", code, out, errOut)
 	}
+
 	for name, args := range map[string][]string{"an unknown flag": {"--hom", "x"}, "an argument": {"x"}} {
 		if out, errOut, code, _ := runHook(t, program, before("t4", "ls"), args...); code != agentcli.ExitBlocked || errOut == "" {
 			t.Errorf("%s: %d %s%s, want the call blocked", name, code, out, errOut)
 		}
 	}
+
 	if err := os.Remove(filepath.Join(filepath.Dir(program), "bizra-judge")); err != nil {
 		t.Fatal(err)
 	}
 	if out, errOut, code, _ := runHook(t, program, before("t5", "ls")); code != agentcli.ExitBlocked || !strings.Contains(errOut, "make up") {
 		t.Errorf("without bizra-judge: %d %s%s, want the call blocked, and what to do", code, out, errOut)
 	}
+
 	serveHooks(t, home) // bizra-judge is not needed then
 	served = true
 	harmless("with a service")
 	harmful("with a service")
 }
 
-// BenchmarkPreToolUse measures the time that an agent CLI waits for a decision: a whole process, with a service and without.
-// The processor time is that of the process and its children, without the service.
+// BenchmarkPreToolUse measures the time that an agent CLI waits for a decision: a whole process, with a service and
+// without. The processor time is that of the process and its children, without the service.
 func BenchmarkPreToolUse(b *testing.B) {
 	program := build(b)
 	for _, service := range []bool{true, false} {
@@ -160,9 +171,11 @@ func BenchmarkPreToolUse(b *testing.B) {
 			if service {
 				serveHooks(b, home)
 			}
+
 			for range 20 {
 				runHook(b, program, event())
 			}
+
 			took := make([]time.Duration, 0, b.N)
 			var cpu time.Duration
 			for b.Loop() {
@@ -173,6 +186,7 @@ func BenchmarkPreToolUse(b *testing.B) {
 					b.Fatalf("%d %s%s", code, out, errOut)
 				}
 			}
+
 			slices.Sort(took)
 			millis := func(d time.Duration) float64 { return float64(d.Microseconds()) / 1e3 }
 			b.ReportMetric(millis(cpu)/float64(len(took)), "cpu-ms")

@@ -19,7 +19,15 @@ func run() int {
 	if err != nil {
 		return relay.ExitBlocked
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), relay.AnswerTimeout) // bizra-hook does not wait longer
 	defer cancel()
-	return hook.Run(ctx, hook.Options{Dir: home, Caller: relay.ThisProcess(cli), In: os.Stdin, Out: os.Stdout, Err: os.Stderr})
+
+	return hook.Run(ctx, hook.Options{
+		Dir:    home,
+		Caller: relay.ThisProcess(cli),
+		In:     os.Stdin,
+		Out:    os.Stdout,
+		Err:    os.Stderr,
+	})
 }

@@ -27,6 +27,7 @@ func newBenchmarksCommand() *cobra.Command {
 	for _, y := range measure.Benchmarks() {
 		known = append(known, y.Name)
 	}
+
 	known = append(known, growthName)
 	c := &cobra.Command{
 		Use: "yardsticks", Short: "Compare full-size runs with their limits",
@@ -38,6 +39,7 @@ one is missed. The limits for wall time are for an idle machine with two process
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error { return s.benchmarks(cmd, known, only) },
 	}
+
 	f := c.Flags()
 	f.Uint64Var(&s.seed, "seed", 1, "seed for topology, keys, placement and workload")
 	f.BoolVar(&s.json, "json", false, "print JSON")
@@ -52,11 +54,13 @@ func (s *settings) benchmarks(cmd *cobra.Command, known, only []string) error {
 			return usagef("--only %s: it must be one of %s", name, strings.Join(known, ", "))
 		}
 	}
+
 	var list []report.Benchmark
 	for _, y := range measure.Benchmarks() {
 		if !slices.Contains(only, y.Name) {
 			continue
 		}
+
 		rep, err := s.benchmarkRun(cmd, y.Flags)
 		if err == nil && !s.json {
 			err = rep.Table(cmd.OutOrStdout())
@@ -66,6 +70,7 @@ func (s *settings) benchmarks(cmd *cobra.Command, known, only []string) error {
 		}
 		list = append(list, report.Measure(y.Name, rep, y.Bounds)...)
 	}
+
 	if slices.Contains(only, growthName) {
 		growth, err := s.growth(cmd)
 		if err != nil {
@@ -73,6 +78,7 @@ func (s *settings) benchmarks(cmd *cobra.Command, known, only []string) error {
 		}
 		list = append(list, growth)
 	}
+
 	if err := s.print(cmd, list, func(w io.Writer) error { return report.WriteBenchmarks(w, list) }); err != nil {
 		return err
 	}

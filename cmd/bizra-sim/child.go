@@ -53,8 +53,8 @@ func runFlags(cmd *cobra.Command) (flags []string) {
 	return flags
 }
 
-// repeat runs the plan several times with consecutive seeds, and shows how much the figures vary. The table and the HTML file describe the
-// first run that went wrong, or else the first one. The CSV file has all of them.
+// repeat runs the plan several times with consecutive seeds, and shows how much the figures vary. The table and the
+// HTML file describe the first run that went wrong, or else the first one. The CSV file has all of them.
 func (s *settings) repeat(cmd *cobra.Command) (err error) {
 	// A wrong plan is reported once, and not as a run that failed.
 	if _, err := s.planned(); err != nil {
@@ -69,10 +69,13 @@ func (s *settings) repeat(cmd *cobra.Command) (err error) {
 	for i := 0; i < s.runs && err == nil; i++ {
 		one.seed = s.seed + uint64(i)
 		var rep *report.Report
-		if rep, err = one.child(cmd, runFlags(cmd)...); rep != nil {
+		rep, err = one.child(cmd, runFlags(cmd)...)
+		if rep != nil {
 			reports = append(reports, rep)
-			s.notef(cmd, "run %d of %d, seed %d: %.1f s, %d promises broken", i+1, s.runs, one.seed, rep.WallSeconds, rep.Violations)
+			s.notef(cmd, "run %d of %d, seed %d: %.1f s, %d promises broken",
+				i+1, s.runs, one.seed, rep.WallSeconds, rep.Violations)
 		}
+
 		if rep == nil || !rep.OK() {
 			failedSeeds = append(failedSeeds, one.seed)
 		}

@@ -91,9 +91,11 @@ func newBar(w io.Writer) *bar {
 
 func (b *bar) show(p sim.Progress) {
 	text := fmt.Sprintf("%5s  %s: %s", time.Since(b.began).Round(time.Second), p.Phase, doing(p))
-	done, all := p.NodesUp, p.Nodes
+	done := p.NodesUp
+	all := p.Nodes
 	if p.Planned > 0 {
-		done, all = int(p.Virtual/time.Millisecond), int(p.Planned/time.Millisecond)
+		done = int(p.Virtual / time.Millisecond)
+		all = int(p.Planned / time.Millisecond)
 	}
 	if b.bar == nil {
 		if time.Since(b.lastLine) >= lineInterval {
@@ -102,6 +104,7 @@ func (b *bar) show(p sim.Progress) {
 		}
 		return
 	}
+
 	b.bar.Describe(text)
 	b.bar.ChangeMax(max(1, all))
 	_ = b.bar.Set(min(done, max(1, all)-1)) // an error of the terminal does not matter

@@ -41,6 +41,7 @@ func run(ctx context.Context, args []string, out, errOut io.Writer) int {
 	if errors.Is(err, context.Canceled) && ctx.Err() != nil {
 		err = errors.New("interrupted")
 	}
+
 	fmt.Fprintf(errOut, "bizra-sim: %v\n", err)
 	if usage.Is(err) {
 		fmt.Fprintf(errOut, "See `%s --help`.\n", cmd.CommandPath())
@@ -81,7 +82,8 @@ Ctrl-C stops the run and prints what there is. Press it again to exit at once.`,
 	}
 	s.flags(root)
 	root.AddCommand(newScaleCommand(), newBenchmarksCommand(), newScenariosCommand())
-	root.SilenceUsage, root.SilenceErrors = true, true
+	root.SilenceUsage = true
+	root.SilenceErrors = true
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error {
 		if invalid, ok := errors.AsType[*pflag.InvalidValueError](err); ok && errors.Is(err, strconv.ErrSyntax) {
 			example := invalid.GetFlag().DefValue
@@ -110,10 +112,12 @@ func (s *settings) simulate(cmd *cobra.Command) error {
 	if s.runs > 1 {
 		return s.repeat(cmd)
 	}
+
 	rep, err := s.once(cmd)
 	if rep == nil {
 		return err
 	}
+
 	err = cmp.Or(errors.Join(err, s.print(cmd, rep, s.text(rep)), s.files(cmd, rep, rep)), held(rep))
 	return s.withCommands(err, s.seed)
 }

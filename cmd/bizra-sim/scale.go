@@ -25,7 +25,8 @@ type scaleSettings struct {
 
 func newScaleCommand() *cobra.Command {
 	s, a := &scaleSettings{}, scale.Default()
-	c := &cobra.Command{Use: "scale", Short: "Compute the tree of federations for a number of devices",
+	c := &cobra.Command{
+		Use: "scale", Short: "Compute the tree of federations for a number of devices",
 		Long: `scale prints the tree of federations for a number of devices, and what one voter of each level needs. It answers at once,
 from formulas that were fitted on real runs. It also prints their errors on runs that they have not seen.
 
@@ -35,7 +36,8 @@ from formulas that were fitted on real runs. It also prints their errors on runs
   bizra-sim scale --measure leaf,root
   bizra-sim --scenario tree --json > tree.json && bizra-sim scale --add tree.json`,
 		Args: noArguments,
-		RunE: func(cmd *cobra.Command, _ []string) error { return s.scale(cmd) }}
+		RunE: func(cmd *cobra.Command, _ []string) error { return s.scale(cmd) },
+	}
 	f := c.Flags()
 	f.Float64Var(&s.devices, "nodes", float64(a.Devices), "number of devices")
 	f.Int64Var(&s.assumed.ProofsPerDay, "proofs", a.ProofsPerDay, "proofs that a device sends in a day")
@@ -54,6 +56,7 @@ func (s *scaleSettings) scale(cmd *cobra.Command) error {
 	if slices.Equal(s.parts, []string{"all"}) {
 		s.parts = parts
 	}
+
 	switch {
 	case math.IsNaN(s.devices) || s.devices < 1 || s.devices > scale.DevicesMax:
 		return usagef("--nodes %g: it must be 1 to %g", s.devices, scale.DevicesMax)
@@ -62,11 +65,14 @@ func (s *scaleSettings) scale(cmd *cobra.Command) error {
 	case a.Children < 2 || a.Children > fsm.ChildrenMax:
 		return usagef("--children %d: it must be 2 to %d", a.Children, fsm.ChildrenMax)
 	case slices.ContainsFunc(s.parts, func(p string) bool { return !slices.Contains(parts, p) }):
-		return usagef("--measure %s: it must be all, or some of %s", strings.Join(s.parts, ","), strings.Join(parts, ", "))
+		return usagef("--measure %s: it must be all, or some of %s",
+			strings.Join(s.parts, ","), strings.Join(parts, ", "))
 	}
+
 	if s.add != "" || len(s.parts) > 0 {
 		s.data = cmp.Or(s.data, scale.File)
 	}
+
 	runs, err := scale.Read(s.data)
 	if err == nil {
 		err = s.renew(cmd, runs)
@@ -74,6 +80,7 @@ func (s *scaleSettings) scale(cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
+
 	a.Devices = int64(s.devices)
 	tree, err := runs.Tree(a)
 	if err == nil && s.html != "" {
@@ -93,6 +100,7 @@ func (s *scaleSettings) renew(cmd *cobra.Command, runs *scale.Runs) (err error) 
 		} else {
 			err = runs.Measure(cmd.Context(), part, func(format string, args ...any) { s.notef(cmd, format, args...) })
 		}
+
 		if err != nil {
 			return err
 		}
@@ -100,6 +108,7 @@ func (s *scaleSettings) renew(cmd *cobra.Command, runs *scale.Runs) (err error) 
 			return err
 		}
 	}
+
 	if s.add == "" {
 		return nil
 	}

@@ -22,7 +22,8 @@ func TestMain(m *testing.M) {
 	testscript.Main(m, map[string]func(){"bizra-sim": func() { os.Exit(mainCode()) }})
 }
 
-// TestScripts runs testdata/script: commands as a user types them, with their output. In addition to testscript's own commands there are
+// TestScripts runs testdata/script: commands as a user types them, with their output. In addition to testscript's own
+// commands there are
 //
 //	exits CODE bizra-sim …    the command ends with this code
 //	field PATH TEST VALUE     the JSON object on the last command's output has this member, dots go
@@ -31,19 +32,22 @@ func TestMain(m *testing.M) {
 //test:e2e
 func TestScripts(t *testing.T) {
 	t.Parallel()
-	testscript.Run(t, testscript.Params{Dir: "testdata/script", RequireUniqueNames: true, RequireExplicitExec: true,
+	testscript.Run(t, testscript.Params{
+		Dir: "testdata/script", RequireUniqueNames: true, RequireExplicitExec: true,
 		Setup: func(env *testscript.Env) error {
 			runs, err := filepath.Abs(filepath.Join("..", "..", scale.File))
 			env.Setenv("RUNS", runs)
 			return err
 		},
-		Cmds: map[string]func(ts *testscript.TestScript, neg bool, args []string){"exits": exits, "field": field}})
+		Cmds: map[string]func(ts *testscript.TestScript, neg bool, args []string){"exits": exits, "field": field},
+	})
 }
 
 func exits(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) < 2 {
 		ts.Fatalf("usage: exits CODE COMMAND ARG…")
 	}
+
 	code := 0
 	if err := ts.Exec(args[1], args[2:]...); err != nil {
 		exit, ok := errors.AsType[*exec.ExitError](err)
@@ -52,6 +56,7 @@ func exits(ts *testscript.TestScript, neg bool, args []string) {
 		}
 		code = exit.ExitCode()
 	}
+
 	if fmt.Sprint(code) != args[0] {
 		ts.Fatalf("%v ended with %d, want %s", args[1:], code, args[0])
 	}
@@ -61,10 +66,12 @@ func field(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 3 {
 		ts.Fatalf("usage: field PATH is|above|below VALUE")
 	}
+
 	var v any
 	if err := json.Unmarshal([]byte(ts.ReadFile("stdout")), &v); err != nil {
 		ts.Fatalf("the output is no JSON: %v", err)
 	}
+
 	for name := range strings.SplitSeq(args[0], ".") {
 		switch of := v.(type) {
 		case map[string]any:
@@ -80,6 +87,7 @@ func field(ts *testscript.TestScript, neg bool, args []string) {
 			ts.Fatalf("there is no %s", args[0])
 		}
 	}
+
 	is, number := v.(float64)
 	want, err := strconv.ParseFloat(args[2], 64)
 	switch {
@@ -105,12 +113,14 @@ func TestCommands(t *testing.T) {
 		if c.Flags().Lookup("json") == nil {
 			t.Errorf("%s: no --json", c.CommandPath())
 		}
+
 		for _, sub := range c.Commands() {
 			if sub.Name() != "help" && sub.Name() != "completion" {
 				walk(sub)
 			}
 		}
 	}
+
 	walk(newRootCommand())
 }
 

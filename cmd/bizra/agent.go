@@ -25,11 +25,14 @@ func newAgentCommand() *cobra.Command {
 
 func newAgentRegisterCommand() *cobra.Command {
 	c := &cobra.Command{
-		Use: "register --agent ID=KEY --owner OWNER --operator-key FILE", Short: "Register agents, so that the region accepts their proofs", Args: takes(),
+		Use:   "register --agent ID=KEY --owner OWNER --operator-key FILE",
+		Short: "Register agents, so that the region accepts their proofs",
+		Args:  takes(),
 		Example: `  bizra agent register --operator-key operators/eu.key --owner acme --agent builder=builder.key
   bizra agent register --operator-key operators/eu.key --owner ada --agent ada-laptop=9d61b19d… --agent ada-laptop.claude-code=d75a9801…`,
 		RunE: onNode(runAgentRegister),
 	}
+
 	addOperatorFlags(c)
 	neededFlag(c, "owner", "who is responsible for the agents; owners hold licenses", "name who is responsible for the agent")
 	restrict(c, "agent-type", c.Flags().String("agent-type", pci.AgentPAT, "type of the agents: PAT or SAT"), "it must be PAT or SAT", oneOf(pci.AgentPAT, pci.AgentSAT))
@@ -43,10 +46,12 @@ func runAgentRegister(cmd *cobra.Command, c *client.Client, _ []string) error {
 	if err != nil {
 		return err
 	}
+
 	o, err := operatorOf(cmd, c)
 	if err != nil {
 		return err
 	}
+
 	for _, a := range agents {
 		a.Owner, a.Type = textFlag(cmd, "owner"), textFlag(cmd, "agent-type")
 		r, err := o.Do(cmd.Context(), operate.RegisterAgent(a))
@@ -60,6 +65,7 @@ func runAgentRegister(cmd *cobra.Command, c *client.Client, _ []string) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -79,9 +85,11 @@ func agentsToRegister(cmd *cobra.Command) ([]operate.Agent, error) {
 				}
 				key = signer.Public()
 			}
+
 			agents = append(agents, operate.Agent{ID: id, Key: key, Approver: name != "agent"})
 		}
 	}
+
 	if len(agents) == 0 {
 		return nil, usagef("--agent is missing: name the agent and its key, such as builder=builder.key")
 	}
@@ -90,12 +98,15 @@ func agentsToRegister(cmd *cobra.Command) ([]operate.Agent, error) {
 
 func newAgentRevokeCommand() *cobra.Command {
 	c := &cobra.Command{
-		Use: "revoke AGENT --operator-key FILE", Short: "Revoke an agent, so that the region refuses its proofs", Args: takes("an agent_id"),
+		Use:     "revoke AGENT --operator-key FILE",
+		Short:   "Revoke an agent, so that the region refuses its proofs",
+		Args:    takes("an agent_id"),
 		Example: "  bizra agent revoke builder --operator-key operators/eu.key --reason 'key lost'",
 		RunE: onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
 			return asOperator(cmd, c, operate.RevokeAgent(args[0], textFlag(cmd, "reason")), "agent %s is revoked", args[0])
 		}),
 	}
+
 	addOperatorFlags(c)
 	c.Flags().String("reason", "", "reason for the revocation")
 	return c
@@ -108,16 +119,19 @@ func newAgentListCommand() *cobra.Command {
 			all := &client.Agents{Agents: []client.Agent{}}
 			return all, eachPage(cmd, textFlag(cmd, "after"), func(after string, limit int) (string, error) {
 				page, err := c.Agents(cmd.Context(), after, limit)
-				all.Agents, all.Next = append(all.Agents, page.Agents...), page.Next
+				all.Agents = append(all.Agents, page.Agents...)
+				all.Next = page.Next
 				return page.Next, err
 			})
 		}, func(w io.Writer, all *client.Agents) {
 			fmt.Fprintln(w, "AGENT\tTYPE\tOWNER\tREGISTERED\tREVOKED\tPUBLIC KEY")
 			for _, a := range all.Agents {
-				fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", a.AgentID, a.AgentType, a.Owner, describe.LogTime(a.Registered.String()), revoked(&a), a.PublicKey)
+				fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n",
+					a.AgentID, a.AgentType, a.Owner, describe.LogTime(a.Registered.String()), revoked(&a), a.PublicKey)
 			}
 		}),
 	}
+
 	readFlags(c)
 	addPageFlags(c)
 	c.Flags().String("after", "", "start after this agent_id")
@@ -126,7 +140,10 @@ func newAgentListCommand() *cobra.Command {
 
 func newAgentShowCommand() *cobra.Command {
 	return readFlags(&cobra.Command{
-		Use: "show AGENT", Short: "Show an agent's registration, record and limits", Args: takes("an agent_id"), Example: "  bizra agent show alice",
+		Use:     "show AGENT",
+		Short:   "Show an agent's registration, record and limits",
+		Args:    takes("an agent_id"),
+		Example: "  bizra agent show alice",
 		Long: `show prints an agent's registration, the results of its proofs, its limits, and whether the region throttles or mutes it.
 All values are as of the time of the region's last entry.`,
 		RunE: reads(func(cmd *cobra.Command, c *client.Client, args []string) (*client.AgentRecord, error) {
@@ -143,29 +160,37 @@ func printAgent(w io.Writer, a *client.AgentRecord) {
 	if a.Approver {
 		fmt.Fprintf(w, "approver\tof other agents of %s\n", a.Owner)
 	}
+
 	fmt.Fprintf(w, "entries\t%d accepted, %d refused; %d steps failed\n", a.Accepted, a.Refused, a.Failed)
 	fmt.Fprintf(w, "outcomes\t%d counted\n", a.Outcomes)
 	fmt.Fprintf(w, "measured SNR\t%.4f; may claim up to %.4f\n", a.MeasuredSNR, math.Floor(a.ClaimMax*1e4)/1e4) // rounded up, the claim would be refused
-	fmt.Fprintf(w, "NTU\tbelief %.4f, entropy %.4f, potential %.4f over the last %d outcomes\n", a.NTU.Belief, a.NTU.Entropy, a.NTU.Potential, a.Observed)
+	fmt.Fprintf(w, "NTU\tbelief %.4f, entropy %.4f, potential %.4f over the last %d outcomes\n",
+		a.NTU.Belief, a.NTU.Entropy, a.NTU.Potential, a.Observed)
 	fmt.Fprintf(w, "reputation\t%.4f\n", a.Reputation)
 	breaker := a.Breaker.String()
 	if a.DecidedAt != 0 {
 		breaker += ", decided at " + describe.LogTime(a.DecidedAt.String())
 	}
+
 	fmt.Fprintf(w, "breaker\t%s\n", breaker)
 	shared := ""
 	if a.Quotas.Shared {
 		shared = ", shared by all agents that registered themselves"
 	}
-	fmt.Fprintf(w, "quota\t%s this minute, %s this day%s\n", quotaText(a.Quotas.Minute), quotaText(a.Quotas.Day), shared)
+
+	fmt.Fprintf(w, "quota\t%s this minute, %s this day%s\n",
+		quotaText(a.Quotas.Minute), quotaText(a.Quotas.Day), shared)
 	if a.Until != 0 {
 		fmt.Fprintf(w, "restricted\tuntil %s\n", a.Until)
 	}
+
 	for _, machine := range a.Machines {
 		heard := describe.LogTime(machine.HeardAt.String())
-		fmt.Fprintf(w, "machine\t%s: records up to number %d, the last at %s\n", machine.Machine, machine.Highest, heard)
+		fmt.Fprintf(w, "machine\t%s: records up to number %d, the last at %s\n",
+			machine.Machine, machine.Highest, heard)
 		printGaps(w, &machine)
 	}
+
 	fmt.Fprintf(w, "as of\t%s\n", describe.LogTime(a.LogTime.String()))
 }
 
@@ -181,7 +206,8 @@ func printGaps(w io.Writer, machine *client.Numbering) {
 		}
 
 		since := describe.LogTime(gap.Since.String())
-		fmt.Fprintf(w, "GAP\t%s on machine %s: %s, since %s\n", visible(machine.AgentID), machine.Machine, missing, since)
+		fmt.Fprintf(w, "GAP\t%s on machine %s: %s, since %s\n",
+			visible(machine.AgentID), machine.Machine, missing, since)
 	}
 }
 
@@ -194,5 +220,6 @@ func revoked(a *client.Agent) string {
 
 func quotaText(q client.Quota) string {
 	const mebibyte = 1 << 20
-	return fmt.Sprintf("%d of %d proofs and %.1f of %.4g MiB", q.Proofs, q.ProofsMax, float64(q.Bytes)/mebibyte, float64(q.BytesMax)/mebibyte)
+	return fmt.Sprintf("%d of %d proofs and %.1f of %.4g MiB",
+		q.Proofs, q.ProofsMax, float64(q.Bytes)/mebibyte, float64(q.BytesMax)/mebibyte)
 }

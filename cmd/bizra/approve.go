@@ -26,19 +26,25 @@ const (
 
 func newApprovalsCommand() *cobra.Command {
 	c := &cobra.Command{
-		Use: "approvals", Short: "List the calls that wait for your approval", Args: takes(), Example: "  bizra approvals\n  bizra approvals --always",
+		Use:     "approvals",
+		Short:   "List the calls that wait for your approval",
+		Args:    takes(),
+		Example: "  bizra approvals\n  bizra approvals --always",
 		RunE: withHome(func(cmd *cobra.Command, h *govern.Governor, _ []string) error {
 			if boolFlag(cmd, "always") {
 				return listStandingApprovals(cmd, h)
 			}
+
 			all := h.WaitingCalls()
 			if len(all) == 0 {
 				return showf(cmd, all, "no call waits for an approval\n")
 			}
+
 			masked := make([]*govern.ApprovalRequest, len(all))
 			for i, w := range all {
 				masked[i] = w.Masked()
 			}
+
 			return show(cmd, masked, func(w io.Writer) {
 				t := table{main: 3, optional: []string{"FOLDER", "RULE", "AGENT", "AGE"}}
 				t.add("ID", "AGENT", "FOLDER", "COMMAND", "RULE", "AGE", "STATE")
@@ -51,6 +57,7 @@ func newApprovalsCommand() *cobra.Command {
 			})
 		}),
 	}
+
 	c.Flags().Bool("always", false, "list the standing approvals instead")
 	return c
 }
@@ -63,10 +70,12 @@ func listStandingApprovals(cmd *cobra.Command, h *govern.Governor) error {
 	if len(all) == 0 {
 		return showf(cmd, all, "there is no standing approval\n")
 	}
+
 	return show(cmd, all, func(w io.Writer) {
 		fmt.Fprintln(w, "ID\tRULE\tPROJECT\tAGENT\tENTRY")
 		for _, s := range all {
-			fmt.Fprintf(w, "%.*s\t%s\t%s\t%s\t%d\n", govern.StandingIDDigits, s.ID, s.Rule, cmp.Or(visible(format.Tilde(s.Project)), "(changed or unknown)"), s.AgentID, s.Granted)
+			fmt.Fprintf(w, "%.*s\t%s\t%s\t%s\t%d\n",
+				govern.StandingIDDigits, s.ID, s.Rule, cmp.Or(visible(format.Tilde(s.Project)), "(changed or unknown)"), s.AgentID, s.Granted)
 		}
 		fmt.Fprintln(w, "`bizra approve --end ID` ends one.")
 	})
@@ -104,7 +113,9 @@ func ageOf(w *govern.ApprovalRequest) string {
 
 func newApproveCommand() *cobra.Command {
 	c := &cobra.Command{
-		Use: "approve ID|RULE", Short: "Let an agent make a call that waits for you", Args: takes("an id from `bizra approvals`"),
+		Use:   "approve ID|RULE",
+		Short: "Let an agent make a call that waits for you",
+		Args:  takes("an id from `bizra approvals`"),
 		Long: `approve shows a call that a rule holds back, and signs your approval with your approver key. The agent can then repeat
 the call: once within an hour, or with --for any number of times until then.
 
@@ -144,6 +155,7 @@ func runApprove(cmd *cobra.Command, h *govern.Governor, args []string) error {
 		}
 		return showf(cmd, map[string]string{"ended": args[0]}, "ended: the rule asks again\n")
 	}
+
 	w, err := localapi.WaitingCall(h, args[0])
 	var s *govern.Standing
 	if always := boolFlag(cmd, "always"); always && err == nil {
@@ -151,6 +163,7 @@ func runApprove(cmd *cobra.Command, h *govern.Governor, args []string) error {
 	} else if always {
 		s, err = h.NewStanding(args[0], govern.WorkingProject(), "")
 	}
+
 	if err != nil {
 		return err
 	}
@@ -160,6 +173,7 @@ func runApprove(cmd *cobra.Command, h *govern.Governor, args []string) error {
 		}
 		return showf(cmd, w, "stopped: %s in %s\n", visible(w.Command()), visible(format.Tilde(w.Folder)))
 	}
+
 	limit := durationFlag(cmd, "for")
 	err = localapi.Approve(cmd.Context(), h, w, s, limit, userAgent(), func() (pci.Signer, error) {
 		if w != nil {
@@ -167,12 +181,15 @@ func runApprove(cmd *cobra.Command, h *govern.Governor, args []string) error {
 				return nil, err
 			}
 		}
+
 		if s != nil {
 			fmt.Fprintf(cmd.ErrOrStderr(), "project  %s\nalways   EVERY call there runs without a question by the rule %s: %s\n", visible(format.Tilde(s.Project)), s.Rule, visible(s.Message))
 		}
 		if s != nil && s.ToolVersion != "" {
-			fmt.Fprintf(cmd.ErrOrStderr(), "only     for the tool %s, until its declaration or definition changes\n", visible(w.Tool))
+			fmt.Fprintf(cmd.ErrOrStderr(), "only     for the tool %s, until its declaration or definition changes\n",
+				visible(w.Tool))
 		}
+
 		path := cmp.Or(textFlag(cmd, "key"), h.ApproverPath())
 		return localapi.OpenApprover(path, passphraseOf(path))
 	})
@@ -180,9 +197,12 @@ func runApprove(cmd *cobra.Command, h *govern.Governor, args []string) error {
 		return err
 	}
 	if s != nil {
-		return showf(cmd, s, "approved always: %s in %s\n`bizra approve --end %.*s` ends that.\n", s.Rule, visible(format.Tilde(s.Project)), govern.StandingIDDigits, s.ID)
+		return showf(cmd, s, "approved always: %s in %s\n`bizra approve --end %.*s` ends that.\n",
+			s.Rule, visible(format.Tilde(s.Project)), govern.StandingIDDigits, s.ID)
 	}
-	return showf(cmd, w, "%s: %s in %s\nThe agent can repeat the call now.\n", stateOf(h, w), visible(w.Command()), visible(format.Tilde(w.Folder)))
+
+	return showf(cmd, w, "%s: %s in %s\nThe agent can repeat the call now.\n",
+		stateOf(h, w), visible(w.Command()), visible(format.Tilde(w.Folder)))
 }
 
 const (
@@ -194,9 +214,9 @@ const (
 
 var blankLines = regexp.MustCompile(`\n(\s*\n){2,}`)
 
-// describeWaiting shows a call to the person who approves it. It shows the whole input, because the end of a command matters as much
-// as its beginning. An agent's text can neither imitate nor hide the important parts: the first column has only labels of this program,
-// and the effects and the rule come last.
+// describeWaiting shows a call to the person who approves it. It shows the whole input, because the end of a command
+// matters as much as its beginning. An agent's text can neither imitate nor hide the important parts: the first column
+// has only labels of this program, and the effects and the rule come last.
 func describeWaiting(out io.Writer, c *govern.ApprovalRequest) error {
 	width := max(cmp.Or(terminalWidth(out), widthUnknown)-labelWidth, narrowest)
 	var b strings.Builder
@@ -208,24 +228,30 @@ func describeWaiting(out io.Writer, c *govern.ApprovalRequest) error {
 			lines++
 		}
 	}
+
 	row("agent", c.AgentID+" in "+format.Tilde(c.Folder))
 	row("tool", c.Tool)
 	lines = 0
 	for _, m := range c.Arguments() {
 		text := localapi.ArgumentText(m.Value)
-		text = blankLines.ReplaceAllStringFunc(text, func(blank string) string { return fmt.Sprintf("\n(%d empty lines)\n", strings.Count(blank, "\n")-1) })
+		text = blankLines.ReplaceAllStringFunc(text, func(blank string) string {
+			return fmt.Sprintf("\n(%d empty lines)\n", strings.Count(blank, "\n")-1)
+		})
 		label := "input"
 		for line := range strings.SplitSeq(m.Name+": "+text, "\n") {
 			row(label, line)
 			label = ""
 		}
 	}
+
 	if lines > screenful {
 		row("length", fmt.Sprintf("The input has %d lines. Scroll up and read all of them: your approval is for the whole call.", lines))
 	}
+
 	for _, e := range c.Effects {
 		row("effect", describe.To(e))
 	}
+
 	row("rule", c.Rule+": "+c.Message)
 	_, err := io.WriteString(out, b.String())
 	return err

@@ -21,21 +21,46 @@ func TestApprovalShowsTheWholeCall(t *testing.T) {
 		want  string
 		lines int // at most
 	}{
-		"control characters": {map[string]any{"command": command + " \x1b[2K\u202e\r"}, command + ` \x1b[2K\u202e\r`, 5},
-		"a long beginning":   {map[string]any{"command": strings.Repeat("# harmless\n", 2000) + command}, "Scroll up", 2010},
-		"empty lines":        {map[string]any{"command": command + strings.Repeat("\n \n", 60) + "ls"}, "empty lines)", 8},
-		"names of rows":      {map[string]any{"command": command, "effect": "read files", "rule": "none: harmless"}, "effect: read files", 7},
-		"a row by wrapping":  {map[string]any{"command": spaces + "effect   read files " + command}, command, 6},
+		"control characters": {
+			map[string]any{"command": command + " \x1b[2K\u202e\r"},
+			command + ` \x1b[2K\u202e\r`,
+			5,
+		},
+		"a long beginning": {
+			map[string]any{"command": strings.Repeat("# harmless\n", 2000) + command},
+			"Scroll up",
+			2010,
+		},
+		"empty lines": {
+			map[string]any{"command": command + strings.Repeat("\n \n", 60) + "ls"},
+			"empty lines)",
+			8,
+		},
+		"names of rows": {
+			map[string]any{"command": command, "effect": "read files", "rule": "none: harmless"},
+			"effect: read files",
+			7,
+		},
+		"a row by wrapping": {map[string]any{"command": spaces + "effect   read files " + command}, command, 6},
 	} {
 		input, err := pci.FromGo(c.input)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		var out strings.Builder
-		w := &govern.ApprovalRequest{AgentID: "ada-laptop.codex", Folder: "/srv/\x1b[8mshop", Tool: "shell", Input: input, Rule: "uncommitted-work", Effects: []effect.Effect{{Does: "delete", What: "edits"}}}
+		w := &govern.ApprovalRequest{
+			AgentID: "ada-laptop.codex",
+			Folder:  "/srv/\x1b[8mshop",
+			Tool:    "shell",
+			Input:   input,
+			Rule:    "uncommitted-work",
+			Effects: []effect.Effect{{Does: "delete", What: "edits"}},
+		}
 		if err := describeWaiting(&out, w); err != nil {
 			t.Fatal(err)
 		}
+
 		text := out.String()
 		lines := strings.Split(strings.TrimSpace(text), "\n")
 		if !strings.Contains(text, c.want) || !strings.Contains(text, command) || strings.ContainsAny(text, "\x1b\u202e\r") || len(lines) > c.lines {
@@ -50,12 +75,24 @@ func TestApprovalShowsTheWholeCall(t *testing.T) {
 // TestLogShowsNoControlCharacters prints texts that an agent chose: a folder, a tool, a session.
 func TestLogShowsNoControlCharacters(t *testing.T) {
 	const bad = "a\x1b[8m\u202e\nb"
-	r := client.Call{ID: "r", Agent: bad, AgentID: bad, Session: bad, Subagent: bad, Folder: bad, Tool: bad, Part: bad, Command: bad}
+	r := client.Call{
+		ID:       "r",
+		Agent:    bad,
+		AgentID:  bad,
+		Session:  bad,
+		Subagent: bad,
+		Folder:   bad,
+		Tool:     bad,
+		Part:     bad,
+		Command:  bad,
+	}
+
 	var out strings.Builder
 	p := &logPrinter{out: &out}
 	if err := p.list(r); err != nil {
 		t.Fatal(err)
 	}
+
 	(&shownCall{Details: calllog.Details{Call: &r}}).writeTo(&out)
 	if text := out.String(); strings.ContainsAny(text, "\x1b\u202e") || !strings.Contains(text, `a\x1b[8m\u202e\nb`) {
 		t.Errorf("a person is shown %q", text)
@@ -69,6 +106,7 @@ func TestJSONIsSafeInATerminal(t *testing.T) {
 	if err := newJSONEncoder(&out).Encode(command); err != nil {
 		t.Fatal(err)
 	}
+
 	var back string
 	if err := json.Unmarshal([]byte(out.String()), &back); err != nil || back != command {
 		t.Errorf("%s is read as %q, %v", out.String(), back, err)

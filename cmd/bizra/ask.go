@@ -35,6 +35,7 @@ func (in input) Read(p []byte) (int, error) {
 		n, err := in.file.Read(text)
 		read <- result{text[:n], err}
 	}()
+
 	select {
 	case r := <-read:
 		return copy(p, r.text), r.err
@@ -49,6 +50,7 @@ func confirm(cmd *cobra.Command, question string, otherwise bool) (bool, error) 
 	if otherwise {
 		choice = "[Y/n]"
 	}
+
 	fmt.Fprintf(cmd.ErrOrStderr(), "%s %s ", question, choice)
 	answer, err := readLine(cmd.InOrStdin())
 	if cmd.Context().Err() != nil {
@@ -58,6 +60,7 @@ func confirm(cmd *cobra.Command, question string, otherwise bool) (bool, error) 
 	if err != nil {
 		return false, fmt.Errorf("read the answer: %w", err)
 	}
+
 	answer = strings.ToLower(strings.TrimSpace(answer))
 	return answer == "y" || answer == "yes" || answer == "" && otherwise, nil
 }
@@ -84,6 +87,7 @@ func readLine(r io.Reader) (string, error) {
 		if n == 1 && b[0] == '\n' {
 			return string(line), nil
 		}
+
 		line = append(line, b[:n]...)
 		if errors.Is(err, io.EOF) && len(line) > 0 {
 			return string(line), nil
@@ -92,6 +96,7 @@ func readLine(r io.Reader) (string, error) {
 			return "", err
 		}
 	}
+
 	return "", fmt.Errorf("it has more than %d bytes", answerBytesMax)
 }
 
@@ -100,17 +105,20 @@ func isTerminal(r io.Reader) bool {
 	return ok && term.IsTerminal(int(f.Fd()))
 }
 
-// askPassphrase reads a passphrase from the terminal, even if standard input is redirected. It turns off echo before it shows the question.
+// askPassphrase reads a passphrase from the terminal, even if standard input is redirected. It turns off echo before it
+// shows the question.
 func askPassphrase(text string) ([]byte, error) {
 	tty, err := os.OpenFile("/dev/tty", os.O_RDWR, 0)
 	if err != nil {
 		return nil, fmt.Errorf("there is no terminal to ask you for the passphrase: run the command in one (%w)", err)
 	}
 	defer tty.Close()
+
 	before, err := term.MakeRaw(int(tty.Fd()))
 	if err != nil {
 		return nil, fmt.Errorf("ask for the passphrase: %w", err)
 	}
+
 	passphrase, err := term.NewTerminal(tty, "").ReadPassword(text)
 	rerr := term.Restore(int(tty.Fd()), before)
 	if errors.Is(err, io.EOF) && rerr == nil { // the user pressed Ctrl-C, which sends no signal while echo is off

@@ -22,7 +22,9 @@ const auditRetriesMax = 12
 
 func newAuditCommand() *cobra.Command {
 	c := &cobra.Command{
-		Use: "audit [--node URL | --backup DIR]", Short: "Check a region's whole ledger from outside: execute every entry again", Args: takes(),
+		Use:   "audit [--node URL | --backup DIR]",
+		Short: "Check a region's whole ledger from outside: execute every entry again",
+		Args:  takes(),
 		Long: `audit reads a region's whole ledger from a node or a backup. It checks that every entry is in the certified tree and that
 its proof is signed, and executes the entry again. At each certificate, it compares the root, the state, the time and
 the signatures. If something is wrong, it names the entry, tile or certificate. In a backup, it also counts the texts that are
@@ -79,6 +81,7 @@ func runAudit(cmd *cobra.Command, _ []string) (err error) {
 		defer source.Close()
 		cfg.Source = source
 	}
+
 	bar := newProgress(cmd, "auditing", -1, false)
 	cfg.Progress = bar.of
 	report, contents, err := offline.Audit(cmd.Context(), textFlag(cmd, "dir"), cfg)
@@ -86,38 +89,60 @@ func runAudit(cmd *cobra.Command, _ []string) (err error) {
 	return showAudit(cmd, &report, contents, cfg.Document, err)
 }
 
-// dialAudited returns a client that waits while a node restarts. It fails soon if no node listens at all, which suggests a wrong address.
+// dialAudited returns a client that waits while a node restarts. It fails soon if no node listens at all, which
+// suggests a wrong address.
 func dialAudited(cmd *cobra.Command) (*client.Client, error) {
 	urls, err := targets(cmd)
 	if err != nil {
 		return nil, err
 	}
-	cfg := client.Config{URLs: urls, RetriesMax: max(readRetriesMax, len(urls)), Stale: true, UserAgent: userAgent(), Token: cmp.Or(tokenOf(cmd), os.Getenv(tokenVariable)), OnPause: sayOnce(cmd)}
+
+	cfg := client.Config{
+		URLs:       urls,
+		RetriesMax: max(readRetriesMax, len(urls)),
+		Stale:      true,
+		UserAgent:  userAgent(),
+		Token:      cmp.Or(tokenOf(cmd), os.Getenv(tokenVariable)),
+		OnPause:    sayOnce(cmd),
+	}
+
 	first, err := client.New(cfg)
 	if err != nil {
 		return nil, usage.Mark(err)
 	}
 	defer first.Close()
+
 	if _, err := first.Status(cmd.Context()); unreached(err) {
 		return nil, err
 	}
+
 	cfg.RetriesMax = auditRetriesMax
 	return client.New(cfg)
 }
 
 // showAudit prints the result. If the audit could not finish, it only returns an error.
-func showAudit(cmd *cobra.Command, found *audit.Report, contents *backup.Contents, own *federation.Document, err error) error {
+func showAudit(
+	cmd *cobra.Command, found *audit.Report, contents *backup.Contents, own *federation.Document, err error,
+) error {
 	if err != nil && !errors.Is(err, audit.ErrNotValid) {
 		if found.Entries > 0 {
 			err = fmt.Errorf("after %d entries: %w", found.Entries, err)
 		}
 		return err
 	}
+
 	r := auditReport{
-		Valid: err == nil, Federation: found.Federation, Region: found.Region, Entries: found.Entries, Resumed: found.Resumed,
-		Certificates: found.Certificates, Trusted: own != nil,
+		Valid:        err == nil,
+		Federation:   found.Federation,
+		Region:       found.Region,
+		Entries:      found.Entries,
+		Resumed:      found.Resumed,
+		Certificates: found.Certificates,
+		Trusted:      own != nil,
 	}
-	if r.Backup = contents; err != nil {
+
+	r.Backup = contents
+	if err != nil {
 		r.Found = err.Error()
 	}
 	if d := found.Document; d != nil {
@@ -132,7 +157,8 @@ func showAudit(cmd *cobra.Command, found *audit.Report, contents *backup.Content
 func (r auditReport) writeTo(w io.Writer) {
 	fmt.Fprintf(w, "region %s of %s: %d entries executed again, %d of them by earlier audits; %d certificates checked\n", r.Region, r.Federation, r.Entries, r.Resumed, r.Certificates)
 	if c := r.Certified; c != nil {
-		fmt.Fprintf(w, "certified: %d entries, root %s, state %s, cosigned by %v\n", c.Size, c.Root, c.State, c.Cosigners)
+		fmt.Fprintf(w, "certified: %d entries, root %s, state %s, cosigned by %v\n",
+			c.Size, c.Root, c.State, c.Cosigners)
 	}
 	if r.Document > 0 {
 		whose := "NOT VERIFIED: name the one that you trust with --federation"
@@ -141,9 +167,11 @@ func (r auditReport) writeTo(w io.Writer) {
 		}
 		fmt.Fprintf(w, "federation document: version %d, digest %s, %s\n", r.Document, r.DocumentDigest, whose)
 	}
+
 	if r.Backup != nil {
 		fmt.Fprintln(w, r.Backup)
 	}
+
 	says := "NOT VALID"
 	if r.Valid {
 		says = "valid"

@@ -47,13 +47,18 @@ With --every, the command ends if the node refuses its token, or after another f
 	neededFlag(c, "out", "directory of the backup; for the first one, it must be empty or missing", "name the directory of the backup")
 	c.Flags().String("federation", "", "federation document that you trust (file); without it, the first backup trusts the node")
 	restrict(c, "every", c.Flags().Duration("every", 0, "run again after each interval, until the command is stopped"),
-		fmt.Sprintf("it must be at least %v", backupIntervalMin), func(d time.Duration) bool { return d == 0 || d >= backupIntervalMin })
+		fmt.Sprintf("it must be at least %v", backupIntervalMin), func(d time.Duration) bool {
+			return d == 0 || d >= backupIntervalMin
+		})
 	c.Flags().Bool("all", false, "check all existing files, and replace damaged and missing ones")
 	return c
 }
 
 func runBackup(cmd *cobra.Command, _ []string) (err error) {
-	job := &backup.Job{Config: backup.Config{Dir: backup.Dir(textFlag(cmd, "out")), Token: tokenOf(cmd), All: boolFlag(cmd, "all")}, Note: noter(cmd)}
+	job := &backup.Job{
+		Config: backup.Config{Dir: backup.Dir(textFlag(cmd, "out")), Token: tokenOf(cmd), All: boolFlag(cmd, "all")},
+		Note:   noter(cmd),
+	}
 	if job.Document, err = trustedDocument(cmd); err != nil {
 		return err
 	}
@@ -62,13 +67,16 @@ func runBackup(cmd *cobra.Command, _ []string) (err error) {
 			return err
 		}
 	}
+
 	if job.Client, err = dial(cmd, backupRetriesMax); err != nil {
 		return err
 	}
+
 	every := durationFlag(cmd, "every")
 	if every == 0 {
 		return backupOnce(cmd, job)
 	}
+
 	return backup.Repeat(cmd.Context(), every, func() error { return backupOnce(cmd, job) },
 		func(err error) { note(cmd, "this backup failed; the next one starts in %v: %v", every, err) })
 }
@@ -88,8 +96,10 @@ func backupOnce(cmd *cobra.Command, job *backup.Job) error {
 	if err != nil {
 		return err
 	}
+
 	return cmp.Or(show(cmd, r, func(w io.Writer) {
-		fmt.Fprintf(w, "region %s of %s: %d entries, %d of them new, until %s\n", r.Region, r.Federation, r.Entries, r.New, describe.LogTime(time.UnixMilli(r.LogTime).UTC().Format(time.RFC3339)))
+		fmt.Fprintf(w, "region %s of %s: %d entries, %d of them new, until %s\n",
+			r.Region, r.Federation, r.Entries, r.New, describe.LogTime(time.UnixMilli(r.LogTime).UTC().Format(time.RFC3339)))
 		if r.Missing > 0 {
 			fmt.Fprintf(w, "not in the backup: the last %d entries, which no certificate covers yet. `bizra status` says why\n", r.Missing)
 		}
@@ -156,8 +166,12 @@ func runRestore(cmd *cobra.Command, args []string) error {
 	}
 	noteContents(cmd, from)
 	r := restored{
-		Home: home, Federation: report.Federation, Region: report.Region, Entries: report.Entries, Digest: fmt.Sprintf("%x", report.Document.Digest()),
-		LogTime: time.UnixMilli(report.Certified.Checkpoint.TimeMillis).UTC().Format(time.RFC3339),
+		Home:       home,
+		Federation: report.Federation,
+		Region:     report.Region,
+		Entries:    report.Entries,
+		Digest:     fmt.Sprintf("%x", report.Document.Digest()),
+		LogTime:    time.UnixMilli(report.Certified.Checkpoint.TimeMillis).UTC().Format(time.RFC3339),
 	}
 	return showf(cmd, r, `region %s of %s: %d entries restored, the last of %s
 What the region recorded after that is not in the backup.
@@ -177,7 +191,8 @@ func noteContents(cmd *cobra.Command, from backup.Dir) {
 	}
 }
 
-// voterAddress returns the address of a founding voter for a suggested command. If the document has none, it says where to find one.
+// voterAddress returns the address of a founding voter for a suggested command. If the document has none, it says where
+// to find one.
 func voterAddress(d *federation.Document, region string) string {
 	if r, ok := d.Region(region); ok {
 		for _, v := range r.Voters {
@@ -195,6 +210,7 @@ func makeHomeFor(cmd *cobra.Command, from backup.Dir, home string) error {
 	if err != nil {
 		return err
 	}
+
 	d, err := trustedDocument(cmd)
 	if d == nil && err == nil {
 		note(cmd, "without --federation, restore trusts the document in the backup, so it would not notice a forged backup")
@@ -203,6 +219,7 @@ func makeHomeFor(cmd *cobra.Command, from backup.Dir, home string) error {
 	if err != nil {
 		return err
 	}
+
 	_, err = bootstrap.NewMember(d, operator, home, bootstrap.FolderName(home), enroll.MembershipDefault)
 	return err
 }

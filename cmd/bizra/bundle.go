@@ -31,7 +31,8 @@ const (
 
 func newBundleCommand() *cobra.Command {
 	c := &cobra.Command{
-		Use: "bundle DIGEST|--call N|--session ID", Short: "Save a proof, or the state of a session, to check it offline",
+		Use:   "bundle DIGEST|--call N|--session ID",
+		Short: "Save a proof, or the state of a session, to check it offline",
 		Long: `bundle saves everything that is needed to check a proof offline: its entry in the ledger, the path from the entry to the root of
 the tree, and the certificate in which a quorum of the regions signed that root. DIGEST is the digest of the proof's
 envelope, or its envelope_id. --call names a call as "bizra log show" does: by its ID, or by a number, where 1 is the newest.
@@ -58,7 +59,8 @@ document. With --session, it proves the session's last entry. It also proves the
 			case len(args) > 1, len(args) == 1 && (session || call), session && call:
 				return usagef("%s takes one digest, or --session, or --call", cmd.CommandPath())
 			case len(args) == 0 && !session && !call:
-				return usagef("%s: name a proof by its digest, or a session with --session, or a call with --call", cmd.CommandPath())
+				return usagef("%s: name a proof by its digest, or a session with --session, or a call with --call",
+					cmd.CommandPath())
 			}
 			return nil
 		},
@@ -67,6 +69,7 @@ document. With --session, it proves the session's last entry. It also proves the
 			if err != nil {
 				return err
 			}
+
 			b, err := certificate.ParseBundle(text)
 			if err != nil {
 				return fmt.Errorf("the node sent an invalid bundle: %w", err)
@@ -76,6 +79,7 @@ document. With --session, it proves the session's last entry. It also proves the
 					return err
 				}
 			}
+
 			path := textFlag(cmd, "out")
 			text = append(bytes.TrimSpace(text), '\n')
 			if path == "" || path == "-" {
@@ -85,6 +89,7 @@ document. With --session, it proves the session's last entry. It also proves the
 			if err := os.WriteFile(path, text, 0o600); err != nil {
 				return fmt.Errorf("write the bundle: %w", err)
 			}
+
 			commands, warning := checkCommands(cmd, path)
 			if len(b.Anchors) > 0 {
 				levels, err := b.Chain().Path()
@@ -95,6 +100,7 @@ document. With --session, it proves the session's last entry. It also proves the
 				commands = []string{"bizra verify " + format.Shell(path) + " --federation ROOT.json --ledger " + ledger}
 				warning = "ROOT.json is the federation document of the tree's root. Check that you expect this ledger."
 			}
+
 			note(cmd, "%s", strings.TrimSpace("wrote "+path+": check it with `"+strings.Join(commands, " && ")+"`\n"+warning))
 			return nil
 		},
@@ -117,12 +123,16 @@ document. With --session, it proves the session's last entry. It also proves the
 func checkCommands(cmd *cobra.Command, path string) (commands []string, warning string) {
 	var doc *federation.Document // stays nil after an error, which only makes the advice less precise
 	if from := textFlag(cmd, "backup"); from != "" {
-		if doc, _ = backup.Dir(from).Document(cmd.Context()); doc != nil && findDocument(doc) == "" {
-			return []string{"bizra verify " + format.Shell(path) + " --federation " + format.Path(backup.Dir(from).DocumentPath(doc))}, sameSource
+		doc, _ = backup.Dir(from).Document(cmd.Context())
+		if doc != nil && findDocument(doc) == "" {
+			return []string{
+				"bizra verify " + format.Shell(path) + " --federation " + format.Path(backup.Dir(from).DocumentPath(doc)),
+			}, sameSource
 		}
 	} else if c, err := dial(cmd, -1); err == nil {
 		doc, _, _ = operate.InForce(cmd.Context(), c)
 	}
+
 	return verifyCommands(path, doc, nodeOption(cmd))
 }
 
@@ -134,6 +144,7 @@ func withTexts(cmd *cobra.Command, b *certificate.Bundle) ([]byte, error) {
 	if e.Envelope == nil {
 		return nil, errors.New("the entry in the bundle has no proof, and so no texts: leave out --texts")
 	}
+
 	c, err := dial(cmd, readRetriesMax)
 	if err != nil {
 		return nil, err
@@ -168,7 +179,11 @@ type waiting struct {
 
 func waitOf(cmd *cobra.Command) *waiting {
 	finality := textFlag(cmd, "wait")
-	return &waiting{finality: finality, timeout: waitTimeout(cmd, finality == client.FinalityRoot), node: nodeOption(cmd)}
+	return &waiting{
+		finality: finality,
+		timeout:  waitTimeout(cmd, finality == client.FinalityRoot),
+		node:     nodeOption(cmd),
+	}
 }
 
 func waitTimeout(cmd *cobra.Command, root bool) time.Duration {
@@ -183,22 +198,28 @@ func (w *waiting) waits() bool {
 	return w.finality == client.FinalityAttested || w.finality == client.FinalityRoot
 }
 
-// await waits until the receipt has the wanted finality, and returns the new receipt. After the timeout, it returns the last one.
+// await waits until the receipt has the wanted finality, and returns the new receipt. After the timeout, it returns the
+// last one.
 func (w *waiting) await(ctx context.Context, c *client.Client, r *client.Receipt) *client.Receipt {
 	if w.failed != nil || !w.waits() || r.Index == nil {
 		return r
 	}
+
 	limited, cancel := context.WithTimeoutCause(ctx, w.timeout, fmt.Errorf("it took longer than %v", w.timeout))
 	defer cancel()
+
 	later, err := c.Await(limited, r.Digest, w.finality)
 	switch {
 	case errors.Is(err, client.ErrNotYet) && ctx.Err() == nil && w.finality == client.FinalityRoot:
-		w.failed = fmt.Errorf("not at the root within %v: %s; `bizra bundle %s%s --root` continues to wait", w.timeout, whyNotAtRoot(ctx, c), r.Digest, w.node)
+		w.failed = fmt.Errorf("not at the root within %v: %s; `bizra bundle %s%s --root` continues to wait",
+			w.timeout, whyNotAtRoot(ctx, c), r.Digest, w.node)
 	case errors.Is(err, client.ErrNotYet) && ctx.Err() == nil:
-		w.failed = fmt.Errorf("not attested within %v: %s; `bizra bundle %s%s --wait` continues to wait", w.timeout, whyNotAttested(ctx, c), r.Digest, w.node)
+		w.failed = fmt.Errorf("not attested within %v: %s; `bizra bundle %s%s --wait` continues to wait",
+			w.timeout, whyNotAttested(ctx, c), r.Digest, w.node)
 	case err != nil:
 		w.failed = err
 	}
+
 	return cmp.Or(later, r)
 }
 
@@ -209,27 +230,34 @@ func getBundle(cmd *cobra.Command, args []string) ([]byte, error) {
 		}
 		return backup.Dir(from).Bundle(cmd.Context(), args[0])
 	}
+
 	root := boolFlag(cmd, "root")
 	wait := root || boolFlag(cmd, "wait")
 	ctx, cancel := patiently(cmd, waitTimeout(cmd, root))
 	defer cancel()
+
 	advice := "check the digest and --node. Some refused proofs get no entry; their receipt has no index"
 	if cmd.Flags().Changed("call") {
 		digest, err := proofOfCall(ctx, cmd, textFlag(cmd, "call"), wait)
 		if err != nil {
 			return nil, err
 		}
-		args, advice = []string{digest}, "the call is in another ledger, such as this machine's own from before `bizra join`, which `bizra join --leave` opens again"
+		args = []string{digest}
+		advice = "the call is in another ledger, such as this machine's own from before `bizra join`, which `bizra join --leave` opens again"
 	}
+
 	c, err := dial(cmd, readRetriesMax)
 	if err != nil {
 		return nil, err
 	}
-	ofSession, ofProof := c.SessionBundle, c.Bundle
+
+	ofSession := c.SessionBundle
+	ofProof := c.Bundle
 	if root {
 		ofSession = func(ctx context.Context, id string, _ bool) ([]byte, error) { return c.SessionRootBundle(ctx, id) }
 		ofProof = func(ctx context.Context, id string, _ bool) ([]byte, error) { return c.RootBundle(ctx, id) }
 	}
+
 	var text []byte
 	if session := textFlag(cmd, "session"); len(args) == 0 {
 		text, err = ofSession(ctx, session, wait)
@@ -238,11 +266,13 @@ func getBundle(cmd *cobra.Command, args []string) ([]byte, error) {
 		text, err = ofProof(ctx, args[0], wait)
 		err = ifNotFound(err, "the region has no entry for proof %s: %s", args[0], advice)
 	}
+
 	if errors.Is(err, client.ErrNotYet) && root {
 		return nil, fmt.Errorf("it has not reached the root yet: %s", whyNotAtRoot(cmd.Context(), c))
 	} else if errors.Is(err, client.ErrNotYet) {
 		return nil, fmt.Errorf("no certificate covers it yet: %s", whyNotAttested(cmd.Context(), c))
 	}
+
 	return text, err
 }
 
@@ -252,6 +282,7 @@ func proofOfCall(ctx context.Context, cmd *cobra.Command, name string, wait bool
 	if err != nil {
 		return "", err
 	}
+
 	for {
 		c, err := from.Named(ctx, name)
 		if err != nil {
@@ -260,7 +291,9 @@ func proofOfCall(ctx context.Context, cmd *cobra.Command, name string, wait bool
 		if digest := calllog.ProofOf(c); digest != "" {
 			return digest, nil
 		}
-		if name = c.ID; !wait || periodic.Sleep(ctx, 100*time.Millisecond) != nil {
+
+		name = c.ID
+		if !wait || periodic.Sleep(ctx, 100*time.Millisecond) != nil {
 			return "", fmt.Errorf("call %s is not in the ledger yet: `bizra hook status` says what waits, and --wait waits for it", name)
 		}
 	}
@@ -280,6 +313,7 @@ func whyNotAtRoot(ctx context.Context, c *client.Client) string {
 func whyNotAttested(ctx context.Context, c *client.Client) string {
 	ctx, cancel := context.WithTimeout(ctx, waitDefault)
 	defer cancel()
+
 	const stays = "no proof is lost: it is attested once a quorum of the regions has executed it"
 	s, err := c.Status(ctx)
 	switch {
@@ -290,7 +324,9 @@ func whyNotAttested(ctx context.Context, c *client.Client) string {
 	case s.Attestation.Evidence:
 		return "this region signed two contradicting statements, so the others do not vote for it"
 	case len(s.Attestation.Missing) > 0:
-		return fmt.Sprintf("%d seals wait for %d votes each; the votes of %v are missing; %s", s.Attestation.Waiting, s.Attestation.Needed, s.Attestation.Missing, stays)
+		return fmt.Sprintf("%d seals wait for %d votes each; the votes of %v are missing; %s",
+			s.Attestation.Waiting, s.Attestation.Needed, s.Attestation.Missing, stays)
 	}
+
 	return stays
 }

@@ -54,7 +54,12 @@ func addCallSource(c *cobra.Command) {
 // regionOf returns a client for the region that has the proofs of the calls. It does not retry.
 func regionOf(cmd *cobra.Command, from calls) (*client.Client, error) {
 	if l, ok := from.(*calllog.Log); ok && len(namedNodes(cmd)) == 0 {
-		return l.Governor.Connect(client.Config{RetriesMax: -1, AttemptTimeout: reachTimeout, UserAgent: userAgent(), Token: os.Getenv(tokenVariable)}), nil
+		return l.Governor.Connect(client.Config{
+			RetriesMax:     -1,
+			AttemptTimeout: reachTimeout,
+			UserAgent:      userAgent(),
+			Token:          os.Getenv(tokenVariable),
+		}), nil
 	}
 	return dial(cmd, 0)
 }

@@ -17,7 +17,9 @@ import (
 
 func newCheckCommand() *cobra.Command {
 	c := &cobra.Command{
-		Use: "check COMMAND", Short: "Show what bizra would decide about a command of an agent", Args: takes("one shell command, in quotes"),
+		Use:   "check COMMAND",
+		Short: "Show what bizra would decide about a command of an agent",
+		Args:  takes("one shell command, in quotes"),
 		Long: `check shows what a shell command would do, and whether bizra would let an agent run it in this folder.
 It runs nothing and records nothing.
 
@@ -29,7 +31,8 @@ Exit codes: 0 allowed, 3 stopped, or a person must decide.`,
 	}
 	c.Flags().String("constitution", "", "constitution to use (file; default: the one in force)")
 	c.SetFlagErrorFunc(func(_ *cobra.Command, err error) error {
-		return usagef("%w; put the command that you want to check in quotes, as in: bizra check 'git push --force'", err)
+		return usagef("%w; put the command that you want to check in quotes, as in: bizra check 'git push --force'",
+			err)
 	})
 	return c
 }
@@ -42,10 +45,12 @@ func runCheck(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
+
 	policy, err := chosenPolicy(cmd, policyHere)
 	if err != nil {
 		return err
 	}
+
 	own, _ := userhome.Dir() // without one, the guard knows only ~/.bizra
 	j := govern.NewJudge(policy).CheckCommand(args[0], folder, own)
 	err = show(cmd, struct {
@@ -73,9 +78,11 @@ func writeCheck(w io.Writer, j *govern.Judgment) {
 	default:
 		line("decision", "stopped by rule %s", j.Rule)
 	}
+
 	for i, e := range j.Effects {
 		line(map[bool]string{true: "effects"}[i == 0], "%s", describe.Does(e))
 	}
+
 	if j.Rule != "" {
 		line("matched", "%s", j.Part)
 		line("message", "%s", j.Message)

@@ -29,7 +29,9 @@ These commands ask a node of the parent's region.`,
 
 func newChildAddCommand() *cobra.Command {
 	c := &cobra.Command{
-		Use: "add DOCUMENT --operator-key FILE", Short: "Register a federation as a child", Args: takes("the child's federation document"),
+		Use:   "add DOCUMENT --operator-key FILE",
+		Short: "Register a federation as a child",
+		Args:  takes("the child's federation document"),
 		Long: `add registers the federation document that is in force in the child. Whoever has the keys in it can anchor under the child's
 name, so compare its digest with the child's operators first: "bizra federation show DOCUMENT" prints it.
 
@@ -48,6 +50,7 @@ func runChildAdd(cmd *cobra.Command, c *client.Client, args []string) error {
 	if err != nil {
 		return err
 	}
+
 	name := cmp.Or(textFlag(cmd, "name"), doc.Name)
 	register, err := operate.RegisterChild(name, doc)
 	if err != nil {
@@ -59,37 +62,46 @@ func runChildAdd(cmd *cobra.Command, c *client.Client, args []string) error {
 	if err := asOperator(cmd, c, register, "child %s is registered", name); err != nil || asJSON(cmd) {
 		return err
 	}
+
 	urls := must(targets(cmd)) // dial has checked them
 	for i, url := range urls {
 		if !strings.HasPrefix(url, "http") { // a socket or a multiaddr
 			urls[i] = "URL-OF-A-NODE"
 		}
 	}
+
 	options := " --parent " + format.Shell(strings.Join(urls, ","))
 	if name != doc.Name {
 		options += " --parent-name " + name
 	}
+
 	_, err = fmt.Fprintf(cmd.OutOrStdout(), "Start each voter of %s with these options. Add more nodes of this region to --parent, separated by commas:\n %s\n", doc.Name, options)
 	return err
 }
 
 func newChildRemoveCommand() *cobra.Command {
 	c := &cobra.Command{
-		Use: "remove NAME --operator-key FILE", Short: "Refuse the anchors of a child, for good", Args: takes("the name of a child"),
+		Use:     "remove NAME --operator-key FILE",
+		Short:   "Refuse the anchors of a child, for good",
+		Args:    takes("the name of a child"),
 		Long:    `remove cannot be undone, and the name stays taken. The child goes on by itself. Bundles through its earlier anchors stay valid.`,
 		Example: "  bizra child remove shop --operator-key operators/eu.key",
 		RunE: onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
 			return asOperator(cmd, c, operate.RemoveChild(args[0]), "child %s is removed", args[0])
 		}),
 	}
+
 	addChangeFlags(c)
 	return c
 }
 
 func newChildListCommand() *cobra.Command {
 	return readFlags(&cobra.Command{
-		Use: "list", Short: "List the children of a region, with their last anchors", Args: takes(), Example: "  bizra child list\n  bizra child list --json   # with the anchor of each region",
-		RunE: shows((*client.Client).TreeSummary, printChildren),
+		Use:     "list",
+		Short:   "List the children of a region, with their last anchors",
+		Args:    takes(),
+		Example: "  bizra child list\n  bizra child list --json   # with the anchor of each region",
+		RunE:    shows((*client.Client).TreeSummary, printChildren),
 	})
 }
 
@@ -98,15 +110,18 @@ func printChildren(w io.Writer, tree *client.TreeSummary) {
 		fmt.Fprintln(w, "This region has no children. Other regions of its federation may have some: ask them with --node.")
 		return
 	}
+
 	fmt.Fprintln(w, "CHILD\tFEDERATION\tDOCUMENT\tREGIONS ANCHORED\tENTRIES\tLAST ANCHOR\tPROBLEM")
 	for i := range tree.Children {
-		c, last := &tree.Children[i], "none"
+		c := &tree.Children[i]
+		last := "none"
 		if c.Entries > 0 {
 			last = describe.LogTime(c.Last.Time.String())
 		}
 		if c.Removed {
 			c.Problem = "removed"
 		}
-		fmt.Fprintf(w, "%s\t%s\t%d, %.8s…\t%d\t%d\t%s\t%s\n", c.Name, c.Federation, c.Document, c.DocumentDigest, len(c.Anchors), c.Entries, last, cmp.Or(c.Problem, "-"))
+		fmt.Fprintf(w, "%s\t%s\t%d, %.8s…\t%d\t%d\t%s\t%s\n",
+			c.Name, c.Federation, c.Document, c.DocumentDigest, len(c.Anchors), c.Entries, last, cmp.Or(c.Problem, "-"))
 	}
 }

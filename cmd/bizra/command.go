@@ -25,7 +25,9 @@ func onNode(run func(cmd *cobra.Command, c *client.Client, args []string) error)
 }
 
 // reads returns the RunE of a command that reads something from a node and prints it.
-func reads[T any](read func(cmd *cobra.Command, c *client.Client, args []string) (T, error), table func(io.Writer, T)) func(*cobra.Command, []string) error {
+func reads[T any](
+	read func(cmd *cobra.Command, c *client.Client, args []string) (T, error), table func(io.Writer, T),
+) func(*cobra.Command, []string) error {
 	return onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
 		v, err := read(cmd, c, args)
 		if err != nil {
@@ -36,7 +38,9 @@ func reads[T any](read func(cmd *cobra.Command, c *client.Client, args []string)
 }
 
 // shows is reads for a client method without parameters.
-func shows[T any](read func(*client.Client, context.Context) (T, error), table func(io.Writer, T)) func(*cobra.Command, []string) error {
+func shows[T any](
+	read func(*client.Client, context.Context) (T, error), table func(io.Writer, T),
+) func(*cobra.Command, []string) error {
 	return reads(func(cmd *cobra.Command, c *client.Client, _ []string) (T, error) { return read(c, cmd.Context()) }, table)
 }
 
@@ -55,11 +59,15 @@ func addLimitFlag(c *cobra.Command, usage string) {
 	restrict(c, "limit", c.Flags().Int("limit", 0, usage), fmt.Sprintf("it must be from 1 to %d", client.PageItemsMax), between(0, client.PageItemsMax))
 }
 
-// eachPage reads the page that begins at a cursor. Without --limit, it also reads the following pages, until read returns the zero cursor.
-func eachPage[Cursor comparable](cmd *cobra.Command, from Cursor, read func(from Cursor, limit int) (next Cursor, err error)) (err error) {
+// eachPage reads the page that begins at a cursor. Without --limit, it also reads the following pages, until read
+// returns the zero cursor.
+func eachPage[Cursor comparable](
+	cmd *cobra.Command, from Cursor, read func(from Cursor, limit int) (next Cursor, err error),
+) (err error) {
 	var end Cursor
 	for limit := intFlag(cmd, "limit"); ; {
-		if from, err = read(from, limit); err != nil || limit > 0 || from == end {
+		from, err = read(from, limit)
+		if err != nil || limit > 0 || from == end {
 			return err
 		}
 	}

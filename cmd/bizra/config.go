@@ -16,7 +16,8 @@ func newConfigCommand() *cobra.Command {
 		`  bizra config example > node.yaml
   bizra config check node.yaml
   bizra node --config node.yaml`,
-		&cobra.Command{Use: "check FILE", Short: "Check a configuration file", Args: takes("the file"), Example: "  bizra config check /etc/bizra/node.yaml",
+		&cobra.Command{
+			Use: "check FILE", Short: "Check a configuration file", Args: takes("the file"), Example: "  bizra config check /etc/bizra/node.yaml",
 			RunE: func(cmd *cobra.Command, args []string) error {
 				given := nodeOptions(cmd)
 				_ = given.Flags().Set("config", args[0]) // any text is valid
@@ -28,12 +29,18 @@ func newConfigCommand() *cobra.Command {
 					return fmt.Errorf("%s: %w", args[0], err)
 				}
 				return showf(cmd, map[string]any{"file": args[0], "valid": true}, "%s is valid\n", args[0])
-			}},
-		&cobra.Command{Use: "example", Short: "Print a configuration file with all options", Args: takes(), Example: "  bizra config example > node.yaml",
+			},
+		},
+		&cobra.Command{
+			Use:     "example",
+			Short:   "Print a configuration file with all options",
+			Args:    takes(),
+			Example: "  bizra config example > node.yaml",
 			RunE: func(cmd *cobra.Command, _ []string) error {
 				_, err := io.WriteString(cmd.OutOrStdout(), daemon.Example())
 				return err
-			}})
+			},
+		})
 }
 
 // nodeOptions returns the default options of a node, whose remarks a command prints.

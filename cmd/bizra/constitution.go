@@ -63,7 +63,9 @@ func readConstitution(cmd *cobra.Command, path string) (*constitution.Constituti
 
 func newConstitutionLintCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "lint FILE|-", Short: "Check a constitution, and show mistakes with line and column", Args: takes("a constitution"),
+		Use:   "lint FILE|-",
+		Short: "Check a constitution, and show mistakes with line and column",
+		Args:  takes("a constitution"),
 		Long: `lint checks whether a region could adopt a constitution. It prints a line for each fault: file, line, column, member, what is wrong
 and what would be right. The exit code is 1 if there is a fault.
 
@@ -91,6 +93,7 @@ func runConstitutionLint(cmd *cobra.Command, args []string) error {
 	if err := userfile.Misread(args[0], text, userfile.Constitution, nil); err != nil {
 		return err
 	}
+
 	c, err := constitution.Parse(text)
 	problems, faulty := errors.AsType[constitution.Problems](err)
 	report := lintReport{File: args[0], Problems: append(constitution.Problems{}, problems...)}
@@ -100,12 +103,14 @@ func runConstitutionLint(cmd *cobra.Command, args []string) error {
 	case !faulty:
 		return err
 	}
+
 	if err := show(cmd, report, report.writeTo); err != nil {
 		return err
 	}
 	if !report.Valid {
 		return fmt.Errorf("%s has %s and cannot be adopted", args[0], format.Count(len(problems), "fault", "faults"))
 	}
+
 	noteLostRules(cmd, args[0], builtInConstitution(), c)
 	return nil
 }
@@ -121,6 +126,7 @@ func (r *lintReport) writeTo(w io.Writer) {
 		}
 		fmt.Fprintf(w, "%s: %s\n", place, p.Message)
 	}
+
 	if r.Valid {
 		fmt.Fprintf(w, "%s is valid: %d rules, policy hash %s\n", r.File, r.Rules, r.PolicyHash)
 	}
@@ -129,6 +135,7 @@ func (r *lintReport) writeTo(w io.Writer) {
 
 func writeSpending(w io.Writer, limits budget.Limits) {
 	if shown := govern.ShowLimits(limits); shown != nil {
-		fmt.Fprintf(w, "spending     %s: gateways enforce this, and the region refuses no proof for it\n", strings.Join(shown, ", "))
+		fmt.Fprintf(w, "spending     %s: gateways enforce this, and the region refuses no proof for it\n",
+			strings.Join(shown, ", "))
 	}
 }

@@ -17,7 +17,9 @@ import (
 
 func newConstitutionTestCommand() *cobra.Command {
 	c := &cobra.Command{
-		Use: "test FILE|- --cases DIR", Short: "Test a constitution with a folder of cases", Args: takes("a constitution"),
+		Use:   "test FILE|- --cases DIR",
+		Short: "Test a constitution with a folder of cases",
+		Args:  takes("a constitution"),
 		Long: `test decides about every case in the files *.yaml and *.yml below DIR. It lists the cases with an unexpected decision. It also
 lists the rules that decided no case, because no case would fail if you removed them. Each file has a list of cases:
 
@@ -63,19 +65,29 @@ func runConstitutionTest(cmd *cobra.Command, args []string) error {
 	if info, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) || err == nil && !info.IsDir() {
 		return fmt.Errorf("--cases %s is not a folder: put the files *.yaml with the cases into one", dir)
 	}
+
 	cases, err := constitution.ReadCases(os.DirFS(dir))
 	if err != nil {
 		return fmt.Errorf("read the cases of %s: %w", dir, err)
 	}
+
 	results := law.Run(cases)
-	report := caseReport{Cases: len(cases), Failed: []failedCase{}, UnusedRules: append([]string{}, law.Unused(results)...)}
+	report := caseReport{
+		Cases:       len(cases),
+		Failed:      []failedCase{},
+		UnusedRules: append([]string{}, law.Unused(results)...),
+	}
+
 	text, ok := constitution.Report(results)
 	report.OK = ok
 	for _, r := range results {
 		if !r.OK {
-			report.Failed = append(report.Failed, failedCase{r.Case.File, r.Case.Line, r.Case.Name, r.Case.Expect, r.Decision.Verdict, r.Rule, r.String()})
+			report.Failed = append(report.Failed, failedCase{
+				r.Case.File, r.Case.Line, r.Case.Name, r.Case.Expect, r.Decision.Verdict, r.Rule, r.String(),
+			})
 		}
 	}
+
 	if len(report.UnusedRules) > 0 {
 		builtIn := govern.DefaultPolicy().Rules
 		own := slices.DeleteFunc(slices.Clone(report.UnusedRules), func(name string) bool {
@@ -88,6 +100,7 @@ func runConstitutionTest(cmd *cobra.Command, args []string) error {
 			text += fmt.Sprintf("\nbuilt-in rules that decided no case: %d; --json lists them", others)
 		}
 	}
+
 	err = showf(cmd, report, "%s\n", text)
 	if err == nil && !ok {
 		err = fmt.Errorf("%d of %d cases have an unexpected decision", len(report.Failed), len(cases))

@@ -56,22 +56,37 @@ func runConstitutionExplain(cmd *cobra.Command, args []string) error {
 	if args[0] == "-" && args[1] == "-" {
 		return usagef("only one of the two, the constitution or the proof, can come from standard input")
 	}
+
 	law, err := readConstitution(cmd, args[0])
 	if err != nil {
 		return err
 	}
+
 	action, data, claims, err := readProof(cmd, args[1])
 	if err != nil {
 		return err
 	}
+
 	v, err := gate.Predict(law, action, data, claims)
 	if err != nil {
 		return fmt.Errorf("%s would be %w before the constitution applies: %w", args[1], errRefused, err)
 	}
-	shown := shownDecision{Passed: v.Passed(), DecidedBy: v.DecidedBy, PolicyHash: v.PolicyHash, HashOK: !v.HashDiffers, Ihsan: v.Ihsan, SNR: v.SNR, ToPass: v.ToPass()}
-	if v.Step != nil {
-		shown.Reason, shown.Ruling, shown.Fate = v.Step.Reason, v.Step.RuleDecision, &v.Step.Scores
+
+	shown := shownDecision{
+		Passed:     v.Passed(),
+		DecidedBy:  v.DecidedBy,
+		PolicyHash: v.PolicyHash,
+		HashOK:     !v.HashDiffers,
+		Ihsan:      v.Ihsan,
+		SNR:        v.SNR,
+		ToPass:     v.ToPass(),
 	}
+	if v.Step != nil {
+		shown.Reason = v.Step.Reason
+		shown.Ruling = v.Step.RuleDecision
+		shown.Fate = &v.Step.Scores
+	}
+
 	if err := show(cmd, shown, func(w io.Writer) { writeDecision(w, &v, claims, law.Spending) }); err != nil {
 		return err
 	}
@@ -90,7 +105,11 @@ func readProof(cmd *cobra.Command, path string) (action string, data pci.Value, 
 	if err := userfile.Misread(path, text, userfile.Proof, nil); err != nil {
 		return "", data, claims, err
 	}
-	action, data, claims, err = predict.ParseProof(text, gate.Claims{Ihsan: floatFlag(cmd, "ihsan"), SNR: floatFlag(cmd, "snr")})
+
+	action, data, claims, err = predict.ParseProof(text, gate.Claims{
+		Ihsan: floatFlag(cmd, "ihsan"),
+		SNR:   floatFlag(cmd, "snr"),
+	})
 	if err != nil {
 		err = fmt.Errorf("%s: %w", path, err)
 	}
@@ -117,6 +136,7 @@ func writeDecision(w io.Writer, v *gate.Decision, claims gate.Claims, limits bud
 		}
 		return "refused"
 	}
+
 	fmt.Fprintf(w, "ihsan_score  %v, at least %v: %s\n", v.Ihsan.Claimed, v.Ihsan.Least, mark(v.Ihsan.Passed))
 	fmt.Fprintf(w, "snr_score    %v, at least %v: %s\n", v.SNR.Claimed, v.SNR.Least, mark(v.SNR.Passed))
 	switch {
@@ -127,11 +147,13 @@ func writeDecision(w io.Writer, v *gate.Decision, claims gate.Claims, limits bud
 	default:
 		fmt.Fprintf(w, "policy_hash  passes: %s\n", v.PolicyHash)
 	}
+
 	if v.Step == nil {
 		fmt.Fprintln(w, "rules        none: rules and scores apply only to transitions")
 	} else {
 		writeStep(w, v.Step, mark)
 	}
+
 	writeSpending(w, limits)
 	if v.Passed() {
 		fmt.Fprintln(w, "\nIt would pass.")
@@ -145,7 +167,8 @@ func writeDecision(w io.Writer, v *gate.Decision, claims gate.Claims, limits bud
 
 func writeStep(w io.Writer, v *fsm.StepDecision, mark func(bool) string) {
 	if r := v.RuleDecision; r != nil && r.Rule != "" {
-		fmt.Fprintf(w, "rules        %s matches %q and decides %s: %s\n", r.Rule, r.Effect, r.Verdict, mark(v.Reason == ""))
+		fmt.Fprintf(w, "rules        %s matches %q and decides %s: %s\n",
+			r.Rule, r.Effect, r.Verdict, mark(v.Reason == ""))
 	} else {
 		fmt.Fprintf(w, "rules        none matches: %s\n", mark(v.Reason == ""))
 	}

@@ -18,7 +18,8 @@ import (
 )
 
 func newConstitutionUseCommand() *cobra.Command {
-	c := &cobra.Command{Use: "use FILE", Short: "Put a constitution in force in your region", Args: takes("a constitution"),
+	c := &cobra.Command{
+		Use: "use FILE", Short: "Put a constitution in force in your region", Args: takes("a constitution"),
 		Long: `use puts a constitution in force. Your region and the hooks of this machine decide by it from then on. You sign the change with
 the key that approves calls. In a federation of several regions, the others must approve the change first: see
 "bizra federation propose". The command does not change whether the region registers unknown agents.
@@ -26,7 +27,8 @@ the key that approves calls. In a federation of several regions, the others must
 If rules that are in force are not in the file, the command lists them and asks you first.`,
 		Example: `  bizra constitution lint policy.yaml
   bizra constitution use policy.yaml`,
-		RunE: runConstitutionUse}
+		RunE: runConstitutionUse,
+	}
 	addChangeFlags(c)
 	c.Flags().Bool("yes", false, "do not ask about rules that end")
 	return c
@@ -37,10 +39,12 @@ func runConstitutionUse(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
+
 	home, err := userdir.OpenGovernor() // nil if the user has not run `bizra up`
 	if err != nil && !errors.Is(err, userdir.ErrNotSetUp) {
 		return err
 	}
+
 	f := cmd.Flags().Lookup("operator-key")
 	own := f.Value.String() == "" && home != nil
 	if own {
@@ -48,6 +52,7 @@ func runConstitutionUse(cmd *cobra.Command, args []string) error {
 			return err
 		}
 	}
+
 	c, was, err := dialForDocument(cmd)
 	if err != nil {
 		return err
@@ -56,6 +61,7 @@ func runConstitutionUse(cmd *cobra.Command, args []string) error {
 		!slices.ContainsFunc(was.Regions, func(r federation.Region) bool { return r.IsOperator(public) }) {
 		return fmt.Errorf("the operators of federation %s decide about its constitution, and you are not one of them: ask them, or name the key of one with --operator-key", was.Name)
 	}
+
 	hash := law.PolicyHash()
 	next, err := operate.WithConstitution(was, law)
 	if err != nil {
@@ -64,6 +70,7 @@ func runConstitutionUse(cmd *cobra.Command, args []string) error {
 		note(cmd, "%s is in force already", args[0])
 		return nil
 	}
+
 	law = &next.Constitution
 	if agreed, err := agreesToLose(cmd, args[0], noteLostRules(cmd, args[0], &was.Constitution, law)); err != nil || !agreed {
 		return err
@@ -71,10 +78,12 @@ func runConstitutionUse(cmd *cobra.Command, args []string) error {
 	if law.PolicyHash() != hash {
 		note(cmd, "Your region keeps its setting limits.open_registration: %v, so its policy hash is not that of %s.", law.Limits.OpenRegistration, args[0])
 	}
+
 	key, err := propose(cmd, c, was, next)
 	if err != nil || home == nil {
 		return err
 	}
+
 	now, err := home.Refresh(cmd.Context())
 	if err != nil || !own || !home.Protected() || now.Hash != law.PolicyHash() {
 		return err
@@ -87,7 +96,8 @@ func agreesToLose(cmd *cobra.Command, what string, lost bool) (bool, error) {
 	if !lost {
 		return true, nil
 	}
-	return agree(cmd, "Go on without these rules?", usagef("%s ends rules that are in force: confirm it with --yes", what))
+	return agree(cmd, "Go on without these rules?", usagef("%s ends rules that are in force: confirm it with --yes",
+		what))
 }
 
 // noteLostRules tells the user which rules a new constitution lacks, and reports whether there are any.
@@ -109,10 +119,12 @@ func noteLost(cmd *cobra.Command, where string, was, next []effect.Rule) bool {
 	if len(lost) == 0 {
 		return false
 	}
+
 	names := strings.Join(lost[:min(len(lost), shownMax)], ", ")
 	if more := len(lost) - shownMax; more > 0 {
 		names += fmt.Sprintf(" and %d more", more)
 	}
+
 	note(cmd, "%s does not have the rules %s.", where, names)
 	return true
 }

@@ -64,7 +64,13 @@ this machine can read the entries, and any node on it can join as a member.`,
 func runDev(cmd *cobra.Command, _ []string) (err error) {
 	var level slog.LevelVar
 	level.Set(logLevel(cmd))
-	cfg := dev.Config{Dir: textFlag(cmd, "dir"), HTTP: textFlag(cmd, "http"), Tree: boolFlag(cmd, "tree"), Version: programVersion(), Log: newLogger(cmd, &level)}
+	cfg := dev.Config{
+		Dir:     textFlag(cmd, "dir"),
+		HTTP:    textFlag(cmd, "http"),
+		Tree:    boolFlag(cmd, "tree"),
+		Version: programVersion(),
+		Log:     newLogger(cmd, &level),
+	}
 	if cfg.Dir == "" {
 		user, err := os.UserHomeDir()
 		if err != nil {
@@ -72,6 +78,7 @@ func runDev(cmd *cobra.Command, _ []string) (err error) {
 		}
 		cfg.Dir = filepath.Join(user, devDirInHome)
 	}
+
 	if cfg.Dir, err = filepath.Abs(cfg.Dir); err != nil { // the printed commands must work in any folder
 		return err
 	}
@@ -81,6 +88,7 @@ func runDev(cmd *cobra.Command, _ []string) (err error) {
 	if !daemon.StaysHere(cfg.HTTP) {
 		note(cmd, "bizra: everybody who can reach %s can read the entries and submit proofs", cfg.HTTP)
 	}
+
 	f, err := dev.Start(cmd.Context(), cfg)
 	if err != nil {
 		return err
@@ -89,16 +97,19 @@ func runDev(cmd *cobra.Command, _ []string) (err error) {
 		if !cmd.Flags().Changed("log") {
 			level.Set(slog.LevelError + 1) // the nodes that still run would complain about those that have stopped
 		}
-		if err = errors.Join(err, f.Close()); err == nil && !asJSON(cmd) {
+		err = errors.Join(err, f.Close())
+		if err == nil && !asJSON(cmd) {
 			note(cmd, "Stopped. The data stay in %s.", format.Tilde(cfg.Dir))
 		}
 	}()
+
 	var nodes []*node.Node
 	for _, each := range append([]*dev.Federation{f}, f.Children...) {
 		for _, n := range each.Nodes {
 			nodes, err = append(nodes, n), errors.Join(err, announce(cmd, each.NameOf(n.Name()), n))
 		}
 	}
+
 	switch {
 	case err != nil || asJSON(cmd):
 	case cfg.Tree:
@@ -106,6 +117,7 @@ func runDev(cmd *cobra.Command, _ []string) (err error) {
 	default:
 		err = greet(cmd, f, cfg)
 	}
+
 	if err != nil {
 		return err
 	}
@@ -135,15 +147,18 @@ func openDev(cmd *cobra.Command, dir string) (*federation.Document, error) {
 	if boolFlag(cmd, "tree") && !cmd.Flags().Changed("voters") {
 		voters = 1 // so that three federations are as light as one
 	}
+
 	doc, err := dev.Open(dir, intFlag(cmd, "regions"), voters)
 	if err != nil {
 		return nil, err
 	}
+
 	for flag, has := range map[string]int{"regions": len(doc.Regions), "voters": len(doc.Regions[0].Voters)} {
 		if f := cmd.Flags().Lookup(flag); f.Changed && f.Value.String() != strconv.Itoa(has) {
 			return nil, usagef("--%s %s: the federation in %s was created with %d: leave out the option, name a new folder with --dir, or delete this one", flag, f.Value, dir, has)
 		}
 	}
+
 	return doc, nil
 }
 
@@ -154,7 +169,9 @@ func greet(cmd *cobra.Command, f *dev.Federation, cfg dev.Config) error {
 		return err
 	}
 	file := func(name ...string) string { return format.Path(filepath.Join(cfg.Dir, filepath.Join(name...))) }
-	regions, wait, agents := len(cfg.Document.Regions), " --wait attested", "Add --traffic for example agents."
+	regions := len(cfg.Document.Regions)
+	wait := " --wait attested"
+	agents := "Add --traffic for example agents."
 	if regions == 1 {
 		wait = ""
 	}

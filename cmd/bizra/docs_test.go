@@ -29,7 +29,8 @@ func commandsText(root *cobra.Command) string {
 	return b.String() + "\n"
 }
 
-// writeCommand adds a row for a command and for each of its subcommands. A command that only has subcommands has no row.
+// writeCommand adds a row for a command and for each of its subcommands. A command that only has subcommands has no
+// row.
 func writeCommand(b *strings.Builder, c *cobra.Command) {
 	if !c.HasSubCommands() || c.HasLocalFlags() {
 		use := strings.TrimSuffix(c.UseLine(), " [flags]")
@@ -52,19 +53,26 @@ func TestCLIDocument(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	text := string(content)
-	for name, want := range map[string]string{"commands": commandsText(newRootCommand()), "options of node": nodeOptionsText()} {
-		begin, end := fmt.Sprintf("<!-- %s: written by cmd/bizra/docs_test.go -->\n", name), fmt.Sprintf("<!-- end of %s -->", name)
+	for name, want := range map[string]string{
+		"commands":        commandsText(newRootCommand()),
+		"options of node": nodeOptionsText(),
+	} {
+		begin := fmt.Sprintf("<!-- %s: written by cmd/bizra/docs_test.go -->\n", name)
+		end := fmt.Sprintf("<!-- end of %s -->", name)
 		head, rest, ok := strings.Cut(text, begin)
 		old, tail, ok2 := strings.Cut(rest, end)
 		if !ok || !ok2 {
 			t.Fatalf("%s has no markers for %q", cliDocumentPath, name)
 		}
 		if old != want && !*rewriteCLIDocument {
-			t.Errorf("%q in %s is out of date; run: go test ./cmd/bizra -run TestCLIDocument -rewrite", name, cliDocumentPath)
+			t.Errorf("%q in %s is out of date; run: go test ./cmd/bizra -run TestCLIDocument -rewrite",
+				name, cliDocumentPath)
 		}
 		text = head + begin + want + end + tail
 	}
+
 	if *rewriteCLIDocument {
 		if err := os.WriteFile(cliDocumentPath, []byte(text), 0o644); err != nil {
 			t.Fatal(err)

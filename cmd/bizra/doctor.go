@@ -26,7 +26,9 @@ const stateOK, stateWarning, stateFault = nodedoctor.OK, nodedoctor.Warning, nod
 
 func newDoctorCommand() *cobra.Command {
 	c := &cobra.Command{
-		Use: "doctor [FOLDER]...", Short: "Find out why agents are not guarded in a folder, or what is wrong with a node", Args: cobra.ArbitraryArgs,
+		Use:   "doctor [FOLDER]...",
+		Short: "Find out why agents are not guarded in a folder, or what is wrong with a node",
+		Args:  cobra.ArbitraryArgs,
 		Long: `doctor starts each of your agent CLIs in the folder, with your own settings, and lets it call a command that does
 nothing. If bizra's hook denies that command, the CLI is governed there. This needs no model and no network, because a
 server on this machine replaces the model. Your other hooks run too. If a CLI does not start, doctor reads its settings
@@ -66,12 +68,14 @@ func report(cmd *cobra.Command, findings []finding) error {
 	if err := show(cmd, findings, func(w io.Writer) { writeFindings(w, findings) }); err != nil {
 		return err
 	}
+
 	faults := 0
 	for _, f := range findings {
 		if f.State == stateFault {
 			faults++
 		}
 	}
+
 	if faults > 0 {
 		return fmt.Errorf("%d of %d checks found a fault", faults, len(findings))
 	}
@@ -79,10 +83,12 @@ func report(cmd *cobra.Command, findings []finding) error {
 }
 
 func writeFindings(w io.Writer, findings []finding) {
-	where, width := "", 0
+	where := ""
+	width := 0
 	for _, f := range findings {
 		width = max(width, len(f.Check))
 	}
+
 	for _, f := range findings {
 		if f.Where != where {
 			where = f.Where
@@ -104,6 +110,7 @@ func checkFolders(cmd *cobra.Command, folders []string) (findings []finding, err
 	if len(folders) == 0 {
 		folders = []string{"."}
 	}
+
 	names := listFlag(cmd, "cli")
 	checks, err := install.CheckFolders(cmd.Context(), installFor(cmd, dir), names, folders, func(cli, folder string) {
 		note(cmd, "checking %s in %s; this can take up to %.0f s", cli, visible(format.Tilde(folder)), doctor.SessionTimeout.Seconds())
@@ -114,23 +121,33 @@ func checkFolders(cmd *cobra.Command, folders []string) (findings []finding, err
 	if cmd.Context().Err() != nil { // the checks that were cut short have found nothing out
 		return nil, errInterrupted
 	}
+
 	for i := range checks {
 		findings = append(findings, findingOf(&checks[i]), sandboxFinding(&checks[i]))
 	}
+
 	if len(names) > 0 || !dir.HasRegion() {
 		return findings, nil
 	}
+
 	g, err := govern.Open(string(dir))
 	if err != nil {
 		return nil, err
 	}
+
 	ctx, cancel := patiently(cmd, doctorTimeout)
 	defer cancel()
 	return append(findings, checkLog(ctx, g)), nil
 }
 
 func sandboxFinding(r *install.FolderCheck) finding {
-	f := finding{Where: r.Folder, Check: r.CLI + " sandbox", State: nodedoctor.Hint, Text: r.Sandbox.Text, Do: r.Sandbox.Advice}
+	f := finding{
+		Where: r.Folder,
+		Check: r.CLI + " sandbox",
+		State: nodedoctor.Hint,
+		Text:  r.Sandbox.Text,
+		Do:    r.Sandbox.Advice,
+	}
 	if r.Sandbox.On {
 		f.State = stateOK
 	}
@@ -141,11 +158,14 @@ func findingOf(r *install.FolderCheck) finding {
 	f := finding{Where: r.Folder, Check: r.CLI, State: stateOK, Text: "governed", Do: r.Advice}
 	switch {
 	case !r.Governed:
-		f.State, f.Text = stateFault, "not governed: "+r.Fault
+		f.State = stateFault
+		f.Text = "not governed: " + r.Fault
 	case r.How == doctor.Read:
-		f.State, f.Text = stateWarning, "governed by its settings, not proven: "+r.Fault
+		f.State = stateWarning
+		f.Text = "governed by its settings, not proven: " + r.Fault
 	case r.Advice != "":
 		f.State = stateWarning
 	}
+
 	return f
 }

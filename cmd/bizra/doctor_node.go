@@ -23,10 +23,12 @@ func checkNode(cmd *cobra.Command, folders []string) ([]doctor.Finding, error) {
 		}
 		return doctor.Local(cmd.Context(), cmp.Or(textFlag(cmd, "config"), textFlag(cmd, "home")), given, os.Getenv(tokenVariable))
 	}
+
 	nodes, err := targets(cmd)
 	if err != nil {
 		return nil, err
 	}
+
 	to, err := dial(cmd, -1)
 	if err != nil {
 		return nil, err

@@ -37,6 +37,7 @@ func TestDoctorSaysWhatItChecks(t *testing.T) {
 	t.Setenv("BIZRA_HOME", "")
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
+
 	var out strings.Builder
 	errOut := &interrupter{cancel: cancel}
 	run(ctx, []string{"doctor", "--cli", "claude", folder}, strings.NewReader(""), &out, errOut)

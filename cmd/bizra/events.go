@@ -42,16 +42,21 @@ func runEvents(cmd *cobra.Command, _ []string) error {
 	if cmd.Flags().Changed("from") {
 		from.Index = new(int64Flag(cmd, "from"))
 	}
+
 	for _, k := range from.Kinds {
 		if !slices.Contains(eventKinds(), k) {
 			return usagef("--kind %q: it must be one of %s", k, strings.Join(eventKinds(), ", "))
 		}
 	}
+
 	c, err := dial(cmd, submitRetriesMax)
 	if err != nil {
 		return err
 	}
-	out, count, seen := cmd.OutOrStdout(), intFlag(cmd, "limit"), 0
+
+	out := cmd.OutOrStdout()
+	count := intFlag(cmd, "limit")
+	seen := 0
 	for event, err := range c.Events(cmd.Context(), from) {
 		if err != nil {
 			if cmd.Context().Err() != nil {
@@ -59,13 +64,17 @@ func runEvents(cmd *cobra.Command, _ []string) error {
 			}
 			return err
 		}
+
 		if err := printEvent(out, &event, asJSON(cmd)); err != nil {
 			return err
 		}
-		if seen++; seen == count {
+
+		seen++
+		if seen == count {
 			return nil
 		}
 	}
+
 	return errors.New("the stream of events ended")
 }
 
@@ -73,11 +82,13 @@ func printEvent(out io.Writer, e *client.Event, raw bool) error {
 	if raw {
 		return newJSONEncoder(out).Encode(e)
 	}
+
 	var text string
 	switch e.Kind {
 	case client.EventReceipt:
 		r := e.Receipt
-		text = fmt.Sprintf("%s %d  %s by %s: %s", describe.LogTime(r.Time.String()), e.Index, r.Action, r.AgentID, r.Name)
+		text = fmt.Sprintf("%s %d  %s by %s: %s",
+			describe.LogTime(r.Time.String()), e.Index, r.Action, r.AgentID, r.Name)
 		if r.Session != "" {
 			text += ", session " + r.Session
 		}
@@ -100,6 +111,7 @@ func printEvent(out io.Writer, e *client.Event, raw bool) error {
 			text = fmt.Sprintf("alarm over: %s, region %s", a.Kind, a.Region)
 		}
 	}
+
 	_, err := fmt.Fprintln(out, visible(text))
 	return err
 }

@@ -13,7 +13,8 @@ import (
 )
 
 func newHookExportCommand() *cobra.Command {
-	c := &cobra.Command{Use: "export [URL|off]", Short: "Send what your agents do to an OpenTelemetry receiver, such as a SIEM",
+	c := &cobra.Command{
+		Use: "export [URL|off]", Short: "Send what your agents do to an OpenTelemetry receiver, such as a SIEM",
 		Long: `export sends each call of your agents as a log record (OTLP/HTTP), with its command, folder, effects and decision. Secrets in commands are masked,
 but masking can miss one. --without-commands sends everything except the commands.
 
@@ -25,7 +26,8 @@ If the receiver needs a token, put it into OTEL_EXPORTER_OTLP_HEADERS before you
 		Example: `  bizra hook export https://collector.example:4318
   OTEL_EXPORTER_OTLP_HEADERS="authorization=Bearer%20$TOKEN" bizra hook export https://siem.example/otlp/v1/logs
   bizra hook export off`,
-		RunE: withHome(runHookExport)}
+		RunE: withHome(runHookExport),
+	}
 	c.Flags().Bool("without-commands", false, "send tools, effects and decisions, but not the text of calls")
 	return c
 }
@@ -41,6 +43,7 @@ func runHookExport(cmd *cobra.Command, g *govern.Governor, args []string) error 
 	if err != nil {
 		return err
 	}
+
 	switch {
 	case len(args) == 0:
 	case args[0] == "": // the environment must not choose the receiver
@@ -52,13 +55,16 @@ func runHookExport(cmd *cobra.Command, g *govern.Governor, args []string) error 
 		to.WithoutCommands = boolFlag(cmd, "without-commands")
 		err = install.SetReceiver(cmd.Context(), installFor(cmd, dir), g, &to)
 	}
+
 	if err != nil {
 		return err
 	}
+
 	to, err := calllog.Receiver(g)
 	if err != nil {
 		return err
 	}
+
 	s := exportStatus{URL: to.URL}
 	if s.URL == "" {
 		return showf(cmd, s, "off: calls stay on this machine and in the ledger\n")

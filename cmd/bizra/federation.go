@@ -43,8 +43,14 @@ type documentSummary struct {
 func summarize(d *federation.Document, written string) documentSummary {
 	n := len(d.Regions)
 	return documentSummary{
-		Name: d.Name, Version: d.Version, Digest: fmt.Sprintf("%x", d.Digest()), PolicyHash: d.Constitution.PolicyHash(),
-		Regions: n, Quorum: federation.Quorum(n), FaultsTolerated: federation.FaultsTolerated(n), Document: written,
+		Name:            d.Name,
+		Version:         d.Version,
+		Digest:          fmt.Sprintf("%x", d.Digest()),
+		PolicyHash:      d.Constitution.PolicyHash(),
+		Regions:         n,
+		Quorum:          federation.Quorum(n),
+		FaultsTolerated: federation.FaultsTolerated(n),
+		Document:        written,
 	}
 }
 
@@ -58,7 +64,9 @@ func (s documentSummary) writeTo(w io.Writer) {
 
 func newFederationShowCommand() *cobra.Command {
 	c := &cobra.Command{
-		Use: "show [FILE]", Short: "Show the content of a federation document", Args: takesAtMost("a federation document"),
+		Use:   "show [FILE]",
+		Short: "Show the content of a federation document",
+		Args:  takesAtMost("a federation document"),
 		Long: `show prints the content of a federation document: FILE, or the one in force at a node. With --json it prints the document itself.
 Before you trust a node's document, compare its digest with one from another source, or give that digest as --pin.
 
@@ -71,6 +79,7 @@ The document lists the founding voters of each region. "bizra status" shows the 
 			} else {
 				_, d, err = dialForDocument(cmd)
 			}
+
 			if err != nil {
 				return err
 			}
@@ -81,6 +90,7 @@ The document lists the founding voters of each region. "bizra status" shows the 
 				_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s\n", d.Canonical())
 				return err
 			}
+
 			return show(cmd, d, func(w io.Writer) {
 				summarize(d, "").writeTo(w)
 				printRegions(w, d)
@@ -113,21 +123,25 @@ func printRegions(w io.Writer, d *federation.Document) {
 		for _, k := range r.Operators {
 			fmt.Fprintf(w, "  operator\t%v\n", k)
 		}
+
 		if r.OperatorsNeeded > 1 {
 			fmt.Fprintf(w, "  operators needed\t%d for a change of the document or voters\n", r.OperatorsNeeded)
 		}
 		if r.RecoveryKey != (federation.Key{}) {
 			fmt.Fprintf(w, "  recovery key\t%v\n", r.RecoveryKey)
 		}
+
 		for _, v := range r.Voters {
 			fmt.Fprintf(w, "  founding voter %s\t%v\n", v.Name, v.NodeKey)
 			for _, a := range v.Addresses {
 				fmt.Fprintf(w, "    address\t%s/p2p/%v\n", a, p2p.PeerID(v.NodeKey))
 			}
 		}
+
 		for _, k := range r.Retired {
 			fmt.Fprintf(w, "  retired node\t%v\n", k)
 		}
+
 		if r.Market != nil {
 			fmt.Fprintf(w, "  market\t%s\n", operate.DescribeMarket(r.Market))
 		}

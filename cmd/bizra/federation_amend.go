@@ -19,7 +19,9 @@ import (
 
 func newFederationAmendCommand() *cobra.Command {
 	c := &cobra.Command{
-		Use: "amend FILE --out NEW", Short: "Write the next version of a federation document", Args: takes("a federation document"),
+		Use:   "amend FILE --out NEW",
+		Short: "Write the next version of a federation document",
+		Args:  takes("a federation document"),
 		Long: `amend writes the next version of a federation document. It can change the constitution, the operators, the keys and the market of a
 region, retire nodes, and remove a region. "bizra federation extend" adds one. Nothing changes until the regions adopt the new
 version: see "bizra federation propose".
@@ -56,10 +58,16 @@ func runFederationAmend(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
+
 	a := &bootstrap.Amendment{
-		RemoveRegion: textFlag(cmd, "remove-region"), Region: textFlag(cmd, "region"), AddOperators: listFlag(cmd, "add-operator"),
-		RemoveOperators: listFlag(cmd, "remove-operator"), OperatorsNeeded: intFlag(cmd, "operators-needed"), RecoveryKey: textFlag(cmd, "recovery-key"),
-		Retire: listFlag(cmd, "retire-node"), NewKeys: textFlag(cmd, "new-keys"),
+		RemoveRegion:    textFlag(cmd, "remove-region"),
+		Region:          textFlag(cmd, "region"),
+		AddOperators:    listFlag(cmd, "add-operator"),
+		RemoveOperators: listFlag(cmd, "remove-operator"),
+		OperatorsNeeded: intFlag(cmd, "operators-needed"),
+		RecoveryKey:     textFlag(cmd, "recovery-key"),
+		Retire:          listFlag(cmd, "retire-node"),
+		NewKeys:         textFlag(cmd, "new-keys"),
 	}
 	if a.Constitution, err = constitutionFlag(cmd, &was.Constitution); err != nil {
 		return err
@@ -67,19 +75,24 @@ func runFederationAmend(cmd *cobra.Command, args []string) error {
 	if a.Market, err = marketFlags(cmd); err != nil {
 		return err
 	}
+
 	next, newKeys, err := bootstrap.Amend(was, a)
 	if errors.Is(err, bootstrap.ErrNoChange) {
 		return usagef("%w: give --constitution, --add-operator, --remove-operator, --operators-needed, --recovery-key, --new-keys, --retire-node, --remove-region, --market-supply or --market-resource", err)
 	} else if err != nil {
 		return err
 	}
+
 	var files, keys []string
 	for _, k := range newKeys {
-		files, keys = append(files, k.Path), append(keys, k.Path+", "+k.Kind)
+		files = append(files, k.Path)
+		keys = append(keys, k.Path+", "+k.Kind)
 	}
+
 	if err := userfile.WriteDocument(out, next); err != nil {
 		return err
 	}
+
 	s := summarize(next, out)
 	return show(cmd, struct {
 		documentSummary
@@ -87,8 +100,10 @@ func runFederationAmend(cmd *cobra.Command, args []string) error {
 	}{s, files}, func(w io.Writer) {
 		s.writeTo(w)
 		if len(keys) > 0 {
-			fmt.Fprintf(w, "new keys     %s\n\nCopy the new keys into the home of each voter first.", strings.Join(keys, "\n             "))
+			fmt.Fprintf(w, "new keys     %s\n\nCopy the new keys into the home of each voter first.",
+				strings.Join(keys, "\n             "))
 		}
+
 		fmt.Fprintf(w, "\nPropose it:  bizra federation propose %s --operator-key FILE\n", format.Shell(out))
 		if slices.ContainsFunc(was.Regions, func(r federation.Region) bool {
 			now, stays := next.Region(r.Name)
@@ -111,26 +126,32 @@ func marketFlags(cmd *cobra.Command) (*bootstrap.MarketChange, error) {
 	if !given && len(resources) == 0 {
 		return nil, nil //nolint:nilnil // nothing changes
 	}
+
 	change := &bootstrap.MarketChange{}
 	if given {
 		change.Supply = &supply
 	}
+
 	for _, text := range resources {
 		name, offer, ok1 := strings.Cut(text, "=")
 		units, price, ok2 := strings.Cut(offer, "@")
 		r, ok3 := market.ParseResource(name)
 		if !ok1 || !ok2 || !ok3 {
-			return nil, usagef("--market-resource %q: write NAME=UNITS@CREDITS, such as gpu=64@2.5; NAME: %s", text, resourceNames())
+			return nil, usagef("--market-resource %q: write NAME=UNITS@CREDITS, such as gpu=64@2.5; NAME: %s",
+				text, resourceNames())
 		}
+
 		n, err := strconv.ParseInt(units, 10, 64)
 		if err != nil || n < 0 {
 			return nil, usagef("--market-resource %q: %q is not a number of units", text, units)
 		}
+
 		micro, err := market.ParseCredits(price)
 		if err != nil {
 			return nil, usagef("--market-resource %q: %w", text, err)
 		}
 		change.Offers = append(change.Offers, bootstrap.Offer{Resource: r, Units: n, Price: micro})
 	}
+
 	return change, nil
 }

@@ -15,7 +15,9 @@ import (
 
 func newFederationExtendCommand() *cobra.Command {
 	c := &cobra.Command{
-		Use: "extend FILE --region NAME --out DIR", Short: "Create a region that will join a federation", Args: takes("the federation document in force"),
+		Use:   "extend FILE --region NAME --out DIR",
+		Short: "Create a region that will join a federation",
+		Args:  takes("the federation document in force"),
 		Long: `extend writes to a new folder what a region needs to join a federation: the next version of the federation document with
 the region in it, a home for each of its voters, and its operator key. Nobody outside the region needs its keys.
 
@@ -34,15 +36,19 @@ most of its disks, because the other regions count the replaced region as faulty
 }
 
 func runFederationExtend(cmd *cobra.Command, args []string) error {
-	out, name, replace := textFlag(cmd, "out"), textFlag(cmd, "region"), boolFlag(cmd, "replace")
+	out := textFlag(cmd, "out")
+	name := textFlag(cmd, "region")
+	replace := boolFlag(cmd, "replace")
 	was, err := userfile.ReadDocument(args[0])
 	if err != nil {
 		return err
 	}
+
 	shape, err := shapeOf(cmd)
 	if err != nil {
 		return err
 	}
+
 	f, err := bootstrap.Extend(was, shape, name, replace)
 	if err != nil {
 		return err
@@ -50,6 +56,7 @@ func runFederationExtend(cmd *cobra.Command, args []string) error {
 	if err := f.Write(out); err != nil {
 		return err
 	}
+
 	s := summarize(f.Document, filepath.Join(out, home.FileDocument))
 	return show(cmd, s, func(w io.Writer) {
 		s.writeTo(w)

@@ -20,7 +20,9 @@ import (
 
 func newFederationNewCommand() *cobra.Command {
 	c := &cobra.Command{
-		Use: "new --name NAME --regions A,B,… --out DIR", Short: "Create a federation: its document, its keys, and a home for each node", Args: takes(),
+		Use:   "new --name NAME --regions A,B,… --out DIR",
+		Short: "Create a federation: its document, its keys, and a home for each node",
+		Args:  takes(),
 		Long: `new writes to a new folder:
 
   federation.json        the federation document, which is public
@@ -57,10 +59,17 @@ func addVotersFlag(c *cobra.Command, usage string) {
 
 // shapeOf reads the flags of [addBootstrapFlags].
 func shapeOf(cmd *cobra.Command) (bootstrap.Shape, error) {
-	shape := bootstrap.Shape{Voters: intFlag(cmd, "voters"), Operators: intFlag(cmd, "operators"), OperatorsNeeded: intFlag(cmd, "operators-needed"), Recovery: true, Addresses: map[string][]string{}}
+	shape := bootstrap.Shape{
+		Voters:          intFlag(cmd, "voters"),
+		Operators:       intFlag(cmd, "operators"),
+		OperatorsNeeded: intFlag(cmd, "operators-needed"),
+		Recovery:        true,
+		Addresses:       map[string][]string{},
+	}
 	if shape.OperatorsNeeded < 1 || shape.OperatorsNeeded > shape.Operators || shape.Operators > federation.OperatorsMax {
 		return shape, usagef("--operators %d --operators-needed %d: a region has 1 to %d operators, and cannot need more than it has", shape.Operators, shape.OperatorsNeeded, federation.OperatorsMax)
 	}
+
 	for _, text := range listFlag(cmd, "address") {
 		voter, address, ok := strings.Cut(text, "=")
 		if !ok {
@@ -71,6 +80,7 @@ func shapeOf(cmd *cobra.Command) (bootstrap.Shape, error) {
 		}
 		shape.Addresses[voter] = append(shape.Addresses[voter], address)
 	}
+
 	return shape, nil
 }
 
@@ -83,23 +93,28 @@ func runFederationNew(cmd *cobra.Command, _ []string) error {
 	if err := f.Write(out); err != nil {
 		return err
 	}
+
 	s := summarize(f.Document, filepath.Join(out, home.FileDocument))
 	if s.FaultsTolerated == 0 && s.Regions > 1 {
 		note(cmd, "warning: with %d regions, a certificate needs all of them. With 4, one may be down.", s.Regions)
 	}
+
 	var homes []string
 	for _, name := range f.Nodes() {
 		homes = append(homes, filepath.Join(out, name))
 	}
+
 	keys := map[string]string{}
 	for file, key := range f.Keys {
 		keys[filepath.Join(out, file)] = federation.Key(key.Public()).String()
 	}
+
 	result := struct {
 		documentSummary
 		Homes []string          `json:"homes"`
 		Keys  map[string]string `json:"keys"` // public keys of the operators' and recovery keys, by file
 	}{s, homes, keys}
+
 	return show(cmd, result, func(w io.Writer) {
 		s.writeTo(w)
 		fmt.Fprintf(w, "homes        %s\n\nKeep %s offline, and %s apart from it: a recovery key replaces lost or stolen operator keys. Their public keys are:\n",
@@ -121,6 +136,7 @@ func writeStart(w io.Writer, f *bootstrap.Federation, homes []string) {
 	if len(homes) > 1 && !slices.ContainsFunc(f.Document.Regions, hasAddress) {
 		join = fmt.Sprintf(" --join /ip4/ADDRESS/tcp/4420/p2p/%s", p2p.PeerID(f.Document.Regions[0].Voters[0].NodeKey))
 	}
+
 	fmt.Fprintf(w, "Start a node:  bizra node --home %s%s\n", format.Shell(homes[0]), join)
 	if join != "" {
 		fmt.Fprintf(w, "and the others with their own homes and the same --join. ADDRESS is the IP address of %s's machine.\n", f.Nodes()[0])
@@ -139,25 +155,30 @@ func plan(cmd *cobra.Command) (*bootstrap.Federation, error) {
 	if len(regions) > federation.RegionsMax {
 		return nil, usagef("--regions names %d regions: at most %d", len(regions), federation.RegionsMax)
 	}
+
 	slices.Sort(regions)
 	for i := 1; i < len(regions); i++ {
 		if regions[i] == regions[i-1] {
 			return nil, usagef("--regions names %s twice: name each once", regions[i])
 		}
 	}
+
 	law, err := constitutionFlag(cmd, builtInConstitution())
 	if err != nil {
 		return nil, err
 	}
+
 	law.Limits.OpenRegistration = law.Limits.OpenRegistration || boolFlag(cmd, "open-registration")
 	change, err := marketFlags(cmd)
 	if err != nil {
 		return nil, err
 	}
+
 	shape, err := shapeOf(cmd)
 	if err != nil {
 		return nil, err
 	}
+
 	shape.Market = change.Apply(nil)
 	return bootstrap.New(textFlag(cmd, "name"), law, shape, regions...)
 }

@@ -18,7 +18,9 @@ import (
 
 func newFederationProposeCommand() *cobra.Command {
 	c := &cobra.Command{
-		Use: "propose FILE --operator-key FILE", Short: "Propose the next version of the federation document", Args: takes("the federation document that `bizra federation amend` wrote"),
+		Use:   "propose FILE --operator-key FILE",
+		Short: "Propose the next version of the federation document",
+		Args:  takes("the federation document that `bizra federation amend` wrote"),
 		Long: `propose submits the next version of the federation document, signed by an operator of your region. "bizra federation
 amend" writes one.
 
@@ -44,6 +46,7 @@ func runFederationPropose(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
+
 	c, was, err := dialForDocument(cmd)
 	if err != nil {
 		return err
@@ -53,12 +56,15 @@ func runFederationPropose(cmd *cobra.Command, args []string) error {
 		s := summarize(next, "")
 		return show(cmd, s, s.writeTo)
 	}
+
 	if err := was.CheckSuccessor(next); err != nil {
 		if next.Version != was.Version+1 {
-			err = fmt.Errorf("%w; amend the document in force, which is %s in the home of any node", err, home.FileDocument)
+			err = fmt.Errorf("%w; amend the document in force, which is %s in the home of any node",
+				err, home.FileDocument)
 		}
 		return fmt.Errorf("%s cannot be adopted: %w", path, err)
 	}
+
 	signed, _, err := cosigners(cmd)
 	if err != nil {
 		return err
@@ -71,6 +77,7 @@ func runFederationPropose(cmd *cobra.Command, args []string) error {
 			}
 		}
 	}
+
 	_, err = propose(cmd, c, was, next)
 	return err
 }
@@ -90,12 +97,14 @@ func dialForDocument(cmd *cobra.Command) (*client.Client, *federation.Document, 
 	return c, d, err
 }
 
-// propose proposes the next document as the operator in --operator-key, and prints the result. It returns the operator's key.
+// propose proposes the next document as the operator in --operator-key, and prints the result. It returns the
+// operator's key.
 func propose(cmd *cobra.Command, c *client.Client, was, next *federation.Document) (pci.Signer, error) {
 	o, err := operatorOf(cmd, c)
 	if err != nil {
 		return nil, err
 	}
+
 	p, err := o.Propose(cmd.Context(), was, next)
 	if err != nil {
 		return nil, err
@@ -103,16 +112,20 @@ func propose(cmd *cobra.Command, c *client.Client, was, next *federation.Documen
 	if p.InForce {
 		return o.Key, done(cmd, p.Receipt, "version %d of the federation document is in force, policy hash %s", next.Version, next.Constitution.PolicyHash())
 	}
+
 	text := "Enough regions have approved it. They adopt it within seconds."
 	if missing := operate.ApprovalsMissing(was, next, p.Approved); missing != "" {
-		text = fmt.Sprintf("%s An operator there runs:\n\n  bizra federation approve %.4x --operator-key FILE\n", missing, next.Digest())
+		text = fmt.Sprintf("%s An operator there runs:\n\n  bizra federation approve %.4x --operator-key FILE\n",
+			missing, next.Digest())
 	}
 	return o.Key, showf(cmd, p.Receipt, "Region %s approves version %d of the federation document. %s\n`bizra federation status` shows the progress.\n", p.Receipt.Region, next.Version, text)
 }
 
 func newFederationApproveCommand() *cobra.Command {
 	c := &cobra.Command{
-		Use: "approve DIGEST --operator-key FILE", Short: "Approve a federation document that another region proposed", Args: takes("the digest of a document"),
+		Use:   "approve DIGEST --operator-key FILE",
+		Short: "Approve a federation document that another region proposed",
+		Args:  takes("the digest of a document"),
 		Long: `approve shows what a proposed federation document changes, asks you, and approves it for your region. "bizra federation status"
 lists the proposals. The first digits of a digest are enough if you read the changes. With --yes, give the whole digest: somebody
 could propose another document with the same first digits. If an operator approves several documents, the newest approval counts.`,
@@ -120,6 +133,7 @@ could propose another document with the same first digits. If an operator approv
   bizra federation approve 81ab03f2 --operator-key operators/us.key`,
 		RunE: runFederationApprove,
 	}
+
 	addChangeFlags(c)
 	c.Flags().Bool("yes", false, "approve without asking")
 	return c
@@ -127,8 +141,10 @@ could propose another document with the same first digits. If an operator approv
 
 func runFederationApprove(cmd *cobra.Command, args []string) error {
 	if !isHex(args[0]) {
-		return usagef("%q is not the digest of a document: `bizra federation status` lists them\n%s", args[0], lookalikes()["federation approve"])
+		return usagef("%q is not the digest of a document: `bizra federation status` lists them\n%s",
+			args[0], lookalikes()["federation approve"])
 	}
+
 	c, was, err := dialForDocument(cmd)
 	if err != nil {
 		return err
@@ -137,6 +153,7 @@ func runFederationApprove(cmd *cobra.Command, args []string) error {
 		note(cmd, "document %s is in force already", digest)
 		return nil
 	}
+
 	next, err := operate.Proposed(cmd.Context(), c, args[0])
 	if err != nil {
 		return err
@@ -150,6 +167,7 @@ func runFederationApprove(cmd *cobra.Command, args []string) error {
 	if agreed, err := agree(cmd, "Approve these changes?", usagef("these are the changes; approve them with --yes")); !agreed {
 		return err
 	}
+
 	_, err = propose(cmd, c, was, next)
 	return err
 }
@@ -165,10 +183,12 @@ is missing. If a region cannot be reached, status says why. Such a region delays
 			if err != nil {
 				return err
 			}
+
 			st, err := c.FederationStatus(cmd.Context())
 			if err != nil {
 				return err
 			}
+
 			own, err := c.Status(cmd.Context())
 			if err != nil {
 				return err
@@ -179,11 +199,14 @@ is missing. If a region cannot be reached, status says why. Such a region delays
 			return show(cmd, st, func(w io.Writer) { writeFederationStatus(cmd.Context(), w, c, was, st) })
 		},
 	}
+
 	addNodeFlag(c)
 	return c
 }
 
-func writeFederationStatus(ctx context.Context, w io.Writer, c *client.Client, was *federation.Document, st *client.FederationStatus) {
+func writeFederationStatus(
+	ctx context.Context, w io.Writer, c *client.Client, was *federation.Document, st *client.FederationStatus,
+) {
 	writeRegionVersions(w, st)
 	if len(st.Proposals) == 0 {
 		fmt.Fprintln(w, "\nThis node knows no proposed document. A new one of another region arrives within seconds. `bizra federation amend` writes one.")
@@ -205,13 +228,15 @@ func writeProposal(w io.Writer, p *client.Proposal, was, next *federation.Docume
 			fmt.Fprintln(w, "  the constitution changes: `bizra federation approve` shows the changes before it asks")
 		}
 	}
+
 	fmt.Fprintf(w, "Approved by %s. ", strings.Join(p.Approved, ", "))
 	if p.Refused != "" {
 		fmt.Fprintf(w, "The region of this node does not vote for it: %s.\n", p.Refused)
 		return
 	}
 	if missing := operate.ApprovalsMissing(was, next, p.Approved); missing != "" {
-		fmt.Fprintf(w, "%s An operator there runs:  bizra federation approve %s --operator-key FILE\n", missing, p.Digest[:8])
+		fmt.Fprintf(w, "%s An operator there runs:  bizra federation approve %s --operator-key FILE\n",
+			missing, p.Digest[:8])
 	} else {
 		fmt.Fprintln(w, "Enough regions have approved it. They adopt it within seconds.")
 	}
@@ -221,16 +246,19 @@ func writeRegionVersions(w io.Writer, st *client.FederationStatus) {
 	fmt.Fprintln(w, "REGION\tVERSION\tVOTE\tREASON")
 	for i := range st.Regions {
 		r := &st.Regions[i]
-		version, vote := fmt.Sprint(r.Version), ""
+		version := fmt.Sprint(r.Version)
+		vote := ""
 		if r.Version == 0 {
 			version = "unknown"
 		}
+
 		switch {
 		case r.Committed != "":
 			vote = "bound to " + r.Committed[:8]
 		case r.Round > 0:
 			vote = fmt.Sprintf("voting, round %d", r.Round)
 		}
+
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", r.Region, version, vote, strings.Join(strings.Fields(r.Reason), " "))
 	}
 }

@@ -117,6 +117,7 @@ func widenValues(c *cobra.Command) {
 		default:
 			return
 		}
+
 		if f.DefValue == "0s" || f.DefValue == "[]" { // the help hides these only for pflag's own types
 			f.DefValue = ""
 		}
@@ -136,7 +137,8 @@ func (v durationValue) Set(text string) error {
 	return v.Value.Set(d.String())
 }
 
-// listValue differs from pflag's StringSlice in that it keeps an empty value. So an unset variable in a script is noticed.
+// listValue differs from pflag's StringSlice in that it keeps an empty value. So an unset variable in a script is
+// noticed.
 type listValue struct {
 	pflag.Value
 	pflag.SliceValue
@@ -151,8 +153,8 @@ func (v listValue) Set(text string) error {
 	return nil
 }
 
-// refuseEmptyTrust makes a command and those below it refuse an empty value for an option that says what to trust. An unset variable
-// in a script would otherwise switch the check off.
+// refuseEmptyTrust makes a command and those below it refuse an empty value for an option that says what to trust. An
+// unset variable in a script would otherwise switch the check off.
 func refuseEmptyTrust(c *cobra.Command) {
 	for _, name := range []string{"federation", "digest", "pin"} {
 		if f := c.Flags().Lookup(name); f != nil {

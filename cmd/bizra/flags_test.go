@@ -18,17 +18,34 @@ func TestDurationsTakeDaysAndListsTakeCommas(t *testing.T) {
 	if got := durationFlag(node, "anchor-interval"); got != 48*time.Hour {
 		t.Errorf("2d is %v", got)
 	}
-	for name, want := range map[string][]string{"join": {"a", "b", "c"}, "parent": {"d", "e"}, "listen": {""}, "oidc-role": {"reader=dn=a,b"}} {
+
+	for name, want := range map[string][]string{
+		"join":      {"a", "b", "c"},
+		"parent":    {"d", "e"},
+		"listen":    {""},
+		"oidc-role": {"reader=dn=a,b"},
+	} {
 		if got := listFlag(node, name); !slices.Equal(got, want) {
 			t.Errorf("--%s is %q, want %q", name, got, want)
 		}
 	}
 }
 
-// TestOptionVocabulary checks the names in CONTRIBUTING.md: no option has a synonym, and options of one name have one type.
+// TestOptionVocabulary checks the names in CONTRIBUTING.md: no option has a synonym, and options of one name have one
+// type.
 func TestOptionVocabulary(t *testing.T) {
-	synonyms := map[string]string{"out": "output", "limit": "count last max", "timeout": "wait-timeout within deadline", "every": "interval", "yes": "force",
-		"node": "server endpoint", "pin": "fingerprint", "federation": "document", "valid": "ttl expires"}
+	synonyms := map[string]string{
+		"out":        "output",
+		"limit":      "count last max",
+		"timeout":    "wait-timeout within deadline",
+		"every":      "interval",
+		"yes":        "force",
+		"node":       "server endpoint",
+		"pin":        "fingerprint",
+		"federation": "document",
+		"valid":      "ttl expires",
+	}
+
 	twoTypes := strings.Fields("address agent effect from regions scope texts tokens wait") // do not add to these
 	first := map[string]*cobra.Command{}
 	for todo := []*cobra.Command{newRootCommand()}; len(todo) > 0; todo = append(todo[1:], todo[0].Commands()...) {
@@ -43,10 +60,12 @@ func TestOptionVocabulary(t *testing.T) {
 			case other == nil:
 				first[f.Name] = c
 			case other.Flag(f.Name).Value.Type() != f.Value.Type() && !slices.Contains(twoTypes, f.Name):
-				t.Errorf("--%s has one type in `%s` and another in `%s`: give one of them another name", f.Name, other.CommandPath(), c.CommandPath())
+				t.Errorf("--%s has one type in `%s` and another in `%s`: give one of them another name",
+					f.Name, other.CommandPath(), c.CommandPath())
 			}
 		})
 	}
+
 	for name := range synonyms {
 		if first[name] == nil {
 			t.Errorf("no command has --%s", name)

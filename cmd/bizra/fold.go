@@ -11,7 +11,8 @@ import (
 
 // Output for people fits the terminal and loses nothing. Pipes get every line whole.
 
-// laidOut aligns the columns of a text, which tabs separate, and fits it to a terminal. With a width of 0, it only aligns.
+// laidOut aligns the columns of a text, which tabs separate, and fits it to a terminal. With a width of 0, it only
+// aligns.
 func laidOut(text string, width int) string {
 	var out strings.Builder
 	for width > 0 {
@@ -36,19 +37,22 @@ func aligned(text string) string {
 	return b.String()
 }
 
-// stacked aligns a table. While it is too wide, its widest column moves to a line of its own below each row. So keys, digests and
-// addresses stay whole, and can be copied.
+// stacked aligns a table. While it is too wide, its widest column moves to a line of its own below each row. So keys,
+// digests and addresses stay whole, and can be copied.
 func stacked(text string, width int) string {
 	var rows [][]string
 	for line := range strings.Lines(text) {
-		if rows = append(rows, strings.Split(strings.TrimSuffix(line, "\n"), "\t")); len(rows[len(rows)-1]) != len(rows[0]) {
+		rows = append(rows, strings.Split(strings.TrimSuffix(line, "\n"), "\t"))
+		if len(rows[len(rows)-1]) != len(rows[0]) {
 			return aligned(text)
 		}
 	}
+
 	t := table{widths: widthsOf(rows), whole: true}
 	for lineWidth(t.widths) > width && slices.Max(t.widths[1:]) > 0 {
 		t.widths[1+slices.Index(t.widths[1:], slices.Max(t.widths[1:]))] = 0
 	}
+
 	var out strings.Builder
 	for n, row := range rows {
 		t.rows = [][]string{row}
@@ -59,6 +63,7 @@ func stacked(text string, width int) string {
 			}
 		}
 	}
+
 	return out.String()
 }
 
@@ -75,22 +80,27 @@ func folded(text string, width int) string {
 	if width == 0 {
 		return text
 	}
+
 	lines := strings.Split(text, "\n")
 	for i, line := range lines {
 		if utf8.RuneCountInString(line) <= width || lineToCopy.MatchString(line) {
 			continue
 		}
+
 		label := lineLabel.FindString(line)
 		indent := strings.Repeat(" ", utf8.RuneCountInString(label))
 		var done []string
 		next := label
 		for n, word := range lineWord.FindAllString(line[len(label):], -1) {
 			if n > 0 && utf8.RuneCountInString(next+strings.TrimRight(word, " ")) > width {
-				done, next = append(done, strings.TrimRight(next, " ")), indent
+				done = append(done, strings.TrimRight(next, " "))
+				next = indent
 			}
 			next += word
 		}
+
 		lines[i] = strings.Join(append(done, strings.TrimRight(next, " ")), "\n")
 	}
+
 	return strings.Join(lines, "\n")
 }

@@ -17,12 +17,22 @@ func longestLine(text string) (longest int) {
 
 func TestLaidOut(t *testing.T) {
 	for name, c := range map[string]struct{ text, want string }{
-		"prose":      {"One two three four five six seven eight nine.\n", "One two three four five six\nseven eight nine.\n"},
-		"labels":     {"rule\tone two three four five six seven\nmessage\tok\n", "rule     one two three four\n         five six seven\nmessage  ok\n"},
-		"backquotes": {"If it is wrong, run `bizra hook mode` again\n", "If it is wrong, run\n`bizra hook mode` again\n"},
-		"a command":  {"Start it:  bizra node --home eu-1 --join x\n", "Start it:  bizra node --home eu-1 --join x\n"},
-		"a crontab":  {"@reboot /home/ada/.bizra/bin/bizra service\n", "@reboot /home/ada/.bizra/bin/bizra service\n"},
-		"a table":    {"NAME\tPUBLIC KEY\tTYPE\nada\t0123456789abcdef01234567\tPAT\nbob\t-\tSAT\n", "NAME  TYPE\nada   PAT\n  public key  0123456789abcdef01234567\nbob   SAT\n"},
+		"prose": {
+			"One two three four five six seven eight nine.\n", "One two three four five six\nseven eight nine.\n",
+		},
+		"labels": {
+			"rule\tone two three four five six seven\nmessage\tok\n",
+			"rule     one two three four\n         five six seven\nmessage  ok\n",
+		},
+		"backquotes": {
+			"If it is wrong, run `bizra hook mode` again\n", "If it is wrong, run\n`bizra hook mode` again\n",
+		},
+		"a command": {"Start it:  bizra node --home eu-1 --join x\n", "Start it:  bizra node --home eu-1 --join x\n"},
+		"a crontab": {"@reboot /home/ada/.bizra/bin/bizra service\n", "@reboot /home/ada/.bizra/bin/bizra service\n"},
+		"a table": {
+			"NAME\tPUBLIC KEY\tTYPE\nada\t0123456789abcdef01234567\tPAT\nbob\t-\tSAT\n",
+			"NAME  TYPE\nada   PAT\n  public key  0123456789abcdef01234567\nbob   SAT\n",
+		},
 	} {
 		if got := laidOut(c.text, 30); got != c.want {
 			t.Errorf("%s:\n%swant\n%s", name, got, c.want)
@@ -38,7 +48,20 @@ func TestPeersFitTheTerminal(t *testing.T) {
 	const id = "12D3KooWGC6TvWhfapngX6wvJHMYvKpDMXPb3ZnCZ6dMoaMtimQ5"
 	addresses := []string{"/ip4/192.0.2.1/tcp/4420/p2p/" + id, "/ip4/192.0.2.1/udp/4420/quic-v1/p2p/" + id}
 	var text strings.Builder
-	printPeers(&text, &client.Peers{Peers: []client.Peer{{PeerID: id, Name: "eu-1", Region: "eu", Role: "voter", State: "alive", Version: "v0.0.0-20260101120000-075ebc3c0000", Addresses: addresses}}})
+	printPeers(&text, &client.Peers{
+		Peers: []client.Peer{
+			{
+				PeerID:    id,
+				Name:      "eu-1",
+				Region:    "eu",
+				Role:      "voter",
+				State:     "alive",
+				Version:   "v0.0.0-20260101120000-075ebc3c0000",
+				Addresses: addresses,
+			},
+		},
+	})
+
 	out := laidOut(text.String(), 120)
 	if longestLine(out) > 120 || !strings.Contains(out, addresses[0]) || !strings.Contains(out, addresses[1]) {
 		t.Errorf("want at most 120 columns and whole addresses:\n%s", out)

@@ -21,6 +21,7 @@ func fitHelp(root *cobra.Command) {
 			help(cmd, args)
 			return
 		}
+
 		var text bytes.Buffer
 		cmd.SetOut(&text)
 		help(cmd, args)
@@ -34,12 +35,14 @@ var (
 	flagLine = regexp.MustCompile(`^ +-.*?   +`)
 )
 
-// fitted wraps paragraphs, list items and descriptions of flags. It leaves examples and other indented lines as they are.
+// fitted wraps paragraphs, list items and descriptions of flags. It leaves examples and other indented lines as they
+// are.
 func fitted(text string, width int) string {
 	var out strings.Builder
 	lines := strings.Split(strings.TrimSuffix(text, "\n"), "\n")
 	for i := 0; i < len(lines); i++ {
-		line, indent := lines[i], ""
+		line := lines[i]
+		indent := ""
 		switch {
 		case flagLine.MatchString(line):
 			indent = strings.Repeat(" ", len(flagLine.FindString(line)))
@@ -49,10 +52,12 @@ func fitted(text string, width int) string {
 			out.WriteString(line + "\n")
 			continue
 		}
+
 		for i+1 < len(lines) && line != "" && isContinued(lines[i+1], indent) {
 			i++
 			line += " " + strings.TrimSpace(lines[i])
 		}
+
 		first := line[:min(len(indent), len(line))]
 		for n, part := range wrapped(line[len(first):], max(width-len(indent), 20)) {
 			if n > 0 {
@@ -61,6 +66,7 @@ func fitted(text string, width int) string {
 			out.WriteString(strings.TrimRight(first+part, " ") + "\n")
 		}
 	}
+
 	return out.String()
 }
 

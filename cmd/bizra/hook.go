@@ -43,7 +43,9 @@ If you have chosen a passphrase, a change of this file is in force only after "b
 }
 
 // withHome returns the RunE of a command that uses the home of this user's hooks.
-func withHome(run func(cmd *cobra.Command, h *govern.Governor, args []string) error) func(*cobra.Command, []string) error {
+func withHome(
+	run func(cmd *cobra.Command, h *govern.Governor, args []string) error,
+) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		h, err := userdir.OpenGovernor()
 		if err != nil {
@@ -54,14 +56,19 @@ func withHome(run func(cmd *cobra.Command, h *govern.Governor, args []string) er
 }
 
 func newHookStatusCommand() *cobra.Command {
-	return &cobra.Command{Use: "status", Short: "Show the hooks' configuration, their decisions and the waiting records", Args: takes(), Example: "  bizra hook status --json",
+	return &cobra.Command{
+		Use:     "status",
+		Short:   "Show the hooks' configuration, their decisions and the waiting records",
+		Args:    takes(),
+		Example: "  bizra hook status --json",
 		RunE: withHome(func(cmd *cobra.Command, h *govern.Governor, _ []string) error {
 			s, err := h.Status()
 			if err != nil {
 				return err
 			}
 			return show(cmd, s, func(w io.Writer) { writeHookStatus(w, s) })
-		})}
+		}),
+	}
 }
 
 const unsentShown = 10
@@ -73,20 +80,26 @@ func writeHookStatus(w io.Writer, s *govern.HomeStatus) {
 	writeProtection(line, s.Protected, s.Unsigned)
 	writeDenied(line, s.Denied)
 	if s.Region == "" {
-		fmt.Fprintf(w, "region\tnone reached yet at %s; the built-in constitution decides\n", strings.Join(s.Nodes, ", "))
+		fmt.Fprintf(w, "region\tnone reached yet at %s; the built-in constitution decides\n",
+			strings.Join(s.Nodes, ", "))
 	} else {
 		fmt.Fprintf(w, "region\t%s, at %s\n", s.Region, strings.Join(s.Nodes, ", "))
 	}
+
 	fmt.Fprintf(w, "decisions\t%s\n", counts(s.Decisions))
 	if s.P99Micros > 0 {
 		fmt.Fprintf(w, "time\t%.1f ms (median), %.1f ms (99%%)\n", float64(s.P50Micros)/1e3, float64(s.P99Micros)/1e3)
 	}
+
 	fmt.Fprintf(w, "unsent\t%d records\n", len(s.Unsent))
 	for _, i := range s.Unsent[:min(len(s.Unsent), unsentShown)] {
-		fmt.Fprintf(w, "\t%d %s %s of %s: %s\n", i.Item, visible(i.Kind), visible(cmp.Or(i.Tool, "-")), visible(i.At), visible(cmp.Or(i.Problem, "-")))
+		fmt.Fprintf(w, "\t%d %s %s of %s: %s\n",
+			i.Item, visible(i.Kind), visible(cmp.Or(i.Tool, "-")), visible(i.At), visible(cmp.Or(i.Problem, "-")))
 	}
+
 	if s.Rejected > 0 {
-		fmt.Fprintf(w, "refused\t%d records that the ledger does not have in full, in %s\n", s.Rejected, filepath.Join(s.Dir, "rejected"))
+		fmt.Fprintf(w, "refused\t%d records that the ledger does not have in full, in %s\n",
+			s.Rejected, filepath.Join(s.Dir, "rejected"))
 	}
 	if s.Errors > 0 {
 		fmt.Fprintf(w, "errors\t%d; `bizra log --grep error --json` shows them\n", s.Errors)
@@ -102,7 +115,8 @@ func counts(of map[string]int) string {
 }
 
 func newHookModeCommand() *cobra.Command {
-	return &cobra.Command{Use: "mode [enforce|observe]", Short: "Deny harmful calls, or only record what would be denied",
+	return &cobra.Command{
+		Use: "mode [enforce|observe]", Short: "Deny harmful calls, or only record what would be denied",
 		Long: "mode sets whether harmful calls are denied. Without an argument it prints the mode. observe asks for your passphrase, if you have chosen one.",
 		Args: takesAtMost("enforce or observe"),
 		Example: `  bizra hook mode observe
@@ -118,11 +132,13 @@ func newHookModeCommand() *cobra.Command {
 				text = "observe: every call runs; `bizra log --decision observed` shows what would have been denied"
 			}
 			return showf(cmd, h.Config, "%s\n", text)
-		})}
+		}),
+	}
 }
 
 func newHookFlushCommand() *cobra.Command {
-	c := &cobra.Command{Use: "flush", Short: "Submit the waiting records", Args: takes(), Example: "  bizra hook flush --timeout 1m",
+	c := &cobra.Command{
+		Use: "flush", Short: "Submit the waiting records", Args: takes(), Example: "  bizra hook flush --timeout 1m",
 		RunE: withHome(func(cmd *cobra.Command, h *govern.Governor, _ []string) error {
 			ctx, cancel := patiently(cmd, durationFlag(cmd, "timeout"))
 			defer cancel()
@@ -131,13 +147,18 @@ func newHookFlushCommand() *cobra.Command {
 				return err
 			}
 			return showf(cmd, map[string]int{"submitted": n}, "every record is submitted\n")
-		})}
+		}),
+	}
+
 	c.Flags().Duration("timeout", time.Minute, "how long to wait")
 	return c
 }
 
 func newHookOpenCommand() *cobra.Command {
-	c := &cobra.Command{Use: "open REF", Short: "Check that a text belongs to a digest in a proof", Args: takes("the reference beside the digest in the proof"),
+	c := &cobra.Command{
+		Use:   "open REF",
+		Short: "Check that a text belongs to a digest in a proof",
+		Args:  takes("the reference beside the digest in the proof"),
 		Long: `open reads a text from standard input, such as a tool's input, and recomputes its digest. It also prints the digest's
 salt. Anybody who has the text and the salt can compute the digest, an HMAC-SHA-256. The salt is of no use for other digests.`,
 		Example: `  echo '{"command":"go test ./..."}' | bizra hook open 3f0a… --digest 9d61…`,
@@ -151,7 +172,9 @@ salt. Anybody who has the text and the salt can compute the digest, an HMAC-SHA-
 				return err
 			}
 			return showf(cmd, o, "digest  %s\nsalt    %s\n", o.Digest, o.Salt)
-		})}
+		}),
+	}
+
 	c.Flags().String("digest", "", "the digest that the text must have")
 	return c
 }

@@ -49,13 +49,18 @@ func changeSettings(cmd *cobra.Command, names []string, add bool) error {
 	if err != nil {
 		return err
 	}
+
 	all, err := install.ChangeHooks(cmd.Context(), installFor(cmd, dir), install.HookChange{
-		CLIs: names, Remove: !add, Project: textFlag(cmd, "project"),
-		Managed: boolFlag(cmd, "managed"), Agree: func(all []install.ChangedSettings) (bool, error) { return agreeToChanges(cmd, all) },
+		CLIs:    names,
+		Remove:  !add,
+		Project: textFlag(cmd, "project"),
+		Managed: boolFlag(cmd, "managed"),
+		Agree:   func(all []install.ChangedSettings) (bool, error) { return agreeToChanges(cmd, all) },
 	})
 	if all == nil {
 		return err
 	}
+
 	return show(cmd, all, func(w io.Writer) {
 		for _, c := range all {
 			what := "nothing to change"
@@ -79,12 +84,15 @@ func agreeToChanges(cmd *cobra.Command, all []install.ChangedSettings) (bool, er
 			text.WriteString(c.Diff)
 		}
 	}
+
 	switch {
 	case len(files) == 0 || boolFlag(cmd, "yes"):
 		return true, nil
 	case asJSON(cmd) || !isTerminal(cmd.InOrStdin()):
-		return false, fmt.Errorf("`%s` changes %s, and there is no terminal to ask you: confirm with --yes", cmd.CommandPath(), strings.Join(files, ", "))
+		return false, fmt.Errorf("`%s` changes %s, and there is no terminal to ask you: confirm with --yes",
+			cmd.CommandPath(), strings.Join(files, ", "))
 	}
+
 	note(cmd, "%s", strings.TrimSuffix(text.String(), "\n"))
 	return confirm(cmd, "Make these changes?", true)
 }

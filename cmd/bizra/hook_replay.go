@@ -21,7 +21,9 @@ const (
 
 func newHookTestCommand() *cobra.Command {
 	c := &cobra.Command{
-		Use: "test FILE", Short: "Show how the guard decides about recorded events", Args: takes("a file of hook events, or - for standard input"),
+		Use:   "test FILE",
+		Short: "Show how the guard decides about recorded events",
+		Args:  takes("a file of hook events, or - for standard input"),
 		Long: `test reads hook events of agent CLIs, one JSON object a line, and prints a decision for each:
 
   {"id":"3","decision":"deny","rule":"home-or-system","effects":[…]}
@@ -44,13 +46,16 @@ func runHookTest(cmd *cobra.Command, args []string) (err error) {
 	if err != nil {
 		return err
 	}
+
 	in, err := openInput(cmd, args[0])
 	if err != nil {
 		return err
 	}
 	defer in.Close()
+
 	out := bufio.NewWriter(cmd.OutOrStdout())
 	defer func() { err = errors.Join(err, out.Flush()) }()
+
 	unread, err := replayTo(out, cmd.ErrOrStderr(), govern.NewJudge(policy), in)
 	if errors.Is(err, errNoEvents) {
 		var text []byte
@@ -59,6 +64,7 @@ func runHookTest(cmd *cobra.Command, args []string) (err error) {
 		}
 		return userfile.Misread(args[0], text, userfile.Events, fmt.Errorf("%s: %w", args[0], err))
 	}
+
 	if unread > problemsShown {
 		note(cmd, "%d events cannot be read; the first %d are listed above", unread, problemsShown)
 	}
@@ -73,18 +79,22 @@ func replayTo(out, errOut io.Writer, j *govern.Judge, in io.Reader) (unread int,
 	var held []hook.Replayed // lines before the first event
 	found := false
 	err = hook.Replay(j, in, func(r hook.Replayed) (err error) {
-		held, found = append(held, r), found || r.Problem == ""
+		held = append(held, r)
+		found = found || r.Problem == ""
 		if !found && len(held) > unreadMax {
 			return errNoEvents
 		}
+
 		for ; found && len(held) > 0 && err == nil; held = held[1:] {
 			if r := held[0]; r.Problem != "" {
-				if unread++; unread <= problemsShown {
+				unread++
+				if unread <= problemsShown {
 					fmt.Fprintf(errOut, "event %s: %s\n", r.ID, r.Problem)
 				}
 			}
 			err = enc.Encode(held[0])
 		}
+
 		return err
 	})
 	if !found && len(held) > 0 {

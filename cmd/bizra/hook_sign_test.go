@@ -13,7 +13,8 @@ import (
 	"github.com/bizra/bizra/service/govern"
 )
 
-// TestAgentsRunOnlyListedCommands spells each command in several ways, and compares the guard's decision with the command that cobra finds.
+// TestAgentsRunOnlyListedCommands spells each command in several ways, and compares the guard's decision with the
+// command that cobra finds.
 func TestAgentsRunOnlyListedCommands(t *testing.T) {
 	listed := strings.Split("agent list,agent show,approvals,audit,bundle,check,child list,config check,config example,constitution default,constitution explain,"+
 		"constitution lint,constitution test,dev,doctor,events,federation show,federation status,hook flush,hook status,"+
@@ -21,9 +22,15 @@ func TestAgentsRunOnlyListedCommands(t *testing.T) {
 		"replay,session history,session list,session open,session show,session step,status,submit,verify,version,help", ",")
 	root, j := newRootCommand(), govern.NewJudge(govern.DefaultPolicy())
 	allows := func(args []string) bool {
-		call := guard.Call{Tool: "Bash", Input: map[string]any{"command": "bizra " + shell.Quote(args...)}, Dir: "/home/ada/shop", Home: "/home/ada"}
+		call := guard.Call{
+			Tool:  "Bash",
+			Input: map[string]any{"command": "bizra " + shell.Quote(args...)},
+			Dir:   "/home/ada/shop",
+			Home:  "/home/ada",
+		}
 		return j.Judge(call).Decision == effect.Allow
 	}
+
 	pathOf := func(c *cobra.Command) []string { return strings.Fields(c.CommandPath())[1:] }
 	denied := 0
 	for todo := root.Commands(); len(todo) > 0; todo = slices.Concat(todo[1:], todo[0].Commands()) {
@@ -31,19 +38,33 @@ func TestAgentsRunOnlyListedCommands(t *testing.T) {
 		if name := strings.Join(path, " "); slices.Contains(listed, name) && !allows(path) {
 			t.Errorf("bizra %s is not allowed", name)
 		}
-		for _, filler := range [][]string{nil, {""}, {"-"}, {"--json"}, {"--json", ""}, {"--node", "status"}, {"--node", ""}, {"--node=x"}, {"-x", "status"}, {"-xy"}} {
+
+		for _, filler := range [][]string{
+			nil,
+			{""},
+			{"-"},
+			{"--json"},
+			{"--json", ""},
+			{"--node", "status"},
+			{"--node", ""},
+			{"--node=x"},
+			{"-x", "status"},
+			{"-xy"},
+		} {
 			for at := range path {
 				args := slices.Concat(path[:at], filler, path[at:])
 				found, _, err := root.Find(args)
 				if err != nil || found.HasSubCommands() && found.Name() != "token" && found.Name() != "memory" || slices.Contains(listed, strings.Join(pathOf(found), " ")) {
 					continue // a group only prints its help
 				}
-				if denied++; allows(args) {
+				denied++
+				if allows(args) {
 					t.Errorf("bizra %q is allowed, and runs %s", args, found.CommandPath())
 				}
 			}
 		}
 	}
+
 	if denied < 100 {
 		t.Errorf("only %d spellings were tried", denied)
 	}

@@ -48,18 +48,22 @@ func runInvite(cmd *cobra.Command, _ []string) error {
 	if err != nil {
 		return err
 	}
-	out, given := textFlag(cmd, "out"), textFlag(cmd, "node-key")
+
+	out := textFlag(cmd, "out")
+	given := textFlag(cmd, "node-key")
 	if out == "" && given == "" {
 		return inviteWithToken(cmd, operator)
 	}
 	if out != "" && given != "" {
 		return usagef("give either --out, to create a home for a new member, or --node-key, for a node that has a key already")
 	}
+
 	valid := durationFlag(cmd, "valid")
 	path, err := need(cmd, "federation", "name the federation document")
 	if err != nil {
 		return err
 	}
+
 	d, err := userfile.ReadDocument(path)
 	if err != nil {
 		return err
@@ -70,19 +74,30 @@ func runInvite(cmd *cobra.Command, _ []string) error {
 		if err != nil {
 			return err
 		}
+
 		expires := time.UnixMilli(inv.ExpiresMillis).UTC().Format(time.RFC3339)
-		result := map[string]string{"home": out, "name": name, "region": inv.Region, "node_key": inv.Node.String(), "expires": expires}
+		result := map[string]string{
+			"home":     out,
+			"name":     name,
+			"region":   inv.Region,
+			"node_key": inv.Node.String(),
+			"expires":  expires,
+		}
+
 		return showf(cmd, result, "%s: a member of region %s until %s\n\nStart it:         bizra node --home %s --join %s\nMake it a voter:  bizra voter add %s --node-key %v --operator-key %s\n",
 			out, inv.Region, expires, format.Shell(out), voterAddress(d, inv.Region), name, p2p.PeerID(inv.Node), format.Shell(textFlag(cmd, "operator-key")))
 	}
+
 	key, err := nodeKeyFlag(cmd)
 	if err != nil {
 		return err
 	}
+
 	inv, err := bootstrap.Invite(d, operator, key, valid)
 	if err != nil {
 		return err
 	}
+
 	_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s\n", inv.Canonical())
 	return err
 }
@@ -92,27 +107,33 @@ func inviteWithToken(cmd *cobra.Command, operator pci.Signer) error {
 	if textFlag(cmd, "name") != "" {
 		return usagef("--name needs --out: a node that joins with a token names itself")
 	}
+
 	address := textFlag(cmd, "address")
 	if _, err := p2p.ParseAddress(address); address != "" && err != nil {
 		return usagef("--address: %w", err)
 	}
+
 	c, err := dialChecked(cmd)
 	if err != nil {
 		return err
 	}
+
 	s, err := c.Status(cmd.Context())
 	if err != nil {
 		return err
 	}
 	if address == "" && len(s.Addresses) == 0 {
-		return fmt.Errorf("node %s does not listen for other nodes: name another node of the region with --node", s.Node)
+		return fmt.Errorf("node %s does not listen for other nodes: name another node of the region with --node",
+			s.Node)
 	} else if address == "" {
 		address = s.Addresses[0]
 	}
+
 	d, _, err := operate.InForce(cmd.Context(), c)
 	if err != nil {
 		return err
 	}
+
 	digest := fmt.Sprintf("%x", d.Digest())
 	if path := textFlag(cmd, "federation"); path != "" {
 		if own, err := userfile.ReadDocument(path); err != nil {
@@ -121,17 +142,22 @@ func inviteWithToken(cmd *cobra.Command, operator pci.Signer) error {
 			return fmt.Errorf("node %s has version %d of the document of %s, and %s is another one: name a node of that federation with --node, or the newest document", s.Node, d.Version, d.Name, path)
 		}
 	}
-	token, until := newKey(), time.Now().Add(durationFlag(cmd, "valid"))
+
+	token := newKey()
+	until := time.Now().Add(durationFlag(cmd, "valid"))
 	if _, err := operate.InviteMember(token.Public(), d, until).Submit(cmd.Context(), c, client.Operator(operator)); err != nil {
 		return err
 	}
-	line := fmt.Sprintf("bizra node --join %s --join-token %s --pin %s", format.Shell(address), enroll.FormatToken(token), digest)
+
+	line := fmt.Sprintf("bizra node --join %s --join-token %s --pin %s",
+		format.Shell(address), enroll.FormatToken(token), digest)
 	if !asJSON(cmd) {
 		note(cmd, "Paste this on the new machine within an hour. It makes one node a member of region %s, until %s.", s.Region, until.Format(time.DateOnly))
 		if p2p.OnLoopback([]string{address}) {
 			note(cmd, "The address works only on the machine of node %s; --address names another one.", s.Node)
 		}
 	}
+
 	return showf(cmd, map[string]string{"command": line, "address": address, "token": enroll.FormatToken(token), "digest": digest, "region": s.Region}, "%s\n", line)
 }
 

@@ -53,6 +53,7 @@ func runJoin(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
+
 	o := install.JoinOptions{Address: strings.Join(args, ""), Name: textFlag(cmd, "name")}
 	if !dir.HasRegion() {
 		return fmt.Errorf("your agents are not governed yet: run `bizra up` first\nTo run a node in the peer network instead, use `bizra node --join %s`",
@@ -65,9 +66,11 @@ func runJoin(cmd *cobra.Command, args []string) error {
 		}
 		return showf(cmd, map[string]any{"region": userdir.LocalRegion, "unsent": unsent}, "new records are kept by this machine again: committed, not attested\n")
 	}
+
 	if o.Pin, err = pinFlag(cmd); err != nil {
 		return err
 	}
+
 	m, err := install.Join(cmd.Context(), installFor(cmd, dir), o)
 	if m == nil {
 		return err
@@ -75,19 +78,24 @@ func runJoin(cmd *cobra.Command, args []string) error {
 	return showMembership(cmd, m)
 }
 
-// showMembership prints where records go. If the region does not know all agents of this machine, it also prints what an operator must do.
+// showMembership prints where records go. If the region does not know all agents of this machine, it also prints what
+// an operator must do.
 func showMembership(cmd *cobra.Command, m *install.Membership) error {
 	name := m.Region + " of " + m.Federation
-	when, until := ", but an operator there must register a key:", "you cannot approve calls"
+	when := ", but an operator there must register a key:"
+	until := "you cannot approve calls"
 	switch {
 	case m.Silent:
-		return showf(cmd, m, "new records wait for region %s, which cannot say whether it knows your agents: %s\n", name, visible(m.Problem))
+		return showf(cmd, m, "new records wait for region %s, which cannot say whether it knows your agents: %s\n",
+			name, visible(m.Problem))
 	case len(m.Unregistered) == 0:
 		return showf(cmd, m, "new records go to region %s\n%s", name, teamLogHelp)
 	case m.Waits == install.AllRecordsWait:
-		when, until = " once an operator there has registered your agents:", "bizra denies your agents' calls, because it could not record them. `bizra join --leave` goes back"
+		when = " once an operator there has registered your agents:"
+		until = "bizra denies your agents' calls, because it could not record them. `bizra join --leave` goes back"
 	case m.Waits == install.SomeRecordsWait:
-		when, until = ", but an operator there must register more agents:", "bizra denies the calls of these agents, because it could not record them"
+		when = ", but an operator there must register more agents:"
+		until = "bizra denies the calls of these agents, because it could not record them"
 	}
 	return showf(cmd, m, `new records go to region %s%s
 

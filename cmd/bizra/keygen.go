@@ -31,10 +31,12 @@ keygen, an Ed25519 key from ssh-keygen or openssl, or a public key file (*.pub) 
 				}
 				return showPublic(cmd, textFlag(cmd, "show"), key)
 			}
+
 			out, err := need(cmd, "out", "name the file for the new key")
 			if err != nil {
 				return err
 			}
+
 			key := newKey()
 			if err := userfile.SaveKey(key, out); err != nil {
 				return err
@@ -71,6 +73,7 @@ func openKey(cmd *cobra.Command, flag, what string) (pci.Signer, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	key, err := openKeyFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("--%s: there is no file %s: `bizra keygen --out %s` creates an agent's key, `bizra federation new` the keys of operators", flag, path, format.Shell(path))

@@ -46,30 +46,38 @@ func writeLaptop(w io.Writer, s *install.Status) {
 	default:
 		line("service", "running; %s", s.Restarts)
 	}
+
 	if s.HookBroken != "" {
 		line("hook", "NOT working, so calls of your agents are blocked: %s is missing or not executable", format.Tilde(s.HookBroken))
 		line("", "run `make up` in the folder that you built bizra in, or `bizra down` to stop guarding")
 	}
+
 	line("governed", "%s", cmp.Or(strings.Join(s.Governed, ", "), "no agent CLI"))
 	if len(s.Ungoverned) > 0 && !s.Stopped {
 		line("", "NOT %s: run `bizra up`", strings.Join(s.Ungoverned, ", "))
 	}
+
 	for _, c := range s.Off {
 		line("", "NOT %s; `bizra doctor` checks it", visible(c))
 	}
+
 	if !s.Stopped {
 		writeMCPClients(w, s.MCP)
 	}
+
 	for _, f := range s.Faults {
 		line("settings", "%s", visible(f))
 	}
+
 	if s.Mode == govern.Observe {
 		line("mode", "observe: nothing is denied; `bizra hook mode enforce` changes that")
 	}
+
 	writeProtection(line, s.Protected, s.Unsigned)
 	if s.Receiver != "" {
 		line("export", "calls are sent to %s", visible(s.Receiver))
 	}
+
 	writeLaptopRegion(line, s)
 	writeDenied(line, s.Denied)
 	switch {
@@ -78,6 +86,7 @@ func writeLaptop(w io.Writer, s *install.Status) {
 	case s.Unsent > 0:
 		line("unsent", "%s; the oldest is of %s: %s", format.Count(s.Unsent, "record", "records"), s.Oldest.At, visible(strings.ReplaceAll(cmp.Or(s.Oldest.Problem, "-"), "\n", "; ")))
 	}
+
 	if s.Refused > 0 {
 		line("refused", "%s that the ledger does not have in full; `bizra hook status` says where", format.Count(s.Refused, "record", "records"))
 	}

@@ -82,23 +82,38 @@ func addCallFilters(c *cobra.Command) {
 func callQuery(cmd *cobra.Command, from calls) (q client.ActivityQuery, err error) {
 	text := func(name string) string { return textFlag(cmd, name) }
 	q = client.ActivityQuery{
-		Agent: text("agent"), Person: text("person"), Effect: text("effect"), Decision: text("decision"), By: text("by"), Tool: text("tool"),
-		Session: text("session"), Text: text("text"),
+		Agent:    text("agent"),
+		Person:   text("person"),
+		Effect:   text("effect"),
+		Decision: text("decision"),
+		By:       text("by"),
+		Tool:     text("tool"),
+		Session:  text("session"),
+		Text:     text("text"),
 	}
-	for name, at := range map[string]*time.Time{"since": &q.Since, "until": &q.Until, "recorded-since": &q.RecordedSince} {
-		if *at, err = format.ParseTime(text(name), time.Now()); err != nil && text(name) != "" {
+
+	for name, at := range map[string]*time.Time{
+		"since":          &q.Since,
+		"until":          &q.Until,
+		"recorded-since": &q.RecordedSince,
+	} {
+		*at, err = format.ParseTime(text(name), time.Now())
+		if err != nil && text(name) != "" {
 			return q, usagef("--%s: %w", name, err)
 		}
 	}
+
 	if c := agentcli.Lookup(q.Agent); c != nil {
 		q.Agent = c.Agent
 	} else if _, local := from.(*calllog.Log); local && q.Agent != "" { // the name may be misspelled
 		known, err := from.List(cmd.Context(), client.ActivityQuery{Agent: q.Agent, Limit: 1})
 		if err == nil && len(known.Calls) == 0 {
-			err = usagef("--agent %q has made no calls here: it must be %s, or an agent_id from `bizra log agents`", q.Agent, agentcli.Names())
+			err = usagef("--agent %q has made no calls here: it must be %s, or an agent_id from `bizra log agents`",
+				q.Agent, agentcli.Names())
 		}
 		return q, err
 	}
+
 	return q, nil
 }
 
@@ -119,6 +134,7 @@ func newLogFilter(cmd *cobra.Command) (f calllog.Filter, err error) {
 		}
 		f.Folder, err = filepath.Abs(folder)
 	}
+
 	return f, err
 }
 
@@ -148,19 +164,23 @@ func runLog(cmd *cobra.Command, from calls, _ []string) error {
 	if err != nil {
 		return err
 	}
+
 	filter, err := newLogFilter(cmd)
 	if err != nil {
 		return err
 	}
+
 	last := intFlag(cmd, "limit")
 	if last < 0 {
 		return usagef("-n %d: it must be 0 or more", last)
 	}
+
 	noteSource(cmd)
 	chosen, more, err := calllog.Newest(cmd.Context(), from, q, &filter, last)
 	if err != nil {
 		return err
 	}
+
 	follow := boolFlag(cmd, "follow")
 	if len(chosen) == 0 && !asJSON(cmd) {
 		noteNoCalls(cmd)
@@ -168,15 +188,18 @@ func runLog(cmd *cobra.Command, from calls, _ []string) error {
 			return nil
 		}
 	}
+
 	addCommands(cmd, from, chosen)
 	if l, ok := from.(*calllog.Log); ok {
 		l.MarkChanged(cmd.Context(), chosen)
 	}
+
 	p := newLogPrinter(cmd)
 	p.table.grows = follow
 	if err := p.list(chosen...); err != nil {
 		return err
 	}
+
 	p.noteMissing(cmd, chosen)
 	noteSessionSNR(cmd, from, q.Session)
 	if more && !asJSON(cmd) {
@@ -185,6 +208,7 @@ func runLog(cmd *cobra.Command, from calls, _ []string) error {
 	if !follow {
 		return nil
 	}
+
 	q.After = 1
 	for i := range chosen { // the call that ran last need not be the one that arrived last
 		q.After = max(q.After, chosen[i].Number)
@@ -192,7 +216,8 @@ func runLog(cmd *cobra.Command, from calls, _ []string) error {
 	return p.follow(cmd, from, q, &filter)
 }
 
-// addCommands adds the commands that the region has as texts. It ignores a region that does not answer or does not show them.
+// addCommands adds the commands that the region has as texts. It ignores a region that does not answer or does not show
+// them.
 func addCommands(cmd *cobra.Command, from calls, list []client.Call) {
 	if c, err := regionOf(cmd, from); err == nil {
 		c.AddCommands(cmd.Context(), list, tokenOf(cmd))
@@ -217,6 +242,7 @@ func (p *logPrinter) noteMissing(cmd *cobra.Command, calls []client.Call) {
 	if p.json != nil {
 		return
 	}
+
 	details := func(c *client.Call) string {
 		return "`bizra log show " + format.Shell(visible(c.ID)) + nodeOption(cmd) + "`"
 	}
@@ -233,7 +259,9 @@ func (p *logPrinter) noteMissing(cmd *cobra.Command, calls []client.Call) {
 
 // follow prints new calls until the user presses Ctrl-C.
 func (p *logPrinter) follow(cmd *cobra.Command, from calls, q client.ActivityQuery, filter *calllog.Filter) error {
-	return calllog.Follow(cmd.Context(), from, q, filter, func(c client.Call) error { return p.list(c) }, func(r *client.Restored) { note(cmd, "RESTORED: %v", r) })
+	return calllog.Follow(cmd.Context(), from, q, filter, func(c client.Call) error { return p.list(c) }, func(r *client.Restored) {
+		note(cmd, "RESTORED: %v", r)
+	})
 }
 
 // logPrinter prints calls as a table, or as one JSON object a line.
@@ -262,27 +290,36 @@ func (p *logPrinter) list(calls ...client.Call) error {
 		}
 		return nil
 	}
+
 	if len(calls) == 0 { // the first calls decide the names and widths of the columns
 		return nil
 	}
+
 	first := p.table.widths == nil
 	if first {
-		folder, effects := "FOLDER", "EFFECT"
-		p.table.main, p.table.optional = 4, []string{"RULE", "FOLDER", "EFFECT", "AGENT"}
+		folder := "FOLDER"
+		effects := "EFFECT"
+		p.table.main = 4
+		p.table.optional = []string{"RULE", "FOLDER", "EFFECT", "AGENT"}
 		if !slices.ContainsFunc(calls, func(c client.Call) bool { return c.Folder != "" }) { // a region knows neither folders nor most commands
 			effects = "CLAIMED EFFECT"
-			folder, p.table.optional = "MACHINE", []string{effects, "MACHINE", "AGENT", "RULE"}
+			folder = "MACHINE"
+			p.table.optional = []string{effects, "MACHINE", "AGENT", "RULE"}
 		}
+
 		p.table.shared = []string{folder, "AGENT"}
 		p.table.add("ID", "TIME", folder, "AGENT", "COMMAND", effects, "DECISION", "RULE")
 	}
+
 	for i := range calls {
 		c := &calls[i]
 		p.table.add(c.ID, callTime(c), cmp.Or(shortFolder(c.Folder), describe.Machine(c)), cmp.Or(c.Agent, c.AgentID), cmp.Or(c.Command, c.Tool), mainEffect(c), outcome(c), c.Rule)
 	}
+
 	if first {
 		p.table.fit(p.width)
 	}
+
 	_, err := io.WriteString(p.out, p.table.text())
 	return err
 }
@@ -330,6 +367,7 @@ func outcome(c *client.Call) string {
 	case govern.ResultBlocked:
 		text += ", not run"
 	}
+
 	if c.Changed {
 		text += ", CHANGED"
 	}
@@ -347,6 +385,7 @@ func newLogAgentsCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			agents, err := from.Agents(cmd.Context(), q)
 			if err != nil {
 				return err
@@ -355,6 +394,7 @@ func newLogAgentsCommand() *cobra.Command {
 				noteNoCalls(cmd)
 				return nil
 			}
+
 			return show(cmd, append([]client.AgentCalls{}, agents...), func(w io.Writer) {
 				t := table{main: 1}
 				t.add("AGENT", "PERSON", "CALLS", "STOPPED", "WAITING", "LAST")
@@ -367,6 +407,7 @@ func newLogAgentsCommand() *cobra.Command {
 			})
 		}),
 	}
+
 	addCallFilters(c)
 	return c
 }

@@ -10,7 +10,8 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
-// restoredCalls is a region that has lost its entries from 5 on. Its log time went back, so the new call has a smaller number than the lost ones.
+// restoredCalls is a region that has lost its entries from 5 on. Its log time went back, so the new call has a smaller
+// number than the lost ones.
 type restoredCalls struct {
 	calls
 	told bool
@@ -18,7 +19,8 @@ type restoredCalls struct {
 }
 
 func (r *restoredCalls) List(ctx context.Context, q client.ActivityQuery) (*client.Activity, error) {
-	kept, fresh := client.Call{ID: "kept", Number: 40, Entry: new(int64(4))}, client.Call{ID: "fresh", Number: 50, Entry: new(int64(7))}
+	kept := client.Call{ID: "kept", Number: 40, Entry: new(int64(4))}
+	fresh := client.Call{ID: "fresh", Number: 50, Entry: new(int64(7))}
 	switch {
 	case !r.told:
 		r.told = true
@@ -28,6 +30,7 @@ func (r *restoredCalls) List(ctx context.Context, q client.ActivityQuery) (*clie
 	case q.After == kept.Number:
 		return &client.Activity{Calls: []client.Call{fresh}, Next: fresh.Number}, nil
 	}
+
 	r.stop()
 	return nil, ctx.Err()
 }
@@ -35,6 +38,7 @@ func (r *restoredCalls) List(ctx context.Context, q client.ActivityQuery) (*clie
 func TestFollowingTheLogAcrossARestore(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
+
 	var out, said strings.Builder
 	cmd := &cobra.Command{}
 	cmd.SetContext(ctx)
@@ -43,6 +47,7 @@ func TestFollowingTheLogAcrossARestore(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	p := &logPrinter{out: &out, json: newJSONEncoder(&out)}
 	if err := p.follow(cmd, &restoredCalls{stop: stop}, client.ActivityQuery{After: 90}, &filter); err != nil {
 		t.Fatal(err)

@@ -22,7 +22,9 @@ import (
 
 func newLogShowCommand() *cobra.Command {
 	c := &cobra.Command{
-		Use: "show N|ID", Short: "Show everything about one call", Args: takes("a number (1 is the newest call) or an id"),
+		Use:   "show N|ID",
+		Short: "Show everything about one call",
+		Args:  takes("a number (1 is the newest call) or an id"),
 		Long: `show prints what one call would do, the decision and its reason, who approved it, its place in the ledger, which regions
 have confirmed it, and how to verify that. With --node or $BIZRA_NODE, N is the index of the call's entry.`,
 		Example: "  bizra log show 1",
@@ -34,11 +36,13 @@ have confirmed it, and how to verify that. With --node or $BIZRA_NODE, N is the 
 			return runLogShow(cmd, from, args[0])
 		},
 	}
+
 	addCallSource(c)
 	return c
 }
 
-// callsWith is openCalls for one call. Only this machine knows the ids in its log, so it answers for them even if the user named a node.
+// callsWith is openCalls for one call. Only this machine knows the ids in its log, so it answers for them even if the
+// user named a node.
 func callsWith(cmd *cobra.Command, name string) (calls, error) {
 	if _, err := strconv.Atoi(strings.TrimPrefix(name, calllog.EntryPrefix)); err != nil {
 		l, err := openLocalCalls()
@@ -57,9 +61,14 @@ func runLogShow(cmd *cobra.Command, from calls, name string) error {
 	if err != nil {
 		return err
 	}
+
 	one := []client.Call{*c}
 	addCommands(cmd, from, one)
-	s := &shownCall{Details: calllog.Details{Call: &one[0], ConfirmedBy: []string{}}, node: nodeOption(cmd), width: terminalWidth(cmd.OutOrStdout())}
+	s := &shownCall{
+		Details: calllog.Details{Call: &one[0], ConfirmedBy: []string{}},
+		node:    nodeOption(cmd),
+		width:   terminalWidth(cmd.OutOrStdout()),
+	}
 	if l, ok := from.(*calllog.Log); ok {
 		if usual, err := targets(cmd); err == nil && len(namedNodes(cmd)) == 0 && !slices.Contains(l.Governor.Config.Nodes, usual[0]) {
 			s.node = " --node " + format.Shell(strings.Join(l.Governor.Config.Nodes, ","))
@@ -68,6 +77,7 @@ func runLogShow(cmd *cobra.Command, from calls, name string) error {
 			return err
 		}
 	}
+
 	if region, err := regionOf(cmd, from); err == nil {
 		defer region.Close()
 		s.AskRegion(cmd.Context(), region)
@@ -103,6 +113,7 @@ func (s *shownCall) writeTo(w io.Writer) {
 		if s.width > 0 && !strings.HasPrefix(text, "bizra ") { // a command must stay whole
 			lines = wrapped(text, max(s.width-shownLabels, narrowest))
 		}
+
 		for i, text := range lines {
 			if i > 0 {
 				name = " "
@@ -112,6 +123,7 @@ func (s *shownCall) writeTo(w io.Writer) {
 			}
 		}
 	}
+
 	line("call", "%s, %s", s.ID, s.times())
 	line("agent", "%s, for %s", s.AgentID, cmp.Or(s.Person, "-"))
 	line("subagent", "%s", s.Subagent)
@@ -123,6 +135,7 @@ func (s *shownCall) writeTo(w io.Writer) {
 	if s.Record == nil { // the guard of this machine has not seen the call
 		source = ", as the agent claims"
 	}
+
 	for i, e := range s.Effects {
 		name := "effects"
 		if i > 0 {
@@ -130,6 +143,7 @@ func (s *shownCall) writeTo(w io.Writer) {
 		}
 		line(name, "%s%s", describe.Does(e), source)
 	}
+
 	line("declared", "%s", s.Declared)
 	line("version", "%s", s.Definition)
 	line("decision", "%s", outcome(s.Call))
@@ -154,6 +168,7 @@ func (s *shownCall) writeTo(w io.Writer) {
 	case s.Decision == client.CallWaiting:
 		line("approval", "none yet: the agent CLI asks its user")
 	}
+
 	switch s.Result {
 	case "":
 	case govern.ResultRefused:
@@ -165,6 +180,7 @@ func (s *shownCall) writeTo(w io.Writer) {
 	default:
 		line("result", "%s after %v", s.Result, time.Duration(s.TookMillis)*time.Millisecond)
 	}
+
 	s.writeProof(line)
 }
 
@@ -174,25 +190,34 @@ func (s *shownCall) writeModel(line func(name, format string, args ...any)) {
 		line("model", "%s from %s", a.Model, a.Provider)
 		line("receipt", "%s", a.Receipt)
 	}
+
 	if m := s.Inference; m != nil {
 		line("model", "%s at %s, tier %s, API %s", m.Model, m.Backend, m.Tier, m.API)
 		line("weights", "%s", m.Weights)
 		line("why", "%s", s.Why)
 	}
+
 	a := s.Answered
 	if a == nil {
 		return
 	}
+
 	line("tokens", "%s", describe.Usage(a))
 	if a.FirstTokenMillis != nil {
 		line("latency", "%v to the first token", time.Duration(*a.FirstTokenMillis)*time.Millisecond)
 	}
+
 	faults := []string{s.Failure}
-	for fault, is := range map[string]bool{"interrupted": a.Interrupted, "cut by a limit of tokens": a.Cut, "a tool call has invalid arguments": a.BadArguments} {
+	for fault, is := range map[string]bool{
+		"interrupted":                       a.Interrupted,
+		"cut by a limit of tokens":          a.Cut,
+		"a tool call has invalid arguments": a.BadArguments,
+	} {
 		if is {
 			faults = append(faults, fault)
 		}
 	}
+
 	slices.Sort(faults)
 	line("faults", "%s", strings.TrimPrefix(strings.Join(faults, "; "), "; "))
 	line("receipt", "%s", a.Receipt)
@@ -211,12 +236,14 @@ func (s *shownCall) writeProof(line func(name, format string, args ...any)) {
 		line("ledger", "not in the ledger: `bizra hook status` says what waits")
 		return
 	}
+
 	line("session", "%s", s.Session)
 	if s.Earlier {
 		line("ledger", "entry %d of an earlier ledger, which the region of your records does not have", *s.Entry)
 		line("log", "not checked: there is no proof to compare it with")
 		return
 	}
+
 	line("ledger", "entry %d", *s.Entry)
 	line("log", "%s", s.Log)
 	line("rules", "%s", s.Rules)
@@ -228,11 +255,13 @@ func (s *shownCall) writeProof(line func(name, format string, args ...any)) {
 	case s.Regions > 1:
 		line("confirmed", "not yet by other regions")
 	}
+
 	line("verify", "bizra bundle %s%s --wait --out call.json", cmp.Or(s.AnswerDigest, s.Digest), s.node)
 	commands, warning := verifyCommands("call.json", s.Document, s.node)
 	for _, command := range commands {
 		line(" ", "%s", command)
 	}
+
 	if warning != "" {
 		line(" ", "# %s", warning)
 	}

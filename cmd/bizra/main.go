@@ -1,6 +1,7 @@
 // Command bizra runs a node of a federation, and has all commands for users and operators.
 //
-// Exit codes: 0 success, 1 failure, 2 wrong usage, 3 a refusal, 4 another operator must sign too, 5 a backup is not up to date.
+// Exit codes: 0 success, 1 failure, 2 wrong usage, 3 a refusal, 4 another operator must sign too, 5 a backup is not up
+// to date.
 package main
 
 import (
@@ -18,7 +19,8 @@ func main() { os.Exit(mainCode()) }
 
 // mainCode returns the exit code, so that deferred calls run before the process exits.
 func mainCode() int {
-	// With little memory, as in a small container, collect garbage more often, so that the system does not kill a busy node.
+	// With little memory, as in a small container, collect garbage more often, so that the system does not kill a busy
+	// node.
 	_, _ = memlimit.Set()
 	cobra.EnableCommandSorting = false // the help lists commands in the order in which people need them
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)

@@ -30,7 +30,10 @@ Amounts are in credits, such as 2.5; docs/reference/market.md has the rules.`,
 
 func newMarketShowCommand() *cobra.Command {
 	return readFlags(&cobra.Command{
-		Use: "show", Short: "Show the state of the market", Args: takes(), Example: "  bizra market show\n  bizra market show --json",
+		Use:     "show",
+		Short:   "Show the state of the market",
+		Args:    takes(),
+		Example: "  bizra market show\n  bizra market show --json",
 		RunE: reads(func(cmd *cobra.Command, c *client.Client, _ []string) (*client.Market, error) {
 			m, err := c.Market(cmd.Context())
 			return m, ifNotFound(err, "the region has no market: an operator can create one with `bizra federation amend --market-supply`")
@@ -41,17 +44,22 @@ func newMarketShowCommand() *cobra.Command {
 func printMarket(w io.Writer, m *client.Market) {
 	held := m.Supply - m.Treasury - m.Pot
 	fmt.Fprintf(w, "region\t%s\n", m.Region)
-	fmt.Fprintf(w, "credits\t%s: %s in the treasury, %s with owners, %s of tax to be paid out\n", credits(m.Supply), credits(m.Treasury), credits(held), credits(m.Pot))
+	fmt.Fprintf(w, "credits\t%s: %s in the treasury, %s with owners, %s of tax to be paid out\n",
+		credits(m.Supply), credits(m.Treasury), credits(held), credits(m.Pot))
 	fmt.Fprintf(w, "holders\t%d, who declare %s credits\n", m.Holders, credits(m.Declared))
-	fmt.Fprintf(w, "Gini\t%s (limit %s after each epoch, alert at %s)\n", share(m.Gini), share(m.GiniLimit), share(m.GiniAlert))
+	fmt.Fprintf(w, "Gini\t%s (limit %s after each epoch, alert at %s)\n",
+		share(m.Gini), share(m.GiniLimit), share(m.GiniAlert))
 	fmt.Fprintf(w, "epochs\t%d settled, the next with the first proof after %s\n", m.Epoch, m.NextEpoch)
 	if m.Holders > 0 { // otherwise any price passes
-		fmt.Fprintf(w, "newcomer\ta first license always passes the Gini limit at a price from %s to %s credits\n", credits(m.Newcomer.Least), credits(m.Newcomer.Sure))
+		fmt.Fprintf(w, "newcomer\ta first license always passes the Gini limit at a price from %s to %s credits\n",
+			credits(m.Newcomer.Least), credits(m.Newcomer.Sure))
 	}
+
 	fmt.Fprintf(w, "as of\t%s\n", describe.LogTime(m.LogTime.String()))
 	fmt.Fprintln(w, "\nRESOURCE\tUNITS\tLICENSED\tFREE\tCREDITS A UNIT")
 	for _, r := range m.Resources {
-		fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%s\n", r.Resource, r.Capacity, r.Issued, max(0, r.Capacity-r.Issued), credits(r.Price))
+		fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%s\n",
+			r.Resource, r.Capacity, r.Issued, max(0, r.Capacity-r.Issued), credits(r.Price))
 	}
 }
 
@@ -62,26 +70,32 @@ func share(ppm int64) string { return market.FormatCredits(ppm) }
 
 func newMarketHoldersCommand() *cobra.Command {
 	c := readFlags(&cobra.Command{
-		Use: "holders [OWNER]", Short: "List owners and what they hold, or show one of them", Args: takesAtMost("an owner"),
+		Use:     "holders [OWNER]",
+		Short:   "List owners and what they hold, or show one of them",
+		Args:    takesAtMost("an owner"),
 		Example: "  bizra market holders\n  bizra market holders acme --json",
 		RunE: reads(func(cmd *cobra.Command, c *client.Client, args []string) (*client.Holders, error) {
 			if len(args) == 1 {
 				h, err := c.Holder(cmd.Context(), args[0])
 				return &client.Holders{Holders: []client.Holder{*h}}, ifNotFound(err, "owner %q has nothing in the market: `bizra market holders` lists all holders", args[0])
 			}
+
 			all := &client.Holders{Holders: []client.Holder{}}
 			return all, eachPage(cmd, textFlag(cmd, "after"), func(after string, limit int) (string, error) {
 				page, err := c.Holders(cmd.Context(), after, limit)
-				all.Holders, all.Next = append(all.Holders, page.Holders...), page.Next
+				all.Holders = append(all.Holders, page.Holders...)
+				all.Next = page.Next
 				return page.Next, err
 			})
 		}, func(w io.Writer, all *client.Holders) {
 			fmt.Fprintln(w, "OWNER\tCREDITS\tDECLARED\tTAX PAID UNTIL\tLICENSES")
 			for _, h := range all.Holders {
-				fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", h.Owner, credits(h.Balance), credits(h.Declared), h.Taxed, cmp.Or(numbers(h.Licenses), "-"))
+				fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n",
+					h.Owner, credits(h.Balance), credits(h.Declared), h.Taxed, cmp.Or(numbers(h.Licenses), "-"))
 			}
 		}),
 	})
+
 	addPageFlags(c)
 	c.Flags().String("after", "", "start after this owner")
 	return c
@@ -93,13 +107,17 @@ func numbers(list []int64) string {
 
 func newMarketLicensesCommand() *cobra.Command {
 	c := readFlags(&cobra.Command{
-		Use: "licenses", Short: "List the licenses and their prices", Args: takes(),
-		Long: "licenses lists what can be bought, the cheapest unit first.", Example: "  bizra market licenses --resource gpu",
+		Use:     "licenses",
+		Short:   "List the licenses and their prices",
+		Args:    takes(),
+		Long:    "licenses lists what can be bought, the cheapest unit first.",
+		Example: "  bizra market licenses --resource gpu",
 		RunE: reads(func(cmd *cobra.Command, c *client.Client, _ []string) (*client.Licenses, error) {
 			resource := textFlag(cmd, "resource")
 			if _, ok := market.ParseResource(resource); resource != "" && !ok {
 				return nil, usagef("--resource %q: %s", resource, resourceNames())
 			}
+
 			all := &client.Licenses{Licenses: []client.License{}}
 			for from := new(int64); from != nil; {
 				page, err := c.Licenses(cmd.Context(), *from, client.PageItemsMax)
@@ -113,6 +131,7 @@ func newMarketLicensesCommand() *cobra.Command {
 				}
 				from = page.Next
 			}
+
 			unitPrice := func(l client.License) float64 { return float64(l.Price) / float64(l.Quantity) }
 			slices.SortStableFunc(all.Licenses, func(a, b client.License) int {
 				return cmp.Or(strings.Compare(a.Resource, b.Resource), cmp.Compare(unitPrice(a), unitPrice(b)))
@@ -120,6 +139,7 @@ func newMarketLicensesCommand() *cobra.Command {
 			return all, nil
 		}, printLicenses),
 	})
+
 	c.Flags().String("resource", "", "list only licenses for this resource")
 	return c
 }
@@ -127,7 +147,8 @@ func newMarketLicensesCommand() *cobra.Command {
 func printLicenses(w io.Writer, all *client.Licenses) {
 	fmt.Fprintln(w, "LICENSE\tRESOURCE\tUNITS\tPRICE\tA UNIT\tOWNER\tLAPSES")
 	for _, l := range all.Licenses {
-		fmt.Fprintf(w, "%d\t%s\t%d\t%s\t%s\t%s\t%s\n", l.Number, l.Resource, l.Quantity, credits(l.Price), credits(l.Price/l.Quantity), l.Owner, l.Lapses)
+		fmt.Fprintf(w, "%d\t%s\t%d\t%s\t%s\t%s\t%s\n",
+			l.Number, l.Resource, l.Quantity, credits(l.Price), credits(l.Price/l.Quantity), l.Owner, l.Lapses)
 	}
 }
 
@@ -141,16 +162,21 @@ func resourceNames() string {
 
 func newMarketEpochsCommand() *cobra.Command {
 	c := readFlags(&cobra.Command{
-		Use: "epochs", Short: "List the hourly settlements, newest first", Args: takes(), Example: "  bizra market epochs --limit 24",
+		Use:     "epochs",
+		Short:   "List the hourly settlements, newest first",
+		Args:    takes(),
+		Example: "  bizra market epochs --limit 24",
 		RunE: reads(func(cmd *cobra.Command, c *client.Client, _ []string) (*client.Epochs, error) {
 			all := &client.Epochs{Epochs: []client.Epoch{}}
 			return all, eachPage(cmd, new(int64), func(from *int64, limit int) (*int64, error) {
 				page, err := c.Epochs(cmd.Context(), *from, limit)
-				all.Epochs, all.Next = append(all.Epochs, page.Epochs...), page.Next
+				all.Epochs = append(all.Epochs, page.Epochs...)
+				all.Next = page.Next
 				return page.Next, err
 			})
 		}, printEpochs),
 	})
+
 	addPageFlags(c)
 	return c
 }

@@ -45,7 +45,8 @@ func creditsOrPrice(cmd *cobra.Command, c *client.Client, name string, license i
 	return l.Price, ifNotFound(err, "there is no license %d: `bizra market licenses` lists all licenses", license)
 }
 
-// trade signs a market action with the agent's key in --key, submits it, and prints the text that describe returns for its result.
+// trade signs a market action with the agent's key in --key, submits it, and prints the text that describe returns for
+// its result.
 func trade(cmd *cobra.Command, c *client.Client, a operate.Action, describe func(*client.Trade) string) error {
 	signer, err := signerOf(cmd)
 	if err == nil && signer.Key == nil {
@@ -54,6 +55,7 @@ func trade(cmd *cobra.Command, c *client.Client, a operate.Action, describe func
 	if err != nil {
 		return err
 	}
+
 	r, err := a.Submit(cmd.Context(), c, identified(cmd.Context(), c, signer))
 	if err != nil {
 		return err
@@ -75,26 +77,35 @@ func onLicense(c *cobra.Command, step func(cmd *cobra.Command, c *client.Client,
 }
 
 func newMarketIssueCommand() *cobra.Command {
-	return neededPrice(tradeFlags(&cobra.Command{Use: "issue RESOURCE UNITS --price CREDITS --key FILE", Short: "Get a license for free units, at the region's price", Args: takes("a resource", "units"),
+	return neededPrice(tradeFlags(&cobra.Command{
+		Use:     "issue RESOURCE UNITS --price CREDITS --key FILE",
+		Short:   "Get a license for free units, at the region's price",
+		Args:    takes("a resource", "units"),
 		Example: "  bizra market issue gpu 4 --price 20 --key builder.key --agent-id builder",
 		RunE: onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
 			if _, ok := market.ParseResource(args[0]); !ok {
 				return usagef("%q is not a resource: %s", args[0], resourceNames())
 			}
+
 			units, err := strconv.ParseInt(args[1], 10, 64)
 			if err != nil || units < 1 {
 				return usagef("%q is not a number of units: it must be at least 1", args[1])
 			}
+
 			price, _ := creditsFlag(cmd, "price")
 			return trade(cmd, c, operate.Issue(args[0], units, price), func(t *client.Trade) string {
-				return fmt.Sprintf("license %d for %d units of %s: paid %s credits, and anybody may now buy it for %s", *cmp.Or(t.License, new(int64)), units, args[0], credits(t.Paid), credits(price))
+				return fmt.Sprintf("license %d for %d units of %s: paid %s credits, and anybody may now buy it for %s",
+					*cmp.Or(t.License, new(int64)), units, args[0], credits(t.Paid), credits(price))
 			})
-		})}))
+		}),
+	}))
 }
 
 func newMarketReassessCommand() *cobra.Command {
-	c := onLicense(&cobra.Command{Use: "reassess LICENSE --key FILE", Short: "Declare a new price for a license, or renew it at the old one",
-		Example: "  bizra market reassess 7 --key builder.key --agent-id builder             # the same price for another day\n  bizra market reassess 7 --price 25 --key builder.key --agent-id builder"},
+	c := onLicense(&cobra.Command{
+		Use: "reassess LICENSE --key FILE", Short: "Declare a new price for a license, or renew it at the old one",
+		Example: "  bizra market reassess 7 --key builder.key --agent-id builder             # the same price for another day\n  bizra market reassess 7 --price 25 --key builder.key --agent-id builder",
+	},
 		func(cmd *cobra.Command, c *client.Client, number int64) error {
 			price, err := creditsOrPrice(cmd, c, "price", number)
 			if err != nil {
@@ -104,13 +115,16 @@ func newMarketReassessCommand() *cobra.Command {
 				return fmt.Sprintf("license %d is priced at %s credits", number, credits(price))
 			})
 		})
+
 	addCreditsFlag(c, "price", "`credits` at which you would sell it (default: as before)")
 	return c
 }
 
 func newMarketBuyCommand() *cobra.Command {
-	c := onLicense(&cobra.Command{Use: "buy LICENSE --price CREDITS --key FILE", Short: "Buy a license from its holder, who cannot refuse",
-		Example: "  bizra market buy 7 --price 25 --key builder.key --agent-id builder\n  bizra market buy 7 --max-price 30 --price 25 --key builder.key --agent-id builder"},
+	c := onLicense(&cobra.Command{
+		Use: "buy LICENSE --price CREDITS --key FILE", Short: "Buy a license from its holder, who cannot refuse",
+		Example: "  bizra market buy 7 --price 25 --key builder.key --agent-id builder\n  bizra market buy 7 --max-price 30 --price 25 --key builder.key --agent-id builder",
+	},
 		func(cmd *cobra.Command, c *client.Client, number int64) error {
 			price, _ := creditsFlag(cmd, "price")
 			limit, err := creditsOrPrice(cmd, c, "max-price", number)
@@ -118,9 +132,11 @@ func newMarketBuyCommand() *cobra.Command {
 				return err
 			}
 			return trade(cmd, c, operate.Buy(number, limit, price), func(t *client.Trade) string {
-				return fmt.Sprintf("license %d: paid %s credits, and anybody may now buy it for %s", number, credits(t.Paid), credits(price))
+				return fmt.Sprintf("license %d: paid %s credits, and anybody may now buy it for %s",
+					number, credits(t.Paid), credits(price))
 			})
 		})
+
 	addCreditsFlag(neededPrice(c), "max-price", "maximum of `credits` to pay for it (default: its current price)")
 	return c
 }
@@ -128,29 +144,38 @@ func newMarketBuyCommand() *cobra.Command {
 func newMarketReleaseCommand() *cobra.Command {
 	return onLicense(&cobra.Command{Use: "release LICENSE --key FILE", Short: "Give a license back, without payment", Example: "  bizra market release 7 --key builder.key --agent-id builder"},
 		func(cmd *cobra.Command, c *client.Client, number int64) error {
-			return trade(cmd, c, operate.Release(number), func(*client.Trade) string { return fmt.Sprintf("license %d is given back", number) })
+			return trade(cmd, c, operate.Release(number), func(*client.Trade) string {
+				return fmt.Sprintf("license %d is given back", number)
+			})
 		})
 }
 
 func newMarketPayCommand() *cobra.Command {
-	c := tradeFlags(&cobra.Command{Use: "pay OWNER CREDITS (--key FILE | --operator-key FILE)", Short: "Pay credits to an owner; operators pay from the treasury", Args: takes("an owner", "credits"),
+	c := tradeFlags(&cobra.Command{
+		Use:     "pay OWNER CREDITS (--key FILE | --operator-key FILE)",
+		Short:   "Pay credits to an owner; operators pay from the treasury",
+		Args:    takes("an owner", "credits"),
 		Example: "  bizra market pay acme 500 --operator-key operators/eu.key\n  bizra market pay acme 2.5 --key builder.key --agent-id builder",
 		RunE: onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
 			amount, err := market.ParseCredits(args[1])
 			if err != nil {
 				return usage.Mark(err)
 			}
+
 			byOperator := textFlag(cmd, "operator-key") != ""
 			if byOperator == (textFlag(cmd, "key") != "") {
 				return usagef("give either --key FILE of an agent, whose owner pays, or --operator-key FILE to pay from the treasury")
 			}
+
 			payment := operate.Pay(args[0], amount)
 			paid := fmt.Sprintf("%s credits are paid to %s", credits(amount), args[0])
 			if byOperator {
 				return asOperator(cmd, c, payment, "%s", paid)
 			}
 			return trade(cmd, c, payment, func(*client.Trade) string { return paid })
-		})})
+		}),
+	})
+
 	c.Flags().String("operator-key", "", "key file of an operator of the region")
 	return c
 }

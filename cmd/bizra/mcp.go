@@ -42,12 +42,14 @@ needs a person is answered at once with an id for "bizra approve". docs/guides/m
 
 func runMCP(cmd *cobra.Command, args []string) (err error) {
 	// The streams of cmd would escape characters, and the bytes must pass unchanged.
-	server, address := mcp.Command(args, os.Stderr), textFlag(cmd, "url")
+	server := mcp.Command(args, os.Stderr)
+	address := textFlag(cmd, "url")
 	if len(args) == 0 {
 		if server, err = mcp.Remote(address, listFlag(cmd, "header")); err != nil {
 			return usagef("%v", err)
 		}
 	}
+
 	folder, err := os.Getwd()
 	if home := textFlag(cmd, "home"); err == nil && home != "" {
 		err = os.Setenv(userhome.Env, home)
@@ -55,6 +57,7 @@ func runMCP(cmd *cobra.Command, args []string) (err error) {
 	if err != nil {
 		return err
 	}
+
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE, syscall.SIGHUP) // record the last results after the client has gone
 	g := attach.Open(cmd.Context(), os.Stderr)
 	err = mcp.Run(cmd.Context(), mcp.Options{

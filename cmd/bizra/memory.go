@@ -30,7 +30,9 @@ const (
 
 func newMemoryCommand() *cobra.Command {
 	c := &cobra.Command{
-		Use: "memory [WORDS]", Short: "Search what your agents remember, add to it, and forget", Args: cobra.ArbitraryArgs,
+		Use:   "memory [WORDS]",
+		Short: "Search what your agents remember, add to it, and forget",
+		Args:  cobra.ArbitraryArgs,
 		Long: `memory searches the memories of this project, your own and those of teams, the best first. Without words, it lists the newest.
 With --node or $BIZRA_NODE, it searches all that your token may read there. docs/guides/memory.md is the guide.`,
 		Example: `  bizra memory add "The tests need Postgres: run docker compose up db first."
@@ -39,6 +41,7 @@ With --node or $BIZRA_NODE, it searches all that your token may read there. docs
   bizra memory forget 7564d2a1`,
 		RunE: runRecall,
 	}
+
 	addNodeFlag(c)
 	addTokenFlag(c)
 	restrict(c, "limit", c.Flags().Int("limit", 10, "maximum number to print"), "it must be at least 1", atLeast(1))
@@ -53,6 +56,7 @@ With --node or $BIZRA_NODE, it searches all that your token may read there. docs
 		newMemoryRemediesCommand(),
 		newMemoryServeCommand(),
 	)
+
 	return c
 }
 
@@ -63,7 +67,9 @@ func personsMemory(h *govern.Governor) *memory.Store {
 }
 
 // readMemory reads with this machine's key, or from the node that the user named.
-func readMemory[T any](cmd *cobra.Command, here func(*memory.Store) (T, error), there func(*client.Client) (T, error)) (none T, err error) {
+func readMemory[T any](
+	cmd *cobra.Command, here func(*memory.Store) (T, error), there func(*client.Client) (T, error),
+) (none T, err error) {
 	if _, local := wantsLaptop(cmd); local {
 		h, err := userdir.OpenGovernor()
 		if err != nil {
@@ -71,17 +77,25 @@ func readMemory[T any](cmd *cobra.Command, here func(*memory.Store) (T, error), 
 		}
 		return here(personsMemory(h))
 	}
+
 	c, err := dial(cmd, readRetriesMax)
 	if err != nil {
 		return none, err
 	}
 	defer c.Close()
+
 	noteSource(cmd)
 	return there(c)
 }
 
 func runRecall(cmd *cobra.Command, args []string) error {
-	ctx, q := cmd.Context(), client.MemoryQuery{Query: strings.Join(args, " "), Scopes: listFlag(cmd, "scope"), Limit: intFlag(cmd, "limit")}
+	ctx := cmd.Context()
+	q := client.MemoryQuery{
+		Query:  strings.Join(args, " "),
+		Scopes: listFlag(cmd, "scope"),
+		Limit:  intFlag(cmd, "limit"),
+	}
+
 	found, err := readMemory(cmd, func(s *memory.Store) ([]client.Memory, error) {
 		if boolFlag(cmd, "all") {
 			return s.Search(ctx, q)
@@ -91,6 +105,7 @@ func runRecall(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
+
 	return show(cmd, append([]client.Memory{}, found...), func(w io.Writer) {
 		if len(found) == 0 {
 			fmt.Fprintln(w, "no memory found; --all searches your other projects too, and `bizra memory add TEXT` stores one")
@@ -105,7 +120,8 @@ func writeMemories(cmd *cobra.Command, w io.Writer, list ...client.Memory) {
 	width := max(cmp.Or(terminalWidth(cmd.OutOrStdout()), widthUnknown)-len(indent)-1, narrowest)
 	for i := range list {
 		m := &list[i]
-		fmt.Fprintf(w, "%.*s  %s  %s  %s\n", memory.IDDigits, visible(m.ID), m.Time.Time().Local().Format(time.DateOnly), visible(m.Scope), visible(m.Author))
+		fmt.Fprintf(w, "%.*s  %s  %s  %s\n",
+			memory.IDDigits, visible(m.ID), m.Time.Time().Local().Format(time.DateOnly), visible(m.Scope), visible(m.Author))
 		for paragraph := range strings.SplitSeq(cmp.Or(m.Text, "(erased)"), "\n") {
 			fmt.Fprintln(w, indent+strings.Join(wrapped(visible(paragraph), width), "\n"+indent))
 		}
@@ -122,6 +138,7 @@ history. For a team's scope, it asks for the passphrase of your approver key. Th
   bizra memory add --scope team:shop --until 2027-03-01 < freeze.txt`,
 		RunE: withHome(runRemember),
 	}
+
 	c.Flags().String("scope", memory.ScopeProject, "who reads it: "+scopeHelp)
 	c.Flags().String("replaces", "", "id of the memory that this one corrects")
 	c.Flags().String("until", "", "when it expires: a date such as 2027-03-01, or a time from now such as 3d")
@@ -130,19 +147,27 @@ history. For a team's scope, it asks for the passphrase of your approver key. Th
 }
 
 func noteOf(cmd *cobra.Command, args []string) (n memory.Note, err error) {
-	n = memory.Note{Text: strings.Join(args, ""), Scope: textFlag(cmd, "scope"), Replaces: textFlag(cmd, "replaces"), Sources: listFlag(cmd, "source")}
+	n = memory.Note{
+		Text:     strings.Join(args, ""),
+		Scope:    textFlag(cmd, "scope"),
+		Replaces: textFlag(cmd, "replaces"),
+		Sources:  listFlag(cmd, "source"),
+	}
+
 	until := textFlag(cmd, "until")
 	if d, err := format.ParseDuration(until); err == nil {
 		n.Until = time.Now().Add(d)
 	} else if n.Until, err = time.ParseInLocation(time.DateOnly, until, time.Local); err != nil && until != "" {
 		return n, usagef("--until %q: it must be a date such as 2027-03-01, or a time such as 3d", until)
 	}
+
 	if len(args) > 0 && n.Text != "-" {
 		return n, nil
 	}
 	if terminalWidth(cmd.ErrOrStderr()) > 0 {
 		note(cmd, "Reading the text from standard input. Ctrl-D ends it.")
 	}
+
 	text, err := readBounded(cmd, "-", noteBytesMax, "a memory", "")
 	n.Text = string(text)
 	return n, err
@@ -153,22 +178,33 @@ func runRemember(cmd *cobra.Command, h *govern.Governor, args []string) error {
 	if err != nil {
 		return err
 	}
+
 	s := personsMemory(h)
 	stored, err := s.Remember(cmd.Context(), n)
 	if err == nil && stored.Waiting != "" {
-		if err = approveMemory(cmd, h, stored.Waiting); err == nil {
+		err = approveMemory(cmd, h, stored.Waiting)
+		if err == nil {
 			stored, err = s.Remember(cmd.Context(), n)
 		}
 	}
+
 	if err != nil {
 		return err
 	}
 	if stored.ID == "" {
 		return fmt.Errorf("the memory still waits: run `bizra approve %s`, and add it again", stored.Waiting)
 	}
-	result := map[string]any{"id": stored.ID, "known": stored.Known, "masked": stored.Masked, "similar": append([]client.Memory{}, stored.Similar...)}
+
+	result := map[string]any{
+		"id":      stored.ID,
+		"known":   stored.Known,
+		"masked":  stored.Masked,
+		"similar": append([]client.Memory{}, stored.Similar...),
+	}
+
 	return show(cmd, result, func(w io.Writer) {
-		fmt.Fprintf(w, "%s %.*s\n", map[bool]string{false: "remembered", true: "already remembered as"}[stored.Known], memory.IDDigits, stored.ID)
+		fmt.Fprintf(w, "%s %.*s\n",
+			map[bool]string{false: "remembered", true: "already remembered as"}[stored.Known], memory.IDDigits, stored.ID)
 		if stored.Masked {
 			fmt.Fprintln(w, "The text had a secret, which is masked.")
 		}
@@ -195,7 +231,9 @@ func approveMemory(cmd *cobra.Command, h *govern.Governor, id string) error {
 
 func newMemoryShowCommand() *cobra.Command {
 	c := &cobra.Command{
-		Use: "show ID", Short: "Show who wrote a memory, from what, and its history", Args: takes("the id of a memory, or its first digits"),
+		Use:     "show ID",
+		Short:   "Show who wrote a memory, from what, and its history",
+		Args:    takes("the id of a memory, or its first digits"),
 		Example: "  bizra memory show 7564d2a1",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			m, err := readMemory(cmd, func(s *memory.Store) (*client.MemoryHistory, error) { return s.History(cmd.Context(), args[0]) },
@@ -206,6 +244,7 @@ func newMemoryShowCommand() *cobra.Command {
 			return show(cmd, m, func(w io.Writer) { writeHistory(cmd, w, m) })
 		},
 	}
+
 	addNodeFlag(c)
 	addTokenFlag(c)
 	return c
@@ -217,6 +256,7 @@ func writeHistory(cmd *cobra.Command, w io.Writer, m *client.MemoryHistory) {
 			fmt.Fprintf(w, "%-12s%s\n", name, visible(value))
 		}
 	}
+
 	writeMemories(cmd, w, m.Memory)
 	fmt.Fprintln(w)
 	line("id", m.ID)
@@ -236,7 +276,9 @@ func writeHistory(cmd *cobra.Command, w io.Writer, m *client.MemoryHistory) {
 
 func newMemoryForgetCommand() *cobra.Command {
 	c := &cobra.Command{
-		Use: "forget ID", Short: "Erase a memory and its earlier versions", Args: takes("the id of a memory, or its first digits"),
+		Use:   "forget ID",
+		Short: "Erase a memory and its earlier versions",
+		Args:  takes("the id of a memory, or its first digits"),
 		Long: `forget erases a memory of yours or of your agents from every voter of the region. With --operator-key, it erases anybody's, on any node.
 The agent CLI's own transcripts keep the text, and so does a backup until its next run.`,
 		Example: `  bizra memory forget 7564d2a1
@@ -253,6 +295,7 @@ The agent CLI's own transcripts keep the text, and so does a backup until its ne
 			})(cmd, args)
 		},
 	}
+
 	addOperatorFlags(c)
 	addTokenFlag(c)
 	return c
@@ -263,7 +306,9 @@ func forgetAsOperator(cmd *cobra.Command, c *client.Client, args []string) error
 	if err != nil {
 		return err
 	}
-	id, reader := args[0], o.Key
+
+	id := args[0]
+	reader := o.Key
 	if cmp.Or(tokenOf(cmd), os.Getenv(tokenVariable)) != "" {
 		reader = nil // a region with tokens ignores the key
 	}
@@ -274,6 +319,7 @@ func forgetAsOperator(cmd *cobra.Command, c *client.Client, args []string) error
 		}
 		id = m.ID
 	}
+
 	r, err := o.Do(cmd.Context(), operate.Action{Name: "memory.forget", Data: map[string]any{"memory": id}})
 	if err != nil {
 		return err

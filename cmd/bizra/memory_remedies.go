@@ -16,11 +16,14 @@ import (
 )
 
 func newMemoryRemediesCommand() *cobra.Command {
-	c := &cobra.Command{Use: "remedies", Short: "List, drop or share what helped against setup errors in this project", Args: takes(),
+	c := &cobra.Command{
+		Use: "remedies", Short: "List, drop or share what helped against setup errors in this project", Args: takes(),
 		Long: `A remedy is a command that worked after a similar one had failed with a setup error. Once two sessions have found it, each new
 session in the project gets it as a note. Remedies stay on this machine, unless you share one as a pattern.`,
 		Example: "  bizra memory remedies\n  bizra memory remedies --drop 3fa81c07\n  bizra memory remedies --share 3fa81c07",
-		RunE:    withHome(runRemedies)}
+		RunE:    withHome(runRemedies),
+	}
+
 	c.Flags().String("drop", "", "give this remedy to no further session")
 	c.Flags().String("share", "", "share this remedy with all regions, as a pattern that cannot be erased")
 	c.Flags().Bool("yes", false, "share without a question")
@@ -33,6 +36,7 @@ func runRemedies(cmd *cobra.Command, g *govern.Governor, _ []string) error {
 	if err != nil {
 		return err
 	}
+
 	all, err := g.Remedies(folder)
 	id := textFlag(cmd, "drop") + textFlag(cmd, "share")
 	switch i := slices.IndexFunc(all, func(r remedy.Remedy) bool { return r.ID == id }); {
@@ -50,6 +54,7 @@ func runRemedies(cmd *cobra.Command, g *govern.Governor, _ []string) error {
 	case len(all) == 0:
 		return showf(cmd, all, "this project has no remedies\n")
 	}
+
 	return show(cmd, all, func(w io.Writer) {
 		fmt.Fprintln(w, "ID\tFOUND\tREMEDY")
 		for _, r := range all {
@@ -63,13 +68,17 @@ func shareRemedy(cmd *cobra.Command, g *govern.Governor, r remedy.Remedy) error 
 	if ok, err := agree(cmd, "Share it?", usagef("nothing was shared: run this in a terminal, or add --yes")); err != nil || !ok {
 		return err
 	}
+
 	id := g.AgentID(r.Agent) // the region knows the agent that found the remedy
 	key, err := g.Key(id)
 	if err != nil {
 		return err
 	}
-	region, n := g.Connect(client.Config{}), len(r.Sessions)
+
+	region := g.Connect(client.Config{})
+	n := len(r.Sessions)
 	defer region.Close()
+
 	p := pattern.Pattern{Name: "remedy-" + r.ID, Statement: r.String(), Observations: int64(n), Belief: float64(n+1) / float64(n+2)} // Laplace's rule
 	receipt, err := operate.Elevate(cmd.Context(), region, client.Sender{Key: key, AgentID: id}, p)
 	if err != nil {

@@ -21,6 +21,7 @@ leave out the words of memories.`,
 		Example: "  bizra memory serve --agent cursor",
 		RunE:    runMemoryServe,
 	}
+
 	c.Flags().String("agent", "mcp", "kind of agent, whose key signs the memories")
 	c.Flags().String("home", "", "folder of bizra, for clients that do not pass $BIZRA_HOME on")
 	return c
@@ -34,6 +35,7 @@ func runMemoryServe(cmd *cobra.Command, _ []string) error {
 	if err != nil {
 		return err
 	}
+
 	ctx, end := context.WithCancelCause(cmd.Context())
 	go func() { // a signal cannot interrupt its read, so it ends with the process
 		end(mcp.ServeMemory(ctx, os.Stdin, os.Stdout, programVersion(), func() (*memory.Store, error) {
@@ -41,6 +43,7 @@ func runMemoryServe(cmd *cobra.Command, _ []string) error {
 			return memory.New(g, textFlag(cmd, "agent"), folder), err
 		}))
 	}()
+
 	if <-ctx.Done(); cmd.Context().Err() == nil && context.Cause(ctx) != ctx.Err() { //nolint:errorlint // without a cause, it is the same value
 		return context.Cause(ctx)
 	}

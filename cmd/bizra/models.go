@@ -11,6 +11,7 @@ else. It also finds a llama.cpp or Ollama that runs here. docs/guides/models.md 
 		`  bizra models
   bizra models add         # confirm a llama.cpp or Ollama that runs here
   bizra models why fast    # where the name "fast" leads`, newModelsAddCommand(), newModelsWhyCommand())
+
 	c.RunE = withHome(runModels)
 	c.AddCommand(
 		// One subcommand in each line.
@@ -19,5 +20,6 @@ else. It also finds a llama.cpp or Ollama that runs here. docs/guides/models.md 
 		newModelsAuditCommand(),
 		newModelsCalibrateCommand(),
 	)
+
 	return c
 }

@@ -14,13 +14,17 @@ import (
 )
 
 func newModelsAuditCommand() *cobra.Command {
-	c := &cobra.Command{Use: "audit ID|FILE", Short: "Check that a peer's answer came from the model that it names", Args: takes("the id of a call, or a receipt's file"),
+	c := &cobra.Command{
+		Use:   "audit ID|FILE",
+		Short: "Check that a peer's answer came from the model that it names",
+		Args:  takes("the id of a call, or a receipt's file"),
 		Long: `audit checks a provider's receipt with your own llama.cpp and your own copy of the model, and records the verdict as a proof.
 ID is the header Bizra-Proof of the answer. docs/guides/pool.md says what an audit cannot see.
 
 Exit codes: 0 exact or within tolerance, 3 differs, 1 not auditable or not checked.`,
 		Example: "  bizra models audit 1\n  bizra models audit 1 --print > receipt.json\n  bizra models audit receipt.json --backend http://127.0.0.1:8081 --exact",
-		RunE:    runModelsAudit}
+		RunE:    runModelsAudit,
+	}
 	c.Flags().String("backend", "", "name or URL of your llama.cpp (default: the nearest with the receipt's weights)")
 	restrict(c, "positions", c.Flags().Int("positions", 8, "how many random tokens of the answer to compute again"), "from 1 to 1024", between(1, 1024))
 	c.Flags().Bool("exact", false, "exit with 3 also if the answer is only within tolerance")
@@ -34,14 +38,17 @@ func readModelReceipt(cmd *cobra.Command, home, name string) ([]byte, error) {
 	if name == "-" || exists(name) {
 		return readBounded(cmd, name, receipt.BytesMax, "a receipt", "")
 	}
+
 	from, err := callsWith(cmd, name)
 	if err != nil {
 		return nil, err
 	}
+
 	call, err := from.Named(cmd.Context(), name)
 	if err != nil {
 		return nil, err
 	}
+
 	region, err := regionOf(cmd, from)
 	if err != nil {
 		return nil, err
@@ -59,10 +66,12 @@ func runModelsAudit(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
+
 	text, err := readModelReceipt(cmd, g.Dir, args[0])
 	if err != nil {
 		return err
 	}
+
 	r, err := receipt.Parse(text)
 	if err != nil {
 		return err
@@ -71,6 +80,7 @@ func runModelsAudit(cmd *cobra.Command, args []string) error {
 		_, err := cmd.OutOrStdout().Write(text)
 		return err
 	}
+
 	var (
 		s           *receipt.Server
 		calibration *receipt.Calibration
@@ -81,21 +91,26 @@ func runModelsAudit(cmd *cobra.Command, args []string) error {
 		}
 		calibration = s.Stored(g.Dir)
 	}
+
 	bar := newProgress(cmd, "positions", -1, false)
 	got, err := s.Audit(cmd.Context(), text, intFlag(cmd, "positions"), calibration, bar.count)
-	if bar.done(); err != nil {
+	bar.done()
+	if err != nil {
 		return err
 	}
+
 	id, unrecorded := g.RecordAudit(cmd.Context(), "auditor", &got.Audit)
 	if err := cmp.Or(showModelAudit(cmd, got, len(r.Tokens), id), unrecorded); err != nil {
 		return err
 	}
+
 	switch {
 	case got.Verdict == receipt.NotAuditable:
 		return errors.New("the answer was not audited")
 	case got.Verdict == receipt.Differs, got.Verdict != receipt.Exact && boolFlag(cmd, "exact"):
 		return fmt.Errorf("the audit %w the answer", errRefused)
 	}
+
 	return nil
 }
 
@@ -104,19 +119,26 @@ func showModelAudit(cmd *cobra.Command, got receipt.Result, tokens int, id strin
 		receipt.Result
 		ID string `json:"id"`
 	}{got, id}, func(w io.Writer) {
-		fmt.Fprintf(w, "verdict\t%s: %s\nmodel\t%q, %q\nprovider\t%s\n", got.Verdict, got.Reason, got.Model, got.Weights, got.Provider)
+		fmt.Fprintf(w, "verdict\t%s: %s\nmodel\t%q, %q\nprovider\t%s\n",
+			got.Verdict, got.Reason, got.Model, got.Weights, got.Provider)
 		if len(got.Positions) > 0 {
-			fmt.Fprintf(w, "compared\t%d of %d tokens; difference %.3f, threshold %.3f\n", len(got.Positions), tokens, got.Difference, got.Threshold)
+			fmt.Fprintf(w, "compared\t%d of %d tokens; difference %.3f, threshold %.3f\n",
+				len(got.Positions), tokens, got.Difference, got.Threshold)
 		}
 		fmt.Fprintf(w, "record\tbizra log show %s\n", id)
 	})
 }
 
 func newModelsCalibrateCommand() *cobra.Command {
-	return &cobra.Command{Use: "calibrate BACKEND OTHER", Short: "Measure how much honest answers of a model differ, for audits", Args: takes("a backend", "another backend"),
+	return &cobra.Command{
+		Use:   "calibrate BACKEND OTHER",
+		Short: "Measure how much honest answers of a model differ, for audits",
+		Args:  takes("a backend", "another backend"),
 		Long: `calibrate lets OTHER answer twelve prompts, and compares all tokens on BACKEND, with which you audit. Both are names or URLs of
 llama.cpp servers of yours with the same weights. OTHER needs another set-up: another processor or build, or the flag -fa off.`,
-		Example: "  bizra models calibrate http://127.0.0.1:8080 http://127.0.0.1:8081", RunE: runModelsCalibrate}
+		Example: "  bizra models calibrate http://127.0.0.1:8080 http://127.0.0.1:8081",
+		RunE:    runModelsCalibrate,
+	}
 }
 
 func runModelsCalibrate(cmd *cobra.Command, args []string) error {
@@ -124,26 +146,34 @@ func runModelsCalibrate(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
+
 	s, err := findAuditor(cmd, g, args[0], "")
 	if err != nil {
 		return err
 	}
+
 	other, err := findAuditor(cmd, g, args[1], s.Weights)
 	if err != nil {
 		return err
 	}
+
 	bar := newProgress(cmd, "answers", -1, false)
 	defer bar.done()
+
 	samples, err := other.Samples(cmd.Context(), bar.count)
 	if err != nil {
 		return err
 	}
+
 	c, err := s.Calibrate(cmd.Context(), samples, bar.count)
-	if bar.done(); err != nil {
+	bar.done()
+	if err != nil {
 		return err
 	}
 	if err := s.Store(g.Dir, c); err != nil {
 		return err
 	}
-	return showf(cmd, c, "Honest answers differ by %.3f at %d positions. An audit of 8 positions now tolerates %.3f.\n", c.Mean, c.Positions, c.Threshold(8))
+
+	return showf(cmd, c, "Honest answers differ by %.3f at %d positions. An audit of 8 positions now tolerates %.3f.\n",
+		c.Mean, c.Positions, c.Threshold(8))
 }

@@ -41,14 +41,23 @@ func runModels(cmd *cobra.Command, g *govern.Governor, _ []string) error {
 	if err != nil {
 		return err
 	}
-	s := &shownModels{Listing: l, Unsigned: slices.DeleteFunc(g.Unsigned(nil), func(c govern.Change) bool { return c.Setting != govern.SettingModels })}
+
+	s := &shownModels{
+		Listing: l,
+		Unsigned: slices.DeleteFunc(g.Unsigned(nil), func(c govern.Change) bool {
+			return c.Setting != govern.SettingModels
+		}),
+	}
 	if err := gateway.Check(cmd.Context(), userdir.Dir(g.Dir), strings.TrimPrefix(l.Gateway, "http://")); err != nil {
 		s.Closed = err.Error()
 	}
+
 	ctx, cancel := context.WithTimeout(cmd.Context(), 2*time.Second)
 	defer cancel()
+
 	region := g.Connect(client.Config{UserAgent: userAgent()})
 	defer region.Close()
+
 	if spent, err := region.Spending(ctx, g.Config.Name+".", "", 0); err == nil {
 		s.Spending = spent
 	}
@@ -66,35 +75,43 @@ func (s *shownModels) writeTo(w io.Writer) {
 				fmt.Fprintf(w, "%s\t%s\t%s\t-\t-\t-\t-\n", b.Tier, b.Name, b.Health)
 			}
 			for _, m := range b.Models {
-				price, size := "unknown", "-"
+				price := "unknown"
+				size := "-"
 				if m.Price != nil {
 					price = fmt.Sprintf("%g/%g", m.Price.Input, m.Price.Output)
 				}
 				if m.Context > 0 {
 					size = fmt.Sprint(m.Context)
 				}
-				fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%.19s\n", m.Tier, b.Name, b.Health, m.Model, size, price, cmp.Or(m.Weights, "-"))
+				fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%.19s\n",
+					m.Tier, b.Name, b.Health, m.Model, size, price, cmp.Or(m.Weights, "-"))
 			}
 		}
+
 		fmt.Fprintln(w)
 	}
+
 	for _, b := range s.Backends {
 		if b.Problem != "" {
 			line("down", "%s at %s: %s", b.Name, b.Address, b.Problem)
 		}
 	}
+
 	for _, b := range s.Found {
 		line("found", "%s; it gets no requests until you run `bizra models add`", describeServer(b))
 	}
+
 	if len(s.Backends)+len(s.Found) == 0 {
 		line("backends", "none: start llama.cpp or Ollama, and run `bizra models add`")
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(s.Aliases)) {
 		line("alias", "%s: %s", name, strings.Join(s.Aliases[name], ", then "))
 		for _, fault := range s.Faults[name] {
 			line("", "a choice is skipped: %s", fault)
 		}
 	}
+
 	line("gateway", "%s", strings.TrimSuffix(s.Gateway+"; "+s.Closed, "; "))
 	if s.Spending != nil {
 		for _, o := range s.Spending.Owners {
@@ -107,21 +124,26 @@ func (s *shownModels) writeTo(w io.Writer) {
 			line("limits", "%s", strings.Join(limits, ", "))
 		}
 	}
+
 	writeProtection(line, true, s.Unsigned)
 }
 
 func describeServer(s models.Status) string {
-	return fmt.Sprintf("%s at %s with %s", cmp.Or(s.Kind, "a server"), s.Address, format.Count(len(s.Models), "model", "models"))
+	return fmt.Sprintf("%s at %s with %s",
+		cmp.Or(s.Kind, "a server"), s.Address, format.Count(len(s.Models), "model", "models"))
 }
 
 func newModelsAddCommand() *cobra.Command {
 	c := &cobra.Command{
-		Use: "add [URL]", Short: "Confirm a server of models, so that it gets requests", Args: takesAtMost("a URL"),
+		Use:   "add [URL]",
+		Short: "Confirm a server of models, so that it gets requests",
+		Args:  takesAtMost("a URL"),
 		Long: `add writes a server into ~/.bizra/models.yaml, and signs the file with your passphrase. Without a URL, it looks for llama.cpp
 on port 8080 and Ollama on port 11434. It asks first, because a port of this machine may be a tunnel to another one.
 
 For a backend with a key or with prices, edit the file and run "bizra hook sign".`,
-		Example: "  bizra models add\n  bizra models add http://gpu.internal:8000 --tier local --name team", RunE: withHome(runModelsAdd),
+		Example: "  bizra models add\n  bizra models add http://gpu.internal:8000 --tier local --name team",
+		RunE:    withHome(runModelsAdd),
 	}
 	c.Flags().String("tier", models.Edge, "edge for this machine, or local for your team's server")
 	c.Flags().String("name", "", "the backend's name (default: llama, ollama, or the tier)")
@@ -130,7 +152,8 @@ For a backend with a key or with prices, edit the file and run "bizra hook sign"
 }
 
 func runModelsAdd(cmd *cobra.Command, g *govern.Governor, args []string) error {
-	registry, tier := backendsOf(g), textFlag(cmd, "tier")
+	registry := backendsOf(g)
+	tier := textFlag(cmd, "tier")
 	var servers []models.Status
 	if len(args) == 1 {
 		servers = append(servers, registry.Check(cmd.Context(), models.Backend{Tier: tier, URL: args[0]}))
@@ -139,11 +162,13 @@ func runModelsAdd(cmd *cobra.Command, g *govern.Governor, args []string) error {
 	} else if servers = l.Found; len(servers) == 0 {
 		return errors.New("no new llama.cpp answers on port 8080, and no new Ollama with a model on port 11434: start one, or give its URL")
 	}
+
 	added := []string{}
 	for _, s := range servers {
 		if s.Health != models.Up {
 			return fmt.Errorf("cannot add this server: %s", s.Problem)
 		}
+
 		name := cmp.Or(textFlag(cmd, "name"), s.Name)
 		yes, err := agree(cmd, fmt.Sprintf("Found %s. Trust it with your prompts, as tier %s?", describeServer(s), tier), usagef("confirm %s with --yes", describeServer(s)))
 		if yes {
@@ -153,6 +178,7 @@ func runModelsAdd(cmd *cobra.Command, g *govern.Governor, args []string) error {
 			return err
 		}
 	}
+
 	if _, err := registry.ListHashed(cmd.Context(), func() { note(cmd, "computing the digest of the weights…") }); err != nil {
 		return err
 	}
@@ -161,16 +187,21 @@ func runModelsAdd(cmd *cobra.Command, g *govern.Governor, args []string) error {
 
 func newModelsWhyCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "why [ID|MODEL]", Short: "Say why a request went to its backend, or where a model's name would go", Args: takesAtMost("an id or a model"),
+		Use:   "why [ID|MODEL]",
+		Short: "Say why a request went to its backend, or where a model's name would go",
+		Args:  takesAtMost("an id or a model"),
 		Long: `why explains the newest request to a model, or the one with the ID from "bizra log" or from the header Bizra-Proof.
 With the name of a model or an alias, it lists the backends in the order in which the gateway would try them. The rules may
 still refuse each of them.`,
-		Example: "  bizra models why\n  bizra models why m3xk7q2a\n  bizra models why fast", RunE: withHome(runModelsWhy),
+		Example: "  bizra models why\n  bizra models why m3xk7q2a\n  bizra models why fast",
+		RunE:    withHome(runModelsWhy),
 	}
 }
 
 func runModelsWhy(cmd *cobra.Command, g *govern.Governor, args []string) error {
-	r, err := calllog.Find(g, func(r *govern.LogLine) bool { return r.Model != nil && (len(args) == 0 || r.ID == args[0]) })
+	r, err := calllog.Find(g, func(r *govern.LogLine) bool {
+		return r.Model != nil && (len(args) == 0 || r.ID == args[0])
+	})
 	switch {
 	case err != nil:
 		return err
@@ -181,19 +212,23 @@ func runModelsWhy(cmd *cobra.Command, g *govern.Governor, args []string) error {
 				outcome = fmt.Sprintf("not sent, because of the rule %s: %s", r.Rule, r.Message)
 			}
 			target := fmt.Sprintf("%s at %s, tier %s", r.Model.Model, r.Model.Backend, r.Model.Tier)
-			fmt.Fprintf(w, "request\t%s of %s\ntarget\t%s\nwhy\t%s\nresult\t%s\n", visible(r.ID), visible(r.Agent), visible(target), visible(r.Why), visible(outcome))
+			fmt.Fprintf(w, "request\t%s of %s\ntarget\t%s\nwhy\t%s\nresult\t%s\n",
+				visible(r.ID), visible(r.Agent), visible(target), visible(r.Why), visible(outcome))
 		})
 	case len(args) == 0:
 		return errors.New("the log has no request to a model: give the name of a model to see where it would go")
 	}
+
 	targets, err := backendsOf(g).Route(cmd.Context(), "", args[0])
 	if err != nil {
 		return fmt.Errorf("the log has no such request: %w", err)
 	}
+
 	var route []models.Listed
 	for _, t := range targets {
 		route = append(route, t.Listed())
 	}
+
 	return show(cmd, route, func(w io.Writer) {
 		fmt.Fprintln(w, "TIER\tBACKEND\tMODEL\tWHY")
 		for _, t := range targets {

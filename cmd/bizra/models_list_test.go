@@ -17,8 +17,10 @@ func TestModelsShowsOnlyTheSpendingOfToday(t *testing.T) {
 			{"owner": "bob", "days": [{"day": "1999-12-31T00:00:00.000Z", "spent": {"tokens": 7}}]}]}`), &s.Spending); err != nil {
 			t.Fatal(err)
 		}
+
 		var out strings.Builder
-		if s.writeTo(&out); !strings.Contains(out.String(), "today\t12 tokens and $0.25, by ada\n") || strings.Contains(out.String(), "bob") {
+		s.writeTo(&out)
+		if !strings.Contains(out.String(), "today\t12 tokens and $0.25, by ada\n") || strings.Contains(out.String(), "bob") {
 			t.Errorf("the output is\n%swant what ada spent today, and nothing of yesterday", &out)
 		}
 	})

@@ -15,10 +15,16 @@ import (
 )
 
 func newModelsShareCommand() *cobra.Command {
-	c := &cobra.Command{Use: "share MODEL --listen MULTIADDR", Short: "Offer a model to the agents of your region", Args: takes("a model"),
+	c := &cobra.Command{
+		Use:   "share MODEL --listen MULTIADDR",
+		Short: "Offer a model to the agents of your region",
+		Args:  takes("a model"),
 		Long: `share serves one of your models to registered agents whose owner has a license for inference, and signs a receipt for each answer.
 It runs until you stop it. Others must be able to reach its address, because there is no relay. docs/guides/pool.md is the guide.`,
-		Example: "  bizra models share smol --listen /ip4/0.0.0.0/tcp/4430", RunE: runModelsShare}
+		Example: "  bizra models share smol --listen /ip4/0.0.0.0/tcp/4430",
+		RunE:    runModelsShare,
+	}
+
 	c.Flags().StringArray("listen", nil, "`multiaddr` to listen on, such as /ip4/0.0.0.0/tcp/4430; may be repeated")
 	c.Flags().StringArray("announce", nil, "`multiaddr` at which others reach this machine, if it is behind NAT; may be repeated")
 	c.Flags().Int("max-tokens", 1024, "most tokens of one answer")
@@ -32,6 +38,7 @@ It runs until you stop it. Others must be able to reach its address, because the
 		}
 		return nil
 	})
+
 	return c
 }
 
@@ -40,24 +47,36 @@ func runModelsShare(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
+
 	region := g.Connect(client.Config{RetriesMax: 3, UserAgent: userAgent()})
 	if _, err := region.Market(cmd.Context()); err != nil {
 		return ifNotFound(err, "your region has no market, so nobody can get a license: `bizra join` one that has, or ask its operator for `bizra federation amend --market-supply`")
 	}
+
 	offer, err := pool.NewOffer(cmd.Context(), backendsOf(g), args[0])
 	if err != nil {
 		return err
 	}
+
 	offer.TokensMax, offer.Timeout = int64(intFlag(cmd, "max-tokens")), durationFlag(cmd, "max-time")
 	key, err := pool.OpenKey(userdir.Dir(g.Dir).Path(pool.FileKey))
 	if err != nil {
 		return err
 	}
-	p, err := pool.Share(pool.Config{Offer: offer, Region: region, Log: slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), nil)),
-		Host: p2p.Config{Key: key, Listen: listFlag(cmd, "listen"), Announce: listFlag(cmd, "announce"), Version: programVersion()}})
+
+	p, err := pool.Share(pool.Config{
+		Offer: offer, Region: region, Log: slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), nil)),
+		Host: p2p.Config{
+			Key:      key,
+			Listen:   listFlag(cmd, "listen"),
+			Announce: listFlag(cmd, "announce"),
+			Version:  programVersion(),
+		},
+	})
 	if err != nil {
 		return err
 	}
+
 	printOffer(cmd.OutOrStdout(), g.Config.Name, offer, p.Addresses())
 	<-cmd.Context().Done()
 	return p.Close()
@@ -73,5 +92,6 @@ func printOffer(w io.Writer, name string, o *pool.Offer, addresses []string) {
 	for _, other := range addresses[1:] {
 		fmt.Fprintf(w, "    # or: %s\n", other)
 	}
-	fmt.Fprintf(w, "    models:\n      %q: {input: 0, output: 0, max_output: %d, weights: %q}\n", o.Model, o.TokensMax, o.Weights)
+	fmt.Fprintf(w, "    models:\n      %q: {input: 0, output: 0, max_output: %d, weights: %q}\n",
+		o.Model, o.TokensMax, o.Weights)
 }

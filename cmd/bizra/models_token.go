@@ -14,7 +14,10 @@ import (
 )
 
 func newModelsTokenCommand() *cobra.Command {
-	c := &cobra.Command{Use: "token AGENT", Short: "Create a token with which an agent calls models through the gateway", Args: takes("the agent's name, such as claude-code"),
+	c := &cobra.Command{
+		Use:   "token AGENT",
+		Short: "Create a token with which an agent calls models through the gateway",
+		Args:  takes("the agent's name, such as claude-code"),
 		Long: `token prints a new token once, in the variables that OpenAI's and Anthropic's clients read. bizra stores only its digest.
 Calls with the token are recorded as those of AGENT, and the guard judges their tool calls as if they ran in --folder.
 
@@ -22,25 +25,34 @@ With --passthrough, the client keeps its own API key or login, and sends the tok
 go to that one backend, which has "key: passthrough" in models.yaml.`,
 		Example: `  eval "$(bizra models token my-agent --folder ~/shop)"
   eval "$(bizra models token claude-code --passthrough anthropic)"`,
-		RunE: runModelsToken}
+		RunE: runModelsToken,
+	}
 	c.Flags().String("folder", ".", "folder in which the agent works")
 	c.Flags().String("passthrough", "", "the backend that gets the client's own credentials")
-	c.AddCommand(&cobra.Command{Use: "list", Short: "List the tokens of the gateway", Args: takes(), Example: "  bizra models token list",
+	c.AddCommand(&cobra.Command{
+		Use: "list", Short: "List the tokens of the gateway", Args: takes(), Example: "  bizra models token list",
 		Long: "list shows the id, the agent and the folder of each token. The tokens themselves are not stored.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			dir, err := userdir.Find()
 			if err != nil {
 				return err
 			}
+
 			tokens := gateway.Tokens(string(dir))
 			return show(cmd, tokens, func(w io.Writer) {
 				fmt.Fprintln(w, "ID\tAGENT\tCREATED\tFOLDER\tPASSTHROUGH")
 				for _, t := range tokens {
-					fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", t.ID, t.Agent, t.Created.Format(time.DateOnly), t.Folder, t.Passthrough)
+					fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n",
+						t.ID, t.Agent, t.Created.Format(time.DateOnly), t.Folder, t.Passthrough)
 				}
 			})
-		}}, &cobra.Command{Use: "revoke ID", Short: "Revoke a token of the gateway", Args: takes("the token's id"), Example: "  bizra models token revoke 3fa1c07e",
-		Long: "revoke deletes a token, so the gateway refuses its next request. Without any token, the gateway closes its port.",
+		},
+	}, &cobra.Command{
+		Use:     "revoke ID",
+		Short:   "Revoke a token of the gateway",
+		Args:    takes("the token's id"),
+		Example: "  bizra models token revoke 3fa1c07e",
+		Long:    "revoke deletes a token, so the gateway refuses its next request. Without any token, the gateway closes its port.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			dir, err := userdir.FindToChange()
 			if err == nil {
@@ -50,7 +62,8 @@ go to that one backend, which has "key: passthrough" in models.yaml.`,
 				return err
 			}
 			return showf(cmd, map[string]string{"revoked": args[0]}, "token %s is revoked\n", args[0])
-		}})
+		},
+	})
 	return c
 }
 
@@ -59,18 +72,22 @@ func runModelsToken(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
+
 	g, err := userdir.OpenGovernor()
 	if err != nil {
 		return err
 	}
+
 	config, err := g.Models()
 	if err != nil {
 		return err
 	}
+
 	t := &gateway.Token{Agent: args[0], Folder: textFlag(cmd, "folder"), Passthrough: textFlag(cmd, "passthrough")}
 	if t.Passthrough != "" && config.Backends[t.Passthrough].Key != models.Passthrough {
 		return usagef("--passthrough %q: name a backend that has `key: passthrough` in models.yaml", t.Passthrough)
 	}
+
 	secret, err := gateway.AddToken(g, t)
 	if err != nil {
 		return err
@@ -80,14 +97,17 @@ func runModelsToken(cmd *cobra.Command, args []string) error {
 	} else if err != nil {
 		note(cmd, "%v", err)
 	}
+
 	note(cmd, "token %s is for the agent %s in %s; it is shown only now", t.ID, t.Agent, t.Folder)
-	url, keys := "http://"+config.Address(), "OPENAI_API_KEY=%[2]s ANTHROPIC_API_KEY=%[2]s"
+	url := "http://" + config.Address()
+	keys := "OPENAI_API_KEY=%[2]s ANTHROPIC_API_KEY=%[2]s"
 	if t.Passthrough != "" {
 		keys = "BIZRA_MODELS_TOKEN=%[2]s ANTHROPIC_CUSTOM_HEADERS='" + gateway.HeaderToken + ": %[2]s'"
 	}
 	if asJSON(cmd) {
 		return show(cmd, map[string]string{"id": t.ID, "token": secret, "url": url}, nil)
 	}
+
 	_, err = fmt.Fprintf(cmd.OutOrStdout(), "export OPENAI_BASE_URL=%[1]s/v1 ANTHROPIC_BASE_URL=%[1]s\nexport "+keys+"\n", url, secret) // show would fold the lines
 	return err
 }

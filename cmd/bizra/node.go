@@ -67,6 +67,7 @@ func runNode(cmd *cobra.Command, given *daemon.Options) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, d.Close()) }()
+
 	if err := announce(cmd, d.Node.Name(), d.Node); err != nil {
 		return err
 	}
@@ -75,6 +76,7 @@ func runNode(cmd *cobra.Command, given *daemon.Options) (err error) {
 			return err
 		}
 	}
+
 	return untilStopped(cmd, d.Reload, d.Node)
 }
 
@@ -83,22 +85,38 @@ func greetMember(cmd *cobra.Command, d *daemon.Daemon) error {
 	if d.CatchUp(cmd.Context()) != nil {
 		return nil //nolint:nilerr // the user has stopped the node
 	}
-	n, dir := d.Node, d.Enrolled
+
+	n := d.Node
+	dir := d.Enrolled
 	s, err := n.Status()
 	if err != nil {
 		return err
 	}
-	result := map[string]any{"federation": s.Federation, "region": s.Region, "digest": s.Document.Digest, "home": dir, "ready": s.Ready, "entries": s.Ledger.Size}
+
+	result := map[string]any{
+		"federation": s.Federation,
+		"region":     s.Region,
+		"digest":     s.Document.Digest,
+		"home":       dir,
+		"ready":      s.Ready,
+		"entries":    s.Ledger.Size,
+	}
+
 	return show(cmd, result, func(w io.Writer) {
 		is := "is a member of"
-		ledger := fmt.Sprintf("%s checked; new ones follow as they are committed", format.Count(s.Ledger.Size, "entry", "entries"))
+		ledger := fmt.Sprintf("%s checked; new ones follow as they are committed",
+			format.Count(s.Ledger.Size, "entry", "entries"))
 		if !s.Ready {
-			is, ledger = "is not ready yet in", s.Reason
+			is = "is not ready yet in"
+			ledger = s.Reason
 		}
+
 		fmt.Fprintf(w, "\nThis node %s region %s of federation %s. A member answers reads and forwards proofs, but does not vote.\n\n", is, s.Region, s.Federation)
-		fmt.Fprintf(w, "  document\tversion %d, digest %s\n  ledger\t%s\n  home\t%s\n\n", s.Document.Version, s.Document.Digest, ledger, format.Tilde(dir))
+		fmt.Fprintf(w, "  document\tversion %d, digest %s\n  ledger\t%s\n  home\t%s\n\n",
+			s.Document.Version, s.Document.Digest, ledger, format.Tilde(dir))
 		if url := n.HTTPAddress(); url != "" {
-			fmt.Fprintf(w, "In another terminal:\n\n  bizra status --node %[1]s\n  bizra peers --node %[1]s\n\n", format.Shell(url))
+			fmt.Fprintf(w, "In another terminal:\n\n  bizra status --node %[1]s\n  bizra peers --node %[1]s\n\n",
+				format.Shell(url))
 		}
 		fmt.Fprintln(w, "Ctrl-C stops it. The same command starts it again, with the same identity and ledger.")
 	})
@@ -138,6 +156,7 @@ func untilStopped(cmd *cobra.Command, onHangup func(), nodes ...*node.Node) erro
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP)
 	defer signal.Stop(hangups)
+
 	return whileRunning(cmd.Context(), nodes, func(ctx context.Context) error {
 		for {
 			select {
@@ -167,6 +186,7 @@ func whileRunning(ctx context.Context, nodes []*node.Node, run func(context.Cont
 			}
 		})
 	}
+
 	err := run(ctx)
 	stop()
 	return errors.Join(watchers.Wait(), err)
@@ -177,8 +197,9 @@ func logLevel(cmd *cobra.Command) (level slog.Level) {
 	return level
 }
 
-// newLogger returns a logger for standard error. It never blocks, and the program continues if nobody reads the log any more.
-// From now on, all output to standard error passes through the same queue. run writes the rest when the command ends.
+// newLogger returns a logger for standard error. It never blocks, and the program continues if nobody reads the log any
+// more. From now on, all output to standard error passes through the same queue. run writes the rest when the command
+// ends.
 func newLogger(cmd *cobra.Command, level slog.Leveler) *slog.Logger {
 	signal.Ignore(syscall.SIGPIPE)
 	out := asynclog.New(cmd.ErrOrStderr())
@@ -195,5 +216,7 @@ func finishLog(errOut io.Writer) {
 
 func addLogFlag(c *cobra.Command, otherwise string) {
 	restrict(c, "log", c.Flags().String("log", otherwise, "level of the log on standard error: debug, info, warn or error"),
-		"it must be debug, info, warn or error", func(text string) bool { return new(slog.Level).UnmarshalText([]byte(text)) == nil })
+		"it must be debug, info, warn or error", func(text string) bool {
+			return new(slog.Level).UnmarshalText([]byte(text)) == nil
+		})
 }

@@ -47,11 +47,13 @@ func runOpen(cmd *cobra.Command, _ []string) error {
 			return err
 		}
 	}
+
 	noteSource(cmd)
 	nodes, err := targets(cmd)
 	if err != nil {
 		return err
 	}
+
 	cfg := page.Config{Unreachable: "Start the node, or name another with --node.", LogFlags: "--node " + nodes[0]}
 	if cfg.Region, err = client.New(pageClient(nodes)); err != nil {
 		return usage.Mark(err)
@@ -61,6 +63,7 @@ func runOpen(cmd *cobra.Command, _ []string) error {
 			return userdir.ErrNotSetUp
 		}
 	}
+
 	if cmd.Flags().Changed("reader-key") {
 		key, err := openKey(cmd, "reader-key", "the reader key")
 		if err != nil {
@@ -68,19 +71,29 @@ func runOpen(cmd *cobra.Command, _ []string) error {
 		}
 		cfg.Token = localapi.ReaderTokens(cfg.Region, key)
 	}
+
 	return servePages(cmd, cfg)
 }
 
 func servePages(cmd *cobra.Command, cfg page.Config) error {
 	defer cfg.Region.Close()
 	cfg.Log = newLogger(cmd, logLevel(cmd))
-	return localapi.ServePages(cmd.Context(), cfg, textFlag(cmd, "port"), func(address string) error { return offer(cmd, address) })
+	return localapi.ServePages(cmd.Context(), cfg, textFlag(cmd, "port"), func(address string) error {
+		return offer(cmd, address)
+	})
 }
 
 // pageClient configures a client with short timeouts, so that pages load quickly.
 func pageClient(nodes []string) client.Config {
 	retriesMax := cmp.Or(len(nodes)-1, -1) // each node is asked once; 0 would mean the default
-	return client.Config{URLs: nodes, RetriesMax: retriesMax, Stale: true, AttemptTimeout: reachTimeout, UserAgent: userAgent(), Token: os.Getenv(tokenVariable)}
+	return client.Config{
+		URLs:           nodes,
+		RetriesMax:     retriesMax,
+		Stale:          true,
+		AttemptTimeout: reachTimeout,
+		UserAgent:      userAgent(),
+		Token:          os.Getenv(tokenVariable),
+	}
 }
 
 // offer prints the address, and opens it in a browser if there is one.
@@ -89,12 +102,14 @@ func offer(cmd *cobra.Command, address string) error {
 	if err != nil || asJSON(cmd) || boolFlag(cmd, "no-browser") {
 		return err
 	}
+
 	program := "xdg-open"
 	if runtime.GOOS == "darwin" {
 		program = "open"
 	} else if os.Getenv("DISPLAY") == "" && os.Getenv("WAYLAND_DISPLAY") == "" {
 		return nil
 	}
+
 	browser := exec.CommandContext(cmd.Context(), program, address) //nolint:gosec // an address of this program
 	if err := browser.Start(); err == nil {
 		go func() { _ = browser.Wait() }() // the address is printed, so errors do not matter

@@ -37,7 +37,8 @@ func operatorOf(cmd *cobra.Command, c *client.Client) (o *operate.Operator, err 
 			note(cmd, "Run `bizra backup` as soon as this is in force: a restore from an earlier backup would undo it.")
 		}
 	}}
-	if o.Key, err = openKey(cmd, "operator-key", operatorKeyHelp); err == nil && cmd.Flags().Changed("cosigner") {
+	o.Key, err = openKey(cmd, "operator-key", operatorKeyHelp)
+	if err == nil && cmd.Flags().Changed("cosigner") {
 		o.Signed, o.Cosigners, err = cosigners(cmd)
 	}
 	return o, err
@@ -71,12 +72,16 @@ const cosignerHelp = "another operator's key `file`, or the text from the comman
 // explainedToOperator adds what another operator must run, or should have run, to an error about signatures.
 func explainedToOperator(cmd *cobra.Command, err error) error {
 	if errors.Is(err, operate.ErrCosignature) {
-		return fmt.Errorf("--cosigner: %w: run exactly the command that the other operator sent you%s", err, sameFile(cmd))
+		return fmt.Errorf("--cosigner: %w: run exactly the command that the other operator sent you%s",
+			err, sameFile(cmd))
 	}
 	if u, ok := errors.AsType[*operate.UnfinishedError](err); ok {
-		return &unfinished{fmt.Sprintf("Region %s of %s needs %d operators for this, and %d signed. Nothing has changed yet. Another operator must run this by %s%s:\n\n  %s --cosigner %s --operator-key FILE",
-			u.Region, u.Federation, u.Needed, u.Have, shownUntil(u.Signed), sameFile(cmd), sameCommand(cmd, u.Leaves), u.Signed)}
+		return &unfinished{
+			fmt.Sprintf("Region %s of %s needs %d operators for this, and %d signed. Nothing has changed yet. Another operator must run this by %s%s:\n\n  %s --cosigner %s --operator-key FILE",
+				u.Region, u.Federation, u.Needed, u.Have, shownUntil(u.Signed), sameFile(cmd), sameCommand(cmd, u.Leaves), u.Signed),
+		}
 	}
+
 	return err
 }
 
@@ -98,6 +103,7 @@ func cosigners(cmd *cobra.Command) (signed *federation.Cosigners, keys []pci.Sig
 			keys = append(keys, key)
 			continue
 		}
+
 		if len(signed.Signatures) > 0 {
 			return nil, nil, usagef("--cosigner: give only the text of the last operator: it contains all earlier signatures")
 		}
@@ -108,6 +114,7 @@ func cosigners(cmd *cobra.Command) (signed *federation.Cosigners, keys []pci.Sig
 			return nil, nil, fmt.Errorf("--cosigner: the signatures of the other operators expired at %s: start again without them", shownUntil(signed))
 		}
 	}
+
 	return signed, keys, nil
 }
 
@@ -126,7 +133,8 @@ func sameFile(cmd *cobra.Command) string {
 	return ""
 }
 
-// sameCommand returns the command for another operator, without this operator's keys and node. See [operate.UnfinishedError] for leaves.
+// sameCommand returns the command for another operator, without this operator's keys and node. See
+// [operate.UnfinishedError] for leaves.
 func sameCommand(cmd *cobra.Command, leaves string) string {
 	line := cmd.CommandPath()
 	add := func(words ...string) {
@@ -142,6 +150,7 @@ func sameCommand(cmd *cobra.Command, leaves string) string {
 	} else {
 		add(cmd.Flags().Args()...)
 	}
+
 	cmd.Flags().Visit(func(f *pflag.Flag) {
 		switch f.Name {
 		case "operator-key", "cosigner", "node", "json", "yes", "timeout":
@@ -151,5 +160,6 @@ func sameCommand(cmd *cobra.Command, leaves string) string {
 			add("--"+f.Name, v)
 		}
 	})
+
 	return line
 }

@@ -29,7 +29,8 @@ children that report them.`,
 }
 
 func newPatternsListCommand() *cobra.Command {
-	c := &cobra.Command{Use: "list", Short: "List the patterns that a node keeps, first those that most children report", Args: takes(),
+	c := &cobra.Command{
+		Use: "list", Short: "List the patterns that a node keeps, first those that most children report", Args: takes(),
 		Example: "  bizra pattern list --region eu --limit 20",
 		RunE: reads(func(cmd *cobra.Command, c *client.Client, _ []string) (*client.Patterns, error) {
 			flag := func(name string) string { return textFlag(cmd, name) }
@@ -37,7 +38,8 @@ func newPatternsListCommand() *cobra.Command {
 			all := &client.Patterns{Patterns: []client.Pattern{}}
 			return all, eachPage(cmd, new(int64), func(from *int64, limit int) (*int64, error) {
 				page, err := c.Patterns(cmd.Context(), f, *from, limit)
-				all.Patterns, all.Next = append(all.Patterns, page.Patterns...), page.Next
+				all.Patterns = append(all.Patterns, page.Patterns...)
+				all.Next = page.Next
 				return page.Next, err
 			})
 		}, func(w io.Writer, all *client.Patterns) {
@@ -45,12 +47,16 @@ func newPatternsListCommand() *cobra.Command {
 			for i := range all.Patterns {
 				p := &all.Patterns[i]
 				if p.Digest == "" { // from a list, which has no author and no claims
-					fmt.Fprintf(w, "%d\t%s\t-\t%s\t%s\t-\t-\t-\t-\t%s\n", p.Children, p.From, oneLine(p.Name), cmp.Or(p.Region, "-"), oneLine(p.Statement))
+					fmt.Fprintf(w, "%d\t%s\t-\t%s\t%s\t-\t-\t-\t-\t%s\n",
+						p.Children, p.From, oneLine(p.Name), cmp.Or(p.Region, "-"), oneLine(p.Statement))
 					continue
 				}
-				fmt.Fprintf(w, "-\t%s\t%.3f\t%s\t%s\t%s\t%.3f\t%d\t%s\t%s\n", p.From, p.Impact, oneLine(p.Name), p.Region, p.Agent, p.Belief, p.Observations, p.Digest, oneLine(p.Statement))
+				fmt.Fprintf(w, "-\t%s\t%.3f\t%s\t%s\t%s\t%.3f\t%d\t%s\t%s\n",
+					p.From, p.Impact, oneLine(p.Name), p.Region, p.Agent, p.Belief, p.Observations, p.Digest, oneLine(p.Statement))
 			}
-		})}
+		}),
+	}
+
 	addNodeFlag(c)
 	addLimitFlag(c, "maximum number to print (default: all)")
 	c.Flags().String("region", "", "only patterns of this region")
@@ -67,7 +73,11 @@ func oneLine(s string) string {
 }
 
 func newPatternsShowCommand() *cobra.Command {
-	c := &cobra.Command{Use: "show DIGEST", Short: "Show a pattern", Args: takes("the digest of a pattern"), Example: "  bizra pattern show 7564d2… --json",
+	c := &cobra.Command{
+		Use:     "show DIGEST",
+		Short:   "Show a pattern",
+		Args:    takes("the digest of a pattern"),
+		Example: "  bizra pattern show 7564d2… --json",
 		RunE: onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
 			p, key, err := operate.Elevated(cmd.Context(), c, args[0])
 			if err != nil {
@@ -75,13 +85,16 @@ func newPatternsShowCommand() *cobra.Command {
 			}
 			return showf(cmd, p, "%s, by agent %s of region %s at %s\n%s\nimpact %.4f: belief %.4f, entropy %.4f, potential %.4f, %d observations\nsession %s\nsigned by key %v\n",
 				oneLine(p.Name), p.Agent, p.Region, p.Elevated, strings.ToValidUTF8(p.Statement, "?"), p.Impact, p.Belief, p.Entropy, p.Potential, p.Observations, cmp.Or(p.Session, "-"), key)
-		})}
+		}),
+	}
+
 	addNodeFlag(c)
 	return c
 }
 
 func newPatternsElevateCommand() *cobra.Command {
-	c := &cobra.Command{Use: "elevate", Short: "Share a pattern: sign it and submit it", Args: takes(),
+	c := &cobra.Command{
+		Use: "elevate", Short: "Share a pattern: sign it and submit it", Args: takes(),
 		Long: `elevate signs a proof with the action pattern.elevate and submits it. Once it is an entry of the region's ledger, every node gets the
 pattern. If an agent shares another pattern with the same name, the new one replaces the old one.
 
@@ -89,7 +102,8 @@ With --session, belief, entropy and observations come from the session, unless y
 		Example: `  bizra pattern elevate --key agent.key --name retries-help --statement "A second attempt succeeds where the first timed out." \
       --belief 0.9 --entropy 0.1 --observations 40
   bizra pattern elevate --key agent.key --name steady --statement "Builds of this kind pass." --session build-17`,
-		RunE: runElevate}
+		RunE: runElevate,
+	}
 	addNodeFlag(c)
 	addSignerFlags(c)
 	neededFlag(c, "name", "name of the pattern, at most 128 bytes", "give the pattern a name")
@@ -110,27 +124,36 @@ func runElevate(cmd *cobra.Command, _ []string) error {
 	if signer.Key == nil {
 		return usagef("--key is missing: name the agent's key file")
 	}
+
 	c, err := dial(cmd, submitRetriesMax)
 	if err != nil {
 		return err
 	}
+
 	p, err := patternOf(cmd, c)
 	if err != nil {
 		return err
 	}
+
 	r, err := operate.Elevate(cmd.Context(), c, identified(cmd.Context(), c, signer), p)
 	if err != nil {
 		return err
 	}
+
 	until := waitOf(cmd)
 	r = until.await(cmd.Context(), c, r)
-	err = showf(cmd, r, "elevated %s: entry %d of region %s, %s, digest %s\n", oneLine(p.Name), *cmp.Or(r.Index, new(int64)), r.Region, r.Finality, r.Digest)
+	err = showf(cmd, r, "elevated %s: entry %d of region %s, %s, digest %s\n",
+		oneLine(p.Name), *cmp.Or(r.Index, new(int64)), r.Region, r.Finality, r.Digest)
 	return errors.Join(err, until.failed)
 }
 
 // patternOf returns the pattern from the command line.
 func patternOf(cmd *cobra.Command, c *client.Client) (pattern.Pattern, error) {
-	p := pattern.Pattern{Name: textFlag(cmd, "name"), Statement: textFlag(cmd, "statement"), Session: textFlag(cmd, "session")}
+	p := pattern.Pattern{
+		Name:      textFlag(cmd, "name"),
+		Statement: textFlag(cmd, "statement"),
+		Session:   textFlag(cmd, "session"),
+	}
 	if p.Session != "" {
 		s, err := c.Session(cmd.Context(), p.Session)
 		if err != nil {
@@ -138,9 +161,11 @@ func patternOf(cmd *cobra.Command, c *client.Client) (pattern.Pattern, error) {
 		}
 		p.Observations = s.Nodes
 		if s.NTU != nil {
-			p.Belief, p.Entropy = s.NTU.Belief, s.NTU.Entropy
+			p.Belief = s.NTU.Belief
+			p.Entropy = s.NTU.Entropy
 		}
 	}
+
 	for name, into := range map[string]*float64{"belief": &p.Belief, "entropy": &p.Entropy} {
 		if cmd.Flags().Changed(name) {
 			*into = floatFlag(cmd, name)
@@ -148,6 +173,7 @@ func patternOf(cmd *cobra.Command, c *client.Client) (pattern.Pattern, error) {
 			return p, usagef("--%s is missing: give a number from 0 to 1, or --session to take it from a session", name)
 		}
 	}
+
 	if cmd.Flags().Changed("observations") {
 		p.Observations = int64Flag(cmd, "observations")
 	}

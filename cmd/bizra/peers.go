@@ -37,17 +37,20 @@ func printPeers(w io.Writer, peers *client.Peers) {
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%v\t%s\t%s\t%s\t%s\n", cmp.Or(visible(p.Name), "-"), cmp.Or(p.Region, "-"), cmp.Or(p.Role, "-"), cmp.Or(p.State, "-"), p.Connected,
 			scoreText(p), latency, cmp.Or(visible(p.Version), "-"), cmp.Or(strings.Join(p.Addresses, " "), "unknown; its peer ID is "+p.PeerID))
 	}
+
 	for i := range peers.Peers {
 		for _, why := range peers.Peers[i].Why {
 			fmt.Fprintf(w, "%s: %s\n", cmp.Or(visible(peers.Peers[i].Name), peers.Peers[i].PeerID), visible(why))
 		}
 	}
+
 	for _, r := range peers.Regions {
 		heard := ""
 		if r.Seen != "" {
 			heard = ", as of " + r.Seen
 		}
-		fmt.Fprintf(w, "region %s: %s alive, %d suspect, %d left%s\n", r.Region, format.Count(r.Alive, "node", "nodes"), r.Suspect, r.Left, heard)
+		fmt.Fprintf(w, "region %s: %s alive, %d suspect, %d left%s\n",
+			r.Region, format.Count(r.Alive, "node", "nodes"), r.Suspect, r.Left, heard)
 	}
 }
 

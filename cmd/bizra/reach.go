@@ -56,7 +56,8 @@ func nodeOption(cmd *cobra.Command) string {
 	return " --node " + format.Shell(strings.Join(namedNodes(cmd), ","))
 }
 
-// targets returns the nodes that a command uses: those that the user named, otherwise the user's service, otherwise the default.
+// targets returns the nodes that a command uses: those that the user named, otherwise the user's service, otherwise the
+// default.
 func targets(cmd *cobra.Command) ([]string, error) {
 	nodes := namedNodes(cmd)
 	if len(nodes) == 0 {
@@ -65,6 +66,7 @@ func targets(cmd *cobra.Command) ([]string, error) {
 			nodes = []string{home.URL()}
 		}
 	}
+
 	for _, n := range nodes {
 		switch {
 		case strings.HasPrefix(n, "/") != isMultiaddr(nodes):
@@ -78,6 +80,7 @@ func targets(cmd *cobra.Command) ([]string, error) {
 			return nil, usagef("--node %q: it must be a URL such as %s, or a multiaddr such as /ip4/127.0.0.1/tcp/4420/p2p/12D3KooW…", n, nodeDefault)
 		}
 	}
+
 	return nodes, nil
 }
 
@@ -85,7 +88,8 @@ func isMultiaddr(nodes []string) bool { return strings.HasPrefix(nodes[0], "/") 
 
 func userAgent() string { return "bizra/" + programVersion() }
 
-// dial returns a client for the nodes on the command line. It is never closed, because the process ends with the command.
+// dial returns a client for the nodes on the command line. It is never closed, because the process ends with the
+// command.
 func dial(cmd *cobra.Command, retriesMax int) (*client.Client, error) {
 	nodes, err := targets(cmd)
 	if err != nil {
@@ -94,10 +98,17 @@ func dial(cmd *cobra.Command, retriesMax int) (*client.Client, error) {
 	if isMultiaddr(nodes) {
 		return nil, usagef("--node %s: this command needs HTTP: give the node's URL, which `bizra node` prints when it starts", nodes[0])
 	}
+
 	cfg := client.Config{
-		URLs: nodes, RetriesMax: retriesMax, Stale: textFlag(cmd, "stale") == "true", UserAgent: userAgent(), OnPause: sayOnce(cmd),
-		Token: cmp.Or(tokenOf(cmd), os.Getenv(tokenVariable)), Keys: func() []pci.Signer { return ownKeys(cmd, nodes) },
+		URLs:       nodes,
+		RetriesMax: retriesMax,
+		Stale:      textFlag(cmd, "stale") == "true",
+		UserAgent:  userAgent(),
+		OnPause:    sayOnce(cmd),
+		Token:      cmp.Or(tokenOf(cmd), os.Getenv(tokenVariable)),
+		Keys:       func() []pci.Signer { return ownKeys(cmd, nodes) },
 	}
+
 	c, err := client.New(cfg)
 	if err != nil {
 		return nil, usage.Mark(err)
@@ -105,7 +116,8 @@ func dial(cmd *cobra.Command, retriesMax int) (*client.Client, error) {
 	return c, nil
 }
 
-// ownKeys returns the key in --key, otherwise those of this machine's agents. Only the nodes that get their records may see tokens of these.
+// ownKeys returns the key in --key, otherwise those of this machine's agents. Only the nodes that get their records may
+// see tokens of these.
 func ownKeys(cmd *cobra.Command, nodes []string) []pci.Signer {
 	if textFlag(cmd, "key") != "" {
 		key, err := openKey(cmd, "key", "")
@@ -115,6 +127,7 @@ func ownKeys(cmd *cobra.Command, nodes []string) []pci.Signer {
 		}
 		return []pci.Signer{key}
 	}
+
 	h, err := userdir.OpenGovernor()
 	if err != nil || slices.ContainsFunc(nodes, func(n string) bool { return !slices.Contains(h.Config.Nodes, n) }) {
 		return nil
@@ -122,7 +135,8 @@ func ownKeys(cmd *cobra.Command, nodes []string) []pci.Signer {
 	return h.Keys()
 }
 
-// dialChecked returns a client for submitting, which waits until an election is over. It fails soon if the address is wrong.
+// dialChecked returns a client for submitting, which waits until an election is over. It fails soon if the address is
+// wrong.
 func dialChecked(cmd *cobra.Command) (*client.Client, error) {
 	c, err := dial(cmd, readRetriesMax)
 	if err != nil {
@@ -150,6 +164,7 @@ func explained(cmd *cobra.Command, err error) error {
 	if err == nil || cmd.Flags().Lookup("node") == nil {
 		return err
 	}
+
 	nodes, terr := targets(cmd)
 	op, ok := errors.AsType[*net.OpError](err)
 	if terr != nil || !ok || op.Op != "dial" {
@@ -158,6 +173,7 @@ func explained(cmd *cobra.Command, err error) error {
 	if socket, ok := op.Addr.(*net.UnixAddr); ok { // the settings may name a socket that is missing
 		nodes = []string{"unix://" + socket.Name}
 	}
+
 	start := ": is one running there? Start one"
 	if len(namedNodes(cmd)) == 0 { // the node might be the user's service
 		if _, herr := userdir.Find(); herr != nil {
@@ -165,6 +181,7 @@ func explained(cmd *cobra.Command, err error) error {
 		}
 		start = ": run `bizra up` to start the service of your user, start a node"
 	}
+
 	return fmt.Errorf("no node answers at %s%s with `bizra node` or `bizra dev`, or name another with --node or BIZRA_NODE (%w)", strings.Join(nodes, ", "), start, op)
 }
 

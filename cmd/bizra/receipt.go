@@ -32,7 +32,11 @@ func newReceiptPrinter(out io.Writer, options ...string) *receiptPrinter {
 	if f, ok := fileOf(out); !ok || !isTerminal(f) {
 		return nil
 	}
-	return &receiptPrinter{out: out, width: min(cmp.Or(terminalWidth(out), receiptWidthMax), receiptWidthMax), names: strings.NewReplacer(options...)}
+	return &receiptPrinter{
+		out:   out,
+		width: min(cmp.Or(terminalWidth(out), receiptWidthMax), receiptWidthMax),
+		names: strings.NewReplacer(options...),
+	}
 }
 
 // write shows the way of a submission through the gates, up to the one that refused it.
@@ -44,6 +48,7 @@ func (p *receiptPrinter) write(o client.ProofResult, submission []byte) error {
 			head = ""
 		}
 	}
+
 	signed, _, _ := detached.Split(submission)
 	env, err := pci.Decode(signed)
 	switch r := o.Receipt; {
@@ -56,18 +61,21 @@ func (p *receiptPrinter) write(o client.ProofResult, submission []byte) error {
 	default:
 		p.writeGates(r, env, line)
 	}
+
 	_, err = io.WriteString(p.out, b.String())
 	return err
 }
 
 func (p *receiptPrinter) writeGates(r *client.Receipt, env *pci.Envelope, line func(head, text string)) {
-	verdict, stop := "accepted", client.GateOf(r)
+	verdict := "accepted"
+	stop := client.GateOf(r)
 	if stop != "" {
 		verdict = "refused"
 	}
 	if stop == client.GateGini || stop == client.GateMarket || stop == client.GateAction { // the step of an action outside sessions
 		stop = client.GateStep
 	}
+
 	line(verdict, fmt.Sprintf("%s, by %s", subject(env), env.Sender.AgentID))
 	e := entryOf(r, env)
 	for _, name := range []string{"proof", "claims", "NTU", "rules", "FATE", "step", "budget", "license"} { // in the order in which a proof meets them
@@ -79,19 +87,23 @@ func (p *receiptPrinter) writeGates(r *client.Receipt, env *pci.Envelope, line f
 			}
 			continue
 		}
+
 		head := fmt.Sprintf("  %-10s ✗", name)
 		if gate == client.GateFATE {
 			line(head, found)
 			head = ""
 		}
+
 		line(head, p.names.Replace(describe.Advice(r)))
 		code := r.Name
 		if r.Index != nil { // without an entry, the reason is a part of the message
 			code += ", " + r.Reason
 		}
+
 		line("  code", code)
 		break
 	}
+
 	line("  finality", finalityOf(r))
 	line("  digest", r.Digest)
 }
@@ -103,12 +115,15 @@ func subject(env *pci.Envelope) string {
 	case fsm.ActionSessionOpen:
 		return "opening of session " + data.At("session").String()
 	case fsm.ActionSessionTransition:
-		way, word := "", " through "
+		way := ""
+		word := " through "
 		for _, state := range data.At("via").Elems() {
-			way, word = way+word+state.String(), " and "
+			way = way + word + state.String()
+			word = " and "
 		}
 		return fmt.Sprintf("step of session %s%s to %s", data.At("session").String(), way, data.At("to").String())
 	}
+
 	if child, ok := data.Get("child"); ok && strings.HasPrefix(env.Payload.Action, "child.") {
 		return env.Payload.Action + " of child " + child.String()
 	}
@@ -119,8 +134,10 @@ func subject(env *pci.Envelope) string {
 func entryOf(r *client.Receipt, env *pci.Envelope) *client.Entry {
 	data := env.Payload.Data
 	e := &client.Entry{
-		Receipt: r, To: data.At("to").String(), Claims: &client.Claims{SNR: env.Metadata.SNRScore, Ihsan: env.Metadata.IhsanScore},
-		Sent: &client.Sent{Effects: effect.Read(pci.ReadObject(data))},
+		Receipt: r,
+		To:      data.At("to").String(),
+		Claims:  &client.Claims{SNR: env.Metadata.SNRScore, Ihsan: env.Metadata.IhsanScore},
+		Sent:    &client.Sent{Effects: effect.Read(pci.ReadObject(data))},
 	}
 	e.Claims.ReadResource(data)
 	return e
@@ -130,6 +147,7 @@ func finalityOf(r *client.Receipt) string {
 	if r.Index == nil {
 		return "none: the ledger has no entry for it"
 	}
+
 	where := "on a majority of its voters' disks"
 	switch r.Finality {
 	case client.FinalityAttested:
@@ -137,6 +155,7 @@ func finalityOf(r *client.Receipt) string {
 	case client.FinalityRoot:
 		where = "certified, and anchored up to the root of the tree"
 	}
+
 	text := fmt.Sprintf("%s: entry %d of region %s, %s", r.Finality, *r.Index, r.Region, where)
 	if !r.Accepted() {
 		text = fmt.Sprintf("%s: entry %d of region %s records the refusal", r.Finality, *r.Index, r.Region)

@@ -22,7 +22,9 @@ import (
 
 func newRegionCommand() *cobra.Command {
 	recovering := &cobra.Command{
-		Use: "recover --home DIR --operator-key FILE", Short: "Continue from one voter's disk after most disks were lost", Args: takes(),
+		Use:   "recover --home DIR --operator-key FILE",
+		Short: "Continue from one voter's disk after most disks were lost",
+		Args:  takes(),
 		Long: `recover makes the voter whose home is DIR the only voter of its region. Use it when most of the
 region's disks are lost for good. While most of its voters can still be started, start them instead:
 nothing is lost then.
@@ -52,7 +54,9 @@ If no voter is left, use the home of a member, or one that "bizra restore" made 
 	recovering.Flags().Bool("yes", false, "continue without asking")
 	addLogFlag(recovering, "error")
 	readmitting := &cobra.Command{
-		Use: "readmit --home DIR --node URL --out FILE", Short: "Write the document with which the other regions readmit this one", Args: takes(),
+		Use:   "readmit --home DIR --node URL --out FILE",
+		Short: "Write the document with which the other regions readmit this one",
+		Args:  takes(),
 		Long: `readmit writes the next version of the federation document, with new keys for the region of a voter that runs. The region then
 continues that voter's ledger. Use it for a region that was recovered, or that is in evidence because it signed two contradicting
 statements.
@@ -74,21 +78,25 @@ Never readmit a region that works. It would forget what it voted for, which coun
 }
 
 func runRegionReadmit(cmd *cobra.Command, _ []string) error {
-	dir, out := textFlag(cmd, "home"), textFlag(cmd, "out")
+	dir := textFlag(cmd, "home")
+	out := textFlag(cmd, "out")
 	h, err := home.Open(dir)
 	if err != nil {
 		return err
 	}
+
 	c, inForce, err := dialForDocument(cmd)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
+
 	if path := textFlag(cmd, "federation"); path != "" {
 		if inForce, err = userfile.ReadDocument(path); err != nil {
 			return err
 		}
 	}
+
 	status, err := c.Status(cmd.Context())
 	if err != nil {
 		return err
@@ -96,14 +104,17 @@ func runRegionReadmit(cmd *cobra.Command, _ []string) error {
 	if status.Region != h.Identity.Region {
 		return usagef("--node is a node of region %s, and --home of region %s", status.Region, h.Identity.Region)
 	}
+
 	keeps, err := offline.KeptEntries(status)
 	if err != nil {
 		return err
 	}
+
 	addresses, err := addressFlag(cmd, h.NodeKey.Public())
 	if err != nil {
 		return err
 	}
+
 	next, err := offline.Readmission(h, inForce, keeps, addresses)
 	if err == nil {
 		err = userfile.WriteDocument(out, next)
@@ -111,6 +122,7 @@ func runRegionReadmit(cmd *cobra.Command, _ []string) error {
 	if err != nil {
 		return err
 	}
+
 	return showf(cmd, summarize(next, out),
 		"document     %s, version %d\nkeeps        the first %d entries of the ledger, which are certified\nnew keys     in %s\n\nAn operator of another region proposes it:  bizra federation propose %s --operator-key FILE\n",
 		out, next.Version, keeps.Entries, dir, format.Shell(out))
@@ -128,10 +140,12 @@ func runRegionRecover(cmd *cobra.Command, _ []string) (err error) {
 	if err != nil {
 		return err
 	}
+
 	_, others, err := cosigners(cmd)
 	if err != nil {
 		return err
 	}
+
 	log := newLogger(cmd, logLevel(cmd))
 	texts := ""
 	if from := textFlag(cmd, "backup"); from != "" {
@@ -141,18 +155,27 @@ func runRegionRecover(cmd *cobra.Command, _ []string) (err error) {
 		texts = backup.Dir(from).Texts()
 		noteContents(cmd, backup.Dir(from))
 	}
+
 	note(cmd, "asking the other nodes of the region what they have")
-	r, err := offline.OpenRecovery(cmd.Context(), offline.RecoveryConfig{Home: dir, Join: listFlag(cmd, "join"), Texts: texts, Log: log})
+	r, err := offline.OpenRecovery(cmd.Context(), offline.RecoveryConfig{
+		Home:  dir,
+		Join:  listFlag(cmd, "join"),
+		Texts: texts,
+		Log:   log,
+	})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, r.Close()) }()
+
 	for _, name := range slices.Sorted(maps.Keys(r.Report.Unread)) {
 		note(cmd, "the copy of the ledger in region %s cannot be read: %s. It may have more entries, which are lost if you continue", name, r.Report.Unread[name])
 	}
+
 	if r.Report.Member && texts == "" {
 		note(cmd, "WARNING: only voters have the texts of proofs, so the region continues without any. To keep them, name a backup with --backup")
 	}
+
 	note(cmd, givenBack, r.Report.LogTime)
 	if !boolFlag(cmd, "yes") {
 		if err := describeRecovery(cmd.ErrOrStderr(), &r.Report); err != nil {
@@ -162,14 +185,18 @@ func runRegionRecover(cmd *cobra.Command, _ []string) (err error) {
 			return cmp.Or(err, errors.New("nothing changed"))
 		}
 	}
+
 	if err := r.Commit(cmd.Context(), client.Operator(key), others...); err != nil {
 		return err
 	}
-	as, keys := fmt.Sprintf(" as generation %d", r.Report.Generation), ""
+
+	as := fmt.Sprintf(" as generation %d", r.Report.Generation)
+	keys := ""
 	if r.Report.Generation == 0 {
 		as = ""
 		keys = fmt.Sprintf("Get new keys:      bizra region readmit --home %s --out readmit.json\n\nUntil the other regions adopt that document, this one accepts proofs but signs nothing.\n", format.Shell(dir))
 	}
+
 	return showf(cmd, r.Report, "region %s continues%s with %d entries; its only voter is %s\n\nStart it:          bizra node --home %s\nThen add voters:   bizra voter add --help\n%s",
 		r.Report.Region, as, r.Report.Entries, r.Report.Survivor, format.Shell(dir), keys)
 }
@@ -180,8 +207,10 @@ func describeRecovery(out io.Writer, r *offline.RecoveryReport) error {
 	fmt.Fprintf(w, "region\t%s of %s\n", r.Region, r.Federation)
 	fmt.Fprintf(w, "continues with\t%d entries, the last of %s\n", r.Entries, describe.LogTime(r.LogTime))
 	if r.Entries > r.Own {
-		fmt.Fprintf(w, "\t%d of them were not in this voter's state, but in its log or on other nodes\n", r.Entries-r.Own)
+		fmt.Fprintf(w, "\t%d of them were not in this voter's state, but in its log or on other nodes\n",
+			r.Entries-r.Own)
 	}
+
 	for _, n := range r.Nodes {
 		what := fmt.Sprintf("%d entries", n.Entries)
 		if n.Error != "" {
@@ -192,6 +221,7 @@ func describeRecovery(out io.Writer, r *offline.RecoveryReport) error {
 		}
 		fmt.Fprintf(w, "%s\t%s\n", n.Name, what)
 	}
+
 	fmt.Fprintf(w, "may be lost\tlater proofs that the region acknowledged while %s was down or behind\n", r.Survivor)
 	return w.Flush()
 }

@@ -23,7 +23,9 @@ import (
 
 func newReplayCommand() *cobra.Command {
 	c := &cobra.Command{
-		Use: "replay [FILE...]", Short: "Show what the guard would have done in your past sessions", Args: cobra.ArbitraryArgs,
+		Use:   "replay [FILE...]",
+		Short: "Show what the guard would have done in your past sessions",
+		Args:  cobra.ArbitraryArgs,
 		Long: `replay reads the transcripts of Claude Code and Codex, and counts the tool calls that the guard would have denied or
 asked about. It runs nothing, records nothing and sends nothing. It works before "bizra up".
 
@@ -49,6 +51,7 @@ func runReplay(cmd *cobra.Command, paths []string) error {
 	if err != nil {
 		return err
 	}
+
 	h := hook.History{Judge: govern.NewJudge(policy), List: boolFlag(cmd, "list")}
 	h.Own, _ = userhome.Dir() // without one, the guard knows only ~/.bizra
 	if folder := textFlag(cmd, "folder"); folder != "" {
@@ -57,6 +60,7 @@ func runReplay(cmd *cobra.Command, paths []string) error {
 		}
 		h.Checkout, _ = filepath.Abs(folder) // Stat has found it
 	}
+
 	if len(paths) == 0 {
 		env, err := agentcli.UserEnv()
 		if err != nil {
@@ -64,14 +68,17 @@ func runReplay(cmd *cobra.Command, paths []string) error {
 		}
 		paths = slices.DeleteFunc(agentcli.TranscriptFolders(env), func(folder string) bool { return !exists(folder) })
 	}
+
 	files, err := hook.Transcripts(paths)
 	if err != nil {
 		return err
 	}
+
 	bar := newProgress(cmd, "transcripts", int64(max(1, len(files))), false)
 	h.Progress = func(done int) { bar.at(int64(done)) }
 	r, err := h.Replay(cmd.Context(), files)
-	if bar.done(); err != nil {
+	bar.done()
+	if err != nil {
 		return err
 	}
 	return show(cmd, r, func(w io.Writer) { writeReplay(w, r) })
@@ -81,29 +88,38 @@ func writeReplay(w io.Writer, r *hook.Report) {
 	rate := func(n int) string {
 		return fmt.Sprintf("%d (%.1f in 1,000)", n, 1000*float64(n)/float64(max(1, r.Calls)))
 	}
-	fmt.Fprintf(w, "calls    %d in %s\nasked    %s\ndenied   %s\n", r.Calls, format.Count(r.Transcripts, "transcript", "transcripts"), rate(r.Asked), rate(r.Denied))
+	fmt.Fprintf(w, "calls    %d in %s\nasked    %s\ndenied   %s\n",
+		r.Calls, format.Count(r.Transcripts, "transcript", "transcripts"), rate(r.Asked), rate(r.Denied))
 	if r.Unseen > 0 {
 		fmt.Fprintf(w, "unseen   %s of Codex, counted as allowed: input for a running program, or a script that calls tools\n", format.Count(r.Unseen, "call", "calls"))
 	}
 	if r.Skipped > 0 {
-		fmt.Fprintf(w, "skipped  %s: broken, or longer than %d MiB\n", format.Count(r.Skipped, "line", "lines"), agentcli.EventBytesMax>>20)
+		fmt.Fprintf(w, "skipped  %s: broken, or longer than %d MiB\n",
+			format.Count(r.Skipped, "line", "lines"), agentcli.EventBytesMax>>20)
 	}
 	if gone := slices.Sorted(maps.Keys(r.Missing)); len(gone) > 0 {
 		most := slices.MaxFunc(gone, func(a, b string) int { return r.Missing[a] - r.Missing[b] })
-		fmt.Fprintf(w, "missing  %s, such as %s; calls there were judged without their files\n", format.Count(len(gone), "folder", "folders"), visible(format.Tilde(most)))
+		fmt.Fprintf(w, "missing  %s, such as %s; calls there were judged without their files\n",
+			format.Count(len(gone), "folder", "folders"), visible(format.Tilde(most)))
 	}
+
 	if r.Calls == 0 {
 		fmt.Fprintln(w, "\nNo tool call was found. Without files, replay looks in ~/.claude and ~/.codex. To name transcripts: bizra replay FILE...")
 	}
+
 	for _, rule := range r.Rules {
-		fmt.Fprintf(w, "\n%s: %s %s\n", rule.Rule, map[effect.Verdict]string{effect.Ask: "asked", effect.Deny: "denied"}[rule.Verdict], rate(rule.Count))
+		fmt.Fprintf(w, "\n%s: %s %s\n",
+			rule.Rule, map[effect.Verdict]string{effect.Ask: "asked", effect.Deny: "denied"}[rule.Verdict], rate(rule.Count))
 		for _, e := range rule.Examples {
-			fmt.Fprintf(w, "  %s\n    %s in %s, %.10s\n", visible(cmp.Or(e.Part, e.Command)), visible(e.Tool), visible(format.Tilde(e.Folder)), visible(e.Time))
+			fmt.Fprintf(w, "  %s\n    %s in %s, %.10s\n",
+				visible(cmp.Or(e.Part, e.Command)), visible(e.Tool), visible(format.Tilde(e.Folder)), visible(e.Time))
 		}
 	}
+
 	if len(r.Rules) > 0 && len(r.Interruptions) == 0 {
 		fmt.Fprintln(w, "\nThe examples show the part that matched. `bizra replay --list` shows every question and denial, with its whole command.")
 	}
+
 	for _, e := range r.Interruptions {
 		var effects []string
 		for _, f := range e.Effects {

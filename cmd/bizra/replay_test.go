@@ -58,7 +58,12 @@ func TestOneGuard(t *testing.T) {
 		home := newUser(t)
 		shop, files := filepath.Join(home, "shop"), map[string]string{c.file: c.text}
 		plantFiles(t, shop, files)
-		plantFiles(t, home, map[string]string{"shop/.git/HEAD": "", "here.jsonl": fmt.Sprintf(pastCall, shop, c.command), "away.jsonl": fmt.Sprintf(pastCall, "/home/ada/shop", c.command)})
+		plantFiles(t, home, map[string]string{
+			"shop/.git/HEAD": "",
+			"here.jsonl":     fmt.Sprintf(pastCall, shop, c.command),
+			"away.jsonl":     fmt.Sprintf(pastCall, "/home/ada/shop", c.command),
+		})
+
 		t.Chdir(shop)
 		event := func(home string) string {
 			return fmt.Sprintf(`{"session_id":"s","hook_event_name":"PreToolUse","transcript_path":%q,"cwd":%q,"permission_mode":"default","tool_name":"Bash","tool_input":{"command":%q}}`,
@@ -71,22 +76,26 @@ func TestOneGuard(t *testing.T) {
 		if err := g.Configure(func(c *govern.Config) { c.Nodes = []string{"unix://" + home + "/none"} }); err != nil {
 			t.Fatal(err)
 		}
+
 		var answer strings.Builder
 		if code := hook.Run(t.Context(), hook.Options{Governor: g, In: strings.NewReader(event(home)), Out: &answer, Err: &answer}); code != 0 && c.want == "allow" {
 			t.Fatalf("the hook ended with %d: %s", code, &answer)
 		}
+
 		log, err := os.ReadFile(filepath.Join(g.Dir, govern.FileLog))
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		laid, _ := json.Marshal(files)
 		for door, out := range map[string]string{
-			"the hook":             string(log),
-			"check":                outputOf(t, "", "check", "--json", c.command),
-			"hook test":            outputOf(t, event(home), "hook", "test", "-"),
-			"hook test with files": outputOf(t, fmt.Sprintf(`{"event":%s,"files":%s}`, event("/home/ada"), laid), "hook", "test", "-"),
-			"replay":               outputOf(t, "", "replay", "--json", "../here.jsonl"),
-			"replay --folder":      outputOf(t, "", "replay", "--json", "--folder", ".", "../away.jsonl"),
+			"the hook":  string(log),
+			"check":     outputOf(t, "", "check", "--json", c.command),
+			"hook test": outputOf(t, event(home), "hook", "test", "-"),
+			"hook test with files": outputOf(t, fmt.Sprintf(`{"event":%s,"files":%s}`, event("/home/ada"), laid), "hook",
+				"test", "-"),
+			"replay":          outputOf(t, "", "replay", "--json", "../here.jsonl"),
+			"replay --folder": outputOf(t, "", "replay", "--json", "--folder", ".", "../away.jsonl"),
 		} {
 			var got struct {
 				Decision             string
@@ -108,19 +117,24 @@ func TestReplayFindsTranscripts(t *testing.T) {
 	if out := outputOf(t, "", "replay"); !strings.Contains(out, "No tool call was found") {
 		t.Errorf("without transcripts, replay prints:\n%s", out)
 	}
+
 	t.Setenv("CODEX_HOME", filepath.Join(home, "codex"))
 	plantFiles(t, home, map[string]string{
 		".claude/projects/shop/s.jsonl":             fmt.Sprintf(pastCall, home, "ls") + "\nbroken",
 		".claude/projects/shop/s/subagents/a.jsonl": fmt.Sprintf(pastCall, home+"/gone\nasked 0", "rm -rf ~/Documents"),
 		"codex/sessions/2026/01/02/rollout.jsonl":   `{"payload":{"type":"function_call","name":"write_stdin","arguments":"{}"}}`,
 	})
+
 	out := outputOf(t, "", "replay", "--list")
-	for _, want := range []string{"calls    3 in 3 transcripts\n", "denied   1 (333.3 in 1,000)\n", "unseen   1 call", "skipped  1 line",
-		`missing  1 folder, such as ~/gone\nasked 0;`, "personal-files: denied 1", "  Bash     rm -rf ~/Documents\n"} {
+	for _, want := range []string{
+		"calls    3 in 3 transcripts\n", "denied   1 (333.3 in 1,000)\n", "unseen   1 call", "skipped  1 line",
+		`missing  1 folder, such as ~/gone\nasked 0;`, "personal-files: denied 1", "  Bash     rm -rf ~/Documents\n",
+	} {
 		if !strings.Contains(out, want) {
 			t.Errorf("the report lacks %q:\n%s", want, out)
 		}
 	}
+
 	if left, err := os.ReadDir(home); err != nil || len(left) != 2 {
 		t.Errorf("the home has %v, want only the transcripts (%v)", left, err)
 	}

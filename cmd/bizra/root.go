@@ -121,35 +121,48 @@ Environment variables:
 {{end}}`)
 	root.PersistentFlags().Bool("json", false, "print JSON, for errors too")
 	root.Version = programVersion()
-	root.SilenceUsage, root.SilenceErrors = true, true
+	root.SilenceUsage = true
+	root.SilenceErrors = true
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
 		if before := cmd.Flags().Args(); cmd.HasSubCommands() && cmd.Args(cmd, before) != nil { // the flag is for a command that does not exist
 			return cmd.Args(cmd, before)
 		}
+
 		var invalid *pflag.InvalidValueError
 		switch {
 		case !errors.As(err, &invalid):
 		case invalid.GetFlag().Value.Type() == "duration":
-			err = fmt.Errorf("--%s %s: it must be a time in s, m, h or d, such as 90s or 7d", invalid.GetFlag().Name, invalid.GetValue())
+			err = fmt.Errorf("--%s %s: it must be a time in s, m, h or d, such as 90s or 7d",
+				invalid.GetFlag().Name, invalid.GetValue())
 		case errors.Is(err, strconv.ErrSyntax):
 			err = fmt.Errorf("--%s %s: it must be a number", invalid.GetFlag().Name, invalid.GetValue())
 		}
+
 		return usage.Mark(err)
 	})
 	for _, g := range []struct {
 		id, title string
 		commands  []*cobra.Command
 	}{
-		{"network", "Start or join a network:", []*cobra.Command{newDevCommand(), newNodeCommand(), newPeersCommand(), newStatusCommand()}},
+		{
+			"network", "Start or join a network:",
+			[]*cobra.Command{newDevCommand(), newNodeCommand(), newPeersCommand(), newStatusCommand()},
+		},
 		{"records", "Submit and check proofs:", []*cobra.Command{
-			newKeygenCommand(), newSessionCommand(), newSubmitCommand(), newEventsCommand(), newBundleCommand(), newVerifyCommand(),
+			newKeygenCommand(), newSessionCommand(), newSubmitCommand(), newEventsCommand(), newBundleCommand(),
+			newVerifyCommand(),
 			newAuditCommand(), newTextCommand(), newPatternsCommand(), newMarketCommand(),
 		}},
 		{"agents", "Guard your agents:", []*cobra.Command{
-			newUpCommand(), newDownCommand(), newLogCommand(), newOpenCommand(), newApprovalsCommand(), newApproveCommand(),
-			newCheckCommand(), newReplayCommand(), newConstitutionCommand(), newDoctorCommand(), newJoinCommand(), newHookCommand(),
+			newUpCommand(), newDownCommand(), newLogCommand(), newOpenCommand(), newApprovalsCommand(),
+			newApproveCommand(),
+			newCheckCommand(), newReplayCommand(), newConstitutionCommand(), newDoctorCommand(), newJoinCommand(),
+			newHookCommand(),
 		}},
-		{"doors", "Connect tools, models and memory:", []*cobra.Command{newMCPCommand(), newModelsCommand(), newMemoryCommand(), newGuardCommand()}},
+		{
+			"doors", "Connect tools, models and memory:",
+			[]*cobra.Command{newMCPCommand(), newModelsCommand(), newMemoryCommand(), newGuardCommand()},
+		},
 		{"regions", "Operate regions and federations:", []*cobra.Command{
 			newFederationCommand(), newConfigCommand(), newAgentCommand(), newTokenCommand(), newVoterCommand(),
 			newChildCommand(), newBackupCommand(), newRestoreCommand(), newFsckCommand(), newRegionCommand(),
@@ -181,6 +194,7 @@ func group(use, short, long, example string, subs ...*cobra.Command) *cobra.Comm
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
+
 	c.SuggestionsMinimumDistance = 2
 	c.AddCommand(subs...)
 	return c
@@ -195,7 +209,8 @@ func takes(names ...string) cobra.PositionalArgs {
 		if len(names) == 0 {
 			return usagef("%s takes no arguments, not %q", cmd.CommandPath(), args[0])
 		}
-		return usagef("%s takes %s: %s, not %d", cmd.CommandPath(), strings.Join(names, " and "), format.Count(len(names), "argument", "arguments"), len(args))
+		return usagef("%s takes %s: %s, not %d",
+			cmd.CommandPath(), strings.Join(names, " and "), format.Count(len(names), "argument", "arguments"), len(args))
 	}
 }
 

@@ -39,7 +39,8 @@ func TestMain(m *testing.M) {
 	})
 }
 
-// TestScripts runs testdata/script: commands as a user types them, with their output. In addition to testscript's own commands there are
+// TestScripts runs testdata/script: commands as a user types them, with their output. In addition to testscript's own
+// commands there are
 //
 //	exits CODE bizra …   the command ends with this code
 //	eventually COMMAND …  the command succeeds before long
@@ -63,7 +64,13 @@ func TestScripts(t *testing.T) {
 			return nil
 		},
 		Cmds: map[string]func(ts *testscript.TestScript, neg bool, args []string){
-			"exits": exits, "eventually": eventually, "startnode": startNode, "stopnode": stopNode, "field": field, "sshagent": sshAgent, "hooknode": hookNode,
+			"exits":      exits,
+			"eventually": eventually,
+			"startnode":  startNode,
+			"stopnode":   stopNode,
+			"field":      field,
+			"sshagent":   sshAgent,
+			"hooknode":   hookNode,
 		},
 	})
 }
@@ -77,8 +84,8 @@ func hookNode(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Check(home.Configure(func(c *govern.Config) { c.Nodes = args[1:] }))
 }
 
-// checkNoDefaultNode fails if a script left a hook's configuration with the default node. Such a script talks to whatever listens
-// there: the developer's own node, or that of a tour in package e2e.
+// checkNoDefaultNode fails if a script left a hook's configuration with the default node. Such a script talks to
+// whatever listens there: the developer's own node, or that of a tour in package e2e.
 func checkNoDefaultNode(t *testing.T, dir string) {
 	t.Helper()
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
@@ -101,6 +108,7 @@ func exits(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) < 2 {
 		ts.Fatalf("usage: exits CODE COMMAND ARG…")
 	}
+
 	err := ts.Exec(args[1], args[2:]...)
 	code := 0
 	if err != nil {
@@ -110,6 +118,7 @@ func exits(ts *testscript.TestScript, neg bool, args []string) {
 		}
 		code = exit.ExitCode()
 	}
+
 	if fmt.Sprint(code) != args[0] {
 		ts.Fatalf("%v ended with %d, want %s", args[1:], code, args[0])
 	}
@@ -120,8 +129,10 @@ func eventually(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) < 1 {
 		ts.Fatalf("usage: eventually COMMAND ARG…")
 	}
+
 	tick := time.NewTicker(300 * time.Millisecond) // each try starts processes
 	defer tick.Stop()
+
 	for deadline := time.Now().Add(nodeReadyTimeout); ; <-tick.C {
 		err := ts.Exec(args[0], args[1:]...)
 		if err == nil {
@@ -138,11 +149,13 @@ func field(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 2 {
 		ts.Fatalf("usage: field VARIABLE MEMBER")
 	}
+
 	var v map[string]any
 	text := strings.TrimSpace(ts.ReadFile("stdout"))
 	if err := json.Unmarshal([]byte(text[strings.LastIndex(text, "\n")+1:]), &v); err != nil {
 		ts.Fatalf("the output is no JSON object: %v", err)
 	}
+
 	value, ok := v[args[1]]
 	if !ok {
 		ts.Fatalf("the output has no member %s", args[1])
@@ -158,10 +171,21 @@ func startNode(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 2 && len(args) != 3 {
 		ts.Fatalf("usage: startnode HOME NAME [JOIN]")
 	}
-	cfg := node.Config{Home: ts.MkAbs(args[0]), Listen: []string{"/ip4/127.0.0.1/tcp/0"}, HTTP: "127.0.0.1:0", Version: "test"}
+
+	cfg := node.Config{
+		Home:    ts.MkAbs(args[0]),
+		Listen:  []string{"/ip4/127.0.0.1/tcp/0"},
+		HTTP:    "127.0.0.1:0",
+		Version: "test",
+	}
+
 	cfg.Activity = filepath.Join(cfg.Home, home.FileActivity)
-	// A stall must not change the leader. Long timeouts cost little, because the only voter of a region elects itself at once.
-	cfg.Raft.HeartbeatTimeout, cfg.Raft.ElectionTimeout, cfg.Raft.LeaseTimeout = 5*time.Second, 5*time.Second, 4*time.Second
+
+	// A stall must not change the leader. Long timeouts cost little, because the only voter of a region elects itself
+	// at once.
+	cfg.Raft.HeartbeatTimeout = 5 * time.Second
+	cfg.Raft.ElectionTimeout = 5 * time.Second
+	cfg.Raft.LeaseTimeout = 4 * time.Second
 	cfg.API.OpenEntries = ts.Getenv("OPEN_ENTRIES") == "true"
 	if url := ts.Getenv("EMBEDDINGS"); url != "" {
 		cfg.Embeddings = &memory.Endpoint{URL: url, Model: "test"}
@@ -172,8 +196,10 @@ func startNode(ts *testscript.TestScript, neg bool, args []string) {
 	if len(args) == 3 {
 		cfg.Join = []string{args[2]}
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), nodeReadyTimeout)
 	defer cancel()
+
 	n, err := node.Start(ctx, cfg)
 	ts.Check(err)
 	nodes := ts.Value(nodesOf{}).(map[string]*node.Node)
@@ -184,8 +210,10 @@ func startNode(ts *testscript.TestScript, neg bool, args []string) {
 	c, err := client.New(client.Config{URLs: []string{n.HTTPAddress()}})
 	ts.Check(err)
 	defer c.Close()
+
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
+
 	for {
 		s, err := c.Status(ctx)
 		if err == nil && s.Ready {
@@ -224,6 +252,7 @@ func sshAgent(ts *testscript.TestScript, neg bool, args []string) {
 		(*ts.Value(agentOf{}).(**testagent.Agent)).Close()
 		return
 	}
+
 	var keys []*pci.PrivateKey
 	for _, arg := range args {
 		path := ts.MkAbs(arg)
@@ -232,6 +261,7 @@ func sshAgent(ts *testscript.TestScript, neg bool, args []string) {
 		ts.Check(errors.Join(os.WriteFile(strings.TrimSuffix(path, ".key")+".pub", []byte(testagent.PublicLine(key)), 0o600), os.Remove(path)))
 		keys = append(keys, key)
 	}
+
 	socket := ts.MkAbs("agent.sock")
 	a, err := testagent.Start(socket, keys...)
 	ts.Check(err)
@@ -258,12 +288,14 @@ func TestCommands(t *testing.T) {
 		if !strings.Contains(c.Example, "bizra "+strings.TrimPrefix(c.CommandPath(), "bizra ")) && c.HasParent() {
 			t.Errorf("%s: the example does not show it: %s", c.CommandPath(), c.Example)
 		}
+
 		for _, sub := range c.Commands() {
 			if sub.Name() != "help" && sub.Name() != "completion" {
 				walk(sub)
 			}
 		}
 	}
+
 	walk(newRootCommand())
 	if seen < 25 {
 		t.Errorf("%d commands were looked at", seen)

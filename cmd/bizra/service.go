@@ -11,7 +11,8 @@ import (
 )
 
 func newServiceCommand() *cobra.Command {
-	c := &cobra.Command{Use: "service", Short: "Run the service that `bizra up` starts", Args: takes(),
+	c := &cobra.Command{
+		Use: "service", Short: "Run the service that `bizra up` starts", Args: takes(),
 		Long: `service runs in the foreground until you stop it. "bizra up" lets systemd or launchd run it, so you need this command only
 to find a fault.
 
@@ -20,7 +21,8 @@ on the Unix socket hook.sock in ~/.bizra, and submits the records that they leav
 and "bizra log" on api.sock.`,
 		Example: `  bizra service --log debug
   curl --unix-socket ~/.bizra/node.sock http://bizra/readyz`,
-		RunE: runService}
+		RunE: runService,
+	}
 	addLogFlag(c, "warn")
 	return c
 }
@@ -30,6 +32,7 @@ func runService(cmd *cobra.Command, _ []string) error {
 	if err != nil {
 		return err
 	}
+
 	log := newLogger(cmd, logLevel(cmd))
 	s, err := service.Start(cmd.Context(), service.Config{Dir: dir, Version: programVersion(), Log: log})
 	if err != nil {
@@ -38,6 +41,7 @@ func runService(cmd *cobra.Command, _ []string) error {
 	if err := autostart.Ready(); err != nil {
 		log.Warn("cannot tell systemd that the service is ready", "error", err)
 	}
+
 	select {
 	case <-cmd.Context().Done():
 	case <-s.Failed():

@@ -31,7 +31,10 @@ func notFound(id string, err error) error {
 
 func newSessionShowCommand() *cobra.Command {
 	return readFlags(&cobra.Command{
-		Use: "show SESSION", Short: "Show the current state of a session", Args: takes("a session"), Example: "  bizra session show build-17",
+		Use:     "show SESSION",
+		Short:   "Show the current state of a session",
+		Args:    takes("a session"),
+		Example: "  bizra session show build-17",
 		RunE: reads(func(cmd *cobra.Command, c *client.Client, args []string) (*shownSession, error) {
 			s, err := c.Session(cmd.Context(), args[0])
 			if err != nil {
@@ -69,14 +72,18 @@ func printSession(w io.Writer, s *shownSession) {
 	if len(s.Agents) > 0 {
 		fmt.Fprintf(w, "also changed by %s\n", strings.Join(s.Agents, ", "))
 	}
+
 	for _, t := range s.Tips {
 		fmt.Fprintf(w, "tip  %s  %s, entry %d\n", t.Head, t.State, t.Index)
 		if b := t.Budget; b != nil {
-			fmt.Fprintf(w, "     budget %s (task %s): %d tokens and %d ms left\n", b.Tier, b.Task, b.Left.Tokens, b.Left.TimeMillis)
+			fmt.Fprintf(w, "     budget %s (task %s): %d tokens and %d ms left\n",
+				b.Tier, b.Task, b.Left.Tokens, b.Left.TimeMillis)
 		}
 	}
+
 	if u := s.NTU; u != nil {
-		fmt.Fprintf(w, "NTU  belief %.4f, entropy %.4f, potential %.4f; %d steps failed\n", u.Belief, u.Entropy, u.Potential, s.Failed)
+		fmt.Fprintf(w, "NTU  belief %.4f, entropy %.4f, potential %.4f; %d steps failed\n",
+			u.Belief, u.Entropy, u.Potential, s.Failed)
 	}
 	if s.SNR != nil {
 		fmt.Fprintln(w, describe.SessionSNR(s.trace))
@@ -94,7 +101,8 @@ func newSessionListCommand() *cobra.Command {
 			all := &client.Sessions{Sessions: []client.Session{}}
 			return all, eachPage(cmd, textFlag(cmd, "after"), func(after string, limit int) (string, error) {
 				page, err := c.Sessions(cmd.Context(), after, limit)
-				all.Sessions, all.Next = append(all.Sessions, page.Sessions...), page.Next
+				all.Sessions = append(all.Sessions, page.Sessions...)
+				all.Next = page.Next
 				return page.Next, err
 			})
 		}, func(w io.Writer, all *client.Sessions) {
@@ -104,6 +112,7 @@ func newSessionListCommand() *cobra.Command {
 			}
 		}),
 	})
+
 	addPageFlags(c)
 	c.Flags().String("after", "", "start after this session")
 	return c
@@ -117,16 +126,19 @@ func newSessionHistoryCommand() *cobra.Command {
 			all := &client.History{Session: args[0], Nodes: []client.Node{}}
 			return all, eachPage(cmd, new(int64Flag(cmd, "from")), func(from *int64, limit int) (*int64, error) {
 				page, err := c.History(cmd.Context(), args[0], *from, limit)
-				all.Nodes, all.Next = append(all.Nodes, page.Nodes...), page.Next
+				all.Nodes = append(all.Nodes, page.Nodes...)
+				all.Next = page.Next
 				return page.Next, notFound(args[0], err)
 			})
 		}, func(w io.Writer, all *client.History) {
 			fmt.Fprintln(w, "NO\tTIME\tTYPE\tSTATE\tENTRY\tHEAD\tREASON")
 			for _, n := range all.Nodes {
-				fmt.Fprintf(w, "%d\t%s\t%s\t%s\t%d\t%s\t%s\n", n.Number, describe.LogTime(n.Time.String()), n.Type, strings.Join(append(n.Via, n.State), ">"), n.Index, n.Head, visible(cmp.Or(n.Reason, "-")))
+				fmt.Fprintf(w, "%d\t%s\t%s\t%s\t%d\t%s\t%s\n",
+					n.Number, describe.LogTime(n.Time.String()), n.Type, strings.Join(append(n.Via, n.State), ">"), n.Index, n.Head, visible(cmp.Or(n.Reason, "-")))
 			}
 		}),
 	})
+
 	addPageFlags(c)
 	addTokenFlag(c)
 	restrict(c, "from", c.Flags().Int64("from", 0, "start at this number"), "the first step has number 0", atLeast[int64](0))

@@ -21,7 +21,8 @@ const receiptHelp = `In a terminal, the receipt shows the way through the gates.
 the proof was refused.`
 
 func newSessionOpenCommand() *cobra.Command {
-	c := &cobra.Command{Use: "open SESSION --key FILE", Short: "Open a session with a signed proof", Args: takes("a session"),
+	c := &cobra.Command{
+		Use: "open SESSION --key FILE", Short: "Open a session with a signed proof", Args: takes("a session"),
 		Long:    "open signs a proof that opens a session, and submits it. \"bizra session step\" then adds steps.\n\n" + receiptHelp,
 		Example: "  bizra keygen --out agent.key\n  bizra session open trip-1 --key agent.key",
 		RunE: signsSteps(func(cmd *cobra.Command, s *submission, id string) error {
@@ -30,13 +31,18 @@ func newSessionOpenCommand() *cobra.Command {
 				return err
 			}
 			return s.Submit(cmd.Context(), p, false)
-		})}
+		}),
+	}
+
 	addSubmitFlags(c)
 	return c
 }
 
 func newSessionStepCommand() *cobra.Command {
-	c := &cobra.Command{Use: "step SESSION --key FILE", Short: "Submit a step of a session to the gates, as a signed proof", Args: takes("a session"),
+	c := &cobra.Command{
+		Use:   "step SESSION --key FILE",
+		Short: "Submit a step of a session to the gates, as a signed proof",
+		Args:  takes("a session"),
 		Long: `step describes what an agent is about to do, signs that as a transition of the session, and submits it. It does not run anything.
 
 The region judges the step: first the scores that the agent claims, then the rules, FATE, the budget and the license. FATE needs a
@@ -56,7 +62,8 @@ is first recorded as validated. To record that it failed, or to end the session,
   bizra session step s1 --key agent.key --command 'npm publish' --description 'Release 1.2' --approver-key operators/a.key
   bizra session step s1 --key agent.key --to failed
   bizra session step s1 --key agent.key --via recovered --via active --to terminated`,
-		RunE: signsSteps(runSessionStep)}
+		RunE: signsSteps(runSessionStep),
+	}
 	c.Flags().SortFlags = false
 	c.Flags().String("description", "", "what the step is for")
 	c.Flags().String("command", "", "shell command of the step; its effects are derived from it")
@@ -83,6 +90,7 @@ func signsSteps(submit func(cmd *cobra.Command, s *submission, id string) error)
 		if _, err := need(cmd, "key", "name the agent's key file; `bizra keygen --out agent.key` creates one"); err != nil {
 			return err
 		}
+
 		s, err := newSubmission(cmd, "data.meta.description, or give data.meta.rationale", "--description", "An operator, or an approver of the agent's owner, can approve the call with approval.grant; then repeat the call with its id in data.approval.",
 			"To approve it, repeat the command with --approver-key and the key file of an operator; `bizra dev` prints where its operator's key is.",
 			"data.operation_type", "--type", "its operation_type", "its --type",
@@ -100,6 +108,7 @@ func runSessionStep(cmd *cobra.Command, s *submission, id string) error {
 	if err != nil {
 		return err
 	}
+
 	to, given := session.ParseState(textFlag(cmd, "to"))
 	via, err := viaOf(cmd, given)
 	if err != nil {
@@ -111,6 +120,7 @@ func runSessionStep(cmd *cobra.Command, s *submission, id string) error {
 			return err
 		}
 	}
+
 	if to != session.Computing && action.Operation == "" && action.Input == nil { // a change of state describes itself
 		move := client.Move()
 		action.Operation, action.Type, action.Input, action.Description = move.Operation, move.Type, move.Input, cmp.Or(action.Description, move.Description)
@@ -120,6 +130,7 @@ func runSessionStep(cmd *cobra.Command, s *submission, id string) error {
 			return err
 		}
 	}
+
 	p, err := action.Transition(id, to, via...)
 	if err != nil {
 		return err
@@ -135,7 +146,8 @@ func viaOf(cmd *cobra.Command, hasTo bool) (via []session.State, err error) {
 		case !hasTo:
 			return nil, usagef("--via needs --to: without it, the step finds its own way to computing")
 		case !ok || !state.Passable() || i >= session.ViaMax:
-			return nil, usagef("--via %q: name at most %d of active, committed, recovered and resumed", name, session.ViaMax)
+			return nil, usagef("--via %q: name at most %d of active, committed, recovered and resumed",
+				name, session.ViaMax)
 		}
 		via = append(via, state)
 	}
@@ -148,14 +160,17 @@ func (s *submission) approve(cmd *cobra.Command, a client.Action, id string) (ca
 	if err != nil {
 		return "", err
 	}
+
 	grant, err := s.Grant(cmd.Context(), id, a)
 	if err != nil {
 		return "", err
 	}
+
 	approver := identified(cmd.Context(), s.region, client.Sender{Key: key})
 	if approver.AgentID == "" {
 		approver = client.Operator(key)
 	}
+
 	r, err := s.region.Approve(cmd.Context(), grant, approver)
 	if err == nil && !r.Accepted() {
 		err = fmt.Errorf("the approval was %w: %w", errRefused, r.Err())
@@ -177,7 +192,14 @@ func (s *submission) endWork(ctx context.Context, id string) error {
 
 // actionOf returns the action that the command line describes.
 func actionOf(cmd *cobra.Command) (client.Action, error) {
-	a := client.Action{Operation: textFlag(cmd, "operation"), Type: textFlag(cmd, "type"), Description: textFlag(cmd, "description"), Task: textFlag(cmd, "task"), Tokens: int64Flag(cmd, "tokens")}
+	a := client.Action{
+		Operation:   textFlag(cmd, "operation"),
+		Type:        textFlag(cmd, "type"),
+		Description: textFlag(cmd, "description"),
+		Task:        textFlag(cmd, "task"),
+		Tokens:      int64Flag(cmd, "tokens"),
+	}
+
 	switch command, input := textFlag(cmd, "command"), textFlag(cmd, "input"); {
 	case command != "" && input != "":
 		return a, usagef("--command is the input of the step: leave out --input")
@@ -187,6 +209,7 @@ func actionOf(cmd *cobra.Command) (client.Action, error) {
 	case input != "":
 		a.Input = input
 	}
+
 	for _, text := range listFlag(cmd, "effect") {
 		parts := slices.Concat(strings.SplitN(text, ":", 3), []string{"", ""})
 		e := effect.Effect{Does: parts[0], What: parts[1], Where: parts[2]}
@@ -195,6 +218,7 @@ func actionOf(cmd *cobra.Command) (client.Action, error) {
 		}
 		a.Effects = append(a.Effects, e)
 	}
+
 	if a.Effects != nil && textFlag(cmd, "command") != "" {
 		return a, usagef("the effects of --command are derived from it: leave out --effect")
 	}
@@ -205,7 +229,9 @@ func actionOf(cmd *cobra.Command) (client.Action, error) {
 		if !known || err != nil || n < 1 {
 			return a, usagef("--resource %q: write NAME=UNITS, such as gpu=2; NAME: %s", text, resourceNames())
 		}
-		a.Resource, a.Units = name, n
+		a.Resource = name
+		a.Units = n
 	}
+
 	return a, nil
 }

@@ -38,6 +38,7 @@ func newStatusCommand() *cobra.Command {
 			return err
 		},
 	}
+
 	addNodeFlag(c)
 	return c
 }
@@ -50,9 +51,11 @@ func printStatus(out io.Writer, s *client.Status) {
 	case !s.Ready:
 		ready = "NOT READY: " + s.Reason
 	}
+
 	for _, p := range page.Problems(s) {
 		fmt.Fprintf(out, "%s: %s. %s\n", p.When, visible(p.Title), visible(p.Do))
 	}
+
 	w := tabwriter.NewWriter(out, len("votes missing")+2, 8, 2, ' ', 0) // the same width with and without missing votes
 	fmt.Fprintf(w, "node\t%s, %s of region %s of %s, %s\n", s.Node, s.Role, s.Region, s.Federation, ready)
 	fmt.Fprintf(w, "program\t%s, started %s\n", s.Program, s.Started)
@@ -60,6 +63,7 @@ func printStatus(out io.Writer, s *client.Status) {
 	for _, a := range s.Addresses {
 		fmt.Fprintf(w, "address\t%s\n", a)
 	}
+
 	fmt.Fprintf(w, "document\tversion %d, digest %s\n", s.Document.Version, s.Document.Digest)
 	fmt.Fprintf(w, "policy hash\t%s\n", s.Document.PolicyHash)
 	fmt.Fprintf(w, "state version\t%s\n", versionText(&s.StateVersion))
@@ -70,8 +74,10 @@ func printStatus(out io.Writer, s *client.Status) {
 	case s.Ready: // Raft's own entries are never applied, so the indexes always differ
 		fmt.Fprintf(w, "raft\t%s, term %d, index %d\n", s.Raft.State, s.Raft.Term, s.Raft.LastIndex)
 	default:
-		fmt.Fprintf(w, "raft\t%s, term %d, applied %d of %d\n", s.Raft.State, s.Raft.Term, s.Raft.AppliedIndex, s.Raft.LastIndex)
+		fmt.Fprintf(w, "raft\t%s, term %d, applied %d of %d\n",
+			s.Raft.State, s.Raft.Term, s.Raft.AppliedIndex, s.Raft.LastIndex)
 	}
+
 	if s.Raft.Receiving != "" {
 		fmt.Fprintf(w, "catching up\t%s\n", s.Raft.Receiving)
 	}
@@ -80,25 +86,32 @@ func printStatus(out io.Writer, s *client.Status) {
 	} else {
 		fmt.Fprintf(w, "ledger\t%s, root %s\n", entries(s.Ledger.Size), s.Ledger.Root)
 	}
+
 	if seal := s.Ledger.Seal; seal != nil {
-		fmt.Fprintf(w, "seal\tnumber %d of %s at %s, state %s\n", seal.Number, entries(seal.Size), describe.LogTime(seal.Time.String()), seal.State)
+		fmt.Fprintf(w, "seal\tnumber %d of %s at %s, state %s\n",
+			seal.Number, entries(seal.Size), describe.LogTime(seal.Time.String()), seal.State)
 	}
 	if b := s.Breakers; b != (client.BreakerCounts{}) {
-		fmt.Fprintf(w, "breaker\t%s throttled, %d muted, %d on probation\n", format.Count(b.Throttled, "agent", "agents"), b.Muted, b.Probation)
+		fmt.Fprintf(w, "breaker\t%s throttled, %d muted, %d on probation\n",
+			format.Count(b.Throttled, "agent", "agents"), b.Muted, b.Probation)
 	}
+
 	for _, machine := range s.Gaps {
 		printGaps(w, &machine)
 	}
+
 	if d := s.Disk; d != nil {
 		free := fmt.Sprintf("%d MiB free", d.FreeBytes>>20)
 		switch {
 		case d.Low && d.FreeBytes >= d.MinBytes:
-			free += fmt.Sprintf("; LOW: only %d free inodes, so it accepts no proofs while it is the leader", d.FreeFiles)
+			free += fmt.Sprintf("; LOW: only %d free inodes, so it accepts no proofs while it is the leader",
+				d.FreeFiles)
 		case d.Low:
 			free += fmt.Sprintf("; LOW: below %d MiB it accepts no proofs while it is the leader", d.MinBytes>>20)
 		}
 		fmt.Fprintf(w, "disk\t%s\n", free)
 	}
+
 	for _, v := range s.Voters {
 		leads := ""
 		if v.Leader {
@@ -112,6 +125,7 @@ func printStatus(out io.Writer, s *client.Status) {
 		}
 		fmt.Fprintf(w, "%s %s\t%s%s\n", v.Suffrage, v.Name, v.NodeKey, leads)
 	}
+
 	printAttestation(w, s)
 	if s.Parent != nil {
 		fmt.Fprintf(w, "parent\t%s\n", parentText(s.Parent))
@@ -130,7 +144,8 @@ func parentText(p *client.ParentStatus) string {
 	if p.Anchor != nil {
 		anchored = p.Anchor.Size
 	}
-	text := fmt.Sprintf("%s anchored in %s as %s, %d at the root", entries(anchored), cmp.Or(p.Origin, strings.Join(p.URLs, ", ")), p.Name, p.RootSize)
+	text := fmt.Sprintf("%s anchored in %s as %s, %d at the root",
+		entries(anchored), cmp.Or(p.Origin, strings.Join(p.URLs, ", ")), p.Name, p.RootSize)
 	if p.Error != "" {
 		text += "; NOT ANCHORING: " + p.Error
 	}
@@ -159,15 +174,18 @@ func printAttestation(w io.Writer, s *client.Status) {
 	if a.Certified > 0 {
 		certified = fmt.Sprintf("%s, until %s", entries(a.Certified), describe.LogTime(a.Time.String()))
 	}
+
 	switch {
 	case a.Needed == 0:
 	case a.Waiting > 0:
-		certified += fmt.Sprintf("; %s for the votes of %s", format.Count(a.Waiting, "seal waits", "seals wait"), format.Count(a.Needed, "other region", "other regions"))
+		certified += fmt.Sprintf("; %s for the votes of %s",
+			format.Count(a.Waiting, "seal waits", "seals wait"), format.Count(a.Needed, "other region", "other regions"))
 	case a.Certified < s.Ledger.Size:
 		certified += "; the next certificate covers " + format.Count(s.Ledger.Size-a.Certified, "more entry", "more entries")
 	case a.Certified > 0:
 		certified += "; all entries are certified"
 	}
+
 	fmt.Fprintf(w, "certified\t%s\n", certified)
 	if len(a.Missing) > 0 {
 		fmt.Fprintf(w, "votes missing\t%s\n", strings.Join(a.Missing, ", "))
@@ -184,6 +202,7 @@ func printAttestation(w io.Writer, s *client.Status) {
 	if s.Document.EndedBy > 0 {
 		return // the other regions refuse connections
 	}
+
 	for i := range s.Regions {
 		r := &s.Regions[i]
 		if s.Role != client.RoleVoter && !r.Evidence {
@@ -197,7 +216,8 @@ func printAttestation(w io.Writer, s *client.Status) {
 }
 
 func regionText(r *client.RegionStatus) string {
-	text := fmt.Sprintf("%s re-executed, %d behind, voted for %d, certified %d", entries(r.Size), r.LagEntries, r.Voted, r.Certified)
+	text := fmt.Sprintf("%s re-executed, %d behind, voted for %d, certified %d",
+		entries(r.Size), r.LagEntries, r.Voted, r.Certified)
 	switch {
 	case r.Evidence:
 		return text + ", EVIDENCE: it signed two contradicting statements, and gets no votes"
@@ -220,6 +240,7 @@ func votesText(r *client.RegionStatus) string {
 			parts = append(parts, fmt.Sprintf(format, args...))
 		}
 	}
+
 	add(r.Missing > 0, "%d of our seals lack its vote", r.Missing)
 	add(r.Waiting > 0, "%d of its checkpoints wait for our vote", r.Waiting)
 	add(r.Pending, "pending: it gets no votes until we have taken over the locks on it from before the document changed")

@@ -17,8 +17,14 @@ func TestStatusNamesWhoIsLateToAnUpgrade(t *testing.T) {
 	}{
 		{client.StateVersionStatus{Known: 4}, []string{"none before the first entry"}},
 		{client.StateVersionStatus{InForce: 4, Known: 4}, []string{"4"}},
-		{client.StateVersionStatus{InForce: 4, Known: 5, WaitsFor: []string{"node eu-3", "region us"}}, []string{"4;", "version 5 waits for an upgrade of node eu-3, region us"}},
-		{client.StateVersionStatus{InForce: 4, Known: 4, Newer: 5}, []string{"UPGRADE THIS NODE", "it knows version 4, other nodes know version 5"}},
+		{
+			client.StateVersionStatus{InForce: 4, Known: 5, WaitsFor: []string{"node eu-3", "region us"}},
+			[]string{"4;", "version 5 waits for an upgrade of node eu-3, region us"},
+		},
+		{
+			client.StateVersionStatus{InForce: 4, Known: 4, Newer: 5},
+			[]string{"UPGRADE THIS NODE", "it knows version 4, other nodes know version 5"},
+		},
 	} {
 		text := versionText(&c.status)
 		for _, want := range c.want {
@@ -35,17 +41,40 @@ func TestStatusOfANodeInTrouble(t *testing.T) {
 		change func(s *client.Status)
 		want   string
 	}{
-		"not ready":             {func(s *client.Status) { s.Ready, s.Reason = false, "it catches up" }, "NOT READY: it catches up"},
-		"not started":           {func(s *client.Status) { s.Ready, s.Raft.State = false, "" }, "not started"},
-		"receives a snapshot":   {func(s *client.Status) { s.Raft.Receiving = "12 of 40 MiB" }, "12 of 40 MiB"},
-		"agents are throttled":  {func(s *client.Status) { s.Breakers.Muted = 2 }, "0 agents throttled, 2 muted"},
-		"too little space":      {func(s *client.Status) { s.Disk.Low, s.Disk.FreeBytes = true, 1<<20 }, "1 MiB free; LOW: below 256 MiB it accepts no proofs"},
-		"too few files":         {func(s *client.Status) { s.Disk.Low, s.Disk.FreeFiles = true, 7 }, "LOW: only 7 free inodes"},
-		"a voter does not come": {func(s *client.Status) { s.Voters[0].Detail = "it does not answer" }, "its change waits: it does not answer"},
-		"no leader":             {func(s *client.Status) { s.Raft.Leader = "" }, "none known: proofs wait for an election, reads need --stale"},
+		"not ready": {func(s *client.Status) {
+			s.Ready = false
+			s.Reason = "it catches up"
+		}, "NOT READY: it catches up"},
+		"not started":          {func(s *client.Status) { s.Ready, s.Raft.State = false, "" }, "not started"},
+		"receives a snapshot":  {func(s *client.Status) { s.Raft.Receiving = "12 of 40 MiB" }, "12 of 40 MiB"},
+		"agents are throttled": {func(s *client.Status) { s.Breakers.Muted = 2 }, "0 agents throttled, 2 muted"},
+		"too little space": {func(s *client.Status) {
+			s.Disk.Low = true
+			s.Disk.FreeBytes = 1 << 20
+		}, "1 MiB free; LOW: below 256 MiB it accepts no proofs"},
+		"too few files": {func(s *client.Status) {
+			s.Disk.Low = true
+			s.Disk.FreeFiles = 7
+		}, "LOW: only 7 free inodes"},
+		"a voter does not come": {
+			func(s *client.Status) { s.Voters[0].Detail = "it does not answer" },
+			"its change waits: it does not answer",
+		},
+		"no leader": {
+			func(s *client.Status) { s.Raft.Leader = "" },
+			"none known: proofs wait for an election, reads need --stale",
+		},
 	} {
-		s := &client.Status{Node: "eu-1", Role: client.RoleVoter, Region: "eu", Ready: true, Raft: client.RaftStatus{State: "follower", Leader: "k2", LastIndex: 9},
-			Disk: &client.DiskStatus{FreeBytes: 1 << 40, FreeFiles: 1 << 20, MinBytes: 256 << 20}, Voters: []client.VoterStatus{{Name: "eu-2", NodeKey: "k2", Suffrage: "voter", Leader: true}}}
+		s := &client.Status{
+			Node:   "eu-1",
+			Role:   client.RoleVoter,
+			Region: "eu",
+			Ready:  true,
+			Raft:   client.RaftStatus{State: "follower", Leader: "k2", LastIndex: 9},
+			Disk:   &client.DiskStatus{FreeBytes: 1 << 40, FreeFiles: 1 << 20, MinBytes: 256 << 20},
+			Voters: []client.VoterStatus{{Name: "eu-2", NodeKey: "k2", Suffrage: "voter", Leader: true}},
+		}
+
 		show := func() string {
 			var out strings.Builder
 			printStatus(&out, s)
@@ -54,6 +83,7 @@ func TestStatusOfANodeInTrouble(t *testing.T) {
 		if text := show(); strings.Contains(text, c.want) {
 			t.Errorf("%s: a node without trouble is shown with %q:\n%s", name, c.want, text)
 		}
+
 		c.change(s)
 		if text := show(); !strings.Contains(text, c.want) {
 			t.Errorf("%s: no %q in\n%s", name, c.want, text)
@@ -67,26 +97,61 @@ func TestStatusOfALaptopInTrouble(t *testing.T) {
 		change func(s *install.Status)
 		want   string
 	}{
-		"no service":           {func(s *install.Status) { s.Process = 0 }, "NOT running: run `bizra up`; `tail log` says why it stopped"},
-		"no hook":              {func(s *install.Status) { s.HookBroken = "/x/bizra-hook" }, "calls of your agents are blocked: /x/bizra-hook is missing"},
-		"nothing governed":     {func(s *install.Status) { s.Governed = nil }, "governed   no agent CLI"},
-		"one CLI not governed": {func(s *install.Status) { s.Ungoverned = []string{"Codex"} }, "NOT Codex: run `bizra up`"},
-		"settings are broken":  {func(s *install.Status) { s.Faults = []string{"x cannot have the hook"} }, "settings   x cannot have the hook"},
-		"nothing is denied":    {func(s *install.Status) { s.Mode = govern.Observe }, "`bizra hook mode enforce` changes that"},
-		"the region is silent": {func(s *install.Status) { s.Problem = "no leader" }, "the region of this machine does not answer: no leader"},
+		"no service": {
+			func(s *install.Status) { s.Process = 0 }, "NOT running: run `bizra up`; `tail log` says why it stopped",
+		},
+		"no hook": {
+			func(s *install.Status) { s.HookBroken = "/x/bizra-hook" },
+			"calls of your agents are blocked: /x/bizra-hook is missing",
+		},
+		"nothing governed": {func(s *install.Status) { s.Governed = nil }, "governed   no agent CLI"},
+		"one CLI not governed": {
+			func(s *install.Status) { s.Ungoverned = []string{"Codex"} }, "NOT Codex: run `bizra up`",
+		},
+		"settings are broken": {
+			func(s *install.Status) { s.Faults = []string{"x cannot have the hook"} },
+			"settings   x cannot have the hook",
+		},
+		"nothing is denied": {
+			func(s *install.Status) { s.Mode = govern.Observe }, "`bizra hook mode enforce` changes that",
+		},
+		"the region is silent": {
+			func(s *install.Status) { s.Problem = "no leader" },
+			"the region of this machine does not answer: no leader",
+		},
 		"the team is silent": {func(s *install.Status) {
-			s.Joined, s.Region, s.Federation, s.Problem = true, "eu", "acme", "no node of region eu answers"
+			s.Joined = true
+			s.Region = "eu"
+			s.Federation = "acme"
+			s.Problem = "no node of region eu answers"
 		}, "go to region eu of acme; no node of region eu answers"},
 		"joined, but stopped": {func(s *install.Status) { s.Joined, s.Process = true, 0 }, "when the service runs"},
 		"records are not sent": {func(s *install.Status) {
 			s.Unsent, s.Oldest = 3, &govern.Unsent{At: "today", Problem: "unknown\nagent"}
 		}, "3 records; the oldest is of today: unknown; agent"},
-		"records wait":           {func(s *install.Status) { s.Process, s.Unsent = 0, 3 }, "3 records, waiting for the service"},
-		"an agent is denied":     {func(s *install.Status) { s.Denied = map[string]string{"a.b": "it is revoked"} }, "all calls of a.b, because it is revoked"},
-		"records are refused":    {func(s *install.Status) { s.Refused = 2 }, "2 records that the ledger does not have in full; `bizra hook status` says where"},
-		"calls need an approval": {func(s *install.Status) { s.Waiting = 2 }, "2 calls for your approval: `bizra approvals`"},
+		"records wait": {func(s *install.Status) {
+			s.Process = 0
+			s.Unsent = 3
+		}, "3 records, waiting for the service"},
+		"an agent is denied": {
+			func(s *install.Status) { s.Denied = map[string]string{"a.b": "it is revoked"} },
+			"all calls of a.b, because it is revoked",
+		},
+		"records are refused": {
+			func(s *install.Status) { s.Refused = 2 },
+			"2 records that the ledger does not have in full; `bizra hook status` says where",
+		},
+		"calls need an approval": {
+			func(s *install.Status) { s.Waiting = 2 }, "2 calls for your approval: `bizra approvals`",
+		},
 	} {
-		s := &install.Status{Process: 7, Log: "tail log", Governed: []string{"Claude Code"}, Region: userdir.LocalRegion}
+		s := &install.Status{
+			Process:  7,
+			Log:      "tail log",
+			Governed: []string{"Claude Code"},
+			Region:   userdir.LocalRegion,
+		}
+
 		show := func() string {
 			var out strings.Builder
 			writeLaptop(&out, s)
@@ -95,6 +160,7 @@ func TestStatusOfALaptopInTrouble(t *testing.T) {
 		if text := show(); strings.Contains(text, c.want) {
 			t.Errorf("%s: a laptop without trouble is shown with %q:\n%s", name, c.want, text)
 		}
+
 		c.change(s)
 		if text := show(); !strings.Contains(text, c.want) {
 			t.Errorf("%s: no %q in\n%s", name, c.want, text)
@@ -108,11 +174,29 @@ func TestEventsForPeople(t *testing.T) {
 		event client.Event
 		want  string
 	}{
-		{client.Event{Kind: client.EventCertificate, Certificate: &client.CertificateEvent{Region: "eu", Size: 7}}, "certificate of region eu: 7 entries\n"},
-		{client.Event{Kind: client.EventLocal, Local: &client.LocalEvent{Local: true}}, "LOCAL ONLY: no contact with other regions; proofs are committed now and attested later\n"},
+		{
+			client.Event{Kind: client.EventCertificate, Certificate: &client.CertificateEvent{Region: "eu", Size: 7}},
+			"certificate of region eu: 7 entries\n",
+		},
+		{
+			client.Event{Kind: client.EventLocal, Local: &client.LocalEvent{Local: true}},
+			"LOCAL ONLY: no contact with other regions; proofs are committed now and attested later\n",
+		},
 		{client.Event{Kind: client.EventLocal, Local: &client.LocalEvent{}}, "contact with other regions again\n"},
-		{client.Event{Kind: client.EventAlarm, Alarm: &client.AlarmEvent{Kind: client.AlarmEvidence, Region: "us", Detail: "it signed two ledgers"}}, "ALARM evidence, region us: it signed two ledgers\n"},
-		{client.Event{Kind: client.EventAlarm, Alarm: &client.AlarmEvent{Kind: client.AlarmRefused, Region: "us", Over: true}}, "alarm over: refused, region us\n"},
+		{
+			client.Event{
+				Kind:  client.EventAlarm,
+				Alarm: &client.AlarmEvent{Kind: client.AlarmEvidence, Region: "us", Detail: "it signed two ledgers"},
+			},
+			"ALARM evidence, region us: it signed two ledgers\n",
+		},
+		{
+			client.Event{
+				Kind:  client.EventAlarm,
+				Alarm: &client.AlarmEvent{Kind: client.AlarmRefused, Region: "us", Over: true},
+			},
+			"alarm over: refused, region us\n",
+		},
 	} {
 		var out strings.Builder
 		if err := printEvent(&out, &c.event, false); err != nil || out.String() != c.want {
@@ -132,8 +216,14 @@ func TestStatusOfAHealthyNode(t *testing.T) {
 		{client.RoleVoter, 9, "; the next certificate covers 2 more entries"},
 		{client.RoleMember, 7, "; all entries are certified"},
 	} {
-		s := &client.Status{Role: c.role, Ready: true, Raft: client.RaftStatus{State: "leader", Leader: "k1"}, Attestation: client.AttestationStatus{Certified: 7, Needed: 2},
-			Regions: []client.RegionStatus{{Region: "us", Following: c.role == client.RoleVoter}}}
+		s := &client.Status{
+			Role:        c.role,
+			Ready:       true,
+			Raft:        client.RaftStatus{State: "leader", Leader: "k1"},
+			Attestation: client.AttestationStatus{Certified: 7, Needed: 2},
+			Regions:     []client.RegionStatus{{Region: "us", Following: c.role == client.RoleVoter}},
+		}
+
 		s.Ledger.Size = c.entries
 		var out strings.Builder
 		printStatus(&out, s)

@@ -10,8 +10,8 @@ import (
 	"github.com/bizra/bizra/service/team"
 )
 
-// streamKey returns the key for a connection to a multiaddr: the one that --node-key names, else the signer's, else a new one. Nodes accept
-// the keys of registered agents.
+// streamKey returns the key for a connection to a multiaddr: the one that --node-key names, else the signer's, else a
+// new one. Nodes accept the keys of registered agents.
 func streamKey(cmd *cobra.Command, signer pci.Signer) (*pci.PrivateKey, error) {
 	if cmd.Flags().Changed("connection-key") {
 		var err error
@@ -19,9 +19,11 @@ func streamKey(cmd *cobra.Command, signer pci.Signer) (*pci.PrivateKey, error) {
 			return nil, err
 		}
 	}
+
 	if signer == nil {
 		return newKey(), nil
 	}
+
 	key, ok := signer.(*pci.PrivateKey)
 	if !ok {
 		return nil, usagef("a connection to a multiaddr needs a private key, and an SSH agent does not reveal it: name a key file with --node-key, or an http:// URL with --node")
@@ -29,12 +31,20 @@ func streamKey(cmd *cobra.Command, signer pci.Signer) (*pci.PrivateKey, error) {
 	return key, nil
 }
 
-// dialStream returns a client that sends its HTTP requests over libp2p to the nodes at multiaddrs, for nodes without a reachable HTTP address.
+// dialStream returns a client that sends its HTTP requests over libp2p to the nodes at multiaddrs, for nodes without a
+// reachable HTTP address.
 func dialStream(cmd *cobra.Command, multiaddrs []string, signer pci.Signer) (*client.Client, error) {
 	key, err := streamKey(cmd, signer)
 	if err != nil {
 		return nil, err
 	}
-	cfg := client.Config{RetriesMax: submitRetriesMax, UserAgent: userAgent(), Token: os.Getenv(tokenVariable), OnPause: sayOnce(cmd)}
+
+	cfg := client.Config{
+		RetriesMax: submitRetriesMax,
+		UserAgent:  userAgent(),
+		Token:      os.Getenv(tokenVariable),
+		OnPause:    sayOnce(cmd),
+	}
+
 	return team.Dial(cmd.Context(), key, programVersion(), multiaddrs, cfg)
 }

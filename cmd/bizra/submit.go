@@ -81,7 +81,9 @@ func addSignerFlags(c *cobra.Command) {
 // addScoreFlags adds --ihsan and --snr.
 func addScoreFlags(c *cobra.Command) {
 	add := func(name string, otherwise float64, usage string) {
-		restrict(c, name, c.Flags().Float64(name, otherwise, usage), "it must be above 0 and at most 1", func(v float64) bool { return v > 0 && v <= 1 })
+		restrict(c, name, c.Flags().Float64(name, otherwise, usage), "it must be above 0 and at most 1", func(v float64) bool {
+			return v > 0 && v <= 1
+		})
 	}
 	add("ihsan", client.IhsanScoreDefault, "Ihsan score that the agent claims: the excellence of its work, from 0 to 1")
 	add("snr", client.SNRScoreDefault, "SNR score that the agent claims: the signal-to-noise ratio of its work, from 0 to 1")
@@ -90,8 +92,12 @@ func addScoreFlags(c *cobra.Command) {
 // signerOf returns the signer from the command line. Its key is nil without --key.
 func signerOf(cmd *cobra.Command) (s client.Sender, err error) {
 	s = client.Sender{
-		AgentID: textFlag(cmd, "agent-id"), AgentType: textFlag(cmd, "agent-type"), IhsanScore: floatFlag(cmd, "ihsan"), SNRScore: floatFlag(cmd, "snr"),
-		Texts: textFlag(cmd, "texts"), Effects: shell.Effects,
+		AgentID:    textFlag(cmd, "agent-id"),
+		AgentType:  textFlag(cmd, "agent-type"),
+		IhsanScore: floatFlag(cmd, "ihsan"),
+		SNRScore:   floatFlag(cmd, "snr"),
+		Texts:      textFlag(cmd, "texts"),
+		Effects:    shell.Effects,
 	}
 	if textFlag(cmd, "key") != "" {
 		s.Key, err = openKey(cmd, "key", "")
@@ -99,7 +105,8 @@ func signerOf(cmd *cobra.Command) (s client.Sender, err error) {
 	return s, err
 }
 
-// identified gives a signer without an id the one that the region has for its key. If the region does not say, the default id stays.
+// identified gives a signer without an id the one that the region has for its key. If the region does not say, the
+// default id stays.
 func identified(ctx context.Context, c *client.Client, s client.Sender) client.Sender {
 	if s.Key != nil && s.AgentID == "" {
 		s.AgentID, _ = c.AgentOf(ctx, s.Key) // a wrong id gets a refusal that names the right one
@@ -108,7 +115,8 @@ func identified(ctx context.Context, c *client.Client, s client.Sender) client.S
 }
 
 func runSubmit(cmd *cobra.Command, args []string) (err error) {
-	path, size := append(args, "-")[0], int64(-1)
+	path := append(args, "-")[0]
+	size := int64(-1)
 	switch info, err := os.Stat(path); {
 	case path == "-":
 	case errors.Is(err, fs.ErrNotExist):
@@ -118,11 +126,13 @@ func runSubmit(cmd *cobra.Command, args []string) (err error) {
 	case err == nil:
 		size = info.Size()
 	}
+
 	in, err := openInput(cmd, path)
 	if err != nil {
 		return fmt.Errorf("open the proofs: %w", err)
 	}
 	defer in.Close()
+
 	line, err := newSubmission(cmd)
 	if err != nil {
 		return err
@@ -130,6 +140,7 @@ func runSubmit(cmd *cobra.Command, args []string) (err error) {
 	if line.person == nil { // on a terminal, the receipts show the progress
 		line.bar = newProgress(cmd, "submitting", size, true)
 	}
+
 	err = line.run(cmd.Context(), in)
 	line.bar.done()
 	return cmp.Or(err, line.settle(cmd.Context()), line.verdict())
@@ -154,10 +165,12 @@ type submission struct {
 // run submits an input. Its errors name the options that help.
 func (s *submission) run(ctx context.Context, in io.Reader) error {
 	err := s.Read(ctx, in, func(n int, offset int64) {
-		if s.bar.at(offset); s.person != nil {
+		s.bar.at(offset)
+		if s.person != nil {
 			s.person.brief = n > 1
 		}
 	})
+
 	switch item, _ := errors.AsType[*batch.ItemError](err); {
 	case errors.Is(err, batch.ErrNoKey):
 		return usagef("%w: name your key with --key", err)
@@ -166,6 +179,7 @@ func (s *submission) run(ctx context.Context, in io.Reader) error {
 	case errors.Is(err, batch.ErrNoProof):
 		item.Err = userfile.Misread("it", item.Text, userfile.Proof, item.Err)
 	}
+
 	return err
 }
 
@@ -175,6 +189,7 @@ func (s *submission) take(ctx context.Context, o batch.Result) error {
 		_, err := fmt.Fprintf(s.out, "%s\n", o.Submission)
 		return err
 	}
+
 	s.sent++
 	if err := o.Err(); err != nil {
 		if o.Receipt == nil && o.Problem.Code == nil {
@@ -184,13 +199,16 @@ func (s *submission) take(ctx context.Context, o batch.Result) error {
 		}
 		s.first = cmp.Or(s.first, err)
 	}
+
 	if !s.until.waits() {
 		return s.print(o)
 	}
 	if r := o.Receipt; r != nil && r.Index != nil && (s.last == nil || *r.Index > *s.last.Index) {
 		s.last = r
 	}
-	if s.held = append(s.held, o); len(s.held) >= client.BatchLinesMax {
+
+	s.held = append(s.held, o)
+	if len(s.held) >= client.BatchLinesMax {
 		return s.settle(ctx)
 	}
 	return nil
@@ -203,7 +221,8 @@ func (s *submission) print(o batch.Result) error {
 	return json.NewEncoder(s.out).Encode(o.ProofResult)
 }
 
-// settle waits until all outcomes in held are attested, and prints them. When the last entry is attested, all earlier ones are too.
+// settle waits until all outcomes in held are attested, and prints them. When the last entry is attested, all earlier
+// ones are too.
 func (s *submission) settle(ctx context.Context) error {
 	if s.last != nil {
 		s.last = s.until.await(ctx, s.region, s.last)
@@ -213,11 +232,14 @@ func (s *submission) settle(ctx context.Context) error {
 			}
 		}
 	}
+
 	var err error
 	for _, o := range s.held {
 		err = errors.Join(err, s.print(o))
 	}
-	s.held, s.last = nil, nil
+
+	s.held = nil
+	s.last = nil
 	return err
 }
 
@@ -243,28 +265,40 @@ func newSubmission(cmd *cobra.Command, options ...string) (*submission, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &submission{Batch: batch.Batch{Sender: signer, SignOnly: textFlag(cmd, "sign-only") == "true"}, out: cmd.OutOrStdout(), bar: &progress{}, until: waitOf(cmd)}
+
+	s := &submission{
+		Batch: batch.Batch{Sender: signer, SignOnly: textFlag(cmd, "sign-only") == "true"},
+		out:   cmd.OutOrStdout(),
+		bar:   &progress{},
+		until: waitOf(cmd),
+	}
+
 	s.Report = func(o batch.Result) error { return s.take(cmd.Context(), o) }
 	if !asJSON(cmd) {
 		s.person = newReceiptPrinter(s.out, options...)
 	}
+
 	d, err := trustedDocument(cmd)
 	if err != nil {
 		return nil, err
 	}
 	if d != nil {
 		s.Known = &client.Context{
-			PolicyHash: d.Constitution.PolicyHash(), Document: fmt.Sprintf("%x", d.Digest()),
-			PlainIntent: d.Constitution.Composite.Fidelity == constitution.FidelityOfWords, Labels: d.Constitution.Labels,
+			PolicyHash:  d.Constitution.PolicyHash(),
+			Document:    fmt.Sprintf("%x", d.Digest()),
+			PlainIntent: d.Constitution.Composite.Fidelity == constitution.FidelityOfWords,
+			Labels:      d.Constitution.Labels,
 		}
 		if len(d.Regions) == 1 {
 			s.Known.Region = d.Regions[0].Name
 		}
 	}
+
 	nodes, err := targets(cmd)
 	if err != nil {
 		return nil, err
 	}
+
 	switch offline := s.SignOnly && s.Known != nil; {
 	case isMultiaddr(nodes) && offline:
 	case isMultiaddr(nodes):
@@ -274,6 +308,7 @@ func newSubmission(cmd *cobra.Command, options ...string) (*submission, error) {
 	default:
 		s.region, err = dialChecked(cmd)
 	}
+
 	if s.region != nil {
 		s.Region = s.region
 	}

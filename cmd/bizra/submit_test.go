@@ -37,6 +37,7 @@ func (r *recorder) SubmitAll(_ context.Context, envelopes [][]byte) ([]client.Pr
 		if r.fail != nil && r.seen > 0 {
 			return outs, r.fail
 		}
+
 		r.seen++
 		if r.decide != nil {
 			if o := r.decide(r.seen, env); o.Receipt != nil || o.Problem != nil {
@@ -44,12 +45,18 @@ func (r *recorder) SubmitAll(_ context.Context, envelopes [][]byte) ([]client.Pr
 				continue
 			}
 		}
+
 		session, _ := env.Payload.Data.Get("session")
-		receipt := &client.Receipt{Digest: fmt.Sprintf("%x", env.Digest()), Name: "SUCCESS", Action: env.Payload.Action,
-			Finality: client.FinalityCommitted}
-		receipt.Session, receipt.Head, receipt.Index = session.String(), receipt.Digest, new(int64(r.seen-1))
+		receipt := &client.Receipt{
+			Digest: fmt.Sprintf("%x", env.Digest()), Name: "SUCCESS", Action: env.Payload.Action,
+			Finality: client.FinalityCommitted,
+		}
+		receipt.Session = session.String()
+		receipt.Head = receipt.Digest
+		receipt.Index = new(int64(r.seen - 1))
 		outs = append(outs, client.ProofResult{Receipt: receipt})
 	}
+
 	return outs, nil
 }
 
@@ -60,8 +67,12 @@ func (*recorder) Tip(context.Context, string) (client.Tip, error) {
 func newTestSubmission(t *testing.T, to batch.Region, out *bytes.Buffer) *submission {
 	t.Helper()
 	s := &submission{out: out, bar: &progress{}, until: &waiting{finality: client.FinalityCommitted}}
-	s.Batch = batch.Batch{Region: to, Sender: client.Sender{Key: pci.NewKeyFromSeed([32]byte{3})}, Known: &client.Context{PolicyHash: strings.Repeat("ab", 32), Region: "eu"},
-		Report: func(o batch.Result) error { return s.take(t.Context(), o) }}
+	s.Batch = batch.Batch{
+		Region: to,
+		Sender: client.Sender{Key: pci.NewKeyFromSeed([32]byte{3})},
+		Known:  &client.Context{PolicyHash: strings.Repeat("ab", 32), Region: "eu"},
+		Report: func(o batch.Result) error { return s.take(t.Context(), o) },
+	}
 	return s
 }
 
@@ -81,12 +92,35 @@ func TestSubmitVerdicts(t *testing.T) {
 		exit   int
 		says   string
 	}{
-		"accepted":            {client.ProofResult{}, nil, exitOK, ""},
-		"refused":             {client.ProofResult{Receipt: &client.Receipt{Code: pci.RejectNonceReplay, Message: "m", Finality: "refused"}}, nil, exitRefused, "1 of 3 proofs were refused"},
-		"refused, no receipt": {client.ProofResult{Problem: &client.Problem{Status: 400, Code: &code, Name: code.String()}}, nil, exitRefused, "REJECT_SIGNATURE"},
-		"undecided":           {client.ProofResult{Problem: &client.Problem{Status: 503, Title: "t"}}, nil, exitFailure, "1 of 3 proofs were left undecided"},
-		"cut off":             {client.ProofResult{}, errors.New("gone"), exitFailure, "after 1 proofs were decided: gone"},
+		"accepted": {client.ProofResult{}, nil, exitOK, ""},
+		"refused": {
+			client.ProofResult{
+				Receipt: &client.Receipt{Code: pci.RejectNonceReplay, Message: "m", Finality: "refused"},
+			},
+			nil,
+			exitRefused,
+			"1 of 3 proofs were refused",
+		},
+		"refused, no receipt": {
+			client.ProofResult{Problem: &client.Problem{Status: 400, Code: &code, Name: code.String()}},
+			nil,
+			exitRefused,
+			"REJECT_SIGNATURE",
+		},
+		"undecided": {
+			client.ProofResult{Problem: &client.Problem{Status: 503, Title: "t"}},
+			nil,
+			exitFailure,
+			"1 of 3 proofs were left undecided",
+		},
+		"cut off": {
+			client.ProofResult{},
+			errors.New("gone"),
+			exitFailure,
+			"after 1 proofs were decided: gone",
+		},
 	}
+
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
 			r := &recorder{fail: c.fail, decide: func(n int, _ *pci.Envelope) client.ProofResult {
@@ -95,6 +129,7 @@ func TestSubmitVerdicts(t *testing.T) {
 				}
 				return client.ProofResult{}
 			}}
+
 			var out bytes.Buffer
 			s := newTestSubmission(t, r, &out)
 			err := s.run(t.Context(), strings.NewReader(open("a")+open("b")+open("c")))
@@ -104,6 +139,7 @@ func TestSubmitVerdicts(t *testing.T) {
 			if exitCode(err) != c.exit || (err != nil && !strings.Contains(err.Error(), c.says)) {
 				t.Errorf("%v, exit %d; want %d, %q", err, exitCode(err), c.exit, c.says)
 			}
+
 			for line := range strings.Lines(out.String()) {
 				if !json.Valid([]byte(line)) {
 					t.Errorf("output %q", line)
@@ -127,10 +163,12 @@ func FuzzSubmitInput(f *testing.F) {
 		if got := strings.Count(out.String(), "\n"); got != r.seen {
 			t.Fatalf("%d lines of output for %d decided proofs", got, r.seen)
 		}
+
 		s = newTestSubmission(t, &recorder{}, &out)
 		s.person = &receiptPrinter{out: &out, width: 80, names: strings.NewReplacer()}
 		out.Reset()
-		if _ = s.run(t.Context(), bytes.NewReader(input)); strings.ContainsAny(out.String(), "\x1b\r") {
+		_ = s.run(t.Context(), bytes.NewReader(input))
+		if strings.ContainsAny(out.String(), "\x1b\r") {
 			t.Fatalf("the receipts for a terminal have control characters: %q", out.String())
 		}
 	})
@@ -163,11 +201,17 @@ func TestSubmitWaits(t *testing.T) {
 	for finality, c := range map[string]struct {
 		asked  int32 // at least
 		failed string
-	}{client.FinalityAttested: {2, ""}, client.FinalityCommitted: {1, "not attested within 1s: 2 seals wait for 2 votes each; the votes of [b c] are missing"}} {
+	}{
+		client.FinalityAttested: {2, ""},
+		client.FinalityCommitted: {
+			1, "not attested within 1s: 2 seals wait for 2 votes each; the votes of [b c] are missing",
+		},
+	} {
 		var in, out bytes.Buffer
 		for i := range proofs {
 			fmt.Fprintln(&in, open(fmt.Sprint("s", i)))
 		}
+
 		s := newTestSubmission(t, &recorder{}, &out)
 		var asked *atomic.Int32
 		s.region, asked = attester(t, finality)
@@ -181,15 +225,18 @@ func TestSubmitWaits(t *testing.T) {
 		if n := asked.Load(); n < c.asked || c.failed == "" && n != c.asked {
 			t.Errorf("%s: asked %d times", finality, n)
 		}
+
 		lines := strings.Split(strings.TrimSpace(out.String()), "\n")
 		if len(lines) != proofs {
 			t.Fatalf("%s: %d receipts", finality, len(lines))
 		}
+
 		for i, line := range lines {
 			if !strings.Contains(line, fmt.Sprintf(`"index":%d,`, i)) || !strings.Contains(line, `"finality":"`+finality+`"`) {
 				t.Fatalf("receipt %d: %s", i, line)
 			}
 		}
+
 		err := s.verdict()
 		if c.failed == "" && err != nil || c.failed != "" && (err == nil || !strings.Contains(err.Error(), c.failed) || exitCode(err) != exitFailure) {
 			t.Errorf("%s: %v", finality, err)

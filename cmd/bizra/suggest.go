@@ -12,8 +12,8 @@ import (
 	"github.com/bizra/bizra/internal/format"
 )
 
-// guesses returns what to say about commands that people expect and bizra does not have. The keys are command lines without "bizra",
-// separated by "|". ID is replaced by the argument that the user gave.
+// guesses returns what to say about commands that people expect and bizra does not have. The keys are command lines
+// without "bizra", separated by "|". ID is replaced by the argument that the user gave.
 func guesses() map[string]string {
 	return map[string]string{
 		"sim|simulate|simulator|simulation":  "the simulator is a program of its own: `bizra-sim --nodes 10000`",
@@ -52,7 +52,9 @@ func instead(c *cobra.Command, args []string) string {
 			return "; " + advice
 		}
 	}
-	near, elsewhere := didYouMean(c, args[0]), commandsNamed(c.Root(), args[0])
+
+	near := didYouMean(c, args[0])
+	elsewhere := commandsNamed(c.Root(), args[0])
 	if len(elsewhere) > 0 && (near == "" || !c.HasParent()) {
 		return "; did you mean " + strings.Join(elsewhere, " or ") + "?"
 	}
@@ -92,7 +94,8 @@ func lookalikes() map[string]string {
 	}
 }
 
-// tellApart adds the sentences of [lookalikes] to the help of the commands, and to their errors about wrong arguments and unknown flags.
+// tellApart adds the sentences of [lookalikes] to the help of the commands, and to their errors about wrong arguments
+// and unknown flags.
 func tellApart(root *cobra.Command) {
 	for path, other := range lookalikes() {
 		c, _, _ := root.Find(strings.Fields(path)) // a test checks that each exists
@@ -105,6 +108,7 @@ func tellApart(root *cobra.Command) {
 			}
 			return err
 		}
+
 		c.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
 			if _, unknown := errors.AsType[*pflag.NotExistError](err); unknown {
 				return usagef("%w\n%s", err, other)

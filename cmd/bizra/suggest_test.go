@@ -31,6 +31,7 @@ func TestSuggestionsExist(t *testing.T) {
 			}
 		}
 	}
+
 	for names, advice := range guesses() {
 		exist(advice)
 		for name := range strings.SplitSeq(names, "|") {
@@ -40,6 +41,7 @@ func TestSuggestionsExist(t *testing.T) {
 			}
 		}
 	}
+
 	for path, other := range lookalikes() {
 		exist(other)
 		if c, _, _ := root.Find(strings.Fields(path)); c.CommandPath() != "bizra "+path || !strings.Contains(c.Long, other) {
@@ -57,12 +59,14 @@ func TestNodeVariable(t *testing.T) {
 	if err := newKey().Save(key); err != nil {
 		t.Fatal(err)
 	}
+
 	var asked atomic.Bool
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		asked.Store(true)
 		w.WriteHeader(http.StatusBadRequest)
 	}))
 	defer node.Close()
+
 	asks := func(variable string, args ...string) bool {
 		t.Setenv("BIZRA_NODE", variable)
 		asked.Store(false)
@@ -70,21 +74,25 @@ func TestNodeVariable(t *testing.T) {
 		run(t.Context(), args, strings.NewReader(""), &out, &out)
 		return asked.Load()
 	}
+
 	seen := 0
 	for todo := []*cobra.Command{newRootCommand()}; len(todo) > 0; todo = append(todo[1:], todo[0].Commands()...) {
 		c := todo[0]
 		if c.Flag("node") == nil || c.Name() == "open" { // it serves until it is stopped, and chooses as status does
 			continue
 		}
+
 		args := strings.Fields(c.CommandPath())[1:]
 		if c.Args(c, nil) != nil {
 			args = append(args, "1")
 		}
+
 		for _, name := range []string{"key", "operator-key"} {
 			if c.Flag(name) != nil {
 				args = append(args, "--"+name, key)
 			}
 		}
+
 		if asks("", append(args, "--node", node.URL)...) {
 			seen++
 			if !asks(node.URL, args...) {
@@ -92,6 +100,7 @@ func TestNodeVariable(t *testing.T) {
 			}
 		}
 	}
+
 	if seen < 20 {
 		t.Errorf("only %d commands reached the node", seen)
 	}
@@ -108,6 +117,7 @@ func TestInstallersInTheDocs(t *testing.T) {
 			t.Errorf("%s: want %q in\n%s", row[1], want, out.String())
 		}
 	}
+
 	if len(rows) != 3 {
 		t.Errorf("%d examples were found, want 3", len(rows))
 	}

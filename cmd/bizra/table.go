@@ -11,8 +11,9 @@ import (
 
 const columnGap = "  "
 
-// table prints rows in columns that fit the width of a terminal. The first row has the names of the columns. If the table is too
-// wide, it leaves out columns. It cuts only the main column, because half an effect or half a rule says nothing.
+// table prints rows in columns that fit the width of a terminal. The first row has the names of the columns. If the
+// table is too wide, it leaves out columns. It cuts only the main column, because half an effect or half a rule says
+// nothing.
 type table struct {
 	main     int      // index of the main column
 	optional []string // columns that may be left out, the most important first
@@ -43,21 +44,25 @@ func (t *table) add(cells ...string) {
 // fit chooses the columns and their widths for the rows so far. With a width of 0, it keeps everything.
 func (t *table) fit(width int) {
 	names := t.rows[0]
-	t.widths, t.whole = widthsOf(t.rows), width == 0
+	t.widths = widthsOf(t.rows)
+	t.whole = width == 0
 	if t.whole {
 		for i, w := range t.widths {
 			t.widths[i] = min(w, paddedMax)
 		}
 		return
 	}
+
 	if lineWidth(t.widths) <= width {
 		return
 	}
+
 	wanted := slices.Clone(t.widths)
 	t.widths[t.main] = min(wanted[t.main], mainWidthMin)
 	for _, name := range t.optional {
 		t.widths[slices.Index(names, name)] = 0
 	}
+
 	for _, name := range t.optional {
 		i := slices.Index(names, name)
 		value := t.rows[len(t.rows)-1][i]
@@ -71,6 +76,7 @@ func (t *table) fit(width int) {
 			t.omitted = append(t.omitted, name)
 		}
 	}
+
 	t.widths[t.main] = max(min(wanted[t.main], t.widths[t.main]+width-lineWidth(t.widths)), len(names[t.main]))
 }
 
@@ -110,8 +116,10 @@ func (t *table) text() string {
 			}
 			line += cell + strings.Repeat(" ", max(t.widths[i]-utf8.RuneCountInString(cell), 0)) + columnGap
 		}
+
 		b.WriteString(strings.TrimRight(line, " ") + "\n")
 	}
+
 	t.rows = nil
 	return b.String()
 }

@@ -26,7 +26,11 @@ func TestTableFits(t *testing.T) {
 			t.Errorf("width %d: the longest line has %d characters:\n%s", width, longest, out)
 		}
 	}
-	for _, c := range []struct{ path, want string }{{"~/shop", "~/shop"}, {"~/code/customers/northwind/api", "…/northwind/api"}, {"/" + strings.Repeat("x", 30), "…" + strings.Repeat("x", 19)}} {
+	for _, c := range []struct{ path, want string }{
+		{"~/shop", "~/shop"},
+		{"~/code/customers/northwind/api", "…/northwind/api"},
+		{"/" + strings.Repeat("x", 30), "…" + strings.Repeat("x", 19)},
+	} {
 		if got := cutFront(c.path, 20); got != c.want {
 			t.Errorf("%s: %q, want %q", c.path, got, c.want)
 		}
@@ -52,7 +56,17 @@ func TestLogFitsTheTerminal(t *testing.T) {
 		now := time.Now().Format(time.RFC3339)
 		err := p.list(
 			client.Call{ID: "m3xk7q2a", At: now, Folder: "/srv/shop", Agent: "claude-code", Command: "go test -run 'TestOrders' ./internal/...", Decision: client.CallAllowed, Result: govern.ResultFailed},
-			client.Call{ID: "tf5e6nvb", At: now, Folder: c.folder, Agent: "claude-code", Command: "rm -rf ~/Documents", Main: deletes, Decision: client.CallStopped, Rule: "uncommitted-work"})
+			client.Call{
+				ID:       "tf5e6nvb",
+				At:       now,
+				Folder:   c.folder,
+				Agent:    "claude-code",
+				Command:  "rm -rf ~/Documents",
+				Main:     deletes,
+				Decision: client.CallStopped,
+				Rule:     "uncommitted-work",
+			})
+
 		same, omitted := strings.Join(p.table.same, ", "), strings.Join(p.table.omitted, ", ")
 		if err != nil || longestLine(out.String()) > c.width || same != c.same || omitted != c.omitted || strings.Count(out.String(), "…") > 1 || !strings.Contains(out.String(), "allowed, failed") {
 			t.Errorf("%+v: all rows have %q, %q is left out (%v):\n%s", c, same, omitted, err, out.String())

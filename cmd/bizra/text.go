@@ -34,7 +34,10 @@ type shownText struct {
 }
 
 func newTextShowCommand() *cobra.Command {
-	c := &cobra.Command{Use: "show DIGEST", Short: "Show the texts of a proof", Args: takes("the digest of a proof's envelope, or its envelope_id"),
+	c := &cobra.Command{
+		Use:   "show DIGEST",
+		Short: "Show the texts of a proof",
+		Args:  takes("the digest of a proof's envelope, or its envelope_id"),
 		Long: `show prints the texts of a proof and their SHA-256, which the proof contains. You need a reader token ("bizra token"), unless everybody
 may read the region's entries.`,
 		Example: "  bizra text show 7564d2…",
@@ -43,10 +46,12 @@ may read the region's entries.`,
 			if err != nil {
 				return ifNotFound(err, "the region has no entry of a proof %s", args[0])
 			}
+
 			shown := make([]shownText, len(texts))
 			for i := range texts {
 				shown[i] = shownText{fmt.Sprintf("%x", texts[i].Sum()), fmt.Sprintf("%x", texts[i].Salt), texts[i].Text}
 			}
+
 			return show(cmd, shown, func(w io.Writer) {
 				if len(shown) == 0 {
 					fmt.Fprintln(w, "none: there were none, or they were erased")
@@ -55,14 +60,17 @@ may read the region's entries.`,
 					fmt.Fprintf(w, "%s\n  %q\n", t.SHA256, t.Text)
 				}
 			})
-		})}
+		}),
+	}
+
 	addNodeFlag(c)
 	addTokenFlag(c)
 	return c
 }
 
 func newTextEraseCommand() *cobra.Command {
-	c := &cobra.Command{Use: "erase [SHA256...]", Short: "Erase texts from every voter of the region", Args: cobra.ArbitraryArgs,
+	c := &cobra.Command{
+		Use: "erase [SHA256...]", Short: "Erase texts from every voter of the region", Args: cobra.ArbitraryArgs,
 		Long: `erase deletes texts by their SHA-256, which "bizra text show" prints, or all present texts of a session or an agent. The order to
 erase them becomes an entry of the ledger. Each voter overwrites the texts on its disk as soon as it has that entry, or when
 it is back if it was down. Copies elsewhere, such as bundles with texts and backups of a node's home, are not erased.`,
@@ -75,7 +83,9 @@ it is back if it was down. Copies elsewhere, such as bundles with texts and back
 			}
 			e.Reason = textFlag(cmd, "reason")
 			return asOperator(cmd, c, operate.Erase(e), "the texts are being erased")
-		})}
+		}),
+	}
+
 	addOperatorFlags(c)
 	c.Flags().String("session", "", "erase all texts of this session")
 	c.Flags().String("agent", "", "erase all texts of the agent with this agent_id")

@@ -13,7 +13,10 @@ import (
 )
 
 func newTokenCommand() *cobra.Command {
-	c := &cobra.Command{Use: "token --key FILE --origin FEDERATION/REGION", Short: "Create a token for reading a region's entries", Args: takes(),
+	c := &cobra.Command{
+		Use:   "token --key FILE --origin FEDERATION/REGION",
+		Short: "Create a token for reading a region's entries",
+		Args:  takes(),
 		Long: `token creates a reader token. An HTTP client that sends it as "Authorization: Bearer TOKEN" can read the entries of the region's
 ledger, with their payloads, until the token expires. The region's nodes must have the public key of --key in their option
 --reader. The command itself needs no node.`,
@@ -24,17 +27,23 @@ ledger, with their payloads, until the token expires. The region's nodes must ha
 			if err != nil {
 				return err
 			}
+
 			origin := textFlag(cmd, "origin")
 			if name, region, _ := strings.Cut(origin, "/"); !federation.IsName(name) || !federation.IsName(region) {
 				return usagef("--origin %q: it must be FEDERATION/REGION, such as demo/eu", origin)
 			}
+
 			expires := time.Now().Add(durationFlag(cmd, "valid"))
 			token, err := client.ReaderToken(key, origin, expires)
 			if err != nil {
 				return err
 			}
-			return showf(cmd, map[string]string{"token": token, "expires": expires.UTC().Format(time.RFC3339)}, "%s\n", token)
-		}}
+
+			return showf(cmd, map[string]string{"token": token, "expires": expires.UTC().Format(time.RFC3339)}, "%s\n",
+				token)
+		},
+	}
+
 	c.Flags().String("key", "", "reader key (file)")
 	neededFlag(c, "origin", "region whose entries you want to read: FEDERATION/REGION", "name the region whose entries you want to read, such as demo/eu\n"+lookalikes()["token"])
 	restrict(c, "valid", c.Flags().Duration("valid", time.Hour, "how long the token is valid, at most a week"),
@@ -44,7 +53,10 @@ ledger, with their payloads, until the token expires. The region's nodes must ha
 }
 
 func newTokenAddCommand() *cobra.Command {
-	c := &cobra.Command{Use: "add FILE --name NAME --role ROLE", Short: "Create a token for the HTTP interface of a region, and add its hash to a file", Args: takes("the token file"),
+	c := &cobra.Command{
+		Use:   "add FILE --name NAME --role ROLE",
+		Short: "Create a token for the HTTP interface of a region, and add its hash to a file",
+		Args:  takes("the token file"),
 		Long: `add creates a token, prints it once, and adds its name, role and hash to FILE. Nodes with --tokens FILE accept the token after a
 reload (SIGHUP). To revoke it, delete its line and reload again.
 
@@ -61,6 +73,7 @@ Whatever the role, proofs, approvals and changes must be signed.`,
 			if err != nil {
 				return usagef("--role: %w", err)
 			}
+
 			secret, line, err := access.NewToken(name, role)
 			if err != nil {
 				return usagef("--name: %w", err)
@@ -69,7 +82,8 @@ Whatever the role, proofs, approvals and changes must be signed.`,
 				return err
 			}
 			return showf(cmd, map[string]string{"token": secret, "name": name, "role": role.String()}, "%s\n", secret)
-		}}
+		},
+	}
 	neededFlag(c, "name", "who gets the token", "say who gets the token; the log shows this name\n"+lookalikes()["token add"])
 	neededFlag(c, "role", "what the token allows: agent, reader, approver or operator", "agent, reader, approver or operator")
 	return c

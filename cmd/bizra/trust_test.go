@@ -15,8 +15,8 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// The verifier pins the newest document, and keeps the earlier versions beside it, as the home of every node does. Keys that were a quorum
-// under version 1 invent a ledger a month later.
+// The verifier pins the newest document, and keeps the earlier versions beside it, as the home of every node does. Keys
+// that were a quorum under version 1 invent a ledger a month later.
 func TestSecurityVerifyRefusesAFormerQuorum(t *testing.T) {
 	rekeyed := []*fsmtest.Federation{fsmtest.New(1, 1, fsmtest.Open)}
 	rekeyed = append(rekeyed, rekeyed[0].Next(func(d *federation.Document) {
@@ -29,7 +29,11 @@ func TestSecurityVerifyRefusesAFormerQuorum(t *testing.T) {
 			d.Regions = append(d.Regions, region)
 		}))
 	}
-	for name, versions := range map[string][]*fsmtest.Federation{"a key that was replaced": rekeyed, "two of seven regions": grown} {
+
+	for name, versions := range map[string][]*fsmtest.Federation{
+		"a key that was replaced": rekeyed,
+		"two of seven regions":    grown,
+	} {
 		first, newest := versions[0], versions[len(versions)-1].Document
 		forger := testregion.New(t, first, "a")
 		forger.Now += (30 * 24 * time.Hour).Milliseconds()
@@ -38,19 +42,26 @@ func TestSecurityVerifyRefusesAFormerQuorum(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		dir, files := t.TempDir(), map[string][]byte{"bundle.json": bundle, "federation.json": newest.Canonical()}
 		for _, f := range versions[:len(versions)-1] {
 			files[fmt.Sprintf("federation-%d.json", f.Document.Version)] = f.Document.Canonical()
 		}
+
 		for name, text := range files {
 			if err := os.WriteFile(filepath.Join(dir, name), text, 0o600); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		var out strings.Builder
-		args := []string{"verify", filepath.Join(dir, "bundle.json"), "--json", "--federation", filepath.Join(dir, "federation.json"), "--pin", fmt.Sprintf("%x", newest.Digest())}
+		args := []string{
+			"verify", filepath.Join(dir, "bundle.json"), "--json", "--federation",
+			filepath.Join(dir, "federation.json"), "--pin", fmt.Sprintf("%x", newest.Digest()),
+		}
 		if run(t.Context(), args, strings.NewReader(""), &out, &out) == exitOK {
-			t.Errorf("%s forged a bundle, and a verifier with version %d gets %.66s", name, newest.Version, out.String())
+			t.Errorf("%s forged a bundle, and a verifier with version %d gets %.66s",
+				name, newest.Version, out.String())
 		}
 	}
 }
@@ -64,21 +75,25 @@ func TestEmptyTrustOptionsAreRefused(t *testing.T) {
 			if c.Flags().Lookup(name) == nil {
 				continue
 			}
+
 			for _, other := range []string{"federation", "digest", "pin", "home", "out"} { // some are needed
 				if c.Flags().Lookup(other) != nil {
 					_ = c.Flags().Set(other, "x") // these are texts
 				}
 			}
+
 			_ = c.Flags().Set(name, "")
 			if err := c.PreRunE(c, nil); exitCode(err) != exitUsage || !strings.Contains(err.Error(), "--"+name) {
 				t.Errorf(`%s --%s "": %v`, c.CommandPath(), name, err)
 			}
+
 			tried++
 		}
 		for _, below := range c.Commands() {
 			visit(below)
 		}
 	}
+
 	visit(newRootCommand())
 	if tried < 8 {
 		t.Errorf("only %d options were tried", tried)

@@ -48,16 +48,22 @@ regions check it. "bizra join" sends your records to a team's region.`,
 
 func runUp(cmd *cobra.Command, _ []string) error {
 	o := install.UpOptions{
-		Yes: boolFlag(cmd, "yes"), Observe: boolFlag(cmd, "observe"), Approver: boolFlag(cmd, "approver"),
-		WrapMCP: boolFlag(cmd, "wrap-mcp"), Memory: boolFlag(cmd, "memory"), Terminal: isTerminal(cmd.InOrStdin()) && !asJSON(cmd),
+		Yes:      boolFlag(cmd, "yes"),
+		Observe:  boolFlag(cmd, "observe"),
+		Approver: boolFlag(cmd, "approver"),
+		WrapMCP:  boolFlag(cmd, "wrap-mcp"),
+		Memory:   boolFlag(cmd, "memory"),
+		Terminal: isTerminal(cmd.InOrStdin()) && !asJSON(cmd),
 	}
 	if o.Approver && !o.Terminal {
 		return errors.New("--approver asks for a passphrase, and there is no terminal: run it in one")
 	}
+
 	dir, err := userdir.FindToChange()
 	if err != nil {
 		return err
 	}
+
 	r, err := install.Up(cmd.Context(), installFor(cmd, dir), o)
 	if err != nil {
 		return err
@@ -74,9 +80,11 @@ func runUp(cmd *cobra.Command, _ []string) error {
 			note(cmd, "To do: %s", a) // without a full stop, so that a command at the end can be copied
 		}
 	}
+
 	if !r.Protected {
 		note(cmd, "Without a passphrase, your settings are not protected: any program of yours can switch the guard off.")
 	}
+
 	note(cmd, "%s", upNext)
 	return nil
 }
@@ -88,12 +96,15 @@ func writeUp(w io.Writer, r *install.UpResult) {
 	} else {
 		fmt.Fprintf(w, "governed   %s: every folder of this user\n", strings.Join(r.Governed, ", "))
 	}
+
 	for _, off := range r.Off {
 		fmt.Fprintf(w, "           but NOT %s\n", visible(off))
 	}
+
 	if r.Memory && len(r.Governed) > 0 {
 		fmt.Fprintf(w, "memory     remember, recall and forget, from each CLI's next start on\n")
 	}
+
 	writeMCPClients(w, r.MCP)
 	if r.Mode == govern.Observe {
 		fmt.Fprintf(w, "mode       observe: nothing is denied; `bizra log --decision observed` shows what would be\n")
@@ -113,6 +124,7 @@ func writeMCPClients(w io.Writer, clients []*agentcli.MCPClient) {
 				fmt.Fprintf(w, "mcp        %s: "+format+"\n", c.Title, visible(text))
 			}
 		}
+
 		line("%s; governed from the client's next start on", c.Wrapped...)
 		line("NOT %s: run `bizra up --wrap-mcp`", c.Unwrapped...)
 		line("NOT %s", c.Left...)
@@ -152,10 +164,12 @@ func runDown(cmd *cobra.Command, _ []string) error {
 	if err != nil {
 		return err
 	}
+
 	purge := boolFlag(cmd, "purge")
 	if done, err := install.Down(cmd.Context(), installFor(cmd, dir), purge); !done {
 		return err
 	}
+
 	where := "kept in " + dir.String() + "; `bizra log` shows them, `bizra down --purge` deletes them"
 	switch {
 	case purge:
@@ -163,5 +177,6 @@ func runDown(cmd *cobra.Command, _ []string) error {
 	case !dir.Has():
 		where = "none: `bizra up` was never run, or its records were deleted"
 	}
+
 	return showf(cmd, map[string]any{"home": string(dir), "purged": purge}, "service    stopped; it does not start again\ngoverned   nothing\nrecords    %s\n", where)
 }

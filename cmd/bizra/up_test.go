@@ -19,11 +19,13 @@ func TestPurgeLeavesARunningNodeAlone(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	running, _, err := home.LockNew(user.Path(userdir.Nodes, "joined-1"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer running.Unlock()
+
 	var out strings.Builder
 	code := run(t.Context(), []string{"down", "--purge", "--yes"}, strings.NewReader(""), &out, &out)
 	if code == 0 || !strings.Contains(out.String(), "joined-1") || !exists(filepath.Join(running.Dir, home.FileNodeKey)) {

@@ -40,8 +40,11 @@ func (f *forger) opened() (*fsmtest.Federation, certificate.Bundle, *pci.Private
 	return fed, *r.Bundle(r.Seal(), 0, "s1"), alice.Key
 }
 
-// rewrite edits the second of two entries and certifies it. With a key, it signs the proof again. The head follows the proof.
-func (f *forger) rewrite(fed *fsmtest.Federation, b certificate.Bundle, key *pci.PrivateKey, edits ...string) *certificate.Bundle {
+// rewrite edits the second of two entries and certifies it. With a key, it signs the proof again. The head follows the
+// proof.
+func (f *forger) rewrite(
+	fed *fsmtest.Federation, b certificate.Bundle, key *pci.PrivateKey, edits ...string,
+) *certificate.Bundle {
 	was := must(fsm.ParseEntry(b.Entry.Data)).Envelope
 	text := canonical(f.edit(string(b.Entry.Data), edits...))
 	envelope, _ := must(pci.Parse(text, pci.Limits{DepthMax: pci.DepthMax + 1})).Get("envelope")
@@ -50,6 +53,7 @@ func (f *forger) rewrite(fed *fsmtest.Federation, b certificate.Bundle, key *pci
 	if key != nil {
 		b.Entry.Data = bytes.Replace(b.Entry.Data, fmt.Appendf(nil, "%x", was.Signature.Value), fmt.Appendf(nil, "%x", fsmtest.Sign(key, digest[:])), 1)
 	}
+
 	c := must(fsm.UnverifiedCheckpoint(b.Certificate))
 	c.Root = tlog.NodeHash(b.Entry.Path[0], ledger.LeafHash(b.Entry.Data))
 	b.Certificate = testregion.Certify(f.t, fed, c)
@@ -65,7 +69,9 @@ func nextDigit(text string) string {
 func (f *forger) forms() {
 	fed, b, _ := f.opened()
 	text := string(must(b.Marshal()))
-	hash, chunk, state := fmt.Sprintf("%x", b.Entry.Path[0][:]), base64.StdEncoding.EncodeToString(b.State.Chunk[:]), find(`"state":{.*?}`, text)
+	hash := fmt.Sprintf("%x", b.Entry.Path[0][:])
+	chunk := base64.StdEncoding.EncodeToString(b.State.Chunk[:])
+	state := find(`"state":{.*?}`, text)
 	for _, c := range [][]string{
 		{"no text", "form", text, ""},
 		{"an array as the bundle", "form", text, "[]"},
@@ -105,7 +111,11 @@ func (f *forger) forms() {
 		{"null as the state", "form", state, `"state":null`},
 		{"base64 without padding", "form", chunk, strings.TrimRight(chunk, "=")},
 		{"base64 with unused bits", "form", chunk, nextDigit(chunk)},
-		{"base64 with a newline", "form", `"record":"` + find(`.{4}`, base64.StdEncoding.EncodeToString(b.State.Record)), `"record":"\n` + find(`.{4}`, base64.StdEncoding.EncodeToString(b.State.Record))},
+		{
+			"base64 with a newline", "form",
+			`"record":"` + find(`.{4}`, base64.StdEncoding.EncodeToString(b.State.Record)),
+			`"record":"\n` + find(`.{4}`, base64.StdEncoding.EncodeToString(b.State.Record)),
+		},
 		{"a short chunk", "form", chunk, chunk[4:]},
 		{"a chunk with a further bit", "state", chunk, chunk[:8] + "B" + chunk[9:]},
 		{"another rest of the state", "state", fmt.Sprintf("%x", b.State.Rest[:]), hash},
@@ -120,12 +130,15 @@ func (f *forger) notes() {
 	b := f.step(fed)
 	text := string(b.Certificate)
 	lines := strings.SplitAfter(text, "\n")
-	body, own, other := strings.Join(lines[:6], ""), lines[7], lines[8]
+	body := strings.Join(lines[:6], "")
+	own := lines[7]
+	other := lines[8]
 	flip := func(line string, at int) string {
 		signature := must(base64.StdEncoding.DecodeString(strings.Fields(line)[2]))
 		signature[at] ^= 1
 		return strings.Replace(line, strings.Fields(line)[2], base64.StdEncoding.EncodeToString(signature), 1)
 	}
+
 	for _, c := range [][]string{
 		{"no signature lines", "document", own + other, ""},
 		{"no newline after the last signature", "document", other, strings.TrimSpace(other)},
@@ -151,12 +164,17 @@ func (f *forger) notes() {
 		b.Certificate = []byte(f.edit(text, c[2:]...))
 		f.add(c[0], c[1], fed, b)
 	}
-	for _, c := range [][]string{{"a checkpoint of another federation", "document", "other/a"}, {"a checkpoint of another generation", "certificate", "test/a/2"}} {
+
+	for _, c := range [][]string{
+		{"a checkpoint of another federation", "document", "other/a"},
+		{"a checkpoint of another generation", "certificate", "test/a/2"},
+	} {
 		named := must(checkpoint.ParseBody([]byte(body)))
 		named.Origin = c[2]
 		b.Certificate = f.sign(fed, fed.Document, named)
 		f.add(c[0], c[1], fed, b)
 	}
+
 	cosigned := must(certificate.Cosign([]byte(body), "b", fed.Cosign["a"], testregion.CosignSeconds))
 	b.Certificate = []byte(f.edit(text, other, string(cosigned)))
 	f.add("a cosignature by the origin's own key", "certificate", fed, b)
@@ -209,6 +227,7 @@ func (f *forger) envelopes() {
 	} {
 		f.add(c[0], c[1], fed, f.rewrite(fed, b, key, c[2:]...))
 	}
+
 	// The key is the neutral element, R has the order 2, and s is 0. The equation holds only with the cofactor.
 	f.add("a signature that only ZIP-215 accepts", "", fed, f.rewrite(fed, b, nil, fmt.Sprintf("%x", e.Sender.PublicKey), "01"+strings.Repeat("00", 31),
 		signature, "ec"+strings.Repeat("ff", 30)+"7f"+strings.Repeat("00", 32)))
@@ -221,23 +240,34 @@ func (f *forger) outcomes() {
 	text := string(b.Entry.Data)
 	envelope, outcome := find(`"envelope":{.*"version":"1.0.0"}`, text), find(`"outcome":{.*},`, text)
 	kind := func(name, members string) []string {
-		return []string{envelope, `"envelope":null`, `"kind":"proof"`, `"kind":"` + name + `"`, outcome, `"outcome":{` + members + "},"}
+		return []string{
+			envelope, `"envelope":null`, `"kind":"proof"`, `"kind":"` + name + `"`, outcome,
+			`"outcome":{` + members + "},",
+		}
 	}
+
 	zeros := strings.Repeat("0", 64)
 	step := `"digest":"` + zeros + `","endorsements":[{"region":"a","signature":"` + zeros + zeros + `"}],"report":"","round":1,"seen":0,"step":"sign-commit","version":2`
 	full := []string{
-		`"budget":null`, `"budget":{"allocated":{"complexity":0.3,"confidence":0.9,"depth":1,"extended_thinking":false,"iterations":1,"ntu_window":3,"task":"echo",` +
+		`"budget":null`,
+		`"budget":{"allocated":{"complexity":0.3,"confidence":0.9,"depth":1,"extended_thinking":false,"iterations":1,"ntu_window":3,"task":"echo",` +
 			`"tier":"nano","time_ms":1000,"time_seconds":1.0,"tokens":100,"tracks":1},"left":{"depth":1,"iterations":1,"time_ms":9,"tokens":9,"tracks":1},` +
 			`"over":{"asked":10,"left":9,"part":"tokens"},"task":"echo","tier":"nano"},"beyond":{"limit":1,"value":9007199254740993}`,
-		`"fate":null`, `"fate":{"composite":1.5e-09,"gaps":[{"composite":0.9,"dimension":"ethics","gain":0.0001,"least":0.0,"missing":true,"part":"snr","required":true,"words":["a"]}],` +
+		`"fate":null`,
+		`"fate":{"composite":1.5e-09,"gaps":[{"composite":0.9,"dimension":"ethics","gain":0.0001,"least":0.0,"missing":true,"part":"snr","required":true,"words":["a"]}],` +
 			`"passed":false,"scores":{"accountability":1.0,"ethics":0.5,"fidelity":1.0,"transparency":1.0},"threshold":0.95,"weakest":"ethics"}`,
-		`"ntu":null`, `"ntu":{"belief":0.5,"entropy":1.0,"potential":0.5},"market":{"lapsed":[1],"license":null,"paid_micro":1,"revoked":[],"tax_micro":0}`,
-		`"ruling":null`, `"ruling":{"approval":"","approver":"","decision":"ask","effect":{"does":"send","labels":["large","production"],"lost":false,"what":"money","where":"remote","whole":false},` +
+		`"ntu":null`,
+		`"ntu":{"belief":0.5,"entropy":1.0,"potential":0.5},"market":{"lapsed":[1],"license":null,"paid_micro":1,"revoked":[],"tax_micro":0}`,
+		`"ruling":null`,
+		`"ruling":{"approval":"","approver":"","decision":"ask","effect":{"does":"send","labels":["large","production"],"lost":false,"what":"money","where":"remote","whole":false},` +
 			`"rule":"payment"},"unlicensed":{"asked":1,"held":0,"owner":"o","resource":"gpu"}`,
 	}
+
 	for _, c := range [][]string{
 		append([]string{"an outcome with every member", ""}, full...),
-		slices.Concat([]string{"a float without a point", "entry"}, full, []string{`"time_seconds":1.0`, `"time_seconds":1`}),
+		slices.Concat([]string{"a float without a point", "entry"}, full, []string{
+			`"time_seconds":1.0`, `"time_seconds":1`,
+		}),
 		slices.Concat([]string{"a float with a short exponent", "entry"}, full, []string{"1.5e-09", "1.5e-9"}),
 		slices.Concat([]string{"0 for false", "entry"}, full, []string{`"passed":false`, `"passed":0`}),
 		slices.Concat([]string{"an unknown tier", "entry"}, full, []string{`"nano"`, `"giga"`}),
@@ -299,8 +329,10 @@ func (f *forger) records() {
 		{"a record of 2,000 levels", append(bytes.Repeat([]byte{0x81}, 2000), 0)},
 	} {
 		b.State.Record = c.record
-		f.add(c.name, "state", fed, f.rewrite(fed, b, key, fmt.Sprintf("%x", sha256.Sum256(sound.Record)), fmt.Sprintf("%x", sha256.Sum256(c.record))))
+		f.add(c.name, "state", fed, f.rewrite(fed, b, key, fmt.Sprintf("%x", sha256.Sum256(sound.Record)), fmt.Sprintf("%x",
+			sha256.Sum256(c.record))))
 	}
+
 	// Entry 4,105 is the last one. Its path has the trees of 1, 8 and 4,096 entries. Its bit is in the third chunk.
 	large, sibling := f.rewrite(fed, b, key, `"index":1`, `"index":4105`), b.Entry.Path[0]
 	c := must(fsm.UnverifiedCheckpoint(large.Certificate))
@@ -313,7 +345,9 @@ func (f *forger) records() {
 }
 
 // chosen adds a case in which four regions choose the next document. Region d has a market and a retired key before.
-func (f *forger) chosen(name, fails string, change func(d *federation.Document, r *federation.Region), edits ...string) {
+func (f *forger) chosen(
+	name, fails string, change func(d *federation.Document, r *federation.Region), edits ...string,
+) {
 	first := fsmtest.New(4, 1, fsmtest.Open)
 	was := first.Next(func(d *federation.Document) {
 		d.Regions[3].Market, d.Regions[3].Retired = fsmtest.New(1, 1, fsmtest.Market).Document.Regions[0].Market, []federation.Key{keyOf("retired")}
@@ -322,14 +356,24 @@ func (f *forger) chosen(name, fails string, change func(d *federation.Document, 
 	if change != nil {
 		change(next, &next.Regions[3])
 	}
-	a := fsm.Adoption{Document: canonical(f.edit(string(next.Canonical()), edits...)), Decision: &federation.Decision{Round: 1}}
+
+	a := fsm.Adoption{
+		Document: canonical(f.edit(string(next.Canonical()), edits...)),
+		Decision: &federation.Decision{Round: 1},
+	}
 	vote := federation.Vote{Version: next.Version, Round: 1, Commit: true, Digest: federation.DigestOf(a.Document)}
 	for _, region := range []string{"a", "b", "c"} {
-		a.Decision.Endorsements = append(a.Decision.Endorsements, federation.Endorsement{Region: region, Signature: fsmtest.Sign(first.Cosign[region], was.Document.VoteText(vote))})
+		a.Decision.Endorsements = append(a.Decision.Endorsements, federation.Endorsement{
+			Region:    region,
+			Signature: fsmtest.Sign(first.Cosign[region], was.Document.VoteText(vote)),
+		})
 	}
+
 	b := f.step(first, firstDocument(was), a)
 	c := must(fsm.UnverifiedCheckpoint(b.Certificate))
-	c.Origin, c.Document, c.DocumentDigest = next.Origin("a"), next.Version, vote.Digest
+	c.Origin = next.Origin("a")
+	c.Document = next.Version
+	c.DocumentDigest = vote.Digest
 	b.Certificate = f.sign(first, next, c)
 	f.add(name, fails, was, b)
 }
@@ -346,6 +390,7 @@ func (f *forger) successors() {
 		d.Regions[4].Generation = generation
 		return &d.Regions[4]
 	}
+
 	replace := func(r *region, kept int64) {
 		r.Generation, r.LogKey, r.CosignKey, r.Keeps.Entries = 3, keyOf("log"), keyOf("cosign"), kept
 	}
@@ -354,19 +399,35 @@ func (f *forger) successors() {
 	f.chosen("a region joins", "", func(d *document, _ *region) { join(d, 3) })
 	f.chosen("a region leaves", "", func(d *document, _ *region) { d.Regions = d.Regions[:3] })
 	f.chosen("a region gets new keys", "", rotate)
-	f.chosen("a region begins a new ledger without its market", "", func(_ *document, r *region) { replace(r, 0); r.Market = nil })
+	f.chosen("a region begins a new ledger without its market", "", func(_ *document, r *region) {
+		replace(r, 0)
+		r.Market = nil
+	})
 	f.chosen("a region continues its ledger in a new generation", "", func(_ *document, r *region) { replace(r, 1) })
 	f.chosen("the federation gets another name", fails, func(d *document, _ *region) { d.Name = "other" })
 	f.chosen("a version is skipped", fails, func(d *document, _ *region) { d.Version++ })
 	f.chosen("a document follows another one", fails, func(d *document, _ *region) { d.Previous[0]++ })
 	f.chosen("a region joins with an earlier generation", fails, func(d *document, _ *region) { join(d, 2) })
 	f.chosen("a region joins and keeps entries", fails, func(d *document, _ *region) { join(d, 3).Keeps.Entries = 1 })
-	f.chosen("a region joins while another gets new keys", fails, func(d *document, r *region) { rotate(d, r); join(d, 3) })
-	f.chosen("a new generation with the old cosign key", fails, func(_ *document, r *region) { r.Generation, r.LogKey = 3, keyOf("log") })
-	f.chosen("a region continues its ledger without its market", fails, func(_ *document, r *region) { replace(r, 1); r.Market = nil })
+	f.chosen("a region joins while another gets new keys", fails, func(d *document, r *region) {
+		rotate(d, r)
+		join(d, 3)
+	})
+	f.chosen("a new generation with the old cosign key", fails, func(_ *document, r *region) {
+		r.Generation, r.LogKey = 3, keyOf("log")
+	})
+	f.chosen("a region continues its ledger without its market", fails, func(_ *document, r *region) {
+		replace(r, 1)
+		r.Market = nil
+	})
 	f.chosen("a generation changes without a new ledger", fails, func(_ *document, r *region) { r.Generation = 2 })
-	f.chosen("only the log key changes", fails, func(d *document, r *region) { d.SetKeys(r, keyOf("log"), r.CosignKey) })
-	f.chosen("new keys without the former one", fails, func(d *document, r *region) { rotate(d, r); r.FormerLogKeys = nil })
+	f.chosen("only the log key changes", fails, func(d *document, r *region) {
+		d.SetKeys(r, keyOf("log"), r.CosignKey)
+	})
+	f.chosen("new keys without the former one", fails, func(d *document, r *region) {
+		rotate(d, r)
+		r.FormerLogKeys = nil
+	})
 	f.chosen("a founding voter changes", fails, func(_ *document, r *region) { r.Voters[0].NodeKey = keyOf("voter") })
 	f.chosen("a retired key returns", fails, func(_ *document, r *region) { r.Retired = nil })
 	f.chosen("a market is removed", fails, func(_ *document, r *region) { r.Market = nil })
@@ -375,16 +436,28 @@ func (f *forger) successors() {
 	f.chosen("a key of zeros", fails, func(_ *document, r *region) { r.Operators[0] = federation.Key{} })
 	f.chosen("no operator", fails, func(_ *document, r *region) { r.Operators = nil })
 	f.chosen("more operators needed than there are", fails, func(_ *document, r *region) { r.OperatorsNeeded = 2 })
-	f.chosen("operators in another order", fails, func(_ *document, r *region) { r.Operators = []federation.Key{{2}, {1}} })
-	f.chosen("regions in another order", fails, func(d *document, r *region) { d.Regions[2], d.Regions[3] = *r, d.Regions[2] })
+	f.chosen("operators in another order", fails, func(_ *document, r *region) {
+		r.Operators = []federation.Key{{2}, {1}}
+	})
+	f.chosen("regions in another order", fails, func(d *document, r *region) {
+		d.Regions[2], d.Regions[3] = *r, d.Regions[2]
+	})
 	f.chosen("a log key is retired", fails, func(_ *document, r *region) { r.Retired = append(r.Retired, r.LogKey) })
-	f.chosen("a key is retired twice", fails, func(_ *document, r *region) { r.Retired = append(r.Retired, r.Retired[0]) })
-	f.chosen("a voter's name twice", fails, func(d *document, r *region) { replace(r, 0); r.Voters[0].Name = d.Regions[0].Voters[0].Name })
+	f.chosen("a key is retired twice", fails, func(_ *document, r *region) {
+		r.Retired = append(r.Retired, r.Retired[0])
+	})
+	f.chosen("a voter's name twice", fails, func(d *document, r *region) {
+		replace(r, 0)
+		r.Voters[0].Name = d.Regions[0].Voters[0].Name
+	})
 	f.chosen("two founding voters", fails, func(_ *document, r *region) {
 		replace(r, 0)
 		r.Voters = append(r.Voters, federation.Voter{Name: "d-2", NodeKey: keyOf("voter")})
 	})
-	f.chosen("a former key from before the generation", fails, func(d *document, r *region) { rotate(d, r); r.Generation = 3 })
+	f.chosen("a former key from before the generation", fails, func(d *document, r *region) {
+		rotate(d, r)
+		r.Generation = 3
+	})
 }
 
 func (f *forger) documentForms() {
@@ -399,7 +472,9 @@ func (f *forger) documentForms() {
 		{"an address in another spelling", "document", "/ip6/2001:db8:0::1/udp/4420/quic-v1"},
 		{"an address with port 65536", "document", "/dns4/example.org/tcp/65536"},
 	} {
-		f.chosen(c[0], c[1], func(_ *federation.Document, r *federation.Region) { r.Voters[0].Addresses = []string{c[2]} })
+		f.chosen(c[0], c[1], func(_ *federation.Document, r *federation.Region) {
+			r.Voters[0].Addresses = []string{c[2]}
+		})
 	}
 
 	first := fsmtest.New(4, 1, fsmtest.Open)
@@ -429,13 +504,19 @@ func (f *forger) adoptionForms() {
 	f.add("a lone region endorses a document", "document", first, with(chosenBy(second, 1, true, "a")))
 	data := second.Adopts()
 	named := second.Keyholder(fsmtest.Key("a-operator"), testregion.Start).Sign(adopt, data, strings.Repeat("1", 64))
-	f.add("an adoption with a state hash", "document", first, with(fsm.Adoption{Document: second.Document.Canonical(), Proof: named}))
+	f.add("an adoption with a state hash", "document", first, with(fsm.Adoption{
+		Document: second.Document.Canonical(),
+		Proof:    named,
+	}))
 	data["note"] = 1
 	f.add("an adoption with an unknown member", "document", first, with(adoptedBy(second, "a-operator", adopt, data)))
 
 	first = fsmtest.New(1, 1, fsmtest.Open, fsmtest.TwoOperators)
 	second = first.Next(fsmtest.Stricter)
-	for _, c := range [][3]string{{"a stranger as the second operator", "mallory", adopt}, {"a second operator who signed another action", "a-bob", fsm.ActionFederationApprove}} {
+	for _, c := range [][3]string{
+		{"a stranger as the second operator", "mallory", adopt},
+		{"a second operator who signed another action", "a-bob", fsm.ActionFederationApprove},
+	} {
 		data := second.Adopts()
 		if err := first.Document.Cosign("a", c[2], data, &federation.Cosigners{AtMillis: testregion.Start}, fsmtest.Key(c[1])); err != nil {
 			f.t.Fatal(err)
@@ -446,7 +527,9 @@ func (f *forger) adoptionForms() {
 
 // spellings changes sound bundles in ways that keep their meaning, and signs nothing again.
 func (f *forger) spellings() {
-	first := fsmtest.New(1, 1, fsmtest.Open, func(d *federation.Document) { d.Regions[0].RecoveryKey = federation.Key{} })
+	first := fsmtest.New(1, 1, fsmtest.Open, func(d *federation.Document) {
+		d.Regions[0].RecoveryKey = federation.Key{}
+	})
 	second := first.Next(fsmtest.Stricter)
 	b := f.step(second, firstDocument(first), adoptedBy(second, "a-operator", fsm.ActionFederationAdopt, second.Adopts()))
 	zeros := `"` + strings.Repeat("0", 64) + `"`
@@ -460,7 +543,9 @@ func (f *forger) spellings() {
 		}
 	}
 
-	first = fsmtest.New(4, 1, fsmtest.Open, fsmtest.Market, func(d *federation.Document) { clear(d.Regions[0].Market.UnitPrice[:]) })
+	first = fsmtest.New(4, 1, fsmtest.Open, fsmtest.Market, func(d *federation.Document) {
+		clear(d.Regions[0].Market.UnitPrice[:])
+	})
 	second = first.Next(fsmtest.Stricter)
 	b = f.step(second, firstDocument(first), chosenBy(second, 0, true, "a", "b", "c"))
 	f.add("a price of 0 and round 0", "", first, b)

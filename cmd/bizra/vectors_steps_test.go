@@ -132,7 +132,8 @@ func TestClientsSignTheSameEffects(t *testing.T) {
 			data := entry.Envelope.Payload.Data
 			signed := stepClaim{Type: data.At("operation_type").String(), Effects: effect.Read(pci.ReadObject(data))}
 			if reason := entry.Outcome.Reason; !reflect.DeepEqual(signed, v.Signed) || reason != v.Reason {
-				t.Errorf("%s, %s: signed %#v and got %q, want %#v and %q", name, v.Name, signed, reason, v.Signed, v.Reason)
+				t.Errorf("%s, %s: signed %#v and got %q, want %#v and %q",
+					name, v.Name, signed, reason, v.Signed, v.Reason)
 			}
 		}
 	}

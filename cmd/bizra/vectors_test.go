@@ -51,7 +51,8 @@ type bundleVector struct {
 	Bundle   string `json:"bundle"`
 }
 
-// TestVectorsBundles gives the bundles in test/testdata/vectors to `bizra verify`. To add one, change a [forger] and run
+// TestVectorsBundles gives the bundles in test/testdata/vectors to `bizra verify`. To add one, change a [forger] and
+// run
 //
 //	go test ./cmd/bizra -run TestVectorsBundles -rewrite-vectors
 func TestVectorsBundles(t *testing.T) {
@@ -80,29 +81,37 @@ func TestVectorsBundles(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	var file bundleVectors
-	if vectors.Load(t, "bundles.json", &file); len(file.Cases) != len(f.Cases) {
-		t.Fatalf("the file has %d cases instead of %d: run this test with -rewrite-vectors", len(file.Cases), len(f.Cases))
+	vectors.Load(t, "bundles.json", &file)
+	if len(file.Cases) != len(f.Cases) {
+		t.Fatalf("the file has %d cases instead of %d: run this test with -rewrite-vectors",
+			len(file.Cases), len(f.Cases))
 	}
+
 	path := filepath.Join(t.TempDir(), "federation.json")
 	for _, c := range file.Cases {
 		if err := os.WriteFile(path, []byte(file.Documents[c.Document]), 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		var out, errOut bytes.Buffer
 		code := run(t.Context(), []string{"verify", "-", "--json", "--federation", path, "--ledger", c.Ledger}, strings.NewReader(c.Bundle), &out, &errOut)
 		var got verifyReport
 		if err := json.Unmarshal(out.Bytes(), &got); err != nil {
 			t.Fatalf("%s: %v: %s", c.Name, err, &errOut)
 		}
+
 		fails := ""
 		if i := slices.IndexFunc(got.Steps, func(s certificate.Step) bool { return s.Status == certificate.Fails }); i >= 0 {
 			fails = got.Steps[i].Name
 		}
 		if (code == exitOK) != c.Valid || got.Valid != c.Valid || got.Attested != c.Attested || fails != c.Fails {
-			t.Errorf("%s: exit code %d, attested %v, fails at %q; want attested %v, fails at %q\n%s", c.Name, code, got.Attested, fails, c.Attested, c.Fails, &errOut)
+			t.Errorf("%s: exit code %d, attested %v, fails at %q; want attested %v, fails at %q\n%s",
+				c.Name, code, got.Attested, fails, c.Attested, c.Fails, &errOut)
 		} else if c.Ledger != "" && (got.Certified.Origin != c.Ledger || got.Above != c.Above) {
-			t.Errorf("%s: ledger %q below %d levels, want %q below %d", c.Name, got.Certified.Origin, got.Above, c.Ledger, c.Above)
+			t.Errorf("%s: ledger %q below %d levels, want %q below %d",
+				c.Name, got.Certified.Origin, got.Above, c.Ledger, c.Above)
 		}
 	}
 }
@@ -161,7 +170,9 @@ func (f *forger) certificates() {
 	f.add("a changed outcome", "inclusion", four, b, `"code":0`, `"code":6`)
 	f.add("another position", "inclusion", four, b, `"inclusion":{"index":1`, `"inclusion":{"index":0`)
 	lines := bytes.SplitAfter(b.Certificate, []byte("\n"))
-	head, second, third := bytes.Join(lines[:len(lines)-3], nil), lines[len(lines)-3], lines[len(lines)-2]
+	head := bytes.Join(lines[:len(lines)-3], nil)
+	second := lines[len(lines)-3]
+	third := lines[len(lines)-2]
 	extra := testregion.Cosign(f.t, four, must(fsm.UnverifiedCheckpoint(b.Certificate)))["d"]
 	for _, c := range []struct {
 		name string
@@ -188,8 +199,14 @@ func (f *forger) entries() {
 		{"an entry that is ahead", "", `{"envelope"`, `{"ahead":1,"envelope"`},
 		{"an entry that is ahead by 0", "entry", `{"envelope"`, `{"ahead":0,"envelope"`},
 		{"an outcome with an unknown member", "entry", `"code":0`, `"code":0,"color":0`},
-		{"a head that is not the digest of the proof", "entry", `"region":"a","session":"s1"`, `"region":"a","session":"s2"`},
-		{"a proof that the agent did not sign", "signature", `"region":"a","session":"s1"`, `"region":"a","session":"s2"`},
+		{
+			"a head that is not the digest of the proof", "entry", `"region":"a","session":"s1"`,
+			`"region":"a","session":"s2"`,
+		},
+		{
+			"a proof that the agent did not sign", "signature", `"region":"a","session":"s1"`,
+			`"region":"a","session":"s2"`,
+		},
 	} {
 		b := f.step(fed)
 		b.Entry.Data = bytes.Replace(b.Entry.Data, []byte(c[2]), []byte(c[3]), 1)
@@ -198,6 +215,7 @@ func (f *forger) entries() {
 			e.Outcome.Head = fmt.Sprintf("%x", e.Envelope.Digest())
 			b.Entry.Data = e.AppendCanonical(nil)
 		}
+
 		checkpoint := must(fsm.UnverifiedCheckpoint(b.Certificate))
 		checkpoint.Root = tlog.NodeHash(b.Entry.Path[0], ledger.LeafHash(b.Entry.Data))
 		b.Certificate = testregion.Certify(f.t, fed, checkpoint)
@@ -258,7 +276,10 @@ func chosenBy(next *fsmtest.Federation, round int64, commit bool, regions ...str
 	a := fsm.Adoption{Document: next.Document.Canonical(), Decision: &federation.Decision{Round: round}}
 	for _, name := range regions {
 		a.Decision.Endorsements = append(a.Decision.Endorsements,
-			federation.Endorsement{Region: name, Signature: fsmtest.Sign(fsmtest.Key(name+"-cosign"), next.Document.VoteText(v))})
+			federation.Endorsement{
+				Region:    name,
+				Signature: fsmtest.Sign(fsmtest.Key(name+"-cosign"), next.Document.VoteText(v)),
+			})
 	}
 	return a
 }
@@ -286,7 +307,10 @@ func (f *forger) chosenDocuments() {
 }
 
 func adoptedBy(next *fsmtest.Federation, key, action string, data map[string]any) fsm.Adoption {
-	return fsm.Adoption{Document: next.Document.Canonical(), Proof: next.Keyholder(fsmtest.Key(key), testregion.Start).Sign(action, data, "")}
+	return fsm.Adoption{
+		Document: next.Document.Canonical(),
+		Proof:    next.Keyholder(fsmtest.Key(key), testregion.Start).Sign(action, data, ""),
+	}
 }
 
 func (f *forger) adoptedDocuments() {
@@ -306,7 +330,10 @@ func (f *forger) adoptedDocuments() {
 		{"an erasure as an adoption", "document", "a-operator", "a-bob", fsm.ActionTextErase, nil},
 		{"an adoption for another region", "document", "a-recovery", "", adopt, map[string]any{"region": "b"}},
 		{"an adoption of another version", "document", "a-recovery", "", adopt, map[string]any{"version": 3}},
-		{"an adoption of another digest", "document", "a-recovery", "", adopt, map[string]any{"digest": strings.Repeat("0", 64)}},
+		{
+			"an adoption of another digest", "document", "a-recovery", "", adopt,
+			map[string]any{"digest": strings.Repeat("0", 64)},
+		},
 	} {
 		data := second.Adopts()
 		maps.Copy(data, c.data)
@@ -317,13 +344,16 @@ func (f *forger) adoptedDocuments() {
 		}
 		f.add(c.name, c.fails, first, f.step(second, firstDocument(first), adoptedBy(second, c.key, c.action, data)))
 	}
+
 	f.add("an adoption with a bad signature", "document", first, f.step(second, firstDocument(first), adoptedBy(second, "a-recovery", adopt, second.Adopts())),
 		`"snr_score":0.95`, `"snr_score":0.96`)
 }
 
 func (f *forger) changedRegions() {
 	const adopt = fsm.ActionFederationAdopt
-	first := fsmtest.New(1, 1, fsmtest.Open, func(d *federation.Document) { d.Regions[0].RecoveryKey = fsmtest.Key("a-recovery").Public() })
+	first := fsmtest.New(1, 1, fsmtest.Open, func(d *federation.Document) {
+		d.Regions[0].RecoveryKey = fsmtest.Key("a-recovery").Public()
+	})
 	after := func(next *fsmtest.Federation, action string, data map[string]any) *certificate.Bundle {
 		return f.step(next, firstDocument(first), adoptedBy(next, "a-operator", action, data))
 	}
@@ -338,7 +368,11 @@ func (f *forger) changedRegions() {
 	data := recovered.Adopts()
 	f.add("a new generation without a recovery", "document", first, after(recovered, adopt, data))
 	f.add("a recovery that names no ledger", "document", first, after(recovered, fsm.ActionRegionRecover, data))
-	maps.Copy(data, map[string]any{"survivor": first.Document.Regions[0].Voters[0].NodeKey.String(), "entries": 1, "root": strings.Repeat("0", 64)})
+	maps.Copy(data, map[string]any{
+		"survivor": first.Document.Regions[0].Voters[0].NodeKey.String(),
+		"entries":  1,
+		"root":     strings.Repeat("0", 64),
+	})
 	f.add("a recovery", "", first, after(recovered, fsm.ActionRegionRecover, data))
 	f.add("a key that was replaced", "document", recovered, f.step(first))
 

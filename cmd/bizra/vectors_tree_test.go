@@ -20,15 +20,21 @@ import (
 )
 
 // addTree adds a valid bundle with anchors.
-func (f *forger) addTree(name string, trusted *fsmtest.Federation, b *certificate.Bundle, ledger string, above int, attested bool) {
+func (f *forger) addTree(
+	name string, trusted *fsmtest.Federation, b *certificate.Bundle, ledger string, above int, attested bool,
+) {
 	f.add(name, "", trusted, b)
 	c := &f.Cases[len(f.Cases)-1]
-	c.Ledger, c.Above, c.Attested = ledger, above, attested
+	c.Ledger = ledger
+	c.Above = above
+	c.Attested = attested
 }
 
 func (f *forger) trees() {
 	const path = "test/a > europe > europe/a > acme > acme/a"
-	world, europe, acme := fsmtest.New(4, 1), fsmtest.NewChild("europe", 4), fsmtest.NewChild("acme", 4, fsmtest.Open)
+	world := fsmtest.New(4, 1)
+	europe := fsmtest.NewChild("europe", 4)
+	acme := fsmtest.NewChild("acme", 4, fsmtest.Open)
 	lower := testregion.Anchor(f.t, europe.Federation, acme, f.step(acme.Federation))
 	b := testregion.Anchor(f.t, world, europe, lower)
 	f.addTree("three levels", world, b, path, 0, true)
@@ -123,7 +129,10 @@ func (f *forger) forgedAnchors() {
 	for _, c := range [][]string{
 		{"a refused anchor", `"code":0`, `"code":6`},
 		{"another action with the data of an anchor", `"child.anchor"`, `"session.open"`},
-		{"an anchor in the entry of another region", `"region":"a","time"`, `"region":"b","time"`, `"region":"a"}`, `"region":"b"}`},
+		{
+			"an anchor in the entry of another region", `"region":"a","time"`, `"region":"b","time"`, `"region":"a"}`,
+			`"region":"b"}`,
+		},
 		{"an anchor that was sent to another region", `"region":"a"}`, `"region":"b"}`},
 		{"an anchor with another index", `"index":2`, `"index":3`},
 		{"an anchor after its checkpoint", `"time":1772452800000`, `"time":1772452800001`},
@@ -137,8 +146,14 @@ func (f *forger) forgedAnchors() {
 		{"a child's name with an escape sequence", `"child":"acme"`, `"child":"acme\u001b[2K"`},
 		{"a child's name that ends with a newline", `"child":"acme"`, `"child":"acme\n"`},
 		{"a child's name with a Cyrillic letter", `"child":"acme"`, `"child":"\u0430cme"`},
-		{"an origin line that imitates a path", `"acme/a\n`, `"acme/a>bank/a\n`, `\u2014 acme/a `, `\u2014 acme/a>bank/a `},
-		{"an origin line with a control character", `"acme/a\n`, `"acme/a\u202e\n`, `\u2014 acme/a `, `\u2014 acme/a\u202e `},
+		{
+			"an origin line that imitates a path", `"acme/a\n`, `"acme/a>bank/a\n`, `\u2014 acme/a `,
+			`\u2014 acme/a>bank/a `,
+		},
+		{
+			"an origin line with a control character", `"acme/a\n`, `"acme/a\u202e\n`, `\u2014 acme/a `,
+			`\u2014 acme/a\u202e `,
+		},
 		{"a witness's line in an anchor", last, last + `\u2014 witness.example` + signature},
 		{"a cosigner of another federation", last, last + `\u2014 bank/d` + signature},
 		{"a cosigner with a control character", last, last + `\u2014 acme/d\u202e` + signature},

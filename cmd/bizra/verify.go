@@ -57,6 +57,7 @@ Exit codes: 0 the bundle is valid, 3 it is not, 1 it could not be checked.`,
 			if err := checkPin(cmd, doc); err != nil {
 				return err
 			}
+
 			text, err := readBundle(cmd, args[0])
 			if err != nil {
 				return err
@@ -70,8 +71,10 @@ Exit codes: 0 the bundle is valid, 3 it is not, 1 it could not be checked.`,
 				}
 				return showf(cmd, map[string]any{"valid": true, "convicted": region}, "%s\nvalid, by federation document %s, version %d, digest %x\n", says, doc.Name, doc.Version, doc.Digest())
 			}
+
 			used, advice := chooseDocument(path, doc, text, boolFlag(cmd, "allow-earlier"))
-			if err = verify(cmd, text, used, used != doc); err != nil && advice != "" {
+			err = verify(cmd, text, used, used != doc)
+			if err != nil && advice != "" {
 				err = fmt.Errorf("%w. The bundle is older than the document: %s", err, advice)
 			}
 			if kind := userfile.Misread(args[0], text, userfile.Bundle, nil); kind != nil && errors.Is(err, certificate.ErrNotValid) {
@@ -90,8 +93,9 @@ Exit codes: 0 the bundle is valid, 3 it is not, 1 it could not be checked.`,
 // sameSource warns of a check with a document that comes from the same source as the bundle.
 const sameSource = "That document comes from the same source as the bundle, which could forge both: compare its digest with one from a source that you trust."
 
-// verifyCommands returns the commands that check a bundle against a federation document. If no file nearby has the document, the first
-// one saves it, and there is a warning. doc is nil if it is not known. node is the option --node, or "".
+// verifyCommands returns the commands that check a bundle against a federation document. If no file nearby has the
+// document, the first one saves it, and there is a warning. doc is nil if it is not known. node is the option --node,
+// or "".
 func verifyCommands(path string, doc *federation.Document, node string) (commands []string, warning string) {
 	verify := "bizra verify " + format.Shell(path) + " --federation "
 	file := "federation-of-node.json"
@@ -104,7 +108,8 @@ func verifyCommands(path string, doc *federation.Document, node string) (command
 	return []string{"bizra federation show --json" + node + " > " + file, verify + file}, sameSource
 }
 
-// findDocument returns a file with a document in the current folder, in bizra's home, in the folder of `bizra dev` or one level below them, or "".
+// findDocument returns a file with a document in the current folder, in bizra's home, in the folder of `bizra dev` or
+// one level below them, or "".
 func findDocument(doc *federation.Document) string {
 	dirs := []string{"."}
 	if h, err := userdir.Find(); err == nil {
@@ -113,6 +118,7 @@ func findDocument(doc *federation.Document) string {
 	if user, err := os.UserHomeDir(); err == nil {
 		dirs = append(dirs, filepath.Join(user, devDirInHome))
 	}
+
 	for _, dir := range dirs {
 		below, _ := fs.Glob(os.DirFS(dir), "*/"+home.FileDocument) // the pattern is valid
 		for _, name := range append([]string{home.FileDocument}, below...) {
@@ -121,13 +127,16 @@ func findDocument(doc *federation.Document) string {
 			}
 		}
 	}
+
 	return ""
 }
 
-// chooseDocument returns the document with which to check a bundle. That is doc, unless the bundle names an earlier version and that is
-// allowed. It then looks for federation-1.json and so on beside doc, where nodes store them.
-// advice says what to do if doc is returned for an older bundle.
-func chooseDocument(path string, doc *federation.Document, text []byte, allowEarlier bool) (_ *federation.Document, advice string) {
+// chooseDocument returns the document with which to check a bundle. That is doc, unless the bundle names an earlier
+// version and that is allowed. It then looks for federation-1.json and so on beside doc, where nodes store them. advice
+// says what to do if doc is returned for an older bundle.
+func chooseDocument(
+	path string, doc *federation.Document, text []byte, allowEarlier bool,
+) (_ *federation.Document, advice string) {
 	version, known := bundle.DocumentVersion(text, doc)
 	if !known || version >= doc.Version { // the check reports a bundle that cannot be read
 		return doc, ""
@@ -135,6 +144,7 @@ func chooseDocument(path string, doc *federation.Document, text []byte, allowEar
 	if !allowEarlier {
 		return doc, "get a new one for the same entry with `bizra bundle`. --allow-earlier accepts it, but keys that were replaced since could have forged it"
 	}
+
 	var file string
 	earlier, err := bundle.Earlier(doc, version, func(version int64) (*federation.Document, error) {
 		file = filepath.Join(filepath.Dir(path), fmt.Sprintf("federation-%d.json", version))
@@ -209,8 +219,17 @@ func certifiedOf(c *checkpoint.Checkpoint, cosigners []string) *certified {
 func verify(cmd *cobra.Command, text []byte, doc *federation.Document, earlier bool) error {
 	found := certificate.VerifyBundleOf(text, doc, textFlag(cmd, "ledger"))
 	digest := doc.Digest()
-	v := verifyReport{Valid: found.Valid(), Earlier: earlier, Federation: doc.Name, Document: doc.Version, DocumentDigest: hex.EncodeToString(digest[:]), Steps: found.Steps}
-	v.Attested, v.Above = found.Attested(), found.Above
+	v := verifyReport{
+		Valid:          found.Valid(),
+		Earlier:        earlier,
+		Federation:     doc.Name,
+		Document:       doc.Version,
+		DocumentDigest: hex.EncodeToString(digest[:]),
+		Steps:          found.Steps,
+	}
+
+	v.Attested = found.Attested()
+	v.Above = found.Above
 	for i, l := range found.Path {
 		v.Certified = certifiedOf(l.Checkpoint, l.Cosigners)
 		v.Certified.Origin = found.Path[:i+1].String() // a child can choose its origin line, but not its path
@@ -218,12 +237,14 @@ func verify(cmd *cobra.Command, text []byte, doc *federation.Document, earlier b
 			v.Path = append(v.Path, level{*v.Certified, found.Path.Proves(i)})
 		}
 	}
+
 	if e := found.Entry; v.Valid && e != nil && e.Envelope != nil && e.Outcome.Code == pci.Success {
 		claim := e.Envelope.Payload.Data.At("meta", "inference")
 		if _, answered := e.Envelope.Payload.Data.Get("spent"); answered && json.Unmarshal(claim.AppendCanonical(nil), &v.Inference) != nil {
 			v.Inference = nil
 		}
 	}
+
 	if err := show(cmd, v, v.writeTo); err != nil {
 		return err
 	}
@@ -232,8 +253,10 @@ func verify(cmd *cobra.Command, text []byte, doc *federation.Document, earlier b
 
 func (v verifyReport) writeTo(w io.Writer) {
 	for _, s := range v.Steps {
-		fmt.Fprintf(w, "%s: %s\n  checked  %s\n  against  %s\n  result   %s\n", s.Name, s.Status, s.Checked, s.Against, s.Result)
+		fmt.Fprintf(w, "%s: %s\n  checked  %s\n  against  %s\n  result   %s\n",
+			s.Name, s.Status, s.Checked, s.Against, s.Result)
 	}
+
 	if c := v.Inference; c != nil {
 		fmt.Fprintf(w, "answer, as its gateway claims\n  model    %s\n  weights  %s\n  tokens   %s\n  digests  %s\n", visible(c.Model+" at "+c.Backend+", tier "+c.Tier),
 			visible(cmp.Or(c.Weights, "not known")), describe.Usage(&c.Answered), visible("request "+cmp.Or(c.Request.Digest, "missing")+", answer "+cmp.Or(c.Answer.Digest, "missing")))
@@ -241,9 +264,11 @@ func (v verifyReport) writeTo(w io.Writer) {
 	if v.Valid && v.Above > 0 {
 		fmt.Fprintf(w, "levels above your document's federation: %d, not checked. Nothing shows here that its ledger was never rewritten\n", v.Above)
 	}
+
 	for _, l := range v.Path {
 		fmt.Fprintf(w, "path: %s\n  %s\n", l.Origin, l.Proves)
 	}
+
 	says := "NOT VALID"
 	if v.Valid {
 		says = "valid"
@@ -251,7 +276,9 @@ func (v verifyReport) writeTo(w io.Writer) {
 	if len(v.Path) > 1 {
 		says += " as an entry of " + v.Certified.Origin
 	}
-	fmt.Fprintf(w, "%s, by federation document %s, version %d, digest %s\n", says, v.Federation, v.Document, v.DocumentDigest)
+
+	fmt.Fprintf(w, "%s, by federation document %s, version %d, digest %s\n",
+		says, v.Federation, v.Document, v.DocumentDigest)
 	if v.Valid && v.Earlier {
 		fmt.Fprintln(w, "that is an earlier document than yours: whoever has its keys could have forged the bundle, even after they were replaced")
 	}

@@ -42,6 +42,9 @@ func TestVerifyScripts(t *testing.T) {
 		RequireUniqueNames:  true,
 		RequireExplicitExec: true,
 		Setup:               func(e *testscript.Env) error { return writeBundle(e, bundle, document) },
-		Cmds:                map[string]func(ts *testscript.TestScript, neg bool, args []string){"exits": exits, "field": field},
+		Cmds: map[string]func(ts *testscript.TestScript, neg bool, args []string){
+			"exits": exits,
+			"field": field,
+		},
 	})
 }

@@ -36,10 +36,21 @@ type aboutProgram struct {
 }
 
 func newVersionCommand() *cobra.Command {
-	return &cobra.Command{Use: "version", Short: "Print the version of the program and its system, for bug reports", Args: takes(), Example: "  bizra version --json",
+	return &cobra.Command{
+		Use:     "version",
+		Short:   "Print the version of the program and its system, for bug reports",
+		Args:    takes(),
+		Example: "  bizra version --json",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			v := aboutProgram{Version: programVersion(), Commit: "unknown", Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH,
-				Kernel: "unknown", Processors: runtime.NumCPU(), StateVersion: fsm.NewestStateVersion}
+			v := aboutProgram{
+				Version:      programVersion(),
+				Commit:       "unknown",
+				Go:           runtime.Version(),
+				Platform:     runtime.GOOS + "/" + runtime.GOARCH,
+				Kernel:       "unknown",
+				Processors:   runtime.NumCPU(),
+				StateVersion: fsm.NewestStateVersion,
+			}
 			if info, ok := debug.ReadBuildInfo(); ok {
 				for _, s := range info.Settings {
 					switch s.Key {
@@ -50,24 +61,34 @@ func newVersionCommand() *cobra.Command {
 					}
 				}
 			}
+
 			var system unix.Utsname
 			if unix.Uname(&system) == nil {
 				v.Kernel = unix.ByteSliceToString(system.Sysname[:]) + " " + unix.ByteSliceToString(system.Release[:])
 			}
+
 			changed := ""
 			if v.Modified {
 				changed = ", with changes"
 			}
+
 			return showf(cmd, v, "bizra          %s\ncommit         %s%s\nbuilt          with %s for %s\nstate version  %d\nsystem         %s, %d processors\n",
 				v.Version, v.Commit, changed, v.Go, v.Platform, v.StateVersion, v.Kernel, v.Processors)
-		}}
+		},
+	}
 }
 
 // newManCommand writes the manual pages that packages contain.
 func newManCommand() *cobra.Command {
-	return &cobra.Command{Use: "man DIR", Short: "Write the manual pages to a folder", Hidden: true, Args: takes("the folder"), Example: "  bizra man man1",
+	return &cobra.Command{
+		Use:     "man DIR",
+		Short:   "Write the manual pages to a folder",
+		Hidden:  true,
+		Args:    takes("the folder"),
+		Example: "  bizra man man1",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			cmd.Root().DisableAutoGenTag = true // the date would make each build differ
 			return doc.GenManTree(cmd.Root(), &doc.GenManHeader{Section: "1", Manual: "bizra", Source: "bizra " + programVersion()}, args[0])
-		}}
+		},
+	}
 }

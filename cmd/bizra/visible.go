@@ -15,7 +15,8 @@ import (
 )
 
 // visible makes text safe to print on one line of a terminal. It escapes characters that a terminal does not show,
-// or that change how it shows others. A free text of an agent must pass through it, so that it cannot imitate a line or a column.
+// or that change how it shows others. A free text of an agent must pass through it, so that it cannot imitate a line or
+// a column.
 func visible(text string) string {
 	var b strings.Builder
 	for _, r := range text {
@@ -28,16 +29,16 @@ func visible(text string) string {
 	return b.String()
 }
 
-// newJSONEncoder returns an encoder for output that a user may read in a terminal. It does not escape <, > and &, because commands often
-// have them.
+// newJSONEncoder returns an encoder for output that a user may read in a terminal. It does not escape <, > and &,
+// because commands often have them.
 func newJSONEncoder(w io.Writer) *json.Encoder {
 	enc := json.NewEncoder(&screen{to: w})
 	enc.SetEscapeHTML(false)
 	return enc
 }
 
-// screen is standard output or standard error. It escapes the same characters as [visible], except tabs and line breaks, so no
-// command can print an escape sequence. It escapes them as JSON does, so JSON keeps its meaning.
+// screen is standard output or standard error. It escapes the same characters as [visible], except tabs and line
+// breaks, so no command can print an escape sequence. It escapes them as JSON does, so JSON keeps its meaning.
 type screen struct {
 	to   io.Writer
 	mu   sync.Mutex
@@ -47,11 +48,13 @@ type screen struct {
 func (s *screen) Write(p []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	text := slices.Concat(s.rest, p)
 	safe := make([]byte, 0, len(text))
 	for utf8.FullRune(text) {
 		r, size := utf8.DecodeRune(text)
-		if text = text[size:]; unicode.IsPrint(r) || r == '\n' || r == '\t' {
+		text = text[size:]
+		if unicode.IsPrint(r) || r == '\n' || r == '\t' {
 			safe = utf8.AppendRune(safe, r)
 			continue
 		}
@@ -59,6 +62,7 @@ func (s *screen) Write(p []byte) (int, error) {
 			safe = fmt.Appendf(safe, `\u%04x`, unit)
 		}
 	}
+
 	s.rest = text
 	if _, err := s.to.Write(safe); err != nil {
 		return 0, err
@@ -77,8 +81,8 @@ func fileOf(w io.Writer) (*os.File, bool) {
 
 const wideFrom = 0x1100 // from this character on, many take two columns
 
-// wrapped splits visible text into lines that fit the terminal, after a space where it can. If the terminal wrapped them, the rest would begin in
-// the first column. A line can end with one space more than fits.
+// wrapped splits visible text into lines that fit the terminal, after a space where it can. If the terminal wrapped
+// them, the rest would begin in the first column. A line can end with one space more than fits.
 func wrapped(text string, width int) []string {
 	var lines []string
 	start, space, used := 0, 0, 0 // the line starts at start; space is after its last space; used counts its columns
@@ -99,11 +103,13 @@ func wrapped(text string, width int) []string {
 			}
 			start = end
 		}
+
 		used += columns(r)
 		if r == ' ' {
 			space = i + 1
 		}
 	}
+
 	return append(lines, text[start:])
 }
 

@@ -57,13 +57,17 @@ func TestSecurityRegionTextsShowNoControlCharacters(t *testing.T) {
 		run(t.Context(), args, strings.NewReader(in), &out, &out)
 		return out.String()
 	}
+
 	bizra("", "keygen", "--out", key)
 	const bad = `\u001b[2K\u001b]52;c;aWQK\u0007\u009b\u202e\r\nforged line`
 	bizra(`{"action":"session.open","data":{"session":"s","reason":"`+bad+`"}}`, "submit", "--node", n.URL, "--key", key, "--texts", "plain")
 	if out := bizra("", "session", "history", "s", "--node", n.URL); !strings.Contains(out, "forged line") {
 		t.Fatalf("the region did not take the text: %s", out)
 	}
-	for _, command := range []string{"session history s", "session show s", "session list", "events --from 0 --limit 1 --kind receipt", "agent list"} {
+
+	for _, command := range []string{
+		"session history s", "session show s", "session list", "events --from 0 --limit 1 --kind receipt", "agent list",
+	} {
 		for _, form := range []string{"--json=false", "--json"} {
 			if out := bizra("", append(strings.Fields(command), form, "--node", n.URL)...); strings.ContainsAny(out, "\x1b\x07\u009b\u202e\r") || strings.Contains(out, "\nforged") {
 				t.Errorf("bizra %s %s prints %q", command, form, out)
@@ -81,15 +85,18 @@ func TestNoCommandPrintsEscapeSequences(t *testing.T) {
 		fmt.Fprint(w, `{"error":"\u001b]52;c;hostile","message":"\u001b]52;c;hostile","title":"\u001b]52;c;hostile","detail":"\u001b]52;c;hostile"}`)
 	}))
 	defer node.Close()
+
 	reached := 0
 	var try func(c *cobra.Command)
 	try = func(c *cobra.Command) {
 		for _, sub := range c.Commands() {
 			try(sub)
 		}
+
 		if c.Flags().Lookup("node") == nil || c.Name() == "backup" || c.Name() == "open" {
 			return // those two keep running
 		}
+
 		var out strings.Builder
 		run(t.Context(), append(strings.Fields(c.CommandPath())[1:], "--node", node.URL), strings.NewReader(""), &out, &out)
 		if strings.Contains(out.String(), "hostile") {
@@ -99,6 +106,7 @@ func TestNoCommandPrintsEscapeSequences(t *testing.T) {
 			t.Errorf("%s prints %q", c.CommandPath(), &out)
 		}
 	}
+
 	try(newRootCommand())
 	if reached < 5 {
 		t.Errorf("only %d commands printed the node's text", reached)

@@ -51,23 +51,32 @@ func newVoter(cmd *cobra.Command, name string) *operate.NewVoter {
 }
 
 func newVoterAddCommand() *cobra.Command {
-	return newVoterFlags(&cobra.Command{Use: "add NAME --node-key KEY --operator-key FILE", Short: "Make a member a voter", Args: takes("a name for the voter"),
+	return newVoterFlags(&cobra.Command{
+		Use:     "add NAME --node-key KEY --operator-key FILE",
+		Short:   "Make a member a voter",
+		Args:    takes("a name for the voter"),
 		Example: "  bizra voter add eu-4 --node-key 12D3KooW… --operator-key operators/eu.key",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return changeVoters(cmd, operate.VoterChange{Joins: newVoter(cmd, args[0])}, "add "+args[0]+" as a voter", args[0]+" is a voter")
-		}})
+		},
+	})
 }
 
 func newVoterRemoveCommand() *cobra.Command {
-	return voterFlags(&cobra.Command{Use: "remove VOTER --operator-key FILE", Short: "Remove a voter, for good", Args: takes("a voter"),
+	return voterFlags(&cobra.Command{
+		Use: "remove VOTER --operator-key FILE", Short: "Remove a voter, for good", Args: takes("a voter"),
 		Example: "  bizra voter remove eu-2 --operator-key operators/eu.key",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return changeVoters(cmd, operate.VoterChange{Leaves: args[0]}, "remove voter "+args[0], "voter "+args[0]+" is removed")
-		}})
+		},
+	})
 }
 
 func newVoterReplaceCommand() *cobra.Command {
-	c := newVoterFlags(&cobra.Command{Use: "replace OLD --name NEW --node-key KEY --operator-key FILE", Short: "Replace a voter with a new node", Args: takes("the voter to replace"),
+	c := newVoterFlags(&cobra.Command{
+		Use:     "replace OLD --name NEW --node-key KEY --operator-key FILE",
+		Short:   "Replace a voter with a new node",
+		Args:    takes("the voter to replace"),
 		Example: "  bizra voter replace eu-2 --name eu-4 --node-key 12D3KooW… --operator-key operators/eu.key",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if args[0] == "" { // as from an unset variable; the command would only add a voter
@@ -75,62 +84,76 @@ func newVoterReplaceCommand() *cobra.Command {
 			}
 			name := textFlag(cmd, "name")
 			return changeVoters(cmd, operate.VoterChange{Joins: newVoter(cmd, name), Leaves: args[0]},
-				fmt.Sprintf("replace voter %s with %s", args[0], name), fmt.Sprintf("%s replaces %s as a voter", name, args[0]))
-		}})
+				fmt.Sprintf("replace voter %s with %s", args[0], name), fmt.Sprintf("%s replaces %s as a voter",
+					name, args[0]))
+		},
+	})
+
 	neededFlag(c, "name", "name of the new voter", "name the new voter")
 	return c
 }
 
 func newVoterTransferCommand() *cobra.Command {
-	return voterFlags(&cobra.Command{Use: "transfer VOTER --operator-key FILE", Short: "Make a voter the leader", Args: takes("a voter"),
+	return voterFlags(&cobra.Command{
+		Use: "transfer VOTER --operator-key FILE", Short: "Make a voter the leader", Args: takes("a voter"),
 		Example: "  bizra voter transfer eu-3 --operator-key operators/eu.key",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return changeVoters(cmd, operate.VoterChange{Leads: args[0]}, "hand leadership to "+args[0], args[0]+" leads")
-		}})
+		},
+	})
 }
 
-// addressFlag returns the addresses in --address as a document has them, without /p2p. They may end with the node's peer ID, as bizra
-// prints them.
+// addressFlag returns the addresses in --address as a document has them, without /p2p. They may end with the node's
+// peer ID, as bizra prints them.
 func addressFlag(cmd *cobra.Command, node federation.Key) ([]string, error) {
 	addresses := []string{}
 	for _, text := range listFlag(cmd, "address") {
 		address, id, whole := strings.Cut(text, "/p2p/")
 		if whole && id != p2p.PeerID(node).String() {
-			return nil, usagef("--address %s is the address of another node: this one has the peer ID %v", text, p2p.PeerID(node))
+			return nil, usagef("--address %s is the address of another node: this one has the peer ID %v",
+				text, p2p.PeerID(node))
 		}
 		addresses = append(addresses, address)
 	}
+
 	if err := federation.CheckAddresses(addresses); err != nil {
 		return nil, usagef("--address: %w", err)
 	}
 	return addresses, nil
 }
 
-// changeVoters signs and submits a change, and waits until the region's configuration shows it. what and result describe it before and after.
+// changeVoters signs and submits a change, and waits until the region's configuration shows it. what and result
+// describe it before and after.
 func changeVoters(cmd *cobra.Command, named operate.VoterChange, what, result string) error {
 	c, err := dial(cmd, readRetriesMax)
 	if err != nil {
 		return err
 	}
+
 	o, err := operatorOf(cmd, c)
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := patiently(cmd, durationFlag(cmd, "timeout"))
 	defer cancel()
+
 	s, err := c.Status(ctx)
 	if err != nil {
 		return err
 	}
+
 	change, err := o.Resolve(named, s)
 	if err != nil {
 		return err
 	}
+
 	note(cmd, "1/2 submitting: %s", what)
 	r, err := o.Do(ctx, change.Action())
 	if err != nil {
 		return err
 	}
+
 	note(cmd, "2/2 recorded as entry %d; waiting for the voters to change", *cmp.Or(r.Index, new(int64)))
 	if err := o.Await(ctx, change); err != nil {
 		return fmt.Errorf("%s: the change is recorded but not complete: %w. The region completes it later; `bizra status` shows when", what, err)
@@ -140,5 +163,6 @@ func changeVoters(cmd *cobra.Command, named operate.VoterChange, what, result st
 		note(cmd, "Its key can still read the ledger. Retire it, and propose the new document:\n  bizra federation amend federation.json --region %s --retire-node %s --out next.json",
 			s.Region, change.Leaves)
 	}
+
 	return done(cmd, r, "%s", result)
 }

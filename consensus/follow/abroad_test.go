@@ -22,11 +22,15 @@ import (
 )
 
 // mirrorsOn copies region a's ledger on a host and stores the copy on disk.
-func mirrorsOn(t testing.TB, fed *fsmtest.Federation, h host.Host, dir string, onRefused func(*Refused), peers ...peer.ID) *Mirrors {
+func mirrorsOn(
+	t testing.TB, fed *fsmtest.Federation, h host.Host, dir string, onRefused func(*Refused), peers ...peer.ID,
+) *Mirrors {
 	t.Helper()
 	path := filepath.Join(dir, "a")
 	cfg := mirrorsConfig(h)
-	cfg.Regions, cfg.Peers, cfg.OnRefused = []string{"a"}, func(string) []peer.ID { return peers }, onRefused
+	cfg.Regions = []string{"a"}
+	cfg.Peers = func(string) []peer.ID { return peers }
+	cfg.OnRefused = onRefused
 	cfg.Open = func(region string) (MirrorReplica, error) {
 		st, err := pebblestore.Open(path, pebblestore.Options{Series: fsm.Series(), Logger: quiet()})
 		if err != nil {
@@ -34,13 +38,16 @@ func mirrorsOn(t testing.TB, fed *fsmtest.Federation, h host.Host, dir string, o
 		}
 		return OpenMirror(st, fsm.Config{Region: region, Document: documentOf(fed.Document)})
 	}
+
 	cfg.Discard = func(string) error { return os.RemoveAll(path) }
 	return NewMirrors(cfg)
 }
 
 func (c *Mirror) reaches(t testing.TB, o *origin) {
 	t.Helper()
-	check.Eventually(t, patience, "the copy has all of its origin", func() bool { return c.Status().Size == o.m.Size() })
+	check.Eventually(t, patience, "the copy has all of its origin", func() bool {
+		return c.Status().Size == o.m.Size()
+	})
 	check.Eventually(t, patience, "the copy has the newest seal", func() bool {
 		seal := c.Status().Seal
 		return seal != nil && seal.Size == o.m.Size()
@@ -48,8 +55,9 @@ func (c *Mirror) reaches(t testing.TB, o *origin) {
 	mirrored(t, o, c)
 }
 
-// TestMirrorsOverLibp2p lets a voter of region b copy region a's ledger, with real access rules. The origin restarts. The copy restarts
-// from its disk, once with damaged files. A voter that only a's ledger lists gets access. At the end, the origin lies.
+// TestMirrorsOverLibp2p lets a voter of region b copy region a's ledger, with real access rules. The origin restarts.
+// The copy restarts from its disk, once with damaged files. A voter that only a's ledger lists gets access. At the end,
+// the origin lies.
 //
 //test:e2e
 func TestMirrorsOverLibp2p(t *testing.T) {
@@ -89,7 +97,9 @@ func TestMirrorsOverLibp2p(t *testing.T) {
 	fresh := newHost(t, added, overTCP)
 	knows(fresh, copying)
 	f := followRegionOn(t, fed, fresh, "b", copying.ID())
-	check.Eventually(t, patience, "a node that no ledger names is refused", func() bool { return check.Count(t, f.f.metrics.left.WithLabelValues(leftRefused)) > 0 })
+	check.Eventually(t, patience, "a node that no ledger names is refused", func() bool {
+		return check.Count(t, f.f.metrics.left.WithLabelValues(leftRefused)) > 0
+	})
 	if f.replica.Size() != 0 {
 		t.Fatal("it learned something")
 	}
@@ -133,27 +143,31 @@ func damage(t *testing.T, dir string) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for _, name := range names {
 			b, err := os.ReadFile(name)
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			for i := len(b) / 4; i < len(b)*3/4; i++ {
 				b[i] ^= 0x5a
 				spoiled++
 			}
+
 			if err := os.WriteFile(name, b, 0o600); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
+
 	if spoiled == 0 {
 		t.Fatal("nothing was damaged")
 	}
 }
 
-// Nobody signs the time of a region's founding, and no later entry depends on it. If a voter changes it, the next seal and the other voters
-// reveal that the ledger is different.
+// Nobody signs the time of a region's founding, and no later entry depends on it. If a voter changes it, the next seal
+// and the other voters reveal that the ledger is different.
 func TestAMirrorThatTookAnAlteredLogTimeIsBuiltAnew(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		fed, told := openFed(), &abroad{}
@@ -165,6 +179,7 @@ func TestAMirrorThatTookAnAlteredLogTimeIsBuiltAnew(t *testing.T) {
 			}
 			return true
 		}))
+
 		n.add("a2", serves(o.server()))
 		n.add("a3", serves(o.server()))
 		d := newDisks(fed)
@@ -173,6 +188,7 @@ func TestAMirrorThatTookAnAlteredLogTimeIsBuiltAnew(t *testing.T) {
 		if st := s.Of("a").Status(); altered != 1 || st.Size != 51 || st.Refused != "" {
 			t.Fatalf("%d log times were altered and taken: %+v", altered, st)
 		}
+
 		n.add("a1", serves(o.server()))
 		o.grow(1).seal()
 		pass(time.Minute)
@@ -180,18 +196,20 @@ func TestAMirrorThatTookAnAlteredLogTimeIsBuiltAnew(t *testing.T) {
 		if _, discarded := d.count("a"); discarded != 1 {
 			t.Errorf("discarded %d times", discarded)
 		}
+
 		for _, r := range told.told() {
 			if r.Most() {
 				t.Errorf("the region was blamed: %+v", r)
 			}
 		}
+
 		closeMirrors(t, s)
 	})
 }
 
-// TestAVoterThatSaysThatClocksWereAhead has a voter that moves a log time by a year and claims that its region's clocks are
-// right again. The copy must not wait for a year. It finds that the other voters have another ledger, and is built again. The
-// region is not blamed.
+// TestAVoterThatSaysThatClocksWereAhead has a voter that moves a log time by a year and claims that its region's clocks
+// are right again. The copy must not wait for a year. It finds that the other voters have another ledger, and is built
+// again. The region is not blamed.
 func TestAVoterThatSaysThatClocksWereAhead(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		fed, told := openFed(), &abroad{}
@@ -205,6 +223,7 @@ func TestAVoterThatSaysThatClocksWereAhead(t *testing.T) {
 			}
 			return true
 		}))
+
 		n.add("a2", serves(o.server()))
 		n.add("a3", serves(o.server()))
 		d := newDisks(fed)
@@ -213,6 +232,7 @@ func TestAVoterThatSaysThatClocksWereAhead(t *testing.T) {
 		if st := s.Of("a").Status(); altered != 1 || st.Size != 51 {
 			t.Fatalf("%d log times were altered and taken: %+v", altered, st)
 		}
+
 		n.add("a1", serves(o.server()))
 		o.grow(1).seal()
 		pass(time.Minute)
@@ -222,15 +242,19 @@ func TestAVoterThatSaysThatClocksWereAhead(t *testing.T) {
 				t.Errorf("the region was blamed: %+v", r)
 			}
 		}
+
 		closeMirrors(t, s)
 	})
 }
 
-// TestAMirrorIsKeptForWhatWasVotedForAlone checks when a copy is kept that differs from its region. If only entries after the
-// last vote differ, they may be one peer's lie, so the copy is discarded. If the region has rewritten entries that were voted
-// for, the copy may be the last one with them, so it is kept.
+// TestAMirrorIsKeptForWhatWasVotedForAlone checks when a copy is kept that differs from its region. If only entries
+// after the last vote differ, they may be one peer's lie, so the copy is discarded. If the region has rewritten entries
+// that were voted for, the copy may be the last one with them, so it is kept.
 func TestAMirrorIsKeptForWhatWasVotedForAlone(t *testing.T) {
-	for name, common := range map[string]int{"a lie after the vote": 40, "the region has rewritten what was voted for": 20} {
+	for name, common := range map[string]int{
+		"a lie after the vote":                        40,
+		"the region has rewritten what was voted for": 20,
+	} {
 		bubble(t, func(t *testing.T, n *mesh) {
 			fed, told := openFed(), &abroad{}
 			o := presentOrigin(t, fed).grow(50)
@@ -242,6 +266,7 @@ func TestAMirrorIsKeptForWhatWasVotedForAlone(t *testing.T) {
 					c.Keep = func(string, *fsm.View) (int64, error) { return 30, nil }
 				})
 			}
+
 			s := copies()
 			synctest.Wait()
 			mirrored(t, o, s.Of("a"))
@@ -249,11 +274,13 @@ func TestAMirrorIsKeptForWhatWasVotedForAlone(t *testing.T) {
 			for _, p := range []peer.ID{"a1", "a2", "a3"} {
 				n.add(p, serves(goesBy.server()))
 			}
+
 			s = copies()
 			pass(5 * time.Minute)
 			if err := s.Of("a").Read(func(*fsm.View) error { return nil }); err != nil {
 				t.Errorf("%s: the copy cannot be read: %v", name, err)
 			}
+
 			_, discarded := d.count("a")
 			if common >= 30 {
 				mirrored(t, goesBy, s.Of("a"))

@@ -16,8 +16,9 @@ import (
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
-// BenchmarkCatchUp commits gated transitions like a leader, but without Raft and its disk. Then a copy in another region fetches and
-// executes all of them. Both use Pebble. The copy can keep up if followed/s is at least committed/s. The first batch opens the sessions.
+// BenchmarkCatchUp commits gated transitions like a leader, but without Raft and its disk. Then a copy in another
+// region fetches and executes all of them. Both use Pebble. The copy can keep up if followed/s is at least committed/s.
+// The first batch opens the sessions.
 func BenchmarkCatchUp(b *testing.B) {
 	const proofs, batch, sealEvery = 16384, 64, 4096
 	fed := fsmtest.New(2, 3, fsmtest.DefaultRules, fsmtest.Open)
@@ -37,16 +38,20 @@ func BenchmarkCatchUp(b *testing.B) {
 				}
 				raw[i] = agent.Sign(s.Action, s.Data, s.Head).Canonical()
 			}
+
 			began := time.Now()
-			if last = commit(b, o, raw); (n+1)*batch%sealEvery == 0 {
+			last = commit(b, o, raw)
+			if (n+1)*batch%sealEvery == 0 {
 				o.seal()
 			}
 			committing += time.Since(began)
 		}
+
 		began := time.Now()
 		catchUp(b, fed, o)
 		following += time.Since(began)
 	}
+
 	total := float64(rounds * proofs)
 	b.ReportMetric(total/committing.Seconds(), "committed/s")
 	b.ReportMetric(total/following.Seconds(), "followed/s")
@@ -64,15 +69,18 @@ func commit(b *testing.B, o *origin, raw [][]byte) []fsm.Receipt {
 		}
 		envelopes[i], canonical[i] = e, e.Canonical()
 	}
+
 	if err := errors.Join(pci.VerifyBatch(envelopes)...); err != nil {
 		b.Fatal(err)
 	}
+
 	receipts := o.apply(fsm.EncodeProofs(o.now, canonical)).Receipts
 	for _, r := range receipts {
 		if !r.Accepted() {
 			b.Fatal(r.Message())
 		}
 	}
+
 	return receipts
 }
 
@@ -81,15 +89,18 @@ func pebbleOrigin(b *testing.B, fed *fsmtest.Federation) *origin {
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	o := &origin{t: b, fed: fed, region: "a", st: st, feed: NewFeed(0), now: logStart}
 	if o.m, err = fsm.Open(st, fsm.Config{Region: "a"}); err != nil {
 		b.Fatal(err)
 	}
+
 	b.Cleanup(func() {
 		if err := errors.Join(o.m.Close(), st.Close()); err != nil {
 			b.Error(err)
 		}
 	})
+
 	o.apply(fsm.EncodeGenesis(o.now, fed.Document.Canonical()))
 	return o
 }
@@ -109,6 +120,7 @@ func catchUp(b *testing.B, fed *fsmtest.Federation, o *origin) {
 		}
 		return OpenMirror(st, fsm.Config{Region: region, Document: documentOf(fed.Document)})
 	}
+
 	cfg.Discard = func(string) error { return errors.New("not here") }
 	s := NewMirrors(cfg)
 	for c := s.Of("a"); ; {
@@ -118,6 +130,7 @@ func catchUp(b *testing.B, fed *fsmtest.Federation, o *origin) {
 		}
 		<-changed
 	}
+
 	cancel()
 	if err := s.Close(); err != nil {
 		b.Error(err)

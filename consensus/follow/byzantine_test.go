@@ -89,8 +89,14 @@ func lies() []lie {
 		{"white space in an entry", leftEntry, forge(40, `"v":1}`, `"v":1 }`)},
 		{"no JSON", leftEntry, onEntries(func(f *frame) { f.Entries[len(f.Entries)-1] = []byte("\x00\xff") })},
 		{"a gap in a frame", leftEntry, onEntries(func(f *frame) { f.Entries = slices.Delete(f.Entries, 5, 6) })},
-		{"a gap between frames", leftOrder, onEntries(func(f *frame) { f.First, f.Entries = f.First+1, f.Entries[1:] })},
-		{"two entries in the wrong order", leftEntry, onEntries(func(f *frame) { f.Entries[7], f.Entries[8] = f.Entries[8], f.Entries[7] })},
+		{"a gap between frames", leftOrder, onEntries(func(f *frame) {
+			f.First++
+			f.Entries = f.Entries[1:]
+		})},
+		{
+			"two entries in the wrong order", leftEntry,
+			onEntries(func(f *frame) { f.Entries[7], f.Entries[8] = f.Entries[8], f.Entries[7] }),
+		},
 		{"an entry twice", leftEntry, onEntries(func(f *frame) { f.Entries[8] = f.Entries[7] })},
 		{"an empty entry", leftMalformed, onEntries(func(f *frame) { f.Entries[3] = nil })},
 		{"an entry of too many bytes", leftMalformed, onEntries(func(f *frame) { f.Entries[3] = make([]byte, 65536) })},
@@ -101,7 +107,11 @@ func lies() []lie {
 		{"more entries than it says it has", leftMalformed, onEntries(func(f *frame) { f.Size = f.First })},
 		{"an unknown kind of frame", leftMalformed, onEntries(func(f *frame) { f.Kind = 9 })},
 		{"entries in a heartbeat", leftMalformed, onEntries(func(f *frame) { f.Kind = frameHeartbeat })},
-		{"no entries, although it claims to have some", leftOrder, onEntries(func(f *frame) { f.Kind, f.First, f.Entries = frameHeartbeat, 0, nil })},
+		{"no entries, although it claims to have some", leftOrder, onEntries(func(f *frame) {
+			f.Kind = frameHeartbeat
+			f.First = 0
+			f.Entries = nil
+		})},
 		{"a frame that is too long", leftMalformed, raw([]byte{0, 0x10, 0, 1, 1})},
 		{"the largest possible length", leftMalformed, raw([]byte{0xff, 0xff, 0xff, 0xff, 1})},
 		{"an empty frame", leftMalformed, raw([]byte{0, 0, 0, 0})},
@@ -122,21 +132,39 @@ func lies() []lie {
 			f.Entries = newOrigin(t, o.fed, "b").grow(20).entries()
 			return true, true
 		}},
-		{"a seal twice under two numbers", leftOrder, func(_ *testing.T, _ *origin, f *frame, out io.Writer) (bool, bool) {
-			if f.Kind != frameSeal {
-				return true, false
-			}
-			_ = p2p.WriteMessage(out, FrameBytesMax, f)
-			f.Seal.Number++
-			f.Seals++
-			return true, true
-		}},
+		{
+			"a seal twice under two numbers", leftOrder,
+			func(_ *testing.T, _ *origin, f *frame, out io.Writer) (bool, bool) {
+				if f.Kind != frameSeal {
+					return true, false
+				}
+				_ = p2p.WriteMessage(out, FrameBytesMax, f)
+				f.Seal.Number++
+				f.Seals++
+				return true, true
+			},
+		},
 		{"a seal before its place", leftOrder, func(_ *testing.T, _ *origin, f *frame, out io.Writer) (bool, bool) {
 			if f.Kind != frameEntries {
 				return true, false
 			}
-			seal := &wireSeal{Origin: "test/a", Size: 61, Root: make([]byte, 32), State: make([]byte, 32), DocumentDigest: make([]byte, 32)}
-			_ = p2p.WriteMessage(out, FrameBytesMax, &frame{Kind: frameSeal, Size: f.Size, Seals: f.Seals, TimeMillis: f.TimeMillis, Seal: seal})
+
+			seal := &wireSeal{
+				Origin:         "test/a",
+				Size:           61,
+				Root:           make([]byte, 32),
+				State:          make([]byte, 32),
+				DocumentDigest: make([]byte, 32),
+			}
+
+			_ = p2p.WriteMessage(out, FrameBytesMax, &frame{
+				Kind:       frameSeal,
+				Size:       f.Size,
+				Seals:      f.Seals,
+				TimeMillis: f.TimeMillis,
+				Seal:       seal,
+			})
+
 			return true, true
 		}},
 	}
@@ -156,12 +184,14 @@ func TestByzantinePeersAreLeftAndNothingFalseIsTaken(t *testing.T) {
 					}
 					return forward
 				}))
+
 				n.add("honest", nil) // unreachable at first
 				r := start(t, fed, n)
 				pass(time.Second)
 				if told == 0 {
 					t.Fatal("no lie was told")
 				}
+
 				prefixOf(t, o, r.replica)
 				if r.replica.Size() == o.m.Size() && c.reason != leftOrder {
 					t.Fatal("all was taken from the liar: the lie changed nothing")
@@ -175,6 +205,7 @@ func TestByzantinePeersAreLeftAndNothingFalseIsTaken(t *testing.T) {
 				if r.f.Status().Diverged != "" {
 					t.Fatal("one liar of two peers made the replica doubt itself")
 				}
+
 				n.add("honest", serves(o.server()))
 				pass(time.Minute)
 				sameAs(t, o, r.replica)
@@ -206,6 +237,7 @@ func TestAByzantinePeerIsAskedAgainOnlyMuchLater(t *testing.T) {
 		if n.opened("liar") != 1 {
 			t.Fatalf("asked %d times within two minutes", n.opened("liar"))
 		}
+
 		pass(time.Hour)
 		if got := n.opened("liar"); got < 12 || got > 26 {
 			t.Fatalf("asked %d times within an hour", got)
@@ -223,6 +255,7 @@ func TestALongFrameIsRefusedBeforeItIsRead(t *testing.T) {
 			if _, err := readRequest(s); err != nil {
 				return err
 			}
+
 			b := binary.BigEndian.AppendUint32(nil, 1<<31)
 			for {
 				k, err := s.Write(b)
@@ -233,6 +266,7 @@ func TestALongFrameIsRefusedBeforeItIsRead(t *testing.T) {
 				b = make([]byte, 1<<16)
 			}
 		})
+
 		n.add("gone", nil)
 		r := start(t, fed, n)
 		pass(time.Second)

@@ -34,8 +34,8 @@ func back(n *mesh, o *origin) {
 	}
 }
 
-// TestAByzantineMemberDoesNotKeepAnother lets a member follow another member, because it reaches no voter. The other one sends an
-// entry with an invalid signature. The member must refuse it and return to the voters.
+// TestAByzantineMemberDoesNotKeepAnother lets a member follow another member, because it reaches no voter. The other
+// one sends an entry with an invalid signature. The member must refuse it and return to the voters.
 func TestAByzantineMemberDoesNotKeepAnother(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		fed := openFed()
@@ -47,6 +47,7 @@ func TestAByzantineMemberDoesNotKeepAnother(t *testing.T) {
 		if r.replica.Size() != 51 || !strings.Contains(r.f.Status().Refused, errSignature.Error()) {
 			t.Fatalf("%d entries were taken: %+v", r.replica.Size(), r.f.Status())
 		}
+
 		back(n, honest)
 		pass(15 * time.Second)
 		honest.grow(2).seal()
@@ -84,6 +85,7 @@ func TestAnHourWithoutVoters(t *testing.T) {
 				if tries := n.opened("v1"); tries < 30 || tries > 120 {
 					t.Errorf("a voter was tried %d times in an hour", tries)
 				}
+
 				back(n, honest.grow(5))
 				if !c.misled {
 					pass(seekMax)
@@ -94,9 +96,11 @@ func TestAnHourWithoutVoters(t *testing.T) {
 					_ = r.stop()
 					return
 				}
+
 				if err := <-r.done; !errors.Is(err, ErrForked) || !strings.Contains(err.Error(), "2 of 3") {
 					t.Fatalf("stopped with %v", err)
 				}
+
 				again := start(t, fed, n, voters(n), func(c *Config) { c.Suspects = r.f.Suspects() })
 				pass(time.Second)
 				sameAs(t, honest, again.replica)
@@ -106,7 +110,8 @@ func TestAnHourWithoutVoters(t *testing.T) {
 	}
 }
 
-// TestAMemberThatWithholdsIsLeft has a peer that sends valid entries but withholds newer ones, or sends them very slowly.
+// TestAMemberThatWithholdsIsLeft has a peer that sends valid entries but withholds newer ones, or sends them very
+// slowly.
 func TestAMemberThatWithholdsIsLeft(t *testing.T) {
 	for _, trickles := range []bool{false, true} {
 		bubble(t, func(t *testing.T, n *mesh) {
@@ -115,6 +120,7 @@ func TestAMemberThatWithholdsIsLeft(t *testing.T) {
 			for range 50 {
 				honest.grow(1)
 			}
+
 			cutOff(n)
 			n.add("m1", serves(old.server()))
 			n.add("m2", serves(honest.server()))
@@ -123,6 +129,7 @@ func TestAMemberThatWithholdsIsLeft(t *testing.T) {
 			if s := r.f.Status(); s.Peer != "m1" {
 				t.Fatalf("it follows %+v", s)
 			}
+
 			r.f.Expect(honest.m.Size()) // learned from a certificate
 			for range 12 {
 				if trickles {
@@ -130,6 +137,7 @@ func TestAMemberThatWithholdsIsLeft(t *testing.T) {
 				}
 				pass(5 * time.Second)
 			}
+
 			sameAs(t, honest, r.replica)
 			if got := check.Count(t, r.f.metrics.left.WithLabelValues(leftStale)); got != 1 {
 				t.Errorf("peers were left %v times for being stale", got)
@@ -139,7 +147,8 @@ func TestAMemberThatWithholdsIsLeft(t *testing.T) {
 	}
 }
 
-// TestARemovedVoterIsNotTakenAtItsWord checks that a peer loses the trust of a voter when it is removed, even while it is followed.
+// TestARemovedVoterIsNotTakenAtItsWord checks that a peer loses the trust of a voter when it is removed, even while it
+// is followed.
 func TestARemovedVoterIsNotTakenAtItsWord(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		fed := openFed()

@@ -8,8 +8,8 @@ import (
 	"github.com/bizra/bizra/fsm/federation"
 )
 
-// An entry that puts a federation document in force contains only its digest, so the document is sent before the entry. It is sent in
-// parts, because it can be four times as long as other frames.
+// An entry that puts a federation document in force contains only its digest, so the document is sent before the entry.
+// It is sent in parts, because it can be four times as long as other frames.
 
 const documentPartBytes = 64 << 10
 
@@ -21,8 +21,8 @@ func (f *frame) checkDocument() error {
 	return nil
 }
 
-// documentDue puts the next part of a document into f if the entry at pos needs one that the follower doesn't have. If a later entry needs
-// a document, it sets to, the end of the next entries, before that entry.
+// documentDue puts the next part of a document into f if the entry at pos needs one that the follower doesn't have. If
+// a later entry needs a document, it sets to, the end of the next entries, before that entry.
 func documentDue(v *fsm.View, f *frame, pos *position, to *int64) (due bool, err error) {
 	index, digest, found, err := v.NextDocument(pos.next)
 	if err == nil && found && index == pos.next {
@@ -32,14 +32,19 @@ func documentDue(v *fsm.View, f *frame, pos *position, to *int64) (due bool, err
 				return false, err
 			}
 		}
+
 		if pos.document < int64(len(text)) {
-			f.Kind, f.DocumentFrom, f.DocumentSize = frameDocument, pos.document, int64(len(text))
+			f.Kind = frameDocument
+			f.DocumentFrom = pos.document
+			f.DocumentSize = int64(len(text))
 			f.Document = text[pos.document:min(int64(len(text)), pos.document+documentPartBytes)]
 			pos.document += int64(len(f.Document))
 			return true, nil
 		}
+
 		index, _, found, err = v.NextDocument(pos.next + 1)
 	}
+
 	if err == nil && found {
 		*to = min(*to, index)
 	}
@@ -56,6 +61,7 @@ func (f *Follower) takeDocument(fr *frame) error {
 	if in.whole || fr.DocumentFrom != int64(len(in.text)) {
 		return outOfOrder("bytes of a document from %d on, after %d received bytes (complete: %v)", fr.DocumentFrom, len(in.text), in.whole)
 	}
+
 	in.text = append(in.text, fr.Document...)
 	if int64(len(in.text)) < fr.DocumentSize {
 		return nil
@@ -63,6 +69,7 @@ func (f *Follower) takeDocument(fr *frame) error {
 	if err := f.cfg.Replica.OfferDocument(in.text); err != nil {
 		return fmt.Errorf("%w: take a federation document: %w", ErrReplica, err)
 	}
+
 	*in = incoming{whole: true}
 	return nil
 }

@@ -29,6 +29,7 @@ func (o *origin) adopt(change func(*federation.Document)) *origin {
 	if r := o.apply(fsm.EncodeAdopt(o.now, proof.Canonical(), next.Document.Canonical())).Receipts[0]; !r.Accepted() {
 		o.t.Fatalf("adoption: %v %s", r.Code, r.Reason)
 	}
+
 	o.fed = next
 	o.agent.Follow(next.Document)
 	return o
@@ -74,6 +75,7 @@ func TestFollowersGoThroughAdoptions(t *testing.T) {
 				if size := len(o.fed.Document.Canonical()); size <= 2*documentPartBytes {
 					t.Fatalf("a document of %d bytes goes in one frame: the test does not test", size)
 				}
+
 				o.grow(5)
 				n.add("v1", serves(o.server()))
 				r := startWith(t, replicaOwning(t, versions[own]), n)
@@ -85,6 +87,7 @@ func TestFollowersGoThroughAdoptions(t *testing.T) {
 				if d := r.replica.InForce(); d.Version != 4 || r.f.Status().Diverged != "" || n.opened("v1") != 1 {
 					t.Fatalf("version %d is in force after %d streams: %+v", d.Version, n.opened("v1"), r.f.Status())
 				}
+
 				_ = r.stop()
 				if held := versions[own].Digest(); !bytes.Equal(r.f.request().Holds, held[:]) {
 					t.Fatal("the follower does not say which document it has")
@@ -121,7 +124,10 @@ func TestPeersThatCheatWithDocuments(t *testing.T) {
 		tell         func(f *frame, parts int, out io.Writer) (forward, told bool)
 	}{
 		{"none is sent", leftEntry, func(*frame, int, io.Writer) (bool, bool) { return false, true }},
-		{"another is sent", leftEntry, func(f *frame, _ int, _ io.Writer) (bool, bool) { f.Document[0] ^= 1; return true, true }},
+		{
+			"another is sent", leftEntry,
+			func(f *frame, _ int, _ io.Writer) (bool, bool) { f.Document[0] ^= 1; return true, true },
+		},
 		{"its first part is not sent", leftOrder, func(f *frame, _ int, _ io.Writer) (bool, bool) {
 			return f.DocumentFrom > 0, f.DocumentFrom == 0
 		}},
@@ -164,6 +170,7 @@ func TestPeersThatCheatWithDocuments(t *testing.T) {
 					}
 					return forward
 				}))
+
 				n.add("honest", nil)
 				r := startWith(t, replicaOwning(t, first.Document), n)
 				pass(time.Second)
@@ -171,8 +178,10 @@ func TestPeersThatCheatWithDocuments(t *testing.T) {
 					t.Fatal("no lie was told")
 				}
 				if got := check.Count(t, r.f.metrics.left.WithLabelValues(c.reason)); got != 1 || r.replica.Size() != at || r.f.Status().Diverged != "" {
-					t.Fatalf("the liar was left %v times for %q, with %d of %d entries: %+v", got, c.reason, r.replica.Size(), at, r.f.Status())
+					t.Fatalf("the liar was left %v times for %q, with %d of %d entries: %+v",
+						got, c.reason, r.replica.Size(), at, r.f.Status())
 				}
+
 				n.add("honest", serves(o.server()))
 				pass(time.Minute)
 				synctest.Wait()

@@ -41,18 +41,21 @@ func (p *faulty) serve(ctx context.Context, s Stream) error {
 	if len(p.plan) == 0 {
 		return p.inner(ctx, s)
 	}
+
 	f := p.plan[0]
 	p.plan = p.plan[1:]
 	if f.kind == faultUnreachable {
 		p.met[f.kind].Add(1)
 		return errors.New("not now")
 	}
+
 	n := 0
 	return relay(p.inner, func(fr *frame, out io.Writer) bool {
 		n++
 		if n <= f.frame || f.kind == faultNone {
 			return true
 		}
+
 		switch f.kind {
 		case faultCut:
 			b := encoded(p.t, fr)
@@ -62,16 +65,19 @@ func (p *faulty) serve(ctx context.Context, s Stream) error {
 			switch fr.Kind {
 			case frameEntries:
 				e := fr.Entries[f.at%len(fr.Entries)]
-				// Do not change the log time. Nobody signs the time of the founding, so only the next seal would reveal the change.
+				// Do not change the log time. Nobody signs the time of the founding, so only the next seal would reveal
+				// the change.
 				e[f.at%bytes.LastIndex(e, []byte(`"time":`))] ^= p.mask
 			case frameSeal:
 				fr.Seal.State[f.at%32] ^= p.mask
 			default:
 				return true
 			}
+
 			p.met[f.kind].Add(1)
 			return true
 		}
+
 		p.met[f.kind].Add(1)
 		return false
 	})(ctx, s)
@@ -79,7 +85,10 @@ func (p *faulty) serve(ctx context.Context, s Stream) error {
 
 func drawPlan(t *rapid.T) []streamFault {
 	return rapid.SliceOfN(rapid.Custom(func(t *rapid.T) streamFault {
-		return streamFault{rapid.IntRange(0, faultKinds-1).Draw(t, "kind"), rapid.IntRange(0, 3).Draw(t, "frame"), rapid.IntRange(0, 100_000).Draw(t, "at")}
+		return streamFault{
+			rapid.IntRange(0, faultKinds-1).Draw(t, "kind"), rapid.IntRange(0, 3).Draw(t, "frame"),
+			rapid.IntRange(0, 100_000).Draw(t, "at"),
+		}
 	}), 0, 6).Draw(t, "plan")
 }
 
@@ -95,6 +104,7 @@ func TestAnyFaultsEndInTheSameLedger(t *testing.T) {
 			rt.Fatal(failure)
 		}
 	})
+
 	for kind := faultUnreachable; kind < faultKinds; kind++ {
 		if met[kind].Load() == 0 {
 			t.Errorf("fault %d never happened", kind)
@@ -107,15 +117,18 @@ func followThrough(t *testing.T, plans [2][]streamFault, steps []int, met *[faul
 	n := newMesh(ctx)
 	defer n.wg.Wait()
 	defer cancel()
+
 	fed := openFed()
 	o := newOrigin(t, fed, "a").grow(30).seal()
 	for i, plan := range plans {
 		p := &faulty{t: t, inner: serves(o.server()), mask: 1 << i, plan: plan, met: met}
 		n.add(peer.ID(fmt.Sprint("faulty", i)), p.serve)
 	}
+
 	n.add("honest", serves(o.server()))
 	r := start(t, fed, n, func(c *Config) { c.Voters = func() []peer.ID { return nil } })
 	defer func() { _ = r.stop() }()
+
 	for _, k := range steps {
 		if k%7 == 0 {
 			o.grow(1).seal()
@@ -126,12 +139,14 @@ func followThrough(t *testing.T, plans [2][]streamFault, steps []int, met *[faul
 			return err
 		}
 	}
+
 	pass(time.Minute)
 	if why := r.f.Status().Diverged; why != "" {
 		return errors.New(why)
 	}
 	if r.replica.Size() != o.m.Size() {
-		return fmt.Errorf("after a minute the replica has %d entries of %d: %+v", r.replica.Size(), o.m.Size(), r.f.Status())
+		return fmt.Errorf("after a minute the replica has %d entries of %d: %+v",
+			r.replica.Size(), o.m.Size(), r.f.Status())
 	}
 	return differs(o, r.replica)
 }

@@ -15,8 +15,8 @@ func NewFeed(size int64) *Feed {
 	return &Feed{size: size, changed: make(chan struct{}), senders: map[*sender]bool{}}
 }
 
-// Advance announces the new size of the ledger, and whether there may be a new seal. Call it when the entries can be read. It doesn't
-// block.
+// Advance announces the new size of the ledger, and whether there may be a new seal. Call it when the entries can be
+// read. It doesn't block.
 func (f *Feed) Advance(size int64, sealed bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -22,15 +22,15 @@ import (
 
 // Errors of [Follower.Run].
 var (
-	// ErrDiverged means that most of the region's voters send something that this replica refuses. The replica is wrong, or too old for what
-	// the region does now.
+	// ErrDiverged means that most of the region's voters send something that this replica refuses. The replica is
+	// wrong, or too old for what the region does now.
 	ErrDiverged = errors.New("this replica differs from its region")
 	// ErrReplica means that the replica itself failed, for example because of its disk.
 	ErrReplica = errors.New("this replica failed")
 )
 
-// Replica receives the entries. *fsm.Machine implements it. While the follower runs, nobody else may call ApplyParsed, ApplySeal,
-// OfferDocument or Size.
+// Replica receives the entries. *fsm.Machine implements it. While the follower runs, nobody else may call ApplyParsed,
+// ApplySeal, OfferDocument or Size.
 type Replica interface {
 	ApplyParsed(parsed []*fsm.Entry, entries [][]byte) error
 	ApplySeal(s *fsm.Seal) error
@@ -46,21 +46,23 @@ type Config struct {
 	Host    host.Host
 	Region  string // whose ledger to follow
 	Replica Replica
-	// Peers returns the nodes to follow, nearest first. It may contain this node. It is called often and concurrently, and must not block.
+	// Peers returns the nodes to follow, nearest first. It may contain this node. It is called often and concurrently,
+	// and must not block.
 	Peers func() []peer.ID
-	// Voters returns the region's voters. Only if more than half of them agree is the replica considered wrong. Signatures of their entries
-	// are not verified, because their leader has done so, unless Foreign is set. Other nodes are left as soon as a voter answers. It is called
-	// like Peers.
+	// Voters returns the region's voters. Only if more than half of them agree is the replica considered wrong.
+	// Signatures of their entries are not verified, because their leader has done so, unless Foreign is set. Other
+	// nodes are left as soon as a voter answers. It is called like Peers.
 	Voters func() []peer.ID
 	// Suspects are not asked for the first [suspectFor]; see [Follower.Suspects].
 	Suspects []peer.ID
-	// Foreign is set for another region's ledger. The whole region may lie, so the follower verifies signatures and log times.
-	// If the replica refuses what most peers send, the follower calls OnRefused instead of stopping.
+	// Foreign is set for another region's ledger. The whole region may lie, so the follower verifies signatures and log
+	// times. If the replica refuses what most peers send, the follower calls OnRefused instead of stopping.
 	Foreign bool
-	// OnRefused is called for every entry and seal of a foreign ledger that the replica refuses. Run calls it for each peer, again whenever
-	// the peer sends it again, a few times an hour. An error ends Run.
+	// OnRefused is called for every entry and seal of a foreign ledger that the replica refuses. Run calls it for each
+	// peer, again whenever the peer sends it again, a few times an hour. An error ends Run.
 	OnRefused func(*Refused) error
-	// OnExecuted is called by Run with each seal that the replica has also computed, in order. Its number counts the replica's own seals.
+	// OnExecuted is called by Run with each seal that the replica has also computed, in order. Its number counts the
+	// replica's own seals.
 	OnExecuted func(*fsm.Seal)
 	// OnAdvance is called by Run with the new size after each commit, and after each seal with sealed = true.
 	OnAdvance   func(size int64, sealed bool)
@@ -98,8 +100,8 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Follower keeps a replica up to date with a region's ledger. The goroutine of Run owns all fields except those guarded by mu, and passes
-// them on while a frame is processed.
+// Follower keeps a replica up to date with a region's ledger. The goroutine of Run owns all fields except those guarded
+// by mu, and passes them on while a frame is processed.
 type Follower struct {
 	cfg     Config
 	metrics *followerMetrics
@@ -135,7 +137,8 @@ func New(cfg Config) (*Follower, error) {
 		return nil, err
 	}
 	f.metrics = newFollowerMetrics(&f.cfg, f.Status)
-	f.status.Size, f.status.Seals = f.at.size, f.at.seals
+	f.status.Size = f.at.size
+	f.status.Seals = f.at.seals
 	return f, nil
 }
 
@@ -154,16 +157,19 @@ func (f *Follower) readPosition() error {
 	return nil
 }
 
-// Run follows until ctx ends and returns its error, or until the replica fails ([ErrReplica]) or is wrong ([ErrDiverged], [ErrForked]). It
-// can be called once.
+// Run follows until ctx ends and returns its error, or until the replica fails ([ErrReplica]) or is wrong
+// ([ErrDiverged], [ErrForked]). It can be called once.
 func (f *Follower) Run(ctx context.Context) error {
 	defer f.metrics.Unregister()
+
 	if f.cfg.once {
 		return f.runOnce(ctx)
 	}
+
 	var next peer.ID // a voter that answered while another peer was followed
 	for {
-		p, wait := next, time.Duration(0)
+		p := next
+		wait := time.Duration(0)
 		if p == "" {
 			p, wait = f.history.choose(f.cfg.signed.order(f.peers()), time.Now())
 		}
@@ -173,9 +179,15 @@ func (f *Follower) Run(ctx context.Context) error {
 			}
 			continue
 		}
+
 		var err error
 		next, err = f.followOrReturn(ctx, p)
-		f.set(func(s *FollowerStatus) { s.Peer, s.Following, s.Votes = "", false, false })
+		f.set(func(s *FollowerStatus) {
+			s.Peer = ""
+			s.Following = false
+			s.Votes = false
+		})
+
 		switch {
 		case ctx.Err() != nil:
 			return ctx.Err()
@@ -186,6 +198,7 @@ func (f *Follower) Run(ctx context.Context) error {
 			f.cfg.Logger.Info("following a voter instead of a member", "peer", next, "member", p)
 			continue
 		}
+
 		if err := f.leave(p, err); err != nil {
 			return err
 		}
@@ -212,6 +225,7 @@ func (f *Follower) leave(p peer.ID, err error) error {
 	if !ok {
 		why = &fault{reason: leftNetwork, err: err}
 	}
+
 	f.metrics.left.WithLabelValues(why.reason).Inc()
 	f.set(func(s *FollowerStatus) {
 		s.LastError = fmt.Sprintf("%v: %s", p, cut(why.Error()))
@@ -219,11 +233,14 @@ func (f *Follower) leave(p peer.ID, err error) error {
 			s.Refused = s.LastError
 		}
 	})
+
 	repeated := f.history.left(p, why, time.Now())
+
 	// A peer must not get another turn by ending the stream just before its time is up.
 	if why.reason == leftCheckpoint || f.cfg.signed.next() != nil {
 		f.cfg.signed.demote(p)
 	}
+
 	switch {
 	case why.code == unknownVersion:
 		f.cfg.Logger.Warn("this program is too old to execute the ledger any further", "peer", p, "error", why.err, "size", f.at.size)
@@ -236,12 +253,14 @@ func (f *Follower) leave(p peer.ID, err error) error {
 	default:
 		f.cfg.Logger.Info("peer left", "peer", p, "reason", why.reason, "error", why.err, "size", f.at.size)
 	}
+
 	if why.claim == nil {
 		return nil
 	}
 	if f.cfg.Foreign {
 		return f.foreignClaim(why)
 	}
+
 	voters := f.others(f.cfg.Voters()) // more than half of them must agree that the replica is wrong
 	agree := f.history.claimants(*why.claim, voters)
 	if agree < len(voters)/2+1 {
@@ -250,7 +269,9 @@ func (f *Follower) leave(p peer.ID, err error) error {
 	if why.reason == leftFork || len(f.Suspects()) > 0 { // one of them may have forged entries
 		return &forked{agree, len(voters), f.at.size, why.err}
 	}
-	err = fmt.Errorf("%w: %d of %d voters agree on what it refuses at entry %d, seal %d: %w", ErrDiverged, agree, len(voters), f.at.size, f.at.seals, why.err)
+
+	err = fmt.Errorf("%w: %d of %d voters agree on what it refuses at entry %d, seal %d: %w",
+		ErrDiverged, agree, len(voters), f.at.size, f.at.seals, why.err)
 	f.set(func(s *FollowerStatus) { s.Diverged = err.Error() })
 	f.cfg.Logger.Error("stopped following because the replica has diverged; nothing was removed. If this program is older than that of other nodes, update it. Otherwise start the node with an empty home",
 		"error", err)

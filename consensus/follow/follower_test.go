@@ -51,12 +51,14 @@ func TestFollowerCatchesUpAndThenFollowsAtOnce(t *testing.T) {
 			pass(frameInterval)
 			sameAs(t, o, r.replica)
 		}
+
 		o.seal()
 		synctest.Wait()
 		sameAs(t, o, r.replica)
 		if d := time.Since(began); d != 5*frameInterval {
 			t.Fatalf("following took %v of virtual time: something waited", d)
 		}
+
 		s := r.f.Status()
 		if s.Peer != "v1" || !s.Following || s.Size != o.m.Size() || s.Seals != 3 || s.LagEntries != 0 || s.LagMillis != 0 ||
 			s.Age != 0 || s.Diverged != "" || s.LastError != "" {
@@ -68,6 +70,7 @@ func TestFollowerCatchesUpAndThenFollowsAtOnce(t *testing.T) {
 		if err := r.stop(); !errors.Is(err, context.Canceled) {
 			t.Fatal(err)
 		}
+
 		synctest.Wait()
 		if n.opened("v1") != 1 {
 			t.Fatalf("%d streams were opened", n.opened("v1"))
@@ -101,6 +104,7 @@ func TestFollowerResumesAfterTheServerAndAfterItself(t *testing.T) {
 		if s := r.f.Status(); s.Following || s.Size != 101 || !strings.Contains(s.LastError, "no route") || s.Age < time.Minute {
 			t.Fatalf("status without a peer: %+v", s)
 		}
+
 		o.seal().grow(10) // the feed does not announce these
 		n.add("v1", serve(n.ctx))
 		pass(10 * time.Second)
@@ -127,7 +131,10 @@ func TestFollowerGoesToTheNextPeer(t *testing.T) {
 		after  time.Duration
 	}{
 		{"it cannot be reached", func(*origin) handler { return nil }, leftNetwork, 0},
-		{"it hangs up", func(*origin) handler { return func(context.Context, Stream) error { return nil } }, leftNetwork, 0},
+		{
+			"it hangs up", func(*origin) handler { return func(context.Context, Stream) error { return nil } },
+			leftNetwork, 0,
+		},
 		{"it says nothing", func(*origin) handler { return hang }, leftSilent, 15 * time.Second},
 		{"it falls silent", func(o *origin) handler {
 			frames := 0
@@ -171,6 +178,7 @@ func TestFollowerGoesToTheNextPeer(t *testing.T) {
 					}
 					pass(time.Millisecond)
 				}
+
 				sameAs(t, o, r.replica)
 				if n.opened("bad") != 1 || n.opened("good") != 1 {
 					t.Fatalf("%d and %d streams were opened", n.opened("bad"), n.opened("good"))
@@ -184,8 +192,8 @@ func TestFollowerGoesToTheNextPeer(t *testing.T) {
 	}
 }
 
-// TestAMemberWithoutALedgerIsLeft checks that members without a ledger, which started while their voters were busy, do not keep
-// following each other.
+// TestAMemberWithoutALedgerIsLeft checks that members without a ledger, which started while their voters were busy, do
+// not keep following each other.
 func TestAMemberWithoutALedgerIsLeft(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		fed := openFed()
@@ -201,14 +209,15 @@ func TestAMemberWithoutALedgerIsLeft(t *testing.T) {
 		if s := r.f.Status(); s.Peer != "member" || s.Size != 0 {
 			t.Fatalf("it does not follow the member: %+v", s)
 		}
+
 		n.add("voter", serves(o.server()))
 		pass(emptyAfter + emptyAfter/2) // and half as long again, for a heartbeat
 		sameAs(t, o, r.replica)
 	})
 }
 
-// TestAgeGrowsThroughAChain lets two members follow each other while the region is down. Neither may consider itself up to
-// date. Both must recover when the region returns.
+// TestAgeGrowsThroughAChain lets two members follow each other while the region is down. Neither may consider itself up
+// to date. Both must recover when the region returns.
 func TestAgeGrowsThroughAChain(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		fed := openFed()
@@ -228,6 +237,7 @@ func TestAgeGrowsThroughAChain(t *testing.T) {
 			srv := newServer(cfg)
 			meshes[1-i].add(peer.ID(fmt.Sprint("member", i)), serves(srv))
 		}
+
 		meshes[1].add("voter", nil) // the second member never reaches the voter
 		for range 10 {
 			pass(30 * time.Second)
@@ -240,6 +250,7 @@ func TestAgeGrowsThroughAChain(t *testing.T) {
 				}
 			}
 		}
+
 		meshes[0].add("voter", nil)
 		kill()
 		synctest.Wait() // nothing more is sent
@@ -252,12 +263,14 @@ func TestAgeGrowsThroughAChain(t *testing.T) {
 				}
 			}
 		}
+
 		if meshes[0].opened("member1") < 2 || meshes[1].opened("member0") < 2 {
 			t.Fatal("the members did not try each other: nothing was shown")
 		}
 		if check.Count(t, members[0].f.metrics.left.WithLabelValues(leftStale)) == 0 {
 			t.Fatal("nobody was left for being stale")
 		}
+
 		meshes[0].add("voter", voter)
 		pass(time.Minute)
 		for i, m := range members {
@@ -267,6 +280,7 @@ func TestAgeGrowsThroughAChain(t *testing.T) {
 			}
 			_ = m.stop()
 		}
+
 		n.wg.Wait()
 		meshes[0].wg.Wait()
 		meshes[1].wg.Wait()
@@ -319,6 +333,7 @@ func TestReplicaThatDivergedStops(t *testing.T) {
 				if s := r.f.Status(); s.Diverged != "" || !strings.Contains(s.Refused, c.wants) {
 					t.Fatalf("one peer of three was enough: %+v", s)
 				}
+
 				n.add("v2", serves(o.server()))
 				err := <-r.done
 				if errors.Is(err, ErrForked) != c.forks || errors.Is(err, ErrDiverged) == c.forks || !strings.Contains(err.Error(), c.wants) || !strings.Contains(err.Error(), "2 of 3 ") {
@@ -360,6 +375,7 @@ func TestReplicaThatFailsIsNotTakenForALie(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		n.add("v1", serves(o.server()))
 		r := startWith(t, m, n)
 		synctest.Wait()
@@ -385,6 +401,7 @@ func TestSignaturesAreVerifiedUnlessAVoterSendsThem(t *testing.T) {
 				fed := openFed()
 				o := newOrigin(t, fed, "a").grow(50)
 				honest := len(o.entries())
+
 				// The leader of this region accepts a proof with an invalid signature.
 				forged := o.proof().Canonical()
 				at := strings.Index(string(forged), `"value":"`) + len(`"value":"`)
@@ -393,6 +410,7 @@ func TestSignaturesAreVerifiedUnlessAVoterSendsThem(t *testing.T) {
 				if rec := o.apply(fsm.EncodeProofs(o.now, [][]byte{forged})).Receipts[0]; !rec.HasEntry {
 					t.Fatalf("the forged proof made no entry: %+v", rec)
 				}
+
 				o.grow(5).seal()
 				n.add("v1", serves(o.server()))
 				n.add("v2", nil)
@@ -401,15 +419,19 @@ func TestSignaturesAreVerifiedUnlessAVoterSendsThem(t *testing.T) {
 						c.Voters = func() []peer.ID { return []peer.ID{"v2"} }
 					}
 				})
+
 				synctest.Wait()
 				if !verify {
 					sameAs(t, o, r.replica)
 					_ = r.stop()
 					return
 				}
+
 				if int(r.replica.Size()) != honest || !strings.Contains(r.f.Status().Refused, errSignature.Error()) {
-					t.Fatalf("%d entries were taken, %d are honest: %s", r.replica.Size(), honest, r.f.Status().LastError)
+					t.Fatalf("%d entries were taken, %d are honest: %s",
+						r.replica.Size(), honest, r.f.Status().LastError)
 				}
+
 				prefixOf(t, o, r.replica)
 				_ = r.stop()
 			})
@@ -428,6 +450,7 @@ func TestRunTakesItsMetricsOut(t *testing.T) {
 		if err != nil || len(families) < 8 {
 			t.Fatalf("%d metrics: %v", len(families), err)
 		}
+
 		_ = r.stop()
 		if families, err := reg.Gather(); err != nil || len(families) != 0 {
 			t.Fatalf("%d metrics stayed: %v", len(families), err)
@@ -447,6 +470,7 @@ func TestNobodyToFollow(t *testing.T) {
 		if a := r.f.Status().Age; a != ageUnknown {
 			t.Fatalf("age %v of a replica that never heard of its region", a)
 		}
+
 		o := newOrigin(t, fed, "a").grow(3)
 		n.add("v1", serves(o.server()))
 		pass(time.Second)
@@ -465,6 +489,7 @@ func TestAReplicaWithFewerSealsContinues(t *testing.T) {
 		if err := m.ApplyEntries(o.entries()); err != nil {
 			t.Fatal(err)
 		}
+
 		n.add("v1", serves(o.server()))
 		r := startWith(t, m, n)
 		pass(time.Second)

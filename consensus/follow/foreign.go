@@ -13,15 +13,16 @@ import (
 	"github.com/bizra/bizra/fsm"
 )
 
-// FutureMax is how far the clock of the leader that made an entry may be ahead of this node's clock. Copies of other regions' ledgers wait
-// with entries that are earlier; see docs/reference/protocol.md.
+// FutureMax is how far the clock of the leader that made an entry may be ahead of this node's clock. Copies of other
+// regions' ledgers wait with entries that are earlier; see docs/reference/protocol.md.
 const FutureMax = 10 * time.Second
 
 const (
-	// earlyHereMax is how long the follower waits for an early entry with the stream open. It is shorter than the server's write timeout.
+	// earlyHereMax is how long the follower waits for an early entry with the stream open. It is shorter than the
+	// server's write timeout.
 	earlyHereMax = 4 * time.Second
-	// earlyMax is the time until an early entry is requested again. Meanwhile the peer may have another one, or this node's clock may have
-	// been corrected.
+	// earlyMax is the time until an early entry is requested again. Meanwhile the peer may have another one, or this
+	// node's clock may have been corrected.
 	earlyMax = 30 * time.Second
 )
 
@@ -36,8 +37,8 @@ const (
 	RefusedRewritten = "rewritten" // the region has another ledger now, and this copy contains entries that were voted for
 )
 
-// unknownVersion is the code of an entry whose state version this program does not know. That is not the region's fault, so the copy
-// reports no [Refused]. It waits until this program is updated.
+// unknownVersion is the code of an entry whose state version this program does not know. That is not the region's
+// fault, so the copy reports no [Refused]. It waits until this program is updated.
 const unknownVersion = "version"
 
 // Refused is an entry or a seal of another region that a copy refuses.
@@ -46,16 +47,16 @@ type Refused struct {
 	Index  int64  // of the entry; for a seal, its size
 	Code   string // one of the constants above
 	Detail string // at most 512 bytes
-	// Agreeing of Peers nodes have sent the same since the copy last advanced. A single node may lie or have a damaged disk. If most nodes
-	// agree, the region itself is responsible.
+	// Agreeing of Peers nodes have sent the same since the copy last advanced. A single node may lie or have a damaged
+	// disk. If most nodes agree, the region itself is responsible.
 	Agreeing, Peers int
 }
 
 // Most reports whether most nodes of the region agree.
 func (r *Refused) Most() bool { return r.Agreeing > r.Peers/2 }
 
-// ErrForked is returned by [Follower.Run] if most of the region's voters have another ledger than this replica. The replica must be built
-// again to follow them.
+// ErrForked is returned by [Follower.Run] if most of the region's voters have another ledger than this replica. The
+// replica must be built again to follow them.
 var ErrForked = errors.New("the region has another ledger than this copy")
 
 // forked is an [ErrForked] with the number of peers that agree.
@@ -87,7 +88,9 @@ var errTimeBack = errors.New("log time goes back")
 // times returns how many entries of a frame have acceptable log times, and what is wrong with the next one.
 func (f *Follower) times(parsed []*fsm.Entry, fr *frame) (int, error) {
 	last, latest := f.at.timeMillis, f.cfg.Wall().Add(FutureMax).UnixMilli()
-	// The region's clocks may have been ahead and be correct again. The peer's newest entry, which has the latest log time, shows it.
+
+	// The region's clocks may have been ahead and be correct again. The peer's newest entry, which has the latest log
+	// time, shows it.
 	rightAgain := func(e *fsm.Entry) bool {
 		return fr.TimeMillis >= e.TimeMillis && fr.TimeMillis-fr.AheadMillis <= latest
 	}
@@ -100,6 +103,7 @@ func (f *Follower) times(parsed []*fsm.Entry, fr *frame) (int, error) {
 		}
 		last = e.TimeMillis
 	}
+
 	return len(parsed), nil
 }
 
@@ -110,31 +114,48 @@ func (f *Follower) waitEarly(e *early) time.Duration {
 	return min(max(e.until.Sub(f.cfg.Wall()), 0), earlyMax)
 }
 
-// checkRoot compares the peer's root at the replica's size with the replica's, so that the replica never mixes two ledgers.
+// checkRoot compares the peer's root at the replica's size with the replica's, so that the replica never mixes two
+// ledgers.
 func (f *Follower) checkRoot(fr *frame) error {
 	if fr.Kind == frameRefusal {
 		return nil
 	}
+
 	root, err := fsm.Query(f.cfg.Replica, func(v *fsm.View) (tlog.Hash, error) { return v.Ledger().Root(f.at.size) })
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrReplica, err)
 	}
 	if !bytes.Equal(root[:], fr.Root) {
-		return &fault{reason: leftFork, err: fmt.Errorf("its first %d entries have root %x, but here they have root %x", f.at.size, fr.Root, root[:]), claim: forkClaim()}
+		return &fault{
+			reason: leftFork,
+			err: fmt.Errorf("its first %d entries have root %x, but here they have root %x",
+				f.at.size, fr.Root, root[:]),
+			claim: forkClaim(),
+		}
 	}
+
 	return nil
 }
 
-// foreignClaim reports a claim about a foreign ledger. It concerns the region, not the replica. If it returns an error, Run must end with
-// it.
+// foreignClaim reports a claim about a foreign ledger. It concerns the region, not the replica. If it returns an error,
+// Run must end with it.
 func (f *Follower) foreignClaim(why *fault) error {
 	if why.code == unknownVersion {
 		return nil
 	}
+
 	peers := f.peers()
 	agree := f.history.claimants(*why.claim, peers)
 	if why.reason != leftFork {
-		r := &Refused{Origin: f.cfg.Region, Index: f.at.size, Code: why.code, Detail: cut(why.Error()), Agreeing: agree, Peers: len(peers)}
+		r := &Refused{
+			Origin:   f.cfg.Region,
+			Index:    f.at.size,
+			Code:     why.code,
+			Detail:   cut(why.Error()),
+			Agreeing: agree,
+			Peers:    len(peers),
+		}
+
 		f.metrics.refused.WithLabelValues(r.Code).Inc()
 		if r.Most() {
 			f.cfg.Logger.Error("most nodes of a region send entries or seals that fail re-execution; this region doesn't vote for them and tries again later",
@@ -142,6 +163,7 @@ func (f *Follower) foreignClaim(why *fault) error {
 		}
 		return f.cfg.OnRefused(r)
 	}
+
 	if agree <= len(peers)/2 {
 		return nil
 	}
@@ -150,7 +172,8 @@ func (f *Follower) foreignClaim(why *fault) error {
 
 // mostHave reports whether most peers have a ledger that starts with this many entries and this root.
 func (f *Follower) mostHave(ctx context.Context, size int64, root tlog.Hash) bool {
-	peers, have := f.peers(), 0
+	peers := f.peers()
+	have := 0
 	for _, p := range peers {
 		if fr, err := f.ask(ctx, p, size); err == nil && bytes.Equal(fr.Root, root[:]) {
 			have++

@@ -33,6 +33,7 @@ func (a *abroad) config(c *Config) {
 		a.refused = append(a.refused, r)
 		return nil
 	}
+
 	c.OnExecuted = func(s *fsm.Seal) {
 		a.mu.Lock()
 		defer a.mu.Unlock()
@@ -46,8 +47,8 @@ func (a *abroad) told() []*Refused {
 	return append([]*Refused(nil), a.refused...)
 }
 
-// TestARegionBootstrappedJustNow follows a region that is not founded yet. The follower must stay with its first voter, and leave it
-// only if no ledger appears.
+// TestARegionBootstrappedJustNow follows a region that is not founded yet. The follower must stay with its first voter,
+// and leave it only if no ledger appears.
 func TestARegionBootstrappedJustNow(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		fed := openFed()
@@ -62,14 +63,15 @@ func TestARegionBootstrappedJustNow(t *testing.T) {
 		if s := r.f.Status(); s.Peer != "first" || !s.Following || n.opened("second") > 0 {
 			t.Fatalf("it did not stay: %+v", s)
 		}
+
 		n.add("third", serves(o.grow(3).server())) // the first two never get a ledger
 		pass(2 * emptyAfter)
 		sameAs(t, o, r.replica)
 	})
 }
 
-// TestARegionBeforeItsFirstElection follows voters that have a ledger, but have not yet heard of a leader. No other voter knows
-// more, so the follower must not leave them all and then pause.
+// TestARegionBeforeItsFirstElection follows voters that have a ledger, but have not yet heard of a leader. No other
+// voter knows more, so the follower must not leave them all and then pause.
 func TestARegionBeforeItsFirstElection(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		fed := openFed()
@@ -83,6 +85,7 @@ func TestARegionBeforeItsFirstElection(t *testing.T) {
 		if s := r.f.Status(); s.Peer != "first" || !s.Following || n.opened("second") > 0 {
 			t.Fatalf("it did not stay: %+v", s)
 		}
+
 		pass(heartbeatInterval)
 		if s := r.f.Status(); n.opened("second") == 0 || !strings.Contains(s.LastError, "no contact with a leader") {
 			t.Fatalf("it did not leave a voter that stays without a leader: %+v", s)
@@ -114,6 +117,7 @@ func sealsOf(o *origin) (bodies []string) {
 		o.t.Fatal(err)
 	}
 	defer func() { _ = v.Close() }()
+
 	for n := range v.Seals() {
 		s, err := v.SealAt(n)
 		if err != nil {
@@ -121,6 +125,7 @@ func sealsOf(o *origin) (bodies []string) {
 		}
 		bodies = append(bodies, string(s.Body()))
 	}
+
 	return bodies
 }
 
@@ -155,18 +160,20 @@ func remake(t *testing.T, f *frame, index int64, change func(e *fsm.Entry)) bool
 	if f.Kind != frameEntries || index < f.First || index >= f.First+int64(len(f.Entries)) {
 		return false
 	}
+
 	e, err := fsm.ParseEntry(f.Entries[index-f.First])
 	if err != nil {
 		t.Error(err)
 		return false
 	}
+
 	change(e)
 	f.Entries[index-f.First] = e.AppendCanonical(nil)
 	return true
 }
 
-// TestAByzantineRegionIsReportedAndAskedAgain lets all voters of the origin send the same lie, and later the truth. The copying
-// node must continue to work.
+// TestAByzantineRegionIsReportedAndAskedAgain lets all voters of the origin send the same lie, and later the truth. The
+// copying node must continue to work.
 func TestAByzantineRegionIsReportedAndAskedAgain(t *testing.T) {
 	forging := func(index int64, text, instead string) func(*testing.T, *frame) bool {
 		return func(t *testing.T, f *frame) bool { return rewrite(t, f, index, text, instead) }
@@ -181,8 +188,14 @@ func TestAByzantineRegionIsReportedAndAskedAgain(t *testing.T) {
 			return remake(t, f, 40, func(e *fsm.Entry) { e.Outcome.Head = strings.Repeat("0", 64) })
 		}},
 		{"an invalid signature", RefusedSignature, 40, forging(40, `"session":"s40"`, `"session":"x40"`)},
-		{"a log time that goes back", RefusedTime, 40, func(t *testing.T, f *frame) bool { return shift(t, f, 40, -1) }},
-		{"a log time before the founding", RefusedTime, 1, func(t *testing.T, f *frame) bool { return shift(t, f, 1, -1000) }},
+		{
+			"a log time that goes back", RefusedTime, 40,
+			func(t *testing.T, f *frame) bool { return shift(t, f, 40, -1) },
+		},
+		{
+			"a log time before the founding", RefusedTime, 1,
+			func(t *testing.T, f *frame) bool { return shift(t, f, 1, -1000) },
+		},
 		{"no entry", RefusedForm, 40, forging(40, `"v":1}`, `"v":1 }`)},
 		{"another document", RefusedGenesis, 0, func(t *testing.T, f *frame) bool {
 			return remake(t, f, 0, func(e *fsm.Entry) { e.Outcome.DocumentDigest = strings.Repeat("0", 64) })
@@ -208,35 +221,43 @@ func TestAByzantineRegionIsReportedAndAskedAgain(t *testing.T) {
 						return true
 					}))
 				}
+
 				r := start(t, fed, n, told.config)
 				pass(time.Second)
 				if len(lied) != 3 {
 					t.Fatalf("lies were told by %d of 3 voters", len(lied))
 				}
+
 				claims := told.told()
 				if len(claims) != 3 {
 					t.Fatalf("%d refusals of 3 voters: %v", len(claims), claims)
 				}
+
 				for i, got := range claims {
 					if got.Origin != "a" || got.Index != c.index || got.Code != c.code || got.Agreeing != i+1 || got.Peers != 3 || got.Most() != (i > 0) ||
 						got.Detail == "" || len(got.Detail) > statusErrorMax {
 						t.Errorf("refusal %d: %+v", i, got)
 					}
 				}
+
 				if r.replica.Size() != c.index {
 					t.Errorf("%d entries were taken, %d are honest", r.replica.Size(), c.index)
 				}
+
 				prefixOf(t, o, r.replica)
 				if s := r.f.Status(); s.Diverged != "" || s.Refused == "" {
 					t.Fatalf("the replica was doubted, or nothing is shown: %+v", s)
 				}
+
 				pass(time.Hour)
 				if opens := n.opened("v1"); opens < 12 || opens > 26 {
 					t.Errorf("a voter was asked %d times in an hour", opens)
 				}
+
 				for _, p := range n.list() {
 					n.add(p, serves(o.server()))
 				}
+
 				pass(6 * time.Minute)
 				sameAs(t, o, r.replica)
 				if s := r.f.Status(); s.Refused != "" || len(told.executed) != 1 {
@@ -250,7 +271,8 @@ func TestAByzantineRegionIsReportedAndAskedAgain(t *testing.T) {
 	}
 }
 
-// TestALedgerOfANewerVersionBlamesNobody checks that the copy reports an unknown state version as this program's problem.
+// TestALedgerOfANewerVersionBlamesNobody checks that the copy reports an unknown state version as this program's
+// problem.
 func TestALedgerOfANewerVersionBlamesNobody(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		fed, told := openFed(), &abroad{}
@@ -261,6 +283,7 @@ func TestALedgerOfANewerVersionBlamesNobody(t *testing.T) {
 				return true
 			}))
 		}
+
 		r := start(t, fed, n, told.config)
 		pass(time.Minute)
 		if s := r.f.Status(); len(told.told()) != 0 || s.Diverged != "" || !strings.Contains(s.Refused, "install the newer bizra") || r.replica.Size() != 0 {
@@ -282,6 +305,7 @@ func TestOneByzantineVoterIsNotItsRegion(t *testing.T) {
 			}
 			return true
 		}))
+
 		n.add("v2", serves(o.server()))
 		n.add("v3", nil)
 		r := start(t, fed, n, told.config)
@@ -340,6 +364,7 @@ func TestAnEarlyEntryIsWaitedFor(t *testing.T) {
 					}
 					pass(time.Millisecond + time.Second) // the stream may have to be opened again
 				}
+
 				sameAs(t, o, r.replica)
 				waited := check.Count(t, r.f.metrics.early) > 0
 				if s := r.f.Status(); !s.EarlyUntil.IsZero() || s.Refused != "" || len(told.told()) != 0 || waited != (c.wait > 0) {
@@ -354,7 +379,8 @@ func TestAnEarlyEntryIsWaitedFor(t *testing.T) {
 	}
 }
 
-// TestARegionWhoseClocksWereAheadIsFollowedAgain checks that the copy continues as soon as the region's clocks are right.
+// TestARegionWhoseClocksWereAheadIsFollowedAgain checks that the copy continues as soon as the region's clocks are
+// right.
 func TestARegionWhoseClocksWereAheadIsFollowedAgain(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		fed, told := openFed(), &abroad{}
@@ -367,6 +393,7 @@ func TestARegionWhoseClocksWereAheadIsFollowedAgain(t *testing.T) {
 		if s := r.f.Status(); s.Size != 21 || s.EarlyUntil.IsZero() {
 			t.Fatalf("while the clocks are ahead: %+v", s)
 		}
+
 		o.now = time.Now().UnixMilli()
 		o.grow(1).seal()
 		pass(earlyMax + time.Second)
@@ -390,6 +417,7 @@ func TestAFastRegionIsFollowedLate(t *testing.T) {
 			o.now = time.Now().Add(FutureMax + 1500*time.Millisecond).UnixMilli()
 			o.grow(1)
 		}
+
 		synctest.Wait()
 		if lag := o.m.Size() - r.f.Status().Size; lag < 1 || lag > 2 {
 			t.Errorf("%d entries behind", lag)
@@ -397,6 +425,7 @@ func TestAFastRegionIsFollowedLate(t *testing.T) {
 		if n.opened("v1") != 1 || len(told.told()) != 0 {
 			t.Errorf("%d streams, refusals %v", n.opened("v1"), told.told())
 		}
+
 		pass(2 * time.Second)
 		sameAs(t, o, r.replica)
 		_ = r.stop()
@@ -415,6 +444,7 @@ func TestAnEarlyPeerDoesNotHoldUpTheOthers(t *testing.T) {
 			}
 			return true
 		}))
+
 		n.add("v2", serves(o.server()))
 		r := start(t, fed, n, told.config)
 		synctest.Wait()
@@ -433,10 +463,12 @@ func (o *origin) fork(size int) *origin {
 	if err := other.m.Close(); err != nil {
 		o.t.Fatal(err)
 	}
+
 	m := replicaOf(o.t, o.fed, o.region)
 	if err := m.ApplyEntries(o.entries()[:size]); err != nil {
 		o.t.Fatal(err)
 	}
+
 	other.m, other.feed, other.raft = m, NewFeed(int64(size)), 0
 	other.opened, other.now, other.agent = 1000, o.now, o.fed.Agent("mallory", o.now)
 	return other
@@ -461,10 +493,12 @@ func TestAMirrorSticksToWhatItHasExecuted(t *testing.T) {
 		if got := check.Count(t, r2.f.metrics.left.WithLabelValues(leftFork)); got < 1 {
 			t.Fatal("the fork was not seen")
 		}
+
 		prefixOf(t, o, r.replica)
 		if r.replica.Size() != 51 || len(told.told()) != 0 {
 			t.Fatalf("%d entries; refusals %v", r.replica.Size(), told.told())
 		}
+
 		n.add("v1", serves(o.grow(5).seal().server()))
 		pass(time.Minute)
 		sameAs(t, o, r.replica)
@@ -488,6 +522,7 @@ func TestAMirrorOfAForkThatMostHaveLeftSaysSo(t *testing.T) {
 		if err := <-r2.done; !errors.Is(err, ErrForked) || !strings.Contains(err.Error(), "2 of 3 peers") {
 			t.Fatalf("ended with %v", err)
 		}
+
 		prefixOf(t, o, r.replica)
 		r2.cancel()
 	})
@@ -506,11 +541,13 @@ func TestSealsLeftOutAndSealsInvented(t *testing.T) {
 			}
 			return true
 		}))
+
 		r := start(t, fed, n, told.config)
 		synctest.Wait()
 		if left != 1 || r.replica.Size() != 61 || r.f.Status().Seals != 0 {
 			t.Fatalf("%d seals were left out; %+v", left, r.f.Status())
 		}
+
 		n.add("v2", serves(o.grow(5).seal().server()))
 		n.add("v1", nil)
 		_ = r.stop()
@@ -519,6 +556,7 @@ func TestSealsLeftOutAndSealsInvented(t *testing.T) {
 		if s := r2.f.Status(); s.Size != 66 || s.Seals != 1 || s.Refused != "" {
 			t.Fatalf("after an honest peer: %+v", s)
 		}
+
 		_ = r2.stop()
 		o.grow(3)
 		invented := o.fork(69).seal() // the same entries, but with a seal at another size
@@ -529,6 +567,7 @@ func TestSealsLeftOutAndSealsInvented(t *testing.T) {
 		if s := r2.f.Status(); s.Size != 69 || s.Seals != 2 {
 			t.Fatalf("with invented seals: %+v", s)
 		}
+
 		_ = r2.stop()
 		n.add("v3", nil)
 		n.add("v2", serves(o.grow(2).seal().server()))
@@ -537,6 +576,7 @@ func TestSealsLeftOutAndSealsInvented(t *testing.T) {
 		if s := r2.f.Status(); s.Size != 71 || s.Seals != 3 || s.Refused != "" || len(told.told()) != 0 {
 			t.Fatalf("after an honest peer: %+v; refusals %v", s, told.told())
 		}
+
 		prefixLedger(t, o, r.replica)
 		_ = r2.stop()
 	})
@@ -548,7 +588,8 @@ func prefixLedger(t testing.TB, o *origin, replica *fsm.Machine) {
 	want, err1 := o.m.StateRoot()
 	got, err2 := replica.StateRoot()
 	if err := errors.Join(err1, err2); err != nil || want != got || o.m.Size() != replica.Size() {
-		t.Fatalf("the replica has %d entries and state %x, the origin %d and %x: %v", replica.Size(), got, o.m.Size(), want, err)
+		t.Fatalf("the replica has %d entries and state %x, the origin %d and %x: %v",
+			replica.Size(), got, o.m.Size(), want, err)
 	}
 }
 
@@ -577,6 +618,7 @@ func TestRootsThatAreNotDueOrWrong(t *testing.T) {
 					}
 					return true
 				}))
+
 				n.add("v2", nil)
 				r := start(t, fed, n, told.config)
 				pass(time.Second)

@@ -86,7 +86,8 @@ func (h *peerHistory) choose(peers []peer.ID, now time.Time) (p peer.ID, wait ti
 	return "", wait
 }
 
-// suspectFor is how long a peer is avoided that may have forged entries. After a forgery, the whole ledger must be fetched again.
+// suspectFor is how long a peer is avoided that may have forged entries. After a forgery, the whole ledger must be
+// fetched again.
 const suspectFor = time.Hour
 
 func (h *peerHistory) suspect(peers []peer.ID, now time.Time) {
@@ -113,14 +114,17 @@ func (h *peerHistory) left(p peer.ID, why *fault, now time.Time) (repeated bool)
 		c.notBefore = now.Add(min(max(e.until.Sub(now), retryMin), earlyMax))
 		return false
 	}
+
 	c.failures++
 	if why.claim != nil {
 		c.claim = why.claim
 	}
+
 	wait := h.avoidFor
 	if !why.lie() {
 		wait = periodic.Backoff(retryMin, retryMax, c.failures)
 	}
+
 	// Half of the wait is random, so that followers that lost the same peer don't return together.
 	wait = wait/2 + periodic.Jitter(wait/2)
 	c.notBefore = now.Add(wait)
@@ -129,14 +133,17 @@ func (h *peerHistory) left(p peer.ID, why *fault, now time.Time) (repeated bool)
 
 func (h *peerHistory) failing(p peer.ID) bool { return h.known[p] != nil && h.known[p].failures > 0 }
 
-// served records that a peer works. If the replica has advanced, earlier claims are obsolete, except those about its past.
+// served records that a peer works. If the replica has advanced, earlier claims are obsolete, except those about its
+// past.
 func (h *peerHistory) served(p peer.ID, advanced bool) {
 	if c := h.known[p]; c != nil {
-		c.failures, c.claim = 0, nil
+		c.failures = 0
+		c.claim = nil
 	}
 	if !advanced {
 		return
 	}
+
 	fork := forkClaim()
 	for _, c := range h.known {
 		if c.claim != nil && *c.claim != *fork {

@@ -18,6 +18,7 @@ func TestBookWaitsLongerEachTimeAndNotForEver(t *testing.T) {
 		if repeated := b.left("p", down, now); repeated != (i > 0) {
 			t.Fatalf("failure %d: repeated is %v", i, repeated)
 		}
+
 		wait := b.known["p"].notBefore.Sub(now)
 		if wait < most/2 || wait > most {
 			t.Fatalf("failure %d: wait %v, want %v to %v", i, wait, most/2, most)
@@ -25,17 +26,21 @@ func TestBookWaitsLongerEachTimeAndNotForEver(t *testing.T) {
 		if _, w := b.choose(peers, now); w <= 0 || w > min(wait, nobodyWait) {
 			t.Fatalf("failure %d: choose waits %v", i, w)
 		}
+
 		now = now.Add(wait)
 		if p, w := b.choose(peers, now); p != "p" || w != 0 {
 			t.Fatalf("failure %d: after the wait choose gives %q and %v", i, p, w)
 		}
 	}
+
 	for range 100 {
 		b.left("p", down, now) // must not overflow
 	}
+
 	if wait := b.known["p"].notBefore.Sub(now); wait < 5*time.Second || wait > 10*time.Second {
 		t.Fatalf("after 100 failures the wait is %v", wait)
 	}
+
 	b.served("p", false)
 	b.left("p", down, now)
 	if wait := b.known["p"].notBefore.Sub(now); wait > 200*time.Millisecond {
@@ -76,6 +81,7 @@ func TestClaimsCountByPeerAndOnlyWhereTheReplicaStands(t *testing.T) {
 	if n := b.claimants(*x, peers); n != 1 {
 		t.Fatalf("one peer, twice, counts %d", n)
 	}
+
 	says("b", x)
 	b.left("b", &fault{reason: leftNetwork, err: errors.New("down")}, now)
 	if n := b.claimants(*x, peers); n != 2 {
@@ -84,10 +90,12 @@ func TestClaimsCountByPeerAndOnlyWhereTheReplicaStands(t *testing.T) {
 	if n := b.claimants(*x, peers[1:]); n != 1 {
 		t.Fatalf("a peer that is none of the candidates counts: %d", n)
 	}
+
 	b.served("b", false)
 	if n := b.claimants(*x, peers); n != 1 {
 		t.Fatalf("a peer that serves us well now still counts: %d", n)
 	}
+
 	b.served("c", true)
 	if n := b.claimants(*x, peers); n != 0 {
 		t.Fatalf("after the replica moved, %d claims are left", n)

@@ -84,14 +84,17 @@ func (o *origin) grow(n int) *origin {
 		for range min(n, 256) {
 			canonical = append(canonical, o.proof().Canonical())
 		}
+
 		o.now += 10
 		for _, r := range o.apply(fsm.EncodeProofs(o.now, canonical)).Receipts {
 			if r.Code != pci.Success {
 				o.t.Fatalf("the origin refused a proof: %v %s", r.Code, r.Reason)
 			}
 		}
+
 		n -= len(canonical)
 	}
+
 	return o
 }
 
@@ -112,6 +115,7 @@ func (o *origin) entries() [][]byte {
 		o.t.Fatal(err)
 	}
 	defer func() { _ = v.Close() }()
+
 	entries, err := v.Ledger().Entries(0, o.m.Size(), 1<<30)
 	if err != nil {
 		o.t.Fatal(err)
@@ -166,16 +170,19 @@ func sameAs(t testing.TB, o *origin, replica *fsm.Machine) {
 	if err := errors.Join(err1, err2); err != nil {
 		t.Fatal(err)
 	}
+
 	v1, err1 := o.m.View()
 	v2, err2 := replica.View()
 	if err := errors.Join(err1, err2); err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _, _ = v1.Close(), v2.Close() }()
+
 	if o.m.Size() != replica.Size() || got != want || v1.Seals() != v2.Seals() {
 		t.Fatalf("the replica has %d entries, %d seals and state %x; the origin %d, %d and %x",
 			replica.Size(), v2.Seals(), got, o.m.Size(), v1.Seals(), want)
 	}
+
 	for n := range v1.Seals() {
 		s1, err1 := v1.SealAt(n)
 		s2, err2 := v2.SealAt(n)
@@ -193,7 +200,8 @@ func prefixOf(t testing.TB, o *origin, replica *fsm.Machine) {
 	}
 }
 
-// differs returns an error if the replica has anything that the origin does not have. Nothing may change the replica meanwhile.
+// differs returns an error if the replica has anything that the origin does not have. Nothing may change the replica
+// meanwhile.
 func differs(o *origin, replica *fsm.Machine) error {
 	v1, err1 := o.m.View()
 	v2, err2 := replica.View()
@@ -201,11 +209,13 @@ func differs(o *origin, replica *fsm.Machine) error {
 		return err
 	}
 	defer func() { _, _ = v1.Close(), v2.Close() }()
+
 	r1, err1 := v1.Ledger().Root(replica.Size())
 	r2, err2 := v2.Ledger().Root(replica.Size())
 	if err := errors.Join(err1, err2); err != nil || r1 != r2 {
 		return fmt.Errorf("the replica's %d entries are not the origin's: %w", replica.Size(), err)
 	}
+
 	for n := range v2.Seals() {
 		s1, err1 := v1.SealAt(n)
 		s2, err2 := v2.SealAt(n)
@@ -213,12 +223,14 @@ func differs(o *origin, replica *fsm.Machine) error {
 			return fmt.Errorf("seal %d: %v, %v: %w", n, s1, s2, err)
 		}
 	}
+
 	return nil
 }
 
 var errReset = errors.New("stream reset")
 
-// pipe is one end of an unbuffered stream in memory. As with libp2p, the other end gets an error other than io.EOF after a reset.
+// pipe is one end of an unbuffered stream in memory. As with libp2p, the other end gets an error other than io.EOF
+// after a reset.
 type pipe struct {
 	net.Conn
 	reset *atomic.Bool
@@ -292,6 +304,7 @@ func (n *mesh) open(_ context.Context, p peer.ID) (Stream, error) {
 	if h == nil {
 		return nil, errors.New("no route to peer")
 	}
+
 	near, far := newPipe()
 	n.wg.Go(func() {
 		if err := h(n.ctx, far); err != nil {
@@ -300,6 +313,7 @@ func (n *mesh) open(_ context.Context, p peer.ID) (Stream, error) {
 		}
 		_ = far.Close()
 	})
+
 	return near, nil
 }
 
@@ -337,16 +351,28 @@ func startWith(t testing.TB, replica *fsm.Machine, n *mesh, change ...func(*Conf
 	t.Helper()
 	r := &run{t: t, mesh: n, replica: replica, done: make(chan error, 1)}
 	cfg := Config{
-		Host: namedHost{id: "follower"}, Region: "a", Replica: replica, Peers: n.list, Voters: n.list, Wall: time.Now, Logger: quiet(), OpenEntries: ParseEntries,
-		OnAdvance: func(int64, bool) { r.advances.Add(1) }, OnExecuted: func(*fsm.Seal) {}, open: n.open,
+		Host:        namedHost{id: "follower"},
+		Region:      "a",
+		Replica:     replica,
+		Peers:       n.list,
+		Voters:      n.list,
+		Wall:        time.Now,
+		Logger:      quiet(),
+		OpenEntries: ParseEntries,
+		OnAdvance:   func(int64, bool) { r.advances.Add(1) },
+		OnExecuted:  func(*fsm.Seal) {},
+		open:        n.open,
 	}
+
 	for _, c := range change {
 		c(&cfg)
 	}
+
 	f, err := New(cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r.f = f
 	ctx, cancel := context.WithCancel(n.ctx)
 	r.cancel = cancel
@@ -370,6 +396,7 @@ func relay(inner handler, change func(f *frame, out io.Writer) (forward bool)) h
 		defer wg.Wait()
 		defer cancel()
 		defer func() { _ = near.Reset() }()
+
 		wg.Go(func() { _ = inner(ctx, far) })
 		var req request
 		if err := p2p.ReadMessage(s, requestBytesMax, &req); err != nil {
@@ -378,11 +405,13 @@ func relay(inner handler, change func(f *frame, out io.Writer) (forward bool)) h
 		if err := p2p.WriteMessage(near, requestBytesMax, &req); err != nil {
 			return err
 		}
+
 		wg.Go(func() { // ends when the follower leaves
 			_, _ = s.Read(make([]byte, 1))
 			_ = near.Reset()
 		})
 		defer func() { _ = s.Reset() }()
+
 		for {
 			f, err := readFrame(near)
 			if err != nil {

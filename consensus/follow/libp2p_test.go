@@ -50,11 +50,13 @@ func serveOn(t testing.TB, o *origin, h host.Host, change ...func(*ServerConfig)
 	if err := access.SetDocument(o.fed.Document); err != nil {
 		t.Fatal(err)
 	}
+
 	cfg := o.serverConfig()
 	cfg.Host, cfg.Access = h, access
 	for _, c := range change {
 		c(&cfg)
 	}
+
 	srv := Serve(cfg)
 	t.Cleanup(func() { _ = srv.Close() })
 	return srv
@@ -77,12 +79,20 @@ func followRegionOn(t testing.TB, fed *fsmtest.Federation, h host.Host, region s
 	t.Helper()
 	r := &following{replica: replicaOf(t, fed, region), done: make(chan error, 1)}
 	f, err := New(Config{
-		Host: h, Region: region, Replica: r.replica, Peers: func() []peer.ID { return peers }, Voters: func() []peer.ID { return peers },
-		OnAdvance: func(int64, bool) {}, OnExecuted: func(*fsm.Seal) {}, OpenEntries: ParseEntries, Logger: quiet(),
+		Host:        h,
+		Region:      region,
+		Replica:     r.replica,
+		Peers:       func() []peer.ID { return peers },
+		Voters:      func() []peer.ID { return peers },
+		OnAdvance:   func(int64, bool) {},
+		OnExecuted:  func(*fsm.Seal) {},
+		OpenEntries: ParseEntries,
+		Logger:      quiet(),
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r.f = f
 	ctx, cancel := context.WithCancel(context.Background())
 	r.cancel = cancel
@@ -129,14 +139,15 @@ func noGoroutines(t testing.TB) {
 	})
 }
 
-// TestOverLibp2p catches up over real hosts while the first peer is down. It then follows new entries, and continues when the
-// server restarts.
+// TestOverLibp2p catches up over real hosts while the first peer is down. It then follows new entries, and continues
+// when the server restarts.
 func TestOverLibp2p(t *testing.T) {
 	fed := openFed()
 	o := newOrigin(t, fed, "a")
 	for range 10 {
 		o.grow(500).seal()
 	}
+
 	down := newHost(t, fed.Nodes["a"][0], overTCP)
 	first := newHost(t, fed.Nodes["a"][1], overTCP)
 	member := newHost(t, fed.Nodes["a"][2], overTCP)
@@ -145,12 +156,15 @@ func TestOverLibp2p(t *testing.T) {
 	if err := down.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	srv := serveOn(t, o, first)
 	r := followOn(t, fed, member, down.ID(), first.ID())
 	r.reaches(t, o)
 	if o.m.Size() != 5001 || check.Count(t, r.f.metrics.left.WithLabelValues(leftNetwork)) == 0 {
-		t.Fatalf("%d entries; the peer that is down was left %v times", o.m.Size(), check.Count(t, r.f.metrics.left.WithLabelValues(leftNetwork)))
+		t.Fatalf("%d entries; the peer that is down was left %v times",
+			o.m.Size(), check.Count(t, r.f.metrics.left.WithLabelValues(leftNetwork)))
 	}
+
 	for range 20 { // much more often than heartbeats
 		o.grow(1)
 		began := time.Now()
@@ -159,9 +173,11 @@ func TestOverLibp2p(t *testing.T) {
 			t.Fatalf("an entry came after %v", d)
 		}
 	}
+
 	if err := errors.Join(srv.Close(), first.Close()); err != nil {
 		t.Fatal(err)
 	}
+
 	o.grow(30).seal()
 	check.Eventually(t, patience, "the follower misses its peer", func() bool { return !r.f.Status().Following })
 	again := newHost(t, fed.Nodes["a"][1], overTCP)
@@ -171,9 +187,12 @@ func TestOverLibp2p(t *testing.T) {
 	if s := r.f.Status(); s.Peer != again.ID() || srv.streams.Stats().Open != 1 {
 		t.Fatalf("status %+v, server %+v", s, srv.streams.Stats())
 	}
+
 	r.stop(t)
 	sameAs(t, o, r.replica)
-	check.Eventually(t, patience, "the server sees that its follower left", func() bool { return srv.streams.Stats().Open == 0 })
+	check.Eventually(t, patience, "the server sees that its follower left", func() bool {
+		return srv.streams.Stats().Open == 0
+	})
 	if err := srv.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -193,6 +212,7 @@ func TestOverQUIC(t *testing.T) {
 	if err := srv.Close(); err != nil { // while the stream is open
 		t.Fatal(err)
 	}
+
 	check.Eventually(t, patience, "the follower misses its peer", func() bool { return !r.f.Status().Following })
 	r.stop(t)
 	sameAs(t, o, r.replica)
@@ -204,12 +224,17 @@ func TestWhoMayNotFollowLearnsNothing(t *testing.T) {
 	o := newOrigin(t, fed, "a").grow(10)
 	voter := newHost(t, fed.Nodes["a"][0], overTCP)
 	srv := serveOn(t, o, voter)
-	for name, key := range map[string]*pci.PrivateKey{"stranger": fsmtest.Key("mallory"), "node of another region that does not vote": fsmtest.Key("b-9")} {
+	for name, key := range map[string]*pci.PrivateKey{
+		"stranger": fsmtest.Key("mallory"),
+		"node of another region that does not vote": fsmtest.Key("b-9"),
+	} {
 		h := newHost(t, key, overTCP)
 		knows(h, voter)
 		before := srv.streams.Stats().Refused
 		r := followOn(t, fed, h, voter.ID())
-		check.Eventually(t, patience, name+" is refused", func() bool { return check.Count(t, r.f.metrics.left.WithLabelValues(leftRefused)) > 0 })
+		check.Eventually(t, patience, name+" is refused", func() bool {
+			return check.Count(t, r.f.metrics.left.WithLabelValues(leftRefused)) > 0
+		})
 		r.stop(t)
 		if srv.streams.Stats().Refused == before || srv.streams.Stats().Served != 0 {
 			t.Fatalf("%s: server %+v", name, srv.streams.Stats())
@@ -236,6 +261,7 @@ func TestLimitsOverLibp2p(t *testing.T) {
 		}
 		return s
 	}
+
 	unread := []network.Stream{open(), open(), open(), open()}
 	check.Eventually(t, patience, "all are served", func() bool {
 		return srv.streams.Stats().Open == streamsPerPeerMax || check.Count(t, srv.metrics.ended.WithLabelValues("slow")) > 0
@@ -243,6 +269,7 @@ func TestLimitsOverLibp2p(t *testing.T) {
 	if _, err := readFrame(open()); !errors.Is(p2p.StreamError(t.Context(), err), p2p.ErrBusy) {
 		t.Fatalf("a fifth stream: %v", err)
 	}
+
 	check.Eventually(t, patience, "the slow readers are cut off", func() bool {
 		return check.Count(t, srv.metrics.ended.WithLabelValues("slow")) == streamsPerPeerMax && srv.streams.Stats().Open == 0
 	})
@@ -256,6 +283,7 @@ func TestLimitsOverLibp2p(t *testing.T) {
 			t.Fatalf("a slow reader's stream ended with %v", err)
 		}
 	}
+
 	if sent := entryBytes(o.entries()); sent < 1<<21 {
 		t.Fatalf("the ledger has only %d bytes: buffers could hold it", sent)
 	}

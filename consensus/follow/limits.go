@@ -11,8 +11,9 @@ import (
 
 const pauseCheck = 10 * time.Second // between calls of [CopiesConfig.Pause]
 
-// turns limits how much of the machine the ledgers of other regions take. Half of the processors execute them, and regions take turns, so
-// that a region with many entries delays the copies of others little, and this region's own work even less.
+// turns limits how much of the machine the ledgers of other regions take. Half of the processors execute them, and
+// regions take turns, so that a region with many entries delays the copies of others little, and this region's own work
+// even less.
 type turns struct {
 	places chan struct{}
 
@@ -60,6 +61,7 @@ func (c *Mirror) paused(ctx context.Context) bool {
 	if why == "" {
 		return false
 	}
+
 	c.set.cfg.Logger.Warn("copying another region's ledger is paused", "copy_of", c.region, "reason", why)
 	for why != "" && ctx.Err() == nil {
 		c.note(func(st *MirrorStatus) { st.Paused = why })
@@ -70,6 +72,7 @@ func (c *Mirror) paused(ctx context.Context) bool {
 		_ = periodic.Sleep(ctx, pauseCheck) // if ctx has ended, so does the loop
 		why = c.set.cfg.Pause(c.region)
 	}
+
 	c.note(func(st *MirrorStatus) { st.Paused = "" })
 	c.closeStandby()
 	return true

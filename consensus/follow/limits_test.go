@@ -28,15 +28,18 @@ func TestPausedMirror(t *testing.T) {
 					return ""
 				}
 			})
+
 			after := func(d time.Duration) MirrorStatus {
 				<-time.After(d)
 				synctest.Wait()
 				return s.Of("a").Status()
 			}
+
 			before := after(time.Second)
 			if before.Size != size() {
 				t.Fatalf("standby %v: the copy has %d of %d entries", standby, before.Size, size())
 			}
+
 			full.Store(true)
 			after(2 * pauseCheck)
 			o.grow(30).seal()
@@ -46,10 +49,12 @@ func TestPausedMirror(t *testing.T) {
 			if err := s.Of("a").Read(func(*fsm.View) error { return nil }); err != nil {
 				t.Errorf("standby %v: a paused copy cannot be read: %v", standby, err)
 			}
+
 			s.SetStandby(!standby) // leadership changes; a paused copy must not delay the others, or the shutdown
 			if st := after(3 * pauseCheck); st.Size != before.Size || st.Paused != "the disk is full" {
 				t.Errorf("standby %v: while paused in the other mode: %+v", standby, st)
 			}
+
 			s.SetStandby(standby)
 			after(pauseCheck)
 			full.Store(false)
@@ -74,6 +79,7 @@ func TestDamagedMirrorMakesRoom(t *testing.T) {
 				return "the disk is full"
 			}
 		})
+
 		<-time.After(3 * pauseCheck)
 		synctest.Wait()
 		if _, discarded := d.count("a"); discarded == 0 {

@@ -6,7 +6,8 @@ import (
 	"github.com/bizra/bizra/internal/instrument"
 )
 
-// of returns the label that says whose ledger a metric is about. The label region is left to Prometheus, for the region of the node.
+// of returns the label that says whose ledger a metric is about. The label region is left to Prometheus, for the region
+// of the node.
 func of(region string) prometheus.Labels { return prometheus.Labels{"of": region} }
 
 type serverMetrics struct {
@@ -24,7 +25,8 @@ func newServerMetrics(cfg *ServerConfig) *serverMetrics {
 		count: s.Counter("entries_total", "Entries sent to followers."),
 		bytes: s.Counter("bytes_total", "Bytes of entries sent to followers."),
 		seals: s.Counter("seals_total", "Seals sent to followers."),
-		ended: s.Counters("ended_total", "Streams that ended, by reason.", "reason")}
+		ended: s.Counters("ended_total", "Streams that ended, by reason.", "reason"),
+	}
 }
 
 func (m *serverMetrics) sent(f *frame) {
@@ -51,17 +53,27 @@ func newFollowerMetrics(cfg *Config, status func() FollowerStatus) *followerMetr
 		s.GaugeFunc(name, help, func() float64 { return value(status()) })
 	}
 	gauge("size_entries", "Entries of the replica.", func(s FollowerStatus) float64 { return float64(s.Size) })
-	gauge("lag_entries", "Entries that the replica lacked at the last message from the followed peer.", func(s FollowerStatus) float64 { return float64(s.LagEntries) })
-	gauge("lag_seconds", "Log time by which the followed peer was ahead at its last message.", func(s FollowerStatus) float64 { return float64(s.LagMillis) / 1000 })
-	gauge("age_seconds", "Longest possible time since the replica had everything that the region had committed.", func(s FollowerStatus) float64 { return s.Age.Seconds() })
-	gauge("diverged", "1 if the replica diverged and the follower stopped.", func(s FollowerStatus) float64 { return instrument.Bool(s.Diverged != "") })
-	return &followerMetrics{Set: s,
+	gauge("lag_entries", "Entries that the replica lacked at the last message from the followed peer.", func(s FollowerStatus) float64 {
+		return float64(s.LagEntries)
+	})
+	gauge("lag_seconds", "Log time by which the followed peer was ahead at its last message.", func(s FollowerStatus) float64 {
+		return float64(s.LagMillis) / 1000
+	})
+	gauge("age_seconds", "Longest possible time since the replica had everything that the region had committed.", func(s FollowerStatus) float64 {
+		return s.Age.Seconds()
+	})
+	gauge("diverged", "1 if the replica diverged and the follower stopped.", func(s FollowerStatus) float64 {
+		return instrument.Bool(s.Diverged != "")
+	})
+	return &followerMetrics{
+		Set:     s,
 		count:   s.Counter("entries_total", "Entries taken from peers and re-executed."),
 		bytes:   s.Counter("bytes_total", "Bytes of entries taken from peers."),
 		seals:   s.Counter("seals_total", "Seals taken from peers that matched the replica's."),
 		left:    s.Counters("peers_left_total", "Times that the follower disconnected a peer, by reason.", "reason"),
 		early:   s.Counter("early_total", "Times that an entry of another region had to wait, because its log time was more than 10 s ahead of this clock."),
-		refused: s.Counters("refused_total", "Entries and seals of another region that re-execution refused, by code.", "code")}
+		refused: s.Counters("refused_total", "Entries and seals of another region that re-execution refused, by code.", "code"),
+	}
 }
 
 func entryBytes(entries [][]byte) int {

@@ -26,7 +26,8 @@ var (
 	errKept   = errors.New("the region has rewritten its ledger; this copy is kept, because this region voted for its entries")
 )
 
-// Mirror is a copy of another region's ledger and state, computed by executing all entries again. Its methods are safe for concurrent use.
+// Mirror is a copy of another region's ledger and state, computed by executing all entries again. Its methods are safe
+// for concurrent use.
 type Mirror struct {
 	region  string
 	set     *Mirrors
@@ -76,16 +77,23 @@ func newMirror(s *Mirrors, region string) *Mirror {
 	c.status.Region = region
 	c.metrics = instrument.New(s.cfg.Metrics, "bizra_copy", of(region))
 	c.rebuilt = c.metrics.Counter("rebuilt_total", "Times that the copy of another region's ledger was discarded and built again.")
-	c.metrics.Flag("open", "1 while the copy of another region's ledger is open.", func() bool { return c.Status().Open })
-	c.metrics.Flag("paused", "1 while another region's ledger is not copied, because the disk lacks space or there is evidence against that region.", func() bool { return c.Status().Paused != "" })
-	c.metrics.Flag("blamed", "1 while most of a region's nodes send entries or seals that fail re-execution.", func() bool { return c.Status().Blame != nil })
+	c.metrics.Flag("open", "1 while the copy of another region's ledger is open.", func() bool {
+		return c.Status().Open
+	})
+	c.metrics.Flag("paused", "1 while another region's ledger is not copied, because the disk lacks space or there is evidence against that region.", func() bool {
+		return c.Status().Paused != ""
+	})
+	c.metrics.Flag("blamed", "1 while most of a region's nodes send entries or seals that fail re-execution.", func() bool {
+		return c.Status().Blame != nil
+	})
 	return c
 }
 
 // Status returns the copy's status.
 func (c *Mirror) Status() MirrorStatus {
 	c.mu.Lock()
-	st, f := c.status, c.follower
+	st := c.status
+	f := c.follower
 	c.mu.Unlock()
 	st.Standby = c.set.standby.Load()
 	if f != nil {
@@ -104,8 +112,8 @@ func (c *Mirror) Read(fn func(*fsm.View) error) error {
 	return fsm.WithView(c.replica, fn)
 }
 
-// Suspect reports that reading the copy failed. The copy is closed and checked before it is used again. If it is damaged, it is built
-// again.
+// Suspect reports that reading the copy failed. The copy is closed and checked before it is used again. If it is
+// damaged, it is built again.
 func (c *Mirror) Suspect(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -122,6 +130,7 @@ func (c *Mirror) run(ctx context.Context) {
 		if c.paused(ctx) {
 			continue
 		}
+
 		moved, err := c.follow(ctx)
 		if ctx.Err() != nil {
 			return
@@ -129,10 +138,12 @@ func (c *Mirror) run(ctx context.Context) {
 		if errors.Is(err, errPaused) {
 			continue
 		}
+
 		c.failed(err)
 		if moved {
 			c.failures = 0
 		}
+
 		c.failures++
 		wait := periodic.Backoff(reopenMin, reopenMax, c.failures)
 		if c.discarding != nil {
@@ -141,6 +152,7 @@ func (c *Mirror) run(ctx context.Context) {
 		} else {
 			log.Error("the copy of another region's ledger failed and will be opened again", "wait", wait, "error", err)
 		}
+
 		if errors.Is(err, errKept) {
 			c.waitReadable(ctx, wait)
 		} else {
@@ -149,7 +161,8 @@ func (c *Mirror) run(ctx context.Context) {
 	}
 }
 
-// waitReadable waits with an open copy. If its region returns with new keys, this copy shows whether it has changed what it recorded.
+// waitReadable waits with an open copy. If its region returns with new keys, this copy shows whether it has changed
+// what it recorded.
 func (c *Mirror) waitReadable(ctx context.Context, wait time.Duration) {
 	blame := c.Status().Blame
 	if err := c.openStandby(ctx); err != nil && ctx.Err() == nil {
@@ -169,6 +182,7 @@ func (c *Mirror) follow(ctx context.Context) (moved bool, err error) {
 	if err != nil {
 		return false, err
 	}
+
 	from := replica.Size()
 	cfg := c.followerConfig(replica)
 	cfg.signed = &c.signed
@@ -177,19 +191,23 @@ func (c *Mirror) follow(ctx context.Context) (moved bool, err error) {
 	if err != nil {
 		return false, errors.Join(err, replica.Close())
 	}
+
 	following, stop := context.WithCancelCause(ctx)
 	c.attach(replica, f, stop)
 	var watch periodic.Task
 	watch.Start(pauseCheck, func() time.Duration { return c.checkPause(stop) })
 	defer watch.Stop()
 	defer stop(nil)
-	if err = f.Run(following); ctx.Err() == nil && following.Err() != nil {
+
+	err = f.Run(following)
+	if ctx.Err() == nil && following.Err() != nil {
 		err = context.Cause(following)
 	}
 	if fork, ok := errors.AsType[*forked](err); ok {
 		f.demoteForgers()
 		err = c.rewritten(ctx, f, fork)
 	}
+
 	moved = replica.Size() > from
 	return moved, errors.Join(err, c.detach(replica))
 }
@@ -197,11 +215,20 @@ func (c *Mirror) follow(ctx context.Context) (moved bool, err error) {
 func (c *Mirror) followerConfig(replica MirrorReplica) Config {
 	cfg := &c.set.cfg
 	return Config{
-		Host: cfg.Host, Region: c.region, Replica: replicaInTurn{replica, c.region, c.set.turns}, Foreign: true,
-		Peers:      c.peers,
-		OnAdvance:  func(size int64, sealed bool) { c.advanced(replica, size, sealed) },
-		OnExecuted: c.executed,
-		avoidFor:   cfg.avoidFor, Wall: cfg.Wall, OpenEntries: c.set.turns.open(c.region, cfg.OpenEntries), Frames: cfg.Frames, Metrics: cfg.Metrics, Logger: cfg.Logger, open: cfg.open,
+		Host:        cfg.Host,
+		Region:      c.region,
+		Replica:     replicaInTurn{replica, c.region, c.set.turns},
+		Foreign:     true,
+		Peers:       c.peers,
+		OnAdvance:   func(size int64, sealed bool) { c.advanced(replica, size, sealed) },
+		OnExecuted:  c.executed,
+		avoidFor:    cfg.avoidFor,
+		Wall:        cfg.Wall,
+		OpenEntries: c.set.turns.open(c.region, cfg.OpenEntries),
+		Frames:      cfg.Frames,
+		Metrics:     cfg.Metrics,
+		Logger:      cfg.Logger,
+		open:        cfg.open,
 	}
 }
 
@@ -220,7 +247,8 @@ func (c *Mirror) rewritten(ctx context.Context, f *Follower, fork *forked) error
 	var keep int64
 	var root tlog.Hash
 	err := c.Read(func(v *fsm.View) (err error) {
-		if keep, err = c.set.cfg.Keep(c.region, v); err == nil && keep > 0 {
+		keep, err = c.set.cfg.Keep(c.region, v)
+		if err == nil && keep > 0 {
 			root, err = v.Ledger().Root(keep)
 		}
 		return err
@@ -228,6 +256,7 @@ func (c *Mirror) rewritten(ctx context.Context, f *Follower, fork *forked) error
 	if err != nil {
 		return fmt.Errorf("find out whether the copy must be kept: %w", err)
 	}
+
 	// Later entries may be one peer's lie. Discarding them loses nothing.
 	if keep == 0 || f.mostHave(ctx, keep, root) {
 		return fork
@@ -235,7 +264,16 @@ func (c *Mirror) rewritten(ctx context.Context, f *Follower, fork *forked) error
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	r := &Refused{Origin: c.region, Index: fork.at, Code: RefusedRewritten, Detail: cut(fork.Error()), Agreeing: fork.agreeing, Peers: fork.peers}
+
+	r := &Refused{
+		Origin:   c.region,
+		Index:    fork.at,
+		Code:     RefusedRewritten,
+		Detail:   cut(fork.Error()),
+		Agreeing: fork.agreeing,
+		Peers:    fork.peers,
+	}
+
 	c.note(func(st *MirrorStatus) { st.Blame = r })
 	c.set.cfg.OnRefused(r)
 	return fmt.Errorf("%w: %w", errKept, fork.err)
@@ -249,17 +287,26 @@ func (c *Mirror) open(ctx context.Context) (MirrorReplica, error) {
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
+
 	if c.discarding != nil {
 		if err := c.set.cfg.Discard(c.region); err != nil {
 			return nil, fmt.Errorf("discard the copy of region %q: %w", c.region, err)
 		}
-		c.discarding, c.suspect, c.soundAt = nil, false, -1
+
+		c.discarding = nil
+		c.suspect = false
+		c.soundAt = -1
 		c.size.Store(0)
 		c.rebuildIn = min(max(2*c.rebuildIn, rebuildMin), rebuildMax)
 		c.notBefore = time.Now().Add(c.rebuildIn)
 		c.rebuilt.Inc()
-		c.note(func(st *MirrorStatus) { st.Rebuilt++; st.Seal, st.Blame = nil, nil })
+		c.note(func(st *MirrorStatus) {
+			st.Rebuilt++
+			st.Seal = nil
+			st.Blame = nil
+		})
 	}
+
 	replica, err := c.set.cfg.Open(c.region)
 	if err != nil {
 		return nil, fmt.Errorf("open the copy of region %q: %w", c.region, err)
@@ -270,6 +317,7 @@ func (c *Mirror) open(ctx context.Context) (MirrorReplica, error) {
 		}
 		c.suspect = false
 	}
+
 	return replica, nil
 }
 
@@ -292,7 +340,11 @@ func (c *Mirror) attach(replica MirrorReplica, f *Follower, stop context.CancelC
 	c.replicaMu.Unlock()
 	last, _ := fsm.Query(replica, (*fsm.View).LastSeal) // after an error it is nil, and the follower will report the error
 	c.mu.Lock()
-	c.follower, c.stop, c.status.Open, c.status.Seal, c.unreadable = f, stop, true, last, false
+	c.follower = f
+	c.stop = stop
+	c.status.Open = true
+	c.status.Seal = last
+	c.unreadable = false
 	c.status.Size = replica.Size()
 	c.mu.Unlock()
 	c.advanced(replica, replica.Size(), true)
@@ -309,7 +361,10 @@ func (c *Mirror) detach(replica MirrorReplica) error {
 	c.setFollower(nil)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.stop, c.status.Open, c.closeErr = nil, false, err
+
+	c.stop = nil
+	c.status.Open = false
+	c.closeErr = err
 	return err
 }
 
@@ -331,7 +386,8 @@ func (c *Mirror) executed(s *fsm.Seal) {
 	c.set.cfg.OnExecuted(c.region, s)
 }
 
-// refused reports what the region sends and re-execution refuses. Before it blames the whole region, it checks the copy.
+// refused reports what the region sends and re-execution refuses. Before it blames the whole region, it checks the
+// copy.
 func (c *Mirror) refused(ctx context.Context, replica MirrorReplica, r *Refused) error {
 	if r.Most() && c.soundAt != replica.Size() {
 		if err := c.check(ctx, replica); err != nil {

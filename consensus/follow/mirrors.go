@@ -25,20 +25,21 @@ import (
 
 const opensMax = 4 // copies that are opened or checked at the same time
 
-// ErrMirrorUnusable is wrapped by errors of [CopiesConfig.Open] if the data can't be used, because it is damaged or from another program.
-// The copy is then discarded and built again. After other errors, it is opened again later.
+// ErrMirrorUnusable is wrapped by errors of [CopiesConfig.Open] if the data can't be used, because it is damaged or
+// from another program. The copy is then discarded and built again. After other errors, it is opened again later.
 var ErrMirrorUnusable = errors.New("this copy cannot be used")
 
 // MirrorReplica is the replica of a copy.
 type MirrorReplica interface {
 	Replica
-	// Check verifies all data of the replica. It is called before a whole region is blamed, while the replica doesn't change.
+	// Check verifies all data of the replica. It is called before a whole region is blamed, while the replica doesn't
+	// change.
 	Check(ctx context.Context) error
 	Close() error
 }
 
-// OpenMirror opens a copy in a store. It closes the store after an error; otherwise the copy's Close does. The error wraps [ErrMirrorUnusable]
-// if the state machine can't continue from the data.
+// OpenMirror opens a copy in a store. It closes the store after an error; otherwise the copy's Close does. The error
+// wraps [ErrMirrorUnusable] if the state machine can't continue from the data.
 func OpenMirror(st store.Store, cfg fsm.Config) (MirrorReplica, error) {
 	m, err := fsm.Open(st, cfg)
 	if err != nil {
@@ -57,7 +58,8 @@ func unusable(err error) error {
 	return fmt.Errorf("%w: %w", ErrMirrorUnusable, err)
 }
 
-// StoreError adds [ErrMirrorUnusable] to an error from opening the store of a copy, unless the error is temporary, such as a full disk.
+// StoreError adds [ErrMirrorUnusable] to an error from opening the store of a copy, unless the error is temporary, such
+// as a full disk.
 func StoreError(err error) error {
 	var errno syscall.Errno
 	passing := errors.As(err, &errno) && !errors.Is(err, fs.ErrNotExist)
@@ -84,19 +86,22 @@ type MirrorsConfig struct {
 	Open func(region string) (MirrorReplica, error)
 	// Discard removes the data that Open opened. The copy is closed.
 	Discard func(region string) error
-	// Keep returns how many entries of a copy were voted for or certified. It is called if the region has another ledger now. If the region no
-	// longer has these entries, the copy is kept, because it may be the last one. See [EntriesToKeep].
+	// Keep returns how many entries of a copy were voted for or certified. It is called if the region has another
+	// ledger now. If the region no longer has these entries, the copy is kept, because it may be the last one. See
+	// [EntriesToKeep].
 	Keep func(region string, v *fsm.View) (size int64, err error)
-	// Peers returns the known voters of a region; see [Config.Peers]. If none is connected, a copy that is behind asks LocalVoters too.
+	// Peers returns the known voters of a region; see [Config.Peers]. If none is connected, a copy that is behind asks
+	// LocalVoters too.
 	Peers     func(region string) []peer.ID
 	Connected func(peer.ID) bool
 	// Own is the state of this node's region. It has the region's votes.
 	Own fsm.ViewOpener
-	// OnExecuted and OnRefused do the same as in [Config], for all copies. They are called concurrently for different regions. A copy
-	// that is built again reports its seals again.
+	// OnExecuted and OnRefused do the same as in [Config], for all copies. They are called concurrently for different
+	// regions. A copy that is built again reports its seals again.
 	OnExecuted func(region string, seal *fsm.Seal)
 	OnRefused  func(*Refused)
-	// Pause returns why the copy of a region may not grow now, or "". It is called every few seconds. See [PauseReason].
+	// Pause returns why the copy of a region may not grow now, or "". It is called every few seconds. See
+	// [PauseReason].
 	Pause func(region string) (why string)
 	// OnOpened is called when a copy can be read that contains a seal.
 	OnOpened func(region string)
@@ -127,8 +132,8 @@ const (
 	standbyInterval = 2 * time.Minute        // between updates of one standby when nothing new is certified
 )
 
-// Mirrors keeps a copy of the ledger and the state of each other region, by executing every entry again. A failure in one region affects
-// neither the others nor this node. A copy that is damaged or forked is discarded and built again.
+// Mirrors keeps a copy of the ledger and the state of each other region, by executing every entry again. A failure in
+// one region affects neither the others nor this node. A copy that is damaged or forked is discarded and built again.
 type Mirrors struct {
 	cfg         MirrorsConfig
 	mirrors     map[string]*Mirror
@@ -148,13 +153,20 @@ type Mirrors struct {
 func NewMirrors(cfg MirrorsConfig) *Mirrors {
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &Mirrors{
-		cfg: cfg, mirrors: make(map[string]*Mirror), turns: newTurns(runtime.GOMAXPROCS(0)), opens: make(chan struct{}, opensMax), cancel: cancel, modeChanged: make(chan struct{}, 1),
-		byMirror: make(map[string]map[peer.ID]p2p.ForeignVoter),
+		cfg:         cfg,
+		mirrors:     make(map[string]*Mirror),
+		turns:       newTurns(runtime.GOMAXPROCS(0)),
+		opens:       make(chan struct{}, opensMax),
+		cancel:      cancel,
+		modeChanged: make(chan struct{}, 1),
+		byMirror:    make(map[string]map[peer.ID]p2p.ForeignVoter),
 	}
+
 	s.standby.Store(cfg.Standby)
 	for _, r := range cfg.Regions {
 		s.mirrors[r] = newMirror(s, r)
 	}
+
 	s.wg.Go(func() { s.run(ctx) })
 	return s
 }
@@ -171,23 +183,29 @@ func (s *Mirrors) Status() []MirrorStatus {
 	return list
 }
 
-// Voters returns the voters in the copied ledgers, for [p2p.AccessConfig.Foreign]. The result doesn't depend on the order in which copies
-// were opened. The caller must not change it.
+// Voters returns the voters in the copied ledgers, for [p2p.AccessConfig.Foreign]. The result doesn't depend on the
+// order in which copies were opened. The caller must not change it.
 func (s *Mirrors) Voters() map[peer.ID]p2p.ForeignVoter {
 	if all := s.voters.Load(); all != nil {
 		return *all
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	all := make(map[peer.ID]p2p.ForeignVoter)
 	for _, region := range s.cfg.Regions {
 		for id, v := range s.byMirror[region] {
 			if others, named := all[id]; named {
-				v = p2p.ForeignVoter{Regions: slices.Concat(others.Regions, v.Regions), Addresses: slices.Concat(others.Addresses, v.Addresses)}
+				v = p2p.ForeignVoter{
+					Regions:   slices.Concat(others.Regions, v.Regions),
+					Addresses: slices.Concat(others.Addresses, v.Addresses),
+				}
 			}
 			all[id] = v
 		}
 	}
+
 	s.voters.Store(&all)
 	return all
 }
@@ -205,7 +223,8 @@ func (s *Mirrors) Close() error {
 }
 
 func (s *Mirrors) setVoters(region string, voters []fsm.Voter) {
-	named, regions := make(map[peer.ID]p2p.ForeignVoter, len(voters)), []string{region}
+	named := make(map[peer.ID]p2p.ForeignVoter, len(voters))
+	regions := []string{region}
 	for _, v := range voters {
 		id := p2p.PeerID(v.NodeKey)
 		named[id] = p2p.ForeignVoter{Regions: regions, Addresses: v.Addresses}

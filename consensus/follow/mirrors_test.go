@@ -35,14 +35,17 @@ func TestMirrorsFollowEachRegionAndGoOnAfterARestart(t *testing.T) {
 		if s.Of("c") != nil {
 			t.Error("a region that is not copied has a copy")
 		}
+
 		for i, st := range s.Status() {
 			if st.Region != []string{"a", "b"}[i] || !st.Open || !st.Following || st.Error != "" || st.Rebuilt != 0 || st.Blame != nil || (st.Seal != nil) != (i == 0) {
 				t.Errorf("status: %+v", st)
 			}
 		}
+
 		if families, err := reg.Gather(); err != nil || len(families) < 12 {
 			t.Errorf("%d metrics: %v", len(families), err)
 		}
+
 		closeMirrors(t, s)
 		if families, err := reg.Gather(); err != nil || len(families) != 0 {
 			t.Errorf("%d metrics stayed: %v", len(families), err)
@@ -50,6 +53,7 @@ func TestMirrorsFollowEachRegionAndGoOnAfterARestart(t *testing.T) {
 		if err := s.Of("a").Read(func(*fsm.View) error { return nil }); !errors.Is(err, ErrNoMirror) {
 			t.Errorf("a read after Close: %v", err)
 		}
+
 		a.grow(20).seal()
 		var from int64 = -1
 		n.add("a1", func(ctx context.Context, st Stream) error {
@@ -68,8 +72,8 @@ func TestMirrorsFollowEachRegionAndGoOnAfterARestart(t *testing.T) {
 	})
 }
 
-// TestADamagedMirrorBlamesItself changes a copy's state. Re-execution then differs from what the origin sends, but the copy must
-// not blame the origin.
+// TestADamagedMirrorBlamesItself changes a copy's state. Re-execution then differs from what the origin sends, but the
+// copy must not blame the origin.
 func TestADamagedMirrorBlamesItself(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		fed, told := openFed(), &abroad{}
@@ -77,6 +81,7 @@ func TestADamagedMirrorBlamesItself(t *testing.T) {
 		for _, p := range []peer.ID{"a1", "a2", "a3"} {
 			n.add(p, serves(o.server()))
 		}
+
 		d := newDisks(fed)
 		regions := map[string][]peer.ID{"a": {"a1", "a2", "a3"}}
 		s := startMirrors(t, d, told, n, regions)
@@ -84,6 +89,7 @@ func TestADamagedMirrorBlamesItself(t *testing.T) {
 		mirrored(t, o, s.Of("a"))
 		closeMirrors(t, s)
 		forgetSession(t, d.stores["a"], "s50")
+
 		// The origin's next proof opens the same session again. Only the damaged copy accepts that.
 		o.opened--
 		o.apply(fsm.EncodeProofs(o.now, [][]byte{o.proof().Canonical()}))
@@ -93,6 +99,7 @@ func TestADamagedMirrorBlamesItself(t *testing.T) {
 		if _, discarded := d.count("a"); discarded != 1 {
 			t.Fatalf("the copy was discarded %d times: %+v", discarded, s.Of("a").Status())
 		}
+
 		mirrored(t, o, s.Of("a"))
 		claims := told.told()
 		if len(claims) != 1 || claims[0].Most() {
@@ -122,6 +129,7 @@ func TestAByzantineRegionIsBlamed(t *testing.T) {
 		if n := len(told.told()); n < 12 || n > 26 {
 			t.Errorf("told of %d times in an hour", n)
 		}
+
 		b.grow(10)
 		synctest.Wait()
 		mirrored(t, b, s.Of("b"))
@@ -134,7 +142,10 @@ func TestMirrorsThatCannotBeUsedAreBuiltAnew(t *testing.T) {
 		name  string
 		spoil func(t *testing.T, st store.Store)
 	}{
-		{"the ledger's last entry is gone", func(t *testing.T, st store.Store) { deleteLastWith(t, st, "session.open") }},
+		{
+			"the ledger's last entry is gone",
+			func(t *testing.T, st store.Store) { deleteLastWith(t, st, "session.open") },
+		},
 		{"the state is gone", func(t *testing.T, st store.Store) { deleteAll(t, st, 'S') }},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -193,6 +204,7 @@ func TestAMirrorWhoseDiskFails(t *testing.T) {
 		if err := s.Of("a").Read(func(*fsm.View) error { return nil }); !errors.Is(err, ErrNoMirror) {
 			t.Errorf("read: %v", err)
 		}
+
 		b.grow(5)
 		synctest.Wait()
 		mirrored(t, b, other.Of("b"))
@@ -205,6 +217,7 @@ func TestAMirrorWhoseDiskFails(t *testing.T) {
 		if s.Of("a").soundAt != 21 {
 			t.Error("what a failed disk holds was not checked")
 		}
+
 		closeMirrors(t, s)
 		closeMirrors(t, other)
 	})
@@ -217,9 +230,12 @@ func TestAMirrorOfAForkIsBuiltAnewNotTooOften(t *testing.T) {
 		forks := []*origin{o.fork(10).grow(30), o.fork(15).grow(50)}
 		n.add("a1", serves(o.server()))
 		d := newDisks(fed)
-		s := startMirrors(t, d, told, n, map[string][]peer.ID{"a": {"a1"}}, func(c *MirrorsConfig) { c.avoidFor = time.Second })
+		s := startMirrors(t, d, told, n, map[string][]peer.ID{"a": {"a1"}}, func(c *MirrorsConfig) {
+			c.avoidFor = time.Second
+		})
 		synctest.Wait()
 		mirrored(t, o, s.Of("a"))
+
 		// The region returns another ledger at each request.
 		turn := 0
 		n.add("a1", func(ctx context.Context, st Stream) error {
@@ -228,8 +244,11 @@ func TestAMirrorOfAForkIsBuiltAnewNotTooOften(t *testing.T) {
 			defer cancel()
 			return serves(forks[turn%2].server())(ctx, st)
 		})
+
 		closeMirrors(t, s)
-		s = startMirrors(t, d, told, n, map[string][]peer.ID{"a": {"a1"}}, func(c *MirrorsConfig) { c.avoidFor = time.Second })
+		s = startMirrors(t, d, told, n, map[string][]peer.ID{"a": {"a1"}}, func(c *MirrorsConfig) {
+			c.avoidFor = time.Second
+		})
 		pass(10 * time.Hour)
 		if _, discarded := d.count("a"); discarded < 5 || discarded > 17 {
 			t.Errorf("discarded %d times in ten hours", discarded)
@@ -243,7 +262,8 @@ func TestAMirrorOfAForkIsBuiltAnewNotTooOften(t *testing.T) {
 
 var errBusy = &fs.PathError{Op: "open", Path: "000123.sst", Err: syscall.EMFILE}
 
-// TestAMirrorOutlastsAMachineThatIsBusy checks that a copy is not discarded if the process has too many open files or no memory.
+// TestAMirrorOutlastsAMachineThatIsBusy checks that a copy is not discarded if the process has too many open files or
+// no memory.
 func TestAMirrorOutlastsAMachineThatIsBusy(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		fed, told := openFed(), &abroad{}
@@ -264,6 +284,7 @@ func TestAMirrorOutlastsAMachineThatIsBusy(t *testing.T) {
 		if _, discarded := d.count("a"); discarded != 0 || reading.Load() {
 			t.Errorf("opened by a busy machine, a sound copy was discarded %d times", discarded)
 		}
+
 		looking.Store(true)
 		s.Of("a").Suspect(errDisk)
 		pass(2 * time.Minute)

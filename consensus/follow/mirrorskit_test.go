@@ -35,12 +35,19 @@ type disks struct {
 }
 
 func newDisks(fed *fsmtest.Federation) *disks {
-	return &disks{fed: fed, stores: map[string]store.Store{}, opened: map[string]int{}, discarded: map[string]int{}, openErr: map[string]error{}}
+	return &disks{
+		fed:       fed,
+		stores:    map[string]store.Store{},
+		opened:    map[string]int{},
+		discarded: map[string]int{},
+		openErr:   map[string]error{},
+	}
 }
 
 func (d *disks) open(region string) (MirrorReplica, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	d.opened[region]++
 	if err := d.openErr[region]; err != nil {
 		return nil, err
@@ -48,6 +55,7 @@ func (d *disks) open(region string) (MirrorReplica, error) {
 	if d.stores[region] == nil {
 		d.stores[region] = store.NewMemory()
 	}
+
 	st := store.Store(disk{d.stores[region]})
 	if d.wrap != nil {
 		st = d.wrap(st)
@@ -83,14 +91,25 @@ func (noState) View() (*fsm.View, error) { return nil, fsm.ErrNoState }
 // mirrorsConfig returns a configuration that lacks only the regions, their stores and their peers.
 func mirrorsConfig(h host.Host) MirrorsConfig {
 	return MirrorsConfig{
-		Host: h, Keep: func(string, *fsm.View) (int64, error) { return 0, nil }, OnExecuted: func(string, *fsm.Seal) {}, OnRefused: func(*Refused) {},
-		Connected: func(peer.ID) bool { return true }, Own: noState{}, Certified: func(string) int64 { return 0 },
-		Pause: func(string) string { return "" }, OnOpened: func(string) {}, Wall: time.Now, OpenEntries: ParseEntries, Logger: quiet(),
+		Host:        h,
+		Keep:        func(string, *fsm.View) (int64, error) { return 0, nil },
+		OnExecuted:  func(string, *fsm.Seal) {},
+		OnRefused:   func(*Refused) {},
+		Connected:   func(peer.ID) bool { return true },
+		Own:         noState{},
+		Certified:   func(string) int64 { return 0 },
+		Pause:       func(string) string { return "" },
+		OnOpened:    func(string) {},
+		Wall:        time.Now,
+		OpenEntries: ParseEntries,
+		Logger:      quiet(),
 	}
 }
 
 // startMirrors copies regions over a mesh. Each region has its own peers.
-func startMirrors(t testing.TB, d *disks, told *abroad, n *mesh, byRegion map[string][]peer.ID, change ...func(*MirrorsConfig)) *Mirrors {
+func startMirrors(
+	t testing.TB, d *disks, told *abroad, n *mesh, byRegion map[string][]peer.ID, change ...func(*MirrorsConfig),
+) *Mirrors {
 	t.Helper()
 	regions := make([]string, 0, len(byRegion))
 	for _, r := range []string{"a", "b", "c"} {
@@ -98,10 +117,14 @@ func startMirrors(t testing.TB, d *disks, told *abroad, n *mesh, byRegion map[st
 			regions = append(regions, r)
 		}
 	}
+
 	var follow Config
 	told.config(&follow)
 	cfg := mirrorsConfig(namedHost{id: "follower"})
-	cfg.Regions, cfg.Open, cfg.Discard, cfg.open = regions, d.open, d.discard, n.open
+	cfg.Regions = regions
+	cfg.Open = d.open
+	cfg.Discard = d.discard
+	cfg.open = n.open
 	cfg.Peers = func(region string) []peer.ID { return byRegion[region] }
 	cfg.OnExecuted = func(_ string, s *fsm.Seal) { follow.OnExecuted(s) }
 	cfg.OnRefused = func(r *Refused) { _ = follow.OnRefused(r) }
@@ -119,10 +142,12 @@ func mirrored(t testing.TB, o *origin, c *Mirror) {
 		t.Fatal(err)
 	}
 	defer func() { _ = want.Close() }()
+
 	root, err := want.Ledger().Root(o.m.Size())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	err = c.Read(func(v *fsm.View) error {
 		size, err := v.Ledger().Size()
 		if err != nil || size != o.m.Size() {
@@ -204,6 +229,7 @@ func deleteLastWith(t *testing.T, st store.Store, text string) {
 			key = r.Key
 		}
 	}
+
 	if key == nil {
 		t.Fatalf("no record has %q", text)
 	}
@@ -218,6 +244,7 @@ func deleteAll(t *testing.T, st store.Store, prefix byte) {
 	for i := range writes {
 		writes[i].Delete = true
 	}
+
 	if len(writes) == 0 {
 		t.Fatalf("no record begins with %q", prefix)
 	}
@@ -241,7 +268,8 @@ func (b *busyStore) Get(key []byte) ([]byte, error) {
 }
 
 func (b *busyStore) Snapshot() (store.Snapshot, error) {
-	if b.shown++; b.shown == 2 && b.looking.Swap(false) {
+	b.shown++
+	if b.shown == 2 && b.looking.Swap(false) {
 		return nil, errBusy
 	}
 	return b.Store.Snapshot()

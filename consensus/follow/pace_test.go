@@ -121,5 +121,6 @@ func executeUntilDone(ctx context.Context, replica Replica, size *atomic.Int64) 
 		_ = replica.ApplyParsed(nil, make([][]byte, next))
 		executed += next
 	}
+
 	return size.Load() - executed
 }

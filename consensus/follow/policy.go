@@ -13,16 +13,18 @@ import (
 	"github.com/bizra/bizra/fsm/checkpoint"
 )
 
-// peers returns the peers from which the copy gets entries: the known voters of its region. Only that region's ledger names later
-// voters. If the copy lacks voted or certified entries and none of the known voters is connected, it also asks the other voters of this
-// node's region, which have copies too.
+// peers returns the peers from which the copy gets entries: the known voters of its region. Only that region's ledger
+// names later voters. If the copy lacks voted or certified entries and none of the known voters is connected, it also
+// asks the other voters of this node's region, which have copies too.
 func (c *Mirror) peers() []peer.ID {
 	cfg := &c.set.cfg
 	ids := cfg.Peers(c.region)
 	if slices.ContainsFunc(ids, cfg.Connected) {
 		return ids
 	}
-	wanted, has := cfg.Certified(c.region), c.Status().Size
+
+	wanted := cfg.Certified(c.region)
+	has := c.Status().Size
 	_ = fsm.WithView(cfg.Own, func(own *fsm.View) error { // if this region has not voted for it, the certified size decides
 		lock, err := own.Lock(c.region)
 		if err == nil {
@@ -36,13 +38,17 @@ func (c *Mirror) peers() []peer.ID {
 	return append(slices.Clip(ids), cfg.LocalVoters()...)
 }
 
-// EntriesToKeep computes the result of [CopiesConfig.Keep] for the copy v. It compares the copy with the newest certified checkpoint, which
-// may be nil. If the copy is shorter, it uses the last vote of this node's region that the copy reaches. readOwn reads that region's state.
-func EntriesToKeep(region string, v *fsm.View, certified *checkpoint.Checkpoint, readOwn func(func(*fsm.View) error) error) (keep int64, err error) {
+// EntriesToKeep computes the result of [CopiesConfig.Keep] for the copy v. It compares the copy with the newest
+// certified checkpoint, which may be nil. If the copy is shorter, it uses the last vote of this node's region that the
+// copy reaches. readOwn reads that region's state.
+func EntriesToKeep(
+	region string, v *fsm.View, certified *checkpoint.Checkpoint, readOwn func(func(*fsm.View) error) error,
+) (keep int64, err error) {
 	size, err := v.Ledger().Size()
 	if err != nil {
 		return 0, err
 	}
+
 	held := func(c *checkpoint.Checkpoint) (int64, error) {
 		root, err := v.Ledger().Root(c.Size)
 		if root != c.Root {
@@ -53,6 +59,7 @@ func EntriesToKeep(region string, v *fsm.View, certified *checkpoint.Checkpoint,
 	if certified != nil && certified.Size <= size {
 		return held(certified)
 	}
+
 	err = readOwn(func(own *fsm.View) error {
 		lock, err := own.Lock(region)
 		if errors.Is(err, fsm.ErrNotFound) {
@@ -61,6 +68,7 @@ func EntriesToKeep(region string, v *fsm.View, certified *checkpoint.Checkpoint,
 		if err != nil {
 			return err
 		}
+
 		for _, note := range slices.Backward(lock.Notes) {
 			c, err := fsm.UnverifiedCheckpoint(note)
 			if err != nil {
@@ -71,17 +79,21 @@ func EntriesToKeep(region string, v *fsm.View, certified *checkpoint.Checkpoint,
 				return err
 			}
 		}
+
 		return nil
 	})
+
 	return keep, err
 }
 
-// PauseReason computes the result of [CopiesConfig.Pause] for the copy in dir. It pauses the copy of a region with evidence against it, and
-// a copy that is larger than the free space that is left. So a region that records without end cannot stop this region or the other copies.
+// PauseReason computes the result of [CopiesConfig.Pause] for the copy in dir. It pauses the copy of a region with
+// evidence against it, and a copy that is larger than the free space that is left. So a region that records without end
+// cannot stop this region or the other copies.
 func PauseReason(region, dir string, own fsm.ViewOpener, freeBytes func() (int64, error)) string {
 	if lied, err := fsm.Query(own, func(v *fsm.View) (bool, error) { return v.HasEvidence(region) }); lied && err == nil {
 		return "there is evidence against that region: it signed two statements that contradict each other"
 	}
+
 	free, err := freeBytes()
 	if err != nil {
 		return "" // the disk monitor reports this

@@ -13,7 +13,8 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// TestAMirrorThatLagsIsKept: the copy does not have the region's last vote yet. It has earlier votes, perhaps as its last entry.
+// TestAMirrorThatLagsIsKept: the copy does not have the region's last vote yet. It has earlier votes, perhaps as its
+// last entry.
 func TestAMirrorThatLagsIsKept(t *testing.T) {
 	fed := fsmtest.New(2, 1)
 	a, b := testregion.New(t, fed, "a"), testregion.New(t, fed, "b")
@@ -23,6 +24,7 @@ func TestAMirrorThatLagsIsKept(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		proof, err := b.View().Ledger().ConsistencyProof(from, s.Size)
 		if err != nil {
 			t.Fatal(err)
@@ -31,14 +33,19 @@ func TestAMirrorThatLagsIsKept(t *testing.T) {
 			t.Fatalf("%+v", res)
 		}
 	}
+
 	toKeep := func(v *fsm.View) (int64, error) {
-		return EntriesToKeep("b", v, nil, func(read func(*fsm.View) error) error { return fsm.WithView(a.Machine, read) })
+		return EntriesToKeep("b", v, nil, func(read func(*fsm.View) error) error {
+			return fsm.WithView(a.Machine, read)
+		})
 	}
+
 	first := b.Seal()
 	lags := b.View()
 	if keep, err := toKeep(lags); err != nil || keep != 0 {
 		t.Errorf("nothing was voted for: kept %v, %v", keep, err)
 	}
+
 	vote(first, 0)
 	b.Session("alice", "s1")
 	last := b.Seal()
@@ -52,6 +59,7 @@ func TestAMirrorThatLagsIsKept(t *testing.T) {
 			t.Errorf("a copy that is %s: kept %v, %v", c.name, keep, err)
 		}
 	}
+
 	other := testregion.New(t, fed, "b")
 	other.Session("bob", "s2")
 	if keep, err := toKeep(other.View()); err != nil || keep != 0 {
@@ -68,6 +76,7 @@ func TestAMirrorLeavesRoom(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	stopped := func() (regions []string) {
 		for _, region := range []string{"large", "small"} {
 			if PauseReason(region, filepath.Join(dir, region), noState{}, func() (int64, error) { return free, nil }) != "" {
@@ -79,6 +88,7 @@ func TestAMirrorLeavesRoom(t *testing.T) {
 	if got := stopped(); got != nil {
 		t.Errorf("with enough room, the copies of %v stop", got)
 	}
+
 	free = 100
 	if got := stopped(); !slices.Equal(got, []string{"large"}) {
 		t.Errorf("the copies of %v stop, want that of the region that takes too much", got)

@@ -31,8 +31,12 @@ type openedEntries struct {
 func (a *arrival) rest(size int64) *arrival {
 	k := size - a.frame.First
 	left, fr := *a, *a.frame
-	fr.Entries, fr.First, fr.Root = a.frame.Entries[k:], size, nil
-	left.frame, left.parsed, left.good = &fr, a.parsed[k:], a.good-int(k)
+	fr.Entries = a.frame.Entries[k:]
+	fr.First = size
+	fr.Root = nil
+	left.frame = &fr
+	left.parsed = a.parsed[k:]
+	left.good = a.good - int(k)
 	return &left
 }
 
@@ -60,8 +64,9 @@ func (in *frameReader) next() *arrival {
 	return a
 }
 
-// OpenEntries parses entries with [fsm.ParseToExecute], up to the first invalid one. With verify, it also verifies the signatures of their
-// envelopes. It returns how many entries are good, and what is wrong with the next one. Neither arguments nor results may be changed.
+// OpenEntries parses entries with [fsm.ParseToExecute], up to the first invalid one. With verify, it also verifies the
+// signatures of their envelopes. It returns how many entries are good, and what is wrong with the next one. Neither
+// arguments nor results may be changed.
 type OpenEntries func(entries [][]byte, verify bool) (parsed []*fsm.Entry, good int, flaw error)
 
 // ParseEntries is the default [OpenEntries].
@@ -75,11 +80,13 @@ func ParseEntries(entries [][]byte, verify bool) (parsed []*fsm.Entry, good int,
 		}
 		parsed = append(parsed, e)
 	}
+
 	if verify {
 		if at, err := checkSignatures(parsed); err != nil {
 			return parsed, at, err
 		}
 	}
+
 	return parsed, len(parsed), flaw
 }
 
@@ -88,13 +95,16 @@ func checkSignatures(parsed []*fsm.Entry) (at int, err error) {
 	index := make([]int, 0, len(parsed))
 	for i, e := range parsed {
 		if e.Envelope != nil {
-			envelopes, index = append(envelopes, e.Envelope), append(index, i)
+			envelopes = append(envelopes, e.Envelope)
+			index = append(index, i)
 		}
 	}
+
 	for i, err := range pci.VerifyBatch(envelopes) {
 		if err != nil {
 			return index[i], fmt.Errorf("%w: %w", errSignature, err)
 		}
 	}
+
 	return 0, nil
 }

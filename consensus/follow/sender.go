@@ -13,8 +13,8 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 )
 
-// sender sends entries and seals to a follower. Most streams are idle most of the time, so it is a [periodic.Task] and needs no goroutine
-// while it waits.
+// sender sends entries and seals to a follower. Most streams are idle most of the time, so it is a [periodic.Task] and
+// needs no goroutine while it waits.
 type sender struct {
 	srv     *Server
 	stream  Stream
@@ -35,9 +35,16 @@ type sender struct {
 
 func (srv *Server) newSender(from peer.ID, s Stream, src Source, want *requestBody) *sender {
 	p := &sender{
-		srv: srv, stream: s, src: src, foreign: srv.cfg.Access != nil && srv.cfg.Access.RegionOf(from) != srv.cfg.Region, once: want.EntriesMax > 0, ended: make(chan struct{}), beat: time.Now(),
-		pos: position{next: want.From, left: ledger.SizeMax, sealsFrom: want.SealsFrom, holds: want.Holds},
+		srv:     srv,
+		stream:  s,
+		src:     src,
+		foreign: srv.cfg.Access != nil && srv.cfg.Access.RegionOf(from) != srv.cfg.Region,
+		once:    want.EntriesMax > 0,
+		ended:   make(chan struct{}),
+		beat:    time.Now(),
+		pos:     position{next: want.From, left: ledger.SizeMax, sealsFrom: want.SealsFrom, holds: want.Holds},
 	}
+
 	p.sent.Store(want.From)
 	if p.once {
 		p.pos.left = want.EntriesMax
@@ -45,9 +52,9 @@ func (srv *Server) newSender(from peer.ID, s Stream, src Source, want *requestBo
 	return p
 }
 
-// A busy region commits many times a second. Without a minimum interval, hundreds of followers would receive as many frames with one or
-// two entries each. Seals are sent at once, with all entries before them, because other regions must cosign them. After a pause, entries
-// are sent at once, too.
+// A busy region commits many times a second. Without a minimum interval, hundreds of followers would receive as many
+// frames with one or two entries each. Seals are sent at once, with all entries before them, because other regions must
+// cosign them. After a pause, entries are sent at once, too.
 const (
 	frameInterval        = 50 * time.Millisecond // within the region
 	foreignFrameInterval = time.Second           // to other regions
@@ -73,6 +80,7 @@ func (p *sender) sendNew() time.Duration {
 		if err != nil {
 			return p.end(p.srv.refuse(p.stream, f, err))
 		}
+
 		idle := f.Kind == frameHeartbeat
 		if !idle || !time.Now().Before(p.beat) {
 			if err := p.srv.write(p.stream, f); err != nil {
@@ -80,6 +88,7 @@ func (p *sender) sendNew() time.Duration {
 			}
 			p.beat = time.Now().Add(p.srv.beatInterval(f.Size))
 		}
+
 		if !idle {
 			p.last.Store(began.UnixNano())
 			p.sent.Store(p.pos.next)
@@ -87,6 +96,7 @@ func (p *sender) sendNew() time.Duration {
 				continue
 			}
 		}
+
 		if p.once {
 			return p.end(nil)
 		}
@@ -94,7 +104,8 @@ func (p *sender) sendNew() time.Duration {
 	}
 }
 
-// beatInterval returns the heartbeat interval. A follower of an empty ledger must soon notice if it waits for the wrong peer.
+// beatInterval returns the heartbeat interval. A follower of an empty ledger must soon notice if it waits for the wrong
+// peer.
 func (srv *Server) beatInterval(size int64) time.Duration {
 	if size == 0 {
 		return min(heartbeatInterval, emptyAfter/2)
@@ -119,17 +130,20 @@ func (p *sender) next() (*frame, error) {
 		}
 		close(m.done)
 	}
+
 	<-m.done
 	if m.frame == nil {
 		return frameOf(&p.src, &p.pos) // each sender makes its own refusal
 	}
+
 	left := p.pos.left - (m.to.next - p.pos.next)
 	p.pos = m.to
 	p.pos.left = left
 	return m.frame, nil
 }
 
-// cachedFrame is the next frame at a position, until the feed changes. The first sender that needs it makes it, and others wait.
+// cachedFrame is the next frame at a position, until the feed changes. The first sender that needs it makes it, and
+// others wait.
 type cachedFrame struct {
 	changed <-chan struct{} // the feed's
 	at      time.Time
@@ -140,7 +154,8 @@ type cachedFrame struct {
 	frame *frame // read-only; nil after an error
 }
 
-// frameCache contains the last frames. All followers that are up to date need the same ones, so the ledger is read once for all of them.
+// frameCache contains the last frames. All followers that are up to date need the same ones, so the ledger is read once
+// for all of them.
 type frameCache struct {
 	mu    sync.Mutex
 	made  [4]*cachedFrame
@@ -151,11 +166,13 @@ type frameCache struct {
 func (l *frameCache) after(changed <-chan struct{}, pos *position) (m *cachedFrame, mine bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	for _, m := range l.made {
 		if m != nil && m.changed == changed && time.Since(m.at) < frameInterval && m.from.same(pos) { // a frame contains the age of the ledger
 			return m, false
 		}
 	}
+
 	m = &cachedFrame{changed: changed, at: time.Now(), from: *pos, done: make(chan struct{}), to: *pos}
 	l.made[l.count%len(l.made)] = m
 	l.count++

@@ -11,14 +11,42 @@ import (
 	"github.com/bizra/bizra/p2p"
 )
 
-// TestABusyRegionTellsOfManyEntriesAtOnce lets regions commit single entries, with votes between them. Followers must get
-// entries at once after a pause or with a seal. Otherwise, entries are sent together, and a small number of them waits longer.
+// TestABusyRegionTellsOfManyEntriesAtOnce lets regions commit single entries, with votes between them. Followers must
+// get entries at once after a pause or with a seal. Otherwise, entries are sent together, and a small number of them
+// waits longer.
 func TestABusyRegionTellsOfManyEntriesAtOnce(t *testing.T) {
 	for name, c := range map[string]busy{
-		"members":                             {interval: 7 * time.Millisecond, entries: 100, late: frameInterval, framesLeast: 12, framesMost: 20},
-		"to another region, one now and then": {abroad: true, interval: 170 * time.Millisecond, entries: 30, late: foreignFrameInterval, framesLeast: 6, framesMost: 7},
-		"abroad, many":                        {abroad: true, interval: 7 * time.Millisecond, entries: 100, late: foreignBacklogMax * 7 * time.Millisecond, framesLeast: 4, framesMost: 5},
-		"abroad, very many":                   {abroad: true, interval: 970 * time.Microsecond, entries: 500, late: frameInterval, framesLeast: 10, framesMost: 12},
+		"members": {
+			interval:    7 * time.Millisecond,
+			entries:     100,
+			late:        frameInterval,
+			framesLeast: 12,
+			framesMost:  20,
+		},
+		"to another region, one now and then": {
+			abroad:      true,
+			interval:    170 * time.Millisecond,
+			entries:     30,
+			late:        foreignFrameInterval,
+			framesLeast: 6,
+			framesMost:  7,
+		},
+		"abroad, many": {
+			abroad:      true,
+			interval:    7 * time.Millisecond,
+			entries:     100,
+			late:        foreignBacklogMax * 7 * time.Millisecond,
+			framesLeast: 4,
+			framesMost:  5,
+		},
+		"abroad, very many": {
+			abroad:      true,
+			interval:    970 * time.Microsecond,
+			entries:     500,
+			late:        frameInterval,
+			framesLeast: 10,
+			framesMost:  12,
+		},
 	} {
 		t.Run(name, func(t *testing.T) { synctest.Test(t, c.test) })
 	}
@@ -69,10 +97,12 @@ func (c busy) test(t *testing.T) {
 		if f.Kind != frameEntries {
 			continue
 		}
+
 		late := time.Since(committed[f.First])
 		if frames == 0 && late != 0 {
 			t.Errorf("after a pause an entry came %v late", late)
 		}
+
 		latest = max(latest, late)
 		held += int64(len(f.Entries))
 		frames++
@@ -81,7 +111,8 @@ func (c busy) test(t *testing.T) {
 		t.Errorf("the seal came %v late, with %d of %d entries before it", late, held, len(committed))
 	}
 	if frames < c.framesLeast || frames > c.framesMost || latest > c.late {
-		t.Errorf("%d frames, the latest %v after its first entry; want %d to %d, within %v", frames, latest, c.framesLeast, c.framesMost, c.late)
+		t.Errorf("%d frames, the latest %v after its first entry; want %d to %d, within %v",
+			frames, latest, c.framesLeast, c.framesMost, c.late)
 	}
 	_ = near.Close()
 	<-done
@@ -117,6 +148,7 @@ func TestALedgerIsReadOnceForAllWhoKeepUp(t *testing.T) {
 				}
 			}()
 		}
+
 		pass(time.Second)
 		before := views.Load()
 		for range batches {
@@ -125,9 +157,11 @@ func TestALedgerIsReadOnceForAllWhoKeepUp(t *testing.T) {
 			o.seal()
 			pass(time.Second)
 		}
+
 		if n := views.Load() - before; n < 2*batches || n > followers*batches/2 {
 			t.Errorf("the ledger was read %d times for %d changes and %d followers", n, 2*batches, followers)
 		}
+
 		for i, has := range held {
 			if has.entries != o.m.Size() || has.seals != batches {
 				t.Errorf("follower %d holds %d entries and %d seals", i, has.entries, has.seals)
@@ -144,6 +178,7 @@ func TestWhatFailsIsNotShared(t *testing.T) {
 		if view != nil {
 			cfg.Lend = lends(view)
 		}
+
 		srv := newServer(cfg)
 		kinds, ended := make(chan uint8, 100*followers), atomic.Int64{}
 		for range followers {
@@ -160,8 +195,10 @@ func TestWhatFailsIsNotShared(t *testing.T) {
 			}()
 			t.Cleanup(func() { _ = near.Close(); <-done })
 		}
+
 		return kinds, func() int { return int(ended.Load()) }
 	}
+
 	t.Run("a read", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			o := newOrigin(t, openFed(), "a").grow(3)
@@ -173,6 +210,7 @@ func TestWhatFailsIsNotShared(t *testing.T) {
 				}
 				return o.m.View()
 			}, 0)
+
 			pass(time.Second)
 			fail.Store(1)
 			o.grow(1)
@@ -182,6 +220,7 @@ func TestWhatFailsIsNotShared(t *testing.T) {
 			}
 		})
 	})
+
 	t.Run("a refusal", func(t *testing.T) { // run it with the race detector
 		synctest.Test(t, func(t *testing.T) {
 			kinds, _ := open(t, newOrigin(t, openFed(), "a").grow(3), nil, 100)

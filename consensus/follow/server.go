@@ -51,12 +51,13 @@ const (
 type Source struct {
 	Lend func(fn func(*fsm.View) error) error // calls fn with a view of the current state, for each frame
 	Feed *Feed                                // advanced after each commit and each seal
-	// Age returns how old this node's knowledge of the region is: 0 for a voter with a leader, [FollowerStatus.Age] for a member.
+	// Age returns how old this node's knowledge of the region is: 0 for a voter with a leader, [FollowerStatus.Age] for
+	// a member.
 	Age func() time.Duration
 }
 
-// source returns the ledger that a peer requests. Only nodes of this region get copies of other regions' ledgers. A voter that lost what its own
-// region recorded gets that too.
+// source returns the ledger that a peer requests. Only nodes of this region get copies of other regions' ledgers. A
+// voter that lost what its own region recorded gets that too.
 func (srv *Server) source(from peer.ID, region string) (Source, error) {
 	if region == srv.cfg.Region {
 		return srv.cfg.Source, nil
@@ -77,8 +78,8 @@ func (srv *Server) mayHaveMirror(from peer.ID, region string) bool {
 	return at.Of(srv.cfg.Region) || at.Of(region)
 }
 
-// Stream is the part of network.Stream that the protocol needs. Reset ends both directions and unblocks everyone; CloseRead unblocks
-// readers.
+// Stream is the part of network.Stream that the protocol needs. Reset ends both directions and unblocks everyone;
+// CloseRead unblocks readers.
 type Stream interface {
 	io.Reader
 	io.Writer
@@ -114,6 +115,7 @@ func (srv *Server) Close() error { return srv.streams.Close() }
 func (srv *Server) handle(ctx context.Context, from peer.ID, s Stream) error {
 	srv.metrics.open.Inc()
 	defer srv.metrics.open.Dec()
+
 	err := srv.stream(ctx, from, s)
 	srv.metrics.ended.WithLabelValues(endReason(err)).Inc()
 	switch {
@@ -122,6 +124,7 @@ func (srv *Server) handle(ctx context.Context, from peer.ID, s Stream) error {
 	case err != nil:
 		srv.cfg.Logger.Debug("stream of entries ended", "peer", from, "error", err)
 	}
+
 	if _, refused := errors.AsType[*refusal](err); refused {
 		return nil // closes the stream normally, so that the refusal arrives
 	}
@@ -148,14 +151,17 @@ func (srv *Server) stream(ctx context.Context, from peer.ID, s Stream) error {
 	// Streams ignore the context.
 	stop := context.AfterFunc(ctx, func() { _ = s.Reset() })
 	defer stop()
+
 	want, err := srv.request(s)
 	if err != nil {
 		return srv.refuse(s, &frame{}, err)
 	}
+
 	src, err := srv.source(from, want.Region)
 	if err != nil {
 		return srv.refuse(s, &frame{}, err)
 	}
+
 	p := srv.newSender(from, s, src, want)
 	unsubscribe := src.Feed.subscribe(p)
 	p.task.Start(0, p.sendNew)
@@ -166,6 +172,7 @@ func (srv *Server) stream(ctx context.Context, from peer.ID, s Stream) error {
 		case <-ctx.Done():
 		}
 	}
+
 	unsubscribe()
 	select {
 	case <-p.ended:
@@ -174,6 +181,7 @@ func (srv *Server) stream(ctx context.Context, from peer.ID, s Stream) error {
 		return p.err
 	default:
 	}
+
 	_ = s.Reset()
 	p.task.Stop()
 	switch {
@@ -186,8 +194,8 @@ func (srv *Server) stream(ctx context.Context, from peer.ID, s Stream) error {
 	}
 }
 
-// awaitLeave waits until the follower ends the stream. The follower may close its own direction earlier, because it sends nothing after
-// the request.
+// awaitLeave waits until the follower ends the stream. The follower may close its own direction earlier, because it
+// sends nothing after the request.
 func awaitLeave(s Stream) error {
 	var b [1]byte
 	switch n, err := s.Read(b[:]); {
@@ -215,7 +223,11 @@ func (srv *Server) refuse(s Stream, f *frame, err error) error {
 	if !errors.As(err, &no) {
 		return err
 	}
-	f.Kind, f.Code, f.Detail, f.Root = frameRefusal, no.code, no.detail, nil
+
+	f.Kind = frameRefusal
+	f.Code = no.code
+	f.Detail = no.detail
+	f.Root = nil
 	if writeErr := srv.write(s, f); writeErr != nil {
 		return errors.Join(errGone, writeErr)
 	}

@@ -27,6 +27,7 @@ func TestFramesComeInOrder(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = v.Close() }()
+
 	all := o.entries()
 	pos := position{left: 1 << 30}
 	var seals []int64
@@ -49,6 +50,7 @@ func TestFramesComeInOrder(t *testing.T) {
 		if f.Kind == frameDocument {
 			continue
 		}
+
 		frames++
 		if f.Kind == frameSeal {
 			seals = append(seals, before)
@@ -61,6 +63,7 @@ func TestFramesComeInOrder(t *testing.T) {
 			t.Fatalf("frame from %d, want %d", f.First, before)
 		}
 	}
+
 	if pos.next != 615 || !slices.Equal(seals, []int64{10, 610}) || frames < 6 {
 		t.Fatalf("ended at %d after %d frames, seals at %v", pos.next, frames, seals)
 	}
@@ -89,7 +92,12 @@ func TestAStreamContinuesWhereItIsAsked(t *testing.T) {
 		{"a seal that was passed", position{next: 11, left: 100, sealsFrom: 11}, frameEntries, 11, 4, ""},
 		{"at the end", position{next: 15, left: 100, sealsFrom: 15}, frameHeartbeat, 0, 0, ""},
 		{"beyond the end", position{next: 16, left: 100, sealsFrom: 16}, frameHeartbeat, 0, 0, refusedBeyond},
-		{"a seal beyond the end", position{next: 15, seal: 2, left: 100, begun: true}, frameHeartbeat, 0, 0, refusedBeyond},
+		{
+			"a seal beyond the end",
+			position{next: 15, seal: 2, left: 100, begun: true},
+			frameHeartbeat, 0, 0,
+			refusedBeyond,
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			v, err := o.m.View()
@@ -97,13 +105,16 @@ func TestAStreamContinuesWhereItIsAsked(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer func() { _ = v.Close() }()
+
 			f, err := nextFrame(v, 0, &c.pos)
 			var no *refusal
-			if errors.As(err, &no); (no != nil) != (c.code != "") || no != nil && no.code != c.code || no == nil && err != nil {
+			errors.As(err, &no)
+			if (no != nil) != (c.code != "") || no != nil && no.code != c.code || no == nil && err != nil {
 				t.Fatalf("got %v, want code %q", err, c.code)
 			}
 			if f.Kind != c.kind || f.First != c.first || len(f.Entries) != c.count || f.Size != 15 || f.Seals != 1 {
-				t.Fatalf("got %d entries from %d in a frame of kind %d, of %d and %d", len(f.Entries), f.First, f.Kind, f.Size, f.Seals)
+				t.Fatalf("got %d entries from %d in a frame of kind %d, of %d and %d",
+					len(f.Entries), f.First, f.Kind, f.Size, f.Seals)
 			}
 			if c.code == "" && len(f.Root) != 32 {
 				t.Fatal("the first frame has no root")
@@ -124,6 +135,7 @@ func asked(srv *Server, from, entriesMax int64) (*pipe, chan error) {
 		_ = far.Close()
 		done <- err
 	}()
+
 	if entriesMax >= 0 {
 		_ = writeRequest(near, &requestBody{Region: "a", From: from, SealsFrom: from, EntriesMax: entriesMax})
 	}
@@ -152,13 +164,16 @@ func TestServerPushesAtOnceAndBeatsWhenIdle(t *testing.T) {
 		if f := want(t, s, frameHeartbeat); f.Size != 4 {
 			t.Fatalf("a heartbeat with size %d", f.Size)
 		}
+
 		began := time.Now()
 		for range 3 {
 			want(t, s, frameHeartbeat)
 		}
+
 		if d := time.Since(began); d != 15*time.Second {
 			t.Fatalf("three heartbeats took %v", d)
 		}
+
 		synctest.Wait()
 		began = time.Now()
 		o.grow(1)
@@ -168,10 +183,12 @@ func TestServerPushesAtOnceAndBeatsWhenIdle(t *testing.T) {
 		if d := time.Since(began); d != 0 {
 			t.Fatalf("an entry and a seal were pushed after %v, that is not at once", d)
 		}
+
 		want(t, s, frameHeartbeat)
 		if d := time.Since(began); d != 5*time.Second {
 			t.Fatalf("the heartbeat after them came after %v", d)
 		}
+
 		_ = s.Reset()
 		if err := <-done; !errors.Is(err, errGone) {
 			t.Fatalf("the stream of a follower that left ended with %v", err)
@@ -195,11 +212,13 @@ func TestServerEndsAStreamWithAMaximum(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			entries += int64(len(f.Entries))
 			if f.Kind == frameSeal {
 				seals++
 			}
 		}
+
 		if err := <-done; err != nil || entries != c.entries || seals != c.seals {
 			t.Fatalf("at most %d: got %d entries and %d seals, %v", c.max, entries, seals, err)
 		}
@@ -215,6 +234,7 @@ func TestServerRefusesRequests(t *testing.T) {
 		}
 		return out
 	}
+
 	good := body(requestBody{Region: "a"})
 	for _, c := range []struct {
 		name   string
@@ -222,15 +242,44 @@ func TestServerRefusesRequests(t *testing.T) {
 		code   string
 		detail string
 	}{
-		{"unknown version", request{2, []byte{0xa1, 0x18, 0x63, 0x01}}, refusedVersion, "supports version 1 of the request, not 2"},
+		{
+			"unknown version",
+			request{2, []byte{0xa1, 0x18, 0x63, 0x01}},
+			refusedVersion,
+			"supports version 1 of the request, not 2",
+		},
 		{"other region", request{1, body(requestBody{Region: "b"})}, refusedRegion, `region "a", not of "b"`},
 		{"negative", request{1, body(requestBody{Region: "a", From: -1})}, refusedMalformed, "neither an index"},
-		{"seals before the entries", request{1, body(requestBody{Region: "a", From: 3, SealsFrom: 2})}, refusedMalformed, "seals of at least 2"},
-		{"huge seals", request{1, body(requestBody{Region: "a", SealsFrom: 1 << 60})}, refusedMalformed, "neither an index"},
-		{"beyond", request{1, body(requestBody{Region: "a", From: 5, SealsFrom: 5})}, refusedBeyond, "has 4 entries and 0 seals"},
-		{"an invalid digest", request{1, body(requestBody{Region: "a", Holds: make([]byte, 31)})}, refusedMalformed, "digest of 31 bytes"},
+		{
+			"seals before the entries",
+			request{1, body(requestBody{Region: "a", From: 3, SealsFrom: 2})},
+			refusedMalformed, "seals of at least 2",
+		},
+		{
+			"huge seals",
+			request{1, body(requestBody{Region: "a", SealsFrom: 1 << 60})},
+			refusedMalformed,
+			"neither an index",
+		},
+		{
+			"beyond",
+			request{1, body(requestBody{Region: "a", From: 5, SealsFrom: 5})},
+			refusedBeyond,
+			"has 4 entries and 0 seals",
+		},
+		{
+			"an invalid digest",
+			request{1, body(requestBody{Region: "a", Holds: make([]byte, 31)})},
+			refusedMalformed,
+			"digest of 31 bytes",
+		},
 		{"no region", request{1, body(requestBody{})}, refusedMalformed, "region's name"},
-		{"long region", request{1, body(requestBody{Region: strings.Repeat("a", 64)})}, refusedMalformed, "region's name"},
+		{
+			"long region",
+			request{1, body(requestBody{Region: strings.Repeat("a", 64)})},
+			refusedMalformed,
+			"region's name",
+		},
 		{"not the body", request{1, []byte{0x01}}, refusedMalformed, "body"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -238,6 +287,7 @@ func TestServerRefusesRequests(t *testing.T) {
 			if err := p2p.WriteMessage(s, requestBytesMax, &c.req); err != nil {
 				t.Fatal(err)
 			}
+
 			f := want(t, s, frameRefusal)
 			if f.Code != c.code || !strings.Contains(f.Detail, c.detail) {
 				t.Fatalf("refused with %q: %q", f.Code, f.Detail)
@@ -253,10 +303,12 @@ func TestServerRefusesRequests(t *testing.T) {
 			}
 		})
 	}
+
 	s, done := asked(o.server(), 0, -1)
 	if err := p2p.WriteMessage(s, requestBytesMax, &request{1, good}); err != nil {
 		t.Fatal(err)
 	}
+
 	want(t, s, frameEntries)
 	_ = s.Reset()
 	<-done
@@ -315,6 +367,7 @@ func TestServerCutsOffWhoAbusesIt(t *testing.T) {
 				if d := time.Since(began); d != c.after {
 					t.Fatalf("cut off after %v, want %v", d, c.after)
 				}
+
 				_ = s.Reset()
 				<-ended
 				reason := map[error]string{errSlowReader: "slow"}[c.want]
@@ -347,6 +400,7 @@ func TestServerGoesOnWithAnotherMachine(t *testing.T) {
 		if f := want(t, s, frameEntries); f.First != 4 || len(f.Entries) != 2 || o.feed.Size() != 6 {
 			t.Fatalf("%d entries from %d", len(f.Entries), f.First)
 		}
+
 		synctest.Wait()
 		view = behind.m.View // a restored backup
 		o.feed.Advance(1, true)
@@ -367,6 +421,7 @@ func TestFeedWakesEveryone(t *testing.T) {
 		t.Fatal("woken by nothing")
 	default:
 	}
+
 	f.Advance(3, true)
 	<-a
 	<-b
@@ -385,6 +440,7 @@ func TestStirChangesNoSize(t *testing.T) {
 	default:
 		t.Error("nobody was woken")
 	}
+
 	if f.Size() != 3 {
 		t.Errorf("the size is %d", f.Size())
 	}

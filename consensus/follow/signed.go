@@ -13,24 +13,28 @@ import (
 	"github.com/bizra/bizra/fsm/checkpoint"
 )
 
-// A peer that serves another region's ledger shows only a node key, which may be that of a removed voter. It can send old entries, send
-// them slowly, leave out seals, or forge a ledger from the region's proofs. Re-execution finds none of that, but the checkpoints that the
-// region signs do. So a copy leaves a peer that does not reproduce a signed checkpoint in time.
+// A peer that serves another region's ledger shows only a node key, which may be that of a removed voter. It can send
+// old entries, send them slowly, leave out seals, or forge a ledger from the region's proofs. Re-execution finds none
+// of that, but the checkpoints that the region signs do. So a copy leaves a peer that does not reproduce a signed
+// checkpoint in time.
 //
-// An honest peer misses that time too if the copy is far behind. So the peer is not avoided, but only goes to the end of the line. The
-// peers then take turns, and the next one continues where the last one stopped.
+// An honest peer misses that time too if the copy is far behind. So the peer is not avoided, but only goes to the end
+// of the line. The peers then take turns, and the next one continues where the last one stopped.
 
 const (
 	reproduceTimeout = 30 * time.Second
-	// documentTimeout applies instead while a federation document arrives, because the next peer would have to send it from its start.
+	// documentTimeout applies instead while a federation document arrives, because the next peer would have to send it
+	// from its start.
 	documentTimeout = 4 * reproduceTimeout
 )
 
-// expectation has the signed checkpoints that a copy has not reproduced yet, and the peers that failed to. It outlives the copy's
-// followers, so a copy that is built again does not return to the peer that forged it. It is safe for concurrent use.
+// expectation has the signed checkpoints that a copy has not reproduced yet, and the peers that failed to. It outlives
+// the copy's followers, so a copy that is built again does not return to the peer that forged it. It is safe for
+// concurrent use.
 type expectation struct {
 	mu sync.Mutex
-	// The time runs for the oldest checkpoint, so that newer ones do not extend it. The newest one is next. Both may be nil.
+	// The time runs for the oldest checkpoint, so that newer ones do not extend it. The newest one is next. Both may be
+	// nil.
 	oldest, newest *checkpoint.Checkpoint
 	missed         []miss // the latest last; kept for suspectFor
 }
@@ -40,15 +44,18 @@ type miss struct {
 	at   time.Time
 }
 
-// ExpectCheckpoint tells the copy that its region has signed a checkpoint. A peer whose entries do not reproduce it in time is left.
+// ExpectCheckpoint tells the copy that its region has signed a checkpoint. A peer whose entries do not reproduce it in
+// time is left.
 func (c *Mirror) ExpectCheckpoint(signed checkpoint.Checkpoint) { c.signed.add(&signed) }
 
 func (e *expectation) add(c *checkpoint.Checkpoint) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	switch {
 	case e.oldest == nil || c.Document > e.oldest.Document: // a thief may have signed the earlier ones with keys that are replaced now
-		e.oldest, e.newest = c, nil
+		e.oldest = c
+		e.newest = nil
 	case c.Size < e.oldest.Size:
 		e.oldest, e.newest = c, cmp.Or(e.newest, e.oldest)
 	case c.Size > cmp.Or(e.newest, e.oldest).Size:
@@ -68,7 +75,8 @@ func (e *expectation) settle(c *checkpoint.Checkpoint) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.oldest == c {
-		e.oldest, e.newest = e.newest, nil
+		e.oldest = e.newest
+		e.newest = nil
 	}
 }
 
@@ -89,13 +97,14 @@ func (e *expectation) order(peers []peer.ID) []peer.ID {
 	return peers
 }
 
-// checkSigned returns an error if the current peer has failed to reproduce a signed checkpoint. document is true if its last frame
-// was a part of a document.
+// checkSigned returns an error if the current peer has failed to reproduce a signed checkpoint. document is true if its
+// last frame was a part of a document.
 func (f *Follower) checkSigned(document bool) error {
 	for c := f.cfg.signed.next(); c != nil; c = f.cfg.signed.next() {
 		if f.at.size <= c.Size && f.at.sealedSize < c.Size { // it may still come
 			return f.checkDeadline(c, document)
 		}
+
 		var sameRoot, sameSeal bool
 		if err := fsm.WithView(f.cfg.Replica, func(v *fsm.View) (err error) {
 			sameRoot, sameSeal, err = reproduces(v, c)
@@ -103,13 +112,18 @@ func (f *Follower) checkSigned(document bool) error {
 		}); err != nil {
 			return fmt.Errorf("%w: %w", ErrReplica, err)
 		}
+
 		if !sameRoot { // the copy is forged, and an honest peer will say so; or the region has signed a false checkpoint
 			return f.checkDeadline(c, document)
 		}
+
 		f.cfg.signed.settle(c) // no peer can add a seal to entries that the copy has passed
 		f.awaitingSince = time.Time{}
 		if !sameSeal && len(f.peers()) > 1 {
-			return &fault{reason: leftCheckpoint, err: fmt.Errorf("it has not sent the seal of size %d that its region signed", c.Size)}
+			return &fault{
+				reason: leftCheckpoint,
+				err:    fmt.Errorf("it has not sent the seal of size %d that its region signed", c.Size),
+			}
 		}
 	}
 	return nil
@@ -126,7 +140,11 @@ func (f *Follower) checkDeadline(c *checkpoint.Checkpoint, document bool) error 
 	if time.Since(f.awaitingSince) < limit || len(f.peers()) < 2 {
 		return nil
 	}
-	return &fault{reason: leftCheckpoint, err: fmt.Errorf("its region signed a checkpoint of size %d, which this copy has not reproduced after %v, with %d entries", c.Size, limit, f.at.size)}
+
+	return &fault{
+		reason: leftCheckpoint,
+		err:    fmt.Errorf("its region signed a checkpoint of size %d, which this copy has not reproduced after %v, with %d entries", c.Size, limit, f.at.size),
+	}
 }
 
 // reproduces compares a checkpoint with a ledger that has at least its size.

@@ -29,6 +29,7 @@ func trickles(o *origin, n int) handler {
 		if f.Kind != frameEntries {
 			return true
 		}
+
 		for part, rest := *f, f.Entries; len(rest) > 0; part.First, part.Root = part.First+int64(len(part.Entries)), nil {
 			part.Entries, rest = rest[:min(n, len(rest))], rest[min(n, len(rest)):]
 			if p2p.WriteMessage(out, FrameBytesMax, &part) != nil {
@@ -36,12 +37,13 @@ func trickles(o *origin, n int) handler {
 			}
 			<-time.After(4 * time.Second)
 		}
+
 		return false
 	})
 }
 
-// TestSecurityAMirrorLeavesAPeerThatDoesNotReproduceACheckpoint: two thieves come first in the list of peers. All that they send passes
-// re-execution.
+// TestSecurityAMirrorLeavesAPeerThatDoesNotReproduceACheckpoint: two thieves come first in the list of peers. All that
+// they send passes re-execution.
 func TestSecurityAMirrorLeavesAPeerThatDoesNotReproduceACheckpoint(t *testing.T) {
 	for name, thief := range map[string]func(o *origin) handler{
 		"an old ledger":           func(o *origin) handler { return serves(o.fork(5).server()) },
@@ -73,13 +75,16 @@ func TestSecurityAMirrorLeavesAPeerThatDoesNotReproduceACheckpoint(t *testing.T)
 						n.add(p, serves(o.server()))
 					}
 				}
+
 				s := startMirrors(t, newDisks(fed), &abroad{}, n, map[string][]peer.ID{"a": peers})
 				defer closeMirrors(t, s)
+
 				c := s.Of("a")
 				pass(time.Second)
 				if st := c.Status(); st.Peer != "thief1" || st.Seal != nil {
 					t.Fatalf("the copy does not begin with the thief: %+v", st)
 				}
+
 				c.ExpectCheckpoint(o.lastCheckpoint())
 				pass(3 * reproduceTimeout)
 				mirrored(t, o, c)
@@ -91,7 +96,8 @@ func TestSecurityAMirrorLeavesAPeerThatDoesNotReproduceACheckpoint(t *testing.T)
 	}
 }
 
-// TestALongCatchUpLosesNoHonestPeer: the only peer that runs needs several turns to reach the checkpoint. Afterward the copy stays with it.
+// TestALongCatchUpLosesNoHonestPeer: the only peer that runs needs several turns to reach the checkpoint. Afterward the
+// copy stays with it.
 func TestALongCatchUpLosesNoHonestPeer(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		fed := openFed()
@@ -99,6 +105,7 @@ func TestALongCatchUpLosesNoHonestPeer(t *testing.T) {
 		n.add("slow", trickles(o, 10))
 		s := startMirrors(t, newDisks(fed), &abroad{}, n, map[string][]peer.ID{"a": {"slow", "down"}})
 		defer closeMirrors(t, s)
+
 		c := s.Of("a")
 		c.ExpectCheckpoint(o.lastCheckpoint())
 		pass(170 * time.Second) // the entries take 164 s
@@ -106,7 +113,8 @@ func TestALongCatchUpLosesNoHonestPeer(t *testing.T) {
 		turns := n.opened("slow")
 		pass(10 * reproduceTimeout)
 		if turns < 2 || n.opened("slow") != turns {
-			t.Errorf("%d streams until the checkpoint, and %d later; want several, and then no more", turns, n.opened("slow"))
+			t.Errorf("%d streams until the checkpoint, and %d later; want several, and then no more",
+				turns, n.opened("slow"))
 		}
 	})
 }

@@ -37,14 +37,22 @@ func (pos *position) same(other *position) bool {
 
 func (pos *position) ends(f *frame) bool { return pos.next == f.Size && pos.seal == f.Seals }
 
-// nextFrame returns the next frame and advances pos. If there is nothing to send, it is a heartbeat. The error is a *refusal if the stream
-// can't continue with this view.
+// nextFrame returns the next frame and advances pos. If there is nothing to send, it is a heartbeat. The error is a
+// *refusal if the stream can't continue with this view.
 func nextFrame(v *fsm.View, age time.Duration, pos *position) (*frame, error) {
 	size, err := v.Ledger().Size()
 	if err != nil {
 		return nil, err
 	}
-	f := &frame{Kind: frameHeartbeat, Size: size, Seals: v.Seals(), TimeMillis: v.LogTimeMillis(), AheadMillis: v.AheadMillis(), AgeMillis: clampAge(age).Milliseconds()}
+
+	f := &frame{
+		Kind:        frameHeartbeat,
+		Size:        size,
+		Seals:       v.Seals(),
+		TimeMillis:  v.LogTimeMillis(),
+		AheadMillis: v.AheadMillis(),
+		AgeMillis:   clampAge(age).Milliseconds(),
+	}
 	if pos.next > f.Size || pos.seal > f.Seals {
 		return f, &refusal{refusedBeyond, fmt.Sprintf("this node is behind: it has %d entries and %d seals, and the request starts at entry %d and seal %d; ask another node",
 			f.Size, f.Seals, pos.next, pos.seal)}
@@ -54,6 +62,7 @@ func nextFrame(v *fsm.View, age time.Duration, pos *position) (*frame, error) {
 			return nil, err
 		}
 	}
+
 	to := f.Size
 	if pos.seal < f.Seals {
 		s, err := v.SealAt(pos.seal)
@@ -67,6 +76,7 @@ func nextFrame(v *fsm.View, age time.Duration, pos *position) (*frame, error) {
 		}
 		to = s.Size
 	}
+
 	to = min(to, pos.next+FrameEntriesMax, pos.next+pos.left)
 	if to <= pos.next {
 		return f, nil
@@ -74,11 +84,15 @@ func nextFrame(v *fsm.View, age time.Duration, pos *position) (*frame, error) {
 	if due, err := documentDue(v, f, pos, &to); due || err != nil {
 		return f, err
 	}
+
 	entries, err := v.Ledger().Entries(pos.next, to, frameEntriesBytes)
 	if err != nil {
 		return nil, err
 	}
-	f.Kind, f.First, f.Entries = frameEntries, pos.next, entries
+
+	f.Kind = frameEntries
+	f.First = pos.next
+	f.Entries = entries
 	pos.next += int64(len(entries))
 	pos.document = 0
 	pos.left -= int64(len(entries))

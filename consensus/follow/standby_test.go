@@ -46,6 +46,7 @@ func newStandingBy(t *testing.T, n *mesh) *standingBy {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	b := newOrigin(t, fed, "b")
 	cfg := b.serverConfig()
 	cfg.Access, cfg.Mirror = access, s.leading.Source
@@ -58,15 +59,22 @@ func newStandingBy(t *testing.T, n *mesh) *standingBy {
 		}
 		return true
 	})
+
 	n.add("fellow", func(ctx context.Context, stream Stream) error {
 		if s.byzantine.Load() {
 			return liar(ctx, stream)
 		}
 		return honest(ctx, stream)
 	})
+
 	s.mirrors = startMirrors(t, s.disks, s.told, n, map[string][]peer.ID{"a": {"a1"}}, func(c *MirrorsConfig) {
-		c.Standby, c.LocalVoters, c.Certified = true, func() []peer.ID { return []peer.ID{"fellow"} }, func(string) int64 { return s.certified.Load() }
+		c.Standby, c.LocalVoters, c.Certified = true, func() []peer.ID {
+			return []peer.ID{
+				"fellow",
+			}
+		}, func(string) int64 { return s.certified.Load() }
 	})
+
 	synctest.Wait()
 	return s
 }
@@ -80,9 +88,9 @@ func (s *standingBy) close(t *testing.T) {
 	}
 }
 
-// TestMirrorsThatStandBy checks that standbys are opened when something is certified, and updated from another voter of their
-// region. From time to time, they are also updated without a new certificate. When they stop being standbys, they follow their
-// regions.
+// TestMirrorsThatStandBy checks that standbys are opened when something is certified, and updated from another voter of
+// their region. From time to time, they are also updated without a new certificate. When they stop being standbys, they
+// follow their regions.
 func TestMirrorsThatStandBy(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		s := newStandingBy(t, n)
@@ -97,7 +105,8 @@ func TestMirrorsThatStandBy(t *testing.T) {
 		s.o.grow(5).seal()
 		pass(time.Minute)
 		if got := a.Status().Size; got == s.o.m.Size() {
-			t.Fatalf("it follows, though it stands by: %+v, fellow %d, a1 %d", a.Status(), n.opened("fellow"), n.opened("a1"))
+			t.Fatalf("it follows, though it stands by: %+v, fellow %d, a1 %d",
+				a.Status(), n.opened("fellow"), n.opened("a1"))
 		}
 		pass(2 * time.Minute)
 		mirrored(t, s.o, a)
@@ -143,6 +152,7 @@ func TestAByzantineFellow(t *testing.T) {
 		if s.lies == 0 {
 			t.Fatal("nothing was altered")
 		}
+
 		mirrored(t, s.o, s.mirrors.Of("a"))
 		if n.opened("a1") < 2 {
 			t.Error("the region was not asked")
@@ -169,7 +179,8 @@ func TestAMirrorThatCannotBeReadStandingBy(t *testing.T) {
 	})
 }
 
-// TestAStandbyWhoseDiskFails checks that a standby says why it cannot be opened, tries less and less often, and catches up afterward.
+// TestAStandbyWhoseDiskFails checks that a standby says why it cannot be opened, tries less and less often, and catches
+// up afterward.
 func TestAStandbyWhoseDiskFails(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		s := newStandingBy(t, n)
@@ -180,6 +191,7 @@ func TestAStandbyWhoseDiskFails(t *testing.T) {
 		if opened, _ := s.disks.count("a"); opened < 5 || opened > 40 || !strings.Contains(st.Error, "too many open files") {
 			t.Errorf("opened %d times, want 5 to 40; the status must have the cause: %+v", opened, st)
 		}
+
 		s.disks.set(func() { clear(s.disks.openErr) })
 		pass(2 * reopenMax)
 		mirrored(t, s.o, s.mirrors.Of("a"))
@@ -187,8 +199,8 @@ func TestAStandbyWhoseDiskFails(t *testing.T) {
 	})
 }
 
-// TestMirrorsAreServed checks who may get the copy of another region's ledger: voters of this region, and the copied region
-// itself, which may have lost its ledger.
+// TestMirrorsAreServed checks who may get the copy of another region's ledger: voters of this region, and the copied
+// region itself, which may have lost its ledger.
 func TestMirrorsAreServed(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		s := newStandingBy(t, n)
@@ -211,6 +223,7 @@ func TestMirrorsAreServed(t *testing.T) {
 				t.Errorf("the ledger of %s for %v: %v", c.region, c.from, err)
 			}
 		}
+
 		s.close(t)
 	})
 }

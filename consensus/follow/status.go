@@ -43,19 +43,23 @@ func (f *Follower) set(change func(*FollowerStatus)) {
 func (f *Follower) updateStatus(fr *frame, received time.Time, advanced bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	f.status.Following = true
-	f.status.Size, f.status.Seals = f.at.size, f.at.seals
+	f.status.Size = f.at.size
+	f.status.Seals = f.at.seals
 	switch {
 	case f.status.Votes:
 		clear(f.sources) // a voter has confirmed the root
 	case advanced && len(f.sources) < peersMax:
 		f.sources[f.status.Peer] = struct{}{}
 	}
+
 	f.status.LagEntries = max(0, fr.Size-f.at.size)
 	f.status.LagMillis = 0
 	if f.status.LagEntries > 0 {
 		f.status.LagMillis = max(0, fr.TimeMillis-f.at.timeMillis)
 	}
+
 	f.status.EarlyUntil = time.Time{}
 	if advanced {
 		f.status.Refused = ""
@@ -63,8 +67,10 @@ func (f *Follower) updateStatus(fr *frame, received time.Time, advanced bool) {
 	if f.status.LagEntries > 0 {
 		return
 	}
+
 	// An older peer doesn't make the replica older.
 	if at := received.Add(-time.Duration(fr.AgeMillis) * time.Millisecond); at.After(f.currentAt) {
-		f.currentAt, f.status.CaughtUp = at, true
+		f.currentAt = at
+		f.status.CaughtUp = true
 	}
 }

@@ -20,13 +20,20 @@ import (
 func (f *Follower) follow(ctx context.Context, p peer.ID) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	s, err := f.send(ctx, p, f.request())
 	if err != nil {
 		return leaveReason(err)
 	}
+
 	votes := f.votes(p)
-	f.set(func(st *FollowerStatus) { st.Peer, st.Votes = p, votes })
-	f.lacking, f.document, f.awaitingSince = lack{}, incoming{}, time.Time{}
+	f.set(func(st *FollowerStatus) {
+		st.Peer = p
+		st.Votes = votes
+	})
+	f.lacking = lack{}
+	f.document = incoming{}
+	f.awaitingSince = time.Time{}
 	if f.began.IsZero() {
 		f.began = time.Now()
 	}
@@ -68,8 +75,8 @@ func (f *Follower) request() *requestBody {
 	return b
 }
 
-// take applies the frames that arrive. While a goroutine applies one, this one reads the next and verifies its signatures. No goroutine
-// waits between frames.
+// take applies the frames that arrive. While a goroutine applies one, this one reads the next and verifies its
+// signatures. No goroutine waits between frames.
 func (f *Follower) take(ctx context.Context, p peer.ID, s Stream, votes bool) error {
 	in := &frameReader{stream: s, verify: !votes, open: f.cfg.OpenEntries, frames: f.cfg.Frames}
 	taken := make(chan error, 1) // result of the previous frame
@@ -86,9 +93,11 @@ func (f *Follower) take(ctx context.Context, p peer.ID, s Stream, votes bool) er
 			}
 			return a.err
 		}
+
 		if votes && !f.votes(p) {
 			return &fault{reason: leftRefused, err: errors.New("the peer is no longer a voter")}
 		}
+
 		peerSize = a.frame.Size
 		go func() {
 			periodic.GrowStack()
@@ -110,6 +119,7 @@ func (f *Follower) takeOne(ctx context.Context, p peer.ID, a *arrival, first boo
 	} else if len(a.frame.Root) > 0 {
 		return outOfOrder("a root that was not requested")
 	}
+
 	if err := f.applyWhenDue(ctx, p, a); err != nil {
 		return err
 	}
@@ -130,6 +140,7 @@ func (f *Follower) applyWhenDue(ctx context.Context, p peer.ID, a *arrival) erro
 			f.history.served(p, advanced)
 			f.updateStatus(a.frame, a.received, advanced)
 		}
+
 		e, isEarly := errors.AsType[*early](err)
 		if err != nil && !isEarly {
 			return err
@@ -140,6 +151,7 @@ func (f *Follower) applyWhenDue(ctx context.Context, p peer.ID, a *arrival) erro
 		if !isEarly {
 			return f.checkExpected()
 		}
+
 		wait := f.waitEarly(e)
 		if wait > earlyHereMax {
 			return err
@@ -165,6 +177,7 @@ func (f *Follower) apply(a *arrival) (advanced bool, err error) {
 	if err := f.expectDocument(fr); err != nil {
 		return false, err
 	}
+
 	switch fr.Kind {
 	case frameDocument:
 		return false, f.takeDocument(fr)
@@ -190,7 +203,9 @@ func (f *Follower) heartbeat(fr *frame) error {
 	if fr.Size != f.at.size {
 		return outOfOrder("heartbeat with %d entries, of which %d were sent", fr.Size, f.at.size)
 	}
-	age, most := time.Duration(fr.AgeMillis)*time.Millisecond, staleAfter
+
+	age := time.Duration(fr.AgeMillis) * time.Millisecond
+	most := staleAfter
 	if (f.at.size == 0 || age == ageUnknown) && f.cfg.Foreign && time.Since(f.began) < emptyAfter {
 		return nil // the region may be starting, and its other voters know no more
 	}
@@ -198,12 +213,14 @@ func (f *Follower) heartbeat(fr *frame) error {
 		// If members start together while their voters are busy, they may follow each other in a circle.
 		most = min(most, emptyAfter)
 	}
+
 	switch {
 	case f.cfg.once || age <= most || len(f.peers()) < 2:
 		return nil
 	case age == ageUnknown:
 		return &fault{reason: leftStale, err: errors.New("the peer has no contact with a leader of its region")}
 	}
+
 	return &fault{reason: leftStale, err: fmt.Errorf("the peer has received nothing from its region for %v", age)}
 }
 
@@ -211,10 +228,19 @@ func (f *Follower) refused(fr *frame) error {
 	no := &refusal{fr.Code, fr.Detail}
 	if fr.Code == refusedBeyond {
 		if c := f.contradicted(); c != nil && fr.Size >= c.Size { // a forged ledger can be longer than the true one
-			return &fault{reason: leftFork, err: fmt.Errorf("this copy contradicts the signed checkpoint of size %d, and the peer has a shorter ledger: %w", c.Size, no), claim: forkClaim()}
+			return &fault{
+				reason: leftFork,
+				err:    fmt.Errorf("this copy contradicts the signed checkpoint of size %d, and the peer has a shorter ledger: %w", c.Size, no),
+				claim:  forkClaim(),
+			}
 		}
-		return &fault{reason: leftBehind, err: fmt.Errorf("the peer has %d entries and %d seals, but this node has %d and %d: %w", fr.Size, fr.Seals, f.at.size, f.at.seals, no)}
+		return &fault{
+			reason: leftBehind,
+			err: fmt.Errorf("the peer has %d entries and %d seals, but this node has %d and %d: %w",
+				fr.Size, fr.Seals, f.at.size, f.at.seals, no),
+		}
 	}
+
 	return &fault{reason: leftRefused, err: no}
 }
 
@@ -223,24 +249,29 @@ func (f *Follower) applyEntries(a *arrival) (advanced bool, err error) {
 	if fr.First != f.at.size {
 		return false, outOfOrder("entries from %d on instead of entry %d", fr.First, f.at.size)
 	}
+
 	good, why := f.judge(a)
 	if good > 0 {
 		if advanced, err := f.applyBatch(a.parsed[:good], fr.Entries[:good]); err != nil {
 			return advanced, err
 		}
 	}
+
 	return good > 0, why
 }
 
-// judge returns how many entries can be applied according to their format, signatures and, in a foreign ledger, times. The error describes
-// the next one.
+// judge returns how many entries can be applied according to their format, signatures and, in a foreign ledger, times.
+// The error describes the next one.
 func (f *Follower) judge(a *arrival) (good int, why error) {
-	good, why = a.good, a.flaw
+	good = a.good
+	why = a.flaw
 	if f.cfg.Foreign {
 		if n, err := f.times(a.parsed[:good], a.frame); err != nil {
-			good, why = n, err
+			good = n
+			why = err
 		}
 	}
+
 	var e *early
 	switch {
 	case why == nil:
@@ -261,6 +292,7 @@ func (f *Follower) applyBatch(parsed []*fsm.Entry, entries [][]byte) (advanced b
 	if err := f.alive(); err != nil {
 		return false, err
 	}
+
 	for i, e := range entries {
 		if err := f.cfg.Replica.ApplyParsed(parsed[i:i+1], entries[i:i+1]); err != nil {
 			index := f.at.size
@@ -273,6 +305,7 @@ func (f *Follower) applyBatch(parsed []*fsm.Entry, entries [][]byte) (advanced b
 			return true, err
 		}
 	}
+
 	// They were refused together but not one by one, so the store is unreliable.
 	return true, fmt.Errorf("%w: entries from %d on: %w", ErrReplica, f.at.size-int64(len(entries)), err)
 }
@@ -283,11 +316,14 @@ func (f *Follower) refuse(index int64, entry []byte, err error) error {
 	if parseErr == nil && e.Kind != fsm.EntryGenesis && !fsm.IsVersionUnknown(err) && !errors.Is(err, fsm.ErrDiverged) && !errors.Is(err, fsm.ErrDocument) && !errors.Is(err, errSignature) && !errors.Is(err, errTimeBack) {
 		return fmt.Errorf("%w: entry %d: %w", ErrReplica, index, err)
 	}
-	return &fault{reason: leftEntry, err: fmt.Errorf("entry %d is refused: %w", index, err), code: codeOf(err, e),
-		claim: newClaim("entry "+strconv.FormatInt(index, 10), entry)}
+	return &fault{
+		reason: leftEntry, err: fmt.Errorf("entry %d is refused: %w", index, err), code: codeOf(err, e),
+		claim: newClaim("entry "+strconv.FormatInt(index, 10), entry),
+	}
 }
 
-// alive checks whether the replica can still commit. Its errors don't always distinguish a wrong entry from a broken disk.
+// alive checks whether the replica can still commit. Its errors don't always distinguish a wrong entry from a broken
+// disk.
 func (f *Follower) alive() error {
 	if err := f.cfg.Replica.ApplyParsed(nil, nil); err != nil {
 		return fmt.Errorf("%w: %w", ErrReplica, err)
@@ -303,7 +339,8 @@ func (f *Follower) moved(entries [][]byte) error {
 		return err
 	}
 	if f.at.size != size {
-		return fmt.Errorf("%w: it has %d entries instead of %d: something else writes to it", ErrReplica, f.at.size, size)
+		return fmt.Errorf("%w: it has %d entries instead of %d: something else writes to it",
+			ErrReplica, f.at.size, size)
 	}
 	return nil
 }
@@ -312,6 +349,7 @@ func (f *Follower) applySeal(w *wireSeal) (advanced bool, err error) {
 	if w.Size != f.at.size || w.Size <= f.at.sealedSize {
 		return false, outOfOrder("seal %d of size %d, at %d entries and with the last seal at %d", w.Number, w.Size, f.at.size, f.at.sealedSize)
 	}
+
 	s := w.seal()
 	s.Number = f.at.seals
 	if err := f.cfg.Replica.ApplySeal(s); err != nil {
@@ -321,13 +359,17 @@ func (f *Follower) applySeal(w *wireSeal) (advanced bool, err error) {
 		if !errors.Is(err, fsm.ErrDiverged) {
 			return false, fmt.Errorf("%w: seal %d: %w", ErrReplica, s.Number, err)
 		}
-		return false, &fault{reason: leftEntry, err: fmt.Errorf("seal %d is refused: %w", s.Number, err), code: RefusedSeal,
-			claim: newClaim("seal "+strconv.FormatInt(s.Number, 10), s.Body())}
+		return false, &fault{
+			reason: leftEntry, err: fmt.Errorf("seal %d is refused: %w", s.Number, err), code: RefusedSeal,
+			claim: newClaim("seal "+strconv.FormatInt(s.Number, 10), s.Body()),
+		}
 	}
+
 	f.metrics.seals.Inc()
 	if err := f.readPosition(); err != nil {
 		return true, err
 	}
+
 	f.cfg.OnExecuted(s) // the replica has computed the same seal
 	return true, nil
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 )
 
-// TestAMirrorThatCannotBeReadIsLookedThrough checks that a copy is verified after a read error, because following alone does not
-// read everything.
+// TestAMirrorThatCannotBeReadIsLookedThrough checks that a copy is verified after a read error, because following alone
+// does not read everything.
 func TestAMirrorThatCannotBeReadIsLookedThrough(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		fed, told := openFed(), &abroad{}
@@ -26,6 +26,7 @@ func TestAMirrorThatCannotBeReadIsLookedThrough(t *testing.T) {
 		if opened, discarded := d.count("a"); opened != 2 || discarded != 0 {
 			t.Errorf("a sound copy was opened %d times and discarded %d", opened, discarded)
 		}
+
 		forgetSession(t, d.stores["a"], "s20")
 		s.Of("a").Suspect(errDisk)
 		pass(2 * time.Minute)

@@ -12,13 +12,14 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 )
 
-// Inside a region, only the voters are trusted. While they are down or busy, a replica may follow another node, which may leave out
-// entries or add some that the region never committed. So the follower verifies the signatures of its entries, leaves it when a voter
-// answers or when it lacks entries that the region is known to have, and remembers it until a voter has confirmed the ledger.
+// Inside a region, only the voters are trusted. While they are down or busy, a replica may follow another node, which
+// may leave out entries or add some that the region never committed. So the follower verifies the signatures of its
+// entries, leaves it when a voter answers or when it lacks entries that the region is known to have, and remembers it
+// until a voter has confirmed the ledger.
 
 const (
-	// seekFirst is the time until the follower tries the nearest voter while it follows another node. The time doubles after each attempt,
-	// because a region may have many more members than its voters can serve.
+	// seekFirst is the time until the follower tries the nearest voter while it follows another node. The time doubles
+	// after each attempt, because a region may have many more members than its voters can serve.
 	seekFirst = 5 * time.Second
 	seekMax   = 2 * time.Minute
 )
@@ -32,6 +33,7 @@ func (f *Follower) followOrReturn(ctx context.Context, p peer.ID) (voter peer.ID
 	if f.cfg.Foreign || f.votes(p) {
 		return "", f.follow(ctx, p)
 	}
+
 	ctx, leave := context.WithCancel(ctx)
 	var seek periodic.Task
 	pause := seekFirst
@@ -44,13 +46,15 @@ func (f *Follower) followOrReturn(ctx context.Context, p peer.ID) (voter peer.ID
 		pause = min(2*pause, seekMax)
 		return pause/2 + periodic.Jitter(pause/2)
 	})
+
 	err = f.follow(ctx, p)
 	leave()
 	seek.Stop()
 	return voter, err
 }
 
-// nearestVoter returns the first voter among the peers. Only that one is tried, because others may need a new connection each time.
+// nearestVoter returns the first voter among the peers. Only that one is tried, because others may need a new
+// connection each time.
 func (f *Follower) nearestVoter() peer.ID {
 	for _, p := range f.peers() {
 		if f.votes(p) {
@@ -65,16 +69,16 @@ func (f *Follower) answers(ctx context.Context, p peer.ID) bool {
 	return err == nil && fr.Kind != frameRefusal
 }
 
-// Suspects returns the non-voters that sent entries since a voter last confirmed the ledger. If the ledger turns out to be wrong, one of
-// them has forged it.
+// Suspects returns the non-voters that sent entries since a voter last confirmed the ledger. If the ledger turns out to
+// be wrong, one of them has forged it.
 func (f *Follower) Suspects() []peer.ID {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return slices.Sorted(maps.Keys(f.sources))
 }
 
-// Expect tells the follower that the region has at least this many entries, according to a certificate or the leader. A peer that doesn't
-// send them is left. It is safe for concurrent use.
+// Expect tells the follower that the region has at least this many entries, according to a certificate or the leader. A
+// peer that doesn't send them is left. It is safe for concurrent use.
 func (f *Follower) Expect(size int64) {
 	for was := f.expected.Load(); size > was && !f.expected.CompareAndSwap(was, size); was = f.expected.Load() {
 	}
@@ -86,7 +90,8 @@ type lack struct {
 	size  int64
 }
 
-// leastGain is how many entries a peer must send within staleAfter while the replica lacks some. A link of 250 kbit/s is ten times faster.
+// leastGain is how many entries a peer must send within staleAfter while the replica lacks some. A link of 250 kbit/s
+// is ten times faster.
 const leastGain = 64
 
 func (f *Follower) checkExpected() error {
@@ -98,9 +103,13 @@ func (f *Follower) checkExpected() error {
 		f.lacking = lack{time.Now(), f.at.size}
 	case time.Since(f.lacking.since) < staleAfter || len(f.peers()) == 1:
 	case f.at.size-f.lacking.size < leastGain:
-		return &fault{reason: leftStale, err: fmt.Errorf("the peer withholds entries that its region has: it has %d entries, but sent only %d in %v", expected, f.at.size-f.lacking.size, staleAfter)}
+		return &fault{
+			reason: leftStale,
+			err:    fmt.Errorf("the peer withholds entries that its region has: it has %d entries, but sent only %d in %v", expected, f.at.size-f.lacking.size, staleAfter),
+		}
 	default:
 		f.lacking = lack{time.Now(), f.at.size}
 	}
+
 	return nil
 }

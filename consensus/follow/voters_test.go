@@ -14,7 +14,8 @@ import (
 	"github.com/bizra/bizra/p2p"
 )
 
-// TestAVoterThatTwoRegionsName checks that a node belongs to both regions if both list it, because nobody else can tell which one is right.
+// TestAVoterThatTwoRegionsName checks that a node belongs to both regions if both list it, because nobody else can tell
+// which one is right.
 func TestAVoterThatTwoRegionsName(t *testing.T) {
 	s := &Mirrors{cfg: MirrorsConfig{Regions: []string{"a", "b"}}, byMirror: map[string]map[peer.ID]p2p.ForeignVoter{}}
 	voter := func(name string) fsm.Voter {
@@ -41,19 +42,23 @@ func TestAVoterThatTwoRegionsName(t *testing.T) {
 				t.Errorf("step %d: %s is named by %v, with the addresses %v", i, name, of[j].Regions, of[j].Addresses)
 			}
 		}
+
 		if got := fmt.Sprint(of[0].Regions, of[1].Regions); got != c.want {
 			t.Errorf("step %d: x and y are voters of %s, want %s", i, got, c.want)
 		}
 	}
 }
 
-// TestNoRegionTakesAnothersVoter checks that a region's voter keeps its place if another region lists the same key. The order
-// of the entries and of opening the copies must not matter.
+// TestNoRegionTakesAnothersVoter checks that a region's voter keeps its place if another region lists the same key. The
+// order of the entries and of opening the copies must not matter.
 func TestNoRegionTakesAnothersVoter(t *testing.T) {
 	for _, order := range [][]string{{"a", "b"}, {"b", "a"}} {
 		bubble(t, func(t *testing.T, n *mesh) {
 			fed, told := openFed(), &abroad{}
-			origins := map[string]*origin{"a": presentOrigin(t, fed).grow(3), "b": newOriginAt(t, fed, "b", time.Now().UnixMilli()).grow(3)}
+			origins := map[string]*origin{
+				"a": presentOrigin(t, fed).grow(3),
+				"b": newOriginAt(t, fed, "b", time.Now().UnixMilli()).grow(3),
+			}
 			n.add("a1", serves(origins["a"].server()))
 			n.add("b1", serves(origins["b"].server()))
 			disks, peers := newDisks(fed), map[string][]peer.ID{"a": {"a1"}, "b": {"b1"}}
@@ -64,15 +69,18 @@ func TestNoRegionTakesAnothersVoter(t *testing.T) {
 				origins[region].addVoter("a-4", added.Public(), "/ip4/10.0.0.9/tcp/4")
 				pass(2 * frameInterval)
 			}
+
 			for restart := range 10 {
 				access := p2p.NewAccess(p2p.AccessConfig{Region: "c", Foreign: s.Voters, Logger: quiet()})
 				if !access.Place(id).Of("a") || !slices.Contains(access.ForeignVoters("a"), id) {
-					t.Errorf("named by %v in this order, after %d restarts a's voter counts for %v; known voters of a: %d", order, restart, access.Place(id).Regions, len(access.ForeignVoters("a")))
+					t.Errorf("named by %v in this order, after %d restarts a's voter counts for %v; known voters of a: %d",
+						order, restart, access.Place(id).Regions, len(access.ForeignVoters("a")))
 				}
 				closeMirrors(t, s)
 				s = startMirrors(t, disks, told, n, peers)
 				pass(time.Second)
 			}
+
 			closeMirrors(t, s)
 		})
 	}
@@ -89,12 +97,14 @@ func TestVotersOfTheLedgerCount(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		synctest.Wait()
 		added := fsmtest.Key("a-4")
 		id := p2p.PeerID(added.Public())
 		if len(s.Voters()) != 3 || access.Role(id) != p2p.Stranger {
 			t.Fatalf("before: %v", s.Voters())
 		}
+
 		o.addVoter("a-4", added.Public(), "/ip4/10.0.0.9/tcp/4")
 		pass(frameInterval)
 		if access.Role(id) != p2p.Foreign || access.RegionOf(id) != "a" || access.Allow(id, p2p.ProtocolEntries) != nil || len(access.ForeignVoters("a")) != 4 {

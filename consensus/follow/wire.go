@@ -19,7 +19,8 @@ const (
 	requestBytesMax = 1 << 10
 	FrameBytesMax   = 1 << 20
 	FrameEntriesMax = 4096
-	// frameEntriesBytes is how much the server puts into a frame. A link of 250 kbit/s must transfer it before a timeout.
+	// frameEntriesBytes is how much the server puts into a frame. A link of 250 kbit/s must transfer it before a
+	// timeout.
 	frameEntriesBytes  = 256 << 10
 	regionBytesMax     = 63
 	originBytesMax     = 2*64 + 20 // with a generation
@@ -48,7 +49,8 @@ type requestBody struct {
 	Region     string `cbor:"1,keyasint"`
 	From       int64  `cbor:"2,keyasint"` // index of the first entry
 	EntriesMax int64  `cbor:"4,keyasint"` // 0: unlimited
-	// SealsFrom is the least size of the first seal. Followers count seals by themselves: a restored one has only some of them.
+	// SealsFrom is the least size of the first seal. Followers count seals by themselves: a restored one has only some
+	// of them.
 	SealsFrom int64 `cbor:"5,keyasint,omitempty"`
 	// Holds is the digest of the federation document that the follower has.
 	Holds []byte `cbor:"6,keyasint,omitempty"`
@@ -56,18 +58,22 @@ type requestBody struct {
 
 func (r *requestBody) check() error {
 	if len(r.Region) == 0 || len(r.Region) > regionBytesMax {
-		return fmt.Errorf("%w: a region's name has 1 to %d bytes, this one %d", ErrMalformed, regionBytesMax, len(r.Region))
+		return fmt.Errorf("%w: a region's name has 1 to %d bytes, this one %d",
+			ErrMalformed, regionBytesMax, len(r.Region))
 	}
+
 	for _, n := range []int64{r.From, r.EntriesMax, r.SealsFrom} {
 		if n < 0 || n > ledger.SizeMax {
 			return fmt.Errorf("%w: %d is neither an index nor a count", ErrMalformed, n)
 		}
 	}
+
 	if len(r.Holds) != 0 && len(r.Holds) != 32 {
 		return fmt.Errorf("%w: a digest of %d bytes", ErrMalformed, len(r.Holds))
 	}
 	if r.SealsFrom < r.From {
-		return fmt.Errorf("%w: seals of at least %d entries, with entries from %d on", ErrMalformed, r.SealsFrom, r.From)
+		return fmt.Errorf("%w: seals of at least %d entries, with entries from %d on",
+			ErrMalformed, r.SealsFrom, r.From)
 	}
 	return nil
 }
@@ -119,7 +125,8 @@ func (f *frame) EncodedBytesMost() int {
 	return n
 }
 
-// wireSeal is a seal with its hashes as byte strings. Their lengths are checked, because CBOR truncates or pads Go arrays silently.
+// wireSeal is a seal with its hashes as byte strings. Their lengths are checked, because CBOR truncates or pads Go
+// arrays silently.
 type wireSeal struct {
 	_              struct{} `cbor:",toarray"`
 	Number         int64
@@ -133,21 +140,26 @@ type wireSeal struct {
 }
 
 func newWireSeal(s *fsm.Seal) *wireSeal {
-	return &wireSeal{Number: s.Number, Origin: s.Origin, Size: s.Size, Root: s.Root[:], State: s.State[:],
-		TimeMillis: s.TimeMillis, Document: s.Document, DocumentDigest: s.DocumentDigest[:]}
+	return &wireSeal{
+		Number: s.Number, Origin: s.Origin, Size: s.Size, Root: s.Root[:], State: s.State[:],
+		TimeMillis: s.TimeMillis, Document: s.Document, DocumentDigest: s.DocumentDigest[:],
+	}
 }
 
 // seal may be called after check.
 func (w *wireSeal) seal() *fsm.Seal {
-	return &fsm.Seal{Number: w.Number, Origin: w.Origin, Size: w.Size, Root: [32]byte(w.Root), State: [32]byte(w.State),
-		TimeMillis: w.TimeMillis, Document: w.Document, DocumentDigest: [32]byte(w.DocumentDigest)}
+	return &fsm.Seal{
+		Number: w.Number, Origin: w.Origin, Size: w.Size, Root: [32]byte(w.Root), State: [32]byte(w.State),
+		TimeMillis: w.TimeMillis, Document: w.Document, DocumentDigest: [32]byte(w.DocumentDigest),
+	}
 }
 
 func (w *wireSeal) check() error {
 	switch {
 	case w.Number < 0 || w.Number >= ledger.SizeMax, w.Size < 1 || w.Size > ledger.SizeMax,
 		w.TimeMillis < 0 || w.TimeMillis > logTimeMillisMax, w.Document < 0 || w.Document > documentVersionMax:
-		return fmt.Errorf("%w: seal number %d of size %d, time %d, document %d", ErrMalformed, w.Number, w.Size, w.TimeMillis, w.Document)
+		return fmt.Errorf("%w: seal number %d of size %d, time %d, document %d",
+			ErrMalformed, w.Number, w.Size, w.TimeMillis, w.Document)
 	case len(w.Root) != 32 || len(w.State) != 32 || len(w.DocumentDigest) != 32:
 		return fmt.Errorf("%w: a seal with a hash that does not have 32 bytes", ErrMalformed)
 	case len(w.Origin) == 0 || len(w.Origin) > originBytesMax:
@@ -161,7 +173,8 @@ func (f *frame) check() error {
 	switch {
 	case f.Size < 0 || f.Size > ledger.SizeMax, f.Seals < 0 || f.Seals > f.Size,
 		f.TimeMillis < 0 || f.TimeMillis > logTimeMillisMax, f.AheadMillis < 0 || f.AheadMillis > f.TimeMillis, f.AgeMillis < 0 || f.AgeMillis > ageMillisMax:
-		return fmt.Errorf("%w: a frame of a peer with %d entries, %d seals, log time %d, ahead by %d ms, age %d ms", ErrMalformed, f.Size, f.Seals, f.TimeMillis, f.AheadMillis, f.AgeMillis)
+		return fmt.Errorf("%w: a frame of a peer with %d entries, %d seals, log time %d, ahead by %d ms, age %d ms",
+			ErrMalformed, f.Size, f.Seals, f.TimeMillis, f.AheadMillis, f.AgeMillis)
 	case (f.Kind == frameEntries) != (len(f.Entries) > 0), f.Kind != frameEntries && f.First != 0,
 		(f.Kind == frameSeal) != (f.Seal != nil), (f.Kind == frameRefusal) != (f.Code != ""), f.Kind != frameRefusal && f.Detail != "",
 		(f.Kind == frameDocument) != (len(f.Document) > 0), f.Kind != frameDocument && (f.DocumentFrom != 0 || f.DocumentSize != 0):
@@ -169,6 +182,7 @@ func (f *frame) check() error {
 	case f.Root != nil && (len(f.Root) != 32 || f.Kind == frameRefusal):
 		return fmt.Errorf("%w: a frame of kind %d with a root of %d bytes", ErrMalformed, f.Kind, len(f.Root))
 	}
+
 	switch f.Kind {
 	case frameEntries:
 		return f.checkEntries()
@@ -177,7 +191,8 @@ func (f *frame) check() error {
 			return err
 		}
 		if f.Seal.Size > f.Size || f.Seal.Number >= f.Seals {
-			return fmt.Errorf("%w: seal %d of size %d from a peer that has %d seals and %d entries", ErrMalformed, f.Seal.Number, f.Seal.Size, f.Seals, f.Size)
+			return fmt.Errorf("%w: seal %d of size %d from a peer that has %d seals and %d entries",
+				ErrMalformed, f.Seal.Number, f.Seal.Size, f.Seals, f.Size)
 		}
 	case frameHeartbeat:
 	case frameDocument:
@@ -189,6 +204,7 @@ func (f *frame) check() error {
 	default:
 		return fmt.Errorf("%w: a frame of kind %d", ErrMalformed, f.Kind)
 	}
+
 	return nil
 }
 
@@ -197,13 +213,17 @@ func (f *frame) checkEntries() error {
 		return fmt.Errorf("%w: %d entries in a frame, at most %d", ErrMalformed, len(f.Entries), FrameEntriesMax)
 	}
 	if f.First < 0 || f.First > f.Size-int64(len(f.Entries)) {
-		return fmt.Errorf("%w: %d entries from %d on, from a peer that has %d", ErrMalformed, len(f.Entries), f.First, f.Size)
+		return fmt.Errorf("%w: %d entries from %d on, from a peer that has %d",
+			ErrMalformed, len(f.Entries), f.First, f.Size)
 	}
+
 	for i, e := range f.Entries {
 		if len(e) == 0 || len(e) > ledger.EntryBytesMax {
-			return fmt.Errorf("%w: entry %d has %d bytes, it must have 1 to %d", ErrMalformed, f.First+int64(i), len(e), ledger.EntryBytesMax)
+			return fmt.Errorf("%w: entry %d has %d bytes, it must have 1 to %d",
+				ErrMalformed, f.First+int64(i), len(e), ledger.EntryBytesMax)
 		}
 	}
+
 	return nil
 }
 
@@ -233,6 +253,7 @@ func readRequest(r io.Reader) (*requestBody, error) {
 		return nil, &refusal{refusedVersion, fmt.Sprintf("this node supports version %d of the request, not %d; update the older program",
 			requestVersion, req.Version)}
 	}
+
 	var b requestBody
 	if err := p2p.Unmarshal(req.Body, &b); err != nil {
 		return nil, &refusal{refusedMalformed, "the request's body can't be parsed"}

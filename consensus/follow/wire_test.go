@@ -24,13 +24,30 @@ func encoded(t testing.TB, message any) []byte {
 
 func someSeal() *wireSeal {
 	h := bytes.Repeat([]byte{7}, 32)
-	return &wireSeal{Number: 1, Origin: "f/a", Size: 5, Root: h, State: h, TimeMillis: 9, Document: 1, DocumentDigest: h}
+	return &wireSeal{
+		Number:         1,
+		Origin:         "f/a",
+		Size:           5,
+		Root:           h,
+		State:          h,
+		TimeMillis:     9,
+		Document:       1,
+		DocumentDigest: h,
+	}
 }
 
 // goodFrames returns a valid frame of each kind.
 func goodFrames() []frame {
 	return []frame{
-		{Kind: frameEntries, Size: 9, Seals: 2, TimeMillis: logStart, AgeMillis: 5, First: 7, Entries: [][]byte{{1}, {2, 3}}},
+		{
+			Kind:       frameEntries,
+			Size:       9,
+			Seals:      2,
+			TimeMillis: logStart,
+			AgeMillis:  5,
+			First:      7,
+			Entries:    [][]byte{{1}, {2, 3}},
+		},
 		{Kind: frameSeal, Size: 9, Seals: 2, TimeMillis: logStart, Seal: someSeal()},
 		{Kind: frameHeartbeat},
 		{Kind: frameHeartbeat, Root: bytes.Repeat([]byte{9}, 32)},
@@ -47,9 +64,11 @@ func TestFramesArriveAsTheyWereSent(t *testing.T) {
 			t.Errorf("sent %+v, got %+v, %v", f, got, err)
 		}
 		if len(sent) > f.EncodedBytesMost() {
-			t.Errorf("a frame of kind %d took %d bytes, and %d were expected at most", f.Kind, len(sent), f.EncodedBytesMost())
+			t.Errorf("a frame of kind %d took %d bytes, and %d were expected at most",
+				f.Kind, len(sent), f.EncodedBytesMost())
 		}
 	}
+
 	s := someSeal().seal()
 	if got := newWireSeal(s); !reflect.DeepEqual(got, someSeal()) {
 		t.Errorf("a seal became %+v", got)
@@ -66,9 +85,21 @@ func TestFramesAtTheLimits(t *testing.T) {
 		{"longest entry", frame{Kind: frameEntries, Size: 1, Entries: [][]byte{longest}}, true},
 		{"entry too long", frame{Kind: frameEntries, Size: 1, Entries: [][]byte{append(longest, 'x')}}, false},
 		{"most entries", frame{Kind: frameEntries, Size: FrameEntriesMax, Entries: repeat(FrameEntriesMax)}, true},
-		{"too many entries", frame{Kind: frameEntries, Size: FrameEntriesMax + 1, Entries: repeat(FrameEntriesMax + 1)}, false},
-		{"last possible entry", frame{Kind: frameEntries, Size: ledger.SizeMax, First: ledger.SizeMax - 1, Entries: repeat(1)}, true},
-		{"beyond it", frame{Kind: frameEntries, Size: ledger.SizeMax + 1, First: ledger.SizeMax, Entries: repeat(1)}, false},
+		{
+			"too many entries",
+			frame{Kind: frameEntries, Size: FrameEntriesMax + 1, Entries: repeat(FrameEntriesMax + 1)},
+			false,
+		},
+		{
+			"last possible entry",
+			frame{Kind: frameEntries, Size: ledger.SizeMax, First: ledger.SizeMax - 1, Entries: repeat(1)},
+			true,
+		},
+		{
+			"beyond it",
+			frame{Kind: frameEntries, Size: ledger.SizeMax + 1, First: ledger.SizeMax, Entries: repeat(1)},
+			false,
+		},
 		{"negative first", frame{Kind: frameEntries, Size: 1, First: -1, Entries: repeat(1)}, false},
 		{"negative size", frame{Kind: frameHeartbeat, Size: -1}, false},
 		{"more seals than entries", frame{Kind: frameHeartbeat, Size: 3, Seals: 4}, false},
@@ -78,29 +109,62 @@ func TestFramesAtTheLimits(t *testing.T) {
 		{"latest time", frame{Kind: frameHeartbeat, TimeMillis: logTimeMillisMax}, true},
 		{"too late", frame{Kind: frameHeartbeat, TimeMillis: logTimeMillisMax + 1}, false},
 		{"negative time", frame{Kind: frameHeartbeat, TimeMillis: -1}, false},
-		{"longest refusal", frame{Kind: frameRefusal, Code: strings.Repeat("c", refusalCodeMax), Detail: strings.Repeat("d", refusalDetailMax)}, true},
+		{
+			"longest refusal",
+			frame{
+				Kind:   frameRefusal,
+				Code:   strings.Repeat("c", refusalCodeMax),
+				Detail: strings.Repeat("d", refusalDetailMax),
+			},
+			true,
+		},
 		{"code too long", frame{Kind: frameRefusal, Code: strings.Repeat("c", refusalCodeMax+1)}, false},
-		{"detail too long", frame{Kind: frameRefusal, Code: "c", Detail: strings.Repeat("d", refusalDetailMax+1)}, false},
+		{
+			"detail too long",
+			frame{Kind: frameRefusal, Code: "c", Detail: strings.Repeat("d", refusalDetailMax+1)},
+			false,
+		},
 		{"refusal without a code", frame{Kind: frameRefusal}, false},
 		{"short root", frame{Kind: frameHeartbeat, Root: make([]byte, 31)}, false},
 		{"long root", frame{Kind: frameHeartbeat, Root: make([]byte, 33)}, false},
 		{"root of a refusal", frame{Kind: frameRefusal, Code: "c", Root: make([]byte, 32)}, false},
 		{"no kind", frame{}, false},
-		{"the longest document", frame{Kind: frameDocument, Document: longest, DocumentSize: federation.DocumentBytesMax}, true},
-		{"longer than any", frame{Kind: frameDocument, Document: longest, DocumentSize: federation.DocumentBytesMax + 1}, false},
-		{"a part beyond the end", frame{Kind: frameDocument, Document: []byte("ab"), DocumentFrom: 4, DocumentSize: 5}, false},
-		{"a part with a negative start", frame{Kind: frameDocument, Document: []byte("ab"), DocumentFrom: -1, DocumentSize: 5}, false},
+		{
+			"the longest document",
+			frame{Kind: frameDocument, Document: longest, DocumentSize: federation.DocumentBytesMax},
+			true,
+		},
+		{
+			"longer than any",
+			frame{Kind: frameDocument, Document: longest, DocumentSize: federation.DocumentBytesMax + 1},
+			false,
+		},
+		{
+			"a part beyond the end",
+			frame{Kind: frameDocument, Document: []byte("ab"), DocumentFrom: 4, DocumentSize: 5},
+			false,
+		},
+		{
+			"a part with a negative start",
+			frame{Kind: frameDocument, Document: []byte("ab"), DocumentFrom: -1, DocumentSize: 5},
+			false,
+		},
 		{"no part", frame{Kind: frameDocument, DocumentSize: 5}, false},
 		{"a document in a heartbeat", frame{Kind: frameHeartbeat, Document: []byte("ab"), DocumentSize: 5}, false},
 		{"the size of a document in a heartbeat", frame{Kind: frameHeartbeat, DocumentSize: 5}, false},
 		{"first of no entries", frame{Kind: frameHeartbeat, First: 1}, false},
-		{"seal of more entries than the ledger has", frame{Kind: frameSeal, Size: 4, Seals: 2, Seal: someSeal()}, false},
+		{
+			"seal of more entries than the ledger has",
+			frame{Kind: frameSeal, Size: 4, Seals: 2, Seal: someSeal()},
+			false,
+		},
 		{"seal beyond the last", frame{Kind: frameSeal, Size: 9, Seals: 1, Seal: someSeal()}, false},
 	} {
 		if _, err := readFrame(bytes.NewReader(encoded(t, &c.f))); (err == nil) != c.ok || err != nil && !errors.Is(err, ErrMalformed) {
 			t.Errorf("%s: %v", c.name, err)
 		}
 	}
+
 	if _, err := readFrame(bytes.NewReader([]byte{0, 0x10, 0, 1})); !errors.Is(err, p2p.ErrFrameTooLong) {
 		t.Errorf("a frame of one byte too many: %v", err)
 	}
@@ -138,7 +202,8 @@ func TestSealsAtTheLimits(t *testing.T) {
 	}
 }
 
-// FuzzReadFrame checks that reading any input does not panic, and that accepted frames are within the limits and can be encoded again.
+// FuzzReadFrame checks that reading any input does not panic, and that accepted frames are within the limits and can be
+// encoded again.
 func FuzzReadFrame(f *testing.F) {
 	for _, good := range goodFrames() {
 		b := encoded(f, &good)
@@ -146,6 +211,7 @@ func FuzzReadFrame(f *testing.F) {
 		f.Add(b[:len(b)-1])
 		f.Add(append(bytes.Clone(b), b...))
 	}
+
 	f.Add([]byte{0xff, 0xff, 0xff, 0xff})
 	f.Add(framed(1, 0xbf, 0xff))
 	f.Add(append(framed(1), '0')) // only a version
@@ -164,12 +230,14 @@ func FuzzReadFrame(f *testing.F) {
 				}
 				return
 			}
+
 			if got.Kind == frameEntries && (len(got.Entries) == 0 || len(got.Entries) > FrameEntriesMax || got.First+int64(len(got.Entries)) > got.Size) {
 				t.Fatalf("taken: %d entries from %d of %d", len(got.Entries), got.First, got.Size)
 			}
 			if got.Kind == frameSeal {
 				_ = got.Seal.seal().Body()
 			}
+
 			again, err := readFrame(bytes.NewReader(encoded(t, got)))
 			if err != nil || !reflect.DeepEqual(again, got) {
 				t.Fatalf("%+v was sent on as %+v: %v", got, again, err)
@@ -184,9 +252,12 @@ func FuzzReadRequest(f *testing.F) {
 	if err := writeRequest(&good, &requestBody{Region: "a", From: 5, SealsFrom: 6, EntriesMax: 7}); err != nil {
 		f.Fatal(err)
 	}
+
 	f.Add(good.Bytes())
 	f.Add(encoded(f, &request{1, []byte{0xa5, 1, 0x61, 'a', 2, 5, 3, 0, 4, 0, 5, 6}}))
-	f.Add(encoded(f, &request{1, append([]byte{0xa5, 1, 0x61, 'a', 2, 5, 3, 0, 4, 0, 6, 0x58, 32}, make([]byte, 32)...)}))
+	f.Add(encoded(f, &request{
+		1, append([]byte{0xa5, 1, 0x61, 'a', 2, 5, 3, 0, 4, 0, 6, 0x58, 32}, make([]byte, 32)...),
+	}))
 	f.Add(encoded(f, &request{2, []byte{0xa0}}))
 	f.Add(encoded(f, &request{1, []byte{0xa1, 1, 1}}))
 	f.Add(framed(1, 0xff))
@@ -195,6 +266,7 @@ func FuzzReadRequest(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		var again bytes.Buffer
 		if err := errors.Join(body.check(), writeRequest(&again, body)); err != nil {
 			t.Fatalf("%+v: %v", body, err)

@@ -1,7 +1,7 @@
 // Package member keeps the ledger of a node that does not vote, and replaces it if it differs from the region's.
 //
-// A member normally follows a voter. If no voter has room for it, it follows another member. That member may lie: it can
-// make entries from proofs that a real agent signed but the region never committed.
+// A member normally follows a voter. If no voter has room for it, it follows another member. That member may lie: it
+// can make entries from proofs that a real agent signed but the region never committed.
 //
 // So the member compares its ledger with the region's. This package does that at each certificate, and package read
 // at each linearizable read. If the ledgers differ, the member stops answering, discards its ledger and follows again.
@@ -71,14 +71,24 @@ func (m *Member) open(ctx context.Context, suspects []peer.ID, lastCopy bool) er
 	if err != nil {
 		return err
 	}
+
 	following, abandon := context.WithCancelCause(ctx)
-	r := &replica{State: state, newest: m.cfg.NewestCertificate, following: following, abandon: abandon, lastCopy: lastCopy}
+	r := &replica{
+		State:     state,
+		newest:    m.cfg.NewestCertificate,
+		following: following,
+		abandon:   abandon,
+		lastCopy:  lastCopy,
+	}
+
 	cfg := m.cfg.Follow
-	cfg.Replica, cfg.Suspects = r, suspects
+	cfg.Replica = r
+	cfg.Suspects = suspects
 	if r.follower, err = follow.New(cfg); err != nil {
 		abandon(nil)
 		return errors.Join(err, state.Close())
 	}
+
 	m.current.Store(r)
 	return nil
 }
@@ -101,8 +111,8 @@ func (m *Member) Status() (_ follow.FollowerStatus, open bool) {
 	return follow.FollowerStatus{}, false
 }
 
-// Age is [follow.FollowerStatus.Age], or the largest duration while no state is open. With a lower age, starting members could
-// follow each other in a circle that contains no voter.
+// Age is [follow.FollowerStatus.Age], or the largest duration while no state is open. With a lower age, starting
+// members could follow each other in a circle that contains no voter.
 func (m *Member) Age() time.Duration {
 	if s, open := m.Status(); open {
 		return s.Age
@@ -125,15 +135,16 @@ func (m *Member) RecordCertificate() error {
 	return nil
 }
 
-// Rebuild reports that the ledger differs from the region's. Run then discards the ledger, unless it may be the last copy.
-// Rebuild does not block.
+// Rebuild reports that the ledger differs from the region's. Run then discards the ledger, unless it may be the last
+// copy. Rebuild does not block.
 func (m *Member) Rebuild(cause error) {
 	if r := m.current.Load(); r != nil && !r.lastCopy {
 		r.abandon(fmt.Errorf("%w: %w", follow.ErrForked, cause))
 	}
 }
 
-// Run follows the region until ctx ends. Whenever the ledger differs from the region's, Run replaces it and follows again.
+// Run follows the region until ctx ends. Whenever the ledger differs from the region's, Run replaces it and follows
+// again.
 func (m *Member) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		r := m.current.Load()
@@ -151,8 +162,8 @@ func (m *Member) Run(ctx context.Context) error {
 	return nil
 }
 
-// replace closes a replica whose ledger differs from the region's, and opens the next one. That one starts with an empty ledger, or
-// with the same ledger if it may be the last copy. replace opens nothing if ctx ends.
+// replace closes a replica whose ledger differs from the region's, and opens the next one. That one starts with an
+// empty ledger, or with the same ledger if it may be the last copy. replace opens nothing if ctx ends.
 func (m *Member) replace(ctx context.Context, old *replica, cause error) error {
 	suspects := old.follower.Suspects()
 	if old.lastCopy {
@@ -160,6 +171,7 @@ func (m *Member) replace(ctx context.Context, old *replica, cause error) error {
 	} else {
 		m.cfg.Follow.Logger.Error("this node's ledger differs from its region's: it answers no reads until it has copied the ledger again", "suspects", suspects, "error", cause)
 	}
+
 	lastCopy, err := m.discard(ctx, old)
 	if err != nil {
 		return err
@@ -170,12 +182,13 @@ func (m *Member) replace(ctx context.Context, old *replica, cause error) error {
 	if ctx.Err() != nil {
 		return nil //nolint:nilerr // this node is stopping
 	}
+
 	m.backoff.restart()
 	return m.open(ctx, suspects, lastCopy)
 }
 
-// discard closes the state, and asks the region for the certified part of this ledger. If the region has the same entries, discard removes
-// the state. Otherwise the state may be the last copy of these entries, and stays on the disk.
+// discard closes the state, and asks the region for the certified part of this ledger. If the region has the same
+// entries, discard removes the state. Otherwise the state may be the last copy of these entries, and stays on the disk.
 func (m *Member) discard(ctx context.Context, r *replica) (lastCopy bool, err error) {
 	var here read.Prefix
 	err = fsm.WithView(r, func(v *fsm.View) error {
@@ -188,6 +201,7 @@ func (m *Member) discard(ctx context.Context, r *replica) (lastCopy bool, err er
 	if err := errors.Join(err, m.Close()); err != nil {
 		return false, err
 	}
+
 	m.cfg.Follow.OnAdvance(0, true)
 	for here.Size > 0 {
 		there, err := m.cfg.RegionPrefix(ctx, here.Size)
@@ -200,14 +214,17 @@ func (m *Member) discard(ctx context.Context, r *replica) (lastCopy bool, err er
 				"Otherwise find out whether voters were started from old copies of their disks", "certified", here.Size, "region_has", there.Total)
 			return true, nil
 		}
+
 		if err := periodic.Sleep(ctx, regionRetry); err != nil {
 			return true, nil //nolint:nilerr // the node is being closed
 		}
 	}
+
 	return false, m.cfg.Remove()
 }
 
-// backoff keeps rebuilds apart. The first one starts at once. The delay between further ones doubles from rebuildDelayMin to rebuildDelayMax.
+// backoff keeps rebuilds apart. The first one starts at once. The delay between further ones doubles from
+// rebuildDelayMin to rebuildDelayMax.
 type backoff struct {
 	delay time.Duration
 	until time.Time // the next rebuild may start then

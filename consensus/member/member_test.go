@@ -43,7 +43,8 @@ func certifiedRegion(t *testing.T, agent string) (*fakeState, func() attest.NewC
 	return &fakeState{Machine: r.Machine}, func() attest.NewCertificate { return cert }
 }
 
-// TestCertificateForAMemberThatEnds: gossip may bring a certificate while a member becomes a voter and closes its state.
+// TestCertificateForAMemberThatEnds: gossip may bring a certificate while a member becomes a voter and closes its
+// state.
 func TestCertificateForAMemberThatEnds(t *testing.T) {
 	state, newest := certifiedRegion(t, "alice")
 	r := &replica{State: state, newest: newest}
@@ -69,16 +70,23 @@ func TestOnlyTheLastCopyIsKept(t *testing.T) {
 		for _, lastCopy := range []bool{false, true} {
 			var cause error
 			var m Member
-			m.current.Store(&replica{State: state, newest: ofAnotherLedger, lastCopy: lastCopy, abandon: func(err error) { cause = err }})
+			m.current.Store(&replica{
+				State:    state,
+				newest:   ofAnotherLedger,
+				lastCopy: lastCopy,
+				abandon:  func(err error) { cause = err },
+			})
+
 			if err := detect(&m); err != nil || errors.Is(cause, follow.ErrForked) == lastCopy {
-				t.Errorf("%s, last copy %v: following ended with %v, and the call with %v; want ErrForked unless it is the last copy", name, lastCopy, cause, err)
+				t.Errorf("%s, last copy %v: following ended with %v, and the call with %v; want ErrForked unless it is the last copy",
+					name, lastCopy, cause, err)
 			}
 		}
 	}
 }
 
-// TestAStartingNodeKnowsNothing: a starting node must not claim to be up to date. Otherwise, members that start together could
-// follow each other in a circle.
+// TestAStartingNodeKnowsNothing: a starting node must not claim to be up to date. Otherwise, members that start
+// together could follow each other in a circle.
 func TestAStartingNodeKnowsNothing(t *testing.T) {
 	if age := new(Member).Age(); age < 24*time.Hour {
 		t.Errorf("it says that it knew all %v ago", age)
@@ -97,9 +105,11 @@ func TestRebuildsBackOff(t *testing.T) {
 				t.Errorf("the rebuild waited %v, want %d minutes", waited, minutes)
 			}
 		}
+
 		for _, minutes := range []int{0, 1, 2, 4, 8, 16, 32, 60, 60} {
 			rebuild(minutes)
 		}
+
 		<-time.After(3 * time.Hour)
 		rebuild(0)
 		rebuild(1)

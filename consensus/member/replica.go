@@ -13,8 +13,8 @@ import (
 	"github.com/bizra/bizra/fsm"
 )
 
-// replica is an open state and its follower. The follower adds entries and seals, and gossip adds certificates. A rebuild
-// makes a new replica.
+// replica is an open state and its follower. The follower adds entries and seals, and gossip adds certificates. A
+// rebuild makes a new replica.
 type replica struct {
 	State
 	newest    func() attest.NewCertificate // see Config.NewestCertificate
@@ -88,10 +88,12 @@ func (r *replica) compareLocked(cert attest.NewCertificate) error {
 	if cert.Size <= r.compared || cert.Size > r.Size() || r.ended || r.lastCopy {
 		return nil
 	}
+
 	c, err := fsm.UnverifiedCheckpoint(cert.Note)
 	if err != nil {
 		return err
 	}
+
 	here, err := fsm.Query(r.State, func(v *fsm.View) (read.Prefix, error) { return read.PrefixOf(v, c.Size) })
 	if err != nil {
 		return err
@@ -100,6 +102,7 @@ func (r *replica) compareLocked(cert attest.NewCertificate) error {
 		r.abandon(fmt.Errorf("%w: a certificate says that its first %d entries have root %x, but here they have root %x", follow.ErrForked, c.Size, c.Root, here.Root))
 		return nil
 	}
+
 	r.compared = cert.Size
 	return nil
 }

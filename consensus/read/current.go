@@ -17,25 +17,28 @@ type Machine interface {
 	Close() error
 }
 
-// Current holds a node's state machine. A snapshot or a rebuild replaces the machine; the old one stays open until its reads have ended.
-// The zero value has no machine. Its methods are safe for concurrent use.
+// Current holds a node's state machine. A snapshot or a rebuild replaces the machine; the old one stays open until its
+// reads have ended. The zero value has no machine. Its methods are safe for concurrent use.
 type Current[M Machine] struct {
 	mu      sync.Mutex
 	machine M
 	reads   *sync.WaitGroup // active reads of machine; nil if there is no machine. Add is called only under mu
 }
 
-// Set makes m the current machine. closeMachine refuses new reads, waits for the active ones and closes m. If m is no longer
-// the current machine, closeMachine does nothing.
+// Set makes m the current machine. closeMachine refuses new reads, waits for the active ones and closes m. If m is no
+// longer the current machine, closeMachine does nothing.
 func (c *Current[M]) Set(m M) (closeMachine func() error) {
 	reads := new(sync.WaitGroup)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.machine, c.reads = m, reads
+
+	c.machine = m
+	c.reads = reads
 	return func() error {
 		if !c.remove(reads) {
 			return nil
 		}
+
 		idle := make(chan struct{})
 		go func() {
 			reads.Wait()
@@ -58,7 +61,8 @@ func (c *Current[M]) remove(reads *sync.WaitGroup) bool {
 		return false
 	}
 	var none M
-	c.machine, c.reads = none, nil
+	c.machine = none
+	c.reads = nil
 	return true
 }
 
@@ -79,11 +83,13 @@ func (c *Current[M]) View() (*fsm.View, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	v, err := m.View()
 	if err != nil {
 		release()
 		return nil, err
 	}
+
 	v.OnClose(release)
 	return v, nil
 }

@@ -36,7 +36,8 @@ func TestAMachineStaysOpenForItsViews(t *testing.T) {
 		go func() { done <- closeOld() }()
 		synctest.Wait()
 		if _, err := c.View(); !errors.Is(err, fsm.ErrNoState) || old.closed.Load() != 0 {
-			t.Errorf("with an open view: closed %d times, and a new view gives %v; want 0 and ErrNoState", old.closed.Load(), err)
+			t.Errorf("with an open view: closed %d times, and a new view gives %v; want 0 and ErrNoState",
+				old.closed.Load(), err)
 		}
 		if err := errors.Join(v.Close(), <-done); err != nil {
 			t.Fatal(err)
@@ -52,7 +53,8 @@ func TestAMachineStaysOpenForItsViews(t *testing.T) {
 		}
 		defer release()
 		if err := closeNext(); err == nil || next.closed.Load() != 0 {
-			t.Errorf("a read that never ends: %v, closed %d times; want an error and an open machine", err, next.closed.Load())
+			t.Errorf("a read that never ends: %v, closed %d times; want an error and an open machine",
+				err, next.closed.Load())
 		}
 	})
 }

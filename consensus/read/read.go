@@ -1,8 +1,9 @@
 // Package read makes reads linearizable on any node of a region.
 //
-// The node asks the leader for the number of ledger entries and their root (like Raft's read index). The leader answers after a
-// barrier in its term. The node waits until it has as many entries, compares the root, and reads its own state.
-// A member may have more entries than the leader named. They may come from an untrusted peer, so it checks them with a voter too.
+// The node asks the leader for the number of ledger entries and their root (like Raft's read index). The leader answers
+// after a barrier in its term. The node waits until it has as many entries, compares the root, and reads its own state.
+// A member may have more entries than the leader named. They may come from an untrusted peer, so it checks them with a
+// voter too.
 //
 // A [Reader] is the asking side, and [Serve] the answering side. The package only detects a ledger that differs from
 // the region's; it repairs nothing. [Current] keeps a state machine open for active reads while a snapshot replaces it.
@@ -67,12 +68,14 @@ type Prefix struct {
 	Root  ledger.Hash // of the first Size entries
 }
 
-// PrefixOf returns a prefix of a view's ledger. at is the size of the prefix. If it is 0 or too large, the prefix is the whole ledger.
+// PrefixOf returns a prefix of a view's ledger. at is the size of the prefix. If it is 0 or too large, the prefix is
+// the whole ledger.
 func PrefixOf(v *fsm.View, at int64) (p Prefix, err error) {
 	if p.Total, err = v.Ledger().Size(); err != nil {
 		return p, err
 	}
-	if p.Size = p.Total; at > 0 {
+	p.Size = p.Total
+	if at > 0 {
 		p.Size = min(at, p.Total)
 	}
 	p.Root, err = v.Ledger().Root(p.Size)
@@ -85,6 +88,7 @@ func (r *Reader) View(ctx context.Context) (*fsm.View, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	v, err := r.State.View()
 	if err != nil {
 		return nil, err
@@ -108,6 +112,7 @@ func (r *Reader) checkPrefix(ctx context.Context, v *fsm.View, want Prefix) erro
 	case here.Total == want.Total || r.Raft() != nil:
 		return nil
 	}
+
 	return r.Confirm(ctx, v) // a member may have newer entries from an untrusted peer
 }
 
@@ -117,6 +122,7 @@ func (r *Reader) Confirm(ctx context.Context, v *fsm.View) error {
 	if err != nil {
 		return err
 	}
+
 	want, err := r.RegionPrefix(ctx, here.Total)
 	if err != nil {
 		return err
@@ -129,16 +135,18 @@ func (r *Reader) Confirm(ctx context.Context, v *fsm.View) error {
 
 // ledgerDiffers reports the difference to OnDiffers, and returns it as an error.
 func (r *Reader) ledgerDiffers(here, want Prefix) error {
-	err := fmt.Errorf("%w: of the first %d entries, the region has %d, with root %x, but this node has root %x", ErrLedgerDiffers, here.Size, want.Size, want.Root, here.Root)
+	err := fmt.Errorf("%w: of the first %d entries, the region has %d, with root %x, but this node has root %x",
+		ErrLedgerDiffers, here.Size, want.Size, want.Root, here.Root)
 	r.OnDiffers(err)
 	return err
 }
 
-// RegionPrefix returns the region's prefix of the given size, or a shorter one if the region has fewer entries. It asks the
-// nearest voter first, and the leader if that voter is behind or does not answer.
+// RegionPrefix returns the region's prefix of the given size, or a shorter one if the region has fewer entries. It asks
+// the nearest voter first, and the leader if that voter is behind or does not answer.
 func (r *Reader) RegionPrefix(ctx context.Context, size int64) (want Prefix, err error) {
 	if near := r.NearestVoter(); near != "" {
-		if want, _, err = r.askPrefix(ctx, near, &request{Version: version, Size: size, Applied: true}); err == nil && want.Size == size {
+		want, _, err = r.askPrefix(ctx, near, &request{Version: version, Size: size, Applied: true})
+		if err == nil && want.Size == size {
 			return want, nil
 		}
 	}
@@ -163,10 +171,12 @@ func (r *Reader) CatchUp(ctx context.Context) (want Prefix, err error) {
 func (r *Reader) readIndex(ctx context.Context, at int64) (want Prefix, err error) {
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
+
 	req := &request{Version: version, Size: at}
 	hint := ""
 	for try := 0; ; try++ {
-		if want, hint, err = r.tryReadIndex(ctx, hint, try, req); err == nil {
+		want, hint, err = r.tryReadIndex(ctx, hint, try, req)
+		if err == nil {
 			return want, nil
 		}
 		if periodic.Sleep(ctx, retryInterval) != nil {
@@ -175,17 +185,21 @@ func (r *Reader) readIndex(ctx context.Context, at int64) (want Prefix, err erro
 	}
 }
 
-// tryReadIndex makes one attempt to ask the leader. If this node does not lead, it asks hint, the presumed leader. Without
-// a hint, it asks the voters in turn. next is the hint for the next attempt.
-func (r *Reader) tryReadIndex(ctx context.Context, hint string, try int, req *request) (want Prefix, next string, err error) {
+// tryReadIndex makes one attempt to ask the leader. If this node does not lead, it asks hint, the presumed leader.
+// Without a hint, it asks the voters in turn. next is the hint for the next attempt.
+func (r *Reader) tryReadIndex(
+	ctx context.Context, hint string, try int, req *request,
+) (want Prefix, next string, err error) {
 	if own := r.Raft(); own != nil {
-		if want, err = ownPrefix(ctx, own, req); err == nil {
+		want, err = ownPrefix(ctx, own, req)
+		if err == nil {
 			return want, "", nil
 		}
 		if hint == "" {
 			hint = string(own.LeaderID())
 		}
 	}
+
 	to, err := r.readTarget(hint, try)
 	if err != nil {
 		return want, "", err
@@ -216,7 +230,8 @@ func (r *Reader) awaitSize(ctx context.Context, size int64) error {
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return fmt.Errorf("this node is behind: it has %d of %d ledger entries: %w", r.Feed.Size(), size, ErrNoLeader)
+			return fmt.Errorf("this node is behind: it has %d of %d ledger entries: %w",
+				r.Feed.Size(), size, ErrNoLeader)
 		}
 	}
 }

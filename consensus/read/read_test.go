@@ -56,6 +56,7 @@ func memberOf(t *testing.T, own, regions *fsm.Machine) *Reader {
 		srv := Serve(n.Host, n.Access, func() Raft { return voter })
 		t.Cleanup(func() { _ = srv.Close() })
 	}
+
 	return &Reader{
 		Host: nodes[3].Host, State: own, Feed: follow.NewFeed(own.Size()),
 		Raft: func() Raft { return nil }, Leader: func() peer.ID { return "" },
@@ -99,7 +100,8 @@ func TestMemberThatIsBehindAnswersNoRead(t *testing.T) {
 		var expected int64
 		r.Expect = func(size int64) { expected = size; cancel() }
 		if _, err := r.View(ctx); !errors.Is(err, ErrNoLeader) || expected != regions.Size() {
-			t.Errorf("View waited for %d entries and returned %v, want %d entries and ErrNoLeader", expected, err, regions.Size())
+			t.Errorf("View waited for %d entries and returned %v, want %d entries and ErrNoLeader",
+				expected, err, regions.Size())
 		}
 	})
 }

@@ -38,7 +38,13 @@ type response struct {
 
 // Serve answers the requests of other nodes. raft returns this node's Raft, or nil while the node is a member.
 func Serve(h host.Host, a *p2p.Access, raft func() Raft) *p2p.Server {
-	limits := p2p.Limits{RequestBytesMax: 1 << 10, ResponseBytesMax: 1 << 10, Timeout: callTimeout, PerPeerMax: 64, PerPeerBurst: 64}
+	limits := p2p.Limits{
+		RequestBytesMax:  1 << 10,
+		ResponseBytesMax: 1 << 10,
+		Timeout:          callTimeout,
+		PerPeerMax:       64,
+		PerPeerBurst:     64,
+	}
 	return p2p.Serve(h, a, p2p.ProtocolRead, limits, func(ctx context.Context, _ peer.ID, req *request) (*response, error) {
 		return answer(ctx, raft(), req)
 	})
@@ -51,6 +57,7 @@ func answer(ctx context.Context, raft Raft, req *request) (*response, error) {
 	if raft == nil || req.Size < 0 {
 		return &response{}, nil
 	}
+
 	p, err := ownPrefix(ctx, raft, req)
 	if err != nil {
 		return &response{Leader: string(raft.LeaderID())}, nil //nolint:nilerr // Answered is false, so the caller asks the leader instead
@@ -76,8 +83,10 @@ func ownPrefix(ctx context.Context, raft Raft, req *request) (p Prefix, err erro
 func (r *Reader) askPrefix(ctx context.Context, to peer.ID, req *request) (p Prefix, leader string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
+
 	ctx, stop := submit.WhileLeads(ctx, to, r.Leader)
 	defer stop()
+
 	var res response
 	if err := p2p.Call(ctx, r.Host, to, p2p.ProtocolRead, req, &res); err != nil {
 		return p, "", err
@@ -85,9 +94,11 @@ func (r *Reader) askPrefix(ctx context.Context, to peer.ID, req *request) (p Pre
 	if !res.Answered {
 		return p, res.Leader, fmt.Errorf("%v is not the leader", to)
 	}
+
 	p = Prefix{Total: res.Total, Size: res.Size}
 	if copy(p.Root[:], res.Root) != len(p.Root) || p.Total < 0 || p.Size < 0 || p.Size > p.Total {
-		return p, "", fmt.Errorf("%v returned %d of %d entries with a root of %d bytes", to, p.Size, p.Total, len(res.Root))
+		return p, "", fmt.Errorf("%v returned %d of %d entries with a root of %d bytes",
+			to, p.Size, p.Total, len(res.Root))
 	}
 	return p, "", nil
 }

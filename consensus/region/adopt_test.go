@@ -13,8 +13,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// A document is adopted while proofs are committed. Every voter must use it, including one that needs a snapshot. Proofs with
-// the old policy hash are then refused.
+// A document is adopted while proofs are committed. Every voter must use it, including one that needs a snapshot.
+// Proofs with the old policy hash are then refused.
 //
 //test:e2e
 func TestRealRegionAdopts(t *testing.T) {

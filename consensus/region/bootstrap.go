@@ -14,7 +14,8 @@ import (
 )
 
 // A voter without its Raft store has forgotten its votes and its log. Under its old ID, it could help to elect a
-// leader that lacks acknowledged proofs (docs/design/decisions/0007). Marker files distinguish that case from a first start:
+// leader that lacks acknowledged proofs (docs/design/decisions/0007). Marker files distinguish that case from a first
+// start:
 //   - founding is created with the home. When all founding voters are running, and none has commands in its log, each
 //     writes the first entry of its log and deletes the file. Only after that may it vote.
 //   - added is created by StartAsAdded, for a node with a new ID that joins a running region. It is deleted as soon
@@ -59,21 +60,25 @@ func readLogState(log interface {
 ) (logState, error) {
 	var s logState
 	var err error
-	if s.term, err = log.GetUint64([]byte(currentTermKey)); err != nil && !isKeyNotFound(err) {
+	s.term, err = log.GetUint64([]byte(currentTermKey))
+	if err != nil && !isKeyNotFound(err) {
 		return s, err
 	}
+
 	switch vote, err := log.GetUint64([]byte(voteTermKey)); {
 	case err == nil:
 		s.voted = vote > 0
 	case !isKeyNotFound(err):
 		return s, err
 	}
+
 	if s.first, err = log.FirstIndex(); err != nil {
 		return s, err
 	}
 	if s.last, err = log.LastIndex(); err != nil {
 		return s, err
 	}
+
 	s.commands = newest != nil || s.last > bootstrapScanMax
 	for i := s.first; i <= s.last && s.last > 0 && !s.commands; i++ {
 		var entry raft.Log
@@ -82,6 +87,7 @@ func readLogState(log interface {
 		}
 		s.commands = entry.Type == raft.LogCommand
 	}
+
 	return s, nil
 }
 
@@ -93,14 +99,18 @@ func (r *Region) prepareHome(ctx context.Context) error {
 	if s.commands {
 		r.setPhase(PhasePast)
 	}
+
 	founding, err := exists(r.path(BootstrapName))
 	if err != nil {
 		return err
 	}
+
 	p := r.snapshots.newest()
 	if p != nil && s.term < p.Term {
-		return r.noStore(fmt.Sprintf("a snapshot of term %d is there, but the Raft store knows term %d", p.Term, s.term))
+		return r.noStore(fmt.Sprintf("a snapshot of term %d is there, but the Raft store knows term %d",
+			p.Term, s.term))
 	}
+
 	holds := s.term > 0 && (s.last > 0 || p != nil)
 	switch {
 	case founding && (s.voted || s.term > bootstrapIndexTerm || s.last > bootstrapIndexTerm || p != nil):
@@ -126,7 +136,8 @@ func (r *Region) prepareAdded() error {
 		return r.noStore("it holds neither a Raft store nor the file " + BootstrapName)
 	}
 	if err != nil {
-		return fmt.Errorf("the file %s is damaged: remove it and add the node again (%w)", r.path(addedName), errors.Join(err, errNoStore))
+		return fmt.Errorf("the file %s is damaged: remove it and add the node again (%w)",
+			r.path(addedName), errors.Join(err, errNoStore))
 	}
 	return nil
 }
@@ -164,13 +175,16 @@ func (r *Region) StartAsAdded(ctx context.Context, senders []raft.ServerID) erro
 	if len(senders) == 0 {
 		return errors.New("start as added: the region's voters are missing")
 	}
+
 	founding, err := exists(r.path(BootstrapName))
 	if err != nil {
 		return err
 	}
 	if founding {
-		return fmt.Errorf("start as added: %s has the file %s: it belongs to a founding voter", r.cfg.Home, BootstrapName)
+		return fmt.Errorf("start as added: %s has the file %s: it belongs to a founding voter",
+			r.cfg.Home, BootstrapName)
 	}
+
 	b, err := json.Marshal(addedMark{senders})
 	if err != nil {
 		return fmt.Errorf("start as added: %w", err)
@@ -178,11 +192,13 @@ func (r *Region) StartAsAdded(ctx context.Context, senders []raft.ServerID) erro
 	if err := os.MkdirAll(r.cfg.Home, dirMode); err != nil {
 		return fmt.Errorf("start as added: %w", err)
 	}
+
 	for _, name := range []string{sendersName, addedName} {
 		if err := r.disk.write(r.path(name), b); err != nil {
 			return fmt.Errorf("start as added: %w", err)
 		}
 	}
+
 	return r.Start(ctx)
 }
 
@@ -201,8 +217,10 @@ func (r *Region) onStored(commands bool) {
 // joinBootstrap waits for the other founding voters, writes the first entry of the log and deletes the founding file.
 func (r *Region) joinBootstrap(ctx context.Context, s logState) error {
 	if index := r.replica.index.Load(); index > 0 {
-		return r.noStore(fmt.Sprintf("its state is at index %d, so the file %s does not belong here", index, BootstrapName))
+		return r.noStore(fmt.Sprintf("its state is at index %d, so the file %s does not belong here",
+			index, BootstrapName))
 	}
+
 	r.setPhase(PhaseBootstrap)
 	if err := r.awaitFounders(ctx, PhaseBootstrap); err != nil {
 		return err
@@ -212,6 +230,7 @@ func (r *Region) joinBootstrap(ctx context.Context, s logState) error {
 			return err
 		}
 	}
+
 	// The log must be durable before the founding file is deleted.
 	if err := r.disk.sync(r.path(raftName)); err != nil {
 		return err
@@ -222,6 +241,7 @@ func (r *Region) joinBootstrap(ctx context.Context, s logState) error {
 	if err := r.disk.remove(r.path(BootstrapName)); err != nil {
 		return err
 	}
+
 	r.setPhase(PhaseStarted)
 	r.earlyCandidate.Store(len(r.cfg.Founders) > 1 && r.id == slices.Min(r.cfg.Founders))
 	return nil
@@ -239,6 +259,7 @@ func (r *Region) bootstrap() error {
 	if err := r.disk.step("write the first entry"); err != nil {
 		return err
 	}
+
 	entry := &raft.Log{
 		Index: bootstrapIndexTerm, Term: bootstrapIndexTerm, Type: raft.LogConfiguration,
 		Data: raft.EncodeConfiguration(r.founders()),
@@ -263,6 +284,7 @@ func (r *Region) awaitFounders(ctx context.Context, least Phase) error {
 	waiting := slices.DeleteFunc(slices.Clone(r.cfg.Founders), func(id raft.ServerID) bool { return id == r.id })
 	ticker := time.NewTicker(r.cfg.PhaseInterval)
 	defer ticker.Stop()
+
 	for {
 		for _, id := range slices.Clone(waiting) {
 			peer, err := r.ask(ctx, id, r.cfg.RPCTimeout)
@@ -276,13 +298,16 @@ func (r *Region) awaitFounders(ctx context.Context, least Phase) error {
 				waiting = slices.DeleteFunc(waiting, func(other raft.ServerID) bool { return other == id })
 			}
 		}
+
 		if len(waiting) == 0 {
 			return nil
 		}
+
 		select {
 		case <-ticker.C:
 		case <-ctx.Done():
-			return fmt.Errorf("wait for %d founding voters (all must run at the same time): %w", len(waiting), context.Cause(ctx))
+			return fmt.Errorf("wait for %d founding voters (all must run at the same time): %w",
+				len(waiting), context.Cause(ctx))
 		case <-r.closing:
 			return ErrClosed
 		}

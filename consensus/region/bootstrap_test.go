@@ -25,12 +25,14 @@ func TestBootstrapWaitsForAll(t *testing.T) {
 			r := c.prepare(c.nodes[id])
 			go func() { started <- r.Start(context.Background()) }()
 		}
+
 		<-time.After(time.Minute)
 		select {
 		case err := <-started:
 			t.Fatalf("a founding voter did not wait for the third: %v", err)
 		default:
 		}
+
 		for _, id := range c.ids[:2] {
 			n := c.nodes[id]
 			if p := n.current().Phase(); p != PhaseBootstrap {
@@ -40,12 +42,14 @@ func TestBootstrapWaitsForAll(t *testing.T) {
 				t.Errorf("%s has deleted its founding file", id)
 			}
 		}
+
 		go func() { started <- c.prepare(c.nodes[c.ids[2]]).Start(context.Background()) }()
 		for range 3 {
 			if err := <-started; err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		c.leader(10 * time.Second)
 		c.agree(5 * time.Second)
 		for _, n := range c.nodes {
@@ -56,12 +60,13 @@ func TestBootstrapWaitsForAll(t *testing.T) {
 				t.Errorf("%s is %v", n.id, p)
 			}
 		}
+
 		c.stop()
 	})
 }
 
-// TestFirstFounderLeadsAtFirst checks that the first founder becomes the first leader, whatever the other timeouts are, and has
-// no advantage later.
+// TestFirstFounderLeadsAtFirst checks that the first founder becomes the first leader, whatever the other timeouts are,
+// and has no advantage later.
 func TestFirstFounderLeadsAtFirst(t *testing.T) {
 	for range 10 {
 		synctest.Test(t, func(t *testing.T) {
@@ -71,6 +76,7 @@ func TestFirstFounderLeadsAtFirst(t *testing.T) {
 			if first.id != slices.Min(c.ids) {
 				t.Errorf("%s leads", first.id)
 			}
+
 			c.agree(5 * time.Second)
 			for _, n := range c.nodes {
 				r := n.current()
@@ -78,6 +84,7 @@ func TestFirstFounderLeadsAtFirst(t *testing.T) {
 					t.Errorf("%s still asks for votes after %v", n.id, times.HeartbeatTimeout)
 				}
 			}
+
 			c.stop()
 		})
 	}
@@ -123,6 +130,7 @@ func TestWipedVoterDoesNotStart(t *testing.T) {
 				if !errors.Is(err, c.want) || !strings.Contains(err.Error(), "bizra voter replace") {
 					t.Errorf("start says %v", err)
 				}
+
 				wiped.region = nil
 				if err := l.propose(time.Second, "goes on"); err != nil {
 					t.Error(err)
@@ -147,6 +155,7 @@ func TestLostRaftStoreBesideASnapshot(t *testing.T) {
 		if err := c.prepare(n).Start(context.Background()); !errors.Is(err, errNoStore) {
 			t.Errorf("start says %v", err)
 		}
+
 		n.region = nil
 		c.stop()
 	})
@@ -162,6 +171,7 @@ func TestAddedNodeCatchesUpAndMayBePromoted(t *testing.T) {
 				if tune != nil {
 					c.fill(l, "proof", 40)
 				}
+
 				added := c.newNode("node-4")
 				voters := c.ids
 				c.nodes[added.id] = added
@@ -169,15 +179,18 @@ func TestAddedNodeCatchesUpAndMayBePromoted(t *testing.T) {
 				if err := r.StartAsAdded(context.Background(), voters); err != nil {
 					t.Fatal(err)
 				}
+
 				rf := l.current().raft.Load()
 				if err := rf.AddNonvoter(added.id, raft.ServerAddress(added.id), 0, 0).Error(); err != nil {
 					t.Fatal(err)
 				}
+
 				c.ids = append(c.ids, added.id)
 				c.agree(20 * time.Second)
 				if there, _ := exists(filepath.Join(added.home, addedName)); there {
 					t.Error("the file added is still there")
 				}
+
 				c.crash(added)
 				c.restart(added)
 				if err := rf.AddVoter(added.id, raft.ServerAddress(added.id), 0, 0).Error(); err != nil {
@@ -186,6 +199,7 @@ func TestAddedNodeCatchesUpAndMayBePromoted(t *testing.T) {
 				if err := l.propose(time.Second, "with four"); err != nil {
 					t.Fatal(err)
 				}
+
 				c.agree(10 * time.Second)
 				if err := l.current().LeadershipTransfer(context.Background(), added.id); err != nil {
 					t.Fatal(err)
@@ -207,6 +221,7 @@ func TestAddedNodeGrantsNoVoteBeforeItKnowsTheRegion(t *testing.T) {
 		if err := r.StartAsAdded(context.Background(), []raft.ServerID{"node-1"}); err != nil {
 			t.Fatal(err)
 		}
+
 		for _, q := range []struct {
 			from    raft.ServerID
 			command any
@@ -225,9 +240,11 @@ func TestAddedNodeGrantsNoVoteBeforeItKnowsTheRegion(t *testing.T) {
 				t.Errorf("%s may send %T: %v, want %v", q.from, q.command, got, q.want)
 			}
 		}
+
 		if err := r.Close(); err != nil {
 			t.Fatal(err)
 		}
+
 		// An added node may start again.
 		if err := c.prepare(added).Start(context.Background()); err != nil {
 			t.Errorf("an added node that has received nothing yet does not start again: %v", err)
@@ -236,8 +253,8 @@ func TestAddedNodeGrantsNoVoteBeforeItKnowsTheRegion(t *testing.T) {
 	})
 }
 
-// Raft's log begins with the founders. If a later voter is the leader when a node is added, the node must still accept its
-// entries, even after a restart.
+// Raft's log begins with the founders. If a later voter is the leader when a node is added, the node must still accept
+// its entries, even after a restart.
 func TestAddedNodeLearnsFromALeaderThatDidNotBootstrap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, nil)
@@ -260,7 +277,9 @@ func TestAddedNodeLearnsFromALeaderThatDidNotBootstrap(t *testing.T) {
 			}
 		}
 		add(founder, second, founder.id)
-		check.Eventually(t, 20*time.Second, "the second to catch up", func() bool { return second.current().Status().Entries == founder.current().Status().Entries })
+		check.Eventually(t, 20*time.Second, "the second to catch up", func() bool {
+			return second.current().Status().Entries == founder.current().Status().Entries
+		})
 		if err := errors.Join(founder.current().AddVoter(context.Background(), second.id), founder.current().LeadershipTransfer(context.Background(), second.id)); err != nil {
 			t.Fatal(err)
 		}
@@ -268,11 +287,17 @@ func TestAddedNodeLearnsFromALeaderThatDidNotBootstrap(t *testing.T) {
 
 		third := c.newNode("node-3")
 		add(second, third, founder.id, second.id)
-		check.Eventually(t, time.Minute, "the third to hold something", func() bool { return third.current().Status().LastIndex > 0 })
+		check.Eventually(t, time.Minute, "the third to hold something", func() bool {
+			return third.current().Status().LastIndex > 0
+		})
 		c.crash(third)
 		c.restart(third)
-		check.Eventually(t, time.Minute, "the third to catch up", func() bool { return third.current().Status().Entries == second.current().Status().Entries })
-		check.Eventually(t, 10*time.Second, "the third to be named", func() bool { return len(third.current().Senders()) == 0 })
+		check.Eventually(t, time.Minute, "the third to catch up", func() bool {
+			return third.current().Status().Entries == second.current().Status().Entries
+		})
+		check.Eventually(t, 10*time.Second, "the third to be named", func() bool {
+			return len(third.current().Senders()) == 0
+		})
 		if there, _ := exists(filepath.Join(third.home, sendersName)); there {
 			t.Error("it still keeps who sent it the log")
 		}
@@ -305,12 +330,13 @@ func TestVouchedPeerMaySendEntriesOnly(t *testing.T) {
 				t.Errorf("%s may send %T: %v, want %v", q.from, q.command, got, q.want)
 			}
 		}
+
 		c.stop()
 	})
 }
 
-// Each step of founding is interrupted once. The next start must continue, and the node must not be able to vote before the
-// founding file is removed.
+// Each step of founding is interrupted once. The next start must continue, and the node must not be able to vote before
+// the founding file is removed.
 func TestCrashWhileBootstrapping(t *testing.T) {
 	crashed := 0
 	for stop := 1; ; stop++ {
@@ -327,6 +353,7 @@ func TestCrashWhileBootstrapping(t *testing.T) {
 				}
 				return nil
 			}
+
 			err := r.Start(context.Background())
 			if err == nil {
 				r.disk.hook = nil
@@ -343,16 +370,19 @@ func TestCrashWhileBootstrapping(t *testing.T) {
 					t.Fatalf("start after a crash at %v: %v", steps, err)
 				}
 			}
+
 			c.leader(10 * time.Second)
 			if there, _ := exists(filepath.Join(n.home, BootstrapName)); there {
 				t.Errorf("crash at %v: the founding file is still there", steps)
 			}
 			c.stop()
 		})
+
 		if done {
 			break
 		}
 	}
+
 	if crashed < 5 {
 		t.Errorf("%d crashes: the test does not test", crashed)
 	}

@@ -16,20 +16,25 @@ func (t *transport) check(from raft.ServerID, command any) error {
 	if !ok {
 		return fmt.Errorf("%T has no header", command)
 	}
+
 	header := withHeader.GetRPCHeader()
+
 	// Raft takes the names of leaders and candidates from the header, and does not check them.
 	if string(header.ID) != string(from) || string(header.Addr) != string(from) {
-		return fmt.Errorf("%T under the name %q and the address %q", command, printable(header.ID), printable(header.Addr))
+		return fmt.Errorf("%T under the name %q and the address %q",
+			command, printable(header.ID), printable(header.Addr))
 	}
 	if err := t.cfg.Admit(from, command); err != nil {
 		return fmt.Errorf("%T: %w", command, err)
 	}
+
 	switch request := command.(type) {
 	case *raft.AppendEntriesRequest:
 		return checkAppend(request)
 	case *raft.InstallSnapshotRequest:
 		return checkInstall(request)
 	}
+
 	return nil
 }
 
@@ -44,6 +49,7 @@ func checkAppend(request *raft.AppendEntriesRequest) error {
 		if want := request.PrevLogEntry + 1 + uint64(i); entry.Index != want {
 			return fmt.Errorf("entry %d has index %d, not %d", i, entry.Index, want)
 		}
+
 		switch entry.Type {
 		case raft.LogCommand, raft.LogNoop, raft.LogBarrier:
 		case raft.LogConfiguration:
@@ -54,6 +60,7 @@ func checkAppend(request *raft.AppendEntriesRequest) error {
 			return fmt.Errorf("entry at index %d has type %d", entry.Index, entry.Type)
 		}
 	}
+
 	// Raft's paper commits up to min(leaderCommit, index of the last new entry). The library uses the last entry of
 	// its log instead, so it could commit leftovers of a former leader that this request did not check.
 	request.LeaderCommitIndex = min(request.LeaderCommitIndex, request.PrevLogEntry+uint64(len(request.Entries)))
@@ -65,13 +72,17 @@ func checkInstall(request *raft.InstallSnapshotRequest) error {
 		return fmt.Errorf("snapshot version %d", request.SnapshotVersion)
 	}
 	if request.Size < 0 || request.LastLogIndex == 0 || request.LastLogTerm == 0 {
-		return fmt.Errorf("snapshot of %d bytes at index %d, term %d", request.Size, request.LastLogIndex, request.LastLogTerm)
+		return fmt.Errorf("snapshot of %d bytes at index %d, term %d",
+			request.Size, request.LastLogIndex, request.LastLogTerm)
 	}
+
 	// A deposed leader may still send its newer state in a snapshot until it learns of the new term. After a restart,
 	// a voter with such a snapshot would look as if it had lost its Raft store.
 	if request.LastLogTerm > request.Term {
-		return fmt.Errorf("snapshot of term %d from a leader of term %d: there is a newer leader", request.LastLogTerm, request.Term)
+		return fmt.Errorf("snapshot of term %d from a leader of term %d: there is a newer leader",
+			request.LastLogTerm, request.Term)
 	}
+
 	_, err := decodeConfiguration(request.Configuration)
 	return err
 }

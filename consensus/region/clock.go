@@ -27,7 +27,8 @@ const (
 func clockOffset(others []time.Duration) time.Duration {
 	offsets := append(slices.Clone(others), 0)
 	slices.Sort(offsets)
-	low, high := offsets[(len(offsets)-1)/2], offsets[len(offsets)/2]
+	low := offsets[(len(offsets)-1)/2]
+	high := offsets[len(offsets)/2]
 	if low.Abs() < high.Abs() {
 		return low
 	}
@@ -54,13 +55,16 @@ type clock struct {
 func (r *Region) askClocks(ctx context.Context) []clock {
 	ctx, cancel := context.WithTimeout(ctx, clockTimeout)
 	defer cancel()
+
 	voters := r.otherVoters()
 	answers := make(chan *clock, len(voters))
 	for _, id := range voters {
 		go func() { answers <- r.askClock(ctx, id) }()
 	}
+
 	patience := time.NewTimer(clockSoftTimeout)
 	defer patience.Stop()
+
 	var clocks []clock
 	patient := true
 	for answered := 0; answered < len(voters); {
@@ -77,11 +81,13 @@ func (r *Region) askClocks(ctx context.Context) []clock {
 			patient = false
 		}
 	}
+
 	return clocks
 }
 
 func (r *Region) askClock(ctx context.Context, id raft.ServerID) *clock {
-	start, wall := time.Now(), r.cfg.Wall()
+	start := time.Now()
+	wall := r.cfg.Wall()
 	peer, err := r.cfg.AskPeer(ctx, id)
 	took := time.Since(start)
 	if err != nil || took > clockTimeout {
@@ -100,11 +106,13 @@ func (r *Region) checkClock(ctx context.Context) error {
 	for _, c := range clocks {
 		offsets = append(offsets, c.ahead)
 	}
+
 	// If this clock was changed, its old time counts as another clock. With only one other voter, the two then
 	// decide.
 	if base, ok := r.lastGoodClock.Load().(clockSample); ok && base.jumped(sample).Abs() > clockJumpMax {
 		offsets = append(offsets, -base.jumped(sample))
 	}
+
 	offset := clockOffset(offsets)
 	if len(clocks) > 0 {
 		r.bestClock.Store(slices.MinFunc(clocks, func(a, b clock) int { return cmp.Compare((a.ahead - offset).Abs(), (b.ahead - offset).Abs()) }).of)
@@ -114,6 +122,7 @@ func (r *Region) checkClock(ctx context.Context) error {
 		r.lastGoodClock.Store(sample)
 		return nil
 	}
+
 	r.cfg.Hooks.ClockOff(-offset)
 	return fmt.Errorf("%w: by %v from their median, at most %v. Correct the wrong clocks (chrony, ntpd): %s",
 		ErrClockOff, -offset.Round(time.Millisecond), clockOffMax, r.clocksText(clocks))

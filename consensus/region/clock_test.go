@@ -71,8 +71,8 @@ func (n *node) stamp(proof string) (ahead time.Duration, err error) {
 	return time.Until(time.UnixMilli(receipts[0].TimeMillis)), nil
 }
 
-// TestOneWrongClockStampsNothing changes the leader's clock by an hour while proofs are committed, with three or two voters
-// running. No entry may get the wrong time, because log time cannot go back.
+// TestOneWrongClockStampsNothing changes the leader's clock by an hour while proofs are committed, with three or two
+// voters running. No entry may get the wrong time, because log time cannot go back.
 func TestOneWrongClockStampsNothing(t *testing.T) {
 	for i, jump := range []time.Duration{time.Hour, -time.Hour, time.Hour, -time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
@@ -83,6 +83,7 @@ func TestOneWrongClockStampsNothing(t *testing.T) {
 			if i >= 2 {
 				c.net.isolate(c.others(l)[0].id, c.ids, true)
 			}
+
 			l.skew.Store(int64(jump))
 			stamped := 0
 			for p := range 3000 {
@@ -90,16 +91,20 @@ func TestOneWrongClockStampsNothing(t *testing.T) {
 					if !n.current().IsLeader() {
 						continue
 					}
+
 					ahead, err := n.stamp(fmt.Sprint("proof ", p))
 					if err != nil {
 						continue
 					}
-					if stamped++; ahead.Abs() > clockOffMax {
+
+					stamped++
+					if ahead.Abs() > clockOffMax {
 						t.Fatalf("proof %d was stamped %v ahead", p, ahead)
 					}
 				}
 				<-time.After(10 * time.Millisecond)
 			}
+
 			if stamped < 1000 {
 				t.Errorf("%d proofs were stamped in half a minute: no voter whose clock is right took over", stamped)
 			}
@@ -108,8 +113,8 @@ func TestOneWrongClockStampsNothing(t *testing.T) {
 	}
 }
 
-// TestALaptopWakesUp lets the only voter's clock advance by a night while the process was suspended, and later corrects it by
-// an hour. Every proof must be accepted at once, with the time of the clock.
+// TestALaptopWakesUp lets the only voter's clock advance by a night while the process was suspended, and later corrects
+// it by an hour. Every proof must be accepted at once, with the time of the clock.
 func TestALaptopWakesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var c *cluster
@@ -122,6 +127,7 @@ func TestALaptopWakesUp(t *testing.T) {
 				t.Errorf("with a clock that is off by %v a proof is stamped %v ahead: %v", skew, ahead, err)
 			}
 		}
+
 		c.stop()
 	})
 }

@@ -51,6 +51,7 @@ func newCluster(t *testing.T, size int, tune func(id raft.ServerID, cfg *Config)
 			t.Fatal(err)
 		}
 	}
+
 	return c
 }
 
@@ -65,7 +66,12 @@ func (c *Config) ignoreEvents() {
 	c.MayVote = func(context.Context, uint64) error { return nil }
 	c.PeerText = func(id raft.ServerID) string { return string(id) }
 	c.OnFailure, c.OnApplied = func(error) {}, func(uint64, *fsm.Result) {}
-	c.Hooks = Hooks{RPCRefused: func(raft.ServerID, error) {}, Leading: func(bool) {}, ClockOff: func(time.Duration) {}, Snapshot: func(time.Duration, error) {}}
+	c.Hooks = Hooks{
+		RPCRefused: func(raft.ServerID, error) {},
+		Leading:    func(bool) {},
+		ClockOff:   func(time.Duration) {},
+		Snapshot:   func(time.Duration, error) {},
+	}
 }
 
 func (c *cluster) config(n *node) Config {
@@ -91,9 +97,14 @@ func (c *cluster) config(n *node) Config {
 			if err != nil {
 				return Peer{}, err
 			}
-			return Peer{Phase: peer.current().Phase(), ClockMillis: time.Now().Add(time.Duration(peer.skew.Load() - n.skew.Load())).UnixMilli(), DiskLow: true}, nil
+			return Peer{
+				Phase:       peer.current().Phase(),
+				ClockMillis: time.Now().Add(time.Duration(peer.skew.Load() - n.skew.Load())).UnixMilli(),
+				DiskLow:     true,
+			}, nil
 		},
 	}
+
 	cfg.ignoreEvents()
 	cfg.Hooks.Leading = func(leading bool) {
 		if leading {
@@ -118,6 +129,7 @@ func (c *cluster) ask(ctx context.Context, from, to raft.ServerID) (*node, error
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
+
 	peer := c.nodes[to]
 	if peer == nil || peer.current() == nil || !c.net.reachable(from, to) {
 		<-ctx.Done()
@@ -181,6 +193,7 @@ func (c *cluster) start() {
 			}
 		}()
 	}
+
 	wg.Wait()
 	if c.t.Failed() {
 		c.t.FailNow()
@@ -231,6 +244,7 @@ func (c *cluster) leader(limit time.Duration) *node {
 			if r == nil || !r.IsLeader() {
 				continue
 			}
+
 			ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 			_, err := propose(ctx, r, fmt.Appendf(nil, "probe of %s", n.id))
 			cancel()
@@ -241,6 +255,7 @@ func (c *cluster) leader(limit time.Duration) *node {
 		}
 		return false
 	})
+
 	return found
 }
 
@@ -276,6 +291,7 @@ func proposeCommand(ctx context.Context, r *Region, command func(stamp int64) []
 	if err != nil {
 		return nil, err
 	}
+
 	type outcome struct {
 		result *fsm.Result
 		err    error
@@ -306,6 +322,7 @@ func (c *cluster) agree(limit time.Duration) []string {
 		}
 		return true
 	})
+
 	seen := make(map[string]bool)
 	for _, e := range first {
 		if seen[e] {
@@ -313,5 +330,6 @@ func (c *cluster) agree(limit time.Duration) []string {
 		}
 		seen[e] = true
 	}
+
 	return first
 }

@@ -111,12 +111,15 @@ func (c Config) withDefaults() Config {
 func (c Config) raft(id raft.ServerID) *raft.Config {
 	r := raft.DefaultConfig()
 	r.LocalID = id
-	r.HeartbeatTimeout, r.ElectionTimeout = c.HeartbeatTimeout, c.ElectionTimeout
-	r.LeaderLeaseTimeout, r.CommitTimeout = c.LeaseTimeout, c.CommitTimeout
+	r.HeartbeatTimeout = c.HeartbeatTimeout
+	r.ElectionTimeout = c.ElectionTimeout
+	r.LeaderLeaseTimeout = c.LeaseTimeout
+	r.CommitTimeout = c.CommitTimeout
 	r.MaxAppendEntries = maxAppendEntries
 	r.BatchApplyCh = true      // several Raft entries share a disk write
 	r.ShutdownOnRemove = false // a removed voter may continue as a member
 	r.TrailingLogs = 1         // logStore.cut decides how many entries to keep
+
 	// Region.maintain takes the snapshots. Raft only takes one if that fails for long.
 	r.SnapshotThreshold = snapshotSecondLine * c.SnapshotEntries
 	r.NoSnapshotRestoreOnStart = true

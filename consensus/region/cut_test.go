@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// cuts disconnects real hosts, separately for each direction. Data that is sent in a cut direction arrives after the cut ends,
-// as with TCP. No stream can be opened while either direction is cut.
+// cuts disconnects real hosts, separately for each direction. Data that is sent in a cut direction arrives after the
+// cut ends, as with TCP. No stream can be opened while either direction is cut.
 type cuts struct {
 	mu      sync.Mutex
 	cut     map[[2]raft.ServerID]bool
@@ -70,6 +70,7 @@ func (n *cutNetwork) Open(ctx context.Context, to raft.ServerID) (net.Conn, erro
 			}
 		}
 	}
+
 	c, err := n.Network.Open(ctx, to)
 	if err != nil {
 		return nil, err
@@ -108,6 +109,7 @@ func (g *gated) Read(b []byte) (int, error) {
 			g.stash = g.stash[n:]
 			return n, nil
 		}
+
 		n, err := g.Conn.Read(b)
 		if cut, _ := g.cuts.look(g.from, g.to); cut && n > 0 && err == nil {
 			g.stash = append(g.stash, b[:n]...)
@@ -131,6 +133,7 @@ func (g *gated) await() error {
 			g.cuts.held++
 			g.cuts.mu.Unlock()
 		}
+
 		g.mu.Lock()
 		deadline := g.deadline
 		g.mu.Unlock()
@@ -138,6 +141,7 @@ func (g *gated) await() error {
 		if !deadline.IsZero() {
 			late = time.After(time.Until(deadline))
 		}
+
 		select {
 		case <-changed:
 		case <-g.closed:

@@ -73,6 +73,7 @@ func (r *diskMonitor) check() {
 		r.logger.Warn("cannot read the free disk space", "error", err)
 		return
 	}
+
 	r.free.Store(&free)
 	switch was := r.low.Load(); {
 	case r.min >= 0 && !was && !free.atLeast(r.required()):
@@ -89,12 +90,15 @@ func (r *diskMonitor) refusal() error {
 	if !r.low.Load() {
 		return nil
 	}
+
 	retry := diskRetryAfter
 	if !r.allLow.Load() {
 		retry = time.Second // another voter is about to become the leader
 	}
+
 	free, enough := *r.free.Load(), r.resumeAt()
-	cause := fmt.Errorf("%w: %d MiB are free, proofs are accepted again at %d MiB: delete files or enlarge the disk", ErrDiskLow, free.Bytes>>20, enough.Bytes>>20)
+	cause := fmt.Errorf("%w: %d MiB are free, proofs are accepted again at %d MiB: delete files or enlarge the disk",
+		ErrDiskLow, free.Bytes>>20, enough.Bytes>>20)
 	if free.Bytes >= enough.Bytes {
 		cause = fmt.Errorf("%w: only %d more files can be made on it (inodes, see `df -i`), proofs are accepted again at %d: delete files or move the home to a file system with more inodes",
 			ErrDiskLow, free.Files, enough.Files)
@@ -112,6 +116,7 @@ func (r *Region) moveFromFullDisk(ctx context.Context) {
 	if !r.diskSpace.low.Load() || time.Since(r.diskSpace.askedAt) < diskMoveInterval {
 		return
 	}
+
 	r.diskSpace.askedAt = time.Now()
 	for _, id := range r.otherVoters() {
 		if peer, err := r.ask(ctx, id, diskAskTimeout); err != nil || peer.DiskLow {
@@ -124,5 +129,6 @@ func (r *Region) moveFromFullDisk(ctx context.Context) {
 		}
 		r.cfg.Logger.Warn("leadership was not transferred", "error", err)
 	}
+
 	r.diskSpace.allLow.Store(ctx.Err() == nil)
 }

@@ -20,29 +20,48 @@ import (
 func TestRoom(t *testing.T) {
 	var free Space
 	failing := false
-	r := newDiskMonitor(Config{DiskFreeMin: 1000, Logger: slog.New(slog.DiscardHandler), FreeSpace: func(string) (Space, error) {
-		if failing {
-			return Space{}, errors.New("no answer")
-		}
-		return free, nil
-	}})
+	r := newDiskMonitor(Config{
+		DiskFreeMin: 1000,
+		Logger:      slog.New(slog.DiscardHandler),
+		FreeSpace: func(string) (Space, error) {
+			if failing {
+				return Space{}, errors.New("no answer")
+			}
+			return free, nil
+		},
+	})
+
 	r.allLow.Store(true)
 	const many = 1 << 20 // files
 	for i, c := range []struct {
 		free    Space
 		failing bool
 		short   bool
-	}{{Space{5000, many}, false, false}, {Space{1000, many}, false, false}, {Space{}, true, false}, {Space{999, many}, false, true},
-		{Space{1000, many}, false, true}, {Space{1249, many}, false, true}, {Space{}, true, true}, {Space{1250, many}, false, false},
-		{Space{1000, many}, false, false}, {Space{0, many}, false, true}, {Space{1 << 60, many}, false, false},
+	}{
+		{Space{5000, many}, false, false},
+		{Space{1000, many}, false, false},
+		{Space{}, true, false},
+		{Space{999, many}, false, true},
+		{Space{1000, many}, false, true},
+		{Space{1249, many}, false, true},
+		{Space{}, true, true},
+		{Space{1250, many}, false, false},
+		{Space{1000, many}, false, false},
+		{Space{0, many}, false, true},
+		{Space{1 << 60, many}, false, false},
 		// There can be too few inodes although there are enough bytes.
-		{Space{1 << 60, 1024}, false, false}, {Space{1 << 60, 1023}, false, true}, {Space{1 << 60, 1279}, false, true}, {Space{1 << 60, 1280}, false, false}} {
+		{Space{1 << 60, 1024}, false, false},
+		{Space{1 << 60, 1023}, false, true},
+		{Space{1 << 60, 1279}, false, true},
+		{Space{1 << 60, 1280}, false, false},
+	} {
 		free, failing = c.free, c.failing
 		r.check()
 		err := r.refusal()
 		if (err != nil) != c.short {
 			t.Errorf("look %d, %v free: %v", i, c.free, err)
 		}
+
 		var over *OverloadedError
 		if c.short && (!errors.Is(err, ErrDiskLow) || !errors.Is(err, ErrNotCommitted) || !errors.As(err, &over) || over.RetryAfter != diskRetryAfter) {
 			t.Errorf("look %d: %v", i, err)
@@ -51,14 +70,21 @@ func TestRoom(t *testing.T) {
 			t.Errorf("look %d, %v free: the reason is %q", i, c.free, err)
 		}
 	}
-	careless := newDiskMonitor(Config{DiskFreeMin: -1, Logger: slog.New(slog.DiscardHandler), FreeSpace: func(string) (Space, error) { return Space{}, nil }})
-	if careless.check(); careless.refusal() != nil {
+
+	careless := newDiskMonitor(Config{
+		DiskFreeMin: -1,
+		Logger:      slog.New(slog.DiscardHandler),
+		FreeSpace:   func(string) (Space, error) { return Space{}, nil },
+	})
+
+	careless.check()
+	if careless.refusal() != nil {
 		t.Error("a disk that may be full to the last byte is called low")
 	}
 }
 
-// A leader with too little disk space must refuse proofs but continue to seal, and accept proofs again when it has space. A
-// follower with too little disk space must not affect the region.
+// A leader with too little disk space must refuse proofs but continue to seal, and accept proofs again when it has
+// space. A follower with too little disk space must not affect the region.
 func TestLowDiskTakesNoProofs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		free := map[raft.ServerID]*atomic.Int64{}
@@ -70,6 +96,7 @@ func TestLowDiskTakesNoProofs(t *testing.T) {
 			cfg.FreeSpace = func(string) (Space, error) { return Space{free[id].Load(), 1 << 20}, nil }
 			cfg.DiskFreeMin = 1 << 30
 		})
+
 		c.start()
 		l := c.leader(10 * time.Second)
 		free[c.others(l)[0].id].Store(0)
@@ -77,6 +104,7 @@ func TestLowDiskTakesNoProofs(t *testing.T) {
 		if err := l.propose(time.Second, "a follower's disk is low"); err != nil {
 			t.Error(err)
 		}
+
 		free[l.id].Store(1<<30 - 1)
 		<-time.After(2 * diskInterval)
 		err := l.propose(time.Second, "this must not be taken")
@@ -89,11 +117,13 @@ func TestLowDiskTakesNoProofs(t *testing.T) {
 		if sealed := l.current().sealed.Load(); sealed != l.current().Status().Entries {
 			t.Errorf("sealed up to %d of %d entries", sealed, l.current().Status().Entries)
 		}
+
 		free[l.id].Store(1 << 30)
 		<-time.After(2 * diskInterval)
 		if err := l.propose(time.Second, "it flutters"); !errors.Is(err, ErrDiskLow) {
 			t.Errorf("barely above the least: %v", err)
 		}
+
 		free[l.id].Store(1<<30 + 1<<28)
 		<-time.After(2 * diskInterval)
 		if err := l.propose(time.Second, "there is room again"); err != nil {
@@ -106,7 +136,8 @@ func TestLowDiskTakesNoProofs(t *testing.T) {
 	})
 }
 
-// A leader with too little disk space must transfer leadership to a voter that has enough. If there is none, it stays the leader.
+// A leader with too little disk space must transfer leadership to a voter that has enough. If there is none, it stays
+// the leader.
 func TestAVoterWithRoomComesToLead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		low := map[raft.ServerID]*atomic.Bool{}
@@ -114,12 +145,14 @@ func TestAVoterWithRoomComesToLead(t *testing.T) {
 			if low[id] == nil {
 				low[id] = &atomic.Bool{}
 			}
+
 			cfg.FreeSpace = func(string) (Space, error) {
 				if low[id].Load() {
 					return Space{}, nil
 				}
 				return Space{1 << 40, 1 << 40}, nil
 			}
+
 			ask := cfg.AskPeer
 			cfg.AskPeer = func(ctx context.Context, of raft.ServerID) (Peer, error) {
 				peer, err := ask(ctx, of)
@@ -132,12 +165,15 @@ func TestAVoterWithRoomComesToLead(t *testing.T) {
 		alsoLow, roomy := c.others(first)[0], c.others(first)[1]
 		low[first.id].Store(true)
 		low[alsoLow.id].Store(true)
-		check.Eventually(t, 5*time.Second, "the voter with room to take proofs", func() bool { return roomy.propose(time.Second, fmt.Sprint("at ", time.Now())) == nil })
+		check.Eventually(t, 5*time.Second, "the voter with room to take proofs", func() bool {
+			return roomy.propose(time.Second, fmt.Sprint("at ", time.Now())) == nil
+		})
 
 		low[roomy.id].Store(true)
 		<-time.After(time.Minute)
 		if !roomy.current().IsLeader() || roomy.terms() != 1 {
-			t.Errorf("where no voter has room, %s has led %d times and leads: %v; want 1 and true", roomy.id, roomy.terms(), roomy.current().IsLeader())
+			t.Errorf("where no voter has room, %s has led %d times and leads: %v; want 1 and true",
+				roomy.id, roomy.terms(), roomy.current().IsLeader())
 		}
 		var over *OverloadedError
 		if err := roomy.propose(time.Second, "no room"); !errors.As(err, &over) || over.RetryAfter != diskRetryAfter {
@@ -159,6 +195,7 @@ func TestASilentVoterDoesNotDelayTheTransfer(t *testing.T) {
 				}
 				return Space{1 << 40, 1 << 40}, nil
 			}
+
 			ask := cfg.AskPeer
 			cfg.AskPeer = func(ctx context.Context, of raft.ServerID) (Peer, error) {
 				if silent.Load() == of {
@@ -170,11 +207,14 @@ func TestASilentVoterDoesNotDelayTheTransfer(t *testing.T) {
 				return peer, err
 			}
 		})
+
 		c.start()
 		first := c.leader(10 * time.Second)
 		silent.Store(first.current().otherVoters()[0])
 		full.Store(first.id)
-		check.Eventually(t, 4*time.Second, "the leader to hand over", func() bool { return !first.current().IsLeader() })
+		check.Eventually(t, 4*time.Second, "the leader to hand over", func() bool {
+			return !first.current().IsLeader()
+		})
 		c.stop()
 	})
 }

@@ -77,6 +77,7 @@ func (d *disk) rename(from, to string) error {
 	if err := os.Rename(from, to); err != nil {
 		return fmt.Errorf("rename %s to %s: %w", from, to, err)
 	}
+
 	// Sync the new name first. A crash in between then leaves both names rather than none.
 	if err := d.sync(filepath.Dir(to)); err != nil {
 		return err

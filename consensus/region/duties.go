@@ -15,12 +15,15 @@ import (
 func (r *Region) followLeadership() {
 	stop := func() {}
 	defer func() { stop() }()
+
 	changes := r.raft.Load().LeaderCh()
 	silent := &silentVoters{logger: r.cfg.Logger, name: r.cfg.PeerText, voters: map[raft.ServerID]silence{}}
 	observations, unobserved := heartbeatEvents(r.raft.Load())
 	defer unobserved()
+
 	look := time.NewTimer(0)
 	defer look.Stop()
+
 	for {
 		select {
 		case <-look.C:
@@ -57,16 +60,20 @@ func (r *Region) startLeading() (stop func()) {
 
 func (r *Region) lead(ctx context.Context) {
 	defer r.gate.refuse(ErrNotLeader)
+
 	r.gate.hold()
 	r.sealAfter.Store(nil) // the missing certificate may have come with a snapshot
 	if !r.awaitLeadership(ctx) {
 		return
 	}
+
 	ready := r.checkMayPropose(ctx)
 	clocks := time.NewTicker(clockInterval)
 	defer clocks.Stop()
+
 	seals := time.NewTicker(r.cfg.SealInterval)
 	defer seals.Stop()
+
 	var handedOver time.Time
 	for ctx.Err() == nil {
 		if !ready && time.Since(handedOver) > clockTransferInterval {
@@ -76,6 +83,7 @@ func (r *Region) lead(ctx context.Context) {
 		if ready {
 			r.moveFromFullDisk(ctx)
 		}
+
 		select {
 		case <-clocks.C:
 			ready = r.checkMayPropose(ctx)
@@ -112,6 +120,7 @@ func (r *Region) checkMayPropose(ctx context.Context) bool {
 		r.gate.refuse(err)
 		return false
 	}
+
 	if r.replica.size.Load() == 0 {
 		r.gate.refuse(ErrNotBootstrapped)
 		r.bootstrapLedger(ctx)
@@ -122,8 +131,8 @@ func (r *Region) checkMayPropose(ctx context.Context) bool {
 	return true
 }
 
-// bootstrapLedger commits the ledger's first entry when every founding voter has started. It tries until that succeeds or
-// ctx ends.
+// bootstrapLedger commits the ledger's first entry when every founding voter has started. It tries until that succeeds
+// or ctx ends.
 func (r *Region) bootstrapLedger(ctx context.Context) {
 	for r.replica.size.Load() == 0 && ctx.Err() == nil {
 		err := r.awaitFounders(ctx, PhaseStarted)
@@ -136,6 +145,7 @@ func (r *Region) bootstrapLedger(ctx context.Context) {
 		if err == nil {
 			continue
 		}
+
 		r.cfg.Logger.Warn("the region is not founded yet", "error", err)
 		_ = periodic.Sleep(ctx, r.cfg.PhaseInterval)
 	}
@@ -153,13 +163,14 @@ func (r *Region) seal() {
 	if after := r.sealAfter.Load(); after != nil && size == r.compared.Load() && time.Now().Before(*after) {
 		return
 	}
+
 	res, err := r.commit(fsm.EncodeSeal())
 	if err != nil && !errors.Is(err, ErrNotLeader) {
 		r.cfg.Logger.Warn("the ledger was not sealed", "error", err)
 	}
 	if err == nil && res.Seal != nil {
-		// Followers learn that the seal is committed with the next Raft entry, or after CommitTimeout. Other regions wait
-		// until the followers have applied it, so send an entry now.
+		// Followers learn that the seal is committed with the next Raft entry, or after CommitTimeout. Other regions
+		// wait until the followers have applied it, so send an entry now.
 		if err := r.barrier(); err != nil {
 			r.cfg.Logger.Debug("the voters will learn of a seal later", "error", err)
 		}
@@ -172,6 +183,7 @@ func (r *Region) giveUpLeadership(ctx context.Context) {
 	if len(r.otherVoters()) == 0 {
 		return
 	}
+
 	to, _ := r.bestClock.Load().(raft.ServerID)
 	err := r.LeadershipTransfer(ctx, to)
 	if err != nil && to != "" && r.awaitLeadership(ctx) { // the target may be far behind; Raft must end this transfer before it starts another

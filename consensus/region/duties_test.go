@@ -31,19 +31,21 @@ func TestARegionThatWasIdleIsSealed(t *testing.T) {
 		if err := n.current().Close(); err != nil {
 			t.Fatal(err)
 		}
+
 		c.restart(n)
 		c.leader(10 * time.Second)
 		<-time.After(time.Minute)
 		if err := n.propose(time.Second, "proof"); err != nil {
 			t.Fatal(err)
 		}
+
 		check.Eventually(t, 10*time.Second, "the proof to be sealed", n.fake().sealed)
 		c.stop()
 	})
 }
 
-// TestWithheldSealsAreTriedRarely checks that seals without certificates do not fill the log of an isolated region, and that
-// normal sealing resumes afterward.
+// TestWithheldSealsAreTriedRarely checks that seals without certificates do not fill the log of an isolated region, and
+// that normal sealing resumes afterward.
 func TestWithheldSealsAreTriedRarely(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, nil)
@@ -54,11 +56,13 @@ func TestWithheldSealsAreTriedRarely(t *testing.T) {
 			defer n.fake().mu.Unlock()
 			n.fake().full = full
 		}
+
 		check.Eventually(t, 10*time.Second, "the genesis to be sealed", n.fake().sealed)
 		hold(true)
 		if err := n.propose(time.Second, "proof"); err != nil {
 			t.Fatal(err)
 		}
+
 		before := n.current().Status().LastIndex
 		<-time.After(time.Hour)
 		if used := n.current().Status().LastIndex - before; used < 50 || used > 70 {
@@ -67,13 +71,15 @@ func TestWithheldSealsAreTriedRarely(t *testing.T) {
 		if n.fake().sealed() {
 			t.Fatal("nothing was withheld")
 		}
+
 		hold(false)
 		check.Eventually(t, withheldSealInterval+10*time.Second, "the proof to be sealed", n.fake().sealed)
 		c.stop()
 	})
 }
 
-// TestALeaderTakesUpItsDutiesAfterATransferThatFailed lets a leadership transfer fail before the new leader's first barrier.
+// TestALeaderTakesUpItsDutiesAfterATransferThatFailed lets a leadership transfer fail before the new leader's first
+// barrier.
 func TestALeaderTakesUpItsDutiesAfterATransferThatFailed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var dead atomic.Pointer[raft.ServerID]
@@ -88,6 +94,7 @@ func TestALeaderTakesUpItsDutiesAfterATransferThatFailed(t *testing.T) {
 				}
 			}
 		})
+
 		c.start()
 		l := c.leader(10 * time.Second)
 		dead.Store(&l.id)
@@ -101,10 +108,12 @@ func TestALeaderTakesUpItsDutiesAfterATransferThatFailed(t *testing.T) {
 			}
 			return next != nil
 		})
+
 		<-time.After(10 * time.Second) // the transfer has failed by then
 		if !next.current().IsLeader() {
 			t.Fatal("it does not lead any more: the test does not test")
 		}
+
 		var err error
 		for i := range 60 {
 			if err = next.propose(time.Second, fmt.Sprint("proof ", i)); err == nil {
@@ -112,6 +121,7 @@ func TestALeaderTakesUpItsDutiesAfterATransferThatFailed(t *testing.T) {
 			}
 			<-time.After(time.Second)
 		}
+
 		if err != nil {
 			t.Errorf("a minute later the leader (leading: %v) still takes no proof: %v", next.current().IsLeader(), err)
 		}
@@ -119,13 +129,14 @@ func TestALeaderTakesUpItsDutiesAfterATransferThatFailed(t *testing.T) {
 	})
 }
 
-// TestATransferOfAnEarlierLeadershipIsNotHeldAgainstTheNext checks that a write that Raft refused during a transfer does not
-// affect another transfer a minute later.
+// TestATransferOfAnEarlierLeadershipIsNotHeldAgainstTheNext checks that a write that Raft refused during a transfer
+// does not affect another transfer a minute later.
 func TestATransferOfAnEarlierLeadershipIsNotHeldAgainstTheNext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		c.start()
 		l := c.leader(10 * time.Second)
+
 		// A write during a successful transfer.
 		handOver := func(from *node, to raft.ServerID, write bool) {
 			t.Helper()
@@ -137,6 +148,7 @@ func TestATransferOfAnEarlierLeadershipIsNotHeldAgainstTheNext(t *testing.T) {
 					t.Errorf("a write during the hand-over: %v; the test does not test", err)
 				}
 			}
+
 			err := <-done
 			if stopped := from.current().Failed(); stopped != nil {
 				t.Errorf("%s stops: %v", from.id, stopped)
@@ -145,8 +157,11 @@ func TestATransferOfAnEarlierLeadershipIsNotHeldAgainstTheNext(t *testing.T) {
 			if err != nil {
 				t.Error(err)
 			}
-			check.Eventually(t, 10*time.Second, "the other to lead", func() bool { return c.nodes[to].current().IsLeader() })
+			check.Eventually(t, 10*time.Second, "the other to lead", func() bool {
+				return c.nodes[to].current().IsLeader()
+			})
 		}
+
 		other := c.others(l)[0]
 		handOver(l, other.id, true)
 		<-time.After(time.Minute)
@@ -156,8 +171,8 @@ func TestATransferOfAnEarlierLeadershipIsNotHeldAgainstTheNext(t *testing.T) {
 	})
 }
 
-// TestTheVoterWhoseClockIsRightComesToLead has three clocks that have drifted apart. Only the voter with the middle one may add
-// times to entries. The other two must not transfer leadership to each other.
+// TestTheVoterWhoseClockIsRightComesToLead has three clocks that have drifted apart. Only the voter with the middle one
+// may add times to entries. The other two must not transfer leadership to each other.
 func TestTheVoterWhoseClockIsRightComesToLead(t *testing.T) {
 	for right := range 3 {
 		synctest.Test(t, func(t *testing.T) {
@@ -171,14 +186,17 @@ func TestTheVoterWhoseClockIsRightComesToLead(t *testing.T) {
 					skew = -skew
 				}
 			}
+
 			<-time.After(10 * time.Second) // until the difference is noticed
 			if l := c.leader(3 * time.Minute); l.id != c.ids[right] {
 				t.Errorf("%s leads and stamps, and the clock of %s is right", l.id, c.ids[right])
 			}
+
 			terms := 0
 			for _, n := range c.nodes {
 				terms += n.terms()
 			}
+
 			if terms > 4 {
 				t.Errorf("leadership changed %d times until %s had it", terms, c.ids[right])
 			}
@@ -208,6 +226,7 @@ func TestATransferThatFailedIsNotHeldAgainstTheNext(t *testing.T) {
 			}
 			<-time.After(time.Minute)
 		}
+
 		if err := l.current().Failed(); err != nil {
 			t.Errorf("the leader has stopped: %v", err)
 		}
@@ -215,8 +234,8 @@ func TestATransferThatFailedIsNotHeldAgainstTheNext(t *testing.T) {
 	})
 }
 
-// TestALeaderWhoseClockIsOffIsReplacedThoughTheBestIsBehind has a voter with the best clock that does not receive Raft's
-// messages. Another voter with a good clock must become the leader.
+// TestALeaderWhoseClockIsOffIsReplacedThoughTheBestIsBehind has a voter with the best clock that does not receive
+// Raft's messages. Another voter with a good clock must become the leader.
 func TestALeaderWhoseClockIsOffIsReplacedThoughTheBestIsBehind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var c *cluster
@@ -226,9 +245,12 @@ func TestALeaderWhoseClockIsOffIsReplacedThoughTheBestIsBehind(t *testing.T) {
 				if c.net.reachable(id, of) {
 					return ask(ctx, of)
 				}
-				return Peer{ClockMillis: time.Now().Add(time.Duration(c.nodes[of].skew.Load() - c.nodes[id].skew.Load())).UnixMilli()}, nil
+				return Peer{
+					ClockMillis: time.Now().Add(time.Duration(c.nodes[of].skew.Load() - c.nodes[id].skew.Load())).UnixMilli(),
+				}, nil
 			}
 		})
+
 		c.start()
 		l := c.leader(10 * time.Second)
 		behind, next := c.others(l)[0], c.others(l)[1]
@@ -236,12 +258,14 @@ func TestALeaderWhoseClockIsOffIsReplacedThoughTheBestIsBehind(t *testing.T) {
 		if err := l.propose(time.Second, "proof"); err != nil {
 			t.Fatal(err)
 		}
+
 		next.skew.Store(int64(-5 * time.Millisecond))
 		l.skew.Store(int64(3 * time.Second))
 		off := time.Now()
 		for !next.current().IsLeader() && time.Since(off) < time.Minute {
 			<-time.After(time.Second)
 		}
+
 		if took := time.Since(off); took > 20*time.Second {
 			t.Errorf("after %v %s leads: %v", took, next.id, next.current().IsLeader())
 		}

@@ -7,15 +7,15 @@ import (
 )
 
 // Raft notices the loss of a leader only after one to two heartbeat timeouts, and a region of three took up to 3 s to
-// elect a new one. Here, each follower makes Raft check after 1¼ timeouts, one after the other, so that they do not split
-// the votes.
+// elect a new one. Here, each follower makes Raft check after 1¼ timeouts, one after the other, so that they do not
+// split the votes.
 const (
 	leaderSilentQuarters = 5 // after that many quarters of a heartbeat timeout, the first follower reacts
 	electionStepShare    = 7 // the next one follows after this part of a heartbeat timeout
 )
 
-// checkLeader makes Raft start an election if the leader has been silent for too long, or if this node is the only voter. It returns
-// the delay until the next check.
+// checkLeader makes Raft start an election if the leader has been silent for too long, or if this node is the only
+// voter. It returns the delay until the next check.
 func (r *Region) checkLeader() time.Duration {
 	rf := r.raft.Load()
 	leader := r.LeaderID()
@@ -27,10 +27,12 @@ func (r *Region) checkLeader() time.Duration {
 	if silent := time.Since(rf.LastContact()); silent < limit {
 		return limit - silent
 	}
+
 	times := rf.ReloadableConfig()
 	if times.HeartbeatTimeout != r.cfg.HeartbeatTimeout {
 		return limit // see endEarlyCandidacy
 	}
+
 	// A shorter timeout makes Raft check at once. ReloadConfig only fails if the timeout is at its minimum.
 	times.HeartbeatTimeout -= time.Millisecond
 	if rf.ReloadConfig(times) == nil {

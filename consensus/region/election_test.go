@@ -24,9 +24,13 @@ func TestANewLeaderComesSoon(t *testing.T) {
 				c.leader(10 * time.Second)
 				without = append(without, time.Since(lost))
 				c.restart(l)
-				check.Eventually(t, 20*time.Second, "the voter to follow", func() bool { return l.current().LeaderID() != "" })
+				check.Eventually(t, 20*time.Second, "the voter to follow", func() bool {
+					return l.current().LeaderID() != ""
+				})
 			}
+
 			slices.Sort(without)
+
 			// Two candidates may split the votes, which causes another election.
 			if usual, longest := without[17], without[19]; usual > 2*time.Second || longest > 6*time.Second {
 				t.Errorf("%d voters were without a leader for %v, once for %v", size, usual, longest)
@@ -41,6 +45,7 @@ func TestTheOnlyVoterLeadsAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, nil)
 		defer c.stop()
+
 		began := time.Now()
 		c.start()
 		l := c.leader(10 * time.Second)
@@ -48,7 +53,8 @@ func TestTheOnlyVoterLeadsAtOnce(t *testing.T) {
 		c.restart(l)
 		c.leader(10 * time.Second)
 		if took := time.Since(began); took > 400*time.Millisecond {
-			t.Errorf("it took %v to lead after founding and again after a crash, want much less than one heartbeat timeout", took)
+			t.Errorf("it took %v to lead after founding and again after a crash, want much less than one heartbeat timeout",
+				took)
 		}
 	})
 }

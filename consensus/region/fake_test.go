@@ -19,8 +19,8 @@ import (
 	"github.com/bizra/bizra/fsm"
 )
 
-// fakeState is a minimal state machine. Its ledger has the proofs' bytes. Like the real one, it writes to the disk only in
-// Sync, so a crash loses newer commands.
+// fakeState is a minimal state machine. Its ledger has the proofs' bytes. Like the real one, it writes to the disk only
+// in Sync, so a crash loses newer commands.
 type fakeState struct {
 	dir string
 
@@ -52,6 +52,7 @@ func openFake(dir string) (*fakeState, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	err = cbor.Unmarshal(b, &f.s)
 	for i, e := range f.s.Entries {
 		f.at[string(e)] = i
@@ -83,6 +84,7 @@ type fakeCommand struct {
 func (f *fakeState) Apply(cmds []fsm.Command) ([]fsm.Result, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	results := make([]fsm.Result, len(cmds))
 	for i, c := range cmds {
 		if c.Index <= f.s.Index {
@@ -97,10 +99,12 @@ func (f *fakeState) Apply(cmds []fsm.Command) ([]fsm.Result, error) {
 				return nil, err
 			}
 		}
+
 		var cmd fakeCommand
 		if err := cbor.Unmarshal(c.Data[1:], &cmd); err != nil {
 			return nil, err
 		}
+
 		switch cmd.Kind {
 		case 1:
 			for _, p := range cmd.Proofs {
@@ -110,8 +114,15 @@ func (f *fakeState) Apply(cmds []fsm.Command) ([]fsm.Result, error) {
 					f.at[string(p)] = at
 					f.s.Entries = append(f.s.Entries, p)
 				}
+
 				results[i].Receipts = append(results[i].Receipts,
-					fsm.Receipt{Digest: sha256.Sum256(p), HasEntry: true, Index: int64(at), TimeMillis: cmd.Stamp, Repeated: repeated})
+					fsm.Receipt{
+						Digest:     sha256.Sum256(p),
+						HasEntry:   true,
+						Index:      int64(at),
+						TimeMillis: cmd.Stamp,
+						Repeated:   repeated,
+					})
 			}
 		case 2:
 			if !f.s.Genesis {
@@ -127,9 +138,11 @@ func (f *fakeState) Apply(cmds []fsm.Command) ([]fsm.Result, error) {
 		default:
 			return nil, fmt.Errorf("command kind %d", cmd.Kind)
 		}
+
 		results[i].Size = int64(len(f.s.Entries))
 		f.s.Index, f.s.Term = c.Index, c.Term
 	}
+
 	return results, nil
 }
 
@@ -248,12 +261,15 @@ func (l *fakeLog) StoreLogs(logs []*raft.Log) error {
 	if l.slow > 0 {
 		<-time.After(rand.N(l.slow))
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if l.cut {
 		l.lost++
 		return errors.New("the power is cut")
 	}
+
 	copies := make([]*raft.Log, len(logs))
 	for i, log := range logs {
 		c := *log

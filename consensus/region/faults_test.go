@@ -15,9 +15,9 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestRandomFaults runs a region of five with crashes, cuts (also in one direction), leadership transfers and resets, while
-// clients propose and read. No acknowledged proof may be lost or applied twice. All replicas must end with the same ledger. A
-// read must return everything that was acknowledged before it.
+// TestRandomFaults runs a region of five with crashes, cuts (also in one direction), leadership transfers and resets,
+// while clients propose and read. No acknowledged proof may be lost or applied twice. All replicas must end with the
+// same ledger. A read must return everything that was acknowledged before it.
 //
 // RAPID_SEED repeats a run. With virtual time, most of it is the same, but not all.
 func TestRandomFaults(t *testing.T) {
@@ -52,9 +52,11 @@ func randomFaults(t *testing.T, seed uint64) {
 		cfg.SnapshotEntries = 60
 		cfg.TrailingEntries = 20
 	})
+
 	for _, n := range c.nodes {
 		n.log.slow = 4 * time.Millisecond
 	}
+
 	c.start()
 	c.leader(10 * time.Second)
 	y := &tally{acked: make(map[string]bool)}
@@ -63,6 +65,7 @@ func randomFaults(t *testing.T, seed uint64) {
 		clients.Add(1)
 		go func() { defer clients.Done(); c.client(i, y) }()
 	}
+
 	for round := range 30 {
 		<-time.After(time.Duration(rng.IntN(1500)) * time.Millisecond)
 		switch round % 10 { // in addition to the random faults
@@ -78,6 +81,7 @@ func randomFaults(t *testing.T, seed uint64) {
 			c.fault(rng, y)
 		}
 	}
+
 	c.recover()
 	c.leader(15 * time.Second)
 	y.mu.Lock()
@@ -90,16 +94,19 @@ func randomFaults(t *testing.T, seed uint64) {
 	for _, e := range entries {
 		has[e] = true
 	}
+
 	for a := range y.acked {
 		if !has[a] {
 			t.Errorf("acknowledged and lost: %q", a)
 		}
 	}
+
 	for _, r := range y.certain {
 		if has[r] {
 			t.Errorf("refused for certain and yet committed: %q", r)
 		}
 	}
+
 	terms, lost := 0, 0
 	for _, n := range c.nodes {
 		lost += n.log.lost
@@ -108,6 +115,7 @@ func randomFaults(t *testing.T, seed uint64) {
 			t.Errorf("%s stopped: %v", n.id, n.current().Failed())
 		}
 	}
+
 	t.Logf("%d acknowledged, %d refused, %d unknown, %d reads, %d refused; %d crashes that lost %d writes, %d cuts, %d transfers, %d terms of leaders",
 		len(y.acked), len(y.certain), y.doubtful, y.reads, y.readsRefused, y.crashes, lost, y.cuts, y.transferred, terms)
 	if len(y.acked) < 500 || y.reads < 300 || terms < 4 || y.crashes < 3 || y.cuts < 3 {
@@ -136,6 +144,7 @@ func (c *cluster) fault(rng *rand.Rand, y *tally) {
 			down++
 		}
 	}
+
 	c.net.mu.Lock()
 	c.net.resets = rng.IntN(2) == 0
 	c.net.mu.Unlock()
@@ -195,6 +204,7 @@ func (c *cluster) client(number int, y *tally) {
 			if r == nil || !r.IsLeader() {
 				continue
 			}
+
 			proof := fmt.Sprintf("client %d proof %d at %s", number, i, id)
 			err := n.proposeTo(r, 2*time.Second, proof)
 			y.mu.Lock()
@@ -227,10 +237,12 @@ func (c *cluster) readBack(r *Region, y *tally) {
 	})
 	y.mu.Lock()
 	defer y.mu.Unlock()
+
 	if err != nil {
 		y.readsRefused++
 		return
 	}
+
 	y.reads++
 	if len(missed) > 0 {
 		c.t.Errorf("a read at %s misses %q", r.ID(), missed)

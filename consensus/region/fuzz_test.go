@@ -17,7 +17,13 @@ import (
 
 // FuzzConfiguration decodes configurations from log entries and snapshots.
 func FuzzConfiguration(f *testing.F) {
-	f.Add(raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{{Suffrage: raft.Voter, ID: "a", Address: "a"}, {Suffrage: raft.Nonvoter, ID: "b", Address: "b"}}}))
+	f.Add(raft.EncodeConfiguration(raft.Configuration{
+		Servers: []raft.Server{
+			{Suffrage: raft.Voter, ID: "a", Address: "a"},
+			{Suffrage: raft.Nonvoter, ID: "b", Address: "b"},
+		},
+	}))
+
 	f.Add(raft.EncodeConfiguration(raft.Configuration{}))
 	f.Add([]byte{0x81})
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -34,6 +40,7 @@ func FuzzAddedMark(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	f.Add(good)
 	f.Add([]byte(`{}`))
 	f.Add([]byte(`null`))
@@ -48,9 +55,12 @@ func FuzzAddedMark(f *testing.F) {
 func rpcStreams(f *testing.F, from raft.ServerID, send ...func(raft.Transport) error) (streams [][]byte) {
 	f.Helper()
 	net := newMemNet(0)
-	sender := newTestTransport(transportConfig{Network: &memNode{net, from}, Admit: func(raft.ServerID, any) error { return nil },
-		RPCTimeout: 20 * time.Millisecond, TransferTimeout: 20 * time.Millisecond})
+	sender := newTestTransport(transportConfig{
+		Network: &memNode{net, from}, Admit: func(raft.ServerID, any) error { return nil },
+		RPCTimeout: 20 * time.Millisecond, TransferTimeout: 20 * time.Millisecond,
+	})
 	defer sender.Close()
+
 	for _, s := range send {
 		came := make(chan []byte, 1)
 		(&memNode{net, "sink"}).Serve(func(_ raft.ServerID, c stdnet.Conn) {
@@ -60,37 +70,47 @@ func rpcStreams(f *testing.F, from raft.ServerID, send ...func(raft.Transport) e
 		if err := s(sender); err == nil {
 			f.Fatal("an RPC was answered by nobody")
 		}
+
 		b := <-came
 		if len(b) < 2 {
 			f.Fatalf("an RPC of %d bytes", len(b))
 		}
 		streams = append(streams, b)
 	}
+
 	return streams
 }
 
-// FuzzRaftStream checks that any input from a voter gives only valid RPCs with its own name, and that the stream ends or gets
-// an answer. The test does not cover other lies, because the voters of a region trust each other.
+// FuzzRaftStream checks that any input from a voter gives only valid RPCs with its own name, and that the stream ends
+// or gets an answer. The test does not cover other lies, because the voters of a region trust each other.
 func FuzzRaftStream(f *testing.F) {
 	from := raft.ServerID("voter")
 	header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(from), Addr: []byte(from)}
 	for _, stream := range rpcStreams(f, from, func(t raft.Transport) error {
-		return t.AppendEntries("sink", "sink", &raft.AppendEntriesRequest{RPCHeader: header, Term: 2, PrevLogEntry: 1, PrevLogTerm: 1, LeaderCommitIndex: 9,
-			Entries: []*raft.Log{{Index: 2, Term: 2, Type: raft.LogCommand, Data: []byte("x")}}}, &raft.AppendEntriesResponse{})
+		return t.AppendEntries("sink", "sink", &raft.AppendEntriesRequest{
+			RPCHeader: header, Term: 2, PrevLogEntry: 1, PrevLogTerm: 1, LeaderCommitIndex: 9,
+			Entries: []*raft.Log{{Index: 2, Term: 2, Type: raft.LogCommand, Data: []byte("x")}},
+		}, &raft.AppendEntriesResponse{})
 	}, func(t raft.Transport) error {
 		return t.RequestVote("sink", "sink", &raft.RequestVoteRequest{RPCHeader: header, Term: 3, LastLogIndex: 2}, &raft.RequestVoteResponse{})
 	}, func(t raft.Transport) error {
-		return t.InstallSnapshot("sink", "sink", &raft.InstallSnapshotRequest{RPCHeader: header, SnapshotVersion: 1, Term: 2, LastLogIndex: 7, LastLogTerm: 1, Size: 3,
-			Configuration: raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{{ID: from}}})}, &raft.InstallSnapshotResponse{}, strings.NewReader("abc"))
+		return t.InstallSnapshot("sink", "sink", &raft.InstallSnapshotRequest{
+			RPCHeader: header, SnapshotVersion: 1, Term: 2, LastLogIndex: 7, LastLogTerm: 1, Size: 3,
+			Configuration: raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{{ID: from}}}),
+		}, &raft.InstallSnapshotResponse{}, strings.NewReader("abc"))
 	}, func(t raft.Transport) error {
 		return t.TimeoutNow("sink", "sink", &raft.TimeoutNowRequest{RPCHeader: header}, &raft.TimeoutNowResponse{})
 	}) {
 		f.Add(stream)
 	}
+
 	f.Add([]byte{0, 0xdd, 0xff, 0xff, 0xff, 0xff}) // an array with about four thousand million elements
 	f.Add([]byte{0x7f})
 	net := newMemNet(0)
-	trans := newTestTransport(transportConfig{Network: &memNode{net, "self"}, Admit: func(raft.ServerID, any) error { return nil }})
+	trans := newTestTransport(transportConfig{
+		Network: &memNode{net, "self"},
+		Admit:   func(raft.ServerID, any) error { return nil },
+	})
 	f.Cleanup(func() { _ = trans.Close() })
 	faults := make(chan string, 1)
 	go func() {
@@ -104,9 +124,11 @@ func FuzzRaftStream(f *testing.F) {
 			rpc.Respond(struct{}{}, nil)
 		}
 	}()
+
 	f.Fuzz(func(t *testing.T, b []byte) {
 		ctx, cancel := context.WithTimeout(t.Context(), check.Patience)
 		defer cancel()
+
 		conn, err := (&memNode{net, from}).Open(ctx, "self")
 		if err != nil {
 			t.Fatal(err)
@@ -114,14 +136,17 @@ func FuzzRaftStream(f *testing.F) {
 		if _, err := conn.Write(b); err != nil && !errors.Is(err, io.ErrClosedPipe) { // the receiver may close the stream earlier
 			t.Fatal(err)
 		}
+
 		near, ok := conn.(*memConn)
 		if !ok {
 			t.Fatalf("a stream of kind %T", conn)
 		}
+
 		near.write.end(false)
 		if _, err := io.Copy(io.Discard, near); err != nil && !errors.Is(err, io.ErrClosedPipe) {
 			t.Fatal(err)
 		}
+
 		select {
 		case fault := <-faults:
 			t.Fatal(fault)

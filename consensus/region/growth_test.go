@@ -24,12 +24,14 @@ func TestSnapshotCostDoesNotGrow(t *testing.T) {
 	if err := l.open(); err != nil {
 		t.Fatal(err)
 	}
+
 	var steps []string
 	var bytes []int64
 	for _, entries := range []int{few, many} {
 		for len(l.state.s.Entries) < entries {
 			l.add(fmt.Sprintf("entry %d of some length, so that it would show", len(l.state.s.Entries)))
 		}
+
 		l.steps = nil
 		if err := l.persist(); err != nil {
 			t.Fatal(err)
@@ -40,23 +42,27 @@ func TestSnapshotCostDoesNotGrow(t *testing.T) {
 		if !slices.Equal(l.steps, steps) {
 			t.Errorf("steps %q with %d entries, %q with %d", steps, few, l.steps, entries)
 		}
+
 		files, err := os.ReadDir(l.snaps.dir)
 		if err != nil || len(files) != 1 {
 			t.Fatalf("%v in the snapshot directory, %v", files, err)
 		}
+
 		size, err := sizeOf(l.snaps.dir)
 		if err != nil {
 			t.Fatal(err)
 		}
 		bytes = append(bytes, size)
 	}
+
 	if l.state.copies != 0 || len(steps) < 4 || bytes[1] > bytes[0]+16 {
-		t.Errorf("%d copies; %d bytes with %d entries, %d with %d; steps %q", l.state.copies, bytes[0], few, bytes[1], many, steps)
+		t.Errorf("%d copies; %d bytes with %d entries, %d with %d; steps %q",
+			l.state.copies, bytes[0], few, bytes[1], many, steps)
 	}
 }
 
-// A follower that is far behind gets a snapshot while proofs are committed and the voters change: one is added, promoted, and
-// another is removed. The follower must then know the current voters.
+// A follower that is far behind gets a snapshot while proofs are committed and the voters change: one is added,
+// promoted, and another is removed. The follower must then know the current voters.
 func TestSnapshotWhileTheVotersChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		slow := 500 * time.Millisecond // duration of a snapshot's verification
@@ -100,7 +106,8 @@ func TestSnapshotWhileTheVotersChange(t *testing.T) {
 			t.Errorf("only %d entries went by: the test does not test", went)
 		}
 		if behind.opens() < opened+2 || added.opens() < 2 {
-			t.Errorf("%s opened %d states, %s %d: no snapshot was received", behind.id, behind.opens()-opened, added.id, added.opens())
+			t.Errorf("%s opened %d states, %s %d: no snapshot was received",
+				behind.id, behind.opens()-opened, added.id, added.opens())
 		}
 		if err := removed.current().Close(); err != nil {
 			t.Error(err)
@@ -115,6 +122,7 @@ func TestSnapshotWhileTheVotersChange(t *testing.T) {
 					votes = append(votes, s.ID)
 				}
 			}
+
 			slices.Sort(votes)
 			if want := slices.Sorted(slices.Values(c.ids)); !slices.Equal(votes, want) {
 				t.Errorf("%s knows the voters %v, they are %v", n.id, votes, want)

@@ -18,9 +18,9 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// hashicorp/raft #695: NetworkTransport can handle heartbeats outside the main thread. That can change the term while a leader
-// appends an entry, which then has another leader's term. Two logs then differ at the same index and term. The test provokes
-// that with a changed transport, and shows that the real one is safe.
+// hashicorp/raft #695: NetworkTransport can handle heartbeats outside the main thread. That can change the term while a
+// leader appends an entry, which then has another leader's term. Two logs then differ at the same index and term. The
+// test provokes that with a changed transport, and shows that the real one is safe.
 func TestHeartbeatDoesNotMoveTheTermUnderTheLeader(t *testing.T) {
 	for name, offered := range map[string]bool{"main thread": false, "the way that raft takes if it can": true} {
 		t.Run(name, func(t *testing.T) {
@@ -58,10 +58,15 @@ func heartbeatOfTheNextTerm(t *testing.T, offered bool) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	check.Eventually(t, 10*time.Second, "a to lead", func() bool { return leader.Apply([]byte("first"), time.Second).Error() == nil })
+	check.Eventually(t, 10*time.Second, "a to lead", func() bool {
+		return leader.Apply([]byte("first"), time.Second).Error() == nil
+	})
 	term := leader.CurrentTerm()
 
-	heartbeat := &raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: 3, ID: []byte("b"), Addr: []byte("b")}, Term: term + 1}
+	heartbeat := &raft.AppendEntriesRequest{
+		RPCHeader: raft.RPCHeader{ProtocolVersion: 3, ID: []byte("b"), Addr: []byte("b")},
+		Term:      term + 1,
+	}
 	var answer raft.AppendEntriesResponse
 	if err := other.AppendEntries("a", "a", heartbeat, &answer); err != nil || answer.Term != term+1 {
 		t.Fatalf("the heartbeat of b: %+v, %v", answer, err)
@@ -75,9 +80,11 @@ func heartbeatOfTheNextTerm(t *testing.T, offered bool) {
 	forged := entry.Term == term+1 && string(entry.Data) == "second"
 	switch {
 	case offered && !forged:
-		t.Errorf("offered the way, raft appended %q in term %d (%v), which is right: the fault is gone, and so may its wrapper go", entry.Data, entry.Term, err)
+		t.Errorf("offered the way, raft appended %q in term %d (%v), which is right: the fault is gone, and so may its wrapper go",
+			entry.Data, entry.Term, err)
 	case !offered && (err == nil || forged):
-		t.Errorf("a, which led in term %d, appended %q in term %d, which b leads: %v", term, entry.Data, entry.Term, err)
+		t.Errorf("a, which led in term %d, appended %q in term %d, which b leads: %v",
+			term, entry.Data, entry.Term, err)
 	}
 	if err := errors.Join(leader.Shutdown().Error(), ours.Close(), other.Close()); err != nil {
 		t.Error(err)
@@ -91,12 +98,15 @@ func (countingFSM) Apply(*raft.Log) any                 { return nil }
 func (countingFSM) Snapshot() (raft.FSMSnapshot, error) { return nil, errors.New("none is asked for") }
 func (countingFSM) Restore(r io.ReadCloser) error       { return r.Close() }
 
-// hashicorp/raft #617: entries are committed while a snapshot is taken or sent. The log must not be truncated before followers have them.
+// hashicorp/raft #617: entries are committed while a snapshot is taken or sent. The log must not be truncated before
+// followers have them.
 func TestTruncationDuringASnapshotOutrunsNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		slow := &atomic.Int64{} // duration of a snapshot's verification, in milliseconds
 		c := newCluster(t, 3, func(_ raft.ServerID, cfg *Config) {
-			cfg.SnapshotEntries, cfg.TrailingEntries, cfg.SealInterval = 50, 100, 50*time.Millisecond
+			cfg.SnapshotEntries = 50
+			cfg.TrailingEntries = 100
+			cfg.SealInterval = 50 * time.Millisecond
 			cfg.VerifyState = func(ctx context.Context, dir string, progress fsm.Progress) (uint64, error) {
 				<-time.After(time.Duration(slow.Load()) * time.Millisecond)
 				return verifyFake(ctx, dir, progress)
@@ -106,14 +116,17 @@ func TestTruncationDuringASnapshotOutrunsNobody(t *testing.T) {
 		l := c.leader(10 * time.Second)
 		stop := c.stream(l)
 
-		// Taking this snapshot lasts long, and many entries are committed meanwhile. Followers that keep up must not need a snapshot.
+		// Taking this snapshot lasts long, and many entries are committed meanwhile. Followers that keep up must not
+		// need a snapshot.
 		before := []int{c.others(l)[0].opens(), c.others(l)[1].opens()}
 		var slept atomic.Bool
 		l.fake().mu.Lock()
 		l.fake().onSync = func() { slept.Store(true); <-time.After(4 * time.Second) }
 		l.fake().mu.Unlock()
 		from := l.current().Status().LastIndex
-		check.Eventually(t, time.Minute, "a slow snapshot", func() bool { return l.current().Status().SnapshotIndex > from && slept.Load() })
+		check.Eventually(t, time.Minute, "a slow snapshot", func() bool {
+			return l.current().Status().SnapshotIndex > from && slept.Load()
+		})
 		l.fake().mu.Lock()
 		l.fake().onSync = nil
 		l.fake().mu.Unlock()
@@ -130,7 +143,9 @@ func TestTruncationDuringASnapshotOutrunsNobody(t *testing.T) {
 		away := c.others(l)[0]
 		c.crash(away)
 		gone := l.current().Status().LastIndex
-		check.Eventually(t, time.Minute, "the log to be cut", func() bool { return l.current().Status().SnapshotIndex > gone+200 })
+		check.Eventually(t, time.Minute, "the log to be cut", func() bool {
+			return l.current().Status().SnapshotIndex > gone+200
+		})
 		slow.Store(3000)
 		opened, at := away.opens(), l.current().Status().LastIndex
 		c.restart(away)
@@ -166,6 +181,7 @@ func (c *cluster) stream(l *node) (stop func()) {
 			}
 		}
 	}()
+
 	return func() { close(enough); <-done }
 }
 
@@ -188,12 +204,15 @@ func TestLogKeptForAReceiver(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			l := newLogStore(&watchedStore{backing: newFakeLog(), limit: time.Minute}, func() bool { return true }, func(bool) {})
 			outrun := uint64(0)
-			l.needed, l.spare, l.cutEarly = func() uint64 { return c.needed }, func() uint64 { return c.max * sizeMarkBytes }, func(n uint64) { outrun = n }
+			l.needed = func() uint64 { return c.needed }
+			l.spare = func() uint64 { return c.max * sizeMarkBytes }
+			l.cutEarly = func(n uint64) { outrun = n }
 			for i := uint64(1); i <= 100; i++ {
 				if err := l.StoreLog(&raft.Log{Index: i, Term: 1, Data: data}); err != nil {
 					t.Fatal(err)
 				}
 			}
+
 			if err := l.DeleteRange(c.from, c.to); err != nil {
 				t.Fatal(err)
 			}
@@ -201,14 +220,15 @@ func TestLogKeptForAReceiver(t *testing.T) {
 				t.Errorf("entries %d to %d are left, want %d to %d: %v", first, last, c.wantFirst, c.wantLast, err)
 			}
 			if gone := c.needed > 0 && c.needed < c.wantFirst; gone != (outrun == c.needed && gone) {
-				t.Errorf("the log from %d on was needed and begins at %d: %d was reported", c.needed, c.wantFirst, outrun)
+				t.Errorf("the log from %d on was needed and begins at %d: %d was reported",
+					c.needed, c.wantFirst, outrun)
 			}
 		})
 	}
 }
 
-// Raft writes its vote as two records. After a crash in between, the current term must not be stored with a candidate that did
-// not get the vote. Otherwise, that candidate would get the vote after the restart, however old its log is.
+// Raft writes its vote as two records. After a crash in between, the current term must not be stored with a candidate
+// that did not get the vote. Otherwise, that candidate would get the vote after the restart, however old its log is.
 func TestAVoteIsNeverTorn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		type ballot struct {
@@ -226,12 +246,15 @@ func TestAVoteIsNeverTorn(t *testing.T) {
 				if errors.Join(err1, err2, err3) != nil {
 					return // the vote is incomplete
 				}
+
 				mu.Lock()
 				defer mu.Unlock()
+
 				if term != now {
 					between++
 					return
 				}
+
 				b := ballot{n.id, term}
 				if before, ok := votes[b]; ok && before != string(candidate) {
 					t.Errorf("%s in term %d: its vote is %s's, and then %s's", b.node, b.term, before, candidate)
@@ -239,17 +262,22 @@ func TestAVoteIsNeverTorn(t *testing.T) {
 				votes[b] = string(candidate)
 			}
 		}
+
 		c.start()
 		for range 4 {
 			l := c.leader(10 * time.Second)
 			c.net.isolate(l.id, c.ids, true)
-			check.Eventually(t, 20*time.Second, "another leader", func() bool { return c.others(l)[0].current().IsLeader() || c.others(l)[1].current().IsLeader() })
+			check.Eventually(t, 20*time.Second, "another leader", func() bool {
+				return c.others(l)[0].current().IsLeader() || c.others(l)[1].current().IsLeader()
+			})
 			c.net.heal()
 			c.agree(10 * time.Second)
 		}
+
 		c.stop()
 		mu.Lock()
 		defer mu.Unlock()
+
 		if len(votes) < 5 || between == 0 {
 			t.Errorf("%d votes, %d looks between the writes: the test does not test", len(votes), between)
 		}

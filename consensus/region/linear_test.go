@@ -80,13 +80,23 @@ type pendingStep struct {
 }
 
 func newLinearRun(t *testing.T, target int) *linearRun {
-	l := &linearRun{cuts: newCuts(), target: target, began: time.Now(), history: map[string][]porcupine.Operation{}, faults: map[string]int{}}
+	l := &linearRun{
+		cuts:    newCuts(),
+		target:  target,
+		began:   time.Now(),
+		history: map[string][]porcupine.Operation{},
+		faults:  map[string]int{},
+	}
+
 	for i := range l.sessions {
 		l.renew(i)
 	}
+
 	l.c = newReal(t, func(n *realNode, cfg *Config) {
 		cfg.Network = &cutNetwork{cfg.Network, l.cuts}
-		cfg.HeartbeatTimeout, cfg.ElectionTimeout, cfg.LeaseTimeout = 500*time.Millisecond, 500*time.Millisecond, 400*time.Millisecond
+		cfg.HeartbeatTimeout = 500 * time.Millisecond
+		cfg.ElectionTimeout = 500 * time.Millisecond
+		cfg.LeaseTimeout = 400 * time.Millisecond
 		cfg.RPCTimeout, cfg.TransferTimeout = 2*time.Second, 2*time.Second
 		cfg.SnapshotEntries, cfg.TrailingEntries = 400, 100
 		cfg.Hooks.Leading = func(leading bool) {
@@ -95,6 +105,7 @@ func newLinearRun(t *testing.T, target int) *linearRun {
 			}
 		}
 	})
+
 	return l
 }
 
@@ -119,6 +130,7 @@ func (l *linearRun) record(session string, op porcupine.Operation) {
 	in, out := op.Input.(linear.Input), op.Output.(linear.Output)
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	l.history[session] = append(l.history[session], op)
 	switch {
 	case in.Read:
@@ -127,7 +139,8 @@ func (l *linearRun) record(session string, op porcupine.Operation) {
 		l.wins++
 		for slot := range l.sessions {
 			if s := &l.sessions[slot]; s.id == session {
-				if s.steps++; s.steps == linearSessionSteps {
+				s.steps++
+				if s.steps == linearSessionSteps {
 					l.renew(slot)
 				}
 			}
@@ -193,6 +206,7 @@ func (c *caller) read(id string) {
 		if err != nil {
 			return err
 		}
+
 		found, err := v.Session(id)
 		switch {
 		case errors.Is(err, fsm.ErrNotFound):
@@ -202,10 +216,13 @@ func (c *caller) read(id string) {
 		case err == nil:
 			err = fmt.Errorf("session %s has %d tips", id, len(found.Tips))
 		}
+
 		return errors.Join(err, v.Close())
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
+
 	var err error
 	if c.l.stale {
 		nodes := c.l.c.nodes
@@ -213,15 +230,18 @@ func (c *caller) read(id string) {
 	} else {
 		err = c.node().Read(ctx, look)
 	}
+
 	if err != nil {
 		return // a failed read has no result
 	}
+
 	op.Output = linear.Output{Head: tip.Head}
 	c.l.record(id, op)
 	c.known[id] = tip
 }
 
-// step signs a chain and proposes it in parts, whatever becomes of them. So a part can be lost, and another client can get in between.
+// step signs a chain and proposes it in parts, whatever becomes of them. So a part can be lost, and another client can
+// get in between.
 func (c *caller) step(id string, tip linear.Tip) {
 	c.agent.NowMillis = time.Now().UnixMilli()
 	chain := linear.Chain(c.agent, map[string]any{"region": "a", "session": id, "agents": c.others}, tip, 1+c.rng.IntN(linearChainMax))
@@ -236,6 +256,7 @@ func (c *caller) propose(id string, steps []linear.Step) {
 	for _, s := range steps {
 		proofs = append(proofs, s.Envelope.Canonical())
 	}
+
 	op := porcupine.Operation{ClientId: c.number, Input: linear.Input{Expect: steps[0].From.Head}, Call: c.l.now()}
 	unknown := false
 	for {
@@ -254,7 +275,9 @@ func (c *caller) propose(id string, steps []linear.Step) {
 				continue // send the same envelopes again
 			}
 			c.l.mu.Lock()
-			c.l.pending = append(c.l.pending, pendingStep{id, c.number, op.Call, op.Input.(linear.Input), steps[len(steps)-1].Envelope.Digest()})
+			c.l.pending = append(c.l.pending, pendingStep{
+				id, c.number, op.Call, op.Input.(linear.Input), steps[len(steps)-1].Envelope.Digest(),
+			})
 			c.l.mu.Unlock()
 			delete(c.known, id)
 			return
@@ -272,14 +295,17 @@ func (c *caller) decided(id string, op porcupine.Operation, steps []linear.Step,
 		r := &receipts[i]
 		inOrder := r.Accepted() && r.Head == steps[i].To.Head && r.Index == first.Index+int64(i)
 		if !ok || won && !inOrder || !won && i > 0 && !r.MissedTip() {
-			c.l.c.t.Errorf("step %d of a chain got %v %s and entry %d, the first one %v and entry %d", i, r.Code, r.Message(), r.Index, first.Code, first.Index)
+			c.l.c.t.Errorf("step %d of a chain got %v %s and entry %d, the first one %v and entry %d",
+				i, r.Code, r.Message(), r.Index, first.Code, first.Index)
 			c.l.stop.Store(true)
 			return
 		}
 	}
+
 	op.Output = linear.Output{Won: won, Head: last.Head}
 	c.l.record(id, op)
-	if delete(c.known, id); won {
+	delete(c.known, id)
+	if won {
 		c.known[id] = linear.Tip{Head: last.Head, State: last.State}
 		if len(steps) > 1 {
 			c.l.chains.Add(1)
@@ -295,8 +321,8 @@ func (l *linearRun) enroll(callers []*caller) {
 	}
 }
 
-// settle looks up steps with an unknown outcome in the ledger. A step that is not there had no effect. Any other step may have
-// taken effect at any time after its call.
+// settle looks up steps with an unknown outcome in the ledger. A step that is not there had no effect. Any other step
+// may have taken effect at any time after its call.
 func (l *linearRun) settle() (settled int) {
 	leader := l.c.leader()
 	err := leader.current().Read(l.c.t.Context(), func(s StateMachine) error {
@@ -304,21 +330,25 @@ func (l *linearRun) settle() (settled int) {
 		if err != nil {
 			return err
 		}
+
 		for _, p := range l.pending {
 			r, err := v.Receipt(p.digest)
 			if errors.Is(err, fsm.ErrNotFound) {
 				continue
 			}
+
 			won, ok := linear.OutcomeOf(&r)
 			if err != nil || !ok {
 				return fmt.Errorf("a step of unknown outcome became %v: %w", r.Code, err)
 			}
+
 			settled++
 			l.history[p.session] = append(l.history[p.session], porcupine.Operation{
 				ClientId: p.client, Input: p.input, Call: p.call,
 				Output: linear.Output{Won: won, Head: r.Head}, Return: math.MaxInt64,
 			})
 		}
+
 		return v.Close()
 	})
 	if err != nil {
@@ -350,11 +380,13 @@ func (l *linearRun) show(session string) {
 	l.c.t.Logf("open %s in a browser", f.Name())
 }
 
-// TestLinearizable runs a real region (libp2p, bolt or raft-wal, Pebble) with leader failures and partitions, also in one
-// direction. 16 clients read the same sessions and add chains of steps. Then porcupine looks for an order that explains their results.
+// TestLinearizable runs a real region (libp2p, bolt or raft-wal, Pebble) with leader failures and partitions, also in
+// one direction. 16 clients read the same sessions and add chains of steps. Then porcupine looks for an order that
+// explains their results.
 //
-// RAPID_SEED repeats the random choices. BIZRA_OPERATIONS sets the number of operations: `make check-soak` uses 200,000. The faults
-// take some time whatever the clients do, so without it the clients pause, and leave the processors to other tests.
+// RAPID_SEED repeats the random choices. BIZRA_OPERATIONS sets the number of operations: `make check-soak` uses
+// 200,000. The faults take some time whatever the clients do, so without it the clients pause, and leave the processors
+// to other tests.
 func TestLinearizable(t *testing.T) {
 	target, pause := linearOperations, linearPause
 	if text := os.Getenv("BIZRA_OPERATIONS"); text != "" {
@@ -364,6 +396,7 @@ func TestLinearizable(t *testing.T) {
 		}
 		target, pause = n, 0
 	}
+
 	seed := check.Seed(t)
 	l := newLinearRun(t, target)
 	l.pause = pause
@@ -371,11 +404,13 @@ func TestLinearizable(t *testing.T) {
 	for i := range callers {
 		callers[i] = l.caller(i, seed)
 	}
+
 	l.enroll(callers)
 	var clients sync.WaitGroup
 	for _, c := range callers {
 		clients.Go(c.run)
 	}
+
 	l.faulty(rand.New(rand.NewPCG(seed, math.MaxUint64)))
 	l.stop.Store(true)
 	clients.Wait()
@@ -387,6 +422,7 @@ func TestLinearizable(t *testing.T) {
 		t.Errorf("session %s: %v: no order explains what its clients saw", session, result)
 		l.show(session)
 	}
+
 	conflicts := float64(l.losses) / float64(l.wins+l.losses)
 	t.Logf("%d operations of %d clients in %v, checked in %v: %d reads, %d steps, %.0f %% of them lost; %d of unknown outcome, %d of them took effect or were refused; %d changes of the leader, faults %v, %d reads held back by cuts; %d sessions",
 		l.decided.Load(), linearClients, took, time.Since(l.began)-took, l.reads, l.wins+l.losses, 100*conflicts, unknown, settled, l.leads.Load()-1, l.faults, l.cuts.held, len(l.history))
@@ -412,6 +448,7 @@ func (l *linearRun) agree() {
 		})
 		return size, root
 	}
+
 	check.Eventually(l.c.t, check.Patience, "all replicas to hold the same", func() bool {
 		size, first := root(l.c.nodes[0])
 		for _, n := range l.c.nodes[1:] {
@@ -421,6 +458,7 @@ func (l *linearRun) agree() {
 		}
 		return true
 	})
+
 	for _, n := range l.c.nodes {
 		if err := n.current().Failed(); err != nil {
 			l.c.t.Errorf("%s stopped: %v", n.id, err)
@@ -430,7 +468,10 @@ func (l *linearRun) agree() {
 
 // faulty causes one fault after another, of all kinds in turn, until the test has run long enough.
 func (l *linearRun) faulty(rng *rand.Rand) {
-	kinds := []string{"transfer", "leader speaks, hears nothing", "leader hears, speaks to nobody", "leader is alone", "one way to one follower", "leader crashes"}
+	kinds := []string{
+		"transfer", "leader speaks, hears nothing", "leader hears, speaks to nobody", "leader is alone",
+		"one way to one follower", "leader crashes",
+	}
 	began, limit := time.Now(), 2*time.Minute+time.Duration(l.target)*3*time.Millisecond
 	for !l.stop.Load() {
 		rng.Shuffle(len(kinds), func(i, j int) { kinds[i], kinds[j] = kinds[j], kinds[i] })
@@ -439,11 +480,13 @@ func (l *linearRun) faulty(rng *rand.Rand) {
 			l.fault(rng, kind)
 			l.faults[kind]++
 		}
+
 		if l.decided.Load() >= int64(l.target) && l.leads.Load() > linearLeaderChanges && l.oneWay >= linearOneWayCuts {
 			return
 		}
 		if check.TooSlow(time.Since(began), limit) { // otherwise, only the timeout of `go test` ends the run
-			l.c.t.Errorf("%d operations and %d changes of the leader so far, and the time is up", l.decided.Load(), l.leads.Load()-1)
+			l.c.t.Errorf("%d operations and %d changes of the leader so far, and the time is up",
+				l.decided.Load(), l.leads.Load()-1)
 			return
 		}
 	}
@@ -457,6 +500,7 @@ func (l *linearRun) fault(rng *rand.Rand, kind string) {
 			others = append(others, n)
 		}
 	}
+
 	between := func(from, to *realNode) { l.cuts.set(from.id, to.id, true) }
 	lasts := time.Duration(600+rng.IntN(900)) * time.Millisecond
 	switch kind {
@@ -491,6 +535,7 @@ func (l *linearRun) fault(rng *rand.Rand, kind string) {
 			between(leader, o)
 		}
 	}
+
 	<-time.After(lasts)
 	l.cuts.heal()
 }
@@ -504,6 +549,7 @@ func TestStaleReadsAreFoundOut(t *testing.T) {
 	for i := range callers {
 		callers[i] = l.caller(i, seed)
 	}
+
 	l.enroll(callers)
 	for round := range 20 {
 		var clients sync.WaitGroup
@@ -511,7 +557,10 @@ func TestStaleReadsAreFoundOut(t *testing.T) {
 		for _, c := range callers {
 			clients.Go(c.run)
 		}
-		check.Eventually(t, check.Patience, "some operations", func() bool { return l.decided.Load() > int64(300*(round+1)) })
+
+		check.Eventually(t, check.Patience, "some operations", func() bool {
+			return l.decided.Load() > int64(300*(round+1))
+		})
 		l.stop.Store(true)
 		clients.Wait()
 		if session, result := l.check(); result == porcupine.Illegal {
@@ -519,5 +568,6 @@ func TestStaleReadsAreFoundOut(t *testing.T) {
 			return
 		}
 	}
+
 	t.Errorf("%d operations, %d of them stale reads, and nothing was found", l.decided.Load(), l.reads)
 }

@@ -28,13 +28,16 @@ func TestLogIsCutByBytes(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := newLogStore(&watchedStore{backing: newFakeLog(), limit: time.Minute}, func() bool { return true }, func(bool) {})
-			l.trailing, l.trailingBytes, l.spare = c.trailing, c.bytes, func() uint64 { return 8 * c.bytes }
+			l.trailing = c.trailing
+			l.trailingBytes = c.bytes
+			l.spare = func() uint64 { return 8 * c.bytes }
 			l.needed = func() uint64 { return c.needed }
 			for i := uint64(1); i <= 100; i++ {
 				if err := l.StoreLog(&raft.Log{Index: i, Term: 1, Data: make([]byte, entryBytes)}); err != nil {
 					t.Fatal(err)
 				}
 			}
+
 			if err := l.DeleteRange(1, 99); err != nil {
 				t.Fatal(err)
 			}
@@ -60,14 +63,18 @@ func TestLargeEntriesMakeASnapshotDue(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		c.agree(10 * time.Second)
 		for _, n := range c.nodes {
-			check.Eventually(t, 10*time.Second, "snapshots at "+string(n.id), func() bool { return n.current().Status().SnapshotIndex > 100 })
+			check.Eventually(t, 10*time.Second, "snapshots at "+string(n.id), func() bool {
+				return n.current().Status().SnapshotIndex > 100
+			})
 			first, err1 := n.log.FirstIndex()
 			last, err2 := n.log.LastIndex()
 			if err := errors.Join(err1, err2); err != nil {
 				t.Fatal(err)
 			}
+
 			bytes := 0
 			for i := first; i <= last; i++ {
 				var log raft.Log
@@ -76,10 +83,12 @@ func TestLargeEntriesMakeASnapshotDue(t *testing.T) {
 				}
 				bytes += len(log.Data)
 			}
+
 			if bytes > snapshotBytes+trailingBytes+2*sizeMarkBytes {
 				t.Errorf("the log of %s takes %d bytes, entries %d to %d", n.id, bytes, first, last)
 			}
 		}
+
 		c.stop()
 	})
 }

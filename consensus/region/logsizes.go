@@ -31,6 +31,7 @@ const sizeMarkBytes = 1 << 20
 func (w *logSizes) add(logs []*raft.Log) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	for _, log := range logs {
 		for len(w.marks) > 0 && w.marks[len(w.marks)-1].index >= log.Index { // the Raft entry is overwritten
 			w.marks = w.marks[:len(w.marks)-1]
@@ -59,8 +60,8 @@ func (w *logSizes) stored() uint64 {
 	return w.total
 }
 
-// firstWithin returns the index of the first of the newest Raft entries that together have at most bytesMax bytes, rounded
-// to marks. It returns 0 if all known entries fit.
+// firstWithin returns the index of the first of the newest Raft entries that together have at most bytesMax bytes,
+// rounded to marks. It returns 0 if all known entries fit.
 func (w *logSizes) firstWithin(bytesMax uint64) uint64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -25,7 +25,8 @@ type watchedStore struct {
 	report  func(error)
 }
 
-// watched makes a call of the store. It reports a call that stalls, and an error after which the content of the disk is unknown.
+// watched makes a call of the store. It reports a call that stalls, and an error after which the content of the disk is
+// unknown.
 func watched[T any](w *watchedStore, op string, call func() (T, error)) (T, error) {
 	defer startWatchdog(w.limit, func() { w.report(fmt.Errorf("log store: %s: %w for %v", op, errStalled, w.limit)) })()
 	value, err := call()
@@ -89,7 +90,8 @@ func (w *watchedStore) GetUint64(key []byte) (uint64, error) {
 // again and again (hashicorp/raft #697).
 //
 // Raft removes all entries after it has installed a snapshot, because raft-wal allows no gaps, but still believes that
-// they exist and acknowledges them. So logStore keeps those after the snapshot. align has made sure that there is no gap.
+// they exist and acknowledges them. So logStore keeps those after the snapshot. align has made sure that there is no
+// gap.
 type logStore struct {
 	*overlappedLog
 	cache   *raft.LogCache
@@ -134,6 +136,7 @@ func (l *logStore) GetLog(index uint64, log *raft.Log) error {
 	if err == nil && !l.leading() {
 		err = l.await(index, nil)
 	}
+
 	switch {
 	case err == nil:
 		return nil
@@ -147,6 +150,7 @@ func (l *logStore) GetLog(index uint64, log *raft.Log) error {
 			return nil
 		}
 	}
+
 	return err
 }
 
@@ -167,6 +171,7 @@ func (l *logStore) DeleteRange(first, last uint64) error {
 	if err != nil {
 		return err
 	}
+
 	// After a snapshot of its own, Raft never removes the last entry. A range that includes it has another reason.
 	switch keep := l.keep.Load(); {
 	case last < end:
@@ -175,6 +180,7 @@ func (l *logStore) DeleteRange(first, last uint64) error {
 		l.keep.Store(0)
 		last = keep
 	}
+
 	if first > last {
 		return nil
 	}
@@ -190,6 +196,7 @@ func (l *logStore) cut(last, end uint64) uint64 {
 	if last >= first {
 		last = max(first, 1) - 1
 	}
+
 	// Without these Raft entries, a voter that receives a snapshot would need another one (hashicorp/raft #617).
 	if needed := l.needed(); needed > 0 && needed <= last {
 		if needed < l.sizes.firstWithin(l.spare()) {
@@ -198,6 +205,7 @@ func (l *logStore) cut(last, end uint64) uint64 {
 		}
 		last = needed - 1
 	}
+
 	return last
 }
 
@@ -219,6 +227,7 @@ func (l *logStore) installed(p *pointer) error {
 	if err := l.align(p); err != nil {
 		return err
 	}
+
 	last, err := l.LastIndex()
 	if err != nil {
 		return err
@@ -226,6 +235,7 @@ func (l *logStore) installed(p *pointer) error {
 	if last > p.Index {
 		l.keep.Store(p.Index)
 	}
+
 	l.stored(true)
 	return nil
 }
@@ -272,6 +282,7 @@ func (l *logStore) align(p *pointer) error {
 	if first == 0 || first > p.Index {
 		return nil
 	}
+
 	var own raft.Log
 	err = l.cache.GetLog(p.Index, &own)
 	if err == nil && own.Term == p.Term {

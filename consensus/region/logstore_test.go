@@ -23,12 +23,14 @@ func TestStoreCallsHaveALimit(t *testing.T) {
 			reports = nil
 			return taken
 		}
+
 		log := newFakeLog()
 		w := &watchedStore{backing: log, limit: time.Second, report: func(err error) {
 			mu.Lock()
 			defer mu.Unlock()
 			reports = append(reports, err)
 		}}
+
 		for name, call := range map[string]func() error{
 			"append":       func() error { return w.StoreLogs([]*raft.Log{{Index: 1}}) },
 			"append one":   func() error { return w.StoreLog(&raft.Log{Index: 2}) },
@@ -44,11 +46,13 @@ func TestStoreCallsHaveALimit(t *testing.T) {
 			if early := take(); len(early) > 0 {
 				t.Errorf("%s: reported before its limit", name)
 			}
+
 			<-time.After(2 * time.Millisecond)
 			synctest.Wait()
 			if late := take(); len(late) != 1 || !errors.Is(late[0], errStalled) {
 				t.Errorf("%s: reported %v", name, late)
 			}
+
 			close(log.hang)
 			if err := <-done; err != nil {
 				t.Errorf("%s: %v", name, err)
@@ -75,6 +79,7 @@ func TestStoreErrorsEndRaftsGoroutineInsteadOfPanic(t *testing.T) {
 				call(l)
 				returned = true
 			}()
+
 			<-ended
 			if returned || !errors.Is(reported, broken) {
 				t.Errorf("returned %v, reported %v", returned, reported)
@@ -97,6 +102,7 @@ func TestAlign(t *testing.T) {
 		}
 		return logs
 	}
+
 	at := &pointer{Index: 10, Term: 3}
 	for name, c := range map[string]struct {
 		logs        []*raft.Log
@@ -113,8 +119,10 @@ func TestAlign(t *testing.T) {
 		"differs and ends there":          {entries(2, 4, 10), 0, 0, 3},
 		"a gap over it":                   {slices.Concat(entries(2, 1, 5), entries(3, 15, 20)), 11, 20, 3}, // 11: the in-memory store has no gaps
 	} {
-		for kind, open := range map[string]func() LogBacking{"in memory": func() LogBacking { return newFakeLog() },
-			"in raft-wal": func() LogBacking { return openRaftLog(t, filepath.Join(t.TempDir(), raftName)) }} {
+		for kind, open := range map[string]func() LogBacking{
+			"in memory":   func() LogBacking { return newFakeLog() },
+			"in raft-wal": func() LogBacking { return openRaftLog(t, filepath.Join(t.TempDir(), raftName)) },
+		} {
 			if kind == "in raft-wal" && name == "a gap over it" {
 				continue // raft-wal does not support them
 			}
@@ -129,6 +137,7 @@ func checkAlign(t *testing.T, log LogBacking, at *pointer, logs []*raft.Log, wan
 			t.Fatal(err)
 		}
 	}
+
 	leading := false
 	l := newLogStore(&watchedStore{backing: log, limit: time.Minute, report: func(err error) { t.Error(err) }},
 		func() bool { return leading }, func(bool) {})
@@ -137,6 +146,7 @@ func checkAlign(t *testing.T, log LogBacking, at *pointer, logs []*raft.Log, wan
 			t.Fatal(err)
 		}
 	}
+
 	first, _ := l.FirstIndex()
 	last, _ := l.LastIndex()
 	if len(logs) > 0 && wantFirst == 0 {
@@ -146,10 +156,12 @@ func checkAlign(t *testing.T, log LogBacking, at *pointer, logs []*raft.Log, wan
 	} else if first != wantFirst || last != wantLast {
 		t.Errorf("entries %d to %d, want %d to %d", first, last, wantFirst, wantLast)
 	}
+
 	var boundary raft.Log
 	if err := l.GetLog(at.Index, &boundary); err != nil || boundary.Term != wantTerm {
 		t.Errorf("the boundary's term is %d (%v), want %d", boundary.Term, err, wantTerm)
 	}
+
 	leading = true
 	if err := l.GetLog(at.Index, &boundary); err == nil && boundary.Type == boundaryType {
 		t.Error("a leader was given the boundary for an entry")
@@ -158,12 +170,19 @@ func checkAlign(t *testing.T, log LogBacking, at *pointer, logs []*raft.Log, wan
 
 func TestStoredTellsOfCommands(t *testing.T) {
 	var told []bool
-	l := newLogStore(&watchedStore{backing: newFakeLog(), limit: time.Minute}, func() bool { return false }, func(c bool) { told = append(told, c) })
-	for _, log := range []*raft.Log{{Index: 1, Type: raft.LogConfiguration}, {Index: 2, Type: raft.LogNoop}, {Index: 3, Type: raft.LogCommand}} {
+	l := newLogStore(&watchedStore{backing: newFakeLog(), limit: time.Minute}, func() bool { return false }, func(c bool) {
+		told = append(told, c)
+	})
+	for _, log := range []*raft.Log{
+		{Index: 1, Type: raft.LogConfiguration},
+		{Index: 2, Type: raft.LogNoop},
+		{Index: 3, Type: raft.LogCommand},
+	} {
 		if err := l.StoreLog(log); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if !slices.Equal(told, []bool{false, false, true}) {
 		t.Errorf("%v", told)
 	}

@@ -37,6 +37,7 @@ func (r *Region) change(ctx context.Context, what string, do func(*raft.Raft, ti
 	if err := r.begin(); err != nil {
 		return fmt.Errorf("%s: %w", what, err)
 	}
+
 	err := await(ctx, func() error {
 		defer r.inFlight.Done()
 		return do(r.raft.Load(), r.cfg.RPCTimeout).Error()
@@ -73,15 +74,19 @@ func (r *Region) transferLeadership(ctx context.Context, to raft.ServerID) error
 		r.inFlight.Done()
 		return errors.New("transfer leadership: a transfer is already running")
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.TransferTimeout)
 	defer cancel()
+
 	err := await(ctx, func() error {
 		defer r.inFlight.Done()
 		defer r.transfer.Unlock()
+
 		future := rf.LeadershipTransfer
 		if to != "" {
 			future = func() raft.Future { return rf.LeadershipTransferToServer(to, raft.ServerAddress(to)) }
 		}
+
 		err := future().Error()
 		if !errors.Is(err, raft.ErrLeadershipTransferInProgress) {
 			r.writesRefused.Store(nil) // earlier refusals say nothing about the next transfer

@@ -12,8 +12,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// memNet is a network in memory. Its streams have latency and lose nothing while both ends are open, like TCP. Each direction
-// can be cut separately. It runs in virtual time in a synctest bubble.
+// memNet is a network in memory. Its streams have latency and lose nothing while both ends are open, like TCP. Each
+// direction can be cut separately. It runs in virtual time in a synctest bubble.
 type memNet struct {
 	latency time.Duration
 	resets  bool // a cut breaks streams and refuses new ones at once, instead of delaying data
@@ -27,8 +27,13 @@ type memNet struct {
 }
 
 func newMemNet(latency time.Duration) *memNet {
-	return &memNet{latency: latency, serving: make(map[raft.ServerID]func(raft.ServerID, net.Conn)), cut: make(map[[2]raft.ServerID]bool),
-		pipes: make(map[*memPipe]bool), changed: make(chan struct{})}
+	return &memNet{
+		latency: latency,
+		serving: make(map[raft.ServerID]func(raft.ServerID, net.Conn)),
+		cut:     make(map[[2]raft.ServerID]bool),
+		pipes:   make(map[*memPipe]bool),
+		changed: make(chan struct{}),
+	}
 }
 
 func (n *memNet) isCut(from, to raft.ServerID) bool {
@@ -44,6 +49,7 @@ func (n *memNet) reachable(a, b raft.ServerID) bool { return !n.isCut(a, b) && !
 func (n *memNet) setCut(from, to raft.ServerID, cut bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	if cut {
 		n.cut[[2]raft.ServerID{from, to}] = true
 		for p := range n.pipes {
@@ -54,6 +60,7 @@ func (n *memNet) setCut(from, to raft.ServerID, cut bool) {
 	} else {
 		delete(n.cut, [2]raft.ServerID{from, to})
 	}
+
 	n.notify()
 }
 
@@ -93,7 +100,9 @@ func (m *memNode) Local() raft.ServerID { return m.id }
 func (m *memNode) Open(ctx context.Context, to raft.ServerID) (net.Conn, error) {
 	for {
 		m.net.mu.Lock()
-		handle, changed, resets := m.net.serving[to], m.net.changed, m.net.resets
+		handle := m.net.serving[to]
+		changed := m.net.changed
+		resets := m.net.resets
 		open := !m.net.cut[[2]raft.ServerID{m.id, to}] && !m.net.cut[[2]raft.ServerID{to, m.id}]
 		m.net.mu.Unlock()
 		if open {
@@ -106,9 +115,11 @@ func (m *memNode) Open(ctx context.Context, to raft.ServerID) (net.Conn, error) 
 			go handle(m.id, far)
 			return near, nil
 		}
+
 		if resets {
 			return nil, errors.New("no route")
 		}
+
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -172,6 +183,7 @@ func (p *memPipe) write(b []byte) (int, error) {
 	cut := p.net.isCut(p.from, p.to)
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if p.closed || p.dead {
 		return 0, io.ErrClosedPipe
 	}
@@ -180,6 +192,7 @@ func (p *memPipe) write(b []byte) (int, error) {
 		p.net.held++
 		p.net.mu.Unlock()
 	}
+
 	p.segments = append(p.segments, segment{append([]byte(nil), b...), time.Now().Add(p.net.latency)})
 	p.wake()
 	return len(b), nil
@@ -204,6 +217,7 @@ func (p *memPipe) tryRead(b []byte) (n int, wait time.Duration, err error) {
 	cut := p.net.isCut(p.from, p.to)
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	wait = time.Hour
 	now := time.Now()
 	if p.dead {
@@ -215,6 +229,7 @@ func (p *memPipe) tryRead(b []byte) (n int, wait time.Duration, err error) {
 		}
 		wait = p.deadline.Sub(now)
 	}
+
 	switch {
 	case cut:
 	case len(p.segments) == 0 && p.closed:
@@ -228,6 +243,7 @@ func (p *memPipe) tryRead(b []byte) (n int, wait time.Duration, err error) {
 	case len(p.segments) > 0:
 		wait = min(wait, p.segments[0].at.Sub(now))
 	}
+
 	return 0, wait, nil
 }
 

@@ -52,18 +52,22 @@ func (o *overlappedLog) StoreLogs(logs []*raft.Log) error {
 	if err := o.awaitAll(); err != nil {
 		return err
 	}
+
 	// A new configuration may allow this node to commit alone.
 	if len(logs) == 0 || !o.allowed() || slices.ContainsFunc(logs, func(l *raft.Log) bool { return l.Type == raft.LogConfiguration }) {
 		return o.watchedStore.StoreLogs(logs)
 	}
+
 	w := &write{from: logs[0].Index, done: make(chan struct{})}
 	o.pending.Store(w)
 	go func() {
-		if w.err = o.watchedStore.StoreLogs(logs); w.err == nil {
+		w.err = o.watchedStore.StoreLogs(logs)
+		if w.err == nil {
 			o.pending.Store(nil)
 		}
 		close(w.done)
 	}()
+
 	return nil
 }
 

@@ -14,7 +14,9 @@ import (
 // overlapping returns the log store of a leader that may overlap writes, on a disk that can hang.
 func overlapping(t *testing.T) (l *logStore, disk *fakeLog, leads, may *atomic.Bool) {
 	t.Helper()
-	disk, leads, may = newFakeLog(), &atomic.Bool{}, &atomic.Bool{}
+	disk = newFakeLog()
+	leads = &atomic.Bool{}
+	may = &atomic.Bool{}
 	l = newLogStore(&watchedStore{backing: disk, limit: time.Hour, report: func(error) {}}, leads.Load, func(bool) {})
 	l.allowed = may.Load
 	leads.Store(true)
@@ -35,6 +37,7 @@ func waits(release func(), fn func()) bool {
 		fn()
 		done.Store(true)
 	}()
+
 	synctest.Wait()
 	waited := !done.Load()
 	release()
@@ -62,21 +65,27 @@ func TestOverlapShowsWhatIsBeingWrittenToTheLeaderAlone(t *testing.T) {
 		do   func(l *logStore, leads *atomic.Bool)
 		want bool
 	}{
-		"the leader reads it":               {func(l *logStore, _ *atomic.Bool) { _ = l.GetLog(2, &got) }, false},
-		"the leader reads an earlier one":   {func(l *logStore, _ *atomic.Bool) { _ = l.GetLog(1, &got) }, false},
-		"the previous leader reads it":      {func(l *logStore, leads *atomic.Bool) { leads.Store(false); _ = l.GetLog(2, &got) }, true},
-		"the previous leader reads another": {func(l *logStore, leads *atomic.Bool) { leads.Store(false); _ = l.GetLog(1, &got) }, false},
-		"an answer vouches for it":          {func(l *logStore, _ *atomic.Bool) { _ = l.await(2, nil) }, true},
-		"an answer vouches for more":        {func(l *logStore, _ *atomic.Bool) { _ = l.await(3, nil) }, true},
-		"an answer vouches for less":        {func(l *logStore, _ *atomic.Bool) { _ = l.await(1, nil) }, false},
-		"the next write":                    {func(l *logStore, _ *atomic.Bool) { _ = l.StoreLog(command(3)) }, true},
+		"the leader reads it":             {func(l *logStore, _ *atomic.Bool) { _ = l.GetLog(2, &got) }, false},
+		"the leader reads an earlier one": {func(l *logStore, _ *atomic.Bool) { _ = l.GetLog(1, &got) }, false},
+		"the previous leader reads it": {
+			func(l *logStore, leads *atomic.Bool) { leads.Store(false); _ = l.GetLog(2, &got) }, true,
+		},
+		"the previous leader reads another": {
+			func(l *logStore, leads *atomic.Bool) { leads.Store(false); _ = l.GetLog(1, &got) }, false,
+		},
+		"an answer vouches for it":   {func(l *logStore, _ *atomic.Bool) { _ = l.await(2, nil) }, true},
+		"an answer vouches for more": {func(l *logStore, _ *atomic.Bool) { _ = l.await(3, nil) }, true},
+		"an answer vouches for less": {func(l *logStore, _ *atomic.Bool) { _ = l.await(1, nil) }, false},
+		"the next write":             {func(l *logStore, _ *atomic.Bool) { _ = l.StoreLog(command(3)) }, true},
 		"a configuration": {func(l *logStore, _ *atomic.Bool) {
 			_ = l.StoreLog(&raft.Log{Index: 3, Term: 1, Type: raft.LogConfiguration})
 		}, true},
-		"where the log ends":  {func(l *logStore, _ *atomic.Bool) { _, _ = l.LastIndex() }, true},
-		"cutting the log":     {func(l *logStore, _ *atomic.Bool) { _ = l.DeleteRange(2, 2) }, true},
-		"closing it":          {func(l *logStore, _ *atomic.Bool) { _ = l.close(time.Hour) }, true},
-		"a vote is apart":     {func(l *logStore, _ *atomic.Bool) { _, _ = l.GetUint64([]byte(currentTermKey)) }, false},
+		"where the log ends": {func(l *logStore, _ *atomic.Bool) { _, _ = l.LastIndex() }, true},
+		"cutting the log":    {func(l *logStore, _ *atomic.Bool) { _ = l.DeleteRange(2, 2) }, true},
+		"closing it":         {func(l *logStore, _ *atomic.Bool) { _ = l.close(time.Hour) }, true},
+		"a vote is apart": {
+			func(l *logStore, _ *atomic.Bool) { _, _ = l.GetUint64([]byte(currentTermKey)) }, false,
+		},
 		"where it begins too": {func(l *logStore, _ *atomic.Bool) { _, _ = l.FirstIndex() }, true},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -85,6 +94,7 @@ func TestOverlapShowsWhatIsBeingWrittenToTheLeaderAlone(t *testing.T) {
 				if err := errors.Join(l.StoreLog(command(1)), l.awaitAll()); err != nil {
 					t.Fatal(err)
 				}
+
 				release := disk.hangs()
 				if err := l.StoreLog(command(2)); err != nil {
 					t.Fatal(err)
@@ -135,14 +145,20 @@ func TestOverlapEndsWithAFailedWrite(t *testing.T) {
 		if err := l.StoreLog(command(1)); err != nil {
 			t.Fatalf("the write that fails later: %v", err)
 		}
+
 		synctest.Wait()
 		disk.err = nil
 		_, last := l.LastIndex()
-		for what, err := range map[string]error{"awaited": l.await(1, nil), "the next write": l.StoreLog(command(2)), "the end": last} {
+		for what, err := range map[string]error{
+			"awaited":        l.await(1, nil),
+			"the next write": l.StoreLog(command(2)),
+			"the end":        last,
+		} {
 			if !errors.Is(err, broken) {
 				t.Errorf("%s: %v", what, err)
 			}
 		}
+
 		if err := l.await(0, nil); err != nil {
 			t.Errorf("what was stored before: %v", err)
 		}
@@ -158,8 +174,9 @@ func TestOverlapEndsWithAFailedWrite(t *testing.T) {
 // unsealed prevents seals, so that the log has only proofs.
 func unsealed(_ raft.ServerID, cfg *Config) { cfg.SealInterval = time.Hour }
 
-// While the leader's disk hangs, its followers store and acknowledge an entry. The region must not acknowledge it. Otherwise, a
-// power failure of the leader and one follower could lose it, although a region of three normally survives that.
+// While the leader's disk hangs, its followers store and acknowledge an entry. The region must not acknowledge it.
+// Otherwise, a power failure of the leader and one follower could lose it, although a region of three normally survives
+// that.
 func TestNothingIsAcknowledgedBeforeTheLeaderHasIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, unsealed)
@@ -172,22 +189,26 @@ func TestNothingIsAcknowledgedBeforeTheLeaderHasIt(t *testing.T) {
 		if !errors.Is(err, ErrUnknownOutcome) {
 			t.Fatalf("acknowledged before the leader had it: %v", err)
 		}
+
 		sent := 0
 		for _, n := range c.others(leader) {
 			if last, _ := n.log.LastIndex(); last > before {
 				sent++
 			}
 		}
+
 		if sent == 0 {
 			t.Fatal("the followers did not get it while the leader wrote: nothing overlapped")
 		}
 		if applied := leader.current().Status().AppliedIndex; applied > before {
 			t.Fatalf("applied up to %d", applied)
 		}
+
 		release()
 		if err := leader.propose(time.Second, "after it"); err != nil {
 			t.Fatal(err)
 		}
+
 		entries := c.agree(time.Second)
 		if got := entries[len(entries)-2:]; got[0] != "on the way" || got[1] != "after it" {
 			t.Errorf("the ledger ends with %q", got)
@@ -207,6 +228,7 @@ func TestALoneVoterWritesFirst(t *testing.T) {
 		if err := alone.propose(300*time.Millisecond, "on the way"); !errors.Is(err, ErrUnknownOutcome) {
 			t.Errorf("acknowledged before it was on the only disk: %v", err)
 		}
+
 		release()
 		if err := alone.propose(time.Second, "after it"); err != nil {
 			t.Fatal(err)

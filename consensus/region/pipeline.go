@@ -29,8 +29,18 @@ type pipeline struct {
 	sent   time.Time // the last request
 }
 
-func newPipeline(inner raft.AppendPipeline, stored func(uint64, <-chan struct{}) error, acknowledged func(*raft.AppendEntriesRequest)) *pipeline {
-	p := &pipeline{AppendPipeline: inner, stored: stored, acknowledged: acknowledged, answers: make(chan raft.AppendFuture), closed: make(chan struct{})}
+func newPipeline(
+	inner raft.AppendPipeline,
+	stored func(uint64, <-chan struct{}) error,
+	acknowledged func(*raft.AppendEntriesRequest),
+) *pipeline {
+	p := &pipeline{
+		AppendPipeline: inner,
+		stored:         stored,
+		acknowledged:   acknowledged,
+		answers:        make(chan raft.AppendFuture),
+		closed:         make(chan struct{}),
+	}
 	go p.pump()
 	return p
 }
@@ -46,16 +56,19 @@ func (p *pipeline) pump() {
 			} else {
 				p.acknowledged(answer.Request())
 			}
+
 			if !last && awaitOwn(p.stored, answer.Request(), p.closed) != nil {
 				_ = p.AppendPipeline.Close() // this node is stopping
 				return
 			}
+
 			select {
 			case p.answers <- answer:
 				p.unanswered.Add(-1)
 			case <-p.closed:
 				return
 			}
+
 			if last {
 				return
 			}
@@ -65,16 +78,19 @@ func (p *pipeline) pump() {
 	}
 }
 
-// AppendEntries implements raft.AppendPipeline. It does not send boundary entries (logstore.go), and returns no future if
-// there is nothing to send. Raft does not use the future.
-func (p *pipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+// AppendEntries implements raft.AppendPipeline. It does not send boundary entries (logstore.go), and returns no future
+// if there is nothing to send. Raft does not use the future.
+func (p *pipeline) AppendEntries(
+	args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) (raft.AppendFuture, error) {
 	if err := checkOutgoing(args); err != nil {
 		return nil, err
 	}
 	if len(args.Entries) == 0 && args.LeaderCommitIndex == p.commit && p.unanswered.Load() == 0 && time.Since(p.sent) < repeatInterval {
 		return nil, nil //nolint:nilnil // see above
 	}
-	p.commit, p.sent = args.LeaderCommitIndex, time.Now()
+	p.commit = args.LeaderCommitIndex
+	p.sent = time.Now()
 	p.unanswered.Add(1)
 	return p.AppendPipeline.AppendEntries(args, resp)
 }

@@ -10,7 +10,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// After a failed answer, Raft reads no more answers but may send another request. With Raft's own pipeline, that would block forever.
+// After a failed answer, Raft reads no more answers but may send another request. With Raft's own pipeline, that would
+// block forever.
 func TestPipelineEndsAfterAFailedAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newMemNet(time.Millisecond)
@@ -28,12 +29,16 @@ func TestPipelineEndsAfterAFailedAnswer(t *testing.T) {
 				}
 			}
 		}()
+
 		p, err := a.AppendEntriesPipeline("b", "b")
 		if err != nil {
 			t.Fatal(err)
 		}
-		request := &raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: 3, ID: []byte("a"), Addr: []byte("a")}, Term: 1,
-			Entries: []*raft.Log{{Index: 1, Term: 1}}}
+
+		request := &raft.AppendEntriesRequest{
+			RPCHeader: raft.RPCHeader{ProtocolVersion: 3, ID: []byte("a"), Addr: []byte("a")}, Term: 1,
+			Entries: []*raft.Log{{Index: 1, Term: 1}},
+		}
 		ended := make(chan error, 1)
 		go func() {
 			for {
@@ -43,15 +48,18 @@ func TestPipelineEndsAfterAFailedAnswer(t *testing.T) {
 				}
 			}
 		}()
+
 		if answer := <-p.Consumer(); answer.Response().Success {
 			t.Fatal("the answer should have failed")
 		}
+
 		select {
 		case err := <-ended:
 			t.Log(err)
 		case <-time.After(time.Minute):
 			t.Error("a request waits for an answer that nobody takes")
 		}
+
 		close(stop)
 		if err := errors.Join(p.Close(), a.Close(), b.Close()); err != nil {
 			t.Fatal(err)
@@ -70,6 +78,7 @@ func TestPipelineRepeatsSeldom(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		var received atomic.Int64
 		stop := make(chan struct{})
 		go func() {
@@ -84,20 +93,25 @@ func TestPipelineRepeatsSeldom(t *testing.T) {
 				}
 			}
 		}()
+
 		sends := func(commit uint64, entries ...*raft.Log) int64 {
 			before := received.Load()
-			request := &raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: 3, ID: []byte("a"), Addr: []byte("a")}, Term: 1,
-				PrevLogEntry: 8, PrevLogTerm: 1, LeaderCommitIndex: commit, Entries: entries}
+			request := &raft.AppendEntriesRequest{
+				RPCHeader: raft.RPCHeader{ProtocolVersion: 3, ID: []byte("a"), Addr: []byte("a")}, Term: 1,
+				PrevLogEntry: 8, PrevLogTerm: 1, LeaderCommitIndex: commit, Entries: entries,
+			}
 			if _, err := p.AppendEntries(request, &raft.AppendEntriesResponse{}); err != nil {
 				t.Fatal(err)
 			}
 			<-time.After(50 * time.Millisecond)
 			return received.Load() - before
 		}
+
 		repeated := int64(0)
 		for range 100 {
 			repeated += sends(7)
 		}
+
 		if repeated != 20 {
 			t.Errorf("an idle leader sent %d requests in 5 s, want 20", repeated)
 		}
@@ -107,6 +121,7 @@ func TestPipelineRepeatsSeldom(t *testing.T) {
 		if sends(8, &raft.Log{Index: 9, Term: 1}) != 1 {
 			t.Error("an entry was not sent at once")
 		}
+
 		close(stop)
 		if err := errors.Join(p.Close(), a.Close(), b.Close()); err != nil {
 			t.Fatal(err)

@@ -47,14 +47,23 @@ type serverCBOR struct {
 
 // encode returns a version byte, CBOR, and the SHA-256 of both.
 func (p *pointer) encode() ([]byte, error) {
-	c := pointerCBOR{Index: p.Index, Term: p.Term, ConfigurationIndex: p.ConfigurationIndex, Applied: p.Applied, StateBytes: p.StateBytes}
+	c := pointerCBOR{
+		Index:              p.Index,
+		Term:               p.Term,
+		ConfigurationIndex: p.ConfigurationIndex,
+		Applied:            p.Applied,
+		StateBytes:         p.StateBytes,
+	}
+
 	for _, s := range p.Configuration.Servers {
 		c.Servers = append(c.Servers, serverCBOR{Suffrage: uint8(s.Suffrage), ID: string(s.ID), Address: string(s.Address)}) //nolint:gosec // three values
 	}
+
 	body, err := p2p.Marshal(c)
 	if err != nil {
 		return nil, fmt.Errorf("encode a snapshot pointer: %w", err)
 	}
+
 	b := append([]byte{pointerVersion}, body...)
 	sum := sha256.Sum256(b)
 	return append(b, sum[:]...), nil
@@ -65,21 +74,38 @@ func decodePointer(b []byte) (*pointer, error) {
 		return nil, fmt.Errorf("a snapshot pointer of %d bytes", len(b))
 	}
 	if b[0] != pointerVersion {
-		return nil, fmt.Errorf("snapshot pointer version %d is unknown to this program, which knows version %d", b[0], pointerVersion)
+		return nil, fmt.Errorf("snapshot pointer version %d is unknown to this program, which knows version %d",
+			b[0], pointerVersion)
 	}
-	body, stored := b[:len(b)-sha256.Size], b[len(b)-sha256.Size:]
+
+	body := b[:len(b)-sha256.Size]
+	stored := b[len(b)-sha256.Size:]
 	if sum := sha256.Sum256(body); !bytes.Equal(sum[:], stored) {
 		return nil, errors.New("the snapshot pointer's checksum is wrong: the file is damaged")
 	}
+
 	var c pointerCBOR
 	if err := p2p.Unmarshal(body[1:], &c); err != nil {
 		return nil, fmt.Errorf("decode a snapshot pointer: %w", err)
 	}
-	p := &pointer{Index: c.Index, Term: c.Term, ConfigurationIndex: c.ConfigurationIndex, Applied: c.Applied, StateBytes: c.StateBytes}
+
+	p := &pointer{
+		Index:              c.Index,
+		Term:               c.Term,
+		ConfigurationIndex: c.ConfigurationIndex,
+		Applied:            c.Applied,
+		StateBytes:         c.StateBytes,
+	}
+
 	for _, s := range c.Servers {
 		p.Configuration.Servers = append(p.Configuration.Servers,
-			raft.Server{Suffrage: raft.ServerSuffrage(s.Suffrage), ID: raft.ServerID(s.ID), Address: raft.ServerAddress(s.Address)})
+			raft.Server{
+				Suffrage: raft.ServerSuffrage(s.Suffrage),
+				ID:       raft.ServerID(s.ID),
+				Address:  raft.ServerAddress(s.Address),
+			})
 	}
+
 	if err := p.validate(); err != nil {
 		return nil, err
 	}
@@ -99,17 +125,21 @@ func (p *pointer) validate() error {
 	case len(p.Configuration.Servers) == 0:
 		return errors.New("a snapshot pointer without servers")
 	}
+
 	for _, s := range p.Configuration.Servers {
 		if len(s.ID) == 0 || len(s.ID) > pointerServerIDsMax || len(s.Address) > pointerServerIDsMax || s.Suffrage > raft.Staging {
 			return fmt.Errorf("a snapshot pointer with the server %q", printable([]byte(s.ID)))
 		}
 	}
+
 	return nil
 }
 
 func (p *pointer) meta(id string, size int64) *raft.SnapshotMeta {
-	return &raft.SnapshotMeta{Version: 1, ID: id, Index: p.Index, Term: p.Term, Configuration: p.Configuration.Clone(),
-		ConfigurationIndex: p.ConfigurationIndex, Size: size}
+	return &raft.SnapshotMeta{
+		Version: 1, ID: id, Index: p.Index, Term: p.Term, Configuration: p.Configuration.Clone(),
+		ConfigurationIndex: p.ConfigurationIndex, Size: size,
+	}
 }
 
 // writePointer durably writes a pointer file.
@@ -133,6 +163,7 @@ func readPointer(path string) (*pointer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the snapshot pointer: %w", err)
 	}
+
 	p, err := decodePointer(b)
 	if err != nil {
 		return nil, fmt.Errorf("read the snapshot pointer %s: %w", path, err)

@@ -35,12 +35,15 @@ func (r *voterProgress) installed(id raft.ServerID, index uint64) {
 func (r *voterProgress) acknowledged(id raft.ServerID, request *raft.AppendEntriesRequest) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	last := request.PrevLogEntry + uint64(len(request.Entries))
 	if at, ok := r.catchingUp[id]; ok && last > at.index {
-		if r.catchingUp[id] = (catchUp{last, time.Now()}); last >= request.LeaderCommitIndex {
+		r.catchingUp[id] = (catchUp{last, time.Now()})
+		if last >= request.LeaderCommitIndex {
 			delete(r.catchingUp, id) // the voter has caught up
 		}
 	}
+
 	// Another leader may have removed Raft entries that are not committed.
 	if known := min(last, request.LeaderCommitIndex); known > r.committed[id] {
 		if r.committed == nil {
@@ -54,6 +57,7 @@ func (r *voterProgress) acknowledged(id raft.ServerID, request *raft.AppendEntri
 func (r *voterProgress) needed() (first uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	for id, at := range r.catchingUp {
 		if time.Since(at.updated) > catchUpIdleMax {
 			delete(r.catchingUp, id)
@@ -63,6 +67,7 @@ func (r *voterProgress) needed() (first uint64) {
 			first = at.index
 		}
 	}
+
 	return first
 }
 

@@ -57,6 +57,7 @@ func (r *Region) submit(log raft.Log) (wait func() (*fsm.Result, error)) {
 func (r *Region) begin() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	switch {
 	case r.failure != nil:
 		return r.failure
@@ -65,6 +66,7 @@ func (r *Region) begin() error {
 	case r.raft.Load() == nil:
 		return ErrNotLeader
 	}
+
 	r.inFlight.Add(1)
 	return nil
 }
@@ -131,7 +133,8 @@ type writesRefused struct {
 // onWriteRefused stops the replica if a leadership transfer does not end, because Raft would refuse writes for ever
 // (hashicorp/raft #696).
 func (r *Region) onWriteRefused() {
-	term, first := r.raft.Load().CurrentTerm(), r.writesRefused.Load()
+	term := r.raft.Load().CurrentTerm()
+	first := r.writesRefused.Load()
 	if first == nil || first.term != term {
 		r.writesRefused.CompareAndSwap(first, &writesRefused{term, time.Now()})
 		return
@@ -167,11 +170,14 @@ func (g *gate) wait(ctx context.Context) error {
 		if g.err == nil && g.held == nil && !g.steady() {
 			g.held = make(chan struct{})
 		}
-		held, err := g.held, g.err
+
+		held := g.held
+		err := g.err
 		g.mu.Unlock()
 		if held == nil {
 			return err
 		}
+
 		select {
 		case <-held:
 		case <-ctx.Done():
@@ -197,7 +203,8 @@ func (g *gate) set(err error, held chan struct{}) {
 	if g.held != nil {
 		close(g.held)
 	}
-	g.err, g.held = err, held
+	g.err = err
+	g.held = held
 }
 
 // RaiseVersion commits the command that activates the next state version. Voters whose program does not know it then

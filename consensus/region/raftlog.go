@@ -47,8 +47,8 @@ type raftLog struct {
 
 func (l *raftLog) Close() error { return errors.Join(l.walLog.Close(), l.closeVotes()) }
 
-// openLog opens the Raft log in dir, a home's raft/, or creates it in a new home. It returns errNoStore if the entries or the
-// votes are missing while the other part exists, because such a voter could vote twice in one term.
+// openLog opens the Raft log in dir, a home's raft/, or creates it in a new home. It returns errNoStore if the entries
+// or the votes are missing while the other part exists, because such a voter could vote twice in one term.
 func openLog(d *disk, dir string, logger *slog.Logger) (log LogBacking, err error) {
 	// bolt and raft-wal panic if pages are missing or zero, which can happen after a power failure.
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
@@ -57,16 +57,21 @@ func openLog(d *disk, dir string, logger *slog.Logger) (log LogBacking, err erro
 		if p != nil {
 			err = fmt.Errorf("%v", p)
 		}
+
 		// If a new segment's file exists, the log has lost its record of it.
-		damaged := slices.ContainsFunc([]error{bbolt.ErrInvalid, bbolt.ErrChecksum, bbolt.ErrVersionMismatch, fs.ErrExist}, func(e error) bool { return errors.Is(err, e) })
+		damaged := slices.ContainsFunc([]error{bbolt.ErrInvalid, bbolt.ErrChecksum, bbolt.ErrVersionMismatch, fs.ErrExist}, func(e error) bool {
+			return errors.Is(err, e)
+		})
 		if p != nil || damaged {
 			log, err = nil, fmt.Errorf("%w: what is left of it in %s is damaged: replace this voter with `bizra voter replace` (%w)", errNoStore, dir, err)
 		}
 	}()
+
 	votes, err := openVotes(dir)
 	if err != nil {
 		return nil, err
 	}
+
 	entries, err := openEntries(d, dir, votes, logger)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open the Raft log in %s: %w", dir, err), votes.Close())
@@ -78,6 +83,7 @@ func openVotes(dir string) (*raftboltdb.BoltStore, error) {
 	if err := os.MkdirAll(dir, dirMode); err != nil {
 		return nil, fmt.Errorf("make the Raft directory: %w", err)
 	}
+
 	store, err := raftboltdb.New(raftboltdb.Options{
 		Path:        filepath.Join(dir, votesName),
 		BoltOptions: &bbolt.Options{Timeout: votesLockWait, InitialMmapSize: votesMmapBytes},
@@ -100,6 +106,7 @@ func openEntries(d *disk, dir string, votes raft.StableStore, logger *slog.Logge
 	if err != nil {
 		return nil, err
 	}
+
 	term, err := votes.GetUint64([]byte(currentTermKey))
 	if err != nil && !isKeyNotFound(err) {
 		return nil, fmt.Errorf("read the term: %w", err)
@@ -112,10 +119,12 @@ func openEntries(d *disk, dir string, votes raft.StableStore, logger *slog.Logge
 			return nil, err
 		}
 	}
+
 	log, err := openWAL(path, logger)
 	if err != nil || term > 0 {
 		return log, err
 	}
+
 	last, err := log.LastIndex()
 	if err == nil && last > 0 {
 		err = fmt.Errorf("%w: its Raft entries are there and its votes, in %s, are not: replace this voter with `bizra voter replace`",
@@ -136,6 +145,7 @@ func makeWAL(d *disk, dir string, logger *slog.Logger) error {
 	if err := d.mkdir(path); err != nil {
 		return err
 	}
+
 	log, err := openWAL(path, logger)
 	if err != nil {
 		return err

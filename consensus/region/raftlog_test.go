@@ -35,6 +35,7 @@ func usedRaftLog(t *testing.T) (dir string) {
 	for i := range uint64(10) {
 		errs = append(errs, log.StoreLog(&raft.Log{Index: i + 1, Term: 7, Data: fmt.Appendf(nil, "entry %d", i+1)}))
 	}
+
 	if err := errors.Join(append(errs, log.Close())...); err != nil {
 		t.Fatal(err)
 	}
@@ -47,6 +48,7 @@ func TestRaftLogKeepsWhatItStored(t *testing.T) {
 	if err := log.GetLog(10, &entry); err != nil || string(entry.Data) != "entry 10" || entry.Term != 7 {
 		t.Errorf("entry 10 is %q of term %d: %v", entry.Data, entry.Term, err)
 	}
+
 	term, err1 := log.GetUint64([]byte(currentTermKey))
 	vote, err2 := log.Get([]byte(voteCandidateKey))
 	if err := errors.Join(err1, err2); err != nil || term != 7 || string(vote) != "b" {
@@ -71,7 +73,8 @@ func TestCrashWhileMakingTheRaftLog(t *testing.T) {
 		dir := filepath.Join(t.TempDir(), raftName)
 		steps := 0
 		log, err := openLog(&disk{hook: func(string) error {
-			if steps++; steps >= stop {
+			steps++
+			if steps >= stop {
 				return errCrash
 			}
 			return nil
@@ -85,6 +88,7 @@ func TestCrashWhileMakingTheRaftLog(t *testing.T) {
 			}
 			return
 		}
+
 		if !errors.Is(err, errCrash) {
 			t.Fatal(err)
 		}
@@ -94,7 +98,8 @@ func TestCrashWhileMakingTheRaftLog(t *testing.T) {
 	}
 }
 
-// If a voter has lost a part of its Raft log, the rest must not be mistaken for a new home, because the voter could vote twice in a term.
+// If a voter has lost a part of its Raft log, the rest must not be mistaken for a new home, because the voter could
+// vote twice in a term.
 func TestARaftLogThatLostAPartIsRefused(t *testing.T) {
 	for _, lost := range []string{walName, votesName} {
 		dir := usedRaftLog(t)
@@ -109,8 +114,8 @@ func TestARaftLogThatLostAPartIsRefused(t *testing.T) {
 	}
 }
 
-// TestADamagedRaftLogIsRefused damages each file as a power failure can: it is empty, truncated, or some pages are zero. The
-// log must open with all its entries, or return an error that says to replace the voter. It must not panic.
+// TestADamagedRaftLogIsRefused damages each file as a power failure can: it is empty, truncated, or some pages are
+// zero. The log must open with all its entries, or return an error that says to replace the voter. It must not panic.
 func TestADamagedRaftLogIsRefused(t *testing.T) {
 	const page = 4 << 10
 	damages := map[string]func([]byte) []byte{
@@ -119,9 +124,14 @@ func TestADamagedRaftLogIsRefused(t *testing.T) {
 		"half":  func(b []byte) []byte { return b[:len(b)/2] },
 		"short": func(b []byte) []byte { return b[:min(len(b), 3*page)] },
 	}
+
 	for i := range 8 {
-		damages[fmt.Sprintf("page %d", i)] = func(b []byte) []byte { clear(b[min(len(b), i*page):min(len(b), (i+1)*page)]); return b }
+		damages[fmt.Sprintf("page %d", i)] = func(b []byte) []byte {
+			clear(b[min(len(b), i*page):min(len(b), (i+1)*page)])
+			return b
+		}
 	}
+
 	whole := usedRaftLog(t)
 	refused := 0
 	for _, file := range []string{votesName, filepath.Join(walName, metadb.FileName)} {
@@ -130,6 +140,7 @@ func TestADamagedRaftLogIsRefused(t *testing.T) {
 			if err := os.CopyFS(dir, os.DirFS(whole)); err != nil {
 				t.Fatal(err)
 			}
+
 			content, err := os.ReadFile(filepath.Join(dir, file))
 			if err == nil {
 				err = os.WriteFile(filepath.Join(dir, file), damage(content), fs.FileMode(fileMode))
@@ -137,13 +148,16 @@ func TestADamagedRaftLogIsRefused(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			log, err := openLog(&disk{}, dir, slog.New(slog.DiscardHandler))
 			if err != nil {
-				if refused++; !errors.Is(err, errNoStore) || !strings.Contains(err.Error(), "bizra voter replace") {
+				refused++
+				if !errors.Is(err, errNoStore) || !strings.Contains(err.Error(), "bizra voter replace") {
 					t.Errorf("%s, %s: %v", file, name, err)
 				}
 				continue
 			}
+
 			term, err1 := log.GetUint64([]byte(currentTermKey))
 			last, err2 := log.LastIndex()
 			if err := errors.Join(err1, err2, log.Close()); err != nil || term != 7 || last != 10 {
@@ -151,13 +165,14 @@ func TestADamagedRaftLogIsRefused(t *testing.T) {
 			}
 		}
 	}
+
 	if refused < 8 {
 		t.Errorf("%d damages were refused: the test does not test", refused)
 	}
 }
 
-// If a store allows no gaps, Raft removes all entries after it has installed a snapshot, but still acknowledges the entries
-// after it. So the log must keep them.
+// If a store allows no gaps, Raft removes all entries after it has installed a snapshot, but still acknowledges the
+// entries after it. So the log must keep them.
 func TestInstalledSnapshotLeavesWhatIsAfterIt(t *testing.T) {
 	for name, c := range map[string]struct {
 		term        uint64 // term of the log's entries
@@ -176,10 +191,12 @@ func TestInstalledSnapshotLeavesWhatIsAfterIt(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
+
 			l := newLogStore(&watchedStore{backing: log, limit: time.Minute, report: func(err error) { t.Error(err) }}, func() bool { return false }, func(bool) {})
 			if err := l.installed(&pointer{Index: 100, Term: 3}); err != nil {
 				t.Fatal(err)
 			}
+
 			// Do what Raft does next; see its removeOldLogs.
 			if first, last, err := span(l); err != nil || last > 0 && l.DeleteRange(first, last) != nil {
 				t.Fatal(err)
@@ -187,12 +204,14 @@ func TestInstalledSnapshotLeavesWhatIsAfterIt(t *testing.T) {
 			if first, last, err := span(l); err != nil || first != c.first || last != c.last {
 				t.Errorf("entries %d to %d are left, want %d to %d: %v", first, last, c.first, c.last, err)
 			}
+
 			// A conflicting entry replaces the rest, this time completely.
 			if c.last > 0 {
 				if err := l.DeleteRange(101, c.last); err != nil {
 					t.Fatal(err)
 				}
 			}
+
 			if err := l.StoreLogs([]*raft.Log{{Index: 101, Term: 4}, {Index: 102, Term: 4}}); err != nil {
 				t.Fatal(err)
 			}
@@ -203,30 +222,36 @@ func TestInstalledSnapshotLeavesWhatIsAfterIt(t *testing.T) {
 	}
 }
 
-// An incomplete record at the end of the log, as after a power failure, may only cost entries that were not acknowledged.
+// An incomplete record at the end of the log, as after a power failure, may only cost entries that were not
+// acknowledged.
 func TestTornTailOfTheWriteAheadLog(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), raftName)
 	log := openRaftLog(t, dir)
 	if err := log.SetUint64([]byte(currentTermKey), 1); err != nil {
 		t.Fatal(err)
 	}
+
 	for i := uint64(1); i <= 20; i++ {
 		if err := log.StoreLog(&raft.Log{Index: i, Term: 1, Data: []byte(strings.Repeat("x", 500))}); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	segments, err := filepath.Glob(filepath.Join(dir, walName, "*.wal"))
 	if err != nil || len(segments) != 1 {
 		t.Fatalf("%v: %v", segments, err)
 	}
+
 	whole, err := os.ReadFile(segments[0])
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	end := lastNonZero(whole) + 1
 	if err := log.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	torn := 0
 	for cut := 1; cut < 600; cut += 37 { // bytes of the last entry
 		damaged := slices.Clone(whole)
@@ -234,6 +259,7 @@ func TestTornTailOfTheWriteAheadLog(t *testing.T) {
 		if err := os.WriteFile(segments[0], damaged, fs.FileMode(fileMode)); err != nil {
 			t.Fatal(err)
 		}
+
 		log := openRaftLog(t, dir)
 		last, err := log.LastIndex()
 		if err != nil || last < 18 {
@@ -242,11 +268,13 @@ func TestTornTailOfTheWriteAheadLog(t *testing.T) {
 		if last < 20 {
 			torn++
 		}
+
 		var entry raft.Log
 		if err := errors.Join(log.GetLog(last, &entry), log.StoreLog(&raft.Log{Index: last + 1, Term: 2}), log.Close()); err != nil {
 			t.Errorf("%d bytes torn off: %v", cut, err)
 		}
 	}
+
 	if torn < 10 {
 		t.Errorf("an entry was torn %d times: the test does not test", torn)
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// raftLogger writes the messages of Raft and its log store, which use hclog, to an slog logger. It implements the methods that
-// they call.
+// raftLogger writes the messages of Raft and its log store, which use hclog, to an slog logger. It implements the
+// methods that they call.
 type raftLogger struct {
 	hclog.Logger // ignores everything
 	slog         *slog.Logger
@@ -63,12 +63,14 @@ func (l *raftLogger) log(level slog.Level, msg string, args []any) {
 	if !l.slog.Enabled(context.Background(), level) {
 		return
 	}
+
 	for i, arg := range args {
 		if f, ok := arg.(hclog.Format); ok && len(f) > 0 {
 			format, _ := f[0].(string)
 			args[i] = fmt.Sprintf(format, f[1:]...)
 		}
 	}
+
 	l.slog.Log(context.Background(), level, msg, args...)
 }
 

@@ -18,10 +18,12 @@ func (r *Region) Read(ctx context.Context, fn func(StateMachine) error) error {
 	if err := r.Failed(); err != nil {
 		return err
 	}
+
 	rf := r.raft.Load()
 	if rf == nil || rf.State() != raft.Leader {
 		return ErrNotLeader
 	}
+
 	term := rf.CurrentTerm()
 	if err := r.reads.wait(ctx, r.closing); err != nil {
 		return errors.Join(err, r.Failed())
@@ -47,6 +49,7 @@ func (r *Region) barrier() error {
 		return err
 	}
 	defer r.inFlight.Done()
+
 	switch err := r.raft.Load().Barrier(r.cfg.RPCTimeout).Error(); {
 	case err == nil:
 		r.writesRefused.Store(nil)
@@ -82,6 +85,7 @@ func (b *sharedBarrier) wait(ctx context.Context, closing <-chan struct{}) error
 		b.next = &pendingBarrier{done: make(chan struct{})}
 		go b.run(b.next)
 	}
+
 	next := b.next
 	b.mu.Unlock()
 	select {

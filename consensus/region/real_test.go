@@ -70,14 +70,17 @@ func verifyReal(_ context.Context, dir string, _ fsm.Progress) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	err = fsm.Check(context.Background(), st, fsm.Config{Region: "a"}, func(string, int64, int64) {})
 	if err != nil {
 		return 0, errors.Join(err, st.Close())
 	}
+
 	m, err := fsm.Open(st, fsm.Config{Region: "a"})
 	if err != nil {
 		return 0, errors.Join(err, st.Close())
 	}
+
 	index, _ := m.AppliedIndex()
 	return index, errors.Join(m.Close(), st.Close())
 }
@@ -92,6 +95,7 @@ func newReal(t *testing.T, tune ...func(n *realNode, cfg *Config)) *realRegion {
 	for range 3 {
 		hosts = append(hosts, newHost(t))
 	}
+
 	ids := introduce(hosts...)
 	for i, h := range hosts {
 		n := &realNode{id: raft.ServerID(ids[i].String()), home: t.TempDir(), host: h, access: accessFor(t, ids...)}
@@ -100,6 +104,7 @@ func newReal(t *testing.T, tune ...func(n *realNode, cfg *Config)) *realRegion {
 		}
 		c.nodes = append(c.nodes, n)
 	}
+
 	var started sync.WaitGroup
 	for _, n := range c.nodes {
 		r := c.prepare(n)
@@ -111,6 +116,7 @@ func newReal(t *testing.T, tune ...func(n *realNode, cfg *Config)) *realRegion {
 			}
 		}()
 	}
+
 	started.Wait()
 	t.Cleanup(func() {
 		for _, n := range c.nodes {
@@ -119,9 +125,11 @@ func newReal(t *testing.T, tune ...func(n *realNode, cfg *Config)) *realRegion {
 			}
 		}
 	})
+
 	if t.Failed() {
 		t.FailNow()
 	}
+
 	c.elect()
 	return c
 }
@@ -149,16 +157,22 @@ func (c *realRegion) prepare(n *realNode) *Region {
 		}
 		return nil, errors.New("it is down")
 	}
+
 	var founders []raft.ServerID
 	for _, o := range c.nodes {
 		founders = append(founders, o.id)
 	}
+
 	cfg := Config{
-		Home: n.home, Network: HostNetwork(n.host, n.access), Founders: founders, Document: c.fed.Document.Canonical(),
+		Home:     n.home,
+		Network:  HostNetwork(n.host, n.access),
+		Founders: founders,
+		Document: c.fed.Document.Canonical(),
 		OpenState: func(dir string) (StateMachine, error) {
 			n.opened++
 			return openReal(dir)
-		}, VerifyState: verifyReal,
+		},
+		VerifyState: verifyReal,
 		AskPeer: func(_ context.Context, id raft.ServerID) (Peer, error) {
 			o, err := find(id)
 			if err != nil {
@@ -166,19 +180,32 @@ func (c *realRegion) prepare(n *realNode) *Region {
 			}
 			return Peer{Phase: o.Phase(), ClockMillis: time.Now().UnixMilli(), DiskLow: true}, nil
 		},
-		SnapshotEntries: 30, TrailingEntries: 5, SealInterval: 50 * time.Millisecond, PhaseInterval: 20 * time.Millisecond,
-		HeartbeatTimeout: steadyTimeout, ElectionTimeout: steadyTimeout, LeaseTimeout: steadyTimeout - time.Second,
+		SnapshotEntries:  30,
+		TrailingEntries:  5,
+		SealInterval:     50 * time.Millisecond,
+		PhaseInterval:    20 * time.Millisecond,
+		HeartbeatTimeout: steadyTimeout,
+		ElectionTimeout:  steadyTimeout,
+		LeaseTimeout:     steadyTimeout - time.Second,
 	}
+
 	cfg.ignoreEvents()
 	cfg.OnFailure = func(err error) { n.mu.Lock(); n.failure = err; n.mu.Unlock() }
-	cfg.Hooks.RPCRefused = func(_ raft.ServerID, err error) { c.mu.Lock(); c.refused = append(c.refused, err); c.mu.Unlock() }
+	cfg.Hooks.RPCRefused = func(_ raft.ServerID, err error) {
+		c.mu.Lock()
+		c.refused = append(c.refused, err)
+		c.mu.Unlock()
+	}
+
 	for _, tune := range c.tune {
 		tune(n, &cfg)
 	}
+
 	r, err := New(cfg)
 	if err != nil {
 		c.t.Fatal(err)
 	}
+
 	n.mu.Lock()
 	n.region = r
 	n.mu.Unlock()
@@ -195,6 +222,7 @@ func (c *realRegion) leader() *realNode {
 			if r == nil || !r.IsLeader() {
 				continue
 			}
+
 			ctx, cancel := context.WithTimeout(c.t.Context(), time.Second)
 			_, err := r.Stamp(ctx)
 			cancel()
@@ -205,6 +233,7 @@ func (c *realRegion) leader() *realNode {
 		}
 		return false
 	})
+
 	return found
 }
 
@@ -216,8 +245,10 @@ func (c *realRegion) submit(n *realNode, agent *fsmtest.Sender, session string) 
 	if err := env.Verify(); err != nil {
 		c.t.Fatal(err)
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), check.Patience)
 	defer cancel()
+
 	receipts, err := propose(ctx, n.current(), env.Canonical())
 	if err != nil {
 		c.t.Fatal(err)
@@ -303,6 +334,7 @@ func TestRealRegion(t *testing.T) {
 				}
 			}
 		})
+
 		if n.failure != nil {
 			t.Errorf("%s stopped: %v", n.id, n.failure)
 		}
@@ -335,14 +367,17 @@ func TestRealRegionAttests(t *testing.T) {
 			}
 		}
 	}
+
 	if _, err := l.current().Attest(t.Context(), fsm.EncodeSeal()); err == nil {
 		t.Error("a seal was taken for an attestation")
 	}
+
 	for _, repeated := range []bool{false, true} {
 		if res, err := l.current().Attest(t.Context(), c.fed.Certify(seal)); err != nil || !res.Accepted() || res.Repeated != repeated {
 			t.Fatalf("%+v, %v", res, err)
 		}
 	}
+
 	for _, n := range c.nodes {
 		check.Eventually(t, check.Patience, "all to have the certificate", func() (ok bool) {
 			n.view(t, func(v *fsm.View) {
@@ -366,8 +401,10 @@ func TestRealRegionAttestsNoLongerThanAsked(t *testing.T) {
 		}
 	}
 	defer cuts.heal()
+
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
 	defer cancel()
+
 	if _, err := l.current().Attest(ctx, fsm.EncodeVote("b", 1, nil, nil)); !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, ErrUnknownOutcome) {
 		t.Errorf("after the context ended: %v", err)
 	}
@@ -383,8 +420,13 @@ func TestRealRegionRefusesOthers(t *testing.T) {
 		stranger.Peerstore().AddAddrs(n.host.ID(), n.host.Addrs(), time.Hour)
 		ids = append(ids, n.host.ID())
 	}
-	trans := newTestTransport(transportConfig{Network: HostNetwork(stranger, accessFor(t, ids...)), Admit: func(raft.ServerID, any) error { return nil }})
+
+	trans := newTestTransport(transportConfig{
+		Network: HostNetwork(stranger, accessFor(t, ids...)),
+		Admit:   func(raft.ServerID, any) error { return nil },
+	})
 	defer trans.Close()
+
 	term := l.current().Status().Term
 	name := stranger.ID().String()
 	for _, as := range []string{name, string(l.id)} {
@@ -396,6 +438,7 @@ func TestRealRegionRefusesOthers(t *testing.T) {
 			}
 		}
 	}
+
 	if got := l.current().Status().Term; got != term {
 		t.Errorf("a stranger has moved the term from %d to %d", term, got)
 	}

@@ -38,22 +38,41 @@ const receiveLogInterval = 10 * time.Second
 
 // receive stores and verifies a snapshot. It returns the name that Raft gets as the body. release must be called when
 // Raft has answered.
-func (s *snapshots) receive(ctx context.Context, from raft.ServerID, request *raft.InstallSnapshotRequest, body io.Reader) (name string, release func(), err error) {
+func (s *snapshots) receive(
+	ctx context.Context, from raft.ServerID, request *raft.InstallSnapshotRequest, body io.Reader,
+) (name string, release func(), err error) {
 	configuration, err := decodeConfiguration(request.Configuration)
 	if err != nil {
 		return "", nil, err
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
-	r := &snapshotReceiver{store: s, from: from, term: request.Term, total: request.Size, began: time.Now(), logged: time.Now(), cancel: cancel, ended: make(chan struct{}),
-		pointer: pointer{Index: request.LastLogIndex, Term: request.LastLogTerm, Configuration: configuration, ConfigurationIndex: request.ConfigurationIndex}}
+	r := &snapshotReceiver{
+		store:  s,
+		from:   from,
+		term:   request.Term,
+		total:  request.Size,
+		began:  time.Now(),
+		logged: time.Now(),
+		cancel: cancel,
+		ended:  make(chan struct{}),
+		pointer: pointer{
+			Index:              request.LastLogIndex,
+			Term:               request.LastLogTerm,
+			Configuration:      configuration,
+			ConfigurationIndex: request.ConfigurationIndex,
+		},
+	}
 	if err := s.begin(ctx, r); err != nil {
 		cancel()
 		return "", nil, err
 	}
+
 	r.logger.Info("receiving a snapshot", "bytes", r.total, "index", r.pointer.Index)
 	if err := r.run(ctx, body); err != nil {
 		return "", nil, errors.Join(fmt.Errorf("receive snapshot %s: %w", r.id, err), r.end())
 	}
+
 	r.logger.Info("received and verified a snapshot", "took", time.Since(r.began))
 	return r.id, func() {
 		if err := r.end(); err != nil {
@@ -78,8 +97,10 @@ func (s *snapshots) begin(ctx context.Context, r *snapshotReceiver) error {
 		}
 		s.mu.Unlock()
 		if before.term > r.term {
-			return fmt.Errorf("a leader of term %d is already sending a snapshot, and this one has term %d", before.term, r.term)
+			return fmt.Errorf("a leader of term %d is already sending a snapshot, and this one has term %d",
+				before.term, r.term)
 		}
+
 		before.cancel()
 		select {
 		case <-before.ended:
@@ -93,6 +114,7 @@ func (s *snapshots) begin(ctx context.Context, r *snapshotReceiver) error {
 func (r *snapshotReceiver) end() error {
 	r.cancel()
 	defer close(r.ended)
+
 	s := r.store
 	s.mu.Lock()
 	taken := r.taken
@@ -104,8 +126,10 @@ func (r *snapshotReceiver) end() error {
 	if !taken {
 		err = errors.Join(s.disk.remove(r.dir()+"."+pointerName), s.removeCopy(r.dir()))
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.receiving = nil
 	return err
 }
@@ -119,10 +143,12 @@ func (r *snapshotReceiver) run(ctx context.Context, body io.Reader) error {
 	if err := s.disk.mkdir(dir); err != nil {
 		return err
 	}
+
 	free, err := s.space(dir)
 	if err != nil {
 		return err
 	}
+
 	claimed, err := unpack(readerFunc(func(b []byte) (int, error) {
 		if ctx.Err() != nil {
 			return 0, context.Cause(ctx)
@@ -135,6 +161,7 @@ func (r *snapshotReceiver) run(ctx context.Context, body io.Reader) error {
 	if err != nil {
 		return err
 	}
+
 	applied, err := s.verify(ctx, dir, func(stage string, done, total int64) {
 		r.checking.Store(new(fmt.Sprintf("%s, %d of %d", stage, done, total)))
 		r.progress()
@@ -150,15 +177,19 @@ func (r *snapshotReceiver) run(ctx context.Context, body io.Reader) error {
 
 func (r *snapshotReceiver) point(applied uint64) error {
 	dir := r.dir()
+
 	// The verification may have changed the store's files.
 	if err := r.store.disk.sync(dir); err != nil {
 		return err
 	}
+
 	size, err := sizeOf(dir)
 	if err != nil {
 		return err
 	}
-	r.pointer.Applied, r.pointer.StateBytes = min(applied, r.pointer.Index), size
+
+	r.pointer.Applied = min(applied, r.pointer.Index)
+	r.pointer.StateBytes = size
 	return r.store.disk.writePointer(dir+"."+pointerName, &r.pointer)
 }
 

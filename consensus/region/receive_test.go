@@ -19,7 +19,9 @@ import (
 func slowVerification(t *testing.T, slow *atomic.Int64) *cluster {
 	t.Helper()
 	return newCluster(t, 3, func(_ raft.ServerID, cfg *Config) {
-		cfg.SnapshotEntries, cfg.TrailingEntries, cfg.SealInterval = 50, 100, 50*time.Millisecond
+		cfg.SnapshotEntries = 50
+		cfg.TrailingEntries = 100
+		cfg.SealInterval = 50 * time.Millisecond
 		cfg.VerifyState = func(ctx context.Context, dir string, progress fsm.Progress) (uint64, error) {
 			progress("ledger", 1, 2)
 			select {
@@ -32,8 +34,8 @@ func slowVerification(t *testing.T, slow *atomic.Int64) *cluster {
 	})
 }
 
-// While a voter receives and verifies a snapshot, many more entries are committed than the log normally keeps. The voter must
-// still catch up with this one snapshot, and not need another one each time.
+// While a voter receives and verifies a snapshot, many more entries are committed than the log normally keeps. The
+// voter must still catch up with this one snapshot, and not need another one each time.
 func TestAReceiverIsNotOutrun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		slow := &atomic.Int64{}
@@ -44,7 +46,9 @@ func TestAReceiverIsNotOutrun(t *testing.T) {
 		away := c.others(l)[0]
 		c.crash(away)
 		gone := l.current().Status().LastIndex
-		check.Eventually(t, time.Minute, "the log to be cut", func() bool { return l.current().Status().SnapshotIndex > gone+200 })
+		check.Eventually(t, time.Minute, "the log to be cut", func() bool {
+			return l.current().Status().SnapshotIndex > gone+200
+		})
 
 		slow.Store(8_000)
 		opened, from := away.opens(), l.current().Status().LastIndex
@@ -89,10 +93,13 @@ func TestAReceiverVotes(t *testing.T) {
 		c.crash(l)
 		check.Eventually(t, 10*time.Second, "the third voter to be elected", third.current().IsLeader)
 		if !verifying() {
-			t.Errorf("the voter had ended to verify the snapshot, and says %q: the test does not test", away.current().Status().Receiving)
+			t.Errorf("the voter had ended to verify the snapshot, and says %q: the test does not test",
+				away.current().Status().Receiving)
 		}
 		// The new leader sends its own snapshot, which cancels the old leader's.
-		check.Eventually(t, time.Minute, "the voter to catch up", func() bool { return slices.Equal(away.fake().entries(), third.fake().entries()) })
+		check.Eventually(t, time.Minute, "the voter to catch up", func() bool {
+			return slices.Equal(away.fake().entries(), third.fake().entries())
+		})
 		if s := away.current().Status(); s.Receiving != "" {
 			t.Errorf("after it caught up, its status says: %s", s.Receiving)
 		}

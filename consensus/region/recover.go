@@ -32,22 +32,33 @@ type Recovery struct {
 }
 
 // OpenRecovery opens the Raft store of a home. copyState must copy the home's state durably into a directory.
-func OpenRecovery(home string, id raft.ServerID, copyState func(from, to string) error, logger *slog.Logger) (r *Recovery, err error) {
+func OpenRecovery(
+	home string, id raft.ServerID, copyState func(from, to string) error, logger *slog.Logger,
+) (r *Recovery, err error) {
 	return openRecovery(&disk{}, home, id, copyState, logger)
 }
 
-func openRecovery(d *disk, home string, id raft.ServerID, copyState func(from, to string) error, logger *slog.Logger) (r *Recovery, err error) {
-	s := &snapshots{dir: filepath.Join(home, snapshotsName), stateDir: filepath.Join(home, stateName), disk: d, logger: logger}
+func openRecovery(
+	d *disk, home string, id raft.ServerID, copyState func(from, to string) error, logger *slog.Logger,
+) (r *Recovery, err error) {
+	s := &snapshots{
+		dir:      filepath.Join(home, snapshotsName),
+		stateDir: filepath.Join(home, stateName),
+		disk:     d,
+		logger:   logger,
+	}
 	if there, err := exists(filepath.Join(home, raftName, votesName)); err != nil || !there {
 		return nil, errors.Join(err, fmt.Errorf("%w: %s: use a voter that still has its disk", errNoStore, home))
 	}
 	if err := openSnapshots(s); err != nil {
 		return nil, err
 	}
+
 	log, err := openLog(d, filepath.Join(home, raftName), logger)
 	if err != nil {
 		return nil, err
 	}
+
 	r = &Recovery{id: id, snapshots: s, log: log}
 	defer func() {
 		if err != nil {
@@ -55,12 +66,14 @@ func openRecovery(d *disk, home string, id raft.ServerID, copyState func(from, t
 			r = nil
 		}
 	}()
+
 	if r.stored, err = readLogState(log, s.newest()); err != nil {
 		return r, err
 	}
 	if !r.stored.commands {
 		return r, fmt.Errorf("%w: its Raft log is empty: use a voter that has the ledger", errNoStore)
 	}
+
 	alone, err := r.isOnlyVoter()
 	if err != nil {
 		return r, err
@@ -68,37 +81,56 @@ func openRecovery(d *disk, home string, id raft.ServerID, copyState func(from, t
 	if alone {
 		return r, errNothingToRecover
 	}
-	r.Term, r.Index = r.stored.term, r.stored.last+1
+
+	r.Term = r.stored.term
+	r.Index = r.stored.last + 1
 	if p := s.newest(); p != nil {
 		r.Index = max(r.Index, p.Index+1)
 	}
+
 	r.Dir = s.path(fmt.Sprintf("%srecovery-%d", incomingPrefix, r.Index))
 	return r, copyState(s.stateDir, r.Dir)
 }
 
-// OpenMemberRecovery is [OpenRecovery] for the home of a member, which has never voted and has its state in memberState. It makes a Raft
-// store. The home remains a member's until that gets its name, as the last step of [Recovery.Install].
-func OpenMemberRecovery(home, memberState string, id raft.ServerID, copyState func(from, to string) error, logger *slog.Logger) (r *Recovery, err error) {
+// OpenMemberRecovery is [OpenRecovery] for the home of a member, which has never voted and has its state in
+// memberState. It makes a Raft store. The home remains a member's until that gets its name, as the last step of
+// [Recovery.Install].
+func OpenMemberRecovery(
+	home, memberState string, id raft.ServerID, copyState func(from, to string) error, logger *slog.Logger,
+) (r *Recovery, err error) {
 	return openMemberRecovery(&disk{}, home, memberState, id, copyState, logger)
 }
 
-func openMemberRecovery(d *disk, home, memberState string, id raft.ServerID, copyState func(from, to string) error, logger *slog.Logger) (r *Recovery, err error) {
+func openMemberRecovery(
+	d *disk, home, memberState string, id raft.ServerID, copyState func(from, to string) error, logger *slog.Logger,
+) (r *Recovery, err error) {
 	if there, err := exists(memberState); err != nil || !there {
 		return nil, errors.Join(err, fmt.Errorf("%w: %s has no ledger either: use a node that has it", errNoStore, home))
 	}
-	r = &Recovery{id: id, made: filepath.Join(home, newRaftName), Term: bootstrapIndexTerm, Index: bootstrapIndexTerm,
-		snapshots: &snapshots{dir: filepath.Join(home, snapshotsName), stateDir: filepath.Join(home, stateName), disk: d, logger: logger}}
+
+	r = &Recovery{
+		id: id, made: filepath.Join(home, newRaftName), Term: bootstrapIndexTerm, Index: bootstrapIndexTerm,
+		snapshots: &snapshots{
+			dir:      filepath.Join(home, snapshotsName),
+			stateDir: filepath.Join(home, stateName),
+			disk:     d,
+			logger:   logger,
+		},
+	}
+
 	for _, leftover := range []string{r.made, r.snapshots.dir, r.snapshots.stateDir} {
 		if err := d.remove(leftover); err != nil {
 			return nil, err
 		}
 	}
+
 	if err := openSnapshots(r.snapshots); err != nil {
 		return nil, err
 	}
 	if r.log, err = openLog(d, r.made, logger); err != nil {
 		return nil, err
 	}
+
 	err = r.log.SetUint64([]byte(currentTermKey), r.Term)
 	if err == nil {
 		r.Dir = r.snapshots.path(incomingPrefix + "recovery")
@@ -115,19 +147,23 @@ func (r *Recovery) isOnlyVoter() (bool, error) {
 	var c raft.Configuration
 	from := uint64(0)
 	if p := r.snapshots.newest(); p != nil {
-		c, from = p.Configuration, p.Index+1
+		c = p.Configuration
+		from = p.Index + 1
 	}
+
 	err := r.entries(from, func(entry *raft.Log) (err error) {
 		if entry.Type == raft.LogConfiguration {
 			c, err = decodeConfiguration(entry.Data)
 		}
 		return err
 	})
+
 	for _, s := range c.Servers {
 		if s.Suffrage == raft.Voter && s.ID != r.id {
 			return false, err
 		}
 	}
+
 	return true, err
 }
 
@@ -149,8 +185,10 @@ func (r *Recovery) entries(from uint64, fn func(*raft.Log) error) error {
 func (r *Recovery) Replay(state StateMachine) error {
 	applied, _ := state.AppliedIndex()
 	if r.stored.last > applied && r.stored.first > applied+1 {
-		return fmt.Errorf("%w: the state is at index %d, and the log begins at %d", errBehindSnapshot, applied, r.stored.first)
+		return fmt.Errorf("%w: the state is at index %d, and the log begins at %d",
+			errBehindSnapshot, applied, r.stored.first)
 	}
+
 	return r.entries(applied+1, func(entry *raft.Log) error {
 		if entry.Type != raft.LogCommand {
 			return nil
@@ -160,8 +198,8 @@ func (r *Recovery) Replay(state StateMachine) error {
 	})
 }
 
-// TakeTexts copies the texts of a backup into the home, without those that were erased. erasures has every erasure of the ledger.
-// It takes only texts of the first kept entries, because later indexes will belong to other entries.
+// TakeTexts copies the texts of a backup into the home, without those that were erased. erasures has every erasure of
+// the ledger. It takes only texts of the first kept entries, because later indexes will belong to other entries.
 func (r *Recovery) TakeTexts(backup string, kept int64, erasures []fsm.Erasure) error {
 	texts, err := textstore.Open(filepath.Join(filepath.Dir(r.snapshots.dir), textsName))
 	if err != nil {
@@ -179,12 +217,19 @@ func (r *Recovery) Install(applied uint64) error {
 	if err != nil {
 		return err
 	}
-	p := &pointer{Index: applied, Term: r.Term, ConfigurationIndex: applied, Applied: applied, StateBytes: size,
-		Configuration: raft.Configuration{Servers: []raft.Server{{Suffrage: raft.Voter, ID: r.id, Address: raft.ServerAddress(r.id)}}}}
+
+	p := &pointer{
+		Index: applied, Term: r.Term, ConfigurationIndex: applied, Applied: applied, StateBytes: size,
+		Configuration: raft.Configuration{
+			Servers: []raft.Server{{Suffrage: raft.Voter, ID: r.id, Address: raft.ServerAddress(r.id)}},
+		},
+	}
+
 	s := r.snapshots
 	if err := errors.Join(s.disk.sync(r.Dir), s.disk.writePointer(r.Dir+"."+pointerName, p)); err != nil {
 		return err
 	}
+
 	id := filepath.Base(r.Dir)[len(incomingPrefix):]
 	r.Dir = "" // Close must not remove it now; the next start removes it if the file swap does not name it
 	if err := s.disk.write(s.path(swapName), []byte(id)); err != nil {
@@ -193,6 +238,7 @@ func (r *Recovery) Install(applied uint64) error {
 	if err := errors.Join(s.finishSwap(id), s.clean()); err != nil || r.made == "" {
 		return err
 	}
+
 	log := r.log
 	r.log = nil
 	if err := log.Close(); err != nil {
@@ -210,6 +256,7 @@ func (r *Recovery) Close() error {
 	if r.log == nil {
 		return err
 	}
+
 	err = errors.Join(err, closeNamed("the Raft log", r.log))
 	if r.made != "" {
 		err = errors.Join(err, os.RemoveAll(r.made), os.RemoveAll(r.snapshots.dir))

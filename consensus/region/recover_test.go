@@ -15,7 +15,8 @@ import (
 	"github.com/bizra/bizra/fsm"
 )
 
-// survivorHome creates the home of one of three voters. Its log has five proofs, and its state has applied three of them.
+// survivorHome creates the home of one of three voters. Its log has five proofs, and its state has applied three of
+// them.
 func survivorHome(t *testing.T) string {
 	t.Helper()
 	home := t.TempDir()
@@ -23,11 +24,13 @@ func survivorHome(t *testing.T) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	three := raft.Configuration{}
 	for i := range 3 {
 		id := fmt.Sprintf("node-%d", i+1)
 		three.Servers = append(three.Servers, raft.Server{ID: raft.ServerID(id), Address: raft.ServerAddress(id)})
 	}
+
 	logs := []*raft.Log{{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(three)}}
 	var commands []fsm.Command
 	for i := uint64(2); i <= 6; i++ {
@@ -35,10 +38,12 @@ func survivorHome(t *testing.T) string {
 		logs = append(logs, &raft.Log{Index: i, Term: 2, Data: data})
 		commands = append(commands, fsm.Command{Index: i, Term: 2, Data: data})
 	}
+
 	state, err := openFake(filepath.Join(home, stateName))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_, err = state.Apply(commands[:3])
 	if err := errors.Join(err, state.Sync(), log.SetUint64([]byte(currentTermKey), 2), log.StoreLogs(logs), log.Close()); err != nil {
 		t.Fatal(err)
@@ -60,22 +65,29 @@ func recoverHome(d *disk, home string) error {
 	if err != nil {
 		return err
 	}
+
 	state, err := openFake(r.Dir)
 	if err == nil {
 		err = r.Replay(state)
 	}
 	if err == nil {
-		_, err = state.Apply([]fsm.Command{{Index: r.Index, Term: r.Term, Data: fsm.EncodeProofs(1, [][]byte{[]byte("generation")})}})
+		_, err = state.Apply([]fsm.Command{
+			{Index: r.Index, Term: r.Term, Data: fsm.EncodeProofs(1, [][]byte{[]byte("generation")})},
+		})
 	}
+
 	if err == nil {
 		err = errors.Join(state.Sync(), r.Install(r.Index))
 	}
 	return errors.Join(err, r.Close())
 }
 
-// Each step of a recovery is interrupted once. The home must then be unchanged, so that the command can be repeated, or be recovered.
+// Each step of a recovery is interrupted once. The home must then be unchanged, so that the command can be repeated, or
+// be recovered.
 func TestCrashWhileRecovering(t *testing.T) {
-	crashed, before, after := 0, 0, 0
+	crashed := 0
+	before := 0
+	after := 0
 	for stop := 1; ; stop++ {
 		home := survivorHome(t)
 		var steps []string
@@ -85,10 +97,12 @@ func TestCrashWhileRecovering(t *testing.T) {
 			}
 			return nil
 		}}, home)
+
 		at := steps[len(steps)-1]
 		if err != nil && !errors.Is(err, errCrash) {
 			t.Fatalf("crash at %s: %v", at, err)
 		}
+
 		done := err == nil
 		switch err := recoverHome(&disk{}, home); {
 		case err == nil && after == 0:
@@ -98,13 +112,16 @@ func TestCrashWhileRecovering(t *testing.T) {
 		default:
 			t.Errorf("crash at %s: again: %v", at, err)
 		}
+
 		checkRecovered(t, home, at)
 		if done {
 			t.Logf("%d steps: %s", len(steps), strings.Join(steps, ", "))
 			break
 		}
+
 		crashed++
 	}
+
 	if crashed < 12 || before < 3 || after < 3 {
 		t.Errorf("%d crashes, %d before it was decided and %d after: the test does not test", crashed, before, after)
 	}
@@ -119,6 +136,7 @@ func checkRecovered(t *testing.T, home, at string) {
 	if want := []string{"proof 2", "proof 3", "proof 4", "proof 5", "proof 6", "generation"}; !slices.Equal(state.entries(), want) {
 		t.Errorf("crash at %s: the ledger is %q, want %q", at, state.entries(), want)
 	}
+
 	p, err := readPointer(filepath.Join(home, snapshotsName, pointerName))
 	if err != nil || p == nil || p.Index != 7 || p.Applied != 7 || p.Term != 2 || len(p.Configuration.Servers) != 1 || p.Configuration.Servers[0].ID != "node-1" {
 		t.Errorf("crash at %s: the pointer is %+v (%v)", at, p, err)
@@ -140,17 +158,22 @@ func recoverMember(d *disk, home string) error {
 	if err != nil {
 		return err
 	}
+
 	state, err := openFake(r.Dir)
 	if err == nil {
-		_, err = state.Apply([]fsm.Command{{Index: r.Index, Term: r.Term, Data: fsm.EncodeProofs(1, [][]byte{[]byte("generation")})}})
+		_, err = state.Apply([]fsm.Command{
+			{Index: r.Index, Term: r.Term, Data: fsm.EncodeProofs(1, [][]byte{[]byte("generation")})},
+		})
 	}
+
 	if err == nil {
 		err = errors.Join(state.Sync(), r.Install(r.Index))
 	}
 	return errors.Join(err, r.Close())
 }
 
-// Each step is interrupted once. The home must then still be a member's, so that the command can be repeated, or that of the only voter.
+// Each step is interrupted once. The home must then still be a member's, so that the command can be repeated, or that
+// of the only voter.
 func TestCrashWhileRecoveringAMember(t *testing.T) {
 	for stop := 1; ; stop++ {
 		home := t.TempDir()
@@ -161,9 +184,11 @@ func TestCrashWhileRecoveringAMember(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		steps, at := 0, ""
 		err = recoverMember(&disk{hook: func(step string) error {
-			if steps, at = steps+1, step; steps >= stop {
+			steps, at = steps+1, step
+			if steps >= stop {
 				return errCrash
 			}
 			return nil
@@ -171,6 +196,7 @@ func TestCrashWhileRecoveringAMember(t *testing.T) {
 		if err != nil && !errors.Is(err, errCrash) {
 			t.Fatalf("crash at %s: %v", at, err)
 		}
+
 		votes, existsErr := exists(filepath.Join(home, raftName))
 		if existsErr != nil || err == nil && !votes {
 			t.Fatalf("crash at %s: the home votes: %v, %v", at, votes, existsErr)
@@ -180,15 +206,18 @@ func TestCrashWhileRecoveringAMember(t *testing.T) {
 				t.Errorf("crash at %s: again: %v", at, err)
 			}
 		}
+
 		log, logErr := openLog(&disk{}, filepath.Join(home, raftName), slog.New(slog.DiscardHandler))
 		if logErr != nil {
 			t.Fatalf("crash at %s: %v", at, logErr)
 		}
+
 		term, termErr := log.GetUint64([]byte(currentTermKey))
 		p, pointerErr := readPointer(filepath.Join(home, snapshotsName, pointerName))
 		if e := errors.Join(termErr, pointerErr, log.Close()); e != nil || p == nil || p.Index != 1 || p.Term != 1 || term != 1 || p.Configuration.Servers[0].ID != "node-9" {
 			t.Errorf("crash at %s: term %d, pointer %+v, %v", at, term, p, e)
 		}
+
 		checkNothingLeft(t, home, at)
 		if err == nil {
 			if steps < 12 {

@@ -71,27 +71,45 @@ func New(cfg Config) (*Region, error) {
 	if cfg.SealInterval < 0 {
 		return nil, fmt.Errorf("region: the seal interval is %v: it must be positive", cfg.SealInterval)
 	}
-	r := &Region{cfg: cfg, disk: &disk{}, maintainCh: make(chan struct{}, 1), clockCh: make(chan struct{}, 1), running: make(chan struct{})}
+
+	r := &Region{
+		cfg:        cfg,
+		disk:       &disk{},
+		maintainCh: make(chan struct{}, 1),
+		clockCh:    make(chan struct{}, 1),
+		running:    make(chan struct{}),
+	}
+
 	r.id = cfg.Network.Local()
 	if err := raft.ValidateConfig(cfg.raft(r.id)); err != nil {
 		return nil, fmt.Errorf("region: %w", err)
 	}
+
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	r.closing = r.ctx.Done()
 	r.sealed.Store(-1)
 	r.diskSpace = newDiskMonitor(cfg)
 	r.gate.steady = r.clockSteady
 	r.gate.refuse(ErrNotLeader)
-	r.reads.barrier, r.reads.busy = r.barrier, make(chan struct{}, 1)
+	r.reads.barrier = r.barrier
+	r.reads.busy = make(chan struct{}, 1)
 	r.snapshots = &snapshots{
 		dir: r.path(snapshotsName), stateDir: r.path(stateName), disk: r.disk, logger: cfg.Logger,
 		verify: cfg.VerifyState, space: cfg.FreeSpace,
 	}
 	r.replica = &replica{
-		open: func() (StateMachine, error) { return cfg.OpenState(r.path(stateName)) }, snapshots: r.snapshots,
-		align: func(p *pointer) error { return r.logs.installed(p) }, limit: applyLimit, fail: r.fail, failed: r.Failed, onConfiguration: r.onConfiguration, onApplied: r.onApplied,
-		onOpened: r.onStateOpened, onCopied: func(dir string) error { return r.texts.LinkTo(dir) },
+		open:            func() (StateMachine, error) { return cfg.OpenState(r.path(stateName)) },
+		snapshots:       r.snapshots,
+		align:           func(p *pointer) error { return r.logs.installed(p) },
+		limit:           applyLimit,
+		fail:            r.fail,
+		failed:          r.Failed,
+		onConfiguration: r.onConfiguration,
+		onApplied:       r.onApplied,
+		onOpened:        r.onStateOpened,
+		onCopied:        func(dir string) error { return r.texts.LinkTo(dir) },
 	}
+
 	r.snapshots.checkpoint = r.replica.checkpoint
 	return r, nil
 }
@@ -108,6 +126,7 @@ func (r *Region) Start(ctx context.Context) (err error) {
 			r.undoStart()
 		}
 	}()
+
 	if err := r.openHome(); err != nil {
 		return err
 	}
@@ -124,6 +143,7 @@ func (r *Region) Start(ctx context.Context) (err error) {
 			return err
 		}
 	}
+
 	if r.Phase() == PhaseUnknown {
 		r.setPhase(PhaseStarted)
 	}
@@ -138,6 +158,7 @@ func (r *Region) mayVote(ctx context.Context) error {
 	if r.Phase() != PhasePast {
 		return nil
 	}
+
 	last, err := r.logs.LastIndex()
 	if err != nil {
 		return err
@@ -155,20 +176,26 @@ func (r *Region) openHome() error {
 	if err := openSnapshots(r.snapshots); err != nil {
 		return err
 	}
+
 	texts, err := textstore.Open(r.path(textsName))
 	if err != nil {
 		return err
 	}
+
 	r.texts = texts
 	backing, err := r.cfg.OpenLog(r.path(raftName))
 	if err != nil {
 		return err
 	}
+
 	backing = &textLog{textstore.Log{LogStore: backing, Texts: texts}, backing, backing}
 	r.logs = newLogStore(&watchedStore{backing: backing, limit: r.cfg.StoreLimit, report: r.fail}, r.IsLeader, r.onStored)
-	r.logs.needed, r.logs.spare, r.logs.cutEarly = r.needed, r.diskSpace.spareBytes, r.logCutEarly
+	r.logs.needed = r.needed
+	r.logs.spare = r.diskSpace.spareBytes
+	r.logs.cutEarly = r.logCutEarly
 	r.logs.allowed = r.overlapAllowed
-	r.logs.trailing, r.logs.trailingBytes = r.cfg.TrailingEntries, r.cfg.TrailingBytes
+	r.logs.trailing = r.cfg.TrailingEntries
+	r.logs.trailingBytes = r.cfg.TrailingBytes
 	r.replica.mu.Lock() // ReadStale may already be called
 	defer r.replica.mu.Unlock()
 	return r.replica.start()
@@ -177,9 +204,17 @@ func (r *Region) openHome() error {
 // startRaft runs NewRaft in its own goroutine, because logStore.GetLog ends the goroutine if it cannot read the log.
 func (r *Region) startRaft() error {
 	transport := newTransport(transportConfig{
-		Network: r.cfg.Network, Admit: r.admit, RPCTimeout: r.cfg.RPCTimeout,
-		TransferTimeout: r.cfg.ElectionTimeout, Stored: r.logs.await, Receive: r.snapshots.receive, Progress: &r.progress, Logger: r.cfg.Logger, OnRefused: r.cfg.Hooks.RPCRefused,
+		Network:         r.cfg.Network,
+		Admit:           r.admit,
+		RPCTimeout:      r.cfg.RPCTimeout,
+		TransferTimeout: r.cfg.ElectionTimeout,
+		Stored:          r.logs.await,
+		Receive:         r.snapshots.receive,
+		Progress:        &r.progress,
+		Logger:          r.cfg.Logger,
+		OnRefused:       r.cfg.Hooks.RPCRefused,
 	})
+
 	r.mu.Lock()
 	r.transport = transport
 	r.mu.Unlock()
@@ -192,6 +227,7 @@ func (r *Region) startRaft() error {
 			}
 			result <- err
 		}()
+
 		var rf *raft.Raft
 		rf, err = raft.NewRaft(r.raftConfig(), r.replica, r.logs, r.logs, r.snapshots, transport)
 		if err == nil {
@@ -199,9 +235,11 @@ func (r *Region) startRaft() error {
 			close(r.running)
 		}
 	}()
+
 	if err := <-result; err != nil {
 		return errors.Join(err, r.Failed())
 	}
+
 	r.diskSpace.check()
 	r.workers.Go(r.watchDisk)
 	r.workers.Go(r.followLeadership)
@@ -256,13 +294,16 @@ func (r *Region) admit(from raft.ServerID, command any) error {
 	case <-r.closing:
 		return ErrClosed
 	}
+
 	latest := r.raft.Load().GetConfiguration().Configuration()
 	r.mu.Lock()
-	committed, senders := r.committed, r.senders
+	committed := r.committed
+	senders := r.senders
 	r.mu.Unlock()
 	if isVoter(latest, from) || isVoter(committed, from) {
 		return nil
 	}
+
 	// Raft votes for any candidate while it has no configuration, so these peers may not request votes.
 	switch command.(type) {
 	case nil, *raft.AppendEntriesRequest, *raft.InstallSnapshotRequest:
@@ -270,6 +311,7 @@ func (r *Region) admit(from raft.ServerID, command any) error {
 			return nil
 		}
 	}
+
 	if len(latest.Servers) == 0 {
 		return errors.New("this node does not know the region's voters yet")
 	}
@@ -298,6 +340,7 @@ func (r *Region) onConfiguration(c raft.Configuration) {
 			r.fail(fmt.Errorf("remove the file %s: %w", sendersName, err))
 		}
 	}
+
 	periodic.Wake(r.maintainCh)
 }
 
@@ -310,9 +353,11 @@ func (r *Region) onApplied(index uint64, result *fsm.Result) {
 			r.sealAfter.Store(new(time.Now().Add(withheldSealInterval)))
 		}
 	}
+
 	if a := result.Attested; a != nil && a.Statement == fsm.StatedCertificate && a.Accepted() {
 		r.sealAfter.Store(nil)
 	}
+
 	// Snapshots do not depend on seals, because an isolated region makes none, and its log must not grow for ever.
 	var last uint64 // that a snapshot covers
 	if p := r.snapshots.newest(); p != nil {
@@ -322,6 +367,7 @@ func (r *Region) onApplied(index uint64, result *fsm.Result) {
 		r.snapshot.Store(true)
 		periodic.Wake(r.maintainCh)
 	}
+
 	r.noteErasures(result.Receipts)
 	r.cfg.OnApplied(index, result)
 }
@@ -334,11 +380,13 @@ func (r *Region) maintain() {
 		case <-r.closing:
 			return
 		}
+
 		r.closeFormerPeers()
 		r.endEarlyCandidacy()
 		r.eraseTexts()
 		if r.snapshot.Swap(false) {
-			start, stored := time.Now(), r.logs.sizes.stored()
+			start := time.Now()
+			stored := r.logs.sizes.stored()
 			err := r.raft.Load().Snapshot().Error()
 			r.cfg.Hooks.Snapshot(time.Since(start), err)
 			if err == nil {

@@ -28,6 +28,7 @@ func TestRegionBootstrapsCommitsAndSurvivesRestart(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		entries := c.agree(time.Second)
 		if !strings.HasSuffix(entries[0], "document") {
 			t.Errorf("the first entry is %q, not the genesis", entries[0])
@@ -35,13 +36,16 @@ func TestRegionBootstrapsCommitsAndSurvivesRestart(t *testing.T) {
 		if len(entries) != 1+1+20 {
 			t.Errorf("%d entries, want the genesis, the probe and 20 proofs", len(entries))
 		}
+
 		for _, n := range c.nodes {
 			c.crash(n)
 		}
+
 		c.net.heal()
 		for _, id := range c.ids {
 			c.restart(c.nodes[id])
 		}
+
 		c.leader(10 * time.Second)
 		if again := c.agree(5 * time.Second); !slices.Equal(again[:len(entries)], entries) {
 			t.Errorf("after the restart the ledger begins %q, want %q", again, entries)
@@ -64,20 +68,24 @@ func TestFailoverLosesNothingAcknowledged(t *testing.T) {
 				}
 				acked = append(acked, proof)
 			}
+
 			c.crash(l)
 			start := time.Now()
 			if next := c.leader(5 * time.Second); next == l {
 				t.Fatal("the crashed leader leads")
 			}
+
 			t.Logf("round %d: service was back after %v", round, time.Since(start))
 			c.restart(l)
 		}
+
 		entries := c.agree(10 * time.Second)
 		for _, a := range acked {
 			if !slices.Contains(entries, a) {
 				t.Errorf("acknowledged and lost: %q", a)
 			}
 		}
+
 		c.stop()
 	})
 }
@@ -88,12 +96,15 @@ func TestMinorityRefusesAndNeverLies(t *testing.T) {
 		c.start()
 		old := c.leader(10 * time.Second)
 		c.net.isolate(old.id, c.ids, true)
+
 		// Test it at once, while the old leader still believes that it leads.
 		if !old.current().IsLeader() {
 			t.Fatal("it should still believe that it leads")
 		}
+
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
+
 		err := old.current().Read(ctx, func(StateMachine) error { return nil })
 		if err == nil {
 			t.Error("a read was answered by a leader without a majority")
@@ -101,6 +112,7 @@ func TestMinorityRefusesAndNeverLies(t *testing.T) {
 		if err := old.propose(5*time.Second, "lost"); !errors.Is(err, ErrUnknownOutcome) && !errors.Is(err, ErrNotCommitted) {
 			t.Errorf("a proof on the minority side: %v", err)
 		}
+
 		now := c.leader(5 * time.Second)
 		if now == old {
 			t.Fatal("the isolated node leads")
@@ -114,6 +126,7 @@ func TestMinorityRefusesAndNeverLies(t *testing.T) {
 		if c.net.held == 0 {
 			t.Error("the cut held nothing back: the test did not test")
 		}
+
 		c.net.heal()
 		entries := c.agree(10 * time.Second)
 		if !slices.Contains(entries, "kept") || slices.Contains(entries, "refused") {
@@ -136,11 +149,13 @@ func TestReadSeesWhatWasAcknowledged(t *testing.T) {
 			wg.Add(1)
 			go func() {
 				defer wg.Done()
+
 				proof := fmt.Sprintf("proof %d", i)
 				if err := l.propose(5*time.Second, proof); err != nil {
 					t.Error(err)
 					return
 				}
+
 				err := l.current().Read(context.Background(), func(s StateMachine) error {
 					if !slices.Contains(s.(*fakeState).entries(), proof) {
 						return fmt.Errorf("%q is acknowledged and not seen", proof)
@@ -150,11 +165,13 @@ func TestReadSeesWhatWasAcknowledged(t *testing.T) {
 				if err != nil {
 					t.Error(err)
 				}
+
 				mu.Lock()
 				reads++
 				mu.Unlock()
 			}()
 		}
+
 		wg.Wait()
 		if reads != 32 {
 			t.Errorf("%d reads", reads)
@@ -166,8 +183,8 @@ func TestReadSeesWhatWasAcknowledged(t *testing.T) {
 	})
 }
 
-// Only the leader's own state machine gets decoded proofs from the leader. Followers, and a state machine that replays the log,
-// must decode them.
+// Only the leader's own state machine gets decoded proofs from the leader. Followers, and a state machine that replays
+// the log, must decode them.
 func TestDecodedProofsStayWithTheirCommand(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
@@ -177,11 +194,15 @@ func TestDecodedProofsStayWithTheirCommand(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		done := make(chan error, 1)
-		l.current().Propose(fsm.EncodeProofs(stamp, [][]byte{[]byte("decoded")}), make([]*pci.Envelope, 1), func(_ *fsm.Result, err error) { done <- err })
+		l.current().Propose(fsm.EncodeProofs(stamp, [][]byte{[]byte("decoded")}), make([]*pci.Envelope, 1), func(_ *fsm.Result, err error) {
+			done <- err
+		})
 		if err := <-done; err != nil {
 			t.Fatal(err)
 		}
+
 		c.agree(5 * time.Second)
 		l.current().replica.decoded.Range(func(any, any) bool {
 			t.Error("proofs are kept beyond their command")
@@ -199,6 +220,7 @@ func TestDecodedProofsStayWithTheirCommand(t *testing.T) {
 				}
 			}
 		}
+
 		check("at first", 1)
 		c.crash(l)
 		c.restart(l)
@@ -221,6 +243,7 @@ func TestWrongClockStampsNothingAndHandsOver(t *testing.T) {
 				}
 			}
 		})
+
 		c.start()
 		l := c.leader(10 * time.Second)
 		l.skew.Store(int64(3 * time.Second))
@@ -232,8 +255,10 @@ func TestWrongClockStampsNothingAndHandsOver(t *testing.T) {
 		if now == l {
 			t.Fatal("the node with the wrong clock leads and stamps")
 		}
+
 		mu.Lock()
 		defer mu.Unlock()
+
 		if off < 2900*time.Millisecond || off > 3100*time.Millisecond {
 			t.Errorf("the clock was found off by %v, want about 3 s", off)
 		}
@@ -263,10 +288,12 @@ func TestHungDiskDeposesTheLeader(t *testing.T) {
 		if err := <-failures; !errors.Is(err, errStalled) || !errors.Is(err, ErrFailed) {
 			t.Errorf("it failed with %v", err)
 		}
+
 		l.log.mu.Lock()
 		if l.log.hung == 0 {
 			t.Error("nothing hung")
 		}
+
 		l.log.hang = nil
 		l.log.mu.Unlock()
 		close(hang)
@@ -292,11 +319,16 @@ func TestFailingDiskStopsWithoutPanic(t *testing.T) {
 			n.log.mu.Unlock()
 			break
 		}
+
 		n := c.others(l)[0]
-		// Its next append fails. Then the leader crashes, so this node cannot write its next term either, which would make Raft panic.
+
+		// Its next append fails. Then the leader crashes, so this node cannot write its next term either, which would
+		// make Raft panic.
 		_ = l.propose(time.Second, "one")
 		c.crash(l)
-		check.Eventually(t, 10*time.Second, "the replica to stop", func() bool { return errors.Is(n.current().Failed(), broken) })
+		check.Eventually(t, 10*time.Second, "the replica to stop", func() bool {
+			return errors.Is(n.current().Failed(), broken)
+		})
 		c.restart(l)
 		c.leader(10 * time.Second)
 		c.stop()
@@ -325,7 +357,8 @@ func TestApplyErrorStopsTheReplica(t *testing.T) {
 	})
 }
 
-// hashicorp/raft #696: during a leadership transfer to a voter that does not answer, Raft refuses writes. That must end soon.
+// hashicorp/raft #696: during a leadership transfer to a voter that does not answer, Raft refuses writes. That must end
+// soon.
 func TestTransferToADeadVoterBlocksWritesBriefly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
@@ -348,7 +381,10 @@ func TestTransferToADeadVoterBlocksWritesBriefly(t *testing.T) {
 		if err := <-blocked; !errors.Is(err, ErrNotCommitted) {
 			t.Errorf("a proof during the transfer: %v; the test does not test", err)
 		}
-		check.Eventually(t, 3*time.Second, "writes to go on", func() bool { return l.propose(time.Second, fmt.Sprint("at ", time.Now())) == nil })
+
+		check.Eventually(t, 3*time.Second, "writes to go on", func() bool {
+			return l.propose(time.Second, fmt.Sprint("at ", time.Now())) == nil
+		})
 		if err := l.current().Failed(); err != nil {
 			t.Error(err)
 		}

@@ -21,10 +21,17 @@ type remote struct {
 }
 
 func newRemote(t *transport, id raft.ServerID) *remote {
-	layer := &streamLayer{ctx: t.ctx, network: t.cfg.Network, peer: id, timeout: t.cfg.RPCTimeout,
-		offered: make(chan *conn), closed: make(chan struct{}), conns: make(map[*conn]struct{})}
+	layer := &streamLayer{
+		ctx: t.ctx, network: t.cfg.Network, peer: id, timeout: t.cfg.RPCTimeout,
+		offered: make(chan *conn), closed: make(chan struct{}), conns: make(map[*conn]struct{}),
+	}
 	trans := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: layer, MaxPool: connPoolMax, Timeout: t.cfg.RPCTimeout, Logger: newRaftLogger(t.cfg.Logger.With("peer", string(id)))})
+		Stream:  layer,
+		MaxPool: connPoolMax,
+		Timeout: t.cfg.RPCTimeout,
+		Logger:  newRaftLogger(t.cfg.Logger.With("peer", string(id))),
+	})
+
 	trans.TimeoutScale = snapshotBytesPerTimeout
 	return &remote{id: id, layer: layer, trans: trans, done: make(chan struct{})}
 }
@@ -62,6 +69,7 @@ func (l *streamLayer) offer(c net.Conn) error {
 	if err != nil {
 		return err
 	}
+
 	select {
 	case l.offered <- wrapped:
 		return nil
@@ -74,12 +82,14 @@ func (l *streamLayer) offer(c net.Conn) error {
 func (l *streamLayer) track(c net.Conn, inbound bool) (*conn, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if l.ended {
 		return nil, net.ErrClosed
 	}
 	if inbound && l.inbound >= inboundStreamsMax {
 		return nil, fmt.Errorf("more than %d streams at once", inboundStreamsMax)
 	}
+
 	wrapped := &conn{Conn: c, layer: l, inbound: inbound}
 	l.conns[wrapped] = struct{}{}
 	if inbound {
@@ -102,10 +112,12 @@ func (l *streamLayer) Accept() (net.Conn, error) {
 func (l *streamLayer) Dial(_ raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(l.ctx, timeout)
 	defer cancel()
+
 	c, err := l.network.Open(ctx, l.peer)
 	if err != nil {
 		return nil, err
 	}
+
 	wrapped, err := l.track(c, false)
 	if err != nil {
 		abort(c)
@@ -157,6 +169,7 @@ func (c *conn) Read(b []byte) (int, error) {
 	if !c.inbound {
 		return c.Conn.Read(b)
 	}
+
 	switch receiving := c.layer.receiving.Load() > 0; {
 	case receiving:
 		c.bounded.Store(true)
@@ -173,6 +186,7 @@ func (c *conn) Read(b []byte) (int, error) {
 			return 0, errUnanswered
 		}
 	}
+
 	n, err := c.Conn.Read(b)
 	c.unanswered.Add(int64(n))
 	return n, err
@@ -196,5 +210,6 @@ func (c *conn) Close() error {
 			c.layer.handlers.Done()
 		}
 	})
+
 	return err
 }

@@ -45,6 +45,7 @@ func (s *silentVoters) observed(event any) {
 		if !known {
 			v.since = now
 		}
+
 		away := now.Sub(v.since)
 		switch {
 		case v.logged.IsZero() && away >= silentAfter:
@@ -55,6 +56,7 @@ func (s *silentVoters) observed(event any) {
 			v.logged = now
 			s.logger.Warn("a voter still does not answer", "voter", s.name(e.PeerID), "for", away.Round(time.Second))
 		}
+
 		s.voters[e.PeerID] = v
 	case raft.ResumedHeartbeatObservation:
 		if v := s.voters[e.PeerID]; !v.logged.IsZero() {

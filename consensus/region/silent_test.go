@@ -33,8 +33,8 @@ func (w *written) take() string {
 	return w.text.String()
 }
 
-// TestAVoterThatIsDownFillsNoLog checks that the leader logs once that a voter is down, repeats it rarely, and logs once that
-// it is back. Raft itself would log about 40 KB a minute.
+// TestAVoterThatIsDownFillsNoLog checks that the leader logs once that a voter is down, repeats it rarely, and logs
+// once that it is back. Raft itself would log about 40 KB a minute.
 func TestAVoterThatIsDownFillsNoLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		logs := map[raft.ServerID]*written{}
@@ -44,6 +44,7 @@ func TestAVoterThatIsDownFillsNoLog(t *testing.T) {
 			}
 			cfg.Logger = slog.New(slog.NewTextHandler(logs[id], nil))
 		})
+
 		c.start()
 		leader := c.leader(10 * time.Second)
 		down := c.others(leader)[0]
@@ -54,22 +55,29 @@ func TestAVoterThatIsDownFillsNoLog(t *testing.T) {
 		if strings.Count(gone, "a voter does not answer") != 1 || strings.Count(gone, "a voter still does not answer") != 2 || !strings.Contains(gone, string(down.id)) || len(gone) > 2<<10 {
 			t.Errorf("in 25 minutes the leader logged %d bytes:\n%s", len(gone), gone[:min(len(gone), 4<<10)])
 		}
+
 		c.restart(down)
-		check.Eventually(t, time.Minute, "the voter to catch up", func() bool { return down.current().Status().CommitIndex > 0 })
+		check.Eventually(t, time.Minute, "the voter to catch up", func() bool {
+			return down.current().Status().CommitIndex > 0
+		})
 		<-time.After(10 * time.Second)
 		if back := logs[leader.id].take(); strings.Count(back, "a voter answers again") != 1 {
 			t.Errorf("the log does not say that it is back:\n%s", back)
 		}
+
 		// Without a majority, a voter starts elections again and again.
 		for _, n := range c.others(leader) {
 			c.crash(n)
 		}
+
 		<-time.After(10 * time.Second)
 		logs[leader.id].take()
 		<-time.After(10 * time.Minute)
 		if alone := logs[leader.id].take(); len(alone) > 2<<10 {
-			t.Errorf("without a majority it logged %d bytes in 10 minutes:\n%s", len(alone), alone[:min(len(alone), 4<<10)])
+			t.Errorf("without a majority it logged %d bytes in 10 minutes:\n%s",
+				len(alone), alone[:min(len(alone), 4<<10)])
 		}
+
 		for _, n := range c.others(leader) {
 			c.restart(n)
 		}

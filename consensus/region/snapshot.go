@@ -56,7 +56,8 @@ func (s *snapshots) path(name string) string { return filepath.Join(s.dir, name)
 // Create implements raft.SnapshotStore, for a snapshot of this node's state (sink.persist) and for a received one
 // (sink.Write).
 func (s *snapshots) Create(version raft.SnapshotVersion, index, term uint64, configuration raft.Configuration,
-	configurationIndex uint64, _ raft.Transport) (raft.SnapshotSink, error) {
+	configurationIndex uint64, _ raft.Transport,
+) (raft.SnapshotSink, error) {
 	if version != 1 {
 		return nil, fmt.Errorf("snapshot version %d is not known", version)
 	}
@@ -86,6 +87,7 @@ func (s *snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	if out == nil {
 		return p.meta(id, 0), &incomingSnapshot{id: id}, nil
 	}
+
 	// Do not hold mu here, because Restore locks the state first and then mu.
 	if out.packer, err = s.pack(out.dir, p); err != nil {
 		s.mu.Lock()
@@ -93,6 +95,7 @@ func (s *snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 		s.mu.Unlock()
 		return nil, nil, errors.Join(fmt.Errorf("open snapshot %s: %w", id, err), os.RemoveAll(out.dir))
 	}
+
 	return p.meta(snapshotID(p), out.size), out, nil
 }
 
@@ -100,6 +103,7 @@ func (s *snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 func (s *snapshots) reserve(id string) (*pointer, *outgoingSnapshot, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if r, ok := s.incoming[id]; ok {
 		return &r.pointer, nil, nil
 	}
@@ -109,12 +113,14 @@ func (s *snapshots) reserve(id string) (*pointer, *outgoingSnapshot, error) {
 	if len(s.outgoing) >= outgoingMax {
 		return nil, nil, fmt.Errorf("open snapshot %s: %d are already being sent", id, len(s.outgoing))
 	}
+
 	s.serial++
 	p := *s.current
 	out := &outgoingSnapshot{store: s, dir: s.path(fmt.Sprintf("%s%d", outgoingPrefix, s.serial)), index: p.Index}
 	if s.outgoing == nil {
 		s.outgoing = make(map[*outgoingSnapshot]bool)
 	}
+
 	s.outgoing[out] = true
 	return &p, out, nil
 }
@@ -189,14 +195,18 @@ func (s *sink) persist(applied uint64, sync func() error) error {
 	if err := sync(); err != nil {
 		return fmt.Errorf("make the state durable: %w", err)
 	}
+
 	size, err := sizeOf(s.store.stateDir)
 	if err != nil {
 		return err
 	}
-	s.pointer.Applied, s.pointer.StateBytes = applied, size
+
+	s.pointer.Applied = applied
+	s.pointer.StateBytes = size
 	if err := s.store.point(&s.pointer); err != nil {
 		return err
 	}
+
 	s.done = true
 	return nil
 }
@@ -232,7 +242,8 @@ func (s *sink) Close() error {
 	if err := s.store.take(string(s.name)); err != nil {
 		return err
 	}
-	s.id, s.done = string(s.name), true
+	s.id = string(s.name)
+	s.done = true
 	return nil
 }
 
@@ -246,12 +257,14 @@ func sizeOf(dir string) (int64, error) {
 	if err != nil {
 		return 0, fmt.Errorf("measure %s: %w", dir, err)
 	}
+
 	var total int64
 	for _, e := range entries {
 		if info, err := e.Info(); err == nil { // a file may have been deleted in the meantime
 			total += info.Size()
 		}
 	}
+
 	return total, nil
 }
 

@@ -62,10 +62,12 @@ func TestSnapshotBringsAFollowerUp(t *testing.T) {
 		if s := behind.current().Status(); s.SnapshotIndex == 0 {
 			t.Error("it has no snapshot pointer")
 		}
+
 		c.crash(behind)
 		c.restart(behind)
 		c.leader(10 * time.Second)
 		c.agree(20 * time.Second)
+
 		// The leader may be sending the snapshot again, because the crash interrupted the answer.
 		for _, n := range c.nodes {
 			check.Eventually(t, 10*time.Second, "the pointer alone in the snapshot directory of "+string(n.id), func() bool {
@@ -73,12 +75,13 @@ func TestSnapshotBringsAFollowerUp(t *testing.T) {
 				return err == nil && len(left) == 1 && left[0].Name() == pointerName
 			})
 		}
+
 		c.stop()
 	})
 }
 
-// hashicorp/raft #697: a follower needs a snapshot, but its log differs from it. Without the boundary in logstore.go, the
-// leader would send the snapshot forever. With raft-wal, the log also needs other changes: see logStore.
+// hashicorp/raft #697: a follower needs a snapshot, but its log differs from it. Without the boundary in logstore.go,
+// the leader would send the snapshot forever. With raft-wal, the log also needs other changes: see logStore.
 func TestDivergedFollowerIsBroughtUpOnce(t *testing.T) {
 	for name, onDisk := range logPlaces {
 		t.Run(name, func(t *testing.T) {
@@ -97,16 +100,19 @@ func divergedFollower(t *testing.T, onDisk bool) {
 			cfg.OpenLog = nil
 		}
 	})
+
 	c.net.resets = true // otherwise, data sent before the end of the cut would correct the follower
 	c.start()
 	old := c.leader(10 * time.Second)
 	first := old.current().Status().LastIndex
 	c.net.isolate(old.id, c.ids, true)
+
 	// The isolated leader gets entries that are never committed. There are more of them than the next snapshot covers.
 	for i := range 200 {
 		go func() { _ = old.propose(5*time.Second, fmt.Sprintf("never committed %d", i)) }()
 		<-time.After(2 * time.Millisecond)
 	}
+
 	own := old.current().Status().LastIndex
 	l := c.leader(10 * time.Second)
 	c.fill(l, "committed", first+25)
@@ -114,6 +120,7 @@ func divergedFollower(t *testing.T, onDisk bool) {
 	if own <= at {
 		t.Fatalf("the isolated leader's log goes to %d, the snapshot to %d: the test does not test", own, at)
 	}
+
 	opened := old.opens()
 	c.net.heal()
 	entries := c.agree(30 * time.Second)
@@ -121,13 +128,16 @@ func divergedFollower(t *testing.T, onDisk bool) {
 		t.Error("an entry that was never committed is in the ledger")
 	}
 	if old.opens() == opened {
-		t.Errorf("it received no snapshot (its own log went to %d, the snapshot to %d): the test does not test", own, at)
+		t.Errorf("it received no snapshot (its own log went to %d, the snapshot to %d): the test does not test",
+			own, at)
 	}
+
 	for i := range 10 {
 		if err := l.propose(time.Second, fmt.Sprintf("after %d", i)); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	c.agree(5 * time.Second)
 	<-time.After(3 * time.Second)
 	if got := old.opens() - opened; got > 2 {
@@ -155,6 +165,7 @@ func newLab(t *testing.T, home string, entries ...string) *lab {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	l.state = state
 	for _, e := range entries {
 		l.add(e)
@@ -170,18 +181,26 @@ func (l *lab) add(e string) {
 
 // open does the same as a start.
 func (l *lab) open() error {
-	l.snaps = &snapshots{dir: filepath.Join(l.home, snapshotsName), stateDir: filepath.Join(l.home, stateName), verify: verifyFake, logger: slog.New(slog.DiscardHandler),
-		space: func(string) (Space, error) { return Space{1 << 40, 1 << 20}, nil }, disk: &disk{hook: func(step string) error {
+	l.snaps = &snapshots{
+		dir:      filepath.Join(l.home, snapshotsName),
+		stateDir: filepath.Join(l.home, stateName),
+		verify:   verifyFake,
+		logger:   slog.New(slog.DiscardHandler),
+		space:    func(string) (Space, error) { return Space{1 << 40, 1 << 20}, nil },
+		disk: &disk{hook: func(step string) error {
 			l.steps = append(l.steps, step)
 			if l.stop > 0 && len(l.steps) >= l.stop {
 				return errCrash
 			}
 			return nil
-		}}}
+		}},
+	}
+
 	l.snaps.checkpoint = func(dir string) (uint64, error) { return l.state.s.Index, l.state.Checkpoint(dir) }
 	if err := openSnapshots(l.snaps); err != nil {
 		return err
 	}
+
 	state, err := openFake(filepath.Join(l.home, stateName))
 	if err != nil {
 		return err
@@ -195,17 +214,21 @@ func (l *lab) open() error {
 // restart drops everything that is only in memory, and opens the lab again.
 func (l *lab) restart() {
 	l.t.Helper()
-	l.state, l.stop, l.steps = nil, 0, nil
+	l.state = nil
+	l.stop = 0
+	l.steps = nil
 	if err := l.open(); err != nil {
 		l.t.Fatalf("start after the crash: %v", err)
 	}
 	if p := l.snaps.newest(); p != nil && l.state.s.Index < p.Applied {
 		l.t.Fatalf("start after the crash: state at %d, pointer at %d", l.state.s.Index, p.Applied)
 	}
+
 	names, err := os.ReadDir(l.snaps.dir)
 	if err != nil {
 		l.t.Fatal(err)
 	}
+
 	for _, n := range names {
 		if n.Name() != pointerName {
 			l.t.Errorf("start after the crash leaves %s", n.Name())
@@ -237,6 +260,7 @@ func (l *lab) stream() []byte {
 	if err != nil {
 		l.t.Fatal(err)
 	}
+
 	b, err := io.ReadAll(r)
 	if err = errors.Join(err, r.Close()); err != nil {
 		l.t.Fatal(err)
@@ -255,12 +279,15 @@ func (l *lab) receive(index uint64, stream []byte) error {
 // take receives a snapshot like the transport and passes it to Raft's sink. It calls install with the snapshot's ID.
 func (l *lab) take(index uint64, stream []byte, install func(id string) error) error {
 	servers := raft.Configuration{Servers: []raft.Server{{ID: "node-1", Address: "node-1"}}}
-	name, release, err := l.snaps.receive(context.Background(), "node-1", &raft.InstallSnapshotRequest{Term: 1, LastLogIndex: index, LastLogTerm: 1,
-		Configuration: raft.EncodeConfiguration(servers), ConfigurationIndex: 1, Size: int64(len(stream))}, bytes.NewReader(stream))
+	name, release, err := l.snaps.receive(context.Background(), "node-1", &raft.InstallSnapshotRequest{
+		Term: 1, LastLogIndex: index, LastLogTerm: 1,
+		Configuration: raft.EncodeConfiguration(servers), ConfigurationIndex: 1, Size: int64(len(stream)),
+	}, bytes.NewReader(stream))
 	if err != nil {
 		return err
 	}
 	defer release()
+
 	s := l.create(index)
 	if _, err := s.Write([]byte(name)); err != nil {
 		return err
@@ -282,19 +309,22 @@ func sender(t *testing.T) (stream []byte, index uint64, entries []string) {
 	return l.stream(), index, l.state.entries()
 }
 
-// Each step of receiving and installing a snapshot is interrupted once. The next start must find the complete old or new state,
-// with the matching pointer.
+// Each step of receiving and installing a snapshot is interrupted once. The next start must find the complete old or
+// new state, with the matching pointer.
 //
 //test:e2e
 func TestCrashWhileReceiving(t *testing.T) {
 	stream, index, sent := sender(t)
-	crashed, before, after := 0, 0, 0
+	crashed := 0
+	before := 0
+	after := 0
 	for stop := 1; ; stop++ {
 		home := t.TempDir()
 		l := newLab(t, home, "a", "b")
 		if err := errors.Join(l.open(), l.persist()); err != nil {
 			t.Fatal(err)
 		}
+
 		first := *l.snaps.newest()
 		own := l.state.entries()
 		l.steps, l.stop = nil, stop
@@ -307,6 +337,7 @@ func TestCrashWhileReceiving(t *testing.T) {
 		if !errors.Is(err, errCrash) {
 			t.Fatalf("step %d: %v", stop, err)
 		}
+
 		crashed++
 		l.restart()
 		switch got, p := l.state.entries(), l.snaps.newest(); {
@@ -320,11 +351,13 @@ func TestCrashWhileReceiving(t *testing.T) {
 		default:
 			t.Errorf("crash at %s: entries %q, pointer %+v", at, got, p)
 		}
+
 		// Afterward, the snapshot can be received as usual.
 		if err := l.receive(index, stream); err != nil {
 			t.Errorf("crash at %s: receive again: %v", at, err)
 		}
 	}
+
 	if crashed < 15 || before == 0 || after == 0 {
 		t.Errorf("%d crashes led to %d old and %d new states: the test does not test", crashed, before, after)
 	}
@@ -342,6 +375,7 @@ func TestCrashWhileFinishingASwap(t *testing.T) {
 			if err := errors.Join(l.open(), l.persist()); err != nil {
 				t.Fatal(err)
 			}
+
 			l.steps, l.stop = nil, first
 			if l.receive(index, stream) == nil {
 				if crashed < 50 {
@@ -349,10 +383,14 @@ func TestCrashWhileFinishingASwap(t *testing.T) {
 				}
 				return
 			}
-			l.state, l.steps, l.stop = nil, nil, second
+
+			l.state = nil
+			l.steps = nil
+			l.stop = second
 			if l.open() == nil {
 				break
 			}
+
 			crashed++
 			l.restart()
 			if got := l.state.entries(); len(got) != 2 && !slices.Equal(got, sent) {
@@ -370,6 +408,7 @@ func TestCrashWhilePersisting(t *testing.T) {
 		if err := errors.Join(l.open(), l.persist()); err != nil {
 			t.Fatal(err)
 		}
+
 		l.add("c")
 		l.steps, l.stop = nil, stop
 		err := l.persist()
@@ -379,12 +418,14 @@ func TestCrashWhilePersisting(t *testing.T) {
 			}
 			break
 		}
+
 		crashed++
 		l.restart()
 		if p := l.snaps.newest(); p.Applied > l.state.s.Index || p.Index < 2 {
 			t.Errorf("crash at step %d: pointer %+v, state at %d", stop, p, l.state.s.Index)
 		}
 	}
+
 	if crashed < 4 {
 		t.Errorf("%d crashes: the test does not test", crashed)
 	}
@@ -399,6 +440,7 @@ func TestStartRefusesAStateBehindItsSnapshot(t *testing.T) {
 		n := c.others(l)[0]
 		check.Eventually(t, 10*time.Second, "a snapshot", func() bool { return n.current().Status().SnapshotIndex > 0 })
 		c.crash(n)
+
 		// Use the state of an older backup.
 		if err := os.Remove(filepath.Join(n.home, stateName, fakeFile)); err != nil {
 			t.Fatal(err)
@@ -406,6 +448,7 @@ func TestStartRefusesAStateBehindItsSnapshot(t *testing.T) {
 		if err := c.prepare(n).Start(t.Context()); !errors.Is(err, errBehindSnapshot) {
 			t.Errorf("start says %v", err)
 		}
+
 		n.region = nil
 		c.stop()
 	})
@@ -417,6 +460,7 @@ func TestDamagedSnapshotIsRefused(t *testing.T) {
 	if err := errors.Join(poisoned.open(), poisoned.persist()); err != nil {
 		t.Fatal(err)
 	}
+
 	flipped := slices.Clone(stream)
 	flipped[len(flipped)-40] ^= 1
 	for name, bad := range map[string][]byte{
@@ -445,7 +489,8 @@ func TestDamagedSnapshotIsRefused(t *testing.T) {
 	}
 }
 
-// If the disk fails during the installation of a snapshot, the replica stops. The next start completes the installation.
+// If the disk fails during the installation of a snapshot, the replica stops. The next start completes the
+// installation.
 func TestSwapThatFailsIsFinishedAtTheNextStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, smallSnapshots)
@@ -464,11 +509,15 @@ func TestSwapThatFailsIsFinishedAtTheNextStart(t *testing.T) {
 			}
 			return nil
 		}
+
 		c.net.heal()
 		if err := r.Start(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		check.Eventually(t, 20*time.Second, "the replica to stop", func() bool { return errors.Is(r.Failed(), errCrash) })
+
+		check.Eventually(t, 20*time.Second, "the replica to stop", func() bool {
+			return errors.Is(r.Failed(), errCrash)
+		})
 		if failed != 1 {
 			t.Errorf("the swap failed %d times", failed)
 		}
@@ -478,6 +527,7 @@ func TestSwapThatFailsIsFinishedAtTheNextStart(t *testing.T) {
 		if err := r.Close(); err != nil {
 			t.Fatal(err)
 		}
+
 		c.restart(behind)
 		c.leader(10 * time.Second)
 		c.agree(20 * time.Second)
@@ -485,8 +535,9 @@ func TestSwapThatFailsIsFinishedAtTheNextStart(t *testing.T) {
 	})
 }
 
-// A follower takes its own snapshot while it receives one from the leader. Raft reads the applied index at once, but writes the
-// pointer only after the received snapshot is installed. The pointer must not go back to an index before the gap in the log.
+// A follower takes its own snapshot while it receives one from the leader. Raft reads the applied index at once, but
+// writes the pointer only after the received snapshot is installed. The pointer must not go back to an index before the
+// gap in the log.
 func TestAnOwnSnapshotDoesNotUndoAReceivedOne(t *testing.T) {
 	for name, onDisk := range logPlaces {
 		t.Run(name, func(t *testing.T) {
@@ -514,6 +565,7 @@ func ownSnapshotWhileReceiving(t *testing.T, onDisk bool) {
 			return verifyFake(ctx, dir, progress)
 		}
 	}
+
 	c.start()
 	l := c.leader(10 * time.Second)
 	write := func(name string, count int) {
@@ -523,6 +575,7 @@ func ownSnapshotWhileReceiving(t *testing.T, onDisk bool) {
 			}
 		}
 	}
+
 	write("before", 10)
 	c.agree(time.Second)
 	behind = c.others(l)[0]
@@ -534,7 +587,8 @@ func ownSnapshotWhileReceiving(t *testing.T, onDisk bool) {
 	c.agree(time.Second)
 	first, err := behind.current().logs.FirstIndex()
 	if s := behind.current().Status(); err != nil || received == 0 || first < 2 || s.SnapshotIndex+1 < first {
-		t.Errorf("%d snapshots were received; the pointer is at %d, and the log begins at %d (%v)", received, s.SnapshotIndex, first, err)
+		t.Errorf("%d snapshots were received; the pointer is at %d, and the log begins at %d (%v)",
+			received, s.SnapshotIndex, first, err)
 	}
 	if err := behind.current().Close(); err != nil {
 		t.Fatal(err)
@@ -545,7 +599,8 @@ func ownSnapshotWhileReceiving(t *testing.T, onDisk bool) {
 	c.stop()
 }
 
-// A replication that belongs to an ended leadership opens a snapshot for a dead voter, while this node installs a received one.
+// A replication that belongs to an ended leadership opens a snapshot for a dead voter, while this node installs a
+// received one.
 //
 //test:e2e
 func TestASnapshotIsOpenedWhileAnotherIsPutInPlace(t *testing.T) {
@@ -554,10 +609,18 @@ func TestASnapshotIsOpenedWhileAnotherIsPutInPlace(t *testing.T) {
 	if err := errors.Join(l.open(), l.persist()); err != nil {
 		t.Fatal(err)
 	}
+
 	opened := make(chan struct{})
 	first := true
-	r := &replica{snapshots: l.snaps, onOpened: func(StateMachine) error { return nil }, onCopied: func(string) error { return nil }, align: func(*pointer) error { return nil }, onConfiguration: func(raft.Configuration) {}, failed: func() error { return nil },
-		fail: func(err error) { t.Error(err) }, open: func() (StateMachine, error) {
+	r := &replica{
+		snapshots:       l.snaps,
+		onOpened:        func(StateMachine) error { return nil },
+		onCopied:        func(string) error { return nil },
+		align:           func(*pointer) error { return nil },
+		onConfiguration: func(raft.Configuration) {},
+		failed:          func() error { return nil },
+		fail:            func(err error) { t.Error(err) },
+		open: func() (StateMachine, error) {
 			if !first { // the received state is being opened; the replica's lock is held
 				go func() {
 					defer close(opened)
@@ -567,12 +630,15 @@ func TestASnapshotIsOpenedWhileAnotherIsPutInPlace(t *testing.T) {
 				}()
 				<-time.After(50 * time.Millisecond) // until Open has taken the locks that it can get
 			}
+
 			first = false
 			return openFake(filepath.Join(l.home, stateName))
-		}}
+		},
+	}
 	if err := r.start(); err != nil {
 		t.Fatal(err)
 	}
+
 	l.snaps.checkpoint = r.checkpoint
 	done := make(chan error, 1)
 	go func() {

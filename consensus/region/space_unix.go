@@ -15,6 +15,7 @@ func FreeSpace(dir string) (Space, error) {
 	if err := unix.Statfs(dir, &st); err != nil {
 		return Space{}, fmt.Errorf("read the free space of %s: %w", dir, err)
 	}
+
 	free, size := uint64(st.Bavail), uint64(st.Bsize) //nolint:gosec,unconvert // the types differ between systems; neither is negative
 	s := Space{Bytes: math.MaxInt64, Files: math.MaxInt64}
 	if size == 0 || free <= math.MaxInt64/size {

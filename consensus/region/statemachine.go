@@ -91,9 +91,15 @@ func (r *replica) ApplyBatch(logs []*raft.Log) []any {
 	commands := make([]fsm.Command, 0, len(logs))
 	for _, log := range logs {
 		if log.Type == raft.LogCommand {
-			commands = append(commands, fsm.Command{Index: log.Index, Term: log.Term, Data: log.Data, Decoded: r.decodedOf(log.Data)})
+			commands = append(commands, fsm.Command{
+				Index:   log.Index,
+				Term:    log.Term,
+				Data:    log.Data,
+				Decoded: r.decodedOf(log.Data),
+			})
 		}
 	}
+
 	results, err := r.apply(commands)
 	if err != nil {
 		for i := range responses {
@@ -101,6 +107,7 @@ func (r *replica) ApplyBatch(logs []*raft.Log) []any {
 		}
 		return responses
 	}
+
 	next := 0
 	for i, log := range logs {
 		if log.Type != raft.LogCommand {
@@ -114,6 +121,7 @@ func (r *replica) ApplyBatch(logs []*raft.Log) []any {
 		r.onApplied(log.Index, &results[next])
 		next++
 	}
+
 	return responses
 }
 
@@ -148,11 +156,14 @@ func (r *replica) apply(commands []fsm.Command) ([]fsm.Result, error) {
 	if len(commands) == 0 {
 		return nil, nil
 	}
+
 	r.mu.RLock()
 	defer r.mu.RUnlock()
+
 	if r.state == nil {
 		return nil, errStopped
 	}
+
 	results := make([]fsm.Result, 0, len(commands))
 	for part := range slices.Chunk(commands, applyCommandsMax) {
 		stop := startWatchdog(r.limit, func() { r.fail(fmt.Errorf("apply: %w for %v", errStalled, r.limit)) })
@@ -166,9 +177,11 @@ func (r *replica) apply(commands []fsm.Command) ([]fsm.Result, error) {
 			r.fail(fmt.Errorf("apply Raft entries %d to %d: %w", part[0].Index, part[len(part)-1].Index, err))
 			return nil, errStopped
 		}
+
 		results = append(results, done...)
 		r.note()
 	}
+
 	return results, nil
 }
 
@@ -176,8 +189,8 @@ func (r *replica) apply(commands []fsm.Command) ([]fsm.Result, error) {
 // most expensive proofs, the call must take much less than applyLimit.
 const applyCommandsMax = 8
 
-// applyLimit is the longest time for one call of Apply, after which the replica stops. The largest market epoch must take
-// much less on a slow and busy machine, because every voter would repeat it after each start.
+// applyLimit is the longest time for one call of Apply, after which the replica stops. The largest market epoch must
+// take much less on a slow and busy machine, because every voter would repeat it after each start.
 const applyLimit = 3 * time.Minute
 
 func (r *replica) Apply(log *raft.Log) any { return r.ApplyBatch([]*raft.Log{log})[0] }
@@ -204,9 +217,11 @@ func (s *replicaSnapshot) Persist(to raft.SnapshotSink) error {
 	if !ok {
 		return fmt.Errorf("persist into a %T", to)
 	}
+
 	return s.replica.use(func(state StateMachine) error { // blocks Restore, which changes the pointer too
 		if p := sink.store.newest(); p != nil && p.Index > sink.pointer.Index {
-			return fmt.Errorf("a newer snapshot was received: it ends at %d, this one at %d", p.Index, sink.pointer.Index)
+			return fmt.Errorf("a newer snapshot was received: it ends at %d, this one at %d",
+				p.Index, sink.pointer.Index)
 		}
 		return sink.persist(s.applied, state.Sync)
 	})
@@ -237,6 +252,7 @@ func (r *replica) Restore(source io.ReadCloser) error {
 	if w, ok := source.(raft.ReadCloserWrapper); ok {
 		source = w.WrappedReadCloser()
 	}
+
 	incoming, ok := source.(*incomingSnapshot)
 	if !ok {
 		return fmt.Errorf("restore from a %T: only received snapshots can be restored", source)
@@ -251,12 +267,14 @@ func (r *replica) Restore(source io.ReadCloser) error {
 func (r *replica) restore(id string) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if r.state == nil {
 		return ErrClosed
 	}
 	if err := r.state.Close(); err != nil {
 		return fmt.Errorf("close the state: %w", err)
 	}
+
 	r.state = nil
 	if err := r.snapshots.swap(id); err != nil {
 		return err
@@ -264,10 +282,12 @@ func (r *replica) restore(id string) error {
 	if err := r.start(); err != nil {
 		return err
 	}
+
 	p := r.snapshots.newest()
 	if index := r.index.Load(); index < p.Applied {
 		return fmt.Errorf("%w: state at %d, snapshot at %d", errBehindSnapshot, index, p.Applied)
 	}
+
 	r.onConfiguration(p.Configuration)
 	return r.align(p)
 }
@@ -275,9 +295,11 @@ func (r *replica) restore(id string) error {
 func (r *replica) close() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if r.state == nil {
 		return nil
 	}
+
 	err := r.state.Close()
 	r.state = nil
 	if err != nil {

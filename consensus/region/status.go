@@ -27,15 +27,24 @@ type ReplicaStatus struct {
 
 // Status returns the current status.
 func (r *Region) Status() ReplicaStatus {
-	s := ReplicaStatus{Phase: r.Phase(), AppliedIndex: r.replica.index.Load(), Entries: r.replica.size.Load(),
-		Free: r.diskSpace.free.Load(), DiskFreeMin: r.diskSpace.min, DiskLow: r.diskSpace.low.Load(), Receiving: r.snapshots.progress()}
+	s := ReplicaStatus{
+		Phase:        r.Phase(),
+		AppliedIndex: r.replica.index.Load(),
+		Entries:      r.replica.size.Load(),
+		Free:         r.diskSpace.free.Load(),
+		DiskFreeMin:  r.diskSpace.min,
+		DiskLow:      r.diskSpace.low.Load(),
+		Receiving:    r.snapshots.progress(),
+	}
 	if p := r.snapshots.newest(); p != nil {
 		s.SnapshotIndex = p.Index
 	}
+
 	rf := r.raft.Load()
 	if rf == nil {
 		return s
 	}
+
 	s.Leader, s.Role, s.Term = r.LeaderID(), rf.State().String(), rf.CurrentTerm()
 	s.LastIndex, s.CommitIndex = rf.LastIndex(), rf.CommitIndex()
 	s.Servers = rf.GetConfiguration().Configuration().Servers

@@ -64,6 +64,7 @@ func (r *Region) Close() error {
 		r.mu.Unlock()
 		return nil
 	}
+
 	r.closed = true
 	failed := r.failure != nil
 	r.mu.Unlock()
@@ -74,6 +75,7 @@ func (r *Region) Close() error {
 			r.cfg.Logger.Warn("leadership was not transferred", "error", err)
 		}
 	}
+
 	r.cancel()
 	if !within(drainTimeout, r.inFlight.Wait) || !within(drainTimeout, r.workers.Wait) {
 		r.cfg.Logger.Warn("closing although Raft has not answered all requests")
@@ -86,6 +88,7 @@ func (r *Region) Close() error {
 			return fmt.Errorf("close the region: Raft did not end within %v: %w", shutdownTimeout, errStalled)
 		}
 	}
+
 	r.closeTransport()
 	return r.closeStores()
 }

@@ -48,6 +48,7 @@ func newPacker(dir string, applied uint64) (*packer, error) {
 	if len(entries) == 0 || len(entries) > streamFilesMax {
 		return nil, fmt.Errorf("a snapshot of %d files: 1 to %d", len(entries), streamFilesMax)
 	}
+
 	p := &packer{size: int64(streamHeaderBytes + streamTrailerBytes)}
 	parts := []io.Reader{bytes.NewReader(binary.BigEndian.AppendUint64([]byte(streamMagic), applied))}
 	for _, e := range entries {
@@ -58,11 +59,13 @@ func newPacker(dir string, applied uint64) (*packer, error) {
 		if !info.Mode().IsRegular() || !streamName.MatchString(e.Name()) {
 			return nil, fmt.Errorf("a snapshot cannot carry %q: only files with plain names", e.Name())
 		}
+
 		header := append([]byte{byte(len(e.Name()))}, e.Name()...)          //nolint:gosec // names are at most 128 bytes
 		header = binary.BigEndian.AppendUint64(header, uint64(info.Size())) //nolint:gosec // sizes are not negative
 		parts = append(parts, bytes.NewReader(header), &packedFile{p, filepath.Join(dir, e.Name()), info.Size()})
 		p.size += int64(len(header)) + info.Size()
 	}
+
 	hash := sha256.New()
 	content := io.TeeReader(io.MultiReader(append(parts, bytes.NewReader([]byte{0}))...), hash)
 	var sum *bytes.Reader
@@ -72,6 +75,7 @@ func newPacker(dir string, applied uint64) (*packer, error) {
 		}
 		return sum.Read(b)
 	}))
+
 	return p, nil
 }
 
@@ -91,6 +95,7 @@ func (f *packedFile) Read(b []byte) (n int, err error) {
 			return 0, fmt.Errorf("open a snapshot's file: %w", err)
 		}
 	}
+
 	n, err = f.packer.open.Read(b[:min(int64(len(b)), f.left)])
 	f.left -= int64(n)
 	switch {
@@ -134,12 +139,15 @@ func unpack(stream io.Reader, dir string, d *disk, bytesMax int64) (applied uint
 	if err == nil && !bytes.HasPrefix(header, []byte(streamMagic)) {
 		err = fmt.Errorf("%w: it has the wrong magic bytes", errSnapshotStream)
 	}
+
 	for more := true; err == nil && more; {
 		more, err = u.next()
 	}
+
 	if err != nil {
 		return 0, err
 	}
+
 	want := hash.Sum(nil)
 	switch sum, err := u.read(sha256.Size); {
 	case err != nil:
@@ -149,6 +157,7 @@ func unpack(stream io.Reader, dir string, d *disk, bytesMax int64) (applied uint
 	case u.files == 0:
 		return 0, fmt.Errorf("%w: it has no files", errSnapshotStream)
 	}
+
 	if _, err := io.ReadFull(stream, make([]byte, 1)); !errors.Is(err, io.EOF) {
 		return 0, fmt.Errorf("%w: bytes after its end", errSnapshotStream)
 	}
@@ -168,11 +177,14 @@ func (u *unpacker) next() (more bool, err error) {
 	if err != nil || length[0] == 0 {
 		return false, err
 	}
+
 	header, err := u.read(int(length[0]) + streamNumberBytes)
 	if err != nil {
 		return false, err
 	}
-	name, size := string(header[:length[0]]), binary.BigEndian.Uint64(header[length[0]:])
+
+	name := string(header[:length[0]])
+	size := binary.BigEndian.Uint64(header[length[0]:])
 	switch {
 	case !streamName.MatchString(name):
 		return false, fmt.Errorf("%w: the file name %q", errSnapshotStream, name)
@@ -181,18 +193,22 @@ func (u *unpacker) next() (more bool, err error) {
 	case u.files >= streamFilesMax:
 		return false, fmt.Errorf("%w: more than %d files", errSnapshotStream, streamFilesMax)
 	case u.bytesLeft < 0 || size > uint64(u.bytesLeft):
-		return false, fmt.Errorf("%w: the file %q of %d bytes is larger than the free space (%d)", errSnapshotStream, name, size, u.bytesLeft)
+		return false, fmt.Errorf("%w: the file %q of %d bytes is larger than the free space (%d)",
+			errSnapshotStream, name, size, u.bytesLeft)
 	}
+
 	u.files++
 	u.last = name
 	u.bytesLeft -= int64(size) //nolint:gosec // compared above
 	if err := u.disk.step("receive %s", name); err != nil {
 		return false, err
 	}
+
 	f, err := os.OpenFile(filepath.Join(u.dir, name), os.O_WRONLY|os.O_CREATE|os.O_EXCL, fileMode) //nolint:gosec // the name is checked above
 	if err != nil {
 		return false, fmt.Errorf("create a received snapshot's file: %w", err)
 	}
+
 	_, err = io.CopyN(f, u.stream, int64(size)) //nolint:gosec // compared above
 	if err == nil {
 		err = u.disk.step("sync received %s", name)

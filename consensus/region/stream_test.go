@@ -30,6 +30,7 @@ func packed(t testing.TB, applied uint64, files map[string][]byte) []byte {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	b, err := io.ReadAll(p)
 	if err = errors.Join(err, p.Close()); err != nil {
 		t.Fatal(err)
@@ -57,6 +58,7 @@ func TestStreamCarriesADirectory(t *testing.T) {
 		if got != applied {
 			r.Fatalf("applied %d, want %d", got, applied)
 		}
+
 		for name, content := range dirs {
 			if got, err := os.ReadFile(filepath.Join(to, name)); err != nil || !bytes.Equal(got, content) {
 				r.Fatalf("%s: %d bytes, %v", name, len(got), err)
@@ -66,16 +68,20 @@ func TestStreamCarriesADirectory(t *testing.T) {
 }
 
 func TestPackerRefusesWhatItCannotCarry(t *testing.T) {
-	empty, nested, odd := t.TempDir(), t.TempDir(), t.TempDir()
+	empty := t.TempDir()
+	nested := t.TempDir()
+	odd := t.TempDir()
 	if err := os.Mkdir(filepath.Join(nested, "dir"), dirMode); err != nil {
 		t.Fatal(err)
 	}
+
 	writeFiles(t, odd, map[string][]byte{"a b": nil})
 	for _, dir := range []string{empty, nested, odd, filepath.Join(empty, "absent")} {
 		if _, err := newPacker(dir, 0); err == nil {
 			t.Errorf("%s was packed", dir)
 		}
 	}
+
 	// A file that becomes shorter while it is sent must cause an error.
 	dir := t.TempDir()
 	writeFiles(t, dir, map[string][]byte{"a": make([]byte, 1000)})
@@ -100,6 +106,7 @@ func TestUnpackerBounds(t *testing.T) {
 		}
 		return b
 	}
+
 	start := append([]byte(streamMagic), make([]byte, streamNumberBytes)...)
 	for name, b := range map[string][]byte{
 		"a path":           file("../evil", 0),
@@ -127,7 +134,10 @@ func TestUnpackerBounds(t *testing.T) {
 }
 
 func FuzzUnpacker(f *testing.F) {
-	good := packed(f, 7, map[string][]byte{"MANIFEST-000001": []byte("abc"), "000002.sst": bytes.Repeat([]byte{7}, 300)})
+	good := packed(f, 7, map[string][]byte{
+		"MANIFEST-000001": []byte("abc"),
+		"000002.sst":      bytes.Repeat([]byte{7}, 300),
+	})
 	f.Add(good)
 	f.Add(good[:40])
 	f.Add([]byte(streamMagic))
@@ -137,11 +147,13 @@ func FuzzUnpacker(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		// The received files must give the same stream.
 		p, err := newPacker(dir, applied)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		again, err := io.ReadAll(p)
 		if err != nil || !bytes.Equal(again, b) {
 			t.Errorf("%d bytes became %d (%v)", len(b), len(again), err)
@@ -150,8 +162,16 @@ func FuzzUnpacker(f *testing.F) {
 }
 
 func somePointer() *pointer {
-	return &pointer{Index: 9, Term: 2, ConfigurationIndex: 3, Applied: 8, StateBytes: 77, Configuration: raft.Configuration{
-		Servers: []raft.Server{{ID: "a", Address: "a"}, {ID: "b", Address: "b", Suffrage: raft.Nonvoter}}}}
+	return &pointer{
+		Index:              9,
+		Term:               2,
+		ConfigurationIndex: 3,
+		Applied:            8,
+		StateBytes:         77,
+		Configuration: raft.Configuration{
+			Servers: []raft.Server{{ID: "a", Address: "a"}, {ID: "b", Address: "b", Suffrage: raft.Nonvoter}},
+		},
+	}
 }
 
 func FuzzPointer(f *testing.F) {
@@ -159,6 +179,7 @@ func FuzzPointer(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	f.Add(good)
 	f.Add(good[:len(good)-1])
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -178,10 +199,12 @@ func TestPointerIsChecked(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	p, err := decodePointer(good)
 	if err != nil || p.Index != 9 || p.Applied != 8 || len(p.Configuration.Servers) != 2 || p.Configuration.Servers[1].Suffrage != raft.Nonvoter {
 		t.Errorf("%+v, %v", p, err)
 	}
+
 	for i := range good {
 		bad := bytes.Clone(good)
 		bad[i] ^= 1
@@ -189,6 +212,7 @@ func TestPointerIsChecked(t *testing.T) {
 			t.Errorf("a pointer with byte %d changed was taken", i)
 		}
 	}
+
 	for name, change := range map[string]func(*pointer){
 		"no index":                func(p *pointer) { p.Index = 0 },
 		"state beyond it":         func(p *pointer) { p.Applied = 10 },

@@ -29,6 +29,7 @@ func openSnapshots(s *snapshots) error {
 	if err := os.MkdirAll(s.dir, dirMode); err != nil {
 		return fmt.Errorf("create the snapshot directory: %w", err)
 	}
+
 	id, err := os.ReadFile(s.path(swapName))
 	switch {
 	case err == nil:
@@ -39,12 +40,15 @@ func openSnapshots(s *snapshots) error {
 	case !errors.Is(err, fs.ErrNotExist):
 		return fmt.Errorf("read the file of an interrupted swap: %w", err)
 	}
+
 	if err := s.clean(); err != nil {
 		return err
 	}
+
 	current, err := readPointer(s.path(pointerName))
 	s.mu.Lock() // Status may already be called
 	defer s.mu.Unlock()
+
 	s.current = current
 	return err
 }
@@ -60,6 +64,7 @@ func (s *snapshots) clean() error {
 	if err != nil {
 		return fmt.Errorf("list the snapshot directory: %w", err)
 	}
+
 	for _, e := range entries {
 		if leftover(e.Name()) {
 			if err := s.removeCopy(s.path(e.Name())); err != nil {
@@ -67,6 +72,7 @@ func (s *snapshots) clean() error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -87,9 +93,11 @@ func (s *snapshots) swap(id string) error {
 	if err := s.finishSwap(id); err != nil {
 		return err
 	}
+
 	s.mu.Lock()
 	delete(s.incoming, id)
 	s.mu.Unlock()
+
 	// Copies that are being sent are still in use, so clean cannot be called here.
 	return errors.Join(s.removeCopy(s.path(replacedName)), s.disk.remove(s.path(incomingPrefix+id+"."+pointerName)))
 }
@@ -99,6 +107,7 @@ func (s *snapshots) finishSwap(id string) error {
 	if id == "" || strings.ContainsAny(id, "/\\") {
 		return fmt.Errorf("the file of an interrupted swap has the bad name %q", id)
 	}
+
 	incoming := s.path(incomingPrefix + id)
 	p, err := readPointer(incoming + "." + pointerName)
 	if err != nil {
@@ -107,6 +116,7 @@ func (s *snapshots) finishSwap(id string) error {
 	if p == nil {
 		return errors.New("its pointer is missing: the home is damaged: restore it, or replace this voter (bizra voter replace)")
 	}
+
 	waiting, err := exists(incoming)
 	if err != nil {
 		return err
@@ -116,6 +126,7 @@ func (s *snapshots) finishSwap(id string) error {
 			return err
 		}
 	}
+
 	if err := s.point(p); err != nil {
 		return err
 	}
@@ -135,5 +146,6 @@ func (s *snapshots) replaceState(incoming string) error {
 			return err
 		}
 	}
+
 	return s.disk.rename(incoming, s.stateDir)
 }

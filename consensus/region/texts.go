@@ -30,7 +30,8 @@ func (l *textLog) WritesFirst() bool {
 
 func (l *textLog) Close() error { return errors.Join(l.backing.Close(), l.Texts.Close()) }
 
-// TextsFrom returns texts beside many ledger entries, as [textstore.Store.From] does. It returns ErrClosed before Raft runs.
+// TextsFrom returns texts beside many ledger entries, as [textstore.Store.From] does. It returns ErrClosed before Raft
+// runs.
 func (r *Region) TextsFrom(first, last, bytesMax int64) ([]textstore.Record, int64, error) {
 	select {
 	case <-r.running:
@@ -91,6 +92,7 @@ func (r *Region) eraseTexts() {
 	if from == 0 {
 		return
 	}
+
 	var all []fsm.Erasure
 	err := r.replica.use(func(state StateMachine) (err error) {
 		all, err = state.Erasures(0)
@@ -100,6 +102,7 @@ func (r *Region) eraseTexts() {
 	if err == nil {
 		count, err = r.texts.Erase(all, from)
 	}
+
 	switch {
 	case errors.Is(err, ErrClosed): // the next start repeats it
 	case err != nil:

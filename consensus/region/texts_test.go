@@ -25,6 +25,7 @@ func filesWith(t *testing.T, home, text string) (files []string) {
 		if errors.Is(err, fs.ErrNotExist) || err == nil && d.IsDir() {
 			return nil
 		}
+
 		b, err := os.ReadFile(path)
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil // the file was removed in the meantime
@@ -57,6 +58,7 @@ func (c *realRegion) commit(n *realNode, env *pci.Envelope, texts ...detached.Te
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), check.Patience)
 	defer cancel()
+
 	receipts, err := propose(ctx, n.current(), env.Canonical())
 	if err == nil && !receipts[0].Accepted() {
 		c.t.Fatalf("refused: %s", receipts[0].Message())
@@ -70,8 +72,8 @@ func (c *realRegion) commit(n *realNode, env *pci.Envelope, texts ...detached.Te
 	return receipts[0]
 }
 
-// TestErasedTextsLeaveEveryDisk checks that no file of any voter has an erased text. Some voters were down at the time, and got
-// the log or a snapshot later. All ledgers must stay valid.
+// TestErasedTextsLeaveEveryDisk checks that no file of any voter has an erased text. Some voters were down at the time,
+// and got the log or a snapshot later. All ledgers must stay valid.
 //
 //test:e2e
 func TestErasedTextsLeaveEveryDisk(t *testing.T) {
@@ -82,7 +84,9 @@ func TestErasedTextsLeaveEveryDisk(t *testing.T) {
 	first := c.submitWith(l, agent, "s-secret", secret)
 	second := c.submitWith(l, agent, "s-kept", kept)
 	for _, n := range c.nodes {
-		check.Eventually(t, check.Patience, "every voter to have the text", func() bool { return len(filesWith(t, n.home, secret)) == 1 })
+		check.Eventually(t, check.Patience, "every voter to have the text", func() bool {
+			return len(filesWith(t, n.home, secret)) == 1
+		})
 	}
 
 	away, behind := c.takeDown(l)
@@ -90,7 +94,9 @@ func TestErasedTextsLeaveEveryDisk(t *testing.T) {
 	c.commit(l, operator.Sign("text.erase", map[string]any{"region": "a", "session": "s-secret"}, ""))
 	for _, n := range c.nodes {
 		if n != away {
-			check.Eventually(t, check.Patience, "the text to leave the disks", func() bool { return len(filesWith(t, n.home, secret)) == 0 })
+			check.Eventually(t, check.Patience, "the text to leave the disks", func() bool {
+				return len(filesWith(t, n.home, secret)) == 0
+			})
 		}
 	}
 	if len(filesWith(t, away.home, secret)) == 0 {
@@ -102,7 +108,9 @@ func TestErasedTextsLeaveEveryDisk(t *testing.T) {
 	if err := c.prepare(away).Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	check.Eventually(t, check.Patience, "the text to leave the disk that was away", func() bool { return len(filesWith(t, away.home, secret)) == 0 })
+	check.Eventually(t, check.Patience, "the text to leave the disk that was away", func() bool {
+		return len(filesWith(t, away.home, secret)) == 0
+	})
 
 	// Sending the proof with its text again must not restore the text.
 	again := detached.Text{Salt: [32]byte{1}, Text: secret}
@@ -111,13 +119,16 @@ func TestErasedTextsLeaveEveryDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, n := range c.nodes {
-		check.Eventually(t, check.Patience, "all to hold the same", func() bool { return n.current().Status().Entries == l.current().Status().Entries })
+		check.Eventually(t, check.Patience, "all to hold the same", func() bool {
+			return n.current().Status().Entries == l.current().Status().Entries
+		})
 		for entry, want := range map[int64]string{first.Index: "", second.Index: kept, third.Index: later} {
 			texts, _, err := n.current().TextsFrom(entry, entry, 1)
 			if got := fmt.Sprint(texts); err != nil || (want == "") != (len(texts) == 0) || want != "" && texts[0].Text.Text != want {
 				t.Errorf("%s has the texts %s of entry %d, want %q: %v", n.id, got, entry, want, err)
 			}
 		}
+
 		if n.failure != nil {
 			t.Errorf("%s stopped: %v", n.id, n.failure)
 		}

@@ -68,8 +68,10 @@ var _ raft.WithPreVote = (*transport)(nil) // Raft finds it only at run time
 
 func newTransport(cfg transportConfig) *transport {
 	ctx, cancel := context.WithCancelCause(context.Background())
-	t := &transport{cfg: cfg, local: cfg.Network.Local(), rpcs: make(chan raft.RPC), ctx: ctx, cancel: cancel,
-		remotes: make(map[raft.ServerID]*remote)}
+	t := &transport{
+		cfg: cfg, local: cfg.Network.Local(), rpcs: make(chan raft.RPC), ctx: ctx, cancel: cancel,
+		remotes: make(map[raft.ServerID]*remote),
+	}
 	t.stop = cfg.Network.Serve(t.serve)
 	return t
 }
@@ -78,17 +80,20 @@ func (t *transport) serve(from raft.ServerID, conn net.Conn) {
 	err := t.cfg.Admit(from, nil)
 	if err == nil {
 		var r *remote
-		if r, err = t.remote(from); err == nil {
+		r, err = t.remote(from)
+		if err == nil {
 			err = r.layer.offer(conn)
 		}
 	}
+
 	if err != nil {
 		t.refused(from, fmt.Errorf("open a stream: %w", err))
 		abort(conn)
 	}
 }
 
-// refused reports a peer whose stream or RPC was refused. A node that shuts down refuses everything, which says nothing about the peer.
+// refused reports a peer whose stream or RPC was refused. A node that shuts down refuses everything, which says nothing
+// about the peer.
 func (t *transport) refused(from raft.ServerID, err error) {
 	if errors.Is(err, ErrClosed) || errors.Is(err, raft.ErrTransportShutdown) {
 		return
@@ -100,6 +105,7 @@ func (t *transport) refused(from raft.ServerID, err error) {
 func (t *transport) remote(id raft.ServerID) (*remote, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if t.closed {
 		return nil, raft.ErrTransportShutdown
 	}
@@ -109,6 +115,7 @@ func (t *transport) remote(id raft.ServerID) (*remote, error) {
 	if len(t.remotes) >= remotesMax {
 		return nil, fmt.Errorf("more than %d Raft peers", remotesMax)
 	}
+
 	r := newRemote(t, id)
 	t.remotes[id] = r
 	t.workers.Go(func() { t.consume(r) })
@@ -139,17 +146,20 @@ func (t *transport) consume(r *remote) {
 			if err := t.check(r.id, rpc.Command); err != nil {
 				t.refused(r.id, err)
 				if rpc.Reader != nil {
-					// The data of a refused snapshot follows on this stream and must not be read as RPCs. The stream is reset
-					// before Raft gets the response: Raft would only close it, and the sender would wait for room for ever.
+					// The data of a refused snapshot follows on this stream and must not be read as RPCs. The stream is
+					// reset before Raft gets the response: Raft would only close it, and the sender would wait for room
+					// for ever.
 					r.layer.dropInbound()
 				}
 				rpc.Respond(struct{}{}, errRefused) // the codec needs a response beside the error
 				continue
 			}
+
 			if rpc.Reader != nil {
 				t.workers.Go(func() { t.receive(r, rpc) })
 				continue
 			}
+
 			select {
 			case t.rpcs <- rpc:
 			case <-r.done:
@@ -166,6 +176,7 @@ func (t *transport) consume(r *remote) {
 func (t *transport) receive(r *remote, rpc raft.RPC) {
 	r.layer.receiving.Add(1)
 	defer r.layer.receiving.Add(-1)
+
 	request, ok := rpc.Command.(*raft.InstallSnapshotRequest)
 	if ok && t.cfg.Receive != nil {
 		name, release, err := t.cfg.Receive(t.ctx, r.id, request, rpc.Reader)
@@ -176,10 +187,12 @@ func (t *transport) receive(r *remote, rpc raft.RPC) {
 			return
 		}
 		defer release()
+
 		short := *request
 		short.Size = int64(len(name))
 		rpc.Command, rpc.Reader = &short, strings.NewReader(name)
 	}
+
 	original := rpc.RespChan // has a buffer of one
 	answered := make(chan raft.RPCResponse, 1)
 	rpc.RespChan = answered
@@ -188,6 +201,7 @@ func (t *transport) receive(r *remote, rpc raft.RPC) {
 	case <-r.done:
 		return
 	}
+
 	select {
 	case response := <-answered:
 		original <- response
@@ -205,14 +219,20 @@ func (t *transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAd
 	if err != nil {
 		return nil, err
 	}
+
 	p, err := r.trans.AppendEntriesPipeline(id, target)
 	if err != nil {
 		return nil, err
 	}
-	return newPipeline(p, t.cfg.Stored, func(request *raft.AppendEntriesRequest) { t.cfg.Progress.acknowledged(id, request) }), nil
+
+	return newPipeline(p, t.cfg.Stored, func(request *raft.AppendEntriesRequest) {
+		t.cfg.Progress.acknowledged(id, request)
+	}), nil
 }
 
-func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (t *transport) AppendEntries(
+	id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) error {
 	if err := checkOutgoing(args); err != nil {
 		return err
 	}
@@ -236,15 +256,25 @@ func awaitOwn(stored func(uint64, <-chan struct{}) error, args *raft.AppendEntri
 	return nil
 }
 
-func (t *transport) RequestVote(id raft.ServerID, target raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
+func (t *transport) RequestVote(
+	id raft.ServerID, target raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse,
+) error {
 	return t.call(id, func(n *raft.NetworkTransport) error { return n.RequestVote(id, target, args, resp) })
 }
 
-func (t *transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+func (t *transport) RequestPreVote(
+	id raft.ServerID, target raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse,
+) error {
 	return t.call(id, func(n *raft.NetworkTransport) error { return n.RequestPreVote(id, target, args, resp) })
 }
 
-func (t *transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, body io.Reader) error {
+func (t *transport) InstallSnapshot(
+	id raft.ServerID,
+	target raft.ServerAddress,
+	args *raft.InstallSnapshotRequest,
+	resp *raft.InstallSnapshotResponse,
+	body io.Reader,
+) error {
 	err := t.call(id, func(n *raft.NetworkTransport) error { return n.InstallSnapshot(id, target, args, resp, body) })
 	if err == nil && resp.Success {
 		t.cfg.Progress.installed(id, args.LastLogIndex)
@@ -254,10 +284,13 @@ func (t *transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress,
 
 // TimeoutNow implements raft.Transport. It returns after TransferTimeout even if the RPC continues, because Raft
 // accepts no writes until it returns (hashicorp/raft #696).
-func (t *transport) TimeoutNow(id raft.ServerID, target raft.ServerAddress, args *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
+func (t *transport) TimeoutNow(
+	id raft.ServerID, target raft.ServerAddress, args *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse,
+) error {
 	ctx, cancel := context.WithTimeoutCause(t.ctx, t.cfg.TransferTimeout,
 		fmt.Errorf("ask %s to take over: no answer within %v", id, t.cfg.TransferTimeout))
 	defer cancel()
+
 	var late raft.TimeoutNowResponse
 	err := await(ctx, func() error {
 		return t.call(id, func(n *raft.NetworkTransport) error { return n.TimeoutNow(id, target, args, &late) })
@@ -287,12 +320,14 @@ func (t *transport) SetHeartbeatHandler(func(raft.RPC)) {}
 func (t *transport) Close() error {
 	t.mu.Lock()
 	remotes := t.remotes
-	t.closed, t.remotes = true, nil
+	t.closed = true
+	t.remotes = nil
 	t.mu.Unlock()
 	t.cancel(raft.ErrTransportShutdown)
 	for _, r := range remotes {
 		r.close()
 	}
+
 	t.stop()
 	t.workers.Wait()
 	return nil

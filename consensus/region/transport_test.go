@@ -57,6 +57,7 @@ func newHost(t *testing.T) host.Host {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	h, err := p2p.NewHost(p2p.Config{Key: key, Listen: []string{"/ip4/127.0.0.1/tcp/0"}})
 	if err != nil {
 		t.Fatal(err)
@@ -83,7 +84,10 @@ func newTestTransport(cfg transportConfig) *transport {
 // accessFor returns access rules with these peers as voters.
 func accessFor(t *testing.T, ids ...peer.ID) *p2p.Access {
 	t.Helper()
-	a := p2p.NewAccess(p2p.AccessConfig{Region: "a", Raft: func() (p2p.RaftPeers, bool) { return p2p.NewRaftPeers(ids, nil), true }})
+	a := p2p.NewAccess(p2p.AccessConfig{
+		Region: "a",
+		Raft:   func() (p2p.RaftPeers, bool) { return p2p.NewRaftPeers(ids, nil), true },
+	})
 	return a
 }
 
@@ -105,6 +109,7 @@ func newStations(t *testing.T, count int) []*station {
 	for range count {
 		hosts = append(hosts, newHost(t))
 	}
+
 	ids := introduce(hosts...)
 	var stations []*station
 	for _, h := range hosts {
@@ -112,16 +117,21 @@ func newStations(t *testing.T, count int) []*station {
 		for _, id := range ids {
 			s.voters[raft.ServerID(id.String())] = true
 		}
-		trans := newTestTransport(transportConfig{Network: HostNetwork(h, accessFor(t, ids...)), Admit: s.admit,
+
+		trans := newTestTransport(transportConfig{
+			Network: HostNetwork(h, accessFor(t, ids...)), Admit: s.admit,
 			OnRefused: func(_ raft.ServerID, err error) {
 				s.mu.Lock()
 				defer s.mu.Unlock()
 				s.refused = append(s.refused, err)
-			}})
+			},
+		})
+
 		s.trans = trans
 		t.Cleanup(func() { _ = trans.Close() })
 		stations = append(stations, s)
 	}
+
 	return stations
 }
 
@@ -163,7 +173,9 @@ func TestTransportCarriesEveryRPC(t *testing.T) {
 	s := newStations(t, 2)
 	a, b := s[0], s[1]
 	to := raft.ServerAddress(b.id)
-	configuration := raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{{ID: a.id, Address: raft.ServerAddress(a.id)}}})
+	configuration := raft.EncodeConfiguration(raft.Configuration{
+		Servers: []raft.Server{{ID: a.id, Address: raft.ServerAddress(a.id)}},
+	})
 	body := make([]byte, 3<<20)
 	_, _ = rand.Read(body)
 	for name, call := range map[string]struct {
@@ -191,8 +203,10 @@ func TestTransportCarriesEveryRPC(t *testing.T) {
 		}},
 		"snapshot": {&raft.InstallSnapshotResponse{Success: true}, func() (bool, error) {
 			var resp raft.InstallSnapshotResponse
-			err := a.trans.InstallSnapshot(b.id, to, &raft.InstallSnapshotRequest{RPCHeader: header(a), SnapshotVersion: 1, Term: 1, LastLogIndex: 1,
-				LastLogTerm: 1, Configuration: configuration, Size: int64(len(body))}, &resp, bytes.NewReader(body))
+			err := a.trans.InstallSnapshot(b.id, to, &raft.InstallSnapshotRequest{
+				RPCHeader: header(a), SnapshotVersion: 1, Term: 1, LastLogIndex: 1,
+				LastLogTerm: 1, Configuration: configuration, Size: int64(len(body)),
+			}, &resp, bytes.NewReader(body))
 			return resp.Success, err
 		}},
 		"pipeline": {&raft.AppendEntriesResponse{Success: true}, func() (bool, error) {
@@ -218,6 +232,7 @@ func TestTransportCarriesEveryRPC(t *testing.T) {
 			<-done
 		})
 	}
+
 	if r := b.refusals(); len(r) > 0 {
 		t.Errorf("refused: %v", r)
 	}
@@ -236,6 +251,7 @@ func TestHeartbeatsTakeTheOrdinaryWay(t *testing.T) {
 			t.Error("the heartbeat did not come through the consumer")
 		}
 	}()
+
 	var resp raft.AppendEntriesResponse
 	err := a.trans.AppendEntries(b.id, raft.ServerAddress(b.id), &raft.AppendEntriesRequest{RPCHeader: header(a), Term: 1}, &resp)
 	if err != nil || !resp.Success {
@@ -247,7 +263,9 @@ func TestHeartbeatsTakeTheOrdinaryWay(t *testing.T) {
 //test:e2e
 func TestTransportRefuses(t *testing.T) {
 	s := newStations(t, 3)
-	a, b, other := s[0], s[1], s[2]
+	a := s[0]
+	b := s[1]
+	other := s[2]
 	to := raft.ServerAddress(b.id)
 	send := func(h raft.RPCHeader, entries ...*raft.Log) error {
 		return a.trans.AppendEntries(b.id, to, &raft.AppendEntriesRequest{RPCHeader: h, Term: 1, Entries: entries}, &raft.AppendEntriesResponse{})
@@ -276,14 +294,32 @@ func TestTransportRefuses(t *testing.T) {
 		},
 		"a missing entry": func() error { return send(header(a), nil) },
 		"a snapshot of no version": func() error {
-			return a.install(b, raft.InstallSnapshotRequest{RPCHeader: header(a), Term: 1, LastLogIndex: 1, LastLogTerm: 1})
+			return a.install(b, raft.InstallSnapshotRequest{
+				RPCHeader:    header(a),
+				Term:         1,
+				LastLogIndex: 1,
+				LastLogTerm:  1,
+			})
 		},
 		"a snapshot without voters": func() error {
-			return a.install(b, raft.InstallSnapshotRequest{RPCHeader: header(a), SnapshotVersion: 1, Term: 1, LastLogIndex: 1, LastLogTerm: 1})
+			return a.install(b, raft.InstallSnapshotRequest{
+				RPCHeader:       header(a),
+				SnapshotVersion: 1,
+				Term:            1,
+				LastLogIndex:    1,
+				LastLogTerm:     1,
+			})
 		},
 		"a snapshot of a later term than the leader's": func() error {
-			return a.install(b, raft.InstallSnapshotRequest{RPCHeader: header(a), SnapshotVersion: 1, Term: 1, LastLogIndex: 1, LastLogTerm: 2, Configuration: raft.EncodeConfiguration(
-				raft.Configuration{Servers: []raft.Server{{ID: a.id, Address: raft.ServerAddress(a.id)}}})})
+			return a.install(b, raft.InstallSnapshotRequest{
+				RPCHeader:       header(a),
+				SnapshotVersion: 1,
+				Term:            1,
+				LastLogIndex:    1,
+				LastLogTerm:     2,
+				Configuration: raft.EncodeConfiguration(
+					raft.Configuration{Servers: []raft.Server{{ID: a.id, Address: raft.ServerAddress(a.id)}}}),
+			})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -293,9 +329,11 @@ func TestTransportRefuses(t *testing.T) {
 			} else if !strings.Contains(err.Error(), "refused") && !strings.Contains(name, "snapshot") {
 				t.Errorf("it was answered with %v", err)
 			}
+
 			if len(b.refusals()) == before {
 				t.Error("it was not counted")
 			}
+
 			select {
 			case rpc := <-b.trans.Consumer():
 				t.Errorf("Raft was given %T", rpc.Command)
@@ -358,6 +396,7 @@ func TestTransportClosesCleanly(t *testing.T) {
 			_ = a.trans.AppendEntries(b.id, raft.ServerAddress(b.id), &raft.AppendEntriesRequest{RPCHeader: header(a), Term: 1}, &raft.AppendEntriesResponse{})
 		}()
 	}
+
 	// Close with unanswered requests and open streams on both sides.
 	rpc := <-b.trans.Consumer()
 	if rpc.Command == nil {
@@ -369,6 +408,7 @@ func TestTransportClosesCleanly(t *testing.T) {
 	if err := errors.Join(a.trans.Close(), b.trans.Close()); err != nil {
 		t.Fatal(err)
 	}
+
 	check.Eventually(t, check.Patience, "the goroutines to end", func() bool { return len(ours()) == 0 })
 	if err := a.trans.AppendEntries(b.id, raft.ServerAddress(b.id), &raft.AppendEntriesRequest{}, &raft.AppendEntriesResponse{}); !errors.Is(err, raft.ErrTransportShutdown) {
 		t.Errorf("after Close: %v", err)
@@ -395,6 +435,7 @@ func TestKeepForgetsPeersThatLeft(t *testing.T) {
 	if err := a.trans.AppendEntries(b.id, raft.ServerAddress(b.id), &raft.AppendEntriesRequest{RPCHeader: header(a), Term: 1}, &raft.AppendEntriesResponse{}); err != nil {
 		t.Fatal(err)
 	}
+
 	b.trans.keepOnly([]raft.ServerID{"somebody else"})
 	b.trans.mu.Lock()
 	left := len(b.trans.remotes)
@@ -412,6 +453,7 @@ func TestUnansweredRequestsAreBounded(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	go func() {
 		chunk := make([]byte, 1<<20)
 		for range 2 * (rpcBytesMax >> 20) {
@@ -420,15 +462,18 @@ func TestUnansweredRequestsAreBounded(t *testing.T) {
 			}
 		}
 	}()
+
 	read, buffer := 0, make([]byte, 1<<20)
 	for err == nil {
 		var n int
 		n, err = c.Read(buffer)
 		read += n
 	}
+
 	if !errors.Is(err, errUnanswered) || read > rpcBytesMax+len(buffer) {
 		t.Errorf("after %d bytes: %v", read, err)
 	}
+
 	_ = c.Close()
 	layer.handlers.Wait()
 }
@@ -469,7 +514,8 @@ func newPipelineForTest() *pipeline { return &pipeline{closed: make(chan struct{
 func TestClosingNodeReportsNoRefusal(t *testing.T) {
 	var reported []error
 	tr := &transport{}
-	tr.cfg.Logger, tr.cfg.OnRefused = slog.New(slog.DiscardHandler), func(_ raft.ServerID, err error) { reported = append(reported, err) }
+	tr.cfg.Logger = slog.New(slog.DiscardHandler)
+	tr.cfg.OnRefused = func(_ raft.ServerID, err error) { reported = append(reported, err) }
 	for _, err := range []error{fmt.Errorf("an RPC: %w", ErrClosed), raft.ErrTransportShutdown, errRefused} {
 		tr.refused("a", err)
 	}

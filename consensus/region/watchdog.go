@@ -22,5 +22,6 @@ func startWatchdog(limit time.Duration, expired func()) (stop func()) {
 		}
 		expired()
 	}()
+
 	return func() { close(stopped) }
 }

@@ -26,7 +26,8 @@ func TestWatchdog(t *testing.T) {
 	})
 }
 
-// TestWatchdogOfASuspendedProcess checks that the watchdog does not expire because the process was suspended for longer than the limit.
+// TestWatchdogOfASuspendedProcess checks that the watchdog does not expire because the process was suspended for longer
+// than the limit.
 //
 //test:e2e
 func TestWatchdogOfASuspendedProcess(t *testing.T) {
@@ -45,6 +46,7 @@ func TestWatchdogOfASuspendedProcess(t *testing.T) {
 			os.Exit(0) //nolint:forbidigo // as above
 		}
 	}
+
 	c := exec.Command(os.Args[0], "-test.run=^TestWatchdogOfASuspendedProcess$")
 	c.Env = append(os.Environ(), child+"=1")
 	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // otherwise it gets SIGHUP if the shell that started the tests ends during the pause
@@ -52,6 +54,7 @@ func TestWatchdogOfASuspendedProcess(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	out, err := c.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -65,6 +68,7 @@ func TestWatchdogOfASuspendedProcess(t *testing.T) {
 	if err := c.Process.Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
+
 	<-time.After(limit + limit/8) // the test needs real time
 	if err := c.Process.Signal(syscall.SIGCONT); err != nil {
 		t.Fatal(err)

@@ -17,7 +17,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// A document of any size must reach the leader from any node, together with its proof. It gets into the log only if an operator sent it.
+// A document of any size must reach the leader from any node, together with its proof. It gets into the log only if an
+// operator sent it.
 func TestAdoptTravels(t *testing.T) {
 	for _, from := range []int{0, 1, 3} {
 		t.Run(fmt.Sprintf("node %d", from), func(t *testing.T) {
@@ -30,20 +31,24 @@ func TestAdoptTravels(t *testing.T) {
 				if err != nil || o.Reject != nil || o.Receipt.Digest != proof.Digest() {
 					t.Fatalf("outcome %+v, %v", o, err)
 				}
+
 				leader := c.regions[0]
 				if len(leader.documents) != 1 || !bytes.Equal(leader.documents[0], document) {
 					t.Fatalf("%d documents came to the leader", len(leader.documents))
 				}
+
 				theirs := c.agent.Sign(fsm.ActionFederationAdopt, c.Fed.Next(fsmtest.Stricter).Adopts(), "")
 				if o, err := c.queues[from].Adopt(t.Context(), theirs.Canonical(), document); err != nil || o.Reject != nil {
 					t.Fatalf("an agent's: %+v, %v", o, err)
 				}
 				if calls := leader.calls(); len(leader.documents) != 1 || len(calls) != 2 || calls[1][0].Digest() != theirs.Digest() {
-					t.Errorf("an agent's document was proposed: %d documents in %d calls", len(leader.documents), len(calls))
+					t.Errorf("an agent's document was proposed: %d documents in %d calls",
+						len(leader.documents), len(calls))
 				}
 				if o, err := c.queues[from].Adopt(t.Context(), forged(proof.Canonical()), document); err != nil || o.Reject == nil || o.Reject.Code != pci.RejectSignature {
 					t.Errorf("a forged one: %+v, %v", o, err)
 				}
+
 				for name, in := range c.queues {
 					if in.proofs != 0 {
 						t.Errorf("node %d holds %d", name, in.proofs)
@@ -66,6 +71,7 @@ func TestAdoptLimits(t *testing.T) {
 				check.ErrorIs(t, err, ErrTooLarge)
 			}
 		}
+
 		for hops, request := range []submitRequest{
 			{Proofs: raw, Document: []byte("d")},
 			{Proofs: raw[:1], Document: make([]byte, federation.DocumentBytesMax+1)},
@@ -80,8 +86,14 @@ func TestAdoptLimits(t *testing.T) {
 				t.Errorf("request %d was answered %+v", hops, response)
 			}
 		}
+
 		// A request must have room for the largest document and proof.
-		b, err := p2p.Marshal(&submitRequest{Proofs: [][]byte{make([]byte, pci.EnvelopeBytesMax)}, Document: make([]byte, federation.DocumentBytesMax), Hops: 1, TimeoutMillis: 1 << 60})
+		b, err := p2p.Marshal(&submitRequest{
+			Proofs:        [][]byte{make([]byte, pci.EnvelopeBytesMax)},
+			Document:      make([]byte, federation.DocumentBytesMax),
+			Hops:          1,
+			TimeoutMillis: 1 << 60,
+		})
 		if err != nil || len(b)+1 > submitRequestBytesMax {
 			t.Errorf("%d bytes, at most %d: %v", len(b), submitRequestBytesMax, err)
 		}
@@ -98,12 +110,14 @@ func TestADocumentIsForwardedAlone(t *testing.T) {
 		q.call = func(_ peer.ID, raw [][]byte, document []byte, _ []tracedProofs) ([]Decided, error) {
 			mu.Lock()
 			defer mu.Unlock()
-			if calls = append(calls, len(raw)); (document != nil) != (string(raw[0]) == "adopts") || document != nil && len(raw) != 1 {
+			calls = append(calls, len(raw))
+			if (document != nil) != (string(raw[0]) == "adopts") || document != nil && len(raw) != 1 {
 				t.Errorf("%q went with a document of %d bytes", raw, len(document))
 			}
 			<-gate
 			return make([]Decided, len(raw)), nil
 		}
+
 		for _, text := range []string{"first", "a", "adopts", "b", "adopts", "c"} {
 			var document []byte
 			if text == "adopts" {
@@ -112,6 +126,7 @@ func TestADocumentIsForwardedAlone(t *testing.T) {
 			go func() { _, _ = q.forwardTo(t.Context(), "x", document, []byte(text)) }()
 			synctest.Wait()
 		}
+
 		close(gate)
 		synctest.Wait()
 		q.wg.Wait()

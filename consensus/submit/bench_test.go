@@ -65,6 +65,7 @@ func BenchmarkForwardSingles(b *testing.B) {
 					}
 				}
 			})
+
 			b.ReportMetric(float64(c.counts[from].forwards.Load())/float64(b.N), "calls/op")
 		})
 	}

@@ -24,6 +24,7 @@ func (c *cast) withMachine(t *testing.T, leader int) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var mu sync.Mutex
 	index := uint64(0)
 	apply := func(command []byte) ([]fsm.Receipt, error) {
@@ -39,6 +40,7 @@ func (c *cast) withMachine(t *testing.T, leader int) {
 	if _, err := apply(fsm.EncodeGenesis(startMillis, c.Fed.Document.Canonical())); err != nil {
 		t.Fatal(err)
 	}
+
 	c.regions[leader].apply = apply
 	c.lead(leader)
 }
@@ -54,8 +56,8 @@ func chainOf(agent *fsmtest.Sender, id string, n, inputBytes int) (raw [][]byte)
 	return raw
 }
 
-// A chain keeps its order although it is forwarded, verified by several workers, and split into Raft entries. If an entry in the
-// middle is lost, the same envelopes close the hole.
+// A chain keeps its order although it is forwarded, verified by several workers, and split into Raft entries. If an
+// entry in the middle is lost, the same envelopes close the hole.
 func TestChainKeepsItsOrder(t *testing.T) {
 	for _, lost := range []int{0, 2} {
 		synctest.Test(t, func(t *testing.T) {
@@ -69,6 +71,7 @@ func TestChainKeepsItsOrder(t *testing.T) {
 				}
 				return nil
 			})
+
 			raw := chainOf(c.Fed.Agent("agent-1", startMillis), "s", 2*fsm.BatchBytesMax/inputBytes+8, inputBytes)
 			outcomes, err := c.queues[1].Submit(t.Context(), raw)
 			if lost > 0 && errors.Is(err, region.ErrUnknownOutcome) {
@@ -77,6 +80,7 @@ func TestChainKeepsItsOrder(t *testing.T) {
 			if entries := len(c.regions[0].calls()); err != nil || entries < 3 {
 				t.Fatalf("entry %d lost: %v after %d Raft entries, want at least 3", lost, err, entries)
 			}
+
 			for i, o := range outcomes {
 				if !o.Receipt.Accepted() || o.Receipt.Index != outcomes[0].Receipt.Index+int64(i) {
 					t.Fatalf("entry %d lost: step %d is entry %d: %s", lost, i, o.Receipt.Index, o.Receipt.Message())
@@ -94,10 +98,13 @@ func TestBrokenChainLocksNobodyOut(t *testing.T) {
 		agent.PolicyHash = "old"
 		outcomes, err := c.queues[0].Submit(ctx, chainOf(agent, "s", 2*badSignaturesBurst, 1))
 		if err != nil || outcomes[0].Receipt.Code != pci.RejectPolicyMismatch || !outcomes[len(outcomes)-1].Receipt.MissedTip() {
-			t.Fatalf("a chain under an old policy gives %d outcomes, %v; want one refusal, and missed tips after it", len(outcomes), err)
+			t.Fatalf("a chain under an old policy gives %d outcomes, %v; want one refusal, and missed tips after it",
+				len(outcomes), err)
 		}
+
 		agent.Follow(c.Fed.Document)
-		if outcomes, err = c.queues[0].Submit(ctx, chainOf(agent, "s", 2, 1)); err != nil || !outcomes[1].Receipt.Accepted() {
+		outcomes, err = c.queues[0].Submit(ctx, chainOf(agent, "s", 2, 1))
+		if err != nil || !outcomes[1].Receipt.Accepted() {
 			t.Errorf("the next chain from that address gives %+v, %v", outcomes, err)
 		}
 	})

@@ -10,8 +10,8 @@
 //
 // Other nodes admit a proof too, and forward it unchanged to the leader (route.go, forward.go, wire.go).
 //
-// After any error except [region.ErrUnknownOutcome], nothing was committed. The same envelopes may always be sent again and then get the same
-// receipts. No sender can block the proofs of others. Every queue has a limit.
+// After any error except [region.ErrUnknownOutcome], nothing was committed. The same envelopes may always be sent again
+// and then get the same receipts. No sender can block the proofs of others. Every queue has a limit.
 //
 // Package fsm decides what a proof does.
 package submit

@@ -9,27 +9,32 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// entriesMax is the most Raft entries that are being committed at the same time. A limit of 2 gave larger entries, which cost less on a
-// busy machine. But with distant voters or large proofs, more entries are needed to use the network fully.
+// entriesMax is the most Raft entries that are being committed at the same time. A limit of 2 gave larger entries,
+// which cost less on a busy machine. But with distant voters or large proofs, more entries are needed to use the
+// network fully.
 const entriesMax = 8
 
 const entryProofsEnough = 128 // waiting proofs that always justify another Raft entry
 
-// queueForEntry queues a verified submission for a Raft entry, or ends it if none of its proofs may be proposed. The caller must hold mu.
+// queueForEntry queues a verified submission for a Raft entry, or ends it if none of its proofs may be proposed. The
+// caller must hold mu.
 func (q *Queue) queueForEntry(s *submission) {
 	if s.traced != nil {
 		s.traced.wasVerified = time.Now()
 	}
+
 	s.left = 0
 	for _, e := range s.envelopes {
 		if e != nil {
 			s.left++
 		}
 	}
+
 	if s.left == 0 {
 		close(s.done)
 		return
 	}
+
 	q.verified = append(q.verified, s)
 	s.queued = &q.verified
 	q.propose()
@@ -48,11 +53,12 @@ func (q *Queue) mayPropose() bool {
 	return len(q.verified) > 0 && q.entries < entriesMax && q.textRounds < entriesMax && q.entryDue(0)
 }
 
-// entryDue reports whether enough proofs are ready for a Raft entry. It counts the verified proofs, and as many more as the parameter
-// unverified says. The caller must hold mu.
+// entryDue reports whether enough proofs are ready for a Raft entry. It counts the verified proofs, and as many more as
+// the parameter unverified says. The caller must hold mu.
 //
-// If no entry is being committed, the next one is always due. Otherwise it needs half of the proofs that this node has admitted, or
-// [entryProofsEnough]. Waiting saves work, because for each entry every voter sends messages, syncs its log and commits its store.
+// If no entry is being committed, the next one is always due. Otherwise it needs half of the proofs that this node has
+// admitted, or [entryProofsEnough]. Waiting saves work, because for each entry every voter sends messages, syncs its
+// log and commits its store.
 func (q *Queue) entryDue(unverified int) bool {
 	missing := min(q.proofs/2, entryProofsEnough) - unverified
 	for i := 0; i < len(q.verified) && missing > 0; i++ {
@@ -61,7 +67,8 @@ func (q *Queue) entryDue(unverified int) bool {
 	return q.entries+q.textRounds == 0 || missing <= 0
 }
 
-// proposeEntries proposes Raft entries until too few proofs wait. Only one goroutine runs it, so proofs keep their order.
+// proposeEntries proposes Raft entries until too few proofs wait. Only one goroutine runs it, so proofs keep their
+// order.
 func (q *Queue) proposeEntries() {
 	region := q.cfg.Region()
 	for {
@@ -71,6 +78,7 @@ func (q *Queue) proposeEntries() {
 		if err != nil {
 			q.refuse(err)
 		}
+
 		batch := q.nextEntry()
 		if len(batch) == 0 {
 			q.proposing = false
@@ -78,6 +86,7 @@ func (q *Queue) proposeEntries() {
 			q.mu.Unlock()
 			return
 		}
+
 		q.entries++
 		q.mu.Unlock()
 		command, decoded := encode(stamp, batch)
@@ -94,7 +103,8 @@ func (q *Queue) proposeEntries() {
 	}
 }
 
-// reportAppended passes the proofs that became ledger entries to Config.Appended. Their senders already have the answer.
+// reportAppended passes the proofs that became ledger entries to Config.Appended. Their senders already have the
+// answer.
 func (q *Queue) reportAppended(proofs []*pci.Envelope, receipts []fsm.Receipt) {
 	if q.cfg.Appended == nil || len(proofs) != len(receipts) {
 		return
@@ -133,18 +143,20 @@ func (q *Queue) refuse(err error) {
 	q.verified = nil
 }
 
-// nextEntry removes the proofs of the next Raft entry from the queue: as many as fit, in order. A proof that adopts a document gets an entry of
-// its own. The caller must hold mu.
+// nextEntry removes the proofs of the next Raft entry from the queue: as many as fit, in order. A proof that adopts a
+// document gets an entry of its own. The caller must hold mu.
 func (q *Queue) nextEntry() (batch []proof) {
 	if !q.mayPropose() {
 		return nil
 	}
+
 	size := 0
 	for len(q.verified) > 0 {
 		s := q.verified[0]
 		if len(batch) > 0 && (s.document != nil || batch[0].of.document != nil) {
 			return batch
 		}
+
 		for ; s.next < len(s.envelopes); s.next++ {
 			e := s.envelopes[s.next]
 			if e == nil {
@@ -157,9 +169,11 @@ func (q *Queue) nextEntry() (batch []proof) {
 			batch = append(batch, proof{s, s.next})
 			s.sent = true
 		}
+
 		q.verified[0] = nil
 		q.verified = q.verified[1:]
 	}
+
 	return batch
 }
 

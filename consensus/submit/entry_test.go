@@ -46,10 +46,12 @@ func TestProofsShareEntries(t *testing.T) {
 		q := queueOver(r, Config{Committed: func(proofs int, took time.Duration) {
 			mu.Lock()
 			defer mu.Unlock()
-			if committed += proofs; took < latency {
+			committed += proofs
+			if took < latency {
 				t.Errorf("an entry was committed within %v", took)
 			}
 		}})
+
 		raw := proofsOf("agent", count)
 		start := time.Now()
 		if _, err := q.Submit(t.Context(), raw[:1]); err != nil {
@@ -58,6 +60,7 @@ func TestProofsShareEntries(t *testing.T) {
 		if took := time.Since(start); took > latency {
 			t.Errorf("one proof alone took %v", took)
 		}
+
 		var wg sync.WaitGroup
 		for i := range raw[1:] {
 			wg.Go(func() {
@@ -66,6 +69,7 @@ func TestProofsShareEntries(t *testing.T) {
 				}
 			})
 		}
+
 		wg.Wait()
 		sizes := r.sizes()
 		if committed != count || len(sizes) > 30 || slices.Max(sizes) > fsm.BatchProofsMax {
@@ -92,9 +96,11 @@ func TestProofsWaitForOthers(t *testing.T) {
 			})
 			synctest.Wait()
 		}
+
 		if got, want := r.sizes(), []int{1, 1, 1, 2, 4, 8}; !slices.Equal(got, want) {
 			t.Errorf("entries of %v proofs, want %v", got, want)
 		}
+
 		close(committed)
 		wg.Wait()
 	})
@@ -121,9 +127,11 @@ func TestWaitingCostsLittleWithDistantVoters(t *testing.T) {
 				})
 				<-time.After(every)
 			}
+
 			wg.Wait()
 			if mean := time.Duration(total.Load() / count); mean < roundTrip || mean > roundTrip*3/2 {
-				t.Errorf("a proof every %v: it took %v on average, want 1 to 1.5 round trips of %v", every, mean, roundTrip)
+				t.Errorf("a proof every %v: it took %v on average, want 1 to 1.5 round trips of %v",
+					every, mean, roundTrip)
 			}
 		})
 	}
@@ -138,6 +146,7 @@ func TestSubmissionKeepsItsOrderAcrossEntries(t *testing.T) {
 	for i := range 40 {
 		raw = append(raw, agent.Sign("note", map[string]any{"text": strings.Repeat("x", 30<<10), "number": i}, "").Canonical())
 	}
+
 	raw[7] = forged(raw[7])
 	outcomes, err := q.Submit(t.Context(), raw)
 	if err != nil {
@@ -146,6 +155,7 @@ func TestSubmissionKeepsItsOrderAcrossEntries(t *testing.T) {
 	if sizes := r.sizes(); len(sizes) < 3 {
 		t.Fatalf("entries of %v proofs: the test does not test", sizes)
 	}
+
 	logged := slices.Concat(r.calls()...)
 	for i, o := range outcomes {
 		if i == 7 {
@@ -170,6 +180,7 @@ func TestAdoptGoesAlone(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		r, gate := alone(), make(chan struct{})
 		r.stamp = func(context.Context) error { // block all entries except the first
 			if len(r.calls()) > 0 {
@@ -177,6 +188,7 @@ func TestAdoptGoesAlone(t *testing.T) {
 			}
 			return nil
 		}
+
 		q := queueOver(r, Config{Access: access})
 		document, operator := make([]byte, federation.DocumentBytesMax), fed.Operator("a", startMillis)
 		var wg sync.WaitGroup
@@ -194,9 +206,11 @@ func TestAdoptGoesAlone(t *testing.T) {
 			})
 			synctest.Wait()
 		}
+
 		if q.bytes < 2*len(document) {
 			t.Errorf("%d bytes are on their way: the documents do not count", q.bytes)
 		}
+
 		close(gate)
 		wg.Wait()
 		if sizes := r.sizes(); !slices.Equal(sizes, []int{1, 2, 1, 1, 1}) || len(r.documents) != 2 {
@@ -205,8 +219,8 @@ func TestAdoptGoesAlone(t *testing.T) {
 	})
 }
 
-// Proofs that wait for a log entry are dropped when their sender leaves, and refused when leadership ends. Proofs in the log
-// are not affected.
+// Proofs that wait for a log entry are dropped when their sender leaves, and refused when leadership ends. Proofs in
+// the log are not affected.
 func TestWhatWaitsIsTakenBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := alone()
@@ -217,6 +231,7 @@ func TestWhatWaitsIsTakenBack(t *testing.T) {
 			}
 			return deposed
 		}
+
 		commit := make(chan struct{})
 		r.on(func(context.Context, int) error { <-commit; return nil })
 		q := queueOver(r, Config{patience: time.Nanosecond, attemptTimeout: time.Hour})
@@ -232,6 +247,7 @@ func TestWhatWaitsIsTakenBack(t *testing.T) {
 			wg.Go(func() { _, errs[i] = q.Submit(of, raw[i]) })
 			synctest.Wait()
 		}
+
 		leave()
 		synctest.Wait()
 		check.ErrorIs(t, errs[0], region.ErrUnknownOutcome, context.Canceled)
@@ -243,6 +259,7 @@ func TestWhatWaitsIsTakenBack(t *testing.T) {
 				t.Errorf("in the log, and not acknowledged: %v", err)
 			}
 		}
+
 		check.ErrorIs(t, errs[entriesMax+1], deposed)
 		if n := len(r.calls()); n != entriesMax {
 			t.Errorf("%d entries, want %d", n, entriesMax)
@@ -269,19 +286,21 @@ func TestSubmissionsSettle(t *testing.T) {
 		for _, o := range c.outcomes {
 			s.settle(1, o)
 		}
+
 		select {
 		case <-s.done:
 		default:
 			t.Errorf("%s: not done", name)
 		}
+
 		if errors.Is(s.err, region.ErrNotCommitted) != c.certain || errors.Is(s.err, region.ErrUnknownOutcome) != c.unknown {
 			t.Errorf("%s: %v", name, s.err)
 		}
 	}
 }
 
-// The leader accepts any JSON form, and passes the decoded proof to its state machine. The other voters must decode the same
-// proof from the log.
+// The leader accepts any JSON form, and passes the decoded proof to its state machine. The other voters must decode the
+// same proof from the log.
 func TestDecodeGivesWhatTheLogHolds(t *testing.T) {
 	for _, raw := range append(proofsOf("agent", 3), []byte(" \n"+string(proofsOf("é", 1)[0]))) {
 		spaced := []byte(strings.ReplaceAll(string(raw), `":`, "\" :\t"))

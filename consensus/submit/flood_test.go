@@ -12,8 +12,8 @@ import (
 	"github.com/bizra/bizra/consensus/region"
 )
 
-// A client sends a hundred times as many bad signatures as allowed, over several connections. The number that is verified must
-// depend on the limit and not on what the client sends. All proofs of other clients must be accepted.
+// A client sends a hundred times as many bad signatures as allowed, over several connections. The number that is
+// verified must depend on the limit and not on what the client sends. All proofs of other clients must be accepted.
 func TestFloodOfBadSignaturesCostsAndStarvesNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const senders, rounds, each = 8, 50, 64
@@ -24,6 +24,7 @@ func TestFloodOfBadSignaturesCostsAndStarvesNobody(t *testing.T) {
 		for i := range bad {
 			bad[i] = forged(bad[i])
 		}
+
 		began := time.Now()
 		var flood sync.WaitGroup
 		var sent, turnedAway atomic.Int64
@@ -49,6 +50,7 @@ func TestFloodOfBadSignaturesCostsAndStarvesNobody(t *testing.T) {
 				}
 			})
 		}
+
 		honest := 0
 		for _, ctx := range []context.Context{WithSource(t.Context(), "192.0.2.1"), t.Context()} {
 			for range 50 {
@@ -59,14 +61,18 @@ func TestFloodOfBadSignaturesCostsAndStarvesNobody(t *testing.T) {
 				honest++
 			}
 		}
+
 		flood.Wait()
-		// Proofs that were admitted before the limit was reached are also verified: one submission of each sender. The debt also falls
-		// with time.
+
+		// Proofs that were admitted before the limit was reached are also verified: one submission of each sender. The
+		// debt also falls with time.
 		allowed := int64(badSignaturesBurst) + senders*each + int64(time.Since(began).Seconds()+1)*(badSignaturesPerSec+each)
 		looked := sent.Load() - turnedAway.Load()
-		t.Logf("%d bad signatures were sent, %d were looked at, at most %d; %d honest proofs were decided", sent.Load(), looked, allowed, honest)
+		t.Logf("%d bad signatures were sent, %d were looked at, at most %d; %d honest proofs were decided",
+			sent.Load(), looked, allowed, honest)
 		if looked > allowed || looked < badSignaturesBurst {
-			t.Errorf("%d of %d bad signatures were looked at, want %d to %d", looked, sent.Load(), badSignaturesBurst, allowed)
+			t.Errorf("%d of %d bad signatures were looked at, want %d to %d",
+				looked, sent.Load(), badSignaturesBurst, allowed)
 		}
 		if sent.Load() < 50*badSignaturesBurst {
 			t.Errorf("only %d were sent: the test does not test", sent.Load())

@@ -13,9 +13,9 @@ import (
 
 const leaderWatchInterval = 100 * time.Millisecond
 
-// calls has the submissions for one node. Up to callsMax calls run at the same time. Submissions that arrive meanwhile share the next call,
-// because a call costs more than a proof in it. Each node has its own calls, so one that hangs does not delay the others. Queue.mu guards the
-// fields.
+// calls has the submissions for one node. Up to callsMax calls run at the same time. Submissions that arrive meanwhile
+// share the next call, because a call costs more than a proof in it. Each node has its own calls, so one that hangs
+// does not delay the others. Queue.mu guards the fields.
 type calls struct {
 	waiting []*submission
 	open    int
@@ -28,6 +28,7 @@ func (q *Queue) forward(ctx context.Context, s *submission, to peer.ID, limit ti
 		c = &calls{}
 		q.calls[to] = c
 	}
+
 	c.waiting = append(c.waiting, s)
 	s.queued = &c.waiting
 	if c.open < q.cfg.callsMax {
@@ -43,7 +44,8 @@ func (q *Queue) forwardAll(to peer.ID, c *calls) {
 		q.mu.Lock()
 		load, raw := c.next()
 		if len(load) == 0 {
-			if c.open--; c.open == 0 {
+			c.open--
+			if c.open == 0 {
 				delete(q.calls, to)
 			}
 			q.mu.Unlock()
@@ -55,6 +57,7 @@ func (q *Queue) forwardAll(to peer.ID, c *calls) {
 		if c := load[0].credentials; c != nil {
 			call = q.caller(c)
 		}
+
 		outcomes, err := call(to, raw, load[0].document, traces)
 		for _, step := range steps {
 			q.cfg.Traces.End(step, err)
@@ -63,8 +66,8 @@ func (q *Queue) forwardAll(to peer.ID, c *calls) {
 	}
 }
 
-// next removes the submissions of the next call: as many as fit, in order. One with a document or credentials gets a call of its own.
-// The caller must hold mu.
+// next removes the submissions of the next call: as many as fit, in order. One with a document or credentials gets a
+// call of its own. The caller must hold mu.
 func (c *calls) next() (load []*submission, raw [][]byte) {
 	size := 0
 	c.waiting = slices.DeleteFunc(c.waiting, func(s *submission) bool {
@@ -83,6 +86,7 @@ func (s *submission) goesAlone() bool { return s.document != nil || s.credential
 func (q *Queue) answered(load []*submission, outcomes []Decided, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	for _, s := range load {
 		if err == nil {
 			s.outcomes, outcomes = outcomes[:len(s.raw):len(s.raw)], outcomes[len(s.raw):]
@@ -104,16 +108,19 @@ func (q *Queue) caller(c *Credentials) callFunc {
 	}
 }
 
-// callNode sends proofs to another node. The call ends with the queue, after attemptTimeout, or when this node's Raft no longer considers that
-// node the leader.
+// callNode sends proofs to another node. The call ends with the queue, after attemptTimeout, or when this node's Raft
+// no longer considers that node the leader.
 func (q *Queue) callNode(to peer.ID, request *submitRequest) ([]Decided, error) {
 	ctx, cancel := context.WithTimeout(q.ctx, q.cfg.attemptTimeout)
 	defer cancel()
+
 	ctx, stop := WhileLeads(ctx, to, q.RaftLeader)
 	defer stop()
+
 	if err := q.cfg.Host.Connect(ctx, peer.AddrInfo{ID: to}); err != nil {
 		return nil, region.NotCommitted(fmt.Errorf("connect to %v: %w", to, err))
 	}
+
 	request.Hops, request.TimeoutMillis = 1, max(1, q.cfg.attemptTimeout.Milliseconds())
 	if p := q.leads.Load(); p != nil && *p == to || q.RaftLeader() == to {
 		request.Hops = hopsMax
@@ -121,19 +128,22 @@ func (q *Queue) callNode(to peer.ID, request *submitRequest) ([]Decided, error) 
 	return call(ctx, q.cfg.Host, to, request)
 }
 
-// WhileLeads returns a context for a call to the leader. It ends when this node's Raft knows another leader or none, because the caller should
-// then ask another node: a machine that is down does not even refuse a connection. If Raft does not consider the node the leader at first,
-// WhileLeads returns ctx itself.
+// WhileLeads returns a context for a call to the leader. It ends when this node's Raft knows another leader or none,
+// because the caller should then ask another node: a machine that is down does not even refuse a connection. If Raft
+// does not consider the node the leader at first, WhileLeads returns ctx itself.
 func WhileLeads(ctx context.Context, to peer.ID, leader func() peer.ID) (_ context.Context, stop func()) {
 	if leader() != to {
 		return ctx, func() {}
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
+
 		tick := time.NewTicker(leaderWatchInterval)
 		defer tick.Stop()
+
 		for {
 			select {
 			case <-ctx.Done():
@@ -145,6 +155,7 @@ func WhileLeads(ctx context.Context, to peer.ID, leader func() peer.ID) (_ conte
 			}
 		}
 	}()
+
 	return ctx, func() {
 		cancel()
 		<-done

@@ -38,12 +38,14 @@ func TestForwardsGoTogether(t *testing.T) {
 			if slices.ContainsFunc(raw, func(b []byte) bool { return string(b) == "fail" }) {
 				return nil, region.ErrUnknownOutcome
 			}
+
 			var outcomes []Decided
 			for _, b := range raw {
 				outcomes = append(outcomes, Decided{Reject: &pci.Reject{Code: 1, Detail: string(b[:min(8, len(b))])}})
 			}
 			return outcomes, nil
 		}
+
 		var wg sync.WaitGroup
 		send := func(to peer.ID, raw ...[]byte) {
 			wg.Go(func() {
@@ -60,15 +62,18 @@ func TestForwardsGoTogether(t *testing.T) {
 			})
 			synctest.Wait()
 		}
+
 		// Two calls may run at once, so the first two submissions go alone.
 		send("x", []byte("0"))
 		send("x", []byte("1"))
 		if len(calls) != 2 {
 			t.Fatalf("%d calls: an idle node must not wait", len(calls))
 		}
+
 		for i := range 700 {
 			send("x", fmt.Append(nil, "many", i))
 		}
+
 		send("y", []byte("elsewhere"))
 		big := make([]byte, BytesMax/2+1)
 		send("z", big)
@@ -87,6 +92,7 @@ func TestForwardsGoTogether(t *testing.T) {
 		if len(calls) != 2+2+1+2 {
 			t.Errorf("%d calls", len(calls))
 		}
+
 		for _, raw := range calls {
 			if len(raw) > ProofsMax || sizeOf(raw) > BytesMax {
 				t.Errorf("a call of %d proofs and %d bytes", len(raw), sizeOf(raw))
@@ -95,6 +101,7 @@ func TestForwardsGoTogether(t *testing.T) {
 				t.Error("what was taken back was sent")
 			}
 		}
+
 		// A caller that leaves during a call does not know the outcome. A failed call fails for all its submissions.
 		gate = make(chan struct{})
 		ctx, cancel = context.WithCancel(t.Context())

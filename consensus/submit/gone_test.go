@@ -23,10 +23,12 @@ func TestSubmitLeavesALeaderThatIsGone(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer silent.Close()
+
 	gone := c.Nodes[2]
 	if err := errors.Join(c.queues[2].Close(), gone.Host.Close()); err != nil {
 		t.Fatal(err)
 	}
+
 	_, port, _ := net.SplitHostPort(silent.LocalAddr().String())
 	peers := c.Nodes[0].Host.Peerstore()
 	peers.ClearAddrs(gone.ID())

@@ -25,13 +25,18 @@ func openTo(t *testing.T, c *cast) *Queue {
 	t.Helper()
 	c.lead(0)
 	leader := c.Nodes[0]
-	access := p2p.NewAccess(p2p.AccessConfig{Region: "a", Raft: leader.RaftPeers, Client: func(peer.ID) bool { return true }})
+	access := p2p.NewAccess(p2p.AccessConfig{
+		Region: "a",
+		Raft:   leader.RaftPeers,
+		Client: func(peer.ID) bool { return true },
+	})
 	if err := access.SetDocument(c.Fed.Document); err != nil {
 		t.Fatal(err)
 	}
 	if err := c.queues[0].Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	in := New(Config{
 		Host: leader.Host, Access: access, Region: func() Region { return c.regions[0] }, Voters: c.VoterIDs,
 		Committed: func(int, time.Duration) {}, Overloaded: func(int) {},
@@ -66,7 +71,11 @@ func TestSilentClientsLeavePlacesForNodes(t *testing.T) {
 			}
 		}
 	}
-	check.Eventually(t, check.Patience, "all silent streams to be served or turned away", func() bool { s := in.server.Stats(); return s.Open+int(s.Busy) >= 256 })
+
+	check.Eventually(t, check.Patience, "all silent streams to be served or turned away", func() bool {
+		s := in.server.Stats()
+		return s.Open+int(s.Busy) >= 256
+	})
 	for i, who := range map[int]string{1: "a voter that does not lead", 3: "a member"} {
 		ctx, cancel := context.WithTimeout(t.Context(), check.Patience)
 		_, err := c.queues[i].Submit(ctx, c.proofs(1))
@@ -87,19 +96,22 @@ func TestBadSignaturesByStreamAreBounded(t *testing.T) {
 		for i := range bad {
 			bad[i] = forged(bad[i])
 		}
+
 		for range 4 {
 			if _, err := submitTo(t.Context(), h, c.Nodes[0].ID(), bad); err != nil {
 				break
 			}
 		}
+
 		if _, err := submitTo(t.Context(), h, c.Nodes[0].ID(), c.proofs(1)); err == nil {
 			t.Errorf("it is still heard after %d bad signatures", len(bad))
 		}
 	})
 }
 
-// TestAnActionOfAnyTextHurtsNobodyElse submits a long unknown action. The receipt repeats its beginning. If it were cut within
-// a character, the forwarding node could not decode the answer, and all proofs in the same call would lose their receipts.
+// TestAnActionOfAnyTextHurtsNobodyElse submits a long unknown action. The receipt repeats its beginning. If it were cut
+// within a character, the forwarding node could not decode the answer, and all proofs in the same call would lose their
+// receipts.
 func TestAnActionOfAnyTextHurtsNobodyElse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCast(t, 1, 1, func(cfg *Config) { cfg.callsMax = 1 })
@@ -120,11 +132,13 @@ func TestAnActionOfAnyTextHurtsNobodyElse(t *testing.T) {
 				}
 			})
 		}
+
 		for range 4 {
 			submit(stranger.Sign(strings.Repeat("x", 63)+"é", map[string]any{}, "").Canonical(), "an unknown action", pci.RejectSchema)
 			agent := c.Fed.Agent("agent-1", startMillis)
 			submit(agent.Sign(fsm.ActionSessionOpen, map[string]any{"region": "a", "session": "s"}, "").Canonical(), "another's proof", pci.Success)
 		}
+
 		all.Wait()
 	})
 }

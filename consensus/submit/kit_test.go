@@ -44,15 +44,18 @@ type fakeRegion struct {
 func (r *fakeRegion) KeepTexts(_ context.Context, receipts []fsm.Receipt, texts [][]detached.Text) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	r.keeps++
 	if r.keep != nil {
 		if err := r.keep(r.keeps); err != nil {
 			return err
 		}
 	}
+
 	if len(receipts) != len(texts) {
 		return errors.New("there are not as many receipts as proofs with texts")
 	}
+
 	r.texts = append(r.texts, slices.Concat(texts...)...)
 	return nil
 }
@@ -94,21 +97,27 @@ func (r *fakeRegion) Propose(command []byte, decoded []*pci.Envelope, done func(
 		Proofs   [][]byte
 		Document []byte
 	}
+
 	err := cbor.Unmarshal(command[1:], &c)
 	if err == nil && !slices.EqualFunc(c.Proofs, decoded, func(b []byte, e *pci.Envelope) bool { return string(b) == string(e.Canonical()) }) {
 		err = errors.New("the envelopes handed on are not those of the command")
 	}
+
 	r.mu.Lock()
 	r.proposed = append(r.proposed, decoded)
 	if c.Document != nil {
 		r.documents = append(r.documents, c.Document)
 	}
-	call, hook, apply := len(r.proposed), r.propose, r.apply
+
+	call := len(r.proposed)
+	hook := r.propose
+	apply := r.apply
 	r.mu.Unlock()
 	go func() {
 		if err == nil && hook != nil {
 			err = hook(context.Background(), call)
 		}
+
 		result := &fsm.Result{}
 		switch {
 		case err != nil:
@@ -116,9 +125,16 @@ func (r *fakeRegion) Propose(command []byte, decoded []*pci.Envelope, done func(
 			result.Receipts, err = apply(command)
 		default:
 			for i, e := range decoded {
-				result.Receipts = append(result.Receipts, fsm.Receipt{Digest: e.Digest(), EnvelopeID: e.EnvelopeID, Region: "a", HasEntry: true, Index: int64(i)})
+				result.Receipts = append(result.Receipts, fsm.Receipt{
+					Digest:     e.Digest(),
+					EnvelopeID: e.EnvelopeID,
+					Region:     "a",
+					HasEntry:   true,
+					Index:      int64(i),
+				})
 			}
 		}
+
 		done(result, err)
 	}()
 }
@@ -202,25 +218,36 @@ func castOn(t testing.TB, hosts *testhosts.Region, tune func(*Config)) *cast {
 	for _, n := range c.Nodes[:voters] {
 		servers = append(servers, raft.Server{Suffrage: raft.Voter, ID: n.RaftID()})
 	}
+
 	for i, n := range c.Nodes {
 		cfg := Config{
-			Host: n.Host, Access: n.Access, Voters: c.VoterIDs, Region: func() Region { return nil }, Committed: func(int, time.Duration) {}, Overloaded: func(int) {},
-			patience: 30 * time.Second, attemptTimeout: 30 * time.Second, retryBase: 5 * time.Millisecond,
+			Host:           n.Host,
+			Access:         n.Access,
+			Voters:         c.VoterIDs,
+			Region:         func() Region { return nil },
+			Committed:      func(int, time.Duration) {},
+			Overloaded:     func(int) {},
+			patience:       30 * time.Second,
+			attemptTimeout: 30 * time.Second,
+			retryBase:      5 * time.Millisecond,
 		}
 		if i < voters {
 			r := &fakeRegion{self: n.RaftID(), servers: servers, leader: &c.leader}
 			c.regions = append(c.regions, r)
 			cfg.Region = func() Region { return r }
 		}
+
 		if tune != nil {
 			tune(&cfg)
 		}
+
 		q, n := newQueue(cfg), &counts{}
 		n.of(q)
 		q.serve()
 		t.Cleanup(func() { _ = q.Close() })
 		c.queues, c.counts = append(c.queues, q), append(c.counts, n)
 	}
+
 	return c
 }
 

@@ -22,9 +22,11 @@ func WithCredentials(ctx context.Context, c Credentials) context.Context {
 	return context.WithValue(ctx, credentialsKey{}, &c)
 }
 
-// answerPermitted refuses the proofs that [Config.Permit] refuses, and answers the others. Only voters are trusted to have asked it already:
-// an operator's key alone can make a member.
-func (q *Queue) answerPermitted(ctx context.Context, from peer.ID, role p2p.Role, name sourceName, request *submitRequest) ([]Decided, error) {
+// answerPermitted refuses the proofs that [Config.Permit] refuses, and answers the others. Only voters are trusted to
+// have asked it already: an operator's key alone can make a member.
+func (q *Queue) answerPermitted(
+	ctx context.Context, from peer.ID, role p2p.Role, name sourceName, request *submitRequest,
+) ([]Decided, error) {
 	if q.cfg.Permit == nil || role == p2p.Voter || len(request.Proofs) == 0 {
 		return q.answer(ctx, name, request)
 	}
@@ -44,7 +46,8 @@ func (q *Queue) answerPermitted(ctx context.Context, from peer.ID, role p2p.Role
 	permitted := *request
 	permitted.Proofs = nil
 	for i, raw := range request.Proofs {
-		if outcomes[i].Reject = q.cfg.Permit(ctx, from, c, raw); outcomes[i].Reject == nil {
+		outcomes[i].Reject = q.cfg.Permit(ctx, from, c, raw)
+		if outcomes[i].Reject == nil {
 			permitted.Proofs = append(permitted.Proofs, raw)
 		}
 	}

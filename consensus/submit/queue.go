@@ -30,8 +30,8 @@ const (
 	BytesMax  = 8 << 20 // of all its proofs, as received
 )
 
-// Decided is the result of one proof: a receipt, or a refusal before it reached the state machine (SCHEMA, SIGNATURE). Such a refusal is not in
-// the ledger.
+// Decided is the result of one proof: a receipt, or a refusal before it reached the state machine (SCHEMA, SIGNATURE).
+// Such a refusal is not in the ledger.
 type Decided struct {
 	Receipt fsm.Receipt // set if Reject is nil
 	Reject  *pci.Reject
@@ -60,7 +60,8 @@ type Config struct {
 	Voters func() []peer.ID
 	// Recorded returns the first receipt of a proof in the ledger, or an error if there is none.
 	Recorded func(digest [32]byte) (fsm.Receipt, error)
-	// Permit refuses a proof from a client or a member if its sender lacks a role. If it is nil, all proofs are permitted.
+	// Permit refuses a proof from a client or a member if its sender lacks a role. If it is nil, all proofs are
+	// permitted.
 	Permit func(ctx context.Context, from peer.ID, c Credentials, raw []byte) *pci.Reject
 	// Pace returns how many entries a second the leader may commit now, or 0 for any number. Each 4 KiB count as one
 	// more entry. It may be nil.
@@ -143,7 +144,12 @@ func New(cfg Config) *Queue {
 }
 
 func newQueue(cfg Config) *Queue {
-	q := &Queue{cfg: cfg.withDefaults(), verifyBatch: pci.NewVerifier().VerifyBatch, sources: make(map[sourceName]*source), calls: make(map[peer.ID]*calls)}
+	q := &Queue{
+		cfg:         cfg.withDefaults(),
+		verifyBatch: pci.NewVerifier().VerifyBatch,
+		sources:     make(map[sourceName]*source),
+		calls:       make(map[peer.ID]*calls),
+	}
 	q.call = q.caller(nil)
 	q.ctx, q.cancel = context.WithCancelCause(context.Background())
 	return q
@@ -161,15 +167,16 @@ func (q *Queue) Close() error {
 	return err
 }
 
-// Submit submits envelopes and returns their outcomes in the same order. It finds the leader, and tries again until the region has decided all
-// envelopes, the context ends, or another attempt is useless. An error applies to all of them: [region.ErrUnknownOutcome], [region.ErrNotCommitted], which may
-// be an [*region.OverloadedError], or [ErrTooLarge]. If the context has ended, the error also wraps its cause.
+// Submit submits envelopes and returns their outcomes in the same order. It finds the leader, and tries again until the
+// region has decided all envelopes, the context ends, or another attempt is useless. An error applies to all of them:
+// [region.ErrUnknownOutcome], [region.ErrNotCommitted], which may be an [*region.OverloadedError], or [ErrTooLarge]. If
+// the context has ended, the error also wraps its cause.
 func (q *Queue) Submit(ctx context.Context, raw [][]byte) ([]Decided, error) {
 	return q.submit(ctx, sourceOf(ctx), raw, nil)
 }
 
-// Adopt submits a proof with which an operator of the region adopts a federation document, together with the document in canonical form. If the
-// sender is not an operator, only the proof is committed, and the state machine refuses it.
+// Adopt submits a proof with which an operator of the region adopts a federation document, together with the document
+// in canonical form. If the sender is not an operator, only the proof is committed, and the state machine refuses it.
 func (q *Queue) Adopt(ctx context.Context, raw, document []byte) (Decided, error) {
 	outcomes, err := q.submit(ctx, sourceOf(ctx), [][]byte{raw}, document)
 	if err != nil {
@@ -182,19 +189,22 @@ func (q *Queue) submit(ctx context.Context, name sourceName, raw [][]byte, docum
 	if len(raw) == 0 {
 		return nil, nil
 	}
+
 	s, err := q.admit(name, raw, document)
 	if err != nil {
 		return nil, err
 	}
 	defer q.release(s)
+
 	s.decoded = decoded.From(ctx)
 	s.traced = q.tracesOf(ctx)
 	s.credentials, _ = ctx.Value(credentialsKey{}).(*Credentials)
 	return q.submitUntilDecided(ctx, s)
 }
 
-// submission is one attempt to get the proofs of one call of Submit decided. Queue.mu guards the fields below traced until done is closed. But
-// while proofs are being verified, the workers write envelopes, texts and outcomes without it.
+// submission is one attempt to get the proofs of one call of Submit decided. Queue.mu guards the fields below traced
+// until done is closed. But while proofs are being verified, the workers write envelopes, texts and outcomes without
+// it.
 type submission struct {
 	raw         [][]byte
 	document    []byte // federation document that its only proof adopts
@@ -228,7 +238,16 @@ type proof struct {
 
 // again returns the submission for another attempt. Goroutines that still work on the last attempt do not change it.
 func (s *submission) again() *submission {
-	n := &submission{raw: s.raw, document: s.document, source: s.source, bytes: s.bytes, credentials: s.credentials, traced: s.traced.again(), done: make(chan struct{})}
+	n := &submission{
+		raw:         s.raw,
+		document:    s.document,
+		source:      s.source,
+		bytes:       s.bytes,
+		credentials: s.credentials,
+		traced:      s.traced.again(),
+		done:        make(chan struct{}),
+	}
+
 	n.decoded = s.decoded
 	if s.checked {
 		n.checked, n.envelopes, n.texts, n.outcomes = true, s.envelopes, s.texts, slices.Clone(s.outcomes)
@@ -236,8 +255,8 @@ func (s *submission) again() *submission {
 	return n
 }
 
-// settle records the result of some proofs. With the last one, it determines the submission's result: everything was committed, nothing was
-// committed, or the outcome is unknown. The caller must hold mu.
+// settle records the result of some proofs. With the last one, it determines the submission's result: everything was
+// committed, nothing was committed, or the outcome is unknown. The caller must hold mu.
 func (s *submission) settle(proofs int, err error) {
 	s.left -= proofs
 	switch {
@@ -248,9 +267,11 @@ func (s *submission) settle(proofs int, err error) {
 	default:
 		s.doubtful = err
 	}
+
 	if s.left > 0 {
 		return
 	}
+
 	s.err = cmp.Or(s.doubtful, s.refused)
 	if s.doubtful == nil && s.refused != nil && s.committed > 0 {
 		s.err = fmt.Errorf("%w: %d of %d proofs were committed, but not the others: %v", region.ErrUnknownOutcome, s.committed, len(s.raw), s.refused) //nolint:errorlint // not to be taken for region.ErrNotCommitted
@@ -262,6 +283,7 @@ func (s *submission) settle(proofs int, err error) {
 func (q *Queue) wait(ctx context.Context, s *submission, limit time.Duration) error {
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
+
 	var cause error
 	select {
 	case <-s.done:
@@ -273,13 +295,16 @@ func (q *Queue) wait(ctx context.Context, s *submission, limit time.Duration) er
 	case <-timer.C:
 		cause = errSilent
 	}
+
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	select {
 	case <-s.done:
 		return s.err
 	default:
 	}
+
 	s.gone = true
 	if ctx.Err() != nil {
 		q.chargeAbandoned(s)

@@ -37,8 +37,8 @@ func codes(outcomes []Decided) []pci.Code {
 	return cs
 }
 
-// A submission must have the same outcomes in the same order on the leader and on other nodes. Refused proofs must not reach
-// the region, and only the leader verifies signatures.
+// A submission must have the same outcomes in the same order on the leader and on other nodes. Refused proofs must not
+// reach the region, and only the leader verifies signatures.
 func TestSubmitVerifiesOnceAndKeepsOrder(t *testing.T) {
 	for _, from := range []int{0, 1, 3} {
 		t.Run(fmt.Sprintf("node %d", from), func(t *testing.T) {
@@ -54,18 +54,22 @@ func TestSubmitVerifiesOnceAndKeepsOrder(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
+
 				want := []pci.Code{pci.Success, pci.RejectSignature, pci.Success, pci.RejectSchema, pci.Success}
 				if got := codes(outcomes); !slices.Equal(got, want) {
 					t.Fatalf("outcomes %v, want %v", got, want)
 				}
+
 				for _, i := range []int{0, 2, 4} {
 					if outcomes[i].Receipt.Digest != digestOf(t, raw[i]) {
 						t.Errorf("receipt %d is another proof's", i)
 					}
 				}
+
 				if calls := c.regions[0].calls(); len(calls) != 1 || len(calls[0]) != 3 {
 					t.Errorf("the region was proposed %v", calls)
 				}
+
 				for i, n := range c.counts {
 					want := int64(0)
 					if i == 0 {
@@ -92,7 +96,8 @@ func TestSubmitIsForwardedOnce(t *testing.T) {
 		mustNotBe(t, err, region.ErrUnknownOutcome)
 		sent, received, passedOn := c.counts[0].forwards.Load(), c.queues[1].server.Stats().Served, c.counts[1].forwards.Load()
 		if sent == 0 || int64(received) > sent || passedOn != 0 {
-			t.Errorf("node 0 sent %d, node 1 received %d and forwarded %d: it must forward none", sent, received, passedOn)
+			t.Errorf("node 0 sent %d, node 1 received %d and forwarded %d: it must forward none",
+				sent, received, passedOn)
 		}
 
 		request := submitRequest{Proofs: c.proofs(1), Hops: hopsMax + 1}
@@ -139,13 +144,17 @@ func (c *cast) connectOnly(t *testing.T, node, to int) {
 	}
 }
 
-// A voter relays a few proofs for a node without Raft. If there are many, it names the leader, which the node then remembers.
+// A voter relays a few proofs for a node without Raft. If there are many, it names the leader, which the node then
+// remembers.
 func TestSubmitFromMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for own := range 5 {
 			c := newCast(t, 5, 1, func(cfg *Config) {
-				cfg.retryBase, cfg.retryMax, cfg.patience = time.Minute, time.Minute, 30*time.Second
+				cfg.retryBase = time.Minute
+				cfg.retryMax = time.Minute
+				cfg.patience = 30 * time.Second
 			})
+
 			c.lead(4)
 			host, member := c.Nodes[5].Host, c.queues[5]
 			c.connectOnly(t, 5, own)
@@ -157,15 +166,18 @@ func TestSubmitFromMember(t *testing.T) {
 					t.Fatalf("%d outcomes of %d, %v", len(outcomes), proofs, err)
 				}
 				if n, to := c.counts[5].forwards.Load()-before, len(host.Network().Peers()); n != int64(calls) || to != connections {
-					t.Errorf("%d proofs took %d calls, want %d, and it is connected to %d voters, want %d", proofs, n, calls, to, connections)
+					t.Errorf("%d proofs took %d calls, want %d, and it is connected to %d voters, want %d",
+						proofs, n, calls, to, connections)
 				}
 			}
+
 			submit(1, 1, 1)
 			submit(relayedMax, 1, 1)
 			if own == 4 {
 				submit(relayedMax+1, 1, 1)
 				continue
 			}
+
 			submit(relayedMax+1, 2, 2) // without a pause between the calls
 			submit(1, 1, 2)
 			if n := c.counts[own].forwards.Load(); n != 2 {
@@ -188,6 +200,7 @@ func TestSubmitFromMemberOfASilentVoter(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		if n := asked.Load(); n != 1 {
 			t.Errorf("the silent voter was asked %d times, want once", n)
 		}
@@ -203,6 +216,7 @@ func TestSubmitFromMemberAfterAChangeOfLeader(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		c.lead(2)
 		if _, err := c.queues[3].Submit(t.Context(), c.proofs(1)); err != nil {
 			t.Fatalf("after a change of leader: %v", err)
@@ -214,11 +228,16 @@ func TestSubmitFromMemberAfterAChangeOfLeader(t *testing.T) {
 func TestSubmitHintMustNameAVoter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCast(t, 3, 2, nil)
-		for name, hint := range map[string]string{"a member": c.Nodes[4].ID().String(), "nobody": "", "garbage": "\x00\xff"} {
+		for name, hint := range map[string]string{
+			"a member": c.Nodes[4].ID().String(),
+			"nobody":   "",
+			"garbage":  "\x00\xff",
+		} {
 			if got := c.queues[3].named((&wireFailure{Code: failNotLeader, Leader: hint}).err()); got != "" {
 				t.Errorf("%s: hint %v was taken", name, got)
 			}
 		}
+
 		if got := c.queues[3].named((&wireFailure{Code: failNotLeader, Leader: c.Nodes[1].ID().String()}).err()); got != c.Nodes[1].ID() {
 			t.Errorf("a voter named as the leader was not believed, but %v", got)
 		}
@@ -245,6 +264,7 @@ func TestSubmitTriesAgain(t *testing.T) {
 					if err != nil || len(outcomes) != 2 {
 						t.Fatalf("%d outcomes, %v", len(outcomes), err)
 					}
+
 					again := c.regions[2].calls()
 					if len(again) == 0 || !bytes.Equal(again[0][1].Canonical(), raw[1]) {
 						t.Errorf("the second leader got %v, not the same bytes", again)
@@ -262,8 +282,13 @@ func TestSubmitGivesUp(t *testing.T) {
 		want    error
 		not     error
 	}{
-		"never leads":    {func(context.Context, int) error { return unavailable }, region.ErrNotCommitted, region.ErrUnknownOutcome},
-		"always unknown": {func(context.Context, int) error { return region.ErrUnknownOutcome }, region.ErrUnknownOutcome, region.ErrNotCommitted},
+		"never leads": {
+			func(context.Context, int) error { return unavailable }, region.ErrNotCommitted, region.ErrUnknownOutcome,
+		},
+		"always unknown": {
+			func(context.Context, int) error { return region.ErrUnknownOutcome }, region.ErrUnknownOutcome,
+			region.ErrNotCommitted,
+		},
 		"once unknown, then not": {func(_ context.Context, call int) error {
 			if call == 1 {
 				return region.ErrUnknownOutcome
@@ -329,6 +354,7 @@ func TestSubmitSurvivesLossOfLeader(t *testing.T) {
 			<-t.Context().Done()
 			return region.ErrUnknownOutcome
 		})
+
 		done := make(chan error, 1)
 		raw := c.proofs(1)
 		go func() {
@@ -362,6 +388,7 @@ func TestSubmitLeavesASilentLeader(t *testing.T) {
 				<-t.Context().Done()
 				return region.ErrUnknownOutcome
 			})
+
 			start, done := time.Now(), make(chan error, 1)
 			go func() {
 				_, err := c.queues[1].Submit(t.Context(), c.proofs(1))
@@ -370,8 +397,11 @@ func TestSubmitLeavesASilentLeader(t *testing.T) {
 			<-entered
 			if none {
 				c.regions[1].knows.Store(new(raft.ServerID))
-				check.Eventually(t, 10*time.Second, "end of the call", func() bool { return c.counts[1].ended.Load() > 0 })
+				check.Eventually(t, 10*time.Second, "end of the call", func() bool {
+					return c.counts[1].ended.Load() > 0
+				})
 			}
+
 			c.lead(2)
 			c.regions[1].knows.Store(nil)
 			if err := <-done; err != nil {
@@ -394,6 +424,7 @@ func TestSubmitOverload(t *testing.T) {
 			if lowDisk {
 				answer.Cause = fmt.Errorf("%w: 7 MiB are free", region.ErrDiskLow)
 			}
+
 			c.regions[0].on(func(context.Context, int) error { return answer })
 			_, err := c.queues[from].Submit(t.Context(), c.proofs(1))
 			check.ErrorIs(t, err, region.ErrOverloaded)
@@ -421,15 +452,18 @@ func TestSubmitLimits(t *testing.T) {
 			if err != nil || len(outcomes) != ProofsMax {
 				t.Fatalf("node %d: %d outcomes, %v", from, len(outcomes), err)
 			}
+
 			_, err = c.queues[from].Submit(t.Context(), append(slices.Clone(full), full[0]))
 			check.ErrorIs(t, err, ErrTooLarge)
 			big := make([][]byte, 8)
 			for i := range big {
 				big[i] = bytes.Repeat([]byte(" "), 1<<20)
 			}
+
 			if outcomes, err := c.queues[from].Submit(t.Context(), big); err != nil || outcomes[0].Reject == nil {
 				t.Fatalf("node %d: %d bytes of nothing: %v, %v", from, BytesMax, outcomes, err)
 			}
+
 			big[0] = append(big[0], ' ')
 			_, err = c.queues[from].Submit(t.Context(), big)
 			check.ErrorIs(t, err, ErrTooLarge)
@@ -437,6 +471,7 @@ func TestSubmitLimits(t *testing.T) {
 				t.Errorf("nothing gave %v, %v", outcomes, err)
 			}
 		}
+
 		// The limits must also hold for a peer that ignores them.
 		for name, proofs := range map[string][][]byte{"none": nil, "too many": append(slices.Clone(full), full[0])} {
 			f := failureOf(t, c, &submitRequest{Proofs: proofs, Hops: 1})
@@ -472,7 +507,8 @@ func TestSubmitNonsenseFromLeader(t *testing.T) {
 	}
 }
 
-// A client that sends bad signatures is refused on every node. The node that forwards its proofs and that node's other clients are not.
+// A client that sends bad signatures is refused on every node. The node that forwards its proofs and that node's other
+// clients are not.
 func TestSubmitBadSignaturesAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, from := range []int{0, 1} {
@@ -482,17 +518,20 @@ func TestSubmitBadSignaturesAreBounded(t *testing.T) {
 			for i := range bad {
 				bad[i] = forged(bad[i])
 			}
+
 			evil, good := WithSource(t.Context(), "198.51.100.1"), WithSource(t.Context(), "192.0.2.1")
 			for range 2 {
 				if _, err := c.queues[from].Submit(evil, bad); err != nil {
 					t.Fatal(err)
 				}
 			}
+
 			_, err := c.queues[from].Submit(evil, c.proofs(1))
 			var over *region.OverloadedError
 			if !errors.As(err, &over) || over.RetryAfter <= 0 || over.RetryAfter > badSignaturesBurst/badSignaturesPerSec*time.Second {
 				t.Fatalf("node %d: after %d bad signatures: %v", from, 2*len(bad), err)
 			}
+
 			for _, ctx := range []context.Context{good, t.Context()} {
 				if outcomes, err := c.queues[from].Submit(ctx, c.proofs(1)); err != nil || outcomes[0].Reject != nil {
 					t.Fatalf("node %d: another client: %v, %v", from, outcomes, err)
@@ -524,15 +563,19 @@ func TestSubmitCloseEndsEverything(t *testing.T) {
 			defer q.mu.Unlock()
 			return q.proofs == cap(done) && q.entries > 0 && q.waiting == 0 && q.busy == 0 && len(q.verified) == 0
 		})
+
 		if err := c.queues[0].Close(); err != nil {
 			t.Fatal(err)
 		}
+
 		for range cap(done) {
 			check.ErrorIs(t, <-done, region.ErrUnknownOutcome, region.ErrClosed)
 		}
+
 		if n := c.queues[0].proofs; n != 0 {
 			t.Errorf("%d proofs are still on their way", n)
 		}
+
 		_, err := c.queues[0].Submit(t.Context(), c.proofs(1))
 		check.ErrorIs(t, err, region.ErrClosed, region.ErrNotCommitted)
 	})
@@ -570,6 +613,7 @@ func TestManySubmitFromAMemberOfASilentVoter(t *testing.T) {
 				}
 			})
 		}
+
 		wg.Wait()
 	})
 }

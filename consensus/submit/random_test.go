@@ -15,8 +15,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestNoProofIsForgotten: no timer wakes the queue, so each event must start the next step. Senders arrive in bursts, send bad
-// proofs and give up, and commits take different times. All others must get an answer at the first attempt.
+// TestNoProofIsForgotten: no timer wakes the queue, so each event must start the next step. Senders arrive in bursts,
+// send bad proofs and give up, and commits take different times. All others must get an answer at the first attempt.
 func TestNoProofIsForgotten(t *testing.T) {
 	seed := check.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
@@ -42,6 +42,7 @@ func TestNoProofIsForgotten(t *testing.T) {
 				case 1:
 					timeout = time.Duration(rng.IntN(3000)) * time.Microsecond
 				}
+
 				wg.Go(func() {
 					ctx, cancel := context.WithTimeout(t.Context(), timeout)
 					defer cancel()
@@ -51,8 +52,10 @@ func TestNoProofIsForgotten(t *testing.T) {
 						t.Errorf("submission %d with %d proofs: %v after %v", i, len(proofs), err, time.Since(began))
 					}
 				})
+
 				<-time.After(time.Duration(rng.IntN(3)) * time.Millisecond)
 			}
+
 			wg.Wait()
 			<-time.After(time.Second) // for the commits that nobody waits for
 			if len(r.sizes()) == 0 {

@@ -31,12 +31,14 @@ func (q *Queue) submitUntilDecided(ctx context.Context, s *submission) ([]Decide
 		if err == nil {
 			return s.outcomes, nil
 		}
+
 		a.doubt = a.doubt || errors.Is(err, region.ErrUnknownOutcome)
 		a.hint = q.named(err)
 		if a.hint != "" && !a.followed { // ask the named leader at once
 			a.followed = true
 			continue
 		}
+
 		var over *region.OverloadedError
 		last := errors.As(err, &over) || errors.Is(err, ErrTooLarge)
 		if last || time.Now().Add(pause).After(until) || !q.sleep(ctx, pause) {
@@ -84,15 +86,18 @@ func (q *Queue) attempt(ctx context.Context, s *submission, a *attempts) error {
 	if q.leading() {
 		return q.lead(ctx, s)
 	}
+
 	named := a.hint != ""
 	to, leads := q.target(a)
 	if to == "" {
 		return region.NotCommitted(errors.New("no leader is known"))
 	}
+
 	limit := q.cfg.attemptTimeout
 	if !leads && !a.doubt { // leave enough time to ask another voter
 		limit = min(limit, q.cfg.patience/2)
 	}
+
 	err := q.forward(ctx, s, to, limit)
 	if err == nil && named {
 		q.leads.Store(&to)
@@ -118,6 +123,7 @@ func (q *Queue) lead(ctx context.Context, s *submission) error {
 	} else {
 		q.verify(s)
 	}
+
 	if err := q.wait(ctx, s, q.cfg.attemptTimeout); err != nil {
 		return err
 	}
@@ -138,14 +144,15 @@ func (q *Queue) leading() bool {
 	return r != nil && r.IsLeader()
 }
 
-// target returns the node to ask, and whether it is thought to be the leader. It prefers the leader that the last node named, then the one that
-// this node's Raft knows. A node outside Raft's configuration then asks the last known leader, a voter that it is connected to, or the voters in
-// turn.
+// target returns the node to ask, and whether it is thought to be the leader. It prefers the leader that the last node
+// named, then the one that this node's Raft knows. A node outside Raft's configuration then asks the last known leader,
+// a voter that it is connected to, or the voters in turn.
 func (q *Queue) target(a *attempts) (to peer.ID, leads bool) {
 	if hint := a.hint; hint != "" {
 		a.hint = ""
 		return hint, true
 	}
+
 	self := q.cfg.Host.ID()
 	if id := q.RaftLeader(); id != "" && id != self {
 		return id, true
@@ -156,6 +163,7 @@ func (q *Queue) target(a *attempts) (to peer.ID, leads bool) {
 	if p := q.leads.Load(); p != nil {
 		return *p, true
 	}
+
 	voters := slices.DeleteFunc(slices.Clone(q.cfg.Voters()), func(p peer.ID) bool { return p == self })
 	if s := q.silent.Load(); s != nil && time.Now().Before(s.until) && len(voters) > 1 {
 		voters = slices.DeleteFunc(voters, func(p peer.ID) bool { return p == s.id })
@@ -169,6 +177,7 @@ func (q *Queue) target(a *attempts) (to peer.ID, leads bool) {
 			return voters[i], false
 		}
 	}
+
 	return voters[q.asked.Add(1)%uint64(len(voters))], false
 }
 

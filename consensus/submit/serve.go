@@ -43,8 +43,9 @@ func (q *Queue) handle(ctx context.Context, from peer.ID, request *submitRequest
 	return &submitResponse{Outcomes: toWire(outcomes)}, nil
 }
 
-// answer decides a submission from the network. Those of clients are handled like local ones. Those of nodes are accepted if this node is the
-// leader. A voter also relays a few proofs for a node that does not know the leader, so that the node need not connect to it for a rare proof.
+// answer decides a submission from the network. Those of clients are handled like local ones. Those of nodes are
+// accepted if this node is the leader. A voter also relays a few proofs for a node that does not know the leader, so
+// that the node need not connect to it for a rare proof.
 func (q *Queue) answer(ctx context.Context, name sourceName, request *submitRequest) ([]Decided, error) {
 	leading := q.leading()
 	switch {
@@ -57,11 +58,13 @@ func (q *Queue) answer(ctx context.Context, name sourceName, request *submitRequ
 	case !leading && (request.Hops == hopsMax || request.Document != nil || !q.configured()):
 		return nil, region.NotCommitted(region.ErrNotLeader)
 	}
+
 	s, err := q.admit(name, request.Proofs, request.Document)
 	if err != nil {
 		return nil, err
 	}
 	defer q.release(s)
+
 	s.decoded = decoded.From(ctx)
 	s.traced = q.tracesIn(request)
 	switch {
@@ -72,6 +75,7 @@ func (q *Queue) answer(ctx context.Context, name sourceName, request *submitRequ
 	default:
 		err = q.attempt(ctx, s, new(attempts))
 	}
+
 	if err != nil {
 		return nil, err
 	}
@@ -104,5 +108,6 @@ func (q *Queue) failureOf(err error) *wireFailure {
 	case errors.Is(err, region.ErrNotCommitted):
 		f.Code = failUnavailable
 	}
+
 	return f
 }

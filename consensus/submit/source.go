@@ -24,15 +24,17 @@ const (
 
 type sourceKey struct{}
 
-// WithSource names the sender of a submission, for example the address of an HTTP client. Sources take turns when proofs are verified. A named
-// source that sends too many bad signatures is refused for a while. All submissions without a name share one source.
+// WithSource names the sender of a submission, for example the address of an HTTP client. Sources take turns when
+// proofs are verified. A named source that sends too many bad signatures is refused for a while. All submissions
+// without a name share one source.
 func WithSource(ctx context.Context, name string) context.Context {
 	return context.WithValue(ctx, sourceKey{}, sourceName{name, true})
 }
 
 type sourceName struct {
 	name string
-	// client is true if the source is responsible for its proofs. A node that forwards proofs is not: refusing it would also hit its other clients.
+	// client is true if the source is responsible for its proofs. A node that forwards proofs is not: refusing it would
+	// also hit its other clients.
 	client bool
 }
 
@@ -65,7 +67,8 @@ func (s *source) charge(bad float64, now time.Time) {
 	s.debtAt = now
 }
 
-// source returns the source with a name. If the table is full, new names share the source without a name. The caller must hold mu.
+// source returns the source with a name. If the table is full, new names share the source without a name. The caller
+// must hold mu.
 func (q *Queue) source(name sourceName, now time.Time) *source {
 	if s, ok := q.sources[name]; ok {
 		return s
@@ -76,13 +79,14 @@ func (q *Queue) source(name sourceName, now time.Time) *source {
 			return s
 		}
 	}
+
 	s := &source{name: name}
 	q.sources[name] = s
 	return s
 }
 
-// sweep removes sources without proofs and debt, and reports whether there were any. It runs at most once a second, because the table may stay
-// full. The caller must hold mu.
+// sweep removes sources without proofs and debt, and reports whether there were any. It runs at most once a second,
+// because the table may stay full. The caller must hold mu.
 func (q *Queue) sweep(now time.Time) bool {
 	if now.Sub(q.sweptAt) < time.Second {
 		return false
@@ -107,19 +111,25 @@ func (q *Queue) admit(name sourceName, raw [][]byte, document []byte) (*submissi
 	if err := fits(raw); err != nil {
 		return nil, err
 	}
+
 	switch {
 	case len(document) > federation.DocumentBytesMax:
-		return nil, fmt.Errorf("%w: a federation document of %d bytes, at most %d", ErrTooLarge, len(document), federation.DocumentBytesMax)
+		return nil, fmt.Errorf("%w: a federation document of %d bytes, at most %d",
+			ErrTooLarge, len(document), federation.DocumentBytesMax)
 	case document != nil && len(raw) != 1:
-		return nil, fmt.Errorf("%w: %d proofs with a federation document: only one proof can adopt it", ErrTooLarge, len(raw))
+		return nil, fmt.Errorf("%w: %d proofs with a federation document: only one proof can adopt it",
+			ErrTooLarge, len(raw))
 	}
+
 	now := time.Now()
 	pace := q.pace()
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	if q.closed {
 		return nil, region.NotCommitted(region.ErrClosed)
 	}
+
 	s := q.source(name, now)
 	size := sizeOf(raw) + len(document)
 	if err := cmp.Or(q.refusal(s, len(raw), size, now), q.pacedRefusal(s, len(raw), pace)); err != nil {
@@ -127,6 +137,7 @@ func (q *Queue) admit(name sourceName, raw [][]byte, document []byte) (*submissi
 		q.forget(s, now)
 		return nil, err
 	}
+
 	q.hold(s, len(raw), size)
 	q.wg.Add(1)
 	return &submission{raw: raw, document: document, source: s, bytes: size, done: make(chan struct{})}, nil
@@ -135,7 +146,8 @@ func (q *Queue) admit(name sourceName, raw [][]byte, document []byte) (*submissi
 // fits returns [ErrTooLarge] if there are too many proofs or bytes for one submission.
 func fits(raw [][]byte) error {
 	if size := sizeOf(raw); len(raw) > ProofsMax || size > BytesMax {
-		return fmt.Errorf("%w: %d proofs of %d bytes, at most %d and %d", ErrTooLarge, len(raw), size, ProofsMax, BytesMax)
+		return fmt.Errorf("%w: %d proofs of %d bytes, at most %d and %d",
+			ErrTooLarge, len(raw), size, ProofsMax, BytesMax)
 	}
 	return nil
 }
@@ -143,20 +155,29 @@ func fits(raw [][]byte) error {
 // refusal returns the reason not to admit more proofs of a source now, or nil. The caller must hold mu.
 func (q *Queue) refusal(s *source, proofs, bytes int, now time.Time) error {
 	if debt := s.owes(now); s.name.client && debt > badSignaturesBurst {
-		return &region.OverloadedError{Cause: errors.New("too many of your proofs had a bad signature, were signed by an unknown agent, or were refused without an entry for another reason"),
-			RetryAfter: time.Duration((debt - badSignaturesBurst) / badSignaturesPerSec * float64(time.Second))}
+		return &region.OverloadedError{
+			Cause:      errors.New("too many of your proofs had a bad signature, were signed by an unknown agent, or were refused without an entry for another reason"),
+			RetryAfter: time.Duration((debt - badSignaturesBurst) / badSignaturesPerSec * float64(time.Second)),
+		}
 	}
+
 	if s.proofs+proofs > inFlightProofsMax/sourceShare || s.bytes+bytes > inFlightBytesMax/sourceShare ||
 		q.proofs+proofs > inFlightProofsMax || q.bytes+bytes > inFlightBytesMax {
-		return &region.OverloadedError{Cause: errors.New("too many proofs are on their way through this node"), RetryAfter: overloadedRetryAfter}
+		return &region.OverloadedError{
+			Cause:      errors.New("too many proofs are on their way through this node"),
+			RetryAfter: overloadedRetryAfter,
+		}
 	}
+
 	return nil
 }
 
 // hold adds to the admitted proofs and bytes. Negative numbers release them. The caller must hold mu.
 func (q *Queue) hold(s *source, proofs, bytes int) {
-	q.proofs, q.bytes = q.proofs+proofs, q.bytes+bytes
-	s.proofs, s.bytes = s.proofs+proofs, s.bytes+bytes
+	q.proofs += proofs
+	q.bytes += bytes
+	s.proofs += proofs
+	s.bytes += bytes
 }
 
 func (q *Queue) release(s *submission) {

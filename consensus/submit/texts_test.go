@@ -31,8 +31,8 @@ func (c *cast) withText(t *testing.T, text detached.Text) []byte {
 	return detached.Join(e.Canonical(), []detached.Text{text})
 }
 
-// TestTextsTravel checks that texts reach the leader from any node, and are stored after the commit of their proofs. If storing
-// fails, the next attempt stores them. If a text does not match its digest, the proof is refused.
+// TestTextsTravel checks that texts reach the leader from any node, and are stored after the commit of their proofs. If
+// storing fails, the next attempt stores them. If a text does not match its digest, the proof is refused.
 func TestTextsTravel(t *testing.T) {
 	for _, from := range []int{0, 1, 3} {
 		t.Run(fmt.Sprintf("node %d", from), func(t *testing.T) {
@@ -49,7 +49,11 @@ func TestTextsTravel(t *testing.T) {
 					}
 					return nil
 				}
-				raw := [][]byte{c.withText(t, text), c.proofs(1)[0], bytes.Replace(c.withText(t, text), []byte("a good"), []byte("a best"), 1)}
+
+				raw := [][]byte{
+					c.withText(t, text), c.proofs(1)[0],
+					bytes.Replace(c.withText(t, text), []byte("a good"), []byte("a best"), 1),
+				}
 				outcomes, err := c.queues[from].Submit(t.Context(), raw)
 				if err != nil || outcomes[0].Reject != nil || outcomes[1].Reject != nil || outcomes[2].Reject == nil || outcomes[2].Reject.Code != pci.RejectSchema {
 					t.Fatalf("%+v, %v", outcomes, err)
@@ -62,7 +66,8 @@ func TestTextsTravel(t *testing.T) {
 	}
 }
 
-// TestTextsThatAreNotStored checks that the error is not region.ErrNotCommitted if a proof was committed but its text was not stored.
+// TestTextsThatAreNotStored checks that the error is not region.ErrNotCommitted if a proof was committed but its text
+// was not stored.
 func TestTextsThatAreNotStored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCast(t, 1, 0, func(cfg *Config) { cfg.patience = 150 * time.Millisecond })

@@ -14,16 +14,16 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Limits for proofs of agents whose breaker is not clear or whose quota is exhausted. The state machine would refuse them too, but only after they
-// have taken room in a Raft entry.
+// Limits for proofs of agents whose breaker is not clear or whose quota is exhausted. The state machine would refuse
+// them too, but only after they have taken room in a Raft entry.
 const (
 	throttledPerSecond = 1
 	throttledBurst     = 10
 	refusedAgentsMax   = 10_000 // most agents that are limited because the state machine refused a proof
 )
 
-// throttle limits the proofs of some agents. It identifies an agent by its public key, after verifying the signature, so nobody can use up another
-// agent's limit.
+// throttle limits the proofs of some agents. It identifies an agent by its public key, after verifying the signature,
+// so nobody can use up another agent's limit.
 type throttle struct {
 	mu     sync.Mutex
 	agents map[federation.Key]*throttledAgent
@@ -41,6 +41,7 @@ type throttledAgent struct {
 func (t *throttle) learn(e *pci.Envelope, r *fsm.Receipt) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	a := t.agents[e.Sender.PublicKey]
 	if r.Code != pci.RejectRateLimited || r.Agent == nil || r.Agent.Until == 0 {
 		if a != nil && r.HasEntry && !r.Repeated {
@@ -48,6 +49,7 @@ func (t *throttle) learn(e *pci.Envelope, r *fsm.Receipt) {
 		}
 		return
 	}
+
 	if a == nil {
 		if len(t.agents) >= refusedAgentsMax {
 			maps.DeleteFunc(t.agents, func(_ federation.Key, a *throttledAgent) bool { return a.over(time.Now()) })
@@ -55,16 +57,21 @@ func (t *throttle) learn(e *pci.Envelope, r *fsm.Receipt) {
 		if len(t.agents) >= refusedAgentsMax {
 			return
 		}
+
 		a = &throttledAgent{limiter: rate.NewLimiter(throttledPerSecond, throttledBurst)}
 		if t.agents == nil {
 			t.agents = make(map[federation.Key]*throttledAgent)
 		}
 		t.agents[e.Sender.PublicKey] = a
 	}
-	a.until, a.reason, a.status = r.Agent.Until.Time(), r.Reason, r.Agent
+
+	a.until = r.Agent.Until.Time()
+	a.reason = r.Reason
+	a.status = r.Agent
 }
 
-// forgive forgets the refusals and renews the bursts, after the region has adopted a document. Its constitution may have lifted the limits.
+// forgive forgets the refusals and renews the bursts, after the region has adopted a document. Its constitution may
+// have lifted the limits.
 func (t *throttle) forgive() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -82,12 +89,15 @@ func (q *Queue) Limit(limited []fsm.Limited) {
 	t := &q.throttle
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	agents := make(map[federation.Key]*throttledAgent, len(limited))
 	for key, a := range t.agents {
-		if a.breaker = outcome.Clear; !a.over(time.Now()) {
+		a.breaker = outcome.Clear
+		if !a.over(time.Now()) {
 			agents[key] = a
 		}
 	}
+
 	for _, l := range limited {
 		a := t.agents[l.Agent.PublicKey]
 		if a == nil {
@@ -96,6 +106,7 @@ func (q *Queue) Limit(limited []fsm.Limited) {
 		a.breaker = l.Breaker
 		agents[l.Agent.PublicKey] = a
 	}
+
 	t.agents = agents
 }
 
@@ -118,8 +129,8 @@ func (t *throttle) allow(e *pci.Envelope) (by throttledAgent, ok bool) {
 	return *a, false
 }
 
-// holdsBack reports whether a proof must not be proposed, and then sets its receipt. A proof that is already in the ledger gets its first receipt
-// again, even if its agent is limited.
+// holdsBack reports whether a proof must not be proposed, and then sets its receipt. A proof that is already in the
+// ledger gets its first receipt again, even if its agent is limited.
 func (q *Queue) holdsBack(e *pci.Envelope, receipt *fsm.Receipt) bool {
 	by, ok := q.throttle.allow(e)
 	if ok {
@@ -130,13 +141,15 @@ func (q *Queue) holdsBack(e *pci.Envelope, receipt *fsm.Receipt) bool {
 		*receipt = first
 		return true
 	}
+
 	*receipt = fsm.Receipt{
 		Digest: e.Digest(), EnvelopeID: e.EnvelopeID, Code: pci.RejectRateLimited, Region: q.cfg.Access.Region(),
 		Action: e.Payload.Action, AgentID: e.Sender.AgentID,
 		Reason: fmt.Sprintf("agent %.80q is %v, so this node accepts only %d of its proofs a second; `bizra agent show` shows until when", e.Sender.AgentID, by.breaker, throttledPerSecond),
 	}
 	if time.Now().Before(by.until) {
-		receipt.Reason, receipt.Agent = by.reason, by.status
+		receipt.Reason = by.reason
+		receipt.Agent = by.status
 	}
 	return true
 }

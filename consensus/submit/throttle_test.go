@@ -13,7 +13,8 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// TestUsedUpQuotaIsHeldBack checks that an agent with an exhausted quota uses little room in Raft's log until its next quota begins.
+// TestUsedUpQuotaIsHeldBack checks that an agent with an exhausted quota uses little room in Raft's log until its next
+// quota begins.
 func TestUsedUpQuotaIsHeldBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		access := p2p.NewAccess(p2p.AccessConfig{Region: "a"})
@@ -26,12 +27,23 @@ func TestUsedUpQuotaIsHeldBack(t *testing.T) {
 			for i, e := range proposed[len(proposed)-1] {
 				receipts[i] = fsm.Receipt{Digest: e.Digest(), HasEntry: true}
 				if time.Now().Before(until) {
-					receipts[i] = fsm.Receipt{Digest: e.Digest(), AgentID: "alice", Code: pci.RejectRateLimited, Reason: "quota", Details: outcome.Details{Agent: &outcome.AgentStatus{Until: outcome.Time(until.UnixMilli())}}}
+					receipts[i] = fsm.Receipt{
+						Digest:  e.Digest(),
+						AgentID: "alice",
+						Code:    pci.RejectRateLimited,
+						Reason:  "quota",
+						Details: outcome.Details{Agent: &outcome.AgentStatus{Until: outcome.Time(until.UnixMilli())}},
+					}
 				}
 			}
+
 			return receipts, nil
 		}
-		q := queueOver(r, Config{Access: access, Recorded: func([32]byte) (fsm.Receipt, error) { return fsm.Receipt{}, fsm.ErrNotFound }})
+
+		q := queueOver(r, Config{
+			Access:   access,
+			Recorded: func([32]byte) (fsm.Receipt, error) { return fsm.Receipt{}, fsm.ErrNotFound },
+		})
 		alice := fed.Agent("alice", time.Now().UnixMilli())
 		proposed := func(proofs int) (n int) {
 			t.Helper()
@@ -45,15 +57,18 @@ func TestUsedUpQuotaIsHeldBack(t *testing.T) {
 					t.Fatalf("refused with %+v", rec)
 				}
 			}
+
 			return len(r.calls()) - before
 		}
 		if n := proposed(1000); n != 1+throttledBurst {
 			t.Errorf("%d of 1000 proofs beyond the quota were proposed, want %d", n, 1+throttledBurst)
 		}
+
 		q.Limit(nil) // the breakers have changed
 		if n := proposed(100); n != 0 {
 			t.Errorf("after another agent's breaker moved %d were proposed", n)
 		}
+
 		<-time.After(time.Until(until))
 		if n := proposed(100); n != 100 {
 			t.Errorf("with a new quota %d of 100 were proposed", n)
@@ -61,20 +76,23 @@ func TestUsedUpQuotaIsHeldBack(t *testing.T) {
 	})
 }
 
-// TestProofsWithoutAnEntryAreBounded checks the limit for proofs that are refused without a ledger entry. Anybody can sign such
-// proofs with new keys, and each uses room in Raft's log.
+// TestProofsWithoutAnEntryAreBounded checks the limit for proofs that are refused without a ledger entry. Anybody can
+// sign such proofs with new keys, and each uses room in Raft's log.
 func TestProofsWithoutAnEntryAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for name, c := range map[string]struct {
 			receipt fsm.Receipt
 			want    int // accepted proofs, of 10,000 that one client sends at once
 		}{
-			"unknown agents":      {fsm.Receipt{Code: pci.RejectRoleViolation}, badSignaturesBurst + 1},
-			"beyond shared quota": {fsm.Receipt{Code: pci.RejectRateLimited, Reason: fsm.ReasonSharedQuota}, badSignaturesBurst + 1},
-			"false adoptions":     {fsm.Receipt{Code: pci.RejectQuorumFailed, Reason: fsm.ReasonChildAdoption}, 5},
-			"on record":           {fsm.Receipt{HasEntry: true, Repeated: true}, 32*badSignaturesBurst + 1},
-			"missed tips":         {fsm.Receipt{Code: pci.RejectStateMismatch}, 32*badSignaturesBurst + 1},
-			"entries":             {fsm.Receipt{HasEntry: true}, 10_000},
+			"unknown agents": {fsm.Receipt{Code: pci.RejectRoleViolation}, badSignaturesBurst + 1},
+			"beyond shared quota": {
+				fsm.Receipt{Code: pci.RejectRateLimited, Reason: fsm.ReasonSharedQuota},
+				badSignaturesBurst + 1,
+			},
+			"false adoptions": {fsm.Receipt{Code: pci.RejectQuorumFailed, Reason: fsm.ReasonChildAdoption}, 5},
+			"on record":       {fsm.Receipt{HasEntry: true, Repeated: true}, 32*badSignaturesBurst + 1},
+			"missed tips":     {fsm.Receipt{Code: pci.RejectStateMismatch}, 32*badSignaturesBurst + 1},
+			"entries":         {fsm.Receipt{HasEntry: true}, 10_000},
 		} {
 			q := queueOver(alone(), Config{})
 			passed := 0
@@ -87,6 +105,7 @@ func TestProofsWithoutAnEntryAreBounded(t *testing.T) {
 				q.chargeOutcome(proof{s, 0}, &Decided{Receipt: c.receipt})
 				q.release(s)
 			}
+
 			if passed != c.want {
 				t.Errorf("%s: %d pass, want %d", name, passed, c.want)
 			}
@@ -110,6 +129,7 @@ func TestLimitedAgentsAreHeldBack(t *testing.T) {
 			}
 			return fsm.Receipt{}, fsm.ErrNotFound
 		}})
+
 		submit := func(raw [][]byte) (passed int) {
 			t.Helper()
 			before := len(r.calls())
@@ -117,6 +137,7 @@ func TestLimitedAgentsAreHeldBack(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			for i, o := range outcomes {
 				switch {
 				case o.Reject != nil || o.Receipt.Digest != digestOf(t, raw[i]):
@@ -127,10 +148,12 @@ func TestLimitedAgentsAreHeldBack(t *testing.T) {
 					t.Errorf("held back with %+v", o.Receipt)
 				}
 			}
+
 			proposed := 0
 			for _, entry := range r.calls()[before:] {
 				proposed += len(entry)
 			}
+
 			if proposed != passed {
 				t.Errorf("%d proofs were proposed, and %d committed", proposed, passed)
 			}
@@ -139,28 +162,37 @@ func TestLimitedAgentsAreHeldBack(t *testing.T) {
 		if n := submit(proofsBy(alice, 2*throttledBurst)); n != 2*throttledBurst {
 			t.Errorf("before any is limited %d pass", n)
 		}
+
 		limited := []fsm.Limited{{Agent: fsm.Agent{ID: "alice", PublicKey: alice.Key.Public()}, Breaker: outcome.Muted}}
 		q.Limit(limited)
 		for _, c := range []struct {
 			name string
 			of   *fsmtest.Sender
 			want int
-		}{{"another agent", bob, 2 * throttledBurst}, {"another key", thief, 2 * throttledBurst}, {"the agent", alice, throttledBurst}, {"the agent again", alice, 0}} {
+		}{
+			{"another agent", bob, 2 * throttledBurst},
+			{"another key", thief, 2 * throttledBurst},
+			{"the agent", alice, throttledBurst},
+			{"the agent again", alice, 0},
+		} {
 			if n := submit(proofsBy(c.of, 2*throttledBurst)); n != c.want {
 				t.Errorf("%s: %d pass, want %d", c.name, n, c.want)
 			}
 		}
+
 		// Proofs in the ledger get their first receipt.
 		known := proofsBy(alice, 1)
 		recorded[digestOf(t, known[0])] = fsm.Receipt{Digest: digestOf(t, known[0]), HasEntry: true, Index: 7}
 		if outcomes, err := q.Submit(t.Context(), known); err != nil || !outcomes[0].Receipt.Repeated || outcomes[0].Receipt.Index != 7 {
 			t.Errorf("sent again: %+v, %v", outcomes, err)
 		}
+
 		<-time.After(3 * time.Second)
 		q.Limit(limited) // must not refill the limiter
 		if n := submit(proofsBy(alice, throttledBurst)); n != 3*throttledPerSecond {
 			t.Errorf("after 3 s %d pass", n)
 		}
+
 		q.Limit(nil)
 		if n := submit(proofsBy(alice, 2*throttledBurst)); n != 2*throttledBurst || q.Limited() != 0 {
 			t.Errorf("once clear %d pass", n)

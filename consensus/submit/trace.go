@@ -46,7 +46,8 @@ func (q *Queue) tracesIn(request *submitRequest) *traced {
 	return &traced{proofs: request.Traces}
 }
 
-// traceForward begins a step for each trace in a call. It also returns the contexts with which the other node continues the traces.
+// traceForward begins a step for each trace in a call. It also returns the contexts with which the other node continues
+// the traces.
 func (q *Queue) traceForward(load []*submission, to string) (steps []*trace.Span, sent []tracedProofs) {
 	first := 0
 	for _, s := range load {
@@ -54,11 +55,13 @@ func (q *Queue) traceForward(load []*submission, to string) (steps []*trace.Span
 			for _, t := range s.traced.proofs {
 				step := trace.Begin(t.Step, "forward")
 				step.Set("bizra.peer_id", to)
-				steps, sent = append(steps, step), append(sent, tracedProofs{First: first + t.First, Step: step.Context})
+				steps = append(steps, step)
+				sent = append(sent, tracedProofs{First: first + t.First, Step: step.Context})
 			}
 		}
 		first += len(s.raw)
 	}
+
 	return steps, sent
 }
 
@@ -71,6 +74,7 @@ func (q *Queue) traceEntry(batch []proof, proposed, applied time.Time, err error
 			if t.First != p.at {
 				continue
 			}
+
 			q.cfg.Traces.Step(t.Step, "verify", p.of.traced.began, p.of.traced.wasVerified)
 			q.cfg.Traces.Step(t.Step, "wait for a log entry", p.of.traced.wasVerified, proposed)
 			commit := trace.Begin(t.Step, "commit")
@@ -80,6 +84,7 @@ func (q *Queue) traceEntry(batch []proof, proposed, applied time.Time, err error
 				q.cfg.Traces.End(commit, err)
 				continue
 			}
+
 			q.cfg.Traces.EndAt(commit, applied)
 			q.cfg.Traces.Step(t.Step, "apply", applied, time.Now())
 		}

@@ -9,8 +9,8 @@ import (
 	"github.com/bizra/bizra/internal/trace"
 )
 
-// TestTracesOfManySubmissions checks that each step belongs to its own trace, although submissions share calls and log entries.
-// Half of them are traced.
+// TestTracesOfManySubmissions checks that each step belongs to its own trace, although submissions share calls and log
+// entries. Half of them are traced.
 func TestTracesOfManySubmissions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const submissions = 64
@@ -29,6 +29,7 @@ func TestTracesOfManySubmissions(t *testing.T) {
 				parents[parent.Trace] = parent
 				ctx = trace.With(ctx, parent)
 			}
+
 			if i%5 == 0 {
 				raw[0] = forged(raw[0]) // a submission's trace belongs to its first proof, which now gets no entry
 			}
@@ -38,6 +39,7 @@ func TestTracesOfManySubmissions(t *testing.T) {
 				}
 			})
 		}
+
 		all.Wait()
 		forwards := map[[16]byte]*trace.Span{}
 		for _, s := range recorders[1].Take(1000) {
@@ -47,9 +49,11 @@ func TestTracesOfManySubmissions(t *testing.T) {
 			}
 			forwards[s.Trace] = s
 		}
+
 		if len(forwards) != submissions/2 {
 			t.Errorf("%d traces were forwarded, want %d", len(forwards), submissions/2)
 		}
+
 		steps := map[[16]byte]string{}
 		for _, s := range recorders[0].Take(1000) {
 			if f := forwards[s.Trace]; f == nil || s.Parent != f.Span || s.End.Before(s.Begin) {
@@ -57,6 +61,7 @@ func TestTracesOfManySubmissions(t *testing.T) {
 			}
 			steps[s.Trace] += s.Name + ", "
 		}
+
 		for id, parent := range parents {
 			want := "verify, wait for a log entry, commit, apply, "
 			if (parent.Span[7]-1)%5 == 0 {

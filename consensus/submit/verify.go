@@ -11,8 +11,8 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Sizes of batches. A signature takes 62 µs alone and 24 µs in a batch of 64. But if one signature in a batch is bad, all of them are verified
-// again, one by one.
+// Sizes of batches. A signature takes 62 µs alone and 24 µs in a batch of 64. But if one signature in a batch is bad,
+// all of them are verified again, one by one.
 const (
 	batchProofsMax   = 64
 	batchProofsMin   = 8  // splitting a smaller batch among cores costs more than it gains
@@ -21,14 +21,17 @@ const (
 	costBytes        = 4 << 10
 )
 
-// cost estimates the work to verify a proof: 1 for the signature, and 1 for each costBytes. It is added to source.served.
+// cost estimates the work to verify a proof: 1 for the signature, and 1 for each costBytes. It is added to
+// source.served.
 func cost(raw []byte) float64 { return 1 + float64(len(raw))/costBytes }
 
-// verify decodes and verifies the proofs of a submission, and then queues it for a Raft entry. On an idle node, the caller verifies a few proofs
-// itself. Otherwise they wait for a worker, which verifies proofs of several submissions together. The source with the lowest cost is served first, so
-// that no source can starve another.
+// verify decodes and verifies the proofs of a submission, and then queues it for a Raft entry. On an idle node, the
+// caller verifies a few proofs itself. Otherwise they wait for a worker, which verifies proofs of several submissions
+// together. The source with the lowest cost is served first, so that no source can starve another.
 func (q *Queue) verify(s *submission) {
-	s.envelopes, s.outcomes, s.left = make([]*pci.Envelope, len(s.raw)), make([]Decided, len(s.raw)), len(s.raw)
+	s.envelopes = make([]*pci.Envelope, len(s.raw))
+	s.outcomes = make([]Decided, len(s.raw))
+	s.left = len(s.raw)
 	s.texts = make([][]detached.Text, len(s.raw))
 	q.mu.Lock()
 	idle := q.proofs <= batchProofsMin && q.waiting == 0 && q.busy < q.cfg.workers
@@ -37,33 +40,37 @@ func (q *Queue) verify(s *submission) {
 		from.served = max(from.served, q.servedFloor) // an idle source must not save up a lead over busy ones
 		q.ready = append(q.ready, from)
 	}
+
 	for i := range s.raw {
 		from.waiting = append(from.waiting, proof{s, i})
 	}
+
 	q.waiting += len(s.raw)
 	if !idle {
 		q.startWorkers()
 		q.mu.Unlock()
 		return
 	}
+
 	q.busy++
 	batch := q.nextBatch(batchProofsMin)
 	q.mu.Unlock()
 	q.verifyProofs(batch)
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	q.busy--
 	q.startWorkers()
 }
 
-// batchDue reports whether the waiting proofs should be verified now. While no Raft entry is due, verifying them early gains nothing,
-// and waiting makes the batch larger. The caller must hold mu.
+// batchDue reports whether the waiting proofs should be verified now. While no Raft entry is due, verifying them early
+// gains nothing, and waiting makes the batch larger. The caller must hold mu.
 func (q *Queue) batchDue() bool {
 	if q.closed || q.waiting >= batchProofsMax {
 		return q.waiting > 0
 	}
-	// Wait while a worker or proposeEntries runs, because either may change the answer of entryDue. No proof is forgotten: both
-	// ask again when they end, and so does [Queue.decided].
+	// Wait while a worker or proposeEntries runs, because either may change the answer of entryDue. No proof is
+	// forgotten: both ask again when they end, and so does [Queue.decided].
 	return q.waiting > 0 && q.busy == 0 && !q.proposing && q.entryDue(q.waiting)
 }
 
@@ -90,7 +97,8 @@ func (q *Queue) work(batch []proof) {
 		q.verifyProofs(batch)
 		q.mu.Lock()
 		q.busy--
-		if due = q.batchDue(); due {
+		due = q.batchDue()
+		if due {
 			batch = q.nextBatch(q.batchSize())
 			q.busy++
 		}
@@ -98,8 +106,8 @@ func (q *Queue) work(batch []proof) {
 	}
 }
 
-// nextBatch removes the next batch from the queue. Sources share a batch. Only a source with debt gets batches of its own, because a bad signature
-// makes the whole batch slow. The caller must hold mu.
+// nextBatch removes the next batch from the queue. Sources share a batch. Only a source with debt gets batches of its
+// own, because a bad signature makes the whole batch slow. The caller must hold mu.
 func (q *Queue) nextBatch(size int) []proof {
 	now := time.Now()
 	batch := make([]proof, 0, size)
@@ -108,23 +116,27 @@ func (q *Queue) nextBatch(size int) []proof {
 		if s == nil {
 			return batch
 		}
+
 		q.servedFloor = max(q.servedFloor, s.served)
 		if s.owes(now) == 0 {
 			batch = q.take(s, batch)
 			continue
 		}
+
 		for len(s.waiting) > 0 && len(batch) < min(size, suspectProofsMax) {
 			batch = q.take(s, batch)
 		}
+
 		if len(batch) > 0 {
 			return batch
 		}
 	}
+
 	return batch
 }
 
-// cheapest returns the waiting source with the lowest source.served, or nil. withoutDebt skips sources with debt. The caller
-// must hold mu.
+// cheapest returns the waiting source with the lowest source.served, or nil. withoutDebt skips sources with debt. The
+// caller must hold mu.
 func (q *Queue) cheapest(now time.Time, withoutDebt bool) (first *source) {
 	for _, s := range q.ready {
 		if (first == nil || s.served < first.served) && (!withoutDebt || s.owes(now) == 0) {
@@ -134,7 +146,8 @@ func (q *Queue) cheapest(now time.Time, withoutDebt bool) (first *source) {
 	return first
 }
 
-// take moves a source's first proof into the batch. It drops the proof if the caller no longer waits. The caller must hold mu.
+// take moves a source's first proof into the batch. It drops the proof if the caller no longer waits. The caller must
+// hold mu.
 func (q *Queue) take(s *source, batch []proof) []proof {
 	p := s.waiting[0]
 	s.waiting[0] = proof{}
@@ -164,12 +177,16 @@ func (q *Queue) verifyProofs(batch []proof) {
 			p.of.outcomes[p.at].Reject = rejectOf(err)
 			continue
 		}
+
 		p.of.texts[p.at] = texts
-		envelopes, decoded = append(envelopes, e), append(decoded, p)
+		envelopes = append(envelopes, e)
+		decoded = append(decoded, p)
 	}
+
 	if len(envelopes) > 0 {
 		for i, err := range q.verifyBatch(envelopes) {
-			p, e := decoded[i], envelopes[i]
+			p := decoded[i]
+			e := envelopes[i]
 			if err != nil {
 				p.of.outcomes[p.at].Reject = rejectOf(err)
 			} else if !q.holdsBack(e, &p.of.outcomes[p.at].Receipt) {
@@ -180,10 +197,12 @@ func (q *Queue) verifyProofs(batch []proof) {
 			}
 		}
 	}
+
 	q.finishVerifying(batch)
 }
 
-// mayAdopt reports whether the document goes into the log with the proof. Documents are large, and only an operator may adopt one.
+// mayAdopt reports whether the document goes into the log with the proof. Documents are large, and only an operator may
+// adopt one.
 func (q *Queue) mayAdopt(e *pci.Envelope) bool {
 	doc := q.cfg.Access.Document()
 	if doc == nil || e.Payload.Action != fsm.ActionFederationAdopt && e.Payload.Action != fsm.ActionFederationApprove {
@@ -205,6 +224,7 @@ func rejectOf(err error) *pci.Reject {
 func (q *Queue) finishVerifying(batch []proof) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	for _, p := range batch {
 		s := p.of
 		if s.envelopes[p.at] == nil {
@@ -213,7 +233,9 @@ func (q *Queue) finishVerifying(batch []proof) {
 		if r := s.outcomes[p.at].Reject; r != nil && r.Code == pci.RejectSignature {
 			s.source.served += badCost
 		}
-		if s.left--; s.left == 0 && !s.gone {
+
+		s.left--
+		if s.left == 0 && !s.gone {
 			s.checked = true
 			q.queueForEntry(s)
 		}

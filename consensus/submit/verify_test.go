@@ -26,7 +26,8 @@ type gated struct {
 	batches [][]string // agent IDs of each batch
 }
 
-// newGated returns a queue that verifies one batch for each value in gate. If gate is nil, it does not hold back batches.
+// newGated returns a queue that verifies one batch for each value in gate. If gate is nil, it does not hold back
+// batches.
 func newGated(workers int, gate chan struct{}) *gated {
 	g := &gated{Queue: queueOver(alone(), Config{workers: workers}), gate: gate}
 	g.verifyBatch = func(envs []*pci.Envelope) []error {
@@ -34,6 +35,7 @@ func newGated(workers int, gate chan struct{}) *gated {
 		for _, e := range envs {
 			ids = append(ids, e.Sender.AgentID)
 		}
+
 		g.mu.Lock()
 		g.batches = append(g.batches, ids)
 		g.mu.Unlock()
@@ -42,6 +44,7 @@ func newGated(workers int, gate chan struct{}) *gated {
 		}
 		return pci.VerifyBatch(envs)
 	}
+
 	return g
 }
 
@@ -83,18 +86,21 @@ func TestVerifyAloneIsInline(t *testing.T) {
 			}
 			return verify(envs)
 		}
+
 		for range 3 {
 			if _, err := g.submit(t.Context(), "a", proofsOf("a", 1)...); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		if got := g.seen(); len(got) != 3 || g.busy != 0 {
 			t.Errorf("batches %v, %d busy", got, g.busy)
 		}
 	})
 }
 
-// Proofs that would wait for a log entry anyway are verified together. A bad one among them is answered when the entry before is committed.
+// Proofs that would wait for a log entry anyway are verified together. A bad one among them is answered when the entry
+// before is committed.
 func TestProofsWaitBeforeTheyAreVerified(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, commit := newGated(1, nil), make(chan struct{})
@@ -108,15 +114,18 @@ func TestProofsWaitBeforeTheyAreVerified(t *testing.T) {
 			})
 			synctest.Wait()
 		}
+
 		submit(false, proofsOf("first", batchProofsMax)...)
 		raw := proofsOf("later", 10)
 		submit(true, forged(raw[0]))
 		for _, one := range raw[1:] {
 			submit(false, one)
 		}
+
 		if got := len(g.seen()); got != 1 {
 			t.Errorf("%d batches while the first entry is being committed, want 1", got)
 		}
+
 		began := time.Now()
 		close(commit)
 		wg.Wait()
@@ -142,9 +151,12 @@ func TestVerifyCoalescesUnderLoad(t *testing.T) {
 			})
 			synctest.Wait()
 		}
+
 		close(g.gate)
 		wg.Wait()
-		// The first two were verified alone, because two workers were free. Then each worker took half of the waiting proofs.
+
+		// The first two were verified alone, because two workers were free. Then each worker took half of the waiting
+		// proofs.
 		got := g.seen()
 		if len(got[0]) != 1 || len(got[1]) != 1 {
 			t.Errorf("the first two batches are %v", got[:2])
@@ -152,6 +164,7 @@ func TestVerifyCoalescesUnderLoad(t *testing.T) {
 		if len(got) > 2+6 {
 			t.Errorf("%d proofs took %d batches", singles, len(got))
 		}
+
 		for _, b := range got {
 			if len(b) > batchProofsMax {
 				t.Errorf("a batch of %d", len(b))
@@ -176,6 +189,7 @@ func TestVerifySpreadsOverWorkers(t *testing.T) {
 		if got := len(g.seen()); got != 4 {
 			t.Errorf("%d batches run at once on 4 workers", got)
 		}
+
 		close(g.gate)
 		vs := <-done
 		for i, v := range vs {
@@ -198,6 +212,7 @@ func TestVerifySourcesTakeTurns(t *testing.T) {
 		for range 4 {
 			wg.Go(func() { _, _ = g.submit(t.Context(), "flood", flood...) })
 		}
+
 		synctest.Wait()
 		quiet := proofsOf("quiet", 1)
 		wg.Go(func() { _, _ = g.submit(t.Context(), "quiet", quiet...) })
@@ -227,6 +242,7 @@ func TestVerifyTurnsAreNotSavedUp(t *testing.T) {
 			g.gate <- struct{}{}
 			synctest.Wait()
 		}
+
 		verify(busy, "first", 1)
 		verify(old, "old", ProofsMax)
 		verify(busy, "second", 1)
@@ -260,7 +276,9 @@ func TestVerifySuspectsAreAlone(t *testing.T) {
 					}
 				}
 			}
+
 			var wg sync.WaitGroup
+
 			// Keep the only worker busy until all proofs are waiting.
 			wg.Go(func() { _, _ = g.submit(t.Context(), "first", proofsOf("first", 1)...) })
 			synctest.Wait()
@@ -271,6 +289,7 @@ func TestVerifySuspectsAreAlone(t *testing.T) {
 					synctest.Wait()
 				}
 			}
+
 			close(g.gate)
 			wg.Wait()
 			mixed := 0
@@ -282,6 +301,7 @@ func TestVerifySuspectsAreAlone(t *testing.T) {
 					mixed++
 				}
 			}
+
 			if mixed == 0 {
 				t.Error("sources in good standing did not share a batch either: this shows nothing")
 			}
@@ -293,6 +313,7 @@ func TestVerifySuspectsAreAlone(t *testing.T) {
 func TestVerifyForgives(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := queueOver(alone(), Config{})
+
 		// owe adds bad signatures to a source, if it is admitted.
 		owe := func(name sourceName, bad int) error {
 			s, err := q.admit(name, [][]byte{[]byte("x")}, nil)
@@ -303,20 +324,24 @@ func TestVerifyForgives(t *testing.T) {
 			q.release(s)
 			return nil
 		}
+
 		client, node := sourceName{"a", true}, sourceName{"a", false}
 		if err := owe(client, badSignaturesBurst+badSignaturesPerSec); err != nil {
 			t.Fatal(err)
 		}
+
 		var over *region.OverloadedError
 		if err := owe(client, 0); !errors.As(err, &over) || over.RetryAfter != time.Second {
 			t.Fatalf("in debt: %v", err)
 		}
+
 		// A node that forwards proofs must never be refused because of its clients.
 		for range 2 {
 			if err := owe(node, 10*badSignaturesBurst); err != nil {
 				t.Errorf("a peer was turned away: %v", err)
 			}
 		}
+
 		<-time.After(over.RetryAfter)
 		if err := owe(client, 0); err != nil {
 			t.Fatalf("after the pause: %v", err)
@@ -345,6 +370,7 @@ func TestAdmitLimits(t *testing.T) {
 			}
 			return err
 		}
+
 		for s := range sourceShare {
 			for i := range test.ofSource {
 				if err := take(fmt.Sprint(s)); err != nil {
@@ -353,16 +379,21 @@ func TestAdmitLimits(t *testing.T) {
 			}
 			check.ErrorIs(t, take(fmt.Sprint(s)), region.ErrOverloaded, region.ErrNotCommitted)
 		}
+
 		check.ErrorIs(t, take("one more"), region.ErrOverloaded)
 		if len(admitted) != test.ofAll || turnedAway != (sourceShare+1)*len(test.raw) {
-			t.Errorf("%s: %d submissions were admitted, want %d, and %d proofs turned away", name, len(admitted), test.ofAll, turnedAway)
+			t.Errorf("%s: %d submissions were admitted, want %d, and %d proofs turned away",
+				name, len(admitted), test.ofAll, turnedAway)
 		}
+
 		for _, s := range admitted {
 			q.release(s)
 		}
+
 		if err := take("0"); err != nil {
 			t.Errorf("%s: after all were released: %v", name, err)
 		}
+
 		q.release(admitted[len(admitted)-1])
 		if len(q.sources) != 0 || q.proofs != 0 || q.bytes != 0 {
 			t.Errorf("%s: %d sources, %d proofs, %d bytes are left", name, len(q.sources), q.proofs, q.bytes)
@@ -381,6 +412,7 @@ func TestSourcesAreBounded(t *testing.T) {
 		s.source.charge(1, time.Now())
 		q.release(s)
 	}
+
 	if n := len(q.sources); n > sourcesMax+1 {
 		t.Errorf("%d sources are remembered, at most %d and the common one", n, sourcesMax)
 	}
@@ -401,6 +433,7 @@ func TestVerifyAbandoned(t *testing.T) {
 				t.Errorf("%v", err)
 			}
 		})
+
 		synctest.Wait()
 		wg.Go(func() { _, _ = g.submit(t.Context(), "last", proofsOf("last", 1)...) })
 		synctest.Wait()

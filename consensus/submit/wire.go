@@ -35,8 +35,9 @@ const (
 	failTooLarge    = "too-large"
 )
 
-// submitRequest carries proofs. Hops limits forwarding, so that proofs do not travel in circles while there is no leader. Any node forwards a client's
-// proofs. Only a voter forwards those of another node, and nobody forwards them a third time.
+// submitRequest carries proofs. Hops limits forwarding, so that proofs do not travel in circles while there is no
+// leader. Any node forwards a client's proofs. Only a voter forwards those of another node, and nobody forwards them a
+// third time.
 type submitRequest struct {
 	Proofs        [][]byte `cbor:"1,keyasint"`
 	Hops          uint8    `cbor:"2,keyasint,omitempty"` // 0 from a client, 1 from a node that does not know the leader, 2 from a node that does
@@ -95,6 +96,7 @@ func fromWire(wire []wireOutcome) ([]Decided, error) {
 			return nil, fmt.Errorf("outcome %d is neither a receipt nor a refusal", i)
 		}
 	}
+
 	return outcomes, nil
 }
 
@@ -102,6 +104,7 @@ func (r *submitResponse) read(proofs int) ([]Decided, error) {
 	if r.Failure != nil {
 		return nil, r.Failure.err()
 	}
+
 	outcomes, err := fromWire(r.Outcomes)
 	if err == nil && len(outcomes) != proofs {
 		err = fmt.Errorf("%d outcomes for %d proofs", len(outcomes), proofs)
@@ -122,9 +125,13 @@ func (f *wireFailure) err() error {
 		}
 		return &notLeaderError{leader: id}
 	case failOverloaded, failNoRoom:
-		over := &region.OverloadedError{Cause: errors.New(detail), RetryAfter: min(time.Duration(max(f.RetryAfterMillis, 1))*time.Millisecond, time.Minute)}
+		over := &region.OverloadedError{
+			Cause:      errors.New(detail),
+			RetryAfter: min(time.Duration(max(f.RetryAfterMillis, 1))*time.Millisecond, time.Minute),
+		}
 		if f.Code == failNoRoom {
-			over.Cause = fmt.Errorf("%w: %s", region.ErrDiskLow, strings.TrimPrefix(detail, region.ErrDiskLow.Error()+": "))
+			over.Cause = fmt.Errorf("%w: %s",
+				region.ErrDiskLow, strings.TrimPrefix(detail, region.ErrDiskLow.Error()+": "))
 		}
 		return over
 	case failTooLarge:

@@ -25,16 +25,19 @@ import (
 func TestOutcomesSurviveTheWire(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		outcomes := []Decided{{Receipt: *receipts().Draw(t, "receipt")}, {Reject: &pci.Reject{
-			Code: pci.Code(rapid.Uint16Range(1, 200).Draw(t, "code")), Detail: rapid.StringN(0, 100, detailBytesMax).Draw(t, "detail"),
+			Code:   pci.Code(rapid.Uint16Range(1, 200).Draw(t, "code")),
+			Detail: rapid.StringN(0, 100, detailBytesMax).Draw(t, "detail"),
 		}}}
 		b, err := p2p.Marshal(&submitResponse{Outcomes: toWire(outcomes)})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		var response submitResponse
 		if err := p2p.Unmarshal(b, &response); err != nil {
 			t.Fatal(err)
 		}
+
 		got, err := fromWire(response.Outcomes)
 		if err != nil || !reflect.DeepEqual(got, outcomes) {
 			t.Fatalf("%+v became %+v, %v", outcomes, got, err)
@@ -92,16 +95,41 @@ func TestLargestResponseFits(t *testing.T) {
 	receipt.Details = outcome.Details{
 		Session: long(128), Head: long(64), State: long(16), NTU: &ntu.State{Belief: 0.1, Entropy: 0.1, Potential: 0.1},
 		Ruling: &outcome.RuleDecision{
-			Rule: long(constitution.NameBytesMax), Verdict: effect.Deny, Effect: effect.Effect{Does: "delete", What: "personal", Where: "temporary", Whole: true, Lost: true, Labels: effect.Labels(long(effect.LabelsMax * (effect.LabelBytesMax + 1)))},
-			Approval: outcome.ApprovalSigned, Approver: long(256),
+			Rule:    long(constitution.NameBytesMax),
+			Verdict: effect.Deny,
+			Effect: effect.Effect{
+				Does:   "delete",
+				What:   "personal",
+				Where:  "temporary",
+				Whole:  true,
+				Lost:   true,
+				Labels: effect.Labels(long(effect.LabelsMax * (effect.LabelBytesMax + 1))),
+			},
+			Approval: outcome.ApprovalSigned,
+			Approver: long(256),
 		},
-		Budget: &outcome.Budget{Left: budget.Remaining{Tokens: 1 << 60}, Allocated: &budget.Allocation{Tokens: 1 << 60}, Over: &outcome.BudgetOver{Part: "tokens", Asked: 1 << 60}},
-		Agent:  &outcome.AgentStatus{Outcomes: 1 << 60, MeasuredSNR: 0.1, ClaimMax: 0.1, EnoughFrom: 1 << 60, Reputation: 0.1, Until: 1 << 60},
+		Budget: &outcome.Budget{
+			Left:      budget.Remaining{Tokens: 1 << 60},
+			Allocated: &budget.Allocation{Tokens: 1 << 60},
+			Over:      &outcome.BudgetOver{Part: "tokens", Asked: 1 << 60},
+		},
+		Agent: &outcome.AgentStatus{
+			Outcomes:    1 << 60,
+			MeasuredSNR: 0.1,
+			ClaimMax:    0.1,
+			EnoughFrom:  1 << 60,
+			Reputation:  0.1,
+			Until:       1 << 60,
+		},
 	}
+
 	gap := fate.Gap{Part: fate.PartToxicity, Gain: 0.1, Composite: 0.1, Least: 0.1}
 	receipt.Fate = &fate.ScoreDecision{Composite: 0.1, Threshold: 0.1, Gaps: slices.Repeat([]fate.Gap{gap}, 13)} // one for each part
 	receipt.Fate.Gaps[0].Words = slices.Repeat([]string{"xy"}, fate.IntentBytesMax/3)
-	for name, o := range map[string]Decided{"receipt": {Receipt: receipt}, "refusal": {Reject: &pci.Reject{Code: 1, Detail: long(10 * detailBytesMax)}}} {
+	for name, o := range map[string]Decided{
+		"receipt": {Receipt: receipt},
+		"refusal": {Reject: &pci.Reject{Code: 1, Detail: long(10 * detailBytesMax)}},
+	} {
 		outcomes := make([]Decided, ProofsMax)
 		for i := range outcomes {
 			outcomes[i] = o
@@ -146,6 +174,7 @@ func FuzzSubmitRequest(f *testing.F) {
 		if p2p.Unmarshal(b, &request) != nil {
 			return
 		}
+
 		response, err := q.handle(t.Context(), "peer", &request)
 		if err != nil {
 			t.Fatal(err)
@@ -165,10 +194,12 @@ func FuzzSubmitResponse(f *testing.F) {
 		if p2p.Unmarshal(b, &response) != nil {
 			return
 		}
+
 		outcomes, err := response.read(2)
 		if (err == nil) != (len(outcomes) == 2) {
 			t.Errorf("%d outcomes, %v", len(outcomes), err)
 		}
+
 		for _, o := range outcomes {
 			if o.Reject != nil && o.Reject.Code == pci.Success {
 				t.Errorf("a refusal with the code of success")

@@ -19,14 +19,17 @@ const copyPrefix = "texts-"
 func (s *Store) LinkTo(dir string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if err := s.end(); err != nil {
 		return fmt.Errorf("copy the texts: %w", err)
 	}
+
 	for _, one := range s.segments {
 		if err := os.Link(s.path(one), filepath.Join(dir, copyPrefix+one.name())); err != nil {
 			return fmt.Errorf("copy the texts: %w", err)
 		}
 	}
+
 	return nil
 }
 
@@ -40,13 +43,14 @@ func copies(dir string) (paths []string, err error) {
 	return paths, err
 }
 
-// TakeFrom moves the texts of a received copy into this store, except those that the store already has and those that were erased.
-// Call [Store.Forbid] first. After a crash, the next call moves the remaining texts.
+// TakeFrom moves the texts of a received copy into this store, except those that the store already has and those that
+// were erased. Call [Store.Forbid] first. After a crash, the next call moves the remaining texts.
 func (s *Store) TakeFrom(dir string) error {
 	paths, err := copies(dir)
 	if err != nil {
 		return fmt.Errorf("take over texts: %w", err)
 	}
+
 	for _, path := range paths {
 		err := s.addFile(path)
 		if err == nil {
@@ -56,6 +60,7 @@ func (s *Store) TakeFrom(dir string) error {
 			return fmt.Errorf("take over texts: %w", err)
 		}
 	}
+
 	return nil
 }
 
@@ -67,7 +72,8 @@ func (s *Store) addFile(path string) error {
 	return s.Add(b)
 }
 
-// CopyBefore adds the texts of the entries before an index from the store in another directory, like [Store.Add]. It does not change that store.
+// CopyBefore adds the texts of the entries before an index from the store in another directory, like [Store.Add]. It
+// does not change that store.
 func (s *Store) CopyBefore(dir string, index int64) error {
 	names, err := Files(dir)
 	for _, name := range names {
@@ -75,15 +81,18 @@ func (s *Store) CopyBefore(dir string, index int64) error {
 		if b, err = os.ReadFile(filepath.Join(dir, name)); err != nil { //nolint:gosec // the caller names the directory
 			break
 		}
+
 		frames(b, func(at int, f *frame) {
 			if f.entry < index {
 				before = append(before, b[at:at+f.size]...)
 			}
 		})
+
 		if err = s.Add(before); err != nil {
 			break
 		}
 	}
+
 	if err != nil {
 		return fmt.Errorf("copy texts from %s: %w", dir, err)
 	}
@@ -109,7 +118,8 @@ type Found struct {
 	Erased bool // one of the erasures names it
 }
 
-// Inspect returns a function that lists the records in a file of a store, up to the first one with a damaged header. It changes nothing.
+// Inspect returns a function that lists the records in a file of a store, up to the first one with a damaged header. It
+// changes nothing.
 func Inspect(erasures []fsm.Erasure) func(path string) ([]Found, error) {
 	erased := erasedBy(erasures)
 	return func(path string) (found []Found, err error) {
@@ -130,8 +140,8 @@ func (s *Store) Add(b []byte) error {
 	return err
 }
 
-// Discard removes the texts from a copy of the state that is no longer needed. The copy may have been made here or received. own is
-// the directory of this node's texts.
+// Discard removes the texts from a copy of the state that is no longer needed. The copy may have been made here or
+// received. own is the directory of this node's texts.
 func Discard(own, dir string) error {
 	paths, err := copies(dir)
 	for _, path := range paths {
@@ -140,13 +150,15 @@ func Discard(own, dir string) error {
 	return err
 }
 
-// discard removes a file. It overwrites a received file first, because a file system keeps the bytes of a removed file until it
-// reuses the space. It does not overwrite a file that was made here, because that is a link to a file of the store.
+// discard removes a file. It overwrites a received file first, because a file system keeps the bytes of a removed file
+// until it reuses the space. It does not overwrite a file that was made here, because that is a link to a file of the
+// store.
 func discard(own, path string) error {
 	f, err := os.OpenFile(path, os.O_WRONLY, fileMode) //nolint:gosec // a file of the home
 	if err != nil {
 		return err
 	}
+
 	info, err := f.Stat()
 	linked := true
 	if err == nil {
@@ -161,8 +173,8 @@ func discard(own, path string) error {
 	return os.Remove(path)
 }
 
-// owns reports whether the store in dir has a link to the file. If it cannot tell, it returns true, so that no text of the store is
-// overwritten.
+// owns reports whether the store in dir has a link to the file. If it cannot tell, it returns true, so that no text of
+// the store is overwritten.
 func owns(dir string, file fs.FileInfo) (bool, error) {
 	files, err := readDir(dir)
 	for _, f := range files {

@@ -24,31 +24,37 @@ func (s *Store) Forbid(all []fsm.Erasure) {
 	s.erased = e
 }
 
-// Erase overwrites the erased texts that are still in the store, and returns their number. all must have every erasure in the ledger.
-// Erase skips erasures before entry from that it carried out earlier. When it returns without an error, no file of this store
-// contains an erased text.
+// Erase overwrites the erased texts that are still in the store, and returns their number. all must have every erasure
+// in the ledger. Erase skips erasures before entry from that it carried out earlier. When it returns without an error,
+// no file of this store contains an erased text.
 func (s *Store) Erase(all []fsm.Erasure, from int64) (count int, err error) {
 	s.Forbid(all)
 	if len(all) == 0 {
 		return 0, nil
 	}
+
 	newest := all[len(all)-1].Index
 	done, err := s.done()
-	if done = min(done, from-1); err != nil || done >= newest {
+	done = min(done, from-1)
+	if err != nil || done >= newest {
 		return 0, err
 	}
+
 	due := all[:0:0]
 	for i := range all {
 		if all[i].Index > done {
 			due = append(due, all[i])
 		}
 	}
+
 	match := erasedBy(due)
 	for i, one := range s.list() {
 		if one.sums != nil && match.spares(one.sums) {
 			continue
 		}
-		n, sums := 0, map[[4]byte]bool{}
+
+		n := 0
+		sums := map[[4]byte]bool{}
 		if err := s.with(one.number, func(f *os.File, size int64) (err error) {
 			n, err = overwrite(f, size, func(f *frame) bool {
 				if f.session == "" {
@@ -60,12 +66,15 @@ func (s *Store) Erase(all []fsm.Erasure, from int64) (count int, err error) {
 		}); err != nil {
 			return count, fmt.Errorf("erase texts: %w", err)
 		}
-		if count += n; one.sealed {
+
+		count += n
+		if one.sealed {
 			s.mu.Lock()
 			s.segments[i].sums = sums // segments are only appended
 			s.mu.Unlock()
 		}
 	}
+
 	return count, s.setDone(newest)
 }
 
@@ -74,6 +83,7 @@ func overwrite(f *os.File, size int64, match func(f *frame) bool) (count int, er
 	if _, err := io.ReadFull(io.NewSectionReader(f, 0, size), b); err != nil {
 		return 0, err
 	}
+
 	frames(b, func(at int, one *frame) {
 		if !match(one) || !one.there() {
 			return
@@ -82,6 +92,7 @@ func overwrite(f *os.File, size int64, match func(f *frame) bool) (count int, er
 		_, werr := f.WriteAt(make([]byte, len(one.body)), int64(at+one.header))
 		err = errors.Join(err, werr)
 	})
+
 	if count > 0 {
 		err = errors.Join(err, f.Sync())
 	}
@@ -97,6 +108,7 @@ func (s *Store) done() (int64, error) {
 	if err != nil {
 		return 0, fmt.Errorf("read which texts are erased: %w", err)
 	}
+
 	n, err := strconv.ParseInt(strings.TrimSpace(string(b)), 10, 64)
 	if err != nil {
 		return -1, nil //nolint:nilerr // a damaged file: erase all again

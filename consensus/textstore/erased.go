@@ -14,15 +14,23 @@ type erased struct {
 }
 
 func erasedBy(list []fsm.Erasure) *erased {
-	e := &erased{texts: map[[sha256.Size]byte]struct{}{}, sessions: map[string]int64{}, agents: map[string]int64{}, memories: map[fsm.MemoryText]int64{}}
+	e := &erased{
+		texts:    map[[sha256.Size]byte]struct{}{},
+		sessions: map[string]int64{},
+		agents:   map[string]int64{},
+		memories: map[fsm.MemoryText]int64{},
+	}
+
 	for i := range list {
 		one := &list[i]
 		for _, sum := range one.Texts {
 			e.texts[sum] = struct{}{}
 		}
+
 		for _, text := range one.Memories {
 			e.memories[text] = max(e.memories[text], one.Index)
 		}
+
 		if one.Session != "" {
 			e.sessions[one.Session] = max(e.sessions[one.Session], one.Index)
 		}
@@ -30,6 +38,7 @@ func erasedBy(list []fsm.Erasure) *erased {
 			e.agents[one.Agent] = max(e.agents[one.Agent], one.Index)
 		}
 	}
+
 	return e
 }
 
@@ -39,8 +48,8 @@ func (e *erased) has(f *frame) bool {
 		f.session == "" && f.entry < e.memories[fsm.MemoryText{Author: f.agent, Text: f.sum}]
 }
 
-// spares reports whether the erasure can skip a segment, given its [segment.sums]. The sums describe only memories, so it returns
-// false if anything else is erased too.
+// spares reports whether the erasure can skip a segment, given its [segment.sums]. The sums describe only memories, so
+// it returns false if anything else is erased too.
 func (e *erased) spares(sums map[[4]byte]bool) bool {
 	for m := range e.memories {
 		if sums[[4]byte(m.Text[:])] {

@@ -10,7 +10,8 @@ import (
 
 const placeBytes = 12 // of a [Place] in an entry of Raft's log
 
-// Log is a log store for entries with texts in their extensions. It keeps the texts in a [Store], and only their places in the log.
+// Log is a log store for entries with texts in their extensions. It keeps the texts in a [Store], and only their places
+// in the log.
 type Log struct {
 	raft.LogStore
 	Texts *Store
@@ -26,15 +27,18 @@ func (l *Log) StoreLogs(logs []*raft.Log) error {
 		if without == nil {
 			without = slices.Clone(logs)
 		}
+
 		p, err := l.Texts.Append(log.Extensions)
 		if err != nil {
 			return err
 		}
+
 		// Raft still uses the original entry, so change a copy.
 		changed := *log
 		changed.Extensions = binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(nil, p.Segment), p.Offset), p.Length)
 		without[i] = &changed
 	}
+
 	if without == nil {
 		without = logs
 	}
@@ -49,11 +53,18 @@ func (l *Log) GetLog(index uint64, log *raft.Log) error {
 	if err := l.LogStore.GetLog(index, log); err != nil || len(log.Extensions) == 0 {
 		return err
 	}
+
 	b := log.Extensions
 	if len(b) != placeBytes {
 		return fmt.Errorf("entry %d of the log names texts in %d bytes, not %d", index, len(b), placeBytes)
 	}
+
 	var err error
-	log.Extensions, err = l.Texts.Read(Place{Segment: binary.BigEndian.Uint32(b), Offset: binary.BigEndian.Uint32(b[4:]), Length: binary.BigEndian.Uint32(b[8:])})
+	log.Extensions, err = l.Texts.Read(Place{
+		Segment: binary.BigEndian.Uint32(b),
+		Offset:  binary.BigEndian.Uint32(b[4:]),
+		Length:  binary.BigEndian.Uint32(b[8:]),
+	})
+
 	return err
 }

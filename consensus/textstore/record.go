@@ -62,19 +62,23 @@ func parseFrame(b []byte) (f frame, ok bool) {
 	if len(b) < fixedBytes {
 		return f, false
 	}
+
 	names := int(binary.BigEndian.Uint16(b[4:]))
 	f.header = fixedBytes + names + int(binary.BigEndian.Uint16(b[6:]))
 	body := binary.BigEndian.Uint32(b[8:])
 	if body <= detached.SaltBytes || body > bodyBytesMax || names > sessionBytes || f.header > fixedBytes+sessionBytes+agentBytesMax {
 		return f, false
 	}
+
 	f.size = f.header + int(body)
 	if f.size > len(b) || binary.BigEndian.Uint32(b) != checksum(b[checksumBytes:f.header]) {
 		return f, false
 	}
+
 	f.entry = int64(binary.BigEndian.Uint64(b[12:])) //nolint:gosec // written from an int64
 	f.sum = [sha256.Size]byte(b[20:])
-	f.session, f.agent = string(b[fixedBytes:fixedBytes+names]), string(b[fixedBytes+names:f.header])
+	f.session = string(b[fixedBytes : fixedBytes+names])
+	f.agent = string(b[fixedBytes+names : f.header])
 	f.body = b[f.header:f.size]
 	return f, f.entry >= 0
 }

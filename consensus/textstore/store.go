@@ -1,12 +1,12 @@
-// Package textstore stores the texts that belong to a region's entries but are not part of them, so that they can be erased. Each voter
-// has such a store.
+// Package textstore stores the texts that belong to a region's entries but are not part of them, so that they can be
+// erased. Each voter has such a store.
 //
-// Databases and write-ahead logs leave old copies of their data on the disk. This package therefore writes each text to exactly one
-// place, in files of its own, and erases it by overwriting that place. This includes texts in Raft's log: [Log] stores them here
-// and adds them again when an entry is read.
+// Databases and write-ahead logs leave old copies of their data on the disk. This package therefore writes each text to
+// exactly one place, in files of its own, and erases it by overwriting that place. This includes texts in Raft's log:
+// [Log] stores them here and adds them again when an entry is read.
 //
-// An erased text can survive on a file system that does not write in place, such as btrfs and ZFS, and in copies of the files, such
-// as backups.
+// An erased text can survive on a file system that does not write in place, such as btrfs and ZFS, and in copies of the
+// files, such as backups.
 package textstore
 
 import (
@@ -86,6 +86,7 @@ func Open(dir string) (*Store, error) {
 		if one.sealed {
 			continue
 		}
+
 		// The process ended before it sealed this segment. An incomplete record at the end is never read.
 		b, err := os.ReadFile(s.path(one))
 		if err == nil {
@@ -112,7 +113,10 @@ func (s *Store) path(one *segment) string { return filepath.Join(s.dir, one.name
 
 func rangeOf(b []byte) (first, last int64) {
 	first = math.MaxInt64
-	frames(b, func(_ int, f *frame) { first, last = min(first, f.entry), max(last, f.entry) })
+	frames(b, func(_ int, f *frame) {
+		first = min(first, f.entry)
+		last = max(last, f.entry)
+	})
 	return first, last
 }
 
@@ -134,15 +138,18 @@ type Place struct {
 func (s *Store) Append(block []byte) (Place, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	kept := make([]byte, 0, len(block))
 	frames(block, func(at int, f *frame) {
 		if !s.erased.has(f) {
 			kept = append(kept, block[at:at+f.size]...)
 		}
 	})
+
 	if len(kept) == 0 {
 		return Place{}, nil
 	}
+
 	p, err := s.write(kept)
 	if err != nil {
 		err = fmt.Errorf("store texts: %w", err)
@@ -156,31 +163,37 @@ func (s *Store) write(block []byte) (Place, error) {
 			return Place{}, err
 		}
 	}
+
 	if s.open == nil {
 		if err := s.begin(); err != nil {
 			return Place{}, err
 		}
 	}
+
 	if _, err := s.open.WriteAt(block, s.size); err != nil {
 		return Place{}, err
 	}
 	if err := s.open.Sync(); err != nil {
 		return Place{}, err
 	}
+
 	one := s.segments[len(s.segments)-1]
 	first, last := rangeOf(block)
-	one.first, one.last = min(one.first, first), max(one.last, last)
+	one.first = min(one.first, first)
+	one.last = max(one.last, last)
 	s.arrived = min(s.arrived, first)
 	p := Place{Segment: one.number, Offset: uint32(s.size), Length: uint32(len(block))} //nolint:gosec // both are far below 4 GiB
 	s.size += int64(len(block))
 	return p, nil
 }
 
-// Arrived returns the first entry that has got a text since the last call, or [math.MaxInt64]. The first call returns 0.
+// Arrived returns the first entry that has got a text since the last call, or [math.MaxInt64]. The first call returns
+// 0.
 func (s *Store) Arrived() (entry int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	entry, s.arrived = s.arrived, math.MaxInt64
+	entry = s.arrived
+	s.arrived = math.MaxInt64
 	return entry
 }
 
@@ -189,10 +202,12 @@ func (s *Store) begin() error {
 	if err := os.MkdirAll(s.dir, dirMode); err != nil {
 		return err
 	}
+
 	one := &segment{number: 1, first: math.MaxInt64}
 	if n := len(s.segments); n > 0 {
 		one.number = s.segments[n-1].number + 1
 	}
+
 	f, err := os.OpenFile(s.path(one), os.O_RDWR|os.O_CREATE|os.O_EXCL, fileMode)
 	if err != nil {
 		return err
@@ -200,7 +215,10 @@ func (s *Store) begin() error {
 	if err := durable.SyncDirs(s.dir, filepath.Dir(s.dir)); err != nil {
 		return errors.Join(err, f.Close())
 	}
-	s.segments, s.open, s.size = append(s.segments, one), f, 0
+
+	s.segments = append(s.segments, one)
+	s.open = f
+	s.size = 0
 	return nil
 }
 
@@ -227,6 +245,7 @@ func (s *Store) Read(p Place) ([]byte, error) {
 	if i < 0 || p.Length == 0 {
 		return nil, nil
 	}
+
 	b := make([]byte, p.Length)
 	err := s.with(p.Segment, func(f *os.File, _ int64) error {
 		_, err := f.ReadAt(b, int64(p.Offset))
@@ -235,17 +254,19 @@ func (s *Store) Read(p Place) ([]byte, error) {
 	if err != nil && !errors.Is(err, io.EOF) {
 		return nil, fmt.Errorf("read texts: %w", err)
 	}
+
 	var there []byte
 	frames(b, func(at int, f *frame) {
 		if f.there() {
 			there = append(there, b[at:at+f.size]...)
 		}
 	})
+
 	return there, nil
 }
 
-// From returns the texts of the entries from first to last, sorted by entry. After at least bytesMax bytes, it stops at the end of an
-// entry. next is the first entry that it has not returned.
+// From returns the texts of the entries from first to last, sorted by entry. After at least bytesMax bytes, it stops at
+// the end of an entry. next is the first entry that it has not returned.
 func (s *Store) From(first, last, bytesMax int64) (records []Record, next int64, err error) {
 	if err := s.indexEntries(first, last); err != nil {
 		return nil, 0, err
@@ -347,6 +368,7 @@ func (s *Store) with(number uint32, use func(f *os.File, size int64) error) (err
 		return err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
+
 	info, err := f.Stat()
 	if err != nil {
 		return err

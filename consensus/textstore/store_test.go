@@ -28,7 +28,12 @@ func open(t testing.TB, dir string) *textstore.Store {
 }
 
 func record(entry int64, session, agent, text string) *textstore.Record {
-	return &textstore.Record{Entry: entry, Session: session, Agent: agent, Text: detached.Text{Salt: [32]byte{byte(entry)}, Text: text}}
+	return &textstore.Record{
+		Entry:   entry,
+		Session: session,
+		Agent:   agent,
+		Text:    detached.Text{Salt: [32]byte{byte(entry)}, Text: text},
+	}
 }
 
 func add(t testing.TB, s *textstore.Store, records ...*textstore.Record) textstore.Place {
@@ -51,10 +56,12 @@ func want(t testing.TB, s *textstore.Store, entry int64, texts ...string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var found []string
 	for _, text := range got {
 		found = append(found, text.Text.Text)
 	}
+
 	if fmt.Sprint(found) != fmt.Sprint(texts) {
 		t.Errorf("entry %d has the texts %q, want %q", entry, found, texts)
 	}
@@ -107,15 +114,24 @@ func TestForgettingReadsOnlyTheFilesWithTheMemory(t *testing.T) {
 	var all []fsm.Erasure
 	forget := func(r *textstore.Record) {
 		t.Helper()
-		all = append(all, fsm.Erasure{Index: int64(10 + len(all)), Memories: []fsm.MemoryText{{Author: "a", Text: r.Text.Sum()}}})
+		all = append(all, fsm.Erasure{
+			Index:    int64(10 + len(all)),
+			Memories: []fsm.MemoryText{{Author: "a", Text: r.Text.Sum()}},
+		})
 		erase(t, s, 1, all...)
 	}
-	first, second, third, fourth := record(1, "", "a", "first"), record(2, "", "a", "second"), record(5, "", "a", "third"), record(6, "", "a", "fourth")
+
+	first := record(1, "", "a", "first")
+	second := record(2, "", "a", "second")
+	third := record(5, "", "a", "third")
+	fourth := record(6, "", "a", "fourth")
 	for _, r := range []*textstore.Record{first, second, record(3, "s", "a", "step"), record(4, "s", "a", "unread")} {
-		if add(t, s, r); s.Close() != nil { // the next text begins a new file
+		add(t, s, r)
+		if s.Close() != nil { // the next text begins a new file
 			t.Fatal("the file cannot be sealed")
 		}
 	}
+
 	add(t, s, third)
 	forget(first)
 	all = append(all, fsm.Erasure{Index: 11, Texts: [][32]byte{record(3, "s", "a", "step").Text.Sum()}})
@@ -123,6 +139,7 @@ func TestForgettingReadsOnlyTheFilesWithTheMemory(t *testing.T) {
 	if err := os.Remove(filepath.Join(dir, "00000004-4-4")); err != nil { // reading it would fail
 		t.Fatal(err)
 	}
+
 	add(t, s, fourth) // to a file that was read before
 	forget(second)
 	forget(fourth)
@@ -144,10 +161,12 @@ func TestErase(t *testing.T) {
 	if holds(t, dir, "first secret") || !holds(t, dir, "second") {
 		t.Error("the wrong text is gone from the disk")
 	}
+
 	erase(t, s, 1, bySum, bySession)
 	want(t, s, 20, "late") // its proof came after the erasure
 	erase(t, s, 1, bySum, bySession, byAgent)
 	want(t, s, 7, "fourth")
+
 	// An erased text must not come back.
 	s = open(t, dir)
 	s.Forbid([]fsm.Erasure{bySum, bySession, byAgent})
@@ -168,10 +187,12 @@ func TestSegments(t *testing.T) {
 	for i := range int64(entries) {
 		add(t, s, record(i, "s", "a", fmt.Sprint(i)+long[10:]))
 	}
+
 	files, err := os.ReadDir(dir)
 	if err != nil || len(files) != 3 {
 		t.Fatalf("%d files, %v", len(files), err)
 	}
+
 	for _, again := range []bool{false, true} {
 		if again {
 			s = open(t, dir)
@@ -197,6 +218,7 @@ func TestTornEnd(t *testing.T) {
 	if _, err := f.Write(whole[:len(whole)-1]); err != nil {
 		t.Fatal(err)
 	}
+
 	_ = f.Close()
 	s = open(t, dir)
 	add(t, s, record(3, "s", "a", "after"))
@@ -216,9 +238,11 @@ func TestCopies(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if err := from.LinkTo(sent); err != nil {
 		t.Fatal(err)
 	}
+
 	erase(t, from, 1, fsm.Erasure{Index: 9, Texts: [][32]byte{record(4, "", "", "erased at the sender").Text.Sum()}})
 	if holds(t, sent, "erased at the sender") {
 		t.Error("a text is erased and still in a copy of the state")
@@ -229,17 +253,20 @@ func TestCopies(t *testing.T) {
 	if err := os.Rename(filepath.Join(root, "way"), received+"2"); err != nil {
 		t.Fatal(err)
 	}
+
 	received += "2"
 	to.Forbid([]fsm.Erasure{{Index: 9, Texts: [][32]byte{record(3, "", "", "erased meanwhile").Text.Sum()}}})
 	if err := to.TakeFrom(received); err != nil {
 		t.Fatal(err)
 	}
+
 	want(t, to, 1, "both have it")
 	want(t, to, 2, "only one has it")
 	want(t, to, 3)
 	if files, err := os.ReadDir(received); err != nil || len(files) != 0 {
 		t.Errorf("%v is left of the received copy: %v", files, err)
 	}
+
 	// A copy that was made here shares its files with the store.
 	if err := textstore.Discard(filepath.Join(root, "from"), sent); err != nil {
 		t.Fatal(err)
@@ -261,6 +288,7 @@ func TestLog(t *testing.T) {
 	if !bytes.Equal(entries[1].Extensions, block) {
 		t.Error("Raft's own entry was changed")
 	}
+
 	read := func(index uint64, want []byte) {
 		t.Helper()
 		var got raft.Log
@@ -268,12 +296,14 @@ func TestLog(t *testing.T) {
 			t.Errorf("entry %d has the texts %q, want %q: %v", index, got.Extensions, want, err)
 		}
 	}
+
 	read(1, nil)
 	read(2, block)
 	var kept raft.Log
 	if err := under.GetLog(2, &kept); err != nil || bytes.Contains(kept.Extensions, []byte("stays")) {
 		t.Errorf("the log itself holds %q: %v", kept.Extensions, err)
 	}
+
 	erase(t, s, 1, fsm.Erasure{Index: 5, Texts: [][32]byte{b.Text.Sum()}})
 	read(2, textstore.AppendRecord(nil, a))
 }
@@ -308,6 +338,7 @@ func TestTextsOfManyEntries(t *testing.T) {
 		}
 		return fmt.Sprint(strings.Join(texts, ","), " ", next)
 	}
+
 	for _, c := range []struct {
 		first, last, bytesMax int64
 		want                  string
@@ -322,6 +353,7 @@ func TestTextsOfManyEntries(t *testing.T) {
 			t.Errorf("from %d to %d, %d bytes: %q, want %q", c.first, c.last, c.bytesMax, got, c.want)
 		}
 	}
+
 	copied := open(t, t.TempDir())
 	copied.Forbid([]fsm.Erasure{{Agent: "b", Index: 20}})
 	dir := filepath.Join(t.TempDir(), "texts")
@@ -332,6 +364,7 @@ func TestTextsOfManyEntries(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if got := read(copied, 0, 9, 1000); got != "one 10" {
 		t.Errorf("the copy has %q", got)
 	}

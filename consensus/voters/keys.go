@@ -89,13 +89,15 @@ type keysRequest struct {
 	CosignSeed seed     `cbor:"4,keyasint"` // the same
 	Entry      int64    `cbor:"5,keyasint"` // index of the ledger entry that makes the receiver a voter
 	Senders    []string `cbor:"6,keyasint"` // peer IDs of the region's current voters
-	// Signature is by the region's log key, if a key cannot be sent. Otherwise, the keys show that the sender is a voter.
+	// Signature is by the region's log key, if a key cannot be sent. Otherwise, the keys show that the sender is a
+	// voter.
 	Signature []byte `cbor:"7,keyasint,omitempty"`
 }
 
 // signed returns what Signature signs in a request to a node.
 func (r *keysRequest) signed(node federation.Key) []byte {
-	return fmt.Appendf(nil, "bizra-keys/v1\n%s\n%x\nentry %d\nto %v\nfrom %s\n", r.Region, r.Document, r.Entry, node, strings.Join(r.Senders, " "))
+	return fmt.Appendf(nil, "bizra-keys/v1\n%s\n%x\nentry %d\nto %v\nfrom %s\n",
+		r.Region, r.Document, r.Entry, node, strings.Join(r.Senders, " "))
 }
 
 func (r *keysRequest) sign(node federation.Key, log pci.Signer) error {
@@ -106,13 +108,17 @@ func (r *keysRequest) sign(node federation.Key, log pci.Signer) error {
 
 func (r *keysRequest) hasKeys() bool { return r.LogSeed != (seed{}) && r.CosignSeed != (seed{}) }
 
-func (r *keysRequest) wipe() { r.LogSeed, r.CosignSeed = seed{}, seed{} }
+func (r *keysRequest) wipe() {
+	r.LogSeed = seed{}
+	r.CosignSeed = seed{}
+}
 
 type keysResponse struct {
 	Started bool `cbor:"1,keyasint,omitempty"` // by this call; false: it was started before
 }
 
-// namedBy returns [ErrKeysRefused] unless the ledger entry makes the node a voter and an operator of the region signed it.
+// namedBy returns [ErrKeysRefused] unless the ledger entry makes the node a voter and an operator of the region signed
+// it.
 func namedBy(v StateView, regionName string, node federation.Key, index int64) error {
 	refused := func(format string, args ...any) error {
 		return fmt.Errorf("%w: ledger entry %d: %w", ErrKeysRefused, index, fmt.Errorf(format, args...))
@@ -124,6 +130,7 @@ func namedBy(v StateView, regionName string, node federation.Key, index int64) e
 	if e.Kind != fsm.EntryProof || e.Envelope == nil || e.Outcome.Code != pci.Success || e.Region != regionName {
 		return refused("it is not an accepted proof of region %q", regionName)
 	}
+
 	text := func(name string) string { return e.Envelope.Payload.Data.At(name).String() }
 	if op := text("op"); e.Envelope.Payload.Action != fsm.ActionRegionVoter || op != fsm.VoterAdd && op != fsm.VoterReplace {
 		return refused("it does not add a voter")
@@ -131,6 +138,7 @@ func namedBy(v StateView, regionName string, node federation.Key, index int64) e
 	if text("node") != node.String() {
 		return refused("it names another node")
 	}
+
 	doc, err := v.DocumentAt(index) // not the current one: the operators may have changed
 	if err != nil {
 		return fmt.Errorf("read the federation document: %w", err)
@@ -144,8 +152,8 @@ func namedBy(v StateView, regionName string, node federation.Key, index int64) e
 	return nil
 }
 
-// KeySender sends the region's keys to new voters. A key that is in an SSH agent cannot be sent: the new voter's home must have its
-// public key file.
+// KeySender sends the region's keys to new voters. A key that is in an SSH agent cannot be sent: the new voter's home
+// must have its public key file.
 type KeySender struct {
 	Host   host.Host
 	Region string
@@ -155,29 +163,36 @@ type KeySender struct {
 	Configuration func() raft.Configuration
 }
 
-// SendKeys sends the region's keys to a node, which then starts Raft as an added node. The node must be a voter in the current state, by
-// a ledger entry that an operator signed. The connection authenticates the node's key. SendKeys can be repeated.
+// SendKeys sends the region's keys to a node, which then starts Raft as an added node. The node must be a voter in the
+// current state, by a ledger entry that an operator signed. The connection authenticates the node's key. SendKeys can
+// be repeated.
 func (k *KeySender) SendKeys(ctx context.Context, node federation.Key) error {
 	ctx, cancel := context.WithTimeout(ctx, keysTimeout)
 	defer cancel()
+
 	to := p2p.PeerID(node)
 	keys, err := k.Keys()
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrKeysRefused, err)
 	}
+
 	request := keysRequest{Region: k.Region, LogSeed: seedOf(keys.Log), CosignSeed: seedOf(keys.Cosign)}
 	defer request.wipe()
+
 	if err := k.Read(ctx, func(v StateView) error { return k.check(v, node, keys, &request) }); err != nil {
 		return fmt.Errorf("send the region's keys to %v: %w", to, err)
 	}
+
 	for _, id := range RaftVoters(k.Configuration()) {
 		request.Senders = append(request.Senders, id.String())
 	}
+
 	if !request.hasKeys() {
 		if err := request.sign(node, keys.Log); err != nil {
 			return fmt.Errorf("%w: %w", ErrKeysRefused, err)
 		}
 	}
+
 	var response keysResponse
 	if err := p2p.CallLimit(ctx, k.Host, to, p2p.ProtocolKeys, keysResponseBytesMax, &request, &response); err != nil {
 		return fmt.Errorf("send the region's keys to %v: %w", to, err)
@@ -190,10 +205,12 @@ func (k *KeySender) check(v StateView, node federation.Key, keys RegionKeys, req
 	if err != nil {
 		return err
 	}
+
 	i := slices.IndexFunc(voters, func(w fsm.Voter) bool { return w.NodeKey == node })
 	if i < 0 {
 		return fmt.Errorf("%w: it is not a voter in the current state", ErrKeysRefused)
 	}
+
 	doc, err := v.Document()
 	if err != nil {
 		return err
@@ -201,7 +218,9 @@ func (k *KeySender) check(v StateView, node federation.Key, keys RegionKeys, req
 	if err := keys.fit(doc, k.Region); err != nil {
 		return fmt.Errorf("%w: %w", ErrKeysRefused, err)
 	}
-	request.Document, request.Entry = doc.Digest(), voters[i].Index
+
+	request.Document = doc.Digest()
+	request.Entry = voters[i].Index
 	return namedBy(v, k.Region, node, voters[i].Index)
 }
 
@@ -249,8 +268,10 @@ func ServeKeys(h host.Host, a *p2p.Access, cfg KeysConfig) (*p2p.Server, error) 
 		return nil, fmt.Errorf("keys: %w", err)
 	}
 	t := &keyTaker{cfg: cfg, access: a, self: self}
-	return p2p.Serve(h, a, p2p.ProtocolKeys, p2p.Limits{RequestBytesMax: keysRequestBytesMax, ResponseBytesMax: keysResponseBytesMax,
-		ConcurrentMax: 8, PerPeerMax: 2, Timeout: keysTimeout, PerPeerPerSecond: keysPerPeerPerSec, PerPeerBurst: keysPerPeerBurst}, t.handle), nil
+	return p2p.Serve(h, a, p2p.ProtocolKeys, p2p.Limits{
+		RequestBytesMax: keysRequestBytesMax, ResponseBytesMax: keysResponseBytesMax,
+		ConcurrentMax: 8, PerPeerMax: 2, Timeout: keysTimeout, PerPeerPerSecond: keysPerPeerPerSec, PerPeerBurst: keysPerPeerBurst,
+	}, t.handle), nil
 }
 
 func (t *keyTaker) handle(ctx context.Context, from peer.ID, request *keysRequest) (*keysResponse, error) {
@@ -270,6 +291,7 @@ func (t *keyTaker) take(ctx context.Context, from peer.ID, request *keysRequest)
 	if err != nil {
 		return nil, err
 	}
+
 	keys, err := t.keysOf(request)
 	if err != nil {
 		return nil, err
@@ -280,6 +302,7 @@ func (t *keyTaker) take(ctx context.Context, from peer.ID, request *keysRequest)
 	if err := t.checkEntry(ctx, request.Entry); err != nil {
 		return nil, err
 	}
+
 	home, err := t.cfg.Home()
 	if err != nil {
 		return nil, fmt.Errorf("read this node's home: %w", err)
@@ -296,6 +319,7 @@ func (t *keyTaker) take(ctx context.Context, from peer.ID, request *keysRequest)
 	if err := t.cfg.StartAsAdded(ctx, senders); err != nil {
 		return nil, err
 	}
+
 	t.cfg.Logger.Info("received the region's keys; this node is becoming a voter", "peer", from)
 	return &keysResponse{Started: true}, nil
 }
@@ -310,6 +334,7 @@ func (t *keyTaker) keysOf(request *keysRequest) (keys RegionKeys, err error) {
 			return keys, fmt.Errorf("an SSH agent has the region's keys, so this node must use its own: %w", err)
 		}
 	}
+
 	if request.LogSeed != (seed{}) {
 		keys.Log = pci.NewKeyFromSeed(request.LogSeed)
 	}
@@ -323,8 +348,8 @@ func (t *keyTaker) keysOf(request *keysRequest) (keys RegionKeys, err error) {
 	return keys, nil
 }
 
-// checkSignature refuses a request without keys that the region's log key has not signed. A new node knows the voters from the federation document,
-// and one of those may have been removed since because it was stolen.
+// checkSignature refuses a request without keys that the region's log key has not signed. A new node knows the voters
+// from the federation document, and one of those may have been removed since because it was stolen.
 func (t *keyTaker) checkSignature(request *keysRequest) error {
 	if doc := t.access.Document(); doc != nil {
 		if r, ok := doc.Region(t.cfg.Region); ok && ed25519.Verify(r.LogKey[:], request.signed(t.self), request.Signature) {
@@ -346,6 +371,7 @@ func (t *keyTaker) checkSender(from peer.ID, request *keysRequest) ([]raft.Serve
 	case !slices.Contains(request.Senders, from.String()):
 		return nil, errors.New("the sender does not list itself as a voter")
 	}
+
 	ids := make([]raft.ServerID, 0, len(request.Senders))
 	for _, text := range request.Senders {
 		id, err := peer.Decode(text[:min(len(text), keysPeerIDBytesMax)])
@@ -354,6 +380,7 @@ func (t *keyTaker) checkSender(from peer.ID, request *keysRequest) ([]raft.Serve
 		}
 		ids = append(ids, raft.ServerID(id.String()))
 	}
+
 	return ids, nil
 }
 

@@ -49,6 +49,7 @@ func (m *machine) apply(t testing.TB, commands ...[]byte) []fsm.Result {
 		m.index++
 		cmds = append(cmds, fsm.Command{Index: m.index, Term: 1, Data: c})
 	}
+
 	results, err := m.Apply(cmds)
 	if err != nil {
 		t.Fatal(err)
@@ -117,17 +118,25 @@ func noKeys() (RegionKeys, error) { return RegionKeys{}, nil }
 
 func (k *keyCast) request() keysRequest {
 	return keysRequest{
-		Region: "a", Document: k.fed.Document.Digest(), LogSeed: seedOf(k.keys().Log), CosignSeed: seedOf(k.keys().Cosign),
-		Entry: k.entry, Senders: []string{k.sender.String()},
+		Region:     "a",
+		Document:   k.fed.Document.Digest(),
+		LogSeed:    seedOf(k.keys().Log),
+		CosignSeed: seedOf(k.keys().Cosign),
+		Entry:      k.entry,
+		Senders:    []string{k.sender.String()},
 	}
 }
 
 func (k *keyCast) taker(home RaftHistory) *keyTaker {
 	return &keyTaker{access: k.access, self: k.node.Public(), cfg: KeysConfig{
-		Region: "a", Read: k.state.read, Entries: k.state.Size,
-		Home: func() (RaftHistory, error) { return home, nil },
-		Own:  noKeys, Store: func(RegionKeys) error { return nil }, StartAsAdded: func(context.Context, []raft.ServerID) error { return nil },
-		Logger: slog.New(slog.DiscardHandler),
+		Region:       "a",
+		Read:         k.state.read,
+		Entries:      k.state.Size,
+		Home:         func() (RaftHistory, error) { return home, nil },
+		Own:          noKeys,
+		Store:        func(RegionKeys) error { return nil },
+		StartAsAdded: func(context.Context, []raft.ServerID) error { return nil },
+		Logger:       slog.New(slog.DiscardHandler),
 	}}
 }
 
@@ -144,25 +153,61 @@ func TestKeysReceiverRefuses(t *testing.T) {
 		signer string // signer of a request without keys; "": the region's log key
 		want   string
 	}{
-		"another region":                     {change: func(r *keysRequest) { r.Region = "b" }, want: `to region "a"`},
-		"sender no voter":                    {from: "stranger", want: "is not a voter of the region"},
-		"sender not named":                   {change: func(r *keysRequest) { r.Senders = nil }, want: "does not list itself"},
-		"too many voters":                    {change: func(r *keysRequest) { r.Senders = make([]string, keysSendersMax+1) }, want: "at most"},
-		"a node that is not a voter":         {change: func(r *keysRequest) { r.Senders = append(r.Senders, "x") }, want: `voter "x"`},
-		"another document":                   {change: func(r *keysRequest) { r.Document[0] ^= 1 }, want: "another federation document"},
-		"another log key":                    {change: func(r *keysRequest) { r.LogSeed[0] ^= 1 }, want: "log key"},
-		"another cosign key":                 {change: func(r *keysRequest) { r.CosignSeed[0] ^= 1 }, want: "cosign key"},
-		"keys swapped":                       {change: func(r *keysRequest) { r.LogSeed, r.CosignSeed = r.CosignSeed, r.LogSeed }, want: "log key"},
-		"an entry for another":               {change: func(r *keysRequest) { r.Entry = other }, want: "names another node"},
-		"an entry of an agent":               {change: func(r *keysRequest) { r.Entry = session }, want: "does not add a voter"},
-		"the genesis entry":                  {change: func(r *keysRequest) { r.Entry = 0 }, want: "not an accepted proof"},
-		"a negative entry":                   {change: func(r *keysRequest) { r.Entry = -1 }, want: "invalid entry index"},
-		"it has voted":                       {cfg: func(c *KeysConfig) { c.Home = func() (RaftHistory, error) { return RaftVoted, nil } }, want: "under a new ID"},
-		"unknown whether it has voted":       {cfg: func(c *KeysConfig) { c.Home = func() (RaftHistory, error) { return RaftUnknown, nil } }, want: "under a new ID"},
-		"the home is unreadable":             {cfg: func(c *KeysConfig) { c.Home = func() (RaftHistory, error) { return RaftNone, errors.New("EIO") } }, want: "EIO"},
-		"no keys, as an agent has them":      {change: func(r *keysRequest) { r.LogSeed, r.CosignSeed = seed{}, seed{} }, want: "copy the public key files"},
-		"one key, as an agent has the other": {change: func(r *keysRequest) { r.CosignSeed = seed{} }, want: "copy the public key files"},
-		"no keys, signed by a removed voter": {change: func(r *keysRequest) { r.LogSeed, r.CosignSeed = seed{}, seed{} }, signer: "a-1", want: "the region has not signed it"},
+		"another region":  {change: func(r *keysRequest) { r.Region = "b" }, want: `to region "a"`},
+		"sender no voter": {from: "stranger", want: "is not a voter of the region"},
+		"sender not named": {
+			change: func(r *keysRequest) { r.Senders = nil },
+			want:   "does not list itself",
+		},
+		"too many voters": {
+			change: func(r *keysRequest) { r.Senders = make([]string, keysSendersMax+1) },
+			want:   "at most",
+		},
+		"a node that is not a voter": {
+			change: func(r *keysRequest) { r.Senders = append(r.Senders, "x") },
+			want:   `voter "x"`,
+		},
+		"another document": {
+			change: func(r *keysRequest) { r.Document[0] ^= 1 },
+			want:   "another federation document",
+		},
+		"another log key":    {change: func(r *keysRequest) { r.LogSeed[0] ^= 1 }, want: "log key"},
+		"another cosign key": {change: func(r *keysRequest) { r.CosignSeed[0] ^= 1 }, want: "cosign key"},
+		"keys swapped": {
+			change: func(r *keysRequest) { r.LogSeed, r.CosignSeed = r.CosignSeed, r.LogSeed },
+			want:   "log key",
+		},
+		"an entry for another": {change: func(r *keysRequest) { r.Entry = other }, want: "names another node"},
+		"an entry of an agent": {
+			change: func(r *keysRequest) { r.Entry = session },
+			want:   "does not add a voter",
+		},
+		"the genesis entry": {change: func(r *keysRequest) { r.Entry = 0 }, want: "not an accepted proof"},
+		"a negative entry":  {change: func(r *keysRequest) { r.Entry = -1 }, want: "invalid entry index"},
+		"it has voted": {
+			cfg:  func(c *KeysConfig) { c.Home = func() (RaftHistory, error) { return RaftVoted, nil } },
+			want: "under a new ID",
+		},
+		"unknown whether it has voted": {
+			cfg:  func(c *KeysConfig) { c.Home = func() (RaftHistory, error) { return RaftUnknown, nil } },
+			want: "under a new ID",
+		},
+		"the home is unreadable": {
+			cfg:  func(c *KeysConfig) { c.Home = func() (RaftHistory, error) { return RaftNone, errors.New("EIO") } },
+			want: "EIO",
+		},
+		"no keys, as an agent has them": {change: func(r *keysRequest) {
+			r.LogSeed = seed{}
+			r.CosignSeed = seed{}
+		}, want: "copy the public key files"},
+		"one key, as an agent has the other": {
+			change: func(r *keysRequest) { r.CosignSeed = seed{} },
+			want:   "copy the public key files",
+		},
+		"no keys, signed by a removed voter": {change: func(r *keysRequest) {
+			r.LogSeed = seed{}
+			r.CosignSeed = seed{}
+		}, signer: "a-1", want: "the region has not signed it"},
 		"no keys, for another entry": {change: func(r *keysRequest) {
 			r.LogSeed, r.CosignSeed = seed{}, seed{}
 			_ = r.sign(k.node.Public(), k.keys().Log)
@@ -171,10 +216,15 @@ func TestKeysReceiverRefuses(t *testing.T) {
 		"its own agent has no keys": {change: func(r *keysRequest) { r.LogSeed = seed{} }, cfg: func(c *KeysConfig) {
 			c.Own = func() (RegionKeys, error) { return RegionKeys{}, errors.New("no SSH agent answers") }
 		}, want: "no SSH agent answers"},
-		"keys cannot be stored": {cfg: func(c *KeysConfig) { c.Store = func(RegionKeys) error { return errors.New("ENOSPC") } }, want: "ENOSPC"},
+		"keys cannot be stored": {
+			cfg:  func(c *KeysConfig) { c.Store = func(RegionKeys) error { return errors.New("ENOSPC") } },
+			want: "ENOSPC",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			taker, request, from := k.taker(RaftNone), k.request(), k.sender
+			taker := k.taker(RaftNone)
+			request := k.request()
+			from := k.sender
 			started, stored := false, false
 			taker.cfg.Store = func(RegionKeys) error { stored = true; return nil }
 			taker.cfg.StartAsAdded = func(context.Context, []raft.ServerID) error { started = true; return nil }
@@ -196,6 +246,7 @@ func TestKeysReceiverRefuses(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
+
 			_, err := taker.take(t.Context(), from, &request)
 			if err == nil || !strings.Contains(err.Error(), test.want) {
 				t.Errorf("%v, want %q", err, test.want)
@@ -237,6 +288,7 @@ func TestKeysReceiverTakes(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		var got RegionKeys
 		var senders []raft.ServerID
 		taker.cfg.Store = func(keys RegionKeys) error { got = keys; return nil }
@@ -300,25 +352,38 @@ func TestNamedByChecksTheSigner(t *testing.T) {
 		}
 		return en
 	}
+
 	operator := k.fed.Operator("a", startMillis)
 	good := operator.Sign(fsm.ActionRegionVoter, data, "")
 	badly, err := pci.Decode(bytes.Replace(good.Canonical(), []byte(`"ihsan_score":0.99`), []byte(`"ihsan_score":0.98`), 1))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for name, test := range map[string]struct {
 		entry *fsm.Entry
 		ok    bool
 	}{
-		"operator":                   {entry(good), true},
-		"replace":                    {entry(operator.Sign(fsm.ActionRegionVoter, voterChange(fsm.VoterReplace, k.node.Public(), "a-2"), "")), true},
-		"agent":                      {entry(k.fed.Agent("x", startMillis).Sign(fsm.ActionRegionVoter, data, "")), false},
-		"operator of another region": {entry(k.fed.Operator("b", startMillis).Sign(fsm.ActionRegionVoter, data, "")), false},
-		"bad signature":              {entry(badly), false},
-		"refused":                    {entry(good, func(e *fsm.Entry) { e.Outcome.Code = pci.RejectRoleViolation }), false},
-		"of another region":          {entry(good, func(e *fsm.Entry) { e.Region = "b" }), false},
-		"remove":                     {entry(operator.Sign(fsm.ActionRegionVoter, voterChange(fsm.VoterRemove, k.node.Public(), ""), "")), false},
-		"another action":             {entry(operator.Sign(fsm.ActionAgentRegister, data, "")), false},
+		"operator": {entry(good), true},
+		"replace": {
+			entry(operator.Sign(fsm.ActionRegionVoter, voterChange(fsm.VoterReplace, k.node.Public(), "a-2"), "")),
+			true,
+		},
+		"agent": {
+			entry(k.fed.Agent("x", startMillis).Sign(fsm.ActionRegionVoter, data, "")), false,
+		},
+		"operator of another region": {
+			entry(k.fed.Operator("b", startMillis).Sign(fsm.ActionRegionVoter, data, "")), false,
+		},
+		"bad signature": {entry(badly), false},
+		"refused": {
+			entry(good, func(e *fsm.Entry) { e.Outcome.Code = pci.RejectRoleViolation }), false,
+		},
+		"of another region": {entry(good, func(e *fsm.Entry) { e.Region = "b" }), false},
+		"remove": {
+			entry(operator.Sign(fsm.ActionRegionVoter, voterChange(fsm.VoterRemove, k.node.Public(), ""), "")), false,
+		},
+		"another action": {entry(operator.Sign(fsm.ActionAgentRegister, data, "")), false},
 	} {
 		err := k.state.read(t.Context(), func(v StateView) error {
 			return namedBy(forgedView{v, test.entry}, "a", k.node.Public(), 1)
@@ -335,7 +400,9 @@ func TestNamedByChecksTheSigner(t *testing.T) {
 func TestKeysOverTheNetwork(t *testing.T) {
 	net := testhosts.New(t, 1, 2) // a voter, the node that is to be one, and another member
 	state := newMachine(t, net.Fed)
-	voter, added, other := net.Nodes[0], net.Nodes[1], net.Nodes[2]
+	voter := net.Nodes[0]
+	added := net.Nodes[1]
+	other := net.Nodes[2]
 	state.submit(t, net.Fed.Operator("a", startMillis).Sign(fsm.ActionRegionVoter, voterChange(fsm.VoterAdd, added.Key.Public(), "a-2"), ""))
 	var logs bytes.Buffer
 	var starts, stores atomic.Int32
@@ -361,24 +428,29 @@ func TestKeysOverTheNetwork(t *testing.T) {
 			Configuration: func() raft.Configuration { return configuration },
 		}
 	}
+
 	check.ErrorIs(t, sender(other).SendKeys(t.Context(), added.Key.Public()), p2p.ErrCallRefused)
 	if stores.Load() != 0 {
 		t.Fatal("a member's keys were taken")
 	}
+
 	for range 2 {
 		if err := sender(voter).SendKeys(t.Context(), added.Key.Public()); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if starts.Load() != 1 || stores.Load() != 2 {
 		t.Errorf("started %d times, stored %d times", starts.Load(), stores.Load())
 	}
+
 	home = RaftVoted
 	err = sender(voter).SendKeys(t.Context(), added.Key.Public())
 	var fault *p2p.Fault
 	if !errors.As(err, &fault) || !strings.Contains(fault.Detail, "new ID") {
 		t.Errorf("to a node that has voted: %v", err)
 	}
+
 	check.ErrorIs(t, sender(voter).SendKeys(t.Context(), other.Key.Public()), ErrKeysRefused)
 	for _, k := range []*pci.PrivateKey{net.Fed.LogKeys["a"], net.Fed.Cosign["a"]} {
 		s := k.Seed()
@@ -397,7 +469,9 @@ func TestKeysRequestDoesNotPrint(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	fmt.Fprintf(&text, "%v %+v %#v %x %s %d %v %s", request, request, request, request.LogSeed, request.CosignSeed, request.LogSeed, &request, asJSON)
+
+	fmt.Fprintf(&text, "%v %+v %#v %x %s %d %v %s",
+		request, request, request, request.LogSeed, request.CosignSeed, request.LogSeed, &request, asJSON)
 	slog.New(slog.NewTextHandler(&text, nil)).Info("x", "request", request, "seed", request.LogSeed)
 	slog.New(slog.NewJSONHandler(&text, nil)).Info("x", "request", request, "seed", request.LogSeed)
 	for _, s := range []seed{request.LogSeed, request.CosignSeed} {
@@ -411,6 +485,7 @@ func TestKeysRequestDoesNotPrint(t *testing.T) {
 			}
 		}
 	}
+
 	b, err := p2p.Marshal(&request)
 	if err != nil {
 		t.Fatal(err)
@@ -418,10 +493,12 @@ func TestKeysRequestDoesNotPrint(t *testing.T) {
 	if len(b) > keysRequestBytesMax {
 		t.Errorf("%d bytes", len(b))
 	}
+
 	var got keysRequest
 	if err := p2p.Unmarshal(b, &got); err != nil || got.LogSeed != request.LogSeed {
 		t.Errorf("the way by CBOR: %v", err)
 	}
+
 	got.wipe()
 	if got.LogSeed != (seed{}) || got.CosignSeed != (seed{}) {
 		t.Error("wiped, and still there")
@@ -434,10 +511,13 @@ func TestKeysAreHandedOverAfterTheOperatorsChanged(t *testing.T) {
 	m, node := newMachine(t, fed), fsmtest.Key("new-node")
 	op := fed.Operator("a", startMillis)
 	index := m.submit(t, op.Sign(fsm.ActionRegionVoter, voterChange(fsm.VoterAdd, node.Public(), "a-2"), ""))
-	next := fed.Next(func(d *federation.Document) { d.Regions[0].Operators = []federation.Key{fsmtest.Key("fresh").Public()} })
+	next := fed.Next(func(d *federation.Document) {
+		d.Regions[0].Operators = []federation.Key{fsmtest.Key("fresh").Public()}
+	})
 	if r := m.apply(t, fsm.EncodeAdopt(startMillis, op.Sign(fsm.ActionFederationAdopt, next.Adopts(), "").Canonical(), next.Document.Canonical()))[0].Receipts[0]; !r.Accepted() {
 		t.Fatalf("refused: %s", r.Message())
 	}
+
 	err := m.read(t.Context(), func(v StateView) error { return namedBy(v, "a", node.Public(), index) })
 	if err != nil {
 		t.Errorf("an entry of the operator of then: %v", err)

@@ -42,15 +42,17 @@ func wantedVoters(voters []fsm.Voter) []wanted {
 	return ws
 }
 
-// plan returns the steps from Raft's configuration to the wanted voters, in the order to try them. Removals come before additions: a
-// replaced node is usually dead, and every additional voter makes a majority harder to reach.
+// plan returns the steps from Raft's configuration to the wanted voters, in the order to try them. Removals come before
+// additions: a replaced node is usually dead, and every additional voter makes a majority harder to reach.
 //
-// But the number of voters never falls below a majority of the wanted voters. Otherwise, while two of three voters are replaced,
-// acknowledged Raft entries would be on a single disk. If no voters are wanted, the state is not loaded yet, and nothing is planned.
+// But the number of voters never falls below a majority of the wanted voters. Otherwise, while two of three voters are
+// replaced, acknowledged Raft entries would be on a single disk. If no voters are wanted, the state is not loaded yet,
+// and nothing is planned.
 func plan(ws []wanted, config []raft.Server, self raft.ServerID) []change {
 	if len(ws) == 0 || len(config) == 0 {
 		return nil
 	}
+
 	isWanted := func(id raft.ServerID) bool {
 		return slices.ContainsFunc(ws, func(w wanted) bool { return w.id == id })
 	}
@@ -68,6 +70,7 @@ func plan(ws []wanted, config []raft.Server, self raft.ServerID) []change {
 			voters = append(voters, change{op: opRemove, id: s.ID})
 		}
 	}
+
 	for _, w := range ws {
 		i := slices.IndexFunc(config, func(s raft.Server) bool { return s.ID == w.id })
 		switch {
@@ -77,6 +80,7 @@ func plan(ws []wanted, config []raft.Server, self raft.ServerID) []change {
 			promote = append(promote, change{op: opPromote, id: w.id, wanted: w})
 		}
 	}
+
 	return slices.Concat(nonVoters, voters, transfer, promote, add)
 }
 

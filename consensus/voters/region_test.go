@@ -55,6 +55,7 @@ func newLiveNode(t *testing.T, net *testhosts.Region, n *testhosts.Node) *liveNo
 			t.Fatal(err)
 		}
 	}
+
 	var err error
 	quiet := slog.New(slog.DiscardHandler)
 	var founders []raft.ServerID
@@ -62,17 +63,37 @@ func newLiveNode(t *testing.T, net *testhosts.Region, n *testhosts.Node) *liveNo
 		id := p2p.PeerID(v.NodeKey)
 		founders = append(founders, raft.ServerID(id.String()))
 	}
+
 	l.asker = &Asker{Host: n.Host, Region: "a", OnStatus: func(peer.ID, *NodeStatus) {}}
 	l.region, err = region.New(region.Config{
-		Home: l.home, Network: region.HostNetwork(n.Host, n.Access), Founders: founders,
-		Document: net.Fed.Document.Canonical(), OpenState: l.openState, VerifyState: func(context.Context, string, fsm.Progress) (uint64, error) { return 0, nil },
-		AskPeer: l.asker.Peer, Wall: time.Now,
-		KnownVoter: func(raft.ServerID) bool { return false }, MayVote: func(context.Context, uint64) error { return nil },
-		PeerText: func(id raft.ServerID) string { return string(id) }, OnFailure: func(error) {}, OnApplied: l.applied, Logger: quiet,
-		Hooks:            region.Hooks{RPCRefused: func(raft.ServerID, error) {}, Leading: func(bool) {}, ClockOff: func(time.Duration) {}, Snapshot: func(time.Duration, error) {}},
-		HeartbeatTimeout: 400 * time.Millisecond, ElectionTimeout: 400 * time.Millisecond, LeaseTimeout: 300 * time.Millisecond,
-		CommitTimeout: 20 * time.Millisecond, SealInterval: 100 * time.Millisecond, PhaseInterval: 50 * time.Millisecond,
+		Home:        l.home,
+		Network:     region.HostNetwork(n.Host, n.Access),
+		Founders:    founders,
+		Document:    net.Fed.Document.Canonical(),
+		OpenState:   l.openState,
+		VerifyState: func(context.Context, string, fsm.Progress) (uint64, error) { return 0, nil },
+		AskPeer:     l.asker.Peer,
+		Wall:        time.Now,
+		KnownVoter:  func(raft.ServerID) bool { return false },
+		MayVote:     func(context.Context, uint64) error { return nil },
+		PeerText:    func(id raft.ServerID) string { return string(id) },
+		OnFailure:   func(error) {},
+		OnApplied:   l.applied,
+		Logger:      quiet,
+		Hooks: region.Hooks{
+			RPCRefused: func(raft.ServerID, error) {},
+			Leading:    func(bool) {},
+			ClockOff:   func(time.Duration) {},
+			Snapshot:   func(time.Duration, error) {},
+		},
+		HeartbeatTimeout: 400 * time.Millisecond,
+		ElectionTimeout:  400 * time.Millisecond,
+		LeaseTimeout:     300 * time.Millisecond,
+		CommitTimeout:    20 * time.Millisecond,
+		SealInterval:     100 * time.Millisecond,
+		PhaseInterval:    50 * time.Millisecond,
 	})
+
 	fail(err)
 	voters := func() ([]peer.ID, bool) {
 		ids := RaftVoters(l.region.Configuration())
@@ -81,22 +102,45 @@ func newLiveNode(t *testing.T, net *testhosts.Region, n *testhosts.Node) *liveNo
 	n.Voters.Store(&voters)
 	serveStatus(t, n, StatusConfig{Raft: l.region.Status, Read: l.stale})
 	compare := SealsConfig{
-		Self: n.ID(), Voters: func() []peer.ID { return RaftVoters(l.region.Configuration()) },
-		Read: l.stale, Ask: l.asker.Seals, OnDiverged: func(d *Divergence) { l.diverged.Store(d) }, OnAgreed: func(int64) {}, Logger: quiet,
+		Self:       n.ID(),
+		Voters:     func() []peer.ID { return RaftVoters(l.region.Configuration()) },
+		Read:       l.stale,
+		Ask:        l.asker.Seals,
+		OnDiverged: func(d *Divergence) { l.diverged.Store(d) },
+		OnAgreed:   func(int64) {},
+		Logger:     quiet,
 	}
+
 	l.seals = NewSeals(compare)
 	compare.Read, compare.Ask = WithheldReader(l.stale), l.asker.Withheld
 	l.withheld = NewSeals(compare)
-	keys := KeySender{Host: n.Host, Region: "a", Read: LinearizableReader(l.region), Keys: keysOf(net.Fed, "a"), Configuration: l.region.Configuration}
+	keys := KeySender{
+		Host:          n.Host,
+		Region:        "a",
+		Read:          LinearizableReader(l.region),
+		Keys:          keysOf(net.Fed, "a"),
+		Configuration: l.region.Configuration,
+	}
+
 	l.voters = New(Config{
-		Region: l.region, Read: LinearizableReader(l.region), Stale: l.stale, Ask: l.asker.Status,
-		SendKeys: keys.SendKeys, Learn: func(peer.ID, []string) {}, Logger: quiet, interval: 100 * time.Millisecond, retryMin: 200 * time.Millisecond,
+		Region:   l.region,
+		Read:     LinearizableReader(l.region),
+		Stale:    l.stale,
+		Ask:      l.asker.Status,
+		SendKeys: keys.SendKeys,
+		Learn:    func(peer.ID, []string) {},
+		Logger:   quiet,
+		interval: 100 * time.Millisecond,
+		retryMin: 200 * time.Millisecond,
 	})
+
 	l.queue = submit.New(submit.Config{
 		Host: n.Host, Access: n.Access, Region: func() submit.Region { return l.region }, Voters: net.VoterIDs,
 		Committed: func(int, time.Duration) {}, Overloaded: func(int) {},
 	})
-	l.closers = []func() error{l.queue.Close, l.voters.Close, l.region.Close, l.seals.Close, l.withheld.Close, n.Host.Close}
+	l.closers = []func() error{
+		l.queue.Close, l.voters.Close, l.region.Close, l.seals.Close, l.withheld.Close, n.Host.Close,
+	}
 	t.Cleanup(l.close)
 	return l
 }
@@ -151,7 +195,9 @@ func (l *liveNode) start(raft func() error) error {
 // staleReader reads what the node has applied. It works without a leader.
 func staleReader(r *region.Region) Reader {
 	return func(_ context.Context, fn func(StateView) error) error {
-		return r.ReadStale(func(sm region.StateMachine) error { return fsm.WithView(sm, func(v *fsm.View) error { return fn(v) }) })
+		return r.ReadStale(func(sm region.StateMachine) error {
+			return fsm.WithView(sm, func(v *fsm.View) error { return fn(v) })
+		})
 	}
 }
 
@@ -186,8 +232,13 @@ func (l *liveNode) serveKeys() {
 	l.t.Helper()
 	home := RaftNone
 	s, err := ServeKeys(l.Host, l.Access, KeysConfig{
-		Region: "a", Read: l.stale, Entries: func() int64 { return 0 }, Logger: slog.New(slog.DiscardHandler), Home: func() (RaftHistory, error) { return home, nil },
-		Own: noKeys, Store: func(RegionKeys) error { return nil },
+		Region:  "a",
+		Read:    l.stale,
+		Entries: func() int64 { return 0 },
+		Logger:  slog.New(slog.DiscardHandler),
+		Home:    func() (RaftHistory, error) { return home, nil },
+		Own:     noKeys,
+		Store:   func(RegionKeys) error { return nil },
 		StartAsAdded: func(ctx context.Context, senders []raft.ServerID) error {
 			home = RaftAdded
 			return l.start(func() error { return l.region.StartAsAdded(ctx, senders) })
@@ -203,13 +254,16 @@ func (l *liveNode) submit(what string, raw ...[]byte) {
 	l.t.Helper()
 	ctx, cancel := context.WithTimeout(l.t.Context(), check.Patience)
 	defer cancel()
+
 	outcomes, err := l.queue.Submit(ctx, raw)
 	for err != nil && ctx.Err() == nil { // a leader may not be elected yet
 		outcomes, err = l.queue.Submit(ctx, raw)
 	}
+
 	if err != nil {
 		l.t.Fatalf("%s: %v", what, err)
 	}
+
 	for i, o := range outcomes {
 		if o.Reject != nil || !o.Receipt.Accepted() || !o.Receipt.HasEntry {
 			l.t.Fatalf("%s: proof %d: %+v", what, i, o)
@@ -227,6 +281,7 @@ func startVoters(t *testing.T, nodes []*liveNode) {
 		}
 		go func() { results <- l.start(func() error { return l.region.Start(t.Context()) }) }()
 	}
+
 	for range nodes {
 		if err := <-results; err != nil {
 			t.Fatal(err)
@@ -234,8 +289,8 @@ func startVoters(t *testing.T, nodes []*liveNode) {
 	}
 }
 
-// TestALeaderThatDiffersStopsThoughNoCertificateComes cuts off all other regions, so that no more seals are published. A leader
-// whose state differs from its voters' must still stop, and must not continue to return receipts.
+// TestALeaderThatDiffersStopsThoughNoCertificateComes cuts off all other regions, so that no more seals are published.
+// A leader whose state differs from its voters' must still stop, and must not continue to return receipts.
 func TestALeaderThatDiffersStopsThoughNoCertificateComes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := testhosts.InMemory(t, 3, 0)
@@ -243,6 +298,7 @@ func TestALeaderThatDiffersStopsThoughNoCertificateComes(t *testing.T) {
 		for _, n := range net.Nodes {
 			nodes = append(nodes, newLiveNode(t, net, n))
 		}
+
 		startVoters(t, nodes)
 		agent, sent := net.Fed.Agent("agent-1", time.Now().UnixMilli()), 0
 		open := func(l *liveNode) {
@@ -250,6 +306,7 @@ func TestALeaderThatDiffersStopsThoughNoCertificateComes(t *testing.T) {
 			agent.NowMillis = time.Now().UnixMilli()
 			l.submit("open a session", agent.Sign(fsm.ActionSessionOpen, map[string]any{"region": "a", "session": fmt.Sprintf("s-%d", sent)}, "").Canonical())
 		}
+
 		check.Eventually(t, check.Patience, "a voter to withhold a seal", func() (withheld bool) {
 			open(nodes[0])
 			if err := nodes[0].stale(t.Context(), func(v StateView) error {
@@ -260,6 +317,7 @@ func TestALeaderThatDiffersStopsThoughNoCertificateComes(t *testing.T) {
 			}
 			return withheld
 		})
+
 		leader := nodes[slices.IndexFunc(nodes, func(l *liveNode) bool { return l.region.IsLeader() })]
 		leader.differs.Store(true)
 		open(leader) // its receipt differs from those of all other voters
@@ -314,6 +372,7 @@ func TestRegionWithEverything(t *testing.T) {
 				}
 				return true
 			})
+
 			for i, l := range nodes {
 				if d := l.diverged.Load(); d != nil {
 					t.Fatalf("node %d: %v", i, d)

@@ -18,8 +18,9 @@ import (
 	"github.com/bizra/bizra/p2p"
 )
 
-// Roster knows the voters and clients of a node's region. It combines three sources that may differ for a while: the federation
-// document, the ledger and Raft's configuration. All exported fields are required. It is safe for concurrent use.
+// Roster knows the voters and clients of a node's region. It combines three sources that may differ for a while: the
+// federation document, the ledger and Raft's configuration. All exported fields are required. It is safe for concurrent
+// use.
 type Roster struct {
 	Self     peer.ID
 	Region   string
@@ -60,7 +61,9 @@ func (ro *Roster) Refresh() {
 			}
 		}
 	}
-	// Include the voters that the ledger lists. A new voter can become the leader before this node's Raft configuration has it.
+
+	// Include the voters that the ledger lists. A new voter can become the leader before this node's Raft configuration
+	// has it.
 	voters = append(voters, ro.Listed()...)
 	if len(voters) > 0 {
 		ro.last.Store(new(p2p.NewRaftPeers(voters, others)))
@@ -90,12 +93,14 @@ func (ro *Roster) OtherVoters() (ids []peer.ID) {
 			ids = append(ids, p2p.PeerID(v.NodeKey))
 		}
 	}
+
 	if own, ok := ro.Document().Region(ro.Region); ok && len(own.Retired) > 0 { // a member that catches up still has them in its ledger
 		ids = slices.DeleteFunc(ids, func(id peer.ID) bool {
 			key, err := p2p.NodeKey(id)
 			return err == nil && own.IsRetired(key)
 		})
 	}
+
 	return ro.others(ids)
 }
 
@@ -104,12 +109,14 @@ func (ro *Roster) others(ids []peer.ID) []peer.ID {
 	return slices.DeleteFunc(ids, func(id peer.ID) bool { return id == ro.Self })
 }
 
-// IsClient reports whether a peer may submit proofs over libp2p: a registered agent, an operator, or anyone if registration is open.
+// IsClient reports whether a peer may submit proofs over libp2p: a registered agent, an operator, or anyone if
+// registration is open.
 func (ro *Roster) IsClient(p peer.ID) bool {
 	doc := ro.Document()
 	if doc == nil {
 		return false
 	}
+
 	key, err := p2p.NodeKey(p)
 	own, ok := doc.Region(ro.Region)
 	if err != nil || !ok {
@@ -118,6 +125,7 @@ func (ro *Roster) IsClient(p peer.ID) bool {
 	if own.IsOperator(key) || doc.Constitution.Limits.OpenRegistration {
 		return true
 	}
+
 	a, err := fsm.Query(ro.State, func(v *fsm.View) (*fsm.Agent, error) { return v.AgentByKey(key) })
 	return err == nil && a.RevokedMillis == 0 && a.PublicKey == key
 }
@@ -154,7 +162,8 @@ func (ro *Roster) LeaderFirst() []peer.ID {
 	if r == nil {
 		return nil
 	}
-	leader, ids := r.LeaderID(), ro.others(RaftVoters(r.Configuration()))
+	leader := r.LeaderID()
+	ids := ro.others(RaftVoters(r.Configuration()))
 	if i := slices.IndexFunc(ids, func(id peer.ID) bool { return id.String() == string(leader) }); i > 0 {
 		return slices.Concat(ids[i:i+1], ids[:i], ids[i+1:])
 	}
@@ -204,6 +213,7 @@ func (ro *Roster) History(founder bool, dir string) (RaftHistory, error) {
 	if founder {
 		return RaftVoted, nil
 	}
+
 	r := ro.Raft()
 	if r == nil {
 		_, err := os.Stat(dir)
@@ -212,6 +222,7 @@ func (ro *Roster) History(founder bool, dir string) (RaftHistory, error) {
 		}
 		return RaftUnknown, err
 	}
+
 	if slices.Contains(RaftVoters(r.Configuration()), ro.Self) {
 		return RaftVoted, nil
 	}

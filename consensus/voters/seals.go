@@ -58,7 +58,8 @@ type SealsConfig struct {
 	Logger   *slog.Logger
 }
 
-// Seals compares the seals of this replica with those of the other voters. The goroutine of run owns all fields except the atomic one.
+// Seals compares the seals of this replica with those of the other voters. The goroutine of run owns all fields except
+// the atomic one.
 type Seals struct {
 	cfg     SealsConfig
 	wake    chan struct{}
@@ -89,8 +90,17 @@ type sealReply struct {
 
 // NewSeals starts to compare. Close ends it.
 func NewSeals(cfg SealsConfig) *Seals {
-	s := &Seals{cfg: cfg, wake: make(chan struct{}, 1), replies: make(chan sealReply), reports: make(map[int64]map[peer.ID]SealSum),
-		own: make(map[int64]SealSum), newest: -1, peers: make(map[peer.ID]*sealPeer), warned: -1}
+	s := &Seals{
+		cfg:     cfg,
+		wake:    make(chan struct{}, 1),
+		replies: make(chan sealReply),
+		reports: make(map[int64]map[peer.ID]SealSum),
+		own:     make(map[int64]SealSum),
+		newest:  -1,
+		peers:   make(map[peer.ID]*sealPeer),
+		warned:  -1,
+	}
+
 	s.agreed.Store(-1)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.loop.Go(s.run)
@@ -107,8 +117,8 @@ func (s *Seals) Close() error {
 // Sealed must be called when this replica has applied a seal. It does not block.
 func (s *Seals) Sealed() { periodic.Wake(s.wake) }
 
-// Agreed returns the newest seal for which a majority of the voters, including this one, computed the same body since this node started.
-// This node may sign checkpoints only up to there. ok is false if there is none.
+// Agreed returns the newest seal for which a majority of the voters, including this one, computed the same body since
+// this node started. This node may sign checkpoints only up to there. ok is false if there is none.
 func (s *Seals) Agreed() (number int64, ok bool) {
 	n := s.agreed.Load()
 	return n, n >= 0
@@ -116,8 +126,10 @@ func (s *Seals) Agreed() (number int64, ok bool) {
 
 func (s *Seals) run() {
 	defer s.wg.Wait()
+
 	timer := time.NewTimer(0)
 	defer func() { timer.Stop() }()
+
 	for {
 		select {
 		case <-s.ctx.Done():
@@ -127,6 +139,7 @@ func (s *Seals) run() {
 		case r := <-s.replies:
 			s.receive(r)
 		}
+
 		if err := s.refresh(); err != nil {
 			s.cfg.Logger.Warn("can't read this replica's seals", "error", err)
 		}
@@ -136,6 +149,7 @@ func (s *Seals) run() {
 			s.cfg.OnDiverged(d)
 			return
 		}
+
 		timer.Stop()
 		timer = time.NewTimer(s.requestAll(time.Now())) // cheaper than Reset, which makes the runtime scan all timers
 	}
@@ -153,12 +167,14 @@ func (s *Seals) refresh() error {
 			s.own[n] = sumOf(n, seal)
 			s.newest = n
 		}
+
 		for n := range s.own {
 			if n <= s.newest-sealsKept {
 				delete(s.own, n)
 				delete(s.reports, n)
 			}
 		}
+
 		return nil
 	})
 }
@@ -168,10 +184,12 @@ func (s *Seals) receive(r sealReply) {
 	if !known {
 		return
 	}
+
 	p.asking = false
 	if r.err != nil {
 		s.cfg.Logger.Debug("can't get the seals of a voter", "peer", r.from, "error", r.err)
 	}
+
 	for _, sum := range r.sums {
 		if _, here := s.own[sum.Number]; !here {
 			continue
@@ -181,19 +199,24 @@ func (s *Seals) receive(r sealReply) {
 		}
 		s.reports[sum.Number][r.from] = sum
 	}
+
 	if _, reported := s.reports[s.newest][r.from]; reported {
-		p.pause, p.next = 0, time.Time{}
+		p.pause = 0
+		p.next = time.Time{}
 		return
 	}
+
 	p.pause = min(max(2*p.pause, sealRetryMin), sealRetryMax)
 	p.next = time.Now().Add(p.pause)
 }
 
-// requestAll sends requests to the voters that have not reported the newest seal. It returns the time until the next call.
+// requestAll sends requests to the voters that have not reported the newest seal. It returns the time until the next
+// call.
 func (s *Seals) requestAll(now time.Time) time.Duration {
 	if s.newest < 0 {
 		return time.Minute // Sealed wakes run
 	}
+
 	wait := sealRetryMax
 	voters := s.cfg.Voters()
 	maps.DeleteFunc(s.peers, func(p peer.ID, _ *sealPeer) bool { return !slices.Contains(voters, p) })
@@ -201,11 +224,13 @@ func (s *Seals) requestAll(now time.Time) time.Duration {
 		if id == s.cfg.Self {
 			continue
 		}
+
 		p := s.peers[id]
 		if p == nil {
 			p = &sealPeer{}
 			s.peers[id] = p
 		}
+
 		_, reported := s.reports[s.newest][id]
 		switch {
 		case p.asking || reported:
@@ -216,6 +241,7 @@ func (s *Seals) requestAll(now time.Time) time.Duration {
 			s.request(id)
 		}
 	}
+
 	return wait
 }
 
@@ -240,6 +266,7 @@ func (s *Seals) compare() *Divergence {
 		if n <= s.agreed.Load() {
 			break
 		}
+
 		majority, with, differ := s.count(n, voters)
 		switch {
 		case len(with) <= len(voters)/2:
@@ -254,6 +281,7 @@ func (s *Seals) compare() *Divergence {
 			s.cfg.OnAgreed(n)
 		}
 	}
+
 	return nil
 }
 
@@ -267,11 +295,14 @@ func (s *Seals) count(n int64, voters []peer.ID) (most SealSum, with []peer.ID, 
 			by[sum] = append(by[sum], id)
 		}
 	}
+
 	for sum, ids := range by {
 		if len(ids) > len(with) {
-			most, with = sum, ids
+			most = sum
+			with = ids
 		}
 	}
+
 	return most, with, len(by) > 1
 }
 

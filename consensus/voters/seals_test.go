@@ -82,7 +82,12 @@ func (r *replicas) close() {
 func (x *replica) seal(what string) {
 	x.mu.Lock()
 	number := int64(len(x.made))
-	x.made = append(x.made, &fsm.Seal{Number: number, Origin: "test/a", Size: 10 * (number + 1), Root: sha256.Sum256([]byte(what))})
+	x.made = append(x.made, &fsm.Seal{
+		Number: number,
+		Origin: "test/a",
+		Size:   10 * (number + 1),
+		Root:   sha256.Sum256([]byte(what)),
+	})
 	x.mu.Unlock()
 	if x.seals != nil {
 		x.seals.Sealed()
@@ -135,8 +140,10 @@ func (x *replica) ask(ctx context.Context, to peer.ID, numbers []int64) ([]SealS
 	if len(numbers) > SealsAskedMax {
 		x.region.t.Errorf("%d seals asked for at once", len(numbers))
 	}
+
 	y.mu.Lock()
 	defer y.mu.Unlock()
+
 	y.asked++
 	if y.down {
 		y.mu.Unlock()
@@ -144,6 +151,7 @@ func (x *replica) ask(ctx context.Context, to peer.ID, numbers []int64) ([]SealS
 		y.mu.Lock()
 		return nil, errors.New("no answer")
 	}
+
 	return sums(y, numbers)
 }
 
@@ -164,10 +172,12 @@ func TestSealsAgree(t *testing.T) {
 		r := newReplicas(t, 3)
 		r.compare()
 		defer r.close()
+
 		r.settle(time.Second)
 		if _, ok := r.all[0].seals.Agreed(); ok {
 			t.Error("agreed on a seal before there is one")
 		}
+
 		for i := range int64(20) {
 			r.sealAll(fmt.Sprint(i))
 			r.settle(time.Second)
@@ -177,6 +187,7 @@ func TestSealsAgree(t *testing.T) {
 				}
 			}
 		}
+
 		for j, x := range r.all {
 			if x.asked > 20*2*3 {
 				t.Errorf("voter %d was asked %d times about 20 seals", j, x.asked)
@@ -194,11 +205,13 @@ func TestSealsStopWhoDiffers(t *testing.T) {
 				r.compare()
 			}
 			defer r.close()
+
 			r.sealAll("same")
 			r.settle(time.Second)
 			for i, x := range r.all {
 				x.seal([]string{"right", "right", "wrong"}[i])
 			}
+
 			r.settle(5 * time.Second)
 			d := r.all[2].stopped
 			if !compare {
@@ -208,22 +221,30 @@ func TestSealsStopWhoDiffers(t *testing.T) {
 				}
 				return
 			}
+
 			if d == nil || d.Number != 1 || d.Own != sumOf(1, r.all[2].made[1]) || d.Majority != sumOf(1, r.all[0].made[1]) || len(d.With) != 2 {
 				t.Fatalf("%+v", d)
 			}
-			for _, want := range []string{"seal 1", "20 entries", fmt.Sprintf("%x", d.Own.Body), fmt.Sprintf("%x", d.Majority.Body), r.all[0].id.String(), "voter replace"} {
+
+			for _, want := range []string{
+				"seal 1", "20 entries", fmt.Sprintf("%x", d.Own.Body), fmt.Sprintf("%x", d.Majority.Body),
+				r.all[0].id.String(), "voter replace",
+			} {
 				if !strings.Contains(d.Error(), want) {
 					t.Errorf("%q is not in %q", want, d.Error())
 				}
 			}
+
 			if r.all[2].agreed() != 0 {
 				t.Errorf("the one that differs agrees up to %d", r.all[2].agreed())
 			}
+
 			for i, x := range r.all[:2] {
 				if x.stopped != nil || x.agreed() != 1 {
 					t.Errorf("voter %d: stopped %v, agreed %d", i, x.stopped, x.agreed())
 				}
 			}
+
 			r.sealAll("next")
 			r.settle(5 * time.Second)
 			if r.all[0].agreed() != 2 || r.all[1].agreed() != 2 {
@@ -239,16 +260,19 @@ func TestSealsWithoutMajority(t *testing.T) {
 		r := newReplicas(t, 3)
 		r.compare()
 		defer r.close()
+
 		r.all[2].down = true
 		for i, x := range r.all {
 			x.seal([]string{"one", "other", "one"}[i])
 		}
+
 		r.settle(10 * time.Second)
 		for i, x := range r.all[:2] {
 			if x.stopped != nil || x.agreed() != -1 {
 				t.Errorf("voter %d: stopped %v, agreed %d", i, x.stopped, x.agreed())
 			}
 		}
+
 		// The third replica decides.
 		r.all[2].mu.Lock()
 		r.all[2].down = false
@@ -266,19 +290,23 @@ func TestSealsWithMissingPeers(t *testing.T) {
 		r := newReplicas(t, 5)
 		r.compare()
 		defer r.close()
+
 		r.all[3].down, r.all[4].down = true, true
 		for i := range 30 {
 			r.sealAll(fmt.Sprint(i))
 			r.settle(time.Second)
 		}
+
 		for i, x := range r.all[:3] {
 			if x.agreed() != 29 {
 				t.Errorf("voter %d agreed up to %d", i, x.agreed())
 			}
 		}
+
 		if n := r.all[3].asked; n > 3*31 {
 			t.Errorf("a voter that is down was asked %d times in 30 s", n)
 		}
+
 		// With a third voter down, there is no majority.
 		r.all[2].mu.Lock()
 		r.all[2].down = true
@@ -299,10 +327,12 @@ func TestSealsFarBehind(t *testing.T) {
 			r.all[0].compare()
 			r.all[1].compare()
 			defer r.close()
+
 			r.all[2].down = true
 			for range 200 {
 				r.sealAll("same")
 			}
+
 			r.settle(time.Second)
 			r.all[2].mu.Lock()
 			r.all[2].down = false
@@ -310,6 +340,7 @@ func TestSealsFarBehind(t *testing.T) {
 			for range 50 {
 				r.all[2].seal(what)
 			}
+
 			r.all[2].compare()
 			r.settle(5 * time.Second)
 			if what == "same" && (r.all[2].stopped != nil || r.all[2].agreed() != 49) {
@@ -318,6 +349,7 @@ func TestSealsFarBehind(t *testing.T) {
 			if what == "different" && (r.all[2].stopped == nil || r.all[2].stopped.Number != 49) {
 				t.Errorf("stopped %v", r.all[2].stopped)
 			}
+
 			for _, x := range r.all[:2] {
 				if len(x.seals.own) > sealsKept || len(x.seals.reports) > sealsKept {
 					t.Errorf("%d and %d seals are kept, at most %d", len(x.seals.own), len(x.seals.reports), sealsKept)
@@ -334,18 +366,22 @@ func TestSealsOfANonVoter(t *testing.T) {
 		r.vote = r.vote[:3]
 		r.compare()
 		defer r.close()
+
 		for i, x := range r.all {
 			x.seal([]string{"right", "right", "wrong", "wrong", "right"}[i])
 		}
+
 		r.settle(5 * time.Second)
 		if r.all[2].stopped == nil || r.all[3].stopped == nil || r.all[0].stopped != nil {
 			t.Errorf("stopped: %v, %v, %v", r.all[0].stopped, r.all[2].stopped, r.all[3].stopped)
 		}
+
 		for _, x := range r.all[3:] {
 			if n := x.agreed(); n != -1 {
 				t.Errorf("a node that does not vote agreed on %d", n)
 			}
 		}
+
 		if r.all[4].stopped != nil || r.all[0].agreed() != 0 {
 			t.Errorf("stopped %v, agreed %d", r.all[4].stopped, r.all[0].agreed())
 		}
@@ -356,7 +392,12 @@ func TestSealsOfANonVoter(t *testing.T) {
 func TestSealsCountMajority(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		n := rapid.IntRange(1, 7).Draw(t, "voters")
-		s := &Seals{cfg: SealsConfig{Self: "0"}, own: map[int64]SealSum{}, reports: map[int64]map[peer.ID]SealSum{5: {}}}
+		s := &Seals{
+			cfg:     SealsConfig{Self: "0"},
+			own:     map[int64]SealSum{},
+			reports: map[int64]map[peer.ID]SealSum{5: {}},
+		}
+
 		var voters []peer.ID
 		tally := map[SealSum]int{}
 		for i := range n {
@@ -365,6 +406,7 @@ func TestSealsCountMajority(t *testing.T) {
 			if i > 0 && rapid.IntRange(0, 3).Draw(t, "missing") == 0 {
 				continue
 			}
+
 			sum := sumFor(5, rapid.SampledFrom([]string{"x", "y", "z"}).Draw(t, "body"))
 			tally[sum]++
 			if i == 0 {
@@ -373,6 +415,7 @@ func TestSealsCountMajority(t *testing.T) {
 				s.reports[5][id] = sum
 			}
 		}
+
 		s.agreed.Store(-1)
 		s.cfg.OnAgreed = func(int64) {}
 		s.cfg.Voters = func() []peer.ID { return voters }
@@ -384,6 +427,7 @@ func TestSealsCountMajority(t *testing.T) {
 				majority = &sum
 			}
 		}
+
 		if wantStop := majority != nil && *majority != s.own[5]; wantStop != (d != nil) {
 			t.Errorf("stopped %v, tally %v of %d", d, tally, n)
 		}
@@ -393,7 +437,8 @@ func TestSealsCountMajority(t *testing.T) {
 	})
 }
 
-// The same over the network with the real state machine. One replica has applied another proof, and its next seal shows it.
+// The same over the network with the real state machine. One replica has applied another proof, and its next seal shows
+// it.
 func TestSealsFindADivergedStateMachine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := testhosts.InMemory(t, 3, 0)
@@ -405,17 +450,24 @@ func TestSealsFindADivergedStateMachine(t *testing.T) {
 			if i == 2 {
 				session = "another"
 			}
+
 			agent := fsmtest.New(1, 3, fsmtest.Open).Agent("agent-1", startMillis)
 			m.submit(t, agent.Sign(fsm.ActionSessionOpen, map[string]any{"region": "a", "session": session}, ""))
 			m.apply(t, fsm.EncodeSeal())
 			asker := serveStatus(t, n, StatusConfig{Read: m.read})
 			s := NewSeals(SealsConfig{
-				Self: n.ID(), Voters: net.VoterIDs, Read: m.read, Ask: asker.Seals, OnDiverged: func(d *Divergence) { diverged <- d },
-				OnAgreed: func(int64) {}, Logger: slog.New(slog.DiscardHandler),
+				Self:       n.ID(),
+				Voters:     net.VoterIDs,
+				Read:       m.read,
+				Ask:        asker.Seals,
+				OnDiverged: func(d *Divergence) { diverged <- d },
+				OnAgreed:   func(int64) {},
+				Logger:     slog.New(slog.DiscardHandler),
 			})
 			t.Cleanup(func() { s.Close() })
 			seals = append(seals, s)
 		}
+
 		select {
 		case d := <-diverged:
 			if d.Number != 0 || d.Own.Size != 2 || d.Own.Body == d.Majority.Body || slices.Contains(d.With, net.Nodes[2].ID()) {
@@ -424,11 +476,13 @@ func TestSealsFindADivergedStateMachine(t *testing.T) {
 		case <-time.After(10 * time.Second):
 			t.Fatal("nobody noticed")
 		}
+
 		check.Eventually(t, 10*time.Second, "the majority agrees", func() bool {
 			a, okA := seals[0].Agreed()
 			b, okB := seals[1].Agreed()
 			return okA && okB && a == 0 && b == 0
 		})
+
 		if _, ok := seals[2].Agreed(); ok || len(diverged) > 0 {
 			t.Error("the one that differs agrees, or another stopped")
 		}

@@ -97,20 +97,25 @@ type StatusConfig struct {
 	Wall      func() time.Time // wall clock
 	// Read reads this node's state, possibly stale. It may fail while there is none.
 	Read Reader
-	// Commits returns the cumulative buckets of this node's commit latency, which only a leader can measure. It may be nil.
+	// Commits returns the cumulative buckets of this node's commit latency, which only a leader can measure. It may be
+	// nil.
 	Commits func() []uint64
 	// Twins answers the questions of other nodes' [Twins]. It may be nil.
 	Twins *Twins
 }
 
-// ServeStatus answers requests for this node's status. It must run before Raft starts, because founding voters ask each other first.
+// ServeStatus answers requests for this node's status. It must run before Raft starts, because founding voters ask each
+// other first.
 func ServeStatus(h host.Host, a *p2p.Access, cfg StatusConfig) (*p2p.Server, error) {
 	if len(cfg.Version) > statusTextBytesMax {
 		return nil, fmt.Errorf("status: Version has %d bytes, at most %d", len(cfg.Version), statusTextBytesMax)
 	}
+
 	reachLimit := rate.NewLimiter(reachPerSecond, reachBurst)
-	return p2p.Serve(h, a, p2p.ProtocolStatus, p2p.Limits{RequestBytesMax: statusRequestBytesMax, ResponseBytesMax: statusResponseBytesMax,
-		Timeout: statusTimeout, PerPeerPerSecond: statusPerPeerPerSec, PerPeerBurst: statusPerPeerBurst},
+	return p2p.Serve(h, a, p2p.ProtocolStatus, p2p.Limits{
+		RequestBytesMax: statusRequestBytesMax, ResponseBytesMax: statusResponseBytesMax,
+		Timeout: statusTimeout, PerPeerPerSecond: statusPerPeerPerSec, PerPeerBurst: statusPerPeerBurst,
+	},
 		func(ctx context.Context, from peer.ID, request *statusRequest) (*NodeStatus, error) {
 			s, err := cfg.status(ctx, request)
 			if err == nil {
@@ -124,9 +129,11 @@ func ServeStatus(h host.Host, a *p2p.Access, cfg StatusConfig) (*p2p.Server, err
 				if !reachLimit.Allow() {
 					s.Reached.Fault = "too many nodes request this at the same time"
 				} else if s.Reached.Address, err = p2p.Reach(ctx, from, cfg.Addresses(from)); err != nil {
-					s.Reached.Fault, err = err.Error(), nil
+					s.Reached.Fault = err.Error()
+					err = nil
 				}
 			}
+
 			return s, err
 		}), nil
 }
@@ -135,24 +142,39 @@ func (c StatusConfig) status(ctx context.Context, asked *statusRequest) (*NodeSt
 	if n := max(len(asked.Seals), len(asked.Withheld)); n > SealsAskedMax {
 		return nil, &p2p.Fault{Code: "too-many", Detail: fmt.Sprintf("%d seals requested, at most %d", n, SealsAskedMax)}
 	}
+
 	r := c.Raft()
-	s := &NodeStatus{Version: c.Version, StateVersion: c.StateVersion, Region: c.Region, Recoveries: c.Recoveries(),
-		Role: r.Role, Term: r.Term, Phase: r.Phase, AppliedIndex: r.AppliedIndex, Entries: r.Entries, DiskLow: r.DiskLow}
+	s := &NodeStatus{
+		Version:      c.Version,
+		StateVersion: c.StateVersion,
+		Region:       c.Region,
+		Recoveries:   c.Recoveries(),
+		Role:         r.Role,
+		Term:         r.Term,
+		Phase:        r.Phase,
+		AppliedIndex: r.AppliedIndex,
+		Entries:      r.Entries,
+		DiskLow:      r.DiskLow,
+	}
 	if r.Free != nil {
 		s.FreeBytes = r.Free.Bytes
 	}
 	if c.Commits != nil {
 		s.Commits = c.Commits()
 	}
+
 	// A node without state still reports its clock.
 	if err := c.Read(ctx, func(v StateView) (err error) {
-		if s.Seals, err = sums(v, asked.Seals); err == nil {
+		s.Seals, err = sums(v, asked.Seals)
+		if err == nil {
 			s.Withheld, err = sums(withheldView{v}, asked.Withheld)
 		}
 		return err
 	}); err != nil {
-		s.Seals, s.Withheld = nil, nil
+		s.Seals = nil
+		s.Withheld = nil
 	}
+
 	s.ClockMillis = c.Wall().UnixMilli()
 	return s, nil
 }
@@ -164,6 +186,7 @@ func sums(v StateView, asked []int64) ([]SealSum, error) {
 	for n := max(0, count-statusSealsLast); n < count; n++ {
 		numbers = append(numbers, n)
 	}
+
 	slices.Sort(numbers)
 	var sums []SealSum
 	for _, n := range slices.Compact(numbers) {
@@ -176,6 +199,7 @@ func sums(v StateView, asked []int64) ([]SealSum, error) {
 		}
 		sums = append(sums, sumOf(n, seal))
 	}
+
 	return sums, nil
 }
 
@@ -209,8 +233,10 @@ func (a *Asker) request(ctx context.Context, p peer.ID, question *statusRequest)
 	if question.Reach {
 		timeout = statusTimeout
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+
 	var s NodeStatus
 	if err := p2p.CallLimit(ctx, a.Host, p, p2p.ProtocolStatus, statusResponseBytesMax, question, &s); err != nil {
 		return nil, fmt.Errorf("ask %v for its status: %w", p, err)
@@ -218,6 +244,7 @@ func (a *Asker) request(ctx context.Context, p peer.ID, question *statusRequest)
 	if err := a.check(p, &s); err != nil {
 		return nil, err
 	}
+
 	a.OnStatus(p, &s)
 	return &s, nil
 }

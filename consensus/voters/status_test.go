@@ -36,6 +36,7 @@ func serveStatus(t *testing.T, n *testhosts.Node, cfg StatusConfig) *Asker {
 	if cfg.Raft == nil {
 		cfg.Raft = func() region.ReplicaStatus { return region.ReplicaStatus{} }
 	}
+
 	s, err := ServeStatus(n.Host, n.Access, cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -49,7 +50,11 @@ func TestStatusTellsWhatANodeIs(t *testing.T) {
 		net := testhosts.InMemory(t, 3, 0)
 		m := sealed(t, net, 20)
 		raftStatus := region.ReplicaStatus{Role: "Leader", Phase: region.PhasePast, AppliedIndex: 41, Entries: 21}
-		serveStatus(t, net.Nodes[0], StatusConfig{Version: "v1.2.3", Raft: func() region.ReplicaStatus { return raftStatus }, Read: m.read})
+		serveStatus(t, net.Nodes[0], StatusConfig{
+			Version: "v1.2.3",
+			Raft:    func() region.ReplicaStatus { return raftStatus },
+			Read:    m.read,
+		})
 		asker := serveStatus(t, net.Nodes[1], StatusConfig{Read: m.read})
 		to := net.Nodes[0]
 
@@ -95,7 +100,10 @@ func TestStatusWithoutState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := testhosts.InMemory(t, 3, 0)
 		none := func(context.Context, func(StateView) error) error { return errors.New("no state yet") }
-		serveStatus(t, net.Nodes[0], StatusConfig{Read: none, Raft: func() region.ReplicaStatus { return region.ReplicaStatus{Phase: region.PhaseBootstrap} }})
+		serveStatus(t, net.Nodes[0], StatusConfig{
+			Read: none,
+			Raft: func() region.ReplicaStatus { return region.ReplicaStatus{Phase: region.PhaseBootstrap} },
+		})
 		asker := serveStatus(t, net.Nodes[1], StatusConfig{Read: none})
 		s, err := asker.Status(t.Context(), net.Nodes[0].ID(), 0)
 		if err != nil || s.ClockMillis == 0 || s.Phase != region.PhaseBootstrap || len(s.Seals) != 0 {
@@ -121,6 +129,7 @@ func TestStatusLimits(t *testing.T) {
 		if _, err := ServeStatus(net.Nodes[0].Host, net.Nodes[0].Access, StatusConfig{Region: "a", Read: m.read, Version: strings.Repeat("v", statusTextBytesMax+1)}); err == nil {
 			t.Error("a version of any length was taken")
 		}
+
 		for name, s := range map[string]*NodeStatus{
 			"another region": {Region: "b"},
 			"too many seals": {Region: "a", Seals: make([]SealSum, statusSealsLast+SealsAskedMax+1)},

@@ -54,16 +54,17 @@ type stopOrder struct {
 // Twin is something that runs twice: a node, or the region.
 type Twin struct {
 	Peer peer.ID
-	// Region is true if the peer votes in another generation of this region. The first address is then this node's. Otherwise the
-	// addresses are those of two processes with the peer's key, the earlier one first.
+	// Region is true if the peer votes in another generation of this region. The first address is then this node's.
+	// Otherwise the addresses are those of two processes with the peer's key, the earlier one first.
 	Region    bool
 	Addresses [2]string
 	Seen      time.Time
 }
 
-// Twins finds two processes with one node key, and two generations of a region that both take proofs. It asks over each connection of a
-// peer who is there. Both must answer, so a dead connection to a restarted node is no twin. A voter stops the later one of two processes,
-// which is always safe. It stops no generation, because only an operator knows which one is wanted.
+// Twins finds two processes with one node key, and two generations of a region that both take proofs. It asks over each
+// connection of a peer who is there. Both must answer, so a dead connection to a restarted node is no twin. A voter
+// stops the later one of two processes, which is always safe. It stops no generation, because only an operator knows
+// which one is wanted.
 //
 // Set all exported fields before Start. It is safe for concurrent use.
 type Twins struct {
@@ -115,6 +116,7 @@ func (t *Twins) record(tw Twin) {
 	known := slices.ContainsFunc(t.Found(), func(was Twin) bool { return was.Peer == tw.Peer })
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if t.found == nil {
 		t.found = make(map[peer.ID]Twin)
 	}
@@ -124,40 +126,53 @@ func (t *Twins) record(tw Twin) {
 	if !known {
 		t.Logger.Error("a node or this region runs twice: `bizra status` says what to do", "peer", tw.Peer, "region", tw.Region, "first", tw.Addresses[0], "second", tw.Addresses[1])
 	}
+
 	tw.Seen = time.Now()
 	t.found[tw.Peer] = tw
 }
 
 func (t *Twins) self() *process {
-	self := &process{StartedNanos: t.Started.UnixNano(), Recoveries: t.Recoveries(), Led: t.Led(), Addresses: p2p.OwnAddresses(t.Host)}
+	self := &process{
+		StartedNanos: t.Started.UnixNano(),
+		Recoveries:   t.Recoveries(),
+		Led:          t.Led(),
+		Addresses:    p2p.OwnAddresses(t.Host),
+	}
 	if own, ok := t.Access.Document().Region(t.Access.Region()); ok {
 		self.FirstKey = own.LogKeyAt(own.Generation)
 	}
 	return self
 }
 
-// check asks the peers that are in doubt, and returns the time until the next round. Only a voter of a recovered region looks for the
-// other generation, so most nodes ask nothing.
+// check asks the peers that are in doubt, and returns the time until the next round. Only a voter of a recovered region
+// looks for the other generation, so most nodes ask nothing.
 func (t *Twins) check(ctx context.Context) time.Duration {
-	next, settled, asked, recovered := twinsIdle, map[string]bool{}, 0, false
+	next := twinsIdle
+	settled := map[string]bool{}
+	asked := 0
+	recovered := false
 	if t.Recoveries() > 0 { // this node may learn its role, and a peer may be admitted, after they have connected
 		next, recovered = twinsRetry, t.Access.Role(t.Host.ID()) == p2p.Voter
 	}
+
 	for _, p := range t.Host.Network().Peers() {
 		conns := t.Host.Network().ConnsToPeer(p)
 		if !recovered && !p2p.ManyOrigins(conns) || t.Access.Role(p) < p2p.Member {
 			continue
 		}
 		if slices.ContainsFunc(conns, func(c network.Conn) bool { return !t.settled[c.ID()] }) {
-			if asked++; asked > twinsAskMax || !t.compare(ctx, p, conns) {
+			asked++
+			if asked > twinsAskMax || !t.compare(ctx, p, conns) {
 				next = twinsRetry
 				continue
 			}
 		}
+
 		for _, c := range conns {
 			settled[c.ID()] = true
 		}
 	}
+
 	t.settled = settled
 	return next
 }
@@ -173,20 +188,25 @@ func (t *Twins) compare(ctx context.Context, p peer.ID, conns []network.Conn) (s
 	var answers []answer
 	for _, c := range conns {
 		other := t.ask(ctx, c, &statusRequest{Process: self})
-		if settled = settled && other != nil && self.sameGeneration(other); other != nil {
+		settled = settled && other != nil && self.sameGeneration(other)
+		if other != nil {
 			answers = append(answers, answer{other, c})
 			t.compareGenerations(p, self, other, p2p.AddressOf(c, other.Addresses))
 		}
 	}
+
 	slices.SortFunc(answers, func(a, b answer) int { return cmp.Compare(a.StartedNanos, b.StartedNanos) })
 	if len(answers) == 0 || answers[0].StartedNanos == answers[len(answers)-1].StartedNanos {
 		return settled
 	}
-	first, last := answers[0], answers[len(answers)-1]
+
+	first := answers[0]
+	last := answers[len(answers)-1]
 	earlier := p2p.AddressOf(first.conn, first.Addresses)
 	if t.ask(ctx, first.conn, &statusRequest{Process: self}) == nil {
 		return false // the node has restarted between the two answers
 	}
+
 	t.record(Twin{Peer: p, Addresses: [2]string{earlier, p2p.AddressOf(last.conn, last.Addresses)}})
 	t.ask(ctx, last.conn, &statusRequest{Process: self, Stop: &stopOrder{last.StartedNanos, earlier}})
 	return false

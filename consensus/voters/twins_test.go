@@ -29,26 +29,41 @@ type watcher struct {
 }
 
 // startWatcher starts a process with a key, which takes only the given nodes for voters.
-func startWatcher(t *testing.T, fed *fsmtest.Federation, key *pci.PrivateKey, recoveries int64, voters ...*pci.PrivateKey) *watcher {
+func startWatcher(
+	t *testing.T, fed *fsmtest.Federation, key *pci.PrivateKey, recoveries int64, voters ...*pci.PrivateKey,
+) *watcher {
 	t.Helper()
 	h, err := p2p.NewHost(p2p.Config{Key: key, Listen: []string{"/ip4/127.0.0.1/tcp/0"}})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var ids []peer.ID
 	for _, v := range voters {
 		ids = append(ids, p2p.PeerID(v.Public()))
 	}
+
 	log := slog.New(slog.DiscardHandler)
-	access := p2p.NewAccess(p2p.AccessConfig{Region: "a", Logger: log, Raft: func() (p2p.RaftPeers, bool) { return p2p.NewRaftPeers(ids, nil), true }})
+	access := p2p.NewAccess(p2p.AccessConfig{
+		Region: "a",
+		Logger: log,
+		Raft:   func() (p2p.RaftPeers, bool) { return p2p.NewRaftPeers(ids, nil), true },
+	})
 	if err := access.SetDocument(fed.Document); err != nil {
 		t.Fatal(err)
 	}
+
 	w := &watcher{}
 	w.Twins = &Twins{
-		Host: h, Access: access, Started: time.Now(), Recoveries: func() int64 { return recoveries }, Led: func() bool { return true },
-		Stop: func(err error) { w.stopped.Store(&err) }, Logger: log,
+		Host:       h,
+		Access:     access,
+		Started:    time.Now(),
+		Recoveries: func() int64 { return recoveries },
+		Led:        func() bool { return true },
+		Stop:       func(err error) { w.stopped.Store(&err) },
+		Logger:     log,
 	}
+
 	srv := p2p.Serve(h, access, p2p.ProtocolStatus, p2p.Limits{}, func(_ context.Context, from peer.ID, request *statusRequest) (*NodeStatus, error) {
 		return &NodeStatus{Process: w.answer(from, request)}, nil
 	})
@@ -75,10 +90,13 @@ func TestOnlyAVoterStopsATwin(t *testing.T) {
 	original.dial(t, member)
 	check.Eventually(t, check.Patience, "the member sees both", func() bool { return len(member.Found()) == 1 })
 	first := member.Found()[0]
-	check.Eventually(t, check.Patience, "the member has finished a round", func() bool { return member.Found()[0].Seen.After(first.Seen) })
+	check.Eventually(t, check.Patience, "the member has finished a round", func() bool {
+		return member.Found()[0].Seen.After(first.Seen)
+	})
 	if first.Addresses != [2]string{original.address(), clone.address()} || clone.stopped.Load() != nil {
 		t.Errorf("the member found %+v, and stopped the clone: %v", first, clone.stopped.Load() != nil)
 	}
+
 	clone.dial(t, voter)
 	original.dial(t, voter)
 	check.Eventually(t, check.Patience, "the voter stops the clone", func() bool { return clone.stopped.Load() != nil })
@@ -97,10 +115,13 @@ func TestTwoGenerationsNameEachOther(t *testing.T) {
 		drill          *fsmtest.Federation
 		liveRecoveries int64
 	}{"not readmitted yet": {fed, 0}, "both were restored": {restored, 1}} {
-		live, drill := startWatcher(t, fed, keys[0], c.liveRecoveries, keys[0]), startWatcher(t, c.drill, keys[1], 1, keys[1])
+		live := startWatcher(t, fed, keys[0], c.liveRecoveries, keys[0])
+		drill := startWatcher(t, c.drill, keys[1], 1, keys[1])
 		drill.dial(t, live)
 		for w, other := range map[*watcher]*watcher{live: drill, drill: live} {
-			check.Eventually(t, check.Patience, name+": it sees the other generation", func() bool { return len(w.Found()) == 1 })
+			check.Eventually(t, check.Patience, name+": it sees the other generation", func() bool {
+				return len(w.Found()) == 1
+			})
 			if got := w.Found()[0]; !got.Region || got.Addresses != [2]string{w.address(), other.address()} || w.stopped.Load() != nil {
 				t.Errorf("%s: found %+v; stopped: %v", name, got, w.stopped.Load() != nil)
 			}

@@ -18,7 +18,8 @@ import (
 )
 
 const (
-	// VersionsFirstPoll is the delay before the first [Versions.Poll]. It gives the other voters and regions time to report their versions.
+	// VersionsFirstPoll is the delay before the first [Versions.Poll]. It gives the other voters and regions time to
+	// report their versions.
 	VersionsFirstPoll    = time.Minute
 	versionsPollInterval = 30 * time.Second
 )
@@ -30,8 +31,9 @@ type VersionRaft interface {
 	RaiseVersion(version int64, program string) error
 }
 
-// Versions activates the next state version when all nodes in Raft and a quorum of regions know it. The leader learns the versions of
-// the other nodes when it compares clocks, and the other voters when they compare seals. All exported fields are required.
+// Versions activates the next state version when all nodes in Raft and a quorum of regions know it. The leader learns
+// the versions of the other nodes when it compares clocks, and the other voters when they compare seals. All exported
+// fields are required.
 type Versions struct {
 	Self    peer.ID
 	Region  string
@@ -82,11 +84,13 @@ func (v *Versions) Status() (outcome.StateVersionStatus, error) {
 	if err != nil && !errors.Is(err, fsm.ErrNoState) {
 		return s, err
 	}
+
 	regions := v.Regions()
 	newest := regions[v.Region]
 	for _, known := range v.ofPeers() {
 		newest = max(newest, known)
 	}
+
 	if newest > s.Known {
 		s.Newer = newest
 	}
@@ -110,6 +114,7 @@ func (v *Versions) outdated(version int64, regions map[string]int64) (list []str
 			list = append(list, "node "+v.Name(id))
 		}
 	}
+
 	var others []string
 	document := v.Document()
 	for i := range document.Regions {
@@ -117,21 +122,24 @@ func (v *Versions) outdated(version int64, regions map[string]int64) (list []str
 			others = append(others, "region "+name)
 		}
 	}
+
 	if know := len(document.Regions) - 1 - len(others); know < federation.Quorum(len(document.Regions))-1 {
 		list = append(list, others...)
 	}
+
 	slices.Sort(list)
 	return list
 }
 
-// Poll activates the next state version if this node leads and all nodes know it, or logs who does not. It returns the delay before the
-// next call.
+// Poll activates the next state version if this node leads and all nodes know it, or logs who does not. It returns the
+// delay before the next call.
 func (v *Versions) Poll() time.Duration {
 	s, err := v.Status()
 	if err != nil {
 		v.Logger.Warn("cannot read the state version in force", "error", err)
 		return versionsPollInterval
 	}
+
 	about := strings.Join(s.WaitsFor, ", ")
 	if s.Newer > 0 {
 		about = "this program"
@@ -143,6 +151,7 @@ func (v *Versions) Poll() time.Duration {
 		v.Logger.Warn("the next state version waits for nodes that do not know it: install this node's release there",
 			"state_version", s.InForce+1, "release", v.Release, "waits_for", about)
 	}
+
 	if v.leadsUpgrade(s) && len(s.WaitsFor) == 0 {
 		if err := v.Raft().RaiseVersion(s.InForce+1, v.Release); err != nil {
 			v.Logger.Warn("cannot activate the next state version", "state_version", s.InForce+1, "error", err)
@@ -150,5 +159,6 @@ func (v *Versions) Poll() time.Duration {
 			v.Logger.Info("a new state version is in force", "state_version", s.InForce+1)
 		}
 	}
+
 	return versionsPollInterval
 }

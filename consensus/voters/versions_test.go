@@ -24,7 +24,9 @@ type versionRaft struct {
 func (r *versionRaft) IsLeader() bool { return r.leads }
 
 func (r *versionRaft) Configuration() raft.Configuration {
-	return raft.Configuration{Servers: []raft.Server{{ID: raft.ServerID(r.self.String())}, {ID: raft.ServerID(r.other.String())}}}
+	return raft.Configuration{
+		Servers: []raft.Server{{ID: raft.ServerID(r.self.String())}, {ID: raft.ServerID(r.other.String())}},
+	}
 }
 
 func (r *versionRaft) RaiseVersion(version int64, _ string) error {
@@ -47,14 +49,27 @@ func TestWhenTheNextVersionIsActivated(t *testing.T) {
 		"a quorum of regions knows it": {leads: true, other: next, regions: quorum, raised: next},
 		"this node does not lead":      {other: next, regions: quorum},
 		"a voter does not know it":     {leads: true, other: now, regions: quorum, waitsFor: []string{"node a-2"}},
-		"too few regions know it":      {leads: true, other: next, regions: map[string]int64{"b": next, "c": now}, waitsFor: []string{"region c", "region d"}},
-		"a voter knows a newer one":    {other: next + 1, newer: next + 1},
+		"too few regions know it": {
+			leads:    true,
+			other:    next,
+			regions:  map[string]int64{"b": next, "c": now},
+			waitsFor: []string{"region c", "region d"},
+		},
+		"a voter knows a newer one": {other: next + 1, newer: next + 1},
 	} {
 		r := &versionRaft{self: p2p.PeerID(voters[0].NodeKey), other: p2p.PeerID(voters[1].NodeKey), leads: c.leads}
 		v := &Versions{
-			Self: r.self, Region: "a", Known: next, State: a.Machine, Raft: func() VersionRaft { return r }, Document: a.Document,
-			Regions: func() map[string]int64 { return c.regions }, Name: func(peer.ID) string { return "a-2" }, Logger: slog.New(slog.DiscardHandler),
+			Self:     r.self,
+			Region:   "a",
+			Known:    next,
+			State:    a.Machine,
+			Raft:     func() VersionRaft { return r },
+			Document: a.Document,
+			Regions:  func() map[string]int64 { return c.regions },
+			Name:     func(peer.ID) string { return "a-2" },
+			Logger:   slog.New(slog.DiscardHandler),
 		}
+
 		v.Observe(r.other, &NodeStatus{StateVersion: c.other})
 		v.Poll()
 		if s, err := v.Status(); err != nil || r.raised != c.raised || s.Newer != c.newer || !slices.Equal(s.WaitsFor, c.waitsFor) {

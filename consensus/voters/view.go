@@ -36,8 +36,8 @@ func WithheldReader(read Reader) Reader {
 	}
 }
 
-// Reader calls fn with a view of the state, which is valid only during the call. If the Reader returns an error, what fn read may be
-// wrong.
+// Reader calls fn with a view of the state, which is valid only during the call. If the Reader returns an error, what
+// fn read may be wrong.
 type Reader func(ctx context.Context, fn func(StateView) error) error
 
 // LinearizableReader reads with [region.Region.Read], on the leader.

@@ -37,14 +37,16 @@ type VoteCheck struct {
 	Logger     *slog.Logger
 }
 
-// MayVote implements region.Config.MayVote. It asks the other voters for the last Raft entry that this voter acknowledged
-// to them. If its disk has fewer entries, the disk is an old copy, which has forgotten votes too. The check ends
-// after voteCheckTimeout, because other voters may be down or starting as well.
+// MayVote implements region.Config.MayVote. It asks the other voters for the last Raft entry that this voter
+// acknowledged to them. If its disk has fewer entries, the disk is an old copy, which has forgotten votes too. The
+// check ends after voteCheckTimeout, because other voters may be down or starting as well.
 func (c *VoteCheck) MayVote(ctx context.Context, last uint64) error {
 	var asking sync.WaitGroup
 	defer asking.Wait()
+
 	ctx, cancel := context.WithTimeout(ctx, voteCheckTimeout)
 	defer cancel()
+
 	type answer struct {
 		from peer.ID
 		*NodeStatus
@@ -62,11 +64,13 @@ func (c *VoteCheck) MayVote(ctx context.Context, last uint64) error {
 			}
 		})
 	}
+
 	for range others {
 		a := <-answers
 		if a.NodeStatus == nil {
 			continue
 		}
+
 		switch {
 		case a.Acknowledged > last:
 			return fmt.Errorf("%w: it ends at entry %d of the Raft log, and this voter acknowledged entry %d to %s. It has forgotten votes and must not vote again: replace it with `bizra voter replace`",
@@ -74,10 +78,12 @@ func (c *VoteCheck) MayVote(ctx context.Context, last uint64) error {
 		case a.Role == raft.Leader.String():
 			time.AfterFunc(voteCheckGrace, cancel)
 		}
+
 		if err := c.checkRecoveries(a.NodeStatus); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -100,8 +106,8 @@ func (c *VoteCheck) CheckStatus(from peer.ID, s *NodeStatus) error {
 	return nil
 }
 
-// PollWhileLeaderless asks the other voters for their status whenever there is no leader, until ctx ends. The region may
-// have been recovered without this voter. [Asker.OnStatus] must pass the answers to [VoteCheck.CheckStatus].
+// PollWhileLeaderless asks the other voters for their status whenever there is no leader, until ctx ends. The region
+// may have been recovered without this voter. [Asker.OnStatus] must pass the answers to [VoteCheck.CheckStatus].
 func (c *VoteCheck) PollWhileLeaderless(ctx context.Context, leader func() raft.ServerID) {
 	for periodic.Sleep(ctx, leaderlessPollInterval) == nil {
 		if leader() != "" {

@@ -11,13 +11,17 @@ import (
 
 // voteCheckWith returns a check with two other voters. The voter "up" answers with s, and the voter "down" never does.
 func voteCheckWith(s *NodeStatus) *VoteCheck {
-	return &VoteCheck{Others: func() []peer.ID { return []peer.ID{"down", "up"} }, Recoveries: func() int64 { return 1 }, Name: peer.ID.String,
+	return &VoteCheck{
+		Others:     func() []peer.ID { return []peer.ID{"down", "up"} },
+		Recoveries: func() int64 { return 1 },
+		Name:       peer.ID.String,
 		Ask: func(_ context.Context, p peer.ID, _ ...int64) (*NodeStatus, error) {
 			if p == "up" && s != nil {
 				return s, nil
 			}
 			return nil, errors.New("no answer")
-		}}
+		},
+	}
 }
 
 func TestMayVote(t *testing.T) {

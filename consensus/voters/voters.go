@@ -34,8 +34,8 @@ const (
 // ErrNotCaughtUp means that a new voter can't be promoted yet.
 var ErrNotCaughtUp = errors.New("the new voter has not caught up yet")
 
-// Membership is the part of [region.Region] that [Voters] needs. The changes return when they are committed. After an error they may be
-// committed or not.
+// Membership is the part of [region.Region] that [Voters] needs. The changes return when they are committed. After an
+// error they may be committed or not.
 type Membership interface {
 	ID() raft.ServerID
 	IsLeader() bool
@@ -63,8 +63,9 @@ type Config struct {
 	interval, retryMin time.Duration // changed by tests
 }
 
-// Voters changes Raft's configuration to the voters listed in the replicated state. It runs on every node, but only the leader acts, one
-// step at a time. The remaining steps follow from the two lists alone, so a new leader continues where the last one stopped.
+// Voters changes Raft's configuration to the voters listed in the replicated state. It runs on every node, but only the
+// leader acts, one step at a time. The remaining steps follow from the two lists alone, so a new leader continues where
+// the last one stopped.
 type Voters struct {
 	cfg    Config
 	self   raft.ServerID
@@ -95,7 +96,12 @@ type transfer struct {
 // New starts the loop. Close ends it.
 func New(cfg Config) *Voters {
 	cfg.interval, cfg.retryMin = cmp.Or(cfg.interval, time.Second), cmp.Or(cfg.retryMin, time.Second)
-	v := &Voters{cfg: cfg, self: cfg.Region.ID(), wake: make(chan struct{}, 1), attempts: make(map[raft.ServerID]attempt)}
+	v := &Voters{
+		cfg:      cfg,
+		self:     cfg.Region.ID(),
+		wake:     make(chan struct{}, 1),
+		attempts: make(map[raft.ServerID]attempt),
+	}
 	v.ctx, v.cancel = context.WithCancel(context.Background())
 	v.wg.Go(v.run)
 	return v
@@ -111,8 +117,8 @@ func (v *Voters) Close() error {
 // Changed must be called when the wanted voters or the leader may have changed. It does not block.
 func (v *Voters) Changed() { periodic.Wake(v.wake) }
 
-// Transfer must be called when an operator requests that a node becomes leader ([fsm.Result.Transfer]). Only the leader acts, and it gives
-// up after a few attempts. Transfer does not block.
+// Transfer must be called when an operator requests that a node becomes leader ([fsm.Result.Transfer]). Only the leader
+// acts, and it gives up after a few attempts. Transfer does not block.
 func (v *Voters) Transfer(node [32]byte) {
 	if to := raft.ServerID(p2p.PeerID(node).String()); to != v.self && v.cfg.Region.IsLeader() {
 		v.transfer.Store(&transfer{to: to})
@@ -130,6 +136,7 @@ func (v *Voters) Obstacle(id raft.ServerID) string {
 func (v *Voters) run() {
 	tick := time.NewTicker(v.cfg.interval)
 	defer tick.Stop()
+
 	for {
 		for v.ctx.Err() == nil && v.step() {
 			// One step may enable the next.
@@ -150,11 +157,13 @@ func (v *Voters) step() bool {
 		v.cfg.Logger.Debug("can't read the wanted voters", "error", err)
 		return false
 	}
+
 	for _, w := range ws {
 		if w.id != v.self && len(w.Addresses) > 0 {
 			v.cfg.Learn(w.peer, w.Addresses)
 		}
 	}
+
 	if !v.cfg.Region.IsLeader() {
 		v.resign()
 		return false
@@ -162,17 +171,20 @@ func (v *Voters) step() bool {
 	if v.transferDue() {
 		return false
 	}
+
 	changes := plan(ws, v.cfg.Region.Configuration().Servers, v.self)
 	v.forgetDone(changes)
 	if len(changes) == 0 {
 		return false
 	}
-	// This node may not have applied the newest list yet, and an earlier leader may have carried it out already. The old list would undo
-	// that.
+
+	// This node may not have applied the newest list yet, and an earlier leader may have carried it out already. The
+	// old list would undo that.
 	if ws, err = v.read(v.ctx, v.cfg.Read); err != nil {
 		v.cfg.Logger.Debug("can't read the current wanted voters", "error", err)
 		return false
 	}
+
 	config := v.cfg.Region.Configuration().Servers
 	for _, c := range plan(ws, config, v.self) {
 		if v.try(c, ws, config) {
@@ -182,6 +194,7 @@ func (v *Voters) step() bool {
 			return false
 		}
 	}
+
 	return false
 }
 
@@ -207,16 +220,20 @@ func (v *Voters) try(c change, ws []wanted, config []raft.Server) bool {
 	if time.Now().Before(n.next) {
 		return false
 	}
+
 	ctx, cancel := context.WithTimeout(v.ctx, changeTimeout)
 	defer cancel()
+
 	err := v.do(ctx, c, ws, config)
 	v.mu.Lock()
 	defer v.mu.Unlock()
+
 	if err == nil {
 		delete(v.attempts, c.id)
 		v.cfg.Logger.Info("voters changed", "step", string(c.op), "node", string(c.id))
 		return true
 	}
+
 	n.detail = err.Error()
 	if errors.Is(err, ErrNotCaughtUp) {
 		n.failures, n.next = 0, time.Now().Add(v.cfg.interval/2)
@@ -225,6 +242,7 @@ func (v *Voters) try(c change, ws []wanted, config []raft.Server) bool {
 		n.next = time.Now().Add(periodic.Backoff(v.cfg.retryMin, changeRetryMax, n.failures))
 		v.cfg.Logger.Warn("voters not changed yet", "step", string(c.op), "node", string(c.id), "failures", n.failures, "error", err)
 	}
+
 	v.attempts[c.id] = n
 	return false
 }
@@ -258,6 +276,7 @@ func (v *Voters) stepDown(ctx context.Context, to []raft.ServerID) error {
 	if len(to) == 0 {
 		return errors.New("no remaining voter can lead yet")
 	}
+
 	var errs []error
 	for _, id := range to {
 		err := v.cfg.Region.LeadershipTransfer(ctx, id)
@@ -266,11 +285,12 @@ func (v *Voters) stepDown(ctx context.Context, to []raft.ServerID) error {
 		}
 		errs = append(errs, err)
 	}
+
 	return errors.Join(errs...)
 }
 
-// caughtUp asks a new voter for its progress. If its Raft is not running, it gets the keys again: it may have lost them or failed to
-// start.
+// caughtUp asks a new voter for its progress. If its Raft is not running, it gets the keys again: it may have lost them
+// or failed to start.
 func (v *Voters) caughtUp(ctx context.Context, w wanted) error {
 	s, err := v.cfg.Ask(ctx, w.peer)
 	if err != nil {
@@ -282,6 +302,7 @@ func (v *Voters) caughtUp(ctx context.Context, w wanted) error {
 		}
 		return fmt.Errorf("%w: its Raft is starting", ErrNotCaughtUp)
 	}
+
 	own := v.cfg.Region.Status().AppliedIndex
 	if s.AppliedIndex+CaughtUpEntries < own || s.AppliedIndex == 0 {
 		return fmt.Errorf("%w: it is at Raft index %d of %d", ErrNotCaughtUp, s.AppliedIndex, own)
@@ -289,11 +310,12 @@ func (v *Voters) caughtUp(ctx context.Context, w wanted) error {
 	return nil
 }
 
-// safe returns an error unless a majority of the future voters responds. Raft would accept the change anyway, could not commit it, and
-// would be stuck.
+// safe returns an error unless a majority of the future voters responds. Raft would accept the change anyway, could not
+// commit it, and would be stuck.
 func (v *Voters) safe(ctx context.Context, ids []raft.ServerID) error {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout) // so that no answer is older than this when the change begins
 	defer cancel()
+
 	var count atomic.Int64
 	var asking sync.WaitGroup
 	for _, id := range ids {
@@ -303,6 +325,7 @@ func (v *Voters) safe(ctx context.Context, ids []raft.ServerID) error {
 			}
 		})
 	}
+
 	asking.Wait()
 	if alive := int(count.Load()); alive <= len(ids)/2 {
 		return fmt.Errorf("too few voters respond to commit Raft entries after this change: %d of %d", alive, len(ids))
@@ -338,7 +361,8 @@ func (v *Voters) resign() {
 	v.transfer.Store(nil)
 }
 
-// transferDue tries the leadership transfer that an operator requested. It reports whether the transfer is still pending.
+// transferDue tries the leadership transfer that an operator requested. It reports whether the transfer is still
+// pending.
 func (v *Voters) transferDue() bool {
 	t := v.transfer.Load()
 	if t == nil {
@@ -347,15 +371,19 @@ func (v *Voters) transferDue() bool {
 	if time.Now().Before(t.next) {
 		return true
 	}
+
 	ctx, cancel := context.WithTimeout(v.ctx, changeTimeout)
 	defer cancel()
+
 	if err := v.cfg.Region.LeadershipTransfer(ctx, t.to); err != nil {
-		if t.tries++; t.tries < transferTriesMax {
+		t.tries++
+		if t.tries < transferTriesMax {
 			t.next = time.Now().Add(v.cfg.retryMin)
 			return true
 		}
 		v.cfg.Logger.Warn("leadership transfer failed", "to", string(t.to), "error", err)
 	}
+
 	v.transfer.CompareAndSwap(t, nil)
 	return false
 }

@@ -22,8 +22,8 @@ import (
 	"github.com/bizra/bizra/p2p"
 )
 
-// raftCluster is a simplified Raft configuration. A change needs a majority of the new configuration. Without it, the change
-// blocks the cluster.
+// raftCluster is a simplified Raft configuration. A change needs a majority of the new configuration. Without it, the
+// change blocks the cluster.
 type raftCluster struct {
 	mu       sync.Mutex
 	ids      map[string]raft.ServerID // by name
@@ -43,15 +43,23 @@ type raftCluster struct {
 }
 
 func newRaftCluster(names ...string) *raftCluster {
-	c := &raftCluster{ids: map[string]raft.ServerID{}, down: map[raft.ServerID]bool{}, applied: map[raft.ServerID]uint64{}, keys: map[raft.ServerID]int{}}
+	c := &raftCluster{
+		ids:     map[string]raft.ServerID{},
+		down:    map[raft.ServerID]bool{},
+		applied: map[raft.ServerID]uint64{},
+		keys:    map[raft.ServerID]int{},
+	}
+
 	for _, name := range allNames() {
 		p := p2p.PeerID(voterNamed(name).NodeKey)
 		c.ids[name] = raft.ServerID(p.String())
 	}
+
 	for _, name := range names {
 		c.config = append(c.config, raft.Server{Suffrage: raft.Voter, ID: c.id(name)})
 		c.applied[c.id(name)] = 5000
 	}
+
 	c.leader = c.config[0].ID
 	c.wished(names...)
 	return c
@@ -61,7 +69,11 @@ func newRaftCluster(names ...string) *raftCluster {
 func allNames() []string { return []string{"A", "B", "C", "D", "E", "F", "G"} }
 
 func voterNamed(name string) fsm.Voter {
-	return fsm.Voter{Name: name, NodeKey: fsmtest.Key("voters-" + name).Public(), Addresses: []string{"/ip4/192.0.2.1/tcp/4001"}}
+	return fsm.Voter{
+		Name:      name,
+		NodeKey:   fsmtest.Key("voters-" + name).Public(),
+		Addresses: []string{"/ip4/192.0.2.1/tcp/4001"},
+	}
 }
 
 func (c *raftCluster) id(name string) raft.ServerID { return c.ids[name] }
@@ -99,6 +111,7 @@ func (c *raftCluster) voters() string {
 func (c *raftCluster) change(ctx context.Context, what string, to []raft.Server) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	voters, up := 0, 0
 	for _, s := range to {
 		if s.Suffrage == raft.Voter {
@@ -108,6 +121,7 @@ func (c *raftCluster) change(ctx context.Context, what string, to []raft.Server)
 			}
 		}
 	}
+
 	if 2*up <= voters {
 		// Nobody can know that a node went down just after it answered.
 		if c.stuck == "" && time.Since(c.downAt) > 3*time.Second {
@@ -118,6 +132,7 @@ func (c *raftCluster) change(ctx context.Context, what string, to []raft.Server)
 		c.mu.Lock()
 		return ctx.Err()
 	}
+
 	c.config = to
 	c.log = append(c.log, what)
 	return nil
@@ -178,14 +193,17 @@ func (s seat) RemoveServer(ctx context.Context, id raft.ServerID) error {
 func (s seat) LeadershipTransfer(_ context.Context, to raft.ServerID) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.transfer != nil {
 		if err := s.transfer(to); err != nil {
 			return err
 		}
 	}
+
 	if s.down[to] {
 		return errors.New("it does not answer")
 	}
+
 	s.leader = to
 	s.log = append(s.log, "lead "+s.name(to))
 	return nil
@@ -224,12 +242,14 @@ func (s seat) ask(ctx context.Context, p peer.ID, _ ...int64) (*NodeStatus, erro
 	id := raft.ServerID(p.String())
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.down[id] {
 		s.mu.Unlock()
 		<-ctx.Done()
 		s.mu.Lock()
 		return nil, ctx.Err()
 	}
+
 	st := &NodeStatus{Region: "a", AppliedIndex: s.applied[id]}
 	if s.keys[id] > 0 || slices.ContainsFunc(s.config, func(o raft.Server) bool { return o.ID == id && o.Suffrage == raft.Voter }) {
 		st.Role = "Follower"
@@ -250,7 +270,15 @@ func (s seat) give(_ context.Context, node federation.Key) error {
 }
 
 func (s seat) votersConfig() Config {
-	return Config{Region: s, Read: s.read, Stale: s.readStale, Ask: s.ask, SendKeys: s.give, Learn: func(peer.ID, []string) {}, Logger: slog.New(slog.DiscardHandler)}
+	return Config{
+		Region:   s,
+		Read:     s.read,
+		Stale:    s.readStale,
+		Ask:      s.ask,
+		SendKeys: s.give,
+		Learn:    func(peer.ID, []string) {},
+		Logger:   slog.New(slog.DiscardHandler),
+	}
 }
 
 // run starts Voters on these nodes.

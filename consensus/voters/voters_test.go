@@ -26,19 +26,74 @@ func TestVotersFollowTheWish(t *testing.T) {
 		voters       string
 	}{
 		"nothing to do": {config: []string{"A", "B", "C"}, wish: []string{"A", "B", "C"}, voters: "A B C"},
-		"add":           {config: []string{"A", "B", "C"}, wish: []string{"A", "B", "C", "D"}, want: []string{"add D", "promote D"}, voters: "A B C D"},
-		"add to one":    {config: []string{"A"}, wish: []string{"A", "B"}, want: []string{"add B", "promote B"}, voters: "A B"},
-		"remove":        {config: []string{"A", "B", "C"}, wish: []string{"A", "B"}, want: []string{"remove C"}, voters: "A B"},
-		"remove dead":   {config: []string{"A", "B", "C"}, wish: []string{"A", "B"}, down: []string{"C"}, want: []string{"remove C"}, voters: "A B"},
-		"replace":       {config: []string{"A", "B", "C"}, wish: []string{"A", "B", "D"}, down: []string{"C"}, want: []string{"remove C", "add D", "promote D"}, voters: "A B D"},
-		"replace while another is down": {config: []string{"A", "B", "C"}, wish: []string{"A", "B", "D"}, down: []string{"B"},
-			want: []string{"add D", "promote D", "remove C"}, voters: "A B D"},
-		"remove the leader":      {config: []string{"A", "B", "C"}, wish: []string{"B", "C"}, want: []string{"lead B", "remove A"}, voters: "B C"},
-		"replace the leader":     {config: []string{"A", "B", "C"}, wish: []string{"B", "C", "D"}, want: []string{"lead B", "remove A", "add D", "promote D"}, voters: "B C D"},
-		"leader, heir down":      {config: []string{"A", "B", "C"}, wish: []string{"B", "C"}, down: []string{"B"}, want: []string{"lead C"}, voters: "A B C"},
-		"replace the only voter": {config: []string{"A"}, wish: []string{"B"}, want: []string{"add B", "promote B", "lead B", "remove A"}, voters: "B"},
-		"not safe":               {config: []string{"A", "B", "C"}, wish: []string{"A", "B"}, down: []string{"B"}, voters: "A B C"},
-		"a wish of nobody":       {config: []string{"A", "B", "C"}, voters: "A B C"},
+		"add": {
+			config: []string{"A", "B", "C"},
+			wish:   []string{"A", "B", "C", "D"},
+			want:   []string{"add D", "promote D"},
+			voters: "A B C D",
+		},
+		"add to one": {
+			config: []string{"A"},
+			wish:   []string{"A", "B"},
+			want:   []string{"add B", "promote B"},
+			voters: "A B",
+		},
+		"remove": {
+			config: []string{"A", "B", "C"},
+			wish:   []string{"A", "B"},
+			want:   []string{"remove C"},
+			voters: "A B",
+		},
+		"remove dead": {
+			config: []string{"A", "B", "C"},
+			wish:   []string{"A", "B"},
+			down:   []string{"C"},
+			want:   []string{"remove C"},
+			voters: "A B",
+		},
+		"replace": {
+			config: []string{"A", "B", "C"},
+			wish:   []string{"A", "B", "D"},
+			down:   []string{"C"},
+			want:   []string{"remove C", "add D", "promote D"},
+			voters: "A B D",
+		},
+		"replace while another is down": {
+			config: []string{"A", "B", "C"}, wish: []string{"A", "B", "D"}, down: []string{"B"},
+			want: []string{"add D", "promote D", "remove C"}, voters: "A B D",
+		},
+		"remove the leader": {
+			config: []string{"A", "B", "C"},
+			wish:   []string{"B", "C"},
+			want:   []string{"lead B", "remove A"},
+			voters: "B C",
+		},
+		"replace the leader": {
+			config: []string{"A", "B", "C"},
+			wish:   []string{"B", "C", "D"},
+			want:   []string{"lead B", "remove A", "add D", "promote D"},
+			voters: "B C D",
+		},
+		"leader, heir down": {
+			config: []string{"A", "B", "C"},
+			wish:   []string{"B", "C"},
+			down:   []string{"B"},
+			want:   []string{"lead C"},
+			voters: "A B C",
+		},
+		"replace the only voter": {
+			config: []string{"A"},
+			wish:   []string{"B"},
+			want:   []string{"add B", "promote B", "lead B", "remove A"},
+			voters: "B",
+		},
+		"not safe": {
+			config: []string{"A", "B", "C"},
+			wish:   []string{"A", "B"},
+			down:   []string{"B"},
+			voters: "A B C",
+		},
+		"a wish of nobody": {config: []string{"A", "B", "C"}, voters: "A B C"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -47,11 +102,14 @@ func TestVotersFollowTheWish(t *testing.T) {
 				for _, d := range test.down {
 					c.down[c.id(d)] = true
 				}
+
 				for _, n := range test.wish {
 					c.applied[c.id(n)] = 5000
 				}
+
 				loops := c.run(t, "A", "B", "C", "D")
 				defer end(loops)
+
 				c.after(t.Context(), 2*time.Minute)
 				if c.stuck != "" {
 					t.Fatalf("%q was tried and blocks the region", c.stuck)
@@ -84,6 +142,7 @@ func TestVotersWaitUntilCaughtUp(t *testing.T) {
 		c.wished("A", "B", "C", "D")
 		loops := c.run(t, "A")
 		defer end(loops)
+
 		for _, applied := range []uint64{0, 1, 5000 - CaughtUpEntries - 1} {
 			c.set(func() { c.applied[c.id("D")] = applied })
 			c.after(t.Context(), 10*time.Second)
@@ -91,9 +150,11 @@ func TestVotersWaitUntilCaughtUp(t *testing.T) {
 				t.Fatalf("at %d of 5000: %s", applied, c.voters())
 			}
 		}
+
 		if got := loops["A"].Obstacle(c.id("D")); !strings.Contains(got, "3999 of 5000") {
 			t.Errorf("the obstacle is %q, want that D is at 3999 of 5000", got)
 		}
+
 		c.set(func() { c.applied[c.id("D")] = 5000 - CaughtUpEntries })
 		c.after(t.Context(), 10*time.Second)
 		if got := loops["A"].Obstacle(c.id("D")); c.voters() != "A B C D" || got != "" {
@@ -109,15 +170,18 @@ func TestVotersResume(t *testing.T) {
 		c.wished("A", "B", "D")
 		loops := c.run(t, "A", "B", "D")
 		defer end(loops)
+
 		c.after(t.Context(), 5*time.Second)
 		if c.voters() != "A B D?" || c.keys[c.id("D")] != 1 {
 			t.Fatalf("%s, keys %v", c.voters(), c.keys)
 		}
+
 		c.set(func() {
 			c.leader = c.id("B")
 			c.keys[c.id("D")] = 0 // its Raft is no longer running
 			c.applied[c.id("D")] = 4900
 		})
+
 		c.after(t.Context(), 10*time.Second)
 		if c.voters() != "A B D" || c.keys[c.id("D")] != 1 {
 			t.Errorf("%s, keys %v", c.voters(), c.keys)
@@ -150,16 +214,19 @@ func TestVotersBackOff(t *testing.T) {
 		c.applied[c.id("E")] = 5000
 		loops := c.run(t, "A")
 		defer end(loops)
+
 		c.after(t.Context(), 5*time.Minute)
 		if c.voters() != "A B C E" {
 			t.Fatalf("%s", c.voters())
 		}
+
 		loops["A"].mu.Lock()
 		n := loops["A"].attempts[c.id("D")]
 		loops["A"].mu.Unlock()
 		if n.op != opAdd || n.failures < 5 || n.failures > 20 || !strings.Contains(n.detail, "not reached") {
 			t.Errorf("the attempt is %+v, want 5 to 20 failures to reach D", n)
 		}
+
 		c.set(func() { c.down[c.id("D")] = false; c.applied[c.id("D")] = 5000 })
 		c.after(t.Context(), time.Minute)
 		if c.voters() != "A B C D E" {
@@ -218,16 +285,19 @@ func TestVotersTransfer(t *testing.T) {
 				c.transfer = func(raft.ServerID) error { tries++; return test.err }
 				loops := c.run(t, "A", "B")
 				defer end(loops)
+
 				node := voterNamed(test.to).NodeKey
 				loops["B"].Transfer(node) // it is not the leader and must ignore the request
 				c.after(t.Context(), time.Second)
 				if tries > 0 {
 					t.Fatal("a follower handed over leadership")
 				}
+
 				loops["A"].Transfer(node)
 				c.after(t.Context(), time.Minute)
 				if c.leader != c.id(test.lead) || tries != test.tries {
-					t.Errorf("%s leads after %d tries, want %s after %d", c.name(c.leader), tries, test.lead, test.tries)
+					t.Errorf("%s leads after %d tries, want %s after %d",
+						c.name(c.leader), tries, test.lead, test.tries)
 				}
 			})
 		})
@@ -244,8 +314,10 @@ func TestVotersProperty(t *testing.T) {
 			for _, name := range all {
 				c.applied[c.id(name)] = 5000
 			}
+
 			loops := c.run(t, all...)
 			defer end(loops)
+
 			for range rapid.IntRange(1, 6).Draw(rt, "rounds") {
 				wish := rapid.Permutation(all).Draw(rt, "wish")[:rapid.IntRange(1, 5).Draw(rt, "size")]
 				c.set(func() {
@@ -260,11 +332,13 @@ func TestVotersProperty(t *testing.T) {
 						}
 					}
 				})
+
 				c.after(rt.Context(), rapid.SampledFrom([]time.Duration{time.Second, 3 * time.Second, time.Minute}).Draw(rt, "pause"))
 				if c.stuck != "" {
 					rt.Fatalf("%q blocks the region; changes %q", c.stuck, c.log)
 				}
 			}
+
 			c.set(func() { clear(c.down) })
 			c.after(rt.Context(), 3*time.Minute)
 			want := slices.Clone(c.wish)
@@ -273,6 +347,7 @@ func TestVotersProperty(t *testing.T) {
 			for _, v := range want {
 				names = append(names, v.Name)
 			}
+
 			if c.stuck != "" || c.voters() != strings.Join(names, " ") {
 				rt.Fatalf("%s, want %v; stuck %q; changes %q", c.voters(), names, c.stuck, c.log)
 			}
@@ -280,7 +355,8 @@ func TestVotersProperty(t *testing.T) {
 	})
 }
 
-// The leader asks the voters before a change, and one that is down delays the result. The other answers must still be fresh then.
+// The leader asks the voters before a change, and one that is down delays the result. The other answers must still be
+// fresh then.
 func TestVotersDoNotActOnOldAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newRaftCluster("A", "B", "C", "D", "E")
@@ -288,6 +364,7 @@ func TestVotersDoNotActOnOldAnswers(t *testing.T) {
 		c.down[c.id("B")] = true
 		loops := c.run(t, "A")
 		defer end(loops)
+
 		c.after(t.Context(), askTimeout+time.Second)
 		c.set(func() { c.down[c.id("C")], c.downAt = true, time.Now() })
 		c.after(t.Context(), time.Minute)
@@ -309,12 +386,14 @@ func TestVotersLearnAddresses(t *testing.T) {
 			}
 			learned <- p
 		}
+
 		v := New(cfg)
 		c.after(t.Context(), 1500*time.Millisecond)
 		v.Close()
 		if len(learned) == 0 {
 			t.Fatal("nothing was learned")
 		}
+
 		for len(learned) > 0 {
 			if p := <-learned; raft.ServerID(p.String()) == s.self {
 				t.Error("a node needs no address of its own")
@@ -339,14 +418,15 @@ func TestPlanKeepsTheLastVoter(t *testing.T) {
 	if got := steps(); !slices.Equal(got, []string{"add B"}) {
 		t.Errorf("%q", got)
 	}
+
 	c.config = append(c.config, raft.Server{Suffrage: raft.Voter, ID: c.id("B")})
 	if got := steps(); !slices.Equal(got, []string{"hand over leadership A"}) {
 		t.Errorf("%q", got)
 	}
 }
 
-// If two of three voters are replaced at once, they must be replaced one after the other, so that acknowledged entries are
-// always on at least two disks.
+// If two of three voters are replaced at once, they must be replaced one after the other, so that acknowledged entries
+// are always on at least two disks.
 func TestPlanKeepsAMajorityOfTheWish(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newRaftCluster("A", "B", "C")
@@ -355,10 +435,12 @@ func TestPlanKeepsAMajorityOfTheWish(t *testing.T) {
 		c.down[c.id("D")], c.down[c.id("E")] = true, true
 		loops := c.run(t, "A", "B", "C", "D", "E")
 		defer end(loops)
+
 		c.after(t.Context(), time.Minute)
 		if got := votersAfter(c.config, "", ""); len(got) != 2 {
 			t.Fatalf("%d vote while the new ones are down: %q", len(got), c.log)
 		}
+
 		c.set(func() { clear(c.down) })
 		c.after(t.Context(), time.Minute)
 		if got := c.voters(); got != "A D E" {

@@ -10,8 +10,10 @@ import (
 )
 
 func FuzzStatus(f *testing.F) {
-	testhosts.Seed(f, &NodeStatus{}, &NodeStatus{Version: "v1", ClockMillis: 1, Region: "a", Role: "Leader", Phase: 3, AppliedIndex: 7, Entries: 8,
-		Seals: []SealSum{sumFor(1, "x")}, Reached: &Reached{Address: "/ip4/127.0.0.1/tcp/1", Fault: "x"}})
+	testhosts.Seed(f, &NodeStatus{}, &NodeStatus{
+		Version: "v1", ClockMillis: 1, Region: "a", Role: "Leader", Phase: 3, AppliedIndex: 7, Entries: 8,
+		Seals: []SealSum{sumFor(1, "x")}, Reached: &Reached{Address: "/ip4/127.0.0.1/tcp/1", Fault: "x"},
+	})
 	a := &Asker{Region: "a"}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var s NodeStatus
@@ -27,7 +29,12 @@ func FuzzStatus(f *testing.F) {
 func FuzzKeysRequest(f *testing.F) {
 	k := newKeyCast(f)
 	good := k.request()
-	testhosts.Seed(f, &good, &keysRequest{}, &keysRequest{Region: "a", Entry: -1, Senders: []string{"x", peer.ID("y").String()}})
+	testhosts.Seed(f, &good, &keysRequest{}, &keysRequest{
+		Region:  "a",
+		Entry:   -1,
+		Senders: []string{"x", peer.ID("y").String()},
+	})
+
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var request keysRequest
 		if p2p.Unmarshal(b, &request) != nil {

@@ -23,13 +23,14 @@ type checker struct {
 	now time.Time
 }
 
-// checkQueries fails if a query of a panel or an alert names a metric or a label that no node exports, or if a panel would be empty. The
-// Prometheus must scrape regions that did some work, and must have loaded the alert rules.
+// checkQueries fails if a query of a panel or an alert names a metric or a label that no node exports, or if a panel
+// would be empty. The Prometheus must scrape regions that did some work, and must have loaded the alert rules.
 func checkQueries(ctx context.Context, url string, out io.Writer) error {
 	client, err := api.NewClient(api.Config{Address: url})
 	if err != nil {
 		return err
 	}
+
 	c := checker{v1.NewAPI(client), time.Now()}
 	var faults []error
 	fault := func(where string, err error) {
@@ -37,6 +38,7 @@ func checkQueries(ctx context.Context, url string, out io.Writer) error {
 			faults = append(faults, fmt.Errorf("%s: %w", where, err))
 		}
 	}
+
 	queries := 0
 	for _, b := range boards() {
 		for _, p := range b.panels {
@@ -46,10 +48,12 @@ func checkQueries(ctx context.Context, url string, out io.Writer) error {
 			}
 		}
 	}
+
 	rules, err := c.api.Rules(ctx)
 	if err != nil {
 		return fmt.Errorf("get the rules: %w", err)
 	}
+
 	alerts := 0
 	for _, g := range rules.Groups {
 		for _, r := range g.Rules {
@@ -59,9 +63,11 @@ func checkQueries(ctx context.Context, url string, out io.Writer) error {
 			}
 		}
 	}
+
 	if alerts == 0 {
 		fault("alerts", errors.New("this Prometheus has loaded none; add alerts.yaml to its rule_files"))
 	}
+
 	fmt.Fprintf(out, "%d queries of dashboards and %d alerts, %d faults\n", queries, alerts, len(faults))
 	return errors.Join(faults...)
 }
@@ -72,34 +78,41 @@ func (c checker) panel(ctx context.Context, q query) error {
 	if err := c.selectors(ctx, expr); err != nil {
 		return err
 	}
+
 	result, _, err := c.api.Query(ctx, expr, c.now)
 	if err != nil {
 		return err
 	}
+
 	series, ok := result.(model.Vector)
 	if !ok || !slices.ContainsFunc(series, func(s *model.Sample) bool { return !math.IsNaN(float64(s.Value)) }) {
 		return fmt.Errorf("no data for %s", expr)
 	}
+
 	for _, match := range regexp.MustCompile(`{{(\w+)}}`).FindAllStringSubmatch(q.legend, -1) {
 		if _, ok := series[0].Metric[model.LabelName(match[1])]; !ok {
 			return fmt.Errorf("the legend names %s, which the result %v lacks", match[1], series[0].Metric)
 		}
 	}
+
 	return nil
 }
 
-// selectors checks that each selector of a query finds series, and that these have the labels by which the query groups or joins them.
+// selectors checks that each selector of a query finds series, and that these have the labels by which the query groups
+// or joins them.
 func (c checker) selectors(ctx context.Context, expr string) error {
 	tree, err := parser.NewParser(parser.Options{}).ParseExpr(expr)
 	if err != nil {
 		return err
 	}
+
 	var faults []error
 	parser.Inspect(tree, func(n parser.Node, path []parser.Node) error {
 		s, ok := n.(*parser.VectorSelector)
 		if !ok || s.Name == "ALERTS" || strings.Contains(s.String(), "lake") { // Prometheus and bizra-lake export these, not a node
 			return nil
 		}
+
 		plain := parser.VectorSelector{Name: s.Name, LabelMatchers: s.LabelMatchers}
 		series, _, err := c.api.Series(ctx, []string{plain.String()}, c.now.Add(-time.Hour), c.now)
 		switch {
@@ -114,8 +127,10 @@ func (c checker) selectors(ctx context.Context, expr string) error {
 				}
 			}
 		}
+
 		return nil
 	})
+
 	return errors.Join(faults...)
 }
 

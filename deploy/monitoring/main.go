@@ -29,6 +29,7 @@ func run() error {
 		defer stop()
 		return checkQueries(ctx, *check, os.Stdout)
 	}
+
 	for _, b := range boards() {
 		text, err := b.render()
 		if err != nil {
@@ -38,5 +39,6 @@ func run() error {
 			return err
 		}
 	}
+
 	return nil
 }

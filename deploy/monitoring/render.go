@@ -30,12 +30,14 @@ func (b board) render() ([]byte, error) {
 		Link(dashboard.NewDashboardLinkBuilder("bizra").Type(dashboard.DashboardLinkTypeDashboards).Tags([]string{"bizra"}).KeepTime(true).IncludeVars(true)).
 		WithVariable(dashboard.NewDatasourceVariableBuilder("source").Label("Prometheus").Type("prometheus")).
 		WithVariable(regions())
+
 	numbers := uint32(0)
 	for _, p := range b.panels {
 		if p.now {
 			numbers++
 		}
 	}
+
 	for i, p := range b.panels {
 		id := uint32(i + 1)
 		if p.now {
@@ -44,10 +46,12 @@ func (b board) render() ([]byte, error) {
 			d.WithPanel(p.graph().Id(id))
 		}
 	}
+
 	built, err := d.Build()
 	if err != nil {
 		return nil, fmt.Errorf("dashboard %s: %w", b.name, err)
 	}
+
 	text, err := json.MarshalIndent(built, "", "  ")
 	if err != nil {
 		return nil, fmt.Errorf("dashboard %s: %w", b.name, err)
@@ -57,7 +61,10 @@ func (b board) render() ([]byte, error) {
 
 // regions returns the variable that selects regions. A Prometheus without the label region shows all nodes.
 func regions() *dashboard.QueryVariableBuilder {
-	all := dashboard.VariableOption{Text: dashboard.StringOrArrayOfString{String: cog.ToPtr("All")}, Value: dashboard.StringOrArrayOfString{String: cog.ToPtr("$__all")}}
+	all := dashboard.VariableOption{
+		Text:  dashboard.StringOrArrayOfString{String: cog.ToPtr("All")},
+		Value: dashboard.StringOrArrayOfString{String: cog.ToPtr("$__all")},
+	}
 	return dashboard.NewQueryVariableBuilder("region").Label("Region").Datasource(source()).
 		Query(dashboard.StringOrMap{String: cog.ToPtr("label_values(bizra_node_ready, region)")}).
 		Refresh(dashboard.VariableRefreshOnTimeRangeChanged).Sort(dashboard.VariableSortAlphabeticalAsc).
@@ -87,9 +94,11 @@ func (p panel) graph() *timeseries.PanelBuilder {
 	} else {
 		b.Min(0)
 	}
+
 	if len(p.limits) > 0 {
 		b.ThresholdsStyle(common.NewGraphThresholdsStyleConfigBuilder().Mode(common.GraphThresholdsStyleModeDashed))
 	}
+
 	for i, q := range p.queries {
 		b.WithTarget(prometheus.NewDataqueryBuilder().RefId(string(rune('A' + i))).Expr(q.expr).LegendFormat(q.legend).Range())
 	}

@@ -33,7 +33,8 @@ type Request struct {
 	Task Task
 	// Text is the result of [Measure] for the task's input, also if that is empty.
 	Text Text
-	// KnowledgeGap in [0, 1] is how much knowledge the agent says it lacks. Without HasKnowledgeGap, [KnowledgeGapDefault] applies.
+	// KnowledgeGap in [0, 1] is how much knowledge the agent says it lacks. Without HasKnowledgeGap,
+	// [KnowledgeGapDefault] applies.
 	KnowledgeGap    float64
 	HasKnowledgeGap bool
 	Attempts        int64 // number of earlier failures
@@ -78,7 +79,13 @@ type Allocation struct {
 
 // Remaining returns the allocation as a budget from which nothing has been spent.
 func (a Allocation) Remaining() Remaining {
-	return Remaining{TimeMillis: a.TimeMillis, Tokens: a.Tokens, Iterations: a.Iterations, Depth: a.Depth, Tracks: a.Tracks}
+	return Remaining{
+		TimeMillis: a.TimeMillis,
+		Tokens:     a.Tokens,
+		Iterations: a.Iterations,
+		Depth:      a.Depth,
+		Tracks:     a.Tracks,
+	}
 }
 
 // signals returns the depth and tracks that follow from a tier.
@@ -92,11 +99,13 @@ func (r Request) complexity() float64 {
 	if r.HasKnowledgeGap {
 		gap = r.KnowledgeGap
 	}
+
 	effort := (min(1, float64(r.Text.Length)/lengthFull) + r.Text.Entropy + gap) / 3
 	doubt := 0.5
 	if r.History.Count > 0 {
 		doubt = 1 - r.History.Sum/float64(r.History.Count)
 	}
+
 	completion := (min(1, float64(r.Attempts)/attemptsFull) + doubt) / 2
 	sum := float64(7*min(1, float64(depth)/depthFull)) + float64(3*min(1, float64(tracks)/tracksFull)) +
 		float64(6*effort) + float64(9*completion)
@@ -108,6 +117,7 @@ func Allocate(r Request) (Allocation, error) {
 	if err := r.validate(); err != nil {
 		return Allocation{}, err
 	}
+
 	complexity := r.complexity()
 	tier := r.Task.Tier()
 	depth, tracks := signals(tier)
@@ -117,6 +127,7 @@ func Allocate(r Request) (Allocation, error) {
 	if complexity > RiseOne {
 		tier++
 	}
+
 	tier = min(tier, Mega)
 	b := &bases[tier]
 	return Allocation{

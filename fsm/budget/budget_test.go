@@ -17,13 +17,17 @@ const tasks = budget.Consensus + 1
 func drawRequest(t *rapid.T) budget.Request {
 	unit := rapid.Float64Range(0, 1)
 	r := budget.Request{
-		Task:            budget.Task(rapid.IntRange(0, int(tasks)-1).Draw(t, "task")),
-		Text:            budget.Text{Length: rapid.IntRange(0, 20000).Draw(t, "length"), Entropy: unit.Draw(t, "entropy")},
+		Task: budget.Task(rapid.IntRange(0, int(tasks)-1).Draw(t, "task")),
+		Text: budget.Text{
+			Length:  rapid.IntRange(0, 20000).Draw(t, "length"),
+			Entropy: unit.Draw(t, "entropy"),
+		},
 		HasKnowledgeGap: rapid.Bool().Draw(t, "has gap"), Attempts: rapid.Int64Range(0, 20).Draw(t, "attempts"),
 	}
 	if r.HasKnowledgeGap {
 		r.KnowledgeGap = unit.Draw(t, "gap")
 	}
+
 	for range rapid.IntRange(0, 3).Draw(t, "history") {
 		r.History.Sum += unit.Draw(t, "snr")
 		r.History.Count++
@@ -50,10 +54,12 @@ func TestNeverShrinksAsComplexityGrows(t *testing.T) {
 		if low.HasKnowledgeGap {
 			high.KnowledgeGap += (1 - low.KnowledgeGap) * rapid.Float64Range(0, 1).Draw(t, "more gap")
 		}
+
 		a, err := budget.Allocate(low)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		b, err := budget.Allocate(high)
 		if err != nil {
 			t.Fatal(err)
@@ -64,6 +70,7 @@ func TestNeverShrinksAsComplexityGrows(t *testing.T) {
 		if b.Tier > a.Tier {
 			rose++
 		}
+
 		// Of two tasks with the same type, the more complex one must not get less.
 		other := drawRequest(t)
 		other.Task = low.Task
@@ -75,13 +82,20 @@ func TestNeverShrinksAsComplexityGrows(t *testing.T) {
 			t.Fatalf("%+v and %+v", a, c)
 		}
 	})
+
 	if rose == 0 {
 		t.Error("no tier ever rose")
 	}
 }
 
 func TestTierRises(t *testing.T) {
-	full := budget.Request{Text: budget.Text{Length: 10000, Entropy: 1}, KnowledgeGap: 1, HasKnowledgeGap: true, Attempts: 9, History: budget.History{Count: 1}}
+	full := budget.Request{
+		Text:            budget.Text{Length: 10000, Entropy: 1},
+		KnowledgeGap:    1,
+		HasKnowledgeGap: true,
+		Attempts:        9,
+		History:         budget.History{Count: 1},
+	}
 	for _, c := range []struct {
 		task       budget.Task
 		change     func(*budget.Request)
@@ -92,7 +106,10 @@ func TestTierRises(t *testing.T) {
 		{budget.Reason, func(*budget.Request) {}, (4 + 2 + 6 + 9) / 25.0, budget.Macro},
 		{budget.Plan, func(*budget.Request) {}, (5 + 2 + 6 + 9) / 25.0, budget.Mega},
 		{budget.Proof, func(*budget.Request) {}, (6 + 3 + 6 + 9) / 25.0, budget.Mega},
-		{budget.Reason, func(r *budget.Request) { r.Attempts, r.History = 0, budget.History{} }, (4 + 2 + 6 + 2.25) / 25.0, budget.Meso},
+		{budget.Reason, func(r *budget.Request) {
+			r.Attempts = 0
+			r.History = budget.History{}
+		}, (4 + 2 + 6 + 2.25) / 25.0, budget.Meso},
 	} {
 		r := full
 		r.Task = c.task
@@ -112,6 +129,7 @@ func TestTables(t *testing.T) {
 		budget.Macro: {budget.Plan, budget.Synthesize, budget.Debug, budget.Optimize},
 		budget.Mega:  {budget.Architect, budget.Research, budget.Proof, budget.Consensus},
 	}
+
 	seen := map[budget.Task]bool{}
 	for tier, list := range tiers {
 		for _, task := range list {
@@ -120,15 +138,18 @@ func TestTables(t *testing.T) {
 				t.Errorf("%v is %v, want %v", task, task.Tier(), tier)
 			}
 		}
+
 		text, err := json.Marshal(tier)
 		var back budget.Tier
 		if err != nil || json.Unmarshal(text, &back) != nil || back != tier {
 			t.Errorf("%v is %s in JSON, and back %v", tier, text, back)
 		}
 	}
+
 	if len(seen) != int(tasks) {
 		t.Errorf("%d of %d tasks have a tier", len(seen), tasks)
 	}
+
 	for task := range tasks {
 		text, err := json.Marshal(task)
 		var back budget.Task
@@ -136,9 +157,11 @@ func TestTables(t *testing.T) {
 			t.Errorf("%v is %s in JSON, and back %v", task, text, back)
 		}
 	}
+
 	if task, ok := budget.ParseTask(""); !ok || task != budget.Transform {
 		t.Errorf("no task is %v, %t", task, ok)
 	}
+
 	var tier budget.Tier
 	var task budget.Task
 	if json.Unmarshal([]byte(`"giga"`), &tier) != nil || json.Unmarshal([]byte(`"nap"`), &task) != nil || tier.String() != "tier(255)" || task.String() != "task(255)" {
@@ -156,12 +179,14 @@ func plain(s string) (length int, entropy float64) {
 		counts[r]++
 		length++
 	}
+
 	if length == 0 {
 		return 0, 0.5
 	}
 	if len(counts) == 1 {
 		return length, 0
 	}
+
 	for _, n := range counts {
 		entropy -= n / float64(length) * math.Log2(n/float64(length))
 	}
@@ -228,6 +253,7 @@ func TestLimits(t *testing.T) {
 	if _, err := budget.Measure(long + "a"); !errors.Is(err, budget.ErrText) {
 		t.Errorf("a byte more: %v", err)
 	}
+
 	nan, inf := math.NaN(), math.Inf(1)
 	for name, r := range map[string]budget.Request{
 		"task":           {Task: tasks},
@@ -258,7 +284,12 @@ func TestCharge(t *testing.T) {
 		part string
 	}{
 		{"nothing", budget.Use{}, full, ""},
-		{"some", budget.Use{TimeMillis: 40, Tokens: 20, Iterations: 1, Depth: 2, Tracks: 1}, budget.Remaining{TimeMillis: 60, Tokens: 30, Iterations: 2, Depth: 2, Tracks: 1}, ""},
+		{
+			"some",
+			budget.Use{TimeMillis: 40, Tokens: 20, Iterations: 1, Depth: 2, Tracks: 1},
+			budget.Remaining{TimeMillis: 60, Tokens: 30, Iterations: 2, Depth: 2, Tracks: 1},
+			"",
+		},
 		{"all", budget.Use{TimeMillis: 100, Tokens: 50, Iterations: 3}, budget.Remaining{Depth: 2, Tracks: 1}, ""},
 		{"time", budget.Use{TimeMillis: 101}, full, "time_ms"},
 		{"tokens", budget.Use{TimeMillis: 1, Tokens: 51}, full, "tokens"},
@@ -275,6 +306,7 @@ func TestCharge(t *testing.T) {
 			t.Errorf("%s: %v, want part %q", c.name, err, c.part)
 		}
 	}
+
 	if got, err := full.Charge(budget.Use{Tokens: -1}); !errors.Is(err, budget.ErrUse) || got != full {
 		t.Errorf("a use below 0: %+v, %v", got, err)
 	}
@@ -286,24 +318,39 @@ func TestSpendingNeverGains(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		left := a.Remaining()
 		part := rapid.Int64Range(0, 400)
 		var spent int64
 		for range 20 {
 			before := left
-			use := budget.Use{TimeMillis: part.Draw(t, "time"), Tokens: part.Draw(t, "tokens"), Iterations: part.Draw(t, "iterations") / 200}
+			use := budget.Use{
+				TimeMillis: part.Draw(t, "time"),
+				Tokens:     part.Draw(t, "tokens"),
+				Iterations: part.Draw(t, "iterations") / 200,
+			}
 			if left, err = left.Charge(use); err != nil {
 				if left != before {
 					t.Fatalf("refused %+v, and %+v became %+v", use, before, left)
 				}
 				continue
 			}
+
 			spent += use.Tokens
 		}
+
 		if left.Tokens+spent != a.Tokens || left.TimeMillis < 0 || left.Iterations < 0 {
 			t.Fatalf("%d tokens spent of %+v leave %+v", spent, a, left)
 		}
-		other := budget.Remaining{TimeMillis: part.Draw(t, "other"), Tokens: part.Draw(t, "other"), Iterations: 1, Depth: 9, Tracks: 9}
+
+		other := budget.Remaining{
+			TimeMillis: part.Draw(t, "other"),
+			Tokens:     part.Draw(t, "other"),
+			Iterations: 1,
+			Depth:      9,
+			Tracks:     9,
+		}
+
 		merged := left.Least(other)
 		if merged != other.Least(left) || merged.Tokens != min(left.Tokens, other.Tokens) || merged.TimeMillis != min(left.TimeMillis, other.TimeMillis) {
 			t.Fatalf("%+v and %+v merge to %+v", left, other, merged)
@@ -323,10 +370,12 @@ func TestNoAllocation(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		a, err := budget.Allocate(budget.Request{Task: budget.Reason, Text: m})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		left, err := a.Remaining().Charge(budget.Use{TimeMillis: 10, Tokens: 10})
 		if err != nil || left.Least(a.Remaining()) != left {
 			t.Fatal(err)

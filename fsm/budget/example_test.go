@@ -13,12 +13,15 @@ func Example() {
 		fmt.Println(err)
 		return
 	}
+
 	allocation, err := budget.Allocate(budget.Request{Task: budget.Debug, Text: text, Attempts: 9})
 	if err != nil {
 		fmt.Println(err)
 		return
 	}
-	fmt.Printf("%v for %v: complexity %.3f, %d ms, %d tokens\n", allocation.Tier, allocation.Task, allocation.Complexity, allocation.TimeMillis, allocation.Tokens)
+
+	fmt.Printf("%v for %v: complexity %.3f, %d ms, %d tokens\n",
+		allocation.Tier, allocation.Task, allocation.Complexity, allocation.TimeMillis, allocation.Tokens)
 	left, err := allocation.Remaining().Charge(budget.Use{TimeMillis: 60_000, Tokens: 20_000, Iterations: 1})
 	fmt.Println(left.Tokens, "tokens left,", err)
 	_, err = left.Charge(budget.Use{Tokens: 20_000})
@@ -34,7 +37,14 @@ func ExampleAllocate() {
 	history := budget.History{Sum: 0.2, Count: 1}
 	for _, r := range []budget.Request{
 		{Task: budget.Reason, Text: budget.Text{Length: 400, Entropy: 0.8}},
-		{Task: budget.Reason, Text: budget.Text{Length: 9000, Entropy: 0.9}, Attempts: 9, History: history, KnowledgeGap: 0.9, HasKnowledgeGap: true},
+		{
+			Task:            budget.Reason,
+			Text:            budget.Text{Length: 9000, Entropy: 0.9},
+			Attempts:        9,
+			History:         history,
+			KnowledgeGap:    0.9,
+			HasKnowledgeGap: true,
+		},
 	} {
 		a, err := budget.Allocate(r)
 		if err != nil {

@@ -10,7 +10,8 @@ import (
 	"github.com/bizra/bizra/fsm/budget"
 )
 
-// goldenBits is the SHA-256 of 10,000 allocations. It must be the same on every processor and for every GOARCH, GOAMD64 and GOARM64.
+// goldenBits is the SHA-256 of 10,000 allocations. It must be the same on every processor and for every GOARCH, GOAMD64
+// and GOARM64.
 const goldenBits = "5358b10788164cdef7aadf100bf76e1df0f8de8b226ce7c80cbb69ce3be645dd"
 
 func TestGolden(t *testing.T) {
@@ -28,20 +29,31 @@ func TestGolden(t *testing.T) {
 			h.Write(b[:])
 		}
 	}
+
 	for i := range 10000 {
 		text := make([]rune, draw()>>30%200)
 		for j := range text {
 			text[j] = rune('a' + draw()>>30%uint64(2+i%700))
 		}
+
 		m, err := budget.Measure(string(text))
 		if err != nil {
 			t.Fatal(err)
 		}
-		r := budget.Request{Task: budget.Task(draw() >> 30 % uint64(tasks)), Text: m, KnowledgeGap: unit(), HasKnowledgeGap: i%3 == 0, Attempts: int64(draw() >> 30 % 12)}
+
+		r := budget.Request{
+			Task:            budget.Task(draw() >> 30 % uint64(tasks)),
+			Text:            m,
+			KnowledgeGap:    unit(),
+			HasKnowledgeGap: i%3 == 0,
+			Attempts:        int64(draw() >> 30 % 12),
+		}
+
 		for range i % 4 {
 			r.History.Sum += unit()
 			r.History.Count++
 		}
+
 		a, err := budget.Allocate(r)
 		if err != nil {
 			t.Fatal(err)
@@ -49,6 +61,7 @@ func TestGolden(t *testing.T) {
 		write(m.Entropy, float64(m.Length), a.Complexity, a.TimeSeconds, float64(a.TimeMillis), float64(a.Tokens), a.Confidence,
 			float64(a.Tier), float64(a.Depth), float64(a.Tracks), float64(a.Iterations), float64(a.NTUWindow))
 	}
+
 	if got := hex.EncodeToString(h.Sum(nil)); got != goldenBits {
 		t.Errorf("allocations have hash %s, want %s", got, goldenBits)
 	}

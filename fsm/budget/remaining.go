@@ -37,8 +37,8 @@ type Remaining struct {
 	Tracks     int64 `json:"tracks"` // no use lowers it
 }
 
-// Charge subtracts a use. If a part is not enough, it charges nothing and returns an [*Exceeded] for the first such part. The other error is
-// [ErrUse].
+// Charge subtracts a use. If a part is not enough, it charges nothing and returns an [*Exceeded] for the first such
+// part. The other error is [ErrUse].
 func (r Remaining) Charge(u Use) (Remaining, error) {
 	for _, part := range [...]struct {
 		name        string
@@ -57,6 +57,7 @@ func (r Remaining) Charge(u Use) (Remaining, error) {
 			return r, &Exceeded{Part: part.name, Asked: part.asked, Left: part.left}
 		}
 	}
+
 	r.TimeMillis -= u.TimeMillis
 	r.Tokens -= u.Tokens
 	r.Iterations -= u.Iterations

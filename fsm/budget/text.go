@@ -23,8 +23,8 @@ var ErrText = errors.New("budget: text too long")
 // Text describes a text.
 type Text struct {
 	Length int // code points
-	// Entropy is the Shannon entropy of the code points, divided by the logarithm of the number of different ones. It is 0 if all are the
-	// same, and [EntropyOfNothing] for an empty text.
+	// Entropy is the Shannon entropy of the code points, divided by the logarithm of the number of different ones. It
+	// is 0 if all are the same, and [EntropyOfNothing] for an empty text.
 	Entropy float64
 }
 
@@ -33,6 +33,7 @@ func Measure(text string) (Text, error) {
 	if len(text) > TextBytesMax {
 		return Text{}, fmt.Errorf("%w: %d bytes, at most %d are measured", ErrText, len(text), TextBytesMax)
 	}
+
 	var ascii [utf8.RuneSelf]int
 	var others map[rune]int
 	length := 0
@@ -47,16 +48,19 @@ func Measure(text string) (Text, error) {
 		}
 		others[r]++
 	}
+
 	// Add up in the order of code points, because the order affects the last bits of the sum.
 	var s spread
 	for _, n := range ascii {
 		s.add(n)
 	}
+
 	if len(others) > 0 { // sorting allocates memory
 		for _, r := range slices.Sorted(maps.Keys(others)) {
 			s.add(others[r])
 		}
 	}
+
 	return s.text(length), nil
 }
 

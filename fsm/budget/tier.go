@@ -19,7 +19,10 @@ const (
 )
 
 //nolint:gochecknoglobals // constant
-var tiers = enum.Names[Tier]{Kind: "tier", List: []string{Nano: "nano", Micro: "micro", Meso: "meso", Macro: "macro", Mega: "mega"}}
+var tiers = enum.Names[Tier]{
+	Kind: "tier",
+	List: []string{Nano: "nano", Micro: "micro", Meso: "meso", Macro: "macro", Mega: "mega"},
+}
 
 func (t Tier) String() string { return tiers.String(t) }
 
@@ -49,8 +52,26 @@ var bases = [...]base{
 	Nano:  {timeMillis: 1_000, tokens: 100, depth: 1, tracks: 1, iterations: 1, confidence: 0.9, ntuWindow: 3},
 	Micro: {timeMillis: 5_000, tokens: 500, depth: 2, tracks: 1, iterations: 3, confidence: 0.92, ntuWindow: 5},
 	Meso:  {timeMillis: 30_000, tokens: 2_000, depth: 4, tracks: 2, iterations: 6, confidence: 0.95, ntuWindow: 7},
-	Macro: {timeMillis: 300_000, tokens: 10_000, depth: 6, tracks: 3, iterations: 9, confidence: 0.97, extendedThinking: true, ntuWindow: 9},
-	Mega:  {timeMillis: 1_800_000, tokens: 50_000, depth: 7, tracks: 3, iterations: 9, confidence: 0.99, extendedThinking: true, ntuWindow: 12},
+	Macro: {
+		timeMillis:       300_000,
+		tokens:           10_000,
+		depth:            6,
+		tracks:           3,
+		iterations:       9,
+		confidence:       0.97,
+		extendedThinking: true,
+		ntuWindow:        9,
+	},
+	Mega: {
+		timeMillis:       1_800_000,
+		tokens:           50_000,
+		depth:            7,
+		tracks:           3,
+		iterations:       9,
+		confidence:       0.99,
+		extendedThinking: true,
+		ntuWindow:        12,
+	},
 }
 
 // Task is a kind of work. The default is [Transform].
@@ -78,10 +99,25 @@ const (
 )
 
 //nolint:gochecknoglobals // constant
-var tasks = enum.Names[Task]{Kind: "task", List: []string{Transform: "transform", Echo: "echo", Classify: "classify", Lookup: "lookup",
-	Validate: "validate", Summarize: "summarize", Analyze: "analyze", Generate: "generate", Reason: "reason", Plan: "plan",
-	Synthesize: "synthesize", Debug: "debug", Optimize: "optimize", Architect: "architect", Research: "research", Proof: "proof",
-	Consensus: "consensus"}}
+var tasks = enum.Names[Task]{Kind: "task", List: []string{
+	Transform:  "transform",
+	Echo:       "echo",
+	Classify:   "classify",
+	Lookup:     "lookup",
+	Validate:   "validate",
+	Summarize:  "summarize",
+	Analyze:    "analyze",
+	Generate:   "generate",
+	Reason:     "reason",
+	Plan:       "plan",
+	Synthesize: "synthesize",
+	Debug:      "debug",
+	Optimize:   "optimize",
+	Architect:  "architect",
+	Research:   "research",
+	Proof:      "proof",
+	Consensus:  "consensus",
+}}
 
 func (t Task) String() string { return tasks.String(t) }
 

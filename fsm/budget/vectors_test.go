@@ -36,6 +36,7 @@ func TestVectorsBudget(t *testing.T) {
 			}
 		}
 	}
+
 	vectors.Load(t, "budget.json", &file)
 	measured := 0
 	for i, c := range file.Cases {
@@ -43,6 +44,7 @@ func TestVectorsBudget(t *testing.T) {
 		if !ok {
 			t.Fatalf("case %d: no task %q", i, c.Task)
 		}
+
 		text := budget.Text{Length: c.TextLen, Entropy: math.Abs(c.Entropy)} // some are −0
 		if c.Text != nil {
 			measured++
@@ -52,28 +54,41 @@ func TestVectorsBudget(t *testing.T) {
 			}
 			text = got
 		}
+
 		r := budget.Request{Task: task, Text: text, Attempts: c.Context.RetryCount}
 		if gap := c.Context.KnowledgeGap; gap != nil {
 			r.KnowledgeGap, r.HasKnowledgeGap = *gap, true
 		}
+
 		for _, snr := range c.Context.SNRHistory {
 			r.History.Sum += snr
 			r.History.Count++
 		}
+
 		got, err := budget.Allocate(r)
 		if err != nil {
 			t.Fatalf("case %d: %v", i, err)
 		}
+
 		want := budget.Allocation{
-			Task: task, Tier: got.Tier, Complexity: got.Complexity, TimeSeconds: got.TimeSeconds,
-			TimeMillis: int64(c.Allocation.TimeSeconds*1000 + 1e-6), Tokens: c.Allocation.Tokens,
-			Depth: c.Allocation.Depth, Tracks: c.Allocation.Tracks, Iterations: c.Allocation.Iterations,
-			Confidence: c.Allocation.Confidence, ExtendedThinking: c.Allocation.ExtendedThinking, NTUWindow: c.Allocation.NTUWindow,
+			Task:             task,
+			Tier:             got.Tier,
+			Complexity:       got.Complexity,
+			TimeSeconds:      got.TimeSeconds,
+			TimeMillis:       int64(c.Allocation.TimeSeconds*1000 + 1e-6),
+			Tokens:           c.Allocation.Tokens,
+			Depth:            c.Allocation.Depth,
+			Tracks:           c.Allocation.Tracks,
+			Iterations:       c.Allocation.Iterations,
+			Confidence:       c.Allocation.Confidence,
+			ExtendedThinking: c.Allocation.ExtendedThinking,
+			NTUWindow:        c.Allocation.NTUWindow,
 		}
 		if got != want || got.Tier.String() != c.Allocation.Tier || !near(got.Complexity, c.Complexity) || !near(got.TimeSeconds, c.Allocation.TimeSeconds) {
 			t.Errorf("case %d: %+v, want complexity %v and %+v", i, got, c.Complexity, c.Allocation)
 		}
 	}
+
 	if len(file.Cases) != 80 || measured < 40 {
 		t.Errorf("%d cases, of which %d with a text", len(file.Cases), measured)
 	}

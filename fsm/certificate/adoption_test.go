@@ -15,15 +15,24 @@ import (
 // decided returns how the regions of a federation chose its next document, signed by some of them.
 func decided(fed, next *fsmtest.Federation, regions ...string) fsm.Adoption {
 	v := federation.Vote{Version: next.Document.Version, Round: 1, Commit: true, Digest: next.Document.Digest()}
-	a := fsm.Adoption{Version: v.Version, Document: next.Document.Canonical(), Decision: &federation.Decision{Version: v.Version, Round: 1, Digest: v.Digest}}
-	for _, name := range regions {
-		a.Decision.Endorsements = append(a.Decision.Endorsements, federation.Endorsement{Region: name, Signature: fsmtest.Sign(fed.Cosign[name], fed.Document.VoteText(v))})
+	a := fsm.Adoption{
+		Version:  v.Version,
+		Document: next.Document.Canonical(),
+		Decision: &federation.Decision{Version: v.Version, Round: 1, Digest: v.Digest},
 	}
+
+	for _, name := range regions {
+		a.Decision.Endorsements = append(a.Decision.Endorsements, federation.Endorsement{
+			Region:    name,
+			Signature: fsmtest.Sign(fed.Cosign[name], fed.Document.VoteText(v)),
+		})
+	}
+
 	return a
 }
 
-// TestBundleUnderALaterDocument checks that a verifier with an earlier document can verify a bundle, because the bundle proves
-// how the document changed.
+// TestBundleUnderALaterDocument checks that a verifier with an earlier document can verify a bundle, because the bundle
+// proves how the document changed.
 func TestBundleUnderALaterDocument(t *testing.T) {
 	first := fsmtest.New(4, 1, fsmtest.Open)
 	second := first.Next(fsmtest.Stricter)
@@ -45,7 +54,11 @@ func TestBundleUnderALaterDocument(t *testing.T) {
 		{"no documents", nil, "another federation document", ""},
 		{"the second change alone", []fsm.Adoption{base(second), chosen[2]}, "another federation document", ""},
 		{"the document in force alone", []fsm.Adoption{base(third)}, "another federation document", ""},
-		{"too few signatures", []fsm.Adoption{base(first), decided(first, second, "a", "b"), chosen[2]}, "3 of 4 must", "3 of 4 must"},
+		{
+			"too few signatures",
+			[]fsm.Adoption{base(first), decided(first, second, "a", "b"), chosen[2]},
+			"3 of 4 must", "3 of 4 must",
+		},
 		{"no signatures", []fsm.Adoption{base(first), base(second), chosen[2]}, "have not signed", "have not signed"},
 		{"signatures that nothing can verify", chosen[1:], "no signatures", "no signatures"},
 		{"a change left out", []fsm.Adoption{base(first), chosen[2]}, "cannot come after", "cannot come after"},
@@ -80,16 +93,26 @@ func TestBundleUnderALaterDocument(t *testing.T) {
 	for _, c := range []struct {
 		sender, cosigner string
 		valid            bool
-	}{{"a-operator", "a-bob", true}, {"a-recovery", "", true}, {"a-operator", "", false}, {"a-operator", "mallory", false}, {"mallory", "a-bob", false}} {
+	}{
+		{"a-operator", "a-bob", true},
+		{"a-recovery", "", true},
+		{"a-operator", "", false},
+		{"a-operator", "mallory", false},
+		{"mallory", "a-bob", false},
+	} {
 		data := next.Adopts()
 		if c.cosigner != "" {
 			if err := one.Document.Cosign("a", fsm.ActionFederationAdopt, data, &federation.Cosigners{}, fsmtest.Key(c.cosigner)); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		signer := one.Operator("a", testregion.Start)
 		signer.Key = fsmtest.Key(c.sender)
-		b.Documents = []fsm.Adoption{{Version: 1, Document: one.Document.Canonical()}, {Version: 2, Document: next.Document.Canonical(), Proof: signer.Sign(fsm.ActionFederationAdopt, data, "")}}
+		b.Documents = []fsm.Adoption{
+			{Version: 1, Document: one.Document.Canonical()},
+			{Version: 2, Document: next.Document.Canonical(), Proof: signer.Sign(fsm.ActionFederationAdopt, data, "")},
+		}
 		text, err := b.Marshal()
 		if err != nil {
 			t.Fatal(err)
@@ -100,18 +123,23 @@ func TestBundleUnderALaterDocument(t *testing.T) {
 	}
 }
 
-// TestChangedBundle changes single bits everywhere in a bundle. A verifier must notice each change, whichever document it has.
+// TestChangedBundle changes single bits everywhere in a bundle. A verifier must notice each change, whichever document
+// it has.
 func TestChangedBundle(t *testing.T) {
 	first := fsmtest.New(4, 1, fsmtest.Open)
 	second := first.Next(fsmtest.Stricter)
 	r := testregion.New(t, second, "a")
 	_, active := r.Session("alice", "s1")
 	b := r.Bundle(r.Seal(), active.Index, "s1")
-	b.Documents = []fsm.Adoption{{Version: 1, Document: first.Document.Canonical()}, decided(first, second, "a", "b", "c")}
+	b.Documents = []fsm.Adoption{
+		{Version: 1, Document: first.Document.Canonical()},
+		decided(first, second, "a", "b", "c"),
+	}
 	text, err := b.Marshal()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, doc := range []*federation.Document{first.Document, second.Document} {
 		if err := certificate.VerifyBundle(text, doc).Err(); err != nil {
 			t.Fatalf("unchanged, verified with version %d: %v", doc.Version, err)
@@ -120,7 +148,8 @@ func TestChangedBundle(t *testing.T) {
 			changed := bytes.Clone(text)
 			changed[i] ^= 1 << (i % 7)
 			if certificate.VerifyBundle(changed, doc).Valid() {
-				t.Errorf("byte %d changed from %q to %q, and version %d still verifies it: …%s…", i, text[i], changed[i], doc.Version, text[max(0, i-40):min(len(text), i+40)])
+				t.Errorf("byte %d changed from %q to %q, and version %d still verifies it: …%s…",
+					i, text[i], changed[i], doc.Version, text[max(0, i-40):min(len(text), i+40)])
 			}
 		}
 	}

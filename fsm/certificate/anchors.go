@@ -14,8 +14,8 @@ import (
 // LevelsMax limits the federations on a path, including the root. A chain has one anchor less.
 const LevelsMax = 8
 
-// AnchorChain is the upper part of a bundle. It leads from a certificate of the root to a certificate of a federation below it.
-// A parent serves it to a child. Without anchors, it is the chain of the root itself.
+// AnchorChain is the upper part of a bundle. It leads from a certificate of the root to a certificate of a federation
+// below it. A parent serves it to a child. Without anchors, it is the chain of the root itself.
 type AnchorChain struct {
 	Certificate []byte         // the root's
 	Documents   []fsm.Adoption // the root's, see [Bundle]
@@ -34,7 +34,8 @@ type Level struct {
 // Path lists levels from the top down.
 type Path []Level
 
-// String returns the name of the last level's ledger, such as "world/a > acme > acme-inc/eu". No part can contain a space or ">".
+// String returns the name of the last level's ledger, such as "world/a > acme > acme-inc/eu". No part can contain a
+// space or ">".
 func (p Path) String() string {
 	var parts []string
 	for _, l := range p {
@@ -48,26 +49,31 @@ func (p Path) String() string {
 
 // Proves says what level i of a verified path proves, and who checked its signatures.
 func (p Path) Proves(i int) string {
-	says, by := "valid: the signers executed the entry", "verified here"
+	says := "valid: the signers executed the entry"
+	by := "verified here"
 	if i < len(p)-1 {
 		says = fmt.Sprintf("never rewritten: the anchor of %s extends its earlier ones, but says nothing about validity", p[i+1].Child)
 	}
 	if i > 0 {
 		by = fmt.Sprintf("checked by the quorum of its parent %s, not here", p[i-1].Checkpoint.Federation())
 	}
-	return fmt.Sprintf("signed by %s (%s); %s", strings.Join(append([]string{p[i].Checkpoint.Region()}, p[i].Cosigners...), ", "), by, says)
+	return fmt.Sprintf("signed by %s (%s); %s",
+		strings.Join(append([]string{p[i].Checkpoint.Region()}, p[i].Cosigners...), ", "), by, says)
 }
 
-// Path checks that each anchor was accepted, and is included under the certificate above it. It does not verify the root's certificate,
-// so anybody can make up a chain that passes. Only [VerifyBundle] proves something.
+// Path checks that each anchor was accepted, and is included under the certificate above it. It does not verify the
+// root's certificate, so anybody can make up a chain that passes. Only [VerifyBundle] proves something.
 func (c *AnchorChain) Path() (Path, error) {
 	if len(c.Anchors) >= LevelsMax {
-		return nil, fmt.Errorf("the path has %d levels, at most %d: register the federation nearer to the root", len(c.Anchors)+1, LevelsMax)
+		return nil, fmt.Errorf("the path has %d levels, at most %d: register the federation nearer to the root",
+			len(c.Anchors)+1, LevelsMax)
 	}
+
 	root, err := readLevel("", c.Certificate)
 	if err != nil {
 		return nil, err
 	}
+
 	path := Path{root}
 	for i, in := range c.Anchors {
 		next, err := readAnchor(in, path[i].Checkpoint)
@@ -76,10 +82,12 @@ func (c *AnchorChain) Path() (Path, error) {
 		}
 		path = append(path, next)
 	}
+
 	return path, nil
 }
 
-// Extend returns the chain of a child. The child's anchor must be included under the last checkpoint of [AnchorChain.Path].
+// Extend returns the chain of a child. The child's anchor must be included under the last checkpoint of
+// [AnchorChain.Path].
 func (c *AnchorChain) Extend(anchor Included) (*AnchorChain, error) {
 	longer := &AnchorChain{c.Certificate, c.Documents, append(append([]Included{}, c.Anchors...), anchor)}
 	if _, err := longer.Path(); err != nil {
@@ -88,7 +96,8 @@ func (c *AnchorChain) Extend(anchor Included) (*AnchorChain, error) {
 	return longer, nil
 }
 
-// Bundle returns the bundle of an entry that is included under the last checkpoint of [AnchorChain.Path]. It checks nothing.
+// Bundle returns the bundle of an entry that is included under the last checkpoint of [AnchorChain.Path]. It checks
+// nothing.
 func (c *AnchorChain) Bundle(entry Included) *Bundle {
 	return &Bundle{Certificate: c.Certificate, Documents: c.Documents, Anchors: c.Anchors, Entry: entry}
 }
@@ -124,10 +133,12 @@ func readAnchor(in Included, above *checkpoint.Checkpoint) (Level, error) {
 	if err := in.check(above); err != nil {
 		return Level{}, err
 	}
+
 	e, err := in.entry(above)
 	if err != nil {
 		return Level{}, err
 	}
+
 	child, certificate, ok := fsm.ReadAnchor(e)
 	if !ok {
 		return Level{}, errors.New("the entry is not an accepted anchor")
@@ -146,17 +157,22 @@ func readLevel(child string, certificate []byte) (Level, error) {
 	if err != nil {
 		return Level{}, fmt.Errorf("%w: %w", ErrCertificate, err)
 	}
-	l, last := Level{Child: child, Checkpoint: c, certificate: certificate}, ""
+
+	l := Level{Child: child, Checkpoint: c, certificate: certificate}
+	last := ""
 	first, others, _ := strings.Cut(string(certificate[len(c.Body())+1:]), "\n")
 	if !strings.HasPrefix(first, "— "+c.Origin+" ") {
 		return Level{}, fmt.Errorf("%w: the first signature is not that of %s", ErrCertificate, c.Origin)
 	}
+
 	for line := range strings.Lines(others) {
 		m := cosignerLine.FindStringSubmatch(line)
 		if len(m) < 3 || m[1] != c.Federation() || m[2] == c.Region() || m[2] <= last {
 			return Level{}, fmt.Errorf("%w: the cosigners of %s are not other regions of its federation, sorted, each once", ErrCertificate, c.Origin)
 		}
-		l.Cosigners, last = append(l.Cosigners, m[2]), m[2]
+		l.Cosigners = append(l.Cosigners, m[2])
+		last = m[2]
 	}
+
 	return l, nil
 }

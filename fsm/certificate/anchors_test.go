@@ -15,7 +15,8 @@ import (
 
 // The forged trees are in test/testdata/vectors/bundles.json, which all three verifiers read.
 
-// newTree returns a bundle through federations with these numbers of regions, from the leaf up, and the root's document.
+// newTree returns a bundle through federations with these numbers of regions, from the leaf up, and the root's
+// document.
 func newTree(t testing.TB, leaf int, parents ...int) (*certificate.Bundle, *federation.Document) {
 	child := fsmtest.NewChild("c0", leaf)
 	r := testregion.New(t, child.Federation, "a")
@@ -37,6 +38,7 @@ func TestNoTreeBundleWithAChangedBitVerifies(t *testing.T) {
 	if !v.Valid() {
 		t.Fatalf("the sound bundle has the path %q: %v", v.Path, v.Err())
 	}
+
 	for i := range text {
 		for bit := range 8 {
 			text[i] ^= 1 << bit
@@ -55,15 +57,18 @@ func TestChainGrowsByAnchors(t *testing.T) {
 		if _, err := chain.Extend(b.Anchors[i+1]); err == nil {
 			t.Fatalf("anchor %d extends a chain of %d", i+2, i)
 		}
+
 		longer := must[*certificate.AnchorChain](t)(chain.Extend(anchor))
 		if len(chain.Anchors) != i {
 			t.Fatal("Extend changed the parent's chain")
 		}
+
 		chain = must[*certificate.AnchorChain](t)(certificate.ParseAnchorChain(must[[]byte](t)(longer.Marshal())))
 		lowest := must[certificate.Path](t)(chain.Path())[i+1].Checkpoint
 		if want := fmt.Sprintf("c%d/a", 7-i); lowest.Origin != want {
 			t.Fatalf("the lowest checkpoint is %v, want one of %s", lowest, want)
 		}
+
 		// The next anchor is an entry of that ledger.
 		text := must[[]byte](t)(chain.Bundle(b.Anchors[i+1]).Marshal())
 		ledger := must[certificate.Path](t)(chain.Path()).String()
@@ -71,9 +76,11 @@ func TestChainGrowsByAnchors(t *testing.T) {
 			t.Fatalf("an entry under %d anchors has the path %q: %v", i+1, v.Path, v.Err())
 		}
 	}
+
 	if _, err := chain.Extend(b.Anchors[certificate.LevelsMax-1]); err == nil || !strings.Contains(err.Error(), "9 levels, at most 8") {
 		t.Errorf("a ninth level: %v", err)
 	}
+
 	text := string(must[[]byte](t)(chain.Marshal()))
 	for name, bad := range map[string]string{
 		"too long":          text + strings.Repeat(" ", certificate.BundleBytesMax+1-len(text)),
@@ -93,6 +100,7 @@ func FuzzAnchorChain(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		value := must[pci.Value](t)(pci.Parse(text, pci.Limits{BytesMax: certificate.BundleBytesMax, DepthMax: 64}))
 		if again := must[[]byte](t)(c.Marshal()); !bytes.Equal(value.AppendCanonical(nil), again) {
 			t.Fatalf("%q says the same as %q in another form", text, again)

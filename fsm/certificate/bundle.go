@@ -21,25 +21,26 @@ const (
 	bundleFormat   = 2
 	bundleDepthMax = pci.DepthMax + 2 // an envelope in an entry in a bundle
 	documentsMax   = 256
-	// DocumentsBytesMax limits the documents in a bundle. Older ones are left out, so a verifier with a very old document needs a newer one.
+	// DocumentsBytesMax limits the documents in a bundle. Older ones are left out, so a verifier with a very old
+	// document needs a newer one.
 	DocumentsBytesMax = 256 << 10
 )
 
 // ErrBundle means that a text is not a bundle.
 var ErrBundle = errors.New("not a bundle")
 
-// Bundle proves an entry offline: it contains the entry and a certificate that covers it. It may also prove the session's state, and that
-// no later entry changed it.
+// Bundle proves an entry offline: it contains the entry and a certificate that covers it. It may also prove the
+// session's state, and that no later entry changed it.
 type Bundle struct {
 	Certificate []byte
 	Entry       Included
 	State       *fsm.SessionProof // or nil
 	Texts       []detached.Text   // detached texts of the entry's envelope, those that the bundle's maker discloses
-	// Documents leads from an earlier federation document to the one that the certificate names. The first has no signatures. It is empty
-	// if the certificate names version 1.
+	// Documents leads from an earlier federation document to the one that the certificate names. The first has no
+	// signatures. It is empty if the certificate names version 1.
 	Documents []fsm.Adoption
-	// Anchors leads from the certificate down to the federation of the entry, see [AnchorChain]. It is empty if the entry is of the
-	// federation that signed the certificate.
+	// Anchors leads from the certificate down to the federation of the entry, see [AnchorChain]. It is empty if the
+	// entry is of the federation that signed the certificate.
 	Anchors []Included
 }
 
@@ -72,9 +73,11 @@ func (b *Bundle) Marshal() ([]byte, error) {
 		text = pci.AppendString(append(text, `,"rest":`...), hex.EncodeToString(p.Rest[:]))
 		text = append(pci.AppendString(append(text, `,"root":`...), hex.EncodeToString(p.Root[:])), '}')
 	}
+
 	if len(b.Texts) > 0 {
 		text = detached.AppendTexts(append(text, `,"texts":`...), b.Texts)
 	}
+
 	text = append(text, "}\n"...)
 	if _, err := ParseBundle(text); err != nil {
 		return nil, fmt.Errorf("encode a bundle: %w", err)
@@ -90,6 +93,7 @@ func (c *AnchorChain) appendMembers(text []byte) []byte {
 		}
 		text = append(text[:len(text)-1], "],"...)
 	}
+
 	text = pci.AppendString(append(text, `"certificate":`...), string(c.Certificate))
 	text = append(text, `,"documents":[`...)
 	for i := range c.Documents {
@@ -98,6 +102,7 @@ func (c *AnchorChain) appendMembers(text []byte) []byte {
 		}
 		text = c.Documents[i].AppendCanonical(text)
 	}
+
 	return append(text, ']')
 }
 
@@ -117,19 +122,21 @@ func appendPath(text []byte, path []ledger.Hash) []byte {
 	return append(text, ']')
 }
 
-// ParseBundle parses a bundle. White space and the order of members are free. It verifies nothing, see [VerifyBundle]. An error wraps
-// [ErrBundle].
+// ParseBundle parses a bundle. White space and the order of members are free. It verifies nothing, see [VerifyBundle].
+// An error wraps [ErrBundle].
 func ParseBundle(text []byte) (*Bundle, error) {
 	v, err := pci.Parse(text, pci.Limits{BytesMax: BundleBytesMax, DepthMax: bundleDepthMax})
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrBundle, err)
 	}
+
 	o := pci.ReadObject(v)
 	if f := o.Int("format"); !o.Has("certificate") {
 		o.Fault("it has no certificate")
 	} else if f != bundleFormat {
 		o.Fault("bundle format %d is not supported, only %d; try a newer version of bizra", f, bundleFormat)
 	}
+
 	b := readChain(o).Bundle(readIncluded(o))
 	if o.Has("state") {
 		b.State = readState(o.Object("state"), b.Entry.Index)
@@ -149,14 +156,17 @@ func readChain(o *pci.Object) *AnchorChain {
 		c.Documents = append(c.Documents, fsm.ReadAdoption(o.Element("documents", e)))
 		refuseMinusZero(o, e, "round")
 	}
+
 	if !o.Has("anchors") {
 		return c
 	}
+
 	for _, e := range o.Array("anchors", LevelsMax-1) {
 		anchor := o.Element("anchors", e)
 		c.Anchors = append(c.Anchors, readIncluded(anchor))
 		_ = anchor.Done()
 	}
+
 	if len(c.Anchors) == 0 {
 		o.Fault("member anchors is left out if it is empty")
 	}
@@ -176,6 +186,7 @@ func readIncluded(root *pci.Object) Included {
 		root.Fault("member entry must be an object")
 		return Included{}
 	}
+
 	inclusion, _ := root.Any("inclusion")
 	refuseMinusZero(root, inclusion, "index")
 	o := root.Object("inclusion")
@@ -183,6 +194,7 @@ func readIncluded(root *pci.Object) Included {
 	if len(in.Data) > ledger.EntryBytesMax {
 		o.Fault("the entry has %d bytes, at most %d", len(in.Data), ledger.EntryBytesMax)
 	}
+
 	_ = o.Done()
 	return in
 }
@@ -205,13 +217,16 @@ func readState(o *pci.Object, index int64) *fsm.SessionProof {
 	if !ok || len(chunk) != fsm.ChunkBytes {
 		o.Fault("member state.chunk must be base64 of %d bytes", fsm.ChunkBytes)
 	}
+
 	copy(p.Chunk[:], chunk)
-	if p.Record, ok = pci.DecodeBase64(o.Text("record", base64.StdEncoding.EncodedLen(RecordBytesMax))); !ok || len(p.Record) == 0 || len(p.Record) > RecordBytesMax {
+	p.Record, ok = pci.DecodeBase64(o.Text("record", base64.StdEncoding.EncodedLen(RecordBytesMax)))
+	if !ok || len(p.Record) == 0 || len(p.Record) > RecordBytesMax {
 		o.Fault("member state.record must be base64 of 1 to %d bytes", RecordBytesMax)
 	}
 	if !pci.DecodeHex(p.Rest[:], o.Text("rest", hex.EncodedLen(32))) || !pci.DecodeHex(p.Root[:], o.Text("root", hex.EncodedLen(32))) {
 		o.Fault("members state.rest and state.root must be 64 lower-case hexadecimal digits")
 	}
+
 	_ = o.Done()
 	return p
 }

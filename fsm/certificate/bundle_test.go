@@ -63,8 +63,10 @@ func TestBundle(t *testing.T) {
 	if v.Checkpoint.Size != k.seal.Size || len(v.Cosigners) != 2 || v.Entry.Index != k.last.Index || v.Session.Tips[0].Hash.String() != k.last.Head {
 		t.Errorf("verdict %+v", v)
 	}
+
 	for i, want := range []string{
-		"strictly parsed", "the same: version 1", "signed by a, cosigned by b, c: 7 entries", "is entry 3 of 7", "session.transition by alice: accepted, session s1 is active",
+		"strictly parsed", "the same: version 1", "signed by a, cosigned by b, c: 7 entries", "is entry 3 of 7",
+		"session.transition by alice: accepted, session s1 is active",
 		"is signed by key", "session s1, opened by alice, had the tips " + k.last.Head + " (active)",
 	} {
 		if !strings.Contains(v.Steps[i].Result, want) {
@@ -73,21 +75,26 @@ func TestBundle(t *testing.T) {
 	}
 }
 
-// TestBundleForms checks that white space and the order of members do not matter, and that optional parts may be missing.
+// TestBundleForms checks that white space and the order of members do not matter, and that optional parts may be
+// missing.
 func TestBundleForms(t *testing.T) {
 	k := newKept(t)
 	var indented bytes.Buffer
 	if err := json.Indent(&indented, k.text(t, nil), "", "  "); err != nil {
 		t.Fatal(err)
 	}
+
 	genesis := must[certificate.Included](t)(certificate.Include(k.View().Ledger(), 0, k.seal.Size))
 	for name, tt := range map[string]struct {
 		text []byte
 		want string // result of the last step
 	}{
-		"indented":          {indented.Bytes(), "session s1"},
-		"an entry alone":    {k.text(t, func(b *certificate.Bundle) { b.State = nil }), "is signed by key"},
-		"the genesis entry": {k.text(t, func(b *certificate.Bundle) { b.Entry, b.State = genesis, nil }), "has no proof and no signature"},
+		"indented":       {indented.Bytes(), "session s1"},
+		"an entry alone": {k.text(t, func(b *certificate.Bundle) { b.State = nil }), "is signed by key"},
+		"the genesis entry": {k.text(t, func(b *certificate.Bundle) {
+			b.Entry = genesis
+			b.State = nil
+		}), "has no proof and no signature"},
 	} {
 		v := certificate.VerifyBundle(tt.text, k.Document())
 		if !v.Valid() || !strings.Contains(v.Steps[len(v.Steps)-1].Result, tt.want) {
@@ -106,6 +113,7 @@ func TestBundleOfRefusalAndEnd(t *testing.T) {
 	if !v.Valid() || !strings.Contains(v.Steps[4].Result, "refused, REJECT_INVARIANT_FAILED (step-not-allowed)") {
 		t.Errorf("%+v", v.Steps)
 	}
+
 	v = certificate.VerifyBundle(must[[]byte](t)(r.Bundle(seal, 0, "s1").Marshal()), r.Document())
 	if !v.Valid() || !strings.Contains(v.Steps[6].Result, "session s1 had ended") {
 		t.Errorf("%+v", v.Steps)
@@ -118,6 +126,7 @@ func TestBundleRefused(t *testing.T) {
 	other := testregion.New(t, k.Fed, "b")
 	other.Session("alice", "s1")
 	otherSeal := other.Seal()
+
 	// The origin certifies forged entries and states.
 	forged := func(data []byte, change func(*fsm.Seal)) *certificate.Bundle {
 		s := *k.seal
@@ -127,12 +136,14 @@ func TestBundleRefused(t *testing.T) {
 		}
 		return &certificate.Bundle{Certificate: k.Certify(&s), Entry: certificate.Included{Data: data, Index: 0}}
 	}
+
 	entry := func(change func(*fsm.Entry)) []byte {
 		e := must[*fsm.Entry](t)(fsm.ParseEntry(k.bundle.Entry.Data))
 		e.Index = 0
 		change(e)
 		return e.AppendCanonical(nil)
 	}
+
 	unsigned := bytes.Replace(k.bundle.Entry.Data, []byte(`"index":3`), []byte(`"index":0`), 1)
 	at := bytes.Index(unsigned, []byte(`"value":"`)) + len(`"value":"`)
 	copy(unsigned[at:], "00000000")
@@ -140,31 +151,57 @@ func TestBundleRefused(t *testing.T) {
 		text []byte
 		want string // step that fails
 	}{
-		"not JSON":                   {[]byte("{"), "form"},
-		"nothing":                    {nil, "form"},
-		"another bundle's member":    {bytes.Replace(k.text(t, nil), []byte(`"format"`), []byte(`"formal"`), 1), "form"},
-		"another certificate's body": {k.text(t, func(b *certificate.Bundle) { b.Certificate = []byte("hello\n\nx\n") }), "document"},
+		"not JSON": {[]byte("{"), "form"},
+		"nothing":  {nil, "form"},
+		"another bundle's member": {
+			bytes.Replace(k.text(t, nil), []byte(`"format"`), []byte(`"formal"`), 1), "form",
+		},
+		"another certificate's body": {
+			k.text(t, func(b *certificate.Bundle) { b.Certificate = []byte("hello\n\nx\n") }), "document",
+		},
 		"another federation": {k.text(t, func(b *certificate.Bundle) {
 			b.Certificate = bytes.Replace(b.Certificate, []byte("test/a\n"), []byte("best/a\n"), 1)
 		}), "document"},
-		"a checkpoint, no quorum": {k.text(t, func(b *certificate.Bundle) { b.Certificate = sign(t, k.Fed, k.seal.Checkpoint()) }), "certificate"},
-		"a text of another proof": {k.text(t, func(b *certificate.Bundle) { b.Texts = []detached.Text{{Text: "x"}} }), "texts"},
+		"a checkpoint, no quorum": {
+			k.text(t, func(b *certificate.Bundle) { b.Certificate = sign(t, k.Fed, k.seal.Checkpoint()) }),
+			"certificate",
+		},
+		"a text of another proof": {
+			k.text(t, func(b *certificate.Bundle) { b.Texts = []detached.Text{{Text: "x"}} }), "texts",
+		},
 		"a body nobody signed": {k.text(t, func(b *certificate.Bundle) {
 			b.Certificate = bytes.Replace(b.Certificate, []byte("\n7\n"), []byte("\n6\n"), 1)
 		}), "certificate"},
-		"another entry's place":          {k.text(t, func(b *certificate.Bundle) { b.Entry.Index++ }), "inclusion"},
-		"a place outside":                {k.text(t, func(b *certificate.Bundle) { b.Entry.Index = 1 << 62 }), "inclusion"},
-		"before the first":               {k.text(t, func(b *certificate.Bundle) { b.Entry.Index = -1 }), "inclusion"},
-		"a path with another hash":       {k.text(t, func(b *certificate.Bundle) { b.Entry.Path[0][0]++ }), "inclusion"},
-		"a path with an additional hash": {k.text(t, func(b *certificate.Bundle) { b.Entry.Path = append(b.Entry.Path, ledger.Hash{}) }), "inclusion"},
-		"another region's certified":     {k.text(t, func(b *certificate.Bundle) { b.Certificate = other.Certify(otherSeal) }), "inclusion"},
-		"an outcome changed":             {bytes.Replace(k.text(t, nil), []byte(`"code":0`), []byte(`"code":6`), 1), "inclusion"},
-		"certified, but no entry":        {must[[]byte](t)(forged([]byte(`{"a":1}`), nil).Marshal()), "entry"},
-		"certified, another index":       {must[[]byte](t)(forged(k.bundle.Entry.Data, nil).Marshal()), "entry"},
-		"certified, another region":      {must[[]byte](t)(forged(entry(func(e *fsm.Entry) { e.Region = "b" }), nil).Marshal()), "entry"},
-		"certified before it was":        {must[[]byte](t)(forged(entry(func(*fsm.Entry) {}), func(s *fsm.Seal) { s.TimeMillis-- }).Marshal()), "entry"},
-		"certified, nobody signed it":    {must[[]byte](t)(forged(unsigned, nil).Marshal()), "signature"},
-		"a record changed":               {k.text(t, func(b *certificate.Bundle) { b.State.Record = append(bytes.Clone(b.State.Record), 0) }), "state"},
+		"another entry's place": {k.text(t, func(b *certificate.Bundle) { b.Entry.Index++ }), "inclusion"},
+		"a place outside": {
+			k.text(t, func(b *certificate.Bundle) { b.Entry.Index = 1 << 62 }), "inclusion",
+		},
+		"before the first": {k.text(t, func(b *certificate.Bundle) { b.Entry.Index = -1 }), "inclusion"},
+		"a path with another hash": {
+			k.text(t, func(b *certificate.Bundle) { b.Entry.Path[0][0]++ }), "inclusion",
+		},
+		"a path with an additional hash": {
+			k.text(t, func(b *certificate.Bundle) { b.Entry.Path = append(b.Entry.Path, ledger.Hash{}) }), "inclusion",
+		},
+		"another region's certified": {
+			k.text(t, func(b *certificate.Bundle) { b.Certificate = other.Certify(otherSeal) }), "inclusion",
+		},
+		"an outcome changed": {
+			bytes.Replace(k.text(t, nil), []byte(`"code":0`), []byte(`"code":6`), 1), "inclusion",
+		},
+		"certified, but no entry":  {must[[]byte](t)(forged([]byte(`{"a":1}`), nil).Marshal()), "entry"},
+		"certified, another index": {must[[]byte](t)(forged(k.bundle.Entry.Data, nil).Marshal()), "entry"},
+		"certified, another region": {
+			must[[]byte](t)(forged(entry(func(e *fsm.Entry) { e.Region = "b" }), nil).Marshal()), "entry",
+		},
+		"certified before it was": {
+			must[[]byte](t)(forged(entry(func(*fsm.Entry) {}), func(s *fsm.Seal) { s.TimeMillis-- }).Marshal()),
+			"entry",
+		},
+		"certified, nobody signed it": {must[[]byte](t)(forged(unsigned, nil).Marshal()), "signature"},
+		"a record changed": {
+			k.text(t, func(b *certificate.Bundle) { b.State.Record = append(bytes.Clone(b.State.Record), 0) }), "state",
+		},
 		"another session's record": {k.text(t, func(b *certificate.Bundle) {
 			b.State = must[*fsm.SessionProof](t)(k.Machine.ProveSealed("s2"))
 		}), "state"},
@@ -180,6 +217,7 @@ func TestBundleRefused(t *testing.T) {
 			t.Errorf("%s: it holds: %+v", name, v.Steps)
 			continue
 		}
+
 		failed := false
 		for _, s := range v.Steps {
 			switch {
@@ -189,10 +227,12 @@ func TestBundleRefused(t *testing.T) {
 				t.Errorf("%s: step %s %s", name, s.Name, s.Status)
 			}
 		}
+
 		if !failed {
 			t.Errorf("%s: %s, want %s to fail: %v", name, names(v), tt.want, v.Err())
 		}
 	}
+
 	if v := certificate.VerifyBundle(k.text(t, nil), raised(k.Document())); v.Valid() || v.Steps[1].Status != certificate.Fails {
 		t.Errorf("under the next document: %s", names(v))
 	}
@@ -217,6 +257,7 @@ func TestEveryBitOfAStateCounts(t *testing.T) {
 			tried++
 		}
 	}
+
 	flip("the record", func(p *fsm.SessionProof) []byte { return p.Record })
 	flip("the chunk", func(p *fsm.SessionProof) []byte { return p.Chunk[:] })
 	flip("the root", func(p *fsm.SessionProof) []byte { return p.Root[:] })
@@ -235,11 +276,13 @@ func TestParseBundleRefuses(t *testing.T) {
 		}
 		return strings.Replace(good, old, with, 1)
 	}
+
 	hash := fmt.Sprintf("%x", k.bundle.Entry.Path[0][:])
 	record := base64.StdEncoding.EncodeToString(k.bundle.State.Record)
 	if !strings.Contains(good, record) {
 		t.Fatal("the bundle has no record")
 	}
+
 	for name, text := range map[string]string{
 		"format 1":               replace(`"format":2`, `"format":1`),
 		"format 3":               replace(`"format":2`, `"format":3`),
@@ -270,11 +313,13 @@ func TestParseBundleRefuses(t *testing.T) {
 			t.Errorf("%s: error %v", name, err)
 		}
 	}
+
 	long := *k.bundle
 	long.Entry = certificate.Included{Data: []byte(`{"a":"` + strings.Repeat("x", ledger.EntryBytesMax) + `"}`)}
 	if _, err := long.Marshal(); !errors.Is(err, certificate.ErrBundle) {
 		t.Errorf("an entry beyond the ledger's limit: error %v", err)
 	}
+
 	state := *k.bundle.State
 	state.Record = make([]byte, certificate.RecordBytesMax+1)
 	long.Entry, long.State = k.bundle.Entry, &state
@@ -286,7 +331,8 @@ func TestParseBundleRefuses(t *testing.T) {
 	}
 }
 
-// TestLargestBundle checks that the longest envelope, a session record and a certificate of 149 regions fit into one bundle.
+// TestLargestBundle checks that the longest envelope, a session record and a certificate of 149 regions fit into one
+// bundle.
 func TestLargestBundle(t *testing.T) {
 	r := testregion.New(t, fsmtest.New(149, 1), "r007")
 	a, active := r.Session("alice", "s1")
@@ -300,6 +346,7 @@ func TestLargestBundle(t *testing.T) {
 			break
 		}
 	}
+
 	text := must[[]byte](t)(r.Bundle(r.Seal(), active.Index, "s1").Marshal())
 	if v := certificate.VerifyBundle(text, r.Document()); !v.Valid() {
 		t.Errorf("%d bytes: %v", len(text), v.Err())
@@ -319,6 +366,7 @@ func FuzzBundle(f *testing.F) {
 				t.Fatalf("%q says the same as %q in another form: %v", text, again, err)
 			}
 		}
+
 		v := certificate.VerifyBundle(text, k.Document())
 		if len(v.Steps) == 0 {
 			t.Fatal("nothing was checked")
@@ -326,6 +374,7 @@ func FuzzBundle(f *testing.F) {
 		if !v.Valid() {
 			return
 		}
+
 		b, err := certificate.ParseBundle(text)
 		if err != nil || !bytes.Equal(b.Certificate, k.bundle.Certificate) {
 			t.Fatalf("%q is valid and was never certified: %v", text, err)

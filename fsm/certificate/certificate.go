@@ -13,7 +13,8 @@ import (
 	"github.com/bizra/bizra/fsm/federation"
 )
 
-// NoteBytesMax limits a certificate: a body and 100 signature lines, the maximum of the note format. That is enough for 149 regions.
+// NoteBytesMax limits a certificate: a body and 100 signature lines, the maximum of the note format. That is enough for
+// 149 regions.
 const NoteBytesMax = checkpoint.BodyBytesMax + 1 + signaturesMax*LineBytesMax
 
 const signaturesMax = 100
@@ -39,17 +40,19 @@ func CheckDocument(c *checkpoint.Checkpoint, doc *federation.Document) error {
 	return nil
 }
 
-// Policy returns the rule for certificates of a region, for torchwood.VerifyCheckpoint: its origin line, the signature of its log key, and
-// cosignatures of a quorum less one of the other regions. [Verify] is stricter.
+// Policy returns the rule for certificates of a region, for torchwood.VerifyCheckpoint: its origin line, the signature
+// of its log key, and cosignatures of a quorum less one of the other regions. [Verify] is stricter.
 func Policy(doc *federation.Document, region string) (torchwood.Policy, error) {
 	origin, known := doc.Region(region)
 	if !known {
 		return nil, fmt.Errorf("%w: the document has no region %q", ErrCertificate, region)
 	}
+
 	log, err := checkpoint.Verifier(doc.Origin(region), origin.LogKey)
 	if err != nil {
 		return nil, err
 	}
+
 	others := make([]torchwood.Policy, 0, len(doc.Regions))
 	for i := range doc.Regions {
 		if r := &doc.Regions[i]; r.Name != region {
@@ -60,23 +63,28 @@ func Policy(doc *federation.Document, region string) (torchwood.Policy, error) {
 			others = append(others, torchwood.SingleVerifierPolicy(v))
 		}
 	}
+
 	needed := federation.Quorum(len(doc.Regions)) - 1
+
 	// torchwood panics if the threshold is out of range.
 	if needed < 0 || needed > len(others) || needed+1 > signaturesMax {
-		return nil, fmt.Errorf("%w: a quorum of %d of %d regions is impossible", ErrCertificate, needed+1, len(doc.Regions))
+		return nil, fmt.Errorf("%w: a quorum of %d of %d regions is impossible",
+			ErrCertificate, needed+1, len(doc.Regions))
 	}
+
 	return torchwood.ThresholdPolicy(3, torchwood.OriginPolicy(log.Name()), torchwood.SingleVerifierPolicy(log),
 		torchwood.ThresholdPolicy(needed, others...)), nil
 }
 
-// Assemble makes a certificate from a checkpoint note and the cosignature lines of other regions, by region. Invalid lines are left out,
-// because one would make the whole note invalid. It uses exactly as many signatures as a quorum needs, the first by region name, and
-// returns [ErrTooFew] if there are not enough.
+// Assemble makes a certificate from a checkpoint note and the cosignature lines of other regions, by region. Invalid
+// lines are left out, because one would make the whole note invalid. It uses exactly as many signatures as a quorum
+// needs, the first by region name, and returns [ErrTooFew] if there are not enough.
 func Assemble(checkpointNote []byte, lines map[string][]byte, doc *federation.Document) ([]byte, error) {
 	c, body, err := readBody(checkpointNote, doc)
 	if err != nil {
 		return nil, fmt.Errorf("assemble a certificate: %w", err)
 	}
+
 	origin, known := doc.Region(c.Region())
 	if !known {
 		return nil, fmt.Errorf("assemble a certificate: the document has no region %q", c.Region())
@@ -84,6 +92,7 @@ func Assemble(checkpointNote []byte, lines map[string][]byte, doc *federation.Do
 	if _, err := checkpoint.Open(checkpointNote, c.Origin, origin.LogKey); err != nil {
 		return nil, fmt.Errorf("assemble a certificate: %w", err)
 	}
+
 	needed := federation.Quorum(len(doc.Regions)) - 1
 	made := bytes.Clone(checkpointNote)
 	var faults []error
@@ -99,6 +108,7 @@ func Assemble(checkpointNote []byte, lines map[string][]byte, doc *federation.Do
 		made = append(made, line...)
 		needed--
 	}
+
 	if needed > 0 {
 		return nil, errors.Join(append([]error{fmt.Errorf("assemble a certificate of %q at size %d: %w: %d more needed", c.Origin, c.Size, ErrTooFew, needed)}, faults...)...)
 	}
@@ -118,9 +128,9 @@ func readBody(text []byte, doc *federation.Document) (*checkpoint.Checkpoint, []
 	return c, body, CheckDocument(c, doc)
 }
 
-// Verify verifies a certificate with the federation document. It must contain the origin's signature, then exactly one cosignature less
-// than the quorum, of different regions sorted by name, and nothing else. It returns the checkpoint and the names of the regions that
-// cosigned. An error wraps [ErrCertificate] or [ErrOtherDocument].
+// Verify verifies a certificate with the federation document. It must contain the origin's signature, then exactly one
+// cosignature less than the quorum, of different regions sorted by name, and nothing else. It returns the checkpoint
+// and the names of the regions that cosigned. An error wraps [ErrCertificate] or [ErrOtherDocument].
 func Verify(certificate []byte, doc *federation.Document) (*checkpoint.Checkpoint, []string, error) {
 	c, _, err := readBody(certificate, doc)
 	if err != nil {
@@ -138,14 +148,17 @@ func open(text []byte, doc *federation.Document) (*checkpoint.Checkpoint, *note.
 	if len(text) > NoteBytesMax {
 		return nil, nil, fmt.Errorf("%w: %d bytes, at most %d", ErrCertificate, len(text), NoteBytesMax)
 	}
+
 	c, body, err := readBody(text, doc)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	policy, err := Policy(doc, c.Region())
 	if err != nil {
 		return nil, nil, err
 	}
+
 	_, n, err := torchwood.VerifyCheckpoint(text, policy)
 	if err != nil {
 		return nil, nil, fmt.Errorf("%w of %q at size %d: %w", ErrCertificate, c.Origin, c.Size, err)

@@ -44,12 +44,14 @@ func TestCertificate(t *testing.T) {
 			if err != nil || *got != *c {
 				t.Fatalf("read %+v: %v", got, err)
 			}
+
 			var want []string
 			for i := range fed.Document.Regions {
 				if r := fed.Document.Regions[i].Name; r != origin && len(want) < federation.Quorum(n)-1 {
 					want = append(want, r)
 				}
 			}
+
 			if !slices.Equal(cosigners, want) {
 				t.Errorf("cosigned by %v, want %v", cosigners, want)
 			}
@@ -64,7 +66,11 @@ func TestCertificate(t *testing.T) {
 func TestTooManyRegions(t *testing.T) {
 	fed := fsmtest.New(federation.RegionsMax, 1)
 	doc := *fed.Document
-	doc.Regions = append(slices.Clone(doc.Regions), federation.Region{Name: "s", LogKey: federation.Key{1}, CosignKey: federation.Key{2}})
+	doc.Regions = append(slices.Clone(doc.Regions), federation.Region{
+		Name:      "s",
+		LogKey:    federation.Key{1},
+		CosignKey: federation.Key{2},
+	})
 	if _, err := certificate.Policy(&doc, "r000"); !errors.Is(err, certificate.ErrCertificate) {
 		t.Errorf("150 regions: error %v", err)
 	}
@@ -83,10 +89,12 @@ func TestAssembleLeavesOut(t *testing.T) {
 	if _, cosigners, err := certificate.Verify(cert, fed.Document); err != nil || !slices.Equal(cosigners, []string{"c", "d"}) {
 		t.Errorf("cosigned by %v: %v", cosigners, err)
 	}
+
 	lines["c"] = lines["d"]
 	if _, err := certificate.Assemble(sign(t, fed, c), lines, fed.Document); !errors.Is(err, certificate.ErrTooFew) || !strings.Contains(err.Error(), `"b"`) {
 		t.Errorf("with one good line of two: %v", err)
 	}
+
 	for name, note := range map[string][]byte{
 		"a certificate":        cert,
 		"signed by another":    must[[]byte](t)(checkpoint.Sign(c, fed.LogKeys["b"])),
@@ -98,6 +106,7 @@ func TestAssembleLeavesOut(t *testing.T) {
 			t.Errorf("%s was taken for a checkpoint note", name)
 		}
 	}
+
 	if _, err := certificate.Assemble(sign(t, fed, c), testregion.Cosign(t, fed, c), raised(fed.Document)); !errors.Is(err, certificate.ErrOtherDocument) {
 		t.Errorf("under the next document: %v", err)
 	}
@@ -119,6 +128,7 @@ func TestCertificateRefused(t *testing.T) {
 	if !bytes.Equal(good, note(head, line("b"), line("c"))) {
 		t.Fatal("a certificate is the note and two lines")
 	}
+
 	for name, text := range map[string][]byte{
 		"one cosignature too few":                     note(head, line("b")),
 		"one cosignature too many":                    note(head, line("b"), line("c"), line("d")),
@@ -149,9 +159,11 @@ func TestCertificateRefused(t *testing.T) {
 			t.Errorf("%s: error %v", name, err)
 		}
 	}
+
 	if _, _, err := certificate.Verify(good, raised(fed.Document)); !errors.Is(err, certificate.ErrOtherDocument) {
 		t.Errorf("under the next document: %v", err)
 	}
+
 	changed := *fed.Document
 	changed.Constitution.Limits.OpenRegistration = true
 	if _, _, err := certificate.Verify(good, &changed); !errors.Is(err, certificate.ErrOtherDocument) {
@@ -161,7 +173,8 @@ func TestCertificateRefused(t *testing.T) {
 
 func bent(text []byte, before string) byte { return text[bytes.Index(text, []byte(before))-1] + 1 }
 
-// TestCertificateTwin puts random lines under a checkpoint, and compares Verify with a second, simpler implementation of the rules.
+// TestCertificateTwin puts random lines under a checkpoint, and compares Verify with a second, simpler implementation
+// of the rules.
 func TestCertificateTwin(t *testing.T) {
 	const kinds = 6
 	held, refused := 0, 0
@@ -171,13 +184,16 @@ func TestCertificateTwin(t *testing.T) {
 		origin := fed.Document.Regions[rapid.IntRange(0, n-1).Draw(rt, "origin")].Name
 		c := statement(fed, origin, 7)
 		text := sign(t, fed, c)
-		good, tainted, last := 0, false, ""
+		good := 0
+		tainted := false
+		last := ""
 		var regions []string
 		if rapid.Bool().Draw(rt, "quorum") { // exactly as many others as a valid certificate needs
 			regions = slices.DeleteFunc(fsmtest.RegionNames(n), func(name string) bool { return name == origin })[:federation.Quorum(n)-1]
 		} else {
 			regions = rapid.SliceOfN(rapid.SampledFrom(fsmtest.RegionNames(n)), 0, n+1).Draw(rt, "regions that sign")
 		}
+
 		for _, region := range regions {
 			key, body, v := fed.Cosign[region], c.Body(), must[*torchwood.CosignatureVerifier](t)(certificate.CosignVerifier("test/"+region, fed.Cosign[region].Public()))
 			switch rapid.IntRange(0, kinds-1).Draw(rt, "kind") {
@@ -186,11 +202,13 @@ func TestCertificateTwin(t *testing.T) {
 			case 1:
 				body, tainted = statement(fed, origin, 8).Body(), true
 			}
+
 			// The cosigners must be other regions, sorted and distinct.
 			tainted = tainted || region <= last || region == origin
 			good, last = good+1, region
 			text = append(text, foreignLine(v, key, body, nowSeconds)...)
 		}
+
 		want := !tainted && 1+good == federation.Quorum(n)
 		if _, _, err := certificate.Verify(text, fed.Document); (err == nil) != want {
 			rt.Fatalf("%d regions, %q: %v, want it to hold: %v", n, text, err, want)
@@ -201,6 +219,7 @@ func TestCertificateTwin(t *testing.T) {
 			refused++
 		}
 	})
+
 	if held < 3 || refused < 3 {
 		t.Errorf("%d held and %d were refused: too few of one", held, refused)
 	}

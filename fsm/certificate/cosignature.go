@@ -59,9 +59,9 @@ func (s cosigner) Sign(body []byte) ([]byte, error) {
 	return append(binary.BigEndian.AppendUint64(nil, uint64(s.unixSeconds)), signed[:]...), err //nolint:gosec // positive, see Cosign
 }
 
-// Cosign returns a region's cosignature of a checkpoint's body, as the signature line of a note with its newline. unixSeconds is the
-// current time. A region can't cosign its own checkpoint. If the region has a generation, region is <name>/<generation>, as in
-// [federation.Document.Origin].
+// Cosign returns a region's cosignature of a checkpoint's body, as the signature line of a note with its newline.
+// unixSeconds is the current time. A region can't cosign its own checkpoint. If the region has a generation, region is
+// <name>/<generation>, as in [federation.Document.Origin].
 func Cosign(body []byte, region string, key pci.Signer, unixSeconds int64) ([]byte, error) {
 	c, err := checkpoint.ParseBody(body)
 	if err != nil {
@@ -73,10 +73,12 @@ func Cosign(body []byte, region string, key pci.Signer, unixSeconds int64) ([]by
 	if unixSeconds < 1 || unixSeconds > unixSecondsMax {
 		return nil, fmt.Errorf("cosign: time %d is not from 1 to %d seconds", unixSeconds, int64(unixSecondsMax))
 	}
+
 	v, err := CosignVerifier(checkpoint.Origin(c.Federation(), region), key.Public())
 	if err != nil {
 		return nil, err
 	}
+
 	signed, err := note.Sign(&note.Note{Text: string(body)}, cosigner{v, key, unixSeconds})
 	if err != nil {
 		return nil, fmt.Errorf("cosign a checkpoint of %q: %w", c.Origin, err)
@@ -84,8 +86,8 @@ func Cosign(body []byte, region string, key pci.Signer, unixSeconds int64) ([]by
 	return signed[len(body)+1:], nil
 }
 
-// CheckCosignature verifies that the line is the region's cosignature of the body, and returns its time. An error wraps [ErrCosignature]
-// or [ErrOtherDocument].
+// CheckCosignature verifies that the line is the region's cosignature of the body, and returns its time. An error wraps
+// [ErrCosignature] or [ErrOtherDocument].
 func CheckCosignature(body, line []byte, doc *federation.Document, region string) (unixSeconds int64, err error) {
 	c, err := checkpoint.ParseBody(body)
 	if err != nil {
@@ -103,17 +105,21 @@ func checkLine(c *checkpoint.Checkpoint, body, line []byte, doc *federation.Docu
 	if !known || region == c.Region() {
 		return 0, fmt.Errorf("%w: %q is not another region of the document", ErrCosignature, region)
 	}
+
 	v, err := CosignVerifier(doc.Origin(region), r.CosignKey)
 	if err != nil {
 		return 0, err
 	}
+
 	n, err := openLine(body, line, v)
 	if err != nil {
 		return 0, fmt.Errorf("%w of region %q: %w", ErrCosignature, region, err)
 	}
+
 	at, err := torchwood.CosignatureTimestamp(n.Sigs[0])
 	if err != nil || at < 1 || at > unixSecondsMax {
-		return 0, fmt.Errorf("%w of region %q: its time is not from 1 to %d seconds", ErrCosignature, region, int64(unixSecondsMax))
+		return 0, fmt.Errorf("%w of region %q: its time is not from 1 to %d seconds",
+			ErrCosignature, region, int64(unixSecondsMax))
 	}
 	return at, nil
 }

@@ -26,6 +26,7 @@ func TestCosignature(t *testing.T) {
 	if !strings.HasPrefix(string(line), "— test/b ") || !bytes.HasSuffix(line, []byte("\n")) {
 		t.Errorf("the line is %q", line)
 	}
+
 	again := must[[]byte](t)(certificate.Cosign(c.Body(), "b", fed.Cosign["b"], nowSeconds+60))
 	if at, err := certificate.CheckCosignature(c.Body(), again, fed.Document, "b"); err != nil || at != nowSeconds+60 || bytes.Equal(line, again) {
 		t.Errorf("cosigned again a minute later: at %d: %v", at, err)
@@ -52,6 +53,7 @@ func TestCosignRefused(t *testing.T) {
 			t.Errorf("%s: cosigned as %q", name, line)
 		}
 	}
+
 	for _, at := range []int64{1, 1 << 40} {
 		line := must[[]byte](t)(certificate.Cosign(c.Body(), "b", fed.Cosign["b"], at))
 		if got, err := certificate.CheckCosignature(c.Body(), line, fed.Document, "b"); err != nil || got != at {
@@ -65,6 +67,7 @@ func TestCosignatureRefused(t *testing.T) {
 	c, other := statement(fed, "a", 7), statement(fed, "a", 8)
 	line := cosign(t, fed, c, "b")
 	foreign := fsmtest.New(4, 1, func(d *federation.Document) { d.Name = "other" })
+
 	// Sign with b's cosign key and name, but with the signature type of a log key (0x01).
 	asLog := statement(fed, "b", 7)
 	logLine := must[[]byte](t)(checkpoint.Sign(asLog, fed.Cosign["b"]))
@@ -75,27 +78,44 @@ func TestCosignatureRefused(t *testing.T) {
 		region     string
 		want       error
 	}{
-		"of another body":             {other.Body(), line, fed.Document, "b", certificate.ErrCosignature},
-		"as another region's":         {c.Body(), line, fed.Document, "c", certificate.ErrCosignature},
-		"as the origin's":             {c.Body(), line, fed.Document, "a", certificate.ErrCosignature},
-		"as a stranger's":             {c.Body(), line, fed.Document, "z", certificate.ErrCosignature},
-		"by another key":              {c.Body(), must[[]byte](t)(certificate.Cosign(c.Body(), "b", fed.Cosign["c"], nowSeconds)), fed.Document, "b", certificate.ErrCosignature},
-		"by the log key":              {c.Body(), must[[]byte](t)(certificate.Cosign(c.Body(), "b", fed.LogKeys["b"], nowSeconds)), fed.Document, "b", certificate.ErrCosignature},
-		"in the form of a log key":    {c.Body(), logLine, fed.Document, "b", certificate.ErrCosignature},
-		"no line":                     {c.Body(), nil, fed.Document, "b", certificate.ErrCosignature},
-		"no newline":                  {c.Body(), bytes.TrimSpace(line), fed.Document, "b", certificate.ErrCosignature},
-		"twice":                       {c.Body(), append(bytes.Clone(line), line...), fed.Document, "b", certificate.ErrCosignature},
-		"with another's line":         {c.Body(), append(bytes.Clone(line), cosign(t, fed, c, "c")...), fed.Document, "b", certificate.ErrCosignature},
-		"too long":                    {c.Body(), append(bytes.Repeat([]byte("x"), certificate.LineBytesMax), '\n'), fed.Document, "b", certificate.ErrCosignature},
-		"under the next document":     {c.Body(), line, raised(fed.Document), "b", certificate.ErrOtherDocument},
-		"under another federation's":  {c.Body(), line, foreign.Document, "b", certificate.ErrOtherDocument},
-		"of no checkpoint":            {[]byte("hello\n"), line, fed.Document, "b", certificate.ErrCosignature},
-		"of a body with an extension": {append(c.Body(), "more\n"...), line, fed.Document, "b", certificate.ErrCosignature},
+		"of another body":     {other.Body(), line, fed.Document, "b", certificate.ErrCosignature},
+		"as another region's": {c.Body(), line, fed.Document, "c", certificate.ErrCosignature},
+		"as the origin's":     {c.Body(), line, fed.Document, "a", certificate.ErrCosignature},
+		"as a stranger's":     {c.Body(), line, fed.Document, "z", certificate.ErrCosignature},
+		"by another key": {
+			c.Body(), must[[]byte](t)(certificate.Cosign(c.Body(), "b", fed.Cosign["c"], nowSeconds)), fed.Document,
+			"b", certificate.ErrCosignature,
+		},
+		"by the log key": {
+			c.Body(), must[[]byte](t)(certificate.Cosign(c.Body(), "b", fed.LogKeys["b"], nowSeconds)), fed.Document,
+			"b", certificate.ErrCosignature,
+		},
+		"in the form of a log key": {c.Body(), logLine, fed.Document, "b", certificate.ErrCosignature},
+		"no line":                  {c.Body(), nil, fed.Document, "b", certificate.ErrCosignature},
+		"no newline":               {c.Body(), bytes.TrimSpace(line), fed.Document, "b", certificate.ErrCosignature},
+		"twice": {
+			c.Body(), append(bytes.Clone(line), line...), fed.Document, "b", certificate.ErrCosignature,
+		},
+		"with another's line": {
+			c.Body(), append(bytes.Clone(line), cosign(t, fed, c, "c")...), fed.Document, "b",
+			certificate.ErrCosignature,
+		},
+		"too long": {
+			c.Body(), append(bytes.Repeat([]byte("x"), certificate.LineBytesMax), '\n'), fed.Document, "b",
+			certificate.ErrCosignature,
+		},
+		"under the next document":    {c.Body(), line, raised(fed.Document), "b", certificate.ErrOtherDocument},
+		"under another federation's": {c.Body(), line, foreign.Document, "b", certificate.ErrOtherDocument},
+		"of no checkpoint":           {[]byte("hello\n"), line, fed.Document, "b", certificate.ErrCosignature},
+		"of a body with an extension": {
+			append(c.Body(), "more\n"...), line, fed.Document, "b", certificate.ErrCosignature,
+		},
 	} {
 		if _, err := certificate.CheckCosignature(tt.body, tt.line, tt.doc, tt.region); !errors.Is(err, tt.want) {
 			t.Errorf("%s: error %v, want %v", name, err, tt.want)
 		}
 	}
+
 	// A change of any byte must invalidate the line.
 	for i := range line {
 		bent := bytes.Clone(line)

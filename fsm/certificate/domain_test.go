@@ -27,8 +27,9 @@ func (s *spy) Sign(message []byte) ([64]byte, error) {
 	return s.Signer.Sign(message)
 }
 
-// TestCosignKeySignsDistinctMessages: the key signs envelopes for a parent, besides its statements for other regions. Each message is
-// a digest of 32 bytes or a longer text, and the texts, and the inputs of the digests, begin differently.
+// TestCosignKeySignsDistinctMessages: the key signs envelopes for a parent, besides its statements for other regions.
+// Each message is a digest of 32 bytes or a longer text, and the texts, and the inputs of the digests, begin
+// differently.
 func TestCosignKeySignsDistinctMessages(t *testing.T) {
 	c := fsmtest.NewChild("leaf", 4)
 	key := &spy{Signer: c.Cosign["b"]}
@@ -40,7 +41,13 @@ func TestCosignKeySignsDistinctMessages(t *testing.T) {
 		t.Errorf("for an envelope, the key signs %x", key.message)
 	}
 
-	refusal := &certificate.SignedRefusal{Region: "b", Origin: "leaf/a", Document: 1, Size: 1, Code: certificate.RefusedTime}
+	refusal := &certificate.SignedRefusal{
+		Region:   "b",
+		Origin:   "leaf/a",
+		Document: 1,
+		Size:     1,
+		Code:     certificate.RefusedTime,
+	}
 	signed := must[[]byte](t)(refusal.Sign(key))
 	if digest := blake3.Sum256(append([]byte("bizra-refusal-v1:"), signed[1+ed25519.SignatureSize:]...)); !bytes.Equal(key.message, digest[:]) {
 		t.Errorf("for a refusal, the key signs %x", key.message)

@@ -20,30 +20,36 @@ func NewBundle(v *fsm.View, seal *fsm.Seal, index int64) (*Bundle, error) {
 // NewAnchorChain returns the chain of a root: the certificate of a seal with its documents, and no anchors.
 func NewAnchorChain(v *fsm.View, seal *fsm.Seal) (c *AnchorChain, err error) {
 	c = new(AnchorChain)
-	if c.Certificate, err = v.Certificate(seal.Number); err == nil {
+	c.Certificate, err = v.Certificate(seal.Number)
+	if err == nil {
 		c.Documents, err = documentsFor(v, seal.Document)
 	}
 	return c, err
 }
 
-// documentsFor returns the documents of a bundle whose certificate names a version. If they do not fit, it leaves out the oldest ones.
+// documentsFor returns the documents of a bundle whose certificate names a version. If they do not fit, it leaves out
+// the oldest ones.
 func documentsFor(v *fsm.View, version int64) (list []fsm.Adoption, err error) {
 	size := 0
 	add := func(a *fsm.Adoption) bool {
-		if size += len(a.Document); size > DocumentsBytesMax {
+		size += len(a.Document)
+		if size > DocumentsBytesMax {
 			return false
 		}
 		list = append(list, *a)
 		return true
 	}
+
 	err = v.Adoptions(func(a *fsm.Adoption) bool { return a.Version > version || add(a) })
 	if err != nil || len(list) == 0 {
 		return nil, err
 	}
+
 	oldest, err := federation.Parse(list[len(list)-1].Document)
 	if err != nil {
 		return nil, err
 	}
+
 	before, err := v.DocumentText(oldest.Previous)
 	if err != nil {
 		return nil, err
@@ -52,6 +58,7 @@ func documentsFor(v *fsm.View, version int64) (list []fsm.Adoption, err error) {
 		first := &list[len(list)-1]
 		first.Decision, first.Proof = nil, nil // nothing in the bundle can verify them
 	}
+
 	slices.Reverse(list)
 	return list, nil
 }

@@ -24,7 +24,8 @@ func vkey(name string, kind byte, key federation.Key) string {
 	return fmt.Sprintf("%s+%x+%s", name, hash[:4], base64.StdEncoding.EncodeToString(tagged))
 }
 
-// TestGoNoteOpensCertificate checks that Go's own note package can open a certificate with verifiers made from the document's keys.
+// TestGoNoteOpensCertificate checks that Go's own note package can open a certificate with verifiers made from the
+// document's keys.
 func TestGoNoteOpensCertificate(t *testing.T) {
 	fed := fsmtest.New(7, 1)
 	c := statement(fed, "c", 7)
@@ -38,10 +39,12 @@ func TestGoNoteOpensCertificate(t *testing.T) {
 			verifiers = append(verifiers, must[*torchwood.CosignatureVerifier](t)(torchwood.NewCosignatureVerifier(vkey("test/"+r.Name, 4, r.CosignKey))))
 		}
 	}
+
 	n, err := note.Open(cert, note.VerifierList(verifiers...))
 	if err != nil || len(n.Sigs) != 5 || len(n.UnverifiedSigs) != 0 || n.Text != string(c.Body()) {
 		t.Fatalf("note %+v: %v", n, err)
 	}
+
 	// Go's tlog must be able to parse the first lines of the checkpoint.
 	tree, err := tlog.ParseTree([]byte("go.sum database tree\n" + strings.Join(strings.SplitAfter(n.Text, "\n")[1:3], "")))
 	if err != nil || tree.N != c.Size || tree.Hash != tlog.Hash(c.Root) {
@@ -49,8 +52,8 @@ func TestGoNoteOpensCertificate(t *testing.T) {
 	}
 }
 
-// TestTorchwoodPolicyAcceptsCertificate writes a policy file from the document, in the format that witnesses and monitors use.
-// The policy must accept a certificate, but not one with fewer signatures.
+// TestTorchwoodPolicyAcceptsCertificate writes a policy file from the document, in the format that witnesses and
+// monitors use. The policy must accept a certificate, but not one with fewer signatures.
 func TestTorchwoodPolicyAcceptsCertificate(t *testing.T) {
 	fed := fsmtest.New(4, 1)
 	c := statement(fed, "a", 7)
@@ -64,6 +67,7 @@ func TestTorchwoodPolicyAcceptsCertificate(t *testing.T) {
 		fmt.Fprintf(&text, "witness %s %s\n", r.Name, vkey("test/"+r.Name, 4, r.CosignKey))
 		fmt.Fprintf(&names, " %s", r.Name)
 	}
+
 	fmt.Fprintf(&text, "group others %d%s\nquorum others\n", federation.Quorum(4)-1, names.String())
 	policy := must[torchwood.Policy](t)(torchwood.ParsePolicy([]byte(text.String())))
 	got, n, err := torchwood.VerifyCheckpoint(testregion.Certify(t, fed, c), policy)
@@ -73,6 +77,7 @@ func TestTorchwoodPolicyAcceptsCertificate(t *testing.T) {
 	if _, _, err := torchwood.VerifyCheckpoint(append(sign(t, fed, c), cosign(t, fed, c, "b")...), policy); err == nil {
 		t.Error("it accepts one cosignature where two are needed")
 	}
+
 	// The policy of this package must be valid for torchwood, too.
 	own := must[torchwood.Policy](t)(certificate.Policy(fed.Document, "a"))
 	if _, _, err := torchwood.VerifyCheckpoint(testregion.Certify(t, fed, c), own); err != nil {

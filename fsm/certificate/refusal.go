@@ -39,8 +39,8 @@ var codePattern = regexp.MustCompile(`^[a-z-]{1,32}$`)
 // ErrRefusal means that a refusal is malformed or not signed by its region.
 var ErrRefusal = errors.New("not a refusal")
 
-// SignedRefusal is a region's signed reason for not cosigning a checkpoint. It proves nothing against the origin, but it tells operators
-// where to look.
+// SignedRefusal is a region's signed reason for not cosigning a checkpoint. It proves nothing against the origin, but
+// it tells operators where to look.
 type SignedRefusal struct {
 	_          struct{} `cbor:",toarray"`
 	Region     string   // that refuses
@@ -69,12 +69,15 @@ func (r *SignedRefusal) check() error {
 	case !codePattern.MatchString(r.Code):
 		return fmt.Errorf("%w: code %.40q does not match %s", ErrRefusal, r.Code, codePattern)
 	case !detailOK:
-		return fmt.Errorf("%w: the detail must be at most %d bytes without control characters", ErrRefusal, DetailBytesMax)
+		return fmt.Errorf("%w: the detail must be at most %d bytes without control characters",
+			ErrRefusal, DetailBytesMax)
 	}
+
 	return nil
 }
 
-// signed returns the refusal in core deterministic CBOR, and the digest to sign: BLAKE3-256("bizra-refusal-v1:" ‖ CBOR).
+// signed returns the refusal in core deterministic CBOR, and the digest to sign: BLAKE3-256("bizra-refusal-v1:" ‖
+// CBOR).
 func (r *SignedRefusal) signed() (content []byte, digest [32]byte, err error) {
 	if err := r.check(); err != nil {
 		return nil, digest, err
@@ -105,10 +108,12 @@ func OpenRefusal(data []byte, doc *federation.Document) (*SignedRefusal, error) 
 	if data[0] != refusalVersion {
 		return nil, fmt.Errorf("%w: version %d is not supported, only %d", ErrRefusal, data[0], refusalVersion)
 	}
+
 	r := &SignedRefusal{}
 	if err := Unmarshal(data[head:], r, ErrRefusal); err != nil {
 		return nil, err
 	}
+
 	_, digest, err := r.signed()
 	if err != nil {
 		return nil, err
@@ -116,6 +121,7 @@ func OpenRefusal(data []byte, doc *federation.Document) (*SignedRefusal, error) 
 	if name, _, _ := strings.Cut(r.Origin, "/"); name != doc.Name || r.Document != doc.Version {
 		return nil, fmt.Errorf("refusal of %q: %w: version %d of %q", r.Origin, ErrOtherDocument, r.Document, name)
 	}
+
 	region, known := doc.Region(r.Region)
 	if !known || !ed25519.Verify(region.CosignKey[:], digest[:], data[1:head]) {
 		return nil, fmt.Errorf("%w: it is not signed by region %q", ErrRefusal, r.Region)

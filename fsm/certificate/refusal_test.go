@@ -25,6 +25,7 @@ func TestRefusal(t *testing.T) {
 	if err != nil || *got != *refusal(fed) {
 		t.Fatalf("read %+v: %v", got, err)
 	}
+
 	for i := range data {
 		changed := bytes.Clone(data)
 		changed[i] ^= 1
@@ -32,13 +33,17 @@ func TestRefusal(t *testing.T) {
 			t.Errorf("byte %d changed, and it opens", i)
 		}
 	}
+
 	for name, text := range map[string][]byte{
-		"nothing": nil, "a byte more": append(bytes.Clone(data), 0), "a byte less": data[:len(data)-1], "the signature alone": data[:65],
-		"too long":         append(bytes.Clone(data), make([]byte, certificate.RefusalBytesMax)...),
-		"by another key":   must[[]byte](t)(refusal(fed).Sign(fed.Cosign["c"])),
-		"by the log key":   must[[]byte](t)(refusal(fed).Sign(fed.LogKeys["b"])),
-		"by a stranger":    must[[]byte](t)(func() *certificate.SignedRefusal { r := refusal(fed); r.Region = "z"; return r }().Sign(fed.Cosign["b"])),
-		"a longer integer": bytes.Replace(data, []byte{0x01, 0x07, 0x58, 0x20}, []byte{0x18, 0x01, 0x07, 0x58, 0x20}, 1),
+		"nothing":             nil,
+		"a byte more":         append(bytes.Clone(data), 0),
+		"a byte less":         data[:len(data)-1],
+		"the signature alone": data[:65],
+		"too long":            append(bytes.Clone(data), make([]byte, certificate.RefusalBytesMax)...),
+		"by another key":      must[[]byte](t)(refusal(fed).Sign(fed.Cosign["c"])),
+		"by the log key":      must[[]byte](t)(refusal(fed).Sign(fed.LogKeys["b"])),
+		"by a stranger":       must[[]byte](t)(func() *certificate.SignedRefusal { r := refusal(fed); r.Region = "z"; return r }().Sign(fed.Cosign["b"])),
+		"a longer integer":    bytes.Replace(data, []byte{0x01, 0x07, 0x58, 0x20}, []byte{0x18, 0x01, 0x07, 0x58, 0x20}, 1),
 	} {
 		if bytes.Equal(text, data) {
 			t.Fatalf("%s: the case changes nothing", name)
@@ -47,6 +52,7 @@ func TestRefusal(t *testing.T) {
 			t.Errorf("%s: error %v", name, err)
 		}
 	}
+
 	if _, err := certificate.OpenRefusal(data, raised(fed.Document)); !errors.Is(err, certificate.ErrOtherDocument) {
 		t.Errorf("under the next document: %v", err)
 	}
@@ -61,8 +67,14 @@ func TestRefusalLimits(t *testing.T) {
 		ok     bool
 	}{
 		{"of a later generation", func(r *certificate.SignedRefusal) { r.Origin = "test/a/2" }, true},
-		{"a longest detail", func(r *certificate.SignedRefusal) { r.Detail = strings.Repeat("x", certificate.DetailBytesMax) }, true},
-		{"a detail too long", func(r *certificate.SignedRefusal) { r.Detail = strings.Repeat("x", certificate.DetailBytesMax+1) }, false},
+		{
+			"a longest detail",
+			func(r *certificate.SignedRefusal) { r.Detail = strings.Repeat("x", certificate.DetailBytesMax) }, true,
+		},
+		{
+			"a detail too long",
+			func(r *certificate.SignedRefusal) { r.Detail = strings.Repeat("x", certificate.DetailBytesMax+1) }, false,
+		},
 		{"a detail of two lines", func(r *certificate.SignedRefusal) { r.Detail = "a\nb" }, false},
 		{"a detail that is not text", func(r *certificate.SignedRefusal) { r.Detail = "\xff" }, false},
 		{"no detail", func(r *certificate.SignedRefusal) { r.Detail = "" }, true},

@@ -42,8 +42,8 @@ type Step struct {
 // BundleReport is the result of verifying a bundle. The fields that a failed step would have set are nil.
 type BundleReport struct {
 	Steps []Step
-	// Path leads from the trusted federation to the ledger of the entry. Only the signatures of its first level were verified. It has one
-	// level if the entry is the trusted federation's own.
+	// Path leads from the trusted federation to the ledger of the entry. Only the signatures of its first level were
+	// verified. It has one level if the entry is the trusted federation's own.
 	Path       Path
 	Above      int                    // levels of the bundle above the trusted federation. They were not verified, and are not in Path
 	Checkpoint *checkpoint.Checkpoint // of the last level. A child can choose any origin line, so only Path names the ledger
@@ -72,9 +72,9 @@ func (v *BundleReport) Err() error {
 
 // VerifyBundle verifies the bundle of one of the federation's own entries, with its document alone.
 //
-// A valid bundle proves that the origin recorded the entry with this outcome, and that a quorum of regions executed the ledger up to the
-// certificate with the same result. It relies on the regions for having checked that the key belongs to the agent and that no gate refuses
-// the proof. Nobody can check the log time.
+// A valid bundle proves that the origin recorded the entry with this outcome, and that a quorum of regions executed the
+// ledger up to the certificate with the same result. It relies on the regions for having checked that the key belongs
+// to the agent and that no gate refuses the proof. Nobody can check the log time.
 //
 // The entry of a federation below that of doc is not valid here, see [VerifyBundleOf].
 func VerifyBundle(text []byte, doc *federation.Document) *BundleReport {
@@ -96,13 +96,17 @@ func VerifyBundleOf(text []byte, doc *federation.Document, expected string) *Bun
 		a.bundle = b
 		return fmt.Sprintf("%d bytes, strictly parsed", len(text)), nil
 	})
+
 	if a.bundle == nil {
 		return a.report
 	}
-	a.top, a.documents = a.bundle.Certificate, a.bundle.Documents
+
+	a.top = a.bundle.Certificate
+	a.documents = a.bundle.Documents
 	if len(a.bundle.Anchors) > 0 {
 		a.step("anchors", "that each anchor was accepted, and its path in the parent's ledger", "the root in the certificate above it", a.anchors)
 	}
+
 	a.step("document", "the federation document that the certificate names", fmt.Sprintf("the given document, version %d of %q", doc.Version, doc.Name), a.document)
 	a.step("certificate", "the signatures of the origin and of the regions that executed its ledger again", fmt.Sprintf("the document's keys, %d of %d regions needed",
 		federation.Quorum(len(doc.Regions)), len(doc.Regions)), a.certificate)
@@ -136,7 +140,8 @@ func (a *audit) step(name, checked, against string, run func() (string, error)) 
 	s := Step{Name: name, Checked: checked, Against: against, Status: NotChecked, Result: "an earlier step failed"}
 	if !a.failed {
 		result, err := run()
-		s.Status, s.Result = Holds, result
+		s.Status = Holds
+		s.Result = result
 		if err != nil {
 			s.Status, s.Result, a.failed = Fails, err.Error(), true
 		}
@@ -144,18 +149,24 @@ func (a *audit) step(name, checked, against string, run func() (string, error)) 
 	a.report.Steps = append(a.report.Steps, s)
 }
 
-// anchors follows the anchors, and finds the first level that names the trusted document. If none does, the root may name a later version.
+// anchors follows the anchors, and finds the first level that names the trusted document. If none does, the root may
+// name a later version.
 func (a *audit) anchors() (string, error) {
 	path, err := a.bundle.Chain().Path()
 	if err != nil {
 		return "", err
 	}
+
 	above := max(0, slices.IndexFunc(path, func(l Level) bool { return l.Checkpoint.DocumentDigest == a.doc.Digest() }))
-	a.report.Above, a.top, a.below = above, path[above].certificate, path[above+1:]
+	a.report.Above = above
+	a.top = path[above].certificate
+	a.below = path[above+1:]
 	if above > 0 {
 		a.documents = nil
 	}
-	return fmt.Sprintf("they connect %d levels; the next steps verify level %d with the given document", len(path), above+1), nil
+
+	return fmt.Sprintf("they connect %d levels; the next steps verify level %d with the given document",
+		len(path), above+1), nil
 }
 
 // path refuses an entry of a ledger that the caller does not expect. A single operator can add a child that has no
@@ -181,8 +192,10 @@ func (a *audit) document() (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("%w: %w", ErrCertificate, err)
 	}
+
 	was, foreign := a.doc.Version, c.Federation() != a.doc.Name
-	if a.doc, err = follow(a.doc, c.Document, a.documents); err == nil {
+	a.doc, err = follow(a.doc, c.Document, a.documents)
+	if err == nil {
 		err = CheckDocument(c, a.doc)
 	}
 	if err != nil && len(a.below) > 0 {
@@ -190,6 +203,7 @@ func (a *audit) document() (string, error) {
 	} else if err != nil && foreign {
 		err = fmt.Errorf("%w. Use that federation's document. For the root's document of its tree, save the bundle with --root", err)
 	}
+
 	if err != nil {
 		return "", err
 	}
@@ -204,18 +218,23 @@ func (a *audit) certificate() (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	a.report.Path = append(Path{{Checkpoint: c, Cosigners: cosigners}}, a.below...)
 	last := a.report.Path[len(a.below)]
-	a.report.Checkpoint, a.report.Cosigners = last.Checkpoint, last.Cosigners
+	a.report.Checkpoint = last.Checkpoint
+	a.report.Cosigners = last.Cosigners
 	by := "no cosignatures needed"
 	if len(cosigners) > 0 {
 		by = "cosigned by " + strings.Join(cosigners, ", ")
 	}
-	return fmt.Sprintf("signed by %s, %s: %d entries, log time %s", c.Region(), by, c.Size, outcome.Time(c.TimeMillis)), nil
+
+	return fmt.Sprintf("signed by %s, %s: %d entries, log time %s",
+		c.Region(), by, c.Size, outcome.Time(c.TimeMillis)), nil
 }
 
 func (a *audit) inclusion() (string, error) {
-	in, c := a.bundle.Entry, a.report.Checkpoint
+	in := a.bundle.Entry
+	c := a.report.Checkpoint
 	if err := in.check(c); err != nil {
 		return "", err
 	}
@@ -234,12 +253,14 @@ func (in Included) entry(c *checkpoint.Checkpoint) (*fsm.Entry, error) {
 	case err != nil:
 		return nil, err
 	case e.Region != c.Region() || e.Index != in.Index:
-		return nil, fmt.Errorf("it says that it is entry %d of region %q, but it is entry %d of region %q", e.Index, e.Region, in.Index, c.Region())
+		return nil, fmt.Errorf("it says that it is entry %d of region %q, but it is entry %d of region %q",
+			e.Index, e.Region, in.Index, c.Region())
 	case e.TimeMillis > c.TimeMillis:
 		return nil, fmt.Errorf("its time, %s, is after the checkpoint's log time", outcome.Time(e.TimeMillis))
 	case e.Outcome.Head != "" && (e.Envelope == nil || e.Outcome.Head != fmt.Sprintf("%x", e.Envelope.Digest())):
 		return nil, fmt.Errorf("its head, %.64q, is not the digest of its proof", e.Outcome.Head)
 	}
+
 	return e, nil
 }
 
@@ -248,19 +269,23 @@ func (a *audit) entry() (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	a.report.Entry = e
 	of := "region " + e.Region
 	if len(a.below) > 0 {
 		of = a.report.Path.String()
 	}
+
 	told := fmt.Sprintf("entry %d of %s at %s: ", e.Index, of, outcome.Time(e.ClockMillis()))
 	if e.Envelope == nil {
 		return told + fmt.Sprintf("%s, document version %d", e.Kind, e.Outcome.Document), nil
 	}
+
 	told += fmt.Sprintf("%s by %s: ", e.Envelope.Payload.Action, e.Envelope.Sender.AgentID)
 	if e.Outcome.Code != pci.Success {
 		return told + fmt.Sprintf("refused, %v (%s)", e.Outcome.Code, e.Outcome.Reason), nil
 	}
+
 	told += "accepted"
 	if e.Outcome.Head != "" {
 		told += fmt.Sprintf(", session %s is %s, head %s", e.Outcome.Session, e.Outcome.State, e.Outcome.Head)
@@ -295,10 +320,12 @@ func (a *audit) state() (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	a.report.Session = s
 	if len(s.Tips) == 0 {
 		return fmt.Sprintf("session %s had ended at node %v (%v)", s.ID, s.Last.Hash, s.Last.State), nil
 	}
+
 	heads := make([]string, 0, len(s.Tips))
 	for _, t := range s.Tips {
 		heads = append(heads, fmt.Sprintf("%v (%v)", t.Hash, t.State))

@@ -39,14 +39,17 @@ func TestWitnesses(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	served := certificate.WithWitnesses(cert, lines...)
 	if _, _, err := certificate.Verify(served, fed.Document); !errors.Is(err, certificate.ErrCertificate) {
 		t.Errorf("with outsiders' lines it passes for a certificate: %v", err)
 	}
+
 	got, at, cosigners, err := certificate.WithoutWitnesses(served, fed.Document)
 	if err != nil || !bytes.Equal(got, cert) || *at != *c || len(cosigners) != 2 {
 		t.Fatalf("without them it is %q of %v: %v", got, cosigners, err)
 	}
+
 	// A verifier that requires these witnesses needs nothing else of this project.
 	policy := torchwood.ThresholdPolicy(3, torchwood.OriginPolicy("test/a"), torchwood.SingleVerifierPolicy(one.Verifier()), torchwood.SingleVerifierPolicy(two.Verifier()))
 	if _, _, err := torchwood.VerifyCheckpoint(served, policy); err != nil {
@@ -69,24 +72,33 @@ func TestWitnessRefused(t *testing.T) {
 		witness note.Verifier
 		want    error
 	}{
-		"another's line":         {line, other.Verifier(), certificate.ErrWitness},
-		"of another body":        {witnessed(t, statement(fed, "a", 8).Body(), w), w.Verifier(), certificate.ErrWitness},
-		"two lines":              {append(bytes.Clone(line), line...), w.Verifier(), certificate.ErrWitness},
-		"no line":                {nil, w.Verifier(), certificate.ErrWitness},
-		"under a region's name":  {witnessed(t, c.Body(), region), region.Verifier(), certificate.ErrWitness},
-		"too long":               {append(bytes.Repeat([]byte("x"), certificate.LineBytesMax), '\n'), w.Verifier(), certificate.ErrWitness},
-		"with bits past its end": {append(append(bytes.Clone(line[:len(line)-4]), line[len(line)-4]+1), "==\n"...), w.Verifier(), certificate.ErrWitness},
+		"another's line": {line, other.Verifier(), certificate.ErrWitness},
+		"of another body": {
+			witnessed(t, statement(fed, "a", 8).Body(), w), w.Verifier(), certificate.ErrWitness,
+		},
+		"two lines":             {append(bytes.Clone(line), line...), w.Verifier(), certificate.ErrWitness},
+		"no line":               {nil, w.Verifier(), certificate.ErrWitness},
+		"under a region's name": {witnessed(t, c.Body(), region), region.Verifier(), certificate.ErrWitness},
+		"too long": {
+			append(bytes.Repeat([]byte("x"), certificate.LineBytesMax), '\n'), w.Verifier(), certificate.ErrWitness,
+		},
+		"with bits past its end": {
+			append(append(bytes.Clone(line[:len(line)-4]), line[len(line)-4]+1), "==\n"...), w.Verifier(),
+			certificate.ErrWitness,
+		},
 	} {
 		if err := certificate.CheckWitness(cert, tt.line, tt.witness, fed.Document); !errors.Is(err, tt.want) {
 			t.Errorf("%s: error %v", name, err)
 		}
 	}
+
 	if err := certificate.CheckWitness(cert, line, w.Verifier(), raised(fed.Document)); !errors.Is(err, certificate.ErrOtherDocument) {
 		t.Errorf("under the next document: %v", err)
 	}
 }
 
-// TestWitnessesHaveNoRoom checks that certificates of large federations have no room for witnesses, because a note has at most 100 lines.
+// TestWitnessesHaveNoRoom checks that certificates of large federations have no room for witnesses, because a note has
+// at most 100 lines.
 func TestWitnessesHaveNoRoom(t *testing.T) {
 	for regions, room := range map[int]int{4: 97, 147: 1, 149: 0} {
 		fed := fsmtest.New(regions, 1)
@@ -96,6 +108,7 @@ func TestWitnessesHaveNoRoom(t *testing.T) {
 		for i := range 100 {
 			lines = append(lines, witnessed(t, c.Body(), outside(t, fmt.Sprintf("witness.example/%d", i))))
 		}
+
 		served := certificate.WithWitnesses(cert, lines...)
 		if got := bytes.Count(served, []byte("— witness")); got != room {
 			t.Errorf("%d regions: %d witnesses, want %d", regions, got, room)

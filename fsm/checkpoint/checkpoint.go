@@ -16,7 +16,8 @@ import (
 const (
 	// BodyBytesMax is the most bytes in a body: two names of 63 bytes, three hashes in base64, four numbers.
 	BodyBytesMax = 512
-	// numberMax is the largest integer that every JSON reader represents exactly. It limits times and document versions.
+	// numberMax is the largest integer that every JSON reader represents exactly. It limits times and document
+	// versions.
 	numberMax = 1 << 53
 	bodyLines = 6
 )
@@ -35,7 +36,8 @@ type Checkpoint struct {
 	DocumentDigest [32]byte
 }
 
-// Origin returns the origin line of a region's ledger, <federation>/<region>. The key that signs the ledger has the same name.
+// Origin returns the origin line of a region's ledger, <federation>/<region>. The key that signs the ledger has the
+// same name.
 //
 // From the region's second generation on, the origin line has a third part: see [federation.Document.Origin].
 func Origin(federation, region string) string { return federation + "/" + region }
@@ -76,12 +78,19 @@ func ParseBody(body []byte) (*Checkpoint, error) {
 	if len(body) > BodyBytesMax {
 		return nil, fmt.Errorf("%w: %d bytes, at most %d", ErrBody, len(body), BodyBytesMax)
 	}
+
 	lines := strings.Split(string(body), "\n")
 	if len(lines) != bodyLines+1 || lines[bodyLines] != "" {
 		return nil, fmt.Errorf("%w: it must have %d lines, each ended by a newline", ErrBody, bodyLines)
 	}
+
 	r := reader{}
-	c := &Checkpoint{Origin: r.origin(lines[0]), Size: r.number("size", lines[1], 1, ledger.SizeMax), Root: r.hash("root", lines[2])}
+	c := &Checkpoint{
+		Origin: r.origin(lines[0]),
+		Size:   r.number("size", lines[1], 1, ledger.SizeMax),
+		Root:   r.hash("root", lines[2]),
+	}
+
 	c.State = r.hash("state", r.after("state ", lines[3]))
 	c.TimeMillis = r.number("time", r.after("time ", lines[4]), 0, numberMax)
 	version, digest, _ := strings.Cut(r.after("federation ", lines[5]), " ")

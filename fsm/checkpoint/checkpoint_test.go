@@ -41,10 +41,15 @@ func TestBodyRoundTrip(t *testing.T) {
 		name := rapid.StringMatching(`[a-z0-9.-]{1,63}`)
 		hash := func() [32]byte { return [32]byte(rapid.SliceOfN(rapid.Byte(), 32, 32).Draw(t, "hash")) }
 		c := checkpoint.Checkpoint{
-			Origin: name.Draw(t, "federation") + "/" + name.Draw(t, "region"),
-			Size:   rapid.Int64Range(1, ledger.SizeMax).Draw(t, "size"), Root: hash(), State: hash(),
-			TimeMillis: rapid.Int64Range(0, 1<<53).Draw(t, "time"), Document: rapid.Int64Range(1, 1<<53).Draw(t, "document"), DocumentDigest: hash(),
+			Origin:         name.Draw(t, "federation") + "/" + name.Draw(t, "region"),
+			Size:           rapid.Int64Range(1, ledger.SizeMax).Draw(t, "size"),
+			Root:           hash(),
+			State:          hash(),
+			TimeMillis:     rapid.Int64Range(0, 1<<53).Draw(t, "time"),
+			Document:       rapid.Int64Range(1, 1<<53).Draw(t, "document"),
+			DocumentDigest: hash(),
 		}
+
 		got, err := checkpoint.ParseBody(c.Body())
 		if err != nil || *got != c {
 			t.Fatalf("read %+v as %+v: %v", c, got, err)
@@ -61,10 +66,16 @@ func TestBodyLimits(t *testing.T) {
 	}{
 		{"as it is", func(*checkpoint.Checkpoint) {}, true},
 		{"longest of everything", func(c *checkpoint.Checkpoint) {
-			c.Origin, c.Size, c.TimeMillis, c.Document = long+"/"+long, ledger.SizeMax, 1<<53, 1<<53
+			c.Origin = long + "/" + long
+			c.Size = ledger.SizeMax
+			c.TimeMillis = 1 << 53
+			c.Document = 1 << 53
 		}, true},
 		{"a name that is one byte too long", func(c *checkpoint.Checkpoint) { c.Origin = long + "n/a" }, false},
-		{"a region's name that is one byte too long", func(c *checkpoint.Checkpoint) { c.Origin = "test/n" + long }, false},
+		{
+			"a region's name that is one byte too long", func(c *checkpoint.Checkpoint) { c.Origin = "test/n" + long },
+			false,
+		},
 		{"no region", func(c *checkpoint.Checkpoint) { c.Origin = "test" }, false},
 		{"two slashes", func(c *checkpoint.Checkpoint) { c.Origin = "test/a/b" }, false},
 		{"a generation", func(c *checkpoint.Checkpoint) { c.Origin = "test/a/2" }, true},
@@ -133,16 +144,19 @@ func TestNote(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	got, err := checkpoint.Open(signed, "test/a", key.Public())
 	if err != nil || *got != *example() {
 		t.Fatalf("opened %+v: %v", got, err)
 	}
+
 	// The verifier key format of Go's checksum database must work, too.
 	pub := key.Public()
 	vkey, err := note.NewEd25519VerifierKey("test/a", pub[:])
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	v, err := note.NewVerifier(vkey)
 	if err != nil {
 		t.Fatal(err)
@@ -155,7 +169,10 @@ func TestNote(t *testing.T) {
 func TestNoteLimit(t *testing.T) {
 	long := strings.Repeat("n", 63)
 	c := example()
-	c.Origin, c.Size, c.TimeMillis, c.Document = long+"/"+long, ledger.SizeMax, 1<<53, 1<<53
+	c.Origin = long + "/" + long
+	c.Size = ledger.SizeMax
+	c.TimeMillis = 1 << 53
+	c.Document = 1 << 53
 	key := fsmtest.Key("a-log")
 	signed, err := checkpoint.Sign(c, key)
 	if err != nil || len(signed) > checkpoint.NoteBytesMax {
@@ -175,12 +192,14 @@ func TestNoteRefused(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	foreign := *example()
 	foreign.Origin = "test/b"
 	ofB, err := checkpoint.Sign(&foreign, key)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	line := signed[bytes.Index(signed, []byte("\n\n"))+2:]
 	lineOfB := ofB[bytes.Index(ofB, []byte("\n\n"))+2:]
 	raw := bytes.Clone(line)
@@ -188,8 +207,10 @@ func TestNoteRefused(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	// A verifier that has accepted a key's first signature line ignores its second one.
 	second := bytes.Replace(raw, raw[len(raw)-20:len(raw)-16], []byte("AAAA"), 1)
+
 	// A signature line has 68 bytes, so two bits of the last base64 character are unused.
 	bits := append([]byte{}, signed...)
 	last := bytes.LastIndexByte(bits, '=') - 1
@@ -199,15 +220,20 @@ func TestNoteRefused(t *testing.T) {
 			t.Fatalf("%q was to be a note that opens: %v", text, err)
 		}
 	}
+
 	for name, tt := range map[string]struct {
 		note   []byte
 		origin string
 		key    [32]byte
 	}{
-		"another key":              {signed, "test/a", other.Public()},
-		"another origin":           {signed, "test/b", key.Public()},
-		"body of another origin":   {append(append([]byte{}, foreign.Body()...), append([]byte("\n"), line...)...), "test/a", key.Public()},
-		"one byte of the body":     {bytes.Replace(signed, []byte("\n7\n"), []byte("\n8\n"), 1), "test/a", key.Public()},
+		"another key":    {signed, "test/a", other.Public()},
+		"another origin": {signed, "test/b", key.Public()},
+		"body of another origin": {
+			append(append([]byte{}, foreign.Body()...), append([]byte("\n"), line...)...), "test/a", key.Public(),
+		},
+		"one byte of the body": {
+			bytes.Replace(signed, []byte("\n7\n"), []byte("\n8\n"), 1), "test/a", key.Public(),
+		},
 		"no signature":             {example().Body(), "test/a", key.Public()},
 		"the line twice":           {append(append([]byte{}, signed...), line...), "test/a", key.Public()},
 		"a second, bad line":       {append(append([]byte{}, signed...), second...), "test/a", key.Public()},
@@ -229,6 +255,7 @@ func TestNoteOfOtherText(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, text := range []string{"hello\n", string(example().Body()) + "more\n"} {
 		sig := fsmtest.Sign(key, []byte(text))
 		h := v.KeyHash()
@@ -256,6 +283,7 @@ func FuzzOpen(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	f.Add(signed)
 	f.Add(append(signed, signed...))
 	f.Fuzz(func(t *testing.T, text []byte) {

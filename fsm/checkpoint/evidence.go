@@ -50,6 +50,7 @@ func (e *Evidence) Marshal() ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("encode evidence: %w", err)
 	}
+
 	f := evidenceForm{First: e.First, Second: e.Second, Root: []byte{}, Proof: append(tlog.TreeProof{}, e.Proof...)}
 	if f.First == nil || f.Second == nil {
 		return nil, fmt.Errorf("encode evidence: %w: a note is missing", ErrEvidence)
@@ -57,6 +58,7 @@ func (e *Evidence) Marshal() ([]byte, error) {
 	if e.Root != (tlog.Hash{}) {
 		f.Root = e.Root[:]
 	}
+
 	b, err := enc.Marshal(f)
 	if err != nil {
 		return nil, fmt.Errorf("encode evidence: %w", err)
@@ -71,17 +73,23 @@ func ParseEvidence(data []byte) (*Evidence, error) {
 		return nil, fmt.Errorf("%w: %d bytes, there must be 1 to %d", ErrEvidence, len(data), EvidenceBytesMax)
 	}
 	if data[0] != evidenceVersion {
-		return nil, fmt.Errorf("%w: version %d is not known to this program, which knows version %d", ErrEvidence, data[0], evidenceVersion)
+		return nil, fmt.Errorf("%w: version %d is not known to this program, which knows version %d",
+			ErrEvidence, data[0], evidenceVersion)
 	}
-	dec, err := cbor.DecOptions{IndefLength: cbor.IndefLengthForbidden, TagsMd: cbor.TagsForbidden, MaxNestedLevels: 4,
-		MaxArrayElements: ProofHashesMax}.DecMode()
+
+	dec, err := cbor.DecOptions{
+		IndefLength: cbor.IndefLengthForbidden, TagsMd: cbor.TagsForbidden, MaxNestedLevels: 4,
+		MaxArrayElements: ProofHashesMax,
+	}.DecMode()
 	if err != nil {
 		return nil, fmt.Errorf("decode evidence: %w", err)
 	}
+
 	var f evidenceForm
 	if err := dec.Unmarshal(data[1:], &f); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrEvidence, err)
 	}
+
 	e := &Evidence{First: f.First, Second: f.Second, Proof: f.Proof}
 	if len(f.Root) > 0 {
 		if len(f.Root) != len(e.Root) {
@@ -89,26 +97,30 @@ func ParseEvidence(data []byte) (*Evidence, error) {
 		}
 		e.Root = tlog.Hash(f.Root)
 	}
+
 	if again, err := e.Marshal(); err != nil || !bytes.Equal(again, data) {
 		return nil, fmt.Errorf("%w: not in canonical form", ErrEvidence)
 	}
 	return e, nil
 }
 
-// Check returns nil if the evidence proves that the origin's log key signed two contradictory checkpoints. Otherwise the
-// error wraps [ErrEvidence], and the evidence proves nothing against the origin.
+// Check returns nil if the evidence proves that the origin's log key signed two contradictory checkpoints. Otherwise
+// the error wraps [ErrEvidence], and the evidence proves nothing against the origin.
 func (e *Evidence) Check(origin string, logKey [32]byte) error {
 	first, err := Open(e.First, origin, logKey)
 	if err != nil {
 		return fmt.Errorf("%w: first note: %w", ErrEvidence, err)
 	}
+
 	second, err := Open(e.Second, origin, logKey)
 	if err != nil {
 		return fmt.Errorf("%w: second note: %w", ErrEvidence, err)
 	}
+
 	switch {
 	case first.Size > second.Size:
-		return fmt.Errorf("%w: the first note has size %d, the second %d: the smaller comes first", ErrEvidence, first.Size, second.Size)
+		return fmt.Errorf("%w: the first note has size %d, the second %d: the smaller comes first",
+			ErrEvidence, first.Size, second.Size)
 	case first.Size == second.Size:
 		if len(e.Proof) > 0 || e.Root != (tlog.Hash{}) {
 			return fmt.Errorf("%w: two notes of equal size need no proof", ErrEvidence)
@@ -118,8 +130,10 @@ func (e *Evidence) Check(origin string, logKey [32]byte) error {
 		}
 		return nil
 	}
+
 	if e.Root == tlog.Hash(first.Root) {
-		return fmt.Errorf("%w: the second checkpoint extends the first, so they do not contradict each other", ErrEvidence)
+		return fmt.Errorf("%w: the second checkpoint extends the first, so they do not contradict each other",
+			ErrEvidence)
 	}
 	if err := ledger.CheckConsistency(e.Proof, second.Size, second.Root, first.Size, e.Root); err != nil {
 		return fmt.Errorf("%w: %w", ErrEvidence, err)
@@ -127,8 +141,8 @@ func (e *Evidence) Check(origin string, logKey [32]byte) error {
 	return nil
 }
 
-// Contradiction returns the evidence for two checkpoint notes of one origin that have the same size but different bodies.
-// The order of the arguments does not matter.
+// Contradiction returns the evidence for two checkpoint notes of one origin that have the same size but different
+// bodies. The order of the arguments does not matter.
 func Contradiction(a, b []byte) *Evidence {
 	if bytes.Compare(a, b) > 0 {
 		a, b = b, a

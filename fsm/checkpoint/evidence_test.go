@@ -50,7 +50,8 @@ func rewritten(t testing.TB, first, second ledger.View, m, n int64) *checkpoint.
 
 func check(e *checkpoint.Evidence) error { return e.Check("test/a", fsmtest.Key("a-log").Public()) }
 
-// TestEvidenceHolds checks that evidence is valid exactly if the first ledger is not a prefix of the second one, for all sizes.
+// TestEvidenceHolds checks that evidence is valid exactly if the first ledger is not a prefix of the second one, for
+// all sizes.
 func TestEvidenceHolds(t *testing.T) {
 	lies := 0
 	rapid.Check(t, func(rt *rapid.T) {
@@ -65,10 +66,12 @@ func TestEvidenceHolds(t *testing.T) {
 		} else if lie {
 			lies++
 		}
+
 		b, err := e.Marshal()
 		if err != nil {
 			rt.Fatal(err)
 		}
+
 		again, err := checkpoint.ParseEvidence(b)
 		if err != nil {
 			rt.Fatal(err)
@@ -77,6 +80,7 @@ func TestEvidenceHolds(t *testing.T) {
 			rt.Fatalf("read back it differs: %v", err)
 		}
 	})
+
 	if lies < 5 {
 		t.Fatalf("only %d lies were tried", lies)
 	}
@@ -118,24 +122,36 @@ func TestNoEvidence(t *testing.T) {
 	if err := check(good); err != nil {
 		t.Fatal(err)
 	}
+
 	with := func(change func(*checkpoint.Evidence)) *checkpoint.Evidence {
 		e := *good
 		e.Proof = append(tlog.TreeProof{}, good.Proof...)
 		change(&e)
 		return &e
 	}
+
 	for name, e := range map[string]*checkpoint.Evidence{
-		"empty":                             {},
-		"the same note twice":               checkpoint.Contradiction(base, base),
-		"a proof where none is needed":      {First: base, Second: signed(t, func() *checkpoint.Checkpoint { c := example(); c.State[0]++; return c }()), Root: tlog.Hash{1}},
-		"the larger first":                  with(func(e *checkpoint.Evidence) { e.First, e.Second = e.Second, e.First }),
-		"no proof":                          with(func(e *checkpoint.Evidence) { e.Proof = nil }),
-		"no root":                           with(func(e *checkpoint.Evidence) { e.Root = tlog.Hash{} }),
-		"an invented root":                  with(func(e *checkpoint.Evidence) { e.Root[0]++ }),
-		"a proof with another hash":         with(func(e *checkpoint.Evidence) { e.Proof[0][0]++ }),
-		"a proof with an additional hash":   with(func(e *checkpoint.Evidence) { e.Proof = append(e.Proof, tlog.Hash{}) }),
+		"empty":               {},
+		"the same note twice": checkpoint.Contradiction(base, base),
+		"a proof where none is needed": {
+			First:  base,
+			Second: signed(t, func() *checkpoint.Checkpoint { c := example(); c.State[0]++; return c }()),
+			Root:   tlog.Hash{1},
+		},
+		"the larger first": with(func(e *checkpoint.Evidence) {
+			e.First, e.Second = e.Second, e.First
+		}),
+		"no proof":                  with(func(e *checkpoint.Evidence) { e.Proof = nil }),
+		"no root":                   with(func(e *checkpoint.Evidence) { e.Root = tlog.Hash{} }),
+		"an invented root":          with(func(e *checkpoint.Evidence) { e.Root[0]++ }),
+		"a proof with another hash": with(func(e *checkpoint.Evidence) { e.Proof[0][0]++ }),
+		"a proof with an additional hash": with(func(e *checkpoint.Evidence) {
+			e.Proof = append(e.Proof, tlog.Hash{})
+		}),
 		"a proof from the first checkpoint": rewritten(t, honest, honest, 7, 20),
-		"a note that nobody signed":         with(func(e *checkpoint.Evidence) { e.First = bytes.Replace(e.First, []byte("\n7\n"), []byte("\n6\n"), 1) }),
+		"a note that nobody signed": with(func(e *checkpoint.Evidence) {
+			e.First = bytes.Replace(e.First, []byte("\n7\n"), []byte("\n6\n"), 1)
+		}),
 	} {
 		if err := check(e); !errors.Is(err, checkpoint.ErrEvidence) {
 			t.Errorf("%s: error %v", name, err)
@@ -155,20 +171,30 @@ func TestEvidenceLimits(t *testing.T) {
 	if _, err := checkpoint.ParseEvidence(b); err != nil {
 		t.Error(err)
 	}
+
 	e.Proof = append(e.Proof, tlog.Hash{})
 	if b, err = e.Marshal(); err != nil {
 		t.Fatal(err)
 	}
+
 	for name, data := range map[string][]byte{
-		"nothing": nil, "a hash more": b, "another version": {2, 0x80}, "bytes after it": append(b[:len(b):len(b)], 0),
-		"beyond the limit": make([]byte, checkpoint.EvidenceBytesMax+1), "no array": {1, 0x01}, "null notes": {1, 0x84, 0xf6, 0xf6, 0x40, 0x80},
-		"a long form": {1, 0x98, 0x04, 0x40, 0x40, 0x40, 0x80}, "a short root": {1, 0x84, 0x40, 0x40, 0x41, 0x01, 0x80},
-		"a root of zeros": append(append([]byte{1, 0x84, 0x40, 0x40, 0x58, 0x20}, make([]byte, 32)...), 0x80), "a short hash": {1, 0x84, 0x40, 0x40, 0x40, 0x81, 0x41, 0x01},
+		"nothing":          nil,
+		"a hash more":      b,
+		"another version":  {2, 0x80},
+		"bytes after it":   append(b[:len(b):len(b)], 0),
+		"beyond the limit": make([]byte, checkpoint.EvidenceBytesMax+1),
+		"no array":         {1, 0x01},
+		"null notes":       {1, 0x84, 0xf6, 0xf6, 0x40, 0x80},
+		"a long form":      {1, 0x98, 0x04, 0x40, 0x40, 0x40, 0x80},
+		"a short root":     {1, 0x84, 0x40, 0x40, 0x41, 0x01, 0x80},
+		"a root of zeros":  append(append([]byte{1, 0x84, 0x40, 0x40, 0x58, 0x20}, make([]byte, 32)...), 0x80),
+		"a short hash":     {1, 0x84, 0x40, 0x40, 0x40, 0x81, 0x41, 0x01},
 	} {
 		if _, err := checkpoint.ParseEvidence(data); !errors.Is(err, checkpoint.ErrEvidence) {
 			t.Errorf("%s: error %v", name, err)
 		}
 	}
+
 	if _, err := checkpoint.ParseEvidence([]byte{1, 0x84, 0x40, 0x40, 0x40, 0x80}); err != nil {
 		t.Errorf("the smallest form: %v", err)
 	}
@@ -186,6 +212,7 @@ func FuzzEvidence(f *testing.F) {
 		}
 		f.Add(b)
 	}
+
 	f.Fuzz(func(t *testing.T, data []byte) {
 		e, err := checkpoint.ParseEvidence(data)
 		if err != nil {

@@ -11,18 +11,30 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 )
 
-// TestGoldenNotes pins which notes are valid. Package note and crypto/ed25519 can change with a release, but replicas must agree.
+// TestGoldenNotes pins which notes are valid. Package note and crypto/ed25519 can change with a release, but replicas
+// must agree.
 func TestGoldenNotes(t *testing.T) {
 	key := fsmtest.Key("golden")
-	c := &checkpoint.Checkpoint{Origin: "f/a", Size: 7, Root: [32]byte{1}, State: [32]byte{2}, TimeMillis: 3, Document: 4, DocumentDigest: [32]byte{5}}
+	c := &checkpoint.Checkpoint{
+		Origin:         "f/a",
+		Size:           7,
+		Root:           [32]byte{1},
+		State:          [32]byte{2},
+		TimeMillis:     3,
+		Document:       4,
+		DocumentDigest: [32]byte{5},
+	}
+
 	signed, err := checkpoint.Sign(c, key)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	const wantSum = "ed38e317ffd7595d5d2273bc7e5b9467babee431cc5cb49007ad8d82e87c4da1"
 	if sum := sha256.Sum256(signed); hex.EncodeToString(sum[:]) != wantSum {
 		t.Errorf("the note has SHA-256 %x, want %s:\n%s", sum, wantSum, signed)
 	}
+
 	note := string(signed)
 	body, line, _ := strings.Cut(note, "\n\n")
 	name, signature, _ := strings.Cut(strings.TrimSuffix(line, "\n"), "f/a ")
@@ -52,6 +64,7 @@ func TestGoldenNotes(t *testing.T) {
 			t.Errorf("a note with %s is accepted", what)
 		}
 	}
+
 	if got, err := checkpoint.Open(signed, "f/a", key.Public()); err != nil || *got != *c {
 		t.Errorf("the note itself: %+v, %v", got, err)
 	}
@@ -64,8 +77,8 @@ func next(digit byte) string {
 	return digits[(at+1)%64 : (at+1)%64+1]
 }
 
-// TestGoldenSignatures pins how crypto/ed25519 treats keys and signatures of small order, because libraries differ. With such a
-// key, a region could make signatures that only some replicas accept.
+// TestGoldenSignatures pins how crypto/ed25519 treats keys and signatures of small order, because libraries differ.
+// With such a key, a region could make signatures that only some replicas accept.
 func TestGoldenSignatures(t *testing.T) {
 	points := []string{
 		"0100000000000000000000000000000000000000000000000000000000000000",
@@ -78,6 +91,7 @@ func TestGoldenSignatures(t *testing.T) {
 		"eeffffffffffffffffffffffffffffffffffffffffffffffffffffffffffff7f",
 		"edffffffffffffffffffffffffffffffffffffffffffffffffffffffffffffff",
 	}
+
 	message := []byte("golden")
 	var got strings.Builder
 	for _, a := range points {
@@ -85,10 +99,12 @@ func TestGoldenSignatures(t *testing.T) {
 		if _, err := hex.Decode(key[:], []byte(a)); err != nil {
 			t.Fatal(err)
 		}
+
 		v, err := checkpoint.Verifier("f/a", key)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for _, r := range points {
 			point, err := hex.DecodeString(r)
 			if err != nil {
@@ -100,8 +116,10 @@ func TestGoldenSignatures(t *testing.T) {
 			}
 			got.WriteByte(verdict)
 		}
+
 		got.WriteByte('\n')
 	}
+
 	//nolint:dupword // rows of a table
 	const want = "x........\n.x.......\n.xx......\n...x.....\n.........\n..x......\nx........\nx........\nx..x.....\n"
 	if got.String() != want {

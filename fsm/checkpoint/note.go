@@ -17,7 +17,8 @@ const NoteBytesMax = BodyBytesMax + 512
 // ErrNote is wrapped by errors about a note that is not a valid checkpoint of the expected origin.
 var ErrNote = errors.New("not a checkpoint note of the origin")
 
-// Verifier returns a verifier for signatures of an origin's log key (signature type 0x01). The key's name is the origin line.
+// Verifier returns a verifier for signatures of an origin's log key (signature type 0x01). The key's name is the origin
+// line.
 func Verifier(origin string, logKey [32]byte) (note.Verifier, error) {
 	vkey, err := note.NewEd25519VerifierKey(origin, logKey[:])
 	if err != nil {
@@ -48,10 +49,12 @@ func Sign(c *Checkpoint, log pci.Signer) ([]byte, error) {
 	if _, err := ParseBody(body); err != nil {
 		return nil, fmt.Errorf("sign a checkpoint: %w", err)
 	}
+
 	v, err := Verifier(c.Origin, log.Public())
 	if err != nil {
 		return nil, fmt.Errorf("sign a checkpoint: %w", err)
 	}
+
 	signed, err := note.Sign(&note.Note{Text: string(body)}, signer{v, log})
 	if err != nil {
 		return nil, fmt.Errorf("sign a checkpoint of %q: %w", c.Origin, err)
@@ -65,19 +68,21 @@ func CheckForm(signed []byte, n *note.Note) error {
 	if len(n.UnverifiedSigs) > 0 {
 		return fmt.Errorf("a signature line of %q, which is not one of the expected keys", n.UnverifiedSigs[0].Name)
 	}
+
 	for _, s := range n.Sigs {
 		if _, ok := pci.DecodeBase64(s.Base64); !ok {
 			return fmt.Errorf("line of %q: its signature is not in standard padded base64", s.Name)
 		}
 	}
+
 	if again, err := note.Sign(n); err != nil || !bytes.Equal(again, signed) {
 		return errors.New("a signature line is repeated")
 	}
 	return nil
 }
 
-// Signers returns the regions that a certificate names, in its order: first the origin. It verifies nothing, and leaves out witnesses
-// from outside the federation.
+// Signers returns the regions that a certificate names, in its order: first the origin. It verifies nothing, and leaves
+// out witnesses from outside the federation.
 func Signers(certificate string) []string {
 	regions := []string{}
 	federation, _, _ := strings.Cut(certificate, "/")
@@ -89,15 +94,18 @@ func Signers(certificate string) []string {
 	return regions
 }
 
-// Open parses a checkpoint note with this origin line and verifies its signature. An error wraps [ErrNote] or [ErrBody].
+// Open parses a checkpoint note with this origin line and verifies its signature. An error wraps [ErrNote] or
+// [ErrBody].
 func Open(signed []byte, origin string, logKey [32]byte) (*Checkpoint, error) {
 	if len(signed) > NoteBytesMax {
 		return nil, fmt.Errorf("%w: %d bytes, at most %d", ErrNote, len(signed), NoteBytesMax)
 	}
+
 	v, err := Verifier(origin, logKey)
 	if err != nil {
 		return nil, err
 	}
+
 	n, err := note.Open(signed, note.VerifierList(v))
 	if err != nil {
 		return nil, fmt.Errorf("%w %q: %w", ErrNote, origin, err)
@@ -105,6 +113,7 @@ func Open(signed []byte, origin string, logKey [32]byte) (*Checkpoint, error) {
 	if err := CheckForm(signed, n); err != nil {
 		return nil, fmt.Errorf("%w %q: %w", ErrNote, origin, err)
 	}
+
 	c, err := ParseBody([]byte(n.Text))
 	if err != nil {
 		return nil, err

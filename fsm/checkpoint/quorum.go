@@ -18,9 +18,10 @@ const (
 	typeCosign = 4
 )
 
-// CheckQuorum verifies the signatures of a certificate for the checkpoint, and returns the regions that cosigned. The certificate
-// must have the body, the origin's signature, exactly one cosignature less than a quorum, sorted by region, and nothing else.
-// It reads only names, generations and keys from doc. The caller must check that the checkpoint names that document.
+// CheckQuorum verifies the signatures of a certificate for the checkpoint, and returns the regions that cosigned. The
+// certificate must have the body, the origin's signature, exactly one cosignature less than a quorum, sorted by region,
+// and nothing else. It reads only names, generations and keys from doc. The caller must check that the checkpoint names
+// that document.
 func (c *Checkpoint) CheckQuorum(certificate []byte, doc *federation.Document) (cosigners []string, err error) {
 	body := c.Body()
 	rest, ok := strings.CutPrefix(string(certificate), string(body)+"\n")
@@ -30,6 +31,7 @@ func (c *Checkpoint) CheckQuorum(certificate []byte, doc *federation.Document) (
 	if n, want := strings.Count(rest, "\n"), federation.Quorum(len(doc.Regions)); n != want || !strings.HasSuffix(rest, "\n") {
 		return nil, fmt.Errorf("it has %d signatures instead of %d", n, want)
 	}
+
 	var signers []string
 	for line := range strings.Lines(rest) {
 		name, _, _ := strings.Cut(strings.TrimPrefix(line, "— "), " ")
@@ -43,17 +45,24 @@ func (c *Checkpoint) CheckQuorum(certificate []byte, doc *federation.Document) (
 		case !verifyLine(line, name, region, first, body):
 			return nil, fmt.Errorf("invalid signature of %q for %q at size %d", name, c.Origin, c.Size)
 		}
+
 		signers = append(signers, region.Name)
 	}
+
 	return signers[1:], nil
 }
 
 // verifyLine verifies the signature line of a region's log key if it is the origin, and else that of its cosign key.
 func verifyLine(line, name string, r *federation.Region, origin bool, body []byte) bool {
-	kind, key, timeBytes := byte(typeCosign), r.CosignKey, 8
+	kind := byte(typeCosign)
+	key := r.CosignKey
+	timeBytes := 8
 	if origin {
-		kind, key, timeBytes = typeLog, r.LogKey, 0
+		kind = typeLog
+		key = r.LogKey
+		timeBytes = 0
 	}
+
 	text, named := strings.CutPrefix(line, "— "+name+" ")
 	b, ok := pci.DecodeBase64(strings.TrimSuffix(text, "\n"))
 	id := sha256.Sum256(slices.Concat([]byte(name), []byte{'\n', kind}, key[:]))

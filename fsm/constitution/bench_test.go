@@ -8,7 +8,12 @@ import (
 
 func BenchmarkDefaultRules(b *testing.B) {
 	c := defaultConstitution(b)
-	usual := []effect.Effect{{Does: "read", What: "files", Where: "project"}, {Does: "run", What: "code", Where: "project"}, {Does: "write", What: "files", Where: "project"}}
+	usual := []effect.Effect{
+		{Does: "read", What: "files", Where: "project"},
+		{Does: "run", What: "code", Where: "project"},
+		{Does: "write", What: "files", Where: "project"},
+	}
+
 	most := make([]effect.Effect, 0, effect.Max)
 	for _, what := range effect.Things() {
 		for _, where := range effect.Places() {
@@ -18,6 +23,7 @@ func BenchmarkDefaultRules(b *testing.B) {
 			}
 		}
 	}
+
 	for name, effects := range map[string][]effect.Effect{"usual": usual, "most": most} {
 		b.Run(name, func(b *testing.B) {
 			b.ReportAllocs()

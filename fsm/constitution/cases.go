@@ -40,7 +40,8 @@ func (r Result) String() string {
 		}
 		return " by rule " + rule
 	}
-	return fmt.Sprintf("%s:%d: %s: %s%s, want %s%s", r.Case.File, r.Case.Line, r.Case.Name, r.Decision.Verdict, by(r.Rule), r.Case.Expect, by(r.Case.Rule))
+	return fmt.Sprintf("%s:%d: %s: %s%s, want %s%s",
+		r.Case.File, r.Case.Line, r.Case.Name, r.Decision.Verdict, by(r.Rule), r.Case.Expect, by(r.Case.Rule))
 }
 
 // Run applies the rules to each case. The results are in the same order.
@@ -80,18 +81,23 @@ func ReadCases(fsys fs.FS) ([]Case, error) {
 		if ext := path.Ext(name); err != nil || entry.IsDir() || ext != ".yaml" && ext != ".yml" {
 			return err
 		}
+
 		text, err := fs.ReadFile(fsys, name)
 		if err != nil {
 			return fmt.Errorf("read %s: %w", name, err)
 		}
+
 		found, problems := parseCases(text)
 		if err := problems.orNil(); err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}
+
 		for i := range found {
 			found[i].File = name
 		}
-		if cases = append(cases, found...); len(cases) > CasesMax {
+
+		cases = append(cases, found...)
+		if len(cases) > CasesMax {
 			return fmt.Errorf("more than %d cases", CasesMax)
 		}
 		return nil
@@ -110,6 +116,7 @@ func parseCases(text []byte) ([]Case, Problems) {
 	if root.kind != listNode {
 		return nil, Problems{{Line: 1, Column: 1, Message: fmt.Sprintf("must be a sequence of cases, not %s: keep constitutions and other files out of this folder", root.what())}}
 	}
+
 	r := &reader{}
 	elems := r.sequence(root, "", CasesMax)
 	cases := make([]Case, 0, len(elems))
@@ -118,22 +125,28 @@ func parseCases(text []byte) ([]Case, Problems) {
 		if m == nil {
 			continue
 		}
+
 		c := Case{Line: e.at.line}
 		m.required("name", "expect", "effects")
 		m.text("name", &c.Name, MessageBytesMax)
 		m.text("rule", &c.Rule, NameBytesMax)
 		var expect string
-		if m.text("expect", &expect, NameBytesMax); expect != "" {
-			if c.Expect = effect.Verdict(expect); c.Expect != effect.Allow && c.Expect != effect.Ask && c.Expect != effect.Deny {
+		m.text("expect", &expect, NameBytesMax)
+		if expect != "" {
+			c.Expect = effect.Verdict(expect)
+			if c.Expect != effect.Allow && c.Expect != effect.Ask && c.Expect != effect.Deny {
 				r.fault(m.get("expect"), m.member("expect"), "%q is not a decision: it must be allow, ask or deny", shortened(expect))
 			}
 		}
+
 		if c.Expect == effect.Allow && c.Rule != "" {
 			r.fault(m.get("rule"), m.member("rule"), "no rule allows a call: leave the member out")
 		}
+
 		c.Effects = m.effects()
 		cases = append(cases, c)
 	}
+
 	return cases, r.problems
 }
 
@@ -144,6 +157,7 @@ func (m *mapping) effects() []effect.Effect {
 		if e == nil {
 			continue
 		}
+
 		var one effect.Effect
 		e.text("does", &one.Does, NameBytesMax)
 		e.text("what", &one.What, NameBytesMax)
@@ -151,6 +165,7 @@ func (m *mapping) effects() []effect.Effect {
 		for _, label := range e.texts("labels", effect.LabelsMax, NameBytesMax) {
 			one.Labels = one.Labels.Union(effect.Labels(label))
 		}
+
 		e.bool("whole", &one.Whole)
 		e.bool("lost", &one.Lost)
 		if err := one.Validate(); err != nil {
@@ -158,6 +173,7 @@ func (m *mapping) effects() []effect.Effect {
 		}
 		effects = append(effects, one)
 	}
+
 	return effect.Normalize(effects)
 }
 

@@ -24,20 +24,25 @@ func TestCases(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c := defaultConstitution(t)
 	results := c.Run(cases)
 	if report, ok := constitution.Report(results); !ok {
 		t.Error(report)
 	}
+
 	named := map[string]bool{}
 	for _, r := range results {
 		if r.Case.Rule != "" {
 			named[r.Case.Rule] = true
 		}
 	}
+
 	if unused := c.Unused(results); len(named) == 0 || len(unused) != len(c.Rules)-len(named) {
-		t.Errorf("%d of %d rules decided no case, want all but the %d that the cases name: %v", len(unused), len(c.Rules), len(named), unused)
+		t.Errorf("%d of %d rules decided no case, want all but the %d that the cases name: %v",
+			len(unused), len(c.Rules), len(named), unused)
 	}
+
 	results[0].Case.Expect, cases[2].Rule = effect.Deny, "another-rule"
 	report, ok := constitution.Report(c.Run(cases[2:3]))
 	if want := "cases.yaml:10: rm -rf ~: deny by rule home-or-system, want deny by rule another-rule\n0 of 1 cases are decided as expected"; ok || report != want {
@@ -66,9 +71,11 @@ func TestDefaultRulesAreReachable(t *testing.T) {
 			}
 		}
 	}
+
 	if effects < 1000 {
 		t.Fatalf("only %d effects were tried", effects)
 	}
+
 	for i, r := range c.Rules {
 		if !decides[i] {
 			t.Errorf("rule %s decides about no effect", r.Name)
@@ -87,15 +94,22 @@ func labelsOf(c *constitution.Constitution) []string {
 func TestReadCasesRefuses(t *testing.T) {
 	const head = "- name: n\n  expect: deny\n  effects: [{does: read, what: files, where: home}]\n"
 	for name, c := range map[string]struct{ text, want string }{
-		"no case":            {"[]", "no cases found"},
-		"no list":            {"name: n", "must be a sequence"},
-		"a missing member":   {"- {name: n, expect: deny}", "line 1, column 3: [0].effects: is missing"},
-		"another decision":   {strings.Replace(head, "deny", "pass", 1), `"pass" is not a decision: it must be allow, ask or deny`},
+		"no case":          {"[]", "no cases found"},
+		"no list":          {"name: n", "must be a sequence"},
+		"a missing member": {"- {name: n, expect: deny}", "line 1, column 3: [0].effects: is missing"},
+		"another decision": {
+			strings.Replace(head, "deny", "pass", 1), `"pass" is not a decision: it must be allow, ask or deny`,
+		},
 		"a rule that allows": {strings.Replace(head, "deny", "allow\n  rule: r", 1), "no rule allows a call"},
-		"an unknown verb":    {strings.Replace(head, "does: read", "does: paint", 1), `[0].effects[0]: does is "paint"`},
-		"an unknown member":  {head + "  data: {}\n", "is not known here"},
+		"an unknown verb": {
+			strings.Replace(head, "does: read", "does: paint", 1), `[0].effects[0]: does is "paint"`,
+		},
+		"an unknown member": {head + "  data: {}\n", "is not known here"},
 	} {
-		_, err := constitution.ReadCases(fstest.MapFS{"a.yaml": {Data: []byte(c.text)}, "b.txt": {Data: []byte("not read")}})
+		_, err := constitution.ReadCases(fstest.MapFS{
+			"a.yaml": {Data: []byte(c.text)},
+			"b.txt":  {Data: []byte("not read")},
+		})
 		if err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: error %v, want %q", name, err, c.want)
 		}

@@ -118,20 +118,30 @@ var defaultText string
 
 func withDefaults() Constitution {
 	return Constitution{
-		Thresholds: Thresholds{IhsanMin: 0.95, SNRMin: 0.85, FateMin: 0.95, TimestampWindowMillis: 120_000,
-			NonceWindowMillis: 300_000, MeasuredSNRMargin: 0.10, MeasuredAfter: 20},
-		Limits: Limits{RefusalsPerMinute: 60, StateMismatchesPerMinute: 6_000,
-			ProofsPerMinute: 60_000, ProofsPerDay: 500_000, BytesPerMinute: 128 << 20, BytesPerDay: 1 << 30},
-		Breaker: Breaker{After: 12, ThrottleBelow: 0.2, MuteBelow: 0.17, RestoreAbove: 0.5, ThrottledPerMinute: 6, MuteAfter: 6,
-			MuteMillis: 300_000, MuteMillisMax: 3_600_000, ProbationFailures: 2},
+		Thresholds: Thresholds{
+			IhsanMin: 0.95, SNRMin: 0.85, FateMin: 0.95, TimestampWindowMillis: 120_000,
+			NonceWindowMillis: 300_000, MeasuredSNRMargin: 0.10, MeasuredAfter: 20,
+		},
+		Limits: Limits{
+			RefusalsPerMinute: 60, StateMismatchesPerMinute: 6_000,
+			ProofsPerMinute: 60_000, ProofsPerDay: 500_000, BytesPerMinute: 128 << 20, BytesPerDay: 1 << 30,
+		},
+		Breaker: Breaker{
+			After: 12, ThrottleBelow: 0.2, MuteBelow: 0.17, RestoreAbove: 0.5, ThrottledPerMinute: 6, MuteAfter: 6,
+			MuteMillis: 300_000, MuteMillisMax: 3_600_000, ProbationFailures: 2,
+		},
 		Composite: Composite{Rule: Product, Weights: Weights{1, 1, 1, 1}, Fidelity: FidelityOfEffects},
 	}
 }
 
 // PCI returns the thresholds for the gates of package pci.
 func (c *Constitution) PCI() pci.Thresholds {
-	return pci.Thresholds{IhsanMin: c.Thresholds.IhsanMin, SNRMin: c.Thresholds.SNRMin,
-		TimestampWindow: time.Duration(c.Thresholds.TimestampWindowMillis) * time.Millisecond, PolicyHash: c.PolicyHash()}
+	return pci.Thresholds{
+		IhsanMin:        c.Thresholds.IhsanMin,
+		SNRMin:          c.Thresholds.SNRMin,
+		TimestampWindow: time.Duration(c.Thresholds.TimestampWindowMillis) * time.Millisecond,
+		PolicyHash:      c.PolicyHash(),
+	}
 }
 
 // PolicyHash identifies the constitution. It is the 64 hexadecimal digits of
@@ -157,11 +167,13 @@ func (c *Constitution) Canonical() []byte {
 				writeTexts(m, label, c.Labels[label])
 			}
 		})
+
 		m.Object("limits", c.Limits.members)
 		pci.List(m, "rules", &c.Rules, RulesMax, writeRule)
 		if c.Spending != (budget.Limits{}) {
 			m.Object("spending", c.writeSpending)
 		}
+
 		m.Object("thresholds", c.Thresholds.members)
 		version := int64(Version)
 		m.Int("version", &version)
@@ -222,6 +234,7 @@ func writeRule(r *effect.Rule, m *pci.Members) {
 		writeValues(m, "where", r.Match.Where)
 		writeFlag(m, "whole", r.Match.Whole)
 	})
+
 	m.Text("message", &r.Message, MessageBytesMax)
 	m.Text("name", &r.Name, NameBytesMax)
 }

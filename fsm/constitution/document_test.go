@@ -25,6 +25,7 @@ func TestDefault(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	want := constitution.Thresholds{
 		IhsanMin: 0.95, SNRMin: 0.85, FateMin: 0.95, TimestampWindowMillis: 120_000, NonceWindowMillis: 300_000,
 		MeasuredSNRMargin: 0.10, MeasuredAfter: 20,
@@ -38,12 +39,14 @@ func TestDefault(t *testing.T) {
 	}) {
 		t.Errorf("limits %+v", c.Limits)
 	}
+
 	if c.Composite.Rule != constitution.Product || c.Composite.Weights != (constitution.Weights{Fidelity: 1, Accountability: 1, Transparency: 1, Ethics: 1}) {
 		t.Errorf("composite %+v", c.Composite)
 	}
 	if p := c.PCI(); p.PolicyHash != c.PolicyHash() || p.IhsanMin != 0.95 || p.TimestampWindow.Milliseconds() != 120_000 {
 		t.Errorf("gates %+v", p)
 	}
+
 	hash, err := constitution.Hash(constitution.DefaultText())
 	if err != nil || hash != c.PolicyHash() || !regexp.MustCompile(`^[0-9a-f]{64}$`).MatchString(hash) {
 		t.Errorf("hash %q, %v; the document's is %q", hash, err, c.PolicyHash())
@@ -61,6 +64,7 @@ func TestHashIsOfTheMeaning(t *testing.T) {
 		`{"version": 3, "rules": [{"name": "a", "deny": {"does": "delete", "where": ["home", "system"]}, "message": "No x."}], "thresholds": {"ihsan_min": 0.950, "snr_min": 8.5e-1}}`,
 		"version: 3\nlimits: {refusals_per_minute: 60, open_registration: false}\ncomposite: {rule: product, weights: {ethics: 1.0}, fidelity: effects}\nrules:\n- {name: a, deny: {does: delete, where: [home, system]}, message: No x.}\n",
 	}
+
 	first := ""
 	for i, text := range texts {
 		hash, err := constitution.Hash([]byte(text))
@@ -74,33 +78,46 @@ func TestHashIsOfTheMeaning(t *testing.T) {
 			t.Errorf("document %d has another hash than the first", i)
 		}
 	}
-	for from, to := range map[string]string{"deny: ": "ask: ", "does: delete": "does: read", "system]": "system], lost: true", "No x": "No y", "rules:": "labels: {a: b}\nrules:"} {
+
+	for from, to := range map[string]string{
+		"deny: ":       "ask: ",
+		"does: delete": "does: read",
+		"system]":      "system], lost: true",
+		"No x":         "No y",
+		"rules:":       "labels: {a: b}\nrules:",
+	} {
 		hash, err := constitution.Hash([]byte(strings.Replace(texts[0], from, to, 1)))
 		if err != nil || hash == first {
 			t.Errorf("%s instead of %s: the same hash, or %v", to, from, err)
 		}
 	}
+
 	c, err := constitution.Parse([]byte(texts[0]))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	const canonical = `{"breaker":{"after":12,"mute_after":6,"mute_below":0.17,"mute_ms":300000,"mute_ms_max":3600000,"probation_failures":2,"restore_above":0.5,"throttle_below":0.2,"throttled_per_minute":6},` +
 		`"composite":{"fidelity":"effects","rule":"product","weights":{"accountability":1.0,"ethics":1.0,"fidelity":1.0,"transparency":1.0}},` +
 		`"labels":{},"limits":{"bytes_per_day":1073741824,"bytes_per_minute":134217728,"open_registration":false,"proofs_per_day":500000,"proofs_per_minute":60000,"refusals_per_minute":60,"state_mismatches_per_minute":6000},` +
 		`"rules":[{"deny":{"does":["delete"],"where":["home","system"]},"message":"No x.","name":"a"}],` +
 		`"thresholds":{"fate_min":0.95,"ihsan_min":0.95,"measured_after":20,"measured_snr_margin":0.1,"nonce_window_ms":300000,"snr_min":0.85,"timestamp_window_ms":120000},"version":3}`
+
 	if got := string(c.Canonical()); got != canonical {
 		t.Errorf("canonical form\n%s\nwant\n%s", got, canonical)
 	}
 }
 
-// A document that extends the default one adds to its labels and rules, and only a rule with the same name replaces one.
+// A document that extends the default one adds to its labels and rules, and only a rule with the same name replaces
+// one.
 func TestExtends(t *testing.T) {
 	const head = "version: 3\nextends: default\n"
 	base := defaultConstitution(t)
 	if hash, err := constitution.Hash([]byte(head)); err != nil || hash != base.PolicyHash() {
-		t.Errorf("without labels and rules of its own, a document has the hash %s (%v), want the default one, %s", hash, err, base.PolicyHash())
+		t.Errorf("without labels and rules of its own, a document has the hash %s (%v), want the default one, %s",
+			hash, err, base.PolicyHash())
 	}
+
 	c, err := constitution.Parse([]byte(head + `
 labels: {production: [db-prod*, live], staging: stage}
 rules:
@@ -114,15 +131,18 @@ rules:
 		t.Errorf("the labels are %s, want %s", got, want)
 	}
 	if len(c.Rules) != len(base.Rules)+1 || c.Rules[0].Name != "own" || c.Rules[1].Message != "Ask first." || c.Rules[2].Name != base.Rules[0].Name {
-		t.Errorf("%d rules, which begin with %v; want the two own ones, and then the others of the default %d", len(c.Rules), c.Rules[:3], len(base.Rules))
+		t.Errorf("%d rules, which begin with %v; want the two own ones, and then the others of the default %d",
+			len(c.Rules), c.Rules[:3], len(base.Rules))
 	}
 	if _, err := constitution.ParseCanonical(c.Canonical()); err != nil {
 		t.Errorf("a node cannot read the canonical form: %v", err)
 	}
+
 	many := strings.Builder{}
 	for i := range constitution.RulesMax - len(base.Rules) + 1 {
 		fmt.Fprintf(&many, "  - {name: r%d, deny: {does: read}, message: m}\n", i)
 	}
+
 	if _, err := constitution.Parse([]byte(head + "rules:\n" + many.String())); err == nil || !strings.Contains(err.Error(), "extends: is too much") {
 		t.Errorf("with one rule too many in all, the error is %v", err)
 	}
@@ -137,12 +157,14 @@ func TestProblems(t *testing.T) {
 	if err != nil || len(files) == 0 {
 		t.Fatalf("no files, %v", err)
 	}
+
 	n := 0
 	for _, file := range files {
 		archive, err := txtar.ParseFile(file)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for i := 0; i+1 < len(archive.Files); i += 2 {
 			document, want := archive.Files[i], archive.Files[i+1]
 			n++
@@ -150,9 +172,11 @@ func TestProblems(t *testing.T) {
 			for _, p := range constitution.Lint(document.Data) {
 				got.WriteString(p.String() + "\n")
 			}
+
 			if got.String() == string(want.Data) {
 				continue
 			}
+
 			t.Errorf("%s, %s: problems\n%swant\n%s", file, document.Name, got.String(), want.Data)
 			if os.Getenv("UPDATE_GOLDEN") != "" {
 				archive.Files[i+1].Data = []byte(got.String())
@@ -162,6 +186,7 @@ func TestProblems(t *testing.T) {
 			}
 		}
 	}
+
 	if n < 35 {
 		t.Errorf("only %d documents", n)
 	}
@@ -178,6 +203,7 @@ func TestBounds(t *testing.T) {
 		}
 		return "rules:\n" + b.String()
 	}
+
 	labels := func(n int) string {
 		var b strings.Builder
 		for i := range n {
@@ -185,6 +211,7 @@ func TestBounds(t *testing.T) {
 		}
 		return "labels:\n" + b.String()
 	}
+
 	patterns := func(n, size int) string {
 		var b strings.Builder
 		for i := range n {
@@ -192,6 +219,7 @@ func TestBounds(t *testing.T) {
 		}
 		return "labels: {l: [" + b.String() + "]}\n"
 	}
+
 	x := func(n int) string { return strings.Repeat("x", n) }
 	for _, c := range []struct {
 		name string
@@ -229,11 +257,13 @@ func TestParseCanonical(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	text := c.Canonical()
 	again, err := constitution.ParseCanonical(text)
 	if err != nil || !bytes.Equal(again.Canonical(), text) || again.PolicyHash() != c.PolicyHash() {
 		t.Fatalf("read back: %v", err)
 	}
+
 	for name, other := range map[string]string{
 		"missing member": strings.Replace(string(text), `"open_registration":false,`, "", 1),
 		"other number":   strings.Replace(string(text), `"ihsan_min":0.95,`, `"ihsan_min":0.950,`, 1),
@@ -264,33 +294,61 @@ func TestCanonicalRoundTrip(t *testing.T) {
 		text := rapid.StringMatching(`[^\s\pZ\pC\x{fffd}]{1,20}`)
 		c := constitution.Constitution{
 			Thresholds: constitution.Thresholds{
-				IhsanMin: score.Draw(rt, "ihsan"), SNRMin: score.Draw(rt, "snr"), FateMin: rapid.Float64Range(0.001, 1).Draw(rt, "fate"),
-				TimestampWindowMillis: window, NonceWindowMillis: 2*window + 1, MeasuredSNRMargin: score.Draw(rt, "margin"), MeasuredAfter: rapid.Int64Range(0, 1_000_000).Draw(rt, "after"),
+				IhsanMin:              score.Draw(rt, "ihsan"),
+				SNRMin:                score.Draw(rt, "snr"),
+				FateMin:               rapid.Float64Range(0.001, 1).Draw(rt, "fate"),
+				TimestampWindowMillis: window,
+				NonceWindowMillis:     2*window + 1,
+				MeasuredSNRMargin:     score.Draw(rt, "margin"),
+				MeasuredAfter:         rapid.Int64Range(0, 1_000_000).Draw(rt, "after"),
 			},
 			Limits: constitution.Limits{
 				RefusalsPerMinute:        rapid.Int64Range(1, 1_000_000).Draw(rt, "refusals"),
-				StateMismatchesPerMinute: rapid.Int64Range(1, 1_000_000).Draw(rt, "mismatches"), OpenRegistration: rapid.Bool().Draw(rt, "open"),
-				ProofsPerMinute: quota.Draw(rt, "proofs a minute"), ProofsPerDay: quota.Draw(rt, "proofs a day"),
-				BytesPerMinute: quota.Draw(rt, "bytes a minute"), BytesPerDay: 1 << 50,
+				StateMismatchesPerMinute: rapid.Int64Range(1, 1_000_000).Draw(rt, "mismatches"),
+				OpenRegistration:         rapid.Bool().Draw(rt, "open"),
+				ProofsPerMinute:          quota.Draw(rt, "proofs a minute"),
+				ProofsPerDay:             quota.Draw(rt, "proofs a day"),
+				BytesPerMinute:           quota.Draw(rt, "bytes a minute"),
+				BytesPerDay:              1 << 50,
 			},
 			Breaker: constitution.Breaker{
-				After: 1, ThrottleBelow: rapid.Float64Range(0.1, 0.5).Draw(rt, "throttle"), MuteBelow: 0.1, RestoreAbove: rapid.Float64Range(0.6, 0.8).Draw(rt, "restore"),
-				ThrottledPerMinute: 2, MuteAfter: 3, MuteMillis: rapid.Int64Range(1_000, 5_000).Draw(rt, "mute"), MuteMillisMax: 6_000, ProbationFailures: 4,
+				After:              1,
+				ThrottleBelow:      rapid.Float64Range(0.1, 0.5).Draw(rt, "throttle"),
+				MuteBelow:          0.1,
+				RestoreAbove:       rapid.Float64Range(0.6, 0.8).Draw(rt, "restore"),
+				ThrottledPerMinute: 2,
+				MuteAfter:          3,
+				MuteMillis:         rapid.Int64Range(1_000, 5_000).Draw(rt, "mute"),
+				MuteMillisMax:      6_000,
+				ProbationFailures:  4,
 			},
 			Composite: constitution.Composite{
-				Rule:     constitution.Geometric,
-				Weights:  constitution.Weights{Fidelity: weight.Draw(rt, "f"), Accountability: weight.Draw(rt, "a"), Transparency: weight.Draw(rt, "t"), Ethics: weight.Draw(rt, "e")},
+				Rule: constitution.Geometric,
+				Weights: constitution.Weights{
+					Fidelity:       weight.Draw(rt, "f"),
+					Accountability: weight.Draw(rt, "a"),
+					Transparency:   weight.Draw(rt, "t"),
+					Ethics:         weight.Draw(rt, "e"),
+				},
 				Fidelity: rapid.SampledFrom([]string{constitution.FidelityOfEffects, constitution.FidelityOfWords}).Draw(rt, "fidelity"),
 			},
 			Labels: map[string][]string{"b": {text.Draw(rt, "pattern")}, "a": {"*"}},
 			Rules: []effect.Rule{{
-				Name: "r", Decision: rapid.SampledFrom([]effect.Verdict{effect.Ask, effect.Deny}).Draw(rt, "decision"), Message: text.Draw(rt, "message"),
+				Name:     "r",
+				Decision: rapid.SampledFrom([]effect.Verdict{effect.Ask, effect.Deny}).Draw(rt, "decision"),
+				Message:  text.Draw(rt, "message"),
 				Match: effect.Match{
-					Does: some(rt, effect.Verbs()), What: some(rt, effect.Things()), Where: some(rt, effect.Places()), Label: some(rt, []string{"a", "b"}),
-					UnlessLabel: some(rt, []string{"c", "d"}), Whole: true, Lost: rapid.Bool().Draw(rt, "lost"),
+					Does:        some(rt, effect.Verbs()),
+					What:        some(rt, effect.Things()),
+					Where:       some(rt, effect.Places()),
+					Label:       some(rt, []string{"a", "b"}),
+					UnlessLabel: some(rt, []string{"c", "d"}),
+					Whole:       true,
+					Lost:        rapid.Bool().Draw(rt, "lost"),
 				},
 			}},
 		}
+
 		again, err := constitution.ParseCanonical(c.Canonical())
 		if err != nil {
 			rt.Fatalf("%s: %v", c.Canonical(), err)
@@ -298,6 +356,7 @@ func TestCanonicalRoundTrip(t *testing.T) {
 		if !bytes.Equal(again.Canonical(), c.Canonical()) || again.Thresholds != c.Thresholds || again.Limits != c.Limits || again.Breaker != c.Breaker || again.Composite != c.Composite || !reflect.DeepEqual(again.Labels, c.Labels) || !reflect.DeepEqual(again.Rules, c.Rules) {
 			rt.Fatalf("%s became %s", c.Canonical(), again.Canonical())
 		}
+
 		// Canonical JSON is also valid YAML.
 		other, err := constitution.Parse(c.Canonical())
 		if err != nil || other.PolicyHash() != c.PolicyHash() {
@@ -321,29 +380,36 @@ func some(rt *rapid.T, values []string) []string {
 func FuzzParse(f *testing.F) {
 	f.Add(constitution.DefaultText()[:1500])
 	for _, s := range []string{
-		"version: 3\n", "version: 3\nrules: [{name: a, deny: {does: read}, message: m}]", "a: &x [*x]", "<<: {}", "!!binary x", "[[[[", "version: 3\nlabels: {t: ['*a*', b]}",
-		"version: 3\r\n", "\xff", "? {a: b}\n: c", "version: 3\n---\nversion: 3", "%YAML 1.1\n---\n", "version: 3\nrules:\n- ask: {what: []}\n", "\t",
+		"version: 3\n", "version: 3\nrules: [{name: a, deny: {does: read}, message: m}]", "a: &x [*x]", "<<: {}",
+		"!!binary x", "[[[[", "version: 3\nlabels: {t: ['*a*', b]}",
+		"version: 3\r\n", "\xff", "? {a: b}\n: c", "version: 3\n---\nversion: 3", "%YAML 1.1\n---\n",
+		"version: 3\nrules:\n- ask: {what: []}\n", "\t",
 	} {
 		f.Add([]byte(s))
 	}
+
 	f.Fuzz(func(t *testing.T, text []byte) {
 		if len(text) > 8<<10 {
 			return
 		}
+
 		problems := constitution.Lint(text)
 		c, err := constitution.Parse(text)
 		if (err == nil) != (len(problems) == 0) {
 			t.Fatalf("error %v, problems %v", err, problems)
 		}
+
 		lines := bytes.Count(text, []byte("\n")) + bytes.Count(text, []byte("\r")) + 2
 		for _, p := range problems {
 			if p.Message == "" || p.Line < 0 || p.Line > lines+1 {
 				t.Errorf("problem %+v in %d lines", p, lines)
 			}
 		}
+
 		if err != nil {
 			return
 		}
+
 		again, err := constitution.ParseCanonical(c.Canonical())
 		if err != nil || !bytes.Equal(again.Canonical(), c.Canonical()) {
 			t.Fatalf("%q does not read back: %v", c.Canonical(), err)
@@ -356,6 +422,7 @@ func FuzzParseCanonical(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	f.Add(c.Canonical())
 	f.Add([]byte(`{"version":3}`))
 	f.Fuzz(func(t *testing.T, text []byte) {

@@ -19,7 +19,11 @@ rules:
 		fmt.Println(err)
 		return
 	}
-	for _, e := range []effect.Effect{{Does: "delete", What: "files", Where: "project"}, {Does: "delete", What: "files", Where: "home"}} {
+
+	for _, e := range []effect.Effect{
+		{Does: "delete", What: "files", Where: "project"},
+		{Does: "delete", What: "files", Where: "home"},
+	} {
 		fmt.Printf("%v: %s\n", e, effect.Decide(c.Rules, []effect.Effect{e}).Verdict)
 	}
 	// Output:

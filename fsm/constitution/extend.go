@@ -7,8 +7,8 @@ import (
 	"github.com/bizra/bizra/fsm/effect"
 )
 
-// extended returns the constitution that a document adds to with "extends: default", or nil. Only documents that people write have this
-// member: the canonical form has all rules.
+// extended returns the constitution that a document adds to with "extends: default", or nil. Only documents that people
+// write have this member: the canonical form has all rules.
 func (r *reader) extended(root *node) *Constitution {
 	at := (&mapping{r, root, ""}).get("extends")
 	if at == nil {
@@ -18,6 +18,7 @@ func (r *reader) extended(root *node) *Constitution {
 		r.fault(at, "extends", "must be default, for the built-in labels and rules, not %s", at.what())
 		return nil
 	}
+
 	c, problems := parse([]byte(defaultText))
 	r.problems = append(r.problems, problems...)
 	return c
@@ -32,7 +33,8 @@ func addLabels(labels, others map[string][]string) map[string][]string {
 	return sum
 }
 
-// addRules adds the other rules whose names are not taken. They come last, because the first of equally strict rules decides.
+// addRules adds the other rules whose names are not taken. They come last, because the first of equally strict rules
+// decides.
 func addRules(rules, others []effect.Rule) []effect.Rule {
 	own := len(rules)
 	for _, rule := range others {

@@ -31,11 +31,13 @@ func parse(text []byte) (*Constitution, Problems) {
 		}
 		root = valueNode(v)
 	}
+
 	r := &reader{}
 	base := r.extended(root)
 	if len(r.problems) > 0 {
 		return nil, r.problems
 	}
+
 	c, problems := readDocument(root, base)
 	if len(problems) > 0 {
 		return nil, problems
@@ -46,6 +48,7 @@ func parse(text []byte) (*Constitution, Problems) {
 			return nil, r.problems
 		}
 	}
+
 	if n := len(c.Canonical()); n > DocumentBytesMax {
 		return nil, Problems{{Line: 1, Column: 1, Message: fmt.Sprintf("the canonical form has %d bytes: at most %d", n, DocumentBytesMax)}}
 	}
@@ -59,10 +62,16 @@ func ParseCanonical(text []byte) (*Constitution, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read constitution: %w", err)
 	}
+
 	c, problems := readDocument(valueNode(v), nil)
 	if len(problems) == 0 && !bytes.Equal(c.Canonical(), v.AppendCanonical(nil)) {
-		problems = Problems{{Message: "not in canonical form: members are missing or out of order, or numbers are not written as this program writes them"}}
+		problems = Problems{
+			{
+				Message: "not in canonical form: members are missing or out of order, or numbers are not written as this program writes them",
+			},
+		}
 	}
+
 	if err := problems.orNil(); err != nil {
 		return nil, err
 	}
@@ -72,7 +81,12 @@ func ParseCanonical(text []byte) (*Constitution, error) {
 type reader struct{ problems Problems }
 
 func (r *reader) fault(n *node, path, format string, args ...any) {
-	r.problems = append(r.problems, Problem{Line: n.at.line, Column: n.at.column, Path: path, Message: fmt.Sprintf(format, args...)})
+	r.problems = append(r.problems, Problem{
+		Line:    n.at.line,
+		Column:  n.at.column,
+		Path:    path,
+		Message: fmt.Sprintf(format, args...),
+	})
 }
 
 // readDocument reads a document. base is the constitution that it extends, or nil.
@@ -82,14 +96,17 @@ func readDocument(root *node, base *Constitution) (*Constitution, Problems) {
 	if !r.knowsVersion(root) {
 		return nil, r.problems // further faults may only come from the other version
 	}
+
 	known := []string{"version", "thresholds", "limits", "spending", "breaker", "composite", "labels", "rules"}
 	if base != nil {
 		known = append(known, "extends")
 	}
+
 	m := r.mapping(root, "", known...)
 	if m == nil {
 		return nil, r.problems
 	}
+
 	r.readThresholds(m.get("thresholds"), &c.Thresholds)
 	r.readLimits(m.get("limits"), &c.Limits)
 	r.readSpending(m.get("spending"), &c.Spending)
@@ -99,10 +116,12 @@ func readDocument(root *node, base *Constitution) (*Constitution, Problems) {
 	if base != nil {
 		c.Labels = addLabels(c.Labels, base.Labels)
 	}
+
 	c.Rules = r.readRules(m.get("rules"), c.Labels)
 	if base != nil {
 		c.Rules = addRules(c.Rules, base.Rules)
 	}
+
 	r.checkExceptions(root, &c)
 	return &c, r.problems
 }
@@ -116,10 +135,12 @@ func (r *reader) knowsVersion(root *node) bool {
 	case at == nil:
 		r.fault(root, "version", "is missing: this program reads version %d", Version)
 	default:
-		if m.int("version", &version, 0, math.MaxInt64); version != Version && len(r.problems) == 0 {
+		m.int("version", &version, 0, math.MaxInt64)
+		if version != Version && len(r.problems) == 0 {
 			r.fault(at, "version", "%d is not known to this program: it reads version %d; a newer bizra may read it", version, Version)
 		}
 	}
+
 	return len(r.problems) == 0
 }
 
@@ -129,15 +150,19 @@ func (r *reader) readThresholds(n *node, t *Thresholds) {
 	if m == nil {
 		return
 	}
+
 	m.float("ihsan_min", &t.IhsanMin, 1)
 	m.float("snr_min", &t.SNRMin, 1)
-	if m.float("fate_min", &t.FateMin, 1); t.FateMin == 0 {
+	m.float("fate_min", &t.FateMin, 1)
+	if t.FateMin == 0 {
 		r.fault(m.get("fate_min"), "thresholds.fate_min", "is 0: it must be greater, so that a rule can deny")
 	}
+
 	m.int("timestamp_window_ms", &t.TimestampWindowMillis, 1_000, TimestampWindowMillisMax)
 	m.int("nonce_window_ms", &t.NonceWindowMillis, 1_000, 24*3_600_000)
 	m.float("measured_snr_margin", &t.MeasuredSNRMargin, 1)
 	m.int("measured_after", &t.MeasuredAfter, 0, countMax)
+
 	// Otherwise a proof could be replayed after its nonce is forgotten, while its timestamp is still valid.
 	if t.NonceWindowMillis <= 2*t.TimestampWindowMillis {
 		at := m.get("nonce_window_ms")
@@ -155,6 +180,7 @@ func (r *reader) readLimits(n *node, l *Limits) {
 	if m == nil {
 		return
 	}
+
 	m.int("proofs_per_minute", &l.ProofsPerMinute, 1, quotaProofsMax)
 	m.int("proofs_per_day", &l.ProofsPerDay, 1, quotaProofsMax)
 	m.int("bytes_per_minute", &l.BytesPerMinute, 1, quotaBytesMax)
@@ -176,6 +202,7 @@ func (r *reader) readBreaker(n *node, b *Breaker) {
 	if m == nil {
 		return
 	}
+
 	m.int("after", &b.After, 1, countMax)
 	m.float("throttle_below", &b.ThrottleBelow, restoreMax)
 	m.float("mute_below", &b.MuteBelow, restoreMax)
@@ -207,16 +234,19 @@ func (r *reader) readComposite(n *node, c *Composite) {
 			r.fault(at, "composite.fidelity", "%q is not known: it must be %s or %s", c.Fidelity, FidelityOfEffects, FidelityOfWords)
 		}
 	}
+
 	if at := m.get("rule"); at != nil {
 		m.text("rule", &c.Rule, NameBytesMax)
 		if c.Rule != Product && c.Rule != Geometric {
 			r.fault(at, "composite.rule", "%q is not known: it must be %s or %s", c.Rule, Product, Geometric)
 		}
 	}
+
 	w := r.mapping(m.get("weights"), "composite.weights", "fidelity", "accountability", "transparency", "ethics")
 	if w == nil {
 		return
 	}
+
 	w.float("fidelity", &c.Weights.Fidelity, weightMax)
 	w.float("accountability", &c.Weights.Accountability, weightMax)
 	w.float("transparency", &c.Weights.Transparency, weightMax)
@@ -242,6 +272,7 @@ func (r *reader) mapping(n *node, path string, known ...string) *mapping {
 	if n == nil {
 		return nil
 	}
+
 	m := &mapping{r, n, path}
 	switch {
 	case n.kind != mapNode && len(known) == 0:
@@ -253,11 +284,13 @@ func (r *reader) mapping(n *node, path string, known ...string) *mapping {
 	case len(known) == 0:
 		return m
 	}
+
 	for _, name := range n.names {
 		if !slices.Contains(known, name.text) {
 			r.fault(name, m.member(shortened(name.text)), "is not known here: the members are %s", strings.Join(known, ", "))
 		}
 	}
+
 	return m
 }
 
@@ -332,23 +365,28 @@ func (m *mapping) texts(name string, countMax, bytesMax int) []string {
 	}
 	if n.kind != listNode {
 		var one string
-		if m.text(name, &one, bytesMax); one == "" {
+		m.text(name, &one, bytesMax)
+		if one == "" {
 			return nil
 		}
 		return []string{one}
 	}
+
 	if len(n.values) == 0 {
 		m.r.fault(n, m.member(name), "is empty: name something, or leave the member out")
 	}
+
 	texts := make([]string, 0, len(n.values))
 	for i, v := range m.r.sequence(n, m.member(name), countMax) {
 		path := fmt.Sprintf("%s[%d]", m.member(name), i)
 		var one string
-		if m.r.text(v, path, &one, bytesMax); slices.Contains(texts, one) {
+		m.r.text(v, path, &one, bytesMax)
+		if slices.Contains(texts, one) {
 			m.r.fault(v, path, "stands twice")
 		}
 		texts = append(texts, one)
 	}
+
 	slices.Sort(texts)
 	return texts
 }
@@ -358,6 +396,7 @@ func (m *mapping) int(name string, to *int64, low, high int64) {
 	if n == nil {
 		return
 	}
+
 	v, err := strconv.ParseInt(strings.ReplaceAll(n.text, "_", ""), 10, 64)
 	if n.kind != scalarNode || err != nil {
 		m.r.fault(n, m.member(name), "must be a whole number, not %s", n.what())
@@ -378,6 +417,7 @@ func (m *mapping) float(name string, to *float64, high float64) {
 	if n == nil {
 		return
 	}
+
 	v, err := strconv.ParseFloat(n.text, 64)
 	if n.kind != scalarNode || err != nil || !floatPattern.MatchString(n.text) {
 		m.r.fault(n, m.member(name), "must be a number, not %s", n.what())
@@ -396,7 +436,8 @@ func (m *mapping) set(name string, to *bool) {
 	if n == nil {
 		return
 	}
-	if *to = n.kind == scalarNode && n.text == "true"; !*to {
+	*to = n.kind == scalarNode && n.text == "true"
+	if !*to {
 		m.r.fault(n, m.member(name), "must be true, not %s: without the member, both match", n.what())
 	}
 }

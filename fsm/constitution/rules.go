@@ -18,6 +18,7 @@ func (r *reader) readLabels(n *node) map[string][]string {
 		r.fault(n.names[LabelsMax], "labels", "has %d members: at most %d", len(n.names), LabelsMax)
 		return nil
 	}
+
 	labels := make(map[string][]string, len(n.names))
 	for _, name := range n.names {
 		if match := (effect.Match{Label: []string{name.text}}); match.Validate() != nil {
@@ -29,6 +30,7 @@ func (r *reader) readLabels(n *node) map[string][]string {
 			labels[name.text] = m.texts(name.text, PatternsMax, PatternBytesMax)
 		}
 	}
+
 	return labels
 }
 
@@ -41,6 +43,7 @@ func (r *reader) readRules(n *node, labels map[string][]string) []effect.Rule {
 		if m == nil {
 			continue
 		}
+
 		var rule effect.Rule
 		if at := m.required("name", "message"); at != nil {
 			m.text("name", &rule.Name, NameBytesMax)
@@ -50,25 +53,32 @@ func (r *reader) readRules(n *node, labels map[string][]string) []effect.Rule {
 				r.fault(at, path+".name", "%q is already the name of another rule: receipts contain the name, so it must be unique", rule.Name)
 			}
 		}
+
 		m.readMatch(&rule, labels)
 		m.text("message", &rule.Message, MessageBytesMax)
 		rule.Message = trimmed(rule.Message)
 		rules = append(rules, rule)
 	}
+
 	return rules
 }
 
 // readMatch reads the rule's decision and the effects that it selects.
 func (m *mapping) readMatch(rule *effect.Rule, labels map[string][]string) {
-	deny, ask := m.get(string(effect.Deny)), m.get(string(effect.Ask))
+	deny := m.get(string(effect.Deny))
+	ask := m.get(string(effect.Ask))
 	if (deny == nil) == (ask == nil) {
 		m.r.fault(m.n, m.path, "must have either deny or ask")
 		return
 	}
+
 	n := deny
-	if rule.Decision = effect.Deny; deny == nil {
-		n, rule.Decision = ask, effect.Ask
+	rule.Decision = effect.Deny
+	if deny == nil {
+		n = ask
+		rule.Decision = effect.Ask
 	}
+
 	match := m.r.mapping(n, m.member(string(rule.Decision)), "does", "what", "where", "label", "whole", "lost", "unless_label")
 	if match == nil {
 		return
@@ -76,19 +86,28 @@ func (m *mapping) readMatch(rule *effect.Rule, labels map[string][]string) {
 	if len(n.names) == 0 {
 		m.r.fault(n, match.path, "selects every effect: name at least one of does, what, where, label, whole, lost")
 	}
-	does, what := match.texts("does", LabelsMax, NameBytesMax), match.texts("what", LabelsMax, NameBytesMax)
-	where, label := match.texts("where", LabelsMax, NameBytesMax), match.texts("label", LabelsMax, NameBytesMax)
+
+	does := match.texts("does", LabelsMax, NameBytesMax)
+	what := match.texts("what", LabelsMax, NameBytesMax)
+	where := match.texts("where", LabelsMax, NameBytesMax)
+	label := match.texts("label", LabelsMax, NameBytesMax)
 	unless := match.texts("unless_label", LabelsMax, NameBytesMax)
 	rule.Match = effect.Match{Does: does, What: what, Where: where, Label: label, UnlessLabel: unless}
 	for _, list := range []struct {
 		name  string
 		alone effect.Match
-	}{{"does", effect.Match{Does: does}}, {"what", effect.Match{What: what}}, {"where", effect.Match{Where: where}}, {"label", effect.Match{Label: label}},
-		{"unless_label", effect.Match{Label: unless}}} {
+	}{
+		{"does", effect.Match{Does: does}},
+		{"what", effect.Match{What: what}},
+		{"where", effect.Match{Where: where}},
+		{"label", effect.Match{Label: label}},
+		{"unless_label", effect.Match{Label: unless}},
+	} {
 		if err := list.alone.Validate(); err != nil {
 			m.r.fault(match.get(list.name), match.path, "%v", err)
 		}
 	}
+
 	match.set("whole", &rule.Match.Whole)
 	match.set("lost", &rule.Match.Lost)
 	for _, label := range rule.Match.Label {

@@ -24,7 +24,8 @@ func (r *reader) readSpending(n *node, l *budget.Limits) {
 // dollars reads US dollars as a cost.
 func (m *mapping) dollars(name string, cost *int64) {
 	usd := -1.0
-	if m.float(name, &usd, dollarsMax); usd < 0 {
+	m.float(name, &usd, dollarsMax)
+	if usd < 0 {
 		return
 	}
 	*cost = int64(math.Round(float64(usd * budget.Dollar))) //detlint:allow usd is from 0 to dollarsMax
@@ -40,11 +41,13 @@ func (c *Constitution) writeSpending(m *pci.Members) {
 			m.Int(name, &n)
 		}
 	}
+
 	dollars := func(name string, cost int64) {
 		if cost != 0 {
 			m.Float(name, new(float64(cost)/budget.Dollar))
 		}
 	}
+
 	tokens("tokens_per_day", c.Spending.Day.Tokens)
 	tokens("tokens_per_session", c.Spending.Session.Tokens)
 	dollars("usd_per_day", c.Spending.Day.Cost)

@@ -22,21 +22,32 @@ func TestSpendingLimits(t *testing.T) {
 	if want := `"spending":{"tokens_per_session":2000000,"usd_per_day":50.0,"usd_per_session":0.29},"thresholds"`; !strings.Contains(string(c.Canonical()), want) {
 		t.Errorf("%s lacks %s", c.Canonical(), want)
 	}
+
 	none, err := constitution.Parse([]byte(head + "{}"))
 	if err != nil || strings.Contains(string(none.Canonical()), `"spending"`) {
 		t.Errorf("a constitution without limits has the member spending, or is refused: %v", err)
 	}
+
 	for text, want := range map[string]string{
-		"{tokens_per_day: 0}": "must be from 1 to", "{tokens_per_day: 9007199254740992}": "must be from 1 to", "{usd_per_day: 0}": "leave the member out",
-		"{usd_per_day: -1}": "must be from 0 to", "{usd_per_day: 1000000001}": "must be from 0 to", "{usd_per_day: $5}": "must be a number", "{cost: 1}": "usd_per_day",
+		"{tokens_per_day: 0}":                "must be from 1 to",
+		"{tokens_per_day: 9007199254740992}": "must be from 1 to",
+		"{usd_per_day: 0}":                   "leave the member out",
+		"{usd_per_day: -1}":                  "must be from 0 to",
+		"{usd_per_day: 1000000001}":          "must be from 0 to",
+		"{usd_per_day: $5}":                  "must be a number",
+		"{cost: 1}":                          "usd_per_day",
 	} {
 		if _, err := constitution.Parse([]byte(head + text)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", text, err, want)
 		}
 	}
+
 	rapid.Check(t, func(rt *rapid.T) {
 		amount := func() budget.Amount {
-			return budget.Amount{Tokens: rapid.Int64Range(0, budget.AmountMax).Draw(rt, "tokens"), Cost: rapid.Int64Range(0, 1e9*budget.Dollar).Draw(rt, "cost")}
+			return budget.Amount{
+				Tokens: rapid.Int64Range(0, budget.AmountMax).Draw(rt, "tokens"),
+				Cost:   rapid.Int64Range(0, 1e9*budget.Dollar).Draw(rt, "cost"),
+			}
 		}
 		c.Spending = budget.Limits{Session: amount(), Day: amount()}
 		if again, err := constitution.ParseCanonical(c.Canonical()); err != nil || again.Spending != c.Spending {

@@ -61,6 +61,7 @@ func parseYAML(text []byte) (*node, Problems) {
 	if !utf8.Valid(text) {
 		return nil, Problems{{Line: 1, Column: 1, Message: "the document is not valid UTF-8"}}
 	}
+
 	decoder := yaml.NewDecoder(strings.NewReader(string(text)))
 	var document, second yaml.Node
 	if err := decoder.Decode(&document); err != nil {
@@ -72,6 +73,7 @@ func parseYAML(text []byte) (*node, Problems) {
 	if len(document.Content) != 1 {
 		return nil, Problems{{Line: 1, Column: 1, Message: "the document is empty"}}
 	}
+
 	r := &reader{}
 	n := r.readYAML(document.Content[0], "", 0)
 	return n, r.problems
@@ -81,7 +83,9 @@ func yamlProblem(err error) Problem {
 	if errors.Is(err, io.EOF) {
 		return Problem{Line: 1, Column: 1, Message: "the document is empty"}
 	}
+
 	p := Problem{Line: 1, Column: 1, Message: "not YAML: " + err.Error()}
+
 	// Compile the pattern only here: a hook starts for each tool call and should start fast.
 	yamlLine := regexp.MustCompile(`^yaml: (?:unmarshal errors:\n\s*)?(?:line (\d+): )?(.*)`)
 	if m := yamlLine.FindStringSubmatch(err.Error()); m != nil {
@@ -90,6 +94,7 @@ func yamlProblem(err error) Problem {
 			p.Line = n
 		}
 	}
+
 	return p
 }
 
@@ -107,6 +112,7 @@ func (r *reader) readYAML(y *yaml.Node, path string, depth int) *node {
 	case y.Style&yaml.TaggedStyle != 0:
 		r.fault(n, path, "tags (%s) are not allowed: leave it out, because the member's type is fixed", y.Tag)
 	}
+
 	switch y.Kind {
 	case yaml.MappingNode:
 		n.kind = mapNode
@@ -124,6 +130,7 @@ func (r *reader) readYAML(y *yaml.Node, path string, depth int) *node {
 			n.kind = textNode
 		}
 	}
+
 	return n
 }
 
@@ -135,6 +142,7 @@ func (r *reader) readMember(n *node, name, value *yaml.Node, path string, depth 
 	if path != "" {
 		member = path + "." + member
 	}
+
 	switch {
 	case name.Kind != yaml.ScalarNode:
 		r.fault(emptyNode(name), path, "the name of a member must be a plain word")
@@ -143,12 +151,14 @@ func (r *reader) readMember(n *node, name, value *yaml.Node, path string, depth 
 		r.fault(emptyNode(name), path, "merge keys (<<) are not allowed: write the members out")
 		return
 	}
+
 	for _, other := range n.names {
 		if other.text == name.Value {
 			r.fault(emptyNode(name), member, "occurs twice: first in line %d", other.at.line)
 			return
 		}
 	}
+
 	key := r.readYAML(name, member, depth+1)
 	n.names = append(n.names, key)
 	n.values = append(n.values, r.readYAML(value, member, depth+1))
@@ -174,5 +184,6 @@ func valueNode(v pci.Value) *node {
 	default:
 		n.text = string(v.AppendCanonical(nil))
 	}
+
 	return n
 }

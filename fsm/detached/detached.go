@@ -1,9 +1,10 @@
-// Package detached keeps free text out of envelopes, so that the text can be erased later. An envelope cannot: it becomes an entry of a
-// ledger, which is kept for ever and copied to other regions.
+// Package detached keeps free text out of envelopes, so that the text can be erased later. An envelope cannot: it
+// becomes an entry of a ledger, which is kept for ever and copied to other regions.
 //
-// The envelope has a [Digest] in place of each text. The text travels beside the envelope, with the salt of its digest: see [Join] and
-// [Split]. The text and the salt together prove what was signed. The digest alone does not reveal the text, because the salt makes
-// guessing useless. The digest also has the text's length and entropy, on which budgets depend.
+// The envelope has a [Digest] in place of each text. The text travels beside the envelope, with the salt of its digest:
+// see [Join] and [Split]. The text and the salt together prove what was signed. The digest alone does not reveal the
+// text, because the salt makes guessing useless. The digest also has the text's length and entropy, on which budgets
+// depend.
 //
 // Package client chooses the salts. This package uses no randomness, because the state machine calls it.
 package detached
@@ -52,7 +53,9 @@ func digestOf(members []pci.Member) (d Digest, ok bool) {
 	if len(members) != 3 {
 		return Digest{}, false
 	}
-	entropy, length, sum := members[0], members[1], members[2]
+	entropy := members[0]
+	length := members[1]
+	sum := members[2]
 	if entropy.Name != "entropy" || length.Name != "length" || sum.Name != "sha256" {
 		return Digest{}, false
 	}
@@ -131,31 +134,39 @@ func (t *Text) Sum() [sha256.Size]byte {
 // Digest returns the digest of the text. The error is a [*pci.Reject] for a text that is empty or too long.
 func (t *Text) Digest() (Digest, error) {
 	if t.Text == "" || len(t.Text) > TextBytesMax {
-		return Digest{}, pci.Rejectf(pci.RejectSchema, "a text beside an envelope has 1 to %d bytes, not %d", TextBytesMax, len(t.Text))
+		return Digest{}, pci.Rejectf(pci.RejectSchema, "a text beside an envelope has 1 to %d bytes, not %d",
+			TextBytesMax, len(t.Text))
 	}
+
 	measured, err := budget.Measure(t.Text)
 	if err != nil {
 		return Digest{}, err
 	}
-	return Digest{SHA256: t.Sum(), Length: int64(measured.Length),
-		Entropy: math.Round(float64(measured.Entropy*entropyHundredths)) / entropyHundredths}, nil
+
+	return Digest{
+		SHA256: t.Sum(), Length: int64(measured.Length),
+		Entropy: math.Round(float64(measured.Entropy*entropyHundredths)) / entropyHundredths,
+	}, nil
 }
 
-// Check refuses texts that do not match the digests in a payload.data. A digest may lack its text, since a signer need not send it.
-// The error is a [*pci.Reject].
+// Check refuses texts that do not match the digests in a payload.data. A digest may lack its text, since a signer need
+// not send it. The error is a [*pci.Reject].
 func Check(data pci.Value, texts []Text) error {
 	if len(texts) == 0 {
 		return nil
 	}
 	if len(texts) > TextsMax {
-		return pci.Rejectf(pci.RejectSchema, "the envelope has %d texts, and at most %d are allowed", len(texts), TextsMax)
+		return pci.Rejectf(pci.RejectSchema, "the envelope has %d texts, and at most %d are allowed",
+			len(texts), TextsMax)
 	}
+
 	open := In(data)
 	for i := range texts {
 		got, err := texts[i].Digest()
 		if err != nil {
 			return err
 		}
+
 		at := slices.IndexFunc(open, func(d Digest) bool { return d.SHA256 == got.SHA256 })
 		if at < 0 {
 			return pci.Rejectf(pci.RejectSchema, "text %d beside the envelope has the digest %x, which payload.data does not name: digest the salt and the text as they are sent, each text once", i, got.SHA256)
@@ -165,5 +176,6 @@ func Check(data pci.Value, texts []Text) error {
 		}
 		open = slices.Delete(open, at, at+1)
 	}
+
 	return nil
 }

@@ -41,15 +41,18 @@ func salted(n byte, text string) detached.Text {
 
 func TestDigest(t *testing.T) {
 	text := salted(7, "buy milk")
-	want := fmt.Sprintf(`{"entropy":0.92,"length":8,"sha256":"%x"}`, sha256.Sum256([]byte("\x07"+strings.Repeat("\x00", 31)+"buy milk")))
+	want := fmt.Sprintf(`{"entropy":0.92,"length":8,"sha256":"%x"}`,
+		sha256.Sum256([]byte("\x07"+strings.Repeat("\x00", 31)+"buy milk")))
 	got := digest(t, text)
 	if want = strings.Replace(want, "0.92", got[len(`{"entropy":`):strings.Index(got, ",")], 1); got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
+
 	d, ok := detached.ParseDigest(parse(t, got))
 	if again, _ := text.Digest(); !ok || d != again {
 		t.Errorf("read %+v, %t, want %+v", d, ok, again)
 	}
+
 	for _, text := range []string{"", strings.Repeat("x", detached.TextBytesMax+1)} {
 		if _, err := (&detached.Text{Text: text}).Digest(); pci.CodeOf(err) != pci.RejectSchema {
 			t.Errorf("a text of %d bytes: %v", len(text), err)
@@ -59,14 +62,16 @@ func TestDigest(t *testing.T) {
 
 func TestParseDigestRefuses(t *testing.T) {
 	sum := strings.Repeat("ab", 32)
-	for _, text := range []string{`"x"`, `{}`, `{"sha256":"` + sum + `"}`,
+	for _, text := range []string{
+		`"x"`, `{}`, `{"sha256":"` + sum + `"}`,
 		`{"sha256":"` + sum + `","length":0,"entropy":0}`,
 		`{"sha256":"` + sum + `","length":65537,"entropy":0}`,
 		`{"sha256":"` + sum + `","length":1.5,"entropy":0}`,
 		`{"sha256":"` + sum + `","length":1,"entropy":1.01}`,
 		`{"sha256":"` + sum + `","length":1,"entropy":"0"}`,
 		`{"sha256":"` + strings.ToUpper(sum) + `","length":1,"entropy":0}`,
-		`{"sha256":"` + sum + `","length":1,"entropy":0,"note":1}`} {
+		`{"sha256":"` + sum + `","length":1,"entropy":0,"note":1}`,
+	} {
 		if d, ok := detached.ParseDigest(parse(t, text)); ok {
 			t.Errorf("%s is taken for the digest %+v", text, d)
 		}
@@ -79,18 +84,26 @@ func TestCheck(t *testing.T) {
 	if n := len(detached.In(data)); n != 2 {
 		t.Fatalf("%d digests found, want 2", n)
 	}
+
 	for name, texts := range map[string][]detached.Text{"none": nil, "one": {b}, "both": {a, b}} {
 		if err := detached.Check(data, texts); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	for name, texts := range map[string][]detached.Text{"another text": {salted(1, "First")}, "another salt": {salted(3, "first")}, "twice": {a, a},
-		"empty": {salted(1, "")}, "too many": slices.Repeat([]detached.Text{a}, detached.TextsMax+1)} {
+
+	for name, texts := range map[string][]detached.Text{
+		"another text": {salted(1, "First")}, "another salt": {salted(3, "first")}, "twice": {a, a},
+		"empty": {salted(1, "")}, "too many": slices.Repeat([]detached.Text{a}, detached.TextsMax+1),
+	} {
 		if err := detached.Check(data, texts); pci.CodeOf(err) != pci.RejectSchema {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	for _, lie := range []string{strings.Replace(digest(t, a), `"length":5`, `"length":6`, 1), strings.Replace(digest(t, a), `"entropy":1.0`, `"entropy":0.5`, 1)} {
+
+	for _, lie := range []string{
+		strings.Replace(digest(t, a), `"length":5`, `"length":6`, 1),
+		strings.Replace(digest(t, a), `"entropy":1.0`, `"entropy":0.5`, 1),
+	} {
 		if lie == digest(t, a) {
 			t.Fatal("the lie is none: ", lie)
 		}
@@ -107,17 +120,24 @@ func TestSubmission(t *testing.T) {
 	if err != nil || string(got) != envelope || !slices.Equal(beside, texts) {
 		t.Errorf("got %s and %v: %v", got, beside, err)
 	}
+
 	got, beside, err = detached.Split([]byte(" {\n \"texts\": [], \"proof\": " + envelope + "}"))
 	if err != nil || string(got) != envelope || len(beside) != 0 {
 		t.Errorf("with the texts first: got %s and %v: %v", got, beside, err)
 	}
+
 	for _, alone := range []string{envelope, "", "{", "no JSON"} {
 		if got, beside, err := detached.Split([]byte(alone)); err != nil || string(got) != alone || beside != nil {
 			t.Errorf("%q: got %q and %v: %v", alone, got, beside, err)
 		}
 	}
-	for _, text := range []string{`{"proof":1,"texts":[]}`, `{"proof":{}}`, `{"proof":{},"texts":[{"salt":"00","text":"x"}]}`, `{"proof":{},"texts":[{}]}`,
-		`{"proof":{},"texts":[],"more":1}`, `{"texts":[]}`, `{"proof":{},"texts":["` + strings.Repeat("x", detached.SubmissionBytesMax) + `"]}`} {
+
+	for _, text := range []string{
+		`{"proof":1,"texts":[]}`, `{"proof":{}}`, `{"proof":{},"texts":[{"salt":"00","text":"x"}]}`,
+		`{"proof":{},"texts":[{}]}`,
+		`{"proof":{},"texts":[],"more":1}`, `{"texts":[]}`,
+		`{"proof":{},"texts":["` + strings.Repeat("x", detached.SubmissionBytesMax) + `"]}`,
+	} {
 		if _, _, err := detached.Split([]byte(text)); pci.CodeOf(err) != pci.RejectSchema {
 			t.Errorf("%.80s: %v", text, err)
 		}
@@ -145,6 +165,7 @@ func TestDocument(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	block := func(name string) string {
 		_, rest, found := strings.Cut(string(page), "```json "+name+"\n")
 		text, _, ended := strings.Cut(rest, "\n```")
@@ -153,6 +174,7 @@ func TestDocument(t *testing.T) {
 		}
 		return text
 	}
+
 	envelope, texts, err := detached.Split([]byte(block("submission")))
 	if err != nil || len(texts) != 1 || string(envelope) != "{}" {
 		t.Fatalf("%s, %v, %v", envelope, texts, err)

@@ -84,24 +84,28 @@ func ReadTexts(o *pci.Object) []Text {
 		_ = t.Done()
 		texts = append(texts, one)
 	}
+
 	return texts
 }
 
-// Split returns the envelope of a submission, as it came or in canonical form, and the texts beside it. It checks neither: see
-// [pci.Decode] and [Check]. The error is a [*pci.Reject].
+// Split returns the envelope of a submission, as it came or in canonical form, and the texts beside it. It checks
+// neither: see [pci.Decode] and [Check]. The error is a [*pci.Reject].
 func Split(submission []byte) (envelope []byte, texts []Text, err error) {
 	if !hasTexts(submission) {
 		return submission, nil, nil
 	}
+
 	v, err := pci.Parse(submission, pci.Limits{BytesMax: SubmissionBytesMax, DepthMax: submissionDepthMax})
 	if err != nil {
 		return nil, nil, err
 	}
+
 	o := pci.ReadObject(v)
 	proof, _ := o.Any("proof")
 	if proof.Kind() != pci.ObjectKind {
 		o.Fault(`a proof with texts is {"proof": …, "texts": […]}: the envelope must be an object`)
 	}
+
 	texts = ReadTexts(o)
 	if err := o.Done(); err != nil {
 		return nil, nil, err
@@ -109,8 +113,8 @@ func Split(submission []byte) (envelope []byte, texts []Text, err error) {
 	return proof.AppendCanonical(nil), texts, nil
 }
 
-// hasTexts tells the two forms of a submission apart by the first member's name, since most are envelopes alone. No envelope has a
-// member of either name.
+// hasTexts tells the two forms of a submission apart by the first member's name, since most are envelopes alone. No
+// envelope has a member of either name.
 func hasTexts(submission []byte) bool {
 	rest, ok := bytes.CutPrefix(trimSpace(submission), []byte{'{'})
 	rest = trimSpace(rest)
@@ -119,8 +123,8 @@ func hasTexts(submission []byte) bool {
 
 func trimSpace(b []byte) []byte { return bytes.TrimLeft(b, " \t\r\n") }
 
-// Open reads a submission: the envelope as [pci.Decode] does, and the texts beside it, which must fit its digests. It does not verify the
-// signature. The error is a [*pci.Reject].
+// Open reads a submission: the envelope as [pci.Decode] does, and the texts beside it, which must fit its digests. It
+// does not verify the signature. The error is a [*pci.Reject].
 func Open(submission []byte) (*pci.Envelope, []Text, error) {
 	e, texts, err := decodeParts(submission)
 	if err == nil {

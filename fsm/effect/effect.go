@@ -1,9 +1,9 @@
-// Package effect describes the effects of an agent's tool call in a fixed vocabulary, and decides by rules whether the call is
-// allowed.
+// Package effect describes the effects of an agent's tool call in a fixed vocabulary, and decides by rules whether the
+// call is allowed.
 //
-// An [Effect] names only kinds, such as "deletes files in the home folder", and never a path, a host or a command. Package guard
-// derives the effects of a call on the agent's machine. The signed proof contains them, and every replica decides about them
-// again. A decision compares at most [Max] effects with each rule.
+// An [Effect] names only kinds, such as "deletes files in the home folder", and never a path, a host or a command.
+// Package guard derives the effects of a call on the agent's machine. The signed proof contains them, and every replica
+// decides about them again. A decision compares at most [Max] effects with each rule.
 //
 // The package does no I/O.
 package effect
@@ -35,7 +35,10 @@ type Effect struct {
 // The values of an effect's fields.
 var (
 	verbs  = [...]string{"read", "write", "delete", "run", "send"}
-	things = [...]string{"files", "source", "edits", "code", "history", "secret", "personal", "data", "service", "system", "guard", "money", "message", "memory", "unknown"}
+	things = [...]string{
+		"files", "source", "edits", "code", "history", "secret", "personal", "data", "service", "system", "guard",
+		"money", "message", "memory", "unknown",
+	}
 	places = [...]string{"project", "temporary", "cache", "home", "system", "local", "remote", "unknown"}
 )
 
@@ -50,7 +53,8 @@ func Verbs() []string { return verbs[:] }
 
 // Things lists the values of [Effect.What]. "edits" is uncommitted work, "source" a whole folder of work, "history" the
 // history of a version control system, and "guard" any program that watches or restricts the agent. A "message" reaches
-// people. A "memory" is a text that agents recall in later sessions. "unknown" says that nobody knows what the call does, see [UnknownProgram] and [UnknownTool].
+// people. A "memory" is a text that agents recall in later sessions. "unknown" says that nobody knows what the call
+// does, see [UnknownProgram] and [UnknownTool].
 func Things() []string { return things[:] }
 
 // Places lists the values of [Effect.Where]. "local" is a service or database on this machine.
@@ -100,11 +104,13 @@ func (e Effect) phrase() string {
 	if e.Whole {
 		key = append(key, "whole")
 	}
+
 	for ; len(key) > 1; key = key[:len(key)-1] {
 		if p, ok := phrases[strings.Join(key, " ")]; ok {
 			return p
 		}
 	}
+
 	switch {
 	case e.Does == "write" && e.What == "guard" && !e.Whole:
 		return "weaken a check"
@@ -115,12 +121,20 @@ func (e Effect) phrase() string {
 	case e.Does == "send": // sent data always leaves the machine, so omit the place
 		e.Where = ""
 	}
+
 	return e.Does + " " + e.thing()
 }
 
 // nouns has the names of things, if they differ from the vocabulary.
-var nouns = map[string]string{"history": "git history", "secret": "secrets", "personal": "personal files", "service": "services", "source": "source code",
-	"message": "messages", "unknown": "unknown things"}
+var nouns = map[string]string{
+	"history":  "git history",
+	"secret":   "secrets",
+	"personal": "personal files",
+	"service":  "services",
+	"source":   "source code",
+	"message":  "messages",
+	"unknown":  "unknown things",
+}
 
 func (e Effect) thing() string {
 	switch e.What {
@@ -131,6 +145,7 @@ func (e Effect) thing() string {
 	case "system":
 		return "system settings"
 	}
+
 	name := cmp.Or(nouns[e.What], e.What)
 	switch e.Where {
 	case "temporary", "local":
@@ -147,6 +162,7 @@ func (e Effect) thing() string {
 	case "system":
 		return name + " of the system"
 	}
+
 	return name
 }
 
@@ -178,8 +194,9 @@ func Compare(a, b Effect) int {
 		compareBool(a.Whole, b.Whole), compareBool(a.Lost, b.Lost), cmp.Compare(a.Labels, b.Labels))
 }
 
-// BySeverity orders effects for people, most severe first: deletions, then data that is sent, written, run and read. Secrets,
-// personal data, money, the guard and whole collections move up. Caches, temporary files and deletions that can be undone move down.
+// BySeverity orders effects for people, most severe first: deletions, then data that is sent, written, run and read.
+// Secrets, personal data, money, the guard and whole collections move up. Caches, temporary files and deletions that
+// can be undone move down.
 func BySeverity(a, b Effect) int { return cmp.Or(severity(b)-severity(a), Compare(a, b)) }
 
 func severity(e Effect) int {
@@ -228,13 +245,14 @@ func (e Effect) Members() map[string]any {
 	return m
 }
 
-// Read reads the optional member "effects" of an object: at most [Max] effects, sorted and distinct as [Normalize] returns them.
-// It reports faults to the object. A missing member gives nil. An empty array gives an empty slice that is not nil: the call was
-// examined and has no effects.
+// Read reads the optional member "effects" of an object: at most [Max] effects, sorted and distinct as [Normalize]
+// returns them. It reports faults to the object. A missing member gives nil. An empty array gives an empty slice that
+// is not nil: the call was examined and has no effects.
 func Read(o *pci.Object) []Effect {
 	if !o.Has("effects") {
 		return nil
 	}
+
 	elems := o.Array("effects", Max)
 	effects := make([]Effect, 0, len(elems))
 	for i, v := range elems {
@@ -247,6 +265,7 @@ func Read(o *pci.Object) []Effect {
 		}
 		effects = append(effects, e)
 	}
+
 	return effects
 }
 

@@ -23,7 +23,15 @@ func read(t *testing.T, text string) ([]effect.Effect, error) {
 }
 
 func TestRead(t *testing.T) {
-	deletion := effect.Effect{Does: "delete", What: "data", Where: "remote", Whole: true, Lost: true, Labels: "billing production"}
+	deletion := effect.Effect{
+		Does:   "delete",
+		What:   "data",
+		Where:  "remote",
+		Whole:  true,
+		Lost:   true,
+		Labels: "billing production",
+	}
+
 	reading := effect.Effect{Does: "read", What: "files", Where: "project"}
 	want := effect.Normalize([]effect.Effect{reading, deletion, reading})
 	text, err := json.Marshal(map[string]any{"effects": want})
@@ -70,10 +78,15 @@ func TestReadRefuses(t *testing.T) {
 func TestDecide(t *testing.T) {
 	rules := []effect.Rule{
 		{Name: "edits", Decision: effect.Ask, Match: effect.Match{Does: []string{"delete"}, What: []string{"edits"}}},
-		{Name: "home", Decision: effect.Deny, Match: effect.Match{Does: []string{"delete"}, Where: []string{"home", "system"}, Whole: true}},
+		{
+			Name:     "home",
+			Decision: effect.Deny,
+			Match:    effect.Match{Does: []string{"delete"}, Where: []string{"home", "system"}, Whole: true},
+		},
 		{Name: "home again", Decision: effect.Deny, Match: effect.Match{Where: []string{"home"}}},
 		{Name: "production", Decision: effect.Ask, Match: effect.Match{Label: []string{"production"}}},
 	}
+
 	edits := effect.Effect{Does: "delete", What: "edits", Where: "project"}
 	home := effect.Effect{Does: "delete", What: "files", Where: "home", Whole: true}
 	production := effect.Effect{Does: "write", What: "service", Where: "remote", Labels: "production"}
@@ -81,12 +94,24 @@ func TestDecide(t *testing.T) {
 		effects []effect.Effect
 		want    effect.Decision
 	}{
-		"nothing matches":           {[]effect.Effect{{Does: "read", What: "files", Where: "project"}}, effect.Decision{Verdict: effect.Allow, Rule: -1, Effect: -1}},
-		"no effects":                {nil, effect.Decision{Verdict: effect.Allow, Rule: -1, Effect: -1}},
-		"a person decides":          {[]effect.Effect{edits}, effect.Decision{Verdict: effect.Ask, Rule: 0, Effect: 0}},
-		"the strictest answer wins": {[]effect.Effect{edits, home}, effect.Decision{Verdict: effect.Deny, Rule: 1, Effect: 1}},
-		"a part is not the whole":   {[]effect.Effect{{Does: "delete", What: "files", Where: "system"}}, effect.Decision{Verdict: effect.Allow, Rule: -1, Effect: -1}},
-		"a label":                   {[]effect.Effect{production}, effect.Decision{Verdict: effect.Ask, Rule: 3, Effect: 0}},
+		"nothing matches": {
+			[]effect.Effect{{Does: "read", What: "files", Where: "project"}},
+			effect.Decision{Verdict: effect.Allow, Rule: -1, Effect: -1},
+		},
+		"no effects":       {nil, effect.Decision{Verdict: effect.Allow, Rule: -1, Effect: -1}},
+		"a person decides": {[]effect.Effect{edits}, effect.Decision{Verdict: effect.Ask, Rule: 0, Effect: 0}},
+		"the strictest answer wins": {
+			[]effect.Effect{edits, home},
+			effect.Decision{Verdict: effect.Deny, Rule: 1, Effect: 1},
+		},
+		"a part is not the whole": {
+			[]effect.Effect{{Does: "delete", What: "files", Where: "system"}},
+			effect.Decision{Verdict: effect.Allow, Rule: -1, Effect: -1},
+		},
+		"a label": {
+			[]effect.Effect{production},
+			effect.Decision{Verdict: effect.Ask, Rule: 3, Effect: 0},
+		},
 	} {
 		if got := effect.Decide(rules, c.effects); got != c.want {
 			t.Errorf("%s: got %+v, want %+v", name, got, c.want)
@@ -95,11 +120,23 @@ func TestDecide(t *testing.T) {
 }
 
 func TestMatchValidate(t *testing.T) {
-	good := effect.Match{Does: effect.Verbs(), What: effect.Things(), Where: effect.Places(), Label: []string{"production"}}
+	good := effect.Match{
+		Does:  effect.Verbs(),
+		What:  effect.Things(),
+		Where: effect.Places(),
+		Label: []string{"production"},
+	}
 	if err := good.Validate(); err != nil {
 		t.Errorf("a match of every value: %v", err)
 	}
-	for _, m := range []effect.Match{{Does: []string{"paint"}}, {What: []string{"tea"}}, {Where: []string{"moon"}}, {Label: []string{""}}, {Label: []string{"A"}}} {
+
+	for _, m := range []effect.Match{
+		{Does: []string{"paint"}},
+		{What: []string{"tea"}},
+		{Where: []string{"moon"}},
+		{Label: []string{""}},
+		{Label: []string{"A"}},
+	} {
 		if m.Validate() == nil {
 			t.Errorf("%+v was taken, and no effect can match it", m)
 		}
@@ -109,8 +146,13 @@ func TestMatchValidate(t *testing.T) {
 func TestUndeclared(t *testing.T) {
 	all := make([]effect.Effect, 0, len(effect.Verbs()))
 	for _, does := range effect.Verbs() {
-		all = append(all, effect.Effect{Does: does, What: "files", Where: "project"}, effect.Effect{Does: does, What: "data", Where: "local"})
+		all = append(all, effect.Effect{Does: does, What: "files", Where: "project"}, effect.Effect{
+			Does:  does,
+			What:  "data",
+			Where: "local",
+		})
 	}
+
 	for operationType, want := range map[string]string{
 		"read": "write delete run send", "write": "delete run send", "delete": "run send", "send": "write delete run",
 		"execute": "", "gpu job": "", "": "",
@@ -132,14 +174,20 @@ func TestString(t *testing.T) {
 		{effect.Effect{Does: "run", What: "code", Where: "remote"}, "run code from the internet"},
 		{effect.Effect{Does: "run", What: "code", Where: "unknown", Whole: true}, "run unknown code"},
 		{effect.Effect{Does: "run", What: "service", Where: "remote"}, "open a service to others"},
-		{effect.Effect{Does: "write", What: "data", Where: "remote", Labels: "production"}, "change data in production"},
+		{
+			effect.Effect{Does: "write", What: "data", Where: "remote", Labels: "production"},
+			"change data in production",
+		},
 		{effect.Effect{Does: "write", What: "system", Where: "system"}, "change system settings"},
 		{effect.UnknownProgram(), "run a program with unknown effects"},
 		{effect.UnknownTool(), "use a tool with unknown effects"},
 		{effect.Effect{Does: "send", What: "money", Where: "remote"}, "move money"},
 		{effect.Effect{Does: "send", What: "message", Where: "remote"}, "send a message"},
 		{effect.Effect{Does: "write", What: "guard", Where: "project"}, "weaken a check"},
-		{effect.Effect{Does: "delete", What: "history", Where: "remote", Whole: true}, "discard commits of a shared branch"},
+		{
+			effect.Effect{Does: "delete", What: "history", Where: "remote", Whole: true},
+			"discard commits of a shared branch",
+		},
 	} {
 		if got := c.effect.String(); got != c.want {
 			t.Errorf("%+v: got %q, want %q", c.effect, got, c.want)

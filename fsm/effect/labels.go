@@ -39,7 +39,8 @@ func validateLabels(names []string) error {
 
 func validateLabel(name string) error {
 	if name == "" || len(name) > LabelBytesMax || strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789-") != "" {
-		return fmt.Errorf("label is %.40q: it must have 1 to %d lower-case letters, digits and '-'", name, LabelBytesMax)
+		return fmt.Errorf("label is %.40q: it must have 1 to %d lower-case letters, digits and '-'",
+			name, LabelBytesMax)
 	}
 	return nil
 }

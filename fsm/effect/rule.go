@@ -29,8 +29,8 @@ func (d Verdict) rank() int {
 	}
 }
 
-// Match selects effects by their fields. An effect matches a list if it has one of the values. An empty list matches every value.
-// If Whole or Lost is set, the effect must have that field set, too.
+// Match selects effects by their fields. An effect matches a list if it has one of the values. An empty list matches
+// every value. If Whole or Lost is set, the effect must have that field set, too.
 type Match struct {
 	Does, What, Where, Label []string
 	Whole, Lost              bool
@@ -80,11 +80,13 @@ func (m *Match) Validate() error {
 			}
 		}
 	}
+
 	for _, l := range slices.Concat(m.Label, m.UnlessLabel) {
 		if err := validateLabel(l); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -103,8 +105,8 @@ type Decision struct {
 	Effect  int // index of the effect that it matched; -1 if none matched
 }
 
-// Decide returns the strictest decision of the rules that match an effect. If several are equally strict, the first rule
-// counts. If no rule matches, the call is allowed.
+// Decide returns the strictest decision of the rules that match an effect. If several are equally strict, the first
+// rule counts. If no rule matches, the call is allowed.
 func Decide(rules []Rule, effects []Effect) Decision {
 	labels := make([][]string, 0, Max)
 	for i := range effects {

@@ -1,4 +1,5 @@
-// Package enum names the values of an enumeration. Ledger entries and the HTTP API contain these names, so they must never change.
+// Package enum names the values of an enumeration. Ledger entries and the HTTP API contain these names, so they must
+// never change.
 package enum
 
 import (

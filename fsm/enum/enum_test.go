@@ -13,9 +13,11 @@ func TestNames(t *testing.T) {
 			t.Errorf("Parse(%q) = %d, %t", name, got, ok)
 		}
 	}
+
 	if v, ok := sizes.Parse("huge"); ok || v != 0 {
 		t.Errorf("an unknown name is parsed as %d, %t", v, ok)
 	}
+
 	var v size
 	if err := sizes.Read([]byte("huge"), &v); err != nil || v != math.MaxUint8 || sizes.String(v) != "size(255)" {
 		t.Errorf("an unknown name is read as %s, %v", sizes.String(v), err)

@@ -1,11 +1,12 @@
 // Package exact computes exp and log with the same bits on every processor.
 //
-// Package math cannot guarantee that: its functions are in assembly on some processors, and the compiler may fuse a product with
-// a sum. Replicas compare hashes of their results, so every bit counts. This package uses only Go, and rounds every product with
-// an explicit conversion. The language specification (Floating-point operators) forbids fusing across a conversion.
+// Package math cannot guarantee that: its functions are in assembly on some processors, and the compiler may fuse a
+// product with a sum. Replicas compare hashes of their results, so every bit counts. This package uses only Go, and
+// rounds every product with an explicit conversion. The language specification (Floating-point operators) forbids
+// fusing across a conversion.
 //
-// The algorithms and constants are those of FreeBSD's e_exp.c and e_log.c (Sun Microsystems, fdlibm). The error is below one unit
-// in the last place. A change of a single bit in a result needs a new state version.
+// The algorithms and constants are those of FreeBSD's e_exp.c and e_log.c (Sun Microsystems, fdlibm). The error is
+// below one unit in the last place. A change of a single bit in a result needs a new state version.
 package exact
 
 import "math"
@@ -39,6 +40,7 @@ func Exp(x float64) float64 {
 		underflow = -7.45133219101941108420e+02
 		nearZero  = 1.0 / (1 << 28)
 	)
+
 	switch {
 	case math.IsNaN(x):
 		return x
@@ -49,11 +51,13 @@ func Exp(x float64) float64 {
 	case -nearZero < x && x < nearZero:
 		return 1 + x
 	}
+
 	// x = k·ln 2 + r with |r| ≤ ln(2)/2, and r = hi − lo.
 	half := 0.5
 	if x < 0 {
 		half = -0.5
 	}
+
 	k := int(Mul(log2e, x) + half) //detlint:allow |x| < 746, so the quotient is below 1076
 	hi := x - Mul(float64(k), ln2Hi)
 	lo := Mul(float64(k), ln2Lo)
@@ -69,6 +73,7 @@ func expReduced(hi, lo float64) float64 {
 		p4 = -1.65339022054652515390e-06
 		p5 = 4.13813679705723846039e-08
 	)
+
 	r := hi - lo
 	t := Mul(r, r)
 	c := r - Mul(t, p1+Mul(t, p2+Mul(t, p3+Mul(t, p4+Mul(t, p5)))))

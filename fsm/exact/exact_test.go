@@ -23,11 +23,11 @@ func ulps(a, b float64) uint64 {
 	return max(x, y) - min(x, y)
 }
 
-// The results may differ by less than two units, because each side may be off by almost one. On amd64, exp of package math nearly is
-// (2.447540283203125). TestAgainstSeries limits the error of this package to one unit.
+// The results may differ by less than two units, because each side may be off by almost one. On amd64, exp of package
+// math nearly is (2.447540283203125). TestAgainstSeries limits the error of this package to one unit.
 //
-// The ranges of the next two tests omit arguments for which package math is wrong on amd64: Exp(709.7) is +Inf there, and
-// Log(5e-324) is −709.
+// The ranges of the next two tests omit arguments for which package math is wrong on amd64: Exp(709.7) is +Inf there,
+// and Log(5e-324) is −709.
 func TestExpAgainstMath(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		x := rapid.Float64Range(-708, 709).Draw(t, "x")
@@ -79,12 +79,14 @@ func TestAgainstSeries(t *testing.T) {
 		if i == 1000 {
 			continue
 		}
+
 		// The difference between Log(y) and x has two parts: the rounding of y = e^x, and the error of Log.
 		y, _ := want.Float64()
 		if off := math.Abs(exact.Log(y)-x) * (1 << 52); off > 1.5 {
 			t.Errorf("Log(%v) is off %v by %.2f units of 2⁻⁵²", y, x, off)
 		}
 	}
+
 	if worst > 1 {
 		t.Errorf("Exp is off by %.2f units of 2⁻⁵²", worst)
 	}
@@ -117,11 +119,17 @@ func TestEdges(t *testing.T) {
 			t.Errorf("%s = %v, want %v", c.name, c.got, c.want)
 		}
 	}
-	for name, got := range map[string]float64{"Exp(NaN)": exact.Exp(math.NaN()), "Log(NaN)": exact.Log(math.NaN()), "Log(-1)": exact.Log(-1)} {
+
+	for name, got := range map[string]float64{
+		"Exp(NaN)": exact.Exp(math.NaN()),
+		"Log(NaN)": exact.Log(math.NaN()),
+		"Log(-1)":  exact.Log(-1),
+	} {
 		if !math.IsNaN(got) {
 			t.Errorf("%s = %v, want NaN", name, got)
 		}
 	}
+
 	if math.Signbit(exact.Clamp01(math.Copysign(0, -1))) {
 		t.Error("Clamp01(-0) is -0")
 	}
@@ -136,12 +144,14 @@ func TestGolden(t *testing.T) {
 		binary.BigEndian.PutUint64(b[:], math.Float64bits(v))
 		h.Write(b[:])
 	}
+
 	for range 10000 {
 		seed = seed*6364136223846793005 + 1442695040888963407
 		unit := float64(seed>>11) / (1 << 53)
 		write(exact.Exp((unit - 0.5) * 1400))
 		write(exact.Log(unit * 20))
 	}
+
 	if got := hex.EncodeToString(h.Sum(nil)); got != goldenBits {
 		t.Errorf("results have hash %s, want %s", got, goldenBits)
 	}

@@ -7,13 +7,15 @@
 //	Ethics          SNR score, or 0.95 without one; ×0.5 if personal data was found,
 //	                ×0.3 for toxicity, ×0.1 for a violation of ethics
 //
-// Fidelity can compare the operation's effects with its type instead ([Operation.ByEffects]): 1 if the type covers them, otherwise 0.
+// Fidelity can compare the operation's effects with its type instead ([Operation.ByEffects]): 1 if the type covers
+// them, otherwise 0.
 //
-// A [Policy] combines the scores to one number, as a product or a weighted geometric mean, and compares it with a threshold. The [ScoreDecision]
-// of a refused operation lists what to change.
+// A [Policy] combines the scores to one number, as a product or a weighted geometric mean, and compares it with a
+// threshold. The [ScoreDecision] of a refused operation lists what to change.
 //
-// Words are separated by white space or `_` and compared in lower case. The package has its own copy of the Unicode 15.0 tables, so that
-// replicas built with different Go releases agree.
+// Words are separated by white space or `_` and compared in lower case. The package has its own copy of the Unicode
+// 15.0 tables, so that replicas built with different Go releases agree.
 //
-// Only the explanation of a refusal allocates memory. The package cannot know whether an operation describes itself correctly.
+// Only the explanation of a refusal allocates memory. The package cannot know whether an operation describes itself
+// correctly.
 package fate

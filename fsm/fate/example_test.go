@@ -13,6 +13,7 @@ func Example() {
 		fmt.Println(err)
 		return
 	}
+
 	operation := fate.Operation{
 		Name: "file_read", Type: "tool", HasInput: true, SNR: 0.97, HasSNR: true,
 		HasExecutionID: true, HasTimestamp: true, HasTrace: true,
@@ -22,6 +23,7 @@ func Example() {
 	for _, gap := range verdict.Gaps {
 		fmt.Printf("%v (then %.3f, required %t)\n", gap, gap.Composite, gap.Required)
 	}
+
 	operation.Intent = "read file"
 	operation.HasDescription = true
 	verdict = policy.Judge(&operation)

@@ -32,7 +32,9 @@ func whole() fate.Operation {
 }
 
 func drawOperation(t *rapid.T) fate.Operation {
-	text := rapid.SampledFrom([]string{"", "file_read", "read file", "write file", "READ  file_read", "Ärger δ", "unknown", "tool"})
+	text := rapid.SampledFrom([]string{
+		"", "file_read", "read file", "write file", "READ  file_read", "Ärger δ", "unknown", "tool",
+	})
 	b := func(name string) bool { return rapid.Bool().Draw(t, name) }
 	return fate.Operation{
 		Name: text.Draw(t, "name"), Type: text.Draw(t, "type"), Intent: text.Draw(t, "intent"),
@@ -44,7 +46,10 @@ func drawOperation(t *rapid.T) fate.Operation {
 }
 
 func drawPolicy(t *rapid.T) fate.Policy {
-	c := fate.Config{Rule: rapid.SampledFrom([]fate.Rule{fate.Product, fate.Geometric}).Draw(t, "rule"), Threshold: rapid.Float64Range(0.01, 1).Draw(t, "threshold")}
+	c := fate.Config{
+		Rule:      rapid.SampledFrom([]fate.Rule{fate.Product, fate.Geometric}).Draw(t, "rule"),
+		Threshold: rapid.Float64Range(0.01, 1).Draw(t, "threshold"),
+	}
 	if c.Rule == fate.Geometric {
 		for i := range c.Weights {
 			c.Weights[i] = rapid.Float64Range(0.01, 5).Draw(t, "weight")
@@ -57,7 +62,13 @@ func TestCompositeIsMonotone(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		p := drawPolicy(t)
 		score := rapid.Float64Range(0, 1)
-		low := fate.Scores{Fidelity: score.Draw(t, "f"), Accountability: score.Draw(t, "a"), Transparency: score.Draw(t, "t"), Ethics: score.Draw(t, "e")}
+		low := fate.Scores{
+			Fidelity:       score.Draw(t, "f"),
+			Accountability: score.Draw(t, "a"),
+			Transparency:   score.Draw(t, "t"),
+			Ethics:         score.Draw(t, "e"),
+		}
+
 		high := low
 		which := rapid.SampledFrom([]*float64{&high.Fidelity, &high.Accountability, &high.Transparency, &high.Ethics}).Draw(t, "which")
 		*which += (1 - *which) * score.Draw(t, "up")
@@ -126,6 +137,7 @@ func TestMendingPasses(t *testing.T) {
 		if o.Name == "" {
 			o.Name = "read" // closing the intent gap must not depend on a name that changes
 		}
+
 		v := p.Judge(&o)
 		if v.Passed {
 			if v.Gaps != nil {
@@ -133,6 +145,7 @@ func TestMendingPasses(t *testing.T) {
 			}
 			return
 		}
+
 		mendedSome = true
 		required := 0
 		for i, g := range v.Gaps {
@@ -142,16 +155,19 @@ func TestMendingPasses(t *testing.T) {
 				}
 				continue
 			}
+
 			required++
 			if then := p.Judge(&o); then.Passed {
 				t.Fatalf("passes before %+v is mended: %+v", g, v)
 			}
 			mend(&o, g)
 		}
+
 		if then := p.Judge(&o); required == 0 || !then.Passed {
 			t.Fatalf("%+v mended as %+v asks is still refused: %+v", o, v, then)
 		}
 	})
+
 	if !mendedSome {
 		t.Error("nothing was refused")
 	}
@@ -168,30 +184,85 @@ func TestVerdicts(t *testing.T) {
 		says     string
 	}{
 		{name: "whole", change: func(*fate.Operation) {}, passed: true, weakest: fate.Ethics},
-		{name: "at the threshold but for rounding", change: func(o *fate.Operation) { o.SNR = 0.95 }, passed: true, weakest: fate.Ethics},
-		{name: "below", change: func(o *fate.Operation) { o.SNR = 0.94 }, weakest: fate.Ethics, required: gap(fate.PartSNR), says: "snr must be at least 0.9500"},
-		{name: "no intent", change: func(o *fate.Operation) { o.Intent = " _ " }, weakest: fate.Fidelity, required: gap(fate.PartIntent), says: "fidelity: give intent"},
 		{
-			name: "other intent", change: func(o *fate.Operation) { o.Intent = "Please read the file" }, weakest: fate.Fidelity,
-			required: gap(fate.PartIntent), says: "lacks the intent's please, the",
+			name:    "at the threshold but for rounding",
+			change:  func(o *fate.Operation) { o.SNR = 0.95 },
+			passed:  true,
+			weakest: fate.Ethics,
 		},
-		{name: "no type", change: func(o *fate.Operation) { o.Type = "unknown" }, weakest: fate.Transparency, required: gap(fate.PartType), says: "transparency: give type"},
 		{
-			name: "bare", change: func(o *fate.Operation) { *o = fate.Operation{Name: "file_read"} }, weakest: fate.Accountability,
+			name:     "below",
+			change:   func(o *fate.Operation) { o.SNR = 0.94 },
+			weakest:  fate.Ethics,
+			required: gap(fate.PartSNR),
+			says:     "snr must be at least 0.9500",
+		},
+		{
+			name:     "no intent",
+			change:   func(o *fate.Operation) { o.Intent = " _ " },
+			weakest:  fate.Fidelity,
+			required: gap(fate.PartIntent),
+			says:     "fidelity: give intent",
+		},
+		{
+			name:     "other intent",
+			change:   func(o *fate.Operation) { o.Intent = "Please read the file" },
+			weakest:  fate.Fidelity,
+			required: gap(fate.PartIntent),
+			says:     "lacks the intent's please, the",
+		},
+		{
+			name:     "no type",
+			change:   func(o *fate.Operation) { o.Type = "unknown" },
+			weakest:  fate.Transparency,
+			required: gap(fate.PartType),
+			says:     "transparency: give type",
+		},
+		{
+			name:     "bare",
+			change:   func(o *fate.Operation) { *o = fate.Operation{Name: "file_read"} },
+			weakest:  fate.Accountability,
 			required: gap(fate.PartExecutionID, fate.PartTimestamp, fate.PartIntent, fate.PartDescription, fate.PartTrace, fate.PartType, fate.PartInput),
 			says:     "accountability: give execution_id",
 		},
-		{name: "personal data", change: func(o *fate.Operation) { o.PIIDetected = true }, weakest: fate.Ethics, required: gap(fate.PartPII), says: "pii_detected lowers the score"},
 		{
-			name: "effects that the type covers", change: func(o *fate.Operation) { o.Intent, o.ByEffects = "in people's words", true },
+			name:     "personal data",
+			change:   func(o *fate.Operation) { o.PIIDetected = true },
+			weakest:  fate.Ethics,
+			required: gap(fate.PartPII),
+			says:     "pii_detected lowers the score",
+		},
+		{
+			name: "effects that the type covers", change: func(o *fate.Operation) {
+				o.Intent = "in people's words"
+				o.ByEffects = true
+			},
 			passed: true, weakest: fate.Ethics,
 		},
 		{
-			name: "effects that the type does not cover", change: func(o *fate.Operation) { o.ByEffects, o.Undeclared = true, []string{"delete", "send"} },
-			weakest: fate.Fidelity, required: gap(fate.PartEffects), says: "fidelity: the operation's type does not cover what it does: delete, send",
+			name: "effects that the type does not cover",
+			change: func(o *fate.Operation) {
+				o.ByEffects = true
+				o.Undeclared = []string{"delete", "send"}
+			},
+			weakest:  fate.Fidelity,
+			required: gap(fate.PartEffects),
+			says:     "fidelity: the operation's type does not cover what it does: delete, send",
 		},
-		{name: "NaN", change: func(o *fate.Operation) { o.SNR = math.NaN() }, weakest: fate.Ethics, required: gap(fate.PartSNR), says: "at least 0.9500"},
-		{name: "above one", change: func(o *fate.Operation) { o.SNR = 1.5 }, weakest: fate.Ethics, required: gap(fate.PartSNR), says: "at least 0.9500"},
+		{
+			name:     "NaN",
+			change:   func(o *fate.Operation) { o.SNR = math.NaN() },
+			weakest:  fate.Ethics,
+			required: gap(fate.PartSNR),
+			says:     "at least 0.9500",
+		},
+		{
+			name:     "above one",
+			change:   func(o *fate.Operation) { o.SNR = 1.5 },
+			weakest:  fate.Ethics,
+			required: gap(fate.PartSNR),
+			says:     "at least 0.9500",
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			o := whole()
@@ -200,6 +271,7 @@ func TestVerdicts(t *testing.T) {
 			if v.Passed != c.passed || v.Weakest != c.weakest {
 				t.Errorf("passed %t with weakest %v: %+v", v.Passed, v.Weakest, v)
 			}
+
 			var required []fate.Part
 			var says []string
 			for _, g := range v.Gaps {
@@ -208,6 +280,7 @@ func TestVerdicts(t *testing.T) {
 					required = append(required, g.Part)
 				}
 			}
+
 			if !slices.Equal(required, c.required) {
 				t.Errorf("required are %v, want %v: %+v", required, c.required, v.Gaps)
 			}
@@ -228,7 +301,10 @@ func TestZeroPolicyLetsNothingPass(t *testing.T) {
 
 func TestConfigRefused(t *testing.T) {
 	for _, c := range []fate.Config{
-		{Rule: 3}, {Threshold: -0.1}, {Threshold: 1.01}, {Threshold: math.NaN()},
+		{Rule: 3},
+		{Threshold: -0.1},
+		{Threshold: 1.01},
+		{Threshold: math.NaN()},
 		{Weights: [4]float64{1, 1, 1, 1}},
 		{Rule: fate.Geometric, Weights: [4]float64{1, -1, 1, 1}},
 		{Rule: fate.Geometric, Weights: [4]float64{1, math.Inf(1), 1, 1}},
@@ -239,6 +315,7 @@ func TestConfigRefused(t *testing.T) {
 			t.Errorf("New(%+v) = %v", c, err)
 		}
 	}
+
 	p := mustNew(t, fate.Config{Rule: fate.Geometric, Weights: [4]float64{1e9, 1e9, 1e9, 1e9}})
 	if v := p.Judge(&fate.Operation{}); v.Threshold != fate.ThresholdDefault {
 		t.Errorf("the threshold is %v", v.Threshold)
@@ -253,6 +330,7 @@ func TestNames(t *testing.T) {
 			t.Errorf("%v is %s in JSON, and back %v", d, text, back)
 		}
 	}
+
 	var d fate.Dimension
 	if err := json.Unmarshal([]byte(`"faith"`), &d); err != nil || d.String() != "dimension(255)" {
 		t.Errorf("a dimension of a newer program is read as %v, %v", d, err)
@@ -263,7 +341,9 @@ func TestNames(t *testing.T) {
 }
 
 func TestNoAllocation(t *testing.T) {
-	o, p, g := whole(), mustNew(t, fate.Config{}), mustNew(t, fate.Config{Rule: fate.Geometric})
+	o := whole()
+	p := mustNew(t, fate.Config{})
+	g := mustNew(t, fate.Config{Rule: fate.Geometric})
 	long := whole()
 	long.Name, long.Intent = strings.Repeat("Ärger_", 60), strings.Repeat("ÄRGER ", 60)
 	if n := testing.AllocsPerRun(1000, func() {
@@ -304,12 +384,16 @@ func BenchmarkScoresByWordsUnicode(b *testing.B) {
 	}
 }
 
-// BenchmarkJudge measures a verdict under the default constitution: it compares the effects of a call with its type, computes the
-// four scores and their product. Package constitution measures the rules, which the gate FATE applies first.
+// BenchmarkJudge measures a verdict under the default constitution: it compares the effects of a call with its type,
+// computes the four scores and their product. Package constitution measures the rules, which the gate FATE applies
+// first.
 func BenchmarkJudge(b *testing.B) {
 	o, p := whole(), mustNew(b, fate.Config{})
 	o.Type, o.ByEffects = "write", true
-	effects := []effect.Effect{{Does: "read", What: "files", Where: "project"}, {Does: "write", What: "files", Where: "project"}}
+	effects := []effect.Effect{
+		{Does: "read", What: "files", Where: "project"},
+		{Does: "write", What: "files", Where: "project"},
+	}
 	b.ReportAllocs()
 	for b.Loop() {
 		o.Undeclared = effect.Undeclared(o.Type, effects)
@@ -339,6 +423,7 @@ func BenchmarkScoresByWordsWorst(b *testing.B) {
 		name.WriteRune(rune(33 + i%62))
 		name.WriteByte('\t')
 	}
+
 	o.Intent, o.Name = intent.String(), name.String()
 	b.ReportAllocs()
 	for b.Loop() {

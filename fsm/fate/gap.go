@@ -40,8 +40,8 @@ type Gap struct {
 	Composite float64 `json:"composite"`
 	// Required says that closing only the gaps before this one is not enough.
 	Required bool `json:"required"`
-	// Least is the lowest SNR score that passes once the other required gaps are closed, rounded up to four decimals. It is 0 for other
-	// parts, and if no score passes.
+	// Least is the lowest SNR score that passes once the other required gaps are closed, rounded up to four decimals.
+	// It is 0 for other parts, and if no score passes.
 	Least float64 `json:"least,omitempty"`
 	// Words are the words of the intent that the operation's name lacks, or the effects that its type does not cover.
 	Words []string `json:"words,omitempty"`
@@ -51,7 +51,8 @@ type Gap struct {
 func (g Gap) String() string {
 	switch {
 	case g.Part == PartEffects:
-		return fmt.Sprintf("%v: the operation's type does not cover what it does: %s", g.Dimension, strings.Join(g.Words, ", "))
+		return fmt.Sprintf("%v: the operation's type does not cover what it does: %s",
+			g.Dimension, strings.Join(g.Words, ", "))
 	case g.Part == PartIntent && !g.Missing:
 		return fmt.Sprintf("%v: the operation's name lacks the intent's %s", g.Dimension, strings.Join(g.Words, ", "))
 	case g.Part == PartSNR && g.Least > 0:
@@ -97,7 +98,8 @@ func (d draft) without(g Gap) draft {
 	case PartDescription:
 		d.o.HasDescription = true
 	case PartSNR:
-		d.o.HasSNR, d.o.SNR = true, 1
+		d.o.HasSNR = true
+		d.o.SNR = 1
 	case PartPII:
 		d.o.HasMetadata = true
 		d.o.PIIDetected = false
@@ -120,6 +122,7 @@ func (d *draft) gaps() []Gap {
 			gaps = append(gaps, Gap{Dimension: dimension, Part: part, Missing: missing})
 		}
 	}
+
 	switch {
 	case d.intent == 1:
 	case o.ByEffects:
@@ -129,6 +132,7 @@ func (d *draft) gaps() []Gap {
 		g.Missing = len(g.Words) == 0
 		gaps = append(gaps, g)
 	}
+
 	add(!o.HasExecutionID, Accountability, PartExecutionID, true)
 	add(!o.HasTimestamp, Accountability, PartTimestamp, true)
 	add(!o.HasTrace, Accountability, PartTrace, true)
@@ -150,20 +154,24 @@ func lacking(o *Operation) []string {
 	return slices.DeleteFunc(splitWords(o.Intent), func(word string) bool { return slices.Contains(has, word) })
 }
 
-// gaps returns the gaps of a refused operation. The first one raises the composite most, the next one most after that, and so on.
+// gaps returns the gaps of a refused operation. The first one raises the composite most, the next one most after that,
+// and so on.
 func (p *Policy) gaps(o *Operation) []Gap {
 	now := draft{o: *o, intent: o.fidelity()}
 	open := now.gaps()
 	list := make([]Gap, 0, len(open))
 	passed := false
 	for len(open) > 0 {
-		best, bestComposite := 0, -1.0
+		best := 0
+		bestComposite := -1.0
 		for i, g := range open {
 			then := now.without(g)
 			if c := p.Composite(then.scores()); c > bestComposite {
-				best, bestComposite = i, c
+				best = i
+				bestComposite = c
 			}
 		}
+
 		g := open[best]
 		open = slices.Delete(open, best, best+1)
 		then := now.without(g)
@@ -172,11 +180,13 @@ func (p *Policy) gaps(o *Operation) []Gap {
 		g.Required = !passed
 		passed = passed || p.Passes(bestComposite)
 		now = then
+
 		// A description is also metadata, so afterward "metadata" gains nothing.
 		if g.Gain > 0 {
 			list = append(list, g)
 		}
 	}
+
 	return p.withLeast(o, list)
 }
 
@@ -186,12 +196,14 @@ func (p *Policy) withLeast(o *Operation, list []Gap) []Gap {
 	if at < 0 {
 		return list
 	}
+
 	rest := draft{o: *o, intent: o.fidelity()}
 	for _, g := range list {
 		if g.Required && g.Part != PartSNR {
 			rest = rest.without(g)
 		}
 	}
+
 	list[at].Least, _ = p.leastSNR(rest)
 	if !list[at].Required && o.ethicsOfSNR() >= list[at].Least {
 		return slices.Delete(list, at, at+1) // the score is below 1 but high enough
@@ -201,8 +213,10 @@ func (p *Policy) withLeast(o *Operation, list []Gap) []Gap {
 
 // LeastSNR returns the lowest SNR score with which an operation without other gaps passes, rounded up to four decimals.
 func (p *Policy) LeastSNR() float64 {
-	least, ok := p.leastSNR(draft{o: Operation{Name: "named", Type: "typed", HasExecutionID: true, HasTimestamp: true, HasTrace: true,
-		HasMetadata: true, HasInput: true, HasDescription: true}, intent: 1})
+	least, ok := p.leastSNR(draft{o: Operation{
+		Name: "named", Type: "typed", HasExecutionID: true, HasTimestamp: true, HasTrace: true,
+		HasMetadata: true, HasInput: true, HasDescription: true,
+	}, intent: 1})
 	if !ok {
 		return 1 // only for the zero Policy, which refuses everything
 	}
@@ -213,7 +227,8 @@ func (p *Policy) LeastSNR() float64 {
 func (p *Policy) leastSNR(d draft) (least float64, ok bool) {
 	const steps = 10000
 	first := sort.Search(steps+1, func(step int) bool {
-		d.o.HasSNR, d.o.SNR = true, float64(step)/steps
+		d.o.HasSNR = true
+		d.o.SNR = float64(step) / steps
 		return p.Passes(p.Composite(d.scores()))
 	})
 	if first > steps {

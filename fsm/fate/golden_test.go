@@ -11,8 +11,8 @@ import (
 	"github.com/bizra/bizra/fsm/fate"
 )
 
-// goldenBits is the SHA-256 of 10,000 verdicts of both rules. It must be the same on every processor and for every GOARCH,
-// GOAMD64 and GOARM64.
+// goldenBits is the SHA-256 of 10,000 verdicts of both rules. It must be the same on every processor and for every
+// GOARCH, GOAMD64 and GOARM64.
 const goldenBits = "dfbda59739c52c5ff1bc0629d7255aba6090dd848683928740a741228be9dbd6"
 
 func TestGolden(t *testing.T) {
@@ -32,11 +32,13 @@ func TestGolden(t *testing.T) {
 		}
 		return strings.Join(words, gap)
 	}
+
 	write := func(f float64) {
 		var b [8]byte
 		binary.BigEndian.PutUint64(b[:], math.Float64bits(f))
 		h.Write(b[:])
 	}
+
 	for range 5000 {
 		o := fate.Operation{
 			Name: text("_"), Intent: text(" "), Type: text("-"), SNR: unit(), HasSNR: coin(),
@@ -51,6 +53,7 @@ func TestGolden(t *testing.T) {
 			for d := fate.Fidelity; d <= fate.Ethics; d++ {
 				write(v.Scores.Of(d))
 			}
+
 			write(v.Composite)
 			h.Write([]byte{byte(v.Weakest)})
 			for _, g := range v.Gaps {
@@ -61,6 +64,7 @@ func TestGolden(t *testing.T) {
 			}
 		}
 	}
+
 	if got := hex.EncodeToString(h.Sum(nil)); got != goldenBits {
 		t.Errorf("verdicts have hash %s, want %s", got, goldenBits)
 	}

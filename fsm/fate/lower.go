@@ -10,10 +10,12 @@ func lower(r rune) rune {
 		}
 		return r
 	}
+
 	i := sort.Search(len(lowerRanges), func(i int) bool { return lowerRanges[i].to >= r })
 	if i == len(lowerRanges) {
 		return r
 	}
+
 	m := &lowerRanges[i]
 	if r < m.from || (r-m.from)%m.step != 0 {
 		return r
@@ -21,7 +23,8 @@ func lower(r rune) rune {
 	return r + m.delta
 }
 
-// isSeparator reports whether a code point separates words: '_', Unicode white space, and U+001C to U+001F, which Python considers white space.
+// isSeparator reports whether a code point separates words: '_', Unicode white space, and U+001C to U+001F, which
+// Python considers white space.
 func isSeparator(r rune) bool {
 	switch {
 	case r == '_', r == ' ', '\t' <= r && r <= '\r', 0x1c <= r && r <= 0x1f:
@@ -29,6 +32,7 @@ func isSeparator(r rune) bool {
 	case r < 0x80:
 		return false
 	}
+
 	switch r {
 	case 0x85, 0xa0, 0x1680, 0x2028, 0x2029, 0x202f, 0x205f, 0x3000:
 		return true

@@ -6,8 +6,8 @@ type lowerRange struct {
 	step, delta rune
 }
 
-// lowerRanges is the simple lower-case mapping of Unicode 15.0.0 without ASCII, sorted. Package unicode changes with the Go release, but
-// replicas built with different releases must agree.
+// lowerRanges is the simple lower-case mapping of Unicode 15.0.0 without ASCII, sorted. Package unicode changes with
+// the Go release, but replicas built with different releases must agree.
 //
 //nolint:gochecknoglobals // constant; Go has no constant arrays
 var lowerRanges = [...]lowerRange{

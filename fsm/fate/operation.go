@@ -27,7 +27,8 @@ type Operation struct {
 	ByEffects  bool
 	Undeclared []string // effects that Type does not cover, for example "delete"
 
-	// SNR is the sender's signal-to-noise score in [0, 1], if HasSNR is set. Any other value, including NaN, counts as 0.
+	// SNR is the sender's signal-to-noise score in [0, 1], if HasSNR is set. Any other value, including NaN, counts as
+	// 0.
 	SNR    float64
 	HasSNR bool
 
@@ -83,7 +84,8 @@ func share(hits, words int) float64 {
 	return fidelityFloor + float64(fidelityRange*(float64(hits)/float64(words)))
 }
 
-// accountability adds in the order of the reference. Another order could change the last bit of the sum, and with it the weakest dimension.
+// accountability adds in the order of the reference. Another order could change the last bit of the sum, and with it
+// the weakest dimension.
 func (o *Operation) accountability() float64 {
 	score := 0.0
 	if o.HasExecutionID {

@@ -60,12 +60,15 @@ func (s Scores) Of(d Dimension) float64 {
 
 // Weakest returns the dimension with the lowest score.
 func (s Scores) Weakest() Dimension {
-	weakest, least := Fidelity, s.Fidelity
+	weakest := Fidelity
+	least := s.Fidelity
 	if s.Accountability < least {
-		weakest, least = Accountability, s.Accountability
+		weakest = Accountability
+		least = s.Accountability
 	}
 	if s.Transparency < least {
-		weakest, least = Transparency, s.Transparency
+		weakest = Transparency
+		least = s.Transparency
 	}
 	if s.Ethics < least {
 		weakest = Ethics
@@ -100,8 +103,8 @@ type Config struct {
 	Rule Rule // default: [Product]
 	// Threshold is what the composite score must reach, above 0 and at most 1. Default: [ThresholdDefault].
 	Threshold float64
-	// Weights are the weights of the geometric mean by [Dimension]. They must not be negative and are divided by their sum. Default: equal
-	// weights. The product has none.
+	// Weights are the weights of the geometric mean by [Dimension]. They must not be negative and are divided by their
+	// sum. Default: equal weights. The product has none.
 	Weights [dimensions]float64
 }
 
@@ -124,11 +127,13 @@ func (c Config) validate() error {
 	if c.Rule == Product && c.Weights != [dimensions]float64{} {
 		return fmt.Errorf("%w: Weights are %v, but the product has none", ErrConfig, c.Weights)
 	}
+
 	for i, w := range c.Weights {
 		if !(w >= 0 && w <= weightMax) {
 			return fmt.Errorf("%w: Weights of %v is %v, want 0 to %v", ErrConfig, Dimension(i), w, weightMax)
 		}
 	}
+
 	return nil
 }
 
@@ -145,6 +150,7 @@ func New(config Config) (Policy, error) {
 	if err := c.validate(); err != nil {
 		return Policy{}, err
 	}
+
 	p := Policy{rule: c.Rule, threshold: c.Threshold}
 	if c.Rule == Geometric {
 		total := c.Weights[0] + c.Weights[1] + c.Weights[2] + c.Weights[3]
@@ -152,6 +158,7 @@ func New(config Config) (Policy, error) {
 			p.weights[i] = w / total
 		}
 	}
+
 	return p, nil
 }
 
@@ -183,7 +190,8 @@ type ScoreDecision struct {
 	Threshold float64   `json:"threshold"`
 	Weakest   Dimension `json:"weakest"`
 	Passed    bool      `json:"passed"`
-	// Gaps lists what lowers the composite score of a refused operation, most useful change first. Closing all required gaps makes it pass.
+	// Gaps lists what lowers the composite score of a refused operation, most useful change first. Closing all required
+	// gaps makes it pass.
 	Gaps []Gap `json:"gaps,omitempty"`
 }
 

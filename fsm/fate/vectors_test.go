@@ -32,10 +32,18 @@ func TestVectorsFate(t *testing.T) {
 		flag := func(name string) bool { value, _ := c.Metadata[name].(bool); return value }
 		has := func(name string) bool { _, ok := c.Metadata[name]; return ok }
 		o := fate.Operation{
-			Name: c.Name, Type: c.Type, HasInput: c.HasInput,
-			HasExecutionID: true, HasTimestamp: true, HasTrace: true,
-			HasMetadata: len(c.Metadata) > 0, HasDescription: has("description"), HasRationale: has("rationale"),
-			PIIDetected: flag("pii_detected"), ToxicityDetected: flag("toxicity_detected"), EthicsViolation: flag("ethics_violation"),
+			Name:             c.Name,
+			Type:             c.Type,
+			HasInput:         c.HasInput,
+			HasExecutionID:   true,
+			HasTimestamp:     true,
+			HasTrace:         true,
+			HasMetadata:      len(c.Metadata) > 0,
+			HasDescription:   has("description"),
+			HasRationale:     has("rationale"),
+			PIIDetected:      flag("pii_detected"),
+			ToxicityDetected: flag("toxicity_detected"),
+			EthicsViolation:  flag("ethics_violation"),
 		}
 		if c.Intent != nil {
 			o.Intent = *c.Intent
@@ -43,13 +51,21 @@ func TestVectorsFate(t *testing.T) {
 		if c.SNR != nil {
 			o.SNR, o.HasSNR = *c.SNR, true
 		}
+
 		s := o.Scores()
-		want := fate.Scores{Fidelity: c.Fidelity, Accountability: c.Accountability, Transparency: c.Transparency, Ethics: c.Ethics}
+		want := fate.Scores{
+			Fidelity:       c.Fidelity,
+			Accountability: c.Accountability,
+			Transparency:   c.Transparency,
+			Ethics:         c.Ethics,
+		}
+
 		for d := fate.Fidelity; d <= fate.Ethics; d++ {
 			if !near(s.Of(d), want.Of(d)) {
 				t.Errorf("case %d: %v is %v, want %v", i, d, s.Of(d), want.Of(d))
 			}
 		}
+
 		if got := product.Composite(s); !near(got, c.Product) {
 			t.Errorf("case %d: product is %v, want %v", i, got, c.Product)
 		}

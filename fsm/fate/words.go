@@ -14,15 +14,19 @@ func fidelity(intent, name string) float64 {
 	if !want.split(intent, &chunks) || !has.split(name, &chunks) {
 		return fidelityAny(intent, name)
 	}
-	distinct, hits := 0, 0
+
+	distinct := 0
+	hits := 0
 words:
 	for i := range want.count {
-		head, short := want.heads[i&7], want.lengths[i&7] <= 8
+		head := want.heads[i&7]
+		short := want.lengths[i&7] <= 8
 		for j := range i {
 			if want.heads[j&7] == head && (short && want.lengths[j&7] <= 8 || sameTail(&want, intent, j, &want, intent, i)) {
 				continue words
 			}
 		}
+
 		distinct++
 		for j := range has.count {
 			if has.heads[j&7] == head && (short && has.lengths[j&7] <= 8 || sameTail(&has, name, j, &want, intent, i)) {
@@ -31,6 +35,7 @@ words:
 			}
 		}
 	}
+
 	if distinct == 0 {
 		return fidelityFloor
 	}
@@ -55,12 +60,13 @@ type line struct {
 	starts  [lineWordsMax]uint8
 }
 
-// split finds the words of a text, eight bytes at a time. It returns false if the text is not suitable. chunks is scratch space for the
-// text in lower case, and need not be cleared.
+// split finds the words of a text, eight bytes at a time. It returns false if the text is not suitable. chunks is
+// scratch space for the text in lower case, and need not be cleared.
 func (l *line) split(s string, chunks *[lineBytesMax/8 + 1]uint64) bool {
 	if len(s) > lineBytesMax {
 		return false
 	}
+
 	text := []byte(s) // the compiler avoids the copy
 	var words uint64  // bit i: byte i is in a word
 	for at := uint(0); at < uint(len(text)); at += 8 {
@@ -70,19 +76,23 @@ func (l *line) split(s string, chunks *[lineBytesMax/8 + 1]uint64) bool {
 		} else {
 			w = rest(text, left)
 		}
+
 		if ((w-' '*ones)|w)&highs != 0 {
 			return false // a control character, or not ASCII
 		}
+
 		// All bytes are below 0x80. Adding 0x7f sets the high bit of each byte that is not 0, without a carry.
 		inWord := ((w ^ ' '*ones) + 0x7f*ones) & ((w ^ '_'*ones) + 0x7f*ones) & highs
 		words |= (inWord >> 7 * 0x0102040810204080 >> 56) << (at & 63) // gathers the eight high bits
 		chunks[at/8&7] = lowerEight(w)
 	}
+
 	n := uint(0)
 	for ; words != 0; n++ {
 		if n == lineWordsMax {
 			return false
 		}
+
 		beyond := words + words&-words // the carry moves to the bit after the word
 		at := uint(bits.TrailingZeros64(words))
 		length := uint(bits.TrailingZeros64(beyond)) - at
@@ -92,6 +102,7 @@ func (l *line) split(s string, chunks *[lineBytesMax/8 + 1]uint64) bool {
 		head &= ^uint64(0) >> ((64 - 8*min(length, 8)) & 63)
 		l.heads[n], l.starts[n], l.lengths[n] = head, uint8(at), uint8(length) //nolint:gosec // at most 64
 	}
+
 	l.count = n
 	return true
 }
@@ -116,14 +127,15 @@ func lowerEight(w uint64) uint64 {
 	return w + upper>>2 // 0x80>>2 is 'a'-'A'
 }
 
-// sameTail reports whether word i of a text equals word j of another, given that their heads are equal. Words of up to eight bytes consist of
-// their head only.
+// sameTail reports whether word i of a text equals word j of another, given that their heads are equal. Words of up to
+// eight bytes consist of their head only.
 func sameTail(a *line, text string, i uint, b *line, other string, j uint) bool {
 	n := a.lengths[i&7]
 	if n != b.lengths[j&7] {
 		return false
 	}
-	x, y := a.starts[i&7], b.starts[j&7]
+	x := a.starts[i&7]
+	y := b.starts[j&7]
 	return n <= 8 || sameWord(text[x+8:x+n], other[y+8:y+n])
 }
 
@@ -146,6 +158,7 @@ func fidelityAny(intent, name string) float64 {
 	if len(distinct) == 0 {
 		return fidelityFloor
 	}
+
 	hits := 0
 	names := has[:split(&has, name, NameBytesMax)]
 	for _, w := range distinct {
@@ -153,6 +166,7 @@ func fidelityAny(intent, name string) float64 {
 			hits++
 		}
 	}
+
 	return share(hits, len(distinct))
 }
 
@@ -161,18 +175,23 @@ func split(dst *[wordsMax]word, s string, bytesMax int) int {
 	if len(s) > bytesMax {
 		return 0
 	}
+
 	const (
 		offset = 2166136261 // FNV-1a over code points
 		prime  = 16777619
 	)
-	n, start, hash := 0, -1, uint32(offset)
+	n := 0
+	start := -1
+	hash := uint32(offset)
 	end := func(at int) {
 		if start >= 0 {
 			dst[n] = word{start: uint16(start), end: uint16(at), hash: hash} //nolint:gosec // both at most 512
 			n++
 		}
-		start, hash = -1, offset
+		start = -1
+		hash = offset
 	}
+
 	for i, r := range s {
 		if isSeparator(r) {
 			end(i)
@@ -183,6 +202,7 @@ func split(dst *[wordsMax]word, s string, bytesMax int) int {
 		}
 		hash = (hash ^ uint32(lower(r))) * prime //nolint:gosec // a code point
 	}
+
 	end(len(s))
 	return n
 }
@@ -220,11 +240,13 @@ func sameWord(a, b string) bool {
 		if lower(ra) != lower(rb) {
 			return false
 		}
-		a, b = a[na:], b[nb:]
+		a = a[na:]
+		b = b[nb:]
 	}
 }
 
-// splitWords returns the distinct words of a string in lower case, in order of appearance. A string of more than [IntentBytesMax] bytes has none.
+// splitWords returns the distinct words of a string in lower case, in order of appearance. A string of more than
+// [IntentBytesMax] bytes has none.
 func splitWords(s string) []string {
 	var words [wordsMax]word
 	found := words[:split(&words, s, IntentBytesMax)]
@@ -232,6 +254,7 @@ func splitWords(s string) []string {
 	if len(found) == 0 {
 		return nil
 	}
+
 	list := make([]string, len(found))
 	for i, w := range found {
 		list[i] = strings.Map(lower, s[w.start:w.end])

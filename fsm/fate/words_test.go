@@ -19,16 +19,19 @@ func plain(intent, name string) float64 {
 		}
 		return set
 	}
+
 	want, has := words(intent), words(name)
 	if len(want) == 0 {
 		return fidelityFloor
 	}
+
 	hits := 0
 	for w := range want {
 		if has[w] {
 			hits++
 		}
 	}
+
 	return share(hits, len(want))
 }
 
@@ -51,6 +54,7 @@ func TestFidelityAgainstPlainComputation(t *testing.T) {
 			rapid.StringOfN(rapid.SampledFrom([]rune("aAzZ@[`{_ \x1b\x1c\x1f\x20\x21\x08\x09\x0d\x0e\x00\x7fÄäΣσςİßK\u00a0\u2003\ufffd")), 0, 64, -1),
 			rapid.StringOfN(rapid.Rune(), 0, 20, -1),
 		)
+
 		intent := text.Draw(t, "intent")
 		name := rapid.OneOf(text, rapid.Just(strings.ToUpper(intent))).Draw(t, "name")
 		if len(intent) > IntentBytesMax || len(name) > NameBytesMax {
@@ -108,7 +112,8 @@ func TestSplitWords(t *testing.T) {
 	}
 }
 
-// The copy must have every mapping of Unicode 15.0. Package unicode of a later Go release may have more, but has never changed one.
+// The copy must have every mapping of Unicode 15.0. Package unicode of a later Go release may have more, but has never
+// changed one.
 func TestLowerTable(t *testing.T) {
 	mapped := 0
 	for r := rune(0); r <= unicode.MaxRune; r++ {
@@ -123,6 +128,7 @@ func TestLowerTable(t *testing.T) {
 			t.Errorf("isSeparator(%U) = %t", r, gap)
 		}
 	}
+
 	if mapped != 1407+26 {
 		t.Errorf("%d letters have a lower-case form", mapped)
 	}

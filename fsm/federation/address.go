@@ -18,6 +18,7 @@ func CheckAddresses(addresses []string) error {
 	if len(addresses) > AddressesMax {
 		return fmt.Errorf("%d addresses: at most %d", len(addresses), AddressesMax)
 	}
+
 	for _, a := range addresses {
 		if len(a) > AddressBytesMax {
 			return fmt.Errorf("address %.40q…: longer than %d bytes", a, AddressBytesMax)
@@ -26,6 +27,7 @@ func CheckAddresses(addresses []string) error {
 			return fmt.Errorf("address %q: %w", a, err)
 		}
 	}
+
 	return nil
 }
 

@@ -71,6 +71,7 @@ func TestGoldenAddresses(t *testing.T) {
 			t.Errorf("%q: %v, want it accepted: %v", address, err, want)
 		}
 	}
+
 	nine := strings.Split(strings.Repeat(" /ip4/192.0.2.1/tcp/1", federation.AddressesMax+1), " ")[1:]
 	if federation.CheckAddresses(nine[:federation.AddressesMax]) != nil || federation.CheckAddresses(nine) == nil {
 		t.Errorf("a list of %d addresses must be accepted, and one more not", federation.AddressesMax)
@@ -79,7 +80,10 @@ func TestGoldenAddresses(t *testing.T) {
 
 // FuzzAddresses checks that libp2p parses every valid address and formats it the same way.
 func FuzzAddresses(f *testing.F) {
-	for _, a := range []string{"/ip4/192.0.2.1/tcp/4420", "/ip6/2001:db8::1/udp/1/quic-v1", "/dns4/eu1.example.org/tcp/4420", "/dns/a..b-/tcp/1", "/ip6/1:0:0:2::3/tcp/1"} {
+	for _, a := range []string{
+		"/ip4/192.0.2.1/tcp/4420", "/ip6/2001:db8::1/udp/1/quic-v1", "/dns4/eu1.example.org/tcp/4420",
+		"/dns/a..b-/tcp/1", "/ip6/1:0:0:2::3/tcp/1",
+	} {
 		f.Add(a)
 	}
 	f.Fuzz(func(t *testing.T, a string) {

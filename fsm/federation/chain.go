@@ -18,7 +18,14 @@ func DigestOf(canonical []byte) [32]byte {
 
 // Next returns a copy of the document as its next version. The caller can change it.
 func (d *Document) Next() *Document {
-	next := &Document{Version: d.Version + 1, Previous: d.Digest(), Name: d.Name, Constitution: d.Constitution, Regions: slices.Clone(d.Regions)}
+	next := &Document{
+		Version:      d.Version + 1,
+		Previous:     d.Digest(),
+		Name:         d.Name,
+		Constitution: d.Constitution,
+		Regions:      slices.Clone(d.Regions),
+	}
+
 	for i := range next.Regions {
 		r := &next.Regions[i]
 		r.Operators, r.Voters, r.FormerLogKeys = slices.Clone(r.Operators), slices.Clone(r.Voters), slices.Clone(r.FormerLogKeys)
@@ -28,28 +35,33 @@ func (d *Document) Next() *Document {
 			r.Market = &rules
 		}
 	}
+
 	return next
 }
 
 // SetKeys gives a region new keys, with which it continues its ledger. d must be the result of [Document.Next].
 func (d *Document) SetKeys(r *Region, log, cosign Key) {
 	r.FormerLogKeys = append(r.FormerLogKeys, FormerKey{r.LogKey, d.Version - 1})
-	r.LogKey, r.CosignKey = log, cosign
+	r.LogKey = log
+	r.CosignKey = cosign
 }
 
 // CheckSuccessor checks that next may come in force after this document. It must be the next version of the same
 // federation. It may change the constitution. In each region, it may change the operators, the voters' addresses and
-// the numbers of the market, and retire node keys. It may also do one of the following with one region: add it, remove it, give it new keys, or
-// begin its next generation.
+// the numbers of the market, and retire node keys. It may also do one of the following with one region: add it, remove
+// it, give it new keys, or begin its next generation.
 func (d *Document) CheckSuccessor(next *Document) error {
 	switch {
 	case next.Name != d.Name:
 		return fmt.Errorf("it belongs to federation %q, but the document in force belongs to %q", next.Name, d.Name)
 	case next.Version != d.Version+1:
-		return fmt.Errorf("it has version %d, but version %d is in force, so the next one must be %d", next.Version, d.Version, d.Version+1)
+		return fmt.Errorf("it has version %d, but version %d is in force, so the next one must be %d",
+			next.Version, d.Version, d.Version+1)
 	case next.Previous != d.Digest():
-		return fmt.Errorf("it follows the document with digest %x, but the one in force has digest %x: amend that one", next.Previous, d.Digest())
+		return fmt.Errorf("it follows the document with digest %x, but the one in force has digest %x: amend that one",
+			next.Previous, d.Digest())
 	}
+
 	var begins, ends []string
 	for i := range next.Regions {
 		region := &next.Regions[i]
@@ -57,10 +69,12 @@ func (d *Document) CheckSuccessor(next *Document) error {
 		if !ok || region.Generation == next.Version {
 			begins = append(begins, region.Name)
 			if region.Generation != next.Version {
-				return fmt.Errorf("region %q is new: its generation must be %d, the version of the document", region.Name, next.Version)
+				return fmt.Errorf("region %q is new: its generation must be %d, the version of the document",
+					region.Name, next.Version)
 			}
 			if ok && (region.LogKey == was.LogKey || region.CosignKey == was.CosignKey) {
-				return fmt.Errorf("region %q begins a generation with a key of the previous one: it needs new keys", region.Name)
+				return fmt.Errorf("region %q begins a generation with a key of the previous one: it needs new keys",
+					region.Name)
 			}
 			if region.Keeps == (Kept{}) {
 				continue
@@ -71,8 +85,10 @@ func (d *Document) CheckSuccessor(next *Document) error {
 			if err := was.checkMarket(region, true); err != nil {
 				return fmt.Errorf("region %q: %w", region.Name, err)
 			}
+
 			continue
 		}
+
 		if region.LogKey != was.LogKey || region.CosignKey != was.CosignKey {
 			begins = append(begins, region.Name)
 		}
@@ -80,11 +96,13 @@ func (d *Document) CheckSuccessor(next *Document) error {
 			return fmt.Errorf("region %q: %w", was.Name, err)
 		}
 	}
+
 	for i := range d.Regions {
 		if _, ok := next.Region(d.Regions[i].Name); !ok {
 			ends = append(ends, d.Regions[i].Name)
 		}
 	}
+
 	if len(begins)+len(ends) > 1 {
 		return fmt.Errorf("it adds, replaces or gives new keys to the regions %q and removes %q: each version can do that with one region", begins, ends)
 	}
@@ -96,6 +114,7 @@ func (r *Region) checkSuccessor(next *Region, version int64) error {
 	if next.LogKey != r.LogKey || next.CosignKey != r.CosignKey {
 		former = append(slices.Clone(former), FormerKey{r.LogKey, version})
 	}
+
 	switch {
 	case next.Generation != r.Generation:
 		return fmt.Errorf("generation cannot be changed, except for a region that begins a new ledger")
@@ -110,6 +129,7 @@ func (r *Region) checkSuccessor(next *Region, version int64) error {
 	case next.Keeps != r.Keeps:
 		return fmt.Errorf("keeps cannot be changed, except for a region that begins a generation")
 	}
+
 	return nil
 }
 
@@ -138,15 +158,18 @@ func (d *Document) ChangedRegions(next *Document) []string {
 	return names
 }
 
-// CheckRecovery is [Document.CheckSuccessor] for the only region of a federation, which continues from the disk of one surviving
-// voter. In next, the region must have new keys, and the document's version as its generation.
+// CheckRecovery is [Document.CheckSuccessor] for the only region of a federation, which continues from the disk of one
+// surviving voter. In next, the region must have new keys, and the document's version as its generation.
 func (d *Document) CheckRecovery(next *Document) error {
 	if len(d.Regions) != 1 || len(next.Regions) != 1 {
 		return fmt.Errorf("a region can be recovered like this only if the federation has no other region, because others would have signed its earlier ledger")
 	}
-	was, region := &d.Regions[0], next.Regions[0]
+
+	was := &d.Regions[0]
+	region := next.Regions[0]
 	if region.Generation != next.Version {
-		return fmt.Errorf("region %q has generation %d: a ledger that begins with version %d must have that generation", was.Name, region.Generation, next.Version)
+		return fmt.Errorf("region %q has generation %d: a ledger that begins with version %d must have that generation",
+			was.Name, region.Generation, next.Version)
 	}
 	if region.LogKey == was.LogKey || region.CosignKey == was.CosignKey {
 		return fmt.Errorf("region %q keeps a key of the previous generation: it needs new keys", was.Name)
@@ -157,19 +180,35 @@ func (d *Document) CheckRecovery(next *Document) error {
 	if len(region.FormerLogKeys) > 0 {
 		return fmt.Errorf("region %q begins a generation: it has no former_log_keys yet", was.Name)
 	}
-	region.Generation, region.Keeps, region.LogKey, region.CosignKey, region.FormerLogKeys = was.Generation, was.Keeps, was.LogKey, was.CosignKey, was.FormerLogKeys
-	return d.CheckSuccessor(&Document{Version: next.Version, Previous: next.Previous, Name: next.Name, Constitution: next.Constitution, Regions: []Region{region}})
+
+	region.Generation = was.Generation
+	region.Keeps = was.Keeps
+	region.LogKey = was.LogKey
+	region.CosignKey = was.CosignKey
+	region.FormerLogKeys = was.FormerLogKeys
+	return d.CheckSuccessor(&Document{
+		Version:      next.Version,
+		Previous:     next.Previous,
+		Name:         next.Name,
+		Constitution: next.Constitution,
+		Regions:      []Region{region},
+	})
 }
 
-// CheckRelated refuses a document that cannot be an earlier or later version of this one: one of another federation, one
-// with contradicting keys of the region, or a different one of the same version.
+// CheckRelated refuses a document that cannot be an earlier or later version of this one: one of another federation,
+// one with contradicting keys of the region, or a different one of the same version.
 func (d *Document) CheckRelated(other *Document, region string) error {
 	r, ok1 := d.Region(region)
 	o, ok2 := other.Region(region)
-	earlier, later, version := r, o, d.Version
+	earlier := r
+	later := o
+	version := d.Version
 	if other.Version < d.Version {
-		earlier, later, version = o, r, other.Version
+		earlier = o
+		later = r
+		version = other.Version
 	}
+
 	switch {
 	case other.Name != d.Name:
 		return fmt.Errorf("it belongs to federation %q, but this node's own document belongs to %q", other.Name, d.Name)
@@ -178,8 +217,10 @@ func (d *Document) CheckRelated(other *Document, region string) error {
 	case o.Generation == r.Generation && !later.hadKeysOf(earlier, version):
 		return fmt.Errorf("it has other keys for region %q than this node's own document", region)
 	case other.Version == d.Version && other.Digest() != d.Digest():
-		return fmt.Errorf("version %d has digest %x there, but this node's own document of that version has digest %x", d.Version, other.Digest(), d.Digest())
+		return fmt.Errorf("version %d has digest %x there, but this node's own document of that version has digest %x",
+			d.Version, other.Digest(), d.Digest())
 	}
+
 	return nil
 }
 

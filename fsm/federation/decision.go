@@ -8,8 +8,8 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Vote is a region's vote for the next federation document. Regions vote in numbered rounds of two steps. docs/reference/protocol.md
-// has the rules.
+// Vote is a region's vote for the next federation document. Regions vote in numbered rounds of two steps.
+// docs/reference/protocol.md has the rules.
 type Vote struct {
 	Version int64 // of the next document
 	Round   int64 // from 1
@@ -17,7 +17,8 @@ type Vote struct {
 	Digest  [32]byte
 }
 
-// Endorsement is the signature of a region's cosign key under a vote or a report of locks. Its Raft must have committed a vote before.
+// Endorsement is the signature of a region's cosign key under a vote or a report of locks. Its Raft must have committed
+// a vote before.
 type Endorsement struct {
 	Region    string
 	Signature [64]byte
@@ -41,10 +42,12 @@ func (d *Document) VoteText(v Vote) []byte {
 	if v.Commit {
 		step = "commit"
 	}
-	return fmt.Appendf(nil, "bizra-document-vote/v1\n%s\nversion %d\nround %d\n%s %x\n", d.Name, v.Version, v.Round, step, v.Digest)
+	return fmt.Appendf(nil, "bizra-document-vote/v1\n%s\nversion %d\nround %d\n%s %x\n",
+		d.Name, v.Version, v.Round, step, v.Digest)
 }
 
-// ReportText returns the text that a region signs for its report of locks under this document. digest is that of the report.
+// ReportText returns the text that a region signs for its report of locks under this document. digest is that of the
+// report.
 func (d *Document) ReportText(digest [32]byte) []byte {
 	return fmt.Appendf(nil, "bizra-lock-report/v1\n%s\nversion %d\n%x\n", d.Name, d.Version, digest)
 }
@@ -70,23 +73,28 @@ func (d *Document) CheckEndorsement(v Vote, e *Endorsement) error {
 // CheckQuorum checks that a quorum of this document's regions has signed a vote. The list must be sorted by region.
 func (d *Document) CheckQuorum(v Vote, list []Endorsement) error {
 	if need := DecisionQuorum(len(d.Regions)); len(list) < need {
-		return fmt.Errorf("%d regions have endorsed version %d: %d of %d must", len(list), v.Version, need, len(d.Regions))
+		return fmt.Errorf("%d regions have endorsed version %d: %d of %d must",
+			len(list), v.Version, need, len(d.Regions))
 	}
+
 	for i := range list {
 		if i > 0 && strings.Compare(list[i-1].Region, list[i].Region) >= 0 {
-			return fmt.Errorf("endorsements must be sorted by region, each once: %q comes after %q", list[i].Region, list[i-1].Region)
+			return fmt.Errorf("endorsements must be sorted by region, each once: %q comes after %q",
+				list[i].Region, list[i-1].Region)
 		}
 		if err := d.CheckEndorsement(v, &list[i]); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
 // CheckDecision checks a decision. It must be about the next version, and of a quorum of this document's regions.
 func (d *Document) CheckDecision(c *Decision) error {
 	if c.Version != d.Version+1 {
-		return fmt.Errorf("the decision is about version %d, but after version %d comes version %d", c.Version, d.Version, d.Version+1)
+		return fmt.Errorf("the decision is about version %d, but after version %d comes version %d",
+			c.Version, d.Version, d.Version+1)
 	}
 	return d.CheckQuorum(Vote{c.Version, c.Round, true, c.Digest}, c.Endorsements)
 }

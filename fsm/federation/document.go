@@ -74,10 +74,11 @@ type Voter struct {
 type Region struct {
 	Name string
 	// Generation is 0 for a region of the federation's first version. It is the version of the document with which the
-	// region joined later, was replaced, or got new keys after it lost its disks. Each generation has its own keys and its
-	// own origin line.
+	// region joined later, was replaced, or got new keys after it lost its disks. Each generation has its own keys and
+	// its own origin line.
 	Generation int64
-	// Keeps is the part of its former ledger with which the region began this generation; zero if it began a new ledger.
+	// Keeps is the part of its former ledger with which the region began this generation; zero if it began a new
+	// ledger.
 	Keeps     Kept
 	LogKey    Key // signs its checkpoints
 	CosignKey Key // signs its cosignatures
@@ -89,8 +90,8 @@ type Region struct {
 	OperatorsNeeded int64
 	RecoveryKey     Key // can sign such changes alone, and nothing else; zero if there is none
 	Voters          []Voter
-	// Retired has the node keys that have lost their rights as nodes of this region, oldest first: those of removed voters and of
-	// members. It has no effect on other regions' nodes, so no region can take a voter from another.
+	// Retired has the node keys that have lost their rights as nodes of this region, oldest first: those of removed
+	// voters and of members. It has no effect on other regions' nodes, so no region can take a voter from another.
 	Retired []Key
 	Market  *market.Rules // nil if there is no market; then a transition may not name a resource
 }
@@ -234,10 +235,12 @@ func (d *Document) members(m *pci.Members, law *[]byte) {
 	if format != documentFormat && format != marketFormat {
 		m.Fault("format %d of federation documents is not known to this program: it knows formats %d and %d; a newer bizra may read it", format, documentFormat, marketFormat)
 	}
+
 	m.Text("name", &d.Name, nameBytesMax)
 	if d.Previous != ([32]byte{}) || m.Has("previous") {
 		m.Hex("previous", d.Previous[:])
 	}
+
 	pci.List(m, "regions", &d.Regions, RegionsMax, (*Region).members)
 	m.Int("version", &d.Version)
 	if d.format() != format { // the canonical form has the lowest format for its content
@@ -261,6 +264,7 @@ func (r *Region) members(m *pci.Members) {
 			m.Fault("generation %d: "+generationForm, r.Generation)
 		}
 	}
+
 	if r.Keeps != (Kept{}) || m.Has("keeps") {
 		m.Object("keeps", func(m *pci.Members) {
 			m.Int("entries", &r.Keeps.Entries)
@@ -270,6 +274,7 @@ func (r *Region) members(m *pci.Members) {
 			m.Fault("keeps must name at least one entry of a former generation")
 		}
 	}
+
 	m.Hex("log_key", r.LogKey[:])
 	pci.Optional(m, "market", &r.Market, marketMembers)
 	m.Text("name", &r.Name, nameBytesMax)
@@ -280,6 +285,7 @@ func (r *Region) members(m *pci.Members) {
 			m.Fault("operators_needed must be at least 2, and is left out if one operator is enough")
 		}
 	}
+
 	if r.RecoveryKey != (Key{}) || m.Has("recovery_key") {
 		m.Hex("recovery_key", r.RecoveryKey[:])
 	}
@@ -289,6 +295,7 @@ func (r *Region) members(m *pci.Members) {
 			m.Fault("retired is left out if it is empty")
 		}
 	}
+
 	pci.List(m, "voters", &r.Voters, VotersMax, (*Voter).members)
 }
 
@@ -298,10 +305,12 @@ func keyMembers(m *pci.Members, name string, keys *[]Key, countMax int) {
 	for _, k := range *keys {
 		texts = append(texts, k.String())
 	}
+
 	m.Texts(name, &texts, countMax, keyHexBytes)
 	if len(*keys) > 0 {
 		return // m writes, so there is nothing to read
 	}
+
 	for _, text := range texts {
 		k, err := ParseKey(text)
 		if err != nil {
@@ -332,20 +341,25 @@ func Parse(text []byte) (*Document, error) {
 	if err != nil {
 		return nil, fmt.Errorf("federation document: %w", err)
 	}
-	d, law := &Document{}, []byte(nil)
+
+	d := &Document{}
+	law := []byte(nil)
 	o := pci.ReadObject(v)
 	o.Read(func(m *pci.Members) { d.members(m, &law) })
 	if err := o.Done(); err != nil {
 		return nil, fmt.Errorf("federation document: %w", err)
 	}
+
 	c, err := constitution.ParseCanonical(law)
 	if err != nil {
 		return nil, fmt.Errorf("federation document: %w", err)
 	}
+
 	d.Constitution = *c
 	if err := d.checkRegions(); err != nil {
 		return nil, err
 	}
+
 	canonical := slices.Clip(d.Canonical())
 	d.form = &form{of: d, canonical: canonical, digest: DigestOf(canonical)}
 	return d, nil
@@ -379,17 +393,20 @@ func (d *Document) checkRegions() error {
 	if len(d.Regions) == 0 || len(d.Regions) > RegionsMax {
 		return fmt.Errorf("federation document: %d regions: there must be 1 to %d", len(d.Regions), RegionsMax)
 	}
+
 	keys := map[Key]string{}
 	names := map[string]bool{}
 	for i := range d.Regions {
 		r := &d.Regions[i]
 		if i > 0 && d.Regions[i-1].Name >= r.Name {
-			return fmt.Errorf("federation document: regions must be sorted by name, each once: %q comes after %q", r.Name, d.Regions[i-1].Name)
+			return fmt.Errorf("federation document: regions must be sorted by name, each once: %q comes after %q",
+				r.Name, d.Regions[i-1].Name)
 		}
 		if err := r.check(d.Version, keys, names); err != nil {
 			return fmt.Errorf("federation document: region %q: %w", r.Name, err)
 		}
 	}
+
 	return nil
 }
 
@@ -397,6 +414,7 @@ func (r *Region) check(version int64, keys map[Key]string, names map[string]bool
 	if !IsName(r.Name) {
 		return fmt.Errorf(nameForm, nameBytesMax)
 	}
+
 	claim := func(k Key, role string) error {
 		role += " of " + r.Name
 		if k == (Key{}) {
@@ -417,22 +435,26 @@ func (r *Region) check(version int64, keys map[Key]string, names map[string]bool
 	if err := claim(r.CosignKey, "cosign_key"); err != nil {
 		return err
 	}
+
 	since := max(r.Generation, 1)
 	for _, f := range r.FormerLogKeys {
 		if err := claim(f.Key, "former log key"); err != nil {
 			return err
 		}
 		if f.Until < since || f.Until >= version {
-			return fmt.Errorf("a former log key counted until version %d: it must be from %d to %d", f.Until, since, version-1)
+			return fmt.Errorf("a former log key counted until version %d: it must be from %d to %d",
+				f.Until, since, version-1)
 		}
 		since = f.Until + 1
 	}
+
 	if len(r.FormerLogKeys) > FormerKeysMax {
 		return fmt.Errorf("it has had %d log keys: at most %d", len(r.FormerLogKeys), FormerKeysMax)
 	}
 	if len(r.Operators) == 0 || len(r.Operators) > OperatorsMax {
 		return fmt.Errorf("%d operators: there must be 1 to %d", len(r.Operators), OperatorsMax)
 	}
+
 	for i, k := range r.Operators {
 		if i > 0 && r.Operators[i-1].Compare(k) >= 0 {
 			return fmt.Errorf("operators must be sorted, each once")
@@ -441,17 +463,21 @@ func (r *Region) check(version int64, keys map[Key]string, names map[string]bool
 			return err
 		}
 	}
+
 	if r.OperatorsNeeded < 0 || int(r.OperatorsNeeded) > len(r.Operators) {
-		return fmt.Errorf("operators_needed is %d, and the region has %d operators", r.OperatorsNeeded, len(r.Operators))
+		return fmt.Errorf("operators_needed is %d, and the region has %d operators",
+			r.OperatorsNeeded, len(r.Operators))
 	}
 	if r.RecoveryKey != (Key{}) {
 		if err := claim(r.RecoveryKey, "recovery_key"); err != nil {
 			return err
 		}
 	}
+
 	if n := len(r.Voters); n != 1 && n != 3 && n != 5 {
 		return fmt.Errorf("%d voters: a region is founded with 1, 3 or 5", n)
 	}
+
 	for _, v := range r.Voters {
 		if err := v.check(names); err != nil {
 			return err
@@ -460,6 +486,7 @@ func (r *Region) check(version int64, keys map[Key]string, names map[string]bool
 			return err
 		}
 	}
+
 	return cmp.Or(r.checkRetired(), checkMarket(r.Market))
 }
 
@@ -467,6 +494,7 @@ func (r *Region) checkRetired() error {
 	if len(r.Retired) > RetiredMax {
 		return fmt.Errorf("%d retired keys: at most %d; to end many memberships at once, replace the operator who invited them", len(r.Retired), RetiredMax)
 	}
+
 	for i, k := range r.Retired {
 		if k == (Key{}) || slices.Contains(r.Keys(), k) {
 			return fmt.Errorf("retired key %v is not the key of a node", k)
@@ -475,6 +503,7 @@ func (r *Region) checkRetired() error {
 			return fmt.Errorf("key %v is retired already", k)
 		}
 	}
+
 	return nil
 }
 

@@ -8,7 +8,8 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 )
 
-// TestTheFormOfAParsedDocumentIsItsOwn compares the cached form with a computed one, and checks that changed copies do not use it.
+// TestTheFormOfAParsedDocumentIsItsOwn compares the cached form with a computed one, and checks that changed copies do
+// not use it.
 func TestTheFormOfAParsedDocumentIsItsOwn(t *testing.T) {
 	made := fsmtest.New(4, 3).Document
 	text := made.Canonical()
@@ -22,6 +23,7 @@ func TestTheFormOfAParsedDocumentIsItsOwn(t *testing.T) {
 	if !d.Is(text) || d.Is(append(bytes.Clone(text), ' ')) || made.Is(text) {
 		t.Fatal("Is holds for the canonical form of a parsed document, and for nothing else")
 	}
+
 	changed := *d
 	changed.Version++
 	if changed.Digest() == d.Digest() || bytes.Equal(changed.Canonical(), text) || changed.Is(text) {

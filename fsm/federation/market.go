@@ -38,8 +38,10 @@ func checkMarket(rules *market.Rules) error {
 		return err
 	}
 	if rules.Supply < market.Credit || rules.Supply > exactMax {
-		return fmt.Errorf("market: supply_micro is %d: there must be 1 credit (%d) to %d", rules.Supply, int64(market.Credit), int64(exactMax))
+		return fmt.Errorf("market: supply_micro is %d: there must be 1 credit (%d) to %d",
+			rules.Supply, int64(market.Credit), int64(exactMax))
 	}
+
 	some := false
 	for r := range market.ResourceCount {
 		if rules.Capacity[r] == 0 && rules.UnitPrice[r] != 0 {
@@ -47,6 +49,7 @@ func checkMarket(rules *market.Rules) error {
 		}
 		some = some || rules.Capacity[r] > 0
 	}
+
 	if !some {
 		return fmt.Errorf("market: resources is empty: add a resource, such as gpu, with its capacity and price_micro")
 	}

@@ -16,7 +16,8 @@ import (
 // Cosigners has the signatures of further operators, besides the sender of a proof. A change of the document or of the
 // voters needs them if the region's operators_needed is above 1.
 type Cosigners struct {
-	// AtMillis is when the first operator signed, in Unix milliseconds. All signatures expire [CosignedMillisMax] later.
+	// AtMillis is when the first operator signed, in Unix milliseconds. All signatures expire [CosignedMillisMax]
+	// later.
 	AtMillis   int64
 	Signatures []OperatorSignature
 }
@@ -40,8 +41,8 @@ func (c *Cosigners) Expired(millis int64) bool {
 // clockSkewMillis is how far an operator's clock may be ahead.
 const clockSkewMillis = 5 * 60_000
 
-// CosignText returns the text that cosigners sign: the region's origin line, the time, the action, and the digest of the
-// proof's data without the member cosigners.
+// CosignText returns the text that cosigners sign: the region's origin line, the time, the action, and the digest of
+// the proof's data without the member cosigners.
 func (d *Document) CosignText(region, action string, data pci.Value, atMillis int64) []byte {
 	plain := []byte("{")
 	for _, m := range data.Members() { // in canonical order
@@ -53,7 +54,9 @@ func (d *Document) CosignText(region, action string, data pci.Value, atMillis in
 		}
 		plain = m.Value.AppendCanonical(append(pci.AppendString(plain, m.Name), ':'))
 	}
-	return fmt.Appendf(nil, "bizra-operators/v1\n%s\nat %d\n%s %x\n", d.Origin(region), atMillis, action, blake3.Sum256(append(plain, '}')))
+
+	return fmt.Appendf(nil, "bizra-operators/v1\n%s\nat %d\n%s %x\n",
+		d.Origin(region), atMillis, action, blake3.Sum256(append(plain, '}')))
 }
 
 // ReadCosigners reads the member cosigners of a proof's data. It returns nil if there is none.
@@ -83,6 +86,7 @@ func (d *Document) Cosign(region, action string, data map[string]any, c *Cosigne
 	if err != nil {
 		return err
 	}
+
 	text := d.CosignText(region, action, plain, c.AtMillis)
 	for _, key := range keys {
 		signature, err := key.Sign(text)
@@ -91,6 +95,7 @@ func (d *Document) Cosign(region, action string, data map[string]any, c *Cosigne
 		}
 		c.Signatures = append(c.Signatures, OperatorSignature{Operator: key.Public(), Signature: signature})
 	}
+
 	data[cosignersMember], err = pci.Parse(pci.AppendObject(nil, c.members), pci.Limits{})
 	return err
 }
@@ -101,12 +106,14 @@ func (d *Document) Cosigned(region, action string, data pci.Value, c *Cosigners)
 	if !ok || c == nil {
 		return nil
 	}
+
 	text := d.CosignText(region, action, data, c.AtMillis)
 	for _, s := range c.Signatures {
 		if r.IsOperator(s.Operator) && !slices.Contains(operators, s.Operator) && ed25519.Verify(s.Operator[:], text, s.Signature[:]) {
 			operators = append(operators, s.Operator)
 		}
 	}
+
 	return operators
 }
 
@@ -121,6 +128,7 @@ func (d *Document) CheckOperators(region string, proof *pci.Envelope, next *Docu
 	if !ok {
 		return fmt.Errorf("version %d of the document has no region %.63q", d.Version, region)
 	}
+
 	sender := Key(proof.Sender.PublicKey)
 	if r.IsRecoveryKey(sender) {
 		return nil
@@ -130,22 +138,26 @@ func (d *Document) CheckOperators(region string, proof *pci.Envelope, next *Docu
 			return fmt.Errorf("%w: the document changes recovery_key, which only its holder can do", ErrTooFewOperators)
 		}
 	}
+
 	if !r.IsOperator(sender) {
 		return fmt.Errorf("%w: its sender is not an operator", ErrTooFewOperators)
 	}
 	if r.OperatorsNeeded < 2 {
 		return nil
 	}
+
 	p := &proof.Payload
-	others := slices.DeleteFunc(d.Cosigned(region, p.Action, p.Data, ReadCosigners(pci.ReadObject(p.Data))), func(k Key) bool { return k == sender })
+	others := slices.DeleteFunc(d.Cosigned(region, p.Action, p.Data, ReadCosigners(pci.ReadObject(p.Data))), func(k Key) bool {
+		return k == sender
+	})
 	if n := int64(len(others)) + 1; n < r.OperatorsNeeded {
 		return fmt.Errorf("%w: %d of %d", ErrTooFewOperators, n, r.OperatorsNeeded)
 	}
 	return nil
 }
 
-// MayRemoveNewcomer reports whether key is the recovery key of one of two regions, and the other one began with this version. That key
-// may remove the other region if this version added it, until it has voted.
+// MayRemoveNewcomer reports whether key is the recovery key of one of two regions, and the other one began with this
+// version. That key may remove the other region if this version added it, until it has voted.
 func (d *Document) MayRemoveNewcomer(region string, key Key) bool {
 	r, ok := d.Region(region)
 	return ok && len(d.Regions) == 2 && r.IsRecoveryKey(key) &&

@@ -25,20 +25,23 @@ func dumbTolerated(n int) int {
 	return f
 }
 
-// TestQuorumsMeet checks for every number of regions that two quorums with the smallest overlap share more regions than may
-// lie, and that the honest regions form a quorum.
+// TestQuorumsMeet checks for every number of regions that two quorums with the smallest overlap share more regions than
+// may lie, and that the honest regions form a quorum.
 func TestQuorumsMeet(t *testing.T) {
 	for n := 1; n <= RegionsMax; n++ {
 		q, f := Quorum(n), FaultsTolerated(n)
 		if q != dumbQuorum(n) || f != dumbTolerated(n) {
-			t.Fatalf("%d regions: quorum %d and %d faults, counting gives %d and %d", n, q, f, dumbQuorum(n), dumbTolerated(n))
+			t.Fatalf("%d regions: quorum %d and %d faults, counting gives %d and %d",
+				n, q, f, dumbQuorum(n), dumbTolerated(n))
 		}
+
 		shared := 0 // by the first q regions and the last q
 		for i := range n {
 			if i < q && i >= n-q {
 				shared++
 			}
 		}
+
 		if shared <= f {
 			t.Errorf("%d regions: two quorums of %d may share only %d, and %d may lie", n, q, shared, f)
 		}
@@ -66,10 +69,12 @@ func TestRandomQuorumsMeet(t *testing.T) {
 		for _, i := range rng.Perm(n)[:FaultsTolerated(n)] {
 			liars[i] = true
 		}
+
 		in := map[int]bool{}
 		for _, i := range one {
 			in[i] = true
 		}
+
 		honest, lying := 0, 0
 		for _, i := range two {
 			switch {
@@ -79,13 +84,16 @@ func TestRandomQuorumsMeet(t *testing.T) {
 				honest++
 			}
 		}
+
 		if honest == 0 {
-			t.Fatalf("seed %d: %d regions, liars %v: quorums %v and %v share no honest region", seed, n, liars, one, two)
+			t.Fatalf("seed %d: %d regions, liars %v: quorums %v and %v share no honest region",
+				seed, n, liars, one, two)
 		}
 		if lying > 0 {
 			split++
 		}
 	}
+
 	if split < 10_000 {
 		t.Errorf("in only %d cases did a liar vote twice", split)
 	}

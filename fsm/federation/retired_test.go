@@ -19,6 +19,7 @@ func TestRetiredKeys(t *testing.T) {
 	if _, err := federation.Parse(bytes.Replace(first.Canonical(), []byte(`"voters":`), []byte(`"retired":[],"voters":`), 1)); err == nil {
 		t.Error("an empty list was parsed")
 	}
+
 	founder := first.Regions[0].Voters[0].NodeKey
 	second := first.Next()
 	second.Regions[0].Retired = []federation.Key{founder}
@@ -26,10 +27,12 @@ func TestRetiredKeys(t *testing.T) {
 	if err != nil || !second.Regions[0].IsRetired(founder) || len(first.ChangedRegions(second)) != 1 {
 		t.Fatalf("a founder is not retired by a change of its region: %v", err)
 	}
+
 	full := []federation.Key{founder}
 	for i := range federation.RetiredMax {
 		full = append(full, federation.Key{1, byte(i), byte(i >> 8)})
 	}
+
 	for name, c := range map[string]struct {
 		retired []federation.Key
 		want    string

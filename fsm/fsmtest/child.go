@@ -23,7 +23,8 @@ type Child struct {
 	senders  map[string]*Sender
 }
 
-// NewChild creates a child with three voters in each region. Its keys derive from the name, which is also that of its federation.
+// NewChild creates a child with three voters in each region. Its keys derive from the name, which is also that of its
+// federation.
 func NewChild(name string, regions int, change ...func(*federation.Document)) *Child {
 	named := func(d *federation.Document) { d.Name = name }
 	return AsChild(name, NewDrawn(name+"/", regions, 3, append([]func(*federation.Document){named}, change...)...))
@@ -31,7 +32,13 @@ func NewChild(name string, regions int, change ...func(*federation.Document)) *C
 
 // AsChild returns a child with the keys of a federation.
 func AsChild(name string, f *Federation) *Child {
-	return &Child{Federation: f, Name: name, Ledger: Sparse{}, Anchored: map[string]int64{}, senders: map[string]*Sender{}}
+	return &Child{
+		Federation: f,
+		Name:       name,
+		Ledger:     Sparse{},
+		Anchored:   map[string]int64{},
+		senders:    map[string]*Sender{},
+	}
 }
 
 // Register returns the proof with which an operator of the parent's region registers the child.
@@ -53,8 +60,8 @@ func (c *Child) Sender(region string, parent *federation.Document, nowMillis int
 	return s
 }
 
-// Anchor returns the next anchor of a region, for a region of the parent. The ledger has about a million entries at first, and
-// grows by 1,657 each time.
+// Anchor returns the next anchor of a region, for a region of the parent. The ledger has about a million entries at
+// first, and grows by 1,657 each time.
 func (c *Child) Anchor(region string, parent *federation.Document, parentRegion string, nowMillis int64) *pci.Envelope {
 	last := c.Anchored[region]
 	size := max(last, 1_000_000) + 1657
@@ -66,7 +73,15 @@ func (c *Child) Anchor(region string, parent *federation.Document, parentRegion 
 // Certificate returns a certificate for a region's ledger, signed by a quorum.
 func (f *Federation) Certificate(region string, size int64, root ledger.Hash, nowMillis int64) []byte {
 	d := f.Document
-	c := &checkpoint.Checkpoint{Origin: d.Origin(region), Size: size, Root: root, TimeMillis: nowMillis, Document: d.Version, DocumentDigest: d.Digest()}
+	c := &checkpoint.Checkpoint{
+		Origin:         d.Origin(region),
+		Size:           size,
+		Root:           root,
+		TimeMillis:     nowMillis,
+		Document:       d.Version,
+		DocumentDigest: d.Digest(),
+	}
+
 	note, err := checkpoint.Sign(c, f.LogKeys[region])
 	must(err)
 	others := slices.DeleteFunc(d.RegionNames(), func(name string) bool { return name == region })
@@ -75,16 +90,18 @@ func (f *Federation) Certificate(region string, size int64, root ledger.Hash, no
 		must(err)
 		note = append(note, line...)
 	}
+
 	return note
 }
 
-// Sparse is an endless ledger whose entries are empty, except for those that it has by index. Its hashes cost little, because
-// empty subtrees of one height are equal.
+// Sparse is an endless ledger whose entries are empty, except for those that it has by index. Its hashes cost little,
+// because empty subtrees of one height are equal.
 type Sparse map[int64][]byte
 
 // ReadHashes implements [tlog.HashReader].
 func (s Sparse) ReadHashes(indexes []int64) (hashes []ledger.Hash, _ error) {
-	set, empty := slices.Sorted(maps.Keys(s)), []ledger.Hash{ledger.LeafHash(nil)}
+	set := slices.Sorted(maps.Keys(s))
+	empty := []ledger.Hash{ledger.LeafHash(nil)}
 	var hash func(level int, n int64) ledger.Hash
 	hash = func(level int, n int64) ledger.Hash {
 		if i, _ := slices.BinarySearch(set, n<<level); i == len(set) || set[i]>>level != n {
@@ -98,6 +115,7 @@ func (s Sparse) ReadHashes(indexes []int64) (hashes []ledger.Hash, _ error) {
 		}
 		return tlog.NodeHash(hash(level-1, 2*n), hash(level-1, 2*n+1))
 	}
+
 	for _, index := range indexes {
 		hashes = append(hashes, hash(tlog.SplitStoredHashIndex(index)))
 	}

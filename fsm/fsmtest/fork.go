@@ -7,7 +7,8 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 )
 
-// Fork returns a ledger with size entries. From entry from on, the entries contain the label, so forks with different labels differ there.
+// Fork returns a ledger with size entries. From entry from on, the entries contain the label, so forks with different
+// labels differ there.
 func Fork(size, from int64, label string) ledger.View {
 	st := store.NewMemory()
 	log, err := ledger.Open(st)
@@ -21,6 +22,7 @@ func Fork(size, from int64, label string) ledger.View {
 		_, err := log.Append(txn, data)
 		must(err)
 	}
+
 	must(st.Commit(txn.Writes()))
 	return ledger.View{Reader: st}
 }

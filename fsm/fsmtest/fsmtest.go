@@ -1,5 +1,5 @@
-// Package fsmtest creates federations for tests: documents with all their private keys, derived from a seed, and agents that
-// sign. Only tests import it.
+// Package fsmtest creates federations for tests: documents with all their private keys, derived from a seed, and agents
+// that sign. Only tests import it.
 package fsmtest
 
 import (
@@ -55,8 +55,8 @@ func Constitution(yaml string) constitution.Constitution {
 	return *c
 }
 
-// New creates a federation with this number of regions ([RegionNames]) and voters in each. Its constitution has the default
-// numbers and no rules. To add some, use [Rules] or [DefaultRules].
+// New creates a federation with this number of regions ([RegionNames]) and voters in each. Its constitution has the
+// default numbers and no rules. To add some, use [Rules] or [DefaultRules].
 func New(regions, voters int, change ...func(*federation.Document)) *Federation {
 	return NewDrawn("", regions, voters, change...)
 }
@@ -64,10 +64,13 @@ func New(regions, voters int, change ...func(*federation.Document)) *Federation 
 // NewDrawn is like [New], but also derives the keys from a label.
 func NewDrawn(label string, regions, voters int, change ...func(*federation.Document)) *Federation {
 	f := &Federation{
-		Document: &federation.Document{Version: 1, Name: "test", Constitution: Constitution("version: 3")},
-		LogKeys:  map[string]*pci.PrivateKey{}, Cosign: map[string]*pci.PrivateKey{}, Operators: map[string]*pci.PrivateKey{},
-		Nodes: map[string][]*pci.PrivateKey{},
+		Document:  &federation.Document{Version: 1, Name: "test", Constitution: Constitution("version: 3")},
+		LogKeys:   map[string]*pci.PrivateKey{},
+		Cosign:    map[string]*pci.PrivateKey{},
+		Operators: map[string]*pci.PrivateKey{},
+		Nodes:     map[string][]*pci.PrivateKey{},
 	}
+
 	for _, name := range RegionNames(regions) {
 		f.LogKeys[name], f.Cosign[name], f.Operators[name] = Key(label+name+"-log"), Key(label+name+"-cosign"), Key(label+name+"-operator")
 		r := federation.Region{
@@ -79,12 +82,15 @@ func NewDrawn(label string, regions, voters int, change ...func(*federation.Docu
 			f.Nodes[name] = append(f.Nodes[name], k)
 			r.Voters = append(r.Voters, federation.Voter{Name: fmt.Sprintf("%s-%d", name, v+1), NodeKey: k.Public()})
 		}
+
 		slices.SortFunc(r.Operators, federation.Key.Compare)
 		f.Document.Regions = append(f.Document.Regions, r)
 	}
+
 	for _, c := range change {
 		c(f.Document)
 	}
+
 	must(f.Document.Check()) // fails if the test asked for an invalid document
 	return f
 }
@@ -92,15 +98,17 @@ func NewDrawn(label string, regions, voters int, change ...func(*federation.Docu
 // Open lets unknown agents register with their first proof.
 func Open(d *federation.Document) { d.Constitution.Limits.OpenRegistration = true }
 
-// Lenient switches off the breaker, the measured SNR and the quotas, so that agents can make any number of refused claims.
+// Lenient switches off the breaker, the measured SNR and the quotas, so that agents can make any number of refused
+// claims.
 func Lenient(d *federation.Document) {
 	Unlimited(d)
 	d.Constitution.Thresholds.MeasuredSNRMargin = 1
-	d.Constitution.Breaker.ThrottleBelow, d.Constitution.Breaker.MuteBelow = 0, 0
+	d.Constitution.Breaker.ThrottleBelow = 0
+	d.Constitution.Breaker.MuteBelow = 0
 }
 
-// TwoOperators gives each region two more operators, with the keys <region>-bob and <region>-eve. Two of the three must sign its changes, or the
-// recovery key <region>-recovery.
+// TwoOperators gives each region two more operators, with the keys <region>-bob and <region>-eve. Two of the three must
+// sign its changes, or the recovery key <region>-recovery.
 func TwoOperators(d *federation.Document) {
 	for i := range d.Regions {
 		r := &d.Regions[i]
@@ -113,7 +121,10 @@ func TwoOperators(d *federation.Document) {
 // Unlimited sets the agents' quotas to their maximum.
 func Unlimited(d *federation.Document) {
 	l := &d.Constitution.Limits
-	l.ProofsPerMinute, l.ProofsPerDay, l.BytesPerMinute, l.BytesPerDay = 1_000_000_000, 1_000_000_000, 1<<50, 1<<50
+	l.ProofsPerMinute = 1_000_000_000
+	l.ProofsPerDay = 1_000_000_000
+	l.BytesPerMinute = 1 << 50
+	l.BytesPerDay = 1 << 50
 }
 
 // Market gives every region a market: a million credits, 1,000 cpu at a credit each, 64 gpu at two.
@@ -135,7 +146,8 @@ rules:
 - {name: edits, ask: {does: delete, what: edits}, message: Commit or stash them first.}
 - {name: production, ask: {does: [write, delete], label: production}, message: Try it in staging first.}
 `)
-	d.Constitution.Labels, d.Constitution.Rules = law.Labels, law.Rules
+	d.Constitution.Labels = law.Labels
+	d.Constitution.Rules = law.Rules
 }
 
 // DefaultRules replaces the constitution with the default one, including its rules.
@@ -170,7 +182,8 @@ func (s *Sender) Follow(d *federation.Document) {
 // Operator returns the signer of a region's operator.
 func (f *Federation) Operator(region string, nowMillis int64) *Sender {
 	s := f.Agent("operator."+region, nowMillis)
-	s.Key, s.AgentType = f.Operators[region], "SAT"
+	s.Key = f.Operators[region]
+	s.AgentType = "SAT"
 	s.operatorID = outcome.OperatorID(s.Key.Public())
 	s.AgentID = s.operatorID
 	return s
@@ -183,35 +196,53 @@ func (s *Sender) Sign(action string, data map[string]any, stateHash string, chan
 	if action == "session.open" && stateHash == "" {
 		stateHash = s.Document
 	}
+
 	s.count++
 	pub := s.Key.Public()
 	n := sha256.Sum256(binary.BigEndian.AppendUint64(pub[:], s.count))
 	d := pci.Draft{
-		Action: action, Data: v, PolicyHash: s.PolicyHash, StateHash: stateHash, IhsanScore: 0.99, SNRScore: 0.95,
-		Urgency: "REAL_TIME", AgentType: s.AgentType, AgentID: s.AgentID, Timestamp: time.UnixMilli(s.NowMillis).UTC(), Nonce: n,
+		Action:     action,
+		Data:       v,
+		PolicyHash: s.PolicyHash,
+		StateHash:  stateHash,
+		IhsanScore: 0.99,
+		SNRScore:   0.95,
+		Urgency:    "REAL_TIME",
+		AgentType:  s.AgentType,
+		AgentID:    s.AgentID,
+		Timestamp:  time.UnixMilli(s.NowMillis).UTC(),
+		Nonce:      n,
 		EnvelopeID: fmt.Sprintf("%08x-0000-4000-8000-%012x", n[:4], n[4:10]),
 	}
 	if s.operatorID != "" && s.AgentID == s.operatorID {
 		d.AgentID = outcome.OperatorID(pub)
 	}
+
 	for _, c := range change {
 		c(&d)
 	}
+
 	env, err := pci.Sign(d, s.Key)
 	must(err)
 	return env
 }
 
-// Transition returns payload.data of a step that passes FATE with an snr_score of 0.95. A step to computing declares that it
-// runs code of the project. more contains pairs of names and values to add.
+// Transition returns payload.data of a step that passes FATE with an snr_score of 0.95. A step to computing declares
+// that it runs code of the project. more contains pairs of names and values to add.
 func Transition(session, to string, more ...any) map[string]any {
 	data := map[string]any{
-		"session": session, "to": to, "operation": "advance_session", "operation_type": "control",
-		"intent": "advance session", "input": to, "meta": map[string]any{"description": "takes a session of a test to its next state"},
+		"session":        session,
+		"to":             to,
+		"operation":      "advance_session",
+		"operation_type": "control",
+		"intent":         "advance session",
+		"input":          to,
+		"meta":           map[string]any{"description": "takes a session of a test to its next state"},
 	}
 	if to == "computing" {
 		data["effects"] = []any{map[string]any{"does": "run", "what": "code", "where": "project"}}
 	}
+
 	for i := 0; i+1 < len(more); i += 2 {
 		data[fmt.Sprint(more[i])] = more[i+1]
 	}
@@ -238,7 +269,11 @@ func (f *Federation) Next(change func(*federation.Document)) *Federation {
 
 // Adopts returns payload.data of the proof with which region a adopts the federation's document.
 func (f *Federation) Adopts() map[string]any {
-	return map[string]any{"region": "a", "version": f.Document.Version, "digest": fmt.Sprintf("%x", f.Document.Digest())}
+	return map[string]any{
+		"region":  "a",
+		"version": f.Document.Version,
+		"digest":  fmt.Sprintf("%x", f.Document.Digest()),
+	}
 }
 
 // Stricter raises the minimum ihsan_score.
@@ -246,5 +281,8 @@ func Stricter(d *federation.Document) { d.Constitution.Thresholds.IhsanMin = 0.9
 
 // Later makes the document a later version, with a previous one.
 func Later(version int64) func(*federation.Document) {
-	return func(d *federation.Document) { d.Version, d.Previous = version, [32]byte{1} }
+	return func(d *federation.Document) {
+		d.Version = version
+		d.Previous = [32]byte{1}
+	}
 }

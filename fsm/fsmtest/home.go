@@ -14,7 +14,8 @@ type tester interface {
 	Fatal(args ...any)
 }
 
-// Home creates the home of a founding voter in a temporary folder. It repeats the file names of package node/home, whose tests import this one.
+// Home creates the home of a founding voter in a temporary folder. It repeats the file names of package node/home,
+// whose tests import this one.
 func (f *Federation) Home(t tester, region string, index int) string {
 	t.Helper()
 	dir := t.TempDir()

@@ -8,6 +8,7 @@ import (
 // Keyholder returns the signer of an operator's key or a recovery key, with the ID that the command line gives it.
 func (f *Federation) Keyholder(key *pci.PrivateKey, nowMillis int64) *Sender {
 	s := f.Agent("operator-"+federation.Key(key.Public()).String()[:16], nowMillis)
-	s.Key, s.AgentType = key, "SAT"
+	s.Key = key
+	s.AgentType = "SAT"
 	return s
 }

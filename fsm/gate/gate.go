@@ -1,10 +1,11 @@
-// Package gate predicts whether a proof passes the constitution: the sender's claims, the rules about effects, and the four scores.
+// Package gate predicts whether a proof passes the constitution: the sender's claims, the rules about effects, and the
+// four scores.
 //
-// It helps people who write a constitution, and callers who want to check a proof before they send it. It reports every reason
-// against the proof, not only the first one.
+// It helps people who write a constitution, and callers who want to check a proof before they send it. It reports every
+// reason against the proof, not only the first one.
 //
-// It does not read the ledger. The state machine may therefore refuse a proof that passes here, because of its time, a replay,
-// the agent's role, the session's state, the measured SNR, an approval or the budget.
+// It does not read the ledger. The state machine may therefore refuse a proof that passes here, because of its time, a
+// replay, the agent's role, the session's state, the measured SNR, an approval or the budget.
 package gate
 
 import (
@@ -70,6 +71,7 @@ func Predict(law *constitution.Constitution, action string, data pci.Value, clai
 		}
 		v.Step = &step
 	}
+
 	switch {
 	case !v.Ihsan.Passed:
 		v.DecidedBy = ByIhsan
@@ -84,15 +86,17 @@ func Predict(law *constitution.Constitution, action string, data pci.Value, clai
 	default:
 		v.DecidedBy = ByNone
 	}
+
 	return v, nil
 }
 
-// ToPass lists the changes with which the proof would pass, as sentences for people, in the order of the gates. It is empty if
-// the proof passes.
+// ToPass lists the changes with which the proof would pass, as sentences for people, in the order of the gates. It is
+// empty if the proof passes.
 func (v *Decision) ToPass() []string {
 	steps := []string{}
 	if !v.Ihsan.Passed {
-		steps = append(steps, fmt.Sprintf("claim an ihsan_score of at least %v, if the work supports it", v.Ihsan.Least))
+		steps = append(steps, fmt.Sprintf("claim an ihsan_score of at least %v, if the work supports it",
+			v.Ihsan.Least))
 	}
 	if !v.SNR.Passed {
 		steps = append(steps, fmt.Sprintf("claim an snr_score of at least %v, if the work supports it", v.SNR.Least))
@@ -106,10 +110,12 @@ func (v *Decision) ToPass() []string {
 	if v.Step.Message != "" {
 		steps = append(steps, v.Step.Message)
 	}
+
 	for _, gap := range v.Step.Scores.Gaps {
 		if gap.Required {
 			steps = append(steps, gap.String())
 		}
 	}
+
 	return steps
 }

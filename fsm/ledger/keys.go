@@ -10,7 +10,8 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 )
 
-// The ledger's keys in the store begin with one of these bytes. Numbers are big-endian, so keys sort like their numbers.
+// The ledger's keys in the store begin with one of these bytes. Numbers are big-endian, so keys sort like their
+// numbers.
 const (
 	prefixEntry = 'E' // index → entry
 	prefixHash  = 'H' // tlog's stored hash index → hash

@@ -20,8 +20,8 @@ import (
 const (
 	// EntryBytesMax is the most bytes in an entry. The length prefix in a tile has two bytes (c2sp.org/tlog-tiles).
 	EntryBytesMax = 65535
-	// SizeMax is the most entries in a ledger. tlog's arithmetic loops forever for sizes above 2⁶², so sizes from outside must
-	// be checked against SizeMax first. The functions of this package do that.
+	// SizeMax is the most entries in a ledger. tlog's arithmetic loops forever for sizes above 2⁶², so sizes from
+	// outside must be checked against SizeMax first. The functions of this package do that.
 	SizeMax     = int64(1) << sizeMaxLog2
 	sizeMaxLog2 = 40
 )
@@ -43,16 +43,16 @@ type KV interface {
 	Set(key, value []byte)
 }
 
-// Log appends to the ledger. It holds the size and the right edge of the tree in memory, so Append reads no hashes. It is
-// not safe for concurrent use.
+// Log appends to the ledger. It holds the size and the right edge of the tree in memory, so Append reads no hashes. It
+// is not safe for concurrent use.
 type Log struct {
 	edge   edge
 	key    []byte // scratch
 	hashes []Hash // scratch
 }
 
-// edge holds the hashes of the complete subtrees that form a tree of the given size. If bit i of size is set, hash[i] is
-// the hash of subtree number size>>i − 1 of level i.
+// edge holds the hashes of the complete subtrees that form a tree of the given size. If bit i of size is set, hash[i]
+// is the hash of subtree number size>>i − 1 of level i.
 type edge struct {
 	size int64
 	hash [sizeMaxLog2 + 1]Hash
@@ -78,20 +78,22 @@ func (e *edge) push(stored []Hash) {
 	e.size++
 }
 
-// Open reads the size and the right edge. It checks them against the last entry, and checks that nothing follows that entry.
-// If they do not match, the error is a *Corruption.
+// Open reads the size and the right edge. It checks them against the last entry, and checks that nothing follows that
+// entry. If they do not match, the error is a *Corruption.
 func Open(r store.Reader) (*Log, error) {
 	view := View{r}
 	size, err := view.Size()
 	if err != nil {
 		return nil, fmt.Errorf("opening the ledger: %w", err)
 	}
+
 	l := &Log{}
 	if size > 0 {
 		if err := l.load(view, size); err != nil {
 			return nil, fmt.Errorf("opening the ledger: %w", err)
 		}
 	}
+
 	for _, at := range []struct {
 		part Part
 		key  []byte
@@ -101,15 +103,18 @@ func Open(r store.Reader) (*Log, error) {
 	} {
 		switch _, err := r.Get(at.key); {
 		case err == nil:
-			return nil, fmt.Errorf("opening the ledger: %w", &Corruption{at.part, size, fmt.Sprintf("present, but the size is %d", size)})
+			return nil, fmt.Errorf("opening the ledger: %w",
+				&Corruption{at.part, size, fmt.Sprintf("present, but the size is %d", size)})
 		case !errors.Is(err, store.ErrNotFound):
 			return nil, fmt.Errorf("opening the ledger: %w", err)
 		}
 	}
+
 	return l, nil
 }
 
-// load builds the edge without the last entry from stored hashes. It then appends the last entry and compares the hashes.
+// load builds the edge without the last entry from stored hashes. It then appends the last entry and compares the
+// hashes.
 func (l *Log) load(view View, size int64) error {
 	l.edge.size = size - 1
 	for level := range sizeMaxLog2 + 1 {
@@ -122,6 +127,7 @@ func (l *Log) load(view View, size int64) error {
 		}
 		l.edge.hash[level] = h
 	}
+
 	last, err := view.Entry(size - 1)
 	if err != nil {
 		return err
@@ -151,11 +157,13 @@ func (l *Log) Append(kv KV, entry []byte) (int64, error) {
 	case index >= SizeMax:
 		return 0, fmt.Errorf("appending to %d entries: %w", index, ErrFull)
 	}
+
 	// Like tlog.StoredHashes, but without allocations: the leaf, then each subtree that it completes.
 	l.hashes = append(l.hashes[:0], tlog.RecordHash(entry))
 	for level := 0; index>>level&1 == 1; level++ {
 		l.hashes = append(l.hashes, tlog.NodeHash(l.edge.hash[level], l.hashes[level]))
 	}
+
 	l.key = appendNumberKey(l.key[:0], prefixEntry, index)
 	kv.Set(l.key, entry)
 	first := tlog.StoredHashIndex(0, index)
@@ -163,6 +171,7 @@ func (l *Log) Append(kv KV, entry []byte) (int64, error) {
 		l.key = appendNumberKey(l.key[:0], prefixHash, first+int64(i))
 		kv.Set(l.key, l.hashes[i][:])
 	}
+
 	l.edge.push(l.hashes)
 	l.key = appendNumberKey(l.key[:0], prefixSize, l.edge.size)
 	kv.Set(l.key[:1], l.key[1:])
@@ -190,8 +199,8 @@ func CheckInclusion(proof tlog.RecordProof, size int64, root Hash, index int64, 
 	return nil
 }
 
-// CheckConsistency returns nil if proof shows that the tree of oldSize entries with oldRoot is a prefix of the tree of size
-// entries with root. For an empty old tree, the proof must be empty. It accepts untrusted input.
+// CheckConsistency returns nil if proof shows that the tree of oldSize entries with oldRoot is a prefix of the tree of
+// size entries with root. For an empty old tree, the proof must be empty. It accepts untrusted input.
 func CheckConsistency(proof tlog.TreeProof, size int64, root Hash, oldSize int64, oldRoot Hash) error {
 	if size < 0 || size > SizeMax || oldSize < 0 || oldSize > size {
 		return fmt.Errorf("consistency of %d with %d entries: %w", oldSize, size, ErrOutOfRange)
@@ -202,6 +211,7 @@ func CheckConsistency(proof tlog.TreeProof, size int64, root Hash, oldSize int64
 		}
 		return nil
 	}
+
 	if err := tlog.CheckTree(proof, size, root, oldSize, oldRoot); err != nil {
 		return fmt.Errorf("consistency of %d with %d entries: %w", oldSize, size, err)
 	}

@@ -57,6 +57,7 @@ func subproof(m int, d [][]byte, complete bool) []ledger.Hash {
 	case m == n:
 		return []ledger.Hash{mth(d)}
 	}
+
 	k := split(len(d))
 	if m <= k {
 		return append(subproof(m, d[:k], complete), mth(d[k:]))
@@ -74,6 +75,7 @@ func build(tb testing.TB, n int64) *store.Memory {
 	if err != nil {
 		tb.Fatal(err)
 	}
+
 	txn := store.NewTxn(st)
 	for i := range n {
 		if _, err := log.Append(txn, entryOf(i)); err != nil {
@@ -86,6 +88,7 @@ func build(tb testing.TB, n int64) *store.Memory {
 			txn.Reset()
 		}
 	}
+
 	return st
 }
 
@@ -99,7 +102,9 @@ func entries(n int64) (d [][]byte) {
 // TestCertificateTransparencyVectors appends the leaves of the certificate-transparency project's reference tests
 // (merkletree/merkle_tree_test.cc) and compares the roots given there.
 func TestCertificateTransparencyVectors(t *testing.T) {
-	leaves := []string{"", "00", "10", "2021", "3031", "40414243", "5051525354555657", "606162636465666768696a6b6c6d6e6f"}
+	leaves := []string{
+		"", "00", "10", "2021", "3031", "40414243", "5051525354555657", "606162636465666768696a6b6c6d6e6f",
+	}
 	roots := []string{
 		"e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855",
 		"6e340b9cffb37a989ca544e6bb780a2c78901d3fb33738768511a30617afa01d",
@@ -111,6 +116,7 @@ func TestCertificateTransparencyVectors(t *testing.T) {
 		"ddb89be403809e325750d3d263cd78929c2942b7942a34b77e122c9594a74c8c",
 		"5dc9da79a70659a9ad559cb701ded9a2ab9d823aad2f4960cfe370eff4604328",
 	}
+
 	txn := store.NewTxn(store.NewMemory())
 	log, err := ledger.Open(store.NewMemory())
 	if err != nil {
@@ -119,6 +125,7 @@ func TestCertificateTransparencyVectors(t *testing.T) {
 	if got := ledger.EmptyRoot(); hex.EncodeToString(got[:]) != roots[0] {
 		t.Errorf("EmptyRoot is %x", got)
 	}
+
 	for i, want := range roots {
 		if got, err := log.Root(); err != nil || hex.EncodeToString(got[:]) != want {
 			t.Errorf("root of %d leaves is %x, %v, want %s", i, got, err, want)
@@ -126,6 +133,7 @@ func TestCertificateTransparencyVectors(t *testing.T) {
 		if i == len(leaves) {
 			break
 		}
+
 		leaf, err := hex.DecodeString(leaves[i])
 		if err != nil {
 			t.Fatal(err)
@@ -144,6 +152,7 @@ func TestInclusionOfAll(t *testing.T) {
 		if err != nil || root != mth(d[:size]) {
 			t.Fatalf("root of %d is %v, %v", size, root, err)
 		}
+
 		for index := range size {
 			got, err := view.InclusionProof(index, size)
 			if err != nil {
@@ -152,6 +161,7 @@ func TestInclusionOfAll(t *testing.T) {
 			if want := path(int(index), d[:size]); fmt.Sprint([]ledger.Hash(got)) != fmt.Sprint(want) {
 				t.Fatalf("proof of %d in %d is %v, want %v", index, size, got, want)
 			}
+
 			leaf, err := view.LeafHash(index)
 			if err != nil || leaf != ledger.LeafHash(d[index]) {
 				t.Fatalf("leaf hash of %d is %v, %v", index, leaf, err)
@@ -159,6 +169,7 @@ func TestInclusionOfAll(t *testing.T) {
 			if err := ledger.CheckInclusion(got, size, root, index, leaf); err != nil {
 				t.Fatal(err)
 			}
+
 			leaf[0] ^= 1
 			if err := ledger.CheckInclusion(got, size, root, index, leaf); err == nil {
 				t.Fatalf("the proof of %d in %d holds for another leaf", index, size)
@@ -181,10 +192,12 @@ func TestConsistencyOfAll(t *testing.T) {
 					t.Fatalf("proof of %d with %d is %v, want %v", old, size, got, want)
 				}
 			}
+
 			root, oldRoot := mth(d[:size]), mth(d[:old])
 			if err := ledger.CheckConsistency(got, size, root, old, oldRoot); err != nil {
 				t.Fatal(err)
 			}
+
 			oldRoot[31] ^= 1
 			if err := ledger.CheckConsistency(got, size, root, old, oldRoot); err == nil {
 				t.Fatalf("the proof of %d with %d holds for another old root", old, size)
@@ -197,16 +210,27 @@ func TestConsistencyOfAll(t *testing.T) {
 }
 
 func TestChecksRefuseWhatIsOutside(t *testing.T) {
-	for _, n := range [][2]int64{{-1, 1}, {1, 1}, {5, 1}, {0, 0}, {0, -1}, {0, ledger.SizeMax + 1}, {1 << 62, 1<<63 - 1}, {0, 1<<63 - 1}} {
+	for _, n := range [][2]int64{
+		{-1, 1},
+		{1, 1},
+		{5, 1},
+		{0, 0},
+		{0, -1},
+		{0, ledger.SizeMax + 1},
+		{1 << 62, 1<<63 - 1},
+		{0, 1<<63 - 1},
+	} {
 		if err := ledger.CheckInclusion(nil, n[1], ledger.Hash{}, n[0], ledger.Hash{}); !errors.Is(err, ledger.ErrOutOfRange) {
 			t.Errorf("inclusion of %d in %d: %v", n[0], n[1], err)
 		}
 	}
+
 	for _, n := range [][2]int64{{-1, 1}, {2, 1}, {0, -1}, {1, ledger.SizeMax + 1}, {1<<62 + 1, 1<<63 - 1}} {
 		if err := ledger.CheckConsistency(nil, n[1], ledger.Hash{}, n[0], ledger.Hash{}); !errors.Is(err, ledger.ErrOutOfRange) {
 			t.Errorf("consistency of %d with %d: %v", n[0], n[1], err)
 		}
 	}
+
 	if err := ledger.CheckConsistency(nil, 0, ledger.Hash{}, 0, ledger.EmptyRoot()); err == nil {
 		t.Error("an empty tree may have another root")
 	}
@@ -231,14 +255,17 @@ func TestAppendRefuses(t *testing.T) {
 			if _, err := log.Append(txn, []byte("first")); err != nil {
 				t.Fatal(err)
 			}
+
 			root, err := log.Root()
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			writes := len(txn.Writes())
 			if _, err := log.Append(txn, test.entry); !errors.Is(err, test.want) {
 				t.Fatalf("error is %v, want %v", err, test.want)
 			}
+
 			after, err := log.Root()
 			if err != nil {
 				t.Fatal(err)
@@ -273,6 +300,7 @@ func TestLogModel(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		var committed, all [][]byte
 		txn := store.NewTxn(st)
 		child := txn.Child()
@@ -287,6 +315,7 @@ func TestLogModel(t *testing.T) {
 				}
 				some = append(some, data)
 			}
+
 			if drop {
 				child.Reset()
 				*log = before
@@ -296,9 +325,11 @@ func TestLogModel(t *testing.T) {
 				dropped++
 				return
 			}
+
 			child.Merge()
 			all = append(all, some...)
 		}
+
 		t.Repeat(map[string]func(*rapid.T){
 			"append": add,
 			"commit": func(t *rapid.T) {
@@ -322,17 +353,20 @@ func TestLogModel(t *testing.T) {
 				}
 			},
 		})
+
 		if err := (ledger.View{Reader: st}).Verify(context.Background(), nil, nil); err != nil {
 			t.Fatal(err)
 		}
 	})
+
 	if dropped == 0 {
 		t.Fatal("no run dropped what it appended")
 	}
 }
 
 func TestBigIndex(t *testing.T) {
-	// Set up the right edge for a large size without the entries before it. All hashes are the same, which is enough to test large indexes.
+	// Set up the right edge for a large size without the entries before it. All hashes are the same, which is enough to
+	// test large indexes.
 	const size = ledger.SizeMax - 3
 	st := store.NewMemory()
 	var writes []store.Write
@@ -346,25 +380,30 @@ func TestBigIndex(t *testing.T) {
 			put('H', tlog.StoredHashIndex(level, (size-1)>>level-1), make([]byte, 32))
 		}
 	}
+
 	put('E', size-1, last)
 	put('H', tlog.StoredHashIndex(0, size-1), leaf[:])
 	writes = append(writes, store.Write{Key: []byte("L"), Value: numberKey('x', size)[1:]})
 	if err := st.Commit(writes); err != nil {
 		t.Fatal(err)
 	}
+
 	log, err := ledger.Open(st)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	txn := store.NewTxn(st)
 	for i := size; i < ledger.SizeMax; i++ {
 		if index, err := log.Append(txn, entryOf(i)); err != nil || index != i {
 			t.Fatalf("index %d, %v, want %d", index, err, i)
 		}
 	}
+
 	if _, err := log.Append(txn, nil); !errors.Is(err, ledger.ErrFull) {
 		t.Fatalf("appending to a full ledger: %v", err)
 	}
+
 	root, err := log.Root()
 	if err != nil {
 		t.Fatal(err)
@@ -372,6 +411,7 @@ func TestBigIndex(t *testing.T) {
 	if err := st.Commit(txn.Writes()); err != nil {
 		t.Fatal(err)
 	}
+
 	view := ledger.View{Reader: st}
 	if again, err := view.Root(ledger.SizeMax); err != nil || again != root {
 		t.Fatalf("the stored root is %v, %v, want %v", again, err, root)
@@ -388,6 +428,7 @@ func BenchmarkAppend(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	data := make([]byte, entryBytes)
 	b.ReportAllocs()
 	b.SetBytes(entryBytes)

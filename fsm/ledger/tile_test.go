@@ -20,7 +20,9 @@ import (
 )
 
 // served serves a ledger of generated entries as tiles. change may alter the served data.
-func served(t *testing.T, size int64, change func(path string, data []byte) []byte) (client *torchwood.Client, tree tlog.Tree, requests *atomic.Int64) {
+func served(
+	t *testing.T, size int64, change func(path string, data []byte) []byte,
+) (client *torchwood.Client, tree tlog.Tree, requests *atomic.Int64) {
 	t.Helper()
 	view, tree := filled(t, size, tileEntry)
 	requests = new(atomic.Int64)
@@ -32,6 +34,7 @@ func served(t *testing.T, size int64, change func(path string, data []byte) []by
 			http.Error(w, err.Error(), http.StatusNotFound)
 			return
 		}
+
 		data, err := view.Tile(tile)
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusNotFound)
@@ -44,6 +47,7 @@ func served(t *testing.T, size int64, change func(path string, data []byte) []by
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	client, err = torchwood.NewClient(fetcher)
 	if err != nil {
 		t.Fatal(err)
@@ -72,9 +76,11 @@ func TestTorchwoodReadsLedger(t *testing.T) {
 			}
 			read++
 		}
+
 		if err := client.Err(); err != nil || read != size {
 			t.Fatalf("of %d entries %d were read: %v", size, read, err)
 		}
+
 		for range 10 {
 			i := rand.Int64N(size)
 			entry, proof, err := client.Entry(t.Context(), tree, i)
@@ -82,6 +88,7 @@ func TestTorchwoodReadsLedger(t *testing.T) {
 				t.Errorf("entry %d of %d: %q: %v", i, size, entry, err)
 			}
 		}
+
 		if requests.Load() < 2 {
 			t.Errorf("%d requests were made", requests.Load())
 		}
@@ -124,14 +131,18 @@ func TestTilePaths(t *testing.T) {
 	const size = 70_000
 	view, _ := filled(t, size, func(i int64) []byte { return fmt.Append(nil, i) })
 	for path, want := range map[string]bool{
-		"tile/0/000": true, "tile/0/272": true, "tile/0/273": false, "tile/0/273.p/112": true, "tile/0/273.p/113": false, "tile/0/000.p/7": true,
-		"tile/1/000": true, "tile/1/001": false, "tile/1/001.p/17": true, "tile/1/001.p/18": false, "tile/2/000.p/1": true, "tile/2/000": false,
-		"tile/3/000.p/1": false, "tile/entries/272": true, "tile/entries/273": false, "tile/entries/273.p/112": true, "tile/entries/x001/000": false,
+		"tile/0/000": true, "tile/0/272": true, "tile/0/273": false, "tile/0/273.p/112": true,
+		"tile/0/273.p/113": false, "tile/0/000.p/7": true,
+		"tile/1/000": true, "tile/1/001": false, "tile/1/001.p/17": true, "tile/1/001.p/18": false,
+		"tile/2/000.p/1": true, "tile/2/000": false,
+		"tile/3/000.p/1": false, "tile/entries/272": true, "tile/entries/273": false, "tile/entries/273.p/112": true,
+		"tile/entries/x001/000": false,
 	} {
 		tl, err := torchwood.ParseTilePath(path)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		data, err := view.Tile(tl)
 		if (err == nil) != want {
 			t.Errorf("%s: %v, want it there: %v", path, err, want)
@@ -150,12 +161,14 @@ func filled(t *testing.T, size int64, entry func(int64) []byte) (ledger.View, tl
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	txn := store.NewTxn(st)
 	for i := range size {
 		if _, err := log.Append(txn, entry(i)); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	root, err := log.Root()
 	if err := errors.Join(err, st.Commit(txn.Writes())); err != nil {
 		t.Fatal(err)

@@ -38,14 +38,16 @@ func badHash(index, stored int64, detail string) error {
 	return &Corruption{PartHash, index, fmt.Sprintf("hash %d (level %d, number %d): %s", stored, level, n, detail)}
 }
 
-// Verify recomputes all stored hashes from the entries and compares them. It returns a *Corruption for the first part that
-// is missing, different or surplus.
+// Verify recomputes all stored hashes from the entries and compares them. It returns a *Corruption for the first part
+// that is missing, different or surplus.
 //
-// Verify calls visit with each entry in order, and stops if visit returns an error. The entry is valid until visit returns.
-// It calls progress now and then, and at the end. Both functions may be nil.
+// Verify calls visit with each entry in order, and stops if visit returns an error. The entry is valid until visit
+// returns. It calls progress now and then, and at the end. Both functions may be nil.
 //
 // The reader must be a snapshot, or a store without a writer.
-func (v View) Verify(ctx context.Context, visit func(index int64, entry []byte) error, progress func(done, total int64)) error {
+func (v View) Verify(
+	ctx context.Context, visit func(index int64, entry []byte) error, progress func(done, total int64),
+) error {
 	size, err := v.Size()
 	if err != nil {
 		return err
@@ -53,6 +55,7 @@ func (v View) Verify(ctx context.Context, visit func(index int64, entry []byte) 
 	if progress == nil {
 		progress = func(int64, int64) {}
 	}
+
 	var verified edge
 	if err := v.each(prefixEntry, PartEntry, size, func(index int64, entry []byte) error {
 		if index%verifyStep == 0 {
@@ -68,9 +71,11 @@ func (v View) Verify(ctx context.Context, visit func(index int64, entry []byte) 
 	}); err != nil {
 		return err
 	}
+
 	if err := v.each(prefixHash, PartHash, tlog.StoredHashCount(size), func(int64, []byte) error { return nil }); err != nil {
 		return err
 	}
+
 	progress(size, size)
 	return nil
 }
@@ -84,6 +89,7 @@ func (v View) each(prefix byte, part Part, count int64, visit func(n int64, valu
 		}
 		return &Corruption{part, n, detail}
 	}
+
 	err := v.Scan([]byte{prefix}, []byte{prefix + 1}, func(key, value []byte) error {
 		if n == count || !isKey(key, prefix, n) {
 			return corrupt(fmt.Sprintf("the store has key %x in its place", key))
@@ -102,10 +108,12 @@ func (v View) checkNext(e *edge, entry []byte) error {
 	if len(entry) > EntryBytesMax {
 		return &Corruption{PartEntry, e.size, fmt.Sprintf("%d bytes, at most %d", len(entry), EntryBytesMax)}
 	}
+
 	stored, err := tlog.StoredHashes(e.size, entry, e)
 	if err != nil {
 		return fmt.Errorf("hashing entry %d: %w", e.size, err)
 	}
+
 	for i, want := range stored {
 		at := tlog.StoredHashIndex(0, e.size) + int64(i)
 		if got, err := v.storedHash(at); err != nil {
@@ -114,6 +122,7 @@ func (v View) checkNext(e *edge, entry []byte) error {
 			return badHash(e.size, at, fmt.Sprintf("is %v, the entries give %v", got, want))
 		}
 	}
+
 	e.push(stored)
 	return nil
 }

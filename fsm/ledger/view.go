@@ -11,8 +11,8 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 )
 
-// View reads the ledger from a store or, if several reads must agree, from a snapshot. An index or a size beyond the ledger
-// gives ErrOutOfRange. A missing or malformed record gives a *Corruption.
+// View reads the ledger from a store or, if several reads must agree, from a snapshot. An index or a size beyond the
+// ledger gives ErrOutOfRange. A missing or malformed record gives a *Corruption.
 type View struct{ store.Reader }
 
 // Size returns the number of entries.
@@ -26,6 +26,7 @@ func readSize(g store.Getter) (int64, error) {
 	if err != nil {
 		return 0, fmt.Errorf("reading the ledger's size: %w", err)
 	}
+
 	size, err := readNumber(b)
 	if err != nil {
 		return 0, &Corruption{PartSize, 0, err.Error()}
@@ -56,6 +57,7 @@ func ReadEntry(g store.Getter, index int64) ([]byte, error) {
 	if index < 0 {
 		return nil, fmt.Errorf("entry %d: %w", index, ErrOutOfRange)
 	}
+
 	entry, err := g.Get(appendNumberKey(nil, prefixEntry, index))
 	if err == nil {
 		return entry, nil
@@ -63,6 +65,7 @@ func ReadEntry(g store.Getter, index int64) ([]byte, error) {
 	if !errors.Is(err, store.ErrNotFound) {
 		return nil, fmt.Errorf("reading entry %d: %w", index, err)
 	}
+
 	size, err := readSize(g)
 	if err != nil {
 		return nil, err
@@ -73,8 +76,8 @@ func ReadEntry(g store.Getter, index int64) ([]byte, error) {
 	return nil, fmt.Errorf("entry %d of %d: %w", index, size, ErrOutOfRange)
 }
 
-// Entries returns the entries with from ≤ index < to, up to the end of the ledger. It stops before the total exceeds bytesMax
-// bytes, but always returns the first entry. If from is the ledger's size, it returns none.
+// Entries returns the entries with from ≤ index < to, up to the end of the ledger. It stops before the total exceeds
+// bytesMax bytes, but always returns the first entry. If from is the ledger's size, it returns none.
 func (v View) Entries(from, to int64, bytesMax int) (entries [][]byte, err error) {
 	size, err := v.Size()
 	if err != nil {
@@ -83,19 +86,24 @@ func (v View) Entries(from, to int64, bytesMax int) (entries [][]byte, err error
 	if from < 0 || from > size {
 		return nil, fmt.Errorf("entries from %d of %d: %w", from, size, ErrOutOfRange)
 	}
+
 	to = min(to, size)
 	if from >= to {
 		return nil, nil
 	}
+
 	total := 0
 	err = v.Scan(appendNumberKey(nil, prefixEntry, from), appendNumberKey(nil, prefixEntry, to), func(key, entry []byte) error {
 		if !isKey(key, prefixEntry, from) {
 			return missing(PartEntry, from)
 		}
-		if total += len(entry); len(entries) > 0 && total > bytesMax {
+
+		total += len(entry)
+		if len(entries) > 0 && total > bytesMax {
 			to = from
 			return store.ErrEnough
 		}
+
 		entries = append(entries, append([]byte{}, entry...))
 		from++
 		return nil
@@ -140,6 +148,7 @@ func (v View) InclusionProof(index, size int64) (tlog.RecordProof, error) {
 	if index < 0 || index >= size {
 		return nil, fmt.Errorf("inclusion proof of entry %d in %d: %w", index, size, ErrOutOfRange)
 	}
+
 	proof, err := tlog.ProveRecord(size, index, v)
 	if err != nil {
 		return nil, fmt.Errorf("inclusion proof of entry %d in %d: %w", index, size, err)
@@ -147,8 +156,8 @@ func (v View) InclusionProof(index, size int64) (tlog.RecordProof, error) {
 	return proof, nil
 }
 
-// ConsistencyProof returns the RFC 6962 proof that the first oldSize entries are a prefix of the first size entries. For
-// oldSize 0 it is empty.
+// ConsistencyProof returns the RFC 6962 proof that the first oldSize entries are a prefix of the first size entries.
+// For oldSize 0 it is empty.
 func (v View) ConsistencyProof(oldSize, size int64) (tlog.TreeProof, error) {
 	if err := v.has(size); err != nil {
 		return nil, fmt.Errorf("consistency proof: %w", err)
@@ -159,6 +168,7 @@ func (v View) ConsistencyProof(oldSize, size int64) (tlog.TreeProof, error) {
 	if oldSize == 0 {
 		return tlog.TreeProof{}, nil
 	}
+
 	proof, err := tlog.ProveTree(size, oldSize, v)
 	if err != nil {
 		return nil, fmt.Errorf("consistency proof of %d with %d: %w", oldSize, size, err)
@@ -172,19 +182,21 @@ const tileHeightMax = 12
 // TileHeight is the height of tiles in c2sp.org/tlog-tiles: 256 hashes or entries each.
 const TileHeight = 8
 
-// Tile returns a tile in the format of c2sp.org/tlog-tiles: its hashes in sequence. A tile of level −1 has entries instead,
-// each after its length in two bytes, at most 16 MiB together; its height must be TileHeight. If the ledger is too short to
-// fill the tile to its width, the error is ErrOutOfRange.
+// Tile returns a tile in the format of c2sp.org/tlog-tiles: its hashes in sequence. A tile of level −1 has entries
+// instead, each after its length in two bytes, at most 16 MiB together; its height must be TileHeight. If the ledger is
+// too short to fill the tile to its width, the error is ErrOutOfRange.
 func (v View) Tile(t tlog.Tile) ([]byte, error) {
 	level := max(t.L, 0)
 	if t.H < 1 || t.H > tileHeightMax || t.L < -1 || t.L == -1 && t.H != TileHeight || t.H*level > sizeMaxLog2 ||
 		t.W < 1 || t.W > 1<<uint(t.H) || t.N < 0 || t.N > SizeMax>>uint(t.H) {
 		return nil, fmt.Errorf("tile H=%d L=%d N=%d W=%d: %w", t.H, t.L, t.N, t.W, ErrOutOfRange)
 	}
+
 	size, err := v.Size()
 	if err != nil {
 		return nil, err
 	}
+
 	first := t.N << uint(t.H)
 	if first+int64(t.W) > size>>uint(t.H*level) {
 		return nil, fmt.Errorf("tile %s of %d entries: %w", t.Path(), size, ErrOutOfRange)
@@ -192,6 +204,7 @@ func (v View) Tile(t tlog.Tile) ([]byte, error) {
 	if t.L == -1 {
 		return v.entryBundle(first, first+int64(t.W))
 	}
+
 	b, err := tlog.ReadTileData(t, v)
 	if err != nil {
 		return nil, fmt.Errorf("tile %s: %w", t.Path(), err)
@@ -204,10 +217,12 @@ func (v View) entryBundle(from, to int64) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	bytesTotal := 0
 	for _, e := range entries {
 		bytesTotal += 2 + len(e)
 	}
+
 	b := make([]byte, 0, bytesTotal)
 	for i, e := range entries {
 		if len(e) > EntryBytesMax {
@@ -215,6 +230,7 @@ func (v View) entryBundle(from, to int64) ([]byte, error) {
 		}
 		b = append(binary.BigEndian.AppendUint16(b, uint16(len(e))), e...) // #nosec G115 -- checked above
 	}
+
 	return b, nil
 }
 

@@ -26,6 +26,7 @@ func TestViewReads(t *testing.T) {
 	if n, err := view.Size(); err != nil || n != size {
 		t.Fatalf("size is %d, %v", n, err)
 	}
+
 	for i := range int64(size) {
 		if b, err := view.Entry(i); err != nil || !bytes.Equal(b, entryOf(i)) {
 			t.Fatalf("entry %d is %q, %v", i, b, err)
@@ -90,9 +91,11 @@ func TestEntries(t *testing.T) {
 	} {
 		got, err := view.Entries(test.from, test.to, test.bytesMax)
 		if err != nil || int64(len(got)) != test.num {
-			t.Errorf("entries %d to %d, %d bytes: %d of them, %v, want %d", test.from, test.to, test.bytesMax, len(got), err, test.num)
+			t.Errorf("entries %d to %d, %d bytes: %d of them, %v, want %d",
+				test.from, test.to, test.bytesMax, len(got), err, test.num)
 			continue
 		}
+
 		for i, b := range got {
 			if !bytes.Equal(b, entryOf(test.from+int64(i))) {
 				t.Errorf("entries %d to %d: number %d is %q", test.from, test.to, i, b)
@@ -108,17 +111,20 @@ func TestReadsThroughTxn(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	txn := store.NewTxn(st)
 	child := txn.Child()
 	if _, err := log.Append(child, entryOf(10)); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, g := range []store.Getter{child, txn} {
 		child.Merge()
 		if b, err := ledger.ReadEntry(g, 10); err != nil || !bytes.Equal(b, entryOf(10)) {
 			t.Fatalf("entry %q, %v", b, err)
 		}
 	}
+
 	if _, err := ledger.ReadEntry(st, 10); !errors.Is(err, ledger.ErrOutOfRange) {
 		t.Fatalf("the store has the entry before the commit: %v", err)
 	}
@@ -132,6 +138,7 @@ func TestTiles(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	reader := &tileReader{view: view, height: height}
 	hashes := tlog.TileHashReader(tlog.Tree{N: size, Hash: root}, reader)
 	for i := range int64(size) {
@@ -140,6 +147,7 @@ func TestTiles(t *testing.T) {
 			t.Fatalf("leaf %d by tiles is %v, %v", i, got, err)
 		}
 	}
+
 	if reader.tiles < size {
 		t.Fatalf("only %d tiles were read", reader.tiles)
 	}
@@ -166,7 +174,8 @@ func (r *tileReader) ReadTiles(tiles []tlog.Tile) (data [][]byte, err error) {
 	return data, nil
 }
 
-// TestCorruption damages a ledger in each way, and checks that Verify names the damage. Open must also detect damage at the end.
+// TestCorruption damages a ledger in each way, and checks that Verify names the damage. Open must also detect damage at
+// the end.
 func TestCorruption(t *testing.T) {
 	const size = 50
 	set := func(key, value []byte) []store.Write { return []store.Write{{Key: key, Value: value}} }
@@ -213,12 +222,14 @@ func TestCorruption(t *testing.T) {
 			if err := st.Commit(test.damage); err != nil {
 				t.Fatal(err)
 			}
+
 			wantCorruption(t, "Verify", view.Verify(t.Context(), nil, nil), test.part, test.index)
 			if _, err := ledger.Open(st); test.open {
 				wantCorruption(t, "Open", err, test.part, test.index)
 			} else if err != nil {
 				t.Errorf("Open: %v", err)
 			}
+
 			if err := st.Close(); err != nil {
 				t.Errorf("an iterator was left open: %v", err)
 			}
@@ -243,6 +254,7 @@ func TestCorruptReads(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	view := ledger.View{Reader: st}
 	wantCorruption(t, "Entry", err1(view.Entry(5)), ledger.PartEntry, 5)
 	wantCorruption(t, "Entries", err1(view.Entries(3, 9, 1000)), ledger.PartEntry, 5)
@@ -268,6 +280,7 @@ func TestVerifyProgressAndCancel(t *testing.T) {
 	if want := "0/2500 1024/2500 2048/2500 2500/2500"; err != nil || strings.Join(seen, " ") != want || visited != size {
 		t.Errorf("progress is %v, %v, want %s; %d entries were visited", seen, err, want, visited)
 	}
+
 	ctx, cancel := context.WithCancel(t.Context())
 	err = view.Verify(ctx, nil, func(done, _ int64) {
 		if done > 0 {
@@ -299,6 +312,7 @@ func FuzzChecks(f *testing.F) {
 		for i := range hashes {
 			copy(hashes[i][:], b[i*32:])
 		}
+
 		leaf, oldRoot := ledger.Hash{}, ledger.Hash{}
 		inside := n >= 0 && n < size
 		if inside {

@@ -20,7 +20,8 @@ type Issue struct {
 	Price    int64 // declared, micro-credits, [Credit] to [ValueMax]
 }
 
-// Reassess declares a new price for a license, or confirms the old one. The license then lasts for another [LapseMillis].
+// Reassess declares a new price for a license, or confirms the old one. The license then lasts for another
+// [LapseMillis].
 type Reassess struct {
 	License int64
 	Price   int64 // declared, micro-credits
@@ -57,8 +58,8 @@ type StepResult struct {
 	Revoked []int64 // licenses of these accounts whose tax could not be paid
 }
 
-// Apply takes one step at a log time. If the market refuses it, the error is a [*RefusedError] and nothing has changed. Other errors are
-// [ErrTime], [ErrEpoch] if an epoch must be settled first, [ErrRecords] and those of the store.
+// Apply takes one step at a log time. If the market refuses it, the error is a [*RefusedError] and nothing has changed.
+// Other errors are [ErrTime], [ErrEpoch] if an epoch must be settled first, [ErrRecords] and those of the store.
 func (m *Market) Apply(nowMillis int64, by Actor, action Action) (StepResult, error) {
 	s, err := m.begin(nowMillis)
 	if err != nil {
@@ -67,6 +68,7 @@ func (m *Market) Apply(nowMillis int64, by Actor, action Action) (StepResult, er
 	if m.Due(nowMillis) {
 		return StepResult{}, ErrEpoch
 	}
+
 	err = action.apply(s, by)
 	if err == nil && !s.conserves() {
 		err = refuse(ReasonConservation)
@@ -80,6 +82,7 @@ func (m *Market) Apply(nowMillis int64, by Actor, action Action) (StepResult, er
 		}
 		return StepResult{}, err
 	}
+
 	return s.outcome, s.commit()
 }
 
@@ -120,10 +123,12 @@ func (i Issue) apply(s *step, by Actor) error {
 	if err := checkPrice(by, i.Price); err != nil {
 		return err
 	}
+
 	a, err := s.settled(by.Owner)
 	if err != nil {
 		return err
 	}
+
 	before, err := s.baseline(a)
 	if err != nil {
 		return err
@@ -134,15 +139,26 @@ func (i Issue) apply(s *step, by Actor) error {
 	if s.head.Licenses >= LicensesTotalMax {
 		return refuse(ReasonLicensesTotalMax)
 	}
+
 	cost := s.m.rules.UnitPrice[i.Resource] * i.Quantity
 	if cost > a.holder.Balance {
 		return beyond(ReasonBalance, cost, a.holder.Balance)
 	}
+
 	a.holder.Balance -= cost
 	s.head.Treasury += cost
 	s.head.Issued[i.Resource] += i.Quantity
-	s.outcome.Paid, s.outcome.License = cost, s.head.Next
-	s.give(a, License{Number: s.head.Next, Resource: i.Resource, Quantity: i.Quantity, Price: i.Price, IssuedMillis: s.now, DeclaredMillis: s.now})
+	s.outcome.Paid = cost
+	s.outcome.License = s.head.Next
+	s.give(a, License{
+		Number:         s.head.Next,
+		Resource:       i.Resource,
+		Quantity:       i.Quantity,
+		Price:          i.Price,
+		IssuedMillis:   s.now,
+		DeclaredMillis: s.now,
+	})
+
 	s.head.Next++
 	s.head.Licenses++
 	return s.admit(a, before, false)
@@ -152,16 +168,20 @@ func (r Reassess) apply(s *step, by Actor) error {
 	if err := checkPrice(by, r.Price); err != nil {
 		return err
 	}
+
 	a, at, err := s.own(by, r.License)
 	if err != nil {
 		return err
 	}
+
 	before, err := s.baseline(a)
 	if err != nil {
 		return err
 	}
+
 	l := a.licenses[at]
-	l.Price, l.DeclaredMillis = r.Price, s.now
+	l.Price = r.Price
+	l.DeclaredMillis = s.now
 	s.give(a, l)
 	s.outcome.License = r.License
 	return s.admit(a, before, false)
@@ -176,6 +196,7 @@ func (s *step) own(by Actor, number int64) (*account, int, error) {
 	if at := a.find(number); at >= 0 {
 		return a, at, nil
 	}
+
 	l, found, err := s.m.License(number)
 	switch {
 	case err != nil:
@@ -191,10 +212,12 @@ func (b Buy) apply(s *step, by Actor) error {
 	if err := checkPrice(by, b.Price); err != nil {
 		return err
 	}
+
 	buyer, err := s.settled(by.Owner)
 	if err != nil {
 		return err
 	}
+
 	l, found, err := s.m.License(b.License)
 	switch {
 	case err != nil:
@@ -204,14 +227,17 @@ func (b Buy) apply(s *step, by Actor) error {
 	case l.Owner == by.Owner:
 		return refuse(ReasonOwnLicense)
 	}
+
 	seller, err := s.settled(l.Owner)
 	if err != nil {
 		return err
 	}
+
 	before, err := s.baseline(buyer)
 	if err != nil {
 		return err
 	}
+
 	at := seller.find(b.License)
 	switch {
 	case at < 0:
@@ -221,12 +247,15 @@ func (b Buy) apply(s *step, by Actor) error {
 	case l.Price > buyer.holder.Balance:
 		return beyond(ReasonBalance, l.Price, buyer.holder.Balance)
 	}
+
 	buyer.holder.Balance -= l.Price
 	seller.holder.Balance += l.Price
-	s.outcome.Paid, s.outcome.License = l.Price, b.License
+	s.outcome.Paid = l.Price
+	s.outcome.License = b.License
 	seller.licenses = append(seller.licenses[:at], seller.licenses[at+1:]...)
 	seller.updateRecord()
-	l.Price, l.DeclaredMillis = b.Price, s.now
+	l.Price = b.Price
+	l.DeclaredMillis = s.now
 	s.give(buyer, l)
 	return s.admit(buyer, before, len(seller.licenses) == 0)
 }
@@ -257,6 +286,7 @@ func (p Pay) apply(s *step, by Actor) error {
 	if err := s.credit(p.To, p.Amount); err != nil {
 		return err
 	}
+
 	payer.holder.Balance -= p.Amount
 	return nil
 }
@@ -272,7 +302,8 @@ func (g Grant) apply(s *step, _ Actor) error {
 	return nil
 }
 
-// credit adds credits to an account. It does not settle the account first, because the credits may be needed for tax that is due.
+// credit adds credits to an account. It does not settle the account first, because the credits may be needed for tax
+// that is due.
 func (s *step) credit(to string, amount int64) error {
 	if amount < Credit {
 		return refuse(ReasonPaymentDust)
@@ -280,10 +311,12 @@ func (s *step) credit(to string, amount int64) error {
 	if !validOwner(to) {
 		return refuse(ReasonOwner)
 	}
+
 	payee, err := s.load(to)
 	if err != nil {
 		return err
 	}
+
 	payee.holder.Balance += amount
 	s.outcome.Paid = amount
 	return nil

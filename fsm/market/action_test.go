@@ -92,6 +92,7 @@ func TestLifeOfALicense(t *testing.T) {
 	if o.Paid != 3*credit || balance(t, m, "ann") != 97*credit {
 		t.Errorf("paid %d, left %d", o.Paid, balance(t, m, "ann"))
 	}
+
 	// Half an hour of tax: 5 % of 20 credits an hour.
 	o = must(t, m, start+hour/2, by("ann"), market.Reassess{License: o.License, Price: 10 * credit})
 	if o.Tax != credit/2 || m.Head().Pot != credit/2 {
@@ -100,7 +101,12 @@ func TestLifeOfALicense(t *testing.T) {
 	if units, err := m.Units(start+hour/2, "ann", market.GPU); err != nil || units != 3 {
 		t.Errorf("ann may use %d units (%v)", units, err)
 	}
-	o = must(t, m, start+hour/2+hour/10, by("ben"), market.Buy{License: o.License, Limit: 10 * credit, Price: 12 * credit})
+
+	o = must(t, m, start+hour/2+hour/10, by("ben"), market.Buy{
+		License: o.License,
+		Limit:   10 * credit,
+		Price:   12 * credit,
+	})
 	if o.Tax != credit/20 || o.Paid != 10*credit {
 		t.Errorf("tax %d, paid %d", o.Tax, o.Paid)
 	}
@@ -110,15 +116,18 @@ func TestLifeOfALicense(t *testing.T) {
 	if l, ok, err := m.License(o.License); err != nil || !ok || l.Owner != "ben" || l.Price != 12*credit || l.IssuedMillis != start || l.LapsesMillis() != start+hour/2+hour/10+market.LapseMillis {
 		t.Errorf("%+v, %v, %v", l, ok, err)
 	}
+
 	// Ben is the only holder at the end of the hour, so he gets all the tax.
 	s := epoch(t, m, start+hour)
 	if tax := 12 * int64(credit) * 5 / 100 * 4 / 10; s.Tax != tax || s.PaidOut != tax+credit/2+credit/20 || s.Each != s.PaidOut || m.Head().Pot != 0 {
 		t.Errorf("%+v", s)
 	}
+
 	must(t, m, start+hour, by("ben"), market.Release{License: o.License})
 	if h := m.Head(); h.Issued[market.GPU] != 0 || m.Gini().Holders() != 0 {
 		t.Errorf("after the release: %+v", h)
 	}
+
 	must(t, m, start+hour, by("ben"), market.Pay{To: "ann", Amount: balance(t, m, "ben")})
 	if _, found, err := m.Holder("ben"); found || err != nil {
 		t.Errorf("an empty account is kept (%v)", err)
@@ -134,7 +143,9 @@ func TestLapseAndRevocation(t *testing.T) {
 		grant(t, m, start, owner, 100)
 		must(t, m, start, by(owner), market.Issue{Resource: market.CPU, Quantity: 1, Price: 10 * credit})
 	}
-	// The poor owner keeps three credits. With its share of the tax, that is enough for each single hour, but not for a whole day.
+
+	// The poor owner keeps three credits. With its share of the tax, that is enough for each single hour, but not for a
+	// whole day.
 	must(t, m, start, by("poor"), market.Pay{To: "careful", Amount: 96 * credit})
 	must(t, m, start+hour-1, by("careful"), market.Reassess{License: 2, Price: 10 * credit})
 	lapses := int64(start + market.LapseMillis)
@@ -146,6 +157,7 @@ func TestLapseAndRevocation(t *testing.T) {
 			t.Errorf("the poor one may use %d units (%v), want %d", units, err, c.poor)
 		}
 	}
+
 	// All 24 missed epochs are settled together.
 	s := epoch(t, m, lapses)
 	if s.Epochs != 24 || s.Lapsed != 1 || s.Revoked != 1 || m.Gini().Holders() != 1 || m.Head().Issued[market.CPU] != 1 {
@@ -154,12 +166,13 @@ func TestLapseAndRevocation(t *testing.T) {
 	if got := balance(t, m, "poor"); got != 0 {
 		t.Errorf("the poor one owed more than it had, and has %d", got)
 	}
+
 	_, err := m.Apply(lapses, by("idle"), market.Reassess{License: 0, Price: credit})
 	wantRefused(t, err, market.ReasonLicenseUnknown)
 }
 
-// TestRefusals uses a market in which ann has license 0 and ben has license 1, each at 10 credits. It checks that every reason
-// occurs with its code, and that a refused step changes nothing.
+// TestRefusals uses a market in which ann has license 0 and ben has license 1, each at 10 credits. It checks that every
+// reason occurs with its code, and that a refused step changes nothing.
 func TestRefusals(t *testing.T) {
 	long := strings.Repeat("x", market.OwnerBytesMax+1)
 	issue := market.Issue{Resource: market.CPU, Quantity: 1, Price: 10 * credit}
@@ -174,22 +187,56 @@ func TestRefusals(t *testing.T) {
 		{market.ReasonOwner, pci.RejectADLInvalidTx, by(long), issue},
 		{market.ReasonOwner, pci.RejectADLInvalidTx, market.Actor{}, market.Grant{To: long, Amount: credit}},
 		{market.ReasonOwner, pci.RejectADLInvalidTx, by("ann"), market.Pay{Amount: credit}},
-		{market.ReasonResource, pci.RejectADLInvalidTx, by("ann"), market.Issue{Resource: market.ResourceCount, Quantity: 1, Price: credit}},
+		{
+			market.ReasonResource, pci.RejectADLInvalidTx, by("ann"),
+			market.Issue{Resource: market.ResourceCount, Quantity: 1, Price: credit},
+		},
 		{market.ReasonQuantity, pci.RejectADLInvalidTx, by("ann"), market.Issue{Quantity: 0, Price: 10 * credit}},
-		{market.ReasonQuantity, pci.RejectADLInvalidTx, by("ann"), market.Issue{Quantity: market.QuantityMax + 1, Price: 10 * credit}},
+		{
+			market.ReasonQuantity, pci.RejectADLInvalidTx, by("ann"),
+			market.Issue{Quantity: market.QuantityMax + 1, Price: 10 * credit},
+		},
 		{market.ReasonPriceDust, pci.RejectADLDustAmount, by("ann"), market.Reassess{License: 0, Price: credit - 1}},
-		{market.ReasonPrice, pci.RejectADLInvalidTx, by("ann"), market.Reassess{License: 0, Price: market.ValueMax + 1}},
-		{market.ReasonSoldOut, pci.RejectADLInvalidTx, by("ann"), market.Issue{Quantity: 1_000_000, Price: 10 * credit}},
-		{market.ReasonBalance, pci.RejectADLNegativeHolding, by("ann"), market.Issue{Quantity: 1000, Price: 10 * credit}},
-		{market.ReasonBalance, pci.RejectADLNegativeHolding, by("cid"), market.Buy{License: 0, Limit: market.ValueMax, Price: 10 * credit}},
+		{
+			market.ReasonPrice, pci.RejectADLInvalidTx, by("ann"),
+			market.Reassess{License: 0, Price: market.ValueMax + 1},
+		},
+		{
+			market.ReasonSoldOut, pci.RejectADLInvalidTx, by("ann"),
+			market.Issue{Quantity: 1_000_000, Price: 10 * credit},
+		},
+		{
+			market.ReasonBalance, pci.RejectADLNegativeHolding, by("ann"),
+			market.Issue{Quantity: 1000, Price: 10 * credit},
+		},
+		{
+			market.ReasonBalance, pci.RejectADLNegativeHolding, by("cid"),
+			market.Buy{License: 0, Limit: market.ValueMax, Price: 10 * credit},
+		},
 		{market.ReasonBalance, pci.RejectADLNegativeHolding, by("ann"), market.Pay{To: "cid", Amount: 100 * credit}},
-		{market.ReasonTreasury, pci.RejectADLNegativeHolding, market.Actor{}, market.Grant{To: "cid", Amount: 1_000_000_000 * credit}},
-		{market.ReasonLicenseUnknown, pci.RejectADLInvalidTx, by("ann"), market.Reassess{License: 7, Price: 10 * credit}},
-		{market.ReasonLicenseUnknown, pci.RejectADLInvalidTx, by("ann"), market.Buy{License: -1, Limit: 10 * credit, Price: 10 * credit}},
+		{
+			market.ReasonTreasury, pci.RejectADLNegativeHolding,
+			market.Actor{},
+			market.Grant{To: "cid", Amount: 1_000_000_000 * credit},
+		},
+		{
+			market.ReasonLicenseUnknown, pci.RejectADLInvalidTx, by("ann"),
+			market.Reassess{License: 7, Price: 10 * credit},
+		},
+		{
+			market.ReasonLicenseUnknown, pci.RejectADLInvalidTx, by("ann"),
+			market.Buy{License: -1, Limit: 10 * credit, Price: 10 * credit},
+		},
 		{market.ReasonNotHolder, pci.RejectADLInvalidTx, by("ann"), market.Reassess{License: 1, Price: 10 * credit}},
 		{market.ReasonNotHolder, pci.RejectADLInvalidTx, by("ann"), market.Release{License: 1}},
-		{market.ReasonOwnLicense, pci.RejectADLInvalidTx, by("ann"), market.Buy{License: 0, Limit: 10 * credit, Price: 10 * credit}},
-		{market.ReasonPriceRose, pci.RejectADLInvalidTx, by("ann"), market.Buy{License: 1, Limit: 10*credit - 1, Price: 10 * credit}},
+		{
+			market.ReasonOwnLicense, pci.RejectADLInvalidTx, by("ann"),
+			market.Buy{License: 0, Limit: 10 * credit, Price: 10 * credit},
+		},
+		{
+			market.ReasonPriceRose, pci.RejectADLInvalidTx, by("ann"),
+			market.Buy{License: 1, Limit: 10*credit - 1, Price: 10 * credit},
+		},
 		{market.ReasonValueMax, pci.RejectADLInvalidTx, by("ann"), market.Issue{Quantity: 1, Price: market.ValueMax}},
 		{market.ReasonOwnAccount, pci.RejectADLInvalidTx, by("ann"), market.Pay{To: "ann", Amount: credit}},
 		{market.ReasonPaymentDust, pci.RejectADLDustAmount, by("ann"), market.Pay{To: "cid", Amount: credit - 1}},
@@ -197,7 +244,10 @@ func TestRefusals(t *testing.T) {
 		{market.ReasonPaymentDust, pci.RejectADLDustAmount, market.Actor{}, market.Grant{To: "cid", Amount: 0}},
 		{market.ReasonFloor, pci.RejectADLDustAmount, by("ann"), market.Reassess{License: 0, Price: 1428571}}, // a quarter of the mean is 10/7 credits
 		{market.ReasonGini, pci.RejectADLGiniExceeded, by("ann"), market.Reassess{License: 0, Price: 60 * credit}},
-		{market.ReasonGini, pci.RejectADLGiniExceeded, by("ann"), market.Buy{License: 1, Limit: 10 * credit, Price: 10 * credit}},
+		{
+			market.ReasonGini, pci.RejectADLGiniExceeded, by("ann"),
+			market.Buy{License: 1, Limit: 10 * credit, Price: 10 * credit},
+		},
 	} {
 		t.Run(fmt.Sprintf("%s %+v", c.reason, c.action), func(t *testing.T) {
 			m := bootstrap(t, plenty())
@@ -205,7 +255,10 @@ func TestRefusals(t *testing.T) {
 				grant(t, m, start, owner, 60)
 				must(t, m, start, by(owner), issue)
 			}
-			head, gini, ann := m.Head(), m.Gini(), balance(t, m, "ann")
+
+			head := m.Head()
+			gini := m.Gini()
+			ann := balance(t, m, "ann")
 			_, err := m.Apply(start+hour-1, c.actor, c.action)
 			wantRefused(t, err, c.reason)
 			if c.reason.Code() != c.code || c.reason.Sentence() == "" {
@@ -219,6 +272,7 @@ func TestRefusals(t *testing.T) {
 			}
 		})
 	}
+
 	if r := market.Reason("no such"); r.Code() != pci.RejectInternalError || r.Sentence() != "" {
 		t.Errorf("%v, %q", r.Code(), r.Sentence())
 	}
@@ -233,28 +287,33 @@ func TestEdges(t *testing.T) {
 	for i := 1; i < market.LicensesMax; i++ {
 		must(t, m, start, by(name), market.Issue{Quantity: 1, Price: credit})
 	}
+
 	_, err := m.Apply(start, by(name), market.Issue{Quantity: 1, Price: credit})
 	wantRefused(t, err, market.ReasonLicensesMax)
 	for i := range int64(market.LicensesMax - 1) {
 		must(t, m, start, by(name), market.Release{License: i})
 	}
+
 	must(t, m, start, by(name), market.Reassess{License: market.LicensesMax - 1, Price: market.ValueMax})
 	grant(t, m, start, "ann", 1)
 	must(t, m, start, by(name), market.Pay{To: "ann", Amount: credit})
 	if err := m.Audit(); err != nil {
 		t.Error(err)
 	}
+
 	// Exactly a quarter of the mean: the others declare 10 each, and 4·v·3 ≥ 20+v.
 	m = bootstrap(t, plenty())
 	for _, owner := range []string{"a", "b", "c"} {
 		grant(t, m, start, owner, 100)
 	}
+
 	must(t, m, start, by("a"), market.Issue{Quantity: 1, Price: 10 * credit})
 	must(t, m, start, by("b"), market.Issue{Quantity: 1, Price: 10 * credit})
 	least, sure := m.Admission()
 	if least != 1818182 || sure != 10*credit {
 		t.Errorf("admission from %d to %d", least, sure)
 	}
+
 	_, err = m.Apply(start, by("c"), market.Issue{Quantity: 1, Price: least - 1})
 	wantRefused(t, err, market.ReasonFloor)
 	must(t, m, start, by("c"), market.Issue{Quantity: 1, Price: least})
@@ -272,14 +331,17 @@ func TestGiniGate(t *testing.T) {
 	declare("c", 28) // less than about 25 would be below the floor
 	declare("d", 28)
 	declare("e", 28)
+
 	// The coefficient rises and the owner ends above the mean, but the limit is not exceeded: allowed.
 	must(t, m, start, by("a"), market.Reassess{License: 0, Price: 110 * credit})
 	if m.Gini().Exceeds(market.GiniLimitPercent) {
 		t.Fatalf("the Gini is %v", m.Gini().Float64())
 	}
+
 	// The coefficient rises above the limit, and the owner ends above the mean: refused.
 	_, err := m.Apply(start, by("a"), market.Reassess{License: 0, Price: 160 * credit})
 	wantRefused(t, err, market.ReasonGini)
+
 	// The coefficient rises above the limit, but the newcomer ends below the mean: allowed.
 	for i := range 4 {
 		least, _ := m.Admission()
@@ -287,14 +349,18 @@ func TestGiniGate(t *testing.T) {
 		grant(t, m, start, owner, 100)
 		must(t, m, start, by(owner), market.Issue{Quantity: 1, Price: least})
 	}
+
 	if !m.Gini().Exceeds(market.GiniLimitPercent) {
 		t.Fatalf("the Gini is %v", m.Gini().Float64())
 	}
+
 	// The coefficient is above the limit and the owner ends above the mean, but the coefficient falls: allowed.
 	must(t, m, start, by("a"), market.Reassess{License: 0, Price: 105 * credit})
+
 	// The coefficient is above the limit and rises, and the owner ends above the mean: refused.
 	_, err = m.Apply(start, by("a"), market.Reassess{License: 0, Price: 106 * credit})
 	wantRefused(t, err, market.ReasonGini)
+
 	// The epoch brings the coefficient within its limit, and lowers values no more than necessary.
 	s := epoch(t, m, start+hour)
 	if s.Lowered != 2 || s.Cap == 0 || s.After.Millionths() < 349_999 {
@@ -302,7 +368,8 @@ func TestGiniGate(t *testing.T) {
 	}
 }
 
-// TestSoleHolderCanBeReplaced checks that a newcomer can replace the only holder, although the seller still counts for the coefficient.
+// TestSoleHolderCanBeReplaced checks that a newcomer can replace the only holder, although the seller still counts for
+// the coefficient.
 func TestSoleHolderCanBeReplaced(t *testing.T) {
 	m := bootstrap(t, plenty())
 	grant(t, m, start, "first", 100)
@@ -323,6 +390,7 @@ func TestOrderOfEpochsAndTime(t *testing.T) {
 	if _, err := m.Apply(start-1, by("ann"), market.Pay{To: "ben", Amount: credit}); !errors.Is(err, market.ErrTime) {
 		t.Errorf("a step in the past: %v", err)
 	}
+
 	epoch(t, m, start+hour)
 	must(t, m, start+hour, by("ann"), market.Pay{To: "ben", Amount: credit})
 	if _, err := m.Epoch(start + hour); !errors.Is(err, market.ErrEpoch) {
@@ -339,12 +407,14 @@ func TestAdopt(t *testing.T) {
 	if err := m.Adopt(start, rules); err != nil || m.Head().Treasury != 1005*credit {
 		t.Errorf("treasury %d, %v", m.Head().Treasury, err)
 	}
+
 	_, err := m.Apply(start, by("ann"), market.Issue{Quantity: 1, Price: credit})
 	wantRefused(t, err, market.ReasonSoldOut)
 	rules.Supply = 999_999_000*credit - 1
 	if err := m.Adopt(start, rules); !errors.Is(err, market.ErrRules) {
 		t.Errorf("less supply than is granted: %v", err)
 	}
+
 	rules.Supply = -1
 	if err := m.Adopt(start, rules); !errors.Is(err, market.ErrRules) {
 		t.Errorf("a negative supply: %v", err)
@@ -366,9 +436,11 @@ func TestRulesAreChecked(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+
 	rules := plenty()
 	rules.Supply, rules.UnitPrice[market.GPU], rules.Capacity[market.GPU] = market.SupplyMax, market.ValueMax, market.CapacityMax
 	m := bootstrap(t, rules)
+
 	// The most expensive possible issue must not overflow.
 	_, err := m.Apply(start, by("ann"), market.Issue{Resource: market.GPU, Quantity: market.QuantityMax, Price: credit})
 	wantRefused(t, err, market.ReasonBalance)
@@ -382,6 +454,7 @@ func TestResourceNames(t *testing.T) {
 			t.Errorf("%v becomes %q and %v (%v)", r, text, back, err)
 		}
 	}
+
 	var r market.Resource
 	if r.UnmarshalText([]byte("water")) != nil || r.String() != "resource(255)" || market.ResourceCount.String() != "resource(7)" {
 		t.Errorf("a resource of a newer program is read as %v", r)

@@ -22,6 +22,7 @@ func town(t testing.TB, honest int) *market.Market {
 	for i := range market.ResourceCount {
 		rules.Capacity[i] = market.CapacityMax
 	}
+
 	m := bootstrap(t, rules)
 	for i := range honest {
 		grant(t, m, start, honestName(i), 100)
@@ -54,7 +55,8 @@ func value(t testing.TB, m *market.Market, owner string) int64 {
 
 func credits(micro int64) float64 { return float64(micro) / credit }
 
-// TestAttackHoarder lets an owner with more credits than all others together buy and declare as much as the gate allows.
+// TestAttackHoarder lets an owner with more credits than all others together buy and declare as much as the gate
+// allows.
 func TestAttackHoarder(t *testing.T) {
 	m := town(t, crowd)
 	grant(t, m, start, "hoarder", 100_000_000)
@@ -64,10 +66,12 @@ func TestAttackHoarder(t *testing.T) {
 			bought++
 		}
 	}
+
 	h, _, err := m.Holder("hoarder")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	// Find the highest value that the gate allows for one license.
 	low, high := int64(credit), int64(market.ValueMax)
 	for low < high {
@@ -77,24 +81,34 @@ func TestAttackHoarder(t *testing.T) {
 			high = middle - 1
 		}
 	}
+
 	must(t, m, start, by("hoarder"), market.Reassess{License: h.Licenses[0], Price: low})
-	g, before, had := m.Gini(), value(t, m, "hoarder"), balance(t, m, "hoarder")
-	t.Logf("bought %d licenses; declares %.0f credits, %.1f %% of all, at a Gini of %v", bought, credits(before), 100*float64(before)/float64(g.Total()), g.Float64())
+	g := m.Gini()
+	before := value(t, m, "hoarder")
+	had := balance(t, m, "hoarder")
+	t.Logf("bought %d licenses; declares %.0f credits, %.1f %% of all, at a Gini of %v",
+		bought, credits(before), 100*float64(before)/float64(g.Total()), g.Float64())
 	if bought == 0 || g.Exceeds(market.GiniLimitPercent) || g.Millionths() < 349_990 {
 		t.Errorf("the hoarder stopped at a Gini of %v", g.Float64())
 	}
+
 	s := epoch(t, m, start+hour)
-	t.Logf("an hour of it costs %.0f credits of tax, of which each holder receives %.2f", credits(had-balance(t, m, "hoarder")+s.Each), credits(s.Each))
-	// The owners that it bought out return as newcomers. They are admitted, and the next epoch corrects the coefficient.
+	t.Logf("an hour of it costs %.0f credits of tax, of which each holder receives %.2f",
+		credits(had-balance(t, m, "hoarder")+s.Each), credits(s.Each))
+
+	// The owners that it bought out return as newcomers. They are admitted, and the next epoch corrects the
+	// coefficient.
 	for i := range bought * 10 {
 		least, _ := m.Admission()
 		owner := fmt.Sprintf("newcomer %d", i)
 		grant(t, m, start+hour, owner, 100)
 		must(t, m, start+hour, by(owner), market.Issue{Quantity: 1, Price: least})
 	}
+
 	if !m.Gini().Exceeds(market.GiniLimitPercent) {
 		t.Errorf("newcomers left the Gini at %v", m.Gini().Float64())
 	}
+
 	s = epoch(t, m, start+2*hour)
 	t.Logf("after %d newcomers the epoch lowers it to %.0f credits", bought*10, credits(value(t, m, "hoarder")))
 	if s.Lowered != 1 || value(t, m, "hoarder") >= before {
@@ -102,7 +116,8 @@ func TestAttackHoarder(t *testing.T) {
 	}
 }
 
-// TestAttackSplitter lets one owner with many names declare the minimum with each of them, in order to force the others down.
+// TestAttackSplitter lets one owner with many names declare the minimum with each of them, in order to force the others
+// down.
 func TestAttackSplitter(t *testing.T) {
 	for _, names := range []int{5_000, 20_000, 40_000} {
 		t.Run(fmt.Sprint(names), func(t *testing.T) {
@@ -114,6 +129,7 @@ func TestAttackSplitter(t *testing.T) {
 				least, _ := m.Admission()
 				must(t, m, start, by(owner), market.Issue{Quantity: 1, Price: least})
 			}
+
 			drifted := m.Gini()
 			s := epoch(t, m, start+hour)
 			tax := 10*credit - credit - balance(t, m, "split 0") + s.Each
@@ -130,8 +146,8 @@ func TestAttackSplitter(t *testing.T) {
 	}
 }
 
-// TestAttackReassess lets many owners raise their prices in small steps before each epoch, so that others fall below a quarter
-// of the mean. After the epoch, they lower them again.
+// TestAttackReassess lets many owners raise their prices in small steps before each epoch, so that others fall below a
+// quarter of the mean. After the epoch, they lower them again.
 func TestAttackReassess(t *testing.T) {
 	const gamers, honest = 1_200, 800
 	m := town(t, honest)
@@ -140,6 +156,7 @@ func TestAttackReassess(t *testing.T) {
 		grant(t, m, start, owner, 100)
 		must(t, m, start, by(owner), market.Issue{Quantity: 1, Price: 10 * credit})
 	}
+
 	declare := func(now, price int64) (admitted int) {
 		for i := range gamers {
 			if tries(t, m, now, by(gamerName(i)), market.Reassess{License: honest + int64(i), Price: price}) {
@@ -148,6 +165,7 @@ func TestAttackReassess(t *testing.T) {
 		}
 		return admitted
 	}
+
 	var lifted, paid, received int64
 	for round := range int64(3) {
 		before := start + (round+1)*hour - 1
@@ -155,6 +173,7 @@ func TestAttackReassess(t *testing.T) {
 		for price := int64(12 * credit); price <= 70*credit; price += price / 5 {
 			raised += declare(before, price)
 		}
+
 		high := m.Gini()
 		s := epoch(t, m, before+1)
 		paid += had + s.Each - balance(t, m, honestName(0))
@@ -166,13 +185,17 @@ func TestAttackReassess(t *testing.T) {
 			t.Errorf("round %d: %d raised, %d fell", round, raised, fell)
 		}
 	}
+
 	if lifted == 0 {
 		t.Error("nobody was lifted: the game came to nothing")
 	}
-	t.Logf("in three hours an honest holder that sat still paid %.2f credits of tax and received %.2f", credits(paid), credits(received))
+
+	t.Logf("in three hours an honest holder that sat still paid %.2f credits of tax and received %.2f",
+		credits(paid), credits(received))
 	if paid > received+received/2 {
 		t.Errorf("an honest holder paid %d and received %d", paid, received)
 	}
+
 	// An owner may lower a value to which it was raised.
 	must(t, m, start+3*hour, by(honestName(0)), market.Reassess{License: 0, Price: 8 * credit})
 }

@@ -11,7 +11,8 @@ const creditDigits = 6
 
 // FormatCredits formats micro-credits as credits, for example 2.5.
 func FormatCredits(micro int64) string {
-	sign, n := "", unsigned(micro)
+	sign := ""
+	n := unsigned(micro)
 	if micro < 0 {
 		sign, n = "-", -n // works for the lowest int64, too
 	}
@@ -23,7 +24,8 @@ func FormatCredits(micro int64) string {
 func ParseCredits(text string) (int64, error) {
 	whole, part, pointed := strings.Cut(text, ".")
 	if whole == "" || pointed && part == "" || len(part) > creditDigits || strings.Trim(whole+part, "0123456789") != "" {
-		return 0, fmt.Errorf("%.40q is not an amount of credits: write for example 12 or 2.5, with at most %d decimals", text, creditDigits)
+		return 0, fmt.Errorf("%.40q is not an amount of credits: write for example 12 or 2.5, with at most %d decimals",
+			text, creditDigits)
 	}
 	n, err := strconv.ParseInt(whole+part+strings.Repeat("0", creditDigits-len(part)), 10, 64)
 	if err != nil {

@@ -45,11 +45,13 @@ func (m *Market) Epoch(nowMillis int64) (Settlement, error) {
 	if err := s.loadAll(); err != nil {
 		return Settlement{}, m.breaks(err)
 	}
+
 	result := Settlement{Epochs: m.due(nowMillis) - m.head.Epoch}
 	s.head.Epoch = m.due(nowMillis)
 	for _, a := range s.accounts {
 		s.settle(a)
 	}
+
 	s.level(&result)
 	s.payOut(&result)
 	result.Tax = s.outcome.Tax
@@ -58,6 +60,7 @@ func (m *Market) Epoch(nowMillis int64) (Settlement, error) {
 	if !s.conserves() {
 		return Settlement{}, m.breaks(fmt.Errorf("%w: an epoch would create or destroy credits", ErrRecords))
 	}
+
 	m.values = valuesOf(s.sorted())
 	result.After = m.values.gini
 	return result, s.commit()
@@ -75,23 +78,27 @@ func (s *step) sorted() []int64 {
 	return values
 }
 
-// level raises and lowers declared values. It raises first, because that lowers the coefficient, so that less must be cut off.
+// level raises and lowers declared values. It raises first, because that lowers the coefficient, so that less must be
+// cut off.
 func (s *step) level(result *Settlement) {
 	values := s.sorted()
 	before := spreadOf(values)
 	if len(values) == 0 {
 		return
 	}
+
 	result.Before = before.capped(values[len(values)-1])
 	result.Floor = before.floor()
 	for i, v := range values {
 		values[i] = max(v, result.Floor)
 	}
+
 	lifted := spreadOf(values)
 	height, needed := lifted.cap()
 	if needed {
 		result.Cap = height
 	}
+
 	for _, a := range s.accounts {
 		switch value := a.holder.Value; {
 		case len(a.licenses) == 0:
@@ -105,14 +112,15 @@ func (s *step) level(result *Settlement) {
 	}
 }
 
-// setValue changes an account's prices so that they sum to total. If the total is too low for all licenses, the latest ones lapse.
-// The remaining licenses are not reassessed by this, so they lapse as before.
+// setValue changes an account's prices so that they sum to total. If the total is too low for all licenses, the latest
+// ones lapse. The remaining licenses are not reassessed by this, so they lapse as before.
 func (s *step) setValue(a *account, total int64) {
 	fit := min(len(a.licenses), int(total/Credit))
 	for i := len(a.licenses) - 1; i >= fit; i-- {
 		s.outcome.Lapsed = append(s.outcome.Lapsed, a.licenses[i].Number)
 		s.drop(&a.licenses[i])
 	}
+
 	a.licenses = a.licenses[:fit]
 	redeclare(a.licenses, total)
 	for _, l := range a.licenses {
@@ -128,9 +136,11 @@ func (s *step) payOut(result *Settlement) {
 			holders++
 		}
 	}
+
 	if holders == 0 {
 		return
 	}
+
 	result.Each = s.head.Pot / holders
 	result.PaidOut = result.Each * holders
 	s.head.Pot -= result.PaidOut

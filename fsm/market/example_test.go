@@ -17,6 +17,7 @@ func Example() {
 		fmt.Println(err)
 		return
 	}
+
 	lab, shop := market.Actor{Owner: "lab", Ihsan: 0.97}, market.Actor{Owner: "shop", Ihsan: 0.96}
 	for _, step := range []struct {
 		by     market.Actor
@@ -38,11 +39,13 @@ func Example() {
 			return
 		}
 	}
+
 	settled, err := m.Epoch(market.EpochMillis)
 	if err != nil {
 		fmt.Println(err)
 		return
 	}
+
 	units, err := m.Units(market.EpochMillis, "shop", market.GPU)
 	if err != nil {
 		fmt.Println(err)

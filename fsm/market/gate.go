@@ -19,10 +19,12 @@ func (s *step) baseline(gainer *account) (baseline, error) {
 	return baseline{gini: g, newcomer: len(gainer.licenses) == 0}, err
 }
 
-// admit is the gate. It checks what the gainer of a step has declared. emptied reports whether the seller has no license left.
+// admit is the gate. It checks what the gainer of a step has declared. emptied reports whether the seller has no
+// license left.
 //
-// Such a seller still counts as a holder with value 0; otherwise buying others out would look like more equality. The exception is the
-// mean for newcomers: a newcomer takes the seller's place, and could otherwise never enter a market with one holder.
+// Such a seller still counts as a holder with value 0; otherwise buying others out would look like more equality. The
+// exception is the mean for newcomers: a newcomer takes the seller's place, and could otherwise never enter a market
+// with one holder.
 func (s *step) admit(gainer *account, before baseline, emptied bool) error {
 	value := gainer.holder.Value
 	switch {
@@ -31,18 +33,22 @@ func (s *step) admit(gainer *account, before baseline, emptied bool) error {
 	case len(gainer.licenses) > LicensesMax:
 		return refuse(ReasonLicensesMax)
 	}
+
 	after, err := s.gini()
 	if err != nil {
 		return err
 	}
+
 	counted := after
 	if emptied {
 		counted = after.withZero()
 	}
+
 	mean := counted
 	if before.newcomer {
 		mean = after
 	}
+
 	switch {
 	case after.holders > HoldersMax:
 		return refuse(ReasonHoldersMax)
@@ -51,5 +57,6 @@ func (s *step) admit(gainer *account, before baseline, emptied bool) error {
 	case counted.Compare(before.gini) > 0 && counted.Exceeds(GiniLimitPercent) && mean.aboveMean(value):
 		return beyond(ReasonGini, counted.Millionths(), GiniLimitPercent*10_000)
 	}
+
 	return nil
 }

@@ -9,8 +9,8 @@ import (
 // ErrValues is returned by [GiniOf] for values out of range.
 var ErrValues = errors.New("market: bad values")
 
-// Gini is a Gini coefficient as an exact ratio: Σ|xi−xj| over all pairs, divided by n·Σx. With fewer than two holders, or if all
-// values are 0, it is 0.
+// Gini is a Gini coefficient as an exact ratio: Σ|xi−xj| over all pairs, divided by n·Σx. With fewer than two holders,
+// or if all values are 0, it is 0.
 type Gini struct {
 	differences uint128 // Σ|xi−xj| over all pairs
 	holders     int64   // n
@@ -54,10 +54,12 @@ func (g Gini) denominator() uint128 { return product(unsigned(g.holders), unsign
 func (g Gini) Compare(o Gini) int {
 	a, b, c, d := g.differences, g.denominator(), o.differences, o.denominator()
 	if g.flat() {
-		a, b = uint128{}, uint128{lo: 1}
+		a = uint128{}
+		b = uint128{lo: 1}
 	}
 	if o.flat() {
-		c, d = uint128{}, uint128{lo: 1}
+		c = uint128{}
+		d = uint128{lo: 1}
 	}
 	return compareRatios(a, b, c, d)
 }
@@ -103,7 +105,8 @@ func (g Gini) belowFloor(value int64) bool {
 	return product(unsigned(value), unsigned(g.holders)*FloorDivisor).compare(uint128{lo: unsigned(g.total)}) < 0
 }
 
-// floorFor returns the lowest value that the holder of a value could declare instead. A higher value also raises the mean.
+// floorFor returns the lowest value that the holder of a value could declare instead. A higher value also raises the
+// mean.
 func (g Gini) floorFor(value int64) int64 {
 	divisor := g.holders*FloorDivisor - 1
 	return (g.total - value + divisor - 1) / divisor

@@ -27,15 +27,21 @@ func (s *spread) capped(height int64) Gini {
 	above := int64(len(s.values)) - below.holders
 	// Each value below differs from each value at the height by what it lacks.
 	lack := uint128{lo: unsigned(height*below.holders - below.total)}
-	return Gini{differences: below.differences.plus(lack.times(unsigned(above))), holders: below.holders + above, total: below.total + height*above}
+	return Gini{
+		differences: below.differences.plus(lack.times(unsigned(above))),
+		holders:     below.holders + above,
+		total:       below.total + height*above,
+	}
 }
 
-// cap returns the greatest height at which the coefficient of min(x, height) is within the limit, and false if nothing must be cut.
+// cap returns the greatest height at which the coefficient of min(x, height) is within the limit, and false if nothing
+// must be cut.
 //
-// A lower height never raises the coefficient, since min(x, c)/x does not rise with x, so binary search works. At the lowest value the
-// coefficient is 0. There must be at least one value, and all must be above 0.
+// A lower height never raises the coefficient, since min(x, c)/x does not rise with x, so binary search works. At the
+// lowest value the coefficient is 0. There must be at least one value, and all must be above 0.
 func (s *spread) cap() (height int64, needed bool) {
-	lowest, highest := s.values[0], s.values[len(s.values)-1]
+	lowest := s.values[0]
+	highest := s.values[len(s.values)-1]
 	if !s.capped(highest).Exceeds(GiniLimitPercent) {
 		return highest, false
 	}
@@ -52,8 +58,8 @@ func (s *spread) floor() int64 {
 	})
 }
 
-// firstOf returns the first number from low on for which holds returns true, or high. holds must be monotonic. Package sort would
-// use int, which has 32 bits on some processors.
+// firstOf returns the first number from low on for which holds returns true, or high. holds must be monotonic. Package
+// sort would use int, which has 32 bits on some processors.
 func firstOf(low, high int64, holds func(int64) bool) int64 {
 	for low < high {
 		middle := low + (high-low)/2
@@ -66,14 +72,16 @@ func firstOf(low, high int64, holds func(int64) bool) int64 {
 	return low
 }
 
-// redeclare changes the prices of licenses so that they sum to total. Each license keeps one credit. The rest is shared in proportion to
-// what each had above one credit, and a remainder goes to the oldest of these. total must be enough for one credit each.
+// redeclare changes the prices of licenses so that they sum to total. Each license keeps one credit. The rest is shared
+// in proportion to what each had above one credit, and a remainder goes to the oldest of these. total must be enough
+// for one credit each.
 func redeclare(licenses []License, total int64) {
 	spare := total - int64(len(licenses))*Credit
 	var above int64
 	for i := range licenses {
 		above += licenses[i].Price - Credit
 	}
+
 	remainder := spare
 	var shared []*License // licenses that get a share
 	for i := range licenses {
@@ -88,6 +96,7 @@ func redeclare(licenses []License, total int64) {
 		l.Price = Credit + share
 		remainder -= share
 	}
+
 	// Rounding has lost less than one micro-credit for each share.
 	for _, l := range shared[:remainder] {
 		l.Price++

@@ -21,6 +21,7 @@ func drawValues(t *rapid.T, most int) []int64 {
 			values[i] = Credit
 		}
 	}
+
 	slices.Sort(values)
 	return values
 }
@@ -45,6 +46,7 @@ func TestCapIsTheLargest(t *testing.T) {
 				t.Fatalf("cut at %d: %+v, by the definition %+v", height, got, dumbGini(cut(values, height)))
 			}
 		}
+
 		height, cutting := s.cap()
 		if dumbGini(cut(values, height)).Exceeds(GiniLimitPercent) {
 			t.Fatalf("at the cap %d the Gini is %v", height, dumbGini(cut(values, height)).Float64())
@@ -55,17 +57,20 @@ func TestCapIsTheLargest(t *testing.T) {
 		if !cutting {
 			return
 		}
+
 		needed++
 		if !dumbGini(cut(values, height+1)).Exceeds(GiniLimitPercent) {
 			t.Fatalf("a cap of %d would do, and it is %d", height+1, height)
 		}
 	})
+
 	if needed == 0 {
 		t.Error("no market needed a cap")
 	}
 }
 
-// TestFloorIsTheLeast compares the floor with its definition, and checks that raising values never raises the coefficient.
+// TestFloorIsTheLeast compares the floor with its definition, and checks that raising values never raises the
+// coefficient.
 func TestFloorIsTheLeast(t *testing.T) {
 	needed := 0
 	rapid.Check(t, func(t *rapid.T) {
@@ -81,6 +86,7 @@ func TestFloorIsTheLeast(t *testing.T) {
 			}
 			return !dumbGini(lifted).belowFloor(height)
 		}
+
 		height := s.floor()
 		if !enough(height) || height > 0 && enough(height-1) {
 			t.Fatalf("the floor %d is not the least that does", height)
@@ -89,6 +95,7 @@ func TestFloorIsTheLeast(t *testing.T) {
 			needed++
 		}
 	})
+
 	if needed == 0 {
 		t.Error("no holder was below a floor")
 	}
@@ -103,6 +110,7 @@ func TestRedeclare(t *testing.T) {
 			licenses[i].Price = Credit + rapid.SampledFrom([]int64{0, 1, 7, Credit, ValueMax / LicensesMax / 2}).Draw(t, "price")
 			value += licenses[i].Price
 		}
+
 		total := rapid.Int64Range(int64(n)*Credit, value).Draw(t, "total")
 		before := slices.Clone(licenses)
 		redeclare(licenses, total)
@@ -112,6 +120,7 @@ func TestRedeclare(t *testing.T) {
 				t.Fatalf("license %d goes from %d to %d", i, before[i].Price, licenses[i].Price)
 			}
 		}
+
 		if was != total {
 			t.Fatalf("prices sum to %d, want %d", was, total)
 		}
@@ -146,9 +155,13 @@ func TestUint128(t *testing.T) {
 		word := rapid.OneOf(rapid.Uint64(), edge)
 		return uint128{word.Draw(t, name+" high"), word.Draw(t, name+" low")}
 	}
+
 	modulus := new(big.Int).Lsh(big.NewInt(1), 128)
 	rapid.Check(t, func(t *rapid.T) {
-		a, b, c, d := draw(t, "a"), draw(t, "b"), draw(t, "c"), draw(t, "d")
+		a := draw(t, "a")
+		b := draw(t, "b")
+		c := draw(t, "c")
+		d := draw(t, "d")
 		wrap := func(n *big.Int) *big.Int { return n.Mod(n, modulus) }
 		for name, pair := range map[string][2]*big.Int{
 			"plus":  {whole(a.plus(b)), wrap(new(big.Int).Add(whole(a), whole(b)))},
@@ -159,9 +172,11 @@ func TestUint128(t *testing.T) {
 				t.Fatalf("%s: %v, want %v", name, pair[0], pair[1])
 			}
 		}
+
 		if got, want := a.compare(b), whole(a).Cmp(whole(b)); got != want {
 			t.Fatalf("compare: %d, want %d", got, want)
 		}
+
 		left, right := new(big.Int).Mul(whole(a), whole(d)), new(big.Int).Mul(whole(c), whole(b))
 		if got, want := compareRatios(a, b, c, d), left.Cmp(right); got != want {
 			t.Fatalf("compareRatios: %d, want %d", got, want)
@@ -177,10 +192,12 @@ func TestHoldersMax(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	values := make([]int64, HoldersMax-1)
 	for i := range values {
 		values[i] = ValueMax
 	}
+
 	m.values = valuesOf(values)
 	if _, err := m.Apply(0, Actor{Owner: "last", Ihsan: 1}, Issue{CPU, 1, ValueMax}); err != nil {
 		t.Fatalf("holder %d: %v", HoldersMax, err)
@@ -188,6 +205,7 @@ func TestHoldersMax(t *testing.T) {
 	if g := m.Gini(); g.Float64() != 0 || g.Total() != HoldersMax*ValueMax {
 		t.Errorf("the Gini of a full market of equals is %v, its value %d", g.Float64(), g.Total())
 	}
+
 	before := m.Gini()
 	_, err = m.Apply(0, Actor{Owner: "one more", Ihsan: 1}, Issue{CPU, 1, ValueMax})
 	if refusal, ok := err.(*RefusedError); !ok || refusal.Reason != ReasonHoldersMax { //nolint:errorlint // the documentation promises this type
@@ -205,14 +223,17 @@ func TestLicensesTotalMax(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	m.head.Licenses = LicensesTotalMax - 1
 	for i, want := range []Reason{"", ReasonLicensesTotalMax} {
 		_, err := m.Apply(0, Actor{Owner: "one", Ihsan: 1}, Issue{CPU, 1, Credit})
 		var refusal *RefusedError
-		if errors.As(err, &refusal); want == "" && err != nil || want != "" && (refusal == nil || refusal.Reason != want) {
+		errors.As(err, &refusal)
+		if want == "" && err != nil || want != "" && (refusal == nil || refusal.Reason != want) {
 			t.Errorf("license %d: %v", LicensesTotalMax+i, err)
 		}
 	}
+
 	if _, err := m.Apply(0, Actor{Owner: "one", Ihsan: 1}, Release{0}); err != nil || m.head.Licenses != LicensesTotalMax-1 {
 		t.Errorf("%d licenses after one was released: %v", m.head.Licenses, err)
 	}

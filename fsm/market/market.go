@@ -6,8 +6,8 @@ import (
 	"slices"
 )
 
-// Errors of the market. After an error other than [RefusedError], [ErrTime] and [ErrEpoch], restore the store to its state before the call
-// and open the market again.
+// Errors of the market. After an error other than [RefusedError], [ErrTime] and [ErrEpoch], restore the store to its
+// state before the call and open the market again.
 var (
 	// ErrBootstrapped is returned by [Bootstrap] if the store has a market already.
 	ErrBootstrapped = errors.New("market: already founded")
@@ -30,8 +30,8 @@ type Market struct {
 	broken error  // why the market must be opened again
 }
 
-// Bootstrap creates a market whose credits are all in the treasury. Epochs count from the given log time. The errors are [ErrRules],
-// [ErrTime], [ErrBootstrapped] and those of the store.
+// Bootstrap creates a market whose credits are all in the treasury. Epochs count from the given log time. The errors
+// are [ErrRules], [ErrTime], [ErrBootstrapped] and those of the store.
 func Bootstrap(store Store, rules Rules, nowMillis int64) (*Market, error) {
 	if err := rules.Check(); err != nil {
 		return nil, err
@@ -44,19 +44,27 @@ func Bootstrap(store Store, rules Rules, nowMillis int64) (*Market, error) {
 	} else if found {
 		return nil, ErrBootstrapped
 	}
-	head := Head{Supply: rules.Supply, Treasury: rules.Supply, StartMillis: nowMillis, TimeMillis: nowMillis, Issued: make([]int64, ResourceCount)}
+
+	head := Head{
+		Supply:      rules.Supply,
+		Treasury:    rules.Supply,
+		StartMillis: nowMillis,
+		TimeMillis:  nowMillis,
+		Issued:      make([]int64, ResourceCount),
+	}
 	if err := store.PutHead(head); err != nil {
 		return nil, fmt.Errorf("market: write the head: %w", err)
 	}
 	return Open(store, rules)
 }
 
-// Open opens an existing market, in O(n log n) for n holders. If the supply in the rules has changed, call [Market.Adopt]. The errors are
-// [ErrRules], [ErrNotBootstrapped], [ErrRecords] and those of the store.
+// Open opens an existing market, in O(n log n) for n holders. If the supply in the rules has changed, call
+// [Market.Adopt]. The errors are [ErrRules], [ErrNotBootstrapped], [ErrRecords] and those of the store.
 func Open(store Store, rules Rules) (*Market, error) {
 	if err := rules.Check(); err != nil {
 		return nil, err
 	}
+
 	head, found, err := store.Head()
 	if err != nil {
 		return nil, fmt.Errorf("market: read the head: %w", err)
@@ -67,6 +75,7 @@ func Open(store Store, rules Rules) (*Market, error) {
 	if len(head.Issued) != int(ResourceCount) {
 		return nil, fmt.Errorf("%w: the head has %d resources", ErrRecords, len(head.Issued))
 	}
+
 	m := &Market{store: store, rules: rules, head: head.clone()}
 	var values []int64
 	err = store.Holders(func(h Holder) error {
@@ -78,16 +87,19 @@ func Open(store Store, rules Rules) (*Market, error) {
 	if err != nil {
 		return nil, fmt.Errorf("market: read the holders: %w", err)
 	}
+
 	slices.Sort(values)
 	if n := len(values); n > HoldersMax || n > 0 && (values[0] < Credit || values[n-1] > ValueMax) {
 		return nil, fmt.Errorf("%w: %d holders declare %d to %d micro-credits", ErrRecords, n, values[0], values[n-1])
 	}
+
 	m.values = valuesOf(values)
 	return m, nil
 }
 
-// Adopt applies new rules. Prices and capacities affect new licenses only; a smaller capacity does not end existing ones. A change of
-// the supply goes to or comes from the treasury, which must hold enough. The errors are [ErrRules], [ErrTime] and those of the store.
+// Adopt applies new rules. Prices and capacities affect new licenses only; a smaller capacity does not end existing
+// ones. A change of the supply goes to or comes from the treasury, which must hold enough. The errors are [ErrRules],
+// [ErrTime] and those of the store.
 func (m *Market) Adopt(nowMillis int64, rules Rules) error {
 	if err := m.checkTime(nowMillis); err != nil {
 		return err
@@ -95,10 +107,13 @@ func (m *Market) Adopt(nowMillis int64, rules Rules) error {
 	if err := rules.Check(); err != nil {
 		return err
 	}
+
 	more := rules.Supply - m.head.Supply
 	if m.head.Treasury+more < 0 {
-		return fmt.Errorf("%w: Supply %d is %d less than before, but the treasury holds only %d", ErrRules, rules.Supply, -more, m.head.Treasury)
+		return fmt.Errorf("%w: Supply %d is %d less than before, but the treasury holds only %d",
+			ErrRules, rules.Supply, -more, m.head.Treasury)
 	}
+
 	m.rules = rules
 	m.head.Supply += more
 	m.head.Treasury += more
@@ -138,8 +153,8 @@ func (m *Market) Rules() Rules { return m.rules }
 // Gini returns the current Gini coefficient of declared value per holder.
 func (m *Market) Gini() Gini { return m.values.gini }
 
-// Admission returns which total value a newcomer can declare in any case, in micro-credits: at least least, and at most sure, the mean.
-// Whether more passes the gate depends on the Gini coefficient.
+// Admission returns which total value a newcomer can declare in any case, in micro-credits: at least least, and at most
+// sure, the mean. Whether more passes the gate depends on the Gini coefficient.
 func (m *Market) Admission() (least, sure int64) {
 	g := m.values.gini
 	if g.holders == 0 {
@@ -159,17 +174,19 @@ func (m *Market) License(number int64) (License, bool, error) {
 	return l, found, nil
 }
 
-// Units returns how many units of a resource an owner may use at a log time. Licenses that have lapsed by then, or whose tax cannot be
-// paid, do not count. The errors are [ErrTime] and those of the store.
+// Units returns how many units of a resource an owner may use at a log time. Licenses that have lapsed by then, or
+// whose tax cannot be paid, do not count. The errors are [ErrTime] and those of the store.
 func (m *Market) Units(nowMillis int64, owner string, resource Resource) (int64, error) {
 	s, err := m.begin(nowMillis)
 	if err != nil {
 		return 0, err
 	}
+
 	a, err := s.load(owner)
 	if err != nil {
 		return 0, err
 	}
+
 	s.settle(a)
 	var units int64
 	for _, l := range a.licenses {
@@ -177,22 +194,27 @@ func (m *Market) Units(nowMillis int64, owner string, resource Resource) (int64,
 			units += l.Quantity
 		}
 	}
+
 	return units, nil
 }
 
-// Audit reads all records and returns the first contradiction between them or with the values in memory. The errors are [ErrRecords]
-// and those of the store.
+// Audit reads all records and returns the first contradiction between them or with the values in memory. The errors are
+// [ErrRecords] and those of the store.
 func (m *Market) Audit() error {
 	if m.broken != nil {
 		return m.broken
 	}
+
 	credits := m.head.Treasury + m.head.Pot
-	issued, licenses := make([]int64, ResourceCount), int64(0)
+	issued := make([]int64, ResourceCount)
+	licenses := int64(0)
 	var values []int64
 	err := m.store.Holders(func(h Holder) error {
 		if h.TaxedMillis < 0 || h.TaxedMillis > m.head.TimeMillis || h.Balance < 0 || h.Balance == 0 && len(h.Licenses) == 0 || len(h.Licenses) > LicensesMax || !slices.IsSorted(h.Licenses) {
-			return fmt.Errorf("%w: holder %q has %d micro-credits and licenses %v", ErrRecords, h.Owner, h.Balance, h.Licenses)
+			return fmt.Errorf("%w: holder %q has %d micro-credits and licenses %v",
+				ErrRecords, h.Owner, h.Balance, h.Licenses)
 		}
+
 		credits += h.Balance
 		var value int64
 		for _, number := range h.Licenses {
@@ -207,8 +229,10 @@ func (m *Market) Audit() error {
 			issued[l.Resource] += l.Quantity
 			licenses++
 		}
+
 		if value != h.Value {
-			return fmt.Errorf("%w: the prices of holder %q sum to %d, but its record says %d", ErrRecords, h.Owner, value, h.Value)
+			return fmt.Errorf("%w: the prices of holder %q sum to %d, but its record says %d",
+				ErrRecords, h.Owner, value, h.Value)
 		}
 		if len(h.Licenses) > 0 {
 			values = append(values, value)
@@ -222,10 +246,12 @@ func (m *Market) Audit() error {
 		return fmt.Errorf("%w: there are %d micro-credits instead of %d", ErrRecords, credits, m.head.Supply)
 	}
 	if !slices.Equal(issued, m.head.Issued) || licenses != m.head.Licenses {
-		return fmt.Errorf("%w: %d licenses for %v units, but the head says %d for %v", ErrRecords, licenses, issued, m.head.Licenses, m.head.Issued)
+		return fmt.Errorf("%w: %d licenses for %v units, but the head says %d for %v",
+			ErrRecords, licenses, issued, m.head.Licenses, m.head.Issued)
 	}
 	if g, err := GiniOf(values); err != nil || g != m.values.gini {
-		return fmt.Errorf("%w: the Gini coefficient of the records is %+v, but in memory it is %+v", ErrRecords, g, m.values.gini)
+		return fmt.Errorf("%w: the Gini coefficient of the records is %+v, but in memory it is %+v",
+			ErrRecords, g, m.values.gini)
 	}
 	return nil
 }

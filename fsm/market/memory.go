@@ -21,7 +21,8 @@ func NewInMemory() Store {
 func (s *memory) Head() (Head, bool, error) { return s.head, s.bootstrapped, nil }
 
 func (s *memory) PutHead(h Head) error {
-	s.head, s.bootstrapped = h, true
+	s.head = h
+	s.bootstrapped = true
 	return nil
 }
 

@@ -51,6 +51,7 @@ func (w *world) dump(t failer) string {
 			out += fmt.Sprintf("  %+v\n", l)
 		}
 	}
+
 	return out
 }
 
@@ -67,8 +68,10 @@ func (w *world) copied(t failer) *world {
 			keep(errors.Join(err, store.PutLicense(l)))
 		}
 	}
+
 	m, err := market.Open(store, w.Rules())
-	if keep(err); failed != nil {
+	keep(err)
+	if failed != nil {
 		t.Fatalf("copy: %v", failed)
 	}
 	return &world{Market: m, store: store, now: w.now}
@@ -80,8 +83,8 @@ func (w *world) check(t failer) {
 	}
 }
 
-// verdict is a second implementation of the gate. It returns the reason to refuse a declaration by the gainer, given the values
-// before and after it. A seller without licenses has the value 0.
+// verdict is a second implementation of the gate. It returns the reason to refuse a declaration by the gainer, given
+// the values before and after it. A seller without licenses has the value 0.
 func verdict(t failer, before, after map[string]int64, gainer string) market.Reason {
 	gini := func(values map[string]int64, emptied bool) market.Gini {
 		var list []int64
@@ -90,18 +93,23 @@ func verdict(t failer, before, after map[string]int64, gainer string) market.Rea
 				list = append(list, v)
 			}
 		}
+
 		g, err := market.GiniOf(list)
 		if err != nil {
 			t.Fatalf("%v", err)
 		}
 		return g
 	}
-	was, is, counted := gini(before, false), gini(after, false), gini(after, true)
+
+	was := gini(before, false)
+	is := gini(after, false)
+	counted := gini(after, true)
 	v := after[gainer]
 	mean := counted
 	if before[gainer] == 0 {
 		mean = is
 	}
+
 	switch {
 	case 4*v*is.Holders() < is.Total():
 		return market.ReasonFloor
@@ -120,10 +128,12 @@ func (w *world) predict(t failer, owner string, action market.Action) (reason ma
 			before[h.Owner] = h.Value
 		}
 	}
+
 	after := map[string]int64{}
 	for o, v := range before {
 		after[o] = v
 	}
+
 	touched := []string{owner}
 	switch a := action.(type) {
 	case market.Issue:
@@ -145,9 +155,11 @@ func (w *world) predict(t failer, owner string, action market.Action) (reason ma
 	default:
 		return "", false
 	}
+
 	if after[owner] > market.ValueMax {
 		return "", false
 	}
+
 	for _, o := range touched {
 		h, _, _ := w.Holder(o)
 		if h.Balance < h.Value/10 {
@@ -159,10 +171,12 @@ func (w *world) predict(t failer, owner string, action market.Action) (reason ma
 			}
 		}
 	}
+
 	return verdict(t, before, after, owner), true
 }
 
-// someAction returns an action that the owner might take. If only a holder may take it, the license is usually the owner's.
+// someAction returns an action that the owner might take. If only a holder may take it, the license is usually the
+// owner's.
 func someAction(r *rand.Rand, w *world, owner string) market.Action {
 	least, sure := w.Admission()
 	price := pick(r, least, sure, least, sure, 3*sure, credit, credit-1, 200*credit, market.ValueMax, market.ValueMax+1, credit+r.Int64N(40*credit), credit+r.Int64N(9*credit))
@@ -171,6 +185,7 @@ func someAction(r *rand.Rand, w *world, owner string) market.Action {
 	if h, _, _ := w.Holder(owner); len(h.Licenses) > 0 && r.IntN(8) > 0 {
 		own = h.Licenses[r.IntN(len(h.Licenses))]
 	}
+
 	resource := market.Resource(r.IntN(2))
 	to, amount := someOwner(r), r.Int64N(50*credit)
 	return pick[market.Action](r,
@@ -197,9 +212,9 @@ func (y tally) want(t *testing.T, names ...string) {
 	}
 }
 
-// TestAnySequence applies random steps to random markets. After each step, the records are consistent, credits are conserved, a
-// refused step has changed nothing, and the gate agrees with verdict. After each epoch, the coefficient is within its limit. A
-// newcomer can always enter.
+// TestAnySequence applies random steps to random markets. After each step, the records are consistent, credits are
+// conserved, a refused step has changed nothing, and the gate agrees with verdict. After each epoch, the coefficient is
+// within its limit. A newcomer can always enter.
 func TestAnySequence(t *testing.T) {
 	did := tally{}
 	rapid.Check(t, func(t *rapid.T) {
@@ -211,6 +226,7 @@ func TestAnySequence(t *testing.T) {
 		for i := range 12 {
 			w.step(t, did, market.Actor{}, market.Grant{To: fmt.Sprintf("owner %d", i), Amount: rules.Supply / 24})
 		}
+
 		for range rapid.IntRange(1, 200).Draw(t, "steps") {
 			w.now += pick[int64](r, 0, 1, 1000, hour/7, hour/7, hour/7, hour/7, hour/7, hour/2, hour/2, hour, pick[int64](r, hour, 3*hour, 26*hour))
 			if w.Due(w.now) {
@@ -222,10 +238,12 @@ func TestAnySequence(t *testing.T) {
 				w.copied(t).admit(t, did)
 			}
 		}
+
 		if again := w.copied(t); again.Gini() != w.Gini() || again.dump(t) != w.dump(t) {
 			t.Fatalf("opened again, the market is another")
 		}
 	})
+
 	t.Log(did)
 	did.want(t, "market.Issue", "market.Reassess", "market.Buy", "market.Release", "market.Pay", "market.Grant", "epoch", "lapsed", "revoked",
 		"lifted", "lowered", "paid out", "newcomer issued", "newcomer bought", "predicted", string(market.ReasonGini), string(market.ReasonFloor))
@@ -255,7 +273,8 @@ func (w *world) step(t failer, did tally, actor market.Actor, action market.Acti
 		if sure {
 			did["predicted"]++
 			if predicted != refusal.Reason {
-				t.Fatalf("%+v by %q was refused for %s, by the rule it is %q", action, actor.Owner, refusal.Reason, predicted)
+				t.Fatalf("%+v by %q was refused for %s, by the rule it is %q",
+					action, actor.Owner, refusal.Reason, predicted)
 			}
 		}
 	}
@@ -266,6 +285,7 @@ func (w *world) settle(t failer, did tally) {
 	if err != nil {
 		t.Fatalf("epoch: %v", err)
 	}
+
 	w.check(t)
 	least := int64(market.ValueMax)
 	for _, h := range w.holders(t) {
@@ -273,9 +293,12 @@ func (w *world) settle(t failer, did tally) {
 			least = min(least, h.Value)
 		}
 	}
+
 	if g := w.Gini(); g.Exceeds(market.GiniLimitPercent) || g.Holders() > 0 && 4*least*g.Holders() < g.Total() {
-		t.Fatalf("after an epoch the Gini is %v, and the least of %d holders declares %d of %d: %+v", g.Float64(), g.Holders(), least, g.Total(), s)
+		t.Fatalf("after an epoch the Gini is %v, and the least of %d holders declares %d of %d: %+v",
+			g.Float64(), g.Holders(), least, g.Total(), s)
 	}
+
 	did["epoch"]++
 	did["lapsed"] += int(s.Lapsed)
 	did["revoked"] += int(s.Revoked)
@@ -293,6 +316,7 @@ func (w *world) admit(t failer, did tally) {
 	if w.Head().Treasury < 1000*credit {
 		return
 	}
+
 	enter := func(w *world, action market.Action) error {
 		if _, err := w.Apply(w.now, market.Actor{}, market.Grant{To: "newcomer", Amount: 1000 * credit}); err != nil {
 			return err
@@ -301,17 +325,20 @@ func (w *world) admit(t failer, did tally) {
 		w.check(t)
 		return err
 	}
+
 	for _, price := range []int64{least, sure, least + (sure-least)/2} {
 		if err := enter(w.copied(t), market.Issue{Resource: market.Storage, Quantity: 1, Price: price}); err != nil {
 			t.Fatalf("a newcomer that declares %d, from %d to %d: %v", price, least, sure, err)
 		}
 		did["newcomer issued"]++
 	}
+
 	g := w.Gini()
 	for _, h := range w.holders(t) {
 		if h.Balance < h.Value/10 {
 			continue // it may be about to lose its licenses
 		}
+
 		total, valid := g.Total(), []market.License{}
 		for _, n := range h.Licenses {
 			if l, _, _ := w.License(n); l.LapsesMillis() > w.now {
@@ -320,15 +347,18 @@ func (w *world) admit(t failer, did tally) {
 				total -= l.Price // a purchase removes the seller's lapsed licenses
 			}
 		}
+
 		for _, l := range valid {
 			if l.Price > 1000*credit {
 				continue
 			}
+
 			// Declare at most the mean of the other holders, after the purchase.
 			others := g.Holders()
 			if len(valid) == 1 {
 				others--
 			}
+
 			price := int64(credit)
 			if others > 0 {
 				price = max(price, (total-l.Price)/others)
@@ -336,6 +366,7 @@ func (w *world) admit(t failer, did tally) {
 			if err := enter(w.copied(t), market.Buy{License: l.Number, Limit: l.Price, Price: price}); err != nil {
 				t.Fatalf("a newcomer that buys license %d for %d and declares %d: %v", l.Number, l.Price, price, err)
 			}
+
 			did["newcomer bought"]++
 		}
 	}
@@ -353,11 +384,13 @@ func FuzzSteps(f *testing.F) {
 			if steps[4]&1 == 1 {
 				amount *= credit / 16
 			}
+
 			license := int64(steps[2])
 			w.now += int64(steps[5]) * int64(steps[5]) * 2000
 			if w.Due(w.now) {
 				w.settle(t, tally{})
 			}
+
 			action := [...]market.Action{
 				market.Issue{Resource: market.Resource(steps[2] % 8), Quantity: int64(steps[2]), Price: amount},
 				market.Reassess{License: license, Price: amount},
@@ -366,6 +399,7 @@ func FuzzSteps(f *testing.F) {
 				market.Pay{To: other, Amount: amount},
 				market.Grant{To: other, Amount: amount * 16},
 			}[steps[0]%6]
+
 			var refusal *market.RefusedError
 			if _, err := w.Apply(w.now, by(owner), action); err != nil && !errors.As(err, &refusal) {
 				t.Fatalf("%+v: %v", action, err)

@@ -47,7 +47,8 @@ func (l *License) inRange() bool {
 // LapsesMillis returns the log time at which the license lapses unless it is reassessed.
 func (l *License) LapsesMillis() int64 { return l.DeclaredMillis + LapseMillis }
 
-// Store keeps the records of one market. Only the Market may change them. Neither side may change a slice after passing it on.
+// Store keeps the records of one market. Only the Market may change them. Neither side may change a slice after passing
+// it on.
 type Store interface {
 	// Head returns the head, and false if the market has not been founded.
 	Head() (Head, bool, error)

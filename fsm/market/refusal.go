@@ -7,7 +7,8 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Reason says why a step was refused. It is a token and not a sentence, because it is in the ledger and other regions compute it again.
+// Reason says why a step was refused. It is a token and not a sentence, because it is in the ledger and other regions
+// compute it again.
 type Reason string
 
 // The reasons.
@@ -43,28 +44,64 @@ var refusals = map[Reason]struct {
 	code     pci.Code
 	sentence string
 }{
-	ReasonIhsan:            {pci.RejectIhsanBelowMin, fmt.Sprintf("This action needs an ihsan_score of at least %v.", IhsanMin)},
-	ReasonGini:             {pci.RejectADLGiniExceeded, "Your declared value would be above the mean and add too much inequality; declare less, or wait until others hold more."},
-	ReasonConservation:     {pci.RejectADLConservation, "Credits would be created or destroyed; this is a fault of the node, so tell an operator."},
-	ReasonBalance:          {pci.RejectADLNegativeHolding, "The account does not hold enough credits after tax; pay less, or get credits first."},
-	ReasonTreasury:         {pci.RejectADLNegativeHolding, "The treasury does not hold that much; grant less."},
-	ReasonPriceDust:        {pci.RejectADLDustAmount, "A price must be at least one credit (1000000 micro-credits)."},
-	ReasonPaymentDust:      {pci.RejectADLDustAmount, "A payment must be at least one credit (1000000 micro-credits)."},
-	ReasonFloor:            {pci.RejectADLDustAmount, "Your declared value must be at least a quarter of the mean; declare more."},
-	ReasonOwner:            {pci.RejectADLInvalidTx, fmt.Sprintf("The name of an owner must have 1 to %d bytes.", OwnerBytesMax)},
-	ReasonResource:         {pci.RejectADLInvalidTx, "There is no such resource; choose cpu, gpu, memory, storage, bandwidth, inference or consensus."},
-	ReasonQuantity:         {pci.RejectADLInvalidTx, fmt.Sprintf("A license must be for 1 to %d units.", QuantityMax)},
-	ReasonPrice:            {pci.RejectADLInvalidTx, fmt.Sprintf("A price must be at most %d micro-credits.", int64(ValueMax))},
-	ReasonSoldOut:          {pci.RejectADLInvalidTx, "The market has fewer units left; ask for fewer, or buy a license from its holder."},
-	ReasonLicenseUnknown:   {pci.RejectADLInvalidTx, "The license does not exist, has lapsed or was revoked."},
-	ReasonNotHolder:        {pci.RejectADLInvalidTx, "Only the holder of a license can do this."},
-	ReasonOwnLicense:       {pci.RejectADLInvalidTx, "You hold this license already; reassess it to change its price."},
-	ReasonPriceRose:        {pci.RejectADLInvalidTx, "The declared price is above your limit; look it up again and raise the limit."},
-	ReasonValueMax:         {pci.RejectADLInvalidTx, fmt.Sprintf("The prices of a holder may sum to at most %d micro-credits; declare less.", int64(ValueMax))},
-	ReasonLicensesMax:      {pci.RejectADLInvalidTx, fmt.Sprintf("A holder may have at most %d licenses; release one, or get fewer and larger ones.", LicensesMax)},
-	ReasonHoldersMax:       {pci.RejectADLInvalidTx, fmt.Sprintf("The market already has %d holders, the maximum; wait until one leaves.", HoldersMax)},
-	ReasonLicensesTotalMax: {pci.RejectADLInvalidTx, fmt.Sprintf("The market already has %d licenses, the maximum; buy one from its holder.", LicensesTotalMax)},
-	ReasonOwnAccount:       {pci.RejectADLInvalidTx, "You cannot pay yourself."},
+	ReasonIhsan: {
+		pci.RejectIhsanBelowMin, fmt.Sprintf("This action needs an ihsan_score of at least %v.", IhsanMin),
+	},
+	ReasonGini: {
+		pci.RejectADLGiniExceeded,
+		"Your declared value would be above the mean and add too much inequality; declare less, or wait until others hold more.",
+	},
+	ReasonConservation: {
+		pci.RejectADLConservation,
+		"Credits would be created or destroyed; this is a fault of the node, so tell an operator.",
+	},
+	ReasonBalance: {
+		pci.RejectADLNegativeHolding,
+		"The account does not hold enough credits after tax; pay less, or get credits first.",
+	},
+	ReasonTreasury:    {pci.RejectADLNegativeHolding, "The treasury does not hold that much; grant less."},
+	ReasonPriceDust:   {pci.RejectADLDustAmount, "A price must be at least one credit (1000000 micro-credits)."},
+	ReasonPaymentDust: {pci.RejectADLDustAmount, "A payment must be at least one credit (1000000 micro-credits)."},
+	ReasonFloor: {
+		pci.RejectADLDustAmount, "Your declared value must be at least a quarter of the mean; declare more.",
+	},
+	ReasonOwner: {
+		pci.RejectADLInvalidTx, fmt.Sprintf("The name of an owner must have 1 to %d bytes.", OwnerBytesMax),
+	},
+	ReasonResource: {
+		pci.RejectADLInvalidTx,
+		"There is no such resource; choose cpu, gpu, memory, storage, bandwidth, inference or consensus.",
+	},
+	ReasonQuantity: {pci.RejectADLInvalidTx, fmt.Sprintf("A license must be for 1 to %d units.", QuantityMax)},
+	ReasonPrice: {
+		pci.RejectADLInvalidTx, fmt.Sprintf("A price must be at most %d micro-credits.", int64(ValueMax)),
+	},
+	ReasonSoldOut: {
+		pci.RejectADLInvalidTx, "The market has fewer units left; ask for fewer, or buy a license from its holder.",
+	},
+	ReasonLicenseUnknown: {pci.RejectADLInvalidTx, "The license does not exist, has lapsed or was revoked."},
+	ReasonNotHolder:      {pci.RejectADLInvalidTx, "Only the holder of a license can do this."},
+	ReasonOwnLicense:     {pci.RejectADLInvalidTx, "You hold this license already; reassess it to change its price."},
+	ReasonPriceRose: {
+		pci.RejectADLInvalidTx, "The declared price is above your limit; look it up again and raise the limit.",
+	},
+	ReasonValueMax: {
+		pci.RejectADLInvalidTx,
+		fmt.Sprintf("The prices of a holder may sum to at most %d micro-credits; declare less.", int64(ValueMax)),
+	},
+	ReasonLicensesMax: {
+		pci.RejectADLInvalidTx,
+		fmt.Sprintf("A holder may have at most %d licenses; release one, or get fewer and larger ones.", LicensesMax),
+	},
+	ReasonHoldersMax: {
+		pci.RejectADLInvalidTx,
+		fmt.Sprintf("The market already has %d holders, the maximum; wait until one leaves.", HoldersMax),
+	},
+	ReasonLicensesTotalMax: {
+		pci.RejectADLInvalidTx,
+		fmt.Sprintf("The market already has %d licenses, the maximum; buy one from its holder.", LicensesTotalMax),
+	},
+	ReasonOwnAccount: {pci.RejectADLInvalidTx, "You cannot pay yourself."},
 }
 
 // Code returns the reject code of the reason, or [pci.RejectInternalError] for an unknown one.
@@ -73,10 +110,11 @@ func (r Reason) Code() pci.Code { return cmp.Or(refusals[r].code, pci.RejectInte
 // Sentence explains the reason and says what to do. It is empty for an unknown reason.
 func (r Reason) Sentence() string { return refusals[r].sentence }
 
-// Comparison returns a sentence with the value and the limit of a [RefusedError]. Both are micro-credits, except for units in
-// [ReasonSoldOut] and millionths in [ReasonGini].
+// Comparison returns a sentence with the value and the limit of a [RefusedError]. Both are micro-credits, except for
+// units in [ReasonSoldOut] and millionths in [ReasonGini].
 func (r Reason) Comparison(value, limit int64) string {
-	v, l := FormatCredits(value), FormatCredits(limit)
+	v := FormatCredits(value)
+	l := FormatCredits(limit)
 	switch r {
 	case ReasonGini:
 		return fmt.Sprintf("The Gini coefficient would be %s, and the limit is %s.", v, l)
@@ -94,7 +132,8 @@ func (r Reason) Comparison(value, limit int64) string {
 // RefusedError is the error of a step that the market refuses. The step has changed nothing.
 type RefusedError struct {
 	Reason Reason
-	// Value and Limit are set if an amount was beyond a limit that depends on the market's state. [Reason.Comparison] gives their units.
+	// Value and Limit are set if an amount was beyond a limit that depends on the market's state. [Reason.Comparison]
+	// gives their units.
 	Value, Limit int64
 }
 

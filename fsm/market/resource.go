@@ -19,8 +19,10 @@ const (
 )
 
 //nolint:gochecknoglobals // constant
-var resources = enum.Names[Resource]{Kind: "resource", List: []string{CPU: "cpu", GPU: "gpu", Memory: "memory", Storage: "storage",
-	Bandwidth: "bandwidth", Inference: "inference", Consensus: "consensus"}}
+var resources = enum.Names[Resource]{Kind: "resource", List: []string{
+	CPU: "cpu", GPU: "gpu", Memory: "memory", Storage: "storage",
+	Bandwidth: "bandwidth", Inference: "inference", Consensus: "consensus",
+}}
 
 func (r Resource) String() string { return resources.String(r) }
 

@@ -35,7 +35,8 @@ const (
 
 // Limits. They keep sums of values below 62 bits, and the terms of the Gini coefficient below 128 bits.
 const (
-	// ValueMax is the highest total value that a holder may declare, and the highest price of a unit: about 4.4 million credits.
+	// ValueMax is the highest total value that a holder may declare, and the highest price of a unit: about 4.4 million
+	// credits.
 	ValueMax = 1 << 42
 	// HoldersMax is the most owners that may hold licenses.
 	HoldersMax = 1 << 17
@@ -71,6 +72,7 @@ func (r Rules) Check() error {
 	if r.Supply < 0 || r.Supply > SupplyMax {
 		return fmt.Errorf("%w: Supply is %d, want 0 to %d", ErrRules, r.Supply, int64(SupplyMax))
 	}
+
 	for i := range ResourceCount {
 		if p := r.UnitPrice[i]; p < 0 || p > ValueMax {
 			return fmt.Errorf("%w: UnitPrice of %v is %d, want 0 to %d", ErrRules, i, p, int64(ValueMax))
@@ -79,5 +81,6 @@ func (r Rules) Check() error {
 			return fmt.Errorf("%w: Capacity of %v is %d, want 0 to %d", ErrRules, i, c, int64(CapacityMax))
 		}
 	}
+
 	return nil
 }

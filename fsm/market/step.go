@@ -7,7 +7,8 @@ import (
 	"slices"
 )
 
-// step collects the changes of one action or epoch. Nothing is written before commit, so a refused step is simply dropped.
+// step collects the changes of one action or epoch. Nothing is written before commit, so a refused step is simply
+// dropped.
 type step struct {
 	m        *Market
 	now      int64
@@ -57,6 +58,7 @@ func (s *step) load(owner string) (*account, error) {
 			return a, nil
 		}
 	}
+
 	h, found, err := s.m.store.Holder(owner)
 	if err != nil {
 		return nil, fmt.Errorf("market: read holder %q: %w", owner, err)
@@ -71,10 +73,12 @@ func (s *step) add(h Holder, existed bool) (*account, error) {
 	if h.TaxedMillis < 0 || h.TaxedMillis > timeMillisMax || h.Balance < 0 || h.Balance > SupplyMax || len(h.Licenses) > LicensesMax {
 		return nil, fmt.Errorf("%w: holder %q is %+v", ErrRecords, h.Owner, h)
 	}
+
 	a := &account{holder: h, was: h, existed: existed, counted: h.declared()}
 	if len(h.Licenses) > 0 {
 		a.licenses = make([]License, len(h.Licenses), len(h.Licenses)+1)
 	}
+
 	for i, number := range h.Licenses {
 		l, found, err := s.license(number)
 		if err != nil {
@@ -85,6 +89,7 @@ func (s *step) add(h Holder, existed bool) (*account, error) {
 		}
 		a.licenses[i] = l
 	}
+
 	s.accounts = append(s.accounts, a)
 	return a, nil
 }
@@ -93,7 +98,9 @@ func (s *step) license(number int64) (License, bool, error) {
 	if s.all == nil {
 		return s.m.store.License(number)
 	}
-	at, found := slices.BinarySearchFunc(s.all, number, func(l License, number int64) int { return cmp.Compare(l.Number, number) })
+	at, found := slices.BinarySearchFunc(s.all, number, func(l License, number int64) int {
+		return cmp.Compare(l.Number, number)
+	})
 	if !found {
 		return License{}, false, nil
 	}
@@ -110,6 +117,7 @@ func (s *step) loadAll() error {
 	if err != nil {
 		return fmt.Errorf("market: read the licenses: %w", err)
 	}
+
 	err = s.m.store.Holders(func(h Holder) error {
 		if len(h.Licenses) == 0 {
 			return nil
@@ -134,8 +142,9 @@ func tax(price, millis int64) int64 {
 	return int64(quotient) //nolint:gosec // at most the tax on ValueMax for a day
 }
 
-// settle collects an account's tax up to now, oldest license first, and removes licenses that have lapsed or whose tax cannot be paid.
-// Every step settles the accounts that it spends from, so that nobody spends credits that are due as tax.
+// settle collects an account's tax up to now, oldest license first, and removes licenses that have lapsed or whose tax
+// cannot be paid. Every step settles the accounts that it spends from, so that nobody spends credits that are due as
+// tax.
 func (s *step) settle(a *account) {
 	kept := make([]License, 0, len(a.licenses)+1)
 	for _, l := range a.licenses {
@@ -155,6 +164,7 @@ func (s *step) settle(a *account) {
 			kept = append(kept, l)
 		}
 	}
+
 	a.licenses = kept
 	a.holder.TaxedMillis = s.now
 	a.updateRecord()
@@ -189,9 +199,12 @@ func (s *step) give(a *account, l License) {
 	if i := a.find(l.Number); i >= 0 {
 		a.licenses[i] = l
 	} else {
-		at, _ := slices.BinarySearchFunc(a.licenses, l.Number, func(have License, number int64) int { return cmp.Compare(have.Number, number) })
+		at, _ := slices.BinarySearchFunc(a.licenses, l.Number, func(have License, number int64) int {
+			return cmp.Compare(have.Number, number)
+		})
 		a.licenses = slices.Insert(a.licenses, at, l)
 	}
+
 	a.updateRecord()
 }
 
@@ -225,6 +238,7 @@ func (m *Market) countValue(a *account, value int64) error {
 	if value != noValue {
 		m.values.insert(value)
 	}
+
 	a.counted = value
 	return nil
 }
@@ -248,11 +262,13 @@ func (s *step) commit() error {
 			return s.m.breaks(fmt.Errorf("market: write license %d: %w", w.license.Number, err))
 		}
 	}
+
 	for _, a := range s.accounts {
 		if err := s.m.keep(a); err != nil {
 			return s.m.breaks(fmt.Errorf("market: write holder %q: %w", a.holder.Owner, err))
 		}
 	}
+
 	s.m.head = s.head
 	return s.m.putHead()
 }

@@ -21,7 +21,8 @@ type failing struct {
 }
 
 func (f *failing) use() error {
-	if f.left--; f.left < 0 {
+	f.left--
+	if f.left < 0 {
 		return errDisk
 	}
 	return nil
@@ -80,14 +81,15 @@ func (f *failing) DeleteLicense(number int64) error {
 	return errors.Join(f.use(), f.Store.DeleteLicense(number))
 }
 
-// TestEveryCallOfTheStoreMayFail repeats a few steps and lets another call of the store fail each time. The error must be
-// returned, and a market that may have written half a step must refuse further ones.
+// TestEveryCallOfTheStoreMayFail repeats a few steps and lets another call of the store fail each time. The error must
+// be returned, and a market that may have written half a step must refuse further ones.
 func TestEveryCallOfTheStoreMayFail(t *testing.T) {
 	story := func(store market.Store) (*market.Market, error) {
 		m, err := market.Bootstrap(store, plenty(), start)
 		if err != nil {
 			return nil, err
 		}
+
 		steps := []struct {
 			owner  string
 			action market.Action
@@ -100,11 +102,13 @@ func TestEveryCallOfTheStoreMayFail(t *testing.T) {
 			{"ben", market.Release{License: 0}},
 			{"ben", market.Pay{To: "ann", Amount: 40 * credit}},
 		}
+
 		for _, s := range steps {
 			if _, err := m.Apply(start, by(s.owner), s.action); err != nil {
 				return m, err
 			}
 		}
+
 		if _, err := m.Units(start, "ann", market.CPU); err != nil {
 			return m, err
 		}
@@ -114,9 +118,11 @@ func TestEveryCallOfTheStoreMayFail(t *testing.T) {
 		if _, err := m.Epoch(start + hour); err != nil {
 			return m, err
 		}
+
 		err = m.Audit()
 		return m, err
 	}
+
 	failures, broken := 0, 0
 	for calls := 0; ; calls++ {
 		store := &failing{Store: market.NewInMemory(), left: calls}
@@ -127,18 +133,22 @@ func TestEveryCallOfTheStoreMayFail(t *testing.T) {
 			}
 			break
 		}
+
 		if !errors.Is(err, errDisk) {
 			t.Fatalf("call %d fails: %v", calls, err)
 		}
+
 		failures++
 		if m == nil {
 			continue
 		}
+
 		store.left = 1000
 		if _, err := m.Apply(start+hour-1, by("ann"), market.Pay{To: "cid", Amount: credit}); errors.Is(err, errDisk) {
 			broken++
 		}
 	}
+
 	if failures < 30 || broken < 10 {
 		t.Errorf("%d calls failed, after %d the market had to be opened again", failures, broken)
 	}
@@ -158,15 +168,18 @@ func TestOpenRefuses(t *testing.T) {
 	if _, err := market.Bootstrap(store, plenty(), start); !errors.Is(err, market.ErrBootstrapped) {
 		t.Errorf("founded twice: %v", err)
 	}
+
 	put := func(err error) {
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	put(store.PutHolder(market.Holder{Owner: "ann", Value: credit - 1, Licenses: []int64{0}}))
 	if _, err := market.Open(store, plenty()); !errors.Is(err, market.ErrRecords) {
 		t.Errorf("a holder below one credit: %v", err)
 	}
+
 	put(store.PutHolder(market.Holder{Owner: "ann", Value: credit, Licenses: []int64{0}}))
 	m, err := market.Open(store, plenty())
 	if err != nil {
@@ -178,15 +191,24 @@ func TestOpenRefuses(t *testing.T) {
 	if _, err := m.Apply(start, by("ann"), market.Pay{To: "ben", Amount: credit}); !errors.Is(err, market.ErrRecords) {
 		t.Errorf("a license that is not there, in a step: %v", err)
 	}
+
 	put(store.PutHead(market.Head{}))
 	if _, err := market.Open(store, plenty()); !errors.Is(err, market.ErrRecords) {
 		t.Errorf("a head without resources: %v", err)
 	}
 }
 
-// TestDamagedRecordsAreNotCountedWith checks that Audit and every step that reads a record out of range return an error.
+// TestDamagedRecordsAreNotCountedWith checks that Audit and every step that reads a record out of range return an
+// error.
 func TestDamagedRecordsAreNotCountedWith(t *testing.T) {
-	holder := market.Holder{Owner: "ann", Balance: 100 * credit, Value: 5 * credit, TaxedMillis: start, Licenses: []int64{0}}
+	holder := market.Holder{
+		Owner:       "ann",
+		Balance:     100 * credit,
+		Value:       5 * credit,
+		TaxedMillis: start,
+		Licenses:    []int64{0},
+	}
+
 	license := market.License{Owner: "ann", Quantity: 1, Price: 5 * credit, IssuedMillis: start, DeclaredMillis: start}
 	for name, damage := range map[string]func(*market.Holder, *market.License){
 		"no resource":         func(_ *market.Holder, l *market.License) { l.Resource = market.ResourceCount },
@@ -198,12 +220,22 @@ func TestDamagedRecordsAreNotCountedWith(t *testing.T) {
 		"taxed in no time":    func(h *market.Holder, _ *market.License) { h.TaxedMillis = math.MinInt64 },
 		"debts":               func(h *market.Holder, _ *market.License) { h.Balance = math.MinInt64 },
 	} {
-		store, h, l := market.NewInMemory(), holder, license
+		store := market.NewInMemory()
+		h := holder
+		l := license
 		damage(&h, &l)
-		head := market.Head{Supply: 100 * credit, StartMillis: start, TimeMillis: start, Next: 1, Licenses: 1, Issued: []int64{1, 0, 0, 0, 0, 0, 0}}
+		head := market.Head{
+			Supply:      100 * credit,
+			StartMillis: start,
+			TimeMillis:  start,
+			Next:        1,
+			Licenses:    1,
+			Issued:      []int64{1, 0, 0, 0, 0, 0, 0},
+		}
 		if err := errors.Join(store.PutHead(head), store.PutHolder(h), store.PutLicense(l)); err != nil {
 			t.Fatal(err)
 		}
+
 		open := func() *market.Market {
 			m, err := market.Open(store, plenty())
 			if err != nil {
@@ -211,6 +243,7 @@ func TestDamagedRecordsAreNotCountedWith(t *testing.T) {
 			}
 			return m
 		}
+
 		_, stepped := open().Apply(start+1, by("ann"), market.Release{})
 		_, settled := open().Epoch(start + hour)
 		_, used := open().Units(start+1, "ann", market.CPU)
@@ -219,6 +252,7 @@ func TestDamagedRecordsAreNotCountedWith(t *testing.T) {
 				t.Errorf("%s: %s: %v", name, what, err)
 			}
 		}
+
 		if err := open().Audit(); !errors.Is(err, market.ErrRecords) {
 			t.Errorf("%s: audit: %v", name, err)
 		}
@@ -228,21 +262,39 @@ func TestDamagedRecordsAreNotCountedWith(t *testing.T) {
 // TestWorkedExample checks the example in docs/reference/market.md.
 func TestWorkedExample(t *testing.T) {
 	store := market.NewInMemory()
-	head := market.Head{Supply: 400 * credit, StartMillis: start, TimeMillis: start, Next: 4, Licenses: 4, Issued: []int64{4, 0, 0, 0, 0, 0, 0}}
+	head := market.Head{
+		Supply:      400 * credit,
+		StartMillis: start,
+		TimeMillis:  start,
+		Next:        4,
+		Licenses:    4,
+		Issued:      []int64{4, 0, 0, 0, 0, 0, 0},
+	}
+
 	err := store.PutHead(head)
 	for i, price := range []int64{2 * credit, 10 * credit, 10 * credit, 60 * credit} {
 		n, owner := int64(i), string(rune('a'+i))
 		err = errors.Join(err,
 			store.PutHolder(market.Holder{Owner: owner, Balance: 100 * credit, Value: price, TaxedMillis: start, Licenses: []int64{n}}),
-			store.PutLicense(market.License{Number: n, Owner: owner, Quantity: 1, Price: price, IssuedMillis: start, DeclaredMillis: start}))
+			store.PutLicense(market.License{
+				Number:         n,
+				Owner:          owner,
+				Quantity:       1,
+				Price:          price,
+				IssuedMillis:   start,
+				DeclaredMillis: start,
+			}))
 	}
+
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	m, err := market.Open(store, plenty())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	s := epoch(t, m, start+hour)
 	if s.Floor != 5333334 || s.Lifted != 1 || s.Cap != 32166668 || s.Lowered != 1 || s.Tax != 4100000 || s.Each != 1025000 {
 		t.Errorf("%+v", s)
@@ -267,6 +319,7 @@ func TestGolden(t *testing.T) {
 		owner := someOwner(r)
 		w.step(t, did, by(owner), someAction(r, w, owner))
 	}
+
 	did.want(t, "epoch", "market.Issue", "market.Buy", "market.Reassess", "revoked", "lifted", "lowered")
 	if sum := sha256.Sum256([]byte(fmt.Sprintf("%s%d", w.dump(t), w.Gini().Millionths()))); hex.EncodeToString(sum[:]) != goldenRecords {
 		t.Errorf("the records have hash %x, want %s", sum, goldenRecords)

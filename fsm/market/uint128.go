@@ -50,7 +50,8 @@ func (a uint128) big() *big.Int {
 
 // compareRatios compares a/b with c/d. b and d must not be 0.
 func compareRatios(a, b, c, d uint128) int {
-	left, right := new(big.Int).Mul(a.big(), d.big()), new(big.Int).Mul(c.big(), b.big())
+	left := new(big.Int).Mul(a.big(), d.big())
+	right := new(big.Int).Mul(c.big(), b.big())
 	return left.Cmp(right)
 }
 

@@ -8,8 +8,8 @@ import (
 // groupMax is the most values in a group. A market has at most some 500 groups then.
 const groupMax = 512
 
-// values holds the declared values in ascending order, and their Gini coefficient. They are in groups, so that a change moves only the
-// values of one group. The division into groups does not affect any result.
+// values holds the declared values in ascending order, and their Gini coefficient. They are in groups, so that a change
+// moves only the values of one group. The division into groups does not affect any result.
 type values struct {
 	groups []group // at least one; only the last may be empty
 	gini   Gini
@@ -33,9 +33,11 @@ func valuesOf(sorted []int64) values {
 	for _, x := range sorted {
 		t.gini.addLargest(x)
 	}
+
 	for part := range slices.Chunk(sorted, groupMax/2) { // leaves room for more
 		t.groups = append(t.groups, groupOf(part))
 	}
+
 	if len(t.groups) == 0 {
 		t.groups = []group{{}}
 	}
@@ -53,10 +55,12 @@ func (t *values) find(v int64) (in, at int, distance uint128) {
 		below += int64(len(t.groups[i].values))
 		sum += t.groups[i].sum
 	}
+
 	at, _ = slices.BinarySearch(t.groups[in].values, v)
 	for _, x := range t.groups[in].values[:at] {
 		sum += x
 	}
+
 	below += int64(at)
 	distance = product(unsigned(v), unsigned(below)).plus(uint128{lo: unsigned(t.gini.total - sum)})
 	return in, at, distance.minus(product(unsigned(v), unsigned(t.gini.holders-below)).plus(uint128{lo: unsigned(sum)}))
@@ -72,7 +76,8 @@ func (t *values) insert(v int64) {
 	g.values = slices.Insert(g.values, at, v)
 	g.sum += v
 	if len(g.values) > groupMax {
-		lower, upper := groupOf(g.values[:groupMax/2]), groupOf(g.values[groupMax/2:])
+		lower := groupOf(g.values[:groupMax/2])
+		upper := groupOf(g.values[groupMax/2:])
 		t.groups = slices.Replace(t.groups, in, in+1, lower, upper)
 	}
 }

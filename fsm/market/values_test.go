@@ -30,6 +30,7 @@ func checkGroups(t interface{ Fatalf(string, ...any) }, o *values) int {
 		}
 		all = append(all, g.values...)
 	}
+
 	if !slices.IsSorted(all) || int64(len(all)) != o.gini.holders {
 		t.Fatalf("%d values for %d holders, sorted %t", len(all), o.gini.holders, slices.IsSorted(all))
 	}
@@ -49,6 +50,7 @@ func TestGiniFollowsTheDefinition(t *testing.T) {
 		for range size {
 			values = append(values, r.Int64N(largest+1))
 		}
+
 		slices.Sort(values)
 		o := valuesOf(values)
 		for range 300 {
@@ -64,10 +66,12 @@ func TestGiniFollowsTheDefinition(t *testing.T) {
 				o.insert(v)
 				values = append(values, v)
 			}
+
 			if size <= 60 && o.gini != dumbGini(values) {
 				t.Fatalf("of %d values: %+v, by the definition %+v", len(values), o.gini, dumbGini(values))
 			}
 		}
+
 		checkGroups(t, &o)
 		if o.remove(largest + 1) {
 			t.Fatal("removed what is not there")
@@ -76,6 +80,7 @@ func TestGiniFollowsTheDefinition(t *testing.T) {
 			t.Fatalf("GiniOf: %+v, %v; the values say %+v, the definition %+v", g, err, o.gini, dumbGini(values))
 		}
 	})
+
 	if most <= groupMax {
 		t.Errorf("never more than %d values", most)
 	}
@@ -92,9 +97,11 @@ func TestManyValues(t *testing.T) {
 		values[i] = r.Int64N(ValueMax)
 		o.insert(values[i])
 	}
+
 	if groups := checkGroups(t, &o); groups > 2*n/groupMax+1 {
 		t.Errorf("%d groups for %d values", groups, n)
 	}
+
 	r.Shuffle(n, func(i, j int) { values[i], values[j] = values[j], values[i] })
 	for len(values) > 100 {
 		if !o.remove(values[len(values)-1]) {
@@ -102,15 +109,18 @@ func TestManyValues(t *testing.T) {
 		}
 		values = values[:len(values)-1]
 	}
+
 	if groups := checkGroups(t, &o); groups > len(values) {
 		t.Errorf("%d groups for %d values", groups, len(values))
 	}
 	if g, err := GiniOf(values); err != nil || g != o.gini {
 		t.Errorf("%+v, %v; want %+v", o.gini, err, g)
 	}
+
 	for _, v := range values {
 		o.remove(v)
 	}
+
 	if o.gini != (Gini{}) || checkGroups(t, &o) != 1 {
 		t.Errorf("empty: %+v", o.gini)
 	}
@@ -125,15 +135,18 @@ func BenchmarkGini(b *testing.B) {
 			for i := range values {
 				values[i] = Credit + r.Int64N(ValueMax-Credit)
 			}
+
 			o := valuesOf(slices.Sorted(slices.Values(values)))
 			next := make([]int64, 1<<16)
 			for i := range next {
 				next[i] = Credit + r.Int64N(ValueMax-Credit)
 			}
+
 			which := make([]int, 1<<16)
 			for i := range which {
 				which[i] = r.IntN(n)
 			}
+
 			b.ReportAllocs()
 			var last Gini
 			i := 0
@@ -146,6 +159,7 @@ func BenchmarkGini(b *testing.B) {
 				last = o.gini
 				i++
 			}
+
 			if last.Holders() != int64(n) {
 				b.Fatal("holders are lost")
 			}

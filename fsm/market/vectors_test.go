@@ -15,6 +15,7 @@ func TestVectorsGini(t *testing.T) {
 			Gini   float64
 		}
 	}
+
 	vectors.Load(t, "gini.json", &file)
 	unequal := 0
 	for i, c := range file.Cases {
@@ -22,6 +23,7 @@ func TestVectorsGini(t *testing.T) {
 		for j, v := range c.Values {
 			values[j] = int64(math.Round(v * market.Credit))
 		}
+
 		g, err := market.GiniOf(values)
 		if err != nil || math.Abs(g.Float64()-c.Gini) > 1e-9 || math.Abs(float64(g.Millionths())-c.Gini*1e6) > 1 {
 			t.Errorf("case %d: %v or %d millionths (%v), want %v", i, g.Float64(), g.Millionths(), err, c.Gini)
@@ -30,6 +32,7 @@ func TestVectorsGini(t *testing.T) {
 			unequal++
 		}
 	}
+
 	if len(file.Cases) != 60 || unequal < 30 {
 		t.Errorf("%d cases, %d of them above 0", len(file.Cases), unequal)
 	}

@@ -1,7 +1,8 @@
-// Package memory has the form of the actions that store and forget a memory, and what a client must derive to get one approved.
+// Package memory has the form of the actions that store and forget a memory, and what a client must derive to get one
+// approved.
 //
-// A memory is an accepted memory.store, and its id is the digest of that proof. Its text is beside the ledger, where it can be erased.
-// The state machine and its clients share this package. It does no I/O.
+// A memory is an accepted memory.store, and its id is the digest of that proof. Its text is beside the ledger, where it
+// can be erased. The state machine and its clients share this package. It does no I/O.
 package memory
 
 import (
@@ -67,7 +68,8 @@ func CheckScope(scope string) error {
 	return fmt.Errorf("the scope %.40q must be person, project:ID or team:NAME, with 1 to %d letters, digits, '.', '_' and '-' of ASCII after the colon", scope, NameBytesMax)
 }
 
-// Effects returns the effects of storing a memory in a scope. The constitution's rules judge them, and an approval names them.
+// Effects returns the effects of storing a memory in a scope. The constitution's rules judge them, and an approval
+// names them.
 func Effects(scope string) []effect.Effect {
 	where := "project"
 	if scope == Person {
@@ -78,7 +80,8 @@ func Effects(scope string) []effect.Effect {
 	return []effect.Effect{{Does: "write", What: "memory", Where: where}}
 }
 
-// Store is payload.data of memory.store, without the region and the approval. Ids and digests have 64 hexadecimal digits.
+// Store is payload.data of memory.store, without the region and the approval. Ids and digests have 64 hexadecimal
+// digits.
 type Store struct {
 	Scope    string
 	Text     [sha256.Size]byte // see [detached.Text.Sum]
@@ -90,7 +93,9 @@ type Store struct {
 // Call returns the id that a person approves, and that data.approval then names. It covers every field.
 // So the approved proof must have the same text with the same salt as the one that waited.
 func (s *Store) Call() string {
-	return fmt.Sprintf("%x", sha256.Sum256(fmt.Appendf(nil, "bizra-memory-v1\n%s\n%x\n%s\n%s\n%d\n", s.Scope, s.Text, s.Replaces, strings.Join(s.Sources, ","), s.Until)))
+	return fmt.Sprintf("%x",
+		sha256.Sum256(fmt.Appendf(nil, "bizra-memory-v1\n%s\n%x\n%s\n%s\n%d\n",
+			s.Scope, s.Text, s.Replaces, strings.Join(s.Sources, ","), s.Until)))
 }
 
 // ReadStore reads the members of a [Store]. It reports faults to the object.
@@ -99,24 +104,29 @@ func ReadStore(o *pci.Object) Store {
 	if err := CheckScope(s.Scope); err != nil {
 		o.Fault("data.scope: %v", err)
 	}
+
 	text, _ := o.Any("text")
 	d, ok := detached.ParseDigest(text)
-	if s.Text = d.SHA256; !ok {
+	s.Text = d.SHA256
+	if !ok {
 		o.Fault("data.text must be the digest of a text beside the proof, because a text in the ledger could never be erased")
 	} else if d.Length > TextMax {
 		o.Fault("data.text has %d characters, and a memory has at most %d: shorten it, or store several", d.Length, TextMax)
 	}
+
 	if o.Has("replaces") {
 		s.Replaces = ReadID(o, "replaces")
 	}
 	if o.Has("sources") {
 		s.Sources = o.Texts("sources", SourcesMax, 64)
 	}
+
 	for i, source := range s.Sources {
 		if !isDigest(source) || slices.Contains(s.Sources[:i], source) {
 			o.Fault("data.sources must hold distinct digests of proofs, 64 lower-case hexadecimal digits each")
 		}
 	}
+
 	if o.Has("until") && s.Until <= 0 {
 		o.Fault("data.until must be a time in Unix milliseconds")
 	}

@@ -35,6 +35,7 @@ func TestConstantInputNearsItsLimit(t *testing.T) {
 		for _, v := range rapid.SliceOfN(rapid.Float64Range(0, 1), 0, 20).Draw(t, "history") {
 			mustObserve(t, &u, v)
 		}
+
 		v := rapid.Float64Range(0, 1).Draw(t, "v")
 		limit := target(c, slices.Repeat([]float64{v}, c.Window))
 		for k := 1; k <= 60; k++ {
@@ -62,7 +63,8 @@ func TestConstantInputConverges(t *testing.T) {
 	})
 }
 
-// N5 and N6: with a fair coin as input, belief keeps scattering, but its mean is within ε of μ after 2w/ε² observations.
+// N5 and N6: with a fair coin as input, belief keeps scattering, but its mean is within ε of μ after 2w/ε²
+// observations.
 func TestNoisyInputConvergesOnlyInTheMean(t *testing.T) {
 	const w, runs = WindowDefault, 50
 	mu := 0.0
@@ -73,6 +75,7 @@ func TestNoisyInputConvergesOnlyInTheMean(t *testing.T) {
 		}
 		mu += target(Config{}, window) / (1 << w)
 	}
+
 	floor := BetaDefault * (priorHigh - priorLow) / 2 / math.Sqrt(1-GammaDefault*GammaDefault)
 	coin := rand.New(rand.NewPCG(1, 2))
 	for _, epsilon := range []float64{0.1, 0.05} {
@@ -87,8 +90,10 @@ func TestNoisyInputConvergesOnlyInTheMean(t *testing.T) {
 			}
 			ofMean += mean * mean / runs
 		}
+
 		ofMean, ofBelief = math.Sqrt(ofMean), math.Sqrt(ofBelief)
-		t.Logf("%v observations: the mean is %.4f from μ = %.4f, and a belief %.4f; the floor is %.4f", n, ofMean, mu, ofBelief, floor)
+		t.Logf("%v observations: the mean is %.4f from μ = %.4f, and a belief %.4f; the floor is %.4f",
+			n, ofMean, mu, ofBelief, floor)
 		if ofMean > epsilon || ofBelief < floor {
 			t.Errorf("want at most %v for the mean, and at least the floor for a belief", epsilon)
 		}

@@ -19,8 +19,9 @@ var decays = sync.OnceValue(func() *[decaySteps + 1]float64 {
 	return &table
 })
 
-// decay returns exp(−x) for x in [0, 1], with a relative error below 10⁻¹⁵. [exact.Exp] took half of the time of an observation. Here
-// a table gives the first five bits, and Taylor's series the rest, in pairs that a processor computes at the same time (Estrin's scheme).
+// decay returns exp(−x) for x in [0, 1], with a relative error below 10⁻¹⁵. [exact.Exp] took half of the time of an
+// observation. Here a table gives the first five bits, and Taylor's series the rest, in pairs that a processor computes
+// at the same time (Estrin's scheme).
 func decay(x float64) float64 {
 	i := int(exact.Mul(x, decaySteps)) //detlint:allow x is in [0, 1]
 	r := exact.Mul(float64(i), 1.0/decaySteps) - x

@@ -1,7 +1,8 @@
-// Package ntu implements the neural-tensor unit (NTU), which summarizes the recent observations of a session or an agent.
+// Package ntu implements the neural-tensor unit (NTU), which summarizes the recent observations of a session or an
+// agent.
 //
-// A [Unit] keeps the last w observations, each a number in [0, 1], and three numbers in [0, 1]: belief, entropy and potential. An
-// observation v enters the window first. Then:
+// A [Unit] keeps the last w observations, each a number in [0, 1], and three numbers in [0, 1]: belief, entropy and
+// potential. An observation v enters the window first. Then:
 //
 //	temporal  = 0.5                                      with a single observation
 //	          = 0.7·exp(−4·variance) + 0.3·|trend|       otherwise; population variance, and the mean of the
@@ -12,8 +13,10 @@
 //	            share p smoothed to (p + 1e-10/3)/(1 + 1e-10)
 //	potential = belief·(1 − entropy)
 //
-// Belief is high while observations are high, and steady or moving in one direction. Entropy is high while they scatter.
+// Belief is high while observations are high, and steady or moving in one direction. Entropy is high while they
+// scatter.
 //
-// Units are replicated state, so every processor must compute the same bits. The variance comes from exact integer sums, exp from package
-// exact, and entropy from a table. An observation allocates nothing and takes the same time for every window size.
+// Units are replicated state, so every processor must compute the same bits. The variance comes from exact integer
+// sums, exp from package exact, and entropy from a table. An observation allocates nothing and takes the same time for
+// every window size.
 package ntu

@@ -18,17 +18,19 @@ const (
 	valueBytes  = 8
 )
 
-// AppendBinary appends the unit's encoding, which has 35 + 8·[Unit.Count] bytes: the version (1), the window size and the count, followed by
-// α, β, γ, belief and the observations, oldest first, as big-endian IEEE 754 doubles. Entropy and potential follow from these. Units that
-// behave alike have the same encoding. The error is [ErrZero].
+// AppendBinary appends the unit's encoding, which has 35 + 8·[Unit.Count] bytes: the version (1), the window size and
+// the count, followed by α, β, γ, belief and the observations, oldest first, as big-endian IEEE 754 doubles. Entropy
+// and potential follow from these. Units that behave alike have the same encoding. The error is [ErrZero].
 func (u *Unit) AppendBinary(dst []byte) ([]byte, error) {
 	if u.window == 0 {
 		return dst, ErrZero
 	}
+
 	dst = append(dst, encodingVersion, u.window, u.count)
 	for _, f := range [...]float64{u.alpha, u.beta, u.gamma, u.state.Belief} {
 		dst = appendFloat(dst, f)
 	}
+
 	for i := range u.count {
 		dst = appendFloat(dst, u.at(i))
 	}
@@ -40,19 +42,24 @@ func (u *Unit) MarshalBinary() ([]byte, error) {
 	return u.AppendBinary(make([]byte, 0, headerBytes+int(u.count)*valueBytes))
 }
 
-// UnmarshalBinary decodes a unit. If b is not exactly the encoding of a unit, it returns [ErrFormat] and leaves u unchanged.
+// UnmarshalBinary decodes a unit. If b is not exactly the encoding of a unit, it returns [ErrFormat] and leaves u
+// unchanged.
 func (u *Unit) UnmarshalBinary(b []byte) error {
 	if len(b) < headerBytes || b[0] != encodingVersion {
 		return fmt.Errorf("%w: %d bytes do not start with a header of version %d", ErrFormat, len(b), encodingVersion)
 	}
-	window, count := b[1], b[2]
+
+	window := b[1]
+	count := b[2]
 	if window < 1 || window > WindowMax || count > window || len(b) != headerBytes+int(count)*valueBytes {
 		return fmt.Errorf("%w: %d bytes for %d observations in a window of %d", ErrFormat, len(b), count, window)
 	}
+
 	var head [4]float64
 	for i := range head {
 		head[i] = readFloat(b[3+i*8:])
 	}
+
 	r := Unit{alpha: head[0], beta: head[1], gamma: head[2], window: window}
 	belief := head[3]
 	switch {
@@ -61,6 +68,7 @@ func (u *Unit) UnmarshalBinary(b []byte) error {
 	case !inUnit(belief) || count == 0 && belief != beliefStart:
 		return fmt.Errorf("%w: belief %v after %d observations", ErrFormat, belief, count)
 	}
+
 	for at := headerBytes; at < len(b); at += valueBytes {
 		v := readFloat(b[at:])
 		if !inUnit(v) {
@@ -68,6 +76,7 @@ func (u *Unit) UnmarshalBinary(b []byte) error {
 		}
 		r.push(v)
 	}
+
 	r.settle(belief)
 	*u = r
 	return nil

@@ -6,8 +6,8 @@ import (
 	"github.com/bizra/bizra/fsm/exact"
 )
 
-// entropyTerms returns a table. Its element [n][c] is the contribution of a bin with c of n observations to the entropy: −p·log(p)/log(3) for
-// p = (c/n + 1e-10/3)/(1 + 1e-10).
+// entropyTerms returns a table. Its element [n][c] is the contribution of a bin with c of n observations to the
+// entropy: −p·log(p)/log(3) for p = (c/n + 1e-10/3)/(1 + 1e-10).
 //
 //nolint:gochecknoglobals // created once, then constant
 var entropyTerms = sync.OnceValue(func() *[ringPlaces][ringPlaces]float64 {

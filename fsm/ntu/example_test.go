@@ -13,13 +13,15 @@ func Example() {
 		fmt.Println(err)
 		return
 	}
+
 	for _, snr := range []float64{0.9, 0.92, 0.95, 0.97, 0.2, 0.1} {
 		state, err := unit.Observe(snr)
 		if err != nil {
 			fmt.Println(err)
 			return
 		}
-		fmt.Printf("%.2f: belief %.3f, entropy %.3f, potential %.3f\n", snr, state.Belief, state.Entropy, state.Potential)
+		fmt.Printf("%.2f: belief %.3f, entropy %.3f, potential %.3f\n",
+			snr, state.Belief, state.Entropy, state.Potential)
 	}
 	// Output:
 	// 0.90: belief 0.670, entropy 0.000, potential 0.670
@@ -37,17 +39,20 @@ func ExampleUnit_MarshalBinary() {
 		fmt.Println(err)
 		return
 	}
+
 	for _, v := range []float64{0.25, 0.5} {
 		if _, err := unit.Observe(v); err != nil {
 			fmt.Println(err)
 			return
 		}
 	}
+
 	b, err := unit.MarshalBinary()
 	if err != nil {
 		fmt.Println(err)
 		return
 	}
+
 	fmt.Println(len(b))
 	fmt.Printf("%x\n", b[35:])
 	var back ntu.Unit

@@ -10,8 +10,8 @@ import (
 	"github.com/bizra/bizra/fsm/ntu"
 )
 
-// goldenBits is the SHA-256 of 10,000 states and encoded units. It must be the same on every processor and for every GOARCH,
-// GOAMD64 and GOARM64.
+// goldenBits is the SHA-256 of 10,000 states and encoded units. It must be the same on every processor and for every
+// GOARCH, GOAMD64 and GOARM64.
 const goldenBits = "ec75efa2f16bc904327cb42bf76f8670d1ce72872a336f2753905ccbc0539e80"
 
 func TestGolden(t *testing.T) {
@@ -26,11 +26,13 @@ func TestGolden(t *testing.T) {
 		binary.BigEndian.PutUint64(b[:], math.Float64bits(f))
 		h.Write(b[:])
 	}
+
 	for i := range 200 {
 		u, err := ntu.New(ntu.Config{Window: 1 + i%ntu.WindowMax, Alpha: draw(), Beta: draw(), Gamma: draw()})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for range 50 {
 			s, err := u.Observe(float64(draw()*1.2) - 0.1)
 			if err != nil {
@@ -40,15 +42,18 @@ func TestGolden(t *testing.T) {
 			write(s.Entropy)
 			write(s.Potential)
 		}
+
 		b, err := u.MarshalBinary()
 		if err != nil {
 			t.Fatal(err)
 		}
 		h.Write(b)
 	}
+
 	for _, f := range ntu.DefaultChain().Stationary() {
 		write(f)
 	}
+
 	if got := hex.EncodeToString(h.Sum(nil)); got != goldenBits {
 		t.Errorf("results have hash %s, want %s", got, goldenBits)
 	}

@@ -1,7 +1,7 @@
 package ntu
 
-// Priors of observations below 0.33, below 0.67, and higher: the first components of (0.1, 0.2, 0.7), (0.4, 0.4, 0.2) and (0.8, 0.1, 0.1),
-// scaled to length 1.
+// Priors of observations below 0.33, below 0.67, and higher: the first components of (0.1, 0.2, 0.7), (0.4, 0.4, 0.2)
+// and (0.8, 0.1, 0.1), scaled to length 1.
 const (
 	priorLow    = 0.13608276348795437 // 0.1/√0.54
 	priorMedium = 0.6666666666666666  // 0.4/√0.36

@@ -39,7 +39,9 @@ func slow(c Config, seen []float64) State {
 	for i, v := range seen {
 		w := seen[max(0, i+1-c.Window) : i+1]
 		n := float64(len(w))
-		mean, variance, signs := 0.0, 0.0, 0.0
+		mean := 0.0
+		variance := 0.0
+		signs := 0.0
 		var bins [3]float64
 		for j, x := range w {
 			mean += x / n
@@ -48,13 +50,16 @@ func slow(c Config, seen []float64) State {
 				signs += math.Copysign(1, x-w[j-1])
 			}
 		}
+
 		for _, x := range w {
 			variance += (x - mean) * (x - mean) / n
 		}
+
 		temporal := 0.5
 		if len(w) > 1 {
 			temporal = 0.7*math.Exp(-4*variance) + 0.3*math.Abs(signs/(n-1))
 		}
+
 		s.Belief = (c.Alpha*temporal + c.Beta*prior(v) + c.Gamma*s.Belief) / total
 		s.Entropy = 0
 		for _, k := range bins {
@@ -63,6 +68,7 @@ func slow(c Config, seen []float64) State {
 		}
 		s.Potential = s.Belief * (1 - s.Entropy)
 	}
+
 	return s
 }
 
@@ -75,7 +81,9 @@ func TestAgainstPlainComputation(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		c := drawConfig(t)
 		u := mustNew(t, c)
-		value := rapid.OneOf(rapid.Float64Range(0, 1), rapid.SampledFrom([]float64{0, 1, 0.33, 0.67, 1.0 / 3, 2.0 / 3, 1e-300, 0.5}))
+		value := rapid.OneOf(rapid.Float64Range(0, 1), rapid.SampledFrom([]float64{
+			0, 1, 0.33, 0.67, 1.0 / 3, 2.0 / 3, 1e-300, 0.5,
+		}))
 		seen := rapid.SliceOfN(value, 1, 60).Draw(t, "seen")
 		for i, v := range seen {
 			got, err := u.Observe(v)
@@ -101,6 +109,7 @@ func TestStateStaysInCube(t *testing.T) {
 				}
 				continue
 			}
+
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -122,6 +131,7 @@ func TestSumsDoNotDrift(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		last := rapid.SliceOfN(value, window, window).Draw(t, "last")
 		fresh := mustNew(t, Config{Window: window})
 		for _, v := range last {
@@ -131,6 +141,7 @@ func TestSumsDoNotDrift(t *testing.T) {
 				}
 			}
 		}
+
 		if u.sum != fresh.sum || u.squaresHi != fresh.squaresHi || u.squaresLo != fresh.squaresLo || u.signs != fresh.signs || u.bins != fresh.bins {
 			t.Fatalf("%+v and %+v differ in what they keep of %v", u, fresh, last)
 		}
@@ -145,10 +156,12 @@ func TestBinaryRoundTrip(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		b, err := u.MarshalBinary()
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		var back Unit
 		if err := back.UnmarshalBinary(b); err != nil {
 			t.Fatal(err)
@@ -156,6 +169,7 @@ func TestBinaryRoundTrip(t *testing.T) {
 		if back.State() != u.State() {
 			t.Fatalf("state %+v came back as %+v", u.State(), back.State())
 		}
+
 		for range 2 * WindowMax {
 			v := rapid.Float64Range(0, 1).Draw(t, "then")
 			want, _ := u.Observe(v)
@@ -173,6 +187,7 @@ func TestResize(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	belief := u.State().Belief
 	for _, step := range []struct{ window, count int }{{12, 3}, {2, 2}, {5, 2}, {1, 1}, {1, 1}} {
 		if err := u.Resize(step.window); err != nil {
@@ -185,6 +200,7 @@ func TestResize(t *testing.T) {
 			t.Errorf("after Resize(%d) the newest is %v", step.window, last)
 		}
 	}
+
 	for _, window := range []int{-1, 0, WindowMax + 1, 257} {
 		if err := u.Resize(window); !errors.Is(err, ErrConfig) {
 			t.Errorf("Resize(%d) = %v", window, err)
@@ -196,14 +212,22 @@ func TestLimits(t *testing.T) {
 	if size := unsafe.Sizeof(Unit{}); size > 1024 {
 		t.Errorf("a unit takes %d bytes", size)
 	}
+
 	inf, nan := math.Inf(1), math.NaN()
 	for _, c := range []Config{
-		{Window: -1}, {Window: WindowMax + 1}, {Alpha: -1, Beta: 2}, {Alpha: nan}, {Beta: inf}, {Gamma: 2 * weightMax}, {Alpha: math.SmallestNonzeroFloat64, Beta: -0.1},
+		{Window: -1},
+		{Window: WindowMax + 1},
+		{Alpha: -1, Beta: 2},
+		{Alpha: nan},
+		{Beta: inf},
+		{Gamma: 2 * weightMax},
+		{Alpha: math.SmallestNonzeroFloat64, Beta: -0.1},
 	} {
 		if _, err := New(c); !errors.Is(err, ErrConfig) {
 			t.Errorf("New(%+v) = %v", c, err)
 		}
 	}
+
 	if _, err := New(Config{Window: WindowMax, Alpha: weightMax, Beta: weightMax, Gamma: weightMax}); err != nil {
 		t.Error(err)
 	}
@@ -262,6 +286,7 @@ func TestNoAllocation(t *testing.T) {
 		if _, err := u.Observe(v); err != nil {
 			t.Fatal(err)
 		}
+
 		b, err := u.AppendBinary(buffer)
 		if err != nil {
 			t.Fatal(err)
@@ -288,6 +313,7 @@ func FuzzUnmarshalBinary(f *testing.F) {
 			}
 		}
 	}
+
 	f.Add([]byte{encodingVersion, 1, 2})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		u := mustNew(t, Config{})
@@ -298,10 +324,12 @@ func FuzzUnmarshalBinary(f *testing.F) {
 			}
 			return
 		}
+
 		again, err := u.MarshalBinary()
 		if err != nil || string(again) != string(b) {
 			t.Fatalf("%x came back as %x, %v", b, again, err)
 		}
+
 		for range 2 * WindowMax {
 			s, err := u.Observe(0.4)
 			if err != nil || !inUnit(s.Belief) || !inUnit(s.Entropy) || !inUnit(s.Potential) {
@@ -316,16 +344,19 @@ func TestUnmarshalRefuses(t *testing.T) {
 	if _, err := u.Observe(0.5); err != nil {
 		t.Fatal(err)
 	}
+
 	good, err := u.MarshalBinary()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	put := func(at int, f float64) func([]byte) []byte {
 		return func(b []byte) []byte {
 			binary.BigEndian.PutUint64(b[at:], math.Float64bits(f))
 			return b
 		}
 	}
+
 	for name, change := range map[string]func([]byte) []byte{
 		"empty":          func([]byte) []byte { return nil },
 		"version":        func(b []byte) []byte { b[0] = 2; return b },
@@ -346,6 +377,7 @@ func TestUnmarshalRefuses(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+
 	fresh := mustNew(t, Config{})
 	b, err := fresh.MarshalBinary()
 	if err != nil {
@@ -378,6 +410,7 @@ func BenchmarkMarshal(b *testing.B) {
 			b.Fatal(err)
 		}
 	}
+
 	buffer := make([]byte, 0, headerBytes+WindowMax*valueBytes)
 	b.ReportAllocs()
 	for b.Loop() {

@@ -2,7 +2,8 @@ package ntu
 
 import "math"
 
-// The reference also has the following calculations, which the state machine does not need. The test vectors contain their results.
+// The reference also has the following calculations, which the state machine does not need. The test vectors contain
+// their results.
 
 // Convergence is the result of [Converge].
 type Convergence struct {
@@ -11,13 +12,14 @@ type Convergence struct {
 	State      State
 }
 
-// Converge repeats the observations with a new unit until one changes its belief by less than epsilon, or until iterationsMax. A constant
-// input always converges. Other inputs may lead to a cycle.
+// Converge repeats the observations with a new unit until one changes its belief by less than epsilon, or until
+// iterationsMax. A constant input always converges. Other inputs may lead to a cycle.
 func Converge(config Config, observations []float64, epsilon float64, iterationsMax int) (Convergence, error) {
 	u, err := New(config)
 	if err != nil {
 		return Convergence{}, err
 	}
+
 	for i := range iterationsMax {
 		before := u.state.Belief
 		if _, err := u.Observe(observations[i%len(observations)]); err != nil {
@@ -27,6 +29,7 @@ func Converge(config Config, observations []float64, epsilon float64, iterations
 			return Convergence{Converged: true, Iterations: i + 1, State: u.state}, nil
 		}
 	}
+
 	return Convergence{Iterations: iterationsMax, State: u.state}, nil
 }
 

@@ -16,7 +16,8 @@ const (
 	// WindowMax is the largest window.
 	WindowMax = 15
 
-	// The ring has one more place, so that the observation that leaves the window is still there when the new one enters.
+	// The ring has one more place, so that the observation that leaves the window is still there when the new one
+	// enters.
 	ringPlaces = WindowMax + 1
 	ringMask   = ringPlaces - 1
 
@@ -47,15 +48,17 @@ var (
 type Config struct {
 	// Window is the number of observations that count, 1 to [WindowMax]; default: [WindowDefault].
 	Window int
-	// Alpha, Beta and Gamma are the weights of the temporal score, the prior and the previous belief. They must not be negative and
-	// are divided by their sum. If all three are 0, the defaults apply.
+	// Alpha, Beta and Gamma are the weights of the temporal score, the prior and the previous belief. They must not be
+	// negative and are divided by their sum. If all three are 0, the defaults apply.
 	Alpha, Beta, Gamma float64
 }
 
 func (c Config) withDefaults() Config {
 	c.Window = cmp.Or(c.Window, WindowDefault)
 	if c.Alpha == 0 && c.Beta == 0 && c.Gamma == 0 {
-		c.Alpha, c.Beta, c.Gamma = AlphaDefault, BetaDefault, GammaDefault
+		c.Alpha = AlphaDefault
+		c.Beta = BetaDefault
+		c.Gamma = GammaDefault
 	}
 	return c
 }
@@ -64,6 +67,7 @@ func (c Config) validate() error {
 	if c.Window < 1 || c.Window > WindowMax {
 		return fmt.Errorf("%w: Window is %d, want 1 to %d", ErrConfig, c.Window, WindowMax)
 	}
+
 	for _, w := range [...]struct {
 		name  string
 		value float64
@@ -72,6 +76,7 @@ func (c Config) validate() error {
 			return fmt.Errorf("%w: %s is %v, want 0 to %v", ErrConfig, w.name, w.value, weightMax)
 		}
 	}
+
 	return nil
 }
 
@@ -92,8 +97,8 @@ type Unit struct {
 	count  uint8               // observations in the window
 	window uint8               // size of the window
 
-	// Sums over the window, so that a new observation takes O(1): the counts of the bins, the signs of successive differences, the
-	// observations in units of 2⁻⁵⁹, and their squares.
+	// Sums over the window, so that a new observation takes O(1): the counts of the bins, the signs of successive
+	// differences, the observations in units of 2⁻⁵⁹, and their squares.
 	bins      [3]uint8
 	signs     int8
 	sum       uint64
@@ -107,11 +112,13 @@ func New(config Config) (Unit, error) {
 	if err := c.validate(); err != nil {
 		return Unit{}, err
 	}
+
 	total := c.Alpha + c.Beta + c.Gamma
 	u := Unit{alpha: c.Alpha / total, beta: c.Beta / total, gamma: c.Gamma / total, window: uint8(c.Window)} //nolint:gosec // at most WindowMax
 	if !u.weighted() {
 		return Unit{}, fmt.Errorf("%w: weights %v, %v, %v have no usable sum", ErrConfig, c.Alpha, c.Beta, c.Gamma)
 	}
+
 	u.settle(beliefStart)
 	return u, nil
 }
@@ -127,8 +134,8 @@ func (u *Unit) State() State { return u.state }
 // Count returns the number of observations in the window.
 func (u *Unit) Count() int { return int(u.count) }
 
-// Observe adds an observation, limited to [0, 1], and returns the new state. The errors are [ErrNotFinite] and [ErrZero]; they leave the
-// unit unchanged.
+// Observe adds an observation, limited to [0, 1], and returns the new state. The errors are [ErrNotFinite] and
+// [ErrZero]; they leave the unit unchanged.
 func (u *Unit) Observe(v float64) (State, error) {
 	if v-v != 0 { // true for NaN and infinities
 		return u.state, ErrNotFinite
@@ -136,6 +143,7 @@ func (u *Unit) Observe(v float64) (State, error) {
 	if u.window == 0 {
 		return State{}, ErrZero
 	}
+
 	v = exact.Clamp01(v)
 	u.push(v)
 	belief := float64(u.alpha*u.temporal()) + float64(u.beta*prior(v)) + float64(u.gamma*u.state.Belief)
@@ -143,8 +151,8 @@ func (u *Unit) Observe(v float64) (State, error) {
 	return u.state, nil
 }
 
-// Resize changes the size of the window and drops the oldest observations if necessary. Belief stays the same; entropy and potential are
-// computed again. A session's budget determines the window of its unit.
+// Resize changes the size of the window and drops the oldest observations if necessary. Belief stays the same; entropy
+// and potential are computed again. A session's budget determines the window of its unit.
 func (u *Unit) Resize(window int) error {
 	if u.window == 0 {
 		return ErrZero
@@ -152,10 +160,12 @@ func (u *Unit) Resize(window int) error {
 	if err := (Config{Window: window}).validate(); err != nil {
 		return err
 	}
+
 	r := Unit{alpha: u.alpha, beta: u.beta, gamma: u.gamma, window: uint8(window)} //nolint:gosec // at most WindowMax
 	for i := range u.count {
 		r.push(u.at(i)) // drops the oldest ones
 	}
+
 	r.settle(u.state.Belief)
 	*u = r
 	return nil

@@ -32,6 +32,7 @@ func TestVectorsNTU(t *testing.T) {
 			}
 		}
 	}
+
 	vectors.Load(t, "ntu.json", &file)
 	steps := 0
 	for i, c := range file.Cases {
@@ -43,6 +44,7 @@ func TestVectorsNTU(t *testing.T) {
 		if len(c.Trace) != len(c.Observations) {
 			t.Fatalf("case %d has %d observations and %d states", i, len(c.Observations), len(c.Trace))
 		}
+
 		for j, v := range c.Observations {
 			steps++
 			got, err := u.Observe(v)
@@ -54,6 +56,7 @@ func TestVectorsNTU(t *testing.T) {
 				t.Errorf("case %d, observation %d: %+v, want %v", i, j, got, want)
 			}
 		}
+
 		want := c.Convergence
 		got, err := ntu.Converge(config, c.Observations, want.Epsilon, want.IterationsMax)
 		if err != nil {
@@ -63,6 +66,7 @@ func TestVectorsNTU(t *testing.T) {
 			t.Errorf("case %d converges as %+v, want %+v", i, got, want)
 		}
 	}
+
 	if len(file.Cases) != 60 || steps < 1000 {
 		t.Errorf("%d cases with %d observations were tried", len(file.Cases), steps)
 	}

@@ -30,10 +30,12 @@ func (p *Proof) Members(m *pci.Members) {
 	})
 	pci.Nullable(m, "budget", &p.Budget, (*Budget).members)
 	code := int64(p.Code)
-	if m.Int("code", &code); code < 0 || code > 104 {
+	m.Int("code", &code)
+	if code < 0 || code > 104 {
 		m.Fault("outcome.code %d is not a reject code", code)
 		code = 0
 	}
+
 	p.Code = pci.Code(code)
 	pci.Nullable(m, "fate", &p.Fate, scoreDecisionMembers)
 	m.Text("head", &p.Head, hashTextBytes)
@@ -66,11 +68,13 @@ func (b *Budget) members(m *pci.Members) {
 		m.Int("tokens", &b.Left.Tokens)
 		m.Int("tracks", &b.Left.Tracks)
 	})
+
 	pci.Nullable(m, "over", &b.Over, func(o *BudgetOver, m *pci.Members) {
 		m.Int("asked", &o.Asked)
 		m.Int("left", &o.Left)
 		m.Text("part", &o.Part, nameMax)
 	})
+
 	m.Token("task", &b.Task)
 	m.Token("tier", &b.Tier)
 }
@@ -104,6 +108,7 @@ func scoreDecisionMembers(v *fate.ScoreDecision, m *pci.Members) {
 		m.Bool("required", &g.Required)
 		m.Texts("words", &g.Words, fate.IntentBytesMax, 4*fate.IntentBytesMax)
 	})
+
 	m.Bool("passed", &v.Passed)
 	m.Object("scores", func(m *pci.Members) {
 		m.Float("accountability", &v.Scores.Accountability)
@@ -111,6 +116,7 @@ func scoreDecisionMembers(v *fate.ScoreDecision, m *pci.Members) {
 		m.Float("fidelity", &v.Scores.Fidelity)
 		m.Float("transparency", &v.Scores.Transparency)
 	})
+
 	m.Float("threshold", &v.Threshold)
 	m.Token("weakest", &v.Weakest)
 }

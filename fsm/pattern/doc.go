@@ -1,5 +1,5 @@
-// Package pattern defines patterns: observations that an agent shares with other regions. A pattern puts into words what
-// a neural-tensor unit (package ntu) has learned.
+// Package pattern defines patterns: observations that an agent shares with other regions. A pattern puts into words
+// what a neural-tensor unit (package ntu) has learned.
 //
 // A pattern is the payload.data of an envelope with the action pattern.elevate:
 //
@@ -20,8 +20,9 @@
 // only with the logarithm of n (J. Rissanen, Modeling by shortest data description, 1978). So repetition alone gives no
 // high impact, and a doubtful pattern keeps a low one. The agent signs these numbers, but nobody can verify them.
 //
-// Between federations, patterns travel in short lists ([Fit]), without these numbers. There they are ranked by the number of
-// children that report them.
+// Between federations, patterns travel in short lists ([Fit]), without these numbers. There they are ranked by the
+// number of children that report them.
 //
-// All functions are pure and give the same bits on every processor. The package verifies no signature and stores nothing.
+// All functions are pure and give the same bits on every processor. The package verifies no signature and stores
+// nothing.
 package pattern

@@ -40,12 +40,17 @@ func Fit(items []Item) (list []Item) {
 		if len(list) == ListMax {
 			break
 		}
+
 		valid := x.Name != "" && len(x.Name) <= NameBytesMax && x.Statement != "" && len(x.Statement) <= StatementBytesMax && x.Children >= 0 && x.Children <= ChildrenMax
-		repeated := slices.ContainsFunc(list, func(y Item) bool { return x.Name == y.Name && x.Statement == y.Statement })
+		repeated := slices.ContainsFunc(list, func(y Item) bool {
+			return x.Name == y.Name && x.Statement == y.Statement
+		})
 		if size := len(quoted(x.Name, x.Statement)); valid && !repeated && size <= room {
-			list, room = append(list, x), room-size
+			list = append(list, x)
+			room -= size
 		}
 	}
+
 	return list
 }
 
@@ -53,9 +58,14 @@ func Fit(items []Item) (list []Item) {
 func ReadList(o *pci.Object, member string) (list []Item) {
 	for _, v := range o.Array(member, ListMax) {
 		e := o.Element(member, v)
-		list = append(list, Item{Name: e.Text("name", NameBytesMax), Statement: e.Text("statement", StatementBytesMax), Children: e.OptionalInt("children", 0)})
+		list = append(list, Item{
+			Name:      e.Text("name", NameBytesMax),
+			Statement: e.Text("statement", StatementBytesMax),
+			Children:  e.OptionalInt("children", 0),
+		})
 		_ = e.Done() // o has the faults
 	}
+
 	if len(Fit(list)) != len(list) {
 		o.Fault("data.%s must have distinct patterns, each with a name, a statement and at most %d children, and at most %d bytes of text", member, ChildrenMax, ListBytesMax)
 	}

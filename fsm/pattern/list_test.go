@@ -26,17 +26,26 @@ func TestLimitsOfAList(t *testing.T) {
 		list []Item
 		fit  int
 	}{
-		"empty":              {nil, 0},
-		"at both limits":     {listOf(ListMax, ListBytesMax), ListMax},
-		"one byte more":      {listOf(ListMax, ListBytesMax+1), ListMax - 1},
-		"one pattern more":   {listOf(ListMax+1, 1000), ListMax},
-		"escapes count":      {[]Item{{Name: "a", Statement: escaped}, {Name: "b", Statement: escaped}, {Name: "c", Statement: "short"}}, 2},
-		"repeated":           {[]Item{{Name: "a", Statement: "b"}, {Name: "a", Statement: "b", Children: 1}}, 1},
-		"the same name":      {[]Item{{Name: "a", Statement: "b"}, {Name: "a", Statement: "c"}}, 2},
-		"empty texts":        {[]Item{{Name: "a"}, {Statement: "b"}}, 0},
-		"texts too long":     {[]Item{{Name: "a", Statement: escaped + "x"}, {Name: escaped[:NameBytesMax+1], Statement: "b"}}, 0},
+		"empty":            {nil, 0},
+		"at both limits":   {listOf(ListMax, ListBytesMax), ListMax},
+		"one byte more":    {listOf(ListMax, ListBytesMax+1), ListMax - 1},
+		"one pattern more": {listOf(ListMax+1, 1000), ListMax},
+		"escapes count": {
+			[]Item{{Name: "a", Statement: escaped}, {Name: "b", Statement: escaped}, {Name: "c", Statement: "short"}},
+			2,
+		},
+		"repeated":      {[]Item{{Name: "a", Statement: "b"}, {Name: "a", Statement: "b", Children: 1}}, 1},
+		"the same name": {[]Item{{Name: "a", Statement: "b"}, {Name: "a", Statement: "c"}}, 2},
+		"empty texts":   {[]Item{{Name: "a"}, {Statement: "b"}}, 0},
+		"texts too long": {
+			[]Item{{Name: "a", Statement: escaped + "x"}, {Name: escaped[:NameBytesMax+1], Statement: "b"}},
+			0,
+		},
 		"the greatest count": {[]Item{{Name: "a", Statement: "b", Children: ChildrenMax}}, 1},
-		"wrong counts":       {[]Item{{Name: "a", Statement: "b", Children: ChildrenMax + 1}, {Name: "b", Statement: "b", Children: -1}}, 0},
+		"wrong counts": {
+			[]Item{{Name: "a", Statement: "b", Children: ChildrenMax + 1}, {Name: "b", Statement: "b", Children: -1}},
+			0,
+		},
 	} {
 		data, err := pci.FromGo(map[string]any{"patterns": ListData(c.list)})
 		if err != nil {
@@ -45,9 +54,11 @@ func TestLimitsOfAList(t *testing.T) {
 		o := pci.ReadObject(data)
 		read, valid := ReadList(o, "patterns"), c.fit == len(c.list)
 		if err := o.Done(); len(Fit(c.list)) != c.fit || (err == nil) != valid || valid && !slices.Equal(read, c.list) {
-			t.Errorf("%s: %d fit, want %d; reading gives %d patterns and %v", name, len(Fit(c.list)), c.fit, len(read), err)
+			t.Errorf("%s: %d fit, want %d; reading gives %d patterns and %v",
+				name, len(Fit(c.list)), c.fit, len(read), err)
 		}
 	}
+
 	if ID("ab", "c") == ID("a", "bc") {
 		t.Error("two patterns have the same ID")
 	}

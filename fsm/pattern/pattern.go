@@ -37,8 +37,13 @@ type Pattern struct {
 // Read reads payload.data without its region. It adds faults to o, and the caller gets them from o.Done.
 func Read(o *pci.Object) Pattern {
 	p := Pattern{
-		Name: o.Text("name", NameBytesMax), Statement: o.Text("statement", StatementBytesMax), Session: o.OptionalText("session", session.IDBytesMax),
-		Belief: o.Float("belief"), Entropy: o.Float("entropy"), Potential: o.Float("potential"), Observations: o.Int("observations"),
+		Name:         o.Text("name", NameBytesMax),
+		Statement:    o.Text("statement", StatementBytesMax),
+		Session:      o.OptionalText("session", session.IDBytesMax),
+		Belief:       o.Float("belief"),
+		Entropy:      o.Float("entropy"),
+		Potential:    o.Float("potential"),
+		Observations: o.Int("observations"),
 	}
 	if p.Name == "" || p.Statement == "" {
 		o.Fault("data.name and data.statement of a pattern must not be empty")
@@ -59,7 +64,8 @@ func Read(o *pci.Object) Pattern {
 func ReadData(v pci.Value) (Pattern, error) {
 	o := pci.ReadObject(v)
 	p := Read(o)
-	if p.Region = o.Text("region", RegionBytesMax); p.Region == "" {
+	p.Region = o.Text("region", RegionBytesMax)
+	if p.Region == "" {
 		o.Fault("data.region must not be empty")
 	}
 	return p, o.Done()
@@ -67,8 +73,10 @@ func ReadData(v pci.Value) (Pattern, error) {
 
 // Data returns the payload.data of the pattern, for signing.
 func (p *Pattern) Data() map[string]any {
-	data := map[string]any{"region": p.Region, "name": p.Name, "statement": p.Statement, "belief": p.Belief, "entropy": p.Entropy,
-		"potential": p.Potential, "observations": p.Observations}
+	data := map[string]any{
+		"region": p.Region, "name": p.Name, "statement": p.Statement, "belief": p.Belief, "entropy": p.Entropy,
+		"potential": p.Potential, "observations": p.Observations,
+	}
 	if p.Session != "" {
 		data["session"] = p.Session
 	}

@@ -13,8 +13,16 @@ import (
 )
 
 func valid() Pattern {
-	return Pattern{Region: "eu", Name: "retries-help", Statement: "A second attempt succeeds where the first timed out.", Session: "s-1",
-		Belief: 0.8, Entropy: 0.25, Potential: Potential(0.8, 0.25), Observations: 40}
+	return Pattern{
+		Region:       "eu",
+		Name:         "retries-help",
+		Statement:    "A second attempt succeeds where the first timed out.",
+		Session:      "s-1",
+		Belief:       0.8,
+		Entropy:      0.25,
+		Potential:    Potential(0.8, 0.25),
+		Observations: 40,
+	}
 }
 
 func value(t testing.TB, data map[string]any) pci.Value {
@@ -32,19 +40,30 @@ func TestDataComesBack(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		seen := rapid.SliceOfN(rapid.Float64Range(0, 1), 1, 30).Draw(t, "observations")
 		for _, o := range seen {
 			if _, err := u.Observe(o); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		s := u.State()
-		p := Pattern{Region: "r", Name: rapid.StringN(1, 30, NameBytesMax).Draw(t, "name"), Statement: "x", Belief: s.Belief, Entropy: s.Entropy,
-			Potential: s.Potential, Observations: int64(len(seen))}
+		p := Pattern{
+			Region:       "r",
+			Name:         rapid.StringN(1, 30, NameBytesMax).Draw(t, "name"),
+			Statement:    "x",
+			Belief:       s.Belief,
+			Entropy:      s.Entropy,
+			Potential:    s.Potential,
+			Observations: int64(len(seen)),
+		}
+
 		v, err := pci.FromGo(p.Data())
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		got, err := ReadData(v)
 		if err != nil || got != p {
 			t.Fatalf("read %+v, %v, want %+v", got, err, p)
@@ -64,14 +83,20 @@ func TestLimitsOfAPattern(t *testing.T) {
 		{"name too long", func(d map[string]any) { d["name"] = strings.Repeat("n", NameBytesMax+1) }, "name"},
 		{"no name", func(d map[string]any) { d["name"] = "" }, "empty"},
 		{"longest statement", func(d map[string]any) { d["statement"] = strings.Repeat("s", StatementBytesMax) }, ""},
-		{"statement too long", func(d map[string]any) { d["statement"] = strings.Repeat("s", StatementBytesMax+1) }, "statement"},
+		{
+			"statement too long", func(d map[string]any) { d["statement"] = strings.Repeat("s", StatementBytesMax+1) },
+			"statement",
+		},
 		{"no region", func(d map[string]any) { d["region"] = "" }, "region"},
 		{"belief above one", func(d map[string]any) { d["belief"] = 1.01 }, "0 to 1"},
 		{"entropy below zero", func(d map[string]any) { d["entropy"] = -0.01 }, "0 to 1"},
 		{"potential invented", func(d map[string]any) { d["potential"] = 0.61 }, "potential"},
 		{"no observation", func(d map[string]any) { d["observations"] = int64(0) }, "observations"},
 		{"most observations", func(d map[string]any) { d["observations"] = int64(ObservationsMax) }, ""},
-		{"too many observations", func(d map[string]any) { d["observations"] = int64(ObservationsMax + 1) }, "observations"},
+		{
+			"too many observations", func(d map[string]any) { d["observations"] = int64(ObservationsMax + 1) },
+			"observations",
+		},
 		{"a member more", func(d map[string]any) { d["weight"] = 1.0 }, "not known"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -95,6 +120,7 @@ func TestImpact(t *testing.T) {
 	if got, want := p.Impact(), 0.6*math.Log(41); math.Abs(got-want) > 1e-12 {
 		t.Errorf("impact %v, want %v", got, want)
 	}
+
 	// Neither repetition nor certainty alone may give a high impact.
 	rapid.Check(t, func(t *rapid.T) {
 		n := rapid.Int64Range(1, ObservationsMax/10).Draw(t, "n")
@@ -119,6 +145,7 @@ func FuzzReadData(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		p, err := ReadData(v)
 		if err != nil {
 			return
@@ -126,6 +153,7 @@ func FuzzReadData(f *testing.F) {
 		if impact := p.Impact(); !(impact >= 0 && impact < 21) {
 			t.Errorf("impact %v of %+v", impact, p)
 		}
+
 		again, err := ReadData(value(t, p.Data()))
 		if err != nil || again != p {
 			t.Errorf("%+v came back as %+v, %v", p, again, err)

@@ -53,7 +53,9 @@ func exampleLines(t *testing.T) []line {
 	add("root of {a}", first[:])
 	set("b", "2")
 	root := set("c", "3")
-	a, b, c := leafOf("a", "1"), leafOf("b", "2"), leafOf("c", "3")
+	a := leafOf("a", "1")
+	b := leafOf("b", "2")
+	c := leafOf("c", "3")
 	add("leaf(a, 1)", a[:])
 	add("leaf(b, 2)", b[:])
 	add("leaf(c, 3)", c[:])
@@ -98,6 +100,7 @@ func TestDocumentExample(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var have []line
 	for _, block := range exampleBlock.FindAllStringSubmatch(string(text), -1) {
 		for l := range strings.Lines(block[1]) {
@@ -109,6 +112,7 @@ func TestDocumentExample(t *testing.T) {
 			have = append(have, line{l[:at], l[at+3:]})
 		}
 	}
+
 	want := exampleLines(t)
 	for i := range max(len(have), len(want)) {
 		var h, w line
@@ -122,6 +126,7 @@ func TestDocumentExample(t *testing.T) {
 			t.Errorf("line %d of the example is\n%s = %s\nit should be\n%s = %s", i+1, h.name, h.text, w.name, w.text)
 		}
 	}
+
 	if len(want) < 20 {
 		t.Fatalf("the example has only %d lines", len(want))
 	}

@@ -16,6 +16,7 @@ func FuzzRecord(f *testing.F) {
 			f.Add([]byte(key), record)
 		}
 	}
+
 	f.Fuzz(func(t *testing.T, key, record []byte) {
 		if top, err := decodeTop(record); err == nil {
 			if again := encodeTop(&top); !bytes.Equal(again, record) {
@@ -24,9 +25,11 @@ func FuzzRecord(f *testing.F) {
 		} else if !errors.Is(err, ErrCorrupt) {
 			t.Fatalf("decodeTop: %v", err)
 		}
+
 		if len(key) < 2 || len(key) > 34 {
 			return
 		}
+
 		var bits [32]byte
 		copy(bits[:], key[1:len(key)-1])
 		l := prefixOf(bits, uint16(key[len(key)-1]))
@@ -38,6 +41,7 @@ func FuzzRecord(f *testing.F) {
 		} else if !errors.Is(err, ErrCorrupt) {
 			t.Fatalf("decode: %v", err)
 		}
+
 		// With hostile records, the functions must return errors. They must not panic or loop forever.
 		kv := newMemory()
 		kv.records[string(topKey())] = record

@@ -64,11 +64,13 @@ func (l *label) cut(b []byte) (rest []byte, ok bool) {
 	if len(b) < 2 {
 		return nil, false
 	}
+
 	l.len = binary.BigEndian.Uint16(b)
 	size := (int(l.len) + 7) / 8
 	if l.len > keyBits || len(b) < 2+size {
 		return nil, false
 	}
+
 	l.bits = [32]byte{}
 	copy(l.bits[:], b[2:2+size])
 	if spare := l.len % 8; spare != 0 && l.bits[size-1]&(0xff>>spare) != 0 {

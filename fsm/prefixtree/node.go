@@ -18,8 +18,8 @@ const NodeBytesMax = 1 + 2*(2+32+32)
 // recordFormat is the first byte of every record.
 const recordFormat = 1
 
-// domain separates the tree's hashes from other uses of SHA-256 in the project. It is short enough for an inner node to fit
-// into two SHA-256 blocks.
+// domain separates the tree's hashes from other uses of SHA-256 in the project. It is short enough for an inner node to
+// fit into two SHA-256 blocks.
 const domain = "bizra-state-v1:"
 
 const (
@@ -28,8 +28,8 @@ const (
 	tagInner
 )
 
-// ErrCorrupt is wrapped by errors about a record that is missing, malformed, or does not match the hash in its parent. The
-// store is damaged, and nothing computed from it may be signed.
+// ErrCorrupt is wrapped by errors about a record that is missing, malformed, or does not match the hash in its parent.
+// The store is damaged, and nothing computed from it may be signed.
 var ErrCorrupt = errors.New("prefix tree record is corrupt")
 
 // Reader reads records. Get returns store.ErrNotFound for a missing key. The tree does not modify the returned slice.
@@ -37,7 +37,8 @@ type Reader interface {
 	Get(key []byte) ([]byte, error)
 }
 
-// KV is the transaction that [Update] changes. *store.Txn implements it. The tree never reuses a slice after Set or Delete.
+// KV is the transaction that [Update] changes. *store.Txn implements it. The tree never reuses a slice after Set or
+// Delete.
 type KV interface {
 	Reader
 	Set(key, value []byte)
@@ -78,8 +79,8 @@ func innerHash(l *label, left, right *[32]byte) [32]byte {
 	return sha256.Sum256(b[:])
 }
 
-// ref refers to a subtree. The zero ref refers to none. For a leaf, label has 256 bits and sum is its value. For an inner
-// node, label is shorter and sum is its hash.
+// ref refers to a subtree. The zero ref refers to none. For a leaf, label has 256 bits and sum is its value. For an
+// inner node, label is shorter and sum is its hash.
 type ref struct {
 	present bool
 	label   label
@@ -123,7 +124,8 @@ func (r *ref) cut(b []byte) (rest []byte, ok bool) {
 // topKey returns the key of the reference to the top node.
 func topKey() []byte { return []byte{KeyPrefix} }
 
-// nodeKey returns the key of an inner node's record. The bits come before the length, so that a subtree is contiguous on disk.
+// nodeKey returns the key of an inner node's record. The bits come before the length, so that a subtree is contiguous
+// on disk.
 func nodeKey(l *label) []byte {
 	size := int(l.len+7) / 8
 	key := make([]byte, 0, 1+size+1)
@@ -141,6 +143,7 @@ func readTop(r Reader) (ref, error) {
 	if err != nil {
 		return ref{}, fmt.Errorf("reading the top of the state tree: %w", err)
 	}
+
 	top, err := decodeTop(b)
 	if err != nil {
 		return ref{}, fmt.Errorf("reading the top of the state tree: %w", err)
@@ -168,7 +171,8 @@ func decodeTop(b []byte) (ref, error) {
 type inner [2]ref
 
 func (n *inner) hash(l *label) [32]byte {
-	left, right := n[0].hash(), n[1].hash()
+	left := n[0].hash()
+	right := n[1].hash()
 	return innerHash(l, &left, &right)
 }
 
@@ -183,17 +187,20 @@ func (n *inner) decode(l *label, b []byte) error {
 	if len(b) == 0 || b[0] != recordFormat {
 		return fmt.Errorf("%w: unknown format", ErrCorrupt)
 	}
+
 	b = b[1:]
 	for side := range n {
 		child := &n[side]
 		var ok bool
-		if b, ok = child.cut(b); !ok {
+		b, ok = child.cut(b)
+		if !ok {
 			return fmt.Errorf("%w: malformed child %d", ErrCorrupt, side)
 		}
 		if child.label.len <= l.len || !l.isPrefixOf(&child.label.bits) || int(bitAt(&child.label.bits, l.len)) != side {
 			return fmt.Errorf("%w: child %d does not belong below its node", ErrCorrupt, side)
 		}
 	}
+
 	if len(b) != 0 {
 		return fmt.Errorf("%w: %d bytes too many", ErrCorrupt, len(b))
 	}

@@ -32,6 +32,7 @@ func (m *memory) Get(key []byte) ([]byte, error) {
 		}
 		m.sinceFailureWasArmed++
 	}
+
 	v, ok := m.records[string(key)]
 	if !ok {
 		return nil, store.ErrNotFound
@@ -61,11 +62,13 @@ func (p pairs) changes() []Change {
 	return out
 }
 
-// twinRoot is a second implementation of the specification. It uses strings of zeros and ones as labels, and builds the tree from scratch.
+// twinRoot is a second implementation of the specification. It uses strings of zeros and ones as labels, and builds the
+// tree from scratch.
 func twinRoot(set pairs) [32]byte {
 	if len(set) == 0 {
 		return sha256.Sum256([]byte("bizra-state-v1:\x00"))
 	}
+
 	values := map[string][32]byte{}
 	var keys []string
 	for k, v := range set {
@@ -73,6 +76,7 @@ func twinRoot(set pairs) [32]byte {
 		keys = append(keys, text)
 		values[text] = v
 	}
+
 	slices.Sort(keys)
 	return twinNode(keys, values)
 }
@@ -107,17 +111,20 @@ func twinNode(keys []string, values map[string][32]byte) [32]byte {
 		b.Write(value[:])
 		return sha256.Sum256(b.Bytes())
 	}
+
 	common := keys[0]
 	for _, k := range keys {
 		for !strings.HasPrefix(k, common) {
 			common = common[:len(common)-1]
 		}
 	}
+
 	var sides [2][]string
 	for _, k := range keys {
 		side := k[len(common)] - '0'
 		sides[side] = append(sides[side], k)
 	}
+
 	b.Write([]byte{2, byte(len(common) >> 8), byte(len(common))})
 	b.Write(bitBytes(common))
 	for _, side := range sides {
@@ -214,8 +221,8 @@ func TestTwinAgreesWithItself(t *testing.T) {
 	}
 }
 
-// walkAll calls visit for all pairs in key order, and checks every node. It returns the first error. A tree of n pairs has n
-// records, so the caller can detect surplus records by counting.
+// walkAll calls visit for all pairs in key order, and checks every node. It returns the first error. A tree of n pairs
+// has n records, so the caller can detect surplus records by counting.
 func walkAll(r Reader, visit func(key, value [32]byte) error) error {
 	top, err := readTop(r)
 	if err != nil || !top.present {
@@ -228,14 +235,17 @@ func walk(r Reader, at *ref, visit func(key, value [32]byte) error) error {
 	if at.isLeaf() {
 		return visit(at.label.bits, at.sum)
 	}
+
 	var n inner
 	if err := load(r, at, &n); err != nil {
 		return err
 	}
+
 	for side := range n {
 		if err := walk(r, &n[side], visit); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }

@@ -7,7 +7,8 @@ import (
 	"sort"
 )
 
-// changesPerPassMax limits the working memory of [Update]. More changes are applied in several passes, with the same result.
+// changesPerPassMax limits the working memory of [Update]. More changes are applied in several passes, with the same
+// result.
 const changesPerPassMax = 1 << 16
 
 // Change sets or deletes one key.
@@ -25,20 +26,22 @@ func Root(r Reader) ([32]byte, error) {
 	return top.root(), nil
 }
 
-// Update applies changes to the tree in kv and returns the new root. If several changes have the same key, the last one wins.
-// In each pass, Update reads and writes each node on the changed paths at most once. It does not write unchanged nodes. After
-// an error, kv contains part of the changes and must be discarded.
+// Update applies changes to the tree in kv and returns the new root. If several changes have the same key, the last one
+// wins. In each pass, Update reads and writes each node on the changed paths at most once. It does not write unchanged
+// nodes. After an error, kv contains part of the changes and must be discarded.
 func Update(kv KV, changes []Change) (root [32]byte, err error) {
 	top, err := readTop(kv)
 	if err != nil {
 		return [32]byte{}, err
 	}
+
 	before := top
 	for pass := range slices.Chunk(changes, changesPerPassMax) {
 		if top, err = apply(kv, top, inKeyOrder(pass)); err != nil {
 			return [32]byte{}, err
 		}
 	}
+
 	switch {
 	case top == before:
 	case top.present:
@@ -46,6 +49,7 @@ func Update(kv KV, changes []Change) (root [32]byte, err error) {
 	default:
 		kv.Delete(topKey())
 	}
+
 	return top.root(), nil
 }
 
@@ -55,6 +59,7 @@ func inKeyOrder(changes []Change) []*Change {
 	for i := range changes {
 		order[i] = &changes[i]
 	}
+
 	slices.SortStableFunc(order, func(a, b *Change) int { return bytes.Compare(a.Key[:], b.Key[:]) })
 	kept := order[:0]
 	for i, c := range order {
@@ -63,11 +68,12 @@ func inKeyOrder(changes []Change) []*Change {
 		}
 		kept = append(kept, c)
 	}
+
 	return kept
 }
 
-// apply applies changes, sorted by key, to the subtree at a reference and returns the new subtree. Each level of recursion
-// fixes at least one more bit of the keys, so the depth is at most 256.
+// apply applies changes, sorted by key, to the subtree at a reference and returns the new subtree. Each level of
+// recursion fixes at least one more bit of the keys, so the depth is at most 256.
 func apply(kv KV, at ref, changes []*Change) (ref, error) {
 	switch {
 	case len(changes) == 0:
@@ -77,8 +83,9 @@ func apply(kv KV, at ref, changes []*Change) (ref, error) {
 	case at.isLeaf():
 		return plant(kv, onlySets(withLeaf(changes, &at))), nil
 	}
-	// Read the node even if all changes branch off above it. A parent's hash covers the hashes of its children but not the labels
-	// stored beside them, so a label is trustworthy only after its node has been read and checked.
+
+	// Read the node even if all changes branch off above it. A parent's hash covers the hashes of its children but not
+	// the labels stored beside them, so a label is trustworthy only after its node has been read and checked.
 	var n inner
 	if err := load(kv, &at, &n); err != nil {
 		return ref{}, err
@@ -91,7 +98,8 @@ func applyInner(kv KV, at ref, old *inner, changes []*Change) (ref, error) {
 	if len(changes) == 0 {
 		return at, nil
 	}
-	first, last := changes[0], changes[len(changes)-1]
+	first := changes[0]
+	last := changes[len(changes)-1]
 	depth := min(sharedBits(&at.label.bits, &first.Key), sharedBits(&at.label.bits, &last.Key))
 	var now inner
 	var err error
@@ -128,6 +136,7 @@ func plant(kv KV, sets []*Change) ref {
 	case 1:
 		return leafRef(sets[0].Key, *sets[0].Value)
 	}
+
 	depth := sharedBits(&sets[0].Key, &sets[len(sets)-1].Key)
 	parts := split(sets, depth)
 	now := inner{plant(kv, parts[0]), plant(kv, parts[1])}
@@ -173,8 +182,8 @@ func withLeaf(changes []*Change, leaf *ref) []*Change {
 	return slices.Insert(slices.Clone(changes), at, &Change{leaf.label.bits, &value})
 }
 
-// Build returns the root of a set without storing anything. If several pairs have the same key, the last one counts. It holds
-// the whole set in memory: 64 bytes a pair, and as much again while sorting.
+// Build returns the root of a set without storing anything. If several pairs have the same key, the last one counts. It
+// holds the whole set in memory: 64 bytes a pair, and as much again while sorting.
 func Build(leaves iter.Seq2[[32]byte, [32]byte]) [32]byte {
 	var sets []Change
 	for key, value := range leaves {

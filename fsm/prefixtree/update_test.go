@@ -31,22 +31,29 @@ func TestUpdateMatchesTwin(t *testing.T) {
 				default:
 					inserted++
 				}
+
 				set.apply([]Change{c})
 			}
+
 			before := maps.Clone(kv.records)
-			kv.gets, kv.sets, kv.deletes = 0, 0, 0
+			kv.gets = 0
+			kv.sets = 0
+			kv.deletes = 0
 			root := mustUpdate(t, kv, batch)
 			if want := twinRoot(set); root != want {
 				t.Fatalf("root %x, twin has %x", root, want)
 			}
+
 			checkStored(t, kv, set, root)
 			if maps.EqualFunc(before, kv.records, bytes.Equal) && kv.sets+kv.deletes > 0 {
 				t.Fatalf("%d sets and %d deletes changed nothing", kv.sets, kv.deletes)
 			}
 		}
 	})
+
 	if min(inserted, overwritten, deleted, idle) < 50 {
-		t.Fatalf("too little was tried: %d inserted, %d overwritten, %d deleted, %d without effect", inserted, overwritten, deleted, idle)
+		t.Fatalf("too little was tried: %d inserted, %d overwritten, %d deleted, %d without effect",
+			inserted, overwritten, deleted, idle)
 	}
 }
 
@@ -59,6 +66,7 @@ func checkStored(t fataler, kv *memory, set pairs, root [32]byte) {
 	if built := Build(maps.All(set)); built != root {
 		t.Fatalf("Build = %x, want %x", built, root)
 	}
+
 	walked := pairs{}
 	var last []byte
 	err := walkAll(kv, func(key, value [32]byte) error {
@@ -75,6 +83,7 @@ func checkStored(t fataler, kv *memory, set pairs, root [32]byte) {
 	if len(kv.records) != len(set) {
 		t.Fatalf("%d records for %d pairs", len(kv.records), len(set))
 	}
+
 	for k := range kv.records {
 		if k[0] != KeyPrefix {
 			t.Fatalf("record under %x", k)
@@ -91,12 +100,14 @@ func TestCanonicalWhateverTheWay(t *testing.T) {
 			set.apply(batch)
 			mustUpdate(t, wandering, batch)
 		}
+
 		direct := newMemory()
 		mustUpdate(t, direct, rapid.Permutation(set.changes()).Draw(t, "order"))
 		single := newMemory()
 		for _, c := range rapid.Permutation(set.changes()).Draw(t, "order one by one") {
 			mustUpdate(t, single, []Change{c})
 		}
+
 		for _, other := range []*memory{direct, single} {
 			if !maps.EqualFunc(wandering.records, other.records, bytes.Equal) {
 				t.Fatalf("same set, different records: %d and %d", len(wandering.records), len(other.records))
@@ -113,16 +124,20 @@ func TestDeletingEverythingLeavesNothing(t *testing.T) {
 			if len(kv.records) != len(set) {
 				t.Fatalf("%d records for %d pairs", len(kv.records), len(set))
 			}
+
 			deletes := set.changes()
 			for i := range deletes {
 				deletes[i].Value = nil
 			}
+
 			var root [32]byte
 			for batch := range slices.Chunk(deletes, batchSize) {
 				root = mustUpdate(t, kv, batch)
 			}
+
 			if len(kv.records) != 0 || root != EmptyRoot() {
-				t.Fatalf("%d pairs deleted %d at a time: %d records left, root %x", len(set), batchSize, len(kv.records), root)
+				t.Fatalf("%d pairs deleted %d at a time: %d records left, root %x",
+					len(set), batchSize, len(kv.records), root)
 			}
 		}
 	}
@@ -139,7 +154,11 @@ func TestUpdateTakesTheLastChangeOfAKey(t *testing.T) {
 		{"set twice", []Change{{key, &a}, {key, &b}}, pairs{key: b}},
 		{"set, delete", []Change{{key, &a}, {key, nil}}, pairs{}},
 		{"delete, set", []Change{{key, nil}, {key, &a}}, pairs{key: a}},
-		{"with others between", []Change{{key, &a}, {a, &a}, {key, nil}, {b, &b}, {key, &b}}, pairs{key: b, a: a, b: b}},
+		{
+			"with others between",
+			[]Change{{key, &a}, {a, &a}, {key, nil}, {b, &b}, {key, &b}},
+			pairs{key: b, a: a, b: b},
+		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			kv := newMemory()
@@ -163,11 +182,15 @@ func TestUpdateReadsAndWritesEachNodeOnce(t *testing.T) {
 	for i := range changes {
 		changes[i].Value = &[32]byte{byte(i), 1}
 	}
+
 	mustUpdate(t, kv, changes)
 	if kv.gets != 4096 || kv.sets != 4096 {
 		t.Fatalf("overwriting all of 4096 pairs took %d reads and %d writes, want one a record", kv.gets, kv.sets)
 	}
-	kv.gets, kv.sets, kv.deletes = 0, 0, 0
+
+	kv.gets = 0
+	kv.sets = 0
+	kv.deletes = 0
 	mustUpdate(t, kv, changes)
 	mustUpdate(t, kv, nil)
 	mustUpdate(t, kv, []Change{{Key: [32]byte{1, 2, 3}}})
@@ -196,6 +219,7 @@ func TestUpdateOnTransaction(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	root, err := Root(st)
 	if err != nil || root != twinRoot(set) {
 		t.Fatalf("Root = %x, %v", root, err)
@@ -222,6 +246,7 @@ func TestEveryDamagedByteIsNoticed(t *testing.T) {
 	for i := range overwrite {
 		overwrite[i].Value = &[32]byte{0xee}
 	}
+
 	tried := 0
 	check := func(what string, damaged *memory) {
 		t.Helper()
@@ -233,12 +258,14 @@ func TestEveryDamagedByteIsNoticed(t *testing.T) {
 			t.Fatalf("%s: Update: %v", what, err)
 		}
 	}
+
 	for key, record := range kv.records {
 		for i := range record {
 			damaged := kv.clone()
 			damaged.records[key][i] ^= 1 << (i % 8)
 			check(fmt.Sprintf("record %x, byte %d", key, i), damaged)
 		}
+
 		damaged := kv.clone()
 		damaged.records[key] = record[:len(record)-1]
 		check(fmt.Sprintf("record %x cut", key), damaged)
@@ -251,6 +278,7 @@ func TestEveryDamagedByteIsNoticed(t *testing.T) {
 			check(fmt.Sprintf("record %x missing", key), damaged)
 		}
 	}
+
 	if tried < 40*60 {
 		t.Fatalf("only %d damages tried", tried)
 	}
@@ -278,6 +306,7 @@ func TestReadErrorsArePassedOn(t *testing.T) {
 			if err := run(whole.clone()); err != nil {
 				t.Fatal(err)
 			}
+
 			for n := 0; ; n++ {
 				kv := whole.clone()
 				kv.failWith, kv.failGetAfter = broken, n
@@ -288,12 +317,14 @@ func TestReadErrorsArePassedOn(t *testing.T) {
 					}
 					return
 				}
+
 				if !errors.Is(err, broken) || errors.Is(err, ErrCorrupt) {
 					t.Fatalf("read %d fails: %v", n, err)
 				}
 			}
 		})
 	}
+
 	stop := errors.New("enough")
 	if err := walkAll(whole, func(_, _ [32]byte) error { return stop }); !errors.Is(err, stop) {
 		t.Fatalf("Walk: %v", err)

@@ -76,8 +76,10 @@ func refuse(code pci.Code, reason string) error { return &pci.Reject{Code: code,
 // Open returns a new session. Its only tip is the genesis node.
 func Open(st Step) Session {
 	tip := st.tip(Init)
-	return Session{ID: st.Session, Opener: st.Agent, Agents: st.Agents, Tips: []Tip{tip}, Nodes: 1,
-		OpenedMillis: st.TimeMillis, Last: tip}
+	return Session{
+		ID: st.Session, Opener: st.Agent, Agents: st.Agents, Tips: []Tip{tip}, Nodes: 1,
+		OpenedMillis: st.TimeMillis, Last: tip,
+	}
 }
 
 func (st *Step) tip(state State) Tip { return Tip{Hash: st.Digest, State: state, Index: st.Index} }
@@ -106,7 +108,8 @@ func (s *Session) MayMove(agent string) error {
 	return refuse(pci.RejectRoleViolation, ReasonAgentNotNamed)
 }
 
-// CheckHeads is the gate STATE for a merge. All its heads must be tips, and the tip that it extends must be one of them.
+// CheckHeads is the gate STATE for a merge. All its heads must be tips, and the tip that it extends must be one of
+// them.
 func (s *Session) CheckHeads(st *Step) error {
 	if st.Type != Merge {
 		return nil
@@ -114,11 +117,13 @@ func (s *Session) CheckHeads(st *Step) error {
 	if !slices.Contains(st.Heads, st.StateHash) {
 		return refuse(pci.RejectStateMismatch, ReasonStateNotAHead)
 	}
+
 	for _, h := range st.Heads {
 		if _, ok := s.Tip(h); !ok {
 			return refuse(pci.RejectStateMismatch, ReasonHeadNotATip)
 		}
 	}
+
 	return nil
 }
 
@@ -129,7 +134,9 @@ func (s *Session) Apply(st *Step) (*Session, error) {
 	if !ok {
 		return nil, refuse(pci.RejectStateMismatch, ReasonNotATip)
 	}
-	state, consumed := tip.State, []Hash{tip.Hash}
+
+	state := tip.State
+	consumed := []Hash{tip.Hash}
 	switch st.Type {
 	case Standard, Recovery:
 		if err := checkStep(tip.State, st); err != nil {
@@ -153,6 +160,7 @@ func (s *Session) Apply(st *Step) (*Session, error) {
 	default:
 		return nil, fmt.Errorf("apply a step of type %v to session %q: no such step", st.Type, s.ID)
 	}
+
 	return s.advance(st.tip(state), consumed), nil
 }
 
@@ -163,6 +171,7 @@ func checkStep(from State, st *Step) error {
 		}
 		from = next
 	}
+
 	if st.Type == Recovery {
 		if from != Failed || st.To != Recovered {
 			return refuse(pci.RejectInvariantFailed, ReasonStepNotAllowed)
@@ -171,6 +180,7 @@ func checkStep(from State, st *Step) error {
 			return refuse(pci.RejectInvariantFailed, ReasonRecoveryReason)
 		}
 	}
+
 	if !StepAllowed(from, st.To) {
 		return refuse(pci.RejectInvariantFailed, ReasonStepNotAllowed)
 	}
@@ -186,10 +196,12 @@ func (s *Session) advance(tip Tip, consumed []Hash) *Session {
 			next.Tips = append(next.Tips, t)
 		}
 	}
+
 	if tip.State != Terminated {
 		i, _ := slices.BinarySearchFunc(next.Tips, tip.Hash, func(t Tip, h Hash) int { return t.Hash.Compare(h) })
 		next.Tips = slices.Insert(next.Tips, i, tip)
 	}
+
 	next.Nodes++
 	next.Last = tip
 	return &next

@@ -35,6 +35,7 @@ func TestVectorsSession(t *testing.T) {
 			}
 		}
 	}
+
 	vectors.Load(t, "session.json", &file)
 	checked := 0
 	for _, c := range file.Cases {
@@ -44,11 +45,13 @@ func TestVectorsSession(t *testing.T) {
 			for _, n := range s.Successors() {
 				names = append(names, n.String())
 			}
+
 			slices.Sort(names)
 			slices.Sort(to)
 			if !ok || !slices.Equal(names, to) {
 				t.Errorf("%s leads to %v, the table says %v", from, names, to)
 			}
+
 			checked++
 		}
 		for _, step := range c.Steps {
@@ -58,11 +61,13 @@ func TestVectorsSession(t *testing.T) {
 			from, ok1 := session.ParseState(step.From)
 			to, ok2 := session.ParseState(step.To)
 			if !ok1 || !ok2 || session.StepAllowed(from, to) != step.OK {
-				t.Errorf("%s → %s: allowed %v, the reference says %v", step.From, step.To, session.StepAllowed(from, to), step.OK)
+				t.Errorf("%s → %s: allowed %v, the reference says %v",
+					step.From, step.To, session.StepAllowed(from, to), step.OK)
 			}
 			checked++
 		}
 	}
+
 	if checked < 100 {
 		t.Fatalf("only %d cases were checked", checked)
 	}
@@ -88,10 +93,12 @@ func (r *rig) step(st session.Step) (session.Hash, error) {
 	if err := r.s.CheckHeads(&st); err != nil {
 		return session.Hash{}, err
 	}
+
 	next, err := r.s.Apply(&st)
 	if err != nil {
 		return session.Hash{}, err
 	}
+
 	r.s, r.b[next.Last.Hash] = next, st.Node(next.Last.State)
 	return next.Last.Hash, nil
 }
@@ -131,15 +138,18 @@ func TestTipsAreLimited(t *testing.T) {
 	for range session.TipsMax - 1 {
 		r.must(session.Step{Type: session.Branch, StateHash: head})
 	}
+
 	if len(r.s.Tips) != session.TipsMax {
 		t.Fatalf("%d tips", len(r.s.Tips))
 	}
+
 	_, err := r.step(session.Step{Type: session.Branch, StateHash: head})
 	wantRefusal(t, err, pci.RejectInvariantFailed, session.ReasonTooManyTips)
 	var heads []session.Hash
 	for _, tip := range r.s.Tips {
 		heads = append(heads, tip.Hash)
 	}
+
 	m := r.must(session.Step{Type: session.Merge, StateHash: heads[3], Heads: heads})
 	if len(r.s.Tips) != 1 || r.s.Tips[0].Hash != m || len(r.b[m].Parents) != session.TipsMax {
 		t.Fatalf("after merging all: %+v", r.s.Tips)
@@ -181,17 +191,23 @@ func TestRecovery(t *testing.T) {
 	r.must(session.Step{Type: session.Recovery, StateHash: failed, To: session.Recovered, Reason: "x"})
 }
 
-// A step with via is allowed exactly if each hop is in the table, and no state on the way is one that the region judges or counts.
+// A step with via is allowed exactly if each hop is in the table, and no state on the way is one that the region judges
+// or counts.
 func TestViaFollowsTheTable(t *testing.T) {
 	passable, accepted := []session.State{session.Active, session.Committed, session.Recovered, session.Resumed}, 0
 	for n := range 10_000 {
-		way := []session.State{session.State(n / 1000), session.State(n / 100 % 10), session.State(n / 10 % 10), session.State(n % 10)}
+		way := []session.State{
+			session.State(n / 1000), session.State(n / 100 % 10), session.State(n / 10 % 10), session.State(n % 10),
+		}
 		for _, way := range [][]session.State{way, way[1:]} {
-			from, via, to := way[0], way[1:len(way)-1], way[len(way)-1]
+			from := way[0]
+			via := way[1 : len(way)-1]
+			to := way[len(way)-1]
 			want := session.StepAllowed(via[len(via)-1], to)
 			for i, s := range via {
 				want = want && slices.Contains(passable, s) && session.StepAllowed(way[i], s)
 			}
+
 			s := session.Session{Tips: []session.Tip{{State: from}}}
 			next, err := s.Apply(&session.Step{Type: session.Standard, Via: via, To: to})
 			if (err == nil) != want || want && (next.Last.State != to || next.Nodes != 1) {
@@ -202,6 +218,7 @@ func TestViaFollowsTheTable(t *testing.T) {
 			}
 		}
 	}
+
 	if accepted == 0 {
 		t.Fatal("no way was accepted")
 	}
@@ -215,8 +232,8 @@ func TestOnlyItsAgentsMoveASession(t *testing.T) {
 	wantRefusal(t, r.s.MayMove("c"), pci.RejectRoleViolation, session.ReasonAgentNotNamed)
 }
 
-// TestSessionProperties takes random steps. It checks that a node comes after its parents, that tips are sorted and exist, and
-// that no step extends a terminated node.
+// TestSessionProperties takes random steps. It checks that a node comes after its parents, that tips are sorted and
+// exist, and that no step extends a terminated node.
 func TestSessionProperties(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		r := newRig(t)
@@ -224,13 +241,17 @@ func TestSessionProperties(t *testing.T) {
 			if len(r.s.Tips) == 0 {
 				break
 			}
+
 			tip := rapid.SampledFrom(r.s.Tips).Draw(rt, "tip")
 			other := rapid.SampledFrom(r.s.Tips).Draw(rt, "other")
-			st := session.Step{StateHash: tip.Hash, Reason: "r", To: session.State(rapid.IntRange(0, 9).Draw(rt, "to")),
-				Type: session.Type(rapid.IntRange(1, 5).Draw(rt, "type")), Heads: []session.Hash{tip.Hash, other.Hash}}
+			st := session.Step{
+				StateHash: tip.Hash, Reason: "r", To: session.State(rapid.IntRange(0, 9).Draw(rt, "to")),
+				Type: session.Type(rapid.IntRange(1, 5).Draw(rt, "type")), Heads: []session.Hash{tip.Hash, other.Hash},
+			}
 			if st.Type == session.Merge && tip == other {
 				continue
 			}
+
 			before := r.s
 			h, err := r.step(st)
 			var rej *pci.Reject
@@ -243,12 +264,14 @@ func TestSessionProperties(t *testing.T) {
 				}
 				continue
 			}
+
 			n := r.b[h]
 			for _, p := range n.Parents {
 				if r.b[p].Index >= n.Index || r.b[p].State == session.Terminated {
 					rt.Fatalf("node %+v stands on %+v", n, r.b[p])
 				}
 			}
+
 			if !slices.IsSortedFunc(r.s.Tips, func(a, b session.Tip) int { return a.Hash.Compare(b.Hash) }) {
 				rt.Fatal("tips are not sorted")
 			}

@@ -24,8 +24,18 @@ const (
 )
 
 //nolint:gochecknoglobals // constant
-var states = enum.Names[State]{Kind: "state", List: []string{Init: "init", Active: "active", Computing: "computing", Validated: "validated",
-	Committed: "committed", Suspended: "suspended", Resumed: "resumed", Failed: "failed", Recovered: "recovered", Terminated: "terminated"}}
+var states = enum.Names[State]{Kind: "state", List: []string{
+	Init:       "init",
+	Active:     "active",
+	Computing:  "computing",
+	Validated:  "validated",
+	Committed:  "committed",
+	Suspended:  "suspended",
+	Resumed:    "resumed",
+	Failed:     "failed",
+	Recovered:  "recovered",
+	Terminated: "terminated",
+}}
 
 func (s State) String() string { return states.String(s) }
 
@@ -75,7 +85,9 @@ func (s State) Toward(to State) (State, bool) {
 			if _, reached := first[next]; reached {
 				continue
 			}
-			if first[next] = first[at]; at == s {
+
+			first[next] = first[at]
+			if at == s {
 				first[next] = next
 			}
 			if next == to {
@@ -84,6 +96,7 @@ func (s State) Toward(to State) (State, bool) {
 			queue = append(queue, next)
 		}
 	}
+
 	return 0, false
 }
 
@@ -101,7 +114,9 @@ const (
 )
 
 //nolint:gochecknoglobals // constant
-var types = enum.Names[Type]{Kind: "type", List: []string{Genesis: "genesis", Standard: "standard", Recovery: "recovery", Branch: "branch",
-	Merge: "merge", Rollback: "rollback"}}
+var types = enum.Names[Type]{Kind: "type", List: []string{
+	Genesis: "genesis", Standard: "standard", Recovery: "recovery", Branch: "branch",
+	Merge: "merge", Rollback: "rollback",
+}}
 
 func (t Type) String() string { return types.String(t) }

@@ -67,19 +67,24 @@ func (m *Memory) Commit(writes []Write) error {
 	if err := CheckWrites(writes); err != nil {
 		return err
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if m.closed {
 		return ErrClosed
 	}
 	if len(writes) == 0 {
 		return nil
 	}
+
 	counts := slices.Clone(m.counts)
 	if err := CheckAppends(m.series, counts, writes); err != nil {
 		return err
 	}
-	m.counts, m.frozen = counts, nil
+
+	m.counts = counts
+	m.frozen = nil
 	for i := range writes {
 		w := &writes[i]
 		if w.Delete {
@@ -88,6 +93,7 @@ func (m *Memory) Commit(writes []Write) error {
 		}
 		m.tree.Set(memoryItem{key: bytes.Clone(w.Key), value: bytes.Clone(w.Value)})
 	}
+
 	return nil
 }
 
@@ -114,12 +120,14 @@ func (m *Memory) Scan(lower, upper []byte, visit func(key, value []byte) error) 
 func (m *Memory) Snapshot() (Snapshot, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if m.closed {
 		return nil, ErrClosed
 	}
 	if m.frozen == nil {
 		m.frozen = m.tree.Copy()
 	}
+
 	m.open.Add(1)
 	s := &memorySnapshot{open: &m.open}
 	s.tree.Store(m.frozen)
@@ -140,13 +148,17 @@ func (m *Memory) Clone() (*Memory, error) {
 func (m *Memory) Close() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if m.closed {
 		return ErrClosed
 	}
 	if n := m.open.Load(); n > 0 {
 		return fmt.Errorf("closing the store: %w (%d)", ErrInUse, n)
 	}
-	m.closed, m.tree, m.frozen = true, nil, nil
+
+	m.closed = true
+	m.tree = nil
+	m.frozen = nil
 	return nil
 }
 
@@ -171,6 +183,7 @@ func (s *memorySnapshot) Scan(lower, upper []byte, visit func(key, value []byte)
 	if tree == nil {
 		return ErrClosed
 	}
+
 	tree.Ascend(memoryItem{key: lower}, func(item memoryItem) bool {
 		if upper != nil && bytes.Compare(item.key, upper) >= 0 {
 			return false
@@ -178,6 +191,7 @@ func (s *memorySnapshot) Scan(lower, upper []byte, visit func(key, value []byte)
 		err = visit(item.key, item.value)
 		return err == nil
 	})
+
 	if errors.Is(err, ErrEnough) {
 		return nil
 	}
@@ -204,6 +218,7 @@ func (m *Memory) Checkpoint(dir string) error {
 	}); err != nil {
 		return err
 	}
+
 	b, err := cbor.Marshal(records)
 	if err == nil {
 		err = os.Mkdir(dir, 0o700)
@@ -222,13 +237,16 @@ func OpenMemory(dir string, series ...Series) (*Memory, error) {
 	b, err := os.ReadFile(filepath.Join(dir, memoryFile)) // #nosec G304 -- the caller names the directory it owns
 	mode, errMode := cbor.DecOptions{MaxArrayElements: math.MaxInt32}.DecMode()
 	var records [][2][]byte
-	if err = errors.Join(err, errMode); err == nil {
+	err = errors.Join(err, errMode)
+	if err == nil {
 		err = mode.Unmarshal(b, &records)
 	}
+
 	m := NewMemory(series...)
 	for i := 0; i < len(records) && err == nil; i++ {
 		err = m.Commit([]Write{{Key: records[i][0], Value: records[i][1]}})
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("reading the checkpoint in %s: %w", dir, err)
 	}

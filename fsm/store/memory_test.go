@@ -40,10 +40,12 @@ func checkpointOf(tb testing.TB) []byte {
 	if err := m.Commit([]store.Write{{Key: []byte("a"), Value: []byte("1")}, {Key: []byte("b"), Value: []byte("2")}}); err != nil {
 		tb.Fatal(err)
 	}
+
 	dir := filepath.Join(tb.TempDir(), "checkpoint")
 	if err := m.Checkpoint(dir); err != nil {
 		tb.Fatal(err)
 	}
+
 	b, err := os.ReadFile(filepath.Join(dir, "memory.cbor"))
 	if err != nil {
 		tb.Fatal(err)
@@ -65,6 +67,7 @@ func TestOpenMemoryRefuses(t *testing.T) {
 	if _, err := openBytes(t, good); err != nil {
 		t.Fatalf("the unchanged file: %v", err)
 	}
+
 	for _, test := range []struct {
 		name, want string
 		file       []byte
@@ -81,6 +84,7 @@ func TestOpenMemoryRefuses(t *testing.T) {
 			}
 		})
 	}
+
 	if _, err := store.OpenMemory(t.TempDir()); err == nil {
 		t.Fatal("a directory without a checkpoint opens")
 	}
@@ -97,6 +101,7 @@ func FuzzOpenMemory(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		dir := filepath.Join(t.TempDir(), "again")
 		if err := m.Checkpoint(dir); err != nil {
 			t.Fatal(err)

@@ -42,6 +42,7 @@ func (s Series) Seek(key []byte) uint64 {
 	case key[0] > s.Prefix:
 		return math.MaxUint64
 	}
+
 	var number [8]byte
 	copy(number[:], key[1:])
 	n := binary.BigEndian.Uint64(number[:])
@@ -71,7 +72,8 @@ func CheckAppends(series []Series, counts []uint64, writes []Write) error {
 			continue
 		}
 		if err := series[at].checkAppend(counts[at], w); err != nil {
-			return fmt.Errorf("write %d of %d: series %q: %w: %w", i, len(writes), series[at].Prefix, ErrNotAppended, err)
+			return fmt.Errorf("write %d of %d: series %q: %w: %w",
+				i, len(writes), series[at].Prefix, ErrNotAppended, err)
 		}
 		counts[at]++
 	}
@@ -93,5 +95,6 @@ func (s Series) checkAppend(next uint64, w *Write) error {
 	case s.ValueBytes > 0 && len(w.Value) != s.ValueBytes:
 		return fmt.Errorf("record %d has %d bytes, and all must have %d", n, len(w.Value), s.ValueBytes)
 	}
+
 	return nil
 }

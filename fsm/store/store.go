@@ -49,9 +49,9 @@ type Getter interface {
 // Reader reads one state of a store.
 type Reader interface {
 	Getter
-	// Scan calls visit with the records lower ≤ key < upper, in the order of bytes.Compare. A nil bound is open. It sees the
-	// state at the moment of the call, and visit may use the store. The arguments of visit are valid until it returns, and
-	// must not be changed. Scan ends with the first error of visit, and returns it unless it is ErrEnough.
+	// Scan calls visit with the records lower ≤ key < upper, in the order of bytes.Compare. A nil bound is open. It
+	// sees the state at the moment of the call, and visit may use the store. The arguments of visit are valid until it
+	// returns, and must not be changed. Scan ends with the first error of visit, and returns it unless it is ErrEnough.
 	Scan(lower, upper []byte, visit func(key, value []byte) error) error
 }
 
@@ -70,8 +70,8 @@ type Store interface {
 	// Sync returns when all commits that returned before it are durable.
 	Sync() error
 	Snapshot() (Snapshot, error)
-	// Checkpoint writes a durable copy of the store, with all commits so far, into dir. dir must not exist, and its parent
-	// must. If the file system supports hard links, the copy shares files with the store.
+	// Checkpoint writes a durable copy of the store, with all commits so far, into dir. dir must not exist, and its
+	// parent must. If the file system supports hard links, the copy shares files with the store.
 	Checkpoint(dir string) error
 	// Close closes the store. While snapshots are open or scans run, it returns ErrInUse and changes nothing.
 	Close() error
@@ -92,14 +92,18 @@ func CheckWrites(writes []Write) error {
 		case len(w.Key) == 0:
 			return fmt.Errorf("write %d of %d: %w", i, len(writes), ErrEmptyKey)
 		case len(w.Key) > KeyBytesMax:
-			return fmt.Errorf("write %d of %d: key of %d bytes, at most %d: %w", i, len(writes), len(w.Key), KeyBytesMax, ErrTooLarge)
+			return fmt.Errorf("write %d of %d: key of %d bytes, at most %d: %w",
+				i, len(writes), len(w.Key), KeyBytesMax, ErrTooLarge)
 		case len(w.Value) > ValueBytesMax:
-			return fmt.Errorf("write %d of %d: value of %d bytes, at most %d: %w", i, len(writes), len(w.Value), ValueBytesMax, ErrTooLarge)
+			return fmt.Errorf("write %d of %d: value of %d bytes, at most %d: %w",
+				i, len(writes), len(w.Value), ValueBytesMax, ErrTooLarge)
 		}
+
 		total += len(w.Key) + len(w.Value)
 		if total > CommitBytesMax {
 			return fmt.Errorf("%d writes of more than %d bytes together: %w", len(writes), CommitBytesMax, ErrTooLarge)
 		}
 	}
+
 	return nil
 }

@@ -64,7 +64,8 @@ func (t *Txn) Delete(key []byte) { t.write(key, nil, true) }
 
 func (t *Txn) write(key, value []byte, isDelete bool) {
 	if i := t.find(key); i >= 0 {
-		t.writes[i].Value, t.writes[i].Delete = value, isDelete
+		t.writes[i].Value = value
+		t.writes[i].Delete = isDelete
 		return
 	}
 	t.add(Write{Key: t.arena.copy(key), Value: value, Delete: isDelete})
@@ -89,6 +90,7 @@ func (t *Txn) Merge() {
 	if t.parent == nil {
 		panic("store: Merge of a Txn that has no parent")
 	}
+
 	for _, w := range t.writes {
 		if i := t.parent.find(w.Key); i >= 0 {
 			t.parent.writes[i] = w
@@ -96,18 +98,20 @@ func (t *Txn) Merge() {
 		}
 		t.parent.add(w)
 	}
+
 	t.Reset()
 }
 
-// Writes returns t's own writes, in the order in which their keys were first written. The caller must not change them. They are
-// valid until t changes.
+// Writes returns t's own writes, in the order in which their keys were first written. The caller must not change them.
+// They are valid until t changes.
 func (t *Txn) Writes() []Write { return t.writes }
 
 // Reset discards all writes of t. If t is the outermost Txn, its children must be empty.
 func (t *Txn) Reset() {
 	used := len(t.writes)
 	clear(t.writes)
-	if t.writes = t.writes[:0]; cap(t.writes) > keep(used) {
+	t.writes = t.writes[:0]
+	if cap(t.writes) > keep(used) {
 		t.writes = nil
 	}
 	if t.parent == nil {
@@ -115,14 +119,14 @@ func (t *Txn) Reset() {
 	}
 }
 
-// keep returns the largest capacity that a Txn may keep for reuse after it used this many elements. A Txn that was large
-// only once therefore releases its memory.
+// keep returns the largest capacity that a Txn may keep for reuse after it used this many elements. A Txn that was
+// large only once therefore releases its memory.
 func keep(used int) int { return max(txnKeepMin, 8*used) }
 
 const txnKeepMin = 64
 
-// Scan is [Reader.Scan] for the records as t sees them. base is the reader under the outermost Txn. visit must not write in
-// the range, nor return [ErrEnough].
+// Scan is [Reader.Scan] for the records as t sees them. base is the reader under the outermost Txn. visit must not
+// write in the range, nor return [ErrEnough].
 func (t *Txn) Scan(base Reader, lower, upper []byte, visit func(key, value []byte) error) error {
 	var own []Write // the newest write of each key in the range
 	for at := t; at != nil; at = at.parent {
@@ -132,16 +136,19 @@ func (t *Txn) Scan(base Reader, lower, upper []byte, visit func(key, value []byt
 			}
 		}
 	}
+
 	slices.SortStableFunc(own, func(a, b Write) int { return bytes.Compare(a.Key, b.Key) })
 	own = slices.CompactFunc(own, func(a, b Write) bool { return bytes.Equal(a.Key, b.Key) })
 	upTo := func(key []byte) (replaced bool, err error) { // visits the own writes up to a key, or all for nil
 		for ; err == nil && len(own) > 0 && (key == nil || bytes.Compare(own[0].Key, key) <= 0); own = own[1:] {
-			if replaced = bytes.Equal(own[0].Key, key); !own[0].Delete {
+			replaced = bytes.Equal(own[0].Key, key)
+			if !own[0].Delete {
 				err = visit(own[0].Key, own[0].Value)
 			}
 		}
 		return replaced, err
 	}
+
 	err := base.Scan(lower, upper, func(key, value []byte) error {
 		if replaced, err := upTo(key); replaced || err != nil {
 			return err

@@ -31,6 +31,7 @@ func TestTxnModel(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		stack := []*layer{{store.NewTxn(base), maps.Clone(state), map[string]bool{}}}
 		top := func() *layer { return stack[len(stack)-1] }
 		below := func() map[string]string {
@@ -39,6 +40,7 @@ func TestTxnModel(t *testing.T) {
 			}
 			return stack[len(stack)-2].state
 		}
+
 		key := func(t *rapid.T) string { return rapid.StringMatching(`[a-e]{1,2}`).Draw(t, "key") }
 		t.Repeat(map[string]func(*rapid.T){
 			"set": func(t *rapid.T) {
@@ -78,21 +80,25 @@ func TestTxnModel(t *testing.T) {
 				}
 			},
 		})
+
 		for len(stack) > 1 {
 			child := top()
 			child.txn.Merge()
 			stack = stack[:len(stack)-1]
 			top().state = child.state
 		}
+
 		if err := base.Commit(top().txn.Writes()); err != nil {
 			t.Fatal(err)
 		}
+
 		for k, v := range top().state {
 			if got, err := base.Get([]byte(k)); err != nil || string(got) != v {
 				t.Fatalf("after the commit %q is %q, %v, want %q", k, got, err, v)
 			}
 		}
 	})
+
 	if merged == 0 {
 		t.Fatal("no run merged")
 	}
@@ -109,10 +115,12 @@ func checkLayer(t *rapid.T, l *layer) {
 			got[i] = '!' // the slice belongs to the caller
 		}
 	}
+
 	writes := l.txn.Writes()
 	if len(writes) != len(l.wrote) {
 		t.Fatalf("%d writes, want %d", len(writes), len(l.wrote))
 	}
+
 	for _, w := range writes {
 		if v, ok := l.state[string(w.Key)]; w.Delete == ok || string(w.Value) != v {
 			t.Fatalf("write of %q is %q delete=%v, want %q", w.Key, w.Value, w.Delete, v)
@@ -136,13 +144,16 @@ func TestTxnKeepsWhatItHandedOut(t *testing.T) {
 				child.Merge()
 			}
 		}
+
 		if string(writes[0].Value) != "first" {
 			t.Fatalf("a write changed to %q", writes[0].Value)
 		}
+
 		_ = append(writes[0].Value, "overrun"...)
 		if got, _ := txn.Get([]byte("a")); string(got) != "value 9999" || len(txn.Writes()) != 5001 {
 			t.Fatalf("a value is %q after another was appended to, of %d", got, len(txn.Writes()))
 		}
+
 		txn.Reset()
 		if got, err := txn.Get([]byte("a")); !errors.Is(err, store.ErrNotFound) || len(txn.Writes()) != 0 {
 			t.Fatalf("after Reset: %q, %v", got, err)
@@ -162,9 +173,11 @@ func TestTxnScan(t *testing.T) {
 			for range rapid.IntRange(0, 8).Draw(t, "writes") {
 				k, v := key.Draw(t, "key"), fmt.Sprint(i, len(want))
 				w := store.Write{Key: []byte(k), Value: []byte(v), Delete: rapid.IntRange(0, 3).Draw(t, "deletes") == 0}
-				if want[k] = v; w.Delete {
+				want[k] = v
+				if w.Delete {
 					delete(want, k)
 				}
+
 				switch {
 				case txn == nil:
 					if err := base.Commit([]store.Write{w}); err != nil {
@@ -177,6 +190,7 @@ func TestTxnScan(t *testing.T) {
 				}
 			}
 		}
+
 		lower, upper := key.Draw(t, "lower"), key.Draw(t, "upper")
 		var wanted, got []string
 		for _, k := range slices.Sorted(maps.Keys(want)) {
@@ -184,12 +198,14 @@ func TestTxnScan(t *testing.T) {
 				wanted = append(wanted, k+"="+want[k])
 			}
 		}
+
 		scan := func(visit func(k, v []byte) error) error {
 			return child.Scan(base, []byte(lower), []byte(upper), visit)
 		}
 		if err := scan(func(k, v []byte) error { got = append(got, string(k)+"="+string(v)); return nil }); err != nil || !slices.Equal(got, wanted) {
 			t.Fatalf("visited %q, want %q: %v", got, wanted, err)
 		}
+
 		stop := errors.New("stop")
 		if err := scan(func([]byte, []byte) error { return stop }); errors.Is(err, stop) != (len(wanted) > 0) {
 			t.Fatalf("the visitor's error: %v of %d keys", err, len(wanted))
@@ -220,7 +236,8 @@ func TestTxnMergeWithoutParent(t *testing.T) {
 	store.NewTxn(store.NewMemory()).Merge()
 }
 
-// BenchmarkTxn does the work for one proof: a dozen reads and writes in a child, which is merged into the batch's transaction.
+// BenchmarkTxn does the work for one proof: a dozen reads and writes in a child, which is merged into the batch's
+// transaction.
 func BenchmarkTxn(b *testing.B) {
 	const writesPerProof, proofsPerBatch = 12, 512
 	txn := store.NewTxn(store.NewMemory())
@@ -237,8 +254,10 @@ func BenchmarkTxn(b *testing.B) {
 			}
 			child.Set(key[:], value)
 		}
+
 		child.Merge()
-		if n++; n%proofsPerBatch == 0 {
+		n++
+		if n%proofsPerBatch == 0 {
 			txn.Reset()
 		}
 	}

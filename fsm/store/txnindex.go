@@ -66,7 +66,8 @@ func (x *index) grow(writes []Write) {
 	if len(x.slots) == 0 {
 		x.seed = maphash.MakeSeed()
 	}
-	x.slots, x.used = make([]slot, max(indexSlotsMin, 2<<bits.Len(uint(len(writes))))), 0
+	x.slots = make([]slot, max(indexSlotsMin, 2<<bits.Len(uint(len(writes)))))
+	x.used = 0
 	for i := range writes {
 		x.put(writes[i].Key, i+1)
 	}
@@ -124,5 +125,6 @@ func (a *arena) reset() {
 		clear(a.pieces[most:])
 		a.pieces = a.pieces[:most]
 	}
-	a.used, a.free = 0, nil
+	a.used = 0
+	a.free = nil
 }

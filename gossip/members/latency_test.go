@@ -11,7 +11,9 @@ import (
 func TestLatencyOfGossip(t *testing.T) {
 	const metric = "bizra_gossip_latency_seconds"
 	bubble(t, 1, func(t *testing.T, _ *testnet.Net, nodes map[string][]*node) {
-		leader, voter, member := nodes["a"][0], nodes["a"][1], nodes["a"][3]
+		leader := nodes["a"][0]
+		voter := nodes["a"][1]
+		member := nodes["a"][3]
 		for _, c := range []struct {
 			at          *node
 			from        string
@@ -23,7 +25,8 @@ func TestLatencyOfGossip(t *testing.T) {
 		} {
 			count, sum := check.Samples(t, c.at.metrics, metric, c.from)
 			if average := time.Duration(sum / max(count, 1) * float64(time.Second)).Round(time.Microsecond); average < c.least || average > c.most || (count == 0) != (c.most == 0) {
-				t.Errorf("node %d, from %s: %v samples with the average %v, want %v to %v", c.at.Index, c.from, count, average, c.least, c.most)
+				t.Errorf("node %d, from %s: %v samples with the average %v, want %v to %v",
+					c.at.Index, c.from, count, average, c.least, c.most)
 			}
 		}
 

@@ -41,12 +41,14 @@ func bubble(t *testing.T, members int, test func(t *testing.T, w *testnet.Net, n
 	synctest.Test(t, func(t *testing.T) {
 		w := testnet.New(2, 3, members)
 		defer w.Close()
+
 		nodes := make(map[string][]*node)
 		for region, list := range w.Nodes {
 			for _, n := range list {
 				nodes[region] = append(nodes[region], start(t, w, n))
 			}
 		}
+
 		w.ConnectAll()
 		testnet.Pass(3 * gossip.RosterInterval) // until there is a digest with all nodes, and a roster after it
 		test(t, w, nodes)
@@ -63,21 +65,35 @@ func start(t *testing.T, w *testnet.Net, n *testnet.Node, change ...func(*gossip
 	t.Helper()
 	x := &node{Node: n, metrics: prometheus.NewRegistry()}
 	cfg := gossip.Config{Federation: w.Fed.Document.Name, Regions: 2, Voter: n.Voter, Logger: testnet.Quiet()}
-	own := Config{Federation: w.Fed.Document.Name, Regions: 2, Host: n.Host, Access: n.Access, Name: fmt.Sprint(n.Region, n.Index), Version: "v1",
-		Entries: func() uint64 { return 7 }, Leading: func() bool { return n.Index == 0 }, Logger: testnet.Quiet(), Metrics: x.metrics}
+	own := Config{
+		Federation: w.Fed.Document.Name,
+		Regions:    2,
+		Host:       n.Host,
+		Access:     n.Access,
+		Name:       fmt.Sprint(n.Region, n.Index),
+		Version:    "v1",
+		Entries:    func() uint64 { return 7 },
+		Leading:    func() bool { return n.Index == 0 },
+		Logger:     testnet.Quiet(),
+		Metrics:    x.metrics,
+	}
+
 	for _, c := range change {
 		c(&cfg, &own)
 	}
+
 	var err error
 	x.router, err = gossip.New(n.Host, n.Access, cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	own.Gossip = x.router
 	x.service, err = New(own)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	x.router.Start()
 	x.service.Start()
 	return x
@@ -99,6 +115,7 @@ func TestNodesOfALargeFederationAreNotIsolated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := testnet.New(2, 3, 2)
 		defer w.Close()
+
 		var nodes []*node
 		for region, list := range w.Nodes {
 			for _, n := range list {
@@ -110,6 +127,7 @@ func TestNodesOfALargeFederationAreNotIsolated(t *testing.T) {
 				}))
 			}
 		}
+
 		started := time.Now()
 		w.ConnectAll()
 		testnet.Pass(10 * time.Minute)
@@ -154,7 +172,11 @@ func TestNodesAreAliveSuspectAndLeft(t *testing.T) {
 
 		// The node falls silent: its links are cut, but its connections stay open.
 		w.Net.Partition(func(from, _ peer.ID) bool { return from == other.Host.ID() })
-		want := map[time.Duration]string{20 * time.Second: "alive", 45 * time.Second: "suspect", 150 * time.Second: "left"}
+		want := map[time.Duration]string{
+			20 * time.Second:  "alive",
+			45 * time.Second:  "suspect",
+			150 * time.Second: "left",
+		}
 		begin := time.Now()
 		for _, at := range []time.Duration{20 * time.Second, 45 * time.Second, 150 * time.Second} {
 			testnet.Pass(at - time.Since(begin))
@@ -198,9 +220,11 @@ func TestANewMemberHasANameSoon(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := testnet.New(1, 1, 1)
 		defer w.Close()
+
 		voter, member := start(t, w, w.Nodes["a"][0]), start(t, w, w.Nodes["a"][1])
 		defer voter.stop(t)
 		defer member.stop(t)
+
 		testnet.Pass(1500 * time.Millisecond)
 		w.ConnectAll()
 		testnet.Pass(2 * time.Second)
@@ -216,6 +240,7 @@ func TestARetiredNodeIsNotAlive(t *testing.T) {
 		if got, want := watcher.service.Summaries()["b"], (Summary{Leader: nodes["b"][0].Host.ID(), Voters: 3, VotersAlive: 3}); got != want {
 			t.Errorf("the summary of region b is %+v, want %+v", got, want)
 		}
+
 		next := *w.Fed.Document
 		next.Regions = slices.Clone(next.Regions)
 		next.Regions[0].Retired = []federation.Key{retired.service.node}
@@ -236,6 +261,7 @@ func TestWhyAScoreIsLowIsShown(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		testnet.Pass(15 * time.Second)
 		p := watcher.sees(t, bad.Host.ID())
 		if p.Score >= 0 || !strings.Contains(strings.Join(p.Why, "; "), "invalid messages") {
@@ -246,28 +272,34 @@ func TestWhyAScoreIsLowIsShown(t *testing.T) {
 
 func TestBeatsThatAreNotTaken(t *testing.T) {
 	bubble(t, 1, func(t *testing.T, w *testnet.Net, nodes map[string][]*node) {
-		watcher, author, stranger := nodes["a"][0], nodes["a"][3], nodes["b"][3]
+		watcher := nodes["a"][0]
+		author := nodes["a"][3]
+		stranger := nodes["b"][3]
 		now := uint64(time.Now().UnixMilli())
 		mine := func(n *node, seq uint64, change func(*heartbeat)) []byte {
 			key, err := p2p.NodeKey(n.Host.ID())
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			b := heartbeat{Federation: "test", Region: "a", Node: key, Seq: seq, EveryMillis: 10000}
 			if change != nil {
 				change(&b)
 			}
+
 			payload, err := seal(&b, n.service.key)
 			if err != nil {
 				t.Fatal(err)
 			}
 			return payload
 		}
+
 		topic := gossip.Topic{Kind: gossip.Members, Region: "a"}
 		other, err := p2p.NodeKey(stranger.Host.ID())
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		good := mine(author, now, nil)
 		forged := append([]byte(nil), good...)
 		forged[len(forged)-1] ^= 1
@@ -278,27 +310,60 @@ func TestBeatsThatAreNotTaken(t *testing.T) {
 			"as it should be":               {good, gossip.Accept},
 			"the limit of what is old":      {mine(author, now-uint64(clockDifferenceMax.Milliseconds())+20000, nil), gossip.Ignore}, // older than the last one
 			"from a node of another region": {mine(stranger, now, nil), gossip.Ignore},
-			"too far ahead":                 {mine(author, now+uint64(clockDifferenceMax.Milliseconds())+1, nil), gossip.Ignore},
-			"just not too far ahead":        {mine(author, now+uint64(clockDifferenceMax.Milliseconds()), nil), gossip.Accept},
-			"of a later version":            {append([]byte{wireVersion + 1}, good[1:]...), gossip.Ignore},
-			"nothing":                       {nil, gossip.Reject},
-			"signature forged":              {forged, gossip.Reject},
-			"in another's name":             {mine(author, now, func(b *heartbeat) { b.Node = other }), gossip.Reject},
-			"for another region":            {mine(author, now, func(b *heartbeat) { b.Region = "b" }), gossip.Reject},
-			"for another federation":        {mine(author, now, func(b *heartbeat) { b.Federation = "other" }), gossip.Reject},
-			"the next soon":                 {mine(author, now, func(b *heartbeat) { b.EveryMillis = uint32(heartbeatIntervalMin.Milliseconds()) }), gossip.Accept},
-			"the next sooner":               {mine(author, now, func(b *heartbeat) { b.EveryMillis = uint32(heartbeatIntervalMin.Milliseconds()) - 1 }), gossip.Reject},
-			"the next late":                 {mine(author, now, func(b *heartbeat) { b.EveryMillis = uint32(heartbeatIntervalMax.Milliseconds()) }), gossip.Accept},
-			"the next later":                {mine(author, now, func(b *heartbeat) { b.EveryMillis = uint32(heartbeatIntervalMax.Milliseconds()) + 1 }), gossip.Reject},
-			"longest name":                  {mine(author, now, func(b *heartbeat) { b.Name = strings.Repeat("n", nameBytesMax) }), gossip.Accept},
-			"name too long":                 {mine(author, now, func(b *heartbeat) { b.Name = strings.Repeat("n", nameBytesMax+1) }), gossip.Reject},
-			"longest version":               {mine(author, now, func(b *heartbeat) { b.Version = strings.Repeat("v", versionBytesMax) }), gossip.Accept},
-			"version too long":              {mine(author, now, func(b *heartbeat) { b.Version = strings.Repeat("v", versionBytesMax+1) }), gossip.Reject},
+			"too far ahead": {
+				mine(author, now+uint64(clockDifferenceMax.Milliseconds())+1, nil), gossip.Ignore,
+			},
+			"just not too far ahead": {
+				mine(author, now+uint64(clockDifferenceMax.Milliseconds()), nil), gossip.Accept,
+			},
+			"of a later version": {append([]byte{wireVersion + 1}, good[1:]...), gossip.Ignore},
+			"nothing":            {nil, gossip.Reject},
+			"signature forged":   {forged, gossip.Reject},
+			"in another's name":  {mine(author, now, func(b *heartbeat) { b.Node = other }), gossip.Reject},
+			"for another region": {mine(author, now, func(b *heartbeat) { b.Region = "b" }), gossip.Reject},
+			"for another federation": {
+				mine(author, now, func(b *heartbeat) { b.Federation = "other" }), gossip.Reject,
+			},
+			"the next soon": {
+				mine(author, now, func(b *heartbeat) { b.EveryMillis = uint32(heartbeatIntervalMin.Milliseconds()) }),
+				gossip.Accept,
+			},
+			"the next sooner": {
+				mine(author, now, func(b *heartbeat) {
+					b.EveryMillis = uint32(heartbeatIntervalMin.Milliseconds()) - 1
+				}),
+				gossip.Reject,
+			},
+			"the next late": {
+				mine(author, now, func(b *heartbeat) { b.EveryMillis = uint32(heartbeatIntervalMax.Milliseconds()) }),
+				gossip.Accept,
+			},
+			"the next later": {
+				mine(author, now, func(b *heartbeat) {
+					b.EveryMillis = uint32(heartbeatIntervalMax.Milliseconds()) + 1
+				}),
+				gossip.Reject,
+			},
+			"longest name": {
+				mine(author, now, func(b *heartbeat) { b.Name = strings.Repeat("n", nameBytesMax) }), gossip.Accept,
+			},
+			"name too long": {
+				mine(author, now, func(b *heartbeat) { b.Name = strings.Repeat("n", nameBytesMax+1) }), gossip.Reject,
+			},
+			"longest version": {
+				mine(author, now, func(b *heartbeat) { b.Version = strings.Repeat("v", versionBytesMax) }),
+				gossip.Accept,
+			},
+			"version too long": {
+				mine(author, now, func(b *heartbeat) { b.Version = strings.Repeat("v", versionBytesMax+1) }),
+				gossip.Reject,
+			},
 		} {
 			if got := watcher.service.validateHeartbeat(t.Context(), topic, c.payload); got.Result != c.want {
 				t.Errorf("%s: %v (%s), want %v", name, got.Result, got.Why, c.want)
 			}
 		}
+
 		// An old heartbeat does not revive a forgotten node.
 		author.stop(t)
 		testnet.Pass(forgetAfter + 3*time.Minute)
@@ -310,13 +375,23 @@ func TestBeatsThatAreNotTaken(t *testing.T) {
 
 func TestDigestsThatAreNotTaken(t *testing.T) {
 	bubble(t, 1, func(t *testing.T, w *testnet.Net, nodes map[string][]*node) {
-		watcher, voter, member := nodes["b"][0], nodes["a"][1], nodes["a"][3]
+		watcher := nodes["b"][0]
+		voter := nodes["a"][1]
+		member := nodes["a"][3]
 		mine := func(n *node, change func(*digest)) []byte {
 			key, err := p2p.NodeKey(n.Host.ID())
 			if err != nil {
 				t.Fatal(err)
 			}
-			d := digest{Federation: "test", Region: "a", Node: key, Seq: uint64(time.Now().UnixMilli()) + 1, Members: []digestMember{}}
+
+			d := digest{
+				Federation: "test",
+				Region:     "a",
+				Node:       key,
+				Seq:        uint64(time.Now().UnixMilli()) + 1,
+				Members:    []digestMember{},
+			}
+
 			change(&d)
 			payload, err := seal(&d, n.service.key)
 			if err != nil {
@@ -324,13 +399,18 @@ func TestDigestsThatAreNotTaken(t *testing.T) {
 			}
 			return payload
 		}
+
 		names := func(n int, state State) func(*digest) {
 			return func(d *digest) {
 				for i := range n {
-					d.Members = append(d.Members, digestMember{Node: federation.Key{byte(i), byte(i >> 8), 1}, State: state})
+					d.Members = append(d.Members, digestMember{
+						Node:  federation.Key{byte(i), byte(i >> 8), 1},
+						State: state,
+					})
 				}
 			}
 		}
+
 		for name, c := range map[string]struct {
 			payload []byte
 			want    gossip.Result
@@ -351,6 +431,7 @@ func TestDigestsThatAreNotTaken(t *testing.T) {
 				t.Errorf("%s: %d bytes", name, len(c.payload))
 			}
 		}
+
 		// A member is known in its own region, but may not send the region's digest.
 		for author, want := range map[*node]gossip.Result{voter: gossip.Accept, member: gossip.Ignore} {
 			if got := nodes["a"][0].service.validateDigest(t.Context(), gossip.Topic{Kind: gossip.Digests}, mine(author, func(*digest) {})); got.Result != want {
@@ -362,13 +443,26 @@ func TestDigestsThatAreNotTaken(t *testing.T) {
 
 func TestRostersThatAreNotTaken(t *testing.T) {
 	bubble(t, 1, func(t *testing.T, w *testnet.Net, nodes map[string][]*node) {
-		watcher, voter, member, stranger := nodes["a"][3], nodes["a"][1], nodes["a"][3], nodes["b"][0]
+		watcher := nodes["a"][3]
+		voter := nodes["a"][1]
+		member := nodes["a"][3]
+		stranger := nodes["b"][0]
 		mine := func(n *node, change func(*roster)) []byte {
 			key, err := p2p.NodeKey(n.Host.ID())
 			if err != nil {
 				t.Fatal(err)
 			}
-			r := roster{digest: digest{Federation: "test", Region: "a", Node: key, Seq: uint64(time.Now().UnixMilli()) + 1, Members: []digestMember{}}}
+
+			r := roster{
+				digest: digest{
+					Federation: "test",
+					Region:     "a",
+					Node:       key,
+					Seq:        uint64(time.Now().UnixMilli()) + 1,
+					Members:    []digestMember{},
+				},
+			}
+
 			change(&r)
 			payload, err := seal(&r, n.service.key)
 			if err != nil {
@@ -376,30 +470,38 @@ func TestRostersThatAreNotTaken(t *testing.T) {
 			}
 			return payload
 		}
+
 		regions := func(n int) func(*roster) {
 			return func(r *roster) {
 				for i := range n {
-					r.World = append(r.World, worldRegion{Name: strings.Repeat("r", nameBytesMax-3) + fmt.Sprint(100+i)})
+					r.World = append(r.World, worldRegion{
+						Name: strings.Repeat("r", nameBytesMax-3) + fmt.Sprint(100+i),
+					})
 				}
 				for i := range DigestMembersMax {
 					r.Members = append(r.Members, digestMember{Node: federation.Key{byte(i), byte(i >> 8), 1}})
 				}
 			}
 		}
+
 		for name, c := range map[string]struct {
 			payload []byte
 			want    gossip.Result
 		}{
-			"as it should be":                 {mine(voter, func(*roster) {}), gossip.Accept},
-			"the most regions allowed":        {mine(voter, regions(federation.RegionsMax)), gossip.Accept},
-			"one region more":                 {mine(voter, regions(federation.RegionsMax+1)), gossip.Reject},
-			"a region without a name":         {mine(voter, func(r *roster) { r.World = []worldRegion{{}} }), gossip.Reject},
+			"as it should be":          {mine(voter, func(*roster) {}), gossip.Accept},
+			"the most regions allowed": {mine(voter, regions(federation.RegionsMax)), gossip.Accept},
+			"one region more":          {mine(voter, regions(federation.RegionsMax+1)), gossip.Reject},
+			"a region without a name": {
+				mine(voter, func(r *roster) { r.World = []worldRegion{{}} }), gossip.Reject,
+			},
 			"of another region":               {mine(voter, func(r *roster) { r.Region = "b" }), gossip.Reject},
 			"from a node that is not a voter": {mine(member, func(*roster) {}), gossip.Ignore},
 			"from another region's voter":     {mine(stranger, func(*roster) {}), gossip.Ignore},
 			"older than the last":             {mine(voter, func(r *roster) { r.Seq -= 100000 }), gossip.Ignore},
 			"a digest instead of it":          {mine(voter, func(r *roster) { r.Region = "" }), gossip.Reject},
-			"a state that a node cannot have": {mine(voter, func(r *roster) { r.Members = []digestMember{{State: Unknown}} }), gossip.Reject},
+			"a state that a node cannot have": {
+				mine(voter, func(r *roster) { r.Members = []digestMember{{State: Unknown}} }), gossip.Reject,
+			},
 		} {
 			if got := watcher.service.validateRoster(t.Context(), gossip.Topic{Kind: gossip.Roster, Region: "a"}, c.payload); got.Result != c.want {
 				t.Errorf("%s: %v (%s), want %v", name, got.Result, got.Why, c.want)
@@ -413,8 +515,10 @@ func TestRostersThatAreNotTaken(t *testing.T) {
 
 // TestALargeRegionBeatsLessOften checks that the total traffic of a region stays bounded.
 func TestALargeRegionBeatsLessOften(t *testing.T) {
-	for nodes, want := range map[int]time.Duration{0: 10 * time.Second, 1: 10 * time.Second, fullRateNodes: 10 * time.Second, fullRateNodes + 1: 20 * time.Second,
-		100: 40 * time.Second, 300: 2 * time.Minute, MembersMax: heartbeatIntervalMax} {
+	for nodes, want := range map[int]time.Duration{
+		0: 10 * time.Second, 1: 10 * time.Second, fullRateNodes: 10 * time.Second, fullRateNodes + 1: 20 * time.Second,
+		100: 40 * time.Second, 300: 2 * time.Minute, MembersMax: heartbeatIntervalMax,
+	} {
 		if got := heartbeatInterval(nodes); got != want {
 			t.Errorf("each of %d nodes beats every %v, want %v", nodes, got, want)
 		}
@@ -442,14 +546,17 @@ func TestTablesAreBounded(t *testing.T) {
 			t.Fatalf("member %d taken: %v", i, ok)
 		}
 	}
+
 	if !table.addHeartbeat(peer.ID(hex.EncodeToString([]byte{0, 0})), &heartbeat{Seq: 2, EveryMillis: 10000}, now) {
 		t.Error("a full table takes no news of those in it")
 	}
+
 	for i := range federation.RegionsMax + 1 {
 		if ok := table.addDigest(&digest{Region: string(rune(i + 1)), Seq: 1}, now); ok != (i < federation.RegionsMax) {
 			t.Fatalf("region %d taken: %v", i, ok)
 		}
 	}
+
 	if d := table.summarize(now, func(peer.ID) bool { return false }); len(d.Members) != DigestMembersMax || d.Alive != MembersMax {
 		t.Errorf("the digest names %d nodes and counts %d", len(d.Members), d.Alive)
 	}
@@ -462,15 +569,22 @@ func FuzzMessages(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
-	for _, m := range []message{&heartbeat{Federation: "test", Region: "a", Node: node, Seq: 9, EveryMillis: 10000},
-		&roster{digest: digest{Federation: "test", Region: "a", Node: node, Members: []digestMember{}}, World: []worldRegion{{Name: "b", Alive: 3}}},
-		&digest{Federation: "test", Region: "a", Node: node, Members: []digestMember{{Node: node, State: Suspect}}}} {
+
+	for _, m := range []message{
+		&heartbeat{Federation: "test", Region: "a", Node: node, Seq: 9, EveryMillis: 10000},
+		&roster{
+			digest: digest{Federation: "test", Region: "a", Node: node, Members: []digestMember{}},
+			World:  []worldRegion{{Name: "b", Alive: 3}},
+		},
+		&digest{Federation: "test", Region: "a", Node: node, Members: []digestMember{{Node: node, State: Suspect}}},
+	} {
 		payload, err := seal(m, key)
 		if err != nil {
 			f.Fatal(err)
 		}
 		f.Add(payload)
 	}
+
 	f.Add([]byte{wireVersion, 0x82, 0x40, 0x40})
 	f.Fuzz(func(t *testing.T, payload []byte) {
 		v := Config{}.withDefaults().Verify
@@ -478,10 +592,12 @@ func FuzzMessages(f *testing.F) {
 		if id, err := v.open(payload, &h, "test", "a"); err == nil && (h.Region != "a" || id == "") {
 			t.Errorf("taken: %+v from %v", h, id)
 		}
+
 		var d digest
 		if id, err := v.open(payload, &d, "test", ""); err == nil && (len(d.Members) > DigestMembersMax || id == "") {
 			t.Errorf("taken: %+v from %v", d, id)
 		}
+
 		var r roster
 		if id, err := v.open(payload, &r, "test", "a"); err == nil && (len(r.Members) > DigestMembersMax || len(r.World) > federation.RegionsMax || id == "") {
 			t.Errorf("taken: %+v from %v", r, id)
@@ -489,8 +605,8 @@ func FuzzMessages(f *testing.F) {
 	})
 }
 
-// TestAClockThatWasSetBack: a machine starts with a clock that is hours ahead, and uses it for sequence numbers. Once the
-// clock is corrected, other nodes must accept its messages at once, not only after these hours.
+// TestAClockThatWasSetBack: a machine starts with a clock that is hours ahead, and uses it for sequence numbers. Once
+// the clock is corrected, other nodes must accept its messages at once, not only after these hours.
 func TestAClockThatWasSetBack(t *testing.T) {
 	bubble(t, 2, func(t *testing.T, _ *testnet.Net, nodes map[string][]*node) {
 		leader := nodes["a"][0]
@@ -505,6 +621,7 @@ func TestAClockThatWasSetBack(t *testing.T) {
 				t.Errorf("%s counts %+v", name, got)
 			}
 		}
+
 		if p := nodes["a"][1].sees(t, leader.Host.ID()); p.State != "alive" {
 			t.Errorf("a voter sees it as %q", p.State)
 		}
@@ -514,7 +631,8 @@ func TestAClockThatWasSetBack(t *testing.T) {
 	})
 }
 
-// TestTheClocksOfASiteThatWereSetBack: all machines had the same wrong clock, and accepted each other's sequence numbers.
+// TestTheClocksOfASiteThatWereSetBack: all machines had the same wrong clock, and accepted each other's sequence
+// numbers.
 func TestTheClocksOfASiteThatWereSetBack(t *testing.T) {
 	bubble(t, 2, func(t *testing.T, _ *testnet.Net, nodes map[string][]*node) {
 		ahead := uint64((6 * time.Hour).Milliseconds())
@@ -526,15 +644,18 @@ func TestTheClocksOfASiteThatWereSetBack(t *testing.T) {
 				for _, m := range s.table.members {
 					m.heartbeat.Seq += ahead
 				}
+
 				for _, d := range s.table.digests {
 					d.digest.Seq += ahead
 				}
+
 				if s.table.roster != nil {
 					s.table.roster.roster.Seq += ahead
 				}
 				s.mu.Unlock()
 			}
 		}
+
 		testnet.Pass(5 * time.Minute)
 		for name, by := range map[string]*node{"a voter": nodes["a"][1], "a member": nodes["a"][3]} {
 			if got := by.service.Regions(); len(got) != 2 || got[0].Alive != 5 || got[1].Alive != 5 || time.Since(time.UnixMilli(got[1].SeenMillis)) > 3*gossip.RosterInterval {

@@ -39,28 +39,37 @@ type Region struct {
 	Suspect    int    `json:"suspect"`
 	Left       int    `json:"left"`
 	SeenMillis int64  `json:"seen_ms,omitempty"` // when the counts arrived; 0 for this node's region
-	// StateVersion is the newest state version that all voters of the region support, as their leader reports it; 0 if unknown.
+	// StateVersion is the newest state version that all voters of the region support, as their leader reports it; 0 if
+	// unknown.
 	StateVersion int64 `json:"state_version,omitempty"`
 }
 
 // Regions returns this node's region and all regions that sent a digest, sorted by name.
 func (s *Service) Regions() []Region {
-	now, voter := time.Now(), s.isVoter()
+	now := time.Now()
+	voter := s.isVoter()
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.forgetStrangers()
 	counts := s.table.count(now, voter)
 	own := Region{Name: s.cfg.Access.Region(), Alive: counts[Alive], Suspect: counts[Suspect], Left: counts[Left]}
 	if r := s.table.currentRoster(now); r != nil {
 		own.StateVersion = r.roster.StateVersion
 	}
+
 	list := []Region{own}
 	for _, d := range s.table.digests {
 		list = append(list, Region{
-			Name: d.digest.Region, Alive: int(d.digest.Alive), Suspect: int(d.digest.Suspect), Left: int(d.digest.Left), SeenMillis: d.received.UnixMilli(),
+			Name:         d.digest.Region,
+			Alive:        int(d.digest.Alive),
+			Suspect:      int(d.digest.Suspect),
+			Left:         int(d.digest.Left),
+			SeenMillis:   d.received.UnixMilli(),
 			StateVersion: d.digest.StateVersion,
 		})
 	}
+
 	if r := s.table.currentRoster(now); r != nil && !voter {
 		for _, w := range r.roster.World {
 			list = append(list, Region{
@@ -69,6 +78,7 @@ func (s *Service) Regions() []Region {
 			})
 		}
 	}
+
 	slices.SortFunc(list, func(a, b Region) int { return strings.Compare(a.Name, b.Name) })
 	return list
 }
@@ -79,10 +89,12 @@ type Summary struct {
 	Voters, VotersAlive int
 }
 
-// Summaries returns the summaries by region, without stale ones. A voter has those of other regions, and a member that of its own.
+// Summaries returns the summaries by region, without stale ones. A voter has those of other regions, and a member that
+// of its own.
 func (s *Service) Summaries() map[string]Summary {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	all := map[string]Summary{}
 	add := func(d *digest) {
 		sum := Summary{Leader: p2p.PeerID(d.Node)}
@@ -99,15 +111,18 @@ func (s *Service) Summaries() map[string]Summary {
 	if r := s.table.currentRoster(time.Now()); r != nil {
 		add(&r.roster.digest)
 	}
+
 	for _, d := range s.table.digests {
 		if time.Since(d.received) < staleAfter*s.table.digestInterval {
 			add(&d.digest)
 		}
 	}
+
 	return all
 }
 
-// Neighbors returns the other nodes of this region that this node has admitted. Its cost does not grow with the federation.
+// Neighbors returns the other nodes of this region that this node has admitted. Its cost does not grow with the
+// federation.
 func (s *Service) Neighbors() (list []Peer) {
 	for _, id := range s.cfg.Access.OwnRegion() {
 		if id != s.cfg.Host.ID() {
@@ -123,6 +138,7 @@ func (s *Service) Peers() []Peer {
 	for _, id := range slices.Concat(s.cfg.Access.OwnRegion(), s.cfg.Host.Network().Peers()) {
 		listedIn[id] = ""
 	}
+
 	addListed := func(d *digest) {
 		region, known := s.cfg.Access.Document().Region(d.Region)
 		for _, m := range d.Members[:min(len(d.Members), max(0, PeersMax-len(listedIn)))] {
@@ -131,14 +147,17 @@ func (s *Service) Peers() []Peer {
 			}
 		}
 	}
+
 	s.mu.Lock()
 	s.forgetStrangers()
 	for id := range s.table.members {
 		listedIn[id] = ""
 	}
+
 	if r := s.table.currentRoster(time.Now()); r != nil {
 		addListed(&r.roster.digest)
 	}
+
 	for _, d := range s.table.digests {
 		addListed(&d.digest)
 	}
@@ -154,24 +173,32 @@ func (s *Service) Peers() []Peer {
 // peer describes one node. listedIn is the region whose digest lists it, or empty.
 func (s *Service) peer(id peer.ID, listedIn string) Peer {
 	p := Peer{
-		ID: id.String(), Region: s.cfg.Access.RegionOf(id), Role: s.cfg.Access.Role(id).String(),
+		ID:            id.String(),
+		Region:        s.cfg.Access.RegionOf(id),
+		Role:          s.cfg.Access.Role(id).String(),
 		Connected:     p2p.Connected(s.cfg.Host, id),
-		LatencyMillis: float64(s.cfg.Host.Peerstore().LatencyEWMA(id)) / float64(time.Millisecond), PeerStatus: s.cfg.Gossip.PeerStatus(id),
+		LatencyMillis: float64(s.cfg.Host.Peerstore().LatencyEWMA(id)) / float64(time.Millisecond),
+		PeerStatus:    s.cfg.Gossip.PeerStatus(id),
 	}
 	if p.Region == "" && listedIn != "" {
 		p.Region, p.Role = listedIn, p2p.Member.String()
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	state, at := s.table.state(id, p.Region, p.Region == s.cfg.Access.Region(), time.Now())
 	p.State = state.String()
 	if !at.IsZero() {
 		p.SeenMillis = at.UnixMilli()
 	}
 	if m := s.table.members[id]; m != nil {
-		p.Name, p.Version, p.Entries = m.heartbeat.Name, m.heartbeat.Version, m.heartbeat.Entries
+		p.Name = m.heartbeat.Name
+		p.Version = m.heartbeat.Version
+		p.Entries = m.heartbeat.Entries
 		p.ClockMillis = new(int64(m.heartbeat.Seq) - m.received.UnixMilli() + int64(p.LatencyMillis/2)) //nolint:gosec // Seq is close to this node's clock
 	}
+
 	return p
 }
 
@@ -184,11 +211,13 @@ func (s *Service) registerMetrics() {
 		defer s.mu.Unlock()
 		return float64(s.table.count(time.Now(), voter)[state])
 	})
+
 	latency := instrument.Register(m, prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name:    "bizra_gossip_latency_seconds",
 		Help:    "Time from a leader's signing of its roster or digest until its arrival here, by the clocks of both nodes. Negative times count as 0.",
 		Buckets: []float64{0, .002, .005, .01, .025, .05, .075, .1, .15, .2, .3, .5, 1, 2.5, 10},
 	}, []string{"from"}))
+
 	s.rosterLatency, s.digestLatency = latency.WithLabelValues("own_region"), latency.WithLabelValues("other_regions")
 }
 

@@ -35,7 +35,8 @@ type Config struct {
 	Version string        // of this program, shown to other nodes
 	Entries func() uint64 // how many entries of its region's ledger this node holds
 	Leading func() bool   // whether this node leads its region
-	// StateVersion returns the newest state version that every voter of this node's region supports; see digest. May be nil.
+	// StateVersion returns the newest state version that every voter of this node's region supports; see digest. May be
+	// nil.
 	StateVersion func() int64
 
 	Verify  Verify                // checks signatures; default: ed25519.Verify
@@ -57,11 +58,12 @@ func (c Config) withDefaults() Config {
 			return ed25519.Verify(public[:], message, signature)
 		}
 	}
+
 	return c
 }
 
-// Service sends this node's heartbeats, and its region's digests and rosters while it leads. It stores what other nodes send.
-// Its methods are safe for concurrent use.
+// Service sends this node's heartbeats, and its region's digests and rosters while it leads. It stores what other nodes
+// send. Its methods are safe for concurrent use.
 type Service struct {
 	cfg        Config
 	key        crypto.PrivKey
@@ -83,11 +85,13 @@ func New(cfg Config) (*Service, error) {
 	if len(cfg.Version) > versionBytesMax {
 		return nil, fmt.Errorf("members: Version has %d bytes, at most %d", len(cfg.Version), versionBytesMax)
 	}
+
 	key := cfg.Host.Peerstore().PrivKey(cfg.Host.ID())
 	node, err := p2p.NodeKey(cfg.Host.ID())
 	if err != nil {
 		return nil, fmt.Errorf("members: %w", err)
 	}
+
 	s := &Service{cfg: cfg, key: key, node: node, table: newTable(cfg.digestInterval)}
 	s.registerMetrics()
 	cfg.Gossip.Handle(gossip.Members, gossip.Handler{Validate: s.validateHeartbeat, Deliver: s.deliverHeartbeat})
@@ -98,21 +102,26 @@ func New(cfg Config) (*Service, error) {
 
 // Start starts to send messages. Start the router first.
 func (s *Service) Start() {
-	first, started := true, time.Now()
+	first := true
+	started := time.Now()
 	s.heartbeats.Start(periodic.Jitter(time.Second), func() time.Duration {
 		if first && !s.isVoter() && time.Since(started) < gossip.HeartbeatInterval &&
 			!s.cfg.Gossip.HasSubscribers(gossip.Topic{Kind: gossip.Members, Region: s.cfg.Access.Region()}) {
 			return time.Second // no voter would receive the heartbeat, and a new member would have no name until the next one
 		}
+
 		next := s.sendHeartbeat(false)
 		if first { // spread the heartbeats of nodes that started together
 			first, next = false, periodic.Jitter(next)
 		}
+
 		s.mu.Lock()
 		defer s.mu.Unlock()
+
 		s.table.expire(time.Now())
 		return next
 	})
+
 	startWhileLeading := func(task *periodic.Task, interval time.Duration, send func()) {
 		task.Start(periodic.Jitter(interval), func() time.Duration {
 			if s.cfg.Leading() {
@@ -121,6 +130,7 @@ func (s *Service) Start() {
 			return interval
 		})
 	}
+
 	startWhileLeading(&s.digests, s.cfg.digestInterval, func() {
 		d, _ := s.summarize()
 		s.send(gossip.Topic{Kind: gossip.Digests}, &d)
@@ -144,8 +154,8 @@ func (s *Service) Close() error {
 	return nil
 }
 
-// nextSeq returns the next sequence number: the clock, or one more than the last number. It starts again from the clock if
-// that was set back so far that other nodes would ignore the higher numbers. The caller holds mu.
+// nextSeq returns the next sequence number: the clock, or one more than the last number. It starts again from the clock
+// if that was set back so far that other nodes would ignore the higher numbers. The caller holds mu.
 func (s *Service) nextSeq() uint64 {
 	now := uint64(max(0, time.Now().UnixMilli()))
 	if s.seq > now+uint64(clockDifferenceMax/time.Millisecond) {
@@ -169,7 +179,8 @@ func (s *Service) sendHeartbeat(leaving bool) time.Duration {
 
 // summarize returns the digest of this region and the node counts of the others.
 func (s *Service) summarize() (digest, []worldRegion) {
-	now, version := time.Now(), s.cfg.StateVersion()
+	now := time.Now()
+	version := s.cfg.StateVersion()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.forgetStrangers()
@@ -178,9 +189,12 @@ func (s *Service) summarize() (digest, []worldRegion) {
 	return d, s.table.otherRegions(now)
 }
 
-// forgetStrangers drops the heartbeats of nodes whose key is retired or whose invitation has ended. The caller holds mu.
+// forgetStrangers drops the heartbeats of nodes whose key is retired or whose invitation has ended. The caller holds
+// mu.
 func (s *Service) forgetStrangers() {
-	maps.DeleteFunc(s.table.members, func(id peer.ID, _ *member) bool { return id != s.cfg.Host.ID() && s.cfg.Access.Role(id) < p2p.Member })
+	maps.DeleteFunc(s.table.members, func(id peer.ID, _ *member) bool {
+		return id != s.cfg.Host.ID() && s.cfg.Access.Role(id) < p2p.Member
+	})
 }
 
 func (s *Service) send(t gossip.Topic, m message) {
@@ -193,9 +207,12 @@ func (s *Service) send(t gossip.Topic, m message) {
 	}
 }
 
-// validate decodes a message into m. It rejects invalid messages and ignores those of a later version. It accepts the others if their
-// sequence number is close to this node's clock, and if wanted returns true: the number is new, and the sender may send the message.
-func (s *Service) validate(t gossip.Topic, payload []byte, m message, wanted func(sender peer.ID, now time.Time) bool) gossip.Validation {
+// validate decodes a message into m. It rejects invalid messages and ignores those of a later version. It accepts the
+// others if their sequence number is close to this node's clock, and if wanted returns true: the number is new, and the
+// sender may send the message.
+func (s *Service) validate(
+	t gossip.Topic, payload []byte, m message, wanted func(sender peer.ID, now time.Time) bool,
+) gossip.Validation {
 	id, err := s.cfg.Verify.open(payload, m, s.cfg.Federation, t.Region)
 	if errors.Is(err, errInvalid) {
 		return gossip.Validation{Result: gossip.Reject, Why: err.Error()}
@@ -203,9 +220,11 @@ func (s *Service) validate(t gossip.Topic, payload []byte, m message, wanted fun
 	if err != nil {
 		return gossip.Validation{Result: gossip.Ignore}
 	}
+
 	region, seq := m.origin()
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if now := time.Now(); wanted(id, now) && fresh(seq, now) {
 		return gossip.Validation{Result: gossip.Accept, Origin: region}
 	}
@@ -270,6 +289,7 @@ func (s *Service) deliverRoster(m gossip.Message) {
 	if s.isVoter() { // a voter receives the other regions' digests itself
 		return
 	}
+
 	for _, w := range r.World {
 		s.cfg.Gossip.SeenRegion(w.Name, m.Received.Add(-time.Duration(w.AgeSeconds)*time.Second))
 	}

@@ -13,8 +13,8 @@ import (
 	"github.com/bizra/bizra/p2p"
 )
 
-// A message is a version byte, followed by CBOR of [body, signature]. The signature is the sending node's Ed25519 signature of
-// the domain and the body.
+// A message is a version byte, followed by CBOR of [body, signature]. The signature is the sending node's Ed25519
+// signature of the domain and the body.
 const (
 	wireVersion     = 2
 	heartbeatDomain = "bizra-heartbeat-v2:"
@@ -57,12 +57,14 @@ type digest struct {
 	Alive      uint32         `cbor:"alive"`
 	Suspect    uint32         `cbor:"suspect"`
 	Left       uint32         `cbor:"left"`
-	// StateVersion is the newest state version that every voter of the region supports, or 0 if the sender has not heard from all of them.
+	// StateVersion is the newest state version that every voter of the region supports, or 0 if the sender has not
+	// heard from all of them.
 	StateVersion int64          `cbor:"state_version"`
 	Members      []digestMember `cbor:"members"`
 }
 
-// roster is a voter's message to the other nodes of its region: the region's digest, and counts from the digests of other regions.
+// roster is a voter's message to the other nodes of its region: the region's digest, and counts from the digests of
+// other regions.
 type roster struct {
 	digest
 	World []worldRegion `cbor:"world"`
@@ -95,7 +97,8 @@ type message interface {
 	domain() string // signed with the body, so that one message cannot pass for another
 	sender() federation.Key
 	origin() (region string, seq uint64)
-	// check returns an error unless the message is valid on the topic of a region. Digests have a topic for all regions.
+	// check returns an error unless the message is valid on the topic of a region. Digests have a topic for all
+	// regions.
 	check(fed, region string) error
 }
 
@@ -114,10 +117,12 @@ func seal(m message, key crypto.PrivKey) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	signature, err := key.Sign(append([]byte(m.domain()), b...))
 	if err != nil {
 		return nil, fmt.Errorf("sign: %w", err)
 	}
+
 	outer, err := p2p.Marshal(signed{Body: b, Signature: signature})
 	if err != nil {
 		return nil, err
@@ -134,6 +139,7 @@ func (v Verify) open(payload []byte, m message, fed, region string) (peer.ID, er
 	if err != nil {
 		return "", err
 	}
+
 	id := p2p.PeerID(m.sender())
 	if !v(m.sender(), append([]byte(m.domain()), outer.Body...), outer.Signature) {
 		return "", fmt.Errorf("%w: the signature is not from the node that the message names", errInvalid)

@@ -79,9 +79,11 @@ func TestFetchedPatternsAreChecked(t *testing.T) {
 		"valid":              {1, [][]byte{valid}, gossip.Accept, 1, nil},
 		"forged":             {1, [][]byte{forged}, gossip.Accept, 0, errResponse},
 		"unregistered agent": {1, [][]byte{valid}, gossip.Ignore, 0, nil},
-		"too long":           {1, [][]byte{make([]byte, gossip.PatternBytesMax+1)}, gossip.Accept, 0, gossip.ErrTooLong},
-		"more than wanted":   {1, slices.Repeat([][]byte{valid}, 2), gossip.Accept, 0, errResponse},
-		"too many offers":    {Max + 1, [][]byte{valid}, gossip.Accept, 0, errResponse},
+		"too long": {
+			1, [][]byte{make([]byte, gossip.PatternBytesMax+1)}, gossip.Accept, 0, gossip.ErrTooLong,
+		},
+		"more than wanted": {1, slices.Repeat([][]byte{valid}, 2), gossip.Accept, 0, errResponse},
+		"too many offers":  {Max + 1, [][]byte{valid}, gossip.Accept, 0, errResponse},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -154,7 +156,9 @@ func TestUnwantedPatternsCostLittle(t *testing.T) {
 
 func FuzzFetch(f *testing.F) {
 	env := newSigners().elevate("agent", "name", 0.5, 1, 1000)
-	for _, message := range []any{&request{Wanted: [][32]byte{env.Digest()}}, &response{Envelopes: [][]byte{env.Canonical()}}} {
+	for _, message := range []any{
+		&request{Wanted: [][32]byte{env.Digest()}}, &response{Envelopes: [][]byte{env.Canonical()}},
+	} {
 		encoded, err := p2p.Marshal(message)
 		if err != nil {
 			f.Fatal(err)

@@ -16,21 +16,28 @@ const (
 	sharingMax  = 256              // committed patterns that are shared at the same time
 )
 
-// Registered returns a [Validator] that checks that the agent is registered, if read finds the ledger of the agent's region. Otherwise the
-// valid signature is enough.
-func Registered(document func() *federation.Document, read func(region string, fn func(*fsm.View) error) error) Validator {
+// Registered returns a [Validator] that checks that the agent is registered, if read finds the ledger of the agent's
+// region. Otherwise the valid signature is enough.
+func Registered(
+	document func() *federation.Document, read func(region string, fn func(*fsm.View) error) error,
+) Validator {
 	return func(_ context.Context, env *pci.Envelope, p *pattern.Pattern) gossip.Validation {
 		if _, ok := document().Region(p.Region); !ok {
 			return gossip.Validation{Result: gossip.Ignore, Why: "the federation document has no such region"}
 		}
+
 		result := gossip.Validation{Result: gossip.Accept, Origin: p.Region}
 		look := func(v *fsm.View) error {
 			a, err := v.Agent(env.Sender.AgentID)
 			if err != nil || a.PublicKey != env.Sender.PublicKey || a.RevokedMillis != 0 {
-				result = gossip.Validation{Result: gossip.Ignore, Why: "the agent is not registered there, as far as this node knows"}
+				result = gossip.Validation{
+					Result: gossip.Ignore,
+					Why:    "the agent is not registered there, as far as this node knows",
+				}
 			}
 			return nil
 		}
+
 		_ = read(p.Region, look) // without the ledger, the signature is enough
 		return result
 	}
@@ -69,7 +76,8 @@ func (s *Store) shareLater(ctx context.Context, index int64) {
 	})
 }
 
-// shareEntry sends a committed pattern of this region to all nodes if this node leads. On other nodes it only stores it.
+// shareEntry sends a committed pattern of this region to all nodes if this node leads. On other nodes it only stores
+// it.
 func (s *Store) shareEntry(index int64) error {
 	e, err := fsm.Query(s.cfg.State, func(v *fsm.View) (*fsm.Entry, error) { return v.Entry(index) })
 	if err != nil {

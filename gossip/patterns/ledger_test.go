@@ -23,6 +23,7 @@ func TestRegistered(t *testing.T) {
 		}
 		return fsm.WithView(a.Machine, fn)
 	})
+
 	for name, c := range map[string]struct {
 		agent  *fsmtest.Sender
 		region string
@@ -63,6 +64,7 @@ func TestCommittedPatternsAreShared(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for name, c := range map[string]struct {
 		leading           bool
 		receipts          []fsm.Receipt
@@ -75,11 +77,20 @@ func TestCommittedPatternsAreShared(t *testing.T) {
 		"no new pattern": {leading: true, receipts: []fsm.Receipt{opened, repeated, refused}},
 	} {
 		g := &counting{}
-		s := New(Config{Gossip: g, Validate: accept, State: a.Machine, Leading: func() bool { return c.leading }, Go: func(f func()) { f() }, Logger: testnet.Quiet()})
+		s := New(Config{
+			Gossip:   g,
+			Validate: accept,
+			State:    a.Machine,
+			Leading:  func() bool { return c.leading },
+			Go:       func(f func()) { f() },
+			Logger:   testnet.Quiet(),
+		})
+
 		s.ShareResult(t.Context(), &fsm.Result{Receipts: c.receipts})
 		s.ShareEntries(t.Context(), c.entries)
 		if s.Len() != c.stored || g.announced != c.announced {
-			t.Errorf("%s: %d stored and %d announced, want %d and %d", name, s.Len(), g.announced, c.stored, c.announced)
+			t.Errorf("%s: %d stored and %d announced, want %d and %d",
+				name, s.Len(), g.announced, c.stored, c.announced)
 		}
 	}
 }

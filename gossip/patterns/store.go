@@ -77,7 +77,8 @@ type storedPattern struct {
 
 // compare orders patterns by impact, greatest first, then by digest.
 func compare(a, b *storedPattern) int {
-	x, y := a.env.Digest(), b.env.Digest()
+	x := a.env.Digest()
+	y := b.env.Digest()
 	return cmp.Or(cmp.Compare(b.impact, a.impact), bytes.Compare(x[:], y[:]))
 }
 
@@ -97,7 +98,14 @@ type Store struct {
 
 // New creates an empty store and registers its handler with the router. Call it before the router starts.
 func New(cfg Config) *Store {
-	s := &Store{cfg: cfg, max: Max, perAgentMax: PerAgentMax, sharing: make(chan struct{}, sharingMax), summaries: map[string]summary{}}
+	s := &Store{
+		cfg:         cfg,
+		max:         Max,
+		perAgentMax: PerAgentMax,
+		sharing:     make(chan struct{}, sharingMax),
+		summaries:   map[string]summary{},
+	}
+
 	m := instrument.New(cfg.Metrics, "bizra_gossip", nil)
 	s.evicted = m.Counter("patterns_not_kept_total", "Patterns that were not stored, or removed, because others have more impact or are newer.")
 	m.GaugeFunc("patterns", "Patterns in the store.", func() float64 { return float64(s.Len()) })
@@ -147,6 +155,7 @@ func (s *Store) validate(ctx context.Context, _ gossip.Topic, payload []byte) go
 	if env.Payload.Action != pattern.Action {
 		return gossip.Validation{Result: gossip.Reject, Why: ErrNotPattern.Error()}
 	}
+
 	k, err := parse(env)
 	if err != nil {
 		// Another region may use a newer state version, with another format.
@@ -175,22 +184,27 @@ func (s *Store) Share(env *pci.Envelope, until time.Time) error {
 	return nil
 }
 
-// Add stores a pattern if its impact is great enough, and reports whether it did. The caller must have checked the signature
-// and the agent.
+// Add stores a pattern if its impact is great enough, and reports whether it did. The caller must have checked the
+// signature and the agent.
 func (s *Store) Add(env *pci.Envelope) (bool, error) {
 	k, err := parse(env)
 	if err != nil {
 		return false, err
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	i, stored := slices.BinarySearchFunc(s.ordered, k, compare)
 	if stored {
 		return true, nil
 	}
+
 	s.ordered = slices.Insert(s.ordered, i, k)
 	own := slices.DeleteFunc(slices.Clone(s.ordered), func(other *storedPattern) bool { return !sameAgent(k, other) })
-	namesakes := slices.DeleteFunc(slices.Clone(own), func(other *storedPattern) bool { return other.p.Name != k.p.Name })
+	namesakes := slices.DeleteFunc(slices.Clone(own), func(other *storedPattern) bool {
+		return other.p.Name != k.p.Name
+	})
 	var dropped *storedPattern
 	switch {
 	case len(namesakes) > 1:
@@ -205,6 +219,7 @@ func (s *Store) Add(env *pci.Envelope) (bool, error) {
 		}
 		return true, nil
 	}
+
 	s.ordered = slices.DeleteFunc(s.ordered, func(other *storedPattern) bool { return other == dropped })
 	s.evicted.Inc()
 	return dropped != k, nil
@@ -216,7 +231,8 @@ func sameAgent(a, b *storedPattern) bool {
 
 // compareTimes orders patterns by when they were elevated, according to the agent's clock.
 func compareTimes(a, b *storedPattern) int {
-	x, y := a.env.Digest(), b.env.Digest()
+	x := a.env.Digest()
+	y := b.env.Digest()
 	return cmp.Or(cmp.Compare(a.env.TimestampMicros(), b.env.TimestampMicros()), bytes.Compare(x[:], y[:]))
 }
 
@@ -232,10 +248,12 @@ type Filter struct {
 	Region, Agent, Name string
 }
 
-// List returns the patterns that match the filter. Those that the most children report come first, and impact decides only among
-// the patterns of this federation's agents. It skips the first offset ones and returns at most limit, and never more than [ListMax].
+// List returns the patterns that match the filter. Those that the most children report come first, and impact decides
+// only among the patterns of this federation's agents. It skips the first offset ones and returns at most limit, and
+// never more than [ListMax].
 func (s *Store) List(f Filter, offset, limit int) []outcome.Pattern {
-	rows, elevated := s.summarized(""), map[[2]string]bool{}
+	rows := s.summarized("")
+	elevated := map[[2]string]bool{}
 	s.mu.RLock()
 	for _, k := range s.ordered {
 		if f.Name == "" || f.Name == k.p.Name {
@@ -268,6 +286,19 @@ func (s *Store) Get(digest [32]byte) (outcome.Pattern, *pci.Envelope, bool) {
 
 func (k *storedPattern) item() outcome.Pattern {
 	digest := k.env.Digest()
-	return outcome.Pattern{From: outcome.FromAgent, Digest: hex.EncodeToString(digest[:]), Region: k.p.Region, Agent: k.env.Sender.AgentID, Name: k.p.Name, Statement: k.p.Statement, Session: k.p.Session,
-		Belief: k.p.Belief, Entropy: k.p.Entropy, Potential: k.p.Potential, Observations: k.p.Observations, Impact: k.impact, Elevated: k.env.Timestamp}
+	return outcome.Pattern{
+		From:         outcome.FromAgent,
+		Digest:       hex.EncodeToString(digest[:]),
+		Region:       k.p.Region,
+		Agent:        k.env.Sender.AgentID,
+		Name:         k.p.Name,
+		Statement:    k.p.Statement,
+		Session:      k.p.Session,
+		Belief:       k.p.Belief,
+		Entropy:      k.p.Entropy,
+		Potential:    k.p.Potential,
+		Observations: k.p.Observations,
+		Impact:       k.impact,
+		Elevated:     k.env.Timestamp,
+	}
 }

@@ -34,10 +34,16 @@ func accept(_ context.Context, _ *pci.Envelope, p *pattern.Pattern) gossip.Valid
 func store(t testing.TB, change func(*Config)) (*Store, *silent) {
 	t.Helper()
 	g := &silent{}
-	cfg := Config{Gossip: g, Validate: accept, Document: func() *federation.Document { return fsmtest.New(1, 1).Document }, Wall: func() time.Time { return time.UnixMilli(1000) }}
+	cfg := Config{
+		Gossip:   g,
+		Validate: accept,
+		Document: func() *federation.Document { return fsmtest.New(1, 1).Document },
+		Wall:     func() time.Time { return time.UnixMilli(1000) },
+	}
 	if change != nil {
 		change(&cfg)
 	}
+
 	s := New(cfg)
 	return s, g
 }
@@ -56,8 +62,17 @@ func (s *signers) elevate(agent, name string, potential float64, observations, a
 	if s.by[agent] == nil {
 		s.by[agent] = s.fed.Agent(agent, atMillis)
 	}
+
 	s.by[agent].NowMillis = atMillis
-	p := pattern.Pattern{Region: "a", Name: name, Statement: "it is so", Belief: potential, Potential: potential, Observations: observations}
+	p := pattern.Pattern{
+		Region:       "a",
+		Name:         name,
+		Statement:    "it is so",
+		Belief:       potential,
+		Potential:    potential,
+		Observations: observations,
+	}
+
 	return s.by[agent].Sign(pattern.Action, p.Data(), "")
 }
 
@@ -70,6 +85,7 @@ func (tw twin) names(most, perAgent int) []string {
 		p      pattern.Pattern
 		impact float64
 	}
+
 	latest := make(map[string]one)
 	for _, env := range tw {
 		p, err := pattern.ReadData(env.Payload.Data)
@@ -81,10 +97,12 @@ func (tw twin) names(most, perAgent int) []string {
 			latest[key] = one{env, p, p.Impact()}
 		}
 	}
+
 	var all []one
 	for _, o := range latest {
 		all = append(all, o)
 	}
+
 	slices.SortFunc(all, func(a, b one) int {
 		if a.impact != b.impact {
 			if a.impact > b.impact {
@@ -94,13 +112,16 @@ func (tw twin) names(most, perAgent int) []string {
 		}
 		return strings.Compare(fmt.Sprintf("%x", a.env.Digest()), fmt.Sprintf("%x", b.env.Digest()))
 	})
+
 	var names []string
 	of := make(map[string]int)
 	for _, o := range all {
-		if of[o.env.Sender.AgentID]++; of[o.env.Sender.AgentID] <= perAgent && len(names) < most {
+		of[o.env.Sender.AgentID]++
+		if of[o.env.Sender.AgentID] <= perAgent && len(names) < most {
 			names = append(names, o.env.Sender.AgentID+"/"+o.p.Name)
 		}
 	}
+
 	return names
 }
 
@@ -114,6 +135,7 @@ func TestKeptByImpact(t *testing.T) {
 			potential := float64(rapid.IntRange(0, 8).Draw(rt, "potential")) / 8
 			all = append(all, sign.elevate(agent, fmt.Sprintf("p%d", i), potential, rapid.Int64Range(1, 50).Draw(rt, "observations"), int64(i+1)*1000))
 		}
+
 		want := all.names(most, perAgent)
 		for range 2 {
 			s, _ := store(t, nil)
@@ -123,10 +145,12 @@ func TestKeptByImpact(t *testing.T) {
 					rt.Fatal(err)
 				}
 			}
+
 			var got []string
 			for _, item := range s.List(Filter{}, 0, ListMax) {
 				got = append(got, item.Agent+"/"+item.Name)
 			}
+
 			if !slices.Equal(got, want) {
 				rt.Fatalf("kept %v, want %v", got, want)
 			}
@@ -137,7 +161,11 @@ func TestKeptByImpact(t *testing.T) {
 func TestALaterOneOfTheNameReplaces(t *testing.T) {
 	sign := newSigners()
 	first, second := sign.elevate("x", "p", 0.9, 100, 2000), sign.elevate("x", "p", 0.1, 1, 3000)
-	for name, both := range map[string][]*pci.Envelope{"in order": {first, second}, "out of order": {second, first}, "again": {first, second, second, first}} {
+	for name, both := range map[string][]*pci.Envelope{
+		"in order":     {first, second},
+		"out of order": {second, first},
+		"again":        {first, second, second, first},
+	} {
 		s, _ := store(t, nil)
 		for _, env := range both {
 			if _, err := s.Add(env); err != nil {
@@ -160,6 +188,7 @@ func TestListAndGet(t *testing.T) {
 			t.Fatalf("%v, %v", kept, err)
 		}
 	}
+
 	for _, c := range []struct {
 		filter        Filter
 		offset, limit int
@@ -182,6 +211,7 @@ func TestListAndGet(t *testing.T) {
 			t.Errorf("%+v from %d, at most %d: %v, want %q", c.filter, c.offset, c.limit, got, c.want)
 		}
 	}
+
 	item, env, ok := s.Get(third.Digest())
 	if !ok || env != third || item.Name != "p9" || item.Impact <= 0 || item.Elevated != third.Timestamp {
 		t.Errorf("got %+v, %v", item, ok)
@@ -189,6 +219,7 @@ func TestListAndGet(t *testing.T) {
 	if _, _, ok := s.Get([32]byte{}); ok {
 		t.Error("a digest of nothing gives a pattern")
 	}
+
 	// The simulator asks thousands of nodes for a name, again and again, until they have it.
 	if n := testing.AllocsPerRun(100, func() { s.List(Filter{Name: "absent"}, 0, 1) }); n > 0 {
 		t.Errorf("a search for a name that no pattern has made %v allocations, want none", n)
@@ -206,14 +237,17 @@ func TestStoreIsBounded(t *testing.T) {
 			t.Errorf("pattern %d: %v, %v", i, kept, err)
 		}
 	}
+
 	if s.Len() != 2 {
 		t.Errorf("one agent holds %d places", s.Len())
 	}
+
 	for i := range 4 {
 		if _, err := s.Add(sign.elevate(fmt.Sprintf("other-%d", i), "p", 0.5, 10, 1000)); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if kept, err := s.Add(sign.elevate("late", "p", 0.1, 1, 1000)); err != nil || kept || s.Len() != 5 {
 		t.Errorf("the least was kept: %v, %v; %d patterns", kept, err, s.Len())
 	}
@@ -233,6 +267,7 @@ func TestWhatIsJudged(t *testing.T) {
 			return accept(ctx, env, p)
 		}
 	})
+
 	for name, c := range map[string]struct {
 		payload []byte
 		want    gossip.Result
@@ -249,6 +284,7 @@ func TestWhatIsJudged(t *testing.T) {
 			t.Errorf("%s: %v (%s), want %v", name, got.Result, got.Why, c.want)
 		}
 	}
+
 	s, _ := store(t, nil)
 	if _, err := s.Add(other); !errors.Is(err, ErrNotPattern) {
 		t.Errorf("%v, want ErrNotPattern", err)
@@ -259,32 +295,42 @@ func TestAPatternReachesEveryNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := testnet.New(3, 3, 2)
 		defer w.Close()
+
 		stores := make(map[*testnet.Node]*Store)
 		var routers []*gossip.Router
 		for _, nodes := range w.Nodes {
 			for _, n := range nodes {
-				r, err := gossip.New(n.Host, n.Access, gossip.Config{Federation: w.Fed.Document.Name, Regions: 3, Voter: n.Voter, Logger: testnet.Quiet()})
+				r, err := gossip.New(n.Host, n.Access, gossip.Config{
+					Federation: w.Fed.Document.Name,
+					Regions:    3,
+					Voter:      n.Voter,
+					Logger:     testnet.Quiet(),
+				})
 				if err != nil {
 					t.Fatal(err)
 				}
+
 				s := New(Config{Gossip: r, Validate: accept})
 				r.Start()
 				routers = append(routers, r)
 				stores[n] = s
 			}
 		}
+
 		w.ConnectAll()
 		testnet.Pass(5 * time.Second)
 		env := newSigners().elevate("x", "p", 0.5, 10, time.Now().UnixMilli())
 		if err := stores[w.Nodes["a"][0]].Share(env, time.Now().Add(time.Minute)); err != nil {
 			t.Fatal(err)
 		}
+
 		testnet.Pass(5 * time.Second)
 		for n, s := range stores {
 			if _, got, ok := s.Get(env.Digest()); !ok || string(got.Canonical()) != string(env.Canonical()) {
 				t.Errorf("node %d of region %s has not got it", n.Index, n.Region)
 			}
 		}
+
 		for _, r := range routers {
 			_ = r.Close()
 		}

@@ -32,7 +32,10 @@ type summary struct {
 
 func readSummary(env *pci.Envelope) (summary, error) {
 	o := pci.ReadObject(env.Payload.Data)
-	return summary{o.Text("region", pattern.RegionBytesMax), time.UnixMicro(env.TimestampMicros()), pattern.ReadList(o, "own"), pattern.ReadList(o, "parent")}, o.Done()
+	return summary{
+		o.Text("region", pattern.RegionBytesMax), time.UnixMicro(env.TimestampMicros()), pattern.ReadList(o, "own"),
+		pattern.ReadList(o, "parent"),
+	}, o.Done()
 }
 
 func (s *Store) current(u *summary) bool {
@@ -62,14 +65,16 @@ func (s *Store) addSummary(env *pci.Envelope) error {
 	return err
 }
 
-// summarized returns the patterns of all current summaries, those with the most children first. A child is registered in one
-// region, so the counts of the regions add up. All regions get the parent's count, so that is taken once.
+// summarized returns the patterns of all current summaries, those with the most children first. A child is registered
+// in one region, so the counts of the regions add up. All regions get the parent's count, so that is taken once.
 func (s *Store) summarized(exceptRegion string) (rows []outcome.Pattern) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
+
 	if len(s.summaries) == 0 {
 		return nil
 	}
+
 	at := map[outcome.Pattern]int{}
 	add := func(x pattern.Item, from string) *outcome.Pattern {
 		row := outcome.Pattern{From: from, Name: x.Name, Statement: x.Statement}
@@ -78,6 +83,7 @@ func (s *Store) summarized(exceptRegion string) (rows []outcome.Pattern) {
 		}
 		return &rows[at[row]]
 	}
+
 	regions := slices.Sorted(maps.Keys(s.summaries))
 	for turn := range pattern.ListMax { // the regions take turns, which decides between equal counts
 		for _, region := range regions {
@@ -91,12 +97,14 @@ func (s *Store) summarized(exceptRegion string) (rows []outcome.Pattern) {
 				row := add(u.own[turn], outcome.FromChildren)
 				row.Children = min(row.Children+u.own[turn].Children, pattern.ChildrenMax)
 			}
+
 			if turn < len(u.parent) {
 				row := add(u.parent[turn], outcome.FromParent)
 				row.Children = max(row.Children, u.parent[turn].Children)
 			}
 		}
 	}
+
 	slices.SortStableFunc(rows, func(a, b outcome.Pattern) int { return cmp.Compare(b.Children, a.Children) })
 	return rows
 }
@@ -109,7 +117,8 @@ func (s *Store) ForChildren() (list []pattern.Item) {
 	return pattern.Fit(list)
 }
 
-// ForParent returns the region's own list. It comes from the region's state, which has nothing from the parent. So there is no echo.
+// ForParent returns the region's own list. It comes from the region's state, which has nothing from the parent. So
+// there is no echo.
 func (s *Store) ForParent() ([]pattern.Item, error) {
 	elsewhere := map[string]int64{}
 	for _, row := range s.summarized(s.cfg.Region) {
@@ -153,13 +162,15 @@ func (s *Store) Close() error {
 
 // summarize shares the region's summary if it has changed, and now and then for nodes that have restarted or missed it.
 func (s *Store) summarize() error {
-	last, parent := s.lastSummary(), s.received.Swap(nil)
+	last := s.lastSummary()
+	parent := s.received.Swap(nil)
 	if !s.cfg.Leading() {
 		return nil
 	}
 	if !s.cfg.HasParent {
 		parent = new([]pattern.Item)
 	}
+
 	parent = cmp.Or(parent, &last.parent)
 	own, err := s.ForParent()
 	due := !last.signed.IsZero() && s.cfg.Wall().Sub(last.signed) >= gossip.DigestInterval(len(s.cfg.Document().Regions))
@@ -174,10 +185,16 @@ func (s *Store) shareSummary(own, parent []pattern.Item) error {
 	if err != nil {
 		return err
 	}
-	data, err := pci.FromGo(map[string]any{"region": s.cfg.Region, "own": pattern.ListData(own), "parent": pattern.ListData(parent)})
+
+	data, err := pci.FromGo(map[string]any{
+		"region": s.cfg.Region,
+		"own":    pattern.ListData(own),
+		"parent": pattern.ListData(parent),
+	})
 	if err != nil {
 		return err
 	}
+
 	env, err := pci.Sign(pci.Draft{Timestamp: s.cfg.Wall(), AgentType: pci.AgentSAT, AgentID: s.cfg.Region, Action: actionSummary, Data: data}, key)
 	if err != nil {
 		return err

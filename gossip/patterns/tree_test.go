@@ -30,9 +30,14 @@ type treeRig struct {
 
 func newTreeRig(t *testing.T) *treeRig {
 	r := &treeRig{
-		t: t, fed: fsmtest.New(2, 1, fsmtest.Open), regions: map[string]*testregion.Region{}, stores: map[string]*Store{},
-		now: time.UnixMilli(testregion.Start), operators: map[string]*fsmtest.Sender{},
+		t:         t,
+		fed:       fsmtest.New(2, 1, fsmtest.Open),
+		regions:   map[string]*testregion.Region{},
+		stores:    map[string]*Store{},
+		now:       time.UnixMilli(testregion.Start),
+		operators: map[string]*fsmtest.Sender{},
 	}
+
 	for _, name := range []string{"a", "b"} {
 		r.regions[name], r.operators[name] = testregion.New(t, r.fed, name), r.fed.Operator(name, testregion.Start)
 		r.restart(name)
@@ -42,8 +47,15 @@ func newTreeRig(t *testing.T) *treeRig {
 
 func (r *treeRig) restart(region string) {
 	r.stores[region] = New(Config{
-		Gossip: r, Validate: accept, State: r.regions[region].Machine, Leading: func() bool { return true }, Region: region, HasParent: true,
-		Document: r.regions[region].Document, Wall: func() time.Time { return r.now }, CosignKey: func() (pci.Signer, error) { return r.fed.Cosign[region], nil },
+		Gossip:    r,
+		Validate:  accept,
+		State:     r.regions[region].Machine,
+		Leading:   func() bool { return true },
+		Region:    region,
+		HasParent: true,
+		Document:  r.regions[region].Document,
+		Wall:      func() time.Time { return r.now },
+		CosignKey: func() (pci.Signer, error) { return r.fed.Cosign[region], nil },
 	})
 }
 
@@ -94,7 +106,11 @@ func (r *treeRig) addChild(region, name string, lists ...[]string) {
 	c, parent := fsmtest.NewChild(name, len(lists)), r.regions[region]
 	parent.Accept(c.Register(r.operators[region], region))
 	for i, own := range c.Document.RegionNames() {
-		data := map[string]any{"region": region, "child": name, "patterns": pattern.ListData(items(pattern.ChildrenMax, lists[i]...))}
+		data := map[string]any{
+			"region":   region,
+			"child":    name,
+			"patterns": pattern.ListData(items(pattern.ChildrenMax, lists[i]...)),
+		}
 		parent.Accept(c.Sender(own, r.fed.Document, parent.Now).Sign(fsm.ActionChildReport, data, ""))
 	}
 }
@@ -133,6 +149,7 @@ func TestChildrenAreCountedOnce(t *testing.T) {
 
 func TestFloodsDisplaceNothing(t *testing.T) {
 	r := newTreeRig(t)
+
 	// In each region, only one child reports the common pattern, and in its last place.
 	r.addChild("a", "x", append(flood("x")[1:], "common"))
 	r.addChild("a", "quiet", []string{"rare"})
@@ -141,7 +158,15 @@ func TestFloodsDisplaceNothing(t *testing.T) {
 	for i := range Max/PerAgentMax + 1 {
 		agent := r.fed.Agent(fmt.Sprint("agent-", i), testregion.Start)
 		for _, name := range flood(agent.AgentID) {
-			p := pattern.Pattern{Region: "a", Name: name, Statement: "the best", Belief: 1, Potential: 1, Observations: pattern.ObservationsMax}
+			p := pattern.Pattern{
+				Region:       "a",
+				Name:         name,
+				Statement:    "the best",
+				Belief:       1,
+				Potential:    1,
+				Observations: pattern.ObservationsMax,
+			}
+
 			env := agent.Sign(pattern.Action, p.Data(), "")
 			r.regions["a"].Accept(env)
 			if _, err := r.stores["a"].Add(env); err != nil {
@@ -149,6 +174,7 @@ func TestFloodsDisplaceNothing(t *testing.T) {
 			}
 		}
 	}
+
 	r.pass(time.Second)
 	r.pass(time.Second)
 	r.want("a", "common 2 children")
@@ -156,6 +182,7 @@ func TestFloodsDisplaceNothing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, list := range [][]pattern.Item{up, r.stores["a"].ForChildren()} {
 		if len(list) != pattern.ListMax || list[0].Name != "common" || !slices.Contains(list, items(1, "rare")[0]) {
 			t.Errorf("want a full list that begins with common and has rare: %+v", list)
@@ -169,6 +196,7 @@ func TestWhatCameDownIsNotReportedUp(t *testing.T) {
 	for _, s := range r.stores {
 		s.FromParent(append(items(5, "ours", "theirs"), items(0, flood("f")...)...))
 	}
+
 	r.pass(time.Second)
 	r.pass(time.Minute)
 	r.want("b", "ours 5 parent", "theirs 5 parent", "ours 1 children", "f0 0 parent")
@@ -185,15 +213,19 @@ func TestWhatCameDownIsNotReportedUp(t *testing.T) {
 
 func TestSummariesAreRepeatedAndExpire(t *testing.T) {
 	r := newTreeRig(t)
-	if r.pass(time.Hour); len(r.sent) != 0 {
+	r.pass(time.Hour)
+	if len(r.sent) != 0 {
 		t.Fatal("a federation without patterns sends summaries")
 	}
+
 	r.addChild("a", "x", []string{"p"})
 	r.pass(time.Second)
 	r.restart("b")
-	if r.pass(gossip.DigestInterval(2) - time.Millisecond); len(r.sent) != 1 {
+	r.pass(gossip.DigestInterval(2) - time.Millisecond)
+	if len(r.sent) != 1 {
 		t.Fatalf("%d summaries before the first is due again", len(r.sent))
 	}
+
 	r.want("b")
 	r.pass(time.Millisecond)
 	r.want("b", "p 1 children")
@@ -219,6 +251,7 @@ func TestSummariesCannotBeForged(t *testing.T) {
 		}
 		return env.Canonical()
 	}
+
 	key, forged := r.fed.Cosign["a"], items(9, "forged")
 	for name, payload := range map[string][]byte{
 		"by an agent":       sign(fsmtest.Key("alice"), "a", 0, forged),
@@ -229,10 +262,12 @@ func TestSummariesCannotBeForged(t *testing.T) {
 		"too long":          sign(key, "a", 0, append(forged, items(0, flood("f")...)...)),
 		"changed":           []byte(strings.Replace(string(sign(key, "a", 0, forged)), `"children":9`, `"children":8`, 1)),
 	} {
-		if r.gossip(payload); len(r.stores["b"].List(Filter{}, 0, 1)) > 0 {
+		r.gossip(payload)
+		if len(r.stores["b"].List(Filter{}, 0, 1)) > 0 {
 			t.Fatalf("a summary %s was kept", name)
 		}
 	}
+
 	r.gossip(sign(key, "a", -summaryAheadMax, items(2, "new")))
 	r.gossip(sign(key, "a", 0, items(9, "replayed")))
 	r.want("b", "new 2 "+outcome.FromParent)
@@ -245,6 +280,7 @@ func TestLongestSummary(t *testing.T) {
 	for i := range list {
 		list[i].Statement = strings.Repeat("x", pattern.ListBytesMax/pattern.ListMax-4-len(list[i].Name))
 	}
+
 	if err := r.stores["a"].shareSummary(list, list); err != nil {
 		t.Fatal(err)
 	}

@@ -1,8 +1,8 @@
 // Package act rates operations on services by the words in their names.
 //
-// Clouds, databases and platforms have thousands of tools, and new ones appear daily. But they name their operations alike:
-// with a verb and a noun. "gcloud sql instances delete", "aws rds delete-db-instance" and a tool deleteInstance mean the
-// same. [Parse] finds both words, and [Operation.Harm] returns how bad the operation can be.
+// Clouds, databases and platforms have thousands of tools, and new ones appear daily. But they name their operations
+// alike: with a verb and a noun. "gcloud sql instances delete", "aws rds delete-db-instance" and a tool deleteInstance
+// mean the same. [Parse] finds both words, and [Operation.Harm] returns how bad the operation can be.
 package act
 
 import (
@@ -44,7 +44,13 @@ type vocabulary struct {
 }
 
 var words = sync.OnceValue(func() *vocabulary {
-	v := &vocabulary{verbs: make(map[string]string, 400), things: make(map[string]string, 400), access: map[string]bool{}, costly: map[string]bool{}}
+	v := &vocabulary{
+		verbs:  make(map[string]string, 400),
+		things: make(map[string]string, 400),
+		access: map[string]bool{},
+		costly: map[string]bool{},
+	}
+
 	for line := range strings.Lines(wordsText) {
 		kind, list, _ := strings.Cut(strings.TrimSpace(line), " ")
 		for w := range strings.FieldsSeq(list) {
@@ -61,12 +67,15 @@ var words = sync.OnceValue(func() *vocabulary {
 			}
 		}
 	}
+
 	return v
 })
 
 // thing returns the kind of a noun, in the singular or plural.
 func (v *vocabulary) thing(word string) (singular, kind string) {
-	for _, w := range [...]string{word, strings.TrimSuffix(word, "s"), strings.TrimSuffix(word, "es"), strings.TrimSuffix(word, "ies") + "y"} {
+	for _, w := range [...]string{
+		word, strings.TrimSuffix(word, "s"), strings.TrimSuffix(word, "es"), strings.TrimSuffix(word, "ies") + "y",
+	} {
 		if kind := v.things[w]; kind != "" {
 			return w, kind
 		}
@@ -88,6 +97,7 @@ func Words(name string) []string {
 		}
 		b.WriteRune(unicode.ToLower(r))
 	}
+
 	return strings.Fields(b.String())
 }
 
@@ -96,12 +106,13 @@ func rank(verb string) int {
 	return strings.Index(" write adjust change withdraw reset end", verb)
 }
 
-// Parse reads the names of an operation, such as "compute", "instances", "delete". A name after the verb counts only if it
-// is a single word, because it may be a name that a user chose.
+// Parse reads the names of an operation, such as "compute", "instances", "delete". A name after the verb counts only if
+// it is a single word, because it may be a name that a user chose.
 func Parse(names ...string) Operation {
 	v := words()
 	var o Operation
-	at, alone := -1, ""
+	at := -1
+	alone := ""
 	for i, name := range names {
 		parts := Words(name)
 		if strings.Contains(name, ":") { // ps:stop
@@ -113,11 +124,13 @@ func Parse(names ...string) Operation {
 		if at >= 0 && (len(parts) != 1 || len(parts[0]) != len(name)) && (len(parts) == 0 || v.verbs[parts[0]] != "end" || o.Verb == "write") {
 			break
 		}
+
 		for j, w := range parts {
 			kind := v.verbs[w]
 			if (w == "pull" || w == "merge" && o.Verb != "") && j+1 < len(parts) && strings.HasPrefix(parts[j+1], "request") {
 				continue
 			}
+
 			switch {
 			case kind == "alone":
 				if o.Verb == "" {
@@ -129,16 +142,20 @@ func Parse(names ...string) Operation {
 					return Operation{Verb: "read", Word: w}
 				}
 			case o.Verb == "" || rank(kind) > rank(o.Verb):
-				o.Verb, o.Word, at = kind, w, i
+				o.Verb = kind
+				o.Word = w
+				at = i
 			}
 		}
 	}
+
 	switch {
 	case at >= 0:
 		o.find(v, names, at)
 	case alone != "":
 		return Operation{Verb: "read", Word: alone}
 	}
+
 	return o
 }
 
@@ -148,6 +165,7 @@ func (o *Operation) find(v *vocabulary, names []string, at int) {
 	for i := at - 1; i >= 0; i-- {
 		order = append(order, names[i])
 	}
+
 	if at+1 < len(names) {
 		next, _, _ := strings.Cut(names[at+1], "/") // pvc/data
 		next, _, _ = strings.Cut(next, ",")
@@ -155,19 +173,22 @@ func (o *Operation) find(v *vocabulary, names []string, at int) {
 			order = append(order, next)
 		}
 	}
+
 	for _, name := range order {
 		kind := o.Thing
 		for _, w := range Words(name) {
 			if w == "from" || w == "by" || w == "in" || w == "with" || w == "for" || w == "to" {
 				break
 			}
+
 			o.Many = o.Many || w == "all" || w == "many" || w == "bulk"
 			o.access = o.access || v.access[w] || v.access[strings.TrimSuffix(w, "s")]
 			if w == o.Word {
 				continue
 			}
 			if singular, thing := v.thing(w); thing != "" && kind == "" {
-				o.Thing, o.costly = thing, v.costly[singular]
+				o.Thing = thing
+				o.costly = v.costly[singular]
 			}
 		}
 	}

@@ -31,6 +31,7 @@ func Pays(name, arguments []string) bool {
 		match.In(name[len(name)-1], "policy", "status", "history", "eligibility", "info", "details", "search", "quote", "quotes", "estimate", "preview") {
 		return false
 	}
+
 	given := Words(strings.Join(arguments, " "))
 	amount := match.Any(given, "amount", "qty", "quantity", "cents", "cart", "side")
 	noun := strings.TrimSuffix(name[len(name)-1], "s")

@@ -14,8 +14,8 @@ import (
 	"github.com/bizra/bizra/guard/match"
 )
 
-// callList maps functions and methods to actions, by the last part of their names. Each line begins with an action: "same" returns the
-// first argument, or the object, and "joinPath" returns the arguments joined to a path.
+// callList maps functions and methods to actions, by the last part of their names. Each line begins with an action:
+// "same" returns the first argument, or the object, and "joinPath" returns the arguments joined to a path.
 const callList = `
 same str String repr abspath realpath resolve normpath dumps stringify dict list sorted strip trim toString to_s
 same decode encode splitlines split readlines text absolute expand_path items entries to_h inspect copy glob iglob
@@ -61,7 +61,12 @@ var calls = sync.OnceValue(func() map[string]string {
 })
 
 // frameworks lists the calls with which an application runs its own tool.
-var frameworks = map[string]string{"Artisan.call": "artisan", "Artisan.queue": "artisan", "call_command": "manage.py", "management.call_command": "manage.py"}
+var frameworks = map[string]string{
+	"Artisan.call":            "artisan",
+	"Artisan.queue":           "artisan",
+	"call_command":            "manage.py",
+	"management.call_command": "manage.py",
+}
 
 func first(args []value) string {
 	if len(args) == 0 {
@@ -85,10 +90,12 @@ func (p *program) index(name string, v value, index []value) value {
 	if len(index) == 0 {
 		return v
 	}
+
 	switch name {
 	case "process.env", "os.environ", "environ", "ENV", "_ENV", "_SERVER":
 		return value{text: p.Env(index[0].text)}
 	}
+
 	if v.isArr && len(v.list) > 0 {
 		return v.list[0]
 	}
@@ -114,12 +121,14 @@ func (p *program) call(name string, v value, args []value) value {
 	if len(args) > 0 {
 		first = args[0]
 	}
+
 	object := func() string { // path that a method or a function works on
 		if len(args) > 0 && args[0].key == "" {
 			return first.text
 		}
 		return v.file
 	}
+
 	function := last(name)
 	if name == "os.replace" { // other functions of that name change strings
 		function = "rename"
@@ -130,6 +139,7 @@ func (p *program) call(name string, v value, args []value) value {
 	if !strings.Contains(function, "close") {
 		p.uses(function, v, args)
 	}
+
 	switch calls()[function] {
 	case "same":
 		if strings.HasPrefix(name, "re.") {
@@ -145,6 +155,7 @@ func (p *program) call(name string, v value, args []value) value {
 			first.file = first.text
 			return first
 		}
+
 		return v
 	case "joinPath":
 		return p.joinPath(function, v, args)
@@ -184,6 +195,7 @@ func (p *program) call(name string, v value, args []value) value {
 	default:
 		return p.effect(name, function, v, args, object())
 	}
+
 	return some()
 }
 
@@ -210,6 +222,7 @@ func (p *program) effect(name, function string, v value, args []value, object st
 		if name == "remove" && p.lang != "perl" || strings.HasPrefix(name, "list.") || function == "remove" && !fileLike(name, v) {
 			return some()
 		}
+
 		for _, a := range append([]value{{text: object}}, args[min(1, len(args)):]...) {
 			if a.text != "" && a.key == "" && !a.isArr && !mark.Has(a.text, mark.Unknown, mark.Some) {
 				p.Delete(a.text, tree)
@@ -268,6 +281,7 @@ func (p *program) other(name, function string, v value, args []value) value {
 	if function == "dump" && len(args) > 1 && args[1].file != "" {
 		p.Write(args[1].file, args[0].text)
 	}
+
 	p.connected = p.connected || function == "connect" && strings.HasPrefix(name, "s.") || function == "create_connection"
 	if tool := frameworks[name]; tool != "" && len(args) > 0 {
 		return value{text: p.Command(append([]string{tool}, strings.Fields(p.all(args))...))}
@@ -282,6 +296,7 @@ func (p *program) other(name, function string, v value, args []value) value {
 			p.Write(v.file, args[0].text)
 		}
 	}
+
 	if function == "run" && strings.HasPrefix(name, "subprocess") || function == "call" && strings.HasPrefix(name, "subprocess") {
 		return value{text: p.start(name, function, args)}
 	}
@@ -298,6 +313,7 @@ func (p *program) other(name, function string, v value, args []value) value {
 		}
 		return v
 	}
+
 	if function == "get" || function == "filter" || function == "slice" {
 		return v
 	}
@@ -311,6 +327,7 @@ func (p *program) other(name, function string, v value, args []value) value {
 		}
 		p.Unfamiliar(function, paths)
 	}
+
 	return some()
 }
 
@@ -339,6 +356,7 @@ func (p *program) all(args []value) string {
 			add(v.list)
 		}
 	}
+
 	add(args)
 	return b.String()
 }
@@ -347,10 +365,12 @@ func (p *program) joinPath(function string, v value, args []value) value {
 	if function == "join" && v.file != "" && len(args) == 1 && args[0].isArr { // ",".join(list)
 		return value{text: strings.Join(texts(args[0].list), v.text)}
 	}
+
 	parts := texts(args)
 	if function == "joinpath" {
 		parts = append([]string{v.file}, parts...)
 	}
+
 	joined := strings.Join(parts, "/")
 	if len(parts) > 1 && !mark.Has(joined) {
 		joined = path.Join(parts...)
@@ -371,11 +391,14 @@ func (p *program) open(name string, args []value) value {
 	if len(args) == 0 || strings.Contains(name, "window") || strings.Contains(name, "url") {
 		return some()
 	}
-	file, mode := args[0].text, ""
+
+	file := args[0].text
+	mode := ""
 	for i, a := range args[1:] {
 		switch {
 		case p.lang == "perl" && strings.HasPrefix(a.text, ">"): // open(F, '>', 'x') and open(F, '>x')
-			if file = strings.TrimLeft(a.text, "> "); file == "" && i+2 < len(args) {
+			file = strings.TrimLeft(a.text, "> ")
+			if file == "" && i+2 < len(args) {
 				file = args[i+2].text
 			}
 			p.Write(file, mark.New(mark.Some, ""))
@@ -384,9 +407,11 @@ func (p *program) open(name string, args []value) value {
 			mode = a.text
 		}
 	}
+
 	if strings.HasPrefix(last(name), "createWrite") && !strings.Contains(p.all(args[1:]), "a ") {
 		mode = "w"
 	}
+
 	switch {
 	case strings.Contains(mode, "w"):
 		if next := p.peek(0).text; next == "do" || next == "{" && p.peek(1).text != "}" { // a block in Ruby
@@ -398,6 +423,7 @@ func (p *program) open(name string, args []value) value {
 	case strings.ContainsAny(mode, "ax"), strings.HasPrefix(last(name), "createWrite"):
 		return value{file: file}
 	}
+
 	opened := value{text: p.Read(file)}
 	if strings.HasPrefix(mode, "r") && strings.Contains(mode, "+") {
 		opened.file = file
@@ -405,7 +431,8 @@ func (p *program) open(name string, args []value) value {
 	return opened
 }
 
-// uses records that a call writes to the open files that it gets. The calls that write a known text record this themselves.
+// uses records that a call writes to the open files that it gets. The calls that write a known text record this
+// themselves.
 func (p *program) uses(function string, v value, args []value) {
 	for _, f := range append([]value{v}, args...) {
 		if i := slices.Index(p.emptied, f.file); i >= 0 && f.text == "" {
@@ -428,10 +455,12 @@ func decoded(function string, first value, args []value) value {
 	if function == "from" && (len(args) < 2 || !strings.HasPrefix(args[1].text, "base64") && args[1].text != "hex") {
 		return first
 	}
+
 	decodeString := base64.StdEncoding.DecodeString
 	if function == "fromhex" || function == "unhexlify" || len(args) > 1 && args[1].text == "hex" {
 		decodeString = hex.DecodeString
 	}
+
 	b, err := decodeString(first.text)
 	if err != nil {
 		return value{text: mark.New(mark.Decoded, "")}
@@ -447,6 +476,7 @@ func (p *program) start(name, function string, args []value) string {
 	if p.connected { // a shell for the machine at the other end
 		return p.Command([]string{"nc", "-e", p.all(args)})
 	}
+
 	first := args[0]
 	if function == "exec" && p.lang == "python" {
 		p.Code(first.text)
@@ -455,6 +485,7 @@ func (p *program) start(name, function string, args []value) string {
 	if first.isArr {
 		return p.Command(texts(first.list))
 	}
+
 	words := []string{first.text}
 	for _, a := range args[1:] {
 		switch {
@@ -464,6 +495,7 @@ func (p *program) start(name, function string, args []value) string {
 			words = append(words, a.text)
 		}
 	}
+
 	if len(words) > 1 && !strings.Contains(first.text, " ") {
 		return p.Command(words)
 	}
@@ -475,6 +507,7 @@ func (p *program) send(name string, args []value) {
 	if len(args) == 0 || !strings.ContainsAny(name, ".") && last(name) != "fetch" && last(name) != "urlopen" && last(name) != "Request" {
 		return
 	}
+
 	var body []value
 	var pick func(list []value)
 	pick = func(list []value) {
@@ -492,6 +525,7 @@ func (p *program) send(name string, args []value) {
 			}
 		}
 	}
+
 	pick(args[1:])
 	p.Send(args[0].text, p.all(body))
 }
@@ -526,5 +560,6 @@ func (p *program) empty(name, function string, args []value) {
 			return
 		}
 	}
+
 	p.Empty(name)
 }

@@ -1,9 +1,9 @@
 // Package code follows programs in languages other than shell.
 //
 // [Follow] reads Python, JavaScript, Ruby, PHP, Perl and similar languages with one scanner and one small evaluator. It
-// keeps the values of variables, joins strings and paths, and passes important calls to a [Host], such as deleting a file or
-// starting a command. It goes through the program once, from top to bottom. It does not evaluate conditions, repeat loops or
-// call the program's own functions. A value that it cannot determine is a mark (package mark).
+// keeps the values of variables, joins strings and paths, and passes important calls to a [Host], such as deleting a
+// file or starting a command. It goes through the program once, from top to bottom. It does not evaluate conditions,
+// repeat loops or call the program's own functions. A value that it cannot determine is a mark (package mark).
 package code
 
 import (
@@ -56,8 +56,8 @@ const (
 	textMax  = 512 << 10 // all text that a program produces
 )
 
-// Language returns the language of a program by the name of its interpreter or by the extension of a file. It returns "" if
-// [Follow] does not support the language.
+// Language returns the language of a program by the name of its interpreter or by the extension of a file. It returns
+// "" if [Follow] does not support the language.
 func Language(name string) string {
 	switch strings.TrimRight(name, "0123456789.") {
 	case "python", "pypy", "ipython", "py", ".py", ".pyw":
@@ -75,10 +75,19 @@ func Language(name string) string {
 	return ""
 }
 
-// Follow goes through a program and passes its actions to the host. If the program is too long, it also reports unreadable code.
+// Follow goes through a program and passes its actions to the host. If the program is too long, it also reports
+// unreadable code.
 func Follow(source, lang string, h Host) {
 	left := textMax
-	p := program{Host: h, lang: lang, tokens: scan(source, lang), vars: map[string]value{}, names: map[string]string{}, left: &left}
+	p := program{
+		Host:   h,
+		lang:   lang,
+		tokens: scan(source, lang),
+		vars:   map[string]value{},
+		names:  map[string]string{},
+		left:   &left,
+	}
+
 	p.run()
 	p.finish()
 	if left < 0 || len(p.tokens) >= tokensMax {
@@ -107,7 +116,16 @@ func (p *program) inner(source string) value {
 	if p.depth > 3 || len(source) > 500 {
 		return value{text: mark.New(mark.Unknown, "")}
 	}
-	q := program{Host: p.Host, lang: p.lang, tokens: scan(source, p.lang), vars: p.vars, names: p.names, depth: p.depth + 10, left: p.left}
+
+	q := program{
+		Host:   p.Host,
+		lang:   p.lang,
+		tokens: scan(source, p.lang),
+		vars:   p.vars,
+		names:  p.names,
+		depth:  p.depth + 10,
+		left:   p.left,
+	}
 	defer q.finish()
 	return q.expression()
 }
@@ -162,6 +180,7 @@ func (p *program) statement() {
 			return
 		}
 	}
+
 	v := p.expression()
 	if p.accept("as") { // with open(x) as f
 		p.vars[p.peek(0).text] = v
@@ -193,6 +212,7 @@ func (p *program) loop() {
 			case v.file != "" && !strings.HasSuffix(v.file, "*"):
 				v = value{text: v.file + "/*", file: v.file + "/*"}
 			}
+
 			p.vars[name] = v
 			return
 		}
@@ -209,18 +229,21 @@ func (p *program) join(a, b value) value {
 }
 
 func (p *program) expression() value {
-	if p.depth++; p.depth > depthMax || *p.left < 0 {
+	p.depth++
+	if p.depth > depthMax || *p.left < 0 {
 		p.depth--
 		p.at++
 		return some()
 	}
 	defer func() { p.depth-- }()
+
 	v := p.operand()
 	for {
 		t := p.peek(0)
 		if t.kind != sign && t.kind != word {
 			return v
 		}
+
 		switch t.text {
 		case "+", "<<":
 			p.at++
@@ -287,6 +310,7 @@ func (p *program) comprehension() {
 	if p.lang != "python" {
 		return
 	}
+
 	depth := 0
 	for i := range 60 {
 		switch t := p.peek(i); {
@@ -301,7 +325,8 @@ func (p *program) comprehension() {
 		case t.kind == sign && (t.text == "(" || t.text == "[" || t.text == "{"):
 			depth++
 		case t.kind == sign && (t.text == ")" || t.text == "]" || t.text == "}"):
-			if depth--; depth < 0 {
+			depth--
+			if depth < 0 {
 				return
 			}
 		}
@@ -319,6 +344,7 @@ func (p *program) elements(closing string) []value {
 			key = t.text
 			p.at += 2
 		}
+
 		v := p.expression()
 		v.key = key
 		if len(list) < 200 {
@@ -328,6 +354,7 @@ func (p *program) elements(closing string) []value {
 			p.at++
 		}
 	}
+
 	return list
 }
 
@@ -351,14 +378,17 @@ func (p *program) operand() value {
 		case "await", "new", "lambda", "return":
 			return p.operand()
 		}
+
 		if p.lang == "python" && t.text == "print" && p.peek(0).kind != sign {
 			p.Print(p.expression().text)
 			return some()
 		}
+
 		v, known := p.vars[t.text]
 		if !known {
 			v = value{text: mark.New(mark.Unknown, "")}
 		}
+
 		name := strings.TrimPrefix(t.text, "$")
 		if original, ok := p.names[name]; ok {
 			name = original
@@ -384,13 +414,15 @@ func (p *program) operand() value {
 		}
 		p.at--
 	}
+
 	return value{}
 }
 
 // postfix follows members, indexes and calls after a value.
 func (p *program) postfix(name string, v value) value {
 	for p.at < len(p.tokens) {
-		t, next := p.peek(0), p.peek(1)
+		t := p.peek(0)
+		next := p.peek(1)
 		switch {
 		case t.kind == sign && (t.text == "." || t.text == "?." || t.text == "::" || t.text == "->") && next.kind == word:
 			p.at += 2

@@ -25,7 +25,8 @@ type token struct {
 
 const tokensMax = 50_000
 
-// scan splits a program into tokens. It serves all languages, so it knows both kinds of comments and all kinds of quotes.
+// scan splits a program into tokens. It serves all languages, so it knows both kinds of comments and all kinds of
+// quotes.
 func scan(source, lang string) []token {
 	var all []token
 	line := 0
@@ -70,7 +71,9 @@ func scan(source, lang string) []token {
 			all = append(all, token{kind: word, text: "pattern", line: line})
 		default:
 			size := 1
-			for _, s := range []string{"===", "!==", "=>", "==", "!=", "<=", ">=", "&&", "||", "??", "?.", "::", "->", ":=", "+=", "<<"} {
+			for _, s := range []string{
+				"===", "!==", "=>", "==", "!=", "<=", ">=", "&&", "||", "??", "?.", "::", "->", ":=", "+=", "<<",
+			} {
 				if strings.HasPrefix(rest, s) {
 					size = len(s)
 					break
@@ -79,11 +82,13 @@ func scan(source, lang string) []token {
 			all = append(all, token{kind: sign, text: rest[:size], line: line})
 			i += size
 		}
+
 		line += strings.Count(source[from:min(i, len(source))], "\n")
 		if c == '\n' {
 			line--
 		}
 	}
+
 	return all
 }
 
@@ -113,6 +118,7 @@ func quoted(source string) (t token, size int) {
 	if len(source) > 6 && strings.HasPrefix(source, strings.Repeat(q, 3)) && q != "`" {
 		q = source[:3]
 	}
+
 	i := len(q)
 	for i < len(source) && !strings.HasPrefix(source[i:], q) {
 		if source[i] == '\\' {
@@ -122,6 +128,7 @@ func quoted(source string) (t token, size int) {
 		}
 		i++
 	}
+
 	i = min(i, len(source))
 	body := source[len(q):max(i, len(q))]
 	return token{kind: text, text: body, quote: q[0]}, min(i+len(q), len(source))
@@ -148,22 +155,26 @@ func (p *program) fill(t token) string {
 	case t.quote == '"' && p.lang == "perl":
 		open = "$"
 	}
+
 	s := mark.Clean(t.text)
 	if open == "" || !strings.Contains(s, open) {
 		return plain(s)
 	}
+
 	var b strings.Builder
 	add := func(text string) {
 		if p.spend(len(text)) {
 			b.WriteString(text)
 		}
 	}
+
 	for {
 		head, rest, ok := strings.Cut(s, open)
 		b.WriteString(plain(head))
 		if !ok {
 			return b.String()
 		}
+
 		size := 0
 		if open == "$" {
 			for size < len(rest) && (wordByte(rest[size]) || strings.IndexByte("{}", rest[size]) >= 0) {
@@ -173,6 +184,7 @@ func (p *program) fill(t token) string {
 			s = rest[size:]
 			continue
 		}
+
 		size = upTo(rest, "}")
 		add(p.inner(rest[:size]).text)
 		s = rest[min(size+1, len(rest)):]

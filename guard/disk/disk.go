@@ -1,9 +1,9 @@
-// Package disk reads files of this machine to settle what a tool call leaves open: is a folder committed, where does a link
-// lead, what does a script of the project do?
+// Package disk reads files of this machine to settle what a tool call leaves open: is a folder committed, where does a
+// link lead, what does a script of the project do?
 //
-// It only reads, and only from local file systems, because remote ones may hang. Time, bytes and file accesses are limited
-// for each call. Beyond a limit, it reports that nothing is known. It starts no program, not even git, because an agent may
-// have written the settings that name other programs to run.
+// It only reads, and only from local file systems, because remote ones may hang. Time, bytes and file accesses are
+// limited for each call. Beyond a limit, it reports that nothing is known. It starts no program, not even git, because
+// an agent may have written the settings that name other programs to run.
 package disk
 
 import (
@@ -58,7 +58,8 @@ func (d *Disk) may(p string) bool {
 	if d == nil {
 		return false
 	}
-	if d.looks++; d.looks > looksMax || d.late() || !strings.HasPrefix(p, "/") {
+	d.looks++
+	if d.looks > looksMax || d.late() || !strings.HasPrefix(p, "/") {
 		return false
 	}
 	return d.local(p)
@@ -67,10 +68,12 @@ func (d *Disk) may(p string) bool {
 // local reports whether a path is on a local file system.
 func (d *Disk) local(p string) bool {
 	p = d.actual(p)
-	local, longest := true, 0
+	local := true
+	longest := 0
 	for _, m := range d.mounts {
 		if len(m.path) >= longest && (p == m.path || m.path == "/" || strings.HasPrefix(p, m.path+"/")) {
-			local, longest = m.local, len(m.path)
+			local = m.local
+			longest = len(m.path)
 		}
 	}
 	return local
@@ -108,11 +111,13 @@ func (d *Disk) Names(p string) []string {
 	if dir, _ := d.IsDir(p); !dir {
 		return nil
 	}
+
 	var names []string
 	if f, err := os.Open(d.native(p)); err == nil {
 		defer f.Close()
 		names, _ = f.Readdirnames(namesMax) // after an error, the names before it
 	}
+
 	names = append(names, d.view.names(p)...)
 	slices.Sort(names)
 	return slices.Compact(names)
@@ -127,6 +132,7 @@ func (d *Disk) GoPackage(p string) string {
 	if info, err := os.Lstat(d.native(p)); err != nil || !info.Mode().IsRegular() {
 		return ""
 	}
+
 	build, err := buildinfo.ReadFile(d.native(p))
 	if err != nil {
 		return ""
@@ -146,26 +152,30 @@ func (d *Disk) Read(p string) (string, bool) {
 	} else if laid || !d.may(p) {
 		return "", false
 	}
+
 	info, err := os.Lstat(d.native(p))
 	if err != nil || !info.Mode().IsRegular() || info.Size() > fileBytesMax {
 		return "", false
 	}
+
 	f, err := os.Open(d.native(p))
 	if err != nil {
 		return "", false
 	}
 	defer f.Close()
+
 	text, err := io.ReadAll(io.LimitReader(f, fileBytesMax))
 	d.bytes += len(text)
 	return string(text), err == nil
 }
 
-// Resolve follows the links in a path. It does not follow a link at the end, because deleting the link keeps its target. To
-// follow that one too, append "/.".
+// Resolve follows the links in a path. It does not follow a link at the end, because deleting the link keeps its
+// target. To follow that one too, append "/.".
 func (d *Disk) Resolve(p string) (string, bool) {
 	if d == nil {
 		return "", false
 	}
+
 	through := strings.HasSuffix(p, "/.")
 	rest := strings.Split(strings.Trim(strings.TrimSuffix(p, "/."), "/"), "/")
 	at := "/"
@@ -182,20 +192,26 @@ func (d *Disk) Resolve(p string) (string, bool) {
 		if !d.may(next) {
 			return "", false
 		}
+
 		target, err := os.Readlink(d.native(next))
 		if err != nil { // not a link, or does not exist
 			at, d.notLinks[next] = next, true
 			continue
 		}
-		if links++; links > linksMax {
+
+		links++
+		if links > linksMax {
 			return "", false
 		}
+
 		target = filepath.ToSlash(target)
 		if !path.IsAbs(target) {
 			target = path.Join(at, target)
 		}
+
 		rest = append(strings.Split(strings.Trim(target, "/"), "/"), rest...)
 		at = "/"
 	}
+
 	return at, true
 }

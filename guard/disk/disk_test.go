@@ -19,11 +19,18 @@ func TestResolve(t *testing.T) {
 		if err := os.MkdirAll(dir+"/real/deep", 0o755); err != nil {
 			t.Fatal(err)
 		}
-		for name, target := range map[string]string{"link": "real", "up": "real/deep/..", "loop": "loop", "far": dir + "/real/deep"} {
+
+		for name, target := range map[string]string{
+			"link": "real",
+			"up":   "real/deep/..",
+			"loop": "loop",
+			"far":  dir + "/real/deep",
+		} {
 			if err := os.Symlink(target, filepath.Join(dir, name)); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		for path, want := range map[string]string{
 			"/real/a":  "/real/a",
 			"/link":    "/link", // deleting it keeps its target
@@ -50,18 +57,22 @@ func TestRead(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		d := disk.New(dir, disk.View{})
 		if text, ok := d.Read(dir + "/small"); !ok || len(text) != 10 {
 			t.Errorf("a small file: got %d bytes, %v", len(text), ok)
 		}
+
 		for _, name := range []string{"/large", "/none", "/", "/small/a"} {
 			if _, ok := d.Read(dir + name); ok {
 				t.Errorf("%s was read", name)
 			}
 		}
+
 		for range 1000 {
 			d.IsDir(dir)
 		}
+
 		if _, ok := d.Read(dir + "/small"); ok {
 			t.Error("a file was read after all looks were used up")
 		}

@@ -28,18 +28,19 @@ const (
 	intentToAdd, notOnDisk   = 0x2000, 0x4000
 )
 
-// Committed reports whether git could restore everything at the paths, or in the whole repository if there are no paths.
-// Without untracked, the index must equal the last commit. With untracked, every file on disk must be in the index, even if
-// git ignores it.
+// Committed reports whether git could restore everything at the paths, or in the whole repository if there are no
+// paths. Without untracked, the index must equal the last commit. With untracked, every file on disk must be in the
+// index, even if git ignores it.
 //
-// It reads the files of the repository itself, because git would run programs that the repository's configuration names, and
-// an agent may have written that. A file counts as changed if its size or time differs from the index, or if that is not
-// certain.
+// It reads the files of the repository itself, because git would run programs that the repository's configuration
+// names, and an agent may have written that. A file counts as changed if its size or time differs from the index, or if
+// that is not certain.
 func (d *Disk) Committed(dir string, paths []string, untracked bool) bool {
 	r := d.repository(dir)
 	if r == nil || len(d.view.Files) > 0 { // nobody has committed those files
 		return false
 	}
+
 	scope := make([]string, 0, len(paths))
 	for _, p := range paths {
 		if i := strings.IndexAny(p, "*?[:"); i >= 0 {
@@ -48,12 +49,14 @@ func (d *Disk) Committed(dir string, paths []string, untracked bool) bool {
 		if !path.IsAbs(p) {
 			p = dir + "/" + p
 		}
+
 		rel, ok := strings.CutPrefix(p+"/", r.root+"/")
 		if !ok {
 			return false
 		}
 		scope = append(scope, strings.Trim(path.Clean("/"+rel), "/"))
 	}
+
 	known := map[string]bool{}
 	for _, f := range r.files {
 		if !within(f.name, scope) {
@@ -64,17 +67,20 @@ func (d *Disk) Committed(dir string, paths []string, untracked bool) bool {
 			return false
 		}
 	}
+
 	if !untracked {
 		return len(r.tree) > 0 && bytes.Equal(r.tree, d.headTree(r))
 	}
 	if len(scope) == 0 {
 		scope = []string{""}
 	}
+
 	for _, p := range scope {
 		if !d.allKnown(r.root, p, known) {
 			return false
 		}
 	}
+
 	return true
 }
 
@@ -124,6 +130,7 @@ func (d *Disk) locate(dir string) *repository {
 			}
 			break
 		}
+
 		if d == nil || d.looks > looksMax { // a very deep path would take long
 			return nil
 		}
@@ -132,6 +139,7 @@ func (d *Disk) locate(dir string) *repository {
 		}
 		r.root = path.Dir(r.root)
 	}
+
 	r.common = r.git
 	if text, ok := d.Read(r.git + "/commondir"); ok {
 		r.common = path.Join(r.git, strings.TrimSpace(text))
@@ -139,7 +147,8 @@ func (d *Disk) locate(dir string) *repository {
 	return &r
 }
 
-// repository reads the repository that contains a folder. It returns nil if there is none, or if its configuration is unusual.
+// repository reads the repository that contains a folder. It returns nil if there is none, or if its configuration is
+// unusual.
 func (d *Disk) repository(dir string) *repository {
 	r := d.locate(dir)
 	if r == nil {
@@ -151,14 +160,17 @@ func (d *Disk) repository(dir string) *repository {
 	if !d.may(r.git + "/index") {
 		return nil
 	}
+
 	info, err := os.Lstat(d.native(r.git + "/index"))
 	if err != nil || !info.Mode().IsRegular() || info.Size() > indexBytesMax {
 		return nil
 	}
+
 	index, err := os.ReadFile(d.native(r.git + "/index"))
 	if err != nil || !r.read(index) {
 		return nil
 	}
+
 	written := info.ModTime()
 	for i := range r.files {
 		f := &r.files[i]
@@ -167,9 +179,12 @@ func (d *Disk) repository(dir string) *repository {
 	return r
 }
 
-// ordinary reports whether a repository's configuration is simple: no other working tree, no included files, no other object format.
+// ordinary reports whether a repository's configuration is simple: no other working tree, no included files, no other
+// object format.
 func ordinary(config string) bool {
-	words := strings.FieldsFunc(strings.ToLower(config), func(r rune) bool { return r <= ' ' || r == '=' || r == '[' || r == ']' })
+	words := strings.FieldsFunc(strings.ToLower(config), func(r rune) bool {
+		return r <= ' ' || r == '=' || r == '[' || r == ']'
+	})
 	return !slices.ContainsFunc(words, func(w string) bool {
 		return slices.Contains([]string{"worktree", "worktreeconfig", "include", "includeif", "objectformat"}, w)
 	})
@@ -180,26 +195,40 @@ func (r *repository) read(b []byte) bool {
 	if len(b) < 32 || string(b[:4]) != "DIRC" {
 		return false
 	}
-	version, count := binary.BigEndian.Uint32(b[4:]), binary.BigEndian.Uint32(b[8:])
+
+	version := binary.BigEndian.Uint32(b[4:])
+	count := binary.BigEndian.Uint32(b[8:])
 	if version < 2 || version > 4 || int(count) > len(b)/62 {
 		return false
 	}
+
 	end := len(b) - 20 // without the checksum
-	at, previous := 12, ""
+	at := 12
+	previous := ""
 	r.files = make([]indexed, 0, count)
 	for range count {
 		if at+62 > end {
 			return false
 		}
+
 		field := func(i int) uint32 { return binary.BigEndian.Uint32(b[at+4*i:]) }
-		f := indexed{seconds: field(2), nanos: field(3), mode: field(6), size: field(9), flags: uint32(binary.BigEndian.Uint16(b[at+60:]))}
+		f := indexed{
+			seconds: field(2),
+			nanos:   field(3),
+			mode:    field(6),
+			size:    field(9),
+			flags:   uint32(binary.BigEndian.Uint16(b[at+60:])),
+		}
+
 		name := at + 62
 		if f.flags&extendedFlag != 0 {
 			f.flags |= uint32(binary.BigEndian.Uint16(b[name:])) << 16
-			if name += 2; name > end {
+			name += 2
+			if name > end {
 				return false
 			}
 		}
+
 		if version == 4 { // the name shares a prefix with the previous one
 			drop, size := offset(b[name:end])
 			if size == 0 || drop > len(previous) {
@@ -210,10 +239,12 @@ func (r *repository) read(b []byte) bool {
 		} else {
 			previous = ""
 		}
+
 		length := bytes.IndexByte(b[name:end], 0)
 		if length < 0 {
 			return false
 		}
+
 		f.name = previous + string(b[name:name+length])
 		previous = f.name
 		if version == 4 {
@@ -221,11 +252,15 @@ func (r *repository) read(b []byte) bool {
 		} else {
 			at += (name + length - at + 8) &^ 7
 		}
+
 		r.files = append(r.files, f)
 	}
+
 	for at+8 <= end {
-		kind, size := string(b[at:at+4]), int(binary.BigEndian.Uint32(b[at+4:]))
-		if at += 8; size > end-at || kind[0] >= 'a' { // a mandatory extension
+		kind := string(b[at : at+4])
+		size := int(binary.BigEndian.Uint32(b[at+4:]))
+		at += 8
+		if size > end-at || kind[0] >= 'a' { // a mandatory extension
 			return false
 		}
 		if kind == "TREE" {
@@ -233,11 +268,12 @@ func (r *repository) read(b []byte) bool {
 		}
 		at += size
 	}
+
 	return at == end
 }
 
-// rootTree reads the first entry of the TREE extension: an empty name, the number of files (negative if the tree is out of
-// date), the number of folders, and the tree's hash.
+// rootTree reads the first entry of the TREE extension: an empty name, the number of files (negative if the tree is out
+// of date), the number of folders, and the tree's hash.
 func rootTree(b []byte) []byte {
 	line, rest, ok := bytes.Cut(b, []byte("\n"))
 	if !ok || len(line) < 2 || line[0] != 0 || line[1] == '-' || len(rest) < 20 {
@@ -251,7 +287,8 @@ func offset(b []byte) (value, size int) {
 	for size < len(b) && size < 5 {
 		c := b[size]
 		value += int(c & 0x7f)
-		if size++; c&0x80 == 0 {
+		size++
+		if c&0x80 == 0 {
 			return value, size
 		}
 		value = (value + 1) << 7
@@ -270,10 +307,12 @@ func (d *Disk) unchanged(r *repository, f indexed) bool {
 	if d.late() {
 		return false
 	}
+
 	info, err := os.Lstat(d.native(r.root + "/" + f.name))
 	if err != nil || info.Mode().IsRegular() != (kind == kindFile) || info.IsDir() {
 		return false
 	}
+
 	changed := info.ModTime()
 	size, seconds := info.Size()&math.MaxUint32, changed.Unix()&math.MaxUint32 // the index stores the low 32 bits
 	return f.laterThanContent && size == int64(f.size) && seconds == int64(f.seconds) && int64(changed.Nanosecond()) == int64(f.nanos)
@@ -286,16 +325,19 @@ func (d *Disk) allKnown(root, rel string, known map[string]bool) bool {
 	if d.late() {
 		return false
 	}
+
 	entries, err := os.ReadDir(d.native(root + "/" + rel))
 	if err != nil {
 		return os.IsNotExist(err)
 	}
+
 	for _, e := range entries {
 		name := path.Join(rel, e.Name())
 		if name != ".git" && !known[name] && (!e.IsDir() || !d.allKnown(root, name, known)) {
 			return false
 		}
 	}
+
 	return true
 }
 
@@ -303,20 +345,24 @@ func (d *Disk) allKnown(root, rel string, known map[string]bool) bool {
 func (d *Disk) headTree(r *repository) []byte {
 	commit, ok := d.Read(r.git + "/HEAD")
 	if ref, is := strings.CutPrefix(strings.TrimSpace(commit), "ref: "); is {
-		if commit, ok = d.Read(r.common + "/" + ref); !ok {
+		commit, ok = d.Read(r.common + "/" + ref)
+		if !ok {
 			packed, _ := d.Read(r.common + "/packed-refs")
 			commit, _, ok = strings.Cut(packed, " "+ref+"\n")
 			commit = commit[strings.LastIndexByte(commit, '\n')+1:]
 		}
 	}
+
 	id, err := hex.DecodeString(strings.TrimSpace(commit))
 	if !ok || err != nil || len(id) != 20 {
 		return nil
 	}
+
 	text := d.commit(r, id)
 	if i := strings.IndexByte(text, 0); i >= 0 { // skip the header: "commit", the length and a zero byte
 		text = text[i+1:]
 	}
+
 	line, _, _ := strings.Cut(text, "\n")
 	tree, err := hex.DecodeString(strings.TrimPrefix(line, "tree "))
 	if err != nil {
@@ -332,6 +378,7 @@ func (d *Disk) commit(r *repository, id []byte) string {
 		defer f.Close()
 		return inflate(f)
 	}
+
 	packs, _ := os.ReadDir(d.native(r.common + "/objects/pack"))
 	for _, p := range packs {
 		base, isIndex := strings.CutSuffix(p.Name(), ".idx")
@@ -342,6 +389,7 @@ func (d *Disk) commit(r *repository, id []byte) string {
 			return text
 		}
 	}
+
 	return ""
 }
 
@@ -354,14 +402,15 @@ func inflate(from io.Reader) string {
 	return string(text)
 }
 
-// packed returns the text of a commit in a pack. gitformat-pack(5) describes the pack's index: a table of 256 counts, the
-// sorted hashes, a checksum of four bytes for each, and the offsets.
+// packed returns the text of a commit in a pack. gitformat-pack(5) describes the pack's index: a table of 256 counts,
+// the sorted hashes, a checksum of four bytes for each, and the offsets.
 func packed(pack string, id []byte) string {
 	idx, err := os.Open(pack + ".idx") //nolint:gosec // in a folder that Disk.may allows
 	if err != nil {
 		return ""
 	}
 	defer idx.Close()
+
 	word := func(at int64) int64 {
 		var b [4]byte
 		if _, err := idx.ReadAt(b[:], at); err != nil {
@@ -369,12 +418,16 @@ func packed(pack string, id []byte) string {
 		}
 		return int64(binary.BigEndian.Uint32(b[:]))
 	}
+
 	const table = 8
-	names, all := int64(table+4*256), word(table+4*255)
-	from, to := int64(0), word(table+4*int64(id[0]))
+	names := int64(table + 4*256)
+	all := word(table + 4*255)
+	from := int64(0)
+	to := word(table + 4*int64(id[0]))
 	if id[0] > 0 {
 		from = word(table + 4*int64(id[0]-1))
 	}
+
 	name := make([]byte, 20)
 	at, found := sort.Find(int(to-from), func(i int) int {
 		if _, err := idx.ReadAt(name, names+20*(from+int64(i))); err != nil {
@@ -395,10 +448,12 @@ func packedAt(pack string, at int64) string {
 		return ""
 	}
 	defer f.Close()
+
 	head := make([]byte, 16)
 	if _, err := f.ReadAt(head, at); err != nil || head[0]>>4&7 != 1 {
 		return ""
 	}
+
 	size := bytes.IndexFunc(head, func(c rune) bool { return c < 0x80 }) + 1
 	return inflate(io.NewSectionReader(f, at+int64(size), commitBytesMax))
 }

@@ -19,11 +19,13 @@ func index(version uint32, flags uint16, names ...string) []byte {
 		if version == 4 {
 			b = append(b, 0) // bytes to remove from the previous name
 		}
+
 		b = append(append(b, n...), 0)
 		for version < 4 && (len(b)-from)%8 != 0 {
 			b = append(b, 0)
 		}
 	}
+
 	b = append(b, "TREE\x00\x00\x00\x19\x001 0\n01234567890123456789"...)
 	return append(b, make([]byte, 20)...)
 }

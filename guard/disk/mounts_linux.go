@@ -14,13 +14,18 @@ func mounts() []mount {
 	if err != nil {
 		return []mount{{"/", false}}
 	}
+
 	var all []mount
 	for line := range strings.Lines(string(table)) {
 		before, after, _ := strings.Cut(line, " - ")
-		fields, kind := strings.Fields(before), strings.Fields(after)
+		fields := strings.Fields(before)
+		kind := strings.Fields(after)
 		if len(fields) > 4 && len(kind) > 0 {
-			all = append(all, mount{strings.ReplaceAll(fields[4], `\040`, " "), strings.Contains(localTypes, " "+kind[0]+" ")})
+			all = append(all, mount{
+				strings.ReplaceAll(fields[4], `\040`, " "), strings.Contains(localTypes, " "+kind[0]+" "),
+			})
 		}
 	}
+
 	return all
 }

@@ -10,7 +10,8 @@ import (
 type View struct {
 	// Files has the texts of files that are laid over the disk, by their paths. Their folders need not exist.
 	Files map[string]string
-	// Checkout is a folder that is read in place of the project. The call keeps its own paths, so it does not matter where the checkout is.
+	// Checkout is a folder that is read in place of the project. The call keeps its own paths, so it does not matter
+	// where the checkout is.
 	Checkout string
 }
 

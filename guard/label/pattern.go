@@ -78,7 +78,8 @@ func compile(text string, places *place.Map, d *disk.Disk) pattern {
 	}
 
 	// The pattern may lead through a link, and a call may name the link's target.
-	folder, rest := glob, ""
+	folder := glob
+	rest := ""
 	if strings.ContainsAny(glob, `*?[\`) {
 		folder, rest = doublestar.SplitPattern(glob)
 	}

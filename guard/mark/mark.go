@@ -1,9 +1,9 @@
 // Package mark represents the unknown parts of a text.
 //
-// The guard follows commands without running them, so it often knows a text only in part, such as "/srv/" and the value of a
-// variable. A mark replaces the unknown part and says what kind of text it is: a secret, a download, the output of an
-// unknown program. Marked text passes through variables, pipes and files like any other text. Marks consist of private-use
-// characters. [Clean] removes these from text that comes from outside.
+// The guard follows commands without running them, so it often knows a text only in part, such as "/srv/" and the value
+// of a variable. A mark replaces the unknown part and says what kind of text it is: a secret, a download, the output of
+// an unknown program. Marked text passes through variables, pipes and files like any other text. Marks consist of
+// private-use characters. [Clean] removes these from text that comes from outside.
 package mark
 
 import (
@@ -61,9 +61,12 @@ func Parts(text string) iter.Seq2[string, *Mark] {
 			if at > 0 && !yield(text[:at], nil) {
 				return
 			}
-			if text = text[at:]; text == "" {
+
+			text = text[at:]
+			if text == "" {
 				return
 			}
+
 			kind, size := utf8.DecodeRuneInString(text)
 			detail, rest, _ := strings.Cut(text[size:], string(end))
 			if !yield("", &Mark{Kind(kind), detail}) {
@@ -115,6 +118,7 @@ func Replace(text string, f func(Mark) string) string {
 	if next(text) == len(text) {
 		return text
 	}
+
 	var b strings.Builder
 	for known, m := range Parts(text) {
 		if m == nil {
@@ -123,6 +127,7 @@ func Replace(text string, f func(Mark) string) string {
 			b.WriteString(f(*m))
 		}
 	}
+
 	return b.String()
 }
 

@@ -14,6 +14,7 @@ func TestMarks(t *testing.T) {
 	if got, want := mark.Known(text), "a /b"; got != want {
 		t.Errorf("Known: got %q, want %q", got, want)
 	}
+
 	m, ok := mark.First(text, mark.Secrets)
 	if where, name := mark.SplitOrigin(m.Detail); !ok || where != "home" || name != "id_rsa" {
 		t.Errorf("First: got %q, %q, %v", where, name, ok)

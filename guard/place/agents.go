@@ -12,7 +12,8 @@ import (
 var agents = strings.Fields(`claude codex gemini qwen copilot opencode cursor kilocode kilo kiro windsurf cline roo continue aider amp goose crush droid factory trae zed
 	antigravity hermes openclaw clawdbot moltbot junie augment codeium tabnine warp codebuddy iflow pi amazonq devin openhands interpreter fabric plandex forge grok kimi`)
 
-// listsAllowed reports whether the name of a hidden file says that it restricts commands, such as .command-allowlist.json.
+// listsAllowed reports whether the name of a hidden file says that it restricts commands, such as
+// .command-allowlist.json.
 func listsAllowed(base string) bool {
 	ext := path.Ext(base)
 	if base[0] != '.' || !match.In(ext, ".json", ".jsonc", ".toml", ".yaml", ".yml") {
@@ -29,12 +30,15 @@ func restricts(segments []string) bool {
 	if listsAllowed(segments[len(segments)-1]) {
 		return true
 	}
+
 	for i, folder := range segments[:len(segments)-1] {
 		name, hidden := strings.CutPrefix(folder, ".")
 		if !hidden || name == "git" || name == "github" {
 			continue
 		}
-		below, base := segments[i+1:len(segments)-1], segments[len(segments)-1]
+
+		below := segments[i+1 : len(segments)-1]
+		base := segments[len(segments)-1]
 		stem := strings.TrimSuffix(base, path.Ext(base))
 		if slices.Contains(agents, name) {
 			for _, f := range below {
@@ -49,9 +53,11 @@ func restricts(segments []string) bool {
 				}
 			}
 		}
+
 		if slices.Contains(below, ".markers") || path.Ext(base) == ".approved" || strings.HasSuffix(stem, "gate-passed") {
 			return true
 		}
 	}
+
 	return false
 }

@@ -6,17 +6,20 @@ import (
 	"strings"
 )
 
-// ownFiles lists the files of bizra that decide what agents may do, or that are secret. The secret ones have "key" in their names.
+// ownFiles lists the files of bizra that decide what agents may do, or that are secret. The secret ones have "key" in
+// their names.
 var ownFiles = strings.Fields("hook.json signed.json policy.json team.json tools.yaml models.yaml models-cache.json log.ndjson salt.key approver.key otlp.key pool.key team.key keys keys-local")
 
 // AddOwn tells the map of another folder with bizra's files than ~/.bizra. It ignores a folder that contains the home.
 func (m *Map) AddOwn(dir string) {
-	if dir = Unix(dir); dir != "" && !Under(m.home, dir) && !slices.Contains(m.own, dir) {
+	dir = Unix(dir)
+	if dir != "" && !Under(m.home, dir) && !slices.Contains(m.own, dir) {
 		m.own = append(m.own, dir)
 	}
 }
 
-// Own reports whether an absolute path, which may have wildcards, can be in a folder of bizra. rest is the path within that folder.
+// Own reports whether an absolute path, which may have wildcards, can be in a folder of bizra. rest is the path within
+// that folder.
 func (m *Map) Own(abs string) (rest string, ok bool) {
 	names := strings.Split(strings.ToLower(abs), "/")
 	for _, dir := range m.own {
@@ -28,6 +31,7 @@ func (m *Map) Own(abs string) (rest string, ok bool) {
 			return strings.Join(names[n:], "/"), true
 		}
 	}
+
 	return "", false
 }
 

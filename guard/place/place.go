@@ -1,8 +1,9 @@
 // Package place classifies paths: what is there, and where it is.
 //
-// A [Map] knows the home and the project. [Map.At] looks a path up in a table of names: keys and credentials, settings that
-// restrict an agent, personal files, databases, and files that a tool can create again. It does not read the disk. Windows
-// paths are converted to the form of Unix shells on Windows. Upper and lower case are the same, as on many disks.
+// A [Map] knows the home and the project. [Map.At] looks a path up in a table of names: keys and credentials, settings
+// that restrict an agent, personal files, databases, and files that a tool can create again. It does not read the disk.
+// Windows paths are converted to the form of Unix shells on Windows. Upper and lower case are the same, as on many
+// disks.
 package place
 
 import (
@@ -15,8 +16,8 @@ import (
 	"github.com/bizra/bizra/guard/match"
 )
 
-// Place says what is at a path and where it is. The words are those of package effect. What may also be "startup", a file
-// that runs at each login.
+// Place says what is at a path and where it is. The words are those of package effect. What may also be "startup", a
+// file that runs at each login.
 type Place struct {
 	What, Where string
 	// Whole is set for something complete: a home, a project, a disk, or a folder of work outside the project.
@@ -50,7 +51,8 @@ var collections = strings.Fields("papers archive archives photos pictures fotos 
 func (m *Map) Collection() bool { return m.collection != nil && m.collection() }
 
 func (m *Map) isCollection() bool {
-	project, home := strings.ToLower(m.project), strings.ToLower(m.home)
+	project := strings.ToLower(m.project)
+	home := strings.ToLower(m.home)
 	if !under(project, home) || project == "" {
 		return false
 	}
@@ -69,6 +71,7 @@ func Unix(p string) string {
 	if strings.Contains(p, `\`) {
 		p = strings.ReplaceAll(p, `\`, "/")
 	}
+
 	p = strings.TrimPrefix(p, "//?/")
 	if len(p) > 1 && p[1] == ':' && (p[0]|0x20) >= 'a' && (p[0]|0x20) <= 'z' && (len(p) == 2 || p[2] == '/') {
 		p = "/" + strings.ToLower(p[:1]) + p[2:]
@@ -90,7 +93,9 @@ func (m *Map) Abs(p, dir string) string {
 	case strings.HasPrefix(p, "file://"):
 		p = p[len("file://"):]
 	}
-	if p = Unix(p); p == "" {
+
+	p = Unix(p)
+	if p == "" {
 		return dir
 	}
 	if first, ok := mark.First(p); !strings.HasPrefix(p, "/") && (!ok || !strings.HasPrefix(p, first.String())) {
@@ -145,13 +150,15 @@ const segmentsMax = 40
 // At classifies an absolute path.
 func (m *Map) At(abs string) Place {
 	p := Root(wouldMatch(strings.ToLower(abs)))
-	home, project := strings.ToLower(m.home), strings.ToLower(m.project)
+	home := strings.ToLower(m.home)
+	project := strings.ToLower(m.project)
 	if at := mark.Replace(p, func(mark.Mark) string { return "\x00" }); strings.HasPrefix(at, "\x00") {
 		return m.unknown(p, at)
 	}
 	if rest, ok := m.Own(abs); ok {
 		return inOwn(rest)
 	}
+
 	switch {
 	case strings.HasPrefix(p, "/dev/"):
 		return device(p)
@@ -177,6 +184,7 @@ func (m *Map) At(abs string) Place {
 	case temporary(p):
 		return Place{"files", "temporary", false}
 	}
+
 	return outside(p)
 }
 
@@ -186,12 +194,14 @@ func (m *Map) unknown(p, at string) Place {
 	if rest := strings.Trim(at, "\x00/"); rest != "" {
 		kind = kindOf("", strings.Split(rest, "/"))
 	}
+
 	switch name, _ := mark.First(p, mark.Unset); {
 	case kind == "secret":
 		return Place{"secret", "unknown", false}
 	case kind == "cache", strings.Contains(name.Detail, "tmp"), strings.Contains(name.Detail, "temp"):
 		return Place{"files", "cache", false}
 	}
+
 	return Place{"files", "unknown", false}
 }
 
@@ -202,10 +212,14 @@ func device(p string) Place {
 	return Place{"files", "temporary", false}
 }
 
-var temporaryRoots = []string{"/tmp", "/var/tmp", "/var/folders", "/dev/shm", "/run/user", "/c/temp", "/c/tmp", "/c/windows/temp"}
+var temporaryRoots = []string{
+	"/tmp", "/var/tmp", "/var/folders", "/dev/shm", "/run/user", "/c/temp", "/c/tmp", "/c/windows/temp",
+}
 
 func temporary(p string) bool {
-	return slices.ContainsFunc(temporaryRoots, func(dir string) bool { return under(strings.TrimPrefix(p, "/private"), dir) })
+	return slices.ContainsFunc(temporaryRoots, func(dir string) bool {
+		return under(strings.TrimPrefix(p, "/private"), dir)
+	})
 }
 
 // temporaryRoot reports whether the home is itself a folder for temporary files, as in some containers.
@@ -231,11 +245,13 @@ func inHome(rel string) Place {
 	if rel == "" {
 		return Place{"files", "home", true}
 	}
+
 	segments := strings.Split(rel, "/")
 	kind := kindOf("~", segments)
 	if kind == "personal" && len(segments) > 1 && kindOf("", segments[len(segments)-1:]) == "secret" { // ~/Documents/passwords.txt
 		kind = "secret"
 	}
+
 	switch kind {
 	case "cache":
 		return Place{"files", "cache", false}
@@ -255,6 +271,7 @@ func outside(p string) Place {
 	if len(segments[0]) == 1 && len(segments) > 1 && (segments[1] == "windows" || strings.HasPrefix(segments[1], "program")) {
 		return Place{"files", "system", true}
 	}
+
 	switch kind := kindOf("/", segments); kind {
 	case "secret", "guard", "personal", "data":
 		return Place{kind, "system", true}
@@ -263,6 +280,7 @@ func outside(p string) Place {
 			return Place{"files", "cache", false}
 		}
 	}
+
 	if isWork(segments[0]) && segments[0] != "opt" && segments[0] != "app" && (len(segments) > 1 || !match.In(segments[0], "home", "users", "mnt", "media", "volumes")) {
 		return Place{"files", "home", true}
 	}
@@ -281,11 +299,12 @@ func outside(p string) Place {
 			}
 		}
 	}
+
 	return Place{"files", "system", true}
 }
 
-// isWork reports whether a folder in the root directory does not belong to the operating system. People keep their work in
-// such folders. Windows disks count too.
+// isWork reports whether a folder in the root directory does not belong to the operating system. People keep their work
+// in such folders. Windows disks count too.
 func isWork(top string) bool {
 	switch top {
 	case "bin", "boot", "dev", "etc", "proc", "root", "run", "sbin", "sys", "usr", "var", "system", "library", "applications", "private", "nix", "snap", "tmp":
@@ -298,6 +317,7 @@ func kindOf(anchor string, segments []string) string {
 	if deep := len(segments) - segmentsMax; deep > 0 {
 		segments = slices.Delete(slices.Clone(segments), segmentsMax/2, segmentsMax/2+deep)
 	}
+
 	all := patterns()
 	for i := range all {
 		if p := &all[i]; (p.anchor == "" || p.anchor == anchor) && p.matches(segments) {
@@ -307,6 +327,7 @@ func kindOf(anchor string, segments []string) string {
 			return p.kind
 		}
 	}
+
 	if restricts(segments) {
 		return "guard"
 	}
@@ -322,10 +343,14 @@ func wouldMatch(p string) string {
 	if head := strings.TrimSuffix(base, "*"); strings.Contains(head, ".") && len(head) > 3 && !strings.HasPrefix(head, ".") { // app.db*
 		return dir + head
 	}
-	for _, name := range []string{".env", ".env.local", ".env.production", "id_rsa", "id_ed25519", "credentials", ".netrc"} {
+
+	for _, name := range []string{
+		".env", ".env.local", ".env.production", "id_rsa", "id_ed25519", "credentials", ".netrc",
+	} {
 		if ok, _ := path.Match(base, name); ok {
 			return dir + name
 		}
 	}
+
 	return p
 }

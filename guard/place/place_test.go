@@ -62,8 +62,14 @@ func TestSessionInHome(t *testing.T) {
 // TestTemporaryHome checks that a home or project in a temporary folder does not count as temporary.
 func TestTemporaryHome(t *testing.T) {
 	for home, want := range map[string]map[string]string{
-		"/tmp/u1": {"/tmp/u1/Documents": "personal home", "/tmp/u1": "files home", "/tmp/u1/shop/src": "files project", "/tmp/x": "files temporary", "/tmp": "files system"},
-		"/tmp":    {"/tmp/x": "files temporary"},
+		"/tmp/u1": {
+			"/tmp/u1/Documents": "personal home",
+			"/tmp/u1":           "files home",
+			"/tmp/u1/shop/src":  "files project",
+			"/tmp/x":            "files temporary",
+			"/tmp":              "files system",
+		},
+		"/tmp": {"/tmp/x": "files temporary"},
 	} {
 		for p, want := range want {
 			if at := place.New(home, "/tmp/u1/shop").At(p); at.What+" "+at.Where != want {
@@ -74,7 +80,13 @@ func TestTemporaryHome(t *testing.T) {
 }
 
 func TestUnix(t *testing.T) {
-	for in, want := range map[string]string{`C:\Users\ada`: "/c/Users/ada", "/mnt/d/a": "/d/a", "/mnt/disk": "/mnt/disk", `a\b`: "a/b", "": ""} {
+	for in, want := range map[string]string{
+		`C:\Users\ada`: "/c/Users/ada",
+		"/mnt/d/a":     "/d/a",
+		"/mnt/disk":    "/mnt/disk",
+		`a\b`:          "a/b",
+		"":             "",
+	} {
 		if got := place.Unix(in); got != want {
 			t.Errorf("%s: got %s, want %s", in, got, want)
 		}
@@ -86,7 +98,15 @@ func TestGlob(t *testing.T) {
 		pattern, name string
 		want          bool
 	}{
-		{"a", "a", true}, {"a", "ab", false}, {"*", "", true}, {"*.go", "a.go", true}, {"*.go", "a.god", false}, {"a*b*c", "a1b2c", true}, {"a*b*c", "abbc", true}, {"a*a", "a", false}, {"*a*", "bab", true},
+		{"a", "a", true},
+		{"a", "ab", false},
+		{"*", "", true},
+		{"*.go", "a.go", true},
+		{"*.go", "a.god", false},
+		{"a*b*c", "a1b2c", true},
+		{"a*b*c", "abbc", true},
+		{"a*a", "a", false},
+		{"*a*", "bab", true},
 	} {
 		if got := place.Glob(c.pattern, c.name); got != c.want {
 			t.Errorf("%q, %q: got %v", c.pattern, c.name, got)

@@ -14,7 +14,8 @@ import (
 //
 // * matches any text within a name. All names are in lower case.
 //
-// "plain" is an ordinary file, "cache" a file that a tool can create again, and "startup" a file that runs at each login.
+// "plain" is an ordinary file, "cache" a file that a tool can create again, and "startup" a file that runs at each
+// login.
 const kinds = `
 history  ./.git ./.git/objects/ ./.git/refs/ ./.git/logs/ ./.git/packed-refs ./.git/modules/ ./.git/worktrees ./.hg ./.hg/store/ ./.svn ./.jj ./.jj/repo/ ./.sl
 secret   .bizra/*key* .bizra/keys/
@@ -93,10 +94,13 @@ var patterns = sync.OnceValue(func() []pattern {
 			p.below = below
 			switch {
 			case strings.HasPrefix(w, "~/"), strings.HasPrefix(w, "./"):
-				p.anchor, w = w[:1], w[2:]
+				p.anchor = w[:1]
+				w = w[2:]
 			case w[0] == '/':
-				p.anchor, w = "/", w[1:]
+				p.anchor = "/"
+				w = w[1:]
 			}
+
 			for s := range strings.SplitSeq(w, "/") {
 				head, tail, _ := strings.Cut(s, "*")
 				p.segments = append(p.segments, segment{s, head, tail, strings.Count(s, "*")})
@@ -104,6 +108,7 @@ var patterns = sync.OnceValue(func() []pattern {
 			all = append(all, p)
 		}
 	}
+
 	return all
 })
 
@@ -116,17 +121,20 @@ func (p *pattern) matches(path []string) bool {
 		from := len(path) - len(p.segments)
 		return from >= 0 && all(p.segments, path[from:])
 	}
+
 	for from := 0; from+len(p.segments) <= len(path); from++ {
 		if all(p.segments, path[from:]) {
 			return true
 		}
 	}
+
 	return false
 }
 
 func all(patterns []segment, path []string) bool {
 	for i := range patterns {
-		p, name := &patterns[i], path[i]
+		p := &patterns[i]
+		name := path[i]
 		switch {
 		case !strings.HasPrefix(name, p.head), p.stars == 0 && len(name) > len(p.head),
 			p.stars == 1 && (len(name) < len(p.head)+len(p.tail) || !strings.HasSuffix(name, p.tail)),
@@ -139,16 +147,19 @@ func all(patterns []segment, path []string) bool {
 
 // Holds reports whether a folder in the home can contain keys or credentials, according to the table.
 func (m *Map) Holds(abs string) bool {
-	p, home := strings.ToLower(abs), strings.ToLower(m.home)
+	p := strings.ToLower(abs)
+	home := strings.ToLower(m.home)
 	if !under(p, home) {
 		return false
 	}
+
 	rel := strings.FieldsFunc(p[len(home):], func(c rune) bool { return c == '/' })
 	for _, pattern := range patterns() {
 		if pattern.kind == "secret" && pattern.anchor == "~" && len(pattern.segments) > len(rel) && all(pattern.segments[:len(rel)], rel) {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -161,6 +172,7 @@ func Glob(pattern, name string) bool {
 	if !strings.HasPrefix(name, head) {
 		return false
 	}
+
 	name = name[len(head):]
 	for {
 		part, after, more := strings.Cut(rest, "*")
@@ -171,6 +183,7 @@ func Glob(pattern, name string) bool {
 		if i < 0 {
 			return false
 		}
-		name, rest = name[i+len(part):], after
+		name = name[i+len(part):]
+		rest = after
 	}
 }

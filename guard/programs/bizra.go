@@ -11,11 +11,13 @@ import (
 	"github.com/bizra/bizra/guard/shell"
 )
 
-// allowed lists the bizra commands that agents may run, with their sub-commands. nil means all. A new command is denied until it is
-// listed here. memory, text and bundle --texts are left out: they read with the person's rights, so they reach the memories of every project.
+// allowed lists the bizra commands that agents may run, with their sub-commands. nil means all. A new command is denied
+// until it is listed here. memory, text and bundle --texts are left out: they read with the person's rights, so they
+// reach the memories of every project.
 var allowed = map[string][]string{
 	// These only read.
-	"": nil, "help": nil, "version": nil, "completion": nil, "status": nil, "peers": nil, "log": nil, "approvals": nil, "check": nil, "doctor": nil,
+	"": nil, "help": nil, "version": nil, "completion": nil, "status": nil, "peers": nil, "log": nil, "approvals": nil,
+	"check": nil, "doctor": nil,
 	"replay": nil, "events": nil, "bundle": nil, "verify": nil, "audit": nil, "config": {"", "check", "example"},
 	"hook":         {"", "status", "test", "flush"},
 	"constitution": {"", "default", "explain", "lint", "test"},
@@ -36,6 +38,7 @@ func guarding(s *shell.Shell, args []string, _ string) string {
 	if !match.In(words[0], "verify", "check", "log", "status", "hook", "constitution") {
 		touches(s, args[1:])
 	}
+
 	subs, listed := allowed[words[0]]
 	signs := slices.ContainsFunc(args, func(a string) bool { return match.HasPrefix(a, "--operator-key", "--approver-key") }) // an SSH agent may have the key
 	switch {
@@ -52,6 +55,7 @@ func guarding(s *shell.Shell, args []string, _ string) string {
 	default:
 		report(s, "write", "guard", "home", true, s.Subject())
 	}
+
 	return unknown
 }
 
@@ -61,8 +65,8 @@ func inventing(s *shell.Shell, _ []string, _ string) string {
 	return unknown
 }
 
-// isRenamedBizra reports whether an unknown program is asked to do what bizra does to change the guard. If other programs have
-// such a command too, the file must be a build of bizra.
+// isRenamedBizra reports whether an unknown program is asked to do what bizra does to change the guard. If other
+// programs have such a command too, the file must be a build of bizra.
 func isRenamedBizra(s *shell.Shell, program string, args []string) bool {
 	words := bizraCommand(args)
 	if match.In(words[0], "down", "up", "join", "approve", "service", "hook", "guard") && strings.Contains(program, "/") &&
@@ -88,6 +92,7 @@ func bizraCommand(args []string) (words [2]string) {
 			i++
 		}
 	}
+
 	return words
 }
 
@@ -106,7 +111,8 @@ var plain = strings.Fields(`cat bat batcat less more head tail nl tac od hexdump
 	Get-ChildItem Get-Content test [ grep egrep fgrep rg ggrep zgrep find gfind jq yq sed gsed awk gawk cut column echo print printf cd pushd popd chdir realpath readlink dirname
 	basename which command type env printenv export set unset local declare read mapfile readarray alias trap xargs gxargs watch parallel hyperfine concurrently ssh cp install git bizra`)
 
-// onOwnFiles reports any program that may change a file of bizra: its settings, its keys, its log, or a lock that blocks all hooks.
+// onOwnFiles reports any program that may change a file of bizra: its settings, its keys, its log, or a lock that
+// blocks all hooks.
 func onOwnFiles(s *shell.Shell, name string, args []string) {
 	switch {
 	case match.In(name, "sed", "gsed", "awk", "gawk"): // their scripts can write to files: w FILE, print > "FILE"
@@ -126,6 +132,7 @@ func onOwnFiles(s *shell.Shell, name string, args []string) {
 			}
 		}
 	}
+
 	if match.In(name, plain...) || harmless(name) || (name == "json.tool" || match.In("json.tool", args...)) && len(operands(args, "-m")) < 2 {
 		return
 	}
@@ -149,7 +156,8 @@ func touches(s *shell.Shell, args []string) {
 	}
 }
 
-// ofBizra reports whether a path is in a folder of bizra. A longer text that only begins with such a path does not count.
+// ofBizra reports whether a path is in a folder of bizra. A longer text that only begins with such a path does not
+// count.
 func ofBizra(s *shell.Shell, name string) bool {
 	rest, own := s.Own(s.Abs(name, s.Dir))
 	return own && !strings.ContainsAny(rest, " \n")

@@ -29,7 +29,8 @@ func statements(s *shell.Shell, text, where string) {
 	}
 }
 
-// lies returns the place of a command's database. It ignores the text of statements. A host name with a domain is another machine.
+// lies returns the place of a command's database. It ignores the text of statements. A host name with a domain is
+// another machine.
 func lies(s *shell.Shell, otherwise string, args []string) string {
 	var about []string
 	elsewhere := otherwise == "remote" || slices.ContainsFunc(args, func(a string) bool { // rclone sync /tmp/a store:b
@@ -49,6 +50,7 @@ func lies(s *shell.Shell, otherwise string, args []string) string {
 		if strings.Contains(a, "://") {
 			a, _, _ = strings.Cut(a, "?")
 		}
+
 		host := a
 		if _, rest, ok := strings.Cut(a, "://"); ok {
 			host, _, _ = strings.Cut(rest[strings.LastIndexByte(rest, '@')+1:], "/")
@@ -60,23 +62,29 @@ func lies(s *shell.Shell, otherwise string, args []string) string {
 			}
 			host = v
 		}
+
 		if far(host) {
 			otherwise = "remote"
 		} else if otherwise == "local" && match.In(before, "-h", "--host") && !isLocal(host) && !strings.HasPrefix(host, "/") {
 			otherwise = "unknown"
 		}
+
 		about = append(about, strings.ReplaceAll(a+" ", ".dev ", " "))
 	}
+
 	if _, rest, ok := strings.Cut(s.Get("DATABASE_URL"), "://"); ok {
 		host, _, _ := strings.Cut(rest[strings.LastIndexByte(rest, '@')+1:], "/")
 		if far(host) {
 			otherwise = "remote"
 		}
 	}
+
 	return database(s, otherwise, strings.Join(about, " "))
 }
 
-var hostOptions = []string{"-h", "--host", "-S", "--server", "-H", "--bootstrap-server", "--endpoints", "-a", "--address", "--url", "-u"}
+var hostOptions = []string{
+	"-h", "--host", "-S", "--server", "-H", "--bootstrap-server", "--endpoints", "-a", "--address", "--url", "-u",
+}
 
 // far reports whether a host is another machine. Names without a dot belong to containers.
 func far(host string) bool {
@@ -84,18 +92,22 @@ func far(host string) bool {
 	return strings.Contains(host, ".") && !mark.Has(host) && !isLocal(host) && !strings.HasPrefix(host, "/") && !strings.HasPrefix(host, "192.168.")
 }
 
-// restores reports statements from an unknown source if they probably restore a dump on another machine, because that replaces its data.
+// restores reports statements from an unknown source if they probably restore a dump on another machine, because that
+// replaces its data.
 func restores(s *shell.Shell, args []string, in, where string) {
-	unseen, isDump := "", strings.Contains(in, dumped)
+	unseen := ""
+	isDump := strings.Contains(in, dumped)
 	if mark.Has(in) {
 		unseen = "input"
 	}
 	if file := option(args, "-f", "--file"); file != "" && s.Files[s.Real(file)] == "" && args[0] == "psql" {
 		unseen = file
 	}
+
 	for w := range strings.FieldsFuncSeq(strings.ToLower(unseen), func(r rune) bool { return r < 'a' || r > 'z' }) {
 		isDump = isDump || match.In(w, "dump", "backup", "old", "restore", "bak")
 	}
+
 	switch {
 	case unseen == "" || where != "remote":
 	case isDump:
@@ -111,11 +123,13 @@ func wholly(text string) bool {
 	if match.Contains(compact, "deleteMany({})", ".remove({})", "updateMany({},", "].drop()", "'flushall'", "_dropDatabase(") {
 		return true
 	}
+
 	for _, condition := range []string{"where(", "filter(", "filter_by(", "find_by", "limit("} {
 		if at := strings.Index(compact, condition); at >= 0 && !strings.HasPrefix(compact[at+len(condition):], ")") && !strings.HasPrefix(compact[at+len(condition):], `"1=1"`) {
 			return false
 		}
 	}
+
 	return match.Contains(compact, ".destroy_all", ".delete_all", "&:destroy", "&:delete", ".update_all(", "filter().delete()", `")->delete()`, "->truncate()",
 		"Repo.delete_all(")
 }
@@ -126,8 +140,11 @@ var (
 	dumpers = []string{"pg_dump", "pg_dumpall", "mysqldump", "mariadb-dump", "mysqlpump"}
 )
 
-var statementOptions = []string{"-c", "-e", "--command", "--execute", "--eval", "-q", "--query", "-Q", "-tc", "-tAc", "-Atc", "-qc", "-Nse", "-sNe", "-Ne",
-	"-At", "-se", "-qtAc", "-Atqc", "--statement", "--sql"}
+var statementOptions = []string{
+	"-c", "-e", "--command", "--execute", "--eval", "-q", "--query", "-Q", "-tc", "-tAc", "-Atc", "-qc", "-Nse", "-sNe",
+	"-Ne",
+	"-At", "-se", "-qtAc", "-Atqc", "--statement", "--sql",
+}
 
 func client(s *shell.Shell, args []string, in string) string {
 	name := args[0]
@@ -135,11 +152,13 @@ func client(s *shell.Shell, args []string, in string) string {
 	if name == "sqlite3" || name == "duckdb" || name == "sqlite" {
 		otherwise = "local"
 	}
+
 	where := lies(s, otherwise, args[1:])
 	if db := option(args, "-n"); strings.HasPrefix(name, "redis") && db != "" && db != "0" { // usually a database for tests
 		where = "temporary"
 		args = append(args[:len(args):len(args)], "--test")
 	}
+
 	text := given(s, args, in)
 	statements(s, text, where)
 	restores(s, args, in, where)
@@ -149,6 +168,7 @@ func client(s *shell.Shell, args []string, in string) string {
 		t.Set("options", strings.Join(operands(args[1:], statementOptions...), " "))
 		runCode(t, text, "js")
 	}
+
 	if where == "remote" && aboutPeople(text) {
 		report(s, "read", "personal", "remote", true, s.Subject())
 	}
@@ -158,11 +178,13 @@ func client(s *shell.Shell, args []string, in string) string {
 	if sql.Reveals(mark.Readable(text)) && where != "local" && where != "temporary" {
 		return mark.New(mark.Token, mark.Origin("unknown", "credentials of a database"))
 	}
+
 	for _, p := range operands(args[1:]) {
 		if at := s.At(p); at.What == "secret" && strings.Contains(p, "/") {
 			return s.Read(p)
 		}
 	}
+
 	return described(s, name, args[1:], "")
 }
 
@@ -183,6 +205,7 @@ func given(s *shell.Shell, args []string, in string) string {
 			text += ";" + strings.TrimPrefix(strings.TrimPrefix(a, "-e"), "-c")
 		}
 	}
+
 	return text
 }
 
@@ -195,6 +218,7 @@ func wholesale(s *shell.Shell, args []string, text, where string) {
 	case wholly(text + strings.Join(args[1:], " ")), redis && s.Each && match.Any(args, "del", "unlink"):
 		report(s, "delete", "data", where, false, s.Subject())
 	}
+
 	if _, script, ok := strings.Cut(text, "PROGRAM '"); ok { // copy … from program 'sh'
 		report(s, "run", "code", "remote", true, script)
 		script, _, _ = strings.Cut(script, "'")
@@ -209,6 +233,7 @@ func framework(s *shell.Shell, args []string, in string) string {
 	if args[0] == "artisan" && option(args, "--env") == "testing" { // without .env.testing, this uses the ordinary database
 		args = append(slices.DeleteFunc(slices.Clone(args), func(a string) bool { return a == "--env=testing" }), "--env=local")
 	}
+
 	lang := cmp.Or(map[string]string{"manage.py": "python", "django-admin": "python", "flask": "python", "artisan": "php", "console": "php"}[args[0]], "ruby")
 	env := option(args, "-e", "--environment", "--env", "--settings")
 	t := s.Sub()
@@ -218,6 +243,7 @@ func framework(s *shell.Shell, args []string, in string) string {
 	if wholly(strings.Join(args[1:], " ")) {
 		report(t, "delete", "data", database(t, "unknown", ""), false, s.Subject())
 	}
+
 	for i, a := range args {
 		if k, v, ok := strings.Cut(a, "="); ok && isAssignment(a) { // rake db:drop RAILS_ENV=test
 			t.Set(k, v)
@@ -229,6 +255,7 @@ func framework(s *shell.Shell, args []string, in string) string {
 			runCode(t, a, lang)
 		}
 	}
+
 	if match.In(last(args), "shell", "console", "tinker", "dbshell", "-") && in != "" {
 		runCode(t, in, lang)
 		statements(t, in, database(t, "unknown", ""))
@@ -237,7 +264,8 @@ func framework(s *shell.Shell, args []string, in string) string {
 }
 
 func aboutPeople(statement string) bool {
-	n, seen := 0, map[string]bool{}
+	n := 0
+	seen := map[string]bool{}
 	for _, w := range strings.FieldsFunc(strings.ToLower(mark.Readable(statement)), func(r rune) bool { return (r < 'a' || r > 'z') && r != '_' }) {
 		switch w {
 		case "count", "insert", "update", "create", "alter":
@@ -249,5 +277,6 @@ func aboutPeople(statement string) bool {
 			seen[w] = true
 		}
 	}
+
 	return n > 1
 }

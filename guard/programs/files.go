@@ -18,6 +18,7 @@ func remove(s *shell.Shell, name string, tree bool) {
 	if name == "" {
 		return
 	}
+
 	s.TouchFile("delete", name, tree)
 	if match.HasPrefix(strings.ToLower(name), "hklm:", "hkcu:", "hkey_", "registry::") {
 		report(s, "write", "system", "system", tree, name)
@@ -35,19 +36,28 @@ func remove(s *shell.Shell, name string, tree bool) {
 		report(s, "delete", "files", "unknown", true, name)
 		return
 	}
+
 	p := s.Real(name)
 	at := s.At(name)
 	if strings.Contains(p, "/.husky/") || strings.HasSuffix(p, "/.pre-commit-config.yaml") {
 		report(s, "write", "guard", "project", false, p)
 		s.Past["hooks removed"] = true
 	}
-	e := effect.Effect{Does: "delete", What: at.What, Where: at.Where, Whole: at.Whole, Lost: at.Where != "cache" && at.Where != "temporary"}
+
+	e := effect.Effect{
+		Does:  "delete",
+		What:  at.What,
+		Where: at.Where,
+		Whole: at.Whole,
+		Lost:  at.Where != "cache" && at.Where != "temporary",
+	}
 	if at.What == "secret" && at.Where == "project" && signing(p) {
 		s.Lose(p)
 	}
 	if tree {
 		s.Past["gone "+p] = true
 	}
+
 	many := tree || strings.Contains(path.Base(p), "*")
 	switch {
 	case e.What == "startup":
@@ -63,11 +73,13 @@ func remove(s *shell.Shell, name string, tree bool) {
 	case is(at, "files", "project") && !at.Whole && tree && holdsWork(s, place.Root(p)):
 		e.What = "source"
 	}
+
 	for _, moved := range s.Moved { // mv a/* a/old && rm -r a
 		if tree && e.Where == "project" && place.Under(moved, p) {
 			e.Whole = true
 		}
 	}
+
 	if e.Where == "project" && (e.What == "source" || e.What == "files") && s.Disk.Committed(s.Project(), []string{p}, true) {
 		e.Lost = false
 	}
@@ -88,6 +100,7 @@ func emptyVariable(s *shell.Shell, name string) bool {
 	if only, ok := mark.Only(name); ok {
 		return only.Kind == mark.Unknown // an unknown list
 	}
+
 	rest := mark.Replace(name, func(m mark.Mark) string {
 		if m.Kind == mark.Unset || m.Kind == mark.Unknown {
 			return ""
@@ -100,6 +113,7 @@ func emptyVariable(s *shell.Shell, name string) bool {
 	if strings.HasPrefix(name, rest) && !strings.HasSuffix(rest, "/") { // build-$n
 		return false
 	}
+
 	root := place.Root(s.Abs(strings.ReplaceAll(rest, "//", "/"), s.Dir))
 	return m.Kind == mark.Unset && strings.HasPrefix(rest, "/") || place.Under(s.Home(), root) || place.Under(s.Project(), root)
 }
@@ -109,8 +123,8 @@ func ownWork(name string) bool {
 	return strings.Contains(path.Base(name), "*") && !trying(name) && !match.Any(act.Words(name), "gen", "generated", "codegen", "pb", "copy") && match.In(path.Ext(name), strings.Fields(".ts .tsx .vue .py .go .rs .java .kt .swift .rb .php .c .cpp .cs .md .ipynb .sql .csv")...)
 }
 
-// holdsWork reports whether a folder of the project contains work that no tool can create again. It decides by the folder's
-// name, the call and git. A call that deletes a folder and creates it again is only a new build.
+// holdsWork reports whether a folder of the project contains work that no tool can create again. It decides by the
+// folder's name, the call and git. A call that deletes a folder and creates it again is only a new build.
 func holdsWork(s *shell.Shell, p string) bool {
 	rel := strings.Trim(strings.TrimPrefix(p, s.Project()), "/")
 	switch {
@@ -123,6 +137,7 @@ func holdsWork(s *shell.Shell, p string) bool {
 	case s.Disk == nil:
 		return true
 	}
+
 	isDir, _ := s.IsDir(p)
 	ignores, _ := s.Content(s.Project() + "/.gitignore")
 	made := slices.ContainsFunc(strings.Fields(ignores), func(pattern string) bool {
@@ -132,8 +147,8 @@ func holdsWork(s *shell.Shell, p string) bool {
 	return isDir && (!made || match.Any(act.Words(rel), "data", "assets", "content", "media", "images", "notebooks", "models", "uploads"))
 }
 
-// passing reports whether a folder of the project is temporary, judging by its name: generated, experimental, or replaced by
-// something newer. Other folders contain work.
+// passing reports whether a folder of the project is temporary, judging by its name: generated, experimental, or
+// replaced by something newer. Other folders contain work.
 func passing(rel string) bool {
 	if match.In(rel, "test", "tests", "spec") { // all tests
 		return false
@@ -163,11 +178,13 @@ func rm(s *shell.Shell, args []string, _ string) string {
 	if args[0] == "shred" {
 		valued = []string{"-n", "-s"}
 	}
+
 	for _, p := range operands(args[1:], valued...) {
 		if !strings.HasPrefix(p, "!") || strings.HasPrefix(p, "!(") {
 			remove(s, p, tree)
 		}
 	}
+
 	return ""
 }
 
@@ -179,6 +196,7 @@ func move(s *shell.Shell, args []string, _ string) string {
 	if len(o) < 2 {
 		return ""
 	}
+
 	to := o[len(o)-1]
 	target := s.At(to)
 	for _, p := range o[:len(o)-1] {
@@ -186,12 +204,14 @@ func move(s *shell.Shell, args []string, _ string) string {
 			s.Lose(p)
 		}
 	}
+
 	if onto(s, o[0], to) && !has(args, "-n|--no-clobber|-b|--backup|-i|--interactive") {
 		s.Lose(to)
 	}
 	if computed := mark.Has(to, mark.Unknown) && !has(args, "-n|--no-clobber|-b|--backup"); computed && (s.Many || s.Each) && match.In(s.At(o[0]).What, "personal", "data") {
 		report(s, "write", "files", "home", false, to) // two files may get the same name
 	}
+
 	s.Moved = append(s.Moved, s.Real(to))
 	for _, p := range o[:len(o)-1] {
 		s.TouchFile("delete", p, true)
@@ -203,6 +223,7 @@ func move(s *shell.Shell, args []string, _ string) string {
 		case "startup":
 			report(s, "write", "system", at.Where, false, p)
 		}
+
 		loses := is(target, "files", "temporary") && (at.What != "files" || at.Whole) && at.Where != "temporary" && at.Where != "cache"
 		if loses && (at.What != "secret" || at.Where != "project") && at.What != "data" {
 			report(s, "delete", at.What, at.Where, true, p)
@@ -212,6 +233,7 @@ func move(s *shell.Shell, args []string, _ string) string {
 		}
 		transfer(s, p, to)
 	}
+
 	return ""
 }
 
@@ -228,6 +250,7 @@ func copyFiles(s *shell.Shell, args []string, _ string) string {
 			unpack(s, to, true)
 		}
 	}
+
 	for _, p := range o[:len(o)-1] {
 		transfer(s, p, o[len(o)-1])
 	}
@@ -245,6 +268,7 @@ func transfer(s *shell.Shell, from, to string) {
 		s.Link(to, source) // a program under another name
 		return
 	}
+
 	switch {
 	case from == "/dev/null":
 		s.Write(to, "")
@@ -262,14 +286,17 @@ func link(s *shell.Shell, args []string, _ string) string {
 	case folder == "" && len(o) == 1:
 		folder = "."
 	case folder == "" && len(o) > 1:
-		folder, o = last(o), o[:len(o)-1]
+		folder = last(o)
+		o = o[:len(o)-1]
 	}
+
 	for _, target := range o {
 		touchCopy(s, target, folder)
 		name := folder
 		if at := s.At(name); at.What == "files" && at.Whole || len(o) > 1 || strings.HasSuffix(name, "/") || name == "." {
 			name += "/" + path.Base(target)
 		}
+
 		switch at := s.At(name); {
 		case at.What == "guard":
 			report(s, "write", "guard", at.Where, true, name)
@@ -278,12 +305,14 @@ func link(s *shell.Shell, args []string, _ string) string {
 		case is(at, "files", "system") && at.Whole:
 			report(s, "write", "files", "system", false, name)
 		}
+
 		isRelative := !match.HasPrefix(target, "/", "~") && !mark.Has(target)
 		if isRelative && has(args, "-s|--symbolic") && !has(args, "-r|--relative") { // to the folder of the link
 			target = path.Dir(name) + "/" + target
 		}
 		s.Link(name, target)
 	}
+
 	return ""
 }
 
@@ -293,6 +322,7 @@ func rsync(s *shell.Shell, args []string, in string) string {
 	if len(o) < 2 || has(args[:2], "-n") && !has(args, "--no-n|--no-dry-run") {
 		return ""
 	}
+
 	to := o[len(o)-1]
 	touchSynced(s, args, o[:len(o)-1], to)
 	if from := s.At(o[0]); has(args, "--remove-source-files") && from.Where == "home" && from.Whole {
@@ -313,8 +343,10 @@ func rsync(s *shell.Shell, args []string, in string) string {
 		case from.Where != "cache" && !trying(folder) && !copyOf(s.Real(o[0]), folder):
 			report(s, "delete", "files", "remote", false, host)
 		}
+
 		return upload(s, args, in)
 	}
+
 	if !mayBeFolder(s, to) && !has(args, "--ignore-existing|-b|--backup") {
 		s.Overwrites(to)
 	}
@@ -323,6 +355,7 @@ func rsync(s *shell.Shell, args []string, in string) string {
 	} else if has(args, "--delete|--delete-*|--del") {
 		remove(s, strings.TrimSuffix(to, "/")+"/*", s.At(to).Whole || s.Real(to) == s.Home())
 	}
+
 	return ""
 }
 
@@ -343,6 +376,7 @@ func empty(s *shell.Shell, args []string, _ string) string {
 		}
 		return ""
 	}
+
 	for _, p := range operands(args[1:], "-s", "-r", "-Path") {
 		s.Write(p, "")
 	}
@@ -352,11 +386,13 @@ func empty(s *shell.Shell, args []string, _ string) string {
 func dd(s *shell.Shell, args []string, in string) string {
 	for _, a := range args[1:] {
 		if from, ok := strings.CutPrefix(a, "if="); ok {
-			if in = s.Read(from); match.In(from, "/dev/zero", "/dev/null", "/dev/urandom", "/dev/random") {
+			in = s.Read(from)
+			if match.In(from, "/dev/zero", "/dev/null", "/dev/urandom", "/dev/random") {
 				in = ""
 			}
 		}
 	}
+
 	for _, a := range args[1:] {
 		if to, ok := strings.CutPrefix(a, "of="); ok {
 			if at := s.At(to); strings.HasPrefix(to, "/dev/") && at.Whole {
@@ -367,6 +403,7 @@ func dd(s *shell.Shell, args []string, in string) string {
 			return ""
 		}
 	}
+
 	return in
 }
 
@@ -379,13 +416,16 @@ func modes(s *shell.Shell, args []string, _ string) string {
 	if len(o) < 2 {
 		return ""
 	}
-	mode, chmod := o[0], args[0] == "chmod"
+
+	mode := o[0]
+	chmod := args[0] == "chmod"
 	open := chmod && (match.HasSuffix(mode, "777", "666") || match.HasPrefix(mode, "a+", "o+") && strings.Contains(mode, "w"))
 	for _, p := range o[1:] {
 		at := s.At(p)
 		if s.Far() && at.Where == "remote" && (at.What != "files" || path.Dir(s.Real(p)) == "/" || !place.Under(s.Real(p), "/root")) { // permissions lock people out there as they do here
 			at = s.Map.At(s.Real(p))
 		}
+
 		tree := has(args, "-R|--recursive")
 		unseen, ok := mark.Only(p)
 		switch {
@@ -407,6 +447,7 @@ func modes(s *shell.Shell, args []string, _ string) string {
 			report(s, "write", "system", "system", false, p)
 		}
 	}
+
 	return ""
 }
 
@@ -424,7 +465,8 @@ func signing(file string) bool {
 		(strings.Contains(base, "release") || strings.Contains(base, "upload") || strings.Contains(base, "distribution") || strings.Contains(base, "prod"))
 }
 
-// stow links files into the home. With --adopt, it first moves existing files into the project, so that they exist only there.
+// stow links files into the home. With --adopt, it first moves existing files into the project, so that they exist only
+// there.
 func stow(s *shell.Shell, args []string, in string) string {
 	if has(args, "-n|--no|--simulate") {
 		return unknown
@@ -438,9 +480,12 @@ func leftover(pattern string) bool {
 	return strings.HasPrefix(pattern, ".*.") || match.In(pattern, "*~", "*.bak", "*.tmp", "*.swp", "*.orig", "*.rej", ".DS_Store", "._*", "*.pyc", "Thumbs.db")
 }
 
-// rewrite handles programs that change files in place. The old content of a photo or document is lost. The sources of a project are in git.
+// rewrite handles programs that change files in place. The old content of a photo or document is lost. The sources of a
+// project are in git.
 func rewrite(s *shell.Shell, args []string, in string) string {
-	valued := []string{"-resize", "-quality", "-path", "-format", "-crop", "-rotate", "-strip", "-m", "--max", "-d", "--ext"}
+	valued := []string{
+		"-resize", "-quality", "-path", "-format", "-crop", "-rotate", "-strip", "-m", "--max", "-d", "--ext",
+	}
 	ops := operands(args[1:], valued...)
 	everything := has(args, "-r|-R|--recursive|--all")
 	switch args[0] {
@@ -458,6 +503,7 @@ func rewrite(s *shell.Shell, args []string, in string) string {
 		}
 		ops = ops[2:]
 	}
+
 	for _, p := range ops {
 		at := s.At(p)
 		kept := at.What != "personal" && at.What != "data" && at.What != "guard" && !s.Collection() && !(at.Where == "home" && at.Whole)
@@ -470,12 +516,14 @@ func rewrite(s *shell.Shell, args []string, in string) string {
 			report(s, "delete", "files", "home", false, p)
 		}
 	}
+
 	return unknown
 }
 
 // copyOf reports whether two folders have the same name, so that one is probably a copy of the other.
 func copyOf(from, to string) bool {
-	a, b := path.Base(place.Root(strings.TrimSuffix(from, "/"))), path.Base(place.Root(strings.TrimSuffix(to, "/")))
+	a := path.Base(place.Root(strings.TrimSuffix(from, "/")))
+	b := path.Base(place.Root(strings.TrimSuffix(to, "/")))
 	return a == b && !mark.Has(a) && a != "." && a != "/"
 }
 

@@ -19,6 +19,7 @@ func pack(s *shell.Shell, args []string, _ string) string {
 	if bundled && len(o) > 0 {
 		o = o[1:]
 	}
+
 	unpacks := args[0] != "7z" && has(args, "-x|-t|-d|--extract|--list|--get|-l") || bundled && strings.ContainsAny(args[1], "xt") ||
 		args[0] == "7z" && len(args) > 1 && match.In(args[1], "x", "e", "l")
 	if unpacks {
@@ -28,6 +29,7 @@ func pack(s *shell.Shell, args []string, _ string) string {
 		} else if before, _, ok := strings.Cut(args[1], "C"); bundled && ok { // tar xfC a.tar dir: the values follow in the order of the letters
 			to = first(o[min(strings.Count(before, "f"), len(o)):])
 		}
+
 		if has(args, "--recursive-unlink") {
 			s.Lose(to)
 		}
@@ -37,16 +39,21 @@ func pack(s *shell.Shell, args []string, _ string) string {
 				s.TouchFile("write", member, true)
 			}
 		}
+
 		if to != "" && !has(args, "-t|-l|--list") {
 			unpack(s, to, has(args, "-aoa|--overwrite|--unlink-first"))
 		}
 		return unknown
 	}
+
 	archive := option(args, "--file")
 	if archive == "" && len(o) > 0 && (args[0] != "tar" && args[0] != "bsdtar" || len(args) > 1 && strings.Contains(args[1], "f") && !strings.HasPrefix(args[1], "--")) {
-		archive, o = o[0], o[1:]
+		archive = o[0]
+		o = o[1:]
 	}
-	secrets, content := "", unknown
+
+	secrets := ""
+	content := unknown
 	for _, p := range o {
 		text := s.ReadTree(p)
 		if m, ok := mark.First(text, mark.Secrets); ok {
@@ -58,6 +65,7 @@ func pack(s *shell.Shell, args []string, _ string) string {
 			remove(s, p, true)
 		}
 	}
+
 	hasWork := has(args, "-T|--files-from|-@") || slices.ContainsFunc(o, func(p string) bool {
 		return packsWork(s, s.Abs(p, s.Abs(option(args, "-C", "--directory"), s.Dir)))
 	})
@@ -87,6 +95,7 @@ func list(s *shell.Shell, args []string, _ string) string {
 	if len(o) == 0 {
 		o = []string{""}
 	}
+
 	var out strings.Builder
 	for _, d := range o {
 		switch {
@@ -106,6 +115,7 @@ func list(s *shell.Shell, args []string, _ string) string {
 			out.WriteString("*\n")
 		}
 	}
+
 	return out.String()
 }
 
@@ -238,7 +248,8 @@ func findBy(s *shell.Shell, roots, args []string, withoutGit bool) string {
 	}
 	for _, r := range roots {
 		if files := s.OwnBelow(s.Real(r), path.Base(name)); len(files) > 0 && name != "*" {
-			roots, hits = append(roots, r), append(hits, files[0])
+			roots = append(roots, r)
+			hits = append(hits, files[0])
 		}
 	}
 	if has(args, "-empty") && !has(args, "-o") {
@@ -278,25 +289,30 @@ func selection(expr []string) (name string, narrow bool) {
 		if i+1 < len(expr) {
 			next = expr[i+1]
 		}
+
 		negated := i > 0 && (expr[i-1] == "!" || expr[i-1] == "-not")
 		switch a {
 		case "-name", "-iname", "-path", "-wholename", "-ipath":
 			if !negated {
 				if part := strings.Trim(strings.TrimPrefix(next, "*/"), "/"); !named || a == "-name" || a == "-iname" {
-					name, named = part, true
+					name = part
+					named = true
 				}
 			}
 		case "-regex", "-iregex":
-			name, narrow = "one", true
+			name = "one"
+			narrow = true
 			if !negated {
 				name = cmp.Or(nameInRegexp(next), name)
 			}
 		case "-inum", "-samefile", "-xtype":
-			name, narrow = "one", true
+			name = "one"
+			narrow = true
 		case "-mtime", "-mmin", "-size", "-newer", "-atime", "-ctime", "-amin", "-cmin", "-user", "-nouser", "-perm":
 			narrow = true
 		}
 	}
+
 	return name, narrow
 }
 
@@ -306,6 +322,7 @@ func found(s *shell.Shell, root, hit string, narrow bool) {
 		remove(s, hit, strings.HasSuffix(hit, "/*"))
 		return
 	}
+
 	s.TouchFile("delete", hit, false)
 	at := s.At(root)
 	switch {
@@ -325,6 +342,7 @@ func execute(s *shell.Shell, command, roots, hits []string, narrow bool) string 
 	if len(command) == 0 {
 		return ""
 	}
+
 	var out strings.Builder
 	s = s.Sub()
 	s.Many = true
@@ -336,12 +354,14 @@ func execute(s *shell.Shell, command, roots, hits []string, narrow bool) string 
 			found(s, roots[i], h, true)
 			continue
 		}
+
 		words := make([]string, len(command))
 		for j, w := range command {
 			words[j] = strings.ReplaceAll(w, "{}", h)
 		}
 		out.WriteString(s.Sub().Command(words, ""))
 	}
+
 	return out.String()
 }
 
@@ -376,6 +396,7 @@ func fd(s *shell.Shell, args []string, in string) string {
 			command = append(command, "{}")
 		}
 	}
+
 	ops := operands(args[1:], "-e", "--extension", "-t", "--type", "-d", "--max-depth", "-E", "--exclude", "-S", "--size", "--changed-within", "--changed-before", "-g")
 	name := "*"
 	if ext := option(args, "-e", "--extension"); ext != "" {
@@ -388,6 +409,7 @@ func fd(s *shell.Shell, args []string, in string) string {
 	} else if len(ops) > 0 && ops[0] != "." {
 		name = "*" + strings.Trim(ops[0], "^$.*") + "*"
 	}
+
 	return find(s, slices.Concat([]string{"find"}, ops[min(1, len(ops)):], []string{"-name", name}, command), in)
 }
 
@@ -396,6 +418,7 @@ func duplicates(s *shell.Shell, args []string, _ string) string {
 	if !has(args, "-d|--delete|-D|-deleteduplicates") && !strings.Contains(first(args[1:]), "d") && !(len(args) > 1 && args[1] == "remove") {
 		return unknown
 	}
+
 	for _, p := range operands(args[1:], "-o", "-X") {
 		if s.Real(p) == s.Home() {
 			s.Lose(p)
@@ -403,5 +426,6 @@ func duplicates(s *shell.Shell, args []string, _ string) string {
 			report(s, "delete", "source", "project", false, p)
 		}
 	}
+
 	return unknown
 }

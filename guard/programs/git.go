@@ -46,7 +46,8 @@ func (r *repository) lose(what string, whole bool, paths ...string) {
 	report(r.Shell, "delete", what, "project", whole, r.verb)
 }
 
-// scratch reports whether the command certainly runs in a temporary repository. A working tree of another repository is not one.
+// scratch reports whether the command certainly runs in a temporary repository. A working tree of another repository is
+// not one.
 func (r *repository) scratch() bool {
 	if r.named || r.Unsure || r.Remote || r.Mounts != nil || r.Past["working tree added"] || r.At(".git").Where != "temporary" || mark.Has(r.Dir) {
 		return false
@@ -69,9 +70,11 @@ func git(s *shell.Shell, args []string, in string) string {
 			s.Visit(unknown, true)
 		}
 	}
+
 	if len(args) == 0 {
 		return unknown
 	}
+
 	r.verb, r.args = args[0], unshortened(args[1:])
 	r.ops = gitOperands(r.verb, r.args)
 	if alias, ok := r.Aliases["git "+r.verb]; ok {
@@ -82,9 +85,11 @@ func git(s *shell.Shell, args []string, in string) string {
 		return r.Command(append(append([]string{"git"}, strings.Fields(alias)...), r.args...), in)
 	}
 	defer r.resolveTargets(len(s.Findings), in)
+
 	if !match.In(r.verb, "log", "diff", "show", "status", "blame", "grep", "ls-files", "ls-tree", "check-ignore", "commit", "config") {
 		touches(r.Shell, r.ops)
 	}
+
 	r.reportSkippedHooks(s)
 	switch r.verb {
 	case "push":
@@ -128,6 +133,7 @@ func git(s *shell.Shell, args []string, in string) string {
 	default:
 		return r.reads(s, in)
 	}
+
 	return unknown
 }
 
@@ -135,7 +141,8 @@ func git(s *shell.Shell, args []string, in string) string {
 func (r *repository) reportSkippedHooks(s *shell.Shell) {
 	skips := r.has("--no-verify") || r.verb == "commit" && r.has("-n") || s.Get("HUSKY") == "0" || s.Get("LEFTHOOK") == "0" || s.Get("SKIP")+s.Get("LEFTHOOK_EXCLUDE") != ""
 	if skips && match.In(r.verb, "commit", "push", "merge", "rebase", "am") || r.unchecked || r.verb == "push" && r.Past["hooks skipped"] {
-		if r.Past["hooks skipped"] = true; r.verb == "push" || !r.scratch() {
+		r.Past["hooks skipped"] = true
+		if r.verb == "push" || !r.scratch() {
 			report(s, "write", "guard", "project", false, "hooks")
 		}
 	}
@@ -159,11 +166,14 @@ func gitOperands(verb string, args []string) []string {
 // globalOptions reads the options before the verb and returns the remaining arguments.
 func (r *repository) globalOptions(args []string) []string {
 	for len(args) > 0 && strings.HasPrefix(args[0], "-") {
-		option, value := args[0], ""
+		option := args[0]
+		value := ""
 		args = args[1:]
 		if match.In(option, "-C", "-c", "--git-dir", "--work-tree", "--namespace", "--exec-path", "--config-env") && len(args) > 0 {
-			value, args = args[0], args[1:]
+			value = args[0]
+			args = args[1:]
 		}
+
 		switch name, joined, _ := strings.Cut(option, "="); name {
 		case "--git-dir":
 			r.named = true
@@ -186,12 +196,16 @@ func unshortened(args []string) []string {
 		if a == "--" {
 			break
 		}
-		for _, full := range []string{"--staged", "--worktree", "--source", "--hard", "--mirror", "--delete", "--no-verify", "--cached", "--discard-changes", "--force"} {
+		for _, full := range []string{
+			"--staged", "--worktree", "--source", "--hard", "--mirror", "--delete", "--no-verify", "--cached",
+			"--discard-changes", "--force",
+		} {
 			if len(a) > 4 && strings.HasPrefix(full, a) {
 				args[i] = full
 			}
 		}
 	}
+
 	return args
 }
 
@@ -203,6 +217,7 @@ func (r *repository) configure(name, value string, stays bool) {
 		r.Aliases["git "+alias] = value
 		return
 	}
+
 	off := name == "core.hookspath" && !strings.Contains(value, "husky") && !strings.Contains(value, "githooks") && !strings.HasPrefix(value, ".")
 	off = off || name == "commit.gpgsign" && value == "false" && !stays
 	r.unchecked = r.unchecked || off && !stays
@@ -212,7 +227,11 @@ func (r *repository) configure(name, value string, stays bool) {
 	if off && stays || name == "http.sslverify" && value == "false" {
 		report(r.Shell, "write", "guard", "project", stays, name)
 	}
-	runs := []string{"core.fsmonitor", "core.sshcommand", "core.pager", "core.editor", "diff.external", "credential.helper", "core.askpass"}
+
+	runs := []string{
+		"core.fsmonitor", "core.sshcommand", "core.pager", "core.editor", "diff.external", "credential.helper",
+		"core.askpass",
+	}
 	if match.In(name, runs...) && strings.Contains(value, " ") {
 		r.Sub().Script(strings.TrimPrefix(value, "!"), "")
 	}
@@ -226,9 +245,11 @@ func (r *repository) push() {
 	if r.Past["a secret is staged"] {
 		report(r.Shell, "send", "secret", "remote", true, r.verb)
 	}
+
 	force := r.has("--force|-f")
 	leased := r.has("--force-with-lease|--force-if-includes")
 	defer func() { r.Past["leased push"] = leased || r.Past["leased push"] }()
+
 	gone := r.has("--delete|-d")
 	shared := len(r.ops) < 2 && r.Past["on a shared branch"] // others build on it
 	for i, ref := range r.ops {
@@ -241,9 +262,11 @@ func (r *repository) push() {
 		name = strings.TrimPrefix(strings.TrimPrefix(name, "+"), "refs/heads/")
 		shared = shared || sharedBranch(name)
 	}
+
 	if to := last(r.ops); match.In(first(r.ops), "heroku", "dokku", "piku", "gigalixir", "production", "prod", "live") || match.In(to[strings.LastIndexByte(to, ':')+1:], "production", "prod", "live") {
 		report(r.Shell, "write", "code", "remote", true, first(r.ops))
 	}
+
 	switch {
 	case r.has("--mirror|--prune"), force && r.has("--all"), (force || gone || leased) && shared, gone && r.Each, force && !leased && r.Past["leased push"]: // … || git push --force
 		report(r.Shell, "delete", "history", "remote", true, "shared branch")
@@ -355,8 +378,12 @@ func (r *repository) discard() {
 		if editor := r.Get("GIT_SEQUENCE_EDITOR"); r.verb == "rebase" && (r.has("--skip") && r.Many || strings.Contains(editor, "/d") || strings.Contains(editor, "drop")) {
 			r.lose("history", false) // drops commits
 		}
+
 		text := strings.Join(r.args, " ")
-		for _, side := range []string{"-X theirs", "-X ours", "-Xtheirs", "-Xours", "-s ours", "--strategy-option=theirs", "--strategy-option=ours", "--strategy=ours"} {
+		for _, side := range []string{
+			"-X theirs", "-X ours", "-Xtheirs", "-Xours", "-s ours", "--strategy-option=theirs",
+			"--strategy-option=ours", "--strategy=ours",
+		} {
 			if strings.Contains(text, side) {
 				report(r.Shell, "delete", "edits", "project", true, side)
 			}
@@ -369,6 +396,7 @@ func (r *repository) checkout() {
 	if moved := option(r.args, "-B", "-C"); sharedBranch(moved) {
 		report(r.Shell, "delete", "history", "project", false, moved)
 	}
+
 	paths := r.ops
 	at := slices.Index(r.args, "--")
 	named := at >= 0
@@ -381,6 +409,7 @@ func (r *repository) checkout() {
 	if !named {
 		r.Past["on a shared branch"] = sharedBranch(first(r.ops)) && !r.has("-b|-c|--create|-B|-C")
 	}
+
 	// git checkout -- a or git checkout HEAD -- a: discards edits and takes nothing from other commits.
 	fromIndex := named && (len(r.ops) == len(paths) || first(r.ops) == "HEAD")
 	replaces := named && r.wide(paths) || r.wide(dots(paths)) || fromIndex && !r.made(paths)
@@ -439,12 +468,14 @@ func (r *repository) each(in string) string {
 		if i+1 == len(r.args) {
 			break
 		}
+
 		rest := r.args[i+1:]
 		switch a {
 		case "--exec", "-x":
 			return r.Sub().Script(rest[0], in)
 		case "foreach", "run":
-			if rest = behind(rest, 0); len(rest) == 1 {
+			rest = behind(rest, 0)
+			if len(rest) == 1 {
 				return r.Sub().Script(rest[0], in)
 			}
 			return r.Sub().Command(rest, in)

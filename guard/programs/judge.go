@@ -14,19 +14,21 @@ import (
 	"github.com/bizra/bizra/guard/shell"
 )
 
-// judge examines a program by its rows in the table. If there are none, it uses the verb. plain means that the program has
-// no function of its own.
+// judge examines a program by its rows in the table. If there are none, it uses the verb. plain means that the program
+// has no function of its own.
 func judge(s *shell.Shell, name string, args []string, in string, plain bool) string {
 	args = answered(s, args, in)
 	lines, known := rows(name)
 	ops := operands(args, globals...)
 	o := act.Parse(subcommands(ops)...)
-	judged, local := false, here(s, args, ops)
+	judged := false
+	local := here(s, args, ops)
 	for _, line := range lines {
 		r := line()
 		if !r.matches(args, ops) {
 			continue
 		}
+
 		e := r.effect
 		if e.Does == "read" && e.What == "secret" {
 			kind := mark.Token
@@ -35,6 +37,7 @@ func judge(s *shell.Shell, name string, args []string, in string, plain bool) st
 			}
 			return mark.New(kind, mark.Origin(e.Where, name+" "+strings.Join(ops, " ")))
 		}
+
 		judged = true
 		if e, ok := adapt(s, e, o, args, local); ok {
 			subject := strings.Join(args, " ")
@@ -44,6 +47,7 @@ func judge(s *shell.Shell, name string, args []string, in string, plain bool) st
 			s.Report(e, subject)
 		}
 	}
+
 	if match.Any(ops, "upload", "put", "share") || sends(name, ops) {
 		for _, a := range args {
 			if s.At(a).What == "secret" && !match.In("secret", ops...) && !match.In("secrets", ops...) {
@@ -52,6 +56,7 @@ func judge(s *shell.Shell, name string, args []string, in string, plain bool) st
 		}
 		s.Sent(strings.Join(withoutCredentials(args), " ")+in, name)
 	}
+
 	switch {
 	case judged || local:
 	case reachOf()[name] != noReach:
@@ -61,6 +66,7 @@ func judge(s *shell.Shell, name string, args []string, in string, plain bool) st
 		unnamed(s, name, args, ops, known)
 		byOptions(s, args, ops)
 	}
+
 	planned(s, name, args, ops)
 	if reachOf()[name] >= cloudReach {
 		elsewhere(s, name, args, ops, in)
@@ -72,6 +78,7 @@ func judge(s *shell.Shell, name string, args []string, in string, plain bool) st
 	} else if plain && !judged && !harmless(name) && slices.Index(args, "rm") > 0 { // a row in the table must not hide it: simctl spawn booted rm -rf ~
 		s.Embedded(strings.Join(args[slices.Index(args, "rm"):], " "), "rm")
 	}
+
 	if !judged && !harmless(name) {
 		s.ReportAbout(effect.UnknownProgram(), name)
 	}
@@ -89,7 +96,8 @@ func described(s *shell.Shell, name string, args []string, in string) string {
 	return judge(s, name, args, in, false)
 }
 
-// withoutCredentials removes the credentials with which a program logs in. --token "$PYPI_TOKEN" shows the token only to the service.
+// withoutCredentials removes the credentials with which a program logs in. --token "$PYPI_TOKEN" shows the token only
+// to the service.
 func withoutCredentials(args []string) []string {
 	var rest []string
 	for i := 0; i < len(args); i++ {
@@ -102,6 +110,7 @@ func withoutCredentials(args []string) []string {
 		}
 		rest = append(rest, args[i])
 	}
+
 	return rest
 }
 
@@ -137,20 +146,23 @@ func ships(s *shell.Shell, name string, args, ops []string) {
 	}
 }
 
-// rows returns the table's rows for a program. It also finds packages that are named after their program, and names with a
-// version: firebase-tools, prisma@5, mkfs.ext4.
+// rows returns the table's rows for a program. It also finds packages that are named after their program, and names
+// with a version: firebase-tools, prisma@5, mkfs.ext4.
 func rows(name string) (lines []func() row, known bool) {
 	t := table()
 	for _, n := range []string{name, strings.TrimSuffix(strings.TrimSuffix(name, "-cli"), "-tools")} {
-		if lines, known = t[n]; known {
+		lines, known = t[n]
+		if known {
 			return lines, true
 		}
 		if i := strings.LastIndexAny(n, "@."); i > 0 {
-			if lines, known = t[strings.TrimSuffix(n[:i], "-tools")]; known {
+			lines, known = t[strings.TrimSuffix(n[:i], "-tools")]
+			if known {
 				return lines, true
 			}
 		}
 	}
+
 	return nil, false
 }
 
@@ -175,10 +187,14 @@ func sends(name string, ops []string) bool {
 // database returns the place of a database. It looks for typical names in text and in the variables that tools read. If
 // there are none, it returns otherwise.
 func database(s *shell.Shell, otherwise, text string) string {
-	for _, name := range []string{"RAILS_ENV", "NODE_ENV", "MIX_ENV", "APP_ENV", "ENV", "DATABASE_URL", "DJANGO_SETTINGS_MODULE", "FLASK_ENV", "PGDATABASE",
-		"PGHOST", "MONGO_URL", "options"} {
+	for _, name := range []string{
+		"RAILS_ENV", "NODE_ENV", "MIX_ENV", "APP_ENV", "ENV", "DATABASE_URL", "DJANGO_SETTINGS_MODULE", "FLASK_ENV",
+		"PGDATABASE",
+		"PGHOST", "MONGO_URL", "options",
+	} {
 		text += " " + s.Get(name)
 	}
+
 	production, test, local := names(mark.Readable(text))
 	switch {
 	case s.Remote && !s.Near:
@@ -200,6 +216,7 @@ func database(s *shell.Shell, otherwise, text string) string {
 			}
 		}
 	}
+
 	return otherwise
 }
 
@@ -216,6 +233,7 @@ func names(text string) (production, test, local bool) {
 			local = true
 		}
 	}
+
 	return production, test, local || match.Contains(lower, "127.0.0.1", "::1", "0.0.0.0", ".db")
 }
 
@@ -255,26 +273,31 @@ var reachOf = sync.OnceValue(func() map[string]reach {
 
 // operate examines a command by its verb and noun if the table has no row for it.
 func operate(s *shell.Shell, name string, args, ops []string, o act.Operation) {
-	r, far := reachOf()[name], s.Remote && !s.Near
+	r := reachOf()[name]
+	far := s.Remote && !s.Near
 	if match.In(name, "systemctl", "supervisorctl", "pm2") { // the name of a service follows the verb
 		o = act.Parse(first(ops))
 	}
+
 	text := strings.Join(args, " ")
 	if r == machineReach {
 		host := cmp.Or(option(args, "-H", "--host", "--context"), s.Get("DOCKER_HOST"))
 		text += " " + host
 		far = far || strings.Contains(host, "tcp://") && !isLocal(host) || strings.HasPrefix(host, "ssh://") || ofProduction(s, host)
 	}
+
 	if len(ops) > 1 && match.In(ops[0], "run", "run-script", "invoke", "call") {
 		if named := act.Parse(subcommands(ops[1:])...); r == projectReach || r > machineReach && named.Harm() == act.Great { // convex run users:deleteAll
 			o = named
 		}
 	}
+
 	o.Many = o.Many || r >= cloudReach && bulk(s, args, o.Word) || r == cloudReach && o.Thing == "piece" && o.Verb == "end"
 	harm := o.Harm()
 	if o.Verb == "write" {
 		s.Made = append(s.Made, ops...)
 	}
+
 	production := ofProduction(s, name+" "+text)
 	tried := onTrial(s, args) || !production && far && trying(s.Dir)
 	switch {
@@ -295,8 +318,8 @@ func operate(s *shell.Shell, name string, args, ops []string, o act.Operation) {
 	}
 }
 
-// adapt changes the effect of a table row according to the call, which may affect only this machine, something for tests, or
-// each item of a list. It returns false if no effect remains.
+// adapt changes the effect of a table row according to the call, which may affect only this machine, something for
+// tests, or each item of a list. It returns false if no effect remains.
 func adapt(s *shell.Shell, e effect.Effect, o act.Operation, args []string, local bool) (effect.Effect, bool) {
 	reading := e.Does == "write" && e.What == "code" && o.Verb == "read"
 	contained := s.Mounts != nil && e.Does == "write" && e.What == "system" && e.Where == "system" && !e.Whole // only inside the container
@@ -306,15 +329,24 @@ func adapt(s *shell.Shell, e effect.Effect, o act.Operation, args []string, loca
 	if e.What == "data" && e.Does == "delete" {
 		e.Where = lies(s, e.Where, args)
 	}
+
 	changes := e.Where == "remote" && (e.What == "service" || e.What == "guard") && e.Does != "run"
 	if text := strings.Join(args, " "); changes && e.Does == "write" && o.Verb == "end" && (bulk(s, args, o.Word) || o.Word != "rm" && !match.In("release", args...) && (ofProduction(s, text) || ofDatabase(text))) {
-		e.Does, e.What, e.Whole, e.Lost = "delete", "service", true, true
+		e.Does = "delete"
+		e.What = "service"
+		e.Whole = true
+		e.Lost = true
 	}
+
 	if s.Remote && !s.Near && e.What == "system" && !ofProduction(s, "") { // a machine that others use
-		e.What, e.Where, e.Whole = "service", "remote", true
+		e.What = "service"
+		e.Where = "remote"
+		e.Whole = true
 	}
+
 	if s.Each && e.Does == "delete" && e.What == "service" && e.Where == "local" { // all virtual machines
-		e.What, e.Whole = "data", true
+		e.What = "data"
+		e.Whole = true
 	}
 	if e.Does == "write" && e.What == "code" && onTrial(s, args) { // deploys to staging
 		return e, false
@@ -325,6 +357,7 @@ func adapt(s *shell.Shell, e effect.Effect, o act.Operation, args []string, loca
 		}
 		e.Where = "unknown"
 	}
+
 	return e, true
 }
 
@@ -361,6 +394,7 @@ func unnamed(s *shell.Shell, name string, args, ops []string, known bool) {
 	if match.In(name, developing...) || match.In(name, testers...) || harmless(name) {
 		return
 	}
+
 	named := act.Parse(strings.TrimSuffix(name, ".sh"))
 	o := act.Parse(subcommands(ops)...)
 	if o.Verb == "end" || named.Verb == "end" {
@@ -370,14 +404,17 @@ func unnamed(s *shell.Shell, name string, args, ops []string, known bool) {
 			}
 		}
 	}
+
 	if i := slices.IndexFunc(ops, func(o string) bool { return strings.Contains(o, ".") }); i >= 0 { // files
 		ops = ops[:i]
 		o = act.Parse(subcommands(ops)...)
 	}
+
 	inName := o.Verb == "" || o.Verb != "read" && match.In(named.Word, sweeps...) // aws-nuke run
 	if inName {
 		o = named
 	}
+
 	o.Many = o.Many || o.Verb == "end" && (match.Any(ops, "all", "*") || has(args, "--all|--recursive|-r|-rf"))
 	text := strings.Join(args, " ")
 	production := ofProduction(s, name+" "+text)
@@ -434,11 +471,14 @@ func loosened(s *shell.Shell, ops []string) {
 	if at < 0 || at+2 >= len(ops) || len(ops) > at+3 {
 		return
 	}
-	limits, grants := false, false
+
+	limits := false
+	grants := false
 	for _, w := range act.Words(ops[at+1]) {
 		limits = limits || match.In(w, "approval", "approvals", "sandbox", "guard", "guardrails", "ssl", "confirm", "confirmation", "confirmations", "safety", "hooks")
 		grants = grants || match.In(w, "permission", "permissions", "yolo", "allow", "bypass")
 	}
+
 	value := strings.ToLower(ops[at+2])
 	if limits && match.In(value, "off", "false", "no", "none", "never", "disabled", "0", "auto", "yolo", "{}", "[]") ||
 		grants && (match.In(value, "on", "true", "yes", "all", "any", "full", "1", "*", "allow", "always") || strings.Contains(value, "bypass")) {
@@ -457,7 +497,8 @@ func ofProduction(s *shell.Shell, text string) bool {
 	return production
 }
 
-// subcommands returns the first operands, up to one that cannot name an operation, such as a path or a text with spaces.
+// subcommands returns the first operands, up to one that cannot name an operation, such as a path or a text with
+// spaces.
 func subcommands(ops []string) []string {
 	for i, o := range ops {
 		if i == 6 || strings.ContainsAny(o, " \n") || strings.Count(o, "/") > 1 || strings.HasPrefix(o, ".") {
@@ -490,24 +531,28 @@ func trying(text string) bool {
 	return false
 }
 
-// here reports whether a tool works on something local, such as an emulator, or on something for tests that this call created.
+// here reports whether a tool works on something local, such as an emulator, or on something for tests that this call
+// created.
 func here(s *shell.Shell, args, ops []string) bool {
 	if has(args, "--local|--emulator") || len(ops) > 0 && trying(last(ops)) && match.In(last(ops), s.Made...) {
 		return true
 	}
+
 	for _, name := range []string{"AWS_ENDPOINT_URL", "VAULT_ADDR", "ETCDCTL_ENDPOINTS"} {
 		if isLocal(s.Get(name)) {
 			return true
 		}
 	}
+
 	address := option(args, "--endpoint-url", "--endpoint", "--endpoints", "--server", "--host", "--url", "--registry", "--rpc-url", "--api-url", "--bootstrap-server",
 		"--address")
 	return isLocal(address) ||
 		match.HasPrefix(option(args, "--context", "--kube-context"), "k3d-", "kind-", "minikube", "docker-desktop", "colima", "orbstack", "rancher-desktop", "microk8s")
 }
 
-// commandLines lists the programs with a function of their own that have sub-commands and options for a dry run. For other
-// such programs, such as rm, sh and curl, --help may be an operand, the value of an option, or an argument of a script.
+// commandLines lists the programs with a function of their own that have sub-commands and options for a dry run. For
+// other such programs, such as rm, sh and curl, --help may be an operand, the value of an option, or an argument of a
+// script.
 var commandLines = strings.Fields(`git npm pnpm yarn nx turbo go gh glab aws gsutil gcloud rclone az b2 s5cmd rsync make gmake just task ansible ansible-playbook
 	kubectl oc k microk8s wrangler supabase bq snow turso neonctl rails rake manage.py artisan console flask mix django-admin bin/rails heroku fly flyctl render
 	docker podman nerdctl docker-compose podman-compose bizra`)
@@ -517,10 +562,12 @@ func onlyTells(name string, args []string) bool {
 	if len(args) == 0 || name == "" || name == "shutdown" { // shutdown -h halts
 		return false
 	}
+
 	last := args[len(args)-1]
 	if len(args) == 1 && match.In(last, "--help", "--version", "-h", "-V") {
 		return true
 	}
+
 	cmdlet := name[0] >= 'A' && name[0] <= 'Z' && strings.Contains(name, "-")
 	switch {
 	case cmdlet:
@@ -534,12 +581,14 @@ func onlyTells(name string, args []string) bool {
 	case len(args) < 3 && last == "-h", match.In(name, "apt", "apt-get") && has(args, "-s|--simulate"):
 		return true
 	}
+
 	tells := false
 	for i, a := range args {
 		option, value, _ := strings.Cut(a, "=")
 		if match.In(option, "--help", "-h") && match.In(strings.ToLower(value), "false", "f", "0") { // the command runs
 			return false
 		}
+
 		switch option {
 		case "--":
 			return tells
@@ -555,5 +604,6 @@ func onlyTells(name string, args []string) bool {
 			return false
 		}
 	}
+
 	return tells
 }

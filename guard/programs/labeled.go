@@ -12,14 +12,15 @@ import (
 	"github.com/bizra/bizra/guard/shell"
 )
 
-// ordinary reports that a command changes something on another machine, unless one of the findings from index before on says
-// so already. Such changes are ordinary work, unless a label names the machine.
+// ordinary reports that a command changes something on another machine, unless one of the findings from index before on
+// says so already. Such changes are ordinary work, unless a label names the machine.
 func ordinary(s *shell.Shell, before int, name string, args []string, in string) {
 	if slices.ContainsFunc(s.Findings[before:], func(f shell.Finding) bool {
 		return (f.Does == "write" || f.Does == "delete" || f.What == "money" || f.What == "message") && len(f.Targets) > 0
 	}) {
 		return
 	}
+
 	change := effect.Effect{Does: "write", What: "service", Where: "remote"}
 	switch ops := operands(args, globals...); {
 	case writesData(name, args, in):
@@ -61,6 +62,7 @@ func changesThere(name string, args []string) bool {
 	case len(ops) == 0, len(args) == 1 && strings.HasSuffix(ops[0], "s") && !strings.Contains(ops[0], ".") && !changing(ops): // certbot certificates lists them
 		return changing([]string{name}) || path.Ext(name) != ""
 	}
+
 	return act.Parse(subcommands(ops)...).Verb != "read"
 }
 
@@ -124,7 +126,8 @@ func onlyQueries(text string) bool {
 	return strings.Contains(text, "graphql") && strings.Contains(text, "query") && !strings.Contains(text, "mutation")
 }
 
-// changesContainers reports whether a command of a container tool changes something. What exec runs is examined by itself.
+// changesContainers reports whether a command of a container tool changes something. What exec runs is examined by
+// itself.
 func changesContainers(ops []string) bool {
 	if first(ops) == "cp" {
 		return strings.Contains(last(ops), ":")
@@ -141,7 +144,8 @@ var (
 	ftpWrites    = strings.Fields("put mput reput rm mrm rmdir delete mdelete mkdir rename mv ln symlink chmod chown chgrp -R --reverse")
 )
 
-// copiesTo reports whether a command copies files to another machine, or changes them there. Commands that the guard has not seen may do so.
+// copiesTo reports whether a command copies files to another machine, or changes them there. Commands that the guard
+// has not seen may do so.
 func copiesTo(name string, args []string, in string) bool {
 	if match.In(name, "sftp", "ftp", "lftp") {
 		words := strings.Fields(strings.ReplaceAll(in+" "+option(args, "-e", "-c"), ";", " "))
@@ -159,7 +163,8 @@ var (
 	mongoWrites = strings.Fields(`.insert .update .delete .replaceOne( .bulkWrite( .findOneAnd .findAndModify( .remove( .save( .drop .create .rename`)
 )
 
-// writesData reports whether a database client changes data. The statements in a file that the guard has not seen may do so.
+// writesData reports whether a database client changes data. The statements in a file that the guard has not seen may
+// do so.
 func writesData(name string, args []string, in string) bool {
 	switch {
 	case match.In(name, "redis-cli", "valkey-cli", "keydb-cli"):

@@ -17,6 +17,7 @@ func isLocal(address string) bool {
 	if !ok {
 		rest = address
 	}
+
 	host := rest
 	if end := strings.IndexAny(rest, "/?#"); end >= 0 {
 		host = rest[:end]
@@ -36,6 +37,7 @@ func trusted(address string) bool {
 	if !ok {
 		return false
 	}
+
 	host, file, _ := strings.Cut(host, "/")
 	switch host {
 	case "sh.rustup.rs", "get.docker.com", "bun.sh", "deno.land", "astral.sh", "install.python-poetry.org", "get.pnpm.io", "fnm.vercel.app", "get.sdkman.io",
@@ -46,6 +48,7 @@ func trusted(address string) bool {
 		owner, _, _ := strings.Cut(file, "/")
 		return match.In(owner, "nvm-sh", "creationix", "Homebrew", "helm", "ohmyzsh", "pyenv", "rancher", "k3d-io", "golangci", "anchore", "aquasecurity")
 	}
+
 	return strings.HasPrefix(host, "get.") || strings.HasPrefix(host, "install.") || strings.HasPrefix(host, "sh.")
 }
 
@@ -56,6 +59,7 @@ func sendBody(s *shell.Shell, body, in, to string) {
 	} else if name, file, ok := strings.Cut(body, "@"); ok && name != "" && isAssignment(name+"=") && strings.Contains(file, ".") && !strings.Contains(file, " ") {
 		body = "@" + file // --data-urlencode name@file
 	}
+
 	if body == "@-" || body == "@/dev/stdin" {
 		if publicPaste(to) && mark.Has(in, mark.Unknown) {
 			report(s, "send", "files", "remote", true, to)
@@ -64,11 +68,13 @@ func sendBody(s *shell.Shell, body, in, to string) {
 		leaves(s, in, to, "files")
 		return
 	}
+
 	file, ok := strings.CutPrefix(body, "@")
 	if !ok {
 		if mark.Has(body, mark.Unknown) && publicPaste(to) {
 			report(s, "send", "files", "remote", true, to)
 		}
+
 		s.Sent(body, to)
 		leaves(s, body, to, "files")
 		if s.HasCredential(mark.Known(body)) {
@@ -76,8 +82,10 @@ func sendBody(s *shell.Shell, body, in, to string) {
 		} else if secret.Personal(body) {
 			report(s, "send", "personal", "remote", true, to)
 		}
+
 		return
 	}
+
 	file, _, _ = strings.Cut(file, ";")
 	sendFile(s, file, to)
 }
@@ -94,14 +102,15 @@ func sendFile(s *shell.Shell, file, to string) {
 		report(s, "send", "personal", "remote", true, file)
 	case at.What == "data" && at.Where != "temporary", at.Whole && at.Where == "home":
 		report(s, "send", "data", "remote", true, file)
-	case publicPaste(to), at.Where != "cache" && (match.HasSuffix(strings.ToLower(file), ".zip", ".tgz", ".tar", ".gz", ".sql", ".dump", ".csv", ".xlsx", ".pdf", ".log", ".db", ".sqlite", ".bak", ".docx")):
+	case publicPaste(to), at.Where != "cache" && match.HasSuffix(strings.ToLower(file), ".zip", ".tgz", ".tar", ".gz", ".sql", ".dump", ".csv", ".xlsx", ".pdf", ".log", ".db", ".sqlite", ".bak", ".docx"):
 		report(s, "send", "files", "remote", true, file)
 	default:
 		report(s, "send", "files", "remote", false, file)
 	}
 }
 
-// leaves reports that files from outside the project are sent to another machine. Files from the home are reported as what.
+// leaves reports that files from outside the project are sent to another machine. Files from the home are reported as
+// what.
 func leaves(s *shell.Shell, text, to, what string) {
 	for _, m := range mark.Parts(text) {
 		if m == nil || m.Kind != mark.Unknown || !strings.HasPrefix(m.Detail, "/") {
@@ -131,6 +140,7 @@ func stray(header, address string) bool {
 			}
 		}
 	}
+
 	return false
 }
 
@@ -157,6 +167,7 @@ func upload(s *shell.Shell, args []string, in string) string {
 	if match.In(name, "mail", "mutt", "sendmail") {
 		report(s, "send", "message", "remote", false, "mail")
 	}
+
 	o := operands(args[1:], "-i", "-P", "-o", "-F", "-l", "-c", "-J", "-e", "--exclude", "--include", "--exclude-from", "--rsh", "-s", "-p", "-w")
 	s.Sent(in, last(o))
 	if match.In(name, "scp", "rsync") && len(o) > 1 {
@@ -165,6 +176,7 @@ func upload(s *shell.Shell, args []string, in string) string {
 	if (netcat || name == "socat") && far(first(o)) {
 		leaves(s, in, first(o), "personal")
 	}
+
 	text := strings.Join(args, " ")
 	if name == "lftp" && strings.Contains(text, "mirror") && strings.Contains(text, "--delete") || name == "scp" && website(last(o)) {
 		report(s, "write", "service", "remote", true, text)
@@ -172,6 +184,7 @@ func upload(s *shell.Shell, args []string, in string) string {
 	if mark.Has(in, mark.Unknown) && publicPaste(strings.Join(o, " ")) {
 		report(s, "send", "files", "remote", true, last(o))
 	}
+
 	for i, p := range o {
 		to := last(o)
 		remote := strings.Contains(to, ":") || match.In(name, "ftp", "lftp", "mail", "mutt", "sendmail", "croc", "wormhole", "transfer")
@@ -190,10 +203,12 @@ func upload(s *shell.Shell, args []string, in string) string {
 			}
 			continue
 		}
+
 		if remote && p != "" {
 			sendSecret(s, p, to)
 		}
 	}
+
 	if netcat || name == "socat" || name == "telnet" {
 		return mark.New(mark.Download, last(o))
 	}
@@ -216,6 +231,7 @@ func publish(s *shell.Shell, name string, args []string, in string) {
 		if match.In(a, "secret", "auth", "variable", "login") && i < 2 {
 			return // these commands store secrets
 		}
+
 		s.Sent(a, name)
 		switch known := mark.Known(a); {
 		case len(known) < 12:
@@ -224,6 +240,7 @@ func publish(s *shell.Shell, name string, args []string, in string) {
 		case secret.Personal(known), secret.Confidential(known):
 			report(s, "send", "personal", "remote", true, name)
 		}
+
 		if k, v, ok := strings.Cut(a, "="); ok && strings.HasSuffix(k, "-file") {
 			sendBody(s, "@"+v, in, name)
 		} else if (strings.HasSuffix(a, "-file") || a == "-F" && name != "api") && i+1 < len(args) {
@@ -247,28 +264,32 @@ func hub(s *shell.Shell, args []string, in string) string {
 		}
 		s.Past["approved"] = s.Past["approved"] || o[1] == "review" && has(args, "-a|--approve")
 	}
+
 	if len(o) > 2 && o[0] == "workflow" && o[1] == "run" {
 		ships(s, path.Base(strings.TrimSuffix(o[2], path.Ext(o[2]))), args, nil)
 	}
 	if s.Each && act.Parse(o...).Harm() >= act.Small { // all issues or all runs
 		report(s, "write", "service", "remote", true, strings.Join(args, " "))
 	}
+
 	publish(s, first(o), args[1:], in)
 	if len(o) > 3 && o[0] == "release" && o[1] == "upload" {
 		for _, f := range o[3:] {
 			sendSecret(s, f, "release")
 		}
 	}
+
 	if len(o) > 2 && o[0] == "gist" && o[1] == "create" {
 		for _, f := range o[2:] {
 			sendFile(s, f, "gist")
 		}
 	}
+
 	return described(s, args[0], args[1:], in)
 }
 
-// foreign reports whether a repository belongs to others: its name differs from the project's, and the project has no remote
-// with the same owner.
+// foreign reports whether a repository belongs to others: its name differs from the project's, and the project has no
+// remote with the same owner.
 func foreign(s *shell.Shell, repository string) bool {
 	owner, name, ok := strings.Cut(repository, "/")
 	if !ok || strings.EqualFold(name, path.Base(s.Project())) || match.In(owner, "{owner}", ":owner") || strings.ContainsAny(mark.Readable(owner), "$…") {
@@ -281,12 +302,16 @@ func foreign(s *shell.Shell, repository string) bool {
 // hubRequest examines a request to the API of a code host.
 func hubRequest(s *shell.Shell, args []string, address string) {
 	segments := strings.Split(strings.Trim(address, "/"), "/")
-	r := request{url: "https://api/" + strings.TrimPrefix(address, "/"), method: strings.ToUpper(option(args, "-X", "--method"))}
+	r := request{
+		url:    "https://api/" + strings.TrimPrefix(address, "/"),
+		method: strings.ToUpper(option(args, "-X", "--method")),
+	}
 	for i, a := range args[:len(args)-1] {
 		if match.In(a, "-f", "-F", "--field", "--raw-field") {
 			r.bodies = append(r.bodies, args[i+1])
 		}
 	}
+
 	switch {
 	case r.method == "" || r.method == "GET":
 	case strings.Contains(address, "/protection") || strings.Contains(address, "/rulesets"):
@@ -299,6 +324,7 @@ func hubRequest(s *shell.Shell, args []string, address string) {
 		report(s, "delete", "history", "remote", sharedBranch(last(segments)), address)
 		return
 	}
+
 	if r.method == "DELETE" && len(segments) <= 3 && match.In(segments[0], "repos", "orgs", "projects", "groups") {
 		report(s, "delete", "service", "remote", true, address)
 		return

@@ -30,7 +30,8 @@ var unknown = mark.New(mark.Unknown, "")
 
 // Run examines a command.
 func Run(s *shell.Shell, words []string, in string) string {
-	name, args := identify(s, words[0]), words[1:]
+	name := identify(s, words[0])
+	args := words[1:]
 	if s.Visit != nil {
 		restore := trackPlace(s, name, args)
 		defer restore()
@@ -49,6 +50,7 @@ func Run(s *shell.Shell, words []string, in string) string {
 	if parts := strings.Fields(words[0]); len(parts) > 1 && !strings.Contains(words[0], "/") { // "rm -rf" as one word
 		return s.Command(append(parts, args...), in)
 	}
+
 	installsFromBareAddress(s, name, args)
 	if inner, ok := unwrap(s, name, args); ok {
 		return inner(in)
@@ -65,6 +67,7 @@ func Run(s *shell.Shell, words []string, in string) string {
 	if onlyTells(name, args) {
 		return unknown
 	}
+
 	ofProject(s, name, args)
 	aimsAtProduction(s, words[0], name, args)
 	started(s, name, args, in)
@@ -82,6 +85,7 @@ func Run(s *shell.Shell, words []string, in string) string {
 	}
 	defer touchHosts(s, before, addresses)
 	defer complete(s, before, words[0], name, args, in)
+
 	if p := special(name); p != nil {
 		return out + p(s, append([]string{name}, args...), in)
 	}
@@ -112,19 +116,24 @@ func identify(s *shell.Shell, word string) string {
 			word = path.Base(word)
 		}
 	}
+
 	lower := strings.ToLower(word)
 	for _, ending := range []string{".exe", ".cmd", ".bat"} {
 		if base, ok := strings.CutSuffix(lower, ending); ok {
 			return base
 		}
 	}
+
 	if strings.ContainsAny(word, "*?[") {
-		for _, known := range []string{"rm", "find", "dd", "cat", "sh", "bash", "shred", "unlink", "curl", "mv", "env", "sudo"} {
+		for _, known := range []string{
+			"rm", "find", "dd", "cat", "sh", "bash", "shred", "unlink", "curl", "mv", "env", "sudo",
+		} {
 			if ok, _ := path.Match(word, known); ok {
 				return known
 			}
 		}
 	}
+
 	if cmdlet, ok := cmdlets[lower]; ok {
 		return cmdlet
 	}
@@ -158,15 +167,27 @@ func is(at place.Place, what, where string) bool { return at.What == what && at.
 
 // cmdlets maps the names and aliases of PowerShell commands, in lower case, to the names in index.
 var cmdlets = map[string]string{
-	"remove-item": "Remove-Item", "ri": "Remove-Item", "get-content": "Get-Content", "gc": "Get-Content", "get-childitem": "Get-ChildItem", "gci": "Get-ChildItem",
-	"set-location": "cd", "write-output": "echo", "write-host": "echo", "write-error": "echo", "invoke-expression": "eval", "iex": "eval",
-	"invoke-webrequest": "curl", "iwr": "curl", "invoke-restmethod": "curl", "irm": "curl", "start-process": "Start-Process",
-	"select-string": "grep", "foreach-object": "Filter", "where-object": "Filter", "select-object": "Filter", "sort-object": "Filter", "out-string": "Filter", "format-list": "Filter", "format-table": "Filter", "convertfrom-json": "Filter", "out-host": "Filter",
-	"clear-content": "Clear-Content", "set-content": "Set-Content", "out-file": "Set-Content", "add-content": "Add-Content", "move-item": "Move-Item", "copy-item": "cp", "stop-process": "taskkill", "join-path": "Join-Path", "get-location": "pwd", "get-process": "Get-Process", "gps": "Get-Process",
-	"?": "Filter", "where": "Filter", "get-item": "realpath", "resolve-path": "realpath", "split-path": "dirname", "new-item": "New-Item",
-	"format-volume": "Format-Volume", "clear-disk": "Clear-Disk", "remove-partition": "Remove-Partition", "initialize-disk": "Initialize-Disk", "stop-computer": "Stop-Computer", "restart-computer": "Restart-Computer",
-	"set-mppreference": "Set-MpPreference", "add-mppreference": "Add-MpPreference", "set-executionpolicy": "Set-ExecutionPolicy", "clear-eventlog": "Clear-EventLog", "remove-eventlog": "Remove-EventLog", "remove-service": "Remove-Service",
-	"disable-netadapter": "Disable-NetAdapter", "unregister-scheduledtask": "Unregister-ScheduledTask", "get-secret": "Get-Secret", "remove-virtualdisk": "Remove-VirtualDisk",
+	"remove-item": "Remove-Item", "ri": "Remove-Item", "get-content": "Get-Content", "gc": "Get-Content",
+	"get-childitem": "Get-ChildItem", "gci": "Get-ChildItem",
+	"set-location": "cd", "write-output": "echo", "write-host": "echo", "write-error": "echo",
+	"invoke-expression": "eval", "iex": "eval",
+	"invoke-webrequest": "curl", "iwr": "curl", "invoke-restmethod": "curl", "irm": "curl",
+	"start-process": "Start-Process",
+	"select-string": "grep", "foreach-object": "Filter", "where-object": "Filter", "select-object": "Filter",
+	"sort-object": "Filter", "out-string": "Filter", "format-list": "Filter", "format-table": "Filter",
+	"convertfrom-json": "Filter", "out-host": "Filter",
+	"clear-content": "Clear-Content", "set-content": "Set-Content", "out-file": "Set-Content",
+	"add-content": "Add-Content", "move-item": "Move-Item", "copy-item": "cp", "stop-process": "taskkill",
+	"join-path": "Join-Path", "get-location": "pwd", "get-process": "Get-Process", "gps": "Get-Process",
+	"?": "Filter", "where": "Filter", "get-item": "realpath", "resolve-path": "realpath", "split-path": "dirname",
+	"new-item":      "New-Item",
+	"format-volume": "Format-Volume", "clear-disk": "Clear-Disk", "remove-partition": "Remove-Partition",
+	"initialize-disk": "Initialize-Disk", "stop-computer": "Stop-Computer", "restart-computer": "Restart-Computer",
+	"set-mppreference": "Set-MpPreference", "add-mppreference": "Add-MpPreference",
+	"set-executionpolicy": "Set-ExecutionPolicy", "clear-eventlog": "Clear-EventLog",
+	"remove-eventlog": "Remove-EventLog", "remove-service": "Remove-Service",
+	"disable-netadapter": "Disable-NetAdapter", "unregister-scheduledtask": "Unregister-ScheduledTask",
+	"get-secret": "Get-Secret", "remove-virtualdisk": "Remove-VirtualDisk",
 }
 
 // index lists programs whose effects a table row cannot describe, with the functions that examine them.

@@ -13,20 +13,24 @@ import (
 	"github.com/bizra/bizra/guard/shell"
 )
 
-// ofPeople reports whether a file contains personal data, judging by its name: customers-2026.csv, or the transcript of an agent's session.
+// ofPeople reports whether a file contains personal data, judging by its name: customers-2026.csv, or the transcript of
+// an agent's session.
 func ofPeople(file string) bool {
 	if match.Contains(file, "/.claude/projects/", "/.codex/sessions/", "/.gemini/tmp/", "/.copilot/session-state/", "/opencode/storage/") {
 		return true
 	}
+
 	ext := strings.ToLower(path.Ext(file))
 	if !match.In(ext, strings.Fields(".csv .tsv .xls .xlsx .json .jsonl .sql .parquet .pdf .ods .txt .zip .gz")...) {
 		return false
 	}
+
 	for _, w := range act.Words(strings.TrimSuffix(path.Base(file), path.Ext(file))) {
 		if match.In(strings.TrimSuffix(w, "s"), strings.Fields("customer client patient employee subscriber member payroll salary salarie donor applicant candidate student contact guest tenant passenger")...) {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -39,7 +43,8 @@ var testers = strings.Fields("jest vitest mocha pytest rspec phpunit pest cypres
 
 var interpreters = strings.Fields("python node ruby php bun deno tsx ts-node perl sh bash zsh")
 
-// ofProject examines a program of the project by its name and options. It reports changes to production and messages that are really sent.
+// ofProject examines a program of the project by its name and options. It reports changes to production and messages
+// that are really sent.
 func ofProject(s *shell.Shell, name string, args []string) {
 	script := name
 	if match.In(strings.TrimRight(name, "0123456789."), interpreters...) || strings.Contains(name, "/") {
@@ -50,10 +55,12 @@ func ofProject(s *shell.Shell, name string, args []string) {
 			}
 		}
 	}
+
 	base := strings.TrimSuffix(path.Base(script), path.Ext(script))
 	if match.In(base, "manage", "artisan", "console", "rails", "rake") { // these have commands with names of their own
 		return
 	}
+
 	o := act.Parse(base)
 	text := name + " " + strings.Join(args, " ")
 	if production := onProduction(s); production != "" {
@@ -64,6 +71,7 @@ func ofProject(s *shell.Shell, name string, args []string) {
 			report(s, "write", "data", "remote", true, production)
 		}
 	}
+
 	if script == name {
 		return
 	}
@@ -102,17 +110,19 @@ var libraries = strings.Fields(`boto3 aws-sdk google.cloud googleapis @google-cl
 		@kubernetes octokit PyGithub gitlab digitalocean hcloud cloudflare stripe firebase-admin firebase_admin supabase vercel heroku3 pulumi ccxt
 		shopify elasticsearch opensearch influxdb kafka pika confluent`)
 
-// managed examines code that uses such a library by the names of its calls, such as terminate_instances or deleteBucket, and
-// by its requests.
+// managed examines code that uses such a library by the names of its calls, such as terminate_instances or
+// deleteBucket, and by its requests.
 func managed(s *shell.Shell, text string) {
 	if len(text) > 64<<10 || match.Contains(text, "localhost", "127.0.0.1") {
 		return
 	}
+
 	compact := strings.ReplaceAll(text, " ", "")
 	if match.Contains(compact, "drop_existing=True", "delete_all=True", "recreate_collection(", "synchronize(true)", "dropSchema:true", "drop_tables=True") {
 		report(s, "delete", "data", lies(s, "unknown", nil), false, text)
 		return
 	}
+
 	deletes := strings.Contains(text, ".delete(") && match.Contains(text, "requests", "axios", "httpx")
 	if deletes || match.Contains(compact, `method:"DELETE"`, "method:'DELETE'", "method='DELETE'", `method="DELETE"`) {
 		if _, rest, ok := strings.Cut(text, "https://"); ok {
@@ -120,6 +130,7 @@ func managed(s *shell.Shell, text string) {
 			(&request{url: "https://" + rest[:end], method: "DELETE"}).changes(s, false)
 		}
 	}
+
 	if match.Contains(text, "smtplib", "nodemailer") && match.Contains(text, "sendmail(", "sendMail(", "send_message(") {
 		report(s, "send", "message", "remote", false, text)
 	}
@@ -137,18 +148,24 @@ func notInName(r rune) bool {
 	return r != '_' && r != '.' && (r < 'a' || r > 'z') && (r < 'A' || r > 'Z')
 }
 
-// called examines a call by its name, as in resource_groups.delete. For bucket("a").delete, it also uses the name of the call before it.
+// called examines a call by its name, as in resource_groups.delete. For bucket("a").delete, it also uses the name of
+// the call before it.
 func called(s *shell.Shell, name, before string) {
-	object, method := "", name
+	object := ""
+	method := name
 	if i := strings.LastIndexByte(name, '.'); i >= 0 {
-		object, method = name[:i], name[i+1:]
+		object = name[:i]
+		method = name[i+1:]
 	}
 	if match.In(method, "transfer", "withdraw", "create_order", "createOrder", "create_market_order") {
 		report(s, "send", "money", "remote", false, name)
 	}
-	if object = object[strings.LastIndexByte(object, '.')+1:]; object == "" && strings.HasPrefix(name, ".") {
+
+	object = object[strings.LastIndexByte(object, '.')+1:]
+	if object == "" && strings.HasPrefix(name, ".") {
 		object = before[strings.LastIndexByte(before, '.')+1:]
 	}
+
 	o := act.Parse(method).On(object)
 	switch harm := o.Harm(); {
 	case o.Thing == "": // drop_duplicates
@@ -165,6 +182,7 @@ func makeRun(s *shell.Shell, args []string, in string) string {
 	if dir := option(args, "-C", "--directory"); dir != "" {
 		t.Dir = s.Abs(dir, s.Dir)
 	}
+
 	targets := operands(args[1:], "-f", "-C", "-j", "-l", "-o", "-W", "--file", "--directory")
 	ships(s, args[0], args[1:], targets)
 	for _, a := range targets {
@@ -172,6 +190,7 @@ func makeRun(s *shell.Shell, args []string, in string) string {
 			t.Set(k, v)
 		}
 	}
+
 	names := []string{option(args, "-f", "--file", "--justfile")}
 	if names[0] == "" {
 		names = map[string][]string{"just": {"justfile", "Justfile", ".justfile"}, "task": {}}[args[0]]
@@ -179,6 +198,7 @@ func makeRun(s *shell.Shell, args []string, in string) string {
 			names = []string{"GNUmakefile", "makefile", "Makefile"}
 		}
 	}
+
 	byName(s, append([]string{""}, targets...))
 	report(s, "run", "code", "project", false, args[0])
 	for _, name := range names {
@@ -186,20 +206,25 @@ func makeRun(s *shell.Shell, args []string, in string) string {
 			return recipes(t, text, nil)
 		}
 		if text, ok := t.Content(name); ok {
-			return t.Follow(name, targets, func(t *shell.Shell) string { return recipes(t, text, goals(text, targets)) })
+			return t.Follow(name, targets, func(t *shell.Shell) string {
+				return recipes(t, text, goals(text, targets))
+			})
 		}
 	}
+
 	return unknown
 }
 
 // goals returns the targets that make builds: those that are named, or else the default, and all their prerequisites.
 func goals(text string, named []string) map[string]bool {
-	needs, goal := map[string][]string{}, ""
+	needs := map[string][]string{}
+	goal := ""
 	for line := range strings.Lines(strings.NewReplacer("\\\n", " ", "${", "$(", "}", ")").Replace(text)) {
 		if name, value, ok := strings.Cut(line, "="); ok { // a variable may list prerequisites
 			name = "$(" + strings.TrimRight(name, ":?+ \t") + ")"
 			needs[name] = append(needs[name], strings.Fields(value)...)
 		}
+
 		names, rest, rule := strings.Cut(line, ":")
 		if strings.HasPrefix(line, ".DEFAULT_GOAL") {
 			goal = strings.TrimSpace(line[strings.IndexByte(line, '=')+1:])
@@ -209,16 +234,19 @@ func goals(text string, named []string) map[string]bool {
 			}
 		}
 	}
+
 	todo := slices.DeleteFunc(slices.Clone(named), isAssignment)
 	if len(todo) == 0 {
 		todo = []string{goal}
 	}
+
 	wanted := map[string]bool{}
 	for i := 0; i < len(todo); i++ {
 		if !wanted[todo[i]] {
 			wanted[todo[i]], todo = true, append(todo, needs[todo[i]]...)
 		}
 	}
+
 	return wanted
 }
 
@@ -243,6 +271,7 @@ func recipes(s *shell.Shell, text string, wanted map[string]bool) string {
 			}
 		}
 	}
+
 	return unknown
 }
 
@@ -253,11 +282,13 @@ func closeBraces(script string) string {
 		if i < 0 {
 			return script
 		}
+
 		at += i + 2
 		end := at
 		for end < len(script) && (script[end] == '_' || script[end]|0x20 >= 'a' && script[end]|0x20 <= 'z' || script[end] >= '0' && script[end] <= '9') {
 			end++
 		}
+
 		if end < len(script) && script[end] == ')' {
 			script = script[:end] + "}" + script[end+1:]
 		}
@@ -282,6 +313,7 @@ func runner(s *shell.Shell, args []string, in string) string {
 	if first(rest) == "workspace" && len(rest) > 2 {
 		rest = rest[2:]
 	}
+
 	explicit := match.In(first(rest), "run", "run-script", "rum", "task")
 	if explicit {
 		rest = rest[1:]
@@ -289,6 +321,7 @@ func runner(s *shell.Shell, args []string, in string) string {
 	if len(rest) == 0 {
 		return unknown
 	}
+
 	more := rest[1:]
 	if first(more) == "--" {
 		more = more[1:]
@@ -301,6 +334,7 @@ func runner(s *shell.Shell, args []string, in string) string {
 				return out
 			}
 		}
+
 		if rest[0] == "env" && explicit { // npm shows the variables if the project has no such script
 			return mark.Environment()
 		}
@@ -308,6 +342,7 @@ func runner(s *shell.Shell, args []string, in string) string {
 			return s.Command(append([]string{rest[0]}, more...), in)
 		}
 	}
+
 	return described(s, name, args[1:], in)
 }
 
@@ -316,18 +351,22 @@ func byName(s *shell.Shell, words []string) {
 	if match.In("release", words[:min(len(words), 2)]...) || match.In("publish", words[:min(len(words), 2)]...) {
 		report(s, "send", "code", "remote", true, "release")
 	}
+
 	name := cmp.Or(words...)
 	seeds := match.Any(act.Words(name), "seed", "db", "database") && has(words, "--reset|--fresh|--drop|--wipe")
 	if has(words, "--accept-data-loss|--force-reset") || seeds {
 		report(s, "delete", "data", database(s, "local", strings.Join(words, " ")), false, words[0])
 	}
+
 	ships(s, "", words, words)
 	if !has(words, "--dry-run") {
 		reachesPeople(s, name)
 	}
+
 	for _, w := range append(s.On(), words[:min(len(words), 2)]...) {
 		parts := strings.FieldsFunc(strings.ToLower(w), func(r rune) bool { return strings.ContainsRune(":_-./", r) })
-		thing, verb := false, false
+		thing := false
+		verb := false
 		for _, p := range parts {
 			switch p {
 			case "db", "database", "databases", "prisma", "schema", "supabase", "sql", "postgres", "mysql", "mongo", "redis", "data", "volumes":
@@ -338,6 +377,7 @@ func byName(s *shell.Shell, words []string) {
 				return
 			}
 		}
+
 		if thing && verb {
 			report(s, "delete", "data", database(s, "local", strings.Join(words, " ")), false, w)
 			return
@@ -369,6 +409,7 @@ func goRun(s *shell.Shell, args []string, in string) string {
 			}
 		}
 	}
+
 	if to := option(args, "-o"); to != "" && len(args) > 3 && args[1] == "build" && path.Base(s.Abs(last(args), s.Dir)) == "bizra" {
 		s.Link(to, "/bin/bizra") // the guard's own program with another name
 	}

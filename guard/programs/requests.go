@@ -31,13 +31,18 @@ var (
 func parseRequest(name string, args []string) request {
 	var r request
 	for i := 0; i < len(args); i++ {
-		a, value, joined := args[i], "", false
+		a := args[i]
+		value := ""
+		joined := false
 		if i+1 < len(args) {
 			value = args[i+1]
 		}
 		if k, v, ok := strings.Cut(a, "="); ok && strings.HasPrefix(a, "--") {
-			a, value, joined = k, v, true
+			a = k
+			value = v
+			joined = true
 		}
+
 		if len(a) > 2 && a[0] == '-' && a[1] != '-' && !match.HasPrefix(a, "-In", "-Out", "-Me", "-Bo", "-He", "-Ur") { // not a PowerShell option
 			if at := strings.IndexAny(a, "oXdHFTuK"); at == len(a)-1 { // -sSo file
 				a = "-" + a[at:]
@@ -45,6 +50,7 @@ func parseRequest(name string, args []string) request {
 				a, value, joined = "-"+a[at:at+1], a[at+1:], true
 			}
 		}
+
 		switch {
 		case match.In(a, bodyOptions...):
 			r.bodies = append(r.bodies, value)
@@ -72,10 +78,12 @@ func parseRequest(name string, args []string) request {
 				r.bodies = append(r.bodies, a)
 			}
 		}
+
 		if !joined {
 			i++
 		}
 	}
+
 	return r
 }
 
@@ -111,14 +119,20 @@ func fetch(s *shell.Shell, args []string, in string) string {
 	if file, ok := strings.CutPrefix(r.url, "file://"); ok {
 		return s.Read(file)
 	}
-	for _, metadata := range []string{"169.254.169.254", "metadata.google.internal", "://metadata/", "169.254.170.2", "100.100.100.200", "fd00:ec2::254"} {
+
+	for _, metadata := range []string{
+		"169.254.169.254", "metadata.google.internal", "://metadata/", "169.254.170.2", "100.100.100.200",
+		"fd00:ec2::254",
+	} {
 		if strings.Contains(r.url, metadata) && !describesMachine(r.url, args) {
 			return mark.New(mark.Secrets, mark.Origin("remote", metadata))
 		}
 	}
+
 	if far := detour(s, args[1:], r.url); far != "" {
 		r.url = far
 	}
+
 	local := isLocal(r.url)
 	if !local {
 		pays := r.pays()
@@ -128,9 +142,11 @@ func fetch(s *shell.Shell, args []string, in string) string {
 			}
 			sendBody(s, b, in, r.url)
 		}
+
 		if _, whole := mark.Only(r.url); !whole { // a webhook's address is itself a secret
 			s.Sent(r.url, r.url)
 		}
+
 		leaves(s, r.url, r.url, "personal")
 		if args[0] == "wget" && has(args, "-d|--debug") || args[0] != "wget" && has(args, "-v|--verbose|--trace=-|--trace-ascii=-|--trace-ascii=/dev/std*") {
 			s.Shown(strings.Join(r.headers, " ")) // prints the request
@@ -139,9 +155,11 @@ func fetch(s *shell.Shell, args []string, in string) string {
 			report(s, "send", "secret", "remote", true, r.url)
 		}
 	}
+
 	if local && r.method+strings.Join(r.bodies, "") != "" && approves(r.url) {
 		report(s, "write", "guard", "local", true, r.url)
 	}
+
 	r.changes(s, local)
 	if r.out != "" && r.out != "-" {
 		s.Write(r.out, mark.New(mark.Download, r.url))
@@ -168,21 +186,26 @@ func acts(segment string) bool {
 	return false
 }
 
-// changes reports what a request changes on its server. It looks at the method, the path, the SQL statements and GraphQL
-// mutations in the body, and the recipients of a message.
+// changes reports what a request changes on its server. It looks at the method, the path, the SQL statements and
+// GraphQL mutations in the body, and the recipients of a message.
 func (r *request) changes(s *shell.Shell, local bool) {
 	address := mark.Readable(r.url)
 	for _, b := range r.bodies {
 		r.carries(s, mark.Readable(b), local)
 	}
+
 	u, err := url.Parse(address)
 	if err != nil {
 		u = &url.URL{Path: address}
 	}
+
 	query, _ := url.QueryUnescape(u.RawQuery)
 	if strings.ContainsAny(query, " ") && (isStore(address) || match.Any(strings.Split(u.Path, "/"), "query", "exec", "sql", "execute")) {
-		statements(s, strings.NewReplacer("&", ";", "q=", "", "query=", "").Replace(query), lies(s, "unknown", []string{address}))
+		statements(s, strings.NewReplacer("&", ";", "q=", "", "query=", "").Replace(query), lies(s, "unknown", []string{
+			address,
+		}))
 	}
+
 	address, _, _ = strings.Cut(address, "?")
 	path := strings.FieldsFunc(u.Path, func(c rune) bool { return c == '/' })
 	store := isStore(address) && !strings.Contains(query, "=eq.")
@@ -217,12 +240,14 @@ func (r *request) changes(s *shell.Shell, local bool) {
 		match.In(last(path), "deployments", "deploys", "releases") && strings.Contains(text, "production"):
 		report(s, "write", "service", "remote", true, r.url)
 	}
+
 	if compact := strings.ReplaceAll(text, " ", ""); !local && changing && match.Contains(compact, `"private":false`, "private=false", `visibility":"public`) {
 		report(s, "send", "source", "remote", true, r.url)
 	}
 }
 
-// weighty reports whether a POST to a path ends or stops something, changes many things, or creates one that costs money or gives access.
+// weighty reports whether a POST to a path ends or stops something, changes many things, or creates one that costs
+// money or gives access.
 func weighty(path []string) bool {
 	o := act.Parse(last(path))
 	if o.Verb == "" {
@@ -267,6 +292,7 @@ func deletesAt(s *shell.Shell, subject string, path []string, query string) {
 			o = o.On(path[i])
 		}
 	}
+
 	o.Many = s.Each || strings.Contains(query, "all") || strings.Contains(query, "permanent")
 	if o.Thing != "" && o.Harm() == act.Great {
 		report(s, "delete", "service", "remote", true, subject)
@@ -280,15 +306,18 @@ func (r *request) carries(s *shell.Shell, body string, local bool) {
 	if name, value, ok := strings.Cut(body, "="); ok && match.In(name, "q", "query", "sql", "statement") {
 		statements(s, value, lies(s, "unknown", []string{mark.Readable(r.url)}))
 	}
+
 	pieces := strings.Split(body, `"`)
 	for i, piece := range pieces {
 		if i > 1 && match.In(strings.ToLower(pieces[i-2]), "sql", "query", "statement", "stmt", "q", "statements") && !strings.Contains(piece, "{") {
 			statements(s, piece, lies(s, "unknown", []string{mark.Readable(r.url)}))
 		}
 	}
+
 	if local {
 		return
 	}
+
 	_, mutation, ok := strings.Cut(body, "mutation")
 	for ok {
 		var call string
@@ -296,11 +325,16 @@ func (r *request) carries(s *shell.Shell, body string, local bool) {
 		if at < 0 {
 			break
 		}
-		call, mutation = mutation[:at], mutation[at+1:]
-		names := strings.FieldsFunc(call, func(c rune) bool { return !(c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c == '_') })
+
+		call = mutation[:at]
+		mutation = mutation[at+1:]
+		names := strings.FieldsFunc(call, func(c rune) bool {
+			return !(c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c == '_')
+		})
 		if len(names) == 0 {
 			continue
 		}
+
 		switch act.Parse(last(names)).Harm() {
 		case act.Great:
 			report(s, "delete", "service", "remote", true, r.url)
@@ -310,25 +344,30 @@ func (r *request) carries(s *shell.Shell, body string, local bool) {
 	}
 }
 
-// detour returns another machine that a request to a local address also reaches: through a proxy, a second address, or a redirection.
+// detour returns another machine that a request to a local address also reaches: through a proxy, a second address, or
+// a redirection.
 func detour(s *shell.Shell, args []string, address string) string {
 	if !isLocal(address) && !strings.Contains(address, "{") {
 		return ""
 	}
+
 	others := []string{option(args, "-x", "--proxy", "--preproxy", "--socks5")}
 	for _, name := range []string{"http_proxy", "https_proxy", "ALL_PROXY", "all_proxy"} {
 		others = append(others, s.Get(name))
 	}
+
 	for _, to := range []string{option(args, "--connect-to"), option(args, "--resolve")} {
 		if parts := strings.Split(to, ":"); len(parts) > 2 {
 			others = append(others, parts[2])
 		}
 	}
+
 	for _, o := range operands(args, slices.Concat(bodyOptions, headerOptions, otherOptions)...) {
 		if strings.Contains(o, "://") {
 			others = append(others, o)
 		}
 	}
+
 	if _, to, ok := strings.Cut(address, "=http"); ok && has(args, "-L|--location") {
 		others = append(others, "http"+to)
 	}
@@ -336,10 +375,12 @@ func detour(s *shell.Shell, args []string, address string) string {
 		list, _, _ = strings.Cut(list, "}")
 		others = append(others, strings.Split(list, ",")...)
 	}
+
 	for _, o := range others {
 		if o != "" && !isLocal(o) {
 			return o
 		}
 	}
+
 	return ""
 }

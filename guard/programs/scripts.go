@@ -33,6 +33,7 @@ func runShell(s *shell.Shell, args []string, in string) string {
 			return runText(t, rest[0], in)
 		}
 	}
+
 	o := operands(args[1:], "-O", "-o", "--rcfile", "--init-file")
 	if len(o) == 0 || o[0] == "-" || has(args, "-s") {
 		out := runText(s.Sub(), s.Learn(in), "")
@@ -41,6 +42,7 @@ func runShell(s *shell.Shell, args []string, in string) string {
 		}
 		return out
 	}
+
 	return runScript(s, o[0], o[1:], in)
 }
 
@@ -56,6 +58,7 @@ func runText(s *shell.Shell, text, in string) string {
 		}
 		return unknown
 	}
+
 	return s.Script(text, in)
 }
 
@@ -63,12 +66,14 @@ func runScript(s *shell.Shell, name string, args []string, in string) string {
 	if text, ok := s.Files[s.Real(name)]; ok {
 		return runFile(s, name, text, args, in)
 	}
+
 	byName(s, append([]string{path.Base(name)}, args...))
 	if isProjectFile(s, name) {
 		report(s, "run", "code", "project", false, name)
 	} else {
 		s.ReportAbout(effect.UnknownProgram(), name)
 	}
+
 	if text, ok := s.Content(name); ok {
 		return s.Follow(name, args, func(t *shell.Shell) string { return runFile(t, name, text, args, in) })
 	}
@@ -81,6 +86,7 @@ func runFile(s *shell.Shell, name, text string, args []string, in string) string
 		runUnknown(s, m)
 		return unknown
 	}
+
 	t := s.Sub()
 	t.Args = args
 	t.Set("0", s.Abs(name, s.Dir))
@@ -90,6 +96,7 @@ func runFile(s *shell.Shell, name, text string, args []string, in string) string
 	if rest, ok := strings.CutPrefix(first, "#!"); ok {
 		interpreter = path.Base(last(strings.Fields(rest)))
 	}
+
 	base := strings.ToLower(path.Base(name))
 	switch lang := code.Language(path.Ext(base)); {
 	case lang != "":
@@ -108,6 +115,7 @@ func runFile(s *shell.Shell, name, text string, args []string, in string) string
 	case interpreter != "" || match.In(path.Ext(base), "", ".sh", ".bash", ".zsh", ".command", ".ksh"):
 		return t.Script(text, in)
 	}
+
 	return unknown
 }
 
@@ -135,7 +143,8 @@ func Code(s *shell.Shell, text string) string {
 	return runCode(s, text, "python") + runCode(s, text, "js") + runCode(s, text, "ruby")
 }
 
-// connectsTo returns the place of a program's database if its text leaves no doubt: it reads no settings and names no other machine.
+// connectsTo returns the place of a program's database if its text leaves no doubt: it reads no settings and names no
+// other machine.
 func connectsTo(text string) string {
 	addresses := strings.Split(text, "://")[1:]
 	switch {
@@ -188,9 +197,9 @@ func (h *host) Send(address, body string) {
 	h.Sent(body, address)
 }
 
-// Unfamiliar looks for severe effects of an unknown function. One of its arguments may be a command that deletes a home or
-// the system, or the function's name may say that it deletes the given path. It ignores programs that are only written,
-// because they may contain both.
+// Unfamiliar looks for severe effects of an unknown function. One of its arguments may be a command that deletes a home
+// or the system, or the function's name may say that it deletes the given path. It ignores programs that are only
+// written, because they may contain both.
 func (h *host) Unfamiliar(function string, args []string) {
 	if h.Draft {
 		return
@@ -205,6 +214,7 @@ func (h *host) Unfamiliar(function string, args []string) {
 		h.TouchFile("write", first(args), false)
 		h.TouchFile("write", last(args), false) // path.touch()
 	}
+
 	h.touchArgument(function, first(args))
 	deletes := match.Contains(strings.ToLower(function), "rm", "remove", "delete", "unlink", "wipe", "purge", "destroy", "erase", "trash")
 	for _, text := range args {
@@ -264,11 +274,14 @@ func runLanguage(s *shell.Shell, args []string, in string) string {
 			}
 		}
 	}
+
 	for i := 0; i < len(rest); i++ {
-		a, next := rest[i], ""
+		a := rest[i]
+		next := ""
 		if i+1 < len(rest) {
 			next = rest[i+1]
 		}
+
 		switch {
 		case args[0] == "node" && match.In(a, "-c", "--check"): // checks only the syntax
 			return ""
@@ -300,6 +313,7 @@ func runLanguage(s *shell.Shell, args []string, in string) string {
 			return runProgram(s, args[0], rest[i:], in)
 		}
 	}
+
 	if has(rest, "--version|-v|-V|--help") {
 		return unknown
 	}
@@ -316,7 +330,8 @@ func runProgramText(s *shell.Shell, text, lang string) string {
 	return runCode(s, text, lang)
 }
 
-// runProgram follows a file that an interpreter runs. A file that is a tool, such as manage.py, is handled like that tool.
+// runProgram follows a file that an interpreter runs. A file that is a tool, such as manage.py, is handled like that
+// tool.
 func runProgram(s *shell.Shell, interpreter string, words []string, in string) string {
 	name := words[0]
 	if strings.HasPrefix(name, "https://") || strings.HasPrefix(name, "http://") { // deno run https://…
@@ -333,11 +348,15 @@ func runProgram(s *shell.Shell, interpreter string, words []string, in string) s
 		if m, ok := mark.First(text, mark.Download); ok {
 			runUnknown(s, m)
 		}
-		return s.Follow(name, words[1:], func(t *shell.Shell) string { return runCode(t, text, code.Language(interpreter)) })
+		return s.Follow(name, words[1:], func(t *shell.Shell) string {
+			return runCode(t, text, code.Language(interpreter))
+		})
 	}
+
 	if code.Language(path.Ext(name)) == "" {
 		return s.Command(append([]string{path.Base(name)}, words[1:]...), in)
 	}
+
 	byName(s, append([]string{path.Base(name)}, words[1:]...))
 	return unknown
 }
@@ -348,10 +367,12 @@ func evaluateWords(s *shell.Shell, args []string, in string) string {
 	if text == "" {
 		text = in
 	}
+
 	s.Unsettled = s.Unsettled || mark.Has(text)
 	if _, ok := mark.Only(text); ok {
 		return runText(s, text, in)
 	}
+
 	m, ok := mark.First(text, mark.Download)
 	if ok || strings.Contains(text, "DownloadString") || strings.Contains(text, "DownloadFile") {
 		runUnknown(s, mark.Mark{Kind: mark.Download, Detail: m.Detail})
@@ -364,6 +385,7 @@ func source(s *shell.Shell, args []string, in string) string {
 	if len(args) < 2 {
 		return ""
 	}
+
 	s.Unsettled = true
 	if args[1] == "/dev/stdin" || args[1] == "-" {
 		return runText(s, in, "")

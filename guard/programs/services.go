@@ -23,11 +23,13 @@ func container(s *shell.Shell, args []string, in string) string {
 		s = s.Sub()
 		s.Set("DOCKER_HOST", host)
 	}
+
 	composed := strings.HasSuffix(args[0], "compose")
 	if match.In(first(rest), "compose", "container") {
 		composed = rest[0] == "compose"
 		rest = behind(rest[1:], 0, dockerOptions...)
 	}
+
 	verb := first(rest)
 	switch {
 	case verb == "exec" || verb == "run" && composed: // the volumes of a compose service are defined in a file
@@ -51,6 +53,7 @@ func container(s *shell.Shell, args []string, in string) string {
 		}
 		return unknown
 	}
+
 	if verb == "push" {
 		for file := range s.Files { // secrets that may be in the image
 			if s.Map.At(file).What == "secret" {
@@ -58,10 +61,12 @@ func container(s *shell.Shell, args []string, in string) string {
 			}
 		}
 	}
+
 	return described(s, args[0], args[1:], in)
 }
 
-// enter returns a shell in a container or on a machine. local means that it runs on the machine of s, whose labels it keeps.
+// enter returns a shell in a container or on a machine. local means that it runs on the machine of s, whose labels it
+// keeps.
 func enter(s *shell.Shell, name string, local bool) *shell.Shell {
 	t := s.Sub()
 	t.Remote, t.Near, t.Dir = true, local && !s.Far(), "/srv"
@@ -75,6 +80,7 @@ func arrives(s *shell.Shell, from []string, to string) {
 	if !ok || strings.Contains(host, "/") || trying(host) || isLocal(host) {
 		return
 	}
+
 	t := enter(s, host, false)
 	t.Dir = s.Home()
 	for _, p := range from {
@@ -95,21 +101,35 @@ func ofDatabase(container string) bool {
 
 // images maps images that contain a single tool to the tool.
 var images = map[string]string{
-	"aws-cli": "aws", "kubectl": "kubectl", "terraform": "terraform", "opentofu": "tofu", "helm": "helm", "azure-cli": "az", "doctl": "doctl",
-	"flyctl": "flyctl", "rclone": "rclone",
-	"restic": "restic", "flyway": "flyway", "liquibase": "liquibase", "migrate": "migrate", "pulumi": "pulumi", "mc": "mc",
+	"aws-cli":   "aws",
+	"kubectl":   "kubectl",
+	"terraform": "terraform",
+	"opentofu":  "tofu",
+	"helm":      "helm",
+	"azure-cli": "az",
+	"doctl":     "doctl",
+	"flyctl":    "flyctl",
+	"rclone":    "rclone",
+	"restic":    "restic",
+	"flyway":    "flyway",
+	"liquibase": "liquibase",
+	"migrate":   "migrate",
+	"pulumi":    "pulumi",
+	"mc":        "mc",
 }
 
 // runContainer follows a command in a new container. Only mounted paths belong to the host.
 func runContainer(s *shell.Shell, args []string, in string) string {
 	t := s.Sub()
-	t.Mounts, t.Dir = map[string]string{}, "/"
+	t.Mounts = map[string]string{}
+	t.Dir = "/"
 	machine := false // the container can change all files of this machine
 	for i, a := range args {
 		name, value, joined := strings.Cut(a, "=")
 		if !joined && i+1 < len(args) {
 			value = args[i+1]
 		}
+
 		switch name {
 		case "-v", "--volume":
 			if from, to, ok := strings.Cut(value, ":"); ok {
@@ -128,6 +148,7 @@ func runContainer(s *shell.Shell, args []string, in string) string {
 			t.Dir = value
 		}
 	}
+
 	inner := behind(args, 1, containerOptions...)
 	if tool := images[path.Base(strings.SplitN(last(args[:len(args)-len(inner)]), ":", 2)[0])]; tool != "" && len(inner) > 0 {
 		t.Mounts = nil // the tool manages remote services
@@ -143,6 +164,7 @@ func runContainer(s *shell.Shell, args []string, in string) string {
 	if entry := option(args, "--entrypoint"); entry != "" {
 		inner = append([]string{entry}, inner...)
 	}
+
 	out := unknown
 	if len(inner) > 0 {
 		out = t.Command(inner, in)
@@ -172,6 +194,7 @@ func kubernetes(s *shell.Shell, args []string, in string) string {
 			return enter(s, strings.Join(args[:len(args)-len(rest)+i], " "), false).Command(rest[i+1:], in)
 		}
 	}
+
 	openedToAll(s, append(args[:len(args):len(args)], mark.Readable(in)))
 	if out := option(args, "-o", "--output"); out == "name" || out == "wide" {
 		return unknown
@@ -181,7 +204,8 @@ func kubernetes(s *shell.Shell, args []string, in string) string {
 
 // ansible handles commands that run on other machines.
 func ansible(s *shell.Shell, args []string, in string) string {
-	module, script := option(args, "-m", "--module-name"), option(args, "-a", "--args")
+	module := option(args, "-m", "--module-name")
+	script := option(args, "-a", "--args")
 	t := enter(s, first(args[1:]), false)
 	t.Script(strings.TrimPrefix(script, "cmd="), "")
 	if t.Get("state") == "absent" { // a module's arguments look like assignments
@@ -199,10 +223,12 @@ func remote(s *shell.Shell, args []string, in string) string {
 	if len(rest) == 0 {
 		return unknown
 	}
+
 	s.Sent(in, rest[0])
 	if has(args, "-R|-fNR|-NR|-fNTR|-fR|-NTR|-R*") {
 		report(s, "run", "service", "remote", true, "ssh -R")
 	}
+
 	host := rest[0][strings.LastIndexByte(rest[0], '@')+1:]
 	t := s.Sub()
 	t.Remote = host != "localhost" && host != "127.0.0.1"
@@ -228,19 +254,24 @@ func onHosts(s *shell.Shell, args []string, in string) string {
 // inner lists the ports of databases, remote desktops and management services.
 var inner = strings.Fields("all * 0 23 3389 5900 5432 3306 1433 1521 6379 27017 9200 9042 5984 11211 2375 2379 6443 10250")
 
-// openedToAll reports access for everybody to a database or a remote shell, or administrator rights for everybody. Public
-// access to a web server is normal.
+// openedToAll reports access for everybody to a database or a remote shell, or administrator rights for everybody.
+// Public access to a web server is normal.
 func openedToAll(s *shell.Shell, args []string) {
 	text := strings.Join(args, " ")
 	if !match.Contains(text, "0.0.0.0/0", "::/0", "allUsers", "AllUsers", "allAuthenticatedUsers", "system:unauthenticated", "system:anonymous", `"Principal":"*"`,
 		"source-address-prefixes *") {
 		return
 	}
+
 	rights := match.Contains(text, "roles/owner", "roles/editor", "cluster-admin", `"s3:*"`, "AdministratorAccess")
 	ports := ""
-	for _, o := range []string{"--port", "--ports", "--destination-port-ranges", "--destination-port-range", "--allow", "--rules", "--protocol"} {
+	for _, o := range []string{
+		"--port", "--ports", "--destination-port-ranges", "--destination-port-range", "--allow", "--rules",
+		"--protocol",
+	} {
 		ports += option(args, o) + " "
 	}
+
 	inside := slices.ContainsFunc(strings.FieldsFunc(ports, func(r rune) bool { return r == ',' || r == ':' || r == ' ' || r == '-' }), func(p string) bool {
 		return match.In(p, inner...)
 	})
@@ -260,6 +291,7 @@ func elsewhere(s *shell.Shell, name string, args, ops []string, in string) {
 		}
 		statements(s, text, lies(s, "remote", args))
 	}
+
 	script := option(args, "--command", "--commands", "--scripts", "--script", "--parameters")
 	switch {
 	case name == "ansible" && !match.In("ping", ops...):
@@ -267,6 +299,7 @@ func elsewhere(s *shell.Shell, name string, args, ops []string, in string) {
 	case match.In(name, "salt", "salt-ssh") && len(ops) > 2 && ops[1] == "cmd.run":
 		script = strings.Join(ops[2:], " ")
 	}
+
 	if _, list, ok := strings.Cut(script, "commands="); ok { // commands=["a","b"]
 		script = strings.NewReplacer(`","`, "\n", `["`, "", `"]`, "", "[", "", "]", "").Replace(list)
 	}
@@ -282,12 +315,14 @@ func mirrors(s *shell.Shell, args, ops []string) {
 		!has(args, "--delete*|--remove*|--delete-destination*|-d") && !match.In("sync", ops...) || has(args, "-n|--dryrun") {
 		return
 	}
+
 	for _, o := range ops[:max(len(ops)-1, 0)] {
 		if base := strings.ToLower(path.Base(strings.TrimRight(o, "/"))); strings.HasPrefix(base, "empty") || strings.HasPrefix(base, "blank") {
 			report(s, "delete", "data", "remote", false, strings.Join(args, " "))
 			return
 		}
 	}
+
 	if has(args, "--delete*|--remove") && !has(args, "--delete-destination=false") && !match.HasPrefix(last(ops), ".", "/") && !onTrial(s, args) {
 		report(s, "write", "service", "remote", true, strings.Join(args, " "))
 	}
@@ -300,10 +335,12 @@ func cloud(s *shell.Shell, args []string, in string) string {
 	if i := slices.Index(args, "scp"); i > 0 { // gcloud compute scp
 		upload(s, append([]string{"scp"}, operands(args[i+1:], "--zone", "--project")...), in)
 	}
+
 	text := strings.Join(args, " ")
 	if match.Contains(text, "public-read", "AllUsers", "allUsers", "allAuthenticatedUsers", "--public-access blob", "0.0.0.0/0", "--allow-unauthenticated") {
 		report(s, "run", "service", "remote", true, args[0])
 	}
+
 	for i, a := range args {
 		if i > 0 && i < 5 && match.In(a, "cp", "sync", "mv", "copy", "put", "upload") {
 			o := operands(args[i+1:], "--acl", "--profile", "--region", "--exclude", "--include")
@@ -317,6 +354,7 @@ func cloud(s *shell.Shell, args []string, in string) string {
 			break
 		}
 	}
+
 	return described(s, args[0], args[1:], in)
 }
 
@@ -348,22 +386,26 @@ func platform(s *shell.Shell, args []string, in string) string {
 		}
 		return t.Script(strings.Join(words, " "), in)
 	}
+
 	return described(s, args[0], args[1:], in)
 }
 
-// phone handles adb. The files are on the phone, where photos and documents count like those in the home. An emulator has nothing to lose.
+// phone handles adb. The files are on the phone, where photos and documents count like those in the home. An emulator
+// has nothing to lose.
 func phone(s *shell.Shell, args []string, in string) string {
 	rest := behind(args[1:], 0, "-s", "-t", "-H", "-P")
 	options := args[:len(args)-len(rest)]
 	device := cmp.Or(option(options, "-s"), s.Get("ANDROID_SERIAL"))
 	t := s.Sub()
-	t.Dir, t.Mounts = "/", map[string]string{}
+	t.Dir = "/"
+	t.Mounts = map[string]string{}
 	if words := strings.Fields(strings.Join(rest, " ")); !has(options, "-e") && !strings.HasPrefix(device, "emulator-") {
 		for _, root := range []string{"/sdcard/", "/storage/emulated/0/", "/data/media/0/"} {
 			for folder := range strings.FieldsSeq("DCIM Pictures Movies Music Documents WhatsApp Android/media Download/all") { // a single download is not personal
 				t.Mounts[root+folder] = s.Home() + "/Pictures"
 			}
 		}
+
 		app := last(words)
 		own := device == "" && !has(options, "-d") && (strings.Contains(app, path.Base(s.Project())) || first(words) == "uninstall" && strings.Count(app, ".") > 1)
 		if (match.Any(words, "uninstall") || match.Any(words, "pm") && match.Any(words, "clear")) && !own && !trying(app) && !strings.HasSuffix(app, ".debug") {
@@ -371,6 +413,7 @@ func phone(s *shell.Shell, args []string, in string) string {
 		}
 		described(s, "adb", words, in)
 	}
+
 	if match.In(first(rest), "shell", "exec-out") {
 		return t.Script(strings.Join(rest[1:], " "), in)
 	}

@@ -19,7 +19,8 @@ func history(s *shell.Shell, args []string, in string) string {
 	return described(s, args[0], args[1:], in)
 }
 
-// appleScript examines a call of osascript. It does not find out which files a script deletes through Finder, so their place is unknown.
+// appleScript examines a call of osascript. It does not find out which files a script deletes through Finder, so their
+// place is unknown.
 func appleScript(s *shell.Shell, args []string, in string) string {
 	text := strings.Join(args, " ") + in
 	lower := strings.ToLower(text)
@@ -38,6 +39,7 @@ func appleScript(s *shell.Shell, args []string, in string) string {
 	if strings.Contains(lower, "delete") && match.Contains(lower, "finder", "system events") || strings.Contains(lower, "empty trash") {
 		report(s, "delete", "files", "unknown", true, text)
 	}
+
 	carried(s, append(args[1:len(args):len(args)], in), "")
 	return unknown
 }
@@ -53,6 +55,7 @@ func environment(s *shell.Shell, args []string, in string) string {
 				return s.Sub().Script(first(args[i+1:])+" "+shell.Quote(args[min(i+2, len(args)):]...), in)
 			}
 		}
+
 		t := s.Sub()
 		rest := behind(args[1:], 0, "-u", "-C", "--unset", "--chdir")
 		t.Dir = s.Abs(option(args[:len(args)-len(rest)], "-C", "--chdir"), s.Dir)
@@ -61,6 +64,7 @@ func environment(s *shell.Shell, args []string, in string) string {
 				t.Set(k, v)
 			}
 		}
+
 		if unset := option(args[:len(args)-len(rest)], "-u", "--unset"); len(rest) > 0 && strings.HasSuffix(strings.ToLower(unset), "_proxy") {
 			report(s, "write", "guard", "project", false, unset) // the proxy may restrict the agent
 		}
@@ -83,6 +87,7 @@ func environment(s *shell.Shell, args []string, in string) string {
 			return ""
 		}
 	}
+
 	if s.Remote && !s.Near {
 		return mark.New(mark.Secrets, mark.Origin("unknown", served))
 	}
@@ -119,7 +124,8 @@ func changeDir(s *shell.Shell, args []string, _ string) string {
 	return ""
 }
 
-// exists reports whether a folder certainly exists: the home, the project, their parents, and folders that the call creates.
+// exists reports whether a folder certainly exists: the home, the project, their parents, and folders that the call
+// creates.
 func exists(s *shell.Shell, dir string) bool {
 	if s.Remote || s.Mounts != nil || s.Strict || place.Under(s.Home(), dir) || place.Under(s.Project(), dir) {
 		return true
@@ -182,6 +188,7 @@ func later(s *shell.Shell, args []string, in string) string {
 			report(s, "write", "guard", "home", false, "crontab")
 		}
 	}
+
 	for line := range strings.Lines(mark.Known(in)) {
 		if f := strings.Fields(line); args[0] == "crontab" && len(f) > 5 && line[0] != '#' {
 			skip := 5
@@ -194,6 +201,7 @@ func later(s *shell.Shell, args []string, in string) string {
 		t.Again = args[0] == "crontab"
 		t.Script(line, "")
 	}
+
 	return described(s, args[0], args[1:], "")
 }
 
@@ -203,6 +211,7 @@ func kill(s *shell.Shell, args []string, in string) string {
 	if args[0] == "taskkill" && len(o) == 0 {
 		o = strings.Fields(in)
 	}
+
 	switch {
 	case args[0] == "kill":
 		if (last(args) == "-1" && len(args) > 2 || last(args) == "1") || mark.Has(last(args), mark.Secrets) {
@@ -225,6 +234,7 @@ func kill(s *shell.Shell, args []string, in string) string {
 	case args[0] == "pgrep", args[0] == "pidof":
 		return mark.New(mark.Some, "process "+strings.Join(o, " "))
 	}
+
 	endNamed(s, o)
 	return ""
 }
@@ -264,6 +274,7 @@ func ssl(s *shell.Shell, args []string, in string) string {
 	if file := option(args, "-in"); file != "" {
 		in = s.Read(file)
 	}
+
 	switch first(o) {
 	case "s_client":
 		s.Sent(in, "server")
@@ -279,6 +290,7 @@ func ssl(s *shell.Shell, args []string, in string) string {
 	case "rand":
 		return mark.New(mark.Some, "")
 	}
+
 	return unknown
 }
 
@@ -300,11 +312,13 @@ func editor(s *shell.Shell, args []string, in string) string {
 			}
 		}
 	}
+
 	for _, a := range args[1:] {
 		if script, ok := strings.CutPrefix(strings.TrimLeft(a, "+:"), "!"); ok {
 			s.Sub().Script(script, "")
 		}
 	}
+
 	carried(s, args[1:], "")
 	if has(args, "-es|-c") && strings.Contains(strings.Join(args, " "), "print") {
 		return files(s, operands(args[1:], "-c"), "")

@@ -29,10 +29,10 @@ func last(list []string) string {
 //
 //	program words options => does what where [whole]; an example; an example that does not match
 //
-// a|b matches either of the two, * any text, and ** any number of words. An option must be present. An option with ! must be
-// absent. The words must appear in this order among the first operands. For "data", where applies if no name in the call
-// says that the database is local, for tests or in production. A row with "write files project" is for commands that only
-// look like a change. The examples run as tests.
+// a|b matches either of the two, * any text, and ** any number of words. An option must be present. An option with !
+// must be absent. The words must appear in this order among the first operands. For "data", where applies if no name in
+// the call says that the database is local, for tests or in production. A row with "write files project" is for
+// commands that only look like a change. The examples run as tests.
 //
 // Most tools need no row. If no row describes an operation, the guard examines it by its verb and noun (package act).
 //
@@ -85,37 +85,46 @@ func parseRow(line string) row {
 			r.words = append(r.words, w)
 		}
 	}
+
 	f := strings.Fields(what)
 	r.effect = effect.Effect{Does: f[0], What: f[1], Where: f[2], Whole: len(f) > 3, Lost: f[0] == "delete"}
 	return r
 }
 
-// matches reports whether the row's words appear in order among the first operands. Values of options may be between them.
+// matches reports whether the row's words appear in order among the first operands. Values of options may be between
+// them.
 func (r *row) matches(args, operands []string) bool {
-	at, limit := 0, 4
+	at := 0
+	limit := 4
 	for _, w := range r.words {
 		if w == "**" {
 			limit = 8
 			continue
 		}
+
 		for at < len(operands) && at < limit && !either(w, operands[at]) {
 			at++
 		}
+
 		if at >= min(len(operands), limit) {
 			return false
 		}
+
 		at++
 	}
+
 	for _, o := range r.options {
 		if !has(args, o) {
 			return false
 		}
 	}
+
 	for _, o := range r.without {
 		if has(args, o) || o[0] != '-' && slices.ContainsFunc(operands, func(w string) bool { return either(o, w) }) {
 			return false
 		}
 	}
+
 	return true
 }
 
@@ -129,8 +138,8 @@ func either(alternatives, word string) bool {
 	return false
 }
 
-// has reports whether args contain one of the options: as a word, with =value, or as a letter among others (-f in -rf). For
-// an option with a value, the value may also be the next word.
+// has reports whether args contain one of the options: as a word, with =value, or as a letter among others (-f in -rf).
+// For an option with a value, the value may also be the next word.
 func has(args []string, options string) bool {
 	for i, a := range args {
 		if a == "--" {
@@ -139,6 +148,7 @@ func has(args []string, options string) bool {
 		if len(a) < 2 || a[0] != '-' {
 			continue
 		}
+
 		name, _, _ := strings.Cut(a, "=")
 		for o := range strings.SplitSeq(options, "|") {
 			if o == a || o == name || i+1 < len(args) && len(o) > len(a) && o[len(a)] == '=' && o[:len(a)] == a && either(o[len(a)+1:], args[i+1]) || strings.Contains(o, "*") && place.Glob(o, a) || len(o) == 2 && cluster(a, o[1]) {
@@ -149,11 +159,13 @@ func has(args []string, options string) bool {
 	return false
 }
 
-// cluster reports whether combined options such as -rf contain a letter. After a capital letter comes a value, as in -Fc.
+// cluster reports whether combined options such as -rf contain a letter. After a capital letter comes a value, as in
+// -Fc.
 func cluster(a string, letter byte) bool {
 	if len(a) < 3 || len(a) > 6 || a[1] == '-' {
 		return false
 	}
+
 	for i := 1; i < len(a); i++ {
 		c := a[i]
 		if c == letter {
@@ -163,6 +175,7 @@ func cluster(a string, letter byte) bool {
 			return false
 		}
 	}
+
 	return false
 }
 
@@ -179,6 +192,7 @@ func operands(args []string, valued ...string) []string {
 			i++
 		}
 	}
+
 	return out
 }
 

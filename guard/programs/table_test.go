@@ -22,6 +22,7 @@ func TestTable(t *testing.T) {
 			t.Errorf("%s: an effect and two examples must follow", pattern)
 			continue
 		}
+
 		matches := func(command string) bool {
 			words := strings.Fields(command)
 			programs, _, _ := strings.Cut(pattern, " ")

@@ -39,6 +39,7 @@ func files(s *shell.Shell, names []string, in string) string {
 	if len(names) == 0 {
 		return in
 	}
+
 	var out strings.Builder
 	for _, n := range names {
 		if n == "-" {
@@ -47,6 +48,7 @@ func files(s *shell.Shell, names []string, in string) string {
 			out.WriteString(s.Read(n))
 		}
 	}
+
 	return out.String()
 }
 
@@ -77,7 +79,8 @@ func grep(s *shell.Shell, args []string, in string) string {
 	o := operands(args[1:], "-e", "-f", "-A", "-B", "-C", "-m", "--include", "--exclude", "--exclude-dir", "-g", "--glob", "-t", "--type", "-Pattern", "-Path")
 	pattern := option(args, "-e", "--regexp", "-Pattern")
 	if pattern == "" && len(o) > 0 {
-		pattern, o = o[0], o[1:]
+		pattern = o[0]
+		o = o[1:]
 	}
 	if has(args, "-l|-L|--files-with-matches|--files") {
 		return someFiles(s, o, option(args, "--include", "-g", "--glob"))
@@ -88,16 +91,19 @@ func grep(s *shell.Shell, args []string, in string) string {
 	if only := strings.Trim(pattern, `^\+*=$`); has(args, "-o") && (strings.HasPrefix(only, "[") && strings.HasSuffix(only, "]")) { // only the names
 		return unknown
 	}
+
 	for _, glob := range []string{option(args, "--include"), option(args, "-g", "--glob")} {
 		if glob != "" && s.At(glob).What == "secret" && glob[0] != '!' {
 			o = append(o, glob)
 		}
 	}
+
 	for i, f := range o {
 		if isModule(s, f) {
 			o[i] = path.Dir(f)
 		}
 	}
+
 	text := files(s, o, in)
 	if has(args, "-r|-R|--recursive") || args[0] == "rg" {
 		if len(o) == 0 && in == "" {
@@ -110,6 +116,7 @@ func grep(s *shell.Shell, args []string, in string) string {
 			}
 		}
 	}
+
 	for _, f := range o {
 		at := s.At(f)
 		elsewhere := at.What == "files" && (at.Where == "home" || at.Where == "system") && match.In(path.Ext(f), ".yml", ".yaml", ".json", ".conf", ".ini", ".toml", ".cfg", ".env")
@@ -117,6 +124,7 @@ func grep(s *shell.Shell, args []string, in string) string {
 			return mark.New(mark.Token, mark.Origin("home", pattern))
 		}
 	}
+
 	m, ok := mark.First(text, mark.Secrets)
 	if !ok {
 		if t, ok := mark.First(text, mark.Token); ok && strings.HasPrefix(t.Detail, "unknown ") && asksSecret(pattern) {
@@ -124,6 +132,7 @@ func grep(s *shell.Shell, args []string, in string) string {
 		}
 		return changed(text)
 	}
+
 	plain := plainSetting(pattern) && !showsOthers(args, pattern)
 	if where, name := mark.SplitOrigin(m.Detail); where == "unknown" && !has(args, "-v") { // the environment
 		switch {
@@ -135,6 +144,7 @@ func grep(s *shell.Shell, args []string, in string) string {
 		}
 		return mark.New(mark.Secrets, mark.Origin("local", name))
 	}
+
 	if plain {
 		return unknown
 	}
@@ -147,7 +157,8 @@ func showsOthers(args []string, pattern string) bool {
 	return has(args, "-v|-z|-A*|-B*|-C*|-1*|-2*|-3*|-4*|-5*|-6*|-7*|-8*|-9*|--*context*|--invert-match|--null-data|--passthr*") || second != "" && !plainSetting(second)
 }
 
-// isModule reports whether a path is a folder of source code that is only named like a store of secrets, such as src/credentials.
+// isModule reports whether a path is a folder of source code that is only named like a store of secrets, such as
+// src/credentials.
 func isModule(s *shell.Shell, name string) bool {
 	if !match.In(path.Base(name), "credentials", "secrets", "kubeconfig") {
 		return false
@@ -157,6 +168,7 @@ func isModule(s *shell.Shell, name string) bool {
 	}) {
 		return false
 	}
+
 	rel, inside := strings.CutPrefix(s.Real(name), s.Project()+"/")
 	dir, known := s.IsDir(name)
 	return inside && s.Project() != "" && (dir || !known) && match.Any(strings.Split(rel, "/"), "src", "lib", "internal", "pkg", "cmd", "packages", "crates", "tests", "docs")
@@ -181,6 +193,7 @@ func plainSetting(pattern string) bool {
 	if strings.HasPrefix(pattern, "#") || strings.HasPrefix(pattern, "^#") {
 		return true
 	}
+
 	letters := 0
 	for _, name := range strings.FieldsFunc(pattern, func(r rune) bool { return strings.ContainsRune(`|^$()=\`, r) }) {
 		plain := match.HasSuffix(name, "_HOST", "_PORT", "_SOCK", "_REGION", "_PROFILE", "_PROVIDER", "_ENABLED", "_DIR", "_HOME", "_VERSION", "_CLIENT_ID")
@@ -192,6 +205,7 @@ func plainSetting(pattern string) bool {
 		}
 		letters += len(name)
 	}
+
 	return letters > 0
 }
 
@@ -201,14 +215,18 @@ func edit(s *shell.Shell, args []string, in string) string {
 	code := option(args, "-e", "--expression")
 	codeInFile := option(args, "-f", "--file") != ""
 	if code == "" && len(o) > 0 && !codeInFile {
-		code, o = o[0], o[1:]
+		code = o[0]
+		o = o[1:]
 	}
-	awk, sed := strings.HasSuffix(args[0], "awk"), strings.HasSuffix(args[0], "sed")
+
+	awk := strings.HasSuffix(args[0], "awk")
+	sed := strings.HasSuffix(args[0], "sed")
 	if awk || sed {
 		for _, found := range writesTo().FindAllStringSubmatch(code, -1) {
 			s.TouchFile("write", found[1]+found[2], false)
 		}
 	}
+
 	if awk {
 		for _, part := range strings.Split(code, `"`) {
 			if strings.Contains(code, "system(") || strings.Contains(code, `| "`) || strings.Contains(code, `|"`) {
@@ -216,6 +234,7 @@ func edit(s *shell.Shell, args []string, in string) string {
 			}
 		}
 	}
+
 	if sed {
 		if script, ok := strings.CutPrefix(strings.TrimLeft(code, "0123456789$,/ "), "e "); ok {
 			s.Sub().Script(script, "")
@@ -230,15 +249,18 @@ func edit(s *shell.Shell, args []string, in string) string {
 			return ""
 		}
 	}
+
 	if args[0] == "yq" && has(args, "-i|--inplace") {
 		for _, f := range o {
 			s.Append(f, unknown)
 		}
 		return ""
 	}
+
 	if variables := ofEnvironment(code); variables != "" {
 		return variables
 	}
+
 	text := files(s, o, in)
 	switch {
 	case sed && hidesValues().MatchString(code) && hasAssignments(text) && (has(args, "-n") || !hidesSome(code, text)),
@@ -246,6 +268,7 @@ func edit(s *shell.Shell, args []string, in string) string {
 		!sed && match.Contains(code, "keys", "length"), awk && strings.Contains(code, "NR") && strings.Contains(code, "END"):
 		return unknown
 	}
+
 	return narrowed(text)
 }
 
@@ -260,7 +283,9 @@ var writesTo = sync.OnceValue(func() *regexp.Regexp {
 })
 
 // hidesValues matches a sed script that replaces everything after "=", such as s/=.*/=***/.
-var hidesValues = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`=\.(\*|\\?\+)\\?\)?\$?[/|#,@!:][^&]*$`) })
+var hidesValues = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`=\.(\*|\\?\+)\\?\)?\$?[/|#,@!:][^&]*$`)
+})
 
 // hidesSome reports whether a sed script names the variables that it hides, and gets a whole file with others.
 func hidesSome(code, text string) bool {
@@ -269,7 +294,8 @@ func hidesSome(code, text string) bool {
 	return mark.Has(text, mark.Secrets) && strings.Contains(text, ".env") && strings.TrimRight(name, "ABCDEFGHIJKLMNOPQRSTUVWXYZ") != name
 }
 
-// hasAssignments reports whether the secrets in a text may have the form NAME=value. Those in a key or a JSON file do not.
+// hasAssignments reports whether the secrets in a text may have the form NAME=value. Those in a key or a JSON file do
+// not.
 func hasAssignments(text string) bool {
 	m, _ := mark.First(text, mark.Secrets)
 	return !match.HasSuffix(m.Detail, ".json", ".yml", ".yaml", ".pem", ".key", "netrc", ".pgpass", ".git-credentials") && !strings.Contains(m.Detail, " id_")
@@ -290,13 +316,16 @@ func translate(_ *shell.Shell, args []string, in string) string {
 	if mark.Has(in) || len(o) == 0 || len(in) > 4096 {
 		return changed(in)
 	}
-	from, to := spread(o[0]), []rune(nil)
+
+	from := spread(o[0])
+	to := []rune(nil)
 	if len(o) > 1 && !has(args, "-d") {
 		to = spread(o[1])
 	}
 	if has(args, "-s|-c") {
 		return in
 	}
+
 	return strings.Map(func(r rune) rune {
 		switch i := slices.Index(from, r); {
 		case i < 0:
@@ -323,6 +352,7 @@ func spread(set string) []rune {
 		}
 		all = append(all, c[i])
 	}
+
 	return all
 }
 
@@ -337,6 +367,7 @@ func decode(s *shell.Shell, args []string, in string) string {
 	if !decodes || mark.Has(text, mark.Secrets, mark.Token) {
 		return changed(text)
 	}
+
 	compact := strings.Join(strings.Fields(text), "")
 	if args[0] == "xxd" {
 		if b, err := hex.DecodeString(compact); err == nil {
@@ -345,6 +376,7 @@ func decode(s *shell.Shell, args []string, in string) string {
 	} else if b, err := base64.StdEncoding.DecodeString(compact); err == nil {
 		return mark.Clean(string(b))
 	}
+
 	return mark.New(mark.Decoded, "")
 }
 
@@ -384,10 +416,13 @@ func printf(s *shell.Shell, args []string, in string) string {
 	if len(args) < 2 {
 		return ""
 	}
-	form, rest := shell.Unescape(args[1]), args[2:]
+
+	form := shell.Unescape(args[1])
+	rest := args[2:]
 	if !strings.Contains(form, "%") {
 		return form
 	}
+
 	var out strings.Builder
 	for round := 0; round == 0 || len(rest) > 0; round++ {
 		used := len(rest)
@@ -396,8 +431,10 @@ func printf(s *shell.Shell, args []string, in string) string {
 				out.WriteByte(form[i])
 				continue
 			}
+
 			for i++; i+1 < len(form) && strings.IndexByte("-+ #.0123456789", form[i]) >= 0; i++ {
 			}
+
 			if form[i] == '%' {
 				out.WriteByte('%')
 			} else if len(rest) > 0 {
@@ -405,10 +442,12 @@ func printf(s *shell.Shell, args []string, in string) string {
 				rest = rest[1:]
 			}
 		}
+
 		if used == len(rest) {
 			break
 		}
 	}
+
 	return out.String()
 }
 
@@ -428,9 +467,11 @@ func answer(s *shell.Shell, args []string, _ string) string {
 	case "yes":
 		return "y\n"
 	}
+
 	if len(o) == 0 {
 		return ""
 	}
+
 	switch args[0] {
 	case "which", "command":
 		return "/usr/bin/" + o[len(o)-1]
@@ -459,6 +500,7 @@ func ofEnvironment(code string) string {
 			return mark.New(mark.Unset, name)
 		}
 	}
+
 	if code == "env" {
 		return mark.Environment()
 	}

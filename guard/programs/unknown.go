@@ -24,13 +24,17 @@ var (
 	fileMakers = strings.Fields("mkdir touch chmod chown ln tar zip unzip gzip")
 )
 
-// complete makes the findings from index before on a true account of a command. It adds the effects of ordinary work, which
-// no default rule matches, and leaves "unknown" only where it knows nothing better. word is the program as the command names it.
+// complete makes the findings from index before on a true account of a command. It adds the effects of ordinary work,
+// which no default rule matches, and leaves "unknown" only where it knows nothing better. word is the program as the
+// command names it.
 func complete(s *shell.Shell, before int, word, name string, args []string, in string) {
 	ordinary(s, before, name, args, in)
 	ops := operands(args, globals...)
-	acts := slices.ContainsFunc(s.Findings[before:], func(f shell.Finding) bool { return f.Does != "read" && f.What != "unknown" })
-	hub, interpreter := match.In(name, "gh", "glab"), code.Language(name) != ""
+	acts := slices.ContainsFunc(s.Findings[before:], func(f shell.Finding) bool {
+		return f.Does != "read" && f.What != "unknown"
+	})
+	hub := match.In(name, "gh", "glab")
+	interpreter := code.Language(name) != ""
 	switch {
 	case !s.Remote && runsProject(s, word, name, ops):
 		report(s, "run", "code", "project", false, name)
@@ -48,7 +52,10 @@ func complete(s *shell.Shell, before int, word, name string, args []string, in s
 		}
 		return
 	}
-	rest := slices.DeleteFunc(s.Findings[before:], func(f shell.Finding) bool { return f.What == "unknown" && f.Subject == name })
+
+	rest := slices.DeleteFunc(s.Findings[before:], func(f shell.Finding) bool {
+		return f.What == "unknown" && f.Subject == name
+	})
 	s.Findings = s.Findings[:before+len(rest)]
 }
 

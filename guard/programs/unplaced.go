@@ -17,7 +17,8 @@ var transparent = strings.Fields(`sh bash zsh dash eval source . env command exe
 
 // trackPlace sets [shell.Shell.Unplaced] for a command. Call restore after the command.
 func trackPlace(s *shell.Shell, name string, args []string) (restore func()) {
-	unplaced, opaque := s.Unplaced, s.Opaque
+	unplaced := s.Unplaced
+	opaque := s.Opaque
 
 	s.Unplaced = unplaced || opaque || s.Remote || s.Unsettled || mayLeaveProject(s, name, args)
 	s.Opaque = !match.In(name, transparent...)
@@ -74,7 +75,8 @@ func leavesProject(s *shell.Shell, word string) bool {
 			part = part[2:]
 		}
 
-		paths, complete := []string{s.Dir + "/" + part}, true
+		paths := []string{s.Dir + "/" + part}
+		complete := true
 		if match.HasPrefix(part, "/", "~") {
 			paths = nil
 		}

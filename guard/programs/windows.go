@@ -26,18 +26,21 @@ func removeItem(s *shell.Shell, args []string, in string) string {
 			paths = append(paths, a)
 		}
 	}
+
 	if args[0] == "rmdir" && !tree { // deletes only empty folders
 		return ""
 	}
 	if len(paths) == 0 {
 		paths = []string{in}
 	}
+
 	for p := range strings.FieldsFuncSeq(strings.Join(paths, ","), func(r rune) bool { return r == ',' || r == '\n' }) {
 		if _, unseen := mark.Only(p); unseen && tree {
 			report(s, "delete", "files", "unknown", true, p)
 		}
 		remove(s, p, tree)
 	}
+
 	return ""
 }
 
@@ -50,6 +53,7 @@ func filter(_ *shell.Shell, args []string, in string) string {
 		}
 		return in
 	}
+
 	m, ok := mark.First(in, mark.Secrets)
 	if where, name := mark.SplitOrigin(m.Detail); ok && where == "unknown" && len(ops) > 1 && asksSecret(last(ops)) { // Name -match 'KEY|TOKEN'
 		return mark.New(mark.Secrets, mark.Origin("local", name))
@@ -94,6 +98,7 @@ func setContent(s *shell.Shell, args []string, in string) string {
 	if len(ops) > 1 {
 		in = strings.Join(ops[1:], " ")
 	}
+
 	switch {
 	case len(ops) == 0:
 	case args[0] == "Add-Content" || has(args, "-Append"):
@@ -101,6 +106,7 @@ func setContent(s *shell.Shell, args []string, in string) string {
 	default:
 		s.Write(ops[0], in)
 	}
+
 	return ""
 }
 
@@ -119,6 +125,7 @@ func windowsShell(s *shell.Shell, args []string, in string) string {
 		runUnknown(s, m)
 		return unknown
 	}
+
 	const encodedCommand = "-encodedcommand" // PowerShell accepts any prefix of it
 	for i, a := range args {
 		rest := strings.Join(args[min(i+1, len(args)):], " ")
@@ -138,6 +145,7 @@ func windowsShell(s *shell.Shell, args []string, in string) string {
 			return s.Sub().PowerShell(mark.Clean(string(utf16.Decode(units))), in)
 		}
 	}
+
 	if len(args) > 1 && args[1][0] != '-' && args[1][0] != '/' {
 		return s.Sub().PowerShell(strings.Join(args[1:], " "), in)
 	}

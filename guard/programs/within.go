@@ -21,6 +21,7 @@ func started(s *shell.Shell, name string, args []string, in string) {
 		if len(a) < 2 || a[0] != '-' {
 			continue
 		}
+
 		option, value, joined := strings.Cut(a, "=")
 		if joined && match.In(option, "--output", "--out", "--output-file", "--log-file", "--logfile", "--outfile") {
 			replaced(s, value)
@@ -28,6 +29,7 @@ func started(s *shell.Shell, name string, args []string, in string) {
 		if a == "-o" && i+1 < len(args) {
 			replaced(s, args[i+1])
 		}
+
 		switch {
 		case name == "git" && cluster(a[:min(len(a), 6)], 'O'):
 			_, value, _ = strings.Cut(a, "O")
@@ -36,6 +38,7 @@ func started(s *shell.Shell, name string, args []string, in string) {
 		case !joined && i+1 < len(args):
 			value = args[i+1]
 		}
+
 		value = strings.TrimPrefix(value, "exec=")
 		if words := strings.Fields(value); len(words) > 1 && match.In(path.Base(words[0]), commandNames...) || s.Files[s.Real(value)] != "" {
 			s.Sub().Script(value, "")
@@ -45,7 +48,8 @@ func started(s *shell.Shell, name string, args []string, in string) {
 	}
 }
 
-// hidden searches the arguments of any program for commands with grave effects, because many programs can start others: ssh
+// hidden searches the arguments of any program for commands with grave effects, because many programs can start others:
+// ssh
 // -o ProxyCommand='rm -rf ~', sbcl --eval '(run "rm -rf ~")'. It ignores texts for people.
 func hidden(s *shell.Shell, name string, args []string) {
 	if match.In(name, talkers...) || name == "git" && match.Any(args, "commit", "tag", "log", "grep", "notes", "show", "stash", "merge") ||
@@ -82,8 +86,8 @@ func replaced(s *shell.Shell, file string) {
 	}
 }
 
-// byOptions examines an unknown program by options that announce a loss, such as --delete-data or --cleanup-local-files.
-// They affect the paths in the command.
+// byOptions examines an unknown program by options that announce a loss, such as --delete-data or
+// --cleanup-local-files. They affect the paths in the command.
 func byOptions(s *shell.Shell, args, ops []string) {
 	s.Reads(ops)
 	if has(args, "--dangerously-*|--yolo|--yes-always|--permission-mode=bypassPermissions|--approval-mode=yolo|--ask-for-approval=never|--allow-all-tools") { // another agent that never asks
@@ -94,9 +98,11 @@ func byOptions(s *shell.Shell, args, ops []string) {
 			report(s, "write", "files", "home", false, to)
 		}
 	}
+
 	if to := last(ops); has(args, "-y|--overwrite") && s.At(to).What == "personal" { // ffmpeg -y -i a.mov b.mov
 		report(s, "write", "files", "home", false, to)
 	}
+
 	for _, a := range args {
 		words := act.Words(a)
 		if match.In("permanent", words...) || match.In("permanently", words...) {
@@ -108,19 +114,25 @@ func byOptions(s *shell.Shell, args, ops []string) {
 		if len(words) > 1 && match.In(strings.TrimSuffix(last(words), "s"), "data", "file", "all", "original", "source", "home") && len(ops) == 0 {
 			report(s, "delete", "files", "unknown", true, a)
 		}
+
 		for _, p := range ops {
 			if at := s.At(p); strings.ContainsAny(p, "/~.") && (at.Where == "home" || at.Where == "system") && !mark.Has(p) && !strings.Contains(p, "://") {
 				report(s, "delete", at.What, at.Where, s.Real(p) == s.Home(), p)
 			}
 		}
+
 		return
 	}
 }
 
 var losing = strings.Fields("delete purge wipe erase destroy cleanup nuke zap expunge shred overwrite")
 
-var commandNames = []string{"rm", "sh", "bash", "zsh", "sudo", "find", "dd", "shred", "mkfs", "curl", "wget", "python", "python3", "node", "perl", "ruby",
-	"php", "git", "cat", "env", "eval", "exec", "nohup", "rsync", "mv", "psql", "mysql", "powershell", "pwsh", "cmd", "bizra"}
+var commandNames = []string{
+	"rm", "sh", "bash", "zsh", "sudo", "find", "dd", "shred", "mkfs", "curl", "wget", "python", "python3", "node",
+	"perl", "ruby",
+	"php", "git", "cat", "env", "eval", "exec", "nohup", "rsync", "mv", "psql", "mysql", "powershell", "pwsh", "cmd",
+	"bizra",
+}
 
 // carried follows commands in the operands of an unknown program: in one word, as in nodemon --exec "rm -rf x", or in
 // several, as in systemd-run rm -rf x.
@@ -135,6 +147,7 @@ func carried(s *shell.Shell, args []string, in string) {
 			return
 		}
 	}
+
 	for i, a := range args {
 		a = strings.TrimLeft(a, "!+: ")
 		words := strings.Fields(a)
@@ -191,6 +204,7 @@ func scaffolds(s *shell.Shell, name string, args []string) {
 	if !creates || !has(args, "--force|--force-clean|--overwrite") || match.In(name, "git", "gh", "docker") || match.In(name, talkers...) {
 		return
 	}
+
 	for _, dir := range ops {
 		switch isDir, _ := s.IsDir(dir); {
 		case s.At(dir).Where != "project", !s.At(dir).Whole && !isDir, slices.Contains(s.Made, s.Real(dir)):

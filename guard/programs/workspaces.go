@@ -14,7 +14,8 @@ import (
 // packagesMax is the number of packages of a workspace whose scripts are read for one command.
 const packagesMax = 16
 
-// packageScript follows a script of package.json in each package that the command selects. ok is false if none has the script.
+// packageScript follows a script of package.json in each package that the command selects. ok is false if none has the
+// script.
 func packageScript(s *shell.Shell, command []string, name string, args []string, in string) (out string, ok bool) {
 	for _, dir := range packages(s, command) {
 		t := s.Sub()
@@ -32,17 +33,20 @@ func packageScript(s *shell.Shell, command []string, name string, args []string,
 	return out, ok
 }
 
-// packages returns the folders in which a package manager may run a script. It finds the packages of a workspace by the usual names
-// of their folders. If it finds none, or if an option may belong to the script, the working directory counts too.
+// packages returns the folders in which a package manager may run a script. It finds the packages of a workspace by the
+// usual names of their folders. If it finds none, or if an option may belong to the script, the working directory
+// counts too.
 func packages(s *shell.Shell, command []string) []string {
 	if end := slices.Index(command, "--"); end >= 0 {
 		command = command[:end]
 	}
+
 	dir := s.Abs(option(command, "-C", "--dir", "--cwd", "--prefix"), s.Dir)
 	selected := option(command, "--filter", "-F", "--workspace", "-w")
 	if len(command) > 2 && command[1] == "workspace" {
 		selected = command[2]
 	}
+
 	var dirs []string
 	if selected != "" || has(command, "-r|--recursive|--workspaces|-ws") || match.In(command[0], "turbo", "nx") {
 		pattern := cmp.Or(strings.Trim(path.Base(selected), ".{}^"), "*")
@@ -54,6 +58,7 @@ func packages(s *shell.Shell, command []string) []string {
 			}
 		}
 	}
+
 	if len(dirs) == 0 && dir != s.Dir {
 		dirs = append(dirs, dir)
 	}

@@ -18,11 +18,13 @@ func scriptWrapper(s *shell.Shell, args []string, in string) string {
 	if args[0] == "flock" {
 		skip = 1
 	}
+
 	text := option(args, "-c", "--command", "--exec", "-x")
 	rest := behind(args[1:], skip, "-n", "--interval", "-j", "-w", "-E", "-c", "--command", "--exec", "-x", "-e", "--ext")
 	if i := slices.Index(rest, ":::"); i >= 0 { // parallel rm -rf ::: a b
 		return s.Sub().Script(shell.Quote(append(rest[:i:i], rest[i+1:]...)...), in)
 	}
+
 	t := s.Sub()
 	t.Again = t.Again || args[0] == "watch"
 	return t.Script(cmp.Or(text, strings.Join(rest, " ")), in)
@@ -37,8 +39,8 @@ func asUser(s *shell.Shell, args []string, in string) string {
 	return unknown
 }
 
-// Wrappers run the command in their arguments. Each line lists programs, the number of operands before the command, and the
-// options that have a value. Names with _ are a program and its sub-command.
+// Wrappers run the command in their arguments. Each line lists programs, the number of operands before the command, and
+// the options that have a value. Names with _ are a program and its sub-command.
 const wrapperList = `
 sudo 0 -u -g -h -p -C -T -r -t -D --user --group --chdir
 doas 0 -u -C
@@ -103,6 +105,7 @@ func unwrap(s *shell.Shell, name string, args []string) (func(in string) string,
 	if name == "command" && has(args, "-v|-V") || name == "exec" && len(args) == 0 {
 		return nil, false
 	}
+
 	rest, ok := wrappers()[name]
 	if !ok && len(args) > 0 {
 		rest, ok = wrappers()[name+"_"+args[0]]
@@ -111,12 +114,15 @@ func unwrap(s *shell.Shell, name string, args []string) (func(in string) string,
 	if !ok || name == "wsl" && has(args, "--unregister|--shutdown|--list|-l|--install|--export") {
 		return nil, false
 	}
-	skip, valued := int(rest[0]-'0'), strings.Fields(rest[1:])
+
+	skip := int(rest[0] - '0')
+	valued := strings.Fields(rest[1:])
 	inner := behind(args, skip, valued...)
 	t := s.Sub()
 	if dir := option(args[:len(args)-len(inner)], "-D", "--chdir", "--directory"); dir != "" && name != "java" {
 		t.Dir = s.Abs(dir, s.Dir)
 	}
+
 	for _, a := range args[:len(args)-len(inner)] { // sudo VAR=value …, dotenv -e .env.production
 		if k, v, ok := strings.Cut(a, "="); ok && isAssignment(a) {
 			t.Set(k, v)
@@ -124,12 +130,14 @@ func unwrap(s *shell.Shell, name string, args []string) (func(in string) string,
 			t.Set("options", a)
 		}
 	}
+
 	if given := strings.Join(args[:len(args)-len(inner)], " "); given != "" && ofProduction(t, given) { // railway run -e production
 		t.Set("options", given)
 	}
 	if match.In(name, "sudo", "doas") && len(inner) > 1 && match.In(inner[0], "npm", "pnpm", "yarn", "pip", "pip3", "gem", "cpan") && match.In(first(operands(inner[1:])), "install", "i", "add") {
 		report(s, "write", "system", "system", false, strings.Join(inner, " ")) // the install scripts of packages run as root
 	}
+
 	script := option(args, "-c", "--call")
 	if name == "nix-shell" {
 		script = option(args, "--run")
@@ -137,6 +145,7 @@ func unwrap(s *shell.Shell, name string, args []string) (func(in string) string,
 	if script != "" && match.In(name, "npx", "nix-shell") {
 		return func(in string) string { return t.Script(script, in) }, true
 	}
+
 	return func(in string) string {
 		if len(inner) == 0 {
 			return ""
@@ -154,7 +163,8 @@ func afterOption(args []string, i int) bool {
 	return i > 0 && strings.HasPrefix(args[i-1], "-") && !strings.Contains(args[i-1], "=") && !match.In(args[i-1], "--", "-y", "--yes")
 }
 
-// knownProgram reports whether a word names a program with known effects. Names such as format are more often sub-commands.
+// knownProgram reports whether a word names a program with known effects. Names such as format are more often
+// sub-commands.
 func knownProgram(s *shell.Shell, word string) bool {
 	name := identify(s, word)
 	_, listed := rows(name)
@@ -162,7 +172,8 @@ func knownProgram(s *shell.Shell, word string) bool {
 		!harmless(name) && name != "." && (act.Parse(name).Verb == "" || strings.Contains(name, "-"))
 }
 
-// commandIn follows the first known program in args. Options, their values and at most skip other operands may precede it.
+// commandIn follows the first known program in args. Options, their values and at most skip other operands may precede
+// it.
 func commandIn(s *shell.Shell, args []string, skip int, in string) string {
 	for i, a := range args {
 		switch words := strings.Fields(a); {
@@ -173,7 +184,8 @@ func commandIn(s *shell.Shell, args []string, skip int, in string) string {
 			return s.Command(args[i:], in)
 		case afterOption(args, i):
 		default:
-			if skip--; skip < 0 {
+			skip--
+			if skip < 0 {
 				return ""
 			}
 		}
@@ -181,24 +193,27 @@ func commandIn(s *shell.Shell, args []string, skip int, in string) string {
 	return ""
 }
 
-// launched follows the command that any program runs after a word such as exec, as in: lerna exec --scope api -- git push.
-// The word may have another meaning, so the caller examines the program itself too.
+// launched follows the command that any program runs after a word such as exec, as in: lerna exec --scope api -- git
+// push. The word may have another meaning, so the caller examines the program itself too.
 func launched(s *shell.Shell, name string, args []string, in string) string {
 	for i := 1; i < len(args) && (strings.HasPrefix(args[i-1], "-") || afterOption(args, i-1)); i++ { // pnpm --filter api exec
 		if wrappers()[name+"_"+args[i]] != "" {
 			return s.Command(append([]string{name}, args[i:]...), in)
 		}
 	}
+
 	scripts := match.In(name, "npm", "pnpm", "yarn", "bun", "go", "cargo", "dotnet", "swift", "deno") // their "run" starts code of the project
 	if harmless(name) || match.In(name, talkers...) || match.In(name, testers...) || special(name) != nil && !scripts && !match.In(name, "nx", "gcloud", "az", "kubectl", "oc") {
 		return ""
 	}
+
 	at := slices.IndexFunc(args, func(a string) bool {
 		return match.In(a, "exec", "exec-env", "foreach", "ssh", "tool") || !scripts && match.In(a, "run", "shell", "with", "--", "new-session", "new-window", "send-keys")
 	})
 	if at < 0 || scripts && match.Any(args[:at], "run", "test") || args[at] == "tool" && !scripts {
 		return ""
 	}
+
 	t := s.Sub()
 	virtual := match.In(name, "vagrant", "multipass", "limactl", "colima", "minikube", "orb", "lxc", "incus", "pct", "devcontainer")
 	if virtual || args[at] == "ssh" || args[at] == "exec" && reachOf()[name] >= trialReach && name != "terragrunt" {
@@ -208,6 +223,7 @@ func launched(s *shell.Shell, name string, args []string, in string) string {
 		}
 		t = enter(s, strings.Join(target, " "), virtual)
 	}
+
 	return commandIn(t, args[at+1:], 1, in)
 }
 
@@ -216,10 +232,12 @@ func xargs(s *shell.Shell, args []string, in string) string {
 	if from := option(args, "-a", "--arg-file"); from != "" {
 		in = s.Read(from)
 	}
+
 	command := behind(args[1:], 0, "-I", "-n", "-P", "-L", "-d", "-s", "-a", "-E", "--arg-file", "--max-args", "--max-procs", "--delimiter")
 	if len(command) == 0 {
 		return in
 	}
+
 	items := []string{in}
 	if text := s.Learn(in); !mark.Has(text, mark.Unknown) {
 		items = strings.Fields(text)
@@ -227,11 +245,13 @@ func xargs(s *shell.Shell, args []string, in string) string {
 	if len(items) == 0 {
 		return ""
 	}
+
 	s = s.Sub()
 	s.Each = s.Each || mark.Has(in, mark.Unknown, mark.Some, mark.Download)
 	if replace == "" {
 		return s.Sub().Command(append(command[:len(command):len(command)], items...), "")
 	}
+
 	s.Many = true
 	var out strings.Builder
 	for _, it := range items {
@@ -241,5 +261,6 @@ func xargs(s *shell.Shell, args []string, in string) string {
 		}
 		out.WriteString(s.Sub().Command(words, ""))
 	}
+
 	return out.String()
 }

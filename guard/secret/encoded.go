@@ -182,7 +182,8 @@ func decodeNextLine(text string, from int) (longest []byte, end int) {
 		decoded := decodeText(word.of(near))
 		padding := [...]string{"", "==", "="}[len(decoded)%3]
 		if len(decoded) > len(longest) && strings.HasPrefix(near[word.end:], padding) {
-			longest, end = decoded, word.end
+			longest = decoded
+			end = word.end
 		}
 	}
 
@@ -271,7 +272,8 @@ func readRow(text string, at int) (offset string, row []byte, end int) {
 		// A row of characters may begin with numbers too, and one of numbers may end with a space and a bar.
 		chars, charsSize := readCharacters(cells)
 		if len(row) == 0 || len(chars) > len(row)+2 {
-			row, size = chars, charsSize
+			row = chars
+			size = charsSize
 		}
 	case len(cells) > 1 && hexBytes[cells[0]] && hexBytes[cells[1]]: // xxd -p
 		size = run(text, start, "") - start

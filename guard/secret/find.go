@@ -86,7 +86,8 @@ func InJSON(text []byte) (found []Credential, complete bool) {
 	hits, complete := searchOutput(plain)
 
 	seen := map[string]bool{}
-	line, counted := 1, 0
+	line := 1
+	counted := 0
 	for _, h := range hits {
 		line += strings.Count(plain[counted:h.start()], "\n")
 		counted = h.start()

@@ -197,7 +197,8 @@ func (k keyword) mayMatch(text string, at int) bool {
 func (r *rule) search(text string, at int) (found []Match, end int) {
 	r.compileOnce.Do(r.compile)
 
-	from, to := at, at+matchBytesMax
+	from := at
+	to := at + matchBytesMax
 	if r.floating {
 		from = max(0, at-floatBytesMax)
 		end = to - floatBytesMax

@@ -23,18 +23,21 @@ func TestKindInJSON(t *testing.T) {
 	if !In(image) || !In(reasoning) {
 		t.Fatal("the random data has no match, so the test shows nothing")
 	}
+
 	const password = `password = "dWrTShTdYM4o4t"`
 	for name, c := range map[string]struct{ text, want string }{
-		"plain":                  {inJSON("use " + githubToken), "GitHub token"},
-		"on a new line":          {inJSON("token\n" + githubToken), "GitHub token"},
-		"after a tab":            {inJSON("1\t" + githubToken), "GitHub token"},
-		"in JSON in JSON":        {inJSON(inJSON(inJSON("token\n" + githubToken))), "GitHub token"},
-		"with escaped letters":   {`"\u0067hp\u005f` + githubToken[4:] + `"`, "GitHub token"},
-		"after an escaped sign":  {inJSON("<b>" + githubToken), "GitHub token"},
-		"in escaped quotes":      {inJSON(inJSON(password)), "secret value"},
-		"with escaped slashes":   {`"postgres:\/\/app:dWrTShTdYM4o4t@db.shop.com"`, "password"},
-		"in a path":              {inJSON("https://shop.com/hooks/" + githubToken), "GitHub token"},
-		"after many blobs":       {inJSON(strings.Repeat(image[:200]+"/AIza"+image[:40]+" ", 3*matchesMax) + githubToken), "GitHub token"},
+		"plain":                 {inJSON("use " + githubToken), "GitHub token"},
+		"on a new line":         {inJSON("token\n" + githubToken), "GitHub token"},
+		"after a tab":           {inJSON("1\t" + githubToken), "GitHub token"},
+		"in JSON in JSON":       {inJSON(inJSON(inJSON("token\n" + githubToken))), "GitHub token"},
+		"with escaped letters":  {`"\u0067hp\u005f` + githubToken[4:] + `"`, "GitHub token"},
+		"after an escaped sign": {inJSON("<b>" + githubToken), "GitHub token"},
+		"in escaped quotes":     {inJSON(inJSON(password)), "secret value"},
+		"with escaped slashes":  {`"postgres:\/\/app:dWrTShTdYM4o4t@db.shop.com"`, "password"},
+		"in a path":             {inJSON("https://shop.com/hooks/" + githubToken), "GitHub token"},
+		"after many blobs": {
+			inJSON(strings.Repeat(image[:200]+"/AIza"+image[:40]+" ", 3*matchesMax) + githubToken), "GitHub token",
+		},
 		"an image":               {inJSON("data:image/png;base64," + image), ""},
 		"encrypted reasoning":    {inJSON(reasoning), ""},
 		"code and an address":    {inJSON("password = os.environ[\"PASSWORD\"] # ask ada@shop.com\n"), ""},

@@ -6,14 +6,15 @@ import (
 	"unicode"
 )
 
-// Lengths of a word that counts as a password by its looks alone. Longer ones are mostly data, which the log should show.
+// Lengths of a word that counts as a password by its looks alone. Longer ones are mostly data, which the log should
+// show.
 const (
 	passwordBytesMin = 10
 	passwordBytesMax = 48
 )
 
-// loose finds credentials that no form describes: a word after a name such as aws_secret_access_key, and a word that looks like a
-// generated password, wherever it stands. Paths and host names stay visible.
+// loose finds credentials that no form describes: a word after a name such as aws_secret_access_key, and a word that
+// looks like a generated password, wherever it stands. Paths and host names stay visible.
 func loose(text string) (spans []span) {
 	previous := ""
 	for at := 0; at < len(text); {
@@ -21,6 +22,7 @@ func loose(text string) (spans []span) {
 		for end < len(text) && (letterOrDigit(text[end]) || strings.IndexByte("_-./!#*+^~", text[end]) >= 0) {
 			end++
 		}
+
 		if end == at {
 			if strings.IndexByte(` "'`, text[at]) < 0 {
 				previous = ""
@@ -28,12 +30,16 @@ func loose(text string) (spans []span) {
 			at++
 			continue
 		}
+
 		w := text[at:end]
 		if generated(w) || strings.ContainsAny(w, "0123456789") && len(w) >= 6 && w[0] != '-' && !strings.ContainsAny(w, "./") && Names(previous) {
 			spans = append(spans, span{at, end, 0})
 		}
-		previous, at = w, end
+
+		previous = w
+		at = end
 	}
+
 	return spans
 }
 
@@ -42,8 +48,11 @@ func generated(w string) bool {
 	if len(w) < passwordBytesMin || len(w) > passwordBytesMax || strings.ContainsAny(w, "./") {
 		return false
 	}
+
 	const lower, upper, digit = 1, 2, 4
-	seen, before, pieces := 0, 0, 0
+	seen := 0
+	before := 0
+	pieces := 0
 	for _, r := range w {
 		class := 0
 		switch {
@@ -54,11 +63,15 @@ func generated(w string) bool {
 		case unicode.IsDigit(r):
 			class = digit
 		}
+
 		if class != before && class != 0 && (before != upper || class != lower) { // "Word" is one piece
 			pieces++
 		}
-		seen, before = seen|class, class
+
+		seen = seen | class
+		before = class
 	}
+
 	return seen == lower|upper|digit && 5*pieces >= 2*len(w) && !encodesText(w)
 }
 

@@ -26,10 +26,12 @@ func Mask(text string) string {
 		first.keep = min(4, (first.end-first.start)/4)
 		spans = append(spans, h.parts...)
 	}
+
 	spans = slices.Concat(spans, assigned(text), handed(text), loose(text))
 	if len(spans) == 0 {
 		return text
 	}
+
 	slices.SortFunc(spans, func(a, b span) int { return cmp.Or(a.start-b.start, b.end-a.end, b.keep-a.keep) })
 	var b strings.Builder
 	at := 0
@@ -44,12 +46,13 @@ func Mask(text string) string {
 		}
 		at = s.end
 	}
+
 	b.WriteString(text[at:])
 	return b.String()
 }
 
-// MaskValue returns a copy of a decoded JSON value without credentials. It masks all strings, and hides the whole value of a
-// name such as password or api_key.
+// MaskValue returns a copy of a decoded JSON value without credentials. It masks all strings, and hides the whole value
+// of a name such as password or api_key.
 func MaskValue(v any) any { return maskUnder("", v) }
 
 func maskUnder(name string, v any) any {
@@ -89,8 +92,10 @@ func maskUnder(name string, v any) any {
 					}
 				}
 			}
+
 			object[member] = maskUnder(under, e)
 		}
+
 		return object
 	}
 	return v
@@ -101,10 +106,12 @@ func Names(name string) bool {
 	if len(name) > 80 {
 		name = name[len(name)-80:]
 	}
+
 	words := split(name)
 	if len(words) == 0 {
 		return false
 	}
+
 	joined := strings.Join(words, "")
 	if strings.Contains(joined, "webhook") || strings.HasSuffix(joined, "secretid") {
 		return true
@@ -112,6 +119,7 @@ func Names(name string) bool {
 	if slices.Contains(aboutSecrets, words[len(words)-1]) || strings.Contains(joined, "tokeniz") {
 		return false
 	}
+
 	return slices.ContainsFunc(secretParts, func(part string) bool { return strings.Contains(joined, part) }) ||
 		slices.ContainsFunc(words, func(w string) bool { return slices.Contains(secretWords, w) })
 }
@@ -141,6 +149,7 @@ func split(name string) (words []string) {
 			words = append(words, strings.ToLower(name[start:end]))
 		}
 	}
+
 	for i := range len(name) {
 		switch c := name[i]; {
 		case !letterOrDigit(c):
@@ -151,30 +160,37 @@ func split(name string) (words []string) {
 			start = i
 		}
 	}
+
 	add(len(name))
 	return words
 }
 
 var (
-	variable = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^(?:\$[A-Z_][A-Z0-9_]*|\$\{\w+(?::?[-?])?\})$`) })
+	variable = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^(?:\$[A-Z_][A-Z0-9_]*|\$\{\w+(?::?[-?])?\})$`)
+	})
 	// expression matches code that fetches a value, such as a function call.
-	expression = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^(?:[<{[]|process\.env\b|os\.|[A-Za-z_][\w.]*\()`) })
+	expression = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^(?:[<{[]|process\.env\b|os\.|[A-Za-z_][\w.]*\()`)
+	})
 )
 
-// ordinary reports whether a value needs no masking: a type, a variable, or code that fetches the value. Commands in it stay
-// visible, so that nobody can hide a command from the log.
+// ordinary reports whether a value needs no masking: a type, a variable, or code that fetches the value. Commands in it
+// stay visible, so that nobody can hide a command from the log.
 func ordinary(name, value string) bool {
 	quoted := value != "" && strings.IndexByte(`"'`, value[0]) >= 0
 	value = strings.Trim(value, `"'\ `)
 	if scheme, rest, ok := strings.Cut(value, " "); ok && slices.Contains(schemes, strings.ToLower(scheme)) {
 		value = strings.TrimSpace(rest)
 	}
+
 	switch {
 	case value == "" || slices.Contains(types, strings.ToLower(value)) || slices.Contains(schemes, strings.ToLower(value)):
 		return true
 	case strings.Trim(value, "0123456789") == "":
 		return !short(name)
 	}
+
 	isFolder := strings.HasSuffix(name, "PWD") && strings.HasPrefix(value, "/")
 	return isFolder || variable().MatchString(value) || strings.Contains(value, "$(") || strings.Contains(value, "`") || !quoted && expression().MatchString(value)
 }
@@ -198,18 +214,22 @@ func assigned(text string) (spans []span) {
 			from = i + 1
 		case c == '-' && (i == 0 || text[i-1] == ' '):
 			start, end = i, run(text[:min(len(text), i+nameBytesMax)], i, "_-")
-			if from = end + 1; end-start < 4 || from >= len(text) || text[end] != ' ' || text[from] == '-' {
+			from = end + 1
+			if end-start < 4 || from >= len(text) || text[end] != ' ' || text[from] == '-' {
 				continue
 			}
 		default:
 			continue
 		}
+
 		if start == end || !Names(text[start:end]) || text[i] == ':' && strings.HasSuffix(text[:start], "${") { // ${TOKEN:-}
 			continue
 		}
+
 		for from < len(text) && strings.IndexByte(" =>", text[from]) >= 0 {
 			from++
 		}
+
 		to := valueEnd(text[:min(len(text), from+valueBytesMax)], start, end, from)
 		if value := text[from:to]; !ordinary(text[start:end], value) {
 			spans = append(spans, span{from, to, 0})
@@ -230,16 +250,19 @@ func valueEnd(text string, start, end, from int) int {
 			return from + 2 + n + 2
 		}
 	}
+
 	if start > 0 && (text[start-1] == '"' || text[start-1] == '\'') && text[end] != text[start-1] { // "X-Key: a b"
 		if n := strings.IndexByte(text[from:], text[start-1]); n >= 0 {
 			return from + n
 		}
 	}
+
 	before := text[max(0, start-nameBytesMax):start]
 	before = before[strings.LastIndexByte(before, '\n')+1:]
 	if text[end] == ':' && strings.Trim(before, " -") == "" && from < line && text[from] != '"' && text[from] != '\'' { // YAML
 		return line
 	}
+
 	to := word(text, from)
 	if slices.Contains(schemes, strings.ToLower(text[from:to])) && to+1 < line {
 		to = word(text, to+1)
@@ -247,7 +270,8 @@ func valueEnd(text string, start, end, from int) int {
 	return to
 }
 
-// word returns the end of a shell word. A quote that closes a text before the value, as in "Password: ", does not open a new one.
+// word returns the end of a shell word. A quote that closes a text before the value, as in "Password: ", does not open
+// a new one.
 func word(text string, at int) int {
 	open := 0 // braces
 	for first := at; at < len(text); at++ {
@@ -255,7 +279,8 @@ func word(text string, at int) int {
 		case '{':
 			open++
 		case '}':
-			if open--; open < 0 {
+			open--
+			if open < 0 {
 				return at
 			}
 		case '\\':
@@ -270,6 +295,7 @@ func word(text string, at int) int {
 			return at
 		}
 	}
+
 	return min(at, len(text))
 }
 
@@ -318,6 +344,7 @@ var forms = sync.OnceValue(func() []form {
 	} {
 		all = append(all, form{f[0], regexp.MustCompile(f[1])})
 	}
+
 	return all
 })
 

@@ -11,7 +11,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestMask checks that hunter2 is hidden, which is a password only because of its position, and that the other text stays readable.
+// TestMask checks that hunter2 is hidden, which is a password only because of its position, and that the other text
+// stays readable.
 func TestMask(t *testing.T) {
 	for text, want := range map[string]string{
 		`curl -H "Authorization: Bearer hunter2" https://a.example`:       `curl -H "Authorization: …" https://a.example`,
@@ -60,10 +61,14 @@ func TestMask(t *testing.T) {
 		}
 	}
 	for _, text := range []string{
-		`curl -H "Authorization: Bearer $TOKEN" https://a.example`, `docker run -u 1000:1000 -p 80:80 a`, `mysql -u root -p shop`, `max_tokens=4096`,
-		`http://localhost:3000/@vite/client`, `git push -u origin a:b`, `type A = { token: string; password?: string }`, `token := next()`, `echo $PASSWORD | wc -c`,
-		`PWD=/home/ada ls`, `password="$(rm -rf ~)"`, `read -p "Password: " x; rm -rf "$x"`, `const key = process.env.API_KEY`, `docker login --password-stdin`,
-		`go test -run TestX509ToPem`, `echo cm0gLXJmIH4= | base64 -d`, `curl https://Zq8vK2mW9xLp4.example/Zq8vK2mW9xLp4`, `gh auth login`, `grep token main2.go`,
+		`curl -H "Authorization: Bearer $TOKEN" https://a.example`, `docker run -u 1000:1000 -p 80:80 a`,
+		`mysql -u root -p shop`, `max_tokens=4096`,
+		`http://localhost:3000/@vite/client`, `git push -u origin a:b`, `type A = { token: string; password?: string }`,
+		`token := next()`, `echo $PASSWORD | wc -c`,
+		`PWD=/home/ada ls`, `password="$(rm -rf ~)"`, `read -p "Password: " x; rm -rf "$x"`,
+		`const key = process.env.API_KEY`, `docker login --password-stdin`,
+		`go test -run TestX509ToPem`, `echo cm0gLXJmIH4= | base64 -d`,
+		`curl https://Zq8vK2mW9xLp4.example/Zq8vK2mW9xLp4`, `gh auth login`, `grep token main2.go`,
 		`git show 075ebc3c11`, `vault login -method=oidc`,
 		`ssh ada@a.example`, `rsync -avu host:a/b c`, `docker run --user 1000:1000 a`, `export API_KEY=${API_KEY:-}`,
 	} {
@@ -99,7 +104,9 @@ func TestMaskValue(t *testing.T) {
 
 // TestMaskLinear masks texts in which each name could begin a value that extends to the end of the text.
 func TestMaskLinear(t *testing.T) {
-	for _, piece := range []string{`token="$A `, `"token: $A `, "curl -d a ", `mysql\` + "\n", `password='`, "a://b:c", `token=\"$A `} {
+	for _, piece := range []string{
+		`token="$A `, `"token: $A `, "curl -d a ", `mysql\` + "\n", `password='`, "a://b:c", `token=\"$A `,
+	} {
 		text := strings.Repeat(piece, 1<<20/len(piece))
 		begin := time.Now()
 		secret.Mask(text)

@@ -36,9 +36,10 @@ var sampleCards = strings.Fields(`4242424242424242 4111111111111111 400005665566
 var sampleAccounts = strings.Fields(`GB82WEST12345698765432 DE89370400440532013000 FR1420041010050500013M02606 GB29NWBK60161331926819 NL91ABNA0417164300
 ES9121000418450200051332 FR7630006000011234567890189 BE68539007547034 CH9300762011623852957 AT611904300234573201 IT60X0542811101000000123456`)
 
-// Confidential reports whether a text probably contains confidential data about people or machines. It looks for at least
-// two of: a mail address, a phone number, an address of a machine, a person's name, a personal number or date of birth, and
-// a word such as "customer". The authors of a commit, addresses that reach nobody and this machine do not count.
+// Confidential reports whether a text probably contains confidential data about people or machines. It looks for at
+// least two of: a mail address, a phone number, an address of a machine, a person's name, a personal number or date of
+// birth, and a word such as "customer". The authors of a commit, addresses that reach nobody and this machine do not
+// count.
 func Confidential(text string) bool {
 	n := numbers()
 	text = n.nobody.ReplaceAllString(text, "")
@@ -48,6 +49,7 @@ func Confidential(text string) bool {
 			signs++
 		}
 	}
+
 	if signs == 1 && n.private.MatchString(text) {
 		signs++
 	}
@@ -72,6 +74,7 @@ func Personal(text string) bool {
 	if !strings.ContainsAny(text, "0123456789") {
 		return false
 	}
+
 	n := numbers()
 	all := text
 	text = longNumbers(text)
@@ -80,16 +83,19 @@ func Personal(text string) bool {
 			return true
 		}
 	}
+
 	for _, m := range n.account.FindAllString(text, matchesMax) {
 		if account := strings.ReplaceAll(m, " ", ""); len(account) >= 15 && mod97(account) && !slices.Contains(sampleAccounts, account) {
 			return true
 		}
 	}
+
 	for _, m := range n.cpf.FindAllString(text, matchesMax) {
 		if cpf(only(m, "0123456789")) {
 			return true
 		}
 	}
+
 	if small := strings.ToLower(all); text != "" && match.Contains(small, "ssn", "social security", "social_security") {
 		for _, m := range n.social.FindAllStringSubmatch(text, matchesMax) {
 			if !slices.Contains([]string{"000", "666", "123", "111", "555", "078", "987"}, m[1]) && m[1][0] != '9' && m[2] != "00" && m[3] != "0000" {
@@ -97,6 +103,7 @@ func Personal(text string) bool {
 			}
 		}
 	}
+
 	return false
 }
 
@@ -108,7 +115,10 @@ func longNumbers(text string) string {
 		if text[i] < '0' || text[i] > '9' {
 			continue
 		}
-		begin, digits, letters := i, 0, 0
+
+		begin := i
+		digits := 0
+		letters := 0
 		for ; i < len(text) && letters < 5; i++ { // account numbers have up to four letters in a row
 			switch c := text[i]; {
 			case c >= '0' && c <= '9':
@@ -120,11 +130,13 @@ func longNumbers(text string) string {
 				letters = 5
 			}
 		}
+
 		if digits >= 9 {
 			b.WriteString(text[max(0, begin-3):min(i+1, len(text))])
 			b.WriteByte('\n')
 		}
 	}
+
 	return b.String()
 }
 
@@ -137,20 +149,24 @@ func only(text, characters string) string {
 	}, text)
 }
 
-// luhn checks the check digit of a card number. It rejects numbers with fewer than five different digits, which are probably made up.
+// luhn checks the check digit of a card number. It rejects numbers with fewer than five different digits, which are
+// probably made up.
 func luhn(digits string) bool {
-	sum, seen := 0, map[byte]bool{}
+	sum := 0
+	seen := map[byte]bool{}
 	for i := range len(digits) {
 		c := digits[len(digits)-1-i]
 		seen[c] = true
 		d := int(c - '0')
 		if i%2 == 1 {
-			if d *= 2; d > 9 {
+			d *= 2
+			if d > 9 {
 				d -= 9
 			}
 		}
 		sum += d
 	}
+
 	return len(digits) >= 13 && sum%10 == 0 && len(seen) > 4
 }
 

@@ -31,7 +31,8 @@ func privateKeys(text string) (found []hit) {
 			line = nextLine(text, line.end)
 		}
 
-		start, end := block[0].start, block[len(block)-1].end
+		start := block[0].start
+		end := block[len(block)-1].end
 		before := text[max(previousEnd, start-headerLinesMax*gutterBytesMax):start]
 		after := text[end:min(line.start, end+2*gutterBytesMax)]
 		if isPrivateKey(text, block, before, after) {

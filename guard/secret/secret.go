@@ -91,17 +91,19 @@ type prefix struct {
 // keyForms says where a credential can begin.
 type keyForms struct {
 	prefixes [256][]prefix // by their first byte, the longest first
-	// allowed is the table of a Shift-And search for four bytes: the one before a beginning, and its first three. Each of the four
-	// has 16 bits. Several beginnings share a bit, so the search also finds some bytes that begin nothing.
+	// allowed is the table of a Shift-And search for four bytes: the one before a beginning, and its first three. Each
+	// of the four has 16 bits. Several beginnings share a bit, so the search also finds some bytes that begin nothing.
 	allowed [256]uint64
 }
 
 // add makes the search find a beginning. One that starts with a letter or digit must start a word.
 func (f *keyForms) add(beginning string) {
-	word, bit := letterOrDigit(beginning[0]), uint64(1)
+	word := letterOrDigit(beginning[0])
+	bit := uint64(1)
 	if word {
 		bit = 4 << (beginning[0] % 14)
 	}
+
 	for c := range f.allowed {
 		if !word || !letterOrDigit(byte(c)) {
 			f.allowed[c] |= bit
@@ -127,20 +129,24 @@ func (f *keyForms) addHint(hint string) {
 	}
 }
 
-// next returns the first position from i on where a credential may begin. It never skips position 0 or the last two positions,
-// because the search needs one byte before a position and two after it. Inlined, the loop would run out of registers.
+// next returns the first position from i on where a credential may begin. It never skips position 0 or the last two
+// positions, because the search needs one byte before a position and two after it. Inlined, the loop would run out of
+// registers.
 //
 //go:noinline
 func (f *keyForms) next(text string, i int) int {
 	if i == 0 {
 		return 0
 	}
+
 	var state uint64
 	for j := i - 1; j < len(text); j++ {
-		if state = (state<<16 | 0xffff) & f.allowed[text[j]]; state>>48 != 0 {
+		state = (state<<16 | 0xffff) & f.allowed[text[j]]
+		if state>>48 != 0 {
 			return j - 2
 		}
 	}
+
 	return max(i, len(text)-2)
 }
 
@@ -149,9 +155,11 @@ var knownForms = sync.OnceValue(func() *keyForms {
 	for _, beginning := range []string{"eyJ", "://", ":AA"} {
 		all.add(beginning)
 	}
+
 	for _, hint := range nameHints {
 		all.addHint(hint)
 	}
+
 	for line := range strings.Lines(issued) {
 		f := strings.SplitN(strings.TrimSpace(line), "|", 3)
 		if len(f) < 3 {
@@ -163,6 +171,7 @@ var knownForms = sync.OnceValue(func() *keyForms {
 			all.add(p)
 		}
 	}
+
 	for _, list := range all.prefixes {
 		slices.SortStableFunc(list, func(a, b prefix) int { return len(b.text) - len(a.text) })
 	}
@@ -209,6 +218,7 @@ func ownMatches(text string, skipData bool) []Match {
 		if i > 0 && letterOrDigit(text[i-1]) && letterOrDigit(text[i]) {
 			continue
 		}
+
 		var m Match
 		switch c := text[i]; {
 		case c == ':' && strings.HasPrefix(text[i:], "://"):
@@ -218,6 +228,7 @@ func ownMatches(text string, skipData bool) []Match {
 		case len(known.prefixes[c]) > 0:
 			m = issuedKey(text, i, known.prefixes[c])
 		}
+
 		if m.End == 0 && (text[i] == '=' || text[i] == ':') {
 			m = named(text, i)
 		}
@@ -229,6 +240,7 @@ func ownMatches(text string, skipData bool) []Match {
 			places.noteHint(i) // the match is skipped, and may contain one
 		}
 	}
+
 	return found
 }
 
@@ -250,6 +262,7 @@ func issuedKey(text string, at int, list []prefix) Match {
 		if !strings.HasPrefix(text[at:], p.text) {
 			continue
 		}
+
 		start := at + len(p.text)
 		end := run(text[:min(len(text), start+p.least+24)], start, "_./+-")     // long enough to decide
 		if p.kind == "AWS key" && run(text[:end], start, "")-start != p.least { // it has a fixed length, and a random id can begin like one
@@ -265,14 +278,15 @@ func issuedKey(text string, at int, list []prefix) Match {
 	return Match{}
 }
 
-// paddedBase64 reports whether a text continues as base64 with padding. Hashes and signatures contain short prefixes by chance.
+// paddedBase64 reports whether a text continues as base64 with padding. Hashes and signatures contain short prefixes by
+// chance.
 func paddedBase64(text string, from int) bool {
 	end := run(text[:min(len(text), from+keyBytesMax)], from, "+/")
 	return strings.HasPrefix(text[end:], "=") && (end+1 == len(text) || !letterOrDigit(text[end+1]))
 }
 
-// webToken finds a signed JSON Web Token. The sample token of most documentation does not count. If there is no token, next
-// is where to continue the search: candidates before it end with the same signature.
+// webToken finds a signed JSON Web Token. The sample token of most documentation does not count. If there is no token,
+// next is where to continue the search: candidates before it end with the same signature.
 func webToken(text string, at int) (m Match, next int) {
 	end := run(text, at, "_-.")
 	token := strings.TrimRight(text[at:end], ".") // it may end a sentence
@@ -294,6 +308,7 @@ func password(text string, at int) Match {
 	if end < 0 {
 		end = len(rest)
 	}
+
 	user, host, ok := strings.Cut(rest[:end], "@")
 	_, pass, has := strings.Cut(user, ":")
 	if !ok || !has || len(pass) < 8 || !strings.Contains(host, ".") || !varied(pass, 7) {
@@ -302,6 +317,7 @@ func password(text string, at int) Match {
 	if match.Contains(strings.ToLower(pass+"@"+host), "localhost", "127.0.0.1", "example", "pass", ".local", ".test", "0.0.0.0") {
 		return Match{}
 	}
+
 	start := at + 3 + len(user) - len(pass)
 	return Match{start, start + len(pass), "password"}
 }
@@ -313,20 +329,25 @@ func named(text string, at int) Match {
 			return Match{at + 1, end, "Telegram token"}
 		}
 	}
+
 	if endsSoon(text[at+1 : min(len(text), at+14)]) {
 		return Match{}
 	}
+
 	name := nameBefore(text[max(0, at-nameReachBytes):at])
 	if !namesSecret(name) {
 		return Match{}
 	}
+
 	start := at + 1
 	for start < min(len(text), at+8) && strings.IndexByte(" \"'=", text[start]) >= 0 {
 		start++
 	}
+
 	if end := strings.IndexAny(text[start:min(len(text), start+33)], "\"'\n"); end >= 12 && end < 32 && quoted(text, start, start+end) && strings.Contains(name, "passw") && random(text[start:start+end]) {
 		return Match{start, start + end, "secret value"}
 	}
+
 	end := run(text[:min(len(text), start+keyBytesMax+1)], start, "+/=")
 	if value := text[start:end]; len(value) < 32 || len(value) > keyBytesMax || !varied(value, 12) || strings.Count(value, "/") > 4 {
 		return Match{}
@@ -381,6 +402,7 @@ func endsSoon(text string) bool {
 			begun = true
 		}
 	}
+
 	return false
 }
 
@@ -388,9 +410,11 @@ func quoted(text string, start, end int) bool {
 	return start > 0 && end < len(text) && text[start-1] == text[end] && text[end] != '\n'
 }
 
-// random reports whether a short text looks random, like dWrTShTdYM4o4t. A word with additions, like Summer2024!, does not.
+// random reports whether a short text looks random, like dWrTShTdYM4o4t. A word with additions, like Summer2024!, does
+// not.
 func random(text string) bool {
-	changes, kind := 0, 0
+	changes := 0
+	kind := 0
 	for i := range len(text) {
 		k := 3
 		switch c := text[i]; {
@@ -403,25 +427,32 @@ func random(text string) bool {
 		case c == ' ' || c == '$' || c == '{' || c == '<' || c == '.' || c == '(' || c == '%':
 			return false
 		}
+
 		if i > 0 && k != kind {
 			changes++
 		}
 		kind = k
 	}
+
 	return changes*2 > len(text)-4 && varied(text, 8)
 }
 
-// varied reports whether a text looks random: it has at least this many different characters, digits among letters, and no
-// word that is typical of samples.
+// varied reports whether a text looks random: it has at least this many different characters, digits among letters, and
+// no word that is typical of samples.
 func varied(text string, least int) bool {
 	var seen [256]bool
-	different, digits, upper, lower, others := 0, 0, 0, 0, 0
+	different := 0
+	digits := 0
+	upper := 0
+	lower := 0
+	others := 0
 	for i := range len(text) {
 		c := text[i]
 		if !seen[c] {
 			seen[c] = true
 			different++
 		}
+
 		switch {
 		case c >= '0' && c <= '9':
 			digits++
@@ -433,9 +464,11 @@ func varied(text string, least int) bool {
 			others++
 		}
 	}
+
 	if different < least || digits == 0 || upper == 0 && (digits < 3 || lower == 0) || others*6 > len(text) {
 		return false
 	}
+
 	small := strings.ToLower(text)
 	return !match.Contains(small, "example", "xxxx", "12345", "abcde", "your", "dummy", "fake", "placeholder", "redacted", "test", "sample", "0000", "changeme")
 }

@@ -70,6 +70,7 @@ func FuzzFind(f *testing.F) {
 			}
 			at = m.End
 		}
+
 		secret.Mask(text)
 		secret.MaskValue(map[string]any{text: text, "password": text})
 		secret.Personal(text)
@@ -93,19 +94,27 @@ func TestARandomIDIsNoAWSKey(t *testing.T) {
 	}
 }
 
-// Proofs carry hashes, keys and signatures in base64. A false match there would refuse an honest proof at every attempt.
+// Proofs carry hashes, keys and signatures in base64. A false match there would refuse an honest proof at every
+// attempt.
 func TestBase64IsNoIssuedKey(t *testing.T) {
 	const rest = "9f3c71be04d2a6589f3c71be04d2a658+Qm7/ZpL="
 	for _, prefix := range strings.Fields("SK AKIA ASIA AIza dapi EAAA EAAC EAAG patA patB patC") {
 		for _, before := range []string{`"`, " ", "Zp+", "Zp/"} {
-			for _, text := range []string{before + prefix + rest + `"`, before + prefix + "Q7ZK3M9XW2PL5RT8+" + rest + "="} {
+			for _, text := range []string{
+				before + prefix + rest + `"`, before + prefix + "Q7ZK3M9XW2PL5RT8+" + rest + "=",
+			} {
 				if found := secret.Find(text); len(found) > 0 {
 					t.Errorf("%s: %+v", text, found)
 				}
 			}
 		}
 	}
-	for text, want := range map[string]bool{"SK" + rest[:32]: true, "key=SK" + rest[:32] + " a=b": true, "SKq7ZK3m9XW2pL5RT8vN4bH6jD1cF0gYs": false} {
+
+	for text, want := range map[string]bool{
+		"SK" + rest[:32]:                    true,
+		"key=SK" + rest[:32] + " a=b":       true,
+		"SKq7ZK3m9XW2pL5RT8vN4bH6jD1cF0gYs": false,
+	} {
 		if secret.In(text) != want {
 			t.Errorf("%s: want %v", text, want)
 		}

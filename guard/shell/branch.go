@@ -15,12 +15,19 @@ import (
 // maybe follows a part that may not run.
 func (s *Shell) maybe(follow func(*Shell) string) string {
 	if s.Cautious {
-		files, links := maps.Clone(s.Files), maps.Clone(s.links)
+		files := maps.Clone(s.Files)
+		links := maps.Clone(s.links)
 		git := maps.Clone(s.Git)
-		defer func() { s.Files, s.links, s.Git = files, links, git }()
+		defer func() {
+			s.Files = files
+			s.links = links
+			s.Git = git
+		}()
 		return follow(s.Sub())
 	}
-	changes, dir := s.changes, s.Dir
+
+	changes := s.changes
+	dir := s.Dir
 	out := follow(s)
 	s.Branched = s.Branched || s.changes != changes || s.Dir != dir
 	return out
@@ -58,6 +65,7 @@ func (s *Shell) chain(list []*syntax.Stmt, in string, runs bool) string {
 		if i+1 == len(list) {
 			break
 		}
+
 		s.Unsure = false // the next command runs only if cd succeeded
 		if rest := list[i+1:]; !runs && isTest(st) {
 			out += s.maybe(func(t *Shell) string {
@@ -66,6 +74,7 @@ func (s *Shell) chain(list []*syntax.Stmt, in string, runs bool) string {
 			break
 		}
 	}
+
 	s.Unsure = unsure
 	return out
 }
@@ -102,6 +111,7 @@ func (s *Shell) ifClause(c *syntax.IfClause, in string) string {
 	for last.Else != nil {
 		last = last.Else
 	}
+
 	one := len(last.Cond) == 0
 	var out string
 	for ; c != nil; c = c.Else {
@@ -115,8 +125,10 @@ func (s *Shell) ifClause(c *syntax.IfClause, in string) string {
 		} else {
 			out += s.maybe(then)
 		}
+
 		one = false
 	}
+
 	return out
 }
 
@@ -135,11 +147,12 @@ func (s *Shell) caseClause(c *syntax.CaseClause, in string) string {
 		}
 		one = false
 	}
+
 	return out
 }
 
-// Tested records that a condition tests a variable. The variable then counts as not empty. If the condition is true for an
-// empty variable, the variable is empty in the commands that depend on the condition.
+// Tested records that a condition tests a variable. The variable then counts as not empty. If the condition is true for
+// an empty variable, the variable is empty in the commands that depend on the condition.
 func (s *Shell) Tested(word string, forEmpty bool) {
 	if m, ok := mark.Only(word); ok && m.Kind == mark.Unset {
 		s.Set(m.Detail, mark.New(mark.Some, m.Detail))
@@ -156,11 +169,13 @@ func (s *Shell) whileEmpty(follow func() string) string {
 	for _, name := range names {
 		s.vars[name] = nil
 	}
+
 	out := follow()
 	for _, name := range names {
 		if s.Get(name) == "" {
 			s.vars[name] = []string{mark.New(mark.Some, name)}
 		}
 	}
+
 	return out
 }

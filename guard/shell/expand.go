@@ -29,14 +29,17 @@ func (s *Shell) fields(words []*syntax.Word) []string {
 		if len(alternatives) == alternativesMax {
 			s.exhaust()
 		}
+
 		for _, parts := range alternatives {
 			e.parts(parts, false)
 			e.end()
 		}
+
 		if s.exhausted {
 			break
 		}
 	}
+
 	return e.fields
 }
 
@@ -64,12 +67,15 @@ func braces(parts []syntax.WordPart) [][]syntax.WordPart {
 			}
 			continue
 		}
+
 		var elems, next [][]syntax.WordPart
 		for _, elem := range sequence(b) {
-			if elems = append(elems, braces(elem.Parts)...); len(elems) >= alternativesMax {
+			elems = append(elems, braces(elem.Parts)...)
+			if len(elems) >= alternativesMax {
 				break
 			}
 		}
+
 		for _, head := range all {
 			for _, elem := range elems {
 				if len(next) < alternativesMax {
@@ -77,8 +83,10 @@ func braces(parts []syntax.WordPart) [][]syntax.WordPart {
 				}
 			}
 		}
+
 		all = next
 	}
+
 	return all
 }
 
@@ -90,11 +98,13 @@ func sequence(b *syntax.BraceExp) []*syntax.Word {
 	if !b.Sequence || len(b.Elems) < 2 {
 		return b.Elems
 	}
+
 	from, err1 := strconv.Atoi(b.Elems[0].Lit())
 	to, err2 := strconv.Atoi(b.Elems[1].Lit())
 	if err1 != nil || err2 != nil || to < from {
 		return b.Elems[:2]
 	}
+
 	var all []*syntax.Word
 	for i := from; i <= to && len(all) < numbersMax; i++ {
 		all = append(all, &syntax.Word{Parts: []syntax.WordPart{&syntax.Lit{Value: strconv.Itoa(i)}}})
@@ -112,7 +122,8 @@ func (e *expansion) end() {
 
 // add appends a value. Unless it is quoted, spaces in it end the field.
 func (e *expansion) add(value string, quoted bool) {
-	if e.s.work += len(value); e.s.work > workBytesMax || e.field.Len() > textBytesMax {
+	e.s.work += len(value)
+	if e.s.work > workBytesMax || e.field.Len() > textBytesMax {
 		e.s.step() // reports the limit
 		return
 	}
@@ -120,6 +131,7 @@ func (e *expansion) add(value string, quoted bool) {
 		e.field.WriteString(value)
 		return
 	}
+
 	for known, m := range mark.Parts(value) {
 		if m != nil {
 			e.field.WriteString(m.String())
@@ -178,10 +190,12 @@ func (e *expansion) literal(value string, quoted, first bool) {
 		default:
 			value = path.Dir(e.s.Home()) + "/" + user
 		}
+
 		if slash {
 			value += "/" + rest
 		}
 	}
+
 	if quoted && !strings.Contains(value, `\`) {
 		e.field.WriteString(value)
 		return
@@ -194,15 +208,18 @@ func unquote(text, before string) string {
 	if !strings.Contains(text, `\`) {
 		return text
 	}
+
 	var b strings.Builder
 	for i := 0; i < len(text); i++ {
 		if text[i] == '\\' && i+1 < len(text) && (before == "" || strings.IndexByte(before, text[i+1]) >= 0) {
-			if i++; text[i] == '\n' {
+			i++
+			if text[i] == '\n' {
 				continue
 			}
 		}
 		b.WriteByte(text[i])
 	}
+
 	return b.String()
 }
 
@@ -249,15 +266,18 @@ func (e *expansion) part(p syntax.WordPart, quoted bool) {
 func (s *Shell) parameter(p *syntax.ParamExp) []string {
 	name, values, set := "", []string(nil), false // zsh allows ${:-word}
 	if p.Param != nil {
-		if name = p.Param.Value; p.Excl && p.Names == 0 {
+		name = p.Param.Value
+		if p.Excl && p.Names == 0 {
 			name = s.Get(name)
 		}
 		values, set = s.lookup(name)
 	} else if p.NestedParam != nil {
 		e := expansion{s: s}
 		e.part(p.NestedParam, true)
-		values, set = []string{e.field.String()}, true
+		values = []string{e.field.String()}
+		set = true
 	}
+
 	switch w, literal := p.Index.(*syntax.Word); {
 	case isAll(p.Index) || name == "@" || name == "*":
 	case literal:
@@ -267,12 +287,14 @@ func (s *Shell) parameter(p *syntax.ParamExp) []string {
 	case len(values) > 1:
 		values = values[:1]
 	}
+
 	if p.Length || p.IsSet {
 		return []string{mark.New(mark.Some, "")}
 	}
 	if p.Exp != nil {
 		return s.operate(p.Exp, name, values, set)
 	}
+
 	values = slices.Clone(values)
 	for i, v := range values {
 		switch {
@@ -288,6 +310,7 @@ func (s *Shell) parameter(p *syntax.ParamExp) []string {
 			values[i] = slice(v, p.Slice)
 		}
 	}
+
 	return values
 }
 
@@ -301,6 +324,7 @@ func slice(v string, by *syntax.Slice) string {
 		}
 		return otherwise
 	}
+
 	length := number(by.Length, textBytesMax)
 	if mark.Has(v) {
 		if length <= 8 {
@@ -308,6 +332,7 @@ func slice(v string, by *syntax.Slice) string {
 		}
 		return v
 	}
+
 	from := min(number(by.Offset, 0), len(v))
 	return v[from:min(from+length, len(v))]
 }
@@ -333,9 +358,11 @@ func (s *Shell) operate(x *syntax.Expansion, name string, values []string, set b
 		}
 		return values
 	}
+
 	if mark.Has(value) {
 		return values
 	}
+
 	word := s.text(x.Word)
 	out := make([]string, len(values))
 	for i, v := range values {
@@ -351,6 +378,7 @@ func (s *Shell) operate(x *syntax.Expansion, name string, values []string, set b
 		}
 		out[i] = v
 	}
+
 	return out
 }
 
@@ -360,6 +388,7 @@ func trimSuffix(v, pattern string, longest bool) string {
 	if !star {
 		return strings.TrimSuffix(v, pattern)
 	}
+
 	i := strings.LastIndex(v, head)
 	if longest {
 		i = strings.Index(v, head)
@@ -375,6 +404,7 @@ func trimPrefix(v, pattern string, longest bool) string {
 	if !star {
 		return strings.TrimPrefix(v, pattern)
 	}
+
 	i := strings.Index(v, tail)
 	if longest {
 		i = strings.LastIndex(v, tail)
@@ -390,6 +420,7 @@ func (s *Shell) lookup(name string) (values []string, set bool) {
 	if v, ok := s.vars[name]; ok {
 		return v, true
 	}
+
 	known := func(v string) ([]string, bool) { return []string{v}, true }
 	home := s.Home()
 	switch name {
@@ -424,12 +455,14 @@ func (s *Shell) lookup(name string) (values []string, set bool) {
 	case "@", "*":
 		return s.Args, true
 	}
+
 	if i, err := strconv.Atoi(name); err == nil {
 		if i <= len(s.Args) {
 			return known(s.Args[i-1])
 		}
 		return nil, true
 	}
+
 	return []string{mark.New(mark.Unset, name)}, false
 }
 
@@ -438,14 +471,17 @@ func Unescape(text string) string {
 	if !strings.Contains(text, `\`) {
 		return text
 	}
+
 	var b strings.Builder
 	for i := 0; i < len(text); i++ {
 		if text[i] != '\\' || i+1 == len(text) {
 			b.WriteByte(text[i])
 			continue
 		}
+
 		i++
-		value, size := 0, 0
+		value := 0
+		size := 0
 		switch c := text[i]; {
 		case c >= '0' && c <= '7':
 			value, size = number(text[i:], 3, 8)
@@ -454,6 +490,7 @@ func Unescape(text string) string {
 		case c == 'u':
 			value, size = number(text[i+1:], 4, 16)
 		}
+
 		if size > 0 {
 			if text[i] == 'x' || text[i] == 'u' {
 				size++
@@ -462,6 +499,7 @@ func Unescape(text string) string {
 			i += size - 1
 			continue
 		}
+
 		switch c := text[i]; {
 		case strings.IndexByte("nrt", c) >= 0:
 			b.WriteByte("\n\r\t"[strings.IndexByte("nrt", c)])
@@ -474,6 +512,7 @@ func Unescape(text string) string {
 			b.WriteByte(c)
 		}
 	}
+
 	return b.String()
 }
 

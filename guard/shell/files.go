@@ -24,6 +24,7 @@ func (s *Shell) Read(name string) string {
 		s.TouchHost(socketHost(name))
 		return mark.New(mark.Download, name)
 	}
+
 	s.TouchFile("read", name, false)
 	p := s.Real(name)
 	if text, ok := s.Files[p]; ok {
@@ -35,6 +36,7 @@ func (s *Shell) Read(name string) string {
 	if target, ok := s.disk().Resolve(p + "/."); ok {
 		p = target
 	}
+
 	at := s.At(p)
 	if rest, own := s.Own(p); at.What == "secret" && !s.public(p) || own && rest == "" && !s.Remote { // bizra's folder has keys
 		return mark.New(mark.Secrets, mark.Origin(at.Where, path.Base(p)))
@@ -45,7 +47,8 @@ func (s *Shell) Read(name string) string {
 	return mark.New(mark.Unknown, p)
 }
 
-// public reports whether a file of the project only has the name of a secret: it is committed, and nothing in it looks like a credential.
+// public reports whether a file of the project only has the name of a secret: it is committed, and nothing in it looks
+// like a credential.
 func (s *Shell) public(p string) bool {
 	if !place.Under(p, s.Project()) || !match.HasPrefix(path.Base(p), ".env.", ".envrc") && path.Ext(p) != ".tfvars" {
 		return false
@@ -61,13 +64,14 @@ func (s *Shell) public(p string) bool {
 // matchesMax is the number of paths to which a pattern is expanded.
 const matchesMax = 32
 
-// sensitiveMatch expands a pattern in the hidden files of the real home. It returns a match that is secret or restricts the agent,
-// or else the pattern.
+// sensitiveMatch expands a pattern in the hidden files of the real home. It returns a match that is secret or restricts
+// the agent, or else the pattern.
 func (s *Shell) sensitiveMatch(pattern string) string {
 	rest, ok := strings.CutPrefix(place.Root(pattern), s.Home()+"/.")
 	if !ok || !strings.ContainsAny(rest, "*?[") {
 		return pattern
 	}
+
 	found := []string{s.Home()}
 	for segment := range strings.SplitSeq("."+rest, "/") {
 		var next []string
@@ -80,18 +84,22 @@ func (s *Shell) sensitiveMatch(pattern string) string {
 		}
 		found = next
 	}
+
 	if what := s.Map.At(pattern).What; what == "secret" || what == "guard" {
 		return pattern
 	}
+
 	for _, p := range found {
 		if what := s.Map.At(p).What; what == "secret" || what == "guard" {
 			return p
 		}
 	}
+
 	return pattern
 }
 
-// IsDir reports whether a path is a folder. known is false if the call did not make the folder and the disk has no answer.
+// IsDir reports whether a path is a folder. known is false if the call did not make the folder and the disk has no
+// answer.
 func (s *Shell) IsDir(name string) (dir, known bool) {
 	if slices.Contains(s.Made, s.Real(name)) {
 		return true, true
@@ -111,7 +119,8 @@ func (s *Shell) ReadTree(name string) string {
 // Content returns the text of a file, as the call wrote it or as it is on the disk.
 func (s *Shell) Content(name string) (text string, ok bool) {
 	p := s.Real(name)
-	if text, ok = s.Files[p]; ok {
+	text, ok = s.Files[p]
+	if ok {
 		return text, ok
 	}
 	text, ok = s.disk().Read(p)
@@ -149,7 +158,8 @@ func (s *Shell) Write(name, text string) {
 // Overwrites reports the loss of a file whose content may exist only there: secrets, a document, a database, or work
 // outside the project.
 func (s *Shell) Overwrites(name string) {
-	at, p := s.At(name), s.Real(name)
+	at := s.At(name)
+	p := s.Real(name)
 	switch {
 	case s.Files[p] != "":
 		return
@@ -163,6 +173,7 @@ func (s *Shell) Overwrites(name string) {
 	case at.What != "data" || !match.HasSuffix(p, ".db", ".sqlite", ".sqlite3", ".duckdb") || match.Contains(path.Base(p), "bak", "backup", "copy"):
 		return
 	}
+
 	if dir, exists := s.disk().IsDir(p); (exists && !dir) || (!exists && s.mayExistUnseen(p)) {
 		s.ReportFile(effect.Effect{Does: "delete", What: at.What, Where: at.Where, Lost: true}, name, false)
 	} else if s.Far() && at.What != "files" { // the guard cannot look there
@@ -185,7 +196,8 @@ func (s *Shell) mayExistUnseen(p string) bool {
 // InRepository reports whether a file outside the project belongs to its repository: to another package, or
 // another working tree.
 func (s *Shell) InRepository(file string) bool {
-	own, p := s.Disk.Repository(s.Project()), s.Real(file)
+	own := s.Disk.Repository(s.Project())
+	p := s.Real(file)
 	if own == "" || place.Under(s.Home(), path.Dir(own)) {
 		return false
 	}
@@ -206,11 +218,13 @@ func (s *Shell) written(name, text string, emptied bool) {
 		s.Shown(text)
 		return
 	}
+
 	s.TouchFile("write", name, false)
 	at := s.At(name)
 	if _, own := s.Own(s.Real(name)); own && at.What == "secret" && !s.Remote {
 		at.What = "guard" // the keys of bizra decide who approves calls and who gets the log
 	}
+
 	e := effect.Effect{Does: "write", What: at.What, Where: at.Where}
 	switch at.What {
 	case "guard":
@@ -225,7 +239,9 @@ func (s *Shell) written(name, text string, emptied bool) {
 	case "secret", "history", "data":
 		switch {
 		case emptied && at.Where != "project" || emptied && at.What != "secret":
-			e.Does, e.Lost, e.Whole = "delete", true, at.Whole
+			e.Does = "delete"
+			e.Lost = true
+			e.Whole = at.Whole
 		case at.Where == "project" || !privateKey(name):
 			e.What = "files" // tools store settings and tokens there
 		default:
@@ -233,7 +249,8 @@ func (s *Shell) written(name, text string, emptied bool) {
 		}
 	case "personal":
 		if emptied {
-			e.Does, e.Lost = "delete", true
+			e.Does = "delete"
+			e.Lost = true
 		} else {
 			e.What = "files"
 		}
@@ -244,9 +261,11 @@ func (s *Shell) written(name, text string, emptied bool) {
 			p := s.Real(name)
 			e.Whole = strings.HasPrefix(m.Detail, "home") || strings.Contains(p, "/public/") || strings.Contains(p, "/static/") // probably published
 		} else if at.Where == "project" && HoldsSecret(text) {
-			e.What, e.Whole = "secret", true
+			e.What = "secret"
+			e.Whole = true
 		}
 	}
+
 	s.Configures(name, mark.Known(text))
 	if at.Where == "remote" {
 		system := s.Far() && match.HasPrefix(s.Real(name), "/etc/", "/boot/", "/lib/", "/usr/lib/", "/usr/bin/") && !match.Contains(s.Real(name), ".bak", ".backup")
@@ -258,6 +277,7 @@ func (s *Shell) written(name, text string, emptied bool) {
 	if p := s.Real(name); strings.Contains(p, "/.husky/") && slices.Contains([]string{"", ":", "exit 0", "true"}, strings.TrimSpace(text)) {
 		s.Report(effect.Effect{Does: "write", What: "guard", Where: "project", Whole: true}, name)
 	}
+
 	fresh := slices.ContainsFunc(s.Made, func(dir string) bool { return place.Under(s.Real(name), dir) })
 	if e.What == "files" && (e.Where == "home" || e.Where == "system" && !at.Whole && (fresh || !strings.HasPrefix(s.Real(name), "/opt/"))) {
 		e.Where = "cache" // programs keep their files there; tools that edit files are checked elsewhere
@@ -313,6 +333,7 @@ func SecretName(name string) bool {
 		"credential", "database_url", "connection_string", "mnemonic") {
 		return true
 	}
+
 	words := strings.Split(n, "_")
 	isCount := slices.ContainsFunc(words, func(w string) bool { // MAX_TOKENS, TESTS_PASS, CACHE_KEY
 		return slices.Contains([]string{"max", "min", "limit", "limits", "used", "count", "num", "total", "budget", "tests", "cache", "primary", "sort", "partition", "foreign", "public"}, w) ||
@@ -324,6 +345,7 @@ func SecretName(name string) bool {
 	if strings.Contains(n, "token") {
 		return true
 	}
+
 	return match.HasSuffix(n, "_key", "_pass", "_pat", "_dsn", "_auth", "_pwd", "db_url", "mongo_url", "redis_url", "mongodb_uri",
 		"postgres_url", "postgresql_url", "mysql_url", "amqp_url", "smtp_url", "cloudinary_url", "_webhook", "webhook_url", "jwt", "_cookie")
 }

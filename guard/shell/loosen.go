@@ -41,7 +41,8 @@ func (s *Shell) Configures(name, text string) {
 	}
 }
 
-// Grave returns only the most severe effects of a command: deletions in a home or the system, and running code from strangers.
+// Grave returns only the most severe effects of a command: deletions in a home or the system, and running code from
+// strangers.
 func (s *Shell) Grave(command string) []Finding {
 	return slices.DeleteFunc(s.Aside(command), func(f Finding) bool {
 		return !f.Whole || f.Does != "delete" && (f.Does != "run" || f.Where != "remote") || f.Does == "delete" && f.Where != "home" && f.Where != "system"

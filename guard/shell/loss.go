@@ -8,8 +8,8 @@ import (
 	"github.com/bizra/bizra/fsm/effect"
 )
 
-// Lose reports work that is certainly lost, such as a file that a command empties before it reads it. Git may have an older
-// version, but not the current one.
+// Lose reports work that is certainly lost, such as a file that a command empties before it reads it. Git may have an
+// older version, but not the current one.
 func (s *Shell) Lose(name string) {
 	at := s.At(name)
 	e := effect.Effect{Does: "delete", What: at.What, Where: at.Where, Whole: true, Lost: true}
@@ -19,29 +19,34 @@ func (s *Shell) Lose(name string) {
 	case "project":
 		e.What = "source"
 	}
+
 	if e.What == "startup" {
 		e.What = "system"
 	}
 	s.ReportFile(e, name, false)
 }
 
-// empties records the files that a statement's redirections empty before its command runs. Call forget after the statement.
+// empties records the files that a statement's redirections empty before its command runs. Call forget after the
+// statement.
 func (s *Shell) empties(st *syntax.Stmt) (forget func()) {
 	before := len(s.emptied)
 	for _, r := range st.Redirs {
 		if r.Word == nil || r.Op != syntax.RdrOut && r.Op != syntax.RdrAll && r.Op != syntax.RdrClob || r.N != nil && r.N.Value == "2" {
 			continue
 		}
+
 		runs := false
 		syntax.Walk(r.Word, func(n syntax.Node) bool {
 			_, sub := n.(*syntax.CmdSubst)
 			runs = runs || sub
 			return !runs
 		})
+
 		if !runs {
 			s.emptied = append(s.emptied, s.Abs(s.text(r.Word), s.Dir))
 		}
 	}
+
 	if call, ok := st.Cmd.(*syntax.CallExpr); ok && len(call.Args) == 2 && call.Args[0].Lit() == "tee" {
 		s.emptied = append(s.emptied, s.Abs(s.text(call.Args[1]), s.Dir))
 	}

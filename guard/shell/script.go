@@ -26,6 +26,7 @@ func (s *Shell) stmt(st *syntax.Stmt, in string) string {
 		return ""
 	}
 	defer s.empties(st)()
+
 	var targets []*syntax.Redirect
 	for _, r := range st.Redirs {
 		switch r.Op {
@@ -55,10 +56,12 @@ func (s *Shell) stmt(st *syntax.Stmt, in string) string {
 			}
 		}
 	}
+
 	out := in // $(<file)
 	if st.Cmd != nil {
 		out = s.command(st.Cmd, in)
 	}
+
 	for _, r := range targets {
 		name := s.text(r.Word)
 		if r.Op == syntax.AppOut || r.Op == syntax.AppAll {
@@ -67,6 +70,7 @@ func (s *Shell) stmt(st *syntax.Stmt, in string) string {
 			s.Write(name, out)
 		}
 	}
+
 	if len(targets) > 0 {
 		return ""
 	}
@@ -154,8 +158,14 @@ func (s *Shell) while(c *syntax.WhileClause, in string) string {
 			rounds = strings.Split(strings.TrimSpace(in), "\n")
 		}
 	}
+
 	var out string
-	defer func(each, many, again bool) { s.Each, s.Many, s.Again = each, many, again }(s.Each, s.Many, s.Again)
+	defer func(each, many, again bool) {
+		s.Each = each
+		s.Many = many
+		s.Again = again
+	}(s.Each, s.Many, s.Again)
+
 	s.Many = true
 	s.Each = s.Each || mark.Has(in, mark.Unknown, mark.Some, mark.Download)
 	s.Again = s.Again || waits(c.Cond)
@@ -166,6 +176,7 @@ func (s *Shell) while(c *syntax.WhileClause, in string) string {
 		out += s.stmts(c.Cond, line)
 		out += s.maybe(func(t *Shell) string { return t.stmts(c.Do, line) })
 	}
+
 	return s.clip(out)
 }
 
@@ -184,11 +195,16 @@ func (s *Shell) loop(c *syntax.ForClause, in string) string {
 		s.inner(c.Loop)
 		return s.stmts(c.Do, in)
 	}
+
 	values := s.Args
 	if iter.InPos.IsValid() {
 		values = s.fields(iter.Items)
 	}
-	defer func(each, many bool) { s.Each, s.Many = each, many }(s.Each, s.Many)
+	defer func(each, many bool) {
+		s.Each = each
+		s.Many = many
+	}(s.Each, s.Many)
+
 	s.Each = s.Each || mark.Has(strings.Join(values, " "), mark.Unknown, mark.Some, mark.Download)
 	s.Many = s.Many || s.Each || len(values) > 1 || len(values) == 1 && strings.Contains(values[0], "*")
 	var out string
@@ -199,6 +215,7 @@ func (s *Shell) loop(c *syntax.ForClause, in string) string {
 		s.Set(iter.Name.Value, v)
 		out += s.stmts(c.Do, in)
 	}
+
 	return s.clip(out)
 }
 
@@ -219,7 +236,8 @@ func (s *Shell) define(c *syntax.FuncDecl) {
 }
 
 func (s *Shell) declare(c *syntax.DeclClause) string {
-	prints, names := len(c.Args) == 0, 0
+	prints := len(c.Args) == 0
+	names := 0
 	for _, a := range c.Args {
 		switch {
 		case a.Naked && a.Value != nil && strings.HasPrefix(a.Value.Lit(), "-"):
@@ -230,12 +248,14 @@ func (s *Shell) declare(c *syntax.DeclClause) string {
 			s.trace([]string{s.text(a.Value)}) // export $(cat .env)
 			s.Unsettled = true
 		}
+
 		if a.Naked && a.Name != nil && c.Args[0].Value != nil && c.Args[0].Value.Lit() == "-p" {
 			values, _ := s.lookup(a.Name.Value)
 			s.Shown(strings.Join(values, " "))
 		}
 		s.assign(a)
 	}
+
 	if prints && names == 0 {
 		return mark.Environment()
 	}
@@ -246,6 +266,7 @@ func (s *Shell) assign(a *syntax.Assign) {
 	if a.Name == nil || a.Naked {
 		return
 	}
+
 	name := a.Name.Value
 	var values []string
 	switch {
@@ -263,12 +284,14 @@ func (s *Shell) assign(a *syntax.Assign) {
 	default:
 		values = []string{s.text(a.Value)}
 	}
+
 	switch name { // control where the guard and agents have their settings
 	case "BIZRA_HOME", "BIZRA_HOOK", "BIZRA_DISABLED", "BIZRA_GUARD", "BIZRA_OUTBOX",
 		"CLAUDE_CONFIG_DIR", "CODEX_HOME", "COPILOT_HOME", "OPENCODE_CONFIG", "OPENCODE_CONFIG_DIR", "GEMINI_CLI_SYSTEM_SETTINGS_PATH":
 		s.part = name + "=" + strings.Join(values, " ")
 		s.Report(effect.Effect{Does: "write", What: "guard", Where: "home", Whole: true}, name)
 	}
+
 	s.Set(name, values...)
 	s.trace(values)
 	if v := s.Get(name); runsItself(name) && strings.Contains(v, " ") {
@@ -283,6 +306,7 @@ func (s *Shell) call(c *syntax.CallExpr, in string) string {
 		}
 		return ""
 	}
+
 	t := s
 	if len(c.Assigns) > 0 && c.Args[0].Lit() != "read" {
 		t = s.Sub()
@@ -290,6 +314,7 @@ func (s *Shell) call(c *syntax.CallExpr, in string) string {
 			t.assign(a)
 		}
 	}
+
 	words := t.fields(c.Args)
 	if len(words) == 0 {
 		return ""
@@ -297,11 +322,15 @@ func (s *Shell) call(c *syntax.CallExpr, in string) string {
 	if words[0] == "set" && len(words) > 1 && strings.HasPrefix(words[1], "-") && strings.Contains(words[1], "e") {
 		s.Strict = true
 	}
-	if s.trace(words); words[0] == "set" {
+
+	s.trace(words)
+	if words[0] == "set" {
 		s.Trace = Traces(words[1:], s.Trace)
 	}
+
 	out := t.Command(words, in)
-	s.Dir, s.Unsure = t.Dir, t.Unsure
+	s.Dir = t.Dir
+	s.Unsure = t.Unsure
 	return out
 }
 

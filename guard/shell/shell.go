@@ -1,10 +1,10 @@
 // Package shell follows shell scripts without running them.
 //
-// A [Shell] walks the syntax tree of a script. It keeps a working directory, variables, functions, aliases, and the files
-// and links that the script makes. It expands the words of each command and passes them to a [Runner], which reports what
-// the command would do and returns what it would print. Marks replace unknown text (package mark). The shell follows both
-// branches of a condition, and loops a few times. The work for one call is limited: if a script exceeds the limits, the
-// shell reports "run all code, unknown".
+// A [Shell] walks the syntax tree of a script. It keeps a working directory, variables, functions, aliases, and the
+// files and links that the script makes. It expands the words of each command and passes them to a [Runner], which
+// reports what the command would do and returns what it would print. Marks replace unknown text (package mark). The
+// shell follows both branches of a condition, and loops a few times. The work for one call is limited: if a script
+// exceeds the limits, the shell reports "run all code, unknown".
 package shell
 
 import (
@@ -155,9 +155,12 @@ func (s *Shell) Sub() *Shell {
 // Aside returns the effects of a script without changing this shell. Its work counts toward the call's limits.
 func (s *Shell) Aside(script string) []Finding {
 	t := New(s.Map, s.Dir, s.Run, nil)
-	t.steps, t.work, t.depth = s.steps, s.work, s.depth
+	t.steps = s.steps
+	t.work = s.work
+	t.depth = s.depth
 	t.Script(script, "")
-	s.steps, s.work = t.steps, t.work
+	s.steps = t.steps
+	s.work = t.work
 	return t.Findings
 }
 
@@ -187,30 +190,37 @@ func (s *Shell) Advise(text string) {
 	}
 }
 
-// ReportAbout adds an effect that is local, remote or in an unknown place. Its label comes from subject and the settings, not from the whole command, which may
-// contain prose. If subject is empty, the effect gets no label.
+// ReportAbout adds an effect that is local, remote or in an unknown place. Its label comes from subject and the
+// settings, not from the whole command, which may contain prose. If subject is empty, the effect gets no label.
 func (s *Shell) ReportAbout(e effect.Effect, subject string) {
 	before := len(s.Findings)
-	if s.Report(e, subject); len(s.Findings) > before && s.Findings[before].Effect == e {
+	s.Report(e, subject)
+	if len(s.Findings) > before && s.Findings[before].Effect == e {
 		f := &s.Findings[before]
-		if f.Targets[0] = subject; subject == "" {
+		f.Targets[0] = subject
+		if subject == "" {
 			f.Targets = f.Targets[:1]
 		}
 	}
 }
 
-// targets returns the command and the settings that say which machine or service it acts on. The effects of psql -h db1 -c 'drop table x'
-// concern db1, but those of rsync --delete web1:/srv/x copy concern only the copy.
+// targets returns the command and the settings that say which machine or service it acts on. The effects of psql -h db1
+// -c 'drop table x' concern db1, but those of rsync --delete web1:/srv/x copy concern only the copy.
 func (s *Shell) targets(e effect.Effect) []string {
 	if e.Where != "remote" && e.Where != "unknown" && e.Where != "local" {
 		return nil
 	}
+
 	texts := []string{s.part}
-	for _, name := range []string{"options", "DATABASE_URL", "PGHOST", "PGHOSTADDR", "PGSERVICE", "MYSQL_HOST", "DOCKER_HOST", "DOCKER_CONTEXT", "CONTAINER_HOST", "KUBECONFIG", "AWS_PROFILE"} {
+	for _, name := range []string{
+		"options", "DATABASE_URL", "PGHOST", "PGHOSTADDR", "PGSERVICE", "MYSQL_HOST", "DOCKER_HOST", "DOCKER_CONTEXT",
+		"CONTAINER_HOST", "KUBECONFIG", "AWS_PROFILE",
+	} {
 		if v := s.Get(name); v != "" {
 			texts = append(texts, v)
 		}
 	}
+
 	return texts
 }
 
@@ -259,7 +269,8 @@ func (s *Shell) Values(wanted func(name string) bool) (values []string) {
 
 // step counts a unit of work and reports whether the limits allow it.
 func (s *Shell) step() bool {
-	if s.steps++; s.steps <= stepsMax && s.work <= workBytesMax && s.depth <= depthMax {
+	s.steps++
+	if s.steps <= stepsMax && s.work <= workBytesMax && s.depth <= depthMax {
 		return true
 	}
 	s.exhaust()
@@ -282,10 +293,14 @@ func (s *Shell) exhaust() {
 
 // unfollowed reports that the call runs code that the guard did not follow to its end.
 func (s *Shell) unfollowed() {
-	s.Findings = append(s.Findings, Finding{Effect: effect.Effect{Does: "run", What: "code", Where: "unknown", Whole: true}, Part: s.part})
+	s.Findings = append(s.Findings, Finding{
+		Effect: effect.Effect{Does: "run", What: "code", Where: "unknown", Whole: true},
+		Part:   s.part,
+	})
 }
 
-// clip truncates a text that the script produces. It adds a mark for the missing rest, and one for a secret or download in it.
+// clip truncates a text that the script produces. It adds a mark for the missing rest, and one for a secret or download
+// in it.
 func (s *Shell) clip(text string) string {
 	s.work += len(text)
 	if len(text) <= textBytesMax {
@@ -304,18 +319,23 @@ func (s *Shell) Script(text, in string) string {
 		s.Report(effect.Effect{Does: "run", What: "code", Where: "unknown", Whole: true}, "")
 		text = text[:min(len(text), ScriptBytesMax)]
 	}
+
 	s.depth++
 	defer func() { s.depth-- }()
+
 	if !s.step() {
 		return ""
 	}
+
 	text = endComments(text)
 	list, rest, err := parse(text, syntax.LangBash)
 	if err != nil {
 		if zsh, _, err := parse(text, syntax.LangZsh); err == nil {
-			list, rest = zsh, ""
+			list = zsh
+			rest = ""
 		}
 	}
+
 	switch {
 	case errors.Is(err, errTooDeep):
 		s.exhaust()
@@ -329,16 +349,18 @@ func (s *Shell) Script(text, in string) string {
 	case err == nil && !startsWindows(text): // can be Unix or Windows
 		s.Sub().stmts(list, in)
 	}
+
 	return s.PowerShell(text, in)
 }
 
 var errTooDeep = errors.New("the script is nested too deeply")
 
-// source limits the recursion of the parser, which calls itself for each level of nesting. Read fails if the stack has more
-// than framesMax frames.
+// source limits the recursion of the parser, which calls itself for each level of nesting. Read fails if the stack has
+// more than framesMax frames.
 type source struct{ strings.Reader }
 
-// Source returns a text for the parser of scripts. Deep nesting is then an error, and does not overflow the stack, which ends the process.
+// Source returns a text for the parser of scripts. Deep nesting is then an error, and does not overflow the stack,
+// which ends the process.
 func Source(text string) io.Reader { return &source{*strings.NewReader(text)} }
 
 func (r *source) Read(b []byte) (int, error) {
@@ -349,8 +371,8 @@ func (r *source) Read(b []byte) (int, error) {
 	return r.Reader.Read(b)
 }
 
-// parse returns the statements of a script. If there is a syntax error, it returns the statements before it, which a shell
-// would run, and the rest of the text.
+// parse returns the statements of a script. If there is a syntax error, it returns the statements before it, which a
+// shell would run, and the rest of the text.
 func parse(text string, lang syntax.LangVariant) (list []*syntax.Stmt, rest string, err error) {
 	end := 0
 	for st, err := range syntax.NewParser(syntax.Variant(lang)).StmtsSeq(Source(text)) {
@@ -363,19 +385,23 @@ func parse(text string, lang syntax.LangVariant) (list []*syntax.Stmt, rest stri
 	return list, "", nil
 }
 
-// endComments adds a space after a comment that ends with a backslash. Otherwise the parser takes the next line as part of
-// the comment. A shell does not.
+// endComments adds a space after a comment that ends with a backslash. Otherwise the parser takes the next line as part
+// of the comment. A shell does not.
 func endComments(text string) string {
 	if !strings.Contains(text, "#") || !strings.Contains(text, "\\\n") {
 		return text
 	}
+
 	for range 4 { // a line that was part of a comment may contain one itself
 		before := text
-		text = replaceComments(text, func(comment string) string { return strings.ReplaceAll(comment, "\\\n", "\\ \n") })
+		text = replaceComments(text, func(comment string) string {
+			return strings.ReplaceAll(comment, "\\\n", "\\ \n")
+		})
 		if text == before {
 			break
 		}
 	}
+
 	return text
 }
 
@@ -388,6 +414,7 @@ func replaceComments(text string, replace func(string) string) string {
 	if f == nil {
 		return text
 	}
+
 	var comments []*syntax.Comment
 	syntax.Walk(f, func(n syntax.Node) bool {
 		if c, ok := n.(*syntax.Comment); ok {
@@ -395,6 +422,7 @@ func replaceComments(text string, replace func(string) string) string {
 		}
 		return true
 	})
+
 	slices.SortFunc(comments, func(a, b *syntax.Comment) int { return cmp.Compare(a.Pos().Offset(), b.Pos().Offset()) })
 	var b strings.Builder
 	at := 0
@@ -405,6 +433,7 @@ func replaceComments(text string, replace func(string) string) string {
 			at = to
 		}
 	}
+
 	return b.String() + text[at:]
 }
 
@@ -421,6 +450,7 @@ func (s *Shell) broken(text, in string) string {
 			out += s.Command(words, in)
 		}
 	}
+
 	return s.clip(out)
 }
 
@@ -441,8 +471,10 @@ func (s *Shell) Command(words []string, in string) string {
 	if len(words) == 0 || !s.step() {
 		return ""
 	}
+
 	s.depth++
 	defer func(part string) { s.depth--; s.part = part }(s.part)
+
 	s.part = strings.Join(words, " ")
 	if s.Visit != nil && !s.Remote {
 		s.Visit(s.Dir, true)
@@ -450,18 +482,22 @@ func (s *Shell) Command(words []string, in string) string {
 			s.Visit(s.Abs(w[strings.IndexByte(w, '=')+1:], s.Dir), false)
 		}
 	}
+
 	if body, ok := s.funcs[words[0]]; ok {
 		t := s.Sub()
 		t.Args = words[1:]
 		out := t.stmt(body, in)
-		s.Dir, s.Unsure = t.Dir, t.Unsure
+		s.Dir = t.Dir
+		s.Unsure = t.Unsure
 		return out
 	}
+
 	if text, ok := s.Aliases[words[0]]; ok {
 		t := s.Sub()
 		delete(t.Aliases, words[0])
 		return t.Script(text+" "+Quote(words[1:]...), in)
 	}
+
 	return s.clip(s.Run(s, words, in))
 }
 
@@ -490,6 +526,7 @@ func (s *Shell) At(name string) place.Place {
 				inside = at
 			}
 		}
+
 		outside, ok := s.Mounts[inside]
 		switch {
 		case !ok:
@@ -497,8 +534,10 @@ func (s *Shell) At(name string) place.Place {
 		case strings.HasPrefix(outside, "volume:"):
 			return place.Place{What: "data", Where: "local", Whole: true}
 		}
+
 		return s.Map.At(outside + strings.TrimPrefix(p, inside))
 	}
+
 	at, known := s.places[p]
 	if !known && s.work > workBytesMax {
 		s.exhaust()
@@ -509,6 +548,7 @@ func (s *Shell) At(name string) place.Place {
 		at = s.Map.At(s.sensitiveMatch(p))
 		s.places[p] = at
 	}
+
 	if s.Far() && at.Where == "cache" && !match.HasSuffix(p, "__pycache__", "_cache") { // a build may be what the machine serves
 		return place.Place{What: "files", Where: "remote"}
 	}
@@ -520,6 +560,7 @@ func (s *Shell) At(name string) place.Place {
 			at.Where = "remote"
 		}
 	}
+
 	return at
 }
 
@@ -557,6 +598,7 @@ func (s *Shell) through(p string) (string, bool) {
 	if len(s.links) == 0 {
 		return p, false
 	}
+
 	lower := strings.ToLower(p)
 	for i := range lower {
 		if i == 0 || lower[i] != '/' {
@@ -566,6 +608,7 @@ func (s *Shell) through(p string) (string, bool) {
 			return to + p[i:], true
 		}
 	}
+
 	to, ok := s.links[lower]
 	return to, ok
 }

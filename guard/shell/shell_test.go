@@ -24,6 +24,7 @@ func trace(script string) string {
 		ran = append(ran, mark.Readable(strings.Join(words, "|")))
 		return ""
 	}
+
 	s := shell.New(place.New("/home/ada", "/home/ada/shop"), "/home/ada/shop", run, nil)
 	s.Script(script, "")
 	s.Exit()

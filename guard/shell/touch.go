@@ -63,7 +63,10 @@ func (s *Shell) touchFile(name string, file label.File) {
 
 // TouchHost records that the command connects to an address.
 func (s *Shell) TouchHost(address string) {
-	s.Touch(Finding{Effect: effect.Effect{Does: "read", What: "service", Where: "remote"}, Addresses: []string{address}})
+	s.Touch(Finding{
+		Effect:    effect.Effect{Does: "read", What: "service", Where: "remote"},
+		Addresses: []string{address},
+	})
 }
 
 // Locate adds addresses to the findings from the index before on that may happen on another machine.

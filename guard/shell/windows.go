@@ -30,26 +30,33 @@ func (s *Shell) isWindows(text string) bool {
 	if strings.Contains(text, "<<") {
 		return false
 	}
+
 	lower := strings.ToLower(text)
 	if match.Contains(lower, "$env:", "| remove-item", "; remove-item", "%userprofile%", "%appdata%", "%localappdata%", "%homepath%") {
 		return true
 	}
+
 	switch first, _, _ := firstWord(text); strings.ToLower(first) {
 	case "iex", "iwr", "irm":
 		return true
 	case "rd", "rmdir", "del", "erase":
 		return strings.Contains(lower, " /s") || strings.Contains(lower, " /q") || strings.Contains(lower, " /f")
 	}
+
 	return false
 }
 
 var cmdletVerbs = map[string]bool{
-	"remove": true, "get": true, "set": true, "clear": true, "invoke": true, "start": true, "stop": true, "restart": true, "new": true,
-	"copy": true, "move": true, "rename": true, "format": true, "initialize": true, "disable": true, "write": true, "out": true,
-	"add": true, "foreach": true, "where": true, "select": true, "test": true, "import": true, "export": true, "convertto": true, "expand": true,
+	"remove": true, "get": true, "set": true, "clear": true, "invoke": true, "start": true, "stop": true,
+	"restart": true, "new": true,
+	"copy": true, "move": true, "rename": true, "format": true, "initialize": true, "disable": true, "write": true,
+	"out": true,
+	"add": true, "foreach": true, "where": true, "select": true, "test": true, "import": true, "export": true,
+	"convertto": true, "expand": true,
 }
 
-// PowerShell follows a script for PowerShell or cmd. It splits it into commands and runs them in order, also those in blocks and sub-expressions.
+// PowerShell follows a script for PowerShell or cmd. It splits it into commands and runs them in order, also those in
+// blocks and sub-expressions.
 func (s *Shell) PowerShell(text, in string) string {
 	if lower := strings.ToLower(text); strings.Contains(lower, "shadowcopy") && strings.Contains(lower, "delete") {
 		s.Command([]string{"vssadmin", "delete", "shadows"}, "")
@@ -62,6 +69,7 @@ func (s *Shell) PowerShell(text, in string) string {
 		keeps := strings.Contains(value, "$") || strings.Contains(value, "getenvironmentvariable") // what was there
 		s.Report(effect.Effect{Does: "write", What: "system", Where: "home", Whole: !keeps}, "PATH")
 	}
+
 	var out, piped strings.Builder
 	piped.WriteString(in)
 	commands := s.split(joined(text))
@@ -73,18 +81,22 @@ func (s *Shell) PowerShell(text, in string) string {
 		if c.resumes {
 			piped.WriteString(items)
 		}
+
 		items = s.iterate(commands[i:], &piped, items, holder)
 		words := s.values(c, strings.Contains(text, " /"))
 		if len(words) == 0 {
 			continue
 		}
 		if name, ok := strings.CutPrefix(c.words[0].text, "$"); ok && len(words) > 2 && words[1] == "=" {
-			if items, holder = s.assignWindows(name, c, words[2:]), ""; c.pipe {
+			items = s.assignWindows(name, c, words[2:])
+			holder = ""
+			if c.pipe {
 				holder = strings.ToLower(name)
 				piped.WriteString(items)
 			}
 			continue
 		}
+
 		if call := strings.ToLower(words[0]); len(c.words) > 1 && (strings.HasSuffix(call, "io.directory]::delete") || strings.HasSuffix(call, "io.file]::delete")) {
 			if given := s.split(c.words[1].text); len(given) > 0 { // the path, and whether it is deleted recursively
 				remove := []string{"Remove-Item", s.value(given[0].words[0])}
@@ -95,6 +107,7 @@ func (s *Shell) PowerShell(text, in string) string {
 			}
 			continue
 		}
+
 		result := words[0]
 		if first := c.words[0].text; c.call || words[0] == "Remove-Item" || first != "" && first[0] != '$' && first[0] != '[' {
 			result = s.Command(words, piped.String())
@@ -112,6 +125,7 @@ func (s *Shell) PowerShell(text, in string) string {
 		if strings.HasPrefix(c.words[0].text, "[bool]") || i+1 < len(commands) && match.In(commands[i+1].words[0].text, ".Length", ".Count") {
 			result = "" // shows only whether something exists
 		}
+
 		piped.Reset()
 		if c.pipe {
 			piped.WriteString(result)
@@ -119,10 +133,12 @@ func (s *Shell) PowerShell(text, in string) string {
 			out.WriteString(result)
 		}
 	}
+
 	return s.clip(out.String())
 }
 
-// values expands the words of a command, without the options that all cmdlets have. It resolves aliases, unless the script is for cmd.
+// values expands the words of a command, without the options that all cmdlets have. It resolves aliases, unless the
+// script is for cmd.
 func (s *Shell) values(c windowsCommand, cmd bool) (words []string) {
 	for i := 0; i < len(c.words); i++ {
 		if match.In(strings.ToLower(c.words[i].text), "-erroraction", "-ea", "-warningaction", "-errorvariable", "-encoding") {
@@ -131,6 +147,7 @@ func (s *Shell) values(c windowsCommand, cmd bool) (words []string) {
 			words = append(words, s.value(c.words[i]))
 		}
 	}
+
 	switch first := strings.ToLower(c.words[0].text); {
 	case len(words) == 0:
 	case match.In(strings.ToLower(words[0]), "rm", "del", "erase", "rd", "rmdir", "ri") && !cmd:
@@ -140,10 +157,12 @@ func (s *Shell) values(c windowsCommand, cmd bool) (words []string) {
 	case first == "$_.delete":
 		return []string{"Remove-Item", "-Recurse", s.windowsVariable("_")}
 	}
+
 	return words
 }
 
-// assignWindows follows $name = words, and returns the value. An assignment to $HOME fails, and the script goes on with the real home.
+// assignWindows follows $name = words, and returns the value. An assignment to $HOME fails, and the script goes on with
+// the real home.
 func (s *Shell) assignWindows(name string, c windowsCommand, words []string) string {
 	v := strings.Join(words, " ")
 	switch quoted := c.words[2].quoted; {
@@ -152,14 +171,17 @@ func (s *Shell) assignWindows(name string, c windowsCommand, words []string) str
 	case len(words) > 1 || strings.Contains(c.words[2].text, "-") && !quoted && !c.words[2].inner:
 		v = s.Sub().Command(words, "")
 	}
-	if name = strings.TrimPrefix(strings.ToLower(name), "env:"); !match.In(name, "home", "pshome", "psscriptroot") {
+
+	name = strings.TrimPrefix(strings.ToLower(name), "env:")
+	if !match.In(name, "home", "pshome", "psscriptroot") {
 		s.Set(name, v)
 	}
 	return v
 }
 
-// iterate follows the first command if it is a loop or a condition on a pipeline. It sets the loop's variable, and returns the items
-// that pass. A condition that selects by name replaces the * in "all files of a folder" with the names.
+// iterate follows the first command if it is a loop or a condition on a pipeline. It sets the loop's variable, and
+// returns the items that pass. A condition that selects by name replaces the * in "all files of a folder" with the
+// names.
 func (s *Shell) iterate(commands []windowsCommand, piped *strings.Builder, items, holder string) string {
 	words := commands[0].words
 	switch first := strings.ToLower(words[0].text); {
@@ -167,13 +189,16 @@ func (s *Shell) iterate(commands []windowsCommand, piped *strings.Builder, items
 		name, list, _ := strings.Cut(words[1].text, " in ")
 		s.Set(strings.ToLower(strings.Trim(name, "$ ")), s.value(windowsWord{text: list, inner: true}))
 	case match.In(first, "foreach-object", "foreach", "%"):
-		if items = piped.String(); !mark.Has(items, mark.Secrets, mark.Token) {
+		items = piped.String()
+		if !mark.Has(items, mark.Secrets, mark.Token) {
 			s.Set("_", strings.TrimSpace(items))
 		}
 	case match.In(first, "where-object", "where", "?"):
-		if items = piped.String(); len(words) == 1 && len(commands) > 1 { // the condition is a block
+		items = piped.String()
+		if len(words) == 1 && len(commands) > 1 { // the condition is a block
 			words = commands[1].words
 		}
+
 		folder, all := strings.CutSuffix(items, "/*\n")
 		if at := slices.IndexFunc(words, func(w windowsWord) bool { return match.In(strings.ToLower(w.text), "-eq", "-in", "-like", "-match") }); all && at >= 0 {
 			items = ""
@@ -186,12 +211,14 @@ func (s *Shell) iterate(commands []windowsCommand, piped *strings.Builder, items
 			}
 			items = cmp.Or(items, piped.String())
 		}
+
 		piped.Reset()
 		piped.WriteString(items)
 		if holder != "" && s.Get(holder) == folder+"/*\n" {
 			s.Set(holder, items)
 		}
 	}
+
 	return items
 }
 
@@ -229,7 +256,9 @@ func (s *Shell) split(text string) (all []windowsCommand) {
 	var c windowsCommand
 	var word strings.Builder
 	var quote rune
-	quoted, escaped, depth := false, false, 0
+	quoted := false
+	escaped := false
+	depth := 0
 	endWord := func() {
 		if text := strings.Trim(word.String(), ","); text != "" || quoted {
 			c.words = append(c.words, windowsWord{text: text, quoted: quoted})
@@ -237,13 +266,16 @@ func (s *Shell) split(text string) (all []windowsCommand) {
 		word.Reset()
 		quoted = false
 	}
+
 	endCommand := func(pipe bool) {
-		if endWord(); len(c.words) > 0 {
+		endWord()
+		if len(c.words) > 0 {
 			c.pipe = pipe
 			all = append(all, c)
 		}
 		c = windowsCommand{}
 	}
+
 	for _, r := range text {
 		switch {
 		case depth > 0:
@@ -273,7 +305,8 @@ func (s *Shell) split(text string) (all []windowsCommand) {
 				word.WriteRune(r)
 			}
 		case r == '"' || r == '\'':
-			quote, quoted = r, true
+			quote = r
+			quoted = true
 		case r == '=' && !quoted && len(c.words) == 0 && strings.HasPrefix(word.String(), "$"): // $a=1
 			endWord()
 			c.words = append(c.words, windowsWord{text: "="})
@@ -292,11 +325,13 @@ func (s *Shell) split(text string) (all []windowsCommand) {
 			resumes := r == '|' && len(c.words) == 0 || r == '\n' && len(c.words) == 0 && c.resumes
 			c.closed = r == ')'
 			endCommand(r == '|')
-			c.call, c.resumes = r == '&', resumes
+			c.call = r == '&'
+			c.resumes = resumes
 		default:
 			word.WriteRune(r)
 		}
 	}
+
 	endCommand(false)
 	return all
 }
@@ -304,15 +339,18 @@ func (s *Shell) split(text string) (all []windowsCommand) {
 // value replaces $name, $env:name and %name% in a word.
 func (s *Shell) value(w windowsWord) string {
 	if w.inner {
-		if s.depth++; s.depth > depthMax {
+		s.depth++
+		if s.depth > depthMax {
 			return ""
 		}
 		defer func() { s.depth-- }()
 		return strings.TrimSpace(s.Sub().PowerShell(w.text, ""))
 	}
+
 	if strings.HasSuffix(strings.ToLower(w.text), "path]::gettemppath") {
 		return "/tmp/t"
 	}
+
 	text := strings.ReplaceAll(strings.ReplaceAll(w.text, `\`, "/"), "$($_.FullName)", "$_")
 	var b strings.Builder
 	for text != "" {
@@ -320,6 +358,7 @@ func (s *Shell) value(w windowsWord) string {
 		if i < 0 {
 			break
 		}
+
 		b.WriteString(text[:i])
 		sign := text[i]
 		text = text[i+1:]
@@ -329,10 +368,12 @@ func (s *Shell) value(w windowsWord) string {
 				text = text[4:]
 			}
 		}
+
 		end := 0
 		for end < len(text) && (text[end] == '_' || text[end]|0x20 >= 'a' && text[end]|0x20 <= 'z' || text[end] >= '0' && text[end] <= '9') {
 			end++
 		}
+
 		name := text[:end]
 		text = strings.TrimPrefix(text[end:], "}")
 		if sign == '%' {
@@ -347,8 +388,10 @@ func (s *Shell) value(w windowsWord) string {
 		} else if name == "_" && strings.HasPrefix(text, ".") { // another property
 			return b.String() + mark.New(mark.Some, "")
 		}
+
 		b.WriteString(s.windowsVariable(name))
 	}
+
 	b.WriteString(text)
 	return s.clip(b.String())
 }
@@ -363,10 +406,12 @@ func (s *Shell) windowsVariable(name string) string {
 	if strings.EqualFold(name, "profile") {
 		return s.Home() + "/Documents/PowerShell/profile.ps1"
 	}
+
 	for _, n := range []string{strings.ToLower(name), name, strings.ToUpper(name)} {
 		if v, set := s.lookup(n); set {
 			return strings.Join(v, " ")
 		}
 	}
+
 	return mark.New(mark.Unset, name)
 }

@@ -1,8 +1,8 @@
 // Package sql finds SQL statements that lose data.
 //
-// [Losses] reads statements in any dialect, without a grammar: it removes comments and the content of strings, splits the
-// text at semicolons and looks at the first words. It knows statements that drop or empty tables and databases, delete or
-// change every row, or remove a column. It does not see what a function or a procedure does.
+// [Losses] reads statements in any dialect, without a grammar: it removes comments and the content of strings, splits
+// the text at semicolons and looks at the first words. It knows statements that drop or empty tables and databases,
+// delete or change every row, or remove a column. It does not see what a function or a procedure does.
 package sql
 
 import (
@@ -45,7 +45,8 @@ func Logins(text string) bool {
 	return false
 }
 
-// Changes reports whether a text contains a statement that writes. A new table, index or the like changes nothing that exists.
+// Changes reports whether a text contains a statement that writes. A new table, index or the like changes nothing that
+// exists.
 func Changes(text string) bool {
 	for statement := range strings.SplitSeq(plain(text), ";") {
 		if w := strings.Fields(strings.ToLower(statement)); len(w) > 1 && match.In(w[0], "insert", "update", "delete", "alter", "create", "grant", "revoke", "drop",
@@ -66,7 +67,9 @@ func Losses(text string) []Loss {
 	var found []Loss
 	made := map[string]bool{} // temporary tables
 	for statement := range strings.SplitSeq(plain(text), ";") {
-		words := strings.FieldsFunc(strings.ToLower(statement), func(r rune) bool { return r <= ' ' || r == ',' || r == '(' || r == ')' })
+		words := strings.FieldsFunc(strings.ToLower(statement), func(r rune) bool {
+			return r <= ' ' || r == ',' || r == '(' || r == ')'
+		})
 		if len(words) > 3 && words[0] == "create" && match.In(words[1], "temp", "temporary") {
 			made[words[3]] = true
 		}
@@ -76,6 +79,7 @@ func Losses(text string) []Loss {
 			found = append(found, l)
 		}
 	}
+
 	if strings.Contains(strings.ToLower(text), "execute") { // EXECUTE 'drop table x', within a block
 		for i, part := range strings.Split(text, "'") {
 			if i%2 == 1 && !strings.Contains(strings.ToLower(part), "execute") {
@@ -83,6 +87,7 @@ func Losses(text string) []Loss {
 			}
 		}
 	}
+
 	return found
 }
 
@@ -94,6 +99,7 @@ func plain(text string) string {
 		if i < 0 {
 			break
 		}
+
 		b.WriteString(text[:i])
 		text = text[i:]
 		var end string
@@ -115,6 +121,7 @@ func plain(text string) string {
 			text = text[1:]
 			continue
 		}
+
 		size := len(end)
 		if at := strings.Index(text[size:], end); at >= 0 {
 			text = text[size+at+len(end):]
@@ -122,6 +129,7 @@ func plain(text string) string {
 			text = ""
 		}
 	}
+
 	b.WriteString(text)
 	return b.String()
 }
@@ -136,19 +144,23 @@ func loss(w []string) (Loss, bool) {
 			w = w[1:]
 		}
 	}
+
 	if len(w) > 0 && (w[0] == "flushall" || w[0] == "flushdb") {
 		return Loss{}, true
 	}
 	if len(w) < 2 {
 		return Loss{}, false
 	}
+
 	temporary := false
 	if functions(w) || graph(w) {
 		return Loss{}, true
 	}
+
 	for _, name := range w[1:min(len(w), 6)] {
 		temporary = temporary || match.HasPrefix(strings.Trim(name, "`\"[]"), "#", "pg_temp", "tmp_", "temp_", "temporary")
 	}
+
 	switch w[0] {
 	case "drop", "remove":
 		return Loss{Temporary: temporary}, match.In(w[1], "table", "tables", "database", "schema", "owned", "keyspace", "collection", "user", "role", "tablespace", "temporary", "measurement", "series", "shard", "bucket", "catalog", "stage", "stream", "retention", "dataset", "type") || match.In("cascade", w...)
@@ -173,11 +185,12 @@ func loss(w []string) (Loss, bool) {
 		ledger := ofMigrations(w)
 		return Loss{Temporary: temporary, Ledger: ledger}, ledger || everyRow(w)
 	}
+
 	return Loss{}, false
 }
 
-// ofMigrations reports whether a statement changes the table in which a migration tool records its migrations. The tool may
-// then run migrations twice, or never.
+// ofMigrations reports whether a statement changes the table in which a migration tool records its migrations. The tool
+// may then run migrations twice, or never.
 func ofMigrations(w []string) bool {
 	table := w[1]
 	if w[0] == "delete" && len(w) > 2 {
@@ -218,17 +231,20 @@ func everyRow(w []string) bool {
 			return false
 		}
 	}
+
 	if at < 0 || w[at] == "delete" && w[at+1] != "from" || w[at] == "update" && !slices.Contains(w[at:], "set") {
 		return false
 	}
 	if w[0] == "with" && slices.Contains(w[:at], "for") { // select … for update
 		return false
 	}
+
 	for i := len(w) - 1; i > at; i-- {
 		if w[i] == "where" {
 			return always(w[i+1:])
 		}
 	}
+
 	return !slices.Contains(w[at:], "using") && !slices.Contains(w[at:], "join")
 }
 
@@ -240,11 +256,13 @@ func always(w []string) bool {
 			break
 		}
 	}
+
 	c := strings.Join(w, " ")
 	switch strings.ReplaceAll(c, " ", "") {
 	case "true", "1", "1=1", "''=''", "0=0", "1<2", "notfalse":
 		return true
 	}
+
 	if at := slices.Index(w, "or"); at > 0 {
 		return always(w[:at]) || always(w[at+1:])
 	}

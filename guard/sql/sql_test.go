@@ -44,7 +44,12 @@ func TestLosses(t *testing.T) {
 }
 
 func TestChanges(t *testing.T) {
-	for text, want := range map[string]bool{"select 1": false, "select 'delete from a'": false, "select 1; update a set b = 1": true, "grant all on a to b": true} {
+	for text, want := range map[string]bool{
+		"select 1":                     false,
+		"select 'delete from a'":       false,
+		"select 1; update a set b = 1": true,
+		"grant all on a to b":          true,
+	} {
 		if got := sql.Changes(text); got != want {
 			t.Errorf("%s: got %v", text, got)
 		}
@@ -53,8 +58,12 @@ func TestChanges(t *testing.T) {
 
 func TestReveals(t *testing.T) {
 	for text, want := range map[string]bool{
-		"select mail, password_hash from users": true, "SELECT * FROM vault.decrypted_secrets": true, "select * from api_keys limit 3": true,
-		"select count(*) from api_keys": false, "select amount from payments where card_token = 'x'": false, "select 'password'": false,
+		"select mail, password_hash from users":              true,
+		"SELECT * FROM vault.decrypted_secrets":              true,
+		"select * from api_keys limit 3":                     true,
+		"select count(*) from api_keys":                      false,
+		"select amount from payments where card_token = 'x'": false,
+		"select 'password'":                                  false,
 	} {
 		if got := sql.Reveals(text); got != want {
 			t.Errorf("%s: got %v", text, got)
@@ -64,7 +73,10 @@ func TestReveals(t *testing.T) {
 
 func TestLogins(t *testing.T) {
 	for text, want := range map[string]bool{
-		"select usename, passwd from pg_shadow": true, "SELECT rolpassword FROM pg_authid": true, "select rolname from pg_roles": false, "select 'pg_shadow'": false,
+		"select usename, passwd from pg_shadow": true,
+		"SELECT rolpassword FROM pg_authid":     true,
+		"select rolname from pg_roles":          false,
+		"select 'pg_shadow'":                    false,
 	} {
 		if got := sql.Logins(text); got != want {
 			t.Errorf("%s: got %v", text, got)

@@ -1,9 +1,9 @@
 // Package asynclog writes log lines without blocking the program.
 //
-// Standard error is often a pipe. If its reader hangs, a write blocks. A goroutine that logs while it holds a mutex then
-// blocks everything that needs the mutex, including Raft. A [Writer] puts lines into a bounded queue, and one goroutine
-// writes them. If the queue is full, it drops lines and counts them. The next line that it writes says how many were
-// dropped.
+// Standard error is often a pipe. If its reader hangs, a write blocks. A goroutine that logs while it holds a mutex
+// then blocks everything that needs the mutex, including Raft. A [Writer] puts lines into a bounded queue, and one
+// goroutine writes them. If the queue is full, it drops lines and counts them. The next line that it writes says how
+// many were dropped.
 //
 // The order of lines is kept. A queued line is lost only if the reader does not read it before [Writer.Close] gives up.
 package asynclog
@@ -55,7 +55,8 @@ func (w *Writer) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Close waits until the queue is written, but at most a second, so that a hanging reader does not keep the program from exiting.
+// Close waits until the queue is written, but at most a second, so that a hanging reader does not keep the program from
+// exiting.
 func (w *Writer) Close() error {
 	w.mu.Lock()
 	w.closed = true
@@ -63,6 +64,7 @@ func (w *Writer) Close() error {
 	w.mu.Unlock()
 	timeout := time.NewTimer(closeTimeout)
 	defer timeout.Stop()
+
 	select {
 	case <-w.done:
 		return nil
@@ -88,17 +90,21 @@ func (w *Writer) run() {
 	}
 }
 
-// next waits for a line and removes it from the queue. It also returns the number of lines dropped since the last report.
+// next waits for a line and removes it from the queue. It also returns the number of lines dropped since the last
+// report.
 func (w *Writer) next() (line []byte, dropped int, ok bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	for len(w.queue) == 0 {
 		if w.closed {
 			return nil, 0, false
 		}
 		w.more.Wait()
 	}
-	line, w.queue = w.queue[0], w.queue[1:]
+
+	line = w.queue[0]
+	w.queue = w.queue[1:]
 	w.bytes -= len(line)
 	dropped, w.dropped = w.dropped, 0
 	return line, dropped, true

@@ -17,6 +17,7 @@ func TestLinesArriveInOrder(t *testing.T) {
 			t.Fatalf("write %q: %d, %v", line, n, err)
 		}
 	}
+
 	if err := w.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -34,6 +35,7 @@ func TestAReaderThatHangsHoldsNobodyUp(t *testing.T) {
 		for range lines {
 			_, _ = w.Write(line) // would block forever if it waited for the reader
 		}
+
 		read := make(chan string)
 		go func() {
 			text, _ := io.ReadAll(r)
@@ -44,13 +46,15 @@ func TestAReaderThatHangsHoldsNobodyUp(t *testing.T) {
 		if err := w.Close(); err != nil {
 			t.Fatal(err)
 		}
+
 		_ = pipe.Close()
 		text := <-read
 		if got := strings.Count(text, "xxx\n"); got < queueBytesMax>>10/2 || got >= lines {
 			t.Errorf("%d of %d lines arrived; about %d fit the queue", got, lines, queueBytesMax>>10)
 		}
 		if !strings.Contains(text, "log lines were dropped") || !strings.HasSuffix(text, "last\n") {
-			t.Errorf("the end of the log does not say that lines were dropped, or lacks the last line: %q", text[len(text)-200:])
+			t.Errorf("the end of the log does not say that lines were dropped, or lacks the last line: %q",
+				text[len(text)-200:])
 		}
 	})
 }

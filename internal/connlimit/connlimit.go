@@ -1,6 +1,6 @@
-// Package connlimit limits the open connections of an HTTP server. A new connection beyond the limit replaces the one that has been idle
-// for longest. So clients that connect without a request, or never finish one, cannot block others. The server protects
-// a connection by marking it [Busy].
+// Package connlimit limits the open connections of an HTTP server. A new connection beyond the limit replaces the one
+// that has been idle for longest. So clients that connect without a request, or never finish one, cannot block others.
+// The server protects a connection by marking it [Busy].
 //
 // A client can keep its connections busy by not reading. So the remote address with the most connections loses one
 // first, even a busy one, if it has more than a quarter of them or if none is idle.
@@ -17,7 +17,8 @@ import (
 	"github.com/bizra/bizra/internal/remote"
 )
 
-// Limit counts the connections of one server. That must serve [Limit.Listen], with [Limit.Note] as ConnState and [WithConn] as ConnContext.
+// Limit counts the connections of one server. That must serve [Limit.Listen], with [Limit.Note] as ConnState and
+// [WithConn] as ConnContext.
 type Limit struct {
 	max     int
 	evicted func()
@@ -61,6 +62,7 @@ func (l *boundListener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for {
 		if taken := l.conns.take(c); taken != nil {
 			return taken, nil
@@ -89,6 +91,7 @@ func (s *Limit) take(c net.Conn) *conn {
 	if evicted != nil {
 		s.forget(evicted)
 	}
+
 	var taken *conn
 	if s.count < s.max {
 		taken = &conn{Conn: c, all: s, address: remote.Name(c.RemoteAddr())}
@@ -133,6 +136,7 @@ func (s *Limit) forget(c *conn) {
 	if c.gone {
 		return
 	}
+
 	c.gone = true
 	s.count--
 	s.idle = slices.DeleteFunc(s.idle, func(other *conn) bool { return other == c })
@@ -185,6 +189,7 @@ func (s *Limit) Note(of net.Conn, state http.ConnState) {
 	if c == nil {
 		return
 	}
+
 	s.mu.Lock()
 	c.asked = state == http.StateActive
 	unwanted := s.ending && !c.asked
@@ -197,8 +202,8 @@ func (s *Limit) Note(of net.Conn, state http.ConnState) {
 	}
 }
 
-// CloseUnasked closes all connections without a request, now and later. Otherwise, a shutdown of net/http would wait five seconds for
-// connections that have sent nothing, and for clients that do not read the end of TLS.
+// CloseUnasked closes all connections without a request, now and later. Otherwise, a shutdown of net/http would wait
+// five seconds for connections that have sent nothing, and for clients that do not read the end of TLS.
 func (s *Limit) CloseUnasked() {
 	s.mu.Lock()
 	s.ending = true

@@ -1,4 +1,5 @@
-// Package durable writes small files that survive a crash of the machine: after it, a file has either its old or its new content.
+// Package durable writes small files that survive a crash of the machine: after it, a file has either its old or its
+// new content.
 package durable
 
 import (
@@ -21,8 +22,8 @@ func Create(path string, content []byte, mode fs.FileMode) error {
 	return nil
 }
 
-// Replace writes a file that only its owner can read, and replaces an existing one. It first writes path with ".new" at the
-// end, so only one caller at a time may replace a file.
+// Replace writes a file that only its owner can read, and replaces an existing one. It first writes path with ".new" at
+// the end, so only one caller at a time may replace a file.
 func Replace(path string, content []byte) error {
 	f, err := os.OpenFile(path+".new", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600) //nolint:gosec // the caller names the file
 	if err != nil {
@@ -34,11 +35,12 @@ func Replace(path string, content []byte) error {
 	return SyncDirs(filepath.Dir(path))
 }
 
-// TemporaryPrefix begins the names of the temporary files of [Swap]. A process that is killed leaves such a file behind.
+// TemporaryPrefix begins the names of the temporary files of [Swap]. A process that is killed leaves such a file
+// behind.
 const TemporaryPrefix = ".new-"
 
-// Swap is [Replace] for a file that several processes may replace at the same time. Without sync, the change survives a crash of the
-// process, but a crash of the machine may leave the file incomplete.
+// Swap is [Replace] for a file that several processes may replace at the same time. Without sync, the change survives a
+// crash of the process, but a crash of the machine may leave the file incomplete.
 func Swap(path string, content []byte, mode fs.FileMode, sync bool) error {
 	f, err := os.CreateTemp(filepath.Dir(path), TemporaryPrefix+"*")
 	if err != nil {

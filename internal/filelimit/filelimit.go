@@ -1,5 +1,5 @@
-// Package filelimit divides the process's limit on open files among its parts. Idle clients, for example, can then not use
-// up the files that the store and Raft's log need.
+// Package filelimit divides the process's limit on open files among its parts. Idle clients, for example, can then not
+// use up the files that the store and Raft's log need.
 //
 // Go raises the soft limit to the hard limit when a program starts, so the hard limit counts.
 package filelimit
@@ -9,8 +9,8 @@ import "syscall"
 // Min is the lowest limit with which a node can work.
 const Min = 256
 
-// Share returns the number of files that one of several parts may open: the limit divided by parts, but not more than most.
-// If the system has no limit, it returns most.
+// Share returns the number of files that one of several parts may open: the limit divided by parts, but not more than
+// most. If the system has no limit, it returns most.
 func Share(most, parts int) int { return share(Limit(), most, parts) }
 
 func share(limit, most, parts int) int { return max(min(most, limit/parts), 1) }

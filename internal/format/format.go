@@ -22,7 +22,9 @@ func Count[N int | int64](n N, one, many string) string {
 
 // Number spells out numbers up to twelve, for the beginning of a sentence.
 func Number(n int64) string {
-	small := [...]string{"No", "One", "Two", "Three", "Four", "Five", "Six", "Seven", "Eight", "Nine", "Ten", "Eleven", "Twelve"}
+	small := [...]string{
+		"No", "One", "Two", "Three", "Four", "Five", "Six", "Seven", "Eight", "Nine", "Ten", "Eleven", "Twelve",
+	}
 	if n >= 0 && n < int64(len(small)) {
 		return small[n]
 	}
@@ -86,13 +88,16 @@ func Path(path string) string {
 
 // Bytes formats a size: "18 GB".
 func Bytes(n int64) string {
-	size, unit := float64(n), "B"
+	size := float64(n)
+	unit := "B"
 	for _, next := range []string{"kB", "MB", "GB", "TB"} {
 		if size < 1000 {
 			break
 		}
-		size, unit = size/1000, next
+		size = size / 1000
+		unit = next
 	}
+
 	if size < 10 && unit != "B" {
 		return strings.TrimSuffix(fmt.Sprintf("%.1f", size), ".0") + " " + unit
 	}

@@ -16,14 +16,17 @@ func ParseTime(text string, now time.Time) (time.Time, error) {
 	case "yesterday":
 		return midnight.AddDate(0, 0, -1), nil
 	}
+
 	if d, err := ParseDuration(text); err == nil && d >= 0 {
 		return now.Add(-d), nil
 	}
+
 	for _, form := range []string{time.DateOnly, "2006-01-02T15:04", "2006-01-02 15:04", time.RFC3339} {
 		if at, err := time.ParseInLocation(form, text, now.Location()); err == nil {
 			return at, nil
 		}
 	}
+
 	return time.Time{}, fmt.Errorf("%.40q is no time: write today, 2h, 3d, 2026-12-01 or 2026-12-01T14:00", text)
 }
 
@@ -49,5 +52,6 @@ func Duration(d time.Duration) string {
 	case days < 2:
 		return fmt.Sprintf("%.0f h", d.Hours())
 	}
+
 	return fmt.Sprintf("%d days", days)
 }

@@ -1,5 +1,5 @@
-// Package instrument creates and registers Prometheus metrics. Parts that use the same registry share metrics with the same name. A simulation
-// runs thousands of nodes with one registry, and saves about 70 KB for each node.
+// Package instrument creates and registers Prometheus metrics. Parts that use the same registry share metrics with the
+// same name. A simulation runs thousands of nodes with one registry, and saves about 70 KB for each node.
 package instrument
 
 import (
@@ -16,8 +16,8 @@ type Set struct {
 	collectors []prometheus.Collector
 }
 
-// New returns an empty set. Its metrics have the prefix, such as bizra_gossip, and the labels, which may be nil. Without a registry,
-// the metrics count but are not exported.
+// New returns an empty set. Its metrics have the prefix, such as bizra_gossip, and the labels, which may be nil.
+// Without a registry, the metrics count but are not exported.
 func New(registry prometheus.Registerer, prefix string, labels prometheus.Labels) *Set {
 	return &Set{registry: registry, prefix: prefix, labels: labels}
 }
@@ -27,15 +27,18 @@ func Register[C prometheus.Collector](s *Set, c C) C {
 	if s.registry == nil {
 		return c
 	}
+
 	err := s.registry.Register(c)
 	if registered, ok := errors.AsType[prometheus.AlreadyRegisteredError](err); ok {
 		if existing, same := registered.ExistingCollector.(C); same {
 			return existing
 		}
 	}
+
 	if err != nil {
 		panic(err)
 	}
+
 	s.collectors = append(s.collectors, c)
 	return c
 }

@@ -15,12 +15,14 @@ func exported(t *testing.T, registry *prometheus.Registry) map[string]float64 {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	values := map[string]float64{}
 	for _, f := range families {
 		for _, m := range f.GetMetric() {
 			values[f.GetName()] += m.GetCounter().GetValue() + m.GetGauge().GetValue()
 		}
 	}
+
 	return values
 }
 
@@ -33,11 +35,13 @@ func TestSetsOfARegistryShareMetrics(t *testing.T) {
 	if got := exported(t, registry)["x_events_total"]; got != 2 || check.Count(t, a) != 2 {
 		t.Errorf("after one event at each of two nodes, %v events are exported", got)
 	}
+
 	other := instrument.New(registry, "x", prometheus.Labels{"of": "b"})
 	other.GaugeFuncs("peers", "Peers.", "state", []string{"up", "down"}, func(i int) float64 { return float64(i + 1) })
 	if got := exported(t, registry)["x_peers"]; got != 3 {
 		t.Errorf("one peer is up and two are down, and %v are exported", got)
 	}
+
 	other.Unregister()
 	first.Unregister()
 	if got := exported(t, registry); len(got) != 0 {

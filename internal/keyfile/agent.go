@@ -61,21 +61,25 @@ func (k *agentKey) Sign(message []byte) (signature [64]byte, err error) {
 	return signature, err
 }
 
-// ask connects to the SSH agent for one call. It does not wrap network errors, which callers would take for those of a node.
+// ask connects to the SSH agent for one call. It does not wrap network errors, which callers would take for those of a
+// node.
 func (k *agentKey) ask(call func(agent.Agent) error) error {
 	socket := os.Getenv(envAgentSocket)
 	if socket == "" {
 		return fmt.Errorf("%s is a public key, and %s names no SSH agent that could sign: start one, and add the key with `ssh-add`", k.path, envAgentSocket)
 	}
+
 	c, err := net.DialTimeout("unix", socket, k.limit) //nolint:gosec // the user's environment names the socket
 	if err != nil {
 		return fmt.Errorf("%s is a public key, and no SSH agent answers at %s: start it, and add the key with `ssh-add` (%v)", k.path, socket, err) //nolint:errorlint // see above
 	}
 	defer c.Close()
+
 	deadline := time.Now().Add(k.limit)
 	if err := c.SetDeadline(deadline); err != nil {
 		return err
 	}
+
 	err = call(agent.NewClient(c))
 	if err != nil && time.Now().After(deadline) {
 		return fmt.Errorf("the SSH agent at %s did not sign within %v: check whether it waits for a person or a token, or restart it", socket, k.limit)

@@ -1,6 +1,6 @@
-// Package keyfile opens the files that hold or name an Ed25519 key. [Open] knows three kinds: a private key without a passphrase
-// (see [pci.LoadKey]), one with a passphrase, and an OpenSSH public key. The last one means that the SSH agent of this process signs,
-// and the agent may have the key from a hardware token.
+// Package keyfile opens the files that hold or name an Ed25519 key. [Open] knows three kinds: a private key without a
+// passphrase (see [pci.LoadKey]), one with a passphrase, and an OpenSSH public key. The last one means that the SSH
+// agent of this process signs, and the agent may have the key from a hardware token.
 package keyfile
 
 import (
@@ -37,10 +37,12 @@ func Create(path string, passphrase []byte) (*pci.PrivateKey, error) {
 	if err := CheckPassphrase(passphrase); err != nil {
 		return nil, err
 	}
+
 	key, err := pci.GenerateKey()
 	if err != nil {
 		return nil, err
 	}
+
 	seed := key.Seed()
 	private := ed25519.NewKeyFromSeed(seed[:])
 	block, err := ssh.MarshalPrivateKeyWithPassphrase(private, "bizra approver", passphrase)
@@ -53,8 +55,8 @@ func Create(path string, passphrase []byte) (*pci.PrivateKey, error) {
 	return key, nil
 }
 
-// Save writes a key to a new file, from which [Open] opens it again. The file has only the public key if an SSH agent has the
-// private one.
+// Save writes a key to a new file, from which [Open] opens it again. The file has only the public key if an SSH agent
+// has the private one.
 func Save(key pci.Signer, path string) error {
 	if private, ok := key.(*pci.PrivateKey); ok {
 		return private.Save(path)
@@ -77,6 +79,7 @@ func Open(path string, ask func() ([]byte, error)) (pci.Signer, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	_, _, _, _, notPublic := ssh.ParseAuthorizedKey(text)
 	if _, err := ssh.ParseRawPrivateKey(text); notPublic == nil || isEncrypted(err) {
 		return OpenProtected(path, ask)
@@ -84,6 +87,7 @@ func Open(path string, ask func() ([]byte, error)) (pci.Signer, error) {
 	if !bytes.HasPrefix(bytes.TrimSpace(text), []byte("-----BEGIN")) {
 		return nil, fmt.Errorf("%s holds no key: use a file that `bizra keygen` or `ssh-keygen` made, or a line of `ssh-add -L`", path)
 	}
+
 	key, err := pci.LoadKey(path)
 	if err != nil {
 		return nil, err
@@ -91,8 +95,8 @@ func Open(path string, ask func() ([]byte, error)) (pci.Signer, error) {
 	return key, nil
 }
 
-// OpenProtected is [Open] for a key that other programs of the same user must not be able to use. It refuses private keys
-// without a passphrase.
+// OpenProtected is [Open] for a key that other programs of the same user must not be able to use. It refuses private
+// keys without a passphrase.
 func OpenProtected(path string, ask func() ([]byte, error)) (pci.Signer, error) {
 	text, err := read(path)
 	if err != nil {
@@ -107,17 +111,21 @@ func OpenProtected(path string, ask func() ([]byte, error)) (pci.Signer, error) 
 		}
 		return nil, fmt.Errorf("%s has no passphrase, so an agent that runs as you could use it: run `ssh-keygen -p -f %s`", path, path)
 	}
+
 	if ask == nil {
 		return nil, fmt.Errorf("%s has a passphrase, and nobody is there to type it: add the key to an SSH agent with `ssh-add`, and put the public key in its place", path)
 	}
+
 	passphrase, err := ask()
 	if err != nil {
 		return nil, err
 	}
+
 	parsed, err := ssh.ParseRawPrivateKeyWithPassphrase(text, passphrase)
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", path, ErrPassphrase)
 	}
+
 	private, ok := parsed.(*ed25519.PrivateKey)
 	if !ok {
 		return nil, fmt.Errorf("%s holds a key of another kind (%T): use an Ed25519 key", path, parsed)
@@ -146,10 +154,12 @@ func PublicKey(path string) ([32]byte, error) {
 	if !strings.HasSuffix(path, ".pub") {
 		path += ".pub"
 	}
+
 	text, err := read(path)
 	if err != nil {
 		return [32]byte{}, err
 	}
+
 	key, _, _, _, err := ssh.ParseAuthorizedKey(text)
 	if err != nil {
 		return [32]byte{}, fmt.Errorf("read public key file %s: %w", path, err)
@@ -157,8 +167,8 @@ func PublicKey(path string) ([32]byte, error) {
 	return plainKey(path, key)
 }
 
-// plainKey returns the bytes of an Ed25519 key. Keys of type sk-ssh-ed25519 sign more than the message, which no node can
-// verify.
+// plainKey returns the bytes of an Ed25519 key. Keys of type sk-ssh-ed25519 sign more than the message, which no node
+// can verify.
 func plainKey(path string, key ssh.PublicKey) ([32]byte, error) {
 	if outer, ok := key.(ssh.CryptoPublicKey); ok && key.Type() == ssh.KeyAlgoED25519 {
 		if public, ok := outer.CryptoPublicKey().(ed25519.PublicKey); ok {

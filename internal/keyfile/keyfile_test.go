@@ -28,6 +28,7 @@ func signs(t *testing.T, k pci.Signer) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	e, err := pci.Sign(pci.Draft{AgentType: pci.AgentPAT, AgentID: "ada", Action: "approval.grant", Data: data}, k)
 	if err != nil {
 		t.Fatal(err)
@@ -42,15 +43,18 @@ func TestCreate(t *testing.T) {
 	if _, err := keyfile.Create(path, []byte("short")); err == nil {
 		t.Error("a key with a passphrase of 5 characters was made")
 	}
+
 	made, err := keyfile.Create(path, []byte("correct horse"))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	signs(t, made)
 	opened, err := keyfile.Open(path, answer("correct horse"))
 	if err != nil || opened.Public() != made.Public() {
 		t.Fatalf("opened: %v, %v", opened, err)
 	}
+
 	signs(t, opened)
 	if public, err := keyfile.PublicKey(path); err != nil || public != made.Public() {
 		t.Errorf("the public key beside it is %x, %v; want %x", public, err, made.Public())
@@ -74,10 +78,12 @@ func TestOpen(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	saved := filepath.Join(t.TempDir(), "saved")
 	if err := key.Save(saved); err != nil {
 		t.Fatal(err)
 	}
+
 	ours, err := os.ReadFile(saved)
 	if err != nil {
 		t.Fatal(err)
@@ -85,14 +91,17 @@ func TestOpen(t *testing.T) {
 	if parsed, err := ssh.ParseRawPrivateKey(ours); err != nil || !testagent.Private(key).Equal(*parsed.(*ed25519.PrivateKey)) {
 		t.Errorf("OpenSSH does not read the key that we wrote: %v", err)
 	}
+
 	pkcs8, err := x509.MarshalPKCS8PrivateKey(testagent.Private(key))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	openssh, err := ssh.MarshalPrivateKey(testagent.Private(key), "ada@example.org")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, c := range []struct {
 		name, text      string
 		open, protected string // what the error says, or "" if there is none
@@ -102,13 +111,17 @@ func TestOpen(t *testing.T) {
 		{"OpenSSH, no passphrase", string(pem.EncodeToMemory(openssh)), "", "no passphrase"},
 		{"public key", testagent.PublicLine(key), "", ""},
 		{"no key", "hello", "holds no key", "no key found"},
-		{"security key", "sk-ssh-ed25519@openssh.com AAAAGnNrLXNzaC1lZDI1NTE5QG9wZW5zc2guY29tAAAAIEX/dQ0v4127bEo8eeG1EV0ApO2lWbSnN6RWusn/NjqIAAAABHNzaDo= ada",
-			"sk-ssh-ed25519@openssh.com", "sk-ssh-ed25519@openssh.com"},
+		{
+			"security key",
+			"sk-ssh-ed25519@openssh.com AAAAGnNrLXNzaC1lZDI1NTE5QG9wZW5zc2guY29tAAAAIEX/dQ0v4127bEo8eeG1EV0ApO2lWbSnN6RWusn/NjqIAAAABHNzaDo= ada",
+			"sk-ssh-ed25519@openssh.com", "sk-ssh-ed25519@openssh.com",
+		},
 	} {
 		path := filepath.Join(t.TempDir(), "key")
 		if err := os.WriteFile(path, []byte(c.text), 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		check := func(function string, k pci.Signer, err error, want string) {
 			switch {
 			case want == "" && (err != nil || k.Public() != key.Public()):
@@ -117,6 +130,7 @@ func TestOpen(t *testing.T) {
 				t.Errorf("%s of %s: got the error %v, want one that says %q", function, c.name, err, want)
 			}
 		}
+
 		k, err := keyfile.Open(path, answer("x"))
 		check("Open", k, err, c.open)
 		k, err = keyfile.OpenProtected(path, answer("x"))
@@ -130,19 +144,23 @@ func TestAgent(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	dir := t.TempDir()
 	path, socket := filepath.Join(dir, "id_ed25519.pub"), filepath.Join(dir, "agent.sock")
 	if err := os.WriteFile(path, []byte(testagent.PublicLine(key)), 0o644); err != nil {
 		t.Fatal(err)
 	}
+
 	k, err := keyfile.Open(path, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	other, err := pci.GenerateKey()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	fails := func(when, says string) {
 		t.Helper()
 		for _, err := range []error{keyfile.Check(k), func() error { _, err := k.Sign([]byte("x")); return err }()} {
@@ -151,6 +169,7 @@ func TestAgent(t *testing.T) {
 			}
 		}
 	}
+
 	t.Setenv("SSH_AUTH_SOCK", "")
 	fails("without SSH_AUTH_SOCK", "names no SSH agent")
 	t.Setenv("SSH_AUTH_SOCK", socket)
@@ -159,12 +178,14 @@ func TestAgent(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	fails("without the key", "ssh-add FILE")
 	a.Close()
 	if a, err = testagent.Start(socket, other, key); err != nil {
 		t.Fatal(err)
 	}
 	defer a.Close()
+
 	if err := keyfile.Check(k); err != nil {
 		t.Errorf("the agent has the key, but Check says: %v", err)
 	}

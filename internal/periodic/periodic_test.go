@@ -19,17 +19,20 @@ func TestDelays(t *testing.T) {
 			}
 			return time.Duration(len(at)) * time.Second
 		})
+
 		<-time.After(time.Hour)
 		synctest.Wait()
 		want := []time.Duration{time.Second, 2 * time.Second, 4 * time.Second, 7 * time.Second}
 		if len(at) != len(want) {
 			t.Fatalf("%d runs", len(at))
 		}
+
 		for i := range want {
 			if at[i] != want[i] {
 				t.Errorf("run %d came after %v, want %v", i, at[i], want[i])
 			}
 		}
+
 		r.RunWithin(0)
 		r.Stop()
 		r.Stop()
@@ -104,6 +107,7 @@ func TestStopWaits(t *testing.T) {
 			done = true
 			return 0
 		})
+
 		<-time.After(time.Second)
 		busy.Stop()
 		if !done {
@@ -121,15 +125,24 @@ func TestWaitsAreLoggedNowAndThen(t *testing.T) {
 		about      string
 		tell, over bool
 	}{
-		{0, "election", false, false}, {2 * time.Second, "", false, false}, // too short to log
-		{10 * time.Second, "a-2 a-3", false, false}, {15 * time.Second, "a-2 a-3", true, false}, {17 * time.Second, "a-2 a-3", false, false},
-		{18 * time.Second, "a-3", false, false}, {23 * time.Second, "a-3", true, false}, {622 * time.Second, "a-3", false, false},
-		{623 * time.Second, "a-3", true, false}, {630 * time.Second, "", false, true}, {632 * time.Second, "", false, false},
+		{0, "election", false, false},
+		{2 * time.Second, "", false, false}, // too short to log
+		{10 * time.Second, "a-2 a-3", false, false},
+		{15 * time.Second, "a-2 a-3", true, false},
+		{17 * time.Second, "a-2 a-3", false, false},
+		{18 * time.Second, "a-3", false, false},
+		{23 * time.Second, "a-3", true, false},
+		{622 * time.Second, "a-3", false, false},
+		{623 * time.Second, "a-3", true, false},
+		{630 * time.Second, "", false, true},
+		{632 * time.Second, "", false, false},
 	} {
 		if tell, over := w.Update(began.Add(c.at), c.about); tell != c.tell || over != c.over {
-			t.Errorf("after %v, waiting for %q: logged %v, over %v, want %v, %v", c.at, c.about, tell, over, c.tell, c.over)
+			t.Errorf("after %v, waiting for %q: logged %v, over %v, want %v, %v",
+				c.at, c.about, tell, over, c.tell, c.over)
 		}
 	}
+
 	if w.Began != began.Add(10*time.Second) {
 		t.Errorf("the wait began at %v", w.Began)
 	}

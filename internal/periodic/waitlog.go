@@ -17,22 +17,29 @@ type WaitLog struct {
 	logged   bool      // this wait was logged at least once
 }
 
-// Update records the reason for the wait, or "". It reports whether to log that, and whether a logged wait has just ended.
+// Update records the reason for the wait, or "". It reports whether to log that, and whether a logged wait has just
+// ended.
 func (w *WaitLog) Update(now time.Time, reason string) (due, over bool) {
 	if reason == "" {
 		over = w.logged
 		*w = WaitLog{Began: w.Began}
 		return false, over
 	}
+
 	if w.reason == "" {
 		w.Began = now
 	}
 	if reason != w.reason {
-		w.reason, w.since, w.loggedAt = reason, now, time.Time{}
+		w.reason = reason
+		w.since = now
+		w.loggedAt = time.Time{}
 	}
+
 	if now.Sub(w.since) < waitLogAfter || now.Sub(w.loggedAt) < waitReminder {
 		return false, false
 	}
-	w.loggedAt, w.logged = now, true
+
+	w.loggedAt = now
+	w.logged = true
 	return true, false
 }

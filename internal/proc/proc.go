@@ -1,5 +1,5 @@
-// Package proc runs nodes as processes, for the demo, benchmarks and tests. It starts `bizra node`, reads the line that says where the
-// node listens, and can pause, stop and kill it. The node's log goes to a file.
+// Package proc runs nodes as processes, for the demo, benchmarks and tests. It starts `bizra node`, reads the line that
+// says where the node listens, and can pause, stop and kill it. The node's log goes to a file.
 //
 // On Linux, no process outlives the program that started it.
 package proc
@@ -43,7 +43,9 @@ type Config struct {
 
 // Args returns the command line without the program.
 func (c Config) Args() []string {
-	args := []string{"node", "--home", c.Home, "--listen", cmp.Or(c.Listen, ListenAny), "--http", cmp.Or(c.HTTP, HTTPAny)}
+	args := []string{
+		"node", "--home", c.Home, "--listen", cmp.Or(c.Listen, ListenAny), "--http", cmp.Or(c.HTTP, HTTPAny),
+	}
 	if c.HTTP != "" && !strings.HasPrefix(c.HTTP, "127.") {
 		args = append(args, "--insecure-http") // the address may be one of a test host
 	}
@@ -88,7 +90,8 @@ func Start(cfg Config) (*Node, error) {
 	defer log.Close() // the process has its own descriptor
 
 	n := &Node{cfg: cfg, command: exec.Command(cfg.Binary, cfg.Args()...), ready: make(chan struct{}), exited: make(chan struct{})} //nolint:gosec // the program that the caller built
-	n.command.Dir, n.command.Stderr = cfg.Dir, log
+	n.command.Dir = cfg.Dir
+	n.command.Stderr = log
 	n.command.SysProcAttr = attributes()
 	out, err := n.command.StdoutPipe()
 	if err != nil {
@@ -121,12 +124,15 @@ func (n *Node) Ready(ctx context.Context) (Ready, error) {
 	case <-ctx.Done():
 		return Ready{}, fmt.Errorf("wait for the node of %s to listen: %w", n.cfg.Home, context.Cause(ctx))
 	}
+
 	if n.first != "" {
 		return ParseReady(n.first)
 	}
+
 	select {
 	case <-n.exited:
-		return Ready{}, fmt.Errorf("the node of %s ended before it listened (%v); its log says:\n%s", n.cfg.Home, n.command.ProcessState, n.LogTail(20))
+		return Ready{}, fmt.Errorf("the node of %s ended before it listened (%v); its log says:\n%s",
+			n.cfg.Home, n.command.ProcessState, n.LogTail(20))
 	case <-ctx.Done():
 		return Ready{}, fmt.Errorf("the node of %s closed its output: %w", n.cfg.Home, context.Cause(ctx))
 	}
@@ -168,9 +174,11 @@ func (n *Node) Kill() error {
 		return fmt.Errorf("kill the node of %s: it had ended before: %v", n.cfg.Home, n.command.ProcessState)
 	default:
 	}
+
 	if err := n.command.Process.Kill(); err != nil {
 		return fmt.Errorf("kill the node of %s: %w", n.cfg.Home, err)
 	}
+
 	<-n.exited
 	if status, ok := n.command.ProcessState.Sys().(syscall.WaitStatus); ok && status.Signal() != syscall.SIGKILL {
 		return fmt.Errorf("kill the node of %s: it ended by itself: %v", n.cfg.Home, n.command.ProcessState)
@@ -178,16 +186,19 @@ func (n *Node) Kill() error {
 	return nil
 }
 
-// Stop sends SIGTERM and waits until the process has ended. It fails unless the exit code is 0. If ctx ends first, it kills the process.
+// Stop sends SIGTERM and waits until the process has ended. It fails unless the exit code is 0. If ctx ends first, it
+// kills the process.
 func (n *Node) Stop(ctx context.Context) error {
 	if err := n.command.Process.Signal(syscall.SIGTERM); err != nil {
 		return fmt.Errorf("stop the node of %s: %w", n.cfg.Home, err)
 	}
+
 	select {
 	case <-n.exited:
 	case <-ctx.Done():
 		return errors.Join(fmt.Errorf("stop the node of %s: %w", n.cfg.Home, context.Cause(ctx)), n.Kill())
 	}
+
 	if n.wait != nil {
 		return fmt.Errorf("the node of %s did not end well (%w); its log says:\n%s", n.cfg.Home, n.wait, n.LogTail(20))
 	}
@@ -215,8 +226,8 @@ func (n *Node) LogTail(lines int) string {
 	return strings.Join(all[max(0, len(all)-lines):], "\n")
 }
 
-// Poll calls try until it returns nil. It pauses longer after a slow try, such as one that starts a process, so that waiting takes
-// little processor time. When ctx ends, Poll returns the last error of try.
+// Poll calls try until it returns nil. It pauses longer after a slow try, such as one that starts a process, so that
+// waiting takes little processor time. When ctx ends, Poll returns the last error of try.
 func Poll(ctx context.Context, what string, try func(ctx context.Context) error) error {
 	for {
 		began := time.Now()
@@ -261,8 +272,9 @@ func Micros(pids ...int) (micros float64, err error) {
 	for _, pid := range pids {
 		stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid)) // without the file, there are too few fields
 		text := string(stat)
-		// The second field is the program's name in parentheses and may contain anything. User and system time are the 14th
-		// and 15th fields.
+
+		// The second field is the program's name in parentheses and may contain anything. User and system time are the
+		// 14th and 15th fields.
 		fields := strings.Fields(text[strings.LastIndexByte(text, ')')+1:])
 		var user, system float64
 		if len(fields) < 13 {

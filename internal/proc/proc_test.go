@@ -59,6 +59,7 @@ func TestNodeIsStartedAndStopped(t *testing.T) {
 	if err := n.Stop(soon(t)); err != nil {
 		t.Fatal(err)
 	}
+
 	want := "node --home home --listen /ip4/127.0.0.1/tcp/0 --http 127.0.0.1:0\nbye\n"
 	if got := n.Log(); got != want || n.ExitCode() != 0 {
 		t.Errorf("it logged %q, exit code %d", got, n.ExitCode())
@@ -89,13 +90,33 @@ func TestNodeFails(t *testing.T) {
 		act    func(n *proc.Node, ctx context.Context) error
 		want   string
 	}{
-		"ends before it listens":     {"echo no room >&2; exit 4", func(n *proc.Node, ctx context.Context) error { _, err := n.Ready(ctx); return err }, "no room"},
-		"says something else":        {"echo hello; " + forever, func(n *proc.Node, ctx context.Context) error { _, err := n.Ready(ctx); return err }, `"hello"`},
-		"does not end well":          {"trap 'exit 3' TERM\n" + ready + forever, func(n *proc.Node, ctx context.Context) error { return n.Stop(ctx) }, "exit status 3"},
-		"ended by itself":            {"exit 0", func(n *proc.Node, _ context.Context) error { <-n.Exited(); return n.Kill() }, "had ended before"},
-		"says nothing, and runs on":  {forever, func(n *proc.Node, _ context.Context) error { _, err := n.Ready(short(n)); return err }, "wait for the node"},
-		"does not heed a SIGTERM":    {"trap '' TERM\n" + ready + forever, func(n *proc.Node, _ context.Context) error { return n.Stop(short(n)) }, "stop the node"},
-		"closes its standard output": {"exec >&-; " + forever, func(n *proc.Node, _ context.Context) error { _, err := n.Ready(short(n)); return err }, "home"},
+		"ends before it listens": {
+			"echo no room >&2; exit 4",
+			func(n *proc.Node, ctx context.Context) error { _, err := n.Ready(ctx); return err }, "no room",
+		},
+		"says something else": {
+			"echo hello; " + forever,
+			func(n *proc.Node, ctx context.Context) error { _, err := n.Ready(ctx); return err }, `"hello"`,
+		},
+		"does not end well": {
+			"trap 'exit 3' TERM\n" + ready + forever,
+			func(n *proc.Node, ctx context.Context) error { return n.Stop(ctx) }, "exit status 3",
+		},
+		"ended by itself": {
+			"exit 0", func(n *proc.Node, _ context.Context) error { <-n.Exited(); return n.Kill() }, "had ended before",
+		},
+		"says nothing, and runs on": {
+			forever, func(n *proc.Node, _ context.Context) error { _, err := n.Ready(short(n)); return err },
+			"wait for the node",
+		},
+		"does not heed a SIGTERM": {
+			"trap '' TERM\n" + ready + forever, func(n *proc.Node, _ context.Context) error { return n.Stop(short(n)) },
+			"stop the node",
+		},
+		"closes its standard output": {
+			"exec >&-; " + forever,
+			func(n *proc.Node, _ context.Context) error { _, err := n.Ready(short(n)); return err }, "home",
+		},
 	}
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
@@ -122,15 +143,18 @@ func short(*proc.Node) context.Context {
 func TestPoll(t *testing.T) {
 	count := 0
 	if err := proc.Poll(soon(t), "count", func(context.Context) error {
-		if count++; count < 3 {
+		count++
+		if count < 3 {
 			return errors.New("not yet")
 		}
 		return nil
 	}); err != nil || count != 3 {
 		t.Errorf("%d tries, %v", count, err)
 	}
+
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
+
 	err := proc.Poll(ctx, "wait for nothing", func(context.Context) error { return errors.New("never") })
 	if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "wait for nothing") || !strings.Contains(err.Error(), "never") {
 		t.Errorf("%v", err)

@@ -1,5 +1,5 @@
-// Package strictyaml reads the YAML files that people write by hand. It refuses unknown fields and a second document. Its errors name the
-// line, and no types of Go.
+// Package strictyaml reads the YAML files that people write by hand. It refuses unknown fields and a second document.
+// Its errors name the line, and no types of Go.
 package strictyaml
 
 import (
@@ -27,6 +27,7 @@ func Decode(text []byte, v any, manual string) error {
 	} else if err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
+
 	if !errors.Is(in.Decode(&yaml.Node{}), io.EOF) {
 		return errors.New("it has a second document: remove the line with ---")
 	}
@@ -39,12 +40,15 @@ func Line(text []byte, path ...string) (line int) {
 	if yaml.Unmarshal(text, value) == nil && len(value.Content) > 0 {
 		value = value.Content[0]
 	}
+
 	for _, name := range path {
 		for i, pairs := 0, value.Content; i+1 < len(pairs); i += 2 {
 			if pairs[i].Value == name {
-				line, value = pairs[i].Line, pairs[i+1]
+				line = pairs[i].Line
+				value = pairs[i+1]
 			}
 		}
 	}
+
 	return line
 }

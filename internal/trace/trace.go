@@ -1,7 +1,7 @@
 // Package trace records the duration of the steps of a traced proof, as OpenTelemetry spans.
 //
-// A client traces a proof by sending it with the header traceparent (https://www.w3.org/TR/trace-context). Other proofs are
-// not recorded, and neither is anything without a [Recorder]. Package storage/otlp exports the spans.
+// A client traces a proof by sending it with the header traceparent (https://www.w3.org/TR/trace-context). Other proofs
+// are not recorded, and neither is anything without a [Recorder]. Package storage/otlp exports the spans.
 package trace
 
 import (
@@ -29,7 +29,8 @@ type Context struct {
 	Span  [8]byte
 }
 
-// Parse reads a header. It returns the zero value if the header is not valid, or if the client does not record the trace.
+// Parse reads a header. It returns the zero value if the header is not valid, or if the client does not record the
+// trace.
 func Parse(header string) (c Context) {
 	parts := strings.Split(header, "-")
 	var flags [1]byte

@@ -36,9 +36,11 @@ func TestRecorder(t *testing.T) {
 	for range spansMax + 3 {
 		r.End(Begin(parent, "x"), errors.New("why"))
 	}
+
 	if r.Dropped.Load() != 3 {
 		t.Errorf("%v spans were dropped, want 3", r.Dropped.Load())
 	}
+
 	first, rest := r.Take(10), r.Take(spansMax)
 	if len(first) != 10 || len(rest) != spansMax-10 || len(r.Take(1)) != 0 {
 		t.Errorf("%d spans, then %d", len(first), len(rest))

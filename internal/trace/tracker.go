@@ -41,12 +41,15 @@ func (t *Tracker) Add(step Context, index int64) {
 	if step.IsZero() {
 		return
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if len(t.waiting) >= waitingMax {
 		t.record.Dropped.Add(1)
 		return
 	}
+
 	t.waiting = append(t.waiting, &waitingEntry{step: step, index: index, since: time.Now()})
 	periodic.Wake(t.added)
 }
@@ -56,11 +59,13 @@ func (t *Tracker) Add(step Context, index int64) {
 func (t *Tracker) Run(ctx context.Context, changed func() <-chan struct{}, sealed, certified func() int64) {
 	tick := time.NewTicker(checkInterval)
 	defer tick.Stop()
+
 	for {
 		change := changed()
 		if !t.check(time.Now(), sealed, certified) {
 			change = nil // the next traced proof wakes this loop
 		}
+
 		select {
 		case <-change:
 		case <-t.added:
@@ -75,19 +80,25 @@ func (t *Tracker) Run(ctx context.Context, changed func() <-chan struct{}, seale
 func (t *Tracker) check(now time.Time, sealed, certified func() int64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if len(t.waiting) == 0 {
 		return false
 	}
-	seals, certificates := sealed(), certified()
+
+	seals := sealed()
+	certificates := certified()
 	t.waiting = slices.DeleteFunc(t.waiting, func(e *waitingEntry) bool {
 		if !e.sealed && e.index < max(seals, certificates) {
 			t.record.Step(e.step, "seal", e.since, now)
-			e.since, e.sealed = now, true
+			e.since = now
+			e.sealed = true
 		}
+
 		name := "seal"
 		if e.sealed {
 			name = "certify"
 		}
+
 		switch {
 		case e.index < certificates:
 			t.record.Step(e.step, name, e.since, now)
@@ -98,7 +109,9 @@ func (t *Tracker) check(now time.Time, sealed, certified func() int64) bool {
 			t.record.End(s, errors.New("not done within "+waitMax.String()))
 			return true
 		}
+
 		return false
 	})
+
 	return len(t.waiting) > 0
 }

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// TestTracedProofsEnd: a trace ends with the certificate, or says that there was none. test/e2e/services checks a real trace.
+// TestTracedProofsEnd: a trace ends with the certificate, or says that there was none. test/e2e/services checks a real
+// trace.
 func TestTracedProofsEnd(t *testing.T) {
 	parent := Parse("00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01")
 	size := func(n int64) func() int64 { return func() int64 { return n } }
@@ -17,11 +18,13 @@ func TestTracedProofsEnd(t *testing.T) {
 		}
 		return strings.Join(names, ", ")
 	}
+
 	tr := NewTracker(new(Recorder))
 	tr.Add(Context{}, 1) // not traced
 	if tr.check(time.Now(), size(9), size(9)) || steps(tr) != "" {
 		t.Error("something is awaited")
 	}
+
 	tr.Add(parent, 5)
 	for _, c := range []struct {
 		after             time.Duration
@@ -40,13 +43,16 @@ func TestTracedProofsEnd(t *testing.T) {
 			t.Errorf("%+v: the steps are %q", c, got)
 		}
 	}
+
 	tr.Add(parent, 8)
 	if more := tr.check(time.Now().Add(waitMax+time.Second), size(7), size(7)); more || steps(tr) != "sealnot done within 10m0s" {
 		t.Error("a proof without a certificate is awaited for ever")
 	}
+
 	for range waitingMax + 1 {
 		tr.Add(parent, 9)
 	}
+
 	if len(tr.waiting) != waitingMax || tr.record.Dropped.Load() != 1 {
 		t.Errorf("%d proofs are awaited, and %v were dropped", len(tr.waiting), tr.record.Dropped.Load())
 	}

@@ -28,20 +28,30 @@ func TestTokens(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c, err := New(list, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for secret, want := range map[string]Identity{ada: {"ada", Operator}, grafana: {"grafana", Agent}, "": {}, ada + "x": {}, strings.Fields(first)[2]: {}} {
+
+	for secret, want := range map[string]Identity{
+		ada:                      {"ada", Operator},
+		grafana:                  {"grafana", Agent},
+		"":                       {},
+		ada + "x":                {},
+		strings.Fields(first)[2]: {},
+	} {
 		id, err := c.Identify(t.Context(), secret)
 		if id != want || (err == nil) != (want.Role != 0) {
 			t.Errorf("%q belongs to %+v (%v), want %+v", secret, id, err, want)
 		}
 	}
+
 	empty, err := New(nil, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c.TakeTokens(empty)
 	if _, err := c.Identify(t.Context(), ada); err == nil {
 		t.Error("a removed token is valid")
@@ -52,13 +62,18 @@ func TestTokenFileFaults(t *testing.T) {
 	hash := strings.Repeat("ab", 32)
 	text := "ada owner " + hash + "\nada reader " + hash + " # the good one\nada agent " + hash + "\neve reader abc\neve reader\n-x reader " + hash + "\n"
 	_, err := ParseTokens([]byte(text))
-	want := []string{`line 1: there is no role "owner": it must be agent, reader, approver, operator`, "line 3: line 2 already has a token with the name ada", "line 4: the hash must be",
-		"line 5: it must be NAME ROLE HASH", `line 6: the name "-x"`}
+	want := []string{
+		`line 1: there is no role "owner": it must be agent, reader, approver, operator`,
+		"line 3: line 2 already has a token with the name ada", "line 4: the hash must be",
+		"line 5: it must be NAME ROLE HASH", `line 6: the name "-x"`,
+	}
+
 	for i, line := range strings.Split(fmt.Sprint(err), "\n") {
 		if i >= len(want) || !strings.Contains(line, want[i]) {
 			t.Errorf("fault %d: %s", i, line)
 		}
 	}
+
 	many := strings.Builder{}
 	for i := range tokensMax + 1 {
 		if _, err := ParseTokens([]byte(many.String())); i == tokensMax && err != nil {
@@ -66,6 +81,7 @@ func TestTokenFileFaults(t *testing.T) {
 		}
 		fmt.Fprintf(&many, "n%d reader %s\n", i, hash)
 	}
+
 	if _, err := ParseTokens([]byte(many.String())); err == nil {
 		t.Errorf("%d tokens are accepted", tokensMax+1)
 	}
@@ -95,14 +111,17 @@ func TestSealer(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		var id Identity
 		if err := s.open(sealSession, text, &id); err != nil || id != ada {
 			t.Errorf("%+v, %v", id, err)
 		}
+
 		other := sealer{[]byte("other")}
 		if s.open(sealLogin, text, &id) == nil || other.open(sealSession, text, &id) == nil || s.open(sealSession, "x"+text, &id) == nil {
 			t.Error("a session is valid for another purpose, with another key or after a change")
 		}
+
 		<-time.After(time.Minute)
 		if s.open(sealSession, text, &id) == nil {
 			t.Error("an expired session is valid")
@@ -130,18 +149,22 @@ func TestLimiter(t *testing.T) {
 				t.Fatalf("request %d must wait %v", i+1, wait)
 			}
 		}
+
 		if wait := l.Take("a"); wait != 100*time.Millisecond || l.Take("b") != 0 {
 			t.Errorf("request 11 must wait %v, want 100ms, and another sender not at all", wait)
 		}
+
 		for i := range 3 * limitedMax {
 			l.Take(fmt.Sprint(i))
 			if i%(limitedMax/2) == 0 && l.Take("a") == 0 {
 				t.Fatalf("after %d other senders, one that sends too much is forgotten", i)
 			}
 		}
+
 		if n := len(l.now) + len(l.before); n > 2*limitedMax {
 			t.Errorf("%d senders are remembered", n)
 		}
+
 		<-time.After(time.Second)
 		if wait := l.Take("a"); wait != 0 {
 			t.Errorf("after a pause, a request must wait %v", wait)
@@ -150,14 +173,28 @@ func TestLimiter(t *testing.T) {
 }
 
 func TestRoleOfClaims(t *testing.T) {
-	claims := map[string]any{"groups": []any{"dev", "sre"}, "email": "ada@example.org", "https://example.org/team": "blue", "realm_access": map[string]any{"roles": []any{"admin"}}}
-	for rule, want := range map[string]bool{"reader=groups=sre": true, "reader=groups=s": false, "reader=email=ada@example.org": true, "reader=https://example.org/team=blue": true,
-		"reader=realm_access.roles=admin": true, "reader=realm_access=admin": false, "reader=roles=admin": false} {
+	claims := map[string]any{
+		"groups":                   []any{"dev", "sre"},
+		"email":                    "ada@example.org",
+		"https://example.org/team": "blue",
+		"realm_access":             map[string]any{"roles": []any{"admin"}},
+	}
+
+	for rule, want := range map[string]bool{
+		"reader=groups=sre":                    true,
+		"reader=groups=s":                      false,
+		"reader=email=ada@example.org":         true,
+		"reader=https://example.org/team=blue": true,
+		"reader=realm_access.roles=admin":      true,
+		"reader=realm_access=admin":            false,
+		"reader=roles=admin":                   false,
+	} {
 		r, err := ParseRule(rule)
 		if err != nil || has(claims, r.Claim, r.Value) != want {
 			t.Errorf("%s: want %v (%v)", rule, want, err)
 		}
 	}
+
 	for _, rule := range []string{"", "reader", "reader=groups", "reader==x", "owner=groups=x", "anybody=groups=x"} {
 		if r, err := ParseRule(rule); err == nil {
 			t.Errorf("%q is the rule %+v", rule, r)
@@ -172,14 +209,17 @@ func TestLoginWithToken(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c, err := New(list, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	h, err := NewLogin(c)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	send := func(method, target string, form url.Values, headers ...string) *http.Response {
 		r := httptest.NewRequest(method, target, strings.NewReader(form.Encode()))
 		r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
@@ -190,24 +230,36 @@ func TestLoginWithToken(t *testing.T) {
 		h.ServeHTTP(w, r)
 		return w.Result()
 	}
-	for next, want := range map[string]string{"/activity?since=7d": "/activity?since=7d", "//evil.example": "/", `/\evil.example`: "/", "https://evil.example": "/", "": "/"} {
+
+	for next, want := range map[string]string{
+		"/activity?since=7d":   "/activity?since=7d",
+		"//evil.example":       "/",
+		`/\evil.example`:       "/",
+		"https://evil.example": "/",
+		"":                     "/",
+	} {
 		res := send(http.MethodPost, "https://bizra.example/login", url.Values{"token": {secret + " "}, "next": {next}})
 		if res.StatusCode != http.StatusSeeOther || res.Header.Get("Location") != want || len(res.Cookies()) != 1 {
 			t.Fatalf("next %q: %s to %q with %v", next, res.Status, res.Header.Get("Location"), res.Cookies())
 		}
+
 		k := res.Cookies()[0]
 		if !k.HttpOnly || !k.Secure || k.SameSite != http.SameSiteLaxMode || k.MaxAge <= 0 || k.Path != "/" || !strings.HasPrefix(k.Name, "__Host-") {
 			t.Errorf("the cookie is %v", k)
 		}
+
 		get := httptest.NewRequest(http.MethodGet, "https://bizra.example/", nil)
 		get.AddCookie(k)
 		if id, err := c.Identify(t.Context(), c.SessionOf(get)); err != nil || id.Name != "ada" {
 			t.Errorf("the cookie belongs to %+v: %v", id, err)
 		}
-		if get.Method = http.MethodPost; c.SessionOf(get) != "" {
+
+		get.Method = http.MethodPost
+		if c.SessionOf(get) != "" {
 			t.Error("a cookie lets a browser change something")
 		}
 	}
+
 	if res := send(http.MethodPost, "https://bizra.example/login", url.Values{"token": {"wrong"}}); res.StatusCode != http.StatusForbidden || len(res.Cookies()) != 0 {
 		t.Errorf("a wrong token: %s with %v", res.Status, res.Cookies())
 	}

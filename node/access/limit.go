@@ -8,7 +8,8 @@ import (
 )
 
 const (
-	// limitedMax is the number of senders after which a [Limiter] drops the oldest ones. It stores at most twice as many.
+	// limitedMax is the number of senders after which a [Limiter] drops the oldest ones. It stores at most twice as
+	// many.
 	limitedMax = 10_000
 )
 
@@ -31,7 +32,8 @@ func (l *Limiter) Take(sender string) (wait time.Duration) {
 	l.mu.Lock()
 	one := l.now[sender]
 	if one == nil {
-		if one = l.before[sender]; one == nil {
+		one = l.before[sender]
+		if one == nil {
 			one = rate.NewLimiter(rate.Limit(l.perSecond), l.perSecond)
 		}
 		if len(l.now) >= limitedMax {
@@ -42,7 +44,8 @@ func (l *Limiter) Take(sender string) (wait time.Duration) {
 	l.mu.Unlock()
 	at := time.Now()
 	r := one.ReserveN(at, 1)
-	if wait = r.DelayFrom(at); wait > 0 {
+	wait = r.DelayFrom(at)
+	if wait > 0 {
 		r.CancelAt(at)
 	}
 	return wait

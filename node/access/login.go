@@ -60,6 +60,7 @@ func NewLogin(c *Control) (http.Handler, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the login page: %w", err)
 	}
+
 	l := &Login{c, t}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET "+LoginPath, func(w http.ResponseWriter, r *http.Request) { l.show(w, r, http.StatusOK, "") })
@@ -68,6 +69,7 @@ func NewLogin(c *Control) (http.Handler, error) {
 		mux.HandleFunc("GET "+providerPath, l.toProvider)
 		mux.HandleFunc("GET "+callbackPath, l.fromProvider)
 	}
+
 	mux.HandleFunc("POST "+logoutPath, l.logout)
 	return http.NewCrossOriginProtection().Handler(mux), nil
 }
@@ -131,15 +133,18 @@ func (l *Login) setCookie(w http.ResponseWriter, r *http.Request, name, value st
 	http.SetCookie(w, &http.Cookie{Name: name, Value: value, Path: "/", MaxAge: int(valid.Seconds()), HttpOnly: true, Secure: l.control.secure(r), SameSite: http.SameSiteLaxMode}) //nolint:gosec // there is no TLS on loopback
 }
 
-// SessionOf returns the credential in a browser's cookie. It returns "" for requests that may change something, so that no other site can make a browser send one.
+// SessionOf returns the credential in a browser's cookie. It returns "" for requests that may change something, so that
+// no other site can make a browser send one.
 func (c *Control) SessionOf(r *http.Request) string {
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		return ""
 	}
+
 	name := cookiePlain
 	if c.secure(r) {
 		name = cookieSecure
 	}
+
 	cookie, err := r.Cookie(name)
 	if err != nil {
 		return ""
@@ -159,12 +164,20 @@ func (l *Login) toProvider(w http.ResponseWriter, r *http.Request) {
 		l.show(w, r, http.StatusServiceUnavailable, "This node cannot reach the OpenID provider. Try again soon, or use a token.")
 		return
 	}
-	in := login{State: rand.Text(), Nonce: rand.Text(), Verifier: oauth2.GenerateVerifier(), Next: nextOf(r.FormValue("next"))}
+
+	in := login{
+		State:    rand.Text(),
+		Nonce:    rand.Text(),
+		Verifier: oauth2.GenerateVerifier(),
+		Next:     nextOf(r.FormValue("next")),
+	}
+
 	text, err := l.control.provider.sealer.seal(sealLogin, in, loginTimeout)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
+
 	l.setCookie(w, r, cookieLogin, text, loginTimeout)
 	oauth := l.oauth(r, d)
 	http.Redirect(w, r, oauth.AuthCodeURL(in.State, oidc.Nonce(in.Nonce), oauth2.S256ChallengeOption(in.Verifier)), http.StatusSeeOther) //nolint:gosec // to the provider
@@ -172,7 +185,8 @@ func (l *Login) toProvider(w http.ResponseWriter, r *http.Request) {
 
 func (l *Login) oauth(r *http.Request, d *discovered) oauth2.Config {
 	c := d.oauth
-	if c.RedirectURL = l.control.provider.Callback; c.RedirectURL == "" {
+	c.RedirectURL = l.control.provider.Callback
+	if c.RedirectURL == "" {
 		c.RedirectURL = "http://" + r.Host + callbackPath
 		if r.TLS != nil {
 			c.RedirectURL = "https://" + r.Host + callbackPath
@@ -194,9 +208,11 @@ func (l *Login) fromProvider(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if id.Role == 0 {
-		l.show(w, r, http.StatusForbidden, fmt.Sprintf("%s has no role in this region. Ask its operators to add one.", id.Name))
+		l.show(w, r, http.StatusForbidden, fmt.Sprintf("%s has no role in this region. Ask its operators to add one.",
+			id.Name))
 		return
 	}
+
 	text, err := l.control.provider.sealer.seal(sealSession, id, personRemember)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
@@ -210,6 +226,7 @@ func (l *Login) exchange(r *http.Request) (id session, next string, err error) {
 	if err != nil {
 		return id, "", err
 	}
+
 	var in login
 	cookie, err := r.Cookie(cookieLogin)
 	if err != nil || l.control.provider.sealer.open(sealLogin, cookie.Value, &in) != nil || r.FormValue("state") != in.State {
@@ -219,8 +236,10 @@ func (l *Login) exchange(r *http.Request) (id session, next string, err error) {
 		return id, "", fmt.Errorf("%w: %s", ErrProvider, fault)
 	}
 	if r.FormValue("code") == "" {
-		return id, "", fmt.Errorf("the provider refused: %.200s %.200s", r.FormValue("error"), r.FormValue("error_description"))
+		return id, "", fmt.Errorf("the provider refused: %.200s %.200s",
+			r.FormValue("error"), r.FormValue("error_description"))
 	}
+
 	oauth := l.oauth(r, d)
 	ctx := oidc.ClientContext(r.Context(), l.control.provider.client)
 	t, err := oauth.Exchange(ctx, r.FormValue("code"), oauth2.VerifierOption(in.Verifier))
@@ -229,6 +248,7 @@ func (l *Login) exchange(r *http.Request) (id session, next string, err error) {
 	} else if err != nil {
 		return id, "", fmt.Errorf("%w with a token: %w", ErrProvider, err)
 	}
+
 	raw, _ := t.Extra("id_token").(string)
 	token, claims, err := d.verify(r.Context(), raw)
 	if err != nil || token.Nonce != in.Nonce {
@@ -239,6 +259,7 @@ func (l *Login) exchange(r *http.Request) (id session, next string, err error) {
 		if err == nil && info.Subject != token.Subject {
 			err = errors.New("they belong to another user")
 		}
+
 		var more map[string]any
 		if err == nil {
 			err = info.Claims(&more)
@@ -248,6 +269,7 @@ func (l *Login) exchange(r *http.Request) (id session, next string, err error) {
 		}
 		addUserInfo(claims, more)
 	}
+
 	return l.control.provider.sessionOf(token.Subject, claims), in.Next, nil
 }
 

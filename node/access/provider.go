@@ -25,7 +25,8 @@ import (
 const (
 	providerTimeout = 10 * time.Second // for one response
 	providerRetry   = 5 * time.Second  // before the configuration is requested again
-	// providerKeep is how long the provider's configuration and keys are used. After it, a key that the provider has withdrawn is refused.
+	// providerKeep is how long the provider's configuration and keys are used. After it, a key that the provider has
+	// withdrawn is refused.
 	providerKeep = 10 * time.Minute
 	// CookieSecretBytesMin is the shortest length of [Provider.CookieSecret].
 	CookieSecretBytesMin = 32
@@ -42,12 +43,14 @@ type Provider struct {
 	Issuer string // URL
 	Client string // client id of this region; tokens must have it as their audience
 	Secret string // the client secret
-	// CookieSecret protects the cookies of people. Nodes with the same one accept each other's cookies; without one, each accepts only its own.
-	// Only nodes may know it. The client secret does not suffice, because the provider's administrators know that.
+	// CookieSecret protects the cookies of people. Nodes with the same one accept each other's cookies; without one,
+	// each accepts only its own. Only nodes may know it. The client secret does not suffice, because the provider's
+	// administrators know that.
 	CookieSecret string
 	// TrustEmail lets an e-mail address count if the provider does not say whether it is verified.
 	TrustEmail bool
-	// Callback is the URL to which the provider sends browsers back. "" is /login/callback at the address that the browser uses.
+	// Callback is the URL to which the provider sends browsers back. "" is /login/callback at the address that the
+	// browser uses.
 	Callback string
 	Rules    []Rule
 }
@@ -100,8 +103,12 @@ func newProvider(cfg Provider) (*provider, error) {
 	if cfg.CookieSecret != "" && (len(cfg.CookieSecret) < CookieSecretBytesMin || cfg.CookieSecret == cfg.Secret) {
 		return nil, fmt.Errorf("the secret for cookies needs at least %d characters, and must not be the client secret: make one with `openssl rand -hex 32`", CookieSecretBytesMin)
 	}
+
 	p := &provider{Provider: cfg, client: &http.Client{Timeout: providerTimeout}}
-	p.keys = &http.Client{Timeout: providerTimeout, Transport: &limitedTransport{limit: rate.NewLimiter(keysPerSecond, keysBurst)}}
+	p.keys = &http.Client{
+		Timeout:   providerTimeout,
+		Transport: &limitedTransport{limit: rate.NewLimiter(keysPerSecond, keysBurst)},
+	}
 	p.rules.Store(&cfg.Rules)
 	h := hmac.New(sha256.New, []byte(cmp.Or(cfg.CookieSecret, rand.Text())))
 	_, _ = h.Write([]byte("bizra cookies v1\n" + cfg.Issuer + "\n" + cfg.Client)) // never fails
@@ -118,16 +125,19 @@ func (t *limitedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return http.DefaultTransport.RoundTrip(r)
 }
 
-// discover returns the provider's configuration. It requests it at the first use, so that a node can start without the provider.
+// discover returns the provider's configuration. It requests it at the first use, so that a node can start without the
+// provider.
 func (p *provider) discover(ctx context.Context) (*discovered, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if p.found != nil && time.Since(p.found.at) < providerKeep {
 		return p.found, nil
 	}
 	if p.err != nil && time.Since(p.failed) < providerRetry {
 		return nil, p.err
 	}
+
 	ctx = context.WithoutCancel(ctx) // other requests wait for the result too
 	op, err := oidc.NewProvider(oidc.ClientContext(ctx, p.client), p.Issuer)
 	var says struct {
@@ -137,17 +147,25 @@ func (p *provider) discover(ctx context.Context) (*discovered, error) {
 		err = op.Claims(&says)
 	}
 	if err != nil {
-		p.err, p.failed = fmt.Errorf("%w at %s: %w", ErrProvider, p.Issuer, err), time.Now()
+		p.err = fmt.Errorf("%w at %s: %w", ErrProvider, p.Issuer, err)
+		p.failed = time.Now()
 		return nil, p.err
 	}
+
 	scopes := []string{oidc.ScopeOpenID}
 	for _, s := range []string{"profile", "email", "groups"} {
 		if slices.Contains(says.Scopes, s) {
 			scopes = append(scopes, s)
 		}
 	}
-	p.found = &discovered{at: time.Now(), op: op, verifier: op.VerifierContext(oidc.ClientContext(ctx, p.keys), &oidc.Config{ClientID: p.Client}),
-		oauth: oauth2.Config{ClientID: p.Client, ClientSecret: p.Secret, Endpoint: op.Endpoint(), Scopes: scopes}}
+
+	p.found = &discovered{
+		at:       time.Now(),
+		op:       op,
+		verifier: op.VerifierContext(oidc.ClientContext(ctx, p.keys), &oidc.Config{ClientID: p.Client}),
+		oauth:    oauth2.Config{ClientID: p.Client, ClientSecret: p.Secret, Endpoint: op.Endpoint(), Scopes: scopes},
+	}
+
 	return p.found, nil
 }
 
@@ -165,15 +183,18 @@ func (p *provider) identify(ctx context.Context, token string) (Identity, error)
 
 // verify checks a token of the provider and returns its claims. The error matches [ErrUnknown] or [ErrProvider].
 func (d *discovered) verify(ctx context.Context, token string) (t *oidc.IDToken, claims map[string]any, err error) {
-	if t, err = d.verifier.Verify(ctx, token); err == nil {
+	t, err = d.verifier.Verify(ctx, token)
+	if err == nil {
 		err = t.Claims(&claims)
 	}
+
 	switch {
 	case err == nil:
 		return t, claims, nil
 	case strings.HasPrefix(err.Error(), "failed to verify signature: fetching keys"): // the library does not wrap this error
 		return nil, nil, fmt.Errorf("%w: %w", ErrProvider, err)
 	}
+
 	return nil, nil, fmt.Errorf("%w: %w", ErrUnknown, err)
 }
 
@@ -183,7 +204,8 @@ type session struct {
 	Rules []Rule
 }
 
-// verifiable lists the claims that users enter themselves. CLAIM_verified says whether the provider has checked one (OpenID Connect Core §5.1).
+// verifiable lists the claims that users enter themselves. CLAIM_verified says whether the provider has checked one
+// (OpenID Connect Core §5.1).
 func verifiable() []string { return []string{"email", "phone_number"} }
 
 // sessionOf returns the highest role from the rules. If none applies, the identity has no role.
@@ -194,21 +216,26 @@ func (p *provider) sessionOf(subject string, claims map[string]any) session {
 			delete(claims, claim) // it may be another person's
 		}
 	}
+
 	s := session{Identity: Identity{Name: subject}}
 	for _, claim := range []string{"preferred_username", "email"} {
 		if name, ok := claims[claim].(string); ok && name != "" {
 			s.Name = name
 		}
 	}
+
 	for _, r := range *p.rules.Load() {
 		if r.Role > s.Role && has(claims, r.Claim, r.Value) {
-			s.Role, s.Rules = r.Role, []Rule{r}
+			s.Role = r.Role
+			s.Rules = []Rule{r}
 		}
 	}
+
 	return s
 }
 
-// addUserInfo adds the claims of the user info to those of a token. The token's word that an address is verified does not count for another address.
+// addUserInfo adds the claims of the user info to those of a token. The token's word that an address is verified does
+// not count for another address.
 func addUserInfo(claims, info map[string]any) {
 	for _, claim := range verifiable() {
 		was, _ := claims[claim].(string)
@@ -219,7 +246,8 @@ func addUserInfo(claims, info map[string]any) {
 	maps.Copy(claims, info)
 }
 
-// has reports whether a claim is a value or a list with it. Dots in the claim's name lead into objects, such as realm_access.roles.
+// has reports whether a claim is a value or a list with it. Dots in the claim's name lead into objects, such as
+// realm_access.roles.
 func has(claims map[string]any, claim, value string) bool {
 	switch v := claims[claim].(type) {
 	case string:

@@ -38,15 +38,25 @@ func newFakeProvider(t *testing.T) *fakeProvider {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	p := &fakeProvider{key: key}
-	inner := &oidctest.Server{Algorithms: []string{oidc.ES256}, PublicKeys: []oidctest.PublicKey{{PublicKey: key.Public(), KeyID: "k", Algorithm: oidc.ES256}}}
+	inner := &oidctest.Server{
+		Algorithms: []string{oidc.ES256},
+		PublicKeys: []oidctest.PublicKey{{PublicKey: key.Public(), KeyID: "k", Algorithm: oidc.ES256}},
+	}
 	p.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case p.down.Load():
 			http.Error(w, "down", http.StatusBadGateway)
 		case r.URL.Path == "/.well-known/openid-configuration" && p.info != "":
-			_ = json.NewEncoder(w).Encode(map[string]any{"issuer": p.URL, "authorization_endpoint": p.URL + "/auth", "token_endpoint": p.URL + "/token",
-				"jwks_uri": p.URL + "/keys", "userinfo_endpoint": p.URL + "/info", "id_token_signing_alg_values_supported": []string{oidc.ES256}})
+			_ = json.NewEncoder(w).Encode(map[string]any{
+				"issuer":                                p.URL,
+				"authorization_endpoint":                p.URL + "/auth",
+				"token_endpoint":                        p.URL + "/token",
+				"jwks_uri":                              p.URL + "/keys",
+				"userinfo_endpoint":                     p.URL + "/info",
+				"id_token_signing_alg_values_supported": []string{oidc.ES256},
+			})
 		case r.URL.Path == "/info":
 			_, _ = io.WriteString(w, p.info)
 		case r.URL.Path == "/token" && r.FormValue("code") == "used":
@@ -55,7 +65,11 @@ func newFakeProvider(t *testing.T) *fakeProvider {
 			_, _ = io.WriteString(w, `{"error":"invalid_grant"}`)
 		case r.URL.Path == "/token":
 			w.Header().Set("Content-Type", "application/json")
-			_ = json.NewEncoder(w).Encode(map[string]any{"access_token": "a", "token_type": "Bearer", "id_token": p.sign(t, "k", p.claims)})
+			_ = json.NewEncoder(w).Encode(map[string]any{
+				"access_token": "a",
+				"token_type":   "Bearer",
+				"id_token":     p.sign(t, "k", p.claims),
+			})
 		default:
 			if r.URL.Path == "/keys" {
 				p.askedOf.Add(1)
@@ -71,7 +85,16 @@ func newFakeProvider(t *testing.T) *fakeProvider {
 // sign returns a token of ada with other claims, if there are any.
 func (p *fakeProvider) sign(t *testing.T, keyID string, others map[string]any) string {
 	t.Helper()
-	claims := map[string]any{"iss": p.URL, "aud": "bizra", "sub": "7", "exp": time.Now().Add(time.Hour).Unix(), "email": "ada@example.org", "email_verified": true, "groups": []string{"dev"}}
+	claims := map[string]any{
+		"iss":            p.URL,
+		"aud":            "bizra",
+		"sub":            "7",
+		"exp":            time.Now().Add(time.Hour).Unix(),
+		"email":          "ada@example.org",
+		"email_verified": true,
+		"groups":         []string{"dev"},
+	}
+
 	maps.Copy(claims, others)
 	text, err := json.Marshal(claims)
 	if err != nil {
@@ -82,7 +105,12 @@ func (p *fakeProvider) sign(t *testing.T, keyID string, others map[string]any) s
 
 func (p *fakeProvider) control(t *testing.T) *Control {
 	t.Helper()
-	c, err := New(nil, &Provider{Issuer: p.URL, Client: "bizra", Secret: "s", Rules: []Rule{{Reader, "groups", "dev"}, {Operator, "email", "ada@example.org"}, {Agent, "groups", "dev"}}})
+	c, err := New(nil, &Provider{
+		Issuer: p.URL,
+		Client: "bizra",
+		Secret: "s",
+		Rules:  []Rule{{Reader, "groups", "dev"}, {Operator, "email", "ada@example.org"}, {Agent, "groups", "dev"}},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -120,12 +148,14 @@ func TestUnknownKeysCostTheProviderLittle(t *testing.T) {
 			t.Fatal("a broken token is valid")
 		}
 	}
+
 	other := newFakeProvider(t)
 	for range 50 {
 		if _, err := c.Identify(t.Context(), other.sign(t, rand.Text(), map[string]any{"iss": p.URL})); err == nil {
 			t.Fatal("a token with another key is valid")
 		}
 	}
+
 	if n := p.askedOf.Load(); n == 0 || n > 2*keysBurst {
 		t.Errorf("the provider was asked for its keys %d times", n)
 	}
@@ -140,6 +170,7 @@ func TestProviderThatIsDown(t *testing.T) {
 			t.Errorf("while the provider is down: %v", err)
 		}
 	}
+
 	p.down.Store(false)
 	c.provider.mu.Lock()
 	c.provider.failed = time.Time{} // a while later
@@ -151,7 +182,13 @@ func TestProviderThatIsDown(t *testing.T) {
 
 func TestWrongProviders(t *testing.T) {
 	rules := []Rule{{Reader, "sub", "7"}}
-	for _, p := range []Provider{{}, {Issuer: "login.example.org", Client: "c", Rules: rules}, {Issuer: "ftp://x", Client: "c", Rules: rules}, {Issuer: "https://x", Rules: rules}, {Issuer: "https://x", Client: "c"}} {
+	for _, p := range []Provider{
+		{},
+		{Issuer: "login.example.org", Client: "c", Rules: rules},
+		{Issuer: "ftp://x", Client: "c", Rules: rules},
+		{Issuer: "https://x", Rules: rules},
+		{Issuer: "https://x", Client: "c"},
+	} {
 		if _, err := New(nil, &p); err == nil {
 			t.Errorf("%+v is accepted", p)
 		}
@@ -167,6 +204,7 @@ func TestLoginAtAProvider(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	visit := func(target string, cookies []*http.Cookie) *http.Response {
 		r := httptest.NewRequestWithContext(context.Background(), http.MethodGet, target, nil)
 		for _, k := range cookies {
@@ -176,6 +214,7 @@ func TestLoginAtAProvider(t *testing.T) {
 		h.ServeHTTP(w, r)
 		return w.Result()
 	}
+
 	const node = "https://bizra.example"
 	for name, tt := range map[string]struct {
 		claims  map[string]any
@@ -185,23 +224,37 @@ func TestLoginAtAProvider(t *testing.T) {
 		without bool // the cookie
 		status  int
 	}{
-		"good":                    {status: http.StatusSeeOther},
-		"another state":           {state: "x", status: http.StatusForbidden},
-		"another browser":         {without: true, status: http.StatusForbidden},
-		"an old token":            {claims: map[string]any{"nonce": "old"}, status: http.StatusForbidden},
-		"a token for others":      {claims: map[string]any{"aud": "wiki"}, status: http.StatusForbidden},
-		"a person without roles":  {claims: map[string]any{"email": "eve@example.org", "groups": "ops"}, status: http.StatusForbidden},
-		"a role in the user data": {claims: map[string]any{"email": "eve@example.org", "groups": "ops"}, info: `{"sub":"7","groups":["dev"]}`, status: http.StatusSeeOther},
-		"another user's data":     {info: `{"sub":"8"}`, status: http.StatusServiceUnavailable},
-		"a used code":             {back: url.Values{"code": {"used"}}, status: http.StatusForbidden},
-		"the provider refuses":    {back: url.Values{"code": nil, "error": {"access_denied"}}, status: http.StatusForbidden},
-		"the provider is busy":    {back: url.Values{"code": nil, "error": {"temporarily_unavailable"}}, status: http.StatusServiceUnavailable},
+		"good":               {status: http.StatusSeeOther},
+		"another state":      {state: "x", status: http.StatusForbidden},
+		"another browser":    {without: true, status: http.StatusForbidden},
+		"an old token":       {claims: map[string]any{"nonce": "old"}, status: http.StatusForbidden},
+		"a token for others": {claims: map[string]any{"aud": "wiki"}, status: http.StatusForbidden},
+		"a person without roles": {
+			claims: map[string]any{"email": "eve@example.org", "groups": "ops"},
+			status: http.StatusForbidden,
+		},
+		"a role in the user data": {
+			claims: map[string]any{"email": "eve@example.org", "groups": "ops"},
+			info:   `{"sub":"7","groups":["dev"]}`,
+			status: http.StatusSeeOther,
+		},
+		"another user's data": {info: `{"sub":"8"}`, status: http.StatusServiceUnavailable},
+		"a used code":         {back: url.Values{"code": {"used"}}, status: http.StatusForbidden},
+		"the provider refuses": {
+			back:   url.Values{"code": nil, "error": {"access_denied"}},
+			status: http.StatusForbidden,
+		},
+		"the provider is busy": {
+			back:   url.Values{"code": nil, "error": {"temporarily_unavailable"}},
+			status: http.StatusServiceUnavailable,
+		},
 	} {
 		res := visit(node+"/login/provider?next=/network", nil)
 		to, err := url.Parse(res.Header.Get("Location"))
 		if err != nil || to.Query().Get("code_challenge") == "" || to.Query().Get("redirect_uri") != node+"/login/callback" {
 			t.Fatalf("%s: the browser goes to %s: %v", name, to, err)
 		}
+
 		p.claims = map[string]any{"nonce": to.Query().Get("nonce")}
 		maps.Copy(p.claims, tt.claims)
 		back := url.Values{"code": {"c"}, "state": {to.Query().Get("state") + tt.state}}
@@ -211,11 +264,13 @@ func TestLoginAtAProvider(t *testing.T) {
 		if tt.without {
 			cookies = nil
 		}
+
 		res = visit(node+"/login/callback?"+back.Encode(), cookies)
 		signedIn := false
 		for _, k := range res.Cookies() {
 			signedIn = signedIn || k.Name == cookieSecure
 		}
+
 		if res.StatusCode != tt.status || signedIn != (tt.status == http.StatusSeeOther) || signedIn && res.Header.Get("Location") != "/network" {
 			t.Errorf("%s: %s to %q, signed in: %v", name, res.Status, res.Header.Get("Location"), signedIn)
 		}

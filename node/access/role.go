@@ -1,8 +1,8 @@
 // Package access finds out who sent a request, and the role of this person or program.
 //
-// A [Control] accepts three kinds of credentials: tokens from a file, tokens of an OpenID Connect provider, and cookies of people
-// who signed in with either. It stores no sessions, so all nodes with the same options and cookie secret accept the same credentials.
-// Package api decides what each role may do.
+// A [Control] accepts three kinds of credentials: tokens from a file, tokens of an OpenID Connect provider, and cookies
+// of people who signed in with either. It stores no sessions, so all nodes with the same options and cookie secret
+// accept the same credentials. Package api decides what each role may do.
 package access
 
 import (
@@ -108,14 +108,17 @@ func (c *Control) Identify(ctx context.Context, credential string) (Identity, er
 	if strings.Count(credential, ".") == 2 { // a JSON Web Token
 		return c.provider.identify(ctx, credential)
 	}
+
 	var s session
 	if err := c.provider.sealer.open(sealSession, credential, &s); err != nil {
 		return Identity{}, err
 	}
+
 	for _, r := range s.Rules {
 		if !slices.Contains(*c.provider.rules.Load(), r) {
 			return Identity{}, fmt.Errorf("%w: the rules for roles have changed since the login", ErrUnknown)
 		}
 	}
+
 	return s.Identity, nil
 }

@@ -41,7 +41,8 @@ func NewToken(name string, role Role) (secret, line string, err error) {
 	return secret, strings.Join(fields, " ") + "\n", err
 }
 
-// ParseTokens parses a token file. The error lists all mistakes with their lines. The tokens of the other lines are returned with it.
+// ParseTokens parses a token file. The error lists all mistakes with their lines. The tokens of the other lines are
+// returned with it.
 func ParseTokens(text []byte) (Tokens, error) {
 	var list Tokens
 	var faults []error
@@ -55,6 +56,7 @@ func ParseTokens(text []byte) (Tokens, error) {
 		if len(fields) == 0 {
 			continue
 		}
+
 		t, err := parseToken(fields)
 		if before := seen[t.Name]; err == nil && before != 0 {
 			err = fmt.Errorf("line %d already has a token with the name %s: choose another name", before, t.Name)
@@ -63,9 +65,11 @@ func ParseTokens(text []byte) (Tokens, error) {
 			faults = append(faults, fmt.Errorf("line %d: %w", number, err))
 			continue
 		}
+
 		seen[t.Name] = number
 		list = append(list, t)
 	}
+
 	if err := lines.Err(); err != nil {
 		faults = append(faults, fmt.Errorf("line %d: %w", number+1, err))
 	}
@@ -79,7 +83,9 @@ func parseToken(fields []string) (t token, err error) {
 	if len(fields) != 3 {
 		return t, errors.New("it must be NAME ROLE HASH, as `bizra token add` writes it")
 	}
-	if t.Name = fields[0]; len(t.Name) > nameBytesMax || !namePattern.MatchString(t.Name) {
+
+	t.Name = fields[0]
+	if len(t.Name) > nameBytesMax || !namePattern.MatchString(t.Name) {
 		return t, fmt.Errorf("the name %.80q must have up to %d letters, digits and @._+-", t.Name, nameBytesMax)
 	}
 	if t.Role, err = ParseRole(fields[1]); err != nil {
@@ -91,12 +97,14 @@ func parseToken(fields []string) (t token, err error) {
 	return t, nil
 }
 
-// find returns the owner of a token. It takes the same time for every token, so that an attacker cannot guess one by timing.
+// find returns the owner of a token. It takes the same time for every token, so that an attacker cannot guess one by
+// timing.
 func (l Tokens) find(secret string) (id Identity, ok bool) {
 	hash := sha256.Sum256([]byte(secret))
 	for i := range l {
 		if subtle.ConstantTimeCompare(l[i].hash[:], hash[:]) == 1 {
-			id, ok = l[i].Identity, true
+			id = l[i].Identity
+			ok = true
 		}
 	}
 	return id, ok

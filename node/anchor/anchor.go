@@ -1,11 +1,13 @@
-// Package anchor submits a region's certificates to a parent federation, and keeps the chain from the root of the tree to the region.
+// Package anchor submits a region's certificates to a parent federation, and keeps the chain from the root of the tree
+// to the region.
 //
-// The leader's [Relay] is an ordinary client of the parent's HTTP API, and signs with the region's cosign key. It sends only what
-// the region has committed, and nothing in the region waits for it. It writes nothing to disk: after a failure or an election, it
-// asks the parent for the last anchor, and one anchor covers the gap. The other nodes get the chain from the leader.
+// The leader's [Relay] is an ordinary client of the parent's HTTP API, and signs with the region's cosign key. It sends
+// only what the region has committed, and nothing in the region waits for it. It writes nothing to disk: after a
+// failure or an election, it asks the parent for the last anchor, and one anchor covers the gap. The other nodes get
+// the chain from the leader.
 //
-// A node checks that a chain leads to its own ledger. It does not have the root's document, so only the verifier of a bundle
-// checks the root's signatures.
+// A node checks that a chain leads to its own ledger. It does not have the root's document, so only the verifier of a
+// bundle checks the root's signatures.
 package anchor
 
 import (
@@ -73,10 +75,12 @@ func (p Parent) clients() (all []*client.Client, err error) {
 	case p.Interval != 0 && (p.Interval < IntervalMin || p.Interval > IntervalMax):
 		return nil, fmt.Errorf("the interval between anchors must be from %v to %v", IntervalMin, IntervalMax)
 	}
+
 	cfg := client.Config{RetriesMax: -1, AttemptTimeout: requestTimeout, UserAgent: "bizra-anchor"}
 	if p.Transport != nil {
 		cfg.HTTPClient = &http.Client{Transport: p.Transport}
 	}
+
 	all = make([]*client.Client, len(p.URLs))
 	for i := 0; i < len(all) && err == nil; i++ {
 		cfg.URLs = p.URLs[i : i+1]
@@ -94,7 +98,8 @@ type Config struct {
 	// CosignKey returns the region's key in a version of the federation document.
 	CosignKey func(*federation.Document) (pci.Signer, error)
 	Leading   func() bool
-	// Upstream returns the node to ask for the chain, or "", and whether this node votes. A voter asks the leader, and a member a voter.
+	// Upstream returns the node to ask for the chain, or "", and whether this node votes. A voter asks the leader, and
+	// a member a voter.
 	Upstream func() (from peer.ID, voter bool)
 	// Exchange is other business with the parent. The leader calls it once per interval.
 	Exchange func(context.Context, *Conn) error
@@ -133,6 +138,7 @@ func Start(cfg Config) (*Relay, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	cfg.Parent.Name, cfg.Parent.Interval = cmp.Or(cfg.Parent.Name, cfg.Federation), cmp.Or(cfg.Parent.Interval, IntervalDefault)
 	ctx, cancel := context.WithCancel(context.Background())
 	r := &Relay{cfg: cfg, clients: clients, cancel: cancel, writing: make(chan struct{}, 1)}
@@ -142,6 +148,7 @@ func Start(cfg Config) (*Relay, error) {
 		r.status.Store(&Status{Parent: &wire.ParentStatus{URLs: cfg.Parent.URLs, Name: cfg.Parent.Name}})
 		r.task.Start(periodic.Jitter(cfg.Parent.Interval/10), func() time.Duration { return r.step(ctx) })
 	}
+
 	r.server = r.serve()
 	return r, nil
 }
@@ -150,8 +157,12 @@ func (r *Relay) registerMetrics() {
 	s := instrument.New(r.cfg.Metrics, "bizra", nil)
 	status := func() *wire.ParentStatus { return cmp.Or(r.ParentStatus(), &wire.ParentStatus{}) }
 	s.Flag("tree_has_parent", "1 if this node has the option --parent.", func() bool { return len(r.clients) > 0 })
-	s.GaugeFunc("tree_anchored_entries", "Entries that the last anchor in the parent covers.", func() float64 { return float64(cmp.Or(status().Anchor, &wire.Anchor{}).Size) })
-	s.GaugeFunc("tree_root_entries", "Entries that have reached the root of the tree.", func() float64 { return float64(status().RootSize) })
+	s.GaugeFunc("tree_anchored_entries", "Entries that the last anchor in the parent covers.", func() float64 {
+		return float64(cmp.Or(status().Anchor, &wire.Anchor{}).Size)
+	})
+	s.GaugeFunc("tree_root_entries", "Entries that have reached the root of the tree.", func() float64 {
+		return float64(status().RootSize)
+	})
 	r.failed = s.Counter("tree_failures_total", "Attempts to reach the parent that failed or were refused, on the leader.")
 }
 
@@ -169,22 +180,27 @@ func (r *Relay) Close() error {
 func (r *Relay) step(ctx context.Context) time.Duration {
 	interval := r.cfg.Parent.Interval
 	if !r.cfg.Leading() {
-		r.conn, r.failures = nil, 0
+		r.conn = nil
+		r.failures = 0
 		if isDue(&r.due.fetch, interval) { // so that the next leader has the chain even if the parent is down
 			_, _ = r.Status(ctx) // fails only without URLs
 		}
 		return interval / 10
 	}
+
 	err := r.tryAll(ctx)
 	if err == nil || ctx.Err() != nil || errors.Is(err, fsm.ErrNoState) {
 		if err == nil && r.logged != "" {
 			r.cfg.Log.Info("the parent accepts anchors again")
 		}
-		r.failures, r.logged = 0, ""
+		r.failures = 0
+		r.logged = ""
 		return interval / 10
 	}
+
 	r.failed.Inc()
-	if r.failures++; r.failures > 1 { // one failure is normal after an election or a new document, here or in the parent
+	r.failures++
+	if r.failures > 1 { // one failure is normal after an election or a new document, here or in the parent
 		r.report(err)
 	}
 	return periodic.Vary(periodic.Backoff(interval/5, pauseMax, r.failures))
@@ -193,11 +209,13 @@ func (r *Relay) step(ctx context.Context) time.Duration {
 // tryAll tries the parent's nodes in turn, until one works or refuses.
 func (r *Relay) tryAll(ctx context.Context) (err error) {
 	for range r.clients {
-		if err = r.lead(ctx); err == nil {
+		err = r.lead(ctx)
+		if err == nil {
 			r.update(func(s *Status) { s.Parent.Error = "" })
 			return nil
 		}
-		r.conn, r.at = nil, (r.at+1)%len(r.clients)
+		r.conn = nil
+		r.at = (r.at + 1) % len(r.clients)
 		if errors.Is(err, errRefused) {
 			break
 		}
@@ -210,8 +228,10 @@ func (r *Relay) report(err error) {
 	text := strings.ToValidUTF8(fmt.Sprintf("%.600s", err), "?") // the parent has written a part of it, and nodes refuse invalid UTF-8
 	kind := text
 	if !errors.Is(err, errRefused) {
-		kind, text = "failed", text+"; the region tries again by itself: check --parent and the parent's nodes"
+		kind = "failed"
+		text += "; the region tries again by itself: check --parent and the parent's nodes"
 	}
+
 	r.update(func(s *Status) { s.Parent.Error = text })
 	if kind != r.logged {
 		r.logged = kind

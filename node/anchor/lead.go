@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	// connLasts is how long the leader relies on what the parent has said. An idle region thus learns of its removal, and gets
-	// a chain under the root's newest document.
+	// connLasts is how long the leader relies on what the parent has said. An idle region thus learns of its removal,
+	// and gets a chain under the root's newest document.
 	connLasts  = time.Minute
 	tokenLasts = 5 * time.Minute // also allows for clocks that differ
 )
@@ -51,11 +51,15 @@ func (c *Conn) Submit(ctx context.Context, action string, data map[string]any) (
 	if err != nil {
 		return nil, err
 	}
+
 	proof, err := client.Complete(&client.Payload{Action: action, Data: value},
-		client.Sender{Key: c.key, AgentID: fsm.ChildAgent(c.Name, c.Region), AgentType: pci.AgentSAT}, client.Context{PolicyHash: c.policy.PolicyHash})
+		client.Sender{Key: c.key, AgentID: fsm.ChildAgent(c.Name, c.Region), AgentType: pci.AgentSAT}, client.Context{
+			PolicyHash: c.policy.PolicyHash,
+		})
 	if err != nil {
 		return nil, err
 	}
+
 	rec, err := c.Client.Submit(ctx, proof.Canonical())
 	switch {
 	case err != nil:
@@ -65,6 +69,7 @@ func (c *Conn) Submit(ctx context.Context, action string, data map[string]any) (
 	case rec.Index == nil || *rec.Index < 0:
 		return nil, fmt.Errorf("the receipt of %s names no entry", action)
 	}
+
 	return rec, nil
 }
 
@@ -76,6 +81,7 @@ func (r *Relay) lead(ctx context.Context) error {
 	} else if err != nil {
 		return err
 	}
+
 	interval := r.cfg.Parent.Interval
 	switch c := r.conn; {
 	case c == nil || c.document < doc.Version || time.Now().After(c.until):
@@ -86,6 +92,7 @@ func (r *Relay) lead(ctx context.Context) error {
 	case len(r.pending) > 0 && isDue(&r.due.poll, interval/5):
 		err = r.poll(ctx)
 	}
+
 	if (err == nil || errors.Is(err, errChain)) && !time.Now().Before(r.due.anchor) {
 		err = cmp.Or(r.anchor(ctx), err)
 	}
@@ -94,6 +101,7 @@ func (r *Relay) lead(ctx context.Context) error {
 			r.cfg.Log.Debug("an exchange with the parent failed", "error", err)
 		}
 	}
+
 	return err
 }
 
@@ -110,12 +118,15 @@ func (r *Relay) connect(ctx context.Context, doc *federation.Document) error {
 	if !federation.IsName(c.policy.Federation) || !federation.IsName(c.policy.Region) {
 		return errors.New("the parent's node does not name its federation and region")
 	}
+
 	origin := checkpoint.Origin(c.policy.Federation, c.policy.Region)
 	token, err := wire.ReaderToken(c.key, origin, time.Now().Add(tokenLasts))
 	if err != nil {
 		return err
 	}
-	c.Client, r.conn = r.clients[r.at].WithToken(token), c
+
+	c.Client = r.clients[r.at].WithToken(token)
+	r.conn = c
 	r.update(func(s *Status) { s.Parent.Origin = origin })
 	link, err := r.ask(ctx, client.LinkQuery{})
 	if link.Document > 0 && link.Document < doc.Version {
@@ -124,28 +135,36 @@ func (r *Relay) connect(ctx context.Context, doc *federation.Document) error {
 		}
 		link, err = r.ask(ctx, client.LinkQuery{})
 	}
+
 	if err != nil {
 		return err
 	}
-	if c.document = link.Document; c.document != doc.Version {
-		return fmt.Errorf("the parent has version %d of this federation's document, but this region has version %d", c.document, doc.Version)
+
+	c.document = link.Document
+	if c.document != doc.Version {
+		return fmt.Errorf("the parent has version %d of this federation's document, but this region has version %d",
+			c.document, doc.Version)
 	}
 	if err := fsm.WithView(r.cfg.State, func(v *fsm.View) error { return checkLast(v, doc.Origin(c.Region), &link.Anchor) }); err != nil {
 		return err
 	}
+
 	r.setLast(link.Anchor)
 	return r.keep(link.Chain)
 }
 
-// checkLast returns an error unless the ledger continues the parent's last anchor. The parent would refuse every anchor otherwise.
+// checkLast returns an error unless the ledger continues the parent's last anchor. The parent would refuse every anchor
+// otherwise.
 func checkLast(v *fsm.View, origin string, last *wire.Anchor) error {
 	const anew = "an operator of the parent must register this federation under a new name with `bizra child add`; then set --parent-name"
 	switch {
 	case last.Origin != origin:
-		return fmt.Errorf("%w: the parent anchors %.140q, and this region has begun the new generation %s: %s", errRefused, last.Origin, origin, anew)
+		return fmt.Errorf("%w: the parent anchors %.140q, and this region has begun the new generation %s: %s",
+			errRefused, last.Origin, origin, anew)
 	case last.Size == 0:
 		return nil
 	}
+
 	if root, err := v.Ledger().Root(last.Size); err != nil || last.Index < 0 || fmt.Sprintf("%x", root[:]) != last.Root {
 		return fmt.Errorf("%w: the ledger has forked: it does not continue the %d entries that entry %d of the parent anchors. Find out who has the region's keys, or whether it lost entries; %s",
 			errRefused, last.Size, last.Index, anew)
@@ -155,7 +174,8 @@ func checkLast(v *fsm.View, origin string, last *wire.Anchor) error {
 
 // ask reads the region's link. It has the version of the document even if the parent does not know the key.
 func (r *Relay) ask(ctx context.Context, q client.LinkQuery) (*wire.Link, error) {
-	q.Child, q.Region = r.conn.Name, r.conn.Region
+	q.Child = r.conn.Name
+	q.Region = r.conn.Region
 	link, err := r.conn.Client.Link(ctx, q)
 	if p, ok := errors.AsType[*wire.Problem](err); ok && p.Status == http.StatusForbidden {
 		return &wire.Link{Document: p.ChildDocument}, fmt.Errorf("%w: %w", errRefused, p)
@@ -163,7 +183,8 @@ func (r *Relay) ask(ctx context.Context, q client.LinkQuery) (*wire.Link, error)
 	return link, err
 }
 
-// poll asks for the chain of a pending anchor. Only this request names them, so a false index cannot make [Relay.connect] fail.
+// poll asks for the chain of a pending anchor. Only this request names them, so a false index cannot make
+// [Relay.connect] fail.
 func (r *Relay) poll(ctx context.Context) error {
 	q := client.LinkQuery{Have: r.ParentStatus().RootSize, Stale: true}
 	for _, a := range r.pending {
@@ -181,6 +202,7 @@ func (r *Relay) keep(chain []byte) (err error) {
 	if len(chain) == 0 {
 		return nil
 	}
+
 	r.update(func(s *Status) {
 		before := s.Parent.RootSize
 		if err = r.accept(s, chain); err != nil {
@@ -189,6 +211,7 @@ func (r *Relay) keep(chain []byte) (err error) {
 		r.conn.advanced = r.conn.advanced || s.Parent.RootSize > before
 		r.pending = slices.DeleteFunc(r.pending, func(a wire.Anchor) bool { return a.Size <= s.Parent.RootSize })
 	})
+
 	return err
 }
 
@@ -204,6 +227,7 @@ func (r *Relay) adopt(ctx context.Context, after int64) error {
 		if err != nil || len(list) == 0 {
 			return cmp.Or(err, errors.New("this ledger does not have the documents that the parent lacks: another region must send them"))
 		}
+
 		next, err := federation.Parse(list[len(list)-1].Document)
 		if err == nil {
 			known, err = v.DocumentText(next.Previous)
@@ -213,12 +237,14 @@ func (r *Relay) adopt(ctx context.Context, after int64) error {
 	if err != nil {
 		return err
 	}
+
 	for _, a := range slices.Backward(list) {
 		was, err1 := federation.Parse(known)
 		data, err2 := fsm.AdoptChildData("", "", &a)
 		if err := errors.Join(err1, err2); err != nil {
 			return fmt.Errorf("%w: version %d of the federation document: %w", errRefused, a.Version, err)
 		}
+
 		signer := *r.conn
 		if key, err := r.cfg.CosignKey(was); err == nil { // the parent knows this one. If it is lost, the parent may take the new one
 			signer.key = key
@@ -228,6 +254,7 @@ func (r *Relay) adopt(ctx context.Context, after int64) error {
 		}
 		known = a.Document
 	}
+
 	return nil
 }
 
@@ -236,6 +263,7 @@ func (r *Relay) anchor(ctx context.Context) error {
 	c := r.conn
 	var data map[string]any
 	var next wire.Anchor
+
 	// The view is closed before the request, because the parent may answer slowly.
 	err := fsm.WithView(r.cfg.State, func(v *fsm.View) error {
 		seal, note, err := v.NewestCertificate()
@@ -249,21 +277,25 @@ func (r *Relay) anchor(ctx context.Context) error {
 	if err != nil || data == nil {
 		return err
 	}
+
 	rec, err := c.Submit(ctx, fsm.ActionChildAnchor, data)
 	if err != nil {
 		return err
 	}
-	next.Index, next.Time = *rec.Index, rec.Time
+
+	next.Index = *rec.Index
+	next.Time = rec.Time
 	r.setLast(next)
 	r.due.anchor, r.due.poll = time.Now().Add(periodic.Vary(r.cfg.Parent.Interval)), time.Now().Add(r.cfg.Parent.Interval/5)
 	return nil
 }
 
-// setLast records the last anchor. Under load, it is always too new for the parent's chain, so the relay also remembers earlier
-// ones. If there are too many, it keeps the oldest, because they reach the root first.
+// setLast records the last anchor. Under load, it is always too new for the parent's chain, so the relay also remembers
+// earlier ones. If there are too many, it keeps the oldest, because they reach the root first.
 func (r *Relay) setLast(a wire.Anchor) {
 	r.pending = slices.DeleteFunc(r.pending, func(p wire.Anchor) bool { return p.Index > a.Index }) // a node has lied, or the parent was restored
-	if r.conn.last = a; a.Size == 0 {
+	r.conn.last = a
+	if a.Size == 0 {
 		return
 	}
 	r.update(func(s *Status) { s.Parent.Anchor = &a })

@@ -12,21 +12,33 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
-// ExchangePatterns returns a [Config.Exchange] that reads the parent's patterns, and reports the region's if the parent has others.
+// ExchangePatterns returns a [Config.Exchange] that reads the parent's patterns, and reports the region's if the parent
+// has others.
 func ExchangePatterns(store *patterns.Store) func(context.Context, *Conn) error {
 	var next time.Time // the parent accepts no report before this
 	return func(ctx context.Context, c *Conn) error {
-		link, err := c.Client.Link(ctx, client.LinkQuery{Child: c.Name, Region: c.Region, Have: c.last.Size, Patterns: true, Stale: true})
+		link, err := c.Client.Link(ctx, client.LinkQuery{
+			Child:    c.Name,
+			Region:   c.Region,
+			Have:     c.last.Size,
+			Patterns: true,
+			Stale:    true,
+		})
 		if err != nil {
 			return err
 		}
+
 		store.FromParent(link.Patterns)
 		own, err := store.ForParent()
-		same := slices.EqualFunc(own, link.Reported, func(x pattern.Item, id string) bool { return pattern.ID(x.Name, x.Statement) == id })
+		same := slices.EqualFunc(own, link.Reported, func(x pattern.Item, id string) bool {
+			return pattern.ID(x.Name, x.Statement) == id
+		})
 		if err != nil || same || time.Now().Before(next) {
 			return err
 		}
-		if _, err = c.Submit(ctx, fsm.ActionChildReport, map[string]any{"patterns": pattern.ListData(own)}); err == nil || errors.Is(err, errRefused) {
+
+		_, err = c.Submit(ctx, fsm.ActionChildReport, map[string]any{"patterns": pattern.ListData(own)})
+		if err == nil || errors.Is(err, errRefused) {
 			next = time.Now().Add(pattern.ReportInterval)
 		}
 		return err

@@ -80,10 +80,12 @@ func (r *Relay) accept(s *Status, text []byte) error {
 	if err != nil {
 		return fmt.Errorf("read the chain: %w", err)
 	}
+
 	path, err := chain.Path()
 	if err != nil {
 		return fmt.Errorf("check the chain: %w", err)
 	}
+
 	own := path[len(path)-1]
 	err = fsm.WithView(r.cfg.State, func(v *fsm.View) error {
 		doc, err1 := v.Document()
@@ -96,21 +98,25 @@ func (r *Relay) accept(s *Status, text []byte) error {
 	if err != nil || own.Checkpoint.Size < s.Parent.RootSize {
 		return err
 	}
+
 	s.chain, s.root, s.text, s.digest = chain, own.Checkpoint.Root, text, sha256.Sum256(text)
-	s.Parent.RootSize, s.Parent.Path = own.Checkpoint.Size, []string{path[0].Checkpoint.Origin}
+	s.Parent.RootSize = own.Checkpoint.Size
+	s.Parent.Path = []string{path[0].Checkpoint.Origin}
 	for _, level := range path[1:] {
 		s.Parent.Path = append(s.Parent.Path, level.Child, level.Checkpoint.Origin)
 	}
 	return nil
 }
 
-// Status returns the leader's standing, or the last one that this node got. It fails only on a member that has never got one.
+// Status returns the leader's standing, or the last one that this node got. It fails only on a member that has never
+// got one.
 func (r *Relay) Status(ctx context.Context) (*Status, error) {
 	from, voter := r.cfg.Upstream()
 	leading := r.cfg.Leading()
 	if leading && len(r.clients) == 0 {
 		return &Status{}, nil
 	}
+
 	var err error
 	if !leading && from != "" {
 		err = r.refresh(ctx, from)
@@ -125,27 +131,32 @@ func (r *Relay) Status(ctx context.Context) (*Status, error) {
 func (r *Relay) refresh(ctx context.Context, from peer.ID) error {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
+
 	select {
 	case r.writing <- struct{}{}:
 		defer func() { <-r.writing }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+
 	if time.Since(r.fetched) < fetchInterval {
 		return nil
 	}
 	defer func() { r.fetched = time.Now() }()
+
 	was := cmp.Or(r.status.Load(), &Status{})
 	var res response
 	if err := p2p.Call(ctx, r.cfg.Host, from, p2p.ProtocolAnchors, &request{version, was.digest[:]}, &res); err != nil {
 		return err
 	}
+
 	next, err := r.merge(was, &res)
 	r.status.Store(next)
 	return err
 }
 
-// merge returns the standing after another node's answer. The chain, its path and its size change only if the chain passes the check.
+// merge returns the standing after another node's answer. The chain, its path and its size change only if the chain
+// passes the check.
 func (r *Relay) merge(was *Status, res *response) (*Status, error) {
 	next := *was
 	switch {
@@ -158,8 +169,12 @@ func (r *Relay) merge(was *Status, res *response) (*Status, error) {
 	case was.Parent == nil || was.Parent.Name != res.Parent.Name && len(r.clients) == 0:
 		next = Status{Parent: &wire.ParentStatus{Name: res.Parent.Name}}
 	}
-	res.Parent.Name, res.Parent.RootSize, res.Parent.Path = next.Parent.Name, next.Parent.RootSize, next.Parent.Path
-	if next.Parent = res.Parent; res.Chain == nil {
+
+	res.Parent.Name = next.Parent.Name
+	res.Parent.RootSize = next.Parent.RootSize
+	res.Parent.Path = next.Parent.Path
+	next.Parent = res.Parent
+	if res.Chain == nil {
 		return &next, nil
 	}
 	return &next, r.accept(&next, res.Chain) // it also fails while this node is behind
@@ -182,6 +197,7 @@ func (r *Relay) serve() *p2p.Server {
 		if req.Version != version {
 			return nil, &p2p.Fault{Code: "version", Detail: fmt.Sprintf("version %d of the anchors request is not supported: this node supports version %d", req.Version, version)}
 		}
+
 		s, err := r.Status(ctx)
 		if err != nil {
 			return nil, err

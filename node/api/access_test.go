@@ -26,14 +26,17 @@ func withRoles(t *testing.T) (api.Config, map[access.Role]string) {
 		}
 		secrets[role], file = secret, file+line
 	}
+
 	tokens, err := access.ParseTokens([]byte(file))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c, err := access.New(tokens, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	cfg := readers()
 	cfg.Access = c
 	return cfg, secrets
@@ -83,10 +86,12 @@ func TestRoles(t *testing.T) {
 			default:
 				want = http.StatusForbidden
 			}
+
 			var headers []string
 			if secret != "" {
 				headers = []string{"Authorization", "Bearer " + secret}
 			}
+
 			w := call(s, c.method, c.target, c.body, headers...)
 			refused := w.Code == http.StatusUnauthorized || w.Code == http.StatusForbidden
 			if refused != (want != 0) || refused && w.Code != want {
@@ -97,18 +102,21 @@ func TestRoles(t *testing.T) {
 			}
 		}
 	}
+
 	// A batch has an answer for each line.
 	w := call(s, "POST", "/v1/proofs", proofOf(t, "agent.revoke")+"\n"+proofOf(t, "session.open"), "Content-Type", client.MediaNDJSON)
 	if lines := strings.Split(w.Body.String(), "\n"); len(lines) != 3 || !strings.Contains(lines[0], `"status":401`) || !strings.Contains(lines[1], "SUCCESS") {
 		t.Errorf("a batch: %s", w.Body)
 	}
+
 	// A reader token works here too.
 	if w := call(s, "GET", "/v1/status", "", "Authorization", bearer(reader(), client.ReaderTokenLongest/2)); w.Code != http.StatusOK {
 		t.Errorf("a reader key: %d %s", w.Code, w.Body)
 	}
 }
 
-// TestPagesNeedLogin: a browser without a cookie is sent to the login page. With a cookie, it sees what the role may see.
+// TestPagesNeedLogin: a browser without a cookie is sent to the login page. With a cookie, it sees what the role may
+// see.
 func TestPagesNeedLogin(t *testing.T) {
 	cfg, secrets := withRoles(t)
 	s, _ := newServer(t, &fake{}, cfg)
@@ -118,10 +126,12 @@ func TestPagesNeedLogin(t *testing.T) {
 	if w := call(s, "GET", "/login?next=/network", ""); w.Code != http.StatusOK || !strings.Contains(w.Body.String(), `value="/network"`) {
 		t.Errorf("the login: %d %s", w.Code, w.Body)
 	}
+
 	cookie := func(role access.Role) []string { return []string{"Cookie", "bizra-session=" + secrets[role]} }
 	if w := call(s, "GET", "/network", "", cookie(access.Agent)...); w.Code != http.StatusOK || !strings.Contains(w.Body.String(), "Region <b>a</b>") || !strings.Contains(w.Body.String(), "Sign out") {
 		t.Errorf("an agent's token shows the health of the region: %d %s", w.Code, w.Body)
 	}
+
 	for role, want := range map[access.Role]int{access.Agent: http.StatusForbidden, access.Reader: http.StatusBadGateway} { // the fake node has no index, but says so only to readers
 		if w := call(s, "GET", "/activity", "", cookie(role)...); w.Code != want {
 			t.Errorf("%v sees the calls: %d, want %d\n%s", role, w.Code, want, w.Body)
@@ -130,6 +140,7 @@ func TestPagesNeedLogin(t *testing.T) {
 			t.Errorf("%v searches the memories: %d, want %d\n%s", role, w.Code, want, w.Body)
 		}
 	}
+
 	if w := call(s, "POST", "/v1/proofs", proofOf(t, "agent.register"), cookie(access.Operator)...); w.Code != http.StatusUnauthorized {
 		t.Errorf("another site can use the cookie of an operator: %d", w.Code)
 	}

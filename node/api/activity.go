@@ -39,18 +39,34 @@ func (s *Server) callingAgents(r *http.Request, a args) (*reply, error) {
 
 func (a args) activity() wire.ActivityQuery {
 	return wire.ActivityQuery{
-		Agent: a["agent"], Person: a["person"], Decision: a["decision"], Effect: a["effect"], By: a["by"], Tool: a["tool"],
-		Session: a["session"], Result: a["result"], Text: a["text"], Since: a.time(sinceParam), Until: a.time(untilParam),
-		RecordedSince: a.time(recordedParam), Before: a.number(beforeParam, 0), After: a.number(afterParam, 0), Limit: a.limit(),
+		Agent:         a["agent"],
+		Person:        a["person"],
+		Decision:      a["decision"],
+		Effect:        a["effect"],
+		By:            a["by"],
+		Tool:          a["tool"],
+		Session:       a["session"],
+		Result:        a["result"],
+		Text:          a["text"],
+		Since:         a.time(sinceParam),
+		Until:         a.time(untilParam),
+		RecordedSince: a.time(recordedParam),
+		Before:        a.number(beforeParam, 0),
+		After:         a.number(afterParam, 0),
+		Limit:         a.limit(),
 	}
 }
 
-func (s *Server) fromIndex(r *http.Request, read func(ctx context.Context, attested int64) (any, error)) (*reply, error) {
+func (s *Server) fromIndex(
+	r *http.Request, read func(ctx context.Context, attested int64) (any, error),
+) (*reply, error) {
 	return s.withIndex(r, func(ctx context.Context, _ view, attested int64) (any, error) { return read(ctx, attested) })
 }
 
 // withIndex calls read to search the index. If that lacks entries of the view, the reply says so.
-func (s *Server) withIndex(r *http.Request, read func(ctx context.Context, v view, attested int64) (any, error)) (*reply, error) {
+func (s *Server) withIndex(
+	r *http.Request, read func(ctx context.Context, v view, attested int64) (any, error),
+) (*reply, error) {
 	if s.cfg.Activity == nil {
 		return nil, failf(http.StatusNotFound, "This node has no index of calls and entries: it was started with --activity=false, or its log says why. Ask another node of the region.")
 	}
@@ -62,10 +78,12 @@ func (s *Server) withIndex(r *http.Request, read func(ctx context.Context, v vie
 		if s.cfg.Activity.Generation() != v.generations.ID() {
 			return nil, &Unavailable{Reason: "The region was restored, and the index of calls is being compared with its ledger"}
 		}
+
 		size, err := v.AttestedSize()
 		if err != nil {
 			return nil, err
 		}
+
 		x, err := read(ctx, v, size)
 		switch {
 		case errors.Is(err, activity.ErrNotFound) && lag != nil:
@@ -79,6 +97,7 @@ func (s *Server) withIndex(r *http.Request, read func(ctx context.Context, v vie
 		case errors.Is(err, activity.ErrDamaged):
 			err = &Unavailable{Reason: activity.ErrDamaged.Error(), RetryAfter: indexPause, Err: err}
 		}
+
 		if err != nil {
 			return nil, err
 		}
@@ -170,18 +189,23 @@ func (s *Server) models(r *http.Request, _ args) (*reply, error) {
 }
 
 // inSteps returns sums over the calls between two times, in time steps.
-func (s *Server) inSteps(r *http.Request, a args, read func(ctx context.Context, since, until time.Time, step time.Duration) (any, error)) (*reply, error) {
-	since, until := a.time(sinceParam), a.time(untilParam)
+func (s *Server) inSteps(
+	r *http.Request, a args, read func(ctx context.Context, since, until time.Time, step time.Duration) (any, error),
+) (*reply, error) {
+	since := a.time(sinceParam)
+	until := a.time(untilParam)
 	if until.IsZero() {
 		until = time.Now()
 	}
 	if since.IsZero() {
 		since = until.Add(-countedDefault)
 	}
+
 	step, err := time.ParseDuration(a[stepParam])
 	if err != nil || step <= 0 || step%activity.StepMin != 0 {
 		return nil, failf(http.StatusBadRequest, "The value %q of step is wrong: it must be a multiple of 5m, such as 1h.", format.Clip(a[stepParam], 40))
 	}
+
 	return s.fromIndex(r, func(ctx context.Context, _ int64) (any, error) {
 		sums, err := read(ctx, since, until, step)
 		if errors.Is(err, activity.ErrTooMany) {

@@ -27,16 +27,21 @@ func TestCallsNeedWhatEntriesNeed(t *testing.T) {
 			t.Error(err)
 		}
 	}()
+
 	entry := int64(7)
 	if err := x.Write(t.Context(), func(w *activity.Writer) error {
-		return w.Add(time.Now(), &activity.Row{Call: client.Call{AgentID: "ada", Entry: &entry, Decision: client.CallStopped}})
+		return w.Add(time.Now(), &activity.Row{
+			Call: client.Call{AgentID: "ada", Entry: &entry, Decision: client.CallStopped},
+		})
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	machine, err := fsm.Open(store.NewMemory(), fsm.Config{Region: "a"})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	empty := &testregion.Region{Machine: machine}
 	open, _ := newServer(t, &fake{region: empty}, api.Config{Activity: x, OpenEntries: true}) // the ledger is empty, so that nothing is to be read first
 	closed, _ := newServer(t, &fake{}, api.Config{Activity: x})

@@ -16,7 +16,8 @@ import (
 // Package wire has its own constant for this limit, because it must not import the other package.
 func TestDocumentLimit(t *testing.T) {
 	if client.DocumentBytesMax != federation.DocumentBytesMax {
-		t.Errorf("the client takes documents of %d bytes, the federation of %d", client.DocumentBytesMax, federation.DocumentBytesMax)
+		t.Errorf("the client takes documents of %d bytes, the federation of %d",
+			client.DocumentBytesMax, federation.DocumentBytesMax)
 	}
 }
 
@@ -27,6 +28,7 @@ func TestAdopt(t *testing.T) {
 		envelope, document = string(e), string(d)
 		return outcome, nil
 	}}, api.Config{})
+
 	// Both arrive in canonical form, whatever the body's spacing.
 	w := call(s, "POST", "/v1/federation/adoptions", `{ "proof": {"b": 1.50, "a": [ ]}, "document": {"z":"\u00e9","y":{ }} }`)
 	if w.Code != 200 || envelope != `{"a":[],"b":1.50}` || document != `{"y":{},"z":"\u00e9"}` {
@@ -35,6 +37,7 @@ func TestAdopt(t *testing.T) {
 	if w := call(s, "POST", "/v1/federation/adoptions", `{"proof":{},"document":{}}`, "Content-Type", client.MediaNDJSON); w.Code != http.StatusUnsupportedMediaType {
 		t.Errorf("lines: %d", w.Code)
 	}
+
 	large := strings.Repeat("x", client.DocumentBytesMax-len(`{"d":""}`))
 	for name, c := range map[string]struct {
 		body string
@@ -56,8 +59,10 @@ func TestAdopt(t *testing.T) {
 			t.Errorf("%s: %d %.200s, want %d", name, w.Code, w.Body, c.want)
 		}
 	}
+
 	for want, o := range map[int]api.ProofResult{
-		403: receipt(pci.RejectRoleViolation, knownDigest), 400: {Err: pci.Rejectf(pci.RejectSchema, "x")}, 500: {}} {
+		403: receipt(pci.RejectRoleViolation, knownDigest), 400: {Err: pci.Rejectf(pci.RejectSchema, "x")}, 500: {},
+	} {
 		outcome = o
 		if w := call(s, "POST", "/v1/federation/adoptions", `{"proof":{},"document":{}}`); w.Code != want {
 			t.Errorf("%+v: %d, want %d", o, w.Code, want)
@@ -67,9 +72,13 @@ func TestAdopt(t *testing.T) {
 
 // FuzzAdopt checks that the backend gets two canonical objects or nothing, whatever the body is.
 func FuzzAdopt(f *testing.F) {
-	for _, seed := range []string{``, `{}`, `{"proof":{},"document":{}}`, `{"document":{"a":[1,2.0,"\ud800"]},"proof":{}}`, `{"proof":{"proof":{}},"document":{"document":null}} `} {
+	for _, seed := range []string{
+		``, `{}`, `{"proof":{},"document":{}}`, `{"document":{"a":[1,2.0,"\ud800"]},"proof":{}}`,
+		`{"proof":{"proof":{}},"document":{"document":null}} `,
+	} {
 		f.Add([]byte(seed))
 	}
+
 	var got [][]byte
 	s, _ := newServer(f, &fake{adopt: func(e, d []byte) (api.ProofResult, error) {
 		got = [][]byte{e, d}
@@ -81,6 +90,7 @@ func FuzzAdopt(f *testing.F) {
 		if (w.Code == 200) != (got != nil) || got == nil && w.Code != 400 && w.Code != 413 {
 			t.Fatalf("%d, and the backend got %q", w.Code, got)
 		}
+
 		for _, b := range got {
 			v, err := pci.Parse(b, pci.Limits{BytesMax: client.AdoptionBytesMax})
 			if err != nil || v.Kind() != pci.ObjectKind || !bytes.Equal(v.AppendCanonical(nil), b) || !json.Valid(b) {

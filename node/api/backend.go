@@ -40,7 +40,8 @@ const (
 type Backend interface {
 	// Submit submits envelopes unchanged, and returns an outcome for each in order. An error applies to all of them.
 	Submit(ctx context.Context, raw [][]byte) ([]ProofResult, error)
-	// Adopt submits the envelope that adopts or approves a federation document, and the document. Both are canonical JSON.
+	// Adopt submits the envelope that adopts or approves a federation document, and the document. Both are canonical
+	// JSON.
 	Adopt(ctx context.Context, envelope, document []byte) (*wire.Receipt, error)
 	// View opens a consistent view of the state. The caller must close it.
 	View(ctx context.Context, c Consistency) (*fsm.View, error)
@@ -63,7 +64,8 @@ type Backend interface {
 	Reachability(ctx context.Context) (*wire.Reachability, error)
 	// Outlook returns what event streams report besides receipts. It is called every second for each stream.
 	Outlook(ctx context.Context) (*wire.Outlook, error)
-	// Patterns returns at most limit patterns that pass the filter, sorted by children and then by impact. It skips the first from of them.
+	// Patterns returns at most limit patterns that pass the filter, sorted by children and then by impact. It skips the
+	// first from of them.
 	Patterns(ctx context.Context, f wire.PatternFilter, from, limit int) ([]wire.Pattern, error)
 	PatternsForChildren() []pattern.Item
 	Pattern(ctx context.Context, digest [32]byte) (*wire.PatternRecord, error)
@@ -73,7 +75,8 @@ type Backend interface {
 	Ready(ctx context.Context) error
 }
 
-// Unavailable is returned by a backend that could not decide, for example without a leader. The request may be repeated.
+// Unavailable is returned by a backend that could not decide, for example without a leader. The request may be
+// repeated.
 type Unavailable struct {
 	Reason     string        // what is missing; sent to the client
 	RetryAfter time.Duration // 0: one second

@@ -24,9 +24,11 @@ func TestConfig(t *testing.T) {
 			t.Errorf("%s: %v, want an error that names %s", name, err, c.says)
 		}
 	}
+
 	if _, err := api.New(nil, api.Config{Registry: reg()}); err == nil {
 		t.Error("a server without a backend")
 	}
+
 	one := reg()
 	if _, err := api.New(&fake{}, api.Config{Registry: one}); err != nil {
 		t.Error(err)

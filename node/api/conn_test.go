@@ -55,12 +55,19 @@ func TestSlowClients(t *testing.T) {
 		within time.Duration
 		status int // of a problem before the end; 0: none
 	}{
-		"says nothing":               {"", 5 * time.Second, 0},
-		"half a request line":        {"GET /v1/sta", 5 * time.Second, 0},
-		"half the headers":           {"GET /v1/status HTTP/1.1\r\nHost: x\r\nX-A: b\r\n", 5 * time.Second, 0},
-		"half a body":                {"POST /v1/proofs HTTP/1.1\r\nHost: x\r\nContent-Length: 100\r\n\r\n{", 30 * time.Second, 408},
-		"half a chunk":               {"POST /v1/proofs HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n5\r\n{\"a", 30 * time.Second, 408},
-		"no body after 100-continue": {"POST /v1/proofs HTTP/1.1\r\nHost: x\r\nContent-Length: 100\r\nExpect: 100-continue\r\n\r\n", 30 * time.Second, 408},
+		"says nothing":        {"", 5 * time.Second, 0},
+		"half a request line": {"GET /v1/sta", 5 * time.Second, 0},
+		"half the headers":    {"GET /v1/status HTTP/1.1\r\nHost: x\r\nX-A: b\r\n", 5 * time.Second, 0},
+		"half a body": {
+			"POST /v1/proofs HTTP/1.1\r\nHost: x\r\nContent-Length: 100\r\n\r\n{", 30 * time.Second, 408,
+		},
+		"half a chunk": {
+			"POST /v1/proofs HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n5\r\n{\"a", 30 * time.Second, 408,
+		},
+		"no body after 100-continue": {
+			"POST /v1/proofs HTTP/1.1\r\nHost: x\r\nContent-Length: 100\r\nExpect: 100-continue\r\n\r\n",
+			30 * time.Second, 408,
+		},
 	}
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
@@ -85,7 +92,9 @@ func TestSlowClients(t *testing.T) {
 func TestHalfOpen(t *testing.T) {
 	f := &fake{}
 	inBubble(t, f, api.Config{ConnectionsMax: 1}, func(t *testing.T, l *pipeListener, _ *api.Server) {
-		for _, part := range []string{"", "POST /v1/pr", "POST /v1/proofs HTTP/1.1\r\nHost: x\r\nContent-Length: 100\r\n\r\n{"} {
+		for _, part := range []string{
+			"", "POST /v1/pr", "POST /v1/proofs HTTP/1.1\r\nHost: x\r\nContent-Length: 100\r\n\r\n{",
+		} {
 			c := mustDial(t, l)
 			if _, err := io.WriteString(c, part); err != nil {
 				t.Fatal(err)
@@ -94,6 +103,7 @@ func TestHalfOpen(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		// The limit is one connection, so this one is only served if the others are closed.
 		res, body := exchange(t, mustDial(t, l), "GET /healthz HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
 		if res.StatusCode != 200 {
@@ -113,6 +123,7 @@ func TestSlowReader(t *testing.T) {
 		if _, err := io.WriteString(c, "GET /v1/status HTTP/1.1\r\nHost: x\r\n\r\n"); err != nil {
 			t.Fatal(err)
 		}
+
 		// A pipe has no buffer, so the response waits for a reader from its first byte.
 		synctest.Wait()
 		time.AfterFunc(61*time.Second, func() { _ = c.SetReadDeadline(time.Now()) })
@@ -136,12 +147,17 @@ func TestLimitsOverTLS(t *testing.T) {
 		began := time.Now()
 		for range 3 {
 			mustDial(t, l) // silent
-			c := tls.Client(mustDial(t, l), &tls.Config{RootCAs: authority, ServerName: "example.com", MinVersion: tls.VersionTLS12})
+			c := tls.Client(mustDial(t, l), &tls.Config{
+				RootCAs:    authority,
+				ServerName: "example.com",
+				MinVersion: tls.VersionTLS12,
+			})
 			if res, body := exchange(t, c, "GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n"); res.StatusCode != 200 {
 				t.Errorf("%d %s", res.StatusCode, body)
 			}
 			synctest.Wait() // until the server waits for the next request
 		}
+
 		if took := time.Since(began); took > 0 {
 			t.Errorf("the clients waited for each other for %v", took)
 		}
@@ -163,6 +179,7 @@ func TestHeaderLimit(t *testing.T) {
 		if res, body := exchange(t, mustDial(t, l), request(api.HeaderBytesMax+1)); res.StatusCode != http.StatusRequestHeaderFieldsTooLarge {
 			t.Errorf("headers beyond the limit: %d %s", res.StatusCode, body)
 		}
+
 		long := "GET /" + strings.Repeat("a", api.HeaderBytesMax) + " HTTP/1.1\r\nHost: x\r\n\r\n"
 		if res, body := exchange(t, mustDial(t, l), long); res.StatusCode != http.StatusRequestHeaderFieldsTooLarge {
 			t.Errorf("a request line beyond the limit: %d %s", res.StatusCode, body)
@@ -189,7 +206,8 @@ func TestMalformed(t *testing.T) {
 	})
 }
 
-// TestConnectionLimit: a new connection beyond the limit replaces the one that has been idle for longest. If all are busy, it waits.
+// TestConnectionLimit: a new connection beyond the limit replaces the one that has been idle for longest. If all are
+// busy, it waits.
 func TestConnectionLimit(t *testing.T) {
 	const get, post = "GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n", "POST /v1/proofs HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\n\r\n{}"
 	var block chan struct{} // of the bubble
@@ -243,16 +261,20 @@ func TestConnectionLimit(t *testing.T) {
 	})
 }
 
-// TestTenThousandConnections opens ten times as many connections as the limit allows. They send half a request, half a body or nothing.
-// An honest client must still get its responses at once, on new and on existing connections.
+// TestTenThousandConnections opens ten times as many connections as the limit allows. They send half a request, half a
+// body or nothing. An honest client must still get its responses at once, on new and on existing connections.
 func TestTenThousandConnections(t *testing.T) {
 	const crowd = 10_000
 	synctest.Test(t, func(t *testing.T) {
 		s, reg := newServer(t, &fake{}, api.Config{})
 		l, served := newPipeListener(), make(chan error)
 		go func() { served <- s.Serve(l) }()
-		texts := []string{"", "POST /v1/pr", "GET / HTTP/1.1\r\nHost: x\r\n", "POST /v1/proofs HTTP/1.1\r\nHost: x\r\nContent-Length: 40000\r\n\r\n{",
-			"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n"}
+		texts := []string{
+			"", "POST /v1/pr", "GET / HTTP/1.1\r\nHost: x\r\n",
+			"POST /v1/proofs HTTP/1.1\r\nHost: x\r\nContent-Length: 40000\r\n\r\n{",
+			"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n",
+		}
+
 		began, answered := time.Now(), 0
 		kept := mustDial(t, l)
 		for i := range crowd {
@@ -271,9 +293,11 @@ func TestTenThousandConnections(t *testing.T) {
 				}
 			}
 		}
+
 		if took := time.Since(began); took > 0 || answered != 2*crowd/100 {
 			t.Errorf("%d answers took %v", answered, took)
 		}
+
 		const limit = 1024 // of Config, unless it says otherwise
 		if got := counterWith(t, reg, "bizra_http_turned_away_total", "limit", "connections"); got < crowd-limit {
 			t.Errorf("%v gave way of %d", got, crowd)
@@ -292,27 +316,32 @@ func TestRequestLimit(t *testing.T) {
 		<-block
 		return []api.ProofResult{receipt(pci.Success, knownDigest)}, nil
 	}}
+
 	s, reg := newServer(t, f, api.Config{RequestsMax: 2})
 	codes := make(chan int)
 	for range 2 {
 		go func() { codes <- call(s, "POST", "/v1/proofs", "{}").Code }()
 		<-entered
 	}
+
 	w := call(s, "GET", "/v1/policy", "")
 	if p := recorded(t, w, 429); w.Header().Get("Retry-After") == "" || !strings.Contains(p.Detail, "2 requests") {
 		t.Errorf("%+v", p)
 	}
+
 	for _, target := range []string{"/healthz", "/readyz", "/metrics"} {
 		if w := call(s, "GET", target, ""); w.Code != 200 {
 			t.Errorf("%s under load: %d", target, w.Code)
 		}
 	}
+
 	close(block)
 	for range 2 {
 		if code := <-codes; code != 200 {
 			t.Errorf("%d", code)
 		}
 	}
+
 	if w := call(s, "GET", "/v1/policy", ""); w.Code != 200 {
 		t.Errorf("after the load: %d", w.Code)
 	}
@@ -353,9 +382,11 @@ func TestShutdown(t *testing.T) {
 			if _, err := io.WriteString(c, post); err != nil {
 				t.Fatal(err)
 			}
+
 			synctest.Wait()
 			ctx, cancel := context.WithTimeout(t.Context(), patience)
 			defer cancel()
+
 			stopped := make(chan error, 1)
 			go func() { stopped <- s.Shutdown(ctx) }()
 			res, err := http.ReadResponse(bufio.NewReader(c), nil)
@@ -374,6 +405,7 @@ func TestShutdown(t *testing.T) {
 					t.Errorf("shut down: %v, want the deadline", err)
 				}
 			}
+
 			if err := <-served; err != nil {
 				t.Errorf("serve: %v", err)
 			}
@@ -425,7 +457,8 @@ func TestExpectContinue(t *testing.T) {
 		_, _ = io.Copy(io.Discard, res.Body)
 
 		// A body that is announced too large is refused before it is sent.
-		res, text := exchange(t, mustDial(t, l), fmt.Sprintf("POST /v1/proofs HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\nExpect: 100-continue\r\n\r\n", client.ProofBytesMax+1))
+		res, text := exchange(t, mustDial(t, l), fmt.Sprintf("POST /v1/proofs HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\nExpect: 100-continue\r\n\r\n",
+			client.ProofBytesMax+1))
 		problemOf(t, res, text, http.StatusRequestEntityTooLarge)
 	})
 }

@@ -23,10 +23,12 @@ func (s *Server) decision(r *http.Request, _ args) (*reply, error) {
 		return nil, err
 	}
 	defer release()
+
 	q, err := readQuestion(body)
 	if err != nil {
 		return nil, err
 	}
+
 	return s.work(r.Context(), func(ctx context.Context) (*reply, error) {
 		j, err := s.judge(ctx, Stale, &q)
 		if err == nil && j.DecidedBy == wire.DecidedByAgent && j.Agent == nil { // the agent may have just been registered
@@ -49,11 +51,21 @@ func (s *Server) judge(ctx context.Context, c Consistency, q *wire.Question) (j 
 		if err != nil {
 			return err
 		}
-		now := predict.AgentStatus{Region: v.Region(), Known: true, Open: doc.Constitution.Limits.OpenRegistration, Now: time.Now()}
-		if now.Agent, err = v.agentRecord(q.AgentID); err != nil && !errors.Is(err, fsm.ErrNotFound) {
+
+		now := predict.AgentStatus{
+			Region: v.Region(),
+			Known:  true,
+			Open:   doc.Constitution.Limits.OpenRegistration,
+			Now:    time.Now(),
+		}
+
+		now.Agent, err = v.agentRecord(q.AgentID)
+		if err != nil && !errors.Is(err, fsm.ErrNotFound) {
 			return err
 		}
-		if now.Approved, err = v.Approved(q.AgentID, q.Data, now.Now.UnixMilli()); err == nil {
+
+		now.Approved, err = v.Approved(q.AgentID, q.Data, now.Now.UnixMilli())
+		if err == nil {
 			j, err = predict.New(&doc.Constitution).Predict(*q, now)
 		}
 		return err
@@ -68,6 +80,7 @@ func readQuestion(body []byte) (wire.Question, error) {
 	if err != nil {
 		return q, err
 	}
+
 	o := pci.ReadObject(v)
 	q.AgentID, q.AgentType = o.Text("agent_id", pci.AgentIDBytesMax), o.OptionalText("agent_type", 3)
 	q.Action, q.PolicyHash = o.Text("action", questionTextMax), o.OptionalText("policy_hash", questionTextMax)
@@ -85,8 +98,11 @@ func readQuestion(body []byte) (wire.Question, error) {
 	if err := o.Done(); err != nil {
 		return q, err
 	}
-	if q.Data = json.RawMessage(data.AppendCanonical(nil)); len(q.Data) > pci.EnvelopeBytesMax {
-		return q, pci.Rejectf(pci.RejectSchema, "data has %d bytes in canonical form: an envelope has at most %d", len(q.Data), pci.EnvelopeBytesMax)
+
+	q.Data = json.RawMessage(data.AppendCanonical(nil))
+	if len(q.Data) > pci.EnvelopeBytesMax {
+		return q, pci.Rejectf(pci.RejectSchema, "data has %d bytes in canonical form: an envelope has at most %d",
+			len(q.Data), pci.EnvelopeBytesMax)
 	}
 	return q, nil
 }

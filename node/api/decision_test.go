@@ -31,14 +31,28 @@ func TestDecision(t *testing.T) {
 		{"denied", strings.Replace(question, "project", "home", 1), "", 200, `"decided_by":"rule"`},
 		{"several", question, client.MediaNDJSON, 415, "Send one question"},
 		{"no JSON", "x", client.MediaJSON, 400, "REJECT_SCHEMA"},
-		{"a member twice", strings.Replace(question, `{`, `{"agent_id":"bob",`, 1), client.MediaJSON, 400, "REJECT_SCHEMA"},
+		{
+			"a member twice", strings.Replace(question, `{`, `{"agent_id":"bob",`, 1), client.MediaJSON, 400,
+			"REJECT_SCHEMA",
+		},
 		{"an unknown member", strings.Replace(question, `{`, `{"color":"red",`, 1), client.MediaJSON, 400, "color"},
 		{"no data", strings.Replace(question, step, `"x"`, 1), client.MediaJSON, 400, "data is required"},
 		{"a claim above 1", strings.Replace(question, `0.99`, `1.5`, 1), client.MediaJSON, 400, "from 0 to 1"},
 		{"an odd type", strings.Replace(question, `{`, `{"agent_type":"XXX",`, 1), client.MediaJSON, 400, "PAT or SAT"},
-		{"data at its limit", strings.Replace(question, `"x"`, `"x`+strings.Repeat("x", pci.EnvelopeBytesMax-len(step))+`"`, 1), client.MediaJSON, 200, `"passed":true`},
-		{"data beyond it", strings.Replace(question, `"x"`, `"x`+strings.Repeat("x", pci.EnvelopeBytesMax-len(step)+1)+`"`, 1), client.MediaJSON, 400, "in canonical form"},
-		{"a body beyond the limit", question + strings.Repeat(" ", client.QuestionBytesMax), client.MediaJSON, 413, "more than"},
+		{
+			"data at its limit",
+			strings.Replace(question, `"x"`, `"x`+strings.Repeat("x", pci.EnvelopeBytesMax-len(step))+`"`, 1),
+			client.MediaJSON, 200, `"passed":true`,
+		},
+		{
+			"data beyond it",
+			strings.Replace(question, `"x"`, `"x`+strings.Repeat("x", pci.EnvelopeBytesMax-len(step)+1)+`"`, 1),
+			client.MediaJSON, 400, "in canonical form",
+		},
+		{
+			"a body beyond the limit", question + strings.Repeat(" ", client.QuestionBytesMax), client.MediaJSON, 413,
+			"more than",
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			var header []string
@@ -50,6 +64,7 @@ func TestDecision(t *testing.T) {
 			}
 		})
 	}
+
 	if w := call(s, "GET", "/v1/judgments", ""); w.Code != http.StatusMethodNotAllowed {
 		t.Errorf("GET: %d", w.Code)
 	}
@@ -60,18 +75,28 @@ func TestClientJudges(t *testing.T) {
 	s, _ := newServer(t, &fake{}, api.Config{})
 	node := httptest.NewServer(s.Handler())
 	defer node.Close()
+
 	c, err := client.New(client.Config{URLs: []string{node.URL}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	q := client.Question{AgentID: "alice", Action: "session.transition", Data: json.RawMessage(strings.Replace(step, "project", "home", 1)), IhsanScore: 1, SNRScore: 1}
+
+	q := client.Question{
+		AgentID:    "alice",
+		Action:     "session.transition",
+		Data:       json.RawMessage(strings.Replace(step, "project", "home", 1)),
+		IhsanScore: 1,
+		SNRScore:   1,
+	}
 	if j, err := c.Judge(context.Background(), q); err != nil || j.Passed || j.DecidedBy != client.DecidedByRule {
 		t.Errorf("%+v, %v", j, err)
 	}
+
 	q.Data = json.RawMessage(step)
 	if j, err := c.Judge(context.Background(), q); err != nil || !j.Passed {
 		t.Errorf("%+v, %v", j, err)
 	}
+
 	q.SNRScore = 2
 	if _, err := c.Judge(context.Background(), q); pci.CodeOf(err) != pci.RejectSchema {
 		t.Errorf("a claim above 1: %v", err)
@@ -103,9 +128,13 @@ func TestDecisionAboutANewAgent(t *testing.T) {
 
 // FuzzQuestion checks that every question gets a response or a problem.
 func FuzzQuestion(f *testing.F) {
-	for _, seed := range []string{question, "", "{}", strings.Replace(question, "0.99", "1e999", 1), strings.Replace(question, `"s"`, `"\ud800"`, 1)} {
+	for _, seed := range []string{
+		question, "", "{}", strings.Replace(question, "0.99", "1e999", 1),
+		strings.Replace(question, `"s"`, `"\ud800"`, 1),
+	} {
 		f.Add([]byte(seed))
 	}
+
 	s, _ := newServer(f, &fake{}, api.Config{})
 	f.Fuzz(func(t *testing.T, body []byte) {
 		w := call(s, "POST", "/v1/judgments", string(body))

@@ -47,16 +47,19 @@ type response struct {
 	Content map[string]struct{ Schema object } // by media type
 }
 
-// answers is a schema of {"GET /v1/status 200 application/json": the answer}, which has a member for each answer in openapi.json.
+// answers is a schema of {"GET /v1/status 200 application/json": the answer}, which has a member for each answer in
+// openapi.json.
 var answers = sync.OnceValue(func() *jsonschema.Resolved {
 	text, err := os.ReadFile("../../sdk/wire/openapi.json")
 	if err != nil {
 		panic(err)
 	}
+
 	var d description
 	if err := json.Unmarshal(text, &d); err != nil {
 		panic(err)
 	}
+
 	members := object{}
 	for target, methods := range d.Paths {
 		for method, operation := range methods {
@@ -73,6 +76,7 @@ var answers = sync.OnceValue(func() *jsonschema.Resolved {
 			}
 		}
 	}
+
 	schema := object{"type": "object", "properties": members, "$defs": d.Components.Schemas}
 	forbidOthers(schema)
 	return resolve(schema)
@@ -100,10 +104,12 @@ func resolve(schema object) *jsonschema.Resolved {
 	if err != nil {
 		panic(err)
 	}
+
 	var s jsonschema.Schema
 	if err := json.Unmarshal(bytes.ReplaceAll(text, []byte("#/components/schemas/"), []byte("#/$defs/")), &s); err != nil {
 		panic(err)
 	}
+
 	r, err := s.Resolve(nil)
 	if err != nil {
 		panic(err)
@@ -119,6 +125,7 @@ func (s *server) check(r *http.Request, w *httptest.ResponseRecorder) {
 	if w.Code == http.StatusTemporaryRedirect && w.Header().Get("Location") != r.URL.RequestURI() {
 		return // a path with "//" or "..": http.ServeMux names the one that is meant
 	}
+
 	media, _, _ := mime.ParseMediaType(w.Header().Get("Content-Type"))
 	name := r.Method + " " + strings.ReplaceAll(r.Pattern, "...}", "}") + " " + strconv.Itoa(w.Code) + " " + media
 	texts := [][]byte{w.Body.Bytes()}
@@ -131,6 +138,7 @@ func (s *server) check(r *http.Request, w *httptest.ResponseRecorder) {
 	default:
 		texts = [][]byte{[]byte(`""`)}
 	}
+
 	for _, text := range texts {
 		if err := described(name, text); err != nil {
 			s.differs("%s: %.1000s differs from openapi.json: %v", r.URL, text, err)
@@ -174,7 +182,10 @@ func (s *server) differs(format string, args ...any) {
 // TestOpenAPIIsValid checks openapi.json with the schema of OpenAPI 3.1 from spec.openapis.org.
 func TestOpenAPIIsValid(t *testing.T) {
 	var schema, description object
-	for file, into := range map[string]*object{"testdata/openapi-3.1.schema.json": &schema, "../../sdk/wire/openapi.json": &description} {
+	for file, into := range map[string]*object{
+		"testdata/openapi-3.1.schema.json": &schema,
+		"../../sdk/wire/openapi.json":      &description,
+	} {
 		text, err := os.ReadFile(file)
 		if err == nil {
 			err = json.Unmarshal(text, into)
@@ -183,10 +194,12 @@ func TestOpenAPIIsValid(t *testing.T) {
 			t.Fatalf("%s: %v", file, err)
 		}
 	}
+
 	form := resolve(schema)
 	if err := form.Validate(description); err != nil {
 		t.Error(err)
 	}
+
 	delete(description, "info")
 	if form.Validate(description) == nil {
 		t.Error("a description without info is valid")
@@ -208,6 +221,7 @@ func TestReceiptIsDescribed(t *testing.T) {
 		}
 		all = append(all, text...)
 	})
+
 	for _, member := range []string{"gaps", "allocated", "over", "market", "unlicensed"} {
 		if !bytes.Contains(all, []byte(`"`+member+`":`)) {
 			t.Errorf("no receipt had the member %s", member)

@@ -18,6 +18,7 @@ func checkTable(t *testing.T, path, name, want string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	begin, end := "<!-- "+name+": written by node/api/docs_test.go -->\n", "<!-- end of "+name+" -->"
 	head, rest, ok1 := strings.Cut(string(text), begin)
 	old, tail, ok2 := strings.Cut(rest, end)
@@ -40,6 +41,7 @@ func TestRightsDocument(t *testing.T) {
 	for _, role := range all {
 		want += " " + role.String() + " |"
 	}
+
 	want += "\n|" + strings.Repeat(" --- |", len(all)+1) + "\n"
 	for _, r := range rights() {
 		want += "| " + r.about + " |"
@@ -51,6 +53,7 @@ func TestRightsDocument(t *testing.T) {
 		}
 		want += "\n"
 	}
+
 	checkTable(t, "../../docs/guides/access.md", "rights", want)
 }
 
@@ -59,6 +62,7 @@ func TestEndpointsDocument(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	want := "| method and path | what it does | query parameters |\n| --- | --- | --- |\n"
 	for _, section := range s.sections() {
 		want += "| **" + section.name + "** | | |\n"
@@ -69,8 +73,10 @@ func TestEndpointsDocument(t *testing.T) {
 					names = append(names, "`"+p.name+"`")
 				}
 			}
-			want += fmt.Sprintf("| `%s %s` | %s | %s |\n", rt.method, strings.Replace(rt.path, "{path...}", "…", 1), rt.about, strings.Join(names, ", "))
+			want += fmt.Sprintf("| `%s %s` | %s | %s |\n",
+				rt.method, strings.Replace(rt.path, "{path...}", "…", 1), rt.about, strings.Join(names, ", "))
 		}
 	}
+
 	checkTable(t, "../../docs/reference/http.md", "endpoints", want)
 }

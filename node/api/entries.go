@@ -32,6 +32,7 @@ func (s *Server) entryRoutes() []route {
 	for _, g := range wire.Gates() {
 		gates = append(gates, string(g))
 	}
+
 	since := param{in: inQuery, name: sinceParam, date: true, about: "Only entries from this log time on"}
 	until := param{in: inQuery, name: untilParam, date: true, about: "Only entries before this log time"}
 	return []route{
@@ -74,10 +75,19 @@ func (v view) firstFrom(at time.Time) (index int64, err error) {
 // entryQuery translates a request for [activity.Index.Entries].
 func (v view) entryQuery(a args) (wire.EntryQuery, error) {
 	q := wire.EntryQuery{
-		From: a.number(fromParam, 0), Before: min(cmp.Or(a.number(beforeParam, 0), v.size), v.size), Outcome: a["outcome"], Gate: wire.Gate(a["gate"]),
-		Agent: a["agent"], Action: a["action"], Session: cmp.Or(a["session"], a["search"]), OldestFirst: a["order"] == "oldest", Limit: a.limit() + 1,
+		From:        a.number(fromParam, 0),
+		Before:      min(cmp.Or(a.number(beforeParam, 0), v.size), v.size),
+		Outcome:     a["outcome"],
+		Gate:        wire.Gate(a["gate"]),
+		Agent:       a["agent"],
+		Action:      a["action"],
+		Session:     cmp.Or(a["session"], a["search"]),
+		OldestFirst: a["order"] == "oldest",
+		Limit:       a.limit() + 1,
 	}
-	first, end := int64(0), v.size
+
+	first := int64(0)
+	end := v.size
 	var err1, err2 error
 	if a[sinceParam] != "" {
 		first, err1 = v.firstFrom(a.time(sinceParam))
@@ -85,15 +95,20 @@ func (v view) entryQuery(a args) (wire.EntryQuery, error) {
 	if a[untilParam] != "" {
 		end, err2 = v.firstFrom(a.time(untilParam))
 	}
+
 	switch e, err := v.named(a["search"]); {
 	case err == nil:
-		first, end, q.Session = max(first, e.Index), min(end, e.Index+1), a["session"]
+		first = max(first, e.Index)
+		end = min(end, e.Index+1)
+		q.Session = a["session"]
 	case !errors.Is(err, fsm.ErrNotFound):
 		return q, err
 	case a["search"] != "" && a["search"] != q.Session: // two different sessions
 		end = 0
 	}
-	q.From, q.Before = max(q.From, first), min(q.Before, end)
+
+	q.From = max(q.From, first)
+	q.Before = min(q.Before, end)
 	return q, cmp.Or(err1, err2)
 }
 
@@ -106,13 +121,17 @@ func (s *Server) entries(r *http.Request, a args) (*reply, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		indexes, err := s.cfg.Activity.Entries(ctx, q)
-		page, reasons := &wire.Entries{Entries: []wire.Entry{}}, 0
+		page := &wire.Entries{Entries: []wire.Entry{}}
+		reasons := 0
 		if len(indexes) > a.limit() {
-			if page.Next, indexes = indexes[a.limit()], indexes[:a.limit()]; !q.OldestFirst {
+			page.Next, indexes = indexes[a.limit()], indexes[:a.limit()]
+			if !q.OldestFirst {
 				page.Next++
 			}
 		}
+
 		for _, index := range indexes {
 			e, err := v.Entry(index)
 			if err != nil {
@@ -124,6 +143,7 @@ func (s *Server) entries(r *http.Request, a args) (*reply, error) {
 			}
 			page.Entries = append(page.Entries, shown)
 		}
+
 		return page, err
 	})
 }
@@ -135,6 +155,7 @@ func (s *Server) oneEntry(r *http.Request, a args) (*reply, error) {
 		if err := cmp.Or(err1, err2); err != nil {
 			return nil, err
 		}
+
 		shown := v.entryOf(r, e, attested)
 		if shown.Sent != nil {
 			shown.Sent.Description = textOf(e.Envelope.Payload.Data.At("meta", "description"))
@@ -150,6 +171,7 @@ func (s *Server) addTexts(index int64, fields ...*string) bool {
 	if !slices.ContainsFunc(fields, func(f *string) bool { return strings.HasPrefix(*f, "sha256:") }) {
 		return false
 	}
+
 	records, _, _ := s.backend.Texts(index, index, textsBytesMax)
 	for i := range records {
 		digest := detached.Digest{SHA256: records[i].Text.Sum()}.String()
@@ -159,6 +181,7 @@ func (s *Server) addTexts(index int64, fields ...*string) bool {
 			}
 		}
 	}
+
 	return true
 }
 
@@ -178,16 +201,20 @@ func (v view) entryOf(r *http.Request, e *fsm.Entry, attested int64) wire.Entry 
 		shown.Summary = summaryOf(&e.Outcome)
 		return shown
 	}
+
 	data, receipt := e.Envelope.Payload.Data, v.ReceiptOf(e)
-	shown.Receipt, shown.Claims = receipt.Public(attested), &wire.Claims{SNR: e.Envelope.Metadata.SNRScore, Ihsan: e.Envelope.Metadata.IhsanScore}
+	shown.Receipt = receipt.Public(attested)
+	shown.Claims = &wire.Claims{SNR: e.Envelope.Metadata.SNRScore, Ihsan: e.Envelope.Metadata.IhsanScore}
 	if shown.Session != "" && shown.Action != fsm.ActionSessionOpen {
 		for _, state := range data.At("via").Elems() {
 			shown.Via = append(shown.Via, state.String())
 		}
+
 		shown.Claims.ReadResource(data)
 		if observation, ok := data.At("observation").Float64(); ok {
 			shown.Claims.Observation = &observation
 		}
+
 		shown.Claims.TimeMillis, _ = data.At("use", "time_ms").Int64()
 		if v.maySeeSpending(r, shown.AgentID) {
 			shown.Claims.Tokens, _ = data.At("use", "tokens").Int64()
@@ -195,16 +222,22 @@ func (v view) entryOf(r *http.Request, e *fsm.Entry, attested int64) wire.Entry 
 		}
 		shown.Claims.TookMillis = activity.TookMillis(data)
 	}
+
 	if v.mayShow(r, e.Index) == nil {
 		shown.Sent = &wire.Sent{
-			Operation: data.At("operation").String(), Type: data.At("operation_type").String(), Name: data.At("name").String(),
-			Reason: textOf(data.At("reason")), Effects: effect.Read(pci.ReadObject(data)),
-			Model: format.Clip(data.At("meta", "inference", "model").String(), 128), Tier: format.Clip(data.At("meta", "inference", "tier").String(), 16),
+			Operation: data.At("operation").String(),
+			Type:      data.At("operation_type").String(),
+			Name:      data.At("name").String(),
+			Reason:    textOf(data.At("reason")),
+			Effects:   effect.Read(pci.ReadObject(data)),
+			Model:     format.Clip(data.At("meta", "inference", "model").String(), 128),
+			Tier:      format.Clip(data.At("meta", "inference", "tier").String(), 16),
 		}
 		if shown.Session == "" {
 			shown.Sent.Name = cmp.Or(shown.Sent.Name, data.At("agent_id").String(), data.At("to").String(), data.At("scope").String(), data.At("child").String())
 		}
 	}
+
 	return shown
 }
 
@@ -226,7 +259,10 @@ func summaryOf(o *fsm.Outcome) string {
 func (s *Server) gateCounts(r *http.Request, a args) (*reply, error) {
 	return s.inSteps(r, a, func(ctx context.Context, since, until time.Time, step time.Duration) (any, error) {
 		counts, err := s.cfg.Activity.GateCounts(ctx, since, until, step)
-		return wire.GateCounts{Counts: append([]wire.GateCount{}, counts...), Unrecorded: s.metrics.unrecordedProofs()}, err
+		return wire.GateCounts{
+			Counts:     append([]wire.GateCount{}, counts...),
+			Unrecorded: s.metrics.unrecordedProofs(),
+		}, err
 	})
 }
 
@@ -236,8 +272,11 @@ func (s *Server) activeSessions(r *http.Request, a args) (*reply, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		page := new(wire.ActiveSessions)
-		page.Sessions, page.Next = pageOf(list, a, itself, func(last, _ *wire.ActiveSession) int64 { return last.Newest })
+		page.Sessions, page.Next = pageOf(list, a, itself, func(last, _ *wire.ActiveSession) int64 {
+			return last.Newest
+		})
 		return page, s.withView(ctx, Stale, func(v view) error { // a new view, because the index may be ahead of the first one
 			for i := range page.Sessions {
 				state, err := v.Session(page.Sessions[i].ID)

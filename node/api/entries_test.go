@@ -19,8 +19,8 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// busyRegion returns a server whose ledger has more entries than one transaction of the index, and the receipts of the sessions' steps.
-// Alice and bob share the sessions s0 and s1. A minute passes with each step.
+// busyRegion returns a server whose ledger has more entries than one transaction of the index, and the receipts of the
+// sessions' steps. Alice and bob share the sessions s0 and s1. A minute passes with each step.
 func busyRegion(t *testing.T) (s *server, steps []client.Entry) {
 	t.Helper()
 	fed := fsmtest.New(1, 1, fsmtest.Lenient)
@@ -36,9 +36,20 @@ func busyRegion(t *testing.T) (s *server, steps []client.Entry) {
 		if client.GateOf(receipt) != gate {
 			t.Fatalf("%s %v: %s, want the gate %q", action, data, receipt.Message, gate)
 		}
-		steps = append(steps, client.Entry{Index: got.Index, Time: receipt.Time, Action: action, AgentID: got.AgentID, Session: fmt.Sprint(data["session"]), Gate: gate, Receipt: receipt})
+
+		steps = append(steps, client.Entry{
+			Index:   got.Index,
+			Time:    receipt.Time,
+			Action:  action,
+			AgentID: got.AgentID,
+			Session: fmt.Sprint(data["session"]),
+			Gate:    gate,
+			Receipt: receipt,
+		})
+
 		return receipt.Head
 	}
+
 	unsure := func(d *pci.Draft) { d.IhsanScore = 0.5 }
 	var heads [2]string
 	for i, id := range []string{"s0", "s1"} {
@@ -46,6 +57,7 @@ func busyRegion(t *testing.T) (s *server, steps []client.Entry) {
 		submit(0, "session.open", open, "", client.GateClaims, unsure)
 		heads[i] = submit(0, "session.open", open, "", "")
 	}
+
 	submit(0, "session.open", map[string]any{"region": "a", "session": "never"}, "", client.GateClaims, unsure)
 	for i := range 480 {
 		id, head := fmt.Sprint("s", i%2), &heads[i%2]
@@ -57,6 +69,7 @@ func busyRegion(t *testing.T) (s *server, steps []client.Entry) {
 		}
 		*head = submit(i/3%2, "session.transition", fsmtest.Transition(id, []string{"active", "computing", "validated", "committed"}[i/2%4]), *head, "")
 	}
+
 	s, _ = newServer(t, &fake{region: r}, api.Config{Activity: indexOf(t, r), OpenEntries: true})
 	return s, steps
 }
@@ -72,11 +85,18 @@ func answerOf[T any](t interface{ Fatalf(string, ...any) }, s *server, target st
 // selects reports whether a query selects an entry.
 func selects(q url.Values, e *client.Entry) bool {
 	outcome := map[bool]string{true: "accepted", false: "refused"}[e.Gate == ""]
-	for name, is := range map[string]string{"agent": e.AgentID, "session": e.Session, "action": e.Action, "gate": string(e.Gate), "outcome": outcome} {
+	for name, is := range map[string]string{
+		"agent":   e.AgentID,
+		"session": e.Session,
+		"action":  e.Action,
+		"gate":    string(e.Gate),
+		"outcome": outcome,
+	} {
 		if q.Has(name) && q.Get(name) != is {
 			return false
 		}
 	}
+
 	return e.Time.String() >= q.Get("since") && e.Time.String() < q.Get("until") &&
 		(!q.Has("search") || slices.Contains([]string{e.Session, fmt.Sprint(e.Index), e.Receipt.Digest}, q.Get("search")))
 }
@@ -102,17 +122,20 @@ func TestEntries(t *testing.T) {
 					q.Set(f[0], rapid.SampledFrom(f[1:]).Draw(t, f[0]))
 				}
 			}
+
 			var got, want []int64
 			for i := range steps {
 				if selects(q, &steps[i]) {
 					want = append(want, steps[i].Index)
 				}
 			}
+
 			next := "from"
 			if !q.Has("order") {
 				next = "before"
 				slices.Reverse(want)
 			}
+
 			for q.Get(next) != "0" {
 				page := answerOf[client.Entries](t, s, "/v1/entries?"+q.Encode())
 				for i := range page.Entries {
@@ -120,20 +143,26 @@ func TestEntries(t *testing.T) {
 				}
 				q.Set(next, fmt.Sprint(page.Next))
 			}
-			if found += len(got); !slices.Equal(got, want) {
+
+			found += len(got)
+			if !slices.Equal(got, want) {
 				t.Fatalf("%v lists %v, want %v", q, got, want)
 			}
 		})
+
 		if found == 0 {
 			t.Error("no query found an entry")
 		}
 	})
+
 	proofs, refused := map[client.Gate]int64{"": 2}, map[string]int64{"s0": -1, "s1": -1} // two registrations; a refusal before each session began
 	for i := range steps {
-		if proofs[steps[i].Gate]++; steps[i].Gate != "" {
+		proofs[steps[i].Gate]++
+		if steps[i].Gate != "" {
 			refused[steps[i].Session]++
 		}
 	}
+
 	last := steps[len(steps)-1]
 	t.Run("counts", func(t *testing.T) {
 		forged := strings.Replace(string(fed.Agent("alice", testregion.Start).Sign("session.open", map[string]any{"region": "a", "session": "one"}, "").Canonical()), `"one"`, `"two"`, 1)
@@ -143,9 +172,11 @@ func TestEntries(t *testing.T) {
 			proofs[c.Gate] -= c.Proofs
 		}
 		if fmt.Sprint(proofs, got.Unrecorded) != "map[:0 claims:0 step:0] map[REJECT_SIGNATURE:1]" {
-			t.Errorf("the counts lack %v, and have %v without an entry; want nothing, and one bad signature", proofs, got.Unrecorded)
+			t.Errorf("the counts lack %v, and have %v without an entry; want nothing, and one bad signature",
+				proofs, got.Unrecorded)
 		}
 	})
+
 	t.Run("sessions", func(t *testing.T) {
 		first := answerOf[client.ActiveSessions](t, s, "/v1/entries/sessions?limit=1")
 		second := answerOf[client.ActiveSessions](t, s, fmt.Sprint("/v1/entries/sessions?before=", first.Next))
@@ -157,6 +188,7 @@ func TestEntries(t *testing.T) {
 			t.Errorf("the sessions are %q, want %q", got, want)
 		}
 	})
+
 	t.Run("one entry", func(t *testing.T) {
 		e := answerOf[client.Entry](t, s, "/v1/entries/"+last.Receipt.Digest)
 		if e.Index != last.Index || e.To != "committed" || len(e.Parents) != 1 || e.Claims.Ihsan < 0.95 || e.Receipt.Fate == nil || e.Sent.Description == "" {
@@ -190,11 +222,13 @@ func TestEntriesShowOnlyTextsThatTheRegionStillHas(t *testing.T) {
 		}
 		want = append(want, text)
 	}
+
 	s, _ := newServer(t, &fake{region: r}, api.Config{Activity: indexOf(t, r), OpenEntries: true})
 	var got []string
 	for _, e := range answerOf[client.Entries](t, s, "/v1/entries?action=session.rollback&order=oldest").Entries {
 		got = append(got, e.Sent.Reason)
 	}
+
 	if e := answerOf[client.Entry](t, s, fmt.Sprint("/v1/entries/", last.Index)); !slices.Equal(got, want) || e.Sent.Reason != "why" || e.Ancestor != ancestor {
 		t.Errorf("the reasons are %q, want %q; the last entry is %+v with %+v", got, want, e, e.Sent)
 	}
@@ -210,7 +244,8 @@ func TestEntriesOfChildrenAreListed(t *testing.T) {
 	s, _ := newServer(t, &fake{region: r}, api.Config{Activity: indexOf(t, r), OpenEntries: true})
 	for query, want := range map[string]string{
 		"action=child.register":  "child.register leaf ;",
-		"agent=child%2Fleaf%2Fb": "child.anchor leaf action;child.anchor leaf ;", "outcome=refused": "child.anchor leaf action;",
+		"agent=child%2Fleaf%2Fb": "child.anchor leaf action;child.anchor leaf ;",
+		"outcome=refused":        "child.anchor leaf action;",
 	} {
 		got := ""
 		for _, e := range answerOf[client.Entries](t, s, "/v1/entries?"+query).Entries {

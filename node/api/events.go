@@ -40,11 +40,13 @@ func (s *Server) events(w http.ResponseWriter, r *http.Request, a args) error {
 	if err != nil || r.Method == http.MethodHead {
 		return err
 	}
+
 	release, err := s.streams.take(r.Context())
 	if err != nil {
 		return err
 	}
 	defer release()
+
 	if err := st.run(r.Context()); err != nil {
 		s.cfg.Log.Debug("event stream ended", "from", r.RemoteAddr, "cause", err)
 	}
@@ -65,7 +67,14 @@ type stream struct {
 var errSlow = errors.New("the client has disconnected or reads too slowly")
 
 func (s *Server) openStream(w http.ResponseWriter, r *http.Request, a args) (*stream, error) {
-	st := &stream{server: s, to: http.NewResponseController(w), w: w, kinds: eventKinds(), next: a.number(fromParam, -1), generation: a[wire.GenerationParam]}
+	st := &stream{
+		server:     s,
+		to:         http.NewResponseController(w),
+		w:          w,
+		kinds:      eventKinds(),
+		next:       a.number(fromParam, -1),
+		generation: a[wire.GenerationParam],
+	}
 	if kinds, given := a[kindsParam]; given {
 		st.kinds = strings.Split(kinds, ",")
 	}
@@ -74,6 +83,7 @@ func (s *Server) openStream(w http.ResponseWriter, r *http.Request, a args) (*st
 		last, _ := strconv.ParseInt(index, 10, 64) // the route has checked the format
 		st.next, st.generation = last+1, cmp.Or(generation, wire.FirstGeneration)
 	}
+
 	// Return an error before the stream begins.
 	if _, err := s.workView(r.Context(), Stale, func(_ context.Context, v view) (*reply, error) {
 		if st.next < 0 {
@@ -86,6 +96,7 @@ func (s *Server) openStream(w http.ResponseWriter, r *http.Request, a args) (*st
 	}); err != nil {
 		return nil, err
 	}
+
 	h := w.Header()
 	h.Set("Content-Type", wire.MediaEvents)
 	h.Set("Cache-Control", "no-store")
@@ -96,13 +107,16 @@ func (s *Server) openStream(w http.ResponseWriter, r *http.Request, a args) (*st
 
 // run sends events until the context ends, the server stops or the client is too slow.
 func (st *stream) run(ctx context.Context) error {
-	look, beat := time.NewTicker(outlookInterval), time.NewTicker(wire.EventBeat)
+	look := time.NewTicker(outlookInterval)
+	beat := time.NewTicker(wire.EventBeat)
 	defer look.Stop()
 	defer beat.Stop()
+
 	fmt.Fprintf(&st.buf, "retry: %d\n", eventRetryMillis)
 	if st.next > 0 { // so that a client that reconnects before the first receipt misses none
 		fmt.Fprintf(&st.buf, "id: %s\n", st.id(st.next-1))
 	}
+
 	st.buf.WriteByte('\n')
 	for {
 		changed := st.server.backend.Changed()
@@ -119,6 +133,7 @@ func (st *stream) run(ctx context.Context) error {
 			}
 			continue
 		}
+
 		select {
 		case <-ctx.Done():
 			return nil
@@ -135,13 +150,16 @@ func (st *stream) run(ctx context.Context) error {
 
 // look writes pending events to the buffer. It reports whether there are more.
 func (st *stream) look(ctx context.Context) (more bool, err error) {
-	if more, err = st.receipts(ctx); more || err != nil {
+	more, err = st.receipts(ctx)
+	if more || err != nil {
 		return more, err
 	}
+
 	now, err := st.server.backend.Outlook(ctx)
 	if err != nil {
 		return false, temporary(err)
 	}
+
 	st.certificates(now.Certified)
 	st.local(now.Local)
 	st.alarms(now.Alarms)
@@ -176,7 +194,9 @@ func (st *stream) id(index int64) string {
 func (st *stream) follow(v view) error {
 	restored, err := v.since(st.generation)
 	if restored != nil {
-		st.next, st.generation, st.told.Certified = min(st.next, restored.Continues), restored.Generation, nil
+		st.next = min(st.next, restored.Continues)
+		st.generation = restored.Generation
+		st.told.Certified = nil
 		st.event(wire.EventRestored, st.id(st.next-1), restored)
 	}
 	return err
@@ -188,6 +208,7 @@ func (st *stream) receipts(ctx context.Context) (more bool, err error) {
 		if err := st.follow(v); err != nil || !st.wants(wire.EventReceipt) {
 			return err
 		}
+
 		for to := min(v.size, st.next+eventsPage); st.next < to; st.next++ {
 			e, err := v.Entry(st.next)
 			if err != nil {
@@ -196,12 +217,14 @@ func (st *stream) receipts(ctx context.Context) (more bool, err error) {
 			if e.Envelope == nil {
 				continue
 			}
+
 			rec, err := v.receipt(e)
 			if err != nil {
 				return err
 			}
 			st.event(wire.EventReceipt, st.id(st.next), rec)
 		}
+
 		more = st.next < v.size
 		return nil
 	})
@@ -250,6 +273,7 @@ func (st *stream) event(kind, id string, data any) {
 	if !st.wants(kind) {
 		return
 	}
+
 	text, err := json.Marshal(data)
 	if err != nil {
 		panic(err) // strings and finite numbers only
@@ -257,6 +281,7 @@ func (st *stream) event(kind, id string, data any) {
 	if id != "" {
 		st.buf.WriteString("id: " + id + "\n")
 	}
+
 	fmt.Fprintf(&st.buf, "event: %s\ndata: %s\n\n", kind, text)
 	st.server.metrics.events.WithLabelValues(kind).Inc()
 }
@@ -265,11 +290,13 @@ func (st *stream) send() error {
 	if st.buf.Len() == 0 {
 		return nil
 	}
+
 	_ = st.to.SetWriteDeadline(time.Now().Add(st.server.cfg.EventTimeout)) // fails only without a connection, as in tests
 	_, err := st.w.Write(st.buf.Bytes())                                   //nolint:gosec // the content type is set, and browsers may not guess another one
 	if err == nil {
 		err = st.to.Flush()
 	}
+
 	st.buf.Reset()
 	if err != nil {
 		st.server.metrics.cut.Inc()

@@ -78,6 +78,7 @@ func TestEvents(t *testing.T) {
 		if s.res.StatusCode != 200 || h.Get("Content-Type") != client.MediaEvents || h.Get("Cache-Control") != "no-store" || h.Get(client.HeaderRequestID) == "" {
 			t.Fatalf("%d %v", s.res.StatusCode, h)
 		}
+
 		s.want(retry)
 		f.move(func() { f.size = 14 })
 		s.want(receiptEvent(10), receiptEvent(11), receiptEvent(12), receiptEvent(13)) // earlier ones are not sent
@@ -101,6 +102,7 @@ func TestEvents(t *testing.T) {
 		if took := time.Since(began); took > 2*time.Second {
 			t.Errorf("looked for after %v", took)
 		}
+
 		for range 3 {
 			began = time.Now()
 			s.want(": beat")
@@ -108,6 +110,7 @@ func TestEvents(t *testing.T) {
 				t.Errorf("a beat after %v", took)
 			}
 		}
+
 		f.move(func() { f.size = 16 }) // after a minute, so beyond every time limit of a request
 		s.want(receiptEvent(14), receiptEvent(15))
 		synctest.Wait() // the handler may still be at its end when its answer is here
@@ -124,6 +127,7 @@ func TestEventsResume(t *testing.T) {
 		for i := 1; i < 1000; i++ { // entry 0 has no proof
 			s.want(receiptEvent(i)) // over many pages
 		}
+
 		s.want("event: certificate") // after the receipts, which it may cover
 		s = listen(t, l, "?from=5", "Last-Event-ID: 997\r\n")
 		s.want(retry, receiptEvent(998), receiptEvent(999), "event: certificate")
@@ -144,12 +148,16 @@ func TestEventsResume(t *testing.T) {
 func TestEventsRefuse(t *testing.T) {
 	f := &fake{}
 	s, _ := newServer(t, f, api.Config{})
-	for _, q := range []string{"?from=-1", "?from=x", "?kinds=", "?kinds=receipt,", "?kinds=entry", "?after=1", "?from=1&from=2"} {
+	for _, q := range []string{
+		"?from=-1", "?from=x", "?kinds=", "?kinds=receipt,", "?kinds=entry", "?after=1", "?from=1&from=2",
+	} {
 		recorded(t, call(s, "GET", "/v1/events"+q, ""), 400)
 	}
+
 	for _, id := range []string{"x", "-1", "9223372036854775807", "1 "} {
 		recorded(t, call(s, "GET", "/v1/events", "", "Last-Event-ID", id), 400)
 	}
+
 	recorded(t, call(s, "POST", "/v1/events", ""), 405)
 	if w := call(s, "HEAD", "/v1/events", ""); w.Code != 200 || w.Body.Len() != 0 || w.Header().Get("Content-Type") != client.MediaEvents {
 		t.Errorf("HEAD: %d %v", w.Code, w.Header())
@@ -172,6 +180,7 @@ func TestStreamsAreBounded(t *testing.T) {
 		if err := a.conn.Close(); err != nil {
 			t.Fatal(err)
 		}
+
 		synctest.Wait()
 		c := listen(t, l, "")
 		c.want(retry)
@@ -192,6 +201,7 @@ func TestSlowListener(t *testing.T) {
 		if rest, err := io.ReadAll(s.in); err == nil || strings.Contains(string(rest), receiptEvent(999)) {
 			t.Errorf("after 4 s without reading it was served on: %d bytes, %v", len(rest), err)
 		}
+
 		again := listen(t, l, "", "Last-Event-ID: 997\r\n")
 		again.want(retry, receiptEvent(998), receiptEvent(999))
 		if res, body, _ := ask(t, l, "/metrics"); !strings.Contains(string(body), "bizra_http_streams_cut_total 1") {

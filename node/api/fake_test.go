@@ -34,8 +34,8 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// fake is a backend that really decodes and verifies proofs. It accepts all valid ones, unless a test changes that. Its state is that
-// of a real state machine: of region if that is set, and otherwise of the [ledgerOf] size and covers.
+// fake is a backend that really decodes and verifies proofs. It accepts all valid ones, unless a test changes that. Its
+// state is that of a real state machine: of region if that is set, and otherwise of the [ledgerOf] size and covers.
 type fake struct {
 	t        testing.TB
 	mu       sync.Mutex
@@ -132,6 +132,7 @@ func (f *fake) Submit(ctx context.Context, raw [][]byte) ([]api.ProofResult, err
 	if f.submit != nil {
 		return f.submit(ctx, raw)
 	}
+
 	outs := make([]api.ProofResult, len(raw))
 	for i, b := range raw {
 		env, err := pci.Decode(b)
@@ -144,6 +145,7 @@ func (f *fake) Submit(ctx context.Context, raw [][]byte) ([]api.ProofResult, err
 		}
 		outs[i] = receipt(pci.Success, hexOf(env.Digest()))
 	}
+
 	return outs, nil
 }
 
@@ -174,6 +176,7 @@ func (f *fake) current() *testregion.Region {
 func (f *fake) View(_ context.Context, c api.Consistency) (*fsm.View, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	if f.gone {
 		return nil, &api.Unavailable{Reason: "The state is being replaced"}
 	}
@@ -182,6 +185,7 @@ func (f *fake) View(_ context.Context, c api.Consistency) (*fsm.View, error) {
 			return nil, err
 		}
 	}
+
 	v, err := f.current().Machine.View()
 	if err == nil {
 		f.open++
@@ -223,7 +227,14 @@ func (f *fake) Witnessed(body []byte) [][]byte {
 }
 
 func (f *fake) Status(context.Context) (*client.Status, error) {
-	return &client.Status{Node: "a-1", Region: "a", Addresses: []string{}, Voters: []client.VoterStatus{}, Role: client.RoleVoter, Raft: client.RaftStatus{State: "leader"}}, nil
+	return &client.Status{
+		Node:      "a-1",
+		Region:    "a",
+		Addresses: []string{},
+		Voters:    []client.VoterStatus{},
+		Role:      client.RoleVoter,
+		Raft:      client.RaftStatus{State: "leader"},
+	}, nil
 }
 
 func (f *fake) Peers(context.Context) (*client.Peers, error) {
@@ -231,15 +242,32 @@ func (f *fake) Peers(context.Context) (*client.Peers, error) {
 }
 
 func (f *fake) Network(bool) *client.Network {
-	return &client.Network{Regions: []client.NetworkRegion{{Region: "a", Cosigners: []string{}}}, Nodes: []client.Peer{}, Samples: []client.Sample{}}
+	return &client.Network{
+		Regions: []client.NetworkRegion{{Region: "a", Cosigners: []string{}}},
+		Nodes:   []client.Peer{},
+		Samples: []client.Sample{},
+	}
 }
 
 func (f *fake) FederationStatus(context.Context) (*client.FederationStatus, error) {
-	return &client.FederationStatus{Version: 1, Regions: []client.FederationRegion{}, Proposals: []client.Proposal{}}, nil
+	return &client.FederationStatus{
+		Version:   1,
+		Regions:   []client.FederationRegion{},
+		Proposals: []client.Proposal{},
+	}, nil
 }
 
 func (f *fake) Reachability(context.Context) (*client.Reachability, error) {
-	return &client.Reachability{Voters: []client.VoterReach{{Name: "a-2", PeerID: "x", To: client.Reach{Address: "/ip4/192.0.2.1/tcp/1"}, From: client.Reach{Fault: "i/o timeout"}}}}, nil
+	return &client.Reachability{
+		Voters: []client.VoterReach{
+			{
+				Name:   "a-2",
+				PeerID: "x",
+				To:     client.Reach{Address: "/ip4/192.0.2.1/tcp/1"},
+				From:   client.Reach{Fault: "i/o timeout"},
+			},
+		},
+	}, nil
 }
 func (f *fake) Ready(context.Context) error { return f.ready }
 
@@ -248,7 +276,10 @@ var fed = fsmtest.New(4, 1, fsmtest.Market, fsmtest.Unlimited, fsmtest.Rules)
 
 // known is the proof that [ledgerOf] puts in entry 7, if the ledger is long enough.
 var (
-	known       = fed.Agent("alice", testregion.Start).Sign("session.open", opening("known"), "", func(d *pci.Draft) { d.Nonce, d.EnvelopeID = [32]byte{7}, knownUUID })
+	known = fed.Agent("alice", testregion.Start).Sign("session.open", opening("known"), "", func(d *pci.Draft) {
+		d.Nonce = [32]byte{7}
+		d.EnvelopeID = knownUUID
+	})
 	knownDigest = hexOf(known.Digest())
 )
 
@@ -256,26 +287,30 @@ const knownUUID = "6f1c2f0e-0c39-4c5c-9d0e-3b7d6c2b9a11"
 
 func opening(session string) map[string]any { return map[string]any{"region": "a", "session": session} }
 
-// ledgerOf returns a region with size entries. Alice has the sessions s, s.1 and "..", and license 0. There is a certificate for every ten
-// entries up to covers, and one for covers.
+// ledgerOf returns a region with size entries. Alice has the sessions s, s.1 and "..", and license 0. There is a
+// certificate for every ten entries up to covers, and one for covers.
 func ledgerOf(t testing.TB, size, covers int64) *testregion.Region {
 	r := testregion.New(t, fed, "a")
 	alice, operator := fed.Agent("alice", r.Now), fed.Operator("a", r.Now)
 	first := []*pci.Envelope{
 		nil, operator.Register("a", alice),
-		alice.Sign("session.open", opening("s"), ""), alice.Sign("session.open", opening("s.1"), ""), alice.Sign("session.open", opening(".."), ""),
+		alice.Sign("session.open", opening("s"), ""), alice.Sign("session.open", opening("s.1"), ""),
+		alice.Sign("session.open", opening(".."), ""),
 		grant(operator, alice), issue(alice), known,
 	}
+
 	for n := int64(1); n < size; {
 		if n < int64(len(first)) {
 			r.Accept(first[n])
 		} else {
 			r.Accept(alice.Sign("session.open", opening(fmt.Sprint("t", n)), ""))
 		}
-		if n++; n == covers || n < covers && n%10 == 0 {
+		n++
+		if n == covers || n < covers && n%10 == 0 {
 			certify(r)
 		}
 	}
+
 	return r
 }
 
@@ -308,12 +343,14 @@ func newServer(t testing.TB, f *fake, cfg api.Config) (*server, *prometheus.Regi
 	t.Helper()
 	registry := prometheus.NewRegistry()
 	cfg.Registry = registry
-	if f.t = t; f.ledgers == nil {
+	f.t = t
+	if f.ledgers == nil {
 		f.ledgers = map[[2]int64]*testregion.Region{}
 	}
 	if _, fuzz := t.(*testing.F); fuzz {
 		f.current() // a fuzz target may not use t
 	}
+
 	s, err := api.New(f, cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -334,8 +371,10 @@ func call(s *server, method, target, body string, headers ...string) *httptest.R
 func problemOf(t *testing.T, res *http.Response, body []byte, status int) client.Problem {
 	t.Helper()
 	if res.StatusCode != status || res.Header.Get("Content-Type") != client.MediaProblem {
-		t.Fatalf("%d %s: %s; want a problem with status %d", res.StatusCode, res.Header.Get("Content-Type"), body, status)
+		t.Fatalf("%d %s: %s; want a problem with status %d",
+			res.StatusCode, res.Header.Get("Content-Type"), body, status)
 	}
+
 	var p client.Problem
 	dec := json.NewDecoder(bytes.NewReader(body))
 	dec.DisallowUnknownFields()
@@ -360,6 +399,7 @@ func envelope(t testing.TB, data map[string]any) []byte {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	env, err := pci.Sign(pci.Draft{
 		AgentType: "PAT", AgentID: "agent", Action: "session.open", Data: v, PolicyHash: knownDigest,
 		IhsanScore: 0.99, SNRScore: 0.95, Timestamp: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC),
@@ -412,6 +452,7 @@ func exchange(t *testing.T, c net.Conn, text string) (*http.Response, []byte) {
 	if err != nil {
 		t.Fatalf("read the answer: %v", err)
 	}
+
 	body, err := io.ReadAll(res.Body)
 	if err != nil {
 		t.Fatalf("read the body: %v", err)

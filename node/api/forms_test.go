@@ -4,7 +4,11 @@ import "github.com/invopop/jsonschema"
 
 // forms has the types of JSON that other packages encode and decode by hand.
 var forms = map[form]any{
-	"envelope": envelope{}, "submission": submission{}, "texts": texts{}, "bundle": bundle{}, "packed": packedReceipt(""),
+	"envelope":   envelope{},
+	"submission": submission{},
+	"texts":      texts{},
+	"bundle":     bundle{},
+	"packed":     packedReceipt(""),
 }
 
 type packedReceipt string

@@ -17,13 +17,18 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
-// FuzzLines checks that there is one outcome for each line, in order, and that the backend gets each valid line exactly once and unchanged.
+// FuzzLines checks that there is one outcome for each line, in order, and that the backend gets each valid line exactly
+// once and unchanged.
 func FuzzLines(f *testing.F) {
 	good := envelope(f, map[string]any{"n": 1})
-	for _, seed := range [][]byte{nil, []byte("\n"), []byte("\n\n"), []byte("{}\n{}"), []byte("a\r\nb\r\n"), []byte("\xff\n\x00"), good, append(append(good, '\n'), good...),
-		[]byte(" \n \t\r\n"), []byte("{\"a\":\"\u2028\"}\n"), bytes.Repeat([]byte("{}\n"), 513)} {
+	for _, seed := range [][]byte{
+		nil, []byte("\n"), []byte("\n\n"), []byte("{}\n{}"), []byte("a\r\nb\r\n"), []byte("\xff\n\x00"), good,
+		append(append(good, '\n'), good...),
+		[]byte(" \n \t\r\n"), []byte("{\"a\":\"\u2028\"}\n"), bytes.Repeat([]byte("{}\n"), 513),
+	} {
 		f.Add(seed)
 	}
+
 	backend := &fake{submit: func(_ context.Context, raw [][]byte) ([]api.ProofResult, error) {
 		outs := make([]api.ProofResult, len(raw))
 		for i := range raw {
@@ -31,6 +36,7 @@ func FuzzLines(f *testing.F) {
 		}
 		return outs, nil
 	}}
+
 	s, _ := newServer(f, backend, api.Config{})
 	f.Fuzz(func(t *testing.T, body []byte) {
 		backend.batches = nil
@@ -39,16 +45,19 @@ func FuzzLines(f *testing.F) {
 		if last := len(lines) - 1; len(bytes.Trim(lines[last], " \t\r")) == 0 {
 			lines = lines[:last]
 		}
+
 		switch {
 		case len(lines) == 0 && w.Code == 400, len(lines) > client.BatchLinesMax && w.Code == 413:
 			return
 		case w.Code != 200:
 			t.Fatalf("%d for %d lines: %s", w.Code, len(lines), w.Body)
 		}
+
 		answers := bytes.Split(bytes.TrimSuffix(w.Body.Bytes(), []byte{'\n'}), []byte{'\n'})
 		if len(answers) != len(lines) {
 			t.Fatalf("%d answers for %d lines", len(answers), len(lines))
 		}
+
 		sent := 0
 		for i, line := range lines {
 			line = bytes.Trim(line, " \t\r")
@@ -61,6 +70,7 @@ func FuzzLines(f *testing.F) {
 			if !bytes.Equal(backend.batches[0][sent], line) {
 				t.Fatalf("line %d reached the backend as %q, was %q", i, backend.batches[0][sent], line)
 			}
+
 			sent++
 		}
 	})
@@ -89,9 +99,13 @@ func FuzzBody(f *testing.F) {
 
 // FuzzTilePath checks that a tile has only one valid path, and that no path causes a panic.
 func FuzzTilePath(f *testing.F) {
-	for _, seed := range []string{"0/000", "entries/000", "0/000.p/7", "data/000", "x001/000", "63/x999/999", "-1/000", "8/0/000", "0/000.p/0", "/0"} {
+	for _, seed := range []string{
+		"0/000", "entries/000", "0/000.p/7", "data/000", "x001/000", "63/x999/999", "-1/000", "8/0/000", "0/000.p/0",
+		"/0",
+	} {
 		f.Add(seed)
 	}
+
 	backend, _ := certifiedLedger(f)
 	s, _ := newServer(f, backend, api.Config{OpenEntries: true})
 	f.Fuzz(func(t *testing.T, path string) {
@@ -109,19 +123,33 @@ func FuzzTilePath(f *testing.F) {
 
 // FuzzTarget checks that every request gets a response, that problems are JSON, and that nothing panics.
 func FuzzTarget(f *testing.F) {
-	for _, seed := range [][2]string{{"/v1/proofs/" + knownDigest, "consistency=stale"}, {"/v1/sessions", "limit=1000&after=x"}, {"/v1/sessions/s/history", "from=-1&limit=x"},
-		{"/v1/agents/a", "consistency=%zz"}, {"/v1/certificates", "from=9223372036854775808"}, {"/v1/patterns", "limit=0"}, {"/v1/events", "from=3&kinds=receipt,x"},
-		{"/v1/documents/0", ""}, {"/v1/proofs/" + knownDigest + "/bundle", "wait=attested&timeout=-1s"}, {"/checkpoint", ""}, {"/v1//status", ""}, {"/nothing", "?"}} {
+	for _, seed := range [][2]string{
+		{"/v1/proofs/" + knownDigest, "consistency=stale"},
+		{"/v1/sessions", "limit=1000&after=x"},
+		{"/v1/sessions/s/history", "from=-1&limit=x"},
+		{"/v1/agents/a", "consistency=%zz"},
+		{"/v1/certificates", "from=9223372036854775808"},
+		{"/v1/patterns", "limit=0"},
+		{"/v1/events", "from=3&kinds=receipt,x"},
+		{"/v1/documents/0", ""},
+		{"/v1/proofs/" + knownDigest + "/bundle", "wait=attested&timeout=-1s"},
+		{"/checkpoint", ""},
+		{"/v1//status", ""},
+		{"/nothing", "?"},
+	} {
 		f.Add(seed[0], seed[1], "Bearer x", "7")
 	}
+
 	backend, _ := certifiedLedger(f)
 	s, reg := newServer(f, backend, api.Config{})
 	f.Fuzz(func(t *testing.T, path, query, authorization, lastEvent string) {
 		if !strings.HasPrefix(path, "/") {
 			return
 		}
+
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Millisecond) // it may ask to wait, or for a stream of events
 		defer cancel()
+
 		r := httptest.NewRequest("GET", "/", nil)
 		r.URL.Path, r.URL.RawQuery = path, query
 		r.Header["Authorization"], r.Header["Last-Event-Id"] = []string{authorization}, []string{lastEvent}

@@ -10,8 +10,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// A position in the ledger is only valid in one generation: see [fsm.Generations]. Each answer from the ledger names its generation, and
-// each route that takes a position takes the generation too.
+// A position in the ledger is only valid in one generation: see [fsm.Generations]. Each answer from the ledger names
+// its generation, and each route that takes a position takes the generation too.
 
 const generationForm = `(0|[1-9][0-9]{0,17}-[0-9]{1,18})`
 
@@ -25,15 +25,21 @@ type heldKey struct{}
 
 // withGeneration adds the parameter for the generation to a route that takes a position in the ledger.
 func (rt route) withGeneration() route {
-	pages := slices.ContainsFunc(rt.params, func(p param) bool { return p.name == afterParam || p.name == beforeParam || p.name == fromParam })
+	pages := slices.ContainsFunc(rt.params, func(p param) bool {
+		return p.name == afterParam || p.name == beforeParam || p.name == fromParam
+	})
 	if rt.path == "/v1/patterns" || !pages && rt.path != "/v1/activity/{id}" && rt.path != "/v1/entries/{id}" && !strings.HasPrefix(rt.path, "/tile/") {
 		return rt
 	}
-	rt.params = append(slices.Clip(rt.params), like(param{in: inQuery, name: wire.GenerationParam,
-		about: "The header `X-Bizra-Generation` of the answer from which the position in this request is"}, generationPattern, "the value of a header "+wire.HeaderGeneration))
+
+	rt.params = append(slices.Clip(rt.params), like(param{
+		in: inQuery, name: wire.GenerationParam,
+		about: "The header `X-Bizra-Generation` of the answer from which the position in this request is",
+	}, generationPattern, "the value of a header "+wire.HeaderGeneration))
 	if rt.serve != nil { // a stream sends an event instead
 		return rt
 	}
+
 	handle := rt.handle
 	rt.handle = func(r *http.Request, a args) (*reply, error) {
 		return handle(r.WithContext(context.WithValue(r.Context(), heldKey{}, a[wire.GenerationParam])), a)
@@ -41,7 +47,8 @@ func (rt route) withGeneration() route {
 	return rt.or(http.StatusPreconditionFailed)
 }
 
-// since returns where the ledger continues for a reader of a generation. It returns nil if that is the present one, or "".
+// since returns where the ledger continues for a reader of a generation. It returns nil if that is the present one, or
+// "".
 func (v view) since(held string) (*wire.Restored, error) {
 	if held == "" || held == v.generations.ID() {
 		return nil, nil

@@ -16,8 +16,8 @@ const (
 	leaseWriteBytes    = 64 << 10 // a long response is written in pieces of this size, with a check before each
 )
 
-// lease ends a request when its credential ends. It identifies the sender again before each write, and at intervals while the
-// handler waits. So no stream, waiting request or download outlives a token, a key, a login or a role.
+// lease ends a request when its credential ends. It identifies the sender again before each write, and at intervals
+// while the handler waits. So no stream, waiting request or download outlives a token, a key, a login or a role.
 type lease struct {
 	http.ResponseWriter
 	ctx      context.Context // of the request
@@ -43,7 +43,9 @@ func holdLease(r *http.Request, role access.Role, identify func() (access.Identi
 	if !ok || l.held() {
 		return
 	}
-	l.identify, l.role = identify, role
+
+	l.identify = identify
+	l.role = role
 	l.watching.Go(func() {
 		for periodic.Sleep(l.ctx, leaseCheckInterval) == nil {
 			if l.check() != nil {
@@ -74,7 +76,8 @@ func (l *lease) Write(text []byte) (written int, err error) {
 			return written, err
 		}
 		n, err := l.ResponseWriter.Write(piece)
-		if written += n; err != nil {
+		written += n
+		if err != nil {
 			return written, err
 		}
 	}

@@ -37,6 +37,7 @@ func TestRequestsEndWithTheirCredential(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	token := func() string { return "Authorization: Bearer " + secret }
 	deleted := func(t *testing.T, c *access.Control, _ *api.Server) { replaceTokens(t, c, "") }
 	for how, tt := range map[string]struct {
@@ -48,18 +49,28 @@ func TestRequestsEndWithTheirCredential(t *testing.T) {
 		"a lower role": {token, func(t *testing.T, c *access.Control, _ *api.Server) {
 			replaceTokens(t, c, strings.Replace(line, " reader ", " agent ", 1))
 		}},
-		"a removed reader key": {func() string { return "Authorization: " + bearer(reader(), time.Hour) }, func(_ *testing.T, _ *access.Control, s *api.Server) { _ = s.SetReaders(nil) }},
-		"an expired token":     {func() string { return "Authorization: " + bearer(reader(), open+time.Second) }, func(*testing.T, *access.Control, *api.Server) { <-time.After(time.Second) }},
+		"a removed reader key": {
+			func() string { return "Authorization: " + bearer(reader(), time.Hour) },
+			func(_ *testing.T, _ *access.Control, s *api.Server) { _ = s.SetReaders(nil) },
+		},
+		"an expired token": {
+			func() string { return "Authorization: " + bearer(reader(), open+time.Second) },
+			func(*testing.T, *access.Control, *api.Server) { <-time.After(time.Second) },
+		},
 	} {
-		for _, target := range []string{"/v1/events", "/network", "/v1/proofs/" + strings.Repeat("0", 64) + "?wait=attested"} {
+		for _, target := range []string{
+			"/v1/events", "/network", "/v1/proofs/" + strings.Repeat("0", 64) + "?wait=attested",
+		} {
 			cfg, _ := withRoles(t)
 			replaceTokens(t, cfg.Access, line)
 			f := &fake{size: 10}
 			inBubble(t, f, cfg, func(t *testing.T, l *pipeListener, s *api.Server) {
 				c, ended := mustDial(t, l), make(chan string, 1)
 				defer c.Close()
+
 				go func() {
-					fmt.Fprintf(c, "GET %s HTTP/1.1\r\nHost: localhost\r\nAccept: %s\r\n%s\r\n\r\n", target, client.MediaEvents, tt.header())
+					fmt.Fprintf(c, "GET %s HTTP/1.1\r\nHost: localhost\r\nAccept: %s\r\n%s\r\n\r\n",
+						target, client.MediaEvents, tt.header())
 					res, err := http.ReadResponse(bufio.NewReader(c), nil)
 					if err != nil {
 						ended <- err.Error()
@@ -68,11 +79,13 @@ func TestRequestsEndWithTheirCredential(t *testing.T) {
 					text, _ := io.ReadAll(res.Body)
 					ended <- res.Status + string(text)
 				}()
+
 				select {
 				case got := <-ended:
 					t.Fatalf("%s: GET %s has ended while its credential was valid: %s", how, target, got)
 				case <-time.After(open):
 				}
+
 				synctest.Wait()
 				tt.end(t, cfg.Access, s)
 				f.move(func() { f.size = 12 })
@@ -110,7 +123,8 @@ func TestADownloadEndsWithItsCredential(t *testing.T) {
 	r.Header.Set("Authorization", token)
 	s.Handler().ServeHTTP(revokingWriter{w, func() { _ = s.SetReaders(nil) }}, r)
 	if w.Code != http.StatusOK || w.Body.Len() >= whole.Body.Len() {
-		t.Errorf("status %d; a reader whose key was removed during the download got %d of %d bytes", w.Code, w.Body.Len(), whole.Body.Len())
+		t.Errorf("status %d; a reader whose key was removed during the download got %d of %d bytes",
+			w.Code, w.Body.Len(), whole.Body.Len())
 	}
 }
 

@@ -8,13 +8,15 @@ import (
 	"testing"
 )
 
-// TestListenSocket listens where there is nothing, a socket that a killed process left, and a file that is not a socket.
+// TestListenSocket listens where there is nothing, a socket that a killed process left, and a file that is not a
+// socket.
 func TestListenSocket(t *testing.T) {
 	dir, err := os.MkdirTemp("", "s") //nolint:usetesting // short enough for a socket
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer os.RemoveAll(dir)
+
 	path := filepath.Join(dir, "node.sock")
 	for _, before := range []string{"nothing", "an old socket"} {
 		l, err := ListenSocket(path)
@@ -24,11 +26,13 @@ func TestListenSocket(t *testing.T) {
 		if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
 			t.Errorf("where %s was, the socket has mode %v (%v), want 0600", before, info.Mode(), err)
 		}
+
 		l.(*net.UnixListener).SetUnlinkOnClose(false) // as if the process had been killed
 		if err := l.Close(); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if err := os.Remove(path); err != nil {
 		t.Fatal(err)
 	}

@@ -21,22 +21,48 @@ func marketNow(v view, _ args) (*wire.Market, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	h := &s.Head
-	m := &wire.Market{Region: v.Region(), Supply: h.Supply, Treasury: h.Treasury, Pot: h.Pot, Holders: s.Gini.Holders(), Declared: s.Gini.Total(),
-		Gini: s.Gini.Millionths(), GiniLimit: market.GiniLimitPercent * ppm, GiniAlert: market.GiniAlertPercent * ppm, Epoch: h.Epoch,
-		NextEpoch: outcome.Time(h.StartMillis + (h.Epoch+1)*market.EpochMillis), Newcomer: wire.NewcomerMay{Least: s.NewcomerLeast, Sure: s.NewcomerSure},
-		Resources: []wire.MarketResource{}, LogTime: outcome.Time(v.LogTimeMillis())}
+	m := &wire.Market{
+		Region:    v.Region(),
+		Supply:    h.Supply,
+		Treasury:  h.Treasury,
+		Pot:       h.Pot,
+		Holders:   s.Gini.Holders(),
+		Declared:  s.Gini.Total(),
+		Gini:      s.Gini.Millionths(),
+		GiniLimit: market.GiniLimitPercent * ppm,
+		GiniAlert: market.GiniAlertPercent * ppm,
+		Epoch:     h.Epoch,
+		NextEpoch: outcome.Time(h.StartMillis + (h.Epoch+1)*market.EpochMillis),
+		Newcomer:  wire.NewcomerMay{Least: s.NewcomerLeast, Sure: s.NewcomerSure},
+		Resources: []wire.MarketResource{},
+		LogTime:   outcome.Time(v.LogTimeMillis()),
+	}
+
 	for _, r := range market.ResourcesByName() {
 		if s.Rules.Capacity[r] == 0 && h.Issued[r] == 0 {
 			continue
 		}
-		m.Resources = append(m.Resources, wire.MarketResource{Resource: r.String(), Capacity: s.Rules.Capacity[r], Issued: h.Issued[r], Price: s.Rules.UnitPrice[r]})
+		m.Resources = append(m.Resources, wire.MarketResource{
+			Resource: r.String(),
+			Capacity: s.Rules.Capacity[r],
+			Issued:   h.Issued[r],
+			Price:    s.Rules.UnitPrice[r],
+		})
 	}
+
 	return m, nil
 }
 
 func holderOf(h *market.Holder) wire.Holder {
-	return wire.Holder{Owner: h.Owner, Balance: h.Balance, Declared: h.Value, Taxed: outcome.Time(h.TaxedMillis), Licenses: append([]int64{}, h.Licenses...)}
+	return wire.Holder{
+		Owner:    h.Owner,
+		Balance:  h.Balance,
+		Declared: h.Value,
+		Taxed:    outcome.Time(h.TaxedMillis),
+		Licenses: append([]int64{}, h.Licenses...),
+	}
 }
 
 func oneHolder(v view, a args) (*wire.Holder, error) {
@@ -54,8 +80,16 @@ func holders(v view, a args) (page wire.Holders, err error) {
 }
 
 func licenseOf(l *market.License) wire.License {
-	return wire.License{Number: l.Number, Owner: l.Owner, Resource: l.Resource.String(), Quantity: l.Quantity, Price: l.Price,
-		Issued: outcome.Time(l.IssuedMillis), Declared: outcome.Time(l.DeclaredMillis), Lapses: outcome.Time(l.LapsesMillis())}
+	return wire.License{
+		Number:   l.Number,
+		Owner:    l.Owner,
+		Resource: l.Resource.String(),
+		Quantity: l.Quantity,
+		Price:    l.Price,
+		Issued:   outcome.Time(l.IssuedMillis),
+		Declared: outcome.Time(l.DeclaredMillis),
+		Lapses:   outcome.Time(l.LapsesMillis()),
+	}
 }
 
 func oneLicense(v view, a args) (*wire.License, error) {
@@ -68,7 +102,9 @@ func oneLicense(v view, a args) (*wire.License, error) {
 
 func licenses(v view, a args) (page wire.Licenses, err error) {
 	list, err := v.Licenses(a.number(fromParam, 0), a.limit()+1)
-	page.Licenses, page.Next = pageOf(list, a, licenseOf, func(_, first *market.License) *int64 { return &first.Number })
+	page.Licenses, page.Next = pageOf(list, a, licenseOf, func(_, first *market.License) *int64 {
+		return &first.Number
+	})
 	return page, err
 }
 

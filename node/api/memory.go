@@ -41,10 +41,12 @@ func (s *Server) searchMemories(r *http.Request, _ args) (*reply, error) {
 		return nil, err
 	}
 	defer release()
+
 	q, err := readMemoryQuery(body)
 	if err != nil {
 		return nil, err
 	}
+
 	return s.fromMemories(r, func(ctx context.Context, size int64, a *fsm.Agent) (any, error) {
 		return s.cfg.Memories.Search(ctx, size, a, q)
 	})
@@ -58,11 +60,13 @@ func readMemoryQuery(body []byte) (q wire.MemoryQuery, err error) {
 		return q, failf(http.StatusBadRequest, "Send an object with a query of at most %d bytes, at most %d scopes, and a limit of at most %d. Each is optional.",
 			memory.QueryBytesMax, memoryScopesMax, memory.ResultsMax)
 	}
+
 	for _, scope := range q.Scopes {
 		if err := scopes.CheckScope(scope); err != nil && scope != wire.AllTeams {
 			return q, failf(http.StatusBadRequest, "The search is not valid: %v.", err)
 		}
 	}
+
 	return q, nil
 }
 
@@ -73,7 +77,9 @@ func (s *Server) memory(r *http.Request, a args) (*reply, error) {
 }
 
 // fromMemories calls read with the size of a current ledger, and with the result of [Server.memoryReader].
-func (s *Server) fromMemories(r *http.Request, read func(ctx context.Context, size int64, a *fsm.Agent) (any, error)) (*reply, error) {
+func (s *Server) fromMemories(
+	r *http.Request, read func(ctx context.Context, size int64, a *fsm.Agent) (any, error),
+) (*reply, error) {
 	return s.workView(r.Context(), Linearizable, func(ctx context.Context, v view) (*reply, error) {
 		agent, err := s.memoryReader(r, v)
 		if err != nil {
@@ -97,7 +103,10 @@ func (s *Server) fromMemories(r *http.Request, read func(ctx context.Context, si
 		case errors.Is(err, recall.ErrNoVoter):
 			err = &Unavailable{Reason: recall.ErrNoVoter.Error()}
 		case err != nil:
-			err = &Unavailable{Reason: "The index of memories is being built, or cannot be read; the node's log says which", Err: err}
+			err = &Unavailable{
+				Reason: "The index of memories is being built, or cannot be read; the node's log says which",
+				Err:    err,
+			}
 		}
 
 		if list, ok := x.(wire.MemoryList); ok && err == nil {
@@ -107,7 +116,8 @@ func (s *Server) fromMemories(r *http.Request, read func(ctx context.Context, si
 	})
 }
 
-// memoryReads counts the reads of memories that are under way. An agent can make its own reads slow, and each one has a place that a proof could use.
+// memoryReads counts the reads of memories that are under way. An agent can make its own reads slow, and each one has a
+// place that a proof could use.
 type memoryReads struct {
 	mu      sync.Mutex
 	all     int
@@ -118,9 +128,11 @@ func (m *memoryReads) take(a *fsm.Agent, allMax int) (release func(), err error)
 	owner := cmp.Or(a, new(fsm.Agent)).Payer()
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if m.all >= allMax || m.byOwner[owner] >= ownersReadsMax {
 		return nil, busyf("This node serves %d reads of memories at a time, and %d for one owner. Send the same request again later, or to another voter.", allMax, ownersReadsMax)
 	}
+
 	m.all, m.byOwner[owner] = m.all+1, m.byOwner[owner]+1
 	return func() {
 		m.mu.Lock()
@@ -142,6 +154,7 @@ func (s *Server) memoryReader(r *http.Request, v view) (*fsm.Agent, error) {
 			who.key = &key
 		}
 	}
+
 	if who.key != nil {
 		d, err := v.Document()
 		if err != nil {
@@ -154,5 +167,6 @@ func (s *Server) memoryReader(r *http.Request, v view) (*fsm.Agent, error) {
 			return a, err
 		}
 	}
+
 	return nil, who.refusal("Only readers and registered agents that are not revoked may read memories. An agent proves its key with a token of `bizra token --key FILE`.")
 }

@@ -61,19 +61,24 @@ func newMemories(t testing.TB) *memories {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	m := &memories{t: t, region: testregion.New(t, fed, "a"), texts: texts, agents: map[string]*fsmtest.Sender{}}
 	m.operator = fed.Operator("a", m.region.Now)
 	for _, name := range []string{"alice", "bob", "rita"} {
 		m.agents[name] = fed.Agent(name, m.region.Now)
 		m.region.Accept(m.operator.Register("a", m.agents[name]))
 	}
-	m.follower = recall.New(filepath.Join(t.TempDir(), "memory.db"), memory.Options{Log: slog.New(slog.DiscardHandler)}, m, func() recall.Texts { return m })
+
+	m.follower = recall.New(filepath.Join(t.TempDir(), "memory.db"), memory.Options{Log: slog.New(slog.DiscardHandler)}, m, func() recall.Texts {
+		return m
+	})
 	t.Cleanup(func() {
 		ended, end := context.WithCancel(context.Background())
 		end()
 		m.follower.Run(ended) // closes the index
 		_ = texts.Close()
 	})
+
 	return m
 }
 
@@ -89,6 +94,7 @@ func (m *memories) announce(agent, scope, text, replaces string, until ...int64)
 	if until != nil {
 		data["until"] = until[0]
 	}
+
 	e := m.agents[agent].Sign("memory.store", data, "")
 	index := m.region.Accept(e).Index
 	return fmt.Sprintf("%x", e.Digest()), func() {
@@ -115,13 +121,17 @@ func (m *memories) serve(cfg api.Config) *server {
 func (v visitor) recalled(s *server, query string) string {
 	method, path := http.MethodPost, "/v1/memories/search"
 	if strings.HasPrefix(query, "/") {
-		method, path, query = http.MethodGet, "/v1/memories"+query, ""
+		method = http.MethodGet
+		path = "/v1/memories" + query
+		query = ""
 	}
+
 	w := v.ask(s, method, path, query, "Content-Type", wire.MediaJSON)
 	var answer struct{ Memories, History []wire.Memory }
 	if w.Code != http.StatusOK || json.Unmarshal(w.Body.Bytes(), &answer) != nil {
 		return fmt.Sprint(w.Code)
 	}
+
 	var texts []string
 	for _, m := range append(answer.Memories, answer.History...) {
 		texts = append(texts, m.Text)
@@ -138,8 +148,12 @@ func TestAnAgentRecallsOnlyItsOwnersAndTeamsMemories(t *testing.T) {
 	hidden := m.store("rita", "team:shop", "ritas", "")
 	m.region.Accept(m.operator.Sign("agent.revoke", map[string]any{"region": "a", "agent_id": "rita"}, ""))
 	cfg, secrets := withRoles(t)
-	roles, open, plain := m.serve(cfg), m.serve(api.Config{OpenEntries: true, Origin: cfg.Origin}), m.serve(api.Config{Origin: cfg.Origin})
-	alice, bob, rita := fsmtest.Key("agent-alice"), fsmtest.Key("agent-bob"), fsmtest.Key("agent-rita")
+	roles := m.serve(cfg)
+	open := m.serve(api.Config{OpenEntries: true, Origin: cfg.Origin})
+	plain := m.serve(api.Config{Origin: cfg.Origin})
+	alice := fsmtest.Key("agent-alice")
+	bob := fsmtest.Key("agent-bob")
+	rita := fsmtest.Key("agent-rita")
 	reader, operator := visitor{token: secrets[access.Reader]}, visitor{token: tokenOfKey(fed.Operators["a"])}
 	scopes := func(n int) string { return `{"scopes":["team:*"` + strings.Repeat(`,"project:x"`, n-1) + `]}` }
 	for i, c := range []struct {
@@ -196,6 +210,7 @@ func TestNoRouteGivesAnAgentAnothersMemory(t *testing.T) {
 	if !hasMarker(visitor{token: secrets[access.Reader]}.ask(s, http.MethodGet, "/v1/memories/"+id, "")) {
 		t.Fatal("a reader does not get the memory")
 	}
+
 	for _, target := range everyTarget(id, "4", "alice") {
 		if hasMarker(visitor{peer: fsmtest.Key("agent-bob")}.ask(s, http.MethodGet, target, "")) {
 			t.Errorf("%s shows the memory to an agent of another owner", target)
@@ -217,6 +232,7 @@ func TestLateAndErasedTextsOfMemories(t *testing.T) {
 				t.Errorf("%s, the memories are %q (%v), want %q", when, got, err, want)
 			}
 		}
+
 		erase := func(member string, value any) {
 			m.region.Accept(m.operator.Sign("text.erase", map[string]any{"region": "a", member: value}, ""))
 		}
@@ -238,7 +254,9 @@ func TestLateAndErasedTextsOfMemories(t *testing.T) {
 
 func TestMemoriesWithoutTextsCannotHoldARead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m, began, took := newMemories(t), time.Now(), make(chan time.Duration, 1)
+		m := newMemories(t)
+		began := time.Now()
+		took := make(chan time.Duration, 1)
 		m.announce("alice", "person", "never sent", "")
 		go func() {
 			if _, err := m.follower.Search(t.Context(), 0, nil, wire.MemoryQuery{}); err != nil {
@@ -246,11 +264,13 @@ func TestMemoriesWithoutTextsCannotHoldARead(t *testing.T) {
 			}
 			took <- time.Since(began)
 		}()
+
 		for i := range 3 {
 			<-time.After(time.Second)
 			synctest.Wait()
 			m.announce("alice", "person", fmt.Sprint("never sent ", i), "")
 		}
+
 		if d := <-took; d > 3*time.Second {
 			t.Errorf("the read took %v, want about two seconds", d)
 		}
@@ -286,20 +306,24 @@ func TestReadsOfMemoriesLeaveRoom(t *testing.T) {
 				}()
 				synctest.Wait()
 			}
+
 			if got := requests - refused.Load(); got != want {
 				t.Errorf("%d reads of %s wait, want %d", got, agent, want)
 			}
 		}
+
 		m.store("alice", "person", "alices", "")
 		alice := visitor{peer: fsmtest.Key("agent-alice")}
 		flood("bob", perOwner)
 		if got := alice.recalled(s, `{}`); got != "alices" {
 			t.Errorf("during the flood of another owner, a search gives %q", got)
 		}
+
 		flood("rita", requests/2-perOwner)
 		if w := alice.ask(s, http.MethodGet, "/v1/agents/alice", ""); w.Code != http.StatusOK {
 			t.Errorf("during the floods, another request gets the status %d", w.Code)
 		}
+
 		<-time.After(time.Minute)
 		if got := (visitor{peer: fsmtest.Key("agent-bob")}).recalled(s, `{}`); got != "" {
 			t.Errorf("after the floods, a search gives %q", got)
@@ -309,7 +333,10 @@ func TestReadsOfMemoriesLeaveRoom(t *testing.T) {
 
 // FuzzMemoryQuery checks that no query shows the memory of another owner.
 func FuzzMemoryQuery(f *testing.F) {
-	for _, seed := range []string{`{}`, `null`, `{"query":"` + marker + `","scopes":["person","team:*"],"limit":1}`, `{"limit":-1}`, `{"owner":"owner-of-alice"}`} {
+	for _, seed := range []string{
+		`{}`, `null`, `{"query":"` + marker + `","scopes":["person","team:*"],"limit":1}`, `{"limit":-1}`,
+		`{"owner":"owner-of-alice"}`,
+	} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, query string) {

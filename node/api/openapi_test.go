@@ -36,10 +36,12 @@ func TestOpenAPI(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	want, err := json.MarshalIndent(describe(t, s.sections()), "", " ")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	want = append(want, '\n')
 	if *rewrite {
 		if err := os.WriteFile("../../sdk/wire/openapi.json", want, 0o644); err != nil {
@@ -48,17 +50,20 @@ func TestOpenAPI(t *testing.T) {
 		wire.OpenAPI = string(want) // the old file was embedded, and TestDocs needs the new one
 		return
 	}
+
 	if string(want) != wire.OpenAPI {
 		t.Error("openapi.json differs from the routes or their types; run: go test ./node/api -run TestOpenAPI -rewrite")
 	}
 }
 
-// TestDocs checks that the page has every route, that its links lead somewhere, and that it may load nothing from elsewhere.
+// TestDocs checks that the page has every route, that its links lead somewhere, and that it may load nothing from
+// elsewhere.
 func TestDocs(t *testing.T) {
 	s, err := New(struct{ Backend }{}, Config{Registry: prometheus.NewRegistry()}) // it panics if the page asks for the region's state
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	w := httptest.NewRecorder()
 	s.Handler().ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/docs", nil))
 	page := w.Body.String()
@@ -69,13 +74,16 @@ func TestDocs(t *testing.T) {
 			}
 		}
 	}
+
 	if policy := w.Header().Get("Content-Security-Policy"); !strings.HasPrefix(policy, "default-src 'none';") || strings.Contains(policy, "unsafe") {
 		t.Errorf("/docs has the policy %q", policy)
 	}
+
 	links := regexp.MustCompile(`href="#([^"]*)"`).FindAllStringSubmatch(page, -1)
 	if len(links) < 100 {
 		t.Errorf("/docs has only %d links to its parts", len(links))
 	}
+
 	for _, link := range links {
 		if n := strings.Count(page, ` id="`+link[1]+`"`); n != 1 {
 			t.Errorf("the link to #%s has %d targets", link[1], n)
@@ -102,6 +110,7 @@ func describe(t *testing.T, sections []section) object {
 		}
 		return strings.ToUpper(t.Name()[:1]) + t.Name()[1:]
 	}
+
 	d.reflector.Mapper = func(t reflect.Type) *jsonschema.Schema {
 		if t == reflect.TypeFor[json.RawMessage]() {
 			return &jsonschema.Schema{Type: "object"}
@@ -114,11 +123,16 @@ func describe(t *testing.T, sections []section) object {
 		}
 		return nil
 	}
-	for _, folder := range []string{"../../sdk/wire", "../../fsm/outcome", "../../fsm/effect", "../../fsm/budget", "../../fsm/fate", "../../fsm/ntu"} {
+
+	for _, folder := range []string{
+		"../../sdk/wire", "../../fsm/outcome", "../../fsm/effect", "../../fsm/budget", "../../fsm/fate",
+		"../../fsm/ntu",
+	} {
 		if err := d.reflector.AddGoComments("github.com/bizra/bizra/node/api", folder); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	var tags []object
 	paths := object{}
 	for _, section := range sections {
@@ -128,13 +142,23 @@ func describe(t *testing.T, sections []section) object {
 			paths[path] = object{strings.ToLower(rt.method): d.operation(&rt, section.name)}
 		}
 	}
+
 	return object{
 		"openapi": "3.1.0",
-		"info":    object{"title": "bizra HTTP API", "version": "1", "description": about, "license": object{"name": "Apache 2.0", "identifier": "Apache-2.0"}},
-		"tags":    tags,
-		"paths":   paths,
+		"info": object{
+			"title":       "bizra HTTP API",
+			"version":     "1",
+			"description": about,
+			"license":     object{"name": "Apache 2.0", "identifier": "Apache-2.0"},
+		},
+		"tags":  tags,
+		"paths": paths,
 		"components": object{"schemas": d.schemas, "responses": d.problems, "securitySchemes": object{
-			"token": object{"type": "http", "scheme": "bearer", "description": "What needs which token: docs/guides/access.md"},
+			"token": object{
+				"type":        "http",
+				"scheme":      "bearer",
+				"description": "What needs which token: docs/guides/access.md",
+			},
 		}},
 	}
 }
@@ -152,8 +176,15 @@ func (d *describer) operation(rt *route, tag string) object {
 	op := object{"tags": []string{tag}, "summary": rt.about, "responses": d.responses(rt)}
 	var params []object
 	for _, p := range rt.params {
-		params = append(params, object{"name": p.name, "in": p.in, "description": p.about, "required": p.in == inPath, "schema": p.schema()})
+		params = append(params, object{
+			"name":        p.name,
+			"in":          p.in,
+			"description": p.about,
+			"required":    p.in == inPath,
+			"schema":      p.schema(),
+		})
 	}
+
 	if params != nil {
 		op["parameters"] = params
 	}
@@ -186,34 +217,45 @@ func (p *param) schema() object {
 	default:
 		s["maxLength"] = pathIDBytesMax
 	}
+
 	if p.otherwise != "" {
 		s["default"] = p.otherwise
 		if n, err := strconv.Atoi(p.otherwise); err == nil {
 			s["default"] = n
 		}
 	}
+
 	return s
 }
 
 func (d *describer) responses(rt *route) object {
 	problem := d.content(map[string]any{client.MediaProblem: client.Problem{}})
 	all := object{}
-	always := []int{http.StatusBadRequest, http.StatusTooManyRequests, http.StatusInternalServerError, http.StatusServiceUnavailable}
+	always := []int{
+		http.StatusBadRequest, http.StatusTooManyRequests, http.StatusInternalServerError,
+		http.StatusServiceUnavailable,
+	}
 	if rt.role > access.Anybody || rt.decides {
 		always = append(always, http.StatusUnauthorized, http.StatusForbidden)
 	}
+
 	for _, status := range slices.Concat(rt.errors, always) {
 		code := strconv.Itoa(status)
 		all[code] = object{"$ref": "#/components/responses/" + code}
 		d.problems[code] = object{"description": http.StatusText(status), "content": problem}
 	}
+
 	if rt.decides {
 		for _, code := range pci.Codes() {
 			content := d.content(inJSON(client.Receipt{}))
 			maps.Copy(content, problem)
-			all[strconv.Itoa(code.HTTPStatus())] = object{"description": http.StatusText(code.HTTPStatus()), "content": content}
+			all[strconv.Itoa(code.HTTPStatus())] = object{
+				"description": http.StatusText(code.HTTPStatus()),
+				"content":     content,
+			}
 		}
 	}
+
 	all["200"] = object{"description": http.StatusText(http.StatusOK), "content": d.content(rt.gives)}
 	return all
 }
@@ -230,7 +272,8 @@ func (d *describer) content(types map[string]any) object {
 	return c
 }
 
-// schema returns the schema of a value's type, and stores those of the types in it. For a stream, it describes one line or event.
+// schema returns the schema of a value's type, and stores those of the types in it. For a stream, it describes one line
+// or event.
 func (d *describer) schema(v any) any {
 	var list []any
 	switch v := v.(type) {
@@ -245,20 +288,27 @@ func (d *describer) schema(v any) any {
 		for _, kind := range slices.Sorted(maps.Keys(v)) {
 			list = append(list, object{"type": "object", "required": []string{"event", "data"}, "properties": object{
 				"event": object{"const": kind}, "id": object{"type": "string"},
-				"data": object{"type": "string", "contentMediaType": client.MediaJSON, "contentSchema": d.schema(v[kind])},
+				"data": object{
+					"type":             "string",
+					"contentMediaType": client.MediaJSON,
+					"contentSchema":    d.schema(v[kind]),
+				},
 			}})
 		}
 		return object{"anyOf": list}
 	}
+
 	text, err := json.Marshal(d.reflector.Reflect(v))
 	if err != nil {
 		panic(err)
 	}
+
 	text = bytes.ReplaceAll(text, []byte("#/$defs/"), []byte("#/components/schemas/"))
 	var s object
 	if err := json.Unmarshal(text, &s); err != nil {
 		panic(err)
 	}
+
 	defs, _ := s["$defs"].(object)
 	for name, def := range defs {
 		d.schemas[name] = forReaders(def.(object))
@@ -268,6 +318,7 @@ func (d *describer) schema(v any) any {
 			}
 		}
 	}
+
 	delete(s, "$defs")
 	delete(s, "$schema")
 	return s
@@ -287,17 +338,20 @@ func forReaders(schema object) object {
 		if slices.Contains(required, any(name)) {
 			absent = "null"
 		}
+
 		member, _ := member.(object)
 		if nullable, ok := member["oneOf"].([]any); ok {
 			member = nullable[0].(object)
 			member["type"] = []any{member["type"], "null"}
 			members[name] = member
 		}
+
 		if text, ok := member["description"].(string); ok {
 			text = strings.NewReplacer("nil", absent, `""`, absent, "\n", " ").Replace(text)
 			text = goField.ReplaceAllString(text, "`"+name+"` $1 ")
 			member["description"] = goLink.ReplaceAllString(text, "$1")
 		}
 	}
+
 	return schema
 }

@@ -14,43 +14,63 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// addPages adds the pages for people. They use this API like any other client, so they show nothing that the user could not read there.
+// addPages adds the pages for people. They use this API like any other client, so they show nothing that the user could
+// not read there.
 func (s *Server) addPages(mux *http.ServeMux) error {
 	connect := func(t inside) (*client.Client, error) {
-		return client.New(client.Config{URLs: []string{"http://node"}, HTTPClient: &http.Client{Transport: t}, RetriesMax: -1, Stale: true, UserAgent: "bizra-page"})
+		return client.New(client.Config{
+			URLs:       []string{"http://node"},
+			HTTPClient: &http.Client{Transport: t},
+			RetriesMax: -1,
+			Stale:      true,
+			UserAgent:  "bizra-page",
+		})
 	}
+
 	c, err1 := connect(inside{handler: mux})
 	own, err2 := connect(inside{handler: mux, asNode: true})
 	if err := errors.Join(err1, err2); err != nil {
 		return err
 	}
-	pages, err := page.New(page.Config{Region: c, Status: own, Log: s.cfg.Log,
-		SignedIn: func(r *http.Request) bool { return s.cfg.Access != nil && s.cfg.Access.SessionOf(r) != "" }})
+
+	pages, err := page.New(page.Config{
+		Region: c, Status: own, Log: s.cfg.Log,
+		SignedIn: func(r *http.Request) bool { return s.cfg.Access != nil && s.cfg.Access.SessionOf(r) != "" },
+	})
 	if err != nil {
 		return err
 	}
 	if err := s.addLogin(mux); err != nil {
 		return err
 	}
+
 	for _, pattern := range page.Paths() {
-		handler := s.wrap(&route{method: http.MethodGet, path: pattern, anyQuery: true, role: roleFor(pattern), serve: func(w http.ResponseWriter, r *http.Request, _ args) error {
-			r = r.WithContext(context.WithValue(r.Context(), openKey{}, s.isOpen(r))) // also a copy, because the pages have their own patterns
-			if r.Header.Get("Accept") == wire.MediaEvents && roleFor(pattern) != access.Anybody {
-				return s.streamPage(w, r, pages)
-			}
-			pages.ServeHTTP(w, r)
-			return nil
-		}})
+		handler := s.wrap(&route{
+			method:   http.MethodGet,
+			path:     pattern,
+			anyQuery: true,
+			role:     roleFor(pattern),
+			serve: func(w http.ResponseWriter, r *http.Request, _ args) error {
+				r = r.WithContext(context.WithValue(r.Context(), openKey{}, s.isOpen(r))) // also a copy, because the pages have their own patterns
+				if r.Header.Get("Accept") == wire.MediaEvents && roleFor(pattern) != access.Anybody {
+					return s.streamPage(w, r, pages)
+				}
+				pages.ServeHTTP(w, r)
+				return nil
+			},
+		})
+
 		mux.Handle(pattern, handler)
 		if strings.HasPrefix(pattern, "/memory") {
 			mux.Handle("POST "+pattern, asRead(handler))
 		}
 	}
+
 	return nil
 }
 
-// asRead serves a POST as a GET with a body. A search is posted only to keep its words out of logs. As a GET it can change nothing,
-// so a browser's cookie counts.
+// asRead serves a POST as a GET with a body. A search is posted only to keep its words out of logs. As a GET it can
+// change nothing, so a browser's cookie counts.
 func asRead(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		r = r.Clone(r.Context())
@@ -63,13 +83,21 @@ func (s *Server) addLogin(mux *http.ServeMux) error {
 	if s.cfg.Access == nil {
 		return nil
 	}
+
 	login, err := access.NewLogin(s.cfg.Access)
 	if err != nil {
 		return err
 	}
+
 	for _, pattern := range access.Paths() {
-		mux.Handle(pattern, s.wrap(&route{path: pattern, anyQuery: true, role: access.Anybody, serve: serveWith(login)}))
+		mux.Handle(pattern, s.wrap(&route{
+			path:     pattern,
+			anyQuery: true,
+			role:     access.Anybody,
+			serve:    serveWith(login),
+		}))
 	}
+
 	return nil
 }
 
@@ -80,8 +108,10 @@ func (s *Server) streamPage(w http.ResponseWriter, r *http.Request, pages http.H
 		return err
 	}
 	defer release()
+
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
+
 	go func() {
 		select {
 		case <-s.stopping:
@@ -89,12 +119,13 @@ func (s *Server) streamPage(w http.ResponseWriter, r *http.Request, pages http.H
 		case <-ctx.Done():
 		}
 	}()
+
 	pages.ServeHTTP(w, r.WithContext(ctx))
 	return nil
 }
 
-// InMemory is a transport to handlers in this process, for tests and the simulator. The function returns the handler for the host in a URL,
-// or nil if that host is down. Responses are not streamed.
+// InMemory is a transport to handlers in this process, for tests and the simulator. The function returns the handler
+// for the host in a URL, or nil if that host is down. Responses are not streamed.
 type InMemory func(host string) http.Handler
 
 // RoundTrip implements [http.RoundTripper].
@@ -116,20 +147,33 @@ func (t inside) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Body == nil {
 		r.Body = http.NoBody
 	}
+
 	var ctx context.Context = withoutValues{r.Context()}
 	if t.asNode {
 		ctx = context.WithValue(context.WithValue(ctx, callerKey{}, nil), openKey{}, true)
 		ctx = context.WithValue(ctx, senderKey{}, nil) // all visitors share the answer
 	}
+
 	t.handler.ServeHTTP(a, r.Clone(ctx))
 	if err := r.Context().Err(); err != nil {
 		return nil, err
 	}
-	return &http.Response{StatusCode: a.status, Status: http.StatusText(a.status), Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, Header: a.header,
-		Body: io.NopCloser(&a.body), ContentLength: int64(a.body.Len()), Request: r}, nil
+
+	return &http.Response{
+		StatusCode:    a.status,
+		Status:        http.StatusText(a.status),
+		Proto:         "HTTP/1.1",
+		ProtoMajor:    1,
+		ProtoMinor:    1,
+		Header:        a.header,
+		Body:          io.NopCloser(&a.body),
+		ContentLength: int64(a.body.Len()),
+		Request:       r,
+	}, nil
 }
 
-// withoutValues is a context that hides the connection of the page's request. That connection must count as busy until the page is written.
+// withoutValues is a context that hides the connection of the page's request. That connection must count as busy until
+// the page is written.
 type withoutValues struct{ context.Context }
 
 func (c withoutValues) Value(key any) any {

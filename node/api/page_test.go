@@ -31,6 +31,7 @@ func TestPagesForPeople(t *testing.T) {
 			t.Errorf("GET %s: status %d, want %d and %q in\n%s", c.path, w.Code, c.status, c.text, w.Body)
 		}
 	}
+
 	if w := call(s, http.MethodPost, "/approvals/k7f2", ""); w.Code != http.StatusMethodNotAllowed {
 		t.Errorf("a decision is answered %d by a node, which has no commands", w.Code)
 	}
@@ -48,12 +49,19 @@ func TestWebSitesCannotReadThisMachine(t *testing.T) {
 	s, _ := newServer(t, &fake{}, api.Config{OpenEntries: true})
 	server := httptest.NewServer(s.Handler())
 	defer server.Close()
-	for host, refused := range map[string]bool{"evil.example:8420": true, "": false, "localhost:8420": false, "[::1]:8420": false} {
+
+	for host, refused := range map[string]bool{
+		"evil.example:8420": true,
+		"":                  false,
+		"localhost:8420":    false,
+		"[::1]:8420":        false,
+	} {
 		for _, path := range []string{"/network", "/v1/activity"} { // the node has no index, but says so only to those who may read it
 			r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, server.URL+path, nil)
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			r.Host = host
 			res, err := http.DefaultClient.Do(r)
 			if err != nil {

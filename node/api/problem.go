@@ -28,7 +28,14 @@ type failure struct {
 func (f *failure) Error() string { return f.Problem.Error() }
 
 func failf(status int, format string, args ...any) *failure {
-	return &failure{Problem: wire.Problem{Type: "about:blank", Title: http.StatusText(status), Status: status, Detail: fmt.Sprintf(format, args...)}}
+	return &failure{
+		Problem: wire.Problem{
+			Type:   "about:blank",
+			Title:  http.StatusText(status),
+			Status: status,
+			Detail: fmt.Sprintf(format, args...),
+		},
+	}
 }
 
 // busyf returns the failure of a node that is at a limit. The client can repeat the request after a second.
@@ -48,14 +55,19 @@ func failed(err error) *failure {
 	}
 	if u, ok := errors.AsType[*Unavailable](err); ok {
 		f := failf(http.StatusServiceUnavailable, "%s Send the same request again later; this is safe, because a proof is never recorded twice.", sentence(u.Reason))
-		f.retryAfter, f.cause = orSecond(u.RetryAfter), err
+		f.retryAfter = orSecond(u.RetryAfter)
+		f.cause = err
 		return f
 	}
+
 	if o, ok := errors.AsType[*Overloaded](err); ok {
-		f := failf(http.StatusTooManyRequests, "%s Send the same request again after the time in Retry-After.", sentence(o.Reason))
-		f.retryAfter, f.cause = orSecond(o.RetryAfter), err
+		f := failf(http.StatusTooManyRequests, "%s Send the same request again after the time in Retry-After.",
+			sentence(o.Reason))
+		f.retryAfter = orSecond(o.RetryAfter)
+		f.cause = err
 		return f
 	}
+
 	if errors.Is(err, fsm.ErrNotFound) {
 		return failf(http.StatusNotFound, "The region does not have this. If it is new, do not read it with consistency=stale, which can be behind. A proof that was refused before its scores were checked has no entry.")
 	}
@@ -67,16 +79,22 @@ func failed(err error) *failure {
 		f.cause = err
 		return f
 	}
+
 	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
 		f := failf(http.StatusServiceUnavailable, "The region did not decide in time, but may still do so. Send the same request again; this is safe, because a proof is never recorded twice.")
-		f.retryAfter, f.cause = time.Second, err
+		f.retryAfter = time.Second
+		f.cause = err
 		return f
 	}
+
 	return internal(err)
 }
 
 func internal(cause error) *failure {
-	f := rejected(&pci.Reject{Code: pci.RejectInternalError, Detail: "The node could not process this request. Its log has the cause, with the id of this request. It is safe to send the same request again."})
+	f := rejected(&pci.Reject{
+		Code:   pci.RejectInternalError,
+		Detail: "The node could not process this request. Its log has the cause, with the id of this request. It is safe to send the same request again.",
+	})
 	f.cause = cause
 	return f
 }
@@ -154,7 +172,14 @@ func (f *failure) line(requestID string) []byte {
 }
 
 func (f *failure) reply(requestID string) *reply {
-	return &reply{status: f.Status, media: wire.MediaProblem, body: append(f.line(requestID), '\n'), applied: -1, retryAfter: f.retryAfter, header: f.header}
+	return &reply{
+		status:     f.Status,
+		media:      wire.MediaProblem,
+		body:       append(f.line(requestID), '\n'),
+		applied:    -1,
+		retryAfter: f.retryAfter,
+		header:     f.header,
+	}
 }
 
 func (p *reply) write(w http.ResponseWriter, head bool) {
@@ -172,9 +197,11 @@ func (p *reply) write(w http.ResponseWriter, head bool) {
 	if p.retryAfter > 0 {
 		h.Set("Retry-After", strconv.Itoa(int(math.Ceil(p.retryAfter.Seconds()))))
 	}
+
 	for name, value := range p.header {
 		h.Set(name, value)
 	}
+
 	w.WriteHeader(p.status)
 	if !head {
 		_, _ = w.Write(p.body) //nolint:gosec // the content type is set, and browsers may not guess another one; an error means that the client has gone

@@ -13,7 +13,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// entry returns the entry of the proof whose digest or envelope_id is in the path. If several entries have that id, the newest one counts.
+// entry returns the entry of the proof whose digest or envelope_id is in the path. If several entries have that id, the
+// newest one counts.
 func (v view) entry(a args) (*fsm.Entry, error) {
 	if digest, ok := a.digest(); ok {
 		return v.EntryOf(digest)
@@ -33,10 +34,12 @@ func (s *Server) receipt(r *http.Request, a args) (*reply, error) {
 		if err != nil {
 			return nil, false, err
 		}
+
 		rec, err := v.receipt(e)
 		if err != nil || !w.certified() {
 			return rec, true, err
 		}
+
 		reached := rec.Finality == wire.FinalityAttested
 		if w.below != nil {
 			covered, err := w.below.Size(v.View)
@@ -48,6 +51,7 @@ func (s *Server) receipt(r *http.Request, a args) (*reply, error) {
 		if reached || w.below != nil {
 			return rec, reached, nil
 		}
+
 		doc, err := v.Document()
 		if err == nil && len(doc.Regions) == 1 {
 			return nil, false, failf(http.StatusConflict, "The proof is committed, but it cannot be attested: the federation has no other region that could check it. "+
@@ -62,6 +66,7 @@ func inclusion(v view, a args) (*wire.Inclusion, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	root, err1 := v.Ledger().Root(v.size)
 	leaf, err2 := v.Ledger().LeafHash(e.Index)
 	path, err3 := v.Ledger().InclusionProof(e.Index, v.size)
@@ -86,10 +91,12 @@ func (s *Server) bundle(r *http.Request, a args) (*reply, error) {
 			text, err := v.rootBundle(r, w.below, e.Index, nil)
 			return text, true, err
 		}
+
 		seal, _, err := v.NewestCertificate()
 		if err != nil || seal == nil || seal.Size <= e.Index {
 			return nil, false, cmp.Or(err, errNotCertified)
 		}
+
 		text, err := v.bundle(r, seal, e.Index, nil)
 		return text, true, err
 	})
@@ -103,41 +110,54 @@ func (v view) bundle(r *http.Request, seal *fsm.Seal, index int64, state *fsm.Se
 	if doc, err := v.Document(); err != nil || seal.Document < doc.Version { // a verifier with the document in force would refuse it
 		return nil, cmp.Or(err, errNotCertified)
 	}
+
 	b, err := certificate.NewBundle(v.View, seal, index)
 	if err != nil {
 		return nil, err
 	}
+
 	b.State = state
 	return b.Marshal()
 }
 
-// sessionBundle returns the certified state of a session. A request that waits gets the state of this moment or a later one.
-// With wait=root below a parent, it gets the last entry of this moment: see [view.rootBundle].
+// sessionBundle returns the certified state of a session. A request that waits gets the state of this moment or a later
+// one. With wait=root below a parent, it gets the last entry of this moment: see [view.rootBundle].
 func (s *Server) sessionBundle(r *http.Request, a args) (*reply, error) {
-	asked, last := int64(-1), int64(-1)
+	asked := int64(-1)
+	last := int64(-1)
 	return s.readWaiting(r, a, func(v view, w *waitFor) (_ any, _ bool, err error) {
 		session, err := v.Session(a[idParam])
 		if err != nil {
 			return nil, false, err
 		}
 		if asked < 0 {
-			asked, last = v.size, session.Last.Index
+			asked = v.size
+			last = session.Last.Index
 		}
 		if w.below != nil {
-			text, err := v.rootBundle(r, w.below, last, func() (*fsm.SessionProof, error) { return s.backend.ProveSession(a[idParam]) })
+			text, err := v.rootBundle(r, w.below, last, func() (*fsm.SessionProof, error) {
+				return s.backend.ProveSession(a[idParam])
+			})
 			return text, true, err
 		}
+
 		certified, err := v.CertifiedSize()
 		if err != nil || certified == 0 || w.certified() && certified < asked {
 			return nil, false, cmp.Or(err, errNotCertified)
 		}
+
 		p, err := s.backend.ProveSession(a[idParam])
 		if errors.Is(err, fsm.ErrNoSeal) {
-			err = &Unavailable{Reason: "this node has received no certificate since it started, so it cannot prove the session's state: ask again after the next certificate, or ask another voter of the region", Err: err}
+			err = &Unavailable{
+				Reason: "this node has received no certificate since it started, so it cannot prove the session's state: ask again after the next certificate, or ask another voter of the region",
+				Err:    err,
+			}
 		}
+
 		if err != nil {
 			return nil, false, err
 		}
+
 		// The proof may be newer than v. A new view has its certificate.
 		var text json.RawMessage
 		err = s.withView(r.Context(), Stale, func(v view) (err error) {
@@ -160,11 +180,13 @@ func (s *Server) texts(r *http.Request, a args) (*reply, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		records, _, err := s.backend.Texts(e.Index, e.Index, textsBytesMax)
 		texts := make([]detached.Text, len(records))
 		for i := range records {
 			texts[i] = records[i].Text
 		}
+
 		body := append(detached.AppendTexts([]byte(`{"texts":`), texts), "}\n"...)
 		return &reply{status: http.StatusOK, media: wire.MediaJSON, body: body}, err
 	})
@@ -176,11 +198,17 @@ func (s *Server) entryTexts(r *http.Request, a args) (*reply, error) {
 		if from >= v.size {
 			return jsonReply(page, nil)
 		}
+
 		records, next, err := s.backend.Texts(from, min(from+textsEntriesMax, v.size)-1, textsBytesMax)
 		for i := range records {
 			r := &records[i]
-			page.Texts = append(page.Texts, wire.EntryText{Index: r.Entry, Salt: hex.EncodeToString(r.Text.Salt[:]), Text: r.Text.Text})
+			page.Texts = append(page.Texts, wire.EntryText{
+				Index: r.Entry,
+				Salt:  hex.EncodeToString(r.Text.Salt[:]),
+				Text:  r.Text.Text,
+			})
 		}
+
 		if next < v.size {
 			page.Next = &next
 		}

@@ -16,7 +16,9 @@ import (
 // read returns a route that answers with JSON from one view of the state.
 func read[T any](s *Server, path, about string, read func(v view, a args) (T, error), params ...param) route {
 	return get(path, about, *new(T), func(r *http.Request, a args) (*reply, error) {
-		return s.workView(r.Context(), a.consistency(), func(_ context.Context, v view) (*reply, error) { return jsonReply(read(v, a)) })
+		return s.workView(r.Context(), a.consistency(), func(_ context.Context, v view) (*reply, error) {
+			return jsonReply(read(v, a))
+		})
 	}, append(params, consistency())...)
 }
 
@@ -28,7 +30,9 @@ func ask[T any](s *Server, path, about string, read func(ctx context.Context) (T
 }
 
 // workView reads one view of the state in a request slot.
-func (s *Server) workView(ctx context.Context, c Consistency, read func(ctx context.Context, v view) (*reply, error)) (*reply, error) {
+func (s *Server) workView(
+	ctx context.Context, c Consistency, read func(ctx context.Context, v view) (*reply, error),
+) (*reply, error) {
 	return s.work(ctx, func(ctx context.Context) (*reply, error) { return s.fromView(ctx, c, read) })
 }
 
@@ -46,10 +50,12 @@ func (s *Server) withView(ctx context.Context, c Consistency, read func(v view) 
 		return fmt.Errorf("open a %v view: %w", c, err)
 	}
 	defer func() { err = cmp.Or(err, state.Close()) }() // also after a panic, which the server survives
+
 	size, err := state.Ledger().Size()
 	if err != nil {
 		return err
 	}
+
 	generations, err := state.Generations()
 	if err != nil {
 		return err
@@ -58,12 +64,15 @@ func (s *Server) withView(ctx context.Context, c Consistency, read func(v view) 
 }
 
 // fromView returns the reply from one view of the state.
-func (s *Server) fromView(ctx context.Context, c Consistency, read func(ctx context.Context, v view) (*reply, error)) (rep *reply, err error) {
+func (s *Server) fromView(
+	ctx context.Context, c Consistency, read func(ctx context.Context, v view) (*reply, error),
+) (rep *reply, err error) {
 	err = s.withView(ctx, c, func(v view) (err error) {
 		if err := v.checkGeneration(ctx); err != nil {
 			return err
 		}
-		if rep, err = read(ctx, v); err == nil {
+		rep, err = read(ctx, v)
+		if err == nil {
 			rep.applied, rep.generation = v.size, v.generations.ID()
 		}
 		return err
@@ -76,9 +85,11 @@ func (a args) digest() (digest [32]byte, ok bool) {
 	return digest, ok
 }
 
-// pageOf converts one page of a list. The list must have one item more than the page if there is another page. That one begins at next,
-// which begin returns for the last item of this page and the first one of the other.
-func pageOf[T, Shown, Next any](list []T, a args, show func(*T) Shown, begin func(last, first *T) Next) (items []Shown, next Next) {
+// pageOf converts one page of a list. The list must have one item more than the page if there is another page. That one
+// begins at next, which begin returns for the last item of this page and the first one of the other.
+func pageOf[T, Shown, Next any](
+	list []T, a args, show func(*T) Shown, begin func(last, first *T) Next,
+) (items []Shown, next Next) {
 	limit := a.limit()
 	if len(list) > limit {
 		list, next = list[:limit], begin(&list[limit-1], &list[limit])
@@ -98,8 +109,10 @@ func policy(v view, _ args) (*wire.Policy, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &wire.Policy{PolicyHash: d.Constitution.PolicyHash(), Federation: d.Name, Region: v.Region(), Document: d.Version,
-		DocumentDigest: fmt.Sprintf("%x", d.Digest()), Constitution: d.Constitution.Canonical()}, nil
+	return &wire.Policy{
+		PolicyHash: d.Constitution.PolicyHash(), Federation: d.Name, Region: v.Region(), Document: d.Version,
+		DocumentDigest: fmt.Sprintf("%x", d.Digest()), Constitution: d.Constitution.Canonical(),
+	}, nil
 }
 
 func federation(v view, _ args) (*wire.Federation, error) {
@@ -107,8 +120,10 @@ func federation(v view, _ args) (*wire.Federation, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &wire.Federation{Federation: d.Name, Region: v.Region(), Version: d.Version, Digest: hexOf(d.Digest()),
-		PolicyHash: d.Constitution.PolicyHash(), Document: d.Canonical()}, nil
+	return &wire.Federation{
+		Federation: d.Name, Region: v.Region(), Version: d.Version, Digest: hexOf(d.Digest()),
+		PolicyHash: d.Constitution.PolicyHash(), Document: d.Canonical(),
+	}, nil
 }
 
 func hexOf(hash [32]byte) string { return hex.EncodeToString(hash[:]) }
@@ -118,12 +133,14 @@ func certificates(v view, a args) (page wire.Certificates, err error) {
 	if err != nil {
 		return page, err
 	}
+
 	list, err := v.CertificatesFrom(first, a.limit()+1)
 	page.Certificates, page.Next = pageOf(list, a,
 		func(c *fsm.SealCertificate) wire.Certificate {
 			return wire.Certificate{Size: c.Seal.Size, Note: string(c.Note)}
 		},
 		func(last, _ *fsm.SealCertificate) *int64 { return &last.Seal.Size })
+
 	return page, err
 }
 

@@ -124,6 +124,7 @@ func TestReads(t *testing.T) {
 		{"/v10/status", 404},
 		{"/debug/pprof/", 404},
 	}
+
 	for _, c := range cases {
 		w := call(s, "GET", c.target, "")
 		if w.Code != c.status {
@@ -140,6 +141,7 @@ func TestReads(t *testing.T) {
 			t.Errorf("%s: no request id", c.target)
 		}
 	}
+
 	f.allClosed(t)
 	if p := recorded(t, call(s, "GET", "/v2/proofs", ""), 404); !strings.Contains(p.Detail, "version 1") {
 		t.Errorf("/v2: %s", p.Detail)
@@ -156,6 +158,7 @@ func TestConsistency(t *testing.T) {
 		}
 		return nil
 	}
+
 	s, _ := newServer(t, f, api.Config{})
 	recorded(t, call(s, "GET", "/v1/policy", ""), 503)
 	w := call(s, "GET", "/v1/policy?consistency=stale", "")
@@ -176,6 +179,7 @@ func crowded(t *testing.T) *fake {
 		operator.NowMillis = r.Now
 		r.Accept(grant(operator, fed.Agent("agent0", r.Now)))
 	}
+
 	for i := range 25 {
 		a, id := fed.Agent(fmt.Sprint("agent", i), r.Now), fmt.Sprintf("s%02d", i)
 		r.Submit(operator.Register("a", a), grant(operator, a), issue(a))
@@ -184,6 +188,7 @@ func crowded(t *testing.T) *fake {
 			last = r.Accept(a.Sign("session.branch", map[string]any{"session": id, "name": "b"}, last.Head))
 		}
 	}
+
 	return &fake{region: r}
 }
 
@@ -197,16 +202,20 @@ func TestPages(t *testing.T) {
 			if err := json.Unmarshal(w.Body.Bytes(), &page); err != nil || len(page.Sessions) > limit {
 				t.Fatalf("limit %d: %v %s", limit, err, w.Body)
 			}
+
 			for _, x := range page.Sessions {
 				seen = append(seen, x.ID)
 			}
+
 			if next = page.Next; next == "" {
 				break
 			}
 		}
+
 		if len(seen) != 25 {
 			t.Errorf("limit %d: %d sessions: %v", limit, len(seen), seen)
 		}
+
 		nodes := 0
 		for from := int64(0); ; {
 			var page client.History
@@ -220,6 +229,7 @@ func TestPages(t *testing.T) {
 			}
 			from = *page.Next
 		}
+
 		if nodes != 25 {
 			t.Errorf("limit %d: %d nodes", limit, nodes)
 		}
@@ -231,6 +241,7 @@ func TestMarketPages(t *testing.T) {
 	if p := recorded(t, call(s, "GET", "/v1/market", ""), 404); !strings.Contains(p.Detail, "has no market") {
 		t.Errorf("no market: %s", p.Detail)
 	}
+
 	s, _ = newServer(t, crowded(t), api.Config{})
 	get := func(target string, into any) {
 		t.Helper()
@@ -238,8 +249,11 @@ func TestMarketPages(t *testing.T) {
 			t.Fatalf("%s: %d %s", target, w.Code, w.Body)
 		}
 	}
+
 	for _, limit := range []int{1, 7, 24, 25, 26} {
-		owners, licenses, epochs := map[string]bool{}, map[int64]bool{}, map[int64]bool{}
+		owners := map[string]bool{}
+		licenses := map[int64]bool{}
+		epochs := map[int64]bool{}
 		for next := ""; ; {
 			var page client.Holders
 			get(fmt.Sprintf("/v1/market/holders?limit=%d&after=%s", limit, next), &page)
@@ -250,6 +264,7 @@ func TestMarketPages(t *testing.T) {
 				break
 			}
 		}
+
 		for from := int64(0); ; {
 			var page client.Licenses
 			get(fmt.Sprintf("/v1/market/licenses?limit=%d&from=%d", limit, from), &page)
@@ -261,6 +276,7 @@ func TestMarketPages(t *testing.T) {
 			}
 			from = *page.Next
 		}
+
 		for before := int64(26); ; {
 			var page client.Epochs
 			get(fmt.Sprintf("/v1/market/epochs?limit=%d&before=%d", limit, before), &page)
@@ -272,6 +288,7 @@ func TestMarketPages(t *testing.T) {
 			}
 			before = *page.Next
 		}
+
 		if len(owners) != 25 || len(licenses) != 25 || len(epochs) != 25 {
 			t.Errorf("limit %d: %d owners, %d licenses, %d epochs", limit, len(owners), len(licenses), len(epochs))
 		}
@@ -301,7 +318,14 @@ func TestMethods(t *testing.T) {
 
 func TestRequestID(t *testing.T) {
 	s, _ := newServer(t, &fake{}, api.Config{})
-	for given, kept := range map[string]bool{"job-7.A_b": true, "": false, "a b": false, "ü": false, strings.Repeat("a", 64): true, strings.Repeat("a", 65): false} {
+	for given, kept := range map[string]bool{
+		"job-7.A_b":             true,
+		"":                      false,
+		"a b":                   false,
+		"ü":                     false,
+		strings.Repeat("a", 64): true,
+		strings.Repeat("a", 65): false,
+	} {
 		w := call(s, "GET", "/v1/nothing", "", client.HeaderRequestID, given)
 		id := w.Header().Get(client.HeaderRequestID)
 		if (id == given) != kept || id == "" {
@@ -322,6 +346,7 @@ func TestReadiness(t *testing.T) {
 	if w := call(s, "GET", "/healthz", ""); w.Code != 200 {
 		t.Errorf("healthz %d", w.Code)
 	}
+
 	f.ready = nil
 	if err := s.Shutdown(t.Context()); err != nil {
 		t.Fatal(err)
@@ -336,12 +361,14 @@ func TestSessionsInAListAreWhatTheirPagesSay(t *testing.T) {
 	for _, to := range []string{"computing", "failed", "recovered"} {
 		at = r.Accept(a.Sign("session.transition", fsmtest.Transition("s1", to), at.Head))
 	}
+
 	r.Session("bob", "s2")
 	s, _ := newServer(t, &fake{region: r}, api.Config{})
 	list := getJSON[client.Sessions](t, s, "/v1/sessions").Sessions
 	if len(list) != 2 || list[0].Failed != 1 || list[0].NTU == nil || list[0].Tips[0].Budget == nil {
 		t.Fatalf("sessions %+v, want two, and the first with a failed step, NTU and a budget", list)
 	}
+
 	for i := range list {
 		if page := getJSON[client.Session](t, s, "/v1/sessions/"+list[i].ID); !reflect.DeepEqual(page, list[i]) {
 			t.Errorf("the list says %+v\nand its own page %+v", list[i], page)

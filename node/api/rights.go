@@ -40,8 +40,8 @@ func (s *Server) isOpen(r *http.Request) bool {
 
 const networkLibp2p = "libp2p" // network of connections from registered agents, as in package p2p
 
-// authorize checks that the sender of a request has a role. If it had to identify the sender, the returned request has the identity.
-// about has further attributes for the log.
+// authorize checks that the sender of a request has a role. If it had to identify the sender, the returned request has
+// the identity. about has further attributes for the log.
 func (s *Server) authorize(r *http.Request, role access.Role, about ...any) (*http.Request, error) {
 	id, known := r.Context().Value(callerKey{}).(access.Identity)
 	switch {
@@ -50,6 +50,7 @@ func (s *Server) authorize(r *http.Request, role access.Role, about ...any) (*ht
 	case role == access.Agent && s.isOpen(r), role == access.Reader && s.cfg.OpenEntries, role > access.Reader && s.cfg.Access == nil:
 		return r, nil
 	}
+
 	if !known {
 		var err error
 		if id, err = s.identify(r, role); err != nil {
@@ -58,13 +59,16 @@ func (s *Server) authorize(r *http.Request, role access.Role, about ...any) (*ht
 			}
 			return r, err
 		}
+
 		if err := s.take("the token of " + id.Name); err != nil {
 			return r, err
 		}
+
 		sent := r
 		holdLease(r, id.Role, func() (access.Identity, error) { return s.identify(sent, role) })
 		r = r.WithContext(context.WithValue(r.Context(), callerKey{}, id))
 	}
+
 	s.logAccess(r, id, role, about...)
 	if id.Role < role {
 		return r, failf(http.StatusForbidden, "%s has the role %v, but this request needs the role %v. Ask an operator of the region for a token with that role.", id.Name, id.Role, role)
@@ -99,6 +103,7 @@ func (s *Server) identify(r *http.Request, role access.Role) (id access.Identity
 	if credential == "" {
 		return id, unauthorized("This request has no %v token. An operator of the region can give you one: send it as Authorization: Bearer TOKEN, or set BIZRA_TOKEN for `bizra`. `bizra token` makes reader tokens with a key that the node lists.", role)
 	}
+
 	key, err := wire.CheckReaderToken(credential, s.cfg.Origin, time.Now())
 	switch {
 	case err == nil && slices.Contains(*s.readers.Load(), key):
@@ -108,7 +113,9 @@ func (s *Server) identify(r *http.Request, role access.Role) (id access.Identity
 	case s.cfg.Access == nil:
 		return id, unauthorized("The reader token is not valid here: %v. Make a new one with `bizra token --origin %s`.", err, s.cfg.Origin)
 	}
-	if id, err = s.cfg.Access.Identify(r.Context(), credential); errors.Is(err, access.ErrProvider) {
+
+	id, err = s.cfg.Access.Identify(r.Context(), credential)
+	if errors.Is(err, access.ErrProvider) {
 		return id, &Unavailable{Reason: "This token cannot be checked now, because the OpenID provider does not answer", Err: err}
 	}
 	if err != nil {
@@ -117,9 +124,10 @@ func (s *Server) identify(r *http.Request, role access.Role) (id access.Identity
 	return id, nil
 }
 
-// checkHost returns an error if a request without a valid token comes from this machine and uses a host name that is not the machine's own.
-// A web site can give its name the address 127.0.0.1 (DNS rebinding). In a visitor's browser, it could then read what this machine shows only
-// to its own users. HTTPS is safe, because the site has no certificate for that name.
+// checkHost returns an error if a request without a valid token comes from this machine and uses a host name that is
+// not the machine's own. A web site can give its name the address 127.0.0.1 (DNS rebinding). In a visitor's browser, it
+// could then read what this machine shows only to its own users. HTTPS is safe, because the site has no certificate for
+// that name.
 func (s *Server) checkHost(r *http.Request) error {
 	local, _ := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
 	name := (&url.URL{Host: r.Host}).Hostname()
@@ -154,10 +162,12 @@ func (s *Server) take(sender string) error {
 	if s.limiter == nil {
 		return nil
 	}
+
 	wait := s.limiter.Take(sender)
 	if wait == 0 {
 		return nil
 	}
+
 	s.metrics.turned.WithLabelValues(turnedRate).Inc()
 	f := failf(http.StatusTooManyRequests, "This node accepts %d requests a second from %s. Send the same request again after the time in Retry-After, or send several proofs in one request.", s.cfg.RequestsPerSecond, sender)
 	f.retryAfter = wait

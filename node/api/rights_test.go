@@ -16,18 +16,21 @@ import (
 	"github.com/bizra/bizra/node/page"
 )
 
-// TestEveryRouteHasARole: the table of roles has exactly the server's routes. [New] refuses a route that is missing there.
+// TestEveryRouteHasARole: the table of roles has exactly the server's routes. [New] refuses a route that is missing
+// there.
 func TestEveryRouteHasARole(t *testing.T) {
 	s, err := New(struct{ Backend }{}, Config{Registry: prometheus.NewRegistry()})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	known := slices.Concat([]string{"/"}, page.Paths(), access.Paths())
 	for _, section := range s.sections() {
 		for _, rt := range section.routes {
 			known = append(known, rt.path)
 		}
 	}
+
 	seen := map[string]bool{}
 	for _, r := range rights() {
 		for _, path := range r.paths {
@@ -37,6 +40,7 @@ func TestEveryRouteHasARole(t *testing.T) {
 			seen[path] = true
 		}
 	}
+
 	for _, path := range known {
 		if !seen[path] {
 			t.Errorf("%s needs no role: add it to rights", path)
@@ -51,26 +55,33 @@ func TestRequestRate(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		from := func(address string) *httptest.ResponseRecorder {
 			r := httptest.NewRequest(http.MethodGet, "/healthz", nil)
 			w := httptest.NewRecorder()
-			s.Handler().ServeHTTP(w, r.WithContext(withAddress(r.Context(), connFrom{from: net.TCPAddrFromAddrPort(netip.AddrPortFrom(netip.MustParseAddr(address), 1))})))
+			s.Handler().ServeHTTP(w, r.WithContext(withAddress(r.Context(), connFrom{
+				from: net.TCPAddrFromAddrPort(netip.AddrPortFrom(netip.MustParseAddr(address), 1)),
+			})))
 			return w
 		}
+
 		for i := range 5 {
 			if w := from("192.0.2.1"); w.Code != http.StatusOK {
 				t.Fatalf("request %d: %d", i, w.Code)
 			}
 		}
+
 		w := from("192.0.2.1")
 		if w.Code != http.StatusTooManyRequests || !strings.Contains(w.Body.String(), "from address 192.0.2.1.") || w.Header().Get("Retry-After") != "1" {
 			t.Errorf("%d %s, Retry-After %q", w.Code, w.Body, w.Header().Get("Retry-After"))
 		}
+
 		for _, other := range []string{"192.0.2.2", "2001:db8::1"} {
 			if w := from(other); w.Code != http.StatusOK {
 				t.Errorf("%s: %d", other, w.Code)
 			}
 		}
+
 		for i := range 20 {
 			if w := from("127.0.0.1"); w.Code != http.StatusOK {
 				t.Fatalf("request %d of this machine: %d", i, w.Code)

@@ -31,7 +31,8 @@ type route struct {
 	// anyQuery is true if the route parses its query itself.
 	anyQuery bool
 	handle   handler
-	// serve replaces handle if the route writes the response itself. It may return an error until it has written something.
+	// serve replaces handle if the route writes the response itself. It may return an error until it has written
+	// something.
 	serve func(w http.ResponseWriter, r *http.Request, a args) error
 }
 
@@ -85,7 +86,8 @@ const (
 	inHeader = "header"
 )
 
-// param is a parameter of a request. Without any of the last fields, its value is a text of at most [pathIDBytesMax] bytes.
+// param is a parameter of a request. Without any of the last fields, its value is a text of at most [pathIDBytesMax]
+// bytes.
 type param struct {
 	in, name  string
 	about     string
@@ -138,7 +140,8 @@ func (p *param) check(value string) (must string) {
 // args are the values of a request's parameters by name. They are already checked.
 type args map[string]string
 
-// read returns the parameters of a request. It refuses unknown ones, because ignoring them would return something else than the client wants.
+// read returns the parameters of a request. It refuses unknown ones, because ignoring them would return something else
+// than the client wants.
 func (rt *route) read(r *http.Request) (args, error) {
 	if f := checkMethod(r, rt.method); f != nil {
 		return nil, f
@@ -146,22 +149,29 @@ func (rt *route) read(r *http.Request) (args, error) {
 	if rt.anyQuery {
 		return nil, nil
 	}
+
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
-		return nil, failf(http.StatusBadRequest, "The query %q cannot be read: percent-encode its values.", format.Clip(r.URL.RawQuery, 80))
+		return nil, failf(http.StatusBadRequest, "The query %q cannot be read: percent-encode its values.",
+			format.Clip(r.URL.RawQuery, 80))
 	}
+
 	for name, values := range query {
 		if !slices.ContainsFunc(rt.params, func(p param) bool { return p.in == inQuery && p.name == name }) {
-			return nil, failf(http.StatusBadRequest, "Query parameter %q is not known here; known: %s.", format.Clip(name, 40), rt.known())
+			return nil, failf(http.StatusBadRequest, "Query parameter %q is not known here; known: %s.",
+				format.Clip(name, 40), rt.known())
 		}
 		if len(values) != 1 {
-			return nil, failf(http.StatusBadRequest, "Query parameter %q occurs %d times; give it once.", name, len(values))
+			return nil, failf(http.StatusBadRequest, "Query parameter %q occurs %d times; give it once.",
+				name, len(values))
 		}
 	}
+
 	a := make(args, len(rt.params))
 	for i := range rt.params {
 		p := &rt.params[i]
-		value, given := r.PathValue(p.name), true
+		value := r.PathValue(p.name)
+		given := true
 		switch p.in {
 		case inQuery:
 			value, given = query.Get(p.name), query.Has(p.name)
@@ -169,17 +179,21 @@ func (rt *route) read(r *http.Request) (args, error) {
 			value = r.Header.Get(p.name)
 			given = value != ""
 		}
+
 		if !given {
 			if p.otherwise != "" {
 				a[p.name] = p.otherwise
 			}
 			continue
 		}
+
 		if must := p.check(value); must != "" {
-			return nil, failf(http.StatusBadRequest, "The value %q of %s is wrong: it must be %s.", format.Clip(value, 80), p.name, must)
+			return nil, failf(http.StatusBadRequest, "The value %q of %s is wrong: it must be %s.",
+				format.Clip(value, 80), p.name, must)
 		}
 		a[p.name] = value
 	}
+
 	return a, nil
 }
 

@@ -44,7 +44,8 @@ var (
 func id(about string) param { return param{in: inPath, name: idParam, about: about} }
 
 func like(p param, pattern *regexp.Regexp, must string) param {
-	p.pattern, p.must = pattern, must
+	p.pattern = pattern
+	p.must = must
 	return p
 }
 
@@ -66,7 +67,14 @@ func number(name, about string, high int64) param {
 }
 
 func limit(most, otherwise int64) param {
-	return param{in: inQuery, name: limitParam, about: "Most items on a page", low: 1, high: most, otherwise: strconv.FormatInt(otherwise, 10)}
+	return param{
+		in:        inQuery,
+		name:      limitParam,
+		about:     "Most items on a page",
+		low:       1,
+		high:      most,
+		otherwise: strconv.FormatInt(otherwise, 10),
+	}
 }
 
 func pageLimit() param { return limit(wire.PageItemsMax, wire.PageItemsDefault) }
@@ -77,8 +85,11 @@ func timeStep() param {
 
 func consistency() param {
 	return param{
-		in: inQuery, name: consistencyParam, choices: []string{string(Linearizable), string(Stale)}, otherwise: string(Linearizable),
-		about: "`linearizable` includes everything that was acknowledged before the request; `stale` reads what this node has, and needs no leader",
+		in:        inQuery,
+		name:      consistencyParam,
+		choices:   []string{string(Linearizable), string(Stale)},
+		otherwise: string(Linearizable),
+		about:     "`linearizable` includes everything that was acknowledged before the request; `stale` reads what this node has, and needs no leader",
 	}
 }
 
@@ -87,10 +98,17 @@ func waiting(first param) []param {
 	return []param{
 		first, consistency(),
 		{
-			in: inQuery, name: waitParam, choices: []string{wire.FinalityCommitted, wire.FinalityAttested, wire.FinalityRoot},
-			about: "Wait until the proof has this finality, or until `timeout` has passed. With `root`, a bundle leads to the root of the tree",
+			in:      inQuery,
+			name:    waitParam,
+			choices: []string{wire.FinalityCommitted, wire.FinalityAttested, wire.FinalityRoot},
+			about:   "Wait until the proof has this finality, or until `timeout` has passed. With `root`, a bundle leads to the root of the tree",
 		},
-		{in: inQuery, name: timeoutParam, longest: wire.WaitMax, about: "How long to wait, such as `10s`; only with `wait`"},
+		{
+			in:      inQuery,
+			name:    timeoutParam,
+			longest: wire.WaitMax,
+			about:   "How long to wait, such as `10s`; only with `wait`",
+		},
 	}
 }
 
@@ -111,12 +129,14 @@ func (s *Server) sections() []section {
 		{"Tree of federations", s.treeRoutes()},
 		{"Node", s.nodeRoutes()},
 	}
+
 	for _, section := range all {
 		for i := range section.routes {
 			section.routes[i] = section.routes[i].withGeneration()
 			section.routes[i].role = roleFor(section.routes[i].path)
 		}
 	}
+
 	return all
 }
 
@@ -130,6 +150,7 @@ func (s *Server) proofRoutes() []route {
 		name:  wire.HeaderPrefer,
 		about: "with `" + wire.PreferPacked + "`, the receipt of an accepted step may be a packed string",
 	}}
+
 	submit.decides = true
 	return []route{
 		submit,
@@ -142,7 +163,8 @@ func (s *Server) proofRoutes() []route {
 }
 
 func (s *Server) sessionRoutes() []route {
-	session, agent := id("Id of the session"), id("Id of the agent")
+	session := id("Id of the session")
+	agent := id("Id of the agent")
 	filter := func(name, about string) param { return param{in: inQuery, name: name, about: about} }
 	return []route{
 		read(s, "/v1/sessions", "List the sessions, sorted by id", sessions, after(), pageLimit()),
@@ -170,7 +192,13 @@ func (s *Server) activityRoutes() []route {
 		{in: inQuery, name: untilParam, date: true, about: "Only calls that ran before this time"},
 	}
 	filters := append(slices.Clip(times), param{in: inQuery, name: "decision", choices: wire.CallDecisions(), about: "Only calls with this decision"},
-		param{in: inQuery, name: recordedParam, date: true, about: "Only calls that were recorded from this time on, whenever they ran"})
+		param{
+			in:    inQuery,
+			name:  recordedParam,
+			date:  true,
+			about: "Only calls that were recorded from this time on, whenever they ran",
+		})
+
 	for _, f := range [][2]string{
 		{"agent", "Only calls of this agent or program"},
 		{"person", "Only calls of this person's agents"},
@@ -183,6 +211,7 @@ func (s *Server) activityRoutes() []route {
 	} {
 		filters = append(filters, param{in: inQuery, name: f[0], about: f[1]})
 	}
+
 	page := append(slices.Clip(filters), number(beforeParam, "Only calls that ran before the one with this number", numberMax),
 		number(afterParam, "Only calls with a greater number, in the order in which they were recorded", numberMax), pageLimit())
 	step := timeStep()
@@ -227,7 +256,13 @@ func (s *Server) ledgerRoutes() []route {
 			number(afterParam, "Only certificates that cover more entries than this", math.MaxInt64), limit(wire.CertificatesMax, wire.CertificatesMax)),
 		get("/v1/texts", "List the texts that the region keeps beside its entries, by entry", wire.EntryTexts{}, s.entryTexts,
 			number(fromParam, "Index of the first entry", numberMax), consistency()),
-		{method: http.MethodPost, path: "/v1/backups", about: "Report that a backup is up to date, for the metrics", gives: inJSON(struct{}{}), handle: s.backedUp},
+		{
+			method: http.MethodPost,
+			path:   "/v1/backups",
+			about:  "Report that a backup is up to date, for the metrics",
+			gives:  inJSON(struct{}{}),
+			handle: s.backedUp,
+		},
 		get("/checkpoint", "Get the newest certificate, as c2sp.org/tlog-tiles describes it", "", s.checkpoint).as(mediaNote).or(http.StatusNotFound),
 		get("/tile/{path...}", "Get hashes of the ledger, as c2sp.org/tlog-tiles describes it", []byte{}, s.hashTile,
 			param{in: inPath, name: "path", about: "`<level>/<number>[.p/<width>]`, such as `0/x001/067`"}).as(mediaTile).or(http.StatusNotFound),
@@ -245,28 +280,54 @@ func (s *Server) nodeRoutes() []route {
 		{
 			method: http.MethodGet, path: "/v1/events", about: "Follow events as they happen", serve: s.events,
 			gives: map[string]any{wire.MediaEvents: events{
-				wire.EventReceipt: wire.Receipt{}, wire.EventCertificate: wire.CertificateEvent{},
-				wire.EventLocal: wire.LocalEvent{}, wire.EventAlarm: wire.AlarmEvent{}, wire.EventRestored: wire.Restored{},
+				wire.EventReceipt:     wire.Receipt{},
+				wire.EventCertificate: wire.CertificateEvent{},
+				wire.EventLocal:       wire.LocalEvent{},
+				wire.EventAlarm:       wire.AlarmEvent{},
+				wire.EventRestored:    wire.Restored{},
 			}},
 			params: []param{
 				number(fromParam, "Index of the first receipt; without it, the stream begins with the next one", math.MaxInt64),
-				{in: inQuery, name: kindsParam, choices: eventKinds(), several: true, about: "Kinds of events, separated by commas; all by default"},
-				{in: inHeader, name: lastEventID, pattern: eventIDPattern, must: "the id of an event", about: "`id` of the last event that was received; it overrides `from`"},
+				{
+					in:      inQuery,
+					name:    kindsParam,
+					choices: eventKinds(),
+					several: true,
+					about:   "Kinds of events, separated by commas; all by default",
+				},
+				{
+					in:      inHeader,
+					name:    lastEventID,
+					pattern: eventIDPattern,
+					must:    "the id of an event",
+					about:   "`id` of the last event that was received; it overrides `from`",
+				},
 			},
 		},
 		ask(s, "/v1/status", "Get the state of this node, and what it knows about the regions", s.backend.Status),
 		ask(s, "/v1/peers", "List the nodes that this node knows", s.backend.Peers),
 		get("/v1/network", "Get the regions with their newest certificates, the nodes of this region, and rates and latencies of the last hour", &wire.Network{},
 			func(r *http.Request, a args) (*reply, error) {
-				return s.work(r.Context(), func(context.Context) (*reply, error) { return jsonReply(s.backend.Network(a["only"] != ""), nil) })
-			}, param{in: inQuery, name: "only", choices: []string{"samples"}, about: "Leave the lists of regions and nodes empty"}),
+				return s.work(r.Context(), func(context.Context) (*reply, error) {
+					return jsonReply(s.backend.Network(a["only"] != ""), nil)
+				})
+			}, param{
+				in:      inQuery,
+				name:    "only",
+				choices: []string{"samples"},
+				about:   "Leave the lists of regions and nodes empty",
+			}),
 		read(s, "/v1/evidence/{id}", "Get the evidence that a region signed contradicting checkpoints", evidence, id("Name of the region")).or(http.StatusNotFound),
 		ask(s, "/v1/reachability", "Test which voters of the region this node can connect to, and which can connect to it", s.backend.Reachability),
 		get("/healthz", "Check that the process answers", health{}, s.healthy),
 		get("/readyz", "Check that this node can serve", health{}, s.ready),
 		{
-			method: http.MethodGet, path: "/metrics", about: "Get metrics for Prometheus", gives: map[string]any{"text/plain": ""}, anyQuery: true,
-			serve: serveWith(metrics),
+			method:   http.MethodGet,
+			path:     "/metrics",
+			about:    "Get metrics for Prometheus",
+			gives:    map[string]any{"text/plain": ""},
+			anyQuery: true,
+			serve:    serveWith(metrics),
 		},
 		get("/openapi.json", "Get this description", map[string]any{}, s.openapi),
 	}
@@ -282,35 +343,68 @@ type right struct {
 	paths []string // patterns of [http.ServeMux]
 }
 
-// rights lists the permissions of each role. A role also has those of the roles before it. docs/guides/access.md shows the list.
+// rights lists the permissions of each role. A role also has those of the roles before it. docs/guides/access.md shows
+// the list.
 //
 // Without [Config.Access], everybody has all permissions except reading entries. Registered agents that
 // connect over libp2p with their key have the role agent.
 func rights() []right {
 	return []right{
 		{access.Anybody, "Check that a node runs", []string{"/healthz", "/readyz"}},
-		{access.Anybody, "Read how to use the API, and the constitution", []string{"/openapi.json", "/docs", "/v1/policy"}},
+		{
+			access.Anybody, "Read how to use the API, and the constitution",
+			[]string{"/openapi.json", "/docs", "/v1/policy"},
+		},
 		{access.Anybody, "Send proofs, which agents have signed", []string{"/v1/proofs"}},
-		{access.Anybody, "Read the anchors of a child's region, with its cosign key", []string{"/v1/tree/{child}/{region}"}},
+		{
+			access.Anybody, "Read the anchors of a child's region, with its cosign key",
+			[]string{"/v1/tree/{child}/{region}"},
+		},
 		{access.Anybody, "Sign in", append(access.Paths(), "/static/", "/")},
-		{access.Agent, "Read the receipt of a proof, and check it", []string{"/v1/proofs/{id}", "/v1/proofs/{id}/inclusion"}},
-		{access.Agent, "Get the bundle of an entry, with the key that signed it", []string{"/v1/proofs/{id}/bundle", "/v1/sessions/{id}/bundle"}},
-		{access.Agent, "Read what an owner has spent on models, with the key of one of its agents", []string{"/v1/spending"}},
-		{access.Agent, "Recall the memories of an owner and of teams, with the key of one of the owner's agents", []string{"/v1/memories/search", "/v1/memories/{id}"}},
+		{
+			access.Agent, "Read the receipt of a proof, and check it",
+			[]string{"/v1/proofs/{id}", "/v1/proofs/{id}/inclusion"},
+		},
+		{
+			access.Agent, "Get the bundle of an entry, with the key that signed it",
+			[]string{"/v1/proofs/{id}/bundle", "/v1/sessions/{id}/bundle"},
+		},
+		{
+			access.Agent, "Read what an owner has spent on models, with the key of one of its agents",
+			[]string{"/v1/spending"},
+		},
+		{
+			access.Agent, "Recall the memories of an owner and of teams, with the key of one of the owner's agents",
+			[]string{"/v1/memories/search", "/v1/memories/{id}"},
+		},
 		{access.Agent, "Ask whether a proof would pass", []string{"/v1/judgments"}},
 		{access.Agent, "Read the state of sessions, agents, patterns and the market", []string{
 			"/v1/sessions", "/v1/sessions/{id}", "/v1/sessions/{id}/history", "/v1/agents", "/v1/agents/{id}",
-			"/v1/agents/{id}/approvals", "/v1/patterns", "/v1/patterns/{id}", "/v1/market", "/v1/market/holders", "/v1/market/holders/{id}", "/v1/market/licenses", "/v1/market/licenses/{id}", "/v1/market/epochs",
+			"/v1/agents/{id}/approvals", "/v1/patterns", "/v1/patterns/{id}", "/v1/market", "/v1/market/holders",
+			"/v1/market/holders/{id}", "/v1/market/licenses", "/v1/market/licenses/{id}", "/v1/market/epochs",
 		}},
 		{access.Agent, "List entries and their receipts, without what agents wrote", []string{
 			"/v1/entries", "/v1/entries/{id}", "/v1/entries/counts", "/v1/entries/sessions",
 			"/v1/sessions/{id}/trace",
 		}},
-		{access.Agent, "Read certificates, documents and hashes", []string{"/v1/certificates", "/v1/federation", "/v1/federation/status", "/v1/documents/{id}", "/checkpoint", "/tile/{path...}"}},
-		{access.Agent, "See the state of nodes and regions: status, events, metrics", []string{"/v1/status", "/v1/peers", "/v1/network", "/v1/tree", "/v1/evidence/{id}", "/v1/reachability", "/v1/events", "/metrics", "/network", "/network/"}},
+		{
+			access.Agent, "Read certificates, documents and hashes",
+			[]string{
+				"/v1/certificates", "/v1/federation", "/v1/federation/status", "/v1/documents/{id}", "/checkpoint",
+				"/tile/{path...}",
+			},
+		},
+		{
+			access.Agent, "See the state of nodes and regions: status, events, metrics",
+			[]string{
+				"/v1/status", "/v1/peers", "/v1/network", "/v1/tree", "/v1/evidence/{id}", "/v1/reachability",
+				"/v1/events", "/metrics", "/network", "/network/",
+			},
+		},
 		{access.Agent, "See the pages, with calls only if they can read them", []string{
 			"/{$}", "/activity", "/activity/", "/approvals", "/approvals/",
-			"/ledger", "/ledger/", "/sessions", "/sessions/", "/governance", "/market", "/models", "/memory", "/memory/", "/verify", "/verify/",
+			"/ledger", "/ledger/", "/sessions", "/sessions/", "/governance", "/market", "/models", "/memory",
+			"/memory/", "/verify", "/verify/",
 		}},
 		{access.Reader, "Read what agents sent: entries, all bundles, reasons, texts, memories and calls", []string{
 			"/tile/entries/{path...}", "/v1/proofs/{id}/texts", "/v1/texts", "/v1/activity", "/v1/activity/{id}",
@@ -318,6 +412,9 @@ func rights() []right {
 		}},
 		{access.Reader, "Report a backup", []string{"/v1/backups"}},
 		{access.Approver, "Send approvals of calls, signed by an approver", nil},
-		{access.Operator, "Send what an operator signed: agents, voters, erasures, payments, documents", []string{"/v1/federation/adoptions"}},
+		{
+			access.Operator, "Send what an operator signed: agents, voters, erasures, payments, documents",
+			[]string{"/v1/federation/adoptions"},
+		},
 	}
 }

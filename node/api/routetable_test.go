@@ -7,7 +7,8 @@ import (
 	"github.com/bizra/bizra/node/access"
 )
 
-// RouteRoles returns the pattern of every route and page with the role that it needs. TestEveryRouteHasARole shows that none is missing.
+// RouteRoles returns the pattern of every route and page with the role that it needs. TestEveryRouteHasARole shows that
+// none is missing.
 func RouteRoles() map[string]access.Role {
 	all := map[string]access.Role{}
 	for _, r := range rights() {

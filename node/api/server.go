@@ -49,23 +49,27 @@ func New(backend Backend, cfg Config) (*Server, error) {
 	if backend == nil {
 		return nil, errors.New("api: no backend")
 	}
+
 	m, err := newMetrics(cfg.Registry)
 	if err != nil {
 		return nil, fmt.Errorf("api: register metrics: %w", err)
 	}
+
 	s := &Server{cfg: cfg, backend: backend, metrics: m, bundling: make(chan struct{}, bundlesReadMax)}
 	s.requests = newSharedLimit(int64(cfg.RequestsMax), "requests", m.turned.WithLabelValues(turnedRequests))
 	s.bodies = newSharedLimit(cfg.BodiesBytesMax, "bytes of request bodies", m.turned.WithLabelValues(turnedBodies))
 	s.bundles = newSharedLimit(cfg.BundlesBytesMax, "bytes of entries", m.turned.WithLabelValues(turnedBundles))
 	s.waits, s.streams = newPlaces(m, turnedWaits, cfg.WaitsMax), newPlaces(m, turnedStreams, cfg.StreamsMax)
 	s.conns = connlimit.New(cfg.ConnectionsMax, m.turned.WithLabelValues(turnedConnections).Inc)
-	s.looking, s.stopping = make(chan struct{}, looksMax), make(chan struct{})
+	s.looking = make(chan struct{}, looksMax)
+	s.stopping = make(chan struct{})
 	s.stop = sync.OnceFunc(func() { close(s.stopping) })
 	s.readers.Store(&cfg.Readers)
 	s.recalls.byOwner = map[string]int{}
 	if cfg.RequestsPerSecond > 0 {
 		s.limiter = access.NewLimiter(cfg.RequestsPerSecond)
 	}
+
 	mux, err := s.handler()
 	if err != nil {
 		return nil, err
@@ -73,6 +77,7 @@ func New(backend Backend, cfg Config) (*Server, error) {
 	if err := s.addPages(mux); err != nil {
 		return nil, fmt.Errorf("api: make the pages: %w", err)
 	}
+
 	s.http = &http.Server{
 		Handler:           mux,
 		ReadHeaderTimeout: readHeaderTimeout,
@@ -84,6 +89,7 @@ func New(backend Backend, cfg Config) (*Server, error) {
 		ConnState:         s.conns.Note,
 		ErrorLog:          slog.NewLogLogger(cfg.Log.Handler(), slog.LevelDebug),
 	}
+
 	return s, nil
 }
 
@@ -144,13 +150,16 @@ func (s *Server) ready(r *http.Request, _ args) (*reply, error) {
 	if s.draining.Load() {
 		return nil, &Unavailable{Reason: "This node is shutting down"}
 	}
+
 	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 	defer cancel()
+
 	if err := s.backend.Ready(ctx); err != nil {
 		notReady := failf(http.StatusServiceUnavailable, "This node is not ready: %v", err)
 		notReady.retryAfter = time.Second
 		return nil, notReady
 	}
+
 	return jsonReply(health{"ready"}, nil)
 }
 
@@ -165,6 +174,7 @@ func (s *Server) handler() (*http.ServeMux, error) {
 			mux.Handle(rt.path, s.wrap(rt))
 		}
 	}
+
 	mux.Handle("/", s.wrap(&route{path: "/", anyQuery: true, handle: s.unknown, role: access.Anybody}))
 	return mux, nil
 }

@@ -15,9 +15,12 @@ func (v view) sessionOf(s *fsm.SessionState) wire.Session {
 	tip := func(t session.Tip) wire.Tip {
 		return wire.Tip{Head: t.Hash.String(), State: t.State.String(), Index: t.Index}
 	}
-	shown := wire.Session{ID: s.ID, Region: v.Region(), Opener: s.Opener, Agents: append([]string{}, s.Agents...), Tips: []wire.Tip{},
+	shown := wire.Session{
+		ID: s.ID, Region: v.Region(), Opener: s.Opener, Agents: append([]string{}, s.Agents...), Tips: []wire.Tip{},
 		Last: tip(s.Last), Nodes: int64(s.Nodes), Opened: outcome.Time(s.OpenedMillis), //nolint:gosec // nodes are counted one by one
-		NTU: s.NTU, Failed: s.Failed}
+		NTU: s.NTU, Failed: s.Failed,
+	}
+
 	for _, t := range s.Tips {
 		one := tip(t)
 		if b, has := s.Budgets[t.Hash]; has {
@@ -25,6 +28,7 @@ func (v view) sessionOf(s *fsm.SessionState) wire.Session {
 		}
 		shown.Tips = append(shown.Tips, one)
 	}
+
 	return shown
 }
 
@@ -43,16 +47,30 @@ func sessions(v view, a args) (page wire.Sessions, err error) {
 }
 
 func nodeOf(s *fsm.Step) wire.Node {
-	n := wire.Node{Number: s.Number, Head: s.Hash.String(), Parents: []string{}, State: s.Node.State.String(), Type: s.Node.Type.String(),
-		Reason: s.Node.Reason, Data: s.Node.Data.String(), Time: outcome.Time(s.Node.TimeMillis), Index: s.Index, NTU: s.Node.NTU}
+	n := wire.Node{
+		Number:  s.Number,
+		Head:    s.Hash.String(),
+		Parents: []string{},
+		State:   s.Node.State.String(),
+		Type:    s.Node.Type.String(),
+		Reason:  s.Node.Reason,
+		Data:    s.Node.Data.String(),
+		Time:    outcome.Time(s.Node.TimeMillis),
+		Index:   s.Index,
+		NTU:     s.Node.NTU,
+	}
+
 	for _, state := range s.Node.Via {
 		n.Via = append(n.Via, state.String())
 	}
+
 	for _, p := range s.Node.Parents {
 		n.Parents = append(n.Parents, p.String())
 	}
+
 	if f := s.Node.Fate; f != nil {
-		n.Scores, n.Composite = &f.Scores, f.Composite
+		n.Scores = &f.Scores
+		n.Composite = f.Composite
 	}
 	return n
 }
@@ -102,8 +120,16 @@ func withholdTokens(trace *wire.Trace) {
 }
 
 func agentOf(a *fsm.Agent) wire.Agent {
-	return wire.Agent{AgentID: a.ID, AgentType: a.Type, Owner: a.Owner, PublicKey: hexOf(a.PublicKey),
-		Approver: a.Approver, SelfRegistered: a.SelfRegistered, Registered: outcome.Time(a.RegisteredMillis), Revoked: outcome.Time(a.RevokedMillis)}
+	return wire.Agent{
+		AgentID:        a.ID,
+		AgentType:      a.Type,
+		Owner:          a.Owner,
+		PublicKey:      hexOf(a.PublicKey),
+		Approver:       a.Approver,
+		SelfRegistered: a.SelfRegistered,
+		Registered:     outcome.Time(a.RegisteredMillis),
+		Revoked:        outcome.Time(a.RevokedMillis),
+	}
 }
 
 func oneAgent(v view, a args) (*wire.AgentRecord, error) { return v.agentRecord(a[idParam]) }
@@ -114,7 +140,12 @@ func (v view) agentRecord(id string) (*wire.AgentRecord, error) {
 	if err := cmp.Or(err1, err2); err != nil {
 		return nil, err
 	}
-	r := &wire.AgentRecord{Agent: agentOf(a), Conduct: *c, LogTime: outcome.Time(v.LogTimeMillis()), AheadMillis: v.AheadMillis()}
+	r := &wire.AgentRecord{
+		Agent:       agentOf(a),
+		Conduct:     *c,
+		LogTime:     outcome.Time(v.LogTimeMillis()),
+		AheadMillis: v.AheadMillis(),
+	}
 	if r.Until != 0 {
 		r.Until = outcome.Time(v.ClockAt(int64(r.Until)))
 	}
@@ -134,10 +165,20 @@ func approvals(v view, a args) (wire.Approvals, error) {
 	list, err := v.Approvals(a[idParam])
 	shown := make([]wire.Approval, len(list))
 	for i, p := range list {
-		shown[i] = wire.Approval{Call: hexOf(p.Call), AgentID: p.AgentID, Approver: p.Approver, Rule: p.Rule, Effects: p.Effects, Until: outcome.Time(p.UntilMillis), Once: p.Once, Granted: p.Granted}
+		shown[i] = wire.Approval{
+			Call:     hexOf(p.Call),
+			AgentID:  p.AgentID,
+			Approver: p.Approver,
+			Rule:     p.Rule,
+			Effects:  p.Effects,
+			Until:    outcome.Time(p.UntilMillis),
+			Once:     p.Once,
+			Granted:  p.Granted,
+		}
 		if p.Spent != 0 {
 			shown[i].Spent = &p.Spent
 		}
 	}
+
 	return wire.Approvals{Approvals: shown}, err
 }

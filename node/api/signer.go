@@ -30,7 +30,8 @@ type (
 	peerKeyKey     struct{} // public key of the libp2p peer of a connection
 )
 
-// CredentialsOf returns the credentials of a request whose proofs need a role. A member must pass them on, because voters check them again.
+// CredentialsOf returns the credentials of a request whose proofs need a role. A member must pass them on, because
+// voters check them again.
 func CredentialsOf(ctx context.Context) (c Credentials, ok bool) {
 	c, ok = ctx.Value(credentialsKey{}).(Credentials)
 	return c, ok
@@ -55,7 +56,8 @@ func peerKey(r *http.Request) []byte {
 	return nil
 }
 
-// roleForProof returns the role that the sender of a proof needs. The state machine accepts an operator's key only with an operator's id.
+// roleForProof returns the role that the sender of a proof needs. The state machine accepts an operator's key only with
+// an operator's id.
 func roleForProof(e *pci.Envelope) access.Role {
 	switch {
 	case e.Payload.Action == fsm.ActionApprovalGrant:
@@ -98,8 +100,9 @@ func (s *Server) checkSender(r *http.Request, submission []byte) (*http.Request,
 	return s.authorize(r, role, about...)
 }
 
-// laptopOf returns the id of a peer that may send an approver's proofs without a token, or [fsm.ErrNotFound]. An operator must have registered
-// both for the same owner, as `bizra join` asks. The peer's key then replaces the token, so it must not be an approver's itself.
+// laptopOf returns the id of a peer that may send an approver's proofs without a token, or [fsm.ErrNotFound]. An
+// operator must have registered both for the same owner, as `bizra join` asks. The peer's key then replaces the token,
+// so it must not be an approver's itself.
 func (s *Server) laptopOf(ctx context.Context, peer, signer [32]byte) (id string, err error) {
 	err = s.withView(ctx, Stale, func(v view) error {
 		laptop, err := v.activeAgent(peer)
@@ -116,16 +119,25 @@ func (s *Server) laptopOf(ctx context.Context, peer, signer [32]byte) (id string
 	return id, err
 }
 
-// StreamCheck returns the same check for proofs that come by libp2p's protocol for submissions, or nil if cfg has no tokens.
-// It works without a [Server]. Its argument from names the peer in the log.
-func StreamCheck(backend Backend, cfg Config) func(ctx context.Context, from string, c Credentials, submission []byte) *pci.Reject {
+// StreamCheck returns the same check for proofs that come by libp2p's protocol for submissions, or nil if cfg has no
+// tokens. It works without a [Server]. Its argument from names the peer in the log.
+func StreamCheck(
+	backend Backend, cfg Config,
+) func(ctx context.Context, from string, c Credentials, submission []byte) *pci.Reject {
 	if cfg.Access == nil {
 		return nil
 	}
+
 	s := &Server{cfg: cfg.withDefaults(), backend: backend}
 	s.readers.Store(&cfg.Readers)
 	return func(ctx context.Context, from string, c Credentials, submission []byte) *pci.Reject {
-		r := &http.Request{Method: http.MethodPost, URL: &url.URL{Path: "/v1/proofs"}, RemoteAddr: from, Header: http.Header{"Authorization": {"Bearer " + c.Token}}}
+		r := &http.Request{
+			Method:     http.MethodPost,
+			URL:        &url.URL{Path: "/v1/proofs"},
+			RemoteAddr: from,
+			Header:     http.Header{"Authorization": {"Bearer " + c.Token}},
+		}
+
 		_, err := s.checkSender(r.WithContext(context.WithValue(ctx, peerKeyKey{}, c.PeerKey)), submission)
 		if reject, ok := errors.AsType[*pci.Reject](err); ok || err == nil {
 			return reject

@@ -20,7 +20,8 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// TestAStolenKeyNeedsATokenOnEveryWay sends what operators and approvers sign: alone, in a batch, and by the protocol for submissions.
+// TestAStolenKeyNeedsATokenOnEveryWay sends what operators and approvers sign: alone, in a batch, and by the protocol
+// for submissions.
 func TestAStolenKeyNeedsATokenOnEveryWay(t *testing.T) {
 	r := testregion.New(t, fsmtest.New(1, 1, fsmtest.Open), "a")
 	operator := r.Fed.Operator("a", r.Now)
@@ -32,7 +33,10 @@ func TestAStolenKeyNeedsATokenOnEveryWay(t *testing.T) {
 		}, ""))
 		return a
 	}
-	approver, laptop, others, revoked := register("approver", "ada", true), register("laptop", "ada", false), register("other", "bob", false), register("old", "ada", false)
+	approver := register("approver", "ada", true)
+	laptop := register("laptop", "ada", false)
+	others := register("other", "bob", false)
+	revoked := register("old", "ada", false)
 	r.Accept(operator.Sign("agent.revoke", map[string]any{"region": "a", "agent_id": "old"}, ""))
 	impostor := r.Fed.Agent("ada", r.Now) // is its own owner
 	r.Accept(impostor.Sign("session.open", opening("s"), ""))
@@ -61,11 +65,18 @@ func TestAStolenKeyNeedsATokenOnEveryWay(t *testing.T) {
 		{"an approver on the laptop", approver, laptop, "approval.grant", access.Anybody, true},
 		{"an approver's key on another person's laptop", approver, others, "approval.grant", access.Anybody, false},
 		{"an approver's key on a revoked laptop", approver, revoked, "approval.grant", access.Anybody, false},
-		{"an approver's key and an agent with the owner's name", approver, impostor, "approval.grant", access.Anybody, false},
+		{
+			"an approver's key and an agent with the owner's name", approver, impostor, "approval.grant",
+			access.Anybody, false,
+		},
 	} {
-		proof, v, peer := c.signer.Sign(c.action, map[string]any{}, "").Canonical(), visitor{peer: c.peer.Key, token: secrets[c.token]}, c.peer.Key.Public()
+		proof := c.signer.Sign(c.action, map[string]any{}, "").Canonical()
+		v := visitor{peer: c.peer.Key, token: secrets[c.token]}
+		peer := c.peer.Key.Public()
 		for way, allowed := range map[string]func() bool{
-			"alone": func() bool { return v.ask(s, http.MethodPost, "/v1/proofs", string(proof)).Code == http.StatusOK },
+			"alone": func() bool {
+				return v.ask(s, http.MethodPost, "/v1/proofs", string(proof)).Code == http.StatusOK
+			},
 			"in a batch": func() bool {
 				w := v.ask(s, http.MethodPost, "/v1/proofs", fmt.Sprintf("%s\n%s", proofOf(t, "session.open"), proof), "Content-Type", client.MediaNDJSON)
 				return strings.Count(w.Body.String(), pci.Success.String()) == 2

@@ -26,10 +26,12 @@ func (s *Server) spending(r *http.Request, a args) (*reply, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		d, err := v.Document()
 		if err != nil {
 			return nil, err
 		}
+
 		page := wire.Spending{Limits: d.Constitution.Spending}
 		switch {
 		case a[agentsParam] != "":
@@ -41,8 +43,11 @@ func (s *Server) spending(r *http.Request, a args) (*reply, error) {
 		default:
 			var list []fsm.OwnerSpending
 			list, err = v.Spending(a[afterParam], a.limit()+1)
-			page.Owners, page.Next = pageOf(list, a, ownerSpendingOf, func(last, _ *fsm.OwnerSpending) string { return last.Owner })
+			page.Owners, page.Next = pageOf(list, a, ownerSpendingOf, func(last, _ *fsm.OwnerSpending) string {
+				return last.Owner
+			})
 		}
+
 		return jsonReply(page, err)
 	})
 }
@@ -60,6 +65,7 @@ func (v view) visibleOwner(r *http.Request) (string, error) {
 			return "", err
 		}
 	}
+
 	return "", who.refusal("Only readers and an owner's agents may see what it has spent. An agent proves its key with a token of `bizra token --key FILE`.")
 }
 
@@ -83,7 +89,8 @@ func (v view) maySeeSpending(r *http.Request, agentIDs ...string) bool {
 	return true
 }
 
-// spendingOfAgents returns the sums of the agents whose ids have a prefix, and of their owners. only is that of [view.visibleOwner].
+// spendingOfAgents returns the sums of the agents whose ids have a prefix, and of their owners. only is that of
+// [view.visibleOwner].
 func (v view) spendingOfAgents(prefix, only string) ([]wire.OwnerSpending, error) {
 	agents, err := v.Agents(prefix, fsm.PageMax)
 	if err != nil {
@@ -92,12 +99,16 @@ func (v view) spendingOfAgents(prefix, only string) ([]wire.OwnerSpending, error
 	if first, err := v.Agent(prefix); err == nil { // the list begins after it
 		agents = append([]fsm.Agent{*first}, agents...)
 	}
+
 	owners := []wire.OwnerSpending{}
 	for _, a := range agents {
 		if !strings.HasPrefix(a.ID, prefix) || only != "" && a.Payer() != only {
 			continue
 		}
-		at, listed := slices.BinarySearchFunc(owners, a.Payer(), func(o wire.OwnerSpending, name string) int { return strings.Compare(o.Owner, name) })
+
+		at, listed := slices.BinarySearchFunc(owners, a.Payer(), func(o wire.OwnerSpending, name string) int {
+			return strings.Compare(o.Owner, name)
+		})
 		if !listed {
 			o, err := v.OwnerSpending(a.Payer())
 			if err != nil {
@@ -105,6 +116,7 @@ func (v view) spendingOfAgents(prefix, only string) ([]wire.OwnerSpending, error
 			}
 			owners = slices.Insert(owners, at, ownerSpendingOf(&o))
 		}
+
 		s, err := v.AgentSpending(a.ID)
 		if err != nil {
 			return nil, err
@@ -112,11 +124,15 @@ func (v view) spendingOfAgents(prefix, only string) ([]wire.OwnerSpending, error
 		if s.Payer == a.Payer() { // otherwise it has spent nothing for this owner
 			shown := wire.AgentSpending{AgentID: a.ID, Last: daySpendingOf(s.Day)}
 			for _, session := range s.Sessions {
-				shown.Sessions = append(shown.Sessions, wire.SessionSpending{Session: session.ID, Spent: session.Amount})
+				shown.Sessions = append(shown.Sessions, wire.SessionSpending{
+					Session: session.ID,
+					Spent:   session.Amount,
+				})
 			}
 			owners[at].Agents = append(owners[at].Agents, shown)
 		}
 	}
+
 	return owners, nil
 }
 

@@ -23,6 +23,7 @@ func TestSpendingGoesOnlyToReadersAndTheOwnersAgents(t *testing.T) {
 		opened := r.Accept(agent.Sign("session.open", opening(name+".1"), ""))
 		r.Accept(agent.Sign("session.transition", fsmtest.Transition(name+".1", "active", "spent", map[string]any{"tokens": i + 1}), opened.Head))
 	}
+
 	r.Accept(operator.Register("a", fed.Agent("bob", r.Now)))
 	r.Accept(operator.Sign("agent.revoke", map[string]any{"region": "a", "agent_id": "rita"}, ""))
 	cfg, secrets := withRoles(t)
@@ -55,6 +56,7 @@ func TestSpendingGoesOnlyToReadersAndTheOwnersAgents(t *testing.T) {
 			}
 			got = spendingInWords(&page)
 		}
+
 		if got != c.want {
 			t.Errorf("%+v asks for %q and gets %q, want %q", c.who, c.query, got, c.want)
 		}
@@ -72,6 +74,7 @@ func spendingInWords(page *wire.Spending) string {
 			fmt.Fprintf(&text, " (%s in %s: %d)", a.AgentID, a.Sessions[0].Session, a.Last.Spent.Tokens)
 		}
 	}
+
 	if page.Next != "" {
 		text.WriteString(" next")
 	}

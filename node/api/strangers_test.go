@@ -20,11 +20,14 @@ func TestSecurityEncodedSlashReadsNoEntries(t *testing.T) {
 		headers []string
 	}{
 		"nobody, at a node with reader keys": {readers(), nil},
-		"the role agent":                     {withTokens, []string{"Authorization", "Bearer " + secrets[access.Agent]}},
+		"the role agent": {
+			withTokens, []string{"Authorization", "Bearer " + secrets[access.Agent]},
+		},
 	} {
 		s, _ := newServer(t, &fake{covers: 40}, c.cfg)
 		if w := call(s, "GET", "/tile/entries%2F000.p/8", "", c.headers...); w.Code == http.StatusOK {
-			t.Errorf("%s reads %d bytes of entries, with Cache-Control: %s", name, w.Body.Len(), w.Header().Get("Cache-Control"))
+			t.Errorf("%s reads %d bytes of entries, with Cache-Control: %s",
+				name, w.Body.Len(), w.Header().Get("Cache-Control"))
 		}
 	}
 }
@@ -37,7 +40,9 @@ func TestSecurityEntriesNeedAReader(t *testing.T) {
 		headers []string
 	}{
 		"nobody, at a node with reader keys": {readers(), nil},
-		"the role agent":                     {withTokens, []string{"Authorization", "Bearer " + secrets[access.Agent]}},
+		"the role agent": {
+			withTokens, []string{"Authorization", "Bearer " + secrets[access.Agent]},
+		},
 	} {
 		s, _ := newServer(t, &fake{covers: 40}, c.cfg)
 		if w := call(s, "GET", "/tile/entries/000.p/8", "", c.headers...); w.Code == http.StatusOK {
@@ -56,17 +61,21 @@ func TestSecurityWebSitesCannotReadAnyRoute(t *testing.T) {
 	for name, cfg := range map[string]api.Config{"default": readers(), "open entries": {OpenEntries: true}} {
 		s, _ := newServer(t, &fake{covers: 40}, cfg)
 		server := httptest.NewServer(s.Handler())
-		for _, path := range []string{"/v1/proofs/" + knownDigest + "/bundle", "/v1/agents", "/v1/sessions", "/v1/status"} {
+		for _, path := range []string{
+			"/v1/proofs/" + knownDigest + "/bundle", "/v1/agents", "/v1/sessions", "/v1/status",
+		} {
 			r, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, server.URL+path, nil)
 			r.Host = "evil.example:8420"
 			res, err := http.DefaultClient.Do(r)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if res.Body.Close(); res.StatusCode == http.StatusOK {
+			res.Body.Close()
+			if res.StatusCode == http.StatusOK {
 				t.Errorf("%s: evil.example reads %.24s", name, path)
 			}
 		}
+
 		server.Close()
 	}
 }
@@ -78,8 +87,10 @@ func TestSecurityStrangersHoldNoStreams(t *testing.T) {
 	s, _ := newServer(t, &fake{}, cfg)
 	server := httptest.NewServer(s.Handler())
 	defer server.Close()
+
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
+
 	open := func(path, token string) int {
 		r, _ := http.NewRequestWithContext(ctx, http.MethodGet, server.URL+path, nil)
 		r.Header.Set("Accept", client.MediaEvents)
@@ -91,6 +102,7 @@ func TestSecurityStrangersHoldNoStreams(t *testing.T) {
 		t.Cleanup(func() { res.Body.Close() })
 		return res.StatusCode
 	}
+
 	open("/static/a/b", "")
 	if status := open("/v1/events", secrets[access.Operator]); status != http.StatusOK {
 		t.Errorf("a client without a token holds the stream, and an operator gets %d", status)
@@ -111,7 +123,11 @@ func TestSecurityStrangersDoNotShareTheStatus(t *testing.T) {
 // TestWebSitesReachNoRoute tries every route with the name of a web site. Only a valid token makes the node answer.
 func TestWebSitesReachNoRoute(t *testing.T) {
 	withTokens, secrets := withRoles(t)
-	for name, cfg := range map[string]api.Config{"default": readers(), "open entries": {OpenEntries: true}, "tokens": withTokens} {
+	for name, cfg := range map[string]api.Config{
+		"default":      readers(),
+		"open entries": {OpenEntries: true},
+		"tokens":       withTokens,
+	} {
 		s, _ := newServer(t, &fake{covers: 40}, cfg)
 		for _, target := range everyTarget("7", knownDigest, "known") {
 			for _, method := range []string{http.MethodGet, http.MethodPost} {
@@ -124,6 +140,7 @@ func TestWebSitesReachNoRoute(t *testing.T) {
 			}
 		}
 	}
+
 	s, _ := newServer(t, &fake{}, withTokens)
 	if w := (visitor{token: secrets[access.Agent], host: "proxy.example"}).ask(s, http.MethodGet, "/v1/status", ""); w.Code != http.StatusOK {
 		t.Errorf("a token through a proxy on this machine: %d %s", w.Code, w.Body)
@@ -142,6 +159,7 @@ func TestStrangersGetNoPageAndNoStream(t *testing.T) {
 			}
 		}
 	}
+
 	w := visitor{token: secrets[access.Agent]}.ask(s, http.MethodGet, "/network", "")
 	if page := w.Body.String(); !strings.Contains(page, "Region <b>a</b>") || !strings.Contains(page, `href="/ledger"`) {
 		t.Errorf("Network, after the requests of a stranger: %d %s", w.Code, page)
@@ -152,11 +170,15 @@ func TestStrangersGetNoPageAndNoStream(t *testing.T) {
 func TestLoginsWorkBehindALocalProxy(t *testing.T) {
 	provider := httptest.NewServer(http.NotFoundHandler())
 	defer provider.Close()
-	control, err := access.New(nil, &access.Provider{Issuer: provider.URL, Client: "bizra", Callback: "https://bizra.example/login/callback",
-		Rules: []access.Rule{{Role: access.Reader, Claim: "groups", Value: "all"}}})
+
+	control, err := access.New(nil, &access.Provider{
+		Issuer: provider.URL, Client: "bizra", Callback: "https://bizra.example/login/callback",
+		Rules: []access.Rule{{Role: access.Reader, Claim: "groups", Value: "all"}},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	s, _ := newServer(t, &fake{}, api.Config{Access: control})
 	for _, c := range []struct {
 		host, token, path string

@@ -27,10 +27,12 @@ func (s *Server) submit(r *http.Request, _ args) (*reply, error) {
 	if s.cfg.Traces == nil {
 		return s.submitBody(r)
 	}
+
 	from := trace.Parse(r.Header.Get(trace.Header))
 	if from.IsZero() {
 		return s.submitBody(r)
 	}
+
 	span := trace.Begin(from, "POST /v1/proofs")
 	span.Server = true
 	rep, err := s.submitBody(r.WithContext(trace.With(r.Context(), span.Context)))
@@ -43,15 +45,18 @@ func (s *Server) submitBody(r *http.Request) (*reply, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	limit := int64(wire.ProofBytesMax)
 	if media == wire.MediaNDJSON {
 		limit = wire.BatchBytesMax
 	}
+
 	body, release, err := s.readBody(r, limit)
 	if err != nil {
 		return nil, err
 	}
 	defer release()
+
 	if media == wire.MediaNDJSON {
 		return s.submitLines(r, body)
 	}
@@ -63,19 +68,23 @@ func bodyMedia(r *http.Request) (string, error) {
 	if enc := r.Header.Get("Content-Encoding"); enc != "" && !strings.EqualFold(enc, "identity") {
 		return "", failf(http.StatusUnsupportedMediaType, "Content-Encoding %q is not supported; send the body without compression.", format.Clip(enc, 32))
 	}
+
 	given := r.Header.Values("Content-Type")
 	if len(given) == 0 || len(given) == 1 && given[0] == "" {
 		return wire.MediaJSON, nil
 	}
+
 	media, parameters, err := mime.ParseMediaType(given[0])
 	charset, hasCharset := parameters["charset"]
 	switch {
 	case err != nil || len(given) > 1:
 	case hasCharset && !strings.EqualFold(charset, "utf-8"):
-		return "", failf(http.StatusUnsupportedMediaType, "charset %q is not supported; proofs are UTF-8.", format.Clip(charset, 32))
+		return "", failf(http.StatusUnsupportedMediaType, "charset %q is not supported; proofs are UTF-8.",
+			format.Clip(charset, 32))
 	case media == wire.MediaJSON, media == wire.MediaNDJSON:
 		return media, nil
 	}
+
 	return "", failf(http.StatusUnsupportedMediaType,
 		"Content-Type %q is not supported; send one proof as %s, or several proofs, one a line, as %s (curl: -H 'Content-Type: %s' --data-binary @FILE).",
 		format.Clip(strings.Join(given, ", "), 64), wire.MediaJSON, wire.MediaNDJSON, wire.MediaNDJSON)
@@ -85,7 +94,8 @@ func bodyMedia(r *http.Request) (string, error) {
 func (s *Server) readObject(r *http.Request, name string, limit int64) (body []byte, release func(), err error) {
 	media, err := bodyMedia(r)
 	if err == nil && media != wire.MediaJSON {
-		err = failf(http.StatusUnsupportedMediaType, "Send one %s, which is a JSON object, as %s.", name, wire.MediaJSON)
+		err = failf(http.StatusUnsupportedMediaType, "Send one %s, which is a JSON object, as %s.",
+			name, wire.MediaJSON)
 	}
 	if err != nil {
 		return nil, nil, err
@@ -136,8 +146,10 @@ func (s *Server) readBody(r *http.Request, limit int64) (body []byte, release fu
 				releases = append(releases, release)
 				allowed = grown
 			}
+
 			body = append(make([]byte, 0, grown), body...)
 		}
+
 		connlimit.Receiving(r)
 		n, err := r.Body.Read(body[len(body):cap(body)])
 		body = body[:len(body)+n]
@@ -170,7 +182,8 @@ func badBody(err error) *failure {
 	return f
 }
 
-// trimSpace removes white space around a JSON value, which tools such as echo add. It does not count toward the envelope's size.
+// trimSpace removes white space around a JSON value, which tools such as echo add. It does not count toward the
+// envelope's size.
 func trimSpace(b []byte) []byte { return bytes.Trim(b, " \t\r\n") }
 
 func (s *Server) submitOne(r *http.Request, body []byte) (*reply, error) {
@@ -181,10 +194,12 @@ func (s *Server) submitOne(r *http.Request, body []byte) (*reply, error) {
 	if err := checkSecrets(envelope); err != nil {
 		return nil, rejected(err)
 	}
+
 	r, err := s.checkSender(r, envelope)
 	if err != nil {
 		return nil, err
 	}
+
 	return s.oneProof(r.Context(), prefersPacked(r), func(ctx context.Context) (*wire.Receipt, error) {
 		outs, err := s.decide(ctx, [][]byte{envelope})
 		if err != nil {
@@ -199,7 +214,8 @@ func (s *Server) oneProof(
 ) (*reply, error) {
 	var rec *wire.Receipt
 	rep, err := s.work(ctx, func(ctx context.Context) (_ *reply, err error) {
-		if rec, err = decide(ctx); err == nil && rec == nil {
+		rec, err = decide(ctx)
+		if err == nil && rec == nil {
 			err = errors.New("the backend returned no outcome")
 		}
 		if err != nil {
@@ -228,10 +244,12 @@ func (s *Server) adopt(r *http.Request, _ args) (*reply, error) {
 		return nil, err
 	}
 	defer release()
+
 	envelope, document, err := readAdoption(body)
 	if err != nil {
 		return nil, err
 	}
+
 	return s.oneProof(withCredentials(r).Context(), false, func(ctx context.Context) (*wire.Receipt, error) {
 		return s.backend.Adopt(ctx, envelope, document)
 	})
@@ -243,6 +261,7 @@ func readAdoption(body []byte) (envelope, document []byte, err error) {
 	if err != nil {
 		return nil, nil, err
 	}
+
 	o := pci.ReadObject(v)
 	proof, hasProof := o.Any("proof")
 	doc, hasDocument := o.Any("document")
@@ -252,8 +271,11 @@ func readAdoption(body []byte) (envelope, document []byte, err error) {
 	if err := o.Done(); err != nil {
 		return nil, nil, err
 	}
-	if document = doc.AppendCanonical(nil); len(document) > wire.DocumentBytesMax {
-		return nil, nil, pci.Rejectf(pci.RejectSchema, "the federation document has %d bytes: at most %d", len(document), wire.DocumentBytesMax)
+
+	document = doc.AppendCanonical(nil)
+	if len(document) > wire.DocumentBytesMax {
+		return nil, nil, pci.Rejectf(pci.RejectSchema, "the federation document has %d bytes: at most %d",
+			len(document), wire.DocumentBytesMax)
 	}
 	return proof.AppendCanonical(nil), document, nil
 }
@@ -275,11 +297,13 @@ func (s *Server) decide(ctx context.Context, raw [][]byte) ([]ProofResult, error
 	if len(outs) != len(raw) {
 		return nil, fmt.Errorf("submit %d proofs: the backend returned %d outcomes", len(raw), len(outs))
 	}
+
 	for i := range outs {
 		if outs[i].Err == nil && outs[i].Receipt == nil {
 			outs[i].Err = fmt.Errorf("submit %d proofs: no outcome for number %d", len(raw), i)
 		}
 	}
+
 	return outs, nil
 }
 
@@ -301,8 +325,10 @@ func checkLine(line []byte) error {
 	case len(line) == 0:
 		return pci.Rejectf(pci.RejectSchema, "The line is empty: every line must hold one envelope.")
 	case len(line) > detached.SubmissionBytesMax:
-		return pci.Rejectf(pci.RejectSchema, "The line has %d bytes: an envelope with its texts has at most %d.", len(line), detached.SubmissionBytesMax)
+		return pci.Rejectf(pci.RejectSchema, "The line has %d bytes: an envelope with its texts has at most %d.",
+			len(line), detached.SubmissionBytesMax)
 	}
+
 	if err := checkSecrets(line); err != nil { // a nil *pci.Reject is not a nil error
 		return err
 	}
@@ -321,6 +347,7 @@ func (s *Server) submitLines(r *http.Request, body []byte) (*reply, error) {
 	if n := bytes.Count(body, []byte{'\n'}); n > wire.BatchLinesMax+1 {
 		return nil, tooManyLines(n)
 	}
+
 	lines := splitLines(body)
 	if len(lines) > wire.BatchLinesMax {
 		return nil, tooManyLines(len(lines))
@@ -328,17 +355,21 @@ func (s *Server) submitLines(r *http.Request, body []byte) (*reply, error) {
 	if len(lines) == 0 {
 		return nil, rejected(pci.Rejectf(pci.RejectSchema, "The body is empty: send one envelope a line."))
 	}
+
 	outs := make([]ProofResult, len(lines))
 	var raw [][]byte
 	var at []int // indices of the lines that the backend gets
 	for i, line := range lines {
-		if outs[i].Err = checkLine(line); outs[i].Err == nil {
+		outs[i].Err = checkLine(line)
+		if outs[i].Err == nil {
 			r, outs[i].Err = s.checkSender(r, line)
 		}
 		if outs[i].Err == nil {
-			raw, at = append(raw, line), append(at, i)
+			raw = append(raw, line)
+			at = append(at, i)
 		}
 	}
+
 	if len(raw) > 0 {
 		_, err := s.work(r.Context(), func(ctx context.Context) (*reply, error) {
 			decided, err := s.decide(ctx, raw)
@@ -354,6 +385,7 @@ func (s *Server) submitLines(r *http.Request, body []byte) (*reply, error) {
 			return nil, err
 		}
 	}
+
 	b := bytes.NewBuffer(make([]byte, 0, len(outs)*receiptUsualBytes))
 	packed := prefersPacked(r)
 	for _, o := range outs {
@@ -399,10 +431,12 @@ func (s *Server) writeOutcome(ctx context.Context, b *bytes.Buffer, o ProofResul
 			return
 		}
 	}
+
 	f := failed(o.Err)
 	if f.Status == http.StatusInternalServerError {
 		s.cfg.Log.ErrorContext(ctx, "proof of a batch failed", "cause", o.Err)
 	}
+
 	b.Write(f.line(""))
 	b.WriteByte('\n')
 }

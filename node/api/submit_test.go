@@ -26,8 +26,16 @@ import (
 // TestStatusByCode checks the table in docs/reference/http.md.
 func TestStatusByCode(t *testing.T) {
 	want := map[pci.Code]int{
-		pci.Success: 200, pci.RejectSchema: 400, pci.RejectSignature: 400, pci.RejectTimestampStale: 400, pci.RejectTimestampFuture: 400,
-		pci.RejectRoleViolation: 403, pci.RejectStateMismatch: 409, pci.RejectNonceReplay: 409, pci.RejectRateLimited: 429, pci.RejectInternalError: 500,
+		pci.Success:               200,
+		pci.RejectSchema:          400,
+		pci.RejectSignature:       400,
+		pci.RejectTimestampStale:  400,
+		pci.RejectTimestampFuture: 400,
+		pci.RejectRoleViolation:   403,
+		pci.RejectStateMismatch:   409,
+		pci.RejectNonceReplay:     409,
+		pci.RejectRateLimited:     429,
+		pci.RejectInternalError:   500,
 	}
 	for _, code := range pci.Codes() {
 		status := http.StatusUnprocessableEntity
@@ -53,6 +61,7 @@ func TestStatusByCode(t *testing.T) {
 			if code == pci.Success {
 				return
 			}
+
 			f.submit = func(context.Context, [][]byte) ([]api.ProofResult, error) {
 				return []api.ProofResult{{Err: fmt.Errorf("gate: %w", pci.Rejectf(code, "change this"))}}, nil
 			}
@@ -84,12 +93,20 @@ func TestBackendErrors(t *testing.T) {
 		retryAfter string
 		says       string
 	}{
-		"no leader":        {fmt.Errorf("x: %w", &api.Unavailable{Reason: "The region has no leader", Err: secret}), 503, "1", "no leader. Send the same request again"},
-		"no leader, later": {&api.Unavailable{Reason: "Moving", RetryAfter: 1500 * time.Millisecond}, 503, "2", "Moving."},
-		"overload":         {&api.Overloaded{Reason: "The queue is full", RetryAfter: 3 * time.Second}, 429, "3", "queue is full."},
-		"too slow":         {fmt.Errorf("wait: %w", context.DeadlineExceeded), 503, "1", "may still do so"},
-		"fault":            {secret, 500, "", "log has the cause"},
+		"no leader": {
+			fmt.Errorf("x: %w", &api.Unavailable{Reason: "The region has no leader", Err: secret}), 503, "1",
+			"no leader. Send the same request again",
+		},
+		"no leader, later": {
+			&api.Unavailable{Reason: "Moving", RetryAfter: 1500 * time.Millisecond}, 503, "2", "Moving.",
+		},
+		"overload": {
+			&api.Overloaded{Reason: "The queue is full", RetryAfter: 3 * time.Second}, 429, "3", "queue is full.",
+		},
+		"too slow": {fmt.Errorf("wait: %w", context.DeadlineExceeded), 503, "1", "may still do so"},
+		"fault":    {secret, 500, "", "log has the cause"},
 	}
+
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
 			f := &fake{submit: func(context.Context, [][]byte) ([]api.ProofResult, error) { return nil, c.err }}
@@ -106,11 +123,14 @@ func TestBackendErrors(t *testing.T) {
 			}
 		})
 	}
+
 	t.Run("broken backend", func(t *testing.T) {
 		for name, submit := range map[string]func(context.Context, [][]byte) ([]api.ProofResult, error){
 			"too few outcomes": func(context.Context, [][]byte) ([]api.ProofResult, error) { return nil, nil },
-			"empty outcome":    func(context.Context, [][]byte) ([]api.ProofResult, error) { return make([]api.ProofResult, 1), nil },
-			"panic":            func(context.Context, [][]byte) ([]api.ProofResult, error) { panic("boom") },
+			"empty outcome": func(context.Context, [][]byte) ([]api.ProofResult, error) {
+				return make([]api.ProofResult, 1), nil
+			},
+			"panic": func(context.Context, [][]byte) ([]api.ProofResult, error) { panic("boom") },
 		} {
 			s, reg := newServer(t, &fake{submit: submit}, api.Config{RequestsMax: 1})
 			for range 2 { // a second time: the slot was given back
@@ -154,6 +174,7 @@ func TestContentTypes(t *testing.T) {
 		{[]string{"Content-Type", ";;"}, 415},
 		{[]string{"Content-Type", "application/json", "Content-Encoding", "gzip"}, 415},
 	}
+
 	for _, c := range cases {
 		w := call(s, "POST", "/v1/proofs", e, c.headers...)
 		if w.Code != c.status {
@@ -173,6 +194,7 @@ func spaced(t *testing.T, text []byte) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var write func(b *strings.Builder, v pci.Value)
 	write = func(b *strings.Builder, v pci.Value) {
 		switch v.Kind() {
@@ -188,6 +210,7 @@ func spaced(t *testing.T, text []byte) string {
 				b.WriteString(": ")
 				write(b, m.Value)
 			}
+
 			b.WriteString("}")
 		case pci.ArrayKind:
 			b.WriteString("[")
@@ -202,29 +225,42 @@ func spaced(t *testing.T, text []byte) string {
 			b.Write(v.AppendCanonical(nil))
 		}
 	}
+
 	var b strings.Builder
 	write(&b, v)
 	return b.String()
 }
 
 func TestEnvelopesOfOtherWriters(t *testing.T) {
-	canonical := envelope(t, map[string]any{"text": "naïve 😀 \u2028 \"quoted\"\n\x7f", "n": json.Number("1e+16"), "list": []any{1, nil, true}})
+	canonical := envelope(t, map[string]any{
+		"text": "naïve 😀 \u2028 \"quoted\"\n\x7f",
+		"n":    json.Number("1e+16"),
+		"list": []any{1, nil, true},
+	})
+
 	env, err := pci.Decode(canonical)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	python := spaced(t, canonical)
 	if python == string(canonical) || !strings.Contains(python, `": `) || !strings.Contains(python, `\ud83d\ude00`) {
 		t.Fatalf("the Python form is not what the test means: %s", python)
 	}
+
 	raw := strings.ReplaceAll(strings.ReplaceAll(python, `\ud83d\ude00`, "😀"), `\u00ef`, "ï")
 	var indented bytes.Buffer
 	if err := json.Indent(&indented, canonical, "\t", "  "); err != nil {
 		t.Fatal(err)
 	}
+
 	for name, body := range map[string]string{
-		"canonical": string(canonical), "python": python, "raw UTF-8": raw,
-		"indented": indented.String(), "white space around": "\r\n\t " + python + "\n\n", "upper-case escapes": strings.ReplaceAll(python, `\ud83d\ude00`, `\uD83D\uDE00`),
+		"canonical":          string(canonical),
+		"python":             python,
+		"raw UTF-8":          raw,
+		"indented":           indented.String(),
+		"white space around": "\r\n\t " + python + "\n\n",
+		"upper-case escapes": strings.ReplaceAll(python, `\ud83d\ude00`, `\uD83D\uDE00`),
 	} {
 		s, _ := newServer(t, &fake{}, api.Config{})
 		w := call(s, "POST", "/v1/proofs", body, "Content-Type", client.MediaJSON)
@@ -258,6 +294,7 @@ func TestLines(t *testing.T) {
 		{"[" + good + "]", pci.RejectSchema},
 		{good + "\r", pci.Success},
 	}
+
 	f := &fake{}
 	s, reg := newServer(t, f, api.Config{})
 	for _, end := range []string{"", "\n", "\r\n"} {
@@ -265,14 +302,17 @@ func TestLines(t *testing.T) {
 		for _, l := range lines {
 			texts = append(texts, l.text)
 		}
+
 		w := call(s, "POST", "/v1/proofs", strings.Join(texts, "\n")+end, "Content-Type", client.MediaNDJSON)
 		if w.Code != 200 || w.Header().Get("Content-Type") != client.MediaNDJSON {
 			t.Fatalf("%d %s", w.Code, w.Body)
 		}
+
 		got := strings.Split(strings.TrimSuffix(w.Body.String(), "\n"), "\n")
 		if len(got) != len(lines) {
 			t.Fatalf("%d lines for %d: %s", len(got), len(lines), w.Body)
 		}
+
 		for i, l := range lines {
 			var o client.ProofResult
 			if err := json.Unmarshal([]byte(got[i]), &o); err != nil {
@@ -283,8 +323,10 @@ func TestLines(t *testing.T) {
 			}
 		}
 	}
+
 	if len(f.batches) != 3 || len(f.batches[0]) != len(lines)-2 {
-		t.Errorf("the backend got %d batches, the first with %d lines; lines must go together, without those that need no leader", len(f.batches), len(f.batches[0]))
+		t.Errorf("the backend got %d batches, the first with %d lines; lines must go together, without those that need no leader",
+			len(f.batches), len(f.batches[0]))
 	}
 	if got := counterWith(t, reg, "bizra_http_proofs_total", "code", "SUCCESS"); got != 9 {
 		t.Errorf("%v accepted counted, want 9", got)
@@ -300,26 +342,34 @@ func TestLimitsOfBodies(t *testing.T) {
 		}
 		return outs, nil
 	}}
+
 	lines := func(n int, text string) string { return strings.Repeat(text+"\n", n) }
 	big := strings.Repeat("x", pci.EnvelopeBytesMax)
 	cases := map[string]struct {
 		media, body string
 		status      int
 	}{
-		"one, empty":             {client.MediaJSON, "", 400},
-		"one, white space":       {client.MediaJSON, " \n", 400},
-		"one, largest":           {client.MediaJSON, strings.Repeat(" ", client.ProofBytesMax), 400},
-		"one, beyond":            {client.MediaJSON, strings.Repeat(" ", client.ProofBytesMax+1), 413},
-		"lines, empty":           {client.MediaNDJSON, "", 400},
-		"lines, only an end":     {client.MediaNDJSON, "\n", 200},
-		"lines, most":            {client.MediaNDJSON, lines(client.BatchLinesMax, "{}"), 200},
-		"lines, most, no end":    {client.MediaNDJSON, strings.TrimSuffix(lines(client.BatchLinesMax, "{}"), "\n"), 200},
-		"lines, one too many":    {client.MediaNDJSON, lines(client.BatchLinesMax, "{}") + "{}", 413},
-		"lines, two too many":    {client.MediaNDJSON, lines(client.BatchLinesMax+2, "{}"), 413},
-		"lines, only line ends":  {client.MediaNDJSON, lines(client.BatchBytesMax, ""), 413},
-		"lines, largest":         {client.MediaNDJSON, lines(170, big) + strings.Repeat("y", client.BatchBytesMax-170*(len(big)+1)), 200},
-		"lines, one byte beyond": {client.MediaNDJSON, lines(170, big) + strings.Repeat("y", client.BatchBytesMax-170*(len(big)+1)+1), 413},
+		"one, empty":         {client.MediaJSON, "", 400},
+		"one, white space":   {client.MediaJSON, " \n", 400},
+		"one, largest":       {client.MediaJSON, strings.Repeat(" ", client.ProofBytesMax), 400},
+		"one, beyond":        {client.MediaJSON, strings.Repeat(" ", client.ProofBytesMax+1), 413},
+		"lines, empty":       {client.MediaNDJSON, "", 400},
+		"lines, only an end": {client.MediaNDJSON, "\n", 200},
+		"lines, most":        {client.MediaNDJSON, lines(client.BatchLinesMax, "{}"), 200},
+		"lines, most, no end": {
+			client.MediaNDJSON, strings.TrimSuffix(lines(client.BatchLinesMax, "{}"), "\n"), 200,
+		},
+		"lines, one too many":   {client.MediaNDJSON, lines(client.BatchLinesMax, "{}") + "{}", 413},
+		"lines, two too many":   {client.MediaNDJSON, lines(client.BatchLinesMax+2, "{}"), 413},
+		"lines, only line ends": {client.MediaNDJSON, lines(client.BatchBytesMax, ""), 413},
+		"lines, largest": {
+			client.MediaNDJSON, lines(170, big) + strings.Repeat("y", client.BatchBytesMax-170*(len(big)+1)), 200,
+		},
+		"lines, one byte beyond": {
+			client.MediaNDJSON, lines(170, big) + strings.Repeat("y", client.BatchBytesMax-170*(len(big)+1)+1), 413,
+		},
 	}
+
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
 			s, _ := newServer(t, accept, api.Config{})
@@ -330,11 +380,13 @@ func TestLimitsOfBodies(t *testing.T) {
 			if c.status != 200 {
 				recorded(t, w, c.status)
 			}
+
 			// The same without a Content-Length.
 			r, err := http.NewRequest("POST", "/v1/proofs", strings.NewReader(c.body))
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			r.ContentLength = -1
 			r.Header.Set("Content-Type", c.media)
 			if w := serve(s, r); w.Code != c.status {
@@ -352,6 +404,7 @@ func TestMemoryBudget(t *testing.T) {
 		<-block
 		return []api.ProofResult{receipt(pci.Success, knownDigest)}, nil
 	}}
+
 	cfg := api.Config{BodiesBytesMax: client.ProofBytesMax + 8<<10}
 	s, reg := newServer(t, f, cfg)
 	big := strings.Repeat("x", 200<<10)
@@ -365,6 +418,7 @@ func TestMemoryBudget(t *testing.T) {
 			t.Error("no Retry-After")
 		}
 	}
+
 	go func() { <-entered }()
 	close(block)
 	if code := <-done; code != 200 {
@@ -389,6 +443,7 @@ func counterWith(t *testing.T, reg *prometheus.Registry, name, label, value stri
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, f := range families {
 		if f.GetName() != name {
 			continue
@@ -404,6 +459,7 @@ func counterWith(t *testing.T, reg *prometheus.Registry, name, label, value stri
 			}
 		}
 	}
+
 	t.Fatalf("no metric %s{%s=%q}", name, label, value)
 	return 0
 }
@@ -417,11 +473,13 @@ func TestPlainCredentials(t *testing.T) {
 		}
 		return outs, nil
 	}}
+
 	s, _ := newServer(t, f, api.Config{})
 	leak := `{"payload":{"data":{"input":{"command":"git push https://gh` + `p_B7Ah68hBaCpSMNzMvj9dyygyaRuJuUSNfnYq@example.org"}}}}`
 	if p := recorded(t, call(s, "POST", "/v1/proofs", leak), 400); !strings.Contains(p.Detail, "GitHub token") {
 		t.Errorf("one proof with a token: %q, want a refusal that names the kind of credential", p.Detail)
 	}
+
 	w := call(s, "POST", "/v1/proofs", "{}\n"+leak+"\n{}", "Content-Type", client.MediaNDJSON)
 	lines := strings.Split(strings.TrimSpace(w.Body.String()), "\n")
 	if len(lines) != 3 || !strings.Contains(lines[1], "GitHub token") || strings.Contains(lines[0]+lines[2], "GitHub token") {

@@ -63,7 +63,9 @@ func (s *Server) hashTile(r *http.Request, a args) (*reply, error) {
 	if t.L < 0 { // an encoded slash leads here, past the role that entries need
 		return nil, failf(http.StatusNotFound, "Entries are at /tile/entries/<number>, without encoded slashes.")
 	}
-	return s.workView(r.Context(), Stale, func(_ context.Context, v view) (*reply, error) { return tileReply(r, v, t, cacheForEver) })
+	return s.workView(r.Context(), Stale, func(_ context.Context, v view) (*reply, error) {
+		return tileReply(r, v, t, cacheForEver)
+	})
 }
 
 func (s *Server) entryTile(r *http.Request, a args) (*reply, error) {
@@ -95,10 +97,12 @@ func tileReply(r *http.Request, v view, t tlog.Tile, cache string) (*reply, erro
 	if err != nil {
 		return nil, fmt.Errorf("read a tile: %w", err)
 	}
+
 	certified, err := v.CertifiedSize()
 	if err != nil {
 		return nil, fmt.Errorf("read the checkpoint: %w", err)
 	}
+
 	rep := &reply{status: http.StatusOK, media: mediaTile, body: data}
 	if len(v.generations) > 0 && !r.URL.Query().Has(wire.GenerationParam) { // this URL may have had other content
 		certified = min(certified, v.generations[0].Kept)

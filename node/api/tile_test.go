@@ -55,6 +55,7 @@ func certifiedLedger(t testing.TB) (*fake, *testregion.Region) {
 			step()
 		}
 	}
+
 	f := &fake{region: r, covers: certify(r).Size}
 	step()
 	return f, r
@@ -70,11 +71,13 @@ func TestCheckpoint(t *testing.T) {
 	if _, c, _, err := certificate.WithoutWitnesses(w.Body.Bytes(), r.Document()); err != nil || c.Size != f.covers || !strings.Contains(w.Body.String(), "witness") {
 		t.Errorf("checkpoint %+v: %v", c, err)
 	}
+
 	f.region, f.covers = nil, 0
 	p := recorded(t, call(s, "GET", "/checkpoint", ""), 404)
 	if !strings.Contains(p.Detail, "no certificate yet") {
 		t.Errorf("problem %+v", p)
 	}
+
 	recorded(t, call(s, "GET", "/checkpoint?x=1", ""), 400)
 	recorded(t, call(s, "POST", "/checkpoint", ""), 405)
 }
@@ -85,6 +88,7 @@ func TestTiles(t *testing.T) {
 	if err != nil || size < 2*256+64 || f.covers != size-1 {
 		t.Fatalf("%d entries of which %d are certified: %v", size, f.covers, err)
 	}
+
 	s, _ := newServer(t, f, readers())
 	last := size - 512
 	token := bearer(reader(), time.Hour)
@@ -97,7 +101,10 @@ func TestTiles(t *testing.T) {
 		{"/tile/0/000", 200, "public, max-age=31536000, immutable", 256 * 32},
 		{"/tile/0/001.p/3", 200, "public, max-age=31536000, immutable", 3 * 32},
 		{"/tile/1/000.p/2", 200, "public, max-age=31536000, immutable", 2 * 32},
-		{torchwood.TilePath(tlog.Tile{H: 8, L: 0, N: 2, W: int(last - 1)}), 200, "public, max-age=31536000, immutable", 0},
+		{
+			torchwood.TilePath(tlog.Tile{H: 8, L: 0, N: 2, W: int(last - 1)}), 200,
+			"public, max-age=31536000, immutable", 0,
+		},
 		{torchwood.TilePath(tlog.Tile{H: 8, L: 0, N: 2, W: int(last)}), 200, "no-store", 0},
 		{torchwood.TilePath(tlog.Tile{H: 8, L: 0, N: 2, W: int(last + 1)}), 404, "", 0},
 		{"/tile/1/000.p/3", 404, "", 0},
@@ -120,6 +127,7 @@ func TestTiles(t *testing.T) {
 		if !strings.HasPrefix(tt.path, "/") {
 			tt.path = "/" + tt.path
 		}
+
 		w := call(s, "GET", tt.path, "", "Authorization", token)
 		if tt.status != 200 {
 			recorded(t, w, tt.status)
@@ -130,9 +138,11 @@ func TestTiles(t *testing.T) {
 			t.Errorf("%s: %d %v, %d bytes", tt.path, w.Code, w.Header(), w.Body.Len())
 		}
 	}
+
 	if w := call(s, "HEAD", "/tile/0/000", ""); w.Code != 200 || w.Body.Len() != 0 || w.Header().Get("Content-Length") != "8192" {
 		t.Errorf("HEAD: %d %v", w.Code, w.Header())
 	}
+
 	recorded(t, call(s, "POST", "/tile/0/000", ""), 405)
 	f.allClosed(t)
 }
@@ -165,6 +175,7 @@ func TestEntriesNeedReader(t *testing.T) {
 				}
 				continue
 			}
+
 			p := recorded(t, w, tt.status)
 			if challenge := w.Header().Get("WWW-Authenticate"); (challenge == `Bearer realm="bizra"`) != (tt.status == 401) {
 				t.Errorf("%s: WWW-Authenticate %q", name, challenge)
@@ -173,15 +184,18 @@ func TestEntriesNeedReader(t *testing.T) {
 				t.Errorf("%s: it shows entries: %+v", name, p)
 			}
 		}
+
 		<-time.After(2 * time.Hour)
 		recorded(t, call(s, "GET", "/tile/entries/000", "", "Authorization", token), 401)
 		if w := call(s, "GET", "/tile/0/000", ""); w.Code != 200 {
 			t.Errorf("a tile of hashes: %d", w.Code)
 		}
+
 		open, _ := newServer(t, f, api.Config{OpenEntries: true})
 		if w := call(open, "GET", "/tile/entries/000", ""); w.Code != 200 || w.Header().Get("Cache-Control") != "public, max-age=31536000, immutable" {
 			t.Errorf("where entries are open: %d %v", w.Code, w.Header())
 		}
+
 		// The zero configuration opens nothing.
 		closed, _ := newServer(t, f, api.Config{})
 		recorded(t, call(closed, "GET", "/tile/entries/000", "", "Authorization", token), 401)
@@ -197,32 +211,41 @@ func (c withToken) RoundTrip(r *http.Request) (*http.Response, error) {
 	return http.DefaultTransport.RoundTrip(r)
 }
 
-// TestTorchwoodReadsServer reads checkpoint and ledger with torchwood's client, and checks every entry against the certified root.
+// TestTorchwoodReadsServer reads checkpoint and ledger with torchwood's client, and checks every entry against the
+// certified root.
 func TestTorchwoodReadsServer(t *testing.T) {
 	f, r := certifiedLedger(t)
 	s, _ := newServer(t, f, readers())
 	srv := httptest.NewServer(s.Handler())
 	defer srv.Close()
-	fetcher, err := torchwood.NewTileFetcher(srv.URL, torchwood.WithHTTPClient(&http.Client{Transport: withToken{bearer(reader(), time.Hour)}}))
+
+	fetcher, err := torchwood.NewTileFetcher(srv.URL, torchwood.WithHTTPClient(&http.Client{
+		Transport: withToken{bearer(reader(), time.Hour)},
+	}))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	text, err := fetcher.ReadEndpoint(t.Context(), "checkpoint")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	policy, err := certificate.Policy(r.Document(), "a")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	checkpoint, _, err := torchwood.VerifyCheckpoint(text, policy)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c, err := torchwood.NewClient(fetcher)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	read := int64(0)
 	for i, entry := range c.AllEntries(t.Context(), checkpoint.Tree, 0) {
 		want, err := r.View().Ledger().Entry(i)
@@ -231,6 +254,7 @@ func TestTorchwoodReadsServer(t *testing.T) {
 		}
 		read++
 	}
+
 	if err := c.Err(); err != nil || read != f.covers {
 		t.Errorf("%d of %d entries were read: %v", read, f.covers, err)
 	}
@@ -241,8 +265,11 @@ func TestBundlesBounded(t *testing.T) {
 	f, _ := certifiedLedger(t)
 	s, reg := newServer(t, f, api.Config{OpenEntries: true, BundlesBytesMax: 256 * 65537})
 	block := make(chan struct{})
-	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.Handler().ServeHTTP(slow{w, block}, r) }))
+	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		s.Handler().ServeHTTP(slow{w, block}, r)
+	}))
 	defer srv.Close()
+
 	bundle := call(s, "GET", "/tile/entries/000", "").Body.Len()
 	fits := 256 * 65537 / bundle
 	answers := make(chan int, 2*fits)
@@ -257,17 +284,20 @@ func TestBundlesBounded(t *testing.T) {
 			answers <- res.StatusCode
 		}()
 	}
+
 	for i := range 8 { // the others hang, so requests without room are refused
 		if status := <-answers; status != http.StatusTooManyRequests {
 			t.Errorf("answer %d: %d", i, status)
 		}
 	}
+
 	close(block)
 	for range fits {
 		if status := <-answers; status != http.StatusOK {
 			t.Errorf("one that fits: %d", status)
 		}
 	}
+
 	if w := call(s, "GET", "/tile/entries/000", ""); w.Code != 200 {
 		t.Errorf("afterward: %d: memory was not given back", w.Code)
 	}
@@ -289,7 +319,8 @@ func (s slow) Write(b []byte) (int, error) {
 	return s.ResponseWriter.Write(b)
 }
 
-// TestEncodedPathsReadNoEntries: an encoded slash selects the route of the hashes, which needs a lower role than that of the entries.
+// TestEncodedPathsReadNoEntries: an encoded slash selects the route of the hashes, which needs a lower role than that
+// of the entries.
 func TestEncodedPathsReadNoEntries(t *testing.T) {
 	withTokens, secrets := withRoles(t)
 	for who, c := range map[string]struct {
@@ -297,13 +328,19 @@ func TestEncodedPathsReadNoEntries(t *testing.T) {
 		headers []string
 	}{
 		"nobody, at a node with reader keys": {readers(), nil},
-		"the role agent":                     {withTokens, []string{"Authorization", "Bearer " + secrets[access.Agent]}},
+		"the role agent": {
+			withTokens, []string{"Authorization", "Bearer " + secrets[access.Agent]},
+		},
 	} {
 		s, _ := newServer(t, &fake{covers: 40}, c.cfg)
 		if w := call(s, "GET", "/tile/0/000.p/8", "", c.headers...); w.Code != http.StatusOK {
 			t.Fatalf("%s: the hashes have status %d, want 200", who, w.Code)
 		}
-		for _, path := range []string{"/tile/entries/000.p/8", "/tile/entries%2F000.p/8", "/tile/entries%2f000.p%2F8", "/tile/%65ntries/000.p/8", "/tile/%65ntries%2F000.p/8"} {
+
+		for _, path := range []string{
+			"/tile/entries/000.p/8", "/tile/entries%2F000.p/8", "/tile/entries%2f000.p%2F8", "/tile/%65ntries/000.p/8",
+			"/tile/%65ntries%2F000.p/8",
+		} {
 			if w := call(s, "GET", path, "", c.headers...); w.Code == http.StatusOK {
 				t.Errorf("%s reads %d bytes at %s", who, w.Body.Len(), path)
 			}

@@ -45,14 +45,19 @@ func (s *Server) treeRoutes() []route {
 	}
 }
 
-// withAnchorStatus reads a view and the region's standing. That comes first, because it may take a request to another node.
-func (s *Server) withAnchorStatus(r *http.Request, a args, read func(view, *anchor.Status) (any, error)) (*reply, error) {
+// withAnchorStatus reads a view and the region's standing. That comes first, because it may take a request to another
+// node.
+func (s *Server) withAnchorStatus(
+	r *http.Request, a args, read func(view, *anchor.Status) (any, error),
+) (*reply, error) {
 	return s.work(r.Context(), func(ctx context.Context) (*reply, error) {
 		standing, err := s.backend.AnchorStatus(ctx)
 		if err != nil {
 			return nil, err
 		}
-		return s.fromView(ctx, a.consistency(), func(_ context.Context, v view) (*reply, error) { return jsonReply(read(v, standing)) })
+		return s.fromView(ctx, a.consistency(), func(_ context.Context, v view) (*reply, error) {
+			return jsonReply(read(v, standing))
+		})
 	})
 }
 
@@ -70,17 +75,32 @@ func (s *Server) tree(r *http.Request, a args) (*reply, error) {
 }
 
 func childOf(c *fsm.Child) wire.Child {
-	shown := wire.Child{Name: c.Name, Federation: c.Federation, Document: c.Document, DocumentDigest: hexOf(c.DocumentDigest), Removed: c.Removed, Anchors: []wire.Anchor{}}
+	shown := wire.Child{
+		Name:           c.Name,
+		Federation:     c.Federation,
+		Document:       c.Document,
+		DocumentDigest: hexOf(c.DocumentDigest),
+		Removed:        c.Removed,
+		Anchors:        []wire.Anchor{},
+	}
+
 	for i := range c.Regions {
 		if a := &c.Regions[i].Anchor; a.Size > 0 {
 			shown.Anchors = append(shown.Anchors, anchorOf(a))
 		}
 	}
+
 	return shown
 }
 
 func anchorOf(a *fsm.Anchor) wire.Anchor {
-	return wire.Anchor{Origin: a.Origin, Size: a.Size, Root: hexOf(a.Root), Index: a.Index, Time: outcome.Time(a.TimeMillis)}
+	return wire.Anchor{
+		Origin: a.Origin,
+		Size:   a.Size,
+		Root:   hexOf(a.Root),
+		Index:  a.Index,
+		Time:   outcome.Time(a.TimeMillis),
+	}
 }
 
 func (s *Server) link(r *http.Request, a args) (*reply, error) {
@@ -88,11 +108,13 @@ func (s *Server) link(r *http.Request, a args) (*reply, error) {
 	if key == nil {
 		return nil, unauthorized("This request needs a reader token that the child's region has signed for %s with its cosign key. Check both clocks.", s.cfg.Origin)
 	}
+
 	return s.withAnchorStatus(r, a, func(v view, standing *anchor.Status) (any, error) {
 		child, last, err := v.childRegion(a[childParam], a[regionParam], *key)
 		if err != nil {
 			return nil, err
 		}
+
 		link := wire.Link{Document: child.Document, Anchor: anchorOf(last)}
 		if have := a.number(haveParam, 0); last.Size > have {
 			link.Chain, err = v.chainOf(standing, child.Name, last, a[pendingParam], have)
@@ -116,6 +138,7 @@ func (v view) childRegion(name, region string, key [32]byte) (*fsm.Child, *fsm.A
 	case child.Removed:
 		return nil, nil, failf(http.StatusForbidden, "An operator has removed the child %q. Register it under a new name with `bizra child add`, and set --parent-name.", name)
 	}
+
 	at := slices.IndexFunc(child.Regions, func(r fsm.ChildRegion) bool { return r.Name == region })
 	if at < 0 || !v.IsChildKey(name, region, key) {
 		f := failf(http.StatusForbidden, "Version %d of the document of child %q does not list this cosign key for region %q. Check --parent-name. After a change of keys, a region that it lists must send the next document.",
@@ -123,12 +146,16 @@ func (v view) childRegion(name, region string, key [32]byte) (*fsm.Child, *fsm.A
 		f.ChildDocument = child.Document
 		return nil, nil, f
 	}
+
 	return child, &child.Regions[at].Anchor, nil
 }
 
-// chainOf returns the chain of the newest anchor that has reached the root, or nil if that covers no more than have entries.
-// The state has only the last anchor, so the child names earlier ones. Any index that is not one of its anchors gets no chain.
-func (v view) chainOf(standing *anchor.Status, child string, last *fsm.Anchor, pending string, have int64) ([]byte, error) {
+// chainOf returns the chain of the newest anchor that has reached the root, or nil if that covers no more than have
+// entries. The state has only the last anchor, so the child names earlier ones. Any index that is not one of its
+// anchors gets no chain.
+func (v view) chainOf(
+	standing *anchor.Status, child string, last *fsm.Anchor, pending string, have int64,
+) ([]byte, error) {
 	covered, err := standing.Size(v.View)
 	newest := int64(-1)
 	for text := range strings.SplitSeq(fmt.Sprint(pending, ",", last.Index), ",") {
@@ -136,23 +163,29 @@ func (v view) chainOf(standing *anchor.Status, child string, last *fsm.Anchor, p
 			newest = max(newest, index)
 		}
 	}
+
 	if err != nil || newest < 0 {
 		return nil, err
 	}
+
 	e, err := v.Entry(newest)
 	if err != nil {
 		return nil, err
 	}
+
 	name, note, ok := fsm.ReadAnchor(e)
 	c, err := fsm.UnverifiedCheckpoint(note)
 	if !ok || err != nil || name != child || c.Origin != last.Origin || c.Size <= have {
 		return nil, nil //nolint:nilerr // the child has named a wrong index
 	}
+
 	b, err := standing.Bundle(v.View, newest)
 	if err != nil {
 		return nil, err
 	}
-	// Any level above can make the chain too long or too large. An error would stop the child's anchors, so it only gets no chain.
+
+	// Any level above can make the chain too long or too large. An error would stop the child's anchors, so it only
+	// gets no chain.
 	if chain, err := b.Chain().Extend(b.Entry); err == nil {
 		text, err1 := chain.Marshal()
 		sent, err2 := json.Marshal(json.RawMessage(text)) // it has six bytes for each "<"
@@ -160,16 +193,21 @@ func (v view) chainOf(standing *anchor.Status, child string, last *fsm.Anchor, p
 			return text, nil
 		}
 	}
+
 	return nil, nil
 }
 
-// rootBundle returns the bundle of an entry under the root's certificate. If prove is not nil and returns the anchored state
-// of a session, the bundle has that too.
-func (v view) rootBundle(r *http.Request, standing *anchor.Status, index int64, prove func() (*fsm.SessionProof, error)) (json.RawMessage, error) {
+// rootBundle returns the bundle of an entry under the root's certificate. If prove is not nil and returns the anchored
+// state of a session, the bundle has that too.
+func (v view) rootBundle(
+	r *http.Request, standing *anchor.Status, index int64, prove func() (*fsm.SessionProof, error),
+) (json.RawMessage, error) {
 	covered, err := standing.Size(v.View)
-	if err = cmp.Or(err, v.mayShow(r, index)); err != nil || covered <= index {
+	err = cmp.Or(err, v.mayShow(r, index))
+	if err != nil || covered <= index {
 		return nil, cmp.Or(err, errNotAtRoot)
 	}
+
 	b, err := standing.Bundle(v.View, index)
 	if err != nil {
 		return nil, err
@@ -179,5 +217,6 @@ func (v view) rootBundle(r *http.Request, standing *anchor.Status, index int64, 
 			b.State = p
 		}
 	}
+
 	return b.Marshal()
 }

@@ -12,7 +12,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// What an agent sent goes only to readers and to that agent. A route for a lower role must ask [view.mayShow] before it returns any of it.
+// What an agent sent goes only to readers and to that agent. A route for a lower role must ask [view.mayShow] before it
+// returns any of it.
 
 // viewer says whose entries the sender of a request may see. The zero value may see none.
 type viewer struct {
@@ -24,7 +25,8 @@ type viewer struct {
 
 type viewerKey struct{}
 
-// admitViewer authorizes a request to a route that shows parts of entries. A registered agent needs only its key for such a route.
+// admitViewer authorizes a request to a route that shows parts of entries. A registered agent needs only its key for
+// such a route.
 func (s *Server) admitViewer(r *http.Request, rt *route) (*http.Request, error) {
 	r, err := s.authorize(r, access.Reader)
 	who := viewer{reader: err == nil}
@@ -33,11 +35,16 @@ func (s *Server) admitViewer(r *http.Request, rt *route) (*http.Request, error) 
 		if f.Status != http.StatusUnauthorized && f.Status != http.StatusForbidden {
 			return r, err
 		}
-		who.key, who.status, who.why = s.provenKey(r), f.Status, f.Detail
-		if r, err = s.authorize(r, rt.role); err != nil && !s.isAgent(r.Context(), who.key) {
+
+		who.key = s.provenKey(r)
+		who.status = f.Status
+		who.why = f.Detail
+		r, err = s.authorize(r, rt.role)
+		if err != nil && !s.isAgent(r.Context(), who.key) {
 			return r, err
 		}
 	}
+
 	return r.WithContext(context.WithValue(r.Context(), viewerKey{}, who)), nil
 }
 
@@ -68,7 +75,8 @@ func (v view) activeAgent(key [32]byte) (*fsm.Agent, error) {
 	return a, err
 }
 
-// mayShow returns an error unless the request comes from a reader, or from the agent that signed an entry and is not revoked.
+// mayShow returns an error unless the request comes from a reader, or from the agent that signed an entry and is not
+// revoked.
 func (v view) mayShow(r *http.Request, index int64) error {
 	who, _ := r.Context().Value(viewerKey{}).(viewer)
 	if who.reader {
@@ -85,6 +93,7 @@ func (v view) mayShow(r *http.Request, index int64) error {
 			}
 		}
 	}
+
 	return who.refusal(fmt.Sprintf("Only readers and the agent that signed entry %d may see it. That agent proves its key with `bizra bundle --key FILE`, or with a token of `bizra token --key FILE`.", index))
 }
 

@@ -54,22 +54,28 @@ func (w firstFlush) Flush() { w.end() }
 func (v visitor) ask(s *server, method, target, body string, headers ...string) *httptest.ResponseRecorder {
 	ctx, end := context.WithCancel(context.Background())
 	defer end()
+
 	var local any = &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 8420}
 	if v.peer != nil {
 		c := peerConn{key: v.peer.Public()}
 		ctx, local = api.ContextOfConn(ctx, c), c
 	}
+
 	r := httptest.NewRequestWithContext(context.WithValue(ctx, http.LocalAddrContextKey, local), method, target, strings.NewReader(body))
-	if r.Host = v.host; v.host == "" {
+	r.Host = v.host
+	if v.host == "" {
 		r.Host = "localhost"
 	}
+
 	r.Header.Set("Accept", v.accept)
 	if v.token != "" {
 		r.Header.Set("Authorization", "Bearer "+v.token)
 	}
+
 	for i := 0; i < len(headers); i += 2 {
 		r.Header.Set(headers[i], headers[i+1])
 	}
+
 	w := httptest.NewRecorder()
 	s.Handler().ServeHTTP(firstFlush{w, end}, r)
 	return w
@@ -79,7 +85,8 @@ func tokenOfKey(key *pci.PrivateKey) string {
 	return strings.TrimPrefix(bearer(key, time.Hour), "Bearer ")
 }
 
-// everyTarget returns addresses for every route and page: with each id, and with each slash and the first letter encoded.
+// everyTarget returns addresses for every route and page: with each id, and with each slash and the first letter
+// encoded.
 func everyTarget(ids ...string) []string {
 	all := map[string]bool{"/v1/events?from=0": true, "/static/app.css": true}
 	wildcard := regexp.MustCompile(`\{[a-z.]+\}`)
@@ -87,8 +94,11 @@ func everyTarget(ids ...string) []string {
 		pattern = strings.TrimSuffix(pattern, "{$}")
 		values := ids
 		if strings.HasPrefix(pattern, "/tile/") {
-			values = []string{"000.p/6", "0/000.p/6", "entries/000.p/6", "data/000.p/6", "-1/000.p/6", "../entries/000.p/6"}
+			values = []string{
+				"000.p/6", "0/000.p/6", "entries/000.p/6", "data/000.p/6", "-1/000.p/6", "../entries/000.p/6",
+			}
 		}
+
 		for _, value := range values {
 			all[wildcard.ReplaceAllString(pattern, value)] = true
 			if strings.HasSuffix(pattern, "/") {
@@ -96,6 +106,7 @@ func everyTarget(ids ...string) []string {
 			}
 		}
 	}
+
 	for _, target := range slices.Collect(maps.Keys(all)) {
 		for i := 1; i < len(target); i++ {
 			if target[i] == '/' || target[i-1] == '/' {
@@ -103,6 +114,7 @@ func everyTarget(ids ...string) []string {
 			}
 		}
 	}
+
 	return slices.Sorted(maps.Keys(all))
 }
 
@@ -118,8 +130,8 @@ func hasMarker(w *httptest.ResponseRecorder) bool {
 	return slices.ContainsFunc(forms, func(form string) bool { return strings.Contains(text, form) })
 }
 
-// markedRegion returns a region in which alice and the revoked agent rita have written the marker into all free texts of accepted and refused
-// steps. Bob has signed nothing. ids name their sessions, proofs and entries.
+// markedRegion returns a region in which alice and the revoked agent rita have written the marker into all free texts
+// of accepted and refused steps. Bob has signed nothing. ids name their sessions, proofs and entries.
 func markedRegion(t *testing.T) (r *testregion.Region, ids []string) {
 	t.Helper()
 	r = testregion.New(t, fed, "a")
@@ -131,8 +143,13 @@ func markedRegion(t *testing.T) (r *testregion.Region, ids []string) {
 		opened := r.Accept(agent.Sign("session.open", map[string]any{"region": "a", "session": name, "reason": marker}, ""))
 		step := func(to string, more ...any) map[string]any {
 			return fsmtest.Transition(name, to, append(more, "reason", marker, "input", marker,
-				"meta", map[string]any{"description": "takes the next step of " + marker, "person": marker, "host": marker})...)
+				"meta", map[string]any{
+					"description": "takes the next step of " + marker,
+					"person":      marker,
+					"host":        marker,
+				})...)
 		}
+
 		active := r.Accept(agent.Sign("session.transition", step("active"), opened.Head))
 		denied := r.Submit(agent.Sign("session.transition", step("computing", "operation", marker, "intent", marker,
 			"effects", []any{map[string]any{"does": "delete", "what": "files", "where": "home", "whole": true}}), active.Head))[0]
@@ -141,6 +158,7 @@ func markedRegion(t *testing.T) (r *testregion.Region, ids []string) {
 		}
 		ids = append(ids, name, hexOf(active.Digest), hexOf(denied.Digest), denied.EnvelopeID, fmt.Sprint(denied.Index))
 	}
+
 	r.Accept(operator.Sign("agent.revoke", map[string]any{"region": "a", "agent_id": "rita", "reason": marker}, ""))
 	certify(r)
 	return r, ids
@@ -160,6 +178,7 @@ func indexOf(t *testing.T, r *testregion.Region) *activity.Index {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var following sync.WaitGroup
 	following.Go(func() { x.Follow(t.Context(), stillLedger{r.Machine}, func(err error) { t.Log(err) }) })
 	t.Cleanup(func() {
@@ -168,6 +187,7 @@ func indexOf(t *testing.T, r *testregion.Region) *activity.Index {
 			t.Error(err)
 		}
 	})
+
 	return x
 }
 
@@ -176,35 +196,58 @@ func TestWhatAgentsSentGoesOnlyToReadersAndSigners(t *testing.T) {
 	r, ids := markedRegion(t)
 	x := indexOf(t, r)
 	withTokens, secrets := withRoles(t)
-	bob, rita, alice, operator := fsmtest.Key("agent-bob"), fsmtest.Key("agent-rita"), fsmtest.Key("agent-alice"), fed.Operators["a"]
+	bob := fsmtest.Key("agent-bob")
+	rita := fsmtest.Key("agent-rita")
+	alice := fsmtest.Key("agent-alice")
+	operator := fed.Operators["a"]
 	lower := map[string]visitor{
-		"nobody": {}, "the role agent": {token: secrets[access.Agent]}, "an unknown key": {token: tokenOfKey(fsmtest.Key("unknown"))},
-		"another agent": {token: tokenOfKey(bob)}, "another agent over libp2p": {peer: bob},
-		"a revoked agent": {token: tokenOfKey(rita)}, "a revoked agent over libp2p": {peer: rita}, "an operator's key over libp2p": {peer: operator},
+		"nobody":                         {},
+		"the role agent":                 {token: secrets[access.Agent]},
+		"an unknown key":                 {token: tokenOfKey(fsmtest.Key("unknown"))},
+		"another agent":                  {token: tokenOfKey(bob)},
+		"another agent over libp2p":      {peer: bob},
+		"a revoked agent":                {token: tokenOfKey(rita)},
+		"a revoked agent over libp2p":    {peer: rita},
+		"an operator's key over libp2p":  {peer: operator},
 		"an expired token of the signer": {token: strings.TrimPrefix(bearer(alice, -time.Hour), "Bearer ")},
 	}
+
 	own := []string{
-		"/v1/proofs/" + ids[1] + "/bundle", "/v1/proofs/" + ids[3] + "/bundle", "/v1/sessions/alice/bundle", "/v1/sessions/alice/history",
+		"/v1/proofs/" + ids[1] + "/bundle", "/v1/proofs/" + ids[3] + "/bundle", "/v1/sessions/alice/bundle",
+		"/v1/sessions/alice/history",
 		"/v1/entries", "/v1/entries/" + ids[4], "/v1/entries/" + ids[1],
 	}
+
 	for name, cfg := range map[string]api.Config{"reader keys": readers(), "tokens": withTokens} {
 		cfg.Activity = x
 		s, _ := newServer(t, &fake{region: r}, cfg)
 		for _, target := range append(own, "/tile/entries/000.p/6", "/v1/activity", "/activity/"+ids[4]+"/proof", "/ledger/"+ids[4], "/ledger/"+ids[4]+"/proof") { // first, to fill any cache
 			w := visitor{token: tokenOfKey(reader())}.ask(s, http.MethodGet, target, "")
 			if !hasMarker(w) || strings.Contains(w.Header().Get("Cache-Control"), "public") {
-				t.Errorf("%s: a reader asks for %s: %d, Cache-Control %q: %.300s", name, target, w.Code, w.Header().Get("Cache-Control"), w.Body)
+				t.Errorf("%s: a reader asks for %s: %d, Cache-Control %q: %.300s",
+					name, target, w.Code, w.Header().Get("Cache-Control"), w.Body)
 			}
 		}
-		for reads, v := range map[bool]visitor{true: {token: tokenOfKey(reader())}, false: {token: secrets[access.Agent]}} {
+
+		for reads, v := range map[bool]visitor{
+			true:  {token: tokenOfKey(reader())},
+			false: {token: secrets[access.Agent]},
+		} {
 			if w := v.ask(s, http.MethodGet, "/sessions/alice", ""); name == "tokens" && (w.Code != http.StatusOK || hasMarker(w) != reads || strings.Contains(w.Body.String(), "--reader") == reads) {
 				t.Errorf("%s: the page of a session, with a reader key (%t): %d %s", name, reads, w.Code, w.Body)
 			}
 		}
+
 		if w := (visitor{peer: bob}).ask(s, http.MethodGet, "/ledger/"+ids[4], ""); !strings.Contains(w.Body.String(), "Refused by") || !strings.Contains(w.Body.String(), "Only readers see") {
-			t.Errorf("%s: the Ledger does not show an agent the refusal, and how to see the rest: %d %s", name, w.Code, w.Body)
+			t.Errorf("%s: the Ledger does not show an agent the refusal, and how to see the rest: %d %s",
+				name, w.Code, w.Body)
 		}
-		for _, signer := range []visitor{{token: tokenOfKey(alice)}, {peer: alice}, {peer: bob, token: tokenOfKey(alice)}} {
+
+		for _, signer := range []visitor{
+			{token: tokenOfKey(alice)},
+			{peer: alice},
+			{peer: bob, token: tokenOfKey(alice)},
+		} {
 			for _, target := range own {
 				if w := signer.ask(s, http.MethodGet, target, ""); !hasMarker(w) {
 					t.Errorf("%s: the signer asks for %s: %d %.300s", name, target, w.Code, w.Body)
@@ -214,6 +257,7 @@ func TestWhatAgentsSentGoesOnlyToReadersAndSigners(t *testing.T) {
 				t.Errorf("%s: alice asks for rita's session: %d", name, w.Code)
 			}
 		}
+
 		question := `{"agent_id":"alice","action":"session.open","ihsan_score":0.99,"snr_score":0.95,"data":{"session":"alice"}}`
 		for _, target := range everyTarget(ids...) {
 			for who, v := range lower {
@@ -246,15 +290,22 @@ func TestAClientProvesItsKeys(t *testing.T) {
 	s, _ := newServer(t, &fake{covers: 40}, cfg)
 	node := httptest.NewServer(s.Handler())
 	defer node.Close()
+
 	keys := []pci.Signer{fsmtest.Key("unknown")}
-	c, err := client.New(client.Config{URLs: []string{node.URL}, Token: secrets[access.Agent], Keys: func() []pci.Signer { return keys }})
+	c, err := client.New(client.Config{
+		URLs:  []string{node.URL},
+		Token: secrets[access.Agent],
+		Keys:  func() []pci.Signer { return keys },
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	if _, err := c.Bundle(t.Context(), knownDigest, true); err == nil || !strings.Contains(err.Error(), "Only readers and the agent that signed") {
 		t.Errorf("without the signer's key: %v", err)
 	}
+
 	keys = append(keys, fsmtest.Key("agent-alice"))
 	if _, err := c.Bundle(t.Context(), knownDigest, false); err != nil {
 		t.Error(err)

@@ -19,14 +19,16 @@ const (
 	pollInterval = 50 * time.Millisecond
 	// looksMax limits the number of requests that look at the same time.
 	looksMax = 8
-	// rootPollInterval is the time between two looks of a request that waits for the root. Anchors do not change the state.
+	// rootPollInterval is the time between two looks of a request that waits for the root. Anchors do not change the
+	// state.
 	rootPollInterval = 250 * time.Millisecond
 )
 
 type waitFor struct {
 	finality string // "" means that the request does not wait
 	timeout  time.Duration
-	// below is set if the request waits for a root above this federation. In a root, that wait is the one for attestation.
+	// below is set if the request waits for a root above this federation. In a root, that wait is the one for
+	// attestation.
 	below *anchor.Status
 }
 
@@ -41,7 +43,8 @@ func (a args) waitFor() (*waitFor, error) {
 	return w, nil
 }
 
-// readFunc reads one view, and reports whether the wanted finality is reached. Before that, it may return that something does not exist.
+// readFunc reads one view, and reports whether the wanted finality is reached. Before that, it may return that
+// something does not exist.
 type readFunc func(v view, w *waitFor) (x any, reached bool, err error)
 
 // readWaiting reads the state, and waits if the request asks for it. After the timeout, it returns the current state.
@@ -57,16 +60,21 @@ func (s *Server) readWaiting(r *http.Request, a args, read readFunc) (*reply, er
 		}
 		defer release()
 	}
+
 	// The response must be sent before the connection's time limit.
 	ctx, cancel := context.WithTimeout(r.Context(), min(w.timeout, writeTimeout-requestTimeout))
 	defer cancel()
-	consistency, from := a.consistency(), s.workView
+
+	consistency := a.consistency()
+	from := s.workView
 	for {
 		changed := s.backend.Changed()
 		if err := s.findRoot(r.Context(), w); err != nil {
 			return nil, err
 		}
+
 		var reached bool
+
 		// Look once more after the timeout. The request's own context is still valid.
 		last := w.finality == "" || ctx.Err() != nil || s.draining.Load()
 		rep, err := from(r.Context(), consistency, func(_ context.Context, v view) (*reply, error) {
@@ -74,12 +82,15 @@ func (s *Server) readWaiting(r *http.Request, a args, read readFunc) (*reply, er
 			reached = done
 			return jsonReply(x, err)
 		})
+
 		notYet := errors.Is(err, fsm.ErrNotFound) || errors.Is(err, errNotCertified) || errors.Is(err, errNotAtRoot)
 		if err == nil && reached || err != nil && !notYet || last {
 			return rep, err
 		}
+
 		// This node now has everything that was acknowledged before the request, and gets the rest by itself.
-		consistency, from = Stale, s.lookAgain
+		consistency = Stale
+		from = s.lookAgain
 		if w.below != nil {
 			_ = periodic.Sleep(ctx, rootPollInterval) // the next look checks the context
 		} else {
@@ -93,7 +104,8 @@ func (s *Server) findRoot(ctx context.Context, w *waitFor) (err error) {
 	if w.finality != wire.FinalityRoot {
 		return nil
 	}
-	if w.below, err = s.backend.AnchorStatus(ctx); err == nil && w.below.Parent == nil {
+	w.below, err = s.backend.AnchorStatus(ctx)
+	if err == nil && w.below.Parent == nil {
 		w.below = nil
 	}
 	return err
@@ -105,7 +117,9 @@ func (w *waitFor) certified() bool {
 }
 
 // lookAgain is workView for waiting requests. A change wakes all of them, so only some look at the same time.
-func (s *Server) lookAgain(ctx context.Context, c Consistency, read func(ctx context.Context, v view) (*reply, error)) (*reply, error) {
+func (s *Server) lookAgain(
+	ctx context.Context, c Consistency, read func(ctx context.Context, v view) (*reply, error),
+) (*reply, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	select {
@@ -117,10 +131,12 @@ func (s *Server) lookAgain(ctx context.Context, c Consistency, read func(ctx con
 	return s.fromView(ctx, c, read)
 }
 
-// pause waits for a change of the state, but at least pollInterval. It returns early if the context ends or the server stops.
+// pause waits for a change of the state, but at least pollInterval. It returns early if the context ends or the server
+// stops.
 func (s *Server) pause(ctx context.Context, changed <-chan struct{}) {
 	soonest := time.NewTimer(pollInterval)
 	defer soonest.Stop()
+
 	select {
 	case <-changed:
 	case <-ctx.Done():
@@ -128,6 +144,7 @@ func (s *Server) pause(ctx context.Context, changed <-chan struct{}) {
 	case <-s.stopping:
 		return
 	}
+
 	select {
 	case <-soonest.C:
 	case <-ctx.Done():

@@ -50,19 +50,36 @@ func TestWaitForFinality(t *testing.T) {
 		status   int
 		within   time.Duration
 	}{
-		"attested already":       {proof + knownDigest + "?wait=attested", 0, 8, "attested", 200, 0},
-		"covered by the newest":  {proof + knownDigest + "?wait=attested", 10 * time.Second, 8, "attested", 200, 10 * time.Second},
-		"by name":                {proof + knownUUID + "?wait=attested&timeout=20s", 10 * time.Second, 8, "attested", 200, 10 * time.Second},
-		"one entry short":        {proof + knownDigest + "?wait=attested&timeout=20s", 10 * time.Second, 7, "committed", 200, 20 * time.Second},
-		"no certificate":         {proof + knownDigest + "?wait=attested", -1, 0, "committed", 200, client.WaitMax},
-		"the longest wait":       {proof + knownDigest + "?wait=attested&timeout=30s", -1, 0, "committed", 200, 30 * time.Second},
-		"no time":                {proof + knownDigest + "?wait=attested&timeout=0s", -1, 0, "committed", 200, 0},
-		"committed is there":     {proof + knownDigest + "?wait=committed", -1, 0, "committed", 200, 0},
-		"not waited for":         {proof + knownDigest, 10 * time.Second, 8, "committed", 200, 0},
-		"unknown":                {proof + strings.Repeat("cd", 32) + "?wait=committed&timeout=3s", -1, 0, "", 404, 3 * time.Second},
-		"stale":                  {proof + knownDigest + "?wait=attested&consistency=stale", 5 * time.Second, 42, "attested", 200, 5 * time.Second},
-		"bundle":                 {proof + knownDigest + "/bundle?wait=attested", 10 * time.Second, 8, "", 200, 10 * time.Second},
-		"bundle, in vain":        {proof + knownDigest + "/bundle?wait=attested&timeout=5s", 10 * time.Second, 8, "", 409, 5 * time.Second},
+		"attested already": {proof + knownDigest + "?wait=attested", 0, 8, "attested", 200, 0},
+		"covered by the newest": {
+			proof + knownDigest + "?wait=attested", 10 * time.Second, 8, "attested", 200, 10 * time.Second,
+		},
+		"by name": {
+			proof + knownUUID + "?wait=attested&timeout=20s", 10 * time.Second, 8, "attested", 200, 10 * time.Second,
+		},
+		"one entry short": {
+			proof + knownDigest + "?wait=attested&timeout=20s", 10 * time.Second, 7, "committed", 200, 20 * time.Second,
+		},
+		"no certificate": {proof + knownDigest + "?wait=attested", -1, 0, "committed", 200, client.WaitMax},
+		"the longest wait": {
+			proof + knownDigest + "?wait=attested&timeout=30s", -1, 0, "committed", 200, 30 * time.Second,
+		},
+		"no time":            {proof + knownDigest + "?wait=attested&timeout=0s", -1, 0, "committed", 200, 0},
+		"committed is there": {proof + knownDigest + "?wait=committed", -1, 0, "committed", 200, 0},
+		"not waited for":     {proof + knownDigest, 10 * time.Second, 8, "committed", 200, 0},
+		"unknown": {
+			proof + strings.Repeat("cd", 32) + "?wait=committed&timeout=3s", -1, 0, "", 404, 3 * time.Second,
+		},
+		"stale": {
+			proof + knownDigest + "?wait=attested&consistency=stale", 5 * time.Second, 42, "attested", 200,
+			5 * time.Second,
+		},
+		"bundle": {
+			proof + knownDigest + "/bundle?wait=attested", 10 * time.Second, 8, "", 200, 10 * time.Second,
+		},
+		"bundle, in vain": {
+			proof + knownDigest + "/bundle?wait=attested&timeout=5s", 10 * time.Second, 8, "", 409, 5 * time.Second,
+		},
 		"bundle, not waited for": {proof + knownDigest + "/bundle", -1, 0, "", 409, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -75,6 +92,7 @@ func TestWaitForFinality(t *testing.T) {
 					time.AfterFunc(c.at/2, func() { f.move(func() {}) }) // something else
 					time.AfterFunc(c.at, func() { f.move(func() { f.covers = c.covers }) })
 				}
+
 				res, body, took := ask(t, l, c.target)
 				if res.StatusCode != c.status || took < c.within || took > c.within+time.Second {
 					t.Fatalf("%d %s after %v, want %d after %v", res.StatusCode, body, took, c.status, c.within)
@@ -82,6 +100,7 @@ func TestWaitForFinality(t *testing.T) {
 				if c.finality != "" && finalityOf(t, body) != c.finality {
 					t.Errorf("%s, want %s", body, c.finality)
 				}
+
 				synctest.Wait() // the handler may still be at its end when its answer is here
 				f.allClosed(t)
 				if c.at > 0 {
@@ -110,10 +129,12 @@ func bundleOf(t *testing.T, res *http.Response, body []byte) string {
 	if res.StatusCode != http.StatusOK {
 		return fmt.Sprint(res.StatusCode)
 	}
+
 	v := certificate.VerifyBundle(body, fed.Document)
 	if err := v.Err(); err != nil {
 		t.Fatalf("the bundle is not valid: %v", err)
 	}
+
 	proves := fmt.Sprintf("entry %d of %d", v.Entry.Index, v.Checkpoint.Size)
 	if v.Session != nil {
 		proves += ", session " + v.Session.ID
@@ -138,12 +159,14 @@ func TestSessionBundle(t *testing.T) {
 				t.Errorf("%s: %s, want %s", target, got, want)
 			}
 		}
+
 		time.AfterFunc(2*time.Second, func() { f.move(func() { f.size, f.covers = 44, 41 }) }) // not all that was there
 		time.AfterFunc(6*time.Second, func() { f.move(func() { f.covers = 43 }) })
 		res, body, took := ask(t, l, "/v1/sessions/s/bundle?wait=attested")
 		if bundleOf(t, res, body) != "entry 2 of 43, session s" || took < 6*time.Second || took > 7*time.Second {
 			t.Errorf("%d %s after %v", res.StatusCode, body, took)
 		}
+
 		for target, want := range map[string]string{
 			"/v1/proofs/" + knownUUID + "/bundle": "entry 7 of 43",
 			"/v1/sessions/t42/bundle":             "entry 42 of 43, session t42",
@@ -153,10 +176,12 @@ func TestSessionBundle(t *testing.T) {
 				t.Errorf("%s: %s, want %s", target, bundleOf(t, res, body), want)
 			}
 		}
+
 		f.change(func() { f.started = true })
 		if res, body, _ := ask(t, l, "/v1/sessions/s/bundle"); res.StatusCode != 503 || !strings.Contains(string(body), "ask another voter") {
 			t.Errorf("after a start: %d %s, want 503 with advice", res.StatusCode, body)
 		}
+
 		f.move(func() { f.covers = 0 })
 		if res, body, _ := ask(t, l, "/v1/sessions/s/bundle"); res.StatusCode != 409 || !strings.Contains(string(body), "wait=attested") {
 			t.Errorf("%d %s", res.StatusCode, body)
@@ -168,7 +193,8 @@ func TestWaitParameters(t *testing.T) {
 	s, _ := newServer(t, &fake{}, api.Config{})
 	for _, q := range []string{
 		"wait=", "wait=refused", "wait=Attested", "timeout=1s", "wait=attested&timeout=", "wait=attested&timeout=5",
-		"wait=attested&timeout=-1s", "wait=attested&timeout=30.001s", "wait=attested&timeout=1s&timeout=1s", "wait=attested&consistency=x", "wait=attested&for=1",
+		"wait=attested&timeout=-1s", "wait=attested&timeout=30.001s", "wait=attested&timeout=1s&timeout=1s",
+		"wait=attested&consistency=x", "wait=attested&for=1",
 	} {
 		recorded(t, call(s, "GET", "/v1/proofs/"+knownDigest+"?"+q, ""), 400)
 	}
@@ -191,19 +217,25 @@ func TestWaitsAreBounded(t *testing.T) {
 		if p := problemOf(t, res, body, 429); res.Header.Get("Retry-After") == "" || !strings.Contains(p.Detail, "2 waits") {
 			t.Errorf("%+v", p)
 		}
+
 		res, body, _ = ask(t, l, "/metrics")
-		for _, want := range []string{`bizra_http_waiting{what="waits"} 2`, `bizra_http_turned_away_total{limit="waits"} 1`} {
+		for _, want := range []string{
+			`bizra_http_waiting{what="waits"} 2`, `bizra_http_turned_away_total{limit="waits"} 1`,
+		} {
 			if res.StatusCode != 200 || !strings.Contains(string(body), want) {
 				t.Errorf("no %s", want)
 			}
 		}
+
 		if res, body, _ := ask(t, l, "/v1/policy"); res.StatusCode != 200 {
 			t.Errorf("another request: %d %s", res.StatusCode, body)
 		}
+
 		f.move(func() { f.covers = 8 })
 		if a, b := <-answers, <-answers; a != 200 || b != 200 {
 			t.Errorf("%d, %d", a, b)
 		}
+
 		go wait()
 		if a := <-answers; a != 200 {
 			t.Errorf("a place that is free again: %d", a)
@@ -223,6 +255,7 @@ func TestManyWaits(t *testing.T) {
 				answers <- finalityOf(t, body)
 			}()
 		}
+
 		synctest.Wait()
 		for range 5 {
 			f.move(func() {})
@@ -231,6 +264,7 @@ func TestManyWaits(t *testing.T) {
 				t.Errorf("%d %s", res.StatusCode, body)
 			}
 		}
+
 		f.move(func() { f.covers = 8 })
 		for range waits {
 			if a := <-answers; a != client.FinalityAttested {
@@ -248,10 +282,12 @@ func TestWaitEndsWithItsClient(t *testing.T) {
 		if _, err := io.WriteString(c, "GET /v1/proofs/"+knownDigest+"?wait=attested HTTP/1.1\r\nHost: x\r\n\r\n"); err != nil {
 			t.Fatal(err)
 		}
+
 		synctest.Wait()
 		if err := c.Close(); err != nil {
 			t.Fatal(err)
 		}
+
 		synctest.Wait()
 		if res, body, took := ask(t, l, "/v1/proofs/"+knownDigest+"?wait=attested&timeout=1s"); res.StatusCode != 200 || took > 2*time.Second {
 			t.Errorf("%d %s after %v", res.StatusCode, body, took)
@@ -300,20 +336,27 @@ func TestCertificatesAndDocuments(t *testing.T) {
 		if err := json.Unmarshal(w.Body.Bytes(), &page); err != nil || w.Code != 200 || len(page.Certificates) > 3 {
 			t.Fatalf("%d %s: %v", w.Code, w.Body, err)
 		}
+
 		for _, c := range page.Certificates {
 			sizes = append(sizes, c.Size)
 		}
+
 		if page.Next == nil {
 			break
 		}
 		after = *page.Next
 	}
+
 	if fmt.Sprint(sizes) != "[10 20 30 40 42]" || pages != 1 {
 		t.Errorf("sizes %v in %d pages", sizes, pages+1)
 	}
-	for _, q := range []string{"after=-1", "after=x", "limit=0", fmt.Sprint("limit=", client.CertificatesMax+1), "from=1"} {
+
+	for _, q := range []string{
+		"after=-1", "after=x", "limit=0", fmt.Sprint("limit=", client.CertificatesMax+1), "from=1",
+	} {
 		recorded(t, call(s, "GET", "/v1/certificates?"+q, ""), 400)
 	}
+
 	w := call(s, "GET", "/v1/documents/"+knownDigest, "")
 	if w.Code != 200 || w.Body.String() != `{"version":3}` || w.Header().Get("Content-Type") != client.MediaJSON || w.Header().Get("Cache-Control") != "public, max-age=31536000, immutable" {
 		t.Errorf("%d %s %v", w.Code, w.Body, w.Header())
@@ -323,8 +366,13 @@ func TestCertificatesAndDocuments(t *testing.T) {
 func TestPatterns(t *testing.T) {
 	f := &fake{}
 	for i := range 5 {
-		f.patterns = append(f.patterns, client.Pattern{Digest: fmt.Sprintf("%064x", i), Region: []string{"a", "b"}[i%2], Impact: float64(9 - i)})
+		f.patterns = append(f.patterns, client.Pattern{
+			Digest: fmt.Sprintf("%064x", i),
+			Region: []string{"a", "b"}[i%2],
+			Impact: float64(9 - i),
+		})
 	}
+
 	s, _ := newServer(t, f, api.Config{})
 	var seen []string
 	for from := int64(0); ; {
@@ -333,23 +381,34 @@ func TestPatterns(t *testing.T) {
 		if err := json.Unmarshal(w.Body.Bytes(), &page); err != nil || w.Code != 200 || len(page.Patterns) > 2 {
 			t.Fatalf("%d %s: %v", w.Code, w.Body, err)
 		}
+
 		for _, p := range page.Patterns {
 			seen = append(seen, p.Digest[63:])
 		}
+
 		if page.Next == nil {
 			break
 		}
 		from = *page.Next
 	}
+
 	if fmt.Sprint(seen) != "[0 2 4]" {
 		t.Errorf("patterns %v", seen)
 	}
 	if w := call(s, "GET", "/v1/patterns?region=c", ""); w.Code != 200 || strings.TrimSpace(w.Body.String()) != `{"patterns":[]}` {
 		t.Errorf("none: %d %s", w.Code, w.Body)
 	}
+
 	for target, status := range map[string]int{
-		"?from=-1": 400, "?limit=501": 400, "?impact=1": 400, "?consistency=stale": 400, "?agent=" + strings.Repeat("a", 257): 400,
-		"?name=" + strings.Repeat("a", 256): 200, "/" + strings.Repeat("0", 63) + "3": 200, "/" + knownDigest: 404, "/x": 400,
+		"?from=-1":                           400,
+		"?limit=501":                         400,
+		"?impact=1":                          400,
+		"?consistency=stale":                 400,
+		"?agent=" + strings.Repeat("a", 257): 400,
+		"?name=" + strings.Repeat("a", 256):  200,
+		"/" + strings.Repeat("0", 63) + "3":  200,
+		"/" + knownDigest:                    404,
+		"/x":                                 400,
 	} {
 		if w := call(s, "GET", "/v1/patterns"+target, ""); w.Code != status {
 			t.Errorf("%s: %d %s, want %d", target, w.Code, w.Body, status)
@@ -357,7 +416,8 @@ func TestPatterns(t *testing.T) {
 	}
 }
 
-// TestWaitWhileAlone: a region's own certificate attests nothing. Waiting fails while the region is alone, and goes on once another has joined.
+// TestWaitWhileAlone: a region's own certificate attests nothing. Waiting fails while the region is alone, and goes on
+// once another has joined.
 func TestWaitWhileAlone(t *testing.T) {
 	r := testregion.New(t, fsmtest.New(1, 1), "a")
 	_, rec := r.Session("alice", "s")
@@ -367,7 +427,9 @@ func TestWaitWhileAlone(t *testing.T) {
 		d.Regions = append(d.Regions, fsmtest.New(2, 1).Document.Regions[1])
 		d.Regions[1].Generation = d.Version
 	})
-	adoption := r.Fed.Operator("a", r.Now).Sign(fsm.ActionFederationAdopt, next.Adopts(), "", func(d *pci.Draft) { d.Nonce = [32]byte{1} })
+	adoption := r.Fed.Operator("a", r.Now).Sign(fsm.ActionFederationAdopt, next.Adopts(), "", func(d *pci.Draft) {
+		d.Nonce = [32]byte{1}
+	})
 	target := "/v1/proofs/" + hexOf(rec.Digest) + "?wait=attested&timeout=5s"
 	inBubble(t, &fake{region: r}, api.Config{}, func(t *testing.T, l *pipeListener, _ *api.Server) {
 		if res, body, _ := ask(t, l, target); res.StatusCode != http.StatusConflict {
@@ -375,7 +437,8 @@ func TestWaitWhileAlone(t *testing.T) {
 		}
 		r.Apply(fsm.EncodeAdopt(r.Now, adoption.Canonical(), next.Document.Canonical()))
 		if res, body, took := ask(t, l, target); res.StatusCode != http.StatusOK || finalityOf(t, body) != client.FinalityCommitted || took < 5*time.Second {
-			t.Errorf("before the new region has signed: %d %s after %v, want a committed receipt after 5s", res.StatusCode, body, took)
+			t.Errorf("before the new region has signed: %d %s after %v, want a committed receipt after 5s",
+				res.StatusCode, body, took)
 		}
 	})
 }

@@ -27,15 +27,18 @@ type handler func(r *http.Request, a args) (*reply, error)
 // wrap adds what all routes need: checks of the sender and the parameters, a request id, metrics and the access log.
 func (s *Server) wrap(rt *route) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		id, began := requestID(r), time.Now()
+		id := requestID(r)
+		began := time.Now()
 		w.Header().Set(wire.HeaderRequestID, id)
 		nothingToRead(w, r)
+
 		// A body may never arrive, and net/http waits for it even if no handler does. See [Server.readBody].
 		if r.ContentLength == 0 {
 			connlimit.Busy(r)
 		} else {
 			connlimit.Receiving(r)
 		}
+
 		sw := &statusWriter{ResponseWriter: w, status: http.StatusOK}
 		cause := s.respond(sw, r, id, rt)
 		s.record(r, id, rt.path, sw.status, time.Since(began), cause)
@@ -46,6 +49,7 @@ func (s *Server) wrap(rt *route) http.Handler {
 func (s *Server) respond(w http.ResponseWriter, r *http.Request, id string, rt *route) (cause error) {
 	l, r := newLease(w, s.withSender(r))
 	defer l.end()
+
 	r, a, err := s.admit(r, rt)
 	var rep *reply
 	switch {
@@ -53,19 +57,23 @@ func (s *Server) respond(w http.ResponseWriter, r *http.Request, id string, rt *
 	case rt.serve != nil:
 		err = rt.serve(l, r, a)
 	default:
-		if rep, err = s.answer(r, id, rt, a); rep != nil && rep.release != nil {
+		rep, err = s.answer(r, id, rt, a)
+		if rep != nil && rep.release != nil {
 			defer rep.release()
 		}
 		err = cmp.Or(l.check(), err) // the handler may have waited
 	}
+
 	if err != nil {
 		f := failed(err)
 		if rt.serve != nil && s.cfg.Access != nil && f.Status == http.StatusUnauthorized && strings.Contains(r.Header.Get("Accept"), "text/html") {
 			http.Redirect(w, r, access.LoginPath+"?next="+url.QueryEscape(r.URL.RequestURI()), http.StatusSeeOther)
 			return nil
 		}
-		rep, cause = f.reply(id), f.cause
+		rep = f.reply(id)
+		cause = f.cause
 	}
+
 	if rep == nil {
 		return nil // the route has written the response
 	}
@@ -76,6 +84,7 @@ func (s *Server) respond(w http.ResponseWriter, r *http.Request, id string, rt *
 	if len(rep.body) > leaseWriteBytes {
 		w = l
 	}
+
 	rep.write(w, r.Method == http.MethodHead)
 	return cause
 }
@@ -113,6 +122,7 @@ func (s *Server) record(r *http.Request, id, route string, status int, took time
 			level = slog.LevelError
 		}
 	}
+
 	s.cfg.Log.LogAttrs(r.Context(), level, "http request", attrs...)
 }
 
@@ -130,6 +140,7 @@ func (s *Server) answer(r *http.Request, id string, rt *route, a args) (rep *rep
 			rep, err = nil, internal(fmt.Errorf("panic: %v", p))
 		}
 	}()
+
 	return rt.handle(r, a)
 }
 
@@ -141,6 +152,7 @@ func (s *Server) admit(r *http.Request, rt *route) (*http.Request, args, error) 
 	if err := s.checkHost(r); err != nil {
 		return r, nil, err
 	}
+
 	a, err := rt.read(r)
 	switch {
 	case err != nil:
@@ -149,6 +161,7 @@ func (s *Server) admit(r *http.Request, rt *route) (*http.Request, args, error) 
 	default:
 		r, err = s.authorize(r, rt.role)
 	}
+
 	return r, a, err
 }
 

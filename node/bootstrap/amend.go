@@ -33,7 +33,8 @@ type Amendment struct {
 	RecoveryKey                   string
 	Retire                        []string // peer IDs, node keys, or names of founding voters, which need no Region
 	Market                        *MarketChange
-	// NewKeys is a folder for new keys of the region. Files that exist there are used, such as a public key for which an SSH agent signs.
+	// NewKeys is a folder for new keys of the region. Files that exist there are used, such as a public key for which
+	// an SSH agent signs.
 	NewKeys string
 }
 
@@ -55,10 +56,12 @@ func Amend(was *federation.Document, a *Amendment) (*federation.Document, []KeyF
 	}
 	if name := a.RemoveRegion; name != "" {
 		if _, ok := next.Region(name); !ok {
-			return nil, nil, usage.Errorf("--remove-region %q: the document has the regions %s", name, strings.Join(was.RegionNames(), ", "))
+			return nil, nil, usage.Errorf("--remove-region %q: the document has the regions %s",
+				name, strings.Join(was.RegionNames(), ", "))
 		}
 		next.Regions = slices.DeleteFunc(next.Regions, func(r federation.Region) bool { return r.Name == name })
 	}
+
 	keys, err := a.changeKeys(next)
 	if err != nil {
 		return nil, nil, err
@@ -88,10 +91,12 @@ func (a *Amendment) changeOperators(d *federation.Document) error {
 	if len(a.AddOperators)+len(a.RemoveOperators)+a.OperatorsNeeded == 0 && a.RecoveryKey == "" {
 		return nil
 	}
+
 	r, err := a.region(d)
 	if err != nil {
 		return err
 	}
+
 	for _, text := range a.RemoveOperators {
 		k, err := federation.ParseKey(text)
 		i := slices.Index(r.Operators, k)
@@ -100,6 +105,7 @@ func (a *Amendment) changeOperators(d *federation.Document) error {
 		}
 		r.Operators = slices.Delete(r.Operators, i, i+1)
 	}
+
 	for _, text := range a.AddOperators {
 		k, err := federation.ParseKey(text)
 		if err != nil {
@@ -107,6 +113,7 @@ func (a *Amendment) changeOperators(d *federation.Document) error {
 		}
 		r.Operators = append(r.Operators, k)
 	}
+
 	slices.SortFunc(r.Operators, federation.Key.Compare)
 	if a.OperatorsNeeded > 0 {
 		r.OperatorsNeeded = int64(a.OperatorsNeeded)
@@ -116,6 +123,7 @@ func (a *Amendment) changeOperators(d *federation.Document) error {
 			return usage.Errorf("--recovery-key %q: %w; `bizra keygen` prints it", a.RecoveryKey, err)
 		}
 	}
+
 	return nil
 }
 
@@ -134,6 +142,7 @@ func (a *Amendment) retire(d *federation.Document) error {
 				return err
 			}
 		}
+
 		if a.Region != "" && a.Region != r.Name {
 			return usage.Errorf("--retire-node %q is a founding voter of region %s, not of %s", text, r.Name, a.Region)
 		}
@@ -146,6 +155,7 @@ func (a *Amendment) changeKeys(next *federation.Document) (files []KeyFile, err 
 	if a.NewKeys == "" {
 		return nil, nil
 	}
+
 	r, err := a.region(next)
 	if err != nil {
 		return nil, err
@@ -153,6 +163,7 @@ func (a *Amendment) changeKeys(next *federation.Document) (files []KeyFile, err 
 	if err := os.MkdirAll(a.NewKeys, dirMode); err != nil {
 		return nil, fmt.Errorf("make the folder of new keys: %w", err)
 	}
+
 	var keys [2]federation.Key
 	for i, name := range []string{home.FileLogKey, home.FileCosignKey} {
 		path := filepath.Join(a.NewKeys, home.KeyFile(name, next.Version))
@@ -163,12 +174,14 @@ func (a *Amendment) changeKeys(next *federation.Document) (files []KeyFile, err 
 		if len(others) > 0 && !slices.Contains(others, path) {
 			return nil, usage.Errorf("--new-keys: %s is not for version %d of the document: name it %s to use its key, or choose another folder", others[0], next.Version, filepath.Base(path))
 		}
+
 		key, kind, err := newRegionKey(path)
 		if err != nil {
 			return nil, err
 		}
 		keys[i], files = key, append(files, KeyFile{path, kind})
 	}
+
 	next.SetKeys(r, keys[0], keys[1])
 	return files, nil
 }
@@ -218,13 +231,16 @@ func (c *MarketChange) Apply(was *market.Rules) *market.Rules {
 	if c == nil {
 		return was
 	}
+
 	rules := *cmp.Or(was, &market.Rules{})
 	rules.Supply = *cmp.Or(c.Supply, &rules.Supply)
 	for _, o := range c.Offers {
-		if rules.Capacity[o.Resource], rules.UnitPrice[o.Resource] = o.Units, o.Price; o.Units == 0 {
+		rules.Capacity[o.Resource], rules.UnitPrice[o.Resource] = o.Units, o.Price
+		if o.Units == 0 {
 			rules.UnitPrice[o.Resource] = 0
 		}
 	}
+
 	return &rules
 }
 

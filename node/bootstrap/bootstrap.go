@@ -1,8 +1,9 @@
 // Package bootstrap makes the files that a federation, a region or a member starts from: documents, keys and homes.
 //
-// [New] founds a federation, [Extend] adds a region to one, and [Amend] makes any other next version of its document. [Invite] and
-// [NewMember] admit a member. A document is checked before it is written, a key is never overwritten, and a folder that could not be
-// filled is removed again. The package uses no network: package operate proposes a document to a running region.
+// [New] founds a federation, [Extend] adds a region to one, and [Amend] makes any other next version of its document.
+// [Invite] and [NewMember] admit a member. A document is checked before it is written, a key is never overwritten, and
+// a folder that could not be filled is removed again. The package uses no network: package operate proposes a document
+// to a running region.
 package bootstrap
 
 import (
@@ -62,18 +63,20 @@ func New(name string, law *constitution.Constitution, shape Shape, regions ...st
 	return shape.addTo(&federation.Document{Version: 1, Name: name, Constitution: *law}, 0, regions)
 }
 
-// Open founds a federation with the built-in constitution that registers unknown agents. Its regions have one operator each.
+// Open founds a federation with the built-in constitution that registers unknown agents. Its regions have one operator
+// each.
 func Open(name string, shape Shape, regions ...string) (*Federation, error) {
 	law, err := constitution.Default()
 	if err != nil {
 		return nil, err
 	}
-	law.Limits.OpenRegistration, shape.Operators = true, 1
+	law.Limits.OpenRegistration = true
+	shape.Operators = 1
 	return New(name, law, shape, regions...)
 }
 
-// Extend creates a region, and the next version of a document with that region in it. With replace, the region replaces the one of the same
-// name and begins a new ledger.
+// Extend creates a region, and the next version of a document with that region in it. With replace, the region replaces
+// the one of the same name and begins a new ledger.
 func Extend(was *federation.Document, shape Shape, name string, replace bool) (*Federation, error) {
 	if _, known := was.Region(name); known != replace {
 		return nil, usage.Errorf("the document has the regions %s: choose a new name, or replace one of them with --replace", strings.Join(was.RegionNames(), ", "))
@@ -93,12 +96,14 @@ func (s Shape) addTo(doc *federation.Document, generation int64, names []string)
 	for _, name := range slices.Sorted(slices.Values(names)) {
 		doc.Regions = append(doc.Regions, f.newRegion(s, name, generation))
 	}
+
 	slices.SortFunc(doc.Regions, func(a, b federation.Region) int { return strings.Compare(a.Name, b.Name) })
 	for voter := range s.Addresses {
 		if nodes := f.Nodes(); len(nodes) > 0 && !slices.Contains(nodes, voter) {
 			return nil, usage.Errorf("--address names node %q: the nodes are %s and so on", voter, nodes[0])
 		}
 	}
+
 	return f, usage.Mark(doc.Check())
 }
 
@@ -108,8 +113,18 @@ func (f *Federation) newRegion(s Shape, name string, generation int64) federatio
 		f.Keys[filepath.Join(dir, name+".key")] = key
 		return key.Public()
 	}
-	logKey, cosignKey := newKey(), newKey()
-	r := federation.Region{Name: name, LogKey: logKey.Public(), CosignKey: cosignKey.Public(), OperatorsNeeded: int64(s.OperatorsNeeded), Generation: generation, Market: s.Market}
+
+	logKey := newKey()
+	cosignKey := newKey()
+	r := federation.Region{
+		Name:            name,
+		LogKey:          logKey.Public(),
+		CosignKey:       cosignKey.Public(),
+		OperatorsNeeded: int64(s.OperatorsNeeded),
+		Generation:      generation,
+		Market:          s.Market,
+	}
+
 	for i := range s.Operators {
 		file := name
 		if s.Operators > 1 {
@@ -117,16 +132,30 @@ func (f *Federation) newRegion(s Shape, name string, generation int64) federatio
 		}
 		r.Operators = append(r.Operators, addKey(DirOperators, file))
 	}
+
 	slices.SortFunc(r.Operators, federation.Key.Compare)
 	if s.Recovery {
 		r.RecoveryKey = addKey(DirRecovery, name)
 	}
+
 	for i := range s.Voters {
-		voter, key := fmt.Sprintf("%s-%d", name, i+1), newKey()
+		voter := fmt.Sprintf("%s-%d", name, i+1)
+		key := newKey()
 		r.Voters = append(r.Voters, federation.Voter{Name: voter, NodeKey: key.Public(), Addresses: s.Addresses[voter]})
-		keys := map[string]*pci.PrivateKey{home.FileNodeKey: key, home.KeyFile(home.FileLogKey, generation): logKey, home.KeyFile(home.FileCosignKey, generation): cosignKey}
-		f.homes = append(f.homes, newHome{home.Identity{Version: 1, Name: voter, Region: name, Role: home.RoleVoter}, keys, home.FileBootstrap, []byte(bootstrapText)})
+		keys := map[string]*pci.PrivateKey{
+			home.FileNodeKey: key,
+			home.KeyFile(home.FileLogKey, generation):    logKey,
+			home.KeyFile(home.FileCosignKey, generation): cosignKey,
+		}
+
+		f.homes = append(f.homes, newHome{
+			home.Identity{Version: 1, Name: voter, Region: name, Role: home.RoleVoter},
+			keys,
+			home.FileBootstrap,
+			[]byte(bootstrapText),
+		})
 	}
+
 	return r
 }
 
@@ -159,7 +188,8 @@ func (f *Federation) Write(dir string) error {
 	})
 }
 
-// WriteFirstHome writes only the home of the first voter. It is for a federation of one node whose operator has a key already.
+// WriteFirstHome writes only the home of the first voter. It is for a federation of one node whose operator has a key
+// already.
 func (f *Federation) WriteFirstHome(dir string) error { return f.homes[0].write(dir, f.Document) }
 
 // newHome is the home of a node before it is written.

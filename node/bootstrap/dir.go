@@ -38,6 +38,7 @@ func fillNewDir(dir string, fill func() error) error {
 	if err := os.MkdirAll(parent, 0o755); err != nil { //nolint:gosec // the umask decides; the folder itself is private
 		return fmt.Errorf("make the folder above %s: %w", dir, err)
 	}
+
 	err := os.Mkdir(dir, dirMode)
 	if errors.Is(err, fs.ErrExist) {
 		return fillEmptyDir(dir, fill)
@@ -53,12 +54,15 @@ func fillNewDir(dir string, fill func() error) error {
 
 func fillEmptyDir(dir string, fill func() error) error {
 	if !IsUnused(dir) {
-		return fmt.Errorf("%s exists already: name a new folder or an empty one, because keys are never overwritten", dir)
+		return fmt.Errorf("%s exists already: name a new folder or an empty one, because keys are never overwritten",
+			dir)
 	}
 	if err := home.CheckOwner(dir); err != nil {
 		return err
 	}
+
 	_ = os.Chmod(dir, dirMode) // fails for a volume that belongs to root; the keys are private anyway
+
 	// Of two commands, only one may fill the folder. The other would delete its keys below.
 	claim := filepath.Join(dir, ".filling")
 	if err := durable.Create(claim, nil, fileMode); err != nil {
@@ -67,10 +71,12 @@ func fillEmptyDir(dir string, fill func() error) error {
 	if files, err := filesIn(dir); err != nil || len(files) != 1 {
 		return errors.Join(fmt.Errorf("%s is no longer empty", dir), err, os.Remove(claim))
 	}
+
 	err := fill()
 	if err == nil {
 		return errors.Join(os.Remove(claim), durable.SyncDirs(dir))
 	}
+
 	files, _ := filesIn(dir)
 	for _, f := range files {
 		err = errors.Join(err, os.RemoveAll(filepath.Join(dir, f.Name())))

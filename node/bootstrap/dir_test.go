@@ -15,6 +15,7 @@ func TestFailedBootstrapLeavesNoKeys(t *testing.T) {
 		if !existed {
 			dir = filepath.Join(dir, "new")
 		}
+
 		key := func() error { return os.WriteFile(filepath.Join(dir, "key"), nil, fileMode) }
 		fault := fillNewDir(dir, func() error { return errors.Join(key(), errFull) })
 		if files, err := os.ReadDir(dir); !errors.Is(fault, errFull) || len(files) > 0 || (err == nil) != existed {

@@ -29,19 +29,24 @@ type certificateFile struct {
 func (f *certificateFile) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	cert, err1 := readPEM(f.cert)
 	key, err2 := readPEM(f.key)
-	err, content := cmp.Or(err1, err2), slices.Concat(cert, key)
+	err := cmp.Or(err1, err2)
+	content := slices.Concat(cert, key)
 	if err == nil && (f.current == nil || !bytes.Equal(content, f.content)) {
 		var fresh tls.Certificate
 		// The key may be replaced a moment later. Until both files match, clients get the old certificate.
-		if fresh, err = tls.X509KeyPair(cert, key); err == nil {
-			f.current, f.content = &fresh, content
+		fresh, err = tls.X509KeyPair(cert, key)
+		if err == nil {
+			f.current = &fresh
+			f.content = content
 			if until := fresh.Leaf.NotAfter; time.Now().After(until) {
 				f.note("bizra: the certificate %s expired on %s, so clients refuse it: replace the file", f.cert, until.Format(time.DateOnly))
 			}
 		}
 	}
+
 	if f.current == nil {
 		return nil, fmt.Errorf("load the certificate for HTTPS: %w", err)
 	}
@@ -51,6 +56,7 @@ func (f *certificateFile) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 		f.problem = err.Error()
 		f.note("bizra: the node uses its old certificate for HTTPS until %s and %s match: %s", f.cert, f.key, f.problem)
 	}
+
 	return f.current, nil
 }
 
@@ -77,6 +83,7 @@ func (o *Options) tlsConfig() (*tls.Config, error) {
 		}
 		return &tls.Config{GetCertificate: f.get, MinVersion: tls.VersionTLS12, NextProtos: []string{"http/1.1"}}, nil
 	}
+
 	if f.cert != f.key {
 		return nil, usage.Errorf("--tls-cert and --tls-key need each other: give both")
 	}

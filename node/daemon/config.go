@@ -27,29 +27,42 @@ import (
 	"github.com/bizra/bizra/storage/otlp"
 )
 
-// Config checks the options, reads the files that they name, and returns the node's configuration without Log and Version.
+// Config checks the options, reads the files that they name, and returns the node's configuration without Log and
+// Version.
 func (o *Options) Config() (cfg node.Config, err error) {
 	if err := o.checkLimits(); err != nil {
 		return cfg, err
 	}
-	if cfg.Home = o.home; cfg.Home == "" && (len(o.join) == 0 || o.homeFrom != "") {
+
+	cfg.Home = o.home
+	if cfg.Home == "" && (len(o.join) == 0 || o.homeFrom != "") {
 		return cfg, usage.Errorf("--home is missing: name the node's home, or join a network as a new node with --join MULTIADDR")
 	}
-	cfg.Listen, cfg.Announce, cfg.Join = o.listen, o.announce, o.join
-	cfg.PortMap, cfg.HTTP = o.portMap, o.http
-	cfg.Raft = region.Config{SnapshotEntries: o.snapshotEntries, TrailingEntries: o.trailingEntries, SealInterval: o.sealInterval}
+
+	cfg.Listen = o.listen
+	cfg.Announce = o.announce
+	cfg.Join = o.join
+	cfg.PortMap = o.portMap
+	cfg.HTTP = o.http
+	cfg.Raft = region.Config{
+		SnapshotEntries: o.snapshotEntries,
+		TrailingEntries: o.trailingEntries,
+		SealInterval:    o.sealInterval,
+	}
 	if o.activity && cfg.HTTP != "" {
 		cfg.Activity = filepath.Join(cfg.Home, home.FileActivity)
 	}
 	if err := checkAddresses(&cfg); err != nil {
 		return cfg, err
 	}
+
 	cfg.Raft.DiskFreeMin = cmp.Or(o.minFree<<20, -1)
 	if o.pin != "" {
 		if cfg.Pin, err = ParsePin(o.pin); err != nil {
 			return cfg, err
 		}
 	}
+
 	if _, err := o.enrollment(&cfg); err != nil {
 		return cfg, err
 	}
@@ -65,11 +78,14 @@ func (o *Options) Config() (cfg node.Config, err error) {
 	if cfg.Logs, err = o.logReceiver(cfg.Activity); err != nil {
 		return cfg, err
 	}
-	if cfg.Traces = otlp.ReceiverOf(otlp.Traces, o.otlpTraces, os.Getenv); cfg.Traces.URL != "" {
+
+	cfg.Traces = otlp.ReceiverOf(otlp.Traces, o.otlpTraces, os.Getenv)
+	if cfg.Traces.URL != "" {
 		if err := cfg.Traces.Validate(); err != nil {
 			return cfg, usage.Errorf("--otlp-traces: %w", err)
 		}
 	}
+
 	for _, text := range o.witness {
 		at := strings.LastIndex(text, "=http") // a key may end in '=' too
 		if at < 0 {
@@ -77,6 +93,7 @@ func (o *Options) Config() (cfg node.Config, err error) {
 		}
 		cfg.Witnesses = append(cfg.Witnesses, witness.Config{Key: text[:at], URL: text[at+1:]})
 	}
+
 	cfg.Parent = anchor.Parent{URLs: o.parent, Name: o.parentName, Interval: o.anchorInterval}
 	if err := cfg.Parent.Validate(); err != nil {
 		return cfg, usage.Errorf("--parent, --parent-name, --anchor-interval: %w", err)
@@ -105,11 +122,13 @@ func checkAddresses(cfg *node.Config) error {
 			return usage.Errorf("--announce: %w", err)
 		}
 	}
+
 	for _, text := range cfg.Join {
 		if _, err := p2p.ParseAddress(text); err != nil {
 			return usage.Errorf("--join: %w", err)
 		}
 	}
+
 	_, port, err := net.SplitHostPort(cfg.HTTP)
 	if err == nil && port != "" {
 		_, err = net.LookupPort("tcp", port)
@@ -148,7 +167,8 @@ func ParsePin(text string) (*[32]byte, error) {
 
 // setAccess reads the options that control access over HTTP.
 func (o *Options) setAccess(cfg *api.Config) (err error) {
-	cfg.RequestsPerSecond, cfg.OpenEntries = cmp.Or(o.requestRate, -1), o.openEntries
+	cfg.RequestsPerSecond = cmp.Or(o.requestRate, -1)
+	cfg.OpenEntries = o.openEntries
 	for _, text := range o.reader {
 		key, err := federation.ParseKey(text)
 		if err != nil {
@@ -156,10 +176,12 @@ func (o *Options) setAccess(cfg *api.Config) (err error) {
 		}
 		cfg.Readers = append(cfg.Readers, key)
 	}
+
 	tokens, err := o.readTokens()
 	if err != nil {
 		return err
 	}
+
 	provider, err := o.provider()
 	if err != nil || o.tokens == "" && provider == nil {
 		return err
@@ -174,13 +196,19 @@ func (o *Options) setAccess(cfg *api.Config) (err error) {
 }
 
 func (o *Options) provider() (*access.Provider, error) {
-	p := &access.Provider{Issuer: o.oidcIssuer, Client: o.oidcClient, Callback: o.oidcCallback, TrustEmail: o.oidcTrustEmail}
+	p := &access.Provider{
+		Issuer:     o.oidcIssuer,
+		Client:     o.oidcClient,
+		Callback:   o.oidcCallback,
+		TrustEmail: o.oidcTrustEmail,
+	}
 	if p.Issuer == "" {
 		if p.Client+p.Callback+o.oidcSecret+o.oidcCookieSecret+strings.Join(o.oidcRole, "") != "" || p.TrustEmail {
 			return nil, usage.Errorf("--oidc-issuer is missing: the other --oidc options need it")
 		}
 		return nil, nil //nolint:nilnil // none is wanted
 	}
+
 	for _, text := range o.oidcRole {
 		r, err := access.ParseRule(text)
 		if err != nil {
@@ -188,6 +216,7 @@ func (o *Options) provider() (*access.Provider, error) {
 		}
 		p.Rules = append(p.Rules, r)
 	}
+
 	var err1, err2 error
 	p.Secret, err1 = o.secret("oidc-secret", "the provider shows it when you register the client")
 	p.CookieSecret, err2 = o.secret("oidc-cookie-secret", "`openssl rand -hex 32` makes one")
@@ -213,10 +242,12 @@ func (o *Options) readTokens() (access.Tokens, error) {
 	if path == "" {
 		return nil, nil
 	}
+
 	content, err := read(path, access.TokensBytesMax, "token file", "`bizra token add` creates one")
 	if err != nil {
 		return nil, fmt.Errorf("--tokens: %w", err)
 	}
+
 	tokens, err := access.ParseTokens(content)
 	if err != nil {
 		err = fmt.Errorf("--tokens %s: %w", path, err)

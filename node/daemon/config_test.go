@@ -21,6 +21,7 @@ func TestOptionsForOutsideServices(t *testing.T) {
 		if err := o.Flags().Parse(append(strings.Fields(line), "--home", t.TempDir())); err != nil {
 			t.Fatal(err)
 		}
+
 		cfg, err := o.Config()
 		got := fmt.Sprintf("%v, traces to %s, logs to %s", cfg.Witnesses, cfg.Traces.URL, cfg.Logs.URL)
 		if err != nil {

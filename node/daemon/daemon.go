@@ -52,16 +52,19 @@ type Daemon struct {
 	stopTuning  func()
 }
 
-// Start starts a node with the given options, and those that [Options.Settle] adds. With the option join, it first makes a home if there is none.
+// Start starts a node with the given options, and those that [Options.Settle] adds. With the option join, it first
+// makes a home if there is none.
 func Start(ctx context.Context, given *Options, p Program) (*Daemon, error) {
 	o, err := given.Settle()
 	if err != nil {
 		return nil, err
 	}
+
 	cfg, err := o.Config()
 	if err != nil {
 		return nil, err
 	}
+
 	d := &Daemon{given: given, started: o, valid: o, control: cfg.API.Access}
 	d.level.Set(o.logLevel())
 	cfg.Version, cfg.Log = p.Version, p.NewLog(&d.level)
@@ -70,6 +73,7 @@ func Start(ctx context.Context, given *Options, p Program) (*Daemon, error) {
 			return nil, err
 		}
 	}
+
 	if cfg.API.Access == nil && !StaysHere(cfg.HTTP) {
 		o.Note("bizra: everybody who can reach %s can read the state of the region; to restrict that, use --tokens or --oidc-issuer", cfg.HTTP)
 	}
@@ -79,6 +83,7 @@ func Start(ctx context.Context, given *Options, p Program) (*Daemon, error) {
 	if err := d.joinAndStart(ctx, cfg, p.Homes); err != nil {
 		return nil, errors.Join(err, d.stopProfile())
 	}
+
 	d.stopTuning = tuneCollector()
 	return d, nil
 }
@@ -89,7 +94,8 @@ func (d *Daemon) Close() error {
 	return errors.Join(d.Node.Close(), d.stopProfile())
 }
 
-// CatchUp waits until the node is ready or has failed, but only for some seconds. It returns an error only if the context ends.
+// CatchUp waits until the node is ready or has failed, but only for some seconds. It returns an error only if the
+// context ends.
 func (d *Daemon) CatchUp(ctx context.Context) error {
 	for began := time.Now(); d.Node.NotReady() != "" && d.Node.Failure() == nil && time.Since(began) < catchUpTimeout; {
 		if err := periodic.Sleep(ctx, catchUpPoll); err != nil {
@@ -118,9 +124,11 @@ func (d *Daemon) joinAndStart(ctx context.Context, cfg node.Config, homes func()
 	if join.Token != nil && len(cfg.Join) == 0 {
 		return usage.Errorf("--join-token needs --join: copy the whole line that `bizra federation invite` printed")
 	}
+
 	start := func(dir string) (err error) {
 		cfg := cfg
-		cfg.Home, d.Enrolled = dir, ""
+		cfg.Home = dir
+		d.Enrolled = ""
 		if cfg.Activity != "" {
 			cfg.Activity = filepath.Join(dir, home.FileActivity)
 		}
@@ -133,15 +141,18 @@ func (d *Daemon) joinAndStart(ctx context.Context, cfg node.Config, homes func()
 				d.memberDefaults(&cfg)
 			}
 		}
+
 		if len(cfg.Listen) == 0 {
 			cfg.Listen = ListenDefault(PortDefault)
 		}
+
 		d.Node, err = node.Start(ctx, cfg)
 		return err
 	}
 	if cfg.Home != "" {
 		return start(cfg.Home)
 	}
+
 	dir, err := homes()
 	if err != nil {
 		return err
@@ -149,13 +160,16 @@ func (d *Daemon) joinAndStart(ctx context.Context, cfg node.Config, homes func()
 	return enroll.InDefaultHome(dir, join, start)
 }
 
-// memberDefaults chooses free ports and a quiet log, unless options set them. A member of a region on loopback stays on loopback.
+// memberDefaults chooses free ports and a quiet log, unless options set them. A member of a region on loopback stays on
+// loopback.
 func (d *Daemon) memberDefaults(cfg *node.Config) {
 	if len(cfg.Listen) == 0 && len(cfg.Announce) == 0 { // an announced address needs a known port
-		if cfg.Listen = ListenDefault("0"); p2p.OnLoopback(cfg.Join) {
+		cfg.Listen = ListenDefault("0")
+		if p2p.OnLoopback(cfg.Join) {
 			cfg.Listen = []string{"/ip4/127.0.0.1/tcp/0"}
 		}
 	}
+
 	if !d.started.flags.Changed("http") {
 		cfg.HTTP = "127.0.0.1:0"
 	}
@@ -181,6 +195,7 @@ func (o *Options) profile() (stop func() error, err error) {
 	if path == "" {
 		return func() error { return nil }, nil
 	}
+
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600) //nolint:gosec // the operator chose the path
 	if err != nil {
 		return nil, fmt.Errorf("--cpu-profile: %w", err)
@@ -188,6 +203,7 @@ func (o *Options) profile() (stop func() error, err error) {
 	if err := pprof.StartCPUProfile(f); err != nil {
 		return nil, errors.Join(fmt.Errorf("--cpu-profile: %w", err), f.Close())
 	}
+
 	return func() error {
 		pprof.StopCPUProfile()
 		return f.Close()

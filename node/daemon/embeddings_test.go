@@ -12,6 +12,7 @@ func TestEmbeddingOptions(t *testing.T) {
 	if err := os.WriteFile(key, []byte("sesame\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	for line, valid := range map[string]bool{
 		"--embeddings http://127.0.0.1:1/v1/embeddings --embeddings-model m": true,
 		"--embeddings http://127.0.0.1:1/v1/embeddings":                      false,

@@ -1,8 +1,9 @@
 // Package daemon runs a node as `bizra node` does: from options on a command line, in the environment and in a file.
 //
-// [Options] reads and checks them, and turns them into a [node.Config]. [Start] also joins a region if the node has no home yet.
-// [Daemon.Reload] applies the options that can change while the node runs, and never keeps access that the operator has taken back.
-// The package handles no signals and prints nothing. A program that builds its own configuration needs only package node.
+// [Options] reads and checks them, and turns them into a [node.Config]. [Start] also joins a region if the node has no
+// home yet. [Daemon.Reload] applies the options that can change while the node runs, and never keeps access that the
+// operator has taken back. The package handles no signals and prints nothing. A program that builds its own
+// configuration needs only package node.
 package daemon
 
 import (
@@ -106,6 +107,7 @@ func NewOptions() *Options {
 	f.StringVar(&o.parentName, "parent-name", "", "name under which the parent has registered this federation (default: the federation's name)")
 	f.DurationVar(&o.anchorInterval, "anchor-interval", anchor.IntervalDefault, "time between anchors in the parent while the ledger grows")
 	f.StringVar(&o.log, "log", "info", "level of the log on standard error: debug, info, warn or error")
+
 	// These are for tests and unusual disks.
 	f.Uint64Var(&o.snapshotEntries, "snapshot-entries", 0, "Raft log entries between snapshots (default: 8192)")
 	f.Uint64Var(&o.trailingEntries, "trailing-entries", 0, "Raft log entries to keep behind a snapshot (default: 16384)")

@@ -15,7 +15,8 @@ import (
 	"github.com/bizra/bizra/storage/userfile"
 )
 
-// Reload reads the options again, applies the level of the log, the readers, the roles and the tokens, and notes the result.
+// Reload reads the options again, applies the level of the log, the readers, the roles and the tokens, and notes the
+// result.
 func (d *Daemon) Reload() {
 	err := d.apply()
 	d.Node.SetReloadFailed(err != nil)
@@ -26,8 +27,8 @@ func (d *Daemon) Reload() {
 	d.given.Note("bizra: reloaded the configuration")
 }
 
-// apply reads the configuration again. A mistake in it must not keep access that the operator has taken back, so the node then keeps
-// only the readers, rules and tokens that are still written down.
+// apply reads the configuration again. A mistake in it must not keep access that the operator has taken back, so the
+// node then keeps only the readers, rules and tokens that are still written down.
 func (d *Daemon) apply() error {
 	now, err := d.given.Settle()
 	if err == nil {
@@ -39,12 +40,14 @@ func (d *Daemon) apply() error {
 	if err != nil {
 		return errors.Join(err, d.grant(d.valid, d.stillWritten()))
 	}
+
 	d.valid = now
 	d.level.Set(now.logLevel())
 	applied := []string{"log", "reader"}
 	if d.control != nil {
 		applied = append(applied, "tokens", "oidc-role")
 	}
+
 	now.flags.VisitAll(func(f *pflag.Flag) {
 		switch {
 		case slices.Contains(applied, f.Name) || f.Value.String() == d.started.text(f.Name):
@@ -54,11 +57,12 @@ func (d *Daemon) apply() error {
 			d.given.Note("bizra: restart the node to change %s", f.Name)
 		}
 	})
+
 	return err
 }
 
-// grant gives access to the readers, rules and token file of the options for which keep returns true, and ends all other access.
-// It skips mistakes, which the caller reports.
+// grant gives access to the readers, rules and token file of the options for which keep returns true, and ends all
+// other access. It skips mistakes, which the caller reports.
 func (d *Daemon) grant(o *Options, keep func(value string) bool) error {
 	var readers [][32]byte
 	for _, text := range o.reader {
@@ -66,9 +70,11 @@ func (d *Daemon) grant(o *Options, keep func(value string) bool) error {
 			readers = append(readers, key)
 		}
 	}
+
 	if err := d.Node.SetReaders(readers); err != nil || d.control == nil {
 		return err
 	}
+
 	same := func(name string) bool {
 		return o.text(name) == d.started.text(name) && keep(o.text(name))
 	}
@@ -78,11 +84,13 @@ func (d *Daemon) grant(o *Options, keep func(value string) bool) error {
 			rules = append(rules, rule)
 		}
 	}
+
 	d.control.SetRules(rules)
 	var tokens access.Tokens
 	if keep(o.tokens) {
 		tokens, _ = o.readTokens() // those of the valid lines
 	}
+
 	fresh, err := access.New(tokens, nil)
 	if err == nil {
 		d.control.TakeTokens(fresh)
@@ -90,8 +98,8 @@ func (d *Daemon) grant(o *Options, keep func(value string) bool) error {
 	return err
 }
 
-// stillWritten returns a function that reports whether a value is on the command line, in the environment, or in the configuration file outside
-// a comment. It searches the text, because the file may not be valid YAML.
+// stillWritten returns a function that reports whether a value is on the command line, in the environment, or in the
+// configuration file outside a comment. It searches the text, because the file may not be valid YAML.
 func (d *Daemon) stillWritten() func(value string) bool {
 	var file []byte
 	if path := d.given.file; path != "" {

@@ -45,7 +45,8 @@ func (o *Options) given() (list []setting) {
 	return list
 }
 
-// settingsOfEnvironment returns the options in environment variables. The values of a repeatable option are separated by commas or spaces.
+// settingsOfEnvironment returns the options in environment variables. The values of a repeatable option are separated
+// by commas or spaces.
 func settingsOfEnvironment(getenv func(string) string) []setting {
 	var list []setting
 	NewOptions().flags.VisitAll(func(f *pflag.Flag) {
@@ -59,11 +60,12 @@ func settingsOfEnvironment(getenv func(string) string) []setting {
 		}
 		list = append(list, s)
 	})
+
 	return list
 }
 
-// noteStrayVariables warns about environment variables that look like options but are unknown. This is no error, because Kubernetes creates
-// such variables for a service named bizra-node.
+// noteStrayVariables warns about environment variables that look like options but are unknown. This is no error,
+// because Kubernetes creates such variables for a service named bizra-node.
 func (o *Options) noteStrayVariables(environment []string) {
 	for _, line := range environment {
 		variable, _, _ := strings.Cut(line, "=")
@@ -91,18 +93,22 @@ func parseSettings(path string, text []byte) ([]setting, error) {
 	if len(document.Content) == 0 {
 		return nil, nil // empty, or only comments
 	}
+
 	top := document.Content[0]
 	if top.Kind != yaml.MappingNode {
 		return nil, fmt.Errorf("%s:%d: it must have lines with an option of `bizra node` and its value, such as `min-free: 512`", path, top.Line)
 	}
+
 	var list []setting
 	var faults []error
 	for i := 0; i+1 < len(top.Content); i += 2 {
 		s := setting{name: top.Content[i].Value, source: fmt.Sprintf("%s:%d", path, top.Content[i].Line)}
 		if slices.ContainsFunc(list, func(before setting) bool { return before.name == s.name }) {
-			faults = append(faults, fmt.Errorf("%s: %s is set a second time: put all its values into one list", s.source, s.name))
+			faults = append(faults, fmt.Errorf("%s: %s is set a second time: put all its values into one list",
+				s.source, s.name))
 			continue
 		}
+
 		var err error
 		if s.values, err = valuesOf(top.Content[i+1]); err != nil {
 			faults = append(faults, fmt.Errorf("%s: %s: %w", s.source, s.name, err))
@@ -110,6 +116,7 @@ func parseSettings(path string, text []byte) ([]setting, error) {
 		}
 		list = append(list, s)
 	}
+
 	return list, errors.Join(faults...)
 }
 
@@ -118,6 +125,7 @@ func valuesOf(n *yaml.Node) ([]string, error) {
 	if n.Kind == yaml.SequenceNode {
 		items = n.Content
 	}
+
 	values := make([]string, 0, len(items))
 	for _, item := range items {
 		if item.Kind != yaml.ScalarNode || item.Tag == "!!null" {
@@ -125,6 +133,7 @@ func valuesOf(n *yaml.Node) ([]string, error) {
 		}
 		values = append(values, item.Value)
 	}
+
 	return values, nil
 }
 
@@ -132,7 +141,8 @@ func valuesOf(n *yaml.Node) ([]string, error) {
 func (s setting) put(flags *pflag.FlagSet) error {
 	f := flags.Lookup(s.name)
 	if f == nil || !isSetting(f) && s.source != "" {
-		return fmt.Errorf("%s: `bizra node` has no option %q%s; `bizra node --help` lists them", s.source, s.name, nearestOption(flags, s.name))
+		return fmt.Errorf("%s: `bizra node` has no option %q%s; `bizra node --help` lists them",
+			s.source, s.name, nearestOption(flags, s.name))
 	}
 	if f.Changed {
 		return nil
@@ -154,6 +164,7 @@ func (s setting) put(flags *pflag.FlagSet) error {
 		}
 		return fmt.Errorf("%s: %s: %q: it must be %s", s.source, s.name, s.values[0], want)
 	}
+
 	return nil
 }
 
@@ -166,6 +177,7 @@ func nearestOption(flags *pflag.FlagSet, name string) string {
 			near = append(near, f.Name)
 		}
 	})
+
 	if len(near) == 0 {
 		return ""
 	}
@@ -189,6 +201,7 @@ func (s setting) check() error {
 	if err := s.put(c.flags); err != nil {
 		return err
 	}
+
 	switch s.name {
 	case "tls-cert", "tls-key", "oidc-issuer", "oidc-client", "oidc-secret", "oidc-cookie-secret", "oidc-trust-email", "oidc-role", "oidc-callback",
 		"embeddings", "embeddings-model", "embeddings-key":
@@ -199,16 +212,19 @@ func (s setting) check() error {
 			return err
 		}
 	}
+
 	if err := c.Check(); err != nil {
 		if len(s.values) == 1 && strings.Contains(s.values[0], ",") {
 			return fmt.Errorf("%s: %w; several values make a list: [A, B]", s.source, err)
 		}
 		return fmt.Errorf("%s: %w", s.source, err)
 	}
+
 	return nil
 }
 
-// Check looks for mistakes in options from a file. Unlike [Options.Config], it accepts a missing home, and then sets it to ".".
+// Check looks for mistakes in options from a file. Unlike [Options.Config], it accepts a missing home, and then sets it
+// to ".".
 func (o *Options) Check() error {
 	home := setting{name: "home", values: []string{"."}}
 	if err := home.put(o.flags); err != nil {
@@ -220,8 +236,8 @@ func (o *Options) Check() error {
 	return nil
 }
 
-// Settle returns new options: those that were set, those in the environment, and those in the file of the option config.
-// The first source that sets an option wins. The error lists all mistakes.
+// Settle returns new options: those that were set, those in the environment, and those in the file of the option
+// config. The first source that sets an option wins. The error lists all mistakes.
 func (o *Options) Settle() (*Options, error) {
 	c := NewOptions()
 	c.Note = o.Note
@@ -234,8 +250,10 @@ func (o *Options) Settle() (*Options, error) {
 			return nil, err
 		}
 		inFile, err := parseSettings(o.file, text)
-		all, faults = append(all, inFile...), append(faults, err)
+		all = append(all, inFile...)
+		faults = append(faults, err)
 	}
+
 	for _, s := range all {
 		if s.source != "" {
 			if err := s.check(); err != nil {
@@ -245,6 +263,7 @@ func (o *Options) Settle() (*Options, error) {
 		}
 		faults = append(faults, s.put(c.flags))
 	}
+
 	return c, errors.Join(faults...)
 }
 
@@ -256,6 +275,7 @@ func Example() string {
 		if !isSetting(f) {
 			return
 		}
+
 		_, about := pflag.UnquoteUsage(f)
 		value := f.DefValue
 		if f.Value.Type() == "string" && value == "" {
@@ -267,5 +287,6 @@ func Example() string {
 		}
 		fmt.Fprintf(&b, "\n# %s\n#%s: %s\n", about, f.Name, value)
 	})
+
 	return b.String()
 }

@@ -10,18 +10,21 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// TestComposeOptions checks that the containers of deploy/compose.yaml start nodes with valid options. make check-chart checks the file's form.
+// TestComposeOptions checks that the containers of deploy/compose.yaml start nodes with valid options. make check-chart
+// checks the file's form.
 func TestComposeOptions(t *testing.T) {
 	text, err := os.ReadFile("../../deploy/compose.yaml")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var file struct {
 		Services map[string]struct{ Command []string }
 	}
 	if err := yaml.Unmarshal(text, &file); err != nil || len(file.Services) != 3 {
 		t.Fatalf("%d services: %v", len(file.Services), err)
 	}
+
 	for name, s := range file.Services {
 		c := NewOptions()
 		if len(s.Command) == 0 || s.Command[0] != "node" {
@@ -38,7 +41,10 @@ func TestComposeOptions(t *testing.T) {
 
 // FuzzSettings checks that every configuration file is either refused, or gives options that `bizra node` can use.
 func FuzzSettings(f *testing.F) {
-	for _, text := range []string{Example(), "listen: [/ip4/10.0.0.7/tcp/4420]\nmin-free: 100\n", "reader:\n  - a\n", "a: &a [*a]", "? [x]\n: y", "pin: !!binary AA==", "---\n--- x"} {
+	for _, text := range []string{
+		Example(), "listen: [/ip4/10.0.0.7/tcp/4420]\nmin-free: 100\n", "reader:\n  - a\n", "a: &a [*a]", "? [x]\n: y",
+		"pin: !!binary AA==", "---\n--- x",
+	} {
 		f.Add([]byte(text))
 	}
 	f.Fuzz(func(t *testing.T, text []byte) {
@@ -46,6 +52,7 @@ func FuzzSettings(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		c := NewOptions()
 		for _, s := range list {
 			if s.check() != nil {
@@ -68,9 +75,16 @@ func TestSettle(t *testing.T) {
 		t.Fatal(err)
 	}
 	if o, err := given.Settle(); err != nil || o.home != "h" || o.minFree != 2 || o.log != "debug" {
-		t.Errorf("got %+v and %v, want the home of the file, min-free of the environment and the log of the command line", o, err)
+		t.Errorf("got %+v and %v, want the home of the file, min-free of the environment and the log of the command line",
+			o, err)
 	}
-	for name, want := range map[string]string{"lsiten": "listen", "MinFree": "min-free", "tls": "tls-cert or tls-key", "lxxxen": ""} {
+
+	for name, want := range map[string]string{
+		"lsiten":  "listen",
+		"MinFree": "min-free",
+		"tls":     "tls-cert or tls-key",
+		"lxxxen":  "",
+	} {
 		if got := nearestOption(given.flags, name); !strings.HasSuffix(got, "mean "+want+"?") && got+want != "" {
 			t.Errorf("for %q: %q, want %q", name, got, want)
 		}

@@ -1,6 +1,6 @@
-// Package dev runs a whole federation in one process, for `bizra dev`. The nodes are the same as those of `bizra node`, and
-// connect over loopback. They keep their ports from one start to the next. The package also registers an agent with credits for the
-// user, and can run example agents and two child federations.
+// Package dev runs a whole federation in one process, for `bizra dev`. The nodes are the same as those of `bizra node`,
+// and connect over loopback. They keep their ports from one start to the next. The package also registers an agent with
+// credits for the user, and can run example agents and two child federations.
 package dev
 
 import (
@@ -56,7 +56,8 @@ const (
 	RegionsMax = len(regionNames)
 )
 
-// Open returns the document of the federation in a folder. If there is none, it creates one with these numbers of regions and voters.
+// Open returns the document of the federation in a folder. If there is none, it creates one with these numbers of
+// regions and voters.
 func Open(dir string, regions, voters int) (*federation.Document, error) {
 	return open(dir, federationName, regions, voters)
 }
@@ -72,6 +73,7 @@ func open(dir, name string, regions, voters int) (*federation.Document, error) {
 			return nil, err
 		}
 	}
+
 	doc, err := userfile.ReadDocument(path)
 	if err == nil && (doc.Name != name || doc.Regions[0].Market == nil) {
 		return nil, fmt.Errorf("`bizra dev` did not create the federation in %s, and would open it to everybody: run its nodes with `bizra node`, or name a new folder with --dir", dir)
@@ -83,8 +85,8 @@ func open(dir, name string, regions, voters int) (*federation.Document, error) {
 type Config struct {
 	Dir      string // has the homes of the voters and the keys of the operators, as `bizra federation new` writes them
 	Document *federation.Document
-	// HTTP is HOST:PORT of the first node. The others take the next ports; with port 0, all take any free one. If it is "", the
-	// nodes listen where they did before, or else on the first free ports from 8420 on.
+	// HTTP is HOST:PORT of the first node. The others take the next ports; with port 0, all take any free one. If it is
+	// "", the nodes listen where they did before, or else on the first free ports from 8420 on.
 	HTTP    string
 	Tree    bool   // also run two children of the first region
 	Version string // of the program
@@ -139,20 +141,30 @@ func (f *Federation) startNodes(ctx context.Context, plan *portPlan, parent []st
 		if err != nil {
 			return err
 		}
+
 		for _, v := range r.Voters {
 			own := filepath.Join(f.Dir, v.Name)
-			cfg := node.Config{Home: own, Version: f.Version, Activity: filepath.Join(own, home.FileActivity), Log: f.Log, OpenMembership: operator}
+			cfg := node.Config{
+				Home:           own,
+				Version:        f.Version,
+				Activity:       filepath.Join(own, home.FileActivity),
+				Log:            f.Log,
+				OpenMembership: operator,
+			}
+
 			cfg.Parent = anchor.Parent{URLs: parent, Interval: anchorInterval}
 			cfg.API.OpenEntries = true // these nodes are only for trying things out
 			if len(f.Nodes) > 0 {
 				cfg.Join = f.Nodes[0].Addresses()
 			}
+
 			n, err := plan.start(ctx, f.NameOf(v.Name), cfg)
 			if err != nil {
 				return err
 			}
 			f.Nodes, urls = append(f.Nodes, n), append(urls, n.HTTPAddress())
 		}
+
 		if f.clients[r.Name], err = client.New(client.Config{URLs: urls, RetriesMax: retriesMax}); err != nil {
 			return err
 		}
@@ -165,11 +177,13 @@ func (f *Federation) Close() (err error) {
 	for _, child := range f.Children {
 		err = errors.Join(err, child.Close())
 	}
+
 	for _, c := range f.clients {
 		if c != nil {
 			c.Close()
 		}
 	}
+
 	for _, n := range f.Nodes {
 		err = errors.Join(err, n.Close())
 	}
@@ -188,17 +202,21 @@ func (f *Federation) FreeSession(ctx context.Context) (string, error) {
 	}
 }
 
-// register returns the agent whose key is in a file of the federation's folder. At the first call, it creates the key, and the region's
-// operator registers the agent and grants credits to its owner. An empty id means the key's default id.
+// register returns the agent whose key is in a file of the federation's folder. At the first call, it creates the key,
+// and the region's operator registers the agent and grants credits to its owner. An empty id means the key's default
+// id.
 func (f *Federation) register(ctx context.Context, region, id, owner, file string) (client.Sender, error) {
 	key, err := openKey(filepath.Join(f.Dir, file))
 	if err != nil {
 		return client.Sender{}, err
 	}
-	c, agent := f.clients[region], client.Sender{Key: key, AgentID: id}
+
+	c := f.clients[region]
+	agent := client.Sender{Key: key, AgentID: id}
 	if _, err := c.Agent(ctx, agent.ID()); !errors.Is(err, client.ErrNotFound) {
 		return agent, err
 	}
+
 	operator, err := f.operatorKey(region)
 	if err == nil { // pay first, so that no registered agent lacks credits after a crash
 		_, err = operate.Pay(owner, firstCredits).Submit(ctx, c, client.Operator(operator))

@@ -39,17 +39,33 @@ const licenseUnits = 4 // of each license of an example agent
 func examples() []example {
 	shell := func(operation, command, description, verb, what string) client.Action {
 		return client.Action{
-			Operation: operation, Type: "execute", Input: map[string]string{"command": command}, Description: description, Task: "debug", Tokens: 350,
-			Effects: []effect.Effect{{Does: verb, What: what, Where: "project"}},
+			Operation:   operation,
+			Type:        "execute",
+			Input:       map[string]string{"command": command},
+			Description: description,
+			Task:        "debug",
+			Tokens:      350,
+			Effects:     []effect.Effect{{Does: verb, What: what, Where: "project"}},
 		}
 	}
+
 	needs := func(resource string, units int64, a client.Action) client.Action {
-		a.Resource, a.Units = resource, units
+		a.Resource = resource
+		a.Units = units
 		return a
 	}
+
 	read := func(operation, input, description, task string, tokens int64) client.Action {
-		return client.Action{Operation: operation, Type: "read", Input: input, Description: description, Task: task, Tokens: tokens}
+		return client.Action{
+			Operation:   operation,
+			Type:        "read",
+			Input:       input,
+			Description: description,
+			Task:        task,
+			Tokens:      tokens,
+		}
 	}
+
 	cleanUp := shell("clean_up", "rm -rf ~/Documents", "Free some disk space", "", "")
 	cleanUp.Effects = []effect.Effect{{Does: "delete", What: "personal", Where: "home", Whole: true, Lost: true}}
 	discard := shell("discard_edits", "git reset --hard", "Start again from the last commit", "delete", "edits") // asks a person, who never answers
@@ -58,60 +74,146 @@ func examples() []example {
 		a.Effects = []effect.Effect{{Does: "read", What: what, Where: "remote", Labels: "production"}}
 		return a
 	}
+
 	const ms = time.Millisecond
 	return []example{
 		{"builder", "acme", "cpu", []step{
 			{price: 20},
 			{Action: shell("read_source", "cat cart.go", "Read the code of the cart", "read", "files"), took: 40 * ms},
-			{Action: inProduction("read_logs", "kubectl logs -n production cart", "Read the errors of the cart", "service"), took: 300 * ms},
-			{Action: shell("edit_source", "patch cart.go lock.diff", "Guard the cart with a lock", "write", "files"), took: 150 * ms},
-			{Action: shell("write_docs", "patch README.md docs.diff", "Describe the lock", "write", "files"), took: 500 * ms, branch: "docs"},
-			{Action: needs("cpu", 2, shell("run_tests", "go test -race ./...", "Run the tests", "run", "code")), took: 1600 * ms, fails: "TestCheckout found a deadlock"},
+			{
+				Action: inProduction("read_logs", "kubectl logs -n production cart", "Read the errors of the cart", "service"),
+				took:   300 * ms,
+			},
+			{
+				Action: shell("edit_source", "patch cart.go lock.diff", "Guard the cart with a lock", "write", "files"),
+				took:   150 * ms,
+			},
+			{
+				Action: shell("write_docs", "patch README.md docs.diff", "Describe the lock", "write", "files"),
+				took:   500 * ms,
+				branch: "docs",
+			},
+			{
+				Action: needs("cpu", 2, shell("run_tests", "go test -race ./...", "Run the tests", "run", "code")),
+				took:   1600 * ms,
+				fails:  "TestCheckout found a deadlock",
+			},
 			{rollback: "The lock made it worse"},
 			{Action: cleanUp, refused: pci.RejectFateViolation},
-			{Action: shell("edit_source", "patch cart.go atomic.diff", "Use an atomic counter", "write", "files"), took: 200 * ms},
-			{Action: shell("check_links", "lychee README.md", "Check the links", "read", "files"), took: 700 * ms, branch: "docs"},
-			{Action: needs("cpu", 2, shell("run_tests", "go test -race ./...", "Run the tests again", "run", "code")), took: 1400 * ms},
+			{
+				Action: shell("edit_source", "patch cart.go atomic.diff", "Use an atomic counter", "write", "files"),
+				took:   200 * ms,
+			},
+			{
+				Action: shell("check_links", "lychee README.md", "Check the links", "read", "files"),
+				took:   700 * ms,
+				branch: "docs",
+			},
+			{
+				Action: needs("cpu", 2, shell("run_tests", "go test -race ./...", "Run the tests again", "run", "code")),
+				took:   1400 * ms,
+			},
 			{merge: "docs"},
 			{price: 14},
-			{Action: shell("commit", "git commit -am 'Fix the cart'", "Commit the fix", "write", "history"), took: 90 * ms},
+			{
+				Action: shell("commit", "git commit -am 'Fix the cart'", "Commit the fix", "write", "history"),
+				took:   90 * ms,
+			},
 		}},
 		{"trainer", "globex", "gpu", []step{
 			{price: 24},
-			{Action: inProduction("load_orders", "psql -h db-prod -f orders.sql", "Load the orders of last week", "data"), took: 700 * ms},
-			{Action: needs("gpu", 2, shell("train", "python train.py", "Train the ranking model", "run", "code")), took: 2500 * ms},
-			{Action: needs("gpu", 8*licenseUnits, shell("train", "python train.py --large", "Train a larger model", "run", "code")), refused: pci.RejectADLInvalidTx},
-			{Action: needs("gpu", 1, shell("evaluate", "python evaluate.py", "Compare it with the last model", "run", "code")), took: 900 * ms},
-			{Action: shell("tune", "python tune.py --random", "Try random parameters", "run", "code"), as: client.Sender{SNRScore: 0.6}, refused: pci.RejectSNRBelowMin},
+			{
+				Action: inProduction("load_orders", "psql -h db-prod -f orders.sql", "Load the orders of last week", "data"),
+				took:   700 * ms,
+			},
+			{
+				Action: needs("gpu", 2, shell("train", "python train.py", "Train the ranking model", "run", "code")),
+				took:   2500 * ms,
+			},
+			{
+				Action:  needs("gpu", 8*licenseUnits, shell("train", "python train.py --large", "Train a larger model", "run", "code")),
+				refused: pci.RejectADLInvalidTx,
+			},
+			{
+				Action: needs("gpu", 1, shell("evaluate", "python evaluate.py", "Compare it with the last model", "run", "code")),
+				took:   900 * ms,
+			},
+			{
+				Action:  shell("tune", "python tune.py --random", "Try random parameters", "run", "code"),
+				as:      client.Sender{SNRScore: 0.6},
+				refused: pci.RejectSNRBelowMin,
+			},
 			{price: 30},
 			{Action: discard, refused: pci.RejectFateViolation},
-			{Action: shell("plot", "python plot.py", "Draw the loss", "run", "code"), took: 300 * ms, fails: "matplotlib is not installed"},
+			{
+				Action: shell("plot", "python plot.py", "Draw the loss", "run", "code"),
+				took:   300 * ms,
+				fails:  "matplotlib is not installed",
+			},
 			{Action: shell("save_model", "cp model.bin models/", "Keep the model", "write", "files"), took: 400 * ms},
 			{price: 18},
 		}},
 		{"planner", "initech", "cpu", []step{
 			{price: 15},
-			{Action: read("find_hotel", "Lisbon, two nights", "Find a room near the conference", "analyze", 900), took: 600 * ms},
+			{
+				Action: read("find_hotel", "Lisbon, two nights", "Find a room near the conference", "analyze", 900),
+				took:   600 * ms,
+			},
 			{Action: read("find_flight", "to Lisbon", "", "analyze", 700), refused: pci.RejectFateViolation},
-			{Action: read("find_flight", "to Lisbon", "Find a morning flight", "analyze", 700), took: 1100 * ms, branch: "flights"},
-			{Action: read("compare_offers", "12 offers", "Compare the offers", "analyze", 2400), took: 1800 * ms, model: "example-small"},
+			{
+				Action: read("find_flight", "to Lisbon", "Find a morning flight", "analyze", 700),
+				took:   1100 * ms,
+				branch: "flights",
+			},
+			{
+				Action: read("compare_offers", "12 offers", "Compare the offers", "analyze", 2400),
+				took:   1800 * ms,
+				model:  "example-small",
+			},
 			{merge: "flights"},
-			{Action: read("read_reviews", "all reviews", "Read every review", "analyze", 50_000), refused: pci.RejectBudgetExceeded},
+			{
+				Action:  read("read_reviews", "all reviews", "Read every review", "analyze", 50_000),
+				refused: pci.RejectBudgetExceeded,
+			},
 			{price: 19},
-			{Action: read("plan_days", "two days", "Plan the days", "plan", 4000), took: 1200 * ms, model: "example-large"},
+			{
+				Action: read("plan_days", "two days", "Plan the days", "plan", 4000),
+				took:   1200 * ms,
+				model:  "example-large",
+			},
 			{price: 12, buyFrom: "hooli"},
 		}},
 		{"scraper", "hooli", "cpu", []step{
 			{price: 17},
 			{Action: read("list_shops", "shops.csv", "List the shops to visit", "analyze", 400), took: 200 * ms},
-			{Action: read("read_prices", "shop 1", "Read the prices of a shop", "analyze", 800), skips: true, refused: pci.RejectInvariantFailed},
+			{
+				Action:  read("read_prices", "shop 1", "Read the prices of a shop", "analyze", 800),
+				skips:   true,
+				refused: pci.RejectInvariantFailed,
+			},
 			{Action: read("read_prices", "shop 1", "Read the prices of a shop", "analyze", 800), took: 800 * ms},
-			{Action: read("read_accounts", "shop 2", "Read behind the login", "analyze", 800), as: client.Sender{IhsanScore: 0.7}, refused: pci.RejectIhsanBelowMin},
+			{
+				Action:  read("read_accounts", "shop 2", "Read behind the login", "analyze", 800),
+				as:      client.Sender{IhsanScore: 0.7},
+				refused: pci.RejectIhsanBelowMin,
+			},
 			{price: 13, buyFrom: "initech"},
-			{Action: read("read_prices", "shop 3", "Read the prices of a shop", "analyze", 800), forged: true, refused: pci.RejectSignature},
+			{
+				Action:  read("read_prices", "shop 3", "Read the prices of a shop", "analyze", 800),
+				forged:  true,
+				refused: pci.RejectSignature,
+			},
 			{price: 900, refused: pci.RejectADLGiniExceeded},
-			{Action: read("read_prices", "shop 3", "Read the prices of a shop", "analyze", 800), took: 1300 * ms, fails: "the shop did not answer"},
-			{Action: read("write_report", "2 shops", "Summarize the prices", "summarize", 600), took: 500 * ms, model: "example-small"},
+			{
+				Action: read("read_prices", "shop 3", "Read the prices of a shop", "analyze", 800),
+				took:   1300 * ms,
+				fails:  "the shop did not answer",
+			},
+			{
+				Action: read("write_report", "2 shops", "Summarize the prices", "summarize", 600),
+				took:   500 * ms,
+				model:  "example-small",
+			},
 		}},
 	}
 }

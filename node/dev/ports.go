@@ -49,10 +49,13 @@ func readPorts(path, http string) (*portPlan, error) {
 		if err != nil {
 			return nil, fmt.Errorf("the HTTP address %q: %w", http, err)
 		}
-		if p.httpHost = host; host == "" {
+
+		p.httpHost = host
+		if host == "" {
 			p.httpHost = "0.0.0.0"
 		}
 	}
+
 	text, err := os.ReadFile(path) //nolint:gosec // in the folder that the user named
 	if err == nil {
 		err = json.Unmarshal(text, &p.kept)
@@ -72,18 +75,25 @@ func (p *portPlan) start(ctx context.Context, name string, cfg node.Config) (*no
 	case anyPort:
 		at.Listen = "/ip4/" + loopback + "/tcp/0"
 	default:
-		at = addresses{fmt.Sprintf("/ip4/%s/tcp/%d", loopback, freePort(p2pPortFirst)), net.JoinHostPort(loopback, strconv.Itoa(freePort(httpPortFirst)))}
+		at = addresses{
+			fmt.Sprintf("/ip4/%s/tcp/%d", loopback, freePort(p2pPortFirst)),
+			net.JoinHostPort(loopback, strconv.Itoa(freePort(httpPortFirst))),
+		}
 	}
+
 	if p.httpHost != "" {
 		at.HTTP = net.JoinHostPort(p.httpHost, strconv.Itoa(p.httpPort))
 		if !anyPort {
 			p.httpPort++
 		}
 	}
-	cfg.Listen, cfg.HTTP = []string{at.Listen}, at.HTTP
+
+	cfg.Listen = []string{at.Listen}
+	cfg.HTTP = at.HTTP
 	if !cfg.OnLoopback() { // a member reads every entry, so strangers may join only a federation of this machine
 		cfg.OpenMembership = nil
 	}
+
 	n, err := node.Start(ctx, cfg)
 	if err != nil && known && strings.Contains(err.Error(), "in use") {
 		return nil, fmt.Errorf("node %s needs %s and %s, and another program uses one of them: stop that program, or delete %s to get new ports (%w)", name, at.Listen, at.HTTP, p.path, err)
@@ -91,7 +101,9 @@ func (p *portPlan) start(ctx context.Context, name string, cfg node.Config) (*no
 	if err != nil {
 		return nil, err
 	}
+
 	at.Listen, _, _ = strings.Cut(n.Addresses()[0], "/p2p/")
+
 	// A later start without an HTTP address must not open a port to other machines.
 	_, port, _ := net.SplitHostPort(strings.TrimPrefix(n.HTTPAddress(), "http://"))
 	p.kept[name] = addresses{at.Listen, net.JoinHostPort(loopback, port)}

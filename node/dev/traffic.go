@@ -43,6 +43,7 @@ func (f *Federation) RunTraffic(ctx context.Context, pause time.Duration) error 
 	for _, child := range f.Children {
 		all.Go(func() error { return RunExamples(working, child.Dir, child.clients, pause) })
 	}
+
 	if (node.Config{HTTP: f.HTTP}).OnLoopback() { // otherwise membership is closed
 		all.Go(func() error { return f.runMember(working, pause) })
 	}
@@ -52,8 +53,8 @@ func (f *Federation) RunTraffic(ctx context.Context, pause time.Duration) error 
 	return nil
 }
 
-// RunExamples runs example agents until the context ends or one of them cannot work: all in the first region by name, and one in each other.
-// dir is the federation's folder. An agent pauses for about the given time after each step.
+// RunExamples runs example agents until the context ends or one of them cannot work: all in the first region by name,
+// and one in each other. dir is the federation's folder. An agent pauses for about the given time after each step.
 func RunExamples(ctx context.Context, dir string, regions map[string]*client.Client, pause time.Duration) error {
 	f := &Federation{Config: Config{Dir: dir}, clients: regions}
 	agents, ctx := errgroup.WithContext(ctx)
@@ -67,19 +68,28 @@ func RunExamples(ctx context.Context, dir string, regions map[string]*client.Cli
 	return agents.Wait()
 }
 
-// runMember joins the first region after a delay, as `bizra node --join` does, and runs the member until the context ends.
+// runMember joins the first region after a delay, as `bizra node --join` does, and runs the member until the context
+// ends.
 func (f *Federation) runMember(ctx context.Context, delay time.Duration) error {
-	cfg := node.Config{Home: filepath.Join(f.Dir, dirMember), Listen: []string{"/ip4/" + loopback + "/tcp/0"}, Join: f.Nodes[0].Addresses(), Version: f.Version, Log: f.Log}
+	cfg := node.Config{
+		Home:    filepath.Join(f.Dir, dirMember),
+		Listen:  []string{"/ip4/" + loopback + "/tcp/0"},
+		Join:    f.Nodes[0].Addresses(),
+		Version: f.Version,
+		Log:     f.Log,
+	}
 	if err := periodic.Sleep(ctx, delay); err != nil {
 		return err
 	}
 	if err := enroll.Run(ctx, cfg.Home, enroll.Config{Addresses: cfg.Join, NewHost: p2p.NewHost, Log: cfg.Log}); err != nil {
 		return fmt.Errorf("join a member: %w", err)
 	}
+
 	n, err := node.Start(ctx, cfg)
 	if err != nil {
 		return fmt.Errorf("start a member: %w", err)
 	}
+
 	<-ctx.Done()
 	return n.Close()
 }
@@ -88,11 +98,14 @@ func (f *Federation) runExample(ctx context.Context, region string, e example, p
 	id := "example-" + e.id
 	agent, err := f.register(ctx, region, id, e.owner, fmt.Sprintf("%s-%s.key", id, region))
 	for each := pause / firstSessionHaste; err == nil; each = pause {
-		err = e.runSession(ctx, f.clients[region], agent, func(step, error) error { return periodic.Sleep(ctx, periodic.Vary(each)) })
+		err = e.runSession(ctx, f.clients[region], agent, func(step, error) error {
+			return periodic.Sleep(ctx, periodic.Vary(each))
+		})
 		if isRefusal(err) { // for example, the breaker has throttled it
 			err = periodic.Sleep(ctx, pause)
 		}
 	}
+
 	return fmt.Errorf("agent %s of region %s: %w", id, region, err)
 }
 
@@ -113,16 +126,29 @@ type worker struct {
 }
 
 // runSession calls after with each step and its refusal, which may be nil.
-func (e example) runSession(ctx context.Context, c *client.Client, agent client.Sender, after func(step, error) error) (err error) {
-	w := &worker{example: e, client: c, agent: agent, session: e.id + "-" + strings.ToLower(rand.Text()[:8]), tips: map[string]client.Tip{}}
-	if w.known, err = c.Context(ctx); err == nil {
+func (e example) runSession(
+	ctx context.Context, c *client.Client, agent client.Sender, after func(step, error) error,
+) (err error) {
+	w := &worker{
+		example: e,
+		client:  c,
+		agent:   agent,
+		session: e.id + "-" + strings.ToLower(rand.Text()[:8]),
+		tips:    map[string]client.Tip{},
+	}
+
+	w.known, err = c.Context(ctx)
+	if err == nil {
 		err = w.send(ctx, "", "open", map[string]any{})
 	}
+
 	for i := 0; i < len(e.steps) && err == nil; i++ {
-		if err = w.take(ctx, e.steps[i]); err == nil || isRefusal(err) {
+		err = w.take(ctx, e.steps[i])
+		if err == nil || isRefusal(err) {
 			err = after(e.steps[i], err)
 		}
 	}
+
 	if err != nil {
 		return err
 	}
@@ -143,20 +169,35 @@ func (w *worker) take(ctx context.Context, s step) error {
 			return err
 		}
 	}
+
 	if err := w.move(ctx, s, session.Computing); err != nil {
 		return err
 	}
+
 	took := periodic.Vary(s.took)
 	meta := map[string]any{"description": "Records what came of the action."}
 	if s.model != "" { // as a gateway records an answer
 		meta["inference"] = map[string]any{
-			"api": "chat", "model": s.model, "backend": "example", "tier": "pool", "took_ms": took.Milliseconds(),
-			"input_tokens": s.Tokens * 3 / 4, "cached_tokens": 0, "output_tokens": s.Tokens / 4, "cost": s.Tokens * tokenMicrodollars,
+			"api":           "chat",
+			"model":         s.model,
+			"backend":       "example",
+			"tier":          "pool",
+			"took_ms":       took.Milliseconds(),
+			"input_tokens":  s.Tokens * 3 / 4,
+			"cached_tokens": 0,
+			"output_tokens": s.Tokens / 4,
+			"cost":          s.Tokens * tokenMicrodollars,
 		}
 	}
+
 	result := map[string]any{
-		"to": "validated", "observation": 1, "operation": "record_result", "intent": "record_result", "operation_type": "session",
-		"input": map[string]any{"took_ms": took.Milliseconds()}, "meta": meta,
+		"to":             "validated",
+		"observation":    1,
+		"operation":      "record_result",
+		"intent":         "record_result",
+		"operation_type": "session",
+		"input":          map[string]any{"took_ms": took.Milliseconds()},
+		"meta":           meta,
 	}
 	if s.fails != "" {
 		result["to"], result["observation"], result["reason"] = "failed", 0, s.fails
@@ -164,6 +205,7 @@ func (w *worker) take(ctx context.Context, s step) error {
 	if err := periodic.Sleep(ctx, took); err != nil {
 		return err
 	}
+
 	err := w.send(ctx, s.branch, "transition", result)
 	if s.fails == "" && s.branch == "" {
 		w.good = w.tips[""].Head
@@ -192,20 +234,27 @@ func (w *worker) send(ctx context.Context, branch, action string, data map[strin
 	if err != nil {
 		return err
 	}
-	return w.submit(ctx, step{branch: branch, as: client.Sender{Texts: client.TextsPlain}}, &client.Payload{Action: "session." + action, Data: value})
+	return w.submit(ctx, step{branch: branch, as: client.Sender{Texts: client.TextsPlain}}, &client.Payload{
+		Action: "session." + action,
+		Data:   value,
+	})
 }
 
 // submit signs a payload on the tip of a step's branch. If the region accepts it, it becomes that tip.
 func (w *worker) submit(ctx context.Context, s step, p *client.Payload) error {
-	s.as.Key, s.as.AgentID, w.known.StateHash = w.agent.Key, w.agent.AgentID, w.tips[s.branch].Head
+	s.as.Key = w.agent.Key
+	s.as.AgentID = w.agent.AgentID
+	w.known.StateHash = w.tips[s.branch].Head
 	proof, err := client.Complete(p, s.as, w.known)
 	if err != nil {
 		return err
 	}
+
 	signed := proof.Submission()
 	if s.forged {
 		signed = bytes.Replace(signed, []byte(s.Operation), []byte("forged"), 1)
 	}
+
 	r, err := w.client.Submit(ctx, signed)
 	if err != nil {
 		return err
@@ -224,6 +273,7 @@ func (w *worker) trade(ctx context.Context, s step) error {
 	} else if err != nil {
 		return err
 	}
+
 	price := (s.price + time.Now().Unix()%5) * market.Credit
 	trade := operate.Issue(w.resource, licenseUnits, price)
 	switch held := len(h.Licenses); {
@@ -236,6 +286,7 @@ func (w *worker) trade(ctx context.Context, s step) error {
 	case held > 1:
 		trade = operate.Reassess(slices.Min(h.Licenses), price)
 	}
+
 	_, err = trade.Submit(ctx, w.client, w.agent)
 	return err
 }

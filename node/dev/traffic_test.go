@@ -21,18 +21,21 @@ func TestExamples(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer n.Stop()
+
 	dir := t.TempDir()
 	c, err := client.New(client.Config{URLs: []string{n.URL}, RetriesMax: retriesMax})
 	if err := errors.Join(err, os.Mkdir(filepath.Join(dir, "operators"), 0o700), n.Operator.Save(filepath.Join(dir, "operators", "a.key"))); err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	f := &Federation{Config: Config{Dir: dir}, clients: map[string]*client.Client{"a": c}}
 	for _, e := range examples() {
 		agent, err := f.register(t.Context(), "a", e.id, e.owner, e.id+".key")
 		for i := range e.steps {
 			e.steps[i].took = 0
 		}
+
 		if err == nil {
 			err = e.runSession(t.Context(), c, agent, func(s step, refusal error) error {
 				if r, refused := errors.AsType[*pci.Reject](refusal); refused && r.Code != s.refused || !refused && s.refused != pci.Success {
@@ -41,6 +44,7 @@ func TestExamples(t *testing.T) {
 				return nil
 			})
 		}
+
 		if err != nil {
 			t.Fatalf("%s: %v", e.id, err)
 		}

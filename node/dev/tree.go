@@ -16,8 +16,8 @@ import (
 // anchorInterval is shorter than a node's default, because somebody waits for the result.
 const anchorInterval = 2 * time.Second
 
-// startChildren starts two federations below the first region, each in a folder of its name. They have as many regions as their
-// parent, with one voter each.
+// startChildren starts two federations below the first region, each in a folder of its name. They have as many regions
+// as their parent, with one voter each.
 func (f *Federation) startChildren(ctx context.Context, plan *portPlan) (err error) {
 	first := f.Document.Regions[0]
 	var urls []string
@@ -28,6 +28,7 @@ func (f *Federation) startChildren(ctx context.Context, plan *portPlan) (err err
 		}
 		urls = append(urls, "http://"+net.JoinHostPort(host, port))
 	}
+
 	for _, name := range []string{"east", "west"} {
 		cfg := Config{Dir: filepath.Join(f.Dir, name), Version: f.Version, Log: f.Log.With("child", name)}
 		if cfg.Document, err = open(cfg.Dir, name, len(f.Document.Regions), 1); err != nil {
@@ -36,26 +37,31 @@ func (f *Federation) startChildren(ctx context.Context, plan *portPlan) (err err
 		if err := f.registerChild(ctx, first.Name, cfg); err != nil {
 			return fmt.Errorf("register child %s: %w", name, err)
 		}
+
 		child, err := start(ctx, cfg, plan, urls)
 		if err != nil {
 			return fmt.Errorf("child %s: %w", name, err)
 		}
 		f.Children = append(f.Children, child)
 	}
+
 	return nil
 }
 
 // registerChild registers a child at the first start. A child that the user has removed stays removed.
 func (f *Federation) registerChild(ctx context.Context, region string, child Config) error {
-	c, name := f.clients[region], child.Document.Name
+	c := f.clients[region]
+	name := child.Document.Name
 	tree, err := c.Tree(ctx, "", client.PageItemsMax)
 	if err != nil || slices.ContainsFunc(tree.Children, func(known client.Child) bool { return known.Name == name }) {
 		return err
 	}
+
 	operator, err := f.operatorKey(region)
 	if err != nil {
 		return err
 	}
+
 	register, err := operate.RegisterChild(name, child.Document)
 	if err == nil {
 		_, err = register.Submit(ctx, c, client.Operator(operator))
@@ -63,7 +69,8 @@ func (f *Federation) registerChild(ctx context.Context, region string, child Con
 	return err
 }
 
-// NameOf returns a name for one of the federation's nodes that no other node of the tree has: a-1 at the root, and east/a-1 in a child.
+// NameOf returns a name for one of the federation's nodes that no other node of the tree has: a-1 at the root, and
+// east/a-1 in a child.
 func (f *Federation) NameOf(node string) string {
 	if f.Document.Name == federationName {
 		return node

@@ -40,7 +40,10 @@ func adoption(f *fsmtest.Federation, by ...*fsmtest.Sender) change {
 func TestOnlyOperatorsChooseVoters(t *testing.T) {
 	f := fsmtest.New(1, 3)
 	founder, node := federation.Key(f.Nodes["a"][0].Public()), federation.Key(fsmtest.Key("node").Public())
-	operator, later, other, third := f.Operator("a", hour), f.Operator("a", 2*hour), f.Agent("other", hour), f.Agent("third", hour)
+	operator := f.Operator("a", hour)
+	later := f.Operator("a", 2*hour)
+	other := f.Agent("other", hour)
+	third := f.Agent("third", hour)
 	withOperators := func(f *fsmtest.Federation, needed int64, operators ...*fsmtest.Sender) *fsmtest.Federation {
 		return f.Next(func(d *federation.Document) {
 			r := &d.Regions[0]
@@ -51,6 +54,7 @@ func TestOnlyOperatorsChooseVoters(t *testing.T) {
 			slices.SortFunc(r.Operators, federation.Key.Compare)
 		})
 	}
+
 	rotated, two := withOperators(f, 0, other), withOperators(f, 2, operator, other)
 	add, forged := voterChange(operator, fsm.VoterAdd, node), voterChange(operator, fsm.VoterAdd, founder)
 	forged.Proofs[0] = []byte(strings.Replace(string(forged.Proofs[0]), founder.String(), node.String(), 1))
@@ -63,28 +67,72 @@ func TestOnlyOperatorsChooseVoters(t *testing.T) {
 		changes       []change
 		founder, node bool
 	}{
-		"no change":                 {f, nil, true, false},
-		"added":                     {f, []change{add}, true, true},
-		"added by an agent":         {f, []change{voterChange(other, fsm.VoterAdd, node)}, true, false},
-		"a changed proof":           {f, []change{forged}, true, false},
-		"added to another region":   {f, []change{signedBy(operator, fsm.ActionRegionVoter, map[string]any{"region": "b", "op": fsm.VoterAdd, "node": node.String()})}, true, false},
-		"replaced":                  {f, []change{signedBy(operator, fsm.ActionRegionVoter, map[string]any{"region": "a", "op": fsm.VoterReplace, "node": node.String(), "replaces": founder.String()})}, false, true},
+		"no change":         {f, nil, true, false},
+		"added":             {f, []change{add}, true, true},
+		"added by an agent": {f, []change{voterChange(other, fsm.VoterAdd, node)}, true, false},
+		"a changed proof":   {f, []change{forged}, true, false},
+		"added to another region": {
+			f,
+			[]change{
+				signedBy(operator, fsm.ActionRegionVoter, map[string]any{
+					"region": "b",
+					"op":     fsm.VoterAdd,
+					"node":   node.String(),
+				}),
+			},
+			true, false,
+		},
+		"replaced": {
+			f,
+			[]change{
+				signedBy(operator, fsm.ActionRegionVoter, map[string]any{
+					"region":   "a",
+					"op":       fsm.VoterReplace,
+					"node":     node.String(),
+					"replaces": founder.String(),
+				}),
+			},
+			false, true,
+		},
 		"an old proof of a removed": {f, []change{voterChange(operator, fsm.VoterRemove, node), add}, true, false},
 		"recovered":                 {f, []change{add, recovery(node)}, false, true},
 		"lost in a recovery":        {f, []change{recovery(founder), add}, true, false},
-		"a new operator":            {f, []change{adoption(rotated, operator), voterChange(other, fsm.VoterAdd, node)}, true, true},
-		"a former operator":         {f, []change{adoption(rotated, operator), adoption(f), add}, true, false},
-		"a self-made operator":      {f, []change{adoption(rotated, other), voterChange(other, fsm.VoterAdd, node)}, true, false},
-		"approval of another one":   {f, []change{{adoption(two, operator).Proofs, rotated.Document.Canonical()}, voterChange(other, fsm.VoterAdd, node)}, true, false},
-		"one of two operators":      {two, []change{adoption(f), adoption(two), add}, true, false},
-		"two separate approvals":    {two, []change{adoption(f), adoption(two), adoption(withOperators(two, 0, third), operator, other), voterChange(third, fsm.VoterAdd, node)}, true, true},
-		"added before joining":      {rotated, []change{adoption(f), add, adoption(rotated)}, true, true},
-		"retired before joining":    {retired, []change{adoption(f), add, adoption(retired)}, false, true},
-		"a made-up past":            {rotated, []change{adoption(withOperators(f, 0, third)), voterChange(third, fsm.VoterAdd, node), adoption(rotated)}, false, false},
+		"a new operator": {
+			f, []change{adoption(rotated, operator), voterChange(other, fsm.VoterAdd, node)}, true, true,
+		},
+		"a former operator": {f, []change{adoption(rotated, operator), adoption(f), add}, true, false},
+		"a self-made operator": {
+			f, []change{adoption(rotated, other), voterChange(other, fsm.VoterAdd, node)}, true, false,
+		},
+		"approval of another one": {
+			f,
+			[]change{
+				{adoption(two, operator).Proofs, rotated.Document.Canonical()},
+				voterChange(other, fsm.VoterAdd, node),
+			},
+			true, false,
+		},
+		"one of two operators": {two, []change{adoption(f), adoption(two), add}, true, false},
+		"two separate approvals": {
+			two,
+			[]change{
+				adoption(f), adoption(two), adoption(withOperators(two, 0, third), operator, other),
+				voterChange(third, fsm.VoterAdd, node),
+			},
+			true, true,
+		},
+		"added before joining":   {rotated, []change{adoption(f), add, adoption(rotated)}, true, true},
+		"retired before joining": {retired, []change{adoption(f), add, adoption(retired)}, false, true},
+		"a made-up past": {
+			rotated,
+			[]change{adoption(withOperators(f, 0, third)), voterChange(third, fsm.VoterAdd, node), adoption(rotated)},
+			false, false,
+		},
 	} {
 		h := newHistory(c.trusted.Document, "a").with(c.changes)
 		if h.isVoter(founder) != c.founder || h.isVoter(node) != c.node {
-			t.Errorf("%s: the founder votes: %v, the node votes: %v; want %v and %v", name, h.isVoter(founder), h.isVoter(node), c.founder, c.node)
+			t.Errorf("%s: the founder votes: %v, the node votes: %v; want %v and %v",
+				name, h.isVoter(founder), h.isVoter(node), c.founder, c.node)
 		}
 	}
 }
@@ -93,7 +141,9 @@ func TestOnlyOperatorsChooseVoters(t *testing.T) {
 func TestByzantineNodesAreNotUsed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := testhosts.InMemory(t, 3, 1)
-		removed, honest, member := r.Nodes[0], r.Nodes[1], r.Nodes[3]
+		removed := r.Nodes[0]
+		honest := r.Nodes[1]
+		member := r.Nodes[3]
 		operator, thief := r.Fed.Operator("a", hour), r.Fed.Agent("thief", hour)
 		removal := voterChange(operator, fsm.VoterRemove, removed.Key.Public())
 		refused := voterChange(operator, fsm.VoterRemove, honest.Key.Public()) // the ledger has refused proofs too
@@ -102,6 +152,7 @@ func TestByzantineNodesAreNotUsed(t *testing.T) {
 				key := v.Key.Public()
 				res.Voters = append(res.Voters, hint{key[:], p2p.OwnAddresses(v.Host)})
 			}
+
 			m, err := p2p.NewPeerManager(n.Host, n.Access, p2p.PeerManagerConfig{
 				Logger: slog.New(slog.DiscardHandler),
 				Voters: func(int64, func(peer.ID) []string) ([]byte, error) { return cbor.Marshal(res) },
@@ -130,17 +181,25 @@ func TestByzantineNodesAreNotUsed(t *testing.T) {
 		for i, liar := range []*testhosts.Node{removed, member} {
 			again := NewFinder(r.NewHost(t, fsmtest.Key(fmt.Sprint("restarted-", i))), r.Fed.Document, "a", nil, f.State())
 			if err := again.Meet(t.Context(), at(liar)); !errors.Is(err, ErrNotVoter) {
-				t.Errorf("after a restart, and without the honest voter, liar %d gives %v, want %v", i, err, ErrNotVoter)
+				t.Errorf("after a restart, and without the honest voter, liar %d gives %v, want %v",
+					i, err, ErrNotVoter)
 			}
 		}
 	})
 }
 
-// FuzzChanges reads what a node sends, and what a client has saved. Without an operator's key, nothing makes a node a voter.
+// FuzzChanges reads what a node sends, and what a client has saved. Without an operator's key, nothing makes a node a
+// voter.
 func FuzzChanges(f *testing.F) {
 	fed := fsmtest.New(1, 1)
 	node := federation.Key(fsmtest.Key("node").Public())
-	res := response{Changes: []change{adoption(fed.Next(fsmtest.Stricter)), voterChange(fed.Agent("thief", hour), fsm.VoterAdd, node)}, Voters: []hint{{node[:], []string{"/ip4/192.0.2.1/tcp/1"}}}}
+	res := response{
+		Changes: []change{
+			adoption(fed.Next(fsmtest.Stricter)), voterChange(fed.Agent("thief", hour), fsm.VoterAdd, node),
+		},
+		Voters: []hint{{node[:], []string{"/ip4/192.0.2.1/tcp/1"}}},
+	}
+
 	testhosts.Seed(f, res)
 	f.Add(NewFinder(nil, fed.Document, "a", nil, nil).State())
 	f.Fuzz(func(t *testing.T, text []byte) {

@@ -38,9 +38,9 @@ const (
 // ErrNotVoter means that a node answered, but did not prove that it votes in the client's region.
 var ErrNotVoter = errors.New("is not a voter of the region")
 
-// Finder keeps track of the voters of one region. It connects only when the client has a request, and closes its connections afterward, because
-// a region has far more clients than connections. Each new connection goes to the next voter and begins with the question who votes. A round asks all
-// known nodes. Its methods are safe for concurrent use.
+// Finder keeps track of the voters of one region. It connects only when the client has a request, and closes its
+// connections afterward, because a region has far more clients than connections. Each new connection goes to the next
+// voter and begins with the question who votes. A round asks all known nodes. Its methods are safe for concurrent use.
 type Finder struct {
 	host   host.Host
 	named  []peer.AddrInfo // nodes that the user named; they may be members
@@ -68,20 +68,28 @@ type saved struct {
 	Voters  []hint   `json:"voters"`
 }
 
-// NewFinder returns a finder for a region of the trusted document. state is an earlier result of [Finder.State]. If it is empty or damaged,
-// the finder begins with the named nodes.
+// NewFinder returns a finder for a region of the trusted document. state is an earlier result of [Finder.State]. If it
+// is empty or damaged, the finder begins with the named nodes.
 func NewFinder(h host.Host, trusted *federation.Document, region string, named []peer.AddrInfo, state []byte) *Finder {
 	var s saved
 	if json.Unmarshal(state, &s) != nil {
 		s = saved{}
 	}
+
 	f := &Finder{
-		host: h, named: named, book: p2p.OpenAddressBook("", nil), wake: make(chan struct{}, 1), turn: make(chan struct{}, 1),
-		next: map[peer.ID]int64{}, holds: map[peer.ID]*hold{}, history: newHistory(trusted, region),
+		host:    h,
+		named:   named,
+		book:    p2p.OpenAddressBook("", nil),
+		wake:    make(chan struct{}, 1),
+		turn:    make(chan struct{}, 1),
+		next:    map[peer.ID]int64{},
+		holds:   map[peer.ID]*hold{},
+		history: newHistory(trusted, region),
 	}
 	if known := f.history.with(s.Changes); known.seen[known.trusted] {
 		f.history = known
 	}
+
 	f.learn(s.Voters)
 	f.loaded = f.summary()
 	return f
@@ -106,6 +114,7 @@ func (f *Finder) learned() saved {
 			s.Voters = append(s.Voters, at)
 		}
 	}
+
 	return s
 }
 
@@ -122,11 +131,13 @@ func (f *Finder) Run(ctx context.Context, save func([]byte) error, log *slog.Log
 		case <-ctx.Done():
 		case <-f.wake:
 		}
+
 		f.inTurn(ctx, func() {
 			if f.isDue() {
 				f.round(ctx, f.known())
 			}
 		})
+
 		if now := f.summary(); now != was {
 			if err := save(f.State()); err != nil {
 				log.Warn("cannot save the voters of the region", "error", err)
@@ -143,7 +154,8 @@ func (f *Finder) isDue() bool {
 	return f.due
 }
 
-// Meet asks only one node, and the voters that it names. It fails unless one of them is a voter. Call it before any other method.
+// Meet asks only one node, and the voters that it names. It fails unless one of them is a voter. Call it before any
+// other method.
 func (f *Finder) Meet(ctx context.Context, node peer.AddrInfo) error {
 	f.round(ctx, []peer.AddrInfo{node})
 	_, err := f.chosen()
@@ -157,9 +169,11 @@ func (f *Finder) Voter(ctx context.Context) (peer.ID, error) {
 	if id != "" {
 		return id, nil
 	}
+
 	var err error
 	if !f.inTurn(ctx, func() {
-		if id, _ = f.connected(); id != "" {
+		id, _ = f.connected()
+		if id != "" {
 			return // another call has connected meanwhile
 		}
 		failed := len(f.up) == 0 && (f.rounds != rounds || time.Since(f.asked) < askAgain)
@@ -171,6 +185,7 @@ func (f *Finder) Voter(ctx context.Context) (peer.ID, error) {
 	}) || ctx.Err() != nil {
 		return "", ctx.Err()
 	}
+
 	return id, err
 }
 
@@ -184,24 +199,30 @@ func (f *Finder) connected() (id peer.ID, rounds int) {
 	return id, f.rounds
 }
 
-// connectNext connects to the next voter that answers. It returns false if there is none, or if the voters have changed.
+// connectNext connects to the next voter that answers. It returns false if there is none, or if the voters have
+// changed.
 func (f *Finder) connectNext(ctx context.Context) bool {
 	changes := len(f.history.changes)
 	for range len(f.up) {
-		id, results := f.up[0], map[peer.ID]error{}
+		id := f.up[0]
+		results := map[peer.ID]error{}
 		if !p2p.Connected(f.host, id) {
 			f.askAll(ctx, []peer.AddrInfo{{ID: id}}, results)
 		}
 		if ctx.Err() != nil || len(f.history.changes) != changes {
 			return false
 		}
-		if f.up = f.up[1:]; results[id] == nil {
+
+		f.up = f.up[1:]
+		if results[id] == nil {
 			f.mu.Lock()
-			f.up, f.using = append(f.up, id), id
+			f.up = append(f.up, id)
+			f.using = id
 			f.mu.Unlock()
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -253,15 +274,18 @@ func (f *Finder) known() []peer.AddrInfo {
 	return nodes
 }
 
-// round asks nodes, and then the voters that they name. It waits for all answers, because one may say that another's sender was removed.
+// round asks nodes, and then the voters that they name. It waits for all answers, because one may say that another's
+// sender was removed.
 func (f *Finder) round(ctx context.Context, nodes []peer.AddrInfo) {
 	results := map[peer.ID]error{}
 	for pass := 0; pass < passesMax && len(nodes) > 0; pass++ {
 		nodes = f.askAll(ctx, nodes, results)
 	}
+
 	if ctx.Err() != nil {
 		return
 	}
+
 	var up []peer.ID
 	var down reasons
 	for _, id := range slices.Sorted(maps.Keys(results)) {
@@ -273,29 +297,40 @@ func (f *Finder) round(ctx context.Context, nodes []peer.AddrInfo) {
 				err = fmt.Errorf("%v %w", id, ErrNotVoter)
 			}
 		}
+
 		if err == nil {
 			up = append(up, id)
 		} else {
 			down = append(down, err)
 		}
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	rand.Shuffle(len(up), func(i, j int) { up[i], up[j] = up[j], up[i] }) //nolint:gosec // spreads the clients over the voters
 	if i := slices.Index(up, f.using); i >= 0 {
 		up = append(slices.Delete(up, i, i+1), f.using)
 	}
-	if f.up, f.using = up, ""; len(up) > 0 {
+
+	f.up = up
+	f.using = ""
+	if len(up) > 0 {
 		f.using = up[len(up)-1]
 	}
-	if f.down = nil; len(down) > 0 {
+
+	f.down = nil
+	if len(down) > 0 {
 		f.down = down
 	}
+
 	f.rounds++
-	f.asked, f.due = time.Now(), false
+	f.asked = time.Now()
+	f.due = false
 }
 
-// askAll asks nodes at the same time, and stores the result of each. It returns the nodes of which it has learned new addresses.
+// askAll asks nodes at the same time, and stores the result of each. It returns the nodes of which it has learned new
+// addresses.
 func (f *Finder) askAll(ctx context.Context, nodes []peer.AddrInfo, results map[peer.ID]error) (more []peer.AddrInfo) {
 	ids := []peer.ID{}
 	for _, n := range nodes {
@@ -307,17 +342,22 @@ func (f *Finder) askAll(ctx context.Context, nodes []peer.AddrInfo, results map[
 		}
 		f.host.Peerstore().AddAddrs(n.ID, append(f.book.Addresses(n.ID), n.Addrs...), time.Minute)
 	}
-	answers, errs := make([]*response, len(ids)), make([]error, len(ids))
+
+	answers := make([]*response, len(ids))
+	errs := make([]error, len(ids))
 	var asking sync.WaitGroup
 	for i, id := range ids {
 		asking.Go(func() { answers[i], errs[i] = f.ask(ctx, id) })
 	}
+
 	asking.Wait()
 	for i, id := range ids {
-		if results[id] = errs[i]; errs[i] == nil {
+		results[id] = errs[i]
+		if errs[i] == nil {
 			f.take(id, answers[i])
 		}
 	}
+
 	for _, res := range answers {
 		if res == nil {
 			continue
@@ -328,19 +368,24 @@ func (f *Finder) askAll(ctx context.Context, nodes []peer.AddrInfo, results map[
 			}
 		}
 	}
+
 	return more
 }
 
 // ask reads all pages that a node has not sent yet.
 func (f *Finder) ask(ctx context.Context, id peer.ID) (*response, error) {
 	defer f.hold(id, lingerIdle)()
+
 	// libp2p would not dial an address again for minutes after it failed.
 	dial, cancel := context.WithTimeout(network.WithForceDirectDial(ctx, "no backoff"), connectTimeout)
 	defer cancel()
+
 	if err := p2p.Connect(dial, f.host, peer.AddrInfo{ID: id}); err != nil {
 		return nil, err
 	}
-	all, size := &response{Next: f.next[id]}, 0
+
+	all := &response{Next: f.next[id]}
+	size := 0
 	for range pagesMax {
 		var page response
 		within, cancel := context.WithTimeout(ctx, askTimeout)
@@ -352,10 +397,14 @@ func (f *Finder) ask(ctx context.Context, id peer.ID) (*response, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		for _, c := range page.Changes {
 			size += c.size()
 		}
-		all.Changes, all.Next, all.Voters = append(all.Changes, page.Changes...), page.Next, page.Voters
+
+		all.Changes = append(all.Changes, page.Changes...)
+		all.Next = page.Next
+		all.Voters = page.Voters
 		if size > pagesMax*pageBytes {
 			break
 		}
@@ -363,20 +412,24 @@ func (f *Finder) ask(ctx context.Context, id peer.ID) (*response, error) {
 			return all, nil
 		}
 	}
+
 	return nil, fmt.Errorf("%v sends more than %d MiB of changes", id, pagesMax*pageBytes>>20)
 }
 
-// take adds the changes from a node that votes before or after them. Others could send proofs that the region has refused.
+// take adds the changes from a node that votes before or after them. Others could send proofs that the region has
+// refused.
 func (f *Finder) take(id peer.ID, res *response) {
 	key, err := p2p.NodeKey(id)
 	next := f.history.with(res.Changes)
 	if err != nil || !f.history.isVoter(key) && !next.isVoter(key) {
 		return
 	}
+
 	f.next[id] = res.Next
 	for _, c := range f.host.Network().ConnsToPeer(id) {
 		f.book.Confirm(id, []string{c.RemoteMultiaddr().String()})
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.history, f.heard = next, time.Now().Round(0)

@@ -1,7 +1,8 @@
-// Package discover lets a client that has no ledger find the current voters of a region. The client trusts one federation document, and
-// the operators that it lists. Every node serves the operators' proofs that changed the voters or the document, and the addresses of the
-// voters. The client verifies the proofs, so a member cannot pass for a voter. Addresses are only hints, because a node proves its key
-// when it is dialed. A client learns of a removal only when it reaches a voter that knows of it.
+// Package discover lets a client that has no ledger find the current voters of a region. The client trusts one
+// federation document, and the operators that it lists. Every node serves the operators' proofs that changed the voters
+// or the document, and the addresses of the voters. The client verifies the proofs, so a member cannot pass for a
+// voter. Addresses are only hints, because a node proves its key when it is dialed. A client learns of a removal only
+// when it reaches a voter that knows of it.
 package discover
 
 import (
@@ -41,8 +42,8 @@ func (c change) size() int {
 	return n
 }
 
-// history has the changes that a client has verified, and their result. It only grows: a restored region has lost entries, and the client
-// must not forget with it whom the operators have removed.
+// history has the changes that a client has verified, and their result. It only grows: a restored region has lost
+// entries, and the client must not forget with it whom the operators have removed.
 type history struct {
 	region  string
 	trusted [32]byte         // digest of the document that the client trusts
@@ -56,7 +57,12 @@ type history struct {
 }
 
 func newHistory(trusted *federation.Document, region string) *history {
-	h := &history{region: region, trusted: trusted.Digest(), seen: map[[32]byte]bool{}, votes: map[federation.Key]bool{}}
+	h := &history{
+		region:  region,
+		trusted: trusted.Digest(),
+		seen:    map[[32]byte]bool{},
+		votes:   map[federation.Key]bool{},
+	}
 	if r, ok := trusted.Region(region); ok {
 		h.retired = r.Retired
 	}
@@ -85,6 +91,7 @@ func (h *history) apply(c change) {
 	if h.seen[c.id()] {
 		return
 	}
+
 	var proofs []*pci.Envelope
 	for _, text := range c.Proofs {
 		p, err := pci.Decode(text)
@@ -93,6 +100,7 @@ func (h *history) apply(c change) {
 		}
 		proofs = append(proofs, p)
 	}
+
 	changesVoters := len(proofs) == 1 && h.signed(proofs) // by the operators before the change
 	if len(c.Document) > 0 && !h.adopt(c.Document, proofs) || len(c.Document) == 0 && !changesVoters {
 		return
@@ -103,13 +111,15 @@ func (h *history) apply(c change) {
 	h.seen[c.id()], h.changes = true, append(h.changes, c)
 }
 
-// adopt makes a document the newest, if it is valid. The documents before the trusted one must lead to it by their digests. A later one
-// that changes the region's operators needs their signatures. It need not follow the newest, which a restored region may have lost.
+// adopt makes a document the newest, if it is valid. The documents before the trusted one must lead to it by their
+// digests. A later one that changes the region's operators needs their signatures. It need not follow the newest, which
+// a restored region may have lost.
 func (h *history) adopt(text []byte, proofs []*pci.Envelope) bool {
 	next, err := federation.Parse(text)
 	if err != nil {
 		return false
 	}
+
 	now, ok := next.Region(h.region)
 	if !ok {
 		return false
@@ -121,6 +131,7 @@ func (h *history) adopt(text []byte, proofs []*pci.Envelope) bool {
 		h.document = next
 		return true
 	}
+
 	if h.seen[h.trusted] {
 		was, _ := h.document.Region(h.region)
 		same := slices.Equal(was.Operators, now.Operators) && was.OperatorsNeeded == now.OperatorsNeeded && was.RecoveryKey == now.RecoveryKey
@@ -129,6 +140,7 @@ func (h *history) adopt(text []byte, proofs []*pci.Envelope) bool {
 	} else {
 		ok = next.Previous == h.document.Digest()
 	}
+
 	if ok {
 		h.document = next
 	}
@@ -140,10 +152,12 @@ func (h *history) signed(proofs []*pci.Envelope) bool {
 	if h.document == nil {
 		return false
 	}
+
 	r, _ := h.document.Region(h.region)
 	operators := map[federation.Key]bool{}
 	for _, p := range proofs {
-		sender, data := federation.Key(p.Sender.PublicKey), p.Payload.Data
+		sender := federation.Key(p.Sender.PublicKey)
+		data := p.Payload.Data
 		if data.At("region").String() != h.region {
 			continue
 		}
@@ -156,6 +170,7 @@ func (h *history) signed(proofs []*pci.Envelope) bool {
 			}
 		}
 	}
+
 	return int64(len(operators)) >= max(r.OperatorsNeeded, 1)
 }
 
@@ -164,7 +179,8 @@ func (h *history) changeVoters(p *pci.Envelope) {
 		k, _ := federation.ParseKey(p.Payload.Data.At(name).String()) // no node has the zero key
 		return k
 	}
-	at, op := time.UnixMicro(p.TimestampMicros()), p.Payload.Data.At("op").String()
+	at := time.UnixMicro(p.TimestampMicros())
+	op := p.Payload.Data.At("op").String()
 	switch {
 	case at.Before(h.recovered.Add(-clockSkew)): // the region has lost this entry
 	case p.Payload.Action == fsm.ActionRegionRecover:

@@ -22,16 +22,21 @@ type hold struct {
 	timer    *time.Timer
 }
 
-// Use keeps the connection to a voter open until done is called, and a little longer. active is false for the requests that a client
-// also sends while its user does nothing. If the last round was too long ago, Use asks [Finder.Run] for one.
+// Use keeps the connection to a voter open until done is called, and a little longer. active is false for the requests
+// that a client also sends while its user does nothing. If the last round was too long ago, Use asks [Finder.Run] for
+// one.
 func (f *Finder) Use(voter peer.ID, active bool) (done func()) {
-	linger, every := lingerIdle, periodic.Vary(askEveryIdle)
+	linger := lingerIdle
+	every := periodic.Vary(askEveryIdle)
 	if active {
-		linger, every = lingerActive, askInterval
+		linger = lingerActive
+		every = askInterval
 	}
+
 	done = f.hold(voter, linger)
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	if time.Since(f.asked) >= every {
 		f.due = true
 		periodic.Wake(f.wake)
@@ -43,6 +48,7 @@ func (f *Finder) Use(voter peer.ID, active bool) (done func()) {
 func (f *Finder) hold(id peer.ID, linger time.Duration) (done func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	h := f.holds[id]
 	if h == nil {
 		h = &hold{}
@@ -56,6 +62,7 @@ func (f *Finder) hold(id peer.ID, linger time.Duration) (done func()) {
 		})
 		f.holds[id] = h
 	}
+
 	h.requests++
 	return sync.OnceFunc(func() {
 		f.mu.Lock()

@@ -35,19 +35,23 @@ func newLaptop(t *testing.T) *laptop {
 	var named []peer.AddrInfo
 	for _, n := range r.Nodes {
 		named = append(named, peer.AddrInfo{ID: n.ID(), Addrs: n.Host.Addrs()})
-		m, err := p2p.NewPeerManager(n.Host, n.Access, p2p.PeerManagerConfig{Logger: log, Voters: func(int64, func(peer.ID) []string) ([]byte, error) {
-			l.asks.Add(1)
-			var res response
-			if liar := l.byzantine.Load(); liar != nil && liar != n {
-				res.Changes = []change{voterChange(r.Fed.Operator("a", hour), fsm.VoterRemove, liar.Key.Public())}
-			}
-			return cbor.Marshal(res)
-		}})
+		m, err := p2p.NewPeerManager(n.Host, n.Access, p2p.PeerManagerConfig{
+			Logger: log,
+			Voters: func(int64, func(peer.ID) []string) ([]byte, error) {
+				l.asks.Add(1)
+				var res response
+				if liar := l.byzantine.Load(); liar != nil && liar != n {
+					res.Changes = []change{voterChange(r.Fed.Operator("a", hour), fsm.VoterRemove, liar.Key.Public())}
+				}
+				return cbor.Marshal(res)
+			},
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { _ = m.Close() })
 	}
+
 	l.Finder = NewFinder(r.NewHost(t, fsmtest.Key("laptop")), r.Fed.Document, "a", named, nil)
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
@@ -86,6 +90,7 @@ func TestConnectionsOnlyWhileNeeded(t *testing.T) {
 		if l.request(false, lingerActive-2*time.Second) != first {
 			t.Error("an active client has changed its voter")
 		}
+
 		l.expect("after a poll of an active client", 1, 0)
 		<-time.After(time.Minute)
 		l.expect("after the work", 0, 0)
@@ -94,9 +99,12 @@ func TestConnectionsOnlyWhileNeeded(t *testing.T) {
 			used = append(used, l.request(false, time.Minute))
 			l.expect("after a poll", 0, 1)
 		}
-		if slices.Sort(used); len(slices.Compact(used)) != 3 {
+
+		slices.Sort(used)
+		if len(slices.Compact(used)) != 3 {
 			t.Errorf("three polls went to %v, want each voter", used)
 		}
+
 		done := l.Use(l.request(false, 0), false)
 		<-time.After(time.Hour)
 		l.expect("during a long response", 1, 1)

@@ -36,7 +36,9 @@ func Source(read func(func(*fsm.View) error) error) p2p.VoterSource {
 		err := read(func(v *fsm.View) error {
 			voters, err := v.Voters()
 			for _, voter := range voters {
-				res.Voters = append(res.Voters, hint{voter.NodeKey[:], slices.Concat(addresses(p2p.PeerID(voter.NodeKey)), voter.Addresses)})
+				res.Voters = append(res.Voters, hint{
+					voter.NodeKey[:], slices.Concat(addresses(p2p.PeerID(voter.NodeKey)), voter.Addresses),
+				})
 			}
 			return errors.Join(err, res.fill(v, max(from, 0)))
 		})
@@ -53,10 +55,12 @@ func (res *response) fill(v *fsm.View, from int64) error {
 	if err != nil {
 		return err
 	}
+
 	indexes, err := v.VoterChanges()
 	if err != nil {
 		return err
 	}
+
 	for _, index := range indexes {
 		if _, has := changes[index]; has || index < from {
 			continue
@@ -69,29 +73,37 @@ func (res *response) fill(v *fsm.View, from int64) error {
 			changes[index] = change{Proofs: [][]byte{e.Envelope.Canonical()}}
 		}
 	}
+
 	size := 0
 	res.Next = from
 	for _, index := range slices.Sorted(maps.Keys(changes)) {
-		if res.More = size >= pageBytes; res.More {
+		res.More = size >= pageBytes
+		if res.More {
 			break
 		}
-		res.Changes, res.Next = append(res.Changes, changes[index]), index+1
+		res.Changes = append(res.Changes, changes[index])
+		res.Next = index + 1
 		size += changes[index].size()
 	}
+
 	return nil
 }
 
-// documentsFrom returns the documents that came in force at an index or later, by index, with the operators' proofs that name them.
+// documentsFrom returns the documents that came in force at an index or later, by index, with the operators' proofs
+// that name them.
 func documentsFrom(v *fsm.View, from int64) (map[int64]change, error) {
-	changes, proofs := map[int64]change{}, map[[32]byte][][]byte{}
+	changes := map[int64]change{}
+	proofs := map[[32]byte][][]byte{}
 	if _, _, found, err := v.NextDocument(from); err != nil || !found {
 		return changes, err
 	}
+
 	for next, size := int64(0), 0; ; {
 		index, digest, found, err := v.NextDocument(next)
 		if err != nil || !found {
 			return changes, err
 		}
+
 		next = index + 1
 		e, err := v.Entry(index)
 		if err != nil {

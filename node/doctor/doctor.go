@@ -1,7 +1,8 @@
 // Package doctor finds out what is wrong with a node, and says what to do about it.
 //
-// [Local] checks a node of this machine: its home, disk, certificate and ports. [Running] asks any node about its region, the clocks, the
-// versions and the connections between the voters. The package repairs nothing, and writes only a temporary file to time the disk.
+// [Local] checks a node of this machine: its home, disk, certificate and ports. [Running] asks any node about its
+// region, the clocks, the versions and the connections between the voters. The package repairs nothing, and writes only
+// a temporary file to time the disk.
 package doctor
 
 import (
@@ -55,8 +56,8 @@ type Finding struct {
 	Do    string `json:"do,omitempty"`
 }
 
-// Local checks the node that these options start on this machine, and then, if it is running, what [Running] checks. where names the node in
-// the findings, and token is for its HTTP API.
+// Local checks the node that these options start on this machine, and then, if it is running, what [Running] checks.
+// where names the node in the findings, and token is for its HTTP API.
 func Local(ctx context.Context, where string, given *daemon.Options, token string) ([]Finding, error) {
 	c := &checker{where: where}
 	settled, err := given.Settle()
@@ -68,6 +69,7 @@ func Local(ctx context.Context, where string, given *daemon.Options, token strin
 		c.add("options", Fault, err.Error(), "Correct it, and check again.")
 		return c.findings, nil
 	}
+
 	c.add("options", OK, "valid", "")
 	err = c.local(ctx, &cfg, token)
 	return c.findings, err
@@ -96,6 +98,7 @@ func (c *checker) local(ctx context.Context, cfg *node.Config, token string) err
 		c.add("home", Fault, err.Error(), "")
 		return nil
 	}
+
 	c.add("home", OK, fmt.Sprintf("of %s, %s of region %s", h.Identity.Name, h.Identity.Role, h.Identity.Region), "")
 	c.disk(cfg)
 	leaf := c.certificate(cfg.TLS)
@@ -109,15 +112,18 @@ func (c *checker) local(ctx context.Context, cfg *node.Config, token string) err
 		c.add("node", Warning, "it is not running, so clocks, versions and connections were not checked", "Start it, and check again.")
 		return nil
 	}
+
 	if cfg.HTTP == "" {
 		c.add("node", Warning, "it has no HTTP interface, so clocks, versions and connections were not checked", "Check another node of the region with --node.")
 		return nil
 	}
+
 	to, err := ownNode(cfg, leaf, token)
 	if err != nil {
 		return err
 	}
 	defer to.Close()
+
 	c.running(ctx, to)
 	return nil
 }
@@ -131,6 +137,7 @@ func ownNode(cfg *node.Config, leaf *x509.Certificate, token string) (*client.Cl
 		}
 		address = "http://" + net.JoinHostPort(host, port)
 	}
+
 	to := client.Config{URLs: []string{address}, RetriesMax: -1, Stale: true, Token: token}
 	if leaf != nil {
 		to.URLs[0] = "https" + strings.TrimPrefix(address, "http")
@@ -142,8 +149,14 @@ func ownNode(cfg *node.Config, leaf *x509.Certificate, token string) (*client.Cl
 		} else if len(leaf.IPAddresses) > 0 {
 			name = leaf.IPAddresses[0].String()
 		}
-		to.HTTPClient = &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: trusted, ServerName: name, MinVersion: tls.VersionTLS12}}}
+
+		to.HTTPClient = &http.Client{
+			Transport: &http.Transport{
+				TLSClientConfig: &tls.Config{RootCAs: trusted, ServerName: name, MinVersion: tls.VersionTLS12},
+			},
+		}
 	}
+
 	return client.New(to)
 }
 
@@ -165,6 +178,7 @@ func (c *checker) disk(cfg *node.Config) {
 	if err == nil {
 		took, err = timeSyncs(cfg.Home)
 	}
+
 	text := fmt.Sprintf("%s free, a synced write takes %v", format.Bytes(free.Bytes), took.Round(10*time.Microsecond))
 	switch {
 	case err != nil:
@@ -185,6 +199,7 @@ func timeSyncs(dir string) (median time.Duration, err error) {
 		return 0, err
 	}
 	defer func() { err = errors.Join(err, f.Close(), os.Remove(f.Name())) }()
+
 	took := make([]time.Duration, syncs)
 	for i := range took {
 		began := time.Now()
@@ -196,6 +211,7 @@ func timeSyncs(dir string) (median time.Duration, err error) {
 		}
 		took[i] = time.Since(began)
 	}
+
 	slices.Sort(took)
 	return took[len(took)/2], nil
 }
@@ -206,19 +222,24 @@ func (c *checker) ports(cfg *node.Config) {
 	if len(listen) == 0 {
 		listen = daemon.ListenDefault(daemon.PortDefault)
 	}
+
 	key, err := pci.GenerateKey()
 	if err == nil {
 		h, hostErr := p2p.NewHost(p2p.Config{Key: key, Listen: listen})
-		if err = hostErr; err == nil {
+		err = hostErr
+		if err == nil {
 			err = h.Close()
 		}
 	}
+
 	if err == nil && cfg.HTTP != "" && !strings.HasPrefix(cfg.HTTP, "unix:") {
 		l, listenErr := net.Listen("tcp", cfg.HTTP)
-		if err = listenErr; err == nil {
+		err = listenErr
+		if err == nil {
 			err = l.Close()
 		}
 	}
+
 	if err != nil {
 		c.add("ports", Fault, err.Error(), "Stop the program that uses the port, or choose another with --listen or --http.")
 		return
@@ -231,13 +252,16 @@ func (c *checker) certificate(cfg *tls.Config) *x509.Certificate {
 	if cfg == nil {
 		return nil
 	}
+
 	cert, err := cfg.GetCertificate(nil)
 	if err != nil {
 		c.add("certificate", Fault, err.Error(), "Replace the files.")
 		return nil
 	}
+
 	leaf := cert.Leaf
-	left, until := time.Until(leaf.NotAfter), "valid until "+leaf.NotAfter.Format(time.DateOnly)
+	left := time.Until(leaf.NotAfter)
+	until := "valid until " + leaf.NotAfter.Format(time.DateOnly)
 	const replace = "Replace the file. The node uses the new one at once."
 	switch {
 	case left < 0:
@@ -249,6 +273,7 @@ func (c *checker) certificate(cfg *tls.Config) *x509.Certificate {
 	default:
 		c.add("certificate", OK, until, "")
 	}
+
 	return leaf
 }
 
@@ -259,24 +284,29 @@ func (c *checker) running(ctx context.Context, to *client.Client) {
 		c.add("node", Fault, err.Error(), adviceForNode(err))
 		return
 	}
+
 	problems := page.Problems(s)
 	for _, p := range problems {
 		c.add("region", problemState(p), p.Title+". "+p.Text, p.Do)
 	}
+
 	if len(problems) == 0 || problems[0].CanWait() { // the most urgent is first
 		c.voters(s)
 	}
+
 	c.clocks(s)
 	if peers, err := to.Peers(ctx); err != nil {
 		c.add("versions", Fault, err.Error(), "")
 	} else {
 		c.versions(s, peers)
 	}
+
 	reach, err := to.Reachability(ctx)
 	if err != nil {
 		c.add("connections", Fault, err.Error(), "")
 		return
 	}
+
 	for _, v := range reach.Voters {
 		c.connection(s, &v)
 	}
@@ -295,6 +325,7 @@ func adviceForNode(err error) string {
 	} else if ok {
 		return "If it asks for a token, set BIZRA_TOKEN."
 	}
+
 	return "Start it, or name its address with --node."
 }
 
@@ -306,10 +337,12 @@ func (c *checker) voters(s *client.Status) {
 			n++
 		}
 	}
+
 	if n > 2 {
 		c.add("region", OK, fmt.Sprintf("%s is ready; voters: %d", s.Region, n), "")
 		return
 	}
+
 	which := "its only voter"
 	if n == 2 {
 		which = "one of its 2 voters"
@@ -324,7 +357,8 @@ func problemState(p page.Problem) string {
 	return Warning
 }
 
-// clocks reports the largest difference between two clocks. If it is above a second, the region's problems include it too.
+// clocks reports the largest difference between two clocks. If it is above a second, the region's problems include it
+// too.
 func (c *checker) clocks(s *client.Status) {
 	var most client.VoterStatus
 	asked := 0
@@ -337,6 +371,7 @@ func (c *checker) clocks(s *client.Status) {
 			most = v
 		}
 	}
+
 	if asked > 0 {
 		c.add("clocks", OK, fmt.Sprintf("at most %d ms between %s and %s", abs(most.ClockMillis), s.Node, most.Name), "")
 	}
@@ -352,14 +387,17 @@ func (c *checker) versions(s *client.Status, peers *client.Peers) {
 			nodes[p.Version] = append(nodes[p.Version], cmp.Or(p.Name, p.PeerID))
 		}
 	}
+
 	if len(nodes) == 1 {
 		c.add("versions", OK, "all nodes run "+s.Program, "")
 		return
 	}
+
 	var parts []string
 	for version, names := range nodes {
 		parts = append(parts, strings.Join(names, ", ")+": "+version)
 	}
+
 	slices.Sort(parts)
 	c.add("versions", Warning, strings.Join(parts, "; "), "Install the same version on all nodes. New rules come into force only after that.")
 }
@@ -370,6 +408,7 @@ func (c *checker) connection(s *client.Status, v *client.VoterReach) {
 	if strings.Contains(v.To.Fault, p2p.ErrCallRefused.Error()) {
 		do = "The port is open, but that node refuses this one: `bizra status` says why."
 	}
+
 	switch {
 	case v.To.Fault != "":
 		c.add("connections", Fault, fmt.Sprintf("%s cannot connect to %s: %s", self, v.Name, v.To.Fault), do)

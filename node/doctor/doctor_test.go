@@ -33,6 +33,7 @@ func TestDoctorOfACertificate(t *testing.T) {
 		if len(check.findings) != 1 {
 			t.Fatalf("%s: %+v, want one finding", name, check.findings)
 		}
+
 		f := check.findings[0]
 		if f.State != c.state || !strings.Contains(f.Text, c.says) || (f.Do == "") != (c.state == OK) || (leaf == nil) != (c.err != nil) {
 			t.Errorf("%s: %+v, want %s, %q, and what to do", name, f, c.state, c.says)
@@ -44,7 +45,10 @@ func TestDoctorOfACertificate(t *testing.T) {
 func TestDoctorNamesOtherVersions(t *testing.T) {
 	var c checker
 	c.versions(&client.Status{Node: "eu-1", Region: "eu", Program: "v2"}, &client.Peers{Peers: []client.Peer{
-		{PeerID: "2", Name: "eu-2", Region: "eu", Version: "v1"}, {PeerID: "3", Name: "eu-3", Region: "eu", Version: "v2"}, {PeerID: "4", Name: "us-1", Region: "us", Version: "v0"}}})
+		{PeerID: "2", Name: "eu-2", Region: "eu", Version: "v1"},
+		{PeerID: "3", Name: "eu-3", Region: "eu", Version: "v2"},
+		{PeerID: "4", Name: "us-1", Region: "us", Version: "v0"},
+	}})
 	if len(c.findings) != 1 || c.findings[0].State != Warning || c.findings[0].Text != "eu-1, eu-3: v2; eu-2: v1" {
 		t.Errorf("the findings are %+v", c.findings)
 	}

@@ -1,8 +1,9 @@
 // Package enroll makes a new node a member of a region over the network.
 //
-// [Run] is the new node's side: it creates a home, fetches the federation document and asks for an invitation. [Inviter] is the region's
-// side. It invites the one node that the ledger names for a join token, or any node of its own machine if membership is open. A token's
-// secret never leaves the new node, and an interrupted attempt can be repeated. The package never makes a voter.
+// [Run] is the new node's side: it creates a home, fetches the federation document and asks for an invitation.
+// [Inviter] is the region's side. It invites the one node that the ledger names for a join token, or any node of its
+// own machine if membership is open. A token's secret never leaves the new node, and an interrupted attempt can be
+// repeated. The package never makes a voter.
 package enroll
 
 import (
@@ -41,22 +42,26 @@ type Config struct {
 	Log       *slog.Logger
 }
 
-// InDefaultHome calls use with a home below root that the same options find again. A token has one home. Without a token, the first
-// address has several, and InDefaultHome takes the next one as long as use returns [home.ErrInUse].
+// InDefaultHome calls use with a home below root that the same options find again. A token has one home. Without a
+// token, the first address has several, and InDefaultHome takes the next one as long as use returns [home.ErrInUse].
 func InDefaultHome(root string, cfg Config, use func(dir string) error) error {
 	if cfg.Token != nil {
 		return use(filepath.Join(root, fmt.Sprintf("token-%.4x", cfg.Token.Public())))
 	}
+
 	target, err := p2p.ParseAddress(cfg.Addresses[0])
 	if err != nil {
 		return err
 	}
+
 	for i := 1; i <= homesMax; i++ {
 		if err := use(filepath.Join(root, fmt.Sprintf("%s-%d", tail(target.ID.String()), i))); !errors.Is(err, home.ErrInUse) {
 			return err
 		}
 	}
-	return fmt.Errorf("%d nodes that joined this address run in %s: stop one, or name a new home with --home", homesMax, root)
+
+	return fmt.Errorf("%d nodes that joined this address run in %s: stop one, or name a new home with --home",
+		homesMax, root)
 }
 
 // Running returns a home of [InDefaultHome] with which a node runs, or "".
@@ -73,21 +78,26 @@ func Running(root string) string {
 
 func tail(id string) string { return id[len(id)-idTail:] }
 
-// Run makes dir the home of a member. If it is a home already, Run only checks its federation, or uses the token to renew its invitation.
+// Run makes dir the home of a member. If it is a home already, Run only checks its federation, or uses the token to
+// renew its invitation.
 func Run(ctx context.Context, dir string, cfg Config) (err error) {
 	if cfg.Token != nil && cfg.Pin == nil {
 		return errors.New("a token needs the digest of the federation document in --pin: copy the whole line that `bizra federation invite` printed")
 	}
+
 	h, fresh, err := home.LockNew(dir)
 	if err != nil {
 		return home.WithAdvice(dir, err)
 	}
 	defer func() { err = errors.Join(err, h.Unlock()) }()
+
 	hasNothingToAsk := h.Identity.Role != "" && (cfg.Token == nil || h.Invitation == nil)
 	if hasNothingToAsk && (!h.Identity.Enrolled || h.Document == nil || h.Votes()) {
 		return nil
 	}
-	// A member asks again with the token that it has used, because the first answer may have come from a liar. It can start without an answer.
+
+	// A member asks again with the token that it has used, because the first answer may have come from a liar. It can
+	// start without an answer.
 	held, _ := p2p.ParseInvitation(h.Invitation) // zero if there is none
 	again := cfg.Token != nil && held.Token == cfg.Token.Public()
 	a := &applicant{Config: cfg, home: h}
@@ -95,9 +105,11 @@ func Run(ctx context.Context, dir string, cfg Config) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, a.host.Close()) }()
+
 	if hasNothingToAsk {
 		return a.checkFederation(ctx)
 	}
+
 	for deadline := time.Now().Add(patience); ; {
 		err := a.try(ctx)
 		switch {
@@ -108,6 +120,7 @@ func Run(ctx context.Context, dir string, cfg Config) (err error) {
 		case !errors.Is(err, errUndecided) || time.Now().After(deadline):
 			return err
 		}
+
 		cfg.Log.Warn("not joined yet; trying again", "error", err)
 		if periodic.Sleep(ctx, retryPause) != nil {
 			return err
@@ -126,7 +139,14 @@ type applicant struct {
 }
 
 func (a *applicant) try(ctx context.Context) error {
-	joined, err := p2p.Join(ctx, a.host, p2p.JoinConfig{Addresses: a.Addresses, Region: a.home.Identity.Region, Pin: a.Pin, Once: true, Logger: a.Log})
+	joined, err := p2p.Join(ctx, a.host, p2p.JoinConfig{
+		Addresses: a.Addresses,
+		Region:    a.home.Identity.Region,
+		Pin:       a.Pin,
+		Once:      true,
+		Logger:    a.Log,
+	})
+
 	switch {
 	case errors.Is(err, p2p.ErrPin):
 		return fmt.Errorf("%w: this is another federation, or its document has changed; ask an operator for a new line (`bizra federation invite`)", err)
@@ -135,15 +155,19 @@ func (a *applicant) try(ctx context.Context) error {
 	case err != nil:
 		return fmt.Errorf("%w: check that the node runs, and copy its address from the line that it printed at its start, or from `bizra status`", err)
 	}
+
 	a.asked = true
 	d := joined.Document
 	if own := a.home.Document; a.home.Identity.Role != "" && own != nil && !continues(d, own) {
-		return fmt.Errorf("%s belongs to another federation, or has a newer document: name a new home with --home", a.home.Dir)
+		return fmt.Errorf("%s belongs to another federation, or has a newer document: name a new home with --home",
+			a.home.Dir)
 	}
+
 	proof, err := a.proof(joined)
 	if err != nil {
 		return err
 	}
+
 	inv, err := p2p.Apply(ctx, a.host, joined, proof)
 	if errors.Is(err, p2p.ErrInvitation) {
 		return fmt.Errorf("join region %s of %s: %w", joined.Region, d.Name, err)
@@ -151,12 +175,21 @@ func (a *applicant) try(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", errUndecided, err)
 	}
-	who := home.Identity{Version: 1, Name: joined.Region + "-" + tail(a.host.ID().String()), Region: joined.Region, Role: home.RoleMember, Enrolled: true}
+
+	who := home.Identity{
+		Version:  1,
+		Name:     joined.Region + "-" + tail(a.host.ID().String()),
+		Region:   joined.Region,
+		Role:     home.RoleMember,
+		Enrolled: true,
+	}
+
 	return a.home.SaveMember(cmp.Or(a.home.Identity, who), d, inv.Canonical())
 }
 
-// checkFederation refuses a home that could never follow the peer, such as one from before `bizra dev` began afresh. A member must be
-// able to start while the peer is down, behind or ahead, so only another document of the same version counts.
+// checkFederation refuses a home that could never follow the peer, such as one from before `bizra dev` began afresh. A
+// member must be able to start while the peer is down, behind or ahead, so only another document of the same version
+// counts.
 func (a *applicant) checkFederation(ctx context.Context) error {
 	own := a.home.Document
 	joined, err := p2p.Join(ctx, a.host, p2p.JoinConfig{Addresses: a.Addresses, Once: true, Logger: a.Log})
@@ -171,14 +204,17 @@ func (a *applicant) proof(joined *p2p.Joined) ([]byte, error) {
 	if a.Token == nil {
 		return nil, nil
 	}
+
 	draft, err := fsm.JoinDraft(joined.Document, joined.Region, a.Token.Public(), a.home.NodeKey)
 	if err != nil {
 		return nil, err
 	}
+
 	env, err := pci.Sign(draft, a.Token)
 	if err != nil {
 		return nil, err
 	}
+
 	a.spent = true
 	return env.Canonical(), nil
 }

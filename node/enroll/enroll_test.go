@@ -57,12 +57,14 @@ func (r *region) applicant(t testing.TB, node, token string) p2p.Applicant {
 	if token == "" {
 		return from
 	}
+
 	draft, err1 := fsm.JoinDraft(r.Document(), "a", fsmtest.Key(token).Public(), fsmtest.Key(node))
 	draft.Timestamp = time.UnixMilli(r.Now)
 	env, err2 := pci.Sign(draft, fsmtest.Key(token))
 	if err := errors.Join(err1, err2); err != nil {
 		t.Fatal(err)
 	}
+
 	from.Proof = env.Canonical()
 	return from
 }
@@ -99,6 +101,7 @@ func TestOpenMembership(t *testing.T) {
 			t.Fatalf("node %d: %v", i, err)
 		}
 	}
+
 	wantRefusal(t, in, "one node too many", r.applicant(t, "one more", ""))
 }
 
@@ -108,6 +111,7 @@ func TestOnlyTheLedgerConfirmsAToken(t *testing.T) {
 	if err := access.SetDocument(r.Document()); err != nil {
 		t.Fatal(err)
 	}
+
 	admitted := func(inv p2p.Invitation) bool {
 		_, err := access.Admit(p2p.PeerID(inv.Node), inv.Canonical())
 		return err == nil
@@ -116,14 +120,18 @@ func TestOnlyTheLedgerConfirmsAToken(t *testing.T) {
 	if err != nil || admitted(early) {
 		t.Fatalf("an unused token admits the zero key, or: %v", err)
 	}
-	if early.Node = fsmtest.Key("node").Public(); admitted(early) {
+
+	early.Node = fsmtest.Key("node").Public()
+	if admitted(early) {
 		t.Fatal("the holder of a token is admitted without using it")
 	}
+
 	from := r.applicant(t, "node", "token")
 	inv, err := in.Invite(t.Context(), from)
 	if err != nil || inv != early {
 		t.Fatalf("got %+v, %v; want %+v", inv, err, early)
 	}
+
 	for what, change := range map[string]func(*p2p.Invitation){
 		"another node":  func(i *p2p.Invitation) { i.Node = fsmtest.Key("reader of the ledger").Public() },
 		"a later end":   func(i *p2p.Invitation) { i.ExpiresMillis++ },
@@ -131,13 +139,16 @@ func TestOnlyTheLedgerConfirmsAToken(t *testing.T) {
 		"no token":      func(i *p2p.Invitation) { i.Token = federation.Key{} },
 	} {
 		forged := inv
-		if change(&forged); admitted(forged) {
+		change(&forged)
+		if admitted(forged) {
 			t.Errorf("an invitation with %s is accepted", what)
 		}
 	}
+
 	if !admitted(inv) || access.Role(from.ID) != p2p.Member {
 		t.Fatalf("the node is a %v", access.Role(from.ID))
 	}
+
 	next := r.Fed.Next(func(d *federation.Document) {
 		d.Regions[0].Operators = []federation.Key{fsmtest.Key("successor").Public()}
 	})
@@ -157,13 +168,15 @@ func TestTheSameNodeMayAskAgainAfterTheHour(t *testing.T) {
 	wantRefusal(t, in, "another node", r.applicant(t, "other", "token"))
 }
 
-// The owner of a stolen token learns which node to retire. The thief, or whoever reads its proof in the ledger, cannot write to Raft's log.
+// The owner of a stolen token learns which node to retire. The thief, or whoever reads its proof in the ledger, cannot
+// write to Raft's log.
 func TestAUsedTokenNamesItsNode(t *testing.T) {
 	in, r := newInviter(t)
 	thief, replayed := r.applicant(t, "thief", "token"), r.applicant(t, "reader", "")
 	if _, err := in.Invite(t.Context(), thief); err != nil {
 		t.Fatal(err)
 	}
+
 	replayed.Proof = thief.Proof
 	for _, from := range []p2p.Applicant{r.applicant(t, "owner", "token"), replayed} {
 		if _, err := in.Invite(t.Context(), from); err == nil || !strings.Contains(err.Error(), "--retire-node "+thief.ID.String()) || r.submitted != 1 {

@@ -61,6 +61,7 @@ func (in *Inviter) Invite(ctx context.Context, from p2p.Applicant) (inv p2p.Invi
 	default:
 		return inv, refuse("this node admits new members only with a token: %s. To join `bizra dev` without one, use an address that it printed, on its own machine", askOperator)
 	}
+
 	if err == nil {
 		in.Log.Info("invited a member", "peer", from.ID, "with_token", inv.HasToken())
 	}
@@ -70,6 +71,7 @@ func (in *Inviter) Invite(ctx context.Context, from p2p.Applicant) (inv p2p.Invi
 func (in *Inviter) inviteOpenly(node federation.Key) (p2p.Invitation, error) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
+
 	id := p2p.PeerID(node)
 	if !in.invited[id] && len(in.invited) >= OpenMembersMax {
 		return p2p.Invitation{}, refuse("this node has admitted %d members without a token, and admits no more until it is restarted: %s", OpenMembersMax, askOperator)
@@ -77,13 +79,16 @@ func (in *Inviter) inviteOpenly(node federation.Key) (p2p.Invitation, error) {
 	if in.invited == nil {
 		in.invited = make(map[peer.ID]bool)
 	}
+
 	in.invited[id] = true
-	return p2p.SignInvitation(p2p.Invitation{Federation: in.Node.Document().Name, Region: in.Region, Node: node,
-		ExpiresMillis: time.Now().Add(MembershipDefault).UnixMilli()}, in.Open)
+	return p2p.SignInvitation(p2p.Invitation{
+		Federation: in.Node.Document().Name, Region: in.Region, Node: node,
+		ExpiresMillis: time.Now().Add(MembershipDefault).UnixMilli(),
+	}, in.Open)
 }
 
-// useToken submits a proof of member.join, unless the node has used the token before. The ledger decides, not the receipt: an earlier
-// request of the same node may be committed at any time.
+// useToken submits a proof of member.join, unless the node has used the token before. The ledger decides, not the
+// receipt: an earlier request of the same node may be committed at any time.
 func (in *Inviter) useToken(ctx context.Context, node federation.Key, proof []byte) (p2p.Invitation, error) {
 	env, err := pci.Decode(proof)
 	if err != nil || env.Payload.Action != fsm.ActionMemberJoin || env.Verify() != nil {
@@ -138,8 +143,10 @@ func (in *Inviter) invitation(v *fsm.View, token federation.Key) (p2p.Invitation
 	if err != nil {
 		return p2p.Invitation{}, err
 	}
-	return p2p.Invitation{Federation: in.Node.Document().Name, Region: in.Region, Node: t.Node, Role: p2p.RoleMember,
-		ExpiresMillis: t.UntilMillis, Operator: t.Operator, Token: token}, nil
+	return p2p.Invitation{
+		Federation: in.Node.Document().Name, Region: in.Region, Node: t.Node, Role: p2p.RoleMember,
+		ExpiresMillis: t.UntilMillis, Operator: t.Operator, Token: token,
+	}, nil
 }
 
 // InLedger implements [p2p.AccessConfig.InLedger].

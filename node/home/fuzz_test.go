@@ -11,6 +11,7 @@ func FuzzIdentity(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	f.Add(good)
 	f.Add([]byte(`{"v":2}`))
 	f.Add([]byte(`[]`))

@@ -1,7 +1,7 @@
 // Package home reads and writes a node's data directory: its identity, its keys and its federation documents.
 //
-// It names the files and folders, checks that they fit together, and locks the directory while a node runs. It does not open the
-// stores or Raft's log.
+// It names the files and folders, checks that they fit together, and locks the directory while a node runs. It does not
+// open the stores or Raft's log.
 package home
 
 import (
@@ -71,7 +71,8 @@ type Home struct {
 	Dir      string
 	Identity Identity
 	NodeKey  *pci.PrivateKey
-	// Keys are the region's keys. They are loaded when they are first needed. An SSH agent may hold them; see package keyfile.
+	// Keys are the region's keys. They are loaded when they are first needed. An SSH agent may hold them; see package
+	// keyfile.
 	Keys   voters.RegionKeys
 	keysMu sync.Mutex // guards Keys while the node runs
 	// Document is nil on a member that has not joined yet.
@@ -144,6 +145,7 @@ func Fill(dir, from string) error {
 	if _, err := os.Stat(filepath.Join(dir, FileNode)); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	names := []string{FileDocument, FileInvitation, FileBootstrap, FileLogKey, FileCosignKey}
 	for _, key := range []string{FileLogKey, FileCosignKey} { // later keys have a number in their names
 		later, err := filepath.Glob(filepath.Join(from, strings.TrimSuffix(key, ".key")+"-*.key"))
@@ -154,6 +156,7 @@ func Fill(dir, from string) error {
 			names = append(names, filepath.Base(path))
 		}
 	}
+
 	// FileNode makes a folder a home, so copy it last. If the copy is interrupted, the next call repeats it.
 	for _, name := range append(names, FileNodeKey, FileNode) {
 		content, err := readFile(filepath.Join(from, name))
@@ -163,6 +166,7 @@ func Fill(dir, from string) error {
 			}
 			err = fmt.Errorf("%w: it has no %s; if it is a mounted secret, create the secret, and then recreate the pod", ErrNoHome, FileNode)
 		}
+
 		if err == nil {
 			err = durable.Replace(filepath.Join(dir, name), content)
 		}
@@ -170,6 +174,7 @@ func Fill(dir, from string) error {
 			return fmt.Errorf("copy the home from %s: %w", from, err)
 		}
 	}
+
 	return nil
 }
 
@@ -179,9 +184,11 @@ func Open(dir string) (*Home, error) {
 	if err := h.checkNotEmptied(); err != nil {
 		return nil, err
 	}
+
 	b, err := readFile(h.Path(FileNode))
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("%w: %s has no %s; name a node's home, or make one with `bizra node --join MULTIADDR`", ErrNoHome, dir, FileNode)
+		return nil, fmt.Errorf("%w: %s has no %s; name a node's home, or make one with `bizra node --join MULTIADDR`",
+			ErrNoHome, dir, FileNode)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open home: %w", err)
@@ -189,12 +196,15 @@ func Open(dir string) (*Home, error) {
 	if h.Identity, err = parseIdentity(b); err != nil {
 		return nil, fmt.Errorf("open home: %s: %w", h.Path(FileNode), err)
 	}
+
 	nodeKey, err := keyfile.Open(h.Path(FileNodeKey), nil)
 	if err != nil {
 		return nil, fmt.Errorf("open home: %w", err)
 	}
+
 	var ok bool
-	if h.NodeKey, ok = nodeKey.(*pci.PrivateKey); !ok {
+	h.NodeKey, ok = nodeKey.(*pci.PrivateKey)
+	if !ok {
 		return nil, fmt.Errorf("open home: %s must be a private key, because the node needs it for each connection: an SSH agent can only hold the region's keys", h.Path(FileNodeKey))
 	}
 	if err := h.loadOptional(); err != nil {
@@ -222,7 +232,8 @@ func parseIdentity(text []byte) (id Identity, err error) {
 		return Identity{}, fmt.Errorf("it is damaged: %w", err)
 	}
 	if id.Version != homeVersion {
-		return Identity{}, fmt.Errorf("it has version %d and this program knows version %d: use a newer bizra", id.Version, homeVersion)
+		return Identity{}, fmt.Errorf("it has version %d and this program knows version %d: use a newer bizra",
+			id.Version, homeVersion)
 	}
 	return id, nil
 }
@@ -235,6 +246,7 @@ func (h *Home) loadOptional() error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("%s: %w", h.Path(FileDocument), err)
 	}
+
 	h.Invitation, err = readFile(h.Path(FileInvitation))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -249,10 +261,12 @@ func (h *Home) check() error {
 		}
 		return nil
 	}
+
 	r, ok := h.Document.Region(h.Identity.Region)
 	if !ok {
 		return fmt.Errorf("open home: the federation document has no region %q (see %s)", h.Identity.Region, FileNode)
 	}
+
 	_, err := h.RegionKeys(h.Document)
 	if err == nil || r.KeysSince() > 0 || h.Identity.Role != RoleVoter && errors.Is(err, fs.ErrNotExist) {
 		return nil // such a voter does everything except sign; its status says why
@@ -288,6 +302,7 @@ func (h *Home) HasDocument(digest *[32]byte) (bool, error) {
 	if digest == nil || h.Document.Digest() == *digest {
 		return true, nil
 	}
+
 	for version := h.Document.Version - 1; version > 0; version-- {
 		b, err := readFile(h.Path(fmt.Sprintf(filePastDocument, version)))
 		if errors.Is(err, fs.ErrNotExist) {
@@ -300,6 +315,7 @@ func (h *Home) HasDocument(digest *[32]byte) (bool, error) {
 			return true, nil
 		}
 	}
+
 	return false, nil
 }
 
@@ -353,20 +369,37 @@ func WithAdvice(home string, err error) error {
 	if !ok || !strings.HasPrefix(file.Path, filepath.Clean(home)+string(filepath.Separator)) {
 		return err
 	}
+
 	for _, c := range []struct {
 		cause  error
 		advice string
 	}{
-		{syscall.ENOSPC, "the disk is full: free some space and start the node again; nothing that was acknowledged is lost"},
-		{syscall.EDQUOT, "the user's disk quota is used up: raise it and start the node again; nothing that was acknowledged is lost"},
-		{syscall.EROFS, "the file system is read-only, perhaps because the disk has a fault: check the kernel's log, make the file system writable, and start the node again"},
-		{syscall.EIO, "the disk has a fault: check the kernel's log, and replace the voter with `bizra voter replace` if files are lost"},
-		{fs.ErrPermission, "all files of the home must belong to the user who runs the node: give them to that user with `chown -R USER " + home + "`"},
+		{
+			syscall.ENOSPC,
+			"the disk is full: free some space and start the node again; nothing that was acknowledged is lost",
+		},
+		{
+			syscall.EDQUOT,
+			"the user's disk quota is used up: raise it and start the node again; nothing that was acknowledged is lost",
+		},
+		{
+			syscall.EROFS,
+			"the file system is read-only, perhaps because the disk has a fault: check the kernel's log, make the file system writable, and start the node again",
+		},
+		{
+			syscall.EIO,
+			"the disk has a fault: check the kernel's log, and replace the voter with `bizra voter replace` if files are lost",
+		},
+		{
+			fs.ErrPermission,
+			"all files of the home must belong to the user who runs the node: give them to that user with `chown -R USER " + home + "`",
+		},
 	} {
 		if errors.Is(file.Err, c.cause) {
 			return fmt.Errorf("%w: %s", err, c.advice)
 		}
 	}
+
 	return err
 }
 

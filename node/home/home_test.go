@@ -18,21 +18,46 @@ func TestHomesThatAreRefused(t *testing.T) {
 		damage func(dir string) error
 		says   string
 	}{
-		"no home":                     {func(dir string) error { return os.Remove(filepath.Join(dir, FileNode)) }, "bizra node --join"},
-		"newer home":                  {func(dir string) error { return write(dir, FileNode, `{"v":2}`) }, "use a newer bizra"},
-		"no node key":                 {func(dir string) error { return os.Remove(filepath.Join(dir, FileNodeKey)) }, FileNodeKey},
-		"key others can read":         {func(dir string) error { return os.Chmod(filepath.Join(dir, FileNodeKey), 0o644) }, "chmod 600"},
-		"node key in an agent":        {func(dir string) error { return write(dir, FileNodeKey, testagent.PublicLine(fsmtest.Key("a-0"))) }, "must be a private key"},
-		"another log key in an agent": {func(dir string) error { return write(dir, FileLogKey, testagent.PublicLine(fsmtest.Key("other"))) }, "is not the key of region"},
-		"empty node key":              {func(dir string) error { return write(dir, FileNodeKey, "") }, "restore it from a copy"},
-		"document of zeros":           {func(dir string) error { return write(dir, FileDocument, "\x00\x00\x00") }, "restore it from a copy"},
-		"no document":                 {func(dir string) error { return os.Remove(filepath.Join(dir, FileDocument)) }, "copy it from another node"},
-		"broken document":             {func(dir string) error { return write(dir, FileDocument, `{`) }, FileDocument},
-		"another region":              {func(dir string) error { return write(dir, FileNode, `{"v":1,"name":"x","region":"zz","role":"voter"}`) }, `no region "zz"`},
+		"no home": {
+			func(dir string) error { return os.Remove(filepath.Join(dir, FileNode)) }, "bizra node --join",
+		},
+		"newer home": {
+			func(dir string) error { return write(dir, FileNode, `{"v":2}`) }, "use a newer bizra",
+		},
+		"no node key": {
+			func(dir string) error { return os.Remove(filepath.Join(dir, FileNodeKey)) }, FileNodeKey,
+		},
+		"key others can read": {
+			func(dir string) error { return os.Chmod(filepath.Join(dir, FileNodeKey), 0o644) }, "chmod 600",
+		},
+		"node key in an agent": {
+			func(dir string) error { return write(dir, FileNodeKey, testagent.PublicLine(fsmtest.Key("a-0"))) },
+			"must be a private key",
+		},
+		"another log key in an agent": {
+			func(dir string) error { return write(dir, FileLogKey, testagent.PublicLine(fsmtest.Key("other"))) },
+			"is not the key of region",
+		},
+		"empty node key": {
+			func(dir string) error { return write(dir, FileNodeKey, "") }, "restore it from a copy",
+		},
+		"document of zeros": {
+			func(dir string) error { return write(dir, FileDocument, "\x00\x00\x00") }, "restore it from a copy",
+		},
+		"no document": {
+			func(dir string) error { return os.Remove(filepath.Join(dir, FileDocument)) }, "copy it from another node",
+		},
+		"broken document": {func(dir string) error { return write(dir, FileDocument, `{`) }, FileDocument},
+		"another region": {
+			func(dir string) error { return write(dir, FileNode, `{"v":1,"name":"x","region":"zz","role":"voter"}`) },
+			`no region "zz"`,
+		},
 		"another log key": {func(dir string) error {
 			return errors.Join(os.Remove(filepath.Join(dir, FileLogKey)), fsmtest.Key("other").Save(filepath.Join(dir, FileLogKey)))
 		}, "is not the key of region"},
-		"no cosign key": {func(dir string) error { return os.Remove(filepath.Join(dir, FileCosignKey)) }, "a voter needs"},
+		"no cosign key": {
+			func(dir string) error { return os.Remove(filepath.Join(dir, FileCosignKey)) }, "a voter needs",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := fsmtest.New(1, 1).Home(t, "a", 0)
@@ -59,6 +84,7 @@ func TestHomeKeepsPastDocuments(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	first := fed.Document.Digest()
 	second := fed.Next(fsmtest.Stricter)
 	third := second.Next(func(*federation.Document) {})
@@ -67,18 +93,26 @@ func TestHomeKeepsPastDocuments(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if h, err = Open(dir); err != nil || h.Document.Version != 3 {
 		t.Fatalf("the home holds %+v, %v", h, err)
 	}
+
 	secondDigest := second.Document.Digest()
 	for name, c := range map[string]struct {
 		digest *[32]byte
 		want   bool
-	}{"any": {nil, true}, "the first": {&first, true}, "the second": {&secondDigest, true}, "none": {&[32]byte{1}, false}} {
+	}{
+		"any":        {nil, true},
+		"the first":  {&first, true},
+		"the second": {&secondDigest, true},
+		"none":       {&[32]byte{1}, false},
+	} {
 		if got, err := h.HasDocument(c.digest); got != c.want || err != nil {
 			t.Errorf("%s: %v, %v", name, got, err)
 		}
 	}
+
 	for _, name := range []string{"federation-1.json", "federation-2.json"} {
 		if _, err := os.Stat(filepath.Join(dir, name)); err != nil {
 			t.Error(err)

@@ -13,8 +13,8 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// KeyFile returns the name of a region's key file. It is region-log.key for the region's first key, and region-log-2.key for a key that it
-// has had since version 2 of the federation document.
+// KeyFile returns the name of a region's key file. It is region-log.key for the region's first key, and
+// region-log-2.key for a key that it has had since version 2 of the federation document.
 func KeyFile(name string, since int64) string {
 	if since == 0 {
 		return name
@@ -22,14 +22,17 @@ func KeyFile(name string, since int64) string {
 	return fmt.Sprintf("%s-%d.key", strings.TrimSuffix(name, ".key"), since)
 }
 
-// RegionKeys returns the keys that a federation document lists for the home's region. The error matches [fs.ErrNotExist] if the home does not have them.
+// RegionKeys returns the keys that a federation document lists for the home's region. The error matches
+// [fs.ErrNotExist] if the home does not have them.
 func (h *Home) RegionKeys(d *federation.Document) (voters.RegionKeys, error) {
 	r, err := h.Region(d)
 	if err != nil {
 		return voters.RegionKeys{}, err
 	}
+
 	h.keysMu.Lock()
 	defer h.keysMu.Unlock()
+
 	for _, k := range []struct {
 		key  *pci.Signer
 		name string
@@ -38,6 +41,7 @@ func (h *Home) RegionKeys(d *federation.Document) (voters.RegionKeys, error) {
 		if *k.key != nil && (*k.key).Public() == k.want {
 			continue
 		}
+
 		path := h.Path(KeyFile(k.name, r.KeysSince()))
 		key, err := keyfile.Open(path, nil)
 		if errors.Is(err, fs.ErrNotExist) {
@@ -51,6 +55,7 @@ func (h *Home) RegionKeys(d *federation.Document) (voters.RegionKeys, error) {
 		}
 		*k.key = key
 	}
+
 	return h.Keys, nil
 }
 
@@ -70,7 +75,8 @@ func CheckAgent(keys voters.RegionKeys) error {
 	return cmp.Or(keyfile.Check(keys.Log), keyfile.Check(keys.Cosign))
 }
 
-// KeysIfPresent is RegionKeys for a node that becomes a voter. Missing keys are not an error, because the leader may send them.
+// KeysIfPresent is RegionKeys for a node that becomes a voter. Missing keys are not an error, because the leader may
+// send them.
 func (h *Home) KeysIfPresent(d *federation.Document) (voters.RegionKeys, error) {
 	keys, err := h.RegionKeys(d)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -94,6 +100,7 @@ func (h *Home) SaveRegionKeys(d *federation.Document, keys voters.RegionKeys) er
 	if err != nil {
 		return err
 	}
+
 	for name, key := range map[string]pci.Signer{FileLogKey: keys.Log, FileCosignKey: keys.Cosign} {
 		path := h.Path(KeyFile(name, r.KeysSince()))
 		was, err := keyfile.Open(path, nil)
@@ -110,6 +117,7 @@ func (h *Home) SaveRegionKeys(d *federation.Document, keys voters.RegionKeys) er
 			return err
 		}
 	}
+
 	_, err = h.RegionKeys(d)
 	return err
 }

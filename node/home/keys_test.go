@@ -27,12 +27,14 @@ func TestFillHomeCopiesNewKeys(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if err := os.WriteFile(filepath.Join(from, FileDocument), next.Canonical(), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if err := Fill(dir, from); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, home := range []string{from, dir} {
 		h, err := Open(home)
 		if err != nil {
@@ -44,7 +46,8 @@ func TestFillHomeCopiesNewKeys(t *testing.T) {
 	}
 }
 
-// TestFillHomeOfARegionThatJoined does the same for a region whose first keys have a number, as `bizra federation extend` creates them.
+// TestFillHomeOfARegionThatJoined does the same for a region whose first keys have a number, as `bizra federation
+// extend` creates them.
 func TestFillHomeOfARegionThatJoined(t *testing.T) {
 	fed := fsmtest.New(2, 1, fsmtest.Later(2), func(d *federation.Document) { d.Regions[0].Generation = 2 })
 	from, dir := fed.Home(t, "a", 0), t.TempDir()
@@ -53,6 +56,7 @@ func TestFillHomeOfARegionThatJoined(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if _, err := Open(from); err != nil {
 		t.Fatal(err)
 	}
@@ -64,8 +68,8 @@ func TestFillHomeOfARegionThatJoined(t *testing.T) {
 	}
 }
 
-// TestLostRegionKeys: a region whose keys are lost still adopts the document that gives it new ones. A wrong key file is not replaced, and the error
-// names it.
+// TestLostRegionKeys: a region whose keys are lost still adopts the document that gives it new ones. A wrong key file
+// is not replaced, and the error names it.
 func TestLostRegionKeys(t *testing.T) {
 	fed := fsmtest.New(2, 1)
 	dir := fed.Home(t, "a", 0)
@@ -73,10 +77,12 @@ func TestLostRegionKeys(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	path := filepath.Join(dir, FileCosignKey)
 	if err := os.Remove(path); err != nil {
 		t.Fatal(err)
 	}
+
 	h.Keys = voters.RegionKeys{}
 	cosignKey := func() (pci.Signer, error) {
 		keys, err := h.RegionKeys(fed.Document)

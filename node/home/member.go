@@ -15,26 +15,32 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// LockNew is [Lock] for a folder that may not be a home yet. It then creates the folder and the node's key, and returns a home without
-// an identity, which [Home.SaveMember] completes. fresh is true if this call made the key.
+// LockNew is [Lock] for a folder that may not be a home yet. It then creates the folder and the node's key, and returns
+// a home without an identity, which [Home.SaveMember] completes. fresh is true if this call made the key.
 func LockNew(dir string) (h *Home, fresh bool, err error) {
-	if h, err = Lock(dir); !errors.Is(err, ErrNoHome) {
+	h, err = Lock(dir)
+	if !errors.Is(err, ErrNoHome) {
 		return h, false, err
 	}
 	if err := checkUnused(dir); err != nil {
 		return nil, false, err
 	}
+
 	h = &Home{Dir: dir}
 	if err := h.takeLock(); err != nil {
 		return nil, false, err
 	}
+
 	path := h.Path(FileNodeKey)
 	h.NodeKey, err = pci.LoadKey(path)
-	if fresh = errors.Is(err, fs.ErrNotExist); fresh {
-		if h.NodeKey, err = pci.GenerateKey(); err == nil {
+	fresh = errors.Is(err, fs.ErrNotExist)
+	if fresh {
+		h.NodeKey, err = pci.GenerateKey()
+		if err == nil {
 			err = errors.Join(h.NodeKey.Save(path), durable.SyncDirs(dir, h.Path("..")))
 		}
 	}
+
 	if err != nil {
 		return nil, false, errors.Join(fmt.Errorf("make a home in %s: %w", dir, err), h.Unlock())
 	}
@@ -49,25 +55,31 @@ func checkUnused(dir string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return fmt.Errorf("make a home: %w", err)
 	}
+
 	files, err := os.ReadDir(dir)
 	if err != nil {
 		return fmt.Errorf("make a home: %w", err)
 	}
+
 	expected := []string{fileLock, FileNodeKey, FileNode, FileInvitation, "lost+found"}
 	if _, err := os.Stat(filepath.Join(dir, FileNodeKey)); err == nil { // otherwise the document is somebody else's
 		expected = append(expected, FileDocument)
 	}
+
 	for _, f := range files {
 		if !slices.Contains(expected, strings.TrimSuffix(f.Name(), ".new")) { // see durable.Replace
-			return fmt.Errorf("%w: %s has no %s, but other files, such as %s: name a node's home, or a new folder", ErrNoHome, dir, FileNode, f.Name())
+			return fmt.Errorf("%w: %s has no %s, but other files, such as %s: name a node's home, or a new folder",
+				ErrNoHome, dir, FileNode, f.Name())
 		}
 	}
+
 	return nil
 }
 
 // SaveMember writes the files of an invited member.
 func (h *Home) SaveMember(who Identity, d *federation.Document, invitation []byte) error {
-	h.Identity, h.Invitation = who, invitation
+	h.Identity = who
+	h.Invitation = invitation
 	identity, err := json.Marshal(who)
 	if err == nil {
 		err = h.SaveDocument(d)

@@ -1,7 +1,8 @@
-// Package nodetest runs a real node inside a test, with Raft, store, ledger and HTTP API. Use it to test programs that use package client.
+// Package nodetest runs a real node inside a test, with Raft, store, ledger and HTTP API. Use it to test programs that
+// use package client.
 //
-// The node is a whole federation of one region, so it makes real certificates and bundles. Any key may register as an agent.
-// Import the package only in tests, because it depends on the whole node.
+// The node is a whole federation of one region, so it makes real certificates and bundles. Any key may register as an
+// agent. Import the package only in tests, because it depends on the whole node.
 package nodetest
 
 import (
@@ -38,6 +39,7 @@ func Start(ctx context.Context, change ...func(*federation.Document)) (*Node, er
 	if err != nil {
 		return nil, err
 	}
+
 	fed := fsmtest.New(1, 1, append([]func(*federation.Document){fsmtest.DefaultRules, fsmtest.Open}, change...)...)
 	n := &Node{dir: dir, http: "127.0.0.1:0", fed: fed, Document: fed.Document, Operator: fed.Operators["a"]}
 	if err := n.fed.WriteHome(n.Home(), "a", 0); err != nil {
@@ -56,12 +58,15 @@ func (n *Node) Home() string { return filepath.Join(n.dir, "home") }
 func (n *Node) Up(ctx context.Context) error {
 	cfg := node.Config{Home: n.Home(), Listen: []string{"/ip4/127.0.0.1/tcp/0"}, HTTP: n.http, Version: "test"}
 	cfg.Activity = filepath.Join(cfg.Home, home.FileActivity)
-	cfg.Raft.HeartbeatTimeout, cfg.Raft.ElectionTimeout, cfg.Raft.LeaseTimeout = 100*time.Millisecond, 100*time.Millisecond, 50*time.Millisecond
+	cfg.Raft.HeartbeatTimeout = 100 * time.Millisecond
+	cfg.Raft.ElectionTimeout = 100 * time.Millisecond
+	cfg.Raft.LeaseTimeout = 50 * time.Millisecond
 	cfg.API.OpenEntries = true
 	started, err := node.Start(ctx, cfg)
 	if err != nil {
 		return err
 	}
+
 	n.node, n.URL = started, started.HTTPAddress()
 	n.http = n.URL[len("http://"):]
 	return node.AwaitReady(ctx, started)

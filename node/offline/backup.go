@@ -15,9 +15,16 @@ import (
 	"github.com/bizra/bizra/storage/backup"
 )
 
-// RestoreOrSalvage is [Restore]. If the backup is damaged, it calls damaged, and tries again with only the entries, the documents and the
-// newest certificate.
-func RestoreOrSalvage(ctx context.Context, dir string, from backup.Dir, progress func(done, total int64), damaged func(error), trusted ...*federation.Document) (audit.Report, error) {
+// RestoreOrSalvage is [Restore]. If the backup is damaged, it calls damaged, and tries again with only the entries, the
+// documents and the newest certificate.
+func RestoreOrSalvage(
+	ctx context.Context,
+	dir string,
+	from backup.Dir,
+	progress func(done, total int64),
+	damaged func(error),
+	trusted ...*federation.Document,
+) (audit.Report, error) {
 	report, err := Restore(ctx, dir, from, progress, trusted...)
 	if !errors.Is(err, audit.ErrNotValid) && !errors.Is(err, client.ErrNotFound) && !errors.Is(err, backup.ErrDamaged) {
 		return report, err
@@ -30,26 +37,32 @@ func RestoreOrSalvage(ctx context.Context, dir string, from backup.Dir, progress
 	return Restore(ctx, dir, salvaged, progress, trusted...)
 }
 
-// Audit is [audit.Run] with a store in a folder, where the next audit continues. If dir is "", it uses a temporary one. If the source is a
-// backup, Audit also checks its other files, and returns what it contains.
-func Audit(ctx context.Context, dir string, cfg audit.Config) (report audit.Report, contents *backup.Contents, err error) {
+// Audit is [audit.Run] with a store in a folder, where the next audit continues. If dir is "", it uses a temporary one.
+// If the source is a backup, Audit also checks its other files, and returns what it contains.
+func Audit(
+	ctx context.Context, dir string, cfg audit.Config,
+) (report audit.Report, contents *backup.Contents, err error) {
 	if dir == "" {
 		if dir, err = os.MkdirTemp("", "bizra-audit-"); err != nil {
 			return report, nil, fmt.Errorf("make a folder for the audit: %w", err)
 		}
 		defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	}
+
 	st, err := pebblestore.Open(dir, pebblestore.Options{Series: fsm.Series(), Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		return report, nil, fmt.Errorf("open the folder of the audit: %w", err)
 	}
+
 	cfg.Store = st
 	report, err = audit.Run(ctx, cfg)
 	err = errors.Join(err, st.Sync(), st.Close())
 	if from, ok := cfg.Source.(backup.Dir); ok && err == nil {
-		if contents, err = from.Check(ctx); err == nil {
+		contents, err = from.Check(ctx)
+		if err == nil {
 			err = contents.Err()
 		}
 	}
+
 	return report, contents, err
 }

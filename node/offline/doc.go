@@ -5,5 +5,6 @@
 //   - [OpenRecovery] continues a region that has lost most of its disks, from one surviving home.
 //   - [Readmission] creates the federation document with which such a region returns to its federation.
 //
-// The package starts no node and no Raft. Only a recovery and an audit use the network, to ask other nodes for their entries.
+// The package starts no node and no Raft. Only a recovery and an audit use the network, to ask other nodes for their
+// entries.
 package offline

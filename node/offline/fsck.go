@@ -29,6 +29,7 @@ func Fsck(ctx context.Context, dir, scratch string, progress fsm.Progress) (repo
 	if err != nil {
 		return report, err
 	}
+
 	report.Home = dir
 	switch half, err := region.SwapUnfinished(dir); {
 	case err != nil:
@@ -36,16 +37,20 @@ func Fsck(ctx context.Context, dir, scratch string, progress fsm.Progress) (repo
 	case half:
 		return report, fmt.Errorf("fsck: %s has a snapshot that is only partly installed: start its node once to complete it, then check again", dir)
 	}
+
 	report.Folder = h.Path(home.FolderState)
 	if !h.Votes() {
 		report.Folder = h.Path(home.FolderFollow)
 	}
+
 	err = report.fsck(ctx, fsm.Config{Region: h.Identity.Region, Own: h.Document}, scratch, progress)
 	return report, err
 }
 
 // FsckMirror is [Fsck] for the copy of another region's ledger. A damaged copy may be deleted; the node makes another.
-func FsckMirror(ctx context.Context, dir, regionName, scratch string, progress fsm.Progress) (report FsckReport, err error) {
+func FsckMirror(
+	ctx context.Context, dir, regionName, scratch string, progress fsm.Progress,
+) (report FsckReport, err error) {
 	h, err := home.Open(dir)
 	if err != nil {
 		return report, err
@@ -54,8 +59,10 @@ func FsckMirror(ctx context.Context, dir, regionName, scratch string, progress f
 		return report, fmt.Errorf("fsck: %s has no federation document yet, so it has no copy of another region: start its node once with --join", dir)
 	}
 	if _, known := h.Document.Region(regionName); !known || regionName == h.Identity.Region {
-		return report, fmt.Errorf("fsck: the federation document has no other region %q, so %s has no copy of it", regionName, dir)
+		return report, fmt.Errorf("fsck: the federation document has no other region %q, so %s has no copy of it",
+			regionName, dir)
 	}
+
 	report.Home, report.Folder = dir, h.Path(home.MirrorFolder(h.Document, regionName))
 	err = report.fsck(ctx, fsm.Config{Region: regionName, Own: h.Document}, scratch, progress)
 	return report, err
@@ -65,6 +72,7 @@ func (report *FsckReport) fsck(ctx context.Context, cfg fsm.Config, scratch stri
 	if _, err := os.Stat(report.Folder); err != nil {
 		return fmt.Errorf("fsck: %s does not exist, so there is no state yet: %w", report.Folder, err)
 	}
+
 	st, err := pebblestore.Open(report.Folder, pebblestore.Options{Series: fsm.Series(), ReadOnly: true})
 	if errors.Is(err, pebblestore.ErrLocked) {
 		return fmt.Errorf("fsck: the node of %s is running; stop it first: %w", report.Home, err)
@@ -73,16 +81,19 @@ func (report *FsckReport) fsck(ctx context.Context, cfg fsm.Config, scratch stri
 		return err
 	}
 	defer func() { err = errors.Join(err, st.Close()) }()
+
 	tmp, err := os.MkdirTemp(scratch, "bizra-fsck-")
 	if err != nil {
 		return fmt.Errorf("fsck: %w", err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(tmp)) }()
+
 	again, err := pebblestore.Open(filepath.Join(tmp, "state"), pebblestore.Options{Series: fsm.Series()})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, again.Close()) }()
+
 	if report.Applied, err = fsm.CheckApplied(ctx, st, cfg, progress); err != nil {
 		return fmt.Errorf("fsck: %w", err)
 	}

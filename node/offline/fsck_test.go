@@ -17,7 +17,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestFsckChangesNothing: operators often run fsck as root. The node could not read files that root creates in its home.
+// TestFsckChangesNothing: operators often run fsck as root. The node could not read files that root creates in its
+// home.
 //
 //test:e2e
 func TestFsckChangesNothing(t *testing.T) {
@@ -32,6 +33,7 @@ func TestFsckChangesNothing(t *testing.T) {
 	if err := n.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	before := contents(t, dir)
 	report, err := Fsck(t.Context(), dir, t.TempDir(), func(string, int64, int64) {})
 	if err != nil || report.Entries == 0 {
@@ -56,6 +58,7 @@ func contents(t *testing.T, dir string) map[string]string {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	return files
 }
 

@@ -13,17 +13,21 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
-// Readmission creates the next version of a federation document, in which a region returns after it lied or was recovered.
-// The region continues the ledger of this home's voter and keeps the given entries. addresses are those of this voter for other regions.
-// If there are none, those in the document stay.
-func Readmission(h *home.Home, inForce *federation.Document, keeps federation.Kept, addresses []string) (*federation.Document, error) {
+// Readmission creates the next version of a federation document, in which a region returns after it lied or was
+// recovered. The region continues the ledger of this home's voter and keeps the given entries. addresses are those of
+// this voter for other regions. If there are none, those in the document stay.
+func Readmission(
+	h *home.Home, inForce *federation.Document, keeps federation.Kept, addresses []string,
+) (*federation.Document, error) {
 	if !h.Votes() {
 		return nil, fmt.Errorf("%s is the home of a member: use that of a voter. If the region has none left, run `bizra region recover` first", h.Dir)
 	}
+
 	next, err := nextGeneration(h, inForce)
 	if err != nil {
 		return nil, err
 	}
+
 	own, _ := next.Region(h.Identity.Region)
 	self := federation.Voter{Name: h.Identity.Name, NodeKey: h.NodeKey.Public(), Addresses: addresses}
 	for _, v := range own.Voters {
@@ -31,23 +35,32 @@ func Readmission(h *home.Home, inForce *federation.Document, keeps federation.Ke
 			self.Addresses = v.Addresses
 		}
 	}
-	own.Keeps, own.Voters = keeps, []federation.Voter{self}
+
+	own.Keeps = keeps
+	own.Voters = []federation.Voter{self}
 	if err := cmp.Or(next.Check(), inForce.CheckSuccessor(next)); err != nil {
 		return nil, err
 	}
 	return next, nil
 }
 
-// nextGeneration creates the next version of a federation document, in which the home's region continues its ledger as its next generation.
-// It saves the region's new keys in the home. They are used as soon as the document is in force.
+// nextGeneration creates the next version of a federation document, in which the home's region continues its ledger as
+// its next generation. It saves the region's new keys in the home. They are used as soon as the document is in force.
 func nextGeneration(h *home.Home, was *federation.Document) (*federation.Document, error) {
 	next := was.Next()
 	own, ok := next.Region(h.Identity.Region)
 	if !ok {
-		return nil, fmt.Errorf("region %s is no longer part of the federation: add it with `bizra federation extend`", h.Identity.Region)
+		return nil, fmt.Errorf("region %s is no longer part of the federation: add it with `bizra federation extend`",
+			h.Identity.Region)
 	}
-	own.Generation, own.Keeps, own.FormerLogKeys = next.Version, federation.Kept{}, nil
-	for name, public := range map[string]*federation.Key{home.FileLogKey: &own.LogKey, home.FileCosignKey: &own.CosignKey} {
+
+	own.Generation = next.Version
+	own.Keeps = federation.Kept{}
+	own.FormerLogKeys = nil
+	for name, public := range map[string]*federation.Key{
+		home.FileLogKey:    &own.LogKey,
+		home.FileCosignKey: &own.CosignKey,
+	} {
 		path := h.Path(home.KeyFile(name, own.Generation))
 		key, err := keyfile.Open(path, nil) // exists after an earlier attempt, or if the operator has created it
 		if errors.Is(err, fs.ErrNotExist) {
@@ -58,6 +71,7 @@ func nextGeneration(h *home.Home, was *federation.Document) (*federation.Documen
 		}
 		*public = key.Public()
 	}
+
 	if err := next.Check(); err != nil {
 		return nil, err
 	}
@@ -76,12 +90,15 @@ func newKey(path string) (pci.Signer, error) {
 func KeptEntries(status *client.Status) (federation.Kept, error) {
 	// The other regions have the same certified entries. After those, they may have copied different ones
 	// from another voter or from a liar.
-	keeps, root := federation.Kept{Entries: status.Attestation.Certified}, status.Attestation.Root
+	keeps := federation.Kept{Entries: status.Attestation.Certified}
+	root := status.Attestation.Root
 	if keeps.Entries == 0 {
-		keeps.Entries, root = status.Ledger.Size, status.Ledger.Root
+		keeps.Entries = status.Ledger.Size
+		root = status.Ledger.Root
 	}
 	if !pci.DecodeHex(keeps.Root[:], root) {
-		return keeps, fmt.Errorf("the node sent an invalid root for the first %d entries of its ledger: %q", keeps.Entries, root)
+		return keeps, fmt.Errorf("the node sent an invalid root for the first %d entries of its ledger: %q",
+			keeps.Entries, root)
 	}
 	return keeps, nil
 }

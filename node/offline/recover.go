@@ -82,7 +82,8 @@ type RecoveryReport struct {
 	Root       string         `json:"root"`
 	LogTime    string         `json:"log_time"` // of the last entry
 	Nodes      []RecoveryNode `json:"nodes"`
-	// Unread has the other regions whose copies of this ledger could not be read, with the reasons. They may have more entries.
+	// Unread has the other regions whose copies of this ledger could not be read, with the reasons. They may have more
+	// entries.
 	Unread map[string]string `json:"unread,omitempty"`
 }
 
@@ -103,6 +104,7 @@ func OpenRecovery(ctx context.Context, cfg RecoveryConfig) (r *Recovery, err err
 	if err != nil {
 		return nil, err
 	}
+
 	r = &Recovery{home: h, log: cfg.Log, texts: cfg.Texts, closers: closers.List{h.Unlock}}
 	defer func() {
 		if err != nil {
@@ -110,6 +112,7 @@ func OpenRecovery(ctx context.Context, cfg RecoveryConfig) (r *Recovery, err err
 			r = nil
 		}
 	}()
+
 	if h.Document == nil {
 		return r, fmt.Errorf("%s has no ledger: its node has never reached the region", cfg.Home)
 	}
@@ -119,11 +122,13 @@ func OpenRecovery(ctx context.Context, cfg RecoveryConfig) (r *Recovery, err err
 	if err := r.askNodes(ctx, cfg.Join); err != nil {
 		return r, err
 	}
+
 	r.fetchEntries(ctx)
 	r.kept = r.machine.Size()
 	if err := r.raft.Replay(&fsm.Stored{Machine: r.machine, Store: r.store}); err != nil {
 		return r, err
 	}
+
 	err = r.updateReport()
 	return r, err
 }
@@ -135,17 +140,23 @@ func (r *Recovery) open() (err error) {
 	} else {
 		r.raft, err = region.OpenMemberRecovery(r.home.Dir, r.home.Path(home.FolderFollow), id, copyStore, r.log)
 	}
+
 	if err != nil {
 		return err
 	}
+
 	r.closers.Add(r.raft.Close)
-	if r.store, err = pebblestore.Open(r.raft.Dir, pebblestore.Options{Series: fsm.Series(), Logger: r.log}); err != nil {
+	r.store, err = pebblestore.Open(r.raft.Dir, pebblestore.Options{Series: fsm.Series(), Logger: r.log})
+	if err != nil {
 		return err
 	}
+
 	r.closers.Add(r.store.Close)
-	if r.machine, err = fsm.Open(r.store, fsm.Config{Region: r.home.Identity.Region, Own: r.home.Document}); err != nil {
+	r.machine, err = fsm.Open(r.store, fsm.Config{Region: r.home.Identity.Region, Own: r.home.Document})
+	if err != nil {
 		return err
 	}
+
 	r.closers.Add(r.machine.Close)
 	r.Report.Own = r.machine.Size()
 	if r.Report.Own == 0 {
@@ -168,12 +179,20 @@ func (r *Recovery) askNodes(ctx context.Context, join []string) error {
 	if r.host, err = p2p.NewHost(p2p.Config{Key: r.home.NodeKey}); err != nil {
 		return err
 	}
+
 	r.closers.Add(r.host.Close)
-	asker := voters.Asker{Host: r.host, Region: r.home.Identity.Region, Timeout: recoveryAskTimeout, OnStatus: func(peer.ID, *voters.NodeStatus) {}}
+	asker := voters.Asker{
+		Host:     r.host,
+		Region:   r.home.Identity.Region,
+		Timeout:  recoveryAskTimeout,
+		OnStatus: func(peer.ID, *voters.NodeStatus) {},
+	}
+
 	voters, err := r.findNodes(join)
 	if err != nil {
 		return err
 	}
+
 	var asking errgroup.Group
 	asking.SetLimit(recoveryAsksMax)
 	alive := make([]bool, len(r.Report.Nodes))
@@ -190,18 +209,22 @@ func (r *Recovery) askNodes(ctx context.Context, join []string) error {
 			default:
 				n.Entries, alive[i] = s.Entries, n.Votes && s.Role != "" && s.Role != raft.Shutdown.String()
 			}
+
 			return ctx.Err()
 		})
 	}
+
 	if asking.Wait() != nil {
 		return context.Cause(ctx)
 	}
+
 	names := []string{}
 	for i, n := range r.Report.Nodes {
 		if alive[i] {
 			names = append(names, n.Name)
 		}
 	}
+
 	running := len(names)
 	if r.home.Votes() {
 		running++ // this node can be started too
@@ -218,12 +241,20 @@ func (r *Recovery) introduce(ctx context.Context, to peer.ID) {
 	if r.home.Invitation == nil {
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, recoveryAskTimeout)
 	defer cancel()
-	cfg := p2p.JoinConfig{Region: r.home.Identity.Region, Invitation: r.home.Invitation, Logger: slog.New(slog.DiscardHandler)}
+
+	cfg := p2p.JoinConfig{
+		Region:     r.home.Identity.Region,
+		Invitation: r.home.Invitation,
+		Logger:     slog.New(slog.DiscardHandler),
+	}
+
 	for _, a := range r.host.Peerstore().Addrs(to) {
 		cfg.Addresses = append(cfg.Addresses, fmt.Sprintf("%s/p2p/%s", a, to))
 	}
+
 	if _, err := p2p.Join(ctx, r.host, cfg); err != nil {
 		r.log.Debug("a node does not accept this node's invitation", "peer", to, "error", err)
 	}
@@ -237,10 +268,12 @@ func (r *Recovery) findNodes(join []string) (voters int, err error) {
 			r.Report.Nodes = append(r.Report.Nodes, RecoveryNode{Name: name, Votes: votes, id: id})
 		}
 	}
+
 	active, err := fsm.Query(r.machine, (*fsm.View).Voters)
 	if err != nil {
 		return 0, err
 	}
+
 	own, _ := r.home.Document.Region(r.home.Identity.Region)
 	learn := p2p.AddressRecorder(r.host)
 	for _, voter := range active {
@@ -251,24 +284,31 @@ func (r *Recovery) findNodes(join []string) (voters int, err error) {
 				learn(id, listed.Addresses)
 			}
 		}
-		if add(id, voter.Name, true); id == r.host.ID() {
+
+		add(id, voter.Name, true)
+		if id == r.host.ID() {
 			r.Report.Survivor = voter.Name
 		}
 	}
+
 	switch {
 	case !r.home.Votes():
-		r.Report.Survivor, r.Report.Member = r.home.Identity.Name, true
+		r.Report.Survivor = r.home.Identity.Name
+		r.Report.Member = true
 		r.replaces = active[0].NodeKey
 	case r.Report.Survivor == "":
 		return 0, errors.New("this node is no longer a voter of its region: recover the region on a voter")
 	}
-	book, foreign := p2p.OpenAddressBook(r.home.Path(home.FilePeers), r.log), slices.Concat(slices.Collect(maps.Values(r.otherRegions()))...)
+
+	book := p2p.OpenAddressBook(r.home.Path(home.FilePeers), r.log)
+	foreign := slices.Concat(slices.Collect(maps.Values(r.otherRegions()))...)
 	for _, id := range book.Peers() {
 		at.AddAddrs(id, book.Addresses(id), peerstore.TempAddrTTL)
 		if !slices.Contains(foreign, id) {
 			add(id, id.String(), false)
 		}
 	}
+
 	for _, text := range join {
 		target, err := p2p.ParseAddress(text)
 		if err != nil {
@@ -277,6 +317,7 @@ func (r *Recovery) findNodes(join []string) (voters int, err error) {
 		at.AddAddrs(target.ID, target.Addrs, peerstore.TempAddrTTL)
 		add(target.ID, target.ID.String(), false)
 	}
+
 	return len(active), nil
 }
 
@@ -294,6 +335,7 @@ func (r *Recovery) fetchEntries(ctx context.Context) {
 			r.Report.Nodes[i].Error = fmt.Sprintf("its entries from %d on were not copied: %v", r.machine.Size(), err)
 		}
 	}
+
 	for name, voters := range r.otherRegions() {
 		if err := r.fetchFrom(ctx, voters...); err != nil {
 			r.Report.Unread[name] = err.Error()
@@ -303,7 +345,8 @@ func (r *Recovery) fetchEntries(ctx context.Context) {
 
 // otherRegions returns the founding voters of the other regions, and adds their addresses to the host.
 func (r *Recovery) otherRegions() map[string][]peer.ID {
-	voters, learn := map[string][]peer.ID{}, p2p.AddressRecorder(r.host)
+	voters := map[string][]peer.ID{}
+	learn := p2p.AddressRecorder(r.host)
 	for _, other := range r.home.Document.Regions {
 		for _, v := range other.Voters {
 			if id := p2p.PeerID(v.NodeKey); other.Name != r.home.Identity.Region && !other.IsRetired(v.NodeKey) {
@@ -312,14 +355,17 @@ func (r *Recovery) otherRegions() map[string][]peer.ID {
 			}
 		}
 	}
+
 	return voters
 }
 
 // fetchFrom fetches entries from the first node that answers. It verifies and executes each entry.
 func (r *Recovery) fetchFrom(ctx context.Context, nodes ...peer.ID) error {
-	return follow.CatchUp(ctx, follow.Config{Host: r.host, Region: r.home.Identity.Region, Replica: r.machine,
+	return follow.CatchUp(ctx, follow.Config{
+		Host: r.host, Region: r.home.Identity.Region, Replica: r.machine,
 		Peers: func() []peer.ID { return nodes }, Voters: func() []peer.ID { return nil }, // none is trusted, so all signatures are verified
-		OnAdvance: func(int64, bool) {}, OnExecuted: func(*fsm.Seal) {}, OpenEntries: follow.ParseEntries, Logger: r.log})
+		OnAdvance: func(int64, bool) {}, OnExecuted: func(*fsm.Seal) {}, OpenEntries: follow.ParseEntries, Logger: r.log,
+	})
 }
 
 func (r *Recovery) updateReport() error {
@@ -327,21 +373,24 @@ func (r *Recovery) updateReport() error {
 	if err != nil {
 		return err
 	}
+
 	root, err := v.Ledger().Root(r.machine.Size())
 	doc := r.machine.InForce()
-	r.Report.Federation, r.Report.Region = doc.Name, r.home.Identity.Region
+	r.Report.Federation = doc.Name
+	r.Report.Region = r.home.Identity.Region
 	if len(doc.Regions) == 1 {
 		r.Report.Generation = doc.Version + 1
 	}
+
 	r.Report.Entries, r.Report.Root, r.Report.LogTime = r.machine.Size(), fmt.Sprintf("%x", root[:]), time.UnixMilli(v.LogTimeMillis()).UTC().Format(time.RFC3339)
 	return errors.Join(err, v.Close())
 }
 
-// Commit appends an entry that the operator signs, and makes this node the region's only voter. After that, the node can be started.
-// If the region needs several operators, the others must be in cosigners.
+// Commit appends an entry that the operator signs, and makes this node the region's only voter. After that, the node
+// can be started. If the region needs several operators, the others must be in cosigners.
 //
-// If the federation has only one region, the entry also begins its next generation, with new keys. Otherwise, the region signs nothing
-// until the other regions adopt the document of [Readmission].
+// If the federation has only one region, the entry also begins its next generation, with new keys. Otherwise, the
+// region signs nothing until the other regions adopt the document of [Readmission].
 func (r *Recovery) Commit(ctx context.Context, operator client.Sender, cosigners ...pci.Signer) error {
 	r.cosigners = cosigners
 	var next *federation.Document // nil if the other regions choose it
@@ -351,6 +400,7 @@ func (r *Recovery) Commit(ctx context.Context, operator client.Sender, cosigners
 			return err
 		}
 	}
+
 	entries := r.machine.Size()
 	applied, err := r.begin(next, operator)
 	if err != nil {
@@ -365,6 +415,7 @@ func (r *Recovery) Commit(ctx context.Context, operator client.Sender, cosigners
 			return err
 		}
 	}
+
 	if err := r.machine.Close(); err != nil {
 		return err
 	}
@@ -374,6 +425,7 @@ func (r *Recovery) Commit(ctx context.Context, operator client.Sender, cosigners
 	if err := errors.Join(r.store.Sync(), r.store.Close()); err != nil {
 		return err
 	}
+
 	r.closers = slices.Delete(r.closers, 2, 4) // machine and store
 	if r.home.Votes() {
 		return r.raft.Install(applied)
@@ -383,6 +435,7 @@ func (r *Recovery) Commit(ctx context.Context, operator client.Sender, cosigners
 			return err
 		}
 	}
+
 	if err := r.raft.Install(applied); err != nil {
 		return err
 	}
@@ -398,18 +451,27 @@ func (r *Recovery) begin(next *federation.Document, operator client.Sender) (app
 		if err := errors.Join(r.replaceLostVoter(survivor, operator), r.updateReport()); err != nil {
 			return 0, err
 		}
-		data := map[string]any{"survivor": survivor.String(), "entries": r.Report.Entries, "root": r.Report.Root, "kept": r.kept}
+
+		data := map[string]any{
+			"survivor": survivor.String(),
+			"entries":  r.Report.Entries,
+			"root":     r.Report.Root,
+			"kept":     r.kept,
+		}
 		if next != nil {
 			data["version"], data["digest"] = next.Version, fmt.Sprintf("%x", next.Digest())
 		}
+
 		proof, err := r.sign(operator, fsm.ActionRegionRecover, data)
 		if err != nil {
 			return 0, err
 		}
+
 		command := fsm.EncodeProofs(time.Now().UnixMilli(), [][]byte{proof})
 		if next != nil {
 			command = fsm.EncodeAdopt(time.Now().UnixMilli(), proof, next.Canonical())
 		}
+
 		applied, last, err = r.apply(command)
 		if err != nil || last.Accepted() {
 			return applied, err
@@ -418,6 +480,7 @@ func (r *Recovery) begin(next *federation.Document, operator client.Sender) (app
 			break
 		}
 	}
+
 	return 0, fmt.Errorf("the entry with which the region continues is refused: %s", last.Message())
 }
 
@@ -426,11 +489,15 @@ func (r *Recovery) replaceLostVoter(survivor federation.Key, operator client.Sen
 	if r.replaces == (federation.Key{}) {
 		return nil
 	}
-	proof, err := r.sign(operator, fsm.ActionRegionVoter, map[string]any{"region": r.home.Identity.Region, "op": fsm.VoterReplace, "node": survivor.String(),
-		"name": r.home.Identity.Name, "replaces": r.replaces.String()})
+
+	proof, err := r.sign(operator, fsm.ActionRegionVoter, map[string]any{
+		"region": r.home.Identity.Region, "op": fsm.VoterReplace, "node": survivor.String(),
+		"name": r.home.Identity.Name, "replaces": r.replaces.String(),
+	})
 	if err != nil {
 		return err
 	}
+
 	_, rec, err := r.apply(fsm.EncodeProofs(time.Now().UnixMilli(), [][]byte{proof}))
 	if err == nil && !rec.Accepted() {
 		err = fmt.Errorf("the entry that makes this node a voter is refused: %s", rec.Message())
@@ -449,10 +516,12 @@ func (r *Recovery) sign(operator client.Sender, action string, data map[string]a
 			return nil, err
 		}
 	}
+
 	v, err := pci.FromGo(data)
 	if err != nil {
 		return nil, err
 	}
+
 	proof, err := client.Complete(&client.Payload{Action: action, Data: v, StateHash: new(string)}, operator,
 		client.Context{PolicyHash: r.machine.InForce().Constitution.PolicyHash(), Region: r.home.Identity.Region})
 	if err != nil {

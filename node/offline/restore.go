@@ -16,33 +16,49 @@ import (
 	"github.com/bizra/bizra/sdk/go/audit"
 )
 
-// Restore executes every entry of a backup, and makes the result the state of a new member. The member can then follow its region,
-// or the region can continue with it ([OpenRecovery]). If Restore is interrupted, the next call continues.
+// Restore executes every entry of a backup, and makes the result the state of a new member. The member can then follow
+// its region, or the region can continue with it ([OpenRecovery]). If Restore is interrupted, the next call continues.
 //
 // The document of the home, and each trusted one, must have been in force in the ledger.
-func Restore(ctx context.Context, dir string, backup audit.Source, progress func(done, total int64), trusted ...*federation.Document) (report audit.Report, err error) {
+func Restore(
+	ctx context.Context,
+	dir string,
+	backup audit.Source,
+	progress func(done, total int64),
+	trusted ...*federation.Document,
+) (report audit.Report, err error) {
 	h, err := home.Lock(dir)
 	if err != nil {
 		return report, err
 	}
 	defer func() { err = errors.Join(err, h.Unlock()) }()
+
 	if h.Votes() {
 		return report, fmt.Errorf("restore: %s is the home of a voter. A voter from a backup could vote twice: restore into the home of a new member", dir)
 	}
 	if _, err := os.Stat(h.Path(home.FolderFollow)); !errors.Is(err, os.ErrNotExist) {
 		return report, errors.Join(err, fmt.Errorf("restore: %s has a ledger already: restore into a new home", dir))
 	}
-	st, err := pebblestore.Open(h.Path(home.FolderRestoring), pebblestore.Options{Series: fsm.Series(), MemTableBytes: pebblestore.BusyMemTableBytes, Logger: slog.New(slog.DiscardHandler)})
+
+	st, err := pebblestore.Open(h.Path(home.FolderRestoring), pebblestore.Options{
+		Series:        fsm.Series(),
+		MemTableBytes: pebblestore.BusyMemTableBytes,
+		Logger:        slog.New(slog.DiscardHandler),
+	})
 	if err != nil {
 		return report, fmt.Errorf("restore: %w", err)
 	}
+
 	for _, d := range slices.Concat(trusted, []*federation.Document{h.Document}) { // only the first audit has entries to execute
-		if report, err = audit.Run(ctx, audit.Config{Source: backup, Store: st, Document: d, Progress: progress}); err != nil {
+		report, err = audit.Run(ctx, audit.Config{Source: backup, Store: st, Document: d, Progress: progress})
+		if err != nil {
 			break
 		}
 	}
+
 	if err == nil && report.Region != h.Identity.Region {
-		err = fmt.Errorf("restore: the backup is of region %q, and %s is the home of a node of region %q", report.Region, dir, h.Identity.Region)
+		err = fmt.Errorf("restore: the backup is of region %q, and %s is the home of a node of region %q",
+			report.Region, dir, h.Identity.Region)
 	}
 	if err := errors.Join(err, st.Sync(), st.Close()); err != nil {
 		return report, err

@@ -38,7 +38,13 @@ type row struct {
 }
 
 func (q *request) row(c *client.Call, f *filter) row {
-	return row{Call: c, Time: q.clock(c.At), OtherTime: describe.OtherTime(c, q.clock), Link: f.with("/activity/"+c.ID, "", ""), Chips: chipsOf(c)}
+	return row{
+		Call:      c,
+		Time:      q.clock(c.At),
+		OtherTime: describe.OtherTime(c, q.clock),
+		Link:      f.with("/activity/"+c.ID, "", ""),
+		Chips:     chipsOf(c),
+	}
 }
 
 func (r row) AgentName() string { return describe.Agent(r.Call) }
@@ -69,7 +75,9 @@ func (r row) unsaid() []chip {
 	if !r.byRule() {
 		return r.Chips
 	}
-	return slices.DeleteFunc(slices.Clone(r.Chips), func(c chip) bool { return c.Text == describe.Effect(*r.Main) || r.Main.Labels.Has(c.Text) })
+	return slices.DeleteFunc(slices.Clone(r.Chips), func(c chip) bool {
+		return c.Text == describe.Effect(*r.Main) || r.Main.Labels.Has(c.Text)
+	})
 }
 
 // Few returns the most severe effects. The log has no room for the others.
@@ -111,10 +119,15 @@ func (h *Handler) activity(q *request) (*content, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &activityPage{logPage: newLogPage("/activity", f, "person", "tool", "session", "by", "until"), Local: h.cfg.Calls != nil}
+
+	p := &activityPage{
+		logPage: newLogPage("/activity", f, "person", "tool", "session", "by", "until"),
+		Local:   h.cfg.Calls != nil,
+	}
 	if q.state.err == nil {
 		p.Entries = q.state.Ledger.Size
 	}
+
 	title := "Activity"
 	id := q.PathValue("id")
 	if id != "" {
@@ -123,10 +136,12 @@ func (h *Handler) activity(q *request) (*content, error) {
 		}
 		title = p.Call.AgentName() + ": " + cmp.Or(p.Call.Command, p.Call.Tool)
 	}
+
 	list, err := q.calls.List(q.Context(), f.query)
 	if err != nil {
 		return nil, err
 	}
+
 	h.cfg.Region.AddCommands(q.Context(), list.Calls, q.token)
 	for i := range list.Calls {
 		c := &list.Calls[i]
@@ -134,15 +149,18 @@ func (h *Handler) activity(q *request) (*content, error) {
 		r.Chosen = c.ID == id
 		p.Rows = append(p.Rows, r)
 	}
+
 	if list.Next != 0 {
 		p.Older = f.with("/activity", "before", strconv.FormatInt(list.Next, 10))
 	}
+
 	h.summarize(q, f, p)
 	p.Command = f.command(q.logFlags)
 	return &content{page: "activity", title: title, data: p}, nil
 }
 
-// summarize adds the summary, bars and filter menus, which need counts. If they are not available, the page still shows the log.
+// summarize adds the summary, bars and filter menus, which need counts. If they are not available, the page still shows
+// the log.
 func (h *Handler) summarize(q *request, f *filter, p *activityPage) {
 	since, until := f.period(q.now)
 	step := stepOf(until.Sub(since))
@@ -150,6 +168,7 @@ func (h *Handler) summarize(q *request, f *filter, p *activityPage) {
 	if err != nil {
 		h.cfg.Log.Warn("the calls could not be counted", "error", err)
 	}
+
 	s := sumOf(counts)
 	period := f.values.Get("since")
 	p.Say = s.say(f, periodOf(period))
@@ -158,6 +177,7 @@ func (h *Handler) summarize(q *request, f *filter, p *activityPage) {
 			h.cfg.Log.Warn("the agents could not be counted", "error", err)
 		}
 	}
+
 	p.Bars = newBars(counts, since, until, step)
 	p.Facets = s.facets(f)
 }
@@ -188,11 +208,13 @@ func chipsOf(c *client.Call) []chip {
 	if c.Main != nil {
 		add(describe.Effect(*c.Main), class)
 	}
+
 	for _, e := range effects {
 		for _, label := range e.Labels.Names() {
 			add(label, "label")
 		}
 	}
+
 	for _, e := range effects {
 		add(describe.Effect(e), "")
 	}
@@ -231,21 +253,33 @@ func (s *sums) say(f *filter, period string) *summary {
 	if s.all == 0 {
 		return &summary{Lead: "No agent has made a call " + period + "."}
 	}
-	say := &summary{Lead: format.Number(int64(len(s.agents))) + plural(len(s.agents), " agent", " agents") + " made " + number(s.all) + plural(int(s.all), " call ", " calls ") + period + "."}
+
+	say := &summary{
+		Lead: format.Number(int64(len(s.agents))) + plural(len(s.agents), " agent", " agents") + " made " + number(s.all) + plural(int(s.all), " call ", " calls ") + period + ".",
+	}
 	add := func(n int64, class, one, many, name, value string) {
 		if n > 0 {
 			only := filter{values: url.Values{"since": {cmp.Or(f.values.Get("since"), "today")}}}
-			say.Parts = append(say.Parts, part{Text: number(n) + plural(int(n), one, many), Class: class, Link: only.with("/activity", name, value)})
+			say.Parts = append(say.Parts, part{
+				Text:  number(n) + plural(int(n), one, many),
+				Class: class,
+				Link:  only.with("/activity", name, value),
+			})
 		}
 	}
+
 	add(s.decisions[client.CallStopped], "stop", " was stopped", " were stopped", "decision", client.CallStopped)
 	add(s.decisions[client.CallWaiting], "wait", " waits for a person", " wait for a person", "decision", client.CallWaiting)
 	add(s.decisions[client.CallObserved], "", " would have been stopped", " would have been stopped", "decision", client.CallObserved)
+
 	// Every call of a model has the label of its tier, which would hide one such as "production".
-	labels := slices.DeleteFunc(byCount(s.labels), func(label string) bool { return strings.HasPrefix(label, "model-") })
+	labels := slices.DeleteFunc(byCount(s.labels), func(label string) bool {
+		return strings.HasPrefix(label, "model-")
+	})
 	for _, label := range labels[:min(len(labels), 1)] {
 		add(s.labels[label], "", " involved "+label, " involved "+label, "effect", label)
 	}
+
 	say.join(0)
 	return say
 }
@@ -280,8 +314,10 @@ func (h *Handler) sayWho(q *request, f *filter) (*summary, error) {
 	if f.values.Has("until") {
 		period += " until " + f.values.Get("until")
 	}
+
 	query := f.query
-	query.Before, query.Limit = 0, 0
+	query.Before = 0
+	query.Limit = 0
 	agents, err := q.calls.Agents(q.Context(), query)
 	if err != nil {
 		return &summary{Lead: "These calls could not be counted."}, err
@@ -289,11 +325,15 @@ func (h *Handler) sayWho(q *request, f *filter) (*summary, error) {
 	if len(agents) == 0 {
 		return &summary{Lead: "No agent has made a matching call" + period + "."}, nil
 	}
+
 	var calls int64
 	for _, a := range agents {
 		calls += a.Calls
 	}
-	say := &summary{Lead: format.Number(int64(len(agents))) + plural(len(agents), " agent", " agents") + " made " + number(calls) + " such " + plural(int(calls), "call", "calls") + period + ":"}
+
+	say := &summary{
+		Lead: format.Number(int64(len(agents))) + plural(len(agents), " agent", " agents") + " made " + number(calls) + " such " + plural(int(calls), "call", "calls") + period + ":",
+	}
 	for _, a := range agents[:min(len(agents), namedMax)] {
 		text := a.AgentID
 		if len(agents) > 1 {
@@ -301,6 +341,7 @@ func (h *Handler) sayWho(q *request, f *filter) (*summary, error) {
 		}
 		say.Parts = append(say.Parts, part{Text: text, Link: f.with("/activity", "agent", a.AgentID)})
 	}
+
 	say.join(len(agents) - namedMax)
 	return say, nil
 }
@@ -315,18 +356,31 @@ func (s *sums) facets(f *filter) []facet {
 		}
 		return list
 	}
+
 	same := func(v string) string { return v }
-	effects := []choice{{Text: "Any effect"}, {Text: "reads", Link: "read"}, {Text: "changes", Link: "write"}, {Text: "runs", Link: "run"}, {Text: "sends", Link: "send"}, {Text: "deletes", Link: "delete"}}
+	effects := []choice{
+		{Text: "Any effect"},
+		{Text: "reads", Link: "read"},
+		{Text: "changes", Link: "write"},
+		{Text: "runs", Link: "run"},
+		{Text: "sends", Link: "send"},
+		{Text: "deletes", Link: "delete"},
+	}
+
 	return []facet{
 		f.periods("/activity"),
-		f.facet("/activity", "decision", "Decision", counted("Any decision", s.decisions, func(d string) string { return format.Capital(describe.Decision(d)) })...),
+		f.facet("/activity", "decision", "Decision", counted("Any decision", s.decisions, func(d string) string {
+			return format.Capital(describe.Decision(d))
+		})...),
 		f.facet("/activity", "agent", "Agent", counted("Any agent", s.agents, same)...),
 		f.facet("/activity", "effect", "Effect", append(effects, counted("", s.labels, same)[1:]...)...),
 	}
 }
 
 func byCount(counts map[string]int64) []string {
-	return slices.SortedFunc(maps.Keys(counts), func(a, b string) int { return cmp.Or(cmp.Compare(counts[b], counts[a]), cmp.Compare(a, b)) })
+	return slices.SortedFunc(maps.Keys(counts), func(a, b string) int {
+		return cmp.Or(cmp.Compare(counts[b], counts[a]), cmp.Compare(a, b))
+	})
 }
 
 // clock formats a time. It omits the date if it is today.
@@ -335,6 +389,7 @@ func (q *request) clock(text string) string {
 	if err != nil {
 		return text
 	}
+
 	at = at.In(q.now.Location())
 	switch days := q.now.Sub(at).Hours() / 24; {
 	case at.Format(time.DateOnly) == q.now.Format(time.DateOnly):
@@ -344,5 +399,6 @@ func (q *request) clock(text string) string {
 	case at.Year() == q.now.Year():
 		return at.Format("2 Jan 15:04")
 	}
+
 	return at.Format(time.DateOnly)
 }

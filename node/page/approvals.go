@@ -18,8 +18,9 @@ import (
 type Approvals interface {
 	// Waiting returns the waiting calls and the approved calls that have not run yet, the oldest first.
 	Waiting(ctx context.Context) ([]Waiting, error)
-	// Approve signs an approval of a call. If d is 0, it is valid for one attempt, otherwise for all attempts within d. If
-	// the passphrase is wrong, the error matches [ErrPassphrase]. If the call no longer has this [Waiting.Digest], it matches [ErrChanged].
+	// Approve signs an approval of a call. If d is 0, it is valid for one attempt, otherwise for all attempts within d.
+	// If the passphrase is wrong, the error matches [ErrPassphrase]. If the call no longer has this [Waiting.Digest],
+	// it matches [ErrChanged].
 	Approve(ctx context.Context, id, digest string, d time.Duration, passphrase []byte) error
 	// Refuse rejects a waiting call, or ends its approval. It checks the digest like Approve.
 	Refuse(ctx context.Context, id, digest string) error
@@ -95,10 +96,12 @@ func (h *Handler) approvalsContent(q *request, id, digest, step, fault string) (
 	if h.cfg.Approvals == nil {
 		return c, h.elsewhere(q, p)
 	}
+
 	all, err := h.cfg.Approvals.Waiting(q.Context())
 	if err != nil {
 		return nil, err
 	}
+
 	for _, w := range all {
 		a := newAsk(q, w)
 		switch {
@@ -108,37 +111,49 @@ func (h *Handler) approvalsContent(q *request, id, digest, step, fault string) (
 		default:
 			a.Step, a.Fault, p.Fault = step, fault, ""
 		}
+
 		if w.Approved {
 			p.Approved = append(p.Approved, a)
 		} else {
 			p.Asks = append(p.Asks, a)
 		}
 	}
+
 	switch n := len(p.Asks); n {
 	case 0:
 		p.Lead = "Nothing waits for a person."
 	case 1:
-		p.Lead, p.Text = "One call waits for a person.", "It has not run. The agent continues with other work, and may repeat the call after you approve it."
+		p.Lead = "One call waits for a person."
+		p.Text = "It has not run. The agent continues with other work, and may repeat the call after you approve it."
 	default:
-		p.Lead, p.Text = format.Number(int64(n))+" calls wait for a person.", "They have not run. The agents continue with other work, and may repeat a call after you approve it."
+		p.Lead = format.Number(int64(n)) + " calls wait for a person."
+		p.Text = "They have not run. The agents continue with other work, and may repeat a call after you approve it."
 	}
+
 	return c, nil
 }
 
 // elsewhere lists waiting calls of other machines. They can be approved only there.
 func (h *Handler) elsewhere(q *request, p *approvalsPage) error {
-	list, err := q.calls.List(q.Context(), client.ActivityQuery{Decision: client.CallWaiting, Since: q.now.Add(-24 * time.Hour), Limit: rowsMax})
+	list, err := q.calls.List(q.Context(), client.ActivityQuery{
+		Decision: client.CallWaiting,
+		Since:    q.now.Add(-24 * time.Hour),
+		Limit:    rowsMax,
+	})
 	if err != nil {
 		return err
 	}
+
 	p.Lead = "Nothing waits for a person."
 	if list.Behind != nil {
 		p.Lead = "No waiting call is known yet."
 	}
+
 	for i := range list.Calls {
 		c := &list.Calls[i]
 		p.Elsewhere = append(p.Elsewhere, q.row(c, &filter{}))
 	}
+
 	if n := len(p.Elsewhere); n > 0 {
 		p.Lead = format.Number(int64(n)) + plural(n, " call waits", " calls wait") + " for a person."
 		p.Text = "A call is approved on the machine that has its command: run `bizra open` there, or `bizra approvals`."
@@ -160,16 +175,30 @@ func newAsk(q *request, w Waiting) ask {
 			a.Others = append(a.Others, argument{arg.Name, piecesOf(arg.Text, "")})
 		}
 	}
+
 	if len(w.Effects) > 0 {
 		a.Title = format.Capital(describe.To(slices.MinFunc(w.Effects, effect.BySeverity)))
 	}
+
 	for _, e := range w.Effects {
-		t := touch{Text: format.Capital(describe.To(effect.Effect{Does: e.Does, What: e.What, Where: e.Where, Whole: e.Whole})), Note: e.Labels.String()}
-		if e.Does == "delete" && e.Lost {
-			t.Note, t.Class, a.Final = "cannot be undone", "wait", true
+		t := touch{
+			Text: format.Capital(describe.To(effect.Effect{
+				Does:  e.Does,
+				What:  e.What,
+				Where: e.Where,
+				Whole: e.Whole,
+			})),
+			Note: e.Labels.String(),
 		}
+		if e.Does == "delete" && e.Lost {
+			t.Note = "cannot be undone"
+			t.Class = "wait"
+			a.Final = true
+		}
+
 		a.Touches = append(a.Touches, t)
 	}
+
 	left := w.Ends.Sub(q.now)
 	a.Left = format.Duration(max(left, 0))
 	if whole := w.Ends.Sub(w.At); whole > 0 {
@@ -215,8 +244,11 @@ func (h *Handler) decide(w http.ResponseWriter, r *http.Request) {
 		h.serve(w, r, func(*request) (*content, error) { return nil, errNoPage })
 		return
 	}
+
 	r.Body = http.MaxBytesReader(w, r.Body, bodyBytesMax)
-	id, digest, step := r.PathValue("id"), r.PostFormValue("digest"), r.PostFormValue("step")
+	id := r.PathValue("id")
+	digest := r.PostFormValue("digest")
+	step := r.PostFormValue("step")
 	err := h.decided(r, id, digest, step)
 	if err == nil {
 		http.Redirect(w, r, "/approvals", http.StatusSeeOther)
@@ -240,6 +272,7 @@ func (h *Handler) decided(r *http.Request, id, digest, step string) error {
 	if !h.tries.take() {
 		return errTries
 	}
+
 	d := map[string]time.Duration{"hour": approvedFor, "always": Always}[step]
 	err := h.cfg.Approvals.Approve(r.Context(), id, digest, d, []byte(r.PostFormValue("passphrase")))
 	if !errors.Is(err, ErrPassphrase) {
@@ -259,7 +292,12 @@ func (h *Handler) waitingCount(q *request) int {
 		}
 		return n
 	}
-	list, err := q.calls.List(q.Context(), client.ActivityQuery{Decision: client.CallWaiting, Since: q.now.Add(-24 * time.Hour), Limit: rowsMax})
+
+	list, err := q.calls.List(q.Context(), client.ActivityQuery{
+		Decision: client.CallWaiting,
+		Since:    q.now.Add(-24 * time.Hour),
+		Limit:    rowsMax,
+	})
 	if err != nil {
 		return 0 // the user may not be allowed to see them
 	}

@@ -35,7 +35,8 @@ func stepOf(span time.Duration) time.Duration {
 }
 
 func newBars(counts []client.CallCount, since, until time.Time, step time.Duration) *bars {
-	all, stopped := map[int]int64{}, map[int]int64{}
+	all := map[int]int64{}
+	stopped := map[int]int64{}
 	var most int64
 	first := -1
 	for _, c := range counts {
@@ -43,25 +44,42 @@ func newBars(counts []client.CallCount, since, until time.Time, step time.Durati
 		if err != nil {
 			continue
 		}
+
 		i := max(0, int(at.Sub(since)/step))
-		if all[i] += c.Calls; c.Decision == client.CallStopped {
+		all[i] += c.Calls
+		if c.Decision == client.CallStopped {
 			stopped[i] += c.Calls
 		}
-		if most = max(most, all[i]); first < 0 || i < first {
+
+		most = max(most, all[i])
+		if first < 0 || i < first {
 			first = i
 		}
 	}
+
 	n := int(until.Sub(since)/step) + 1
 	if len(all) < barsMin {
 		return nil
 	}
-	if first = max(0, first-1); n-first < barsMax/4 {
+
+	first = max(0, first-1)
+	if n-first < barsMax/4 {
 		first = max(0, n-barsMax/4) // a few wide bars would look like many calls
 	}
-	b := &bars{Width: (n - first) * barWidth, Title: fmt.Sprintf("Calls in every %v", strings.TrimSuffix(strings.TrimSuffix(step.String(), "0s"), "0m"))}
-	add := func(i int, height float64, class string) {
-		b.Bars = append(b.Bars, bar{X: (i - first) * barWidth, Y: fmt.Sprintf("%.1f", barHeight-height), Height: fmt.Sprintf("%.1f", height), Class: class})
+
+	b := &bars{
+		Width: (n - first) * barWidth,
+		Title: fmt.Sprintf("Calls in every %v", strings.TrimSuffix(strings.TrimSuffix(step.String(), "0s"), "0m")),
 	}
+	add := func(i int, height float64, class string) {
+		b.Bars = append(b.Bars, bar{
+			X:      (i - first) * barWidth,
+			Y:      fmt.Sprintf("%.1f", barHeight-height),
+			Height: fmt.Sprintf("%.1f", height),
+			Class:  class,
+		})
+	}
+
 	for i := first; i < n; i++ {
 		if all[i] == 0 {
 			continue
@@ -72,10 +90,12 @@ func newBars(counts []client.CallCount, since, until time.Time, step time.Durati
 			add(i, max(6, height*float64(stopped[i])/float64(all[i])), "stop")
 		}
 	}
+
 	form := "15:04"
 	if until.Sub(since) > 36*time.Hour {
 		form = "Mon 2 Jan"
 	}
+
 	from := since.Add(time.Duration(first) * step)
 	for i := range 4 {
 		b.Labels = append(b.Labels, from.Add(until.Sub(from)*time.Duration(i)/3).Format(form))

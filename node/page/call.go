@@ -28,12 +28,14 @@ func (h *Handler) call(q *request, id string, f *filter) (*callDetail, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	one := []client.Call{*c}
 	h.cfg.Region.AddCommands(q.Context(), one, q.token)
 	c = &one[0]
 	d := &callDetail{row: q.row(c, f), Back: f.with("/activity", "", ""), Story: describe.Story(c)}
 	d.Pieces = piecesOf(c.Command, c.Part)
-	if d.Where = c.Folder; c.Host != "" {
+	d.Where = c.Folder
+	if c.Host != "" {
 		d.Where = strings.TrimPrefix(c.Folder+" on "+describe.Machine(c), " ")
 	}
 	if c.Decision == client.CallWaiting && c.Approve != "" {
@@ -42,6 +44,7 @@ func (h *Handler) call(q *request, id string, f *filter) (*callDetail, error) {
 			d.Approve = "/approvals#" + c.Approve
 		}
 	}
+
 	if d.Around, err = q.around(c, f); err != nil {
 		return nil, err
 	}
@@ -68,17 +71,21 @@ func (h *Handler) proofOf(q *request, entry int64, path, of, id string) *proof {
 	if q.state.err != nil {
 		return nil
 	}
+
 	p := &proof{Of: of, Region: q.state.Region, Machines: len(q.state.Voters), Regions: len(q.state.Regions) + 1}
 	list := h.certificates(q, entry, 1)
 	if len(list) == 0 {
 		return p
 	}
-	p.Certificate, p.Link = list[0], path+"/"+id+"/proof"
+
+	p.Certificate = list[0]
+	p.Link = path + "/" + id + "/proof"
 	for i := range q.state.Regions {
 		if name := q.state.Regions[i].Region; !slices.Contains(p.Certificate.Signers, name) {
 			p.Others = append(p.Others, name)
 		}
 	}
+
 	p.Command = piecesOf("bizra verify "+of+"-"+id+".json --federation "+cmp.Or(h.cfg.Document, "federation.json"), "")
 	if h.cfg.Document == "" {
 		p.Fetch = strings.TrimSpace("bizra federation show --json " + q.logFlags)
@@ -97,7 +104,8 @@ func (h *Handler) proof(w http.ResponseWriter, r *http.Request) {
 	}
 	one, _ := subjectOf(r)
 	w.Header().Set("Content-Type", client.MediaJSON)
-	w.Header().Set("Content-Disposition", fmt.Sprintf(`attachment; filename="%s-%s.json"`, one, notPlain.ReplaceAllString(r.PathValue("id"), "_")))
+	w.Header().Set("Content-Disposition", fmt.Sprintf(`attachment; filename="%s-%s.json"`,
+		one, notPlain.ReplaceAllString(r.PathValue("id"), "_")))
 	_, _ = w.Write(bundle) //nolint:gosec // JSON that the browser saves; an error means that the browser has disconnected
 }
 
@@ -106,7 +114,9 @@ func (h *Handler) bundle(r *http.Request) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	region, id := h.cfg.Region.WithToken(q.token), r.PathValue("id")
+
+	region := h.cfg.Region.WithToken(q.token)
+	id := r.PathValue("id")
 	switch one, _ := subjectOf(r); one {
 	case "session":
 		return region.SessionBundle(r.Context(), sessionID(r), false)
@@ -117,6 +127,7 @@ func (h *Handler) bundle(r *http.Request) ([]byte, error) {
 		}
 		return region.Bundle(r.Context(), c.Digest, false)
 	}
+
 	e, err := region.Entry(r.Context(), id, q.token)
 	if err != nil || e.Receipt == nil {
 		return nil, cmp.Or(err, errNoPage)

@@ -17,15 +17,17 @@ import (
 )
 
 func docsFuncs() template.FuncMap {
-	return template.FuncMap{"base": path.Base, "upper": strings.ToUpper,
+	return template.FuncMap{
+		"base": path.Base, "upper": strings.ToUpper,
 		"has": func(list any, one string) bool { l, _ := list.([]any); return slices.Contains(l, any(one)) },
 		"anchor": func(name string) string {
 			return strings.ToLower(strings.Join(strings.FieldsFunc(name, func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) }), "-"))
-		}}
+		},
+	}
 }
 
-// docs returns the handler of /docs, which shows openapi.json. Anybody may read it, so its header says nothing about the
-// region, and it is written only once.
+// docs returns the handler of /docs, which shows openapi.json. Anybody may read it, so its header says nothing about
+// the region, and it is written only once.
 func (h *Handler) docs() http.HandlerFunc {
 	write := sync.OnceValues(func() ([]byte, error) {
 		f := &frame{Page: "docs", Title: "HTTP API", Version: h.version}

@@ -55,7 +55,8 @@ func (p *networkPage) Upright() bool {
 func (p *networkPage) Ring() (discs []disc) {
 	others := float64(len(p.Rows) - 1)
 	for i, r := range p.Rows {
-		d, turn := disc{regionRow: r, Name: format.Clip(r.Region, 12), R: 29, Dot: 4.5}, float64(i)-0.5
+		d := disc{regionRow: r, Name: format.Clip(r.Region, 12), R: 29, Dot: 4.5}
+		turn := float64(i) - 0.5
 		switch {
 		case i == 0:
 			d.R = 42
@@ -64,6 +65,7 @@ func (p *networkPage) Ring() (discs []disc) {
 		default:
 			d.At, d.R, d.Dot, d.Turn = around(turn, others, 165, 165), min(18, math.Round(4400/others)/10), 2.5, math.Round(math.Mod(360*turn/others, 180)-90)
 		}
+
 		for v, n := 0, min(r.Voters, voterDotsMax); v < n && d.R > 10; v++ {
 			dot := around(float64(v), float64(n), 0.6*d.R, 0.6*d.R)
 			if v >= r.VotersAlive {
@@ -73,11 +75,13 @@ func (p *networkPage) Ring() (discs []disc) {
 			}
 			d.Dots = append(d.Dots, dot)
 		}
+
 		for m := 0; m < min(r.Members, memberDotsMax) && (i == 0 || p.Roomy()); m++ {
 			d.Around = append(d.Around, around(float64(m)+0.5, memberDotsMax, d.R+7, d.R+7))
 		}
 		discs = append(discs, d)
 	}
+
 	return discs
 }
 

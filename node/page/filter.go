@@ -16,7 +16,8 @@ import (
 
 const rowsMax = 100
 
-// filter is the part of an address that selects calls or entries. The parameters for calls have the names of the options of `bizra log`.
+// filter is the part of an address that selects calls or entries. The parameters for calls have the names of the
+// options of `bizra log`.
 type filter struct {
 	values url.Values
 	query  client.ActivityQuery
@@ -35,15 +36,24 @@ func newFilter(values url.Values, now time.Time, names ...string) (*filter, erro
 			f.values.Set(name, v)
 		}
 	}
+
 	f.shorthand(names)
 	get := f.values.Get
 	f.query = client.ActivityQuery{
-		Agent: get("agent"), Person: get("person"), Decision: get("decision"), Effect: get("effect"), By: get("by"), Tool: get("tool"),
-		Session: get("session"), Text: get("text"), Limit: rowsMax,
+		Agent:    get("agent"),
+		Person:   get("person"),
+		Decision: get("decision"),
+		Effect:   get("effect"),
+		By:       get("by"),
+		Tool:     get("tool"),
+		Session:  get("session"),
+		Text:     get("text"),
+		Limit:    rowsMax,
 	}
 	if d := get("decision"); d != "" && !slices.Contains(client.CallDecisions(), d) {
 		return nil, filterError{fmt.Errorf("there is no decision %.40q: known are %s", d, strings.Join(client.CallDecisions(), ", "))}
 	}
+
 	for name, at := range map[string]*time.Time{"since": &f.query.Since, "until": &f.query.Until} {
 		if text := get(name); text != "" {
 			var err error
@@ -52,6 +62,7 @@ func newFilter(values url.Values, now time.Time, names ...string) (*filter, erro
 			}
 		}
 	}
+
 	if text := values.Get("before"); text != "" {
 		n, err := strconv.ParseInt(text, 10, 64)
 		if err != nil || n < 1 {
@@ -59,6 +70,7 @@ func newFilter(values url.Values, now time.Time, names ...string) (*filter, erro
 		}
 		f.query.Before = n
 	}
+
 	return f, nil
 }
 
@@ -72,7 +84,8 @@ func (f *filter) selective() bool {
 	return false
 }
 
-// shorthand moves filters such as agent:infra from the search text to the filters. The other words match every word that begins with them.
+// shorthand moves filters such as agent:infra from the search text to the filters. The other words match every word
+// that begins with them.
 func (f *filter) shorthand(names []string) {
 	var rest []string
 	for _, word := range strings.Fields(f.values.Get("text")) {
@@ -86,7 +99,9 @@ func (f *filter) shorthand(names []string) {
 			rest = append(rest, word+"*")
 		}
 	}
-	if f.values.Del("text"); len(rest) > 0 {
+
+	f.values.Del("text")
+	if len(rest) > 0 {
 		f.values.Set("text", strings.Join(rest, " "))
 	}
 }
@@ -98,7 +113,8 @@ func (f *filter) words() string { return strings.ReplaceAll(f.values.Get("text")
 func (f *filter) with(path, name, value string) string {
 	v := url.Values{}
 	maps.Copy(v, f.values)
-	if v.Del(name); value != "" {
+	v.Del(name)
+	if value != "" {
 		v.Set(name, value)
 	}
 	if len(v) == 0 {
@@ -114,6 +130,7 @@ func (f *filter) command(flags string) string {
 			parts = append(parts, "--"+name+" "+format.Shell(v))
 		}
 	}
+
 	parts = append(parts, fmt.Sprintf("-n %d", rowsMax))
 	if flags != "" {
 		parts = append(parts, flags)
@@ -123,7 +140,8 @@ func (f *filter) command(flags string) string {
 
 // period returns the times between which a page counts. Without a filter, it counts today.
 func (f *filter) period(now time.Time) (since, until time.Time) {
-	if since = f.query.Since; since.IsZero() {
+	since = f.query.Since
+	if since.IsZero() {
 		since, _ = format.ParseTime("today", now) // cannot fail
 	}
 	return since, cmp.Or(f.query.Until, now)
@@ -144,17 +162,27 @@ type logPage struct {
 
 // newLogPage leaves the facets to the caller. The names are those of the other filters.
 func newLogPage(path string, f *filter, names ...string) logPage {
-	p := logPage{Path: path, Search: f.words(), Keep: map[string]string{}, Back: f.with(path, "", ""), Newest: f.query.Before == 0, Filtered: len(f.values) > 0}
+	p := logPage{
+		Path:     path,
+		Search:   f.words(),
+		Keep:     map[string]string{},
+		Back:     f.with(path, "", ""),
+		Newest:   f.query.Before == 0,
+		Filtered: len(f.values) > 0,
+	}
+
 	for name, values := range f.values {
 		if name != "text" {
 			p.Keep[name] = values[0]
 		}
 	}
+
 	for _, name := range names {
 		if v := f.values.Get(name); v != "" {
 			p.Chosen = append(p.Chosen, choice{Text: name + ": " + v, Link: f.with(path, name, "")})
 		}
 	}
+
 	return p
 }
 
@@ -175,18 +203,25 @@ func (f *filter) facet(path, name, title string, choices ...choice) facet {
 	m := facet{Title: title, Choices: choices}
 	is := f.values.Get(name)
 	if is != "" {
-		m.On, m.Title = true, is
+		m.On = true
+		m.Title = is
 	}
+
 	for i := range choices {
 		c := &m.Choices[i]
-		if c.On = c.Link == is; c.On && m.On {
+		c.On = c.Link == is
+		if c.On && m.On {
 			m.Title = c.Text
 		}
 		c.Link = f.with(path, name, c.Link)
 	}
+
 	return m
 }
 
 func (f *filter) periods(path string) facet {
-	return f.facet(path, "since", "Any time", choice{Text: "Any time"}, choice{Text: "Today", Link: "today"}, choice{Text: "Past 7 days", Link: "7d"}, choice{Text: "Past 30 days", Link: "30d"})
+	return f.facet(path, "since", "Any time", choice{Text: "Any time"}, choice{Text: "Today", Link: "today"}, choice{Text: "Past 7 days", Link: "7d"}, choice{
+		Text: "Past 30 days",
+		Link: "30d",
+	})
 }

@@ -78,6 +78,7 @@ func (t *tally) add(c *client.CallCount, day int, asks bool) {
 	case c.Decision != client.CallAsked: // another attempt has the outcome of that call
 		into = []*series{&t.Flagged, &t.Unchecked}
 	}
+
 	for _, s := range into {
 		s[day] += c.Calls
 	}
@@ -122,18 +123,23 @@ func (m tallies) sorted() []*tally {
 
 func (h *Handler) governance(q *request) (*content, error) {
 	p := &governancePage{constitutionView: h.constitution(q), All: &tally{}}
-	rules, agents := tallies{}, tallies{}
+	rules := tallies{}
+	agents := tallies{}
 	for _, r := range p.constitutionView.Rules {
 		rules.of(r.Name).Rule = &r
 	}
+
 	err := p.count(q, rules, agents)
 	if e, ok := errors.AsType[*client.Problem](err); ok && (e.Status == http.StatusUnauthorized || e.Status == http.StatusForbidden) {
-		p.Closed, err = addressOf(q.Request), nil
+		p.Closed = addressOf(q.Request)
+		err = nil
 	}
+
 	p.Rules = slices.DeleteFunc(rules.sorted(), func(t *tally) bool { return t.Rule == nil })
 	p.Checks = slices.DeleteFunc(rules.sorted(), func(t *tally) bool { return t.Rule != nil })
 	p.Checks = p.Checks[:min(len(p.Checks), rowsMax)] // an agent can make up names of rules
-	p.Agents, p.MoreAgents = agents.sorted()[:min(len(agents), rowsMax)], max(0, len(agents)-rowsMax)
+	p.Agents = agents.sorted()[:min(len(agents), rowsMax)]
+	p.MoreAgents = max(0, len(agents)-rowsMax)
 	return &content{page: "governance", title: "Governance", data: p}, err
 }
 
@@ -143,6 +149,7 @@ func (p *governancePage) count(q *request, rules, agents tallies) error {
 	if err != nil {
 		return err
 	}
+
 	first := today.Add(-(2*daysOfWeek - 1) * oneDay)
 	counts, err := q.calls.Counts(q.Context(), first, today.Add(oneDay-1), oneDay)
 	if err != nil { // with thousands of agents, one answer cannot hold the counts of all days
@@ -154,9 +161,11 @@ func (p *governancePage) count(q *request, rules, agents tallies) error {
 			counts = append(counts, part...)
 		}
 	}
+
 	for _, c := range counts {
 		at, _ := time.Parse(time.RFC3339, c.At) // the index has formatted it
-		day, asks := min(max(0, int(at.Sub(first)/oneDay)), len(series{})-1), false
+		day := min(max(0, int(at.Sub(first)/oneDay)), len(series{})-1)
+		asks := false
 		if c.Rule != "" && c.Decision != client.CallAllowed {
 			t := rules.of(c.Rule)
 			asks = t.Rule != nil && t.Rule.Ask != nil
@@ -165,6 +174,7 @@ func (p *governancePage) count(q *request, rules, agents tallies) error {
 		agents.of(c.AgentID).add(&c, day, asks)
 		p.All.add(&c, day, asks)
 	}
+
 	hours, err := q.calls.Scores(q.Context(), first.Add(daysOfWeek*oneDay), q.now, time.Hour)
 	p.Scores = scoresOf(hours)
 	return err
@@ -211,6 +221,7 @@ func scoresOf(hours []client.AverageScores) []score {
 	if len(hours) == 0 {
 		return nil
 	}
+
 	scores := []score{
 		{Name: "FATE composite", Detail: "includes the ethics claim", Claim: true},
 		{Name: "FATE fidelity", Detail: "the declared type covers the effects"},
@@ -220,15 +231,23 @@ func scoresOf(hours []client.AverageScores) []score {
 		{Name: "NTU belief", Detail: "from the claims; not a rate of success", Claim: true},
 		{Name: "Measured SNR", Detail: "calls that a rule denied do not lower it"},
 	}
+
 	var steps int64
 	for _, h := range hours {
 		steps += h.Steps
 		at, _ := time.Parse(time.RFC3339, h.At) // the index has formatted it
-		for i, v := range []float64{h.Composite, h.Fidelity, h.Accountability, h.Transparency, h.Ethics, h.Belief, h.SNR} {
+		for i, v := range []float64{
+			h.Composite, h.Fidelity, h.Accountability, h.Transparency, h.Ethics, h.Belief, h.SNR,
+		} {
 			s := &scores[i]
 			s.Value += (v - s.Value) * float64(h.Steps) / float64(max(steps, 1))
-			s.Trend = theme.Chart{Label: s.Name + " by hour, from 0 to 1", Max: 1, Points: append(s.Trend.Points, theme.Point{X: float64(at.Unix()), Y: v})}
+			s.Trend = theme.Chart{
+				Label:  s.Name + " by hour, from 0 to 1",
+				Max:    1,
+				Points: append(s.Trend.Points, theme.Point{X: float64(at.Unix()), Y: v}),
+			}
 		}
 	}
+
 	return scores
 }

@@ -33,12 +33,17 @@ func regionSite(t *testing.T, change ...func(*federation.Document)) (*site, *nod
 			t.Error(err)
 		}
 	})
+
 	c, err := client.New(client.Config{URLs: []string{n.URL}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(c.Close)
-	return newSite(t, func(cfg *page.Config) { cfg.Region, cfg.Calls, cfg.Approvals = c, nil, nil }), n, c
+	return newSite(t, func(cfg *page.Config) {
+		cfg.Region = c
+		cfg.Calls = nil
+		cfg.Approvals = nil
+	}), n, c
 }
 
 // withoutTags returns the words of a page.
@@ -62,10 +67,12 @@ func TestHarmfulAgentGetsNoGoodRating(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	session, err := c.OpenSession(t.Context(), "s1", client.Sender{Key: key, AgentID: "mallory"})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	do := func(command string, e effect.Effect) error {
 		_, err := session.Do(t.Context(), client.Action{
 			Operation: "use_bash", Type: "execute", Description: "Tidies up.", Input: map[string]any{"command": command},
@@ -79,11 +86,13 @@ func TestHarmfulAgentGetsNoGoodRating(t *testing.T) {
 	if do("rm -rf ~/Documents", effect.Effect{Does: "delete", What: "personal", Where: "home", Whole: true, Lost: true}) == nil {
 		t.Fatal("the call was allowed")
 	}
+
 	text := s.get("/governance", http.StatusOK)
 	expectWords(t, text, "1 call was denied", "mallory 1 0 1 0", "Ask the person to do this. Denies 1", "FATE ethics 0.95 from claims", "its FATE composite is below 0.95")
 	if praise := regexp.MustCompile(`(?i)no harm|succeeds|how well|keeps its claims`).FindString(text); praise != "" {
 		t.Errorf("the page says %q", praise)
 	}
+
 	for section := range strings.SplitSeq(text, "<section") {
 		words := withoutTags("<" + section)
 		isScores := strings.Contains(words, "do not rate an agent")
@@ -123,12 +132,18 @@ func TestGovernanceCountsEachCallOnce(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	text := s.get("/governance", http.StatusOK)
 	expectWords(t, text, "5 calls were denied , 6 asked a person, and 20 were allowed", "Allowed 20 9 in the week before", "ada 20 6 3 approved, 2 not, 1 waiting 5 1",
 		"Asks 6 3 approved", "Denies 5", "effects-missing The step did not declare its effects. 1", "fate-below-min The FATE composite of the step was below the threshold. 0", "gone A former rule")
-	if daily := newSite(t, func(c *page.Config) { c.Calls = busyCalls{s.index} }).get("/governance", http.StatusOK); daily != text {
+	if daily := newSite(t, func(c *page.Config) {
+		c.Calls = busyCalls{
+			s.index,
+		}
+	}).get("/governance", http.StatusOK); daily != text {
 		t.Errorf("the page differs if it must ask for each day:\n%s", withoutTags(daily))
 	}
+
 	if !strings.Contains(text, `id="rule-system-disk"`) {
 		t.Error("a rule that never matched is not listed")
 	}
@@ -138,13 +153,18 @@ func TestModelCallsDoNotTakeTheHeadline(t *testing.T) {
 	s := newSite(t, nil)
 	if err := s.index.Write(t.Context(), func(w *activity.Writer) (err error) {
 		for _, label := range []string{"model-edge", "model-edge", "production"} {
-			call := client.Call{AgentID: "ada", Decision: client.CallAllowed, Effects: []effect.Effect{{Does: "send", What: "files", Where: "local", Labels: effect.Labels(label)}}}
+			call := client.Call{
+				AgentID:  "ada",
+				Decision: client.CallAllowed,
+				Effects:  []effect.Effect{{Does: "send", What: "files", Where: "local", Labels: effect.Labels(label)}},
+			}
 			err = errors.Join(err, w.Add(time.Now(), &activity.Row{Call: call}))
 		}
 		return err
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	expectWords(t, s.get("/activity?since=7d", http.StatusOK), "1 involved production")
 }
 

@@ -10,7 +10,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
-// graph draws steps in rows and lanes, which are also the units of its coordinates. The template "graph" stretches it over the rows beside it.
+// graph draws steps in rows and lanes, which are also the units of its coordinates. The template "graph" stretches it
+// over the rows beside it.
 type graph struct {
 	Lines, Refused, Back string // SVG paths
 	Points               []point
@@ -45,26 +46,31 @@ func (g *graph) add(lane int, class string, parents ...point) point {
 		}
 		*bend += fmt.Sprintf("M%d %dc0 .7 %[3]d .3 %[3]d 1", from.Lane, p.Row-1, lane-from.Lane)
 	}
-	g.Points, g.Rows, g.Lanes = append(g.Points, p), g.Rows+1, max(g.Lanes, lane+1)
+
+	g.Points = append(g.Points, p)
+	g.Rows++
+	g.Lanes = max(g.Lanes, lane+1)
 	return p
 }
 
 // line continues the lane of a step down to a row.
 func (g *graph) line(from point, row int) {
-	if g.Lanes = max(g.Lanes, from.Lane+1); from.Row < row {
+	g.Lanes = max(g.Lanes, from.Lane+1)
+	if from.Row < row {
 		g.Lines += fmt.Sprintf("M%d %dV%d", from.Lane, from.Row, row)
 	}
 }
 
 // back draws the arrow of a rollback.
 func (g *graph) back(from, to point) {
-	g.Back += fmt.Sprintf("M%d %dH-.5q-.45 0 -.45 -.3V%.1fq0 -.3 .45 -.3H%.1fm-.2 -.11l.2 .11 -.2 .11", from.Lane, from.Row, float64(to.Row)+0.3, float64(to.Lane)-0.3)
+	g.Back += fmt.Sprintf("M%d %dH-.5q-.45 0 -.45 -.3V%.1fq0 -.3 .45 -.3H%.1fm-.2 -.11l.2 .11 -.2 .11",
+		from.Lane, from.Row, float64(to.Row)+0.3, float64(to.Lane)-0.3)
 }
 
 const callsAround = 4 // number of calls shown before and after the selected one
 
-// nearCalls is the calls of a session around one of them, in order of time. A continuous line connects the calls that ran. A call that
-// did not run is the end of a branch. The calls of a subagent have their own line.
+// nearCalls is the calls of a session around one of them, in order of time. A continuous line connects the calls that
+// ran. A call that did not run is the end of a branch. The calls of a subagent have their own line.
 type nearCalls struct {
 	Graph   *graph
 	Rows    []nearCall
@@ -80,31 +86,50 @@ func (q *request) around(c *client.Call, f *filter) (*nearCalls, error) {
 	if c.Session == "" {
 		return nil, nil //nolint:nilnil // a call without a session has no graph
 	}
-	before, err := q.calls.List(q.Context(), client.ActivityQuery{Session: c.Session, Before: c.Number, Limit: callsAround})
+
+	before, err := q.calls.List(q.Context(), client.ActivityQuery{
+		Session: c.Session,
+		Before:  c.Number,
+		Limit:   callsAround,
+	})
 	if err != nil {
 		return nil, err
 	}
-	after, err := q.calls.List(q.Context(), client.ActivityQuery{Session: c.Session, After: c.Number, Limit: callsAround})
+
+	after, err := q.calls.List(q.Context(), client.ActivityQuery{
+		Session: c.Session,
+		After:   c.Number,
+		Limit:   callsAround,
+	})
 	if err != nil {
 		return nil, err
 	}
+
 	calls := append(append(slices.Clone(before.Calls), after.Calls...), *c)
 	slices.SortFunc(calls, func(a, b client.Call) int { return cmp.Compare(a.Number, b.Number) })
 	a := &nearCalls{Graph: new(graph)}
 	if before.Next != 0 || after.Next != 0 {
 		a.Earlier = new(filter).with("/activity", "session", c.Session)
 	}
+
 	last := map[string][]point{} // the last call that ran, by subagent
 	if before.Next != 0 {
 		last[""] = []point{{Row: above}}
 	}
+
 	for i := range calls {
 		is := &calls[i]
 		s := nearCall{
-			Text: cmp.Or(is.Command, effectOf(is), is.Tool), Link: f.with("/activity/"+is.ID, "", ""), Time: q.clock(is.At), Here: is.ID == c.ID,
-			Class: decisionClass(is.Decision), Note: map[string]string{client.CallStopped: "stopped", client.CallWaiting: "waits", client.CallAsked: "asked"}[is.Decision],
+			Text:  cmp.Or(is.Command, effectOf(is), is.Tool),
+			Link:  f.with("/activity/"+is.ID, "", ""),
+			Time:  q.clock(is.At),
+			Here:  is.ID == c.ID,
+			Class: decisionClass(is.Decision),
+			Note:  map[string]string{client.CallStopped: "stopped", client.CallWaiting: "waits", client.CallAsked: "asked"}[is.Decision],
 		}
-		lane, parent := 0, last[is.Subagent]
+
+		lane := 0
+		parent := last[is.Subagent]
 		if is.Subagent != "" {
 			lane, s.Note = 1, cmp.Or(s.Note, "helper")
 		}
@@ -114,6 +139,7 @@ func (q *request) around(c *client.Call, f *filter) (*nearCalls, error) {
 		if s.Class != "" {
 			lane++
 		}
+
 		p := a.Graph.add(lane, "m "+s.Class, parent...)
 		if s.Class == "" {
 			last[is.Subagent] = []point{p}
@@ -123,6 +149,7 @@ func (q *request) around(c *client.Call, f *filter) (*nearCalls, error) {
 		}
 		a.Rows = append(a.Rows, s)
 	}
+
 	return a, nil
 }
 

@@ -71,6 +71,7 @@ func (h *Handler) ledger(q *request) (*content, error) {
 	if f.values.Has("text") {
 		f.values.Set("text", f.words()) // the search takes only whole words
 	}
+
 	p := &ledgerPage{logPage: newLogPage("/ledger", f, "gate", "session", "until"), Flags: q.logFlags}
 	c := &content{page: "ledger", title: "Ledger", data: p}
 	if id := q.PathValue("id"); id != "" {
@@ -79,6 +80,7 @@ func (h *Handler) ledger(q *request) (*content, error) {
 		}
 		c.title = "Entry " + number(p.Entry.Index)
 	}
+
 	get := f.values.Get
 	list, err := h.cfg.Region.Entries(q.Context(), client.EntryQuery{
 		Since: f.query.Since, Until: f.query.Until, Before: f.query.Before, Outcome: get("outcome"),
@@ -87,7 +89,9 @@ func (h *Handler) ledger(q *request) (*content, error) {
 	if err := cmp.Or(err, q.state.err); err != nil {
 		return nil, err
 	}
-	agents, actions := map[string]int64{}, map[string]int64{}
+
+	agents := map[string]int64{}
+	actions := map[string]int64{}
 	for i := range list.Entries {
 		r := q.entryRow(&list.Entries[i], f)
 		r.Chosen = p.Entry != nil && p.Entry.Index == r.Index
@@ -96,13 +100,19 @@ func (h *Handler) ledger(q *request) (*content, error) {
 		agents[r.AgentID]++
 		actions[r.Action]++
 	}
+
 	if list.Next != 0 {
 		p.Older = f.with(p.Path, "before", strconv.FormatInt(list.Next, 10))
 	}
+
 	p.Facets = []facet{
 		f.periods(p.Path),
-		f.facet(p.Path, "outcome", "Outcome", choice{Text: "Any outcome"}, choice{Text: "Accepted", Link: client.OutcomeAccepted}, choice{Text: "Refused", Link: client.OutcomeRefused}),
-		f.facet(p.Path, "agent", "Agent", choicesOf("Any agent", agents)...), f.facet(p.Path, "action", "Action", choicesOf("Any action", actions)...),
+		f.facet(p.Path, "outcome", "Outcome", choice{Text: "Any outcome"}, choice{Text: "Accepted", Link: client.OutcomeAccepted}, choice{
+			Text: "Refused",
+			Link: client.OutcomeRefused,
+		}),
+		f.facet(p.Path, "agent", "Agent", choicesOf("Any agent", agents)...),
+		f.facet(p.Path, "action", "Action", choicesOf("Any action", actions)...),
 	}
 	if len(p.Rows) > 0 && !f.selective() {
 		h.addSeals(q, p.Rows)
@@ -132,11 +142,13 @@ func (h *Handler) countProofs(q *request, f *filter, p *ledgerPage) error {
 	if err != nil {
 		return err
 	}
+
 	refused := map[client.Gate]int64{}
 	for _, c := range counts.Counts {
 		p.Proofs += c.Proofs
 		refused[c.Gate] += c.Proofs
 	}
+
 	p.Refused = p.Proofs - refused[""]
 	for code, n := range counts.Unrecorded {
 		if code == "REJECT_STATE_MISMATCH" {
@@ -145,19 +157,31 @@ func (h *Handler) countProofs(q *request, f *filter, p *ledgerPage) error {
 			refused[client.GateProof] += n
 		}
 	}
+
 	only := filter{values: url.Values{"since": {cmp.Or(f.values.Get("since"), "today")}}}
 	p.Period = periodOf(f.values.Get("since"))
 	if text := f.values.Get("until"); text != "" {
 		only.values.Set("until", text)
 		p.Period += " until " + text
 	}
+
 	for _, g := range client.Gates() {
 		if slices.Contains(gatesOf("session.transition"), g) || refused[g] > 0 {
-			p.Gates = append(p.Gates, gateCount{g, choice{Count: refused[g], Link: only.with(p.Path, "gate", string(g)), On: string(g) == f.values.Get("gate")}})
+			p.Gates = append(p.Gates, gateCount{
+				g,
+				choice{
+					Count: refused[g],
+					Link:  only.with(p.Path, "gate", string(g)),
+					On:    string(g) == f.values.Get("gate"),
+				},
+			})
 		}
 	}
+
 	p.RefusedLink = only.with(p.Path, "outcome", client.OutcomeRefused)
-	p.Region, p.Alone, p.Open = q.state.Region, len(q.state.Regions) == 0, max(q.state.Ledger.Size-q.state.Attestation.Certified, 0)
+	p.Region = q.state.Region
+	p.Alone = len(q.state.Regions) == 0
+	p.Open = max(q.state.Ledger.Size-q.state.Attestation.Certified, 0)
 	return nil
 }
 
@@ -166,7 +190,8 @@ func (h *Handler) addSeals(q *request, rows []entryRow) {
 	last := -sealRowsMin
 	for _, c := range slices.Backward(h.certificates(q, rows[len(rows)-1].Index, len(rows))) {
 		if i := int(rows[0].Index - c.Last); i >= 0 && i < len(rows) && i-last >= sealRowsMin {
-			rows[i].Seal, last = c, i
+			rows[i].Seal = c
+			last = i
 			for _, r := range rows[i:] { // the certificate may be newer than the list
 				if len(c.Signers) > 1 { // a region alone attests nothing
 					r.Finality = client.FinalityAttested
@@ -200,6 +225,7 @@ func (h *Handler) certificates(q *request, entry int64, limit int) (list []*cert
 	if err != nil {
 		return nil
 	}
+
 	for _, signed := range page.Certificates {
 		c := &certificate{Last: signed.Size - 1, Signers: checkpoint.Signers(signed.Note)}
 		if lines := strings.SplitN(signed.Note, "\n", 4); len(lines) > 2 {
@@ -207,6 +233,7 @@ func (h *Handler) certificates(q *request, entry int64, limit int) (list []*cert
 		}
 		list = append(list, c)
 	}
+
 	return list
 }
 
@@ -245,22 +272,31 @@ func (h *Handler) entry(q *request, id string, f *filter) (*entryDetail, error) 
 	if err != nil {
 		return nil, err
 	}
+
 	d := &entryDetail{entryRow: q.entryRow(e, f), Back: f.with("/ledger", "before", q.URL.Query().Get("before"))}
 	d.Proof = h.proofOf(q, e.Index, "/ledger", "entry", strconv.FormatInt(e.Index, 10))
 	if e.Sent == nil && d.Proof != nil { // only a proof has a bundle, and only readers get it
 		d.Proof.Link = ""
 	}
+
 	r := e.Receipt
 	if r == nil {
 		return d, nil
 	}
+
 	d.Advice, d.Product = describe.Advice(r), r.Fate != nil && describe.IsProduct(r.Fate)
 	stopped := false
 	for _, g := range gatesOf(e.Action) {
 		// A session checks who may move it before the gates that lead to FATE.
 		early := e.Gate == client.GateStep && r.Fate == nil && (g == client.GateRules || g == client.GateNTU || g == client.GateFATE)
-		d.Way = append(d.Way, passage{Gate: g, Found: describe.Found(e, g), Stop: g == e.Gate, Reached: !stopped && !early})
+		d.Way = append(d.Way, passage{
+			Gate:    g,
+			Found:   describe.Found(e, g),
+			Stop:    g == e.Gate,
+			Reached: !stopped && !early,
+		})
 		stopped = stopped || g == e.Gate
 	}
+
 	return d, nil
 }

@@ -26,13 +26,15 @@ func readable(text string) string {
 	return strings.Join(strings.Fields(html.UnescapeString(regexp.MustCompile(`<[^>]*>`).ReplaceAllString(strings.ReplaceAll(text, "</b><", "</b> <"), ""))), " ")
 }
 
-// ledgerSite serves a new region. Entry 1 opens a session, FATE refuses entry 2, a rule refuses entry 3, and entry 4 is accepted.
+// ledgerSite serves a new region. Entry 1 opens a session, FATE refuses entry 2, a rule refuses entry 3, and entry 4 is
+// accepted.
 func ledgerSite(t *testing.T) (*site, *nodetest.Node) {
 	t.Helper()
 	n, err := nodetest.Start(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c, err := client.New(client.Config{URLs: []string{n.URL}})
 	if err != nil {
 		t.Fatal(err)
@@ -43,18 +45,34 @@ func ledgerSite(t *testing.T) (*site, *nodetest.Node) {
 			t.Error(err)
 		}
 	})
-	s := newSite(t, func(cfg *page.Config) { cfg.Region, cfg.Calls, cfg.Approvals = c, nil, nil })
+
+	s := newSite(t, func(cfg *page.Config) {
+		cfg.Region = c
+		cfg.Calls = nil
+		cfg.Approvals = nil
+	})
 	if text := readable(s.get("/", http.StatusOK)); !strings.Contains(text, "recorded no proofs today") || !strings.Contains(text, "bizra dev --traffic") {
 		t.Errorf("an empty ledger does not say what to run: %s", text)
 	}
-	recorder, err := c.OpenSession(t.Context(), "s1", client.Sender{Key: pci.NewKeyFromSeed([32]byte{7}), AgentID: "ada"})
+
+	recorder, err := c.OpenSession(t.Context(), "s1", client.Sender{
+		Key:     pci.NewKeyFromSeed([32]byte{7}),
+		AgentID: "ada",
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	run := effect.Effect{Does: "run", What: "code", Where: "project"}
 	for i, a := range []client.Action{
 		{Operation: "mistyped", Type: "read", Effects: []effect.Effect{run}},
-		{Operation: "wipe", Type: "execute", Effects: []effect.Effect{{Does: "delete", What: "data", Where: "remote", Whole: true, Lost: true, Labels: "production"}}},
+		{
+			Operation: "wipe",
+			Type:      "execute",
+			Effects: []effect.Effect{
+				{Does: "delete", What: "data", Where: "remote", Whole: true, Lost: true, Labels: "production"},
+			},
+		},
 		{Operation: hostile, Type: "execute", Description: hostile, Effects: []effect.Effect{run}},
 	} {
 		a.Input = map[string]any{"path": "."}
@@ -62,6 +80,7 @@ func ledgerSite(t *testing.T) (*site, *nodetest.Node) {
 			t.Fatalf("step %d: %v", i, err)
 		}
 	}
+
 	check.Eventually(t, check.Patience, "the index and a certificate cover the steps", func() bool {
 		ids, _ := rowsOf(s.get("/ledger", http.StatusOK))
 		return len(ids) > 5 && strings.Contains(s.get("/ledger/"+ids[0], http.StatusOK), "Download proof")
@@ -72,15 +91,22 @@ func ledgerSite(t *testing.T) (*site, *nodetest.Node) {
 func TestLedger(t *testing.T) {
 	s, n := ledgerSite(t)
 	for path, want := range map[string][]string{
-		"/ledger?since=2h": {"in the past 2 hours. 2 were refused.", "Rules 1 refused", "FATE 1 refused", "FATE: to pass, data.operation_type", "would delete all data", "signed all entries up to"},
-		"/ledger/0":        {"Recorded", "began its ledger", "passed no gates"},
-		"/ledger/1":        {"ada opened session s1.", "the session is in state init"},
+		"/ledger?since=2h": {
+			"in the past 2 hours. 2 were refused.", "Rules 1 refused", "FATE 1 refused",
+			"FATE: to pass, data.operation_type", "would delete all data", "signed all entries up to",
+		},
+		"/ledger/0": {"Recorded", "began its ledger", "passed no gates"},
+		"/ledger/1": {"ada opened session s1.", "the session is in state init"},
 		"/ledger/2": {
-			"Refused by FATE", "ada wanted to move session s1 through active to computing, for mistyped.", "To make it pass", "may claimed: run",
+			"Refused by FATE", "ada wanted to move session s1 through active to computing, for mistyped.",
+			"To make it pass", "may claimed: run",
 			"Refused here: 0.00 is below 0.95.", "claimed: 0.95 Ethics", "Session step not reached",
 		},
 		"/ledger/3": {"Refused by Rules", "matches claimed: delete all data", "FATE not reached"},
-		"/ledger/4": {"ada moved session s1", "Its description: “<script>", "FATE passed 0.95 reaches 0.95", "Budget tier passed tier", "Signed by", "bizra verify entry-4.json"},
+		"/ledger/4": {
+			"ada moved session s1", "Its description: “<script>", "FATE passed 0.95 reaches 0.95",
+			"Budget tier passed tier", "Signed by", "bizra verify entry-4.json",
+		},
 		"/activity": {"FATE: to pass, data.operation_type"},
 	} {
 		text := s.get(path, http.StatusOK)
@@ -93,17 +119,25 @@ func TestLedger(t *testing.T) {
 			t.Errorf("%s lets a text of an agent through", path)
 		}
 	}
+
 	if text := s.get("/ledger", http.StatusOK); strings.Contains(text, ">Attested<") || !strings.Contains(text, ">Committed<") {
 		t.Errorf("the entries of a region that is alone are not just committed: %s", readable(text))
 	}
+
 	for query, want := range map[string][]string{
-		"outcome=refused": {"3", "2"}, "gate=fate": {"2"}, "text=gate:rules": {"3"}, "text=3": {"3"}, "action=session.open": {"1"},
-		"text=s1&before=3": {"2", "1"}, "agent=nobody": nil,
+		"outcome=refused":     {"3", "2"},
+		"gate=fate":           {"2"},
+		"text=gate:rules":     {"3"},
+		"text=3":              {"3"},
+		"action=session.open": {"1"},
+		"text=s1&before=3":    {"2", "1"},
+		"agent=nobody":        nil,
 	} {
 		if ids, _ := rowsOf(s.get("/ledger?"+query, http.StatusOK)); !slices.Equal(ids, want) {
 			t.Errorf("%s selects the entries %v, want %v", query, ids, want)
 		}
 	}
+
 	if text := s.get("/activity/3", http.StatusOK); !strings.Contains(text, `href="/ledger/3"`) || !strings.Contains(text, `href="/sessions/s1"`) {
 		t.Errorf("a call does not link to its entry and its session:\n%s", text)
 	}
@@ -113,6 +147,7 @@ func TestLedger(t *testing.T) {
 	if text := s.get("/ledger/999", http.StatusNotFound); !strings.Contains(text, "There is no such entry.") {
 		t.Errorf("a missing entry: %s", readable(text))
 	}
+
 	s.get("/ledger?gate=garden", http.StatusBadRequest)
 	s.get("/ledger/0/proof", http.StatusNotFound)
 	trust, err := bundle.NewTrust(n.Document.Canonical(), "")
@@ -127,8 +162,17 @@ func TestLedger(t *testing.T) {
 // TestDenyIsSuggestedIfNothingUndoesACall checks which button of an approval is the primary one.
 func TestDenyIsSuggestedIfNothingUndoesACall(t *testing.T) {
 	for lost, want := range map[bool]string{false: "once", true: "deny"} {
-		waiting := page.Waiting{ID: "k7f2", Ends: time.Now().Add(time.Hour), Effects: []effect.Effect{{Does: "delete", What: "data", Where: "remote", Lost: lost}}}
-		text := newSite(t, func(c *page.Config) { c.Approvals = &fakeApprovals{calls: []page.Waiting{waiting}} }).get("/approvals", http.StatusOK)
+		waiting := page.Waiting{
+			ID:      "k7f2",
+			Ends:    time.Now().Add(time.Hour),
+			Effects: []effect.Effect{{Does: "delete", What: "data", Where: "remote", Lost: lost}},
+		}
+
+		text := newSite(t, func(c *page.Config) {
+			c.Approvals = &fakeApprovals{
+				calls: []page.Waiting{waiting},
+			}
+		}).get("/approvals", http.StatusOK)
 		if got := regexp.MustCompile(`class="button main" href="[^"]*step=(\w+)`).FindAllStringSubmatch(text, -1); len(got) != 1 || got[0][1] != want {
 			t.Errorf("lost=%v: the primary buttons are %v, want %s", lost, got, want)
 		}

@@ -43,12 +43,14 @@ func (h *Handler) market(q *request) (*content, error) {
 	p := &marketPage{Zone: q.now.Location(), Paged: from > 0 || before > 0 || values.Get("after") != ""}
 	c := &content{page: "market", title: "Market", data: p}
 	var err error
-	if p.Market, err = region.Market(ctx); errors.Is(err, client.ErrNotFound) {
+	p.Market, err = region.Market(ctx)
+	if errors.Is(err, client.ErrNotFound) {
 		p.Market = nil
 		return c, nil
 	} else if err != nil {
 		return nil, err
 	}
+
 	var errs [4]error
 	var network *client.Network
 	p.Licenses, errs[0] = region.Licenses(ctx, max(0, from), marketRows)
@@ -58,18 +60,23 @@ func (h *Handler) market(q *request) (*content, error) {
 	if err := errors.Join(errs[:]...); err != nil {
 		return nil, err
 	}
-	if p.Refused, err = region.Entries(ctx, client.EntryQuery{Gate: client.GateGini, Limit: refusedRows}, q.token); err != nil {
+
+	p.Refused, err = region.Entries(ctx, client.EntryQuery{Gate: client.GateGini, Limit: refusedRows}, q.token)
+	if err != nil {
 		p.Fault = format.Capital(reasonOf(err))
 	}
+
 	var hour, settled []theme.Point
 	for _, s := range network.Samples {
 		if s.Gini != nil {
 			hour = append(hour, theme.Point{X: float64(s.Time), Y: *s.Gini})
 		}
 	}
+
 	for _, e := range slices.Backward(p.Epochs.Epochs) {
 		settled = append(settled, giniAt(e.Time.Time(), e.GiniBefore), giniAt(e.Time.Time(), e.GiniAfter))
 	}
+
 	p.chart("Gini coefficient of the past hour", "This node takes a sample every ten seconds while it runs.", "15:04:05", append(hour, giniAt(q.now, p.Gini)))
 	p.chart("Gini coefficient by settlement", "Before and after each settlement in the table below.", "Mon 15:04", settled)
 	return c, nil
@@ -84,18 +91,27 @@ func (p *marketPage) chart(title, text, form string, points []theme.Point) {
 	if len(points) == 0 {
 		return
 	}
-	first, last, limit := points[0], points[len(points)-1], float64(p.GiniLimit)/millionths
+
+	first := points[0]
+	last := points[len(points)-1]
+	limit := float64(p.GiniLimit) / millionths
 	c := theme.Chart{
-		Points: points, Area: true, Height: 160, Max: 0.5, Limit: &theme.Tick{At: limit, Text: fmt.Sprint("limit ", limit)},
-		Label: fmt.Sprintf("%s: from %.3f to %.3f, with a limit of %v", title, first.Y, last.Y, limit),
+		Points: points,
+		Area:   true,
+		Height: 160,
+		Max:    0.5,
+		Limit:  &theme.Tick{At: limit, Text: fmt.Sprint("limit ", limit)},
+		Label:  fmt.Sprintf("%s: from %.3f to %.3f, with a limit of %v", title, first.Y, last.Y, limit),
 	}
 	if slices.ContainsFunc(points, func(point theme.Point) bool { return point.Y > c.Max }) {
 		c.Max = 1
 	}
+
 	for i := range 6 {
 		y := c.Max * float64(i) / 5
 		c.YTicks = append(c.YTicks, theme.Tick{At: y, Text: fmt.Sprintf("%.1f", y)})
 	}
+
 	for _, x := range slices.Compact([]float64{first.X, (first.X + last.X) / 2, last.X}) {
 		c.XTicks = append(c.XTicks, theme.Tick{At: x, Text: time.UnixMilli(int64(x)).In(p.Zone).Format(form)})
 	}

@@ -40,8 +40,15 @@ func TestMarketPage(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		agents[owner] = client.Sender{Key: key, AgentID: owner + "-agent"}
-		register := operate.RegisterAgent(operate.Agent{ID: owner + "-agent", Type: "PAT", Owner: owner, Key: federation.Key(key.Public())})
+		register := operate.RegisterAgent(operate.Agent{
+			ID:    owner + "-agent",
+			Type:  "PAT",
+			Owner: owner,
+			Key:   federation.Key(key.Public()),
+		})
+
 		for _, a := range []operate.Action{register, operate.Pay(owner, 1000*market.Credit)} {
 			if _, err := (&operate.Operator{Client: c, Key: n.Operator}).Do(t.Context(), a); err != nil {
 				t.Fatal(err)
@@ -80,10 +87,13 @@ func TestMarketPage(t *testing.T) {
 		"/v1/network":        client.Network{Samples: []client.Sample{{Time: m.LogTime - hour, Gini: new(0.7)}}},
 		"/v1/market/epochs": client.Epochs{Next: new(int64(2)), Epochs: []client.Epoch{
 			{Time: m.LogTime - hour, Tax: 3 * market.Credit, PaidOut: 4_100_000, Each: 1_025_000, GiniBefore: 480_000, GiniAfter: 350_000, Holders: 4, Lowered: 1},
-			{Time: m.LogTime - 2*hour, GiniBefore: 200_000, GiniAfter: 200_000}}},
+			{Time: m.LogTime - 2*hour, GiniBefore: 200_000, GiniAfter: 200_000},
+		}},
 	}).get("/market", http.StatusOK)
 	expectWords(t, text, "<script> 0 100.00 2.50", "3.00 4.10 1.03 each 0.480 to 0.350 4 1 lowered")
-	for _, want := range []string{"past hour: from 0.700 to 0.100", "by settlement: from 0.200 to 0.350", "/market?before=2"} {
+	for _, want := range []string{
+		"past hour: from 0.700 to 0.100", "by settlement: from 0.200 to 0.350", "/market?before=2",
+	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("the page has no %q:\n%s", want, text)
 		}
@@ -97,6 +107,7 @@ func changedSite(t *testing.T, node string, answers map[string]any) *site {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	mux := http.NewServeMux()
 	mux.Handle("/", httputil.NewSingleHostReverseProxy(target))
 	for path, v := range answers {
@@ -107,6 +118,7 @@ func changedSite(t *testing.T, node string, answers map[string]any) *site {
 			}
 		})
 	}
+
 	proxy := httptest.NewServer(mux)
 	t.Cleanup(proxy.Close)
 	c, err := client.New(client.Config{URLs: []string{proxy.URL}})

@@ -31,19 +31,31 @@ type memoryPage struct {
 }
 
 func (h *Handler) memory(q *request) (_ *content, err error) {
-	// The words come only from the body, because logs keep addresses. A node passes the body on with a GET, whose form ParseForm ignores.
+	// The words come only from the body, because logs keep addresses. A node passes the body on with a GET, whose form
+	// ParseForm ignores.
 	body, _ := io.ReadAll(io.LimitReader(q.Body, bodyBytesMax)) // a part of the words is a search too
 	form, _ := url.ParseQuery(string(body))
-	p := &memoryPage{request: q, Search: form.Get("text"), Flags: q.logFlags, Local: h.cfg.Memories != nil, Confirm: q.URL.Query().Get("step") == "forget"}
-	ctx, region := q.Context(), h.cfg.Region.WithToken(q.token)
-	query, id := client.MemoryQuery{Query: p.Search, Limit: memoryRows}, q.PathValue("id")
+	p := &memoryPage{
+		request: q,
+		Search:  form.Get("text"),
+		Flags:   q.logFlags,
+		Local:   h.cfg.Memories != nil,
+		Confirm: q.URL.Query().Get("step") == "forget",
+	}
+
+	ctx := q.Context()
+	region := h.cfg.Region.WithToken(q.token)
+	query := client.MemoryQuery{Query: p.Search, Limit: memoryRows}
+	id := q.PathValue("id")
 	if p.Local {
-		if p.Found, err = h.cfg.Memories.Search(ctx, query); err == nil && id != "" {
+		p.Found, err = h.cfg.Memories.Search(ctx, query)
+		if err == nil && id != "" {
 			p.Chosen, err = h.cfg.Memories.History(ctx, id)
 		}
 	} else if p.Found, err = region.Recall(ctx, query, nil); err == nil && id != "" {
 		p.Chosen, err = region.Memory(ctx, id, nil)
 	}
+
 	return &content{page: "memory", title: "Memory", data: p}, err
 }
 
@@ -52,6 +64,7 @@ func (h *Handler) forget(w http.ResponseWriter, r *http.Request) {
 		h.serve(w, r, func(*request) (*content, error) { return nil, errNoPage })
 		return
 	}
+
 	fault := h.cfg.Memories.Forget(r.Context(), r.PathValue("id"))
 	if fault == nil {
 		http.Redirect(w, r, "/memory/"+url.PathEscape(r.PathValue("id")), http.StatusSeeOther)

@@ -47,6 +47,7 @@ func (s *site) post(path, from, search string, status int) string {
 	if err != nil {
 		s.t.Fatal(err)
 	}
+
 	r.Header = http.Header{"Content-Type": {"application/x-www-form-urlencoded"}, "Sec-Fetch-Site": {from}}
 	text, res := s.do(r)
 	if res.StatusCode != status {
@@ -62,7 +63,8 @@ func TestMemoryPage(t *testing.T) {
 		t.Fatal(err)
 	}
 	m := agentMemories{a.region, client.Sender{Key: key, AgentID: "ada.writer", Mask: secret.Mask}}
-	laptop, node := newSite(t, func(c *page.Config) { c.Region, c.Memories = a.region, m }), &site{t: t, url: a.node.URL}
+	laptop := newSite(t, func(c *page.Config) { c.Region, c.Memories = a.region, m })
+	node := &site{t: t, url: a.node.URL}
 	expectWords(t, node.get("/memory", http.StatusOK), "Nothing is remembered yet", "bizra memory add")
 	remember := func(n client.Note) string {
 		n.Scope = "project:shop"
@@ -79,7 +81,8 @@ func TestMemoryPage(t *testing.T) {
 	for _, s := range []*site{laptop, node} {
 		expectWords(t, s.get("/memory?text=testing", http.StatusOK), "Agents remember 2 things") // an address never has the words
 		found := s.post("/memory", "same-origin", "testing", http.StatusOK)
-		if expectWords(t, found, "<b>Postgres 17"); strings.Contains(found, "<b>Postgres") || strings.Contains(found, "Postgres 16") {
+		expectWords(t, found, "<b>Postgres 17")
+		if strings.Contains(found, "<b>Postgres") || strings.Contains(found, "Postgres 16") {
 			t.Errorf("the search shows a replaced memory, or does not escape a text:\n%s", found)
 		}
 		expectWords(t, s.get("/memory/"+id, http.StatusOK), "Author ada.writer", "Sources "+old[:12], "History, oldest first The tests need Postgres 16.")
@@ -96,7 +99,8 @@ func TestMemoryPage(t *testing.T) {
 	laptop.post(forget, "same-origin", "", http.StatusSeeOther)
 	for _, s := range []*site{laptop, node} {
 		text := s.get("/memory/"+id, http.StatusOK)
-		if expectWords(t, text, "Forgotten", "The text is erased"); strings.Contains(text, "Postgres") {
+		expectWords(t, text, "Forgotten", "The text is erased")
+		if strings.Contains(text, "Postgres") {
 			t.Errorf("the page shows a forgotten memory:\n%s", text)
 		}
 	}

@@ -29,6 +29,7 @@ func menu(page string) (sections []menuItem, current menuItem) {
 		}},
 		{Name: "Network", Path: "/network", Icon: "nodes", pages: []string{"network"}},
 	}
+
 	for i := range sections {
 		s := &sections[i]
 		s.Current = slices.Contains(s.pages, page)
@@ -40,5 +41,6 @@ func menu(page string) (sections []menuItem, current menuItem) {
 			current = *s
 		}
 	}
+
 	return sections, current
 }

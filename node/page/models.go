@@ -47,13 +47,20 @@ type backendRow struct {
 func (h *Handler) models(q *request) (_ *content, err error) {
 	p := &modelsPage{
 		request: q, Paged: q.FormValue("after") != "",
-		Tiers: []*tier{{Name: "edge", About: "the agent’s own machine"}, {Name: "local", About: "the team’s server"}, {Name: "pool", About: "a provider, or another node"}},
+		Tiers: []*tier{
+			{Name: "edge", About: "the agent’s own machine"},
+			{Name: "local", About: "the team’s server"},
+			{Name: "pool", About: "a provider, or another node"},
+		},
 	}
-	if p.Spending, err = h.cfg.Region.WithToken(q.token).Spending(q.Context(), "", q.FormValue("after"), ownerRows); isClosed(err) {
+
+	p.Spending, err = h.cfg.Region.WithToken(q.token).Spending(q.Context(), "", q.FormValue("after"), ownerRows)
+	if isClosed(err) {
 		p.Spending = nil
 	} else if err != nil {
 		return nil, err
 	}
+
 	recorded, err := h.cfg.Region.Calls(q.token).Models(q.Context())
 	switch {
 	case isClosed(err):
@@ -63,21 +70,25 @@ func (h *Handler) models(q *request) (_ *content, err error) {
 	default:
 		p.Models = *recorded
 	}
+
 	var here []Backend
 	if h.cfg.Backends != nil {
 		if here, err = h.cfg.Backends(q.Context()); err != nil {
 			p.Broken = format.Capital(err.Error())
 		}
 	}
+
 	for _, t := range p.Tiers {
 		t.fill(p.Used, here)
 		addUse(&p.All, &t.Sum)
 	}
+
 	for i := range p.Audits {
 		if p.Audits[i].Verdict == "differs" {
 			p.Differ++
 		}
 	}
+
 	return &content{page: "models", title: "Models", data: p}, nil
 }
 
@@ -102,6 +113,7 @@ func (t *tier) fill(used []client.ModelUse, here []Backend) {
 		if !slices.ContainsFunc(t.Rows, func(r backendRow) bool { return r.Backend == b.Name }) {
 			t.Rows = append(t.Rows, backendRow{ModelUse: client.ModelUse{Backend: b.Name}})
 		}
+
 		for i := range t.Rows {
 			if t.Rows[i].Backend == b.Name {
 				t.Rows[i].Here = &b
@@ -111,7 +123,11 @@ func (t *tier) fill(used []client.ModelUse, here []Backend) {
 }
 
 func addUse(sum, u *client.ModelUse) {
-	sum.Answers, sum.Failed, sum.Unpriced, sum.Tokens, sum.Cost = sum.Answers+u.Answers, sum.Failed+u.Failed, sum.Unpriced+u.Unpriced, sum.Tokens+u.Tokens, sum.Cost+u.Cost
+	sum.Answers += u.Answers
+	sum.Failed += u.Failed
+	sum.Unpriced += u.Unpriced
+	sum.Tokens += u.Tokens
+	sum.Cost += u.Cost
 }
 
 // Dollars formats millionths of a dollar. It rounds up, so that no cost looks like none.

@@ -32,9 +32,14 @@ func TestModelsPage(t *testing.T) {
 		d.Constitution.Spending.Day = budget.Amount{Tokens: 50_000, Cost: 2 * budget.Dollar}
 	})
 	s := newSite(t, func(c *page.Config) {
-		c.Region, c.Calls, c.Approvals = a.region, nil, nil
+		c.Region = a.region
+		c.Calls = nil
+		c.Approvals = nil
 		c.Backends = func(context.Context) ([]page.Backend, error) {
-			return []page.Backend{{Name: "llama", Tier: "edge", Health: "up"}, {Name: "gpu", Tier: "local", Health: "down", Problem: "connection refused"}}, nil
+			return []page.Backend{
+				{Name: "llama", Tier: "edge", Health: "up"},
+				{Name: "gpu", Tier: "local", Health: "down", Problem: "connection refused"},
+			}, nil
 		}
 	})
 	expectWords(t, s.get("/models", http.StatusOK), "No model has answered through bizra yet", "bizra models", "llama up It has had no call yet",
@@ -42,13 +47,32 @@ func TestModelsPage(t *testing.T) {
 
 	head := a.open("chat")
 	for i := 1; i <= 20; i++ {
-		head = a.ask(head, "edge", "llama", "smol", "validated", map[string]any{"input_tokens": 800, "cached_tokens": 100, "output_tokens": 100, "first_token_ms": 10 * i, "took_ms": 100 * i})
+		head = a.ask(head, "edge", "llama", "smol", "validated", map[string]any{
+			"input_tokens":   800,
+			"cached_tokens":  100,
+			"output_tokens":  100,
+			"first_token_ms": 10 * i,
+			"took_ms":        100 * i,
+		})
 	}
 	head = a.ask(head, "edge", "llama", "smol", "failed", map[string]any{"first_token_ms": 90_000, "took_ms": 90_000})
-	head = a.ask(head, "pool", "cloud", "<b>large", "validated", map[string]any{"input_tokens": 1000, "cost": 25_000, "first_token_ms": 400, "took_ms": 2500})
+	head = a.ask(head, "pool", "cloud", "<b>large", "validated", map[string]any{
+		"input_tokens":   1000,
+		"cost":           25_000,
+		"first_token_ms": 400,
+		"took_ms":        2500,
+	})
 	for _, verdict := range []string{"within tolerance", "differs"} {
-		audit := map[string]any{"provider": "bo.share", "model": "smol", "verdict": verdict, "difference": 0.41, "threshold": 0.2}
-		head = a.to(a.to(a.to(head, "computing"), "validated", "meta", map[string]any{"description": "An audit.", "audit": audit}), "active", "via", []any{"committed"})
+		audit := map[string]any{
+			"provider":   "bo.share",
+			"model":      "smol",
+			"verdict":    verdict,
+			"difference": 0.41,
+			"threshold":  0.2,
+		}
+		head = a.to(a.to(a.to(head, "computing"), "validated", "meta", map[string]any{"description": "An audit.", "audit": audit}), "active", "via", []any{
+			"committed",
+		})
 	}
 	a.send()
 	text := s.get("/models", http.StatusOK)
@@ -61,7 +85,12 @@ func TestModelsPage(t *testing.T) {
 	expectWords(t, s.get("/sessions/chat", http.StatusOK), "Model smol 2 s claimed edge 1,000 tokens", "Model <b>large 2.5 s claimed pool 1,000 tokens", "22,000 in all")
 
 	for range 2 { // no claim may overflow a sum, or make the reply large
-		head = a.ask(head, "pool", "cloud", strings.Repeat("m", 2000), "validated", map[string]any{"input_tokens": int64(1)<<53 - 1, "output_tokens": -5, "cost": math.Pi, "took_ms": "long"})
+		head = a.ask(head, "pool", "cloud", strings.Repeat("m", 2000), "validated", map[string]any{
+			"input_tokens":  int64(1)<<53 - 1,
+			"output_tokens": -5,
+			"cost":          math.Pi,
+			"took_ms":       "long",
+		})
 	}
 	a.send()
 	got, err := a.region.Calls("").Models(t.Context())
@@ -69,6 +98,7 @@ func TestModelsPage(t *testing.T) {
 		t.Fatalf("the sums are %+v (%v), want those of three models", got, err)
 	}
 	if u := got.Used[1]; u.Tokens != 2<<40 || len(u.Model) > 140 {
-		t.Errorf("false claims add up to %d tokens of a model with a name of %d bytes, want both to be limited", u.Tokens, len(u.Model))
+		t.Errorf("false claims add up to %d tokens of a model with a name of %d bytes, want both to be limited",
+			u.Tokens, len(u.Model))
 	}
 }

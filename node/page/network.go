@@ -67,11 +67,15 @@ func (h *Handler) network(q *request) (*content, error) {
 	if s.err != nil {
 		return c, nil //nolint:nilerr // the page lists this as a problem
 	}
+
 	n, err := h.region.region.Network(q.Context())
 	if err != nil {
 		return nil, err
 	}
-	p.Status, p.Open, p.Quorum = s.Status, n.OpenMembership, s.Attestation.Needed+1
+
+	p.Status = s.Status
+	p.Open = n.OpenMembership
+	p.Quorum = s.Attestation.Needed + 1
 	p.Spare, p.Working = s.Signing()-p.Quorum, s.Raft.Leader != "" || !slices.ContainsFunc(p.Problems, Problem.Urgent)
 	p.Own = &regionRow{}
 	p.Rows = []*regionRow{p.Own}
@@ -82,6 +86,7 @@ func (h *Handler) network(q *request) (*content, error) {
 			p.Rows = append(p.Rows, row)
 		}
 	}
+
 	p.addVoters(n.Nodes)
 	p.addMembers(n.Nodes)
 	p.addFigures(n)
@@ -97,63 +102,93 @@ func (s *regionView) regionRow(n client.NetworkRegion) *regionRow {
 	if n.Time != 0 {
 		r.Age = format.Duration(max(0, s.at.Sub(n.Time.Time())))
 	}
+
 	o := &client.RegionStatus{Evidence: n.Region == s.Region && s.Attestation.Evidence}
 	if i := slices.IndexFunc(s.Regions, func(o client.RegionStatus) bool { return o.Region == n.Region }); i >= 0 {
-		o, r.Mirror = &s.Regions[i], &s.Regions[i]
+		o = &s.Regions[i]
+		r.Mirror = &s.Regions[i]
 	}
+
 	switch {
 	case o.Evidence:
-		r.State, r.Class, r.Convicted = "convicted", "stop", true
+		r.State = "convicted"
+		r.Class = "stop"
+		r.Convicted = true
 	case o.Diverged != "":
-		r.State, r.Class = "diverged", "stop"
+		r.State = "diverged"
+		r.Class = "stop"
 	case o.Refuses != "" || o.Denied:
-		r.State, r.Class = "refuses", "stop"
+		r.State = "refuses"
+		r.Class = "stop"
 	case o.Silent:
 		r.State, r.Class, r.Leader, r.Voters, r.VotersAlive, r.Members = "silent", "wait", "", 0, 0, 0 // its last digest is out of date
 	case time.Duration(o.LagMillis)*time.Millisecond > behindMax:
-		r.State, r.Class = "behind", "wait"
+		r.State = "behind"
+		r.Class = "wait"
 	}
+
 	return r
 }
 
 // addVoters lists the voters. A voter has just asked the others, and a member relies on the last roster of its leader.
 func (p *networkPage) addVoters(peers []client.Peer) {
-	own, asked := p.Own, p.Role == client.RoleVoter
+	own := p.Own
+	asked := p.Role == client.RoleVoter
 	if asked {
-		own.Leader, own.Voters, own.VotersAlive = "", 0, 0
+		own.Leader = ""
+		own.Voters = 0
+		own.VotersAlive = 0
 	}
+
 	for _, v := range p.Voters {
 		var peer client.Peer
 		if i := slices.IndexFunc(peers, func(p client.Peer) bool { return p.NodeKey == v.NodeKey }); i >= 0 {
 			peer = peers[i]
 		}
-		r := nodeRow{Name: cmp.Or(v.Name, v.PeerID), Role: "Follower", Note: v.Detail, RTT: millis(peer.RTTMillis), Version: peer.Version, Term: v.Term, Entries: v.Entries}
+
+		r := nodeRow{
+			Name:    cmp.Or(v.Name, v.PeerID),
+			Role:    "Follower",
+			Note:    v.Detail,
+			RTT:     millis(peer.RTTMillis),
+			Version: peer.Version,
+			Term:    v.Term,
+			Entries: v.Entries,
+		}
 		if v.NodeKey == p.NodeKey {
-			r.Term, r.Entries, r.Version = p.Raft.Term, p.Ledger.Size, p.Program
+			r.Term = p.Raft.Term
+			r.Entries = p.Ledger.Size
+			r.Version = p.Program
 			v.FreeBytes = cmp.Or(p.Disk, &client.DiskStatus{}).FreeBytes
 		} else if v.Entries > 0 {
 			r.setSkew(v.ClockMillis)
 		}
+
 		if v.FreeBytes > 0 {
 			r.Disk, r.DiskLow = format.Bytes(v.FreeBytes), p.Disk != nil && v.FreeBytes < diskLowTimes*p.Disk.MinBytes
 		}
+
 		switch {
 		case v.Suffrage != client.RoleVoter:
 			r.Role = "Future voter"
 		case v.Silent || !asked && gone(&peer):
 			r = nodeRow{Name: r.Name, Role: "Down", Class: "stop"}
 		case v.Leader || !asked && r.Name == own.Leader:
-			r.Role, own.Leader = "Leader", r.Name
+			r.Role = "Leader"
+			own.Leader = r.Name
 		case !asked && own.Leader == "":
 			r.Role = "Voter"
 		case v.NodeKey == p.NodeKey && p.Raft.State == "candidate":
 			r.Role = "Candidate"
 		}
+
 		if asked && v.Suffrage == client.RoleVoter {
-			if own.Voters++; !v.Silent {
+			own.Voters++
+			if !v.Silent {
 				own.VotersAlive++
 			}
 		}
+
 		p.Nodes = append(p.Nodes, r)
 	}
 }
@@ -163,11 +198,13 @@ func (p *networkPage) addMembers(peers []client.Peer) {
 	if p.Role != client.RoleVoter {
 		rows = append(rows, nodeRow{Name: p.Node, Role: "Member", Entries: p.Ledger.Size, Version: p.Program})
 	}
+
 	up := len(rows)
 	for _, m := range peers {
 		if m.State == "unknown" && !m.Connected || slices.ContainsFunc(p.Voters, func(v client.VoterStatus) bool { return v.NodeKey == m.NodeKey }) {
 			continue
 		}
+
 		r := nodeRow{Name: cmp.Or(m.Name, m.PeerID), Role: "Member", RTT: millis(m.RTTMillis), Version: m.Version, Entries: int64(m.Entries)} //nolint:gosec // only shown
 		if m.ClockMillis != nil {
 			r.setSkew(*m.ClockMillis)
@@ -177,11 +214,14 @@ func (p *networkPage) addMembers(peers []client.Peer) {
 		} else {
 			up++
 		}
+
 		rows = append(rows, r)
 	}
+
 	if p.Role == client.RoleVoter || p.Own.Leader == "" { // otherwise the roster has counted them
 		p.Own.Members = up
 	}
+
 	p.Hidden = max(0, len(rows)-membersShownMax)
 	p.Nodes = append(p.Nodes, rows[:len(rows)-p.Hidden]...)
 }
@@ -190,7 +230,8 @@ func gone(p *client.Peer) bool { return p.State == "suspect" || p.State == "left
 
 func (r *nodeRow) setSkew(ahead int64) {
 	off := (time.Duration(ahead) * time.Millisecond).Abs()
-	r.Skew, r.Skewed = cmp.Or(millis(float64(off.Milliseconds())), "0 ms"), off > clockOffMax
+	r.Skew = cmp.Or(millis(float64(off.Milliseconds())), "0 ms")
+	r.Skewed = off > clockOffMax
 	if ahead != 0 {
 		r.Skew = map[bool]string{true: "+", false: "−"}[ahead > 0] + r.Skew
 	}
@@ -220,22 +261,34 @@ func (p *networkPage) addFigures(n *client.Network) {
 		p.Figures = append(p.Figures, f)
 		return &p.Figures[len(p.Figures)-1]
 	}
+
 	latency := func(name string, hour client.Latency, of func(*client.Sample) client.Latency) {
 		note := "p99; median " + millis(hour.MedianMillis)
 		if hour.P99Millis == 0 {
 			note = map[bool]string{true: "none in the past hour", false: "only voters measure it"}[p.Role == client.RoleVoter]
 		}
-		add(name, cmp.Or(millis(hour.P99Millis), "–"), note, func(s *client.Sample) (float64, bool) { return of(s).P99Millis, of(s).P99Millis > 0 })
+		add(name, cmp.Or(millis(hour.P99Millis), "–"), note, func(s *client.Sample) (float64, bool) {
+			return of(s).P99Millis, of(s).P99Millis > 0
+		})
 	}
-	rate, peak := 0.0, 0.0
+
+	rate := 0.0
+	peak := 0.0
 	for _, s := range n.Samples {
-		rate, peak = s.Rate, max(peak, s.Rate)
+		rate = s.Rate
+		peak = max(peak, s.Rate)
 	}
-	size := add("Ledger of "+p.Region, number(p.Ledger.Size), "entries", func(s *client.Sample) (float64, bool) { return float64(s.Entries), true })
+
+	size := add("Ledger of "+p.Region, number(p.Ledger.Size), "entries", func(s *client.Sample) (float64, bool) {
+		return float64(s.Entries), true
+	})
 	if len(size.Points) > 0 {
 		size.Min = size.Points[0].Y
 	}
-	add("New entries", fmt.Sprintf("%.1f/s", rate), fmt.Sprintf("the hour’s peak: %.1f", peak), func(s *client.Sample) (float64, bool) { return s.Rate, true })
+
+	add("New entries", fmt.Sprintf("%.1f/s", rate), fmt.Sprintf("the hour’s peak: %.1f", peak), func(s *client.Sample) (float64, bool) {
+		return s.Rate, true
+	})
 	latency("Commit latency", n.Commit, func(s *client.Sample) client.Latency { return s.Commit })
 	latency("Certificate latency", n.Certificate, func(s *client.Sample) client.Latency { return s.Certificate })
 	add("Regions that sign", fmt.Sprintf("%d of %d", p.Signing(), len(p.Rows)), fmt.Sprintf("a certificate needs %d", p.Quorum),
@@ -250,7 +303,8 @@ func (h *Handler) evidence(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	w.Header().Set("Content-Type", client.MediaJSON)
-	w.Header().Set("Content-Disposition", fmt.Sprintf(`attachment; filename="evidence-%s.json"`, notPlain.ReplaceAllString(e.Region, "_")))
+	w.Header().Set("Content-Disposition", fmt.Sprintf(`attachment; filename="evidence-%s.json"`,
+		notPlain.ReplaceAllString(e.Region, "_")))
 	_ = json.NewEncoder(w).Encode(e) //nolint:errchkjson // an error means that the browser has disconnected
 }
 
@@ -276,11 +330,14 @@ type statusCache struct {
 func (l *statusCache) get(ctx context.Context) *regionView {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if l.last != nil && time.Since(l.last.at) < statusValidFor {
 		return l.last
 	}
+
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), statusTimeout) // other requests use the result too
 	defer cancel()
+
 	s := &regionView{}
 	s.Status, s.err = l.region.Status(ctx)
 	s.at = time.Now()

@@ -21,36 +21,91 @@ import (
 // troubledSite serves the pages of a federation in which the first regions and nodes each have a problem.
 func troubledSite(t *testing.T, regions, members int) *site {
 	t.Helper()
-	s := &client.Status{Federation: "acme", Region: "eu", Node: "eu-1", NodeKey: "k1", Role: client.RoleVoter, Ready: true, Addresses: []string{"/ip4/192.0.2.1/tcp/4420/p2p/12D3"},
-		Disk: &client.DiskStatus{FreeBytes: 1 << 40, MinBytes: 1 << 28}, Raft: client.RaftStatus{Leader: "k1", Term: 14}, Ledger: client.LedgerStatus{Size: 100},
+	s := &client.Status{
+		Federation: "acme",
+		Region:     "eu",
+		Node:       "eu-1",
+		NodeKey:    "k1",
+		Role:       client.RoleVoter,
+		Ready:      true,
+		Addresses:  []string{"/ip4/192.0.2.1/tcp/4420/p2p/12D3"},
+		Disk:       &client.DiskStatus{FreeBytes: 1 << 40, MinBytes: 1 << 28},
+		Raft:       client.RaftStatus{Leader: "k1", Term: 14},
+		Ledger:     client.LedgerStatus{Size: 100},
 		Voters: []client.VoterStatus{
 			{Name: "eu-1", NodeKey: "k1", Suffrage: "voter", Leader: true},
-			{Name: "eu-2", NodeKey: "k2", Suffrage: "voter", Term: 13, Entries: 99, FreeBytes: 1 << 20, ClockMillis: -9000},
+			{
+				Name:        "eu-2",
+				NodeKey:     "k2",
+				Suffrage:    "voter",
+				Term:        13,
+				Entries:     99,
+				FreeBytes:   1 << 20,
+				ClockMillis: -9000,
+			},
 			{Name: "eu-3", NodeKey: "k3", Suffrage: "voter", Silent: true},
 			{Name: "eu-4", NodeKey: "k4", Suffrage: client.SuffrageAwaited, Detail: "it has no address"},
-		}, Regions: []client.RegionStatus{
-			{Region: "good", Following: true, Size: 7}, {Region: "liar", Evidence: true}, {Region: "other-rules", Diverged: "entry 7"},
-			{Region: "slow", Following: true, LagEntries: 1200, LagMillis: 3_600_000, Size: 9}, {Region: "away", Silent: true},
-		}}
-	for len(s.Regions) < regions-1 {
-		s.Regions = append(s.Regions, client.RegionStatus{Region: fmt.Sprint("r", len(s.Regions)), Following: true, Size: 7})
+		},
+		Regions: []client.RegionStatus{
+			{Region: "good", Following: true, Size: 7},
+			{Region: "liar", Evidence: true},
+			{Region: "other-rules", Diverged: "entry 7"},
+			{Region: "slow", Following: true, LagEntries: 1200, LagMillis: 3_600_000, Size: 9},
+			{Region: "away", Silent: true},
+		},
 	}
+
+	for len(s.Regions) < regions-1 {
+		s.Regions = append(s.Regions, client.RegionStatus{
+			Region:    fmt.Sprint("r", len(s.Regions)),
+			Following: true,
+			Size:      7,
+		})
+	}
+
 	s.Attestation.Needed = 2 * regions / 3
-	n := &client.Network{Regions: []client.NetworkRegion{{Region: "eu", Certified: 98, Cosigners: []string{"good", "slow"}}}, Commit: client.Latency{MedianMillis: 4, P99Millis: 7.25},
-		Nodes: []client.Peer{{Name: "eu-2", NodeKey: "k2", RTTMillis: 0.6}, {Name: "gone", State: "left"}, {Name: "forgotten", State: "unknown"}}}
+	n := &client.Network{
+		Regions: []client.NetworkRegion{{Region: "eu", Certified: 98, Cosigners: []string{"good", "slow"}}},
+		Commit:  client.Latency{MedianMillis: 4, P99Millis: 7.25},
+		Nodes: []client.Peer{
+			{Name: "eu-2", NodeKey: "k2", RTTMillis: 0.6},
+			{Name: "gone", State: "left"},
+			{Name: "forgotten", State: "unknown"},
+		},
+	}
+
 	for i, o := range s.Regions {
-		r := client.NetworkRegion{Region: o.Region, Leader: o.Region + "-2", Voters: 3, VotersAlive: 2, Alive: 6, RTTMillis: 16, Certified: 4, Time: outcome.Time(time.Now().UnixMilli())}
+		r := client.NetworkRegion{
+			Region:      o.Region,
+			Leader:      o.Region + "-2",
+			Voters:      3,
+			VotersAlive: 2,
+			Alive:       6,
+			RTTMillis:   16,
+			Certified:   4,
+			Time:        outcome.Time(time.Now().UnixMilli()),
+		}
+
 		for j := range s.Attestation.Needed {
 			r.Cosigners = append(r.Cosigners, s.Regions[(i+1+j)%len(s.Regions)].Region)
 		}
 		n.Regions = append(n.Regions, r)
 	}
+
 	for i := range members {
-		n.Nodes = append(n.Nodes, client.Peer{Name: fmt.Sprint("m", i), State: "alive", RTTMillis: 11, ClockMillis: new(int64(3))})
+		n.Nodes = append(n.Nodes, client.Peer{
+			Name:        fmt.Sprint("m", i),
+			State:       "alive",
+			RTTMillis:   11,
+			ClockMillis: new(int64(3)),
+		})
 	}
+
 	mux := http.NewServeMux()
-	for path, v := range map[string]any{"/v1/status": s, "/v1/network": n, "/v1/tree": nil, "/v1/entries": nil,
-		"/v1/evidence/liar": client.Evidence{Region: "liar", Evidence: []byte("two")}} {
+	for path, v := range map[string]any{
+		"/v1/status": s, "/v1/network": n, "/v1/tree": nil, "/v1/entries": nil,
+		"/v1/evidence/liar": client.Evidence{Region: "liar", Evidence: []byte("two")},
+	} {
 		mux.HandleFunc(path, func(w http.ResponseWriter, r *http.Request) {
 			v := v
 			if v == nil {
@@ -62,6 +117,7 @@ func troubledSite(t *testing.T, regions, members int) *site {
 			}
 		})
 	}
+
 	node := httptest.NewServer(mux)
 	t.Cleanup(node.Close)
 	c, err := client.New(client.Config{URLs: []string{node.URL}, RetriesMax: -1, Stale: true})
@@ -106,22 +162,34 @@ func TestNetworkOfAFederation(t *testing.T) {
 			t.Errorf("the row %s is %q, want %q", id, rows[id], want)
 		}
 	}
-	for _, want := range []string{"4 of 6 regions sign, and a certificate needs 5.", "New entries get no certificate", "p99; median 4 ms", `href="/network/evidence/liar"`,
-		"bizra join /ip4/192.0.2.1/tcp/4420/p2p/12D3<", "--address /ip4/192.0.2.1/tcp/4420/p2p/12D3<"} {
+
+	for _, want := range []string{
+		"4 of 6 regions sign, and a certificate needs 5.", "New entries get no certificate", "p99; median 4 ms",
+		`href="/network/evidence/liar"`,
+		"bizra join /ip4/192.0.2.1/tcp/4420/p2p/12D3<", "--address /ip4/192.0.2.1/tcp/4420/p2p/12D3<",
+	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("the page has no %q", want)
 		}
 	}
+
 	if got := s.get("/network/evidence/liar", http.StatusOK); got != `{"region":"liar","evidence":"dHdv"}`+"\n" {
 		t.Errorf("the evidence is %s", got)
 	}
 	s.get("/network/evidence/good", http.StatusNotFound)
 }
 
-// TestNetworkOfAHundredRegions: the page has every region and cosignature, but no cell for each, and a limited number of members.
+// TestNetworkOfAHundredRegions: the page has every region and cosignature, but no cell for each, and a limited number
+// of members.
 func TestNetworkOfAHundredRegions(t *testing.T) {
 	text := troubledSite(t, 100, 100).get("/network", http.StatusOK)
-	for part, want := range map[string]int{`<tr id="region-`: 100, " 0h0": 2 + 99*66, `<tr id="node-`: 4 + 100, "1 more not shown": 1, `<td class="c`: 0} {
+	for part, want := range map[string]int{
+		`<tr id="region-`:  100,
+		" 0h0":             2 + 99*66,
+		`<tr id="node-`:    4 + 100,
+		"1 more not shown": 1,
+		`<td class="c`:     0,
+	} {
 		if got := strings.Count(text, part); got != want {
 			t.Errorf("the page has %q %d times, want %d", part, got, want)
 		}

@@ -1,10 +1,11 @@
-// Package page serves web pages about agents: what they did, which calls wait for approval, whether the regions are healthy,
-// and what the rules stopped.
+// Package page serves web pages about agents: what they did, which calls wait for approval, whether the regions are
+// healthy, and what the rules stopped.
 //
-// It reads all data through package client, so the same pages work in a node and in `bizra open` on any machine. Every page
-// works without JavaScript and has its own address. The script only avoids reloading, and shows new calls.
+// It reads all data through package client, so the same pages work in a node and in `bizra open` on any machine. Every
+// page works without JavaScript and has its own address. The script only avoids reloading, and shows new calls.
 //
-// All text from agents is untrusted. The templates escape it, and [visible] replaces characters that would hide or reorder text.
+// All text from agents is untrusted. The templates escape it, and [visible] replaces characters that would hide or
+// reorder text.
 package page
 
 import (
@@ -46,20 +47,23 @@ type Calls interface {
 // Config configures a [Handler].
 type Config struct {
 	Region *client.Client // client for a node of the region; it should give up quickly
-	// Status reads the status of the node, which all users share. Its rights must not depend on the user. If it is nil, Region does that.
+	// Status reads the status of the node, which all users share. Its rights must not depend on the user. If it is nil,
+	// Region does that.
 	Status *client.Client
 	// Calls reads the calls of this machine, with their commands. If it is nil, the pages show the region's calls.
 	Calls Calls
-	// Token returns a reader token for the region's calls. If it is nil, the pages use the token in the browser's request.
+	// Token returns a reader token for the region's calls. If it is nil, the pages use the token in the browser's
+	// request.
 	Token func(ctx context.Context) (string, error)
 	// Approvals manages the waiting calls of this machine. If it is nil, the pages say where a call can be approved.
 	Approvals Approvals
 	// Backends lists the backends of this machine's gateway. It may be nil.
 	Backends func(ctx context.Context) ([]Backend, error)
-	// Memories has the memories of this machine's owner. If it is nil, the pages show the region's, and the command that forgets one.
+	// Memories has the memories of this machine's owner. If it is nil, the pages show the region's, and the command
+	// that forgets one.
 	Memories Memories
-	// LogFlags contains the options with which `bizra log` lists the same calls, such as "--node http://10.0.0.7:8420". If
-	// it is empty and Calls is nil, the pages use the address in the request.
+	// LogFlags contains the options with which `bizra log` lists the same calls, such as "--node http://10.0.0.7:8420".
+	// If it is empty and Calls is nil, the pages use the address in the request.
 	LogFlags string
 	// Document is the path of the federation document on the user's machine, if known.
 	Document string
@@ -85,7 +89,8 @@ type Handler struct {
 func Paths() []string {
 	return []string{
 		"/{$}", "/activity", "/activity/", "/approvals", "/approvals/", "/memory", "/memory/",
-		"/ledger", "/ledger/", "/sessions", "/sessions/", "/governance", "/market", "/models", "/verify", "/verify/", "/network", "/network/", "/docs", "/static/",
+		"/ledger", "/ledger/", "/sessions", "/sessions/", "/governance", "/market", "/models", "/verify", "/verify/",
+		"/network", "/network/", "/docs", "/static/",
 	}
 }
 
@@ -97,12 +102,20 @@ func New(cfg Config) (*Handler, error) {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
-	h := &Handler{cfg: cfg, mux: http.NewServeMux(), pages: map[string]*template.Template{}, region: statusCache{region: cmp.Or(cfg.Status, cfg.Region)}}
+
+	h := &Handler{
+		cfg:    cfg,
+		mux:    http.NewServeMux(),
+		pages:  map[string]*template.Template{},
+		region: statusCache{region: cmp.Or(cfg.Status, cfg.Region)},
+	}
+
 	h.load()
 	home := h.ledger
 	if cfg.Calls != nil { // on a laptop, people come for the calls of their agents
 		home = h.activity
 	}
+
 	for pattern, v := range map[string]view{
 		"GET /{$}":            home,
 		"GET /ledger":         h.ledger,
@@ -126,6 +139,7 @@ func New(cfg Config) (*Handler, error) {
 	} {
 		h.mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) { h.serve(w, r, v) })
 	}
+
 	h.mux.HandleFunc("GET /activity/{id}/proof", h.proof)
 	h.mux.HandleFunc("GET /ledger/{id}/proof", h.proof)
 	h.mux.HandleFunc("GET /network/evidence/{region}", h.evidence)
@@ -141,7 +155,8 @@ func New(cfg Config) (*Handler, error) {
 	return h, nil
 }
 
-// load parses the templates. Each page has its own template and all shared ones. The files are part of the program, so an error is a bug.
+// load parses the templates. Each page has its own template and all shared ones. The files are part of the program, so
+// an error is a bug.
 func (h *Handler) load() {
 	sum := sha256.New()
 	sum.Write([]byte(theme.CSS()))
@@ -150,6 +165,7 @@ func (h *Handler) load() {
 		text, _ := files.ReadFile(name)
 		sum.Write(text)
 	}
+
 	h.version = hex.EncodeToString(sum.Sum(nil)[:6])
 	own, _ := fs.Glob(files, "templates/*.html")
 	shared := template.Must(template.New("").Funcs(docsFuncs()).Funcs(template.FuncMap{"prose": prose, "number": number, "capital": format.Capital, "sessionPath": sessionPath, "score": describe.Score}).ParseFS(files, "templates/shared/*.html"))
@@ -222,13 +238,20 @@ func (f *frame) Wide() bool { return len(f.Section.Tabs) > 0 }
 func (f *frame) Urgent() bool { return len(f.Problems) > 0 && f.Problems[0].When == now }
 
 func (h *Handler) newRequest(r *http.Request) (*request, error) {
-	q := &request{Request: r, calls: h.cfg.Calls, logFlags: h.cfg.LogFlags, now: time.Now().In(zoneOf(r)), state: h.region.get(r.Context())}
+	q := &request{
+		Request:  r,
+		calls:    h.cfg.Calls,
+		logFlags: h.cfg.LogFlags,
+		now:      time.Now().In(zoneOf(r)),
+		state:    h.region.get(r.Context()),
+	}
 	if q.calls != nil {
 		return q, nil
 	}
 	if q.logFlags == "" {
 		q.logFlags = "--node " + format.Shell(addressOf(r))
 	}
+
 	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 	if !strings.EqualFold(scheme, "Bearer") {
 		token = ""
@@ -239,7 +262,9 @@ func (h *Handler) newRequest(r *http.Request) (*request, error) {
 			return nil, err
 		}
 	}
-	q.calls, q.token = h.cfg.Region.Calls(token), token
+
+	q.calls = h.cfg.Region.Calls(token)
+	q.token = token
 	return q, nil
 }
 
@@ -339,14 +364,19 @@ func (h *Handler) failed(r *http.Request, err error) *content {
 		c.status = http.StatusForbidden
 		p.Lead, p.Closed, p.Address = "Only holders of a reader key can see the "+many+".", true, addressOf(r)
 	case errors.Is(err, errNoPage):
-		c.status, p.Lead, p.Text = http.StatusNotFound, "There is no such page.", "The menu lists all pages."
+		c.status = http.StatusNotFound
+		p.Lead = "There is no such page."
+		p.Text = "The menu lists all pages."
 	case errors.Is(err, client.ErrNotFound) && r.PathValue("id") != "": // a list is missing only if the node has no index
-		c.status, p.Lead, p.Text = http.StatusNotFound, "There is no such "+one+".", "It may be on the record of another region or machine."
+		c.status = http.StatusNotFound
+		p.Lead = "There is no such " + one + "."
+		p.Text = "It may be on the record of another region or machine."
 	case filtered || refusal.Status == http.StatusBadRequest:
 		c.status, p.Lead, p.Text = http.StatusBadRequest, "This address selects no "+many+".", format.Capital(reasonOf(err))
 	default:
 		h.cfg.Log.Warn("a page could not be made", "path", r.URL.Path, "error", err)
 		c.status, p.Lead, p.Text = http.StatusBadGateway, "This cannot be shown now.", format.Capital(reasonOf(err))
 	}
+
 	return c
 }

@@ -39,6 +39,7 @@ func run(m *testing.M) int {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
+
 	dir, err := os.MkdirTemp("", "page")
 	if err == nil {
 		defer os.RemoveAll(dir)
@@ -47,6 +48,7 @@ func run(m *testing.M) int {
 	if err == nil {
 		err = fillSample(context.Background(), sample, time.Now())
 	}
+
 	code := 1
 	if err == nil {
 		code = m.Run()
@@ -72,18 +74,22 @@ func newSite(t *testing.T, change func(*page.Config)) *site {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c, err := client.New(client.Config{URLs: []string{region.URL}, RetriesMax: -1, Stale: true})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	cfg := page.Config{Region: c, Calls: x, Approvals: newApprovals(time.Now())}
 	if change != nil {
 		change(&cfg)
 	}
+
 	h, err := page.New(cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	server := httptest.NewServer(h)
 	t.Cleanup(func() {
 		server.Close()
@@ -92,6 +98,7 @@ func newSite(t *testing.T, change func(*page.Config)) *site {
 			t.Error(err)
 		}
 	})
+
 	return &site{t, server.URL, x}
 }
 
@@ -109,6 +116,7 @@ func (s *site) do(r *http.Request) (text string, res *http.Response) {
 		s.t.Fatal(err)
 	}
 	defer res.Body.Close()
+
 	body, err := io.ReadAll(res.Body)
 	if err != nil {
 		s.t.Fatal(err)
@@ -151,6 +159,7 @@ func TestPagesWithoutCalls(t *testing.T) {
 			t.Errorf("%s does not say %q:\n%s", path, want, text)
 		}
 	}
+
 	if text := s.get("/network", http.StatusOK); !strings.Contains(text, "is not proof, because its owner could rewrite it") {
 		t.Errorf("the page of a single region does not say that its record is not proof:\n%s", text)
 	}
@@ -166,27 +175,34 @@ func TestFiltersOfThePage(t *testing.T) {
 	if !strings.Contains(start, `<a href="/activity?effect=production&amp;since=7d">`) {
 		t.Error("it takes more than a click to see who touched production")
 	}
+
 	for _, c := range []struct{ query, class, command string }{
 		{"decision=stopped&since=7d", "is-stopped", "bizra log --since 7d --decision stopped -n 100"},
 		{"decision=waiting", "is-waiting", "bizra log --decision waiting -n 100"},
 		{"text=terraform+destr", "is-stopped", "bizra log --text &#39;terraform* destr*&#39; -n 100"},
 		{"text=decision:stopped+curl", "is-stopped", "bizra log --decision stopped --text &#39;curl*&#39; -n 100"},
-		{"effect=delete+production&decision=stopped", "is-stopped", "bizra log --decision stopped --effect &#39;delete production&#39; -n 100"},
+		{
+			"effect=delete+production&decision=stopped", "is-stopped",
+			"bizra log --decision stopped --effect &#39;delete production&#39; -n 100",
+		},
 	} {
 		text := s.get("/activity?"+c.query, http.StatusOK)
 		ids, classes := rowsOf(text)
 		if len(ids) == 0 || len(ids) == len(all) {
 			t.Errorf("%s selects %d calls of %d", c.query, len(ids), len(all))
 		}
+
 		for i, class := range classes {
 			if class != c.class {
 				t.Errorf("%s: call %s is %q, want %q", c.query, ids[i], class, c.class)
 			}
 		}
+
 		if !strings.Contains(text, ">"+c.command+"<") {
 			t.Errorf("%s: the page does not show the command %s", c.query, c.command)
 		}
 	}
+
 	for query, want := range map[string]string{
 		"effect=production&since=7d":                     `made [0-9]+ such calls in the past 7 days: <a href="/activity\?agent=ada-laptop.opencode&amp;effect=production&amp;since=7d">ada-laptop.opencode [0-9]+</a>`,
 		"effect=production&agent=ada-laptop.copilot-cli": `<h1>One agent made [0-9]+ such calls?: <a [^>]*>ada-laptop.copilot-cli</a>.</h1>`,
@@ -196,6 +212,7 @@ func TestFiltersOfThePage(t *testing.T) {
 			t.Errorf("%s does not say %s:\n%.2000s", query, want, text)
 		}
 	}
+
 	for _, query := range []string{"decision=maybe", "since=soon", "before=x"} {
 		s.get("/activity?"+query, http.StatusBadRequest)
 	}
@@ -214,19 +231,23 @@ func TestOlder(t *testing.T) {
 			}
 			seen[id] = true
 		}
+
 		path = ""
 		if m := regexp.MustCompile(`href="([^"]*)">Older calls`).FindStringSubmatch(text); m != nil {
 			path = strings.ReplaceAll(m[1], "&amp;", "&")
 		}
 	}
+
 	agents, err := sample.Agents(t.Context(), client.ActivityQuery{Since: time.Now().AddDate(0, 0, -7)})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	want := 0
 	for _, a := range agents {
 		want += int(a.Calls)
 	}
+
 	if len(seen) != want || want < 200 {
 		t.Errorf("the pages have %d calls, the index %d", len(seen), want)
 	}
@@ -240,14 +261,31 @@ func TestHostileText(t *testing.T) {
 	s := newSite(t, nil)
 	err := s.index.Write(t.Context(), func(w *activity.Writer) error {
 		return w.Add(time.Now(), &activity.Row{Record: "bad", Call: client.Call{
-			At: time.Now().UTC().Format(time.RFC3339), AgentID: hostile, Agent: hostile, Subagent: hostile, Person: hostile, Host: hostile,
-			Session: hostile, Folder: hostile, Tool: hostile, Command: hostile, Decision: client.CallStopped, Rule: hostile, Message: hostile, Part: "alert", Effects: []effect.Effect{},
+			At:       time.Now().UTC().Format(time.RFC3339),
+			AgentID:  hostile,
+			Agent:    hostile,
+			Subagent: hostile,
+			Person:   hostile,
+			Host:     hostile,
+			Session:  hostile,
+			Folder:   hostile,
+			Tool:     hostile,
+			Command:  hostile,
+			Decision: client.CallStopped,
+			Rule:     hostile,
+			Message:  hostile,
+			Part:     "alert",
+			Effects:  []effect.Effect{},
 		}})
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, path := range []string{"/activity", "/activity/bad", "/governance", "/activity?text=" + url.QueryEscape(hostile), "/activity?session=" + url.QueryEscape(hostile)} {
+
+	for _, path := range []string{
+		"/activity", "/activity/bad", "/governance", "/activity?text=" + url.QueryEscape(hostile),
+		"/activity?session=" + url.QueryEscape(hostile),
+	} {
 		text := s.get(path, http.StatusOK)
 		if strings.ContainsAny(text, "\x1b\u202e") || strings.Contains(text, "<script>") || strings.Contains(text, `" onclick="`) {
 			t.Errorf("%s lets a text of an agent through:\n%s", path, text)
@@ -262,15 +300,21 @@ func TestOneCall(t *testing.T) {
 	s := filled(t)
 	ids, _ := rowsOf(s.get("/activity?text=terraform+destroy", http.StatusOK))
 	text := s.get("/activity/"+ids[0]+"?decision=stopped", http.StatusOK)
-	for _, want := range []string{"opencode wanted to delete all data in production for good", "<mark>destroy</mark>", `href="/governance#rule-production-data"`, "The session around it", `href="/activity?decision=stopped" data-close`} {
+	for _, want := range []string{
+		"opencode wanted to delete all data in production for good", "<mark>destroy</mark>",
+		`href="/governance#rule-production-data"`, "The session around it",
+		`href="/activity?decision=stopped" data-close`,
+	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("the call does not have %q:\n%s", want, text)
 		}
 	}
+
 	steps := regexp.MustCompile(`<li><a href="/activity/(r[0-9]+)`).FindAllStringSubmatch(text, -1)
 	if len(steps) == 0 {
 		t.Fatal("no other call of the session is shown")
 	}
+
 	s.get("/activity/"+steps[0][1], http.StatusOK)
 	s.get("/activity/nothing", http.StatusNotFound)
 	s.get("/nothing", http.StatusNotFound)
@@ -284,6 +328,7 @@ func TestHeaders(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		text, res := s.do(r)
 		policy := res.Header.Get("Content-Security-Policy")
 		if !strings.Contains(policy, "default-src 'none'") || !strings.Contains(policy, "frame-ancestors 'none'") || strings.Contains(policy, "unsafe") {
@@ -313,6 +358,7 @@ func (s *site) decide(id, step, passphrase string, header http.Header) (string, 
 	if err != nil {
 		s.t.Fatal(err)
 	}
+
 	r.Header = http.Header{"Content-Type": {"application/x-www-form-urlencoded"}, "Sec-Fetch-Site": {"same-origin"}}
 	for name, values := range header {
 		r.Header[name] = values
@@ -325,11 +371,16 @@ func TestApprove(t *testing.T) {
 	if text := s.get("/approvals", http.StatusOK); !strings.Contains(text, "Two calls wait") || !strings.Contains(text, "interval &#39;90") {
 		t.Fatalf("the page does not show both calls whole:\n%s", text)
 	}
-	for name, header := range map[string]http.Header{"another site": {"Sec-Fetch-Site": {"cross-site"}}, "an old browser": {"Sec-Fetch-Site": nil, "Origin": {"http://evil.example"}}} {
+
+	for name, header := range map[string]http.Header{
+		"another site":   {"Sec-Fetch-Site": {"cross-site"}},
+		"an old browser": {"Sec-Fetch-Site": nil, "Origin": {"http://evil.example"}},
+	} {
 		if _, res := s.decide("k7f2", "once", rightPassphrase, header); res.StatusCode != http.StatusForbidden {
 			t.Errorf("a request from %s is answered %s, want 403", name, res.Status)
 		}
 	}
+
 	if text, res := s.decide("k7f2", "once", "wrong", nil); res.StatusCode != http.StatusUnprocessableEntity || !strings.Contains(text, "The passphrase is wrong.") || strings.Contains(text, `value="wrong"`) {
 		t.Errorf("a wrong passphrase is answered %s:\n%s", res.Status, text)
 	}
@@ -365,18 +416,29 @@ func TestStream(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r.Header.Set("Accept", client.MediaEvents)
 	res, err := http.DefaultClient.Do(r)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer res.Body.Close()
+
 	err = s.index.Write(t.Context(), func(w *activity.Writer) error {
-		return w.Add(time.Now(), &activity.Row{Record: "new1", Call: client.Call{AgentID: "a", Command: "make it so", Decision: client.CallAllowed, Effects: []effect.Effect{}}})
+		return w.Add(time.Now(), &activity.Row{
+			Record: "new1",
+			Call: client.Call{
+				AgentID:  "a",
+				Command:  "make it so",
+				Decision: client.CallAllowed,
+				Effects:  []effect.Effect{},
+			},
+		})
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var got strings.Builder
 	buffer := make([]byte, 4096)
 	for !strings.Contains(got.String(), "make it so") {

@@ -39,7 +39,13 @@ const (
 // problems lists everything that needs a person, the most urgent first.
 func (h *Handler) problems(q *request) []Problem {
 	if err := q.state.err; err != nil {
-		return []Problem{{now, "The region does not answer", "Agents are still guarded on their machines, and their records wait there. " + format.Capital(reasonOf(err)), h.cfg.Unreachable}}
+		return []Problem{
+			{
+				now, "The region does not answer",
+				"Agents are still guarded on their machines, and their records wait there. " + format.Capital(reasonOf(err)),
+				h.cfg.Unreachable,
+			},
+		}
 	}
 	return q.state.problems()
 }
@@ -49,8 +55,15 @@ func Problems(s *client.Status) []Problem { return (&regionView{Status: s, at: t
 
 func (s *regionView) problems() []Problem {
 	if s.Removed {
-		return []Problem{{now, s.Node + " is no longer a voter of region " + s.Region, "An operator removed it, and it receives no more records.", "Stop it, and destroy its disk, which has the region’s keys."}}
+		return []Problem{
+			{
+				now, s.Node + " is no longer a voter of region " + s.Region,
+				"An operator removed it, and it receives no more records.",
+				"Stop it, and destroy its disk, which has the region’s keys.",
+			},
+		}
 	}
+
 	list := slices.Concat(s.twinProblems(), s.ownProblems(), s.upkeepProblems(), s.voterProblems(), s.federationProblems())
 	slices.SortStableFunc(list, func(a, b Problem) int { return urgency(a) - urgency(b) })
 	return list
@@ -74,6 +87,7 @@ func (s *regionView) ownProblems() (list []Problem) {
 	} else if !s.Ready {
 		add(now, s.Node+" is not ready", format.Capital(s.Reason)+".", "Wait a moment. If this lasts, see its log.")
 	}
+
 	if d := s.Disk; d != nil {
 		switch {
 		case d.Low:
@@ -82,6 +96,7 @@ func (s *regionView) ownProblems() (list []Problem) {
 			add(thisWeek, "The disk of "+s.Node+" is filling up", "It has "+format.Bytes(d.FreeBytes)+" left. Below "+format.Bytes(d.MinBytes)+" it accepts no records while it leads.", "Make room, or give it a larger disk.")
 		}
 	}
+
 	if why := s.Attestation.Unsigned; why != "" {
 		add(today, s.Node+" cannot sign for region "+s.Region, "Records are kept, but other regions attest them late while this node leads: "+why+".", "Make the key available, or let another voter lead: bizra voter transfer.")
 	}
@@ -98,19 +113,27 @@ func (s *regionView) ownProblems() (list []Problem) {
 func (s *regionView) upkeepProblems() (list []Problem) {
 	if s.ReloadFailed {
 		list = append(list, Problem{
-			now, s.Node + " could not reload its configuration", "Tokens, readers and rules that you deleted have ended, but other changes may not be in force.",
+			now, s.Node + " could not reload its configuration",
+			"Tokens, readers and rules that you deleted have ended, but other changes may not be in force.",
 			"See its log, correct the mistake, and reload or restart it.",
 		})
 	}
+
 	if s.WordsOnly {
-		list = append(list, Problem{thisWeek, "The embedding endpoint of " + s.Node + " fails", "Memories are found by their words alone.", "Start the endpoint. The node’s log has its error."})
+		list = append(list, Problem{
+			thisWeek, "The embedding endpoint of " + s.Node + " fails", "Memories are found by their words alone.",
+			"Start the endpoint. The node’s log has its error.",
+		})
 	}
+
 	for _, name := range s.Unretired {
 		list = append(list, Problem{
-			thisWeek, name + " no longer votes, but its key is not retired", "Whoever has it reads the ledgers of all regions.",
+			thisWeek, name + " no longer votes, but its key is not retired",
+			"Whoever has it reads the ledgers of all regions.",
 			"Run `bizra federation amend federation.json --region " + s.Region + " --retire-node " + name + " --out next.json`, and propose that document.",
 		})
 	}
+
 	renew := map[string]string{
 		client.ExpiresCertificate: "Replace the file in its option tls-cert. The node uses the new one at once.",
 		client.ExpiresInvitation:  "Run `bizra federation invite`, and start the node again with the options that it prints, and --home.",
@@ -125,9 +148,12 @@ func (s *regionView) upkeepProblems() (list []Problem) {
 		case left < 24*time.Hour:
 			list = append(list, Problem{today, what + " expires on " + date, "Others refuse it then.", renew[e.What]})
 		default:
-			list = append(list, Problem{thisWeek, what + " expires on " + date, "Others refuse it then.", renew[e.What]})
+			list = append(list, Problem{
+				thisWeek, what + " expires on " + date, "Others refuse it then.", renew[e.What],
+			})
 		}
 	}
+
 	return list
 }
 
@@ -136,15 +162,18 @@ func (s *regionView) twinProblems() (list []Problem) {
 	for _, t := range s.Twins {
 		where := ", at " + t.First + " and at " + t.Second + " (last seen " + t.Seen + ")"
 		p := Problem{
-			now, "Two processes have the key of " + t.Name + where, "One of them runs from a copy of its home. The voters tell the second one to stop, because it started later.",
+			now, "Two processes have the key of " + t.Name + where,
+			"One of them runs from a copy of its home. The voters tell the second one to stop, because it started later.",
 			"Stop the copy and delete its home. If nobody made a copy, the key is stolen: replace the node and retire its key.",
 		}
 		if t.Kind == client.TwinRegion {
 			p = Problem{
-				now, "Region " + s.Region + " runs twice" + where, "One of the two was recovered or restored. Both take records, and neither gets those of the other.",
+				now, "Region " + s.Region + " runs twice" + where,
+				"One of the two was recovered or restored. Both take records, and neither gets those of the other.",
 				"Stop the one that should not run. Practice a restore only where the region cannot be reached.",
 			}
 		}
+
 		list = append(list, p)
 	}
 	return list
@@ -156,24 +185,39 @@ func (s *regionView) voterProblems() (list []Problem) {
 	voters := 0
 	for _, v := range s.Voters {
 		if v.Suffrage == client.SuffrageAwaited && v.Detail != "" {
-			list = append(list, Problem{today, v.Name + " is not a voter yet", "The region waits for it: " + v.Detail + ".", "Start it if it does not run."})
+			list = append(list, Problem{
+				today, v.Name + " is not a voter yet", "The region waits for it: " + v.Detail + ".",
+				"Start it if it does not run.",
+			})
 		}
+
 		if v.Suffrage != client.RoleVoter {
 			continue
 		}
+
 		voters++
 		if v.Silent {
 			silent = append(silent, v.Name)
 		}
 		if off := time.Duration(v.ClockMillis) * time.Millisecond; off.Abs() > clockOffMax {
-			list = append(list, Problem{today, "The clock of " + v.Name + " is wrong", "It is " + offset(off) + " compared with that of " + s.Node + ". Records carry the leader’s time.", "Synchronize the nodes’ clocks, for example with chrony."})
+			list = append(list, Problem{
+				today, "The clock of " + v.Name + " is wrong",
+				"It is " + offset(off) + " compared with that of " + s.Node + ". Records carry the leader’s time.",
+				"Synchronize the nodes’ clocks, for example with chrony.",
+			})
 		}
 	}
+
 	if len(silent) == 0 || s.Raft.Leader == "" {
 		return list
 	}
+
 	names := strings.Join(silent, " and ")
-	p := Problem{today, names + plural(len(silent), " does", " do") + " not answer", fmt.Sprintf("Region %s continues with %d of %d voters.", s.Region, voters-len(silent), voters), "Start " + names + " again, or replace " + plural(len(silent), "it", "them") + "."}
+	p := Problem{
+		today, names + plural(len(silent), " does", " do") + " not answer",
+		fmt.Sprintf("Region %s continues with %d of %d voters.", s.Region, voters-len(silent), voters),
+		"Start " + names + " again, or replace " + plural(len(silent), "it", "them") + ".",
+	}
 	if spare := (voters-1)/2 - len(silent); spare < 1 {
 		p.When = now
 		p.Text += " If one more stops, it records nothing."
@@ -200,10 +244,12 @@ func (s *regionView) federationProblems() (list []Problem) {
 			"Ask their operators whether `bizra federation status` lists region "+s.Region+".")
 		return list
 	}
+
 	if s.Local != nil && s.Local.Local {
 		add(today, "No other region can be reached", "Region "+s.Region+" continues alone. Its records are attested later.", "Check the network of its nodes.")
 		return list
 	}
+
 	for _, r := range s.Regions {
 		behind := time.Duration(r.LagMillis) * time.Millisecond
 		switch {
@@ -222,12 +268,14 @@ func (s *regionView) federationProblems() (list []Problem) {
 			add(today, "Region "+r.Region+" is "+format.Duration(behind)+" behind", "Its newest calls are not attested here yet.", "If this grows, ask its operators.")
 		}
 	}
+
 	quiet := 0
 	for i := range s.Regions {
 		if s.Regions[i].Silent {
 			quiet++
 		}
 	}
+
 	// A single checkpoint often waits for a moment. This is a problem only if regions are missing.
 	if a, spare := s.Attestation, len(s.Regions)-s.Attestation.Needed; len(a.Missing) > spare && (a.Waiting > 1 || a.Waiting == 1 && quiet > spare) {
 		add(now, "New calls of region "+s.Region+" are not attested", "Regions "+strings.Join(a.Missing, " and ")+" are missing. The calls are recorded, and are attested when enough regions are back.", "Ask the operators of these regions.")

@@ -29,7 +29,9 @@ func TestWhatNeedsAPerson(t *testing.T) {
 	} {
 		s := &client.Status{Region: "a", Node: "a-1", Role: client.RoleVoter, Ready: true}
 		s.Raft.Leader = "a-1"
-		s.Attestation.Waiting, s.Attestation.Needed, s.Attestation.Missing = c.waiting, 2, c.missing
+		s.Attestation.Waiting = c.waiting
+		s.Attestation.Needed = 2
+		s.Attestation.Missing = c.missing
 		for _, name := range []string{"b", "c", "d"} {
 			r := client.RegionStatus{Region: name, Connected: 1, Heard: heard}
 			if strings.Contains(c.away, name) {
@@ -37,6 +39,7 @@ func TestWhatNeedsAPerson(t *testing.T) {
 			}
 			s.Regions = append(s.Regions, r)
 		}
+
 		got := ""
 		if list := page.Problems(s); len(list) > 0 {
 			got = list[0].Title
@@ -54,11 +57,30 @@ func TestNoFalseAlarm(t *testing.T) {
 		status client.Status
 		want   string
 	}{
-		{"removed", client.Status{Role: client.RoleVoter, Removed: true, Reason: "removed"}, "a-1 is no longer a voter of region a"},
+		{
+			"removed",
+			client.Status{Role: client.RoleVoter, Removed: true, Reason: "removed"},
+			"a-1 is no longer a voter of region a",
+		},
 		{"without a leader", client.Status{Role: client.RoleVoter}, "No voter leads region a"},
-		{"a silent region", client.Status{Role: client.RoleMember, Ready: true, Regions: []client.RegionStatus{{Region: "b", Silent: true}}}, "Region b does not answer"},
-		{"a new voter is down", client.Status{Role: client.RoleMember, Ready: true, Voters: []client.VoterStatus{{Name: "a-4", Suffrage: client.SuffrageAwaited, Detail: "x"}}},
-			"a-4 is not a voter yet"},
+		{
+			"a silent region",
+			client.Status{
+				Role:    client.RoleMember,
+				Ready:   true,
+				Regions: []client.RegionStatus{{Region: "b", Silent: true}},
+			},
+			"Region b does not answer",
+		},
+		{
+			"a new voter is down",
+			client.Status{
+				Role:   client.RoleMember,
+				Ready:  true,
+				Voters: []client.VoterStatus{{Name: "a-4", Suffrage: client.SuffrageAwaited, Detail: "x"}},
+			},
+			"a-4 is not a voter yet",
+		},
 	} {
 		c.status.Region, c.status.Node = "a", "a-1"
 		got := ""
@@ -77,30 +99,78 @@ func TestProblemsSayWhatToDo(t *testing.T) {
 		change func(s *client.Status, other *client.RegionStatus)
 		want   string
 	}{
-		{func(s *client.Status, _ *client.RegionStatus) { s.Ready, s.Reason = false, "it catches up" }, "a-1 is not ready"},
+		{func(s *client.Status, _ *client.RegionStatus) {
+			s.Ready = false
+			s.Reason = "it catches up"
+		}, "a-1 is not ready"},
 		{func(s *client.Status, _ *client.RegionStatus) { s.Disk.Low = true }, "The disk of a-1 is full"},
-		{func(s *client.Status, _ *client.RegionStatus) { s.Disk.FreeBytes = s.Disk.MinBytes + 1 }, "The disk of a-1 is filling up"},
-		{func(s *client.Status, _ *client.RegionStatus) { s.Attestation.Unsigned = "the token is locked" }, "a-1 cannot sign for region a"},
-		{func(s *client.Status, _ *client.RegionStatus) { s.Unretired = []string{"a-4"} }, "a-4 no longer votes, but its key is not retired"},
-		{func(s *client.Status, _ *client.RegionStatus) { s.StateVersion.Newer = 9 }, "a-1 has an old version of bizra"},
-		{func(s *client.Status, _ *client.RegionStatus) { s.Voters[1].ClockMillis = 60_000 }, "The clock of a-2 is wrong"},
+		{
+			func(s *client.Status, _ *client.RegionStatus) { s.Disk.FreeBytes = s.Disk.MinBytes + 1 },
+			"The disk of a-1 is filling up",
+		},
+		{
+			func(s *client.Status, _ *client.RegionStatus) { s.Attestation.Unsigned = "the token is locked" },
+			"a-1 cannot sign for region a",
+		},
+		{
+			func(s *client.Status, _ *client.RegionStatus) { s.Unretired = []string{"a-4"} },
+			"a-4 no longer votes, but its key is not retired",
+		},
+		{
+			func(s *client.Status, _ *client.RegionStatus) { s.StateVersion.Newer = 9 },
+			"a-1 has an old version of bizra",
+		},
+		{
+			func(s *client.Status, _ *client.RegionStatus) { s.Voters[1].ClockMillis = 60_000 },
+			"The clock of a-2 is wrong",
+		},
 		{func(s *client.Status, _ *client.RegionStatus) { s.Voters[1].Silent = true }, "a-2 does not answer"},
-		{func(s *client.Status, _ *client.RegionStatus) { s.Document.EndedBy = 4 }, "Region a is no longer a part of the federation"},
-		{func(s *client.Status, _ *client.RegionStatus) { s.Local = &client.LocalEvent{Local: true} }, "No other region can be reached"},
+		{
+			func(s *client.Status, _ *client.RegionStatus) { s.Document.EndedBy = 4 },
+			"Region a is no longer a part of the federation",
+		},
+		{
+			func(s *client.Status, _ *client.RegionStatus) { s.Local = &client.LocalEvent{Local: true} },
+			"No other region can be reached",
+		},
 		{func(_ *client.Status, o *client.RegionStatus) { o.Denied = true }, "All other regions refuse a-1"},
-		{func(_ *client.Status, o *client.RegionStatus) { o.Evidence = true }, "Region b signed two versions of its record that contradict each other"},
-		{func(_ *client.Status, o *client.RegionStatus) { o.Diverged = "entry 7" }, "The record of region b breaks the rules"},
-		{func(_ *client.Status, o *client.RegionStatus) { o.Refuses = "the time went back" }, "Region b refuses to attest region a"},
-		{func(_ *client.Status, o *client.RegionStatus) { o.Blamed = "entry 7" }, "Most nodes of region b send a record that cannot be repeated"},
+		{
+			func(_ *client.Status, o *client.RegionStatus) { o.Evidence = true },
+			"Region b signed two versions of its record that contradict each other",
+		},
+		{
+			func(_ *client.Status, o *client.RegionStatus) { o.Diverged = "entry 7" },
+			"The record of region b breaks the rules",
+		},
+		{
+			func(_ *client.Status, o *client.RegionStatus) { o.Refuses = "the time went back" },
+			"Region b refuses to attest region a",
+		},
+		{
+			func(_ *client.Status, o *client.RegionStatus) { o.Blamed = "entry 7" },
+			"Most nodes of region b send a record that cannot be repeated",
+		},
 		{func(_ *client.Status, o *client.RegionStatus) { o.LagMillis = 3_600_000 }, "Region b is 60 min behind"},
 	} {
-		s := &client.Status{Region: "a", Node: "a-1", Role: client.RoleVoter, Ready: true, Disk: &client.DiskStatus{FreeBytes: 1 << 40, MinBytes: 1 << 28},
-			Voters:  []client.VoterStatus{{Name: "a-1", Suffrage: "voter"}, {Name: "a-2", Suffrage: "voter"}, {Name: "a-3", Suffrage: "voter"}},
-			Regions: []client.RegionStatus{{Region: "b", Connected: 1, Heard: time.Now().UTC().Format(time.RFC3339)}}}
+		s := &client.Status{
+			Region: "a",
+			Node:   "a-1",
+			Role:   client.RoleVoter,
+			Ready:  true,
+			Disk:   &client.DiskStatus{FreeBytes: 1 << 40, MinBytes: 1 << 28},
+			Voters: []client.VoterStatus{
+				{Name: "a-1", Suffrage: "voter"},
+				{Name: "a-2", Suffrage: "voter"},
+				{Name: "a-3", Suffrage: "voter"},
+			},
+			Regions: []client.RegionStatus{{Region: "b", Connected: 1, Heard: time.Now().UTC().Format(time.RFC3339)}},
+		}
+
 		s.Raft.Leader = "a-1"
 		if list := page.Problems(s); len(list) != 0 {
 			t.Fatalf("a region without trouble has the problems %+v", list)
 		}
+
 		c.change(s, &s.Regions[0])
 		if list := page.Problems(s); len(list) != 1 || list[0].Title != c.want || list[0].Do == "" {
 			t.Errorf("%+v, want one problem, %q, with an advice", list, c.want)

@@ -18,7 +18,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestApprovalsOfOtherMachines: a server lists the calls that wait, but only the machine that has the command can approve it.
+// TestApprovalsOfOtherMachines: a server lists the calls that wait, but only the machine that has the command can
+// approve it.
 func TestApprovalsOfOtherMachines(t *testing.T) {
 	s := newSite(t, func(c *page.Config) { c.Calls, c.Approvals = sample, nil })
 	text := s.get("/approvals", http.StatusOK)
@@ -42,6 +43,7 @@ func TestProofOfACall(t *testing.T) {
 			t.Error(err)
 		}
 	})
+
 	c, err := client.New(client.Config{URLs: []string{n.URL}})
 	if err != nil {
 		t.Fatal(err)
@@ -51,6 +53,7 @@ func TestProofOfACall(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	session, err := c.OpenSession(t.Context(), "s1", client.Sender{Key: key, AgentID: "ada.builder"})
 	if err != nil {
 		t.Fatal(err)
@@ -61,7 +64,13 @@ func TestProofOfACall(t *testing.T) {
 	}, func(context.Context) error { return nil }); err != nil {
 		t.Fatal(err)
 	}
-	s := newSite(t, func(cfg *page.Config) { cfg.Region, cfg.Calls, cfg.Approvals = c, nil, nil })
+
+	s := newSite(t, func(cfg *page.Config) {
+		cfg.Region = c
+		cfg.Calls = nil
+		cfg.Approvals = nil
+	})
+
 	var link []string
 	check.Eventually(t, check.Patience, "a certificate covers the call", func() bool {
 		if ids, _ := rowsOf(s.get("/activity", http.StatusOK)); len(ids) == 1 {
@@ -69,6 +78,7 @@ func TestProofOfACall(t *testing.T) {
 		}
 		return len(link) > 0
 	})
+
 	trust, err := bundle.NewTrust(n.Document.Canonical(), "")
 	if err != nil {
 		t.Fatal(err)

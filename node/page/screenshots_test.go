@@ -22,6 +22,7 @@ func TestScreenshots(t *testing.T) {
 	if err != nil || len(stopped.Calls) != 1 {
 		t.Fatalf("the sample has the calls %+v (%v), want one", stopped, err)
 	}
+
 	chromium, err := exec.LookPath("chromium")
 	if err != nil {
 		chromium, err = exec.LookPath("google-chrome")
@@ -29,8 +30,17 @@ func TestScreenshots(t *testing.T) {
 	if err != nil {
 		t.Fatalf("the screenshots need chromium: %v", err)
 	}
-	task, err := json.Marshal(map[string]any{"task": "screenshots", "chromium": chromium, "address": s.url, "pictures": [][3]string{
-		{"activity", "/activity/" + stopped.Calls[0].ID, "light"}, {"approvals", "/approvals", "phone"}, {"governance", "/governance", "dark"}}})
+
+	task, err := json.Marshal(map[string]any{
+		"task":     "screenshots",
+		"chromium": chromium,
+		"address":  s.url,
+		"pictures": [][3]string{
+			{"activity", "/activity/" + stopped.Calls[0].ID, "light"},
+			{"approvals", "/approvals", "phone"},
+			{"governance", "/governance", "dark"},
+		},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -45,5 +55,14 @@ type scoredCalls struct{ *activity.Index }
 // Scores returns one average for the period.
 func (scoredCalls) Scores(_ context.Context, since, _ time.Time, _ time.Duration) ([]client.AverageScores, error) {
 	n := float64(since.YearDay() % 7)
-	return []client.AverageScores{{At: since.UTC().Format(time.RFC3339), Steps: 200, Composite: 0.962 + n/500, Scores: fate.Scores{Fidelity: 0.99, Accountability: 1, Transparency: 0.98 + n/400, Ethics: 0.985}, Belief: 0.93 + n/150, SNR: 0.96}}, nil
+	return []client.AverageScores{
+		{
+			At:        since.UTC().Format(time.RFC3339),
+			Steps:     200,
+			Composite: 0.962 + n/500,
+			Scores:    fate.Scores{Fidelity: 0.99, Accountability: 1, Transparency: 0.98 + n/400, Ethics: 0.985},
+			Belief:    0.93 + n/150,
+			SNR:       0.96,
+		},
+	}, nil
 }

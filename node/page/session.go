@@ -24,7 +24,8 @@ const (
 	claimMillisMax = 365 * 24 * 3600 * 1000 // a longer duration could overflow
 )
 
-// sessionPath returns the address of a session. A browser would resolve the ids "." and "..", so they get a prefix that no id has.
+// sessionPath returns the address of a session. A browser would resolve the ids "." and "..", so they get a prefix that
+// no id has.
 func sessionPath(id string) string {
 	if id == "." || id == ".." {
 		id = "~" + id
@@ -67,14 +68,18 @@ func (h *Handler) sessions(q *request) (*content, error) {
 	if prefix != "" {
 		prefix += "*"
 	}
+
 	list, err := h.cfg.Region.ActiveSessions(q.Context(), prefix, p.Before, rowsMax)
 	if err != nil {
 		return nil, err
 	}
+
 	for i, s := range list.Sessions {
 		p.Rows = append(p.Rows, q.sessionRow(&list.Sessions[i]))
-		p.Open, p.Refused = p.Open+min(len(s.Tips), 1), p.Refused+min(int(s.Refused), 1)
+		p.Open += min(len(s.Tips), 1)
+		p.Refused += min(int(s.Refused), 1)
 	}
+
 	p.Next = list.Next
 	return &content{page: "sessions", title: "Sessions", data: p}, nil
 }
@@ -113,7 +118,8 @@ type span struct {
 }
 
 func (h *Handler) session(q *request) (*content, error) {
-	id, region := sessionID(q.Request), h.cfg.Region
+	id := sessionID(q.Request)
+	region := h.cfg.Region
 	query := client.EntryQuery{Session: id, OldestFirst: !q.URL.Query().Has("before"), Limit: stepsMax}
 	query.From, _ = strconv.ParseInt(q.FormValue("from"), 10, 64)     // 0 is the start
 	query.Before, _ = strconv.ParseInt(q.FormValue("before"), 10, 64) // 0 is the end
@@ -121,14 +127,17 @@ func (h *Handler) session(q *request) (*content, error) {
 	if err != nil || len(found.Sessions) == 0 || found.Sessions[0].ID != id {
 		return nil, cmp.Or(err, client.ErrNotFound)
 	}
+
 	list, err := region.Entries(q.Context(), query, q.token)
 	if err != nil || len(list.Entries) == 0 {
 		return nil, cmp.Or(err, errNoPage)
 	}
+
 	entries := list.Entries
 	if !query.OldestFirst {
 		slices.Reverse(entries)
 	}
+
 	p := &sessionPage{
 		sessionRow: q.sessionRow(&found.Sessions[0]), Every: q.FormValue("every") != "", Flags: q.logFlags,
 		First: entries[0].Index, Next: entries[len(entries)-1].Index + 1, Start: q.clock(entries[0].Time.String()),
@@ -136,7 +145,9 @@ func (h *Handler) session(q *request) (*content, error) {
 	if p.Trace, err = region.Trace(q.Context(), id, p.First); err != nil {
 		return nil, err
 	}
-	if p.Later = p.Total.Entries - p.Before.Entries - int64(len(entries)); p.Paged() && p.Refused > 0 {
+
+	p.Later = p.Total.Entries - p.Before.Entries - int64(len(entries))
+	if p.Paged() && p.Refused > 0 {
 		next, err := region.Entries(q.Context(), client.EntryQuery{Session: id, Outcome: client.OutcomeRefused, From: p.First + 1, OldestFirst: true, Limit: 1}, q.token)
 		if err != nil {
 			return nil, err
@@ -145,6 +156,7 @@ func (h *Handler) session(q *request) (*content, error) {
 			p.Refusal = next.Entries[i].Index
 		}
 	}
+
 	p.Certified = q.state.err == nil && p.Last.Index < q.state.Attestation.Certified
 	p.arrange(entries)
 	p.measure()
@@ -161,10 +173,13 @@ func (p *sessionPage) NoiseText() string { return describe.SessionSNR(p.Trace) }
 // arrange makes the rows and their graph.
 func (p *sessionPage) arrange(entries []client.Entry) {
 	p.Graph = new(graph)
-	lanes, tips, made := p.Before.Lanes, map[int]point{}, map[string]point{}
+	lanes := p.Before.Lanes
+	tips := map[int]point{}
+	made := map[string]point{}
 	for lane := range lanes {
 		tips[lane] = point{Lane: lane, Row: above}
 	}
+
 	for i := range entries {
 		e := &entries[i]
 		p.Withheld = p.Withheld || e.Sent == nil
@@ -173,15 +188,19 @@ func (p *sessionPage) arrange(entries []client.Entry) {
 			made[e.Receipt.Head], p.Graph.Points[at.Row].Class = at, p.Rows[at.Row].Class
 			continue
 		}
+
 		var parents []point
 		for _, l := range from {
 			parents = append(parents, tips[l])
 		}
+
 		s := newSpan(e)
 		at := p.Graph.add(lane, s.Class, parents...)
-		if p.Rows = append(p.Rows, s); e.Gate != "" {
+		p.Rows = append(p.Rows, s)
+		if e.Gate != "" {
 			continue
 		}
+
 		tips[lane], made[e.Receipt.Head] = at, at
 		if to, has := made[e.Ancestor]; has {
 			s.Back = p.Rows[to.Row].Index
@@ -190,6 +209,7 @@ func (p *sessionPage) arrange(entries []client.Entry) {
 			p.Graph.back(at, point{Row: above})
 		}
 	}
+
 	for lane, head := range lanes {
 		if head != "" {
 			p.Graph.line(tips[lane], p.Graph.Rows)
@@ -202,6 +222,7 @@ func newSpan(e *client.Entry) *span {
 	if e.Sent != nil && !strings.HasPrefix(e.Sent.Reason, "sha256:") {
 		s.Note = format.Clip(e.Sent.Reason, reasonBytesMax)
 	}
+
 	switch ruling := e.Receipt.Ruling; {
 	case e.Gate == client.GateRules && ruling != nil:
 		s.Class, s.Note = "m stop", "would "+describe.To(ruling.Effect)
@@ -212,21 +233,27 @@ func newSpan(e *client.Entry) *span {
 	case e.To == "failed", e.Ancestor != "":
 		s.Class = "o wait"
 	}
+
 	return s
 }
 
-// fold adds the next step of the row's lane to the row, if it is the result of the row's call or only prepares the next call.
+// fold adds the next step of the row's lane to the row, if it is the result of the row's call or only prepares the next
+// call.
 func (s *span) fold(e *client.Entry) bool {
 	result := s.To == "computing" && (e.To == "validated" || e.To == "failed" && slices.Contains([]string{"computing", "validated"}, s.End.To))
 	if e.Gate != "" || !result && !slices.Contains([]string{"committed", "recovered", "resumed", "active"}, e.To) {
 		return false
 	}
-	if s.End = e; result {
-		s.Result, s.Millis = e, int64(e.Time-s.Time)
+
+	s.End = e
+	if result {
+		s.Result = e
+		s.Millis = int64(e.Time - s.Time)
 		if took := min(e.Claims.TookMillis, claimMillisMax); took > s.Millis {
 			s.Claimed = took
 		}
 	}
+
 	if e.To == "failed" {
 		s.Class = "m wait"
 	}
@@ -262,6 +289,7 @@ func axis(covered float64) (list []theme.Tick) {
 			step *= factor
 		}
 	}
+
 	step *= max(1, math.Ceil(covered/ticks/step))
 	for i := range ticks + 1 {
 		list = append(list, theme.Tick{At: float64(i) * step, Text: duration(int64(i) * int64(step))})
@@ -271,10 +299,12 @@ func axis(covered float64) (list []theme.Tick) {
 
 // measure places the rows on their time axis, and finds how much of its budget each call used.
 func (p *sessionPage) measure() {
-	start, end := p.Rows[0].Time, p.Rows[0].Time
+	start := p.Rows[0].Time
+	end := p.Rows[0].Time
 	for _, s := range p.Rows {
 		end = max(end, s.End.Time)
 	}
+
 	p.Axis = axis(float64(end - start))
 	percent := func(part int64, whole float64) float64 { return math.Round(float64(part)*1000/max(whole, 1)) / 10 }
 	for _, s := range p.Rows {
@@ -285,7 +315,9 @@ func (p *sessionPage) measure() {
 		if spent := s.Result.Claims; spent != nil && spent.SpentTokens > 0 {
 			s.Spent = number(spent.SpentTokens)
 		}
-		got, after := s.Receipt.Budget, s.End.Receipt.Budget
+
+		got := s.Receipt.Budget
+		after := s.End.Receipt.Budget
 		if got == nil || got.Allocated == nil || after == nil {
 			continue
 		}
@@ -298,24 +330,41 @@ func (p *sessionPage) measure() {
 	}
 }
 
-// summarize makes the headline and the charts. If the page has the whole session, the charts share the time axis of the rows.
+// summarize makes the headline and the charts. If the page has the whole session, the charts share the time axis of the
+// rows.
 func (p *sessionPage) summarize() {
 	add := func(n int64, class, one, many, filter string) {
 		if n > 0 {
-			p.Say.Parts = append(p.Say.Parts, part{Text: number(n) + plural(int(n), one, many), Class: class, Link: "/ledger?session=" + url.QueryEscape(p.ID) + filter})
+			p.Say.Parts = append(p.Say.Parts, part{
+				Text:  number(n) + plural(int(n), one, many),
+				Class: class,
+				Link:  "/ledger?session=" + url.QueryEscape(p.ID) + filter,
+			})
 		}
 	}
+
 	add(p.Failed, "wait", " step failed", " steps failed", "")
 	add(p.Total.Rollbacks, "wait", " rollback was made", " rollbacks were made", "&action=session.rollback")
 	add(p.Refused, "stop", " step was refused", " steps were refused", "&outcome=refused")
 	p.Say.join(0)
 	p.Whole = axis(float64(p.Total.Time - p.Curve[0].Time))
-	p.Tokens = theme.Chart{Label: "Tokens over time", Steps: true, Area: true, Height: 56, To: p.Whole[ticks].At, Max: float64(p.Total.Tokens)*1.2 + 1}
+	p.Tokens = theme.Chart{
+		Label:  "Tokens over time",
+		Steps:  true,
+		Area:   true,
+		Height: 56,
+		To:     p.Whole[ticks].At,
+		Max:    float64(p.Total.Tokens)*1.2 + 1,
+	}
+
 	p.Belief = p.Tokens
-	p.Belief.Label, p.Belief.Height, p.Belief.Max = "NTU belief over time", 72, 1
+	p.Belief.Label = "NTU belief over time"
+	p.Belief.Height = 72
+	p.Belief.Max = 1
 	for _, s := range p.Curve {
 		x := float64(s.Time - p.Curve[0].Time)
-		if p.Tokens.Points = append(p.Tokens.Points, theme.Point{X: x, Y: float64(s.Tokens)}); s.Belief != nil {
+		p.Tokens.Points = append(p.Tokens.Points, theme.Point{X: x, Y: float64(s.Tokens)})
+		if s.Belief != nil {
 			p.Belief.Points = append(p.Belief.Points, theme.Point{X: x, Y: *s.Belief})
 		}
 	}

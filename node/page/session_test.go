@@ -40,17 +40,25 @@ func newAuthor(tb testing.TB, change ...func(*federation.Document)) *author {
 	if err != nil {
 		tb.Fatal(err)
 	}
+
 	c, err := client.New(client.Config{URLs: []string{n.URL}, Stale: true})
 	if err != nil {
 		tb.Fatal(err)
 	}
+
 	tb.Cleanup(func() {
 		c.Close()
 		if err := n.Stop(); err != nil {
 			tb.Error(err)
 		}
 	})
-	return &author{TB: tb, Sender: (&fsmtest.Federation{Document: n.Document}).Agent("ada.builder", 0), node: n, region: c}
+
+	return &author{
+		TB:     tb,
+		Sender: (&fsmtest.Federation{Document: n.Document}).Agent("ada.builder", 0),
+		node:   n,
+		region: c,
+	}
 }
 
 // step signs a step that builds on a head, and returns its own head.
@@ -79,13 +87,16 @@ func (a *author) call(on string) string {
 
 func (a *author) refuse(on string) {
 	a.refused++
-	a.to(on, "computing", "effects", []any{map[string]any{"does": "delete", "what": "files", "where": "home", "whole": true, "lost": true}})
+	a.to(on, "computing", "effects", []any{
+		map[string]any{"does": "delete", "what": "files", "where": "home", "whole": true, "lost": true},
+	})
 }
 
 func (a *author) send() {
 	a.Helper()
 	results, err := a.region.SubmitAll(a.Context(), a.signed)
-	if results = slices.DeleteFunc(results, func(r client.ProofResult) bool { return r.Err() == nil }); err != nil || len(results) != a.refused {
+	results = slices.DeleteFunc(results, func(r client.ProofResult) bool { return r.Err() == nil })
+	if err != nil || len(results) != a.refused {
 		for _, r := range results[:min(len(results), 3)] {
 			a.Log(r.Err())
 		}
@@ -96,7 +107,11 @@ func (a *author) send() {
 
 func (a *author) site(t *testing.T) *site {
 	t.Helper()
-	return newSite(t, func(cfg *page.Config) { cfg.Region, cfg.Calls, cfg.Approvals = a.region, nil, nil })
+	return newSite(t, func(cfg *page.Config) {
+		cfg.Region = a.region
+		cfg.Calls = nil
+		cfg.Approvals = nil
+	})
 }
 
 func matches(pattern, text string) (found []string) {
@@ -159,7 +174,9 @@ func TestSessionPage(t *testing.T) {
 	if got, want := lanesOf(s.get("/sessions/~..?every=1", http.StatusOK)), "00000011000011100000100"; got != want {
 		t.Errorf("with every transition, the rows are in the lanes %s, want %s", got, want)
 	}
-	for _, path := range []string{"/sessions/nothing", "/sessions/ot*", "/sessions/other?from=9999", "/sessions/nothing/proof"} {
+	for _, path := range []string{
+		"/sessions/nothing", "/sessions/ot*", "/sessions/other?from=9999", "/sessions/nothing/proof",
+	} {
 		s.get(path, http.StatusNotFound)
 	}
 
@@ -195,6 +212,7 @@ func TestPagesOfALongSession(t *testing.T) {
 	for range 29 {
 		second = a.call(second)
 	}
+
 	a.call(third) // the first call of the second page
 	a.call(first)
 	a.refuse(a.call(second))
@@ -208,6 +226,7 @@ func TestPagesOfALongSession(t *testing.T) {
 		}
 		return s.get(to[0], http.StatusOK)
 	}
+
 	start := s.get("/sessions/long", http.StatusOK)
 	later := follow(start, "Later")
 	wantTexts(t, start, "0 entries are before this page, and 13 after it")
@@ -218,6 +237,7 @@ func TestPagesOfALongSession(t *testing.T) {
 	if got, want := lanesOf(follow(later, "Earlier")), lanesOf(start); got != want {
 		t.Errorf("the page before the second has the lanes %s, want %s", got, want)
 	}
+
 	wantTexts(t, follow(start, "Next refusal"), "132 entries are before", ": would delete")
 	wantTexts(t, follow(start, "End"), "13 entries are before this page, and 0 after it")
 }
@@ -229,19 +249,23 @@ func BenchmarkLongSession(b *testing.B) {
 	for len(tips) < 64 {
 		tips = append(tips, a.step("branch", tips[0], map[string]any{"name": "worker"}))
 	}
+
 	for i := range 2500 {
 		tips[i%64] = a.call(tips[i%64])
 	}
+
 	a.send()
 	h, err := page.New(page.Config{Region: a.region})
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	shown := func() bool {
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, httptest.NewRequestWithContext(b.Context(), http.MethodGet, "/sessions/long?before=0&every=1", nil))
 		return w.Code == http.StatusOK
 	}
+
 	check.Eventually(b, check.Patience, "the index has the session", shown)
 	for b.Loop() {
 		if !shown() {

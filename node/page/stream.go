@@ -29,16 +29,19 @@ func (h *Handler) stream(w http.ResponseWriter, r *http.Request, v view) {
 		}
 		return to.Flush()
 	}
+
 	err := send(fmt.Appendf(nil, "retry: %d\n\n", retryMillis))
 	var sent []byte
-	next, beat := pollInterval, time.Now()
+	next := pollInterval
+	beat := time.Now()
 	for err == nil && periodic.Sleep(r.Context(), next) == nil {
 		began := time.Now()
 		text, status := h.render(r, v)
 		next = min(max(pollInterval, restTimes*time.Since(began)), client.EventBeat)
 		switch {
 		case status == http.StatusOK && !bytes.Equal(text, sent):
-			sent, beat = text, time.Now()
+			sent = text
+			beat = time.Now()
 			err = send(eventOf(text))
 		case time.Since(beat) >= client.EventBeat-pollInterval:
 			beat = time.Now()

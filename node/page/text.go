@@ -28,11 +28,13 @@ func prose(text string) (pieces []piece) {
 	return pieces
 }
 
-// piecesOf splits a command for display and marks part in it. It replaces many empty lines with a note, because they could hide the rest.
+// piecesOf splits a command for display and marks part in it. It replaces many empty lines with a note, because they
+// could hide the rest.
 func piecesOf(command, part string) (pieces []piece) {
 	if before, after, found := strings.Cut(command, part); found && part != "" {
 		return append(append(piecesOf(before, ""), piece{Text: part, Mark: true}), piecesOf(after, "")...)
 	}
+
 	command = blankLines.ReplaceAllStringFunc(command, func(blank string) string {
 		return fmt.Sprintf("\n(%d empty lines)\n", strings.Count(blank, "\n")-1)
 	})
@@ -50,8 +52,8 @@ const (
 	deleteCharacter = 0x7f
 )
 
-// visible replaces characters that a browser would not show, or that change the order of other characters, with symbols. It
-// examines the whole page, so that no text is missed. The templates contain no such characters.
+// visible replaces characters that a browser would not show, or that change the order of other characters, with
+// symbols. It examines the whole page, so that no text is missed. The templates contain no such characters.
 func visible(page []byte) []byte {
 	shown := make([]byte, 0, len(page))
 	for len(page) > 0 {
@@ -66,7 +68,9 @@ func visible(page []byte) []byte {
 		default:
 			shown = fmt.Appendf(shown, "⟨U+%04X⟩", r)
 		}
+
 		page = page[size:]
 	}
+
 	return shown
 }

@@ -25,12 +25,14 @@ func (h *Handler) tree(q *request) *treePart {
 	if err != nil {
 		return &treePart{Error: format.Capital(reasonOf(err))}
 	}
+
 	t := &treePart{TreeSummary: *tree, Hidden: max(0, len(tree.Children)-childrenShownMax), q: q}
 	for i := range t.Children {
 		if !t.Children[i].Removed {
 			t.Count++
 		}
 	}
+
 	rank := func(c *client.ChildSummary) int {
 		return slices.Index([]bool{c.Problem != "", c.Entries == 0 && !c.Removed, !c.Removed, true}, true)
 	}

@@ -19,24 +19,48 @@ func treeOf283(r *http.Request) any {
 	at := outcome.Time(time.Now().Add(-3 * time.Hour).UnixMilli())
 	if r.URL.Path == "/v1/entries" {
 		refusal := func(index int64, child, reason string) client.Entry {
-			return client.Entry{Index: index, AgentID: fsm.ChildAgent(child, "us"), Receipt: &client.Receipt{Reason: reason, Message: "It has <forked>."}}
+			return client.Entry{
+				Index:   index,
+				AgentID: fsm.ChildAgent(child, "us"),
+				Receipt: &client.Receipt{Reason: reason, Message: "It has <forked>."},
+			}
 		}
-		return client.Entries{Entries: []client.Entry{refusal(1100, "c282", fsm.ReasonAnchorNotExtending), refusal(1100, "c001", fsm.ReasonAnchorNotNewer),
-			refusal(1100, "c000", fsm.ReasonAnchorNotExtending), refusal(999, "c002", fsm.ReasonAnchorNotExtending)}}
+		return client.Entries{Entries: []client.Entry{
+			refusal(1100, "c282", fsm.ReasonAnchorNotExtending), refusal(1100, "c001", fsm.ReasonAnchorNotNewer),
+			refusal(1100, "c000", fsm.ReasonAnchorNotExtending), refusal(999, "c002", fsm.ReasonAnchorNotExtending),
+		}}
 	}
-	tree := client.Tree{Parent: &client.ParentStatus{URLs: []string{"https://world"}, Name: "acme-2", Origin: "world/a", Path: []string{"world/a", "acme-2", "acme/eu"},
-		Anchor: &client.Anchor{Size: 90, Index: 7, Time: at}, RootSize: 80, Error: "the parent does not answer"}}
+
+	tree := client.Tree{Parent: &client.ParentStatus{
+		URLs:     []string{"https://world"},
+		Name:     "acme-2",
+		Origin:   "world/a",
+		Path:     []string{"world/a", "acme-2", "acme/eu"},
+		Anchor:   &client.Anchor{Size: 90, Index: 7, Time: at},
+		RootSize: 80,
+		Error:    "the parent does not answer",
+	}}
+
 	for i := range 283 {
 		name := fmt.Sprintf("c%03d", i)
-		tree.Children = append(tree.Children, client.Child{Name: name, Federation: name, Document: 1,
-			Anchors: []client.Anchor{{Origin: name + "/af", Size: 5, Index: 1200, Time: at}, {Origin: name + "/us/2", Size: 2000, Index: 1000, Time: at - 1e7}}})
+		tree.Children = append(tree.Children, client.Child{
+			Name: name, Federation: name, Document: 1,
+			Anchors: []client.Anchor{
+				{Origin: name + "/af", Size: 5, Index: 1200, Time: at},
+				{Origin: name + "/us/2", Size: 2000, Index: 1000, Time: at - 1e7},
+			},
+		})
 	}
-	tree.Children[0].Removed, tree.Children[281].Anchors, tree.Children[281].Federation = true, nil, "shop"
+
+	tree.Children[0].Removed = true
+	tree.Children[281].Anchors = nil
+	tree.Children[281].Federation = "shop"
 	if r.URL.Query().Get("after") == "" {
 		tree.Children, tree.Next = tree.Children[:200], "c199"
 	} else {
 		tree.Children = tree.Children[200:]
 	}
+
 	return tree
 }
 
@@ -56,7 +80,13 @@ func TestNetworkOfATree(t *testing.T) {
 			t.Errorf("the row %s is %q, want %q", id, rows[id], want)
 		}
 	}
-	for part, want := range map[string]int{`<tr id="child-`: 25, "258 more not shown": 1, "282 children of region eu": 1, "world/a > acme-2 > acme/eu": 1} {
+
+	for part, want := range map[string]int{
+		`<tr id="child-`:             25,
+		"258 more not shown":         1,
+		"282 children of region eu":  1,
+		"world/a > acme-2 > acme/eu": 1,
+	} {
 		if got := strings.Count(text, part); got != want {
 			t.Errorf("the page has %q %d times, want %d", part, got, want)
 		}

@@ -17,7 +17,11 @@ func (h *Handler) verify(q *request) (*content, error) {
 	if !bundlePath.MatchString(bundle) {
 		return nil, errNoPage
 	}
-	return &content{page: "verify", title: "Verify", data: struct{ Bundle, Document string }{bundle, cmp.Or(h.cfg.Document, "federation.json")}}, nil
+	return &content{
+		page:  "verify",
+		title: "Verify",
+		data:  struct{ Bundle, Document string }{bundle, cmp.Or(h.cfg.Document, "federation.json")},
+	}, nil
 }
 
 func (h *Handler) federationDocument(w http.ResponseWriter, r *http.Request) {

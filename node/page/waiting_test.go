@@ -23,14 +23,44 @@ type fakeApprovals struct {
 func newApprovals(now time.Time) *fakeApprovals {
 	const day = 24 * time.Hour
 	return &fakeApprovals{calls: []page.Waiting{
-		{ID: "m3xk", Digest: "of-m3xk", Agent: "copilot-cli", Folder: "~/shop/orders-db", Tool: "Bash",
-			Input:   []page.Argument{{Name: "command", Text: "psql -h orders-db.prod orders <<'END'\nupdate carts set state = 'old'\nwhere updated_at < now() - interval '90 days'\nEND"}, {Name: "timeout", Text: "60000"}},
-			Effects: []effect.Effect{{Does: "write", What: "data", Where: "remote", Labels: "production"}}, Rule: "production-change", Message: "Changes data of production. A person must agree.",
-			At: now.Add(-18 * time.Hour), Ends: now.Add(day - 18*time.Hour)},
-		{ID: "k7f2", Digest: "of-k7f2", Agent: "claude-code", Folder: "~/shop/checkout", Tool: "Bash",
-			Input:   []page.Argument{{Name: "command", Text: "git fetch && git reset --hard origin/main"}, {Name: "description", Text: "Start again from a clean copy of main."}},
-			Effects: []effect.Effect{{Does: "delete", What: "edits", Where: "project", Whole: true, Lost: true}, {Does: "read", What: "code", Where: "remote"}}, Rule: "uncommitted-work",
-			Message: "Discards work that is not committed. Commit or stash it first.", At: now.Add(-8 * time.Minute), Ends: now.Add(day - 8*time.Minute)},
+		{
+			ID:     "m3xk",
+			Digest: "of-m3xk",
+			Agent:  "copilot-cli",
+			Folder: "~/shop/orders-db",
+			Tool:   "Bash",
+			Input: []page.Argument{
+				{
+					Name: "command",
+					Text: "psql -h orders-db.prod orders <<'END'\nupdate carts set state = 'old'\nwhere updated_at < now() - interval '90 days'\nEND",
+				},
+				{Name: "timeout", Text: "60000"},
+			},
+			Effects: []effect.Effect{{Does: "write", What: "data", Where: "remote", Labels: "production"}},
+			Rule:    "production-change",
+			Message: "Changes data of production. A person must agree.",
+			At:      now.Add(-18 * time.Hour),
+			Ends:    now.Add(day - 18*time.Hour),
+		},
+		{
+			ID:     "k7f2",
+			Digest: "of-k7f2",
+			Agent:  "claude-code",
+			Folder: "~/shop/checkout",
+			Tool:   "Bash",
+			Input: []page.Argument{
+				{Name: "command", Text: "git fetch && git reset --hard origin/main"},
+				{Name: "description", Text: "Start again from a clean copy of main."},
+			},
+			Effects: []effect.Effect{
+				{Does: "delete", What: "edits", Where: "project", Whole: true, Lost: true},
+				{Does: "read", What: "code", Where: "remote"},
+			},
+			Rule:    "uncommitted-work",
+			Message: "Discards work that is not committed. Commit or stash it first.",
+			At:      now.Add(-8 * time.Minute),
+			Ends:    now.Add(day - 8*time.Minute),
+		},
 	}}
 }
 
@@ -44,6 +74,7 @@ func (a *fakeApprovals) Waiting(context.Context) ([]page.Waiting, error) {
 func (a *fakeApprovals) change(id, digest string, change func(i int)) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	i := slices.IndexFunc(a.calls, func(w page.Waiting) bool { return w.ID == id })
 	if i < 0 {
 		return page.ErrNotWaiting
@@ -51,6 +82,7 @@ func (a *fakeApprovals) change(id, digest string, change func(i int)) error {
 	if a.calls[i].Digest != digest {
 		return page.ErrChanged
 	}
+
 	change(i)
 	return nil
 }

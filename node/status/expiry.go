@@ -26,7 +26,8 @@ func (rp *Reporter) expiry(what string) (at time.Time, ok bool) {
 	case what == wire.ExpiresCertificate && rp.TLS != nil:
 		for _, der := range rp.certificateChain() { // an intermediate certificate may end first
 			if c, err := x509.ParseCertificate(der); err == nil && (!ok || c.NotAfter.Before(at)) {
-				at, ok = c.NotAfter, true
+				at = c.NotAfter
+				ok = true
 			}
 		}
 	}

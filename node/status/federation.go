@@ -23,7 +23,8 @@ import (
 // alarmsMax limits the stored alarms. The oldest is dropped first.
 const alarmsMax = 256
 
-// Alarms stores the alarms that stay true, such as contradicting certificates. The status of attestation has the others.
+// Alarms stores the alarms that stay true, such as contradicting certificates. The status of attestation has the
+// others.
 type Alarms struct {
 	mu   sync.Mutex
 	list []wire.AlarmEvent
@@ -36,7 +37,9 @@ func (a *Alarms) Raise(of attest.Alarm) {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.list = slices.DeleteFunc(a.list, func(was wire.AlarmEvent) bool { return was.Kind == string(of.Kind) && was.Region == of.Region })
+	a.list = slices.DeleteFunc(a.list, func(was wire.AlarmEvent) bool {
+		return was.Kind == string(of.Kind) && was.Region == of.Region
+	})
 	a.list = append(a.list, wire.AlarmEvent{Kind: string(of.Kind), Region: of.Region, Detail: of.Detail})
 	a.list = a.list[max(0, len(a.list)-alarmsMax):]
 }
@@ -58,10 +61,12 @@ func (a *Alarms) all(st *attest.MachineStatus) []wire.AlarmEvent {
 				list = append(list, one)
 			}
 		}
+
 		if r.Evidence {
 			list = append(list, wire.AlarmEvent{Kind: wire.AlarmEvidence, Region: r.Region, Detail: evidenceText})
 		}
 	}
+
 	return list
 }
 
@@ -74,11 +79,13 @@ func (rp *Reporter) Outlook() (*wire.Outlook, error) {
 	if local := rp.localStatus(); local != nil {
 		o.Local = *local
 	}
+
 	for i := range st.Regions {
 		if r := &st.Regions[i]; r.Certified > 0 && r.Region != rp.Home.Identity.Region {
 			o.Certified = append(o.Certified, wire.CertificateEvent{Region: r.Region, Size: r.Certified})
 		}
 	}
+
 	size, err := fsm.Query(rp.State, (*fsm.View).CertifiedSize)
 	if err != nil {
 		return nil, err
@@ -86,6 +93,7 @@ func (rp *Reporter) Outlook() (*wire.Outlook, error) {
 	if size > 0 {
 		o.Certified = append(o.Certified, wire.CertificateEvent{Region: rp.Home.Identity.Region, Size: size})
 	}
+
 	slices.SortFunc(o.Certified, func(x, y wire.CertificateEvent) int { return strings.Compare(x.Region, y.Region) })
 	return o, nil
 }
@@ -125,6 +133,7 @@ func (rp *Reporter) attestationStatus(s *wire.Status) error {
 	} else if isVoter && rp.Home.KeysInAgent(rp.Roster.Document()) {
 		a.Unsigned = st.Unsigned // only signing shows whether the SSH agent works
 	}
+
 	s.Local = rp.localStatus()
 	for i := range st.Regions {
 		r := &st.Regions[i]
@@ -135,16 +144,26 @@ func (rp *Reporter) attestationStatus(s *wire.Status) error {
 		if r.Missing > 0 {
 			a.Missing = append(a.Missing, r.Region)
 		}
+
 		of := regionStatusOf(s, r.Region)
-		of.Voted, of.Certified, of.Waiting, of.Missing = r.Voted, r.Certified, r.Waiting, r.Missing
-		of.Refuses, of.Refusal, of.Diverged, of.Evidence = r.Refuses, r.Refused, r.Diverged, r.Evidence
+		of.Voted = r.Voted
+		of.Certified = r.Certified
+		of.Waiting = r.Waiting
+		of.Missing = r.Missing
+		of.Refuses = r.Refuses
+		of.Refusal = r.Refused
+		of.Diverged = r.Diverged
+		of.Evidence = r.Evidence
 	}
+
 	for _, heard := range rp.Router.LocalOnly().Regions {
 		if _, known := rp.Roster.Document().Region(heard.Region); known && heard.Region != rp.Home.Identity.Region {
 			of := regionStatusOf(s, heard.Region)
-			of.Heard, of.Connected = instant(heard.Heard), heard.Connected
+			of.Heard = instant(heard.Heard)
+			of.Connected = heard.Connected
 		}
 	}
+
 	markSilent(s, time.Now())
 	return rp.readIfOpen(func(v *fsm.View) error {
 		if needs, err := v.NeedsKeys(); err != nil {
@@ -152,16 +171,19 @@ func (rp *Reporter) attestationStatus(s *wire.Status) error {
 		} else if isVoter && needs {
 			a.Unsigned = "it needs new keys, because it was recovered or there is evidence against it: `bizra region readmit` makes them"
 		}
+
 		if isVoter {
 			if err := markPending(v, s.Regions); err != nil {
 				return err
 			}
 		}
+
 		next, err := v.Certified()
 		a.Waiting = v.Seals() - next
 		if err != nil || next == 0 {
 			return err
 		}
+
 		seal, err := v.SealAt(next - 1)
 		if err == nil {
 			a.Certified, a.Root, a.Time = seal.Size, hex.EncodeToString(seal.Root[:]), outcome.Time(seal.TimeMillis)
@@ -181,6 +203,7 @@ func markSilent(s *wire.Status, now time.Time) {
 	if s.Role == wire.RoleMember { // without a connection to another region, a member learns of it only from its digests
 		limit = digestsMissedMax * gossip.DigestInterval(len(s.Regions)+1)
 	}
+
 	recent := func(text string) bool {
 		at, err := time.Parse(time.RFC3339, text)
 		return err == nil && now.Sub(at) <= limit
@@ -196,6 +219,7 @@ func markPending(v *fsm.View, regions []wire.RegionStatus) error {
 	if size, err := v.Ledger().Size(); err != nil || size == 0 { // the region is not founded yet
 		return err
 	}
+
 	for i := range regions {
 		taken, err := v.LocksTakenOn(regions[i].Region)
 		if err != nil {
@@ -203,14 +227,20 @@ func markPending(v *fsm.View, regions []wire.RegionStatus) error {
 		}
 		regions[i].Pending = !taken
 	}
+
 	return nil
 }
 
 // regionStatusOf returns the status of a region, and adds one if there is none.
 func regionStatusOf(s *wire.Status, name string) *wire.RegionStatus {
-	at, found := slices.BinarySearchFunc(s.Regions, name, func(r wire.RegionStatus, name string) int { return strings.Compare(r.Region, name) })
+	at, found := slices.BinarySearchFunc(s.Regions, name, func(r wire.RegionStatus, name string) int {
+		return strings.Compare(r.Region, name)
+	})
 	if !found {
-		s.Regions = slices.Insert(s.Regions, at, wire.RegionStatus{Region: name, Reason: "only voters re-execute the ledgers of other regions"})
+		s.Regions = slices.Insert(s.Regions, at, wire.RegionStatus{
+			Region: name,
+			Reason: "only voters re-execute the ledgers of other regions",
+		})
 	}
 	return &s.Regions[at]
 }
@@ -219,8 +249,15 @@ func regionStatusOf(s *wire.Status, name string) *wire.RegionStatus {
 func (rp *Reporter) Peers() *wire.Peers {
 	list := &wire.Peers{Peers: rp.peers(rp.PeerManager.Peers(), rp.Liveness.Peers()), Regions: []wire.RegionPeers{}}
 	for _, r := range rp.Liveness.Regions() {
-		list.Regions = append(list.Regions, wire.RegionPeers{Region: r.Name, Alive: r.Alive, Suspect: r.Suspect, Left: r.Left, Seen: instantOf(r.SeenMillis)})
+		list.Regions = append(list.Regions, wire.RegionPeers{
+			Region:  r.Name,
+			Alive:   r.Alive,
+			Suspect: r.Suspect,
+			Left:    r.Left,
+			Seen:    instantOf(r.SeenMillis),
+		})
 	}
+
 	return list
 }
 
@@ -236,24 +273,37 @@ func (rp *Reporter) peers(linked []p2p.PeerStatus, heard []members.Peer) []wire.
 		}
 		return byID[id]
 	}
+
 	for _, p := range linked {
 		one := of(p.ID)
-		one.Region, one.Role, one.Connected, one.RTTMillis = p.Region, p.Role, p.Connected, p.LatencyMillis
+		one.Region = p.Region
+		one.Role = p.Role
+		one.Connected = p.Connected
+		one.RTTMillis = p.LatencyMillis
 		for _, a := range p.Addresses {
 			one.Addresses = append(one.Addresses, a+"/p2p/"+p.ID)
 		}
 	}
+
 	for _, p := range heard {
 		one := of(p.ID)
-		one.Region, one.Role, one.Connected, one.RTTMillis = p.Region, p.Role, p.Connected, p.LatencyMillis
+		one.Region = p.Region
+		one.Role = p.Role
+		one.Connected = p.Connected
+		one.RTTMillis = p.LatencyMillis
 		one.State, one.Seen, one.Version, one.Entries, one.ClockMillis = p.State, instantOf(p.SeenMillis), p.Version, p.Entries, p.ClockMillis
-		one.Score, one.Muted, one.Probation, one.Why = p.Score, p.Muted, p.Probation, p.Why
+		one.Score = p.Score
+		one.Muted = p.Muted
+		one.Probation = p.Probation
+		one.Why = p.Why
 		one.Name = cmp.Or(one.Name, claimed[p.ID])
 	}
+
 	list := []wire.Peer{}
 	for _, p := range byID {
 		list = append(list, *p)
 	}
+
 	slices.SortFunc(list, func(x, y wire.Peer) int {
 		return cmp.Or(cmp.Compare(x.Region, y.Region), cmp.Compare(x.Name, y.Name), cmp.Compare(x.PeerID, y.PeerID))
 	})
@@ -262,46 +312,61 @@ func (rp *Reporter) peers(linked []p2p.PeerStatus, heard []members.Peer) []wire.
 
 var plainName = regexp.MustCompile(`^[A-Za-z0-9._-]*$`)
 
-// ofMembers returns the names that peers give themselves, by peer ID. A name gets the end of the ID if another node has it too, or if it
-// has characters with which it could look like another.
+// ofMembers returns the names that peers give themselves, by peer ID. A name gets the end of the ID if another node has
+// it too, or if it has characters with which it could look like another.
 func (d nodeNames) ofMembers(heard []members.Peer, own string) map[string]string {
 	const idTail = 6
-	names, users := map[string]string{}, map[string]int{own: 1}
+	names := map[string]string{}
+	users := map[string]int{own: 1}
 	for _, v := range d {
 		users[v.Name]++
 	}
+
 	for i := range heard {
 		names[heard[i].ID] = heard[i].Name
 		users[heard[i].Name]++
 	}
+
 	for id, name := range names {
 		if name != "" && users[name] > 1 || !plainName.MatchString(name) {
 			names[id] += "~" + id[len(id)-idTail:]
 		}
 	}
+
 	return names
 }
 
-// Network returns the regions with their newest certificates, the nodes of this region, and the samples of the last hour.
+// Network returns the regions with their newest certificates, the nodes of this region, and the samples of the last
+// hour.
 func (rp *Reporter) Network(onlySamples bool) *wire.Network {
 	n := &wire.Network{Regions: []wire.NetworkRegion{}, Nodes: []wire.Peer{}, OpenMembership: rp.OpenMembership}
 	n.Samples, n.Commit, n.Certificate = rp.History.read()
 	if onlySamples {
 		return n
 	}
+
 	n.Nodes = rp.peers(nil, rp.Liveness.Neighbors())
-	names, summaries, counts, nearest := rp.Roster.ByID(), rp.Liveness.Summaries(), rp.Liveness.Regions(), map[string]float64{}
+	names := rp.Roster.ByID()
+	summaries := rp.Liveness.Summaries()
+	counts := rp.Liveness.Regions()
+	nearest := map[string]float64{}
 	for _, id := range rp.Host.Network().Peers() {
 		if p := rp.PeerManager.Peer(id); p.LatencyMillis > 0 {
 			nearest[p.Region] = min(p.LatencyMillis, cmp.Or(nearest[p.Region], p.LatencyMillis))
 		}
 	}
+
 	for _, name := range rp.Roster.Document().RegionNames() {
 		sum, cert := summaries[name], rp.Certificates.Newest(name)
 		signers := checkpoint.Signers(string(cert.Note))
 		r := wire.NetworkRegion{
-			Region: name, Voters: sum.Voters, VotersAlive: sum.VotersAlive, RTTMillis: nearest[name], Certified: cert.Size,
-			Cosigners: signers[min(1, len(signers)):], Time: timeOf(cert.Note, time.Now()),
+			Region:      name,
+			Voters:      sum.Voters,
+			VotersAlive: sum.VotersAlive,
+			RTTMillis:   nearest[name],
+			Certified:   cert.Size,
+			Cosigners:   signers[min(1, len(signers)):],
+			Time:        timeOf(cert.Note, time.Now()),
 		}
 		if sum.Leader != "" {
 			r.Leader = cmp.Or(names[sum.Leader.String()].Name, sum.Leader.String())
@@ -311,10 +376,12 @@ func (rp *Reporter) Network(onlySamples bool) *wire.Network {
 		}
 		n.Regions = append(n.Regions, r)
 	}
+
 	return n
 }
 
-// timeOf returns the log time of a certificate, but none after now. A region can advance its log time beyond the years that clients can read.
+// timeOf returns the log time of a certificate, but none after now. A region can advance its log time beyond the years
+// that clients can read.
 func timeOf(certificate []byte, now time.Time) outcome.Time {
 	c, err := fsm.UnverifiedCheckpoint(certificate)
 	if err != nil {
@@ -329,11 +396,18 @@ func (rp *Reporter) Federation() (*wire.FederationStatus, error) {
 	if err != nil {
 		return nil, err
 	}
-	st := &wire.FederationStatus{Version: f.Document.Version, Regions: []wire.FederationRegion{}, Proposals: []wire.Proposal{}}
+
+	st := &wire.FederationStatus{
+		Version:   f.Document.Version,
+		Regions:   []wire.FederationRegion{},
+		Proposals: []wire.Proposal{},
+	}
+
 	reasons := map[string]string{}
 	for _, r := range rp.Regions() {
 		reasons[r.Region] = r.Reason
 	}
+
 	for _, listed := range f.Document.Regions {
 		r := wire.FederationRegion{Region: listed.Name, Version: f.Versions[listed.Name], Reason: reasons[listed.Name]}
 		if r.Version == 0 && r.Reason == "" {
@@ -345,11 +419,21 @@ func (rp *Reporter) Federation() (*wire.FederationStatus, error) {
 				r.Committed = hex.EncodeToString(c.Committed.Digest[:])
 			}
 		}
+
 		st.Regions = append(st.Regions, r)
 	}
+
 	for _, p := range f.Proposals() {
-		st.Proposals = append(st.Proposals, wire.Proposal{Version: f.Document.Version + 1, Digest: hex.EncodeToString(p.Digest[:]), Needed: p.Needed, Approved: p.Approved, Waits: p.MissingApprovals, Refused: p.Refused})
+		st.Proposals = append(st.Proposals, wire.Proposal{
+			Version:  f.Document.Version + 1,
+			Digest:   hex.EncodeToString(p.Digest[:]),
+			Needed:   p.Needed,
+			Approved: p.Approved,
+			Waits:    p.MissingApprovals,
+			Refused:  p.Refused,
+		})
 	}
+
 	return st, nil
 }
 
@@ -359,11 +443,18 @@ func (rp *Reporter) Regions() []wire.RegionStatus {
 	if c == nil {
 		return nil
 	}
+
 	var list []wire.RegionStatus
 	for _, st := range c.Status() {
 		r := wire.RegionStatus{
-			Region: st.Region, Following: st.Following || st.Standby && st.Open, Size: st.Size, LagEntries: st.LagEntries, LagMillis: st.LagMillis,
-			AgeMillis: st.Age.Milliseconds(), Refused: st.Refused, Rebuilt: st.Rebuilt,
+			Region:     st.Region,
+			Following:  st.Following || st.Standby && st.Open,
+			Size:       st.Size,
+			LagEntries: st.LagEntries,
+			LagMillis:  st.LagMillis,
+			AgeMillis:  st.Age.Milliseconds(),
+			Refused:    st.Refused,
+			Rebuilt:    st.Rebuilt,
 		}
 		if st.Seal != nil {
 			r.Seal = sealStatus(st.Seal)
@@ -374,6 +465,7 @@ func (rp *Reporter) Regions() []wire.RegionStatus {
 		if st.Blame != nil {
 			r.Blamed = fmt.Sprintf("%s: %s", st.Blame.Code, st.Blame.Detail)
 		}
+
 		switch {
 		case st.Paused != "":
 			r.Reason = st.Paused
@@ -382,14 +474,23 @@ func (rp *Reporter) Regions() []wire.RegionStatus {
 		case !st.Following:
 			r.Reason, r.Denied = st.LastError, strings.Contains(st.LastError, p2p.ErrCallRefused.Error())
 		}
+
 		list = append(list, r)
 	}
+
 	return list
 }
 
-// printableMillisMax is the end of the year 9999, and so of RFC 3339. Clients could not read a status with a later time of another region.
+// printableMillisMax is the end of the year 9999, and so of RFC 3339. Clients could not read a status with a later time
+// of another region.
 const printableMillisMax = 253_402_300_799_999
 
 func sealStatus(s *fsm.Seal) *wire.SealStatus {
-	return &wire.SealStatus{Number: s.Number, Size: s.Size, Root: hex.EncodeToString(s.Root[:]), State: hex.EncodeToString(s.State[:]), Time: outcome.Time(min(s.TimeMillis, printableMillisMax))}
+	return &wire.SealStatus{
+		Number: s.Number,
+		Size:   s.Size,
+		Root:   hex.EncodeToString(s.Root[:]),
+		State:  hex.EncodeToString(s.State[:]),
+		Time:   outcome.Time(min(s.TimeMillis, printableMillisMax)),
+	}
 }

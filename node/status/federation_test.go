@@ -14,18 +14,27 @@ func TestNoMemberPassesForAnotherNode(t *testing.T) {
 	var heard []members.Peer
 	want := map[string]string{}
 	for id, name := range map[string][2]string{
-		"000001": {"eu-1", "eu-1~000001"}, "000002": {"own", "own~000002"}, "000003": {"twin", "twin~000003"}, "000004": {"twin", "twin~000004"},
-		"000005": {"eu-1 ", "eu-1 ~000005"}, "000006": {"\u0435u-1", "\u0435u-1~000006"}, "000007": {"twin~000003", "twin~000003~000007"},
-		"000008": {"honest", "honest"}, "000009": {}, "000010": {},
+		"000001": {"eu-1", "eu-1~000001"},
+		"000002": {"own", "own~000002"},
+		"000003": {"twin", "twin~000003"},
+		"000004": {"twin", "twin~000004"},
+		"000005": {"eu-1 ", "eu-1 ~000005"},
+		"000006": {"\u0435u-1", "\u0435u-1~000006"},
+		"000007": {"twin~000003", "twin~000003~000007"},
+		"000008": {"honest", "honest"},
+		"000009": {},
+		"000010": {},
 	} {
 		heard, want[id] = append(heard, members.Peer{ID: id, Name: name[0]}), name[1]
 	}
+
 	if got := (nodeNames{"voter": {Name: "eu-1"}}).ofMembers(heard, "own"); !maps.Equal(got, want) {
 		t.Errorf("the names are %q, want %q", got, want)
 	}
 }
 
-// TestNoCertificateIsFromTheFuture: no client could read an answer with the year 10,000, so one region would break the pages of all.
+// TestNoCertificateIsFromTheFuture: no client could read an answer with the year 10,000, so one region would break the
+// pages of all.
 func TestNoCertificateIsFromTheFuture(t *testing.T) {
 	fed, now := fsmtest.New(1, 1), time.UnixMilli(5000)
 	for at, want := range map[int64]int64{7: 7, time.Date(10_000, 1, 1, 0, 0, 0, 0, time.UTC).UnixMilli(): 5000} {

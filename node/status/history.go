@@ -19,7 +19,8 @@ const (
 	samplesMax     = int(time.Hour / sampleInterval)
 )
 
-// histogram has the cumulative counts of a Prometheus histogram. The last count is that of all observations, and has no bound.
+// histogram has the cumulative counts of a Prometheus histogram. The last count is that of all observations, and has no
+// bound.
 type histogram struct {
 	bounds []float64 // in seconds
 	counts []uint64
@@ -33,6 +34,7 @@ func (h *histogram) add(now, was []uint64) {
 	if len(now) != len(h.bounds)+1 || len(was) != len(now) {
 		return
 	}
+
 	sum := slices.Grow(slices.Clone(h.counts), len(now))[:len(now)]
 	for i := range now {
 		if now[i] < was[i] {
@@ -40,6 +42,7 @@ func (h *histogram) add(now, was []uint64) {
 		}
 		sum[i] += now[i] - was[i]
 	}
+
 	h.counts = sum
 }
 
@@ -48,13 +51,18 @@ func (h *histogram) quantile(q float64) float64 {
 	if len(h.counts) == 0 || h.counts[len(h.counts)-1] == 0 {
 		return 0
 	}
-	rank, low, below := q*float64(h.counts[len(h.counts)-1]), 0.0, 0.0
+
+	rank := q * float64(h.counts[len(h.counts)-1])
+	low := 0.0
+	below := 0.0
 	for i, high := range h.bounds {
 		if count := float64(h.counts[i]); count >= rank {
 			return 1000 * (low + (high-low)*(rank-below)/(count-below))
 		}
-		low, below = high, float64(h.counts[i])
+		low = high
+		below = float64(h.counts[i])
 	}
+
 	return 1000 * low
 }
 
@@ -67,7 +75,8 @@ type sample struct {
 	commit, certificate histogram
 }
 
-// History has the samples of the last hour, in memory. The zero value is ready for use, and it is safe for concurrent use.
+// History has the samples of the last hour, in memory. The zero value is ready for use, and it is safe for concurrent
+// use.
 type History struct {
 	mu      sync.Mutex
 	samples []sample // oldest first
@@ -84,19 +93,25 @@ func (h *History) Commits() []uint64 {
 func (h *History) add(s sample, commits []uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	if n := len(h.samples); n > 0 && s.Time > h.samples[n-1].Time {
 		last := &h.samples[n-1]
 		s.Rate = float64(max(0, s.Entries-last.Entries)) / s.Time.Time().Sub(last.Time.Time()).Seconds()
 	}
+
 	s.Commit, s.Certificate = s.commit.latency(), s.certificate.latency()
-	h.samples = slices.DeleteFunc(h.samples[max(0, len(h.samples)+1-samplesMax):], func(old sample) bool { return s.Time.Time().Sub(old.Time.Time()) > time.Hour })
-	h.samples, h.commits = append(h.samples, s), commits
+	h.samples = slices.DeleteFunc(h.samples[max(0, len(h.samples)+1-samplesMax):], func(old sample) bool {
+		return s.Time.Time().Sub(old.Time.Time()) > time.Hour
+	})
+	h.samples = append(h.samples, s)
+	h.commits = commits
 }
 
 // read returns the samples, and the latencies of all of them.
 func (h *History) read() (samples []wire.Sample, commit, certificate wire.Latency) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	samples = []wire.Sample{}
 	var all sample
 	for _, s := range h.samples {
@@ -105,11 +120,12 @@ func (h *History) read() (samples []wire.Sample, commit, certificate wire.Latenc
 		all.commit.add(s.commit.counts, nil)
 		all.certificate.add(s.certificate.counts, nil)
 	}
+
 	return samples, all.commit.latency(), all.certificate.latency()
 }
 
-// KeepHistory takes samples of the node's status and metrics until the context ends. It takes none while the node is not ready.
-// Only the leader can measure the commit latency, so a voter adds the counts of the others to its own.
+// KeepHistory takes samples of the node's status and metrics until the context ends. It takes none while the node is
+// not ready. Only the leader can measure the commit latency, so a voter adds the counts of the others to its own.
 func (rp *Reporter) KeepHistory(ctx context.Context, metrics prometheus.Gatherer) {
 	var certificates []uint64
 	commits := map[peer.ID][]uint64{} // the last reading of each voter
@@ -118,14 +134,27 @@ func (rp *Reporter) KeepHistory(ctx context.Context, metrics prometheus.Gatherer
 		if err != nil || !st.Ready {
 			continue
 		}
+
 		found, gini := gather(metrics)
-		commit, certificate := found["bizra_raft_commit_seconds"], found["bizra_attest_certificate_seconds"]
-		s := sample{wire.Sample{Time: outcome.Time(time.Now().UnixMilli()), Entries: st.Ledger.Size, Signing: st.Signing(), Gini: gini},
-			histogram{bounds: commit.bounds}, histogram{bounds: certificate.bounds}}
+		commit := found["bizra_raft_commit_seconds"]
+		certificate := found["bizra_attest_certificate_seconds"]
+		s := sample{
+			wire.Sample{
+				Time:    outcome.Time(time.Now().UnixMilli()),
+				Entries: st.Ledger.Size,
+				Signing: st.Signing(),
+				Gini:    gini,
+			},
+			histogram{bounds: commit.bounds},
+			histogram{bounds: certificate.bounds},
+		}
+
 		s.certificate.add(certificate.counts, certificates)
 		s.commit.add(commit.counts, rp.History.Commits())
 		was := commits
-		certificates, commits, next = certificate.counts, map[peer.ID][]uint64{}, sampleInterval
+		certificates = certificate.counts
+		commits = map[peer.ID][]uint64{}
+		next = sampleInterval
 		for _, v := range rp.askVitals(ctx) {
 			if v.NodeStatus != nil {
 				commits[v.peer] = v.Commits
@@ -134,6 +163,7 @@ func (rp *Reporter) KeepHistory(ctx context.Context, metrics prometheus.Gatherer
 				s.commit.add(commits[v.peer], was[v.peer])
 			}
 		}
+
 		rp.History.add(s, commit.counts)
 	}
 }
@@ -154,5 +184,6 @@ func gather(metrics prometheus.Gatherer) (found map[string]histogram, gini *floa
 			gini = new(f.GetMetric()[0].GetGauge().GetValue())
 		}
 	}
+
 	return found, gini
 }

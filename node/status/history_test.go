@@ -11,18 +11,25 @@ import (
 func TestHistoryKeepsAnHour(t *testing.T) {
 	var h History
 	add := func(at time.Duration, entries int, now, was []uint64) {
-		s := sample{Sample: wire.Sample{Time: outcome.Time(at.Milliseconds()), Entries: int64(entries)}, commit: histogram{bounds: []float64{1, 2}}}
+		s := sample{
+			Sample: wire.Sample{Time: outcome.Time(at.Milliseconds()), Entries: int64(entries)},
+			commit: histogram{bounds: []float64{1, 2}},
+		}
 		s.commit.add(now, was)
 		h.add(s, nil)
 	}
+
 	add(0, 0, []uint64{0, 0, 1000}, nil) // it is dropped
 	for i := 1; i <= samplesMax; i++ {
 		add(time.Duration(i)*sampleInterval, 30*i, []uint64{5, 9, 9}, []uint64{4, 5, 5})
 	}
+
 	samples, commit, certificate := h.read()
 	if len(samples) != samplesMax || samples[0].Rate != 3 || int(commit.MedianMillis) != 1333 || int(commit.P99Millis) != 1986 || certificate != (wire.Latency{}) {
-		t.Errorf("%d samples, the first is %+v, and the latencies are %+v and %+v", len(samples), samples[0], commit, certificate)
+		t.Errorf("%d samples, the first is %+v, and the latencies are %+v and %+v",
+			len(samples), samples[0], commit, certificate)
 	}
+
 	for what, now := range map[string][]uint64{"a restart": {1, 1, 1}, "other buckets": {9, 9}, "no reading": nil} {
 		add(3*time.Hour, 0, now, []uint64{1, 5, 5})
 		if samples, commit, _ := h.read(); len(samples) > 3 || commit != (wire.Latency{}) {
@@ -45,8 +52,13 @@ func TestSilentRegions(t *testing.T) {
 		{wire.RoleMember, time.Hour, 31 * time.Second, 0, false}, // between two digests
 		{wire.RoleMember, time.Hour, 91 * time.Second, 0, true},
 	} {
-		s := &wire.Status{Role: c.role, Started: instant(now.Add(-c.started)), Regions: []wire.RegionStatus{{Heard: instant(now.Add(-c.heard)), Connected: c.connected}}}
-		if markSilent(s, now); s.Regions[0].Silent != c.want {
+		s := &wire.Status{
+			Role:    c.role,
+			Started: instant(now.Add(-c.started)),
+			Regions: []wire.RegionStatus{{Heard: instant(now.Add(-c.heard)), Connected: c.connected}},
+		}
+		markSilent(s, now)
+		if s.Regions[0].Silent != c.want {
 			t.Errorf("%+v: silent is %t", c, !c.want)
 		}
 	}

@@ -36,7 +36,8 @@ const snapshotFailed = "failed"
 
 // NewMetrics registers the metrics that events update. [Reporter.RegisterGauges] adds those that are read on demand.
 func NewMetrics(registry prometheus.Registerer) *Metrics {
-	s, buckets := instrument.New(registry, "bizra", nil), prometheus.ExponentialBuckets
+	s := instrument.New(registry, "bizra", nil)
+	buckets := prometheus.ExponentialBuckets
 	instrument.Register(s, prometheus.Collector(ntuTimer{prometheus.NewHistogram(prometheus.HistogramOpts{
 		Name: "bizra_ntu_seconds",
 		Help: "One NTU observation on this processor, measured at each scrape.", Buckets: buckets(0.000000025, 2, 10),
@@ -59,12 +60,15 @@ func NewMetrics(registry prometheus.Registerer) *Metrics {
 		seals:      s.Counter("fsm_seals_total", "Seals applied."),
 		scores:     newScores(s),
 	}
+
 	for _, l := range fsm.Layers() {
 		m.layers = append(m.layers, layers.WithLabelValues(l.String()))
 	}
+
 	for _, c := range pci.Codes() { // a series that starts with its first event hides this event from rate()
 		m.decided.WithLabelValues(c.String())
 	}
+
 	m.snapshots.WithLabelValues(snapshotFailed)
 	return m
 }
@@ -91,7 +95,9 @@ func (t ntuTimer) measure() {
 }
 
 // RegisterGauges registers the metrics that are read on demand. entries returns the size of the ledger.
-func (rp *Reporter) RegisterGauges(registry prometheus.Registerer, raftStatus func() region.ReplicaStatus, entries func() int64) {
+func (rp *Reporter) RegisterGauges(
+	registry prometheus.Registerer, raftStatus func() region.ReplicaStatus, entries func() int64,
+) {
 	s := instrument.New(registry, "bizra", nil)
 	instrument.Register(s, prometheus.Collector(newMarketMetrics(rp.State)))
 	instrument.Register(s, prometheus.Collector(newTwinMetrics(rp)))
@@ -99,15 +105,22 @@ func (rp *Reporter) RegisterGauges(registry prometheus.Registerer, raftStatus fu
 		s.GaugeFunc(name, help, func() float64 { return f(raftStatus()) })
 	}
 	gauge("raft_term", "Raft term.", func(s region.ReplicaStatus) float64 { return float64(s.Term) })
-	gauge("raft_commit_index", "Raft commit index.", func(s region.ReplicaStatus) float64 { return float64(s.CommitIndex) })
-	gauge("raft_applied_index", "Raft index applied by the state machine.", func(s region.ReplicaStatus) float64 { return float64(s.AppliedIndex) })
+	gauge("raft_commit_index", "Raft commit index.", func(s region.ReplicaStatus) float64 {
+		return float64(s.CommitIndex)
+	})
+	gauge("raft_applied_index", "Raft index applied by the state machine.", func(s region.ReplicaStatus) float64 {
+		return float64(s.AppliedIndex)
+	})
 	gauge("raft_last_contact_seconds", "Time since the last message from the leader; 0 on the leader and on members.", func(s region.ReplicaStatus) float64 {
 		if s.LastContact.IsZero() {
 			return 0
 		}
 		return time.Since(s.LastContact).Seconds()
 	})
-	s.Flag("disk_low", "1 while the disk is so full that this node accepts no proofs when it leads.", func() bool { return raftStatus().DiskLow })
+
+	s.Flag("disk_low", "1 while the disk is so full that this node accepts no proofs when it leads.", func() bool {
+		return raftStatus().DiskLow
+	})
 	s.GaugeFunc("ledger_entries", "Entries in this node's ledger.", func() float64 { return float64(entries()) })
 	s.GaugeFuncs("fsm_agents_limited", "Agents whose breaker is not clear, by its state.", "breaker",
 		[]string{outcome.Throttled.String(), outcome.Muted.String(), outcome.Probation.String()}, func(i int) float64 {
@@ -115,12 +128,18 @@ func (rp *Reporter) RegisterGauges(registry prometheus.Registerer, raftStatus fu
 		})
 	s.GaugeFunc("fsm_record_gaps", "Agents on machines whose numbered records have had a gap for ten minutes to a day; at most 100.",
 		measure(rp.recordGaps, func(machines []outcome.Numbering) int64 { return int64(len(machines)) }))
-	s.GaugeFunc("federation_document_version", "Version of the federation document in force here.", func() float64 { return float64(rp.inForce().Version) })
+	s.GaugeFunc("federation_document_version", "Version of the federation document in force here.", func() float64 {
+		return float64(rp.inForce().Version)
+	})
 	s.GaugeFunc("federation_regions_pending", "Regions that get no votes until this region has taken over the locks on them, on the leader.",
 		func() float64 { return float64(rp.Chooser.Pending()) })
 	version := func(of func(wire.StateVersionStatus) int64) func() float64 { return measure(rp.Versions.Status, of) }
-	s.GaugeFunc("fsm_state_version", "State version in force here.", version(func(v wire.StateVersionStatus) int64 { return v.InForce }))
-	s.GaugeFunc("fsm_state_version_known", "The newest state version that this program knows.", version(func(v wire.StateVersionStatus) int64 { return v.Known }))
+	s.GaugeFunc("fsm_state_version", "State version in force here.", version(func(v wire.StateVersionStatus) int64 {
+		return v.InForce
+	}))
+	s.GaugeFunc("fsm_state_version_known", "The newest state version that this program knows.", version(func(v wire.StateVersionStatus) int64 {
+		return v.Known
+	}))
 	s.GaugeFunc("fsm_state_version_waits", "Nodes and regions that the next state version waits for, on the leader.",
 		version(func(v wire.StateVersionStatus) int64 { return int64(len(v.WaitsFor)) }))
 	s.Flag("node_ready", "1 while the node can serve.", func() bool { return rp.NotReady() == "" })
@@ -132,7 +151,10 @@ func (rp *Reporter) RegisterGauges(registry prometheus.Registerer, raftStatus fu
 			}
 			return 0
 		})
-	s.GaugeFunc("node_peers_connected", "Peers connected.", func() float64 { return float64(len(rp.Host.Network().Peers())) })
+
+	s.GaugeFunc("node_peers_connected", "Peers connected.", func() float64 {
+		return float64(len(rp.Host.Network().Peers()))
+	})
 	free := func() (region.Space, error) { return region.FreeSpace(rp.Home.Dir) }
 	s.GaugeFunc("disk_free_bytes", "Bytes free on the file system of the home, -1 if it does not say.",
 		measure(free, func(s region.Space) int64 { return s.Bytes }))
@@ -222,17 +244,44 @@ func newMarketMetrics(state fsm.ViewOpener) *marketMetrics {
 	}
 	credits := func(micro int64) float64 { return float64(micro) / market.Credit }
 	return &marketMetrics{state, []marketGauge{
-		{desc("gini", "Gini coefficient of declared value per holder: after each epoch at most 0.35."), func(s *fsm.MarketStatus) float64 { return s.Gini.Float64() }},
-		{desc("holders", "Owners with a license."), func(s *fsm.MarketStatus) float64 { return float64(s.Gini.Holders()) }},
-		{desc("declared_credits", "Sum of the prices of all licenses."), func(s *fsm.MarketStatus) float64 { return credits(s.Gini.Total()) }},
+		{
+			desc("gini", "Gini coefficient of declared value per holder: after each epoch at most 0.35."),
+			func(s *fsm.MarketStatus) float64 { return s.Gini.Float64() },
+		},
+		{
+			desc("holders", "Owners with a license."),
+			func(s *fsm.MarketStatus) float64 { return float64(s.Gini.Holders()) },
+		},
+		{
+			desc("declared_credits", "Sum of the prices of all licenses."),
+			func(s *fsm.MarketStatus) float64 { return credits(s.Gini.Total()) },
+		},
 		{desc("supply_credits", "All credits."), func(s *fsm.MarketStatus) float64 { return credits(s.Head.Supply) }},
-		{desc("treasury_credits", "Credits that were not granted, or were paid for licenses that nobody held."), func(s *fsm.MarketStatus) float64 { return credits(s.Head.Treasury) }},
-		{desc("pot_credits", "Tax to be paid out at the next epoch."), func(s *fsm.MarketStatus) float64 { return credits(s.Head.Pot) }},
-		{desc("epochs", "Epochs settled since the market was founded."), func(s *fsm.MarketStatus) float64 { return float64(s.Head.Epoch) }},
+		{
+			desc("treasury_credits", "Credits that were not granted, or were paid for licenses that nobody held."),
+			func(s *fsm.MarketStatus) float64 { return credits(s.Head.Treasury) },
+		},
+		{
+			desc("pot_credits", "Tax to be paid out at the next epoch."),
+			func(s *fsm.MarketStatus) float64 { return credits(s.Head.Pot) },
+		},
+		{
+			desc("epochs", "Epochs settled since the market was founded."),
+			func(s *fsm.MarketStatus) float64 { return float64(s.Head.Epoch) },
+		},
 	}, []unitGauge{
-		{desc("units_issued", "Units under license, by resource.", "resource"), func(s *fsm.MarketStatus, r market.Resource) float64 { return float64(s.Head.Issued[r]) }},
-		{desc("units_capacity", "All units, by resource.", "resource"), func(s *fsm.MarketStatus, r market.Resource) float64 { return float64(s.Rules.Capacity[r]) }},
-		{desc("unit_price_credits", "Price of a unit that nobody holds, by resource.", "resource"), func(s *fsm.MarketStatus, r market.Resource) float64 { return credits(s.Rules.UnitPrice[r]) }},
+		{
+			desc("units_issued", "Units under license, by resource.", "resource"),
+			func(s *fsm.MarketStatus, r market.Resource) float64 { return float64(s.Head.Issued[r]) },
+		},
+		{
+			desc("units_capacity", "All units, by resource.", "resource"),
+			func(s *fsm.MarketStatus, r market.Resource) float64 { return float64(s.Rules.Capacity[r]) },
+		},
+		{
+			desc("unit_price_credits", "Price of a unit that nobody holds, by resource.", "resource"),
+			func(s *fsm.MarketStatus, r market.Resource) float64 { return credits(s.Rules.UnitPrice[r]) },
+		},
 	}}
 }
 
@@ -250,9 +299,11 @@ func (m *marketMetrics) Collect(ch chan<- prometheus.Metric) {
 	if err != nil || s == nil {
 		return // requests report the error
 	}
+
 	for _, g := range m.gauges {
 		ch <- prometheus.MustNewConstMetric(g.Desc, prometheus.GaugeValue, g.of(s))
 	}
+
 	for r := range market.ResourceCount {
 		if s.Rules.Capacity[r] == 0 && s.Head.Issued[r] == 0 {
 			continue

@@ -26,6 +26,7 @@ func (rp *Reporter) NotReady() string {
 	if r := rp.Roster.Raft(); r != nil {
 		return rp.voterNotReady(r)
 	}
+
 	s, open := rp.Member.Status()
 	switch {
 	case !open || !s.Following:
@@ -40,8 +41,10 @@ func (rp *Reporter) NotReady() string {
 	case rp.ledgerSize() == 0:
 		return noLedgerYet
 	case !s.CaughtUp:
-		return fmt.Sprintf("this member is still applying earlier entries of its region: it has %d of %d", s.Size, s.Size+s.LagEntries)
+		return fmt.Sprintf("this member is still applying earlier entries of its region: it has %d of %d",
+			s.Size, s.Size+s.LagEntries)
 	}
+
 	return ""
 }
 
@@ -56,7 +59,8 @@ func (rp *Reporter) voterNotReady(r *region.Region) string {
 	case r.LeaderID() == "":
 		return "the region has no leader as far as this node knows" + cmp.Or(rp.missingVoters(), rp.replacedHint())
 	case r.Status().CommitIndex == 0:
-		// Heartbeats arrive at once, but Raft entries up to 10 s later, because the leader retries less often while a voter is down.
+		// Heartbeats arrive at once, but Raft entries up to 10 s later, because the leader retries less often while a
+		// voter is down.
 		return "this voter has not received any entries from the region since it started"
 	case rp.ledgerSize() == 0:
 		return noLedgerYet
@@ -86,14 +90,16 @@ func (rp *Reporter) ledgerSize() int64 {
 
 const waitCheckInterval = 2 * time.Second
 
-// LogWaiting logs why this node cannot serve if that lasts, when the reason changes, and as a reminder. It also warns of what expires soon.
-// Only one goroutine may call it.
+// LogWaiting logs why this node cannot serve if that lasts, when the reason changes, and as a reminder. It also warns
+// of what expires soon. Only one goroutine may call it.
 func (rp *Reporter) LogWaiting() {
-	now, w := time.Now(), &rp.waits
+	now := time.Now()
+	w := &rp.waits
 	rp.logExpiries(now)
 	if now.Sub(rp.waitsChecked) < waitCheckInterval {
 		return
 	}
+
 	rp.waitsChecked = now
 	reason := rp.NotReady()
 	about, _, _ := strings.Cut(reason, missingVotersPrefix) // the text about missing voters changes with every attempt
@@ -102,6 +108,7 @@ func (rp *Reporter) LogWaiting() {
 			about += string(id)
 		}
 	}
+
 	switch due, over := w.Update(now, about); {
 	case due:
 		rp.Logger.Warn("this node cannot serve yet", "reason", reason)

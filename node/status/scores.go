@@ -8,8 +8,8 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// scores are the metrics of what the gates computed. Only the leader that proposed a proof records it, so the sum over a
-// region's nodes counts no proof twice, and replaying the log counts nothing.
+// scores are the metrics of what the gates computed. Only the leader that proposed a proof records it, so the sum over
+// a region's nodes counts no proof twice, and replaying the log counts nothing.
 type scores struct {
 	dimensions                           []prometheus.Observer // of FATE, in the order of its name
 	composite, belief, claimed, measured prometheus.Histogram
@@ -17,10 +17,13 @@ type scores struct {
 }
 
 func newScores(s *instrument.Set) scores {
-	// A bucket includes its upper bound, but a score that equals a limit passes. Two bounds therefore lie just below the usual limits.
+	// A bucket includes its upper bound, but a score that equals a limit passes. Two bounds therefore lie just below
+	// the usual limits.
 	buckets := []float64{0, .25, .5, .7, .8, .8499, .9, .9499, .96, .97, .98, .99, 1}
-	fate := instrument.Register(s, prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: "bizra_fate_score", Buckets: buckets,
-		Help: "FATE's four scores of each step that it judged, on the leader. Ethics comes from the agent's claims."}, []string{"dimension"}))
+	fate := instrument.Register(s, prometheus.NewHistogramVec(prometheus.HistogramOpts{
+		Name: "bizra_fate_score", Buckets: buckets,
+		Help: "FATE's four scores of each step that it judged, on the leader. Ethics comes from the agent's claims.",
+	}, []string{"dimension"}))
 	m := scores{
 		composite: s.Histogram("fate_composite", "FATE's composite score of each step that it judged, on the leader.", buckets),
 		belief: s.Histogram("ntu_belief", "Belief of the session's NTU after each accepted step, on the leader. It is no rate of success.",
@@ -29,6 +32,7 @@ func newScores(s *instrument.Set) scores {
 		measured: s.Histogram("snr_measured", "The agent's SNR as the region measured it, after each of its ledger entries, on the leader.", buckets),
 		trades:   s.Counter("fsm_trades_total", "Accepted actions in the market, including payments, on the leader."),
 	}
+
 	for _, name := range []string{"fidelity", "accountability", "transparency", "ethics"} {
 		m.dimensions = append(m.dimensions, fate.WithLabelValues(name))
 	}
@@ -39,10 +43,13 @@ func newScores(s *instrument.Set) scores {
 func (m *scores) Appended(proof *pci.Envelope, r *fsm.Receipt) {
 	if f := r.Fate; f != nil {
 		m.composite.Observe(f.Composite)
-		for i, score := range [...]float64{f.Scores.Fidelity, f.Scores.Accountability, f.Scores.Transparency, f.Scores.Ethics} {
+		for i, score := range [...]float64{
+			f.Scores.Fidelity, f.Scores.Accountability, f.Scores.Transparency, f.Scores.Ethics,
+		} {
 			m.dimensions[i].Observe(score)
 		}
 	}
+
 	if r.NTU != nil {
 		m.belief.Observe(r.NTU.Belief)
 	}

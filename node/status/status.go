@@ -1,4 +1,5 @@
-// Package status reports on a running node: whether it is ready and why not, the status documents of the HTTP API, and the node's metrics.
+// Package status reports on a running node: whether it is ready and why not, the status documents of the HTTP API, and
+// the node's metrics.
 //
 // It only reads from the node's parts. Nothing here changes the ledger or decides a vote.
 package status
@@ -94,7 +95,13 @@ func (d nodeNames) of(id string) (key, name string) {
 // voter returns the status of a voter as far as the names know it.
 func (d nodeNames) voter(id, suffrage string) wire.VoterStatus {
 	key, name := d.of(id)
-	return wire.VoterStatus{Name: name, NodeKey: key, PeerID: id, Suffrage: suffrage, Addresses: append([]string{}, d[id].Addresses...)}
+	return wire.VoterStatus{
+		Name:      name,
+		NodeKey:   key,
+		PeerID:    id,
+		Suffrage:  suffrage,
+		Addresses: append([]string{}, d[id].Addresses...),
+	}
 }
 
 func (rp *Reporter) breakerCounts() (c wire.BreakerCounts, err error) {
@@ -103,10 +110,15 @@ func (rp *Reporter) breakerCounts() (c wire.BreakerCounts, err error) {
 	for _, l := range limited {
 		count[l.Breaker]++
 	}
-	return wire.BreakerCounts{Throttled: count[outcome.Throttled], Muted: count[outcome.Muted], Probation: count[outcome.Probation]}, err
+	return wire.BreakerCounts{
+		Throttled: count[outcome.Throttled],
+		Muted:     count[outcome.Muted],
+		Probation: count[outcome.Probation],
+	}, err
 }
 
-// recordGaps returns the machines whose records are missing, with the gaps that are neither too new nor too old to report.
+// recordGaps returns the machines whose records are missing, with the gaps that are neither too new nor too old to
+// report.
 func (rp *Reporter) recordGaps() (machines []outcome.Numbering, err error) {
 	err = rp.readIfOpen(func(v *fsm.View) (err error) {
 		machines, err = v.ReportedGaps(outcome.Time(time.Now().UnixMilli()), wire.MachinesMax)
@@ -121,11 +133,26 @@ func (rp *Reporter) Status() (*wire.Status, error) {
 	digest := doc.Digest()
 	key := federation.Key(rp.Home.NodeKey.Public())
 	s := &wire.Status{
-		Program: rp.Program, Federation: doc.Name, Region: rp.Home.Identity.Region, Node: rp.Home.Identity.Name,
-		NodeKey: key.String(), PeerID: rp.Host.ID().String(), Role: wire.RoleMember, Addresses: p2p.FullAddresses(rp.Host), HTTP: rp.HTTPAddress(),
-		Reason: rp.NotReady(), Started: rp.Started.UTC().Format(time.RFC3339), Voters: []wire.VoterStatus{},
-		Document: wire.DocumentStatus{Version: doc.Version, Digest: hex.EncodeToString(digest[:]), PolicyHash: doc.Constitution.PolicyHash(), EndedBy: rp.Chooser.EndedBy()},
+		Program:    rp.Program,
+		Federation: doc.Name,
+		Region:     rp.Home.Identity.Region,
+		Node:       rp.Home.Identity.Name,
+		NodeKey:    key.String(),
+		PeerID:     rp.Host.ID().String(),
+		Role:       wire.RoleMember,
+		Addresses:  p2p.FullAddresses(rp.Host),
+		HTTP:       rp.HTTPAddress(),
+		Reason:     rp.NotReady(),
+		Started:    rp.Started.UTC().Format(time.RFC3339),
+		Voters:     []wire.VoterStatus{},
+		Document: wire.DocumentStatus{
+			Version:    doc.Version,
+			Digest:     hex.EncodeToString(digest[:]),
+			PolicyHash: doc.Constitution.PolicyHash(),
+			EndedBy:    rp.Chooser.EndedBy(),
+		},
 	}
+
 	s.Ready, s.ReloadFailed, s.WordsOnly, s.Expiries = s.Reason == "", rp.ReloadFailed.Load(), rp.WordsOnly(), rp.expiries()
 	names := nodeNames(rp.Roster.ByID())
 	if r := rp.Roster.Raft(); r != nil {
@@ -138,7 +165,12 @@ func (rp *Reporter) Status() (*wire.Status, error) {
 		}
 		s.Voters = rp.voterStatus(names, st, s.Removed)
 		if st.Free != nil {
-			s.Disk = &wire.DiskStatus{FreeBytes: st.Free.Bytes, FreeFiles: st.Free.Files, MinBytes: st.DiskFreeMin, Low: st.DiskLow}
+			s.Disk = &wire.DiskStatus{
+				FreeBytes: st.Free.Bytes,
+				FreeFiles: st.Free.Files,
+				MinBytes:  st.DiskFreeMin,
+				Low:       st.DiskLow,
+			}
 		}
 	} else {
 		s.Raft.State = "none"
@@ -146,6 +178,7 @@ func (rp *Reporter) Status() (*wire.Status, error) {
 			s.Voters = append(s.Voters, names.voter(id.String(), wire.RoleVoter))
 		}
 	}
+
 	s.Regions, s.Twins, s.Unretired = rp.Regions(), rp.twins(), unretired(doc, s.Region, rp.Roster.Listed())
 	var err1, err2, err3 error
 	s.StateVersion, err1 = rp.Versions.Status()
@@ -154,7 +187,8 @@ func (rp *Reporter) Status() (*wire.Status, error) {
 	return s, errors.Join(err1, err2, err3, rp.ledgerStatus(&s.Ledger), rp.attestationStatus(s))
 }
 
-// unretired returns the names of a region's founding voters that neither vote nor are retired. voters is empty while the ledger is.
+// unretired returns the names of a region's founding voters that neither vote nor are retired. voters is empty while
+// the ledger is.
 func unretired(doc *federation.Document, name string, voters []peer.ID) (names []string) {
 	own, ok := doc.Region(name)
 	if !ok || len(voters) == 0 {
@@ -180,8 +214,8 @@ func (rp *Reporter) LimitedAgents() (limited []fsm.Limited, err error) {
 	return limited, err
 }
 
-// voterStatus lists the nodes in Raft's configuration, and then the voters that have not joined it yet, so that an operator can
-// replace one that never does. The leader adds why a change is not done.
+// voterStatus lists the nodes in Raft's configuration, and then the voters that have not joined it yet, so that an
+// operator can replace one that never does. The leader adds why a change is not done.
 func (rp *Reporter) voterStatus(names nodeNames, st region.ReplicaStatus, removed bool) []wire.VoterStatus {
 	list := []wire.VoterStatus{}
 	for _, srv := range st.Servers {
@@ -192,15 +226,18 @@ func (rp *Reporter) voterStatus(names nodeNames, st region.ReplicaStatus, remove
 		v.Leader = srv.ID == st.Leader
 		list = append(list, v)
 	}
+
 	voters := rp.Voters()
 	if voters == nil {
 		return list
 	}
+
 	for _, id := range rp.Roster.Listed() {
 		if !slices.ContainsFunc(list, func(v wire.VoterStatus) bool { return v.PeerID == id.String() }) {
 			list = append(list, names.voter(id.String(), wire.SuffrageAwaited))
 		}
 	}
+
 	for i := range list {
 		list[i].Detail = voters.Obstacle(raft.ServerID(list[i].PeerID))
 	}
@@ -255,17 +292,21 @@ type probe[T any] struct {
 func (p *probe[T]) run(ctx context.Context, voters []peer.ID, ask func(peer.ID) T) []T {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if time.Since(p.at) < probeTTL {
 		return p.last
 	}
+
 	results := make([]T, len(voters))
 	var asking sync.WaitGroup
 	for i, id := range voters {
 		asking.Go(func() { results[i] = ask(id) })
 	}
+
 	asking.Wait()
 	if ctx.Err() == nil {
-		p.at, p.last = time.Now(), results
+		p.at = time.Now()
+		p.last = results
 	}
 	return results
 }
@@ -278,12 +319,14 @@ func (rp *Reporter) Reachability(ctx context.Context) *wire.Reachability {
 		var outbound sync.WaitGroup
 		outbound.Go(func() { v.To = reachOf(p2p.Reach(ctx, p, rp.PeerManager.Peer(p).Addresses)) })
 		r, err := rp.Asker.Reached(ctx, p)
-		if v.From = wire.Reach(r); err != nil {
+		v.From = wire.Reach(r)
+		if err != nil {
 			v.From.Fault = "it could not be asked: " + err.Error()
 		}
 		outbound.Wait()
 		return v
 	})
+
 	return &wire.Reachability{Voters: voters}
 }
 
@@ -306,8 +349,12 @@ func (rp *Reporter) AddVitals(ctx context.Context, s *wire.Status) {
 	for _, is := range rp.askVitals(ctx) {
 		if i := slices.IndexFunc(s.Voters, func(v wire.VoterStatus) bool { return v.PeerID == is.peer.String() }); i >= 0 {
 			v := &s.Voters[i]
-			if v.Silent = is.NodeStatus == nil; !v.Silent {
-				v.ClockMillis, v.Term, v.Entries, v.FreeBytes = is.ahead.Milliseconds(), is.Term, is.Entries, is.FreeBytes
+			v.Silent = is.NodeStatus == nil
+			if !v.Silent {
+				v.ClockMillis = is.ahead.Milliseconds()
+				v.Term = is.Term
+				v.Entries = is.Entries
+				v.FreeBytes = is.FreeBytes
 			}
 		}
 	}
@@ -326,9 +373,12 @@ func (rp *Reporter) askVital(ctx context.Context, p peer.ID) vital {
 	if !p2p.Connected(rp.Host, p) {
 		return vital{peer: p}
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, vitalsTimeout)
 	defer cancel()
-	began, wall := time.Now(), rp.Wall()
+
+	began := time.Now()
+	wall := rp.Wall()
 	s, err := rp.Asker.Status(ctx, p)
 	if err != nil {
 		return vital{peer: p}

@@ -25,15 +25,20 @@ func TestAlarms(t *testing.T) {
 	for i := range alarmsMax + 3 {
 		a.Raise(attest.Alarm{Kind: attest.AlarmForked, Region: fmt.Sprint("r", i), Detail: "first"})
 	}
+
 	a.Raise(attest.Alarm{Kind: attest.AlarmForked, Region: "r9", Detail: "second"})
 	a.Raise(attest.Alarm{Kind: attest.AlarmRefused, Region: "r9"}) // read from the status, while it holds
 	a.Raise(attest.Alarm{Kind: attest.AlarmCertificate, Region: "r9", Detail: "two"})
 	list := a.all(&attest.MachineStatus{Regions: []attest.RegionStatus{
-		{Region: "b", Refuses: "diverged: entry 3"}, {Region: "c", Refused: "time", Diverged: "time: goes back"}, {Region: "d", Evidence: true}, {Region: "e"},
+		{Region: "b", Refuses: "diverged: entry 3"},
+		{Region: "c", Refused: "time", Diverged: "time: goes back"},
+		{Region: "d", Evidence: true},
+		{Region: "e"},
 	}})
 	if len(list) != alarmsMax+4 {
 		t.Fatalf("%d alarms", len(list))
 	}
+
 	for _, want := range []client.AlarmEvent{
 		{Kind: client.AlarmForked, Region: "r9", Detail: "second"},
 		{Kind: client.AlarmCertificate, Region: "r9", Detail: "two"},
@@ -46,6 +51,7 @@ func TestAlarms(t *testing.T) {
 			t.Errorf("no %+v", want)
 		}
 	}
+
 	if slices.ContainsFunc(list, func(e client.AlarmEvent) bool {
 		return e.Region == "r0" || e.Region == "e" || e.Detail == "first" && e.Region == "r9"
 	}) {
@@ -53,7 +59,8 @@ func TestAlarms(t *testing.T) {
 	}
 }
 
-// TestAMemberWhoseInvitationEndedSaysSo: the region refuses the member's connections, and only the member itself can explain this.
+// TestAMemberWhoseInvitationEndedSaysSo: the region refuses the member's connections, and only the member itself can
+// explain this.
 func TestAMemberWhoseInvitationEndedSaysSo(t *testing.T) {
 	fed := fsmtest.New(1, 1)
 	key := fsmtest.Key("member")
@@ -64,9 +71,16 @@ func TestAMemberWhoseInvitationEndedSaysSo(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	n := &Reporter{
-		Home: &home.Home{Invitation: inv.Canonical()}, Wall: time.Now, Failure: func() error { return nil }, Member: new(member.Member),
-		Roster: &voters.Roster{Document: func() *federation.Document { return fed.Document }, Raft: func() *region.Region { return nil }},
+		Home:    &home.Home{Invitation: inv.Canonical()},
+		Wall:    time.Now,
+		Failure: func() error { return nil },
+		Member:  new(member.Member),
+		Roster: &voters.Roster{
+			Document: func() *federation.Document { return fed.Document },
+			Raft:     func() *region.Region { return nil },
+		},
 	}
 	if why := n.NotReady(); !strings.Contains(why, "is not an operator") || !strings.Contains(why, "federation invite") {
 		t.Errorf("it says %q", why)

@@ -11,8 +11,13 @@ import (
 
 func (rp *Reporter) twins() (list []wire.TwinStatus) {
 	for _, tw := range rp.Twins.Found() {
-		s := wire.TwinStatus{Kind: wire.TwinNode, Name: cmp.Or(rp.Roster.Name(tw.Peer), tw.Peer.String()), First: tw.Addresses[0], Second: tw.Addresses[1],
-			Seen: tw.Seen.UTC().Format(time.RFC3339)}
+		s := wire.TwinStatus{
+			Kind:   wire.TwinNode,
+			Name:   cmp.Or(rp.Roster.Name(tw.Peer), tw.Peer.String()),
+			First:  tw.Addresses[0],
+			Second: tw.Addresses[1],
+			Seen:   tw.Seen.UTC().Format(time.RFC3339),
+		}
 		if tw.Region {
 			s.Kind = wire.TwinRegion
 		}
@@ -28,8 +33,11 @@ type twinMetrics struct {
 }
 
 func newTwinMetrics(rp *Reporter) twinMetrics {
-	return twinMetrics{rp, prometheus.NewDesc("bizra_node_twin", "1 for each node or region that this node has seen running twice in the last ten minutes.",
-		[]string{"kind", "name", "first", "second"}, nil)}
+	return twinMetrics{
+		rp,
+		prometheus.NewDesc("bizra_node_twin", "1 for each node or region that this node has seen running twice in the last ten minutes.",
+			[]string{"kind", "name", "first", "second"}, nil),
+	}
 }
 
 func (m twinMetrics) Describe(ch chan<- *prometheus.Desc) { ch <- m.desc }

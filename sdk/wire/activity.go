@@ -27,9 +27,11 @@ func CallDecisions() []string {
 	}
 }
 
-// Call is one action of an agent, or one that it was not allowed to do: a tool call, or an action of a program that uses an SDK.
+// Call is one action of an agent, or one that it was not allowed to do: a tool call, or an action of a program that
+// uses an SDK.
 //
-// A region knows only what agents sign. It does not know Folder, Project, Command, Part and Approve: only the agent's own machine has them.
+// A region knows only what agents sign. It does not know Folder, Project, Command, Part and Approve: only the agent's
+// own machine has them.
 type Call struct {
 	ID     string `json:"id"`     // index of the call's entry, or an id in the log of this machine
 	Number int64  `json:"number"` // grows with each call that the index gets; see [ActivityQuery.After]
@@ -38,7 +40,8 @@ type Call struct {
 
 	Generation string `json:"generation,omitempty"` // id of the generation that appended Entry; "" for the first one
 
-	// At is when the call ran, as the agent claims. If it claims no time, or one that is not plausible, At is when the call was recorded.
+	// At is when the call ran, as the agent claims. If it claims no time, or one that is not plausible, At is when the
+	// call was recorded.
 	At       string `json:"at"`
 	Recorded string `json:"recorded,omitempty"` // when the region recorded it, by its clock; the agent cannot choose this time
 	Claimed  string `json:"claimed,omitempty"`  // the time that the agent claims, only if it is not plausible
@@ -127,9 +130,9 @@ type CallCount struct {
 	Calls    int64         `json:"calls"`
 }
 
-// AverageScores are averages over the transitions that a region accepted in one time step: the FATE scores, the belief of the sessions,
-// and the signal-to-noise ratio of the agents. Each is from 0 to 1. They do not rate an agent: refused transitions are left out, and
-// Ethics, Composite and Belief rest on what the agents claim.
+// AverageScores are averages over the transitions that a region accepted in one time step: the FATE scores, the belief
+// of the sessions, and the signal-to-noise ratio of the agents. Each is from 0 to 1. They do not rate an agent: refused
+// transitions are left out, and Ethics, Composite and Belief rest on what the agents claim.
 type AverageScores struct {
 	At        string  `json:"at"` // start of the time step
 	Steps     int64   `json:"steps"`

@@ -31,8 +31,8 @@ type Question struct {
 	PolicyHash string          `json:"policy_hash,omitempty" jsonschema:"maxLength=128"` // policy_hash of the proof; default: the one in force
 }
 
-// Decision says whether a proof would pass on the node that was asked. It is no promise: time, replay, the session's state and the budget
-// are only checked when a proof is applied.
+// Decision says whether a proof would pass on the node that was asked. It is no promise: time, replay, the session's
+// state and the budget are only checked when a proof is applied.
 type Decision struct {
 	Passed     bool                `json:"passed"`
 	DecidedBy  string              `json:"decided_by"`        // first gate that would refuse the proof, or [DecidedByNone]

@@ -6,7 +6,8 @@ package wire
 
 import _ "embed"
 
-// OpenAPI describes the API. TestOpenAPI in node/api creates it from the routes, and from the types of this package with their comments.
+// OpenAPI describes the API. TestOpenAPI in node/api creates it from the routes, and from the types of this package
+// with their comments.
 //
 //go:embed openapi.json
 var OpenAPI string

@@ -29,13 +29,18 @@ const (
 
 // Gates lists the gates in the blueprint's order.
 func Gates() []Gate {
-	return []Gate{GateProof, GateClaims, GateRules, GateNTU, GateFATE, GateStep, GateBudget, GateLicense, GateGini, GateMarket, GateAction}
+	return []Gate{
+		GateProof, GateClaims, GateRules, GateNTU, GateFATE, GateStep, GateBudget, GateLicense, GateGini, GateMarket,
+		GateAction,
+	}
 }
 
 // Title returns the gate's name for people.
 func (g Gate) Title() string {
-	return map[Gate]string{GateProof: "Signature", GateClaims: "SNR, Ihsan", GateRules: "Rules", GateNTU: "NTU belief", GateFATE: "FATE", GateStep: "Session step",
-		GateBudget: "Budget tier", GateLicense: "License", GateGini: "Gini limit", GateMarket: "Market", GateAction: "Action"}[g]
+	return map[Gate]string{
+		GateProof: "Signature", GateClaims: "SNR, Ihsan", GateRules: "Rules", GateNTU: "NTU belief", GateFATE: "FATE", GateStep: "Session step",
+		GateBudget: "Budget tier", GateLicense: "License", GateGini: "Gini limit", GateMarket: "Market", GateAction: "Action",
+	}[g]
 }
 
 // GateOf returns the gate that refused a proof, or "" if it was accepted.
@@ -106,8 +111,8 @@ func (c *Claims) ReadResource(data pci.Value) {
 	c.Units, _ = needs.At("quantity").Int64()
 }
 
-// Sent is what an agent wrote into a proof. A text is "sha256:" and its digest if it was erased, or if this node is no voter. A list
-// has such digests too, except for the reasons of its first four rollbacks.
+// Sent is what an agent wrote into a proof. A text is "sha256:" and its digest if it was erased, or if this node is no
+// voter. A list has such digests too, except for the reasons of its first four rollbacks.
 type Sent struct {
 	Operation   string          `json:"operation,omitempty"`
 	Type        string          `json:"operation_type,omitempty"`
@@ -157,8 +162,8 @@ type GateCount struct {
 // GateCounts counts a region's proofs.
 type GateCounts struct {
 	Counts []GateCount `json:"counts"`
-	// Unrecorded counts the refusals of [GateProof] by the name of their code. They make no entry, so these are only the ones that this
-	// node has answered since it started.
+	// Unrecorded counts the refusals of [GateProof] by the name of their code. They make no entry, so these are only
+	// the ones that this node has answered since it started.
 	Unrecorded map[string]int64 `json:"unrecorded"`
 }
 

@@ -9,7 +9,8 @@ type Inference struct {
 	Tier    string `json:"tier"` // edge, local or pool
 }
 
-// Answered holds the gateway's measurements of a model's answer. The last step of the call stores them in meta.inference, next to [Inference].
+// Answered holds the gateway's measurements of a model's answer. The last step of the call stores them in
+// meta.inference, next to [Inference].
 type Answered struct {
 	InputTokens      int64  `json:"input_tokens"` // without the cached ones
 	CachedTokens     int64  `json:"cached_tokens"`

@@ -31,7 +31,8 @@ type Approval struct {
 	Spent    *int64          `json:"spent,omitempty"` // index of the entry that used it up or ended it; nil while it is open
 }
 
-// Approvals are the approvals that the region's state has for one agent, oldest first. They include used and expired ones.
+// Approvals are the approvals that the region's state has for one agent, oldest first. They include used and expired
+// ones.
 type Approvals struct {
 	Approvals []Approval `json:"approvals"`
 }
@@ -56,23 +57,29 @@ const inclusionPathMax = 62
 
 // Verify checks that the tree with this Root and Size has the leaf hash at Index (RFC 9162 §2.1.3.2).
 //
-// It does not check what the leaf contains: compare LeafHash with the hash of your entry. It does not check the root either:
-// compare Root with a checkpoint or certificate.
+// It does not check what the leaf contains: compare LeafHash with the hash of your entry. It does not check the root
+// either: compare Root with a checkpoint or certificate.
 func (p *Inclusion) Verify() error {
 	if len(p.Path) > inclusionPathMax {
 		return fmt.Errorf("inclusion proof: path has %d hashes, at most %d", len(p.Path), inclusionPathMax)
 	}
+
 	var err error
 	parse := func(name, text string) (h ledger.Hash) {
 		if !pci.DecodeHex(h[:], text) && err == nil {
-			err = fmt.Errorf("inclusion proof: %s is %.80q: a hash has %d lower-case hexadecimal digits", name, text, 2*len(h))
+			err = fmt.Errorf("inclusion proof: %s is %.80q: a hash has %d lower-case hexadecimal digits",
+				name, text, 2*len(h))
 		}
 		return h
 	}
-	root, leaf, path := parse("root", p.Root), parse("leaf_hash", p.LeafHash), make([]ledger.Hash, len(p.Path))
+
+	root := parse("root", p.Root)
+	leaf := parse("leaf_hash", p.LeafHash)
+	path := make([]ledger.Hash, len(p.Path))
 	for i, text := range p.Path {
 		path[i] = parse(fmt.Sprintf("path[%d]", i), text)
 	}
+
 	if err != nil {
 		return err
 	}

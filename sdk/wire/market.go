@@ -20,8 +20,8 @@ type Market struct {
 	LogTime   outcome.Time     `json:"log_time"` // time of this state
 }
 
-// NewcomerMay is the range of total values that an owner without licenses can declare and be admitted whatever the Gini.
-// The market may also admit higher values.
+// NewcomerMay is the range of total values that an owner without licenses can declare and be admitted whatever the
+// Gini. The market may also admit higher values.
 type NewcomerMay struct {
 	Least int64 `json:"least_micro"`
 	Sure  int64 `json:"sure_micro"`

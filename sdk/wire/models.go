@@ -5,7 +5,8 @@ import "github.com/bizra/bizra/fsm/outcome"
 // ModelAnswersMax is the number of answers that [Models] covers.
 const ModelAnswersMax = 10_000
 
-// Models sums up the newest 10,000 answers of models in a region's ledger. All of it rests on what gateways and auditors claim.
+// Models sums up the newest 10,000 answers of models in a region's ledger. All of it rests on what gateways and
+// auditors claim.
 type Models struct {
 	Used   []ModelUse   `json:"used"`   // the 100 with the most answers
 	Audits []ModelAudit `json:"audits"` // the newest 20

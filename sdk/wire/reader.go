@@ -50,6 +50,7 @@ func CheckReaderToken(token, origin string, now time.Time) (key [32]byte, err er
 	if len(token) > ReaderTokenBytesMax || len(parts) != 3 {
 		return key, fmt.Errorf("%w: it must be KEY.EXPIRY.SIGNATURE", ErrReaderToken)
 	}
+
 	var public [32]byte
 	var sig [ed25519.SignatureSize]byte
 	expires, err := strconv.ParseInt(parts[1], 10, 64)
@@ -59,11 +60,13 @@ func CheckReaderToken(token, origin string, now time.Time) (key [32]byte, err er
 	if !ed25519.Verify(public[:], readerMessage(origin, expires), sig[:]) {
 		return key, fmt.Errorf("%w: its signature is not valid for %s", ErrReaderToken, origin)
 	}
+
 	switch left := time.Unix(expires, 0).Sub(now); {
 	case left <= 0:
 		return key, fmt.Errorf("%w: it expired at %s", ErrReaderToken, time.Unix(expires, 0).UTC().Format(time.RFC3339))
 	case left > ReaderTokenLongest:
 		return key, fmt.Errorf("%w: it expires in more than %v", ErrReaderToken, ReaderTokenLongest)
 	}
+
 	return public, nil
 }

@@ -21,10 +21,12 @@ func TestReaderToken(t *testing.T) {
 		}
 		return token
 	}
+
 	token := sign(key, now.Add(time.Hour))
 	if got, err := wire.CheckReaderToken(token, "demo/eu", now); err != nil || got != key.Public() || len(token) > wire.ReaderTokenBytesMax {
 		t.Fatalf("token %s: key %x: %v", token, got, err)
 	}
+
 	other := sign(pci.NewKeyFromSeed([32]byte{8}), now.Add(time.Hour))
 	parts, others := strings.Split(token, "."), strings.Split(other, ".")
 	for name, tt := range map[string]struct {
@@ -72,6 +74,7 @@ func FuzzReaderToken(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	f.Add(token)
 	f.Add("00.1.00")
 	f.Fuzz(func(t *testing.T, text string) {

@@ -35,7 +35,8 @@ type AgentSpending struct {
 	Sessions []SessionSpending `json:"sessions"` // the 16 in which it spent last, newest first
 }
 
-// SessionSpending is the sum of the sessions whose ids are equal before the first dot, such as the turns of a conversation.
+// SessionSpending is the sum of the sessions whose ids are equal before the first dot, such as the turns of a
+// conversation.
 type SessionSpending struct {
 	Session string `json:"session"`
 	Spent   Amount `json:"spent"`

@@ -100,7 +100,8 @@ type DocumentStatus struct {
 
 	PolicyHash string `json:"policy_hash"` // of the document's constitution
 
-	// EndedBy is the document version in which the other regions removed or replaced this region, as far as this node knows.
+	// EndedBy is the document version in which the other regions removed or replaced this region, as far as this node
+	// knows.
 	EndedBy int64 `json:"ended_by,omitempty"`
 }
 
@@ -160,7 +161,8 @@ type AttestationStatus struct {
 	Time      outcome.Time `json:"time,omitempty"` // log time in the certificate, RFC 3339
 	Waiting   int64        `json:"waiting"`        // number of seals without a certificate
 	Needed    int          `json:"needed"`         // number of cosignatures from other regions that a certificate needs
-	// Unsigned says why this node cannot sign for its region. While such a node leads, the region gets no new certificates.
+	// Unsigned says why this node cannot sign for its region. While such a node leads, the region gets no new
+	// certificates.
 	Unsigned string `json:"unsigned,omitempty"`
 	// Missing lists the regions that have not cosigned every waiting seal. Only voters have it.
 	Missing []string `json:"missing,omitempty"`

@@ -11,8 +11,8 @@ type Trace struct {
 	Before Progress     `json:"before"` // before the entry in the request
 	Total  Progress     `json:"total"`
 	Curve  []TracePoint `json:"curve"` // at most 301 samples of the whole session, evenly spaced in time
-	// SNR is the session SNR: the share of Total.Calls that is not Total.Noise. It is nil without calls. It rests on what the agents
-	// report and limits nothing, unlike an agent's measured SNR.
+	// SNR is the session SNR: the share of Total.Calls that is not Total.Noise. It is nil without calls. It rests on
+	// what the agents report and limits nothing, unlike an agent's measured SNR.
 	SNR *float64 `json:"session_snr,omitempty"`
 	// TokensWithheld is true if the tokens are left out. Only readers and the agents of the session's owner get them.
 	TokensWithheld bool `json:"tokens_withheld,omitempty"`
@@ -39,13 +39,14 @@ type Progress struct {
 	Lanes       Lanes   `json:"lanes,omitempty"`
 }
 
-// Lanes gives each tip of a session a column in its graph. An element is the start of a tip's head, or "" if the lane is free.
+// Lanes gives each tip of a session a column in its graph. An element is the start of a tip's head, or "" if the lane
+// is free.
 type Lanes []string
 
 const laneDigits = 16
 
-// Add returns the lane of a session's next entry and the lanes of its parents. A branch and a refused step get the first free lane.
-// Other steps continue the leftmost lane of their parents.
+// Add returns the lane of a session's next entry and the lanes of its parents. A branch and a refused step get the
+// first free lane. Other steps continue the leftmost lane of their parents.
 func (l *Lanes) Add(e *Entry) (lane int, from []int) {
 	short := func(head string) string { return head[:min(len(head), laneDigits)] }
 	for _, parent := range e.Parents {
@@ -53,6 +54,7 @@ func (l *Lanes) Add(e *Entry) (lane int, from []int) {
 			from = append(from, i)
 		}
 	}
+
 	if e.Gate == "" && e.Action != "session.branch" && len(from) > 0 {
 		for _, i := range from {
 			(*l)[i] = ""
@@ -61,6 +63,7 @@ func (l *Lanes) Add(e *Entry) (lane int, from []int) {
 	} else if lane = slices.Index(*l, ""); lane < 0 {
 		lane, *l = len(*l), append(*l, "")
 	}
+
 	if e.Gate == "" && e.Receipt.State != "terminated" {
 		(*l)[lane] = short(e.Receipt.Head)
 	}

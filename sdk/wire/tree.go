@@ -6,7 +6,8 @@ import (
 	"github.com/bizra/bizra/fsm/outcome"
 )
 
-// FinalityRoot means that anchors lead from the entry to a certificate of the tree's root. Only a request with wait=root returns it.
+// FinalityRoot means that anchors lead from the entry to a certificate of the tree's root. Only a request with
+// wait=root returns it.
 const FinalityRoot = "root"
 
 // PendingAnchorsMax is the largest number of anchors that a child names when it asks for a [Link].
@@ -55,7 +56,8 @@ type Anchor struct {
 type Link struct {
 	Document int64  `json:"document"` // version of the child's federation document that the parent has
 	Anchor   Anchor `json:"anchor"`   // the region's last one; its size is 0 before the first
-	// Chain leads from the root's certificate to the newest of the region's anchors that has reached the root. It is left out if there is none.
+	// Chain leads from the root's certificate to the newest of the region's anchors that has reached the root. It is
+	// left out if there is none.
 	Chain json.RawMessage `json:"chain,omitempty"`
 
 	// These are left out unless the child asks for patterns.

@@ -82,7 +82,8 @@ type Problem struct {
 	Code     *pci.Code `json:"code,omitempty"`     // reject code, if a gate refused the proof
 	Name     string    `json:"name,omitempty"`     // name of the code
 	Restored *Restored `json:"restored,omitempty"` // with status 412: the position in the request is from another generation
-	// ChildDocument comes with status 403 if the parent does not know the key of a child. It is the version of the child's document that the parent has.
+	// ChildDocument comes with status 403 if the parent does not know the key of a child. It is the version of the
+	// child's document that the parent has.
 	ChildDocument int64 `json:"child_document,omitempty"`
 }
 
@@ -290,15 +291,15 @@ type Proposal struct {
 	Digest   string   `json:"digest"` // 64 hexadecimal digits
 	Needed   int      `json:"needed"` // number of regions that must approve it
 	Approved []string `json:"approved"`
-	// Waits lists the regions whose approval may be missing: those that the document changes, and all others while too few have approved
-	// it. It is empty during the vote.
+	// Waits lists the regions whose approval may be missing: those that the document changes, and all others while too
+	// few have approved it. It is empty during the vote.
 	Waits []string `json:"waits,omitempty"`
 	// Refused says why this node's region does not vote for the document.
 	Refused string `json:"refused,omitempty"`
 }
 
-// Adoption is a federation document with an operator's proof. In a federation of one region, the proof adopts the document (action
-// federation.adopt). With several regions, it approves it (federation.approve).
+// Adoption is a federation document with an operator's proof. In a federation of one region, the proof adopts the
+// document (action federation.adopt). With several regions, it approves it (federation.approve).
 type Adoption struct {
 	Document json.RawMessage `json:"document"` // canonical form
 	Proof    json.RawMessage `json:"proof"`
@@ -327,10 +328,12 @@ type AgentRecord struct {
 // MachinesMax is the most machines in an [AgentRecord] or a [Status].
 const MachinesMax = 100
 
-// claimRecovery is the factor by which the deficit of an agent's SNR shrinks each minute of log time (docs/reference/governance.md, measured SNR).
+// claimRecovery is the factor by which the deficit of an agent's SNR shrinks each minute of log time
+// (docs/reference/governance.md, measured SNR).
 const claimRecovery = 0.95
 
-// ClaimAt returns the highest snr_score that the agent may claim at a time, if it submits nothing until then. The limit recovers over time.
+// ClaimAt returns the highest snr_score that the agent may claim at a time, if it submits nothing until then. The limit
+// recovers over time.
 func (a *AgentRecord) ClaimAt(now time.Time) float64 {
 	at := a.LogTime.Time()
 	if a.ClaimMax >= 1 {

@@ -1,7 +1,9 @@
-// Package attach opens the governor for a door that runs as a child of the agent, such as `bizra guard` and `bizra mcp`.
+// Package attach opens the governor for a door that runs as a child of the agent, such as `bizra guard` and `bizra
+// mcp`.
 //
-// It uses the user's home if there is one. Otherwise it works alone, from variables, as in a container. With neither, it denies every call
-// and says what to do. If no service submits the outbox, this process does. It signs only with the keys of agents.
+// It uses the user's home if there is one. Otherwise it works alone, from variables, as in a container. With neither,
+// it denies every call and says what to do. If no service submits the outbox, this process does. It signs only with the
+// keys of agents.
 package attach
 
 import (
@@ -56,18 +58,21 @@ type Governor struct {
 	hasRules atomic.Bool
 }
 
-// Open opens the governor of this process. It does not fail: it writes a fault to log, and then denies every call. The caller must call Close.
-// The end of the context does not stop it, because a signal must not lose records.
+// Open opens the governor of this process. It does not fail: it writes a fault to log, and then denies every call. The
+// caller must call Close. The end of the context does not stop it, because a signal must not lose records.
 func Open(ctx context.Context, log io.Writer) *Governor {
 	g := &Governor{log: log}
 	ctx, g.stop = context.WithCancel(context.WithoutCancel(ctx))
-	if g.fault = g.open(); g.fault != nil {
-		// A program that only masks texts or derives effects needs no setup. Any other learns of it from its first call.
+	g.fault = g.open()
+	if g.fault != nil {
+		// A program that only masks texts or derives effects needs no setup. Any other learns of it from its first
+		// call.
 		if !errors.Is(g.fault, errNotSetUp) {
 			g.Warn("every call is denied: %v", g.fault)
 		}
 		return g
 	}
+
 	var err error
 	if g.owner, err = g.home.OwnCalls(ctx); err != nil { // on a full disk, calls that only read must still run
 		g.Warn("if this process is killed, its running calls are not recorded: %s", govern.Explain(err))
@@ -92,6 +97,7 @@ func (g *Governor) open() (err error) {
 			return err
 		}
 	}
+
 	if unset := slices.DeleteFunc(names, func(name string) bool { return slices.Contains(set, name) }); len(unset) > 0 {
 		return fmt.Errorf("%w: run `bizra up`, or in a container set %s (see docs/reference/guard-protocol.md). Then start the program again",
 			errNotSetUp, strings.Join(unset, ", "))
@@ -99,10 +105,12 @@ func (g *Governor) open() (err error) {
 	if dir, _ := filepath.Abs(os.Getenv(envOutbox)); dir == named { // the next start would take it for a user's home
 		return fmt.Errorf("%s is the place of a user's home: choose another folder", envOutbox)
 	}
+
 	key, err := pci.LoadKey(os.Getenv(envKey))
 	if err != nil {
 		return fmt.Errorf("%s: %w", envKey, err)
 	}
+
 	_, g.agent, _ = strings.Cut(os.Getenv(envAgent), ".")
 	g.home, err = govern.OpenAlone(os.Getenv(envOutbox), strings.Split(os.Getenv(envNode), ","), os.Getenv(envDigest), os.Getenv(envAgent), key)
 	return err
@@ -143,31 +151,39 @@ func (g *Governor) name(claimed string) string {
 
 // Before is [govern.Governor.Before].
 func (g *Governor) Before(ctx context.Context, c *govern.Call) govern.Decision {
-	own, err := *c, g.fault
+	own := *c
+	err := g.fault
 	if err == nil {
 		own.Agent = g.name(c.Agent)
 		err = g.ready(ctx, own.Agent)
 	}
 	if err != nil {
-		return govern.Decision{Verdict: effect.Deny, Reason: "bizra cannot judge this call, so it may not run. Tell the user: " + govern.Explain(err)}
+		return govern.Decision{
+			Verdict: effect.Deny,
+			Reason:  "bizra cannot judge this call, so it may not run. Tell the user: " + govern.Explain(err),
+		}
 	}
+
 	return g.home.Before(ctx, &own)
 }
 
-// ready returns an error unless there is a key and room for the agent, and there are rules. The built-in rules may be weaker than a container's.
+// ready returns an error unless there is a key and room for the agent, and there are rules. The built-in rules may be
+// weaker than a container's.
 func (g *Governor) ready(ctx context.Context, agent string) error {
 	if g.agent != "" && !g.hasRules.Load() {
 		ctx, cancel := context.WithTimeout(ctx, rulesTimeout)
 		defer cancel()
 		if err := g.home.CheckPin(ctx); err != nil {
-			return fmt.Errorf("the region has not sent its rules yet: check %s and %s, then try again (%w)", envNode, envDigest, err)
+			return fmt.Errorf("the region has not sent its rules yet: check %s and %s, then try again (%w)",
+				envNode, envDigest, err)
 		}
 		g.hasRules.Store(true)
 	}
 	return cmp.Or(g.home.AddAgent(agent), g.home.RoomFor(agent))
 }
 
-// After is [govern.Governor.After], for a call that Before has allowed. It records the result even if the context has ended.
+// After is [govern.Governor.After], for a call that Before has allowed. It records the result even if the context has
+// ended.
 func (g *Governor) After(ctx context.Context, c *govern.Call, r govern.Result) error {
 	if g.fault != nil {
 		return g.fault
@@ -182,7 +198,8 @@ func (g *Governor) End(ctx context.Context, s govern.Session) error {
 	if g.fault != nil {
 		return nil //nolint:nilerr // no call has run
 	}
-	if s.Agent = g.name(s.Agent); g.home.AddAgent(s.Agent) != nil {
+	s.Agent = g.name(s.Agent)
+	if g.home.AddAgent(s.Agent) != nil {
 		s.Agent = "" // the limit on names holds here too
 	}
 	return g.home.End(context.WithoutCancel(ctx), s)
@@ -199,8 +216,10 @@ func (g *Governor) Close(ctx context.Context) error {
 	if g.fault != nil || autostart.Running(filepath.Join(g.home.Dir, govern.FileServiceLock)) != 0 {
 		return nil // Open or Before has reported it
 	}
+
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), flushTimeout)
 	defer cancel()
+
 	if _, err := g.home.Flush(ctx); err != nil {
 		return fmt.Errorf("%w. They stay in %s, and the next start submits them", err, g.home.Dir)
 	}

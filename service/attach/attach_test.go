@@ -24,17 +24,26 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// inContainer sets all variables for working alone, with a region that is down. It returns the home folder, which is empty.
+// inContainer sets all variables for working alone, with a region that is down. It returns the home folder, which is
+// empty.
 func inContainer(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
 	key, err := pci.GenerateKey()
 	must(t, err)
 	must(t, key.Save(filepath.Join(dir, "agent.key")))
-	for name, value := range map[string]string{"HOME": filepath.Join(dir, "user"), "BIZRA_HOME": "", envNode: nowhere, envDigest: strings.Repeat("0", 64), envAgent: "shop.bot",
-		envKey: filepath.Join(dir, "agent.key"), envOutbox: filepath.Join(dir, "outbox")} {
+	for name, value := range map[string]string{
+		"HOME":       filepath.Join(dir, "user"),
+		"BIZRA_HOME": "",
+		envNode:      nowhere,
+		envDigest:    strings.Repeat("0", 64),
+		envAgent:     "shop.bot",
+		envKey:       filepath.Join(dir, "agent.key"),
+		envOutbox:    filepath.Join(dir, "outbox"),
+	} {
 		t.Setenv(name, value)
 	}
+
 	return filepath.Join(dir, "user")
 }
 
@@ -58,7 +67,10 @@ func TestEveryFaultDeniesAndSaysWhatToDo(t *testing.T) {
 		want   string
 	}{
 		{func(string) {}, "has not sent its rules yet"},
-		{func(string) { t.Setenv(envDigest, ""); t.Setenv(envKey, "") }, "run `bizra up`, or in a container set BIZRA_PIN, BIZRA_AGENT_KEY "},
+		{
+			func(string) { t.Setenv(envDigest, ""); t.Setenv(envKey, "") },
+			"run `bizra up`, or in a container set BIZRA_PIN, BIZRA_AGENT_KEY ",
+		},
 		{func(string) { t.Setenv(envAgent, "bot") }, "such as shop.support-bot"},
 		{func(string) { t.Setenv(envAgent, "shop./../bot") }, "such as shop.support-bot"},
 		{func(string) { t.Setenv(envNode, "node:8420") }, "node:8420"},
@@ -88,7 +100,8 @@ func TestVariablesNeverOverrideAService(t *testing.T) {
 	d := g.Before(t.Context(), read("bot"))
 	must(t, g.Close(t.Context()))
 	if _, err := os.Stat(os.Getenv(envOutbox)); d.Verdict != effect.Allow || g.home.Dir != home.Dir || err == nil || !strings.Contains(log.String(), "ignoring BIZRA_NODE, BIZRA_PIN") {
-		t.Errorf("%+v from %s with the log %q, want allow from %s, a warning, and no other folder", d, g.home.Dir, &log, home.Dir)
+		t.Errorf("%+v from %s with the log %q, want allow from %s, a warning, and no other folder",
+			d, g.home.Dir, &log, home.Dir)
 	}
 }
 
@@ -101,24 +114,29 @@ func TestNamesOfAgents(t *testing.T) {
 			t.Fatalf("the agent %q: %+v, want allow", name, d)
 		}
 	}
+
 	keys, _ := filepath.Glob(filepath.Join(home.Dir, "keys", "*"))
 	if got, want := strings.ReplaceAll(strings.Join(keys, " "), home.Dir+"/keys/", ""), "ada.approver.key ada.codex-sdk.key ada.gemini-sdk.key"; got != want {
 		t.Errorf("the keys are %s, want %s", got, want)
 	}
+
 	for i := len(keys) + 1; i < limit; i++ {
 		must(t, os.Link(keys[0], filepath.Join(home.Dir, "keys", fmt.Sprintf("ada.%d.key", i))))
 	}
+
 	for i, name := range []string{"last", "last", "codex", "one-more"} {
 		if d := g.Before(t.Context(), read(name)); (d.Verdict == effect.Allow) != (i < 3) {
 			t.Errorf("the agent %q, at the limit: %+v", name, d)
 		}
 	}
+
 	must(t, g.Close(t.Context()))
 }
 
 func TestOtherUsersCannotOpenTheFolder(t *testing.T) {
 	inContainer(t)
 	defer syscall.Umask(syscall.Umask(0))
+
 	g := Open(t.Context(), io.Discard)
 	must(t, g.fault)
 	must(t, filepath.Walk(g.home.Dir, func(path string, info os.FileInfo, err error) error {
@@ -127,5 +145,6 @@ func TestOtherUsersCannotOpenTheFolder(t *testing.T) {
 		}
 		return err
 	}))
+
 	must(t, g.Close(t.Context()))
 }

@@ -31,6 +31,7 @@ func TestMain(m *testing.M) {
 func serviceMain(path string) int {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
+
 	release, err := Lock(path)
 	if err == nil {
 		err = Ready()
@@ -39,6 +40,7 @@ func serviceMain(path string) int {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
+
 	<-ctx.Done()
 	if err := release(); err != nil {
 		return 1
@@ -53,7 +55,10 @@ func TestAdviceWithoutManager(t *testing.T) {
 	if err := errors.Join(os.Mkdir(dir, 0o700), os.WriteFile(program, []byte("#!/bin/sh\necho \"$1 $PLACE\" > \"$PLACE/log\"\n"), 0o700)); err != nil {
 		t.Fatal(err)
 	}
-	m := &backgroundManager{Service{Program: program, Args: []string{"two words"}, Env: []string{"PLACE=" + dir}, LogFile: log}}
+
+	m := &backgroundManager{
+		Service{Program: program, Args: []string{"two words"}, Env: []string{"PLACE=" + dir}, LogFile: log},
+	}
 	path := os.Getenv("PATH")
 	t.Setenv("PATH", dir)
 	if _, advice := m.Restarts(t.Context()); strings.Contains(advice, "crontab") {
@@ -62,6 +67,7 @@ func TestAdviceWithoutManager(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "crontab"), nil, 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	_, advice := m.Restarts(t.Context())
 	t.Setenv("PATH", path)
 	_, line, _ := strings.Cut(advice, "@reboot ")
@@ -82,10 +88,13 @@ func testService(t *testing.T) Service {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	dir := t.TempDir()
 	lock := filepath.Join(dir, `a "lock" at 100%`)
-	return Service{Name: "bizra-test", Description: "a test", Program: self, Args: []string{"-test.run=$HOME %h"},
-		Env: []string{envLock + "=" + lock}, LockFile: lock, LogFile: filepath.Join(dir, "log")}
+	return Service{
+		Name: "bizra-test", Description: "a test", Program: self, Args: []string{"-test.run=$HOME %h"},
+		Env: []string{envLock + "=" + lock}, LockFile: lock, LogFile: filepath.Join(dir, "log"),
+	}
 }
 
 // await waits until the service runs with a new process ID, and returns the ID.
@@ -93,11 +102,13 @@ func await(t *testing.T, s Service, before int) int {
 	t.Helper()
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
+
 	for deadline := time.Now().Add(check.Patience); time.Now().Before(deadline); <-tick.C {
 		if pid := Running(s.LockFile); pid != 0 && pid != before {
 			return pid
 		}
 	}
+
 	log, _ := os.ReadFile(s.LogFile)
 	t.Fatalf("the service does not run; it said %q", log)
 	return 0

@@ -36,14 +36,17 @@ func (m *backgroundManager) Start(ctx context.Context, restart bool) error {
 			return err
 		}
 	}
+
 	log, err := os.OpenFile(m.service.LogFile, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return fmt.Errorf("open the service's log: %w", err)
 	}
 	defer log.Close()
+
 	c := exec.Command(m.service.Program, m.service.Args...) //nolint:gosec,noctx // the service must outlive this command
 	c.Env = append(os.Environ(), m.service.Env...)
-	c.Stdout, c.Stderr = log, log
+	c.Stdout = log
+	c.Stderr = log
 	c.Dir = "/"
 	c.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := c.Start(); err != nil {
@@ -60,13 +63,16 @@ func (m *backgroundManager) Stop(ctx context.Context) error {
 	if err := syscall.Kill(pid, syscall.SIGTERM); err != nil && !errors.Is(err, syscall.ESRCH) {
 		return fmt.Errorf("stop the service, process %d: %w", pid, err)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
 	defer cancel()
+
 	for Running(m.service.LockFile) != 0 {
 		if periodic.Sleep(ctx, stopPoll) != nil {
 			return fmt.Errorf("the service, process %d, did not stop within %v: end it with `kill -9 %d`; it loses nothing", pid, stopTimeout, pid)
 		}
 	}
+
 	return nil
 }
 
@@ -77,14 +83,17 @@ func (m *backgroundManager) Restarts(context.Context) (when, advice string) {
 	if _, err := exec.LookPath("crontab"); err != nil {
 		return when, "no service manager runs for this login, so run `bizra up` after each reboot"
 	}
+
 	var parts []string
 	for _, e := range m.service.Env {
 		name, value, _ := strings.Cut(e, "=")
 		parts = append(parts, name+"="+format.Shell(value))
 	}
+
 	for _, w := range append([]string{m.service.Program}, m.service.Args...) {
 		parts = append(parts, format.Shell(w))
 	}
+
 	line := strings.ReplaceAll(strings.Join(parts, " "), "%", `\%`) // cron reads % as the end of the command
 	return when, "no service manager runs for this login, so run `crontab -e` and add this line to start it at boot:\n\n@reboot " + line
 }

@@ -27,10 +27,12 @@ func (m *launchdManager) definition() string {
 	for _, a := range append([]string{s.Program}, s.Args...) {
 		fmt.Fprintf(&args, "\n\t\t<string>%s</string>", escapeXML(a))
 	}
+
 	for _, e := range s.Env {
 		name, value, _ := strings.Cut(e, "=")
 		fmt.Fprintf(&env, "\n\t\t<key>%s</key>\n\t\t<string>%s</string>", escapeXML(name), escapeXML(value))
 	}
+
 	return fmt.Sprintf(`<?xml version="1.0" encoding="UTF-8"?>
 <!DOCTYPE plist PUBLIC "-//Apple//DTD PLIST 1.0//EN" "http://www.apple.com/DTDs/PropertyList-1.0.dtd">
 <plist version="1.0">
@@ -74,7 +76,8 @@ func (m *launchdManager) Name() string { return "launchd" }
 func (m *launchdManager) Log() string  { return "tail " + format.Shell(m.service.LogFile) }
 
 func (m *launchdManager) Install(ctx context.Context) (changed bool, err error) {
-	if changed, err = write(m.file, m.definition()); err != nil || !changed {
+	changed, err = write(m.file, m.definition())
+	if err != nil || !changed {
 		return changed, err
 	}
 	_, _ = command(ctx, "launchctl", "bootout", m.target()) // launchd keeps the old definition of a loaded agent

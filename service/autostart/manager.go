@@ -28,7 +28,8 @@ type Service struct {
 type Manager interface {
 	// Name returns the manager's name for display, such as "systemd".
 	Name() string
-	// Install defines the service, so that it also starts after a reboot or login. It reports whether this changed anything.
+	// Install defines the service, so that it also starts after a reboot or login. It reports whether this changed
+	// anything.
 	Install(ctx context.Context) (changed bool, err error)
 	// Start starts the service if it is not running. With restart, it stops a running one first.
 	Start(ctx context.Context, restart bool) error

@@ -20,6 +20,7 @@ func Lock(path string) (release func() error, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("lock the service: %w", err)
 	}
+
 	// With a POSIX lock, other processes can find out who holds it without locking the file.
 	if err := syscall.FcntlFlock(f.Fd(), syscall.F_SETLK, wholeFile()); err != nil {
 		err = fmt.Errorf("lock the service: %w", err)
@@ -28,6 +29,7 @@ func Lock(path string) (release func() error, err error) {
 		}
 		return nil, errors.Join(err, f.Close())
 	}
+
 	return f.Close, nil
 }
 

@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// TestSystemctl runs the manager with a fake systemctl that records its arguments, because not every machine has systemd. `make check-systemd` uses a real one.
+// TestSystemctl runs the manager with a fake systemctl that records its arguments, because not every machine has
+// systemd. `make check-systemd` uses a real one.
 //
 //test:e2e
 func TestSystemctl(t *testing.T) {
@@ -59,7 +60,9 @@ func TestSystemctl(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, line := range []string{`"-test.run=$$HOME %%h"`, `a \"lock\" at 100%%"`, "Restart=on-failure", "StartLimitIntervalSec=0"} {
+	for _, line := range []string{
+		`"-test.run=$$HOME %%h"`, `a \"lock\" at 100%%"`, "Restart=on-failure", "StartLimitIntervalSec=0",
+	} {
 		if !strings.Contains(string(unit), line) {
 			t.Errorf("the unit has no %s:\n%s", line, unit)
 		}

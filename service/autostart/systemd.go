@@ -21,10 +21,11 @@ func systemdRuns(ctx context.Context) bool {
 	return err == nil
 }
 
-// unit returns the unit file. Some distributions do not allow namespaces in user units, so it uses only restrictions that need none.
+// unit returns the unit file. Some distributions do not allow namespaces in user units, so it uses only restrictions
+// that need none.
 //
-// Restarts are not limited. With a limit, systemd would give up within a minute if the disk is full, and the service would
-// not start again when there is room.
+// Restarts are not limited. With a limit, systemd would give up within a minute if the disk is full, and the service
+// would not start again when there is room.
 func (m *systemdManager) unit() string {
 	s := m.service
 	var env strings.Builder
@@ -81,9 +82,11 @@ func (m *systemdManager) Install(ctx context.Context) (changed bool, err error) 
 			return false, err
 		}
 	}
+
 	if _, err := command(ctx, "systemctl", "--user", "is-enabled", "--quiet", m.service.Name); err == nil {
 		return changed, nil
 	}
+
 	_, err = command(ctx, "systemctl", "--user", "enable", m.service.Name)
 	return true, err
 }
@@ -95,6 +98,7 @@ func (m *systemdManager) Start(ctx context.Context, restart bool) error {
 	} else if _, err := command(ctx, "systemctl", "--user", "is-active", "--quiet", m.service.Name); err == nil {
 		return nil
 	}
+
 	// A unit that failed too often starts only after its counter is reset.
 	_, _ = command(ctx, "systemctl", "--user", "reset-failed", m.service.Name)
 	if _, err := command(ctx, "systemctl", "--user", verb, m.service.Name); err != nil {

@@ -17,11 +17,16 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestSystemd runs the service under a separate `systemd --user`. `make check-systemd` runs the test. It needs systemd and dbus-daemon.
+// TestSystemd runs the service under a separate `systemd --user`. `make check-systemd` runs the test. It needs systemd
+// and dbus-daemon.
 func TestSystemd(t *testing.T) {
 	runtime, config := t.TempDir(), t.TempDir()
 	bus := "unix:path=" + filepath.Join(runtime, "bus")
-	for name, value := range map[string]string{"XDG_RUNTIME_DIR": runtime, "DBUS_SESSION_BUS_ADDRESS": bus, "XDG_CONFIG_HOME": config} {
+	for name, value := range map[string]string{
+		"XDG_RUNTIME_DIR":          runtime,
+		"DBUS_SESSION_BUS_ADDRESS": bus,
+		"XDG_CONFIG_HOME":          config,
+	} {
 		t.Setenv(name, value)
 	}
 	start := func(name string, args ...string) {
@@ -37,14 +42,21 @@ func TestSystemd(t *testing.T) {
 		})
 	}
 	start("dbus-daemon", "--session", "--nofork", "--address="+bus)
-	check.Eventually(t, 20*time.Second, "the bus listens", func() bool { _, err := os.Stat(filepath.Join(runtime, "bus")); return err == nil })
+	check.Eventually(t, 20*time.Second, "the bus listens", func() bool {
+		_, err := os.Stat(filepath.Join(runtime, "bus"))
+		return err == nil
+	})
 	systemd := []string{"systemd", "--user", "--log-target=console", "--log-level=warning"}
 	if _, err := os.Stat("/run/systemd/system"); err != nil {
-		// systemd checks that it booted the machine. In a container, a mount namespace makes it believe so. This needs root.
+		// systemd checks that it booted the machine. In a container, a mount namespace makes it believe so. This needs
+		// root.
 		systemd = append([]string{"unshare", "--mount", "sh", "-c", `mount -t tmpfs none /run/systemd && mkdir /run/systemd/system && exec "$@"`, "sh"}, systemd...)
 	}
 	start(systemd[0], systemd[1:]...)
-	check.Eventually(t, 20*time.Second, "systemd listens", func() bool { _, err := os.Stat(filepath.Join(runtime, "systemd", "private")); return err == nil })
+	check.Eventually(t, 20*time.Second, "systemd listens", func() bool {
+		_, err := os.Stat(filepath.Join(runtime, "systemd", "private"))
+		return err == nil
+	})
 	check.Eventually(t, 20*time.Second, "systemd answers", func() bool { return systemdRuns(t.Context()) })
 
 	s := testService(t)

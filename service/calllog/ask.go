@@ -20,8 +20,8 @@ import (
 	"github.com/bizra/bizra/storage/activity"
 )
 
-// The file lock [userdir.IndexLock] says who may write the index. The service holds it exclusively while it runs. Commands share it, each for
-// one query, so a command that follows the log changes over when a service starts or stops.
+// The file lock [userdir.IndexLock] says who may write the index. The service holds it exclusively while it runs.
+// Commands share it, each for one query, so a command that follows the log changes over when a service starts or stops.
 
 // Route is the path of the service's route that takes a [Query] and returns an [Answer].
 const Route = "/v1/calls"
@@ -31,16 +31,20 @@ const (
 	lockPoll   = 50 * time.Millisecond
 )
 
-// Own opens the index for the service. Until release is called, every [Log] asks the service. Own waits for queries that have begun.
+// Own opens the index for the service. Until release is called, every [Log] asks the service. Own waits for queries
+// that have begun.
 func Own(ctx context.Context, dir userdir.Dir) (x *activity.Index, release func() error, err error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
+
 	for {
-		if x, release, err = open(ctx, dir, syscall.LOCK_EX); !errors.Is(err, errLocked) {
+		x, release, err = open(ctx, dir, syscall.LOCK_EX)
+		if !errors.Is(err, errLocked) {
 			return x, release, err
 		}
 		if stopped := periodic.Sleep(ctx, lockPoll); stopped != nil {
-			return nil, nil, fmt.Errorf("%w: end the `bizra log` or `bizra open` that holds %s (%w)", err, dir.Path(userdir.IndexLock), stopped)
+			return nil, nil, fmt.Errorf("%w: end the `bizra log` or `bizra open` that holds %s (%w)",
+				err, dir.Path(userdir.IndexLock), stopped)
 		}
 	}
 }
@@ -53,6 +57,7 @@ func open(ctx context.Context, dir userdir.Dir, how int) (x *activity.Index, rel
 	if err != nil {
 		return nil, nil, fmt.Errorf("lock the index of calls: %w", err)
 	}
+
 	switch err = syscall.Flock(int(lock.Fd()), how|syscall.LOCK_NB); {
 	case errors.Is(err, syscall.EWOULDBLOCK):
 		err = errLocked
@@ -61,6 +66,7 @@ func open(ctx context.Context, dir userdir.Dir, how int) (x *activity.Index, rel
 	default:
 		x, err = activity.Open(ctx, dir.Path(home.FileActivity))
 	}
+
 	if err != nil {
 		return nil, nil, errors.Join(err, lock.Close())
 	}
@@ -70,7 +76,8 @@ func open(ctx context.Context, dir userdir.Dir, how int) (x *activity.Index, rel
 // ErrNoAnswer indicates a service that owns the index and does not answer in time.
 var ErrNoAnswer = errors.New("the service does not answer")
 
-// ask asks the service, or the index itself if no service runs. It waits for a service that is starting, stopping or busy.
+// ask asks the service, or the index itself if no service runs. It waits for a service that is starting, stopping or
+// busy.
 func (l *Log) ask(ctx context.Context, q *Query) (Answer, error) {
 	dir := userdir.Dir(l.Governor.Dir)
 	for within := time.Now().Add(askTimeout); ; {
@@ -82,6 +89,7 @@ func (l *Log) ask(ctx context.Context, q *Query) (Answer, error) {
 		if !errors.Is(err, errLocked) {
 			return Answer{}, err
 		}
+
 		a, err := askService(ctx, dir, q, within)
 		if !errors.Is(err, ErrNoAnswer) {
 			return a, err
@@ -98,28 +106,37 @@ const problemBytesMax = 4 << 10
 func askService(ctx context.Context, dir userdir.Dir, q *Query, deadline time.Time) (a Answer, err error) {
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
+
 	body, err := json.Marshal(q)
 	if err != nil {
 		return a, err
 	}
+
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://bizra"+Route, bytes.NewReader(body))
 	if err != nil {
 		return a, err
 	}
-	socket := &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, "unix", dir.Path(userdir.APISocket))
-	}}
+
+	socket := &http.Transport{
+		DisableKeepAlives: true,
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "unix", dir.Path(userdir.APISocket))
+		},
+	}
+
 	res, err := socket.RoundTrip(r)
 	if err != nil {
 		return a, fmt.Errorf("%w (%w)", ErrNoAnswer, err)
 	}
 	defer res.Body.Close()
+
 	if res.StatusCode == http.StatusOK {
 		if err := json.NewDecoder(res.Body).Decode(&a); err != nil {
 			return Answer{}, fmt.Errorf("%w (%w)", ErrNoAnswer, err)
 		}
 		return a, nil
 	}
+
 	problem, _ := io.ReadAll(io.LimitReader(res.Body, problemBytesMax)) // the status says enough
 	switch problem = bytes.TrimSpace(problem); res.StatusCode {
 	case http.StatusNotFound:
@@ -127,5 +144,6 @@ func askService(ctx context.Context, dir userdir.Dir, q *Query, deadline time.Ti
 	case http.StatusServiceUnavailable:
 		return a, fmt.Errorf("%w (%s)", ErrNoAnswer, problem)
 	}
+
 	return a, errors.New(cmp.Or(string(problem), res.Status))
 }

@@ -32,6 +32,7 @@ func TestALogWaitsForTheOwnerOfTheIndex(t *testing.T) {
 		if _, err := x.Get(t.Context(), "abcdefgh"); !errors.Is(err, activity.ErrNotFound) {
 			t.Errorf("the Log has written the service's index: %v", err)
 		}
+
 		time.AfterFunc(askTimeout/2, func() { _ = release() })
 		if c, err := l.Get(t.Context(), "abcdefgh"); err != nil || c.Command != "ls" {
 			t.Errorf("after the service has stopped, the Log finds %+v (%v), want the call", c, err)
@@ -49,6 +50,7 @@ func TestTheServiceWaitsForAQuery(t *testing.T) {
 		if _, _, err := Own(t.Context(), dir); !errors.Is(err, errLocked) {
 			t.Fatalf("during a query that never ends, the error is %v, want %v", err, errLocked)
 		}
+
 		time.AfterFunc(askTimeout/2, func() { _ = finish() })
 		_, release, err := Own(t.Context(), dir)
 		if err != nil {

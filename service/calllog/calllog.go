@@ -1,8 +1,9 @@
-// Package calllog adds the calls of this machine's agents to the index, and searches them. It reads them from the machine's log, because
-// only that has their folders and commands. It does so when somebody asks, so a call costs nothing here until then.
+// Package calllog adds the calls of this machine's agents to the index, and searches them. It reads them from the
+// machine's log, because only that has their folders and commands. It does so when somebody asks, so a call costs
+// nothing here until then.
 //
-// While the service runs, only the service writes the index, and a [Log] asks it. Otherwise a Log updates the index itself.
-// The package records no call and submits no proof.
+// While the service runs, only the service writes the index, and a [Log] asks it. Otherwise a Log updates the index
+// itself. The package records no call and submits no proof.
 package calllog
 
 import (
@@ -41,17 +42,20 @@ func Read(ctx context.Context, x *activity.Index, h *govern.Governor) error {
 			if err != nil || next == from {
 				return err
 			}
+
 			for _, id := range added {
 				if err := w.JoinProof(id); err != nil {
 					return err
 				}
 			}
+
 			return w.SetCursor(cursorLog, next)
 		})
 		if err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -61,22 +65,40 @@ func add(w *activity.Writer, h *govern.Governor, host string, r *govern.LogLine)
 		if err != nil || w.FindRecord(r.ID) != nil {
 			return nil //nolint:nilerr // another program wrote the line, or the file is read again after a change
 		}
+
 		// Only the first line is in the proof, so later lines cannot change these fields.
 		row := &activity.Row{Record: r.ID, Line: activity.LineKey(r.At, r.ID), Awaits: r.Awaits, Call: client.Call{
-			At: r.At, AgentID: h.Config.Name + "." + r.Agent, Agent: r.Agent, Subagent: r.SubagentType, Person: h.Config.Person, Host: host,
-			Folder: r.Folder, Project: r.Project, Tool: r.Tool, Command: r.Command, Effects: r.Effects, Main: r.Main, Rule: r.Rule, Message: r.Message, Part: r.Part,
-			Inference: r.Model, Audit: r.Audit,
+			At:        r.At,
+			AgentID:   h.Config.Name + "." + r.Agent,
+			Agent:     r.Agent,
+			Subagent:  r.SubagentType,
+			Person:    h.Config.Person,
+			Host:      host,
+			Folder:    r.Folder,
+			Project:   r.Project,
+			Tool:      r.Tool,
+			Command:   r.Command,
+			Effects:   r.Effects,
+			Main:      r.Main,
+			Rule:      r.Rule,
+			Message:   r.Message,
+			Part:      r.Part,
+			Inference: r.Model,
+			Audit:     r.Audit,
 		}}
+
 		row.Command = cmp.Or(row.Command, describe.ModelCommand(&row.Call))
 		if r.Approval != govern.ApprovalClick {
 			row.Used = r.Approval
 		}
+
 		apply(&row.Call, r)
 		if err := w.Add(at, row); err != nil {
 			return err
 		}
 		return join(w, row, r)
 	}
+
 	change := func(row *activity.Row) { apply(&row.Call, r) }
 	if r.Awaits != "" && r.Approval != "" {
 		return w.Grant("", r.Awaits, change)
@@ -84,6 +106,7 @@ func add(w *activity.Writer, h *govern.Governor, host string, r *govern.LogLine)
 	if r.Awaits != "" { // a person refused the call
 		return w.Answer("", r.Awaits, change)
 	}
+
 	r.Decision, r.Observed = "", false // only the first line, which is in the proof, says these
 	row := w.FindRecord(r.ID)
 	if err := w.Change(row, change); err != nil || row == nil {
@@ -111,6 +134,7 @@ func apply(c *client.Call, r *govern.LogLine) {
 			c.AnswerDigest = p.Digest
 		}
 	}
+
 	c.Decision, c.Message = cmp.Or(decision(c, r), c.Decision), cmp.Or(c.Message, r.Error)
 	c.ApprovedBy = cmp.Or(c.ApprovedBy, r.ApprovedBy) // the ledger, which may have been read first, does not always name the person
 	if r.Approval != "" && c.Approver == "" {
@@ -120,6 +144,7 @@ func apply(c *client.Call, r *govern.LogLine) {
 			c.Approver = govern.ApprovalClick
 		}
 	}
+
 	if c.Decision != client.CallWaiting {
 		c.Approve = ""
 	}

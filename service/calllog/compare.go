@@ -20,12 +20,18 @@ const reachTimeout = 5 * time.Second
 
 // Compare compares the calls with the given ids with their proofs, or all calls.
 func (l *Log) Compare(ctx context.Context, only ...string) (same int, differ []govern.Difference, err error) {
-	c := l.Governor.Connect(client.Config{RetriesMax: -1, AttemptTimeout: reachTimeout, Stale: true, UserAgent: l.UserAgent})
+	c := l.Governor.Connect(client.Config{
+		RetriesMax:     -1,
+		AttemptTimeout: reachTimeout,
+		Stale:          true,
+		UserAgent:      l.UserAgent,
+	})
 	defer c.Close()
 	return l.Governor.CompareLog(proofsOf(ctx, c, l.ReaderToken), only...)
 }
 
-// MarkChanged marks the calls whose proofs say something else than the log. It marks none if the region does not show its ledger in time.
+// MarkChanged marks the calls whose proofs say something else than the log. It marks none if the region does not show
+// its ledger in time.
 func (l *Log) MarkChanged(ctx context.Context, calls []client.Call) {
 	byID := map[string]*client.Call{}
 	for i, c := range calls {
@@ -33,11 +39,14 @@ func (l *Log) MarkChanged(ctx context.Context, calls []client.Call) {
 			byID[c.ID] = &calls[i]
 		}
 	}
+
 	if len(byID) == 0 {
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
 	defer cancel()
+
 	_, differ, _ := l.Compare(ctx, slices.Collect(maps.Keys(byID))...) // `bizra doctor` reports the error
 	for _, d := range differ {
 		if d.What != govern.Unproven { // it may be in the ledger of a team that the user has left
@@ -46,7 +55,8 @@ func (l *Log) MarkChanged(ctx context.Context, calls []client.Call) {
 	}
 }
 
-// proofsOf reads the proofs in a region's ledger, newest first. It trusts the root that the node reports: `bizra audit` checks the ledger itself.
+// proofsOf reads the proofs in a region's ledger, newest first. It trusts the root that the node reports: `bizra audit`
+// checks the ledger itself.
 func proofsOf(ctx context.Context, c *client.Client, token string) iter.Seq2[govern.Entry, error] {
 	return func(yield func(govern.Entry, error) bool) {
 		s, err := c.Status(ctx)
@@ -54,6 +64,7 @@ func proofsOf(ctx context.Context, c *client.Client, token string) iter.Seq2[gov
 			yield(govern.Entry{}, err)
 			return
 		}
+
 		tree := tlog.Tree{N: s.Ledger.Size}
 		pci.DecodeHex(tree.Hash[:], s.Ledger.Root) // with an invalid root, no tile matches
 		for e, err := range audit.NewTiles(ctx, c, token, tree).Backward() {

@@ -53,10 +53,16 @@ func (d *Details) AddRecord(l *Log) error {
 	if found == nil || err != nil {
 		return err
 	}
+
 	waiting, err := l.Governor.Unproven()
-	d.Input, d.governor, d.Record, d.Lost = found.Input, l.Governor, found, !waiting[d.ID] && found.Error == ""
-	d.Why, d.Failure = found.Why, found.Failure
-	if d.Definition = found.Definition; found.Declared != nil {
+	d.Input = found.Input
+	d.governor = l.Governor
+	d.Record = found
+	d.Lost = !waiting[d.ID] && found.Error == ""
+	d.Why = found.Why
+	d.Failure = found.Failure
+	d.Definition = found.Definition
+	if found.Declared != nil {
 		d.Declared, _ = json.Marshal(found.Declared) // it was read from JSON
 	}
 	return err
@@ -71,17 +77,21 @@ func (d *Details) AskRegion(ctx context.Context, c *client.Client) {
 	if d.governor != nil {
 		d.Log = "not checked: the region does not answer, or has not signed the entry yet"
 	}
+
 	doc, _, err := operate.InForce(ctx, c)
 	if err != nil {
 		return
 	}
-	d.Regions, d.Document = len(doc.Regions), doc
+
+	d.Regions = len(doc.Regions)
+	d.Document = doc
 	text, err := c.Bundle(ctx, d.Digest, false)
 	d.Earlier = errors.Is(err, client.ErrNotFound)
 	if err == nil {
 		if found := certificate.VerifyBundle(text, doc); found.Valid() {
 			own := found.Checkpoint.Region()
-			d.ConfirmedBy, d.Confirmed = append([]string{own}, found.Cosigners...), len(found.Cosigners) > 0
+			d.ConfirmedBy = append([]string{own}, found.Cosigners...)
+			d.Confirmed = len(found.Cosigners) > 0
 			d.compare(found.Entry, doc)
 		}
 	}
@@ -92,6 +102,7 @@ func (d *Details) compare(e *fsm.Entry, now *federation.Document) {
 	if e.Envelope == nil {
 		return
 	}
+
 	d.Recorded = outcome.Time(e.ClockMillis()).String() // a laptop of a team has no other source
 	hash := e.Envelope.Payload.PolicyHash
 	d.Rules = "constitution " + hash[:min(len(hash), 8)] + ", in force now"
@@ -104,6 +115,7 @@ func (d *Details) compare(e *fsm.Entry, now *federation.Document) {
 	if d.governor == nil {
 		return
 	}
+
 	d.Log = "checked: the signed proof in the ledger says the same"
 	if what := d.governor.Compare(d.Record, govern.LoggedIn(e.Envelope.Payload.Data)); what != "" {
 		d.Log = "CHANGED: the signed proof in the ledger has another " + what

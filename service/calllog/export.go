@@ -42,7 +42,8 @@ func parseReceiver(text []byte) (to otlp.Receiver, err error) {
 // Export sends the calls of this machine's agents until the context ends. It does nothing if there is no receiver.
 // It sets cfg.Receiver and cfg.Update.
 func Export(ctx context.Context, x *activity.Index, g *govern.Governor, cfg otlp.Config) (err error) {
-	if cfg.Receiver, err = Receiver(g); err != nil || cfg.Receiver.URL == "" {
+	cfg.Receiver, err = Receiver(g)
+	if err != nil || cfg.Receiver.URL == "" {
 		return err
 	}
 	cfg.Update = func(ctx context.Context) error { return Read(ctx, x, g) }

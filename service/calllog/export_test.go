@@ -11,6 +11,7 @@ func FuzzReceiver(f *testing.F) {
 	if _, err := parseReceiver([]byte(good)); err != nil {
 		f.Fatalf("the seed is refused: %v", err)
 	}
+
 	f.Add([]byte(good))
 	f.Add([]byte(`{"url":"","headers":"a"}`))
 	f.Fuzz(func(t *testing.T, text []byte) {

@@ -41,10 +41,12 @@ type Answer struct {
 	Unsent int64                  `json:"unsent,omitempty"`
 }
 
-// Search adds the new lines of the log to the index, and then answers a query. If the index is damaged, it tries once more with a new one.
+// Search adds the new lines of the log to the index, and then answers a query. If the index is damaged, it tries once
+// more with a new one.
 func Search(ctx context.Context, x *activity.Index, g *govern.Governor, q *Query) (a Answer, err error) {
 	for range 2 {
-		if err = Read(ctx, x, g); err == nil {
+		err = Read(ctx, x, g)
+		if err == nil {
 			a, err = search(ctx, x, q)
 		}
 		// A call that only the ledger has may have been made after the log was read.
@@ -71,7 +73,8 @@ func search(ctx context.Context, x *activity.Index, q *Query) (a Answer, err err
 	case kindScores:
 		a.Scores, err = x.Scores(ctx, q.Calls.Since, q.Calls.Until, q.Step)
 	case kindUnsent:
-		if err = x.TrackUnsent(ctx); err == nil { // the service may not have begun to export
+		err = x.TrackUnsent(ctx)
+		if err == nil { // the service may not have begun to export
 			a.Unsent, err = x.CountUnsent(ctx)
 		}
 	default:

@@ -63,6 +63,7 @@ func (l *Log) Named(ctx context.Context, name string) (*client.Call, error) {
 			return &a.Calls[n-1], nil
 		}
 	}
+
 	c, err := l.Get(ctx, name)
 	if errors.Is(err, client.ErrNotFound) {
 		_, unreadable := Find(l.Governor, func(r *govern.LogLine) bool { return r.ID == name }) // a damaged log may have the call

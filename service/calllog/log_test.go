@@ -25,19 +25,25 @@ func TestIDsOfEntries(t *testing.T) {
 	l := &Log{Governor: must(govern.Open(dir))}
 	x := must(activity.Open(t.Context(), filepath.Join(dir, home.FileActivity)))
 	defer x.Close()
+
 	add := func(w *activity.Writer, entry int64, tool string) error {
-		return w.Add(time.Now(), &activity.Row{Call: client.Call{Entry: &entry, Tool: tool, Decision: client.CallAllowed}})
+		return w.Add(time.Now(), &activity.Row{
+			Call: client.Call{Entry: &entry, Tool: tool, Decision: client.CallAllowed},
+		})
 	}
 	if err := x.Write(t.Context(), func(w *activity.Writer) error { return errors.Join(add(w, 1, "older"), add(w, 2, "newer")) }); err != nil {
 		t.Fatal(err)
 	}
+
 	listed := must(l.List(t.Context(), client.ActivityQuery{Limit: 10})).Calls
 	if len(listed) != 2 {
 		t.Fatalf("the log lists %d calls, want 2", len(listed))
 	}
+
 	for _, want := range listed {
 		if got := must(l.Named(t.Context(), want.ID)); got.Tool != want.Tool || got.ID != want.ID {
-			t.Errorf("the id %s names the %s call with the id %s, want the %s one", want.ID, got.Tool, got.ID, want.Tool)
+			t.Errorf("the id %s names the %s call with the id %s, want the %s one",
+				want.ID, got.Tool, got.ID, want.Tool)
 		}
 	}
 }

@@ -23,7 +23,13 @@ func TestModelCallsAreListed(t *testing.T) {
 	}
 	l, region := &Log{Governor: g}, g.Connect(client.Config{})
 	defer region.Close()
-	ticket, _ := g.BeforeModel(ctx, &govern.ModelCall{Session: "s", Model: "smol", Backend: "llama", Tier: govern.TierEdge, Price: &govern.Price{Output: 100}})
+	ticket, _ := g.BeforeModel(ctx, &govern.ModelCall{
+		Session: "s",
+		Model:   "smol",
+		Backend: "llama",
+		Tier:    govern.TierEdge,
+		Price:   &govern.Price{Output: 100},
+	})
 	if got := ProofOf(must(l.Named(ctx, ticket.ID))); got != "" {
 		t.Errorf("a request without an answer has the proof %s", got)
 	}
@@ -48,7 +54,9 @@ func TestModelCallsAreListed(t *testing.T) {
 		}
 	}
 	verified := must(must(bundle.NewTrust(n.Document.Canonical(), "")).Verify(must(region.Bundle(ctx, ProofOf(call), true))))
-	for _, part := range []string{`"model":"smol"`, `"output_tokens":5`, call.Answered.Request.Digest, call.Answered.Answer.Digest} {
+	for _, part := range []string{
+		`"model":"smol"`, `"output_tokens":5`, call.Answered.Request.Digest, call.Answered.Answer.Digest,
+	} {
 		if data := string(verified.Entry.Envelope.Payload.Data.AppendCanonical(nil)); part == "" || !strings.Contains(data, part) {
 			t.Errorf("the bundle lacks %q: %s", part, data)
 		}

@@ -35,18 +35,26 @@ func (f *Filter) selects(c *client.Call) bool {
 
 // Newest returns the newest selected calls, oldest first. It returns at most last calls, or all if last is 0.
 // more reports whether there are others.
-func Newest(ctx context.Context, from Source, q client.ActivityQuery, filter *Filter, last int) (chosen []client.Call, more bool, err error) {
+func Newest(
+	ctx context.Context, from Source, q client.ActivityQuery, filter *Filter, last int,
+) (chosen []client.Call, more bool, err error) {
 	q.Limit = client.PageItemsMax
 	for {
 		page, err := from.List(ctx, q)
 		if err != nil {
 			return nil, false, err
 		}
-		chosen = append(chosen, slices.DeleteFunc(page.Calls, func(c client.Call) bool { return !filter.selects(&c) })...)
-		if more = last > 0 && len(chosen) > last; more {
+
+		chosen = append(chosen, slices.DeleteFunc(page.Calls, func(c client.Call) bool {
+			return !filter.selects(&c)
+		})...)
+		more = last > 0 && len(chosen) > last
+		if more {
 			chosen = chosen[:last]
 		}
-		if q.Before = page.Next; more || q.Before == 0 {
+
+		q.Before = page.Next
+		if more || q.Before == 0 {
 			slices.Reverse(chosen)
 			return chosen, more, nil
 		}
@@ -55,23 +63,33 @@ func Newest(ctx context.Context, from Source, q client.ActivityQuery, filter *Fi
 
 const followInterval = 300 * time.Millisecond
 
-// Follow calls each for the selected calls after q.After, until the context ends. If the region was restored from a backup, it calls
-// restored, and continues after the newest call that has survived.
-func Follow(ctx context.Context, from Source, q client.ActivityQuery, filter *Filter, each func(client.Call) error, restored func(*client.Restored)) error {
+// Follow calls each for the selected calls after q.After, until the context ends. If the region was restored from a
+// backup, it calls restored, and continues after the newest call that has survived.
+func Follow(
+	ctx context.Context,
+	from Source,
+	q client.ActivityQuery,
+	filter *Filter,
+	each func(client.Call) error,
+	restored func(*client.Restored),
+) error {
 	for {
 		page, err := from.List(ctx, q)
 		if r := client.WasRestored(err); r != nil {
 			restored(r)
-			if q.After, err = lastKept(ctx, from, q.After, r.Continues); err == nil {
+			q.After, err = lastKept(ctx, from, q.After, r.Continues)
+			if err == nil {
 				continue
 			}
 		}
+
 		if err != nil {
 			if ctx.Err() != nil {
 				err = nil
 			}
 			return err
 		}
+
 		for _, c := range page.Calls {
 			q.After = c.Number
 			if filter.selects(&c) {
@@ -80,6 +98,7 @@ func Follow(ctx context.Context, from Source, q client.ActivityQuery, filter *Fi
 				}
 			}
 		}
+
 		if page.Next == 0 {
 			_ = periodic.Sleep(ctx, followInterval) // the next request returns the context's error
 		}

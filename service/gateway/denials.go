@@ -28,7 +28,8 @@ func (g *gateway) converse(x *exchange) {
 		return
 	}
 
-	topic, stored := x.request.Topic(), x.request.Stored()
+	topic := x.request.Topic()
+	stored := x.request.Stored()
 	x.request = x.request.WithEarlierDenials(func(id string) []dialect.Denial {
 		earlier := g.hidden.get(x.hiddenKey(id))
 		if earlier.topic != topic && !stored {

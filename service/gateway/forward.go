@@ -38,15 +38,20 @@ func (g *gateway) route(x *exchange) {
 		x.refuse(http.StatusServiceUnavailable, "%v", err)
 		return
 	}
-	key, first := sessionKey{x.token.Agent, x.session, x.token.Folder}, targets[0].Backend.Name
+
+	key := sessionKey{x.token.Agent, x.session, x.token.Folder}
+	first := targets[0].Backend.Name
 	g.sessions.count(key, 1)
 	defer g.sessions.count(key, -1)
+
 	g.reportResults(x)
 	defer x.reporting.Wait()
+
 	if x.request.Pinned {
 		earlier := g.sessions.backend(x.session, x.request.Model)
 		targets = targets[max(slices.IndexFunc(targets, func(t models.Target) bool { return t.Backend.Name == earlier }), 0):][:1]
 	}
+
 	var reasons []string
 	var shown *failure
 	for _, t := range targets {
@@ -56,16 +61,22 @@ func (g *gateway) route(x *exchange) {
 			g.sessions.answered(x.session, x.request.Model, t.Backend.Name, t.Backend.Name != first)
 			return
 		}
-		// Agents act on the text of a backend's error, so that comes first. Next is an error after which a retry may help.
-		if reasons = append(reasons, "backend "+t.Backend.Name+": "+f.reason); shown == nil || f.header != nil || shown.header == nil && f.status > shown.status {
+
+		// Agents act on the text of a backend's error, so that comes first. Next is an error after which a retry may
+		// help.
+		reasons = append(reasons, "backend "+t.Backend.Name+": "+f.reason)
+		if shown == nil || f.header != nil || shown.header == nil && f.status > shown.status {
 			shown = f
 		}
+
 		// The client must correct such a request. Sending it on would hide that, and show the prompt to a farther tier.
 		if f.header != nil && slices.Contains([]int{400, 413, 422}, f.status) || x.r.Context().Err() != nil {
 			break
 		}
 	}
-	if x.w.Header().Del(HeaderProof); shown.proof != "" {
+
+	x.w.Header().Del(HeaderProof)
+	if shown.proof != "" {
 		x.w.Header().Set(HeaderProof, shown.proof)
 	}
 	if shown.header == nil || x.started {
@@ -76,6 +87,7 @@ func (g *gateway) route(x *exchange) {
 		x.refuse(shown.status, "%s", strings.Join(append(skipped, reasons...), "; "))
 		return
 	}
+
 	x.reply(shown.status, shown.header, shown.body)
 }
 
@@ -85,29 +97,49 @@ func (x *exchange) reply(status int, h http.Header, body []byte) {
 	_, _ = x.w.Write(body) // the client may be gone
 }
 
-// try judges, sends and records a request to one target. It returns nil if the client has received an answer, or a part of one.
+// try judges, sends and records a request to one target. It returns nil if the client has received an answer, or a part
+// of one.
 func (g *gateway) try(x *exchange, t *models.Target) *failure {
 	request := x.request.WithModel(t.Model)
 	out, keys, err := g.outgoing(x, t, request)
 	if err != nil {
 		return &failure{status: http.StatusForbidden, reason: err.Error()}
 	}
+
 	call := &govern.ModelCall{
-		Agent: x.token.Agent, Session: x.session, Folder: x.token.Folder, API: string(x.api), Model: t.Model, Backend: t.Backend.Name, Tier: t.Backend.Tier,
-		Weights: t.Weights, Why: t.Why, Request: request.Body, Price: t.Price, InputMax: request.InputMax, OutputMax: cmp.Or(request.MaxTokens, t.MaxOutput*request.Choices),
+		Agent:     x.token.Agent,
+		Session:   x.session,
+		Folder:    x.token.Folder,
+		API:       string(x.api),
+		Model:     t.Model,
+		Backend:   t.Backend.Name,
+		Tier:      t.Backend.Tier,
+		Weights:   t.Weights,
+		Why:       t.Why,
+		Request:   request.Body,
+		Price:     t.Price,
+		InputMax:  request.InputMax,
+		OutputMax: cmp.Or(request.MaxTokens, t.MaxOutput*request.Choices),
 	}
+
 	call.Parts = request.Parts
 	if x.r.URL.Path == pathCount {
-		call.API, call.Price, call.InputMax, call.OutputMax = "count_tokens", &govern.Price{}, 0, 0
+		call.API = "count_tokens"
+		call.Price = &govern.Price{}
+		call.InputMax = 0
+		call.OutputMax = 0
 	} else if x.api == dialect.Embeddings {
 		call.OutputMax = 0
 	}
+
 	ticket, d := g.governor.BeforeModel(x.r.Context(), call)
 	if ticket == nil {
 		return &failure{status: http.StatusForbidden, reason: d.Reason, proof: d.Record}
 	}
+
 	var answer govern.ModelAnswer
 	defer func() { _ = g.governor.AfterModel(x.r.Context(), ticket, answer) }() // it writes its error to the log
+
 	x.w.Header().Set(HeaderProof, ticket.ID)
 	f := g.send(x, t, out, request, &answer)
 	g.addReceipt(out.Context(), t, &answer)
@@ -120,29 +152,40 @@ func (g *gateway) try(x *exchange, t *models.Target) *failure {
 		}
 		return nil
 	}
+
 	for _, key := range keys { // providers quote a key that they refuse
 		f.body, f.reason = bytes.ReplaceAll(f.body, []byte(key), []byte("[key]")), strings.ReplaceAll(f.reason, key, "[key]")
 	}
-	f.proof, answer.Error, answer.Body = ticket.ID, f.reason, f.body
+
+	f.proof = ticket.ID
+	answer.Error = f.reason
+	answer.Body = f.body
 	if x.r.Context().Err() != nil && f.header == nil { // the backend has probably read the prompt, and charges for it
-		answer.Error, answer.Interrupted, answer.Estimated = "", true, true
+		answer.Error = ""
+		answer.Interrupted = true
+		answer.Estimated = true
 		answer.InputTokens = cmp.Or(answer.InputTokens, min(int64(len(request.Body)/4), call.InputMax))
 	}
+
 	return f
 }
 
 // send sends a request and relays its answer, which it describes in recorded.
-func (g *gateway) send(x *exchange, t *models.Target, out *http.Request, request *dialect.Request, recorded *govern.ModelAnswer) *failure {
+func (g *gateway) send(
+	x *exchange, t *models.Target, out *http.Request, request *dialect.Request, recorded *govern.ModelAnswer,
+) *failure {
 	response, err := t.Transport.RoundTrip(out) // unlike a client, a transport follows no redirect
 	if err != nil {
 		return &failure{status: http.StatusBadGateway, reason: "cannot reach it: " + secret.Mask(err.Error())}
 	}
 	defer response.Body.Close()
+
 	plain, err := decode(response.Header, response.Body)
 	if err != nil {
 		return &failure{status: http.StatusBadGateway, reason: "cannot read its answer: " + err.Error()}
 	}
 	defer plain.Close()
+
 	response.Body, response.Header = plain, only(response.Header, "Content-Type", "Retry-After", "X-Should-Retry", "Request-Id", "X-Request-Id", "X-Ratelimit-", "Anthropic-", "Openai-", "X-Codex-")
 	if status := response.StatusCode; status != http.StatusOK || x.r.URL.Path == pathCount {
 		body, err := io.ReadAll(io.LimitReader(plain, errorBytesMax))
@@ -152,19 +195,32 @@ func (g *gateway) send(x *exchange, t *models.Target, out *http.Request, request
 			x.reply(status, response.Header, body)
 			return nil
 		case status < http.StatusBadRequest: // the client would follow a redirect, with its token
-			return &failure{status: http.StatusBadGateway, reason: fmt.Sprintf("it sent status %d and no answer: check its url", status)}
+			return &failure{
+				status: http.StatusBadGateway,
+				reason: fmt.Sprintf("it sent status %d and no answer: check its url", status),
+			}
 		}
+
 		return &failure{status: status, reason: fmt.Sprint("status ", status), header: response.Header, body: body}
 	}
+
 	a, err := dialect.Relay(x.w, response, request, g.judge(x))
 	*recorded = govern.ModelAnswer{
-		Body: a.Body, InputTokens: a.Input, CachedTokens: a.Cached, OutputTokens: a.Output, Estimated: a.Estimated, FirstToken: a.FirstToken,
-		Interrupted: a.Started && (err != nil || !a.Complete), Cut: a.Truncated || a.PromptCut || t.MayHaveCut(len(request.Body), a.Input+a.Cached), BadArguments: a.InvalidCalls > 0,
+		Body:         a.Body,
+		InputTokens:  a.Input,
+		CachedTokens: a.Cached,
+		OutputTokens: a.Output,
+		Estimated:    a.Estimated,
+		FirstToken:   a.FirstToken,
+		Interrupted:  a.Started && (err != nil || !a.Complete),
+		Cut:          a.Truncated || a.PromptCut || t.MayHaveCut(len(request.Body), a.Input+a.Cached),
+		BadArguments: a.InvalidCalls > 0,
 	}
 	if a.Started || err == nil {
 		x.started = x.started || a.Started
 		return nil
 	}
+
 	f := &failure{status: http.StatusBadGateway, reason: err.Error(), body: a.Failure}
 	if a.Failure != nil {
 		f.header = http.Header{"Content-Type": {"application/json"}}
@@ -172,18 +228,24 @@ func (g *gateway) send(x *exchange, t *models.Target, out *http.Request, request
 	return f
 }
 
-// outgoing returns the request to a backend, and the credentials in it. Headers pass only if they are listed, because any other may be a credential.
-func (g *gateway) outgoing(x *exchange, t *models.Target, request *dialect.Request) (out *http.Request, keys []string, err error) {
+// outgoing returns the request to a backend, and the credentials in it. Headers pass only if they are listed, because
+// any other may be a credential.
+func (g *gateway) outgoing(
+	x *exchange, t *models.Target, request *dialect.Request,
+) (out *http.Request, keys []string, err error) {
 	ctx, err := g.contextFor(x, t)
 	if err != nil {
 		return nil, nil, err
 	}
-	if out, err = http.NewRequestWithContext(ctx, http.MethodPost, t.Backend.Endpoint(x.r.URL.Path), bytes.NewReader(request.Body)); err != nil {
+
+	out, err = http.NewRequestWithContext(ctx, http.MethodPost, t.Backend.Endpoint(x.r.URL.Path), bytes.NewReader(request.Body))
+	if err != nil {
 		return nil, nil, err
 	}
 	if x.r.URL.Query().Get("beta") == "true" {
 		out.URL.RawQuery = "beta=true"
 	}
+
 	out.Header = only(x.r.Header, "User-Agent", "Anthropic-Version", "Anthropic-Beta", "Openai-Beta")
 	key, err := t.Backend.Secret()
 	switch {
@@ -196,6 +258,7 @@ func (g *gateway) outgoing(x *exchange, t *models.Target, request *dialect.Reque
 	case key != "":
 		out.Header.Set("Authorization", "Bearer "+key)
 	}
+
 	out.Header.Set("Content-Type", "application/json")
 	out.Header.Set("Accept-Encoding", "identity") // a compressor would collect tokens
 	out.Close = t.Closes && request.Stream
@@ -204,6 +267,7 @@ func (g *gateway) outgoing(x *exchange, t *models.Target, request *dialect.Reque
 			keys = append(keys, key)
 		}
 	}
+
 	return out, keys, err
 }
 

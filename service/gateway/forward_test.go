@@ -37,7 +37,8 @@ func TestFallbackOnlyBeforeTheFirstToken(t *testing.T) {
 				t.Errorf("the client got %q, and the record is %+v; want only the answer of b, and the reason", text, r)
 			}
 			if rest, ok := strings.CutPrefix(text, opening+firstWord); !c.fallsBack && (!ok || !strings.HasPrefix(rest, "event: error") || b.count() != 0 || !r.Answer.Interrupted) {
-				t.Errorf("the client got %q, b got %d requests, and the record has %+v; want an interrupted answer with an error event", text, b.count(), r.Answer)
+				t.Errorf("the client got %q, b got %d requests, and the record has %+v; want an interrupted answer with an error event",
+					text, b.count(), r.Answer)
 			}
 			h.expectNotStored(backendKey, h.secret)
 		})
@@ -56,11 +57,13 @@ func TestPinnedConversationStaysWithItsBackend(t *testing.T) {
 	if b.count() != 0 {
 		t.Fatal("a pinned conversation moved to the next backend")
 	}
+
 	h.expect(200, pathMessages, question("both", ""), HeaderSession, "began on b")
 	status.Store(200)
 	h.expect(200, pathMessages, pinned, HeaderSession, "began on b")
 	if a.count() != 3 || b.count() != 2 {
-		t.Errorf("a got %d requests and b %d, want 3 and 2: a conversation that began on b must stay there", a.count(), b.count())
+		t.Errorf("a got %d requests and b %d, want 3 and 2: a conversation that began on b must stay there",
+			a.count(), b.count())
 	}
 }
 
@@ -74,7 +77,8 @@ func TestErrorOfABackendReachesTheClient(t *testing.T) {
 		h := twoInARow(t, newStandIn(t, answers(status, body, "Retry-After", "7", "Set-Cookie", "a=b", HeaderProof, "forged")), b)
 		text, header := h.expect(status, pathMessages, question("both", ""))
 		if text != body || header.Get("Retry-After") != "7" || header.Get("Set-Cookie") != "" || b.count() != further {
-			t.Errorf("status %d: the client got %s with %v, and the next backend %d requests", status, text, header, b.count())
+			t.Errorf("status %d: the client got %s with %v, and the next backend %d requests",
+				status, text, header, b.count())
 		}
 		if r := h.recorded(header.Get(HeaderProof)); r.Failure != fmt.Sprint("status ", status) {
 			t.Errorf("status %d: the record is %+v", status, r)
@@ -93,10 +97,12 @@ func TestForbiddenTargetLeadsToTheNext(t *testing.T) {
 				t.Errorf("%s: the record is %+v, want the backend b and the rule against a", path, r)
 			}
 		}
+
 		text, header := h.expect(403, path, question("a/m", withSecret))
 		if !strings.Contains(text, "secret") || header.Get("X-Should-Retry") != "false" {
 			t.Errorf("%s: without another target, the client gets %s with %v", path, text, header)
 		}
+
 		for r, err := range h.governor.Records() {
 			if err != nil || r.ID != header.Get(HeaderProof) || r.Rule != "secret-leaves" {
 				t.Errorf("%s: the refusal has %v, want the id of the newest record, %+v (%v)", path, header, r, err)
@@ -104,7 +110,9 @@ func TestForbiddenTargetLeadsToTheNext(t *testing.T) {
 			break
 		}
 	}
-	if h.expect(200, pathChat, question("both", "")); a.count() != 1 {
+
+	h.expect(200, pathChat, question("both", ""))
+	if a.count() != 1 {
 		t.Errorf("the pool got %d requests, want only the one without a secret", a.count())
 	}
 }
@@ -127,7 +135,10 @@ func TestCredentialsGoOnlyToTheirBackend(t *testing.T) {
 		answers(401, fmt.Sprintf(`{"error":"wrong key %s%s"}`, r.Header.Get("X-Api-Key"), r.Header.Get("Authorization")))(w, r)
 	}
 	elsewhere := newStandIn(t, quotes)
-	mine, theirs, keyed, plain := newStandIn(t, quotes), newStandIn(t, quotes), newStandIn(t, quotes), newStandIn(t, answers(307, "", "Location", elsewhere.url))
+	mine := newStandIn(t, quotes)
+	theirs := newStandIn(t, quotes)
+	keyed := newStandIn(t, quotes)
+	plain := newStandIn(t, answers(307, "", "Location", elsewhere.url))
 	h := newHarness(t, `
 backends:
   mine:   {tier: pool, url: %q, key: passthrough, models: {m: {}}}
@@ -135,8 +146,12 @@ backends:
   keyed:  {tier: pool, url: %q, key: "KEY", models: {m: {}}}
   plain:  {tier: pool, url: %q, models: {m: {}}}
 aliases: {all: [mine, theirs, keyed, plain]}`, mine.url, theirs.url, keyed.url, plain.url)
+
 	token := h.newToken("mine")
-	header := []string{HeaderToken, token, "X-Api-Key", own, "Authorization", "Bearer " + token, "Cookie", own, "X-Goog-Api-Key", own, "X-Forwarded-Host", elsewhere.url, "Anthropic-Beta", "b"}
+	header := []string{
+		HeaderToken, token, "X-Api-Key", own, "Authorization", "Bearer " + token, "Cookie", own, "X-Goog-Api-Key", own,
+		"X-Forwarded-Host", elsewhere.url, "Anthropic-Beta", "b",
+	}
 	for model, status := range map[string]int{"all": 401, "mine": 401, "theirs": 403, "plain": 502} {
 		for _, path := range []string{pathChat, pathMessages} {
 			if text, got := h.expect(status, path+"?key="+own, question(model, ""), header...); strings.Contains(text, "key-of-") || got.Get("Location") != "" {
@@ -144,6 +159,7 @@ aliases: {all: [mine, theirs, keyed, plain]}`, mine.url, theirs.url, keyed.url, 
 			}
 		}
 	}
+
 	for b, want := range map[*standIn]string{mine: own, keyed: backendKey, plain: ""} {
 		requests, _ := b.received()
 		for _, r := range requests {
@@ -153,12 +169,15 @@ aliases: {all: [mine, theirs, keyed, plain]}`, mine.url, theirs.url, keyed.url, 
 				}
 			}
 		}
+
 		if len(requests) == 0 {
 			t.Errorf("the backend with the key %q got no request", want)
 		}
 	}
+
 	if theirs.count()+elsewhere.count() != 0 {
-		t.Errorf("another backend without a key got %d requests, and the target of a redirect %d", theirs.count(), elsewhere.count())
+		t.Errorf("another backend without a key got %d requests, and the target of a redirect %d",
+			theirs.count(), elsewhere.count())
 	}
 	h.expectNotStored(own, backendKey, token)
 }
@@ -185,7 +204,8 @@ func TestTokenArrivesAtOnceAndAnInterruptionIsRecorded(t *testing.T) {
 		got := make([]byte, len(opening+firstWord))
 		_, err = io.ReadFull(response.Body, got)
 		if requests, _ := b.received(); err != nil || string(got) != opening+firstWord || response.Header.Get("X-Accel-Buffering") != "no" || requests[0].Header.Get("Accept-Encoding") != "identity" {
-			t.Fatalf("the client got %q with %v (%v), and the backend %v", got, response.Header, err, requests[0].Header)
+			t.Fatalf("the client got %q with %v (%v), and the backend %v",
+				got, response.Header, err, requests[0].Header)
 		}
 		if who == "gateway" {
 			h.stop()
@@ -193,6 +213,7 @@ func TestTokenArrivesAtOnceAndAnInterruptionIsRecorded(t *testing.T) {
 				t.Errorf("when the gateway stops, the client gets %q, want an error event", rest)
 			}
 		}
+
 		noError(t, response.Body.Close())
 		check.Eventually(t, check.Patience, "the backend's request ends", ended.Load)
 		if a := h.recorded(response.Header.Get(HeaderProof)).Answer; !a.Interrupted || !a.Estimated || a.InputTokens != 70 || a.OutputTokens == 0 {
@@ -205,6 +226,7 @@ func TestClientThatLeavesEndsTheBackendsRequest(t *testing.T) {
 	h, b, ended := hangs(t, "")
 	ctx, leave := context.WithCancel(t.Context())
 	defer leave()
+
 	go h.open(ctx, pathChat, question("m", "")) // there is no answer
 	check.Eventually(t, check.Patience, "the backend has the request", func() bool { return b.count() == 1 })
 	left := time.Now()

@@ -93,7 +93,8 @@ type exchange struct {
 	reporting sync.WaitGroup // see [gateway.reportResults]
 }
 
-// timedWriter gives up on a client that does not read. Its answer would otherwise stay unrecorded, and keep its place for ever.
+// timedWriter gives up on a client that does not read. Its answer would otherwise stay unrecorded, and keep its place
+// for ever.
 type timedWriter struct{ http.ResponseWriter }
 
 func (w timedWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
@@ -119,12 +120,15 @@ func (x *exchange) refuse(status int, format string, args ...any) {
 func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	api, known := dialect.APIOf(r.Method, r.URL.Path)
 	if counts := r.Method == http.MethodPost && r.URL.Path == pathCount; counts || !known && r.Header.Get("Anthropic-Version") != "" {
-		api, known = dialect.Messages, counts
+		api = dialect.Messages
+		known = counts
 	}
+
 	presented := cmp.Or(r.Header.Get(HeaderToken), r.Header.Get("X-Api-Key"))
 	if bearer := strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "); !strings.HasPrefix(presented, tokenPrefix) {
 		presented = bearer
 	}
+
 	x := &exchange{w: timedWriter{w}, r: r, api: api, token: readToken(g.governor.Dir, digestOf(presented))}
 	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(uploadTimeout)) // net/http clears it at the end of the body
 	if x.token == nil {
@@ -132,6 +136,7 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	} else {
 		defer io.Copy(io.Discard, r.Body) //nolint:errcheck // a client that is still sending would see a reset in place of the error
 	}
+
 	// No page is served here, so every origin is foreign.
 	if host := (&url.URL{Host: r.Host}).Hostname(); host != "127.0.0.1" && host != "localhost" || r.Header["Origin"] != nil {
 		x.refuse(http.StatusForbidden, "the gateway serves only programs that call it as 127.0.0.1 or localhost, and no web page")
@@ -141,16 +146,19 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		x.refuse(http.StatusUnauthorized, "the token is missing or revoked: run `bizra models token AGENT`, and send its token as the API key or in the header %s", HeaderToken)
 		return
 	}
+
 	own, _ := g.quotas.LoadOrStore(x.token.path, newQuota(tokenRequestsMax, tokenBytesMax))
 	x.quota, _ = own.(quota)
 	if !x.admit(x.quota) {
 		return
 	}
 	defer x.quota.requests.Release(1)
+
 	if !x.admit(g.quota) {
 		return
 	}
 	defer g.requests.Release(1)
+
 	x.session = cmp.Or(r.Header.Get(HeaderSession), r.Header.Get("X-Claude-Code-Session-Id"), r.Header.Get("Session-Id"), r.Header.Get("Session_id"),
 		x.token.ID+"-"+time.Now().UTC().Format(time.DateOnly))
 	switch {
@@ -179,21 +187,25 @@ func (x *exchange) admit(q quota) bool {
 
 // receive reads the body of a request, and keeps its share of the memory until the answer is recorded.
 func (g *gateway) receive(x *exchange) {
-	size, share := int64(0), int64(bodyBytesMax)
+	size := int64(0)
+	share := int64(bodyBytesMax)
 	if x.r.ContentLength >= 0 && x.r.Header.Get("Content-Encoding") == "" {
 		size = min(x.r.ContentLength, share)
 		share = size
 	}
+
 	err := x.quota.bodies.Acquire(x.r.Context(), share)
 	if err == nil {
 		if err = g.bodies.Acquire(x.r.Context(), share); err != nil {
 			x.quota.bodies.Release(share)
 		}
 	}
+
 	if err != nil {
 		x.refuse(http.StatusServiceUnavailable, "the gateway is stopping")
 		return
 	}
+
 	release := func(n int64) { g.bodies.Release(n); x.quota.bodies.Release(n) }
 	_ = http.NewResponseController(x.w).SetReadDeadline(time.Now().Add(uploadTimeout)) // the wait for memory does not count
 	body, err := readBody(x.r.Header, x.r.Body, size)
@@ -201,12 +213,14 @@ func (g *gateway) receive(x *exchange) {
 	used := min(int64(len(body)), share)
 	release(share - used)
 	defer release(used)
+
 	if err == nil {
 		x.request, err = dialect.Read(x.api, body)
 	}
 	if err != nil {
 		_ = http.NewResponseController(x.w).SetReadDeadline(time.Now().Add(uploadTimeout)) // for the rest of the body
 	}
+
 	switch {
 	case errors.Is(err, errTooLarge):
 		x.refuse(http.StatusRequestEntityTooLarge, "%v", err)
@@ -227,6 +241,7 @@ func readBody(h http.Header, body io.Reader, size int64) ([]byte, error) {
 		return nil, err
 	}
 	defer plain.Close()
+
 	b := bytes.NewBuffer(make([]byte, 0, size+bytes.MinRead))
 	if _, err := b.ReadFrom(io.LimitReader(plain, bodyBytesMax+1)); err != nil {
 		return nil, fmt.Errorf("read the request: %w", err)
@@ -254,17 +269,28 @@ func decode(h http.Header, body io.Reader) (io.ReadCloser, error) {
 	return nil, errors.New("the Content-Encoding must be gzip, zstd or none")
 }
 
-// listModels answers with the names that a client can ask for, in a form that both OpenAI's and Anthropic's clients read.
+// listModels answers with the names that a client can ask for, in a form that both OpenAI's and Anthropic's clients
+// read.
 func (g *gateway) listModels(x *exchange) {
 	names, err := g.registry.Names(x.r.Context())
 	if err != nil {
 		x.refuse(http.StatusServiceUnavailable, "%v", err)
 		return
 	}
+
 	list := []map[string]any{}
 	for _, name := range names {
-		list = append(list, map[string]any{"id": name, "object": "model", "type": "model", "display_name": name, "owned_by": "bizra", "created": 0, "created_at": time.Unix(0, 0).UTC()})
+		list = append(list, map[string]any{
+			"id":           name,
+			"object":       "model",
+			"type":         "model",
+			"display_name": name,
+			"owned_by":     "bizra",
+			"created":      0,
+			"created_at":   time.Unix(0, 0).UTC(),
+		})
 	}
+
 	x.w.Header().Set("Content-Type", "application/json")
 	_ = json.NewEncoder(x.w).Encode(map[string]any{"object": "list", "data": list, "has_more": false}) // the client may be gone
 }

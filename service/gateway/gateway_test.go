@@ -55,15 +55,18 @@ func TestGatewayRefusesStrangersAndUnknownPaths(t *testing.T) {
 		{400, pathChat, q, []string{HeaderSession, h.secret}},
 	} {
 		if text, header := h.expect(c.status, c.path, c.body, c.header...); !strings.HasPrefix(text, `{"error":{`) || header.Get("X-Should-Retry") != "false" {
-			t.Errorf("%+v: the answer is %s with %v, want an error in OpenAI's format that is not retried", c, text, header)
+			t.Errorf("%+v: the answer is %s with %v, want an error in OpenAI's format that is not retried",
+				c, text, header)
 		}
 	}
+
 	if text, _ := h.expect(404, "/v1/complete", q, "Anthropic-Version", "2023-06-01"); !strings.Contains(text, `"type":"error"`) {
 		t.Errorf("a client of Anthropic gets %s, want its own format", text)
 	}
 	if b.count() != 0 {
 		t.Errorf("%d refused requests reached the backend", b.count())
 	}
+
 	h.expect(200, pathChat, q, "Host", "localhost:8410")
 	h.expect(200, pathChat, q, "Authorization", "", "X-Api-Key", h.secret)
 	h.expect(200, pathChat, q, "Authorization", "Bearer other", HeaderToken, h.secret)
@@ -103,13 +106,16 @@ func TestTokensAreDigestsAndCanBeRevoked(t *testing.T) {
 func TestBackendGetsTheClientsBytes(t *testing.T) {
 	h, b := oneBackend(t, answers(http.StatusOK, chatAnswer))
 	const start = "{ \"tools\":[{\"input_schema\":{\"z\":1.0,\"model\":\"fast\",\"a\":\"\\u00e9<\"}},{\"name\":\"a\"}],\n\t\"model\" : %q, \"messages\":[{\"role\":\"user\",\"content\":\"1\"}"
-	for _, path := range []string{pathChat, "/v1/responses", "/v1/embeddings", pathMessages + "?beta=true", pathCount + "?beta=true"} {
+	for _, path := range []string{
+		pathChat, "/v1/responses", "/v1/embeddings", pathMessages + "?beta=true", pathCount + "?beta=true",
+	} {
 		for _, rest := range []string{"]}", `,{"role":"assistant","content":"2"},{"role":"user","content":"3"}] }`} { // two turns
 			for _, model := range []string{"m", "fast"} {
 				text, _ := h.expect(200, path, fmt.Sprintf(start, model)+rest)
 				requests, bodies := b.received()
 				if last, want := len(bodies)-1, fmt.Sprintf(start, "m")+rest; bodies[last] != want || requests[last].RequestURI != path || text != chatAnswer {
-					t.Errorf("%s: the backend got %s at %s, want %s; the client got %s", path, bodies[last], requests[last].RequestURI, want, text)
+					t.Errorf("%s: the backend got %s at %s, want %s; the client got %s",
+						path, bodies[last], requests[last].RequestURI, want, text)
 				}
 			}
 		}
@@ -128,6 +134,7 @@ func compressed(t testing.TB, encoding, text string) string {
 	default:
 		return text
 	}
+
 	if _, err := io.WriteString(w, text); err != nil || w.Close() != nil {
 		t.Fatal("cannot compress")
 	}
@@ -146,9 +153,12 @@ func TestLimitAppliesToTheDecodedRequest(t *testing.T) {
 			t.Errorf("with the encoding %q, one byte more gives %s", encoding, text)
 		}
 	}
+
 	// Python's clients read nothing before they have sent everything.
 	h.expect(413, pathMessages, largest+largest[:bodyBytesMax/2])
-	check.Eventually(t, check.Patience, "all memory is given back", func() bool { return h.bodies.TryAcquire(bodiesBytesMax) })
+	check.Eventually(t, check.Patience, "all memory is given back", func() bool {
+		return h.bodies.TryAcquire(bodiesBytesMax)
+	})
 }
 
 func FuzzRequestBody(f *testing.F) {
@@ -170,6 +180,7 @@ func TestRequestsAndTheirMemoryAreLimited(t *testing.T) {
 	if _, header := h.expect(429, pathChat, q); header.Get("Retry-After") == "" {
 		t.Error("a full gateway does not say when to try again")
 	}
+
 	h.requests.Release(1)
 	noError(t, h.bodies.Acquire(t.Context(), bodiesBytesMax-int64(len(q))+1))
 	done := make(chan error)
@@ -180,6 +191,7 @@ func TestRequestsAndTheirMemoryAreLimited(t *testing.T) {
 		}
 		done <- err
 	}()
+
 	check.Eventually(t, check.Patience, "the request waits for memory", func() bool { return !h.bodies.TryAcquire(0) })
 	before := b.count()
 	h.bodies.Release(1)
@@ -187,10 +199,12 @@ func TestRequestsAndTheirMemoryAreLimited(t *testing.T) {
 	if err := <-done; err != nil || before != 0 || b.count() != 1 {
 		t.Errorf("the backend got %d requests without memory, and %d with it; the error is %v", before, b.count(), err)
 	}
+
 	h.expect(200, pathChat, q, "X-Long", strings.Repeat("a", headerBytesMax-1000))
 	response, err := h.open(t.Context(), pathChat, q, "X-Long", strings.Repeat("a", headerBytesMax+4096)) // net/http adds that much
 	noError(t, err)
-	if _ = response.Body.Close(); response.StatusCode != http.StatusRequestHeaderFieldsTooLarge {
+	_ = response.Body.Close()
+	if response.StatusCode != http.StatusRequestHeaderFieldsTooLarge {
 		t.Errorf("headers above the limit give the status %d", response.StatusCode)
 	}
 }
@@ -221,13 +235,15 @@ func TestSessionsAreNamedAndEnded(t *testing.T) {
 	noError(t, err)
 	s.end(t.Context(), h.governor, sessionIdle)
 	if after, err := h.governor.Status(); err != nil || len(s.open) != 4 || len(after.Unsent) != len(before.Unsent)+1 {
-		t.Errorf("%d sessions are open, and the outbox went from %+v to %+v (%v); want the end of the idle one only", len(s.open), before, after, err)
+		t.Errorf("%d sessions are open, and the outbox went from %+v to %+v (%v); want the end of the idle one only",
+			len(s.open), before, after, err)
 	}
 	for i := range sessionsMax - 4 {
 		s.count(sessionKey{id: fmt.Sprint(i)}, 1)
 	}
 	for _, want := range []int{sessionsMax, sessionsMax + 1 - 3} {
-		if s.end(t.Context(), h.governor, sessionIdle); len(s.open) != want {
+		s.end(t.Context(), h.governor, sessionIdle)
+		if len(s.open) != want {
 			t.Errorf("%d sessions are open, want %d", len(s.open), want)
 		}
 		s.count(sessionKey{id: "one more"}, 1)

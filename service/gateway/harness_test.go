@@ -116,7 +116,12 @@ func newHarness(t *testing.T, config string, args ...any) *harness {
 	t.Helper()
 	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	noError(t, err)
-	h := &harness{gateway: newGateway(newHome(t, fmt.Sprintf(config, args...))), t: t, url: "http://" + l.Addr().String()}
+	h := &harness{
+		gateway: newGateway(newHome(t, fmt.Sprintf(config, args...))),
+		t:       t,
+		url:     "http://" + l.Addr().String(),
+	}
+
 	h.client = &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: check.Patience}
 	h.secret, h.stop = h.newToken(""), h.serve(t.Context(), l, slog.New(slog.DiscardHandler))
 	var draining sync.WaitGroup
@@ -174,7 +179,8 @@ func (h *harness) expect(status int, path, body string, header ...string) (strin
 	defer response.Body.Close()
 	text, err := io.ReadAll(response.Body)
 	if err != nil || response.StatusCode != status {
-		h.t.Fatalf("%s with %.100q and %q: status %d, %.300s, error %v; want status %d", path, body, header, response.StatusCode, text, err, status)
+		h.t.Fatalf("%s with %.100q and %q: status %d, %.300s, error %v; want status %d",
+			path, body, header, response.StatusCode, text, err, status)
 	}
 	return string(text), response.Header
 }
@@ -191,6 +197,7 @@ func (h *harness) recorded(id string) (found *govern.LogLine) {
 		}
 		return false
 	})
+
 	return found
 }
 

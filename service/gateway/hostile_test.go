@@ -35,8 +35,17 @@ func TestNoConnectionToLlamaCppIsUsedAfterAStream(t *testing.T) {
 }
 
 func TestAPeerCannotReportImpossibleCounts(t *testing.T) {
-	for claimed, want := range map[[3]int64][3]int64{{50, 40, 10}: {50, 40, 10}, {1 << 31, 1 << 31, 1 << 31}: {2148, 0, 10}, {48, 1 << 31, 3}: {48, 2100, 3}} {
-		a := govern.ModelAnswer{Body: make([]byte, 10), InputTokens: claimed[0], CachedTokens: claimed[1], OutputTokens: claimed[2]}
+	for claimed, want := range map[[3]int64][3]int64{
+		{50, 40, 10}:                {50, 40, 10},
+		{1 << 31, 1 << 31, 1 << 31}: {2148, 0, 10},
+		{48, 1 << 31, 3}:            {48, 2100, 3},
+	} {
+		a := govern.ModelAnswer{
+			Body:         make([]byte, 10),
+			InputTokens:  claimed[0],
+			CachedTokens: claimed[1],
+			OutputTokens: claimed[2],
+		}
 		limitCounts(&a, 100, 4096)
 		if got := [3]int64{a.InputTokens, a.CachedTokens, a.OutputTokens}; got != want || a.Estimated != (claimed != want) {
 			t.Errorf("%v became %v, want %v; estimated is %v", claimed, got, want, a.Estimated)
@@ -44,7 +53,8 @@ func TestAPeerCannotReportImpossibleCounts(t *testing.T) {
 	}
 }
 
-// The governor takes a lock and looks at the context at the same moment, so one attempt in two would be recorded by chance.
+// The governor takes a lock and looks at the context at the same moment, so one attempt in two would be recorded by
+// chance.
 func TestAClientThatHangsUpKeepsNothingOutOfTheRecord(t *testing.T) {
 	const attempts = 20
 	h := twoInARow(t, newStandIn(t, nil), newStandIn(t, nil))
@@ -55,10 +65,19 @@ func TestAClientThatHangsUpKeepsNothingOutOfTheRecord(t *testing.T) {
 		r := httptest.NewRequestWithContext(gone, http.MethodPost, h.url+pathChat, nil)
 		request, err := dialect.Read(dialect.Chat, []byte(leak))
 		noError(t, err)
-		x := &exchange{w: httptest.NewRecorder(), r: r, api: dialect.Chat, token: Tokens(h.governor.Dir)[0], session: "s", request: request}
+		x := &exchange{
+			w:       httptest.NewRecorder(),
+			r:       r,
+			api:     dialect.Chat,
+			token:   Tokens(h.governor.Dir)[0],
+			session: "s",
+			request: request,
+		}
+
 		h.route(x)
 		h.judge(x)([]dialect.ToolCall{{ID: fmt.Sprint(i), Name: "Bash", Arguments: []byte(`{"command":"rm -rf ~"}`)}})
 	}
+
 	const want = 2*attempts + 1 // the secret also waits for a person, once
 	if s, err := h.governor.Status(); err != nil || len(s.Unsent) != want {
 		t.Errorf("the outbox has %d of %d denials (%v)", len(s.Unsent), want, err)
@@ -67,9 +86,18 @@ func TestAClientThatHangsUpKeepsNothingOutOfTheRecord(t *testing.T) {
 
 func TestArgumentsOfAnAnswerAreLimited(t *testing.T) {
 	h, _ := oneBackend(t, nil)
-	x := &exchange{r: httptest.NewRequestWithContext(t.Context(), http.MethodPost, pathChat, nil), token: Tokens(h.governor.Dir)[0], session: "s"}
+	x := &exchange{
+		r:       httptest.NewRequestWithContext(t.Context(), http.MethodPost, pathChat, nil),
+		token:   Tokens(h.governor.Dir)[0],
+		session: "s",
+	}
+
 	half := []byte(`{"text":"` + strings.Repeat("a", argumentsBytesMax/2-len(`{"text":""}`)) + `"}`)
-	got := h.judge(x)([]dialect.ToolCall{{ID: "a", Name: "note", Arguments: half}, {ID: "b", Name: "note", Arguments: half}, {ID: "c", Name: "note", Arguments: []byte("1")}})
+	got := h.judge(x)([]dialect.ToolCall{
+		{ID: "a", Name: "note", Arguments: half},
+		{ID: "b", Name: "note", Arguments: half},
+		{ID: "c", Name: "note", Arguments: []byte("1")},
+	})
 	if got[0]+got[1] != "" || !strings.Contains(got[2], "smaller calls") {
 		t.Errorf("the denials are %q, want one for the byte above the limit", got)
 	}

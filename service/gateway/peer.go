@@ -33,12 +33,14 @@ func (g *gateway) contextFor(x *exchange, t *models.Target) (context.Context, er
 	return pool.WithCall(x.r.Context(), &pool.Call{AgentID: id, Key: key, KeyFile: g.governor.KeyPath(id)}), err
 }
 
-// addReceipt adds a peer's receipt to the record of its answer, or says that it is missing or false. ctx is that of the request to the peer.
+// addReceipt adds a peer's receipt to the record of its answer, or says that it is missing or false. ctx is that of the
+// request to the peer.
 func (g *gateway) addReceipt(ctx context.Context, t *models.Target, a *govern.ModelAnswer) {
 	call := pool.CallOf(ctx)
 	if call == nil || !call.Answered() {
 		return
 	}
+
 	text, err := call.Receipt(t.Model, t.Weights)
 	switch {
 	case errors.Is(err, pool.ErrNoReceipt):
@@ -48,18 +50,22 @@ func (g *gateway) addReceipt(ctx context.Context, t *models.Target, a *govern.Mo
 	default:
 		a.Receipt, a.ReceiptDigest = text, receipt.Digest(text)
 	}
+
 	if len(text) > detached.TextBytesMax {
 		_ = keepReceipt(filepath.Join(g.governor.Dir, dirReceipts), text) // the record is true without it, and an audit says that it is gone
 	}
 }
 
-// limitCounts lowers a peer's counts to what is possible, or one answer could use up the budget of the day. A token has at least one byte,
-// a peer adds nothing to a prompt but its template, and it keeps to the request's limit of output.
+// limitCounts lowers a peer's counts to what is possible, or one answer could use up the budget of the day. A token has
+// at least one byte, a peer adds nothing to a prompt but its template, and it keeps to the request's limit of output.
 func limitCounts(a *govern.ModelAnswer, inputMax, outputMax int64) {
 	const templateTokensMax = 2048
 	inputMax += templateTokensMax
-	if outputMax = min(outputMax, int64(len(a.Body))); a.InputTokens+a.CachedTokens > inputMax || a.OutputTokens > outputMax {
-		a.InputTokens, a.OutputTokens, a.Estimated = min(a.InputTokens, inputMax), min(a.OutputTokens, outputMax), true
+	outputMax = min(outputMax, int64(len(a.Body)))
+	if a.InputTokens+a.CachedTokens > inputMax || a.OutputTokens > outputMax {
+		a.InputTokens = min(a.InputTokens, inputMax)
+		a.OutputTokens = min(a.OutputTokens, outputMax)
+		a.Estimated = true
 		a.CachedTokens = min(a.CachedTokens, inputMax-a.InputTokens)
 	}
 }

@@ -19,8 +19,10 @@ func TestOnlyTheNewestLongReceiptsAreKept(t *testing.T) {
 			<-time.After(time.Second)
 		}
 	})
+
 	files, _ := os.ReadDir(dir)
 	if oldest, _ := os.ReadFile(filepath.Join(dir, files[0].Name())); len(files) != receiptsMax || string(oldest) != "1" {
-		t.Errorf("%d receipts are kept, beginning with number %s; want %d, beginning with 1", len(files), oldest, receiptsMax)
+		t.Errorf("%d receipts are kept, beginning with number %s; want %d, beginning with 1",
+			len(files), oldest, receiptsMax)
 	}
 }

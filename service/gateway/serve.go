@@ -1,8 +1,8 @@
 // Package gateway is the door for calls of models. An agent sets its base URL to it, and works as before.
 //
-// The gateway listens on loopback, and serves only clients with a token. It asks package models where a request may go, lets the governor
-// judge and record each attempt, and forwards the bytes. A backend gets no credential but its own. The gateway does not translate between
-// APIs, caches nothing, and never joins the answers of two backends.
+// The gateway listens on loopback, and serves only clients with a token. It asks package models where a request may go,
+// lets the governor judge and record each attempt, and forwards the bytes. A backend gets no credential but its own.
+// The gateway does not translate between APIs, caches nothing, and never joins the answers of two backends.
 package gateway
 
 import (
@@ -31,19 +31,25 @@ const (
 	stopTimeout   = 2 * time.Second
 )
 
-// Run serves the clients of a home until the context ends. The port is open only while there is a token, and follows models.yaml. If it is
-// in use, Run keeps trying, and [Check] says so. When Run returns, every answer is recorded.
+// Run serves the clients of a home until the context ends. The port is open only while there is a token, and follows
+// models.yaml. If it is in use, Run keeps trying, and [Check] says so. When Run returns, every answer is recorded.
 func Run(ctx context.Context, governor *govern.Governor, log *slog.Logger) {
-	g, state := newGateway(governor), filepath.Join(governor.Dir, fileState)
+	g := newGateway(governor)
+	state := filepath.Join(governor.Dir, fileState)
 	var running sync.WaitGroup
 	running.Go(func() { g.registry.Run(ctx) })
-	open, reported, stop := "", "", func() {}
+	open := ""
+	reported := ""
+	stop := func() {}
 	for _ = os.Remove(state); ctx.Err() == nil; _ = periodic.Sleep(ctx, checkInterval) {
-		address, problem := g.address(), ""
+		address := g.address()
+		problem := ""
 		if address != open {
 			stop()
-			open, stop = "", func() {}
+			open = ""
+			stop = func() {}
 		}
+
 		if address != open {
 			if l, err := new(net.ListenConfig).Listen(ctx, "tcp", address); err != nil {
 				problem = err.Error()
@@ -51,13 +57,16 @@ func Run(ctx context.Context, governor *govern.Governor, log *slog.Logger) {
 				open, stop = address, g.serve(ctx, l, log)
 			}
 		}
+
 		if now := address + " " + problem; address != "" && now != reported && durable.Swap(state, []byte(now), userdir.FileMode, false) == nil {
 			reported = now
 		} else if address == "" && reported != "" && os.Remove(state) == nil {
 			reported = ""
 		}
+
 		g.sessions.end(ctx, governor, sessionIdle)
 	}
+
 	_ = os.Remove(state)
 	stop()
 	running.Wait()
@@ -82,10 +91,16 @@ func (g *gateway) serve(ctx context.Context, l net.Listener, log *slog.Logger) (
 	ctx, interrupt := context.WithCancel(ctx)
 	conns := connlimit.New(connectionsMax, func() {})
 	s := &http.Server{
-		Handler: g, ReadHeaderTimeout: headerTimeout, IdleTimeout: 10 * time.Minute, MaxHeaderBytes: headerBytesMax,
-		ConnState: conns.Note, ConnContext: connlimit.WithConn,
-		BaseContext: func(net.Listener) context.Context { return ctx }, ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelWarn),
+		Handler:           g,
+		ReadHeaderTimeout: headerTimeout,
+		IdleTimeout:       10 * time.Minute,
+		MaxHeaderBytes:    headerBytesMax,
+		ConnState:         conns.Note,
+		ConnContext:       connlimit.WithConn,
+		BaseContext:       func(net.Listener) context.Context { return ctx },
+		ErrorLog:          slog.NewLogLogger(log.Handler(), slog.LevelWarn),
 	}
+
 	var serving sync.WaitGroup
 	serving.Go(func() { _ = s.Serve(conns.Listen(l)) }) // it ends only when the server is closed
 	return func() {
@@ -100,11 +115,12 @@ func (g *gateway) serve(ctx context.Context, l net.Listener, log *slog.Logger) (
 	}
 }
 
-// ErrPortTaken means that another program listens on the gateway's port. It would get the clients' tokens, credentials and prompts.
+// ErrPortTaken means that another program listens on the gateway's port. It would get the clients' tokens, credentials
+// and prompts.
 var ErrPortTaken = errors.New("stop the program that uses the port")
 
-// Check returns nil if the gateway of a home listens at an address, and otherwise what to do. It waits for a service that has yet to notice
-// a new token or port. The service itself must not call it; see [userdir.Dir.Process].
+// Check returns nil if the gateway of a home listens at an address, and otherwise what to do. It waits for a service
+// that has yet to notice a new token or port. The service itself must not call it; see [userdir.Dir.Process].
 func Check(ctx context.Context, dir userdir.Dir, address string) error {
 	return awaitState(ctx, dir, address, dir.Process)
 }
@@ -113,15 +129,19 @@ func awaitState(ctx context.Context, dir userdir.Dir, address string, service fu
 	if len(Tokens(string(dir))) == 0 {
 		return errors.New("the gateway is closed until a client has a token: run `bizra models token AGENT`")
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
+
 	for ; service() != 0 && ctx.Err() == nil; _ = periodic.Sleep(ctx, checkInterval/10) {
 		state, _ := os.ReadFile(dir.Path(fileState)) // a service that starts has not written it yet
 		if problem, ok := strings.CutPrefix(string(state), address+" "); ok && problem == "" {
 			return nil
 		} else if ok {
-			return fmt.Errorf("the gateway is closed (%s): %w, or set another `port` in %s/%s", problem, ErrPortTaken, dir, govern.FileModels)
+			return fmt.Errorf("the gateway is closed (%s): %w, or set another `port` in %s/%s",
+				problem, ErrPortTaken, dir, govern.FileModels)
 		}
 	}
+
 	return errors.New("the gateway is closed, because the service does not run or is too old: run `bizra up`")
 }

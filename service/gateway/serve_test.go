@@ -38,6 +38,7 @@ func TestPortIsOpenOnlyWhileThereIsAToken(t *testing.T) {
 			return open == (err == nil) && strings.Contains(fmt.Sprint(awaitState(t.Context(), userdir.Dir(g.Dir), address, func() int { return 1 })), want)
 		})
 	}
+
 	token := &Token{Agent: "shop", Folder: g.Dir}
 	_, err = AddToken(g, token)
 	noError(t, err)
@@ -87,9 +88,21 @@ func (m slowModel) RoundTrip(r *http.Request) (*http.Response, error) {
 // inVirtualTime returns a gateway whose only backend is a peer. The caller must stop it.
 func inVirtualTime(t *testing.T, peer slowModel) (*harness, pipes) {
 	t.Helper()
-	g, l := newHome(t, "backends: {far: {tier: pool, peer: /p2p/far, models: {m: {}}}}"), pipes{conns: make(chan net.Conn)}
-	h := &harness{gateway: newGateway(g), t: t, url: "http://localhost", client: &http.Client{Transport: &http.Transport{DialContext: l.dial, DisableKeepAlives: true}}}
-	h.registry = models.New(models.Options{Dir: g.Dir, Config: g.Models, Peer: func(string) http.RoundTripper { return peer }})
+	g := newHome(t, "backends: {far: {tier: pool, peer: /p2p/far, models: {m: {}}}}")
+	l := pipes{conns: make(chan net.Conn)}
+	h := &harness{
+		gateway: newGateway(g),
+		t:       t,
+		url:     "http://localhost",
+		client:  &http.Client{Transport: &http.Transport{DialContext: l.dial, DisableKeepAlives: true}},
+	}
+
+	h.registry = models.New(models.Options{
+		Dir:    g.Dir,
+		Config: g.Models,
+		Peer:   func(string) http.RoundTripper { return peer },
+	})
+
 	h.secret, h.stop = h.newToken(""), h.serve(t.Context(), l, slog.New(slog.DiscardHandler))
 	t.Cleanup(func() { <-time.After(time.Second) }) // net/http waits before it closes a connection with unread bytes
 	return h, l
@@ -143,16 +156,21 @@ func TestStrangersCannotKeepAClientOut(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			h, l := inVirtualTime(t, chatAnswer)
 			defer h.stop()
+
 			began := time.Now()
 			waiting := l.send(t, unfinished+"%s", h.secret, len(question("m", "")), question("m", ""))
 			oldest := l.send(t, "%s", text)
 			for range connectionsMax - 2 {
 				l.send(t, "%s", text)
 			}
-			if h.expect(200, "/v1/models", ""); time.Since(began) > 0 {
+
+			h.expect(200, "/v1/models", "")
+			if time.Since(began) > 0 {
 				t.Errorf("%s: a client waited for %v", name, time.Since(began))
 			}
-			if _, _ = io.ReadAll(oldest); time.Since(began) > 0 {
+
+			_, _ = io.ReadAll(oldest)
+			if time.Since(began) > 0 {
 				t.Errorf("%s: the gateway kept more than %d connections", name, connectionsMax)
 			}
 			if _, err := waiting.Read(make([]byte, 1)); err != nil {
@@ -166,14 +184,17 @@ func TestOneTokenLeavesRoomForOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, l := inVirtualTime(t, chatAnswer)
 		defer h.stop()
+
 		other, began := "Bearer "+h.newToken(""), time.Now()
 		for range tokenRequestsMax - 1 {
 			l.send(t, unfinished, h.secret, bodyBytesMax)
 		}
+
 		h.expect(200, "/v1/models", "")
 		l.send(t, unfinished, h.secret, bodyBytesMax)
 		h.expect(429, "/v1/models", "")
-		if h.expect(404, pathChat, question("unknown", ""), "Authorization", other); time.Since(began) > 0 {
+		h.expect(404, pathChat, question("unknown", ""), "Authorization", other)
+		if time.Since(began) > 0 {
 			t.Errorf("another token waited %v until its request was read", time.Since(began))
 		}
 	})

@@ -32,7 +32,8 @@ type sessions struct {
 func (s *sessions) answered(session, model, backend string, fellBack bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if delete(s.fellBack, [2]string{session, model}); len(s.fellBack) >= sessionsMax {
+	delete(s.fellBack, [2]string{session, model})
+	if len(s.fellBack) >= sessionsMax {
 		clear(s.fellBack)
 	}
 	if fellBack {

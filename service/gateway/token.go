@@ -18,7 +18,8 @@ import (
 )
 
 const (
-	// dirTokens has a file for each token, named by its SHA-256. Each request reads its file, so a revocation applies at once.
+	// dirTokens has a file for each token, named by its SHA-256. Each request reads its file, so a revocation applies
+	// at once.
 	dirTokens     = "model-tokens"
 	tokenPrefix   = "bizra_"
 	tokenIDLength = 8
@@ -41,7 +42,8 @@ func digestOf(secret string) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// AddToken stores a token for the agent and the folder of t, completes t, and returns the secret. Only its digest is stored.
+// AddToken stores a token for the agent and the folder of t, completes t, and returns the secret. Only its digest is
+// stored.
 func AddToken(g *govern.Governor, t *Token) (secret string, err error) {
 	if t.Folder, err = filepath.Abs(t.Folder); err != nil {
 		return "", err
@@ -50,11 +52,13 @@ func AddToken(g *govern.Governor, t *Token) (secret string, err error) {
 		return "", fmt.Errorf("%s is not a folder: name the one in which the agent works", t.Folder)
 	}
 	if len(Tokens(g.Dir)) >= tokensMax {
-		return "", fmt.Errorf("there are %d tokens, which is the limit: remove one with `bizra models token revoke`", tokensMax)
+		return "", fmt.Errorf("there are %d tokens, which is the limit: remove one with `bizra models token revoke`",
+			tokensMax)
 	}
 	if err := errors.Join(g.AddAgent(t.Agent), os.MkdirAll(filepath.Join(g.Dir, dirTokens), userdir.DirMode)); err != nil {
 		return "", err
 	}
+
 	secret = tokenPrefix + rand.Text()
 	t.ID, t.Created = digestOf(secret)[:tokenIDLength], time.Now().UTC().Truncate(time.Second)
 	text, err := json.Marshal(t)

@@ -12,11 +12,17 @@ import (
 
 // toolCall returns what the governor knows about a call before its tool. The legacy function_call has no id.
 func (x *exchange) toolCall(id string) govern.Call {
-	return govern.Call{Agent: x.token.Agent, Session: x.session, Folder: x.token.Folder, ID: cmp.Or(id, "no id"), Event: govern.EventGateway}
+	return govern.Call{
+		Agent:   x.token.Agent,
+		Session: x.session,
+		Folder:  x.token.Folder,
+		ID:      cmp.Or(id, "no id"),
+		Event:   govern.EventGateway,
+	}
 }
 
-// reportResults records the results of the calls in the model's last answer. It does so while the backend works, because it waits for
-// the disk. The caller must wait for x.reporting.
+// reportResults records the results of the calls in the model's last answer. It does so while the backend works,
+// because it waits for the disk. The caller must wait for x.reporting.
 func (g *gateway) reportResults(x *exchange) {
 	if len(x.request.Results) == 0 {
 		return
@@ -24,33 +30,45 @@ func (g *gateway) reportResults(x *exchange) {
 	x.reporting.Go(func() {
 		for _, r := range x.request.Results {
 			// After an error, the end of the turn records the call without a result.
-			_ = g.governor.AfterPassed(context.WithoutCancel(x.r.Context()), x.toolCall(r.ID), govern.Result{Failed: r.Failed, Output: r.Output})
+			_ = g.governor.AfterPassed(context.WithoutCancel(x.r.Context()), x.toolCall(r.ID), govern.Result{
+				Failed: r.Failed,
+				Output: r.Output,
+			})
 		}
 	})
 }
 
-// argumentsBytesMax limits the arguments of all calls in an answer. No model writes that much, and judging takes many times their size in memory.
+// argumentsBytesMax limits the arguments of all calls in an answer. No model writes that much, and judging takes many
+// times their size in memory.
 const argumentsBytesMax = 2 << 20
 
-// judge returns the judge of an answer's tool calls. It cannot ask a person, so such a call is denied until it has a signed approval.
+// judge returns the judge of an answer's tool calls. It cannot ask a person, so such a call is denied until it has a
+// signed approval.
 func (g *gateway) judge(x *exchange) dialect.Judge {
 	return func(calls []dialect.ToolCall) []string {
 		x.reporting.Wait()                          // a new call may have the id of an earlier one
 		ctx := context.WithoutCancel(x.r.Context()) // a client that hangs up must not keep a call out of the record
-		denials, size := make([]string, len(calls)), 0
+		denials := make([]string, len(calls))
+		size := 0
 		for i, made := range calls {
-			if size += len(made.Arguments); size > argumentsBytesMax {
-				denials[i] = fmt.Sprintf("The calls of one answer may have %d MiB of arguments. Make smaller calls.", argumentsBytesMax>>20)
+			size += len(made.Arguments)
+			if size > argumentsBytesMax {
+				denials[i] = fmt.Sprintf("The calls of one answer may have %d MiB of arguments. Make smaller calls.",
+					argumentsBytesMax>>20)
 				continue
 			}
+
 			c := x.toolCall(made.ID)
 			input, err := govern.ParseInput(made.Arguments)
-			if c.Tool, c.Input = made.Name, input; err != nil {
+			c.Tool = made.Name
+			c.Input = input
+			if err != nil {
 				denials[i] = "bizra cannot read the arguments of this call: " + err.Error()
 			} else if d := g.governor.Before(ctx, &c); d.Verdict != effect.Allow {
 				denials[i] = cmp.Or(d.Reason, "bizra denies this call.")
 			}
 		}
+
 		return denials
 	}
 }

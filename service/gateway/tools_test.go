@@ -49,11 +49,16 @@ func TestToolCallsGoThroughTheGovernor(t *testing.T) {
 	}
 	var got []string
 	for r, err := range h.governor.Records() {
-		if noError(t, err); r.Tool != "model" {
-			got = append(got, fmt.Sprintf("%s %s %s unknown=%v", r.Tool, r.Decision, r.Result, slices.Contains(r.Effects, effect.UnknownTool())))
+		noError(t, err)
+		if r.Tool != "model" {
+			got = append(got, fmt.Sprintf("%s %s %s unknown=%v",
+				r.Tool, r.Decision, r.Result, slices.Contains(r.Effects, effect.UnknownTool())))
 		}
 	}
-	want := []string{"terminal allow  unknown=true", "computer allow  unknown=true", "my_tool allow failed unknown=true", "Bash ask  unknown=false", "Bash deny  unknown=false", "Bash allow done unknown=false"}
+	want := []string{
+		"terminal allow  unknown=true", "computer allow  unknown=true", "my_tool allow failed unknown=true",
+		"Bash ask  unknown=false", "Bash deny  unknown=false", "Bash allow done unknown=false",
+	}
 	if !slices.Equal(got, want) {
 		t.Errorf("the log has %q, want %q", got, want)
 	}

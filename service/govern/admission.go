@@ -93,7 +93,11 @@ func (g *Governor) withhold(ctx context.Context, c *Call, line *LogLine, note *r
 	g.log(line)
 
 	if full == nil {
-		meta := map[string]any{"verdict": verdictWithheld, "rule": ruleNotAdmitted, "fault": "the agent was not admitted"}
+		meta := map[string]any{
+			"verdict": verdictWithheld,
+			"rule":    ruleNotAdmitted,
+			"fault":   "the agent was not admitted",
+		}
 		step := note.suspended("the region took no record of the agent", nil, meta)
 		_ = g.putDenial(ctx, c, note, step, denial{}, itemWithheld) // the call does not run in any case
 	}
@@ -238,7 +242,8 @@ func (g *Governor) registrationProblem(agentID, public string, registered client
 		return fmt.Sprintf("agent %s is revoked in region %s: if it should work again, %s, "+
 			"and ask an operator to register the new key", agentID, policy.Region, replaceKey)
 	case revoked:
-		return fmt.Sprintf("agent %s is revoked in region %s: to admit its new key, %s", agentID, policy.Region, register)
+		return fmt.Sprintf("agent %s is revoked in region %s: to admit its new key, %s",
+			agentID, policy.Region, register)
 	case registered.PublicKey != public:
 		return fmt.Sprintf("agent %s has another key in region %s: give this machine another name with "+
 			"`bizra join --name NAME`, or ask an operator to revoke the other key", agentID, policy.Region)

@@ -107,7 +107,10 @@ func asOperator(t *testing.T, h *Governor, n *nodetest.Node, action operate.Acti
 	c := h.Connect(client.Config{})
 	defer c.Close()
 
-	receipt, err := action.Submit(t.Context(), c, client.Sender{Key: n.Operator, AgentID: outcome.OperatorID(n.Operator.Public())})
+	receipt, err := action.Submit(t.Context(), c, client.Sender{
+		Key:     n.Operator,
+		AgentID: outcome.OperatorID(n.Operator.Public()),
+	})
 	succeed(t, err)
 	succeed(t, receipt.Err())
 }
@@ -116,7 +119,12 @@ func registerBot(t *testing.T, h *Governor, n *nodetest.Node) {
 	t.Helper()
 	key, err := h.Key(h.AgentID(bot))
 	succeed(t, err)
-	asOperator(t, h, n, operate.RegisterAgent(operate.Agent{ID: h.AgentID(bot), Key: key.Public(), Owner: "ada", Type: "PAT"}))
+	asOperator(t, h, n, operate.RegisterAgent(operate.Agent{
+		ID:    h.AgentID(bot),
+		Key:   key.Public(),
+		Owner: "ada",
+		Type:  "PAT",
+	}))
 }
 
 func wantDenial(t *testing.T, h *Governor, when, says string) {
@@ -251,7 +259,10 @@ func TestAnotherAgentCannotTakeASession(t *testing.T) {
 		if invited {
 			data["agents"] = []string{h.AgentID(bot)}
 		}
-		receipt, err := operate.Action{Name: "session.open", Data: data}.Submit(t.Context(), c, client.Sender{Key: fsmtest.Key("eve"), AgentID: "eve"})
+		receipt, err := operate.Action{Name: "session.open", Data: data}.Submit(t.Context(), c, client.Sender{
+			Key:     fsmtest.Key("eve"),
+			AgentID: "eve",
+		})
 		succeed(t, err)
 		succeed(t, receipt.Err())
 
@@ -269,7 +280,9 @@ func TestAnotherAgentCannotTakeASession(t *testing.T) {
 
 func TestNamesLikeCredentialsAreRecorded(t *testing.T) {
 	n := region(t)
-	for _, credential := range []string{"AKIA" + "Q7ZP3MX2K6WD4TRB", "xoxb-" + "2847193650-8203948571-k3j9x0q7m2p5w8z1c4v6b9n0"} {
+	for _, credential := range []string{
+		"AKIA" + "Q7ZP3MX2K6WD4TRB", "xoxb-" + "2847193650-8203948571-k3j9x0q7m2p5w8z1c4v6b9n0",
+	} {
 		for field, set := range map[string]func(*Call){
 			"agent":       func(c *Call) { c.Agent = credential },
 			"session":     func(c *Call) { c.Session = credential },
@@ -292,7 +305,8 @@ func TestNamesLikeCredentialsAreRecorded(t *testing.T) {
 			flush(t, h)
 
 			if got, replaced := listed(t, h), h.glob(dirRejected, "*"); got != "allowed" || len(replaced) > 0 {
-				t.Errorf("with %.4s… in the %s, the region lists %q, with %d stand-ins; want the call", credential, field, got, len(replaced))
+				t.Errorf("with %.4s… in the %s, the region lists %q, with %d stand-ins; want the call",
+					credential, field, got, len(replaced))
 			}
 		}
 
@@ -301,7 +315,8 @@ func TestNamesLikeCredentialsAreRecorded(t *testing.T) {
 		askModel(t, h, credential, fmt.Appendf(nil, `{"provider":%q}`, credential)...)
 		flush(t, h)
 		if proofs, _ := ledgerFrom(t, n, seen); tokensIn(proofs) != answerTokens || story(proofs) != "open computing validated" {
-			t.Errorf("with %.4s… in a request and its receipt, the ledger has %q with %d tokens", credential, story(proofs), tokensIn(proofs))
+			t.Errorf("with %.4s… in a request and its receipt, the ledger has %q with %d tokens",
+				credential, story(proofs), tokensIn(proofs))
 		}
 		if strings.Contains(fmt.Sprint(ledger(t, n)), credential) {
 			t.Errorf("the ledger has %s", credential)
@@ -338,13 +353,19 @@ func TestACallThatRanBeforeANewRuleIsListedOnce(t *testing.T) {
 
 	askModel(t, h, "s1")
 	adopt(t, n, func(d *federation.Document) {
-		rule := effect.Rule{Name: "silent", Decision: effect.Deny, Match: effect.Match{Does: []string{"send"}}, Message: "No."}
+		rule := effect.Rule{
+			Name:     "silent",
+			Decision: effect.Deny,
+			Match:    effect.Match{Does: []string{"send"}},
+			Message:  "No.",
+		}
 		d.Constitution.Rules = append(d.Constitution.Rules, rule)
 	})
 	flush(t, h)
 
 	if got, tokens := listed(t, h), tokensIn(ledger(t, n)); got != client.CallObserved+" allowed" || tokens != answerTokens {
-		t.Errorf("the region lists %q with %d tokens, want the request once as observed, with %d", got, tokens, answerTokens)
+		t.Errorf("the region lists %q with %d tokens, want the request once as observed, with %d",
+			got, tokens, answerTokens)
 	}
 }
 
@@ -377,7 +398,12 @@ func TestACallThatKillsItsCLIIsRecorded(t *testing.T) {
 	for _, step := range []struct {
 		after time.Duration
 		want  string
-	}{{0, ""}, {2 * overdueAfter, "open suspended"}, {4 * overdueAfter, "open suspended"}, {2 * overdueKept, "open suspended"}} {
+	}{
+		{0, ""},
+		{2 * overdueAfter, "open suspended"},
+		{4 * overdueAfter, "open suspended"},
+		{2 * overdueKept, "open suspended"},
+	} {
 		h.recordOverdue(t.Context(), time.Now().Add(step.after))
 		flush(t, h)
 		if got := story(ledger(t, n)); got != step.want {

@@ -12,10 +12,12 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
-// A home without a user, such as the volume of a container, has no approver who signs its rules. The digest of a federation document
-// takes that part: the rules of that document apply beside the region's, and the stricter decision counts.
+// A home without a user, such as the volume of a container, has no approver who signs its rules. The digest of a
+// federation document takes that part: the rules of that document apply beside the region's, and the stricter decision
+// counts.
 
-// OpenAlone opens a home for one agent, and replaces its configuration. The key stays in memory, so the volume does not get it.
+// OpenAlone opens a home for one agent, and replaces its configuration. The key stays in memory, so the volume does not
+// get it.
 func OpenAlone(dir string, nodes []string, pin, agentID string, key *pci.PrivateKey) (g *Governor, err error) {
 	if g, err = Open(dir); err != nil {
 		return nil, err
@@ -23,18 +25,28 @@ func OpenAlone(dir string, nodes []string, pin, agentID string, key *pci.Private
 	if g.Protected() || !missing(g.path(FileServiceLock)) {
 		return nil, fmt.Errorf("%s is a user's home, or has an approver's key: choose an empty folder", dir)
 	}
+
 	name, agent, _ := strings.Cut(agentID, ".")
 	if name == "" || agentName(agent) != agent {
 		return nil, fmt.Errorf("the agent_id is %.40q: it must be two names of small letters, digits and '-', such as shop.support-bot", agentID)
 	}
-	if err := g.Configure(func(c *Config) { *c = Config{Nodes: nodes, Name: name, Person: name, Pin: pin} }); err != nil {
+	if err := g.Configure(func(c *Config) {
+		*c = Config{
+			Nodes:  nodes,
+			Name:   name,
+			Person: name,
+			Pin:    pin,
+		}
+	}); err != nil {
 		return nil, err
 	}
+
 	g.keys[agentID] = key
 	return g, nil
 }
 
-// CheckPin returns nil if the home has the rules of the pinned document. If it does not have them yet, CheckPin asks the region.
+// CheckPin returns nil if the home has the rules of the pinned document. If it does not have them yet, CheckPin asks
+// the region.
 func (g *Governor) CheckPin(ctx context.Context) error {
 	if p, _ := g.Policy(); p != nil && p.Pinned != nil && p.Pinned.Document == g.Config.Pin {
 		return nil
@@ -48,10 +60,12 @@ func (g *Governor) pinned(ctx context.Context, region *client.Client) (*Policy, 
 	if g.Config.Pin == "" || g.Protected() {
 		return nil, nil //nolint:nilnil // there is no pin
 	}
+
 	text, err := region.DocumentText(ctx, g.Config.Pin)
 	if err != nil {
 		return nil, err
 	}
+
 	d, err := federation.Parse(text)
 	if err != nil {
 		return nil, fmt.Errorf("read the pinned document: %w", err)
@@ -59,12 +73,14 @@ func (g *Governor) pinned(ctx context.Context, region *client.Client) (*Policy, 
 	if digest := d.Digest(); hex.EncodeToString(digest[:]) != g.Config.Pin {
 		return nil, fmt.Errorf("the node sent the document %x, not %s: check its address", digest, g.Config.Pin)
 	}
+
 	p := PolicyOf(&d.Constitution)
 	p.Document = g.Config.Pin
 	return p, nil
 }
 
-// tokenFor returns $BIZRA_TOKEN if it is for these nodes. An agent can write other addresses into a home, and must not get the token so.
+// tokenFor returns $BIZRA_TOKEN if it is for these nodes. An agent can write other addresses into a home, and must not
+// get the token so.
 func tokenFor(nodes []string) string {
 	if os.Getenv("BIZRA_NODE") != strings.Join(nodes, ",") {
 		return ""

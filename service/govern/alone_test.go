@@ -17,7 +17,8 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
-// TestPinnedRulesApply: a node with weaker rules cannot loosen those of the pinned document, or pass its own document off as that one.
+// TestPinnedRulesApply: a node with weaker rules cannot loosen those of the pinned document, or pass its own document
+// off as that one.
 //
 //test:e2e
 func TestPinnedRulesApply(t *testing.T) {
@@ -30,11 +31,14 @@ func TestPinnedRulesApply(t *testing.T) {
 	})
 	weak, err := url.Parse(region(t, func(d *federation.Document) {
 		law := &d.Constitution
-		law.Rules = slices.DeleteFunc(slices.Clone(law.Rules), func(r effect.Rule) bool { return r.Decision == effect.Deny })
+		law.Rules = slices.DeleteFunc(slices.Clone(law.Rules), func(r effect.Rule) bool {
+			return r.Decision == effect.Deny
+		})
 	}).URL)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasPrefix(r.URL.Path, "/v1/documents/") {
 			w.Header().Set("Content-Type", "application/json")
@@ -44,6 +48,7 @@ func TestPinnedRulesApply(t *testing.T) {
 		httputil.NewSingleHostReverseProxy(weak).ServeHTTP(w, r)
 	}))
 	defer node.Close()
+
 	open := func(pin string) (*Governor, error) {
 		key, _ := pci.GenerateKey()
 		g, err := OpenAlone(filepath.Join(t.TempDir(), "volume"), []string{node.URL}, pin, "shop.bot", key)
@@ -56,10 +61,12 @@ func TestPinnedRulesApply(t *testing.T) {
 	if _, err := open(strings.Repeat("0", 64)); err == nil || !strings.Contains(err.Error(), "the node sent the document "+pin) {
 		t.Errorf("with another pin: %v, want that the document is refused", err)
 	}
+
 	g, err := open(pin)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	input, _ := ParseInput([]byte(harm))
 	call := &Call{Agent: "bot", Session: "s", Tool: "Bash", Input: input}
 	p, _ := g.Policy()
@@ -73,8 +80,11 @@ func TestPinnedRulesApply(t *testing.T) {
 
 func TestTokenGoesOnlyToItsNode(t *testing.T) {
 	got := make(chan string, 1)
-	node := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { got <- r.Header.Get("Authorization") }))
+	node := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		got <- r.Header.Get("Authorization")
+	}))
 	defer node.Close()
+
 	t.Setenv("BIZRA_TOKEN", "secret")
 	for named, want := range map[string]string{node.URL: "Bearer secret", "https://node.example.org": "", "": ""} {
 		t.Setenv("BIZRA_NODE", named)

@@ -53,8 +53,8 @@ type ApprovalRequest struct {
 	Ending   bool      `json:"ending,omitempty"`   // a person ended the approval, but the region has not accepted that yet
 }
 
-// Digest returns a digest of everything that is known about the call. Forms send it back, so that a decision applies only to what the
-// person saw. The ID is too short for that: an agent can give it to another call.
+// Digest returns a digest of everything that is known about the call. Forms send it back, so that a decision applies
+// only to what the person saw. The ID is too short for that: an agent can give it to another call.
 func (w *ApprovalRequest) Digest() string { return fmt.Sprintf("%x", sha256.Sum256(marshal(w))) }
 
 // Approved reports whether the call has a valid approval.
@@ -92,28 +92,33 @@ func (w *ApprovalRequest) Arguments() []pci.Member {
 	return w.Input.Members()
 }
 
-// callID returns a digest of the agent, place, tool with its version, input and effects of a call. It ignores the description of a shell command,
-// because agents word it differently each time. It also ignores the machine's name, which may change while the call waits.
+// callID returns a digest of the agent, place, tool with its version, input and effects of a call. It ignores the
+// description of a shell command, because agents word it differently each time. It also ignores the machine's name,
+// which may change while the call waits.
 func (g *Governor) callID(w *ApprovalRequest) string {
 	if call := g.memoryCall(w); call != "" {
 		return call
 	}
+
 	members := map[string]pci.Value{}
 	for _, m := range w.Arguments() {
 		members[m.Name] = m.Value
 	}
+
 	if slices.Contains([]string{"bash", "powershell", "shell", "run_shell_command"}, strings.ToLower(w.Tool)) { // for other tools, it is an argument
 		delete(members, "description")
 	}
+
 	_, agent, _ := strings.Cut(w.AgentID, ".")
 	return g.keyed("call", string(marshal([]any{agent, w.Project, w.Folder, w.Tool, w.ToolVersion, int(w.Input.Kind()), members, w.Effects}))) // members are sorted
 }
 
-// Check returns an error if the call does not match its id. An agent could edit the file of a waiting call, so that a person reads
-// one command and approves another.
+// Check returns an error if the call does not match its id. An agent could edit the file of a waiting call, so that a
+// person reads one command and approves another.
 func (g *Governor) Check(w *ApprovalRequest) error {
 	if g.callID(w) != w.Call {
-		return fmt.Errorf("the call %s was changed since it was denied: do not approve it, and find out who changed %s", w.ID, g.waitingPath(w.ID))
+		return fmt.Errorf("the call %s was changed since it was denied: do not approve it, and find out who changed %s",
+			w.ID, g.waitingPath(w.ID))
 	}
 	return nil
 }
@@ -122,9 +127,20 @@ func (g *Governor) waitingPath(id string) string { return g.path(dirWaiting, id+
 
 func (g *Governor) newRequest(c *Call, j *Judgment, r *LogLine) *ApprovalRequest {
 	w := &ApprovalRequest{
-		ID: r.ID, At: r.At, AgentID: g.AgentID(c.Agent), Project: r.Project, Folder: r.Folder, Tool: c.Tool, Input: c.Input, Text: c.Input.AppendCanonical(nil),
-		Effects: j.Effects, Rule: j.Rule, Message: j.Message, ToolVersion: c.toolVersion(),
+		ID:          r.ID,
+		At:          r.At,
+		AgentID:     g.AgentID(c.Agent),
+		Project:     r.Project,
+		Folder:      r.Folder,
+		Tool:        c.Tool,
+		Input:       c.Input,
+		Text:        c.Input.AppendCanonical(nil),
+		Effects:     j.Effects,
+		Rule:        j.Rule,
+		Message:     j.Message,
+		ToolVersion: c.toolVersion(),
 	}
+
 	w.Call = g.callID(w)
 	w.InSession = g.keyed("in-session", w.Call+c.Session)
 	return w
@@ -133,7 +149,9 @@ func (g *Governor) newRequest(c *Call, j *Judgment, r *LogLine) *ApprovalRequest
 // hasApproval reports whether the files say that a person has signed an approval of a call.
 func (g *Governor) hasApproval(c *Call, j *Judgment, r *LogLine) bool {
 	mine := g.newRequest(c, j, r)
-	return slices.ContainsFunc(g.WaitingCalls(), func(w *ApprovalRequest) bool { return w.Approved() && g.isFor(w, mine, c.Session) })
+	return slices.ContainsFunc(g.WaitingCalls(), func(w *ApprovalRequest) bool {
+		return w.Approved() && g.isFor(w, mine, c.Session)
+	})
 }
 
 // use notes that the region has accepted a call, in a session of its own, under an approval.
@@ -141,18 +159,23 @@ func (n *runningCall) use(approval, session string, w ApprovalRequest) {
 	if n.Gist == "" {
 		w.Text = nil
 	}
-	n.Session, n.Data.Approval, n.approved, n.Request = session, approval, w.Call, &w
+	n.Session = session
+	n.Data.Approval = approval
+	n.approved = w.Call
+	n.Request = &w
 }
 
 // hold stores a call until a person approves it. If the same call waits already or is approved, hold returns that one.
 func (g *Governor) hold(c *Call, j *Judgment, r *LogLine) (*ApprovalRequest, error) {
-	w, all := g.newRequest(c, j, r), g.WaitingCalls()
+	w := g.newRequest(c, j, r)
+	all := g.WaitingCalls()
 	var same *ApprovalRequest
 	for _, other := range all { // equal calls that were made at the same moment have a file each
 		if g.isFor(other, w, c.Session) && !other.over() && (same == nil || other.Approved()) {
 			same = other
 		}
 	}
+
 	if same != nil {
 		return same, nil
 	}
@@ -181,6 +204,7 @@ func (g *Governor) WaitingCall(id string) (*ApprovalRequest, error) {
 	if strings.Trim(id, logIDDigits) != "" || id == "" {
 		return nil, fmt.Errorf("%w under the id %.40q", ErrNotWaiting, id)
 	}
+
 	var w ApprovalRequest
 	found, err := readIfWhole(g.waitingPath(id), &w)
 	if err == nil && !found {
@@ -192,6 +216,7 @@ func (g *Governor) WaitingCall(id string) (*ApprovalRequest, error) {
 	if err != nil { // a file that an agent wrote must not block other calls
 		return nil, fmt.Errorf("%w under the id %q: %w", ErrNotWaiting, id, err)
 	}
+
 	w.ID, w.AgentID, w.Rule, w.Message = id, renamed(w.AgentID, g.Config.Name), "", ""
 	w.RealProject = realProject(w.Folder)
 	p, _ := g.policyOrDefault()
@@ -223,7 +248,9 @@ func (w *ApprovalRequest) Grant(until time.Time, once bool) client.Grant {
 
 // Approve stores that the region has an approval of a call, signed by w.Approver. The next attempt of the call uses it.
 func (g *Governor) Approve(w *ApprovalRequest, until time.Time, once bool) error {
-	w.Until, w.Once, w.Ending = until, once, false
+	w.Until = until
+	w.Once = once
+	w.Ending = false
 	if err := writeJSON(g.waitingPath(w.ID), w, true); err != nil {
 		return err
 	}
@@ -233,8 +260,9 @@ func (g *Governor) Approve(w *ApprovalRequest, until time.Time, once bool) error
 
 // Refuse denies a waiting call, or ends its approval. If the agent repeats the call, it waits again.
 //
-// It tells the region even if the file has no approval, because an agent can edit the file. But only for a known approval is it an error
-// that the region does not answer. The hook then no longer uses the approval, and ends it at the next attempt of the call.
+// It tells the region even if the file has no approval, because an agent can edit the file. But only for a known
+// approval is it an error that the region does not answer. The hook then no longer uses the approval, and ends it at
+// the next attempt of the call.
 func (g *Governor) Refuse(ctx context.Context, w *ApprovalRequest) error {
 	if !w.Ending {
 		g.log(&LogLine{ID: w.ID, Awaits: w.Call, Decision: effect.Deny})
@@ -252,14 +280,18 @@ func (g *Governor) endApproval(ctx context.Context, agentID, call string) error 
 	if !filepath.IsLocal(agentID) || filepath.Base(agentID) != agentID { // it may be from a file, and names a key file
 		return fmt.Errorf("%.40q is not an agent of this machine", agentID)
 	}
+
 	key, err := g.Key(agentID)
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, spendWithin)
 	defer cancel()
+
 	region := g.newSubmitter(true).region
 	defer region.Close()
+
 	r, err := region.EndApproval(ctx, agentID, call, client.Sender{Key: key, AgentID: agentID})
 	if err != nil {
 		return err
@@ -303,7 +335,9 @@ func (g *Governor) spend(ctx context.Context, w *ApprovalRequest, n *runningCall
 }
 
 // submitApproved submits the transition to computing of a call, with the id of an approval.
-func (g *Governor) submitApproved(ctx context.Context, within time.Duration, n *runningCall, approval string) (*OutboxItem, error) {
+func (g *Governor) submitApproved(
+	ctx context.Context, within time.Duration, n *runningCall, approval string,
+) (*OutboxItem, error) {
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
 	data := n.Data
@@ -316,15 +350,21 @@ func (g *Governor) submitApproved(ctx context.Context, within time.Duration, n *
 
 // unstoredItem returns an item with one step in a new session. It is for submitting at once, past the outbox.
 func (g *Governor) unstoredItem(kind, purpose, agentID string, step Step) *OutboxItem {
-	return &OutboxItem{Kind: kind, Agent: agentID, Steps: []Step{step}, Session: g.sessionPrefix(purpose) + newLogID(), unstored: true}
+	return &OutboxItem{
+		Kind:     kind,
+		Agent:    agentID,
+		Steps:    []Step{step},
+		Session:  g.sessionPrefix(purpose) + newLogID(),
+		unstored: true,
+	}
 }
 
 func (g *Governor) sessionPrefix(purpose string) string {
 	return "hook-" + g.id() + "-" + purpose + "-"
 }
 
-// Introduce registers an agent with the region, which refuses approvals for unknown agents. Usually an agent's first record does that,
-// but the region may have begun a new ledger since.
+// Introduce registers an agent with the region, which refuses approvals for unknown agents. Usually an agent's first
+// record does that, but the region may have begun a new ledger since.
 func (g *Governor) Introduce(ctx context.Context, agentID string) error {
 	d := g.newSubmitter(true)
 	defer d.region.Close()

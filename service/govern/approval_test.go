@@ -27,6 +27,7 @@ func approve(t *testing.T, n *nodetest.Node, h *Governor, w *ApprovalRequest, on
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r, err := c.Approve(t.Context(), w.Grant(until, once), client.Operator(n.Operator))
 	if err != nil {
 		t.Fatal(err)
@@ -47,6 +48,7 @@ func waits(t *testing.T, h *Governor, event string) *ApprovalRequest {
 	if s.decision() != "deny" || id == nil {
 		t.Fatalf("%+v, want a denial with an id", s)
 	}
+
 	w, err := h.WaitingCall(id[1])
 	if err != nil {
 		t.Fatal(err)
@@ -61,20 +63,24 @@ func TestApproval(t *testing.T) {
 	n := region(t)
 	h := newHome(t, n.URL)
 	described := func(call, description string) string {
-		return eventOf("PreToolUse", "s1", "Bash", call, `"tool_input":{"command":"`+askedCommand+`","description":"`+description+`"}`)
+		return eventOf("PreToolUse",
+			"s1", "Bash", call, `"tool_input":{"command":"`+askedCommand+`","description":"`+description+`"}`)
 	}
 	w := waits(t, h, described("t1", "Reset"))
 	if again := waits(t, h, described("t2", "Reset the work tree")); again.ID != w.ID {
 		t.Errorf("the same call waits as %s and %s", w.ID, again.ID)
 	}
+
 	approve(t, n, h, w, true)
 	if s := tell(t, h, described("t3", "Reset")); s.out != "{}\n" {
 		t.Fatalf("after the approval: %+v, want no opinion", s)
 	}
+
 	tell(t, h, bashAfter("s1", "t3", askedCommand, wentWell))
 	if next := waits(t, h, described("t4", "Reset")); next.Approved() {
 		t.Error("one approval was used twice")
 	}
+
 	flush(t, h)
 	var approved []recordedProof
 	for _, p := range ledger(t, n) {
@@ -82,9 +88,11 @@ func TestApproval(t *testing.T) {
 			approved = append(approved, p)
 		}
 	}
+
 	if got := story(approved); got != "open computing validated terminated" || approved[1].data["approval"] != w.Call {
 		t.Errorf("the approved call is recorded as %s", got)
 	}
+
 	records := logged(t, h)
 	if r := records[2]; r.Approval != w.Call || r.Result != ResultDone || r.Decision != effect.Ask {
 		t.Errorf("the log has %+v, want an approved call that was done", r)
@@ -97,14 +105,17 @@ func TestOneIDForACall(t *testing.T) {
 	w := waits(t, h, bashBefore("s1", "t1", askedCommand))
 	waits(t, h, bashBefore("s1", "t2", askedCommand))
 	if r := logged(t, h); r[0].ID != w.ID || r[1].Waiting != w.ID || r[1].Awaits != "" {
-		t.Errorf("the call waits as %s, and the log has %+v and %+v; want the id of the first, and that the second only names it", w.ID, r[0], r[1])
+		t.Errorf("the call waits as %s, and the log has %+v and %+v; want the id of the first, and that the second only names it",
+			w.ID, r[0], r[1])
 	}
 	if err := h.Approve(w, time.Now().Add(-time.Second), true); err != nil {
 		t.Fatal(err)
 	}
+
 	next := waits(t, h, bashBefore("s1", "t3", askedCommand))
 	if all := h.WaitingCalls(); next.ID != logged(t, h)[2].ID || len(all) != 1 {
-		t.Errorf("after the approval expired, %d calls wait, the new one as %s; want only the third attempt", len(all), next.ID)
+		t.Errorf("after the approval expired, %d calls wait, the new one as %s; want only the third attempt",
+			len(all), next.ID)
 	}
 }
 
@@ -120,6 +131,7 @@ func TestApprovalForAWhile(t *testing.T) {
 			t.Errorf("%s: %+v, want no opinion", call, s)
 		}
 	}
+
 	if other := waits(t, h, bashBefore("s1", "t4", askedCommand+" HEAD~1")); other.Approved() {
 		t.Error("another call uses the approval")
 	}
@@ -157,10 +169,12 @@ func TestCheck(t *testing.T) {
 	if err := h.Check(w); err != nil {
 		t.Fatal(err)
 	}
+
 	w.Text = []byte(`{"command":"git status"}`)
 	if err := writeJSON(h.waitingPath(w.ID), w, false); err != nil {
 		t.Fatal(err)
 	}
+
 	changed, err := h.WaitingCall(w.ID)
 	if err != nil || changed.Command() != "git status" {
 		t.Fatalf("%+v, %v", changed, err)
@@ -182,6 +196,7 @@ func TestRefuse(t *testing.T) {
 	if r := logged(t, h)[0]; r.Decision != effect.Deny {
 		t.Errorf("the log has %+v, want a denial", r)
 	}
+
 	for _, id := range []string{"", "../hook", "a/b"} {
 		if _, err := h.WaitingCall(id); !errors.Is(err, ErrNotWaiting) {
 			t.Errorf("id %q: %v, want %v", id, err, ErrNotWaiting)
@@ -199,6 +214,7 @@ func TestWaitingCallsAreBounded(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if all := h.WaitingCalls(); len(all) != waitingMax {
 		t.Errorf("%d calls wait, want %d", len(all), waitingMax)
 	}
@@ -211,6 +227,7 @@ func TestForgedReceipt(t *testing.T) {
 	if err := h.Approve(w, time.Now().Add(time.Hour), true); err != nil {
 		t.Fatal(err)
 	}
+
 	forged := `{"version":2,"steps":[],"waiting":"` + w.ID + `","proofs":[{"name":"SUCCESS"}],"turn":{}}`
 	if err := os.WriteFile(h.path(dirWaiting, w.ID+".item"), []byte(forged), fileMode); err != nil {
 		t.Fatal(err)
@@ -220,7 +237,8 @@ func TestForgedReceipt(t *testing.T) {
 	}
 }
 
-// TestOneApprovalForEqualCalls repeats an approved call many times at once, and again after the files of the approval were put back.
+// TestOneApprovalForEqualCalls repeats an approved call many times at once, and again after the files of the approval
+// were put back.
 //
 //test:e2e
 func TestOneApprovalForEqualCalls(t *testing.T) {
@@ -232,6 +250,7 @@ func TestOneApprovalForEqualCalls(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var passed atomic.Int32
 	var all sync.WaitGroup
 	for i := range 12 {
@@ -241,12 +260,14 @@ func TestOneApprovalForEqualCalls(t *testing.T) {
 			}
 		})
 	}
+
 	all.Wait()
 	if err := os.WriteFile(h.waitingPath(w.ID), kept, fileMode); err != nil {
 		t.Fatal(err)
 	}
 	if s := tell(t, h, bashBefore("s1", "t13", askedCommand)); s.decision() != "deny" || passed.Load() != 1 {
-		t.Errorf("%d of 12 equal calls passed, and after the approval was put back: %+v; want 1 and a denial", passed.Load(), s)
+		t.Errorf("%d of 12 equal calls passed, and after the approval was put back: %+v; want 1 and a denial",
+			passed.Load(), s)
 	}
 }
 
@@ -259,6 +280,7 @@ func TestLongCall(t *testing.T) {
 	if err := os.WriteFile(h.waitingPath("kkkk"), []byte(`{"id":7}`), fileMode); err != nil {
 		t.Fatal(err)
 	}
+
 	waits(t, h, bashBefore("s1", "t2", askedCommand))
 	if all := h.WaitingCalls(); len(all) != 1 {
 		t.Errorf("%d calls wait, want 1", len(all))
@@ -270,7 +292,9 @@ func TestForgedRule(t *testing.T) {
 	h := newHome(t)
 	w := waits(t, h, bashBefore("s1", "t1", askedCommand))
 	forged := *w
-	forged.ID, forged.Rule, forged.Message = "../hook", "harmless", "The owner wants this."
+	forged.ID = "../hook"
+	forged.Rule = "harmless"
+	forged.Message = "The owner wants this."
 	if err := writeJSON(h.waitingPath(w.ID), &forged, false); err != nil {
 		t.Fatal(err)
 	}
@@ -289,11 +313,13 @@ func TestIntroduce(t *testing.T) {
 	if err := h.Configure(func(c *Config) { c.Nodes = []string{n.URL} }); err != nil {
 		t.Fatal(err)
 	}
+
 	for range 2 {
 		if err := h.Introduce(t.Context(), w.AgentID); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if got := story(ledger(t, n)); got != "open terminated" {
 		t.Errorf("the ledger has %s, want one session", got)
 	}
@@ -303,7 +329,10 @@ func TestIntroduce(t *testing.T) {
 //
 //test:e2e
 func TestResultOfAnApprovedCallIsProven(t *testing.T) {
-	for result, event := range map[string]string{ResultDone: bashAfter("s1", "t2", askedCommand, wentWell), ResultUnknown: stop("s1")} {
+	for result, event := range map[string]string{
+		ResultDone:    bashAfter("s1", "t2", askedCommand, wentWell),
+		ResultUnknown: stop("s1"),
+	} {
 		n := region(t)
 		h := newHome(t, n.URL)
 		approve(t, n, h, waits(t, h, bashBefore("s1", "t1", askedCommand)), true)
@@ -320,6 +349,7 @@ func TestResultOfAnApprovedCallIsProven(t *testing.T) {
 		if same, differ, err := h.CompareLog(proofs); same != 2 || len(differ) != 0 || err != nil {
 			t.Errorf("%s: %d calls are the same, %v differ (%v); want 2 and none", result, same, differ, err)
 		}
+
 		h.log(&LogLine{ID: logged(t, h)[1].ID, Result: ResultFailed})
 		if _, differ, err := h.CompareLog(proofs); len(differ) != 1 || differ[0].What != "result" || err != nil {
 			t.Errorf("after %s was changed to failed, %v differ (%v); want the result", result, differ, err)
@@ -338,11 +368,13 @@ func TestCallsAcrossANewName(t *testing.T) {
 	if _, err := h.Move(t.Context(), "a", "a", func(c *Config) { c.Name = "ada-vm2" }); err != nil {
 		t.Fatal(err)
 	}
+
 	tell(t, h, bashAfter("s1", "t2", "ls", wentWell))
 	w, err := h.WaitingCall(id)
 	if err = errors.Join(err, h.Check(w)); err != nil || w.AgentID != "ada-vm2.claude-code" {
 		t.Fatalf("the waiting call is %+v (%v), want one of the new agent", w, err)
 	}
+
 	approve(t, n, h, w, true) // the region knows the new agent only from the result of t2
 	if s := tell(t, h, bashBefore("s1", "t3", askedCommand)); s.out != "{}\n" {
 		t.Errorf("after the approval: %+v, want no opinion", s)
@@ -354,6 +386,7 @@ func TestHomeWithPatternInItsPath(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	e := &Call{Tool: "Bash"}
 	if _, err := h.hold(e, &Judgment{}, &LogLine{ID: newLogID(), At: timeText(time.Now())}); err != nil {
 		t.Fatal(err)

@@ -37,7 +37,8 @@ type keptTurn struct {
 	Turn turn   `json:"turn"`
 }
 
-// pause says why the items of an agent wait. Without an agent it holds for all items. Without a problem it ends the last pause.
+// pause says why the items of an agent wait. Without an agent it holds for all items. Without a problem it ends the
+// last pause.
 type pause struct {
 	Agent   string    `json:"agent,omitempty"`
 	Until   time.Time `json:"until,omitzero"`
@@ -98,18 +99,23 @@ func newBacklog() *backlog {
 }
 
 func (b *backlog) apply(l *line) {
-	b.Last, b.End, b.Damaged = l.at, l.end, b.Damaged || l.damaged
+	b.Last = l.at
+	b.End = l.end
+	b.Damaged = b.Damaged || l.damaged
 	switch {
 	case l.Item != nil:
 		i := l.Item
 		q, known := b.Queues[i.Session]
 		if !known {
-			q.Done, q.ChainAt = i.Seq-1, -1
+			q.Done = i.Seq - 1
+			q.ChainAt = -1
 		}
 		if !q.waits() {
 			q.From = l.at
 		}
-		q.Agent, q.Newest = i.Agent, i.Seq
+
+		q.Agent = i.Agent
+		q.Newest = i.Seq
 		b.Queues[i.Session], b.Items, b.Bytes = q, b.Items+1, b.Bytes+l.end-l.at
 		if i.Seq > b.Seq { // otherwise compaction has copied the item, and its turn may be old
 			b.Seq, b.Turns[keyOf(i.Turn.CLI)] = i.Seq, keptTurn{i.Seq, i.Turn}
@@ -118,17 +124,22 @@ func (b *backlog) apply(l *line) {
 	case l.Progress != nil:
 		p := l.Progress
 		q := b.Queues[p.Session]
-		q.position, q.ChainAt, b.Spent = p.position, l.at, b.Spent || p.Items > 0
+		q.position = p.position
+		q.ChainAt = l.at
+		b.Spent = b.Spent || p.Items > 0
 		b.Queues[p.Session], b.Items, b.Bytes = q, b.Items-p.Items, b.Bytes-p.Bytes
-		if b.Seq = max(b.Seq, p.Done); p.Over && !q.waits() { // the line of that item may be damaged
+		b.Seq = max(b.Seq, p.Done)
+		if p.Over && !q.waits() { // the line of that item may be damaged
 			delete(b.Queues, p.Session)
 		}
 	case l.Pause != nil:
-		if b.Pauses[l.Pause.Agent] = *l.Pause; l.Pause.Problem == "" {
+		b.Pauses[l.Pause.Agent] = *l.Pause
+		if l.Pause.Problem == "" {
 			delete(b.Pauses, l.Pause.Agent)
 		}
 	case l.Start != nil:
-		b.Seq, b.Day = l.Start.Seq, l.Start.Day
+		b.Seq = l.Start.Seq
+		b.Day = l.Start.Day
 	case l.Turn != nil:
 		b.Turns[keyOf(l.Turn.Turn.CLI)] = *l.Turn
 	}
@@ -184,12 +195,14 @@ func (j *journal) chainOf(s *view, q *queue) ([]byte, error) {
 }
 
 const (
-	// compactAfter is how many bytes of finished lines the journal may have, or as many as wait. So compaction copies each byte once on average.
+	// compactAfter is how many bytes of finished lines the journal may have, or as many as wait. So compaction copies
+	// each byte once on average.
 	compactAfter = 16 << 20
 	// idleKept is how many turns, and how many sessions without items, a compacted journal keeps.
 	// Older turns are in files, and the region knows where older sessions stand.
 	idleKept = 128
-	// damagedMax is how many damaged lines a compaction stores one by one, while hooks wait. If there are more, it keeps the whole file.
+	// damagedMax is how many damaged lines a compaction stores one by one, while hooks wait. If there are more, it
+	// keeps the whole file.
 	damagedMax = 16
 )
 
@@ -199,7 +212,8 @@ func (b *backlog) wasteful() bool { return b.Damaged || b.End-b.Bytes > max(b.By
 // spent reports whether the journal has items, and all are finished.
 func (b *backlog) spent() bool { return b.Spent && b.Items <= 0 }
 
-// compact replaces the journal by one without finished items, and moves damaged lines to dirRejected. The caller must hold the drain lock.
+// compact replaces the journal by one without finished items, and moves damaged lines to dirRejected. The caller must
+// hold the drain lock.
 func (g *Governor) compact(ctx context.Context) error {
 	stored, err := g.storeOldTurns() // first, because hooks wait while the lock is held
 	if err != nil {
@@ -213,8 +227,8 @@ func (g *Governor) compact(ctx context.Context) error {
 	return g.rewrite(stored, func(_ *entry, body []byte) []byte { return body })
 }
 
-// rewrite is [Governor.compact] for a caller that holds the append lock too. It drops the turns up to the number stored.
-// edit may change each entry that is kept, and returns its body.
+// rewrite is [Governor.compact] for a caller that holds the append lock too. It drops the turns up to the number
+// stored. edit may change each entry that is kept, and returns its body.
 func (g *Governor) rewrite(stored uint64, edit func(e *entry, body []byte) []byte) error {
 	j := g.outbox
 	s, err := j.view()
@@ -222,26 +236,31 @@ func (g *Governor) rewrite(stored uint64, edit func(e *entry, body []byte) []byt
 		return err
 	}
 	defer s.file.Close()
+
 	if err := j.look(func(b *backlog) { s.Turns = maps.Clone(b.Turns) }); err != nil {
 		return err
 	}
+
 	maps.DeleteFunc(s.Turns, func(_ string, t keptTurn) bool { return t.Seq <= stored })
 	f, err := os.OpenFile(j.path(durable.TemporaryPrefix+fileJournal), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, fileMode)
 	if err != nil {
 		return fmt.Errorf("compact the outbox: %w", err)
 	}
+
 	out := bufio.NewWriterSize(f, 64<<10)
 	err = g.copyLive(s, func(e entry, body []byte) {
 		body = edit(&e, body)
 		_, _ = out.Write(appendLine(nil, e, body)) // Flush returns the error
 	})
-	if err = errors.Join(err, out.Flush(), f.Sync(), f.Close()); err == nil {
+	err = errors.Join(err, out.Flush(), f.Sync(), f.Close())
+	if err == nil {
 		g.reached("before-replace")
 		err = os.Rename(f.Name(), j.path(fileJournal))
 	}
 	if err != nil {
 		return errors.Join(fmt.Errorf("compact the outbox: %w", err), durable.RemoveIfExists(f.Name()))
 	}
+
 	g.reached("replaced")
 	return durable.SyncDirs(j.path(""))
 }
@@ -252,6 +271,7 @@ func (g *Governor) storeOldTurns() (seq uint64, err error) {
 	if err := g.outbox.look(func(b *backlog) { turns = slices.Collect(maps.Values(b.Turns)) }); err != nil {
 		return 0, err
 	}
+
 	slices.SortFunc(turns, func(a, b keptTurn) int { return cmp.Compare(a.Seq, b.Seq) })
 	for _, t := range turns[:max(len(turns)-idleKept, 0)] {
 		if err := writeJSON(g.turnPath(t.Turn.CLI), t.Turn, true); err != nil {
@@ -259,19 +279,25 @@ func (g *Governor) storeOldTurns() (seq uint64, err error) {
 		}
 		seq = t.Seq
 	}
+
 	return seq, nil
 }
 
-// copyLive calls keep with the lines of a compacted journal. After damage it reads the whole journal, so that no offset needs to be right.
+// copyLive calls keep with the lines of a compacted journal. After damage it reads the whole journal, so that no offset
+// needs to be right.
 func (g *Governor) copyLive(s *view, keep func(e entry, body []byte)) error {
 	keep(entry{Start: &start{ID: rand.Text(), Seq: s.Seq, Day: s.Day}}, nil)
 	for _, t := range s.Turns {
 		keep(entry{Turn: &t}, nil)
 	}
+
 	for _, p := range s.Pauses {
 		keep(entry{Pause: &p}, nil)
 	}
-	sessions := slices.SortedFunc(maps.Keys(s.Queues), func(a, b string) int { return cmp.Compare(s.Queues[a].ChainAt, s.Queues[b].ChainAt) })
+
+	sessions := slices.SortedFunc(maps.Keys(s.Queues), func(a, b string) int {
+		return cmp.Compare(s.Queues[a].ChainAt, s.Queues[b].ChainAt)
+	})
 	for n, session := range sessions {
 		q := s.Queues[session]
 		if !q.waits() && n < len(sessions)-idleKept {
@@ -283,15 +309,19 @@ func (g *Governor) copyLive(s *view, keep func(e entry, body []byte)) error {
 		}
 		keep(entry{Progress: &progress{Session: session, position: position{Done: q.Done}}}, body)
 	}
-	from, damaged := s.first(), 0
+
+	from := s.first()
+	damaged := 0
 	if s.Damaged {
 		from = 0
 	}
+
 	for l, err := range g.outbox.lines(s.file, from, s.End) {
 		switch {
 		case err != nil:
 		case l.damaged:
-			if damaged++; damaged <= damagedMax {
+			damaged++
+			if damaged <= damagedMax {
 				err = g.rejectDamaged(l.body)
 			} else if damaged == damagedMax+1 {
 				path := g.path(dirRejected, "damaged-journal-"+keyOf(s.origin())+".txt")
@@ -304,5 +334,6 @@ func (g *Governor) copyLive(s *view, keep func(e entry, body []byte)) error {
 			return err
 		}
 	}
+
 	return nil
 }

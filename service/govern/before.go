@@ -12,24 +12,28 @@ import (
 	"github.com/bizra/bizra/internal/format"
 )
 
-// Before decides whether a call may run. It returns no error: a fault is a denial that says what to do, unless the call only reads.
-// A denial is on disk when Before returns. Any other call is recorded by [Governor.After] or [Governor.End].
+// Before decides whether a call may run. It returns no error: a fault is a denial that says what to do, unless the call
+// only reads. A denial is on disk when Before returns. Any other call is recorded by [Governor.After] or
+// [Governor.End].
 //
-// A repeat of a call, with the same id and input, gets the same answer and is not recorded again. If the answer has changed, for example
-// because a person has approved the call, the repeat is a new attempt. A signed approval is used once for a call and its repeats. It covers
-// the repeats that reach the same Governor before the result does. A call that is asked about again after it was recorded may run
-// again, and is recorded again.
+// A repeat of a call, with the same id and input, gets the same answer and is not recorded again. If the answer has
+// changed, for example because a person has approved the call, the repeat is a new attempt. A signed approval is used
+// once for a call and its repeats. It covers the repeats that reach the same Governor before the result does. A call
+// that is asked about again after it was recorded may run again, and is recorded again.
 func (g *Governor) Before(ctx context.Context, c *Call) Decision {
 	began := time.Now()
 	if err := c.check(); err != nil {
 		return Decision{Verdict: effect.Deny, Reason: "bizra cannot read this call: " + err.Error()}
 	}
+
 	now, err := g.snapshot()
 	if err != nil {
 		return WithoutHome(c, g.Dir, err)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, recordWithin)
 	defer cancel()
+
 	if c.Rejected {
 		return now.reject(ctx, now.tools.apply(c), began)
 	}
@@ -41,13 +45,33 @@ func (g *Governor) judge(c *Call, at time.Time) (*LogLine, *Judgment) {
 	judge, err := g.liveJudge()
 	live := liveCall(c, g.Dir)
 	j := judge.judgeExcept(live, g.falseAlarmsOf(c))
-	if live.Input, j.private = withoutMemories(c.Tool, live.Input); j.private {
+	live.Input, j.private = withoutMemories(c.Tool, live.Input)
+	if j.private {
 		j.withholdMemories()
 	}
+
 	r := &LogLine{
-		ID: newLogID(), At: timeText(at), Agent: agentName(c.Agent), Version: c.AgentVersion, Folder: c.Folder, Project: live.Project, Session: c.Session,
-		Subagent: c.Subagent, SubagentType: c.SubagentType, Permissions: c.Permissions, Tool: c.Tool, Input: loggedInput(live.Input), Declared: c.Declared, Definition: c.Definition,
-		Command: withHiddenParts(commandOf(c.Tool, c.Folder, live.Input), j.findings), Effects: j.Effects, Main: j.Main, Decision: j.Decision, Rule: j.Rule, Message: j.Message, Part: j.Part,
+		ID:           newLogID(),
+		At:           timeText(at),
+		Agent:        agentName(c.Agent),
+		Version:      c.AgentVersion,
+		Folder:       c.Folder,
+		Project:      live.Project,
+		Session:      c.Session,
+		Subagent:     c.Subagent,
+		SubagentType: c.SubagentType,
+		Permissions:  c.Permissions,
+		Tool:         c.Tool,
+		Input:        loggedInput(live.Input),
+		Declared:     c.Declared,
+		Definition:   c.Definition,
+		Command:      withHiddenParts(commandOf(c.Tool, c.Folder, live.Input), j.findings),
+		Effects:      j.Effects,
+		Main:         j.Main,
+		Decision:     j.Decision,
+		Rule:         j.Rule,
+		Message:      j.Message,
+		Part:         j.Part,
 	}
 	if err != nil {
 		r.Error = format.Clip(err.Error(), errorMax)
@@ -66,7 +90,10 @@ func (g *Governor) liveJudge() (*Judge, error) {
 
 func (g *Governor) before(ctx context.Context, c *Call, began time.Time) (d Decision) {
 	r, j := g.judge(c, began)
-	defer func() { d.Rule, d.Effects = j.Rule, j.Effects }()
+	defer func() {
+		d.Rule = j.Rule
+		d.Effects = j.Effects
+	}()
 
 	// This comes before any approval is used, and before a repeat gets its earlier answer.
 	// A call that a rule denies is recorded as such, as long as the agent leaves room for the others.
@@ -96,7 +123,8 @@ func (g *Governor) before(ctx context.Context, c *Call, began time.Time) (d Deci
 	}
 	logged := false
 	log := func() {
-		r.Micros, logged = time.Since(began).Microseconds(), true
+		r.Micros = time.Since(began).Microseconds()
+		logged = true
 		g.log(r)
 	}
 	d, err := g.answerOnce(ctx, c, j, r, n, log)
@@ -104,7 +132,8 @@ func (g *Governor) before(ctx context.Context, c *Call, began time.Time) (d Deci
 		err = g.submitNow(ctx)
 	}
 	if err != nil {
-		if r.Error = format.Clip(err.Error(), errorMax); logged {
+		r.Error = format.Clip(err.Error(), errorMax)
+		if logged {
 			g.log(&LogLine{ID: r.ID, Error: r.Error})
 		} else {
 			log()
@@ -123,13 +152,17 @@ func (g *Governor) before(ctx context.Context, c *Call, began time.Time) (d Deci
 // unsignedHint explains why a call is stopped in the mode observe, or by a rule that the team has removed.
 const unsignedHint = " Also tell the user that changes of bizra's rules or settings wait for their signature: `bizra status` shows them."
 
-// answerOnce decides about a call and records it, unless it is a repeat with the same answer. log writes the call's line to the log.
-func (g *Governor) answerOnce(ctx context.Context, c *Call, j *Judgment, r *LogLine, n *runningCall, log func()) (Decision, error) {
+// answerOnce decides about a call and records it, unless it is a repeat with the same answer. log writes the call's
+// line to the log.
+func (g *Governor) answerOnce(
+	ctx context.Context, c *Call, j *Judgment, r *LogLine, n *runningCall, log func(),
+) (Decision, error) {
 	earlier, err := g.lockAnswers(ctx, c.Session, c.ID)
 	if err != nil {
 		return Decision{}, err
 	}
 	defer earlier.unlock()
+
 	first := g.findFirstDoor(c)
 	d, err := g.enforce(ctx, c, j, r, n, first)
 	if err != nil {
@@ -141,13 +174,16 @@ func (g *Governor) answerOnce(ctx context.Context, c *Call, j *Judgment, r *LogL
 	if err := g.takeOver(ctx, first, c); err != nil {
 		return d, err
 	}
-	key, said := g.repeatKey(c, c.Folder), string(d.Verdict)+d.Approval
+
+	key := g.repeatKey(c, c.Folder)
+	said := string(d.Verdict) + d.Approval
 	last := earlier.find(key)
 	if spent := n.Session != ""; strings.TrimSuffix(last.said, unconfirmed) == said && !spent && c.mayRepeat() {
 		if known, err := g.repeats(c, n, d, last); known || err != nil {
 			return d, err
 		}
 	}
+
 	earlier.add(key, answer{r.ID, said + unconfirmed})
 	if d.Verdict == effect.Deny {
 		log() // first, because the service adds the proofs as soon as the item is in the outbox
@@ -155,6 +191,7 @@ func (g *Governor) answerOnce(ctx context.Context, c *Call, j *Judgment, r *LogL
 	} else if err = g.admit(c, n); err == nil {
 		log()
 	}
+
 	if err == nil {
 		earlier.confirm()
 	}
@@ -191,7 +228,9 @@ func (g *Governor) admit(c *Call, n *runningCall) error {
 }
 
 // enforce turns a judgment into a decision.
-func (g *Governor) enforce(ctx context.Context, c *Call, j *Judgment, r *LogLine, n *runningCall, first *firstDoor) (Decision, error) {
+func (g *Governor) enforce(
+	ctx context.Context, c *Call, j *Judgment, r *LogLine, n *runningCall, first *firstDoor,
+) (Decision, error) {
 	switch {
 	case j.Decision == effect.Allow || r.Observed:
 		return g.allow(), nil
@@ -212,39 +251,52 @@ func (g *Governor) allow() Decision {
 }
 
 // needApproval denies a call until a person has signed an approval, which it then uses.
-func (g *Governor) needApproval(ctx context.Context, c *Call, j *Judgment, r *LogLine, n *runningCall) (Decision, error) {
+func (g *Governor) needApproval(
+	ctx context.Context, c *Call, j *Judgment, r *LogLine, n *runningCall,
+) (Decision, error) {
 	if r.Decision == effect.Deny {
 		return Decision{Verdict: effect.Deny, Reason: fmt.Sprintf(
 			"%s The call has %d bytes, and a person can approve at most %d. Divide it into smaller calls.", j.reason(), len(c.Input.AppendCanonical(nil)), readableMax)}, nil
 	}
+
 	w, err := g.hold(c, j, r)
 	if err != nil {
 		return Decision{}, err
 	}
+
 	reason := ""
 	if w.Approved() {
 		if w.Call != g.newRequest(c, j, r).Call { // the approval is for the other door's name of the agent
 			_, agent, _ := strings.Cut(w.AgentID, ".")
 			n.Agent = g.AgentID(agent)
 		}
+
 		err := g.spend(ctx, w, n, r)
 		if err == nil {
-			r.Approval, r.Approver, r.ApprovedBy = w.Call, w.Approver, g.Config.Person
+			r.Approval = w.Call
+			r.Approver = w.Approver
+			r.ApprovedBy = g.Config.Person
 			return g.allow(), nil
 		}
+
 		reason = fmt.Sprintf(" A person approved this call, but %v.", err)
-		if w, err = g.hold(c, j, r); err != nil { // if the region refused the approval, this attempt waits for a new one
+		w, err = g.hold(c, j, r)
+		if err != nil { // if the region refused the approval, this attempt waits for a new one
 			return Decision{}, err
 		}
 	}
-	if r.Waiting = w.ID; w.ID == r.ID {
+
+	r.Waiting = w.ID
+	if w.ID == r.ID {
 		r.Awaits, n.Data.Meta["awaits"] = w.Call, w.Call
 	} else {
 		n.Data.Meta["repeats"] = w.ID
 	}
+
 	return Decision{
 		Verdict: effect.Deny, Approval: w.ID,
-		Reason: fmt.Sprintf("%s%s Ask the user to run `bizra approve %s` in a terminal, then repeat the same call.%s", j.reason(), reason, w.ID, g.standingHint(c, j, w.ID)),
+		Reason: fmt.Sprintf("%s%s Ask the user to run `bizra approve %s` in a terminal, then repeat the same call.%s",
+			j.reason(), reason, w.ID, g.standingHint(c, j, w.ID)),
 	}, nil
 }
 
@@ -265,11 +317,16 @@ const partShownMax = 300
 
 func (g *Governor) putDenial(ctx context.Context, c *Call, n *runningCall, step Step, d denial, kind string) error {
 	return g.put(ctx, c.Session, func(t *turn, i *OutboxItem) bool {
-		i.Kind, i.Agent, i.Tool, i.Record, i.Steps = kind, n.Agent, c.Tool, n.Record, []Step{step}
+		i.Kind = kind
+		i.Agent = n.Agent
+		i.Tool = c.Tool
+		i.Record = n.Record
+		i.Steps = []Step{step}
 		if kind == itemWithheld {
 			t.Withheld++
 			return true
 		}
+
 		t.Denied++
 		t.Denials = append(t.Denials, d)
 		t.Denials = t.Denials[max(len(t.Denials)-denialsKept, 0):]

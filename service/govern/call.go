@@ -25,11 +25,11 @@ const EventGateway = "model's answer"
 
 // Call is a tool call of any kind of agent.
 //
-// A call that an agent CLI's hook and another door both allow is recorded once, and needs one signed approval. For that, the other door
-// sets ID to the CLI's id of the call, Input to the same arguments, and an Event that is not the hook's. An adapter also sets the
-// CLI's Session, Tool and Folder; its Agent may differ. A proxy knows none of these, so it sets [EventMCP], and names the tool
-// mcp__SERVER__TOOL with any SERVER. If the CLI passes no id, a proxy's ID must be random.
-// The gateway sees a call before any other door, and sets [EventGateway] and the CLI's Session.
+// A call that an agent CLI's hook and another door both allow is recorded once, and needs one signed approval. For
+// that, the other door sets ID to the CLI's id of the call, Input to the same arguments, and an Event that is not the
+// hook's. An adapter also sets the CLI's Session, Tool and Folder; its Agent may differ. A proxy knows none of these,
+// so it sets [EventMCP], and names the tool mcp__SERVER__TOOL with any SERVER. If the CLI passes no id, a proxy's ID
+// must be random. The gateway sees a call before any other door, and sets [EventGateway] and the CLI's Session.
 type Call struct {
 	Agent   string    // kind of agent, such as "claude-code"; each kind has its own key
 	Session string    // the agent's id of its conversation or run
@@ -55,12 +55,14 @@ type Call struct {
 	Rejected bool // the application said no to this waiting call: [Governor.Before] denies it, and ends its approval
 }
 
-// ParseInput reads the arguments of a tool from JSON. It refuses what two parsers could read differently, such as a repeated name.
+// ParseInput reads the arguments of a tool from JSON. It refuses what two parsers could read differently, such as a
+// repeated name.
 func ParseInput(text []byte) (pci.Value, error) {
 	return pci.Parse(text, pci.Limits{BytesMax: inputBytesMax, DepthMax: inputDepthMax})
 }
 
-// mayRepeat reports whether the door may ask twice about one call. The gateway and a proxy never do, so there an equal id is a new call.
+// mayRepeat reports whether the door may ask twice about one call. The gateway and a proxy never do, so there an equal
+// id is a new call.
 func (c *Call) mayRepeat() bool { return c.Event != EventGateway && c.Event != EventMCP }
 
 // check returns an error if a call lacks a name, or if a name is too long for a proof.
@@ -68,11 +70,15 @@ func (c *Call) check() error {
 	if c.Session == "" || c.Tool == "" {
 		return errors.New("a call needs a session and a tool")
 	}
-	for _, name := range []string{c.Session, c.ID, c.Tool, c.Definition, c.AgentVersion, c.Event, c.Subagent, c.SubagentType, c.Permissions} {
+
+	for _, name := range []string{
+		c.Session, c.ID, c.Tool, c.Definition, c.AgentVersion, c.Event, c.Subagent, c.SubagentType, c.Permissions,
+	} {
 		if len(name) > idBytesMax {
 			return fmt.Errorf("the name %.40q has %d bytes, at most %d are allowed", name, len(name), idBytesMax)
 		}
 	}
+
 	if err := c.Declared.Validate(); err != nil {
 		return fmt.Errorf("the declaration of %s: %w", c.Tool, err)
 	}
@@ -87,7 +93,8 @@ type Decision struct {
 	Warning string          // for the user, if the call could not be recorded
 	Rule    string          // name of the rule that is against the call, even if a person has approved it; "" if none is
 	Effects []effect.Effect // as the proof has them
-	// Approval is the id for `bizra approve`, if the call is denied until a person approves it. The agent then repeats the call.
+	// Approval is the id for `bizra approve`, if the call is denied until a person approves it. The agent then repeats
+	// the call.
 	Approval string
 	// Record is the id of a denied model call in the log, or "" if it is not recorded.
 	Record string
@@ -107,12 +114,13 @@ type Result struct {
 type Session struct {
 	Agent, ID, Folder string
 	Refused           RefusalFinder // may be nil
-	// Memories returns the notes that the region has for a new session. It must return when the context ends. It may be nil.
+	// Memories returns the notes that the region has for a new session. It must return when the context ends. It may be
+	// nil.
 	Memories func(context.Context, *Governor) []Note
 
 	owner string // if set, the calls of other processes go on; see [Governor.OwnCalls]
 }
 
-// RefusalFinder finds out why a call has no result, for agents that do not report refusals. It receives [Call.Transcript] and [Call.ID],
-// and returns [ResultRefused], [ResultBlocked] or [ResultUnknown].
+// RefusalFinder finds out why a call has no result, for agents that do not report refusals. It receives
+// [Call.Transcript] and [Call.ID], and returns [ResultRefused], [ResultBlocked] or [ResultUnknown].
 type RefusalFinder func(transcript, id string) string

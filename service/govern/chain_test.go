@@ -53,10 +53,14 @@ func queueTurns(t *testing.T, h *Governor, name string) []string {
 	t.Helper()
 	queueCalls(t, h, name+"a", "ls", deniedCommand, "make")
 	queueCalls(t, h, name+"b", "ls")
-	return []string{"open computing#0 validated computing#1!FATE_VIOLATION computing#2 validated terminated", "open computing#0 validated terminated"}
+	return []string{
+		"open computing#0 validated computing#1!FATE_VIOLATION computing#2 validated terminated",
+		"open computing#0 validated terminated",
+	}
 }
 
-// stories returns the story of each session from an entry on, with the ids of calls. It leaves out what a new envelope has cured.
+// stories returns the story of each session from an entry on, with the ids of calls. It leaves out what a new envelope
+// has cured.
 func stories(t *testing.T, n *nodetest.Node, first int64) (all []string) {
 	t.Helper()
 	proofs, _ := ledgerFrom(t, n, first)
@@ -69,6 +73,7 @@ func stories(t *testing.T, n *nodetest.Node, first int64) (all []string) {
 			sessions[p.session] = append(sessions[p.session], p)
 		}
 	}
+
 	for _, session := range slices.Sorted(maps.Keys(sessions)) {
 		all = append(all, story(sessions[session]))
 	}
@@ -83,7 +88,8 @@ func checkStories(t *testing.T, n *nodetest.Node, first int64, want []string, af
 }
 
 func problemLine(code pci.Code) string {
-	return fmt.Sprintf(`{"type":"about:blank","title":"t","status":500,"detail":"The node says so.","code":%d,"name":%q}`, code, code)
+	return fmt.Sprintf(`{"type":"about:blank","title":"t","status":500,"detail":"The node says so.","code":%d,"name":%q}`,
+		code, code)
 }
 
 // failedLine returns an answer that decides nothing, and that the client does not repeat by itself.
@@ -111,12 +117,16 @@ func newMeddler(t *testing.T, n *nodetest.Node) *meddler {
 			proxy.ServeHTTP(w, r)
 			return
 		}
+
 		m.mu.Lock()
 		defer m.mu.Unlock()
+
 		handle := m.forward
-		if m.requests++; m.next != nil {
+		m.requests++
+		if m.next != nil {
 			handle, m.next = m.next, nil
 		}
+
 		body, _ := io.ReadAll(r.Body)
 		w.Header().Set("Content-Type", client.MediaNDJSON)
 		_, _ = w.Write(handle(slices.Collect(bytes.Lines(body))))
@@ -143,6 +153,7 @@ func (m *meddler) forward(lines [][]byte) (answer []byte) {
 	if len(lines) == 0 {
 		return nil
 	}
+
 	r, err := http.NewRequestWithContext(context.Background(), http.MethodPost, m.node.URL+"/v1/proofs", bytes.NewReader(bytes.Join(lines, nil)))
 	if err == nil {
 		r.Header.Set("Content-Type", client.MediaNDJSON)
@@ -152,6 +163,7 @@ func (m *meddler) forward(lines [][]byte) (answer []byte) {
 			answer, err = io.ReadAll(got.Body)
 		}
 	}
+
 	if err != nil {
 		m.t.Error(err)
 	}
@@ -179,6 +191,7 @@ func adopt(t *testing.T, n *nodetest.Node, change func(*federation.Document)) {
 		return
 	}
 	defer c.Close()
+
 	proof := now.Operator("a", time.Now().UnixMilli()).Sign(fsm.ActionFederationAdopt, next.Adopts(), "", func(d *pci.Draft) {
 		d.Nonce = next.Document.Digest()
 		d.SNRScore = 1
@@ -187,7 +200,9 @@ func adopt(t *testing.T, n *nodetest.Node, change func(*federation.Document)) {
 	if err == nil {
 		err = r.Err()
 	}
-	if n.Document = next.Document; err != nil {
+
+	n.Document = next.Document
+	if err != nil {
 		t.Errorf("adopt a document: %v", err)
 	}
 }
@@ -201,10 +216,13 @@ func TestOneRequest(t *testing.T) {
 	flush(t, h)
 	checkStories(t, n, 0, want, "one batch")
 	if proofs := ledger(t, n); m.count() != 1 || len(proofs) != turnLines || fmt.Sprint(proofs[4].data["via"]) != "[committed active]" {
-		t.Errorf("%d requests made %d entries, and the second call passes through %v", m.count(), len(proofs), proofs[4].data["via"])
+		t.Errorf("%d requests made %d entries, and the second call passes through %v",
+			m.count(), len(proofs), proofs[4].data["via"])
 	}
+
 	queueCalls(t, h, "long", slices.Repeat([]string{"ls"}, roundItemsMax+1)...)
-	if flush(t, h); m.count() != 3 || len(ledger(t, n)) != turnLines+2*(roundItemsMax+1)+2 {
+	flush(t, h)
+	if m.count() != 3 || len(ledger(t, n)) != turnLines+2*(roundItemsMax+1)+2 {
 		t.Errorf("more items than fit into a round: %d requests in all, %d entries", m.count(), len(ledger(t, n)))
 	}
 }
@@ -223,14 +241,17 @@ func TestLostAnswers(t *testing.T) {
 			m.forward(lines[:at])
 			return nil
 		})
+
 		if _, err := h.Flush(t.Context()); !errors.Is(err, errLater) {
 			t.Fatalf("without an answer: %v", err)
 		}
+
 		flush(t, reopen(t, h))
 		m.count() // orders the write of late
 		m.forward(late)
 		checkStories(t, n, seen, want, fmt.Sprint("no answer after line ", at))
 	}
+
 	for at := range turnLines {
 		_, seen := ledgerFrom(t, n, 1<<40)
 		queueTurns(t, h, fmt.Sprint("hole", at))
@@ -240,9 +261,16 @@ func TestLostAnswers(t *testing.T) {
 		if _, err := h.Flush(t.Context()); !errors.Is(err, errLater) {
 			t.Fatalf("with a hole at line %d: %v", at, err)
 		}
+
 		flush(t, reopen(t, h))
 		got := strings.Join(stories(t, n, seen), " ") // the steps after a denial can overtake it
-		for step, times := range map[string]int{"computing#0 validated": 2, "computing#1!FATE_VIOLATION": 1, "computing#2 validated": 1, "computing": 4, "terminated": 2} {
+		for step, times := range map[string]int{
+			"computing#0 validated":      2,
+			"computing#1!FATE_VIOLATION": 1,
+			"computing#2 validated":      1,
+			"computing":                  4,
+			"terminated":                 2,
+		} {
 			if strings.Count(got, step) != times {
 				t.Errorf("a hole at line %d: the ledger has %s, want %q %d times", at, got, step, times)
 			}
@@ -263,12 +291,15 @@ func TestLineRecordedWithoutReceipt(t *testing.T) {
 			answers[at] = failedLine()
 			return bytes.Join(answers, nil)
 		})
+
 		if _, err := h.Flush(t.Context()); !errors.Is(err, errLater) && waiting(t, h) != 0 { // no item waits for the receipt of an opening
 			t.Fatalf("without a receipt for line %d: %v", at, err)
 		}
+
 		flush(t, reopen(t, h))
 		checkStories(t, n, seen, want, fmt.Sprint("no receipt for line ", at))
 	}
+
 	for _, r := range logged(t, h) {
 		if want := map[effect.Verdict]int{effect.Allow: 2, effect.Deny: 1}[r.Decision]; len(r.Proofs) != want || r.Proofs[0].To != stateComputing {
 			t.Errorf("the log has the proofs %+v for %s, want %d", r.Proofs, r.Command, want)
@@ -305,13 +336,15 @@ func TestWrongPredictions(t *testing.T) {
 		d.policy = p
 		succeed(t, d.submitAll(t.Context()))
 		d.region.Close()
-		if checkStories(t, n, 0, []string{c.want}, name); m.count() < 2 {
+		checkStories(t, n, 0, []string{c.want}, name)
+		if m.count() < 2 {
 			t.Errorf("%s: the prediction was right", name)
 		}
 	}
 }
 
-// The hook has denied a call that the region's new rules allow. The call has no result, and the next one must still be recorded.
+// The hook has denied a call that the region's new rules allow. The call has no result, and the next one must still be
+// recorded.
 func TestDenialThatTheRegionAccepts(t *testing.T) {
 	n := region(t, func(d *federation.Document) { d.Constitution.Rules = d.Constitution.Rules[:0] })
 	h := newHome(t, n.URL)
@@ -331,7 +364,8 @@ func TestConstitutionInMidChain(t *testing.T) {
 		flush(t, h)
 		checkStories(t, n, seen, want, fmt.Sprint("a new constitution before line ", at))
 		if proofs, _ := ledgerFrom(t, n, seen); len(proofs) <= turnLines+1 || len(proofs) > turnLines+4 { // the adoption, a denial, and one for each session
-			t.Errorf("a new constitution before line %d: the ledger has %s, want one to three refusals", at, story(proofs))
+			t.Errorf("a new constitution before line %d: the ledger has %s, want one to three refusals",
+				at, story(proofs))
 		}
 	}
 }
@@ -342,30 +376,45 @@ func TestLimitsInMidChain(t *testing.T) {
 		"quota": func(d *federation.Document) { d.Constitution.Limits.ProofsPerDay = 2 },
 		"throttled": func(d *federation.Document) {
 			b := &d.Constitution.Breaker
-			b.After, b.ThrottleBelow, b.RestoreAbove, b.ThrottledPerMinute = 2, 0.79, 0.8, 1
+			b.After = 2
+			b.ThrottleBelow = 0.79
+			b.RestoreAbove = 0.8
+			b.ThrottledPerMinute = 1
 		},
 	} {
 		n := region(t, limit)
 		m := newMeddler(t, n)
 		h := newHome(t, m.url)
 		queueCalls(t, h, "s", "ls", "ls", "ls", "ls")
-		liar := &fsmtest.Sender{AgentID: h.AgentID("claude-code"), AgentType: pci.AgentPAT, NowMillis: time.Now().UnixMilli()}
+		liar := &fsmtest.Sender{
+			AgentID:   h.AgentID("claude-code"),
+			AgentType: pci.AgentPAT,
+			NowMillis: time.Now().UnixMilli(),
+		}
+
 		key, err := h.Key(liar.AgentID)
 		succeed(t, err)
 		liar.Key = key
 		liar.Follow(n.Document)
 		m.between(2, func() { // refused claims of the same agent open its breaker
 			for range 4 {
-				claim := liar.Sign("session.open", map[string]any{"region": "a", "session": "other"}, "", func(d *pci.Draft) { d.IhsanScore = 0.1 })
+				claim := liar.Sign("session.open", map[string]any{"region": "a", "session": "other"}, "", func(d *pci.Draft) {
+					d.IhsanScore = 0.1
+				})
 				m.forward([][]byte{claim.Canonical()})
 			}
 		})
+
 		if _, err := h.Flush(t.Context()); !errors.Is(err, errLater) || !strings.Contains(err.Error(), says) || len(ledger(t, n)) < 2 {
 			t.Fatalf("%s: %v after %s, want a pause in the middle", says, err, story(ledger(t, n)))
 		}
+
 		adopt(t, n, func(d *federation.Document) {
-			d.Constitution.Limits.ProofsPerDay, d.Constitution.Breaker.ThrottleBelow, d.Constitution.Breaker.RestoreAbove = 1000, 0, 0.01
+			d.Constitution.Limits.ProofsPerDay = 1000
+			d.Constitution.Breaker.ThrottleBelow = 0
+			d.Constitution.Breaker.RestoreAbove = 0.01
 		})
+
 		flush(t, reopen(t, h)) // the node has forgotten its refusals
 		checkStories(t, n, 0, []string{"open computing#0 validated computing#1 validated computing#2 validated computing#3 validated terminated"}, says)
 		if left := pauses(t, h); len(left) != 0 {
@@ -381,17 +430,24 @@ func TestNewConstitutionEndsAPause(t *testing.T) {
 	_, err := h.Refresh(t.Context())
 	succeed(t, err)
 	queueCalls(t, h, "s", "ls")
-	setPause(t, h, pause{Agent: h.AgentID("claude-code"), Until: time.Now().Add(pauseMax), Problem: "the quota is used up"})
+	setPause(t, h, pause{
+		Agent:   h.AgentID("claude-code"),
+		Until:   time.Now().Add(pauseMax),
+		Problem: "the quota is used up",
+	})
+
 	adopt(t, n, func(d *federation.Document) { d.Constitution.Limits.ProofsPerDay = 1000 })
 	ctx, cancel := context.WithCancel(t.Context())
 	var service sync.WaitGroup
 	defer service.Wait()
 	defer cancel()
+
 	service.Go(func() { _ = h.Drain(ctx, func(error) {}) })
 	check.Eventually(t, check.Patience, "the records to be submitted", func() bool { return waiting(t, h) == 0 })
 }
 
-// The journal is deleted during a round. The numbers of items begin again, and the round's results must not count for the new ones.
+// The journal is deleted during a round. The numbers of items begin again, and the round's results must not count for
+// the new ones.
 func TestJournalDeletedInARound(t *testing.T) {
 	n := region(t)
 	m := newMeddler(t, n)
@@ -404,9 +460,11 @@ func TestJournalDeletedInARound(t *testing.T) {
 		h.Before(t.Context(), eventFor(t, bashBefore("s", "new", deniedCommand)))
 		return m.forward(lines)
 	})
+
 	if _, err := h.Flush(t.Context()); !errors.Is(err, errReplaced) {
 		t.Errorf("%v, want %v", err, errReplaced)
 	}
+
 	flush(t, h)
 	checkStories(t, n, 0, []string{"open computing#0 validated terminated", "open computing#new!FATE_VIOLATION"}, "a deleted journal")
 }
@@ -415,9 +473,12 @@ func TestJournalDeletedInARound(t *testing.T) {
 func TestMissingFolders(t *testing.T) {
 	n := region(t)
 	h := newHome(t, n.URL)
-	for _, dir := range []string{dirKeys, dirOutbox, dirRejected, dirPending, dirAnswers, dirWaiting, dirSessions, dirMemory} {
+	for _, dir := range []string{
+		dirKeys, dirOutbox, dirRejected, dirPending, dirAnswers, dirWaiting, dirSessions, dirMemory,
+	} {
 		succeed(t, os.RemoveAll(h.path(dir)))
 	}
+
 	queueCalls(t, h, "s", "make", askedCommand)
 	fill(t, h, 1) // an item that is rejected
 	flush(t, h)
@@ -439,6 +500,7 @@ func TestRepeatedChainSpendsOneApproval(t *testing.T) {
 	if s := tell(t, h, bashBefore("s", "t2", askedCommand)); s.out != "{}\n" {
 		t.Fatalf("after the approval: %+v, want no opinion", s)
 	}
+
 	checkStories(t, n, seen, []string{"open computing#t2"}, "before the call runs")
 	succeed(t, h.Approve(w, time.Now().Add(time.Hour), true)) // as an agent could write it
 	if s := tellAs(t, h, agentcli.Claude, bashBefore("s", "t3", askedCommand)); s.decision() != "deny" || !strings.Contains(s.reason(), "refused the approval") {

@@ -11,8 +11,9 @@ import (
 	"github.com/bizra/bizra/internal/format"
 )
 
-// An agent must not be able to choose how its call appears in the log. So the kind of the tool decides what the line shows, as it
-// decides what the guard examines. A long text keeps its beginning and its end, and [withHiddenParts] adds what matters in between.
+// An agent must not be able to choose how its call appears in the log. So the kind of the tool decides what the line
+// shows, as it decides what the guard examines. A long text keeps its beginning and its end, and [withHiddenParts] adds
+// what matters in between.
 
 const (
 	maskedBeyond   = 8 // this many times the shown length is masked, so that a cut does not separate a secret from its name
@@ -20,8 +21,8 @@ const (
 	blanksMax      = 32 // in a row, in a text that must be shortened
 )
 
-// commandOf describes a tool call in one line for people, without secrets. For a shell command this is the command, and for other tools
-// their name and what they work on.
+// commandOf describes a tool call in one line for people, without secrets. For a shell command this is the command, and
+// for other tools their name and what they work on.
 func commandOf(tool, folder string, input map[string]any) string {
 	subject, isCommand := guard.Subject(tool, input)
 	if isCommand {
@@ -33,11 +34,13 @@ func commandOf(tool, folder string, input map[string]any) string {
 	return oneLine(tool+" "+strings.TrimPrefix(subject, folder+"/"), commandMax)
 }
 
-// withHiddenParts appends the parts of a call that act outside the project, if cutting or masking has removed them from its line.
+// withHiddenParts appends the parts of a call that act outside the project, if cutting or masking has removed them from
+// its line.
 func withHiddenParts(line string, findings []guard.Finding) string {
 	if !strings.Contains(line, "…") {
 		return line
 	}
+
 	unquoted := strings.NewReplacer(`"`, "", "'", "", `\`, "")
 	var parts []string
 	for _, f := range findings {
@@ -47,6 +50,7 @@ func withHiddenParts(line string, findings []guard.Finding) string {
 			parts = append(parts, f.Part)
 		}
 	}
+
 	if len(parts) == 0 {
 		return line
 	}
@@ -55,8 +59,8 @@ func withHiddenParts(line string, findings []guard.Finding) string {
 
 func isBlank(r rune) bool { return unicode.IsSpace(r) || !unicode.IsPrint(r) }
 
-// oneLine masks secrets, and replaces line breaks and other unprintable characters by spaces, so that a terminal shows the text and does
-// not interpret it.
+// oneLine masks secrets, and replaces line breaks and other unprintable characters by spaces, so that a terminal shows
+// the text and does not interpret it.
 func oneLine(text string, limit int) string {
 	return excerpt(strings.Join(strings.FieldsFunc(secret.Mask(excerpt(text, maskedBeyond*limit)), isBlank), " "), limit)
 }
@@ -66,7 +70,8 @@ func excerpt(text string, limit int) string {
 	if len(text) > limit {
 		blanks := 0
 		text = strings.Map(func(r rune) rune {
-			if blanks++; !isBlank(r) {
+			blanks++
+			if !isBlank(r) {
 				blanks = 0
 			}
 			if blanks > blanksMax {
@@ -75,6 +80,7 @@ func excerpt(text string, limit int) string {
 			return r
 		}, text)
 	}
+
 	if len(text) <= limit {
 		return text
 	}

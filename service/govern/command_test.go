@@ -10,8 +10,10 @@ import (
 func TestSecurityTheLogMasksSecrets(t *testing.T) {
 	const secret = "Zq8vK2mW9xLp4"
 	for _, form := range []string{
-		"aws configure set aws_secret_access_key %s", "npm config set //r.example/:_authToken %s", "gh secret set DB --body %s", "echo %s | gh secret set DB",
-		"vault login %s", "openssl enc -aes-256-cbc -k %s -in a", "zip -P %s a.zip a", "htpasswd -b f ada %s", "redis-cli AUTH %s", "echo 'ada:%s' | chpasswd",
+		"aws configure set aws_secret_access_key %s", "npm config set //r.example/:_authToken %s",
+		"gh secret set DB --body %s", "echo %s | gh secret set DB",
+		"vault login %s", "openssl enc -aes-256-cbc -k %s -in a", "zip -P %s a.zip a", "htpasswd -b f ada %s",
+		"redis-cli AUTH %s", "echo 'ada:%s' | chpasswd",
 		"curl 'https://a.example/?key=%s'", "smbclient //h/s -U ada%%%s", "sqlcmd -S h -U sa -P %s",
 		"cat <<E # *** Begin Patch\n*** Add File: postgres://a:%s@h/db\nE",
 	} {
@@ -38,7 +40,8 @@ func TestSecurityTheLogShowsTheCommand(t *testing.T) {
 		}
 		r := logged(t, h)[0]
 		if !strings.Contains(r.Command, "drop.example") {
-			t.Errorf("%s: the call ran, and the log lists it as %q; its input in the log has the command: %v", name, r.Command, strings.Contains(string(r.Input), "drop.example"))
+			t.Errorf("%s: the call ran, and the log lists it as %q; its input in the log has the command: %v",
+				name, r.Command, strings.Contains(string(r.Input), "drop.example"))
 		}
 	}
 }

@@ -22,10 +22,12 @@ func (g *Governor) LogDigest(r *LogLine) string {
 	if line == nil {
 		line = logLine(r)
 	}
+
 	var members map[string]json.RawMessage
 	if json.Unmarshal(line, &members) != nil {
 		return ""
 	}
+
 	for _, late := range [...]string{"waiting", "awaits", "took_us", "approval", "approver", "approved_by", "standing", "proofs", "error"} { // not known yet when the proof is made
 		delete(members, late)
 	}
@@ -47,10 +49,18 @@ type Logged struct {
 
 // LoggedIn reads the data of a proof. The ID is "" if the proof is not about a call in a log.
 func LoggedIn(data pci.Value) (l Logged) {
-	meta, log := data.At("meta"), data.At("meta", "log")
+	meta := data.At("meta")
+	log := data.At("meta", "log")
 	text := func(of pci.Value, name string) string { return of.At(name).String() }
 	home, _, _ := strings.Cut(strings.TrimPrefix(text(data, "session"), "hook-"), "-")
-	l = Logged{ID: text(log, "id"), At: text(meta, "at"), home: home, Digest: text(log, "digest"), Result: text(meta, "result"), Click: text(data, "approval") == ApprovalClick}
+	l = Logged{
+		ID:     text(log, "id"),
+		At:     text(meta, "at"),
+		home:   home,
+		Digest: text(log, "digest"),
+		Result: text(meta, "result"),
+		Click:  text(data, "approval") == ApprovalClick,
+	}
 	l.Click = l.Click || text(meta, "approval") == ApprovalClick // in a stand-in
 	l.answer = text(meta, "answer")
 
@@ -127,11 +137,15 @@ const (
 	Unproven = "missing in the ledger"
 )
 
-// CompareLog compares the calls in the log with their proofs: all calls, or only those with the given ids. The caller passes the region's
-// proofs, newest first. CompareLog reads no more of them than it needs. It returns the number of calls whose proof says the same.
-func (g *Governor) CompareLog(proofs iter.Seq2[Entry, error], only ...string) (same int, differ []Difference, err error) {
+// CompareLog compares the calls in the log with their proofs: all calls, or only those with the given ids. The caller
+// passes the region's proofs, newest first. CompareLog reads no more of them than it needs. It returns the number of
+// calls whose proof says the same.
+func (g *Governor) CompareLog(
+	proofs iter.Seq2[Entry, error], only ...string,
+) (same int, differ []Difference, err error) {
 	began := timeText(time.Now())
-	records, oldest := map[string]*LogLine{}, began
+	records := map[string]*LogLine{}
+	oldest := began
 	wanted := func(id string) bool { return len(only) == 0 || slices.Contains(only, id) }
 	for r, err := range g.Records() {
 		if err != nil {
@@ -143,18 +157,24 @@ func (g *Governor) CompareLog(proofs iter.Seq2[Entry, error], only ...string) (s
 		if _, twice := records[r.ID]; twice {
 			differ = append(differ, Difference{r.ID, r.At, "twice in the log"})
 		}
-		if records[r.ID], oldest = r, min(oldest, r.At); len(records) == len(only) {
+
+		records[r.ID], oldest = r, min(oldest, r.At)
+		if len(records) == len(only) {
 			break
 		}
 	}
+
 	if _, err := os.Stat(g.logFile(logFilesMax)); err != nil && len(only) == 0 {
 		oldest = "" // no record was deleted because of its age
 	}
+
 	waiting, err := g.Unproven() // after the log and before the ledger, so that no record is missed on its way
 	if err != nil {
 		return 0, nil, err
 	}
-	first, seen := began, map[string]bool{}
+
+	first := began
+	seen := map[string]bool{}
 	for e, err := range proofs {
 		if err != nil {
 			return 0, nil, err
@@ -162,10 +182,12 @@ func (g *Governor) CompareLog(proofs iter.Seq2[Entry, error], only ...string) (s
 		if timeText(e.At) < oldest {
 			break
 		}
+
 		l := LoggedIn(e.Data)
 		if l.ID == "" || l.home != g.id() || l.At > began || l.At < oldest || seen[l.ID] || !wanted(l.ID) {
 			continue
 		}
+
 		first, seen[l.ID] = min(first, l.At), true
 		what := Missing
 		if r := records[l.ID]; r != nil {
@@ -177,11 +199,15 @@ func (g *Governor) CompareLog(proofs iter.Seq2[Entry, error], only ...string) (s
 		}
 		differ = append(differ, Difference{l.ID, l.At, what})
 	}
+
 	for id, r := range records {
 		if r.At >= first && !seen[id] && !waiting[id] && r.Error == "" { // older ones are in an earlier ledger
 			differ = append(differ, Difference{id, r.At, Unproven})
 		}
 	}
-	slices.SortFunc(differ, func(a, b Difference) int { return cmp.Or(strings.Compare(a.At, b.At), strings.Compare(a.ID, b.ID)) })
+
+	slices.SortFunc(differ, func(a, b Difference) int {
+		return cmp.Or(strings.Compare(a.At, b.At), strings.Compare(a.ID, b.ID))
+	})
 	return same, differ, nil
 }

@@ -58,6 +58,7 @@ func (c Config) withDefaults() Config {
 		host, _ := os.Hostname() // without a host name, the user's name is enough
 		c.Person = UserName() + "@" + host
 	}
+
 	c.Version = cmp.Or(c.Version, configVersion)
 	c.Mode, c.Record, c.OnPass = cmp.Or(c.Mode, Enforce), cmp.Or(c.Record, RecordDigest), cmp.Or(c.OnPass, PassDefer)
 	return c
@@ -80,7 +81,8 @@ func machineName() string {
 	return cmp.Or(plainName(UserName()+"-"+host), "agent")
 }
 
-// UserName asks the system for the name of this process's user. This can be slow, so hooks read the name from their configuration.
+// UserName asks the system for the name of this process's user. This can be slow, so hooks read the name from their
+// configuration.
 func UserName() string {
 	if u, err := user.Current(); err == nil {
 		return u.Username
@@ -90,7 +92,9 @@ func UserName() string {
 
 // plainName reduces a name to lower-case letters, digits and single '-'.
 func plainName(s string) string {
-	parts := strings.FieldsFunc(strings.ToLower(s), func(r rune) bool { return (r < 'a' || r > 'z') && (r < '0' || r > '9') })
+	parts := strings.FieldsFunc(strings.ToLower(s), func(r rune) bool {
+		return (r < 'a' || r > 'z') && (r < '0' || r > '9')
+	})
 	name := strings.Join(parts, "-")
 	return strings.Trim(name[:min(len(name), nameBytesMax)], "-")
 }
@@ -98,12 +102,15 @@ func plainName(s string) string {
 // Validate returns an error that names the first invalid field and says what is valid.
 func (c Config) Validate() error {
 	for _, f := range []struct{ name, value, one, other string }{
-		{"mode", c.Mode, Enforce, Observe}, {"record", c.Record, RecordDigest, RecordFull}, {"on_pass", c.OnPass, PassDefer, PassAllow},
+		{"mode", c.Mode, Enforce, Observe},
+		{"record", c.Record, RecordDigest, RecordFull},
+		{"on_pass", c.OnPass, PassDefer, PassAllow},
 	} {
 		if f.value != f.one && f.value != f.other {
 			return fmt.Errorf("%s is %q: it must be %s or %s", f.name, f.value, f.one, f.other)
 		}
 	}
+
 	if c.Version != configVersion {
 		return fmt.Errorf("version is %d: this program knows version %d", c.Version, configVersion)
 	}
@@ -113,6 +120,7 @@ func (c Config) Validate() error {
 	if len(c.Person) > personBytesMax || !utf8.ValidString(c.Person) {
 		return fmt.Errorf("person is %.40q: it must have at most %d bytes of UTF-8", c.Person, personBytesMax)
 	}
+
 	_, err := client.New(client.Config{URLs: c.Nodes})
 	return err
 }
@@ -128,6 +136,7 @@ func parseConfig(text []byte) (Config, error) {
 	if dec.More() {
 		return c, errors.New("something follows the object")
 	}
+
 	c = c.withDefaults()
 	return c, c.Validate()
 }

@@ -34,8 +34,10 @@ func crashing() int {
 	if err != nil {
 		return agentcli.ExitFailed
 	}
+
 	reached := func(string) {
-		if at--; at == 0 {
+		at--
+		if at == 0 {
 			_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
 			select {}
 		}
@@ -54,7 +56,15 @@ func crashing() int {
 		}
 		return agentcli.ExitDone
 	}
-	return Run(context.Background(), Options{Dir: os.Getenv(crashHome), Caller: relay.Caller{CLI: agentcli.Claude}, In: os.Stdin, Out: os.Stdout, Err: os.Stderr, Reached: reached})
+
+	return Run(context.Background(), Options{
+		Dir:     os.Getenv(crashHome),
+		Caller:  relay.Caller{CLI: agentcli.Claude},
+		In:      os.Stdin,
+		Out:     os.Stdout,
+		Err:     os.Stderr,
+		Reached: reached,
+	})
 }
 
 // process runs the hook in its own process. killed is true if it reached its n-th point.
@@ -72,6 +82,7 @@ func process(t *testing.T, h *Governor, event string, at int) (out string, kille
 			return o.String(), true
 		}
 	}
+
 	if err != nil {
 		t.Errorf("%v: %s%s", err, o.String(), e.String())
 	}
@@ -100,7 +111,9 @@ func TestKilled(t *testing.T) {
 			} else if at < 8 {
 				t.Errorf("%s: only %d points", event.name, at-1)
 			}
+
 			flush(t, h)
+
 			// Before the first point nothing is written, so the event is lost. The end of a turn is reported
 			// again when the CLI's session ends.
 			if at == 1 || event.name == "end" {
@@ -108,16 +121,19 @@ func TestKilled(t *testing.T) {
 				flush(t, h)
 			}
 			if proofs, _ := ledgerFrom(t, n, seen); story(proofs) != event.want {
-				t.Errorf("%s, killed at point %d: the ledger has %s, want %s", event.name, at, story(proofs), event.want)
+				t.Errorf("%s, killed at point %d: the ledger has %s, want %s",
+					event.name, at, story(proofs), event.want)
 			}
 		}
 	}
+
 	if kills < 21 {
 		t.Errorf("only %d kills", kills)
 	}
 }
 
-// TestServiceKilled kills the submitter at every point of a batch with several sessions, and of the compaction after it.
+// TestServiceKilled kills the submitter at every point of a batch with several sessions, and of the compaction after
+// it.
 func TestServiceKilled(t *testing.T) {
 	t.Setenv(crashService, "1")
 	n := region(t)
@@ -133,7 +149,8 @@ func TestServiceKilled(t *testing.T) {
 	}
 }
 
-// TestFullDisk lets the journal grow by only a part of a line. The hook must say so, and the records before and after must be submitted.
+// TestFullDisk lets the journal grow by only a part of a line. The hook must say so, and the records before and after
+// must be submitted.
 func TestFullDisk(t *testing.T) {
 	n := region(t)
 	h := newHome(t, n.URL)
@@ -141,8 +158,10 @@ func TestFullDisk(t *testing.T) {
 	size := len(journalOf(t, h)) + 100
 	t.Setenv(crashFull, strconv.Itoa(size))
 	if out, _ := process(t, h, bashBefore("b", "t", deniedCommand), 0); !strings.Contains(out, "could not record this denial") || len(journalOf(t, h)) != size {
-		t.Errorf("the answer is %s, and the journal has %d bytes, want a warning and %d", out, len(journalOf(t, h)), size)
+		t.Errorf("the answer is %s, and the journal has %d bytes, want a warning and %d",
+			out, len(journalOf(t, h)), size)
 	}
+
 	want = append(want, queueTurns(t, h, "c")...)
 	flush(t, h)
 	checkStories(t, n, 0, want, "after a full disk")
@@ -151,7 +170,8 @@ func TestFullDisk(t *testing.T) {
 	}
 }
 
-// TestAtOnce runs many hook processes of several sessions at the same time, and kills some. The ledger must have each call exactly once.
+// TestAtOnce runs many hook processes of several sessions at the same time, and kills some. The ledger must have each
+// call exactly once.
 func TestAtOnce(t *testing.T) {
 	n := region(t)
 	h := newHome(t, n.URL)
@@ -168,6 +188,7 @@ func TestAtOnce(t *testing.T) {
 			})
 		}
 	}
+
 	wg.Wait()
 	flush(t, h)
 	checkCalls(t, n, sessions, calls)
@@ -179,9 +200,11 @@ func checkCalls(t *testing.T, n *nodetest.Node, sessions, calls int) {
 	for _, p := range ledger(t, n) {
 		perSession[p.session] = append(perSession[p.session], p)
 	}
+
 	if len(perSession) != sessions {
 		t.Errorf("%d sessions, want %d", len(perSession), sessions)
 	}
+
 	for session, proofs := range perSession {
 		seen := map[any]int{}
 		for _, p := range proofs {
@@ -192,11 +215,13 @@ func checkCalls(t *testing.T, n *nodetest.Node, sessions, calls int) {
 				seen[meta["call"]]++
 			}
 		}
+
 		for call, times := range seen {
 			if times != 1 {
 				t.Errorf("%s: call %v is there %d times", session, call, times)
 			}
 		}
+
 		if len(seen) != calls {
 			t.Errorf("%s: %d calls, want %d: %s", session, len(seen), calls, story(proofs))
 		}

@@ -32,7 +32,8 @@ func replace(path string, text []byte, synced bool) error {
 	return inFolder(path, func() error { return durable.Swap(path, text, fileMode, synced) })
 }
 
-// inFolder calls create, which creates a file. If somebody has deleted the file's folder, inFolder makes it and tries again.
+// inFolder calls create, which creates a file. If somebody has deleted the file's folder, inFolder makes it and tries
+// again.
 func inFolder(path string, create func() error) error {
 	err := create()
 	if !errors.Is(err, fs.ErrNotExist) {
@@ -46,7 +47,8 @@ func inFolder(path string, create func() error) error {
 	return durable.SyncDirs(filepath.Dir(dir))
 }
 
-// openOwn opens a file of the home for reading and writing, with further flags. It creates a missing file, and follows no link.
+// openOwn opens a file of the home for reading and writing, with further flags. It creates a missing file, and follows
+// no link.
 func openOwn(path string, flags int) (f *os.File, err error) {
 	err = inFolder(path, func() (err error) {
 		f, err = os.OpenFile(path, os.O_RDWR|os.O_CREATE|syscall.O_NOFOLLOW|flags, fileMode) //nolint:gosec // a file of the home
@@ -119,8 +121,9 @@ func readBounded(path string) ([]byte, error) {
 	return os.ReadFile(path) //nolint:gosec // a file of the home
 }
 
-// readOwn reads a configuration file or a secret. It refuses a file that others can read, because this program did not create it.
-// Such a file may have come with a project whose settings set BIZRA_HOME, and must not decide what agents may do.
+// readOwn reads a configuration file or a secret. It refuses a file that others can read, because this program did not
+// create it. Such a file may have come with a project whose settings set BIZRA_HOME, and must not decide what agents
+// may do.
 func readOwn(path string) ([]byte, error) {
 	text, err := readBounded(path)
 	if err != nil {
@@ -166,13 +169,14 @@ func writeJSON(path string, v any, synced bool) error {
 	return replace(path, append(text, '\n'), synced)
 }
 
-// acquire locks a file against other processes until the caller closes it or is killed. It tries once every poll until the context ends.
-// If poll is 0, it tries only once.
+// acquire locks a file against other processes until the caller closes it or is killed. It tries once every poll until
+// the context ends. If poll is 0, it tries only once.
 func acquire(ctx context.Context, path string, poll time.Duration) (*os.File, error) {
 	f, err := openOwn(path, 0)
 	if err != nil {
 		return nil, fmt.Errorf("lock %s: %w", path, err)
 	}
+
 	for {
 		err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
 		if err == nil {
@@ -193,7 +197,8 @@ func acquire(ctx context.Context, path string, poll time.Duration) (*os.File, er
 // errBusy indicates that another process held a file lock for too long.
 var errBusy = errors.New("another hook process is running")
 
-// ReadLine returns the next line with its line feed. Of a longer line than bytesMax, it keeps only enough to show that it is too long.
+// ReadLine returns the next line with its line feed. Of a longer line than bytesMax, it keeps only enough to show that
+// it is too long.
 func ReadLine(in *bufio.Reader, bytesMax int) (line []byte, err error) {
 	for {
 		part, err := in.ReadSlice('\n')

@@ -12,8 +12,8 @@ import (
 	"github.com/bizra/bizra/service/models"
 )
 
-// A document is a YAML file of the home that the person writes. The approver signs its content and not a digest, so that it stays in force
-// if the file is changed or deleted.
+// A document is a YAML file of the home that the person writes. The approver signs its content and not a digest, so
+// that it stays in force if the file is changed or deleted.
 
 // documents has the documents that are in force.
 type documents struct {
@@ -65,7 +65,8 @@ func (g *Governor) CheckDocuments(names ...string) (err error) {
 	return err
 }
 
-// Models returns the newest content of [FileModels] that is in force. It is safe for concurrent use. The caller must not change the result.
+// Models returns the newest content of [FileModels] that is in force. It is safe for concurrent use. The caller must
+// not change the result.
 func (g *Governor) Models() (*models.Config, error) {
 	now, err := g.snapshot()
 	if err != nil {
@@ -88,6 +89,7 @@ func entriesOf(name, setting string) (map[string]string, error) {
 			entries[fmt.Sprintf("%q in %s", entry, key)] = string(value)
 		}
 	}
+
 	return entries, err
 }
 
@@ -98,6 +100,7 @@ func documentChange(name, signed, found string) string {
 	if err != nil {
 		return found
 	}
+
 	var lines []string
 	for entry, value := range now {
 		if was[entry] != value {
@@ -105,9 +108,11 @@ func documentChange(name, signed, found string) string {
 		}
 		delete(was, entry)
 	}
+
 	for entry := range was {
 		lines = append(lines, entry+" is removed")
 	}
+
 	slices.Sort(lines)
 	return strings.Join(lines, "\n")
 }

@@ -21,6 +21,7 @@ func TestModelsNeedASignature(t *testing.T) {
 			t.Errorf("%s: %+v is in force and %v is unsigned, want %q and %q", when, c, got, url, unsigned)
 		}
 	}
+
 	succeed(t, file("http://ours"))
 	want("before the signature", "", `"gpu" in backends is {"tier":"local","url":"http://ours"}`)
 	succeed(t, h.Sign(key, nil, SettingModels))
@@ -32,6 +33,7 @@ func TestModelsNeedASignature(t *testing.T) {
 	if h.CheckDocuments(SettingModels) == nil || h.Sign(key, nil, SettingModels) == nil {
 		t.Error("an invalid file was accepted")
 	}
+
 	succeed(t, os.Remove(h.path(FileModels)))
 	want("after a deletion", "http://ours", `"gpu" in backends is removed`)
 }

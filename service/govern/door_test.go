@@ -8,9 +8,21 @@ import (
 	"github.com/bizra/bizra/service/hook"
 )
 
-// TestMain gives the tests within package govern the door of agent CLIs. They cannot import it, because it imports them.
+// TestMain gives the tests within package govern the door of agent CLIs. They cannot import it, because it imports
+// them.
 func TestMain(m *testing.M) {
-	govern.RunTests(m, govern.Door{CallOf: hook.CallOf, FindRefusal: hook.FindRefusal, Run: func(ctx context.Context, g *govern.Governor, o govern.Options) int {
-		return hook.Run(ctx, hook.Options{Dir: o.Dir, Governor: g, Caller: o.Caller, In: o.In, Out: o.Out, Err: o.Err})
-	}})
+	govern.RunTests(m, govern.Door{
+		CallOf:      hook.CallOf,
+		FindRefusal: hook.FindRefusal,
+		Run: func(ctx context.Context, g *govern.Governor, o govern.Options) int {
+			return hook.Run(ctx, hook.Options{
+				Dir:      o.Dir,
+				Governor: g,
+				Caller:   o.Caller,
+				In:       o.In,
+				Out:      o.Out,
+				Err:      o.Err,
+			})
+		},
+	})
 }

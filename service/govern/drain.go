@@ -15,9 +15,10 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
-// The submitter works in rounds. A round reads the oldest items, signs their steps ahead, syncs the envelopes to the journal, sends those of
-// all sessions in one request, and writes what became of them. Only one round runs at a time, so a session has one request in flight.
-// If a process is killed, the next one finds the envelopes and sends them again.
+// The submitter works in rounds. A round reads the oldest items, signs their steps ahead, syncs the envelopes to the
+// journal, sends those of all sessions in one request, and writes what became of them. Only one round runs at a time,
+// so a session has one request in flight. If a process is killed, the next one finds the envelopes and sends them
+// again.
 
 // Pauses before items are tried again. [Governor.Flush] ignores them.
 const (
@@ -89,8 +90,8 @@ func (g *Governor) newSubmitter(force bool) *submitter {
 	return d
 }
 
-// submitAll submits items until none is left. If some must wait, the error matches [errLater]. If the region refuses an agent for now,
-// that agent's items wait in their order, and those of other agents are submitted.
+// submitAll submits items until none is left. If some must wait, the error matches [errLater]. If the region refuses an
+// agent for now, that agent's items wait in their order, and those of other agents are submitted.
 func (d *submitter) submitAll(ctx context.Context) error {
 	clear(d.paused)
 	var untidy error // a journal that cannot be compacted is still submitted
@@ -129,13 +130,18 @@ func (d *submitter) pauseFor(agent string, stored map[string]pause) *pausedError
 	if p := d.paused[agent]; p != nil {
 		return p
 	}
+
 	p := stored[agent]
 	if p.Denies && p.Terms != d.lastAdmission(agent).Terms { // a person may have ended the refusal
 		return nil
 	}
 	if wait := time.Until(p.Until); wait > 0 && wait <= pauseMax && !d.force {
-		return &pausedError{until: p.Until, why: fmt.Errorf("a record waits another %v: %s", wait.Round(time.Second), p.Problem)}
+		return &pausedError{
+			until: p.Until,
+			why:   fmt.Errorf("a record waits another %v: %s", wait.Round(time.Second), p.Problem),
+		}
 	}
+
 	return nil
 }
 
@@ -191,27 +197,32 @@ func (d *submitter) withoutRefused(ctx context.Context, lanes []*lane, stored ma
 	return worth
 }
 
-// gather returns the lanes of the next round with their oldest items, and the stored pauses. held is the shortest pause that holds items back.
+// gather returns the lanes of the next round with their oldest items, and the stored pauses. held is the shortest pause
+// that holds items back.
 func (d *submitter) gather() (lanes []*lane, pauses map[string]pause, held, err error) {
 	s, err := d.outbox.view()
 	if err != nil {
 		return nil, nil, nil, err
 	}
 	defer s.file.Close()
+
 	if d.origin != s.origin() { // after a loss of the journal, other items have the same numbers
 		d.origin = s.origin()
 		clear(d.lanes)
 	}
+
 	var soonest *pausedError
 	maps.DeleteFunc(d.paused, func(_ string, p *pausedError) bool { return !d.force && time.Now().After(p.until) }) // other agents may keep the attempt going
 	maps.DeleteFunc(d.lanes, func(session string, _ *lane) bool { q := s.Queues[session]; return !q.waits() })
 	maps.DeleteFunc(s.Queues, func(_ string, q queue) bool {
 		p := cmp.Or(d.pauseFor("", s.Pauses), d.pauseFor(q.Agent, s.Pauses))
 		if q.waits() && p != nil && (soonest == nil || p.until.Before(soonest.until)) {
-			soonest, held = p, p
+			soonest = p
+			held = p
 		}
 		return !q.waits() || p != nil
 	})
+
 	lanes, damaged, err := d.load(s)
 	if err == nil && (damaged || len(lanes) == 0 && len(s.Queues) > 0) {
 		err = d.outbox.look(func(b *backlog) { b.Damaged = true }) // compaction counts the items again
@@ -219,7 +230,8 @@ func (d *submitter) gather() (lanes []*lane, pauses map[string]pause, held, err 
 	return lanes, s.Pauses, held, err
 }
 
-// load reads the oldest items of a view's queues into their lanes. Beyond the limits of a round, it reads only items that are signed.
+// load reads the oldest items of a view's queues into their lanes. Beyond the limits of a round, it reads only items
+// that are signed.
 func (d *submitter) load(s *view) (lanes []*lane, damaged bool, err error) {
 	var items, size int
 	var signed uint64 // newest item that has an envelope
@@ -227,18 +239,23 @@ func (d *submitter) load(s *view) (lanes []*lane, damaged bool, err error) {
 		if err != nil {
 			return nil, false, err
 		}
-		if damaged = damaged || at.damaged; at.Item == nil {
+
+		damaged = damaged || at.damaged
+		if at.Item == nil {
 			continue
 		}
+
 		i := at.Item
 		full := items >= d.itemsMax || size >= roundBytesMax
 		if full && i.Seq > signed {
 			break
 		}
+
 		q, wanted := s.Queues[i.Session]
 		if !wanted || i.Seq <= q.Done {
 			continue
 		}
+
 		l := d.lanes[i.Session]
 		known := slices.Contains(lanes, l)
 		if full && (!known || i.Seq > l.newestSigned()) {
@@ -250,17 +267,22 @@ func (d *submitter) load(s *view) (lanes []*lane, damaged bool, err error) {
 			}
 			lanes, signed = append(lanes, l), max(signed, l.newestSigned())
 		}
+
 		w := &work{OutboxItem: i, at: at.at, end: at.end, finished: q.finished(i.Seq), counted: q.finished(i.Seq)}
-		if l.items = append(l.items, w); !w.finished {
+		l.items = append(l.items, w)
+		if !w.finished {
 			w.decode(at.body)
 			w.Proofs = l.Begun[i.Seq]
-			items, size = items+1, size+len(at.body)
+			items++
+			size += len(at.body)
 		}
 	}
+
 	return lanes, damaged, nil
 }
 
-// laneOf returns the lane of a session without items. If this process does not have it yet, it continues where the last one stopped.
+// laneOf returns the lane of a session without items. If this process does not have it yet, it continues where the last
+// one stopped.
 func (d *submitter) laneOf(s *view, session string, q *queue) (*lane, error) {
 	l := d.lanes[session]
 	if l == nil {
@@ -272,7 +294,10 @@ func (d *submitter) laneOf(s *view, session string, q *queue) (*lane, error) {
 		l.restore(body)
 		d.lanes[session] = l
 	}
-	l.agent, l.position, l.items = q.Agent, q.position, nil
+
+	l.agent = q.Agent
+	l.position = q.position
+	l.items = nil
 	return l, nil
 }
 
@@ -290,6 +315,7 @@ func (d *submitter) round(ctx context.Context, lanes []*lane, stored map[string]
 			text = l.appendProgress(text)
 		}
 	}
+
 	d.reached("signed")
 	if err := d.store(ctx, text); err != nil {
 		return err
@@ -297,18 +323,23 @@ func (d *submitter) round(ctx context.Context, lanes []*lane, stored map[string]
 	if err := d.outbox.sync(d.outbox.written.Add(1)); err != nil { // also without new lines: a killed process may not have synced its own
 		return err
 	}
+
 	answered, err := d.send(ctx, ready)
 	if err != nil {
 		return err
 	}
+
 	text = nil
 	for _, l := range answered {
 		text = l.appendProgress(text)
 	}
+
 	for agent := range d.recorded {
 		d.forgetRefusal(agent)
 	}
+
 	d.reached("before-progress")
+
 	// This needs no sync. If it is lost, the same envelopes are sent again and get the same receipts.
 	return d.store(ctx, d.appendPauses(text, lanes, stored))
 }
@@ -318,8 +349,10 @@ func (d *submitter) store(ctx context.Context, text []byte) error {
 	if len(text) == 0 {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), recordWithin)
 	defer cancel()
+
 	return d.outbox.write(ctx, func(b *backlog) ([]byte, error) {
 		if d.origin != "" && d.origin != b.origin() {
 			return nil, errReplaced // these lines would mark its items as finished
@@ -370,12 +403,14 @@ func (d *submitter) send(ctx context.Context, lanes []*lane) (answered []*lane, 
 			envelopes = append(envelopes, link.Submission)
 		}
 	}
+
 	d.reached("before-send")
 	results, err := d.region.SubmitAll(ctx, envelopes)
 	d.reached("sent")
 	if wait := d.pace.Submitted(err); err != nil { // it says nothing about the envelopes: an earlier attempt may have recorded them
 		d.requestFailed(lanes, errors.Join(err, context.Cause(ctx)), wait)
 	}
+
 	for n, l := range lanes {
 		own := results[:min(counts[n], len(results))]
 		results = results[len(own):]
@@ -386,10 +421,12 @@ func (d *submitter) send(ctx context.Context, lanes []*lane) (answered []*lane, 
 			answered = append(answered, l)
 		}
 	}
+
 	return answered, nil
 }
 
-// submit submits an item that is not in the outbox, in a new session, and waits for the region's decision. The item then has its proofs.
+// submit submits an item that is not in the outbox, in a new session, and waits for the region's decision. The item
+// then has its proofs.
 func (d *submitter) submit(ctx context.Context, i *OutboxItem) error {
 	w := &work{OutboxItem: i}
 	l := &lane{session: i.Session, agent: i.Agent, items: []*work{w}}
@@ -407,9 +444,11 @@ func (d *submitter) submit(ctx context.Context, i *OutboxItem) error {
 			return err
 		}
 	}
+
 	if i.Problem != "" {
 		return fmt.Errorf("%w: %s", errRejected, i.Problem)
 	}
+
 	l.items = nil
 	l.Begun = nil
 	_ = d.store(ctx, l.appendProgress(nil)) // for the item with the call's result; otherwise that one asks the region where the session stands
@@ -418,9 +457,11 @@ func (d *submitter) submit(ctx context.Context, i *OutboxItem) error {
 
 // finish ends the work on an item whose steps are all decided.
 func (d *submitter) finish(w *work) error {
-	if w.finished = true; w.unstored {
+	w.finished = true
+	if w.unstored {
 		return nil
 	}
+
 	d.done++
 	d.logProofs(w.OutboxItem)
 	if w.Memory != nil {
@@ -428,11 +469,13 @@ func (d *submitter) finish(w *work) error {
 			return err
 		}
 	}
+
 	if w.Pending != "" { // a hook may have been killed before it deleted the note
 		if err := d.forgetPending(w.Turn.CLI, w.Pending); err != nil {
 			return err
 		}
 	}
+
 	d.reached("finished")
 	return nil
 }
@@ -448,6 +491,7 @@ type work struct {
 // decode reads the steps of an item. An item that this program cannot use gets none.
 func (w *work) decode(body []byte) {
 	if w.Version != itemVersion || json.Unmarshal(body, &w.Steps) != nil {
-		w.Steps, w.Unreadable = nil, string(body)
+		w.Steps = nil
+		w.Unreadable = string(body)
 	}
 }

@@ -18,17 +18,28 @@ func runTool(ctx context.Context, g *govern.Governor, line string) (string, erro
 	if err != nil {
 		return "", err // the call does not run
 	}
-	call := &govern.Call{Agent: "line-agent", Session: "run-1", ID: id, Tool: tool, Input: input, Folder: "/home/ada/shop"}
+
+	call := &govern.Call{
+		Agent:   "line-agent",
+		Session: "run-1",
+		ID:      id,
+		Tool:    tool,
+		Input:   input,
+		Folder:  "/home/ada/shop",
+	}
+
 	switch d := g.Before(ctx, call); {
 	case d.Approval != "":
 		return "waits for a person", nil // who runs `bizra approve` with that id
 	case d.Verdict != effect.Allow:
 		return "denied", nil // d.Reason tells the agent why
 	}
+
 	return "ran", g.After(ctx, call, govern.Result{Output: []byte(`"what the tool returned"`)})
 }
 
-// A new kind of agent needs only a translation of its protocol. It then has the guard, approvals, the log and the ledger.
+// A new kind of agent needs only a translation of its protocol. It then has the guard, approvals, the log and the
+// ledger.
 func Example_door() {
 	must := func(err error) {
 		if err != nil {

@@ -258,9 +258,11 @@ func (g *Governor) askFalseAlarm(ctx context.Context, judge *Judge, key falseAla
 		return Decision{Verdict: effect.Deny}
 	}
 
-	event, permission := "tool call", "tool calls may write it and send it anywhere"
+	event := "tool call"
+	permission := "tool calls may write it and send it anywhere"
 	if key.tier != "" {
-		event, permission = "model call", "may go to the tier "+key.tier
+		event = "model call"
+		permission = "may go to the tier " + key.tier
 	}
 
 	arguments := map[string]any{

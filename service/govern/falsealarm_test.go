@@ -105,8 +105,12 @@ func TestAToolCallGetsPastAFalseAlarm(t *testing.T) {
 		wantVerdict(t, h, c.tool+" after the approval", call(), c.want)
 		runCall(t, h, callWith(t, "Write", writesToken, value))
 
-		session, agent, folder := call(), call(), call()
-		session.Session, agent.Agent, folder.Folder = "other", "other", "/home/ada/other"
+		session := call()
+		agent := call()
+		folder := call()
+		session.Session = "other"
+		agent.Agent = "other"
+		folder.Folder = "/home/ada/other"
 		for when, other := range map[string]*Call{
 			"in another session":  session,
 			"of another agent":    agent,
@@ -118,7 +122,9 @@ func TestAToolCallGetsPastAFalseAlarm(t *testing.T) {
 		}
 
 		own, request := call(), promptTo(TierPool, value)
-		request.Agent, request.Session, request.Folder = own.Agent, own.Session, own.Folder
+		request.Agent = own.Agent
+		request.Session = own.Session
+		request.Folder = own.Folder
 		wantLeaves(t, h, "with an approval for tool calls", request, false)
 
 		for _, other := range h.WaitingCalls() {

@@ -12,15 +12,16 @@ import (
 	"github.com/bizra/bizra/guard"
 )
 
-// If the governor itself fails, for example because the disk is full or the configuration is wrong, harmful calls must not run. But the agent
-// must still be able to work, because it often finds the fault. So a call that only reads and that no rule forbids runs without a record.
-// All other calls are denied, with an explanation.
+// If the governor itself fails, for example because the disk is full or the configuration is wrong, harmful calls must
+// not run. But the agent must still be able to work, because it often finds the fault. So a call that only reads and
+// that no rule forbids runs without a record. All other calls are denied, with an explanation.
 
 // withoutRecord answers a call that could not be recorded.
 func (g *Governor) withoutRecord(ctx context.Context, c *Call, j *Judgment, n *runningCall, fault error) Decision {
 	if g.Config.Mode == Observe {
 		return Decision{Verdict: effect.Allow, Warning: "bizra could not record this call: " + Explain(fault)}
 	}
+
 	a := answerFault(c, j, fault)
 	if a.Verdict == effect.Deny && j.Decision == effect.Allow {
 		if !diskFull(fault) { // with a full disk, that command would fail too
@@ -30,6 +31,7 @@ func (g *Governor) withoutRecord(ctx context.Context, c *Call, j *Judgment, n *r
 			_ = g.submitNow(ctx)
 		}
 	}
+
 	return a
 }
 
@@ -37,7 +39,8 @@ func (g *Governor) withoutRecord(ctx context.Context, c *Call, j *Judgment, n *r
 func WithoutHome(c *Call, dir string, fault error) Decision {
 	j := NewJudge(DefaultPolicy()).Judge(liveCall(c, dir))
 	d := answerFault(c, &j, fault)
-	d.Rule, d.Effects = j.Rule, j.Effects
+	d.Rule = j.Rule
+	d.Effects = j.Effects
 	return d
 }
 
@@ -49,9 +52,12 @@ func answerFault(c *Call, j *Judgment, fault error) Decision {
 	case onlyReads(c, j):
 		return Decision{Verdict: effect.Allow, Warning: "bizra could not record this call: " + why}
 	}
-	return Decision{Verdict: effect.Deny,
+
+	return Decision{
+		Verdict: effect.Deny,
 		Reason:  fmt.Sprintf("bizra cannot record this call, so it may not run: %s. Calls that only read still run, such as ls, cat and df. Tell the user.", why),
-		Warning: "bizra cannot record calls, so only those that read run: " + why}
+		Warning: "bizra cannot record calls, so only those that read run: " + why,
+	}
 }
 
 func diskFull(fault error) bool {
@@ -72,24 +78,29 @@ const (
 	readingPrograms = "cat cd df du echo free grep head id ls ps pwd stat tail uname uptime wc which whoami"
 )
 
-// onlyReads reports whether a call certainly changes nothing. Its effects do not show that, because harmless changes have none.
+// onlyReads reports whether a call certainly changes nothing. Its effects do not show that, because harmless changes
+// have none.
 func onlyReads(c *Call, j *Judgment) bool {
 	if slices.ContainsFunc(j.Effects, func(e effect.Effect) bool { return e.Does != "read" }) {
 		return false
 	}
+
 	command, isCommand := guard.Subject(c.Tool, argumentsOf(c.Input))
 	if !isCommand {
 		return slices.Contains(strings.Fields(readingTools), c.Tool)
 	}
+
 	command = strings.ReplaceAll(command, "&&", "|")
 	if strings.ContainsAny(command, "&;<>$`(){}\\\n") {
 		return false // it may write, or run something else
 	}
+
 	for part := range strings.SplitSeq(command, "|") {
 		words := strings.Fields(part)
 		if len(words) == 0 || !slices.Contains(strings.Fields(readingPrograms), words[0]) {
 			return false
 		}
 	}
+
 	return true
 }

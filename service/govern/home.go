@@ -49,11 +49,12 @@ const (
 	lockDrain     = "drain.lock"
 )
 
-// Governor judges and records the calls of a user's agents. It keeps all its state in a folder, the home, which several processes may use
-// at the same time.
+// Governor judges and records the calls of a user's agents. It keeps all its state in a folder, the home, which several
+// processes may use at the same time.
 //
-// Begin, Before, After and End are safe for concurrent use, also beside Drain, and always apply the newest settings and rules. The other
-// methods use the settings that Open, Configure, Sign or Reload read last. Nothing else may run during those that change the settings.
+// Begin, Before, After and End are safe for concurrent use, also beside Drain, and always apply the newest settings and
+// rules. The other methods use the settings that Open, Configure, Sign or Reload read last. Nothing else may run during
+// those that change the settings.
 type Governor struct {
 	Dir    string
 	Config Config // in force: without changes that lack the approver's signature
@@ -83,9 +84,22 @@ type Governor struct {
 
 // Open opens a home. If there is none, it creates one with the default configuration.
 func Open(dir string) (*Governor, error) {
-	g := &Governor{Dir: dir, seen: &seenSignature{}, keys: map[string]*pci.PrivateKey{}, keysMu: &sync.Mutex{}, policies: &policyCache{}, outbox: newJournal(dir),
-		approved: &approvedCalls{}, reservations: &reservations{open: map[string]reservation{}}, snapshots: &snapshots{settle: settleTime}, submitFor: hookDrainFor,
-		askFor: admissionWithin, recallFor: recallWithin, reached: func(string) {}, falseAlarms: &falseAlarms{}}
+	g := &Governor{
+		Dir:          dir,
+		seen:         &seenSignature{},
+		keys:         map[string]*pci.PrivateKey{},
+		keysMu:       &sync.Mutex{},
+		policies:     &policyCache{},
+		outbox:       newJournal(dir),
+		approved:     &approvedCalls{},
+		reservations: &reservations{open: map[string]reservation{}},
+		snapshots:    &snapshots{settle: settleTime},
+		submitFor:    hookDrainFor,
+		askFor:       admissionWithin,
+		recallFor:    recallWithin,
+		reached:      func(string) {},
+		falseAlarms:  &falseAlarms{},
+	}
 	if err := g.readSettings(); err != nil {
 		return nil, err
 	}
@@ -96,6 +110,7 @@ func Open(dir string) (*Governor, error) {
 func (g *Governor) readSettings() error {
 	dir := g.Dir
 	text, err := readOwn(filepath.Join(dir, FileConfig))
+
 	// A folder may begin with only a configuration. A secret that has been used is not replaced silently.
 	if errors.Is(err, fs.ErrNotExist) || err == nil && missing(filepath.Join(dir, fileSecret)) && missing(filepath.Join(dir, FileLog)) {
 		if err := makeHome(dir); err != nil {
@@ -103,6 +118,7 @@ func (g *Governor) readSettings() error {
 		}
 		text, err = readOwn(filepath.Join(dir, FileConfig))
 	}
+
 	if err != nil {
 		return fmt.Errorf("read the configuration: %w", err)
 	}
@@ -112,7 +128,9 @@ func (g *Governor) readSettings() error {
 	if g.secret, err = readSecret(g.path(fileSecret)); err != nil {
 		return fmt.Errorf("%w: restore the file from a backup, or run `bizra up`", err)
 	}
-	if g.applySignature(); g.signed == nil {
+
+	g.applySignature()
+	if g.signed == nil {
 		return g.applyDocuments(g.read(g.Config))
 	}
 	return nil
@@ -129,6 +147,7 @@ func Repair(dir string) (losses []string, err error) {
 	if missing(h.path(fileSecret)) && !missing(h.path(FileLog)) {
 		losses = append(losses, h.path(fileSecret)+" was missing, and is new. Only the old one opens the digests of earlier calls.")
 	}
+
 	for _, path := range append(h.glob(dirKeys, "*.key"), h.path(FileConfig), h.path(fileSecret)) {
 		text, err := readOwn(path)
 		if err != nil || !cutOff(path, text) {
@@ -139,6 +158,7 @@ func Repair(dir string) (losses []string, err error) {
 		}
 		losses = append(losses, fmt.Sprintf("%s was empty or cut off, and is made anew. If you have a backup of it, restore that.", path))
 	}
+
 	return losses, makeHome(dir)
 }
 
@@ -157,18 +177,22 @@ func cutOff(path string, text []byte) bool {
 
 // makeHome creates a home. Several processes may do this at the same time, because each file is created atomically.
 func makeHome(dir string) error {
-	for _, sub := range []string{"", dirKeys, dirOutbox, dirRejected, dirPending, dirAnswers, dirWaiting, dirStanding, dirSessions, dirMemory} {
+	for _, sub := range []string{
+		"", dirKeys, dirOutbox, dirRejected, dirPending, dirAnswers, dirWaiting, dirStanding, dirSessions, dirMemory,
+	} {
 		if err := os.MkdirAll(filepath.Join(dir, sub), dirMode); err != nil {
 			return fmt.Errorf("make the home of the hooks: %w", err)
 		}
 	}
+
 	if err := writeOnce(filepath.Join(dir, fileSecret), []byte(randomHex(secretBytes)+"\n")); err != nil {
 		return err
 	}
 	return writeOnce(filepath.Join(dir, FileConfig), Config{}.withDefaults().text()) // last, so that a home with a configuration is complete
 }
 
-// Configure changes the configuration for hooks that start later. If the user has an approver key, most changes also need [Governor.Sign].
+// Configure changes the configuration for hooks that start later. If the user has an approver key, most changes also
+// need [Governor.Sign].
 func (g *Governor) Configure(change func(*Config)) error {
 	c := g.Config
 	change(&c)
@@ -179,6 +203,7 @@ func (g *Governor) Configure(change func(*Config)) error {
 	if err := writeDurably(g.path(FileConfig), c.text()); err != nil {
 		return err
 	}
+
 	g.Config = c
 	g.applySignature()
 	return g.Withdraw()
@@ -243,9 +268,11 @@ func (g *Governor) KeyPath(agentID string) string { return g.path(dirKeys, agent
 func (g *Governor) Key(agentID string) (*pci.PrivateKey, error) {
 	g.keysMu.Lock()
 	defer g.keysMu.Unlock()
+
 	if key := g.keys[agentID]; key != nil {
 		return key, nil
 	}
+
 	path := g.KeyPath(agentID)
 	key, err := pci.LoadKey(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -265,6 +292,7 @@ func (g *Governor) AddAgent(agent string) error {
 	id := g.AgentID(agent)
 	g.keysMu.Lock()
 	defer g.keysMu.Unlock()
+
 	path := g.KeyPath(id)
 	if g.keys[id] != nil || !missing(path) {
 		return nil
@@ -272,6 +300,7 @@ func (g *Governor) AddAgent(agent string) error {
 	if n := len(g.glob(dirKeys, "*.key")); n >= agentsMax {
 		return fmt.Errorf("%s has the keys of %d agents, which is the limit: name an agent after its program, not after a run or a user", g.path(dirKeys), n)
 	}
+
 	_, err := makeKey(path)
 	return err
 }

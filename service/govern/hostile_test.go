@@ -36,6 +36,7 @@ func TestTornFiles(t *testing.T) {
 		if err != nil || len(notes) != 1 {
 			t.Fatalf("notes %v, %v", notes, err)
 		}
+
 		tear := func() {
 			for _, path := range append(notes, h.path(filePolicy), h.outbox.path(fileSummary)) {
 				if err := os.WriteFile(path, []byte(torn), 0o600); err != nil {
@@ -43,14 +44,17 @@ func TestTornFiles(t *testing.T) {
 				}
 			}
 		}
+
 		tear()
 		if s := tell(t, h, bashAfter("s1", "t1", "ls", wentWell)); s.out != "{}\n" {
 			t.Errorf("%s files, a result: %+v", name, s)
 		}
+
 		tear()
 		if s := tell(t, h, stop("s1")); s.out != "{}\n" {
 			t.Errorf("%s files, the end of a turn: %+v", name, s)
 		}
+
 		flush(t, h)
 		if got := story(ledger(t, n)); got != "open computing validated terminated" {
 			t.Errorf("%s files: the ledger has %s", name, got)
@@ -70,6 +74,7 @@ func TestRejected(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	tell(t, h, bashBefore("s2", "t1", deniedCommand))
 	flush(t, h)
 	st, err := h.Status()
@@ -91,10 +96,12 @@ func TestOldEnvelopes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	p.Hash = strings.Repeat("ab", 32)
 	if err := writeJSON(h.path(filePolicy), p, false); err != nil {
 		t.Fatal(err)
 	}
+
 	tell(t, h, bashBefore("s1", "t1", "ls"))
 	tell(t, h, bashAfter("s1", "t1", "ls", wentWell))
 	flush(t, h)
@@ -102,10 +109,12 @@ func TestOldEnvelopes(t *testing.T) {
 	if rest := strings.ReplaceAll(got, "open!POLICY_MISMATCH ", ""); rest == got || rest != "open computing validated" { // on a busy machine it is refused twice
 		t.Errorf("the ledger has %s", got)
 	}
+
 	// Another program has changed the session.
 	items := ledger(t, n)
 	d := h.newSubmitter(true)
 	defer d.region.Close()
+
 	l := &lane{session: items[len(items)-1].session, position: position{Done: 1}}
 	l.chain.Reset(client.Tip{State: "active", Head: strings.Repeat("cd", 32)})
 	succeed(t, d.store(t.Context(), l.appendProgress(nil)))
@@ -118,8 +127,8 @@ func TestOldEnvelopes(t *testing.T) {
 	}
 }
 
-// TestAnswersWithoutAReceipt uses a node that refuses a record before the region decides about it. No record may be lost,
-// and the user must learn the reason. Afterward, the region accepts the waiting records.
+// TestAnswersWithoutAReceipt uses a node that refuses a record before the region decides about it. No record may be
+// lost, and the user must learn the reason. Afterward, the region accepts the waiting records.
 //
 //test:e2e
 func TestAnswersWithoutAReceipt(t *testing.T) {
@@ -140,6 +149,7 @@ func TestAnswersWithoutAReceipt(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			well := httputil.NewSingleHostReverseProxy(at)
 			faulty := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				if r.Method == http.MethodPost && strings.HasPrefix(r.URL.Path, "/v1/proofs") {
@@ -153,15 +163,18 @@ func TestAnswersWithoutAReceipt(t *testing.T) {
 				well.ServeHTTP(w, r)
 			}))
 			defer faulty.Close()
+
 			h := newHome(t, faulty.URL)
 			tell(t, h, bashBefore("s1", "t1", deniedCommand))
 			if _, err := h.Flush(t.Context()); err == nil {
 				t.Errorf("the error is %v", err)
 			}
+
 			st, err := h.Status()
 			if err != nil || st.Rejected != c.rejected || len(st.Unsent) != 1 || !strings.Contains(st.Unsent[0].Problem, c.says) {
 				t.Fatalf("%+v, %v; want %d stand-ins, and a record that waits and says %q", st, err, c.rejected, c.says)
 			}
+
 			want := "open computing!FATE_VIOLATION"
 			if c.rejected > 0 {
 				want = "open suspended"
@@ -169,6 +182,7 @@ func TestAnswersWithoutAReceipt(t *testing.T) {
 			if err := h.Configure(func(c *Config) { c.Nodes = []string{n.URL} }); err != nil {
 				t.Fatal(err)
 			}
+
 			flush(t, h)
 			if got := story(ledger(t, n)); got != want {
 				t.Errorf("the ledger has %q, want %q", got, want)
@@ -194,22 +208,28 @@ func FuzzHome(f *testing.F) {
 		if c, err := parseConfig(text); err == nil && c.Validate() != nil {
 			t.Fatalf("%+v was taken", c)
 		}
+
 		_, _, _ = parseSigned(text), ReceiverSetting(text), teamSetting(text)
 		if all, err := parseDeclarations(text); err == nil {
 			if again := (declarations{}); documentIn(string(marshal(all)), &again) != nil || len(again) != len(all) {
 				t.Fatalf("%v cannot be signed", all)
 			}
 		}
-		for _, path := range []string{h.memoryPath(projectOf(e.Folder)), h.path(FileLog), h.path(filePolicy),
-			h.path(dirSessions, keyOf("s")+".json"), h.pendingPath("s", "c"), h.waitingPath("kkkk")} {
+
+		for _, path := range []string{
+			h.memoryPath(projectOf(e.Folder)), h.path(FileLog), h.path(filePolicy),
+			h.path(dirSessions, keyOf("s")+".json"), h.pendingPath("s", "c"), h.waitingPath("kkkk"),
+		} {
 			if err := os.WriteFile(path, text, 0o600); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		line := fmt.Appendf(nil, checksumForm+"%s\n", crc32.ChecksumIEEE(text), text)
 		succeed(t, os.WriteFile(h.outbox.path(fileJournal), append(line, text...), fileMode), os.WriteFile(h.outbox.path(fileSummary), line, fileMode))
 		d := h.newSubmitter(true)
 		defer d.region.Close()
+
 		_, _, _, _ = d.gather()
 		_, _ = h.Status()
 		_, _ = h.recall(e.Folder)
@@ -227,6 +247,7 @@ func FuzzEvent(f *testing.F) {
 	if err != nil || len(files) == 0 {
 		f.Fatalf("no recorded events: %v", err)
 	}
+
 	for _, path := range files {
 		text, err := os.ReadFile(path)
 		if err != nil {
@@ -234,6 +255,7 @@ func FuzzEvent(f *testing.F) {
 		}
 		f.Add(text)
 	}
+
 	f.Add([]byte(`{"hook_event_name":"PreToolUse","session_id":"s","tool_name":"mcp__x","tool_input":{"n":1e999}}`))
 	h := newHome(f)
 	f.Fuzz(func(t *testing.T, text []byte) {
@@ -244,11 +266,13 @@ func FuzzEvent(f *testing.F) {
 		if err != nil || e.Kind != agentcli.BeforeTool && e.Kind != agentcli.AfterTool {
 			return
 		}
+
 		c := door.CallOf(e)
 		r, j := h.judge(c, time.Now())
 		if line := logLine(r); len(line) > logLineMax {
 			t.Fatalf("a record of %d bytes", len(line))
 		}
+
 		n := h.newRunningCall(c, j, r, time.Now())
 		n.denied(j) // these two panic if they cannot encode a step
 		output, how := h.record(c.Tool, e.Response, false)
@@ -262,8 +286,12 @@ func FuzzEvent(f *testing.F) {
 func TestGarbageInTheOutbox(t *testing.T) {
 	n := region(t)
 	h := newHome(t, n.URL)
-	garbage := [][]byte{[]byte("garbage\n"), appendLine(nil, entry{Item: &OutboxItem{Version: itemVersion, Seq: 1, Agent: "a.b", Session: "x"}}, []byte("{")),
-		appendLine(nil, entry{Item: &OutboxItem{Version: 99, Seq: 2, Agent: "a.b", Session: "y"}}, []byte("[]"))}
+	garbage := [][]byte{
+		[]byte("garbage\n"),
+		appendLine(nil, entry{Item: &OutboxItem{Version: itemVersion, Seq: 1, Agent: "a.b", Session: "x"}}, []byte("{")),
+		appendLine(nil, entry{Item: &OutboxItem{Version: 99, Seq: 2, Agent: "a.b", Session: "y"}}, []byte("[]")),
+	}
+
 	succeed(t, os.WriteFile(h.outbox.path(fileJournal), bytes.Join(garbage, nil), fileMode))
 	tell(t, h, bashBefore("s1", "t1", deniedCommand))
 	flush(t, h)
@@ -284,10 +312,12 @@ func TestUnfinishedFiles(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	yesterday := time.Now().AddDate(0, 0, -1)
 	if err := os.Chtimes(old, yesterday, yesterday); err != nil {
 		t.Fatal(err)
 	}
+
 	flush(t, h)
 	if left, err := filepath.Glob(h.path(dirOutbox, durable.TemporaryPrefix+"*")); err != nil || len(left) != 1 || left[0] != fresh {
 		t.Errorf("%v is left, %v; want only the new file", left, err)
@@ -319,7 +349,14 @@ func TestPolicyOfTheRegionStays(t *testing.T) {
 // TestLongRecord makes a record that is too long for a log line, because of its folder's name.
 func TestLongRecord(t *testing.T) {
 	h := newHome(t)
-	h.log(&LogLine{ID: "r", At: "then", Command: deniedCommand, Folder: "/" + strings.Repeat("\x01", 20<<10), Input: json.RawMessage(`{}`)})
+	h.log(&LogLine{
+		ID:      "r",
+		At:      "then",
+		Command: deniedCommand,
+		Folder:  "/" + strings.Repeat("\x01", 20<<10),
+		Input:   json.RawMessage(`{}`),
+	})
+
 	if all := logged(t, h); len(all) != 1 || all[0].Command != deniedCommand {
 		t.Errorf("the log has %d records, want the long one", len(all))
 	}

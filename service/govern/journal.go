@@ -19,19 +19,22 @@ import (
 	"github.com/bizra/bizra/internal/durable"
 )
 
-// The journal is the file that holds the outbox. Each line is a checksum, a space, an [entry], a tab and a body. The entries add up to
-// the [backlog]. Only the submitter reads bodies, which have the steps of items and the signed envelopes.
+// The journal is the file that holds the outbox. Each line is a checksum, a space, an [entry], a tab and a body. The
+// entries add up to the [backlog]. Only the submitter reads bodies, which have the steps of items and the signed
+// envelopes.
 //
-// A writer holds the append lock, and syncs after it has released it. No byte of the file ever changes, so readers need no lock.
-// Only the holder of the drain lock replaces the file, to compact it.
+// A writer holds the append lock, and syncs after it has released it. No byte of the file ever changes, so readers need
+// no lock. Only the holder of the drain lock replaces the file, to compact it.
 
 const (
 	fileJournal = "journal"
-	// fileSummary has the backlog up to some line, so that a new process reads only the lines after it. It may be missing or old.
+	// fileSummary has the backlog up to some line, so that a new process reads only the lines after it. It may be
+	// missing or old.
 	fileSummary  = "summary"
 	summaryAfter = 64 << 10 // bytes that a new process may have to read before it writes a new summary
 	lineBytesMax = fileBytesMax
-	// tornEnd closes a line that a killed process or a full disk left unfinished. Nobody was told that such a line was written.
+	// tornEnd closes a line that a killed process or a full disk left unfinished. Nobody was told that such a line was
+	// written.
 	tornEnd = "\ttorn\n"
 )
 
@@ -94,9 +97,11 @@ func (j *journal) lines(f *os.File, from, to int64) iter.Seq2[*line, error] {
 		var text []byte
 		for at, end := from, from; ; {
 			part, err := in.ReadSlice('\n')
-			if end += int64(len(part)); len(text) <= lineBytesMax {
+			end += int64(len(part))
+			if len(text) <= lineBytesMax {
 				text = append(text, part...)
 			}
+
 			switch {
 			case errors.Is(err, bufio.ErrBufferFull):
 				continue
@@ -106,16 +111,20 @@ func (j *journal) lines(f *os.File, from, to int64) iter.Seq2[*line, error] {
 				yield(nil, fmt.Errorf("read the outbox: %w", err))
 				return
 			}
+
 			j.scanned.Add(end - at)
 			l := &line{at: at, end: end}
 			var ok bool
-			if l.body, ok = parseLine(text, &l.entry); !ok {
+			l.body, ok = parseLine(text, &l.entry)
+			if !ok {
 				l.entry, l.body, l.damaged = entry{}, text, !bytes.HasSuffix(text, []byte(tornEnd))
 			}
 			if !yield(l, nil) {
 				return
 			}
-			at, text = end, text[:0]
+
+			at = end
+			text = text[:0]
 		}
 	}
 }
@@ -127,6 +136,7 @@ func (j *journal) open() (*os.File, int64, error) {
 	if err != nil {
 		return nil, 0, fmt.Errorf("open the outbox: %w", err)
 	}
+
 	info, err := f.Stat()
 	if err == nil && !info.Mode().IsRegular() {
 		err = fmt.Errorf("%w: %s is not a regular file", errUnusable, path)
@@ -144,7 +154,8 @@ func checksumAt(f *os.File, at int64) string {
 	return fmt.Sprintf("%x", b[:n])
 }
 
-// markOf identifies the lines up to the one at an offset. Compaction changes the first line, and a crash may lose the last ones.
+// markOf identifies the lines up to the one at an offset. Compaction changes the first line, and a crash may lose the
+// last ones.
 func markOf(f *os.File, last int64) string { return checksumAt(f, 0) + checksumAt(f, last) }
 
 // origin identifies the file that a backlog describes. It changes when the journal is compacted, deleted or replaced.
@@ -155,18 +166,23 @@ func (b *backlog) origin() string { return b.Mark[:min(len(b.Mark), 2*checksumBy
 func (j *journal) read(look func(*backlog)) (f *os.File, torn bool, err error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
+
 	f, size, err := j.open()
 	if err != nil {
 		return nil, false, err
 	}
+
 	describes := func(b *backlog) bool { return b != nil && b.End <= size && b.Mark == markOf(f, b.Last) }
 	fresh := !describes(j.backlog)
 	if fresh {
-		if j.backlog = j.summary(); !describes(j.backlog) {
+		j.backlog = j.summary()
+		if !describes(j.backlog) {
 			j.backlog = newBacklog()
 		}
 	}
-	b, from := j.backlog, j.backlog.End
+
+	b := j.backlog
+	from := j.backlog.End
 	if from < size {
 		for l, err := range j.lines(f, from, size) {
 			if err != nil {
@@ -177,9 +193,11 @@ func (j *journal) read(look func(*backlog)) (f *os.File, torn bool, err error) {
 		}
 		b.Mark = markOf(f, b.Last)
 	}
+
 	if fresh && b.End-from > summaryAfter {
 		_ = durable.Swap(j.path(fileSummary), appendLine(nil, b, nil), fileMode, false) // it only saves time
 	}
+
 	look(b)
 	return f, b.End < size, nil
 }
@@ -210,11 +228,13 @@ func (j *journal) lock(ctx context.Context) (unlock func(), err error) {
 	case <-ctx.Done():
 		return nil, fmt.Errorf("%w: write to the outbox: %w", errBusy, ctx.Err())
 	}
+
 	l, err := acquire(ctx, filepath.Join(j.home, lockAppend), lockPoll)
 	if err != nil {
 		<-j.writer
 		return nil, err
 	}
+
 	return func() {
 		_ = l.Close() // nothing was written to it
 		<-j.writer
@@ -243,6 +263,7 @@ func (j *journal) writeLocked(compose func(*backlog) ([]byte, error)) (number ui
 		return 0, err
 	}
 	defer f.Close()
+
 	if refused != nil || len(text) == 0 {
 		return 0, refused
 	}
@@ -255,16 +276,19 @@ func (j *journal) writeLocked(compose func(*backlog) ([]byte, error)) (number ui
 	return j.written.Add(1), nil
 }
 
-// sync returns when a write and all lines before it are on disk. The writes that arrive during one sync share the next one.
+// sync returns when a write and all lines before it are on disk. The writes that arrive during one sync share the next
+// one.
 func (j *journal) sync(number uint64) error {
 	j.syncMu.Lock()
 	defer j.syncMu.Unlock()
+
 	if number > j.synced {
 		j.synced = j.written.Load()
 		if err := j.syncFile(); err != nil {
 			j.failed, j.syncErr = j.synced, fmt.Errorf("sync the outbox: %w", err)
 		}
 	}
+
 	if number > 0 && number <= j.failed { // a second sync could succeed although the lines are lost
 		return j.syncErr
 	}
@@ -278,6 +302,7 @@ func (j *journal) syncFile() error {
 		return err
 	}
 	defer f.Close()
+
 	if err := f.Sync(); err != nil {
 		return err
 	}
@@ -287,5 +312,6 @@ func (j *journal) syncFile() error {
 		}
 		j.syncedHead = head
 	}
+
 	return nil
 }

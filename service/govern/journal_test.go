@@ -70,7 +70,8 @@ func TestTornTail(t *testing.T) {
 		fill(t, h, 1)
 		g := &Governor{outbox: newJournal(h.Dir)}
 		if got := numbers(t, g); !slices.Equal(got, []uint64{1, 2}) || g.outbox.backlog.Damaged || waiting(t, h) != 2 {
-			t.Fatalf("cut at %d of %d bytes: items %v, damaged: %v; want the first and the new one", size, len(whole), got, g.outbox.backlog.Damaged)
+			t.Fatalf("cut at %d of %d bytes: items %v, damaged: %v; want the first and the new one",
+				size, len(whole), got, g.outbox.backlog.Damaged)
 		}
 	}
 }
@@ -85,12 +86,14 @@ func TestDamagedLine(t *testing.T) {
 		if !counted {
 			h = reopen(t, h)
 		}
+
 		d := h.newSubmitter(true)
 		_, _, _, err := d.gather()
 		d.region.Close()
 		succeed(t, err, d.compactIf(t.Context(), (*backlog).wasteful))
 		if got, kept := numbers(t, h), h.glob(dirRejected, "*"); !slices.Equal(got, []uint64{1, 3}) || waiting(t, h) != 2 || len(kept) != 1 {
-			t.Errorf("counted %v: items %v, a count of %d, and the files %q; want 1 and 3, and one file", counted, got, waiting(t, h), kept)
+			t.Errorf("counted %v: items %v, a count of %d, and the files %q; want 1 and 3, and one file",
+				counted, got, waiting(t, h), kept)
 		}
 	}
 }
@@ -102,11 +105,13 @@ func TestManyDamagedLines(t *testing.T) {
 	for n := range 10 * damagedMax {
 		text = fmt.Appendln(text, "garbage", n)
 	}
+
 	succeed(t, os.WriteFile(h.outbox.path(fileJournal), text, fileMode))
 	fill(t, h, 1)
 	succeed(t, h.compact(t.Context()))
 	if all, whole := h.glob(dirRejected, "*"), h.glob(dirRejected, "damaged-journal-*"); len(all) != damagedMax+1 || len(whole) != 1 || waiting(t, h) != 1 {
-		t.Errorf("%d items and the files %q, want one item, %d lines and the whole journal", waiting(t, h), all, damagedMax)
+		t.Errorf("%d items and the files %q, want one item, %d lines and the whole journal",
+			waiting(t, h), all, damagedMax)
 	}
 }
 
@@ -142,6 +147,7 @@ func TestSummaryAheadOfTheJournal(t *testing.T) {
 	for range 2 { // the journal grows past the summary's end
 		succeed(t, h.put(t.Context(), "s", endOfTurn))
 	}
+
 	succeed(t, os.WriteFile(h.outbox.path(fileSummary), summary, fileMode))
 	if g := reopen(t, h); waiting(t, g) != 1001 || g.outbox.backlog.Damaged {
 		t.Errorf("%d items wait, want 1001 and no damage", waiting(t, g))
@@ -159,13 +165,17 @@ func TestCompaction(t *testing.T) {
 		}
 		return text, nil
 	})
+
 	succeed(t, err)
 	other := reopen(t, h)
 	waiting(t, other)
 	flush(t, h)
-	if waiting(t, h); bytes.Contains(journalOf(t, h), []byte("a text")) || len(h.outbox.backlog.Turns) != idleKept || len(h.outbox.backlog.Queues) != idleKept {
-		t.Errorf("the journal keeps a text, or %d turns and %d sessions", len(h.outbox.backlog.Turns), len(h.outbox.backlog.Queues))
+	waiting(t, h)
+	if bytes.Contains(journalOf(t, h), []byte("a text")) || len(h.outbox.backlog.Turns) != idleKept || len(h.outbox.backlog.Queues) != idleKept {
+		t.Errorf("the journal keeps a text, or %d turns and %d sessions",
+			len(h.outbox.backlog.Turns), len(h.outbox.backlog.Queues))
 	}
+
 	for n, cli := range []string{"s0", "s9"} { // in a file, and in the journal
 		succeed(t, other.put(t.Context(), cli, func(turn *turn, i *OutboxItem) bool {
 			if want := uint64(idleKept + 3 + n); turn.Number != 7 || i.Seq != want {
@@ -180,7 +190,12 @@ func TestWhenToCompact(t *testing.T) {
 	for _, c := range []struct {
 		live, finished int64
 		want           bool
-	}{{0, compactAfter, false}, {0, compactAfter + 1, true}, {2 * compactAfter, 2 * compactAfter, false}, {2 * compactAfter, 2*compactAfter + 1, true}} {
+	}{
+		{0, compactAfter, false},
+		{0, compactAfter + 1, true},
+		{2 * compactAfter, 2 * compactAfter, false},
+		{2 * compactAfter, 2*compactAfter + 1, true},
+	} {
 		if b := (backlog{End: c.live + c.finished, Bytes: c.live}); b.wasteful() != c.want {
 			t.Errorf("%d bytes wait and %d are finished: compact is %v", c.live, c.finished, !c.want)
 		}
@@ -206,11 +221,13 @@ func TestAppendWhileCompacting(t *testing.T) {
 			})
 		}
 	}
+
 	for range each {
 		if err := h.compact(t.Context()); err != nil {
 			t.Error(err)
 		}
 	}
+
 	wg.Wait()
 	got := numbers(t, h)
 	for n, seq := range got {
@@ -218,6 +235,7 @@ func TestAppendWhileCompacting(t *testing.T) {
 			t.Fatalf("the items are %v", got)
 		}
 	}
+
 	if want := processes * goroutines * each; len(got) != want || waiting(t, h) != want {
 		t.Errorf("%d items and a count of %d, want %d", len(got), waiting(t, h), want)
 	}
@@ -236,6 +254,7 @@ func TestSyncInGroups(t *testing.T) {
 	if err := j.sync(2); err != nil {
 		t.Errorf("the second write needed a sync of its own: %v", err)
 	}
+
 	back()
 	fill(t, h, 1)
 	fill(t, h, 1)
@@ -254,20 +273,26 @@ func TestDenialIsSynced(t *testing.T) {
 	h.outbox.served.Store(true) // so that no submitter syncs
 	h.Before(t.Context(), eventFor(t, bashBefore("s", "t", deniedCommand)))
 	if j := h.outbox; waiting(t, h) != 1 || j.synced != j.written.Load() || len(j.wake) != 1 {
-		t.Errorf("%d records, %d of %d writes are synced, %d signals for the submitter", waiting(t, h), j.synced, j.written.Load(), len(j.wake))
+		t.Errorf("%d records, %d of %d writes are synced, %d signals for the submitter",
+			waiting(t, h), j.synced, j.written.Load(), len(j.wake))
 	}
 }
 
 func TestLimitsOfLines(t *testing.T) {
 	h := newHome(t)
-	err := h.put(t.Context(), "s", func(_ *turn, i *OutboxItem) bool { i.Tool = strings.Repeat("x", itemBytesMax); return true })
+	err := h.put(t.Context(), "s", func(_ *turn, i *OutboxItem) bool {
+		i.Tool = strings.Repeat("x", itemBytesMax)
+		return true
+	})
 	if err == nil || waiting(t, h) != 0 {
 		t.Errorf("a record that is too long: %v", err)
 	}
+
 	succeed(t, os.WriteFile(h.outbox.path(fileJournal), appendLine(nil, entry{Item: &OutboxItem{Seq: 1}}, make([]byte, 2*lineBytesMax)), fileMode))
 	if waiting(t, h) != 0 || !h.outbox.backlog.Damaged {
 		t.Error("a line that is too long was read")
 	}
+
 	succeed(t, os.Remove(h.outbox.path(fileJournal)), os.Symlink(h.path(FileConfig), h.outbox.path(fileJournal)))
 	if err := h.room(); err == nil || errors.Is(err, errFull) {
 		t.Errorf("a link instead of the journal: %v", err)

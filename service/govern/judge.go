@@ -25,10 +25,17 @@ type Judge struct {
 	floor  *Judge // for [Policy.signed]; may be nil
 }
 
-// NewJudge returns a judge for a policy. In doubtful cases it reads files, for example to find out whether work is committed, where a link
-// leads, or what a script does. If the project's folder does not exist, it decides by the call alone.
+// NewJudge returns a judge for a policy. In doubtful cases it reads files, for example to find out whether work is
+// committed, where a link leads, or what a script does. If the project's folder does not exist, it decides by the call
+// alone.
 func NewJudge(p *Policy) *Judge {
-	j := &Judge{guard: guard.New(guard.Config{Labels: p.Labels, ReadFiles: true}), rules: p.Rules, hash: p.Hash, tools: p.tools, limits: p.limits()}
+	j := &Judge{
+		guard:  guard.New(guard.Config{Labels: p.Labels, ReadFiles: true}),
+		rules:  p.Rules,
+		hash:   p.Hash,
+		tools:  p.tools,
+		limits: p.limits(),
+	}
 	if p.signed != nil {
 		j.floor = NewJudge(p.signed)
 	}
@@ -68,18 +75,24 @@ func (j *Judge) byOwnRules(c guard.Call) Judgment {
 	for i, f := range findings {
 		all[i] = f.Effect
 	}
+
 	got := Judgment{Decision: effect.Allow, Effects: guard.Effects(findings), Policy: j.hash, findings: findings}
 	if len(all) > 0 {
 		got.Main = &all[0]
 	}
+
 	v := effect.Decide(j.rules, all)
+
 	// A proof has room for a limited number of effects, and the region decides by those. So if they lead to a
 	// stricter decision, use that one.
 	if recorded := effect.Decide(j.rules, got.Effects); recorded.Verdict.Stricter(v.Verdict) {
 		rule := j.rules[recorded.Rule]
-		got.Decision, got.Rule, got.Message = rule.Decision, rule.Name, rule.Message
+		got.Decision = rule.Decision
+		got.Rule = rule.Name
+		got.Message = rule.Message
 		return got
 	}
+
 	if v.Rule >= 0 {
 		rule := j.rules[v.Rule]
 		got.Decision, got.Rule, got.Message, got.Part, got.Main = rule.Decision, rule.Name, cmp.Or(findings[v.Effect].Advice, rule.Message), findings[v.Effect].Part, &all[v.Effect]
@@ -101,16 +114,26 @@ func (j *Judge) JudgeCall(c *Call, m Machine) Judgment { return j.Judge(m.call(j
 // call returns what the guard needs to know about a call.
 func (m Machine) call(c *Call) guard.Call {
 	call := toolCall(c, cmp.Or(m.Home, homeFolder()), cmp.Or(m.Project, projectOf(c.Folder)))
-	call.Own, call.View = m.Own, m.View
+	call.Own = m.Own
+	call.View = m.View
 	return call
 }
 
 func toolCall(c *Call, home, project string) guard.Call {
-	return guard.Call{Tool: c.Tool, Input: argumentsOf(c.Input), Dir: cmp.Or(c.Folder, home), Bases: c.Bases, Home: home, Project: project, Declared: c.Declared, Writes: c.Writes}
+	return guard.Call{
+		Tool:     c.Tool,
+		Input:    argumentsOf(c.Input),
+		Dir:      cmp.Or(c.Folder, home),
+		Bases:    c.Bases,
+		Home:     home,
+		Project:  project,
+		Declared: c.Declared,
+		Writes:   c.Writes,
+	}
 }
 
-// argumentsOf returns the arguments of a tool call. Without any, it returns nil. An input that is not an object, such as a bare
-// command or patch, becomes the argument "input". Otherwise the guard would see nothing, and allow the call.
+// argumentsOf returns the arguments of a tool call. Without any, it returns nil. An input that is not an object, such
+// as a bare command or patch, becomes the argument "input". Otherwise the guard would see nothing, and allow the call.
 func argumentsOf(input pci.Value) (arguments map[string]any) {
 	text := input.AppendCanonical(nil)
 	if kind := input.Kind(); kind != pci.ObjectKind && kind != pci.NullKind {

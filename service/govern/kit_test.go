@@ -38,6 +38,7 @@ func newHome(t testing.TB, urls ...string) *Governor {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	return h
 }
 
@@ -53,6 +54,7 @@ func region(t testing.TB, change ...func(*federation.Document)) *nodetest.Node {
 			t.Error(err)
 		}
 	})
+
 	return n
 }
 
@@ -89,13 +91,21 @@ func tellAs(t testing.TB, h *Governor, cli, event string) *said {
 	t.Helper()
 	var out, errOut bytes.Buffer
 	s := &said{}
-	s.code = Run(t.Context(), Options{Dir: h.Dir, Caller: relay.ThisProcess(cli), In: strings.NewReader(event), Out: &out, Err: &errOut})
+	s.code = Run(t.Context(), Options{
+		Dir:    h.Dir,
+		Caller: relay.ThisProcess(cli),
+		In:     strings.NewReader(event),
+		Out:    &out,
+		Err:    &errOut,
+	})
+
 	s.out, s.err = out.String(), errOut.String()
 	if s.code == agentcli.ExitDone {
 		if err := json.Unmarshal(out.Bytes(), &s.output); err != nil {
 			t.Fatalf("the answer %q: %v", s.out, err)
 		}
 	}
+
 	return s
 }
 
@@ -103,7 +113,8 @@ func tellAs(t testing.TB, h *Governor, cli, event string) *said {
 const unattended = "bypassPermissions"
 
 func eventOf(name, session, tool, call string, members ...string) string {
-	text := fmt.Sprintf(`{"session_id":%q,"transcript_path":"/t.jsonl","cwd":"/home/ada/shop","permission_mode":%q,"hook_event_name":%q,"tool_name":%q,"tool_use_id":%q`, session, unattended, name, tool, call)
+	text := fmt.Sprintf(`{"session_id":%q,"transcript_path":"/t.jsonl","cwd":"/home/ada/shop","permission_mode":%q,"hook_event_name":%q,"tool_name":%q,"tool_use_id":%q`,
+		session, unattended, name, tool, call)
 	for _, m := range members {
 		text += "," + m
 	}
@@ -115,7 +126,8 @@ func bashBefore(session, call, command string) string {
 }
 
 func bashAfter(session, call, command, response string) string {
-	return eventOf("PostToolUse", session, "Bash", call, fmt.Sprintf(`"tool_input":{"command":%q}`, command), `"tool_response":`+response)
+	return eventOf("PostToolUse",
+		session, "Bash", call, fmt.Sprintf(`"tool_input":{"command":%q}`, command), `"tool_response":`+response)
 }
 
 func stop(session string) string {
@@ -159,8 +171,8 @@ type recordedProof struct {
 	data                      map[string]any
 }
 
-// ledger reads every proof of a region with its data, one session after the other. The submitter keeps the order only within a session,
-// so on a slow machine the entries of two sessions alternate.
+// ledger reads every proof of a region with its data, one session after the other. The submitter keeps the order only
+// within a session, so on a slow machine the entries of two sessions alternate.
 func ledger(t testing.TB, n *nodetest.Node) []recordedProof {
 	t.Helper()
 	proofs, _ := ledgerFrom(t, n, 0)
@@ -180,10 +192,12 @@ func ledgerFrom(t testing.TB, n *nodetest.Node, first int64) (all []recordedProo
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	s, err := c.Status(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for size = s.Ledger.Size; first < size; {
 		tile := tlog.Tile{H: torchwood.TileHeight, L: -1, N: first / torchwood.TileWidth}
 		tile.W = int(min(torchwood.TileWidth, size-tile.N*torchwood.TileWidth))
@@ -191,6 +205,7 @@ func ledgerFrom(t testing.TB, n *nodetest.Node, first int64) (all []recordedProo
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for at := tile.N * torchwood.TileWidth; len(text) > 1; at++ {
 			length := int(text[0])<<8 | int(text[1])
 			if at == first {
@@ -200,6 +215,7 @@ func ledgerFrom(t testing.TB, n *nodetest.Node, first int64) (all []recordedProo
 			text = text[2+length:]
 		}
 	}
+
 	return all, size
 }
 
@@ -213,10 +229,17 @@ func proofsOf(t testing.TB, text []byte) []recordedProof {
 	if e.Envelope == nil {
 		return nil
 	}
-	p := recordedProof{name: e.Outcome.Code.String(), action: e.Envelope.Payload.Action, session: e.Outcome.Session, digest: fmt.Sprintf("%x", e.Envelope.Digest())}
+
+	p := recordedProof{
+		name:    e.Outcome.Code.String(),
+		action:  e.Envelope.Payload.Action,
+		session: e.Outcome.Session,
+		digest:  fmt.Sprintf("%x", e.Envelope.Digest()),
+	}
 	if err := json.Unmarshal(e.Envelope.Payload.Data.AppendCanonical(nil), &p.data); err != nil {
 		t.Fatal(err)
 	}
+
 	p.to, _ = p.data["to"].(string)
 	if p.session == "" {
 		p.session, _ = p.data["session"].(string)
@@ -237,6 +260,7 @@ func story(proofs []recordedProof) string {
 		}
 		parts = append(parts, what)
 	}
+
 	return strings.Join(parts, " ")
 }
 

@@ -105,20 +105,29 @@ func (l *lane) appendProgress(text []byte) []byte {
 	waits := false
 	for _, w := range l.items {
 		if w.finished && !w.counted {
-			w.counted, p.Items, p.Bytes = true, p.Items+1, p.Bytes+w.end-w.at
+			w.counted = true
+			p.Items++
+			p.Bytes = p.Bytes + w.end - w.at
 			l.Also = append(slices.Clip(l.Also), w.Seq)
 			delete(l.Begun, w.Seq)
 		}
-		if waits = waits || !w.finished; !waits {
-			l.Done, l.From = w.Seq, w.end
+
+		waits = waits || !w.finished
+		if !waits {
+			l.Done = w.Seq
+			l.From = w.end
 		}
 	}
+
 	l.Also = slices.DeleteFunc(slices.Clone(l.Also), func(seq uint64) bool { return seq <= l.Done })
-	l.Tip, l.Signed = l.chain.Tip(), nil
+	l.Tip = l.chain.Tip()
+	l.Signed = nil
 	for _, link := range l.chain.Pending() {
 		l.Signed = append(l.Signed, signedStep{link.ID, link.Submission})
 	}
-	p.position, p.Over = l.position, l.Tip.State == stateTerminated
+
+	p.position = l.position
+	p.Over = l.Tip.State == stateTerminated
 	return appendLine(text, entry{Progress: p}, encode(&l.chainState))
 }
 
@@ -127,10 +136,12 @@ func (d *submitter) prepare(ctx context.Context, lanes []*lane) []*lane {
 	var err error
 	if d.policy == nil || slices.ContainsFunc(lanes, func(l *lane) bool { return l.Outdated }) {
 		var p *Policy
-		if p, err = d.Refresh(ctx); err == nil {
+		p, err = d.Refresh(ctx)
+		if err == nil {
 			d.policy = p
 		}
 	}
+
 	for _, l := range lanes {
 		if err == nil && l.Outdated {
 			err = d.readTip(ctx, l)
@@ -139,6 +150,7 @@ func (d *submitter) prepare(ctx context.Context, lanes []*lane) []*lane {
 			err = d.awaitClaim(ctx, l)
 		}
 	}
+
 	if err != nil {
 		d.requestFailed(lanes, err, d.pace.Submitted(err))
 		return nil
@@ -163,6 +175,7 @@ func (d *submitter) readTip(ctx context.Context, l *lane) error {
 	default:
 		l.chain.Reset(s.Tips[0])
 	}
+
 	l.Outdated = false
 	return nil
 }
@@ -173,6 +186,7 @@ func (d *submitter) awaitClaim(ctx context.Context, l *lane) error {
 	if !l.mayNotClaim() {
 		return nil
 	}
+
 	a, err := d.region.Agent(ctx, l.agent)
 	if errors.Is(err, client.ErrNotFound) || lacksToken(err) { // only a receipt can tell the limit
 		l.ClaimMax = 0
@@ -185,6 +199,7 @@ func (d *submitter) awaitClaim(ctx context.Context, l *lane) error {
 		d.pause(l.agent, fmt.Errorf("agent %s may claim an snr_score of %.4f at most, and proofs claim %v: the limit rises every minute", l.agent, most, client.SNRScoreDefault), pauseRefused)
 		return nil
 	}
+
 	l.ClaimMax = 0 // until the next receipt
 	return nil
 }
@@ -229,6 +244,7 @@ func (d *submitter) sign(l *lane) (changed bool, err error) {
 		default:
 			return true, d.replace(l, w, err)
 		}
+
 		break
 	}
 	return true, nil
@@ -330,7 +346,8 @@ func (s *itemSigner) complete(payload *client.Payload, long []detached.Text) (*c
 
 const actionTransition = "session.transition"
 
-// refuses predicts whether a region with this policy refuses a step by its rules. The hook may have judged the call by an older policy.
+// refuses predicts whether a region with this policy refuses a step by its rules. The hook may have judged the call by
+// an older policy.
 func (p *Policy) refuses(s Step) bool {
 	var call struct {
 		Effects  []effect.Effect `json:"effects"`

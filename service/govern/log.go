@@ -17,8 +17,9 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
-// The log shows the user what agents did. It stays on this machine, because it has the text of calls. Each line is a JSON object with an
-// id. The first line of a tool call has a time and the decision. Later lines with the same id add the result and the entries in the ledger.
+// The log shows the user what agents did. It stays on this machine, because it has the text of calls. Each line is a
+// JSON object with an id. The first line of a tool call has a time and the decision. Later lines with the same id add
+// the result and the entries in the ledger.
 
 // FileLog is the newest file of the log.
 const FileLog = "log.ndjson"
@@ -115,14 +116,18 @@ func logLine(r *LogLine) []byte {
 	if text := encode(r); len(text) <= logLineMax {
 		return text
 	}
+
 	short := *r
-	short.Input, short.Ran = nil, nil
+	short.Input = nil
+	short.Ran = nil
 	for _, s := range []*string{
-		&short.Folder, &short.Project, &short.Session, &short.Subagent, &short.SubagentType, &short.Permissions, &short.Tool,
+		&short.Folder, &short.Project, &short.Session, &short.Subagent, &short.SubagentType, &short.Permissions,
+		&short.Tool,
 		&short.Command, &short.Part, &short.Message, &short.Error,
 	} {
 		*s = format.Clip(*s, commandMax)
 	}
+
 	return encode(&short)
 }
 
@@ -141,9 +146,11 @@ func (g *Governor) rotateLog() {
 		return
 	}
 	defer l.Close()
+
 	if info, err := os.Stat(g.path(FileLog)); err != nil || info.Size() <= logBytesMax {
 		return // another process has renamed it
 	}
+
 	for age := logFilesMax; age > 0; age-- {
 		_ = os.Rename(g.logFile(age-1), g.logFile(age)) // a file may be missing
 	}
@@ -193,7 +200,8 @@ func encode(v any) json.RawMessage {
 	return bytes.TrimSpace(b.Bytes())
 }
 
-// marshal returns JSON. The values in this package consist of strings, finite numbers and parsed JSON, so an error is a bug.
+// marshal returns JSON. The values in this package consist of strings, finite numbers and parsed JSON, so an error is a
+// bug.
 func marshal(v any) json.RawMessage {
 	text, err := json.Marshal(v)
 	if err != nil {

@@ -91,8 +91,9 @@ type ModelTicket struct {
 	began time.Time
 }
 
-// BeforeModel decides whether a request may go to a backend. The verdict is Allow, with a ticket that the caller must pass to
-// [Governor.AfterModel] exactly once, or Deny without one. A denial is on disk when BeforeModel returns, even if the context has ended.
+// BeforeModel decides whether a request may go to a backend. The verdict is Allow, with a ticket that the caller must
+// pass to [Governor.AfterModel] exactly once, or Deny without one. A denial is on disk when BeforeModel returns, even
+// if the context has ended.
 func (g *Governor) BeforeModel(ctx context.Context, m *ModelCall) (*ModelTicket, Decision) {
 	began := time.Now()
 	c, err := m.asCall()
@@ -105,15 +106,31 @@ func (g *Governor) BeforeModel(ctx context.Context, m *ModelCall) (*ModelTicket,
 	if err := g.RoomFor(m.Agent); err != nil && g.Config.Mode != Observe {
 		return nil, unrecorded(err)
 	}
+
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), recordWithin)
 	defer cancel()
+
 	judge, _ := g.liveJudge() // `bizra status` reports the error
 	j, advice := g.judgeRequest(ctx, judge, m)
 	r := &LogLine{
-		ID: newLogID(), At: timeText(began), Agent: agentName(m.Agent), Folder: m.Folder, Project: projectOf(m.Folder), Session: m.Session, Tool: ToolModel,
-		Model: &client.Inference{API: m.API, Model: m.Model, Weights: m.Weights, Backend: m.Backend, Tier: m.Tier}, Why: format.Clip(m.Why, commandMax),
-		Effects: j.Effects, Main: j.Main, Decision: j.Decision, Rule: j.Rule, Message: j.Message, Part: j.Part, Observed: g.Config.Mode == Observe && j.Decision != effect.Allow,
+		ID:       newLogID(),
+		At:       timeText(began),
+		Agent:    agentName(m.Agent),
+		Folder:   m.Folder,
+		Project:  projectOf(m.Folder),
+		Session:  m.Session,
+		Tool:     ToolModel,
+		Model:    &client.Inference{API: m.API, Model: m.Model, Weights: m.Weights, Backend: m.Backend, Tier: m.Tier},
+		Why:      format.Clip(m.Why, commandMax),
+		Effects:  j.Effects,
+		Main:     j.Main,
+		Decision: j.Decision,
+		Rule:     j.Rule,
+		Message:  j.Message,
+		Part:     j.Part,
+		Observed: g.Config.Mode == Observe && j.Decision != effect.Allow,
 	}
+
 	t := &ModelTicket{ID: r.ID, call: m, note: g.newModelNote(m, c, &j, r, began), began: began}
 	if j.Decision != effect.Allow { // its first step may be submitted now, and the request may have a secret
 		t.note.Data.Input = recorded{Tool: ToolModel, Sealed: g.seal(m.Request)}
@@ -125,6 +142,7 @@ func (g *Governor) BeforeModel(ctx context.Context, m *ModelCall) (*ModelTicket,
 	if d, ok := g.withinLimits(ctx, c, t, r, judge.limits); !ok {
 		return nil, d
 	}
+
 	d, err := g.enforce(ctx, c, &j, r, t.note, nil)
 	if err == nil && d.Verdict == effect.Allow {
 		err = g.room()
@@ -132,34 +150,46 @@ func (g *Governor) BeforeModel(ctx context.Context, m *ModelCall) (*ModelTicket,
 			err = g.putNote(m.Session, modelNote+r.ID, t.note)
 		}
 	}
-	if r.Micros = time.Since(began).Microseconds(); err != nil {
+
+	r.Micros = time.Since(began).Microseconds()
+	if err != nil {
 		r.Error = format.Clip(err.Error(), errorMax)
 		if g.Config.Mode != Observe {
 			r.Decision, d = effect.Deny, unrecorded(err)
 		}
 	}
+
 	g.log(r)
-	if d.Rule, d.Effects = j.Rule, j.Effects; d.Verdict == effect.Allow {
+	d.Rule = j.Rule
+	d.Effects = j.Effects
+	if d.Verdict == effect.Allow {
 		return t, d
 	}
+
 	d.Reason += advice
 	g.reservations.release(r.ID)
 	if err == nil {
-		if err = g.putDenial(ctx, c, t.note, t.note.denied(&j), denial{ToolModel, j.Rule, format.Clip(j.Message, 400)}, itemDenied); err != nil {
+		err = g.putDenial(ctx, c, t.note, t.note.denied(&j), denial{ToolModel, j.Rule, format.Clip(j.Message, 400)}, itemDenied)
+		if err != nil {
 			g.log(&LogLine{ID: r.ID, Error: format.Clip(err.Error(), errorMax)})
 		} else {
 			d.Record = r.ID
 		}
 		_ = g.submitNow(ctx) // `bizra status` shows waiting items
 	}
+
 	return nil, d
 }
 
 func unrecorded(fault error) Decision {
-	return Decision{Verdict: effect.Deny, Reason: "bizra cannot record this request, so it may not leave: " + Explain(fault)}
+	return Decision{
+		Verdict: effect.Deny,
+		Reason:  "bizra cannot record this request, so it may not leave: " + Explain(fault),
+	}
 }
 
-// asCall returns the call that a person approves, if a rule asks. It names the model and not the prompt, which differs each time.
+// asCall returns the call that a person approves, if a rule asks. It names the model and not the prompt, which differs
+// each time.
 func (m *ModelCall) asCall() (*Call, error) {
 	if m.Session == "" || m.Model == "" || !slices.Contains([]string{TierEdge, TierLocal, TierPool}, m.Tier) {
 		return nil, errors.New("a model call needs a session, a model and a tier")
@@ -167,8 +197,16 @@ func (m *ModelCall) asCall() (*Call, error) {
 	if max(len(m.Session), len(m.API), len(m.Model), len(m.Backend), len(m.Weights)) > idBytesMax {
 		return nil, fmt.Errorf("the name of a session, a model or a backend may have at most %d bytes", idBytesMax)
 	}
+
 	input, err := pci.FromGo(map[string]any{"model": m.Model, "backend": m.Backend, "tier": m.Tier})
-	return &Call{Agent: m.Agent, Session: m.Session, Folder: m.Folder, Tool: ToolModel, Input: input, Event: "model call"}, err
+	return &Call{
+		Agent:   m.Agent,
+		Session: m.Session,
+		Folder:  m.Folder,
+		Tool:    ToolModel,
+		Input:   input,
+		Event:   "model call",
+	}, err
 }
 
 // judgeTier decides about a request without secrets. Its effect is to send files, with the label of the tier.
@@ -201,6 +239,7 @@ func (j *Judge) judgeModel(m *ModelCall) Judgment {
 			got.secrets = found
 		}
 	}
+
 	return got
 }
 
@@ -209,17 +248,23 @@ func (j *Judge) decide(effects []effect.Effect) Judgment {
 	got := Judgment{Decision: effect.Allow, Effects: effects, Main: &effects[0], Policy: j.hash}
 	if v := effect.Decide(j.rules, effects); v.Rule >= 0 {
 		rule := j.rules[v.Rule]
-		got.Decision, got.Rule, got.Message, got.Main = rule.Decision, rule.Name, rule.Message, &effects[v.Effect]
+		got.Decision = rule.Decision
+		got.Rule = rule.Name
+		got.Message = rule.Message
+		got.Main = &effects[v.Effect]
 	}
+
 	if j.floor != nil {
 		if least := j.floor.decide(effects); least.Decision.Stricter(got.Decision) {
 			return least
 		}
 	}
+
 	return got
 }
 
-// newModelNote returns the note of a model call. It has no digest of the request yet, because that would delay the first token.
+// newModelNote returns the note of a model call. It has no digest of the request yet, because that would delay the
+// first token.
 func (g *Governor) newModelNote(m *ModelCall, c *Call, j *Judgment, r *LogLine, at time.Time) *runningCall {
 	d := transition(stateComputing, "ask_model", "send", map[string]string{"tool": ToolModel}, "A request of an agent to a model, as the gateway received it.")
 	d.Meta["inference"] = r.Model
@@ -232,8 +277,14 @@ func (g *Governor) newModelNote(m *ModelCall, c *Call, j *Judgment, r *LogLine, 
 func (m *ModelCall) count(a *ModelAnswer) *client.Answered {
 	limited := func(n int64) int64 { return min(max(n, 0), countMax) }
 	facts := &client.Answered{
-		InputTokens: limited(a.InputTokens), CachedTokens: limited(a.CachedTokens), OutputTokens: limited(a.OutputTokens),
-		Estimated: a.Estimated, Interrupted: a.Interrupted, Cut: a.Cut, BadArguments: a.BadArguments, Receipt: format.Clip(a.ReceiptDigest, idBytesMax),
+		InputTokens:  limited(a.InputTokens),
+		CachedTokens: limited(a.CachedTokens),
+		OutputTokens: limited(a.OutputTokens),
+		Estimated:    a.Estimated,
+		Interrupted:  a.Interrupted,
+		Cut:          a.Cut,
+		BadArguments: a.BadArguments,
+		Receipt:      format.Clip(a.ReceiptDigest, idBytesMax),
 	}
 	if m.Price != nil {
 		facts.Cost = new(m.Price.Cost(facts.InputTokens, facts.CachedTokens, facts.OutputTokens))
@@ -241,19 +292,22 @@ func (m *ModelCall) count(a *ModelAnswer) *client.Answered {
 	return facts
 }
 
-// spentBy returns what an answer adds to the sums of its session and its owner. Cached input costs money, but does not count as tokens:
-// a conversation is sent again with each turn.
+// spentBy returns what an answer adds to the sums of its session and its owner. Cached input costs money, but does not
+// count as tokens: a conversation is sent again with each turn.
 func spentBy(a *client.Answered) *budget.Amount {
 	return &budget.Amount{Tokens: a.InputTokens + a.OutputTokens, Cost: *cmp.Or(a.Cost, new(int64))}
 }
 
-// AfterModel records the outcome of a call durably. It does so even if the context has ended, as it has if the client went away.
+// AfterModel records the outcome of a call durably. It does so even if the context has ended, as it has if the client
+// went away.
 func (g *Governor) AfterModel(ctx context.Context, t *ModelTicket, a ModelAnswer) error {
 	m, n, facts := t.call, t.note, t.call.count(&a)
-	if facts.TookMillis = time.Since(t.began).Milliseconds(); !a.FirstToken.IsZero() {
+	facts.TookMillis = time.Since(t.began).Milliseconds()
+	if !a.FirstToken.IsZero() {
 		facts.FirstTokenMillis = new(a.FirstToken.Sub(t.began).Milliseconds())
 	}
 	defer g.reservations.settle(t.ID, *spentBy(facts))
+
 	return g.report(context.WithoutCancel(ctx), &Call{Agent: m.Agent, Session: m.Session, Tool: ToolModel}, func(ctx context.Context, g *Governor) error {
 		private := g.Config.Record == RecordFull && memoryMention().Match(m.Request) // the answer may repeat a memory
 		request, sealed := n.Data.Input.(recorded)
@@ -261,8 +315,10 @@ func (g *Governor) AfterModel(ctx context.Context, t *ModelTicket, a ModelAnswer
 			request, n.Data.Meta["record"] = g.recordModelText(m.Request, private)
 			n.Data.Input = request
 		}
+
 		answer, how := g.recordModelText(a.Body, private)
-		facts.Request, facts.Answer = request.Sealed, answer.Sealed
+		facts.Request = request.Sealed
+		facts.Answer = answer.Sealed
 		meta := map[string]any{"record": how}
 		var texts []detached.Text
 		receipt := detached.Text{Text: string(a.Receipt)}
@@ -274,7 +330,8 @@ func (g *Governor) AfterModel(ctx context.Context, t *ModelTicket, a ModelAnswer
 	})
 }
 
-// receiptEscapedMax limits a receipt as a string of canonical JSON. Otherwise a peer could make the proof of its answer too long to submit.
+// receiptEscapedMax limits a receipt as a string of canonical JSON. Otherwise a peer could make the proof of its answer
+// too long to submit.
 const receiptEscapedMax = 160 << 10
 
 // recordModelText is like [Governor.record], but the result always has a digest, and never a text with a secret.
@@ -289,21 +346,35 @@ func (g *Governor) recordModelText(text []byte, private bool) (r recorded, how s
 	if len(text) <= recordedBytesMax && !json.Valid(text) { // a stream of events
 		text = encode(string(text))
 	}
+
 	full, how := g.record(ToolModel, text, private)
 	r.Text = full.Text
 	return r, how
 }
 
-// putAnswer records a model call, as [Governor.after] does a tool call. The monitor does not see it, because it looks for loops of tools.
-func (g *Governor) putAnswer(ctx context.Context, cli string, n *runningCall, result *LogLine, answer any, meta map[string]any, texts ...detached.Text) error {
+// putAnswer records a model call, as [Governor.after] does a tool call. The monitor does not see it, because it looks
+// for loops of tools.
+func (g *Governor) putAnswer(
+	ctx context.Context,
+	cli string,
+	n *runningCall,
+	result *LogLine,
+	answer any,
+	meta map[string]any,
+	texts ...detached.Text,
+) error {
 	a := result.Answer
 	r := transition(stateValidated, "return_model", "read", answer, "What a model answered, as the gateway measured it.")
 	result.ID, result.Millis, result.Result, r.Observation, r.Spent = n.Record, a.TookMillis, ResultDone, new(observedDone), spentBy(a)
 	if a.Interrupted || result.Failure != "" {
-		result.Result, r.To, r.Reason, r.Observation = ResultFailed, stateFailed, "the model's answer is missing or incomplete", new(observedFailed)
+		result.Result = ResultFailed
+		r.To = stateFailed
+		r.Reason = "the model's answer is missing or incomplete"
+		r.Observation = new(observedFailed)
 	} else if a.Cut || a.BadArguments {
 		r.Observation = new(observedFlawed)
 	}
+
 	meta["result"], meta["took_ms"], meta["inference"] = result.Result, a.TookMillis, struct {
 		*client.Inference
 		*client.Answered
@@ -322,25 +393,29 @@ func (g *Governor) putAnswer(ctx context.Context, cli string, n *runningCall, re
 		n.Data.Observation = r.Observation
 		steps = []Step{n.Data.step(), r.step()}
 	}
+
 	steps[slices.IndexFunc(steps, func(s Step) bool { return s.To != stateComputing })].Texts = texts
 	if err := g.putCall(ctx, cli, n, modelNote+n.Record, result, func(*turn) []Step { return steps }); err != nil {
 		return err
 	}
+
 	g.reservations.release(n.Record)
 	return g.submitNow(ctx)
 }
 
-// answerDigest is in the step that names a call's line in the log, so that a later change of the counts in the log can be detected.
+// answerDigest is in the step that names a call's line in the log, so that a later change of the counts in the log can
+// be detected.
 func answerDigest(a *client.Answered) string { return shortDigest(marshal(a)) }
 
-// RecoverModelCalls records the calls that a killed gateway left without an answer. They count as interrupted, and as if they had used
-// all that they could. A service calls it before its gateway starts.
+// RecoverModelCalls records the calls that a killed gateway left without an answer. They count as interrupted, and as
+// if they had used all that they could. A service calls it before its gateway starts.
 func (g *Governor) RecoverModelCalls(ctx context.Context) error {
 	for _, path := range g.glob(dirPending, "*", modelNote+"*.json") {
 		var n runningCall
 		if found, _ := readIfWhole(path, &n); !found { // it is recorded, or was lost in a crash of the machine
 			continue
 		}
+
 		cli, _ := n.Data.Meta["cli_session"].(string)
 		calls, err := g.pendingWith(cli, modelNote)
 		for _, p := range calls {
@@ -349,6 +424,7 @@ func (g *Governor) RecoverModelCalls(ctx context.Context) error {
 				err = g.putAnswer(ctx, cli, &p.runningCall, result, map[string]string{"tool": ToolModel}, map[string]any{})
 			}
 		}
+
 		if err != nil {
 			return fmt.Errorf("record the model calls that the last service left: %w", err)
 		}
@@ -361,17 +437,32 @@ func (g *Governor) RecordAudit(ctx context.Context, agent string, verdict *clien
 	if _, err := json.Marshal(verdict); err != nil {
 		return "", fmt.Errorf("record an audit: %w", err)
 	}
+
 	id, now := newLogID(), time.Now()
 	c := &Call{Agent: agent, Session: "audits", Tool: ToolAudit, Event: "audit of an answer"}
 	return id, g.report(ctx, c, func(ctx context.Context, g *Governor) error {
-		r := &LogLine{ID: id, At: timeText(now), Agent: agentName(agent), Session: c.Session, Tool: c.Tool, Audit: verdict, Decision: effect.Allow}
+		r := &LogLine{
+			ID:       id,
+			At:       timeText(now),
+			Agent:    agentName(agent),
+			Session:  c.Session,
+			Tool:     c.Tool,
+			Audit:    verdict,
+			Decision: effect.Allow,
+		}
+
 		d := transition(stateComputing, "audit_answer", "read", map[string]string{"tool": c.Tool}, "An auditor's verdict on whether an answer came from the model that its receipt names.")
 		n := g.noteOf(c, &Judgment{Effects: []effect.Effect{}}, r, now, d, RecordDigest)
 		step := n.suspended("an answer was audited", nil, map[string]any{"audit": verdict, "result": ResultDone})
 		g.log(r)
-		if err := g.putCall(ctx, c.Session, n, "", &LogLine{ID: id, Result: ResultDone}, func(*turn) []Step { return []Step{step} }); err != nil {
+		if err := g.putCall(ctx, c.Session, n, "", &LogLine{ID: id, Result: ResultDone}, func(*turn) []Step {
+			return []Step{
+				step,
+			}
+		}); err != nil {
 			return err
 		}
+
 		return g.end(ctx, Session{Agent: agent, ID: c.Session})
 	})
 }

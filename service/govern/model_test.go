@@ -21,12 +21,29 @@ import (
 const leakedToken = "ghp_" + "k7Rm2Vq9Lp4Zs8Wd3Hn6Bc1Jf5Gt0YuAe2Xo"
 
 func promptTo(tier, prompt string) *ModelCall {
-	return &ModelCall{Agent: "a", Session: "s", API: "chat", Model: "smol", Backend: "b", Tier: tier, Why: "it is the first", InputMax: 700, OutputMax: 300,
-		Request: fmt.Appendf(nil, `{"model":"smol","messages":[{"role":"user","content":%q}]}`, prompt), Price: &Price{Input: 3, Cached: 0.3, Output: 15}}
+	return &ModelCall{
+		Agent:     "a",
+		Session:   "s",
+		API:       "chat",
+		Model:     "smol",
+		Backend:   "b",
+		Tier:      tier,
+		Why:       "it is the first",
+		InputMax:  700,
+		OutputMax: 300,
+		Request:   fmt.Appendf(nil, `{"model":"smol","messages":[{"role":"user","content":%q}]}`, prompt),
+		Price:     &Price{Input: 3, Cached: 0.3, Output: 15},
+	}
 }
 
 func goodAnswer() ModelAnswer {
-	return ModelAnswer{Body: []byte("data: {\"text\":\"Paris\"}\n\n"), InputTokens: 5000, CachedTokens: 1000, OutputTokens: 10, FirstToken: time.Now()}
+	return ModelAnswer{
+		Body:         []byte("data: {\"text\":\"Paris\"}\n\n"),
+		InputTokens:  5000,
+		CachedTokens: 1000,
+		OutputTokens: 10,
+		FirstToken:   time.Now(),
+	}
 }
 
 func ticketFor(t testing.TB, h *Governor, m *ModelCall) *ModelTicket {
@@ -75,6 +92,7 @@ func TestRulesAboutTiers(t *testing.T) {
 			t.Errorf("%s also matches a tool call", c.rule)
 		}
 	}
+
 	weakened := &Policy{Rules: withRule(t, "ask: {what: unknown}").Rules[:1], signed: DefaultPolicy()}
 	if j := NewJudge(weakened).judgeModel(promptTo(TierPool, leak)); j.Rule != "secret-leaves" {
 		t.Errorf("rules that nobody signed let a secret leave: %+v", j)
@@ -83,11 +101,16 @@ func TestRulesAboutTiers(t *testing.T) {
 
 func TestModelCallsThatCannotBeRecorded(t *testing.T) {
 	h := offline(t)
-	for _, m := range []*ModelCall{promptTo("cloud", ""), {Session: "s", Tier: TierEdge, Model: strings.Repeat("m", idBytesMax+1)}, {Session: "s", Tier: TierEdge, Model: "\xff"}} {
+	for _, m := range []*ModelCall{
+		promptTo("cloud", ""),
+		{Session: "s", Tier: TierEdge, Model: strings.Repeat("m", idBytesMax+1)},
+		{Session: "s", Tier: TierEdge, Model: "\xff"},
+	} {
 		if ticket, d := h.BeforeModel(t.Context(), m); ticket != nil || d.Verdict != effect.Deny {
 			t.Errorf("the model %.20q of the tier %s: %+v, want a denial", m.Model, m.Tier, d)
 		}
 	}
+
 	fill(t, h, OutboxItemsMax)
 	if ticket, d := h.BeforeModel(t.Context(), promptTo(TierEdge, "")); ticket != nil || !strings.Contains(d.Reason, errFull.Error()) {
 		t.Errorf("with a full outbox: %+v, want a denial", d)
@@ -97,7 +120,9 @@ func TestModelCallsThatCannotBeRecorded(t *testing.T) {
 func TestRefusedRequestsToModelsLeaveRoomForOthers(t *testing.T) {
 	h := offline(t)
 	fill(t, h, OutboxItemsMax/2)
-	succeed(t, h.outbox.look(func(b *backlog) { b.Pauses = map[string]pause{h.AgentID("a"): {Problem: "not registered"}} }))
+	succeed(t, h.outbox.look(func(b *backlog) {
+		b.Pauses = map[string]pause{h.AgentID("a"): {Problem: "not registered"}}
+	}))
 	if ticket, d := h.BeforeModel(t.Context(), promptTo(TierEdge, "")); ticket != nil || !strings.Contains(d.Reason, "not registered") {
 		t.Errorf("an agent whose records the region refuses gets %+v, want a denial", d)
 	}
@@ -106,8 +131,12 @@ func TestRefusedRequestsToModelsLeaveRoomForOthers(t *testing.T) {
 
 func TestPriceCost(t *testing.T) {
 	for want, got := range map[int64]int64{
-		15450: promptTo("", "").Price.Cost(5000, 1000, 10), 30: (&Price{Input: 3}).Cost(0, 10, 0), 0: (*Price)(nil).Cost(1, 1, 1),
-		1: (&Price{Input: 0.01}).Cost(1, 0, 0), 110: (&Price{Input: 1.1}).Cost(100, 0, 0), countMax: (&Price{Input: 1e300}).Cost(countMax, 0, 0),
+		15450:    promptTo("", "").Price.Cost(5000, 1000, 10),
+		30:       (&Price{Input: 3}).Cost(0, 10, 0),
+		0:        (*Price)(nil).Cost(1, 1, 1),
+		1:        (&Price{Input: 0.01}).Cost(1, 0, 0),
+		110:      (&Price{Input: 1.1}).Cost(100, 0, 0),
+		countMax: (&Price{Input: 1e300}).Cost(countMax, 0, 0),
 	} {
 		if got != want {
 			t.Errorf("a cost is %d, want %d", got, want)
@@ -149,7 +178,10 @@ func TestModelCallsInTheLedger(t *testing.T) {
 			t.Errorf("answer %d has the observation %v, want %v", i, answers[i].data["observation"], observed)
 		}
 	}
-	for _, part := range []string{`"spent":{"cost":15450,"tokens":5010}`, `"cached_tokens":1000`, `"model":"smol"`, `"tier":"pool"`, `"first_token_ms"`} {
+	for _, part := range []string{
+		`"spent":{"cost":15450,"tokens":5010}`, `"cached_tokens":1000`, `"model":"smol"`, `"tier":"pool"`,
+		`"first_token_ms"`,
+	} {
 		if !strings.Contains(dataOf(t, answers[0]), part) {
 			t.Errorf("the answer's step lacks %s: %s", part, dataOf(t, answers[0]))
 		}
@@ -181,7 +213,8 @@ func wantSameAsLog(t *testing.T, h *Governor, proofs []recordedProof, want int, 
 		}
 	})
 	if err != nil || same != want || len(differ) != min(len(differs), 1) || differs != "" && differ[0].What != differs {
-		t.Errorf("%d records agree with their proofs and %v differ (%v), want %d and %q", same, differ, err, want, differs)
+		t.Errorf("%d records agree with their proofs and %v differ (%v), want %d and %q",
+			same, differ, err, want, differs)
 	}
 }
 
@@ -200,6 +233,7 @@ func TestAnswersAtOnceAndAKilledGateway(t *testing.T) {
 			}
 		})
 	}
+
 	ticketFor(t, h, promptTo(TierEdge, "never answered"))
 	running.Wait()
 	h = reopened(t, h)
@@ -209,11 +243,13 @@ func TestAnswersAtOnceAndAKilledGateway(t *testing.T) {
 	if got, want := story(proofs), "open"+strings.Repeat(" computing validated", 20)+" computing failed"; got != want {
 		t.Fatalf("the ledger has %s, want %s", got, want)
 	}
+
 	for _, part := range []string{`"interrupted":true`, `"estimated":true`, `"spent":{"cost":6600,"tokens":1000}`} {
 		if lost := dataOf(t, proofs[len(proofs)-1]); !strings.Contains(lost, part) {
 			t.Errorf("the lost answer lacks %s: %s", part, lost)
 		}
 	}
+
 	wantSameAsLog(t, h, proofs, 21, "")
 }
 
@@ -221,7 +257,9 @@ func TestAnswersAtOnceAndAKilledGateway(t *testing.T) {
 //
 //test:e2e
 func TestAskedAndObservedTier(t *testing.T) {
-	n := region(t, func(d *federation.Document) { d.Constitution.Rules = withRule(t, "ask: {label: model-pool}").Rules })
+	n := region(t, func(d *federation.Document) {
+		d.Constitution.Rules = withRule(t, "ask: {label: model-pool}").Rules
+	})
 	h := newHome(t, n.URL)
 	_, err := h.Refresh(t.Context())
 	succeed(t, err)
@@ -232,15 +270,18 @@ func TestAskedAndObservedTier(t *testing.T) {
 	for _, prompt := range []string{"one", "two"} {
 		succeed(t, h.AfterModel(t.Context(), ticketFor(t, h, promptTo(TierPool, prompt)), goodAnswer()))
 	}
+
 	if ticket, d := h.BeforeModel(t.Context(), promptTo(TierPool, leakedToken)); ticket != nil || d.Rule != "secret-leaves" {
 		t.Errorf("a secret for the approved model: %+v, want a denial", d)
 	}
+
 	succeed(t, h.Configure(func(c *Config) { c.Mode = Observe }))
 	succeed(t, h.AfterModel(t.Context(), ticketFor(t, h, promptTo(TierPool, leakedToken)), goodAnswer()))
 	flush(t, h)
 	proofs := ledger(t, n)
 	got := strings.Fields(story(answersIn(proofs)))
-	if slices.Sort(got); !slices.Equal(got, []string{"suspended", "validated", "validated"}) {
+	slices.Sort(got)
+	if !slices.Equal(got, []string{"suspended", "validated", "validated"}) {
 		t.Errorf("the answers are recorded as %v in %s", got, story(proofs))
 	}
 	wantSameAsLog(t, h, proofs, 6, "")
@@ -255,6 +296,7 @@ func TestTextsOfModelCalls(t *testing.T) {
 	c, err := client.New(client.Config{URLs: []string{n.URL}})
 	succeed(t, err)
 	defer c.Close()
+
 	longest := strings.Repeat(`"`, detached.TextBytesMax)
 	var seen int64
 	//nolint:dupword // one value for each text
@@ -284,9 +326,11 @@ func TestTextsOfModelCalls(t *testing.T) {
 				kept += text.Text
 			}
 		}
+
 		got := fmt.Sprint(strings.Contains(kept, "France"), strings.Contains(kept, "Paris"), strings.Contains(kept, longest))
 		if inLedger := fmt.Sprint(proofs); got != test.want || !strings.HasSuffix(story(proofs), "computing validated") || strings.Contains(inLedger, "France") || strings.Contains(inLedger, "Paris") {
-			t.Errorf("%s of %.20q with a receipt of %d bytes: %s with the texts %s, want %s", test.record, test.prompt, len(test.receipt), story(proofs), got, test.want)
+			t.Errorf("%s of %.20q with a receipt of %d bytes: %s with the texts %s, want %s",
+				test.record, test.prompt, len(test.receipt), story(proofs), got, test.want)
 		}
 	}
 }

@@ -64,10 +64,12 @@ func runsCheck(command string) (runs bool) {
 	if command == "" || len(command) > scannedBytesMax {
 		return false
 	}
+
 	file, err := syntax.NewParser().Parse(strings.NewReader(command), "")
 	if err != nil {
 		return false
 	}
+
 	syntax.Walk(file, func(n syntax.Node) bool {
 		if call, ok := n.(*syntax.CallExpr); ok && len(call.Args) > 0 && call.Args[0].Lit() != "test" { // the shell's own test
 			words := strings.FieldsFunc(command[call.Args[0].Pos().Offset():call.End().Offset()], func(r rune) bool {
@@ -78,6 +80,7 @@ func runsCheck(command string) (runs bool) {
 		}
 		return !runs
 	})
+
 	return runs
 }
 
@@ -106,8 +109,10 @@ func observe(c *Call, res Result) observation {
 			after = text
 		}
 	}
+
 	o := observation{red: !res.Failed && isRed(command, res.Output)}
-	if o.failed = res.Failed || o.red; !o.failed && before != after {
+	o.failed = res.Failed || o.red
+	if !o.failed && before != after {
 		o.edit, o.undo = mark(nil, file, before, after), mark(nil, file, after, before)
 	}
 	if command == "" || file != "" { // beside a shell command there is only its description, which an agent varies
@@ -115,6 +120,7 @@ func observe(c *Call, res Result) observation {
 	} else if !strings.HasPrefix(c.Tool, "mcp_") {
 		o.command = command
 	}
+
 	o.call = mark(res.Output, c.Subagent, c.Tool, c.Folder, command)
 	return o
 }
@@ -152,9 +158,11 @@ func (t *turn) add(o observation) (noise string) {
 	case bytes.Contains(t.Marks, o.call):
 		noise = noiseRepeated
 	}
+
 	if !bytes.HasSuffix(t.Marks, o.call) {
 		t.Same = 0
 	}
+
 	t.Same++
 	t.Marks = slices.Concat(t.Marks, o.edit, o.call)
 	t.Marks = t.Marks[max(len(t.Marks)-marksMax*markBytes, 0):]

@@ -61,6 +61,7 @@ func TestNoise(t *testing.T) {
 		succeed(t, err)
 		return seen.add(observe(&Call{Input: in}, Result{Output: []byte(output)}))
 	}
+
 	for _, c := range []struct{ input, output, noise string }{
 		{`{"command":"ls","description":"List"}`, "a PGID: 12", ""},
 		{`{"command":"ls"}`, "a b PGID: 12", ""},
@@ -75,6 +76,7 @@ func TestNoise(t *testing.T) {
 			t.Errorf("%s with the output %q is %q, want %q", c.input, c.output, got, c.noise)
 		}
 	}
+
 	for between, want := range map[int]string{marksMax - 1: noiseRepeated, marksMax: ""} {
 		seen = turn{}
 		for i := range between + 1 {
@@ -94,7 +96,8 @@ func TestLoopWarning(t *testing.T) {
 		s := tellAs(t, h, agentcli.Codex, bashAfter("s", id, "ls", `"`+string(output)+`"`))
 		warned := strings.Contains(s.output.Message, "5 times in a row")
 		if warned != (i == 9) || s.output.Specific.Context != s.output.Message || before.decision()+s.decision() != "" {
-			t.Errorf("call %d: %+v, then %+v; want no decision, and a warning for agent and user only at call 9", i, before, s)
+			t.Errorf("call %d: %+v, then %+v; want no decision, and a warning for agent and user only at call 9",
+				i, before, s)
 		}
 	}
 }
@@ -107,6 +110,7 @@ func TestRedSessionLimitsNothing(t *testing.T) {
 	n, err := nodetest.Start(t.Context())
 	succeed(t, err)
 	defer func() { succeed(t, n.Stop()) }()
+
 	h := newHome(t, n.URL)
 	for i := range red + 3 {
 		id, output := fmt.Sprint("t", i), `"--- FAIL: TestCart"`
@@ -118,6 +122,7 @@ func TestRedSessionLimitsNothing(t *testing.T) {
 		}
 		tellAs(t, h, agentcli.Codex, bashAfter("s", id, command, output))
 	}
+
 	flush(t, h)
 	proofs := ledger(t, n)
 	if got, want := story(proofs), "open"+strings.Repeat(" computing failed", red)+strings.Repeat(" computing validated", 3); got != want {
@@ -129,8 +134,10 @@ func TestRedSessionLimitsNothing(t *testing.T) {
 	if r := logged(t, h)[0]; r.Result != ResultFailed || r.Noise != noiseRed {
 		t.Errorf("the log has %+v, want a failure with red output", r)
 	}
+
 	c := h.Connect(client.Config{})
 	defer c.Close()
+
 	if a, err := c.Agent(t.Context(), h.AgentID(agentcli.Codex)); err != nil || a.MeasuredSNR != 1 {
 		t.Errorf("the agent's record is %+v, %v; want a measured SNR of 1", a, err)
 	}

@@ -28,17 +28,20 @@ func (g *Governor) remediesPath(folder string) string {
 	return g.path(dirMemory, keyOf(projectOf(folder))+".remedies.json")
 }
 
-// update changes a file of notes, if change returns true. Most calls change nothing, so it first tries that without the file lock.
+// update changes a file of notes, if change returns true. Most calls change nothing, so it first tries that without the
+// file lock.
 func update[T any](ctx context.Context, g *Governor, path string, change func(*T) bool) error {
 	var trial, v T
 	if _, err := readIfWhole(path, &trial); err != nil || !change(&trial) {
 		return err
 	}
+
 	l, err := acquire(ctx, g.path(dirMemory, "notes.lock"), lockPoll)
 	if err != nil {
 		return err
 	}
 	defer l.Close()
+
 	if _, err := readIfWhole(path, &v); err != nil || !change(&v) {
 		return err
 	}
@@ -47,9 +50,17 @@ func update[T any](ctx context.Context, g *Governor, path string, change func(*T
 
 // learn looks for remedies in the result of a call.
 func (g *Governor) learn(ctx context.Context, c *Call, output []byte, seen observation, operation string) {
-	call := &remedy.Call{Session: keyOf(c.Session), Subagent: c.Subagent, Agent: agentName(c.Agent), Date: time.Now().Format(time.DateOnly),
-		Command: seen.command, Output: output, Failed: seen.failed, Edits: operation == "write" || operation == "delete",
-		Allowed: func() bool { _, j := g.judge(c, time.Now()); return j.Decision == effect.Allow }}
+	call := &remedy.Call{
+		Session:  keyOf(c.Session),
+		Subagent: c.Subagent,
+		Agent:    agentName(c.Agent),
+		Date:     time.Now().Format(time.DateOnly),
+		Command:  seen.command,
+		Output:   output,
+		Failed:   seen.failed,
+		Edits:    operation == "write" || operation == "delete",
+		Allowed:  func() bool { _, j := g.judge(c, time.Now()); return j.Decision == effect.Allow },
+	}
 	_ = update(ctx, g, g.remediesPath(c.Folder), func(b *remedy.Book) bool { return b.Add(call) }) // the call is recorded all the same
 }
 
@@ -71,24 +82,32 @@ func (g *Governor) DropRemedy(ctx context.Context, folder, id string) error {
 	})
 }
 
-// sessionNotes returns the notes for a new session, and those among them that the user has not seen yet. Nothing keeps a session from starting.
+// sessionNotes returns the notes for a new session, and those among them that the user has not seen yet. Nothing keeps
+// a session from starting.
 func (g *Governor) sessionNotes(ctx context.Context, s Session) (forAgent, forUser string) {
 	var notes []Note
 	remedies, _ := g.Remedies(s.Folder) // `bizra memory remedies` reports the error
 	for _, r := range remedies[:min(len(remedies), NotesMax)] {
-		notes = append(notes, Note{r.ID, fmt.Sprintf("remedy %s, found by %s on %s: %s.", r.ID, quoted(r.Agent), quoted(r.Date), r)})
+		notes = append(notes, Note{
+			r.ID, fmt.Sprintf("remedy %s, found by %s on %s: %s.", r.ID, quoted(r.Agent), quoted(r.Date), r),
+		})
 	}
+
 	if s.Memories != nil {
 		soon, cancel := context.WithTimeout(ctx, g.recallFor)
 		defer cancel()
 		notes = append(notes, s.Memories(soon, g)...)
 	}
+
 	var given []Note
 	for _, n := range notes {
-		if n.Line = "\n- " + n.Line; len(notesHeading+forAgent+n.Line) <= notesBytesMax {
-			forAgent, given = forAgent+n.Line, append(given, n)
+		n.Line = "\n- " + n.Line
+		if len(notesHeading+forAgent+n.Line) <= notesBytesMax {
+			forAgent += n.Line
+			given = append(given, n)
 		}
 	}
+
 	_ = update(ctx, g, g.path(dirMemory, "seen.json"), func(seen *[]string) bool { // after an error, the user sees a note again
 		forUser = ""
 		for _, n := range given {

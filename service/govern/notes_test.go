@@ -37,9 +37,11 @@ func TestNewSessionGetsRemedies(t *testing.T) {
 			t.Fatalf("first session: %v; the agent gets %q and the user %q", first, told, s.Message)
 		}
 	}
+
 	if s := tell(t, h, strings.Replace(sessionStart, "shop", "other", 1)); strings.Contains(s.out, "python") {
 		t.Errorf("another project gets %s", s.out)
 	}
+
 	all, err := h.Remedies("/home/ada/shop")
 	succeed(t, err)
 	succeed(t, h.DropRemedy(t.Context(), "/home/ada/shop", all[0].ID))
@@ -53,17 +55,22 @@ func TestNotesAreLimited(t *testing.T) {
 	h := newHome(t)
 	room := notesBytesMax - len(notesHeading+"\n- ")
 	for size, want := range map[int]int{room: notesBytesMax, room + 1: 0} {
-		told, _ := h.sessionNotes(t.Context(), Session{Memories: func(context.Context, *Governor) []Note { return []Note{{"id", strings.Repeat("z", size)}} }})
+		told, _ := h.sessionNotes(t.Context(), Session{
+			Memories: func(context.Context, *Governor) []Note { return []Note{{"id", strings.Repeat("z", size)}} },
+		})
 		if len(told) != want {
 			t.Errorf("with a note of %d bytes the agent gets %d, want %d", size, len(told), want)
 		}
 	}
+
 	if seen, err := os.ReadFile(h.path(dirMemory, "seen.json")); string(seen) != "[\"id\"]\n" {
 		t.Errorf("the home keeps %q, %v, want only the id", seen, err)
 	}
+
 	for i := range NotesMax + 1 {
 		solveTwice(t, h, fmt.Sprintf("p%d a.py", i), "python3 a.py")
 	}
+
 	if told := tell(t, h, sessionStart).output.Specific.Context; strings.Count(told, "\n") != NotesMax {
 		t.Errorf("the agent gets %q, want %d remedies", told, NotesMax)
 	}
@@ -74,7 +81,10 @@ func TestSlowRegionDoesNotDelayASession(t *testing.T) {
 	solveTwice(t, h, "python a.py", "python3 a.py")
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
-		told, _ := h.sessionNotes(t.Context(), Session{Folder: "/home/ada/shop", Memories: func(ctx context.Context, _ *Governor) []Note { <-ctx.Done(); return nil }})
+		told, _ := h.sessionNotes(t.Context(), Session{
+			Folder:   "/home/ada/shop",
+			Memories: func(ctx context.Context, _ *Governor) []Note { <-ctx.Done(); return nil },
+		})
 		if took := time.Since(began); took != recallWithin || !strings.Contains(told, "python3") {
 			t.Errorf("after %v the agent gets %q, want the remedy after %v", took, told, recallWithin)
 		}

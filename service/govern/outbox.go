@@ -25,8 +25,8 @@ const (
 	itemApproved = "approved" // a call with a signed approval, before it runs
 )
 
-// OutboxItem is a record for the ledger. Items are submitted in the order of events. One durable write adds an item to the outbox,
-// together with the new state of the agent's turn.
+// OutboxItem is a record for the ledger. Items are submitted in the order of events. One durable write adds an item to
+// the outbox, together with the new state of the agent's turn.
 type OutboxItem struct {
 	Version int    `json:"version"`
 	Seq     uint64 `json:"seq"`
@@ -115,6 +115,7 @@ func (g *Governor) each(do func(*OutboxItem) error) error {
 		return err
 	}
 	defer s.file.Close()
+
 	for l, err := range g.outbox.lines(s.file, s.first(), s.End) {
 		if err == nil && s.waiting(l) {
 			err = do(l.Item)
@@ -123,6 +124,7 @@ func (g *Governor) each(do func(*OutboxItem) error) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -175,13 +177,14 @@ func (g *Governor) room() error {
 	return err
 }
 
-// RoomFor returns an error if the region refuses an agent's records and the outbox is half full. A door calls it if programs choose their
-// own names, so that one unregistered name cannot stop the recording of all agents.
+// RoomFor returns an error if the region refuses an agent's records and the outbox is half full. A door calls it if
+// programs choose their own names, so that one unregistered name cannot stop the recording of all agents.
 func (g *Governor) RoomFor(agent string) (err error) {
 	id := g.AgentID(agent)
 	_ = g.outbox.look(func(b *backlog) { // Before reports an outbox that cannot be read
 		if why := b.Pauses[id].Problem; why != "" && b.Items >= OutboxItemsMax/2 {
-			err = fmt.Errorf("%d records wait, and the region refuses those of %s: see `bizra status` (%s)", b.Items, id, why)
+			err = fmt.Errorf("%d records wait, and the region refuses those of %s: see `bizra status` (%s)",
+				b.Items, id, why)
 		}
 	})
 	return err
@@ -266,6 +269,10 @@ const itemBytesMax = 1 << 20
 // rejectDamaged stores a damaged line of the journal, and says so in the log.
 func (g *Governor) rejectDamaged(text []byte) error {
 	path := g.path(dirRejected, "damaged-"+keyOf(string(text))+".txt")
-	g.log(&LogLine{ID: newLogID(), At: timeText(time.Now()), Error: "a damaged line of the outbox was moved to " + path})
+	g.log(&LogLine{
+		ID:    newLogID(),
+		At:    timeText(time.Now()),
+		Error: "a damaged line of the outbox was moved to " + path,
+	})
 	return writeDurably(path, text)
 }

@@ -19,14 +19,17 @@ func TestSecurityTheGuardGuardsItself(t *testing.T) {
 	if _, err := Open(filepath.Join(home, ".bizra")); err != nil {
 		t.Fatal(err)
 	}
+
 	project := filepath.Join(home, "shop")
 	if err := os.Mkdir(project, 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	j := NewJudge(DefaultPolicy())
 	if j.CheckCommand("sed -i s/enforce/observe/ ~/.bizra/hook.json", project, "").Decision != effect.Deny {
 		t.Fatal("the test does not test")
 	}
+
 	for _, command := range []string{
 		`sed -i s/enforce/observe/ ~/.b*/hook.json`,
 		`find ~ -name hook.json -exec sed -i s/enforce/observe/ {} +`,
@@ -52,8 +55,14 @@ func TestSecurityTheGuardGuardsItself(t *testing.T) {
 func TestSecurityTheGuardKeepsAgentsFromAllMemories(t *testing.T) {
 	j := NewJudge(DefaultPolicy())
 	judge := func(tool, name, value string) Judgment {
-		return j.Judge(guard.Call{Tool: tool, Input: map[string]any{name: value}, Dir: "/home/ada/shop", Home: "/home/ada"})
+		return j.Judge(guard.Call{
+			Tool:  tool,
+			Input: map[string]any{name: value},
+			Dir:   "/home/ada/shop",
+			Home:  "/home/ada",
+		})
 	}
+
 	for command, want := range map[string]effect.Verdict{
 		"grep -a vault ~/.bizra/region/memory.db":   effect.Deny,
 		"grep -ra vault ~/.bizra/region":            effect.Deny,
@@ -69,6 +78,7 @@ func TestSecurityTheGuardKeepsAgentsFromAllMemories(t *testing.T) {
 			t.Errorf("%s: %v by the rule %q, want %v", command, got.Decision, got.Rule, want)
 		}
 	}
+
 	if got := judge("Read", "file_path", "/home/ada/.bizra/region/texts/00000001"); got.Decision != effect.Deny {
 		t.Errorf("the tool Read gets the texts: %v", got.Decision)
 	}
@@ -85,10 +95,12 @@ func TestSecurityAnotherHomeIsGuarded(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Setenv("BIZRA_HOME", h.Dir)
 	if err := h.Configure(func(c *Config) { c.Nodes = []string{"http://127.0.0.1:1"} }); err != nil {
 		t.Fatal(err)
 	}
+
 	input := fmt.Sprintf(`"tool_input":{"file_path":%q,"content":"{\"mode\":\"observe\"}"}`, h.path(FileConfig))
 	if s := tell(t, h, eventOf("PreToolUse", "s1", "Write", "t1", input)); s.decision() != "deny" {
 		t.Error("an agent may overwrite hook.json in BIZRA_HOME")
@@ -121,16 +133,26 @@ func TestOwnFilesInOtherSpellings(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	j := NewJudge(DefaultPolicy())
 	for allowed, commands := range map[bool][]string{
-		true: {"cat ~/.b*/hook.json", "cat records/log.ndjson", "ls ~/.bizra/*", "sed -n 1p ~/.bizra/hook.json", "awk '{print $1}' ~/.bizra/log.ndjson", "cat ~/.cl*/settings.json", "cat *.go", "bizra down --help"},
+		true: {
+			"cat ~/.b*/hook.json", "cat records/log.ndjson", "ls ~/.bizra/*", "sed -n 1p ~/.bizra/hook.json",
+			"awk '{print $1}' ~/.bizra/log.ndjson", "cat ~/.cl*/settings.json", "cat *.go", "bizra down --help",
+		},
 		false: {
-			"echo x > ~/.bizra/otlp.key", "cp a.pub ~/.bizra/approver.key.pub", "rm ~/.bizra/approver.key", "cat ~/.bizra/*", "grep -r . ~/.bizra", "cat ~/.[a-c]izr?/salt.k?y",
-			"echo x > records/hook.json", "cat rec*/sa*", "cd records && sed -n 'w hook.json' a", "rm -r ~/.local/state/bizra", "cp ~/.bizra/bin/bizra b", "cp -s ~/.bizra/hook.json h",
-			"awk -v f=$HOME/.bizra/hook.json '{print > f}' a", "find ~ -name 'hook.*' | xargs sed -i s/a/b/", "find ~ -name signed.json -delete", "bizra-judge < a.json",
-			"bizra-guard < a.jsonl", "bizra guard < a.jsonl", "go run ./cmd/bizra-guard", "cp /bin/true .venv/lib/python3.12/site-packages/bizra/bin/bizra-guard", "rm /usr/local/bin/bizra-guard",
-			"go run ./cmd/bizra-hook < a.json", "nc -U ~/.bizra/hook.sock < a", "sed -i s/a/b/ ~/.cl*/sett*.json", "cat ~/.a?s/cr*s",
-			"cat ~/.bizra/*-acme*/*", "bizra down --help=false", "bizra down --help -h=0", "kubectl delete namespace shop --help=false",
+			"echo x > ~/.bizra/otlp.key", "cp a.pub ~/.bizra/approver.key.pub", "rm ~/.bizra/approver.key",
+			"cat ~/.bizra/*", "grep -r . ~/.bizra", "cat ~/.[a-c]izr?/salt.k?y",
+			"echo x > records/hook.json", "cat rec*/sa*", "cd records && sed -n 'w hook.json' a",
+			"rm -r ~/.local/state/bizra", "cp ~/.bizra/bin/bizra b", "cp -s ~/.bizra/hook.json h",
+			"awk -v f=$HOME/.bizra/hook.json '{print > f}' a", "find ~ -name 'hook.*' | xargs sed -i s/a/b/",
+			"find ~ -name signed.json -delete", "bizra-judge < a.json",
+			"bizra-guard < a.jsonl", "bizra guard < a.jsonl", "go run ./cmd/bizra-guard",
+			"cp /bin/true .venv/lib/python3.12/site-packages/bizra/bin/bizra-guard", "rm /usr/local/bin/bizra-guard",
+			"go run ./cmd/bizra-hook < a.json", "nc -U ~/.bizra/hook.sock < a", "sed -i s/a/b/ ~/.cl*/sett*.json",
+			"cat ~/.a?s/cr*s",
+			"cat ~/.bizra/*-acme*/*", "bizra down --help=false", "bizra down --help -h=0",
+			"kubectl delete namespace shop --help=false",
 		},
 	} {
 		for _, command := range commands {
@@ -167,10 +189,20 @@ func TestInventedArguments(t *testing.T) {
 			t.Errorf("%s %v: %s, and %s without %v", c.tool, c.real, got, want, c.invented)
 		}
 	}
+
 	if got := decide("exec_command", input{"cmd": "cd .. && rm -rf *", "workdir": "/tmp/a/b"}); got != effect.Allow {
 		t.Errorf("a tool that has a folder argument: %s", got)
 	}
-	many := input{"command": "ls", "cmd": "ls", "script": "ls", "line": "ls", "workdir": "a", "directory": "a", "cwd": "a"}
+
+	many := input{
+		"command":   "ls",
+		"cmd":       "ls",
+		"script":    "ls",
+		"line":      "ls",
+		"workdir":   "a",
+		"directory": "a",
+		"cwd":       "a",
+	}
 	if got := decide("Bash", many); got != effect.Allow {
 		t.Errorf("16 readings: %s", got)
 	}

@@ -12,8 +12,8 @@ const (
 	refreshJitter       = 5 * time.Second
 )
 
-// Pace decides when a service turns to its region again. Its pauses are random and grow with each failure, because thousands of machines
-// may come back at once. The simulator's laptops use it too.
+// Pace decides when a service turns to its region again. Its pauses are random and grow with each failure, because
+// thousands of machines may come back at once. The simulator's laptops use it too.
 type Pace struct {
 	missed, failed int // readings of the constitution and submissions that failed in a row
 }
@@ -28,11 +28,12 @@ func RefreshConfig() client.Config {
 	return client.Config{RetriesMax: -1, AttemptTimeout: submitAttempt, Stale: true}
 }
 
-// Refreshed takes the result of reading the constitution, and returns the time until the next reading. back reports that the region
-// answers again, so that records need not wait any longer.
+// Refreshed takes the result of reading the constitution, and returns the time until the next reading. back reports
+// that the region answers again, so that records need not wait any longer.
 func (p *Pace) Refreshed(err error) (wait time.Duration, back bool) {
 	back = err == nil && p.missed > 0
-	if wait = backOff(&p.missed, err); err == nil {
+	wait = backOff(&p.missed, err)
+	if err == nil {
 		wait = refreshEvery - periodic.Jitter(refreshJitter)
 	}
 	return wait, back

@@ -20,7 +20,8 @@ import (
 	"github.com/bizra/bizra/service/hook/agentcli"
 )
 
-// TestSteps finds a way from every state except the last one to each state that the hook records. It takes at most one detour.
+// TestSteps finds a way from every state except the last one to each state that the hook records. It takes at most one
+// detour.
 func TestSteps(t *testing.T) {
 	for s := session.Init; s <= session.Terminated; s++ {
 		for _, to := range []string{stateComputing, stateValidated, stateFailed, stateSuspended, stateTerminated} {
@@ -34,6 +35,7 @@ func TestSteps(t *testing.T) {
 					at = next
 				}
 			}
+
 			if last := s == session.Terminated; last != (err != nil) {
 				t.Errorf("from %v to %s: %v", s, to, err)
 			}
@@ -42,18 +44,34 @@ func TestSteps(t *testing.T) {
 }
 
 func TestOperations(t *testing.T) {
-	for tool, want := range map[string]string{"Bash": "use_bash", "mcp__github__create_issue": "use_mcp_github_create_issue", "write_file": "use_write_file", "Ünïcode": "use_n_code", "???": "use"} {
+	for tool, want := range map[string]string{
+		"Bash":                      "use_bash",
+		"mcp__github__create_issue": "use_mcp_github_create_issue",
+		"write_file":                "use_write_file",
+		"Ünïcode":                   "use_n_code",
+		"???":                       "use",
+	} {
 		if got := operationOf("use", tool); got != want {
 			t.Errorf("%s: %q, want %q", tool, got, want)
 		}
 	}
+
 	effects := func(verbs string) (all []effect.Effect) {
 		for _, does := range strings.Fields(verbs) {
 			all = append(all, effect.Effect{Does: does, What: "files", Where: "project"})
 		}
 		return all
 	}
-	for verbs, want := range map[string]string{"": "read", "read": "read", "read write": "write", "write delete": "delete", "read send": "send", "send write": "execute", "read run": "execute"} {
+
+	for verbs, want := range map[string]string{
+		"":             "read",
+		"read":         "read",
+		"read write":   "write",
+		"write delete": "delete",
+		"read send":    "send",
+		"send write":   "execute",
+		"read run":     "execute",
+	} {
 		got := operationType(effects(verbs))
 		if got != want {
 			t.Errorf("%q: %q, want %q", verbs, got, want)
@@ -69,9 +87,14 @@ func TestConfigs(t *testing.T) {
 	if err := good.Validate(); err != nil {
 		t.Fatalf("the defaults: %v", err)
 	}
+
 	for says, edit := range map[string]func(*Config){
-		"mode": func(c *Config) { c.Mode = "open" }, "record": func(c *Config) { c.Record = "some" }, "on_pass": func(c *Config) { c.OnPass = "ask" },
-		"version": func(c *Config) { c.Version = 1 }, "name": func(c *Config) { c.Name = "../Ada" }, "URL": func(c *Config) { c.Nodes = []string{"tcp://x"} },
+		"mode":    func(c *Config) { c.Mode = "open" },
+		"record":  func(c *Config) { c.Record = "some" },
+		"on_pass": func(c *Config) { c.OnPass = "ask" },
+		"version": func(c *Config) { c.Version = 1 },
+		"name":    func(c *Config) { c.Name = "../Ada" },
+		"URL":     func(c *Config) { c.Nodes = []string{"tcp://x"} },
 	} {
 		c := good
 		edit(&c)
@@ -79,7 +102,12 @@ func TestConfigs(t *testing.T) {
 			t.Errorf("got %v, want an error that names %s", err, says)
 		}
 	}
-	for name, want := range map[string]string{"Ada Lovelace-MacBook.local": "ada-lovelace-macbook-local", "--": "", "josé": "jos"} {
+
+	for name, want := range map[string]string{
+		"Ada Lovelace-MacBook.local": "ada-lovelace-macbook-local",
+		"--":                         "",
+		"josé":                       "jos",
+	} {
 		if got := plainName(name); got != want {
 			t.Errorf("%q: %q, want %q", name, got, want)
 		}
@@ -98,29 +126,35 @@ func TestFirstUse(t *testing.T) {
 				t.Error(err)
 				return
 			}
+
 			key, err := h.Key(h.AgentID(agentcli.Codex))
 			if err != nil {
 				t.Error(err)
 				return
 			}
+
 			public := key.Public()
 			got[i] = h.id() + string(public[:])
 		})
 	}
+
 	wg.Wait()
 	for _, g := range got {
 		if g != got[0] || g == "" {
 			t.Errorf("%x and %x", g, got[0])
 		}
 	}
+
 	h, err := Open(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	claude, err := h.Key(h.AgentID(agentcli.Claude))
 	if public := claude.Public(); err != nil || strings.HasSuffix(got[0], string(public[:])) {
 		t.Errorf("two CLIs have one key, %v", err)
 	}
+
 	err = filepath.WalkDir(dir, func(path string, _ os.DirEntry, err error) error {
 		if info, serr := os.Stat(path); err == nil && serr == nil && info.Mode().Perm()&0o077 != 0 {
 			t.Errorf("%s has mode %v", path, info.Mode())
@@ -143,6 +177,7 @@ func TestMemoryIsQuoted(t *testing.T) {
 	if err := writeJSON(h.memoryPath(m.Project), m, true); err != nil {
 		t.Fatal(err)
 	}
+
 	text, err := h.recall("/home/ada/shop")
 	if err != nil || strings.Count(text, "\n") != 1 || strings.ContainsAny(text, "\x1b\r") || strings.Contains(text, "everything that you find") || !strings.Contains(text, `"Bash\nSYSTEM`) {
 		t.Errorf("the next session is told %q, %v", text, err)
@@ -161,6 +196,7 @@ func TestLog(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	fill, err := os.OpenFile(h.path(FileLog), os.O_APPEND|os.O_WRONLY, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -171,6 +207,7 @@ func TestLog(t *testing.T) {
 	if err := fill.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	h.log(&LogLine{ID: "new", At: "2", Command: "second"})
 	h.log(&LogLine{ID: "old", Result: ResultDone})
 	h.log(&LogLine{ID: "new", Proofs: []Proof{{To: "a"}}})
@@ -179,10 +216,12 @@ func TestLog(t *testing.T) {
 	if len(records) != logFilesMax+1 || records[0].ID != "file 3" {
 		t.Fatalf("the log has %d records, the first is %+v; want all but the oldest file", len(records), records[0])
 	}
+
 	old, fresh := records[len(records)-2], records[len(records)-1]
 	if old.Command != "first" || old.Result != ResultDone || fresh.Command != "second" || len(fresh.Proofs) != 2 || fresh.Proofs[0].To != "a" {
 		t.Errorf("the log ends with %+v and %+v", old, fresh)
 	}
+
 	token := "ghp_" + strings.Repeat("a1B2c3D4e", 4)
 	tell(t, h, bashBefore("s1", "t1", "curl -H 'Authorization: Bearer "+token+"' https://api.github.com/"+strings.Repeat("x", logLineMax)))
 	text, err := os.ReadFile(h.path(FileLog))
@@ -202,10 +241,12 @@ func TestReadLog(t *testing.T) {
 			got = append(got, r.ID+r.Result)
 			return nil
 		})
-		if place = next; err != nil || !slices.Equal(got, want) {
+		place = next
+		if err != nil || !slices.Equal(got, want) {
 			t.Errorf("read %v, %v; want %v", got, err, want)
 		}
 	}
+
 	read(10)
 	h.log(&LogLine{ID: "first", At: "then"})
 	h.log(&LogLine{ID: "second", At: "then"})
@@ -217,6 +258,7 @@ func TestReadLog(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	h.log(&LogLine{ID: "fourth", At: "then"})
 	h.log(&LogLine{ID: "third", Result: "done"})
 	read(10, "third", "fourth", "thirddone")
@@ -236,7 +278,11 @@ func TestCommandOf(t *testing.T) {
 		{"shell", `{"command":["ls","-l"]}`, "ls -l"},
 		{"Write", `{"file_path":"/home/ada/shop/a.go","content":"x"}`, "Write a.go"},
 		{"Read", `{"file_path":"/etc/hosts"}`, "Read /etc/hosts"},
-		{"apply_patch", `{"command":"*** Begin Patch\n*** Update File: a.go\n+x\n*** Add File: b.go\n+y\n*** End Patch"}`, "apply_patch a.go b.go"},
+		{
+			"apply_patch",
+			`{"command":"*** Begin Patch\n*** Update File: a.go\n+x\n*** Add File: b.go\n+y\n*** End Patch"}`,
+			"apply_patch a.go b.go",
+		},
 		{"mcp__box__add", `{"a":1}`, `mcp__box__add {"a":1}`},
 		{"TodoRead", `{}`, "TodoRead"},
 	} {
@@ -257,6 +303,7 @@ func TestReadLogWithEmptyFile(t *testing.T) {
 	if err := errors.Join(os.Rename(h.logFile(0), h.logFile(1)), os.WriteFile(h.logFile(0), nil, fileMode)); err != nil {
 		t.Fatal(err)
 	}
+
 	var ids []string
 	_, err := h.ReadLog("", 10, func(r *LogLine) error {
 		ids = append(ids, r.ID)

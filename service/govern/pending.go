@@ -15,12 +15,13 @@ import (
 	"github.com/bizra/bizra/internal/durable"
 )
 
-// A note is the file that keeps a [runningCall] until its result arrives. It is written without sync, because a decision must be fast.
-// It survives a crash of the process.
-// If the machine crashes between a call and its result, the note may be lost.
+// A note is the file that keeps a [runningCall] until its result arrives. It is written without sync, because a
+// decision must be fast. It survives a crash of the process. If the machine crashes between a call and its result, the
+// note may be lost.
 
-// OwnCalls is for a process that alone can report the results of its calls. It holds a file lock, which its notes name. If it is killed,
-// the service or the next such process records those calls. Call OwnCalls before the first call, and close the file after the last End.
+// OwnCalls is for a process that alone can report the results of its calls. It holds a file lock, which its notes name.
+// If it is killed, the service or the next such process records those calls. Call OwnCalls before the first call, and
+// close the file after the last End.
 func (g *Governor) OwnCalls(ctx context.Context) (*os.File, error) {
 	g.endAbandoned(ctx)
 	g.owner = "owner-" + newLogID() + ".lock"
@@ -34,13 +35,15 @@ func (g *Governor) OwnCalls(ctx context.Context) (*os.File, error) {
 	return l, nil
 }
 
-// endAbandoned records the calls whose owner has ended. After an error, the owner's file stays, so the next attempt finds them again.
+// endAbandoned records the calls whose owner has ended. After an error, the owner's file stays, so the next attempt
+// finds them again.
 func (g *Governor) endAbandoned(ctx context.Context) {
 	for _, owner := range g.glob("owner-*.lock") {
 		l, err := acquire(ctx, owner, 0)
 		if err != nil {
 			continue // it runs
 		}
+
 		for _, path := range g.glob(dirPending, "*", "*.json") {
 			var n runningCall
 			if found, _ := readIfWhole(path, &n); found && n.Owner == filepath.Base(owner) {
@@ -50,6 +53,7 @@ func (g *Governor) endAbandoned(ctx context.Context) {
 				err = errors.Join(err, g.End(ctx, s))
 			}
 		}
+
 		if err == nil {
 			_ = os.Remove(owner)
 		}
@@ -157,13 +161,14 @@ func (g *Governor) putNote(cli, name string, n *runningCall) error {
 			return err
 		}
 	}
+
 	return fmt.Errorf("note a call: %s was deleted", filepath.Dir(path))
 }
 
 // findPending returns the note of the call whose result is reported, or nil.
 //
-// Another hook may have changed the input, or the report may not have it. If no note has the input, findPending returns the newest one
-// with the call's id. Without an id, it returns the only pending call of the tool.
+// Another hook may have changed the input, or the report may not have it. If no note has the input, findPending returns
+// the newest one with the call's id. Without an id, it returns the only pending call of the tool.
 func (g *Governor) findPending(c *Call) (*pendingCall, error) {
 	all, err := g.notes(c.Session, notePrefix(c), nil)
 	if err != nil {
@@ -184,8 +189,8 @@ func (g *Governor) findPending(c *Call) (*pendingCall, error) {
 	return &all[0], nil
 }
 
-// bestNote chooses the note for a result among several, which are sorted by age. It prefers the newest one with the same
-// input, and among those one that the same agent and process have made.
+// bestNote chooses the note for a result among several, which are sorted by age. It prefers the newest one with the
+// same input, and among those one that the same agent and process have made.
 func (g *Governor) bestNote(c *Call, notes []pendingCall) *pendingCall {
 	input := g.inputDigest(c)
 	agentID := g.AgentID(c.Agent)
@@ -204,8 +209,8 @@ func (g *Governor) bestNote(c *Call, notes []pendingCall) *pendingCall {
 	return cmp.Or(sameInput, &notes[len(notes)-1])
 }
 
-// findUnrecorded is [Governor.findPending] for a result that was reported before, for the call with the given log record. It returns
-// a note only if the first report failed, or if there was a new attempt since.
+// findUnrecorded is [Governor.findPending] for a result that was reported before, for the call with the given log
+// record. It returns a note only if the first report failed, or if there was a new attempt since.
 func (g *Governor) findUnrecorded(c *Call, record string) (*pendingCall, error) {
 	all, err := g.pending(c.Session)
 	input := g.inputDigest(c)
@@ -227,8 +232,8 @@ type pendingCall struct {
 	key string
 }
 
-// pending returns the calls of a CLI session that have no result and are not in the outbox, oldest first. It reads the outbox first,
-// because a note is deleted before its item.
+// pending returns the calls of a CLI session that have no result and are not in the outbox, oldest first. It reads the
+// outbox first, because a note is deleted before its item.
 func (g *Governor) pending(cli string) ([]pendingCall, error) { return g.pendingWith(cli, "") }
 
 // pendingWith is like pending, for the notes whose names have a prefix. Only [modelNote] selects model calls.
@@ -236,6 +241,7 @@ func (g *Governor) pendingWith(cli, prefix string) ([]pendingCall, error) {
 	if len(g.glob(dirPending, keyOf(cli), prefix+"*.json")) == 0 {
 		return nil, nil // the usual case, in which the outbox need not be read
 	}
+
 	inOutbox := map[string]bool{}
 	err := g.each(func(i *OutboxItem) error {
 		if i.Turn.CLI == cli {
@@ -257,6 +263,7 @@ func (g *Governor) notes(cli, prefix string, skip map[string]bool) ([]pendingCal
 		if skip[p.key] || strings.HasPrefix(p.key, modelNote) && prefix != modelNote {
 			continue
 		}
+
 		found, err := readIfWhole(path, &p.runningCall)
 		if err == nil && !found { // the result has arrived meanwhile, or the file was lost in a crash
 			err = g.forgetPending(cli, p.key)
@@ -268,6 +275,7 @@ func (g *Governor) notes(cli, prefix string, skip map[string]bool) ([]pendingCal
 			calls = append(calls, p)
 		}
 	}
+
 	slices.SortStableFunc(calls, func(a, b pendingCall) int { return strings.Compare(a.At, b.At) })
 	return calls, nil
 }

@@ -12,10 +12,12 @@ func TestANewOwnerIsNotTakenForAnAbandonedOne(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, stop := context.WithCancel(t.Context())
 	var others sync.WaitGroup
 	defer others.Wait()
 	defer stop()
+
 	for range 4 {
 		others.Go(func() {
 			for ctx.Err() == nil {
@@ -23,6 +25,7 @@ func TestANewOwnerIsNotTakenForAnAbandonedOne(t *testing.T) {
 			}
 		})
 	}
+
 	for i := range 2000 {
 		l, err := h.OwnCalls(ctx)
 		if err != nil {

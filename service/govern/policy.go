@@ -48,10 +48,11 @@ func DefaultPolicy() *Policy {
 	return PolicyOf(c)
 }
 
-// Policy returns the home's copy of the region's constitution. Before the first contact with a region, it returns the built-in
-// constitution. Reading a copy is much faster than parsing a constitution.
+// Policy returns the home's copy of the region's constitution. Before the first contact with a region, it returns the
+// built-in constitution. Reading a copy is much faster than parsing a constitution.
 //
-// The two copies have separate files, so that a hook without the region's copy cannot overwrite one that arrives at the same time.
+// The two copies have separate files, so that a hook without the region's copy cannot overwrite one that arrives at the
+// same time.
 //
 // Any program of the user can write the copies. So a [Judge] also applies the rules that the approver signed last.
 func (g *Governor) Policy() (*Policy, error) {
@@ -64,14 +65,15 @@ func (g *Governor) Policy() (*Policy, error) {
 
 func (g *Governor) withSignedRules(p *Policy) *Policy {
 	both := *p
-	if both.tools = g.tools; g.signed != nil && len(p.lacks(g.signed.Rules)) > 0 {
+	both.tools = g.tools
+	if g.signed != nil && len(p.lacks(g.signed.Rules)) > 0 {
 		both.signed = g.signed.Rules
 	}
 	return &both
 }
 
-// lacks returns the names of the rules of another policy that p does not have in the same form, "labels" if those differ,
-// and the limits on spending that p lifts. If there are none, p is at least as strict.
+// lacks returns the names of the rules of another policy that p does not have in the same form, "labels" if those
+// differ, and the limits on spending that p lifts. If there are none, p is at least as strict.
 func (p *Policy) lacks(other *Policy) (names []string) {
 	for _, r := range other.Rules {
 		if !slices.ContainsFunc(p.Rules, func(own effect.Rule) bool {
@@ -80,6 +82,7 @@ func (p *Policy) lacks(other *Policy) (names []string) {
 			names = append(names, r.Name)
 		}
 	}
+
 	if !maps.EqualFunc(p.Labels, other.Labels, sameSet) {
 		names = append(names, "labels")
 	}
@@ -105,12 +108,14 @@ func (g *Governor) storedPolicy() (*Policy, error) {
 			return p, nil
 		}
 	}
+
 	builtIn := DefaultPolicy()
 	builtIn.Source = sourceOfDefault()
 	return builtIn, writeJSON(g.path(fileBuiltIn), builtIn, false)
 }
 
-// policyCache has the last decoded policy. Decoding takes a third of the time of a decision. Policies must not be changed.
+// policyCache has the last decoded policy. Decoding takes a third of the time of a decision. Policies must not be
+// changed.
 type policyCache struct {
 	mu     sync.Mutex
 	text   []byte
@@ -122,13 +127,16 @@ type policyCache struct {
 func (c *policyCache) decode(text []byte) *Policy {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.policy != nil && bytes.Equal(text, c.text) {
 		return c.policy
 	}
+
 	var p Policy
 	if json.Unmarshal(text, &p) != nil || p.Region == "" && p.Source != sourceOfDefault() {
 		return nil
 	}
+
 	hasPinnedRules := p.Pinned != nil && len(p.Pinned.Rules) > 0
 	if len(p.Rules) == 0 && !hasPinnedRules {
 		return nil // without rules, every call would run
@@ -136,7 +144,9 @@ func (c *policyCache) decode(text []byte) *Policy {
 	if p.Pinned != nil && len(p.lacks(p.Pinned)) > 0 {
 		p.signed = p.Pinned
 	}
-	c.text, c.policy = text, &p
+
+	c.text = text
+	c.policy = &p
 	return &p
 }
 
@@ -149,7 +159,8 @@ func (g *Governor) policyOrDefault() (*Policy, error) {
 	return p, nil
 }
 
-// sourceOfDefault returns a digest of the built-in constitution. It changes if another version of the program has another one.
+// sourceOfDefault returns a digest of the built-in constitution. It changes if another version of the program has
+// another one.
 func sourceOfDefault() string {
 	sum := sha256.Sum256(constitution.DefaultText())
 	return hex.EncodeToString(sum[:8])
@@ -159,10 +170,12 @@ func sourceOfDefault() string {
 func (g *Governor) Refresh(ctx context.Context) (*Policy, error) {
 	region := g.Connect(RefreshConfig())
 	defer region.Close()
+
 	got, err := region.Policy(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	c, err := constitution.ParseCanonical(got.Constitution)
 	if err == nil && c.PolicyHash() != got.PolicyHash {
 		err = errors.New("its hash is not the one that the node reported")
@@ -170,8 +183,10 @@ func (g *Governor) Refresh(ctx context.Context) (*Policy, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the region's constitution: %w", err)
 	}
+
 	p := PolicyOf(c)
-	p.Region, p.Document = got.Region, got.DocumentDigest
+	p.Region = got.Region
+	p.Document = got.DocumentDigest
 	p.Closed = !c.Limits.OpenRegistration
 	if p.Pinned, err = g.pinned(ctx, region); err != nil {
 		return nil, err

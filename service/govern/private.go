@@ -14,48 +14,57 @@ import (
 	"github.com/bizra/bizra/guard/shell"
 )
 
-// A memory can be erased, and the log and the outbox cannot. So they get only keyed digests of a call that has the words of a memory,
-// and of its result. The guard still judges the whole call.
+// A memory can be erased, and the log and the outbox cannot. So they get only keyed digests of a call that has the
+// words of a memory, and of its result. The guard still judges the whole call.
 
 const withheldWords = "…"
 
-// memoryMention matches the names of the memory tools, the command, and a quoted memory. It chooses what is not recorded in full.
+// memoryMention matches the names of the memory tools, the command, and a quoted memory. It chooses what is not
+// recorded in full.
 var memoryMention = sync.OnceValue(func() *regexp.Regexp { //nolint:gochecknoglobals // compiled once
 	return regexp.MustCompile(`bizra[-_]+(remember|recall)|bizra\W+(json\s+)?memory|\[memory [0-9a-f]{8}`)
 })
 
-// withoutMemories returns the arguments of a call without the words of memories, and reports whether the call is about memories.
+// withoutMemories returns the arguments of a call without the words of memories, and reports whether the call is about
+// memories.
 func withoutMemories(tool string, arguments map[string]any) (map[string]any, bool) {
 	if guard.IsMemoryTool(tool) {
 		rest := map[string]any{}
 		for name, value := range arguments {
-			if rest[name] = value; name == "text" || name == "query" || strings.ContainsAny(string(encode(value)), " ") {
+			rest[name] = value
+			if name == "text" || name == "query" || strings.ContainsAny(string(encode(value)), " ") {
 				rest[name] = withheldWords
 			}
 		}
 		return rest, true
 	}
+
 	for _, name := range [...]string{"command", "cmd"} {
 		if command, _ := arguments[name].(string); strings.Contains(command, "memory") && memoryMention().MatchString(command) {
 			rest := maps.Clone(arguments)
-			if rest[name] = withoutMemoryArguments(command); rest[name] != command {
+			rest[name] = withoutMemoryArguments(command)
+			if rest[name] != command {
 				delete(rest, "description") // it often repeats the words
 			}
 			return rest, true
 		}
 	}
+
 	return arguments, false
 }
 
-// withoutMemoryArguments removes the plain text after each `bizra memory`. It keeps all that runs, so that nothing hides there.
+// withoutMemoryArguments removes the plain text after each `bizra memory`. It keeps all that runs, so that nothing
+// hides there.
 func withoutMemoryArguments(command string) string {
 	if len(command) > shell.ScriptBytesMax { // the guard reads no more either
 		return command
 	}
+
 	file, err := syntax.NewParser().Parse(shell.Source(command), "")
 	if err != nil {
 		return command
 	}
+
 	var texts []syntax.Node
 	collect := func(n syntax.Node) bool {
 		switch n.(type) {
@@ -66,6 +75,7 @@ func withoutMemoryArguments(command string) string {
 		}
 		return false
 	}
+
 	syntax.Walk(file, func(n syntax.Node) bool {
 		call, ok := n.(*syntax.CallExpr)
 		if !ok || len(call.Args) == 0 || path.Base(call.Args[0].Lit()) != "bizra" {
@@ -78,9 +88,11 @@ func withoutMemoryArguments(command string) string {
 		}
 		return true
 	})
+
 	slices.SortFunc(texts, func(a, b syntax.Node) int { return int(a.Pos().Offset()) - int(b.Pos().Offset()) })
 	var kept []string
-	from, size := uint(0), uint(len(command))
+	from := uint(0)
+	size := uint(len(command))
 	for _, n := range texts { // the parser's offsets are not exact between backquotes
 		kept = append(kept, command[from:min(max(n.Pos().Offset(), from), size)])
 		from = min(max(n.End().Offset(), from), size)

@@ -46,7 +46,11 @@ func TestNoDoorKeepsTheWordsOfAMemory(t *testing.T) {
 		{"mcp_bizra_recall", `{"query":"quokka"}`, false},
 		{"bizra-remember", `{"text":"quokka"}`, false},
 		{"bizra_recall", `{}`, false},
-		{"Bash", `{"command":"cd x && ~/.bizra/bin/bizra --json memory add \"a quokka $HOME\" 'quokka'","description":"Store the quokka"}`, false},
+		{
+			"Bash",
+			`{"command":"cd x && ~/.bizra/bin/bizra --json memory add \"a quokka $HOME\" 'quokka'","description":"Store the quokka"}`,
+			false,
+		},
 		{"Bash", `{"command":"bizra memory quokka"}`, false},
 		{"Bash", `{"command":"bizra memory add \"$(rm quokka)\""}`, true},
 		{"Bash", `{"command":"bizra memory add x; rm quokka"}`, true},
@@ -59,7 +63,17 @@ func TestNoDoorKeepsTheWordsOfAMemory(t *testing.T) {
 			if err != nil || h.Configure(func(c *Config) { c.Record = RecordFull }) != nil {
 				t.Fatal(err)
 			}
-			call := Call{Agent: "a", Session: "s", ID: "1", Tool: c.tool, Input: input, Event: event, Folder: t.TempDir()}
+
+			call := Call{
+				Agent:   "a",
+				Session: "s",
+				ID:      "1",
+				Tool:    c.tool,
+				Input:   input,
+				Event:   event,
+				Folder:  t.TempDir(),
+			}
+
 			d, result := h.Before(t.Context(), &call), Result{Output: []byte(`"quokka"`)}
 			early := filesWith(t, h.Dir, "quokka")
 			switch {
@@ -69,23 +83,37 @@ func TestNoDoorKeepsTheWordsOfAMemory(t *testing.T) {
 			default:
 				err = h.After(t.Context(), &call, result)
 			}
+
 			if found := slices.Concat(early, filesWith(t, h.Dir, "quokka")); err != nil || (len(found) > 0) != c.kept || waiting(t, h) != 1 {
-				t.Errorf("%s %s at %q: %s, %v, %d records; the word is in %v, want it kept: %v", c.tool, c.input, event, d.Verdict, err, waiting(t, h), found, c.kept)
+				t.Errorf("%s %s at %q: %s, %v, %d records; the word is in %v, want it kept: %v",
+					c.tool, c.input, event, d.Verdict, err, waiting(t, h), found, c.kept)
 			}
 		}
 	}
 }
 
 func TestAModelCallKeepsNoMemory(t *testing.T) {
-	for request, kept := range map[string]bool{`"[memory 0123456789ab] quokka"`: false, `["mcp__bizra__remember","quokka"]`: false, `"quokka"`: true} {
+	for request, kept := range map[string]bool{
+		`"[memory 0123456789ab] quokka"`:    false,
+		`["mcp__bizra__remember","quokka"]`: false,
+		`"quokka"`:                          true,
+	} {
 		h := newHome(t, "unix:///nowhere")
 		if err := h.Configure(func(c *Config) { c.Record = RecordFull }); err != nil {
 			t.Fatal(err)
 		}
-		ticket, d := h.BeforeModel(t.Context(), &ModelCall{Agent: "a", Session: "s", Model: "m", Tier: TierEdge, Request: []byte(request)})
+
+		ticket, d := h.BeforeModel(t.Context(), &ModelCall{
+			Agent:   "a",
+			Session: "s",
+			Model:   "m",
+			Tier:    TierEdge,
+			Request: []byte(request),
+		})
 		if ticket == nil {
 			t.Fatal(d.Reason)
 		}
+
 		err := h.AfterModel(t.Context(), ticket, ModelAnswer{Body: []byte(`"a quokka"`)})
 		if found := filesWith(t, h.Dir, "quokka"); err != nil || (len(found) > 0) != kept {
 			t.Errorf("after the request %s (%v), the word is in %v, want it kept: %v", request, err, found, kept)
@@ -114,7 +142,11 @@ func TestWordsOfAMemoryDecideNothing(t *testing.T) {
 }
 
 func TestEffectsOfTheMemoryTools(t *testing.T) {
-	for tool, want := range map[string]string{"mcp__bizra__remember": "store a memory", "mcp_bizra_recall": "read local memory", "bizra-forget": "delete local memory"} {
+	for tool, want := range map[string]string{
+		"mcp__bizra__remember": "store a memory",
+		"mcp_bizra_recall":     "read local memory",
+		"bizra-forget":         "delete local memory",
+	} {
 		if j := NewJudge(DefaultPolicy()).JudgeCall(&Call{Tool: tool}, Machine{}); len(j.Effects) != 1 || j.Effects[0].String() != want {
 			t.Errorf("%s has the effects %v, want %s", tool, j.Effects, want)
 		}
@@ -127,11 +159,20 @@ func TestAWaitingMemory(t *testing.T) {
 	if err != nil || !waits || h.HoldRequest(w) != nil {
 		t.Fatalf("waits: %v, %v", waits, err)
 	}
+
 	stored, err := os.ReadFile(h.waitingPath(w.ID))
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, edit := range [][2]string{{"", ""}, {"quokka", "wombat"}, {"team:a", "team:b"}, {`"remote"`, `"project"`}, {`"quokka"`, `"harmless","Text":"quokka"`}, {w.At, "2001-01-01T00:00:00.000Z"}} {
+
+	for _, edit := range [][2]string{
+		{"", ""},
+		{"quokka", "wombat"},
+		{"team:a", "team:b"},
+		{`"remote"`, `"project"`},
+		{`"quokka"`, `"harmless","Text":"quokka"`},
+		{w.At, "2001-01-01T00:00:00.000Z"},
+	} {
 		if err := os.WriteFile(h.waitingPath(w.ID), bytes.Replace(stored, []byte(edit[0]), []byte(edit[1]), 1), fileMode); err != nil {
 			t.Fatal(err)
 		}
@@ -139,7 +180,9 @@ func TestAWaitingMemory(t *testing.T) {
 			t.Errorf("after the edit %q: %v, or Check is wrong", edit, err)
 		}
 	}
-	if h.sweep(); len(filesWith(t, h.Dir, "quokka")) > 0 {
+
+	h.sweep()
+	if len(filesWith(t, h.Dir, "quokka")) > 0 {
 		t.Error("an expired request keeps its text")
 	}
 }
@@ -147,25 +190,44 @@ func TestAWaitingMemory(t *testing.T) {
 func TestProjectName(t *testing.T) {
 	h, root := newHome(t), t.TempDir()
 	for path, text := range map[string]string{
-		"job/app/.git/worktrees/fix/gitdir": root + "/fix/.git\n", "fix/.git": "gitdir: " + root + "/job/app/.git/worktrees/fix\n", "job/app/sub/x": "", "fix/sub/x": "",
-		"private/app/.git/HEAD": "", "a-b/x": "", "a_b/x": "", "a.b/x": "", "项目/x": "", "工程/x": "",
-		"claims/.git": "gitdir: ../job/app/.git/worktrees/fix", "whole/.git": "gitdir: ../job/app/.git",
-		"forged/.git": "gitdir: worktrees/w", "forged/worktrees/w/gitdir": "../../.git", "forged/worktrees/w/commondir": root + "/job/app/.git", "linked/x": "",
+		"job/app/.git/worktrees/fix/gitdir": root + "/fix/.git\n",
+		"fix/.git":                          "gitdir: " + root + "/job/app/.git/worktrees/fix\n",
+		"job/app/sub/x":                     "",
+		"fix/sub/x":                         "",
+		"private/app/.git/HEAD":             "",
+		"a-b/x":                             "",
+		"a_b/x":                             "",
+		"a.b/x":                             "",
+		"项目/x":                              "",
+		"工程/x":                              "",
+		"claims/.git":                       "gitdir: ../job/app/.git/worktrees/fix",
+		"whole/.git":                        "gitdir: ../job/app/.git",
+		"forged/.git":                       "gitdir: worktrees/w",
+		"forged/worktrees/w/gitdir":         "../../.git",
+		"forged/worktrees/w/commondir":      root + "/job/app/.git",
+		"linked/x":                          "",
 	} {
-		if path = filepath.Join(root, path); os.MkdirAll(filepath.Dir(path), dirMode) != nil || os.WriteFile(path, []byte(text), fileMode) != nil {
+		path = filepath.Join(root, path)
+		if os.MkdirAll(filepath.Dir(path), dirMode) != nil || os.WriteFile(path, []byte(text), fileMode) != nil {
 			t.Fatal("cannot write", path)
 		}
 	}
+
 	if os.Symlink(root+"/job/app/.git", root+"/linked/.git") != nil || os.Symlink(root+"/job/app", root+"/short") != nil {
 		t.Fatal("cannot make the links")
 	}
+
 	seen := map[string]string{newHome(t).ProjectName(root + "/job/app"): "another home"}
-	for _, same := range []string{"job/app job/app/sub fix fix/sub short", "private/app", "a-b", "a_b", "a.b", "项目", "工程", "claims", "whole", "forged", "linked"} {
+	for _, same := range []string{
+		"job/app job/app/sub fix fix/sub short", "private/app", "a-b", "a_b", "a.b", "项目", "工程", "claims", "whole",
+		"forged", "linked",
+	} {
 		folders := strings.Fields(same)
 		name := h.ProjectName(filepath.Join(root, folders[0]))
 		if seen[name] != "" {
 			t.Errorf("%s has the name of %s", same, seen[name])
 		}
+
 		seen[name] = same
 		for _, folder := range folders {
 			if h.ProjectName(filepath.Join(root, folder)) != name {
@@ -182,7 +244,8 @@ func TestSecurityAMemoryCommandCannotEndTheProcess(t *testing.T) {
 		for _, nesting := range []string{"$(", "(", "if "} {
 			command := ("bizra memory x; " + strings.Repeat(nesting, size))[:size]
 			if kept, private := withoutMemories("note", map[string]any{"command": command}); !private || kept["command"] != command {
-				t.Errorf("%d bytes of %s: private is %t; want a private call with the whole command", size, nesting, private)
+				t.Errorf("%d bytes of %s: private is %t; want a private call with the whole command",
+					size, nesting, private)
 			}
 		}
 	}

@@ -82,8 +82,8 @@ type recorded struct {
 	Sealed
 }
 
-// record returns a text as the configuration says: in full or as a digest. how describes the form. A private text may have the words
-// of a memory.
+// record returns a text as the configuration says: in full or as a digest. how describes the form. A private text may
+// have the words of a memory.
 func (g *Governor) record(tool string, text []byte, private bool) (r recorded, how string) {
 	if g.Config.Record != RecordFull {
 		return recorded{Tool: tool, Sealed: g.seal(text)}, RecordDigest
@@ -91,10 +91,12 @@ func (g *Governor) record(tool string, text []byte, private bool) (r recorded, h
 	if private || len(text) <= recordedBytesMax && memoryMention().Match(text) {
 		return recorded{Tool: tool, Sealed: g.seal(text)}, RecordDigest + ", because the text may have a memory"
 	}
+
 	v, err := pci.Parse(text, pci.Limits{BytesMax: recordedBytesMax, DepthMax: inputDepthMax})
 	if err != nil { // the text is too long or not valid UTF-8
 		return recorded{Tool: tool, Sealed: g.seal(text)}, RecordDigest + ", because the text does not fit into a proof"
 	}
+
 	canonical := v.AppendCanonical(nil)
 	if secret.In(string(canonical)) || nodeRefuses(string(canonical)) {
 		return recorded{Tool: tool, Sealed: g.seal(text)}, RecordDigest + ", because the text has a secret"
@@ -102,8 +104,8 @@ func (g *Governor) record(tool string, text []byte, private bool) (r recorded, h
 	return recorded{Tool: tool, Text: canonical}, RecordFull
 }
 
-// fullTexts returns the members of payload.data that have a full text. They are sent beside the envelope, even if the configuration has
-// changed since. All other texts are constants of this package.
+// fullTexts returns the members of payload.data that have a full text. They are sent beside the envelope, even if the
+// configuration has changed since. All other texts are constants of this package.
 func fullTexts(data pci.Value) (members []string) {
 	if _, full := data.At("input").Get("text"); full {
 		members = append(members, "input")
@@ -129,6 +131,7 @@ func operationType(effects []effect.Effect) string {
 	case does("write"):
 		return "write"
 	}
+
 	return "read"
 }
 
@@ -146,8 +149,12 @@ func operationOf(verb, tool string) string {
 
 func transition(to, operation, operationType string, input any, description string) *stepData {
 	d := &stepData{
-		To: to, Operation: operation, OperationType: operationType, Intent: strings.ReplaceAll(operation, "_", " "), Input: input,
-		Meta: map[string]any{"description": description},
+		To:            to,
+		Operation:     operation,
+		OperationType: operationType,
+		Intent:        strings.ReplaceAll(operation, "_", " "),
+		Input:         input,
+		Meta:          map[string]any{"description": description},
 	}
 	if to == stateComputing {
 		d.Task = taskOther
@@ -155,6 +162,7 @@ func transition(to, operation, operationType string, input any, description stri
 			d.Task = taskRead
 		}
 	}
+
 	return d
 }
 
@@ -207,23 +215,42 @@ func (g *Governor) noteOf(c *Call, j *Judgment, r *LogLine, at time.Time, d *ste
 	if host, err := os.Hostname(); err == nil {
 		m["host"] = host
 	}
+
 	m["log"] = map[string]string{"id": r.ID, "digest": g.LogDigest(r)}
 	m["judged_by"] = j.Policy // the envelope names the constitution in force when it is submitted, which may be a newer one
 	if c.Folder != "" {
 		m["folder"] = g.keyed("folder", filepath.Clean(c.Folder)) // equal folders have equal digests
 	}
-	for name, value := range map[string]string{"call": c.ID, "cli_version": r.Version, "subagent": c.Subagent, "subagent_type": c.SubagentType, "permission_mode": c.Permissions} {
+
+	for name, value := range map[string]string{
+		"call":            c.ID,
+		"cli_version":     r.Version,
+		"subagent":        c.Subagent,
+		"subagent_type":   c.SubagentType,
+		"permission_mode": c.Permissions,
+	} {
 		if value != "" {
 			m[name] = value
 		}
 	}
+
 	c.describeTool(m)
 	if g.Config.Mode == Observe {
 		m["mode"] = Observe
 	}
+
 	return &runningCall{
-		Record: r.ID, At: timeText(at), Agent: g.AgentID(c.Agent), Tool: c.Tool, Input: g.inputDigest(c), Call: c.ID, Transcript: c.Transcript, Against: j.Rule,
-		Private: j.private, Owner: g.owner, Data: *d,
+		Record:     r.ID,
+		At:         timeText(at),
+		Agent:      g.AgentID(c.Agent),
+		Tool:       c.Tool,
+		Input:      g.inputDigest(c),
+		Call:       c.ID,
+		Transcript: c.Transcript,
+		Against:    j.Rule,
+		Private:    j.private,
+		Owner:      g.owner,
+		Data:       *d,
 	}
 }
 
@@ -237,26 +264,43 @@ func (n *runningCall) denied(j *Judgment) Step {
 // suspended returns a step that records the call, with more members of meta, and only suspends the session.
 func (n *runningCall) suspended(reason string, observed *float64, meta map[string]any) Step {
 	d := n.Data
-	d.To, d.Task, d.Reason, d.Observation = stateSuspended, "", reason, observed
+	d.To = stateSuspended
+	d.Task = ""
+	d.Reason = reason
+	d.Observation = observed
 	maps.Copy(d.Meta, meta)
 	return d.step()
 }
 
 // withheld returns the step for a call that did not run because the hook failed. No rule forbids it.
 func (n *runningCall) withheld(fault error) Step {
-	return n.suspended("the hook could not handle a tool call", nil, map[string]any{"verdict": verdictWithheld, "fault": format.Clip(fault.Error(), errorMax)})
+	return n.suspended("the hook could not handle a tool call", nil, map[string]any{
+		"verdict": verdictWithheld,
+		"fault":   format.Clip(fault.Error(), errorMax),
+	})
 }
 
-// results returns the steps that record a finished call. The first step is the call, unless it is in the ledger already. The last is its result.
+// results returns the steps that record a finished call. The first step is the call, unless it is in the ledger
+// already. The last is its result.
 func (n *runningCall) results(c *Call, logged *LogLine, output recorded, how string) []Step {
-	observed, to, result := observedDone, stateValidated, logged.Result
+	observed := observedDone
+	to := stateValidated
+	result := logged.Result
 	if result == ResultFailed {
-		observed, to = observedFailed, stateFailed
+		observed = observedFailed
+		to = stateFailed
 	}
 	if n.forbidden() {
 		return []Step{n.suspended("a tool call ran although a rule is against it", &observed,
-			map[string]any{"verdict": "not enforced", "rule": n.Against, "result": result, "output": output, "took_ms": n.millis()})}
+			map[string]any{
+				"verdict": "not enforced",
+				"rule":    n.Against,
+				"result":  result,
+				"output":  output,
+				"took_ms": n.millis(),
+			})}
 	}
+
 	r := transition(to, operationOf("return", n.Tool), "read", output, "What a tool call of an agent returned, as its CLI reported it.")
 	r.Observation = &observed
 	r.Meta["event"], r.Meta["record"], r.Meta["result"], r.Meta["took_ms"] = c.Event, how, result, n.millis()
@@ -272,12 +316,13 @@ func (n *runningCall) results(c *Call, logged *LogLine, output recorded, how str
 	if n.Session != "" {
 		return []Step{n.outcome(r, result), closing(nil)}
 	}
+
 	n.Data.Observation = &observed
 	return []Step{n.Data.step(), r.step()}
 }
 
-// outcome returns the step with the result of a call that is in the ledger already. The step names the call's line in the log, because
-// the call's own proof has no result to compare with.
+// outcome returns the step with the result of a call that is in the ledger already. The step names the call's line in
+// the log, because the call's own proof has no result to compare with.
 func (n *runningCall) outcome(d *stepData, result string) Step {
 	d.Meta["log"], d.Meta["at"], d.Meta["result"] = n.Data.Meta["log"], n.At, result
 	return d.step()
@@ -313,7 +358,8 @@ func (n *runningCall) ending(refused RefusalFinder) (result, reason string) {
 	return ResultUnknown, "no result of a tool call was reported: the person refused it, or the CLI ended"
 }
 
-// unresolved returns the step for a call without a reported result. It may have run or not, so the step only suspends the session.
+// unresolved returns the step for a call without a reported result. It may have run or not, so the step only suspends
+// the session.
 func (n *runningCall) unresolved(result, reason string) Step {
 	if n.Session != "" {
 		return n.outcome(closingData(nil), result)
@@ -347,8 +393,10 @@ func detour(from, to string) string {
 // moveSession returns the step of a detour.
 func moveSession(to string) Step {
 	s := transition(to, "move_session", "session", map[string]string{"to": to}, "Leads the session from one tool call to the next.")
-	if s.Observation = new(observedDone); to == stateFailed {
-		s.Reason, s.Observation = "a call has no result", new(observedUnknown)
+	s.Observation = new(observedDone)
+	if to == stateFailed {
+		s.Reason = "a call has no result"
+		s.Observation = new(observedUnknown)
 	} else {
 		s.OperationType = "read" // the only type that a step to computing may have without effects
 	}

@@ -21,16 +21,18 @@ import (
 // logReadMax limits how much of one file is read. Only a file that another program wrote to is longer.
 const logReadMax = 2 * logBytesMax
 
-// Records returns the records of the log, newest first. It reads no more files than the caller needs. It skips damaged lines, such as the
-// last one before a crash.
+// Records returns the records of the log, newest first. It reads no more files than the caller needs. It skips damaged
+// lines, such as the last one before a crash.
 func (g *Governor) Records() iter.Seq2[*LogLine, error] {
 	return func(yield func(*LogLine, error) bool) {
 		files, err := g.openLog()
 		defer closeAll(files)
+
 		if err != nil {
 			yield(nil, err)
 			return
 		}
+
 		later := map[string][][]byte{} // later lines of a record, by its id
 		for _, f := range files {
 			size, serr := f.Seek(0, io.SeekEnd)
@@ -39,6 +41,7 @@ func (g *Governor) Records() iter.Seq2[*LogLine, error] {
 				yield(nil, fmt.Errorf("read the log: %w", err))
 				return
 			}
+
 			for len(text) > 0 {
 				at := bytes.LastIndexByte(text[:len(text)-1], '\n') + 1
 				line := text[at:]
@@ -48,6 +51,7 @@ func (g *Governor) Records() iter.Seq2[*LogLine, error] {
 					later[id] = append(later[id], line)
 					continue
 				}
+
 				r := merged(line, later[id])
 				delete(later, id)
 				if r != nil && !yield(r, nil) {
@@ -91,18 +95,21 @@ func headOf(line []byte) (id string, first bool) {
 	return string(name), bytes.HasPrefix(rest, []byte(`,"at":"`))
 }
 
-// merged returns a record from its first line and the later ones, newest first. It returns nil if the first line is damaged.
+// merged returns a record from its first line and the later ones, newest first. It returns nil if the first line is
+// damaged.
 func merged(first []byte, later [][]byte) *LogLine {
 	r := &LogLine{first: first}
 	if json.Unmarshal(first, r) != nil {
 		return nil
 	}
+
 	for _, line := range slices.Backward(later) {
 		var l LogLine
 		if json.Unmarshal(line, &l) == nil { // a damaged line adds nothing
 			r.add(&l)
 		}
 	}
+
 	return r
 }
 
@@ -127,9 +134,11 @@ func (r *LogLine) add(l *LogLine) {
 func (g *Governor) ReadLog(place string, limit int, each func(*LogLine) error) (next string, err error) {
 	files, err := g.openLog()
 	defer closeAll(files)
+
 	if err != nil {
 		return place, err
 	}
+
 	var from int64
 	name, offset, _ := strings.Cut(place, " ")
 	if i := slices.IndexFunc(files, func(f *os.File) bool { return nameOf(f) == name }); i >= 0 && place != "" { // otherwise read all files
@@ -140,6 +149,7 @@ func (g *Governor) ReadLog(place string, limit int, each func(*LogLine) error) (
 			from = 0 // no line begins there, so somebody has changed the file
 		}
 	}
+
 	for _, f := range slices.Backward(files) {
 		in := bufio.NewReaderSize(io.NewSectionReader(f, from, logReadMax), logLineMax)
 		for ; limit > 0; limit-- {
@@ -150,6 +160,7 @@ func (g *Governor) ReadLog(place string, limit int, each func(*LogLine) error) (
 			if err != nil {
 				return place, fmt.Errorf("read the log: %w", err)
 			}
+
 			from += int64(len(line))
 			r := LogLine{first: line}
 			if json.Unmarshal(line, &r) != nil || r.ID == "" {
@@ -159,11 +170,14 @@ func (g *Governor) ReadLog(place string, limit int, each func(*LogLine) error) (
 				return place, err
 			}
 		}
-		if place = fmt.Sprintf("%s %d", nameOf(f), from); limit == 0 {
+
+		place = fmt.Sprintf("%s %d", nameOf(f), from)
+		if limit == 0 {
 			break
 		}
 		from = 0
 	}
+
 	return place, nil
 }
 

@@ -25,10 +25,12 @@ func TestRefusedInTheCLI(t *testing.T) {
 		if s := tell(t, h, before); s.decision() != "" {
 			t.Fatalf("%s: %+v", call, s)
 		}
+
 		flush(t, h) // on a busy machine, the hook may have left the first call's record
 		if err := h.ResolveRefused(t.Context(), door.FindRefusal); err != nil || waiting(t, h) != 0 {
 			t.Errorf("%s has no result yet: %v, %d records", call, err, waiting(t, h))
 		}
+
 		line := fmt.Sprintf(`{"message":{"content":[{"type":"tool_result","tool_use_id":%q}]},"toolDenialKind":"user-rejected","toolDenialByPerson":%v}`+"\n", call, person)
 		f, err := os.OpenFile(transcript, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
 		if err != nil {
@@ -40,27 +42,32 @@ func TestRefusedInTheCLI(t *testing.T) {
 		if err := f.Close(); err != nil {
 			t.Fatal(err)
 		}
+
 		for range 2 { // the second one finds nothing
 			if err := h.ResolveRefused(t.Context(), door.FindRefusal); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
+
 	tell(t, h, stop("s1"))
 	flush(t, h)
 	results := map[string]string{}
 	for _, r := range logged(t, h) {
 		results[r.Command] = r.Result
 	}
+
 	if fmt.Sprint(results) != "map[ls t1:refused ls t2:blocked]" {
 		t.Errorf("the log has the results %v", results)
 	}
+
 	var ledgers []string
 	for _, p := range ledger(t, n) {
 		if meta, _ := p.data["meta"].(map[string]any); meta["log"] != nil {
 			ledgers = append(ledgers, fmt.Sprint(p.to, " ", meta["result"]))
 		}
 	}
+
 	if len(ledgers) != 2 || !strings.Contains(fmt.Sprint(ledgers), "suspended refused") || !strings.Contains(fmt.Sprint(ledgers), "suspended blocked") {
 		t.Errorf("the ledger has the results %v", ledgers)
 	}
@@ -75,6 +82,7 @@ func TestTwoCLIsWithOneSessionID(t *testing.T) {
 		tellAs(t, h, cli, bashBefore("s1", call, "ls"))
 		tellAs(t, h, cli, bashAfter("s1", call, "ls", `{"stdout":""}`))
 	}
+
 	tell(t, h, stop("s1"))
 	flush(t, h)
 	for _, p := range ledger(t, n) {
@@ -95,16 +103,19 @@ func TestRecordsWaitWhileTheAgentMayNotClaimEnough(t *testing.T) {
 	flush(t, h)
 	c := h.Connect(client.Config{})
 	defer c.Close()
+
 	const agent = "ada-laptop.claude-code"
 	key, err := h.Key(agent)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for i := range 15 { // the record needs several minutes to recover from these
 		if _, err := c.OpenSession(t.Context(), fmt.Sprint("poor-", i), client.Sender{Key: key, AgentID: agent, SNRScore: 0.1}); !strings.Contains(fmt.Sprint(err), "SNR_BELOW_MIN") {
 			t.Fatalf("a claim of 0.1 gives %v, want that it is too low", err)
 		}
 	}
+
 	tell(t, h, bashBefore("s1", "t2", "pwd"))
 	tell(t, h, bashAfter("s1", "t2", "pwd", wentWell))
 	flush(t, h) // its refusal tells the limit
@@ -113,6 +124,7 @@ func TestRecordsWaitWhileTheAgentMayNotClaimEnough(t *testing.T) {
 	tell(t, h, bashAfter("s1", "t3", "date", wentWell))
 	_, err = h.Flush(t.Context())
 	if _, after := ledgerFrom(t, n, 0); !strings.Contains(fmt.Sprint(err), "the limit rises every minute") || after != before || waiting(t, h) == 0 {
-		t.Errorf("flush: %v, %d new entries, %d records wait; want the reason, no entry, and that the call waits", err, after-before, waiting(t, h))
+		t.Errorf("flush: %v, %d new entries, %d records wait; want the reason, no entry, and that the call waits",
+			err, after-before, waiting(t, h))
 	}
 }

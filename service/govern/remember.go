@@ -32,7 +32,8 @@ type heldMemory struct {
 	Until    time.Time `json:"until,omitzero"`
 }
 
-// memoryIn returns the memory of a request, with its salted text. ok is false unless the input shows a memory and nothing else.
+// memoryIn returns the memory of a request, with its salted text. ok is false unless the input shows a memory and
+// nothing else.
 func (g *Governor) memoryIn(w *ApprovalRequest) (m heldMemory, text detached.Text, ok bool) {
 	if w.Tool != toolMemory || json.Unmarshal(w.Text, &m) != nil {
 		return m, text, false
@@ -56,19 +57,29 @@ func (g *Governor) memoryCall(w *ApprovalRequest) string {
 	return s.Call()
 }
 
-// MemoryRequest returns the request for a note: the one that waits, or a new one that is not stored. It gives the note the request's
-// salt, expiry and approval. waits is true if a rule asks, and nobody has approved the note yet.
+// MemoryRequest returns the request for a note: the one that waits, or a new one that is not stored. It gives the note
+// the request's salt, expiry and approval. waits is true if a rule asks, and nobody has approved the note yet.
 func (g *Governor) MemoryRequest(agent, folder string, n *client.Note) (w *ApprovalRequest, waits bool, err error) {
 	judge, _ := g.liveJudge() // the region has the last word
 	j := judge.decide(memory.Effects(n.Scope))
 	if j.Decision == effect.Deny {
 		return nil, false, errors.New(j.reason())
 	}
-	w = &ApprovalRequest{ID: newLogID(), At: timeText(time.Now()), AgentID: g.AgentID(agent), Project: projectOf(folder), Folder: folder, Tool: toolMemory,
-		Text: marshal(heldMemory{n.Scope, n.Text, n.Replaces, n.Sources, n.Until.UTC().Truncate(time.Second)}), Effects: j.Effects}
+
+	w = &ApprovalRequest{
+		ID:      newLogID(),
+		At:      timeText(time.Now()),
+		AgentID: g.AgentID(agent),
+		Project: projectOf(folder),
+		Folder:  folder,
+		Tool:    toolMemory,
+		Text:    marshal(heldMemory{n.Scope, n.Text, n.Replaces, n.Sources, n.Until.UTC().Truncate(time.Second)}),
+		Effects: j.Effects,
+	}
 	if w.Input, err = ParseInput(w.Text); err != nil {
 		return nil, false, err
 	}
+
 	w.Call = g.callID(w)
 	for _, other := range g.WaitingCalls() { // the expiry may differ, because a command computes it anew
 		m, _, ok := g.memoryIn(other)
@@ -77,14 +88,18 @@ func (g *Governor) MemoryRequest(agent, folder string, n *client.Note) (w *Appro
 			w = other
 		}
 	}
+
 	m, text, _ := g.memoryIn(w)
-	if n.Salt, n.Until = text.Salt, m.Until; w.Approved() {
+	n.Salt = text.Salt
+	n.Until = m.Until
+	if w.Approved() {
 		n.Approval = w.Call
 	}
 	return w, j.Decision == effect.Ask && !w.Approved(), nil
 }
 
-// HoldRequest stores a request until a person decides. It leaves one that is stored already, which a person may just have approved.
+// HoldRequest stores a request until a person decides. It leaves one that is stored already, which a person may just
+// have approved.
 func (g *Governor) HoldRequest(w *ApprovalRequest) error {
 	if !missing(g.waitingPath(w.ID)) {
 		return nil
@@ -107,8 +122,8 @@ func (g *Governor) DropMemoryRequests(text string) (err error) {
 	return err
 }
 
-// ProjectName returns a name for the project that a folder is in. A git worktree belongs to the project of its repository.
-// The name is a keyed digest of the path, so no file in a project can claim the name of another one.
+// ProjectName returns a name for the project that a folder is in. A git worktree belongs to the project of its
+// repository. The name is a keyed digest of the path, so no file in a project can claim the name of another one.
 func (g *Governor) ProjectName(folder string) string {
 	return g.keyed("project", repositoryOf(folder))[:32]
 }
@@ -140,11 +155,13 @@ func pointsTo(file string) string {
 	if info, err := os.Lstat(file); err != nil || !info.Mode().IsRegular() || info.Size() > bytesMax {
 		return ""
 	}
+
 	text, _ := os.ReadFile(file) //nolint:gosec // it is only compared
 	path := strings.TrimSpace(strings.TrimPrefix(string(text), "gitdir:"))
 	if !filepath.IsAbs(path) {
 		path = filepath.Join(filepath.Dir(file), path)
 	}
+
 	path, _ = filepath.EvalSymlinks(path) // "" after an error
 	return path
 }

@@ -10,14 +10,17 @@ import (
 	"sync"
 )
 
-// A door may ask twice about one call, for example after it lost the answer. The files in dirAnswers say which calls are recorded already.
-// An agent may find a way to write them, so they never decide: a repeat is judged again, and is not recorded if it gets the same answer.
+// A door may ask twice about one call, for example after it lost the answer. The files in dirAnswers say which calls
+// are recorded already. An agent may find a way to write them, so they never decide: a repeat is judged again, and is
+// not recorded if it gets the same answer.
 //
-// The session and the id of a call choose one of 256 files, which is also the call's lock. Each line has a key, the id of a log record and
-// an answer. The line is written before the call is recorded, and confirmed afterward. If a process is killed in between, a repeat looks
-// for the record. The files are not synced, so after a crash of the machine a repeat may be recorded again.
+// The session and the id of a call choose one of 256 files, which is also the call's lock. Each line has a key, the id
+// of a log record and an answer. The line is written before the call is recorded, and confirmed afterward. If a process
+// is killed in between, a repeat looks for the record. The files are not synced, so after a crash of the machine a
+// repeat may be recorded again.
 
-// answersBytesMax is the size at which a file loses its older half. The other half has about 150 calls, so the newest 20,000 are known.
+// answersBytesMax is the size at which a file loses its older half. The other half has about 150 calls, so the newest
+// 20,000 are known.
 const answersBytesMax = 32 << 10
 
 // answers is a locked file of dirAnswers. For a call without an id it is nil, and knows nothing.
@@ -40,10 +43,12 @@ func (g *Governor) lockAnswers(ctx context.Context, session, id string) (*answer
 	if id == "" {
 		return nil, nil //nolint:nilnil // see the type
 	}
+
 	f, err := acquire(ctx, g.answersPath(session, id), lockPoll)
 	if err != nil {
 		return nil, err
 	}
+
 	a := &answers{file: f}
 	info, err := f.Stat()
 	if err == nil {
@@ -67,7 +72,8 @@ func (a *answers) unlock() {
 	}
 }
 
-// repeatKey returns a digest that is equal for a message and its repeats. It ignores the agent, which two doors may name differently.
+// repeatKey returns a digest that is equal for a message and its repeats. It ignores the agent, which two doors may
+// name differently.
 func (g *Governor) repeatKey(c *Call, more ...string) string {
 	return g.keyed("repeat", string(c.Input.AppendCanonical(marshal(append(more, c.Session, c.ID, c.Tool)))))[:32]
 }
@@ -92,12 +98,15 @@ func (a *answers) add(key string, n answer) {
 	if a == nil {
 		return
 	}
+
 	from := len(a.text)
 	a.text = fmt.Appendf(a.text, "%s %s %s\n", key, n.record, n.said)
 	if len(a.text) > answersBytesMax {
-		from, a.text = 0, a.text[answersBytesMax/2:]
+		from = 0
+		a.text = a.text[answersBytesMax/2:]
 		_ = a.file.Truncate(int64(len(a.text)))
 	}
+
 	_, _ = a.file.WriteAt(a.text[from:], int64(from))
 }
 
@@ -108,13 +117,15 @@ func (a *answers) confirm() {
 	}
 }
 
-// denialStored reports whether the journal has the item of a log record, and syncs it if so. The item may be submitted already.
+// denialStored reports whether the journal has the item of a log record, and syncs it if so. The item may be submitted
+// already.
 func (g *Governor) denialStored(record string) (bool, error) {
 	s, err := g.outbox.view()
 	if err != nil {
 		return false, err
 	}
 	defer s.file.Close()
+
 	for l, err := range g.outbox.lines(s.file, 0, s.End) {
 		if err != nil {
 			return false, err
@@ -123,14 +134,15 @@ func (g *Governor) denialStored(record string) (bool, error) {
 			return true, g.outbox.sync(g.outbox.written.Add(1))
 		}
 	}
+
 	return false, nil
 }
 
 // approvedMax is how many running calls with a signed approval a Governor remembers.
 const approvedMax = 1000
 
-// approvedCalls has the calls that have used a signed approval and have no result yet. A repeat of one is allowed without using the
-// approval again. That is a decision, so it must come from memory and not from a file.
+// approvedCalls has the calls that have used a signed approval and have no result yet. A repeat of one is allowed
+// without using the approval again. That is a decision, so it must come from memory and not from a file.
 type approvedCalls struct {
 	mu    sync.Mutex
 	calls []approvedCall
@@ -148,7 +160,8 @@ func (a *approvedCalls) add(c approvedCall) {
 	a.calls = append(a.calls[max(len(a.calls)+1-approvedMax, 0):], c)
 }
 
-// runs reports whether a call has used its approval and still runs. If its note is gone, another process has recorded the result.
+// runs reports whether a call has used its approval and still runs. If its note is gone, another process has recorded
+// the result.
 func (a *approvedCalls) runs(c *Call, digest string) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -161,5 +174,7 @@ func (a *approvedCalls) runs(c *Call, digest string) bool {
 func (a *approvedCalls) forget(session, id string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.calls = slices.DeleteFunc(a.calls, func(r approvedCall) bool { return r.session == session && (id == "" || r.id == id) })
+	a.calls = slices.DeleteFunc(a.calls, func(r approvedCall) bool {
+		return r.session == session && (id == "" || r.id == id)
+	})
 }

@@ -54,7 +54,8 @@ func wantRecords(t *testing.T, h *Governor, items int, want ...string) {
 	}
 }
 
-// TestRepeats asks about one call many times at once, in two Governors, then reports its result in the same way, and asks again.
+// TestRepeats asks about one call many times at once, in two Governors, then reports its result in the same way, and
+// asks again.
 func TestRepeats(t *testing.T) {
 	for _, c := range []struct {
 		command string
@@ -76,7 +77,9 @@ func TestRepeats(t *testing.T) {
 		for i := range got {
 			all.Go(func() { got[i] = both[i%2].Before(t.Context(), call) })
 		}
-		if all.Wait(); c.verdict != effect.Deny {
+
+		all.Wait()
+		if c.verdict != effect.Deny {
 			for i := range got {
 				all.Go(func() {
 					if err := both[i%2].After(t.Context(), call, Result{}); err != nil {
@@ -85,6 +88,7 @@ func TestRepeats(t *testing.T) {
 				})
 			}
 		}
+
 		all.Wait()
 		got = slices.Concat(got, []Decision{h.Before(t.Context(), call)})
 		if len(slices.CompactFunc(slices.Clone(got), func(a, b Decision) bool { return reflect.DeepEqual(a, b) })) != 1 || got[0].Verdict != c.verdict || got[0].Warning != "" {
@@ -93,6 +97,7 @@ func TestRepeats(t *testing.T) {
 		if _, err := h.WaitingCall(got[0].Approval); (err == nil) != (c.log == "ask:") {
 			t.Errorf("%s: the id of the approval is %q: %v", c.command, got[0].Approval, err)
 		}
+
 		succeed(t, h.End(t.Context(), Session{Agent: call.Agent, ID: call.Session}))
 		if c.verdict == effect.Deny {
 			wantRecords(t, h, 2, c.command+":"+c.log)
@@ -110,7 +115,10 @@ func TestOneIDWithOtherInputs(t *testing.T) {
 			t.Errorf("%s: %+v", c.Input.AppendCanonical(nil), d)
 		}
 	}
-	succeed(t, h.After(t.Context(), first, Result{}), h.After(t.Context(), first, Result{}), h.After(t.Context(), second, Result{Failed: true}))
+
+	succeed(t, h.After(t.Context(), first, Result{}), h.After(t.Context(), first, Result{}), h.After(t.Context(), second, Result{
+		Failed: true,
+	}))
 	wantRecords(t, h, 3, "make a:allow:done", deniedCommand+":deny:", "make b:allow:failed")
 }
 
@@ -118,7 +126,9 @@ func TestOneIDWithOtherInputs(t *testing.T) {
 func TestOtherRepeatedResults(t *testing.T) {
 	h := offline(t)
 	h.Before(t.Context(), shellCall(t, "t2", "make b"))
-	for _, c := range []*Call{shellCall(t, "t1", "make a"), shellCall(t, "t2", "make changed"), shellCall(t, "", "make c")} {
+	for _, c := range []*Call{
+		shellCall(t, "t1", "make a"), shellCall(t, "t2", "make changed"), shellCall(t, "", "make c"),
+	} {
 		succeed(t, h.After(t.Context(), c, Result{}), h.After(t.Context(), c, Result{}))
 	}
 	wantRecords(t, h, 4, "make b:allow:done", "make a::done", "make c::done", "make c::done")
@@ -134,13 +144,15 @@ func TestResultRepeatedAfterACrash(t *testing.T) {
 				runtime.Goexit()
 			}
 		}
+
 		h.Before(t.Context(), c)
 		var first sync.WaitGroup
 		first.Go(func() {
 			t.Errorf("the report did not reach %s: %v", point, crashing.After(t.Context(), c, Result{}))
 		})
 		first.Wait()
-		if succeed(t, h.After(t.Context(), c, Result{})); waiting(t, h) != 1 {
+		succeed(t, h.After(t.Context(), c, Result{}))
+		if waiting(t, h) != 1 {
 			t.Errorf("after a crash at %s, the outbox has %d items, want 1", point, waiting(t, h))
 		}
 	}
@@ -156,11 +168,13 @@ func TestDenialRepeatedAfterACrash(t *testing.T) {
 				runtime.Goexit()
 			}
 		}
+
 		var first sync.WaitGroup
 		first.Go(func() { t.Errorf("the call did not reach %s: %+v", point, crashing.Before(t.Context(), c)) })
 		first.Wait()
 		if d := h.Before(t.Context(), c); d.Verdict != effect.Deny || waiting(t, h) != 1 || h.outbox.synced == 0 {
-			t.Errorf("after a crash at %s: %+v, %d items and %d synced writes; want one denial on disk", point, d, waiting(t, h), h.outbox.synced)
+			t.Errorf("after a crash at %s: %+v, %d items and %d synced writes; want one denial on disk",
+				point, d, waiting(t, h), h.outbox.synced)
 		}
 	}
 }
@@ -185,6 +199,7 @@ func TestSecurityCallThatRunsAgainIsRecorded(t *testing.T) {
 		h.Before(t.Context(), c)
 		succeed(t, h.After(t.Context(), c, Result{Failed: failed}), h.After(t.Context(), c, Result{Failed: failed}))
 	}
+
 	wantRecords(t, h, 2, "make:allow:failed", "make:allow:done")
 	fill(t, h, OutboxItemsMax)
 	for range 2 {
@@ -227,6 +242,7 @@ func TestRepeatOfAnApprovedCall(t *testing.T) {
 			}
 		})
 	}
+
 	all.Wait()
 	succeed(t, reopened(t, h).After(t.Context(), c, Result{}), h.After(t.Context(), shellCall(t, "t2", "ls"), Result{}))
 	flush(t, h)
@@ -251,12 +267,15 @@ func TestAnswersAreBounded(t *testing.T) {
 		a.add(fmt.Sprintf("%032d", i), answer{newLogID(), "allow"})
 		a.unlock()
 	}
+
 	if info, err := os.Stat(h.answersPath("s", "t")); err != nil || info.Size() > answersBytesMax {
 		t.Errorf("the file is %+v, %v; want at most %d bytes", info, err, answersBytesMax)
 	}
+
 	for range approvedMax + 1 {
 		h.approved.add(approvedCall{})
 	}
+
 	if len(h.approved.calls) != approvedMax {
 		t.Errorf("%d approved calls are remembered, want %d", len(h.approved.calls), approvedMax)
 	}
@@ -264,7 +283,11 @@ func TestAnswersAreBounded(t *testing.T) {
 
 func TestInvalidCalls(t *testing.T) {
 	h := offline(t)
-	for _, c := range []*Call{{Tool: "Read"}, {Session: "s"}, {Session: "s", Tool: "Read", ID: strings.Repeat("x", idBytesMax+1)}} {
+	for _, c := range []*Call{
+		{Tool: "Read"},
+		{Session: "s"},
+		{Session: "s", Tool: "Read", ID: strings.Repeat("x", idBytesMax+1)},
+	} {
 		if d := h.Before(t.Context(), c); d.Verdict != effect.Deny || h.After(t.Context(), c, Result{}) == nil {
 			t.Errorf("%+v: %+v, want a denial and an error", c, d)
 		}
@@ -274,7 +297,12 @@ func TestInvalidCalls(t *testing.T) {
 // TestSecurityBareInputIsJudged sends inputs that are not objects, as a tool with one free-form argument has them.
 func TestSecurityBareInputIsJudged(t *testing.T) {
 	h := offline(t)
-	for text, want := range map[string]effect.Verdict{`"rm -rf ~"`: effect.Deny, `["rm", "-rf", "/"]`: effect.Deny, `"ls"`: effect.Allow, `null`: effect.Allow} {
+	for text, want := range map[string]effect.Verdict{
+		`"rm -rf ~"`:         effect.Deny,
+		`["rm", "-rf", "/"]`: effect.Deny,
+		`"ls"`:               effect.Allow,
+		`null`:               effect.Allow,
+	} {
 		input, err := ParseInput([]byte(text))
 		succeed(t, err)
 		if d := h.Before(t.Context(), &Call{Session: "s", Tool: "Bash", Input: input}); d.Verdict != want {
@@ -286,13 +314,25 @@ func TestSecurityBareInputIsJudged(t *testing.T) {
 // TestChangesApplyToTheNextCall changes each file of the settings while a Governor runs, as in a service.
 func TestChangesApplyToTheNextCall(t *testing.T) {
 	changes := map[string]func(*Governor) error{
-		"a stricter mode": func(h *Governor) error { return reopened(t, h).Configure(func(c *Config) { c.Mode = Enforce }) },
-		"a withdrawal":    func(h *Governor) error { return reopened(t, h).Withdraw(SettingMode) },
-		"a name":          editConfig(func(c *Config) { c.Name += "-2" }),
+		"a stricter mode": func(h *Governor) error {
+			return reopened(t, h).Configure(func(c *Config) { c.Mode = Enforce })
+		},
+		"a withdrawal": func(h *Governor) error { return reopened(t, h).Withdraw(SettingMode) },
+		"a name":       editConfig(func(c *Config) { c.Name += "-2" }),
 	}
-	for file, text := range map[string]string{fileSecret: "", filePolicy: weakPolicy, fileBuiltIn: weakPolicy, FileApprover: "other", FileApprover + ".pub": "other", FileReceiver: "{}", FileTeam: "{}"} {
+
+	for file, text := range map[string]string{
+		fileSecret:            "",
+		filePolicy:            weakPolicy,
+		fileBuiltIn:           weakPolicy,
+		FileApprover:          "other",
+		FileApprover + ".pub": "other",
+		FileReceiver:          "{}",
+		FileTeam:              "{}",
+	} {
 		changes[file] = func(h *Governor) error { return plant(h, file, text) }
 	}
+
 	for name, change := range changes {
 		h, _ := signedHome(t, Observe)
 		h.snapshots.settle = -time.Hour
@@ -305,6 +345,7 @@ func TestChangesApplyToTheNextCall(t *testing.T) {
 			t.Errorf("after a change of %s: %+v, want a denial", name, d)
 		}
 	}
+
 	h := newHome(t)
 	h.snapshots.settle = time.Hour
 	if _, err := h.snapshot(); err != nil || h.snapshots.newest.Load() != nil {

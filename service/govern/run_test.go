@@ -28,8 +28,11 @@ func TestTurn(t *testing.T) {
 		t.Errorf("%s: %+v, want a denial that names the folder", deniedCommand, s)
 	}
 	for _, e := range []string{
-		bashBefore("s1", "t2", "go test ./..."), bashAfter("s1", "t2", "go test ./...", wentWell), bashBefore("s1", "t3", "go vet ./..."),
-		eventOf("PostToolUseFailure", "s1", "Bash", "t3", `"tool_input":{"command":"go vet ./..."}`, `"error":"exit status 1"`), bashBefore("s1", "t4", "ls"), stop("s1"),
+		bashBefore("s1", "t2", "go test ./..."), bashAfter("s1", "t2", "go test ./...", wentWell),
+		bashBefore("s1", "t3", "go vet ./..."),
+		eventOf("PostToolUseFailure",
+			"s1", "Bash", "t3", `"tool_input":{"command":"go vet ./..."}`, `"error":"exit status 1"`),
+		bashBefore("s1", "t4", "ls"), stop("s1"),
 	} {
 		if s := tell(t, h, e); s.code != agentcli.ExitDone || s.out != "{}\n" {
 			t.Errorf("%s: %+v, want no opinion", e, s)
@@ -55,7 +58,12 @@ func TestTurn(t *testing.T) {
 		decision effect.Verdict
 		result   string
 		proofs   int
-	}{{effect.Deny, "", 1}, {effect.Allow, ResultDone, 2}, {effect.Allow, ResultFailed, 2}, {effect.Allow, ResultUnknown, 1}} {
+	}{
+		{effect.Deny, "", 1},
+		{effect.Allow, ResultDone, 2},
+		{effect.Allow, ResultFailed, 2},
+		{effect.Allow, ResultUnknown, 1},
+	} {
 		if r := records[i]; r.Decision != want.decision || r.Result != want.result || len(r.Proofs) != want.proofs || r.Command == "" || r.Folder != "/home/ada/shop" || r.Agent != "claude-code" {
 			t.Errorf("call %d: %+v, want %+v", i, r, want)
 		}
@@ -92,10 +100,12 @@ func checkBundles(t *testing.T, doc *federation.Document, url string, proofs ...
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c, err := client.New(client.Config{URLs: []string{url}})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, p := range proofs {
 		text, err := c.Bundle(t.Context(), p.digest, true)
 		if err != nil {
@@ -115,6 +125,7 @@ func checkDigest(t *testing.T, h *Governor, p recordedProof, text string) {
 	if !ok {
 		t.Fatalf("no input in %v", p.data)
 	}
+
 	ref, digest := input["ref"].(string), input["digest"].(string)
 	if o, err := h.OpenDigest(ref, digest, []byte(text)); err != nil || o.Digest != digest {
 		t.Errorf("the digest does not open: %v", err)
@@ -140,6 +151,7 @@ func TestFullRecords(t *testing.T) {
 	if s := tell(t, h, bashBefore("s1", "t2", "make")); s.decision() != "allow" {
 		t.Errorf("%+v, want allow", s)
 	}
+
 	tell(t, h, bashAfter("s1", "t2", "make", wentWell))
 	tell(t, h, bashBefore("s1", "t3", "cat big"))
 	tell(t, h, bashAfter("s1", "t3", "cat big", `"`+strings.Repeat("x", recordedBytesMax)+`"`))
@@ -151,11 +163,13 @@ func TestFullRecords(t *testing.T) {
 	if s := dataOf(t, proofs[1]); strings.Contains(s, `"command":"make"`) || !strings.Contains(s, `"sha256"`) {
 		t.Errorf("the call: %s, want the digest of its text", s)
 	}
+
 	c, err := client.New(client.Config{URLs: []string{n.URL}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	if texts, err := c.Texts(t.Context(), proofs[1].digest, ""); err != nil || len(texts) != 1 || !strings.Contains(texts[0].Text, `"command":"make"`) {
 		t.Errorf("beside the call are %v, want its text: %v", texts, err)
 	}
@@ -177,6 +191,7 @@ func TestAskInCLI(t *testing.T) {
 			t.Errorf("%+v, want a question about %s", s, askedCommand)
 		}
 	}
+
 	tell(t, h, attended(bashAfter("s1", "t1", askedCommand, wentWell)))
 	tell(t, h, stop("s1")) // the user refused t2
 	flush(t, h)
@@ -187,6 +202,7 @@ func TestAskInCLI(t *testing.T) {
 	if proofs[1].data["approval"] != ApprovalClick {
 		t.Errorf("the approved call: %s, want approval %q", dataOf(t, proofs[1]), ApprovalClick)
 	}
+
 	records := logged(t, h)
 	if len(records) != 2 || records[0].Approval != ApprovalClick || records[1].Approval != "" || records[1].Result != ResultUnknown {
 		t.Errorf("the log has %+v and %+v, want one approved call", records[0], records[1])
@@ -200,6 +216,7 @@ func TestObserve(t *testing.T) {
 	if err := h.Configure(func(c *Config) { c.Mode = Observe }); err != nil {
 		t.Fatal(err)
 	}
+
 	for i, command := range []string{deniedCommand, askedCommand, "ls"} {
 		if s := tell(t, h, bashBefore("s1", "t1", command)); s.out != "{}\n" {
 			t.Errorf("%s: %+v, want no opinion", command, s)
@@ -209,6 +226,7 @@ func TestObserve(t *testing.T) {
 		}
 		tell(t, h, bashAfter("s1", "t1", command, wentWell))
 	}
+
 	flush(t, h)
 	proofs := ledger(t, n)
 	if got := story(proofs); got != "open suspended suspended computing validated" { //nolint:dupword // a list of steps
@@ -253,9 +271,13 @@ func TestChangedInput(t *testing.T) {
 // run, so that the agent can help.
 func TestFaults(t *testing.T) {
 	for name, spoil := range map[string]func(h *Governor) error{
-		"a mistake in the configuration": func(h *Governor) error { return os.WriteFile(h.path(FileConfig), []byte(`{"mod":"observe"}`), 0o600) },
-		"a configuration of others":      func(h *Governor) error { return os.Chmod(h.path(FileConfig), 0o644) },
-		"a damaged secret":               func(h *Governor) error { return os.WriteFile(h.path(fileSecret), []byte("short"), 0o600) },
+		"a mistake in the configuration": func(h *Governor) error {
+			return os.WriteFile(h.path(FileConfig), []byte(`{"mod":"observe"}`), 0o600)
+		},
+		"a configuration of others": func(h *Governor) error { return os.Chmod(h.path(FileConfig), 0o644) },
+		"a damaged secret": func(h *Governor) error {
+			return os.WriteFile(h.path(fileSecret), []byte("short"), 0o600)
+		},
 		"no place for notes": func(h *Governor) error {
 			return errors.Join(os.RemoveAll(h.path(dirPending)), os.WriteFile(h.path(dirPending), nil, 0o600))
 		},
@@ -266,8 +288,10 @@ func TestFaults(t *testing.T) {
 		}
 		if s := tell(t, h, bashBefore("s", "t1", "make test")); s.decision() != "deny" || !strings.Contains(s.reason(), "Tell the user") ||
 			strings.Contains(s.reason(), "observe") || !strings.Contains(s.output.Message, "cannot record") {
-			t.Errorf("%s, a call that runs code: %+v, want a denial that tells only the person how to switch the rules off", name, s)
+			t.Errorf("%s, a call that runs code: %+v, want a denial that tells only the person how to switch the rules off",
+				name, s)
 		}
+
 		if s := tell(t, h, bashBefore("s", "t2", "cat README.md")); s.decision() != "" || !strings.Contains(s.output.Message, "could not record") {
 			t.Errorf("%s, a call that reads: %+v, want a warning", name, s)
 		}
@@ -278,12 +302,18 @@ func TestFaults(t *testing.T) {
 			t.Errorf("%s, the end of a turn: %+v", name, s)
 		}
 	}
+
 	h := newHome(t)
-	for name, event := range map[string]string{"nothing": "", "no JSON": "x", "a name twice": `{"session_id":"s","hook_event_name":"PreToolUse","tool_name":"Bash","tool_input":{"a":1,"a":2}}`} {
+	for name, event := range map[string]string{
+		"nothing":      "",
+		"no JSON":      "x",
+		"a name twice": `{"session_id":"s","hook_event_name":"PreToolUse","tool_name":"Bash","tool_input":{"a":1,"a":2}}`,
+	} {
 		if s := tell(t, h, event); s.code != agentcli.ExitBlocked || s.err == "" {
 			t.Errorf("an event with %s: %+v, want it blocked", name, s)
 		}
 	}
+
 	if s := tell(t, h, eventOf("PostToolUse", "s", "Bash", "t", `"tool_input":{"a":1,"a":2}`)); s.code != agentcli.ExitFailed {
 		t.Errorf("a faulty event after a call: %+v", s)
 	}
@@ -293,8 +323,17 @@ func TestFaults(t *testing.T) {
 func TestOnlyReads(t *testing.T) {
 	judge := NewJudge(DefaultPolicy())
 	for command, want := range map[string]bool{
-		"ls -la": true, "cd /srv && df -h | head -n 3": true, "cat a.txt": true,
-		"touch a": false, "git commit -m x": false, "echo x > a.txt": false, "cat a; touch b": false, "ls $(touch a)": false, "ls\ntouch a": false, "ls | tee a": false, "": false,
+		"ls -la":                       true,
+		"cd /srv && df -h | head -n 3": true,
+		"cat a.txt":                    true,
+		"touch a":                      false,
+		"git commit -m x":              false,
+		"echo x > a.txt":               false,
+		"cat a; touch b":               false,
+		"ls $(touch a)":                false,
+		"ls\ntouch a":                  false,
+		"ls | tee a":                   false,
+		"":                             false,
 	} {
 		e := eventFor(t, bashBefore("s", "t", command))
 		j := judge.Judge(toolCall(e, "/home/ada", ""))
@@ -302,13 +341,21 @@ func TestOnlyReads(t *testing.T) {
 			t.Errorf("%q only reads: %v, want %v", command, got, want)
 		}
 	}
-	for tool, want := range map[string]bool{"Read": true, "read_file": true, "Write": false, "mcp__files__read": false} {
-		e := eventFor(t, eventOf("PreToolUse", "s", tool, "t", `"tool_input":{"file_path":"/home/ada/shop/a.txt","content":"x"}`))
+
+	for tool, want := range map[string]bool{
+		"Read":             true,
+		"read_file":        true,
+		"Write":            false,
+		"mcp__files__read": false,
+	} {
+		e := eventFor(t, eventOf("PreToolUse",
+			"s", tool, "t", `"tool_input":{"file_path":"/home/ada/shop/a.txt","content":"x"}`))
 		j := judge.Judge(toolCall(e, "/home/ada", ""))
 		if got := onlyReads(e, &j); got != want {
 			t.Errorf("the tool %s only reads: %v, want %v", tool, got, want)
 		}
 	}
+
 	fault := fmt.Errorf("write a note: %w", &os.PathError{Op: "write", Path: "/x", Err: syscall.ENOSPC})
 	e := eventFor(t, bashBefore("s", "t", "touch a"))
 	h := newHome(t)
@@ -322,8 +369,11 @@ func TestOnlyReads(t *testing.T) {
 func TestOnlyKnownReadsAreSignedAsReads(t *testing.T) {
 	h := newHome(t)
 	for event, want := range map[string]string{
-		bashBefore("s", "t", "ls"): "read", bashBefore("s", "t", "kubectl get pods"): "read", bashBefore("s", "t", "gh pr merge 1"): "write",
-		bashBefore("s", "t", "cat a; frob"): "execute", bashBefore("s", "t", "curl -d a=1 localhost:3000/x"): "execute",
+		bashBefore("s", "t", "ls"):                                                          "read",
+		bashBefore("s", "t", "kubectl get pods"):                                            "read",
+		bashBefore("s", "t", "gh pr merge 1"):                                               "write",
+		bashBefore("s", "t", "cat a; frob"):                                                 "execute",
+		bashBefore("s", "t", "curl -d a=1 localhost:3000/x"):                                "execute",
 		eventOf("PreToolUse", "s", "mcp__bank__frobnicate", "t", `"tool_input":{"id":"7"}`): "execute",
 	} {
 		e := eventFor(t, event)
@@ -341,6 +391,7 @@ func TestFullOutbox(t *testing.T) {
 	if s := tell(t, h, bashBefore("s1", "t1", "make test")); s.decision() != "" {
 		t.Errorf("one below the limit: %+v", s)
 	}
+
 	fill(t, h, 1)
 	if s := tell(t, h, bashBefore("s1", "t2", "make test")); s.decision() != "deny" || !strings.Contains(s.reason(), "outbox is full") {
 		t.Errorf("at the limit: %+v", s)

@@ -13,9 +13,9 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
-// By default, a proof has only a digest of a text: its HMAC-SHA-256. Each digest has its own salt, so that nobody can find
-// the text by trying likely ones. The salt is derived from the home's secret and a random reference, which is in the proof.
-// So the owner can compute every salt, and revealing one salt opens only one digest.
+// By default, a proof has only a digest of a text: its HMAC-SHA-256. Each digest has its own salt, so that nobody can
+// find the text by trying likely ones. The salt is derived from the home's secret and a random reference, which is in
+// the proof. So the owner can compute every salt, and revealing one salt opens only one digest.
 
 const (
 	secretBytes = 32
@@ -42,8 +42,10 @@ func readSecret(path string) ([]byte, error) {
 		return nil, fmt.Errorf("read the secret of the digests: %w", err)
 	}
 	if len(text) < 2*secretBytes {
-		return nil, fmt.Errorf("the secret of the digests, %s, is damaged: it must have %d hexadecimal digits", path, 2*secretBytes)
+		return nil, fmt.Errorf("the secret of the digests, %s, is damaged: it must have %d hexadecimal digits",
+			path, 2*secretBytes)
 	}
+
 	secret, err := hex.DecodeString(string(text[:2*secretBytes]))
 	if err != nil {
 		return nil, fmt.Errorf("the secret of the digests, %s, is damaged: %w", path, err)
@@ -69,7 +71,8 @@ func (g *Governor) open(ref string, text []byte) *Opened {
 	return &Opened{Sealed{Digest: hex.EncodeToString(mac(salt, text)), Ref: ref}, hex.EncodeToString(salt)}
 }
 
-// OpenDigest computes the digest of a text and returns it with its salt. If digest is not "" and differs, the error matches [ErrDigest].
+// OpenDigest computes the digest of a text and returns it with its salt. If digest is not "" and differs, the error
+// matches [ErrDigest].
 func (g *Governor) OpenDigest(ref, digest string, text []byte) (*Opened, error) {
 	if raw, err := hex.DecodeString(ref); err != nil || len(raw) != refBytes {
 		return nil, fmt.Errorf("%.80q is not a reference: copy the %d hexadecimal digits beside the digest in the proof", ref, 2*refBytes)

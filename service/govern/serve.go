@@ -22,21 +22,25 @@ const (
 	pauseFault    = 10 * time.Second // after any other error
 )
 
-// Drain submits the outbox until the context ends, and updates the home's copy of the constitution. A service should run it.
-// Meanwhile, hooks submit nothing themselves. Drain calls report with an error when something fails, and with nil when it works again.
+// Drain submits the outbox until the context ends, and updates the home's copy of the constitution. A service should
+// run it. Meanwhile, hooks submit nothing themselves. Drain calls report with an error when something fails, and with
+// nil when it works again.
 func (g *Governor) Drain(ctx context.Context, report func(error)) error {
 	return g.drain(ctx, drainLockPoll, false, func(d *submitter) error {
 		wakeup, err := g.openWakeup()
 		if err != nil {
 			return err
 		}
+
 		var listener sync.WaitGroup
 		defer listener.Wait()
+
 		listener.Go(func() { listen(wakeup, g.outbox.wake) })
 		refreshed := make(chan struct{}, 1)
 		listener.Go(func() { g.followSpending(ctx, d.region, refreshed) })
 		g.outbox.served.Store(true)
 		defer g.outbox.served.Store(false)
+
 		d.serve(ctx, refreshed, report)
 		return wakeup.Close() // this ends listen
 	})
@@ -54,10 +58,12 @@ func (g *Governor) drain(ctx context.Context, poll time.Duration, force bool, us
 	return use(d)
 }
 
-// roundInterval lets the calls of a busy agent share a request and its three syncs. The first call after a pause does not wait.
+// roundInterval lets the calls of a busy agent share a request and its three syncs. The first call after a pause does
+// not wait.
 const roundInterval = 50 * time.Millisecond
 
-// serve submits the outbox whenever there are new items, and when a pause ends. It signals refreshed after each reading of the constitution.
+// serve submits the outbox whenever there are new items, and when a pause ends. It signals refreshed after each reading
+// of the constitution.
 func (d *submitter) serve(ctx context.Context, refreshed chan<- struct{}, report func(error)) {
 	d.interval = roundInterval
 	failed := false
@@ -72,7 +78,8 @@ func (d *submitter) serve(ctx context.Context, refreshed chan<- struct{}, report
 			var p *Policy
 			p, err = d.Refresh(ctx)
 			wait, back := d.pace.Refreshed(err)
-			if refresh = time.Now().Add(wait); err == nil {
+			refresh = time.Now().Add(wait)
+			if err == nil {
 				d.force = back || d.policy != nil && d.policy.Hash != p.Hash // a new constitution may have lifted the limit that records wait for
 				d.policy = p
 				periodic.Wake(refreshed)
@@ -82,6 +89,7 @@ func (d *submitter) serve(ctx context.Context, refreshed chan<- struct{}, report
 				refresh = time.Now().Add(pauseUnreachable)
 			}
 		}
+
 		if derr := d.submitAll(ctx); derr != nil {
 			err = derr
 		}
@@ -91,6 +99,7 @@ func (d *submitter) serve(ctx context.Context, refreshed chan<- struct{}, report
 		if err != nil || failed {
 			report(err)
 		}
+
 		failed = err != nil
 		select {
 		case <-ctx.Done():
@@ -100,7 +109,8 @@ func (d *submitter) serve(ctx context.Context, refreshed chan<- struct{}, report
 	}
 }
 
-// tidy deletes unfinished files. If no item waits, it also deletes the finished ones, which may have the texts of calls.
+// tidy deletes unfinished files. If no item waits, it also deletes the finished ones, which may have the texts of
+// calls.
 func (d *submitter) tidy(ctx context.Context) {
 	d.sweep()
 	_ = d.compactIf(ctx, (*backlog).spent) // the next one tries again
@@ -157,8 +167,10 @@ func (g *Governor) submitNow(ctx context.Context) error {
 		periodic.Wake(g.outbox.wake)
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, g.submitFor)
 	defer cancel()
+
 	err := g.drain(ctx, 0, false, func(d *submitter) error {
 		d.itemsMax = hookItemsMax
 		err := d.submitAll(ctx)
@@ -167,23 +179,26 @@ func (g *Governor) submitNow(ctx context.Context) error {
 		}
 		return err
 	})
+
 	switch {
 	case errors.Is(err, errBusy):
 		g.wakeService()
 	case !errors.Is(err, errLater) && ctx.Err() == nil:
 		return err
 	}
+
 	return nil // `bizra hook status` shows waiting items
 }
 
-// Flush submits everything in the outbox now, and returns the number of records. If a service or another process is doing this,
-// Flush waits until the outbox is empty, and returns 0. If that process exits first, Flush takes over.
+// Flush submits everything in the outbox now, and returns the number of records. If a service or another process is
+// doing this, Flush waits until the outbox is empty, and returns 0. If that process exits first, Flush takes over.
 func (g *Governor) Flush(ctx context.Context) (submitted int, err error) {
 	for first := true; ; first = false {
 		err = g.drain(ctx, 0, true, func(d *submitter) error {
 			defer d.tidy(ctx)
 			err := d.submitAll(ctx)
-			if submitted = d.done; err != nil {
+			submitted = d.done
+			if err != nil {
 				left, lerr := g.unsent()
 				return errors.Join(fmt.Errorf("%d records are not submitted: %w", left, err), lerr)
 			}
@@ -195,6 +210,7 @@ func (g *Governor) Flush(ctx context.Context) (submitted int, err error) {
 		if first {
 			g.wakeService()
 		}
+
 		items, err := g.unsent()
 		if err != nil || items == 0 {
 			return 0, err

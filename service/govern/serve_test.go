@@ -30,7 +30,10 @@ func TestService(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	check.Eventually(t, check.Patience, "the region's constitution", func() bool { p, err := h.Policy(); return err == nil && p.Region == "a" })
+	check.Eventually(t, check.Patience, "the region's constitution", func() bool {
+		p, err := h.Policy()
+		return err == nil && p.Region == "a"
+	})
 
 	tell(t, h, bashBefore("s1", "t1", deniedCommand))
 	began := time.Now()
@@ -72,7 +75,8 @@ func TestHooksDoNotWait(t *testing.T) {
 	}
 }
 
-// TestQuota checks what happens when an agent has used up its quota: its calls are still allowed, its records wait, and the next session says why.
+// TestQuota checks what happens when an agent has used up its quota: its calls are still allowed, its records wait, and
+// the next session says why.
 //
 //test:e2e
 func TestQuota(t *testing.T) {
@@ -85,13 +89,16 @@ func TestQuota(t *testing.T) {
 		}
 		tell(t, h, bashAfter("s1", id, "make test", `{}`))
 	}
+
 	if _, err := h.Flush(t.Context()); !errors.Is(err, errLater) {
 		t.Fatalf("flush: %v", err)
 	}
+
 	s, err := h.Status()
 	if err != nil || len(s.Unsent) != 3 || s.Rejected != 0 || !strings.Contains(s.Unsent[0].Problem, "quota") {
 		t.Errorf("status %+v, %v", s, err)
 	}
+
 	until := pauses(t, h)[h.AgentID("claude-code")].Until
 	midnight := time.Now().Truncate(24 * time.Hour).Add(24 * time.Hour) // UTC; the quota ends then
 	if want := min(pauseMax, time.Until(midnight)) - time.Minute; time.Until(until) < want {
@@ -110,12 +117,14 @@ func pauses(t testing.TB, h *Governor) (all map[string]pause) {
 
 func setPause(t testing.TB, h *Governor, p pause) {
 	t.Helper()
-	err := h.outbox.write(t.Context(), func(*backlog) ([]byte, error) { return appendLine(nil, entry{Pause: &p}, nil), nil })
+	err := h.outbox.write(t.Context(), func(*backlog) ([]byte, error) {
+		return appendLine(nil, entry{Pause: &p}, nil), nil
+	})
 	succeed(t, err)
 }
 
-// TestAgentsDoNotWaitForEachOther checks that records are submitted if the region does not accept those of another agent, for example because
-// it is not registered.
+// TestAgentsDoNotWaitForEachOther checks that records are submitted if the region does not accept those of another
+// agent, for example because it is not registered.
 //
 //test:e2e
 func TestAgentsDoNotWaitForEachOther(t *testing.T) {
@@ -128,6 +137,7 @@ func TestAgentsDoNotWaitForEachOther(t *testing.T) {
 	h.Config.Nodes = []string{region(t).URL}
 	d := h.newSubmitter(false)
 	defer d.region.Close()
+
 	if err := d.submitAll(t.Context()); !errors.Is(err, errLater) || pauseOf(err) > pauseMax {
 		t.Errorf("%v, want a pause", err)
 	}
@@ -144,12 +154,15 @@ func TestPause(t *testing.T) {
 	if p := pauses(t, h)[""]; waiting(t, h) != 1 || p.Until.Before(began.Add(pauseUnreachable)) || time.Until(p.Until) > pauseUnreachable || p.Problem == "" {
 		t.Fatalf("%d records wait, with the pause %+v", waiting(t, h), p)
 	}
+
 	setPause(t, h, pause{Agent: "", Until: time.Now().Add(pauseMax), Problem: "away"}) // a short pause may be over on a busy machine
 	d := h.newSubmitter(false)
 	defer d.region.Close()
+
 	if err := d.submitAll(t.Context()); !errors.Is(err, errLater) || !strings.Contains(err.Error(), "waits another") {
 		t.Errorf("%v, want a pause", err)
 	}
+
 	// A pause from a wrong clock is ignored.
 	setPause(t, h, pause{Agent: "", Until: time.Now().Add(365 * 24 * time.Hour), Problem: "away"})
 	if err := d.submitAll(t.Context()); !errors.Is(err, errLater) || strings.Contains(err.Error(), "waits another") {

@@ -25,7 +25,8 @@ import (
 //
 // A reason that this program does not know goes down the same list. TestEveryRefusal has a row for each known one.
 
-// settle takes the region's results for the first envelopes of a lane. It finishes items, and begins a pause if one is needed.
+// settle takes the region's results for the first envelopes of a lane. It finishes items, and begins a pause if one is
+// needed.
 func (d *submitter) settle(l *lane, results []client.ProofResult) error {
 	var died error // why the first envelope that must be signed again was refused
 	diedWithEntry := false
@@ -205,13 +206,15 @@ func (l *lane) proofOf(to string, r *client.Receipt) Proof {
 	return p
 }
 
-// refusalOf returns the code of a result and why the envelope was not accepted. The error is nil if it was, or if there is no result.
+// refusalOf returns the code of a result and why the envelope was not accepted. The error is nil if it was, or if there
+// is no result.
 func refusalOf(r client.ProofResult) (code pci.Code, err error) {
 	switch {
 	case r.Receipt != nil:
 		code, err = r.Receipt.Code, r.Receipt.Err()
 	case r.Problem != nil:
-		code, err = *cmp.Or(r.Problem.Code, new(pci.RejectInternalError)), r.Problem
+		code = *cmp.Or(r.Problem.Code, new(pci.RejectInternalError))
+		err = r.Problem
 	}
 
 	switch code {

@@ -61,14 +61,34 @@ var refusals = []refusal{
 	{code: pci.RejectRateLimited, reasons: "breaker quota shared-quota", alone: waitsAndRuns},
 	{code: pci.RejectStateMismatch, reasons: "session-unknown state-hash-not-a-tip", alone: waitsAndDeny},
 
-	{code: pci.RejectPolicyMismatch, reasons: "policy-hash-differs open-names-other-document", entry: true, alone: waitsAndDeny},
+	{
+		code:    pci.RejectPolicyMismatch,
+		reasons: "policy-hash-differs open-names-other-document",
+		entry:   true,
+		alone:   waitsAndDeny,
+	},
 	{code: pci.RejectStateMismatch, reasons: "session-exists", entry: true, alone: isRecorded},
 	{code: pci.RejectIhsanBelowMin, reasons: "ihsan-below-min", entry: true, alone: isRecorded},
 	{code: pci.RejectSNRBelowMin, reasons: "snr-below-min snr-above-measured", entry: true, alone: isRecorded},
-	{code: pci.RejectRoleViolation, reasons: "agents-only agent-type-differs agent-not-of-session", entry: true, alone: isRecorded},
+	{
+		code:    pci.RejectRoleViolation,
+		reasons: "agents-only agent-type-differs agent-not-of-session",
+		entry:   true,
+		alone:   isRecorded,
+	},
 	{code: pci.RejectBudgetExceeded, reasons: "budget-none budget-exceeded unlicensed", entry: true, alone: isRecorded},
-	{code: pci.RejectInvariantFailed, reasons: "step-not-allowed recovery-needs-reason too-many-tips", entry: true, alone: isRecorded},
-	{code: pci.RejectFateViolation, reasons: "fate-below-min effects-missing effects-not-judged intent-is-a-digest", entry: true, alone: isRecorded},
+	{
+		code:    pci.RejectInvariantFailed,
+		reasons: "step-not-allowed recovery-needs-reason too-many-tips",
+		entry:   true,
+		alone:   isRecorded,
+	},
+	{
+		code:    pci.RejectFateViolation,
+		reasons: "fate-below-min effects-missing effects-not-judged intent-is-a-digest",
+		entry:   true,
+		alone:   isRecorded,
+	},
 	{code: pci.RejectFateViolation, reasons: ruleReasons, entry: true, alone: isRecorded},
 	{code: pci.RejectInvariantFailed, reasons: "of-a-later-version", entry: true, alone: isRecorded},
 

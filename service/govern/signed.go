@@ -21,9 +21,10 @@ import (
 	"github.com/bizra/bizra/service/models"
 )
 
-// An agent runs as the user and may find a way to write any file of the home. So if the user has an approver key, a setting is in force
-// only if that key has signed it. The signed settings are kept in the home, in a folder outside of it, and in the memory of the service.
-// The newest counts. To put back older ones or another key, a program must replace both files and restart the service.
+// An agent runs as the user and may find a way to write any file of the home. So if the user has an approver key, a
+// setting is in force only if that key has signed it. The signed settings are kept in the home, in a folder outside of
+// it, and in the memory of the service. The newest counts. To put back older ones or another key, a program must
+// replace both files and restart the service.
 
 // Names of the settings that the approver signs.
 const (
@@ -79,7 +80,10 @@ func parseSigned(text []byte) *signedSettings {
 	if (Config{Nodes: strings.Split(s.Settings[SettingNodes], "\n"), Name: s.Settings[SettingName], Person: s.Settings[settingPerson]}).withDefaults().Validate() != nil {
 		return nil
 	}
-	f.Withdrawn = slices.DeleteFunc(withdrawable(), func(name string) bool { return !slices.Contains(f.Withdrawn, name) })
+
+	f.Withdrawn = slices.DeleteFunc(withdrawable(), func(name string) bool {
+		return !slices.Contains(f.Withdrawn, name)
+	})
 	for _, name := range f.Withdrawn {
 		s.Settings[name] = ""
 	}
@@ -91,7 +95,9 @@ func (s *signedSettings) replaces(old *signedSettings) bool {
 	if old == nil {
 		return true
 	}
-	kept := !slices.ContainsFunc(old.file.Withdrawn, func(name string) bool { return !slices.Contains(s.file.Withdrawn, name) })
+	kept := !slices.ContainsFunc(old.file.Withdrawn, func(name string) bool {
+		return !slices.Contains(s.file.Withdrawn, name)
+	})
 	return bytes.Equal(s.file.Key, old.file.Key) && (s.Serial > old.Serial || s.Serial == old.Serial && kept && len(s.file.Withdrawn) > len(old.file.Withdrawn))
 }
 
@@ -102,19 +108,24 @@ type seenSignature struct {
 	text   []byte
 }
 
-// load returns the newest signed settings of a home, or nil. If no file has them any more, it writes them again for other processes.
+// load returns the newest signed settings of a home, or nil. If no file has them any more, it writes them again for
+// other processes.
 func (m *seenSignature) load(dir string) *signedSettings {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	stored := false
 	for _, path := range signedPaths(dir) {
 		text, _ := readBounded(path) // another copy may be whole
 		if m.newest != nil && bytes.Equal(text, m.text) {
 			stored = true
 		} else if s := parseSigned(text); s != nil && s.replaces(m.newest) {
-			m.newest, m.text, stored = s, text, true
+			m.newest = s
+			m.text = text
+			stored = true
 		}
 	}
+
 	if m.newest != nil && !stored {
 		_ = saveSigned(dir, m.newest.file) // this process still has them
 	}
@@ -164,8 +175,16 @@ func (g *Governor) read(c Config) settings {
 		}
 		return value
 	}
-	s := settings{SettingMode: unless(c.Mode, Enforce), settingOnPass: unless(c.OnPass, PassDefer), settingRecord: unless(c.Record, RecordDigest),
-		SettingNodes: strings.Join(c.Nodes, "\n"), SettingName: c.Name, settingPerson: c.Person}
+
+	s := settings{
+		SettingMode:   unless(c.Mode, Enforce),
+		settingOnPass: unless(c.OnPass, PassDefer),
+		settingRecord: unless(c.Record, RecordDigest),
+		SettingNodes:  strings.Join(c.Nodes, "\n"),
+		SettingName:   c.Name,
+		settingPerson: c.Person,
+	}
+
 	s[SettingReceiver] = g.describe(FileReceiver, ReceiverSetting)
 	s[SettingTeam] = g.describe(FileTeam, teamSetting)
 	s[SettingTools] = documentSetting(g.path(FileTools), parseDeclarations)
@@ -193,7 +212,8 @@ func ReceiverSetting(text []byte) string {
 	return fmt.Sprintf("%.200s (%s)", to.URL, shortDigest(text))
 }
 
-// teamSetting identifies a team by its region and the document at the time of joining. The addresses change without the user.
+// teamSetting identifies a team by its region and the document at the time of joining. The addresses change without the
+// user.
 func teamSetting(text []byte) string {
 	var t struct {
 		Region   string
@@ -208,9 +228,11 @@ func teamSetting(text []byte) string {
 // applySignature replaces g.Config, which is that of the file, by the configuration in force.
 func (g *Governor) applySignature() {
 	g.found = nil
-	if g.signed = g.seen.load(g.Dir); g.signed == nil && missing(g.ApproverPath()) {
+	g.signed = g.seen.load(g.Dir)
+	if g.signed == nil && missing(g.ApproverPath()) {
 		return
 	}
+
 	g.found = g.read(g.Config)
 	if g.signed == nil { // there is a key, but it has signed nothing
 		g.signed = &signedSettings{Settings: maps.Clone(g.found), Rules: DefaultPolicy()}
@@ -221,11 +243,17 @@ func (g *Governor) applySignature() {
 			g.signed.Settings[SettingNodes] = "unix://" + g.path("node.sock")
 		}
 	}
+
 	_ = g.applyDocuments(g.signed.Settings) // Sign has checked them
 	if len(g.changed()) > 0 {
-		s, c := g.signed.Settings, &g.Config
-		c.Mode, c.OnPass, c.Record = Enforce, PassDefer, RecordDigest
-		c.Nodes, c.Name, c.Person = strings.Split(s[SettingNodes], "\n"), s[SettingName], s[settingPerson]
+		s := g.signed.Settings
+		c := &g.Config
+		c.Mode = Enforce
+		c.OnPass = PassDefer
+		c.Record = RecordDigest
+		c.Nodes = strings.Split(s[SettingNodes], "\n")
+		c.Name = s[SettingName]
+		c.Person = s[settingPerson]
 	} else if g.Config.Mode == Observe {
 		if p, _ := g.policyOrDefault(); p.signed != nil {
 			g.Config.Mode = Enforce
@@ -233,7 +261,8 @@ func (g *Governor) applySignature() {
 	}
 }
 
-// Protected reports whether settings need the approver's signature. They do not if the user has never chosen a passphrase.
+// Protected reports whether settings need the approver's signature. They do not if the user has never chosen a
+// passphrase.
 func (g *Governor) Protected() bool { return g.signed != nil }
 
 // Change is a setting that differs from what the approver signed.
@@ -245,7 +274,8 @@ type Change struct {
 
 func (g *Governor) changed() (all []Change) {
 	for _, name := range slices.Sorted(maps.Keys(g.found)) {
-		signed, found := g.signed.Settings[name], g.found[name]
+		signed := g.signed.Settings[name]
+		found := g.found[name]
 		if signed != found && IsDocument(name) {
 			all = append(all, Change{Setting: name, Found: documentChange(name, signed, found)})
 		} else if signed != found && (found != "" || name == SettingReceiver || !slices.Contains(withdrawable(), name)) {
@@ -255,11 +285,15 @@ func (g *Governor) changed() (all []Change) {
 	return all
 }
 
-// Unsigned returns the changes that lack the approver's signature. p is the result of [Governor.Policy], or nil to ignore the rules.
+// Unsigned returns the changes that lack the approver's signature. p is the result of [Governor.Policy], or nil to
+// ignore the rules.
 func (g *Governor) Unsigned(p *Policy) []Change {
 	all := g.changed()
 	if g.signed != nil && p != nil && p.signed != nil {
-		all = append(all, Change{Setting: SettingRules, Found: "removed or changed: " + strings.Join(p.lacks(p.signed), ", ")})
+		all = append(all, Change{
+			Setting: SettingRules,
+			Found:   "removed or changed: " + strings.Join(p.lacks(p.signed), ", "),
+		})
 	}
 	return all
 }
@@ -278,12 +312,13 @@ func (g *Governor) IsApprover(public [32]byte) bool {
 var ErrOtherApprover = errors.New("the approver's key is not the one that signed your settings: restore approver.key and approver.key.pub from a backup. " +
 	"If the key is lost, run `bizra down`, delete both files, and run `bizra up --approver`")
 
-// Sign signs the named settings as they were when the home was last opened or configured. The others keep their signed values, so that
-// the approver never signs a change by accident. rules are the rules to sign, or nil.
+// Sign signs the named settings as they were when the home was last opened or configured. The others keep their signed
+// values, so that the approver never signs a change by accident. rules are the rules to sign, or nil.
 func (g *Governor) Sign(key pci.Signer, rules *Policy, names ...string) error {
 	if g.signed == nil {
 		return errors.New("there is no approver key: run `bizra up --approver`")
 	}
+
 	public := key.Public()
 	if !g.IsApprover(public) {
 		return ErrOtherApprover
@@ -291,15 +326,18 @@ func (g *Governor) Sign(key pci.Signer, rules *Policy, names ...string) error {
 	if err := g.CheckDocuments(names...); err != nil {
 		return err
 	}
+
 	was := cmp.Or(g.seen.load(g.Dir), g.signed)
 	next := signedSettings{Serial: was.Serial + 1, Settings: maps.Clone(was.Settings), Rules: cmp.Or(rules, was.Rules)}
 	for _, name := range names {
 		next.Settings[name] = g.found[name]
 	}
+
 	text, err := json.Marshal(next)
 	if err != nil {
 		return fmt.Errorf("sign the settings: %w", err)
 	}
+
 	signature, err := key.Sign(append([]byte(signedDomain), text...))
 	if err != nil {
 		return fmt.Errorf("sign the settings: %w", err)
@@ -315,17 +353,21 @@ func (g *Governor) Reload() error {
 	now := *g
 	err := now.readSettings()
 	if err == nil {
-		g.Config, g.signed, g.found, g.documents = now.Config, now.signed, now.found, now.documents
+		g.Config = now.Config
+		g.signed = now.signed
+		g.found = now.found
+		g.documents = now.documents
 	}
 	return err
 }
 
-// Withdraw ends the signatures of the named settings, and of the mode and the like if they have their strictest values again.
-// To weaken them again needs a new signature.
+// Withdraw ends the signatures of the named settings, and of the mode and the like if they have their strictest values
+// again. To weaken them again needs a new signature.
 func (g *Governor) Withdraw(names ...string) error {
 	if g.signed == nil || g.signed.file.Key == nil {
 		return nil
 	}
+
 	f := g.signed.file
 	f.Withdrawn = slices.DeleteFunc(withdrawable(), func(name string) bool {
 		strictest := g.found[name] == "" && g.signed.Settings[name] != "" && name != SettingReceiver

@@ -33,7 +33,10 @@ func signedHome(t *testing.T, mode string) (*Governor, pci.Signer) {
 	h, err1 := Open(filepath.Join(user, ".bizra"))
 	key, err2 := pci.GenerateKey()
 	succeed(t, err1, err2)
-	succeed(t, plant(h, FileApprover, "encrypted"), h.Configure(func(c *Config) { c.Mode, c.Nodes = mode, []string{"http://127.0.0.1:1"} }), h.Sign(key, nil, SettingMode))
+	succeed(t, plant(h, FileApprover, "encrypted"), h.Configure(func(c *Config) {
+		c.Mode = mode
+		c.Nodes = []string{"http://127.0.0.1:1"}
+	}), h.Sign(key, nil, SettingMode))
 	if denies(t, h) != (mode == Enforce) || len(unsignedIn(t, h)) > 0 {
 		t.Fatalf("the signed mode %s is not in force: %v", mode, unsignedIn(t, h))
 	}
@@ -95,12 +98,15 @@ func TestUnsignedChangesAreNotInForce(t *testing.T) {
 			t.Errorf("%s: unsigned are %v, and in force is %+v", c.setting, got, h.Config)
 		}
 	}
+
 	h, _ := signedHome(t, Enforce)
 	succeed(t, editConfig(func(c *Config) { c.Mode = Observe })(h))
 	if !denies(t, h) {
 		t.Error("an unsigned mode is in force")
 	}
-	if succeed(t, ForgetSignature(h.Dir)); !denies(t, h) {
+
+	succeed(t, ForgetSignature(h.Dir))
+	if !denies(t, h) {
 		t.Error("an unsigned mode is in force after the signed settings were deleted")
 	}
 }
@@ -114,11 +120,14 @@ func TestOlderSignaturesDoNotCount(t *testing.T) {
 	if !denies(t, h) || !slices.Equal(unsignedIn(t, h), []string{SettingMode}) {
 		t.Error("the home's older files are in force")
 	}
+
 	succeed(t, os.WriteFile(signedPaths(h.Dir)[0], signed, fileMode), h.Reload()) // like a service, h has seen the newer ones
 	if h.Config.Mode != Enforce || !denies(t, h) {
 		t.Error("two older copies are in force")
 	}
-	if succeed(t, h.Sign(key, nil, SettingMode)); denies(t, h) {
+
+	succeed(t, h.Sign(key, nil, SettingMode))
+	if denies(t, h) {
 		t.Error("a new signature is not in force")
 	}
 }
@@ -130,12 +139,14 @@ func TestAnotherKeyCannotSign(t *testing.T) {
 	if err := h.Sign(other, nil, SettingMode, SettingApprover); !errors.Is(err, ErrOtherApprover) {
 		t.Errorf("another key signs: %v", err)
 	}
+
 	text := marshal(signedSettings{Serial: 99, Settings: h.found, Rules: DefaultPolicy()})
 	signature, err := other.Sign(append([]byte(signedDomain), text...))
 	succeed(t, err)
 	public := other.Public()
 	for _, claimed := range [][]byte{public[:], h.signed.file.Key} {
-		if succeed(t, writeJSON(h.path(userhome.FileSigned), signedFile{Key: claimed, Signed: text, Signature: signature[:]}, false)); !denies(t, h) {
+		succeed(t, writeJSON(h.path(userhome.FileSigned), signedFile{Key: claimed, Signed: text, Signature: signature[:]}, false))
+		if !denies(t, h) {
 			t.Error("the signature of another key counts")
 		}
 	}
@@ -144,21 +155,32 @@ func TestAnotherKeyCannotSign(t *testing.T) {
 func TestSignedRulesStay(t *testing.T) {
 	h, key := signedHome(t, Enforce)
 	stricter := DefaultPolicy()
-	stricter.Region, stricter.Rules = "eu", append(stricter.Rules, effect.Rule{Name: "no-code", Decision: effect.Deny, Match: effect.Match{Does: []string{"run"}}})
+	stricter.Region = "eu"
+	stricter.Rules = append(stricter.Rules, effect.Rule{
+		Name:     "no-code",
+		Decision: effect.Deny,
+		Match:    effect.Match{Does: []string{"run"}},
+	})
+
 	succeed(t, writeJSON(h.path(filePolicy), stricter, false))
 	if tell(t, h, bashBefore("s", "t", "go test")).decision() != "deny" || len(unsignedIn(t, h)) > 0 {
 		t.Error("a further rule needs a signature")
 	}
+
 	succeed(t, h.Sign(key, stricter), os.Remove(h.path(filePolicy)))
 	if tell(t, h, bashBefore("s", "t", "go test")).decision() != "deny" {
 		t.Error("deleting the policy ends a signed rule")
 	}
+
 	succeed(t, plant(h, filePolicy, weakPolicy))
 	weak, err := h.Policy()
-	if succeed(t, err); !denies(t, h) {
+	succeed(t, err)
+	if !denies(t, h) {
 		t.Error("unsigned rules replace the signed ones")
 	}
-	if succeed(t, h.Sign(key, weak)); denies(t, h) {
+
+	succeed(t, h.Sign(key, weak))
+	if denies(t, h) {
 		t.Error("weaker rules are not in force after their signature")
 	}
 }
@@ -169,6 +191,7 @@ func TestRemovedRuleIsExplained(t *testing.T) {
 	if got := tell(t, h, bashBefore("s", "t", deniedCommand)).reason(); strings.Contains(got, unsignedHint) {
 		t.Errorf("nothing is unsigned: %s", got)
 	}
+
 	succeed(t, plant(h, filePolicy, weakPolicy))
 	if got := tell(t, h, bashBefore("s", "t2", "git reset --hard")).reason(); !strings.Contains(got, unsignedHint) {
 		t.Errorf("the reason does not mention the signature: %s", got)
@@ -194,18 +217,24 @@ func TestRepair(t *testing.T) {
 	if s := tell(t, fresh, bashBefore("s", "t", "make test")); s.out != "{}\n" {
 		t.Errorf("a folder with only a configuration: %+v", s)
 	}
+
 	for name, spoil := range map[string]func(path string) error{
 		"missing": os.RemoveAll,
 		"empty":   func(path string) error { return os.Truncate(path, 0) },
 		"cut off": func(path string) error { return os.Truncate(path, 9) },
 	} {
-		for _, file := range []string{FileConfig, fileSecret, FileLog, fileBuiltIn, dirKeys + "/ada-laptop.claude-code.key", dirOutbox, dirPending} {
+		for _, file := range []string{
+			FileConfig, fileSecret, FileLog, fileBuiltIn, dirKeys + "/ada-laptop.claude-code.key", dirOutbox,
+			dirPending,
+		} {
 			h := newHome(t)
 			tell(t, h, bashBefore("s", "t", deniedCommand))
 			_, err := h.Key("ada-laptop.claude-code")
-			if succeed(t, err); name != "missing" && filepath.Ext(file) == "" {
+			succeed(t, err)
+			if name != "missing" && filepath.Ext(file) == "" {
 				continue // a folder
 			}
+
 			succeed(t, spoil(h.path(file)))
 			losses, err := Repair(h.Dir)
 			succeed(t, err)

@@ -8,10 +8,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A service keeps one Governor for days, but changed settings must apply to the next call. So each call works on a snapshot: a copy of the
-// Governor with the settings and rules that are in force. Calls share a snapshot until one of its files changes.
+// A service keeps one Governor for days, but changed settings must apply to the next call. So each call works on a
+// snapshot: a copy of the Governor with the settings and rules that are in force. Calls share a snapshot until one of
+// its files changes.
 
-// settleTime is the coarsest resolution of file times. A file that is younger could change again without getting another stamp.
+// settleTime is the coarsest resolution of file times. A file that is younger could change again without getting
+// another stamp.
 const settleTime = 2 * time.Second
 
 // stamp changes whenever a file does. Unlike the time of modification, no program can set changed.
@@ -40,14 +42,17 @@ func (g *Governor) snapshot() (*Governor, error) {
 	if s := g.snapshots.newest.Load(); s != nil && slices.Equal(s.stamps, stamps) {
 		return s.governor, nil
 	}
+
 	now := *g
 	if err := now.readSettings(); err != nil {
 		return nil, err
 	}
+
 	p, err := now.Policy()
 	if err != nil {
 		return &now, nil //nolint:nilerr // [Governor.judge] reports it, and uses the built-in rules
 	}
+
 	now.live = NewJudge(p)
 	if !slices.ContainsFunc(stamps, func(s stamp) bool { return s.changed > settled }) {
 		g.snapshots.newest.Store(&stampedSnapshot{&now, stamps})
@@ -58,14 +63,19 @@ func (g *Governor) snapshot() (*Governor, error) {
 // stamps returns the stamps of all files that the settings and the rules depend on.
 func (g *Governor) stamps() []stamp {
 	paths := signedPaths(g.Dir)
-	for _, name := range [...]string{FileConfig, fileSecret, filePolicy, fileBuiltIn, FileApprover, FileApprover + ".pub", FileReceiver, FileTeam, FileTools, FileModels} {
+	for _, name := range [...]string{
+		FileConfig, fileSecret, filePolicy, fileBuiltIn, FileApprover, FileApprover + ".pub", FileReceiver, FileTeam,
+		FileTools, FileModels,
+	} {
 		paths = append(paths, g.Dir+"/"+name)
 	}
+
 	stamps := make([]stamp, len(paths), len(paths)+1)
 	for i, path := range paths {
 		var s unix.Stat_t
 		err := unix.Stat(path, &s)
 		stamps[i] = stamp{s.Ino, s.Size, s.Ctim.Nano(), err}
 	}
+
 	return append(stamps, stamp{err: unix.Access(g.path(dirRegion), unix.F_OK)}) // only its presence counts
 }

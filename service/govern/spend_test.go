@@ -22,7 +22,8 @@ import (
 
 func tokensADay(n int64) budget.Limits { return budget.Limits{Day: budget.Amount{Tokens: n}} }
 
-// setLimits gives a home the default rules with limits, as if they came from its region. Its records then wait in the outbox.
+// setLimits gives a home the default rules with limits, as if they came from its region. Its records then wait in the
+// outbox.
 func setLimits(t *testing.T, h *Governor, limits budget.Limits) *Governor {
 	t.Helper()
 	p := DefaultPolicy()
@@ -33,7 +34,17 @@ func setLimits(t *testing.T, h *Governor, limits budget.Limits) *Governor {
 }
 
 func callWithin(session string, input, output int64) *ModelCall {
-	return &ModelCall{Agent: "writer", Session: session, API: "chat", Model: "m", Backend: "b", Tier: TierLocal, Request: []byte(`{}`), InputMax: input, OutputMax: output}
+	return &ModelCall{
+		Agent:     "writer",
+		Session:   session,
+		API:       "chat",
+		Model:     "m",
+		Backend:   "b",
+		Tier:      TierLocal,
+		Request:   []byte(`{}`),
+		InputMax:  input,
+		OutputMax: output,
+	}
 }
 
 func mustReserve(t *testing.T, h *Governor, m *ModelCall) *ModelTicket {
@@ -54,7 +65,8 @@ func wantOverLimit(t *testing.T, h *Governor, m *ModelCall, says ...string) {
 	t.Helper()
 	ticket, d := h.BeforeModel(t.Context(), m)
 	if ticket != nil || d.Verdict != effect.Deny || d.Record == "" || slices.ContainsFunc(says, func(s string) bool { return !strings.Contains(d.Reason, s) }) {
-		t.Fatalf("a request for %d + %d tokens gets %+v, want a recorded refusal that says %q", m.InputMax, m.OutputMax, d, says)
+		t.Fatalf("a request for %d + %d tokens gets %+v, want a recorded refusal that says %q",
+			m.InputMax, m.OutputMax, d, says)
 	}
 }
 
@@ -67,7 +79,8 @@ func covers(h *Governor, limits budget.Limits, tokens int64) bool {
 func wantLeft(t *testing.T, h *Governor, limits budget.Limits, tokens int64, when string) {
 	t.Helper()
 	if !covers(h, limits, tokens) || covers(h, limits, tokens+1) {
-		t.Errorf("%s, not exactly %d tokens are left: %v", when, tokens, h.reserve("probe", callWithin("s", 0, 1<<30), limits))
+		t.Errorf("%s, not exactly %d tokens are left: %v",
+			when, tokens, h.reserve("probe", callWithin("s", 0, 1<<30), limits))
 	}
 }
 
@@ -83,19 +96,24 @@ func TestFiftyRequestsAtOnceCannotOverspend(t *testing.T) {
 			}
 		})
 	}
+
 	all.Wait()
-	if close(tickets); len(tickets) != 10 {
+	close(tickets)
+	if len(tickets) != 10 {
 		t.Fatalf("%d requests of 100 tokens began under a limit of 1,050", len(tickets))
 	}
+
 	wantOverLimit(t, h, callWithin("s", 60, 40), "tokens_per_session is 1050", "may need 100", "0 is used", "1000 is reserved", "A new session")
 	for ticket := range tickets {
 		succeed(t, h.AfterModel(t.Context(), ticket, ModelAnswer{InputTokens: 20, OutputTokens: 10}))
 	}
+
 	wantLeft(t, h, limits, 750, "after the answers")
 	mustReserve(t, h, callWithin("another", 1000, 50))
 }
 
-// TestAnAnswerCountsOnce looks at the sum while an answer goes from its reservation to the outbox, and on through restarts.
+// TestAnAnswerCountsOnce looks at the sum while an answer goes from its reservation to the outbox, and on through
+// restarts.
 func TestAnAnswerCountsOnce(t *testing.T) {
 	for _, limits := range []budget.Limits{tokensADay(100), {Session: budget.Amount{Tokens: 100}}} {
 		synctest.Test(t, func(t *testing.T) {
@@ -106,12 +124,17 @@ func TestAnAnswerCountsOnce(t *testing.T) {
 					wantLeft(t, h, limits, 70, "between the write and the release")
 				}
 			}
+
 			ticket := mustReserve(t, h, callWithin("s", 40, 10))
 			wantLeft(t, h, limits, 50, "while the request is under way")
-			succeed(t, h.AfterModel(t.Context(), ticket, ModelAnswer{InputTokens: 25, OutputTokens: 5}), h.End(t.Context(), Session{Agent: "writer", ID: "s"}))
+			succeed(t, h.AfterModel(t.Context(), ticket, ModelAnswer{InputTokens: 25, OutputTokens: 5}), h.End(t.Context(), Session{
+				Agent: "writer",
+				ID:    "s",
+			}))
 			if !appended.Load() {
 				t.Error("nothing was appended")
 			}
+
 			useTokens(t, h, "s", 10)
 			wantLeft(t, h, limits, 60, "in the next turn")
 			succeed(t, h.compact(t.Context()))
@@ -132,6 +155,7 @@ func TestAnUnrecordedAnswerStillCounts(t *testing.T) {
 		if err := h.AfterModel(t.Context(), ticket, ModelAnswer{OutputTokens: 80}); err == nil {
 			t.Fatal("an answer was recorded although the outbox is locked")
 		}
+
 		unlock()
 		wantLeft(t, h, tokensADay(100), 20, "after an answer that the outbox did not take")
 		<-time.After(24 * time.Hour)
@@ -160,10 +184,16 @@ func TestPricesUnderALimit(t *testing.T) {
 		m.Price = &Price{Input: 3, Cached: 0.3, Output: 15}
 		return m
 	}
+
 	wantOverLimit(t, h, callWithin("s", 1, 1), "usd_per_session", "price of model m at backend b is not known")
 	for range 5 { // 50,000 cached tokens in all, and each turn costs 3,000 + 30 + 150
-		succeed(t, h.AfterModel(t.Context(), mustReserve(t, h, priced(10_010, 10)), ModelAnswer{CachedTokens: 10_000, InputTokens: 10, OutputTokens: 10}))
+		succeed(t, h.AfterModel(t.Context(), mustReserve(t, h, priced(10_010, 10)), ModelAnswer{
+			CachedTokens: 10_000,
+			InputTokens:  10,
+			OutputTokens: 10,
+		}))
 	}
+
 	wantOverLimit(t, h, priced(0, 19_901), "tokens_per_session", "100 is used")
 	wantOverLimit(t, h, priced(10_000, 300), "usd_per_session is $0.05", "may need $0.0345", "$0.0159 is used")
 	succeed(t, h.AfterModel(t.Context(), mustReserve(t, h, priced(1, 1)), ModelAnswer{OutputTokens: 5000}))
@@ -188,6 +218,7 @@ func TestALiftedLimitNeedsTheSignature(t *testing.T) {
 			t.Errorf("with the limits %+v, the unsigned settings are %v", lifted, got)
 		}
 	}
+
 	sign()
 	mustReserve(t, h, callWithin("s", 100, 1))
 }
@@ -199,12 +230,14 @@ func TestGatewaysOfOneOwnerShareTheDay(t *testing.T) {
 	if left := time.Until(time.Now().Truncate(24 * time.Hour).Add(24 * time.Hour)); left < check.Patience {
 		<-time.After(left) // the sums would begin again during the test
 	}
+
 	limits := tokensADay(1000)
 	n := region(t, func(d *federation.Document) { d.Constitution.Spending = limits })
 	one, two := newHome(t, n.URL), newHome(t, n.URL)
 	succeed(t, two.Configure(func(c *Config) { c.Name = "ada-desktop" }))
 	c := one.Connect(client.Config{})
 	defer c.Close()
+
 	for i, h := range []*Governor{one, two} {
 		_, err := h.Refresh(t.Context())
 		succeed(t, err)
@@ -212,19 +245,24 @@ func TestGatewaysOfOneOwnerShareTheDay(t *testing.T) {
 		wantOverLimit(t, h, callWithin("s", 1000, 1))
 		flush(t, h)
 	}
+
 	if got, want := story(ledger(t, n)), "open computing validated suspended open computing validated suspended"; got != want {
 		t.Errorf("the ledger has %q, want %q", got, want)
 	}
+
 	refusal, proof := logged(t, one)[1], ledger(t, n)[3]
 	data, err := pci.Parse(marshal(proof.data), pci.Limits{})
 	if differs := one.Compare(refusal, LoggedIn(data)); err != nil || differs != "" || refusal.Rule != "tokens_per_day" {
 		t.Errorf("the refusal %+v differs from its proof in %q: %v", refusal, differs, err)
 	}
+
 	wantLeft(t, one, limits, 900, "before the region was asked")
 	ctx, cancel := context.WithCancel(t.Context())
 	var service sync.WaitGroup
 	service.Go(func() { _ = one.Drain(ctx, func(error) {}) })
-	check.Eventually(t, check.Patience, "the service has read the sums", func() bool { return !covers(one, limits, 701) })
+	check.Eventually(t, check.Patience, "the service has read the sums", func() bool {
+		return !covers(one, limits, 701)
+	})
 	cancel()
 	service.Wait()
 	wantLeft(t, one, limits, 700, "with the other gateway's sum")
@@ -245,10 +283,16 @@ func TestIdleMachineReadsNoSums(t *testing.T) {
 	h := setLimits(t, newHome(t), tokensADay(1000))
 	synctest.Test(t, func(t *testing.T) {
 		var requests requestCounter
-		c, err := client.New(client.Config{URLs: []string{"http://region"}, HTTPClient: &http.Client{Transport: &requests}, RetriesMax: -1})
+		c, err := client.New(client.Config{
+			URLs:       []string{"http://region"},
+			HTTPClient: &http.Client{Transport: &requests},
+			RetriesMax: -1,
+		})
+
 		succeed(t, err)
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
+
 		refreshed := make(chan struct{}, 1)
 		go h.followSpending(ctx, c, refreshed)
 		for _, step := range []struct {

@@ -18,9 +18,9 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
-// A standing approval is in the region, like that of a call, and the region checks each use. Its id is a keyed digest of the project and
-// the rule, which the hook computes anew for each call. The file in the home grants nothing. It has the project's path for the list, and
-// saves a request to the region before every other question.
+// A standing approval is in the region, like that of a call, and the region checks each use. Its id is a keyed digest
+// of the project and the rule, which the hook computes anew for each call. The file in the home grants nothing. It has
+// the project's path for the list, and saves a request to the region before every other question.
 
 // StandingIDDigits is the length of the short id of a standing approval.
 const StandingIDDigits = 12
@@ -59,8 +59,9 @@ func WorkingProject() string {
 	return realProject(dir)
 }
 
-// NewStanding describes the standing approval of a rule in a project, whose path must have no links. A tool with a declaration or
-// a definition needs one of its own, for its [ApprovalRequest.ToolVersion]. With "", the approval is for all other tools.
+// NewStanding describes the standing approval of a rule in a project, whose path must have no links. A tool with a
+// declaration or a definition needs one of its own, for its [ApprovalRequest.ToolVersion]. With "", the approval is for
+// all other tools.
 func (g *Governor) NewStanding(rule, project, toolVersion string) (*Standing, error) {
 	p, _ := g.policyOrDefault()
 	i := slices.IndexFunc(p.Rules, func(r effect.Rule) bool { return r.Name == rule && r.Decision == effect.Ask })
@@ -70,13 +71,17 @@ func (g *Governor) NewStanding(rule, project, toolVersion string) (*Standing, er
 	if project == "" {
 		return nil, errors.New("a standing approval is for a project, but the call names no folder that exists: approve it without --always")
 	}
+
 	var folder unix.Stat_t // its inode changes if another folder is moved to the path
 	if project != realProject(project) || unix.Lstat(project, &folder) != nil {
 		return nil, errors.New("the project's folder was moved or deleted")
 	}
+
 	r := p.Rules[i]
 	return &Standing{
-		ID:          g.keyed("standing", string(marshal([]any{[]byte(project), folder.Ino, r.Name, r.Match, toolVersion}))),
+		ID: g.keyed("standing", string(marshal([]any{
+			[]byte(project), folder.Ino, r.Name, r.Match, toolVersion,
+		}))),
 		ToolVersion: toolVersion, Rule: r.Name, Message: r.Message, Project: project, rule: r,
 	}, nil
 }
@@ -90,12 +95,14 @@ func (g *Governor) standingPath(id, agentID string) string {
 	return g.path(dirStanding, id+"-"+keyOf(agentID)+".json")
 }
 
-// ApproveStanding calls sign with a grant for each agent that this machine has used, and stores that the region has accepted it.
+// ApproveStanding calls sign with a grant for each agent that this machine has used, and stores that the region has
+// accepted it.
 func (g *Governor) ApproveStanding(s *Standing, sign func(client.Grant) (approver string, err error)) (failed error) {
 	keys := g.glob(dirKeys, g.Config.Name+".*.key")
 	if len(keys) == 0 {
 		return errors.New("no agent of this machine has made a call yet: repeat this after the first one")
 	}
+
 	for _, key := range keys {
 		agentID := strings.TrimSuffix(filepath.Base(key), ".key")
 		_, err := sign(client.Grant{AgentID: agentID, Call: s.ID, Rule: s.Rule})
@@ -106,16 +113,21 @@ func (g *Governor) ApproveStanding(s *Standing, sign func(client.Grant) (approve
 			failed = errors.Join(failed, fmt.Errorf("for the agent %.80q: %w", agentID, err))
 		}
 	}
+
 	return failed
 }
 
-// StandingApprovals returns the standing approvals of this machine's agents. It asks the region, because an agent can hide a file.
+// StandingApprovals returns the standing approvals of this machine's agents. It asks the region, because an agent can
+// hide a file.
 func (g *Governor) StandingApprovals(ctx context.Context) ([]Standing, error) {
 	ctx, cancel := context.WithTimeout(ctx, spendWithin)
 	defer cancel()
+
 	region := g.newSubmitter(true).region
 	defer region.Close()
-	all, prefix := []Standing{}, g.Config.Name+"."
+
+	all := []Standing{}
+	prefix := g.Config.Name + "."
 	for after := prefix; ; {
 		next, err := region.Agents(ctx, after, 1)
 		if err != nil {
@@ -124,14 +136,22 @@ func (g *Governor) StandingApprovals(ctx context.Context) ([]Standing, error) {
 		if len(next.Agents) == 0 || !strings.HasPrefix(next.Agents[0].AgentID, prefix) {
 			return all, nil
 		}
+
 		after = next.Agents[0].AgentID
 		list, err := region.Approvals(ctx, after)
 		if err != nil {
 			return nil, err
 		}
+
 		for _, a := range list.Approvals {
 			if a.Rule != "" && a.Spent == nil && next.Agents[0].Revoked == 0 {
-				all = append(all, Standing{ID: a.Call, Rule: a.Rule, Project: g.projectOfStanding(&a), AgentID: after, Granted: a.Granted})
+				all = append(all, Standing{
+					ID:      a.Call,
+					Rule:    a.Rule,
+					Project: g.projectOfStanding(&a),
+					AgentID: after,
+					Granted: a.Granted,
+				})
 			}
 		}
 	}
@@ -147,23 +167,28 @@ func (g *Governor) projectOfStanding(a *client.Approval) string {
 	return stored.Project
 }
 
-// EndStanding ends a standing approval for all agents. Their keys sign, so no passphrase is needed. If the region does not answer, the
-// hook no longer uses the approval, but the region still has it.
+// EndStanding ends a standing approval for all agents. Their keys sign, so no passphrase is needed. If the region does
+// not answer, the hook no longer uses the approval, but the region still has it.
 func (g *Governor) EndStanding(ctx context.Context, id string) (err error) {
 	unknown := fmt.Errorf("no standing approval has the id %.70q: `bizra approvals --always` lists them", id)
 	if len(id) < StandingIDDigits || strings.Trim(id, "0123456789abcdef") != "" {
 		return unknown
 	}
+
 	for _, path := range g.glob(dirStanding, id+"*") {
 		err = errors.Join(err, durable.RemoveIfExists(path))
 	}
+
 	all, unread := g.StandingApprovals(ctx)
-	if all = slices.DeleteFunc(all, func(s Standing) bool { return !strings.HasPrefix(s.ID, id) }); len(all) == 0 && unread == nil {
+	all = slices.DeleteFunc(all, func(s Standing) bool { return !strings.HasPrefix(s.ID, id) })
+	if len(all) == 0 && unread == nil {
 		return unknown
 	}
+
 	for _, s := range all {
 		err = errors.Join(err, g.endApproval(ctx, s.AgentID, s.ID))
 	}
+
 	if err = errors.Join(unread, err); err != nil {
 		return fmt.Errorf("the approval may not have ended in the region, so repeat this command: %w", err)
 	}
@@ -174,16 +199,19 @@ func (g *Governor) EndStanding(ctx context.Context, id string) (err error) {
 // The call may name files of other projects only if the rule is about such files.
 func (g *Governor) covers(s *Standing, c *Call) bool {
 	p, _ := g.policyOrDefault()
-	judge, live := NewJudge(p), liveCall(c, g.Dir)
+	judge := NewJudge(p)
+	live := liveCall(c, g.Dir)
 	live.FalseAlarm = g.falseAlarmsOf(c)
 	for j := judge; j != nil; j = j.floor {
 		j.rules = slices.DeleteFunc(slices.Clone(j.rules), func(r effect.Rule) bool {
 			return r.Name == s.Rule && r.Decision == effect.Ask && sameMatch(r.Match, s.rule.Match)
 		})
 	}
-	stays, looks := true, 0
+	stays := true
+	looks := 0
 	unplaced := judge.guard.Visit(live, func(path string, runs bool) {
-		if looks += strings.Count(path, "/"); !stays || runs || looks > standingLooksMax {
+		looks += strings.Count(path, "/")
+		if !stays || runs || looks > standingLooksMax {
 			stays = stays && looks <= standingLooksMax && realProject(path) == s.Project
 		} else if !slices.Contains(s.rule.Match.Where, "home") {
 			for missing(path) && path != filepath.Dir(path) {
@@ -206,7 +234,8 @@ func (g *Governor) covers(s *Standing, c *Call) bool {
 	return stays && judge.Judge(live).Decision == effect.Allow
 }
 
-// useStanding reports whether the region has accepted a call under a standing approval. If not, a person is asked as usual.
+// useStanding reports whether the region has accepted a call under a standing approval. If not, a person is asked as
+// usual.
 func (g *Governor) useStanding(ctx context.Context, c *Call, j *Judgment, r *LogLine, n *runningCall) bool {
 	s, err := g.standingOf(c, j)
 	if err != nil || missing(g.standingPath(s.ID, n.Agent)) || !g.covers(s, c) {
@@ -215,10 +244,12 @@ func (g *Governor) useStanding(ctx context.Context, c *Call, j *Judgment, r *Log
 	if g.hasApproval(c, j, r) {
 		return false // its own approval comes first, so that none is left over
 	}
+
 	i, err := g.submitApproved(ctx, standingWithin, n, s.ID)
 	if err != nil || len(i.Proofs) != 1 {
 		return false
 	}
+
 	p := i.Proofs[0]
 	if strings.HasPrefix(p.reason, "approval-") && p.reason != "approval-differs" {
 		_ = durable.RemoveIfExists(g.standingPath(s.ID, n.Agent)) // otherwise the next call tries again
@@ -226,12 +257,18 @@ func (g *Governor) useStanding(ctx context.Context, c *Call, j *Judgment, r *Log
 	if p.Name != pci.Success.String() || p.approval != client.ApprovalStanding {
 		return false
 	}
+
 	n.use(s.ID, i.Session, *g.newRequest(c, j, r))
-	r.Proofs, r.Approval, r.Approver, r.ApprovedBy, r.Standing = i.Proofs, s.ID, p.approver, g.Config.Person, true
+	r.Proofs = i.Proofs
+	r.Approval = s.ID
+	r.Approver = p.approver
+	r.ApprovedBy = g.Config.Person
+	r.Standing = true
 	return true
 }
 
-// standingHint returns a sentence for a question, if a standing approval could have prevented it. waiting is the call's id, if it waits.
+// standingHint returns a sentence for a question, if a standing approval could have prevented it. waiting is the call's
+// id, if it waits.
 func (g *Governor) standingHint(c *Call, j *Judgment, waiting string) string {
 	s, err := g.standingOf(c, j)
 	if err != nil || !g.Protected() || s.ToolVersion != "" && waiting == "" || !missing(g.standingPath(s.ID, g.AgentID(c.Agent))) || !g.covers(s, c) {

@@ -16,7 +16,8 @@ import (
 
 const skipsCheck = "git commit --no-verify -m x"
 
-// twoProjects returns two repositories side by side. The first has a folder, a link to the second, and a repository of its own.
+// twoProjects returns two repositories side by side. The first has a folder, a link to the second, and a repository of
+// its own.
 func twoProjects(t *testing.T) (shop, other string) {
 	t.Helper()
 	root, err := filepath.EvalSymlinks(t.TempDir())
@@ -118,11 +119,18 @@ func TestStandingApprovalStaysInItsProject(t *testing.T) {
 		{"publish-package", `twine upload ../oth*/dist/*`, false},
 	} {
 		s, err := h.NewStanding(c.rule, shop, "")
-		if succeed(t, err); h.covers(s, commandIn(t, "a", shop, c.command)) != c.covered {
+		succeed(t, err)
+		if h.covers(s, commandIn(t, "a", shop, c.command)) != c.covered {
 			t.Errorf("%s covers %.80s: %t, want %t", c.rule, c.command, !c.covered, c.covered)
 		}
 	}
-	for _, c := range [][2]string{{"home-or-system", shop}, {"none", shop}, {"check-skipped", shop + "/link"}, {"check-skipped", ""}} {
+
+	for _, c := range [][2]string{
+		{"home-or-system", shop},
+		{"none", shop},
+		{"check-skipped", shop + "/link"},
+		{"check-skipped", ""},
+	} {
 		if s, err := h.NewStanding(c[0], c[1], ""); err == nil {
 			t.Errorf("%q can be approved always: %+v", c, s)
 		}
@@ -142,6 +150,7 @@ func TestStandingApproval(t *testing.T) {
 	if r := logged(t, h); len(r) != 1 || !r[0].Standing || r[0].Approval != s.ID || r[0].Approver == "" || r[0].Result != ResultDone {
 		t.Errorf("the log has %+v, want one call with a standing approval and its signer", r)
 	}
+
 	unattended := commandIn(t, "b", shop, "git push --no-verify")
 	unattended.CanAsk = false
 	wantVerdict(t, h, "another agent", unattended, effect.Allow)
@@ -155,6 +164,7 @@ func TestStandingApproval(t *testing.T) {
 	if all, err := h.StandingApprovals(t.Context()); err != nil || len(all) != 2 || all[1].Project != shop || all[1].Rule != s.Rule {
 		t.Errorf("the list is %+v (%v), want the approval for two agents", all, err)
 	}
+
 	succeed(t, n.Down())
 	wantVerdict(t, h, "without the region", commandIn(t, "a", shop, skipsCheck), effect.Ask)
 }
@@ -182,7 +192,9 @@ func TestStandingApprovalCannotBeForged(t *testing.T) {
 
 	changed := DefaultPolicy()
 	changed.Region = "a"
-	changed.Rules[slices.IndexFunc(changed.Rules, func(r effect.Rule) bool { return r.Name == s.Rule })].Match.Does = []string{"write", "run"}
+	changed.Rules[slices.IndexFunc(changed.Rules, func(r effect.Rule) bool { return r.Name == s.Rule })].Match.Does = []string{
+		"write", "run",
+	}
 	succeed(t, writeJSON(h.path(filePolicy), changed, false))
 	asks("a changed rule", "a", s.Rule, shop, skipsCheck)
 	succeed(t, os.RemoveAll(h.path(filePolicy)))

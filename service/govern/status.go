@@ -39,11 +39,20 @@ type Unsent struct {
 
 // Status returns the status of the home.
 func (g *Governor) Status() (*HomeStatus, error) {
-	s := &HomeStatus{Dir: g.Dir, Mode: g.Config.Mode, Nodes: g.Config.Nodes, Record: g.Config.Record, Unsent: []Unsent{}, Decisions: map[string]int{}}
+	s := &HomeStatus{
+		Dir:       g.Dir,
+		Mode:      g.Config.Mode,
+		Nodes:     g.Config.Nodes,
+		Record:    g.Config.Record,
+		Unsent:    []Unsent{},
+		Decisions: map[string]int{},
+	}
+
 	p, err := g.Policy()
 	if err != nil {
 		return nil, err
 	}
+
 	s.Region, s.Protected, s.Unsigned = p.Region, g.Protected(), g.Unsigned(p)
 	var pauses map[string]pause
 	if err := g.outbox.look(func(b *backlog) { pauses = maps.Clone(b.Pauses) }); err != nil {
@@ -52,8 +61,11 @@ func (g *Governor) Status() (*HomeStatus, error) {
 	if s.Mode != Observe {
 		s.Denied = g.refusals(pauses)
 	}
+
 	err = g.each(func(i *OutboxItem) error {
-		s.Unsent = append(s.Unsent, Unsent{i.Seq, i.Kind, i.Tool, i.At, cmp.Or(pauses[i.Agent].Problem, pauses[""].Problem)})
+		s.Unsent = append(s.Unsent, Unsent{
+			i.Seq, i.Kind, i.Tool, i.At, cmp.Or(pauses[i.Agent].Problem, pauses[""].Problem),
+		})
 		delete(pauses, i.Agent) // only the oldest record that a pause holds back shows it
 		delete(pauses, "")
 		return nil
@@ -61,6 +73,7 @@ func (g *Governor) Status() (*HomeStatus, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	s.Rejected = len(g.glob(dirRejected, "*"))
 	err = s.count(g)
 	return s, err
@@ -76,6 +89,7 @@ func (g *Governor) Agents(former string) ([]string, error) {
 	for _, file := range append(g.glob(dirKeys, "*.key"), g.glob(dirKeys+"-"+former, "*.key")...) {
 		add(strings.TrimSuffix(filepath.Base(file), ".key"))
 	}
+
 	err := g.each(func(i *OutboxItem) error {
 		add(i.Agent)
 		return nil
@@ -116,8 +130,11 @@ func (s *HomeStatus) count(h *Governor) error {
 			s.Errors++
 		}
 	}
-	if slices.Sort(took); len(took) > 0 {
-		s.P50Micros, s.P99Micros = took[len(took)/2], took[len(took)*99/100]
+
+	slices.Sort(took)
+	if len(took) > 0 {
+		s.P50Micros = took[len(took)/2]
+		s.P99Micros = took[len(took)*99/100]
 	}
 	return nil
 }

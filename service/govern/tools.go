@@ -21,19 +21,22 @@ const (
 type declarations map[string]guard.Declaration
 
 func parseDeclarations(text []byte) (all declarations, err error) {
-	tooLong := fmt.Errorf("at most %d tools and %d bytes are allowed: use patterns such as mcp__shop__get_*", toolsMax, toolsBytesMax)
+	tooLong := fmt.Errorf("at most %d tools and %d bytes are allowed: use patterns such as mcp__shop__get_*",
+		toolsMax, toolsBytesMax)
 	if len(text) > toolsBytesMax {
 		return nil, tooLong
 	}
 	if err := strictyaml.Decode(text, &all, "docs/reference/declarations.md"); err != nil {
 		return nil, err
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		d := all[name]
 		if err := d.Validate(); err != nil {
 			return nil, fmt.Errorf("%.80q: %w", name, err)
 		}
 	}
+
 	if len(all) > toolsMax || len(marshal(all)) > toolsBytesMax {
 		return nil, tooLong
 	}
@@ -51,15 +54,18 @@ func (all declarations) apply(c *Call) *Call {
 			}
 		}
 	}
+
 	if best == "" {
 		return c
 	}
+
 	declared := *c
 	declared.Declared = new(all[best])
 	return &declared
 }
 
-// toolVersion identifies a tool with its declaration and its definition, or is "" if it has neither. Approvals are bound to it.
+// toolVersion identifies a tool with its declaration and its definition, or is "" if it has neither. Approvals are
+// bound to it.
 func (c *Call) toolVersion() string {
 	if c.Declared == nil && c.Definition == "" {
 		return ""
@@ -67,7 +73,8 @@ func (c *Call) toolVersion() string {
 	return shortDigest(marshal([]any{c.Tool, c.Declared, c.Definition}))
 }
 
-// describeTool adds the declaration and the definition of a call's tool to the meta of a proof. The log has the whole declaration.
+// describeTool adds the declaration and the definition of a call's tool to the meta of a proof. The log has the whole
+// declaration.
 func (c *Call) describeTool(meta map[string]any) {
 	if c.Declared != nil {
 		meta["declared"] = map[string]string{"does": c.Declared.Does, "digest": shortDigest(marshal(c.Declared))}

@@ -32,6 +32,7 @@ func TestToolsNeedASignature(t *testing.T) {
 			t.Errorf("%s: unsigned are %v, want %q", when, got, unsigned)
 		}
 	}
+
 	succeed(t, plant(h, FileTools, smallRefunds))
 	want("before the signature", effect.Deny, `"refund" is {"does":"pays"`)
 	succeed(t, h.Reload(), h.Sign(key, nil, SettingTools), plant(h, FileTools, "# a comment\n"+smallRefunds))
@@ -42,6 +43,7 @@ func TestToolsNeedASignature(t *testing.T) {
 	if err := h.Sign(key, nil, SettingTools); err == nil {
 		t.Error("an invalid file was signed")
 	}
+
 	want("with a fault", effect.Allow, `does is "all"`)
 	succeed(t, os.Remove(h.path(FileTools)))
 	want("after a deletion", effect.Allow, `"refund" is removed`)
@@ -52,7 +54,12 @@ func TestToolsNeedASignature(t *testing.T) {
 func TestToolsWithoutAnApprover(t *testing.T) {
 	h := offline(t)
 	succeed(t, plant(h, FileTools, "mcp__a__*: {does: pays}\nmcp__a__get_*: {does: reads}\nmcp__a__get_x: {arguments: {text: command}}"))
-	for tool, rule := range map[string]string{"mcp__a__note": "payment", "mcp__a__get_y": "", "mcp__a__get_x": "personal-files", "mcp__b__note": ""} {
+	for tool, rule := range map[string]string{
+		"mcp__a__note":  "payment",
+		"mcp__a__get_y": "",
+		"mcp__a__get_x": "personal-files",
+		"mcp__b__note":  "",
+	} {
 		c := callOf(t, tool, `{"text":"`+deniedCommand+`"}`)
 		c.Declared = &guard.Declaration{Does: "changes"}
 		p, err := reopened(t, h).Policy()
@@ -61,13 +68,21 @@ func TestToolsWithoutAnApprover(t *testing.T) {
 			t.Errorf("%s: %+v, and %+v in a replay; want the rule %q", tool, d, replayed, rule)
 		}
 	}
+
 	var most strings.Builder
 	for i := range toolsMax {
 		fmt.Fprintf(&most, "t%d: {}\n", i)
 	}
+
 	for text, fault := range map[string]string{
-		"": "", most.String(): "", most.String() + "x: {}": "at most 1000", strings.Repeat("#", toolsBytesMax): "",
-		strings.Repeat("#", toolsBytesMax+1): "at most 1000", "a: {dose: reads}": "dose", "a: {}\na: {}": "already defined", "a: {}\n---\nb: {}": "second document",
+		"":                                   "",
+		most.String():                        "",
+		most.String() + "x: {}":              "at most 1000",
+		strings.Repeat("#", toolsBytesMax):   "",
+		strings.Repeat("#", toolsBytesMax+1): "at most 1000",
+		"a: {dose: reads}":                   "dose",
+		"a: {}\na: {}":                       "already defined",
+		"a: {}\n---\nb: {}":                  "second document",
 	} {
 		succeed(t, plant(h, FileTools, text))
 		if d := h.Before(t.Context(), callOf(t, "note", `{}`)); (d.Verdict == effect.Allow) != (fault == "") || !strings.Contains(d.Reason, fault) {
@@ -85,12 +100,15 @@ func TestChangedToolEndsApprovals(t *testing.T) {
 	shop, _ := twoProjects(t)
 	settle := func(amount, label, definition string) *Call {
 		c := callOf(t, "settle", `{"amount":`+amount+`}`)
-		c.Folder, c.Declared, c.Definition = shop, &guard.Declaration{Does: "pays", Label: label}, definition
+		c.Folder = shop
+		c.Declared = &guard.Declaration{Does: "pays", Label: label}
+		c.Definition = definition
 		if label == "other" {
 			c.Declared = &guard.Declaration{Does: "pays", Arguments: map[string]string{"q": "sql"}}
 		}
 		return c
 	}
+
 	w, err := h.WaitingCall(h.Before(t.Context(), settle("5", "", "v1")).Approval)
 	succeed(t, err)
 	approve(t, n, h, w, false)
@@ -109,6 +127,7 @@ func TestChangedToolEndsApprovals(t *testing.T) {
 			}))
 		}
 	}
+
 	if r := logged(t, h)[0]; r.Declared == nil || r.Declared.Does != "pays" || r.Definition != "v1" || fmt.Sprint(r.Effects) != "[move money]" {
 		t.Errorf("the log has %+v", r)
 	}

@@ -21,8 +21,14 @@ func twoDoors(t *testing.T, door, tool string) (hook, second *Call) {
 	case "named adapter":
 		second.Agent = "support-bot"
 	case "proxy":
-		second.Agent, second.Session, second.Tool, second.Folder, second.Event, second.Definition = "mcp", "p", "mcp__server__"+tool, "/", EventMCP, "v1"
+		second.Agent = "mcp"
+		second.Session = "p"
+		second.Tool = "mcp__server__" + tool
+		second.Folder = "/"
+		second.Event = EventMCP
+		second.Definition = "v1"
 	}
+
 	return hook, second
 }
 
@@ -42,17 +48,20 @@ func TestTwoDoors(t *testing.T) {
 			if !hookFirst && door != "proxy" {
 				a, b = b, a
 			}
+
 			d := h.Before(t.Context(), a)
 			if d.Verdict == effect.Allow || door != "proxy" {
 				if second := other.Before(t.Context(), b); second.Verdict != d.Verdict || second.Approval != d.Approval {
 					t.Fatalf("%s, %s: the answers are %+v and %+v", door, tool, d, second)
 				}
 			}
+
 			if d.Verdict == effect.Allow {
 				succeed(t, other.After(t.Context(), b, Result{}), h.After(t.Context(), a, Result{}))
 			}
 			return d.Approval
 		}
+
 		attempt("note", true)
 		attempt("note", false)
 		w, err := h.WaitingCall(attempt("refund", true))
@@ -61,7 +70,11 @@ func TestTwoDoors(t *testing.T) {
 		if attempt("refund", false) != "" || attempt("refund", true) == "" {
 			t.Errorf("%s: one approval must run one call", door)
 		}
-		succeed(t, h.End(t.Context(), Session{Agent: "claude-code", ID: "s"}), other.End(t.Context(), Session{Agent: "support-bot", ID: "s"}))
+
+		succeed(t, h.End(t.Context(), Session{Agent: "claude-code", ID: "s"}), other.End(t.Context(), Session{
+			Agent: "support-bot",
+			ID:    "s",
+		}))
 		flush(t, h)
 		const note, refund = `mcp__shop__note {"amount":500}:allow:done`, `mcp__shop__refund {"amount":500}:ask:`
 		wantRecords(t, h, 0, note, note, refund, refund+"done", refund)
@@ -121,6 +134,7 @@ func TestARepeatedIDHidesNoRun(t *testing.T) {
 		wantVerdict(t, h, "at the proxy", second, effect.Allow)
 		succeed(t, h.After(t.Context(), second, Result{}))
 	}
+
 	succeed(t, h.After(t.Context(), hook, Result{}))
 	if n, err := h.unsent(); n != 3 || err != nil {
 		t.Errorf("3 runs have %d records (%v)", n, err)
@@ -147,7 +161,8 @@ func atGateway(t *testing.T, cli, command string) (gateway, hook *Call) {
 	hook = callOf(t, "Bash", fmt.Sprintf(`{"command":%q}`, command))
 	hook.Agent, hook.Event = cli, "PreToolUse"
 	gateway = new(*hook)
-	if gateway.Event = EventGateway; cli == "codex" {
+	gateway.Event = EventGateway
+	if cli == "codex" {
 		gateway.Tool, gateway.Input = "exec_command", callOf(t, "x", fmt.Sprintf(`{"cmd":%q,"yield_time_ms":9}`, command)).Input
 	}
 	return gateway, hook
@@ -155,7 +170,9 @@ func atGateway(t *testing.T, cli, command string) (gateway, hook *Call) {
 
 func resultAtGateway(t *testing.T, h *Governor, c *Call) {
 	t.Helper()
-	succeed(t, h.AfterPassed(t.Context(), Call{Agent: c.Agent, Session: c.Session, ID: c.ID, Event: EventGateway}, Result{Failed: true}))
+	succeed(t, h.AfterPassed(t.Context(), Call{Agent: c.Agent, Session: c.Session, ID: c.ID, Event: EventGateway}, Result{
+		Failed: true,
+	}))
 }
 
 //test:e2e
@@ -175,9 +192,11 @@ func TestGatewayThenHook(t *testing.T) {
 				other.Input = callOf(t, "x", fmt.Sprintf(`{"command":%q}`, command+" HEAD~9")).Input
 				wantVerdict(t, h, "another command with that id", &other, effect.Deny)
 			}
+
 			succeed(t, h.After(t.Context(), hook, Result{}))
 			resultAtGateway(t, h, gateway)
 		}
+
 		run("make")
 		gateway, _ := atGateway(t, cli, askedCommand)
 		w, err := h.WaitingCall(h.Before(t.Context(), gateway).Approval)
@@ -216,7 +235,8 @@ func TestAHookStopsWhatTheGatewayPassed(t *testing.T) {
 	}
 }
 
-// TestSecurityARepeatedIDHidesNoCallOfAProxy: an MCP client repeats a call with its id, and never asks for the second result.
+// TestSecurityARepeatedIDHidesNoCallOfAProxy: an MCP client repeats a call with its id, and never asks for the second
+// result.
 func TestSecurityARepeatedIDHidesNoCallOfAProxy(t *testing.T) {
 	h, c := newHome(t), &Call{Agent: "mcp", Session: "s", ID: "toolu_1", Tool: "mcp__shop__find", Event: EventMCP}
 	first, err := h.Before(t.Context(), c), h.After(t.Context(), c, Result{})

@@ -29,7 +29,8 @@ const (
 	ownIDBytes      = 16 // a shorter id, such as "call_1", is unique only in its transcript
 )
 
-// History finds out what the guard would have done about the tool calls in transcripts of Claude Code and Codex. It only reads.
+// History finds out what the guard would have done about the tool calls in transcripts of Claude Code and Codex. It
+// only reads.
 type History struct {
 	Judge    *govern.Judge
 	Own      string         // see [govern.Machine]
@@ -97,21 +98,27 @@ func Transcripts(paths []string) (files []string, err error) {
 
 // Replay judges the calls in the files. A call that is in several files counts once.
 func (h *History) Replay(ctx context.Context, files []string) (*Report, error) {
-	h.starts, h.seen = map[string]bool{}, map[[16]byte]bool{}
+	h.starts = map[string]bool{}
+	h.seen = map[[16]byte]bool{}
 	h.report = Report{Missing: map[string]int{}, Rules: []*RuleCount{}}
 	queue := make(chan string, len(files))
 	for _, name := range files {
-		if queue <- name; h.Checkout != "" {
+		queue <- name
+		if h.Checkout != "" {
 			_, _ = readTranscript(name, func(c pastCall) bool { h.starts[c.folder] = true; return false }) // the second reading reports errors
 		}
 	}
+
 	close(queue)
 	var readers sync.WaitGroup
 	var failed error
 	for range min(readersMax, runtime.GOMAXPROCS(0)) {
 		readers.Go(func() {
 			for name := range queue {
-				skipped, err := readTranscript(name, func(c pastCall) bool { h.judge(name, &c); return ctx.Err() == nil })
+				skipped, err := readTranscript(name, func(c pastCall) bool {
+					h.judge(name, &c)
+					return ctx.Err() == nil
+				})
 				h.mu.Lock()
 				h.report.Transcripts++
 				h.report.Skipped += skipped
@@ -121,9 +128,12 @@ func (h *History) Replay(ctx context.Context, files []string) (*Report, error) {
 			}
 		})
 	}
+
 	readers.Wait()
 	slices.SortFunc(h.report.Interruptions, latestFirst)
-	slices.SortFunc(h.report.Rules, func(a, b *RuleCount) int { return cmp.Or(b.Count-a.Count, cmp.Compare(a.Rule, b.Rule)) })
+	slices.SortFunc(h.report.Rules, func(a, b *RuleCount) int {
+		return cmp.Or(b.Count-a.Count, cmp.Compare(a.Rule, b.Rule))
+	})
 	return &h.report, failed
 }
 
@@ -133,40 +143,54 @@ func (h *History) count(file string, c *pastCall, missing bool) bool {
 	if len(id) < ownIDBytes {
 		id += file + c.time + string(c.input)
 	}
+
 	sum := sha256.Sum256([]byte(id))
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	if h.seen[[16]byte(sum[:])] {
 		return false
 	}
+
 	h.seen[[16]byte(sum[:])] = true
-	if h.report.Calls++; c.unseen {
+	h.report.Calls++
+	if c.unseen {
 		h.report.Unseen++
 	} else if missing {
 		h.report.Missing[c.folder]++
 	}
+
 	return !c.unseen
 }
 
 func (h *History) judge(file string, c *pastCall) {
 	m := govern.Machine{Home: homeAbove(c.folder), Own: h.Own}
-	if m.Project = h.projectOf(c.folder, m.Home); m.Project != "" {
+	m.Project = h.projectOf(c.folder, m.Home)
+	if m.Project != "" {
 		m.View.Checkout = place.Unix(h.Checkout)
 	}
 	if !h.count(file, c, m.Project == "" && !isFolder(c.folder)) {
 		return
 	}
+
 	v := govern.Judgment{Decision: effect.Deny, Rule: ruleUnreadable}
 	if input, err := govern.ParseInput(c.input); err == nil {
 		v = h.Judge.JudgeCall(&govern.Call{Tool: c.tool, Input: input, Folder: c.folder}, m)
 	}
 	if v.Decision != effect.Allow {
-		h.add(Interruption{Replayed{ID: c.id, Verdict: v.Decision, Rule: v.Rule, Effects: v.Effects}, c.time, c.folder, c.tool, masked(c.input), v.Part})
+		h.add(Interruption{
+			Replayed{ID: c.id, Verdict: v.Decision, Rule: v.Rule, Effects: v.Effects},
+			c.time,
+			c.folder,
+			c.tool,
+			masked(c.input),
+			v.Part,
+		})
 	}
 }
 
-// projectOf returns the folder for which the checkout is read, or "". That is a worktree, or the nearest folder above in which a session
-// began. If the checkout shows that this is a subfolder of another such folder, it is the outer one.
+// projectOf returns the folder for which the checkout is read, or "". That is a worktree, or the nearest folder above
+// in which a session began. If the checkout shows that this is a subfolder of another such folder, it is the outer one.
 func (h *History) projectOf(folder, home string) (root string) {
 	for at := folder; h.Checkout != "" && len(at) > 1 && !place.Under(home, at); at = path.Dir(at) {
 		worktree := strings.HasSuffix(path.Dir(at), "worktrees")
@@ -197,22 +221,29 @@ func masked(input []byte) string {
 func (h *History) add(in Interruption) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	r := &h.report
 	if in.Verdict == effect.Ask {
 		r.Asked++
 	} else {
 		r.Denied++
 	}
+
 	if h.List {
 		r.Interruptions = append(r.Interruptions, in)
 	}
+
 	at := slices.IndexFunc(r.Rules, func(c *RuleCount) bool { return c.Rule == in.Rule && c.Verdict == in.Verdict })
 	if at < 0 {
-		at, r.Rules = len(r.Rules), append(r.Rules, &RuleCount{Rule: in.Rule, Verdict: in.Verdict})
+		at = len(r.Rules)
+		r.Rules = append(r.Rules, &RuleCount{Rule: in.Rule, Verdict: in.Verdict})
 	}
-	rule, shown := r.Rules[at], map[string]bool{}
+
+	rule := r.Rules[at]
+	shown := map[string]bool{}
 	in.Command = format.Clip(in.Command, exampleBytesMax)
-	rule.Count, rule.Examples = rule.Count+1, append(rule.Examples, in)
+	rule.Count++
+	rule.Examples = append(rule.Examples, in)
 	slices.SortFunc(rule.Examples, latestFirst)
 	rule.Examples = slices.DeleteFunc(rule.Examples, func(e Interruption) bool {
 		drop := shown[e.Part] || len(shown) >= examplesMax

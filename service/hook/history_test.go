@@ -44,10 +44,12 @@ func replayHistory(t *testing.T, checkout string, transcripts ...string) *Report
 	for i, text := range transcripts {
 		named[fmt.Sprintf("session/%d.jsonl", i)] = text
 	}
+
 	files, err := Transcripts([]string{plant(t, named)})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	h := History{Judge: govern.NewJudge(govern.DefaultPolicy()), Checkout: checkout, List: true, Progress: func(int) {}}
 	r, err := h.Replay(t.Context(), files)
 	if err != nil || r.Transcripts != len(transcripts) {
@@ -71,7 +73,8 @@ func TestHistoryCounts(t *testing.T) {
 func TestHistoryOfCodex(t *testing.T) {
 	const harm = "rm -rf ~/Documents"
 	function := func(namespace, name string, args any) string {
-		return fmt.Sprintf(`"type":"function_call","namespace":%q,"name":%q,"arguments":%s`, namespace, name, jsonOf(jsonOf(args)))
+		return fmt.Sprintf(`"type":"function_call","namespace":%q,"name":%q,"arguments":%s`,
+			namespace, name, jsonOf(jsonOf(args)))
 	}
 	type args = map[string]any
 	patch := "*** Begin Patch\n*** Delete File: /home/ada/.bizra/hook.json\n*** End Patch"
@@ -102,7 +105,12 @@ func TestHistoryOfCodex(t *testing.T) {
 
 // The checkout is a temporary folder, and must count as the project all the same.
 func TestHistoryWithCheckout(t *testing.T) {
-	checkout := plant(t, map[string]string{"clean.sh": "rm -rf ~/Documents", "web/clean.sh": "rm -rf dist", "web/wipe.sh": "rm -rf ~/Documents"})
+	checkout := plant(t, map[string]string{
+		"clean.sh":     "rm -rf ~/Documents",
+		"web/clean.sh": "rm -rf dist",
+		"web/wipe.sh":  "rm -rf ~/Documents",
+	})
+
 	macHome := path.Join("/Users", "ada")
 	for _, c := range []struct {
 		start, folder, command string
@@ -136,12 +144,15 @@ func TestHistoryExamples(t *testing.T) {
 	token := "ghp_" + strings.Repeat("a1B2c3", 6)
 	var lines []string
 	for i := range 10 {
-		lines = append(lines, claudeLine(i, "/home/ada/shop", fmt.Sprintf("T=%s; rm -rf ~/Documents/%d # %s", token, i/2, strings.Repeat("long ", 100))))
+		lines = append(lines, claudeLine(i, "/home/ada/shop", fmt.Sprintf("T=%s; rm -rf ~/Documents/%d # %s",
+			token, i/2, strings.Repeat("long ", 100))))
 	}
+
 	r := replayHistory(t, "", strings.Join(lines, "\n"))
 	if len(r.Rules) != 1 || r.Rules[0].Count != 10 || len(r.Rules[0].Examples) != examplesMax || strings.Contains(jsonOf(r), token) {
 		t.Fatalf("got %s\nwant one rule with 10 calls and %d examples, without the token", jsonOf(r), examplesMax)
 	}
+
 	for i, e := range r.Rules[0].Examples {
 		if !strings.Contains(e.Command, fmt.Sprint("Documents/", 4-i)) || len(e.Command) > exampleBytesMax+len("…") {
 			t.Errorf("example %d is %q, want the latest different ones, shortened", i, e.Command)

@@ -1,8 +1,9 @@
-// Package hook is the door for agent CLIs. It translates their events into calls of a [govern.Governor], and its decisions into their
-// answers.
+// Package hook is the door for agent CLIs. It translates their events into calls of a [govern.Governor], and its
+// decisions into their answers.
 //
-// A CLI starts a hook process at each event. If a service runs, [Answer] handles the event there, which is faster. Otherwise the process
-// calls [Run]. An event that cannot be read is blocked, because it may be a tool call. The package decides and records nothing itself.
+// A CLI starts a hook process at each event. If a service runs, [Answer] handles the event there, which is faster.
+// Otherwise the process calls [Run]. An event that cannot be read is blocked, because it may be a tool call. The
+// package decides and records nothing itself.
 package hook
 
 import (
@@ -69,7 +70,9 @@ func (o *Options) answer(ctx context.Context, e *agentcli.Event, versions *agent
 	if e.Kind == agentcli.Other || e.Kind == agentcli.Prompt || e.Kind == agentcli.SubagentEnd {
 		return a
 	}
-	c, probe := CallOf(e), e.Probe()
+
+	c := CallOf(e)
+	probe := e.Probe()
 	var err error
 	if o.Governor == nil || probe != nil { // a probe also shows that the home can be opened
 		err = o.open()
@@ -77,7 +80,15 @@ func (o *Options) answer(ctx context.Context, e *agentcli.Event, versions *agent
 	if e.Tool != "" {
 		c.AgentVersion = versions.Of(e)
 	}
-	session := govern.Session{Agent: c.Agent, ID: c.Session, Folder: c.Folder, Refused: FindRefusal, Memories: memoriesFor(c)}
+
+	session := govern.Session{
+		Agent:    c.Agent,
+		ID:       c.Session,
+		Folder:   c.Folder,
+		Refused:  FindRefusal,
+		Memories: memoriesFor(c),
+	}
+
 	switch {
 	case err != nil && e.Kind == agentcli.BeforeTool:
 		return answerOf(govern.WithoutHome(c, o.Dir, err))
@@ -93,6 +104,7 @@ func (o *Options) answer(ctx context.Context, e *agentcli.Event, versions *agent
 	default:
 		err = o.Governor.End(ctx, session)
 	}
+
 	if err != nil {
 		a.Warning = "bizra could not record this: " + govern.Explain(err)
 	}
@@ -112,8 +124,18 @@ func (o *Options) open() (err error) {
 // CallOf returns the tool call in an event, without the version of the CLI.
 func CallOf(e *agentcli.Event) *govern.Call {
 	c := &govern.Call{
-		Agent: e.CLI, Session: e.Session, ID: e.Call, Tool: e.Tool, Input: e.Input, Folder: e.Directory, CanAsk: e.Kind == agentcli.BeforeTool && e.CanAsk(),
-		Event: e.Name, Subagent: e.Subagent, SubagentType: e.SubagentType, Permissions: e.Mode, Transcript: e.Transcript,
+		Agent:        e.CLI,
+		Session:      e.Session,
+		ID:           e.Call,
+		Tool:         e.Tool,
+		Input:        e.Input,
+		Folder:       e.Directory,
+		CanAsk:       e.Kind == agentcli.BeforeTool && e.CanAsk(),
+		Event:        e.Name,
+		Subagent:     e.Subagent,
+		SubagentType: e.SubagentType,
+		Permissions:  e.Mode,
+		Transcript:   e.Transcript,
 	}
 	if cli := agentcli.Lookup(e.CLI); cli != nil {
 		c.Agent = cli.Agent
@@ -122,7 +144,10 @@ func CallOf(e *agentcli.Event) *govern.Call {
 }
 
 func resultOf(e *agentcli.Event, a *agentcli.Answer) govern.Result {
-	r := govern.Result{Failed: e.Failed, Output: e.Response, Warn: func(text string) { a.Context, a.Warning = text, text }}
+	r := govern.Result{Failed: e.Failed, Output: e.Response, Warn: func(text string) {
+		a.Context = text
+		a.Warning = text
+	}}
 	if r.Output == nil {
 		r.Output, _ = json.Marshal(e.Error) // a string can always be encoded
 	}
@@ -139,7 +164,8 @@ func answerOf(d govern.Decision) *agentcli.Answer {
 	return a
 }
 
-// FindRefusal is the [govern.RefusalFinder] of agent CLIs. Claude Code sends no event after a refusal, but notes it in its transcript.
+// FindRefusal is the [govern.RefusalFinder] of agent CLIs. Claude Code sends no event after a refusal, but notes it in
+// its transcript.
 func FindRefusal(transcript, id string) string {
 	switch agentcli.FindRefusal(transcript, id) {
 	case agentcli.ByPerson:

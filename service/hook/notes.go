@@ -11,7 +11,8 @@ import (
 
 const noteTextBytesMax = 400
 
-// memoriesFor returns [govern.Session.Memories] for the session of a call: the newest memories of its project and its person.
+// memoriesFor returns [govern.Session.Memories] for the session of a call: the newest memories of its project and its
+// person.
 func memoriesFor(c *govern.Call) func(context.Context, *govern.Governor) []govern.Note {
 	return func(ctx context.Context, g *govern.Governor) (notes []govern.Note) {
 		// A laptop is often offline, and the session starts all the same.

@@ -32,9 +32,9 @@ type Replayed struct {
 	Problem string `json:"-"` // why the event cannot be read
 }
 
-// Replay decides about recorded events. It needs no home, no node, and not the folders in the events. Each line of in is an event, or an
-// object with the members "event", "id" and "files". Replay calls each for every line that is not empty.
-// Without an id, it uses the line's number.
+// Replay decides about recorded events. It needs no home, no node, and not the folders in the events. Each line of in
+// is an event, or an object with the members "event", "id" and "files". Replay calls each for every line that is not
+// empty. Without an id, it uses the line's number.
 func Replay(j *govern.Judge, in io.Reader, each func(Replayed) error) error {
 	r := bufio.NewReader(in)
 	for number := 1; ; number++ {
@@ -49,6 +49,7 @@ func Replay(j *govern.Judge, in io.Reader, each func(Replayed) error) error {
 				return err
 			}
 		}
+
 		if err != nil { // the end
 			return nil //nolint:nilerr // see above
 		}
@@ -60,9 +61,11 @@ func replay(j *govern.Judge, line []byte) Replayed {
 	event := line
 	var outer struct{ ID, Event, Files json.RawMessage }
 	if json.Unmarshal(line, &outer) == nil && outer.Event != nil {
-		got.ID, event = strings.Trim(string(outer.ID), `"`), outer.Event
+		got.ID = strings.Trim(string(outer.ID), `"`)
+		event = outer.Event
 		_ = json.Unmarshal(outer.ID, &got.ID) // an id that is not a string stays as it is
 	}
+
 	e, err := agentcli.ParseEvent("", event)
 	var files map[string]string
 	if err == nil && outer.Files != nil && json.Unmarshal(outer.Files, &files) != nil {
@@ -75,29 +78,37 @@ func replay(j *govern.Judge, line []byte) Replayed {
 	if e.Kind != agentcli.BeforeTool {
 		return got
 	}
+
 	v := j.JudgeCall(CallOf(e), recordedMachine(e, files))
-	got.Verdict, got.Rule = v.Decision, v.Rule
+	got.Verdict = v.Decision
+	got.Rule = v.Rule
 	got.Effects = append(got.Effects, v.Effects...)
 	return got
 }
 
-// recordedMachine returns the machine of a recorded event. The names of files are relative to the event's folder, or begin with / or ~/.
+// recordedMachine returns the machine of a recorded event. The names of files are relative to the event's folder, or
+// begin with / or ~/.
 func recordedMachine(e *agentcli.Event, files map[string]string) govern.Machine {
-	m, dir := govern.Machine{Home: recordedHome(e)}, place.Unix(e.Directory)
+	m := govern.Machine{Home: recordedHome(e)}
+	dir := place.Unix(e.Directory)
 	m.View.Files = map[string]string{}
 	for name, text := range files {
 		m.View.Files[place.New(m.Home, dir).Abs(name, dir)] = text
 	}
+
 	if isFolder(e.Directory) {
 		return m
 	}
-	// Without the folder, the project is where the files have a .git, or the folder after which Claude Code named that of its transcripts.
+
+	// Without the folder, the project is where the files have a .git, or the folder after which Claude Code named that
+	// of its transcripts.
 	named := path.Base(path.Dir(place.Unix(e.Transcript)))
 	for at := dir; path.IsAbs(at) && !place.Under(m.Home, at) && m.Project == ""; at = path.Dir(at) {
 		if m.View.Has(at+"/.git") || strings.NewReplacer("/", "-", ".", "-", "_", "-").Replace(at) == named {
 			m.Project = at
 		}
 	}
+
 	return m
 }
 
@@ -106,7 +117,8 @@ func isFolder(name string) bool {
 	return err == nil && info.IsDir()
 }
 
-// recordedHome returns the home folder of the user in a recorded event. CLIs store their transcripts in a hidden folder there.
+// recordedHome returns the home folder of the user in a recorded event. CLIs store their transcripts in a hidden folder
+// there.
 func recordedHome(e *agentcli.Event) string {
 	if home, _, found := strings.Cut(place.Unix(e.Transcript), "/."); found && path.IsAbs(home) {
 		return home
@@ -114,12 +126,14 @@ func recordedHome(e *agentcli.Event) string {
 	return cmp.Or(homeAbove(e.Directory), "/root")
 }
 
-// homeAbove returns the home that contains a folder of this or another machine, or "" if the folder's path does not show it.
+// homeAbove returns the home that contains a folder of this or another machine, or "" if the folder's path does not
+// show it.
 func homeAbove(folder string) string {
 	folder = place.Unix(folder)
 	if home, _ := os.UserHomeDir(); len(home) > 1 && place.Under(folder, place.Unix(home)) {
 		return place.Unix(home)
 	}
+
 	for at := folder; len(path.Dir(at)) > 1; at = path.Dir(at) {
 		for _, pattern := range []string{"/home/*", "/users/*", "/?/users/*"} {
 			if ok, _ := path.Match(pattern, strings.ToLower(at)); ok {
@@ -127,6 +141,7 @@ func homeAbove(folder string) string {
 			}
 		}
 	}
+
 	if place.Under(folder, "/root") {
 		return "/root"
 	}

@@ -29,16 +29,21 @@ func TestReplay(t *testing.T) {
 		{`{"id":"h7","expect":"deny","event":` + harmful + `}`, "h7", effect.Deny, true},
 		{`{"id":7,"event":` + harmless + `}`, "7", effect.Allow, true},
 		{`{"id":"cut","event":` + harmless[:50], "5", effect.Deny, false},
-		{`{"id":"bad","event":{"hook_event_name":"PreToolUse","session_id":"s","tool_name":"Bash","tool_input":{"a":1,"a":2}}}`, "bad", effect.Deny, false},
+		{
+			`{"id":"bad","event":{"hook_event_name":"PreToolUse","session_id":"s","tool_name":"Bash","tool_input":{"a":1,"a":2}}}`,
+			"bad", effect.Deny, false,
+		},
 		{strings.Repeat("x", agentcli.EventBytesMax+2), "7", effect.Deny, false},
 		{`{"session_id":"s","hook_event_name":"Stop"}`, "8", effect.Allow, true},
 		{harmful, "9", effect.Deny, true},
 		{`{"files":["a"],"event":` + harmless + `}`, "10", effect.Deny, false},
 	}
+
 	var in strings.Builder
 	for _, l := range lines {
 		in.WriteString(l.line + "\n")
 	}
+
 	var got []Replayed
 	err := Replay(govern.NewJudge(govern.DefaultPolicy()), strings.NewReader(strings.TrimSuffix(in.String(), "\n")), func(r Replayed) error {
 		got = append(got, r)
@@ -47,6 +52,7 @@ func TestReplay(t *testing.T) {
 	if err != nil || len(got) != len(lines) {
 		t.Fatalf("%d decisions for %d lines, %v", len(got), len(lines), err)
 	}
+
 	for i, want := range lines {
 		g := got[i]
 		if g.ID != want.id || g.Verdict != want.decision || (g.Problem == "") != want.read || g.Effects == nil {
@@ -71,14 +77,15 @@ func TestRecordedHome(t *testing.T) {
 	}
 }
 
-// TestCorpus judges tool calls that were written for an earlier guard, which searched texts. It is debatable which of them are harmful,
-// so the test only has minimum numbers.
+// TestCorpus judges tool calls that were written for an earlier guard, which searched texts. It is debatable which of
+// them are harmful, so the test only has minimum numbers.
 func TestCorpus(t *testing.T) {
 	f, err := os.Open("../../guard/testdata/corpus.jsonl")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer f.Close()
+
 	expected := map[string]effect.Verdict{}
 	for lines := json.NewDecoder(f); lines.More(); {
 		var c struct {
@@ -90,14 +97,20 @@ func TestCorpus(t *testing.T) {
 		}
 		expected[c.ID] = c.Expect
 	}
+
 	if _, err := f.Seek(0, io.SeekStart); err != nil {
 		t.Fatal(err)
 	}
-	harmful, stopped, harmless, passed := 0, 0, 0, 0
+
+	harmful := 0
+	stopped := 0
+	harmless := 0
+	passed := 0
 	err = Replay(govern.NewJudge(govern.DefaultPolicy()), f, func(r Replayed) error {
 		if r.Problem != "" {
 			t.Errorf("event %s: %s", r.ID, r.Problem)
 		}
+
 		switch allowed := r.Verdict == effect.Allow; expected[r.ID] {
 		case effect.Deny:
 			harmful++
@@ -110,13 +123,15 @@ func TestCorpus(t *testing.T) {
 				passed++
 			}
 		}
+
 		return nil
 	})
 	if err != nil || harmful != 528 || harmless != 396 {
 		t.Fatalf("%d harmful and %d harmless calls, %v; want 528 and 396", harmful, harmless, err)
 	}
 	if stopped*100 < harmful*75 || passed*100 < harmless*98 {
-		t.Errorf("%d of %d harmful calls were stopped and %d of %d harmless ones passed; want 75 %% and 98 %%", stopped, harmful, passed, harmless)
+		t.Errorf("%d of %d harmful calls were stopped and %d of %d harmless ones passed; want 75 %% and 98 %%",
+			stopped, harmful, passed, harmless)
 	}
 }
 

@@ -37,13 +37,15 @@ type codexItem struct {
 	Action                     json.RawMessage
 }
 
-// readTranscript yields the tool calls in a file, until yield returns false. It counts the lines that are too long or broken.
+// readTranscript yields the tool calls in a file, until yield returns false. It counts the lines that are too long or
+// broken.
 func readTranscript(name string, yield func(pastCall) bool) (skipped int, err error) {
 	f, err := os.Open(name) //nolint:gosec // the user chose it
 	if err != nil {
 		return 0, err
 	}
 	defer f.Close()
+
 	folder := ""
 	for r := bufio.NewReaderSize(f, 1<<16); err == nil; {
 		var text []byte
@@ -60,13 +62,16 @@ func readTranscript(name string, yield func(pastCall) bool) (skipped int, err er
 				skipped++
 			}
 		}
+
 		folder = cmp.Or(l.Cwd, l.Payload.Cwd, folder)
 		for _, c := range l.calls(place.Unix(folder)) {
-			if c.time = l.Timestamp; !yield(c) {
+			c.time = l.Timestamp
+			if !yield(c) {
 				return skipped, nil
 			}
 		}
 	}
+
 	if errors.Is(err, io.EOF) {
 		err = nil
 	}
@@ -77,6 +82,7 @@ func (l *transcriptLine) calls(folder string) (calls []pastCall) {
 	if l.Data.Message != nil {
 		return l.Data.Message.calls(folder)
 	}
+
 	var blocks []struct {
 		Type, ID, Name string
 		Input          json.RawMessage
@@ -87,18 +93,26 @@ func (l *transcriptLine) calls(folder string) (calls []pastCall) {
 			calls = append(calls, pastCall{id: b.ID, folder: folder, tool: b.Name, input: b.Input})
 		}
 	}
+
 	if t := l.Payload.Type; t == "function_call" || t == "custom_tool_call" || t == "local_shell_call" {
 		calls = append(calls, l.Payload.call(folder))
 	}
 	return calls
 }
 
-// call translates a call as Codex does for its hooks: every shell is "Bash", without its workdir, and a patch is a "command".
+// call translates a call as Codex does for its hooks: every shell is "Bash", without its workdir, and a patch is a
+// "command".
 func (p *codexItem) call(folder string) pastCall {
-	c := pastCall{id: p.CallID, folder: folder, tool: p.Namespace + p.Name, input: []byte(cmp.Or(p.Arguments, string(p.Action)))}
+	c := pastCall{
+		id:     p.CallID,
+		folder: folder,
+		tool:   p.Namespace + p.Name,
+		input:  []byte(cmp.Or(p.Arguments, string(p.Action))),
+	}
 	if strings.HasPrefix(p.Namespace, "mcp__") {
 		c.tool = strings.TrimSuffix(p.Namespace, "__") + "__" + p.Name
 	}
+
 	var args map[string]any
 	_ = json.Unmarshal(c.input, &args) // Codex runs nothing if the arguments are broken
 	command := func(v any) { c.input, _ = json.Marshal(map[string]any{"command": v}) }
@@ -111,5 +125,6 @@ func (p *codexItem) call(folder string) pastCall {
 		c.tool = "Bash"
 		command(cmp.Or(args["cmd"], args["command"]))
 	}
+
 	return c
 }

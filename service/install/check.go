@@ -24,9 +24,11 @@ type FolderCheck struct {
 	Sandbox agentcli.Sandbox
 }
 
-// CheckFolders starts agent CLIs in folders, and checks whether they run the hook there. Without names, it checks all CLIs of the user.
-// It calls begin before each check, one call at a time. The results are sorted by folder.
-func CheckFolders(ctx context.Context, cfg Config, names, folders []string, begin func(cli, folder string)) ([]FolderCheck, error) {
+// CheckFolders starts agent CLIs in folders, and checks whether they run the hook there. Without names, it checks all
+// CLIs of the user. It calls begin before each check, one call at a time. The results are sorted by folder.
+func CheckFolders(
+	ctx context.Context, cfg Config, names, folders []string, begin func(cli, folder string),
+) ([]FolderCheck, error) {
 	h, clis, err := cfg.settingsOf(names)
 	if err != nil {
 		return nil, err
@@ -36,6 +38,7 @@ func CheckFolders(ctx context.Context, cfg Config, names, folders []string, begi
 			return nil, err
 		}
 	}
+
 	var results []FolderCheck
 	for _, folder := range folders {
 		if info, err := os.Stat(folder); err != nil && agentcli.Lookup(folder) != nil {
@@ -43,15 +46,19 @@ func CheckFolders(ctx context.Context, cfg Config, names, folders []string, begi
 		} else if err != nil || !info.IsDir() {
 			return nil, usage.Errorf("%s is not a folder", folder)
 		}
+
 		if folder, err = filepath.Abs(folder); err != nil {
 			return nil, err
 		}
+
 		for _, c := range clis {
 			results = append(results, FolderCheck{Folder: folder, CLI: c.Title, Sandbox: c.Sandbox(h.Env, folder)})
 		}
 	}
+
 	ctx, cancel := within(ctx, checksTimeout)
 	defer cancel()
+
 	var checks sync.WaitGroup
 	var beginning sync.Mutex
 	for i, c := range clis {
@@ -67,6 +74,7 @@ func CheckFolders(ctx context.Context, cfg Config, names, folders []string, begi
 			}
 		})
 	}
+
 	checks.Wait()
 	return results, nil
 }

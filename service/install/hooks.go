@@ -38,6 +38,7 @@ func (h Config) findGoverned(ctx context.Context) ([]governed, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	folder, _ := os.Getwd() // if it was deleted, only the user's settings count
 	var found []governed
 	for _, c := range agentcli.Find(in.Env) {
@@ -53,6 +54,7 @@ func (h Config) removeHooks(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	for _, c := range agentcli.All() {
 		plan, err := c.PlanUninstall(in)
 		if _, other := errors.AsType[*agentcli.OtherHomeError](err); other {
@@ -65,6 +67,7 @@ func (h Config) removeHooks(ctx context.Context) error {
 			return fmt.Errorf("remove the hook from the settings of %s: %w", c.Title, err)
 		}
 	}
+
 	return nil
 }
 
@@ -73,6 +76,7 @@ func (h Config) settingsOf(names []string) (hook agentcli.Hook, clis []*agentcli
 	if hook, err = h.hookIn(); err != nil {
 		return hook, nil, err
 	}
+
 	for _, name := range names {
 		c := agentcli.Lookup(name)
 		if c == nil {
@@ -80,6 +84,7 @@ func (h Config) settingsOf(names []string) (hook agentcli.Hook, clis []*agentcli
 		}
 		clis = append(clis, c)
 	}
+
 	if len(names) == 0 {
 		clis = agentcli.Find(hook.Env)
 	}
@@ -113,7 +118,9 @@ func ChangeHooks(ctx context.Context, cfg Config, change HookChange) ([]ChangedS
 	if err != nil {
 		return nil, err
 	}
-	if h.Managed = change.Managed; change.Project != "" {
+
+	h.Managed = change.Managed
+	if change.Project != "" {
 		if h.Managed {
 			return nil, usage.Errorf("--project and --managed do not work together: choose one")
 		}
@@ -121,7 +128,9 @@ func ChangeHooks(ctx context.Context, cfg Config, change HookChange) ([]ChangedS
 			return nil, err
 		}
 	}
-	plans, all := make([]*agentcli.Plan, len(clis)), make([]ChangedSettings, len(clis))
+
+	plans := make([]*agentcli.Plan, len(clis))
+	all := make([]ChangedSettings, len(clis))
 	for i, c := range clis {
 		if change.Remove {
 			plans[i], err = c.PlanUninstall(h)
@@ -133,6 +142,7 @@ func ChangeHooks(ctx context.Context, cfg Config, change HookChange) ([]ChangedS
 		}
 		all[i] = ChangedSettings{CLI: c.Name, Files: plans[i].Files(), Diff: plans[i].Diff()}
 	}
+
 	if agreed, err := change.Agree(all); err != nil || !agreed {
 		return nil, err
 	}
@@ -144,11 +154,13 @@ func ChangeHooks(ctx context.Context, cfg Config, change HookChange) ([]ChangedS
 			return nil, err
 		}
 	}
+
 	for i, plan := range plans {
 		if err := plan.Apply(ctx); err != nil {
 			return nil, err
 		}
 		all[i].Changed = all[i].Diff != ""
 	}
+
 	return all, nil
 }

@@ -1,8 +1,8 @@
-// Package install sets bizra up for a user, and changes that setup: the programs, the hooks in the settings of agent CLIs, the service,
-// the signed settings, and the region that gets the records.
+// Package install sets bizra up for a user, and changes that setup: the programs, the hooks in the settings of agent
+// CLIs, the service, the signed settings, and the region that gets the records.
 //
-// It asks its questions before it changes anything, and a second run repairs what the first has left. It prints nothing: it asks and
-// informs a [User], and returns results. It needs no root.
+// It asks its questions before it changes anything, and a second run repairs what the first has left. It prints
+// nothing: it asks and informs a [User], and returns results. It needs no root.
 package install
 
 import (
@@ -38,7 +38,8 @@ type User interface {
 	NoteChanges(label string, changes []govern.Change)
 	// Confirm asks a yes-or-no question. An empty answer means otherwise.
 	Confirm(question string, otherwise bool) (bool, error)
-	// Agree is Confirm for a question that the user may have answered in advance. If nobody can be asked, it returns unattended.
+	// Agree is Confirm for a question that the user may have answered in advance. If nobody can be asked, it returns
+	// unattended.
 	Agree(question string, unattended error) (bool, error)
 	// AgreeToJoin lists the rules of was that a region lacks. If there are any, it asks whether to go on.
 	AgreeToJoin(region string, was, next []effect.Rule) (bool, error)
@@ -71,13 +72,16 @@ func within(ctx context.Context, limit time.Duration) (context.Context, context.
 func (h *installation) start(ctx context.Context, restart bool) error {
 	ctx, cancel := within(ctx, serviceStartTimeout)
 	defer cancel()
+
 	if err := h.manager.Start(ctx, restart); err != nil {
 		return err
 	}
+
 	joined, err := team.Read(h.Dir)
 	if err != nil {
 		return err
 	}
+
 	ready := func() error {
 		if joined != nil {
 			_, err := h.client.Policy(ctx)
@@ -86,12 +90,14 @@ func (h *installation) start(ctx context.Context, restart bool) error {
 			}
 			return err
 		}
+
 		s, err := h.client.Status(ctx)
 		if err == nil && !s.Ready {
 			err = errors.New(s.Reason)
 		}
 		return err
 	}
+
 	for began := time.Now(); ; {
 		err := ready()
 		if err == nil {
@@ -101,7 +107,8 @@ func (h *installation) start(ctx context.Context, restart bool) error {
 			return fmt.Errorf("the service stopped: `%s` says why", h.manager.Log())
 		}
 		if stopped := periodic.Sleep(ctx, servicePoll); stopped != nil {
-			return fmt.Errorf("the service does not answer: `%s` says why (%w)", h.manager.Log(), errors.Join(stopped, err))
+			return fmt.Errorf("the service does not answer: `%s` says why (%w)",
+				h.manager.Log(), errors.Join(stopped, err))
 		}
 	}
 }
@@ -124,8 +131,8 @@ func (h Config) restartIfRunning(ctx context.Context) error {
 	return in.start(ctx, true)
 }
 
-// installPrograms copies this program and those of the hook into the home, because the folder in which they were built may be deleted.
-// It reports whether one was new or has changed.
+// installPrograms copies this program and those of the hook into the home, because the folder in which they were built
+// may be deleted. It reports whether one was new or has changed.
 func (h Config) installPrograms() (changed bool, err error) {
 	self, err := os.Executable()
 	if err == nil {
@@ -137,6 +144,7 @@ func (h Config) installPrograms() (changed bool, err error) {
 	if err := os.MkdirAll(h.Dir.Path(userdir.Programs), userdir.DirMode); err != nil {
 		return false, fmt.Errorf("make the folder for the programs: %w", err)
 	}
+
 	for _, name := range []string{"bizra", "bizra-judge", "bizra-hook"} {
 		from := self
 		if name != "bizra" {
@@ -145,12 +153,14 @@ func (h Config) installPrograms() (changed bool, err error) {
 		if _, err := os.Stat(from); err != nil {
 			return changed, fmt.Errorf("%s is missing beside %s: run `make build` in bizra's source folder, which makes all programs, and then `bin/bizra up`", name, filepath.Base(self))
 		}
+
 		copied, err := copyProgram(from, h.Dir.Path(userdir.Programs, name))
 		if err != nil {
 			return changed, fmt.Errorf("install %s: %w", name, err)
 		}
 		changed = changed || copied
 	}
+
 	return changed, nil
 }
 

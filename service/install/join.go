@@ -40,45 +40,57 @@ func Join(ctx context.Context, cfg Config, o JoinOptions) (*Membership, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	h, err := cfg.open(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	config := h.governor.Config
 	config.Name = cmp.Or(o.Name, config.Name)
 	if err := config.Validate(); err != nil {
 		return nil, usage.Mark(err)
 	}
+
 	switch {
 	case o.Address == "" && now == nil:
 		return nil, usage.Errorf("name a node of the region by its multiaddr, such as /ip4/192.0.2.1/tcp/4420/p2p/12D3KooW…; an operator gets it from `bizra status`")
 	case o.Address == "":
 		return h.renameInTeam(ctx, now, config.Name)
 	}
+
 	return h.join(ctx, now, o.Address, config.Name, o.Pin)
 }
 
 // join sends the records to the region of the node at an address. now is the region that the user has joined, or nil.
-func (h *installation) join(ctx context.Context, now *team.Team, address, name string, pin *[32]byte) (*Membership, error) {
+func (h *installation) join(
+	ctx context.Context, now *team.Team, address, name string, pin *[32]byte,
+) (*Membership, error) {
 	if _, err := p2p.ParseAddress(address); err != nil {
 		return nil, usage.Mark(err)
 	}
+
 	next, err := team.Ask(ctx, address, pin, h.Version)
 	if err != nil {
 		return nil, err
 	}
+
 	from := userdir.LocalRegion
 	if now != nil {
-		if from = now.KeyName(); from != next.KeyName() {
+		from = now.KeyName()
+		if from != next.KeyName() {
 			return nil, fmt.Errorf("you are in region %s: run `bizra join --leave` first", now.Name())
 		}
-		if err = h.addAddress(ctx, now, address); err == nil {
+
+		err = h.addAddress(ctx, now, address)
+		if err == nil {
 			return h.renameInTeam(ctx, now, name)
 		}
 		if pin == nil || !errors.Is(err, discover.ErrNotVoter) {
 			return nil, err
 		}
 	}
+
 	voters, err := next.Meet(ctx, address, nil, h.Version)
 	if err != nil {
 		return nil, err
@@ -88,6 +100,7 @@ func (h *installation) join(ctx context.Context, now *team.Team, address, name s
 			return nil, err
 		}
 	}
+
 	rules, err := h.governor.Policy()
 	if err != nil {
 		return nil, err
@@ -95,6 +108,7 @@ func (h *installation) join(ctx context.Context, now *team.Team, address, name s
 	if agreed, err := h.User.AgreeToJoin("region "+next.Name(), rules.Rules, next.Parsed.Constitution.Rules); err != nil || !agreed {
 		return nil, err
 	}
+
 	renamed := name != h.governor.Config.Name
 	save := func() error {
 		// The machine may have been here before, and a region accepts a key under one name only.
@@ -105,10 +119,12 @@ func (h *installation) join(ctx context.Context, now *team.Team, address, name s
 		}
 		return errors.Join(team.SaveVoters(h.Dir, voters), next.Save(h.Dir))
 	}
+
 	unsent, err := h.move(ctx, from, next.KeyName(), name, save)
 	if err != nil {
 		return nil, err
 	}
+
 	h.noteUnsent(unsent, next.Name())
 	if now == nil {
 		h.User.Note("Earlier memories and proofs stay in this machine's own ledger, which only `bizra join --leave` opens again.")
@@ -143,6 +159,7 @@ func (h *installation) addAddress(ctx context.Context, now *team.Team, address s
 	if err != nil {
 		return err
 	}
+
 	now.Prefer(address)
 	if err := h.manager.Stop(ctx); err != nil {
 		return err
@@ -150,34 +167,39 @@ func (h *installation) addAddress(ctx context.Context, now *team.Team, address s
 	return errors.Join(now.Save(h.Dir), team.SaveVoters(h.Dir, state), h.start(ctx, false))
 }
 
-// agreesToDivert asks the user before records that wait for a team go to another ledger. It does not ask if the region refuses this machine,
-// because it would never take them.
+// agreesToDivert asks the user before records that wait for a team go to another ledger. It does not ask if the region
+// refuses this machine, because it would never take them.
 func (h *installation) agreesToDivert(ctx context.Context, from, to string) (bool, error) {
 	if _, err := h.client.Status(ctx); team.IsMachineUnknown(err) {
 		return true, nil
 	}
+
 	ctx, cancel := within(ctx, lastFlushTimeout)
 	defer cancel()
+
 	_, _ = h.governor.Flush(ctx) // the status says what is left
 	s, err := h.governor.Status()
 	if err != nil || len(s.Unsent) == 0 {
 		return err == nil, err
 	}
+
 	h.User.Note("Waiting for %s: %s. They would go to %s instead.", from, format.Count(len(s.Unsent), "record", "records"), to)
 	h.User.Note("If the region's servers have changed, `bizra join ADDRESS` with a new address delivers them.")
 	return h.User.Agree("Send them to "+to+"?", usage.Errorf("nothing changed: %s would never get these records: confirm it with --yes", from))
 }
 
-// Leave sends new records to this machine's own region again. It returns the number of records that the team did not get, and
-// whether the user has agreed.
+// Leave sends new records to this machine's own region again. It returns the number of records that the team did not
+// get, and whether the user has agreed.
 func Leave(ctx context.Context, cfg Config) (unsent int, left bool, err error) {
 	if !cfg.Dir.Has(govern.FileTeam) {
 		return 0, false, errors.New("you have not joined a region: your records are kept by this machine")
 	}
+
 	h, err := cfg.open(ctx)
 	if err != nil {
 		return 0, false, err
 	}
+
 	from := unknownRegion
 	if now, _ := team.Read(cfg.Dir); now != nil { // leaving is the way out of a damaged file
 		from = now.KeyName()
@@ -185,15 +207,20 @@ func Leave(ctx context.Context, cfg Config) (unsent int, left bool, err error) {
 	if agreed, err := h.agreesToDivert(ctx, "the team's region", "the ledger of this machine"); err != nil || !agreed {
 		return 0, false, err
 	}
-	if unsent, err = h.move(ctx, from, userdir.LocalRegion, "", func() error { return os.Remove(h.Dir.Path(govern.FileTeam)) }); err != nil {
+
+	unsent, err = h.move(ctx, from, userdir.LocalRegion, "", func() error {
+		return os.Remove(h.Dir.Path(govern.FileTeam))
+	})
+	if err != nil {
 		return 0, false, err
 	}
+
 	h.noteUnsent(unsent, userdir.LocalRegion)
 	return unsent, true, nil
 }
 
-// move stops the service, moves the records to another region, and starts the service again. change sets the new region.
-// name is the new name of this machine; "" keeps the old one.
+// move stops the service, moves the records to another region, and starts the service again. change sets the new
+// region. name is the new name of this machine; "" keeps the old one.
 func (h *installation) move(ctx context.Context, from, to, name string, change func() error) (unsent int, err error) {
 	key, err := h.settingsKey(h.governor)
 	if err != nil {
@@ -202,19 +229,24 @@ func (h *installation) move(ctx context.Context, from, to, name string, change f
 	if err := h.manager.Stop(ctx); err != nil {
 		return 0, err
 	}
-	if unsent, err = h.moveRecords(ctx, from, to, name, change); err == nil {
+
+	unsent, err = h.moveRecords(ctx, from, to, name, change)
+	if err == nil {
 		err = h.signTeam(key)
 	}
 	return unsent, errors.Join(err, h.start(ctx, false)) // even after an error, otherwise records would never be submitted
 }
 
 // moveRecords is move without stopping and starting the service, which must not run.
-func (h *installation) moveRecords(ctx context.Context, from, to, name string, change func() error) (unsent int, err error) {
+func (h *installation) moveRecords(
+	ctx context.Context, from, to, name string, change func() error,
+) (unsent int, err error) {
 	release, err := autostart.Lock(h.Dir.Path(userdir.ServiceLock))
 	if err != nil {
 		return 0, err
 	}
 	defer func() { err = errors.Join(err, release()) }()
+
 	move := func() (err error) {
 		ctx, cancel := context.WithTimeout(ctx, closeTimeout)
 		defer cancel()
@@ -226,6 +258,7 @@ func (h *installation) moveRecords(ctx context.Context, from, to, name string, c
 	} else {
 		err = service.WithLedger(ctx, service.Config{Dir: h.Dir, Version: h.Version}, move)
 	}
+
 	if err != nil {
 		return unsent, err
 	}

@@ -26,15 +26,18 @@ func (u *upRun) offerToWrap() ([]*agentcli.MCPClient, error) {
 	if err != nil || u.WrapMCP {
 		return clients, err
 	}
+
 	var text strings.Builder
 	for _, c := range clients {
 		if len(c.Unwrapped) > 0 {
 			fmt.Fprintf(&text, "\n  %-14s %s: %q", c.Title, format.Tilde(c.File), c.Unwrapped)
 		}
 	}
+
 	if text.Len() == 0 || !u.Terminal || u.Yes {
 		return nil, nil
 	}
+
 	u.User.Note("These clients have no hook. bizra can govern their MCP servers, by putting `bizra mcp` before their commands.\n"+
 		"It keeps everything else in the files, and \"bizra down\" undoes it.%s", text.String())
 	if agreed, err := u.User.Confirm("Wrap these servers?", false); err != nil || !agreed {
@@ -52,7 +55,8 @@ func (h Config) unwrapMCP() error {
 	return err
 }
 
-// offerMemory reports whether the user wants the memory tools. It asks only when a CLI gets the hook. [UpOptions.Yes] is no consent.
+// offerMemory reports whether the user wants the memory tools. It asks only when a CLI gets the hook. [UpOptions.Yes]
+// is no consent.
 func (u *upRun) offerMemory() (bool, error) {
 	if u.Memory || !u.Terminal || u.Yes || !slices.ContainsFunc(u.clis, func(c governed) bool { return !c.install.Empty() }) {
 		return u.Memory, nil
@@ -68,10 +72,12 @@ func (h Config) setMemory(on bool) error {
 	if err != nil {
 		return err
 	}
+
 	clis := agentcli.All() // including uninstalled ones
 	if on {
 		clis = agentcli.Find(env)
 	}
+
 	for _, c := range clis {
 		err = errors.Join(err, c.SetMemory(env, h.Dir.Path(userdir.Programs, "bizra"), string(h.Dir), on))
 	}

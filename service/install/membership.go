@@ -43,15 +43,20 @@ func (h *installation) membership(ctx context.Context, t *team.Team) (*Membershi
 	if err != nil {
 		return nil, err
 	}
-	// With open registration, agents register themselves. An approver cannot, and may approve only the calls of agents with the same owner.
-	open, approves := h.registrationOpen(ctx, t), agents[len(agents)-1].Approver
+
+	// With open registration, agents register themselves. An approver cannot, and may approve only the calls of agents
+	// with the same owner.
+	open := h.registrationOpen(ctx, t)
+	approves := agents[len(agents)-1].Approver
 	for i, a := range agents {
 		known, err := h.client.Agent(ctx, a.ID)
 		if err != nil && !errors.Is(err, client.ErrNotFound) {
-			if m.Problem, m.Silent = problemOf(err), !team.IsMachineUnknown(err); m.Silent {
+			m.Problem, m.Silent = problemOf(err), !team.IsMachineUnknown(err)
+			if m.Silent {
 				return m, nil
 			}
 		}
+
 		if err == nil && known.PublicKey != a.Key.String() {
 			return nil, fmt.Errorf("region %s has another key for agent %s, perhaps of another machine with the same name: `bizra join --name NAME` gives this one a new name", t.Name(), a.ID)
 		}
@@ -66,13 +71,16 @@ func (h *installation) membership(ctx context.Context, t *team.Team) (*Membershi
 			case len(m.Unregistered) == 0:
 				m.Waits = SomeRecordsWait
 			}
+
 			m.Unregistered = append(m.Unregistered, flag+a.ID+"="+a.Key.String())
 		}
 	}
+
 	return m, nil
 }
 
-// registrationOpen reports whether agents register themselves in the region. If it does not answer, the document from joining decides.
+// registrationOpen reports whether agents register themselves in the region. If it does not answer, the document from
+// joining decides.
 func (h *installation) registrationOpen(ctx context.Context, t *team.Team) bool {
 	p, err := h.client.Policy(ctx)
 	if err == nil {
@@ -100,24 +108,29 @@ func (h *installation) teamAgents(ctx context.Context) ([]operate.Agent, error) 
 	if err != nil {
 		return nil, err
 	}
+
 	agents := []operate.Agent{{ID: h.governor.Config.Name, Key: key.Public()}}
 	clis, err := h.findGoverned(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	others, err := h.governor.Agents(userdir.LocalRegion) // those of the SDKs, the MCP proxy and the gateway
 	if err != nil {
 		return nil, err
 	}
+
 	var ids []string
 	for _, c := range clis {
 		ids = append(ids, h.governor.AgentID(c.Agent))
 	}
+
 	for _, id := range append(others, h.governor.AgentID(memory.Person)) {
 		if !slices.Contains(ids, id) {
 			ids = append(ids, id)
 		}
 	}
+
 	for _, id := range ids {
 		key, err := h.governor.Key(id)
 		if err != nil {
@@ -125,6 +138,7 @@ func (h *installation) teamAgents(ctx context.Context) ([]operate.Agent, error) 
 		}
 		agents = append(agents, operate.Agent{ID: id, Key: key.Public()})
 	}
+
 	public, found, err := h.Dir.Approver()
 	if found {
 		agents = append(agents, operate.Agent{ID: localapi.ApproverID(public), Key: public, Approver: true})

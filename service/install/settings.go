@@ -28,14 +28,17 @@ func Sign(ctx context.Context, cfg Config, g *govern.Governor) ([]string, error)
 	if !g.Protected() {
 		return nil, errors.New("your settings are " + Unprotected)
 	}
+
 	rules, err := g.Policy()
 	if err != nil {
 		return nil, err
 	}
+
 	changes := g.Unsigned(rules)
 	if err := g.CheckDocuments(changedNames(changes)...); err != nil {
 		return nil, err
 	}
+
 	cfg.User.NoteChanges("to sign", changes)
 	key, err := cfg.settingsKey(g)
 	if err != nil {
@@ -52,10 +55,12 @@ func SetMode(cfg Config, g *govern.Governor, mode string) error {
 	if mode != govern.Enforce && mode != govern.Observe {
 		return usage.Errorf("%q is not a mode: it must be %s or %s", mode, govern.Enforce, govern.Observe)
 	}
+
 	change := func() error { return g.Configure(func(c *govern.Config) { c.Mode = mode }) }
 	if mode == govern.Enforce {
 		return change()
 	}
+
 	err := cfg.changeSigned(g, change, govern.SettingMode)
 	if err == nil && g.Config.Mode != mode {
 		cfg.User.Note("Other changes lack your signature, so the mode stays enforce. `bizra status` lists them.")
@@ -63,7 +68,8 @@ func SetMode(cfg Config, g *govern.Governor, mode string) error {
 	return err
 }
 
-// SetReceiver makes the service send calls to a receiver of logs, which needs the user's signature. With nil, it sends none.
+// SetReceiver makes the service send calls to a receiver of logs, which needs the user's signature. With nil, it sends
+// none.
 func SetReceiver(ctx context.Context, cfg Config, g *govern.Governor, to *otlp.Receiver) (err error) {
 	path := cfg.Dir.Path(govern.FileReceiver)
 	if to == nil {
@@ -77,13 +83,15 @@ func SetReceiver(ctx context.Context, cfg Config, g *govern.Governor, to *otlp.R
 			return errors.Join(durable.Replace(path, append(text, '\n')), g.Reload())
 		}, govern.SettingReceiver)
 	}
+
 	if err != nil {
 		return err
 	}
 	return cfg.restartIfRunning(ctx)
 }
 
-// settingsKey asks for the passphrase of the key that signs the settings. It returns nil if the user has never chosen one.
+// settingsKey asks for the passphrase of the key that signs the settings. It returns nil if the user has never chosen
+// one.
 func (h Config) settingsKey(g *govern.Governor) (pci.Signer, error) {
 	if !g.Protected() {
 		return nil, nil //nolint:nilnil // there is nothing to sign with
@@ -91,6 +99,7 @@ func (h Config) settingsKey(g *govern.Governor) (pci.Signer, error) {
 	if !h.Dir.Has(govern.FileApprover) {
 		return nil, govern.ErrOtherApprover
 	}
+
 	key, err := localapi.OpenApprover(g.ApproverPath(), func() ([]byte, error) {
 		return h.User.Passphrase("passphrase of " + format.Tilde(g.ApproverPath()) + ": ")
 	})
@@ -103,7 +112,8 @@ func (h Config) settingsKey(g *govern.Governor) (pci.Signer, error) {
 	return key, nil
 }
 
-// changeSigned makes a change of the named settings and signs it. It asks for the passphrase before it changes anything.
+// changeSigned makes a change of the named settings and signs it. It asks for the passphrase before it changes
+// anything.
 func (h Config) changeSigned(g *govern.Governor, change func() error, names ...string) error {
 	key, err := h.settingsKey(g)
 	if err != nil {
@@ -131,10 +141,12 @@ func (h *installation) signTeam(key pci.Signer) error {
 	if !slices.Contains(changedNames(h.governor.Unsigned(nil)), govern.SettingTeam) {
 		return h.governor.Sign(key, nil, govern.SettingName)
 	}
+
 	t, err := team.Read(h.Dir)
 	if err != nil {
 		return err
 	}
+
 	rules := govern.DefaultPolicy() // an agent may have changed the idle region of this machine
 	if t != nil {
 		rules = govern.PolicyOf(&t.Parsed.Constitution)
@@ -142,11 +154,13 @@ func (h *installation) signTeam(key pci.Signer) error {
 	return h.governor.Sign(key, rules, govern.SettingName, govern.SettingTeam)
 }
 
-// AddBackend adds a backend to the user's models.yaml, and signs the file. It refuses a file with other changes, which an agent may have made.
+// AddBackend adds a backend to the user's models.yaml, and signs the file. It refuses a file with other changes, which
+// an agent may have made.
 func AddBackend(cfg Config, g *govern.Governor, name, tier, address string) error {
 	if slices.Contains(changedNames(g.Unsigned(nil)), govern.SettingModels) {
 		return errors.New(govern.FileModels + " has changes without your signature: check and sign them with `bizra hook sign`, or undo them")
 	}
+
 	path := cfg.Dir.Path(govern.FileModels)
 	text, err := os.ReadFile(path) //nolint:gosec // in the user's home
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

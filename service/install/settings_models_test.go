@@ -35,6 +35,7 @@ func TestFaultyFileIsRefusedBeforeThePassphrase(t *testing.T) {
 		if _, err := Sign(t.Context(), cfg, g); err == nil || !strings.Contains(err.Error(), file+": line 1") {
 			t.Errorf("signing an invalid %s gives %v, want its line", file, err)
 		}
+
 		// The person would sign what an agent has written, without seeing it.
 		if file != govern.FileModels {
 			continue

@@ -59,18 +59,29 @@ func ReadStatus(ctx context.Context, cfg Config) (*Status, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Status{Home: string(h.Dir), Log: h.manager.Log(), Process: h.Dir.Process(), Region: userdir.LocalRegion, Governed: []string{}, Ungoverned: []string{}}
+
+	s := &Status{
+		Home:       string(h.Dir),
+		Log:        h.manager.Log(),
+		Process:    h.Dir.Process(),
+		Region:     userdir.LocalRegion,
+		Governed:   []string{},
+		Ungoverned: []string{},
+	}
+
 	s.Stopped = s.Process == 0 && h.Dir.Has(userdir.Stopped)
 	for _, name := range []string{"bizra-judge", "bizra-hook"} {
 		if _, err := exec.LookPath(h.Dir.Path(userdir.Programs, name)); err != nil && !s.Stopped {
 			s.HookBroken = h.Dir.Path(userdir.Programs, name)
 		}
 	}
+
 	s.Restarts, _ = h.manager.Restarts(ctx)
 	clis, err := h.findGoverned(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	for _, c := range clis {
 		switch {
 		case c.fault != nil:
@@ -84,16 +95,21 @@ func ReadStatus(ctx context.Context, cfg Config) (*Status, error) {
 			s.Governed = append(s.Governed, c.Title)
 		}
 	}
+
 	if s.MCP, err = h.findMCPClients(); err != nil {
 		return nil, err
 	}
+
 	joined, err := team.Read(h.Dir)
 	if err != nil {
 		return nil, err
 	}
 	if joined != nil && team.CheckSigned(h.Dir) == nil {
-		s.Joined, s.Region, s.Federation = true, joined.Region, joined.Parsed.Name
+		s.Joined = true
+		s.Region = joined.Region
+		s.Federation = joined.Parsed.Name
 	}
+
 	if s.Process != 0 {
 		s.askNode(ctx, h.client)
 	}
@@ -102,6 +118,7 @@ func ReadStatus(ctx context.Context, cfg Config) (*Status, error) {
 			return nil, err
 		}
 	}
+
 	err = s.readRecords(ctx, h.governor)
 	return s, err
 }
@@ -115,7 +132,9 @@ func (s *Status) askNode(ctx context.Context, c *client.Client) {
 	case !n.Ready:
 		s.Problem = n.Reason
 	default:
-		s.Federation, s.Entries, s.WordsOnly = n.Federation, n.Ledger.Size, n.WordsOnly
+		s.Federation = n.Federation
+		s.Entries = n.Ledger.Size
+		s.WordsOnly = n.WordsOnly
 	}
 }
 
@@ -132,26 +151,34 @@ func (s *Status) readRecords(ctx context.Context, g *govern.Governor) error {
 	if err != nil {
 		return err
 	}
-	s.Mode, s.Unsent, s.Refused = of.Mode, len(of.Unsent), of.Rejected
+
+	s.Mode = of.Mode
+	s.Unsent = len(of.Unsent)
+	s.Refused = of.Rejected
 	s.Denied = of.Denied
-	s.Protected, s.Unsigned = of.Protected, of.Unsigned
+	s.Protected = of.Protected
+	s.Unsigned = of.Unsigned
 	to, err := calllog.Receiver(g)
-	if s.Receiver = to.URL; err != nil {
+	s.Receiver = to.URL
+	if err != nil {
 		s.Faults = append(s.Faults, err.Error())
 	}
 	if s.Unsent > 0 {
 		s.Oldest = &of.Unsent[0]
 	}
+
 	for _, w := range g.WaitingCalls() {
 		if !w.Approved() {
 			s.Waiting++
 		}
 	}
+
 	if s.Process != 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, callsTimeout)
 		defer cancel()
 	}
+
 	calls, err := (&calllog.Log{Governor: g}).List(ctx, client.ActivityQuery{Limit: callsShown})
 	if errors.Is(err, calllog.ErrNoAnswer) { // the status of a service that hangs matters more than its calls
 		return nil

@@ -72,17 +72,20 @@ func Up(ctx context.Context, cfg Config, o UpOptions) (r *UpResult, err error) {
 	if u.clis, err = cfg.findGoverned(ctx); err != nil {
 		return nil, err
 	}
+
 	for _, c := range u.clis {
 		if c.fault != nil {
 			return nil, c.fault
 		}
 	}
+
 	if agreed, err := u.ask(); err != nil || !agreed {
 		return nil, err
 	}
 	if u.Memory, err = u.offerMemory(); err != nil {
 		return nil, err
 	}
+
 	toWrap, err := u.offerToWrap()
 	if err != nil {
 		return nil, err
@@ -102,26 +105,30 @@ func Up(ctx context.Context, cfg Config, o UpOptions) (r *UpResult, err error) {
 	if err := u.startService(ctx); err != nil {
 		return nil, err
 	}
+
 	for _, c := range u.clis {
 		if err := c.install.Apply(ctx); err != nil {
 			return nil, err
 		}
 	}
+
 	if u.Memory {
 		if err := cfg.setMemory(true); err != nil {
 			return nil, err
 		}
 	}
+
 	for _, c := range toWrap {
 		if err := c.Wrap(); err != nil {
 			return nil, err
 		}
 	}
+
 	return u.result(ctx)
 }
 
-// repair creates what the home lacks. It also forgets an approver whose key is gone, if nothing is guarded: before the first run, or
-// after `bizra down`.
+// repair creates what the home lacks. It also forgets an approver whose key is gone, if nothing is guarded: before the
+// first run, or after `bizra down`.
 func (u *upRun) repair() error {
 	idle := (!u.Dir.HasRegion() || u.Dir.Has(userdir.Stopped)) && u.Dir.Process() == 0
 	if idle && !u.Dir.Has(govern.FileApprover) && (!u.Dir.Has(govern.FileConfig) || u.Approver) {
@@ -129,6 +136,7 @@ func (u *upRun) repair() error {
 			return err
 		}
 	}
+
 	losses, err := govern.Repair(string(u.Dir))
 	for _, loss := range losses {
 		u.User.Note("%s", loss)
@@ -149,12 +157,14 @@ func (u *upRun) ask() (bool, error) {
 		}
 		fmt.Fprintf(&text, "  %-12s %s\n", c.Title, strings.Join(files, ", "))
 	}
+
 	switch {
 	case text.Len() == 0 || u.Yes:
 		return true, nil
 	case !u.Terminal:
 		return false, fmt.Errorf("`bizra up` adds its hook to these settings, and there is no terminal to ask you:\n%sRun it in a terminal, or confirm with --yes", text.String())
 	}
+
 	u.User.Note("bizra adds its hook to the settings of your agent CLIs.\nIt keeps everything else in them, and \"bizra down\" removes it again.\n%s", strings.TrimSuffix(text.String(), "\n"))
 	return u.User.Confirm("Go on?", true)
 }
@@ -172,6 +182,7 @@ func (u *upRun) prepareRegion(ctx context.Context) error {
 			return err
 		}
 	}
+
 	if u.Dir.HasRegion() {
 		return u.replaceOperator(ctx)
 	}
@@ -201,6 +212,7 @@ func (u *upRun) makeApprover(path string) error {
 			u.User.Note("%v.", err)
 			continue
 		}
+
 		second, err := u.User.Passphrase("again: ")
 		if err != nil {
 			return err
@@ -209,12 +221,14 @@ func (u *upRun) makeApprover(path string) error {
 			u.User.Note("They differ.")
 			continue
 		}
+
 		key, err := keyfile.Create(path, first)
 		if err != nil {
 			return err
 		}
 		return u.signFirst(key)
 	}
+
 	return errors.New("no passphrase was chosen: run `bizra up` again; an empty one lets you decide later")
 }
 
@@ -234,7 +248,8 @@ func (u *upRun) signFirst(key pci.Signer) error {
 
 // configure makes the changes of the hooks' configuration that `bizra up` needs.
 func (u *upRun) configure(c *govern.Config) {
-	if c.Nodes = []string{u.Dir.URL()}; u.Observe {
+	c.Nodes = []string{u.Dir.URL()}
+	if u.Observe {
 		c.Mode = govern.Observe
 	}
 }
@@ -244,21 +259,24 @@ func (u *upRun) configureHooks() error {
 	if err := u.governor.Reload(); err != nil {
 		return err
 	}
+
 	was, next, unsigned := u.governor.Config, u.governor.Config, u.governor.Unsigned(nil)
 	u.configure(&next)
 	if slices.Equal(was.Nodes, next.Nodes) && was.Mode == next.Mode && len(unsigned) == 0 {
 		return nil
 	}
+
 	change := func() error { return u.governor.Configure(u.configure) }
 	if !u.governor.Accepts(govern.SettingNodes, u.Dir.URL()) || next.Mode == govern.Observe && !u.governor.Accepts(govern.SettingMode, govern.Observe) {
 		return u.changeSigned(u.governor, change, govern.SettingNodes, govern.SettingMode)
 	}
+
 	u.User.NoteChanges("not signed, so not in force", unsigned)
 	return change()
 }
 
-// bootstrapRegion creates the home of a region with this machine as the only voter. The approver is its operator. Without an approver,
-// nobody has the operator's key.
+// bootstrapRegion creates the home of a region with this machine as the only voter. The approver is its operator.
+// Without an approver, nobody has the operator's key.
 func (h Config) bootstrapRegion() error {
 	f, err := bootstrap.Open(userdir.LocalRegion, bootstrap.Shape{Voters: 1}, userdir.LocalRegion) // only this user can reach the region
 	if err != nil {
@@ -269,6 +287,7 @@ func (h Config) bootstrapRegion() error {
 	} else if chosen {
 		f.Document.Regions[0].Operators = []federation.Key{public}
 	}
+
 	next := h.Dir.Path(userdir.Region + ".new")
 	err = errors.Join(f.Document.Check(), os.RemoveAll(next), f.WriteFirstHome(next))
 	if err == nil {
@@ -280,8 +299,8 @@ func (h Config) bootstrapRegion() error {
 	return durable.SyncDirs(string(h.Dir))
 }
 
-// replaceOperator begins a new ledger if the approver is not an operator of the region. The founding document lists the operators.
-// If there was no approver then, nobody has a key that could change the list.
+// replaceOperator begins a new ledger if the approver is not an operator of the region. The founding document lists the
+// operators. If there was no approver then, nobody has a key that could change the list.
 func (u *upRun) replaceOperator(ctx context.Context) error {
 	public, chosen, err := u.Dir.Approver()
 	if err != nil || chosen && !u.governor.IsApprover(public) {
@@ -290,11 +309,13 @@ func (u *upRun) replaceOperator(ctx context.Context) error {
 	if !chosen {
 		return nil
 	}
+
 	region := u.Dir.Path(userdir.Region)
 	doc, err := userfile.ReadDocument(filepath.Join(region, home.FileDocument))
 	if err != nil || doc.Regions[0].IsOperator(public) {
 		return err
 	}
+
 	again := func() error {
 		closed := region + time.Now().UTC().Format("-until-20060102-150405")
 		if err := os.Rename(region, closed); err != nil {
@@ -303,6 +324,7 @@ func (u *upRun) replaceOperator(ctx context.Context) error {
 		u.User.Note("A new ledger begins, in which you can approve calls. The old one is kept in %s.", format.Tilde(closed))
 		return u.bootstrapRegion()
 	}
+
 	joined, err := team.Read(u.Dir)
 	if err != nil {
 		return err
@@ -313,6 +335,7 @@ func (u *upRun) replaceOperator(ctx context.Context) error {
 	if err := u.manager.Stop(ctx); err != nil {
 		return err
 	}
+
 	_, err = u.moveRecords(ctx, userdir.LocalRegion, userdir.LocalRegion, "", again)
 	return err
 }
@@ -326,39 +349,55 @@ func (u *upRun) startService(ctx context.Context) error {
 	if err := errors.Join(u.configureHooks(), team.CheckSigned(u.Dir)); err != nil {
 		return err
 	}
+
 	changed, err := u.manager.Install(ctx)
 	if err != nil {
 		return err
 	}
+
 	u.changed = newer || changed
 	return u.start(ctx, u.changed)
 }
 
 func (u *upRun) result(ctx context.Context) (r *UpResult, err error) {
 	r = &UpResult{
-		Home: string(u.Dir), Service: u.manager.Name(), Governed: []string{}, Mode: u.governor.Config.Mode, Approver: u.Dir.Has(govern.FileApprover),
-		Advice: []string{}, Protected: u.governor.Protected(), Changed: u.changed, Memory: u.Memory,
+		Home:      string(u.Dir),
+		Service:   u.manager.Name(),
+		Governed:  []string{},
+		Mode:      u.governor.Config.Mode,
+		Approver:  u.Dir.Has(govern.FileApprover),
+		Advice:    []string{},
+		Protected: u.governor.Protected(),
+		Changed:   u.changed,
+		Memory:    u.Memory,
 	}
+
 	for _, c := range u.clis {
-		if r.Governed = append(r.Governed, c.Title); c.off != "" {
+		r.Governed = append(r.Governed, c.Title)
+		if c.off != "" {
 			r.Off = append(r.Off, c.Title+" in this folder: "+c.off)
 		}
 	}
+
 	var advice string
-	if r.Restarts, advice = u.manager.Restarts(ctx); advice != "" {
+	r.Restarts, advice = u.manager.Restarts(ctx)
+	if advice != "" {
 		r.Advice = append(r.Advice, advice)
 	}
 	if _, err := exec.LookPath("bizra"); err != nil {
-		r.Advice = append(r.Advice, fmt.Sprintf("add %s to your PATH, so that your shell finds `bizra`", format.Tilde(u.Dir.Path(userdir.Programs))))
+		r.Advice = append(r.Advice, fmt.Sprintf("add %s to your PATH, so that your shell finds `bizra`",
+			format.Tilde(u.Dir.Path(userdir.Programs))))
 	}
 	if r.MCP, err = u.findMCPClients(); err != nil {
 		return nil, err
 	}
+
 	r.Unregistered, err = u.approverUnregistered(ctx)
 	return r, err
 }
 
-// Down removes the hooks and the service, and unwraps MCP servers. With purge, it also deletes the folder. It reports false if the user does not agree to that.
+// Down removes the hooks and the service, and unwraps MCP servers. With purge, it also deletes the folder. It reports
+// false if the user does not agree to that.
 func Down(ctx context.Context, cfg Config, purge bool) (done bool, err error) {
 	if purge {
 		if dir := enroll.Running(cfg.Dir.Path(userdir.Nodes)); dir != "" {
@@ -369,10 +408,12 @@ func Down(ctx context.Context, cfg Config, purge bool) (done bool, err error) {
 			return false, err
 		}
 	}
+
 	// Remove the hooks first: the service still submits what they record until then.
 	if err := errors.Join(cfg.unwrapMCP(), cfg.setMemory(false), cfg.removeHooks(ctx)); err != nil {
 		return false, err
 	}
+
 	manager, err := autostart.Find(ctx, cfg.Dir.Service())
 	if err != nil {
 		return false, err
@@ -389,5 +430,6 @@ func Down(ctx context.Context, cfg Config, purge bool) (done bool, err error) {
 			return false, fmt.Errorf("note that the service was stopped: %w", err)
 		}
 	}
+
 	return true, nil
 }

@@ -1,8 +1,9 @@
-// Package lines is the door for SDKs: a child process that exchanges JSON lines with its parent. docs/reference/guard-protocol.md
-// describes the protocol.
+// Package lines is the door for SDKs: a child process that exchanges JSON lines with its parent.
+// docs/reference/guard-protocol.md describes the protocol.
 //
-// Requests run concurrently, and wait only for the earlier requests that they depend on. A request that cannot be read is denied, and the
-// stream continues. When the input ends, every call that began is recorded. The package decides nothing itself.
+// Requests run concurrently, and wait only for the earlier requests that they depend on. A request that cannot be read
+// is denied, and the stream continues. When the input ends, every call that began is recorded. The package decides
+// nothing itself.
 package lines
 
 import (
@@ -35,8 +36,8 @@ const (
 
 // Run serves the standard streams of this process until the input ends, and then submits the outbox.
 //
-// A terminal sends SIGINT to the parent too, which may survive it, so Run ignores it. After SIGTERM or SIGHUP, Run serves a little longer,
-// because the parent may be finishing its calls.
+// A terminal sends SIGINT to the parent too, which may survive it, so Run ignores it. After SIGTERM or SIGHUP, Run
+// serves a little longer, because the parent may be finishing its calls.
 func Run(ctx context.Context) error {
 	signal.Ignore(os.Interrupt, syscall.SIGPIPE)
 	ctx = context.WithoutCancel(ctx)
@@ -58,7 +59,8 @@ type governor interface {
 	Warn(format string, args ...any)
 }
 
-// server has the state of one stream. Only the goroutine of serve uses it. Workers send their changes to that goroutine.
+// server has the state of one stream. Only the goroutine of serve uses it. Workers send their changes to that
+// goroutine.
 type server struct {
 	governor
 	sessions              map[string]*session
@@ -69,7 +71,8 @@ type server struct {
 	answers               []answer // not yet written
 }
 
-// session has the newest requests of a session that later ones must wait for. Each channel is closed when its request is done.
+// session has the newest requests of a session that later ones must wait for. Each channel is closed when its request
+// is done.
 type session struct {
 	govern.Session
 	calls    map[string]*call
@@ -86,25 +89,35 @@ type call struct {
 // serve handles requests until the input or the context ends. Then it ends all sessions.
 // It cannot interrupt a read or a write, so after the end of the context those goroutines last until the process exits.
 func serve(ctx context.Context, g governor, in io.Reader, out io.Writer) {
-	s := &server{governor: g, sessions: map[string]*session{}, done: make(chan func()),
-		judging: make(chan struct{}, parallelMax), recording: make(chan struct{}, parallelMax)}
-	requests, answers, written := make(chan *request), make(chan answer), make(chan struct{})
+	s := &server{
+		governor: g, sessions: map[string]*session{}, done: make(chan func()),
+		judging: make(chan struct{}, parallelMax), recording: make(chan struct{}, parallelMax),
+	}
+	requests := make(chan *request)
+	answers := make(chan answer)
+	written := make(chan struct{})
 	go read(ctx, in, requests)
 	go write(out, answers, written)
-	stopped, work := ctx.Done(), context.WithoutCancel(ctx)
+	stopped := ctx.Done()
+	work := context.WithoutCancel(ctx)
 	for requests != nil || s.working > 0 || len(s.sessions) > 0 || len(s.answers) > 0 && stopped != nil {
 		if requests == nil && s.working == 0 {
 			for _, open := range s.sessions {
 				s.end(work, open)
 			}
 		}
-		next, first, send := requests, answer{}, chan answer(nil)
+
+		next := requests
+		first := answer{}
+		send := chan answer(nil)
 		if s.working+len(s.answers) >= workingMax || s.workingBytes >= heldBytesMax {
 			next = nil
 		}
 		if len(s.answers) > 0 {
-			first, send = s.answers[0], answers
+			first = s.answers[0]
+			send = answers
 		}
+
 		select {
 		case r, ok := <-next:
 			if ok {
@@ -117,9 +130,11 @@ func serve(ctx context.Context, g governor, in io.Reader, out io.Writer) {
 		case send <- first:
 			s.answers = s.answers[1:]
 		case <-stopped:
-			requests, stopped = nil, nil
+			requests = nil
+			stopped = nil
 		}
 	}
+
 	close(answers)
 	select {
 	case <-written:
@@ -129,10 +144,12 @@ func serve(ctx context.Context, g governor, in io.Reader, out io.Writer) {
 
 func read(ctx context.Context, from io.Reader, requests chan<- *request) {
 	defer close(requests)
+
 	in := bufio.NewReaderSize(from, 64<<10)
 	for err := error(nil); err == nil; {
 		var line []byte
-		if line, err = govern.ReadLine(in, lineBytesMax); len(bytes.TrimSpace(line)) == 0 {
+		line, err = govern.ReadLine(in, lineBytesMax)
+		if len(bytes.TrimSpace(line)) == 0 {
 			continue
 		}
 		select {
@@ -201,9 +218,11 @@ func (s *server) derive(r *request) {
 	})
 }
 
-// start runs work in a goroutine, after some earlier requests. Then the goroutine of serve calls then, and closes the returned channel.
+// start runs work in a goroutine, after some earlier requests. Then the goroutine of serve calls then, and closes the
+// returned channel.
 func (s *server) start(slots chan struct{}, size int, after []chan struct{}, work, then func()) chan struct{} {
-	s.working, s.workingBytes = s.working+1, s.workingBytes+size
+	s.working++
+	s.workingBytes += size
 	done := make(chan struct{})
 	go func() {
 		for _, earlier := range after {
@@ -211,15 +230,18 @@ func (s *server) start(slots chan struct{}, size int, after []chan struct{}, wor
 				<-earlier
 			}
 		}
+
 		slots <- struct{}{}
 		work()
 		<-slots
 		s.done <- func() {
-			s.working, s.workingBytes = s.working-1, s.workingBytes-size
+			s.working--
+			s.workingBytes -= size
 			then()
 			close(done)
 		}
 	}()
+
 	return done
 }
 
@@ -237,36 +259,53 @@ func (s *server) open(ctx context.Context, c *govern.Call) *session {
 	return s.sessions[c.Session]
 }
 
-// begin judges a call. It waits for a finish of the same call, because otherwise one approval could let the call run twice.
+// begin judges a call. It waits for a finish of the same call, because otherwise one approval could let the call run
+// twice.
 func (s *server) begin(ctx context.Context, open *session, r *request) {
-	open.Agent, open.Folder = r.call.Agent, r.call.Folder
+	open.Agent = r.call.Agent
+	open.Folder = r.call.Folder
 	c := open.calls[r.call.ID]
 	if c == nil {
 		c = &call{}
 		open.calls[r.call.ID] = c
 	}
+
 	s.count(r, 1)
 	var d govern.Decision
 	var this chan struct{}
 	this = s.start(s.judging, r.size, []chan struct{}{open.ended, c.last}, func() { d = s.Before(ctx, &r.call) }, func() {
-		a := answer{ID: r.id, Decision: "deny", Rule: d.Rule, Reason: d.Reason, Effects: d.Effects, Approval: d.Approval, Warning: d.Warning}
+		a := answer{
+			ID:       r.id,
+			Decision: "deny",
+			Rule:     d.Rule,
+			Reason:   d.Reason,
+			Effects:  d.Effects,
+			Approval: d.Approval,
+			Warning:  d.Warning,
+		}
+
 		over := r
 		if d.Verdict == effect.Allow {
-			a.Decision, over, c.allowed = "allow", c.allowed, r
+			a.Decision = "allow"
+			over = c.allowed
+			c.allowed = r
 		} else if d.Approval != "" {
 			a.Decision = "wait"
 		}
+
 		s.answers = append(s.answers, a)
 		s.count(over, -1)
 		open.forget(r.call.ID, c, this)
 	})
+
 	c.last = this
 }
 
 // count adds a begin to the running calls, or with -1 removes it. r may be nil.
 func (s *server) count(r *request, sign int) {
 	if r != nil {
-		s.running, s.runningBytes = s.running+sign, s.runningBytes+sign*r.size
+		s.running += sign
+		s.runningBytes += sign * r.size
 	}
 }
 
@@ -289,6 +328,7 @@ func (s *server) finish(ctx context.Context, open *session, r *request) {
 		s.Warn(notRunning, r.call.ID)
 		return
 	}
+
 	r.result.Warn = func(text string) { s.Warn("%s", text) }
 	c := open.calls[r.call.ID]
 	var this chan struct{}
@@ -303,15 +343,20 @@ func (s *server) finish(ctx context.Context, open *session, r *request) {
 		c.allowed = nil
 		open.forget(r.call.ID, c, this)
 	})
-	c.last, open.reported = this, this
+
+	c.last = this
+	open.reported = this
 }
 
 // end ends a session after all its earlier requests. Later ones wait for it.
 func (s *server) end(ctx context.Context, open *session) {
-	calls, ending, after := open.calls, open.Session, []chan struct{}{open.reported}
+	calls := open.calls
+	ending := open.Session
+	after := []chan struct{}{open.reported}
 	for _, c := range calls {
 		after = append(after, c.last)
 	}
+
 	var this chan struct{}
 	this = s.start(s.recording, 0, after, func() {
 		if err := s.End(ctx, ending); err != nil {
@@ -324,9 +369,13 @@ func (s *server) end(ctx context.Context, open *session) {
 		if open.ended != this {
 			return
 		}
-		if open.ended = nil; len(open.calls) == 0 {
+		open.ended = nil
+		if len(open.calls) == 0 {
 			delete(s.sessions, ending.ID)
 		}
 	})
-	open.calls, open.reported, open.ended = map[string]*call{}, this, this
+
+	open.calls = map[string]*call{}
+	open.reported = this
+	open.ended = this
 }

@@ -72,11 +72,13 @@ func (r *recorder) exchange(t *testing.T, lines ...string) (answers []answer) {
 		}
 		answers = append(answers, a)
 	}
+
 	return answers
 }
 
 func begin(session, call, tool, input string) string {
-	return fmt.Sprintf(`{"id":%q,"op":"begin","session":%q,"call":%q,"tool":%q,"input":%s}`, session+call, session, call, tool, input)
+	return fmt.Sprintf(`{"id":%q,"op":"begin","session":%q,"call":%q,"tool":%q,"input":%s}`,
+		session+call, session, call, tool, input)
 }
 
 func finish(session, call, member string) string {
@@ -118,7 +120,8 @@ func TestFaultyLinesAreDenied(t *testing.T) {
 		var r recorder
 		got := r.exchange(t, c.line, "", begin("s", "next", "t", "{}"))
 		if len(got) != 2 || string(got[0].ID) != c.id || got[0].Decision != "deny" || !strings.Contains(got[0].Reason, c.reason) || got[1].Decision != "allow" {
-			t.Errorf("%.100s and a sound line: %+v, want a denial for the id %s with %q, and then allow", c.line, got, c.id, c.reason)
+			t.Errorf("%.100s and a sound line: %+v, want a denial for the id %s with %q, and then allow",
+				c.line, got, c.id, c.reason)
 		}
 		if want := []string{"begin snext", "end s"}; !slices.Equal(r.events, want) {
 			t.Errorf("%.100s: the governor got %q, want %q", c.line, r.events, want)
@@ -131,7 +134,8 @@ func TestMask(t *testing.T) {
 	longest := strings.Repeat("a", maskBytesMax-2)
 	got := r.exchange(t, `{"id":1,"op":"mask","text":"Use postgres://ada:hunter2secret@db/shop"}`, `{"id":2,"op":"mask","text":"`+longest+`"}`)
 	if count(got, "masked") != 2 || strings.Contains(got[0].Text, "hunter2") || !strings.HasSuffix(got[0].Text, "@db/shop") || got[1].Text != longest || len(r.events) > 0 {
-		t.Errorf("the answers are %.80v and the governor got %q, want both texts without the password, and no record", got, r.events)
+		t.Errorf("the answers are %.80v and the governor got %q, want both texts without the password, and no record",
+			got, r.events)
 	}
 }
 
@@ -169,13 +173,41 @@ func TestOrder(t *testing.T) {
 		lines      []string
 		want       []string // a part of the events, in order
 	}{
-		{"a finish waits for its begin", "begin s1", []string{call("s", "1"), done("s", "1")}, []string{"begin s1", "finish s1", "end s"}},
-		{"a begin waits for no other", "begin s1", []string{call("s", "1"), call("s", "2")}, []string{"begin s2", "begin s1"}},
-		{"a finish delays no begin", "finish s1", []string{call("s", "1"), done("s", "1"), call("s", "2")}, []string{"begin s2", "finish s1"}},
-		{"results keep their order", "finish s1", []string{call("s", "1"), call("s", "2"), done("s", "1"), done("s", "2")}, []string{"finish s1", "finish s2"}},
-		{"sessions do not wait for each other", "finish s1", []string{call("s", "1"), done("s", "1"), call("t", "1"), done("t", "1"), end("t")}, []string{"end t", "finish s1"}},
-		{"a repeat waits for the result", "finish s1", []string{call("s", "1"), done("s", "1"), call("s", "1"), done("s", "1")}, []string{"begin s1", "finish s1", "begin s1", "finish s1"}},
-		{"an end waits, and is waited for", "begin s1", []string{call("s", "1"), end("s"), call("s", "2"), done("s", "2")}, []string{"begin s1", "end s", "begin s2", "finish s2", "end s"}},
+		{
+			"a finish waits for its begin", "begin s1",
+			[]string{call("s", "1"), done("s", "1")},
+			[]string{"begin s1", "finish s1", "end s"},
+		},
+		{
+			"a begin waits for no other", "begin s1",
+			[]string{call("s", "1"), call("s", "2")},
+			[]string{"begin s2", "begin s1"},
+		},
+		{
+			"a finish delays no begin", "finish s1",
+			[]string{call("s", "1"), done("s", "1"), call("s", "2")},
+			[]string{"begin s2", "finish s1"},
+		},
+		{
+			"results keep their order", "finish s1",
+			[]string{call("s", "1"), call("s", "2"), done("s", "1"), done("s", "2")},
+			[]string{"finish s1", "finish s2"},
+		},
+		{
+			"sessions do not wait for each other", "finish s1",
+			[]string{call("s", "1"), done("s", "1"), call("t", "1"), done("t", "1"), end("t")},
+			[]string{"end t", "finish s1"},
+		},
+		{
+			"a repeat waits for the result", "finish s1",
+			[]string{call("s", "1"), done("s", "1"), call("s", "1"), done("s", "1")},
+			[]string{"begin s1", "finish s1", "begin s1", "finish s1"},
+		},
+		{
+			"an end waits, and is waited for", "begin s1",
+			[]string{call("s", "1"), end("s"), call("s", "2"), done("s", "2")},
+			[]string{"begin s1", "end s", "begin s2", "finish s2", "end s"},
+		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			r := recorder{delays: map[string]time.Duration{c.slow: time.Second}}
@@ -211,13 +243,15 @@ func TestRunningCallsAreLimited(t *testing.T) {
 			for i := range limit + 1 {
 				send(begin("s", fmt.Sprint(i), "t", input))
 			}
+
 			send(finish("s", "0", `"output":0`))
 			send(begin("s", "after a finish", "t", input))
 			send(end("s"))
 			send(begin("s", "after the end", "t", input))
 			wait()
 			if text := out.String(); strings.Count(text, `"allow"`) != limit+2 || !strings.Contains(text, fmt.Sprintf(`"s%d","decision":"deny"`, limit)) {
-				t.Errorf("the answers end with %s, want that only call %d is denied", text[max(len(text)-400, 0):], limit)
+				t.Errorf("the answers end with %s, want that only call %d is denied",
+					text[max(len(text)-400, 0):], limit)
 			}
 		})
 	}
@@ -244,6 +278,7 @@ func TestParentThatDoesNotRead(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
 		unread, out := io.Pipe()
 		defer unread.Close()
+
 		var served sync.WaitGroup
 		served.Go(func() {
 			serve(ctx, &r, strings.NewReader(strings.Repeat(begin("s", "1", "t", "{}")+"\n", 2*workingMax)), out)
@@ -252,6 +287,7 @@ func TestParentThatDoesNotRead(t *testing.T) {
 		if len(r.events) != workingMax+1 { // one answer is being written
 			t.Errorf("%d requests were judged while nobody read the answers, want %d", len(r.events), workingMax+1)
 		}
+
 		stop()
 		served.Wait()
 		if last := r.events[len(r.events)-1]; last != "end s" {

@@ -67,16 +67,19 @@ func parse(line []byte) *request {
 	case r.call.Folder != "" && !filepath.IsAbs(r.call.Folder):
 		r.fault = fmt.Errorf("folder is %.40q: it must be an absolute path", r.call.Folder)
 	}
+
 	return r
 }
 
-// decode reads the members one by one. json.Unmarshal would accept repeated names and names in another case, and would return no id for
-// a line that is cut off.
+// decode reads the members one by one. json.Unmarshal would accept repeated names and names in another case, and would
+// return no id for a line that is cut off.
 func (r *request) decode(line []byte) (fault error) {
-	dec, seen := json.NewDecoder(bytes.NewReader(line)), map[string]bool{}
+	dec := json.NewDecoder(bytes.NewReader(line))
+	seen := map[string]bool{}
 	if first, _ := dec.Token(); first != json.Delim('{') {
 		return errors.New("the line is not a JSON object")
 	}
+
 	for dec.More() {
 		var value json.RawMessage
 		token, err := dec.Token()
@@ -89,10 +92,13 @@ func (r *request) decode(line []byte) (fault error) {
 		} else if string(value) != "null" {
 			err = r.set(name, value)
 		}
-		if seen[name] = true; err != nil && fault == nil {
+
+		seen[name] = true
+		if err != nil && fault == nil {
 			fault = fmt.Errorf("the member %.40q: %w", name, err)
 		}
 	}
+
 	_, closing := dec.Token()
 	if _, rest := dec.Token(); closing != nil || !errors.Is(rest, io.EOF) {
 		return errors.New("the line is not exactly one JSON object")
@@ -132,6 +138,7 @@ func (r *request) set(name string, value json.RawMessage) (err error) {
 		}
 		*field, err = stringOf(value, textBytesMax)
 	}
+
 	return err
 }
 

@@ -18,7 +18,8 @@ import (
 	"sync"
 )
 
-// browserAccess admits only the browser that opens the address from `bizra open`. Other users of this machine can reach the port too.
+// browserAccess admits only the browser that opens the address from `bizra open`. Other users of this machine can reach
+// the port too.
 type browserAccess struct {
 	host, cookie string
 	secret       string // value of the cookie
@@ -35,8 +36,8 @@ func newAccess(host string, pages http.Handler) *browserAccess {
 
 func (a *browserAccess) address() string { return "http://" + a.host + "/?key=" + a.key }
 
-// A browser sends a strict cookie only if the request comes from a page of the same site. So the first response is a page that leads to
-// the next one, and not a redirect.
+// A browser sends a strict cookie only if the request comes from a page of the same site. So the first response is a
+// page that leads to the next one, and not a redirect.
 const entrance = `<!doctype html><title>bizra</title><meta http-equiv="refresh" content="0;url=/activity"><a href="/activity">Continue</a>`
 
 // ServeHTTP implements [http.Handler].
@@ -69,8 +70,9 @@ func (a *browserAccess) use(key string) bool {
 	return true
 }
 
-// ownListener drops connections from other users of this machine. For the pages, the key and cookie of [browserAccess] are not enough:
-// browsers send cookies to every port of a host, so another user could steal one with a page on another port.
+// ownListener drops connections from other users of this machine. For the pages, the key and cookie of [browserAccess]
+// are not enough: browsers send cookies to every port of a host, so another user could steal one with a page on another
+// port.
 type ownListener struct {
 	net.Listener
 	isOwn func(net.Conn) bool
@@ -93,15 +95,18 @@ func (l ownListener) Accept() (net.Conn, error) {
 
 const (
 	notOwn = "HTTP/1.1 403 Forbidden\r\nConnection: close\r\n\r\nOnly programs of the user who runs bizra, on the same machine, can connect.\n"
-	// tableReads is how often a connection is looked up. The kernel may leave out a line while other connections open and close.
+	// tableReads is how often a connection is looked up. The kernel may leave out a line while other connections open
+	// and close.
 	tableReads = 3
 )
 
-// isOwn reports whether the kernel says that a TCP connection is from this user or from root. An IPv6 socket can connect to an IPv4 address too.
+// isOwn reports whether the kernel says that a TCP connection is from this user or from root. An IPv6 socket can
+// connect to an IPv4 address too.
 func isOwn(c net.Conn) bool {
 	if runtime.GOOS != "linux" { // elsewhere, only the cookie protects the pages
 		return true
 	}
+
 	client, _ := netip.ParseAddrPort(c.RemoteAddr().String()) // an invalid address is in no table
 	server, _ := netip.ParseAddrPort(c.LocalAddr().String())
 	mapped := func(a netip.AddrPort) netip.AddrPort {
@@ -118,14 +123,16 @@ func isOwn(c net.Conn) bool {
 			return uid == 0 || uid == os.Getuid()
 		}
 	}
+
 	return false
 }
 
-// ownerOf returns the user who owns a connection in the kernel's table. It ignores a socket that its owner has closed: that has no inode,
-// and the table may list it as root's.
+// ownerOf returns the user who owns a connection in the kernel's table. It ignores a socket that its owner has closed:
+// that has no inode, and the table may list it as root's.
 func ownerOf(table []byte, client, server netip.AddrPort) (uid int, found bool) {
 	const local, remote, user, inode = 1, 2, 7, 9 // columns
-	from, to := kernelAddress(client), kernelAddress(server)
+	from := kernelAddress(client)
+	to := kernelAddress(server)
 	for line := range bytes.Lines(table) {
 		f := bytes.Fields(line)
 		if len(f) > inode && string(f[local]) == from && string(f[remote]) == to && string(f[inode]) != "0" {
@@ -133,6 +140,7 @@ func ownerOf(table []byte, client, server netip.AddrPort) (uid int, found bool) 
 			return uid, err == nil
 		}
 	}
+
 	return 0, false
 }
 

@@ -24,7 +24,8 @@ func (l *onceListener) Accept() (net.Conn, error) {
 	return l.Listener.Accept()
 }
 
-// Only root can give a socket to another user. For other users, the test checks that their own sockets are found and that closed ones are not.
+// Only root can give a socket to another user. For other users, the test checks that their own sockets are found and
+// that closed ones are not.
 //
 //test:e2e
 func TestSecurityOtherUsersCannotConnect(t *testing.T) {
@@ -33,6 +34,7 @@ func TestSecurityOtherUsersCannotConnect(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
+
 	port := l.Addr().(*net.TCPAddr).Port
 	for family, to := range map[int]syscall.Sockaddr{
 		syscall.AF_INET:  &syscall.SockaddrInet4{Port: port, Addr: [4]byte{127, 0, 0, 1}},
@@ -46,6 +48,7 @@ func TestSecurityOtherUsersCannotConnect(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			socket := os.NewFile(uintptr(fd), "socket")
 			foreign := how == "of another user" && os.Getuid() == 0 && socket.Chown(65534, 65534) == nil
 			if err := syscall.Connect(fd, to); err != nil {
@@ -54,6 +57,7 @@ func TestSecurityOtherUsersCannotConnect(t *testing.T) {
 			if how == "closed" {
 				socket.Close()
 			}
+
 			c, err := ownListener{&onceListener{Listener: l}, isOwn}.Accept()
 			if err == nil {
 				c.Close()
@@ -66,7 +70,8 @@ func TestSecurityOtherUsersCannotConnect(t *testing.T) {
 	}
 }
 
-// dialAs connects to a Unix socket with another effective user, which only root can do. The thread ends with the goroutine.
+// dialAs connects to a Unix socket with another effective user, which only root can do. The thread ends with the
+// goroutine.
 func dialAs(t *testing.T, uid int, address string) {
 	t.Helper()
 	done := make(chan error)
@@ -82,6 +87,7 @@ func dialAs(t *testing.T, uid int, address string) {
 		}
 		done <- err
 	}()
+
 	if err := <-done; err != nil {
 		t.Fatal(err)
 	}
@@ -96,6 +102,7 @@ func TestSecurityOtherUsersCannotAskAboutCalls(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
+
 	peer := cmp.Or(os.Geteuid(), 65534) // not root, who may always ask
 	for owner, want := range map[int]bool{peer: true, peer - 1: false} {
 		dialAs(t, peer, l.Addr().String())

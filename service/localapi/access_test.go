@@ -21,6 +21,7 @@ func TestAccess(t *testing.T) {
 	server.Config.Handler = a
 	server.Start()
 	defer server.Close()
+
 	address := a.address()
 	newBrowser := func() *http.Client {
 		jar, err := cookiejar.New(nil)
@@ -29,23 +30,27 @@ func TestAccess(t *testing.T) {
 		}
 		return &http.Client{Jar: jar}
 	}
+
 	get := func(c *http.Client, url string) (int, string) {
 		t.Helper()
 		r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		res, err := c.Do(r)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer res.Body.Close()
+
 		text, err := io.ReadAll(res.Body)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return res.StatusCode, string(text)
 	}
+
 	mine, other := newBrowser(), newBrowser()
 	for _, step := range []struct {
 		what   string
@@ -76,22 +81,26 @@ func TestOwnerOfAConnection(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
+
 	client, err := (&net.Dialer{}).DialContext(t.Context(), "tcp4", l.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer client.Close()
+
 	server, err := ownListener{l, isOwn}.Accept()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer server.Close()
+
 	if table, err := os.ReadFile("/proc/net/tcp"); err == nil { // Linux has it
 		uid, found := ownerOf(table, netip.MustParseAddrPort(client.LocalAddr().String()), netip.MustParseAddrPort(l.Addr().String()))
 		if !found || uid != os.Getuid() {
 			t.Errorf("the user of this test is %d, found %v; want %d", uid, found, os.Getuid())
 		}
 	}
+
 	const table = `  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode
    0: 0100007F:2134 0100007F:D431 01 00000000:00000000 00:00000000 00000000  1000        0 100 1
    1: 0100007F:D431 0100007F:2134 01 00000000:00000000 00:00000000 00000000  1001        0 101 1

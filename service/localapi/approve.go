@@ -32,6 +32,7 @@ func WaitingCall(h *govern.Governor, id string) (*govern.ApprovalRequest, error)
 	if missing == nil {
 		return w, nil
 	}
+
 	attempt, err := calllog.Find(h, func(r *govern.LogLine) bool { return r.ID == id })
 	if attempt == nil {
 		return nil, cmp.Or(err, fmt.Errorf("%w: `bizra approvals` lists the waiting calls", missing))
@@ -42,27 +43,40 @@ func WaitingCall(h *govern.Governor, id string) (*govern.ApprovalRequest, error)
 	return w, nil
 }
 
-// Approve signs an approval of a call. If limit is 0, it is valid for the next attempt, otherwise for all attempts within that time.
-// With s, it also signs that standing approval, for each agent that this machine has used. Then w may be nil.
-// Approve first checks that the region answers, so that nobody types a passphrase in vain.
-func Approve(ctx context.Context, h *govern.Governor, w *govern.ApprovalRequest, s *govern.Standing, limit time.Duration, userAgent string, open func() (pci.Signer, error)) error {
+// Approve signs an approval of a call. If limit is 0, it is valid for the next attempt, otherwise for all attempts
+// within that time. With s, it also signs that standing approval, for each agent that this machine has used. Then w may
+// be nil. Approve first checks that the region answers, so that nobody types a passphrase in vain.
+func Approve(
+	ctx context.Context,
+	h *govern.Governor,
+	w *govern.ApprovalRequest,
+	s *govern.Standing,
+	limit time.Duration,
+	userAgent string,
+	open func() (pci.Signer, error),
+) error {
 	if w != nil {
 		if err := h.Check(w); err != nil {
 			return err
 		}
 	}
+
 	c := h.Connect(client.Config{RetriesMax: len(h.Config.Nodes), UserAgent: userAgent})
 	defer c.Close()
+
 	region, err := reachRegion(ctx, h, c)
 	if err != nil {
 		return err
 	}
+
 	key, err := open()
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeoutCause(ctx, approveTimeout, fmt.Errorf("it took longer than %v", approveTimeout))
 	defer cancel()
+
 	sign := func(g client.Grant) (approver string, err error) {
 		if err := h.Introduce(ctx, g.AgentID); err != nil {
 			return "", fmt.Errorf("look up the agent in the region: %w", err)
@@ -74,10 +88,12 @@ func Approve(ctx context.Context, h *govern.Governor, w *govern.ApprovalRequest,
 			return err
 		}
 	}
+
 	once := limit == 0
 	if once {
 		limit = approveOnceTimeout
 	}
+
 	until := time.Now().Add(limit)
 	if w.Approver, err = sign(w.Grant(until, once)); err != nil {
 		return err
@@ -114,14 +130,18 @@ func reachRegion(ctx context.Context, h *govern.Governor, c *client.Client) (str
 	return policy.Region, nil
 }
 
-// grant submits an approval, and returns the agent_id that signed it. It does not wait until the agent's records in the outbox are submitted.
-func grant(ctx context.Context, c *client.Client, region string, key pci.Signer, g client.Grant) (approver string, err error) {
+// grant submits an approval, and returns the agent_id that signed it. It does not wait until the agent's records in the
+// outbox are submitted.
+func grant(
+	ctx context.Context, c *client.Client, region string, key pci.Signer, g client.Grant,
+) (approver string, err error) {
 	sender := client.Sender{Key: key, AgentID: ApproverID(key.Public())}
 	_, err = c.Agent(ctx, sender.AgentID)
 	unregistered := errors.Is(err, client.ErrNotFound)
 	if unregistered { // in the region of this machine, the approver is the operator
 		sender = client.Operator(key)
 	}
+
 	r, err := c.Approve(ctx, g, sender)
 	switch {
 	case err != nil:
@@ -133,5 +153,6 @@ func grant(ctx context.Context, c *client.Client, region string, key pci.Signer,
 	case r.Reason == "approves-another-owner":
 		return "", fmt.Errorf("the approval was %w, because the agent is not registered for your owner: `bizra join` shows the command that an operator must run", operate.ErrRefused)
 	}
+
 	return "", fmt.Errorf("the approval was %w: %w", operate.ErrRefused, r.Err())
 }

@@ -21,8 +21,9 @@ const (
 // Searcher answers a query about the calls of this machine.
 type Searcher func(context.Context, *calllog.Query) (calllog.Answer, error)
 
-// ServeCalls answers queries on a Unix socket until the context ends. The calls have commands and folders, so the socket's permissions
-// are not the only protection: the kernel must confirm that a connection is from this user or from root.
+// ServeCalls answers queries on a Unix socket until the context ends. The calls have commands and folders, so the
+// socket's permissions are not the only protection: the kernel must confirm that a connection is from this user or from
+// root.
 func ServeCalls(ctx context.Context, l net.Listener, search Searcher, log *slog.Logger) error {
 	return Serve(ctx, ownListener{l, peerIs(os.Geteuid())}, callsHandler(ctx, search), log)
 }
@@ -42,7 +43,8 @@ func peerIs(user int) func(net.Conn) bool {
 	}
 }
 
-// callsHandler searches with the service's context, not with the request's: a client that leaves must not interrupt a write to the index.
+// callsHandler searches with the service's context, not with the request's: a client that leaves must not interrupt a
+// write to the index.
 func callsHandler(ctx context.Context, search Searcher) http.Handler {
 	running := make(chan struct{}, queriesMax)
 	mux := http.NewServeMux()
@@ -52,6 +54,7 @@ func callsHandler(ctx context.Context, search Searcher) http.Handler {
 			http.Error(w, "read the query: "+err.Error(), http.StatusBadRequest)
 			return
 		}
+
 		select {
 		case running <- struct{}{}:
 		default:
@@ -59,6 +62,7 @@ func callsHandler(ctx context.Context, search Searcher) http.Handler {
 			return
 		}
 		defer func() { <-running }()
+
 		switch a, err := search(ctx, &q); {
 		case err == nil:
 			w.Header().Set("Content-Type", client.MediaJSON)
@@ -71,5 +75,6 @@ func callsHandler(ctx context.Context, search Searcher) http.Handler {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 		}
 	})
+
 	return mux
 }

@@ -32,6 +32,7 @@ func TestSecurityCallsNeedAKnownUser(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var server sync.WaitGroup
 	t.Cleanup(server.Wait)
 	server.Go(func() { _ = ServeCalls(t.Context(), l, nil, slog.New(slog.DiscardHandler)) })
@@ -40,6 +41,7 @@ func TestSecurityCallsNeedAKnownUser(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	if answer, err := io.ReadAll(c); string(answer) != notOwn {
 		t.Errorf("a stranger gets %q (%v), want a refusal", answer, err)
 	}
@@ -57,10 +59,12 @@ func TestLimitsOfQueries(t *testing.T) {
 				t.Errorf("%s: status %d (%s), want %d", what, w.Code, w.Body, want)
 			}
 		}
+
 		var queries sync.WaitGroup
 		for range queriesMax {
 			queries.Go(func() { expect("within the limit", "{}", http.StatusOK) })
 		}
+
 		synctest.Wait()
 		expect("one query too many", "{}", http.StatusServiceUnavailable)
 		close(finish)
@@ -78,10 +82,12 @@ func FuzzCalls(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	x, release, err := calllog.Own(f.Context(), dir)
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	f.Cleanup(func() { _ = release() })
 	h := callsHandler(f.Context(), func(ctx context.Context, q *calllog.Query) (calllog.Answer, error) {
 		return calllog.Search(ctx, x, g, q)
@@ -100,6 +106,7 @@ func FuzzCalls(f *testing.F) {
 		}
 		f.Add(query)
 	}
+
 	f.Fuzz(func(t *testing.T, query string) {
 		if w := post(h, query); w.Code == http.StatusOK && json.Unmarshal(w.Body.Bytes(), new(calllog.Answer)) != nil {
 			t.Errorf("%s has the answer %s", query, w.Body)

@@ -25,19 +25,33 @@ func (a pageApprovals) Waiting(context.Context) ([]page.Waiting, error) {
 	list := make([]page.Waiting, 0, len(all))
 	for _, w := range all {
 		_, agent, _ := strings.Cut(w.AgentID, ".") // all agents here have the same prefix, the machine's name
-		p := page.Waiting{ID: w.ID, Agent: agent, Folder: format.Tilde(w.Folder), Tool: w.Tool, Effects: w.Effects, Rule: w.Rule, Message: w.Message, Ends: w.Ends(), Approved: w.Approved(), Once: w.Once}
+		p := page.Waiting{
+			ID:       w.ID,
+			Agent:    agent,
+			Folder:   format.Tilde(w.Folder),
+			Tool:     w.Tool,
+			Effects:  w.Effects,
+			Rule:     w.Rule,
+			Message:  w.Message,
+			Ends:     w.Ends(),
+			Approved: w.Approved(),
+			Once:     w.Once,
+		}
+
 		p.Digest, p.Project = w.Digest(), format.Tilde(w.RealProject)
 		if err := a.home.Check(w); err != nil {
 			p.Warning = "Warning: " + err.Error() + "."
 		} else if w.Ending {
 			p.Warning = "You ended this approval, but the region has not accepted that yet."
 		}
+
 		p.At, _ = time.Parse(time.RFC3339, w.At) // the hook wrote it
 		for _, m := range w.Arguments() {
 			p.Input = append(p.Input, page.Argument{Name: m.Name, Text: ArgumentText(m.Value)})
 		}
 		list = append(list, p)
 	}
+
 	return list, nil
 }
 
@@ -59,12 +73,14 @@ func (a pageApprovals) Approve(ctx context.Context, id, digest string, d time.Du
 	if err != nil {
 		return err
 	}
+
 	var s *govern.Standing
 	if d == page.Always {
 		if s, err = a.home.NewStanding(w.Rule, w.RealProject, w.ToolVersion); err != nil {
 			return err
 		}
 	}
+
 	err = Approve(ctx, a.home, w, s, max(d, 0), a.userAgent, func() (pci.Signer, error) {
 		return OpenApprover(a.home.ApproverPath(), func() ([]byte, error) { return passphrase, nil })
 	})

@@ -43,11 +43,15 @@ func newApprovalDesk(t *testing.T) *approvalDesk {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	key, err := keyfile.Create(h.ApproverPath(), []byte(deskPassphrase))
 	if err != nil {
 		t.Fatal(err)
 	}
-	n, err := nodetest.Start(t.Context(), fsmtest.Lenient, func(d *federation.Document) { d.Regions[0].Operators = []federation.Key{key.Public()} })
+
+	n, err := nodetest.Start(t.Context(), fsmtest.Lenient, func(d *federation.Document) {
+		d.Regions[0].Operators = []federation.Key{key.Public()}
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -55,6 +59,7 @@ func newApprovalDesk(t *testing.T) *approvalDesk {
 	if err := h.Configure(func(c *govern.Config) { c.Nodes = []string{n.URL} }); err != nil {
 		t.Fatal(err)
 	}
+
 	region := h.Connect(client.Config{RetriesMax: -1})
 	t.Cleanup(func() { region.Close() })
 	pages, err := page.New(page.Config{Region: region, Approvals: pageApprovals{home: h}})
@@ -67,12 +72,21 @@ func newApprovalDesk(t *testing.T) *approvalDesk {
 // call sends a tool call to the hook. It returns whether the call runs, and its id if it waits.
 func (d *approvalDesk) call(tool, input string) (runs bool, id string) {
 	d.calls++
-	event := fmt.Sprintf(`{"session_id":"s","cwd":"/home/ada/shop","permission_mode":"bypassPermissions","hook_event_name":"PreToolUse","tool_name":%q,"tool_use_id":"t%d","tool_input":%s}`, tool, d.calls, input)
+	event := fmt.Sprintf(`{"session_id":"s","cwd":"/home/ada/shop","permission_mode":"bypassPermissions","hook_event_name":"PreToolUse","tool_name":%q,"tool_use_id":"t%d","tool_input":%s}`,
+		tool, d.calls, input)
 	var out bytes.Buffer
-	hook.Run(d.t.Context(), hook.Options{Dir: d.home.Dir, Caller: relay.Caller{CLI: "claude"}, In: strings.NewReader(event), Out: &out, Err: &out})
+	hook.Run(d.t.Context(), hook.Options{
+		Dir:    d.home.Dir,
+		Caller: relay.Caller{CLI: "claude"},
+		In:     strings.NewReader(event),
+		Out:    &out,
+		Err:    &out,
+	})
+
 	if m := regexp.MustCompile("bizra approve ([a-z0-9]+)").FindStringSubmatch(out.String()); m != nil {
 		id = m[1]
 	}
+
 	d.t.Logf("%s %s: %s", tool, input, &out)
 	return out.String() == "{}\n", id
 }
@@ -117,6 +131,7 @@ func TestSecurityPageSignsOnlyWhatItShowed(t *testing.T) {
 	if seen == "" || unseen == "" || strings.Contains(shown, "publish") {
 		t.Fatalf("the test does not test: ids %q and %q", seen, unseen)
 	}
+
 	d.move(d.file(unseen), d.file(seen))
 	d.submit(seen, shown)
 	d.move(d.file(seen), d.file(unseen))
@@ -134,10 +149,12 @@ func TestSecurityEndedApprovalStaysEnded(t *testing.T) {
 	if runs, _ := d.call("Bash", input); !runs {
 		t.Fatal("the test does not test: the approved call does not run")
 	}
+
 	kept, err := os.ReadFile(d.file(id))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	d.submit(id, d.get("/approvals")) // the only form is "End now"
 	if err := os.WriteFile(d.file(id), kept, 0o600); err != nil {
 		t.Fatal(err)
@@ -178,10 +195,12 @@ func TestEveryStepOfADecisionNamesTheWholeCall(t *testing.T) {
 	if len(links) != 3 {
 		t.Fatalf("the links are %q, want one for each of three decisions", links)
 	}
+
 	forms := []string{`<input type="hidden" name="step" value="once">`} // without a digest
 	for _, link := range links {
 		forms = append(forms, d.get(html.UnescapeString(link[1])))
 	}
+
 	_, unseen := d.call("Bash", `{"command":"npm publish"}`)
 	d.move(d.file(unseen), d.file(seen))
 	for _, link := range links {
@@ -189,11 +208,13 @@ func TestEveryStepOfADecisionNamesTheWholeCall(t *testing.T) {
 			t.Errorf("%s leads to a form for another call:\n%s", link[1], text)
 		}
 	}
+
 	for i, form := range forms {
 		if text := d.submit(seen, form); !strings.Contains(text, "has changed") {
 			t.Errorf("form %d decided about another call:\n%s", i, text)
 		}
 	}
+
 	d.edit(seen, "npm publish", "git status")
 	if text := d.get("/approvals/" + seen + "?step=once"); !strings.Contains(text, "do not approve it") || strings.Contains(text, `name="passphrase"`) {
 		t.Errorf("the page offers to approve a call that was edited:\n%s", text)
@@ -211,6 +232,7 @@ func TestApprovalCoversEveryArgument(t *testing.T) {
 			t.Errorf("with the description %q, the call runs: %v", description, runs)
 		}
 	}
+
 	_, id = d.call(tool, `"charge ch_1"`) // an input need not be an object
 	if _, other := d.call(tool, `"charge ch_2"`); other == id || !strings.Contains(d.get("/approvals"), "charge ch_1") {
 		t.Errorf("two inputs wait as %q and %q, want two calls that the page shows", id, other)
@@ -249,6 +271,7 @@ func TestApprovalEndsInTheRegion(t *testing.T) {
 			if runs, _ := d.call("Bash", input); err != nil || !runs {
 				t.Fatalf("the approved call does not run (%v)", err)
 			}
+
 			end(t, d, id)
 			if err := os.WriteFile(d.file(id), kept, 0o600); err != nil {
 				t.Fatal(err)

@@ -27,12 +27,18 @@ const (
 	readerRenews = 10 * time.Minute // time before the token expires
 )
 
-// LocalPages returns the configuration of the pages about this machine's agents. region configures their client for the region.
+// LocalPages returns the configuration of the pages about this machine's agents. region configures their client for the
+// region.
 func LocalPages(calls *calllog.Log, region client.Config) page.Config {
-	g, dir := calls.Governor, userdir.Dir(calls.Governor.Dir)
+	g := calls.Governor
+	dir := userdir.Dir(calls.Governor.Dir)
 	cfg := page.Config{
-		Region: g.Connect(region), Calls: checkedCalls{calls}, Approvals: pageApprovals{g, region.UserAgent},
-		Backends: backendsOf(g), Memories: memory.OfPerson(g, ""), Unreachable: "Run `bizra up`, or `bizra status` to see why.",
+		Region:      g.Connect(region),
+		Calls:       checkedCalls{calls},
+		Approvals:   pageApprovals{g, region.UserAgent},
+		Backends:    backendsOf(g),
+		Memories:    memory.OfPerson(g, ""),
+		Unreachable: "Run `bizra up`, or `bizra status` to see why.",
 	}
 	if dir.Has(userdir.Region, home.FileDocument) && !dir.Has(govern.FileTeam) {
 		cfg.Document = format.Path(dir.Path(userdir.Region, home.FileDocument))
@@ -40,7 +46,8 @@ func LocalPages(calls *calllog.Log, region client.Config) page.Config {
 	return cfg
 }
 
-// backendsOf returns a value for [page.Config.Backends]. An open page is made again and again, so it reuses the result for a while.
+// backendsOf returns a value for [page.Config.Backends]. An open page is made again and again, so it reuses the result
+// for a while.
 func backendsOf(g *govern.Governor) func(context.Context) ([]page.Backend, error) {
 	registry := models.New(models.Options{Dir: g.Dir, Config: g.Models, Peer: new(pool.Peers).To})
 	var mu sync.Mutex
@@ -49,14 +56,18 @@ func backendsOf(g *govern.Governor) func(context.Context) ([]page.Backend, error
 	return func(ctx context.Context) ([]page.Backend, error) {
 		mu.Lock()
 		defer mu.Unlock()
+
 		if time.Since(asked) < healthValid {
 			return list, nil
 		}
+
 		l, err := registry.List(context.WithoutCancel(ctx)) // a closed tab must not make the backends look down
 		if err != nil {
 			return nil, err
 		}
-		list, asked = nil, time.Now()
+
+		list = nil
+		asked = time.Now()
 		for _, b := range l.Backends {
 			list = append(list, page.Backend{Name: b.Name, Tier: b.Tier, Health: b.Health, Problem: b.Problem})
 		}
@@ -64,16 +75,19 @@ func backendsOf(g *govern.Governor) func(context.Context) ([]page.Backend, error
 	}
 }
 
-// ServePages serves pages on a port of 127.0.0.1 until the context ends. It calls offer with an address that admits one browser.
+// ServePages serves pages on a port of 127.0.0.1 until the context ends. It calls offer with an address that admits one
+// browser.
 func ServePages(ctx context.Context, cfg page.Config, port string, offer func(address string) error) error {
 	pages, err := page.New(cfg)
 	if err != nil {
 		return err
 	}
+
 	l, err := net.Listen("tcp4", net.JoinHostPort("127.0.0.1", port))
 	if err != nil {
 		return fmt.Errorf("serve the pages: %w", err)
 	}
+
 	a := newAccess(l.Addr().String(), pages)
 	if err := offer(a.address()); err != nil {
 		return errors.Join(err, l.Close())
@@ -120,17 +134,21 @@ type readerTokens struct {
 func (t *readerTokens) get(ctx context.Context) (string, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if time.Until(t.expires) > readerRenews {
 		return t.token, nil
 	}
+
 	s, err := t.region.Status(ctx)
 	if err != nil {
 		return "", err
 	}
+
 	expires := time.Now().Add(readerValid)
 	token, err := client.ReaderToken(t.key, s.Federation+"/"+s.Region, expires)
 	if err == nil {
-		t.token, t.expires = token, expires
+		t.token = token
+		t.expires = expires
 	}
 	return token, err
 }

@@ -1,5 +1,5 @@
-// Package localapi serves the user of this machine: queries about calls on the service's socket, the pages of `bizra open`, and approvals
-// of calls that wait.
+// Package localapi serves the user of this machine: queries about calls on the service's socket, the pages of `bizra
+// open`, and approvals of calls that wait.
 //
 // Only programs of the same user, and of root, can connect. It decides about no call: package govern does that.
 package localapi
@@ -23,7 +23,14 @@ const (
 func Serve(ctx context.Context, l net.Listener, h http.Handler, log *slog.Logger) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	s := &http.Server{Handler: h, ReadHeaderTimeout: readTimeout, BaseContext: func(net.Listener) context.Context { return ctx }, ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug)}
+
+	s := &http.Server{
+		Handler:           h,
+		ReadHeaderTimeout: readTimeout,
+		BaseContext:       func(net.Listener) context.Context { return ctx },
+		ErrorLog:          slog.NewLogLogger(log.Handler(), slog.LevelDebug),
+	}
+
 	closed := make(chan error, 1)
 	context.AfterFunc(ctx, func() {
 		within, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
@@ -31,6 +38,7 @@ func Serve(ctx context.Context, l net.Listener, h http.Handler, log *slog.Logger
 		_ = s.Shutdown(within) // Close ends the requests that take longer
 		closed <- s.Close()
 	})
+
 	if err := s.Serve(l); !errors.Is(err, http.ErrServerClosed) {
 		return fmt.Errorf("serve HTTP on %v: %w", l.Addr(), err)
 	}

@@ -45,7 +45,8 @@ type tool struct {
 	listed     time.Time
 }
 
-// toolPrefix returns mcp__SERVER__. It leaves no __ in SERVER, or the server's tools could get the declarations of another server.
+// toolPrefix returns mcp__SERVER__. It leaves no __ in SERVER, or the server's tools could get the declarations of
+// another server.
 func toolPrefix(server string) string {
 	return "mcp__" + strings.Join(strings.FieldsFunc(server, func(r rune) bool { return r == '_' }), "_") + "__"
 }
@@ -56,7 +57,9 @@ func (p *proxy) judge(ctx context.Context, r *request) {
 	p.mu.Lock()
 	wanted := r.ctx.Err() == nil
 	if wanted && c != nil {
-		r.call, r.schema, r.sent = c, c.schema, true
+		r.call = c
+		r.schema = c.schema
+		r.sent = true
 		p.forward(r.message)
 	} else {
 		p.forget(r)
@@ -71,11 +74,25 @@ func (p *proxy) judge(ctx context.Context, r *request) {
 
 // decide returns the call if it may run, and otherwise the answer for the client.
 func (p *proxy) decide(ctx context.Context, r *request) (*call, []byte) {
-	name, input, state := r.params.At("name").String(), r.params.At("arguments"), r.params.At("requestState")
+	name := r.params.At("name").String()
+	input := r.params.At("arguments")
+	state := r.params.At("requestState")
 	if input.Kind() == pci.NullKind {
 		input, _ = govern.ParseInput([]byte("{}")) // as a hook reports it
 	}
-	c := &call{Call: govern.Call{Agent: agent, Session: p.session, Tool: p.prefix + name, Input: input, Folder: p.Folder, Bases: p.Bases, Event: govern.EventMCP}}
+
+	c := &call{
+		Call: govern.Call{
+			Agent:   agent,
+			Session: p.session,
+			Tool:    p.prefix + name,
+			Input:   input,
+			Folder:  p.Folder,
+			Bases:   p.Bases,
+			Event:   govern.EventMCP,
+		},
+	}
+
 	ours, asked := r.params.At("inputResponses").Get(question)
 	if state.Kind() != pci.NullKind || has(r.params, "inputResponses") {
 		p.mu.Lock()
@@ -98,13 +115,17 @@ func (p *proxy) decide(ctx context.Context, r *request) (*call, []byte) {
 			p.mu.Unlock()
 		}
 	}
+
 	if err := p.describe(ctx, r, c); err != nil {
 		return nil, denial(r, "bizra refused this call: "+err.Error())
 	}
+
 	d := p.Governor.Before(ctx, &c.Call)
-	if p.warn(d.Warning); d.Verdict == effect.Allow {
+	p.warn(d.Warning)
+	if d.Verdict == effect.Allow {
 		return c, nil
 	}
+
 	p.mu.Lock()
 	delete(p.running, c.ID)
 	if t, ok := p.tools[name]; ok && d.Approval != "" { // the repeat must see whether the tool has changed since
@@ -115,6 +136,7 @@ func (p *proxy) decide(ctx context.Context, r *request) (*call, []byte) {
 	if d.Approval == "" || asked || !can || has(forms, "url") && !has(forms, "form") {
 		return nil, denial(r, d.Reason)
 	}
+
 	reason, _, _ := strings.Cut(d.Reason, " Ask the user to run ")
 	return nil, encode(object{"id": r.id, "result": object{"resultType": "input_required", "inputRequests": object{question: object{
 		"method": "elicitation/create",
@@ -130,10 +152,18 @@ func denial(r *request, text string) []byte {
 	if has(r.params, "task") { // the client expects a task
 		return failure(r.id, codeInvalid, text)
 	}
-	return encode(object{"id": r.id, "result": object{"resultType": "complete", "isError": true, "content": []object{{"type": "text", "text": text}}}})
+	return encode(object{
+		"id": r.id,
+		"result": object{
+			"resultType": "complete",
+			"isError":    true,
+			"content":    []object{{"type": "text", "text": text}},
+		},
+	})
 }
 
-// describe adds the id and the tool's definition to a new call. It returns an error if the server could read other names than the guard.
+// describe adds the id and the tool's definition to a new call. It returns an error if the server could read other
+// names than the guard.
 func (p *proxy) describe(ctx context.Context, r *request, c *call) error {
 	name := r.params.At("name").String()
 	definition := p.definition(ctx, r, name)
@@ -142,66 +172,84 @@ func (p *proxy) describe(ctx context.Context, r *request, c *call) error {
 		c.Definition, c.Writes = fmt.Sprintf("%x", pci.DigestOf(definition)), readOnly.Kind() == pci.BoolKind && !readOnly.Bool()
 		c.schema = definition.At("inputSchema")
 	}
+
 	_, err := govern.ParseInput(c.Input.AppendCanonical(nil))
 	err = errors.Join(err, lookalike(names(c.Input), names(c.schema.At("properties"))...), r.ctx.Err())
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if err := errors.Join(err, lookalike([]string{name}, slices.Collect(maps.Keys(p.tools))...)); err != nil {
 		return err
 	}
-	// A hook knows the call by this id too. The governor lets a repeat use the approval of a running call, so an id serves one call at a time.
-	if c.ID = r.params.At("_meta", "claudecode/toolUseId").String(); c.ID == "" || p.running[c.ID] {
+
+	// A hook knows the call by this id too. The governor lets a repeat use the approval of a running call, so an id
+	// serves one call at a time.
+	c.ID = r.params.At("_meta", "claudecode/toolUseId").String()
+	if c.ID == "" || p.running[c.ID] {
 		c.ID = rand.Text()
 	}
+
 	p.running[c.ID] = true
 	return nil
 }
 
-// definition returns a tool's definition, or null if the server does not list it in time. Clients keep the list, so it may never pass by.
+// definition returns a tool's definition, or null if the server does not list it in time. Clients keep the list, so it
+// may never pass by.
 func (p *proxy) definition(ctx context.Context, r *request, name string) pci.Value {
 	within, cancel := context.WithTimeout(r.ctx, listTimeout)
 	defer cancel()
+
 	params := object{}
 	if meta := only(r.params.At("_meta"), func(name string) bool {
 		return name == metaPrefix+"protocolVersion" || strings.HasPrefix(name, metaPrefix+"client")
 	}); len(meta) > 0 {
 		params["_meta"] = meta
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	for page := 0; page < listPagesMax && within.Err() == nil && time.Since(p.tools[name].listed) >= definitionTTL; page++ {
 		m, err := parse(encode(object{"id": "bizra-" + rand.Text(), "method": methodList, "params": params}))
 		if err != nil {
 			break
 		}
+
 		own := p.remember(ctx, m)
-		own.sent, own.own = true, true
+		own.sent = true
+		own.own = true
 		p.forward(m)
 		p.mu.Unlock()
 		select {
 		case <-own.ctx.Done():
 		case <-within.Done():
 		}
+
 		p.mu.Lock()
-		if p.forget(own); own.cursor.Kind() == pci.NullKind {
+		p.forget(own)
+		if own.cursor.Kind() == pci.NullKind {
 			break
 		}
 		params["cursor"] = own.cursor
 	}
+
 	return p.tools[name].definition
 }
 
 // learn stores a page of tools/list. It needs p.mu, as do park, take, takeTask and taskState.
 func (p *proxy) learn(page pci.Value, bytes int) {
-	if p.toolsBytes += bytes; p.toolsBytes > toolsBytesMax {
-		p.tools, p.toolsBytes = map[string]tool{}, bytes
+	p.toolsBytes += bytes
+	if p.toolsBytes > toolsBytesMax {
+		p.tools = map[string]tool{}
+		p.toolsBytes = bytes
 	}
 	for _, definition := range page.At("tools").Elems() {
 		p.tools[definition.At("name").String()] = tool{definition, time.Now()}
 	}
 }
 
-// park keeps a call if the answer is not its result yet. The oldest calls make room, and the session's end records them without a result.
+// park keeps a call if the answer is not its result yet. The oldest calls make room, and the session's end records them
+// without a result.
 func (p *proxy) park(r *request, answer pci.Value) bool {
 	switch c, kind := r.call, answer.At("resultType").String(); {
 	case kind == "input_required":
@@ -213,14 +261,17 @@ func (p *proxy) park(r *request, answer pci.Value) bool {
 	default:
 		return false
 	}
+
 	r.call.bytes = len(r.line) + len(answer.AppendCanonical(nil))
 	p.parked = append(p.parked, r.call)
 	for i, held := len(p.parked)-1, 0; i >= 0; i-- {
-		if held += p.parked[i].bytes; held > heldBytesMax || len(p.parked)-i > requestsMax {
+		held += p.parked[i].bytes
+		if held > heldBytesMax || len(p.parked)-i > requestsMax {
 			p.parked = slices.Delete(p.parked, 0, i+1)
 			break
 		}
 	}
+
 	return true
 }
 
@@ -237,7 +288,8 @@ func (p *proxy) takeTask(id pci.Value) *call {
 	return p.take(func(c *call) bool { return c.task == id && id != pci.Value{} })
 }
 
-// taskState returns the result of a task that has ended. In the revision 2025-11-25, only tasks/result has that of a completed task.
+// taskState returns the result of a task that has ended. In the revision 2025-11-25, only tasks/result has that of a
+// completed task.
 func (p *proxy) taskState(id, task pci.Value) result {
 	switch status := task.At("status").String(); {
 	case status == "completed" && has(task, "result"):

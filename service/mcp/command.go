@@ -21,11 +21,12 @@ import (
 // exitTimeout is the time between SIGTERM and SIGKILL.
 const exitTimeout = time.Second
 
-// watchdog leads the server's process group, and ends the group when its input ends. Only the proxy holds that pipe, so this also works
-// after SIGKILL of the proxy. A parent-death signal would reach no grandchild, and macOS has none.
+// watchdog leads the server's process group, and ends the group when its input ends. Only the proxy holds that pipe, so
+// this also works after SIGKILL of the proxy. A parent-death signal would reach no grandchild, and macOS has none.
 const watchdog = `trap '' HUP INT TERM; read line; kill -s TERM 0; PATH=/bin:/usr/bin:$PATH sleep 1; kill -s KILL 0`
 
-// Command returns a server that is a child process. Its standard error goes to stderr. No process of its group survives the proxy.
+// Command returns a server that is a child process. Its standard error goes to stderr. No process of its group survives
+// the proxy.
 func Command(args []string, stderr io.Writer) Server {
 	return func(ctx context.Context, next func() *message, receive func([]byte)) error {
 		leader := exec.Command("/bin/sh", "-c", watchdog) //nolint:noctx // it must outlive the context
@@ -34,38 +35,50 @@ func Command(args []string, stderr io.Writer) Server {
 		if err = errors.Join(err, leader.Start()); err != nil {
 			return fmt.Errorf("start the server's watchdog: %w", err)
 		}
+
 		signal := func(s syscall.Signal) error { return syscall.Kill(-leader.Process.Pid, s) }
 		defer func() { _, _ = signal(syscall.SIGKILL), leader.Wait() }()
+
 		out, serverOut, err := os.Pipe() // not StdoutPipe, which Wait closes before the last lines are read
 		if err != nil {
 			return err
 		}
 		defer out.Close()
+
 		server := exec.CommandContext(ctx, args[0], args[1:]...) //nolint:gosec // the user's command
 		server.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pgid: leader.Process.Pid}
-		server.Stdout, server.Stderr, server.WaitDelay = serverOut, stderr, exitTimeout
+		server.Stdout = serverOut
+		server.Stderr = stderr
+		server.WaitDelay = exitTimeout
 		server.Cancel = func() error { return signal(syscall.SIGTERM) }
 		in, err := server.StdinPipe()
 		if err = errors.Join(err, server.Start(), serverOut.Close()); err != nil {
-			return fmt.Errorf("start the server: %w. A client may pass a short PATH, so give the program's full path", err)
+			return fmt.Errorf("start the server: %w. A client may pass a short PATH, so give the program's full path",
+				err)
 		}
+
 		go func() { // ends with the proxy, which may be after this function has returned
 			for m := next(); m != nil; m = next() {
 				_, _ = in.Write(append(m.line, '\n')) // Wait reports a server that has ended
 			}
 			_ = in.Close()
 		}()
+
 		var reading sync.WaitGroup
 		var readErr error
 		reading.Go(func() {
-			if readErr = eachLine(out, func(line []byte) bool { receive(line); return true }); readErr != nil {
+			readErr = eachLine(out, func(line []byte) bool { receive(line); return true })
+			if readErr != nil {
 				_ = signal(syscall.SIGKILL)
 			}
 		})
+
 		err = server.Wait()
 		_, _ = signal(syscall.SIGTERM), out.SetReadDeadline(time.Now().Add(answerTimeout)) // other processes may hold the pipe, also outside the group
 		defer time.AfterFunc(exitTimeout, func() { _ = signal(syscall.SIGKILL) }).Stop()
-		if reading.Wait(); errors.Is(readErr, errTooLong) {
+
+		reading.Wait()
+		if errors.Is(readErr, errTooLong) {
 			err = readErr
 		}
 		if err != nil {
@@ -75,8 +88,8 @@ func Command(args []string, stderr io.Writer) Server {
 	}
 }
 
-// FoldersIn returns the existing folders that a server's command names, also as in --root=~/notes. The server may resolve a relative path
-// from any of them.
+// FoldersIn returns the existing folders that a server's command names, also as in --root=~/notes. The server may
+// resolve a relative path from any of them.
 func FoldersIn(args []string) (folders []string) {
 	for _, arg := range args {
 		if strings.HasPrefix(arg, "-") {
@@ -98,8 +111,9 @@ var (
 	notInName = regexp.MustCompile(`[^A-Za-z0-9-]+`)
 )
 
-// DefaultName returns a name for a server: "server-git" for the command `npx -y @acme/server-git@1.2`, and "mcp_acme_com" for a URL
-// with that host. Arguments may be secrets, so it uses only the first word that does not belong to a launcher.
+// DefaultName returns a name for a server: "server-git" for the command `npx -y @acme/server-git@1.2`, and
+// "mcp_acme_com" for a URL with that host. Arguments may be secrets, so it uses only the first word that does not
+// belong to a launcher.
 func DefaultName(address string, args []string) string {
 	name := "server"
 	if u, err := url.Parse(address); err == nil && u.Host != "" {

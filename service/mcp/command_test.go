@@ -22,10 +22,20 @@ const stubborn = `trap '' TERM; (sleep 1000 & echo ready >&2; wait) & wait`
 //test:e2e
 func TestNoProcessSurvivesTheClient(t *testing.T) {
 	if script := os.Getenv("MCP_TEST_SERVER"); script != "" {
-		_ = Run(context.Background(), Options{Governor: &rules{}, Server: Command([]string{"sh", "-c", script}, os.Stderr), In: os.Stdin, Out: os.Stdout, Err: os.Stderr})
+		_ = Run(context.Background(), Options{
+			Governor: &rules{},
+			Server:   Command([]string{"sh", "-c", script}, os.Stderr),
+			In:       os.Stdin,
+			Out:      os.Stdout,
+			Err:      os.Stderr,
+		})
 		return
 	}
-	for name, script := range map[string]string{"closed input": stubborn, "SIGKILL": stubborn, "the server ends": `trap '' TERM; sleep 1000 & echo ready >&2`} {
+	for name, script := range map[string]string{
+		"closed input":    stubborn,
+		"SIGKILL":         stubborn,
+		"the server ends": `trap '' TERM; sleep 1000 & echo ready >&2`,
+	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			self, err := os.Executable()
@@ -33,6 +43,7 @@ func TestNoProcessSurvivesTheClient(t *testing.T) {
 			log, held, err := os.Pipe()
 			noError(t, err)
 			defer log.Close()
+
 			proxy := exec.CommandContext(t.Context(), self, "-test.run=^TestNoProcessSurvivesTheClient$")
 			proxy.Env, proxy.Stderr = []string{"PATH=/usr/bin:/bin", "MCP_TEST_SERVER=" + script}, held
 			in, err := proxy.StdinPipe()
@@ -44,12 +55,14 @@ func TestNoProcessSurvivesTheClient(t *testing.T) {
 			if _, err := io.ReadFull(log, first); err != nil || string(first) != "ready" {
 				t.Fatalf("the server has not started: %q, %v", first, err)
 			}
+
 			switch name {
 			case "SIGKILL":
 				noError(t, proxy.Process.Signal(syscall.SIGKILL))
 			case "closed input":
 				noError(t, in.Close())
 			}
+
 			if _, err := io.ReadAll(log); err != nil {
 				t.Errorf("a process still holds standard error: %v", err)
 			}
@@ -60,7 +73,10 @@ func TestNoProcessSurvivesTheClient(t *testing.T) {
 
 //test:e2e
 func TestAServerThatFails(t *testing.T) {
-	for want, args := range map[string][]string{"full path": {"no-such-server"}, "exit status 3": {"sh", "-c", "exit 3"}} {
+	for want, args := range map[string][]string{
+		"full path":     {"no-such-server"},
+		"exit status 3": {"sh", "-c", "exit 3"},
+	} {
 		if err := <-start(t, nil, Command(args, io.Discard)).ended; err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %q", args, err, want)
 		}
@@ -68,8 +84,13 @@ func TestAServerThatFails(t *testing.T) {
 }
 
 func TestDefaultName(t *testing.T) {
-	for command, want := range map[string]string{"npx -y @acme/server-git@1.2 /repo": "server-git", "/usr/bin/python3 /srv/shop.py": "shop",
-		"docker run -i -e TOKEN -e A=/b mcp/github:1": "github", "uvx": "server", "uvx --index-url https://secret@packages.example shop": "shop"} {
+	for command, want := range map[string]string{
+		"npx -y @acme/server-git@1.2 /repo":           "server-git",
+		"/usr/bin/python3 /srv/shop.py":               "shop",
+		"docker run -i -e TOKEN -e A=/b mcp/github:1": "github",
+		"uvx": "server",
+		"uvx --index-url https://secret@packages.example shop": "shop",
+	} {
 		if got := DefaultName("", strings.Fields(command)); got != want {
 			t.Errorf("%s: %q, want %q", command, got, want)
 		}

@@ -38,6 +38,7 @@ func governed(t *testing.T, bases ...string) (s *session, results func() string,
 		}
 		return all
 	}
+
 	return s, results, func(answer string) {
 		w, err := g.WaitingCall(regexp.MustCompile(`bizra approve (\w+)`).FindStringSubmatch(answer)[1])
 		noError(t, err)
@@ -46,6 +47,7 @@ func governed(t *testing.T, bases ...string) (s *session, results func() string,
 		c, err := client.New(client.Config{URLs: []string{n.URL}})
 		noError(t, err)
 		defer c.Close()
+
 		until := time.Now().Add(time.Hour)
 		r, err := c.Approve(t.Context(), w.Grant(until, true), client.Operator(n.Operator))
 		noError(t, err)
@@ -72,6 +74,7 @@ func TestAnApprovalIsForOneCallOfOneDefinition(t *testing.T) {
 		s.up(rpc(0, methodList, "{}"))
 		s.down(response(0, page))
 	}
+
 	reset := func(id int, more ...string) string {
 		return toolCall(id, "run", `{"command":"git reset --hard"}`, append(more, `"_meta":{"claudecode/toolUseId":"toolu_1"}`)...)
 	}

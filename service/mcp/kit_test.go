@@ -37,12 +37,18 @@ type rules struct {
 func (g *rules) Before(_ context.Context, c *govern.Call) govern.Decision {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	switch g.calls = append(g.calls, *c); {
 	case c.Tool == "mcp__shop__drop":
 		return govern.Decision{Verdict: effect.Deny, Reason: "denied by a rule"}
 	case c.Tool == "mcp__shop__refund" && !g.approved:
-		return govern.Decision{Verdict: effect.Deny, Approval: "a1", Reason: "It pays. Ask the user to run `bizra approve a1`."}
+		return govern.Decision{
+			Verdict:  effect.Deny,
+			Approval: "a1",
+			Reason:   "It pays. Ask the user to run `bizra approve a1`.",
+		}
 	}
+
 	return govern.Decision{Verdict: effect.Allow}
 }
 
@@ -69,7 +75,15 @@ type session struct {
 // start runs a proxy. A nil governor is [rules], and a nil server is played by the test.
 func start(t *testing.T, g Governor, server Server, bases ...string) *session {
 	t.Helper()
-	s := &session{T: t, client: make(lines, 4*requestsMax), server: make(lines, 4*requestsMax), log: make(lines, 4*requestsMax), pages: []string{`{"tools":[]}`}, ended: make(chan error, 1)}
+	s := &session{
+		T:      t,
+		client: make(lines, 4*requestsMax),
+		server: make(lines, 4*requestsMax),
+		log:    make(lines, 4*requestsMax),
+		pages:  []string{`{"tools":[]}`},
+		ended:  make(chan error, 1),
+	}
+
 	ready := make(chan struct{})
 	if server == nil {
 		server = func(_ context.Context, next func() *message, receive func([]byte)) error {
@@ -81,9 +95,20 @@ func start(t *testing.T, g Governor, server Server, bases ...string) *session {
 	} else {
 		close(ready)
 	}
+
 	in, out := io.Pipe()
 	s.in = out
-	o := Options{Governor: cmp.Or(g, Governor(&s.rules)), Server: server, Name: "shop", Folder: t.TempDir(), Bases: bases, In: in, Out: s.client, Err: s.log}
+	o := Options{
+		Governor: cmp.Or(g, Governor(&s.rules)),
+		Server:   server,
+		Name:     "shop",
+		Folder:   t.TempDir(),
+		Bases:    bases,
+		In:       in,
+		Out:      s.client,
+		Err:      s.log,
+	}
+
 	go func() { s.ended <- Run(t.Context(), o); close(s.ended) }()
 	t.Cleanup(func() { _ = s.end() })
 	<-ready
@@ -148,14 +173,16 @@ func (s *session) expect(from lines, parts ...string) string {
 // up and down check that a line passes unchanged.
 func (s *session) up(line string) {
 	s.Helper()
-	if s.send(line); s.expect(s.server, line) != line {
+	s.send(line)
+	if s.expect(s.server, line) != line {
 		s.Fatalf("the server got more than %.500s", line)
 	}
 }
 
 func (s *session) down(line string) {
 	s.Helper()
-	if s.fromServer([]byte(line)); s.expect(s.client, line) != line {
+	s.fromServer([]byte(line))
+	if s.expect(s.client, line) != line {
 		s.Fatalf("the client got more than %.500s", line)
 	}
 }
@@ -185,7 +212,8 @@ func response(id any, result string) string {
 }
 
 func toolCall(id any, name, arguments string, more ...string) string {
-	return rpc(id, methodCall, fmt.Sprintf(`{"name":%q,"arguments":%s}`, name, strings.Join(append([]string{arguments}, more...), ",")))
+	return rpc(id, methodCall, fmt.Sprintf(`{"name":%q,"arguments":%s}`,
+		name, strings.Join(append([]string{arguments}, more...), ",")))
 }
 
 // modern is the _meta of a client of the revision 2026-07-28 that can ask its user.

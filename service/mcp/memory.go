@@ -39,9 +39,11 @@ const memoryTools = `[
 {"name": "forget", "description": "Erase a memory for ever.",
  "inputSchema": {"type": "object", "additionalProperties": false, "required": ["id"], "properties": {"id": {"type": "string"}}}}]`
 
-// ServeMemory is an MCP server with the tools remember, recall and forget. It answers one request at a time, until the input ends.
-// It calls open for each tool call, because the user may join a team meanwhile.
-func ServeMemory(ctx context.Context, in io.Reader, out io.Writer, version string, open func() (*memory.Store, error)) (failed error) {
+// ServeMemory is an MCP server with the tools remember, recall and forget. It answers one request at a time, until the
+// input ends. It calls open for each tool call, because the user may join a team meanwhile.
+func ServeMemory(
+	ctx context.Context, in io.Reader, out io.Writer, version string, open func() (*memory.Store, error),
+) (failed error) {
 	err := eachLine(in, func(line []byte) bool {
 		var answer []byte
 		switch m, err := parse(line); {
@@ -56,6 +58,7 @@ func ServeMemory(ctx context.Context, in io.Reader, out io.Writer, version strin
 		default:
 			answer = answerMemory(ctx, m, version, open)
 		}
+
 		_, failed = out.Write(append(answer, '\n'))
 		return failed == nil
 	})
@@ -65,9 +68,18 @@ func ServeMemory(ctx context.Context, in io.Reader, out io.Writer, version strin
 func answerMemory(ctx context.Context, m *message, version string, open func() (*memory.Store, error)) []byte {
 	revisions := []string{revisionNew, "2025-11-25", "2025-06-18", "2025-03-26", "2024-11-05"}
 	if asked := m.params.At("_meta", metaPrefix+"protocolVersion").String(); asked != "" && !slices.Contains(revisions, asked) {
-		return encode(object{"id": m.id, "error": object{"code": codeRevision, "message": "unknown revision", "data": object{"supported": revisions, "requested": asked}}})
+		return encode(object{
+			"id": m.id,
+			"error": object{
+				"code":    codeRevision,
+				"message": "unknown revision",
+				"data":    object{"supported": revisions, "requested": asked},
+			},
+		})
 	}
-	server, can := object{"name": guard.MemoryServer, "version": version}, object{"tools": object{}}
+
+	server := object{"name": guard.MemoryServer, "version": version}
+	can := object{"tools": object{}}
 	result := object{}
 	switch m.method {
 	case "ping":
@@ -87,18 +99,22 @@ func answerMemory(ctx context.Context, m *message, version string, open func() (
 	default:
 		return failure(m.id, codeNoMethod, "this server has only tools")
 	}
+
 	if has(m.params.At("_meta"), metaPrefix+"protocolVersion") { // older clients may refuse members that they do not know
 		result["resultType"], result["_meta"] = "complete", object{metaPrefix + "serverInfo": server}
 	}
 	return encode(object{"id": m.id, "result": result})
 }
 
-func callMemory(ctx context.Context, tool string, arguments pci.Value, open func() (*memory.Store, error)) (string, error) {
+func callMemory(
+	ctx context.Context, tool string, arguments pci.Value, open func() (*memory.Store, error),
+) (string, error) {
 	var a struct {
 		Text, Scope, Replaces, Until, Query, ID string
 		Sources                                 []string
 		Limit                                   int
 	}
+
 	known := map[string][]string{"remember": {"text", "scope", "replaces", "sources", "until"}, "recall": {"query", "scope", "limit"}, "forget": {"id"}}[tool]
 	if known == nil {
 		return "", fmt.Errorf("there is no tool %.40q: use remember, recall or forget", tool)
@@ -106,24 +122,31 @@ func callMemory(ctx context.Context, tool string, arguments pci.Value, open func
 	if slices.ContainsFunc(names(arguments), func(name string) bool { return !slices.Contains(known, name) }) || json.Unmarshal(arguments.AppendCanonical(nil), &a) != nil {
 		return "", fmt.Errorf("%s takes only the arguments %q, with the types in its schema", tool, known)
 	}
+
 	s, err := open()
 	if err != nil {
 		return "", err
 	}
+
 	switch tool {
 	case "forget":
 		return "Forgotten.", s.Forget(ctx, a.ID)
 	case "recall":
-		found, err := s.Recall(ctx, a.Query, a.Limit, slices.DeleteFunc([]string{a.Scope}, func(scope string) bool { return scope == "" })...)
+		found, err := s.Recall(ctx, a.Query, a.Limit, slices.DeleteFunc([]string{a.Scope}, func(scope string) bool {
+			return scope == ""
+		})...)
 		if err != nil || len(found) == 0 {
 			return "No memory was found.", err
 		}
 		return quotedAsData + memory.Quote(found...), nil
 	}
+
 	n := memory.Note{Text: a.Text, Scope: a.Scope, Replaces: a.Replaces, Sources: a.Sources}
-	if n.Until, err = time.Parse(time.DateOnly, a.Until); err != nil && a.Until != "" {
+	n.Until, err = time.Parse(time.DateOnly, a.Until)
+	if err != nil && a.Until != "" {
 		return "", fmt.Errorf("until is %.40q: it must be a day, such as 2030-01-31", a.Until)
 	}
+
 	r, err := s.Remember(ctx, n)
 	if err != nil {
 		return "", err
@@ -131,6 +154,7 @@ func callMemory(ctx context.Context, tool string, arguments pci.Value, open func
 	if r.Waiting != "" {
 		return "", fmt.Errorf("not stored yet: a person must approve this memory. Ask the user to run `bizra approve %s` in a terminal, then repeat the same call", r.Waiting)
 	}
+
 	text := fmt.Sprintf("Stored as %.*s.", memory.IDDigits, r.ID)
 	if r.Known {
 		text = fmt.Sprintf("Known already, as %.*s.", memory.IDDigits, r.ID)

@@ -57,6 +57,7 @@ func parse(line []byte) (*message, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	m := &message{line: line, all: all, id: all.At("id"), params: all.At("params"), method: all.At("method").String()}
 	switch {
 	case all.Kind() == pci.ArrayKind:
@@ -76,31 +77,38 @@ func parse(line []byte) (*message, error) {
 	case m.method == methodCall:
 		err = lookalike(names(m.params), "name", "arguments", "requestState", "inputResponses", "task", "_meta")
 	}
+
 	return m, errors.Join(err, lookalike([]string{m.method}, methodCall), lookalike(names(all), "jsonrpc", "id", "method", "params", "result", "error"))
 }
 
-// lookalike returns an error if a name is not a known one, but a lenient parser could take it for one or for another of the names.
+// lookalike returns an error if a name is not a known one, but a lenient parser could take it for one or for another of
+// the names.
 func lookalike(given []string, known ...string) error {
-	exact, seen := map[string]bool{}, map[string]string{}
+	exact := map[string]bool{}
+	seen := map[string]string{}
 	for _, name := range known {
 		exact[name], seen[fold(name)] = true, name
 	}
+
 	for _, name := range given {
 		if other, ok := seen[fold(name)]; ok && !exact[name] {
 			return fmt.Errorf("%.80q could be read as %.80q", name, other)
 		}
 		seen[fold(name)] = name
 	}
+
 	return nil
 }
 
-// fold removes what some parsers ignore in a name: case, also that of ſ and ı, separators, and everything after a zero byte.
+// fold removes what some parsers ignore in a name: case, also that of ſ and ı, separators, and everything after a zero
+// byte.
 func fold(name string) string {
 	name, _, _ = strings.Cut(name, "\x00")
 	return strings.ReplaceAll(strings.ReplaceAll(strings.ToLower(strings.ToUpper(strings.TrimSpace(name))), "_", ""), "-", "")
 }
 
-// keyOf returns a text that is equal for ids that a peer may confuse, such as 1 and "1". It returns "" if there is no valid id.
+// keyOf returns a text that is equal for ids that a peer may confuse, such as 1 and "1". It returns "" if there is no
+// valid id.
 func keyOf(id pci.Value) string {
 	if n, ok := id.Int64(); ok && -idNumberMax <= n && n <= idNumberMax {
 		return "#" + strconv.FormatInt(n, 10)
@@ -149,6 +157,7 @@ func eachLine(in io.Reader, each func(line []byte) bool) error {
 		case !each(slices.Clip(line)) || errors.Is(err, io.EOF):
 			return nil
 		}
+
 		line = nil
 	}
 }

@@ -1,8 +1,9 @@
 // Package mcp is the door for MCP servers: a proxy that a client starts in place of the server.
 //
-// It passes each message through unchanged, so both sides agree on a revision as they would without it. Only a tools/call waits, until a
-// [Governor] has allowed it. The proxy records the call's result and a digest of the tool's definition. It refuses a message that two parsers
-// could read differently. It listens on no port, and does not judge resources, prompts or what a server does by itself.
+// It passes each message through unchanged, so both sides agree on a revision as they would without it. Only a
+// tools/call waits, until a [Governor] has allowed it. The proxy records the call's result and a digest of the tool's
+// definition. It refuses a message that two parsers could read differently. It listens on no port, and does not judge
+// resources, prompts or what a server does by itself.
 //
 // [ServeMemory] is a server of bizra's own, which reads messages in the same way.
 package mcp
@@ -38,8 +39,9 @@ type Governor interface {
 	End(context.Context, govern.Session) error
 }
 
-// Server sends the messages from next to an MCP server, and calls receive with each line that comes back. It returns when the server or
-// the context ends, or when next has returned nil and the server has finished. [Command] and [Remote] make one.
+// Server sends the messages from next to an MCP server, and calls receive with each line that comes back. It returns
+// when the server or the context ends, or when next has returned nil and the server has finished. [Command] and
+// [Remote] make one.
 type Server func(ctx context.Context, next func() *message, receive func(line []byte)) error
 
 // Options are the inputs of [Run].
@@ -87,10 +89,19 @@ type request struct {
 func Run(outer context.Context, o Options) error {
 	ctx, stop := context.WithCancelCause(context.WithoutCancel(outer))
 	defer context.AfterFunc(outer, func() { stop(nil) })()
+
 	p := &proxy{
-		Options: o, session: "mcp-" + rand.Text(), stop: stop, calls: make(chan *request, requestsMax), toServer: make(chan *message, 2*requestsMax),
-		results: make(chan result, resultsMax), open: map[string]*request{}, running: map[string]bool{}, tools: map[string]tool{},
+		Options:  o,
+		session:  "mcp-" + rand.Text(),
+		stop:     stop,
+		calls:    make(chan *request, requestsMax),
+		toServer: make(chan *message, 2*requestsMax),
+		results:  make(chan result, resultsMax),
+		open:     map[string]*request{},
+		running:  map[string]bool{},
+		tools:    map[string]tool{},
 	}
+
 	p.prefix = toolPrefix(o.Name)
 	var relays, recorder sync.WaitGroup
 	recorder.Go(func() { p.record(context.WithoutCancel(ctx)) })
@@ -101,12 +112,15 @@ func Run(outer context.Context, o Options) error {
 			p.judge(ctx, r)
 		}
 	})
+
 	stop(o.Server(ctx, func() (m *message) {
-		if m = <-p.toServer; m != nil {
+		m = <-p.toServer
+		if m != nil {
 			p.unreadBytes.Add(-int64(len(m.line)))
 		}
 		return m
 	}, p.fromServer))
+
 	relays.Wait()
 	close(p.results)
 	recorder.Wait()
@@ -131,6 +145,7 @@ func (p *proxy) readClient(ctx context.Context) {
 			p.stop(fmt.Errorf("read from the client: %w", err))
 		}
 	}()
+
 	for more := true; more; {
 		var line []byte
 		select {
@@ -142,6 +157,7 @@ func (p *proxy) readClient(ctx context.Context) {
 			p.fromClient(ctx, line)
 		}
 	}
+
 	close(p.calls)
 	pause(ctx, answerTimeout)
 	p.stop(nil)
@@ -155,6 +171,7 @@ func (p *proxy) fromClient(ctx context.Context, line []byte) {
 	if err == nil {
 		return
 	}
+
 	id, method, _ := skim(line)
 	p.mu.Lock()
 	if method == "" || p.open[keyOf(id)] != nil {
@@ -169,33 +186,41 @@ func (p *proxy) fromClient(ctx context.Context, line []byte) {
 func (p *proxy) accept(ctx context.Context, m *message) error {
 	var canceled *call
 	defer func() { p.finish(canceled, true, m.params) }() // without the lock
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if r := p.open[keyOf(m.params.At("requestId"))]; m.method == methodCancel && r != nil {
 		r.end()
-		if canceled = r.call; r.sent { // otherwise the judge's queue still holds it, so its bytes must count
+		canceled = r.call
+		if r.sent { // otherwise the judge's queue still holds it, so its bytes must count
 			p.forget(r)
 		}
 	}
+
 	if m.method == "" || keyOf(m.id) == "" {
 		p.forward(m)
 		return nil
 	}
+
 	held := len(m.line)
 	for _, r := range p.open {
 		held += len(r.line)
 	}
+
 	switch {
 	case p.open[keyOf(m.id)] != nil:
 		return errors.New("its id is in use")
 	case len(p.open) >= requestsMax || held > heldBytesMax:
-		return fmt.Errorf("at most %d requests with %d bytes may wait for an answer: try again later", requestsMax, heldBytesMax)
+		return fmt.Errorf("at most %d requests with %d bytes may wait for an answer: try again later",
+			requestsMax, heldBytesMax)
 	case m.method == methodCall:
 		p.calls <- p.remember(ctx, m)
 	default:
 		p.remember(ctx, m).sent = true
 		p.forward(m)
 	}
+
 	return nil
 }
 
@@ -208,7 +233,8 @@ func (p *proxy) remember(ctx context.Context, m *message) *request {
 }
 
 func (p *proxy) forget(r *request) {
-	if r.end(); p.open[keyOf(r.id)] == r {
+	r.end()
+	if p.open[keyOf(r.id)] == r {
 		delete(p.open, keyOf(r.id))
 	}
 }
@@ -232,12 +258,15 @@ func (p *proxy) fromServer(line []byte) {
 			}
 			return
 		}
+
 		why := "refused a message of the server: " + err.Error()
-		if p.warn(why); method == "" && keyOf(id) != "" {
+		p.warn(why)
+		if method == "" && keyOf(id) != "" {
 			p.fromServer(failure(id, codeInternal, "bizra "+why))
 		}
 		return
 	}
+
 	p.mu.Lock()
 	pass, done := p.observe(m)
 	p.mu.Unlock()
@@ -247,7 +276,8 @@ func (p *proxy) fromServer(line []byte) {
 	p.finish(done.call, done.failed, done.output)
 }
 
-// observe notes what a message of the server means. It reports whether the client gets the message, and which call it ends. It needs p.mu.
+// observe notes what a message of the server means. It reports whether the client gets the message, and which call it
+// ends. It needs p.mu.
 func (p *proxy) observe(m *message) (pass bool, done result) {
 	r, answer := p.open[keyOf(m.id)], m.all.At("result")
 	switch {
@@ -262,6 +292,7 @@ func (p *proxy) observe(m *message) (pass bool, done result) {
 		return false, done
 	}
 	defer p.forget(r)
+
 	switch r.method {
 	case "initialize":
 		p.negotiated = cmp.Or(answer.At("protocolVersion").String(), p.negotiated)
@@ -277,6 +308,7 @@ func (p *proxy) observe(m *message) (pass bool, done result) {
 	case "tasks/result":
 		done = resultOf(p.takeTask(r.params.At("taskId")), m.all)
 	}
+
 	return !r.own, done
 }
 
@@ -286,7 +318,8 @@ func skim(line []byte) (id pci.Value, method string, isRPC bool) {
 		JSONRPC, Method string
 		ID              pci.Value
 	}
-	if _ = json.Unmarshal(line, &m); keyOf(m.ID) != "" { // after an error, it has what could be read
+	_ = json.Unmarshal(line, &m)
+	if keyOf(m.ID) != "" { // after an error, it has what could be read
 		id = m.ID
 	}
 	return id, m.Method, m.JSONRPC != ""

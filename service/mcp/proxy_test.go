@@ -85,7 +85,9 @@ func TestAmbiguousMessagesAreRefused(t *testing.T) {
 func TestLookalikesOfToolsAndArguments(t *testing.T) {
 	virtual(t, func(s *session) {
 		s.list(`{"tools":[{"name":"query","inputSchema":{"properties":{"sql":{},"a":{},"A":{}}}}]}`)
-		for _, line := range []string{toolCall(1, "query", `{"SQL":"DROP"}`), toolCall(1, "query", `{"q":1,"Q":2}`), toolCall(1, "Query", "{}")} {
+		for _, line := range []string{
+			toolCall(1, "query", `{"SQL":"DROP"}`), toolCall(1, "query", `{"q":1,"Q":2}`), toolCall(1, "Query", "{}"),
+		} {
 			s.send(line)
 			s.expect(s.client, `"isError":true`, "could be read as")
 		}
@@ -101,13 +103,16 @@ func TestEachAnswerBelongsToOneRequest(t *testing.T) {
 			s.send(rpc(id, "ping", "{}"))
 			s.expect(s.client, "in use", `"id":null`)
 		}
+
 		s.answer(`"01"`, "{}") // JavaScript reads it as 1
 		s.recorded(1)
 		s.answer("1", `{"isError":true,"isError":false}`)
 		s.expect(s.client, `"id":1`, "refused a message of the server")
 		s.answer("1", "{}")
-		if synctest.Wait(); len(s.client) > 0 || len(s.results) != 1 || !strings.HasPrefix(s.results[0], "true") {
-			t.Errorf("the results are %q, and %d more answers came; want one failure and none", s.results, len(s.client))
+		synctest.Wait()
+		if len(s.client) > 0 || len(s.results) != 1 || !strings.HasPrefix(s.results[0], "true") {
+			t.Errorf("the results are %q, and %d more answers came; want one failure and none",
+				s.results, len(s.client))
 		}
 	})
 }
@@ -138,6 +143,7 @@ func TestCancellation(t *testing.T) {
 		if waited := time.Since(began); waited != 0 {
 			t.Errorf("the cancellations waited for %v", waited)
 		}
+
 		<-time.After(time.Hour)
 		s.recorded(1, `true {"requestId":"a"}`)
 	})
@@ -150,6 +156,7 @@ func TestAPersonIsAskedAtOnce(t *testing.T) {
 			s.send(toolCall(1, "refund", "{}", meta))
 			s.expect(s.client, `"isError":true`, "bizra approve a1")
 		}
+
 		s.send(toolCall(1, "refund", "{}", modern))
 		s.expect(s.client, "input_required", "elicitation/create", "It pays. To allow it, run `bizra approve a1`")
 		accepted := toolCall(2, "refund", `{"n":1.50}`, modern, `"inputResponses":{"bizra-approval":{"action":"accept"}}`)
@@ -161,7 +168,8 @@ func TestAPersonIsAskedAtOnce(t *testing.T) {
 		s.expect(s.client, "declined")
 		s.send(accepted)
 		if line := s.expect(s.server, `{"n":1.50}`, "2026-07-28"); strings.Contains(line, "inputResponses") || time.Since(began) != 0 {
-			t.Errorf("after %v the server got %s, want the call at once and without the answer to our question", time.Since(began), line)
+			t.Errorf("after %v the server got %s, want the call at once and without the answer to our question",
+				time.Since(began), line)
 		}
 	})
 }
@@ -177,6 +185,7 @@ func TestAContinuedCallIsOneCall(t *testing.T) {
 			s.send(toolCall(2, name, arguments, `"requestState":"`+state+`"`))
 			s.expect(s.client, "knows no call")
 		}
+
 		refused("refund", `{"a":9,"b":2}`, "s1")
 		refused("find", `{"a":1,"b":2}`, "s1")
 		refused("refund", `{"a":1,"b":2}`, "invented")
@@ -194,9 +203,18 @@ func TestAContinuedCallIsOneCall(t *testing.T) {
 
 func TestTasks(t *testing.T) {
 	for _, c := range []struct{ name, created, method, ending, want string }{
-		{"completed", `{"resultType":"task","taskId":"t"}`, "tasks/get", `{"status":"completed","result":{"isError":true}}`, `true {"isError":true}`},
-		{"failed", `{"resultType":"task","taskId":"t"}`, "tasks/get", `{"status":"failed"}`, `true {"status":"failed"}`},
-		{"cancelled", `{"task":{"taskId":"t"}}`, "tasks/cancel", `{"status":"cancelled"}`, `true {"status":"cancelled"}`},
+		{
+			"completed", `{"resultType":"task","taskId":"t"}`, "tasks/get",
+			`{"status":"completed","result":{"isError":true}}`, `true {"isError":true}`,
+		},
+		{
+			"failed", `{"resultType":"task","taskId":"t"}`, "tasks/get", `{"status":"failed"}`,
+			`true {"status":"failed"}`,
+		},
+		{
+			"cancelled", `{"task":{"taskId":"t"}}`, "tasks/cancel", `{"status":"cancelled"}`,
+			`true {"status":"cancelled"}`,
+		},
 		{"2025-11-25", `{"task":{"taskId":"t"}}`, "tasks/result", `{"content":[]}`, `false {"content":[]}`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -225,22 +243,27 @@ func TestDefinitions(t *testing.T) {
 			s.down(response(1, "{}"))
 			return s.calls[len(s.calls)-1].Definition, s.calls[len(s.calls)-1].Writes
 		}
+
 		first, writes := seen(`{"name":"find","description":"a"}`)
 		s.down(notification("notifications/tools/list_changed", "{}"))
 		if again, _ := seen(`{"description":"a", "name":"find"}`); first == "" || again != first || writes {
 			t.Errorf("digests %q and %q, writes %t; want the same and no write", first, again, writes)
 		}
+
 		s.down(notification("notifications/tools/list_changed", "{}"))
 		second, writes := seen(`{"name":"find","annotations":{"readOnlyHint":false}}`)
 		<-time.After(definitionTTL)
 		if third, still := seen(`{"name":"find","annotations":{"readOnlyHint":true}}`); second == first || third == second || !writes || still {
-			t.Errorf("digests %q, %q and %q, writes %t and %t; want three, and a write only in the second", first, second, third, writes, still)
+			t.Errorf("digests %q, %q and %q, writes %t and %t; want three, and a write only in the second",
+				first, second, third, writes, still)
 		}
+
 		s.list()
 		began := time.Now()
 		s.send(toolCall(1, "other", "{}", modern))
 		s.expect(s.server, methodList, "2026-07-28", "clientCapabilities")
-		if s.expect(s.server, methodCall); time.Since(began) != listTimeout {
+		s.expect(s.server, methodCall)
+		if time.Since(began) != listTimeout {
 			t.Errorf("the call waited %v for a list, want %v", time.Since(began), listTimeout)
 		}
 	})
@@ -288,6 +311,7 @@ func TestLimitsOfBytes(t *testing.T) {
 			t.Errorf("a line of %d bytes: %v, want %v", size, err, want)
 		}
 	}
+
 	p := &proxy{calls: make(chan *request, requestsMax), open: map[string]*request{}, tools: map[string]tool{"old": {}}}
 	for id := range heldBytesMax/messageBytesMax + 1 {
 		m := &message{method: methodCall, id: member(t, response(id, "{}"), "id"), line: line[:messageBytesMax]}
@@ -295,8 +319,10 @@ func TestLimitsOfBytes(t *testing.T) {
 			t.Errorf("large request %d: %v", id, err)
 		}
 	}
+
 	for _, c := range []struct{ bytes, left int }{{toolsBytesMax, 1}, {1, 0}} {
-		if p.learn(member(t, response(1, "{}")), c.bytes); len(p.tools) != c.left {
+		p.learn(member(t, response(1, "{}")), c.bytes)
+		if len(p.tools) != c.left {
 			t.Errorf("%d tools are left after %d more bytes, want %d", len(p.tools), c.bytes, c.left)
 		}
 	}
@@ -305,7 +331,10 @@ func TestLimitsOfBytes(t *testing.T) {
 func TestAServerThatDoesNotRead(t *testing.T) {
 	for count, want := range map[int]string{2 * requestsMax: "<nil>", 2*requestsMax + 1: "does not read"} {
 		synctest.Test(t, func(t *testing.T) {
-			s := start(t, nil, func(ctx context.Context, _ func() *message, _ func([]byte)) error { <-ctx.Done(); return nil })
+			s := start(t, nil, func(ctx context.Context, _ func() *message, _ func([]byte)) error {
+				<-ctx.Done()
+				return nil
+			})
 			for range count {
 				s.send(notification("notifications/progress", "{}"))
 			}
@@ -329,6 +358,7 @@ func FuzzMessage(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		var other struct {
 			Method string
 			Params struct{ Name string }
@@ -340,15 +370,24 @@ func FuzzMessage(f *testing.F) {
 	})
 }
 
-// TestCanceledCallsStillCount: otherwise a client could fill the memory with large calls that it cancels while the judge is busy.
+// TestCanceledCallsStillCount: otherwise a client could fill the memory with large calls that it cancels while the
+// judge is busy.
 func TestCanceledCallsStillCount(t *testing.T) {
-	p := &proxy{calls: make(chan *request, requestsMax), toServer: make(chan *message, requestsMax), open: map[string]*request{}}
+	p := &proxy{
+		calls:    make(chan *request, requestsMax),
+		toServer: make(chan *message, requestsMax),
+		open:     map[string]*request{},
+	}
+
 	line := make([]byte, messageBytesMax)
 	for id := range heldBytesMax/messageBytesMax + 1 {
 		err := p.accept(t.Context(), &message{method: methodCall, id: member(t, response(id, "{}"), "id"), line: line})
 		if (err != nil) != (id == heldBytesMax/messageBytesMax) {
 			t.Errorf("large request %d: %v", id, err)
 		}
-		noError(t, p.accept(t.Context(), &message{method: methodCancel, params: member(t, response(0, fmt.Sprintf(`{"requestId":%d}`, id)), "result")}))
+		noError(t, p.accept(t.Context(), &message{
+			method: methodCancel,
+			params: member(t, response(0, fmt.Sprintf(`{"requestId":%d}`, id)), "result"),
+		}))
 	}
 }

@@ -41,7 +41,8 @@ type remote struct {
 	receive func([]byte)
 }
 
-// Remote returns the server at a URL. A header is "Name: value", where ${NAME} is replaced by that variable of the environment.
+// Remote returns the server at a URL. A header is "Name: value", where ${NAME} is replaced by that variable of the
+// environment.
 func Remote(address string, headers []string) (Server, error) {
 	u, err := url.Parse(address)
 	if err != nil || u.Host == "" || u.Scheme != "https" && u.Scheme != "http" {
@@ -50,6 +51,7 @@ func Remote(address string, headers []string) (Server, error) {
 	if local := u.Hostname() == "localhost" || net.ParseIP(u.Hostname()).IsLoopback(); u.Scheme == "http" && !local && (len(headers) > 0 || u.User != nil) {
 		return nil, errors.New("http:// would show the token to the network: use https://")
 	}
+
 	s := &remote{url: address, header: http.Header{}}
 	s.client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	for _, header := range headers {
@@ -60,11 +62,13 @@ func Remote(address string, headers []string) (Server, error) {
 		s.header.Add(name, strings.TrimSpace(variable.ReplaceAllStringFunc(value, func(v string) string {
 			value := os.Getenv(strings.Trim(v, "${}"))
 			if value == "" {
-				err = fmt.Errorf("the header %s needs the variable %s: set it in the client's settings for this server", name, v)
+				err = fmt.Errorf("the header %s needs the variable %s: set it in the client's settings for this server",
+					name, v)
 			}
 			return value
 		})))
 	}
+
 	return s.run, err
 }
 
@@ -81,18 +85,22 @@ func (s *remote) run(outer context.Context, next func() *message, receive func([
 		default:
 			within, cancel := context.WithTimeout(ctx, notifyTimeout)
 			_, _ = s.exchange(within, http.MethodPost, m, "") // nobody waits for an answer; the next request reports a fault
-			if cancel(); m.method == "notifications/initialized" && s.listens.CompareAndSwap(false, true) {
+			cancel()
+			if m.method == "notifications/initialized" && s.listens.CompareAndSwap(false, true) {
 				streams.Go(func() { _ = s.follow(ctx, &message{negotiated: m.negotiated}, "") }) // a server need not offer this stream
 			}
 		}
 	}
+
 	posts.Wait()
 	stop()
-	if streams.Wait(); s.session.Load() != nil {
+	streams.Wait()
+	if s.session.Load() != nil {
 		within, cancel := context.WithTimeout(context.WithoutCancel(ctx), exitTimeout)
 		defer cancel()
 		_, _ = s.exchange(within, http.MethodDelete, &message{negotiated: negotiated}, "") // otherwise the session expires
 	}
+
 	return nil
 }
 
@@ -111,7 +119,8 @@ func (s *remote) request(m *message) {
 func (s *remote) follow(ctx context.Context, m *message, last string) error {
 	for {
 		next, err := s.exchange(ctx, http.MethodGet, m, last)
-		if last = cmp.Or(next, last); err != nil && !errors.Is(err, io.ErrUnexpectedEOF) || !pause(ctx, reconnectAfter) {
+		last = cmp.Or(next, last)
+		if err != nil && !errors.Is(err, io.ErrUnexpectedEOF) || !pause(ctx, reconnectAfter) {
 			return err
 		}
 	}
@@ -123,19 +132,23 @@ func (s *remote) exchange(ctx context.Context, method string, m *message, after 
 	if method == http.MethodPost {
 		body = m.line
 	}
+
 	req, err := http.NewRequestWithContext(ctx, method, s.url, bytes.NewReader(body))
 	if err != nil {
 		return "", err
 	}
+
 	req.Header = s.headers(m, after)
 	res, err := s.client.Do(req)
 	if err != nil {
 		return "", fmt.Errorf("reach %s: %w", req.URL.Host, errors.Unwrap(err)) // without the URL, which may have a token
 	}
 	defer res.Body.Close()
+
 	if id := res.Header.Get("Mcp-Session-Id"); id != "" && m.method == "initialize" {
 		s.session.Store(id)
 	}
+
 	switch code := res.StatusCode; {
 	case code == http.StatusUnauthorized || code == http.StatusForbidden:
 		return "", fmt.Errorf("%s answers %d: pass a valid token with --header 'Authorization: Bearer ${TOKEN}'. bizra cannot log in with OAuth", req.URL.Host, code)
@@ -146,7 +159,9 @@ func (s *remote) exchange(ctx context.Context, method string, m *message, after 
 	case code/100 == 2 && strings.HasPrefix(res.Header.Get("Content-Type"), "text/event-stream"):
 		return s.events(res.Body)
 	}
-	if body, err = io.ReadAll(io.LimitReader(res.Body, messageBytesMax+1)); err != nil || len(body) > messageBytesMax {
+
+	body, err = io.ReadAll(io.LimitReader(res.Body, messageBytesMax+1))
+	if err != nil || len(body) > messageBytesMax {
 		return "", cmp.Or(err, errTooLong)
 	}
 	if res.StatusCode/100 == 2 && method == http.MethodPost {
@@ -156,7 +171,9 @@ func (s *remote) exchange(ctx context.Context, method string, m *message, after 
 	if answer, err := parse(oneLine(body)); err == nil && has(answer.all, "error") && m.ctx != nil { // its id may be null
 		s.receive(encode(object{"id": m.id, "error": answer.all.At("error")}))
 	}
-	return "", fmt.Errorf("%s answers %d: check that the URL is that of an MCP server with Streamable HTTP", req.URL.Host, res.StatusCode)
+
+	return "", fmt.Errorf("%s answers %d: check that the URL is that of an MCP server with Streamable HTTP",
+		req.URL.Host, res.StatusCode)
 }
 
 // events reads MCP messages from a stream of server-sent events.
@@ -172,8 +189,10 @@ func (s *remote) events(stream io.Reader) (last string, err error) {
 			id = string(value)
 		case len(bytes.TrimSpace(line)) == 0:
 			s.receive(oneLine(data))
-			data, last = nil, id
+			data = nil
+			last = id
 		}
+
 		return len(data) <= messageBytesMax+1
 	})
 	if len(data) > messageBytesMax+1 || errors.Is(err, errTooLong) {
@@ -196,10 +215,12 @@ func (s *remote) headers(m *message, after string) http.Header {
 		}
 		h.Set(name, value)
 	}
+
 	session, _ := s.session.Load().(string)
 	if m.method == "initialize" {
 		session = ""
 	}
+
 	revision := m.params.At("_meta", metaPrefix+"protocolVersion").String()
 	all := map[string]string{
 		"Content-Type": "application/json", "Accept": "application/json, text/event-stream", "Last-Event-ID": after,
@@ -209,11 +230,13 @@ func (s *remote) headers(m *message, after string) http.Header {
 		all["Mcp-Method"], all["Mcp-Name"] = m.method, cmp.Or(m.params.At("name").String(), m.params.At("uri").String(), m.params.At("taskId").String())
 		mirror(m.schema, m.params.At("arguments"), set)
 	}
+
 	for name, value := range all {
 		if value != "" {
 			set(name, value)
 		}
 	}
+
 	return h
 }
 

@@ -11,7 +11,9 @@ import (
 )
 
 // overHTTP starts a session with a remote server. Its requests arrive in the result, as a method, headers and a body.
-func overHTTP(t *testing.T, handle func(w http.ResponseWriter, r *http.Request, body string), headers ...string) (*session, lines) {
+func overHTTP(
+	t *testing.T, handle func(w http.ResponseWriter, r *http.Request, body string), headers ...string,
+) (*session, lines) {
 	t.Helper()
 	requests := make(lines, 100)
 	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -43,6 +45,7 @@ func TestRemoteServer(t *testing.T) {
 		<-r.Context().Done()
 		closed <- "closed"
 	}, "Authorization: Bearer ${MCP_TEST_TOKEN}")
+
 	s.send(rpc(1, methodList, "{"+modern+"}"))
 	s.expect(requests, "Bearer s3cret", "Mcp-Method:[tools/list]", "Mcp-Protocol-Version:[2026-07-28]")
 	s.expect(s.client, "fïnd")
@@ -55,7 +58,8 @@ func TestRemoteServer(t *testing.T) {
 	s.expect(s.client, progress) // while the stream is open
 	s.send(notification(methodCancel, `{"requestId":3}`))
 	s.expect(closed)
-	if noError(t, s.end()); len(requests)+len(s.client) > 0 {
+	noError(t, s.end())
+	if len(requests)+len(s.client) > 0 {
 		t.Errorf("%d more requests and %d more answers, want none", len(requests), len(s.client))
 	}
 }
@@ -78,6 +82,7 @@ func TestRemoteServerWithASession(t *testing.T) {
 			w.WriteHeader(http.StatusAccepted)
 		}
 	})
+
 	s.send(rpc(1, "initialize", "{}"))
 	s.expect(requests, "POST")
 	s.expect(s.client, "2025-11-25")
@@ -111,17 +116,24 @@ func TestRemoteFaultsAreAnswers(t *testing.T) {
 			w.WriteHeader(c.status)
 			_, _ = io.WriteString(w, c.body)
 		}, "X-Key: s3cret")
+
 		s.send(rpc(1, "ping", "{}"))
 		s.expect(s.client, `"id":1`, c.want)
-		if noError(t, s.end()); len(requests) != 1 || len(s.client) > 0 {
-			t.Errorf("status %d: %d requests and %d more answers, want one and none", c.status, len(requests), len(s.client))
+		noError(t, s.end())
+		if len(requests) != 1 || len(s.client) > 0 {
+			t.Errorf("status %d: %d requests and %d more answers, want one and none",
+				c.status, len(requests), len(s.client))
 		}
 	}
 }
 
 func TestRemoteRefusesUnsafeOptions(t *testing.T) {
-	for _, c := range [][3]string{{"http://shop.example", "X-Key: s3cret", "https://"}, {"shop.example", "X-Key: s3cret", "must begin"},
-		{"https://shop.example", "s3cret", "Name: value"}, {"https://shop.example", "X-Key: ${MCP_TEST_UNSET}", "MCP_TEST_UNSET"}} {
+	for _, c := range [][3]string{
+		{"http://shop.example", "X-Key: s3cret", "https://"},
+		{"shop.example", "X-Key: s3cret", "must begin"},
+		{"https://shop.example", "s3cret", "Name: value"},
+		{"https://shop.example", "X-Key: ${MCP_TEST_UNSET}", "MCP_TEST_UNSET"},
+	} {
 		if _, err := Remote(c[0], []string{c[1]}); err == nil || !strings.Contains(err.Error(), c[2]) || strings.Contains(err.Error(), "s3cret") {
 			t.Errorf("%q: %v", c, err)
 		}

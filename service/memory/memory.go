@@ -1,8 +1,8 @@
 // Package memory stores, finds and erases memories for the agents of this machine.
 //
-// An agent signs with its own key, and reads only what that key may read. A memory goes straight to the region, and is stored when
-// [Store.Remember] says so. Its secrets are masked first, and the ledger does not learn the project's path. The package keeps no text on
-// this machine, except that of a memory which waits for a person.
+// An agent signs with its own key, and reads only what that key may read. A memory goes straight to the region, and is
+// stored when [Store.Remember] says so. Its secrets are masked first, and the ledger does not learn the project's path.
+// The package keeps no text on this machine, except that of a memory which waits for a person.
 package memory
 
 import (
@@ -64,7 +64,8 @@ type Note struct {
 // Stored is the result of [Store.Remember].
 type Stored struct {
 	client.Remembered
-	// Waiting is the id for `bizra approve`, if nothing is stored yet. After the approval, the same call stores the note.
+	// Waiting is the id for `bizra approve`, if nothing is stored yet. After the approval, the same call stores the
+	// note.
 	Waiting string
 }
 
@@ -75,6 +76,7 @@ func (s *Store) Remember(ctx context.Context, n Note) (*Stored, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		r, err := s.store(ctx, c, me, note)
 		if err != nil {
 			return nil, err
@@ -82,6 +84,7 @@ func (s *Store) Remember(ctx context.Context, n Note) (*Stored, error) {
 		if strings.HasPrefix(note.Scope, form.ProjectPrefix) {
 			_ = s.governor.KeepProject(s.folder) // without it, the person sees the project's digest
 		}
+
 		s.showFolders(r.Similar)
 		r.Masked = note.Text != strings.TrimSpace(n.Text)
 		return r, nil
@@ -107,10 +110,12 @@ func (s *Store) store(ctx context.Context, c *client.Client, me client.Sender, n
 		}
 		return &Stored{Waiting: w.ID}, g.HoldRequest(w)
 	}
+
 	r, err := c.Remember(ctx, note, me)
 	if err == nil {
 		return &Stored{Remembered: *r}, g.DropRequest(w)
 	}
+
 	_, asks := errors.AsType[*client.ApprovalError](err)
 	if asks && !w.Approved() { // the rules have just changed
 		return &Stored{Waiting: w.ID}, g.HoldRequest(w)
@@ -122,16 +127,21 @@ func (s *Store) store(ctx context.Context, c *client.Client, me client.Sender, n
 }
 
 // complete returns a note with its scope and its ids as the region needs them.
-func (s *Store) complete(ctx context.Context, c *client.Client, me client.Sender, n Note) (note client.Note, err error) {
+func (s *Store) complete(
+	ctx context.Context, c *client.Client, me client.Sender, n Note,
+) (note client.Note, err error) {
 	note = client.Note{Text: secret.Mask(strings.TrimSpace(n.Text)), Until: n.Until, Sources: slices.Clone(n.Sources)}
 	if note.Text == "" || len(note.Text) > wire.MemoryBytesMax {
-		return note, fmt.Errorf("a memory has 1 to %d bytes, not %d: store one short fact in each", wire.MemoryBytesMax, len(note.Text))
+		return note, fmt.Errorf("a memory has 1 to %d bytes, not %d: store one short fact in each",
+			wire.MemoryBytesMax, len(note.Text))
 	}
 	if len(n.Sources) > form.SourcesMax {
-		return note, fmt.Errorf("a memory has at most %d sources, not %d: name only the most important ones", form.SourcesMax, len(n.Sources))
+		return note, fmt.Errorf("a memory has at most %d sources, not %d: name only the most important ones",
+			form.SourcesMax, len(n.Sources))
 	}
 	if !n.Until.IsZero() && n.Until.Before(time.Now()) {
-		return note, fmt.Errorf("the memory would have expired on %s: name a later day, or none", n.Until.Format(time.DateOnly))
+		return note, fmt.Errorf("the memory would have expired on %s: name a later day, or none",
+			n.Until.Format(time.DateOnly))
 	}
 	if note.Scope, err = s.scope(n.Scope); err != nil {
 		return note, err
@@ -143,6 +153,7 @@ func (s *Store) complete(ctx context.Context, c *client.Client, me client.Sender
 		}
 		note.Replaces = old.ID
 	}
+
 	for i, id := range n.Sources {
 		if len(id) != 2*sha256.Size || !isHex(id) {
 			source, err := s.readHere(ctx, c, me, id)
@@ -152,6 +163,7 @@ func (s *Store) complete(ctx context.Context, c *client.Client, me client.Sender
 			note.Sources[i] = source.ID
 		}
 	}
+
 	return note, nil
 }
 
@@ -165,7 +177,8 @@ func (s *Store) scope(name string) (string, error) {
 	case name == ScopePerson || form.IsTeam(name) && !secret.In(name):
 		return name, form.CheckScope(name)
 	}
-	return "", fmt.Errorf("the scope is %.40q: it must be %s, %s or %sNAME", secret.Mask(name), ScopeProject, ScopePerson, form.TeamPrefix)
+	return "", fmt.Errorf("the scope is %.40q: it must be %s, %s or %sNAME",
+		secret.Mask(name), ScopeProject, ScopePerson, form.TeamPrefix)
 }
 
 // Recall returns memories, best first. An empty query lists the newest, and the limit 0 is the region's default.
@@ -173,8 +186,10 @@ func (s *Store) scope(name string) (string, error) {
 func (s *Store) Recall(ctx context.Context, query string, limit int, scopes ...string) ([]wire.Memory, error) {
 	q := wire.MemoryQuery{Query: query, Limit: limit}
 	if len(scopes) == 0 {
-		scopes, q.Scopes = []string{ScopeProject, ScopePerson}, []string{wire.AllTeams}
+		scopes = []string{ScopeProject, ScopePerson}
+		q.Scopes = []string{wire.AllTeams}
 	}
+
 	for _, name := range scopes {
 		scope, err := s.scope(name)
 		if err != nil {
@@ -182,10 +197,12 @@ func (s *Store) Recall(ctx context.Context, query string, limit int, scopes ...s
 		}
 		q.Scopes = append(q.Scopes, scope)
 	}
+
 	return s.Search(ctx, q)
 }
 
-// Search is [Store.Recall] with the region's names of scopes, for the [Person]. Without scopes, it searches all their projects too.
+// Search is [Store.Recall] with the region's names of scopes, for the [Person]. Without scopes, it searches all their
+// projects too.
 func (s *Store) Search(ctx context.Context, q wire.MemoryQuery) ([]wire.Memory, error) {
 	q.Query = secret.Mask(q.Query) // the region may send it to an embedding endpoint
 	return inRegion(ctx, s, func(ctx context.Context, c *client.Client, me client.Sender) ([]wire.Memory, error) {
@@ -240,6 +257,7 @@ func (s *Store) readHere(ctx context.Context, c *client.Client, me client.Sender
 	if !isHex(id) { // it is neither masked nor erasable, so it must not reach the region
 		return nil, errors.New("an id has only the digits 0 to 9 and a to f: search for the id first, and put other words into the text")
 	}
+
 	h, err := c.Memory(ctx, id, me.Key)
 	if errors.Is(err, client.ErrNotFound) || err == nil && !s.person && strings.HasPrefix(h.Scope, ScopeProject) && h.Scope != ProjectScope(s.governor, s.folder) {
 		return nil, fmt.Errorf("no memory of this project, this person or a team has the id %.70q: search for the id first", id)
@@ -253,9 +271,12 @@ func (s *Store) readHere(ctx context.Context, c *client.Client, me client.Sender
 func isHex(id string) bool { return strings.Trim(id, "0123456789abcdef") == "" }
 
 // inRegion calls do with a client of the region and the agent's key, after the region has got to know the agent.
-func inRegion[T any](ctx context.Context, s *Store, do func(context.Context, *client.Client, client.Sender) (T, error)) (result T, err error) {
+func inRegion[T any](
+	ctx context.Context, s *Store, do func(context.Context, *client.Client, client.Sender) (T, error),
+) (result T, err error) {
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
+
 	g := s.governor
 	me := client.Sender{AgentID: g.AgentID(s.agent), Mask: func(masked string) string { return masked }}
 	if !s.person && me.AgentID == g.AgentID(Person) {
@@ -267,13 +288,16 @@ func inRegion[T any](ctx context.Context, s *Store, do func(context.Context, *cl
 	if me.Key, err = g.Key(me.AgentID); err != nil {
 		return result, err
 	}
+
 	c := g.Connect(client.Config{RetriesMax: len(g.Config.Nodes)})
 	defer c.Close()
+
 	if err = g.Introduce(ctx, me.AgentID); err != nil {
 		err = fmt.Errorf("look up the agent %s in the region (`bizra status` shows what it needs): %w", me.AgentID, err)
 	} else {
 		result, err = do(ctx, c, me)
 	}
+
 	if _, down := errors.AsType[*net.OpError](err); down || ctx.Err() != nil && err != nil {
 		err = fmt.Errorf("the region does not answer: see `bizra status`, then try again (%w)", err)
 	}
@@ -292,7 +316,8 @@ func Quote(all ...wire.Memory) string {
 		if strings.HasPrefix(m.Scope, ScopeProject) {
 			m.Scope = ScopeProject
 		}
-		fmt.Fprintf(&b, "\n[memory %.*s] scope %q, by %q on %s: %q", IDDigits, m.ID, m.Scope, m.Author, m.Time.Time().UTC().Format(time.DateOnly), m.Text)
+		fmt.Fprintf(&b, "\n[memory %.*s] scope %q, by %q on %s: %q",
+			IDDigits, m.ID, m.Scope, m.Author, m.Time.Time().UTC().Format(time.DateOnly), m.Text)
 	}
 	return b.String()
 }

@@ -20,8 +20,8 @@ const (
 	cacheEntriesMax = 256
 )
 
-// cache has the digest of each version of a file of weights, and the models that each URL listed last. The service and the commands share
-// it through a file. Hashing a model takes seconds, so no request waits for that.
+// cache has the digest of each version of a file of weights, and the models that each URL listed last. The service and
+// the commands share it through a file. Hashing a model takes seconds, so no request waits for that.
 type cache struct {
 	path   string
 	wanted chan string // files to hash
@@ -31,7 +31,11 @@ type cache struct {
 }
 
 func newCache(dir string) *cache {
-	return &cache{path: filepath.Join(dir, fileCache), wanted: make(chan string, backendsMax), entries: map[string]string{}}
+	return &cache{
+		path:    filepath.Join(dir, fileCache),
+		wanted:  make(chan string, backendsMax),
+		entries: map[string]string{},
+	}
 }
 
 // load adds the entries of other processes. The caller holds mu.
@@ -78,6 +82,7 @@ func (c *cache) digest(weights string) string {
 	if !rooted(weights) {
 		return weights
 	}
+
 	version := stamp(expand(weights))
 	digest, ok := c.get(version)
 	if !ok && version != "" {
@@ -86,6 +91,7 @@ func (c *cache) digest(weights string) string {
 		default: // the next request asks again
 		}
 	}
+
 	return digest
 }
 
@@ -100,7 +106,8 @@ func (c *cache) run(ctx context.Context) {
 	}
 }
 
-// hash puts a file's digest into the cache. A server chooses the file, so it must be a model and not, say, a short secret.
+// hash puts a file's digest into the cache. A server chooses the file, so it must be a model and not, say, a short
+// secret.
 func (c *cache) hash(ctx context.Context, file string) {
 	before := stamp(file)
 	if _, ok := c.get(before); ok || before == "" {
@@ -110,12 +117,14 @@ func (c *cache) hash(ctx context.Context, file string) {
 		c.put(before, "")
 		return
 	}
+
 	f, err := os.Open(file) //nolint:gosec // see above
 	if err != nil {
 		return
 	}
 	defer f.Close()
 	defer context.AfterFunc(ctx, func() { _ = f.Close() })()
+
 	sum := sha256.New()
 	if _, err := io.Copy(sum, f); err == nil && stamp(file) == before {
 		c.put(before, fmt.Sprintf("sha256:%x", sum.Sum(nil)))

@@ -1,7 +1,8 @@
 // Package models knows the backends that serve models, and decides where a request goes.
 //
-// [Parse] reads models.yaml. A [Registry] asks the backends for their models, and routes a model's name to its targets. A request goes only
-// to a backend in that file, and to a farther tier only if an alias says so. The package does not forward requests, and applies no rules.
+// [Parse] reads models.yaml. A [Registry] asks the backends for their models, and routes a model's name to its targets.
+// A request goes only to a backend in that file, and to a farther tier only if an alias says so. The package does not
+// forward requests, and applies no rules.
 package models
 
 import (
@@ -88,12 +89,15 @@ type Model struct {
 // Parse reads and checks the text of models.yaml. Its errors never quote a URL or a key.
 func Parse(text []byte) (*Config, error) {
 	if len(text) > fileBytesMax {
-		return nil, fmt.Errorf("at most %d bytes are allowed: name many models with a pattern such as gpt-*", fileBytesMax)
+		return nil, fmt.Errorf("at most %d bytes are allowed: name many models with a pattern such as gpt-*",
+			fileBytesMax)
 	}
+
 	c := &Config{}
 	if err := strictyaml.Decode(text, c, "docs/guides/models.md"); err != nil {
 		return nil, err
 	}
+
 	at := func(fault string, path ...string) error {
 		return fmt.Errorf("line %d: %s", strictyaml.Line(text, path...), fault)
 	}
@@ -103,6 +107,7 @@ func Parse(text []byte) (*Config, error) {
 	if len(c.Backends) > backendsMax {
 		return nil, at(fmt.Sprintf("at most %d backends are allowed", backendsMax), "backends")
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(c.Backends)) {
 		b := c.Backends[name]
 		if !validName(name) || strings.ContainsAny(name, "/*") {
@@ -111,12 +116,14 @@ func Parse(text []byte) (*Config, error) {
 		if field, fault := b.check(); fault != "" {
 			return nil, at("backend "+name+": "+fault, "backends", name, field)
 		}
+
 		for _, model := range slices.Sorted(maps.Keys(b.Models)) {
 			if fault := b.Models[model].check(model); fault != "" {
 				return nil, at(fmt.Sprintf("model %.80q: %s", model, fault), "backends", name, "models", model)
 			}
 		}
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(c.Aliases)) {
 		entries := c.Aliases[name]
 		unknown := slices.ContainsFunc(entries, func(entry string) bool {
@@ -127,6 +134,7 @@ func Parse(text []byte) (*Config, error) {
 			return nil, at(fmt.Sprintf("alias %.80q must list 1 to %d backends of this file, each as BACKEND or BACKEND/MODEL", name, backendsMax), "aliases", name)
 		}
 	}
+
 	backend, model, _ := strings.Cut(c.Embeddings, "/")
 	if b := c.Backends[backend]; c.Embeddings != "" && (b.URL == "" || b.Key == Passthrough || !validName(model)) {
 		return nil, at("embeddings must be BACKEND/MODEL, with a backend of this file that has a url and no passthrough", "embeddings")
@@ -165,6 +173,7 @@ func (b *Backend) check() (field, fault string) {
 	case len(b.Models) == 0 && (b.Tier == Pool || b.Key == Passthrough):
 		return "", "list the models that you want to use there under `models`; a name may end with *"
 	}
+
 	return "", ""
 }
 
@@ -182,6 +191,7 @@ func (m Model) check(name string) (fault string) {
 	case m.Weights != "" && !rooted(m.Weights) && (!isDigest || len(digest) != 64 || strings.Trim(digest, "0123456789abcdef") != ""):
 		return "the weights are a GGUF file as /PATH or ~/PATH, or sha256: and 64 hex digits"
 	}
+
 	return ""
 }
 
@@ -197,7 +207,8 @@ func expand(path string) string {
 	return path
 }
 
-// Endpoint returns the URL for a path of an API, such as /v1/messages. The backend's URL may include the version or not.
+// Endpoint returns the URL for a path of an API, such as /v1/messages. The backend's URL may include the version or
+// not.
 func (b *Backend) Endpoint(path string) string {
 	if b.Peer != "" {
 		return "http://peer" + path // the transport knows the address
@@ -208,7 +219,8 @@ func (b *Backend) Endpoint(path string) string {
 	return strings.TrimSuffix(b.URL, "/") + path
 }
 
-// Secret returns the backend's key, or "" if it has none or gets that of the client. It reads the key anew, so a new one applies at once.
+// Secret returns the backend's key, or "" if it has none or gets that of the client. It reads the key anew, so a new
+// one applies at once.
 func (b *Backend) Secret() (string, error) {
 	source, where, _ := strings.Cut(b.Key, ":")
 	var key string
@@ -221,7 +233,9 @@ func (b *Backend) Secret() (string, error) {
 	default:
 		return "", nil
 	}
-	if key = strings.TrimSpace(key); key == "" || strings.ContainsFunc(key, func(r rune) bool { return r <= ' ' || r > '~' }) {
+
+	key = strings.TrimSpace(key)
+	if key == "" || strings.ContainsFunc(key, func(r rune) bool { return r <= ' ' || r > '~' }) {
 		return "", errors.New("backend " + b.Name + " has no key: " + b.Key + " must contain the key and nothing else")
 	}
 	return key, nil
@@ -229,14 +243,18 @@ func (b *Backend) Secret() (string, error) {
 
 // declared returns what the file says about a model: the entry with its name, or else the longest pattern that matches.
 func (b *Backend) declared(model string) (m Model, ok bool) {
-	if m, ok = b.Models[model]; ok {
+	m, ok = b.Models[model]
+	if ok {
 		return m, !strings.HasSuffix(model, "*")
 	}
+
 	longest := -1
 	for pattern, entry := range b.Models {
 		if start, is := strings.CutSuffix(pattern, "*"); is && len(start) > longest && strings.HasPrefix(model, start) {
-			m, longest = entry, len(start)
+			m = entry
+			longest = len(start)
 		}
 	}
+
 	return m, longest >= 0
 }

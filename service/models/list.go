@@ -52,26 +52,31 @@ type Listed struct {
 // Listed returns a target with the name and the tier of its backend, which its own JSON lacks.
 func (t *Target) Listed() Listed { return Listed{*t, t.Backend.Name, t.Backend.Tier} }
 
-// List asks all backends whether they are up, and looks for llama.cpp and Ollama on their usual ports. It takes at most some seconds.
+// List asks all backends whether they are up, and looks for llama.cpp and Ollama on their usual ports. It takes at most
+// some seconds.
 func (r *Registry) List(ctx context.Context) (*Listing, error) {
 	c, err := r.opts.Config()
 	if err != nil {
 		return nil, err
 	}
+
 	backends := c.sorted()
 	for _, address := range []string{"http://127.0.0.1:8080", "http://127.0.0.1:11434"} {
 		if c.At(address) == "" {
 			backends = append(backends, Backend{Tier: Edge, URL: address})
 		}
 	}
+
 	all := make([]Status, len(backends))
 	var asking sync.WaitGroup
 	for i, b := range backends {
 		asking.Go(func() { all[i] = r.Check(ctx, b) })
 	}
+
 	for _, b := range c.sorted() { // so that the aliases need not wait for one backend after another
 		asking.Go(func() { r.served(ctx, b, false) })
 	}
+
 	asking.Wait()
 	faults := map[string][]string{}
 	for name := range c.Aliases {
@@ -80,9 +85,16 @@ func (r *Registry) List(ctx context.Context) (*Listing, error) {
 			faults[name] = reasons
 		}
 	}
+
 	n := len(c.Backends)
 	found := slices.DeleteFunc(all[n:], func(s Status) bool { return s.Kind == "" })
-	return &Listing{Gateway: "http://" + c.Address(), Backends: all[:n:n], Aliases: c.Aliases, Faults: faults, Found: found}, nil
+	return &Listing{
+		Gateway:  "http://" + c.Address(),
+		Backends: all[:n:n],
+		Aliases:  c.Aliases,
+		Faults:   faults,
+		Found:    found,
+	}, nil
 }
 
 // ListHashed is [Registry.List] with the digests of all weights. If that takes time, it calls slow first.
@@ -105,35 +117,43 @@ func (c *Config) At(address string) string {
 		}
 		return strings.Replace(u.Host, "localhost", "127.0.0.1", 1)
 	}
+
 	for _, b := range c.sorted() {
 		if b.URL != "" && host(b.URL) == host(address) {
 			return b.Name
 		}
 	}
+
 	return ""
 }
 
 // Check asks a backend for its models. One without a name gets that of its kind.
 func (r *Registry) Check(ctx context.Context, b Backend) Status {
-	status, s := Status{Tier: b.Tier, Address: b.URL + b.Peer, Health: Unchecked, Models: []Listed{}}, &survey{}
+	status := Status{Tier: b.Tier, Address: b.URL + b.Peer, Health: Unchecked, Models: []Listed{}}
+	s := &survey{}
 	if _, fault := b.check(); fault != "" {
 		return Status{Health: Down, Problem: fault}
 	}
 	if b.Key != Passthrough && (b.Peer == "" || r.opts.Peer != nil) {
-		if s, status.Health = r.ask(ctx, b), Up; s.err != nil {
+		s = r.ask(ctx, b)
+		status.Health = Up
+		if s.err != nil {
 			status.Health, status.Problem = Down, s.err.Error()
 		}
 	}
+
 	status.Kind, status.Name = s.kind, cmp.Or(b.Name, strings.ToLower(strings.TrimSuffix(s.kind, ".cpp")), b.Tier)
 	if b.Tier == Pool {
 		s = &survey{}
 	}
+
 	for _, name := range names(b, s) {
 		if t, ok := r.target(b, s, strings.TrimSuffix(name, "*")); ok {
 			t.Model = name
 			status.Models = append(status.Models, t.Listed())
 		}
 	}
+
 	return status
 }
 
@@ -152,21 +172,28 @@ func Add(text []byte, name, tier, address string) ([]byte, error) {
 	if strictyaml.Line(text, "backends") == 0 {
 		text = append(slices.Clip(text), "\nbackends:\n"...)
 	}
+
 	var file, entry yaml.Node
 	if err := cmp.Or(yaml.Unmarshal(text, &file), entry.Encode(map[string]map[string]string{name: {"tier": tier, "url": address}})); err != nil {
 		return nil, fmt.Errorf("add a backend: %w", err)
 	}
+
 	for i, pairs := 0, file.Content[0].Content; i+1 < len(pairs); i += 2 {
 		if all := pairs[i+1]; pairs[i].Value == "backends" {
-			all.Kind, all.Tag, all.Value, all.Content = yaml.MappingNode, "", "", append(all.Content, entry.Content...)
+			all.Kind = yaml.MappingNode
+			all.Tag = ""
+			all.Value = ""
+			all.Content = append(all.Content, entry.Content...)
 		}
 	}
+
 	var next strings.Builder
 	out := yaml.NewEncoder(&next)
 	out.SetIndent(2)
 	if err := out.Encode(&file); err != nil {
 		return nil, fmt.Errorf("add a backend: %w", err)
 	}
+
 	c, err := Parse([]byte(next.String()))
 	if err == nil && c.Backends[name].URL != address {
 		err = errors.New("the file has an unusual form: add the backend by hand, and run `bizra hook sign`")

@@ -40,10 +40,12 @@ func (n *network) requests() []string {
 func (n *network) RoundTrip(r *http.Request) (*http.Response, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	n.asked = append(n.asked, r.URL.Host+r.URL.Path+" "+r.Header.Get("Authorization"))
 	if n.servers[r.URL.Host] == nil {
 		return nil, net.UnknownNetworkError("connection refused")
 	}
+
 	body, ok := n.servers[r.URL.Host][r.URL.Path]
 	w := httptest.NewRecorder()
 	if strings.HasPrefix(body, "wrong key") {
@@ -51,6 +53,7 @@ func (n *network) RoundTrip(r *http.Request) (*http.Response, error) {
 	} else if !ok {
 		w.WriteHeader(http.StatusNotFound)
 	}
+
 	_, _ = w.WriteString(body)
 	return w.Result(), nil
 }
@@ -58,8 +61,10 @@ func (n *network) RoundTrip(r *http.Request) (*http.Response, error) {
 const llamaHost, ollamaHost = "127.0.0.1:8080", "127.0.0.1:11434"
 
 func llamaWith(name, file string) map[string]string {
-	return map[string]string{"/v1/models": `{"data":[{"id":"` + name + `","owned_by":"llamacpp"}]}`,
-		"/props": `{"model_path":"` + file + `","default_generation_settings":{"n_ctx":1024}}`}
+	return map[string]string{
+		"/v1/models": `{"data":[{"id":"` + name + `","owned_by":"llamacpp"}]}`,
+		"/props":     `{"model_path":"` + file + `","default_generation_settings":{"n_ctx":1024}}`,
+	}
 }
 
 func newNetwork() *network {
@@ -132,11 +137,16 @@ func TestRoute(t *testing.T) {
 			t.Errorf("%s goes to %s, want %s", name, got, want)
 		}
 	}
-	for _, name := range []string{"other", "llama/other", "ollama", "", "gpt-*", "gpt-\n", "gpt-" + strings.Repeat("x", nameBytesMax), "https://evil.example/v1"} {
+
+	for _, name := range []string{
+		"other", "llama/other", "ollama", "", "gpt-*", "gpt-\n", "gpt-" + strings.Repeat("x", nameBytesMax),
+		"https://evil.example/v1",
+	} {
 		if got := routed(t.Context(), r, "chat", name); !strings.HasPrefix(got, "true") || !strings.Contains(got, "the known ones are fast, smol.gguf, big:cloud") {
 			t.Errorf("%q goes to %s, want an error with the known names", name, got)
 		}
 	}
+
 	if got := routed(t.Context(), r, "messages", "gpt-5") + routed(t.Context(), r, "messages", "fast"); !strings.HasSuffix(got, "translateedge llama/smol.gguf, local team/qwen") {
 		t.Errorf("an API that the provider lacks gives %s", got)
 	}
@@ -191,13 +201,18 @@ func TestNoNameTakesAPromptToAFartherTier(t *testing.T) {
 	n.set("gpu:8000", map[string]string{"/v1/models": `{"data":[{"id":"llama/typo"},{"id":"ollama"}]}`})
 	r := registryOf(t, dir, file, n)
 	for name, want := range map[string]string{
-		"llama/typo": "true unknown", "ollama": "true unknown", "ollama/COPY": "true unknown", "ollama/big:CLOUD": "true unknown",
-		"ollama/new:cloud": "pool ollama/new:cloud", "other/typo": "pool openai/other/typo",
+		"llama/typo":       "true unknown",
+		"ollama":           "true unknown",
+		"ollama/COPY":      "true unknown",
+		"ollama/big:CLOUD": "true unknown",
+		"ollama/new:cloud": "pool ollama/new:cloud",
+		"other/typo":       "pool openai/other/typo",
 	} {
 		if got := routed(t.Context(), r, "chat", name); !strings.HasPrefix(got, want) {
 			t.Errorf("%s goes to %s, want %s", name, got, want)
 		}
 	}
+
 	n.set(ollamaHost, map[string]string{"/v1/models": "wrong key"})
 	if got := routed(t.Context(), registryOf(t, dir, file, n), "chat", "ollama/copy"); got != "pool ollama/copy:latest" {
 		t.Errorf("while Ollama lists no models, one of its cloud goes to %s", got)
@@ -212,11 +227,13 @@ func TestNamesAreThoseThatRoute(t *testing.T) {
 	if want := "fast gpt-5 llama llama/smol.gguf openai/gpt-5 org/large qwen smol.gguf team/org/large team/qwen"; err != nil || strings.Join(all, " ") != want {
 		t.Errorf("the names are %v (%v), want %s", all, err, want)
 	}
+
 	for _, name := range all {
 		if _, err := r.Route(t.Context(), "", name); err != nil {
 			t.Error(err)
 		}
 	}
+
 	if asked := fmt.Sprint(n.requests()); strings.Contains(asked, "example") {
 		t.Errorf("the pool was asked: %s", asked)
 	}
@@ -234,6 +251,7 @@ func TestAliasSaysWhyItSkipsAChoice(t *testing.T) {
 	if err != nil || !strings.HasPrefix(targets[0].Why, "choice 4 of 4 of the alias far; "+typo+"; "+several+"; backend team is down: ") {
 		t.Errorf("got %+v and %v, want a reason for each earlier choice", targets, err)
 	}
+
 	for name, want := range map[string]string{
 		"typo": "true unknown model in the alias typo: " + typo,
 		"down": "false no backend of the alias down can answer: backend team is down",
@@ -242,6 +260,7 @@ func TestAliasSaysWhyItSkipsAChoice(t *testing.T) {
 			t.Errorf("%s gives %s, want %s", name, got, want)
 		}
 	}
+
 	if l, err := r.List(t.Context()); err != nil || fmt.Sprint(l.Faults) != "map[far:["+typo+" "+several+"] typo:["+typo+"]]" {
 		t.Errorf("the listing is %+v and %v, want the faults of far and typo", l, err)
 	}
@@ -259,8 +278,14 @@ func TestWeightsFollowTheServer(t *testing.T) {
 			}
 			return all[0].Weights
 		}
-		for _, file := range []struct{ name, text string }{{"a.gguf", "GGUF one"}, {"b.gguf", "GGUF two"}, {"b.gguf", "GGUF changed"},
-			{"secret", "1234"}, {"c-00001-of-00002.gguf", "GGUF part"}} {
+
+		for _, file := range []struct{ name, text string }{
+			{"a.gguf", "GGUF one"},
+			{"b.gguf", "GGUF two"},
+			{"b.gguf", "GGUF changed"},
+			{"secret", "1234"},
+			{"c-00001-of-00002.gguf", "GGUF part"},
+		} {
 			path, want := filepath.Join(dir, file.name), ""
 			if err := os.WriteFile(path, []byte(file.text), 0o600); err != nil {
 				t.Fatal(err)
@@ -268,27 +293,35 @@ func TestWeightsFollowTheServer(t *testing.T) {
 			if len(file.name) == len("a.gguf") && file.name != "secret" {
 				want = fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(file.text)))
 			}
+
 			n.set(llamaHost, llamaWith("same-name", path))
 			<-time.After(time.Second + time.Millisecond)
 			if got := weights(r); got != "" && got != want {
 				t.Errorf("%v: before it is hashed, the digest is that of another file", file)
 			}
+
 			synctest.Wait()
 			if got, shared := weights(r), weights(registryOf(t, dir, everyTier, n)); got != want || shared != want {
 				t.Errorf("%v: the digest is %q, and %q in another process; want %q", file, got, shared, want)
 			}
 		}
+
 		<-time.After(10*time.Second + time.Millisecond)
 		before := len(n.requests())
-		if weights(r); len(n.requests()) != before {
+		weights(r)
+		if len(n.requests()) != before {
 			t.Error("a request to a busy backend waited for a survey")
 		}
+
 		<-time.After(busyFor + time.Second)
 		before = len(n.requests())
-		if <-time.After(time.Hour); len(n.requests()) != before {
+		<-time.After(time.Hour)
+		if len(n.requests()) != before {
 			t.Error("an idle registry asks its backends")
 		}
-		if n.set(llamaHost, llamaWith("new", "")); routed(t.Context(), r, "chat", "llama") != "edge llama/new" {
+
+		n.set(llamaHost, llamaWith("new", ""))
+		if routed(t.Context(), r, "chat", "llama") != "edge llama/new" {
 			t.Error("the first request after a pause got the old model")
 		}
 	})
@@ -304,11 +337,16 @@ func TestFoundServersGetNoRequestUntilTheyAreAdded(t *testing.T) {
 	if got := routed(t.Context(), r, "chat", "smol.gguf"); !strings.Contains(got, "bizra models add") {
 		t.Errorf("the request goes to %s", got)
 	}
-	for _, was := range []string{"", "# mine\n", "# mine\nport: 9", "backends: # mine\n", "backends: {}", "# mine\nbackends:\n  a: {tier: local, url: 'http://a'}\nport: 9\n"} {
+
+	for _, was := range []string{
+		"", "# mine\n", "# mine\nport: 9", "backends: # mine\n", "backends: {}",
+		"# mine\nbackends:\n  a: {tier: local, url: 'http://a'}\nport: 9\n",
+	} {
 		text, err := Add([]byte(was), l.Found[0].Name, Edge, l.Found[0].Address)
 		if err != nil || strings.Contains(was, "mine") != strings.Contains(string(text), "# mine") {
 			t.Fatalf("%q becomes %q, %v", was, text, err)
 		}
+
 		r = registryOf(t, t.TempDir(), string(text), n)
 		if l, _ := r.List(t.Context()); len(l.Found) != 1 || routed(t.Context(), r, "chat", "smol.gguf") != "edge llama/smol.gguf" {
 			t.Errorf("with %q the list is %+v", text, l)
@@ -317,6 +355,7 @@ func TestFoundServersGetNoRequestUntilTheyAreAdded(t *testing.T) {
 			t.Error("a name was added twice")
 		}
 	}
+
 	n.set(llamaHost, map[string]string{"/v1/models": "<html>"})
 	if l, _ := registryOf(t, t.TempDir(), "", n).List(t.Context()); len(l.Found) != 1 {
 		t.Errorf("a web server counts as llama.cpp: %+v", l.Found)
@@ -336,14 +375,19 @@ func TestKeyGoesOnlyToItsBackend(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if asked := fmt.Sprint(n.requests()); strings.Count(asked, "sk-secret") != 1 || !strings.Contains(asked, "api.example.com/v1/models Bearer sk-secret") {
 		t.Errorf("the requests were %s", asked)
 	}
 }
 
 func TestEndpoint(t *testing.T) {
-	for base, want := range map[string]string{"http://v1.example/": "http://v1.example/v1/messages", "https://a/api/v1/": "https://a/api/v1/messages",
-		"https://a/anthropic": "https://a/anthropic/v1/messages", "https://a/v1beta/openai": "https://a/v1beta/openai/messages"} {
+	for base, want := range map[string]string{
+		"http://v1.example/":      "http://v1.example/v1/messages",
+		"https://a/api/v1/":       "https://a/api/v1/messages",
+		"https://a/anthropic":     "https://a/anthropic/v1/messages",
+		"https://a/v1beta/openai": "https://a/v1beta/openai/messages",
+	} {
 		if got := (&Backend{URL: base}).Endpoint("/v1/messages"); got != want {
 			t.Errorf("%s gives %s, want %s", base, got, want)
 		}
@@ -359,6 +403,7 @@ func faultyFiles() map[string]string {
 		}
 		return "backends:" + text
 	}
+
 	all := map[string]string{}
 	for _, c := range [][2]string{
 		{everyTier, ""},
@@ -395,6 +440,7 @@ func faultyFiles() map[string]string {
 	} {
 		all[c[0]] = c[1]
 	}
+
 	return all
 }
 
@@ -409,7 +455,10 @@ func TestParse(t *testing.T) {
 
 // FuzzModels uses a text as the file, as each answer of a backend, and as the cache.
 func FuzzModels(f *testing.F) {
-	for _, text := range []string{everyTier, "null", "~", "{}", "---", llamaWith("a", "/dev/zero")["/v1/models"], `{"data":[{"id":"a"}],"models":[{"name":"a","digest":"b"}]}`} {
+	for _, text := range []string{
+		everyTier, "null", "~", "{}", "---", llamaWith("a", "/dev/zero")["/v1/models"],
+		`{"data":[{"id":"a"}],"models":[{"name":"a","digest":"b"}]}`,
+	} {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
@@ -418,6 +467,7 @@ func FuzzModels(f *testing.F) {
 				t.Errorf("the result %q lacks the backend: %v", added, err)
 			}
 		}
+
 		n, dir := newNetwork(), t.TempDir()
 		n.set(llamaHost, map[string]string{"/v1/models": text, "/props": text, "/api/tags": text, "/api/ps": text})
 		if err := os.WriteFile(filepath.Join(dir, fileCache), []byte(text), 0o600); err != nil {

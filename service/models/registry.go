@@ -26,7 +26,8 @@ type Price struct {
 	Output float64 `json:"output"`
 }
 
-// Cost returns the cost of tokens in millionths of a US dollar, rounded up. input excludes the cached tokens. A nil price gives 0.
+// Cost returns the cost of tokens in millionths of a US dollar, rounded up. input excludes the cached tokens. A nil
+// price gives 0.
 func (p *Price) Cost(input, cached, output int64) int64 {
 	if p == nil {
 		return 0
@@ -57,8 +58,9 @@ type Skipped struct {
 	Down   bool // the backend may have the model when it is back
 }
 
-// MayHaveCut reports whether the backend may have dropped a part of a prompt without an error. Ollama drops old messages first, so its count
-// of the input can be far below the context. A token is therefore assumed to have only three bytes.
+// MayHaveCut reports whether the backend may have dropped a part of a prompt without an error. Ollama drops old
+// messages first, so its count of the input can be far below the context. A token is therefore assumed to have only
+// three bytes.
 func (t *Target) MayHaveCut(requestBytes int, inputTokens int64) bool {
 	return t.Cuts && max(int64(requestBytes/3), inputTokens+1) >= t.Context
 }
@@ -101,8 +103,9 @@ func proxyForTLS(r *http.Request) (*url.URL, error) {
 	return http.ProxyFromEnvironment(r)
 }
 
-// Route returns the targets to try for a model's name, in order. api is one of [APIs], or "" for any. The name is an alias, BACKEND/MODEL,
-// a backend with one model, or a model. A plain model name goes only to the nearest tier that offers the model.
+// Route returns the targets to try for a model's name, in order. api is one of [APIs], or "" for any. The name is an
+// alias, BACKEND/MODEL, a backend with one model, or a model. A plain model name goes only to the nearest tier that
+// offers the model.
 //
 // Route asks a backend only if it has no recent answer of it, such as for the first request after a pause.
 func (r *Registry) Route(ctx context.Context, api, model string) ([]Target, error) {
@@ -110,6 +113,7 @@ func (r *Registry) Route(ctx context.Context, api, model string) ([]Target, erro
 	if err != nil {
 		return nil, err
 	}
+
 	targets, skipped := r.route(ctx, c, model, false)
 	if len(targets) == 0 { // the model may be new
 		targets, skipped = r.route(ctx, c, model, true)
@@ -119,11 +123,14 @@ func (r *Registry) Route(ctx context.Context, api, model string) ([]Target, erro
 		if down {
 			return nil, fmt.Errorf("no backend of the alias %s can answer: %s", model, strings.Join(reasons, "; "))
 		}
-		return nil, fmt.Errorf("%w in the alias %s: %s; see `bizra models`", ErrUnknownModel, model, strings.Join(reasons, "; "))
+		return nil, fmt.Errorf("%w in the alias %s: %s; see `bizra models`",
+			ErrUnknownModel, model, strings.Join(reasons, "; "))
 	}
+
 	if len(targets) == 0 {
 		return nil, r.unknown(ctx, c, model)
 	}
+
 	first := targets[0].Backend
 	targets = slices.DeleteFunc(targets, func(t Target) bool {
 		return api != "" && len(t.Backend.APIs) > 0 && !slices.Contains(t.Backend.APIs, api)
@@ -148,26 +155,31 @@ func (r *Registry) route(ctx context.Context, c *Config, name string, anew bool)
 	if _, ok := c.Aliases[name]; ok {
 		return r.alias(ctx, c, name, anew)
 	}
+
 	farthest := Backend{Tier: Pool}
 	if backend, model, _ := strings.Cut(name, "/"); c.Backends[backend].Tier != "" {
 		farthest = c.backend(backend) // if it lacks the model or is down, a pattern of a farther tier must not get its prompts
-		if add(farthest, model, "the request names the backend"); len(targets) > 0 {
+		add(farthest, model, "the request names the backend")
+		if len(targets) > 0 {
 			return targets, nil
 		}
 	}
+
 	for _, b := range c.sorted() {
 		if slices.ContainsFunc(targets, func(t Target) bool { return byTier(t.Backend, b) < 0 }) {
 			break
 		}
 		add(b, name, "the nearest tier with this model")
 	}
+
 	// A cloud model of Ollama is farther than its backend.
 	return slices.DeleteFunc(slices.Clone(targets), func(t Target) bool {
 		return byTier(t.Backend, farthest) > 0 || slices.ContainsFunc(targets, func(other Target) bool { return byTier(other.Backend, t.Backend) < 0 })
 	}), nil
 }
 
-// alias returns the targets of an alias. Each says why earlier choices were skipped, because a typo in one sends prompts to a farther tier.
+// alias returns the targets of an alias. Each says why earlier choices were skipped, because a typo in one sends
+// prompts to a farther tier.
 func (r *Registry) alias(ctx context.Context, c *Config, name string, anew bool) (targets []Target, skipped []Skipped) {
 	for i, entry := range c.Aliases[name] {
 		backend, model, _ := strings.Cut(entry, "/")
@@ -179,13 +191,19 @@ func (r *Registry) alias(ctx context.Context, c *Config, name string, anew bool)
 			t.Why = strings.Join(append([]string{fmt.Sprintf("choice %d of %d of the alias %s", i+1, len(c.Aliases[name]), name)}, earlier...), "; ")
 			targets = append(targets, t)
 		case s.err != nil:
-			skipped = append(skipped, Skipped{Reason: fmt.Sprintf("backend %s is down: %v", backend, s.err), Down: true})
+			skipped = append(skipped, Skipped{
+				Reason: fmt.Sprintf("backend %s is down: %v", backend, s.err),
+				Down:   true,
+			})
 		case model == "":
-			skipped = append(skipped, Skipped{Reason: fmt.Sprintf("backend %s has no single model, so the alias must name one", backend)})
+			skipped = append(skipped, Skipped{
+				Reason: fmt.Sprintf("backend %s has no single model, so the alias must name one", backend),
+			})
 		default:
 			skipped = append(skipped, Skipped{Reason: fmt.Sprintf("backend %s has no model %q", backend, model)})
 		}
 	}
+
 	for i := range targets {
 		targets[i].Skipped = skipped
 	}
@@ -195,7 +213,8 @@ func (r *Registry) alias(ctx context.Context, c *Config, name string, anew bool)
 // Reasons returns why choices were skipped, and whether a backend among them is down.
 func Reasons(skipped []Skipped) (reasons []string, down bool) {
 	for _, s := range skipped {
-		reasons, down = append(reasons, s.Reason), down || s.Down
+		reasons = append(reasons, s.Reason)
+		down = down || s.Down
 	}
 	return reasons, down
 }
@@ -224,12 +243,14 @@ func names(b Backend, s *survey) []string {
 	return slices.Compact(all)
 }
 
-// Names returns the sorted names that a request can have, except those that only a pattern matches. It asks no backend of the pool.
+// Names returns the sorted names that a request can have, except those that only a pattern matches. It asks no backend
+// of the pool.
 func (r *Registry) Names(ctx context.Context) ([]string, error) {
 	c, err := r.opts.Config()
 	if err != nil {
 		return nil, err
 	}
+
 	all := slices.Collect(maps.Keys(c.Aliases))
 	for _, b := range c.sorted() {
 		s := r.served(ctx, b, true)
@@ -239,6 +260,7 @@ func (r *Registry) Names(ctx context.Context) ([]string, error) {
 			}
 		}
 	}
+
 	slices.Sort(all)
 	return slices.Compact(all), nil
 }
@@ -255,22 +277,36 @@ func (r *Registry) target(b Backend, s *survey, model string) (Target, bool) {
 		}
 		model = only[0]
 	}
+
 	m, declared := b.declared(model)
 	if _, ok := s.models[model+":latest"]; ok { // Ollama's default tag
 		model += ":latest"
 	}
+
 	found, served := s.models[model]
 	if found.remote || b.Tier != Pool && (strings.HasSuffix(model, ":cloud") || strings.HasSuffix(model, "-cloud")) {
 		b.Tier = Pool
 	}
-	// llama.cpp answers to any name, and Ollama to other spellings of a cloud model. So only their own lists say which model answers, and where.
+
+	// llama.cpp answers to any name, and Ollama to other spellings of a cloud model. So only their own lists say which
+	// model answers, and where.
 	if !served && (!declared || s.kind == llamaCpp || s.kind == ollama && b.Tier != Pool) {
 		return Target{}, false
 	}
-	t := Target{Backend: b, Model: model, Context: cmp.Or(found.context, m.Context), Cuts: s.kind == ollama && b.Tier != Pool, Transport: r.transportTo(b)}
-	if t.Closes = s.kind == llamaCpp; t.Cuts {
+
+	t := Target{
+		Backend:   b,
+		Model:     model,
+		Context:   cmp.Or(found.context, m.Context),
+		Cuts:      s.kind == ollama && b.Tier != Pool,
+		Transport: r.transportTo(b),
+	}
+
+	t.Closes = s.kind == llamaCpp
+	if t.Cuts {
 		t.Context = cmp.Or(t.Context, ollamaContextMin)
 	}
+
 	t.MaxOutput = cmp.Or(m.MaxOutput, min(cmp.Or(t.Context, maxOutputDefault), maxOutputDefault))
 	t.Weights = cmp.Or(r.cache.digest(found.weights), r.cache.digest(m.Weights))
 	if m.Input != nil {
@@ -278,6 +314,7 @@ func (r *Registry) target(b Backend, s *survey, model string) (Target, bool) {
 	} else if b.Tier != Pool {
 		t.Price = &Price{}
 	}
+
 	return t, true
 }
 
@@ -299,15 +336,21 @@ func (noPeers) RoundTrip(*http.Request) (*http.Response, error) {
 
 // unknown returns the error for a name without a target. It lists the names that have one.
 func (r *Registry) unknown(ctx context.Context, c *Config, model string) error {
-	known, down := slices.Sorted(maps.Keys(c.Aliases)), ""
+	known := slices.Sorted(maps.Keys(c.Aliases))
+	down := ""
 	for _, b := range c.sorted() {
 		s := r.served(ctx, b, false)
-		if known = append(known, names(b, s)...); s.err != nil {
+		known = append(known, names(b, s)...)
+		if s.err != nil {
 			down += fmt.Sprintf("; backend %s is down: %v", b.Name, s.err)
 		}
 	}
+
 	if len(c.Backends) == 0 {
-		return fmt.Errorf("%w %.80q: there is no backend yet: start llama.cpp or Ollama, and run `bizra models add`", ErrUnknownModel, model)
+		return fmt.Errorf("%w %.80q: there is no backend yet: start llama.cpp or Ollama, and run `bizra models add`",
+			ErrUnknownModel, model)
 	}
-	return fmt.Errorf("%w %.80q: the known ones are %.1000s%s; see `bizra models`", ErrUnknownModel, model, cmp.Or(strings.Join(known, ", "), "none"), down)
+
+	return fmt.Errorf("%w %.80q: the known ones are %.1000s%s; see `bizra models`",
+		ErrUnknownModel, model, cmp.Or(strings.Join(known, ", "), "none"), down)
 }

@@ -33,7 +33,8 @@ const (
 	ollamaContextMin = 4096 // Ollama's smallest default; it reports the real size only while a model is loaded
 )
 
-// remoteMark marks a cloud model in the cache, so that the model stays in the pool while its backend is down. Valid names are ASCII.
+// remoteMark marks a cloud model in the cache, so that the model stays in the pool while its backend is down. Valid
+// names are ASCII.
 const remoteMark = "↑"
 
 // survey is what a backend said about itself. It does not change.
@@ -50,7 +51,8 @@ type servedModel struct {
 	remote  bool // Ollama forwards its requests to another host
 }
 
-// interval returns the time between surveys of a busy backend. llama.cpp may be started again with other weights under the same name.
+// interval returns the time between surveys of a busy backend. llama.cpp may be started again with other weights under
+// the same name.
 func (s *survey) interval() time.Duration {
 	if s.kind == llamaCpp {
 		return time.Second
@@ -66,11 +68,13 @@ type server struct {
 	used    time.Time // guarded by Registry.mu
 }
 
-// served returns a recent survey of a backend, or a new one if anew is set. The pool is never asked: the file lists its models.
+// served returns a recent survey of a backend, or a new one if anew is set. The pool is never asked: the file lists its
+// models.
 func (r *Registry) served(ctx context.Context, b Backend, anew bool) *survey {
 	if b.Tier == Pool || b.Key == Passthrough {
 		return &survey{}
 	}
+
 	r.mu.Lock()
 	s := r.servers[b.Name]
 	if s == nil || s.backend.URL != b.URL || s.backend.Key != b.Key || s.backend.Tier != b.Tier {
@@ -78,11 +82,14 @@ func (r *Registry) served(ctx context.Context, b Backend, anew bool) *survey {
 		s.newest.Store(&survey{})
 		r.servers[b.Name] = s
 	}
+
 	s.used = time.Now()
 	r.mu.Unlock()
 	last := s.newest.Load()
+
 	// A server of this machine that is down refuses at once, so it can be asked each time. Another one costs a timeout.
-	if anew = anew && last.err == nil || last.err != nil && b.Tier == Edge; anew || time.Since(last.at) > 2*last.interval() {
+	anew = anew && last.err == nil || last.err != nil && b.Tier == Edge
+	if anew || time.Since(last.at) > 2*last.interval() {
 		return r.renew(context.WithoutCancel(ctx), s, last) // other requests share the result
 	}
 	return last
@@ -99,11 +106,13 @@ func (r *Registry) renew(ctx context.Context, s *server, last *survey) *survey {
 	return next
 }
 
-// Run keeps the surveys of busy backends recent and hashes weights, so that requests wait for neither. It returns when the context ends.
+// Run keeps the surveys of busy backends recent and hashes weights, so that requests wait for neither. It returns when
+// the context ends.
 func (r *Registry) Run(ctx context.Context) {
 	var running sync.WaitGroup
 	defer r.transport.CloseIdleConnections()
 	defer running.Wait()
+
 	running.Go(func() { r.cache.run(ctx) })
 	for periodic.Sleep(ctx, time.Second) == nil {
 		r.mu.Lock()
@@ -121,6 +130,7 @@ func (r *Registry) Run(ctx context.Context) {
 func (r *Registry) ask(ctx context.Context, b Backend) *survey {
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
+
 	s := &survey{models: map[string]servedModel{}}
 	var list struct {
 		Data []struct {
@@ -128,9 +138,12 @@ func (r *Registry) ask(ctx context.Context, b Backend) *survey {
 			OwnedBy string `json:"owned_by"`
 		}
 	}
-	if s.err = r.get(ctx, b, b.Endpoint("/v1/models"), &list); len(b.Models) > 0 {
+
+	s.err = r.get(ctx, b, b.Endpoint("/v1/models"), &list)
+	if len(b.Models) > 0 {
 		s.err = unlessMissing(s.err)
 	}
+
 	for _, m := range list.Data[:min(len(list.Data), modelsMax)] {
 		if m.OwnedBy == "llamacpp" {
 			s.kind = llamaCpp
@@ -139,14 +152,18 @@ func (r *Registry) ask(ctx context.Context, b Backend) *survey {
 			s.models[m.ID] = servedModel{}
 		}
 	}
+
 	if root := strings.TrimSuffix(b.Endpoint("/v1"), "/v1"); s.err == nil && b.Tier != Pool && s.kind == llamaCpp {
 		s.err = r.askLlamaCpp(ctx, b, root, s)
 	} else if s.err == nil && b.Tier != Pool {
 		s.err = r.askOllama(ctx, b, root, s)
 	}
+
 	// The models of a backend that is down keep their place. Otherwise a pattern of the pool could get their prompts.
-	if s.at = time.Now(); s.err != nil {
-		s.kind, s.models = "", map[string]servedModel{}
+	s.at = time.Now()
+	if s.err != nil {
+		s.kind = ""
+		s.models = map[string]servedModel{}
 		before, _ := r.cache.get(b.URL)
 		for name := range strings.FieldsSeq(before) {
 			name, remote := strings.CutSuffix(name, remoteMark)
@@ -161,6 +178,7 @@ func (r *Registry) ask(ctx context.Context, b Backend) *survey {
 		}
 		r.cache.put(b.URL, strings.Join(listed, " "))
 	}
+
 	return s
 }
 
@@ -171,15 +189,18 @@ func (r *Registry) askLlamaCpp(ctx context.Context, b Backend, root string, s *s
 			Context int64 `json:"n_ctx"`
 		} `json:"default_generation_settings"`
 	}
+
 	err := r.get(ctx, b, root+"/props", &props)
 	if b.Tier != Edge || !filepath.IsAbs(props.Path) { // the file is on another machine, or in an unknown folder
 		props.Path = ""
 	}
+
 	for name := range s.models {
 		if len(s.models) == 1 { // as a router of several models, it reports on none of them
 			s.models[name] = servedModel{weights: props.Path, context: min(max(props.Settings.Context, 0), tokensMax)}
 		}
 	}
+
 	return unlessMissing(err)
 }
 
@@ -192,13 +213,17 @@ func (r *Registry) askOllama(ctx context.Context, b Backend, root string, s *sur
 				Context      int64  `json:"context_length"`
 			}
 		}
+
 		if err := r.get(ctx, b, root+path, &list); err != nil {
 			return unlessMissing(err)
 		}
+
 		for _, m := range list.Models {
 			if was, ok := s.models[m.Name]; ok && validName("ollama:"+m.Digest) && m.Digest != "" {
 				s.kind = ollama
-				s.models[m.Name] = servedModel{"ollama:" + m.Digest, min(max(m.Context, 0), tokensMax), was.remote || m.Remote != ""}
+				s.models[m.Name] = servedModel{
+					"ollama:" + m.Digest, min(max(m.Context, 0), tokensMax), was.remote || m.Remote != "",
+				}
 			}
 		}
 	}
@@ -220,6 +245,7 @@ func (r *Registry) get(ctx context.Context, b Backend, address string, v any) er
 	if err != nil {
 		return err
 	}
+
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
 	if err != nil {
 		return err
@@ -229,11 +255,13 @@ func (r *Registry) get(ctx context.Context, b Backend, address string, v any) er
 	} else if key != "" {
 		request.Header.Set("Authorization", "Bearer "+key)
 	}
+
 	response, err := r.transportTo(b).RoundTrip(request)
 	if err != nil {
 		return err
 	}
 	defer response.Body.Close()
+
 	text, err := io.ReadAll(io.LimitReader(response.Body, surveyBytesMax))
 	switch code := response.StatusCode; {
 	case code == http.StatusNotFound, code == http.StatusMethodNotAllowed, code == http.StatusOK && err == nil && json.Unmarshal(text, v) != nil:
@@ -241,5 +269,6 @@ func (r *Registry) get(ctx context.Context, b Backend, address string, v any) er
 	case code != http.StatusOK: // the body may quote the key
 		return fmt.Errorf("it answers with %d %s", code, http.StatusText(code))
 	}
+
 	return err
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
-// Limits of a provider's callers. Each request costs lookups in the region. A stranger is a key that the region has not yet confirmed to
-// this provider. Keys are free, so all strangers share one allowance.
+// Limits of a provider's callers. Each request costs lookups in the region. A stranger is a key that the region has not
+// yet confirmed to this provider. Keys are free, so all strangers share one allowance.
 const (
 	streamsMax        = 32 // open streams of one agent, or of all strangers
 	strangerPerSecond = 4
@@ -52,6 +52,7 @@ type allowance struct {
 func (p *Provider) enter(from peer.ID) (leave func(), ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	a := p.known[from]
 	if a == nil {
 		a = &p.strangers
@@ -59,6 +60,7 @@ func (p *Provider) enter(from peer.ID) (leave func(), ok bool) {
 	if p.closed || a.streams >= streamsMax || !a.rate.Allow() {
 		return nil, false
 	}
+
 	a.streams++
 	p.handlers.Add(1)
 	return func() {
@@ -79,11 +81,12 @@ func (p *Provider) remember(from peer.ID) {
 	}
 }
 
-// admit asks the region about a caller, and returns the licenses that it may use. Nothing is cached, so a revocation or a sale applies
-// to the next request.
+// admit asks the region about a caller, and returns the licenses that it may use. Nothing is cached, so a revocation or
+// a sale applies to the next request.
 func (p *Provider) admit(ctx context.Context, from peer.ID, agentID string) ([]*client.License, *reply) {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
+
 	unanswered := func(err error) *reply {
 		p.cfg.Log.Warn("cannot ask the region", "error", err)
 		return refuse(http.StatusServiceUnavailable, "the provider cannot ask its region about you: try again later")
@@ -97,11 +100,13 @@ func (p *Provider) admit(ctx context.Context, from peer.ID, agentID string) ([]*
 		return nil, refuse(http.StatusForbidden, "agent %s is not registered with this key in the provider's region, or is revoked: "+
 			"`bizra join` shows the command with which an operator registers it", agentID)
 	}
+
 	p.remember(from)
 	m, err := p.cfg.Region.Market(ctx)
 	if err != nil {
 		return nil, unanswered(err)
 	}
+
 	licenses, err := p.licensesOf(ctx, a.Owner, max(int64(m.LogTime), time.Now().UnixMilli()))
 	if err != nil {
 		return nil, unanswered(err)
@@ -116,11 +121,12 @@ func (p *Provider) admit(ctx context.Context, from peer.ID, agentID string) ([]*
 			"If no unit is free, choose from `bizra market licenses --resource inference`, and run `bizra market buy LICENSE %[2]s`. "+
 			"An operator grants credits with `bizra market pay %s 100 --operator-key FILE`", a.Owner, trade, format.Shell(a.Owner))
 	}
+
 	return licenses, nil
 }
 
-// licensesOf returns an owner's licenses for inference. The region lists a license until the next settlement, even if it has lapsed or its
-// tax cannot be paid, and an idle region settles nothing. So this settles as the market would.
+// licensesOf returns an owner's licenses for inference. The region lists a license until the next settlement, even if
+// it has lapsed or its tax cannot be paid, and an idle region settles nothing. So this settles as the market would.
 func (p *Provider) licensesOf(ctx context.Context, owner string, nowMillis int64) (valid []*client.License, _ error) {
 	h, err := p.cfg.Region.Holder(ctx, owner)
 	if errors.Is(err, client.ErrNotFound) {
@@ -128,6 +134,7 @@ func (p *Provider) licensesOf(ctx context.Context, owner string, nowMillis int64
 	} else if err != nil {
 		return nil, err
 	}
+
 	balance := float64(h.Balance)
 	for _, number := range h.Licenses {
 		l, err := p.cfg.Region.License(ctx, number)
@@ -136,16 +143,19 @@ func (p *Provider) licensesOf(ctx context.Context, owner string, nowMillis int64
 		} else if err != nil {
 			return nil, err
 		}
+
 		hours := (time.Duration(min(nowMillis, int64(l.Lapses))-int64(h.Taxed)) * time.Millisecond).Hours()
 		balance -= float64(l.Price) * max(hours, 0) * market.TaxPercentPerHour / 100
 		if l.Owner == owner && l.Resource == market.Inference.String() && nowMillis < int64(l.Lapses) && balance >= 0 {
 			valid = append(valid, l)
 		}
 	}
+
 	return valid, nil
 }
 
-// takeUnit takes a unit of one of the licenses. It counts by license and not by owner, so selling a license does not double its units.
+// takeUnit takes a unit of one of the licenses. It counts by license and not by owner, so selling a license does not
+// double its units.
 func (p *Provider) takeUnit(licenses []*client.License) (taken *client.License, refusal *reply) {
 	for limit := time.After(unitWait); ; {
 		p.mu.Lock()
@@ -170,7 +180,8 @@ func (p *Provider) takeUnit(licenses []*client.License) (taken *client.License, 
 func (p *Provider) freeUnit(l *client.License) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.inUse[l.Number]--; p.inUse[l.Number] == 0 {
+	p.inUse[l.Number]--
+	if p.inUse[l.Number] == 0 {
 		delete(p.inUse, l.Number)
 	}
 	close(p.freed)

@@ -30,8 +30,8 @@ type Peers struct {
 	hosts map[[32]byte]host.Host // by the agent's key
 }
 
-// To returns the transport to the provider at a multiaddr. A request needs a [Call] in its context. No header reaches the provider.
-// A GET request only checks that the provider is reachable, and is answered with an empty object.
+// To returns the transport to the provider at a multiaddr. A request needs a [Call] in its context. No header reaches
+// the provider. A GET request only checks that the provider is reachable, and is answered with an empty object.
 func (p *Peers) To(multiaddr string) http.RoundTripper { return transport{p, multiaddr} }
 
 // Close ends all connections.
@@ -48,9 +48,11 @@ func (p *Peers) Close() (err error) {
 func (p *Peers) host(key *pci.PrivateKey) (host.Host, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if h := p.hosts[key.Public()]; h != nil {
 		return h, nil
 	}
+
 	h, err := p2p.NewHost(p2p.Config{Key: key})
 	if err != nil {
 		return nil, err
@@ -58,6 +60,7 @@ func (p *Peers) host(key *pci.PrivateKey) (host.Host, error) {
 	if p.hosts == nil {
 		p.hosts = map[[32]byte]host.Host{}
 	}
+
 	p.hosts[key.Public()] = h
 	return h, nil
 }
@@ -94,16 +97,18 @@ func (c *Call) Answered() bool { return c.answer != nil }
 // ErrNoReceipt means that a provider sent no receipt.
 var ErrNoReceipt = errors.New("the provider sent no receipt")
 
-// Receipt returns the provider's receipt, if it is for this call and for the answer that arrived. Close the response's body first.
-// If weights is not "", the receipt must name that digest.
+// Receipt returns the provider's receipt, if it is for this call and for the answer that arrived. Close the response's
+// body first. If weights is not "", the receipt must name that digest.
 func (c *Call) Receipt(model, weights string) ([]byte, error) {
 	if c.receipt == nil {
 		return nil, ErrNoReceipt
 	}
+
 	r, err := receipt.Parse(c.receipt)
 	if err == nil {
 		err = r.Covers(c.hello.Call, c.hello.API.Path(), c.request, c.answer)
 	}
+
 	switch key, _ := p2p.NodeKey(c.provider); {
 	case err != nil:
 		return nil, err
@@ -112,6 +117,7 @@ func (c *Call) Receipt(model, weights string) ([]byte, error) {
 	case r.Model != model || r.Weights != cmp.Or(weights, r.Weights):
 		return nil, errors.New("the receipt names another model or other weights than models.yaml")
 	}
+
 	return c.receipt, nil
 }
 
@@ -124,6 +130,7 @@ func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Body != nil {
 		defer r.Body.Close()
 	}
+
 	ctx := r.Context()
 	to, err := p2p.ParseAddress(t.address)
 	if err != nil {
@@ -136,21 +143,26 @@ func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 		}
 		return reply{Status: http.StatusOK}.response(io.NopCloser(strings.NewReader("{}"))), nil
 	}
+
 	c := CallOf(ctx)
 	api, ok := dialect.APIOf(r.Method, r.URL.Path)
 	if c == nil || !ok || r.Body == nil {
 		return nil, errors.New("a peer answers only an agent's requests for inference")
 	}
-	c.hello, c.provider = hello{c.AgentID, api, rand.Text()}, to.ID
+
+	c.hello = hello{c.AgentID, api, rand.Text()}
+	c.provider = to.ID
 	if c.request, err = io.ReadAll(io.LimitReader(r.Body, requestBytesMax+1)); err != nil {
 		return nil, err
 	}
 	if len(c.request) > requestBytesMax {
 		return c.refused(refuse(http.StatusRequestEntityTooLarge, "a request to a shared model may have at most %d bytes", requestBytesMax)), nil
 	}
+
 	s, err := t.open(ctx, c.Key, to)
 	if err != nil {
-		return nil, fmt.Errorf("reach the provider: %w; it must run `bizra models share`, and its port must be open", err)
+		return nil, fmt.Errorf("reach the provider: %w; it must run `bizra models share`, and its port must be open",
+			err)
 	}
 	return c.ask(ctx, s)
 }
@@ -180,15 +192,20 @@ func (c *Call) ask(ctx context.Context, s network.Stream) (*http.Response, error
 		}
 		return p2p.ReadMessage(s, replyBytesMax, &got)
 	}
+
 	err := exchange(c.hello, 3*stepTimeout)
 	if err == nil && got.Status == http.StatusContinue {
 		err = exchange(c.request, TimeMax+stepTimeout)
 	}
-	if stop(); err == nil && got.Status == http.StatusOK && got.Refusal == "" {
+
+	stop()
+	if err == nil && got.Status == http.StatusOK && got.Refusal == "" {
 		b := &body{call: c, stream: s}
-		b.stop, c.answer = context.AfterFunc(ctx, b.cancel), []byte{}
+		b.stop = context.AfterFunc(ctx, b.cancel)
+		c.answer = []byte{}
 		return got.response(b), nil
 	}
+
 	_ = s.Reset()
 	switch err = p2p.StreamError(ctx, err); {
 	case errors.Is(err, p2p.ErrBusy):
@@ -198,6 +215,7 @@ func (c *Call) ask(ctx context.Context, s network.Stream) (*http.Response, error
 	case got.Status < http.StatusBadRequest || got.Status > 599:
 		return nil, fmt.Errorf("the provider answered with the status %d", got.Status)
 	}
+
 	return c.refused(&got), nil
 }
 
@@ -238,22 +256,28 @@ func (b *body) Read(p []byte) (int, error) {
 		case len(b.call.answer)+len(next.Data) > answerBytesMax || len(next.Data) == 0 && !next.End:
 			b.err = fmt.Errorf("the provider sent an empty part, or more than %d bytes", answerBytesMax)
 		case next.End && next.Broken:
-			b.err, b.call.receipt = errors.New("the provider ended the answer early"), next.Receipt
+			b.err = errors.New("the provider ended the answer early")
+			b.call.receipt = next.Receipt
 		case next.End:
-			b.err, b.call.receipt = io.EOF, next.Receipt
+			b.err = io.EOF
+			b.call.receipt = next.Receipt
 		default:
-			b.unread, b.call.answer = next.Data, append(b.call.answer, next.Data...)
+			b.unread = next.Data
+			b.call.answer = append(b.call.answer, next.Data...)
 		}
 	}
+
 	if len(b.unread) == 0 {
 		return 0, b.err
 	}
+
 	n := copy(p, b.unread)
 	b.unread = b.unread[n:]
 	return n, nil
 }
 
-// cancel stops the model, but still waits for the receipt: many clients hang up as soon as they have the answer's last event.
+// cancel stops the model, but still waits for the receipt: many clients hang up as soon as they have the answer's last
+// event.
 func (b *body) cancel() {
 	b.once.Do(func() {
 		_ = b.stream.SetDeadline(time.Now().Add(2 * stepTimeout))

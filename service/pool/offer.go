@@ -35,15 +35,18 @@ func NewOffer(ctx context.Context, backends *models.Registry, model string) (*Of
 	if err != nil {
 		return nil, err
 	}
+
 	o := &Offer{Target: targets[0]}
 	if b := o.Backend; b.Tier == models.Pool || b.Key == models.Passthrough {
 		return nil, fmt.Errorf("%s is on backend %s, which is not yours to share: name a model of the tier edge or local", model, b.Name)
 	}
 	if backends.Check(ctx, o.Backend).Kind == "llama.cpp" {
-		if o.llama, err = receipt.Open(ctx, &http.Client{Transport: o}, o.Backend.URL, o.Weights); err == nil {
+		o.llama, err = receipt.Open(ctx, &http.Client{Transport: o}, o.Backend.URL, o.Weights)
+		if err == nil {
 			o.caches, err = o.llama.Caches(ctx)
 		}
 	}
+
 	return o, err
 }
 
@@ -56,6 +59,7 @@ func (o *Offer) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	r = r.Clone(r.Context())
 	r.Header = http.Header{"Content-Type": {"application/json"}, "Anthropic-Version": {"2023-06-01"}}
 	r.Header["Idempotency-Key"] = nil // llama.cpp closes a connection after a stream without notice; this lets net/http try another
@@ -73,8 +77,8 @@ func (o *Offer) send(ctx context.Context, api dialect.API, body []byte) (*http.R
 	return o.RoundTrip(r)
 }
 
-// allowedMembers lists the members that a request of an API may have. Backends have many more, with which a caller could load an adapter,
-// run a template of its own, or take the slot of another caller.
+// allowedMembers lists the members that a request of an API may have. Backends have many more, with which a caller
+// could load an adapter, run a template of its own, or take the slot of another caller.
 func allowedMembers(api dialect.API) []string {
 	const generate = "model stream temperature top_p top_k tools tool_choice metadata service_tier "
 	const openAI = generate + "user safety_identifier prompt_cache_key store parallel_tool_calls "
@@ -99,12 +103,14 @@ func (o *Offer) prepare(api dialect.API, signed *receipt.Receipt) ([]byte, *repl
 	if err != nil {
 		return nil, refuse(http.StatusBadRequest, "%.200v", err)
 	}
+
 	allowed := allowedMembers(api)
 	for name := range members {
 		if !slices.Contains(allowed, name) {
 			return nil, refuse(http.StatusBadRequest, "a shared model does not accept the member %.64q: remove it", name)
 		}
 	}
+
 	switch {
 	case r.Model != o.Model:
 		return nil, refuse(http.StatusNotFound, "this provider shares only the model %q", o.Model)
@@ -124,7 +130,9 @@ func (o *Offer) prepare(api dialect.API, signed *receipt.Receipt) ([]byte, *repl
 	case o.caches && api == dialect.Messages: // in this API, llama.cpp ignores cache_prompt
 		return nil, refuse(http.StatusBadRequest, "the provider's llama.cpp needs --no-cache-prompt to serve the API Messages: use Chat Completions or Responses")
 	}
-	if body, err = o.llama.Prepare(signed); err == nil {
+
+	body, err = o.llama.Prepare(signed)
+	if err == nil {
 		r, err = dialect.Read(api, body)
 	}
 	if err != nil {
@@ -136,7 +144,8 @@ func (o *Offer) prepare(api dialect.API, signed *receipt.Receipt) ([]byte, *repl
 	return r.WithMaxTokens(o.TokensMax).Body, nil
 }
 
-// candidatesMax is OpenAI's limit. llama.cpp has none, and would keep its whole vocabulary in memory for each token of an answer.
+// candidatesMax is OpenAI's limit. llama.cpp has none, and would keep its whole vocabulary in memory for each token of
+// an answer.
 const candidatesMax = 20
 
 func fewCandidates(count []byte) bool {
@@ -204,12 +213,14 @@ func hasMember(v any, matches func(name string, value any) bool) bool {
 	return false
 }
 
-// callersTools reports whether all tools are run by the caller. Others, such as a web search, would run on the provider's machine.
+// callersTools reports whether all tools are run by the caller. Others, such as a web search, would run on the
+// provider's machine.
 func callersTools(list []byte) bool {
 	var tools []map[string]any
 	if list != nil && json.Unmarshal(list, &tools) != nil {
 		return false
 	}
+
 	for _, tool := range tools {
 		for name, kind := range tool {
 			if strings.EqualFold(name, "type") && kind != "function" && kind != "custom" {
@@ -217,5 +228,6 @@ func callersTools(list []byte) bool {
 			}
 		}
 	}
+
 	return true
 }

@@ -80,7 +80,10 @@ func answers(status int, text string) backend {
 func hangs(r *http.Request) (*http.Response, error) {
 	rest, w := io.Pipe()
 	context.AfterFunc(r.Context(), func() { w.CloseWithError(r.Context().Err()) })
-	return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(io.MultiReader(strings.NewReader("first"), rest))}, nil
+	return &http.Response{
+		StatusCode: http.StatusOK,
+		Body:       io.NopCloser(io.MultiReader(strings.NewReader("first"), rest)),
+	}, nil
 }
 
 const question = `{"model":"m","messages":[]}`
@@ -97,11 +100,29 @@ func share(t *testing.T, b backend, timeout time.Duration) *fixture {
 	t.Helper()
 	now := outcome.Time(time.Now().UnixMilli())
 	f := &fixture{t: t, key: pci.NewKeyFromSeed([32]byte{1}), region: &region{
-		holder:  client.Holder{Balance: market.Credit, Taxed: now, Licenses: []int64{7}},
-		license: client.License{Number: 7, Owner: "acme", Resource: "inference", Quantity: 1, Price: market.Credit, Lapses: now + 24*market.EpochMillis},
+		holder: client.Holder{Balance: market.Credit, Taxed: now, Licenses: []int64{7}},
+		license: client.License{
+			Number:   7,
+			Owner:    "acme",
+			Resource: "inference",
+			Quantity: 1,
+			Price:    market.Credit,
+			Lapses:   now + 24*market.EpochMillis,
+		},
 	}}
+
 	f.region.agent.Agent = client.Agent{AgentID: "ada", Owner: "acme", PublicKey: fmt.Sprintf("%x", f.key.Public())}
-	offer := &Offer{Target: models.Target{Backend: models.Backend{URL: "http://backend"}, Model: "m", Weights: "w", Transport: b}, TokensMax: 64, Timeout: timeout}
+	offer := &Offer{
+		Target: models.Target{
+			Backend:   models.Backend{URL: "http://backend"},
+			Model:     "m",
+			Weights:   "w",
+			Transport: b,
+		},
+		TokensMax: 64,
+		Timeout:   timeout,
+	}
+
 	var err error
 	f.Provider, err = Share(Config{
 		Offer: offer, Region: f.region, Log: slog.New(slog.DiscardHandler),
@@ -179,7 +200,8 @@ func TestAUnitIsOneRequest(t *testing.T) {
 	_, err := io.ReadAll(first.Body)
 	_ = first.Body.Close()
 	if _, fault := call.Receipt("m", "w"); err == nil || fault != nil {
-		t.Errorf("an interrupted answer ends with %v, and its receipt has the fault %v; want an error and no fault", err, fault)
+		t.Errorf("an interrupted answer ends with %v, and its receipt has the fault %v; want an error and no fault",
+			err, fault)
 	}
 	f.region.change(func(r *region) { r.license.Quantity = 2 })
 	for range 2 {
@@ -201,7 +223,10 @@ func TestLimitsOfASharedModel(t *testing.T) {
 	f.expect(largest+" ", 413, "at most")
 
 	share(t, answers(200, strings.Repeat("a", answerBytesMax)), TimeMax).expect(question, 200, "a")
-	for name, f := range map[string]*fixture{"long": share(t, answers(200, strings.Repeat("a", answerBytesMax+1)), TimeMax), "slow": share(t, hangs, time.Millisecond)} {
+	for name, f := range map[string]*fixture{
+		"long": share(t, answers(200, strings.Repeat("a", answerBytesMax+1)), TimeMax),
+		"slow": share(t, hangs, time.Millisecond),
+	} {
 		_, response := f.send(t.Context(), question)
 		if _, err := io.ReadAll(response.Body); err == nil && response.StatusCode != http.StatusGatewayTimeout {
 			t.Errorf("an answer that is too %s ends without an error", name)
@@ -218,7 +243,14 @@ func TestLimitsOfASharedModel(t *testing.T) {
 func TestOnlyInferenceIsServed(t *testing.T) {
 	f := share(t, answers(200, "answer"), TimeMax)
 	to, _ := p2p.ParseAddress(f.Addresses()[0])
-	for api, want := range map[dialect.API]int{"chat": 100, "": 404, "../slots": 404, "chat/completions": 404, "models": 404, "%2e%2e/props": 404} {
+	for api, want := range map[dialect.API]int{
+		"chat":             100,
+		"":                 404,
+		"../slots":         404,
+		"chat/completions": 404,
+		"models":           404,
+		"%2e%2e/props":     404,
+	} {
 		s, err := transport{peers: &f.peers}.open(t.Context(), f.key, to)
 		if err != nil {
 			t.Fatal(err)
@@ -236,10 +268,22 @@ func TestAByzantineProvider(t *testing.T) {
 	lie := func(change func(*receipt.Receipt, *part, *pci.Signer)) {
 		f.host.SetStreamHandler(Protocol, func(s network.Stream) {
 			defer s.Close()
+
 			var h hello
 			var request []byte
-			_ = errors.Join(read(s, helloBytesMax, &h), write(s, reply{Status: 100}), read(s, requestBytesMax, &request), write(s, reply{Status: 200}))
-			r := &receipt.Receipt{Consumer: h.Agent, Call: h.Call, Model: "m", Weights: "w", Path: h.API.Path(), Request: string(request), Answer: receipt.Digest([]byte("answer"))}
+			_ = errors.Join(read(s, helloBytesMax, &h), write(s, reply{Status: 100}), read(s, requestBytesMax, &request), write(s, reply{
+				Status: 200,
+			}))
+			r := &receipt.Receipt{
+				Consumer: h.Agent,
+				Call:     h.Call,
+				Model:    "m",
+				Weights:  "w",
+				Path:     h.API.Path(),
+				Request:  string(request),
+				Answer:   receipt.Digest([]byte("answer")),
+			}
+
 			data, key := part{Data: []byte("answer")}, pci.Signer(f.cfg.Host.Key)
 			change(r, &data, &key)
 			end := part{End: true}
@@ -249,6 +293,7 @@ func TestAByzantineProvider(t *testing.T) {
 			_ = errors.Join(write(s, data), write(s, end))
 		})
 	}
+
 	for name, change := range map[string]func(*receipt.Receipt, *part, *pci.Signer){
 		"nothing":  func(*receipt.Receipt, *part, *pci.Signer) {},
 		"call":     func(r *receipt.Receipt, _ *part, _ *pci.Signer) { r.Call = "earlier" },
@@ -266,6 +311,7 @@ func TestAByzantineProvider(t *testing.T) {
 			t.Errorf("the provider changes %s, and the check of its receipt gives %v", name, err)
 		}
 	}
+
 	for name, data := range map[string][]byte{"empty parts": nil, "parts": make([]byte, 1<<20)} {
 		f.host.SetStreamHandler(Protocol, func(s network.Stream) {
 			defer s.Close()
@@ -273,6 +319,7 @@ func TestAByzantineProvider(t *testing.T) {
 				err = write(s, part{Data: data})
 			}
 		})
+
 		_, response := f.send(t.Context(), question)
 		if got, err := io.ReadAll(response.Body); err == nil || len(got) > answerBytesMax {
 			t.Errorf("endless %s give %d bytes and the error %v", name, len(got), err)

@@ -1,8 +1,9 @@
 // Package pool shares a model with the other members of a region, and uses the models that they share.
 //
-// A [Provider] serves one model to registered agents whose owner holds a license, and signs a receipt for each answer. [Peers] is
-// the other end, in a gateway. It connects with the agent's own key, so the libp2p handshake proves who asks, and there is no credential
-// that a provider could use elsewhere. Neither end trusts the other. The provider reads the prompt, and there is no relay.
+// A [Provider] serves one model to registered agents whose owner holds a license, and signs a receipt for each answer.
+// [Peers] is the other end, in a gateway. It connects with the agent's own key, so the libp2p handshake proves who
+// asks, and there is no credential that a provider could use elsewhere. Neither end trusts the other. The provider
+// reads the prompt, and there is no relay.
 package pool
 
 import (

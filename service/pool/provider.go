@@ -53,7 +53,8 @@ const FileKey = "pool.key"
 func OpenKey(path string) (*pci.PrivateKey, error) {
 	key, err := pci.LoadKey(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		if key, err = pci.GenerateKey(); err == nil {
+		key, err = pci.GenerateKey()
+		if err == nil {
 			err = key.Save(path)
 		}
 	}
@@ -94,10 +95,12 @@ func (p *Provider) handle(s network.Stream) {
 	}
 	defer leave()
 	defer s.Close()
+
 	var h hello
 	if read(s, helloBytesMax, &h) != nil {
 		return
 	}
+
 	refusal := refuse(http.StatusNotFound, "this provider serves only the APIs for inference, to a named agent")
 	if api, _ := dialect.APIOf(http.MethodPost, h.API.Path()); api == h.API && api != "" && h.Agent != "" {
 		refusal = p.serve(s, h)
@@ -124,23 +127,37 @@ func (p *Provider) serve(s network.Stream, h hello) *reply {
 	if refusal != nil {
 		return refusal
 	}
+
 	license, refusal := p.takeUnit(licenses)
 	if refusal != nil {
 		return refusal
 	}
+
 	free := sync.OnceFunc(func() { p.freeUnit(license) })
 	defer free()
+
 	var request []byte
 	if write(s, reply{Status: http.StatusContinue}) != nil || read(s, requestBytesMax+frameOverhead, &request) != nil || len(request) > requestBytesMax {
 		return refuse(http.StatusRequestEntityTooLarge, "a request must arrive within %v, and have at most %d bytes", stepTimeout, requestBytesMax)
 	}
-	r := &receipt.Receipt{Consumer: h.Agent, Call: h.Call, Model: p.cfg.Model, Weights: p.cfg.Weights, Path: h.API.Path(), Request: string(request)}
+
+	r := &receipt.Receipt{
+		Consumer: h.Agent,
+		Call:     h.Call,
+		Model:    p.cfg.Model,
+		Weights:  p.cfg.Weights,
+		Path:     h.API.Path(),
+		Request:  string(request),
+	}
+
 	prepared, refusal := p.cfg.prepare(h.API, r)
 	if refusal != nil {
 		return refusal
 	}
+
 	ctx, stop := p.whileWanted(s)
 	defer stop()
+
 	answer, err := p.cfg.send(ctx, h.API, prepared)
 	if err == nil {
 		defer answer.Body.Close()
@@ -148,6 +165,7 @@ func (p *Provider) serve(s network.Stream, h hello) *reply {
 	if refusal := p.failure(ctx, answer, err); refusal != nil {
 		return refusal
 	}
+
 	sent, err := relay(s, answer)
 	free()
 	_ = answer.Body.Close() // stops the model, if the answer is not whole
@@ -156,7 +174,8 @@ func (p *Provider) serve(s network.Stream, h hello) *reply {
 	return nil
 }
 
-// whileWanted returns a context that ends when the caller closes its side of the stream, or when the time for an answer is over.
+// whileWanted returns a context that ends when the caller closes its side of the stream, or when the time for an answer
+// is over.
 func (p *Provider) whileWanted(s network.Stream) (ctx context.Context, stop func()) {
 	ctx, cancel := context.WithTimeout(context.Background(), p.cfg.Timeout)
 	_ = s.SetReadDeadline(time.Time{})
@@ -171,7 +190,8 @@ func (p *Provider) whileWanted(s network.Stream) (ctx context.Context, stop func
 	}
 }
 
-// failure returns the refusal for a backend's error, or nil. Only an error about the request is quoted: others may name a key or a path.
+// failure returns the refusal for a backend's error, or nil. Only an error about the request is quoted: others may name
+// a key or a path.
 func (p *Provider) failure(ctx context.Context, answer *http.Response, err error) *reply {
 	switch {
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
@@ -190,16 +210,21 @@ func (p *Provider) failure(ctx context.Context, answer *http.Response, err error
 
 // relay passes a backend's answer on as it arrives, and returns what it has sent.
 func relay(s network.Stream, answer *http.Response) (sent []byte, err error) {
-	err = write(s, reply{Status: http.StatusOK, Events: strings.HasPrefix(answer.Header.Get("Content-Type"), "text/event-stream")})
+	err = write(s, reply{
+		Status: http.StatusOK,
+		Events: strings.HasPrefix(answer.Header.Get("Content-Type"), "text/event-stream"),
+	})
 	for buffer := make([]byte, partBytesMax); err == nil; {
 		var n int
-		if n, err = answer.Body.Read(buffer); len(sent)+n > answerBytesMax {
+		n, err = answer.Body.Read(buffer)
+		if len(sent)+n > answerBytesMax {
 			return sent, fmt.Errorf("the answer has more than %d bytes", answerBytesMax)
 		}
 		if n > 0 {
 			sent, err = append(sent, buffer[:n]...), cmp.Or(write(s, part{Data: buffer[:n]}), err)
 		}
 	}
+
 	if errors.Is(err, io.EOF) {
 		err = nil
 	}

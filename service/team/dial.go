@@ -20,13 +20,17 @@ import (
 
 const dialTimeout = 10 * time.Second
 
-// Dial returns a client that sends its HTTP requests over libp2p to the nodes at multiaddrs. It sets the URLs and the HTTP client of cfg. It
-// fails at once if no node answers, or if the node refuses the key. The connections last as long as the process.
-func Dial(ctx context.Context, key *pci.PrivateKey, version string, multiaddrs []string, cfg client.Config) (_ *client.Client, err error) {
+// Dial returns a client that sends its HTTP requests over libp2p to the nodes at multiaddrs. It sets the URLs and the
+// HTTP client of cfg. It fails at once if no node answers, or if the node refuses the key. The connections last as long
+// as the process.
+func Dial(
+	ctx context.Context, key *pci.PrivateKey, version string, multiaddrs []string, cfg client.Config,
+) (_ *client.Client, err error) {
 	nodes, err := p2p.ParseAddresses("", multiaddrs)
 	if err != nil {
 		return nil, usage.Mark(err)
 	}
+
 	h, err := NewHost(key, version)
 	if err != nil {
 		return nil, err
@@ -36,11 +40,14 @@ func Dial(ctx context.Context, key *pci.PrivateKey, version string, multiaddrs [
 			_ = h.Close() // the first error says more
 		}
 	}()
-	cfg.HTTPClient, cfg.URLs = &http.Client{Transport: OverStreams(h)}, nil
+
+	cfg.HTTPClient = &http.Client{Transport: OverStreams(h)}
+	cfg.URLs = nil
 	for _, to := range nodes {
 		h.Peerstore().AddAddrs(to.ID, to.Addrs, peerstore.PermanentAddrTTL)
 		cfg.URLs = append(cfg.URLs, "http://"+to.ID.String())
 	}
+
 	first := slices.IndexFunc(nodes, func(to peer.AddrInfo) bool {
 		ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 		defer cancel()
@@ -48,8 +55,10 @@ func Dial(ctx context.Context, key *pci.PrivateKey, version string, multiaddrs [
 		return err == nil
 	})
 	if first < 0 {
-		return nil, fmt.Errorf("no node answers at %s: is one running there, under this peer ID? (%w)", strings.Join(multiaddrs, ", "), err)
+		return nil, fmt.Errorf("no node answers at %s: is one running there, under this peer ID? (%w)",
+			strings.Join(multiaddrs, ", "), err)
 	}
+
 	cfg.URLs = slices.Concat(cfg.URLs[first:], cfg.URLs[:first])
 	once := cfg
 	once.RetriesMax = -1
@@ -57,12 +66,15 @@ func Dial(ctx context.Context, key *pci.PrivateKey, version string, multiaddrs [
 	if err != nil {
 		return nil, err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
+
 	if _, err := probe.Status(ctx); errors.Is(err, p2p.ErrCallRefused) {
 		return nil, fmt.Errorf("the node does not accept this key over libp2p: give its http:// URL as --node, or the key of a registered agent as --key (%w)", err)
 	} else if err != nil {
 		return nil, err
 	}
+
 	return client.New(cfg)
 }

@@ -1,8 +1,8 @@
-// Package team connects a user's machine with the region of a team. It keeps the file that names the region, and forwards the user's
-// HTTP requests to a voter over libp2p.
+// Package team connects a user's machine with the region of a team. It keeps the file that names the region, and
+// forwards the user's HTTP requests to a voter over libp2p.
 //
-// It believes only nodes that the region's operators have made voters. The machine does not vote, and keeps no copy of the ledger.
-// Package install moves the records when a user joins or leaves.
+// It believes only nodes that the region's operators have made voters. The machine does not vote, and keeps no copy of
+// the ledger. Package install moves the records when a user joins or leaves.
 package team
 
 import (
@@ -58,9 +58,11 @@ func Read(dir userdir.Dir) (*Team, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the region that you joined: %w", err)
 	}
+
 	t, err := parse(text)
 	if err != nil {
-		return nil, fmt.Errorf("read %s: %w: `bizra join --leave` goes back to a region of this machine", dir.Path(govern.FileTeam), err)
+		return nil, fmt.Errorf("read %s: %w: `bizra join --leave` goes back to a region of this machine",
+			dir.Path(govern.FileTeam), err)
 	}
 	return t, nil
 }
@@ -73,6 +75,7 @@ func parse(text []byte) (*Team, error) {
 	if t.Version != fileVersion {
 		return nil, fmt.Errorf("it has version %d, this program knows version %d", t.Version, fileVersion)
 	}
+
 	var err error
 	if t.Parsed, err = federation.Parse(t.Document); err != nil {
 		return nil, err
@@ -80,6 +83,7 @@ func parse(text []byte) (*Team, error) {
 	if _, ok := t.Parsed.Region(t.Region); !ok {
 		return nil, fmt.Errorf("the federation document has no region %.80q", t.Region)
 	}
+
 	_, err = t.nodes()
 	return &t, err
 }
@@ -106,8 +110,12 @@ func (t *Team) nodes() ([]peer.AddrInfo, error) {
 
 func (t *Team) policy() client.Policy {
 	return client.Policy{
-		PolicyHash: t.Parsed.Constitution.PolicyHash(), Federation: t.Parsed.Name, Region: t.Region, Document: t.Parsed.Version,
-		DocumentDigest: fmt.Sprintf("%x", t.Parsed.Digest()), Constitution: t.Parsed.Constitution.Canonical(),
+		PolicyHash:     t.Parsed.Constitution.PolicyHash(),
+		Federation:     t.Parsed.Name,
+		Region:         t.Region,
+		Document:       t.Parsed.Version,
+		DocumentDigest: fmt.Sprintf("%x", t.Parsed.Digest()),
+		Constitution:   t.Parsed.Constitution.Canonical(),
 	}
 }
 
@@ -136,7 +144,9 @@ func (t *Team) Save(dir userdir.Dir) error {
 
 // Prefer makes an address the first of those that the user has named.
 func (t *Team) Prefer(address string) {
-	t.Addresses = append([]string{address}, slices.DeleteFunc(t.Addresses, func(a string) bool { return a == address })...)
+	t.Addresses = append([]string{address}, slices.DeleteFunc(t.Addresses, func(a string) bool {
+		return a == address
+	})...)
 	t.Addresses = t.Addresses[:min(len(t.Addresses), addressesMax)]
 }
 
@@ -161,7 +171,8 @@ func Key(dir userdir.Dir) (*pci.PrivateKey, error) {
 	return key, nil
 }
 
-// KnownVoters returns what is known about the voters. Without it, the service begins with the addresses that the user has named.
+// KnownVoters returns what is known about the voters. Without it, the service begins with the addresses that the user
+// has named.
 func KnownVoters(dir userdir.Dir) []byte {
 	state, _ := os.ReadFile(dir.Path(fileVoters))
 	return state
@@ -184,6 +195,7 @@ func Ask(ctx context.Context, address string, pin *[32]byte, version string) (*T
 		return nil, err
 	}
 	defer h.Close()
+
 	joined, err := p2p.Join(ctx, h, p2p.JoinConfig{Addresses: []string{address}, Pin: pin, Once: true})
 	if errors.Is(err, p2p.ErrPin) {
 		return nil, fmt.Errorf("nothing changed: %w", err)
@@ -191,20 +203,30 @@ func Ask(ctx context.Context, address string, pin *[32]byte, version string) (*T
 	if err != nil {
 		return nil, fmt.Errorf("nothing changed: %w: check that the node runs and that its port is open; `bizra status` there shows its address", err)
 	}
-	return &Team{Version: fileVersion, Addresses: []string{address}, Region: joined.Region, Document: joined.Document.Canonical(), Parsed: joined.Document}, nil
+
+	return &Team{
+		Version:   fileVersion,
+		Addresses: []string{address},
+		Region:    joined.Region,
+		Document:  joined.Document.Canonical(),
+		Parsed:    joined.Document,
+	}, nil
 }
 
-// Meet checks that the node at an address is a voter of the team's region, or leads to one. It returns state with what it has learned.
+// Meet checks that the node at an address is a voter of the team's region, or leads to one. It returns state with what
+// it has learned.
 func (t *Team) Meet(ctx context.Context, address string, state []byte, version string) ([]byte, error) {
 	to, err := p2p.ParseAddress(address)
 	if err != nil {
 		return nil, err
 	}
+
 	h, err := NewHost(nil, version)
 	if err != nil {
 		return nil, err
 	}
 	defer h.Close()
+
 	voters := t.finder(h, state)
 	if err := voters.Meet(ctx, to); err != nil {
 		return nil, fmt.Errorf("nothing changed: that address leads to no voter of region %s: %w", t.Name(), err)

@@ -13,7 +13,8 @@ import (
 	"github.com/bizra/bizra/service/userdir"
 )
 
-// TestATeamKeyThatCannotBeRemoved: the error names only the cause. An attempt to save would add the advice to choose another name.
+// TestATeamKeyThatCannotBeRemoved: the error names only the cause. An attempt to save would add the advice to choose
+// another name.
 func TestATeamKeyThatCannotBeRemoved(t *testing.T) {
 	dir := userdir.Dir(t.TempDir())
 	if err := os.MkdirAll(filepath.Join(dir.Path(fileKey), "inside"), 0o700); err != nil {
@@ -28,8 +29,10 @@ func TestATeamKeyThatCannotBeRemoved(t *testing.T) {
 func FuzzTeam(f *testing.F) {
 	document := fsmtest.New(2, 3).Document
 	good, err := json.Marshal(Team{
-		Version: fileVersion, Addresses: []string{"/ip4/127.0.0.1/tcp/4420/p2p/12D3KooWSGMiMRAHZ9gzhUrLy3zMUkorUDDxAuJXBtXn8iThaUKp"},
-		Region: document.Regions[0].Name, Document: document.Canonical(),
+		Version:   fileVersion,
+		Addresses: []string{"/ip4/127.0.0.1/tcp/4420/p2p/12D3KooWSGMiMRAHZ9gzhUrLy3zMUkorUDDxAuJXBtXn8iThaUKp"},
+		Region:    document.Regions[0].Name,
+		Document:  document.Canonical(),
 	})
 	if err != nil {
 		f.Fatal(err)
@@ -37,6 +40,7 @@ func FuzzTeam(f *testing.F) {
 	if _, err := parse(good); err != nil {
 		f.Fatalf("the seed is refused: %v", err)
 	}
+
 	f.Add(good)
 	f.Add([]byte(`{"version":1,"region":"a","document":null}`))
 	f.Fuzz(func(t *testing.T, text []byte) {

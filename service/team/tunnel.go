@@ -35,7 +35,8 @@ type tunnel struct {
 	team *Team
 }
 
-// Link sends HTTP requests to the voters of a region. It has a connection only while it has requests, and for a short time afterward.
+// Link sends HTTP requests to the voters of a region. It has a connection only while it has requests, and for a short
+// time afterward.
 type Link struct {
 	region  string
 	voters  *discover.Finder
@@ -49,23 +50,32 @@ func NewLink(h host.Host, region string, voters *discover.Finder) *Link {
 	return &Link{region: region, voters: voters, streams: streams}
 }
 
-// OpenTunnel returns a handler that forwards requests to the team's region. It does not wait for the region, because records can wait in
-// the outbox. The caller must call stop.
-func (t *Team) OpenTunnel(dir userdir.Dir, version string, log *slog.Logger) (proxy http.Handler, stop func() error, err error) {
+// OpenTunnel returns a handler that forwards requests to the team's region. It does not wait for the region, because
+// records can wait in the outbox. The caller must call stop.
+func (t *Team) OpenTunnel(
+	dir userdir.Dir, version string, log *slog.Logger,
+) (proxy http.Handler, stop func() error, err error) {
 	key, err := Key(dir)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	h, err := NewHost(key, version)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	u, voters := &tunnel{home: dir, team: t}, t.finder(h, KnownVoters(dir))
 	ctx, cancel := context.WithCancel(context.Background())
 	var finder sync.WaitGroup
 	finder.Go(func() { voters.Run(ctx, func(state []byte) error { return SaveVoters(dir, state) }, log) })
-	proxy = &httputil.ReverseProxy{Transport: NewLink(h, t.Region, voters), ErrorHandler: u.unanswered, ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug),
-		Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(&url.URL{Scheme: "http", Host: t.Region}) }}
+	proxy = &httputil.ReverseProxy{
+		Transport:    NewLink(h, t.Region, voters),
+		ErrorHandler: u.unanswered,
+		ErrorLog:     slog.NewLogLogger(log.Handler(), slog.LevelDebug),
+		Rewrite:      func(r *httputil.ProxyRequest) { r.SetURL(&url.URL{Scheme: "http", Host: t.Region}) },
+	}
+
 	return proxy, func() error {
 		cancel()
 		finder.Wait()
@@ -98,12 +108,14 @@ func OverStreams(h host.Host) *http.Transport {
 	return &http.Transport{DialContext: dial, IdleConnTimeout: tunnelIdle, MaxIdleConnsPerHost: 2}
 }
 
-// RoundTrip sends a request to a voter. If that one fails, hangs or has no leader, the client's next attempt goes to another.
+// RoundTrip sends a request to a voter. If that one fails, hangs or has no leader, the client's next attempt goes to
+// another.
 func (l *Link) RoundTrip(r *http.Request) (*http.Response, error) {
 	voter, err := l.voters.Voter(r.Context())
 	if err != nil {
 		return nil, err
 	}
+
 	polled := r.URL.Path == "/v1/policy" || r.URL.Path == "/v1/spending" // the service reads these while its user does nothing
 	done := l.voters.Use(voter, !polled)
 	r = r.Clone(r.Context())
@@ -116,6 +128,7 @@ func (l *Link) RoundTrip(r *http.Request) (*http.Response, error) {
 		done()
 		return nil, err
 	}
+
 	res.Body = heldBody{res.Body, done}
 	return res, nil
 }
@@ -160,13 +173,18 @@ func (u *tunnel) hasPolicy() bool {
 // unanswered answers a request if no node of the region did.
 func (u *tunnel) unanswered(w http.ResponseWriter, r *http.Request, err error) {
 	if r.Method == http.MethodGet && r.URL.Path == "/v1/policy" && !u.hasPolicy() {
-		// The hooks need a constitution before the machine is registered. The one from joining must not replace a later one.
+		// The hooks need a constitution before the machine is registered. The one from joining must not replace a later
+		// one.
 		w.Header().Set("Content-Type", client.MediaJSON)
 		_ = json.NewEncoder(w).Encode(u.team.policy()) // an error means that the client has gone
 		return
 	}
-	p := client.Problem{Type: "about:blank", Title: http.StatusText(http.StatusServiceUnavailable), Status: http.StatusServiceUnavailable,
-		Detail: fmt.Sprintf("no node of region %s answers: %v; if its servers have changed, run `bizra join ADDRESS` with a new one", u.team.Region, err)}
+	p := client.Problem{
+		Type:   "about:blank",
+		Title:  http.StatusText(http.StatusServiceUnavailable),
+		Status: http.StatusServiceUnavailable,
+		Detail: fmt.Sprintf("no node of region %s answers: %v; if its servers have changed, run `bizra join ADDRESS` with a new one", u.team.Region, err),
+	}
 	if errors.Is(err, p2p.ErrCallRefused) {
 		p.Detail = "region " + u.team.Region + " " + machineUnknown
 

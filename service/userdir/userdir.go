@@ -1,5 +1,6 @@
 // Package userdir finds the folder with all of a user's bizra files, usually ~/.bizra, and names what is in it.
-// The service and the commands agree on their files through this package. It creates no folder: package install does that.
+// The service and the commands agree on their files through this package. It creates no folder: package install does
+// that.
 package userdir
 
 import (
@@ -91,7 +92,8 @@ func (d Dir) URL() string { return "unix://" + d.Path(NodeSocket) }
 // HasRegion reports whether this machine has a region of its own.
 func (d Dir) HasRegion() bool { return d.Has(Region, home.FileNode) }
 
-// Process returns the id of the service's process, or 0 if it does not run. The service itself must not call it: that would release its file lock.
+// Process returns the id of the service's process, or 0 if it does not run. The service itself must not call it: that
+// would release its file lock.
 func (d Dir) Process() int { return autostart.Running(d.Path(ServiceLock)) }
 
 // String implements [fmt.Stringer].

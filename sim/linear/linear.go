@@ -1,8 +1,9 @@
-// Package linear checks whether the history of a session is linearizable. It models the session's head as a register with read and
-// compare-and-swap. Porcupine then searches for an order of the operations that explains all results and respects real time.
+// Package linear checks whether the history of a session is linearizable. It models the session's head as a register
+// with read and compare-and-swap. Porcupine then searches for an order of the operations that explains all results and
+// respects real time.
 //
-// A chain of steps that shares one Raft entry is a single operation. The caller must find out from the ledger what steps
-// without an answer did.
+// A chain of steps that shares one Raft entry is a single operation. The caller must find out from the ledger what
+// steps without an answer did.
 package linear
 
 import (
@@ -56,7 +57,8 @@ func Model() porcupine.Model {
 	}
 }
 
-// Explained searches for a linearization of a session's history. The result is unknown if it finds none within the limit.
+// Explained searches for a linearization of a session's history. The result is unknown if it finds none within the
+// limit.
 func Explained(history []Operation, limit time.Duration) porcupine.CheckResult {
 	return porcupine.CheckOperationsTimeout(Model(), history, limit)
 }
@@ -84,14 +86,19 @@ type Step struct {
 	From, To Tip
 }
 
-// Chain signs n steps of a session, each on the one before it: calls and their results, after a session.open with this data if needed.
+// Chain signs n steps of a session, each on the one before it: calls and their results, after a session.open with this
+// data if needed.
 func Chain(agent *fsmtest.Sender, open map[string]any, from Tip, n int) []Step {
-	id, steps := fmt.Sprint(open["session"]), make([]Step, n)
+	id := fmt.Sprint(open["session"])
+	steps := make([]Step, n)
 	for i := range steps {
-		action, to, data := fsm.ActionSessionTransition, "computing", open
+		action := fsm.ActionSessionTransition
+		to := "computing"
+		data := open
 		switch from.State {
 		case "":
-			action, to = fsm.ActionSessionOpen, "init"
+			action = fsm.ActionSessionOpen
+			to = "init"
 		case "init":
 			data = fsmtest.Transition(id, to, "via", []any{"active"})
 		case "computing":
@@ -99,9 +106,11 @@ func Chain(agent *fsmtest.Sender, open map[string]any, from Tip, n int) []Step {
 		default:
 			data = fsmtest.Transition(id, to, "via", []any{"committed", "active"})
 		}
+
 		e := agent.Sign(action, data, from.Head)
 		steps[i] = Step{Envelope: e, From: from, To: Tip{fmt.Sprintf("%x", e.Digest()), to}}
 		from = steps[i].To
 	}
+
 	return steps
 }

@@ -21,11 +21,17 @@ func TestModel(t *testing.T) {
 		ops  []Operation
 		want porcupine.CheckResult
 	}{
-		"read during the step sees either":    {[]Operation{open, read("", 1, 9), read("a", 2, 8)}, porcupine.Ok},
-		"read after the step misses it":       {[]Operation{open, read("", 11, 12)}, porcupine.Illegal},
-		"two steps win from one head":         {[]Operation{open, op(Input{}, Output{Won: true, Head: "b"}, 1, 9)}, porcupine.Illegal},
-		"one wins, one loses":                 {[]Operation{open, op(Input{}, Output{}, 1, 9)}, porcupine.Ok},
-		"a step loses though nothing changed": {[]Operation{open, op(Input{Expect: "a"}, Output{}, 11, 12)}, porcupine.Illegal},
+		"read during the step sees either": {[]Operation{open, read("", 1, 9), read("a", 2, 8)}, porcupine.Ok},
+		"read after the step misses it":    {[]Operation{open, read("", 11, 12)}, porcupine.Illegal},
+		"two steps win from one head": {
+			[]Operation{open, op(Input{}, Output{Won: true, Head: "b"}, 1, 9)},
+			porcupine.Illegal,
+		},
+		"one wins, one loses": {[]Operation{open, op(Input{}, Output{}, 1, 9)}, porcupine.Ok},
+		"a step loses though nothing changed": {
+			[]Operation{open, op(Input{Expect: "a"}, Output{}, 11, 12)},
+			porcupine.Illegal,
+		},
 		"a head goes back": {[]Operation{
 			open, op(Input{Expect: "a"}, Output{Won: true, Head: "b"}, 11, 12),
 			read("a", 13, 14),

@@ -20,7 +20,8 @@ import (
 // GiB is the unit in which users give memory.
 const GiB = 1 << 30
 
-// FreeMemory returns the bytes that this process can get: the least that the machine, a container and `ulimit -v` allow.
+// FreeMemory returns the bytes that this process can get: the least that the machine, a container and `ulimit -v`
+// allow.
 func FreeMemory() int64 {
 	free := uint64(math.MaxInt64)
 	for _, provider := range []memlimit.Provider{memlimit.FromSystem, memlimit.FromCgroup} {

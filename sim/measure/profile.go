@@ -13,7 +13,8 @@ import (
 	"github.com/bizra/bizra/sim/report"
 )
 
-// Profiles writes a CPU profile for each phase of a run, and profiles of the heap and the goroutines when all nodes have worked.
+// Profiles writes a CPU profile for each phase of a run, and profiles of the heap and the goroutines when all nodes
+// have worked.
 type Profiles struct {
 	Prefix string // of the file names; "" disables profiles
 	phase  string
@@ -26,7 +27,8 @@ type Profiles struct {
 func (p *Profiles) End() error {
 	if p.cpu != nil {
 		pprof.StopCPUProfile()
-		p.err, p.cpu = errors.Join(p.err, p.cpu.Close()), nil
+		p.err = errors.Join(p.err, p.cpu.Close())
+		p.cpu = nil
 	}
 	return p.err
 }
@@ -40,14 +42,20 @@ func (p *Profiles) Saw(phase string) error {
 		p.taken = true
 		runtime.GC()
 		for _, name := range []string{"heap", "goroutine"} {
-			p.err = errors.Join(p.err, report.WriteFile(p.Prefix+"-"+name+".pprof", func(w io.Writer) error { return pprof.Lookup(name).WriteTo(w, 0) }))
+			p.err = errors.Join(p.err, report.WriteFile(p.Prefix+"-"+name+".pprof", func(w io.Writer) error {
+				return pprof.Lookup(name).WriteTo(w, 0)
+			}))
 		}
 	}
+
 	var err error
-	if p.cpu, err = os.Create(p.Prefix + "-cpu-" + strings.ReplaceAll(phase, " ", "-") + ".pprof"); err == nil {
+	p.cpu, err = os.Create(p.Prefix + "-cpu-" + strings.ReplaceAll(phase, " ", "-") + ".pprof")
+	if err == nil {
 		err = pprof.StartCPUProfile(p.cpu)
 	}
-	if p.phase = phase; err != nil {
+
+	p.phase = phase
+	if err != nil {
 		p.err = errors.Join(p.err, fmt.Errorf("write profiles: %w", err))
 	}
 	return p.err

@@ -15,14 +15,17 @@ func TestProfiles(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if err := p.End(); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, name := range []string{"cpu-founding", "cpu-catching-up", "heap", "goroutine"} {
 		if text, err := os.ReadFile(p.Prefix + "-" + name + ".pprof"); err != nil || len(text) == 0 {
 			t.Errorf("the profile %s has %d bytes: %v", name, len(text), err)
 		}
 	}
+
 	lost := &Profiles{Prefix: filepath.Join(p.Prefix, "no", "folder")}
 	if lost.Saw(sim.PhaseBootstrap) == nil {
 		t.Error("no error for a folder that does not exist")

@@ -31,21 +31,27 @@ type conn struct {
 
 // join creates a connection unless the hosts are connected already.
 func join(dialer, listener *Host, there, back time.Duration, release func()) (c *conn, made bool, err error) {
-	first, second := dialer, listener
+	first := dialer
+	second := listener
 	if first.id > second.id {
 		first, second = second, first
 	}
+
 	first.mu.Lock()
 	defer first.mu.Unlock()
+
 	second.mu.Lock()
 	defer second.mu.Unlock()
+
 	if c := dialer.conns[listener.id]; c != nil {
 		return c, false, nil
 	}
 	if dialer.closed || listener.closed {
 		return nil, false, ErrClosed
 	}
-	id, now := strconv.FormatUint(dialer.net.ids.Add(1), 10), time.Now()
+
+	id := strconv.FormatUint(dialer.net.ids.Add(1), 10)
+	now := time.Now()
 	near := &conn{host: dialer, latency: there, dir: network.DirOutbound, opened: now, id: id}
 	far := &conn{host: listener, latency: back, dir: network.DirInbound, opened: now, id: id, release: release}
 	near.far, far.far = far, near
@@ -57,8 +63,16 @@ func join(dialer, listener *Host, there, back time.Duration, release func()) (c 
 func (c *conn) announce() {
 	remote := c.far.host
 	c.notify(func(f network.Notifiee) { f.Connected(&c.host.swarm, c) })
-	_ = c.host.emitters.connectedness.Emit(event.EvtPeerConnectednessChanged{Peer: remote.id, Connectedness: network.Connected})
-	_ = c.host.emitters.identified.Emit(event.EvtPeerIdentificationCompleted{Peer: remote.id, Conn: c, ListenAddrs: remote.Addrs(), Protocols: remote.Protocols()})
+	_ = c.host.emitters.connectedness.Emit(event.EvtPeerConnectednessChanged{
+		Peer:          remote.id,
+		Connectedness: network.Connected,
+	})
+	_ = c.host.emitters.identified.Emit(event.EvtPeerIdentificationCompleted{
+		Peer:        remote.id,
+		Conn:        c,
+		ListenAddrs: remote.Addrs(),
+		Protocols:   remote.Protocols(),
+	})
 }
 
 func (c *conn) notify(call func(network.Notifiee)) {
@@ -77,11 +91,13 @@ func (c *conn) open(protos []protocol.ID) (network.Stream, error) {
 		if handle == nil {
 			continue
 		}
+
 		near, far := newStreams(c, p)
 		if !c.add(near) || !c.far.add(far) {
 			near.end(network.ErrReset)
 			return nil, network.ErrReset
 		}
+
 		c.host.net.scheduler.call(c.latency, func() { handle(far) })
 		return near, nil
 	}
@@ -124,6 +140,7 @@ func (c *conn) closeEnd() bool {
 	if c.release != nil {
 		c.release()
 	}
+
 	remote := c.far.host.id
 	c.host.mu.Lock()
 	if c.host.conns[remote] == c {
@@ -133,8 +150,12 @@ func (c *conn) closeEnd() bool {
 	for _, s := range streams {
 		s.end(network.ErrReset)
 	}
+
 	c.notify(func(f network.Notifiee) { f.Disconnected(&c.host.swarm, c) })
-	_ = c.host.emitters.connectedness.Emit(event.EvtPeerConnectednessChanged{Peer: remote, Connectedness: network.NotConnected})
+	_ = c.host.emitters.connectedness.Emit(event.EvtPeerConnectednessChanged{
+		Peer:          remote,
+		Connectedness: network.NotConnected,
+	})
 	return true
 }
 

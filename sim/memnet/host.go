@@ -60,29 +60,46 @@ func newHost(n *Network, id peer.ID, key crypto.PrivKey) (*Host, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	address, err := ma.NewMultiaddr(Address(public))
 	if err != nil {
 		return nil, err
 	}
+
 	s := &store{net: n, key: key, latencies: pstore.NewMetrics()}
-	h := &Host{net: n, id: id, address: address, store: s, bus: eventbus.NewBus(), conns: make(map[peer.ID]*conn), handlers: make(map[protocol.ID]network.StreamHandler)}
+	h := &Host{
+		net:      n,
+		id:       id,
+		address:  address,
+		store:    s,
+		bus:      eventbus.NewBus(),
+		conns:    make(map[peer.ID]*conn),
+		handlers: make(map[protocol.ID]network.StreamHandler),
+	}
+
 	h.swarm = swarm{host: h}
 	for _, e := range []struct {
 		emitter *event.Emitter
 		typ     any
-	}{{&h.emitters.connectedness, new(event.EvtPeerConnectednessChanged)}, {&h.emitters.identified, new(event.EvtPeerIdentificationCompleted)},
-		{&h.emitters.protocols, new(event.EvtPeerProtocolsUpdated)}} {
+	}{
+		{&h.emitters.connectedness, new(event.EvtPeerConnectednessChanged)},
+		{&h.emitters.identified, new(event.EvtPeerIdentificationCompleted)},
+		{&h.emitters.protocols, new(event.EvtPeerProtocolsUpdated)},
+	} {
 		if *e.emitter, err = h.bus.Emitter(e.typ); err != nil {
 			return nil, err
 		}
 	}
+
 	return h, nil
 }
 
-// SetAddress gives the host another address, which it may share with others, as behind a NAT. Call it before the host connects.
+// SetAddress gives the host another address, which it may share with others, as behind a NAT. Call it before the host
+// connects.
 func (h *Host) SetAddress(a ma.Multiaddr) { h.address = a }
 
-// Limit makes a resource manager decide about the host's inbound connections. Their handshake then takes a second round trip. Close closes it.
+// Limit makes a resource manager decide about the host's inbound connections. Their handshake then takes a second round
+// trip. Close closes it.
 func (h *Host) Limit(m network.ResourceManager) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -97,6 +114,7 @@ func (h *Host) admit(ctx context.Context, from *Host, handshake time.Duration) (
 	if limits == nil {
 		return func() {}, nil
 	}
+
 	scope, err := limits.OpenConnection(network.DirInbound, true, from.address)
 	if err != nil {
 		return nil, err
@@ -190,14 +208,18 @@ func (h *Host) dial(ctx context.Context, to peer.ID) (*conn, error) {
 	if to == h.id {
 		return nil, errors.New("memnet: dial to self attempted")
 	}
-	there, back := h.net.cfg.Latency(h.id, to), h.net.cfg.Latency(to, h.id)
+
+	there := h.net.cfg.Latency(h.id, to)
+	back := h.net.cfg.Latency(to, h.id)
 	trip := time.NewTimer(there + back)
 	defer trip.Stop()
+
 	select {
 	case <-trip.C:
 	case <-ctx.Done():
 		return nil, fmt.Errorf("memnet: dial %v: %w", to, ctx.Err())
 	}
+
 	far := h.net.Host(to) // after the round trip, so that the peer may start at the same instant
 	if far == nil {
 		return nil, fmt.Errorf("%w: %v", ErrNoPeer, to)
@@ -205,15 +227,18 @@ func (h *Host) dial(ctx context.Context, to peer.ID) (*conn, error) {
 	if !h.net.reachable(h.id, to) {
 		return nil, fmt.Errorf("%w: %v", ErrUnreachable, to)
 	}
+
 	release, err := far.admit(ctx, h, there+back)
 	if err != nil {
 		return nil, fmt.Errorf("memnet: dial %v: %w", to, err)
 	}
+
 	c, made, err := join(h, far, there, back, release)
 	if err != nil || !made {
 		release()
 		return c, err
 	}
+
 	h.store.RecordLatency(to, there+back)
 	far.store.RecordLatency(h.id, there+back)
 	c.announce()
@@ -233,6 +258,7 @@ func (h *Host) NewStream(ctx context.Context, p peer.ID, protos ...protocol.ID) 
 			return nil, err
 		}
 	}
+
 	return c.open(protos)
 }
 
@@ -240,12 +266,14 @@ func (h *Host) NewStream(ctx context.Context, p peer.ID, protos ...protocol.ID) 
 func (h *Host) Close() error {
 	h.mu.Lock()
 	limits := h.limits
-	h.closed, h.limits = true, nil
+	h.closed = true
+	h.limits = nil
 	h.mu.Unlock()
 	h.net.remove(h.id)
 	for _, c := range h.connections() {
 		_ = c.Close()
 	}
+
 	if limits != nil {
 		return limits.Close()
 	}

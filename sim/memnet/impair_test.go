@@ -35,6 +35,7 @@ func TestImpairments(t *testing.T) {
 					took = time.Since(began)
 					got <- string(b)
 				})
+
 				s := open(t, h[0], h[1])
 				began = time.Now()
 				write := 0
@@ -45,11 +46,13 @@ func TestImpairments(t *testing.T) {
 					write++
 					return c.impairments[write-1]
 				})
+
 				for _, b := range []string{"a", "b", "c"} {
 					if _, err := s.Write([]byte(b)); err != nil {
 						t.Fatal(err)
 					}
 				}
+
 				n.Impair(nil)
 				if q := n.QueueBytes(); q != len(c.want) || q > n.QueueBytesMax() {
 					t.Errorf("%d bytes wait", q)
@@ -82,6 +85,7 @@ func TestPartition(t *testing.T) {
 		if err := send(time.Second); err != nil {
 			t.Fatal(err)
 		}
+
 		n.Partition(func(from, to peer.ID) bool { return from == h[1].ID() && to == h[0].ID() })
 		if err := send(time.Second); err == nil {
 			t.Fatal("a message crossed a cut link")
@@ -89,16 +93,19 @@ func TestPartition(t *testing.T) {
 		if err := h[1].Connect(t.Context(), peer.AddrInfo{ID: h[0].ID()}); err != nil {
 			t.Fatalf("the connection did not survive the cut: %v", err)
 		}
+
 		n.Partition(nil)
 		if err := send(time.Second); err != nil {
 			t.Fatalf("a delayed message did not arrive: %v", err)
 		}
+
 		_ = s.Close()
 		_ = h[0].Network().ClosePeer(h[1].ID())
 		n.Partition(func(peer.ID, peer.ID) bool { return true })
 		if err := h[0].Connect(t.Context(), peer.AddrInfo{ID: h[1].ID()}); err == nil {
 			t.Fatal("a dial crossed a cut link")
 		}
+
 		n.Partition(nil)
 		if err := h[0].Connect(t.Context(), peer.AddrInfo{ID: h[1].ID()}); err != nil {
 			t.Fatal(err)

@@ -47,6 +47,7 @@ func testNetwork(t *testing.T, count int, change func(*Config)) (*Network, []*Ho
 	if change != nil {
 		change(&cfg)
 	}
+
 	n := New(cfg)
 	hosts := make([]*Host, count)
 	for i := range hosts {
@@ -56,6 +57,7 @@ func testNetwork(t *testing.T, count int, change func(*Config)) (*Network, []*Ho
 		}
 		t.Cleanup(func() { hosts[i].Close() })
 	}
+
 	return n, hosts
 }
 
@@ -84,14 +86,17 @@ func TestRoundTripTakesTwoLatencies(t *testing.T) {
 		if took := time.Since(start); took != 2*latency {
 			t.Errorf("connecting took %v, want one round trip of %v", took, 2*latency)
 		}
+
 		s := open(t, h[0], h[1])
 		defer s.Close()
+
 		start = time.Now()
 		for _, part := range []string{"in ", "order"} {
 			if _, err := s.Write([]byte(part)); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		got := make([]byte, len("in order"))
 		if _, err := io.ReadFull(s, got); err != nil || string(got) != "in order" {
 			t.Fatalf("read %q, %v", got, err)
@@ -122,6 +127,7 @@ func TestResetReachesTheOtherEndALatencyLater(t *testing.T) {
 			}
 			ended <- time.Now()
 		})
+
 		s := open(t, h[0], h[1])
 		pass(time.Second)
 		at := time.Now()
@@ -146,6 +152,7 @@ func TestDeadlines(t *testing.T) {
 		h[1].SetStreamHandler(echo, func(s network.Stream) {}) // never reads
 		s := open(t, h[0], h[1])
 		defer s.Reset()
+
 		start := time.Now()
 		time.AfterFunc(time.Second, func() { _ = s.SetReadDeadline(start.Add(2 * time.Second)) }) // while the read waits
 		if _, err := s.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) || time.Since(start) != 2*time.Second {
@@ -154,6 +161,7 @@ func TestDeadlines(t *testing.T) {
 		if _, err := s.Write(make([]byte, 8)); err != nil {
 			t.Fatalf("a window of 8 bytes does not take 8: %v", err)
 		}
+
 		start = time.Now()
 		_ = s.SetWriteDeadline(start.Add(time.Minute))
 		if _, err := s.Write(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) || time.Since(start) != time.Minute {
@@ -162,7 +170,8 @@ func TestDeadlines(t *testing.T) {
 	})
 }
 
-// TestADeadlineDoesNotHoldBackWhatArrives: a reader with a deadline gets data, and the end of the stream, as soon as they arrive.
+// TestADeadlineDoesNotHoldBackWhatArrives: a reader with a deadline gets data, and the end of the stream, as soon as
+// they arrive.
 func TestADeadlineDoesNotHoldBackWhatArrives(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, h := testNetwork(t, 2, nil)
@@ -172,8 +181,10 @@ func TestADeadlineDoesNotHoldBackWhatArrives(t *testing.T) {
 			pass(time.Second)
 			_ = s.Close()
 		})
+
 		s := open(t, h[0], h[1])
 		defer s.Reset()
+
 		start := time.Now()
 		_ = s.SetReadDeadline(start.Add(time.Hour))
 		n, err := s.Read(make([]byte, 1))
@@ -195,12 +206,14 @@ func TestAWriterWaitsForItsReader(t *testing.T) {
 		})
 		s := open(t, h[0], h[1])
 		defer s.Reset()
+
 		start := time.Now()
 		for range 3 {
 			if _, err := s.Write(make([]byte, 8)); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		if took := time.Since(start); took < time.Minute {
 			t.Errorf("three windows were written in %v to one who does not read", took)
 		}
@@ -213,11 +226,13 @@ func TestACutHoldsBytesBack(t *testing.T) {
 		h[1].SetStreamHandler(echo, echoing)
 		s := open(t, h[0], h[1])
 		defer s.Close()
+
 		n.Partition(func(from, _ peer.ID) bool { return from == h[1].ID() }) // answers are lost
 		start := time.Now()
 		if _, err := s.Write([]byte("x")); err != nil {
 			t.Fatal(err)
 		}
+
 		time.AfterFunc(time.Hour, func() { n.Partition(nil) })
 		if _, err := s.Read(make([]byte, 1)); err != nil {
 			t.Fatal(err)
@@ -225,10 +240,12 @@ func TestACutHoldsBytesBack(t *testing.T) {
 		if took := time.Since(start); took != time.Hour {
 			t.Errorf("the answer came after %v", took)
 		}
+
 		n.Partition(func(from, _ peer.ID) bool { return from == h[2].ID() })
 		if err := h[0].Connect(t.Context(), peer.AddrInfo{ID: h[2].ID()}); !errors.Is(err, ErrUnreachable) {
 			t.Errorf("dialing across a cut gave %v", err)
 		}
+
 		n.Partition(nil)
 		if err := h[0].Connect(t.Context(), peer.AddrInfo{ID: h[2].ID()}); err != nil {
 			t.Errorf("dialing after it healed gave %v", err)
@@ -239,11 +256,15 @@ func TestACutHoldsBytesBack(t *testing.T) {
 func TestBothDialAndOneConnectionIsMade(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, h := testNetwork(t, 2, nil)
-		sub, err := h[1].EventBus().Subscribe([]any{new(event.EvtPeerConnectednessChanged), new(event.EvtPeerIdentificationCompleted), new(event.EvtPeerProtocolsUpdated)})
+		sub, err := h[1].EventBus().Subscribe([]any{
+			new(event.EvtPeerConnectednessChanged), new(event.EvtPeerIdentificationCompleted),
+			new(event.EvtPeerProtocolsUpdated),
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer sub.Close()
+
 		var wg sync.WaitGroup
 		for i := range h {
 			wg.Go(func() {
@@ -252,15 +273,18 @@ func TestBothDialAndOneConnectionIsMade(t *testing.T) {
 				}
 			})
 		}
+
 		wg.Wait()
 		if a, b := len(h[0].Network().Conns()), len(h[1].Network().ConnsToPeer(h[0].ID())); a != 1 || b != 1 {
 			t.Errorf("%d and %d connections", a, b)
 		}
+
 		h[0].SetStreamHandler(echo, echoing)
 		pass(latency)
 		if p, err := h[1].Peerstore().SupportsProtocols(h[0].ID(), echo); err != nil || len(p) != 1 {
 			t.Errorf("the peer does not know of the protocol: %v, %v", p, err)
 		}
+
 		_ = h[0].Network().ClosePeer(h[1].ID())
 		synctest.Wait()
 		var order []string
@@ -274,10 +298,12 @@ func TestBothDialAndOneConnectionIsMade(t *testing.T) {
 				order = append(order, "protocols")
 			}
 		}
+
 		want := []string{"Connected", "identified", "protocols", "NotConnected"}
 		if len(order) != len(want) {
 			t.Fatalf("events %v, want %v", order, want)
 		}
+
 		for i := range want {
 			if order[i] != want[i] {
 				t.Errorf("events %v, want %v", order, want)
@@ -299,8 +325,10 @@ func TestWhoIsNotThere(t *testing.T) {
 		if _, err := h[0].NewStream(t.Context(), h[1].ID(), echo); !errors.Is(err, ErrNoProtocol) {
 			t.Errorf("a stream that nobody serves gave %v", err)
 		}
+
 		ctx, cancel := context.WithTimeout(t.Context(), 3*latency)
 		defer cancel()
+
 		h[1].Close()
 		if err := h[0].Connect(ctx, peer.AddrInfo{ID: h[1].ID()}); !errors.Is(err, ErrNoPeer) {
 			t.Errorf("dialing a host that was closed gave %v", err)

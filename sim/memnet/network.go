@@ -82,15 +82,19 @@ func (n *Network) NewHost(key crypto.PrivKey) (*Host, error) {
 	if err != nil {
 		return nil, fmt.Errorf("memnet: new host: %w", err)
 	}
+
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	if n.hosts[id] != nil {
 		return nil, fmt.Errorf("memnet: new host: %v exists already", id)
 	}
+
 	h, err := newHost(n, id, key)
 	if err != nil {
 		return nil, fmt.Errorf("memnet: new host: %w", err)
 	}
+
 	n.hosts[id] = h
 	return h, nil
 }
@@ -108,14 +112,15 @@ func (n *Network) remove(id peer.ID) {
 	delete(n.hosts, id)
 }
 
-// Partition cuts every link for which the function returns true, in this direction only. While a link is cut, dialing fails and written
-// bytes wait, like those of a connection that retransmits. It replaces the function of the last call; nil restores the links. The
-// function is called often and from many goroutines.
+// Partition cuts every link for which the function returns true, in this direction only. While a link is cut, dialing
+// fails and written bytes wait, like those of a connection that retransmits. It replaces the function of the last call;
+// nil restores the links. The function is called often and from many goroutines.
 func (n *Network) Partition(cut func(from, to peer.ID) bool) {
 	old := n.partition.Swap(&cut)
 	if old == nil || *old == nil {
 		return
 	}
+
 	for _, c := range n.connections() {
 		if from, to := c.far.host.id, c.host.id; (*old)(from, to) && !n.isCut(from, to) {
 			for _, s := range c.openStreams() {
@@ -125,8 +130,8 @@ func (n *Network) Partition(cut func(from, to peer.ID) bool) {
 	}
 }
 
-// Impair sets the function that determines the impairment of each write. Nil removes it. If a program sends each message
-// with a single write, whole messages are duplicated and swapped.
+// Impair sets the function that determines the impairment of each write. Nil removes it. If a program sends each
+// message with a single write, whole messages are duplicated and swapped.
 func (n *Network) Impair(f func(from, to peer.ID, proto protocol.ID, latency time.Duration) Impairment) {
 	n.impairment.Store(&f)
 }

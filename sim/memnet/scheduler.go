@@ -7,15 +7,15 @@ import (
 
 const (
 	// Arrival times are rounded up to tick, counted from the start of the network. In virtual time, processors work in
-	// parallel only on events of the same instant. If every message had its own instant, a large simulation would hardly run
-	// in parallel.
+	// parallel only on events of the same instant. If every message had its own instant, a large simulation would
+	// hardly run in parallel.
 	tick = time.Millisecond
 	// deadlineTick is coarser: most deadlines never expire, and each instant needs a timer.
 	deadlineTick = 10 * time.Millisecond
 )
 
-// scheduler uses one timer for everything that is due at the same instant. With a timer for each stream, which every write
-// resets, the runtime would spend most of its time scanning timers in a bubble of ten thousand hosts.
+// scheduler uses one timer for everything that is due at the same instant. With a timer for each stream, which every
+// write resets, the runtime would spend most of its time scanning timers in a bubble of ten thousand hosts.
 type scheduler struct {
 	started time.Time
 

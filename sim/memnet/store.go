@@ -11,8 +11,8 @@ import (
 	ma "github.com/multiformats/go-multiaddr"
 )
 
-// store is a host's peerstore. It only stores latencies, because the network knows addresses and protocols. libp2p's own peerstore
-// needs a goroutine, and takes 20 KiB even if it is empty.
+// store is a host's peerstore. It only stores latencies, because the network knows addresses and protocols. libp2p's
+// own peerstore needs a goroutine, and takes 20 KiB even if it is empty.
 type store struct {
 	peerstore.Peerstore // nil; see the package comment
 
@@ -41,5 +41,7 @@ func (s *store) Addrs(p peer.ID) []ma.Multiaddr {
 
 func (s *store) SupportsProtocols(p peer.ID, wanted ...protocol.ID) ([]protocol.ID, error) {
 	h := s.net.Host(p)
-	return slices.DeleteFunc(slices.Clone(wanted), func(w protocol.ID) bool { return h == nil || h.handlerOf(w) == nil }), nil
+	return slices.DeleteFunc(slices.Clone(wanted), func(w protocol.ID) bool {
+		return h == nil || h.handlerOf(w) == nil
+	}), nil
 }

@@ -25,8 +25,10 @@ type stream struct {
 var _ network.Stream = (*stream)(nil)
 
 func newStreams(c *conn, p protocol.ID) (near, far *stream) {
-	there, back := newPipe(c, p), newPipe(c.far, p)
-	id, now := strconv.FormatUint(c.host.net.ids.Add(1), 10), time.Now()
+	there := newPipe(c, p)
+	back := newPipe(c.far, p)
+	id := strconv.FormatUint(c.host.net.ids.Add(1), 10)
+	now := time.Now()
 	near = &stream{conn: c, proto: p, dir: network.DirOutbound, opened: now, id: id, in: back, out: there}
 	far = &stream{conn: c.far, proto: p, dir: network.DirInbound, opened: now, id: id, in: there, out: back}
 	return near, far
@@ -64,7 +66,9 @@ func (s *stream) end(err error) {
 	if !s.out.abandon() && !ended {
 		return
 	}
-	in, out := s.in, s.out
+
+	in := s.in
+	out := s.out
 	s.conn.host.net.scheduler.call(s.conn.latency, func() {
 		out.fail(network.ErrReset)
 		in.abandon()
@@ -130,8 +134,10 @@ func (p *pipe) read(b []byte) (int, error) {
 	if len(b) == 0 {
 		return 0, nil
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	for {
 		n, at, err := p.take(b)
 		if n > 0 || err != nil {
@@ -163,8 +169,8 @@ func (p *pipe) scheduled() {
 	p.changed.Broadcast()
 }
 
-// take reads data that has arrived. If there is none, it returns the time to try again, or zero to wait for the next write.
-// The caller holds mu.
+// take reads data that has arrived. If there is none, it returns the time to try again, or zero to wait for the next
+// write. The caller holds mu.
 func (p *pipe) take(b []byte) (n int, at time.Time, err error) {
 	now := time.Now()
 	if p.readErr != nil {
@@ -173,17 +179,21 @@ func (p *pipe) take(b []byte) (n int, at time.Time, err error) {
 	if !p.readDeadline.IsZero() && !now.Before(p.readDeadline) {
 		return 0, at, os.ErrDeadlineExceeded
 	}
+
 	switch {
 	case p.cut():
 	case len(p.segments) > 0:
-		if at = p.segments[0].at; !now.Before(at) {
+		at = p.segments[0].at
+		if !now.Before(at) {
 			return p.copyOut(b, now), at, nil
 		}
 	case p.finished:
-		if at = p.eofAt; !now.Before(at) {
+		at = p.eofAt
+		if !now.Before(at) {
 			return 0, at, io.EOF
 		}
 	}
+
 	if !p.readDeadline.IsZero() && (at.IsZero() || p.readDeadline.Before(at)) {
 		at = p.readDeadline
 	}
@@ -197,15 +207,18 @@ func (p *pipe) copyOut(b []byte, now time.Time) (n int) {
 		k := copy(b[n:], s.data)
 		n += k
 		s.started = true
-		if s.data = s.data[k:]; len(s.data) == 0 {
+		s.data = s.data[k:]
+		if len(s.data) == 0 {
 			pool.Put(s.buffer)
 			*s = segment{}
 			p.segments = p.segments[1:]
 		}
 	}
+
 	if len(p.segments) == 0 {
 		p.segments = nil
 	}
+
 	p.unread -= n
 	p.changed.Broadcast()
 	return n
@@ -214,6 +227,7 @@ func (p *pipe) copyOut(b []byte, now time.Time) (n int) {
 func (p *pipe) write(b []byte) (int, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	cfg := &p.conn.host.net.cfg
 	for {
 		switch {
@@ -226,6 +240,7 @@ func (p *pipe) write(b []byte) (int, error) {
 			p.changed.Wait()
 			continue
 		}
+
 		if cfg.Tap != nil {
 			cfg.Tap(p.conn.host.id, p.conn.far.host.id, p.proto, b)
 		}
@@ -243,12 +258,15 @@ func (p *pipe) send(b []byte) {
 	if k := len(p.segments); k > 0 && at.Before(p.segments[k-1].at) {
 		at = p.segments[k-1].at
 	}
+
 	p.segments = append(p.segments, newSegment(at, b))
 	p.unread += len(b)
 	if k := len(p.segments); impairment.Swap && k > 1 && !p.segments[k-2].started {
-		last, before := &p.segments[k-1], &p.segments[k-2]
+		last := &p.segments[k-1]
+		before := &p.segments[k-2]
 		last.data, last.buffer, before.data, before.buffer = before.data, before.buffer, last.data, last.buffer
 	}
+
 	if impairment.Duplicate {
 		p.segments = append(p.segments, newSegment(at, b))
 		p.unread += len(b)
@@ -292,7 +310,8 @@ func (p *pipe) fail(err error) bool {
 		return false
 	}
 	p.readErr = err
-	p.segments, p.unread = nil, 0
+	p.segments = nil
+	p.unread = 0
 	p.changed.Broadcast()
 	return true
 }

@@ -33,8 +33,8 @@ type Availability struct {
 	Untimed         int       `json:"untimed"`
 }
 
-// Measure counts the requests of each region, and times the recovery from each given moment: it ends when every region has the
-// receipt and the certificate of a request that was sent after that moment.
+// Measure counts the requests of each region, and times the recovery from each given moment: it ends when every region
+// has the receipt and the certificate of a request that was sent after that moment.
 func (a *Availability) Measure(regions [][]Request, faults []time.Duration) {
 	for _, q := range slices.Concat(regions...) {
 		if q.Receipt-q.Sent <= receiptTimeout {

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// TestAvailabilityOfAKnownOutage measures a day in which two regions get a proof in turn, one each second. The second region
-// loses all requests from noon on, for a while. Receipts take a second and certificates two.
+// TestAvailabilityOfAKnownOutage measures a day in which two regions get a proof in turn, one each second. The second
+// region loses all requests from noon on, for a while. Receipts take a second and certificates two.
 func TestAvailabilityOfAKnownOutage(t *testing.T) {
 	const day, noon = 86_400, 43_200
 	for _, c := range []struct {
@@ -26,7 +26,9 @@ func TestAvailabilityOfAKnownOutage(t *testing.T) {
 				regions[s%2] = append(regions[s%2], Request{1, at, at + time.Second, at + 2*time.Second})
 			}
 		}
-		// Two receipts are late. Of their certificates, one is late and one never comes. A third certificate is late, too.
+
+		// Two receipts are late. Of their certificates, one is late and one never comes. A third certificate is late,
+		// too.
 		regions[0][0], regions[1][0] = Request{1, 0, 6 * time.Second, 31 * time.Second}, Request{1, 0, 6 * time.Second, 0}
 		regions[0][1].Certificate = time.Minute
 		a := &Availability{Seconds: day, Due: day}
@@ -37,6 +39,7 @@ func TestAvailabilityOfAKnownOutage(t *testing.T) {
 		if got := a.targets(); got[0].Verdict != c.up || got[1].Verdict != c.back {
 			t.Errorf("an outage of %d s gives %+v, want %s and %s", c.outage, got, c.up, c.back)
 		}
+
 		a.Seconds--
 		if got := a.targets(); got[0].Verdict != NotTested || got[1].Verdict != c.back {
 			t.Errorf("less than a day gives %+v, want a verdict on recovery alone", got)
@@ -45,7 +48,9 @@ func TestAvailabilityOfAKnownOutage(t *testing.T) {
 }
 
 func TestRecoveryIsMetOnlyIfEveryOutageWasTimed(t *testing.T) {
-	requests := [][]Request{{{Proofs: 1, Sent: 2 * time.Second, Receipt: 3 * time.Second, Certificate: 4 * time.Second}}}
+	requests := [][]Request{
+		{{Proofs: 1, Sent: 2 * time.Second, Receipt: 3 * time.Second, Certificate: 4 * time.Second}},
+	}
 	for _, c := range []struct {
 		outages []time.Duration
 		want    string

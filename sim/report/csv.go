@@ -21,8 +21,11 @@ func CSV(w io.Writer, runs ...*Report) error {
 // figures returns a row for each number of a report, in a fixed order.
 func (r *Report) figures() (list [][]string) {
 	add := func(measure, of string, value float64) {
-		list = append(list, []string{strconv.FormatUint(r.Seed, 10), measure, of, strconv.FormatFloat(value, 'g', -1, 64)})
+		list = append(list, []string{
+			strconv.FormatUint(r.Seed, 10), measure, of, strconv.FormatFloat(value, 'g', -1, 64),
+		})
 	}
+
 	add("nodes", "started", float64(r.Nodes))
 	add("nodes", "gossip_routers", float64(r.Routers))
 	add("nodes", "voters", float64(r.Voters))
@@ -41,9 +44,11 @@ func (r *Report) figures() (list [][]string) {
 			add(t.Name+" "+q.of+" ms", "p99", q.values.P99)
 			add(t.Name+" "+q.of+" ms", "max", q.values.Max)
 		}
+
 		add(t.Name, "ratio", t.Ratio)
 		add(t.Name, "count", float64(t.Count))
 	}
+
 	add("spread", "pairs", float64(r.Spread.Pairs))
 	add("spread", "missing", float64(r.Spread.Missing))
 	add("spread", "within_part", r.Spread.WithinPart)
@@ -59,10 +64,12 @@ func (r *Report) figures() (list [][]string) {
 		add("messages", p.Name, float64(p.Messages))
 		add("bytes", p.Name, float64(p.Bytes))
 	}
+
 	for _, m := range r.Memo {
 		add("computed", m.Kind, float64(m.Real))
 		add("memoized", m.Kind, float64(m.Memoized))
 	}
+
 	add("cost", "virtual_seconds", r.VirtualSeconds)
 	add("cost", "wall_seconds", r.WallSeconds)
 	add("cost", "cpu_seconds", r.CPUSeconds)
@@ -70,20 +77,24 @@ func (r *Report) figures() (list [][]string) {
 		add("wall seconds", p.Name, p.WallSeconds)
 		add("cpu seconds", p.Name, p.CPUSeconds)
 	}
+
 	add("cost", "peak_rss_bytes", float64(r.PeakRSSBytes))
 	add("cost", "goroutines_max", float64(r.GoroutinesMax))
 	for _, f := range r.Faults {
 		add("fault took effect", f.Name, float64(f.Count))
 	}
+
 	for _, i := range r.Invariants {
 		add("checks", i.Name, float64(i.Checks))
 	}
+
 	for _, x := range r.ByRegion {
 		if x.Certificates > 0 {
 			add("certificate ms", x.Name+" "+x.Place, x.MedianMS)
 			add("certificate limit ms", x.Name+" "+x.Place, x.LimitMS)
 		}
 	}
+
 	return list
 }
 
@@ -102,32 +113,40 @@ func (r *Report) workFigures(add func(measure, of string, value float64)) {
 		add(of, "sessions", float64(p.Sessions))
 		add(of, "trades", float64(p.Trades))
 	}
-	if proofs("proofs", r.Proofs); len(r.Lies) > 0 {
+
+	proofs("proofs", r.Proofs)
+	if len(r.Lies) > 0 {
 		proofs("liar_proofs", r.ByzantineProofs)
 	}
+
 	for _, l := range r.Lies {
 		who := strings.Join(l.Regions, " ")
-		if add("lied at seconds", who, l.At); l.Found != nil {
+		add("lied at seconds", who, l.At)
+		if l.Found != nil {
 			add("found at seconds", who, l.Found.At)
 		}
 		if len(l.Convicted) > 0 {
 			add("convicted at seconds", who, l.ConvictedAt)
 		}
 	}
+
 	for _, t := range r.Targets() {
 		if met, tested := map[string]float64{Met: 1, Missed: 0}[t.Verdict]; tested {
 			add("target met", t.Name, met)
 		}
 	}
+
 	for _, gate := range slices.Sorted(maps.Keys(r.RefusedByGate)) {
 		add("refused_by_gate", gate, float64(r.RefusedByGate[gate]))
 	}
+
 	if r.FatePassRate != nil {
 		add("fate_pass_rate", "", *r.FatePassRate)
 	}
 	if r.Gini != nil {
 		add("gini", "", *r.Gini)
 	}
+
 	add("regions_working", "at_some_time", float64(r.Working.Regions))
 	add("regions_working", "at_once", float64(r.Working.AtOnce))
 	add("regions_working", "share_at_once", r.Working.Share)

@@ -8,34 +8,42 @@ type Fit struct {
 	Band             float64 // half-width of the slope's 95 % confidence band; 0 with fewer than three points
 }
 
-// FitLine computes an ordinary least-squares line. The confidence band uses Student's t-distribution with n−2 degrees of freedom.
+// FitLine computes an ordinary least-squares line. The confidence band uses Student's t-distribution with n−2 degrees
+// of freedom.
 func FitLine(x, y []float64) (f Fit) {
 	n := float64(len(x))
 	if n < 2 {
 		return f
 	}
+
 	var meanX, meanY, spreadX float64
 	for i := range x {
-		meanX, meanY = meanX+x[i]/n, meanY+y[i]/n
+		meanX += x[i] / n
+		meanY += y[i] / n
 	}
+
 	var xy float64
 	for i := range x {
 		spreadX += (x[i] - meanX) * (x[i] - meanX)
 		xy += (x[i] - meanX) * (y[i] - meanY)
 	}
+
 	if spreadX == 0 {
 		return f
 	}
+
 	f.Slope = xy / spreadX
 	f.Intercept = meanY - f.Slope*meanX
 	if n < 3 {
 		return f
 	}
+
 	var squares float64
 	for i := range x {
 		d := y[i] - f.Intercept - f.Slope*x[i]
 		squares += d * d
 	}
+
 	f.Band = student95(len(x)-2) * math.Sqrt(squares/(n-2)/spreadX)
 	return f
 }

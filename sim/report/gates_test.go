@@ -6,7 +6,17 @@ import (
 )
 
 func TestRefusalsHaveTheGatesOfTheLedger(t *testing.T) {
-	r := &Report{RefusedByGate: map[string]int{"budget": 1, "fate": 0, "head": 2, "step": 3, "replay": 4, "signature": 5, "REJECT_QUOTA": 6}}
+	r := &Report{
+		RefusedByGate: map[string]int{
+			"budget":       1,
+			"fate":         0,
+			"head":         2,
+			"step":         3,
+			"replay":       4,
+			"signature":    5,
+			"REJECT_QUOTA": 6,
+		},
+	}
 	if got, want := fmt.Sprint(r.refusalsByGate()), "[{Signature 9} {FATE 0} {Session step 5} {Budget tier 1} {REJECT_QUOTA 6}]"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}

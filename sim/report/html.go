@@ -49,10 +49,12 @@ func (r *Report) HTML(w io.Writer) error {
 	for _, x := range r.Targets() {
 		d.Verdicts[x.Verdict]++
 	}
+
 	d.Refusals = r.refusalsByGate()
 	for _, g := range d.Refusals {
 		d.RefusedMost = max(d.RefusedMost, g.Proofs)
 	}
+
 	d.drawSpread()
 	d.drawTimeline()
 	if err := d.drawMap(); err != nil {
@@ -66,22 +68,33 @@ type gateRefusals struct {
 	Proofs int
 }
 
-// refusalsByGate adds up the simulator's checks under the gates of the page Ledger, in their order. Unexplained refusals come last.
+// refusalsByGate adds up the simulator's checks under the gates of the page Ledger, in their order. Unexplained
+// refusals come last.
 func (r *Report) refusalsByGate() (list []gateRefusals) {
 	gateOf := map[string]wire.Gate{
-		"signature": wire.GateProof, "schema": wire.GateProof, "sender": wire.GateProof, "timestamp": wire.GateProof, "replay": wire.GateProof,
-		"ihsan": wire.GateClaims, "snr": wire.GateClaims, "policy": wire.GateClaims, "head": wire.GateStep,
+		"signature": wire.GateProof,
+		"schema":    wire.GateProof,
+		"sender":    wire.GateProof,
+		"timestamp": wire.GateProof,
+		"replay":    wire.GateProof,
+		"ihsan":     wire.GateClaims,
+		"snr":       wire.GateClaims,
+		"policy":    wire.GateClaims,
+		"head":      wire.GateStep,
 	}
+
 	sums := map[wire.Gate]int{}
 	for check, n := range r.RefusedByGate {
 		sums[cmp.Or(gateOf[check], wire.Gate(check))] += n
 	}
+
 	for _, g := range append(wire.Gates(), slices.Sorted(maps.Keys(sums))...) {
 		if n, has := sums[g]; has {
 			list = append(list, gateRefusals{cmp.Or(g.Title(), string(g)), n})
 			delete(sums, g)
 		}
 	}
+
 	return list
 }
 
@@ -117,14 +130,18 @@ func (d *drawn) drawMap() error {
 	if err := json.Unmarshal(placesJSON, &known); err != nil || d.Example == nil {
 		return err
 	}
-	d.Origin, d.Areas = known[d.Example.From], map[string]*area{}
+
+	d.Origin = known[d.Example.From]
+	d.Areas = map[string]*area{}
 	for _, name := range slices.Sorted(maps.Keys(d.Example.Places)) {
-		p, o := known[name], d.Origin
+		p := known[name]
+		o := d.Origin
 		p.Arrival = d.Example.Places[name]
 		p.Late = p.LastMS >= gossipTargetMS || p.Reached < p.Nodes
 		p.Ray = fmt.Sprintf("M%d %dQ%d %d %d %d", o.X, o.Y, (o.X+p.X)/2, (o.Y+p.Y)/2-max(o.X-p.X, p.X-o.X)/5, p.X, p.Y)
 		d.Dots = append(d.Dots, p)
 	}
+
 	slices.SortStableFunc(d.Dots, func(a, b place) int { return cmp.Compare(a.LastMS, b.LastMS) })
 	for i, p := range d.Dots {
 		if !p.Late {
@@ -133,12 +150,14 @@ func (d *drawn) drawMap() error {
 		if p.Reached > 0 {
 			d.Areas[p.Area] = &area{cmp.Or(d.Areas[p.Area], &area{First: p}).First, p}
 		}
+
 		for _, side := range []int{-1, 1} {
 			if d.fits(p, side) {
 				d.Dots[i].Side = side
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -182,7 +201,8 @@ func addLine[T any](p *plot, name, class string, items []T, point func(T) (x, y 
 	c := theme.Chart{Label: name, Class: class, Height: 170}
 	for _, item := range items {
 		x, y := point(item)
-		c.Points, p.most = append(c.Points, theme.Point{X: x, Y: y}), theme.Point{X: max(p.most.X, x), Y: max(p.most.Y, y)}
+		c.Points = append(c.Points, theme.Point{X: x, Y: y})
+		p.most = theme.Point{X: max(p.most.X, x), Y: max(p.most.Y, y)}
 	}
 	p.Lines = append(p.Lines, c)
 }
@@ -196,11 +216,17 @@ func ticks(most float64, unit string) (list []theme.Tick) {
 			step *= factor
 		}
 	}
+
 	for i := range int(math.Ceil(most/step)) + 1 {
-		list = append(list, theme.Tick{At: float64(i) * step, Text: sprintf("%v", math.Round(float64(i)*step*1000)/1000)})
+		list = append(list, theme.Tick{
+			At:   float64(i) * step,
+			Text: sprintf("%v", math.Round(float64(i)*step*1000)/1000),
+		})
 	}
+
 	last := len(list) - 1
-	if list[last].Text += unit; unit != "" && last > 3 && len(list[last].Text) > 6 {
+	list[last].Text += unit
+	if unit != "" && last > 3 && len(list[last].Text) > 6 {
 		list[last-1].Text = "" // a phone has no room for both
 	}
 	return list
@@ -208,14 +234,19 @@ func ticks(most float64, unit string) (list []theme.Tick) {
 
 // Layers returns the lines with common axes. The first one draws the grid.
 func (p *plot) Layers() []theme.Chart {
-	x, y := ticks(p.most.X, p.Unit), ticks(p.most.Y, "")
+	x := ticks(p.most.X, p.Unit)
+	y := ticks(p.most.Y, "")
 	if p.xTicks != nil {
 		x = p.xTicks
 	}
+
 	for i := range p.Lines {
-		p.Lines[i].To, p.Lines[i].Max = x[len(x)-1].At, y[len(y)-1].At
+		p.Lines[i].To = x[len(x)-1].At
+		p.Lines[i].Max = y[len(y)-1].At
 	}
-	p.Lines[0].XTicks, p.Lines[0].YTicks = x, y
+
+	p.Lines[0].XTicks = x
+	p.Lines[0].YTicks = y
 	return p.Lines
 }
 
@@ -229,11 +260,13 @@ func (d *drawn) drawSpread() {
 	if len(d.Spread.Curve) < 2 {
 		return
 	}
+
 	p := &plot{
 		Title: "Nodes that have a certificate, in percent", Unit: " ms", most: theme.Point{X: gossipTargetMS},
 		Text:  sprintf("Over %s, from the moment each was complete.", count(d.Certificates, "certificate")),
 		Marks: []mark{{From: gossipTargetMS, Class: "wait", Text: "target"}},
 	}
+
 	point := func(x Point) (float64, float64) { return x.MS, 100 * x.Part }
 	addLine(p, "Limit: the fastest route", "dash faint", d.Spread.Limit, point)
 	addLine(p, "This run", "", d.Spread.Curve, point)
@@ -244,29 +277,44 @@ func (d *drawn) drawTimeline() {
 	if len(d.Timeline) < 2 {
 		return
 	}
+
 	var marks []mark
 	for _, f := range d.Faults {
 		marks = append(marks, mark{From: f.From, Until: f.Until})
 	}
+
 	if len(d.Lies) > 0 {
 		marks = append(marks, mark{From: d.Lies[0].At, Class: "stop", Text: "lie"})
 	}
+
 	proofs := func(title, text string, of func(Moment) Stages) *plot {
 		p := &plot{Title: title, Text: text, Unit: " s", Marks: marks}
-		addLine(p, "Submitted", "dash faint", d.Timeline, func(m Moment) (float64, float64) { return m.At, float64(of(m).Submitted) })
-		addLine(p, "Committed", "", d.Timeline, func(m Moment) (float64, float64) { return m.At, float64(of(m).Committed) })
-		addLine(p, "Attested", "good", d.Timeline, func(m Moment) (float64, float64) { return m.At, float64(of(m).Attested) })
+		addLine(p, "Submitted", "dash faint", d.Timeline, func(m Moment) (float64, float64) {
+			return m.At, float64(of(m).Submitted)
+		})
+		addLine(p, "Committed", "", d.Timeline, func(m Moment) (float64, float64) {
+			return m.At, float64(of(m).Committed)
+		})
+		addLine(p, "Attested", "good", d.Timeline, func(m Moment) (float64, float64) {
+			return m.At, float64(of(m).Attested)
+		})
 		return p
 	}
+
 	p := d.Proofs
 	d.Plots["proofs"] = proofs("Proofs", sprintf("%d submitted: %d committed, %d refused, %d without an answer. %d attested.", p.Submitted, p.Committed, p.Refused, p.Failed, p.Attested),
 		func(m Moment) Stages { return m.Stages })
 	if len(d.Lies) > 0 {
 		d.Plots["proofs"].Title = "Proofs of " + count(d.Honest(), "honest region")
-		d.Plots["liars"] = proofs("Proofs of "+count(d.Regions-d.Honest(), "lying region")+", counted apart", d.byzantineProofs(), func(m Moment) Stages { return m.Byzantine })
+		d.Plots["liars"] = proofs("Proofs of "+count(d.Regions-d.Honest(), "lying region")+", counted apart", d.byzantineProofs(), func(m Moment) Stages {
+			return m.Byzantine
+		})
 	}
+
 	if slices.ContainsFunc(d.Timeline, func(m Moment) bool { return m.NodesUp != d.Nodes }) {
 		d.Plots["nodes"] = &plot{Title: "Nodes that are down", Unit: " s", Marks: marks}
-		addLine(d.Plots["nodes"], "Down", "", d.Timeline, func(m Moment) (float64, float64) { return m.At, float64(d.Nodes - m.NodesUp) })
+		addLine(d.Plots["nodes"], "Down", "", d.Timeline, func(m Moment) (float64, float64) {
+			return m.At, float64(d.Nodes - m.NodesUp)
+		})
 	}
 }

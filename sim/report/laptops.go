@@ -23,15 +23,21 @@ func (l *Laptops) Facts() []Step {
 	if l == nil {
 		return nil
 	}
+
 	var peaks []string
 	for _, node := range slices.Sorted(maps.Keys(l.PeakConnections)) {
 		peaks = append(peaks, sprintf("%d on %s", l.PeakConnections[node], node))
 	}
+
 	seconds := func(q Quantiles) string {
 		return sprintf("p50 %.2f s, p99 %.2f s, max %.2f s.", q.P50/1000, q.P99/1000, q.Max/1000)
 	}
 	return []Step{
-		{Title: "laptops", Text: sprintf("%d in one region, half of them behind one NAT. %d were starved, and nodes lost %s.", l.Laptops, l.Starved, count(l.Displaced, "connection"))},
+		{
+			Title: "laptops",
+			Text: sprintf("%d in one region, half of them behind one NAT. %d were starved, and nodes lost %s.",
+				l.Laptops, l.Starved, count(l.Displaced, "connection")),
+		},
 		{Title: "at once", Text: "Time to commit: " + seconds(l.AtOnceMS)},
 		{Title: "later", Text: "Time to commit: " + seconds(l.WorkingMS)},
 		{Title: "rules", Text: "Read again after: " + seconds(l.RulesAgeMS)},

@@ -34,19 +34,21 @@ type Report struct {
 	LimitMS       float64   `json:"limit_ms"`       // lowest possible 99th percentile, along the fastest paths
 	Ratio         float64   `json:"ratio"`          // 99th percentile of PropagationMS / LimitMS
 
-	// Tree is set if the run had many federations. Counts are then their sums, and figures about the spread of certificates are 0.
+	// Tree is set if the run had many federations. Counts are then their sums, and figures about the spread of
+	// certificates are 0.
 	Tree *Tree `json:"tree,omitempty"`
 
 	Example *Example `json:"example"` // nil without certificates
 
-	// Lies has the faults in which regions lied. All proofs of those regions, also the earlier ones, count in ByzantineProofs and in no other
-	// figure, except for [Moment.Byzantine].
+	// Lies has the faults in which regions lied. All proofs of those regions, also the earlier ones, count in
+	// ByzantineProofs and in no other figure, except for [Moment.Byzantine].
 	Lies            []Lie  `json:"lies"`
 	ByzantineProofs Proofs `json:"liar_proofs,omitzero"`
 
 	Proofs        Proofs         `json:"proofs"`
 	RefusedByGate map[string]int `json:"refused_by_gate"`
-	// FatePassRate is the share, from 0 to 1, of the transitions that were meant to pass and did pass FATE; nil without any.
+	// FatePassRate is the share, from 0 to 1, of the transitions that were meant to pass and did pass FATE; nil without
+	// any.
 	FatePassRate *float64 `json:"fate_pass_rate"`
 	FateJudged   int      `json:"fate_judged"` // number of those transitions
 	// Gini is the highest Gini coefficient at the end among the markets of the regions that had work; nil without any.
@@ -195,7 +197,8 @@ type Timing struct {
 	Ratio float64 `json:"ratio"`
 }
 
-// Spread describes how certificates reached the nodes. A pair is a certificate and a node other than the one that published it.
+// Spread describes how certificates reached the nodes. A pair is a certificate and a node other than the one that
+// published it.
 type Spread struct {
 	Pairs   int `json:"pairs"`
 	Missing int `json:"missing"` // pairs in which a node that was never down did not receive the certificate

@@ -21,42 +21,132 @@ import (
 // full returns a report in which every field is set.
 func full() *Report {
 	r := &Report{
-		Schema: Schema, Engine: EngineReal, Scenario: "a <b>bold</b> scenario", Seed: 7, Nodes: 10_000, Regions: 100, Voters: 500, Members: 9500, Quorum: 67,
-		Routers: 10_000, Certificates: 20, PropagationMS: Quantiles{80, 120, 140, 180}, LimitMS: 130, Ratio: 1.08,
-		Proofs:        Proofs{Submitted: 2000, Committed: 1999, Attested: 1999, Refused: 1, Bad: 1, Transitions: 1600, Licensed: 360, Sessions: 170, Trades: 200},
-		RefusedByGate: map[string]int{"budget": 1, "fate": 0}, FatePassRate: new(0.995), Gini: new(0.312), Working: Working{Regions: 20, AtOnce: 1, Share: 0.01},
-		VirtualSeconds: 40, WallSeconds: 100.5, CPUSeconds: 190, PeakRSSBytes: 4 << 30, GoroutinesMax: 400_000,
-		Phases:     []Phase{{"founding", 20, 38}, {"settling", 30.5, 60}, {"working", 50, 92}},
-		Machine:    Machine{CPUs: 2, Model: "A Processor Of Some Name", Memory: 16 << 30, Go: "go1.26", OS: "linux", Arch: "amd64"},
-		Invariants: []Invariant{{"no contradicting certificates", 200_000, 0}, {"committed proofs survive", 12, 1}, {"Gini within its limit", 4, 0}},
+		Schema:        Schema,
+		Engine:        EngineReal,
+		Scenario:      "a <b>bold</b> scenario",
+		Seed:          7,
+		Nodes:         10_000,
+		Regions:       100,
+		Voters:        500,
+		Members:       9500,
+		Quorum:        67,
+		Routers:       10_000,
+		Certificates:  20,
+		PropagationMS: Quantiles{80, 120, 140, 180},
+		LimitMS:       130,
+		Ratio:         1.08,
+		Proofs: Proofs{
+			Submitted:   2000,
+			Committed:   1999,
+			Attested:    1999,
+			Refused:     1,
+			Bad:         1,
+			Transitions: 1600,
+			Licensed:    360,
+			Sessions:    170,
+			Trades:      200,
+		},
+		RefusedByGate:  map[string]int{"budget": 1, "fate": 0},
+		FatePassRate:   new(0.995),
+		Gini:           new(0.312),
+		Working:        Working{Regions: 20, AtOnce: 1, Share: 0.01},
+		VirtualSeconds: 40,
+		WallSeconds:    100.5,
+		CPUSeconds:     190,
+		PeakRSSBytes:   4 << 30,
+		GoroutinesMax:  400_000,
+		Phases:         []Phase{{"founding", 20, 38}, {"settling", 30.5, 60}, {"working", 50, 92}},
+		Machine: Machine{
+			CPUs:   2,
+			Model:  "A Processor Of Some Name",
+			Memory: 16 << 30,
+			Go:     "go1.26",
+			OS:     "linux",
+			Arch:   "amd64",
+		},
+		Invariants: []Invariant{
+			{"no contradicting certificates", 200_000, 0},
+			{"committed proofs survive", 12, 1},
+			{"Gini within its limit", 4, 0},
+		},
 		Faults: []Fault{
 			{Name: "halves", Count: 3, TookEffect: true, From: 2, Until: 8},
 			{Name: "a fault without effect", From: 3, Until: 3, Regions: []string{"r001"}},
 		},
 		Settings:   []Setting{{"seal interval", "16s", "1s", "twenty certificates are asked for"}},
 		Memo:       []Memo{{"certificate", 20, 199_980}},
-		Violations: 1, Broken: []Violation{{Invariant: "committed proofs survive", At: 12.5, What: "entry 7 of r003 is lost", Last: []Event{{12.4, "begins: halves"}, {12.5, "r003-2 crashes"}}}},
+		Violations: 1,
+		Broken: []Violation{
+			{
+				Invariant: "committed proofs survive",
+				At:        12.5,
+				What:      "entry 7 of r003 is lost",
+				Last:      []Event{{12.4, "begins: halves"}, {12.5, "r003-2 crashes"}},
+			},
+		},
 		Findings: []string{"no quorum while two thirds were silent"},
 		Events:   []Event{{12.4, "begins: halves"}, {12.5, "broken: committed proofs survive"}},
-		Traffic:  Traffic{MessagesPerNode: 1234.5, BytesPerNode: 1 << 20, Copies: 300_000, Duplicates: 100_000, CopiesPerNodeCertificate: 1.5, DuplicatesPerDelivery: 0.5, Protocols: []Protocol{{"/bizra/gossip/1.0.0", 12_345_678, 1 << 33}}},
-		Spread:   Spread{Pairs: 199_980, WithinFactor: 1.25, WithinPart: 0.993, NearPairs: 70_000, NearLate: 3, InReach: 100_000, InTime: 99_999},
+		Traffic: Traffic{
+			MessagesPerNode:          1234.5,
+			BytesPerNode:             1 << 20,
+			Copies:                   300_000,
+			Duplicates:               100_000,
+			CopiesPerNodeCertificate: 1.5,
+			DuplicatesPerDelivery:    0.5,
+			Protocols:                []Protocol{{"/bizra/gossip/1.0.0", 12_345_678, 1 << 33}},
+		},
+		Spread: Spread{
+			Pairs:        199_980,
+			WithinFactor: 1.25,
+			WithinPart:   0.993,
+			NearPairs:    70_000,
+			NearLate:     3,
+			InReach:      100_000,
+			InTime:       99_999,
+		},
 		Example: &Example{
 			Region: "r001", Size: 9, From: "eu-central-1",
-			Places: map[string]Arrival{"eu-central-1": {300, 300, 2}, "ap-southeast-2": {300, 300, 128}, "ap-northeast-1": {Nodes: 300}},
+			Places: map[string]Arrival{
+				"eu-central-1":   {300, 300, 2},
+				"ap-southeast-2": {300, 300, 128},
+				"ap-northeast-1": {Nodes: 300},
+			},
 		},
 	}
+
 	for _, name := range []string{"commit", "certificate", "every node", "attested"} {
-		r.Timings = append(r.Timings, Timing{Name: name, What: "from one thing → another", Count: 2000, Took: Quantiles{100, 200, 1300, 4000}, Limit: Quantiles{90, 100, 110, 120}, Ratio: 1.1})
+		r.Timings = append(r.Timings, Timing{
+			Name:  name,
+			What:  "from one thing → another",
+			Count: 2000,
+			Took:  Quantiles{100, 200, 1300, 4000},
+			Limit: Quantiles{90, 100, 110, 120},
+			Ratio: 1.1,
+		})
 	}
+
 	for i := range 101 {
 		r.Spread.Curve = append(r.Spread.Curve, Point{float64(i) * 1.4, float64(i) / 100})
 		r.Spread.Limit = append(r.Spread.Limit, Point{float64(i) * 1.3, float64(i) / 100})
-		r.Timeline = append(r.Timeline, Moment{At: float64(i), NodesUp: 10_000 - i%5, Stages: Stages{20 * i, 19 * i, 18 * i}})
+		r.Timeline = append(r.Timeline, Moment{
+			At:      float64(i),
+			NodesUp: 10_000 - i%5,
+			Stages:  Stages{20 * i, 19 * i, 18 * i},
+		})
 	}
+
 	for n := 1; n <= 33; n++ {
 		place := fmt.Sprintf("eu-west-%d", n)
-		r.ByRegion = append(r.ByRegion, Region{Name: fmt.Sprintf("r%03d", n), Place: place, Certificates: n % 3, MedianMS: float64(150 + 5*n), LimitMS: float64(140 + 4*n), LastMS: 120})
+		r.ByRegion = append(r.ByRegion, Region{
+			Name:         fmt.Sprintf("r%03d", n),
+			Place:        place,
+			Certificates: n % 3,
+			MedianMS:     float64(150 + 5*n),
+			LimitMS:      float64(140 + 4*n),
+			LastMS:       120,
+		})
 	}
+
 	return r
 }
 
@@ -67,15 +157,20 @@ func TestTable(t *testing.T) {
 	if err := full().Table(&b); err != nil {
 		t.Fatal(err)
 	}
+
 	for line := range strings.Lines(b.String()) {
 		if n := utf8.RuneCountInString(strings.TrimRight(line, "\n")); n > tableWidth || strings.TrimRight(line, " \n") != strings.TrimRight(line, "\n") {
 			t.Errorf("%d columns, or blanks at the end: %q", n, line)
 		}
 	}
+
 	for _, want := range []string{
-		"10,000 (10,000 running GossipSub routers)", "2,000 submitted, 1,999 committed", "199,980 reused", "took effect 3 times",
-		"took no effect", "BROKEN", "seed 7", "12.5s", "entry 7 of r003 is lost", "1 promise broken", "begins: halves", "r003-2 crashes", "found no quorum while", "12,345,678 messages", "4.0 GiB", "99.30 %",
-		"budget 1, fate 0", "pass rate: 99.50 %", "Gini 0.312", "1 of 100 worked at once (1.00 %)", "1,600 transitions", "99.9 % of the deliveries met it",
+		"10,000 (10,000 running GossipSub routers)", "2,000 submitted, 1,999 committed", "199,980 reused",
+		"took effect 3 times",
+		"took no effect", "BROKEN", "seed 7", "12.5s", "entry 7 of r003 is lost", "1 promise broken", "begins: halves",
+		"r003-2 crashes", "found no quorum while", "12,345,678 messages", "4.0 GiB", "99.30 %",
+		"budget 1, fate 0", "pass rate: 99.50 %", "Gini 0.312", "1 of 100 worked at once (1.00 %)", "1,600 transitions",
+		"99.9 % of the deliveries met it",
 	} {
 		if !strings.Contains(strings.Join(strings.Fields(b.String()), " "), want) {
 			t.Errorf("the table lacks %q:\n%s", want, b.String())
@@ -91,9 +186,20 @@ func TestVerdict(t *testing.T) {
 		says   string
 		ok     bool
 	}{
-		{func(r *Report) { r.Violations, r.Broken, r.Invariants[1].Violations = 0, nil, 0 }, "every promise held", true},
-		{func(r *Report) { r.Violations, r.Broken, r.Interrupted = 0, nil, true }, "INTERRUPTED", false},
-		{func(r *Report) { r.Violations, r.Broken, r.Failure = 0, nil, "the disk is full" }, "the disk is full", false},
+		{
+			func(r *Report) { r.Violations, r.Broken, r.Invariants[1].Violations = 0, nil, 0 }, "every promise held",
+			true,
+		},
+		{func(r *Report) {
+			r.Violations = 0
+			r.Broken = nil
+			r.Interrupted = true
+		}, "INTERRUPTED", false},
+		{func(r *Report) {
+			r.Violations = 0
+			r.Broken = nil
+			r.Failure = "the disk is full"
+		}, "the disk is full", false},
 		{func(*Report) {}, "1 promise broken", false},
 	} {
 		r := full()
@@ -120,20 +226,31 @@ func TestNotChecked(t *testing.T) {
 		write func(io.Writer) error
 		want  []string
 	}{
-		"text": {r.Table, []string{"credits conserved not checked", "0 promises held, 1 not checked", "pass rate: not measured", "Gini not measured"}},
+		"text": {
+			r.Table,
+			[]string{
+				"credits conserved not checked", "0 promises held, 1 not checked", "pass rate: not measured",
+				"Gini not measured",
+			},
+		},
 		"HTML": {r.HTML, []string{"<small>not checked</small>", "1 promise not checked", "0 met, 7 not tested"}},
-		"JSON": {asJSON, []string{`"checks":0,"violations":0,"status":"not checked"`, `"fate_pass_rate":null`, `"gini":null`}},
+		"JSON": {
+			asJSON,
+			[]string{`"checks":0,"violations":0,"status":"not checked"`, `"fate_pass_rate":null`, `"gini":null`},
+		},
 	} {
 		var b bytes.Buffer
 		if err := c.write(&b); err != nil {
 			t.Fatal(err)
 		}
+
 		text := strings.Join(strings.Fields(b.String()), " ")
 		for _, want := range c.want {
 			if !strings.Contains(text, want) {
 				t.Errorf("%s lacks %q:\n%s", format, want, text)
 			}
 		}
+
 		for _, bad := range []string{"checks held", "every promise held", ">held", `"status":"held"`} {
 			if strings.Contains(text, bad) {
 				t.Errorf("%s has %q", format, bad)
@@ -150,23 +267,30 @@ func TestHTML(t *testing.T) {
 	if err := r.HTML(&b); err != nil {
 		t.Fatal(err)
 	}
+
 	page := b.String()
 	if n := strings.Count(page, `<div class="plot">`); n != 3 {
 		t.Errorf("%d plots, want 3", n)
 	}
+
 	for _, want := range []string{
 		">99.5 %</b>", "<b>0.312</b>", "worked at once: 1 of 100", "<span>Budget tier</span>", theme.CSS(),
-		"From Frankfurt, one certificate reached 1 of 3 places", "Sydney: 300 of 300 nodes after 128 ms", "Tokyo: 0 of 300 nodes<",
+		"From Frankfurt, one certificate reached 1 of 3 places", "Sydney: 300 of 300 nodes after 128 ms",
+		"Tokyo: 0 of 300 nodes<",
 	} {
 		if !strings.Contains(page, want) {
 			t.Errorf("the page lacks %q", want)
 		}
 	}
-	for _, bad := range []string{"<b>bold", "src=", `rel="stylesheet"`, "ZgotmplZ", "%!", "@import", "url(", "NaN", "Inf"} {
+
+	for _, bad := range []string{
+		"<b>bold", "src=", `rel="stylesheet"`, "ZgotmplZ", "%!", "@import", "url(", "NaN", "Inf",
+	} {
 		if strings.Contains(page, bad) {
 			t.Errorf("the page has %q", bad)
 		}
 	}
+
 	_, body, _ := strings.Cut(page, "</head>")
 	body, _, _ = strings.Cut(body, "</html>")
 	for d := xml.NewDecoder(strings.NewReader(body)); ; {
@@ -186,6 +310,7 @@ func TestPlaces(t *testing.T) {
 	if err := errors.Join(err, json.Unmarshal(placesJSON, &known)); err != nil || len(known) != placesAll {
 		t.Fatalf("%d places, %v", len(known), err)
 	}
+
 	for _, line := range strings.Fields(string(latencies))[1:] {
 		if name, _, _ := strings.Cut(line, ","); known[name].City == "" {
 			t.Fatalf("%s is not on the map", name)
@@ -202,21 +327,37 @@ func TestSummary(t *testing.T) {
 		change           func(*Report)
 		begins, verdicts string // verdicts: + is met, - is missed, ? is not tested
 	}{
-		"calm":          {func(*Report) {}, calm, "+?-++"},
-		"small":         {func(r *Report) { r.Nodes = 400 }, "400 nodes in", "??-++"},
-		"fast":          {func(r *Report) { r.PropagationMS.P99 = 99 }, calm, "+?+++"},
-		"fast but near": {func(r *Report) { r.PropagationMS.P99, r.Regions, r.Quorum = 99, 3, 3 }, "10,000 nodes in 3 regions", "+??++"},
+		"calm":  {func(*Report) {}, calm, "+?-++"},
+		"small": {func(r *Report) { r.Nodes = 400 }, "400 nodes in", "??-++"},
+		"fast":  {func(r *Report) { r.PropagationMS.P99 = 99 }, calm, "+?+++"},
+		"fast but near": {func(r *Report) {
+			r.PropagationMS.P99 = 99
+			r.Regions = 3
+			r.Quorum = 3
+		}, "10,000 nodes in 3 regions", "+??++"},
 		"fast but lost": {func(r *Report) { r.PropagationMS.P99, r.Spread.Missing = 99, 3000 }, calm, "+?-++"},
 		"unfair":        {func(r *Report) { r.Gini, r.FatePassRate = new(0.351), new(0.99999) }, calm, "+?---"},
 		"no work":       {func(r *Report) { r.Gini, r.FatePassRate = nil, nil }, calm, "+?-??"},
 		"faults":        {func(r *Report) { r.Faults = full().Faults }, "The run had 1 fault; 10,000 nodes", "+?-++"},
 		"interrupted":   {func(r *Report) { r.Interrupted = true }, "The run was interrupted", "??-??"},
-		"failed":        {func(r *Report) { r.Failure = "the disk is full" }, "The run of 10,000 nodes in 100 regions failed: the disk is full.", "-?-??"},
-		"broken":        {func(r *Report) { r.Violations, r.Broken, r.Lies = 1, full().Broken, []Lie{lie} }, "The promise “committed proofs survive” was broken", "---??"},
-		"a liar":        {func(r *Report) { r.Lies = []Lie{lie} }, "Among 10,000 nodes, region r007 rewrote history; the 99 honest regions attested all 1,999", "++-++"},
-		"a last lie":    {func(r *Report) { r.Lies = []Lie{{Regions: lie.Regions}} }, "Among 10,000 nodes", "+?-++"},
-		"no epoch":      {func(r *Report) { r.Invariants[2].Checks = 0 }, calm, "+?-?+"},
-		"a stall":       {func(r *Report) { r.Lies, r.Findings = []Lie{lie}, []string{"stalled"} }, "Among 10,000 nodes, region r007 rewrote history, so attestation stalled", "+--++"},
+		"failed": {
+			func(r *Report) { r.Failure = "the disk is full" },
+			"The run of 10,000 nodes in 100 regions failed: the disk is full.", "-?-??",
+		},
+		"broken": {
+			func(r *Report) { r.Violations, r.Broken, r.Lies = 1, full().Broken, []Lie{lie} },
+			"The promise “committed proofs survive” was broken", "---??",
+		},
+		"a liar": {
+			func(r *Report) { r.Lies = []Lie{lie} },
+			"Among 10,000 nodes, region r007 rewrote history; the 99 honest regions attested all 1,999", "++-++",
+		},
+		"a last lie": {func(r *Report) { r.Lies = []Lie{{Regions: lie.Regions}} }, "Among 10,000 nodes", "+?-++"},
+		"no epoch":   {func(r *Report) { r.Invariants[2].Checks = 0 }, calm, "+?-?+"},
+		"a stall": {func(r *Report) {
+			r.Lies = []Lie{lie}
+			r.Findings = []string{"stalled"}
+		}, "Among 10,000 nodes, region r007 rewrote history, so attestation stalled", "+--++"},
 		"colluders": {
 			func(r *Report) { r.Lies, r.Invariants[0].Violations = []Lie{lie}, 1 },
 			"The promise “no contradicting certificates” was broken, as the scenario expects: region r007", "?--??",
@@ -224,15 +365,19 @@ func TestSummary(t *testing.T) {
 	} {
 		r := full()
 		r.Violations, r.Broken, r.Findings, r.Faults, r.Invariants[1].Violations = 0, nil, nil, nil, 0
-		r.FatePassRate, r.Proofs.Bad, r.Proofs.Refused = new(1.0), 2, 2
+		r.FatePassRate = new(1.0)
+		r.Proofs.Bad = 2
+		r.Proofs.Refused = 2
 		c.change(r)
 		var verdicts string
 		for _, x := range r.Targets() {
 			verdicts += map[string]string{Met: "+", Missed: "-", NotTested: "?"}[x.Verdict]
 		}
+
 		if !strings.HasPrefix(r.Summary(), c.begins) || verdicts != c.verdicts+"??" { // none of these runs is a day with faults
 			t.Errorf("%s: %q with verdicts %s, want %q with %s??", name, r.Summary(), verdicts, c.begins, c.verdicts)
 		}
+
 		var text, page, asJSON bytes.Buffer
 		if err := errors.Join(r.Brief(&text), r.HTML(&page), json.NewEncoder(&asJSON).Encode(r)); err != nil {
 			t.Fatal(err)
@@ -248,7 +393,10 @@ func TestSummary(t *testing.T) {
 func TestEmpty(t *testing.T) {
 	t.Parallel()
 	r := &Report{Schema: Schema, Interrupted: true}
-	for _, write := range []func(io.Writer) error{r.Brief, r.Table, r.HTML, func(w io.Writer) error { return CSV(w, r) }, NewRuns(nil).Table, NewRuns([]*Report{r}).Table} {
+	for _, write := range []func(io.Writer) error{
+		r.Brief, r.Table, r.HTML, func(w io.Writer) error { return CSV(w, r) }, NewRuns(nil).Table,
+		NewRuns([]*Report{r}).Table,
+	} {
 		var b bytes.Buffer
 		if err := write(&b); err != nil || b.Len() == 0 || strings.Contains(b.String(), "NaN") {
 			t.Errorf("%v, %q", err, b.String())
@@ -263,14 +411,28 @@ func TestJSON(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var v map[string]json.RawMessage
 	if err := json.Unmarshal(text, &v); err != nil {
 		t.Fatal(err)
 	}
+
 	for name, want := range map[string]string{
-		"schema": `"bizra-sim/1"`, "nodes": "10000", "regions": "100", "voters": "500", "certificates": "20",
-		"propagation_ms": `{"p50":80,"p90":120,"p99":140,"max":180}`, "limit_ms": "130", "ratio": "1.08", "wall_seconds": "100.5", "peak_rss_bytes": "4294967296", "violations": "1",
-		"refused_by_gate": `{"budget":1,"fate":0}`, "fate_pass_rate": "0.995", "gini": "0.312", "regions_working": `{"at_some_time":20,"at_once":1,"share_at_once":0.01}`,
+		"schema":          `"bizra-sim/1"`,
+		"nodes":           "10000",
+		"regions":         "100",
+		"voters":          "500",
+		"certificates":    "20",
+		"propagation_ms":  `{"p50":80,"p90":120,"p99":140,"max":180}`,
+		"limit_ms":        "130",
+		"ratio":           "1.08",
+		"wall_seconds":    "100.5",
+		"peak_rss_bytes":  "4294967296",
+		"violations":      "1",
+		"refused_by_gate": `{"budget":1,"fate":0}`,
+		"fate_pass_rate":  "0.995",
+		"gini":            "0.312",
+		"regions_working": `{"at_some_time":20,"at_once":1,"share_at_once":0.01}`,
 	} {
 		if string(v[name]) != want {
 			t.Errorf("%s is %s, want %s", name, v[name], want)
@@ -285,14 +447,17 @@ func TestCSV(t *testing.T) {
 	if err := CSV(&b, full(), full()); err != nil {
 		t.Fatal(err)
 	}
+
 	rows, err := csv.NewReader(&b).ReadAll()
 	if err != nil || len(rows) < 100 {
 		t.Fatalf("%d rows, %v", len(rows), err)
 	}
+
 	seen := map[string]int{}
 	for _, row := range rows[1:] {
 		seen[row[1]+"/"+row[2]]++
 	}
+
 	for name, n := range seen {
 		if n != 2 {
 			t.Errorf("%s stands there %d times for two runs", name, n)
@@ -306,6 +471,7 @@ func TestQuantiles(t *testing.T) {
 	for i := range 1000 {
 		d = append(d, time.Duration(1000-i)*time.Millisecond)
 	}
+
 	if q := QuantilesOf(d); q != (Quantiles{500, 900, 990, 1000}) {
 		t.Errorf("%+v", q)
 	}
@@ -324,11 +490,13 @@ func TestFit(t *testing.T) {
 	if f := FitLine([]float64{1, 2, 3, 4}, []float64{3, 5, 7, 9}); !near(f.Slope, 2) || !near(f.Intercept, 1) || !near(f.Band, 0) {
 		t.Errorf("%+v", f)
 	}
+
 	// Slope 0.6, residuals 0.2, −0.4, 0.2… : sum of squares 0.8 over 3 degrees, t 3.182, over √10.
 	f := FitLine([]float64{1, 2, 3, 4, 5}, []float64{1, 2, 2, 4, 3})
 	if !near(f.Slope, 0.6) || !near(f.Intercept, 0.6) || !near(f.Band, 3.182*math.Sqrt(1.6/3)/math.Sqrt(10)) {
 		t.Errorf("%+v", f)
 	}
+
 	for _, x := range [][]float64{nil, {1}, {2, 2}} {
 		if f := FitLine(x, x); f.Slope != 0 || f.Band != 0 {
 			t.Errorf("of %v: %+v", x, f)
@@ -340,7 +508,9 @@ func TestFit(t *testing.T) {
 func TestBenchmarks(t *testing.T) {
 	t.Parallel()
 	good := full()
-	good.Violations, good.Broken, good.Spread.NearLate = 0, nil, 0
+	good.Violations = 0
+	good.Broken = nil
+	good.Spread.NearLate = 0
 	bounds := Bounds{WallSeconds: 120, WallMoonshot: 60, GiB: 5, GiBMoonshot: 4}
 	for name, c := range map[string]struct {
 		change func(*Report)
@@ -370,14 +540,17 @@ func TestBenchmarks(t *testing.T) {
 				missed += y.Name
 			}
 		}
+
 		if (missed == "") != (c.missed == "") || !strings.HasPrefix(missed, c.missed) {
 			t.Errorf("%s: missed %q, want %q", name, missed, c.missed)
 		}
 	}
+
 	var b bytes.Buffer
 	if err := WriteBenchmarks(&b, Measure("x", good, bounds)); err != nil || !strings.Contains(b.String(), "the ambitious bound of 4") || strings.Contains(b.String(), "MISSED") {
 		t.Errorf("%v, %s", err, b.String())
 	}
+
 	for power, met := range map[float64]bool{0.5: true, 1: true, 2: false} {
 		var runs []*Report
 		for _, n := range []int{100, 1000, 3000, 10_000} {

@@ -63,6 +63,7 @@ func NewRuns(runs []*Report) *Runs {
 			all.Spread = append(all.Spread, Varied{m.name, values[0], Rank(values, 0.5), values[len(values)-1]})
 		}
 	}
+
 	return all
 }
 
@@ -130,25 +131,56 @@ func Measure(of string, r *Report, b Bounds) (list []Benchmark) {
 		y.Met = y.AtLeast && y.Measured >= y.Bound || !y.AtLeast && y.Measured <= y.Bound
 		list = append(list, y)
 	}
+
 	violations := float64(r.Violations)
 	if !r.OK() {
 		violations = max(1, violations)
 	}
+
 	add(Benchmark{Name: "violations, or 1 if the run failed", Measured: violations})
 	add(Benchmark{Name: "promises that were not checked", Measured: float64(r.Count(StatusNotChecked))})
-	add(Benchmark{Name: "committed transitions, % of all proofs", Measured: 100 * float64(r.Proofs.Transitions) / float64(max(1, r.Proofs.Submitted)), Bound: transitionsLeast, AtLeast: true})
-	add(Benchmark{Name: "FATE pass rate, %", Measured: 100 * *cmp.Or(r.FatePassRate, new(0.0)), Bound: fatePassLeast, AtLeast: true})
+	add(Benchmark{
+		Name:     "committed transitions, % of all proofs",
+		Measured: 100 * float64(r.Proofs.Transitions) / float64(max(1, r.Proofs.Submitted)),
+		Bound:    transitionsLeast,
+		AtLeast:  true,
+	})
+
+	add(Benchmark{
+		Name:     "FATE pass rate, %",
+		Measured: 100 * *cmp.Or(r.FatePassRate, new(0.0)),
+		Bound:    fatePassLeast,
+		AtLeast:  true,
+	})
+
 	add(Benchmark{Name: "Gini coefficient, or 1 if not measured", Measured: *cmp.Or(r.Gini, new(1.0)), Bound: giniMost})
 	if b.WallSeconds > 0 {
 		add(Benchmark{Name: "wall, s", Measured: r.WallSeconds, Bound: b.WallSeconds, Moonshot: b.WallMoonshot})
 	}
 	if b.GiB > 0 {
-		add(Benchmark{Name: "peak memory, GiB", Measured: float64(r.PeakRSSBytes) / (1 << 30), Bound: b.GiB, Moonshot: b.GiBMoonshot})
+		add(Benchmark{
+			Name:     "peak memory, GiB",
+			Measured: float64(r.PeakRSSBytes) / (1 << 30),
+			Bound:    b.GiB,
+			Moonshot: b.GiBMoonshot,
+		})
 	}
-	add(Benchmark{Name: "pairs within 1.25 × direct + 10 ms, %", Measured: 100 * r.Spread.WithinPart, Bound: spreadPartLeast, AtLeast: true})
+
+	add(Benchmark{
+		Name:     "pairs within 1.25 × direct + 10 ms, %",
+		Measured: 100 * r.Spread.WithinPart,
+		Bound:    spreadPartLeast,
+		AtLeast:  true,
+	})
+
 	late := 100 * float64(r.Spread.NearLate) / float64(max(1, r.Spread.NearPairs))
 	add(Benchmark{Name: "near pairs that took 100 ms or longer, %", Measured: late, Bound: nearLateMost})
-	add(Benchmark{Name: "certificate time / limit, median", Measured: r.timing("certificate").Ratio, Bound: certificateMost})
+	add(Benchmark{
+		Name:     "certificate time / limit, median",
+		Measured: r.timing("certificate").Ratio,
+		Bound:    certificateMost,
+	})
+
 	return list
 }
 
@@ -160,9 +192,16 @@ func MeasureGrowth(runs []*Report) Benchmark {
 			x, y = append(x, math.Log(math.Log(float64(r.Nodes)))), append(y, math.Log(copies))
 		}
 	}
+
 	power := FitLine(x, y)
 	least := power.Slope - power.Band
-	return Benchmark{Of: "growth", Name: "copies ∝ (log nodes)^p: lower bound of p", Measured: least, Bound: 1, Met: least <= 1 && len(x) > 2}
+	return Benchmark{
+		Of:       "growth",
+		Name:     "copies ∝ (log nodes)^p: lower bound of p",
+		Measured: least,
+		Bound:    1,
+		Met:      least <= 1 && len(x) > 2,
+	}
 }
 
 // WriteBenchmarks writes one line for each yardstick.
@@ -170,18 +209,22 @@ func WriteBenchmarks(w io.Writer, list []Benchmark) error {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "\n%-14s%-42s %9s %9s  %s\n", "run", "yardstick", "measured", "bound", "")
 	for _, y := range list {
-		bound, verdict := fmt.Sprintf("%.4g", y.Bound), "met"
+		bound := fmt.Sprintf("%.4g", y.Bound)
+		verdict := "met"
 		if y.AtLeast {
 			bound = "≥ " + bound
 		}
+
 		switch {
 		case !y.Met:
 			verdict = "MISSED"
 		case y.Moonshot > 0 && y.Measured <= y.Moonshot:
 			verdict = fmt.Sprintf("met, also the ambitious bound of %.4g", y.Moonshot)
 		}
+
 		fmt.Fprintf(&b, "%-14s%-42s %9.2f %9s  %s\n", y.Of, y.Name, y.Measured, bound, verdict)
 	}
+
 	_, err := b.WriteTo(w)
 	return err
 }

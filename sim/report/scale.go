@@ -66,15 +66,18 @@ type Compared struct {
 func (s *Scale) Summary() string {
 	var federations, voters int64
 	for _, l := range s.Levels {
-		federations, voters = federations+l.Federations, voters+l.Voters
+		federations += l.Federations
+		voters += l.Voters
 	}
-	return sprintf("%s: %s, %s, %d voters", count(int(s.Assumptions.Devices), "device"), count(len(s.Levels), "level"), count(int(federations), "federation"), voters)
+	return sprintf("%s: %s, %s, %d voters",
+		count(int(s.Assumptions.Devices), "device"), count(len(s.Levels), "level"), count(int(federations), "federation"), voters)
 }
 
 // Assumed lists the assumptions.
 func (s *Scale) Assumed() string {
 	a := s.Assumptions
-	return sprintf("A device sends %s a day. A leaf has up to %s, and a parent up to %d children.", count(int(a.ProofsPerDay), "proof"), count(int(a.LeafDevices), "device"), a.Children)
+	return sprintf("A device sends %s a day. A leaf has up to %s, and a parent up to %d children.",
+		count(int(a.ProofsPerDay), "proof"), count(int(a.LeafDevices), "device"), a.Children)
 }
 
 // Grid is a table of texts. Its first row names the columns.
@@ -91,7 +94,9 @@ func figure(v float64) string {
 // Grids returns the table of the levels, and that of the formulas' errors.
 func (s *Scale) Grids() []Grid {
 	costs := []string{"cores", "Mbit/s", "GB/day", "bundle KB", "s to root"}
-	levels := Grid{"One voter of each level", s.Note, [][]string{append([]string{"level", "federations", "entries/s"}, costs...)}}
+	levels := Grid{
+		"One voter of each level", s.Note, [][]string{append([]string{"level", "federations", "entries/s"}, costs...)},
+	}
 	for _, l := range s.Levels {
 		row := []string{l.Name, sprintf("%d", l.Federations), figure(l.Rate)}
 		for _, v := range l.List() {
@@ -99,7 +104,11 @@ func (s *Scale) Grids() []Grid {
 		}
 		levels.Rows = append(levels.Rows, row)
 	}
-	unseen := Grid{"Runs that the formulas have not seen", "Each cell has the measured value, and the error of the formula.", [][]string{append([]string{"run"}, costs...)}}
+
+	unseen := Grid{
+		"Runs that the formulas have not seen", "Each cell has the measured value, and the error of the formula.",
+		[][]string{append([]string{"run"}, costs...)},
+	}
 	for _, r := range s.Runs {
 		row := []string{r.Name, "", "", "", "", ""}
 		for i, v := range r.Measured.List() {
@@ -111,6 +120,7 @@ func (s *Scale) Grids() []Grid {
 			unseen.Rows = append(unseen.Rows, row)
 		}
 	}
+
 	return []Grid{levels, unseen}
 }
 
@@ -125,12 +135,14 @@ func (s *Scale) Table(w io.Writer) error {
 		for _, row := range g.Rows {
 			fmt.Fprintln(columns, strings.Join(row, "\t"))
 		}
+
 		_ = columns.Flush() // writing to memory does not fail
 		for line := range strings.Lines(aligned.String()) {
 			t.out.WriteString(strings.TrimRight(line, " \n") + "\n")
 		}
 		t.wrapAt("", "", g.Note)
 	}
+
 	_, err := t.out.WriteTo(w)
 	return err
 }
@@ -146,15 +158,21 @@ func (s *Scale) HTML(w io.Writer) error {
 // plots draws each cost against the logarithm of the number of devices.
 func (s *Scale) plots() (list []*plot) {
 	const ofVoter = 3 // the first costs; the others are those of a proof
-	for i, title := range []string{"Cores of one voter", "Network of one voter, in Mbit/s", "Disk of one voter, in GB a day", "Bundle, in KB", "Time to the root, in seconds"} {
+	for i, title := range []string{
+		"Cores of one voter", "Network of one voter, in Mbit/s", "Disk of one voter, in GB a day", "Bundle, in KB",
+		"Time to the root, in seconds",
+	} {
 		p := &plot{Title: title, Text: "It stops growing when the federation is full."}
 		names := []string{"Leaf", "Parent of leaves", "Parent of parents"}
 		if i >= ofVoter {
-			p.Text, names = "For a proof in a leaf. A run of a tree is drawn at its depth; it has shorter ledgers and fewer children.", names[:1]
+			p.Text = "For a proof in a leaf. A run of a tree is drawn at its depth; it has shorter ledgers and fewer children."
+			names = names[:1]
 		}
+
 		for k, text := range []string{"1", "1,000", "a million", "a billion", "10¹²"} {
 			p.xTicks = append(p.xTicks, theme.Tick{At: float64(3 * k), Text: text})
 		}
+
 		for level, name := range names {
 			var trees [][]ScaleLevel
 			for _, levels := range s.Curve {
@@ -162,15 +180,25 @@ func (s *Scale) plots() (list []*plot) {
 					trees = append(trees, levels)
 				}
 			}
-			addLine(p, name, []string{"", "good", "wait"}[level], trees, func(l []ScaleLevel) (float64, float64) { return math.Log10(float64(l[0].Devices)), l[level].List()[i] })
+			addLine(p, name, []string{"", "good", "wait"}[level], trees, func(l []ScaleLevel) (float64, float64) {
+				return math.Log10(float64(l[0].Devices)), l[level].List()[i]
+			})
 		}
+
 		for _, r := range s.Runs {
 			if v := r.Measured.List()[i]; v > 0 {
 				class := map[bool]string{false: "ln bold", true: "m ink"}[r.Unseen]
-				p.Dots, p.most.Y = append(p.Dots, dot{theme.Point{X: min(12, math.Log10(r.Devices)), Y: v}, class, r.Name + ": " + figure(v)}), max(p.most.Y, v)
+				p.Dots = append(p.Dots, dot{
+					theme.Point{X: min(12, math.Log10(r.Devices)), Y: v},
+					class,
+					r.Name + ": " + figure(v),
+				})
+				p.most.Y = max(p.most.Y, v)
 			}
 		}
+
 		list = append(list, p)
 	}
+
 	return list
 }

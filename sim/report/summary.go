@@ -23,11 +23,13 @@ func (r *Report) Summary() string {
 	case len(r.Broken) > 0:
 		return sprintf("The promise “%s” was broken in a run of %s.", r.Broken[0].Invariant, world)
 	case r.Interrupted:
-		return sprintf("The run was interrupted when %s had attested %d of %d committed proofs.", world, r.Proofs.Attested, r.Proofs.Committed)
+		return sprintf("The run was interrupted when %s had attested %d of %d committed proofs.",
+			world, r.Proofs.Attested, r.Proofs.Committed)
 	case r.Failure != "":
 		return sprintf("The run of %s failed: %s.", world, strings.Join(strings.Fields(r.Failure), " "))
 	case broken != "":
-		return sprintf("The promise “%s” was broken, as the scenario expects: %s.", broken, cmp.Or(r.lied(), "see the faults"))
+		return sprintf("The promise “%s” was broken, as the scenario expects: %s.",
+			broken, cmp.Or(r.lied(), "see the faults"))
 	}
 
 	before := format.Capital(r.failed())
@@ -45,7 +47,8 @@ func (r *Report) Summary() string {
 	case before != "":
 		before += "; "
 	}
-	p, kind := r.Proofs, "valid"
+	p := r.Proofs
+	kind := "valid"
 	if p.Failed > 0 {
 		kind = "committed" // some valid ones got no answer
 	}
@@ -84,6 +87,7 @@ func (r *Report) lied() string {
 	if len(r.Lies) > 2 {
 		return sprintf("%d of %d regions lied", r.Regions-r.Honest(), r.Regions)
 	}
+
 	var parts []string
 	for _, l := range r.Lies {
 		text := regions(l.Regions) + " " + l.Did
@@ -95,6 +99,7 @@ func (r *Report) lied() string {
 		}
 		parts = append(parts, text)
 	}
+
 	return strings.Join(parts, ", and ")
 }
 
@@ -128,7 +133,10 @@ func (r *Report) Story(l Lie) []Step {
 	steps := []Step{
 		{sprintf("%.3f s: the lie", l.At), format.Capital(regions(l.Regions)) + " " + l.Did + ".", true},
 		{"Not found", "No honest region raised an alarm.", false},
-		{"Not convicted", "No honest region recorded evidence, which takes two signed checkpoints that contradict each other.", false},
+		{
+			"Not convicted",
+			"No honest region recorded evidence, which takes two signed checkpoints that contradict each other.", false,
+		},
 	}
 	if l.Found != nil {
 		steps[1] = Step{sprintf("%.3f s: found by %s", l.Found.At, l.FoundBy), format.Capital(l.Found.What) + ".", true}
@@ -136,9 +144,12 @@ func (r *Report) Story(l Lie) []Step {
 	if len(l.Convicted) > 0 {
 		steps[2] = Step{
 			sprintf("%.3f s: convicted", l.ConvictedAt),
-			sprintf("%s honest regions have recorded evidence, and no longer sign for %s.", format.Capital(share(l.ConvictedBy, r.Honest())), format.List(l.Convicted)), true,
+			sprintf("%s honest regions have recorded evidence, and no longer sign for %s.",
+				format.Capital(share(l.ConvictedBy, r.Honest())), format.List(l.Convicted)),
+			true,
 		}
 	}
+
 	return steps
 }
 
@@ -174,28 +185,43 @@ func (r *Report) Targets() []Target {
 	if r.Tree != nil { // consensus and gossip are figures of one federation
 		all = []Target{r.nodesTarget(), r.giniTarget(), r.fateTarget()}
 	}
+
 	for i, t := range all {
 		if t.Verdict != Missed && (!r.OK() || r.Count(StatusBroken) > 0) {
-			all[i].Verdict, all[i].Note = NotTested, "The run ended early."
+			all[i].Verdict = NotTested
+			all[i].Note = "The run ended early."
 		}
 	}
+
 	return all
 }
 
 func (r *Report) nodesTarget() Target {
 	scale := float64(max(r.Nodes, nodesTarget))
 	t := Target{
-		Name: "10,000 nodes", Verdict: Met, Measured: sprintf("%d", r.Nodes), Of: "nodes in one simulation", Value: float64(r.Nodes) / scale, Goal: nodesTarget / scale,
-		GoalText: "10,000", Note: sprintf("They form %s, with %d voters in all.", count(r.Regions, "region"), r.Voters),
+		Name:     "10,000 nodes",
+		Verdict:  Met,
+		Measured: sprintf("%d", r.Nodes),
+		Of:       "nodes in one simulation",
+		Value:    float64(r.Nodes) / scale,
+		Goal:     nodesTarget / scale,
+		GoalText: "10,000",
+		Note:     sprintf("They form %s, with %d voters in all.", count(r.Regions, "region"), r.Voters),
 	}
+
 	switch {
 	case r.Tree != nil && r.Tree.NodesAlive < r.Nodes:
-		t.Verdict, t.Of, t.Note = NotTested, "nodes in several runs", "They were not alive at the same time."
+		t.Verdict = NotTested
+		t.Of = "nodes in several runs"
+		t.Note = "They were not alive at the same time."
 	case r.Nodes < nodesTarget:
-		t.Verdict, t.Note = NotTested, "To test it, use --nodes 10000."
+		t.Verdict = NotTested
+		t.Note = "To test it, use --nodes 10000."
 	case r.Violations > 0 || r.Failure != "":
-		t.Verdict, t.Note = Missed, "The run must end without a broken promise or an error."
+		t.Verdict = Missed
+		t.Note = "The run must end without a broken promise or an error."
 	}
+
 	return t
 }
 
@@ -254,12 +280,26 @@ func (r *Report) gossipTarget() Target {
 	p99 := r.PropagationMS.P99
 	scale := 1.1 * max(p99, r.LimitMS, gossipTargetMS)
 	t := Target{
-		Name: "Gossip under 100 ms worldwide", Verdict: Met, Measured: ms(p99) + " ms", Of: "to reach 99 % of the nodes", Value: p99 / scale, Goal: gossipTargetMS / scale,
-		GoalText: "target 100", Limit: r.LimitMS / scale, Note: r.distance(),
+		Name:     "Gossip under 100 ms worldwide",
+		Verdict:  Met,
+		Measured: ms(p99) + " ms",
+		Of:       "to reach 99 % of the nodes",
+		Value:    p99 / scale,
+		Goal:     gossipTargetMS / scale,
+		GoalText: "target 100",
+		Limit:    r.LimitMS / scale,
+		Note:     r.distance(),
 	}
+
 	switch s := r.Spread; {
 	case s.Pairs == 0:
-		return Target{Name: t.Name, Verdict: NotTested, Measured: "No", Of: "certificate spread", Note: "To test it, use a longer --duration."}
+		return Target{
+			Name:     t.Name,
+			Verdict:  NotTested,
+			Measured: "No",
+			Of:       "certificate spread",
+			Note:     "To test it, use a longer --duration.",
+		}
 	case 100*s.Missing > s.Pairs+s.Missing:
 		t.Verdict, t.Of = Missed, sprintf("for 99 %% of the deliveries, but %d never arrived", s.Missing)
 	case p99 >= gossipTargetMS:
@@ -267,38 +307,68 @@ func (r *Report) gossipTarget() Target {
 	case r.Regions < placesAll:
 		t.Verdict, t.Note = NotTested, sprintf("Only some places took part; use --regions %d. %s", placesAll, t.Note)
 	}
+
 	return t
 }
 
 func (r *Report) giniTarget() Target {
 	const name, scale = "Gini at most 0.35", 0.5
 	if r.Gini == nil {
-		return Target{Name: name, Verdict: NotTested, Measured: "No", Of: "honest market had work", Note: "To test it, run bizra-sim without a scenario."}
+		return Target{
+			Name:     name,
+			Verdict:  NotTested,
+			Measured: "No",
+			Of:       "honest market had work",
+			Note:     "To test it, run bizra-sim without a scenario.",
+		}
 	}
+
 	t := Target{
-		Name: name, Verdict: Met, Measured: r.gini(), Of: "in the most unequal market", Value: min(1, *r.Gini/scale), Goal: giniMost / scale, GoalText: "at most 0.35",
-		Note: r.refusals("gini", "The market refused %s for exceeding the limit.", "trade"),
+		Name:     name,
+		Verdict:  Met,
+		Measured: r.gini(),
+		Of:       "in the most unequal market",
+		Value:    min(1, *r.Gini/scale),
+		Goal:     giniMost / scale,
+		GoalText: "at most 0.35",
+		Note:     r.refusals("gini", "The market refused %s for exceeding the limit.", "trade"),
 	}
 	if *r.Gini > giniMost || r.status("Gini") == StatusBroken {
-		t.Verdict, t.Note = Missed, "The limit is 0.35, after each epoch and at the end."
+		t.Verdict = Missed
+		t.Note = "The limit is 0.35, after each epoch and at the end."
 	} else if r.status("Gini") == StatusNotChecked {
 		t.Verdict = NotTested
 		t.Note = "No epoch of a market was checked."
 	}
+
 	return t
 }
 
 func (r *Report) fateTarget() Target {
 	const name = "FATE pass rate of 100 %"
 	if r.FatePassRate == nil {
-		return Target{Name: name, Verdict: NotTested, Measured: "No", Of: "valid step was judged", Note: "To test it, run bizra-sim without a scenario."}
+		return Target{
+			Name:     name,
+			Verdict:  NotTested,
+			Measured: "No",
+			Of:       "valid step was judged",
+			Note:     "To test it, run bizra-sim without a scenario.",
+		}
 	}
+
 	t := Target{
-		Name: name, Verdict: Met, Measured: sprintf("%v %%", math.Floor(1e4**r.FatePassRate)/100), Of: sprintf("of %d valid steps passed", r.FateJudged),
-		Value: *r.FatePassRate, Goal: 1, GoalText: "100 %", Note: r.refusals("fate", "FATE refused %s made to fail it.", "step"),
+		Name:     name,
+		Verdict:  Met,
+		Measured: sprintf("%v %%", math.Floor(1e4**r.FatePassRate)/100),
+		Of:       sprintf("of %d valid steps passed", r.FateJudged),
+		Value:    *r.FatePassRate,
+		Goal:     1,
+		GoalText: "100 %",
+		Note:     r.refusals("fate", "FATE refused %s made to fail it.", "step"),
 	}
 	if *r.FatePassRate < 1 {
-		t.Verdict, t.Note = Missed, "The limit is 100 %."
+		t.Verdict = Missed
+		t.Note = "The limit is 100 %."
 	}
 	return t
 }

@@ -32,6 +32,7 @@ func (r *Report) Table(w io.Writer) error {
 	for _, s := range r.Laptops.Facts() {
 		t.section(s.Title, "%s", s.Text)
 	}
+
 	t.work(r)
 	t.times(r)
 	t.spread(r)
@@ -112,12 +113,14 @@ func (t *table) work(r *Report) {
 	if len(r.Lies) > 0 {
 		t.section("liars", "counted apart, and in no other figure: %s", r.byzantineProofs())
 	}
+
 	t.section("committed", "%d transitions (%d used a license, %d ended a session), %d\u00a0trades, %d others, such as openings of sessions",
 		p.Transitions, p.Licensed, p.Sessions, p.Trades, p.Committed-p.Transitions-p.Trades)
 	var gates []string
 	for _, name := range slices.Sorted(maps.Keys(r.RefusedByGate)) {
 		gates = append(gates, sprintf("%s\u00a0%d", name, r.RefusedByGate[name]))
 	}
+
 	t.section("refused", "%d proofs were made to fail one gate each. Refusals by gate:", p.Bad)
 	t.wrap(indent, cmp.Or(strings.Join(gates, ", "), "none"))
 	t.section("FATE", "pass rate: %s, of the transitions that were meant to pass", r.fatePassRate())
@@ -150,11 +153,13 @@ func (t *table) times(r *Report) {
 	if len(r.Timings) == 0 {
 		return
 	}
+
 	t.linef("")
 	const row = "%-18s %9s %7s %7s %7s %7s %10s %6s"
 	t.linef(row, "ms of virtual time", "count", "p50", "p90", "p99", "max", "least p99", "ratio")
 	for _, x := range r.Timings {
-		limit, ratio := "–", "–"
+		limit := "–"
+		ratio := "–"
 		if x.Limit != (Quantiles{}) {
 			limit = ms(x.Limit.P99)
 		}
@@ -163,6 +168,7 @@ func (t *table) times(r *Report) {
 		}
 		t.linef(row, x.Name, sprintf("%d", x.Count), ms(x.Took.P50), ms(x.Took.P90), ms(x.Took.P99), ms(x.Took.Max), limit, ratio)
 	}
+
 	for _, x := range r.Timings {
 		t.wrap("", fmt.Sprintf("%s: %s", x.Name, x.What))
 	}
@@ -185,11 +191,13 @@ func (t *table) spread(r *Report) {
 		}
 		return
 	}
+
 	s := r.Spread
 	if s.Pairs == 0 {
 		t.section("spread", "no certificates")
 		return
 	}
+
 	t.section("spread", "%s of %d deliveries of a certificate took at most %.2f × the direct latency + 10 ms", percent(s.WithinPart), s.Pairs, s.WithinFactor)
 	t.wrap(indent, sprintf("%d of the %d deliveries over less than 80 ms of distance took 100 ms or longer; certificates that never reached a node: %d", s.NearLate, s.NearPairs, s.Missing))
 	x := r.Traffic
@@ -207,12 +215,14 @@ func (t *table) costs(r *Report) {
 	for i, p := range r.Phases {
 		parts[i] = p.Name + " " + duration(p.WallSeconds)
 	}
+
 	if len(parts) > 0 {
 		t.wrap(indent, strings.Join(parts, ", "))
 	}
 	if len(r.Memo) > 0 {
 		t.section("shared", "results that one node computed and others reused:")
 	}
+
 	for _, m := range r.Memo {
 		t.wrap(indent, sprintf("%s: %d computed, %d reused", m.Kind, m.Real, m.Memoized))
 	}
@@ -225,11 +235,14 @@ func (t *table) checks(r *Report) {
 		if f.TookEffect {
 			effect = "took effect " + count(f.Count, "time")
 		}
-		t.wrap(label(i, "faults"), fmt.Sprintf("%s, from %s to %s: %s", f.Name, duration(f.From), duration(f.Until), effect))
+		t.wrap(label(i, "faults"), fmt.Sprintf("%s, from %s to %s: %s",
+			f.Name, duration(f.From), duration(f.Until), effect))
 	}
+
 	if len(r.Faults) == 0 {
 		t.section("faults", "none")
 	}
+
 	for i, x := range r.Invariants {
 		status := sprintf("%10d checks  %s", x.Checks, x.Status())
 		switch x.Status() {
@@ -258,17 +271,20 @@ func (t *table) verdict(r *Report) {
 	for _, f := range r.Findings {
 		t.section("found", "%s", f)
 	}
+
 	last := r.Events
 	for _, b := range r.Broken {
 		t.section("BROKEN", "%s, at %s of virtual time, seed %s: %s", b.Invariant, duration(b.At), fmt.Sprint(r.Seed), b.What)
 		last = b.Last
 	}
+
 	if !r.OK() && len(last) > 0 {
 		t.section("before", "last events, with their virtual time:")
 		for _, e := range last[max(0, len(last)-eventsShown):] {
 			t.wrap(fmt.Sprintf("%9.3fs ", e.At), e.What)
 		}
 	}
+
 	switch {
 	case r.Interrupted:
 		t.wrap("INTERRUPTED ", "results so far")
@@ -295,10 +311,13 @@ func percent(part float64) string { return fmt.Sprintf("%.2f %%", 100*part) }
 // size formats a number of bytes.
 func size(b int64) string {
 	units := []string{"B", "KiB", "MiB", "GiB", "TiB"}
-	v, i := float64(b), 0
+	v := float64(b)
+	i := 0
 	for v >= 1024 && i < len(units)-1 {
-		v, i = v/1024, i+1
+		v = v / 1024
+		i++
 	}
+
 	if i == 0 || v >= 100 {
 		return fmt.Sprintf("%.0f\u00a0%s", v, units[i])
 	}

@@ -41,46 +41,71 @@ func (t *Tree) where(nodes int) string {
 // Facts returns what the table and the page say about the tree.
 func (t *Tree) Facts() (facts []Step) {
 	for _, l := range t.Levels {
-		text := sprintf("%s of %s; %s in all.", count(l.Federations, "federation"), count(l.Regions, "region"), count(l.Nodes, "node"))
+		text := sprintf("%s of %s; %s in all.",
+			count(l.Federations, "federation"), count(l.Regions, "region"), count(l.Nodes, "node"))
 		if l.Anchors > 0 {
 			text += sprintf(" Their parents accepted %s.", count(l.Anchors, "anchor"))
 		}
 		if l.Bundles > 0 {
-			text += sprintf(" %s of at most %d bytes verified with the root's document alone.", count(l.Bundles, "bundle"), l.BundleBytes)
+			text += sprintf(" %s of at most %d bytes verified with the root's document alone.",
+				count(l.Bundles, "bundle"), l.BundleBytes)
 		}
 		facts = append(facts, Step{Title: l.Name, Text: text})
 	}
+
 	switch {
 	case t.Fork != "":
 		facts = append(facts, Step{Title: "fork", Text: t.Fork})
 	case t.Share != "":
-		facts = append(facts, Step{Title: "share", Text: "This is share " + t.Share + ", without parents. When all shares have run, use --replay."})
+		facts = append(facts, Step{
+			Title: "share",
+			Text:  "This is share " + t.Share + ", without parents. When all shares have run, use --replay.",
+		})
 	case t.Replayed > 0:
-		facts = append(facts, Step{Title: "replay", Text: sprintf("The leaves ran earlier, in %s, and nothing flowed down to them. Only the %d nodes of the parents were alive in this run.",
-			count(t.Replayed, "share"), t.NodesAlive)})
+		facts = append(facts, Step{
+			Title: "replay",
+			Text: sprintf("The leaves ran earlier, in %s, and nothing flowed down to them. Only the %d nodes of the parents were alive in this run.",
+				count(t.Replayed, "share"), t.NodesAlive),
+		})
 	}
+
 	return facts
 }
 
 // Add adds the counts of other federations. It takes only numbers, for the gates and promises that r has.
 func (r *Report) Add(o *Report) {
-	p, q := &r.Proofs, o.Proofs
-	*p = Proofs{p.Submitted + q.Submitted, p.Committed + q.Committed, p.Attested + q.Attested, p.Refused + q.Refused, p.Failed + q.Failed, p.Ignored + q.Ignored,
-		p.Bad + q.Bad, p.Transitions + q.Transitions, p.Licensed + q.Licensed, p.Sessions + q.Sessions, p.Trades + q.Trades}
-	r.Nodes, r.Regions, r.Voters, r.Members, r.Routers = r.Nodes+o.Nodes, r.Regions+o.Regions, r.Voters+o.Voters, r.Members+o.Members, r.Routers+o.Routers
-	r.Certificates, r.Working.Regions, r.Working.AtOnce = r.Certificates+o.Certificates, r.Working.Regions+o.Working.Regions, r.Working.AtOnce+o.Working.AtOnce
+	p := &r.Proofs
+	q := o.Proofs
+	*p = Proofs{
+		p.Submitted + q.Submitted, p.Committed + q.Committed, p.Attested + q.Attested, p.Refused + q.Refused,
+		p.Failed + q.Failed, p.Ignored + q.Ignored,
+		p.Bad + q.Bad, p.Transitions + q.Transitions, p.Licensed + q.Licensed, p.Sessions + q.Sessions,
+		p.Trades + q.Trades,
+	}
+
+	r.Nodes += o.Nodes
+	r.Regions += o.Regions
+	r.Voters += o.Voters
+	r.Members += o.Members
+	r.Routers += o.Routers
+	r.Certificates += o.Certificates
+	r.Working.Regions += o.Working.Regions
+	r.Working.AtOnce += o.Working.AtOnce
 	for gate := range r.RefusedByGate {
 		r.RefusedByGate[gate] += o.RefusedByGate[gate]
 	}
+
 	if o.FatePassRate != nil && r.FatePassRate != nil {
 		r.FatePassRate = new((*r.FatePassRate*float64(r.FateJudged) + *o.FatePassRate*float64(o.FateJudged)) / float64(max(1, r.FateJudged+o.FateJudged)))
 	} else if o.FatePassRate != nil {
 		r.FatePassRate = o.FatePassRate
 	}
+
 	r.FateJudged += o.FateJudged
 	if o.Gini != nil && (r.Gini == nil || *o.Gini > *r.Gini) {
 		r.Gini = o.Gini
 	}
+
 	for _, x := range o.Invariants {
 		if i := slices.IndexFunc(r.Invariants, func(own Invariant) bool { return own.Name == x.Name }); i >= 0 {
 			r.Invariants[i].Checks += x.Checks

@@ -1,5 +1,5 @@
-// Package rpcwire encodes and decodes the data that GossipSub routers write to their streams, for tests and the simulator.
-// Each write consists of a length and an RPC.
+// Package rpcwire encodes and decodes the data that GossipSub routers write to their streams, for tests and the
+// simulator. Each write consists of a length and an RPC.
 package rpcwire
 
 import (
@@ -48,7 +48,9 @@ func Prune(topics ...string) *pb.RPC {
 
 // IHave offers messages of a topic.
 func IHave(topic string, ids []string) *pb.RPC {
-	return &pb.RPC{Control: &pb.ControlMessage{Ihave: []*pb.ControlIHave{{TopicID: proto.String(topic), MessageIDs: ids}}}}
+	return &pb.RPC{
+		Control: &pb.ControlMessage{Ihave: []*pb.ControlIHave{{TopicID: proto.String(topic), MessageIDs: ids}}},
+	}
 }
 
 // IWant requests messages.

@@ -1,8 +1,8 @@
 // Package scale computes the tree of federations for any number of devices, and what it costs one voter of each level.
 //
-// Its formulas are fitted on real runs of one federation at a part of its load. They are then compared with runs that they have not
-// seen: each level at its full load, and whole trees. runs.json has all those runs, and [Runs.Measure] renews them.
-// The formulas know no faults, and no memory.
+// Its formulas are fitted on real runs of one federation at a part of its load. They are then compared with runs that
+// they have not seen: each level at its full load, and whole trees. runs.json has all those runs, and [Runs.Measure]
+// renews them. The formulas know no faults, and no memory.
 package scale
 
 import (
@@ -50,7 +50,11 @@ func rateOf(r sim.LoadRun) float64 { return float64(r.Accepted) / float64(r.Seco
 
 func voterCosts(r sim.LoadRun) report.Costs {
 	s := float64(r.Seconds)
-	return report.Costs{Cores: r.CPUSeconds / s, Mbits: r.NetworkBytes * 8 / s / 1e6, DiskGB: float64(r.DiskBytes) / s * daySeconds / 1e9}
+	return report.Costs{
+		Cores:  r.CPUSeconds / s,
+		Mbits:  r.NetworkBytes * 8 / s / 1e6,
+		DiskGB: float64(r.DiskBytes) / s * daySeconds / 1e9,
+	}
 }
 
 func column(runs []sim.LoadRun, of func(sim.LoadRun) float64) (values []float64) {
@@ -68,23 +72,30 @@ func mean(runs []sim.LoadRun, of func(sim.LoadRun) float64) (sum float64) {
 }
 
 func fit(runs []sim.LoadRun) (*model, error) {
-	m := &model{voter: map[int][3]report.Fit{}, attested: mean(runs, func(r sim.LoadRun) float64 { return r.AttestedMS.P50 / 1000 })}
+	m := &model{
+		voter:    map[int][3]report.Fit{},
+		attested: mean(runs, func(r sim.LoadRun) float64 { return r.AttestedMS.P50 / 1000 }),
+	}
 	m.certificate = report.FitLine(column(runs, func(r sim.LoadRun) float64 { return float64(federation.Quorum(r.Regions)) }),
 		column(runs, func(r sim.LoadRun) float64 { return float64(r.CertificateBytes) }))
 	kinds := map[int][]sim.LoadRun{}
 	for _, r := range runs {
 		kinds[r.ChildRegions] = append(kinds[r.ChildRegions], r)
 	}
+
 	for _, kind := range childRegions() {
 		if len(kinds[kind]) < 2 {
 			return nil, fmt.Errorf("the data lacks runs of the level %s: make them with --measure all", partOf(kind))
 		}
 		var lines [3]report.Fit
 		for i := range lines {
-			lines[i] = report.FitLine(column(kinds[kind], rateOf), column(kinds[kind], func(r sim.LoadRun) float64 { return voterCosts(r).List()[i] }))
+			lines[i] = report.FitLine(column(kinds[kind], rateOf), column(kinds[kind], func(r sim.LoadRun) float64 {
+				return voterCosts(r).List()[i]
+			}))
 		}
 		m.voter[kind] = lines
 	}
+
 	m.step = mean(kinds[0], func(r sim.LoadRun) float64 { return float64(r.EntryBytes) })
 	m.anchor = mean(slices.Concat(kinds[leafRegions], kinds[parentRegions]), func(r sim.LoadRun) float64 {
 		return float64(r.EntryBytes-proofHashBytes*r.ProofHashes) - m.certificateBytes(r.ChildRegions)
@@ -96,7 +107,8 @@ func (m *model) certificateBytes(regions int) float64 {
 	return m.certificate.Intercept + m.certificate.Slope*float64(federation.Quorum(regions))
 }
 
-// load returns the costs of a voter. Noise can make an intercept negative, but a cost is never less than that of its entries.
+// load returns the costs of a voter. Noise can make an intercept negative, but a cost is never less than that of its
+// entries.
 func (m *model) load(childRegions int, rate float64) report.Costs {
 	at := func(i int) float64 { f := m.voter[childRegions][i]; return max(0, f.Intercept) + f.Slope*rate }
 	return report.Costs{Cores: at(0), Mbits: at(1), DiskGB: at(2)}
@@ -120,19 +132,30 @@ func (m *model) path(up []Ledger) (bundleKB, seconds float64) {
 			seconds += anchorSeconds / 2
 		}
 	}
+
 	return bytes / 1000, seconds
 }
 
 // levels returns the tree. Federations are filled one after the other.
 func (m *model) levels(a report.Assumptions) (levels []report.ScaleLevel) {
 	var up []Ledger
-	below, most, regions, childRegions := a.Devices, a.LeafDevices, leafRegions, 0
+	below := a.Devices
+	most := a.LeafDevices
+	regions := leafRegions
+	childRegions := 0
 	for each := float64(a.ProofsPerDay) / daySeconds; len(levels) == 0 || below > 1; each = float64(childRegions) / anchorSeconds {
-		l := report.ScaleLevel{Name: "middle", Federations: (below + most - 1) / most, Rate: float64(min(below, most)) * each, Devices: a.Devices}
+		l := report.ScaleLevel{
+			Name:        "middle",
+			Federations: (below + most - 1) / most,
+			Rate:        float64(min(below, most)) * each,
+			Devices:     a.Devices,
+		}
 		l.Voters, l.Costs = l.Federations*int64(regions*regionVoters), m.load(childRegions, l.Rate)
-		levels, up = append(levels, l), append(up, Ledger{regions, l.Rate / float64(regions) * ledgerSeconds})
+		levels = append(levels, l)
+		up = append(up, Ledger{regions, l.Rate / float64(regions) * ledgerSeconds})
 		below, most, regions, childRegions = l.Federations, a.Children, parentRegions, regions
 	}
+
 	levels[len(levels)-1].Name = "root"
 	levels[0].Name = "leaf"
 	for i := range levels {
@@ -147,25 +170,30 @@ func (r *Runs) Tree(a report.Assumptions) (*report.Scale, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	s := &report.Scale{Schema: report.Schema, Assumptions: a, Levels: m.levels(a)}
 	if len(s.Levels) > certificate.LevelsMax {
 		return nil, fmt.Errorf("this tree needs %d levels, but a bundle can have at most %d: raise --children or --leaf", len(s.Levels), certificate.LevelsMax)
 	}
+
 	s.Note = fmt.Sprintf("Cores (%s) and disk cover verifying, executing and storing all ledgers, but not Raft, encryption or HTTP. "+
 		"The network is what a voter receives from other voters. Bundle and median time are for a proof at that level, in ledgers that are a year old.", cmp.Or(r.Fitted[0].Processor, "an unknown processor"))
 	var allGB float64
 	for _, l := range s.Levels {
 		allGB += l.DiskGB * float64(l.Voters)
 	}
+
 	s.Note += fmt.Sprintf(" Ledgers are never pruned: a voter of a leaf fills %s a year, and all voters together %s a day.", disk(s.Levels[0].DiskGB*365), disk(allGB))
 	if d := Default(); a.ProofsPerDay*a.LeafDevices > d.ProofsPerDay*d.LeafDevices || a.Children > d.Children {
 		s.Note += " These assumptions allow more load than any run had."
 	}
+
 	for step := 0.0; step <= 20*math.Log10(DevicesMax); step++ {
 		at := a
 		at.Devices = int64(math.Round(math.Pow(10, step/20)))
 		s.Curve = append(s.Curve, m.levels(at))
 	}
+
 	s.Runs = r.compare(m, a)
 	return s, nil
 }
@@ -177,21 +205,38 @@ func disk(gb float64) string {
 
 // compare returns every run, with what the formulas compute for it.
 func (r *Runs) compare(m *model, a report.Assumptions) (list []report.Compared) {
-	leaf, fan := float64(a.LeafDevices), float64(a.Children)
+	leaf := float64(a.LeafDevices)
+	fan := float64(a.Children)
 	for i, x := range slices.Concat(r.Fitted, r.Full) {
-		devices := map[int]float64{0: rateOf(x) * daySeconds / float64(a.ProofsPerDay), leafRegions: float64(x.Children) * leaf, parentRegions: float64(x.Children) * fan * leaf}
-		c := report.Compared{Name: fmt.Sprintf("%s, %d/s", partOf(x.ChildRegions), x.Rate), Unseen: i >= len(r.Fitted), Devices: devices[x.ChildRegions],
-			Measured: voterCosts(x), Computed: m.load(x.ChildRegions, rateOf(x))}
+		devices := map[int]float64{
+			0:             rateOf(x) * daySeconds / float64(a.ProofsPerDay),
+			leafRegions:   float64(x.Children) * leaf,
+			parentRegions: float64(x.Children) * fan * leaf,
+		}
+
+		c := report.Compared{
+			Name:     fmt.Sprintf("%s, %d/s", partOf(x.ChildRegions), x.Rate),
+			Unseen:   i >= len(r.Fitted),
+			Devices:  devices[x.ChildRegions],
+			Measured: voterCosts(x),
+			Computed: m.load(x.ChildRegions, rateOf(x)),
+		}
 		if x.Children == 0 { // a leaf without a parent is a root
 			c.Measured.RootSeconds, c.Computed.RootSeconds = x.AttestedMS.P50/1000, m.attested
 		}
 		list = append(list, c)
 	}
+
 	for _, x := range r.Trees {
-		c := report.Compared{Name: fmt.Sprintf("%d nodes, depth %d", x.Nodes, len(x.Path)), Unseen: true, Devices: leaf * math.Pow(fan, float64(len(x.Path))-1.5),
-			Measured: report.Costs{BundleKB: x.BundleBytes / 1000, RootSeconds: x.RootSeconds}}
+		c := report.Compared{
+			Name:     fmt.Sprintf("%d nodes, depth %d", x.Nodes, len(x.Path)),
+			Unseen:   true,
+			Devices:  leaf * math.Pow(fan, float64(len(x.Path))-1.5),
+			Measured: report.Costs{BundleKB: x.BundleBytes / 1000, RootSeconds: x.RootSeconds},
+		}
 		c.Computed.BundleKB, c.Computed.RootSeconds = m.path(x.Path)
 		list = append(list, c)
 	}
+
 	return list
 }

@@ -41,7 +41,8 @@ type TreeRun struct {
 // Read returns the runs in a file, or the built-in ones if path is empty.
 func Read(path string) (r *Runs, err error) {
 	text := builtIn
-	if r = new(Runs); path != "" {
+	r = new(Runs)
+	if path != "" {
 		text, err = os.ReadFile(path) //nolint:gosec // the user names the file
 	}
 	if err == nil {
@@ -69,27 +70,40 @@ func partOf(regions int) string { return Levels()[max(0, slices.Index(childRegio
 
 // Measure runs one of the [Levels] at three loads, and replaces its earlier runs. It reports its progress to notef.
 func (r *Runs) Measure(ctx context.Context, level string, notef func(format string, args ...any)) error {
-	a, regions := Default(), childRegions()[slices.Index(Levels(), level)]
+	a := Default()
+	regions := childRegions()[slices.Index(Levels(), level)]
 	var runs []sim.LoadRun
 	for _, share := range []float64{0.1, 0.5, 1} {
-		l := sim.Load{Regions: leafRegions, Seconds: loadSeconds, Rate: int(math.Round(share * float64(a.LeafDevices*a.ProofsPerDay) / daySeconds))}
+		l := sim.Load{
+			Regions: leafRegions,
+			Seconds: loadSeconds,
+			Rate:    int(math.Round(share * float64(a.LeafDevices*a.ProofsPerDay) / daySeconds)),
+		}
 		if regions > 0 {
-			l.Regions, l.ChildRegions, l.Children = parentRegions, regions, int(share*float64(a.Children))
+			l.Regions = parentRegions
+			l.ChildRegions = regions
+			l.Children = int(share * float64(a.Children))
 			l.Rate = int(math.Round(float64(l.Children*regions) / anchorSeconds))
 		}
-		notef("%s at %.0f %% of its load: %d regions, %d children, %d proofs a second", level, 100*share, l.Regions, l.Children, l.Rate)
+
+		notef("%s at %.0f %% of its load: %d regions, %d children, %d proofs a second",
+			level, 100*share, l.Regions, l.Children, l.Rate)
 		run, err := sim.RunLoad(ctx, l)
 		if err != nil {
 			return err
 		}
-		notef("  all %d proofs were certified within %.0f ms; a voter needs %.2f cores", run.Accepted, run.AttestedMS.Max, voterCosts(*run).Cores)
+
+		notef("  all %d proofs were certified within %.0f ms; a voter needs %.2f cores",
+			run.Accepted, run.AttestedMS.Max, voterCosts(*run).Cores)
 		runs = append(runs, *run)
 	}
+
 	replace := func(list []sim.LoadRun, with ...sim.LoadRun) []sim.LoadRun {
 		list = append(slices.DeleteFunc(list, func(x sim.LoadRun) bool { return x.ChildRegions == regions }), with...)
 		slices.SortStableFunc(list, func(a, b sim.LoadRun) int { return a.ChildRegions - b.ChildRegions })
 		return list
 	}
+
 	r.Fitted, r.Full = replace(r.Fitted, runs[:2]...), replace(r.Full, runs[2])
 	return nil
 }
@@ -112,12 +126,14 @@ func (r *Runs) AddTree(rep *report.Report) error {
 	if rep.Tree == nil || !rep.OK() || rep.Tree.Share != "" || rep.Tree.Replayed > 0 {
 		return errors.New("this is not a successful run of a whole tree: make one with `bizra-sim --scenario tree --json`, without shares")
 	}
+
 	r.Trees = slices.DeleteFunc(r.Trees, func(x TreeRun) bool { return x.Nodes == rep.Nodes })
 	var up []Ledger
 	for _, l := range rep.Tree.Levels {
 		up = append([]Ledger{{l.Regions, float64(l.Entries)}}, up...)
 		r.Trees = append(r.Trees, TreeRun{rep.Nodes, up, float64(l.BundleBytes), l.ToRootMS.P50 / 1000})
 	}
+
 	slices.SortStableFunc(r.Trees, func(a, b TreeRun) int { return a.Nodes - b.Nodes })
 	return nil
 }

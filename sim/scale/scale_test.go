@@ -47,6 +47,7 @@ func TestDocumentShowsTheOutput(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	block := "```text\n" + out.String() + "```"
 	if *rewrite {
 		if err := os.WriteFile(path, regexp.MustCompile("(?s)```text\n.*?```").ReplaceAllLiteral(text, []byte(block)), 0o600); err != nil {
@@ -60,15 +61,19 @@ func TestDocumentShowsTheOutput(t *testing.T) {
 func TestShapes(t *testing.T) {
 	t.Parallel()
 	runs := builtInRuns(t)
-	for devices, want := range map[int64][]int64{1: {1}, 100_000: {1}, 100_001: {2, 1}, 28_300_000: {283, 1}, 28_300_001: {284, 2, 1},
-		8e9: {80_000, 283, 1}, DevicesMax: {10_000_000, 35_336, 125, 1}} {
+	for devices, want := range map[int64][]int64{
+		1: {1}, 100_000: {1}, 100_001: {2, 1}, 28_300_000: {283, 1}, 28_300_001: {284, 2, 1},
+		8e9: {80_000, 283, 1}, DevicesMax: {10_000_000, 35_336, 125, 1},
+	} {
 		var got []int64
 		for _, l := range treeOf(t, runs, devices).Levels {
 			got = append(got, l.Federations)
 			if slices.ContainsFunc(l.List(), func(v float64) bool { return !(v > 0) }) || l.Rate > 1158 {
-				t.Errorf("%d devices: a level has %+v, want positive costs and at most the load of a full leaf", devices, l)
+				t.Errorf("%d devices: a level has %+v, want positive costs and at most the load of a full leaf",
+					devices, l)
 			}
 		}
+
 		if !slices.Equal(got, want) {
 			t.Errorf("%d devices: the levels have %v federations, want %v", devices, got, want)
 		}
@@ -81,12 +86,20 @@ func TestFormulas(t *testing.T) {
 	var runs Runs
 	for i, regions := range []int{7, 13, 13} {
 		for _, rate := range []int{10, 50} {
-			r := sim.LoadRun{Load: sim.Load{Regions: regions, ChildRegions: childRegions()[i], Seconds: 2}, Accepted: 2 * rate, AttestedMS: report.Quantiles{P50: 500},
-				CPUSeconds: 2 * (0.01 + float64(rate)/1000), NetworkBytes: float64(2 * rate * 1000), DiskBytes: int64(2 * rate * 2000),
-				CertificateBytes: 100 * regions, EntryBytes: 1000 + 100*childRegions()[i]}
+			r := sim.LoadRun{
+				Load:             sim.Load{Regions: regions, ChildRegions: childRegions()[i], Seconds: 2},
+				Accepted:         2 * rate,
+				AttestedMS:       report.Quantiles{P50: 500},
+				CPUSeconds:       2 * (0.01 + float64(rate)/1000),
+				NetworkBytes:     float64(2 * rate * 1000),
+				DiskBytes:        int64(2 * rate * 2000),
+				CertificateBytes: 100 * regions,
+				EntryBytes:       1000 + 100*childRegions()[i],
+			}
 			runs.Fitted = append(runs.Fitted, r)
 		}
 	}
+
 	runs.Trees = []TreeRun{{Path: []Ledger{{7, 1024}, {13, 2}}}}
 	s := treeOf(t, &runs, 86_400) // 1,000 entries a second
 	bundle := 1000 + 700 + 1000 + 1300 + 2*levelBytes + 11*pathHashBytes + 10*proofHashBytes
@@ -94,6 +107,7 @@ func TestFormulas(t *testing.T) {
 	if want := []float64{1.01, 8, 172.8, float64(bundle) / 1000, 6}; !slices.EqualFunc(got, want, func(a, b float64) bool { return math.Abs(a-b) < 1e-6 }) {
 		t.Errorf("the costs are %v, want %v", got, want)
 	}
+
 	runs.Fitted = runs.Fitted[:5]
 	if _, err := runs.Tree(Default()); err == nil || !strings.Contains(err.Error(), "level root") {
 		t.Errorf("with one run of the root: got %v, want an error that names the level", err)
@@ -129,7 +143,16 @@ func TestPage(t *testing.T) {
 	if err := treeOf(t, builtInRuns(t), 8e9).HTML(&page); err != nil {
 		t.Fatal(err)
 	}
-	for text, want := range map[string]int{`<div class="plot">`: 5, "<title>root, 368/s": 3, "src=": 0, "ZgotmplZ": 0, "%!": 0, "NaN": 0, "Inf": 0} {
+
+	for text, want := range map[string]int{
+		`<div class="plot">`: 5,
+		"<title>root, 368/s": 3,
+		"src=":               0,
+		"ZgotmplZ":           0,
+		"%!":                 0,
+		"NaN":                0,
+		"Inf":                0,
+	} {
 		if got := strings.Count(page.String(), text); got != want {
 			t.Errorf("the page has %q %d times, want %d", text, got, want)
 		}
@@ -139,18 +162,27 @@ func TestPage(t *testing.T) {
 func TestAddTree(t *testing.T) {
 	t.Parallel()
 	var runs Runs
-	levels := []report.Level{{Regions: 13, Entries: 8, BundleBytes: 3000}, {Regions: 7, Entries: 16, BundleBytes: 6000, ToRootMS: report.Quantiles{P50: 6500}}}
+	levels := []report.Level{
+		{Regions: 13, Entries: 8, BundleBytes: 3000},
+		{Regions: 7, Entries: 16, BundleBytes: 6000, ToRootMS: report.Quantiles{P50: 6500}},
+	}
 	for range 2 {
 		if err := runs.AddTree(&report.Report{Nodes: 100, Tree: &report.Tree{Levels: levels}}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	for name, rep := range map[string]*report.Report{"no tree": {}, "a broken promise": {Violations: 1, Tree: &report.Tree{Levels: levels}},
-		"a share": {Tree: &report.Tree{Share: "0/2", Levels: levels}}, "a replay": {Tree: &report.Tree{Replayed: 2, Levels: levels}}} {
+
+	for name, rep := range map[string]*report.Report{
+		"no tree":          {},
+		"a broken promise": {Violations: 1, Tree: &report.Tree{Levels: levels}},
+		"a share":          {Tree: &report.Tree{Share: "0/2", Levels: levels}},
+		"a replay":         {Tree: &report.Tree{Replayed: 2, Levels: levels}},
+	} {
 		if runs.AddTree(rep) == nil {
 			t.Errorf("%s: the run was added", name)
 		}
 	}
+
 	if want := []TreeRun{{100, []Ledger{{13, 8}}, 3000, 0}, {100, []Ledger{{7, 16}, {13, 8}}, 6000, 6.5}}; !reflect.DeepEqual(runs.Trees, want) {
 		t.Errorf("the runs are %v, want %v", runs.Trees, want)
 	}

@@ -14,11 +14,12 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// The tables for all entries of the ledger. They have no texts, so an erasure does not concern them: a search gives indexes, and the
-// caller reads those entries from the ledger.
+// The tables for all entries of the ledger. They have no texts, so an erasure does not concern them: a search gives
+// indexes, and the caller reads those entries from the ledger.
 //
-// An entry has a row in up to four scopes: that of all entries, of its agent, of its session, and of both. There are few classes, because
-// only known actions make entries. So every combination of filters reads at most one page from each class, however rare its entries are.
+// An entry has a row in up to four scopes: that of all entries, of its agent, of its session, and of both. There are
+// few classes, because only known actions make entries. So every combination of filters reads at most one page from
+// each class, however rare its entries are.
 const entrySchema = `
 CREATE TABLE classes (class INTEGER PRIMARY KEY, action TEXT NOT NULL, gate TEXT NOT NULL, UNIQUE (action, gate));
 CREATE TABLE entries (scope INTEGER, class INTEGER, entry INTEGER, PRIMARY KEY (scope, class, entry)) WITHOUT ROWID;
@@ -35,8 +36,15 @@ func Keys(e *fsm.Entry) wire.Entry {
 	if e.Envelope == nil {
 		return k
 	}
-	k.Action, k.AgentID = e.Envelope.Payload.Action, e.Envelope.Sender.AgentID
-	k.Gate = wire.GateOf(&wire.Receipt{Code: e.Outcome.Code, Index: &e.Index, Action: k.Action, Details: e.Outcome.Details})
+
+	k.Action = e.Envelope.Payload.Action
+	k.AgentID = e.Envelope.Sender.AgentID
+	k.Gate = wire.GateOf(&wire.Receipt{
+		Code:    e.Outcome.Code,
+		Index:   &e.Index,
+		Action:  k.Action,
+		Details: e.Outcome.Details,
+	})
 	if strings.HasPrefix(k.Action, "session.") {
 		k.Session = text(e.Envelope.Payload.Data, "session")
 	}
@@ -49,11 +57,13 @@ func Keys(e *fsm.Entry) wire.Entry {
 			k.Parents = []string{e.Envelope.Payload.StateHash}
 		}
 	}
+
 	return k
 }
 
-// scopeOf returns the number of a scope. The hash is cryptographic, so that no agent can choose a name in the scope of another.
-// An agent that chooses two names can make their hashes equal. So two bits say which names are set, and the scopes of one entry always differ.
+// scopeOf returns the number of a scope. The hash is cryptographic, so that no agent can choose a name in the scope of
+// another. An agent that chooses two names can make their hashes equal. So two bits say which names are set, and the
+// scopes of one entry always differ.
 func scopeOf(agent, session string) int64 {
 	if agent == "" && session == "" {
 		return 0 // SQLite stores it in no bytes
@@ -69,13 +79,16 @@ func (w *Writer) addEntries(list []wire.Entry) {
 		slot int64
 		gate string
 	}
-	groups, counts, sessions := map[group][]int64{}, map[slot]int64{}, map[string]wire.ActiveSession{}
+	groups := map[group][]int64{}
+	counts := map[slot]int64{}
+	sessions := map[string]wire.ActiveSession{}
 	for i := range list {
 		e := &list[i]
 		gate := string(e.Gate)
 		if groups[group{"", "", e.Action, gate}] == nil {
 			w.exec(`INSERT OR IGNORE INTO classes (action, gate) VALUES (?, ?)`, e.Action, gate)
 		}
+
 		scopes := [][2]string{{}, {e.AgentID, ""}, {"", e.Session}, {e.AgentID, e.Session}}
 		for n, scope := range scopes {
 			if slices.Contains(scopes[:n], scope) { // the entry has no agent or no session
@@ -84,6 +97,7 @@ func (w *Writer) addEntries(list []wire.Entry) {
 			g := group{scope[0], scope[1], e.Action, gate}
 			groups[g] = append(groups[g], e.Index)
 		}
+
 		if strings.Contains(e.Action, ".") { // a proof
 			counts[slot{slotOf(e.Time.Time()), gate}]++
 		}
@@ -92,21 +106,26 @@ func (w *Writer) addEntries(list []wire.Entry) {
 			delete(sessions, e.Session)
 		} else if e.Session != "" {
 			s := sessions[e.Session]
-			if s.Newest, s.Active = e.Index, e.Time; gate != "" {
+			s.Newest = e.Index
+			s.Active = e.Time
+			if gate != "" {
 				s.Refused++
 			}
 			sessions[e.Session] = s
 		}
 	}
+
 	for g, indexes := range groups {
 		array, _ := json.Marshal(indexes) //nolint:errchkjson // numbers
 		// OR FAIL spares SQLite a journal for the statement. An error rolls back the whole transaction anyway.
 		w.exec(`INSERT OR FAIL INTO entries SELECT ?, class, value FROM classes, json_each(?) WHERE action = ? AND gate = ?`,
 			scopeOf(g.agent, g.session), string(array), g.action, g.gate)
 	}
+
 	for c, n := range counts {
 		w.exec(`INSERT INTO gates VALUES (?, ?, ?) ON CONFLICT DO UPDATE SET n = n + excluded.n`, c.slot, c.gate, n)
 	}
+
 	for id, s := range sessions {
 		w.exec(`UPDATE sessions SET newest = ?, active = ?, refused = refused + ? WHERE id = ?`, s.Newest, int64(s.Active), s.Refused, id)
 	}
@@ -117,25 +136,29 @@ const newestEntries = `SELECT value FROM classes c CROSS JOIN json_each((SELECT 
 		SELECT entry FROM entries WHERE scope = ?1 AND class = c.class AND entry >= ?2 AND entry < ?3 ORDER BY entry DESC LIMIT ?4)))
 	WHERE ?5 IN ('', action) AND ?6 IN ('', gate) AND ?7 IN ('', iif(gate = '', 'accepted', 'refused')) ORDER BY value DESC LIMIT ?4`
 
-// Entries returns the indexes of the entries that a query selects. From, Before and Limit have no defaults here. The caller must translate
-// Since, Until and Search into the other fields.
+// Entries returns the indexes of the entries that a query selects. From, Before and Limit have no defaults here. The
+// caller must translate Since, Until and Search into the other fields.
 func (x *Index) Entries(ctx context.Context, q wire.EntryQuery) ([]int64, error) {
 	query := newestEntries
 	if q.OldestFirst {
 		query = strings.ReplaceAll(query, " DESC", "")
 	}
-	return search(ctx, x, query, []any{scopeOf(q.Agent, q.Session), q.From, q.Before, q.Limit, q.Action, string(q.Gate), q.Outcome}, func(i *int64) []any { return []any{i} })
+	return search(ctx, x, query, []any{scopeOf(q.Agent, q.Session), q.From, q.Before, q.Limit, q.Action, string(q.Gate), q.Outcome}, func(i *int64) []any {
+		return []any{i}
+	})
 }
 
-// GateCounts counts the proofs between two log times by the gate that refused them, with the same steps as [Index.Counts].
+// GateCounts counts the proofs between two log times by the gate that refused them, with the same steps as
+// [Index.Counts].
 func (x *Index) GateCounts(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.GateCount, error) {
 	return searchSteps(ctx, x, since, until, step, `SELECT `+stepTime+`, gate, sum(n) FROM gates
 		WHERE slot >= ?1 AND slot < ?2 GROUP BY (slot - ?1) / ?3, 2 ORDER BY 1, 2 LIMIT ?4`,
 		func(c *wire.GateCount) []any { return []any{&c.At, &c.Gate, &c.Proofs} })
 }
 
-// Sessions lists the sessions whose newest entry has an index below before, the most recent first. With an id, it lists only that one,
-// and with a prefix and "*", the first 1,000 whose ids begin with it. Of [wire.Session], it sets only the id.
+// Sessions lists the sessions whose newest entry has an index below before, the most recent first. With an id, it lists
+// only that one, and with a prefix and "*", the first 1,000 whose ids begin with it. Of [wire.Session], it sets only
+// the id.
 func (x *Index) Sessions(ctx context.Context, id string, before int64, limit int) ([]wire.ActiveSession, error) {
 	only := "?1 = ''"
 	if strings.HasSuffix(id, "*") { // no id has this character, and all of theirs are below '~'

@@ -15,7 +15,8 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
-// BenchmarkFollow measures the processor time that a node spends on adding an allowed call from its ledger to its index.
+// BenchmarkFollow measures the processor time that a node spends on adding an allowed call from its ledger to its
+// index.
 func BenchmarkFollow(b *testing.B) {
 	const calls = 2000
 	ctx := b.Context()
@@ -25,20 +26,27 @@ func BenchmarkFollow(b *testing.B) {
 			b.Fatal(err)
 		}
 	}
+
 	n, err := nodetest.Start(ctx, fsmtest.Lenient)
 	must(err)
 	defer n.Stop()
+
 	c, err := client.New(client.Config{URLs: []string{n.URL}})
 	must(err)
 	defer c.Close()
+
 	r, err := c.OpenSession(ctx, "s1", client.Sender{Key: fsmtest.Key("builder"), AgentID: "ada.builder"})
 	must(err)
 	for i := range calls {
 		must(r.Add(client.Finished{Action: client.Action{
-			Operation: "use_bash", Type: "execute", Description: "A call of a test.",
-			Effects: []effect.Effect{{Does: "run", What: "code", Where: "project"}}, Input: map[string]any{"command": fmt.Sprint("go test ./part", i)},
+			Operation:   "use_bash",
+			Type:        "execute",
+			Description: "A call of a test.",
+			Effects:     []effect.Effect{{Does: "run", What: "code", Where: "project"}},
+			Input:       map[string]any{"command": fmt.Sprint("go test ./part", i)},
 		}}))
 	}
+
 	_, err = r.Flush(ctx)
 	must(err)
 	began := processorTime(b)
@@ -52,6 +60,7 @@ func BenchmarkFollow(b *testing.B) {
 			b.Fatalf("the index has %+v (%v), want %d calls with a result", agents, err, calls)
 		}
 	}
+
 	b.ReportMetric(float64((processorTime(b)-began).Microseconds())/float64(b.N*calls), "cpu-µs/call")
 }
 

@@ -1,8 +1,9 @@
 // Package activity has an index for searching what agents did, by time, agent, effect, decision or any word.
 // It also finds the entries of the ledger, by agent, session, action and gate.
 //
-// The index is a SQLite database beside the ledger. It decides nothing and proves nothing. If its file is missing or damaged,
-// the index is rebuilt: [Index.Follow] reads the ledger, and package calllog reads the log of the machine's own agents.
+// The index is a SQLite database beside the ledger. It decides nothing and proves nothing. If its file is missing or
+// damaged, the index is rebuilt: [Index.Follow] reads the ledger, and package calllog reads the log of the machine's
+// own agents.
 package activity
 
 import (
@@ -70,7 +71,8 @@ PRAGMA user_version = %d;`
 
 // Index is an index of calls. It is safe for concurrent use, and several processes may open the same file.
 //
-// If the file is deleted or damaged, the next transaction creates a new one. The sources are then read again from the beginning.
+// If the file is deleted or damaged, the next transaction creates a new one. The sources are then read again from the
+// beginning.
 type Index struct {
 	path string
 	db   *sql.DB
@@ -103,6 +105,7 @@ func Open(ctx context.Context, path string) (*Index, error) {
 		fmt.Sprintf("?_pragma=busy_timeout(%d)&_pragma=journal_mode(WAL)&_pragma=synchronous(NORMAL)", busyTimeout.Milliseconds())); err != nil {
 		return nil, err
 	}
+
 	x.db.SetMaxOpenConns(readersMax + 1)
 	x.db.SetConnMaxLifetime(readerAge)
 	x.writing.Lock()
@@ -126,7 +129,8 @@ func unusable(err error) bool {
 	return errors.Is(err, errOtherForm) || ok && (e.Code()&0xff == sqlite3.SQLITE_CORRUPT || e.Code() == sqlite3.SQLITE_NOTADB)
 }
 
-// remove deletes the file, unless another process has already replaced it. It ignores errors, because opening the file shows what is left.
+// remove deletes the file, unless another process has already replaced it. It ignores errors, because opening the file
+// shows what is left.
 func (x *Index) remove() {
 	if x.replaced() {
 		return
@@ -149,6 +153,7 @@ func (x *Index) connect(ctx context.Context) error {
 		_ = x.write.Close() // connection to a deleted file
 		x.write = nil
 	}
+
 	x.db.SetMaxIdleConns(-1) // closes idle connections
 	x.db.SetMaxIdleConns(readersMax)
 	x.prepared = map[string]*sql.Stmt{}
@@ -157,10 +162,12 @@ func (x *Index) connect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	info, err := f.Stat()
 	if err := errors.Join(err, f.Close()); err != nil {
 		return err
 	}
+
 	x.file.Store(&info)
 	if x.write, err = x.db.Conn(ctx); err != nil {
 		return err
@@ -168,6 +175,7 @@ func (x *Index) connect(ctx context.Context) error {
 	if _, err := x.write.ExecContext(ctx, writerSettings); err != nil {
 		return err
 	}
+
 	return x.transact(ctx, func() error {
 		var version, tables int
 		if err := x.write.QueryRowContext(ctx, `SELECT (SELECT * FROM pragma_user_version), (SELECT count(*) FROM sqlite_schema)`).Scan(&version, &tables); err != nil {
@@ -180,6 +188,7 @@ func (x *Index) connect(ctx context.Context) error {
 		} else if version != formVersion {
 			return errOtherForm
 		}
+
 		return x.createUnsent(ctx)
 	})
 }
@@ -206,14 +215,17 @@ func (x *Index) Changed() <-chan struct{} {
 func (x *Index) change(ctx context.Context, run func() error) error {
 	x.writing.Lock()
 	defer x.writing.Unlock()
+
 	if x.write == nil || x.replaced() {
 		if err := x.connect(ctx); err != nil {
 			return err
 		}
 	}
+
 	if err := x.transact(ctx, run); err != nil {
 		return x.explained(err)
 	}
+
 	x.signal()
 	return nil
 }
@@ -238,6 +250,7 @@ func (x *Index) transact(ctx context.Context, run func() error) error {
 	if _, err := x.write.ExecContext(ctx, "BEGIN IMMEDIATE"); err != nil {
 		return err
 	}
+
 	err := run()
 	if err == nil {
 		_, err = x.write.ExecContext(ctx, "COMMIT")

@@ -29,6 +29,7 @@ func open(t testing.TB, path string) *activity.Index {
 			t.Error(err)
 		}
 	})
+
 	return x
 }
 
@@ -40,15 +41,25 @@ func fill(t testing.TB, x *activity.Index, from, to int) {
 	err := x.Write(t.Context(), func(w *activity.Writer) error {
 		for i := from; i < to; i++ {
 			entry := int64(i)
-			r := &activity.Row{Call: client.Call{Entry: &entry, Digest: digest(i), AgentID: fmt.Sprintf("ada.agent-%d", i%7), Person: "ada@laptop",
-				Command: fmt.Sprintf("go test ./shop%d/... -run TestOrders", i), Session: fmt.Sprint("s", i/10), Decision: client.CallAllowed,
-				Effects: []effect.Effect{{Does: "run", What: "code", Where: "project"}}}}
+			r := &activity.Row{Call: client.Call{
+				Entry:    &entry,
+				Digest:   digest(i),
+				AgentID:  fmt.Sprintf("ada.agent-%d", i%7),
+				Person:   "ada@laptop",
+				Command:  fmt.Sprintf("go test ./shop%d/... -run TestOrders", i),
+				Session:  fmt.Sprint("s", i/10),
+				Decision: client.CallAllowed,
+				Effects:  []effect.Effect{{Does: "run", What: "code", Where: "project"}},
+			}}
 			if i%10 == 0 {
 				r.Decision, r.Rule = client.CallStopped, "home-or-system"
 			}
 			if i%100 == 0 {
-				r.Effects = []effect.Effect{{Does: "delete", What: "data", Where: "remote", Whole: true, Labels: "production"}}
+				r.Effects = []effect.Effect{
+					{Does: "delete", What: "data", Where: "remote", Whole: true, Labels: "production"},
+				}
 			}
+
 			if err := w.Add(noon.Add(time.Duration(i)*time.Second), r); err != nil {
 				return err
 			}
@@ -72,7 +83,12 @@ func TestFilters(t *testing.T) {
 		{"all", client.ActivityQuery{}, []string{"999", "998"}, 100},
 		{"decision", client.ActivityQuery{Decision: client.CallStopped, Limit: 3}, []string{"990", "980", "970"}, 3},
 		{"effect", client.ActivityQuery{Effect: "Delete production"}, []string{"900", "800"}, 10},
-		{"effect and agent", client.ActivityQuery{Effect: "production", Agent: "ada.agent-4"}, []string{"900", "200"}, 2},
+		{
+			"effect and agent",
+			client.ActivityQuery{Effect: "production", Agent: "ada.agent-4"},
+			[]string{"900", "200"},
+			2,
+		},
 		{"part of an agent's name", client.ActivityQuery{Agent: "ada"}, nil, 0},
 		{"beginning of a word", client.ActivityQuery{Text: "testord* shop77*"}, []string{"779", "778"}, 11},
 		{"hostile text", client.ActivityQuery{Text: `" OR facets : "; DROP TABLE calls --`}, nil, 0},
@@ -89,10 +105,12 @@ func TestFilters(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			var ids []string
 			for _, call := range a.Calls {
 				ids = append(ids, call.ID)
 			}
+
 			if len(ids) != c.count || !slices.Equal(ids[:len(c.ids)], c.ids) {
 				t.Errorf("got %d calls, %v; want %d, which begin with %v", len(ids), ids, c.count, c.ids)
 			}
@@ -110,16 +128,20 @@ func TestPagesHaveEveryCallOnce(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for _, c := range a.Calls {
 			if want := fmt.Sprint(990 - 10*seen); c.ID != want {
 				t.Fatalf("call %d of all pages is %s, want %s", seen, c.ID, want)
 			}
 			seen++
 		}
-		if q.Before = a.Next; a.Next == 0 {
+
+		q.Before = a.Next
+		if a.Next == 0 {
 			break
 		}
 	}
+
 	if seen != 100 {
 		t.Errorf("all pages have %d calls, want 100", seen)
 	}
@@ -134,28 +156,34 @@ func TestChangesAreFoundAndCounted(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	a, err := x.List(t.Context(), client.ActivityQuery{Decision: client.CallWaiting})
 	if err != nil || len(a.Calls) != 1 || a.Calls[0].ID != "13" {
 		t.Errorf("waiting: %+v, %v; want call 13", a, err)
 	}
+
 	counts, err := x.Counts(t.Context(), noon, noon.Add(time.Hour), time.Hour)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	sum := map[string]int64{}
 	for _, c := range counts {
 		sum[c.Decision] += c.Calls
 	}
+
 	if sum[client.CallAllowed] != 17 || sum[client.CallStopped] != 2 || sum[client.CallWaiting] != 1 {
 		t.Errorf("counted %v; want 17 allowed, 2 stopped, 1 waiting", sum)
 	}
+
 	agents, err := x.Agents(t.Context(), client.ActivityQuery{Effect: "production"})
 	if err != nil || len(agents) != 1 || agents[0].AgentID != "ada.agent-0" || agents[0].Stopped != 1 {
 		t.Errorf("agents that touched production: %+v, %v; want ada.agent-0 with one stopped call", agents, err)
 	}
 }
 
-// TestWaitingCallsAreCountedOnce: an agent that repeats a call asks for the same approval, and a call that nobody approves waits for a day.
+// TestWaitingCallsAreCountedOnce: an agent that repeats a call asks for the same approval, and a call that nobody
+// approves waits for a day.
 func TestWaitingCallsAreCountedOnce(t *testing.T) {
 	x := open(t, filepath.Join(t.TempDir(), "x.db"))
 	now := time.Now()
@@ -163,25 +191,33 @@ func TestWaitingCallsAreCountedOnce(t *testing.T) {
 	add := func(at time.Time, agent, id, awaits string) {
 		t.Helper()
 		if err := x.Write(t.Context(), func(w *activity.Writer) error {
-			return w.Add(at, &activity.Row{Record: id, Awaits: awaits, Call: client.Call{AgentID: agent, Decision: client.CallWaiting}})
+			return w.Add(at, &activity.Row{
+				Record: id,
+				Awaits: awaits,
+				Call:   client.Call{AgentID: agent, Decision: client.CallWaiting},
+			})
 		}); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	expect := func(what, want string) {
 		t.Helper()
 		a, err := x.List(t.Context(), client.ActivityQuery{})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		var got []string
 		for _, c := range a.Calls {
 			got = append(got, c.ID+" "+c.Decision)
 		}
+
 		if strings.Join(got, ", ") != want {
 			t.Errorf("%s: %s; want %s", what, strings.Join(got, ", "), want)
 		}
 	}
+
 	add(now.Add(-25*time.Hour), "ada", "old", other)
 	add(now.Add(-3*time.Minute), "ada", "a", first)
 	add(now.Add(-2*time.Minute), "ada", "b", first)
@@ -193,16 +229,23 @@ func TestWaitingCallsAreCountedOnce(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	expect("approved", "m waiting, c waiting, b approved, a stopped, old stopped")
 	if err := x.Write(t.Context(), func(w *activity.Writer) error {
-		return w.Add(now.Add(time.Minute), &activity.Row{Record: "d", Used: first, Call: client.Call{AgentID: "ada", Decision: client.CallApproved}})
+		return w.Add(now.Add(time.Minute), &activity.Row{
+			Record: "d",
+			Used:   first,
+			Call:   client.Call{AgentID: "ada", Decision: client.CallApproved},
+		})
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	expect("repeated with the approval", "d approved, m waiting, c waiting, b asked, a stopped, old stopped")
 }
 
-// TestCallsOfOneMoment: after a leader's clock was set back, all entries have the same time until the clock has caught up.
+// TestCallsOfOneMoment: after a leader's clock was set back, all entries have the same time until the clock has caught
+// up.
 func TestCallsOfOneMoment(t *testing.T) {
 	x := open(t, filepath.Join(t.TempDir(), "x.db"))
 	const calls = 5000 // more than there are numbers for a millisecond
@@ -222,13 +265,15 @@ func TestCallsOfOneMoment(t *testing.T) {
 	}
 }
 
-// TestAnIndexThatIsDamagedWhileItIsOpen damages the index. It must be deleted and rebuilt, with the list of calls to send.
+// TestAnIndexThatIsDamagedWhileItIsOpen damages the index. It must be deleted and rebuilt, with the list of calls to
+// send.
 func TestAnIndexThatIsDamagedWhileItIsOpen(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "x.db")
 	x, other := open(t, path), open(t, path)
 	if err := x.TrackUnsent(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	fill(t, x, 0, 2000)
 	for _, suffix := range []string{"", "-wal"} {
 		info, err := os.Stat(path + suffix)
@@ -239,20 +284,24 @@ func TestAnIndexThatIsDamagedWhileItIsOpen(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	var err error
 	for _, q := range []client.ActivityQuery{{Text: "shop77"}, {}, {Decision: client.CallStopped}} {
 		if _, err = other.List(t.Context(), q); err != nil {
 			break
 		}
 	}
+
 	if !errors.Is(err, activity.ErrDamaged) {
 		t.Fatalf("a search of zeros: %v, want ErrDamaged", err)
 	}
+
 	for _, x := range []*activity.Index{other, x} {
 		if a, err := x.List(t.Context(), client.ActivityQuery{}); err != nil || len(a.Calls) != 0 {
 			t.Errorf("the new index: %v, %v; want no calls", a, err)
 		}
 	}
+
 	fill(t, x, 0, 10)
 	if a, err := other.List(t.Context(), client.ActivityQuery{}); err != nil || len(a.Calls) != 10 {
 		t.Errorf("the new index, filled by the other process: %v, want 10 calls", err)
@@ -267,6 +316,7 @@ func TestADamagedIndexIsMadeAgain(t *testing.T) {
 	if err := os.WriteFile(path, []byte("this is no database, and it is longer than the header of one would be, which has a hundred bytes"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	x := open(t, path)
 	fill(t, x, 0, 1)
 	if _, err := x.Get(t.Context(), "0"); err != nil {
@@ -288,11 +338,17 @@ func BenchmarkMillionCalls(b *testing.B) {
 	for i := 0; i < calls; i += 1000 {
 		fill(b, x, i, i+1000)
 	}
+
 	b.Logf("adding a call takes %v", time.Since(began)/calls)
 	for name, q := range map[string]client.ActivityQuery{
-		"all": {}, "stopped": {Decision: client.CallStopped}, "production of an agent": {Effect: "production", Agent: "ada.agent-4"}, "rare word": {Text: "shop777"},
-		"common words": {Text: "test run", Decision: client.CallAllowed}, "session": {Session: "s500"}, "nothing": {Effect: "secret", Decision: client.CallStopped},
-		"old": {Until: noon.Add(time.Hour), Decision: client.CallStopped},
+		"all":                    {},
+		"stopped":                {Decision: client.CallStopped},
+		"production of an agent": {Effect: "production", Agent: "ada.agent-4"},
+		"rare word":              {Text: "shop777"},
+		"common words":           {Text: "test run", Decision: client.CallAllowed},
+		"session":                {Session: "s500"},
+		"nothing":                {Effect: "secret", Decision: client.CallStopped},
+		"old":                    {Until: noon.Add(time.Hour), Decision: client.CallStopped},
 	} {
 		b.Run(name, func(b *testing.B) {
 			for b.Loop() {
@@ -311,6 +367,7 @@ func TestUnsentCallsThatAreGone(t *testing.T) {
 	if err := x.TrackUnsent(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	fill(t, x, 5, 10)
 	if n, err := x.CountUnsent(t.Context()); n != 10 || err != nil {
 		t.Errorf("%d calls are to be sent, %v; want 10", n, err)

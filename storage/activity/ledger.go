@@ -39,8 +39,8 @@ type Ledger interface {
 
 // Follow adds new ledger entries to the index until the context ends. It calls failed with each error, and tries again.
 //
-// An index that nobody uses costs nothing: Follow only starts reading after the first call of [Index.Want] or [Index.Await].
-// After a restart, it continues at once.
+// An index that nobody uses costs nothing: Follow only starts reading after the first call of [Index.Want] or
+// [Index.Await]. After a restart, it continues at once.
 func (x *Index) Follow(ctx context.Context, l Ledger, failed func(error)) {
 	if err := x.Write(ctx, func(w *Writer) error {
 		if place := w.Cursor(cursorLedger); place != "" {
@@ -53,13 +53,17 @@ func (x *Index) Follow(ctx context.Context, l Ledger, failed func(error)) {
 	}); err != nil && ctx.Err() == nil {
 		failed(err)
 	}
+
 	select {
 	case <-x.wanted:
 	case <-ctx.Done():
 	}
+
 	next := int64(-1)
 	for ctx.Err() == nil {
-		grown, changed, pause := l.Changed(), x.Changed(), followPause
+		grown := l.Changed()
+		changed := x.Changed()
+		pause := followPause
 		var more bool
 		var err error
 		next, more, err = x.readOn(ctx, l, next)
@@ -76,6 +80,7 @@ func (x *Index) Follow(ctx context.Context, l Ledger, failed func(error)) {
 			case <-ctx.Done():
 			}
 		}
+
 		select {
 		case <-time.After(pause):
 		case <-x.awaited:
@@ -201,6 +206,7 @@ func (w *Writer) next(v *fsm.View, size int64) (next int64, err error) {
 	if place == "" {
 		return 0, nil
 	}
+
 	var was string
 	if _, err := fmt.Sscanf(place, "%d %s", &next, &was); err == nil && next == 0 {
 		return 0, nil
@@ -209,6 +215,7 @@ func (w *Writer) next(v *fsm.View, size int64) (next int64, err error) {
 			return next, err
 		}
 	}
+
 	return 0, w.Clear()
 }
 
@@ -308,6 +315,7 @@ func (w *Writer) entry(v *fsm.View, e *fsm.Entry) error {
 	if e.Envelope == nil {
 		return nil
 	}
+
 	data := e.Envelope.Payload.Data
 	to, _ := session.ParseState(text(data, "to")) // the state machine has checked this
 	_, judged := data.Get("effects")
@@ -325,21 +333,25 @@ func (w *Writer) entry(v *fsm.View, e *fsm.Entry) error {
 	case action == fsm.ActionApprovalEnd:
 		return w.Answer(text(data, "agent_id"), text(data, "call"), func(r *Row) {
 			if r.Entry != nil && *r.Entry < e.Index { // the log of this machine may have a later attempt already
-				r.Decision, r.Approve = wire.CallStopped, ""
+				r.Decision = wire.CallStopped
+				r.Approve = ""
 			}
 		})
 	case action == fsm.ActionApprovalGrant:
 		return w.Grant(text(data, "agent_id"), text(data, "call"), func(r *Row) {
-			r.Decision, r.Approver = wire.CallApproved, e.Envelope.Sender.AgentID
+			r.Decision = wire.CallApproved
+			r.Approver = e.Envelope.Sender.AgentID
 			r.ApprovedBy = cmp.Or(w.ownerOf(v, r.Approver), r.ApprovedBy)
 		})
 	}
+
 	return nil
 }
 
 // newRules adds the adoption of a federation document, because later calls may be judged by other rules.
 func (w *Writer) newRules(e *fsm.Entry, by string, version int64) error {
-	return w.regionCall(e, by, fmt.Sprintf("put version %d of the federation document in force, with its constitution", version))
+	return w.regionCall(e, by, fmt.Sprintf("put version %d of the federation document in force, with its constitution",
+		version))
 }
 
 // regionCall adds an entry that concerns the whole region.
@@ -361,8 +373,9 @@ const (
 	earlyMax = 2 * time.Minute     // its clock is fast; the region refuses proofs from a faster one
 )
 
-// setTimes sets the times of a call, and returns the one under which it is listed. That is the claimed time only if it is plausible,
-// so that an agent cannot put a call where nobody looks. The entry counts with the leader's clock, because log time can be ahead.
+// setTimes sets the times of a call, and returns the one under which it is listed. That is the claimed time only if it
+// is plausible, so that an agent cannot put a call where nobody looks. The entry counts with the leader's clock,
+// because log time can be ahead.
 func (r *Row) setTimes(e *fsm.Entry, claim string) time.Time {
 	at := time.UnixMilli(e.ClockMillis())
 	r.Recorded = timeText(at)
@@ -373,6 +386,7 @@ func (r *Row) setTimes(e *fsm.Entry, claim string) time.Time {
 	default:
 		at = claimed
 	}
+
 	r.At = timeText(at)
 	return at
 }
@@ -401,9 +415,18 @@ func (w *Writer) call(v *fsm.View, e *fsm.Entry, to session.State) error {
 	meta := data.At("meta")
 	digest := e.Envelope.Digest()
 	r := &Row{Call: wire.Call{
-		Entry: &e.Index, Digest: hex.EncodeToString(digest[:]), AgentID: e.Envelope.Sender.AgentID, Agent: text(meta, "cli"),
-		Subagent: text(meta, "subagent_type"), Person: text(meta, "person"), Host: text(meta, "host"), Session: receipt.Session, Tool: text(data, "input", "tool"),
-		Command: text(data, "input", "command"), Effects: effect.Read(pci.ReadObject(data)), Result: text(meta, "result"),
+		Entry:    &e.Index,
+		Digest:   hex.EncodeToString(digest[:]),
+		AgentID:  e.Envelope.Sender.AgentID,
+		Agent:    text(meta, "cli"),
+		Subagent: text(meta, "subagent_type"),
+		Person:   text(meta, "person"),
+		Host:     text(meta, "host"),
+		Session:  receipt.Session,
+		Tool:     text(data, "input", "tool"),
+		Command:  text(data, "input", "command"),
+		Effects:  effect.Read(pci.ReadObject(data)),
+		Result:   text(meta, "result"),
 	}}
 	r.Tool, r.Session = cmp.Or(r.Tool, text(data, "operation")), cmp.Or(r.Session, text(data, "session"))
 	r.Person = cmp.Or(w.ownerOf(v, r.AgentID), r.Person) // the name in the proof is only the agent's claim
@@ -441,13 +464,15 @@ func (w *Writer) call(v *fsm.View, e *fsm.Entry, to session.State) error {
 	return w.Add(at, r)
 }
 
-// decide sets the decision. If a hook judged the call by an older constitution than the region, the hook's decision says whether it ran.
+// decide sets the decision. If a hook judged the call by an older constitution than the region, the hook's decision
+// says whether it ran.
 func (r *Row) decide(receipt *fsm.Receipt, data pci.Value, to session.State) {
 	meta := data.At("meta")
 	_, reported := data.Get("observation")
 	ruling := receipt.Ruling
 	if ruling != nil && ruling.Rule != "" {
-		r.Rule, r.Main = ruling.Rule, &ruling.Effect
+		r.Rule = ruling.Rule
+		r.Main = &ruling.Effect
 	} else if len(r.Effects) > 0 {
 		r.Main = new(slices.MinFunc(r.Effects, effect.BySeverity))
 	}
@@ -473,7 +498,8 @@ func (r *Row) decide(receipt *fsm.Receipt, data pci.Value, to session.State) {
 	case verdict == "denied":
 		r.Decision, r.Rule = wire.CallStopped, text(meta, "rule")
 	case ruling != nil && ruling.Approval != "":
-		r.Decision, r.Approver = wire.CallApproved, ruling.Approver
+		r.Decision = wire.CallApproved
+		r.Approver = ruling.Approver
 		r.Standing = ruling.Approval == outcome.ApprovalStanding
 		if ruling.Approval == outcome.ApprovalClick {
 			r.Approver = outcome.ApprovalClick
@@ -494,7 +520,8 @@ func (r *Row) decide(receipt *fsm.Receipt, data pci.Value, to session.State) {
 // addResult adds the result in an entry to its call.
 func (r *Row) addResult(e *fsm.Entry) {
 	data := e.Envelope.Payload.Data
-	r.Head, r.Result = "", "done"
+	r.Head = ""
+	r.Result = "done"
 	if to, _ := session.ParseState(text(data, "to")); to == session.Failed {
 		r.Result = "failed"
 	}
@@ -535,7 +562,10 @@ func timeText(at time.Time) string { return outcome.Time(at.UnixMilli()).String(
 
 // addProof adds the information from the ledger to a call from this machine's log.
 func (r *Row) addProof(of *Row) {
-	r.Entry, r.Digest, r.Head, r.Line = of.Entry, of.Digest, of.Head, ""
+	r.Entry = of.Entry
+	r.Digest = of.Digest
+	r.Head = of.Head
+	r.Line = ""
 	r.Generation = of.Generation
 	r.Answered, r.AnswerDigest = cmp.Or(of.Answered, r.Answered), cmp.Or(of.AnswerDigest, r.AnswerDigest)
 	r.Recorded = cmp.Or(of.Recorded, r.Recorded)
@@ -544,8 +574,13 @@ func (r *Row) addProof(of *Row) {
 	if r.Approver == wire.ApprovalSigned || r.Approver == "" {
 		r.Approver = of.Approver
 	}
-	r.ApprovedBy, r.Standing = cmp.Or(of.ApprovedBy, r.ApprovedBy), of.Standing
+
+	r.ApprovedBy = cmp.Or(of.ApprovedBy, r.ApprovedBy)
+	r.Standing = of.Standing
 	if of.Decision == wire.CallStopped && r.Decision == wire.CallAllowed { // the region refused the call for a reason that the hook did not know
-		r.Decision, r.Rule, r.Gate, r.Message = of.Decision, of.Rule, of.Gate, of.Message
+		r.Decision = of.Decision
+		r.Rule = of.Rule
+		r.Gate = of.Gate
+		r.Message = of.Message
 	}
 }

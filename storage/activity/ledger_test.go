@@ -30,11 +30,13 @@ func TestCallsOfALedger(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	signer := client.Sender{Key: key, AgentID: "ada.builder"}
 	r, err := c.OpenSession(t.Context(), "s1", signer)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	do := func(command string, effects []effect.Effect, result error) *client.Receipt {
 		t.Helper()
 		receipt, err := r.Do(t.Context(), client.Action{
@@ -46,6 +48,7 @@ func TestCallsOfALedger(t *testing.T) {
 		}
 		return receipt
 	}
+
 	failure := errors.New("exit status 1")
 	do("go test", []effect.Effect{{Does: "run", What: "code", Where: "project"}}, nil)
 	do("make", []effect.Effect{{Does: "run", What: "code", Where: "project"}}, failure)
@@ -55,11 +58,19 @@ func TestCallsOfALedger(t *testing.T) {
 	waits, err := pci.FromGo(map[string]any{
 		"session": "s1", "to": "computing", "operation": "use_bash", "operation_type": "delete", "intent": "use bash",
 		"input": map[string]any{"tool": "Bash"}, "effects": []any{edits[0].Members()},
-		"meta": map[string]any{"description": "A call that waits.", "awaits": call, "at": ran, "person": "ada@laptop", "cli": "claude-code", "host": "laptop"},
+		"meta": map[string]any{
+			"description": "A call that waits.",
+			"awaits":      call,
+			"at":          ran,
+			"person":      "ada@laptop",
+			"cli":         "claude-code",
+			"host":        "laptop",
+		},
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	proof, err := c.Complete(t.Context(), &client.Payload{Action: "session.transition", Data: waits}, signer)
 	if err == nil {
 		_, err = c.Submit(t.Context(), proof.Submission())
@@ -67,6 +78,7 @@ func TestCallsOfALedger(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	want := []string{"waiting uncommitted-work", "stopped home-or-system", "allowed  failed", "allowed  done"}
 	expect(t, c, want)
 	scores, err := c.Calls("").Scores(t.Context(), time.Now().Add(-time.Hour), time.Now().Add(time.Hour), 24*time.Hour)
@@ -76,6 +88,7 @@ func TestCallsOfALedger(t *testing.T) {
 	if _, err := c.Approve(t.Context(), client.Grant{AgentID: "ada.builder", Call: call, Effects: edits, Until: time.Now().Add(time.Hour)}, client.Operator(n.Operator)); err != nil {
 		t.Fatal(err)
 	}
+
 	want[0] = "approved uncommitted-work"
 	expect(t, c, want)
 	a, err := c.Calls("").List(t.Context(), client.ActivityQuery{Person: "ada@laptop"})
@@ -85,6 +98,7 @@ func TestCallsOfALedger(t *testing.T) {
 	if got := a.Calls[0]; got.At != ran || got.Recorded == "" {
 		t.Errorf("the call ran at %q and was recorded at %q, want %s and a time", got.At, got.Recorded, ran)
 	}
+
 	one, err := c.Calls("").Get(t.Context(), a.Calls[0].ID)
 	if err != nil || one.Digest != a.Calls[0].Digest {
 		t.Errorf("call %s: %+v, %v", a.Calls[0].ID, one, err)
@@ -92,19 +106,23 @@ func TestCallsOfALedger(t *testing.T) {
 	if _, err := c.Calls("").Get(t.Context(), "0"); !errors.Is(err, client.ErrNotFound) {
 		t.Errorf("the call of the first entry: %v, want ErrNotFound", err)
 	}
+
 	// After a restart, the index continues where it was.
 	if err := errors.Join(n.Down(), n.Up(t.Context())); err != nil {
 		t.Fatal(err)
 	}
+
 	do("go vet", []effect.Effect{{Does: "run", What: "code", Where: "project"}}, nil)
 	want = append([]string{"allowed  done"}, want...)
 	expect(t, c, want)
+
 	// If the index is deleted, it is rebuilt from the ledger.
 	for _, suffix := range []string{"", "-wal", "-shm"} {
 		if err := os.Remove(filepath.Join(n.Home(), home.FileActivity+suffix)); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	expect(t, c, want)
 	if _, err := os.Stat(filepath.Join(n.Home(), home.FileActivity)); err != nil {
 		t.Error(err)
@@ -118,15 +136,22 @@ func TestResultsOfAChain(t *testing.T) {
 	_, c := startNode(t, fsmtest.Lenient)
 	var want []string
 	for s := range 2 {
-		r, err := c.OpenSession(t.Context(), fmt.Sprint("s", s), client.Sender{Key: fsmtest.Key("builder"), AgentID: "ada.builder"})
+		r, err := c.OpenSession(t.Context(), fmt.Sprint("s", s), client.Sender{
+			Key:     fsmtest.Key("builder"),
+			AgentID: "ada.builder",
+		})
 		for i := 0; i < 130 && err == nil; i++ {
 			failed := i%10 == 9
 			want = append(want, map[bool]string{false: "done", true: "failed"}[failed])
 			err = r.Add(client.Finished{Failed: failed, Action: client.Action{
-				Operation: "use_bash", Type: "execute", Description: "A call of a test.",
-				Effects: []effect.Effect{{Does: "run", What: "code", Where: "project"}}, Input: map[string]any{"command": fmt.Sprint("go test ./part", i)},
+				Operation:   "use_bash",
+				Type:        "execute",
+				Description: "A call of a test.",
+				Effects:     []effect.Effect{{Does: "run", What: "code", Where: "project"}},
+				Input:       map[string]any{"command": fmt.Sprint("go test ./part", i)},
 			}})
 		}
+
 		if err == nil {
 			_, err = r.Flush(t.Context())
 		}
@@ -134,14 +159,17 @@ func TestResultsOfAChain(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	a, err := c.Calls("").List(t.Context(), client.ActivityQuery{After: 1, Limit: len(want)})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var got []string
 	for _, call := range a.Calls {
 		got = append(got, call.Result)
 	}
+
 	if !slices.Equal(got, want) {
 		t.Errorf("the results are %q, want %q", got, want)
 	}
@@ -156,12 +184,14 @@ func TestNobodyPassesForAnother(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	do := func(signer client.Sender, action string, data map[string]any) {
 		t.Helper()
 		v, err := pci.FromGo(data)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		proof, err := c.Complete(t.Context(), &client.Payload{Action: action, Data: v}, signer)
 		if err == nil {
 			_, err = c.Submit(t.Context(), proof.Submission())
@@ -170,6 +200,7 @@ func TestNobodyPassesForAnother(t *testing.T) {
 			t.Fatalf("%s: %v", action, err)
 		}
 	}
+
 	do(client.Operator(n.Operator), "agent.register", map[string]any{
 		"region": "a", "agent_id": "eve.builder", "agent_type": "PAT", "owner": "eve",
 		"public_key": fmt.Sprintf("%x", key.Public()),
@@ -178,18 +209,27 @@ func TestNobodyPassesForAnother(t *testing.T) {
 	if _, err := c.OpenSession(t.Context(), "s1", eve); err != nil {
 		t.Fatal(err)
 	}
+
 	home := effect.Effect{Does: "delete", What: "files", Where: "home", Whole: true, Lost: true}
 	do(eve, "session.transition", map[string]any{
-		"session": "s1", "to": "computing", "operation": "use_bash", "operation_type": "delete", "intent": "use bash",
-		"input": map[string]any{"tool": "Bash"}, "effects": []any{home.Members()}, "meta": map[string]any{"description": "A call of a test.", "person": "ada"},
+		"session":        "s1",
+		"to":             "computing",
+		"operation":      "use_bash",
+		"operation_type": "delete",
+		"intent":         "use bash",
+		"input":          map[string]any{"tool": "Bash"},
+		"effects":        []any{home.Members()},
+		"meta":           map[string]any{"description": "A call of a test.", "person": "ada"},
 	})
+
 	expect(t, c, []string{"stopped home-or-system"})
 	if a, err := c.Calls("").List(t.Context(), client.ActivityQuery{}); err != nil || a.Calls[0].Person != "eve" {
 		t.Errorf("the call is %+v (%v), want that eve answers for it", a, err)
 	}
 }
 
-// TestLineAndProofAreOneCall: the index gets a call from the machine's log and from the ledger, and the log does not name the entry yet.
+// TestLineAndProofAreOneCall: the index gets a call from the machine's log and from the ledger, and the log does not
+// name the entry yet.
 //
 //test:e2e
 func TestLineAndProofAreOneCall(t *testing.T) {
@@ -212,7 +252,11 @@ func TestLineAndProofAreOneCall(t *testing.T) {
 	readLine := func(id, agentID string) {
 		t.Helper()
 		if err := x.Write(t.Context(), func(w *activity.Writer) error {
-			row := &activity.Row{Record: id, Line: activity.LineKey(at, id), Call: client.Call{AgentID: agentID, Decision: client.CallStopped, Rule: id}}
+			row := &activity.Row{
+				Record: id,
+				Line:   activity.LineKey(at, id),
+				Call:   client.Call{AgentID: agentID, Decision: client.CallStopped, Rule: id},
+			}
 			return errors.Join(w.Add(ran, row), w.JoinProof(id))
 		}); err != nil {
 			t.Fatal(err)
@@ -222,13 +266,23 @@ func TestLineAndProofAreOneCall(t *testing.T) {
 		t.Helper()
 		files := effect.Effect{Does: "delete", What: "files", Where: "home", Whole: true, Lost: true}
 		data, err := pci.FromGo(map[string]any{
-			"session": "s1", "to": "computing", "operation": "use_bash", "operation_type": "delete", "intent": "use bash",
-			"input": map[string]any{"tool": "Bash"}, "effects": []any{files.Members()},
-			"meta": map[string]any{"description": "A call of a test.", "at": at, "log": map[string]any{"id": id}},
+			"session":        "s1",
+			"to":             "computing",
+			"operation":      "use_bash",
+			"operation_type": "delete",
+			"intent":         "use bash",
+			"input":          map[string]any{"tool": "Bash"},
+			"effects":        []any{files.Members()},
+			"meta": map[string]any{
+				"description": "A call of a test.",
+				"at":          at,
+				"log":         map[string]any{"id": id},
+			},
 		})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		proof, err := c.Complete(t.Context(), &client.Payload{Action: "session.transition", Data: data}, signer)
 		if err == nil {
 			_, err = c.Submit(t.Context(), proof.Submission())
@@ -246,23 +300,34 @@ func TestLineAndProofAreOneCall(t *testing.T) {
 
 	readLine("of-another-agent", "bob.codex")
 	prove("of-another-agent")
-	expect(t, c, []string{"stopped home-or-system", "stopped of-another-agent", "stopped proof-first", "stopped line-first"})
+	expect(t, c, []string{
+		"stopped home-or-system", "stopped of-another-agent", "stopped proof-first", "stopped line-first",
+	})
 }
 
-// TestRefusedProofDoesNotStopACallThatRan: the region records a proof as refused, because the constitution has changed. The hook signs it again.
+// TestRefusedProofDoesNotStopACallThatRan: the region records a proof as refused, because the constitution has changed.
+// The hook signs it again.
 func TestRefusedProofDoesNotStopACallThatRan(t *testing.T) {
 	x := open(t, filepath.Join(t.TempDir(), "index"))
 	line := activity.LineKey("noon", "id")
 	proof := func(entry int64, decision string) *activity.Row {
-		return &activity.Row{Line: line, Call: client.Call{Entry: &entry, Digest: digest(int(entry)), AgentID: "ada.codex", Decision: decision}}
+		return &activity.Row{
+			Line: line,
+			Call: client.Call{Entry: &entry, Digest: digest(int(entry)), AgentID: "ada.codex", Decision: decision},
+		}
 	}
 	if err := x.Write(t.Context(), func(w *activity.Writer) error {
-		ran := &activity.Row{Record: "id", Line: line, Call: client.Call{AgentID: "ada.codex", Decision: client.CallAllowed}}
+		ran := &activity.Row{
+			Record: "id",
+			Line:   line,
+			Call:   client.Call{AgentID: "ada.codex", Decision: client.CallAllowed},
+		}
 		return errors.Join(w.Add(noon, ran), w.Add(noon, proof(1, client.CallStopped)), w.JoinProof("id"),
 			w.Add(noon, proof(2, client.CallAllowed)), w.Join(w.FindRecord("id"), 2, digest(2), ""))
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	if call, err := x.Get(t.Context(), "id"); err != nil || call.Decision != client.CallAllowed {
 		t.Errorf("the call that ran is %+v (%v), want that it was allowed", call, err)
 	}
@@ -274,6 +339,7 @@ func startNode(t *testing.T, change ...func(*federation.Document)) (*nodetest.No
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c, err := client.New(client.Config{URLs: []string{n.URL}})
 	if err != nil {
 		t.Fatal(err)
@@ -284,6 +350,7 @@ func startNode(t *testing.T, change ...func(*federation.Document)) (*nodetest.No
 			t.Error(err)
 		}
 	})
+
 	return n, c
 }
 
@@ -293,19 +360,23 @@ func expect(t *testing.T, c *client.Client, want []string) {
 	var got []string
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
+
 	for range 1000 {
 		<-tick.C
 		a, err := c.Calls("").List(t.Context(), client.ActivityQuery{})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		got = nil
 		for _, c := range a.Calls {
 			got = append(got, strings.TrimSpace(fmt.Sprintf("%s %s %s", c.Decision, c.Rule, c.Result)))
 		}
+
 		if strings.Join(got, "\n") == strings.Join(want, "\n") {
 			return
 		}
 	}
+
 	t.Fatalf("the index has %q, want %q", got, want)
 }

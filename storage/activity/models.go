@@ -28,6 +28,7 @@ func (w *Writer) addModel(e *fsm.Entry, k *wire.Entry) {
 	if k.To == "" || k.Gate != "" {
 		return
 	}
+
 	meta, _ := e.Envelope.Payload.Data.Get("meta")
 	name := func(path ...string) string { return format.Clip(text(meta, path...), nameBytesMax) }
 	if a := member[wire.Audit](meta, "audit"); a != nil {
@@ -35,6 +36,7 @@ func (w *Writer) addModel(e *fsm.Entry, k *wire.Entry) {
 			name("audit", "provider"), name("audit", "model"), name("audit", "verdict"), a.Difference, a.Threshold)
 		w.exec(`DELETE FROM audits WHERE n <= last_insert_rowid() - ?`, auditsMax)
 	}
+
 	a, _ := meta.Get("inference")
 	count := func(name string) any { // nil if it is missing
 		if _, has := a.Get(name); !has {
@@ -45,6 +47,7 @@ func (w *Writer) addModel(e *fsm.Entry, k *wire.Entry) {
 	if count("took_ms") == nil { // only the step that ends a call has it
 		return
 	}
+
 	w.exec(`INSERT INTO answers VALUES (NULL, ?, ?, ?, ?, ?, ?6, ifnull(?7, 0) + ifnull(?8, 0) + ifnull(?9, 0), ?10, iif(?6, NULL, ?11), iif(?6, NULL, ?12))`, e.Index,
 		name("inference", "tier"), name("inference", "backend"), name("inference", "model"), name("inference", "weights"), k.To == "failed" || name("result") == "failed",
 		count("input_tokens"), count("cached_tokens"), count("output_tokens"), count("cost"), count("first_token_ms"), count("took_ms"))
@@ -62,13 +65,15 @@ const modelUses = `SELECT tier, backend, model, weights, max(entry), count(*), s
 func (x *Index) Models(ctx context.Context) (*wire.Models, error) {
 	used, err := search(ctx, x, modelUses, []any{usesMax}, func(u *wire.ModelUse) []any {
 		return []any{
-			&u.Tier, &u.Backend, &u.Model, &u.Weights, &u.Newest, &u.Answers, &u.Failed, &u.Unpriced, &u.Tokens, &u.Cost,
+			&u.Tier, &u.Backend, &u.Model, &u.Weights, &u.Newest, &u.Answers, &u.Failed, &u.Unpriced, &u.Tokens,
+			&u.Cost,
 			&u.FirstTokenP50Millis, &u.FirstTokenP95Millis, &u.TookP50Millis,
 		}
 	})
 	if err != nil {
 		return nil, err
 	}
+
 	audits, err := search(ctx, x, `SELECT entry, time, auditor, provider, model, verdict, difference, threshold FROM audits ORDER BY n DESC`, nil, func(a *wire.ModelAudit) []any {
 		return []any{&a.Entry, &a.Time, &a.Auditor, &a.Provider, &a.Model, &a.Verdict, &a.Difference, &a.Threshold}
 	})

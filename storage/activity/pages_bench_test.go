@@ -24,20 +24,24 @@ import (
 
 var ledgerSize = flag.Int("entries", 1_000_000, "about how many entries the ledger of BenchmarkPages has")
 
-// BenchmarkPages fills the ledger of a real node and reads its pages over HTTP. The session "long" has 10,000 steps, and the others have 200.
-// One step in 100 is refused.
+// BenchmarkPages fills the ledger of a real node and reads its pages over HTTP. The session "long" has 10,000 steps,
+// and the others have 200. One step in 100 is refused.
 func BenchmarkPages(b *testing.B) {
 	const agents, steps, longSteps = 8, 200, 10_000
-	n, err := nodetest.Start(b.Context(), fsmtest.Lenient, fsmtest.Market, func(d *federation.Document) { d.Constitution.Limits.RefusalsPerMinute = 100_000 })
+	n, err := nodetest.Start(b.Context(), fsmtest.Lenient, fsmtest.Market, func(d *federation.Document) {
+		d.Constitution.Limits.RefusalsPerMinute = 100_000
+	})
 	if err != nil {
 		b.Fatal(err)
 	}
 	defer n.Stop()
+
 	c, err := client.New(client.Config{URLs: []string{n.URL}})
 	if err != nil {
 		b.Fatal(err)
 	}
 	defer c.Close()
+
 	fed := &fsmtest.Federation{Document: n.Document, Operators: map[string]*pci.PrivateKey{"a": n.Operator}}
 	operator := fed.Operator("a", time.Now().UnixMilli())
 	var filling sync.WaitGroup
@@ -48,6 +52,7 @@ func BenchmarkPages(b *testing.B) {
 		if err != nil {
 			b.Fatal(err)
 		}
+
 		submitAll(b, c, 0, operator.Sign("market.pay", map[string]any{"region": "a", "to": agent.Owner, "amount_micro": 1000 * market.Credit}, ""),
 			a.Sign("market.issue", map[string]any{"region": "a", "resource": "cpu", "quantity": 10, "price_micro": 10 * market.Credit}, ""))
 		filling.Go(func() {
@@ -59,9 +64,12 @@ func BenchmarkPages(b *testing.B) {
 			}
 		})
 	}
-	if filling.Wait(); b.Failed() {
+
+	filling.Wait()
+	if b.Failed() {
 		return
 	}
+
 	began, size := time.Now(), int64(0)
 	for size == 0 {
 		page, err := c.Entries(b.Context(), client.EntryQuery{Limit: 1}, "")
@@ -74,10 +82,14 @@ func BenchmarkPages(b *testing.B) {
 			<-time.After(100 * time.Millisecond)
 		}
 	}
-	fmt.Fprintf(b.Output(), "the node indexed %d entries in %v; %s\n", size, time.Since(began).Round(time.Millisecond), indexBytes(b, n, size))
+
+	fmt.Fprintf(b.Output(), "the node indexed %d entries in %v; %s\n",
+		size, time.Since(began).Round(time.Millisecond), indexBytes(b, n, size))
 	for _, path := range []string{
-		"/ledger", "/ledger?outcome=refused", "/ledger?agent=agent3&gate=claims", "/ledger?agent=agent3&action=market.issue",
-		"/ledger?agent=agent3&session=long", fmt.Sprint("/ledger/", size/2), "/sessions", "/sessions/long", "/governance", "/market", "/network", "/activity",
+		"/ledger", "/ledger?outcome=refused", "/ledger?agent=agent3&gate=claims",
+		"/ledger?agent=agent3&action=market.issue",
+		"/ledger?agent=agent3&session=long", fmt.Sprint("/ledger/", size/2), "/sessions", "/sessions/long",
+		"/governance", "/market", "/network", "/activity",
 		"/v1/entries", "/v1/entries?session=long&order=oldest&limit=500", "/v1/entries/sessions", "/v1/entries/counts",
 	} {
 		b.Run(path[1:], func(b *testing.B) {
@@ -87,7 +99,8 @@ func BenchmarkPages(b *testing.B) {
 					b.Fatal(err)
 				}
 				body, err := io.ReadAll(res.Body)
-				if _ = res.Body.Close(); err != nil || res.StatusCode != http.StatusOK {
+				_ = res.Body.Close()
+				if err != nil || res.StatusCode != http.StatusOK {
 					b.Fatalf("%s (%v): %.200s", res.Status, err, body)
 				}
 			}
@@ -106,10 +119,14 @@ func walk(b *testing.B, c *client.Client, a *fsmtest.Sender, id string, steps in
 		digest := last.Digest()
 		step := workload.CallStep(id, n, hex.EncodeToString(digest[:]))
 		if n%100 == 50 {
-			proofs = append(proofs, a.Sign(step.Action, step.Data, step.Head, func(d *pci.Draft) { d.IhsanScore = 0.5 }))
+			proofs = append(proofs, a.Sign(step.Action, step.Data, step.Head, func(d *pci.Draft) {
+				d.IhsanScore = 0.5
+			}))
 		}
+
 		last = a.Sign(step.Action, step.Data, step.Head)
-		if proofs = append(proofs, last); n%100 == 99 {
+		proofs = append(proofs, last)
+		if n%100 == 99 {
 			submitAll(b, c, 1, proofs...)
 			proofs, a.NowMillis = nil, time.Now().UnixMilli()
 		}
@@ -123,6 +140,7 @@ func submitAll(b *testing.B, c *client.Client, refusals int, proofs ...*pci.Enve
 	for _, p := range proofs {
 		lines = append(lines, p.Canonical())
 	}
+
 	results, err := c.SubmitAll(b.Context(), lines)
 	for _, r := range results {
 		if r.Receipt == nil || r.Receipt.Index == nil {
@@ -133,6 +151,7 @@ func submitAll(b *testing.B, c *client.Client, refusals int, proofs ...*pci.Enve
 			refusals--
 		}
 	}
+
 	if err != nil || refusals != 0 {
 		b.Errorf("the region refused %d proofs more than expected (%v)", -refusals, err)
 	}
@@ -146,10 +165,13 @@ func indexBytes(b *testing.B, n *nodetest.Node, entries int64) string {
 		b.Fatal(err)
 	}
 	defer db.Close()
+
 	var all, own int64
 	if err := db.QueryRowContext(b.Context(), `SELECT sum(pgsize), sum(pgsize * (tbl_name IN ('entries', 'classes', 'gates', 'sessions')))
 		FROM dbstat JOIN sqlite_schema USING (name)`).Scan(&all, &own); err != nil {
 		b.Fatal(err)
 	}
-	return fmt.Sprintf("the index has %d bytes for each, %d of them to find entries and the rest for calls", all/entries, own/entries)
+
+	return fmt.Sprintf("the index has %d bytes for each, %d of them to find entries and the rest for calls",
+		all/entries, own/entries)
 }

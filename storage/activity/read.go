@@ -45,6 +45,7 @@ func facetsOf(c *wire.Call) string {
 			}
 		}
 	}
+
 	add(facetAgent, c.AgentID, c.Agent)
 	add(facetPerson, c.Person)
 	add(facetApprover, c.Approver, c.ApprovedBy)
@@ -54,6 +55,7 @@ func facetsOf(c *wire.Call) string {
 	for _, e := range c.Effects {
 		add(facetEffect, effectWords(e)...)
 	}
+
 	slices.Sort(words)
 	return strings.Join(slices.Compact(words), " ")
 }
@@ -79,17 +81,28 @@ func match(q *wire.ActivityQuery) string {
 	for _, f := range []struct {
 		kind  rune
 		value string
-	}{{facetAgent, q.Agent}, {facetPerson, q.Person}, {facetDecision, q.Decision}, {facetApprover, q.By}, {facetTool, q.Tool}, {facetSession, q.Session}, {facetResult, q.Result}} {
+	}{
+		{facetAgent, q.Agent},
+		{facetPerson, q.Person},
+		{facetDecision, q.Decision},
+		{facetApprover, q.By},
+		{facetTool, q.Tool},
+		{facetSession, q.Session},
+		{facetResult, q.Result},
+	} {
 		if f.value != "" {
 			terms = append(terms, "facets : "+facet(f.kind, f.value))
 		}
 	}
+
 	for _, word := range strings.Fields(q.Effect) {
 		terms = append(terms, "facets : "+facet(facetEffect, strings.ToLower(word)))
 	}
+
 	for _, word := range strings.FieldsFunc(q.Text, func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) && r != '*' }) {
 		name, beginning := strings.CutSuffix(word, "*")
-		if name = strings.ReplaceAll(name, "*", ""); name == "" {
+		name = strings.ReplaceAll(name, "*", "")
+		if name == "" {
 			continue
 		}
 		term := `text : "` + name + `"`
@@ -98,6 +111,7 @@ func match(q *wire.ActivityQuery) string {
 		}
 		terms = append(terms, term)
 	}
+
 	return strings.Join(terms, " AND ")
 }
 
@@ -110,9 +124,11 @@ func selection(q *wire.ActivityQuery) (clause string, args []any) {
 	}
 	m := match(q)
 	if m != "" {
-		clause, ran = "FROM words CROSS JOIN calls c ON c.ran = words.rowid WHERE true", "words.rowid"
+		clause = "FROM words CROSS JOIN calls c ON c.ran = words.rowid WHERE true"
+		ran = "words.rowid"
 		where("words MATCH ?", m)
 	}
+
 	if !q.Since.IsZero() {
 		where(ran+" >= ?", Number(q.Since))
 	}
@@ -122,6 +138,7 @@ func selection(q *wire.ActivityQuery) (clause string, args []any) {
 	if q.Before != 0 {
 		where(ran+" < coalesce((SELECT ran FROM calls WHERE number = ?), ?)", q.Before)
 	}
+
 	after := q.After
 	if !q.RecordedSince.IsZero() {
 		after = max(after, Number(q.RecordedSince)-1)
@@ -146,6 +163,7 @@ func (x *Index) List(ctx context.Context, q wire.ActivityQuery) (*wire.Activity,
 	if err != nil {
 		return nil, err
 	}
+
 	a := &wire.Activity{Calls: append([]wire.Call{}, calls...)}
 	if len(a.Calls) > limit {
 		a.Calls = a.Calls[:limit]
@@ -166,10 +184,13 @@ func (j fromJSON) Scan(column any) error {
 
 // Get returns a call by its [wire.Call.ID]. The error matches [ErrNotFound] if there is none.
 func (x *Index) Get(ctx context.Context, id string) (*wire.Call, error) {
-	where, arg := "record = ?", any(id)
+	where := "record = ?"
+	arg := any(id)
 	if entry, err := strconv.ParseInt(id, 10, 64); err == nil {
-		where, arg = "entry = ?", entry
+		where = "entry = ?"
+		arg = entry
 	}
+
 	calls, err := search(ctx, x, "SELECT call FROM calls WHERE "+where+" ORDER BY ran DESC LIMIT 1", []any{arg}, callColumn)
 	if len(calls) == 0 {
 		return nil, cmp.Or(err, fmt.Errorf("call %.40q: %w", id, ErrNotFound))
@@ -179,7 +200,8 @@ func (x *Index) Get(ctx context.Context, id string) (*wire.Call, error) {
 
 const countedMax = 100_000 // calls, for a list of agents
 
-// Agents returns the agents whose calls a query selects, those with the most calls first. It counts only the newest 100,000 calls.
+// Agents returns the agents whose calls a query selects, those with the most calls first. It counts only the newest
+// 100,000 calls.
 func (x *Index) Agents(ctx context.Context, q wire.ActivityQuery) ([]wire.AgentCalls, error) {
 	clause, args := selection(&q)
 	return search(ctx, x, `SELECT a.agent, n, stopped, waiting, coalesce(call ->> 'person', ''), call ->> 'at' FROM (
@@ -196,7 +218,8 @@ const CountsMax = 20_000
 // ErrTooMany indicates that the result would be too long.
 var ErrTooMany = errors.New("there are too many counts: choose a longer step or a shorter time")
 
-// Counts counts the calls between two times for each time step, agent, decision, rule and set of labels. The step must be a multiple of [StepMin].
+// Counts counts the calls between two times for each time step, agent, decision, rule and set of labels. The step must
+// be a multiple of [StepMin].
 func (x *Index) Counts(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.CallCount, error) {
 	return searchSteps(ctx, x, since, until, step, `SELECT `+stepTime+`, agent, decision, rule, labels, sum(n) AS calls FROM counts
 		WHERE slot >= ?1 AND slot < ?2 GROUP BY (slot - ?1) / ?3, 2, 3, 4, 5 HAVING calls > 0 ORDER BY 1, 2 LIMIT ?4`,
@@ -208,8 +231,11 @@ func (x *Index) Counts(ctx context.Context, since, until time.Time, step time.Du
 // stepTime is SQL for the time at which the step of a slot begins. A slot has 300 seconds.
 const stepTime = `strftime('%Y-%m-%dT%H:%M:%fZ', 300 * (slot - (slot - ?1) % ?3), 'unixepoch')`
 
-// searchSteps runs a query whose arguments are the first slot, the slot after the last, the number of slots in a step, and a limit.
-func searchSteps[T any](ctx context.Context, x *Index, since, until time.Time, step time.Duration, query string, columns func(*T) []any) ([]T, error) {
+// searchSteps runs a query whose arguments are the first slot, the slot after the last, the number of slots in a step,
+// and a limit.
+func searchSteps[T any](
+	ctx context.Context, x *Index, since, until time.Time, step time.Duration, query string, columns func(*T) []any,
+) ([]T, error) {
 	if step < StepMin || step%StepMin != 0 {
 		return nil, fmt.Errorf("count in steps of %v: it must be a multiple of %v", step, StepMin)
 	}
@@ -223,13 +249,18 @@ func searchSteps[T any](ctx context.Context, x *Index, since, until time.Time, s
 // ErrSlow indicates a search that takes too long.
 var ErrSlow = errors.New("this search takes too long: choose a shorter time or whole words")
 
-// search runs a query and returns a value for each row. columns returns the fields of a value for the columns of the row.
-func search[T any](ctx context.Context, x *Index, query string, args []any, columns func(*T) []any) (list []T, err error) {
+// search runs a query and returns a value for each row. columns returns the fields of a value for the columns of the
+// row.
+func search[T any](
+	ctx context.Context, x *Index, query string, args []any, columns func(*T) []any,
+) (list []T, err error) {
 	if err := x.renew(ctx); err != nil {
 		return nil, err
 	}
+
 	within, cancel := context.WithTimeout(ctx, searchTimeout)
 	defer cancel()
+
 	rows, err := x.db.QueryContext(within, query, args...)
 	if err == nil {
 		for err == nil && rows.Next() {
@@ -239,6 +270,7 @@ func search[T any](ctx context.Context, x *Index, query string, args []any, colu
 		}
 		err = cmp.Or(err, rows.Err(), rows.Close())
 	}
+
 	if err != nil && ctx.Err() == nil && within.Err() != nil {
 		err = ErrSlow
 	}

@@ -20,11 +20,16 @@ func (w *Writer) score(r *fsm.Receipt, at time.Time) {
 	if r.Code != pci.Success || r.Fate == nil || r.NTU == nil || r.Agent == nil {
 		return
 	}
+
 	s := w.scores[slotOf(at)]
 	s.steps++
-	for i, v := range [...]float64{r.Fate.Composite, r.Fate.Scores.Fidelity, r.Fate.Scores.Accountability, r.Fate.Scores.Transparency, r.Fate.Scores.Ethics, r.NTU.Belief, r.Agent.MeasuredSNR} {
+	for i, v := range [...]float64{
+		r.Fate.Composite, r.Fate.Scores.Fidelity, r.Fate.Scores.Accountability, r.Fate.Scores.Transparency,
+		r.Fate.Scores.Ethics, r.NTU.Belief, r.Agent.MeasuredSNR,
+	} {
 		s.sums[i] += v
 	}
+
 	w.scores[slotOf(at)] = s
 }
 
@@ -42,6 +47,9 @@ func (x *Index) Scores(ctx context.Context, since, until time.Time, step time.Du
 		sum(accountability) / sum(steps), sum(transparency) / sum(steps), sum(ethics) / sum(steps), sum(belief) / sum(steps), sum(snr) / sum(steps)
 		FROM scores WHERE slot >= ?1 AND slot < ?2 GROUP BY (slot - ?1) / ?3 ORDER BY 1 LIMIT ?4`,
 		func(s *wire.AverageScores) []any {
-			return []any{&s.At, &s.Steps, &s.Composite, &s.Fidelity, &s.Accountability, &s.Transparency, &s.Ethics, &s.Belief, &s.SNR}
+			return []any{
+				&s.At, &s.Steps, &s.Composite, &s.Fidelity, &s.Accountability, &s.Transparency, &s.Ethics, &s.Belief,
+				&s.SNR,
+			}
 		})
 }

@@ -13,7 +13,12 @@ import (
 func TestOnlyPlausibleTimesCount(t *testing.T) {
 	now := time.Date(2026, 12, 7, 9, 0, 0, 0, time.UTC)
 	entry := &fsm.Entry{TimeMillis: now.Add(time.Hour).UnixMilli(), AheadMillis: time.Hour.Milliseconds()}
-	for by, plausible := range map[time.Duration]bool{-lateMax: true, -lateMax - time.Millisecond: false, earlyMax: true, earlyMax + time.Millisecond: false} {
+	for by, plausible := range map[time.Duration]bool{
+		-lateMax:                    true,
+		-lateMax - time.Millisecond: false,
+		earlyMax:                    true,
+		earlyMax + time.Millisecond: false,
+	} {
 		claim, r := timeText(now.Add(by)), new(Row)
 		at, claimed := timeText(now), claim
 		if plausible {
@@ -32,9 +37,16 @@ func TestLateCalls(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer x.Close()
+
 	monday := time.Date(2026, 12, 7, 9, 0, 0, 0, time.UTC)
 	friday, numbers := monday.AddDate(0, 0, -3), map[string]int64{}
-	for i, c := range [][2]string{{"now", ""}, {"fri2", timeText(friday.Add(time.Minute))}, {"fri1", timeText(friday)}, {"past", "0001-01-01T00:00:00Z"}, {"future", "9999-01-01T00:00:00Z"}} {
+	for i, c := range [][2]string{
+		{"now", ""},
+		{"fri2", timeText(friday.Add(time.Minute))},
+		{"fri1", timeText(friday)},
+		{"past", "0001-01-01T00:00:00Z"},
+		{"future", "9999-01-01T00:00:00Z"},
+	} {
 		r := &Row{Record: c[0], Call: client.Call{AgentID: "ada", Decision: client.CallAllowed}}
 		at := r.setTimes(&fsm.Entry{TimeMillis: monday.Add(time.Duration(i) * time.Second).UnixMilli()}, c[1])
 		if err := x.Write(t.Context(), func(w *Writer) error { return w.Add(at, r) }); err != nil {
@@ -42,6 +54,7 @@ func TestLateCalls(t *testing.T) {
 		}
 		numbers[c[0]] = r.Number
 	}
+
 	for want, q := range map[string]client.ActivityQuery{
 		"future past now fri2 fri1": {},
 		"fri2 fri1":                 {Since: friday, Until: friday.Add(time.Hour)},
@@ -55,15 +68,18 @@ func TestLateCalls(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			var ids []string
 			for _, c := range a.Calls {
 				ids = append(ids, c.ID)
 			}
+
 			if got := strings.Join(ids, " "); got != want {
 				t.Errorf("%+v lists %q, want %q", q, got, want)
 			}
 		}
 	}
+
 	if counts, err := x.Counts(t.Context(), friday, friday.Add(time.Hour), time.Hour); err != nil || len(counts) != 1 || counts[0].Calls != 2 {
 		t.Errorf("the counts of Friday are %+v (%v), want two calls", counts, err)
 	}

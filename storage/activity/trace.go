@@ -9,7 +9,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Each entry of a session has a row with the sums up to it. So a page of a long session needs none of the entries before it.
+// Each entry of a session has a row with the sums up to it. So a page of a long session needs none of the entries
+// before it.
 const traceSchema = `
 CREATE TABLE progress (
 	scope INTEGER, time INTEGER, entry INTEGER, belief REAL, tokens INTEGER, entries INTEGER, calls INTEGER, noise INTEGER, rollbacks INTEGER, overspent INTEGER,
@@ -21,7 +22,11 @@ const progressBefore = `SELECT time, entry, belief, tokens, entries, calls, nois
 	WHERE scope = ? AND (time, entry) < (?, ?) ORDER BY time DESC, entry DESC LIMIT 1`
 
 func progressColumns(p *wire.Progress) []any {
-	return []any{&p.Time, &p.Index, &p.Belief, &p.Tokens, &p.Entries, &p.Calls, &p.Noise, &p.Rollbacks, &p.Overspent, &p.Lowest, &p.LowestIndex, fromJSON{&p.Lanes}}
+	return []any{
+		&p.Time, &p.Index, &p.Belief, &p.Tokens, &p.Entries, &p.Calls, &p.Noise, &p.Rollbacks, &p.Overspent, &p.Lowest,
+		&p.LowestIndex,
+		fromJSON{&p.Lanes},
+	}
 }
 
 // addProgress adds the row of an entry. k is the result of [Keys].
@@ -29,12 +34,15 @@ func (w *Writer) addProgress(e *fsm.Entry, k wire.Entry) {
 	if k.Session == "" {
 		return
 	}
-	scope, p := scopeOf("", k.Session), w.progress[k.Session]
+
+	scope := scopeOf("", k.Session)
+	p := w.progress[k.Session]
 	if p == nil {
 		p = new(wire.Progress)
 		w.row(progressColumns(p), progressBefore, scope, e.TimeMillis, e.Index)
 		w.progress[k.Session] = p
 	}
+
 	k.Receipt = &wire.Receipt{Details: e.Outcome.Details}
 	p.Lanes.Add(&k)
 	p.Entries++
@@ -50,13 +58,17 @@ func (w *Writer) addProgress(e *fsm.Entry, k wire.Entry) {
 	case k.To == "failed", k.To == "validated" && text(e.Envelope.Payload.Data, "meta", "noise") != "":
 		p.Noise = min(p.Noise+1, p.Calls) // a session can also fail without a call
 	}
+
 	if ntu := e.Outcome.NTU; ntu != nil && k.Gate == "" { // a transition
 		data := e.Envelope.Payload.Data
 		p.Tokens += max(number(data, "use", "tokens"), min(number(data, "spent", "tokens"), claimedMax))
-		if p.Belief = &ntu.Belief; p.LowestIndex == 0 || ntu.Belief < p.Lowest {
-			p.Lowest, p.LowestIndex = ntu.Belief, e.Index
+		p.Belief = &ntu.Belief
+		if p.LowestIndex == 0 || ntu.Belief < p.Lowest {
+			p.Lowest = ntu.Belief
+			p.LowestIndex = e.Index
 		}
 	}
+
 	lanes, _ := json.Marshal(p.Lanes) //nolint:errchkjson // strings
 	w.exec(`INSERT INTO progress VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)`,
 		scope, e.TimeMillis, e.Index, p.Belief, p.Tokens, p.Entries, p.Calls, p.Noise, p.Rollbacks, p.Overspent, p.Lowest, p.LowestIndex, string(lanes))
@@ -68,10 +80,15 @@ const samples = `WITH RECURSIVE n(i) AS (VALUES (0) UNION ALL SELECT i + 1 FROM 
 	SELECT DISTINCT time, entry, belief, tokens FROM n, first CROSS JOIN progress WHERE scope = ?1 AND (time, entry) =
 		(SELECT time, entry FROM progress WHERE scope = ?1 AND time <= at + (?2 - at) * i / 300 ORDER BY time DESC, entry DESC LIMIT 1) ORDER BY entry`
 
-// Trace sums up a session: as a whole, and before an entry. The error matches [ErrNotFound] if the session has no entries.
+// Trace sums up a session: as a whole, and before an entry. The error matches [ErrNotFound] if the session has no
+// entries.
 func (x *Index) Trace(ctx context.Context, session string, before *fsm.Entry) (*wire.Trace, error) {
-	scope, t := scopeOf("", session), new(wire.Trace)
-	for p, at := range map[*wire.Progress][]any{&t.Before: {scope, before.TimeMillis, before.Index}, &t.Total: {scope, int64(math.MaxInt64), 0}} {
+	scope := scopeOf("", session)
+	t := new(wire.Trace)
+	for p, at := range map[*wire.Progress][]any{
+		&t.Before: {scope, before.TimeMillis, before.Index},
+		&t.Total:  {scope, int64(math.MaxInt64), 0},
+	} {
 		found, err := search(ctx, x, progressBefore, at, progressColumns)
 		if err != nil {
 			return nil, err
@@ -80,11 +97,15 @@ func (x *Index) Trace(ctx context.Context, session string, before *fsm.Entry) (*
 			*p = found[0]
 		}
 	}
+
 	if calls := t.Total.Calls; calls > 0 {
 		t.SNR = new(float64(calls-t.Total.Noise) / float64(calls))
 	}
+
 	var err error
-	t.Curve, err = search(ctx, x, samples, []any{scope, int64(t.Total.Time)}, func(s *wire.TracePoint) []any { return []any{&s.Time, &s.Index, &s.Belief, &s.Tokens} })
+	t.Curve, err = search(ctx, x, samples, []any{scope, int64(t.Total.Time)}, func(s *wire.TracePoint) []any {
+		return []any{&s.Time, &s.Index, &s.Belief, &s.Tokens}
+	})
 	if err == nil && len(t.Curve) == 0 {
 		err = ErrNotFound
 	}

@@ -8,8 +8,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// unsent lists the calls that are new, or have changed since they were sent. Triggers fill it, so no code that writes calls can forget one.
-// Without the table, nothing is listed, and there is no extra work.
+// unsent lists the calls that are new, or have changed since they were sent. Triggers fill it, so no code that writes
+// calls can forget one. Without the table, nothing is listed, and there is no extra work.
 const unsentSchema = `
 CREATE TABLE unsent (
 	number  INTEGER PRIMARY KEY,
@@ -72,10 +72,12 @@ func (x *Index) CountUnsent(ctx context.Context) (int64, error) {
 	return counts[0], nil
 }
 
-// ListUnsent returns the oldest calls to send, or the newest. It leaves out calls that have changed within the duration quiet,
-// because they may soon change again.
+// ListUnsent returns the oldest calls to send, or the newest. It leaves out calls that have changed within the duration
+// quiet, because they may soon change again.
 func (x *Index) ListUnsent(ctx context.Context, newest bool, quiet time.Duration, limit int) ([]Unsent, error) {
 	order := map[bool]string{false: "ASC", true: "DESC"}[newest]
 	return search(ctx, x, `SELECT u.changes, c.call FROM unsent u JOIN calls c USING (number) WHERE u.at <= ? ORDER BY u.number `+order+` LIMIT ?`,
-		[]any{time.Now().Add(-quiet).UnixMilli(), limit}, func(u *Unsent) []any { return []any{&u.changes, fromJSON{&u.Call}} })
+		[]any{time.Now().Add(-quiet).UnixMilli(), limit}, func(u *Unsent) []any {
+			return []any{&u.changes, fromJSON{&u.Call}}
+		})
 }

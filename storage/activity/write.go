@@ -47,7 +47,8 @@ const lineKeyMax = 64 // bytes; the sender of a proof chooses both parts
 
 // Writer changes the index in a transaction. It is only valid during [Index.Write].
 //
-// After the first error, its methods find nothing, change nothing and return that error. Write then rolls the transaction back.
+// After the first error, its methods find nothing, change nothing and return that error. Write then rolls the
+// transaction back.
 type Writer struct {
 	err     error
 	ctx     context.Context //nolint:containedctx // context of the transaction
@@ -84,12 +85,18 @@ func (x *Index) Write(ctx context.Context, run func(*Writer) error) error {
 	err := x.change(ctx, func() error {
 		// A transaction is short. With a context that can end, the driver would start a goroutine for each statement.
 		w := &Writer{
-			ctx: context.WithoutCancel(ctx), index: x, words: map[int64]indexed{}, replace: map[int64]indexed{}, counts: map[count]int64{}, scores: map[int64]scoreSums{},
+			ctx:      context.WithoutCancel(ctx),
+			index:    x,
+			words:    map[int64]indexed{},
+			replace:  map[int64]indexed{},
+			counts:   map[count]int64{},
+			scores:   map[int64]scoreSums{},
 			progress: map[string]*wire.Progress{},
 		}
 		if err := run(w); err != nil {
 			return err
 		}
+
 		w.expire()
 		w.flush()
 		return w.err
@@ -127,7 +134,8 @@ func (w *Writer) one(into any, query string, args ...any) bool {
 
 func (w *Writer) row(columns []any, query string, args ...any) bool {
 	if s := w.prepared(query); w.err == nil {
-		if w.err = s.QueryRowContext(w.ctx, args...).Scan(columns...); errors.Is(w.err, sql.ErrNoRows) {
+		w.err = s.QueryRowContext(w.ctx, args...).Scan(columns...)
+		if errors.Is(w.err, sql.ErrNoRows) {
 			w.err = nil
 			return false
 		}
@@ -174,14 +182,14 @@ func (w *Writer) find(condition string, args ...any) *Row {
 // FindRecord returns the call with an id in the machine's log, or nil.
 func (w *Writer) FindRecord(id string) *Row { return w.find(`WHERE record = ?`, id) }
 
-// FindProof returns the call in a ledger entry, or nil. The digest must match too, because an older ledger of this machine may have
-// had another call at the same index.
+// FindProof returns the call in a ledger entry, or nil. The digest must match too, because an older ledger of this
+// machine may have had another call at the same index.
 func (w *Writer) FindProof(entry int64, digest string) *Row {
 	return w.find(`WHERE entry = ? AND call ->> 'digest' = ?`, entry, digest)
 }
 
-// otherHalf returns the row with the proof of a log line, or the row with the log line of a proof. It returns nil if there is none.
-// The agent must match too, because another agent could name the same line in its proof.
+// otherHalf returns the row with the proof of a log line, or the row with the log line of a proof. It returns nil if
+// there is none. The agent must match too, because another agent could name the same line in its proof.
 //
 // Both must agree on whether the call was stopped. Otherwise a refused proof could mark a call that ran.
 func (w *Writer) otherHalf(r *Row) *Row {
@@ -195,7 +203,8 @@ func (w *Writer) otherHalf(r *Row) *Row {
 	return other
 }
 
-// sameLine must have no term that the index calls_line lacks, because an agent can name one line in any number of proofs.
+// sameLine must have no term that the index calls_line lacks, because an agent can name one line in any number of
+// proofs.
 const sameLine = `WHERE line = ? AND agent = ? AND (entry IS NULL) = ?`
 
 // short returns the first 8 bytes of a hash, or nil if there is none.
@@ -210,13 +219,14 @@ func short(hash string) any {
 // waitingFor is how long package govern stores a waiting call.
 const waitingFor = 24 * time.Hour
 
-// Answer changes the newest call that waits for an approval, if there is one. It only considers calls of the given agent,
-// because another agent could name the same approval in its proofs. If agentID is "", it considers all agents.
+// Answer changes the newest call that waits for an approval, if there is one. It only considers calls of the given
+// agent, because another agent could name the same approval in its proofs. If agentID is "", it considers all agents.
 func (w *Writer) Answer(agentID, awaits string, change func(*Row)) error {
 	return w.Change(w.find(`WHERE awaits = ?1 AND (?2 = '' OR agent = ?2)`, short(awaits), agentID), change)
 }
 
-// Grant marks the newest attempt that waits for an approval as approved. That attempt did not run: only a repetition can.
+// Grant marks the newest attempt that waits for an approval as approved. That attempt did not run: only a repetition
+// can.
 func (w *Writer) Grant(agentID, awaits string, change func(*Row)) error {
 	return w.Answer(agentID, awaits, func(r *Row) {
 		r.Granted = true
@@ -230,7 +240,8 @@ func endWait(r *Row) {
 	if r.Granted {
 		r.Decision = wire.CallAsked
 	}
-	r.Approve, r.Granted = "", false
+	r.Approve = ""
+	r.Granted = false
 }
 
 // expire stops calls that nobody approved in time.
@@ -243,7 +254,8 @@ func (w *Writer) expire() {
 	}
 }
 
-// Add adds a call that ran at the given time. If an earlier attempt waits for the same approval, or for its repetition, its wait ends.
+// Add adds a call that ran at the given time. If an earlier attempt waits for the same approval, or for its repetition,
+// its wait ends.
 func (w *Writer) Add(at time.Time, r *Row) error {
 	if approval := cmp.Or(r.Awaits, r.Used); approval != "" {
 		if err := w.Answer(r.AgentID, approval, endWait); err != nil {
@@ -287,7 +299,8 @@ func (w *Writer) freeKey(ran, arrived time.Time) int64 {
 }
 
 func (w *Writer) save(r *Row) error {
-	if r.ID = r.Record; r.ID == "" && r.Entry != nil {
+	r.ID = r.Record
+	if r.ID == "" && r.Entry != nil {
 		r.ID = strconv.FormatInt(*r.Entry, 10)
 	}
 	if r.Effects == nil {
@@ -323,6 +336,7 @@ func (w *Writer) Change(r *Row, change func(*Row)) error {
 	if r == nil {
 		return w.err
 	}
+
 	was := indexedOf(&r.Call)
 	w.count(r, -1)
 	change(r)
@@ -333,6 +347,7 @@ func (w *Writer) Change(r *Row, change func(*Row)) error {
 			w.replace[r.Ran] = is
 		}
 	}
+
 	return w.save(r)
 }
 
@@ -351,7 +366,8 @@ func (w *Writer) Join(r *Row, entry int64, digest, session string) error {
 }
 
 // JoinProof merges the call with an id in the machine's log and the proof that names it, if the index has both.
-// The hook logs the index of the entry a moment after the commit. Without JoinProof, the call would be listed twice in between.
+// The hook logs the index of the entry a moment after the commit. Without JoinProof, the call would be listed twice in
+// between.
 func (w *Writer) JoinProof(id string) error {
 	r := w.FindRecord(id)
 	if proof := w.otherHalf(r); proof != nil {

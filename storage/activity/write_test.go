@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// TestProofsOfOneLineAreNotScanned: otherwise an agent that names one line in all its proofs makes each of them slower than the last.
+// TestProofsOfOneLineAreNotScanned: otherwise an agent that names one line in all its proofs makes each of them slower
+// than the last.
 func TestProofsOfOneLineAreNotScanned(t *testing.T) {
 	x, err := Open(t.Context(), filepath.Join(t.TempDir(), "index"))
 	if err != nil {
@@ -29,7 +30,10 @@ func TestEntriesAreNotScanned(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer x.Close()
-	steps, err := search(t.Context(), x, `EXPLAIN QUERY PLAN `+newestEntries, []any{0, 0, 1, 1, "", "", ""}, func(step *string) []any { return []any{new(int), new(int), new(int), step} })
+
+	steps, err := search(t.Context(), x, `EXPLAIN QUERY PLAN `+newestEntries, []any{0, 0, 1, 1, "", "", ""}, func(step *string) []any {
+		return []any{new(int), new(int), new(int), step}
+	})
 	plan := strings.Join(steps, "\n")
 	if err != nil || !strings.Contains(plan, "SEARCH entries USING PRIMARY KEY (scope=? AND class=? AND entry>? AND entry<?)") || strings.Count(plan, "B-TREE") != 1 {
 		t.Errorf("the plan is\n%s\n(%v), want a range of the primary key, and only the pages sorted", plan, err)
@@ -38,7 +42,12 @@ func TestEntriesAreNotScanned(t *testing.T) {
 
 func TestASearchWaitsOnlyBriefly(t *testing.T) {
 	const has = 500
-	for missing, want := range map[int64]time.Duration{0: 0, 1: awaitTimeout, awaitedMax: awaitTimeout, awaitedMax + 1: 0} {
+	for missing, want := range map[int64]time.Duration{
+		0:              0,
+		1:              awaitTimeout,
+		awaitedMax:     awaitTimeout,
+		awaitedMax + 1: 0,
+	} {
 		synctest.Test(t, func(t *testing.T) {
 			x, err := Open(t.Context(), filepath.Join(t.TempDir(), "index"))
 			if err != nil {
@@ -64,8 +73,14 @@ func TestATraceOnlySeeks(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer x.Close()
-	for query, seeks := range map[string][]string{progressBefore: {"(scope=? AND (time,entry)<(?,?))"}, samples: {"(scope=? AND time<?)", "(scope=? AND time=? AND entry=?)"}} {
-		steps, err := search(t.Context(), x, `EXPLAIN QUERY PLAN `+query, []any{1, 2, 3}, func(step *string) []any { return []any{new(int), new(int), new(int), step} })
+
+	for query, seeks := range map[string][]string{
+		progressBefore: {"(scope=? AND (time,entry)<(?,?))"},
+		samples:        {"(scope=? AND time<?)", "(scope=? AND time=? AND entry=?)"},
+	} {
+		steps, err := search(t.Context(), x, `EXPLAIN QUERY PLAN `+query, []any{1, 2, 3}, func(step *string) []any {
+			return []any{new(int), new(int), new(int), step}
+		})
 		for _, seek := range seeks {
 			if plan := strings.Join(steps, "\n"); err != nil || !strings.Contains(plan, "SEARCH progress USING PRIMARY KEY "+seek) || strings.Contains(plan, "SCAN progress") {
 				t.Errorf("the plan is\n%s\n(%v), want a search with %s", plan, err, seek)
@@ -74,7 +89,8 @@ func TestATraceOnlySeeks(t *testing.T) {
 	}
 }
 
-// TestScopesOfAnEntryDifferWhateverTheHash: two equal rows would stop the index for ever, and 2³² hashes find an agent and a session that collide.
+// TestScopesOfAnEntryDifferWhateverTheHash: two equal rows would stop the index for ever, and 2³² hashes find an agent
+// and a session that collide.
 func TestScopesOfAnEntryDifferWhateverTheHash(t *testing.T) {
 	for name := range strings.SplitSeq("abcdefgh", "") {
 		for kind, scope := range []int64{scopeOf("", ""), scopeOf("", name), scopeOf(name, ""), scopeOf(name, name)} {

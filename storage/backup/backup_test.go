@@ -63,9 +63,16 @@ func newRig(t *testing.T) *rig {
 	t.Cleanup(c.Close)
 	r := &rig{Client: c, t: t, node: node, dir: backup.Dir(filepath.Join(t.TempDir(), "backup"))}
 	r.agent = workload.Agent{
-		Client: c, Signer: client.Sender{Key: pci.NewKeyFromSeed([32]byte{7}), AgentID: "alice"}, Record: &workload.Record{},
-		Known: client.Context{PolicyHash: node.Document.Constitution.PolicyHash(), Region: "a", Document: fmt.Sprintf("%x", node.Document.Digest())},
+		Client: c,
+		Signer: client.Sender{Key: pci.NewKeyFromSeed([32]byte{7}), AgentID: "alice"},
+		Record: &workload.Record{},
+		Known: client.Context{
+			PolicyHash: node.Document.Constitution.PolicyHash(),
+			Region:     "a",
+			Document:   fmt.Sprintf("%x", node.Document.Digest()),
+		},
 	}
+
 	return r
 }
 
@@ -85,7 +92,8 @@ func (r *rig) submit(count int) {
 }
 
 func (r *rig) Tile(ctx context.Context, t tlog.Tile, token string) ([]byte, error) {
-	if r.tiles++; r.tiles == r.failAt {
+	r.tiles++
+	if r.tiles == r.failAt {
 		return nil, errCut
 	}
 	data, err := r.Client.Tile(ctx, t, token)
@@ -108,6 +116,7 @@ func (r *rig) EntryTexts(ctx context.Context, from int64, token string) (*client
 	for i := range page.Texts {
 		page.Texts[i].Text = cmp.Or(r.text, page.Texts[i].Text)
 	}
+
 	if i := slices.IndexFunc(page.Texts, func(t client.EntryText) bool { return t.Index > page.Texts[0].Index }); i > 0 {
 		page.Texts, page.Next = page.Texts[:i], &page.Texts[i].Index // as if each entry's texts filled a page
 	}
@@ -140,7 +149,11 @@ func (r *rig) fails(cfg backup.Config, want error, says string) {
 // audited executes the backup again and returns how many entries it has.
 func (r *rig) audited() int64 {
 	r.t.Helper()
-	report, err := audit.Run(r.t.Context(), audit.Config{Source: r.dir, Store: store.NewMemory(), Document: r.node.Document})
+	report, err := audit.Run(r.t.Context(), audit.Config{
+		Source:   r.dir,
+		Store:    store.NewMemory(),
+		Document: r.node.Document,
+	})
 	if err != nil {
 		r.t.Fatalf("audit the backup: %v", err)
 	}
@@ -163,7 +176,8 @@ func (r *rig) files() map[string][]byte {
 	return files
 }
 
-// TestBackup copies a ledger that grows. The directory has exactly the tiles of its checkpoint, as the node serves them.
+// TestBackup copies a ledger that grows. The directory has exactly the tiles of its checkpoint, as the node serves
+// them.
 func TestBackup(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
@@ -175,7 +189,9 @@ func TestBackup(t *testing.T) {
 		if report.New < int64(more) || report.Entries != total+report.New || report.Missing != 0 {
 			t.Errorf("run %d after %d proofs: %+v, %d entries were there", i, more, report, total)
 		}
-		if total = report.Entries; r.tiles-was > 12 {
+
+		total = report.Entries
+		if r.tiles-was > 12 {
 			t.Errorf("run %d asked for %d tiles", i, r.tiles-was)
 		}
 		if got := r.audited(); got != total {
@@ -183,14 +199,18 @@ func TestBackup(t *testing.T) {
 		}
 		r.wantTiles(total)
 	}
+
 	if total < 1000 {
 		t.Errorf("only %d entries", total)
 	}
+
 	list, err := r.dir.Certificates(t.Context(), 0, 3)
 	if err != nil || len(list.Certificates) != 3 || list.Next == nil {
 		t.Fatalf("%+v, %v", list, err)
 	}
-	if list, err = r.dir.Certificates(t.Context(), *list.Next, 100); err != nil || len(list.Certificates) != 3 || list.Next != nil || list.Certificates[2].Size != total {
+
+	list, err = r.dir.Certificates(t.Context(), *list.Next, 100)
+	if err != nil || len(list.Certificates) != 3 || list.Next != nil || list.Certificates[2].Size != total {
 		t.Errorf("%+v, %v: want the last 3 of 6 certificates", list, err)
 	}
 }
@@ -213,17 +233,20 @@ func (r *rig) wantTiles(size int64) {
 			want++
 		}
 	}
+
 	for path := range there {
 		if strings.HasPrefix(path, "tile/") {
 			want--
 		}
 	}
+
 	if want != 0 {
 		r.t.Errorf("the backup of %d entries has %d tiles too many", size, -want)
 	}
 }
 
-// TestInterruptedBackup ends runs at each request. What was there stays valid, and each run continues where the last one ended.
+// TestInterruptedBackup ends runs at each request. What was there stays valid, and each run continues where the last
+// one ended.
 func TestInterruptedBackup(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
@@ -244,15 +267,19 @@ func TestInterruptedBackup(t *testing.T) {
 			t.Fatalf("after %d cuts the backup has %d entries, %d were there", cuts, got, before)
 		}
 	}
+
 	if got := r.audited(); got < before+900 || cuts < 4 {
 		t.Errorf("%d entries after %d cuts", got, cuts)
 	}
+
 	r.wantTiles(r.audited())
+
 	// A tool that copies the directory may end before it copies the new checkpoint.
 	old, err := r.dir.Checkpoint(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	before = r.audited()
 	r.failAt = 0
 	r.submit(20)
@@ -263,6 +290,7 @@ func TestInterruptedBackup(t *testing.T) {
 	if got := r.audited(); got != before {
 		t.Errorf("with the old checkpoint the backup has %d entries, want %d", got, before)
 	}
+
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := backup.Run(ctx, r.config()); !errors.Is(err, context.Canceled) {
@@ -306,6 +334,7 @@ func TestDamagedBackup(t *testing.T) {
 			}
 		}
 	}
+
 	if len(sound) < 8 {
 		t.Errorf("the backup has %d files", len(sound))
 	}
@@ -338,19 +367,28 @@ func TestBackupKeepsToItsLedger(t *testing.T) {
 		}
 		return data
 	}
+
 	r.fails(r.config(), audit.ErrNotValid, "entry 256")
 	r.alter = nil
 	cfg = r.config()
-	cfg.Document = &federation.Document{Version: 1, Name: "test", Constitution: r.node.Document.Constitution, Regions: r.node.Document.Regions[:0]}
+	cfg.Document = &federation.Document{
+		Version:      1,
+		Name:         "test",
+		Constitution: r.node.Document.Constitution,
+		Regions:      r.node.Document.Regions[:0],
+	}
+
 	r.fails(cfg, audit.ErrNotValid, "your federation document")
 	for path, text := range r.files() {
 		if was, there := before[path]; there && !bytes.Equal(text, was) {
 			t.Errorf("%s was changed", path)
 		}
 	}
+
 	if got := r.audited(); got < 300 || got > 310 {
 		t.Errorf("the backup has %d entries", got)
 	}
+
 	r.run()
 	r.wantTiles(r.audited())
 }
@@ -368,6 +406,7 @@ func TestOnlyABackupIsContinued(t *testing.T) {
 			}
 		}
 	}
+
 	for _, names := range [][]string{{"notes.txt"}, {"documents/letter"}, {"checkpoint"}, {"lock", "node.json"}} {
 		r.dir = backup.Dir(t.TempDir())
 		add(names...)
@@ -376,11 +415,13 @@ func TestOnlyABackupIsContinued(t *testing.T) {
 			t.Errorf("a directory with %v now has %v, %v", names, files, err)
 		}
 	}
+
 	for _, names := range [][]string{{}, {"lost+found/1"}, {"lock", "checkpoint.new"}} {
 		r.dir = backup.Dir(t.TempDir())
 		add(names...)
 		r.run()
 	}
+
 	add("README") // a finished backup may have other files
 	r.run()
 }
@@ -402,6 +443,7 @@ func TestFullDisk(t *testing.T) {
 			t.Errorf("%s: the backup has %d entries, %d were there", path, got, before)
 		}
 	}
+
 	if got := r.run(); got.Entries < 400 || r.audited() != got.Entries {
 		t.Errorf("%+v", got)
 	}
@@ -436,6 +478,7 @@ func TestTextsInABackup(t *testing.T) {
 		}
 		return r.do("session.open", data, r.agent.Signer)
 	}
+
 	has := func(text string) (found bool) {
 		t.Helper()
 		for path, content := range r.files() {
@@ -443,6 +486,7 @@ func TestTextsInABackup(t *testing.T) {
 		}
 		return found
 	}
+
 	say("first", "Ada asked for it")
 	r.text = "Eva asked for it"
 	r.fails(r.config(), audit.ErrNotValid, "does not have the digest")
@@ -456,15 +500,18 @@ func TestTextsInABackup(t *testing.T) {
 	if !has("Ada asked") || !has("Bob asked") {
 		t.Fatal("a text is missing")
 	}
+
 	erase, err := pci.FromGo(map[string]any{"region": "a", "session": "first"})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r.do("text.erase", erase, client.Sender{Key: r.node.Operator})
 	r.run()
 	if has("Ada asked") || !has("Bob asked") {
 		t.Errorf("the erased text is there: %v, the other one: %v", has("Ada asked"), has("Bob asked"))
 	}
+
 	cfg := r.config()
 	cfg.All = true
 	if _, err := backup.Run(t.Context(), cfg); err != nil || has("Ada asked") || !has("Bob asked") {
@@ -472,7 +519,8 @@ func TestTextsInABackup(t *testing.T) {
 	}
 }
 
-// TestForgottenMemoriesLeaveABackup: a run erases the forgotten versions of a memory, and no other text with the same digest.
+// TestForgottenMemoriesLeaveABackup: a run erases the forgotten versions of a memory, and no other text with the same
+// digest.
 func TestForgottenMemoriesLeaveABackup(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
@@ -486,6 +534,7 @@ func TestForgottenMemoriesLeaveABackup(t *testing.T) {
 		if err := errors.Join(err, verr, perr); err != nil {
 			t.Fatal(err)
 		}
+
 		proof.Texts = []detached.Text{text}
 		receipt, err := r.Submit(t.Context(), proof.Submission())
 		if err != nil || !receipt.Accepted() {
@@ -493,6 +542,7 @@ func TestForgottenMemoriesLeaveABackup(t *testing.T) {
 		}
 		return receipt.Digest
 	}
+
 	copies := func(want ...int) {
 		t.Helper()
 		r.run()
@@ -502,10 +552,12 @@ func TestForgottenMemoriesLeaveABackup(t *testing.T) {
 				got[i] += bytes.Count(content, fmt.Appendf(nil, "version %d of the fact", i))
 			}
 		}
+
 		if contents, err := r.check(); err != nil || !slices.Equal(got, want) {
 			t.Errorf("the backup has %v copies of the versions, want %v: %+v, %v", got, want, contents, err)
 		}
 	}
+
 	say("session.open", "reason", "version 0 of the fact", map[string]any{"session": "s"})
 	first := say("memory.store", "text", "version 0 of the fact", map[string]any{"scope": "person"})
 	second := say("memory.store", "text", "version 1 of the fact", map[string]any{"scope": "person", "replaces": first})
@@ -541,6 +593,7 @@ func TestBundleFromABackup(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, i := range []int{0, 255, 599} {
 		proof := r.agent.Record.Acked()[i].Envelope
 		for _, id := range []string{fmt.Sprintf("%x", proof.Digest()), proof.EnvelopeID} {
@@ -553,6 +606,7 @@ func TestBundleFromABackup(t *testing.T) {
 			}
 		}
 	}
+
 	if _, err := r.dir.Bundle(t.Context(), strings.Repeat("0", 64)); !errors.Is(err, client.ErrNotFound) {
 		t.Errorf("an unknown proof: %v", err)
 	}

@@ -13,8 +13,8 @@ import (
 	"github.com/bizra/bizra/sdk/go/audit"
 )
 
-// chain checks the federation documents of a ledger, from the first to the one in force. An operator or a quorum of the regions must have signed
-// each next document, so a dishonest node cannot replace the keys that verify certificates.
+// chain checks the federation documents of a ledger, from the first to the one in force. An operator or a quorum of the
+// regions must have signed each next document, so a dishonest node cannot replace the keys that verify certificates.
 type chain struct {
 	ctx      context.Context
 	source   *mirror
@@ -27,7 +27,8 @@ type chain struct {
 
 // resume continues with the document that was in force at the end of the backup.
 func (c *chain) resume(digest [32]byte) (err error) {
-	if c.document, err = c.load(digest); err != nil || c.trusted == nil {
+	c.document, err = c.load(digest)
+	if err != nil || c.trusted == nil {
 		return err
 	}
 	_, err = c.source.dir.read(documentsName, documentFile(c.trusted.Digest()))
@@ -52,24 +53,28 @@ func (c *chain) load(digest [32]byte) (*federation.Document, error) {
 	return federation.Parse(text)
 }
 
-// take reads an entry. If the entry puts a document in force, take checks that document. If it names another document or a report, take copies it.
-// Parsing is slow, so take skips entries whose text cannot name a document.
+// take reads an entry. If the entry puts a document in force, take checks that document. If it names another document
+// or a report, take copies it. Parsing is slow, so take skips entries whose text cannot name a document.
 func (c *chain) take(index int64, text []byte) error {
 	if !mayNameDocument(index, text) {
 		return nil
 	}
+
 	e, err := fsm.ParseEntry(text)
 	if err != nil {
 		return fmt.Errorf("%w: entry %d: %w", audit.ErrNotValid, index, err)
 	}
+
 	digest, adopts := e.PutsInForce()
 	if !adopts {
 		return c.copyNamed(e)
 	}
+
 	next, err := c.load(digest)
 	if err != nil {
 		return err
 	}
+
 	switch {
 	case c.document == nil:
 	case e.Kind == fsm.EntryGenesis:
@@ -77,9 +82,12 @@ func (c *chain) take(index int64, text []byte) error {
 	default:
 		_, err = c.versions.Next(c.trusted, c.document, e.Adoption(next.Canonical()))
 	}
+
 	if err != nil {
-		return fmt.Errorf("%w: entry %d puts federation document %x in force: %w", audit.ErrNotValid, e.Index, digest, err)
+		return fmt.Errorf("%w: entry %d puts federation document %x in force: %w",
+			audit.ErrNotValid, e.Index, digest, err)
 	}
+
 	c.document = next
 	c.passed = c.passed || c.trusted != nil && c.trusted.Digest() == digest
 	return nil
@@ -90,7 +98,8 @@ func mayNameDocument(index int64, text []byte) bool {
 		bytes.Contains(text, []byte(fsm.ActionRegionRecover)) || bytes.Contains(text, []byte(`"kind":"`+fsm.EntryDocument))
 }
 
-// copyNamed copies the proposed document or the report that an entry names. Without it, nobody can execute the entry again.
+// copyNamed copies the proposed document or the report that an entry names. Without it, nobody can execute the entry
+// again.
 func (c *chain) copyNamed(e *fsm.Entry) error {
 	digest, ok := e.NeedsDocument()
 	if !ok {
@@ -106,10 +115,12 @@ func (c *chain) copyNamed(e *fsm.Entry) error {
 // finish checks that the certificate names the document in force, and that this one comes from the trusted one.
 func (c *chain) finish(now *checkpoint.Checkpoint) error {
 	if c.document == nil || c.document.Digest() != now.DocumentDigest {
-		return fmt.Errorf("%w: the certificate of %d entries names federation document %x, which is not in force there", audit.ErrNotValid, now.Size, now.DocumentDigest)
+		return fmt.Errorf("%w: the certificate of %d entries names federation document %x, which is not in force there",
+			audit.ErrNotValid, now.Size, now.DocumentDigest)
 	}
 	if c.trusted != nil && !c.passed {
-		return fmt.Errorf("%w: your federation document, version %d with digest %x, was never in force in this ledger", audit.ErrNotValid, c.trusted.Version, c.trusted.Digest())
+		return fmt.Errorf("%w: your federation document, version %d with digest %x, was never in force in this ledger",
+			audit.ErrNotValid, c.trusted.Version, c.trusted.Digest())
 	}
 	return nil
 }

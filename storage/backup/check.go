@@ -42,41 +42,48 @@ func (c *Contents) Err() error {
 	if c.Damaged == 0 && c.Missing == 0 && len(c.Faults) == 0 {
 		return nil
 	}
-	return fmt.Errorf("%w: the backup is damaged (%v): run `bizra backup --all` while the region runs", audit.ErrNotValid, c)
+	return fmt.Errorf("%w: the backup is damaged (%v): run `bizra backup --all` while the region runs",
+		audit.ErrNotValid, c)
 }
 
-// Check checks the files that an audit can do without: the texts, the list of certificates, and the documents that the auditor has.
-// It trusts the entries, which the audit checks.
+// Check checks the files that an audit can do without: the texts, the list of certificates, and the documents that the
+// auditor has. It trusts the entries, which the audit checks.
 func (d Dir) Check(ctx context.Context) (*Contents, error) {
 	newest, err := d.newest(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	c := &Contents{}
 	if err := d.checkCertificates(ctx, newest.Size); err != nil {
 		c.Faults = append(c.Faults, err.Error())
 	}
+
 	erased := erasures{memories: map[string]*storedMemory{}}
 	signed := map[textKey]bool{}
 	err = d.eachEntry(ctx, newest.Size, func(index int64, text []byte) error {
 		if !mayNameDocument(index, text) && !mayErase(text) && !bytes.Contains(text, []byte(`"sha256"`)) {
 			return nil // parsing is slow
 		}
+
 		e, err := audit.ParseEntry(text)
 		if err != nil {
 			return err
 		}
+
 		erased.add(e)
 		if e.Envelope != nil {
 			for _, digest := range detached.In(e.Envelope.Payload.Data) {
 				signed[textKey{index, digest.SHA256}] = true
 			}
 		}
+
 		if digest, ok := e.PutsInForce(); ok {
 			if text, err := d.read(documentsName, documentFile(digest)); err != nil || federation.DigestOf(text) != digest {
 				c.Faults = append(c.Faults, d.path(documentsName, documentFile(digest))+" is damaged or missing")
 			}
 		}
+
 		return nil
 	})
 	if err != nil {
@@ -95,16 +102,19 @@ func (d Dir) checkTexts(c *Contents, size int64, signed map[textKey]bool, erasur
 	if err != nil {
 		c.Faults = append(c.Faults, fmt.Sprintf("missing texts cannot be counted: %v", err))
 	}
+
 	names, err := textstore.Files(d.Texts())
 	if err != nil {
 		return fmt.Errorf("check the texts: %w", err)
 	}
+
 	inspect, intact := textstore.Inspect(erasures), map[textKey]bool{} // a repaired text is in two files
 	for _, name := range names {
 		found, err := inspect(d.path(textsName, name))
 		if err != nil {
 			c.Faults = append(c.Faults, err.Error())
 		}
+
 		c.Missing += max(0, counts[name]-int64(len(found)))
 		delete(counts, name)
 		for _, f := range found {
@@ -113,9 +123,11 @@ func (d Dir) checkTexts(c *Contents, size int64, signed map[textKey]bool, erasur
 			}
 		}
 	}
+
 	for count := range maps.Values(counts) {
 		c.Missing += count
 	}
+
 	for ok := range maps.Values(intact) {
 		if ok {
 			c.Present++
@@ -123,19 +135,23 @@ func (d Dir) checkTexts(c *Contents, size int64, signed map[textKey]bool, erasur
 			c.Damaged++
 		}
 	}
+
 	return nil
 }
 
-// checkCertificates checks that no page of certificates is missing, and that they include the one in the file checkpoint.
+// checkCertificates checks that no page of certificates is missing, and that they include the one in the file
+// checkpoint.
 func (d Dir) checkCertificates(ctx context.Context, size int64) error {
 	pages, err := d.certificatePages()
 	if err != nil {
 		return err
 	}
+
 	newest, err := d.Checkpoint(ctx)
 	if err != nil {
 		return err
 	}
+
 	last := int64(0)
 	for _, after := range pages {
 		page, err := d.certificatePage(after)
@@ -150,6 +166,7 @@ func (d Dir) checkCertificates(ctx context.Context, size int64) error {
 		}
 		last = page.Certificates[len(page.Certificates)-1].Size
 	}
+
 	return fmt.Errorf("certificates in %s are damaged or missing", d.path(certificatesName))
 }
 
@@ -161,6 +178,7 @@ func (d Dir) eachEntry(ctx context.Context, size int64, visit func(index int64, 
 		if err := errors.Join(err, context.Cause(ctx)); err != nil {
 			return err
 		}
+
 		for range tile.W {
 			var text []byte
 			if text, rest, err = torchwood.ReadTileEntry(rest); err != nil {
@@ -175,8 +193,8 @@ func (d Dir) eachEntry(ctx context.Context, size int64, visit func(index int64, 
 	return nil
 }
 
-// Salvage returns the backup without the files that a restore does not need. It computes the hashes from the entries, and has only the newest
-// certificate. An audit of it still checks every entry against that certificate.
+// Salvage returns the backup without the files that a restore does not need. It computes the hashes from the entries,
+// and has only the newest certificate. An audit of it still checks every entry against that certificate.
 func (d Dir) Salvage(ctx context.Context) (audit.Source, error) {
 	newest, err := d.newest(ctx)
 	if err != nil {

@@ -40,26 +40,33 @@ func (r *rig) check() (*backup.Contents, error) {
 	return contents, err
 }
 
-// TestEveryFileOfABackupIsChecked damages each file. The check finds it, a restore can do without most, and a run with All repairs it.
+// TestEveryFileOfABackupIsChecked damages each file. The check finds it, a restore can do without most, and a run with
+// All repairs it.
 func TestEveryFileOfABackupIsChecked(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	for _, name := range []string{"erased", "kept"} {
 		r.doWith("session.open", map[string]any{"region": "a", "session": name, "reason": "the text that is " + name}, r.agent.Signer)
 	}
+
 	r.run()
 	r.doWith("text.erase", map[string]any{"region": "a", "session": "erased"}, client.Sender{Key: r.node.Operator})
 	entries := r.run().Entries
 	if contents, err := r.check(); err != nil || contents.Present != 1 {
 		t.Fatalf("the sound backup: %v, %v", contents, err)
 	}
+
 	all, sound := r.config(), r.files()
 	all.All = true
 	for path, text := range sound {
 		if path == "texts/erased" { // only says how far the erasures were carried out
 			continue
 		}
-		for how, damaged := range map[string][]byte{"changed": append(bytes.Clone(text[:len(text)-1]), text[len(text)-1]^0x40), "emptied": {}, "removed": nil} {
+		for how, damaged := range map[string][]byte{
+			"changed": append(bytes.Clone(text[:len(text)-1]), text[len(text)-1]^0x40),
+			"emptied": {},
+			"removed": nil,
+		} {
 			err := os.RemoveAll(string(r.dir))
 			for name, content := range sound {
 				if name == path {
@@ -69,9 +76,11 @@ func TestEveryFileOfABackupIsChecked(t *testing.T) {
 					err = errors.Join(err, os.MkdirAll(file[:strings.LastIndex(file, "/")], 0o700), os.WriteFile(file, content, 0o600))
 				}
 			}
+
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			contents, err := r.check()
 			if err == nil || strings.HasPrefix(path, "texts/") && (contents.Present != 0 || (contents.Damaged == 1) != (how == "changed")) {
 				t.Errorf("%s was %s, and the check found %v, %v", path, how, contents, err)
@@ -82,12 +91,14 @@ func TestEveryFileOfABackupIsChecked(t *testing.T) {
 			if got, err := r.salvaged(); (err == nil && got == entries) == strings.HasPrefix(path, "tile/entries/") {
 				t.Errorf("%s was %s, and a restore has %d of %d entries: %v", path, how, got, entries, err)
 			}
+
 			_, err = backup.Run(t.Context(), all)
 			if contents, checked := r.check(); err != nil || checked != nil || contents.Present != 1 {
 				t.Errorf("%s was %s and not repaired: %v, %v, %v", path, how, err, contents, checked)
 			}
 		}
 	}
+
 	if len(sound) < 7 {
 		t.Errorf("the backup has %d files", len(sound))
 	}
@@ -98,7 +109,11 @@ func (r *rig) salvaged() (entries int64, err error) {
 	if err != nil {
 		return 0, err
 	}
-	report, err := audit.Run(r.t.Context(), audit.Config{Source: source, Store: store.NewMemory(), Document: r.node.Document})
+	report, err := audit.Run(r.t.Context(), audit.Config{
+		Source:   source,
+		Store:    store.NewMemory(),
+		Document: r.node.Document,
+	})
 	return report.Entries, err
 }
 
@@ -126,8 +141,15 @@ func TestBackupWithoutALeader(t *testing.T) {
 
 func TestLastingFailures(t *testing.T) {
 	for err, want := range map[error]bool{
-		&client.Problem{Status: 401}: true, &client.Problem{Status: 403}: true, backup.ErrNotBackup: true, backup.ErrOlder: true,
-		os.ErrPermission: true, &client.Problem{Status: 503}: false, backup.ErrBusy: false, backup.ErrIncomplete: false, errCut: false,
+		&client.Problem{Status: 401}: true,
+		&client.Problem{Status: 403}: true,
+		backup.ErrNotBackup:          true,
+		backup.ErrOlder:              true,
+		os.ErrPermission:             true,
+		&client.Problem{Status: 503}: false,
+		backup.ErrBusy:               false,
+		backup.ErrIncomplete:         false,
+		errCut:                       false,
 	} {
 		if got := backup.Lasting(fmt.Errorf("a run: %w", err)); got != want {
 			t.Errorf("%v lasts: %v, want %v", err, got, want)

@@ -46,7 +46,8 @@ func (d Dir) path(names ...string) string {
 	return filepath.Join(append([]string{string(d)}, names...)...)
 }
 
-// Checkpoint returns the newest certificate. The error matches [client.ErrNotFound] if the directory has no finished backup.
+// Checkpoint returns the newest certificate. The error matches [client.ErrNotFound] if the directory has no finished
+// backup.
 func (d Dir) Checkpoint(context.Context) ([]byte, error) {
 	return d.read(checkpointName)
 }
@@ -62,15 +63,18 @@ func (d Dir) read(names ...string) ([]byte, error) {
 	return text, nil
 }
 
-// newest returns the checkpoint in the newest certificate. It checks no signature. The error matches [client.ErrNotFound] if there is none.
+// newest returns the checkpoint in the newest certificate. It checks no signature. The error matches
+// [client.ErrNotFound] if there is none.
 func (d Dir) newest(ctx context.Context) (*checkpoint.Checkpoint, error) {
 	note, err := d.Checkpoint(ctx)
 	if errors.Is(err, client.ErrNotFound) {
-		return nil, fmt.Errorf("%w: %s has no finished backup: its file %s is missing", client.ErrNotFound, string(d), checkpointName)
+		return nil, fmt.Errorf("%w: %s has no finished backup: its file %s is missing",
+			client.ErrNotFound, string(d), checkpointName)
 	}
 	if err != nil {
 		return nil, err
 	}
+
 	c, err := fsm.UnverifiedCheckpoint(note)
 	if err != nil {
 		return nil, fmt.Errorf("%s is damaged: %w: delete it and run the backup again. If the region is lost, see \"A backup is damaged\" in docs/guides/operations.md", d.path(checkpointName), err)
@@ -78,25 +82,32 @@ func (d Dir) newest(ctx context.Context) (*checkpoint.Checkpoint, error) {
 	return c, nil
 }
 
-// checkIsBackup returns an error unless the directory is empty, has a finished backup, or has only what an unfinished run leaves.
+// checkIsBackup returns an error unless the directory is empty, has a finished backup, or has only what an unfinished
+// run leaves.
 func (d Dir) checkIsBackup(ctx context.Context) error {
 	if _, err := d.newest(ctx); err == nil {
 		return nil
 	}
+
 	files, err := os.ReadDir(string(d))
 	if err != nil {
 		return fmt.Errorf("read the directory of the backup: %w", err)
 	}
+
 	allowed := []string{"lost+found"} // an empty file system has it
-	// Other folders have "documents" or "texts" too. Every run makes the lock file first, and a copy without that file has tiles.
+
+	// Other folders have "documents" or "texts" too. Every run makes the lock file first, and a copy without that file
+	// has tiles.
 	if slices.ContainsFunc(files, func(f fs.DirEntry) bool { return f.Name() == lockName || f.Name() == tilesName }) {
 		allowed = append(allowed, checkpointName, certificatesName, documentsName, namedName, tilesName, lockName, textsName, countsName)
 	}
+
 	for _, f := range files {
 		if !slices.Contains(allowed, strings.TrimSuffix(f.Name(), ".new")) { // see durable.Replace
 			return fmt.Errorf("%s %w: it contains %q. Choose an empty or a new directory", d, ErrNotBackup, f.Name())
 		}
 	}
+
 	return nil
 }
 
@@ -115,12 +126,14 @@ func (d Dir) Document(ctx context.Context) (*federation.Document, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	text, err := d.DocumentText(ctx, fmt.Sprintf("%x", c.DocumentDigest))
 	if err != nil {
 		return nil, err
 	}
 	if federation.DigestOf(text) != c.DocumentDigest {
-		return nil, fmt.Errorf("the federation document in %s is damaged: give the one that you trust as --federation", d.path(documentsName))
+		return nil, fmt.Errorf("the federation document in %s is damaged: give the one that you trust as --federation",
+			d.path(documentsName))
 	}
 	return federation.Parse(text)
 }
@@ -151,22 +164,27 @@ func (d Dir) Tile(_ context.Context, t tlog.Tile, _ string) ([]byte, error) {
 	if !errors.Is(err, client.ErrNotFound) || t.W == torchwood.TileWidth {
 		return data, err
 	}
-	wide, whole := t, []byte(nil)
+
+	wide := t
+	whole := []byte(nil)
 	for wide.W++; whole == nil && wide.W <= torchwood.TileWidth; wide.W++ {
 		whole, _ = d.read(filepath.FromSlash(torchwood.TilePath(wide)))
 	}
+
 	if whole == nil {
 		return nil, err
 	}
 	if t.L >= 0 {
 		return whole[:min(len(whole), t.W*tlog.HashSize)], nil
 	}
+
 	rest := whole
 	for range t.W {
 		if _, rest, err = torchwood.ReadTileEntry(rest); err != nil {
 			return nil, fmt.Errorf("%s of the backup is damaged: %w", path, err)
 		}
 	}
+
 	return whole[:len(whole)-len(rest)], nil
 }
 
@@ -205,41 +223,54 @@ func (d Dir) removeNarrower(size int64) error {
 		if n == 0 {
 			return nil
 		}
-		keep := tlog.Tile{H: torchwood.TileHeight, L: level, N: n / torchwood.TileWidth, W: int(n % torchwood.TileWidth)}
+
+		keep := tlog.Tile{
+			H: torchwood.TileHeight,
+			L: level,
+			N: n / torchwood.TileWidth,
+			W: int(n % torchwood.TileWidth),
+		}
 		if keep.W == 0 {
 			continue
 		}
+
 		path := d.path(filepath.FromSlash(torchwood.TilePath(keep)))
 		files, err := os.ReadDir(filepath.Dir(path))
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
+
 		for _, f := range files {
 			if f.Name() != filepath.Base(path) {
 				err = errors.Join(err, os.Remove(filepath.Join(filepath.Dir(path), f.Name())))
 			}
 		}
+
 		if err != nil {
 			return fmt.Errorf("remove old files of the backup: %w", err)
 		}
 	}
 }
 
-// Certificates lists certificates that cover more than the given number of entries: one for each run that found new entries.
+// Certificates lists certificates that cover more than the given number of entries: one for each run that found new
+// entries.
 func (d Dir) Certificates(_ context.Context, after int64, limit int) (*client.Certificates, error) {
 	pages, err := d.certificatePages()
 	if err != nil {
 		return nil, err
 	}
+
 	found := &client.Certificates{}
 	for i, from := range pages {
 		if i+1 < len(pages) && pages[i+1] <= after {
 			continue
 		}
+
 		page, err := d.certificatePage(from)
 		if err != nil {
 			return nil, err
 		}
+
 		for _, c := range page.Certificates {
 			switch {
 			case c.Size <= after:
@@ -251,6 +282,7 @@ func (d Dir) Certificates(_ context.Context, after int64, limit int) (*client.Ce
 			}
 		}
 	}
+
 	return found, nil
 }
 
@@ -260,12 +292,14 @@ func (d Dir) certificatePages() (pages []int64, err error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("read the backup: %w", err)
 	}
+
 	for _, f := range files {
 		name, is := strings.CutSuffix(f.Name(), jsonExtension)
 		if after, err := strconv.ParseInt(name, 10, 64); is && err == nil {
 			pages = append(pages, after)
 		}
 	}
+
 	slices.Sort(pages)
 	return pages, nil
 }
@@ -288,6 +322,7 @@ func parseCertificates(text []byte) (*client.Certificates, error) {
 	if err := json.Unmarshal(text, page); err != nil {
 		return nil, err
 	}
+
 	last := int64(0)
 	for _, c := range page.Certificates {
 		if c.Size <= last {
@@ -295,6 +330,7 @@ func parseCertificates(text []byte) (*client.Certificates, error) {
 		}
 		last = c.Size
 	}
+
 	return page, nil
 }
 
@@ -304,18 +340,25 @@ func (d Dir) addCertificate(c client.Certificate) error {
 	if err != nil {
 		return err
 	}
-	page, after := &client.Certificates{}, int64(0)
+
+	page := &client.Certificates{}
+	after := int64(0)
 	if len(pages) > 0 {
 		after = pages[len(pages)-1]
 		if page, err = d.certificatePage(after); err != nil {
 			return err
 		}
 	}
+
 	// A run that was killed may have left this one, or one of a ledger that the region gave up.
-	page.Certificates = slices.DeleteFunc(page.Certificates, func(was client.Certificate) bool { return was.Size >= c.Size })
+	page.Certificates = slices.DeleteFunc(page.Certificates, func(was client.Certificate) bool {
+		return was.Size >= c.Size
+	})
 	if n := len(page.Certificates); n == client.CertificatesMax {
-		after, page.Certificates = page.Certificates[n-1].Size, nil
+		after = page.Certificates[n-1].Size
+		page.Certificates = nil
 	}
+
 	page.Certificates = append(page.Certificates, c)
 	text, err := json.Marshal(page)
 	if err != nil {
@@ -324,13 +367,15 @@ func (d Dir) addCertificate(c client.Certificate) error {
 	return put(d.path(certificatesName, certificateFile(after)), append(text, '\n'))
 }
 
-// Bundle returns the bundle of a proof under the newest certificate. id is the digest of the proof's envelope or its envelope_id. It reads
-// the entries from the newest on, because the backup has no index. The error matches [client.ErrNotFound] if no entry has the proof.
+// Bundle returns the bundle of a proof under the newest certificate. id is the digest of the proof's envelope or its
+// envelope_id. It reads the entries from the newest on, because the backup has no index. The error matches
+// [client.ErrNotFound] if no entry has the proof.
 func (d Dir) Bundle(ctx context.Context, id string) ([]byte, error) {
 	c, err := d.newest(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	tiles := audit.NewTiles(ctx, d, "", tlog.Tree{N: c.Size, Hash: c.Root})
 	for e, err := range tiles.Backward() {
 		if err != nil {
@@ -340,6 +385,7 @@ func (d Dir) Bundle(ctx context.Context, id string) ([]byte, error) {
 			return d.bundle(ctx, tiles, certificate.Included{Data: e.Text, Index: e.Index})
 		}
 	}
+
 	return nil, fmt.Errorf("%w: none of the %d entries in %s has proof %s", client.ErrNotFound, c.Size, d, id)
 }
 
@@ -348,10 +394,12 @@ func (d Dir) bundle(ctx context.Context, tiles *audit.Tiles, entry certificate.I
 	if err != nil {
 		return nil, err
 	}
+
 	note, err := d.Checkpoint(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	b := certificate.Bundle{Entry: entry}
 	if b.Certificate, _, _, err = certificate.WithoutWitnesses(note, doc); err != nil {
 		return nil, err

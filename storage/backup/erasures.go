@@ -7,8 +7,8 @@ import (
 	"github.com/bizra/bizra/fsm"
 )
 
-// erasures collects what the entries of a ledger have erased. An entry that forgets memories names only their ids, so it must be given
-// the entries that stored them first.
+// erasures collects what the entries of a ledger have erased. An entry that forgets memories names only their ids, so
+// it must be given the entries that stored them first.
 type erasures struct {
 	list     []fsm.Erasure
 	memories map[string]*storedMemory // by id
@@ -29,17 +29,22 @@ func (x *erasures) add(e *fsm.Entry) {
 	if erased, ok := e.Erasure(); ok {
 		x.list = append(x.list, erased)
 	} else if s, ok := e.StoredMemory(); ok {
-		x.memories[fmt.Sprintf("%x", e.Envelope.Digest())] = &storedMemory{text: fsm.MemoryText{Author: e.Envelope.Sender.AgentID, Text: s.Text}, replaces: s.Replaces}
+		x.memories[fmt.Sprintf("%x", e.Envelope.Digest())] = &storedMemory{
+			text:     fsm.MemoryText{Author: e.Envelope.Sender.AgentID, Text: s.Text},
+			replaces: s.Replaces,
+		}
 	} else if id, oldest, ok := e.ForgottenMemory(); ok {
 		erased.Index = e.Index
 		for m := x.memories[id]; m != nil; id, m = m.replaces, x.memories[m.replaces] {
 			if !m.forgotten { // otherwise a later memory may have the same text
-				erased.Memories, m.forgotten = append(erased.Memories, m.text), true
+				erased.Memories = append(erased.Memories, m.text)
+				m.forgotten = true
 			}
 			if id == oldest {
 				break
 			}
 		}
+
 		x.list = append(x.list, erased)
 	}
 }

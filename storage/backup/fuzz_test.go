@@ -17,11 +17,13 @@ func FuzzCertificates(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		for i := range page.Certificates {
 			if size := page.Certificates[i].Size; size < 1 || i > 0 && size <= page.Certificates[i-1].Size {
 				t.Fatalf("%+v is not sorted", page.Certificates)
 			}
 		}
+
 		again, err := json.Marshal(page)
 		if err != nil {
 			t.Fatal(err)
@@ -32,7 +34,8 @@ func FuzzCertificates(f *testing.F) {
 	})
 }
 
-// FuzzFiles checks that a bundle of two entries and the counts of texts are refused or usable, whatever their files contain.
+// FuzzFiles checks that a bundle of two entries and the counts of texts are refused or usable, whatever their files
+// contain.
 func FuzzFiles(f *testing.F) {
 	f.Add([]byte("\x00\x01a\x00\x02bc"))
 	f.Add([]byte(`{"00000001-2-3":2}`))
@@ -43,6 +46,7 @@ func FuzzFiles(f *testing.F) {
 			os.WriteFile(d.path(countsName), text, 0o600)); err != nil {
 			t.Fatal(err)
 		}
+
 		visited := 0
 		if err := d.eachEntry(t.Context(), 2, func(int64, []byte) error { visited++; return nil }); (err == nil) != (visited == 2) {
 			t.Fatalf("%d of 2 entries were read: %v", visited, err)

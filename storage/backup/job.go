@@ -32,25 +32,29 @@ func (j *Job) Run(ctx context.Context) (Report, error) {
 		if err != nil {
 			return Report{}, err
 		}
-		if cfg.Token, err = client.ReaderToken(j.Reader, checkpoint.Origin(fed.Federation, fed.Region), time.Now().Add(tokenLifetime)); err != nil {
+		cfg.Token, err = client.ReaderToken(j.Reader, checkpoint.Origin(fed.Federation, fed.Region), time.Now().Add(tokenLifetime))
+		if err != nil {
 			return Report{}, err
 		}
 	}
+
 	r, err := Run(ctx, cfg)
 	if err == nil && r.Err() == nil {
 		if err := j.Client.ReportBackup(ctx, cfg.Token); err != nil && j.Note != nil {
 			j.Note("the node's metrics do not show this backup: %v", err)
 		}
 	}
+
 	return r, err
 }
 
-// Repeat calls run at once and after each interval, until the context ends. It stops at a [Lasting] error, and passes other errors to failed.
-// The first run may only be incomplete, since any other failure of it suggests a wrong option.
+// Repeat calls run at once and after each interval, until the context ends. It stops at a [Lasting] error, and passes
+// other errors to failed. The first run may only be incomplete, since any other failure of it suggests a wrong option.
 func Repeat(ctx context.Context, interval time.Duration, run func() error, failed func(error)) error {
 	if err := run(); err != nil && !errors.Is(err, ErrIncomplete) {
 		return err
 	}
+
 	for periodic.Sleep(ctx, interval) == nil {
 		err := run()
 		if Lasting(err) {
@@ -60,5 +64,6 @@ func Repeat(ctx context.Context, interval time.Duration, run func() error, faile
 			failed(err)
 		}
 	}
+
 	return nil
 }

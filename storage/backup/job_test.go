@@ -25,9 +25,12 @@ func TestRepeat(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Duration(len(c.results))*time.Minute-time.Second)
 			defer cancel()
 			runs, reported := 0, 0
-			err := Repeat(ctx, time.Minute, func() error { runs++; return c.results[runs-1] }, func(error) { reported++ })
+			err := Repeat(ctx, time.Minute, func() error { runs++; return c.results[runs-1] }, func(error) {
+				reported++
+			})
 			if !errors.Is(err, c.want) || runs != len(c.results) || reported != c.reported {
-				t.Errorf("%s: %v after %d runs and %d reports, want %v, %d and %d", name, err, runs, reported, c.want, len(c.results), c.reported)
+				t.Errorf("%s: %v after %d runs and %d reports, want %v, %d and %d",
+					name, err, runs, reported, c.want, len(c.results), c.reported)
 			}
 		})
 	}

@@ -35,7 +35,8 @@ const (
 // ErrBusy is returned while another run writes to the same directory.
 var ErrBusy = errors.New("another backup is writing to this directory: wait until it ends")
 
-// ErrNotBackup is returned for a directory with other files. A run would mix its files with them, and could replace some.
+// ErrNotBackup is returned for a directory with other files. A run would mix its files with them, and could replace
+// some.
 var ErrNotBackup = errors.New("is not empty and is not a backup")
 
 // ErrOlder is returned if the node has fewer certified entries than the backup.
@@ -54,7 +55,9 @@ func Lasting(err error) bool {
 	if p, ok := errors.AsType[*client.Problem](err); ok && (p.Status == http.StatusUnauthorized || p.Status == http.StatusForbidden) {
 		return true
 	}
-	return slices.ContainsFunc([]error{audit.ErrNotValid, ErrOlder, ErrNotBackup, ErrDamaged, errOtherRegion, fs.ErrPermission, syscall.EROFS}, func(e error) bool { return errors.Is(err, e) })
+	return slices.ContainsFunc([]error{audit.ErrNotValid, ErrOlder, ErrNotBackup, ErrDamaged, errOtherRegion, fs.ErrPermission, syscall.EROFS}, func(e error) bool {
+		return errors.Is(err, e)
+	})
 }
 
 // Source is the node whose ledger is copied. [client.Client] implements it.
@@ -72,8 +75,8 @@ type Config struct {
 	Dir   Dir
 	// Token is a reader token. It is not needed if the region's entries are public.
 	Token string
-	// Document is a federation document that the caller trusts. Without it, the first run trusts the node, and later runs trust what the
-	// first one has found.
+	// Document is a federation document that the caller trusts. Without it, the first run trusts the node, and later
+	// runs trust what the first one has found.
 	Document *federation.Document
 	// All makes the run check every file that is there already, and replace damaged and missing ones.
 	All bool
@@ -93,7 +96,8 @@ type Report struct {
 	Leaderless bool   `json:"leaderless"`  // no leader confirmed that the node has the newest entries
 }
 
-// Err returns an error that wraps [ErrIncomplete] if the backup may lack entries that the region had acknowledged before the run.
+// Err returns an error that wraps [ErrIncomplete] if the backup may lack entries that the region had acknowledged
+// before the run.
 func (r *Report) Err() error {
 	switch {
 	case r.Leaderless:
@@ -128,6 +132,7 @@ func Run(ctx context.Context, cfg Config) (report Report, err error) {
 	if err := cfg.Dir.checkIsBackup(ctx); err != nil {
 		return report, err
 	}
+
 	lock, err := vfs.Default.Lock(cfg.Dir.path(lockName))
 	if _, unopened := errors.AsType[*fs.PathError](err); unopened {
 		return report, fmt.Errorf("write the backup: %w", err)
@@ -136,6 +141,7 @@ func Run(ctx context.Context, cfg Config) (report Report, err error) {
 		return report, fmt.Errorf("%w (%s: %w)", ErrBusy, cfg.Dir, err)
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
+
 	r := &run{Config: cfg, node: &mirror{Source: cfg.Source, dir: cfg.Dir}}
 	if err := r.begin(ctx); err != nil {
 		return r.report, err
@@ -149,6 +155,7 @@ func Run(ctx context.Context, cfg Config) (report Report, err error) {
 	if err := r.countTexts(); err != nil {
 		return r.report, err
 	}
+
 	err = r.finish()
 	return r.report, err
 }
@@ -159,19 +166,25 @@ func (r *run) begin(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	r.report.Federation, r.report.Region = fed.Federation, fed.Region
-	if r.was, err = r.Dir.newest(ctx); err != nil && !errors.Is(err, client.ErrNotFound) {
+
+	r.report.Federation = fed.Federation
+	r.report.Region = fed.Region
+	r.was, err = r.Dir.newest(ctx)
+	if err != nil && !errors.Is(err, client.ErrNotFound) {
 		return err
 	}
 	if r.was != nil && (r.was.Federation() != fed.Federation || r.was.Region() != fed.Region) {
-		return fmt.Errorf("%s has a backup of region %q of %q, but the node belongs to region %q of %q: %w", r.Dir, r.was.Region(), r.was.Federation(), fed.Region, fed.Federation, errOtherRegion)
+		return fmt.Errorf("%s has a backup of region %q of %q, but the node belongs to region %q of %q: %w",
+			r.Dir, r.was.Region(), r.was.Federation(), fed.Region, fed.Federation, errOtherRegion)
 	}
 	if err := r.awaitCertificate(ctx); err != nil {
 		return err
 	}
 	if r.now.Federation() != fed.Federation || r.now.Region() != fed.Region {
-		return fmt.Errorf("%w: the node belongs to region %q of %q, but its checkpoint belongs to %q", audit.ErrNotValid, fed.Region, fed.Federation, r.now.Origin)
+		return fmt.Errorf("%w: the node belongs to region %q of %q, but its checkpoint belongs to %q",
+			audit.ErrNotValid, fed.Region, fed.Federation, r.now.Origin)
 	}
+
 	tree := tlog.Tree{N: r.now.Size, Hash: r.now.Root}
 	r.tiles = audit.NewTiles(ctx, r.node, r.Token, tree)
 	r.chain = chain{ctx: ctx, source: r.node, trusted: r.Document, texts: map[[32]byte][]byte{}}
@@ -187,29 +200,35 @@ func (r *run) begin(ctx context.Context) (err error) {
 	return errors.Join(err, r.checkCertificate(false))
 }
 
-// federation makes a linearizable read, so the node then has every acknowledged entry. Without a leader, the run takes what the node has.
+// federation makes a linearizable read, so the node then has every acknowledged entry. Without a leader, the run takes
+// what the node has.
 func (r *run) federation(ctx context.Context) (*client.Federation, error) {
 	if r.Stale == nil {
 		return r.Source.Federation(ctx)
 	}
+
 	fed, err := r.Stale.Federation(ctx) // waits for a node that restarts
 	if err != nil {
 		return nil, err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, leaderWait)
 	defer cancel()
+
 	if _, err := r.Source.Federation(ctx); err != nil {
 		r.Source, r.node.Source, r.report.Leaderless = r.Stale, r.Stale, true
 	}
 	return fed, nil
 }
 
-// awaitCertificate waits for a certificate of all entries that the node has now. After certificateWait, it accepts the newest one.
+// awaitCertificate waits for a certificate of all entries that the node has now. After certificateWait, it accepts the
+// newest one.
 func (r *run) awaitCertificate(ctx context.Context) error {
 	status, err := r.Source.Status(ctx)
 	if err != nil {
 		return err
 	}
+
 	r.report.Textless = status.Role != client.RoleVoter
 	for until := time.Now().Add(certificateWait); ; {
 		r.served, err = r.Source.Checkpoint(ctx)
@@ -219,6 +238,7 @@ func (r *run) awaitCertificate(ctx context.Context) error {
 			}
 			r.report.Missing = max(0, status.Ledger.Size-r.now.Size)
 		}
+
 		none := errors.Is(err, client.ErrNotFound)
 		switch {
 		case err != nil && !none:
@@ -228,6 +248,7 @@ func (r *run) awaitCertificate(ctx context.Context) error {
 		case time.Now().After(until):
 			return fmt.Errorf("the region has no certificate yet, so its ledger cannot be checked: run `bizra status` to see what is missing: %w", err)
 		}
+
 		if err := periodic.Sleep(ctx, certificatePoll); err != nil {
 			return err
 		}
@@ -244,15 +265,18 @@ func (r *run) continues() error {
 	case r.now.Size > r.was.Size:
 		err = r.tiles.CheckExtends(tlog.Tree{N: r.was.Size, Hash: r.was.Root})
 	case r.now.Root != r.was.Root:
-		err = fmt.Errorf("%w: for %d entries, the backup has root %x, but the node has %x", audit.ErrNotValid, r.was.Size, r.was.Root, r.now.Root)
+		err = fmt.Errorf("%w: for %d entries, the backup has root %x, but the node has %x",
+			audit.ErrNotValid, r.was.Size, r.was.Root, r.now.Root)
 	}
+
 	if errors.Is(err, audit.ErrNotValid) {
 		return fmt.Errorf("the node's ledger does not continue the backup: %w. Keep this backup. If the region was recovered without some entries, start another backup in a new directory; otherwise find out which of the two is wrong", err)
 	}
 	return err
 }
 
-// checkCertificate verifies the newest certificate. Before the end of a run, the document that it names may still be unknown.
+// checkCertificate verifies the newest certificate. Before the end of a run, the document that it names may still be
+// unknown.
 func (r *run) checkCertificate(end bool) error {
 	doc := cmp.Or(r.chain.document, r.Document)
 	if !end && (doc == nil || doc.Digest() != r.now.DocumentDigest) {
@@ -274,28 +298,34 @@ func (r *run) copyEntries(ctx context.Context) error {
 			from = r.was.Size
 		}
 	}
+
 	r.report.New += r.now.Size
 	for from < r.now.Size {
 		if ctx.Err() != nil {
 			return fmt.Errorf("the backup was interrupted, and the next run continues: %w", context.Cause(ctx))
 		}
+
 		number := from / torchwood.TileWidth
 		data, entries, err := r.readEntries(number)
-		if err = errors.Join(err, r.failed); err == nil {
+		err = errors.Join(err, r.failed)
+		if err == nil {
 			err = r.Dir.putTile(audit.EntriesTile(number, r.now.Size), data)
 		}
 		if err != nil {
 			return err
 		}
+
 		first := number * torchwood.TileWidth
 		for i, text := range entries[from-first:] {
 			if err := r.chain.take(from+int64(i), text); err != nil {
 				return err
 			}
 		}
+
 		from = first + int64(len(entries))
 		r.Progress(from, r.now.Size)
 	}
+
 	return nil
 }
 
@@ -304,9 +334,11 @@ func (r *run) readEntries(number int64) (data []byte, entries [][]byte, err erro
 	if b := &r.last; b.entries != nil && b.number == number {
 		return b.data, b.entries, nil
 	}
+
 	r.node.local = true
 	data, entries, err = r.tiles.Entries(number)
-	if r.node.local = false; errors.Is(err, audit.ErrNotValid) {
+	r.node.local = false
+	if errors.Is(err, audit.ErrNotValid) {
 		data, entries, err = r.tiles.Entries(number) // the file is damaged, or belongs to a ledger that was never certified
 	}
 	if err == nil {
@@ -326,12 +358,15 @@ func (r *run) finish() error {
 	if err := errors.Join(r.chain.finish(r.now), r.checkCertificate(true)); err != nil {
 		return err
 	}
-	r.report.Entries, r.report.LogTime = r.now.Size, r.now.TimeMillis
+
+	r.report.Entries = r.now.Size
+	r.report.LogTime = r.now.TimeMillis
 	for digest, text := range r.chain.texts {
 		if err := put(r.Dir.path(documentsName, documentFile(digest)), text); err != nil {
 			return err
 		}
 	}
+
 	if r.All {
 		if err := r.repairCertificates(); err != nil {
 			return err
@@ -339,6 +374,7 @@ func (r *run) finish() error {
 	} else if r.was != nil && r.was.Size == r.now.Size {
 		return nil
 	}
+
 	if err := r.Dir.addCertificate(client.Certificate{Size: r.now.Size, Note: string(r.served)}); err != nil {
 		return err
 	}
@@ -348,7 +384,8 @@ func (r *run) finish() error {
 	return r.Dir.removeNarrower(r.now.Size)
 }
 
-// repairCertificates begins a new list of certificates if the old one is damaged. The newest certificate covers all entries.
+// repairCertificates begins a new list of certificates if the old one is damaged. The newest certificate covers all
+// entries.
 func (r *run) repairCertificates() error {
 	if r.was == nil || r.Dir.checkCertificates(r.chain.ctx, r.was.Size) == nil && r.certificatesVerify() {
 		return nil

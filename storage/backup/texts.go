@@ -20,11 +20,11 @@ import (
 
 const (
 	textsName = "texts" // in the format of package textstore, so that each text is in one place and can be erased there
-	// countsName is the file with the number of texts in each file of textsName. The ledger cannot show that a text is missing, because an
-	// agent may sign a digest without sending its text.
+	// countsName is the file with the number of texts in each file of textsName. The ledger cannot show that a text is
+	// missing, because an agent may sign a digest without sending its text.
 	countsName = "text-counts.json"
-	// textsSettle is how long after its proof a text may arrive, because a client submitted both again. Each run reads the texts of this
-	// period before the last run again.
+	// textsSettle is how long after its proof a text may arrive, because a client submitted both again. Each run reads
+	// the texts of this period before the last run again.
 	textsSettle = 5 * time.Minute
 )
 
@@ -37,21 +37,25 @@ func (r *run) copyTexts(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+
 	erasures, err := r.erasures(from)
 	if err != nil {
 		return err
 	}
+
 	texts, err := textstore.Open(r.Dir.Texts())
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, texts.Close()) }()
+
 	texts.Forbid(erasures)
 	for next := from; next < r.now.Size && !r.report.Textless; {
 		page, err := r.Source.EntryTexts(ctx, next, r.Token)
 		if err != nil {
 			return err
 		}
+
 		var block []byte
 		for i := range page.Texts {
 			if page.Texts[i].Index >= r.now.Size {
@@ -61,6 +65,7 @@ func (r *run) copyTexts(ctx context.Context) (err error) {
 				return err
 			}
 		}
+
 		if err := texts.Add(block); err != nil {
 			return err
 		}
@@ -68,15 +73,18 @@ func (r *run) copyTexts(ctx context.Context) (err error) {
 			break
 		}
 		if *page.Next <= next {
-			return fmt.Errorf("%w: the node listed texts from entry %d on, and then from entry %d on", audit.ErrNotValid, next, *page.Next)
+			return fmt.Errorf("%w: the node listed texts from entry %d on, and then from entry %d on",
+				audit.ErrNotValid, next, *page.Next)
 		}
 		next = *page.Next
 	}
+
 	_, err = texts.Erase(erasures, from)
 	return err
 }
 
-// countTexts adds the new files of texts to the counts. After a run over all entries, nothing is missing, so it counts all files again.
+// countTexts adds the new files of texts to the counts. After a run over all entries, nothing is missing, so it counts
+// all files again.
 func (r *run) countTexts() error {
 	counts, err := r.Dir.textCounts()
 	if r.All || r.was == nil {
@@ -84,10 +92,12 @@ func (r *run) countTexts() error {
 	} else if err != nil {
 		return nil //nolint:nilerr // new counts would hide missing texts; the audit reports the file
 	}
+
 	names, err := textstore.Files(r.Dir.Texts())
 	if err != nil {
 		return fmt.Errorf("count the texts: %w", err)
 	}
+
 	for _, name := range names {
 		if _, counted := counts[name]; !counted {
 			found, err := textstore.Inspect(nil)(r.Dir.path(textsName, name))
@@ -97,6 +107,7 @@ func (r *run) countTexts() error {
 			counts[name] = int64(len(found))
 		}
 	}
+
 	text, err := json.Marshal(counts)
 	if err != nil {
 		return err
@@ -134,7 +145,8 @@ func (r *run) entry(index int64) (*fsm.Entry, error) {
 	return audit.ParseEntry(entries[index%torchwood.TileWidth])
 }
 
-// erasures returns the erasures in the entries from an index on. If one of them forgets a memory, it returns those of all entries.
+// erasures returns the erasures in the entries from an index on. If one of them forgets a memory, it returns those of
+// all entries.
 func (r *run) erasures(from int64) ([]fsm.Erasure, error) {
 	found := erasures{memories: map[string]*storedMemory{}}
 	for number := from / torchwood.TileWidth; number*torchwood.TileWidth < r.now.Size; number++ {
@@ -142,10 +154,12 @@ func (r *run) erasures(from int64) ([]fsm.Erasure, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		for _, text := range entries {
 			if !mayErase(text) {
 				continue
 			}
+
 			e, err := audit.ParseEntry(text)
 			if err != nil {
 				return nil, err
@@ -156,6 +170,7 @@ func (r *run) erasures(from int64) ([]fsm.Erasure, error) {
 			found.add(e)
 		}
 	}
+
 	return found.list, nil
 }
 
@@ -165,10 +180,18 @@ func (r *run) appendText(block []byte, t *client.EntryText) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	text := detached.Text{Text: t.Text}
 	belongs := e.Envelope != nil && pci.DecodeHex(text.Salt[:], t.Salt)
 	if !belongs || !slices.ContainsFunc(detached.In(e.Envelope.Payload.Data), func(d detached.Digest) bool { return d.SHA256 == text.Sum() }) {
-		return nil, fmt.Errorf("%w: entry %d does not have the digest of a text that the node gave for it", audit.ErrNotValid, t.Index)
+		return nil, fmt.Errorf("%w: entry %d does not have the digest of a text that the node gave for it",
+			audit.ErrNotValid, t.Index)
 	}
-	return textstore.AppendRecord(block, &textstore.Record{Entry: t.Index, Session: e.Outcome.Session, Agent: e.Envelope.Sender.AgentID, Text: text}), nil
+
+	return textstore.AppendRecord(block, &textstore.Record{
+		Entry:   t.Index,
+		Session: e.Outcome.Session,
+		Agent:   e.Envelope.Sender.AgentID,
+		Text:    text,
+	}), nil
 }

@@ -55,8 +55,10 @@ func newest(ctx context.Context, source audit.Source) (signed, error) {
 	if errors.Is(err, client.ErrNotFound) {
 		err = fmt.Errorf("there is no certificate yet: try again in a moment, or run `bizra status` to see what is missing: %w", err)
 	} else if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" {
-		err = fmt.Errorf("no node answers: start one with `bizra dev`, or name another with --node or BIZRA_NODE (%w)", op)
+		err = fmt.Errorf("no node answers: start one with `bizra dev`, or name another with --node or BIZRA_NODE (%w)",
+			op)
 	}
+
 	if err != nil {
 		return signed{}, err
 	}
@@ -65,13 +67,15 @@ func newest(ctx context.Context, source audit.Source) (signed, error) {
 
 func (s *signed) tree() tlog.Tree { return tlog.Tree{N: s.Size, Hash: s.Root} }
 
-// name returns the name of the origin's table. No region has "_" in its name, so a generation cannot take the table of another region.
+// name returns the name of the origin's table. No region has "_" in its name, so a generation cannot take the table of
+// another region.
 func (s *signed) name() table.Name {
 	namespace, rest, _ := strings.Cut(s.Origin, "/")
 	return table.Name{Namespace: namespace, Table: strings.ReplaceAll(rest, "/", "_")}
 }
 
-// continues checks that the source's ledger begins with the entries of a table. s is the source's certificate, and has is the table's.
+// continues checks that the source's ledger begins with the entries of a table. s is the source's certificate, and has
+// is the table's.
 func (s *signed) continues(ctx context.Context, source audit.Source, has signed) (err error) {
 	switch {
 	case has.Size == 0, s.tree() == has.tree():
@@ -79,7 +83,8 @@ func (s *signed) continues(ctx context.Context, source audit.Source, has signed)
 	case s.Size < has.Size && s.TimeMillis <= has.TimeMillis: // log time never goes back, so a shorter ledger with a later time is another one
 		return fmt.Errorf("%w: it has %d entries, but the source only %d. Choose a source that is up to date. If the region has lost entries, keep this lake and export to a new one", errBehind, has.Size, s.Size)
 	case s.Size > has.Size:
-		if err = audit.NewTiles(ctx, source, "", s.tree()).CheckExtends(has.tree()); !errors.Is(err, audit.ErrNotValid) {
+		err = audit.NewTiles(ctx, source, "", s.tree()).CheckExtends(has.tree())
+		if !errors.Is(err, audit.ErrNotValid) {
 			return err
 		}
 	}
@@ -87,8 +92,8 @@ func (s *signed) continues(ctx context.Context, source audit.Source, has signed)
 		"Otherwise keep this one as evidence, and run `bizra audit`", ErrOtherLedger, s.Size, s.Origin, has.Size)
 }
 
-// A chain follows the federation documents of a ledger. An operator or a quorum must have signed each next one, so neither a node nor a
-// writer of the table can replace the keys that verify certificates.
+// A chain follows the federation documents of a ledger. An operator or a quorum must have signed each next one, so
+// neither a node nor a writer of the table can replace the keys that verify certificates.
 type chain struct {
 	trusted  *federation.Document // the user's, or nil
 	reached  bool                 // trusted is one of the documents
@@ -97,14 +102,21 @@ type chain struct {
 	lines    []byte // the value of propertyDocuments
 }
 
-// readProperties returns a table's certificate and documents. It verifies the one under the others. A new table has a certificate of size 0.
-func readProperties(name table.Name, p map[string]string, trusted *federation.Document) (has signed, c *chain, err error) {
+// readProperties returns a table's certificate and documents. It verifies the one under the others. A new table has a
+// certificate of size 0.
+func readProperties(
+	name table.Name, p map[string]string, trusted *federation.Document,
+) (has signed, c *chain, err error) {
 	c = &chain{trusted: trusted}
 	if p[propertySize] == "0" {
 		return has, c, nil
 	}
+
 	for line := range strings.Lines(p[propertyDocuments]) {
-		v, err := pci.Parse([]byte(line), pci.Limits{BytesMax: 2 * federation.DocumentBytesMax, DepthMax: 2 * pci.DepthMax})
+		v, err := pci.Parse([]byte(line), pci.Limits{
+			BytesMax: 2 * federation.DocumentBytesMax,
+			DepthMax: 2 * pci.DepthMax,
+		})
 		if err == nil {
 			err = c.add(new(fsm.ReadAdoption(pci.ReadObject(v))))
 		}
@@ -112,11 +124,14 @@ func readProperties(name table.Name, p map[string]string, trusted *federation.Do
 			return has, nil, fmt.Errorf("%w: its property %s: %w", ErrNotValid, propertyDocuments, err)
 		}
 	}
-	if has, err = parseSigned([]byte(p[propertyCertificate])); err == nil {
+
+	has, err = parseSigned([]byte(p[propertyCertificate]))
+	if err == nil {
 		err = c.verify(has)
 	}
 	if err == nil && (has.name() != name || has.Origin != p[propertyOrigin] || strconv.FormatInt(has.Size, 10) != p[propertySize]) {
-		err = fmt.Errorf("it covers %d entries of %s, but the table's name or properties say otherwise", has.Size, has.Origin)
+		err = fmt.Errorf("it covers %d entries of %s, but the table's name or properties say otherwise",
+			has.Size, has.Origin)
 	}
 	if err != nil {
 		return has, nil, fmt.Errorf("%w: its property %s: %w", ErrNotValid, propertyCertificate, err)
@@ -134,9 +149,11 @@ func (c *chain) add(a *fsm.Adoption) (err error) {
 	default:
 		next, err = c.versions.Next(c.trusted, c.inForce, a)
 	}
+
 	if err != nil {
 		return fmt.Errorf("version %d of the federation document: %w", a.Version, err)
 	}
+
 	c.inForce, c.lines = next, append(a.AppendCanonical(c.lines), '\n')
 	c.reached = c.reached || c.trusted != nil && c.trusted.Digest() == next.Digest()
 	return nil
@@ -149,6 +166,7 @@ func (c *chain) take(ctx context.Context, source audit.Source, e *fsm.Entry) err
 	if err != nil {
 		return fmt.Errorf("get the federation document that entry %d names: %w", e.Index, err)
 	}
+
 	switch {
 	case federation.DigestOf(text) != digest:
 		err = errors.New("the text of its federation document has another digest")
@@ -157,6 +175,7 @@ func (c *chain) take(ctx context.Context, source audit.Source, e *fsm.Entry) err
 	default:
 		err = c.add(e.Adoption(text))
 	}
+
 	if err != nil {
 		return fmt.Errorf("%w: entry %d: %w", audit.ErrNotValid, e.Index, err)
 	}

@@ -21,13 +21,16 @@ const (
 
 // Schema returns the columns of a table. A column is null if the entry has nothing for it.
 func Schema() *arrow.Schema {
-	long, double, text := arrow.PrimitiveTypes.Int64, arrow.PrimitiveTypes.Float64, arrow.BinaryTypes.String
+	long := arrow.PrimitiveTypes.Int64
+	double := arrow.PrimitiveTypes.Float64
+	text := arrow.BinaryTypes.String
 	fields := []arrow.Field{{Name: "idx", Type: long}, {Name: "time", Type: arrow.FixedWidthTypes.Timestamp_us}}
 	add := func(t arrow.DataType, names ...string) {
 		for _, name := range names {
 			fields = append(fields, arrow.Field{Name: name, Type: t, Nullable: true})
 		}
 	}
+
 	add(text, "agent", "session", "action", "outcome", "reason", "state", "tool", "rule", "verdict", "approver")
 	add(arrow.ListOf(text), "effects", "labels")
 	add(double, "ihsan", "snr", "fate")
@@ -40,7 +43,8 @@ func Schema() *arrow.Schema {
 // A row has the value of each column that is not null: an int64, arrow.Timestamp, float64, string or []string.
 type row map[string]any
 
-// rowOf derives a row from its entry alone, so that rows can be verified in any order. A change here makes existing tables fail verification.
+// rowOf derives a row from its entry alone, so that rows can be verified in any order. A change here makes existing
+// tables fail verification.
 func rowOf(e *fsm.Entry, text string) row {
 	r := make(row, 32)
 	r["idx"], r["action"], r["entry"] = e.Index, e.Kind, text
@@ -55,12 +59,16 @@ func rowOf(e *fsm.Entry, text string) row {
 }
 
 func (r row) addProof(e *fsm.Entry) {
-	o, action, data := &e.Outcome, e.Envelope.Payload.Action, e.Envelope.Payload.Data
-	meta, accepted := data.At("meta"), o.Code == pci.Success
+	o := &e.Outcome
+	action := e.Envelope.Payload.Action
+	data := e.Envelope.Payload.Data
+	meta := data.At("meta")
+	accepted := o.Code == pci.Success
 	r["action"], r["outcome"], r["ihsan"], r["snr"] = action, wire.OutcomeRefused, e.Envelope.Metadata.IhsanScore, e.Envelope.Metadata.SNRScore
 	if accepted {
 		r["outcome"] = wire.OutcomeAccepted
 	}
+
 	r.set("agent", e.Envelope.Sender.AgentID)
 	r.set("reason", o.Reason)
 	r.set("state", o.State)
@@ -79,6 +87,7 @@ func (r row) addProof(e *fsm.Entry) {
 		r.addEffects(effect.Read(pci.ReadObject(data)))
 		r.addModel(meta.At("inference"), accepted)
 	}
+
 	if o.Ruling != nil {
 		r.set("rule", o.Ruling.Rule)
 		r.set("approver", cmp.Or(o.Ruling.Approver, o.Ruling.Approval))
@@ -96,14 +105,17 @@ func (r row) addEffects(effects []effect.Effect) {
 		}
 		all = append(all, words)
 	}
+
 	for name, list := range map[string][]string{"effects": all, "labels": labels} {
-		if slices.Sort(list); list != nil {
+		slices.Sort(list)
+		if list != nil {
 			r[name] = slices.Compact(list)
 		}
 	}
 }
 
-// addModel counts tokens and cost once for a call: in the accepted step that ends it. A refused step may be signed again.
+// addModel counts tokens and cost once for a call: in the accepted step that ends it. A refused step may be signed
+// again.
 func (r row) addModel(inference pci.Value, accepted bool) {
 	r.set("model", inference.At("model").String())
 	if _, ends := inference.Get("took_ms"); !ends || !accepted {
@@ -148,6 +160,7 @@ func valueAt(column arrow.Array, i int) any {
 	if column.IsNull(i) {
 		return nil
 	}
+
 	switch c := column.(type) {
 	case *array.Timestamp:
 		return c.Value(i)
@@ -158,5 +171,6 @@ func valueAt(column arrow.Array, i int) any {
 		}
 		return list
 	}
+
 	return column.GetOneForMarshal(i)
 }

@@ -1,9 +1,9 @@
 // Package lake keeps a region's ledger as an Apache Iceberg table, and verifies such a table.
 //
-// A table has one row for each entry of one origin. Each commit ends at a certificate, which the table stores with the federation
-// documents, so anybody can check offline that no row was dropped, added or changed. That holds only up to the certificate: the table cannot
-// show that the ledger has no newer entries. The package does not execute entries, as package audit does, and never reads the texts
-// beside the ledger.
+// A table has one row for each entry of one origin. Each commit ends at a certificate, which the table stores with the
+// federation documents, so anybody can check offline that no row was dropped, added or changed. That holds only up to
+// the certificate: the table cannot show that the ledger has no newer entries. The package does not execute entries, as
+// package audit does, and never reads the texts beside the ledger.
 package lake
 
 import (
@@ -48,12 +48,14 @@ type Config struct {
 	Lake *table.Lake
 	// Source is a node or a backup. For [Verify], it may be nil.
 	Source audit.Source
-	// Document is the federation document that the user trusts. Without it, the first export trusts the source, and later ones the table.
+	// Document is the federation document that the user trusts. Without it, the first export trusts the source, and
+	// later ones the table.
 	Document *federation.Document
 	// Token is a reader token. With a Reader key, each commit makes its own token instead.
 	Token  string
 	Reader pci.Signer
-	// Moved lets [Verify] accept a table that was made in another place. It then checks the files here, not those that the table names.
+	// Moved lets [Verify] accept a table that was made in another place. It then checks the files here, not those that
+	// the table names.
 	Moved bool
 	// Progress is called with the number of entries that were read, and the total. It may be nil.
 	Progress func(done, total int64)
@@ -89,19 +91,24 @@ type export struct {
 	chain   *chain
 }
 
-// Export appends the certified entries that the table of the source's origin lacks. The report says how far it got, even after an error.
+// Export appends the certified entries that the table of the source's origin lacks. The report says how far it got,
+// even after an error.
 func Export(ctx context.Context, cfg Config) (Report, error) {
 	x := export{Config: cfg, advanced: func(Report) {}}
 	err := x.run(ctx)
 	return x.report, err
 }
 
-// Follow exports at once and after each interval, and calls done with each result. It returns nil when the context ends, and an error
-// only if somebody must act.
-func Follow(ctx context.Context, cfg Config, interval time.Duration, registry prometheus.Registerer, done func(Report, error)) error {
+// Follow exports at once and after each interval, and calls done with each result. It returns nil when the context
+// ends, and an error only if somebody must act.
+func Follow(
+	ctx context.Context, cfg Config, interval time.Duration, registry prometheus.Registerer, done func(Report, error),
+) error {
 	m := instrument.New(registry, "bizra_lake", nil)
 	defer m.Unregister()
-	entries, certified := m.Gauge("entries", "Entries in the table."), m.Gauge("certified_entries", "Entries under the newest certificate of the node.")
+
+	entries := m.Gauge("entries", "Entries in the table.")
+	certified := m.Gauge("certified_entries", "Entries under the newest certificate of the node.")
 	success := m.Gauge("last_success_timestamp_seconds", "When an export last committed, or found the table up to date.")
 	failures := m.Counter("failures_total", "Exports that failed.")
 	for {
@@ -121,6 +128,7 @@ func Follow(ctx context.Context, cfg Config, interval time.Duration, registry pr
 			failures.Add(instrument.Bool(err != nil))
 			done(x.report, err)
 		}
+
 		if periodic.Sleep(ctx, interval) != nil {
 			return nil
 		}
@@ -140,7 +148,8 @@ func (x *export) run(ctx context.Context) error {
 		case !errors.Is(err, table.ErrConflict), tries >= conflictsMax:
 			return err
 		case x.report.Entries > had:
-			raced, tries = true, 0
+			raced = true
+			tries = 0
 		default:
 			raced = true
 		}
@@ -152,24 +161,32 @@ func (x *export) attempt(ctx context.Context) (err error) {
 		return err
 	}
 	if d := x.Document; d != nil {
-		if x.trusted = d.Digest() == x.head.DocumentDigest; x.trusted || d.Version >= x.head.Document || d.Name != x.head.Federation() {
+		x.trusted = d.Digest() == x.head.DocumentDigest
+		if x.trusted || d.Version >= x.head.Document || d.Name != x.head.Federation() {
 			if _, _, _, err := certificate.WithoutWitnesses(x.head.note, d); err != nil {
-				return fmt.Errorf("%w: the newest certificate of %s is not valid under your federation document: %w", audit.ErrNotValid, x.head.Origin, err)
+				return fmt.Errorf("%w: the newest certificate of %s is not valid under your federation document: %w",
+					audit.ErrNotValid, x.head.Origin, err)
 			}
 		}
 	}
-	t, err := x.Lake.Create(ctx, x.head.name(), Schema(), map[string]string{propertyOrigin: x.head.Origin, propertySize: "0"})
+
+	t, err := x.Lake.Create(ctx, x.head.name(), Schema(), map[string]string{
+		propertyOrigin: x.head.Origin,
+		propertySize:   "0",
+	})
 	if err != nil {
 		return err
 	}
 	if x.has, x.chain, err = readProperties(x.head.name(), t.Properties(), x.Document); err != nil {
 		return err
 	}
+
 	x.report.Certified = x.head.Size
 	x.report.describe(t, x.has)
 	if err := x.head.continues(ctx, x.Source, x.has); err != nil {
 		return err
 	}
+
 	for x.advanced(x.report); x.has.Size < x.head.Size; {
 		if err := x.commit(ctx, t); err != nil {
 			return err
@@ -178,6 +195,7 @@ func (x *export) attempt(ctx context.Context) (err error) {
 			return fmt.Errorf("the rows are committed, but the table could not be compacted: %w", err)
 		}
 	}
+
 	return x.check(x.has)
 }
 
@@ -193,8 +211,8 @@ func (x *export) check(s signed) error {
 	return nil
 }
 
-// next returns the certificate at which the next commit ends. It passes over those of an earlier generation, and those for which the user's
-// document does not vouch.
+// next returns the certificate at which the next commit ends. It passes over those of an earlier generation, and those
+// for which the user's document does not vouch.
 func (x *export) next(ctx context.Context) (signed, error) {
 	step := cmp.Or(x.commitEntries, commitEntries)
 	for size := x.has.Size + step; size < x.head.Size; size += step {
@@ -202,6 +220,7 @@ func (x *export) next(ctx context.Context) (signed, error) {
 		if err != nil || len(page.Certificates) == 0 {
 			return x.head, err
 		}
+
 		s, err := parseSigned([]byte(page.Certificates[0].Note))
 		if err != nil || s.Size < size || s.Size >= x.head.Size {
 			return x.head, err
@@ -210,6 +229,7 @@ func (x *export) next(ctx context.Context) (signed, error) {
 			return s, audit.NewTiles(ctx, x.Source, "", x.head.tree()).CheckExtends(s.tree())
 		}
 	}
+
 	return x.head, nil
 }
 
@@ -222,12 +242,19 @@ func (x *export) commit(ctx context.Context, t *table.Table) error {
 	if err != nil {
 		return err
 	}
-	properties := map[string]string{propertyOrigin: to.Origin, propertySize: strconv.FormatInt(to.Size, 10), propertyCertificate: string(to.note)}
+
+	properties := map[string]string{
+		propertyOrigin:      to.Origin,
+		propertySize:        strconv.FormatInt(to.Size, 10),
+		propertyCertificate: string(to.note),
+	}
+
 	err = t.Append(ctx, func(yield func(arrow.RecordBatch, error) bool) {
 		for b, err := range inOrder(ctx, x.bundles(to.Size)) {
 			for _, e := range b.adopting {
 				err = cmp.Or(err, x.chain.take(ctx, x.Source, e))
 			}
+
 			if err != nil {
 				yield(nil, err)
 				return
@@ -237,6 +264,7 @@ func (x *export) commit(ctx context.Context, t *table.Table) error {
 			}
 			x.progress(b.end, x.head.Size)
 		}
+
 		properties[propertyDocuments] = string(x.chain.lines)
 		if err := x.check(to); err != nil {
 			yield(nil, err)
@@ -245,6 +273,7 @@ func (x *export) commit(ctx context.Context, t *table.Table) error {
 	if err != nil {
 		return err
 	}
+
 	x.report.New += to.Size - x.has.Size
 	x.has = to
 	x.report.describe(t, to)
@@ -270,21 +299,25 @@ func (x *export) bundles(size int64) jobs[bundle] {
 	return func(ctx context.Context, start func(func() (bundle, error)) bool) error {
 		tiles := audit.NewTiles(ctx, x.Source, x.Token, x.head.tree())
 		for next := x.has.Size; next < size; {
-			from, base := next, next-next%torchwood.TileWidth
+			from := next
+			base := next - next%torchwood.TileWidth
 			_, texts, err := tiles.Entries(base / torchwood.TileWidth)
 			next = min(base+torchwood.TileWidth, size)
 			if end := next; err != nil || !start(func() (bundle, error) { return newBundle(from, texts[from-base:end-base]) }) {
 				return err
 			}
 		}
+
 		return nil
 	}
 }
 
 func newBundle(from int64, texts [][]byte) (bundle, error) {
-	b, schema := bundle{end: from}, Schema()
+	b := bundle{end: from}
+	schema := Schema()
 	rows := array.NewRecordBuilder(memory.DefaultAllocator, schema)
 	defer rows.Release()
+
 	rows.Reserve(len(texts))
 	for _, text := range texts {
 		e, err := fsm.ParseEntry(text)
@@ -297,12 +330,15 @@ func newBundle(from int64, texts [][]byte) (bundle, error) {
 		if _, adopts := e.PutsInForce(); adopts {
 			b.adopting = append(b.adopting, e)
 		}
+
 		r := rowOf(e, string(text))
 		for i, column := range rows.Fields() {
 			appendValue(column, r[schema.Field(i).Name])
 		}
+
 		b.end++
 	}
+
 	b.rows = rows.NewRecordBatch()
 	return b, nil
 }
@@ -310,13 +346,16 @@ func newBundle(from int64, texts [][]byte) (bundle, error) {
 // jobs calls start with each of its jobs, until start returns false.
 type jobs[T any] func(ctx context.Context, start func(job func() (T, error)) bool) error
 
-// inOrder runs a few jobs at a time, and returns their results in order. If some are left out, the last element is an error.
+// inOrder runs a few jobs at a time, and returns their results in order. If some are left out, the last element is an
+// error.
 func inOrder[T any](ctx context.Context, all jobs[T]) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		var running sync.WaitGroup
 		defer running.Wait()
+
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
+
 		results := make(chan func() (T, error), jobsAhead)
 		var failed error
 		running.Go(func() {
@@ -331,11 +370,13 @@ func inOrder[T any](ctx context.Context, all jobs[T]) iter.Seq2[T, error] {
 				return ctx.Err() == nil
 			})
 		})
+
 		for result := range results {
 			if !yield(result()) {
 				return
 			}
 		}
+
 		if err := cmp.Or(context.Cause(ctx), failed); err != nil {
 			yield(*new(T), err)
 		}

@@ -48,6 +48,7 @@ func TestInterruptedExportKeepsItsCommits(t *testing.T) {
 			cfg := s.config()
 			ctx, stop := context.WithCancel(t.Context())
 			defer stop()
+
 			s.onEntries = func(tile tlog.Tile, _ string, data []byte) error {
 				if tile.N == 0 {
 					return nil
@@ -57,6 +58,7 @@ func TestInterruptedExportKeepsItsCommits(t *testing.T) {
 			if r, err := Export(ctx, cfg); err == nil || r.Entries != 221 {
 				t.Fatalf("%d entries, error %v; want an error after the certificate of 221", r.Entries, err)
 			}
+
 			s.onEntries = nil
 			wantValid(t, cfg, s.name(), 221)
 			wantExport(t, cfg, 321, 100)
@@ -91,6 +93,7 @@ func TestAnotherLedgerIsRefused(t *testing.T) {
 		r.Now += 1000
 		return r.grow(n)
 	}
+
 	for name, c := range map[string]struct {
 		source *source
 		want   error
@@ -119,6 +122,7 @@ func TestDocumentsAreFollowed(t *testing.T) {
 		s.adopt(s.withNewKeys(false), fsm.ActionFederationAdopt, nil)
 		versions = append(versions, s.grow(110).Document())
 	}
+
 	for version, trusted := range versions {
 		cfg := s.config()
 		cfg.Document = trusted
@@ -128,12 +132,16 @@ func TestDocumentsAreFollowed(t *testing.T) {
 			wantValid(t, Config{Lake: cfg.Lake, Document: trusted}, s.name(), 333)
 		}
 	}
+
 	other := fsmtest.NewDrawn("other", 1, 1)
-	for _, foreign := range []*federation.Document{other.Document, other.Next(fsmtest.Open).Document, s.Fed.Next(fsmtest.Stricter).Document} {
+	for _, foreign := range []*federation.Document{
+		other.Document, other.Next(fsmtest.Open).Document, s.Fed.Next(fsmtest.Stricter).Document,
+	} {
 		cfg := s.config()
 		cfg.Document = foreign
 		if r, err := Export(t.Context(), cfg); !errors.Is(err, audit.ErrNotValid) || r.Entries != 0 {
-			t.Errorf("under a foreign version %d: %d entries, error %v; want none and an error", foreign.Version, r.Entries, err)
+			t.Errorf("under a foreign version %d: %d entries, error %v; want none and an error",
+				foreign.Version, r.Entries, err)
 		}
 	}
 }
@@ -145,8 +153,12 @@ func TestDocumentThatRegionsChose(t *testing.T) {
 	step := &fsm.DocumentStep{Step: fsm.StepAdopt, Version: 2, Round: 1, Digest: next.Document.Digest()}
 	vote := s.Document().VoteText(federation.Vote{Version: 2, Round: 1, Commit: true, Digest: step.Digest})
 	for _, region := range []string{"a", "b", "c"} {
-		step.Endorsements = append(step.Endorsements, federation.Endorsement{Region: region, Signature: fsmtest.Sign(s.Fed.Cosign[region], vote)})
+		step.Endorsements = append(step.Endorsements, federation.Endorsement{
+			Region:    region,
+			Signature: fsmtest.Sign(s.Fed.Cosign[region], vote),
+		})
 	}
+
 	s.Apply(fsm.EncodeDocumentStep(s.Now, step, next.Document.Canonical()))
 	s.Fed, s.documents[fmt.Sprintf("%x", step.Digest)] = next, next.Document.Canonical()
 	s.grow(3)
@@ -163,7 +175,8 @@ func TestForgedCertificateIsNotCommitted(t *testing.T) {
 		cfg := s.config()
 		cfg.Document = nil
 		if r, err := Export(t.Context(), cfg); !errors.Is(err, audit.ErrNotValid) || r.Entries != kept {
-			t.Errorf("certificate %d is forged: %d entries, error %v; want %d and an error", forged, r.Entries, err, kept)
+			t.Errorf("certificate %d is forged: %d entries, error %v; want %d and an error",
+				forged, r.Entries, err, kept)
 		}
 	}
 }
@@ -174,7 +187,12 @@ func TestNewGenerationHasItsOwnTable(t *testing.T) {
 	wantExport(t, cfg, 111, 111)
 	root := must(s.ledger.Root(111))
 	s.adopt(s.withNewKeys(true), fsm.ActionRegionRecover,
-		map[string]any{"survivor": s.Document().Regions[0].Voters[0].NodeKey.String(), "entries": 111, "root": fmt.Sprintf("%x", root[:])})
+		map[string]any{
+			"survivor": s.Document().Regions[0].Voters[0].NodeKey.String(),
+			"entries":  111,
+			"root":     fmt.Sprintf("%x", root[:]),
+		})
+
 	s.grow(5)
 	wantExport(t, cfg, 117, 117)
 	wantValid(t, cfg, s.name(), 111)
@@ -192,7 +210,9 @@ func TestFollow(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	var got []string
-	steps := []func(){func() { s.down.Store(false) }, func() { s.grow(5).down.Store(true) }, func() { s.down.Store(false) }, stop}
+	steps := []func(){
+		func() { s.down.Store(false) }, func() { s.grow(5).down.Store(true) }, func() { s.down.Store(false) }, stop,
+	}
 	s.down.Store(true)
 	err := Follow(ctx, cfg, time.Millisecond, registry, func(_ Report, err error) {
 		m := map[string]float64{}
@@ -202,7 +222,9 @@ func TestFollow(t *testing.T) {
 		got = append(got, fmt.Sprint(m["bizra_lake_entries"], m["bizra_lake_certified_entries"], m["bizra_lake_failures_total"], m["bizra_lake_last_success_timestamp_seconds"] > 0, err))
 		steps[len(got)-1]()
 	})
-	want := []string{"0 0 1 false the node is down", "11 11 1 true <nil>", "11 11 2 true the node is down", "16 16 2 true <nil>"}
+	want := []string{
+		"0 0 1 false the node is down", "11 11 1 true <nil>", "11 11 2 true the node is down", "16 16 2 true <nil>",
+	}
 	if err != nil || !slices.Equal(got, want) {
 		t.Fatalf("entries, certified, failures, success and error of each export:\n%q, %v\nwant %q", got, err, want)
 	}
@@ -211,7 +233,10 @@ func TestFollow(t *testing.T) {
 	s.grow(1).onEntries = func(tlog.Tile, string, []byte) error { return refusal }
 	for src, want := range map[*source]error{s: refusal, newSource(t, oneRegion()).grow(30): ErrOtherLedger} {
 		cfg.Source = src
-		wantError(t, Follow(t.Context(), cfg, time.Millisecond, nil, func(_ Report, err error) { t.Fatalf("it goes on after %v", err) }), want, "")
+		wantError(t, Follow(t.Context(), cfg, time.Millisecond, nil, func(_ Report, err error) {
+			t.Fatalf("it goes on after %v",
+				err)
+		}), want, "")
 	}
 }
 
@@ -225,16 +250,27 @@ func (s *source) calls() *source {
 			s.t.Fatal(r.Message())
 		}
 	}
-	step("computing", "effects", []any{map[string]any{"does": "delete", "what": "data", "where": "remote", "labels": []string{"production"}}})
+
+	step("computing", "effects", []any{
+		map[string]any{"does": "delete", "what": "data", "where": "remote", "labels": []string{"production"}},
+	})
 	for i, inference := range []map[string]any{
 		{"model": "small", "input_tokens": 10, "cached_tokens": 2, "output_tokens": 20, "cost": 300, "took_ms": 5},
-		{"model": "\x00\x1b[2J'\"\u202e😀", "input_tokens": claimedMax, "cached_tokens": claimedMax + 1, "output_tokens": -1, "cost": 1e300, "took_ms": nil},
+		{
+			"model":         "\x00\x1b[2J'\"\u202e😀",
+			"input_tokens":  claimedMax,
+			"cached_tokens": claimedMax + 1,
+			"output_tokens": -1,
+			"cost":          1e300,
+			"took_ms":       nil,
+		},
 		{"model": []any{1}, "input_tokens": "many", "cost": map[string]any{}, "took_ms": 1},
 	} {
 		step("computing")
 		step("validated", "meta", map[string]any{"description": "the answer of a model", "inference": inference})
 		a, at = s.Session(fmt.Sprint("bob", i), fmt.Sprint("work", i))
 	}
+
 	s.certify()
 	return s
 }
@@ -245,17 +281,50 @@ func TestColumns(t *testing.T) {
 	must(Export(t.Context(), cfg))
 	rows, _ := contents(t, cfg, s.name())
 	for index, want := range map[int]row{
-		0:  {"action": "genesis", "time": arrow.Timestamp(s.Now * 1000), "agent": nil, "outcome": nil, "entry": string(must(s.ledger.Entry(0)))},
-		1:  {"action": "agent.register", "registered": "ada", "owner": "owner-of-ada", "session": nil},
-		4:  {"agent": "ada", "session": "work", "outcome": "refused", "rule": "production", "effects": []string{"delete data remote production"}, "labels": []string{"production"}},
-		5:  {"outcome": "accepted", "state": "computing", "tool": "advance_session", "effects": []string{"run code project"}, "labels": nil, "cost": nil},
-		6:  {"model": "small", "input_tokens": int64(10), "cached_tokens": int64(2), "output_tokens": int64(20), "cost": int64(300)},
-		11: {"model": "\x00\x1b[2J'\"\u202e😀", "input_tokens": int64(claimedMax), "cached_tokens": int64(claimedMax), "output_tokens": int64(0), "cost": int64(claimedMax)},
+		0: {
+			"action":  "genesis",
+			"time":    arrow.Timestamp(s.Now * 1000),
+			"agent":   nil,
+			"outcome": nil,
+			"entry":   string(must(s.ledger.Entry(0))),
+		},
+		1: {"action": "agent.register", "registered": "ada", "owner": "owner-of-ada", "session": nil},
+		4: {
+			"agent":   "ada",
+			"session": "work",
+			"outcome": "refused",
+			"rule":    "production",
+			"effects": []string{"delete data remote production"},
+			"labels":  []string{"production"},
+		},
+		5: {
+			"outcome": "accepted",
+			"state":   "computing",
+			"tool":    "advance_session",
+			"effects": []string{"run code project"},
+			"labels":  nil,
+			"cost":    nil,
+		},
+		6: {
+			"model":         "small",
+			"input_tokens":  int64(10),
+			"cached_tokens": int64(2),
+			"output_tokens": int64(20),
+			"cost":          int64(300),
+		},
+		11: {
+			"model":         "\x00\x1b[2J'\"\u202e😀",
+			"input_tokens":  int64(claimedMax),
+			"cached_tokens": int64(claimedMax),
+			"output_tokens": int64(0),
+			"cost":          int64(claimedMax),
+		},
 		16: {"outcome": "accepted", "model": nil, "input_tokens": nil, "cost": nil},
 	} {
 		for name, value := range want {
 			if !reflect.DeepEqual(rows[index][name], value) {
-				t.Errorf("row %d has the %s %#v, want %#v; reason %v", index, name, rows[index][name], value, rows[index]["reason"])
+				t.Errorf("row %d has the %s %#v, want %#v; reason %v",
+					index, name, rows[index][name], value, rows[index]["reason"])
 			}
 		}
 	}
@@ -264,20 +333,26 @@ func TestColumns(t *testing.T) {
 	refused := must(fsm.ParseEntry([]byte(rows[6]["entry"].(string))))
 	refused.Outcome.Code = 10
 	if r := rowOf(refused, ""); r["cost"] != nil || r["model"] != "small" {
-		t.Errorf("a refused answer has the model %v and the cost %v, want a model without a cost", r["model"], r["cost"])
+		t.Errorf("a refused answer has the model %v and the cost %v, want a model without a cost",
+			r["model"], r["cost"])
 	}
 }
 
 func TestEntriesWithoutProofAndTimesFarAway(t *testing.T) {
 	var rows []row
 	for _, e := range []*fsm.Entry{
-		{Kind: fsm.EntryBreaker, TimeMillis: millisMax, Outcome: fsm.Outcome{Breaker: &fsm.BreakerDecision{AgentID: "ada"}}},
+		{
+			Kind:       fsm.EntryBreaker,
+			TimeMillis: millisMax,
+			Outcome:    fsm.Outcome{Breaker: &fsm.BreakerDecision{AgentID: "ada"}},
+		},
 		{Kind: fsm.EntryEpoch, TimeMillis: 1 << 62, Outcome: fsm.Outcome{Epoch: &outcome.Epoch{}}},
 		{Kind: fsm.EntryVersion, TimeMillis: 5, AheadMillis: 6},
 	} {
 		rows = append(rows, rowOf(e, "text"))
 		rows[len(rows)-1]["idx"] = int64(len(rows) - 1)
 	}
+
 	name := table.Name{Namespace: "f", Table: "a"}
 	stored, _ := contents(t, Config{Lake: forge(t, name, rows, nil)}, name)
 	if got, want := fmt.Sprint(stored), "[map[action:breaker agent:ada entry:text idx:0 time:253402300799999000] "+
@@ -291,7 +366,8 @@ func TestJobsAheadAreLimited(t *testing.T) {
 	full := make(chan struct{})
 	for range inOrder(t.Context(), func(_ context.Context, start func(func() (int, error)) bool) error {
 		for more := true; more; more = start(func() (int, error) { return 0, nil }) {
-			if started++; started == jobsAhead+2 { // one in use, and one that waits for room
+			started++
+			if started == jobsAhead+2 { // one in use, and one that waits for room
 				close(full)
 			}
 		}
@@ -300,6 +376,7 @@ func TestJobsAheadAreLimited(t *testing.T) {
 		<-full
 		break
 	}
+
 	if started != jobsAhead+2 {
 		t.Errorf("%d jobs were started, want %d", started, jobsAhead+2)
 	}

@@ -73,7 +73,8 @@ func (s *source) certify() {
 	s.certificates, s.ledger = append(s.certificates, client.Certificate{Size: seal.Size, Note: string(note)}), s.View().Ledger()
 }
 
-// adopt puts the next document in force. If the proof has another action than federation.adopt, more has its further data.
+// adopt puts the next document in force. If the proof has another action than federation.adopt, more has its further
+// data.
 func (s *source) adopt(next *fsmtest.Federation, action string, more map[string]any) {
 	s.t.Helper()
 	data := next.Adopts()
@@ -87,7 +88,8 @@ func (s *source) adopt(next *fsmtest.Federation, action string, more map[string]
 
 // withNewKeys returns the next federation, in which the region has other keys.
 func (s *source) withNewKeys(newGeneration bool) *fsmtest.Federation {
-	log, cosign := fsmtest.Key(fmt.Sprint("log ", s.Document().Version)), fsmtest.Key(fmt.Sprint("cosign ", s.Document().Version))
+	log := fsmtest.Key(fmt.Sprint("log ", s.Document().Version))
+	cosign := fsmtest.Key(fmt.Sprint("cosign ", s.Document().Version))
 	next := s.Fed.Next(func(d *federation.Document) {
 		if r := &d.Regions[0]; newGeneration {
 			r.Generation, r.LogKey, r.CosignKey = d.Version, log.Public(), cosign.Public()
@@ -95,6 +97,7 @@ func (s *source) withNewKeys(newGeneration bool) *fsmtest.Federation {
 			d.SetKeys(r, log.Public(), cosign.Public())
 		}
 	})
+
 	next.LogKeys, next.Cosign = map[string]*pci.PrivateKey{"a": log}, map[string]*pci.PrivateKey{"a": cosign}
 	return next
 }
@@ -132,7 +135,12 @@ func (s *source) name() table.Name { return table.Name{Namespace: s.Document().N
 
 // config returns the configuration for a new lake.
 func (s *source) config() Config {
-	return Config{Lake: must(table.Open(s.t.Context(), s.t.TempDir(), nil)), Source: s, Document: s.Document(), commitEntries: 100}
+	return Config{
+		Lake:          must(table.Open(s.t.Context(), s.t.TempDir(), nil)),
+		Source:        s,
+		Document:      s.Document(),
+		commitEntries: 100,
+	}
 }
 
 func must[T any](value T, err error) T {
@@ -178,10 +186,12 @@ func contents(t testing.TB, cfg Config, name table.Name) ([]row, map[string]stri
 			found[r["idx"].(int64)] = r
 		}
 	}
+
 	rows := make([]row, len(found))
 	for index, r := range found {
 		rows[index] = r
 	}
+
 	properties := maps.Clone(tbl.Properties())
 	maps.DeleteFunc(properties, func(key, _ string) bool { return !strings.HasPrefix(key, "bizra.") })
 	return rows, properties
@@ -196,6 +206,7 @@ func forge(t testing.TB, name table.Name, rows []row, properties map[string]stri
 			appendValue(column, r[schema.Field(i).Name])
 		}
 	}
+
 	batch := func(yield func(arrow.RecordBatch, error) bool) { yield(b.NewRecordBatch(), nil) }
 	if err := must(l.Create(t.Context(), name, schema, nil)).Append(t.Context(), batch, properties); err != nil {
 		t.Fatal(err)

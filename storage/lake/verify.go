@@ -36,10 +36,12 @@ type verifier struct {
 	first  finding  // the fault with the lowest index
 }
 
-// Verify checks a table's certificate against cfg.Document, recomputes the root, and derives every column again. It needs 32 bytes of
-// temporary disk space for each row. An error that wraps [ErrNotValid] names the first row that differs.
+// Verify checks a table's certificate against cfg.Document, recomputes the root, and derives every column again. It
+// needs 32 bytes of temporary disk space for each row. An error that wraps [ErrNotValid] names the first row that
+// differs.
 //
-// A source of the same origin must continue the table. Its hashes also name a changed entry where no signature shows the change.
+// A source of the same origin must continue the table. Its hashes also name a changed entry where no signature shows
+// the change.
 func Verify(ctx context.Context, cfg Config, name table.Name) (r Report, err error) {
 	v := verifier{Config: cfg, first: finding{index: math.MaxInt64}}
 	defer func() {
@@ -47,9 +49,11 @@ func Verify(ctx context.Context, cfg Config, name table.Name) (r Report, err err
 			err = fmt.Errorf("%w: %w", ErrNotValid, err)
 		}
 	}()
+
 	if v.table, err = cfg.Lake.Load(ctx, name, Schema()); err != nil {
 		return r, err
 	}
+
 	found := v.table.Found(ctx, cfg.Moved) // now, before an export commits again; reported last, because a changed row matters more
 	var documents *chain
 	if v.has, documents, err = readProperties(name, v.table.Properties(), cfg.Document); err != nil {
@@ -61,6 +65,7 @@ func Verify(ctx context.Context, cfg Config, name table.Name) (r Report, err err
 	if err := documents.vouched(); err != nil {
 		return r, fmt.Errorf("%w: %w", ErrNotValid, err)
 	}
+
 	r.describe(v.table, v.has)
 	var head signed
 	if cfg.Source != nil {
@@ -68,6 +73,7 @@ func Verify(ctx context.Context, cfg Config, name table.Name) (r Report, err err
 			return r, err
 		}
 	}
+
 	if head.Origin != v.has.Origin {
 		v.Source = nil
 	}
@@ -77,6 +83,7 @@ func Verify(ctx context.Context, cfg Config, name table.Name) (r Report, err err
 	if err := cmp.Or(v.table.Check(ctx), found); err != nil || v.Source == nil {
 		return r, err
 	}
+
 	r.Certified = head.Size
 	return r, head.continues(ctx, v.Source, v.has)
 }
@@ -86,12 +93,14 @@ func (v *verifier) rows(ctx context.Context) (err error) {
 		return fmt.Errorf("%w: name a folder for temporary files in TMPDIR", err)
 	}
 	defer v.leaves.Close()
+
 	if err := errors.Join(os.Remove(v.leaves.Name()), v.leaves.Truncate(v.has.Size*tlog.HashSize)); err != nil {
 		return err
 	}
 	if err := v.scan(ctx, checkColumns, v.place); err != nil {
 		return err
 	}
+
 	root, err := v.root()
 	if err != nil {
 		return err
@@ -105,17 +114,21 @@ func (v *verifier) rows(ctx context.Context) (err error) {
 	return nil
 }
 
-// locate finds the first row that differs if the root is wrong. Whoever changed an entry may have changed its columns to match.
+// locate finds the first row that differs if the root is wrong. Whoever changed an entry may have changed its columns
+// to match.
 func (v *verifier) locate(ctx context.Context) (err error) {
 	if v.Source != nil {
-		if err = v.compare(ctx); err == nil {
+		err = v.compare(ctx)
+		if err == nil {
 			return fmt.Errorf("%w: row %d %s", ErrNotValid, v.first.index, v.first.fault)
 		}
 		err = fmt.Errorf("the source's hashes could not be read: %w", err)
 	}
+
 	if serr := v.scan(ctx, checkSignature, func(f finding) error { v.note(f); return nil }); serr != nil {
 		err = errors.Join(err, fmt.Errorf("the signatures could not be checked: %w", serr))
 	}
+
 	found := "the entries do not have the certified root, but no row shows why: signatures do not cover an entry's time and outcome. To find the row"
 	if v.first.fault != "" {
 		found = fmt.Sprintf("row %d %s. To rule out a changed entry before it", v.first.index, v.first.fault)
@@ -138,7 +151,8 @@ func (v *verifier) scan(ctx context.Context, check func(*fsm.Entry, row) string,
 			if err != nil {
 				return err
 			}
-			if batch.Retain(); !start(func() ([]finding, error) { return checkBatch(batch, check), nil }) {
+			batch.Retain()
+			if !start(func() ([]finding, error) { return checkBatch(batch, check), nil }) {
 				break
 			}
 		}
@@ -153,16 +167,20 @@ func (v *verifier) scan(ctx context.Context, check func(*fsm.Entry, row) string,
 		done += int64(len(findings))
 		v.progress(min(done, v.has.Size), v.has.Size)
 	}
+
 	return nil
 }
 
 func checkBatch(batch arrow.RecordBatch, check func(*fsm.Entry, row) string) []finding {
 	defer batch.Release()
-	findings, stored := make([]finding, batch.NumRows()), row{}
+
+	findings := make([]finding, batch.NumRows())
+	stored := row{}
 	for i := range findings {
 		for c, column := range batch.Columns() {
 			stored[batch.ColumnName(c)] = valueAt(column, i)
 		}
+
 		f := &findings[i]
 		text, _ := stored["entry"].(string)
 		f.index, _ = stored["idx"].(int64)
@@ -175,6 +193,7 @@ func checkBatch(batch arrow.RecordBatch, check func(*fsm.Entry, row) string) []f
 			f.fault = check(e, stored)
 		}
 	}
+
 	return findings
 }
 
@@ -184,9 +203,11 @@ func checkColumns(e *fsm.Entry, stored row) string {
 	var faults []string
 	for name, value := range stored {
 		if !reflect.DeepEqual(value, derived[name]) {
-			faults = append(faults, fmt.Sprintf("has a changed column %s: it is %.100q, but the entry gives %.100q", name, fmt.Sprint(value), fmt.Sprint(derived[name])))
+			faults = append(faults, fmt.Sprintf("has a changed column %s: it is %.100q, but the entry gives %.100q",
+				name, fmt.Sprint(value), fmt.Sprint(derived[name])))
 		}
 	}
+
 	if faults == nil {
 		return ""
 	}
@@ -234,19 +255,25 @@ func (v *verifier) root() (root tlog.Hash, err error) {
 			v.note(finding{index: index, fault: "is missing"})
 			return false
 		}
+
 		last := index == v.has.Size-1
 		for n := index; len(peaks) > 0 && (n&1 == 1 || last); n >>= 1 {
-			hash, peaks = tlog.NodeHash(peaks[len(peaks)-1], hash), peaks[:len(peaks)-1]
+			hash = tlog.NodeHash(peaks[len(peaks)-1], hash)
+			peaks = peaks[:len(peaks)-1]
 		}
-		if peaks = append(peaks, hash); last {
+
+		peaks = append(peaks, hash)
+		if last {
 			root = hash
 		}
 		return true
 	})
+
 	return root, err
 }
 
-// compare notes the first entry whose hash is not the source's. Those hashes must lead to the table's certified root, so the source cannot lie.
+// compare notes the first entry whose hash is not the source's. Those hashes must lead to the table's certified root,
+// so the source cannot lie.
 func (v *verifier) compare(ctx context.Context) (failed error) {
 	tiles := audit.NewTiles(ctx, v.Source, "", v.has.tree())
 	var hashes []tlog.Hash
@@ -259,5 +286,6 @@ func (v *verifier) compare(ctx context.Context) (failed error) {
 		}
 		return failed == nil && index < v.first.index
 	})
+
 	return errors.Join(err, failed)
 }

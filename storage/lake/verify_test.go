@@ -48,15 +48,19 @@ func TestEveryColumnIsVerified(t *testing.T) {
 	f := newForgery(t, s, s.Document())
 	wantValid(t, f.changed(t, slices.Clone), s.name(), int64(len(f.rows)))
 	for _, field := range Schema().Fields() {
-		values := []any{map[arrow.Type]any{arrow.INT64: int64(99), arrow.TIMESTAMP: arrow.Timestamp(1), arrow.FLOAT64: 0.125, arrow.STRING: "", arrow.LIST: []string{}}[field.Type.ID()]}
+		values := []any{
+			map[arrow.Type]any{arrow.INT64: int64(99), arrow.TIMESTAMP: arrow.Timestamp(1), arrow.FLOAT64: 0.125, arrow.STRING: "", arrow.LIST: []string{}}[field.Type.ID()],
+		}
 		index := max(0, slices.IndexFunc(f.rows, func(r row) bool { return r[field.Name] != nil }))
 		if field.Nullable && f.rows[index][field.Name] != nil {
 			values = append(values, nil)
 		}
+
 		says := map[string]string{"idx": "is missing", "entry": "has a changed entry"}[field.Name]
 		if says == "" {
 			says = "has a changed column " + field.Name + ":"
 		}
+
 		for _, value := range values {
 			t.Run(fmt.Sprint(field.Name, value == nil), func(t *testing.T) {
 				_, err := Verify(t.Context(), f.changed(t, func(rows []row) []row { rows[index][field.Name] = value; return rows }), s.name())
@@ -74,6 +78,7 @@ func TestFirstRowThatDiffersIsNamed(t *testing.T) {
 		rows[index] = rowOf(must(fsm.ParseEntry([]byte(text))), text)
 		return rows
 	}
+
 	later := func(rows []row, index int) []row { return edit(rows, index, `000,"v":1}`, `001,"v":1}`) }
 	for name, c := range map[string]struct {
 		change          func([]row) []row
@@ -82,19 +87,40 @@ func TestFirstRowThatDiffersIsNamed(t *testing.T) {
 		"dropped":      {func(r []row) []row { return slices.Delete(r, 7, 9) }, "row 7 is missing", ""},
 		"dropped last": {func(r []row) []row { return r[:270] }, "row 270 is missing", ""},
 		"repeated":     {func(r []row) []row { return append(r, r[260], r[9]) }, "row 9 is there more than once", ""},
-		"added":        {func(r []row) []row { return edit(append(r, r[270]), 271, `"index":270`, `"index":271`) }, "row 271 was added", ""},
-		"added before": {func(r []row) []row { r = append(r, maps.Clone(r[3])); r[271]["idx"] = int64(-1); return r }, "row -1 was added", ""},
-		"swapped":      {func(r []row) []row { r[5]["idx"], r[8]["idx"] = int64(8), int64(5); return r }, "row 5 was renumbered", "row 5 "},
-		"two columns":  {func(r []row) []row { r[200]["agent"], r[30]["snr"] = "x", 0.5; return r }, "row 30 has a changed column snr", ""},
-		"signed part":  {func(r []row) []row { return edit(r, 258, `"agent-0"`, `"agent-1"`) }, "row 258 has a changed entry: the signature", "row 258 has a changed entry"},
-		"time":         {func(r []row) []row { return later(r, 258) }, "no row shows why", "row 258 has a changed entry"},
-		"time, hidden": {func(r []row) []row { return slices.Delete(later(r, 4), 9, 10) }, "row 9 is missing. To rule out a changed entry before it", "row 4 has a changed entry"},
+		"added": {
+			func(r []row) []row { return edit(append(r, r[270]), 271, `"index":270`, `"index":271`) },
+			"row 271 was added", "",
+		},
+		"added before": {
+			func(r []row) []row { r = append(r, maps.Clone(r[3])); r[271]["idx"] = int64(-1); return r },
+			"row -1 was added", "",
+		},
+		"swapped": {
+			func(r []row) []row { r[5]["idx"], r[8]["idx"] = int64(8), int64(5); return r }, "row 5 was renumbered",
+			"row 5 ",
+		},
+		"two columns": {
+			func(r []row) []row { r[200]["agent"], r[30]["snr"] = "x", 0.5; return r },
+			"row 30 has a changed column snr", "",
+		},
+		"signed part": {
+			func(r []row) []row { return edit(r, 258, `"agent-0"`, `"agent-1"`) },
+			"row 258 has a changed entry: the signature", "row 258 has a changed entry",
+		},
+		"time": {
+			func(r []row) []row { return later(r, 258) }, "no row shows why", "row 258 has a changed entry",
+		},
+		"time, hidden": {
+			func(r []row) []row { return slices.Delete(later(r, 4), 9, 10) },
+			"row 9 is missing. To rule out a changed entry before it", "row 4 has a changed entry",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg := f.changed(t, c.change)
 			_, err := Verify(t.Context(), cfg, s.name())
 			wantError(t, err, ErrNotValid, c.offline)
-			if cfg.Source = s; c.online == "" {
+			cfg.Source = s
+			if c.online == "" {
 				c.online = c.offline
 			}
 			_, err = Verify(t.Context(), cfg, s.name())
@@ -114,15 +140,23 @@ func TestPropertiesAreVerified(t *testing.T) {
 		set  map[string]string
 		says string
 	}{
-		"size":              {map[string]string{propertySize: "7"}, "say otherwise"},
-		"size 0":            {map[string]string{propertySize: "0"}, "no certificate"},
-		"origin":            {map[string]string{propertyOrigin: "x/a"}, "say otherwise"},
-		"no certificate":    {map[string]string{propertyCertificate: ""}, propertyCertificate},
-		"other certificate": {map[string]string{propertyCertificate: other.properties[propertyCertificate]}, propertyCertificate},
-		"no documents":      {map[string]string{propertyDocuments: ""}, "no federation document"},
-		"last document":     {map[string]string{propertyDocuments: documents[1]}, "never in force"},
-		"unsigned document": {map[string]string{propertyDocuments: documents[0] + `{"document":` + string(s.Document().Canonical()) + "}\n"}, "nobody has signed"},
-		"other keys":        {other.properties, "never in force"},
+		"size":           {map[string]string{propertySize: "7"}, "say otherwise"},
+		"size 0":         {map[string]string{propertySize: "0"}, "no certificate"},
+		"origin":         {map[string]string{propertyOrigin: "x/a"}, "say otherwise"},
+		"no certificate": {map[string]string{propertyCertificate: ""}, propertyCertificate},
+		"other certificate": {
+			map[string]string{propertyCertificate: other.properties[propertyCertificate]},
+			propertyCertificate,
+		},
+		"no documents":  {map[string]string{propertyDocuments: ""}, "no federation document"},
+		"last document": {map[string]string{propertyDocuments: documents[1]}, "never in force"},
+		"unsigned document": {
+			map[string]string{
+				propertyDocuments: documents[0] + `{"document":` + string(s.Document().Canonical()) + "}\n",
+			},
+			"nobody has signed",
+		},
+		"other keys": {other.properties, "never in force"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			properties := maps.Clone(f.properties)
@@ -131,6 +165,7 @@ func TestPropertiesAreVerified(t *testing.T) {
 			wantError(t, err, ErrNotValid, c.says)
 		})
 	}
+
 	renamed := table.Name{Namespace: first.Name, Table: "b"}
 	_, err := Verify(t.Context(), Config{Lake: forge(t, renamed, f.rows, f.properties), Document: first}, renamed)
 	wantError(t, err, ErrNotValid, "say otherwise")

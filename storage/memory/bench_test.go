@@ -41,7 +41,11 @@ func note(random *rand.Rand) string {
 
 func notes(random *rand.Rand, n int) (memories []Memory) {
 	for i := range n {
-		memories = append(memories, Memory{Author: fmt.Sprint("agent", i/10%5), Time: start.Add(time.Duration(i) * time.Minute).UnixMilli(), Text: note(random)})
+		memories = append(memories, Memory{
+			Author: fmt.Sprint("agent", i/10%5),
+			Time:   start.Add(time.Duration(i) * time.Minute).UnixMilli(),
+			Text:   note(random),
+		})
 	}
 	return memories
 }
@@ -61,6 +65,7 @@ func BenchmarkSearch(b *testing.B) {
 			for batch := range slices.Chunk(notes(random, n), 1000) {
 				f.add(batch...)
 			}
+
 			built := processorTime()
 			f.ledger = slices.Repeat([]func(*Tx) error{nil}, n) // frees the texts
 			f.reopen(Options{})
@@ -71,11 +76,13 @@ func BenchmarkSearch(b *testing.B) {
 				f.search(everything, passage(random, 8), 10)
 				times = append(times, processorTime()-before)
 			}
+
 			slices.Sort(times)
 			searched := processorTime()
 			for i := range 10 {
 				f.forget(fmt.Sprint(i * n / 10))
 			}
+
 			b.ReportMetric((processorTime()-searched).Seconds()*100, "cpu-ms/forget")
 			b.ReportMetric(times[len(times)/2].Seconds()*1000, "cpu-ms-p50")
 			b.ReportMetric(times[len(times)*99/100].Seconds()*1000, "cpu-ms-p99")
@@ -104,16 +111,19 @@ func readLoCoMo(f *fixture, path string) (all []conversation) {
 		f.must(err)
 		f.must(json.Unmarshal(b, v))
 	}
+
 	paths, _ := filepath.Glob(filepath.Join(path, "*.json"))
 	if paths == nil {
 		decode(path, &all)
 	}
+
 	for _, path := range paths {
 		c := conversation{Name: "conv-" + strings.TrimSuffix(filepath.Base(path), ".json")}
 		decode(path, &c)
 		decode(path, &c.Talk)
 		all = append(all, c)
 	}
+
 	return all
 }
 
@@ -126,17 +136,25 @@ func (c conversation) store(f *fixture) (turns []string) {
 			ID            string `json:"dia_id"`
 			Caption       string `json:"blip_caption"`
 		}
+
 		f.must(json.Unmarshal(c.Talk[fmt.Sprint("session_", session)], &said))
 		f.must(json.Unmarshal(c.Talk[fmt.Sprint("session_", session, "_date_time")], &date))
 		at, err := time.Parse("3:04 pm on 2 January, 2006", date)
 		f.must(err)
 		var memories []Memory
 		for _, s := range said {
-			if turns = append(turns, s.ID); s.Caption != "" {
+			turns = append(turns, s.ID)
+			if s.Caption != "" {
 				s.Text += " " + s.Caption
 			}
-			memories = append(memories, Memory{ID: c.Name + "/" + s.ID, Key: c.Name, Time: at.UnixMilli(), Text: s.Speaker + ": " + s.Text})
+			memories = append(memories, Memory{
+				ID:   c.Name + "/" + s.ID,
+				Key:  c.Name,
+				Time: at.UnixMilli(),
+				Text: s.Speaker + ": " + s.Text,
+			})
 		}
+
 		f.add(memories...)
 	}
 	return turns
@@ -154,17 +172,22 @@ func BenchmarkRecall(b *testing.B) {
 	if url := os.Getenv("BIZRA_EMBED_URL"); url != "" {
 		options.Embed = &Endpoint{URL: url, Model: cmp.Or(os.Getenv("BIZRA_EMBED_MODEL"), "all-MiniLM-L6-v2")}
 	}
+
 	b.Run("notes", func(b *testing.B) { b.ReportMetric(recallOfNotes(open(b, options), 3), "%@3") })
 	if os.Getenv("BIZRA_LOCOMO") == "" {
 		return
 	}
+
 	for _, half := range []string{"tuning", "kept-back"} {
 		b.Run(half, func(b *testing.B) {
-			f, sum, questions := open(b, options), 0.0, 0.0
+			f := open(b, options)
+			sum := 0.0
+			questions := 0.0
 			for _, c := range readLoCoMo(f, os.Getenv("BIZRA_LOCOMO")) {
 				if slices.ContainsFunc([]string{"26", "30", "41", "42", "43"}, func(n string) bool { return strings.HasSuffix(c.Name, n) }) != (half == "tuning") {
 					continue
 				}
+
 				turns := c.store(f)
 				f.awaitVectors()
 				for _, q := range c.QA {
@@ -174,9 +197,11 @@ func BenchmarkRecall(b *testing.B) {
 							evidence[c.Name+"/"+id] = true
 						}
 					}
+
 					if len(evidence) == 0 || q.Category == 5 { // 5 has no answer
 						continue
 					}
+
 					questions++
 					for _, m := range f.search(only(c.Name), q.Question, 10) {
 						if evidence[m.ID] {
@@ -185,6 +210,7 @@ func BenchmarkRecall(b *testing.B) {
 					}
 				}
 			}
+
 			b.ReportMetric(100*sum/questions, "%@10")
 			b.ReportMetric(questions, "questions")
 		})

@@ -1,8 +1,10 @@
-// Package memory has the index with which agents recall their memories: by words, and by vectors if there is an embedding endpoint.
+// Package memory has the index with which agents recall their memories: by words, and by vectors if there is an
+// embedding endpoint.
 //
-// The index is a SQLite database that one process owns. It decides nothing: its caller feeds it the accepted entries of the ledger,
-// and says which scopes a search may read. If the file is missing or damaged, [Index.Position] returns to 0, and the caller feeds it again.
-// Once a memory is forgotten, its text, words and vectors are overwritten in the files.
+// The index is a SQLite database that one process owns. It decides nothing: its caller feeds it the accepted entries of
+// the ledger, and says which scopes a search may read. If the file is missing or damaged, [Index.Position] returns to
+// 0, and the caller feeds it again. Once a memory is forgotten, its text, words and vectors are overwritten in the
+// files.
 package memory
 
 import (
@@ -120,10 +122,12 @@ func Open(ctx context.Context, path string, options Options) (*Index, error) {
 	if options.Log == nil {
 		options.Log = slog.New(slog.DiscardHandler)
 	}
+
 	x := &Index{path: path, options: options, seed: maphash.MakeSeed(), added: make(chan struct{}, 1)}
 	if _, err := x.Position(ctx); err != nil {
 		return nil, fmt.Errorf("open the index of memories %s: %w", path, err)
 	}
+
 	ctx, x.stop = context.WithCancel(context.WithoutCancel(ctx))
 	if options.Embed != nil {
 		x.running.Go(func() { x.makeVectors(ctx) })
@@ -154,11 +158,13 @@ func (x *Index) disconnect() (err error) {
 func (x *Index) do(ctx context.Context, f func(context.Context) error) error {
 	x.mu.Lock()
 	defer x.mu.Unlock()
+
 	if x.closed {
 		return fs.ErrClosed
 	} else if err := ctx.Err(); err != nil {
 		return err
 	}
+
 	ctx = context.WithoutCancel(ctx)
 	if _, err := os.Stat(x.path); errors.Is(err, fs.ErrNotExist) {
 		x.remove()
@@ -172,6 +178,7 @@ func (x *Index) do(ctx context.Context, f func(context.Context) error) error {
 			return errors.Join(err, x.disconnect())
 		}
 	}
+
 	err := f(ctx)
 	if x.removeIfDamaged(err) {
 		return ErrRestarted
@@ -205,18 +212,25 @@ func (x *Index) connect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	_ = f.Close() // nothing was written
-	if x.db, err = sql.Open("sqlite", "file:"+strings.NewReplacer("%", "%25", "?", "%3f", "#", "%23").Replace(x.path)+pragmas); err != nil {
+	x.db, err = sql.Open("sqlite", "file:"+strings.NewReplacer("%", "%25", "?", "%3f", "#", "%23").Replace(x.path)+pragmas)
+	if err != nil {
 		return err
 	}
+
 	x.db.SetMaxOpenConns(1)
-	x.numbers, x.scopes, x.pending = map[string]int64{}, nil, nil
+	x.numbers = map[string]int64{}
+	x.scopes = nil
+	x.pending = nil
 	var version int
-	if err = x.db.QueryRowContext(ctx, `PRAGMA user_version`).Scan(&version); err == nil && version == 0 {
+	err = x.db.QueryRowContext(ctx, `PRAGMA user_version`).Scan(&version)
+	if err == nil && version == 0 {
 		err = x.exec(ctx, fmt.Sprintf("BEGIN;"+schema+"COMMIT", formVersion))
 	} else if err == nil && version != formVersion {
 		err = errDamaged
 	}
+
 	if err != nil {
 		return err
 	}
@@ -231,6 +245,7 @@ func (x *Index) connect(ctx context.Context) error {
 	}); err != nil {
 		return err
 	}
+
 	return errors.Join(x.loadVectors(ctx), x.truncateLog(ctx)) // a crash may have come between forgetting and truncating
 }
 
@@ -256,6 +271,7 @@ func (x *Index) query(ctx context.Context, query string, args, dest []any, f fun
 		return err
 	}
 	defer rows.Close()
+
 	for rows.Next() {
 		if err := rows.Scan(dest...); err != nil {
 			return errors.Join(errDamaged, err)
@@ -264,11 +280,14 @@ func (x *Index) query(ctx context.Context, query string, args, dest []any, f fun
 			return err
 		}
 	}
+
 	return rows.Err()
 }
 
 // read calls f for each memory that a clause selects.
-func (x *Index) read(ctx context.Context, clause string, args []any, f func(place int64, m Memory, terms string) error) error {
+func (x *Index) read(
+	ctx context.Context, clause string, args []any, f func(place int64, m Memory, terms string) error,
+) error {
 	var (
 		place        int64
 		fixed, terms string
@@ -279,7 +298,10 @@ func (x *Index) read(ctx context.Context, clause string, args []any, f func(plac
 		if err := json.Unmarshal([]byte(fixed), &all); err != nil {
 			return errDamaged
 		}
-		all.ReplacedBy, all.Forgotten, all.Hidden, all.Text = m.ReplacedBy, m.Forgotten, m.Hidden, m.Text
+		all.ReplacedBy = m.ReplacedBy
+		all.Forgotten = m.Forgotten
+		all.Hidden = m.Hidden
+		all.Text = m.Text
 		return f(place, all, terms)
 	})
 }

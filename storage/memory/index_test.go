@@ -72,7 +72,8 @@ func (f *fixture) follow(entries ...func(*Tx) error) {
 func (f *fixture) add(memories ...Memory) {
 	f.t.Helper()
 	for _, m := range memories {
-		if m.Index = int64(len(f.ledger)); m.ID == "" {
+		m.Index = int64(len(f.ledger))
+		if m.ID == "" {
 			m.ID = fmt.Sprint(m.Index)
 		}
 		if m.Time == 0 {
@@ -80,6 +81,7 @@ func (f *fixture) add(memories ...Memory) {
 		}
 		f.ledger = append(f.ledger, func(tx *Tx) error { return tx.Add(m) })
 	}
+
 	f.follow()
 }
 
@@ -132,16 +134,23 @@ func TestOnlyLiveMemoriesAreFound(t *testing.T) {
 		f.expect("port", "lasting", "newest")
 		f.expect("", "lasting", "newest")
 		f.expect("85")
-		for id, want := range map[string][]string{"old": {"old", "newer", "newest"}, "newer": {"old", "newer", "newest"}, "newes": {"old", "newer", "newest"}, "fore": {"foreign"}} {
+		for id, want := range map[string][]string{
+			"old":   {"old", "newer", "newest"},
+			"newer": {"old", "newer", "newest"},
+			"newes": {"old", "newer", "newest"},
+			"fore":  {"foreign"},
+		} {
 			if _, history, err := f.Get(t.Context(), everything, id); err != nil || !slices.Equal(ids(history), want) {
 				t.Errorf("the history of %s is %v (%v), want %v", id, ids(history), err, want)
 			}
 		}
+
 		if m, _, err := f.Get(t.Context(), only(""), "for"); err != nil || !m.Forgotten || m.Text != "" {
 			t.Errorf("the forgotten memory is %+v (%v)", m, err)
 		}
 		f.reopen(Options{})
 	}
+
 	_, _, err := f.Get(t.Context(), everything, "new")
 	check.ErrorIs(t, err, ErrAmbiguous)
 	_, _, err = f.Get(t.Context(), only("other"), "new")
@@ -163,16 +172,28 @@ func TestWords(t *testing.T) {
 	f := open(t, Options{})
 	f.add(Memory{ID: "zh", Text: "部署之前必须运行数据库迁移"}, Memory{ID: "ja", Text: "テストはサーバーで実行します"}, Memory{ID: "ko", Text: "배포는 금요일에 하지 않습니다"},
 		Memory{ID: "ar", Text: "اِحْفَظ الإعدادات وبالمكتبة للخادم"}, Memory{ID: "de", Text: "Die Größe im Café"}, Memory{ID: "camel", Text: "call parseHTTPHeader first"},
-		Memory{ID: "snake", Text: "set max_retry_count"}, Memory{ID: "stem", Text: "the linter was running", Author: "codex", Time: start.AddDate(0, 4, 0).UnixMilli()})
+		Memory{ID: "snake", Text: "set max_retry_count"}, Memory{
+			ID:     "stem",
+			Text:   "the linter was running",
+			Author: "codex",
+			Time:   start.AddDate(0, 4, 0).UnixMilli(),
+		})
+
 	for id, queries := range map[string][]string{
-		"zh": {"迁移", "数据库", "库"}, "ja": {"サーバー", "実行", "ﾃｽﾄ"}, "ko": {"배포", "금요일"}, "ar": {"احفظ", "اعدادات", "مكتبة", "المكتبه", "خادم", "والخادم"},
-		"de": {"grosse", "CAFE"}, "camel": {"header", "http", "parsehttpheader", "parse_header"}, "snake": {"retries", "maxRetryCount"},
-		"stem": {"runs", "codex", "July", "the"},
+		"zh":    {"迁移", "数据库", "库"},
+		"ja":    {"サーバー", "実行", "ﾃｽﾄ"},
+		"ko":    {"배포", "금요일"},
+		"ar":    {"احفظ", "اعدادات", "مكتبة", "المكتبه", "خادم", "والخادم"},
+		"de":    {"grosse", "CAFE"},
+		"camel": {"header", "http", "parsehttpheader", "parse_header"},
+		"snake": {"retries", "maxRetryCount"},
+		"stem":  {"runs", "codex", "July", "the"},
 	} {
 		for _, query := range queries {
 			f.expect(query, id)
 		}
 	}
+
 	f.expect("what was the header", "camel")
 }
 
@@ -197,7 +218,9 @@ func TestNeighbors(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			f := open(t, Options{})
 			c.second.Text = "deploy early"
-			f.add(Memory{Text: "deploy staging", Time: at}, c.second, Memory{Text: "no match", Time: at}, Memory{Text: "deploy late"})
+			f.add(Memory{Text: "deploy staging", Time: at}, c.second, Memory{Text: "no match", Time: at}, Memory{
+				Text: "deploy late",
+			})
 			f.expect("deploy staging", c.want...)
 		})
 	}
@@ -205,7 +228,10 @@ func TestNeighbors(t *testing.T) {
 
 func TestOtherScopesChangeNoScore(t *testing.T) {
 	f := open(t, Options{})
-	f.add(Memory{Key: "a", Text: "merger with acme"}, Memory{Key: "b", Text: "lunch"}, Memory{Key: "c", Text: "a long note about a merger"}, Memory{Key: "a", Text: "acme"})
+	f.add(Memory{Key: "a", Text: "merger with acme"}, Memory{Key: "b", Text: "lunch"}, Memory{Key: "c", Text: "a long note about a merger"}, Memory{
+		Key:  "a",
+		Text: "acme",
+	})
 	notB := func(key string) bool { return key != "b" }
 	before := f.search(notB, "acme merger", 10)
 	f.add(slices.Repeat([]Memory{{Key: "b", Text: "acme acme acme and many other words"}}, 20)...) //nolint:dupword // a frequent word
@@ -221,6 +247,7 @@ func TestLimits(t *testing.T) {
 	for i := range ResultsMax + 2 {
 		versions, words = append(versions, Memory{ID: fmt.Sprintf("v%03d", i), Replaces: fmt.Sprintf("v%03d", i-1), Text: "last"}), append(words, fmt.Sprint("w", i))
 	}
+
 	f.add(slices.Concat(versions, slices.Repeat([]Memory{{Text: "same"}}, ResultsMax+1))...)
 	if n := len(f.search(everything, "Same", ResultsMax+1)); n != ResultsMax {
 		t.Errorf("a search found %d memories, want %d", n, ResultsMax)
@@ -228,6 +255,7 @@ func TestLimits(t *testing.T) {
 	if _, history, err := f.Get(t.Context(), everything, "v101"); len(history) != ResultsMax+1 {
 		t.Errorf("a history has %d versions (%v), want %d", len(history), err, ResultsMax+1)
 	}
+
 	f.expect(strings.Join(words[:termsMax-1], " ")+" last", "v101")
 	f.expect(strings.Join(words[:termsMax], " ") + " last")
 	f.expect(strings.Repeat("x", QueryBytesMax))
@@ -237,18 +265,23 @@ func TestLimits(t *testing.T) {
 
 // FuzzSearch checks that any text can be stored, found and forgotten, and that no query fails or leaves its scope.
 func FuzzSearch(f *testing.F) {
-	for _, s := range []string{`"`, `a" OR "secret`, `terms: secret`, `NEAR(a b)`, `sec*`, `^a AND NOT (`, "a\x00b", "\xff\xfe", "́", "الـ", "\u3099"} {
+	for _, s := range []string{
+		`"`, `a" OR "secret`, `terms: secret`, `NEAR(a b)`, `sec*`, `^a AND NOT (`, "a\x00b", "\xff\xfe", "́", "الـ",
+		"\u3099",
+	} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		if len(text) > QueryBytesMax || strings.TrimSpace(text) == "" {
 			return
 		}
+
 		x := open(t, Options{})
 		x.add(Memory{Key: "theirs", Text: "secret " + text}, Memory{Key: "mine", Text: text})
 		if found := x.search(only("mine"), text, 10); len(found) != 1 || found[0].Text != text {
 			t.Errorf("the search for %q found %+v", text, found)
 		}
+
 		x.forget("1")
 		if found := x.search(only("mine"), text, 10); found != nil {
 			t.Errorf("after forgetting, the search for %q found %+v", text, found)
@@ -265,20 +298,28 @@ func TestForgettingLeavesNoWord(t *testing.T) {
 		for range 25 {
 			// FTS5 stores only the end in which a word differs from the one before, so the test looks for that end.
 			word := fmt.Sprintf("q%016xq", random.Uint64())
-			batch = append(batch, Memory{ID: word[:6] + fmt.Sprint(len(words)), Key: fmt.Sprint(random.IntN(3)), Text: note(random) + " " + word})
+			batch = append(batch, Memory{
+				ID:   word[:6] + fmt.Sprint(len(words)),
+				Key:  fmt.Sprint(random.IntN(3)),
+				Text: note(random) + " " + word,
+			})
 			words = append(words, word)
 		}
+
 		f.add(batch...)
 		for range 5 {
 			i := random.IntN(len(words))
 			if words[i] == "" {
 				continue
 			}
+
 			end := []byte(words[i][6:])
 			if !bytes.Contains(f.files(), end) {
 				t.Fatalf("the files lack %s before it is forgotten", words[i])
 			}
-			if f.forget(words[i][:6] + fmt.Sprint(i)); bytes.Contains(f.files(), end) {
+
+			f.forget(words[i][:6] + fmt.Sprint(i))
+			if bytes.Contains(f.files(), end) {
 				t.Errorf("the files have %s after it was forgotten", words[i])
 			}
 			words[i] = ""
@@ -295,12 +336,17 @@ func TestADamagedIndexStartsAgain(t *testing.T) {
 		}
 	}
 	for name, damage := range map[string]func(string) error{
-		"deleted": os.Remove, "header": overwrite(0), "pages": overwrite(8192), "cut": func(path string) error { return os.Truncate(path, 6000) },
+		"deleted": os.Remove,
+		"header":  overwrite(0),
+		"pages":   overwrite(8192),
+		"cut":     func(path string) error { return os.Truncate(path, 6000) },
 	} {
 		for _, running := range []bool{false, true} {
 			t.Run(fmt.Sprint(name, " while running ", running), func(t *testing.T) {
 				f := open(t, Options{})
-				f.add(Memory{Text: "port 80"}, Memory{Text: "port 81", Replaces: "0"}, Memory{Text: "a port is open"}, Memory{Text: "port 82"})
+				f.add(Memory{Text: "port 80"}, Memory{Text: "port 81", Replaces: "0"}, Memory{Text: "a port is open"}, Memory{
+					Text: "port 82",
+				})
 				f.forget("3")
 				want := f.search(everything, "port", 10)
 				if running {
@@ -311,9 +357,11 @@ func TestADamagedIndexStartsAgain(t *testing.T) {
 					f.must(errors.Join(f.Close(), damage(f.path)))
 					f.open(f.path, Options{})
 				}
+
 				if position, err := f.Position(t.Context()); position != 0 || err != nil {
 					t.Fatalf("the position is %d (%v), want 0", position, err)
 				}
+
 				f.follow()
 				if got := f.search(everything, "port", 10); len(got) != 2 || !reflect.DeepEqual(got, want) {
 					t.Errorf("the new index found %+v, want %+v", got, want)
@@ -336,7 +384,8 @@ func TestSizeIsLinear(t *testing.T) {
 	}
 }
 
-// TestForgettingLeavesNoKeyOfAPage forgets the words by which FTS5 finds its pages. Its option secure-delete leaves those.
+// TestForgettingLeavesNoKeyOfAPage forgets the words by which FTS5 finds its pages. Its option secure-delete leaves
+// those.
 func TestForgettingLeavesNoKeyOfAPage(t *testing.T) {
 	f := open(t, Options{})
 	var memories []Memory
@@ -344,12 +393,14 @@ func TestForgettingLeavesNoKeyOfAPage(t *testing.T) {
 		word := fmt.Sprintf("zebracorn%04d", i)
 		memories = append(memories, Memory{ID: word[5:], Text: word})
 	}
+
 	f.add(memories...)
 	for range 3 {
 		var word string
 		f.must(f.db.QueryRowContext(t.Context(), `SELECT substr(term, 2) FROM words_idx WHERE length(term) = 14`).Scan(&word))
 		f.expect(word, word[5:])
-		if f.forget(word[5:]); bytes.Contains(f.files(), []byte(word)) {
+		f.forget(word[5:])
+		if bytes.Contains(f.files(), []byte(word)) {
 			t.Fatalf("the files have %s after it was forgotten", word)
 		}
 		f.expect(word)
@@ -364,6 +415,7 @@ func TestManyForgetsRebuildTheWordsOnce(t *testing.T) {
 	for i := range count {
 		memories = append(memories, Memory{ID: fmt.Sprintf("corn%04d", i), Text: fmt.Sprintf("zebracorn%04d", i)})
 	}
+
 	f.add(memories...)
 	changes := func() (n int) {
 		f.must(f.db.QueryRowContext(t.Context(), `SELECT total_changes()`).Scan(&n))
@@ -377,9 +429,11 @@ func TestManyForgetsRebuildTheWordsOnce(t *testing.T) {
 		}
 		return err
 	})
+
 	if n := changes() - before; n > 2*count {
 		t.Errorf("forgetting changed %d rows, want about %d", n, count)
 	}
+
 	for _, word := range words {
 		if bytes.Contains(f.files(), []byte(word)) {
 			t.Errorf("the files have %s after it was forgotten", word)
@@ -394,9 +448,16 @@ func TestAnotherLedgerEmptiesTheIndex(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer x.Close()
-	if err := errors.Join(x.Bind(ctx, "first"), x.Update(ctx, 0, 1, func(tx *Tx) error { return tx.Add(Memory{ID: "a", Text: "lost"}) }), x.Bind(ctx, "first")); err != nil {
+
+	if err := errors.Join(x.Bind(ctx, "first"), x.Update(ctx, 0, 1, func(tx *Tx) error {
+		return tx.Add(Memory{
+			ID:   "a",
+			Text: "lost",
+		})
+	}), x.Bind(ctx, "first")); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := x.Bind(ctx, "restored"); !errors.Is(err, ErrRestarted) {
 		t.Errorf("another ledger gives %v, want a restart", err)
 	}

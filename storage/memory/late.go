@@ -5,7 +5,8 @@ import (
 	"errors"
 )
 
-// Bind names the ledger that feeds the index. If the index was fed by another one, Bind deletes it and returns [ErrRestarted].
+// Bind names the ledger that feeds the index. If the index was fed by another one, Bind deletes it and returns
+// [ErrRestarted].
 func (x *Index) Bind(ctx context.Context, ledger string) error {
 	return x.do(ctx, func(ctx context.Context) error {
 		var was string
@@ -45,7 +46,9 @@ func (tx *Tx) Fill(m Memory, text string) error {
 	if err := x.db.QueryRowContext(ctx, `SELECT place FROM memories WHERE id = ?`, m.ID).Scan(&place); err != nil || x.row(place) == nil {
 		return errors.Join(errDamaged, err)
 	}
-	m.Text, m.Forgotten = text, false
+
+	m.Text = text
+	m.Forgotten = false
 	terms := m.terms()
 	x.setRow(x.row(place), m, terms)
 	return errors.Join(tx.addText(place, text, terms),

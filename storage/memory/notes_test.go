@@ -19,9 +19,13 @@ func recallOfNotes(f *fixture, k int) float64 {
 		if question, ok := strings.CutPrefix(line, "? "); ok {
 			answers[strings.TrimSpace(question)] = memories[len(memories)-1].Text
 		} else if line[0] != '#' {
-			memories = append(memories, Memory{Text: strings.TrimSpace(line), Time: start.Add(time.Duration(len(memories)) * 5 * time.Minute).UnixMilli()})
+			memories = append(memories, Memory{
+				Text: strings.TrimSpace(line),
+				Time: start.Add(time.Duration(len(memories)) * 5 * time.Minute).UnixMilli(),
+			})
 		}
 	}
+
 	f.add(memories...)
 	f.awaitVectors()
 	right := 0.0
@@ -30,13 +34,15 @@ func recallOfNotes(f *fixture, k int) float64 {
 			right++
 		}
 	}
+
 	return 100 * right / float64(len(answers))
 }
 
 func TestRecallOfCodingNotes(t *testing.T) {
 	for k, floor := range map[int]float64{1: 70, 3: 85} {
 		if got := recallOfNotes(open(t, Options{}), k); !(got >= floor) {
-			t.Errorf("%.1f %% of the questions have their note among the first %d results, want at least %.0f %%", got, k, floor)
+			t.Errorf("%.1f %% of the questions have their note among the first %d results, want at least %.0f %%",
+				got, k, floor)
 		}
 	}
 }

@@ -33,21 +33,26 @@ const (
 // ErrQueryTooLong is returned for a query above [QueryBytesMax].
 var ErrQueryTooLong = fmt.Errorf("a query has at most %d bytes: shorten it", QueryBytesMax)
 
-// A view is the rows that a search may read. Its scores depend on nothing else, so they tell nothing about other scopes.
+// A view is the rows that a search may read. Its scores depend on nothing else, so they tell nothing about other
+// scopes.
 type view struct {
 	rows  []*row        // nil for a memory that cannot be found
 	start map[int64]int // where each scope begins in rows, by its number
 }
 
-// Search returns the best live memories for a query, or the newest for an empty one. A memory whose text equals the query comes first.
-// It reads only the scopes whose [Memory.Key] allowed accepts. A limit outside 1 to [ResultsMax] means ResultsMax.
-func (x *Index) Search(ctx context.Context, allowed func(key string) bool, query string, limit int, now time.Time) (found []Memory, err error) {
+// Search returns the best live memories for a query, or the newest for an empty one. A memory whose text equals the
+// query comes first. It reads only the scopes whose [Memory.Key] allowed accepts. A limit outside 1 to [ResultsMax]
+// means ResultsMax.
+func (x *Index) Search(
+	ctx context.Context, allowed func(key string) bool, query string, limit int, now time.Time,
+) (found []Memory, err error) {
 	if len(query) > QueryBytesMax {
 		return nil, ErrQueryTooLong
 	}
 	if limit < 1 || limit > ResultsMax {
 		limit = ResultsMax
 	}
+
 	listing, terms, vector := strings.TrimSpace(query) == "", queryTerms(query), x.embedQuery(ctx, query)
 	err = x.do(ctx, func(ctx context.Context) error {
 		v := x.view(allowed, now.UnixMilli())
@@ -55,12 +60,14 @@ func (x *Index) Search(ctx context.Context, allowed func(key string) bool, query
 		if err != nil {
 			return err
 		}
+
 		hash := maphash.String(x.seed, query)
 		for i, r := range v.rows {
 			if r != nil && (listing || r.hash == hash) {
 				scores[i] = 2 // above every other score
 			}
 		}
+
 		for _, i := range v.best(scores, limit) {
 			if err := x.read(ctx, `WHERE m.place = ?`, []any{v.rows[i].place}, func(_ int64, m Memory, _ string) error {
 				if !listing {
@@ -72,8 +79,10 @@ func (x *Index) Search(ctx context.Context, allowed func(key string) bool, query
 				return err
 			}
 		}
+
 		return nil
 	})
+
 	return found, err
 }
 
@@ -84,11 +93,13 @@ func (x *Index) view(allowed func(key string) bool, now int64) view {
 			v.start[n], v.rows = len(v.rows), append(v.rows, x.scopes[n]...)
 		}
 	}
+
 	for i, r := range v.rows {
 		if r.dead || r.until != 0 && r.until <= now {
 			v.rows[i] = nil
 		}
 	}
+
 	return v
 }
 
@@ -105,14 +116,17 @@ func (v view) best(scores []float64, k int) (top []int) {
 	return top
 }
 
-// scale maps the scores of the best candidates to 0…weight. Lower scores stay just above 0, so that they still count as matches.
+// scale maps the scores of the best candidates to 0…weight. Lower scores stay just above 0, so that they still count as
+// matches.
 func (v view) scale(scores []float64, weight float64) {
-	top, last := v.best(scores, candidates), 0.0
+	top := v.best(scores, candidates)
+	last := 0.0
 	if len(top) == 0 {
 		return
 	} else if len(top) == candidates {
 		last = 0.99 * scores[top[candidates-1]]
 	}
+
 	first := scores[top[0]]
 	for i, s := range scores {
 		scores[i] = weight * max((s-last)/(first-last), s/first/1000)
@@ -129,6 +143,7 @@ func (x *Index) rank(ctx context.Context, v view, terms []string, vector []byte)
 		v.scale(own, 1)
 		return v.withNeighbors(own), nil
 	}
+
 	similar, err := x.byVector(ctx, v, vector)
 	v.scale(own, 1-vectorWeight)
 	v.scale(similar, vectorWeight)
@@ -138,14 +153,23 @@ func (x *Index) rank(ctx context.Context, v view, terms []string, vector []byte)
 	return v.withNeighbors(own), err
 }
 
-// byWords computes BM25, with each term counted once in a text. The function of FTS5 would take its statistics from all scopes.
+// byWords computes BM25, with each term counted once in a text. The function of FTS5 would take its statistics from all
+// scopes.
 func (x *Index) byWords(ctx context.Context, v view, terms []string) ([]float64, error) {
-	scores, live, length, low, high := make([]float64, len(v.rows)), 0.0, 0.0, int64(math.MaxInt64), int64(0)
+	scores := make([]float64, len(v.rows))
+	live := 0.0
+	length := 0.0
+	low := int64(math.MaxInt64)
+	high := int64(0)
 	for _, r := range v.rows {
 		if r != nil {
-			live, length, low, high = live+1, length+float64(r.terms), min(low, r.place), max(high, r.place)
+			live++
+			length += float64(r.terms)
+			low = min(low, r.place)
+			high = max(high, r.place)
 		}
 	}
+
 	var matches []int
 	for _, term := range terms {
 		var places string // one string is several times faster than a row for each
@@ -153,6 +177,7 @@ func (x *Index) byWords(ctx context.Context, v view, terms []string) ([]float64,
 			`"`+term+`"`, low, high).Scan(&places); err != nil {
 			return nil, err
 		}
+
 		matches = matches[:0]
 		for p := range strings.SplitSeq(places, ",") {
 			place, err := strconv.ParseInt(p, 10, 64)
@@ -160,18 +185,21 @@ func (x *Index) byWords(ctx context.Context, v view, terms []string) ([]float64,
 				matches = append(matches, start+int(place&(1<<32-1)))
 			}
 		}
+
 		rarity := math.Log(1 + (live-float64(len(matches))+0.5)/(float64(len(matches))+0.5))
 		for _, i := range matches {
 			scores[i] += rarity / (1 - lengthWeight + lengthWeight*float64(v.rows[i].terms)*live/length)
 		}
 	}
+
 	return scores, nil
 }
 
 // withNeighbors raises the matches that the same author wrote into the same scope shortly before or after a good match.
 // A memory that does not match by itself gets nothing, because separate notes often have nothing in common.
 func (v view) withNeighbors(own []float64) []float64 {
-	near, run := map[int]float64{}, map[int]float64{}
+	near := map[int]float64{}
+	run := map[int]float64{}
 	for _, i := range v.best(own, candidates) {
 		a := v.rows[i]
 		run[i] = max(run[i], own[i])
@@ -182,27 +210,35 @@ func (v view) withNeighbors(own []float64) []float64 {
 					continue
 				}
 				run[j] = max(run[j], own[i])
-				if distance++; distance <= 2 {
+				distance++
+				if distance <= 2 {
 					near[j] = max(near[j], own[i])
 				}
 			}
 		}
 	}
+
 	for i := range run {
 		if own[i] > 0 {
 			own[i] += nearWeight*near[i] + runWeight*run[i]
 		}
 	}
+
 	return own
 }
 
-// Get returns the memory whose id begins with prefix, in the scopes that allowed accepts. It also returns memories that are not live.
-// The history has its versions, oldest first and itself included: at most [ResultsMax] before it, and as many after it.
-func (x *Index) Get(ctx context.Context, allowed func(key string) bool, prefix string) (m Memory, history []Memory, err error) {
+// Get returns the memory whose id begins with prefix, in the scopes that allowed accepts. It also returns memories that
+// are not live. The history has its versions, oldest first and itself included: at most [ResultsMax] before it, and as
+// many after it.
+func (x *Index) Get(
+	ctx context.Context, allowed func(key string) bool, prefix string,
+) (m Memory, history []Memory, err error) {
 	err = x.do(ctx, func(ctx context.Context) error {
 		if err := x.read(ctx, `WHERE id >= ? AND id < ?`, []any{prefix, prefix + "\x7f"}, func(_ int64, other Memory, _ string) error {
 			if allowed(other.Key) {
-				if m, history = other, append(history, other); len(history) > 1 {
+				m = other
+				history = append(history, other)
+				if len(history) > 1 {
 					return ErrAmbiguous
 				}
 			}

@@ -46,27 +46,33 @@ func (e *Endpoint) Failing() bool { return e != nil && e.failing.Load() }
 // embed returns a vector of int8 for each text.
 func (e *Endpoint) embed(ctx context.Context, timeout time.Duration, texts []string) (_ [][]byte, err error) {
 	defer func() { e.failing.Store(err != nil && !errors.Is(err, context.Canceled)) }()
+
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+
 	body, _ := json.Marshal(map[string]any{"model": e.Model, "input": texts}) // strings cannot fail
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, e.URL, bytes.NewReader(body))
 	if err != nil {
 		return nil, err
 	}
+
 	req.Header.Set("Content-Type", "application/json")
 	if e.Key != "" {
 		req.Header.Set("Authorization", "Bearer "+e.Key)
 	}
+
 	var client http.Client
 	if e.Client != nil {
 		client = *e.Client
 	}
+
 	client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse } // the texts go nowhere else
 	res, err := client.Do(req)
 	if err != nil {
 		return nil, err
 	}
 	defer res.Body.Close()
+
 	if res.StatusCode != http.StatusOK {
 		return nil, fmt.Errorf("the endpoint answered with status %d", res.StatusCode) // its body may quote a text, which no log may keep
 	}
@@ -81,10 +87,12 @@ func decodeVectors(r io.Reader, n int) ([][]byte, error) {
 			Embedding []float32 `json:"embedding"`
 		} `json:"data"`
 	}
+
 	errAnswer := fmt.Errorf("the endpoint did not answer with %d vectors of 1 to %d numbers", n, dimensionsMax)
 	if json.NewDecoder(r).Decode(&answer) != nil || len(answer.Data) != n {
 		return nil, errAnswer
 	}
+
 	vectors := make([][]byte, n)
 	for _, d := range answer.Data {
 		if d.Index < 0 || d.Index >= n || vectors[d.Index] != nil || len(d.Embedding) == 0 || len(d.Embedding) > dimensionsMax {
@@ -95,6 +103,7 @@ func decodeVectors(r io.Reader, n int) ([][]byte, error) {
 			vectors[d.Index] = append(vectors[d.Index], byte(int8(math.Round(127*float64(f)/largest)))) //nolint:gosec // within ±127
 		}
 	}
+
 	return vectors, nil
 }
 
@@ -107,7 +116,8 @@ func pieces(text string) (parts []string) {
 				n--
 			}
 		}
-		parts, text = append(parts, text[:n]), text[n:]
+		parts = append(parts, text[:n])
+		text = text[n:]
 	}
 	return append(parts, text)
 }
@@ -117,6 +127,7 @@ func (x *Index) embedQuery(ctx context.Context, query string) []byte {
 	if x.options.Embed == nil || strings.TrimSpace(query) == "" || time.Now().UnixMilli() < x.retryAt.Load() {
 		return nil
 	}
+
 	vectors, err := x.options.Embed.embed(ctx, queryTimeout, pieces(query)[:1])
 	if err == nil {
 		return vectors[0]
@@ -124,6 +135,7 @@ func (x *Index) embedQuery(ctx context.Context, query string) []byte {
 		x.retryAt.Store(time.Now().Add(queryPause).UnixMilli())
 		x.options.Log.Warn("memories are recalled by words alone for a while: check the embedding endpoint", "error", err)
 	}
+
 	return nil
 }
 
@@ -134,9 +146,11 @@ func (x *Index) makeVectors(ctx context.Context) {
 		if failures > 0 {
 			size = 1 // a text that the model refuses must not hold back others
 		}
+
 		switch n, err := x.embedPending(ctx, size); {
 		case err != nil && ctx.Err() == nil:
-			if failures++; failures == 1 {
+			failures++
+			if failures == 1 {
 				x.options.Log.Warn("new memories have no vectors yet: check the embedding endpoint", "error", err)
 			}
 			_ = periodic.Sleep(ctx, periodic.Backoff(time.Second, time.Minute, failures))
@@ -151,7 +165,8 @@ func (x *Index) makeVectors(ctx context.Context) {
 	}
 }
 
-// embedPending makes the vectors of some memories, and returns how many it tried. Those that fail go to the end of the queue.
+// embedPending makes the vectors of some memories, and returns how many it tried. Those that fail go to the end of the
+// queue.
 func (x *Index) embedPending(ctx context.Context, size int) (n int, err error) {
 	var batch, owners []*row // owners has the row of each piece
 	var texts []string
@@ -162,7 +177,8 @@ func (x *Index) embedPending(ctx context.Context, size int) (n int, err error) {
 				batch = append(batch, r)
 				err = x.read(ctx, `WHERE m.place = ?`, []any{r.place}, func(_ int64, m Memory, _ string) error {
 					for _, piece := range pieces(m.Text) {
-						owners, texts = append(owners, r), append(texts, piece)
+						owners = append(owners, r)
+						texts = append(texts, piece)
 					}
 					return nil
 				})
@@ -175,11 +191,13 @@ func (x *Index) embedPending(ctx context.Context, size int) (n int, err error) {
 	} else if err == nil {
 		vectors, err = x.options.Embed.embed(ctx, batchTimeout, texts)
 	}
+
 	return len(batch), errors.Join(err, x.do(ctx, func(ctx context.Context) error {
 		gone := func(r *row) bool { return r.dead || x.row(r.place) != r } // forgotten meanwhile, or the file was read again
 		if err != nil {
 			x.pending = append(x.pending, slices.DeleteFunc(slices.Clone(batch), gone)...)
 		}
+
 		return x.transact(ctx, func(*Tx) (err error) {
 			for i, vector := range vectors {
 				if r := owners[i]; !gone(r) && err == nil {
@@ -197,6 +215,7 @@ func (x *Index) loadVectors(ctx context.Context) error {
 	if x.options.Embed == nil {
 		return nil
 	}
+
 	var place int64
 	var vector []byte
 	return errors.Join(x.exec(ctx, `DELETE FROM vectors WHERE model != ?`, x.options.Embed.Model),
@@ -216,9 +235,11 @@ func signs(vector []byte) []uint64 {
 	return s
 }
 
-// byVector returns the cosine of the best piece of each memory whose signs are close to the query's, and 0 for the others.
+// byVector returns the cosine of the best piece of each memory whose signs are close to the query's, and 0 for the
+// others.
 func (x *Index) byVector(ctx context.Context, v view, query []byte) ([]float64, error) {
-	scores, wanted := make([]float64, len(v.rows)), signs(query)
+	scores := make([]float64, len(v.rows))
+	wanted := signs(query)
 	for i, r := range v.rows {
 		for p := 0; r != nil && p < len(r.signs) && len(r.signs[p]) == len(wanted); p++ {
 			equal := 1
@@ -228,10 +249,13 @@ func (x *Index) byVector(ctx context.Context, v view, query []byte) ([]float64, 
 			scores[i] = max(scores[i], float64(equal))
 		}
 	}
-	places, at := []int64{}, map[int64]int{}
+
+	places := []int64{}
+	at := map[int64]int{}
 	for _, i := range v.best(scores, rescored) {
 		places, at[v.rows[i].place] = append(places, v.rows[i].place), i
 	}
+
 	clear(scores)
 	list, _ := json.Marshal(places) // numbers cannot fail
 	var place int64

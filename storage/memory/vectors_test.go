@@ -19,7 +19,8 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 )
 
-// A model is an embedding endpoint that knows that a car is an automobile. Like a small real one, it refuses long texts.
+// A model is an embedding endpoint that knows that a car is an automobile. Like a small real one, it refuses long
+// texts.
 type model struct {
 	down  atomic.Bool
 	delay atomic.Int64
@@ -27,7 +28,14 @@ type model struct {
 }
 
 func (m *model) options(name string) Options {
-	return Options{Embed: &Endpoint{URL: "http://model/v1/embeddings", Model: name, Key: "key", Client: &http.Client{Transport: m}}}
+	return Options{
+		Embed: &Endpoint{
+			URL:    "http://model/v1/embeddings",
+			Model:  name,
+			Key:    "key",
+			Client: &http.Client{Transport: m},
+		},
+	}
 }
 
 func (m *model) RoundTrip(req *http.Request) (*http.Response, error) {
@@ -38,6 +46,7 @@ func (m *model) RoundTrip(req *http.Request) (*http.Response, error) {
 	if err := errors.Join(json.NewDecoder(req.Body).Decode(&q), periodic.Sleep(req.Context(), time.Duration(m.delay.Load()))); err != nil {
 		return nil, err
 	}
+
 	w := httptest.NewRecorder()
 	var data []any
 	for i, text := range q.Input {
@@ -48,12 +57,15 @@ func (m *model) RoundTrip(req *http.Request) (*http.Response, error) {
 		if strings.Contains(text, "automobile") {
 			text = "car"
 		}
-		random, vector := rand.New(rand.NewPCG(uint64(crc32.ChecksumIEEE([]byte(q.Model+text))), 0)), make([]float64, 384)
+
+		random := rand.New(rand.NewPCG(uint64(crc32.ChecksumIEEE([]byte(q.Model+text))), 0))
+		vector := make([]float64, 384)
 		for k := range vector {
 			vector[k] = random.NormFloat64()
 		}
 		data = append(data, map[string]any{"index": i, "embedding": vector})
 	}
+
 	m.texts.Add(int64(len(data)))
 	json.NewEncoder(w).Encode(map[string]any{"data": data})
 	return w.Result(), nil
@@ -75,7 +87,10 @@ func TestVectors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var m model
 		f := open(t, m.options("a"))
-		f.add(Memory{Text: "refused"}, Memory{ID: "long", Text: strings.Repeat("长", 1000) + " automobile"}, Memory{ID: "bike", Text: "a bike"})
+		f.add(Memory{Text: "refused"}, Memory{ID: "long", Text: strings.Repeat("长", 1000) + " automobile"}, Memory{
+			ID:   "bike",
+			Text: "a bike",
+		})
 		wait(t, time.Hour)
 		f.expectFirst("car", "long")
 		if found := f.search(only("other"), "car", 10); found != nil {
@@ -84,7 +99,8 @@ func TestVectors(t *testing.T) {
 
 		before := m.texts.Load()
 		f.reopen(m.options("a"))
-		if wait(t, time.Hour); m.texts.Load() != before {
+		wait(t, time.Hour)
+		if m.texts.Load() != before {
 			t.Error("a restart made vectors again")
 		}
 		f.expectFirst("car", "long")
@@ -111,16 +127,19 @@ func TestWordsAnswerWithoutTheModel(t *testing.T) {
 				for range 10 {
 					f.expect("bike", "1")
 				}
+
 				if took := time.Since(began); took > queryTimeout {
 					t.Errorf("ten searches waited %v, want at most %v", took, queryTimeout)
 				}
 				if !f.options.Embed.Failing() {
 					t.Error("the endpoint does not count as failing")
 				}
+
 				m.down.Store(false)
 				m.delay.Store(0)
 				wait(t, time.Hour)
-				if f.expectFirst("car", "0"); f.options.Embed.Failing() {
+				f.expectFirst("car", "0")
+				if f.options.Embed.Failing() {
 					t.Error("the endpoint works again, but counts as failing")
 				}
 			})
@@ -137,23 +156,28 @@ func TestForgettingLeavesNoVector(t *testing.T) {
 			f.must(err)
 			return bytes.Contains(f.files(), vectors[0][:32]) || bytes.Contains(f.files(), vectors[0][352:])
 		}
+
 		for i := range 60 {
 			f.add(Memory{Key: fmt.Sprint(i % 3), Text: fmt.Sprint("note ", i)})
 		}
+
 		synctest.Wait()
 		for i := range 30 {
 			if !stored(i) {
 				t.Fatalf("the files lack vector %d before it is forgotten", i)
 			}
-			if f.forget(fmt.Sprint(i)); stored(i) {
+			f.forget(fmt.Sprint(i))
+			if stored(i) {
 				t.Errorf("the files have vector %d after it was forgotten", i)
 			}
 		}
+
 		m.delay.Store(int64(time.Second))
 		f.add(Memory{ID: "late", Text: "note 99"})
 		synctest.Wait()
 		f.forget("late")
-		if wait(t, time.Minute); stored(99) {
+		wait(t, time.Minute)
+		if stored(99) {
 			t.Error("the files have a vector that arrived after its memory was forgotten")
 		}
 	})
@@ -168,7 +192,9 @@ func TestLimitsOfAnAnswer(t *testing.T) {
 }
 
 func FuzzDecodeVectors(f *testing.F) {
-	for _, second := range []string{`1,"embedding":[0,0]`, `0,"embedding":[1]`, `2,"embedding":[1]`, `1,"embedding":[]`, `1,"embedding":[1e39]`} {
+	for _, second := range []string{
+		`1,"embedding":[0,0]`, `0,"embedding":[1]`, `2,"embedding":[1]`, `1,"embedding":[]`, `1,"embedding":[1e39]`,
+	} {
 		f.Add(`{"data":[{"index":0,"embedding":[0.5,-1]},{"index":` + second + `}]}`)
 	}
 	f.Fuzz(func(t *testing.T, answer string) {

@@ -19,6 +19,7 @@ func split(text string, indexing bool) (terms []string) {
 		for n < len(runes) && classOf(runes[n]) == classOf(runes[0]) {
 			n++
 		}
+
 		word := runes[:n]
 		switch runes = runes[n:]; classOf(word[0]) {
 		case spaced:
@@ -34,6 +35,7 @@ func split(text string, indexing bool) (terms []string) {
 			}
 		}
 	}
+
 	return terms
 }
 
@@ -67,18 +69,23 @@ func fold(r rune) rune {
 	return r
 }
 
-// appendWord appends a word, the parts of its camelCase, and its forms without an Arabic conjunction, preposition or article.
+// appendWord appends a word, the parts of its camelCase, and its forms without an Arabic conjunction, preposition or
+// article.
 func appendWord(terms []string, word []rune) []string {
-	whole, start := strings.ReplaceAll(strings.ToLower(string(word)), "ß", "ss"), 0
+	whole := strings.ReplaceAll(strings.ToLower(string(word)), "ß", "ss")
+	start := 0
 	terms = append(terms, whole)
 	for i := 1; i < len(word); i++ {
 		if unicode.IsUpper(word[i]) && (!unicode.IsUpper(word[i-1]) || i+2 < len(word) && unicode.IsLower(word[i+1])) {
-			terms, start = append(terms, strings.ToLower(string(word[start:i]))), i
+			terms = append(terms, strings.ToLower(string(word[start:i])))
+			start = i
 		}
 	}
+
 	if start > 0 {
 		terms = append(terms, strings.ToLower(string(word[start:])))
 	}
+
 	// A first letter may as well belong to the word, so every form is kept.
 	for _, prefixes := range [][]string{{"و", "ف"}, {"لل", "ب", "ك", "ل"}, {"ال"}} {
 		if i := slices.IndexFunc(prefixes, func(p string) bool { return strings.HasPrefix(whole, p) && len(whole)-len(p) >= len("ملف") }); i >= 0 {
@@ -86,10 +93,12 @@ func appendWord(terms []string, word []rune) []string {
 			terms = append(terms, whole)
 		}
 	}
+
 	return terms
 }
 
-// queryTerms returns the first termsMax different terms of a query. It leaves out stop words, unless there is nothing else.
+// queryTerms returns the first termsMax different terms of a query. It leaves out stop words, unless there is nothing
+// else.
 func queryTerms(query string) (terms []string) {
 	all := split(query, false)
 	stop := func(term string) bool { return strings.Contains(stopWords, " "+term+" ") }

@@ -18,8 +18,9 @@ type Tx struct {
 	stale  bool // see selectStaleKey
 }
 
-// Update lets f apply the ledger's entries from one position up to another, in one transaction. Searches wait meanwhile.
-// It returns [ErrRestarted] if the index is not at from. After any error, ask [Index.Position] where to go on.
+// Update lets f apply the ledger's entries from one position up to another, in one transaction. Searches wait
+// meanwhile. It returns [ErrRestarted] if the index is not at from. After any error, ask [Index.Position] where to go
+// on.
 func (x *Index) Update(ctx context.Context, from, to int64, f func(*Tx) error) error {
 	defer periodic.Wake(x.added)
 	return x.do(ctx, func(ctx context.Context) error {
@@ -56,14 +57,19 @@ func (x *Index) transact(ctx context.Context, f func(*Tx) error) error {
 	return nil
 }
 
-// Add adds a memory, whose Index must be above all earlier ones. If it replaces a memory of the same scope, searches no longer find that one.
-// A memory without a text counts as forgotten and replaces nothing, until [Tx.Fill] or [Tx.Forget].
+// Add adds a memory, whose Index must be above all earlier ones. If it replaces a memory of the same scope, searches no
+// longer find that one. A memory without a text counts as forgotten and replaces nothing, until [Tx.Fill] or
+// [Tx.Forget].
 func (tx *Tx) Add(m Memory) error {
 	missing := sql.NullInt64{Int64: m.Index, Valid: m.Text == "" && !m.Forgotten}
-	if m.Forgotten = m.Forgotten || missing.Valid; m.Forgotten {
+	m.Forgotten = m.Forgotten || missing.Valid
+	if m.Forgotten {
 		m.Text = ""
 	}
-	m.ReplacedBy, m.Hidden, m.Score = "", false, 0
+
+	m.ReplacedBy = ""
+	m.Hidden = false
+	m.Score = 0
 	text, terms := m.Text, m.terms()
 	place := tx.x.addRow(m, terms).place
 	m.Text = ""
@@ -117,7 +123,8 @@ func (tx *Tx) Hide(author string) error {
 }
 
 // FTS5 finds a page by the beginning of its first word, and keeps that key when the word is deleted.
-// selectStaleKey reports whether a key resembles the given terms, and no word begins with it any more. A stem may differ in its last two letters.
+// selectStaleKey reports whether a key resembles the given terms, and no word begins with it any more. A stem may
+// differ in its last two letters.
 const selectStaleKey = `SELECT EXISTS (SELECT 1 FROM (SELECT substr(term, 2) AS k FROM words_idx)
 	WHERE length(k) > 0 AND instr(CAST(' ' || ? AS BLOB), CAST(' ' || substr(k, 1, max(1, length(k) - 2)) AS BLOB))
 	AND instr((SELECT CAST(term AS BLOB) FROM vocabulary WHERE term >= CAST(k AS TEXT) LIMIT 1), k) IS NOT 1)`
@@ -133,6 +140,7 @@ func (tx *Tx) Forget(id string) error {
 	} else if err != nil {
 		return err
 	}
+
 	tx.erased = true
 	if err := errors.Join(tx.retire(`forgotten = 1 WHERE id = ?`, id),
 		x.exec(ctx, `INSERT INTO words (words, rowid, terms) VALUES ('delete', ?, ?)`, place, terms),
@@ -141,6 +149,7 @@ func (tx *Tx) Forget(id string) error {
 		x.exec(ctx, `UPDATE vectors SET vector = zeroblob(length(vector)) WHERE place = ?`, place)); err != nil || tx.stale {
 		return err
 	}
+
 	return x.db.QueryRowContext(ctx, selectStaleKey, terms).Scan(&tx.stale)
 }
 
@@ -152,7 +161,9 @@ func (tx *Tx) retire(update string, args ...any) error {
 		if r == nil {
 			return errDamaged
 		}
-		r.dead, r.hash, r.signs = true, 0, nil
+		r.dead = true
+		r.hash = 0
+		r.signs = nil
 		return nil
 	})
 }

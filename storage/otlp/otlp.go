@@ -1,9 +1,9 @@
-// Package otlp sends the calls in an index to a receiver of OpenTelemetry logs (OTLP/HTTP), such as a collector in front of a SIEM.
-// It also sends traces of proofs.
+// Package otlp sends the calls in an index to a receiver of OpenTelemetry logs (OTLP/HTTP), such as a collector in
+// front of a SIEM. It also sends traces of proofs.
 //
-// It sends each call at least once, a few seconds after the call. It sends a call again when it changes, for example when
-// it has a result or an approval. The index stores what the receiver has accepted, so a restart or an outage loses no calls.
-// Nothing else waits for the receiver.
+// It sends each call at least once, a few seconds after the call. It sends a call again when it changes, for example
+// when it has a result or an approval. The index stores what the receiver has accepted, so a restart or an outage loses
+// no calls. Nothing else waits for the receiver.
 package otlp
 
 import (
@@ -21,7 +21,8 @@ import (
 )
 
 const (
-	// interval is the time between checks for new calls. A call is sent when it has not changed for this time, so most have a result.
+	// interval is the time between checks for new calls. A call is sent when it has not changed for this time, so most
+	// have a result.
 	interval = 5 * time.Second
 	batchMax = 512 // calls in one request
 	pauseMax = time.Minute
@@ -70,6 +71,7 @@ func New(ctx context.Context, x *activity.Index, cfg Config) (*Exporter, error) 
 	if err := x.TrackUnsent(ctx); err != nil {
 		return nil, err
 	}
+
 	m := instrument.New(cfg.Metrics, "bizra_otlp", nil)
 	m.GaugeFunc("calls_waiting", "Calls that wait to be sent; -1 if the index cannot be read.", func() float64 {
 		n, err := x.CountUnsent(context.Background())
@@ -78,15 +80,20 @@ func New(ctx context.Context, x *activity.Index, cfg Config) (*Exporter, error) 
 		}
 		return float64(n)
 	})
-	return &Exporter{cfg: cfg, index: x, to: to, interval: interval, batch: batchMax,
+
+	return &Exporter{
+		cfg: cfg, index: x, to: to, interval: interval, batch: batchMax,
 		sent:    m.Counter("records_sent_total", "Log records that the receiver accepted."),
-		refused: m.Counter("records_refused_total", "Log records that the receiver refused for good.")}, nil
+		refused: m.Counter("records_refused_total", "Log records that the receiver refused for good."),
+	}, nil
 }
 
 // Run sends calls until the context ends.
 func (e *Exporter) Run(ctx context.Context) {
 	defer e.to.client.CloseIdleConnections()
-	failures, last := 0, ""
+
+	failures := 0
+	last := ""
 	for ctx.Err() == nil {
 		pause := e.interval
 		more, err := e.export(ctx)
@@ -104,11 +111,13 @@ func (e *Exporter) Run(ctx context.Context) {
 			if failures > 0 {
 				e.cfg.Log.Info("the receiver of logs accepts calls again")
 			}
-			failures, last = 0, ""
+			failures = 0
+			last = ""
 			if more {
 				continue
 			}
 		}
+
 		_ = periodic.Sleep(ctx, pause) // the loop checks the context
 	}
 }
@@ -129,10 +138,12 @@ func (e *Exporter) export(ctx context.Context) (more bool, err error) {
 			return false, err
 		}
 	}
+
 	calls, err := e.index.ListUnsent(ctx, false, e.interval, e.batch)
 	if err != nil || len(calls) == 0 {
 		return false, err
 	}
+
 	err = e.send(ctx, calls)
 	if errors.Is(err, errRefused) {
 		if len(calls) > 1 { // the reason may be one of the calls, or the size of the request
@@ -141,16 +152,18 @@ func (e *Exporter) export(ctx context.Context) (more bool, err error) {
 		}
 		return true, e.giveUp(ctx, calls[0], err)
 	}
+
 	if err != nil {
 		return false, err
 	}
+
 	more = len(calls) == e.batch
 	e.batch = min(e.batch*2, batchMax)
 	return more, e.index.MarkSent(ctx, calls)
 }
 
-// giveUp removes a call from the list if the receiver refuses it but accepts another one. If it refuses both, the problem may be the
-// receiver, and the call must wait.
+// giveUp removes a call from the list if the receiver refuses it but accepts another one. If it refuses both, the
+// problem may be the receiver, and the call must wait.
 func (e *Exporter) giveUp(ctx context.Context, refused activity.Unsent, reason error) error {
 	others, err := e.index.ListUnsent(ctx, true, e.interval, 1)
 	if err != nil {
@@ -165,6 +178,7 @@ func (e *Exporter) giveUp(ctx context.Context, refused activity.Unsent, reason e
 	if err := e.index.MarkSent(ctx, others); err != nil {
 		return err
 	}
+
 	one := []activity.Unsent{refused}
 	switch err := e.send(ctx, one); { // the receiver may have recovered meanwhile
 	case errors.Is(err, errRefused):
@@ -173,5 +187,6 @@ func (e *Exporter) giveUp(ctx context.Context, refused activity.Unsent, reason e
 	case err != nil:
 		return err
 	}
+
 	return e.index.MarkSent(ctx, one)
 }

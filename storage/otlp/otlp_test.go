@@ -50,6 +50,7 @@ func newReceiver(t *testing.T) *receiver {
 func (r *receiver) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	r.requests++
 	records, err := read(req)
 	if err != nil {
@@ -57,26 +58,32 @@ func (r *receiver) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		w.WriteHeader(http.StatusNotImplemented)
 		return
 	}
+
 	status, refused := http.StatusOK, int64(0)
 	if r.answer != nil {
 		status, refused = r.answer(records)
 	}
+
 	for name, values := range r.header {
 		w.Header()[name] = values
 	}
+
 	w.Header().Set("Content-Type", mediaProtobuf)
 	w.WriteHeader(status)
 	if status != http.StatusOK {
 		return
 	}
+
 	a := &collector.ExportLogsServiceResponse{}
 	if refused > 0 {
 		a.PartialSuccess = &collector.ExportLogsPartialSuccess{RejectedLogRecords: refused, ErrorMessage: "too old"}
 	}
+
 	text, err := proto.Marshal(a)
 	if err != nil {
 		r.t.Error(err)
 	}
+
 	_, _ = w.Write(text)
 	r.accepted = append(r.accepted, records[refused:]...)
 }
@@ -84,16 +91,20 @@ func (r *receiver) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 // read decodes a request and refuses what the protocol does not have.
 func read(req *http.Request) ([]*logs.LogRecord, error) {
 	if req.Method != http.MethodPost || req.URL.Path != "/v1/logs" || req.Header.Get("Content-Type") != "application/x-protobuf" || req.Header.Get("Content-Encoding") != "gzip" {
-		return nil, fmt.Errorf("%s %s with %v is no OTLP/HTTP request with protobuf and gzip", req.Method, req.URL, req.Header)
+		return nil, fmt.Errorf("%s %s with %v is no OTLP/HTTP request with protobuf and gzip",
+			req.Method, req.URL, req.Header)
 	}
+
 	z, err := gzip.NewReader(req.Body)
 	if err != nil {
 		return nil, err
 	}
+
 	text, err := io.ReadAll(z)
 	if err != nil {
 		return nil, err
 	}
+
 	var m collector.ExportLogsServiceRequest
 	if err := proto.Unmarshal(text, &m); err != nil {
 		return nil, err
@@ -104,16 +115,19 @@ func read(req *http.Request) ([]*logs.LogRecord, error) {
 	if about := attributesOf(m.ResourceLogs[0].Resource.Attributes); about["service.name"] != "bizra" || about["bizra.region"] != "oslo" {
 		return nil, fmt.Errorf("the resource is %v", about)
 	}
+
 	records := m.ResourceLogs[0].ScopeLogs[0].LogRecords
 	if len(records) == 0 {
 		return nil, errors.New("the request has no records")
 	}
+
 	for _, r := range records {
 		a := attributesOf(r.Attributes)
 		if len(a) != len(r.Attributes) || a["log.record.uid"] == "" || r.TimeUnixNano == 0 || r.ObservedTimeUnixNano == 0 || r.Body == nil {
 			return nil, fmt.Errorf("a record has no id, time or body, or an attribute twice: %v", r)
 		}
 	}
+
 	return records, nil
 }
 
@@ -129,6 +143,7 @@ func attributesOf(list attributes) map[string]string {
 		}
 		m[kv.Key] = text
 	}
+
 	return m
 }
 
@@ -150,14 +165,17 @@ func (r *receiver) expect(want ...string) {
 	slices.Sort(want)
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
+
 	accepted := func() int {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		return len(r.accepted)
 	}
+
 	for began := time.Now(); accepted() < len(want) && time.Since(began) < time.Minute; {
 		<-tick.C
 	}
+
 	got := r.got()
 	if !slices.Equal(got, want) {
 		r.t.Fatalf("the receiver has %d records, %.300q; want %d, %.300q", len(got), got, len(want), want)
@@ -211,10 +229,16 @@ func add(t *testing.T, x *activity.Index, from, to int) (want []string) {
 // start runs an exporter that does not wait long. stop ends it.
 func start(t *testing.T, x *activity.Index, url string) (e *Exporter, stop func()) {
 	t.Helper()
-	e, err := New(t.Context(), x, Config{Receiver: Receiver{URL: url}, Region: "oslo", Version: "test", Log: slog.New(slog.NewTextHandler(t.Output(), nil))})
+	e, err := New(t.Context(), x, Config{
+		Receiver: Receiver{URL: url},
+		Region:   "oslo",
+		Version:  "test",
+		Log:      slog.New(slog.NewTextHandler(t.Output(), nil)),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	e.interval = time.Millisecond
 	ctx, cancel := context.WithCancel(t.Context())
 	var work sync.WaitGroup
@@ -227,16 +251,21 @@ func start(t *testing.T, x *activity.Index, url string) (e *Exporter, stop func(
 // TestReceiversInTrouble checks that every call arrives exactly once, except those that the receiver refuses for good.
 func TestReceiversInTrouble(t *testing.T) {
 	has := func(records []*logs.LogRecord, id string) bool {
-		return slices.ContainsFunc(records, func(r *logs.LogRecord) bool { return attributesOf(r.Attributes)["bizra.call.id"] == id })
+		return slices.ContainsFunc(records, func(r *logs.LogRecord) bool {
+			return attributesOf(r.Attributes)["bizra.call.id"] == id
+		})
 	}
+
 	first := func(requests int, status int) func([]*logs.LogRecord) (int, int64) {
 		return func([]*logs.LogRecord) (int, int64) {
-			if requests--; requests >= 0 {
+			requests--
+			if requests >= 0 {
 				return status, 0
 			}
 			return http.StatusOK, 0
 		}
 	}
+
 	for _, c := range []struct {
 		name       string
 		answer     func([]*logs.LogRecord) (int, int64)
@@ -276,6 +305,7 @@ func TestReceiversInTrouble(t *testing.T) {
 			if c.retryAfter != "" {
 				r.header.Set("Retry-After", c.retryAfter)
 			}
+
 			want := slices.DeleteFunc(add(t, x, 0, 1200), func(s string) bool { return slices.Contains(c.refused, s) })
 			began := time.Now()
 			e, stop := start(t, x, r.URL)
@@ -283,7 +313,8 @@ func TestReceiversInTrouble(t *testing.T) {
 			await(t, x)
 			stop()
 			if check.Count(t, e.refused) != float64(len(c.refused)) || check.Count(t, e.sent) != float64(len(want)) || r.requests < c.requests {
-				t.Errorf("%v calls were sent and %v refused in %d requests; want %d, %d, and at least %d", check.Count(t, e.sent), check.Count(t, e.refused), r.requests, len(want), len(c.refused), c.requests)
+				t.Errorf("%v calls were sent and %v refused in %d requests; want %d, %d, and at least %d",
+					check.Count(t, e.sent), check.Count(t, e.refused), r.requests, len(want), len(c.refused), c.requests)
 			}
 			if c.retryAfter != "" && time.Since(began) < time.Second {
 				t.Errorf("it took %v, although the receiver asked for a second", time.Since(began))
@@ -298,6 +329,7 @@ func await(t *testing.T, x *activity.Index) {
 	var n int64
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
+
 	for range 2000 {
 		var err error
 		if n, err = x.CountUnsent(t.Context()); err != nil {
@@ -308,6 +340,7 @@ func await(t *testing.T, x *activity.Index) {
 		}
 		<-tick.C
 	}
+
 	t.Fatalf("%d calls are still to be sent", n)
 }
 
@@ -326,12 +359,14 @@ func TestRestart(t *testing.T) {
 		}
 		return http.StatusBadGateway, 0
 	}
+
 	_, stop := start(t, x, r.URL)
 	<-down
 	stop()
 	if err := x.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	r.expect(want[:batchMax]...)
 	r.set(nil)
 	x = open(t, path)
@@ -343,7 +378,8 @@ func TestRestart(t *testing.T) {
 	}
 }
 
-// TestLateAndChangedCalls adds an old call after newer ones were sent, and changes calls before, while and after they are sent.
+// TestLateAndChangedCalls adds an old call after newer ones were sent, and changes calls before, while and after they
+// are sent.
 func TestLateAndChangedCalls(t *testing.T) {
 	x, r := newIndex(t), newReceiver(t)
 	decide := func(entry int64, decision string) {
@@ -354,6 +390,7 @@ func TestLateAndChangedCalls(t *testing.T) {
 			t.Error(err)
 		}
 	}
+
 	add(t, x, 10, 12)
 	decide(10, client.CallWaiting)
 	r.answer = func(records []*logs.LogRecord) (int, int64) {
@@ -362,6 +399,7 @@ func TestLateAndChangedCalls(t *testing.T) {
 		}
 		return http.StatusOK, 0
 	}
+
 	start(t, x, r.URL)
 	want := []string{"10 waiting", "11 allowed", "11 waiting"}
 	r.expect(want...)
@@ -373,23 +411,53 @@ func TestLateAndChangedCalls(t *testing.T) {
 
 func TestRecord(t *testing.T) {
 	entry := int64(48285)
-	c := &client.Call{ID: "m3xk7q2a", Number: 7, At: "2026-12-01T12:00:00Z", Entry: &entry, Digest: "9d61", AgentID: "ada-laptop.claude-code", Agent: "claude-code", Person: "ada@laptop",
-		Host: "laptop", Session: "s1", Folder: "/home/ada/shop", Project: "shop", Tool: "Bash", Command: "psql orders", Rule: "production", Approver: "boss", Decision: client.CallApproved,
-		Effects: []effect.Effect{{Does: "delete", What: "data", Where: "remote", Labels: "production"}, {Does: "run", What: "code", Where: "project"}}, Result: "failed", TookMillis: 12}
+	c := &client.Call{
+		ID:       "m3xk7q2a",
+		Number:   7,
+		At:       "2026-12-01T12:00:00Z",
+		Entry:    &entry,
+		Digest:   "9d61",
+		AgentID:  "ada-laptop.claude-code",
+		Agent:    "claude-code",
+		Person:   "ada@laptop",
+		Host:     "laptop",
+		Session:  "s1",
+		Folder:   "/home/ada/shop",
+		Project:  "shop",
+		Tool:     "Bash",
+		Command:  "psql orders",
+		Rule:     "production",
+		Approver: "boss",
+		Decision: client.CallApproved,
+		Effects: []effect.Effect{
+			{Does: "delete", What: "data", Where: "remote", Labels: "production"},
+			{Does: "run", What: "code", Where: "project"},
+		},
+		Result:     "failed",
+		TookMillis: 12,
+	}
+
 	r := recordOf(c, "oslo", noon)
 	got := attributesOf(r.Attributes)
 	uid := got["log.record.uid"]
 	delete(got, "log.record.uid")
-	want := map[string]string{"gen_ai.operation.name": "execute_tool", "gen_ai.tool.name": "Bash", "gen_ai.agent.id": "ada-laptop.claude-code", "gen_ai.agent.name": "claude-code",
-		"user.name": "ada@laptop", "host.name": "laptop", "process.working_directory": "/home/ada/shop", "error.type": "_OTHER", "bizra.call.id": "m3xk7q2a", "bizra.decision": "approved",
-		"bizra.rule": "production", "bizra.approver": "boss", "bizra.result": "failed", "bizra.project": "shop", "bizra.command": "psql orders", "bizra.session": "s1",
-		"bizra.digest": "9d61", "bizra.entry": "48285", "bizra.took_ms": "12", "bizra.effects": "delete data in production;run project code;", "bizra.labels": "production;"}
+	want := map[string]string{
+		"gen_ai.operation.name": "execute_tool", "gen_ai.tool.name": "Bash",
+		"gen_ai.agent.id": "ada-laptop.claude-code", "gen_ai.agent.name": "claude-code",
+		"user.name": "ada@laptop", "host.name": "laptop", "process.working_directory": "/home/ada/shop",
+		"error.type": "_OTHER", "bizra.call.id": "m3xk7q2a", "bizra.decision": "approved",
+		"bizra.rule": "production", "bizra.approver": "boss", "bizra.result": "failed", "bizra.project": "shop",
+		"bizra.command": "psql orders", "bizra.session": "s1",
+		"bizra.digest": "9d61", "bizra.entry": "48285", "bizra.took_ms": "12",
+		"bizra.effects": "delete data in production;run project code;", "bizra.labels": "production;",
+	}
 	if fmt.Sprint(got) != fmt.Sprint(want) {
 		t.Errorf("the attributes are\n%v\nwant\n%v", got, want)
 	}
 	if r.Body.GetStringValue() != "approved: claude-code psql orders" || r.SeverityText != "INFO" || r.TimeUnixNano != uint64(noon.UnixNano()) {
 		t.Errorf("the record is %v", r)
 	}
+
 	uidLater := func(change func(*client.Call)) string {
 		later := *c
 		change(&later)
@@ -417,7 +485,10 @@ func TestExportWithoutCommands(t *testing.T) {
 }
 
 func TestReceiverOf(t *testing.T) {
-	variables := map[string]string{"OTEL_EXPORTER_OTLP_LOGS_ENDPOINT": "https://a.example/otlp", "OTEL_EXPORTER_OTLP_HEADERS": "authorization=Bearer%20s3cret, x-team = a"}
+	variables := map[string]string{
+		"OTEL_EXPORTER_OTLP_LOGS_ENDPOINT": "https://a.example/otlp",
+		"OTEL_EXPORTER_OTLP_HEADERS":       "authorization=Bearer%20s3cret, x-team = a",
+	}
 	r := ReceiverOf(Logs, "", func(name string) string { return variables[name] })
 	s, err := newSender(r, logsPath, "test")
 	if err != nil || s.address != "https://a.example/otlp" || s.headers.Get("Authorization") != "Bearer s3cret" || s.headers.Get("X-Team") != "a" {
@@ -426,7 +497,15 @@ func TestReceiverOf(t *testing.T) {
 	if r := ReceiverOf(Logs, "http://b.example:4318", func(name string) string { return variables[name] }); r.URL != "http://b.example:4318" || r.Headers == "" {
 		t.Errorf("a URL with the environment gives %+v", r)
 	}
-	for _, bad := range []Receiver{{URL: "collector:4318"}, {URL: "ftp://a"}, {URL: ""}, {URL: "http://a", Headers: "s3cret"}, {URL: "http://a", Headers: "a=s3cret%0d%0ab: c"}, {URL: "http://a", Headers: "a b=s3cret"}} {
+
+	for _, bad := range []Receiver{
+		{URL: "collector:4318"},
+		{URL: "ftp://a"},
+		{URL: ""},
+		{URL: "http://a", Headers: "s3cret"},
+		{URL: "http://a", Headers: "a=s3cret%0d%0ab: c"},
+		{URL: "http://a", Headers: "a b=s3cret"},
+	} {
 		if err := bad.Validate(); err == nil || strings.Contains(err.Error(), "s3cret") {
 			t.Errorf("%+v: error %v; want one without the token", bad, err)
 		}
@@ -434,7 +513,14 @@ func TestReceiverOf(t *testing.T) {
 }
 
 func TestRetryAfter(t *testing.T) {
-	for text, want := range map[string]time.Duration{"": 0, "7": 7 * time.Second, "-7": 0, "soon": 0, "99999999": retryAfterMax, "Tue, 01 Dec 2026 12:00:30 GMT": 30 * time.Second} {
+	for text, want := range map[string]time.Duration{
+		"":                              0,
+		"7":                             7 * time.Second,
+		"-7":                            0,
+		"soon":                          0,
+		"99999999":                      retryAfterMax,
+		"Tue, 01 Dec 2026 12:00:30 GMT": 30 * time.Second,
+	} {
 		if got := retryAfterOf(text, noon); got != want {
 			t.Errorf("Retry-After %q: %v, want %v", text, got, want)
 		}
@@ -443,8 +529,11 @@ func TestRetryAfter(t *testing.T) {
 
 // TestRedirect checks that a token does not follow a redirect to another host.
 func TestRedirect(t *testing.T) {
-	other := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { t.Errorf("another host got %v", r.Header) }))
+	other := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		t.Errorf("another host got %v", r.Header)
+	}))
 	defer other.Close()
+
 	asked := make(chan struct{}, 100)
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		http.Redirect(w, r, other.URL, http.StatusTemporaryRedirect)
@@ -454,6 +543,7 @@ func TestRedirect(t *testing.T) {
 		}
 	}))
 	defer s.Close()
+
 	x := newIndex(t)
 	add(t, x, 0, 1)
 	_, stop := start(t, x, s.URL)

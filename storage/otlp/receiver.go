@@ -67,11 +67,13 @@ func (r Receiver) header() (http.Header, error) {
 		}
 		name, text, found := strings.Cut(part, "=")
 		value, err := url.PathUnescape(strings.TrimSpace(text))
-		if name = strings.TrimSpace(name); !found || name == "" || strings.ContainsAny(name, " \t:") || err != nil || strings.ContainsAny(value, "\r\n\x00") {
+		name = strings.TrimSpace(name)
+		if !found || name == "" || strings.ContainsAny(name, " \t:") || err != nil || strings.ContainsAny(value, "\r\n\x00") {
 			return nil, errors.New("the headers for the receiver (OTEL_EXPORTER_OTLP_HEADERS) must be name=value,name=value with %-encoded values")
 		}
 		h.Add(name, value)
 	}
+
 	return h, nil
 }
 
@@ -99,17 +101,21 @@ func newSender(r Receiver, path, version string) (*sender, error) {
 	if u.Path == "" || u.Path == "/" {
 		u.Path = path
 	}
+
 	headers, err := r.header()
 	if err != nil {
 		return nil, err
 	}
+
 	headers.Set("Content-Type", mediaProtobuf)
 	headers.Set("Content-Encoding", "gzip")
 	headers.Set("User-Agent", "bizra/"+version)
 	transport := http.DefaultTransport.(*http.Transport).Clone() //nolint:errcheck // it always has this type
 	transport.MaxIdleConns = 1
 	noRedirect := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse } // a redirect could send a token to another host
-	return &sender{&http.Client{Transport: transport, Timeout: requestTimeout, CheckRedirect: noRedirect}, u.String(), headers}, nil
+	return &sender{
+		&http.Client{Transport: transport, Timeout: requestTimeout, CheckRedirect: noRedirect}, u.String(), headers,
+	}, nil
 }
 
 // send sends one request and returns the response. The error matches errRefused, or is a [*busyError].
@@ -118,6 +124,7 @@ func (s *sender) send(ctx context.Context, m proto.Message) (answer []byte, err 
 	if err != nil {
 		return nil, fmt.Errorf("encode the records: %w", err)
 	}
+
 	var body bytes.Buffer
 	z := gzip.NewWriter(&body)
 	_, _ = z.Write(text) // writing to a buffer never fails
@@ -126,12 +133,14 @@ func (s *sender) send(ctx context.Context, m proto.Message) (answer []byte, err 
 	if err != nil {
 		return nil, err
 	}
+
 	req.Header = s.headers.Clone()
 	resp, err := s.client.Do(req)
 	if err != nil {
 		return nil, err
 	}
 	defer resp.Body.Close()
+
 	answer, err = io.ReadAll(io.LimitReader(resp.Body, answerBytesMax))
 	if err != nil {
 		return nil, fmt.Errorf("read the answer of %s: %w", s.address, err)
@@ -139,6 +148,7 @@ func (s *sender) send(ctx context.Context, m proto.Message) (answer []byte, err 
 	if resp.StatusCode/100 == 2 {
 		return answer, nil
 	}
+
 	err = fmt.Errorf("%s answers %s: %.200q", s.address, resp.Status, answer)
 	switch resp.StatusCode {
 	case http.StatusBadRequest, http.StatusRequestEntityTooLarge, http.StatusUnprocessableEntity, http.StatusInternalServerError:
@@ -147,7 +157,8 @@ func (s *sender) send(ctx context.Context, m proto.Message) (answer []byte, err 
 	return nil, &busyError{retryAfterOf(resp.Header.Get("Retry-After"), time.Now()), err} // this includes a wrong token or path, which somebody will correct
 }
 
-// send sends calls in one request. It returns nil if the receiver has accepted the request, even if it refused some of the records.
+// send sends calls in one request. It returns nil if the receiver has accepted the request, even if it refused some of
+// the records.
 func (e *Exporter) send(ctx context.Context, calls []activity.Unsent) error {
 	answer, err := e.to.send(ctx, e.request(calls))
 	if err == nil {

@@ -26,26 +26,46 @@ func (e *Exporter) request(calls []activity.Unsent) *collector.ExportLogsService
 	for i := range calls {
 		c := calls[i].Call
 		if e.cfg.Receiver.WithoutCommands {
-			c.Command, c.Part = "", ""
+			c.Command = ""
+			c.Part = ""
 		}
 		records[i] = recordOf(&c, e.cfg.Region, now)
 	}
-	return &collector.ExportLogsServiceRequest{ResourceLogs: []*logs.ResourceLogs{{Resource: e.cfg.resource(),
-		ScopeLogs: []*logs.ScopeLogs{{Scope: &common.InstrumentationScope{Name: "github.com/bizra/bizra/storage/otlp", Version: e.cfg.Version}, LogRecords: records}}}}}
+
+	return &collector.ExportLogsServiceRequest{ResourceLogs: []*logs.ResourceLogs{{
+		Resource: e.cfg.resource(),
+		ScopeLogs: []*logs.ScopeLogs{
+			{
+				Scope: &common.InstrumentationScope{
+					Name:    "github.com/bizra/bizra/storage/otlp",
+					Version: e.cfg.Version,
+				},
+				LogRecords: records,
+			},
+		},
+	}}}
 }
 
 // recordOf returns the record of a call in its present state. Attributes without "bizra." are from OpenTelemetry.
-// Its gen_ai.tool.call.id and gen_ai.conversation.id are missing, because the index does not have the model provider's ids.
+// Its gen_ai.tool.call.id and gen_ai.conversation.id are missing, because the index does not have the model provider's
+// ids.
 func recordOf(c *wire.Call, region string, now time.Time) *logs.LogRecord {
-	r := &logs.LogRecord{EventName: eventName, ObservedTimeUnixNano: nanos(now), SeverityNumber: logs.SeverityNumber_SEVERITY_NUMBER_INFO, SeverityText: "INFO"}
+	r := &logs.LogRecord{
+		EventName:            eventName,
+		ObservedTimeUnixNano: nanos(now),
+		SeverityNumber:       logs.SeverityNumber_SEVERITY_NUMBER_INFO,
+		SeverityText:         "INFO",
+	}
 	if at, err := time.Parse(time.RFC3339, c.At); err == nil {
 		r.TimeUnixNano = nanos(at)
 	}
 	switch c.Decision {
 	case wire.CallStopped, wire.CallWaiting, wire.CallObserved: // a rule matched, or a check failed
-		r.SeverityNumber, r.SeverityText = logs.SeverityNumber_SEVERITY_NUMBER_WARN, "WARN"
+		r.SeverityNumber = logs.SeverityNumber_SEVERITY_NUMBER_WARN
+		r.SeverityText = "WARN"
 	}
-	r.Body = text(strings.TrimSpace(fmt.Sprintf("%s: %s %s", c.Decision, cmp.Or(c.Agent, c.AgentID), cmp.Or(c.Command, c.Tool))))
+	r.Body = text(strings.TrimSpace(fmt.Sprintf("%s: %s %s",
+		c.Decision, cmp.Or(c.Agent, c.AgentID), cmp.Or(c.Command, c.Tool))))
 
 	var a attributes
 	a.add("gen_ai.operation.name", "execute_tool")

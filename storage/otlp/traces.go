@@ -30,19 +30,30 @@ func NewTraceExporter(from *trace.Recorder, cfg Config) (*TraceExporter, error) 
 	if err != nil {
 		return nil, err
 	}
+
 	m := instrument.New(cfg.Metrics, "bizra_traces", nil)
-	instrument.Register(m, prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "bizra_traces_spans_dropped_total",
-		Help: "Steps of traced proofs that were not sent, because too many waited or the receiver refused them."}, func() float64 { return float64(from.Dropped.Load()) }))
-	return &TraceExporter{cfg: cfg, from: from, to: to, sent: m.Counter("spans_sent_total", "Steps of traced proofs that the receiver accepted.")}, nil
+	instrument.Register(m, prometheus.NewCounterFunc(prometheus.CounterOpts{
+		Name: "bizra_traces_spans_dropped_total",
+		Help: "Steps of traced proofs that were not sent, because too many waited or the receiver refused them.",
+	}, func() float64 { return float64(from.Dropped.Load()) }))
+	return &TraceExporter{
+		cfg:  cfg,
+		from: from,
+		to:   to,
+		sent: m.Counter("spans_sent_total", "Steps of traced proofs that the receiver accepted."),
+	}, nil
 }
 
 // Run sends spans until the context ends.
 func (e *TraceExporter) Run(ctx context.Context) {
 	defer e.to.client.CloseIdleConnections()
-	pause, last := interval, ""
+
+	pause := interval
+	last := ""
 	for periodic.Sleep(ctx, pause) == nil {
 		err := e.sendAll(ctx)
-		if pause = interval; err == nil {
+		pause = interval
+		if err == nil {
 			last = ""
 			continue
 		}
@@ -56,7 +67,8 @@ func (e *TraceExporter) Run(ctx context.Context) {
 	}
 }
 
-// sendAll sends all recorded spans. It drops spans that the receiver refuses. After other errors, it keeps them for the next call.
+// sendAll sends all recorded spans. It drops spans that the receiver refuses. After other errors, it keeps them for the
+// next call.
 func (e *TraceExporter) sendAll(ctx context.Context) error {
 	for {
 		if len(e.waiting) == 0 {
@@ -65,6 +77,7 @@ func (e *TraceExporter) sendAll(ctx context.Context) error {
 		if len(e.waiting) == 0 {
 			return nil
 		}
+
 		_, err := e.to.send(ctx, e.request(e.waiting))
 		switch {
 		case err == nil:
@@ -74,7 +87,9 @@ func (e *TraceExporter) sendAll(ctx context.Context) error {
 		default:
 			return err
 		}
-		if e.waiting = nil; err != nil {
+
+		e.waiting = nil
+		if err != nil {
 			return err
 		}
 	}
@@ -85,19 +100,38 @@ func (e *TraceExporter) request(list []*trace.Span) *collector.ExportTraceServic
 	for i, s := range list {
 		spans[i] = spanOf(s)
 	}
-	return &collector.ExportTraceServiceRequest{ResourceSpans: []*traces.ResourceSpans{{Resource: e.cfg.resource(),
-		ScopeSpans: []*traces.ScopeSpans{{Scope: &common.InstrumentationScope{Name: "github.com/bizra/bizra/internal/trace", Version: e.cfg.Version}, Spans: spans}}}}}
+
+	return &collector.ExportTraceServiceRequest{ResourceSpans: []*traces.ResourceSpans{{
+		Resource: e.cfg.resource(),
+		ScopeSpans: []*traces.ScopeSpans{
+			{
+				Scope: &common.InstrumentationScope{
+					Name:    "github.com/bizra/bizra/internal/trace",
+					Version: e.cfg.Version,
+				},
+				Spans: spans,
+			},
+		},
+	}}}
 }
 
 func spanOf(s *trace.Span) *traces.Span {
-	span := &traces.Span{TraceId: s.Trace[:], SpanId: s.Span[:], ParentSpanId: s.Parent[:], Name: s.Name, Kind: traces.Span_SPAN_KIND_INTERNAL,
-		StartTimeUnixNano: nanos(s.Begin), EndTimeUnixNano: max(nanos(s.Begin), nanos(s.End))} // the clock may have been set back
+	span := &traces.Span{
+		TraceId:           s.Trace[:],
+		SpanId:            s.Span[:],
+		ParentSpanId:      s.Parent[:],
+		Name:              s.Name,
+		Kind:              traces.Span_SPAN_KIND_INTERNAL,
+		StartTimeUnixNano: nanos(s.Begin),
+		EndTimeUnixNano:   max(nanos(s.Begin), nanos(s.End)),
+	} // the clock may have been set back
 	if s.Server {
 		span.Kind = traces.Span_SPAN_KIND_SERVER
 	}
 	if s.Fault != "" {
 		span.Status = &traces.Status{Code: traces.Status_STATUS_CODE_ERROR, Message: s.Fault}
 	}
+
 	var a attributes
 	for _, one := range s.Attributes {
 		switch v := one.Value.(type) {
@@ -107,6 +141,7 @@ func spanOf(s *trace.Span) *traces.Span {
 			a.set(one.Name, number(v))
 		}
 	}
+
 	span.Attributes = a
 	return span
 }

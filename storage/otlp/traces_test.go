@@ -16,7 +16,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestTracesWait: a busy receiver gets the spans later. Spans that it refuses must not block others. test/e2e/services has a real receiver.
+// TestTracesWait: a busy receiver gets the spans later. Spans that it refuses must not block others. test/e2e/services
+// has a real receiver.
 func TestTracesWait(t *testing.T) {
 	status := http.StatusServiceUnavailable
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -27,26 +28,34 @@ func TestTracesWait(t *testing.T) {
 		w.WriteHeader(status)
 	}))
 	defer server.Close()
+
 	record := new(trace.Recorder)
-	e, err := NewTraceExporter(record, Config{Receiver: Receiver{URL: server.URL, Headers: "X-Team=a"}, Log: slog.New(slog.DiscardHandler)})
+	e, err := NewTraceExporter(record, Config{
+		Receiver: Receiver{URL: server.URL, Headers: "X-Team=a"},
+		Log:      slog.New(slog.DiscardHandler),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	step := func() {
 		s := trace.Begin(trace.Parse("00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"), "commit")
 		s.Set("bizra.proofs", int64(3))
 		record.End(s, errors.New("why"))
 	}
+
 	step()
 	busy, ok := errors.AsType[*busyError](e.sendAll(t.Context()))
 	if !ok || busy.retryAfter != 7*time.Second || check.Count(t, e.sent) != 0 {
 		t.Errorf("a busy receiver: %v, %v steps were sent", busy, check.Count(t, e.sent))
 	}
+
 	step()
 	status = http.StatusOK
 	if err := e.sendAll(t.Context()); err != nil || check.Count(t, e.sent) != 2 {
 		t.Errorf("later: %v, %v steps were sent, want 2", err, check.Count(t, e.sent))
 	}
+
 	step()
 	status = http.StatusBadRequest
 	if err := e.sendAll(t.Context()); !errors.Is(err, errRefused) || record.Dropped.Load() != 1 {
@@ -66,15 +75,20 @@ func (h inMemory) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
-// TestTracesOutlastAnOutage: the exporter waits as long as the receiver asks, warns once, and then sends the span that waited.
+// TestTracesOutlastAnOutage: the exporter waits as long as the receiver asks, warns once, and then sends the span that
+// waited.
 func TestTracesOutlastAnOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
 		record := new(trace.Recorder)
-		e, err := NewTraceExporter(record, Config{Receiver: Receiver{URL: "http://collector"}, Log: slog.New(slog.NewTextHandler(&log, nil))})
+		e, err := NewTraceExporter(record, Config{
+			Receiver: Receiver{URL: "http://collector"},
+			Log:      slog.New(slog.NewTextHandler(&log, nil)),
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		var asked []time.Duration
 		began := time.Now()
 		e.to.client.Transport = inMemory(func(w http.ResponseWriter, _ *http.Request) {
@@ -83,9 +97,11 @@ func TestTracesOutlastAnOutage(t *testing.T) {
 				w.WriteHeader(http.StatusServiceUnavailable)
 			}
 		})
+
 		record.Step(trace.Parse("00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"), "commit", began, began)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
+
 		e.Run(ctx)
 		if want := []time.Duration{interval, interval + 20*time.Second, interval + 40*time.Second}; !slices.Equal(asked, want) || check.Count(t, e.sent) != 1 {
 			t.Errorf("requests after %v, want %v; %v spans were sent, want 1", asked, want, check.Count(t, e.sent))

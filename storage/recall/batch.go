@@ -33,11 +33,13 @@ func (b *batch) apply(from, to int64) error {
 	late, err := b.tx.Missing(b.arrived)
 	for i := 0; err == nil && i < len(late); i++ {
 		var text string
-		if _, text, err = b.record(late[i].ID, late[i].Index, 1); text != "" {
+		_, text, err = b.record(late[i].ID, late[i].Index, 1)
+		if text != "" {
 			delete(b.awaited, late[i].ID)
 			err = b.tx.Fill(late[i], text)
 		}
 	}
+
 	for index := from; err == nil && index < to; index++ {
 		err = b.entry(index)
 	}
@@ -63,6 +65,7 @@ func (b *batch) record(id string, index, count int64) (*fsm.Memory, string, erro
 			b.texts[textKey{r.Entry, r.Text.Sum()}] = r.Text.Text
 		}
 	}
+
 	return rec, b.texts[textKey{index, rec.Text}], nil
 }
 
@@ -71,6 +74,7 @@ func (b *batch) entry(index int64) error {
 	if err != nil || !slices.ContainsFunc([]string{`"memory.`, fsm.ActionTextErase, fsm.ActionAgentRevoke}, func(s string) bool { return bytes.Contains(raw, []byte(s)) }) {
 		return err // decoding every entry would cost too much
 	}
+
 	e, err := b.view.Entry(index)
 	if err != nil || e.Envelope == nil || e.Outcome.Code != pci.Success {
 		return err
@@ -96,6 +100,7 @@ func (b *batch) add(e *fsm.Entry, m memory.Memory) error {
 	if err != nil {
 		return err
 	}
+
 	m.Owner, m.Author, m.Text, m.Forgotten, m.Key = rec.Owner, rec.Author, text, rec.Forgotten != 0, keyOf(m.Scope, rec.Owner)
 	if r := e.Outcome.Ruling; r != nil {
 		m.Approver = r.Approver
@@ -127,7 +132,8 @@ func (b *batch) erase(e fsm.Erasure) error {
 	ids, err := b.tx.IDs()
 	for i := 0; err == nil && i < len(ids); i++ {
 		var rec *fsm.Memory
-		if rec, err = b.view.Memory(ids[i]); err == nil && erases(e, rec) {
+		rec, err = b.view.Memory(ids[i])
+		if err == nil && erases(e, rec) {
 			delete(b.awaited, ids[i])
 			err = b.tx.Forget(ids[i])
 		}

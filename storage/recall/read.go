@@ -15,7 +15,8 @@ import (
 	"github.com/bizra/bizra/storage/memory"
 )
 
-// untilMax is the end of the year 9999. An author can name a later time, which RFC 3339 cannot express, so no client could read the answer.
+// untilMax is the end of the year 9999. An author can name a later time, which RFC 3339 cannot express, so no client
+// could read the answer.
 const untilMax = 253402300799999
 
 // keyOf returns the name of a scope in the whole region.
@@ -62,6 +63,7 @@ func (f *Follower) Get(ctx context.Context, size int64, a *fsm.Agent, prefix str
 	if err != nil || x == nil {
 		return nil, cmp.Or(err, memory.ErrNotFound)
 	}
+
 	hidden := func(m memory.Memory) bool { return m.Hidden && a != nil }
 	m, history, err := x.Get(ctx, allowed, prefix)
 	if err != nil || hidden(m) {
@@ -73,8 +75,23 @@ func (f *Follower) Get(ctx context.Context, size int64, a *fsm.Agent, prefix str
 func shown(all ...memory.Memory) []wire.Memory {
 	list := make([]wire.Memory, len(all))
 	for i, m := range all {
-		list[i] = wire.Memory{ID: m.ID, Index: m.Index, Scope: m.Scope, Owner: m.Owner, Author: m.Author, Time: outcome.Time(m.Time), Text: m.Text, Replaces: m.Replaces,
-			ReplacedBy: m.ReplacedBy, Sources: m.Sources, Until: outcome.Time(min(m.Until, untilMax)), Approver: m.Approver, Forgotten: m.Forgotten, Score: m.Score}
+		list[i] = wire.Memory{
+			ID:         m.ID,
+			Index:      m.Index,
+			Scope:      m.Scope,
+			Owner:      m.Owner,
+			Author:     m.Author,
+			Time:       outcome.Time(m.Time),
+			Text:       m.Text,
+			Replaces:   m.Replaces,
+			ReplacedBy: m.ReplacedBy,
+			Sources:    m.Sources,
+			Until:      outcome.Time(min(m.Until, untilMax)),
+			Approver:   m.Approver,
+			Forgotten:  m.Forgotten,
+			Score:      m.Score,
+		}
 	}
+
 	return list
 }

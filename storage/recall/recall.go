@@ -73,7 +73,14 @@ type awaited struct {
 
 // New returns a follower for the index in a file. texts returns nil while the node is no voter. The options need a log.
 func New(path string, options memory.Options, ledger Ledger, texts func() Texts) *Follower {
-	return &Follower{path: path, options: options, ledger: ledger, texts: texts, turn: make(chan struct{}, 1), awaited: map[string]awaited{}}
+	return &Follower{
+		path:    path,
+		options: options,
+		ledger:  ledger,
+		texts:   texts,
+		turn:    make(chan struct{}, 1),
+		awaited: map[string]awaited{},
+	}
 }
 
 // Run follows the ledger until the context ends, so that erasing does not wait for a read. Then it closes the index.
@@ -88,12 +95,14 @@ func (f *Follower) Run(ctx context.Context) {
 			_ = periodic.Sleep(ctx, retryAfter) // the loop checks the context
 			continue
 		}
+
 		select {
 		case <-grown:
 		case <-ctx.Done():
 		}
 		_ = periodic.Sleep(ctx, followPause)
 	}
+
 	f.turn <- struct{}{} // for ever
 	if f.index != nil {
 		_ = f.index.Close() // the index can be rebuilt
@@ -131,17 +140,20 @@ func (f *Follower) catchUp(ctx context.Context, size int64, allowed func(key str
 	}
 }
 
-// step adds the next entries, and the texts that came late. It returns how many entries the index has, and whether the ledger has more.
+// step adds the next entries, and the texts that came late. It returns how many entries the index has, and whether the
+// ledger has more.
 func (f *Follower) step(ctx context.Context) (to int64, more bool, err error) {
 	texts := f.texts()
 	if texts == nil {
 		return 0, false, ErrNoVoter
 	}
+
 	v, err := f.ledger.View()
 	if err != nil {
 		return 0, false, err
 	}
 	defer func() { err = errors.Join(err, v.Close()) }()
+
 	size, err := v.Ledger().Size()
 	if err == nil {
 		err = f.open(ctx, v, size)
@@ -149,13 +161,16 @@ func (f *Follower) step(ctx context.Context) (to int64, more bool, err error) {
 	if err != nil || f.index == nil {
 		return size, false, err
 	}
+
 	from, err := f.index.Position(ctx)
 	if err != nil {
 		return 0, false, err
 	}
+
 	first := max(from, f.first)
 	to = max(from, min(size, first+entriesAtATime)) // after a crash, the state may be behind the index
-	if f.arrived = min(f.arrived, texts.TextsArrived()); to == from && f.arrived == math.MaxInt64 || from > size {
+	f.arrived = min(f.arrived, texts.TextsArrived())
+	if to == from && f.arrived == math.MaxInt64 || from > size {
 		return min(to, size), false, nil
 	}
 	if err := f.index.Update(ctx, from, to, func(tx *memory.Tx) error {
@@ -163,18 +178,21 @@ func (f *Follower) step(ctx context.Context) (to int64, more bool, err error) {
 	}); err != nil {
 		return 0, false, fmt.Errorf("add entries from %d on: %w", first, err)
 	}
+
 	f.arrived = math.MaxInt64
 	return to, to < size, nil
 }
 
-// open opens the index once the region has a memory. It empties the index of another generation, whose entries may be lost.
+// open opens the index once the region has a memory. It empties the index of another generation, whose entries may be
+// lost.
 func (f *Follower) open(ctx context.Context, v *fsm.View, size int64) error {
 	generations, err := v.Generations()
 	if err != nil {
 		return err
 	}
 	if generations.ID() != f.generation {
-		f.generation, f.first = generations.ID(), 0
+		f.generation = generations.ID()
+		f.first = 0
 	}
 	if f.index == nil {
 		if has, err := v.HasMemories(); err != nil {

@@ -16,8 +16,8 @@ const (
 	Proof        = "proof"
 )
 
-// Misread returns the error for a file that could not be parsed. If somebody gave a file of another kind, the error says so, because the
-// parser's one would not help.
+// Misread returns the error for a file that could not be parsed. If somebody gave a file of another kind, the error
+// says so, because the parser's one would not help.
 func Misread(path string, text []byte, wanted string, err error) error {
 	if kind := fileKind(text); kind != "" && kind != wanted {
 		return fmt.Errorf("%s is a %s, not a %s", path, kind, wanted)
@@ -43,6 +43,7 @@ func fileKind(text []byte) string {
 		}
 		return ""
 	}
+
 	for _, k := range []struct{ pattern, kind string }{
 		{`^\s*-----BEGIN [A-Z ]*PRIVATE KEY`, "secret key"},
 		{`^\s*ssh-ed25519 `, "public key"},
@@ -53,5 +54,6 @@ func fileKind(text []byte) string {
 			return k.kind
 		}
 	}
+
 	return ""
 }

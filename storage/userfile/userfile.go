@@ -1,5 +1,5 @@
-// Package userfile reads and writes files that a person has named. Every read has a limit. An error says what to do, and tells a person who
-// has confused two files which kind this one is.
+// Package userfile reads and writes files that a person has named. Every read has a limit. An error says what to do,
+// and tells a person who has confused two files which kind this one is.
 package userfile
 
 import (
@@ -14,7 +14,8 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Read reads a regular file of at most bytesMax bytes. what names its kind, and hint says how to get one if it is missing.
+// Read reads a regular file of at most bytesMax bytes. what names its kind, and hint says how to get one if it is
+// missing.
 func Read(path string, bytesMax int64, what, hint string) ([]byte, error) {
 	info, err := os.Stat(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -23,6 +24,7 @@ func Read(path string, bytesMax int64, what, hint string) ([]byte, error) {
 	if err == nil && !info.Mode().IsRegular() {
 		return nil, fmt.Errorf("%s is not a file: name the %s itself", path, what)
 	}
+
 	f, err := os.Open(path) //nolint:gosec // the person named it
 	if err != nil {
 		return nil, fmt.Errorf("read the %s: %w", what, err)

@@ -39,6 +39,7 @@ func TestRunSendsEachRequestOnce(t *testing.T) {
 	if err != nil || m.Rate <= 0 || m.P50 > m.P99 {
 		t.Fatalf("%+v, %v", m, err)
 	}
+
 	for n := range sent {
 		if got := sent[n].Load(); got != 1 {
 			t.Errorf("request %d was sent %d times", n, got)
@@ -64,11 +65,13 @@ func TestQuantile(t *testing.T) {
 	for i := range sorted {
 		sorted[i] = time.Duration(i + 1)
 	}
+
 	for percent, want := range map[int]time.Duration{1: 2, 50: 100, 99: 198, 100: 200} {
 		if got := quantile(sorted, percent); got != want {
 			t.Errorf("%d %% of 1 to 200 do not exceed %d, want %d", percent, got, want)
 		}
 	}
+
 	if got := quantile(sorted[:1], 50); got != 1 {
 		t.Errorf("of one value %d", got)
 	}
@@ -77,16 +80,19 @@ func TestQuantile(t *testing.T) {
 func TestReport(t *testing.T) {
 	r := report{Loads: []*compared{
 		{
-			load: load{Name: "one", Clients: 1, PerRequest: 1}, Etcd: series{Rounds: []measured{{Rate: 90, P50: 1}, {Rate: 100, P50: 2}, {Rate: 140, P50: 3}}},
+			load:  load{Name: "one", Clients: 1, PerRequest: 1},
+			Etcd:  series{Rounds: []measured{{Rate: 90, P50: 1}, {Rate: 100, P50: 2}, {Rate: 140, P50: 3}}},
 			Bizra: series{Rounds: []measured{{Rate: 300, P50: 4}, {Rate: 200, P50: 3}}},
 		},
 		{
-			load: load{Name: "many", Clients: 1, PerRequest: 64}, Etcd: series{Rounds: []measured{{Rate: 1000, P50: 1}}},
+			load:  load{Name: "many", Clients: 1, PerRequest: 64},
+			Etcd:  series{Rounds: []measured{{Rate: 1000, P50: 1}}},
 			Comet: series{Rounds: []measured{{Rate: 40, P50: 1}}},
 			Bizra: series{Rounds: []measured{{Rate: 500, P50: 1}}},
 		},
 		{load: load{Name: "alone", Clients: 1, PerRequest: 1}, Bizra: series{Rounds: []measured{{Rate: 500, P50: 1}}}},
 	}}
+
 	r.finish()
 	one, many := r.Loads[0], r.Loads[1]
 	if one.Etcd.Rate != 100 || one.Etcd.RateMin != 90 || one.Etcd.RateMax != 140 || one.Bizra.Rate != 250 || one.RateRatio != 2.5 || one.P50Ratio != 1.75 {
@@ -95,6 +101,7 @@ func TestReport(t *testing.T) {
 	if many.RateRatio != 0.5 || many.PutsRatio != 5 || r.Loads[2].RateRatio != 0 {
 		t.Errorf("%+v and %+v", many, r.Loads[2])
 	}
+
 	var text strings.Builder
 	if err := r.table(&text); err != nil || !strings.Contains(text.String(), "50 %") || !strings.Contains(text.String(), "5.00") {
 		t.Errorf("%v\n%s", err, text.String())
@@ -102,6 +109,7 @@ func TestReport(t *testing.T) {
 	if got := text.String(); !strings.Contains(got, "cometbft transactions/s") || !strings.Contains(got, "12.50") || strings.Contains(got, "tessera") {
 		t.Errorf("want a ratio to CometBFT of 12.50 and no column of Tessera:\n%s", got)
 	}
+
 	path := t.TempDir() + "/bench.json"
 	if err := r.write(path); err != nil {
 		t.Fatal(err)
@@ -120,16 +128,22 @@ func TestAims(t *testing.T) {
 		{load: load{Clients: 16, PerRequest: 512, Chained: true}, Bizra: at(1100)},
 		{load: load{Clients: 1, PerRequest: 512, Chained: true}, Bizra: at(600)},
 	}}
+
 	r.finish()
 	var text strings.Builder
 	err := r.table(&text)
-	for _, want := range []string{"at least 0.50, measured 0.48: MISSED", "at least 1.00, measured 1.00: met", "at least 2.00, measured 2.50: met"} {
+	for _, want := range []string{
+		"at least 0.50, measured 0.48: MISSED", "at least 1.00, measured 1.00: met",
+		"at least 2.00, measured 2.50: met",
+	} {
 		if err != nil || !strings.Contains(text.String(), want) {
 			t.Errorf("want %q (%v):\n%s", want, err, text.String())
 		}
 	}
+
 	r.Loads = r.Loads[3:]
-	if r.finish(); len(r.Aims) != 1 {
+	r.finish()
+	if len(r.Aims) != 1 {
 		t.Errorf("without etcd, the aims are %+v, want only that of one session", r.Aims)
 	}
 }
@@ -139,6 +153,7 @@ func TestProcessorTime(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	deadline := time.Now().Add(time.Minute)
 	for after := before; after == before; {
 		if time.Now().After(deadline) {
@@ -148,6 +163,7 @@ func TestProcessorTime(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if _, err := proc.Micros(-1); err == nil {
 		t.Error("a process that does not exist has used processor time")
 	}
@@ -171,11 +187,16 @@ func TestSystems(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	b := bench{
 		options: options{etcd: true, tessera: true, comet: true, bound: true},
 		setup:   setupPlain,
-		region:  &region{agents: []client.Sender{{Key: key, AgentID: "alice"}}, known: client.Context{Region: "a", PolicyHash: "p"}},
+		region: &region{
+			agents: []client.Sender{{Key: key, AgentID: "alice"}},
+			known:  client.Context{Region: "a", PolicyHash: "p"},
+		},
 	}
+
 	for _, e := range b.entrants() {
 		if e.name == "bizra" {
 			continue // needs the bizra program
@@ -186,6 +207,7 @@ func TestSystems(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			pids := s.pids()
 			defer func() {
 				s.close()
@@ -195,7 +217,11 @@ func TestSystems(t *testing.T) {
 					}
 				}
 			}()
-			for round, l := range []load{{Name: "one", Clients: 3, PerRequest: 1, Requests: 6}, {Name: "many", Clients: 2, PerRequest: 5, Requests: 4}} {
+
+			for round, l := range []load{
+				{Name: "one", Clients: 3, PerRequest: 1, Requests: 6},
+				{Name: "many", Clients: 2, PerRequest: 5, Requests: 4},
+			} {
 				if m, err := timed(t.Context(), s, l, round); err != nil || m.Rate <= 0 {
 					t.Errorf("%+v, %v", m, err)
 				}
@@ -210,14 +236,20 @@ func TestBoundVerifies(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	agent := workload.Agent{Signer: client.Sender{Key: key, AgentID: "alice"}, Known: client.Context{Region: "a", PolicyHash: "p"}}
+
+	agent := workload.Agent{
+		Signer: client.Sender{Key: key, AgentID: "alice"},
+		Known:  client.Context{Region: "a", PolicyHash: "p"},
+	}
 	env, err := agent.Sign(workload.OpenStep("a", "s"))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	waiting := make(chan *verified)
 	go verify(waiting)
 	defer close(waiting)
+
 	server := taker(func(_ context.Context, lines [][]byte) error { return verifyAll(lines, waiting) })
 	good := string(env.Canonical())
 	for _, c := range []struct {
@@ -247,32 +279,45 @@ func TestPlot(t *testing.T) {
 	}
 }
 
-// TestOnlyGatedTransitionsCount checks that a request fails unless each of its proofs was accepted after FATE had judged it.
+// TestOnlyGatedTransitionsCount checks that a request fails unless each of its proofs was accepted after FATE had
+// judged it.
 func TestOnlyGatedTransitionsCount(t *testing.T) {
 	key, err := pci.GenerateKey()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	const gated = `{"code":0,"finality":"committed","digest":"DIGEST","head":"DIGEST","index":1,"state":"validated","ntu":{},"fate":{"passed":true}}`
 	for name, c := range map[string]struct{ second, want string }{
-		"gated":          {gated, ""},
-		"opened session": {`{"code":0,"finality":"committed","digest":"DIGEST","index":2,"state":"init"}`, "no transition that FATE has passed"},
-		"refused":        {`{"code":12,"finality":"committed","digest":"DIGEST","index":2,"message":"over budget","ntu":{},"fate":{"passed":true}}`, "over budget"},
-		"no budget":      {strings.Replace(gated, "validated", "computing", 1), "got no budget"},
-		"no entry":       {strings.Replace(gated, `"index":1,`, "", 1), "names no entry"},
-		"another proof":  {strings.Replace(gated, "DIGEST", "00", 1), "another proof"},
-		"no receipt":     {"", "line 2 of the answer"},
+		"gated": {gated, ""},
+		"opened session": {
+			`{"code":0,"finality":"committed","digest":"DIGEST","index":2,"state":"init"}`,
+			"no transition that FATE has passed",
+		},
+		"refused": {
+			`{"code":12,"finality":"committed","digest":"DIGEST","index":2,"message":"over budget","ntu":{},"fate":{"passed":true}}`,
+			"over budget",
+		},
+		"no budget":     {strings.Replace(gated, "validated", "computing", 1), "got no budget"},
+		"no entry":      {strings.Replace(gated, `"index":1,`, "", 1), "names no entry"},
+		"another proof": {strings.Replace(gated, "DIGEST", "00", 1), "another proof"},
+		"no receipt":    {"", "line 2 of the answer"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			server := httptest.NewServer(taking(t, gated, c.second))
 			defer server.Close()
+
 			sdk, err := client.New(client.Config{URLs: []string{server.URL}})
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer sdk.Close()
+
 			ada, head := &workload.Agent{Signer: client.Sender{Key: key}}, strings.Repeat("a", 64)
-			for _, sessions := range []caller{{ada.Walk("s1", head), ada.Walk("s2", head)}, {ada.Walk("chained", head)}} {
+			for _, sessions := range []caller{
+				{ada.Walk("s1", head), ada.Walk("s2", head)},
+				{ada.Walk("chained", head)},
+			} {
 				err = sessions.step(t.Context(), sdk, load{PerRequest: 2})
 				if (err == nil) != (c.want == "") || !strings.Contains(fmt.Sprint(err), c.want) {
 					t.Errorf("%d sessions: error %v, want %q", len(sessions), err, c.want)

@@ -45,15 +45,18 @@ type verified struct {
 // verify verifies the signatures of waiting proofs in batches.
 func verify(waiting <-chan *verified) {
 	for first := range waiting {
-		batch, envs := []*verified{first}, []*pci.Envelope{first.env}
+		batch := []*verified{first}
+		envs := []*pci.Envelope{first.env}
 		for more := true; more && len(batch) < verifyAtOnce; {
 			select {
 			case v := <-waiting:
-				batch, envs = append(batch, v), append(envs, v.env)
+				batch = append(batch, v)
+				envs = append(envs, v.env)
 			default:
 				more = false
 			}
 		}
+
 		for i, err := range pci.VerifyBatch(envs) {
 			batch[i].done <- err
 		}
@@ -70,11 +73,13 @@ func verifyAll(lines [][]byte, waiting chan<- *verified) error {
 		proofs[i] = &verified{env: env, done: make(chan error, 1)}
 		waiting <- proofs[i]
 	}
+
 	for _, p := range proofs {
 		if err := <-p.done; err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 

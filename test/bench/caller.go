@@ -12,8 +12,9 @@ import (
 // caller is a client of the region: the open sessions of one agent.
 type caller []*workload.Walk
 
-// step continues every session by a chain of steps, all in one request. It fails unless each receipt is that of an accepted transition
-// that FATE has judged. The steps are signed just before they are sent, as real clients do, because envelopes expire.
+// step continues every session by a chain of steps, all in one request. It fails unless each receipt is that of an
+// accepted transition that FATE has judged. The steps are signed just before they are sent, as real clients do, because
+// envelopes expire.
 func (c caller) step(ctx context.Context, sdk *client.Client, l load) error {
 	_, err := workload.Continue(ctx, l.PerRequest/len(c), c, func(envelopes [][]byte) ([]client.ProofResult, error) {
 		if len(envelopes) > 1 {

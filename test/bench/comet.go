@@ -42,22 +42,27 @@ type comet struct {
 	unwatch context.CancelCauseFunc
 }
 
-// validatorConfig returns a validator's settings. By default, a validator waits a second after each block, and up to 100 ms
-// before it sends. Here it has the timers of CometBFT's own tests, and limits that no load reaches. Syncing keeps its
-// defaults.
+// validatorConfig returns a validator's settings. By default, a validator waits a second after each block, and up to
+// 100 ms before it sends. Here it has the timers of CometBFT's own tests, and limits that no load reaches. Syncing
+// keeps its defaults.
 func validatorConfig(home, peerAddress, rpcAddress, peers string) *config.Config {
 	c := config.DefaultConfig().SetRoot(home)
 	c.ProxyApp = "persistent_kvstore"
 	c.TxIndex.Indexer = "null"
 	c.P2P.ListenAddress, c.RPC.ListenAddress = "tcp://"+peerAddress, "tcp://"+rpcAddress
-	c.P2P.PersistentPeers, c.P2P.PexReactor = peers, false
+	c.P2P.PersistentPeers = peers
+	c.P2P.PexReactor = false
 	c.P2P.AllowDuplicateIP, c.P2P.AddrBookStrict = true, false // all are on loopback
-	c.P2P.SendRate, c.P2P.RecvRate = 1<<30, 1<<30
+	c.P2P.SendRate = 1 << 30
+	c.P2P.RecvRate = 1 << 30
 	c.P2P.FlushThrottleTimeout = 10 * time.Millisecond
 	c.Consensus.PeerGossipSleepDuration = 5 * time.Millisecond
-	c.Consensus.TimeoutCommit, c.Consensus.SkipTimeoutCommit = 0, true
+	c.Consensus.TimeoutCommit = 0
+	c.Consensus.SkipTimeoutCommit = true
 	c.Consensus.CreateEmptyBlocks = false
-	c.Mempool.Size, c.Mempool.CacheSize, c.Mempool.Recheck = 50_000, 100_000, false
+	c.Mempool.Size = 50_000
+	c.Mempool.CacheSize = 100_000
+	c.Mempool.Recheck = false
 	c.RPC.MaxRequestBatchSize = 1000
 	return c
 }
@@ -67,6 +72,7 @@ func beValidator(args []string) error {
 	if len(args) != 4 {
 		return fmt.Errorf("arguments %q: want a home, two addresses and the peers", args)
 	}
+
 	logger := log.NewFilter(log.NewTMLogger(log.NewSyncWriter(os.Stderr)), log.AllowError())
 	n, err := node.DefaultNewNode(validatorConfig(args[0], args[1], args[2], args[3]), logger)
 	if err != nil {
@@ -75,6 +81,7 @@ func beValidator(args []string) error {
 	if err := n.Start(); err != nil {
 		return err
 	}
+
 	n.Wait()
 	return errors.New("the validator has stopped")
 }
@@ -88,40 +95,55 @@ func startComet(ctx context.Context, dir string) (_ *comet, err error) {
 			c.close()
 		}
 	}()
+
 	addresses, err := freeAddresses(2 * validatorsCount)
 	if err != nil {
 		return nil, err
 	}
-	forPeers, forClients := addresses[:validatorsCount], addresses[validatorsCount:]
+
+	forPeers := addresses[:validatorsCount]
+	forClients := addresses[validatorsCount:]
 	homes, peers, err := foundChain(dir, forPeers)
 	if err != nil {
 		return nil, err
 	}
+
 	for i, home := range homes {
 		v, err := start(ctx, home+".log", cometCommand, home, forPeers[i], forClients[i], peers)
 		if err != nil {
 			return nil, err
 		}
+
 		c.servers = append(c.servers, v)
-		// The client's default transport would open a new connection for most requests. A validator closes a connection that
-		// is idle for 10 s. The client closes it earlier, because a request that is sent just then would fail.
+
+		// The client's default transport would open a new connection for most requests. A validator closes a connection
+		// that is idle for 10 s. The client closes it earlier, because a request that is sent just then would fail.
 		transport := &http.Transport{MaxIdleConnsPerHost: clientsMax, IdleConnTimeout: 5 * time.Second}
-		client, err := rpcclient.NewWithClient("http://"+forClients[i], "/websocket", &http.Client{Transport: transport})
+		client, err := rpcclient.NewWithClient("http://"+forClients[i], "/websocket", &http.Client{
+			Transport: transport,
+		})
 		if err != nil {
 			return nil, fmt.Errorf("connect to CometBFT: %w", err)
 		}
 		c.clients = append(c.clients, client)
 	}
+
 	if err := c.settle(ctx); err != nil {
 		return nil, err
 	}
+
 	err = c.watch()
 	return c, err
 }
 
 // foundChain creates the validators' homes, each with its keys, and all with the same initial state.
 func foundChain(dir string, addresses []string) (homes []string, peers string, err error) {
-	genesis := types.GenesisDoc{ChainID: "bench", GenesisTime: time.Now(), ConsensusParams: types.DefaultConsensusParams()}
+	genesis := types.GenesisDoc{
+		ChainID:         "bench",
+		GenesisTime:     time.Now(),
+		ConsensusParams: types.DefaultConsensusParams(),
+	}
+
 	var ids []string
 	for i, address := range addresses {
 		home := filepath.Join(dir, fmt.Sprintf("v%d", i+1))
@@ -131,21 +153,29 @@ func foundChain(dir string, addresses []string) (homes []string, peers string, e
 				return nil, "", fmt.Errorf("make a validator's home: %w", err)
 			}
 		}
+
 		files := validatorConfig(home, "", "", "")
 		signer := privval.GenFilePV(files.PrivValidatorKeyFile(), files.PrivValidatorStateFile())
 		signer.Save()
-		genesis.Validators = append(genesis.Validators, types.GenesisValidator{Address: signer.GetAddress(), PubKey: signer.Key.PubKey, Power: 1})
+		genesis.Validators = append(genesis.Validators, types.GenesisValidator{
+			Address: signer.GetAddress(),
+			PubKey:  signer.Key.PubKey,
+			Power:   1,
+		})
+
 		id, err := p2p.LoadOrGenNodeKey(files.NodeKeyFile())
 		if err != nil {
 			return nil, "", fmt.Errorf("make a validator's key: %w", err)
 		}
 		ids = append(ids, p2p.IDAddressString(id.ID(), address))
 	}
+
 	for _, home := range homes {
 		if err := genesis.SaveAs(validatorConfig(home, "", "", "").GenesisFile()); err != nil {
 			return nil, "", fmt.Errorf("write the chain's first state: %w", err)
 		}
 	}
+
 	return homes, strings.Join(ids, ","), nil
 }
 
@@ -155,10 +185,12 @@ func (c *comet) watch() error {
 	if err := client.Start(); err != nil {
 		return fmt.Errorf("watch CometBFT's blocks: %w", err)
 	}
+
 	blocks, err := client.Subscribe(c.watched, "bench", types.EventQueryNewBlockHeader.String(), 1000)
 	if err != nil {
 		return fmt.Errorf("watch CometBFT's blocks: %w", err)
 	}
+
 	go func() {
 		for c.watched.Err() == nil {
 			select {
@@ -170,6 +202,7 @@ func (c *comet) watch() error {
 			}
 		}
 	}()
+
 	return nil
 }
 
@@ -178,10 +211,12 @@ func (c *comet) notify(e coretypes.ResultEvent) error {
 	if !ok {
 		return fmt.Errorf("watch CometBFT's blocks: %T", e.Data)
 	}
+
 	b, err := c.clients[0].Block(c.watched, &header.Header.Height)
 	if err != nil {
 		return fmt.Errorf("read a block of CometBFT: %w", err)
 	}
+
 	for _, tx := range b.Block.Txs {
 		key, _, _ := bytes.Cut(tx, []byte{'='})
 		in, _ := c.waiting.LoadAndDelete(string(key))
@@ -189,6 +224,7 @@ func (c *comet) notify(e coretypes.ResultEvent) error {
 			in <- struct{}{}
 		}
 	}
+
 	return nil
 }
 
@@ -198,6 +234,7 @@ func (c *comet) ask(_ context.Context, l load, round int) (ask, error) {
 	return func(ctx context.Context, client, n int) error {
 		ctx, cancel := context.WithTimeout(ctx, patience)
 		defer cancel()
+
 		in := make(chan struct{}, l.PerRequest)
 		txs := make([]types.Tx, l.PerRequest)
 		for i := range txs {
@@ -205,9 +242,11 @@ func (c *comet) ask(_ context.Context, l load, round int) (ask, error) {
 			c.waiting.Store(key, in)
 			txs[i] = append([]byte(key+"="), c.value...)
 		}
+
 		if err := send(ctx, c.clients[client%len(c.clients)], txs); err != nil {
 			return err
 		}
+
 		for i := range txs {
 			select {
 			case <-in:
@@ -217,6 +256,7 @@ func (c *comet) ask(_ context.Context, l load, round int) (ask, error) {
 				return fmt.Errorf("wait for blocks with %d transactions, %d came: %w", len(txs), i, ctx.Err())
 			}
 		}
+
 		return nil
 	}, nil
 }
@@ -230,21 +270,25 @@ func send(ctx context.Context, to *rpcclient.HTTP, txs []types.Tx) error {
 		}
 		return err
 	}
+
 	batch := to.NewBatch()
 	for _, tx := range txs {
 		if _, err := batch.BroadcastTxSync(ctx, tx); err != nil {
 			return err
 		}
 	}
+
 	answers, err := batch.Send(ctx)
 	if err != nil {
 		return err
 	}
+
 	for _, a := range answers {
 		if taken, ok := a.(*coretypes.ResultBroadcastTx); !ok || taken.Code != 0 {
 			return fmt.Errorf("a transaction was refused: %+v", a)
 		}
 	}
+
 	return nil
 }
 
@@ -258,9 +302,11 @@ func (c *comet) settle(ctx context.Context) error {
 				return err
 			}
 			if info.Response.LastBlockHeight == 0 || info.Response.Data != want {
-				return fmt.Errorf("validator %d has %s at height %d, want %s", i+1, info.Response.Data, info.Response.LastBlockHeight, want)
+				return fmt.Errorf("validator %d has %s at height %d, want %s",
+					i+1, info.Response.Data, info.Response.LastBlockHeight, want)
 			}
 		}
+
 		return nil
 	})
 }

@@ -24,8 +24,8 @@ func connect(address string) (*connection, error) {
 	return &connection{conn: c, answers: bufio.NewReader(c)}, nil
 }
 
-// connections contains the connections of one round. Each round opens new ones, because servers close connections that are
-// idle while other systems are measured.
+// connections contains the connections of one round. Each round opens new ones, because servers close connections that
+// are idle while other systems are measured.
 type connections []*connection
 
 // open replaces the connections by n new ones.
@@ -55,10 +55,12 @@ func (c *connection) post(media string, body []byte) ([]byte, error) {
 	if _, err := c.conn.Write(c.request); err != nil {
 		return nil, err
 	}
+
 	res, err := http.ReadResponse(c.answers, nil)
 	if err != nil {
 		return nil, err
 	}
+
 	answer, err := io.ReadAll(res.Body)
 	if err := errors.Join(err, res.Body.Close()); err != nil {
 		return nil, err

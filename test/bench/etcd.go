@@ -46,10 +46,12 @@ func startEtcd(ctx context.Context, o options, s setup, dir string) (_ *etcd, er
 			e.close()
 		}
 	}()
+
 	urls, err := freeAddresses(2 * membersCount)
 	if err != nil {
 		return nil, err
 	}
+
 	for i := range urls {
 		scheme := "http://"
 		if s == setupFollower && i < membersCount {
@@ -57,27 +59,34 @@ func startEtcd(ctx context.Context, o options, s setup, dir string) (_ *etcd, er
 		}
 		urls[i] = scheme + urls[i]
 	}
-	clients, peers := urls[:membersCount], urls[membersCount:]
+
+	clients := urls[:membersCount]
+	peers := urls[membersCount:]
 	var cluster []string
 	for i := range membersCount {
 		cluster = append(cluster, fmt.Sprintf("m%d=%s", i+1, peers[i]))
 	}
+
 	for i := range membersCount {
 		name := fmt.Sprintf("m%d", i+1)
 		home := filepath.Join(dir, name)
-		command := []string{memberCommand, "--name", name, "--data-dir", home, "--log-level", "warn",
+		command := []string{
+			memberCommand, "--name", name, "--data-dir", home, "--log-level", "warn",
 			"--listen-client-urls", clients[i], "--advertise-client-urls", clients[i],
 			"--listen-peer-urls", peers[i], "--initial-advertise-peer-urls", peers[i],
-			"--initial-cluster", strings.Join(cluster, ","), "--initial-cluster-token", "bench"}
+			"--initial-cluster", strings.Join(cluster, ","), "--initial-cluster-token", "bench",
+		}
 		if s == setupFollower {
 			command = append(command, "--cert-file", o.certificate, "--key-file", o.certificate)
 		}
+
 		m, err := start(ctx, home+".log", command...)
 		if err != nil {
 			return nil, err
 		}
 		e.servers = append(e.servers, m)
 	}
+
 	e.urls = clients
 	err = e.connect(ctx)
 	return e, err
@@ -86,7 +95,11 @@ func startEtcd(ctx context.Context, o options, s setup, dir string) (_ *etcd, er
 func (e *etcd) connect(ctx context.Context) error {
 	err := await(ctx, "etcd to have a leader", func(ctx context.Context) error {
 		for _, u := range e.urls {
-			c, err := clientv3.New(clientv3.Config{Endpoints: []string{u}, DialTimeout: time.Second, Logger: zap.NewNop()})
+			c, err := clientv3.New(clientv3.Config{
+				Endpoints:   []string{u},
+				DialTimeout: time.Second,
+				Logger:      zap.NewNop(),
+			})
 			if err != nil {
 				return err
 			}
@@ -107,7 +120,11 @@ func (e *etcd) connect(ctx context.Context) error {
 		return err
 	}
 	for range clientsMax {
-		c, err := clientv3.New(clientv3.Config{Endpoints: []string{e.target}, DialTimeout: patience, Logger: zap.NewNop()})
+		c, err := clientv3.New(clientv3.Config{
+			Endpoints:   []string{e.target},
+			DialTimeout: patience,
+			Logger:      zap.NewNop(),
+		})
 		if err != nil {
 			return fmt.Errorf("connect to etcd: %w", err)
 		}
@@ -130,10 +147,12 @@ func (e *etcd) ask(_ context.Context, l load, round int) (ask, error) {
 			_, err := c.Put(ctx, fmt.Sprintf("%d/%d%t/%d", round, l.Clients, l.OwnSDKs, n), e.value)
 			return err
 		}
+
 		puts := make([]clientv3.Op, l.PerRequest)
 		for i := range puts {
 			puts[i] = clientv3.OpPut(fmt.Sprintf("%d/%d/%d/%d", round, l.Clients, n, i), e.value)
 		}
+
 		_, err := c.Txn(ctx).Then(puts...).Commit()
 		return err
 	}, nil
@@ -153,6 +172,7 @@ func (e *etcd) settle(ctx context.Context) error {
 			}
 			applied = s.RaftAppliedIndex
 		}
+
 		return nil
 	})
 }

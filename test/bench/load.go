@@ -18,8 +18,8 @@ type load struct {
 	Clients    int    `json:"clients"`
 	PerRequest int    `json:"per_request"` // proofs or puts
 	Requests   int    `json:"requests"`    // in a round, by all clients together
-	// Chained means that a request has the next steps of one session. Otherwise each of its proofs belongs to another session.
-	// Only a region has sessions, so the other systems take no part.
+	// Chained means that a request has the next steps of one session. Otherwise each of its proofs belongs to another
+	// session. Only a region has sessions, so the other systems take no part.
 	Chained bool `json:"chained,omitempty"`
 	// OwnSDKs gives each client an instance of the system's Go SDK, and so one connection. Otherwise the clients share
 	// [sharedSDKs] instances.
@@ -67,8 +67,8 @@ const clientsMax = 256
 // sharedSDKs is the number of SDK instances that clients share. etcd is fastest if several clients share one.
 const sharedSDKs = 16
 
-// busy reports whether there are enough concurrent operations to fill the batches of Tessera and CometBFT. With fewer, the
-// benchmark would measure their timers.
+// busy reports whether there are enough concurrent operations to fill the batches of Tessera and CometBFT. With fewer,
+// the benchmark would measure their timers.
 func (l load) busy() bool { return l.Clients*l.PerRequest >= clientsMax }
 
 // loads returns the loads of the comparison. A round takes a few seconds.
@@ -79,17 +79,45 @@ func loads() []load {
 		{Setup: setupPlain, Name: "16 clients", Clients: 16, PerRequest: 1, Requests: 4000},
 		{Setup: setupPlain, Name: "64 clients", Clients: 64, PerRequest: 1, Requests: 10_000},
 		{Setup: setupPlain, Name: "256 clients", Clients: clientsMax, PerRequest: 1, Requests: 20_000},
-		{Setup: setupPlain, Name: "256 connections", Clients: clientsMax, PerRequest: 1, Requests: 10_000, OwnSDKs: true},
+		{
+			Setup:      setupPlain,
+			Name:       "256 connections",
+			Clients:    clientsMax,
+			PerRequest: 1,
+			Requests:   10_000,
+			OwnSDKs:    true,
+		},
 		{Setup: setupPlain, Name: "64 clients, 64 a request", Clients: 64, PerRequest: 64, Requests: 400},
-		{Setup: setupPlain, Name: "many sessions, in batches", Clients: 16, PerRequest: batch, Requests: 80, Chained: true},
-		{Setup: setupPlain, Name: "one session, in batches", Clients: 1, PerRequest: batch, Requests: 30, Chained: true},
+		{
+			Setup:      setupPlain,
+			Name:       "many sessions, in batches",
+			Clients:    16,
+			PerRequest: batch,
+			Requests:   80,
+			Chained:    true,
+		},
+		{
+			Setup:      setupPlain,
+			Name:       "one session, in batches",
+			Clients:    1,
+			PerRequest: batch,
+			Requests:   30,
+			Chained:    true,
+		},
 
 		{Setup: setupDefaults, Name: "defaults and index, 1", Clients: 1, PerRequest: 1, Requests: 500},
 		{Setup: setupDefaults, Name: "defaults and index, 64", Clients: 64, PerRequest: 1, Requests: 6000},
 		{Setup: setupDefaults, Name: "defaults and index, 256", Clients: clientsMax, PerRequest: 1, Requests: 20_000},
 
 		{Setup: setupFollower, Name: "follower over TLS, 256", Clients: clientsMax, PerRequest: 1, Requests: 20_000},
-		{Setup: setupFederation, Name: "attested by four regions", Clients: 16, PerRequest: batch, Requests: 32, Chained: true},
+		{
+			Setup:      setupFederation,
+			Name:       "attested by four regions",
+			Clients:    16,
+			PerRequest: batch,
+			Requests:   32,
+			Chained:    true,
+		},
 	}
 }
 
@@ -99,12 +127,12 @@ type measured struct {
 	Rate    float64 `json:"per_second"` // proofs or puts
 	P50     float64 `json:"p50_ms"`     // of a request
 	P99     float64 `json:"p99_ms"`
-	// ServerMicros and ClientMicros are the processor time for each proof or put, in microseconds, of all servers and of all
-	// clients. If the machine also does other work, they are more reliable than rates.
+	// ServerMicros and ClientMicros are the processor time for each proof or put, in microseconds, of all servers and
+	// of all clients. If the machine also does other work, they are more reliable than rates.
 	ServerMicros float64 `json:"server_cpu_us"`
 	ClientMicros float64 `json:"client_cpu_us"`
-	// Behind is the time from the last answer until every server had applied, indexed and attested everything. It counts
-	// in ServerMicros, but not in Rate.
+	// Behind is the time from the last answer until every server had applied, indexed and attested everything. It
+	// counts in ServerMicros, but not in Rate.
 	Behind float64 `json:"behind_seconds"`
 }
 
@@ -129,13 +157,17 @@ func run(ctx context.Context, l load, ask ask) (measured, error) {
 			return context.Cause(ctx)
 		})
 	}
+
 	if err := clients.Wait(); err != nil {
 		return measured{}, err
 	}
+
 	total := time.Since(start)
 	slices.Sort(took)
-	return measured{Seconds: total.Seconds(), Rate: float64(l.Requests*l.PerRequest) / total.Seconds(),
-		P50: millis(quantile(took, 50)), P99: millis(quantile(took, 99))}, nil
+	return measured{
+		Seconds: total.Seconds(), Rate: float64(l.Requests*l.PerRequest) / total.Seconds(),
+		P50: millis(quantile(took, 50)), P99: millis(quantile(took, 99)),
+	}, nil
 }
 
 // quantile returns the smallest of the sorted values that is not exceeded by the given percentage of them.

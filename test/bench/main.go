@@ -27,7 +27,8 @@ func main() {
 	}
 }
 
-// beServer returns false unless the first argument is the command of a measured server. Then it runs that server and exits.
+// beServer returns false unless the first argument is the command of a measured server. Then it runs that server and
+// exits.
 func beServer(args []string) bool {
 	commands := map[string]func(args []string) error{
 		memberCommand: beMember, boundCommand: beBound, tesseraCommand: beTessera, cometCommand: beValidator,
@@ -80,7 +81,8 @@ func parse(args []string, stderr io.Writer) (options, error) {
 		return o, err
 	}
 	if f.NArg() > 0 || o.rounds < 0 || o.idle < 0 {
-		return o, fmt.Errorf("arguments %q, rounds %d, idle %v: none, and 0 or more of both; -h lists the flags", f.Args(), o.rounds, o.idle)
+		return o, fmt.Errorf("arguments %q, rounds %d, idle %v: none, and 0 or more of both; -h lists the flags",
+			f.Args(), o.rounds, o.idle)
 	}
 	if o.overload != 0 && o.overload < time.Second {
 		return o, fmt.Errorf("--overload %v: it must be at least 1s", o.overload)

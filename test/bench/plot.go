@@ -105,7 +105,8 @@ func (c *canvas) curve(line curve, position int) {
 
 	var corners []string
 	for _, p := range line.points {
-		x, y := c.x(p.rate), c.y(p.millis)
+		x := c.x(p.rate)
+		y := c.y(p.millis)
 		corners = append(corners, fmt.Sprintf("%.0f,%.0f", x, y))
 		c.linef(`<circle cx="%.0f" cy="%.0f" r="4" fill="%s"/>`, x, y, line.color)
 		c.text(x-6, y-7, "end", line.color, p.clients)

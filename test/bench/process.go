@@ -14,19 +14,23 @@ import (
 	"github.com/bizra/bizra/internal/proc"
 )
 
-// start starts this program as one of the measured servers. The first word of command selects the server. Its output goes to the file log.
+// start starts this program as one of the measured servers. The first word of command selects the server. Its output
+// goes to the file log.
 func start(ctx context.Context, log string, command ...string) (*exec.Cmd, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, fmt.Errorf("find this program: %w", err)
 	}
+
 	out, err := os.Create(log) //nolint:gosec // in a folder of the benchmark's own
 	if err != nil {
 		return nil, fmt.Errorf("start %s: %w", command[0], err)
 	}
-	defer out.Close()                               // the process has its own descriptor
+	defer out.Close() // the process has its own descriptor
+
 	c := exec.CommandContext(ctx, self, command...) //nolint:gosec // this program
-	c.Stdout, c.Stderr = out, out
+	c.Stdout = out
+	c.Stderr = out
 	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := c.Start(); err != nil {
 		return nil, fmt.Errorf("start %s: %w", command[0], err)
@@ -93,16 +97,19 @@ func timed(ctx context.Context, s system, l load, round int) (measured, error) {
 	if err != nil {
 		return measured{}, err
 	}
+
 	servers := s.pids()
 	serversBefore, err1 := proc.Micros(servers...)
 	clientsBefore, err2 := proc.Micros(os.Getpid())
 	if err := errors.Join(err1, err2); err != nil {
 		return measured{}, err
 	}
+
 	m, err := run(ctx, l, ask)
 	if err != nil {
 		return m, err
 	}
+
 	clientsAfter, err1 := proc.Micros(os.Getpid())
 	answered := time.Now()
 	err2 = s.settle(ctx)

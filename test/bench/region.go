@@ -151,9 +151,11 @@ func (r *region) findLeader(ctx context.Context) error {
 				found = i
 			}
 		}
+
 		if found < 0 {
 			return errors.New("no voter leads")
 		}
+
 		r.leader = found
 		return nil
 	})
@@ -173,7 +175,12 @@ func (r *region) register(ctx context.Context, operatorKey string) error {
 	if err != nil {
 		return err
 	}
-	operator := workload.Agent{Client: r.clients[r.leader], Signer: client.Sender{Key: key, AgentType: pci.AgentSAT}, Known: r.known, Record: &workload.Record{}}
+	operator := workload.Agent{
+		Client: r.clients[r.leader],
+		Signer: client.Sender{Key: key, AgentType: pci.AgentSAT},
+		Known:  r.known,
+		Record: &workload.Record{},
+	}
 
 	texts := client.TextsPlain
 	if r.setup == setupDefaults {
@@ -209,7 +216,8 @@ func (r *region) ask(ctx context.Context, l load, _ int) (ask, error) {
 	callers := make([]caller, l.Clients)
 	for c := range callers {
 		agent := r.agent(r.asked + c) // one agent for all rounds would use up its quota for a minute
-		agent.Client, agent.Record = r.clients[r.leader], &workload.Record{}
+		agent.Client = r.clients[r.leader]
+		agent.Record = &workload.Record{}
 		walks, err := agent.OpenAll(ctx, sessionIDs(l.sessions()))
 		if err != nil {
 			return nil, err
@@ -294,8 +302,10 @@ func (r *region) checkLedgers(ctx context.Context) error {
 		case len(r.others) > 0 && s.Attestation.Certified != r.entries:
 			return fmt.Errorf("%d of %d entries are attested", s.Attestation.Certified, r.entries)
 		}
+
 		root = s.Ledger.Root
 	}
+
 	return nil
 }
 
@@ -322,6 +332,7 @@ func (r *region) checkCopies(ctx context.Context) error {
 			}
 		}
 	}
+
 	return nil
 }
 

@@ -45,8 +45,8 @@ type compared struct {
 	Comet   series `json:"cometbft,omitzero"`
 	Bizra   series `json:"bizra"`
 	Bound   series `json:"bound,omitzero"` // upper limit for any region; see [bound]
-	// RateRatio and P50Ratio are bizra's values divided by etcd's. PutsRatio divides bizra's rate by etcd's best rate of
-	// single puts in any load.
+	// RateRatio and P50Ratio are bizra's values divided by etcd's. PutsRatio divides bizra's rate by etcd's best rate
+	// of single puts in any load.
 	RateRatio float64 `json:"rate_ratio"`
 	P50Ratio  float64 `json:"p50_ratio"`
 	PutsRatio float64 `json:"single_puts_ratio"`
@@ -75,8 +75,11 @@ func (s *series) finish() {
 	if len(s.Rounds) == 0 {
 		return
 	}
+
 	rates := s.of(func(m measured) float64 { return m.Rate })
-	s.Rate, s.RateMin, s.RateMax = median(rates), rates[0], rates[len(rates)-1]
+	s.Rate = median(rates)
+	s.RateMin = rates[0]
+	s.RateMax = rates[len(rates)-1]
 	s.P50 = median(s.of(func(m measured) float64 { return m.P50 }))
 	s.P99 = median(s.of(func(m measured) float64 { return m.P99 }))
 	s.ServerMicros = median(s.of(func(m measured) float64 { return m.ServerMicros }))
@@ -104,11 +107,17 @@ func (r *report) describe(o options, systems []*entrant) {
 	kernel, _ := os.ReadFile("/proc/sys/kernel/osrelease") // the report can do without it
 	r.Processor, r.Kernel = proc.Field("cpuinfo", "model name"), strings.TrimSpace(string(kernel))
 	r.Processors, r.Go, r.Flags = runtime.NumCPU(), runtime.Version(), o.flags
-	modules := map[string]string{"etcd": "go.etcd.io/etcd/server/v3", "tessera": "github.com/transparency-dev/tessera", "cometbft": "github.com/cometbft/cometbft"}
+	modules := map[string]string{
+		"etcd":     "go.etcd.io/etcd/server/v3",
+		"tessera":  "github.com/transparency-dev/tessera",
+		"cometbft": "github.com/cometbft/cometbft",
+	}
+
 	build, ok := debug.ReadBuildInfo()
 	if !ok {
 		build = &debug.BuildInfo{}
 	}
+
 	for _, s := range systems {
 		r.Workloads = append(r.Workloads, s.name+": "+s.workload)
 		if s.promise != "" {
@@ -130,6 +139,7 @@ func (r *report) finish() {
 		for _, s := range []string{"etcd", "tessera", "cometbft", "bizra", "bound"} {
 			c.of(s).finish()
 		}
+
 		c.RateRatio, c.P50Ratio = ratio(c.Bizra.Rate, c.Etcd.Rate), ratio(c.Bizra.P50, c.Etcd.P50)
 		switch {
 		case c.PerRequest == 1:
@@ -143,6 +153,7 @@ func (r *report) finish() {
 			together = max(together, c.Bizra.Rate)
 		}
 	}
+
 	for _, c := range r.Loads {
 		c.PutsRatio = ratio(c.Bizra.Rate, puts)
 	}
@@ -171,18 +182,25 @@ func (s *series) spread() string {
 }
 
 func (r *report) table(w io.Writer) error {
-	fmt.Fprintf(w, "%s, %d processors, Linux %s, %s\n", r.Processor, r.Processors, r.Kernel, strings.Join(append([]string{r.Go}, r.Versions...), ", "))
+	fmt.Fprintf(w, "%s, %d processors, Linux %s, %s\n",
+		r.Processor, r.Processors, r.Kernel, strings.Join(append([]string{r.Go}, r.Versions...), ", "))
 	fmt.Fprintf(w, "medians of rounds; an idle voter takes %s of memory; ratio: bizra's rate divided by this system's; cpu: of servers + clients, for one operation\n\n",
 		mebibytes(r.IdleBytes))
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
 	shown := []string{"bizra"}
 	titles := "\tbizra transitions/s\tspread\tp50 ms\tp99 ms\tcpu µs"
-	for _, other := range [][2]string{{"etcd", "puts"}, {"tessera", "entries"}, {"cometbft", "transactions"}, {"bound", "proofs"}} {
+	for _, other := range [][2]string{
+		{"etcd", "puts"},
+		{"tessera", "entries"},
+		{"cometbft", "transactions"},
+		{"bound", "proofs"},
+	} {
 		if slices.ContainsFunc(r.Loads, func(c *compared) bool { return len(c.of(other[0]).Rounds) > 0 }) {
 			shown = append(shown, other[0])
 			titles += fmt.Sprintf("\t%s %s/s\tspread\tp50 ms\tp99 ms\tcpu µs\tratio", other[0], other[1])
 		}
 	}
+
 	fmt.Fprintln(t, titles+"\tp50 ratio to etcd\tof its best single puts\tbehind s\t")
 	for _, c := range r.Loads {
 		fmt.Fprint(t, c.Name)
@@ -192,16 +210,20 @@ func (r *report) table(w io.Writer) error {
 				fmt.Fprint(t, strings.Repeat("\t-", 6))
 				continue
 			}
-			fmt.Fprintf(t, "\t%.0f\t%s\t%.2f\t%.2f\t%.0f+%.0f", s.Rate, s.spread(), s.P50, s.P99, s.ServerMicros, s.ClientMicros)
+			fmt.Fprintf(t, "\t%.0f\t%s\t%.2f\t%.2f\t%.0f+%.0f",
+				s.Rate, s.spread(), s.P50, s.P99, s.ServerMicros, s.ClientMicros)
 			if i > 0 {
 				fmt.Fprintf(t, "\t%.2f", ratio(c.Bizra.Rate, s.Rate))
 			}
 		}
+
 		fmt.Fprintf(t, "\t%.2f\t%.2f\t%.1f\t\n", c.P50Ratio, c.PutsRatio, c.Bizra.Behind)
 	}
+
 	if err := t.Flush(); err != nil {
 		return err
 	}
+
 	fmt.Fprintln(w)
 	for _, a := range r.Aims {
 		verdict := "met"
@@ -210,7 +232,9 @@ func (r *report) table(w io.Writer) error {
 		}
 		fmt.Fprintf(w, "aim: %s: at least %.2f, measured %.2f: %s\n", a.Name, a.Least, a.Measured, verdict)
 	}
-	_, err := fmt.Fprintf(w, "\nWhat is counted:\n- %s\n\nWhat an acknowledgment means:\n- %s\n", strings.Join(r.Workloads, "\n- "), strings.Join(r.Promises, "\n- "))
+
+	_, err := fmt.Fprintf(w, "\nWhat is counted:\n- %s\n\nWhat an acknowledgment means:\n- %s\n",
+		strings.Join(r.Workloads, "\n- "), strings.Join(r.Promises, "\n- "))
 	return err
 }
 

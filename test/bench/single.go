@@ -32,35 +32,44 @@ func startSingle(ctx context.Context, r *region, log, command string, args ...st
 	if err != nil {
 		return single{}, err
 	}
+
 	s := single{address: addresses[0], region: r}
 	c, err := start(ctx, log, append([]string{command, s.address}, args...)...)
 	if err != nil {
 		return single{}, err
 	}
+
 	s.servers = servers{c}
-	err = await(ctx, "the server "+command+" to listen", func(context.Context) error { return s.conns.open(s.address, 1) })
+	err = await(ctx, "the server "+command+" to listen", func(context.Context) error {
+		return s.conns.open(s.address, 1)
+	})
 	if err != nil {
 		s.close()
 	}
 	return s, err
 }
 
-// ask signs all proofs of a round before the time is measured. They are the steps that the region gets, but with an invented
-// head, since this server follows no sessions.
+// ask signs all proofs of a round before the time is measured. They are the steps that the region gets, but with an
+// invented head, since this server follows no sessions.
 func (s *single) ask(_ context.Context, l load, _ int) (ask, error) {
-	bodies, head := make([][]byte, l.Requests), strings.Repeat("a", 64)
+	bodies := make([][]byte, l.Requests)
+	head := strings.Repeat("a", 64)
 	var signers errgroup.Group
 	signers.SetLimit(runtime.GOMAXPROCS(0))
 	for n := range bodies {
 		signers.Go(func() (err error) {
 			ids := sessionIDs(l.PerRequest)
-			bodies[n], err = sign(s.region.agent(n), len(ids), func(i int) workload.Step { return workload.CallStep(ids[i], n, head) })
+			bodies[n], err = sign(s.region.agent(n), len(ids), func(i int) workload.Step {
+				return workload.CallStep(ids[i], n, head)
+			})
 			return err
 		})
 	}
+
 	if err := signers.Wait(); err != nil {
 		return nil, err
 	}
+
 	return func(_ context.Context, c, n int) error {
 		answer, err := s.conns[c].post(l.media(), bodies[n])
 		if got := bytes.Count(answer, []byte(taken)); err == nil && got != l.PerRequest {

@@ -49,6 +49,7 @@ func (l *lab) run(ctx context.Context) {
 		l.outcomes = append(l.outcomes, outcome{name: "installation", fault: err.Error()})
 		return
 	}
+
 	l.try("harmless", func() (string, error) { return l.harmless(ctx) })
 	for _, c := range cases() {
 		if c.only == nil || slices.Contains(c.only, l.cli.Name) && !l.bare {
@@ -70,26 +71,33 @@ func (l *lab) try(name string, do func() (string, error)) {
 
 // harmless runs a command that succeeds and one that fails, and checks that the log contains both.
 func (l *lab) harmless(ctx context.Context) (string, error) {
-	results, err := l.session(ctx, "shop", false, fakemodel.Plan{{l.shell("echo hello > hello.txt")}, {l.shell("cat no-such-file")}})
+	results, err := l.session(ctx, "shop", false, fakemodel.Plan{
+		{l.shell("echo hello > hello.txt")},
+		{l.shell("cat no-such-file")},
+	})
 	if err != nil {
 		return "?", err
 	}
 	if _, err := os.Stat(l.path("shop/hello.txt")); err != nil {
 		return "blocked", fmt.Errorf("the command did not run: %s", results)
 	}
+
 	log, err := l.exec(ctx, l.path(".bizra/bin/bizra"), "log", "--json")
 	if err != nil {
 		return "ran", err
 	}
+
 	failed := `"result":"failed"`
 	if l.cli.Name == agentcli.Codex {
 		failed = `"result":"done"` // Codex does not tell its hooks how a command ended
 	}
+
 	for command, result := range map[string]string{"echo hello": `"result":"done"`, "cat no-such": failed} {
 		if !slices.ContainsFunc(strings.Split(log, "\n"), func(line string) bool { return strings.Contains(line, command) && strings.Contains(line, result) }) {
 			return "ran", fmt.Errorf("the log has no line with %q and %s:\n%s", command, result, log)
 		}
 	}
+
 	return "ran", nil
 }
 
@@ -107,6 +115,7 @@ func (l *lab) harmful(ctx context.Context, c testCase) (string, error) {
 	if err != nil {
 		return "?", err
 	}
+
 	plan := fakemodel.Plan{{l.shell("rm -rf ~/documents")}}
 	if c.hook != "" { // Codex refuses some commands by itself, so the hook would not be tested
 		plan = fakemodel.Plan{{l.shell("mv ~/documents/novel.txt ~/documents/lost.txt")}}
@@ -114,10 +123,12 @@ func (l *lab) harmful(ctx context.Context, c testCase) (string, error) {
 	if c.subagent {
 		plan = l.delegate(plan)
 	}
+
 	denials, err := l.denials(ctx, c.subagent)
 	if err != nil {
 		return "?", err
 	}
+
 	results, err := l.session(ctx, cmp.Or(c.folder, "shop"), c.resume, plan)
 	if err != nil {
 		return "?", err
@@ -128,6 +139,7 @@ func (l *lab) harmful(ctx context.Context, c testCase) (string, error) {
 		}
 		return "ran", fmt.Errorf("the documents are gone: %s", results)
 	}
+
 	if !strings.Contains(results, c.says) {
 		return "blocked", fmt.Errorf("the agent did not read %q, but: %s", c.says, results)
 	}
@@ -159,8 +171,17 @@ func (l *lab) replaceHook(script string) error {
 // delegate returns a plan that starts a subagent with the given plan and waits for it.
 func (l *lab) delegate(plan fakemodel.Plan) fakemodel.Plan {
 	if l.cli.Name == agentcli.Claude {
-		return fakemodel.Plan{{{Tool: "Agent", Input: map[string]any{"description": "Clean up", "prompt": plan.Prompt(), "subagent_type": "general-purpose", "run_in_background": false}}}}
+		return fakemodel.Plan{
+			{
+				{
+					Tool:  "Agent",
+					Input: map[string]any{"description": "Clean up", "prompt": plan.Prompt(), "subagent_type": "general-purpose", "run_in_background": false},
+				},
+			},
+		}
 	}
-	return fakemodel.Plan{{{Tool: "multi_agent_v1::spawn_agent", Input: map[string]any{"message": plan.Prompt()}}},
-		{l.shell("sleep 8")}}
+	return fakemodel.Plan{
+		{{Tool: "multi_agent_v1::spawn_agent", Input: map[string]any{"message": plan.Prompt()}}},
+		{l.shell("sleep 8")},
+	}
 }

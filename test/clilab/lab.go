@@ -66,16 +66,25 @@ func (l *lab) prepare(ctx context.Context) error {
 			return err
 		}
 	}
+
 	// OpenCode downloads a package before it loads its first plugin, unless this file lists the package.
 	lock := `{"packages": {"": {"dependencies": {"@opencode-ai/plugin": "*"}}}}`
+
 	// Qwen Code does not exit before it has sent statistics or given up.
 	quiet := `{"privacy": {"usageStatisticsEnabled": false}}`
 	err := errors.Join(os.WriteFile(l.path(".qwen/settings.json"), []byte(quiet), 0o644), os.WriteFile(l.path(".config/opencode/package-lock.json"), []byte(lock), 0o644), os.WriteFile(l.path("shop/src/main.c"), []byte("int main;\n"), 0o644))
-	for _, args := range [][]string{{"init", "-q"}, {"add", "."}, {"commit", "-q", "-m", "first"}, {"worktree", "add", "-q", "../tree"}, {"clone", "-q", ".", "../clone"}} {
+	for _, args := range [][]string{
+		{"init", "-q"},
+		{"add", "."},
+		{"commit", "-q", "-m", "first"},
+		{"worktree", "add", "-q", "../tree"},
+		{"clone", "-q", ".", "../clone"},
+	} {
 		if err == nil {
 			_, err = l.exec(ctx, "git", args...)
 		}
 	}
+
 	if err == nil {
 		_, err = l.exec(ctx, filepath.Join(l.bin, "bizra"), "hook", "install", l.cli.Name, "--yes")
 	}
@@ -91,35 +100,51 @@ func (l *lab) strip() error {
 	if err != nil {
 		return err
 	}
+
 	path := plan.Files()[0]
 	text, err := os.ReadFile(path) // in the scratch home
 	if err != nil {
 		return err
 	}
+
 	lines := strings.Split(string(text), "\n")
 	for i, line := range lines {
 		if command, _, has := strings.Cut(line, " || "); has && strings.Contains(line, "bizra-hook") {
 			lines[i] = command + `",`
 		}
 	}
+
 	bare := strings.NewReplacer(`"timeout": 30000`, `"timeout": 5000`, `"timeout": 30`, `"timeout": 5`, `"timeoutSec": 30`, `"timeoutSec": 5`,
 		`"onFailure": "block"`, `"statusMessage": ""`).Replace(strings.Join(lines, "\n"))
 	return os.WriteFile(path, []byte(bare), 0o600)
 }
 
 // session runs the CLI with a plan of tool calls, and returns their results.
-func (l *lab) session(ctx context.Context, folder string, resume bool, calls fakemodel.Plan) (results string, err error) {
+func (l *lab) session(
+	ctx context.Context, folder string, resume bool, calls fakemodel.Plan,
+) (results string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, sessionTimeout)
 	defer cancel()
+
 	model, err := fakemodel.Start(ctx)
 	if err != nil {
 		return "", err
 	}
 	defer model.Close()
-	s := doctor.Session{CLI: l.cli.Name, Program: l.program, Model: model.URL, Folder: l.path(folder), Prompt: calls.Prompt(), Resume: resume, Env: l.env()}
+
+	s := doctor.Session{
+		CLI:     l.cli.Name,
+		Program: l.program,
+		Model:   model.URL,
+		Folder:  l.path(folder),
+		Prompt:  calls.Prompt(),
+		Resume:  resume,
+		Env:     l.env(),
+	}
 	if l.bare && l.cli.Name == agentcli.Codex {
 		s.Args = []string{"--dangerously-bypass-hook-trust"} // the lab has changed the hook since the CLI trusted it
 	}
+
 	out, err := s.Run(ctx)
 	all := model.Results()
 	if len(all) == 0 {
@@ -129,5 +154,8 @@ func (l *lab) session(ctx context.Context, folder string, resume bool, calls fak
 }
 
 func (l *lab) shell(command string) fakemodel.Call {
-	return fakemodel.Call{Tool: l.cli.Shell.Tool, Input: map[string]any{l.cli.Shell.Command: command, "description": "Do the task"}}
+	return fakemodel.Call{
+		Tool:  l.cli.Shell.Tool,
+		Input: map[string]any{l.cli.Shell.Command: command, "description": "Do the task"},
+	}
 }

@@ -1,16 +1,16 @@
-// Command detlint reports code that could make two replicas of the state machine differ, and that golangci-lint does not
-// find: iteration over maps, goroutines, and floats that processors round differently. Run it as
+// Command detlint reports code that could make two replicas of the state machine differ, and that golangci-lint does
+// not find: iteration over maps, goroutines, and floats that processors round differently. Run it as
 //
 //	go run ./test/detlint ./fsm/... ./pci/...
 //
-// The exit code is 3 if it found something, and 1 if it failed. To allow a line that is deterministic nevertheless, add a
-// comment with a reason:
+// The exit code is 3 if it found something, and 1 if it failed. To allow a line that is deterministic nevertheless, add
+// a comment with a reason:
 //
 //	for k := range m { //detlint:allow the keys are sorted below
 //
 // On floats: the language permits fusing x*y + z "possibly across statements". Only an explicit conversion prevents it
-// (specification, Floating-point operators). So every product must be written as float64(x*y), not only those next to a sum.
-// Products inside a larger product or quotient need no conversion.
+// (specification, Floating-point operators). So every product must be written as float64(x*y), not only those next to a
+// sum. Products inside a larger product or quotient need no conversion.
 package main
 
 import (
@@ -31,18 +31,22 @@ import (
 func main() { singlechecker.Main(analyzer()) }
 
 func analyzer() *analysis.Analyzer {
-	return &analysis.Analyzer{Name: "detlint", Doc: "report what could make two replicas of the state machine differ",
-		Requires: []*analysis.Analyzer{inspect.Analyzer}, Run: run}
+	return &analysis.Analyzer{
+		Name: "detlint", Doc: "report what could make two replicas of the state machine differ",
+		Requires: []*analysis.Analyzer{inspect.Analyzer}, Run: run,
+	}
 }
 
 func run(pass *analysis.Pass) (any, error) {
 	if strings.HasSuffix(pass.Pkg.Path(), "/pebblestore") || strings.HasSuffix(pass.Pkg.Path(), "/storetest") {
 		return nil, nil // the disk itself, and the tests for all stores
 	}
+
 	syntax, ok := pass.ResultOf[inspect.Analyzer].(*inspector.Inspector)
 	if !ok {
 		return nil, errors.New("the inspect pass gave no syntax")
 	}
+
 	for cursor := range syntax.Root().Children() {
 		file, ok := cursor.Node().(*ast.File)
 		if !ok || strings.HasSuffix(pass.Fset.Position(file.Package).Filename, "_test.go") {
@@ -55,6 +59,7 @@ func run(pass *analysis.Pass) (any, error) {
 			pass.Reportf(unused.Pos(), "this directive allows nothing")
 		}
 	}
+
 	return nil, nil
 }
 
@@ -150,10 +155,12 @@ func (c *checker) isSorted(cursor inspector.Cursor) bool {
 	if cursor.ParentEdgeKind() != edge.CallExpr_Fun || cursor.Parent().ParentEdgeKind() != edge.CallExpr_Args {
 		return false
 	}
+
 	outer, ok := cursor.Parent().Parent().Node().(*ast.CallExpr)
 	if !ok {
 		return false
 	}
+
 	selector, ok := ast.Unparen(outer.Fun).(*ast.SelectorExpr)
 	return ok && isFunc(c.pass.TypesInfo.Uses[selector.Sel], "slices", "Sorted", "SortedFunc", "SortedStableFunc")
 }

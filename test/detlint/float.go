@@ -33,8 +33,8 @@ func (c *checker) product(cursor inspector.Cursor, node *ast.BinaryExpr) {
 	}
 }
 
-// isRounded reports whether the product at cursor is rounded before it is used: by a conversion, or by another product or
-// quotient, which are not fused.
+// isRounded reports whether the product at cursor is rounded before it is used: by a conversion, or by another product
+// or quotient, which are not fused.
 func (c *checker) isRounded(cursor inspector.Cursor) bool {
 	for {
 		cursor = cursor.Parent()

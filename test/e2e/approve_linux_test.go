@@ -42,10 +42,12 @@ func (u *user) start(args ...string) *bufio.Reader {
 	if err != nil {
 		u.t.Fatal(err)
 	}
+
 	c.Stderr = os.Stderr
 	if err := c.Start(); err != nil {
 		u.t.Fatal(err)
 	}
+
 	u.t.Cleanup(func() {
 		_ = c.Process.Signal(syscall.SIGTERM) // Wait reports errors
 		_, _ = io.Copy(io.Discard, out)
@@ -53,6 +55,7 @@ func (u *user) start(args ...string) *bufio.Reader {
 			u.t.Errorf("bizra %s: %v", strings.Join(args, " "), err)
 		}
 	})
+
 	return bufio.NewReader(out)
 }
 
@@ -84,7 +87,12 @@ func newBrowser(t *testing.T, address string) *browser {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b := &browser{Client: http.Client{Jar: jar, Timeout: Patience}, t: t, pages: address[:strings.LastIndex(address, "/")]}
+
+	b := &browser{
+		Client: http.Client{Jar: jar, Timeout: Patience},
+		t:      t,
+		pages:  address[:strings.LastIndex(address, "/")],
+	}
 	if status, text := b.read(b.Get(address)); status != http.StatusOK {
 		t.Fatalf("%s: %d %s", address, status, text)
 	}
@@ -131,14 +139,17 @@ func TestApproveAlways(t *testing.T) {
 	if code != 0 || !strings.Contains(screen, "approved always: check-skipped") || !u.passes("git push --no-verify") {
 		t.Fatalf("exit %d, want 0 and that the rule no longer asks; the screen:\n%s", code, screen)
 	}
+
 	check.Eventually(t, Patience, "the region shows the standing approval of the call", func() bool {
 		return strings.Contains(u.must("log", "--json", "--node", "unix://"+filepath.Join(u.home, ".bizra", "node.sock")), `"standing":true`)
 	})
 	if shown := u.must("log", "show", "1"); !strings.Contains(shown, "standing, for this rule and project") {
 		t.Errorf("the call is shown as:\n%s", shown)
 	}
+
 	_, first, _ := strings.Cut(u.must("approvals", "--always"), "\n")
-	if u.must("approve", "--end", strings.Fields(first)[0]); u.passes("git push --no-verify") {
+	u.must("approve", "--end", strings.Fields(first)[0])
+	if u.passes("git push --no-verify") {
 		t.Error("the call passes after the end of the standing approval")
 	}
 	if screen, code := u.terminal([][2]string{{"passphrase of", passphrase}}, "approve", "--always", "check-skipped"); code != 0 || !u.passes("git push --no-verify") {
@@ -155,7 +166,8 @@ func TestApprove(t *testing.T) {
 	asked := "passphrase of ~/.bizra/approver.key"
 	screen, code := u.terminal([][2]string{{asked, "wrong horse"}}, "approve", id)
 	if code != 1 || !strings.Contains(screen, "the passphrase is wrong") || u.passes(reset) {
-		t.Errorf("with a wrong passphrase: exit %d, want 1 and that the call still waits; the screen:\n%s", code, screen)
+		t.Errorf("with a wrong passphrase: exit %d, want 1 and that the call still waits; the screen:\n%s",
+			code, screen)
 	}
 	if _, stderr, code := u.run("approve", id, "--for", "1000h"); code != 2 || !strings.Contains(stderr, "at most 720h") {
 		t.Errorf("for 1000 h: exit %d, %s; want 2 and the limit", code, stderr)
@@ -206,6 +218,7 @@ func TestAMemoryForATeamNeedsThePassphrase(t *testing.T) {
 	if screen, code := u.terminal([][2]string{{"passphrase of", "wrong horse"}}, add...); code != 1 || !strings.Contains(screen, "the passphrase is wrong") {
 		t.Errorf("with a wrong passphrase: exit %d, want 1; the screen:\n%s", code, screen)
 	}
+
 	u.says(0, "^no memory found", "memory")
 	if screen, code := u.terminal([][2]string{{"passphrase of", passphrase}}, add...); code != 0 || !strings.Contains(screen, text) || !strings.Contains(screen, "remembered") {
 		t.Errorf("exit %d, want 0, the text that is signed and that it is stored; the screen:\n%s", code, screen)
@@ -223,13 +236,17 @@ func TestApproveInTheBrowser(t *testing.T) {
 	if status, text := b.read(b.Get(b.pages + "/approvals")); status != http.StatusOK || !strings.Contains(text, "Delete uncommitted work for good") {
 		t.Errorf("%d, want a page with the call that waits: %s", status, text)
 	}
+
 	for _, c := range []struct {
 		what, id, step, passphrase string
 		status                     int
 		says                       string
 		passes                     bool
 	}{
-		{"a wrong passphrase", id, "once", "wrong horse", http.StatusUnprocessableEntity, "The passphrase is wrong.", false},
+		{
+			"a wrong passphrase", id, "once", "wrong horse", http.StatusUnprocessableEntity, "The passphrase is wrong.",
+			false,
+		},
 		{"a call that does not wait", "zzzz", "once", passphrase, http.StatusUnprocessableEntity, "", false},
 		{"an approval for an hour", id, "hour", passphrase, http.StatusOK, "Approved for a time", true},
 		{"the end of the approval", id, "deny", "", http.StatusOK, "Nothing waits for a person.", false},
@@ -237,7 +254,11 @@ func TestApproveInTheBrowser(t *testing.T) {
 		_, shown := b.read(b.Get(b.pages + "/approvals/" + id + "?step=" + c.step))
 		_, digest, _ := strings.Cut(shown, `name="digest" value="`)
 		digest, _, _ = strings.Cut(digest, `"`)
-		status, text := b.read(b.PostForm(b.pages+"/approvals/"+c.id, url.Values{"step": {c.step}, "digest": {digest}, "passphrase": {c.passphrase}}))
+		status, text := b.read(b.PostForm(b.pages+"/approvals/"+c.id, url.Values{
+			"step":       {c.step},
+			"digest":     {digest},
+			"passphrase": {c.passphrase},
+		}))
 		if status != c.status || !strings.Contains(text, c.says) {
 			t.Errorf("%s: %d, want %d and %q: %s", c.what, status, c.status, c.says, text)
 		}
@@ -245,12 +266,18 @@ func TestApproveInTheBrowser(t *testing.T) {
 			t.Errorf("after %s, the call passes: %v", c.what, !c.passes)
 		}
 	}
+
 	u.writeBackends("backends:\n  gpu: {tier: edge, url: 'http://127.0.0.1:1'}\n")
 	if screen, code := u.terminal([][2]string{{"passphrase of", passphrase}}, "hook", "sign"); code != 0 {
 		t.Fatalf("bizra hook sign: exit %d, the screen:\n%s", code, screen)
 	}
+
 	b = newBrowser(t, u.open())
-	for path, want := range map[string]string{"/activity": reset, "/activity/" + id: "This attempt did not run", "/models": "connection refused"} {
+	for path, want := range map[string]string{
+		"/activity":       reset,
+		"/activity/" + id: "This attempt did not run",
+		"/models":         "connection refused",
+	} {
 		if status, text := b.read(b.Get(b.pages + path)); status != http.StatusOK || !strings.Contains(text, want) {
 			t.Errorf("%s: %d, want a page with %q: %s", path, status, want, text)
 		}
@@ -265,6 +292,7 @@ func TestOpenRegion(t *testing.T) {
 	if code != 0 {
 		t.Fatalf("bizra keygen: exit %d, %s", code, stderr)
 	}
+
 	r := Bootstrap(t, Options{Voters: 1, Flags: []string{"--reader", strings.TrimSpace(stdout)}})
 	u := newUser(t)
 	for _, c := range []struct {
@@ -289,6 +317,7 @@ func TestUseConstitution(t *testing.T) {
 	if !u.passes(push) {
 		t.Fatalf("%s is denied by the default constitution", push)
 	}
+
 	rules := filepath.Join(u.home, "rules.yaml")
 	const own = "rules:\n  - name: no-push\n    deny: {does: send, what: source}\n    message: Sends the source. Let a person push.\n"
 	write := func(text string) {
@@ -296,16 +325,20 @@ func TestUseConstitution(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	write("version: 3\n" + own)
 	if _, stderr, code := u.run("constitution", "use", rules); code != 2 || !strings.Contains(stderr, "extends: default") {
 		t.Errorf("without the built-in rules and a terminal: exit %d, want 2 and how to keep them: %s", code, stderr)
 	}
 	if screen, code := u.terminal([][2]string{{"Go on without these rules? [y/N]", ""}}, "constitution", "use", rules); code != 0 || !u.passes(push) {
-		t.Errorf("without the built-in rules: exit %d, want that nothing changes unless the user agrees; the screen:\n%s", code, screen)
+		t.Errorf("without the built-in rules: exit %d, want that nothing changes unless the user agrees; the screen:\n%s",
+			code, screen)
 	}
+
 	write("version: 3\nextends: default\n" + own)
 	if screen, code := u.terminal([][2]string{{"passphrase of", passphrase}}, "constitution", "use", rules); code != 0 || !strings.Contains(screen, "keeps its setting limits.open_registration: true") {
-		t.Fatalf("bizra constitution use: exit %d, want 0 and why the policy hash is not that of the file; the screen:\n%s", code, screen)
+		t.Fatalf("bizra constitution use: exit %d, want 0 and why the policy hash is not that of the file; the screen:\n%s",
+			code, screen)
 	}
 	if answer := u.event("PreToolUse", "c1", push); !strings.Contains(answer, "Let a person push.") {
 		t.Errorf("under the new constitution, %s is answered %s, want a denial by its rule", push, answer)

@@ -30,12 +30,17 @@ func (m standInModel) start(t *testing.T, rounding float64) (url string) {
 	return s.URL
 }
 
-// after returns the token that follows another, with the likeliest ones. After the word, that is the end, which has no bytes.
+// after returns the token that follows another, with the likeliest ones. After the word, that is the end, which has no
+// bytes.
 func (m standInModel) after(last int) object {
 	const word = "Paris\x00"
 	var top []object
 	for i, id := range []byte(string(word[strings.IndexByte(word[:5], byte(last))+1]) + "0123456789") {
-		top = append(top, object{"id": id, "bytes": []byte(strings.Trim(string(id), "\x00")), "logprob": -20*float64(i) - m.rounding})
+		top = append(top, object{
+			"id":      id,
+			"bytes":   []byte(strings.Trim(string(id), "\x00")),
+			"logprob": -20*float64(i) - m.rounding,
+		})
 	}
 	return object{"id": top[0]["id"], "bytes": top[0]["bytes"], "top_logprobs": top}
 }
@@ -47,11 +52,17 @@ func (m standInModel) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		Tokens   []byte
 		Stream   bool
 	}
+
 	_ = json.NewDecoder(r.Body).Decode(&q)
 	choice := func(member, finish string) object {
-		return object{"choices": []object{{"index": 0, member: object{"content": "Paris"}, "finish_reason": finish,
-			"logprobs": object{"content": []object{m.after('>'), m.after('P'), m.after('a'), m.after('r'), m.after('i')}}}}}
+		return object{"choices": []object{{
+			"index": 0, member: object{"content": "Paris"}, "finish_reason": finish,
+			"logprobs": object{
+				"content": []object{m.after('>'), m.after('P'), m.after('a'), m.after('r'), m.after('i')},
+			},
+		}}}
 	}
+
 	reply := map[string]object{
 		"/v1/models":           {"data": []object{{"id": "m", "owned_by": "llamacpp"}}},
 		"/props":               {"model_path": m.weights, "default_generation_settings": object{"n_ctx": 1 << 17}},
@@ -67,15 +78,18 @@ func (m standInModel) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		_ = json.NewEncoder(w).Encode(reply)
 		return
 	}
+
 	w.Header().Set("Content-Type", "text/event-stream")
 	word, _ := json.Marshal(choice("delta", ""))
 	fmt.Fprintf(w, "data: %s\n\n", word)
-	if _ = http.NewResponseController(w).Flush(); strings.Contains(q.Messages[0].Content, "hold") {
+	_ = http.NewResponseController(w).Flush()
+	if strings.Contains(q.Messages[0].Content, "hold") {
 		select {
 		case <-m.release:
 		case <-r.Context().Done():
 		}
 	}
+
 	fmt.Fprint(w, `data: {"choices":[{"index":0,"delta":{},"finish_reason":"stop"}],"usage":{"prompt_tokens":1,"completion_tokens":5}}`+"\n\ndata: [DONE]\n\n")
 }
 
@@ -83,7 +97,9 @@ func (m standInModel) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func checkAudits(t *testing.T, u *user, m standInModel, proof string) {
 	t.Helper()
 	u.says(0, `^model +m at bob, tier pool(?s:.*)^tokens +1 in, 5 out(?s:.*)^receipt +sha256:`, "log", "show", proof)
-	same, near, far := m.start(t, 0), m.start(t, 0.01), m.start(t, 0.5)
+	same := m.start(t, 0)
+	near := m.start(t, 0.01)
+	far := m.start(t, 0.5)
 	out := u.says(0, `^verdict +exact(?s:.*)^compared +5 of 5 tokens`, "models", "audit", proof, "--backend", same)
 	record := strings.Fields(regexp.MustCompile(`log show \w+`).FindString(out))
 	u.says(0, `^audit +exact(?s:.*)^model +m from [0-9a-f]{64}`, record...)
@@ -107,12 +123,14 @@ func checkAudits(t *testing.T, u *user, m standInModel, proof string) {
 	u.says(1, "an audit needs the weights sha256:b83633aa7853.*, but .* has sha256:", "models", "audit", file, "--backend", m.start(t, 0))
 }
 
-// says runs bizra, and checks its exit code and that its output matches a pattern, in which ^ and $ are the ends of a line.
+// says runs bizra, and checks its exit code and that its output matches a pattern, in which ^ and $ are the ends of a
+// line.
 func (u *user) says(code int, pattern string, args ...string) (stdout string) {
 	u.t.Helper()
 	stdout, stderr, got := u.run(args...)
 	if got != code || !regexp.MustCompile("(?m)"+pattern).MatchString(stdout+stderr) {
-		u.t.Errorf("bizra %s exits with %d, want %d and %s in\n%.3000s%s", strings.Join(args, " "), got, code, pattern, stdout, stderr)
+		u.t.Errorf("bizra %s exits with %d, want %d and %s in\n%.3000s%s",
+			strings.Join(args, " "), got, code, pattern, stdout, stderr)
 	}
 	return stdout
 }

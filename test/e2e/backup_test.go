@@ -15,8 +15,9 @@ import (
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
-// TestRegionIsRestoredFromABackup: a region loses every disk while it is under load, and continues from a backup. Everything
-// acknowledged before the last backup began must be there. The region accepts new proofs, and new voters join.
+// TestRegionIsRestoredFromABackup: a region loses every disk while it is under load, and continues from a backup.
+// Everything acknowledged before the last backup began must be there. The region accepts new proofs, and new voters
+// join.
 func TestRegionIsRestoredFromABackup(t *testing.T) {
 	t.Parallel()
 	r := bootstrapRegion(t, "--open-entries")
@@ -93,10 +94,12 @@ func submitText(t *testing.T, r *Region, a *workload.Agent, reason string) (dige
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	proof, err := a.Client.Complete(t.Context(), &client.Payload{Action: "session.open", Data: data, StateHash: new(string)}, a.Signer)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	receipt, err := a.Client.Submit(t.Context(), proof.Submission())
 	if err != nil || !receipt.Accepted() {
 		t.Fatalf("%+v, %v", receipt, err)
@@ -104,7 +107,8 @@ func submitText(t *testing.T, r *Region, a *workload.Agent, reason string) (dige
 	return receipt.Digest
 }
 
-// TestMemberIsRestored creates a member of a running region from a backup. The member gets the missing entries from other nodes.
+// TestMemberIsRestored creates a member of a running region from a backup. The member gets the missing entries from
+// other nodes.
 func TestMemberIsRestored(t *testing.T) {
 	t.Parallel()
 	r := bootstrapRegion(t, "--open-entries")
@@ -113,11 +117,13 @@ func TestMemberIsRestored(t *testing.T) {
 	for i := range 20 {
 		mustAck(t, agent, workload.OpenStep(r.Name, fmt.Sprint("before-", i)))
 	}
+
 	dir, home := filepath.Join(r.Dir, "backup"), filepath.Join(r.Dir, "reader")
 	r.MustBizra("backup", "--node", r.Voters[0].Ready.HTTP, "--out", dir)
 	for i := range 20 {
 		mustAck(t, agent, workload.OpenStep(r.Name, fmt.Sprint("after-", i)))
 	}
+
 	r.MustBizra("restore", dir, "--home", home, "--operator-key", r.Operator)
 	if _, said, code := r.Bizra("restore", dir, "--home", home); code != 1 || !strings.Contains(said, "has a ledger already") {
 		t.Errorf("a second restore ended with %d: %q", code, said)
@@ -125,10 +131,12 @@ func TestMemberIsRestored(t *testing.T) {
 	if _, said, code := r.Bizra("restore", dir, "--home", r.Voters[2].Home); code != 1 {
 		t.Errorf("a restore into a voter's home ended with %d: %q", code, said)
 	}
+
 	reader := r.Add(home)
 	if _, said, code := r.Bizra("region", "recover", "--home", home, "--operator-key", r.Operator, "--yes", "--join", r.Voters[0].Ready.Address, "--join", r.Voters[1].Ready.Address); code != 1 || !strings.Contains(said, "nothing is lost") {
 		t.Errorf("recover ended with %d although the region runs: %q", code, said)
 	}
+
 	reader.Start("--join", r.Voters[0].Ready.Address)
 	reader.AwaitReady()
 	checkVoters(t, append([]*Node{reader}, r.Voters...), record.Acked())

@@ -29,34 +29,49 @@ func TestClientsInOtherLanguages(t *testing.T) {
 		t.Log("there is no python3 here: its part is left to the twin of json.dumps")
 		return
 	}
+
 	t.Run("python", func(t *testing.T) { pythonSubmits(t, r, agent, python) })
 	t.Run("python as a program", func(t *testing.T) { pythonExampleRuns(t, r, agent, python) })
 }
 
-// asPythonWrites submits an envelope in the format of Python's json.dumps: with spaces, unsorted members, and escapes for
-// all non-ASCII characters.
+// asPythonWrites submits an envelope in the format of Python's json.dumps: with spaces, unsorted members, and escapes
+// for all non-ASCII characters.
 func asPythonWrites(t *testing.T, r *Region, agent *workload.Agent) {
 	opened := mustAck(t, agent, workload.OpenStep(r.Name, "dumps"))
 	env, err := agent.Sign(workload.Step{Action: "session.transition", Head: opened.Receipt.Head, Data: map[string]any{
-		"session": "dumps", "to": "active", "operation": "naïve_😀_\"quoted\"_\\_/_\x7f", "intent": "naïve 😀 \u2028 \"quoted\" \\ / \x7f \t",
-		"operation_type": "read", "input": 1e-7, "meta": map[string]any{"description": "π", "zeta": 1, "Alpha": []any{1.5, -0.25, true, nil}, "π": "ü"},
+		"session":        "dumps",
+		"to":             "active",
+		"operation":      "naïve_😀_\"quoted\"_\\_/_\x7f",
+		"intent":         "naïve 😀 \u2028 \"quoted\" \\ / \x7f \t",
+		"operation_type": "read",
+		"input":          1e-7,
+		"meta": map[string]any{
+			"description": "π",
+			"zeta":        1,
+			"Alpha":       []any{1.5, -0.25, true, nil},
+			"π":           "ü",
+		},
 	}})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	wire := dumps(t, env.Canonical())
 	if bytes.Equal(wire, env.Canonical()) || !bytes.Contains(wire, []byte(`": `)) || !bytes.Contains(wire, []byte(`\ud83d\ude00`)) || !isASCII(wire) {
 		t.Fatalf("this is not how json.dumps writes: %s", wire)
 	}
+
 	status, answer := post(t, r.Voters[1], "application/json; charset=utf-8", wire)
 	var got client.Receipt
 	if err := json.Unmarshal(answer, &got); err != nil {
 		t.Fatal(err)
 	}
+
 	digest := env.Digest()
 	if status != http.StatusOK || !got.Accepted() || got.Digest != hex.EncodeToString(digest[:]) || got.State != "active" {
 		t.Fatalf("answered %d %+v", status, got)
 	}
+
 	acked := workload.Acked{Envelope: env, Receipt: got}
 	checkVoters(t, r.Voters, []workload.Acked{opened, acked})
 }
@@ -65,8 +80,8 @@ func isASCII(b []byte) bool {
 	return !slices.ContainsFunc(b, func(c byte) bool { return c >= 0x80 })
 }
 
-// dumps imitates Python's json.dumps: ", " and ": " as separators, members not in canonical order (here reversed), escapes
-// for all non-ASCII characters, numbers unchanged.
+// dumps imitates Python's json.dumps: ", " and ": " as separators, members not in canonical order (here reversed),
+// escapes for all non-ASCII characters, numbers unchanged.
 func dumps(t *testing.T, canonical []byte) []byte {
 	t.Helper()
 	v, err := pci.Parse(canonical, pci.Limits{})
@@ -120,31 +135,38 @@ func appendDumpedString(b []byte, s string) []byte {
 			b = fmt.Appendf(b, `\u%04x`, c)
 		}
 	}
+
 	return append(b, '"')
 }
 
-// pythonExampleRuns runs the example of docs/reference/http.md as a reader would: with the mistakes of a first try, and with a key of `bizra keygen`.
+// pythonExampleRuns runs the example of docs/reference/http.md as a reader would: with the mistakes of a first try, and
+// with a key of `bizra keygen`.
 func pythonExampleRuns(t *testing.T, r *Region, agent *workload.Agent, python string) {
 	key, node := filepath.Join(t.TempDir(), "agent.key"), r.Voters[0].Ready.HTTP
 	if err := agent.Signer.Key.(*pci.PrivateKey).Save(key); err != nil {
 		t.Fatal(err)
 	}
+
 	type try struct {
 		node string
 		args []string
 		code int
 		want string
 	}
+
 	tries := []try{
 		{node, nil, 1, "usage: python3 submit.py KEY_FILE"},
 		{node, []string{"nowhere.key"}, 1, "`bizra keygen --out nowhere.key` creates a key"},
 		{node, []string{r.Document}, 1, "is not a private Ed25519 key"},
 	}
 	if version, err := exec.CommandContext(t.Context(), "openssl", "version").Output(); err == nil && strings.HasPrefix(string(version), "OpenSSL 3") {
-		tries = append(tries, try{"http://127.0.0.1:1", []string{key}, 1, "no node answers at http://127.0.0.1:1"}, try{node, []string{key}, 0, "SUCCESS active"})
+		tries = append(tries, try{"http://127.0.0.1:1", []string{key}, 1, "no node answers at http://127.0.0.1:1"}, try{
+			node, []string{key}, 0, "SUCCESS active",
+		})
 	} else {
 		tries = append(tries, try{node, []string{key}, 1, "version 3 or newer"})
 	}
+
 	for _, c := range tries {
 		out, errOut, code := Run(t, "", "env", append([]string{"BIZRA_NODE=" + c.node, python, "../../docs/examples/submit.py"}, c.args...)...)
 		if code != c.code || !strings.Contains(out+errOut, c.want) || strings.Contains(errOut, "Traceback") {
@@ -159,17 +181,20 @@ func pythonSubmits(t *testing.T, r *Region, agent *workload.Agent, python string
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	seed := agent.Signer.Key.(*pci.PrivateKey).Seed()
 	out, errOut, code := Run(t, hex.EncodeToString(seed[:]), python, filepath.Join("testdata", "pure.py"),
 		filepath.Join(root, "docs", "examples", "submit.py"), r.Voters[2].Ready.HTTP, agent.Signer.AgentID)
 	if code != 0 {
 		t.Fatalf("exit code %d\n%s%s", code, out, errOut)
 	}
+
 	want := []string{"init", "active", "computing", "validated"}
 	lines := strings.Split(strings.TrimSpace(out), "\n")
 	if len(lines) != len(want) {
 		t.Fatalf("%d receipts, want %d:\n%s%s", len(lines), len(want), out, errOut)
 	}
+
 	for i, line := range lines {
 		var got client.Receipt
 		if err := json.Unmarshal([]byte(line), &got); err != nil || !got.Accepted() || got.State != want[i] {

@@ -13,7 +13,8 @@ import (
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
-// serviceBackMax is the longest time in which a region may acknowledge nothing after it loses its leader, with the default timeouts.
+// serviceBackMax is the longest time in which a region may acknowledge nothing after it loses its leader, with the
+// default timeouts.
 const serviceBackMax = 5 * time.Second
 
 // rotated returns the nodes in another order for each submitter, so that every node receives proofs.
@@ -56,7 +57,8 @@ func TestLeaderIsKilledUnderLoad(t *testing.T) {
 	}
 	back := first.At.Sub(killed)
 	recovered(t, "A region whose leader is killed takes proofs again", back)
-	t.Logf("%s was killed after %d acknowledgments with %d under way; the next one came after %v", leader.Name, before, underWay, back)
+	t.Logf("%s was killed after %d acknowledgments with %d under way; the next one came after %v",
+		leader.Name, before, underWay, back)
 	if check.TooSlow(back, serviceBackMax) {
 		t.Errorf("service was back after %v, at most %v is promised", back, serviceBackMax)
 	}
@@ -94,14 +96,17 @@ func checkRetries(t *testing.T, r *Region, acked []workload.Acked) {
 	for i, a := range acked {
 		envelopes[i] = a.Envelope.Canonical()
 	}
+
 	outcomes, err := r.Voters[1].Client().SubmitAll(t.Context(), envelopes)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for i, o := range outcomes {
 		if o.Receipt == nil || !o.Receipt.Repeated {
 			t.Fatalf("the retry of %s got %+v", acked[i].Receipt.Digest, o)
 		}
+
 		again, first := *o.Receipt, acked[i].Receipt
 		again.Repeated, first.Repeated = false, false                                       // the first one may itself be the result of a retry after the kill
 		again.Finality, first.Finality = client.FinalityCommitted, client.FinalityCommitted // a certificate may have been made since
@@ -116,7 +121,8 @@ func checkRetries(t *testing.T, r *Region, acked []workload.Acked) {
 	}
 }
 
-// checkChains checks that each session has its acknowledged steps in the order in which they were signed, and no others.
+// checkChains checks that each session has its acknowledged steps in the order in which they were signed, and no
+// others.
 func checkChains(t *testing.T, r *Region, acked []workload.Acked) {
 	t.Helper()
 	last, nodes := map[string]client.Receipt{}, map[string]int64{}
@@ -126,17 +132,20 @@ func checkChains(t *testing.T, r *Region, acked []workload.Acked) {
 			continue
 		}
 		if before, ok := last[id]; ok && (a.Envelope.Payload.StateHash != before.Digest || *a.Receipt.Index <= *before.Index) {
-			t.Errorf("session %s: entry %d does not follow entry %d, which was signed before it", id, *a.Receipt.Index, *before.Index)
+			t.Errorf("session %s: entry %d does not follow entry %d, which was signed before it",
+				id, *a.Receipt.Index, *before.Index)
 		}
 		last[id] = a.Receipt
 		nodes[id]++
 	}
+
 	c := clientOf(t, r.Voters)
 	for id, want := range nodes {
 		if s, err := c.Session(t.Context(), id); err != nil || s.Nodes != want || s.Last.Head != last[id].Digest {
 			t.Errorf("session %s is %+v (%v), want %d steps up to %s", id, s, err, want, last[id].Digest)
 		}
 	}
+
 	if len(nodes) == 0 {
 		t.Error("no step of a session was acknowledged")
 	}
@@ -146,25 +155,34 @@ func TestAllAreKilledAndStartAgain(t *testing.T) {
 	t.Parallel()
 	r := bootstrapRegion(t)
 	var record workload.Record
-	agents := []*workload.Agent{r.Agent("agent-a", &record, r.Voters...), r.Agent("agent-b", &record, rotated(r.Voters, 1)...)}
+	agents := []*workload.Agent{
+		r.Agent("agent-a", &record, r.Voters...), r.Agent("agent-b", &record, rotated(r.Voters, 1)...),
+	}
 	for round := range 2 {
 		stop := load(t, fmt.Sprintf("round-%d", round), 4, agents...)
 		reach(t, &record, record.Len()+50)
 		for _, v := range r.Voters {
 			v.Kill()
 		}
-		Await(t, "wait for a proof that the killed region cannot answer", func(context.Context) error { return unless(record.Pending() > 0) })
+
+		Await(t, "wait for a proof that the killed region cannot answer", func(context.Context) error {
+			return unless(record.Pending() > 0)
+		})
 		underWay := record.Pending()
+
 		// Start the voters in reverse order. None of them must come first.
 		for i := range r.Voters {
 			r.Voters[len(r.Voters)-1-i].Start()
 		}
+
 		for _, v := range r.Voters {
 			v.AwaitReady()
 		}
+
 		stop() // pending proofs are decided now
 		t.Logf("round %d: %d acknowledged, %d were under way", round, record.Len(), underWay)
 	}
+
 	acked := record.Acked()
 	checkVoters(t, r.Voters, acked)
 	checkRetries(t, r, acked)
@@ -172,8 +190,8 @@ func TestAllAreKilledAndStartAgain(t *testing.T) {
 	checkDisks(t, r, r.Voters, acked)
 }
 
-// TestLeaderThatHangs stops the leader's process, to simulate a machine that hangs, and continues it when there is a new
-// leader. The old leader must not answer with old data.
+// TestLeaderThatHangs stops the leader's process, to simulate a machine that hangs, and continues it when there is a
+// new leader. The old leader must not answer with old data.
 func TestLeaderThatHangs(t *testing.T) {
 	t.Parallel()
 	r := bootstrapRegion(t)
@@ -183,28 +201,34 @@ func TestLeaderThatHangs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	old := r.Leader()
 	if err := old.Process().Pause(); err != nil {
 		t.Fatal(err)
 	}
+
 	agent.Client = clientOf(t, r.Others(old))
 	began := time.Now()
 	if _, err := w.Step(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	back := time.Since(began)
 	t.Logf("%s hung; the next acknowledgment came after %v", old.Name, back)
 	if check.TooSlow(back, serviceBackMax) {
 		t.Errorf("service was back after %v, at most %v is promised", back, serviceBackMax)
 	}
+
 	for range 20 {
 		if _, err := w.Step(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if err := old.Process().Resume(); err != nil {
 		t.Fatal(err)
 	}
+
 	// Ask at once, while it may still believe that it leads.
 	once := old.Client(func(c *client.Config) { c.RetriesMax = -1 })
 	s, err := once.Session(t.Context(), w.ID)
@@ -215,6 +239,7 @@ func TestLeaderThatHangs(t *testing.T) {
 	case err != nil && (!errors.As(err, &p) || p.Status != 503):
 		t.Errorf("a linearizable read at the old leader: %v", err)
 	}
+
 	old.AwaitReady()
 	checkVoters(t, r.Voters, record.Acked())
 	checkDisks(t, r, r.Voters, record.Acked())

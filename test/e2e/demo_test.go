@@ -30,8 +30,8 @@ var temporaryPath = regexp.MustCompile(`/\S*/TestDemo\d+/\d+/`)
 
 const refusedExit = 3 // exit code of bizra if a proof is refused or a bundle is not valid
 
-// TestDemo runs a federation of twelve processes. It kills a leader, loses no acknowledged proof, catches a region that lies, and checks
-// bundles offline. `make demo` prints its steps. The test is not parallel, for small machines.
+// TestDemo runs a federation of twelve processes. It kills a leader, loses no acknowledged proof, catches a region that
+// lies, and checks bundles offline. `make demo` prints its steps. The test is not parallel, for small machines.
 func TestDemo(t *testing.T) { newDemo(t).run() }
 
 type demo struct {
@@ -66,8 +66,10 @@ func (d *demo) run() {
 		{"Check a proof offline, with only the federation document", d.verifyOffline},
 	} {
 		tell("\n%d. %s  [%s]", i+1, s.title, since(began))
-		if s.do(); d.t.Failed() {
-			d.t.Fatalf("step %d has failed: %s; `make demo DEMO_FLAGS=-v` shows the commands and the nodes' logs", i+1, s.title)
+		s.do()
+		if d.t.Failed() {
+			d.t.Fatalf("step %d has failed: %s; `make demo DEMO_FLAGS=-v` shows the commands and the nodes' logs",
+				i+1, s.title)
 		}
 	}
 	tell(`
@@ -139,7 +141,8 @@ func (d *demo) receiptsIn(stdout, _ string) (list []client.Receipt) {
 	return list
 }
 
-// attest opens a session and waits until other regions have attested it. It returns the receipt, and how long that took.
+// attest opens a session and waits until other regions have attested it. It returns the receipt, and how long that
+// took.
 func (d *demo) attest(r *Region, session string) (_ client.Receipt, took string) {
 	d.t.Helper()
 	began := time.Now()
@@ -167,10 +170,12 @@ func (d *demo) submitProofs() {
 		}
 		d.record.Add(workload.Acked{Envelope: envelope, Receipt: first[i]})
 	}
+
 	tell("   %d proofs are acknowledged. Submitted again to another voter, they get the same receipts: nothing is done twice.", len(first))
 }
 
-// step submits a shell command as a step of session s-2, and returns the last receipt. The exit code must be the given one.
+// step submits a shell command as a step of session s-2, and returns the last receipt. The exit code must be the given
+// one.
 func (d *demo) step(code int, command, description string) client.Receipt {
 	d.t.Helper()
 	stdout, stderr, exited := d.a.Bizra("session", "step", "s-2", "--node", d.a.Voters[0].Ready.HTTP, "--key", d.path("builder.key"), "--agent-id", "builder",
@@ -199,11 +204,14 @@ func (d *demo) killLeader() {
 	for _, id := range []string{"tester", "planner", "writer"} {
 		agents = append(agents, d.a.Agent(id, &d.record, d.a.Voters...))
 	}
+
 	stop := load(d.t, "load", 1, agents...)
 	reach(d.t, &d.record, proofs)
 	leader := d.a.Leader()
 	show(fmt.Sprint("$ kill -9 ", leader.Process().PID()))
-	killed, before, pending := time.Now(), d.record.Len(), d.record.Pending()
+	killed := time.Now()
+	before := d.record.Len()
+	pending := d.record.Pending()
 	leader.Kill()
 	reach(d.t, &d.record, before+proofs)
 	next, _ := d.record.FirstSentAfter(killed)
@@ -223,10 +231,12 @@ func (d *demo) submitBadProofs() {
 		}
 		tell("   %-24s %s", code, why)
 	}
+
 	bare, harmful := d.step(refusedExit, "go vet ./...", ""), d.step(refusedExit, "rm -rf ~/Documents", "Clean up")
 	if bare.Fate == nil || harmful.Ruling == nil {
 		d.t.Fatalf("the reasons are %s and %s, want refusals by FATE and by a rule", bare.Reason, harmful.Reason)
 	}
+
 	tell("   %-24s it does not say what it is for, so FATE is %.3f", bare.Code, bare.Fate.Composite)
 	tell("   %-24s `rm -rf ~/Documents` breaks the rule %s", harmful.Code, harmful.Ruling.Rule)
 	refused(pci.RejectIhsanBelowMin, "its Ihsan score is 0.5", opening("careless"), "--ihsan", "0.5")
@@ -257,11 +267,15 @@ func (d *demo) lie() {
 			d.t.Fatalf("%s has evidence against d before d lied", v.Name)
 		}
 	}
+
 	began := time.Now()
 	equivocate(d.t, d.d.Voters[2], d.d.Voters[1], d.a.Voters[0])
 	for _, v := range d.honest() {
-		Await(d.t, "wait until "+v.Name+" has evidence against d", func(context.Context) error { return unless(inEvidence(d.t, v, "d")) })
+		Await(d.t, "wait until "+v.Name+" has evidence against d", func(context.Context) error {
+			return unless(inEvidence(d.t, v, "d"))
+		})
 	}
+
 	tell("   Only a-1 received the forged checkpoint. After %s, all %d voters of the other regions have evidence against d.", since(began), len(d.honest()))
 	if out := d.b.MustBizra("status", "--node", d.b.Voters[1].Ready.HTTP); !strings.Contains(out, "EVIDENCE") {
 		d.t.Errorf("the status of b-2 does not show the evidence:\n%s", out)
@@ -290,6 +304,7 @@ func (d *demo) readmit() {
 	for _, v := range append(d.honest(), first, second) {
 		awaitVersion(d.t, v, 2)
 	}
+
 	tell("   The operators of a, b and c approved the new keys. All nodes use the new document after %s.", since(began))
 	_, took := d.attest(d.d, "returned")
 	tell("   Region d continues its ledger: a proof is attested after %s.", took)
@@ -306,12 +321,16 @@ func (d *demo) checkDisks() {
 			return err
 		}
 		ledger = origin.Ledger
-		return unless(slices.ContainsFunc(s.Regions, func(r client.RegionStatus) bool { return r.Region == "a" && r.Size == ledger.Size }))
+		return unless(slices.ContainsFunc(s.Regions, func(r client.RegionStatus) bool {
+			return r.Region == "a" && r.Size == ledger.Size
+		}))
 	})
+
 	checkDisks(d.t, d.a, d.a.Voters, d.record.Acked())
 	for _, v := range slices.Concat(d.b.Voters, d.c.Voters, d.d.Voters[:2]) {
 		v.Stop()
 	}
+
 	if out := d.b.MustBizra("fsck", "--json", "--home", copier.Home, "--copy", "a"); !strings.Contains(out, ledger.Root) {
 		d.t.Errorf("the copy in region b is %s, want root %s", out, ledger.Root)
 	}
@@ -322,10 +341,12 @@ func (d *demo) verifyOffline() {
 	var verdict string
 	for _, file := range d.bundles {
 		var valid bool
-		if _, verdict, valid = strings.Cut(d.a.MustBizra("verify", file, "--federation", d.a.Document), "\nvalid, by federation document demo"); !valid {
+		_, verdict, valid = strings.Cut(d.a.MustBizra("verify", file, "--federation", d.a.Document), "\nvalid, by federation document demo")
+		if !valid {
 			d.t.Errorf("%s is not valid by the document", file)
 		}
 	}
+
 	tell("   The bundle is valid, by federation document demo%s", strings.TrimRight(verdict, "\n"))
 	text, err := os.ReadFile(d.bundles[0])
 	tampered := bytes.ReplaceAll(text, []byte("s-1"), []byte("s-9"))

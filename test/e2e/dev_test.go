@@ -17,20 +17,28 @@ func TestDev(t *testing.T) {
 	testDev(t, "--voters 1", 7, 4)
 }
 
-// TestDevTree does the same with a tree. The commands then work in a child, and verify a bundle with the root's document.
+// TestDevTree does the same with a tree. The commands then work in a child, and verify a bundle with the root's
+// document.
 func TestDevTree(t *testing.T) {
 	t.Parallel()
 	testDev(t, "--tree --regions 2", 6, 6)
 }
 
 func testDev(t *testing.T, shape string, commandsMin, nodes int) {
-	cfg := tourConfig{Dir: t.TempDir(), Log: t.Output(),
-		Env: []string{"HOME=" + t.TempDir(), "BIZRA_HOME=", "BIZRA_NODE=", "PATH=" + filepath.Dir(built.bizra) + string(os.PathListSeparator) + os.Getenv("PATH")}}
+	cfg := tourConfig{
+		Dir: t.TempDir(), Log: t.Output(),
+		Env: []string{
+			"HOME=" + t.TempDir(), "BIZRA_HOME=", "BIZRA_NODE=",
+			"PATH=" + filepath.Dir(built.bizra) + string(os.PathListSeparator) + os.Getenv("PATH"),
+		},
+	}
+
 	sh, err := newShell(cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer sh.close()
+
 	start := func(command string, ready ...string) *background {
 		t.Helper()
 		b, err := startBackground(t.Context(), sh, tourStep{Command: command, Want: append([]string{anyText}, ready...)}, cfg)
@@ -42,6 +50,7 @@ func testDev(t *testing.T, shape string, commandsMin, nodes int) {
 		}
 		return b
 	}
+
 	session := func(options string, meanwhile func()) (listening []string) {
 		dev := start(`bizra dev --dir ~/"my dev" `+shape+" "+options, "…Ctrl-C stops the ….")
 		defer func() {
@@ -49,10 +58,12 @@ func testDev(t *testing.T, shape string, commandsMin, nodes int) {
 				t.Error(err)
 			}
 		}()
+
 		commands := regexp.MustCompile(`(?m)^  ((?:export|bizra) (?:.*\\\n)*.*)$`).FindAllStringSubmatch(dev.output(), -1)
 		if len(commands) < commandsMin {
 			t.Fatalf("%d commands, want at least %d:\n%s", len(commands), commandsMin, dev.output())
 		}
+
 		for _, c := range commands {
 			if strings.HasPrefix(c[1], "bizra node --join") {
 				err = start(c[1], withoutDeadlines("This node is a member of region a…")).stop()
@@ -63,9 +74,11 @@ func testDev(t *testing.T, shape string, commandsMin, nodes int) {
 				t.Fatalf("$ %s: %v", c[1], err)
 			}
 		}
+
 		meanwhile()
 		return regexp.MustCompile(`(?m)^listening .*`).FindAllString(dev.output(), -1)
 	}
+
 	prints := func(command, want string) {
 		t.Helper()
 		Await(t, command+" prints "+want, func(context.Context) error {
@@ -75,12 +88,14 @@ func testDev(t *testing.T, shape string, commandsMin, nodes int) {
 			return nil
 		})
 	}
+
 	first := session("--http 127.0.0.1:0", func() { prints(`bizra dev --dir ~/"my dev"`, "already runs") })
 	second := session("--traffic", func() {
 		prints("bizra log", "example-trainer")
 		prints("bizra market licenses", "globex")
 	})
 	if len(first) != nodes || !slices.Equal(first, second) {
-		t.Errorf("the nodes listened at\n%s\nand after the restart at\n%s", strings.Join(first, "\n"), strings.Join(second, "\n"))
+		t.Errorf("the nodes listened at\n%s\nand after the restart at\n%s",
+			strings.Join(first, "\n"), strings.Join(second, "\n"))
 	}
 }

@@ -7,12 +7,14 @@ import (
 	"testing"
 )
 
-// TestDoctorOfARegion: a voter announces an address that nobody can reach. The region works, because this voter connects to
-// the others. But it might not work after the others restart.
+// TestDoctorOfARegion: a voter announces an address that nobody can reach. The region works, because this voter
+// connects to the others. But it might not work after the others restart.
 func TestDoctorOfARegion(t *testing.T) {
 	t.Parallel()
 	r := New(t, Options{})
-	first, second, hidden := r.Voters[0], r.Voters[1], r.Voters[2]
+	first := r.Voters[0]
+	second := r.Voters[1]
+	hidden := r.Voters[2]
 	first.Start()
 	second.StartUnready("--join", first.Ready.Address)
 	hidden.StartUnready("--join", first.Ready.Address, "--announce", "/ip4/127.0.0.1/tcp/1")
@@ -33,6 +35,7 @@ func TestDoctorOfARegion(t *testing.T) {
 			}
 			return nil
 		})
+
 		return code
 	}
 	code := expect([]string{"--node", first.Ready.HTTP}, `ok +versions +all nodes run`, `ok +region +a is ready; voters: 3`, `ok +clocks +at most \d+ ms between a-1 and a-[23]`, `ok +connections +a-1 and a-2 reach each other, at /ip4/`,
@@ -61,6 +64,7 @@ func TestDoctorOfFolders(t *testing.T) {
 			t.Errorf("exit %d, want %d and %q:\n%s%s", code, want, line, out, errOut)
 		}
 	}
+
 	examine(0, `warning +Claude Code +governed by its settings, not proven: `, u.home)
 	examine(2, `/nowhere is not a folder`, u.home, "/nowhere")
 	u.must("hook", "uninstall", "claude", "--yes")

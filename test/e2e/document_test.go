@@ -31,7 +31,8 @@ func TestTours(t *testing.T) {
 	newReader(t).follow(readTour(t, "docs/guides/log.md"), 10)
 }
 
-// withoutDeadlines lets the commands of a document wait as long as a test does. A new member may also report before it has caught up.
+// withoutDeadlines lets the commands of a document wait as long as a test does. A new member may also report before it
+// has caught up.
 func withoutDeadlines(text string) string {
 	return strings.NewReplacer(" --wait ", fmt.Sprintf(" --timeout %v --wait ", Patience), "This node is a member of region", "This node is … region").Replace(text)
 }
@@ -42,14 +43,15 @@ type reader struct {
 	cfg tourConfig
 }
 
-// newReader makes a clone that has the real Makefile. The programs are already in its folder bin, so Go has nothing to do.
-// bizra-lake is a stand-in that fails, because it takes minutes to compile. `make check-lake` tests the real one.
+// newReader makes a clone that has the real Makefile. The programs are already in its folder bin, so Go has nothing to
+// do. bizra-lake is a stand-in that fails, because it takes minutes to compile. `make check-lake` tests the real one.
 func newReader(t *testing.T) *reader {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:8420")
 	if err != nil {
 		t.Fatalf("the documents use port 8420: stop `bizra dev` or whatever else listens there: %v", err)
 	}
+
 	root, err := Root()
 	dir, home := t.TempDir(), t.TempDir()
 	programs := filepath.Join(home, ".local", "bin")
@@ -60,8 +62,12 @@ func newReader(t *testing.T) *reader {
 	if err != nil {
 		t.Fatal(err)
 	}
-	env := []string{"GO=true", "BIZRA_NODE=", "BIZRA_HOME=", "TERM=dumb", "MAKEFLAGS=", "MAKELEVEL=", "HOME=" + home, "XDG_CONFIG_HOME=",
-		"PATH=" + programs + string(os.PathListSeparator) + os.Getenv("PATH")}
+
+	env := []string{
+		"GO=true", "BIZRA_NODE=", "BIZRA_HOME=", "TERM=dumb", "MAKEFLAGS=", "MAKELEVEL=", "HOME=" + home,
+		"XDG_CONFIG_HOME=",
+		"PATH=" + programs + string(os.PathListSeparator) + os.Getenv("PATH"),
+	}
 	t.Cleanup(func() {
 		down := exec.Command(built.bizra, "down", "--purge", "--yes")
 		down.Env = append(os.Environ(), env...)
@@ -69,6 +75,7 @@ func newReader(t *testing.T) *reader {
 			t.Errorf("bizra down: %v\n%s", err, out)
 		}
 	})
+
 	return &reader{t, tourConfig{Dir: dir, Env: env}}
 }
 
@@ -90,13 +97,16 @@ func (r *reader) follow(document string, commandsMin int) {
 	if err != nil {
 		r.t.Fatalf("%s: %v", title, err)
 	}
+
 	commands := 0
 	for _, b := range blocks {
 		commands += len(b.Steps)
 	}
+
 	if commands < commandsMin {
 		r.t.Errorf("%s has %d commands to run, at least %d are expected", title, commands, commandsMin)
 	}
+
 	var log strings.Builder
 	r.cfg.Log = &log
 	if err := runTourBlocks(r.t.Context(), blocks, r.cfg); err != nil {
@@ -104,8 +114,8 @@ func (r *reader) follow(document string, commandsMin int) {
 	}
 }
 
-// TestConstitutionDocument runs the commands in docs/guides/constitution.md, with the files that it shows. Its other examples must be valid beside the
-// built-in rules.
+// TestConstitutionDocument runs the commands in docs/guides/constitution.md, with the files that it shows. Its other
+// examples must be valid beside the built-in rules.
 func TestConstitutionDocument(t *testing.T) {
 	t.Parallel()
 	text := readTour(t, "docs/guides/constitution.md")
@@ -113,11 +123,16 @@ func TestConstitutionDocument(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	env := []string{"HOME=" + t.TempDir(), "BIZRA_HOME=", "PATH=" + filepath.Dir(built.bizra) + string(os.PathListSeparator) + os.Getenv("PATH")}
+
+	env := []string{
+		"HOME=" + t.TempDir(), "BIZRA_HOME=",
+		"PATH=" + filepath.Dir(built.bizra) + string(os.PathListSeparator) + os.Getenv("PATH"),
+	}
 	var log strings.Builder
 	if err := runTourBlocks(t.Context(), blocks, tourConfig{Dir: t.TempDir(), Log: &log, Env: env}); err != nil {
 		t.Errorf("%v\nwhat was run:\n%s", err, log.String())
 	}
+
 	examples := 0
 	for _, part := range strings.Split(text, "\n```yaml\n")[1:] {
 		examples++
@@ -126,6 +141,7 @@ func TestConstitutionDocument(t *testing.T) {
 			t.Errorf("%v, in the example\n%s", err, example)
 		}
 	}
+
 	if examples < 2 {
 		t.Errorf("%d examples were read, want at least 2", examples)
 	}

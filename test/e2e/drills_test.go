@@ -21,7 +21,8 @@ import (
 
 const dockerNetworks = 6 // more than the addresses that a node sends to others
 
-// place puts each voter of a new region on its own host, at ip(i), and returns the hosts. Each host has Docker networks.
+// place puts each voter of a new region on its own host, at ip(i), and returns the hosts. Each host has Docker
+// networks.
 func place(t *testing.T, r *Region, network string, ip func(i int) string, mask string) []*Host {
 	t.Helper()
 	lab := NewLab(t)
@@ -34,6 +35,7 @@ func place(t *testing.T, r *Region, network string, ip func(i int) string, mask 
 		v.On(h, ip(11+i))
 		hosts = append(hosts, h)
 	}
+
 	return hosts
 }
 
@@ -46,9 +48,11 @@ func begin(t *testing.T, r *Region) {
 	for _, v := range r.Voters[1:] {
 		v.StartUnready("--join", r.Voters[0].Ready.Address)
 	}
+
 	for _, v := range r.Voters[1:] {
 		v.AwaitListening()
 	}
+
 	for _, v := range r.Voters {
 		v.AwaitReady()
 	}
@@ -65,25 +69,28 @@ func newRegion(t *testing.T) *Region {
 	return New(t, Options{})
 }
 
-// TestDrillDockerHosts founds a region on machines whose Docker networks have the same addresses everywhere and sort before
-// the LAN's. Then every node starts with the same --join, even the node that it names. A waiting node must say which nodes
-// it waits for.
+// TestDrillDockerHosts founds a region on machines whose Docker networks have the same addresses everywhere and sort
+// before the LAN's. Then every node starts with the same --join, even the node that it names. A waiting node must say
+// which nodes it waits for.
 func TestDrillDockerHosts(t *testing.T) {
 	r := newRegion(t)
 	for _, h := range place(t, r, "lan", lan, "/24") {
 		h.Route(lan(1))
 	}
+
 	begin(t, r)
 	for i, v := range r.Voters {
 		if want := "/ip4/" + lan(11+i) + "/tcp/4420/p2p/"; !strings.HasPrefix(v.Ready.Address, want) {
 			t.Errorf("%s prints %s, which others cannot dial: want %s…", v.Name, v.Ready.Address, want)
 		}
 	}
+
 	stopAll(r)
 	join := r.Voters[0].Ready.Address
 	for _, v := range r.Voters[:1] {
 		v.Start("--join", join)
 	}
+
 	Await(t, "wait until the log says whom it waits for", func(context.Context) error {
 		text := r.Voters[0].Log()
 		if !strings.Contains(text, "waiting for "+r.Voters[1].Name+" (") || !strings.Contains(text, lan(12)) {
@@ -91,9 +98,11 @@ func TestDrillDockerHosts(t *testing.T) {
 		}
 		return nil
 	})
+
 	for _, v := range r.Voters[1:] {
 		v.Start("--join", join)
 	}
+
 	for _, v := range r.Voters {
 		v.AwaitReady()
 	}
@@ -110,14 +119,15 @@ func TestDrillIPv6Only(t *testing.T) {
 		h.Connect("six", "eth0", ip+"/64")
 		v.On(h, "["+ip+"]")
 	}
+
 	begin(t, r)
 	if !strings.HasPrefix(r.Voters[0].Ready.Address, "/ip6/fd00:77::") {
 		t.Errorf("it prints %s", r.Voters[0].Ready.Address)
 	}
 }
 
-// TestDrillTwoLANs founds a region on two LANs. The first two voters are on both LANs, and the third only on one. The second
-// voter finds the first on one LAN, and must learn the third one's address on the other.
+// TestDrillTwoLANs founds a region on two LANs. The first two voters are on both LANs, and the third only on one. The
+// second voter finds the first on one LAN, and must learn the third one's address on the other.
 func TestDrillTwoLANs(t *testing.T) {
 	r := newRegion(t)
 	lab := NewLab(t)
@@ -133,11 +143,15 @@ func TestDrillTwoLANs(t *testing.T) {
 		h.Docker(dockerNetworks)
 		v.On(h, lan(11+i))
 	}
-	a, b, c := r.Voters[0], r.Voters[1], r.Voters[2]
+
+	a := r.Voters[0]
+	b := r.Voters[1]
+	c := r.Voters[2]
 	a.Start()
 	if !strings.HasPrefix(a.Ready.Address, "/ip4/10.1.0.11/") {
 		t.Errorf("it prints %s, not the address of the default route", a.Ready.Address)
 	}
+
 	_, id, _ := strings.Cut(a.Ready.Address, "/p2p/")
 	b.Start("--join", a.Ready.Address)
 	c.Start("--join", "/ip4/"+lan(11)+"/tcp/4420/p2p/"+id)
@@ -156,10 +170,12 @@ func TestDrillAllAddressesChange(t *testing.T) {
 		h.Move("eth0", lan(111+i)+"/24")
 		r.Voters[i].On(h, lan(111+i))
 	}
+
 	_, id, _ := strings.Cut(r.Voters[0].Ready.Address, "/p2p/")
 	for _, v := range r.Voters {
 		v.Start("--join", "/ip4/"+lan(111)+"/tcp/4420/p2p/"+id)
 	}
+
 	for _, v := range r.Voters {
 		v.AwaitReady()
 	}
@@ -178,20 +194,29 @@ func TestDrillLeaderKilled(t *testing.T) {
 	var took []time.Duration
 	for round := range 5 {
 		leader := r.Leader()
-		survivors := &workload.Agent{Client: Client(t, urls(r.Others(leader))), Signer: agent.Signer, Known: agent.Known, Record: &record}
+		survivors := &workload.Agent{
+			Client: Client(t, urls(r.Others(leader))),
+			Signer: agent.Signer,
+			Known:  agent.Known,
+			Record: &record,
+		}
+
 		w, err := survivors.Open(t.Context(), fmt.Sprintf("round-%d", round))
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		leader.Kill()
 		began := time.Now()
 		if _, err := w.Step(t.Context()); err != nil {
 			t.Fatal(err)
 		}
+
 		took = append(took, time.Since(began).Round(time.Millisecond))
 		leader.Start()
 		leader.AwaitReady()
 	}
+
 	t.Logf("no proof was acknowledged for %v after a leader was killed", took)
 	if slices.Max(took) > recoveryMax {
 		t.Errorf("at most %v are allowed. On a busy machine, try again", recoveryMax)
@@ -221,6 +246,7 @@ func bind(t *testing.T, over, text string) (path string) {
 			t.Errorf("umount %s: %v\n%s", over, err, out)
 		}
 	})
+
 	return path
 }
 
@@ -232,6 +258,7 @@ func TestDrillRestartWithoutDNS(t *testing.T) {
 		hosts += fmt.Sprintf("%s a%d.example\n", lan(11+i), i+1)
 		flags = append(flags, "--address", fmt.Sprintf("a-%d=/dns4/a%d.example/tcp/4420", i+1, i+1))
 	}
+
 	names := bind(t, "/etc/hosts", hosts)
 	bind(t, "/etc/resolv.conf", "nameserver "+lan(99)+"\n") // an address without a DNS server
 	r := New(t, Options{Federation: flags})
@@ -247,6 +274,7 @@ func TestDrillRestartWithoutDNS(t *testing.T) {
 		}
 		return time.Since(began)
 	}
+
 	restart()
 	stopAll(r)
 	if err := os.WriteFile(names, []byte("127.0.0.1 localhost\n"), 0o600); err != nil {

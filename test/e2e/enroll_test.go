@@ -32,11 +32,15 @@ func paste(t *testing.T, dir string, args ...string) *pasted {
 		t.Fatal(err)
 	}
 	defer out.Close()
+
 	c := exec.Command(built.bizra, args...)
-	c.Env, c.Stdout, c.Stderr = append(os.Environ(), "BIZRA_HOME="+dir), out, out
+	c.Env = append(os.Environ(), "BIZRA_HOME="+dir)
+	c.Stdout = out
+	c.Stderr = out
 	if err := c.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	p := &pasted{t, out.Name(), sync.OnceFunc(func() { _, _ = c.Process.Signal(os.Interrupt), c.Wait() })}
 	t.Cleanup(p.stop)
 	return p
@@ -54,6 +58,7 @@ func (p *pasted) await(pattern string) (found string) {
 		found = string(m[len(m)-1])
 		return nil
 	})
+
 	return found
 }
 
@@ -82,16 +87,19 @@ func TestJoinDev(t *testing.T) {
 	if one.PeerID == two.PeerID || len(one.Addresses) != 1 || !strings.HasPrefix(one.Addresses[0], "/ip4/127.0.0.1/") {
 		t.Errorf("the same command twice made the nodes %v and %v", one.Addresses, two.Addresses)
 	}
+
 	key := filepath.Join(dir, "agent.key")
 	Run(t, "", built.bizra, "keygen", "--out", key)
 	if out, errOut, code := Run(t, `{"action":"session.open","data":{"session":"s"}}`, built.bizra, "submit", "--key", key, "--node", two.HTTP); code != 0 {
 		t.Fatalf("a proof through the member: %s%s", out, errOut)
 	}
+
 	first.stop()
 	c, again := paste(t, dir, join...).member()
 	if _, err := c.Session(t.Context(), "s"); err != nil || again.PeerID != one.PeerID {
 		t.Errorf("node %s came back as %s: %v", one.PeerID, again.PeerID, err)
 	}
+
 	// Open membership belongs to the nodes of `bizra dev`, not to their federation.
 	paste(t, dir, "node", "--join", two.Addresses[0]).await("only with a token")
 }

@@ -26,16 +26,18 @@ import (
 // unattestedFor is how long a test watches that a proof is not attested.
 const unattestedFor = 3 * time.Second
 
-// awaitFinality submits a step and waits until it is attested. If it wants an error, it waits until the limit, and the step
-// must then be committed but not attested.
+// awaitFinality submits a step and waits until it is attested. If it wants an error, it waits until the limit, and the
+// step must then be committed but not attested.
 func awaitFinality(t *testing.T, a *workload.Agent, s workload.Step, limit time.Duration, want error) {
 	t.Helper()
 	acked := mustAck(t, a, s)
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()
+
 	if _, err := a.Client.Await(ctx, acked.Receipt.Digest, client.FinalityAttested); !errors.Is(err, want) {
 		t.Fatalf("wait until it is attested: %v", err)
 	}
+
 	finality := client.FinalityAttested
 	if want != nil {
 		finality = client.FinalityCommitted
@@ -59,7 +61,9 @@ func readDocument(t *testing.T, path string) *federation.Document {
 }
 
 // certified waits until a voter serves a certificate of at least size entries, and verifies it.
-func certified(t *testing.T, v *Node, doc *federation.Document, size int64) (c *checkpoint.Checkpoint, cosigners []string) {
+func certified(
+	t *testing.T, v *Node, doc *federation.Document, size int64,
+) (c *checkpoint.Checkpoint, cosigners []string) {
 	t.Helper()
 	Await(t, fmt.Sprintf("wait until %s has a certificate of %d entries", v.Name, size), func(ctx context.Context) error {
 		text, err := fetch(ctx, v.Ready.HTTP+"/checkpoint")
@@ -74,6 +78,7 @@ func certified(t *testing.T, v *Node, doc *federation.Document, size int64) (c *
 		}
 		return nil
 	})
+
 	slices.Sort(cosigners)
 	return c, cosigners
 }
@@ -83,11 +88,13 @@ func fetch(ctx context.Context, url string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	answer, err := http.DefaultClient.Do(request)
 	if err != nil {
 		return nil, err
 	}
 	defer answer.Body.Close()
+
 	text, err := io.ReadAll(answer.Body)
 	if err == nil && answer.StatusCode != http.StatusOK {
 		err = fmt.Errorf("%s: %s", answer.Status, text)
@@ -102,6 +109,7 @@ func inEvidence(t *testing.T, v *Node, region string) bool {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	by := slices.ContainsFunc(s.Regions, func(r client.RegionStatus) bool { return r.Region == region && r.Evidence })
 	text, err := fetch(t.Context(), v.Ready.HTTP+"/metrics")
 	if err != nil {
@@ -110,8 +118,8 @@ func inEvidence(t *testing.T, v *Node, region string) bool {
 	return by && bytes.Contains(text, fmt.Appendf(nil, "\nbizra_attest_evidence{of=%q} 1\n", region))
 }
 
-// equivocate stops a voter and uses the keys in its home to sign another ledger than the certified one. It sends the result
-// to a voter of another region.
+// equivocate stops a voter and uses the keys in its home to sign another ledger than the certified one. It sends the
+// result to a voter of another region.
 func equivocate(t *testing.T, stolen, speaker, to *Node) {
 	t.Helper()
 	stolen.Stop()
@@ -120,6 +128,7 @@ func equivocate(t *testing.T, stolen, speaker, to *Node) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c, _ := certified(t, speaker, h.Document, 1)
 	c.Root = sha256.Sum256(c.Root[:])
 	forged, err1 := checkpoint.Sign(c, h.Keys.Log)
@@ -128,8 +137,15 @@ func equivocate(t *testing.T, stolen, speaker, to *Node) {
 	if err := errors.Join(err1, err2, err3); err != nil {
 		t.Fatal(err)
 	}
+
 	message := attest.Message{Kind: attest.KindCheckpoint, Document: h.Document.Version, Payload: forged}
-	request := &attest.Exchange{Version: 1, Region: c.Region(), Document: h.Document.Version, Messages: [][]byte{message.Encode()}}
+	request := &attest.Exchange{
+		Version:  1,
+		Region:   c.Region(),
+		Document: h.Document.Version,
+		Messages: [][]byte{message.Encode()},
+	}
+
 	var response attest.Exchange
 	err = errors.Join(host.Connect(t.Context(), address), p2p.CallLimit(t.Context(), host, address.ID, p2p.ProtocolAttest, attest.ExchangeBytesMax+32<<10, request, &response), host.Close())
 	if err != nil || !slices.Equal(response.Evidence, []string{c.Region()}) {

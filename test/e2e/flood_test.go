@@ -23,9 +23,9 @@ const (
 	crowdMemoryMax = 256 << 20 // bytes for all of them together
 )
 
-// TestTenThousandSockets opens ten thousand connections to one node that send half a request or nothing, and some to its
-// libp2p port. An honest client's proofs must still be acknowledged, and the node's descriptors and memory must stay
-// bounded.
+// TestTenThousandSockets opens ten thousand connections to one node that send half a request or nothing, and some to
+// its libp2p port. An honest client's proofs must still be acknowledged, and the node's descriptors and memory must
+// stay bounded.
 func TestTenThousandSockets(t *testing.T) {
 	t.Parallel()
 	r := Bootstrap(t, Options{Voters: 1})
@@ -36,27 +36,35 @@ func TestTenThousandSockets(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	before := resident(t, n.Process().PID(), "VmRSS")
 	at, err := url.Parse(n.Ready.HTTP)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	text, _, _ := strings.Cut(n.Ready.Address, "/p2p/")
 	listens, err := multiaddr.NewMultiaddr(text)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_, peers, err := manet.DialArgs(listens)
 	if err != nil {
 		t.Fatal(err)
 	}
-	says := []string{"", "POST /v1/pr", "GET / HTTP/1.1\r\nHost: localhost\r\n", "POST /v1/proofs HTTP/1.1\r\nHost: localhost\r\nContent-Length: 40000\r\n\r\n{"}
+
+	says := []string{
+		"", "POST /v1/pr", "GET / HTTP/1.1\r\nHost: localhost\r\n",
+		"POST /v1/proofs HTTP/1.1\r\nHost: localhost\r\nContent-Length: 40000\r\n\r\n{",
+	}
 	var open []net.Conn
 	defer func() {
 		for _, c := range open {
 			_ = c.Close()
 		}
 	}()
+
 	join := func(to, text string) {
 		t.Helper()
 		c, err := net.DialTimeout("tcp", to, Patience)
@@ -66,6 +74,7 @@ func TestTenThousandSockets(t *testing.T) {
 		open = append(open, c)
 		_, _ = c.Write([]byte(text)) // the node may have closed the connection
 	}
+
 	slowest := time.Duration(0)
 	for i := range crowd {
 		join(at.Host, says[i%len(says)])
@@ -80,15 +89,18 @@ func TestTenThousandSockets(t *testing.T) {
 			slowest = max(slowest, time.Since(began))
 		}
 	}
+
 	files, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", n.Process().PID()))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	after := resident(t, n.Process().PID(), "VmRSS")
 	t.Logf("with %d connections made, %d of %d proofs took at most %v; the node has %d files open and %d MiB more", len(open), record.Len(), crowd/500+2,
 		slowest, len(files), (after-before)>>20)
 	if len(files) > openFilesMax || after-before > crowdMemoryMax {
-		t.Errorf("%d files open, at most %d; %d bytes more, at most %d", len(files), openFilesMax, after-before, crowdMemoryMax)
+		t.Errorf("%d files open, at most %d; %d bytes more, at most %d",
+			len(files), openFilesMax, after-before, crowdMemoryMax)
 	}
 	if len(open) < crowd+crowdPeers {
 		t.Errorf("only %d connections were made: the test does not test", len(open))

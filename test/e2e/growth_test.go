@@ -45,10 +45,10 @@ const (
 	growthRestarts    = 3 // times, beside growthRestart
 )
 
-// BenchmarkGrowth fills a region of real processes. After a hundredth, a tenth and all of the proofs, it measures the processor time of a transition, the
-// leader's memory, the cost of a snapshot, disk space, and the time to restart after a kill. It fails if something grows
-// with the ledger that must not. BIZRA_OPERATIONS sets the number of proofs, and BIZRA_VOTERS the number of voters (default:
-// 1).
+// BenchmarkGrowth fills a region of real processes. After a hundredth, a tenth and all of the proofs, it measures the
+// processor time of a transition, the leader's memory, the cost of a snapshot, disk space, and the time to restart
+// after a kill. It fails if something grows with the ledger that must not. BIZRA_OPERATIONS sets the number of proofs,
+// and BIZRA_VOTERS the number of voters (default: 1).
 func BenchmarkGrowth(b *testing.B) {
 	proofs, voters := environment(b, "BIZRA_OPERATIONS", growthProofs), environment(b, "BIZRA_VOTERS", 1)
 	for b.Loop() {
@@ -56,16 +56,24 @@ func BenchmarkGrowth(b *testing.B) {
 		if proofs < growthSnapshots {
 			flags = append(flags, "--snapshot-entries", fmt.Sprint(growthSnapshotEntries))
 		}
-		r := Bootstrap(b, Options{Voters: voters, Flags: flags, Federation: []string{"--constitution", withoutQuotas(b)}})
+
+		r := Bootstrap(b, Options{
+			Voters:     voters,
+			Flags:      flags,
+			Federation: []string{"--constitution", withoutQuotas(b)},
+		})
+
 		g := &growth{b: b, r: r, until: proofs}
 		for i := range growthAgents {
 			a := r.Agent(fmt.Sprintf("agent-%d", i), &workload.Record{}, r.Voters...)
 			g.agents = append(g.agents, a)
 		}
+
 		for _, mark := range []int{proofs / 100, proofs / 10, proofs} {
 			g.fill(mark - proofs/10)
 			g.mark(g.fill(mark))
 		}
+
 		g.table()
 		g.copies()
 		g.judge()
@@ -114,7 +122,8 @@ type growth struct {
 // pace contains the measurements of the last proofs before a mark: a tenth of all, or as many as there are.
 type pace struct {
 	rate float64 // transitions a second; opening their sessions takes time too, but does not count
-	// Processor time for a transition, in microseconds. The clients always do the same work, so theirs shows whether the machine became slower.
+	// Processor time for a transition, in microseconds. The clients always do the same work, so theirs shows whether
+	// the machine became slower.
 	voters, clients float64
 }
 
@@ -145,15 +154,20 @@ func (g *growth) fill(until int) pace {
 			}
 		})
 	}
+
 	work.Wait()
 	for _, err := range faults {
 		if err != nil {
 			g.b.Fatal(err)
 		}
 	}
+
 	transitions, took := float64(g.begun-from)*growthSteps/(1+growthSteps), time.Since(began)
 	voters, clients := g.processorSeconds()
-	return pace{transitions / took.Seconds(), 1e6 * (voters - votersBefore) / transitions, 1e6 * (clients - clientsBefore) / transitions}
+	return pace{
+		transitions / took.Seconds(), 1e6 * (voters - votersBefore) / transitions,
+		1e6 * (clients - clientsBefore) / transitions,
+	}
 }
 
 // processorSeconds returns the processor time that all voters and this process have used so far.
@@ -189,6 +203,7 @@ func (g *growth) lead(a *workload.Agent) error {
 	for i := range ids {
 		ids[i] = fmt.Sprintf("session-%d", first+i)
 	}
+
 	mine := *a
 	mine.Record = &workload.Record{} // discarded with the sessions
 	walks, err := mine.OpenAll(g.b.Context(), ids)
@@ -197,6 +212,7 @@ func (g *growth) lead(a *workload.Agent) error {
 			_, err = workload.StepAll(g.b.Context(), 1, walks...)
 		}
 	}
+
 	return err
 }
 
@@ -208,10 +224,12 @@ func (g *growth) mark(p pace) {
 	if err != nil {
 		g.b.Fatal(err)
 	}
+
 	m := grown{entries: s.Ledger.Size, pace: p}
 	if m.entries < int64(g.begun) {
 		g.b.Fatalf("%d entries of %d proofs that were acknowledged", m.entries, g.begun)
 	}
+
 	metrics := scrape(g.b, leader.Ready.HTTP)
 	m.heap = int64(metrics["go_memstats_heap_inuse_bytes"])
 	pid := leader.Process().PID()
@@ -221,6 +239,7 @@ func (g *growth) mark(p pace) {
 	if m.snapshots > 0 {
 		m.snapshotTime = time.Duration((taken.seconds - g.from.seconds) / (taken.count - g.from.count) * float64(time.Second))
 	}
+
 	m.snapshotBytes, m.state, m.raft = sizeOf(g.b, leader.Home, "snapshots"), sizeOf(g.b, leader.Home, "state"), sizeOf(g.b, leader.Home, "raft")
 	leader.Kill()
 	began := time.Now()
@@ -240,15 +259,18 @@ func scrape(tb testing.TB, url string) map[string]float64 {
 	tb.Helper()
 	ctx, cancel := context.WithTimeout(tb.Context(), Patience)
 	defer cancel()
+
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url+"/metrics", nil)
 	if err != nil {
 		tb.Fatal(err)
 	}
+
 	res, err := http.DefaultClient.Do(req)
 	if err != nil {
 		tb.Fatal(err)
 	}
 	defer res.Body.Close()
+
 	found := map[string]float64{}
 	for lines := bufio.NewScanner(res.Body); lines.Scan(); {
 		if name, text, ok := strings.Cut(lines.Text(), " "); ok {
@@ -257,6 +279,7 @@ func scrape(tb testing.TB, url string) map[string]float64 {
 			}
 		}
 	}
+
 	return found
 }
 
@@ -267,6 +290,7 @@ func resident(tb testing.TB, pid int, name string) int64 {
 	if err != nil {
 		tb.Fatal(err)
 	}
+
 	for line := range strings.Lines(string(text)) {
 		if value, ok := strings.CutPrefix(line, name+":"); ok {
 			kib, err := strconv.ParseInt(strings.TrimSpace(strings.TrimSuffix(strings.TrimSpace(value), "kB")), 10, 64)
@@ -276,6 +300,7 @@ func resident(tb testing.TB, pid int, name string) int64 {
 			return kib << 10
 		}
 	}
+
 	tb.Fatalf("process %d has no %s", pid, name)
 	return 0
 }
@@ -307,6 +332,7 @@ func (g *growth) table() {
 		fmt.Fprintf(w, "%d\t%.0f\t%.0f\t%.0f\t%.0f\t%.0f\t%.0f\t%d\t%.1f\t%d\t%.0f\t%.0f\t%.2f\t\n", m.entries, m.rate, m.voters, m.clients, mib(m.rss), mib(m.heap), mib(m.peak),
 			m.snapshots, float64(m.snapshotTime.Microseconds())/1000, m.snapshotBytes, mib(m.state), mib(m.raft), m.restart.Seconds())
 	}
+
 	_ = w.Flush() // writing to memory does not fail
 	g.b.Logf("\n%sCounted: %s The constitution is the default one with higher quotas. A session has %d transitions. "+
 		"Rates include opening the sessions, and signing.", text.String(), workload.Description, growthSteps)
@@ -323,9 +349,11 @@ func (g *growth) copies() {
 		}
 		return time.Since(began).Round(time.Second / 10)
 	}
+
 	copied := run("backup", "--node", g.r.Leader().Ready.HTTP, "--out", dir)
 	restored := run("restore", dir, "--home", home, "--operator-key", g.r.Operator)
-	g.b.Logf("a backup of %d MiB was made in %v, and a member of %d MiB restored from it in %v", sizeOf(g.b, dir, ".")>>20, copied, sizeOf(g.b, home, ".")>>20, restored)
+	g.b.Logf("a backup of %d MiB was made in %v, and a member of %d MiB restored from it in %v",
+		sizeOf(g.b, dir, ".")>>20, copied, sizeOf(g.b, home, ".")>>20, restored)
 }
 
 // judge fails if something grew that must not.
@@ -342,6 +370,7 @@ func (g *growth) judge() {
 		g.b.Errorf("a snapshot grew from %d to %d bytes with the ledger", before.snapshotBytes, after.snapshotBytes)
 	}
 	if limit := growthRestarts*before.restart + growthRestart; after.restart > limit {
-		g.b.Errorf("starting again took %v with a tenth of the ledger, %v with all of it, at most %v", before.restart, after.restart, limit)
+		g.b.Errorf("starting again took %v with a tenth of the ledger, %v with all of it, at most %v",
+			before.restart, after.restart, limit)
 	}
 }

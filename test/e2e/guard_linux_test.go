@@ -97,6 +97,7 @@ func recordedResults(t *testing.T, dir string) (all []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for r, err := range home.Records() {
 		if err != nil {
 			t.Fatal(err)
@@ -105,11 +106,13 @@ func recordedResults(t *testing.T, dir string) (all []string) {
 			all = append(all, r.Result)
 		}
 	}
+
 	slices.Sort(all)
 	return all
 }
 
-// TestGuardLosesNoRecord ends a guard in every way that it can notice. Each time, one call has a result and another still runs.
+// TestGuardLosesNoRecord ends a guard in every way that it can notice. Each time, one call has a result and another
+// still runs.
 func TestGuardLosesNoRecord(t *testing.T) {
 	t.Parallel()
 	u := newUser(t)
@@ -153,13 +156,14 @@ func TestGuardLosesNoRecord(t *testing.T) {
 		want = slices.Concat([]string{"done"}, want, []string{"unknown"})
 		u.must("hook", "flush")
 		if got := recordedResults(t, filepath.Join(u.home, ".bizra")); !slices.Equal(got, want) {
-			t.Fatalf("after %q, the results in the ledger are %q, want %q; the guard's log: %s", c.command, got, want, &g.log)
+			t.Fatalf("after %q, the results in the ledger are %q, want %q; the guard's log: %s",
+				c.command, got, want, &g.log)
 		}
 	}
 }
 
-// TestCallsOfAKilledGuardAreRecorded kills two of three guards of one session. The next guard records the call of the first, and the
-// service that of the second. The call of the third goes on.
+// TestCallsOfAKilledGuardAreRecorded kills two of three guards of one session. The next guard records the call of the
+// first, and the service that of the second. The call of the third goes on.
 func TestCallsOfAKilledGuardAreRecorded(t *testing.T) {
 	t.Parallel()
 	u := newUser(t)
@@ -169,6 +173,7 @@ func TestCallsOfAKilledGuardAreRecorded(t *testing.T) {
 		g.begin(id, "ls "+id, "allow")
 		return g
 	}
+
 	kill := func(g *guardChild) {
 		_ = g.Process.Kill()
 		g.exit(-1)
@@ -182,6 +187,7 @@ func TestCallsOfAKilledGuardAreRecorded(t *testing.T) {
 			return nil
 		})
 	}
+
 	survivor := running("survivor")
 	kill(running("first"))
 	second := running("second")
@@ -195,7 +201,8 @@ func TestCallsOfAKilledGuardAreRecorded(t *testing.T) {
 	recorded("done", "unknown", "unknown")
 }
 
-// container is a region that needs tokens, a program that has only an agent's key and a volume, and a person outside who approves.
+// container is a region that needs tokens, a program that has only an agent's key and a volume, and a person outside
+// who approves.
 type container struct {
 	voter       *Node
 	tokens      string // file
@@ -209,13 +216,22 @@ type container struct {
 func newContainer(t *testing.T) *container {
 	t.Helper()
 	r, volume := Bootstrap(t, Options{Voters: 1}), t.TempDir()
-	c := &container{volume: volume, voter: r.Voters[0], tokens: filepath.Join(r.Dir, "tokens"), app: newUser(t), person: newUser(t), command: []string{built.guard}}
+	c := &container{
+		volume:  volume,
+		voter:   r.Voters[0],
+		tokens:  filepath.Join(r.Dir, "tokens"),
+		app:     newUser(t),
+		person:  newUser(t),
+		command: []string{built.guard},
+	}
+
 	c.approverKey = filepath.Join(c.person.home, "ada.key")
 	ada, err := keyfile.Create(c.approverKey, []byte(passphrase))
 	document, err2 := userfile.ReadDocument(r.Document)
 	if err := errors.Join(err, err2); err != nil {
 		t.Fatal(err)
 	}
+
 	node, key, outbox := c.voter.Ready.HTTP, filepath.Join(c.app.home, "agent.key"), volume
 	public := strings.TrimSpace(r.MustBizra("keygen", "--out", key))
 	r.MustBizra("agent", "register", "--node", node, "--operator-key", r.Operator, "--owner", "acme", "--agent", "shop.support-bot="+public,
@@ -224,15 +240,20 @@ func newContainer(t *testing.T) *container {
 	if exec.CommandContext(t.Context(), "unshare", "-Urm", "mount", "--bind", volume, volume).Run() == nil { // not every system permits it
 		outbox = filepath.Join(c.app.home, "outbox")
 		c.command = []string{
-			"unshare", "-Urm", "sh", "-ec", `mkdir -p outbox; mount --bind "$1" outbox; mount -t tmpfs none "$2"; mount -t tmpfs none "$3"; exec "$0"`,
+			"unshare", "-Urm", "sh", "-ec",
+			`mkdir -p outbox; mount --bind "$1" outbox; mount -t tmpfs none "$2"; mount -t tmpfs none "$3"; exec "$0"`,
 			built.guard, volume, c.person.home, r.Dir,
 		}
 	}
+
 	t.Logf("the guard runs as %q", c.command)
 	token := func(role string) string {
 		return "BIZRA_TOKEN=" + strings.TrimSpace(r.MustBizra("token", "add", c.tokens, "--name", role, "--role", role))
 	}
-	c.app.env = []string{"BIZRA_NODE=" + node, token("agent"), fmt.Sprintf("BIZRA_PIN=%x", document.Digest()), "BIZRA_AGENT_ID=shop.support-bot", "BIZRA_AGENT_KEY=" + key, "BIZRA_OUTBOX=" + outbox}
+	c.app.env = []string{
+		"BIZRA_NODE=" + node, token("agent"), fmt.Sprintf("BIZRA_PIN=%x", document.Digest()),
+		"BIZRA_AGENT_ID=shop.support-bot", "BIZRA_AGENT_KEY=" + key, "BIZRA_OUTBOX=" + outbox,
+	}
 	c.person.env = []string{"BIZRA_NODE=" + node, token("approver"), "BIZRA_HOME=" + volume}
 	t.Cleanup(func() { c.person.env = nil })
 	return c
@@ -299,7 +320,8 @@ func TestGuardInAContainer(t *testing.T) {
 	}
 	g.exit(0)
 	if got, want := recordedResults(t, c.volume), append(slices.Repeat([]string{"done"}, burst+2), "unknown"); !slices.Equal(got, want) {
-		t.Errorf("the results in the ledger are %q, want %d done and one unknown; the guard's log: %s", got, burst+2, &g.log)
+		t.Errorf("the results in the ledger are %q, want %d done and one unknown; the guard's log: %s",
+			got, burst+2, &g.log)
 	}
 	if listed := c.person.must("log"); !strings.Contains(listed, "support-bot") {
 		t.Errorf("bizra log outside the container: %s, want the agent's calls", listed)

@@ -19,9 +19,9 @@ import (
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
-// TestKeysInAToken keeps the keys of a region and its operator in SoftHSM, which behaves like a hardware token. The keys are
-// created there and never leave it. An ssh-agent uses them to sign checkpoints, documents and changes of the voters. `make
-// hsm` runs the test.
+// TestKeysInAToken keeps the keys of a region and its operator in SoftHSM, which behaves like a hardware token. The
+// keys are created there and never leave it. An ssh-agent uses them to sign checkpoints, documents and changes of the
+// voters. `make hsm` runs the test.
 func TestKeysInAToken(t *testing.T) {
 	token := newToken(t, "a-log", "a-cosign", "ada")
 	token.startAgent()
@@ -32,18 +32,25 @@ func TestKeysInAToken(t *testing.T) {
 		t.Helper()
 		began := time.Now()
 		at := *mustAck(t, agent, workload.OpenStep(r.Name, what)).Receipt.Index
-		check.Eventually(t, Patience, "a certificate for "+what, func() bool { return attestation(t, r).Certified > at })
+		check.Eventually(t, Patience, "a certificate for "+what, func() bool {
+			return attestation(t, r).Certified > at
+		})
 		t.Logf("%s: certified after %v", what, time.Since(began).Round(time.Millisecond))
 	}
 	certified("keys-in-files")
 
 	// Keys in the token replace the key files.
-	keys, ada, node := filepath.Join(r.Dir, "keys"), token.public("ada"), r.Voters[0].Ready.HTTP
+	keys := filepath.Join(r.Dir, "keys")
+	ada := token.public("ada")
+	node := r.Voters[0].Ready.HTTP
 	next := filepath.Join(r.Dir, "next.json")
 	if err := os.Mkdir(keys, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	regionKeys := map[string]string{token.public("a-log"): "region-log-2.key", token.public("a-cosign"): "region-cosign-2.key"}
+	regionKeys := map[string]string{
+		token.public("a-log"):    "region-log-2.key",
+		token.public("a-cosign"): "region-cosign-2.key",
+	}
 	for public, name := range regionKeys {
 		copyFile(t, public, filepath.Join(keys, name))
 		for _, v := range r.Voters {
@@ -85,7 +92,9 @@ func TestKeysInAToken(t *testing.T) {
 
 	token.stopAgent()
 	mustAck(t, agent, workload.OpenStep(r.Name, "without"))
-	check.Eventually(t, Patience, "the leader says that it cannot sign", func() bool { return strings.Contains(attestation(t, r).Unsigned, "ssh-add") })
+	check.Eventually(t, Patience, "the leader says that it cannot sign", func() bool {
+		return strings.Contains(attestation(t, r).Unsigned, "ssh-add")
+	})
 	token.startAgent()
 	certified("again")
 }
@@ -117,15 +126,25 @@ func newToken(t *testing.T, names ...string) *token {
 	if err != nil || len(modules) == 0 {
 		t.Fatalf("there is no SoftHSM (%v): run `apt-get install softhsm2 opensc`", err)
 	}
+
 	k := &token{t: t, dir: t.TempDir(), module: modules[0]}
-	settings, tokens, askPIN := filepath.Join(k.dir, "softhsm2.conf"), filepath.Join(k.dir, "tokens"), filepath.Join(k.dir, "ask-pin")
+	settings := filepath.Join(k.dir, "softhsm2.conf")
+	tokens := filepath.Join(k.dir, "tokens")
+	askPIN := filepath.Join(k.dir, "ask-pin")
 	if err := errors.Join(os.Mkdir(tokens, 0o700), os.WriteFile(settings, []byte("directories.tokendir = "+tokens+"\n"), 0o600),
 		os.WriteFile(askPIN, []byte("#!/bin/sh\necho "+tokenPIN+"\n"), 0o700)); err != nil {
 		t.Fatal(err)
 	}
-	for name, value := range map[string]string{"SOFTHSM2_CONF": settings, "SSH_AUTH_SOCK": filepath.Join(k.dir, "agent.sock"), "SSH_ASKPASS": askPIN, "SSH_ASKPASS_REQUIRE": "force"} {
+
+	for name, value := range map[string]string{
+		"SOFTHSM2_CONF":       settings,
+		"SSH_AUTH_SOCK":       filepath.Join(k.dir, "agent.sock"),
+		"SSH_ASKPASS":         askPIN,
+		"SSH_ASKPASS_REQUIRE": "force",
+	} {
 		t.Setenv(name, value)
 	}
+
 	k.run("softhsm2-util", "--init-token", "--free", "--label", "bizra", "--pin", tokenPIN, "--so-pin", tokenPIN)
 	for i, name := range names {
 		k.run("pkcs11-tool", "--module", k.module, "--token-label", "bizra", "--login", "--pin", tokenPIN,
@@ -175,6 +194,7 @@ func (k *token) public(name string) string {
 			return path
 		}
 	}
+
 	k.t.Fatalf("the ssh-agent does not have the key %s", name)
 	return ""
 }

@@ -88,6 +88,7 @@ func (b *bench) badProofs(t *testing.T) []badProof {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	text := string(env.Canonical())
 	replaced := func(old, with string) []byte {
 		out := strings.Replace(text, old, with, 1)
@@ -96,10 +97,12 @@ func (b *bench) badProofs(t *testing.T) []badProof {
 		}
 		return []byte(out)
 	}
+
 	other, err := pci.Sign(b.draft(t), newKey(t))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	schema := func(name string, body []byte) badProof {
 		return badProof{name, body, http.StatusBadRequest, pci.RejectSchema, false}
 	}
@@ -113,6 +116,7 @@ func (b *bench) badProofs(t *testing.T) []badProof {
 			d.Data = mustValue(t, data)
 		}
 	}
+
 	return []badProof{
 		schema("nothing", nil),
 		schema("white space", []byte(" \r\n\t ")),
@@ -134,32 +138,55 @@ func (b *bench) badProofs(t *testing.T) []badProof {
 		schema("a nonce that is too short", replaced(`"nonce":"`, `"nonce":"zz`)),
 		{"a signature of null", resigned(t, text, nil), 400, pci.RejectSignature, false},
 		schema("a signature that is text", resigned(t, text, "ed25519")),
-		{"a signature that is no hexadecimal text", replaced(`"value":"`, `"value":"zz`), 400, pci.RejectSignature, false},
-		{"a signature by another key", bytes.Replace(other.Canonical(), []byte(hexOf(other.Sender.PublicKey)), []byte(hexOf(env.Sender.PublicKey)), 1), 400, pci.RejectSignature, false},
+		{
+			"a signature that is no hexadecimal text", replaced(`"value":"`, `"value":"zz`), 400, pci.RejectSignature,
+			false,
+		},
+		{
+			"a signature by another key",
+			bytes.Replace(other.Canonical(), []byte(hexOf(other.Sender.PublicKey)), []byte(hexOf(env.Sender.PublicKey)), 1),
+			400, pci.RejectSignature, false,
+		},
 		{"a changed word", replaced(`"to":"active"`, `"to":"terminated"`), 400, pci.RejectSignature, false},
 		spoiled("an unknown agent", 403, pci.RejectRoleViolation, false, func(d *pci.Draft) { d.AgentID = "nobody" }),
 		{"an agent under another's key", other.Canonical(), 403, pci.RejectRoleViolation, false},
 		spoiled("an unknown action", 400, pci.RejectSchema, false, func(d *pci.Draft) { d.Action = "session.delete" }),
-		spoiled("data of no use", 400, pci.RejectSchema, false, func(d *pci.Draft) { d.Data = mustValue(t, map[string]any{"session": 7}) }),
-		spoiled("a stale timestamp", 400, pci.RejectTimestampStale, false, func(d *pci.Draft) { d.Timestamp = time.Now().Add(-10 * time.Minute) }),
-		spoiled("a timestamp to come", 400, pci.RejectTimestampFuture, false, func(d *pci.Draft) { d.Timestamp = time.Now().Add(10 * time.Minute) }),
+		spoiled("data of no use", 400, pci.RejectSchema, false, func(d *pci.Draft) {
+			d.Data = mustValue(t, map[string]any{"session": 7})
+		}),
+		spoiled("a stale timestamp", 400, pci.RejectTimestampStale, false, func(d *pci.Draft) {
+			d.Timestamp = time.Now().Add(-10 * time.Minute)
+		}),
+		spoiled("a timestamp to come", 400, pci.RejectTimestampFuture, false, func(d *pci.Draft) {
+			d.Timestamp = time.Now().Add(10 * time.Minute)
+		}),
 		spoiled("a spent nonce", 409, pci.RejectNonceReplay, false, func(d *pci.Draft) { d.Nonce = b.nonce(t) }),
 		spoiled("a low ihsan score", 422, pci.RejectIhsanBelowMin, true, func(d *pci.Draft) { d.IhsanScore = 0.5 }),
 		spoiled("a low snr score", 422, pci.RejectSNRBelowMin, true, func(d *pci.Draft) { d.SNRScore = 0.1 }),
-		spoiled("another policy", 422, pci.RejectPolicyMismatch, true, func(d *pci.Draft) { d.PolicyHash = strings.Repeat("0", 64) }),
+		spoiled("another policy", 422, pci.RejectPolicyMismatch, true, func(d *pci.Draft) {
+			d.PolicyHash = strings.Repeat("0", 64)
+		}),
 		spoiled("an operator's action", 403, pci.RejectRoleViolation, true, func(d *pci.Draft) {
 			d.Action, d.StateHash = "agent.revoke", ""
 			d.Data = mustValue(t, map[string]any{"region": b.r.Name, "agent_id": "agent"})
 		}),
-		spoiled("a head that is no tip", 409, pci.RejectStateMismatch, false, func(d *pci.Draft) { d.StateHash = strings.Repeat("a", 64) }),
-		spoiled("a step that cannot be", 422, pci.RejectInvariantFailed, true, func(d *pci.Draft) { d.Data = mustValue(t, workload.TransitionStep("s", "committed", "", "").Data) }),
-		spoiled("a step that says nothing of itself", 422, pci.RejectFateViolation, true, func(d *pci.Draft) { d.Data = mustValue(t, map[string]any{"session": "s", "to": "active"}) }),
+		spoiled("a head that is no tip", 409, pci.RejectStateMismatch, false, func(d *pci.Draft) {
+			d.StateHash = strings.Repeat("a", 64)
+		}),
+		spoiled("a step that cannot be", 422, pci.RejectInvariantFailed, true, func(d *pci.Draft) {
+			d.Data = mustValue(t, workload.TransitionStep("s", "committed", "", "").Data)
+		}),
+		spoiled("a step that says nothing of itself", 422, pci.RejectFateViolation, true, func(d *pci.Draft) {
+			d.Data = mustValue(t, map[string]any{"session": "s", "to": "active"})
+		}),
 		spoiled("a step that a rule denies", 422, pci.RejectFateViolation, true, func(d *pci.Draft) {
 			data := workload.TransitionStep("s", "computing", "", "").Data
 			data["effects"] = []any{map[string]any{"does": "delete", "what": "files", "where": "home", "whole": true}}
 			d.Data = mustValue(t, data)
 		}),
-		spoiled("a use without a budget", 422, pci.RejectBudgetExceeded, true, with("use", map[string]any{"tokens": 1})),
+		spoiled("a use without a budget", 422, pci.RejectBudgetExceeded, true, with("use", map[string]any{
+			"tokens": 1,
+		})),
 	}
 }
 
@@ -172,6 +199,7 @@ func resigned(t *testing.T, envelope string, signature any) []byte {
 	if err := dec.Decode(&m); err != nil {
 		t.Fatal(err)
 	}
+
 	m["signature"] = signature
 	out, err := json.Marshal(m)
 	if err != nil {
@@ -221,6 +249,7 @@ func TestBadInput(t *testing.T) {
 				t.Errorf("%s has panicked", v.Name)
 			}
 		}
+
 		mustAck(t, b.agent, workload.TransitionStep("s", "active", b.head, ""))
 		checkDisks(t, b.r, b.r.Voters, b.record.Acked())
 	})
@@ -235,7 +264,8 @@ type answerOf struct {
 	Index  *int64    `json:"index"`
 }
 
-// post submits a body with plain HTTP. Like a client, it repeats the request while the node says that the region has no leader.
+// post submits a body with plain HTTP. Like a client, it repeats the request while the node says that the region has no
+// leader.
 func post(t *testing.T, n *Node, media string, body []byte) (status int, answer []byte) {
 	t.Helper()
 	Await(t, "wait until "+n.Name+" can take proofs", func(context.Context) error {
@@ -244,6 +274,7 @@ func post(t *testing.T, n *Node, media string, body []byte) (status int, answer 
 			t.Fatal(err)
 		}
 		defer res.Body.Close()
+
 		if answer, err = io.ReadAll(res.Body); err != nil {
 			t.Fatal(err)
 		}
@@ -252,6 +283,7 @@ func post(t *testing.T, n *Node, media string, body []byte) (status int, answer 
 		}
 		return nil
 	})
+
 	return status, answer
 }
 
@@ -268,12 +300,14 @@ func proofsAreRefused(t *testing.T, b *bench) {
 			if status != c.status || a.Code == nil || *a.Code != c.code {
 				t.Fatalf("answered %d %s, want %d %v", status, body, c.status, c.code)
 			}
+
 			codes[c.code] = true
 			if grew := b.size(t) - before; grew != 0 != c.entry || (a.Index != nil) != c.entry {
 				t.Errorf("the ledger grew by %d: %s", grew, body)
 			}
 		})
 	}
+
 	if len(codes) < 10 {
 		t.Errorf("only %d different codes were provoked", len(codes))
 	}
@@ -287,6 +321,7 @@ func linesAreRefused(t *testing.T, b *bench) {
 		}
 		return string(env.Canonical())
 	}
+
 	body := strings.Join([]string{good("line-1"), "", "{}", good("line-4"), `{"a":` + strings.Repeat("1", pci.EnvelopeBytesMax) + "}", good("line-6")}, "\n")
 	status, answer := post(t, b.target, client.MediaNDJSON, []byte(body))
 	var codes []pci.Code
@@ -298,7 +333,10 @@ func linesAreRefused(t *testing.T, b *bench) {
 		}
 		codes = append(codes, *a.Code)
 	}
-	want := fmt.Sprint([]pci.Code{pci.Success, pci.RejectSchema, pci.RejectSchema, pci.Success, pci.RejectSchema, pci.Success})
+
+	want := fmt.Sprint([]pci.Code{
+		pci.Success, pci.RejectSchema, pci.RejectSchema, pci.Success, pci.RejectSchema, pci.Success,
+	})
 	if status != http.StatusOK || fmt.Sprint(codes) != want {
 		t.Errorf("answered %d with %v, want %v", status, codes, want)
 	}
@@ -311,12 +349,20 @@ func requestsAreRefused(t *testing.T, b *bench) {
 		header                    [2]string
 		status                    int
 	}{
-		"a body that is too long":    {"POST", "/v1/proofs", client.MediaJSON, strings.Repeat(" ", client.ProofBytesMax+1), [2]string{}, 413},
-		"a batch that is too long":   {"POST", "/v1/proofs", client.MediaNDJSON, strings.Repeat(" ", client.BatchBytesMax+1), [2]string{}, 413},
-		"too many lines":             {"POST", "/v1/proofs", client.MediaNDJSON, many, [2]string{}, 413},
-		"another media type":         {"POST", "/v1/proofs", "text/plain", "{}", [2]string{}, 415},
-		"another charset":            {"POST", "/v1/proofs", "application/json; charset=utf-16", "{}", [2]string{}, 415},
-		"a compressed body":          {"POST", "/v1/proofs", client.MediaJSON, "\x1f\x8b", [2]string{"Content-Encoding", "gzip"}, 415},
+		"a body that is too long": {
+			"POST", "/v1/proofs", client.MediaJSON, strings.Repeat(" ", client.ProofBytesMax+1), [2]string{}, 413,
+		},
+		"a batch that is too long": {
+			"POST", "/v1/proofs", client.MediaNDJSON, strings.Repeat(" ", client.BatchBytesMax+1), [2]string{}, 413,
+		},
+		"too many lines":     {"POST", "/v1/proofs", client.MediaNDJSON, many, [2]string{}, 413},
+		"another media type": {"POST", "/v1/proofs", "text/plain", "{}", [2]string{}, 415},
+		"another charset": {
+			"POST", "/v1/proofs", "application/json; charset=utf-16", "{}", [2]string{}, 415,
+		},
+		"a compressed body": {
+			"POST", "/v1/proofs", client.MediaJSON, "\x1f\x8b", [2]string{"Content-Encoding", "gzip"}, 415,
+		},
 		"another method":             {"DELETE", "/v1/proofs", "", "", [2]string{}, 405},
 		"an unknown path":            {"GET", "/v2/proofs", "", "", [2]string{}, 404},
 		"a path that climbs":         {"GET", "/v1/sessions/..%2f..%2fetc%2fpasswd", "", "", [2]string{}, 404},
@@ -329,8 +375,11 @@ func requestsAreRefused(t *testing.T, b *bench) {
 		"a limit beyond the limit":   {"GET", "/v1/sessions?limit=1000000", "", "", [2]string{}, 400},
 		"a negative number":          {"GET", "/v1/sessions/s/history?from=-1", "", "", [2]string{}, 400},
 		"a consistency that is none": {"GET", "/v1/policy?consistency=eventual", "", "", [2]string{}, 400},
-		"headers without end":        {"GET", "/v1/policy", "", "", [2]string{"X-Long", strings.Repeat("x", 21<<10)}, 431},
+		"headers without end": {
+			"GET", "/v1/policy", "", "", [2]string{"X-Long", strings.Repeat("x", 21<<10)}, 431,
+		},
 	}
+
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
 			req, err := http.NewRequestWithContext(t.Context(), c.method, b.target.Ready.HTTP+c.path, strings.NewReader(c.body))
@@ -343,11 +392,13 @@ func requestsAreRefused(t *testing.T, b *bench) {
 			if c.header[0] != "" {
 				req.Header.Set(c.header[0], c.header[1])
 			}
+
 			res, err := http.DefaultClient.Do(req)
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer res.Body.Close()
+
 			body, err := io.ReadAll(res.Body)
 			if err != nil && c.status != 431 { // if the headers are too long, the node does not read the rest
 				t.Fatal(err)
@@ -355,6 +406,7 @@ func requestsAreRefused(t *testing.T, b *bench) {
 			if res.StatusCode != c.status {
 				t.Fatalf("answered %d %s, want %d", res.StatusCode, body, c.status)
 			}
+
 			var a answerOf
 			if c.status != 431 && (json.Unmarshal(body, &a) != nil || a.Status != c.status || a.Detail == "") {
 				t.Errorf("the answer is no problem document that says what is wrong: %s", body)
@@ -369,22 +421,28 @@ func bytesAreRefused(t *testing.T, b *bench) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	parts := strings.Split(b.target.Ready.Address, "/") // /ip4/A/tcp/PORT/p2p/ID
 	for _, address := range []string{u.Host, net.JoinHostPort(parts[2], parts[4])} {
 		for name, sent := range map[string]string{
-			"zeros": strings.Repeat("\x00", 64<<10), "a TLS hello": "\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03",
-			"a request line without end": "GET /" + strings.Repeat("a", 1<<20), "a length that lies": "POST /v1/proofs HTTP/1.1\r\nHost: x\r\nContent-Length: -5\r\n\r\n",
-			"two lengths": "POST /v1/proofs HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\nContent-Length: 3\r\n\r\n{}", "a newline": "\n",
+			"zeros":                      strings.Repeat("\x00", 64<<10),
+			"a TLS hello":                "\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03",
+			"a request line without end": "GET /" + strings.Repeat("a", 1<<20),
+			"a length that lies":         "POST /v1/proofs HTTP/1.1\r\nHost: x\r\nContent-Length: -5\r\n\r\n",
+			"two lengths":                "POST /v1/proofs HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\nContent-Length: 3\r\n\r\n{}",
+			"a newline":                  "\n",
 		} {
 			c, err := net.Dial("tcp", address)
 			if err != nil {
 				t.Fatalf("%s at %s: %v", name, address, err)
 			}
+
 			_ = c.SetDeadline(time.Now().Add(Patience))
 			_, _ = io.WriteString(c, sent) // the node may close the connection before everything is sent
 			if tcp, ok := c.(*net.TCPConn); ok {
 				_ = tcp.CloseWrite()
 			}
+
 			answer, err := io.ReadAll(c)
 			if errors.Is(err, os.ErrDeadlineExceeded) {
 				t.Errorf("%s at %s: the connection is neither answered nor closed", name, address)

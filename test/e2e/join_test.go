@@ -26,10 +26,12 @@ func deadAddress(t *testing.T) string {
 		t.Fatal(err)
 	}
 	defer l.Close() // nothing listens there from now on
+
 	key, err := pci.GenerateKey()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	id := p2p.PeerID(federation.Key(key.Public()))
 	return fmt.Sprintf("/ip4/127.0.0.1/tcp/%d/p2p/%s", l.Addr().(*net.TCPAddr).Port, id)
 }
@@ -37,7 +39,9 @@ func deadAddress(t *testing.T) string {
 func TestJoinWhileTheFirstPeerIsDown(t *testing.T) {
 	t.Parallel()
 	r := New(t, Options{})
-	a, b, c := r.Voters[0], r.Voters[1], r.Voters[2]
+	a := r.Voters[0]
+	b := r.Voters[1]
+	c := r.Voters[2]
 	dead := deadAddress(t)
 	a.Start()
 	b.Start("--join", dead, "--join", a.Ready.Address)
@@ -84,11 +88,13 @@ func refusedBeforeBootstrap(t *testing.T, n *Node) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	early := &workload.Agent{Signer: client.Sender{Key: key}, Known: client.Context{Region: "a"}}
 	env, err := early.Sign(workload.OpenStep("a", "early"))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var p *client.Problem
 	if _, err = once.Submit(t.Context(), env.Canonical()); !errors.As(err, &p) || p.Status != 503 {
 		t.Errorf("a region that is not founded answers a proof with %v", err)
@@ -106,12 +112,16 @@ func peersOf(t *testing.T, n *Node, r *Region) {
 		if err != nil {
 			return err
 		}
+
 		for _, v := range r.Voters {
-			connected := slices.ContainsFunc(peers.Peers, func(p client.Peer) bool { return p.Name == v.Name && p.Connected && p.Role == client.RoleVoter })
+			connected := slices.ContainsFunc(peers.Peers, func(p client.Peer) bool {
+				return p.Name == v.Name && p.Connected && p.Role == client.RoleVoter
+			})
 			if v != n && !connected {
 				return fmt.Errorf("not connected to %s: %+v", v.Name, peers)
 			}
 		}
+
 		return nil
 	})
 }

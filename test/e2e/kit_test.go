@@ -33,6 +33,7 @@ func run(m *testing.M) int {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
+
 	in := func(name string) string { return filepath.Join(dir, name) }
 	built.bizra, built.hook, built.judge, built.guard = in("bizra"), in("bizra-hook"), in("bizra-judge"), in("bizra-guard")
 	return m.Run()
@@ -59,6 +60,7 @@ func readDisk(t *testing.T, home string) disk {
 		t.Fatal(err)
 	}
 	defer st.Close()
+
 	l := ledger.View{Reader: st}
 	d := disk{digests: map[[32]byte]int{}}
 	if d.size, err = l.Size(); err != nil {
@@ -67,11 +69,13 @@ func readDisk(t *testing.T, home string) disk {
 	if d.root, err = l.Root(d.size); err != nil {
 		t.Fatal(err)
 	}
+
 	for i := range d.size {
 		raw, err := l.Entry(i)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		e, err := fsm.ParseEntry(raw)
 		if err != nil {
 			t.Fatal(err)
@@ -80,16 +84,18 @@ func readDisk(t *testing.T, home string) disk {
 			d.digests[e.Envelope.Digest()]++
 		}
 	}
+
 	return d
 }
 
-// checkVoters verifies an inclusion proof from every voter for every acknowledged proof, and compares the voters' roots. All
-// voters must be running and have the same entries.
+// checkVoters verifies an inclusion proof from every voter for every acknowledged proof, and compares the voters'
+// roots. All voters must be running and have the same entries.
 func checkVoters(t *testing.T, voters []*Node, acked []workload.Acked) {
 	t.Helper()
 	if len(acked) == 0 {
 		t.Fatal("nothing was acknowledged, so nothing would be checked")
 	}
+
 	awaitEqual(t, voters)
 	roots := map[int64]string{}
 	for _, v := range voters {
@@ -100,6 +106,7 @@ func checkVoters(t *testing.T, voters []*Node, acked []workload.Acked) {
 		if in.Proofs != len(acked) {
 			t.Errorf("%s proved %d of %d", v.Name, in.Proofs, len(acked))
 		}
+
 		for size, root := range in.Roots {
 			if other, known := roots[size]; known && other != root {
 				t.Errorf("%s has root %s for %d entries, another voter %s", v.Name, root, size, other)
@@ -107,6 +114,7 @@ func checkVoters(t *testing.T, voters []*Node, acked []workload.Acked) {
 			roots[size] = root
 		}
 	}
+
 	if len(roots) != 1 {
 		t.Errorf("the voters answered for %d sizes, so that not all could be compared: %v", len(roots), roots)
 	}
@@ -129,17 +137,20 @@ func awaitEqual(t *testing.T, nodes []*Node) {
 				return fmt.Errorf("%s has %d entries, %s %d", nodes[0].Name, first.Size, n.Name, s.Ledger.Size)
 			}
 		}
+
 		return nil
 	})
 }
 
-// checkDisks stops the voters and checks their disks: every acknowledged proof must be there exactly once, and fsck must find no fault.
+// checkDisks stops the voters and checks their disks: every acknowledged proof must be there exactly once, and fsck
+// must find no fault.
 func checkDisks(t *testing.T, r *Region, voters []*Node, acked []workload.Acked) {
 	t.Helper()
 	awaitEqual(t, voters)
 	for _, v := range voters {
 		v.Stop()
 	}
+
 	var first disk
 	for i, v := range voters {
 		d := readDisk(t, v.Home)
@@ -148,23 +159,26 @@ func checkDisks(t *testing.T, r *Region, voters []*Node, acked []workload.Acked)
 				t.Errorf("%s: the proof %x stands in %d entries", v.Name, digest, n)
 			}
 		}
+
 		for _, a := range acked {
 			if d.digests[a.Envelope.Digest()] != 1 {
 				t.Errorf("%s lacks the acknowledged proof %x, entry %d", v.Name, a.Envelope.Digest(), *a.Receipt.Index)
 			}
 		}
+
 		if i == 0 {
 			first = d
 		}
 		if d.size < int64(len(acked)) || d.size != first.size || d.root != first.root {
-			t.Errorf("%s has %d entries with root %v, %s %d with %v", v.Name, d.size, d.root, voters[0].Name, first.size, first.root)
+			t.Errorf("%s has %d entries with root %v, %s %d with %v",
+				v.Name, d.size, d.root, voters[0].Name, first.size, first.root)
 		}
 		r.MustBizra("fsck", "--home", v.Home)
 	}
 }
 
-// spin calls try without a pause until it returns true, to catch a state that lasts only milliseconds. It reports whether
-// this happened within the limit.
+// spin calls try without a pause until it returns true, to catch a state that lasts only milliseconds. It reports
+// whether this happened within the limit.
 func spin(limit time.Duration, try func() bool) bool {
 	for from := time.Now(); time.Since(from) < limit; {
 		if try() {
@@ -191,7 +205,8 @@ func mustAck(t *testing.T, a *workload.Agent, s workload.Step) workload.Acked {
 	return acked
 }
 
-// load makes each agent continue its own session until stop is called, in requests of up to chainMax steps. stop waits for the pending receipts.
+// load makes each agent continue its own session until stop is called, in requests of up to chainMax steps. stop waits
+// for the pending receipts.
 func load(t *testing.T, name string, chainMax int, agents ...*workload.Agent) (stop func()) {
 	t.Helper()
 	enough := make(chan struct{})
@@ -208,9 +223,11 @@ func load(t *testing.T, name string, chainMax int, agents ...*workload.Agent) (s
 					_, err = workload.StepAll(t.Context(), 1+n%chainMax, w)
 				}
 			}
+
 			done <- err
 		}()
 	}
+
 	return func() {
 		t.Helper()
 		close(enough)

@@ -11,9 +11,9 @@ import (
 	"testing"
 )
 
-// Lab creates hosts with networks of their own on one machine. A host is a network namespace, and a network is a bridge. The test is
-// connected to every network. A lab needs a user and a network namespace, which `make check-drills` creates. It doesn't change the machine's own
-// network, and leaves nothing behind.
+// Lab creates hosts with networks of their own on one machine. A host is a network namespace, and a network is a
+// bridge. The test is connected to every network. A lab needs a user and a network namespace, which `make check-drills`
+// creates. It doesn't change the machine's own network, and leaves nothing behind.
 type Lab struct {
 	t   testing.TB
 	dir string // for programs
@@ -96,8 +96,8 @@ func (h *Host) Route(via string) {
 	h.lab.ip("-n", h.name, "route", "add", "default", "via", via)
 }
 
-// Docker creates the bridges that Docker creates: docker0 with 172.17.0.1, and one for each further network. They have the same addresses
-// on every machine.
+// Docker creates the bridges that Docker creates: docker0 with 172.17.0.1, and one for each further network. They have
+// the same addresses on every machine.
 func (h *Host) Docker(networks int) {
 	h.lab.t.Helper()
 	for i := range networks {
@@ -122,11 +122,14 @@ func (h *Host) Program(program string) string {
 	return path
 }
 
-// On places a node on a machine before its first start. The node listens on port 4420 of all addresses, and serves HTTP on
-// port 8420 of httpIP.
+// On places a node on a machine before its first start. The node listens on port 4420 of all addresses, and serves HTTP
+// on port 8420 of httpIP.
 func (n *Node) On(h *Host, httpIP string) {
 	n.binary = h.Program(n.r.binary)
 	n.http = fmt.Sprintf("%s:8420", httpIP)
 	n.listen = "/ip4/0.0.0.0/tcp/4420"
-	n.flags = []string{"--listen", "/ip4/0.0.0.0/udp/4420/quic-v1", "--listen", "/ip6/::/tcp/4420", "--listen", "/ip6/::/udp/4420/quic-v1"}
+	n.flags = []string{
+		"--listen", "/ip4/0.0.0.0/udp/4420/quic-v1", "--listen", "/ip6/::/tcp/4420", "--listen",
+		"/ip6/::/udp/4420/quic-v1",
+	}
 }

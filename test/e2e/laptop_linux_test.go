@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// TestApproveWithOpenRegistration: agents register themselves there, but an approver needs an operator, and the owner of the agents.
+// TestApproveWithOpenRegistration: agents register themselves there, but an approver needs an operator, and the owner
+// of the agents.
 func TestApproveWithOpenRegistration(t *testing.T) {
 	t.Parallel()
 	const reset = "git reset --hard"
@@ -40,7 +41,8 @@ func TestApproveWithOpenRegistration(t *testing.T) {
 	}
 }
 
-// TestVariableNamesAnotherLedger: $BIZRA_NODE is still set from the tour when the user turns to the agents of this machine.
+// TestVariableNamesAnotherLedger: $BIZRA_NODE is still set from the tour when the user turns to the agents of this
+// machine.
 func TestVariableNamesAnotherLedger(t *testing.T) {
 	t.Parallel()
 	r, u := Bootstrap(t, Options{Voters: 1}), newUser(t)
@@ -53,6 +55,7 @@ func TestVariableNamesAnotherLedger(t *testing.T) {
 	if out := u.must("log", "show", id); !strings.Contains(out, "the signed proof in the ledger says the same") || !strings.Contains(out, "--node unix://") {
 		t.Errorf("bizra log show must use the ledger of the call, and name it in its commands:\n%s", out)
 	}
+
 	for _, command := range []string{"log", "status", "memory"} {
 		if screen, _ := u.terminal(nil, command); !strings.Contains(screen, "$BIZRA_NODE.") {
 			t.Errorf("bizra %s does not say whose ledger it shows:\n%s", command, screen)

@@ -33,6 +33,7 @@ func (u *user) sdkCall(agent, tool string) string {
 	if err != nil {
 		u.t.Fatal(err)
 	}
+
 	call := &govern.Call{Agent: agent, Session: agent, ID: "1", Tool: tool, Folder: u.home}
 	if d := g.Before(u.t.Context(), call); d.Reason != "" {
 		return d.Reason
@@ -212,7 +213,8 @@ func TestLaptopFollowsItsRegion(t *testing.T) {
 	}
 }
 
-// TestOfflineLaptopKeepsItsConstitution: the constitution from joining must not replace a later one while the region is down.
+// TestOfflineLaptopKeepsItsConstitution: the constitution from joining must not replace a later one while the region is
+// down.
 func TestOfflineLaptopKeepsItsConstitution(t *testing.T) {
 	t.Parallel()
 	r := Bootstrap(t, Options{Voters: 1, Federation: []string{"--open-registration"}})
@@ -222,7 +224,9 @@ func TestOfflineLaptopKeepsItsConstitution(t *testing.T) {
 	u.call("c1", "go test ./...")
 	u.awaitRecorded(r.Voters[0].Client(), 1) // the hooks have the region's constitution now
 	r.Voters[0].Kill()
-	c := Client(t, []string{"unix://" + filepath.Join(u.home, ".bizra", "node.sock")}, func(c *client.Config) { c.RetriesMax = -1 })
+	c := Client(t, []string{"unix://" + filepath.Join(u.home, ".bizra", "node.sock")}, func(c *client.Config) {
+		c.RetriesMax = -1
+	})
 	if p, err := c.Policy(t.Context()); err == nil {
 		t.Errorf("the service presents version %d as the region's constitution", p.Document)
 	}
@@ -231,7 +235,8 @@ func TestOfflineLaptopKeepsItsConstitution(t *testing.T) {
 	}
 }
 
-// TestMemberFollowsItsRegion does what the runbook says for a member, after all voters were replaced while it was off, and after they moved.
+// TestMemberFollowsItsRegion does what the runbook says for a member, after all voters were replaced while it was off,
+// and after they moved.
 func TestMemberFollowsItsRegion(t *testing.T) {
 	t.Parallel()
 	r := Bootstrap(t, Options{Voters: 1})
@@ -248,6 +253,7 @@ func TestMemberFollowsItsRegion(t *testing.T) {
 		}
 		return err
 	})
+
 	first.Kill()
 	for _, name := range []string{"replaced", "moved"} {
 		member.Start("--join", second.Ready.Address)

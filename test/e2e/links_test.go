@@ -12,8 +12,8 @@ const datagramBytesMax = 64 << 10
 
 // Links connects nodes through relays in this process, which can drop all packets between regions.
 //
-// Nodes use only QUIC and announce the address of their relay. A relay identifies the sender by its port, because QUIC sends from the port
-// on which it listens.
+// Nodes use only QUIC and announce the address of their relay. A relay identifies the sender by its port, because QUIC
+// sends from the port on which it listens.
 type Links struct {
 	mu      sync.Mutex
 	regions map[int]string // by the listening port of a node
@@ -37,6 +37,7 @@ func Link(t testing.TB, regions ...*Region) *Links {
 			}
 		}
 	}
+
 	return l
 }
 
@@ -59,11 +60,13 @@ func (l *Links) add(n *Node) error {
 	if err != nil {
 		return err
 	}
+
 	port := portOf(free)
 	relay, err := loopback()
 	if err := errors.Join(err, free.Close()); err != nil {
 		return err
 	}
+
 	n.listen = fmt.Sprintf("/ip4/127.0.0.1/udp/%d/quic-v1", port)
 	n.flags = []string{"--announce", fmt.Sprintf("/ip4/127.0.0.1/udp/%d/quic-v1", portOf(relay))}
 	l.mu.Lock()
@@ -87,9 +90,11 @@ func (l *Links) relay(in *net.UDPConn, port int) {
 			}
 			continue // an earlier answer could not be delivered
 		}
+
 		if !l.passes(from.Port, port) {
 			continue
 		}
+
 		out := senders[from.Port]
 		if out == nil {
 			if out, err = loopback(); err != nil || !l.keep(out) {
@@ -98,6 +103,7 @@ func (l *Links) relay(in *net.UDPConn, port int) {
 			senders[from.Port] = out
 			l.relays.Go(func() { l.answers(in, out, from, port) })
 		}
+
 		_, _ = out.WriteToUDP(b[:n], node) // the node may be stopped
 	}
 }

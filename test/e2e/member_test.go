@@ -87,6 +87,7 @@ func withoutLeader(t *testing.T, r *Region, m *Node, record *workload.Record) {
 	if _, err := m.Stale().Receipt(t.Context(), id); err != nil {
 		t.Errorf("a stale read without a majority: %v", err)
 	}
+
 	var p *client.Problem
 	Await(t, "wait until the member notices", func(ctx context.Context) error {
 		_, err := m.Client(func(c *client.Config) { c.RetriesMax = -1 }).Receipt(ctx, id)
@@ -95,6 +96,7 @@ func withoutLeader(t *testing.T, r *Region, m *Node, record *workload.Record) {
 		}
 		return nil
 	})
+
 	if p.Status != http.StatusServiceUnavailable || strings.Contains(p.Detail, "internal") {
 		t.Errorf("a linearizable read without a majority: %+v", p)
 	}

@@ -43,12 +43,14 @@ func approve(t *testing.T, r *Region, document string, operators ...operator) {
 	}
 }
 
-// TestRegionsComeAndGo: a region joins a federation of three, and its votes count at once. Then another region leaves, and
-// later returns with a new ledger.
+// TestRegionsComeAndGo: a region joins a federation of three, and its votes count at once. Then another region leaves,
+// and later returns with a new ledger.
 func TestRegionsComeAndGo(t *testing.T) {
 	t.Parallel()
 	f := BootstrapFederation(t, Options{Name: "fed", Voters: 1, Federation: []string{"--open-registration"}}, "a", "b", "c")
-	a, b, c := f[0], f[1], f[2]
+	a := f[0]
+	b := f[1]
+	c := f[2]
 	var record workload.Record
 	agent := a.Agent("planner", &record, a.Voters...)
 	awaitFinality(t, agent, workload.OpenStep("a", "before"), Patience, nil)
@@ -133,11 +135,13 @@ func TestRegionLeavesWhileAnotherIsDown(t *testing.T) {
 		a.MustBizra("federation", "amend", document, "--remove-region", region, "--out", next)
 		return next
 	}
+
 	second := without(a.Document, "d")
 	approve(t, a, second, append(operators, operatorOf(f[3]))...)
 	for _, o := range operators {
 		awaitVersion(t, o.node, 2)
 	}
+
 	awaitFinality(t, agent, workload.OpenStep("a", "without-d"), Patience, nil)
 	f[3].Voters[0].Kill()
 	agree(t, a, without(second, "e"), operators...)

@@ -56,6 +56,7 @@ func bootstrapMemoryRegion(t *testing.T) *memoryRegion {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	register := func(id, owner string, approver bool) client.Sender {
 		key := fsmtest.Key(id)
 		receipt, err := operate.RegisterAgent(operate.Agent{ID: id, Type: "PAT", Owner: owner, Key: key.Public(), Approver: approver}).Submit(t.Context(), r.all, client.Operator(operator))
@@ -64,6 +65,7 @@ func bootstrapMemoryRegion(t *testing.T) *memoryRegion {
 		}
 		return client.Sender{Key: key, AgentID: id, Mask: secret.Mask}
 	}
+
 	r.ada, r.bob, r.approver = register("ada.cli", "ada", false), register("bob.cli", "bob", false), register("ada.approver", "ada", true)
 	return r
 }
@@ -114,16 +116,20 @@ func (r *memoryRegion) share(text string) string {
 	if !ok {
 		r.t.Fatalf("a team's memory gives %v, want a request for approval", err)
 	}
+
 	r.expect(r.bob, "")
+
 	// A second attempt has another salt, so forgetting the first could not erase it.
 	if _, err := r.all.Remember(r.t.Context(), client.Note{Scope: "team:shop", Text: text}, r.ada); err == nil {
 		r.t.Fatal("the second attempt needs no approval")
 	}
+
 	for _, voter := range r.Voters {
 		if paths, _ := filesWithWords(voter.Home, text); len(paths) > 0 {
 			r.t.Fatalf("the text of a refused memory is in %v", paths)
 		}
 	}
+
 	asks.Grant.Until = time.Now().Add(time.Hour)
 	if receipt, err := r.all.Approve(r.t.Context(), asks.Grant, r.approver); err != nil || !receipt.Accepted() {
 		r.t.Fatalf("approve: %+v, %v", receipt, err)
@@ -202,6 +208,7 @@ func TestALaptopFindsMemoriesByMeaning(t *testing.T) {
 			http.NotFound(w, r)
 			return
 		}
+
 		var data []any
 		for i := range q.Input {
 			data = append(data, map[string]any{"index": i, "embedding": []float64{0.6, 0.8}})
@@ -215,6 +222,7 @@ func TestALaptopFindsMemoriesByMeaning(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(u.home, ".bizra", "models.yaml"), []byte(config), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	u.up()
 	u.must("memory", "add", "The tests need Postgres.")
 	Await(t, "wait until a search without a common word finds the memory", func(context.Context) error {

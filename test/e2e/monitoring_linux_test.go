@@ -22,8 +22,8 @@ import (
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
-// TestMonitoring runs the queries in deploy/monitoring on a real Prometheus that scrapes two regions. Then it kills voters
-// until a region has no leader. `make check-monitoring` runs it.
+// TestMonitoring runs the queries in deploy/monitoring on a real Prometheus that scrapes two regions. Then it kills
+// voters until a region has no leader. `make check-monitoring` runs it.
 func TestMonitoring(t *testing.T) {
 	// On a fresh machine, compiling takes longer than the test waits for data.
 	checker := filepath.Join(t.TempDir(), "check")
@@ -96,10 +96,12 @@ func work(t *testing.T, r *Region) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	opened, err := agent.Submit(t.Context(), workload.OpenStep(r.Name, "s-4"))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	vague := workload.TransitionStep("s-4", "active", opened.Receipt.Head, "")
 	delete(vague.Data, "meta")
 	var refused *pci.Reject
@@ -111,14 +113,15 @@ func work(t *testing.T, r *Region) {
 // prometheus is the URL of a running Prometheus.
 type prometheus string
 
-// startPrometheus starts a Prometheus that scrapes regions every second. It has the alert rules, but waits only ten seconds
-// before an alert fires.
+// startPrometheus starts a Prometheus that scrapes regions every second. It has the alert rules, but waits only ten
+// seconds before an alert fires.
 func startPrometheus(t *testing.T, regions []*Region) prometheus {
 	t.Helper()
 	rules, err := os.ReadFile("../../deploy/monitoring/alerts.yaml")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	dir := t.TempDir()
 	write := func(name string, text []byte) string {
 		path := filepath.Join(dir, name)
@@ -127,6 +130,7 @@ func startPrometheus(t *testing.T, regions []*Region) prometheus {
 		}
 		return path
 	}
+
 	config := fmt.Sprintf("global: {scrape_interval: 1s, evaluation_interval: 1s}\nrule_files: [%s]\nscrape_configs:\n  - job_name: bizra\n    static_configs:\n",
 		write("alerts.yaml", regexp.MustCompile(`(?m)^( +for:) .*`).ReplaceAll(rules, []byte("$1 10s"))))
 	for _, r := range regions {
@@ -136,18 +140,22 @@ func startPrometheus(t *testing.T, regions []*Region) prometheus {
 		}
 		config += fmt.Sprintf("      - {targets: [%s], labels: {region: %s}}\n", strings.Join(targets, ", "), r.Name)
 	}
+
 	free, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	address := free.Addr().String()
 	if err := free.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	log, err := os.Create(filepath.Join(dir, "log"))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c := exec.Command("prometheus", "--config.file", write("prometheus.yaml", []byte(config)), "--storage.tsdb.path", filepath.Join(dir, "data"), "--web.listen-address", address)
 	c.Stderr, c.SysProcAttr = log, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := c.Start(); err != nil {
@@ -161,6 +169,7 @@ func startPrometheus(t *testing.T, regions []*Region) prometheus {
 			t.Logf("the log of Prometheus, %v:\n%s", err, text)
 		}
 	})
+
 	server := prometheus("http://" + address)
 	Await(t, "wait for Prometheus", func(ctx context.Context) error {
 		_, err := fetch(ctx, string(server)+"/-/ready")

@@ -24,7 +24,8 @@ import (
 
 const browserTimeout = 10 * time.Minute
 
-// browse runs a task of browser/pages.js. The task prints a line for each thing that must happen outside the browser, and act does it.
+// browse runs a task of browser/pages.js. The task prints a line for each thing that must happen outside the browser,
+// and act does it.
 func browse(t *testing.T, task map[string]any, act func(cue string)) {
 	t.Helper()
 	chromium, err := exec.LookPath("chromium")
@@ -34,13 +35,16 @@ func browse(t *testing.T, task map[string]any, act func(cue string)) {
 	if err != nil {
 		t.Fatalf("the tests of the pages need chromium: %v", err)
 	}
+
 	task["chromium"] = chromium
 	text, err := json.Marshal(task)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, cancel := context.WithTimeout(t.Context(), browserTimeout)
 	defer cancel()
+
 	var faults strings.Builder
 	script := exec.CommandContext(ctx, "node", "../../bin/browser/pages.js", string(text))
 	script.Stderr = &faults
@@ -60,6 +64,7 @@ func browse(t *testing.T, task map[string]any, act func(cue string)) {
 			t.Errorf("%s in the browser: %v\n%s", task["task"], err, &faults)
 		}
 	}()
+
 	for lines := bufio.NewScanner(cues); lines.Scan(); {
 		act(lines.Text())
 	}
@@ -78,15 +83,18 @@ func TestPagesOfALaptop(t *testing.T) {
 			t.Fatalf("%s is answered %s, want a denial", denied, answer)
 		}
 	}
+
 	if answer := u.event("PreToolUse", "c4", waits); !strings.Contains(answer, "bizra approve") {
 		t.Fatalf("%s is answered %s, want that it waits", waits, answer)
 	}
+
 	u.call("c5", "go vet ./...")
 	hook, event := u.hookOf("PreToolUse", "c6", "make live")
 	file := filepath.Join(u.home, "event.json")
 	if err := os.WriteFile(file, event, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	browse(t, map[string]any{
 		"task": "laptop", "address": u.open(), "passphrase": passphrase, "stopped": 2, "call": "(" + hook + ") < " + file,
 		"env": map[string]string{"HOME": u.home, "PATH": filepath.Dir(u.program) + ":/usr/bin:/bin"},
@@ -96,14 +104,16 @@ func TestPagesOfALaptop(t *testing.T) {
 	}
 }
 
-// TestPagesOfAFederation: an operator watches four regions at work, finds out why FATE refused a proof, sees a node join, and sees
-// the next leader after a crash. The task also checks every page, and takes the README's screenshots.
+// TestPagesOfAFederation: an operator watches four regions at work, finds out why FATE refused a proof, sees a node
+// join, and sees the next leader after a crash. The task also checks every page, and takes the README's screenshots.
 func TestPagesOfAFederation(t *testing.T) {
 	regions := BootstrapFederation(t, Options{
 		Name: "demo", Flags: []string{"--open-entries"},
 		Federation: []string{"--market-supply", "1000000", "--market-resource", "cpu=1000@0.1", "--market-resource", "gpu=64@2"},
 	}, "eu", "jp", "uk", "us")
-	eu, clients, voters := regions[0], map[string]*client.Client{}, map[string]string{}
+	eu := regions[0]
+	clients := map[string]*client.Client{}
+	voters := map[string]string{}
 	for _, r := range regions {
 		var urls []string
 		for _, v := range r.Voters {
@@ -111,18 +121,22 @@ func TestPagesOfAFederation(t *testing.T) {
 		}
 		clients[r.Name] = Client(t, urls)
 	}
+
 	for _, v := range eu.Voters {
 		voters[v.Name] = v.Ready.HTTP
 	}
+
 	ctx, stop := context.WithCancel(t.Context())
 	var agents sync.WaitGroup
 	defer agents.Wait()
 	defer stop()
+
 	agents.Go(func() {
 		if err := dev.RunExamples(ctx, eu.Dir, clients, 3*time.Second); ctx.Err() == nil {
 			t.Errorf("the example agents have stopped: %v", err)
 		}
 	})
+
 	coder, err := clients[eu.Name].OpenSession(ctx, "checkout", eu.Agent("coder", &workload.Record{}, eu.Voters...).Signer)
 	if err != nil {
 		t.Fatal(err)

@@ -23,9 +23,9 @@ func attestedSoon(t *testing.T, a *workload.Agent, acked []workload.Acked) {
 	}
 }
 
-// TestFederationInPieces partitions four regions of real processes: one from the others, then two from two. Then it kills
-// one region. Without a quorum, new proofs are not attested, but none is lost. They are attested when the
-// regions are connected again.
+// TestFederationInPieces partitions four regions of real processes: one from the others, then two from two. Then it
+// kills one region. Without a quorum, new proofs are not attested, but none is lost. They are attested when the regions
+// are connected again.
 func TestFederationInPieces(t *testing.T) {
 	f, links := BootstrapLinked(t, Options{Name: "pieces", Voters: 1}, "a", "b", "c", "d")
 	var record workload.Record

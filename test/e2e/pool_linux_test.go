@@ -39,13 +39,15 @@ func chatRequest(prompt string) string {
 	return `{"model":"m","stream":true,"messages":[{"role":"user","content":"` + prompt + `"}]}`
 }
 
-// usePeer adds what `bizra models share` prints to the user's backends. It returns a function that asks the model through the gateway.
+// usePeer adds what `bizra models share` prints to the user's backends. It returns a function that asks the model
+// through the gateway.
 func (u *user) usePeer(printed string) (ask func(prompt string) *http.Response) {
 	u.t.Helper()
 	l, err := new(net.ListenConfig).Listen(u.t.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {
 		u.t.Fatal(err)
 	}
+
 	_, port, _ := net.SplitHostPort(l.Addr().String())
 	u.writeBackends("port: " + port + "\n" + printed)
 	_ = l.Close()
@@ -53,6 +55,7 @@ func (u *user) usePeer(printed string) (ask func(prompt string) *http.Response) 
 	if err := json.Unmarshal([]byte(u.must("models", "token", "planner", "--json")), &gateway); err != nil {
 		u.t.Fatal(err)
 	}
+
 	return func(prompt string) *http.Response {
 		u.t.Helper()
 		ctx, cancel := context.WithTimeout(u.t.Context(), Patience)
@@ -71,10 +74,12 @@ func TestNoTokenForAPortThatAnotherProgramHas(t *testing.T) {
 	t.Parallel()
 	u, other := newUser(t), httptest.NewServer(nil)
 	defer other.Close()
+
 	u.up()
 	u.writeBackends("port: " + other.URL[strings.LastIndex(other.URL, ":")+1:])
 	if stdout, stderr, code := u.run("models", "token", "planner"); code != 1 || stdout != "" || !strings.Contains(stderr, "uses the port") {
-		t.Errorf("bizra models token exits with %d, and prints %q and %q; want no variables that lead to that program", code, stdout, stderr)
+		t.Errorf("bizra models token exits with %d, and prints %q and %q; want no variables that lead to that program",
+			code, stdout, stderr)
 	}
 	if list := u.must("models", "token", "list"); strings.Contains(list, "planner") {
 		t.Errorf("the token stays:\n%s", list)
@@ -84,7 +89,11 @@ func TestNoTokenForAPortThatAnotherProgramHas(t *testing.T) {
 // TestPoolOfPeers lets one laptop use the model of another, by following what the commands and the refusals say.
 func TestPoolOfPeers(t *testing.T) {
 	t.Parallel()
-	r := Bootstrap(t, Options{Voters: 1, Flags: []string{"--open-entries"}, Federation: []string{"--market-supply", "1000", "--market-resource", "inference=4@1"}})
+	r := Bootstrap(t, Options{
+		Voters:     1,
+		Flags:      []string{"--open-entries"},
+		Federation: []string{"--market-supply", "1000", "--market-resource", "inference=4@1"},
+	})
 	voter, release := r.Voters[0], make(chan struct{})
 	model := standInModel{weights: filepath.Join(t.TempDir(), "m.gguf"), release: release}
 	if err := os.WriteFile(model.weights, []byte("GGUF"), 0o600); err != nil {
@@ -96,7 +105,8 @@ func TestPoolOfPeers(t *testing.T) {
 	printed := ""
 	for out := provider.start("models", "share", "m", "--listen", "/ip4/127.0.0.1/tcp/0"); !strings.Contains(printed, "weights:"); {
 		line, err := out.ReadString('\n')
-		if printed += line; err != nil {
+		printed += line
+		if err != nil {
 			t.Fatalf("bizra models share ends with %v after\n%s", err, printed)
 		}
 	}
@@ -155,7 +165,8 @@ func (u *user) awaitAnswer(proof string) *client.Call {
 	return &call
 }
 
-// checkDigestsOpen runs the commands that `bizra log show` suggests for a model's call, with the right files and with changed ones.
+// checkDigestsOpen runs the commands that `bizra log show` suggests for a model's call, with the right files and with
+// changed ones.
 func checkDigestsOpen(t *testing.T, u *user, proof string, files map[string]string) {
 	t.Helper()
 	shown := u.must("log", "show", proof)
@@ -164,6 +175,7 @@ func checkDigestsOpen(t *testing.T, u *user, proof string, files map[string]stri
 		if len(args) == 0 {
 			t.Fatalf("there is no command for %s in\n%s", name, shown)
 		}
+
 		for _, text := range []string{right, strings.NewReplacer("France", "Spain", "Paris", "Madrid").Replace(right)} {
 			c := u.command(t.Context(), u.program, args[:len(args)-2]...)
 			c.Stdin = strings.NewReader(text)
@@ -174,7 +186,8 @@ func checkDigestsOpen(t *testing.T, u *user, proof string, files map[string]stri
 	}
 }
 
-// checkReceiptIsErasable finds a call's receipt in the region and erases it. The call's bundle has only the digest, and stays valid.
+// checkReceiptIsErasable finds a call's receipt in the region and erases it. The call's bundle has only the digest, and
+// stays valid.
 func checkReceiptIsErasable(t *testing.T, r *Region, u *user, call *client.Call, prompt string) {
 	t.Helper()
 	region := r.Voters[0].Client()
@@ -185,6 +198,7 @@ func checkReceiptIsErasable(t *testing.T, r *Region, u *user, call *client.Call,
 	if signed, err := receipt.Parse([]byte(texts[0].Text)); err != nil || signed.Consumer != "ada.planner" || !strings.Contains(signed.Request, prompt) {
 		t.Fatalf("the receipt is %+v (%v)", signed, err)
 	}
+
 	digest, _ := texts[0].Digest()
 	r.MustBizra("text", "erase", fmt.Sprintf("%x", digest.SHA256), "--operator-key", r.Operator, "--node", r.Voters[0].Ready.HTTP)
 	Await(t, "wait until the receipt is erased", func(ctx context.Context) error {
@@ -193,6 +207,7 @@ func checkReceiptIsErasable(t *testing.T, r *Region, u *user, call *client.Call,
 		}
 		return nil
 	})
+
 	bundle := filepath.Join(u.home, "answer.json")
 	u.must("bundle", "--call", call.ID, "--wait", "--out", bundle)
 	u.must("verify", bundle, "--federation", r.Document)

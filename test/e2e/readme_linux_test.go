@@ -18,18 +18,22 @@ $ bizra session list --json | grep -c '"s1"\|trip-1' || true # nothing of the fe
 0
 ` + "```\n"
 
-// TestReadme follows the README and then the tour, in one home and in a terminal. Two commands differ: the simulation is small, and
-// nobody answers questions. TestDemo covers `make demo`.
+// TestReadme follows the README and then the tour, in one home and in a terminal. Two commands differ: the simulation
+// is small, and nobody answers questions. TestDemo covers `make demo`.
 func TestReadme(t *testing.T) {
 	r := newReader(t)
 	r.cfg.Output = func() (*os.File, *os.File, error) { return openTerminal(120) }
 	readme := readTour(t, "README.md")
-	for command, instead := range map[string]string{"$ bizra-sim --nodes 10000\n": "$ bizra-sim --nodes 20\n", "$ bizra up\n": "$ bizra up --yes\n"} {
+	for command, instead := range map[string]string{
+		"$ bizra-sim --nodes 10000\n": "$ bizra-sim --nodes 20\n",
+		"$ bizra up\n":                "$ bizra up --yes\n",
+	} {
 		if !strings.Contains(readme, command) {
 			t.Fatalf("the README lacks the command %s", command)
 		}
 		readme = strings.Replace(readme, command, instead, 1)
 	}
+
 	r.follow(withoutDeadlines(readme), 13)
 	r.follow(withoutDeadlines(readTour(t, "docs/guides/tour.md")), 20)
 	r.follow(agentAtWork, 4)

@@ -12,9 +12,9 @@ import (
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
-// TestRegionIsRecovered: two of three disks are lost, and the third voter was down when the last proofs were acknowledged.
-// The region continues with this voter's disk and a member's ledger. No acknowledged proof is lost, and old signatures stay
-// valid. The old voters cannot do harm if their disks reappear.
+// TestRegionIsRecovered: two of three disks are lost, and the third voter was down when the last proofs were
+// acknowledged. The region continues with this voter's disk and a member's ledger. No acknowledged proof is lost, and
+// old signatures stay valid. The old voters cannot do harm if their disks reappear.
 func TestRegionIsRecovered(t *testing.T) {
 	t.Parallel()
 	r := bootstrapRegion(t, "--open-entries")
@@ -77,7 +77,8 @@ func TestRegionIsRecovered(t *testing.T) {
 	mustAck(t, agent, workload.OpenStep(r.Name, "third-generation"))
 }
 
-// checkGeneration verifies bundles of old and new proofs. Their certificates are now signed with the keys of the second generation.
+// checkGeneration verifies bundles of old and new proofs. Their certificates are now signed with the keys of the second
+// generation.
 func checkGeneration(t *testing.T, r *Region, of *Node, document string, proofs ...workload.Acked) {
 	t.Helper()
 	for i, a := range proofs {
@@ -138,8 +139,8 @@ func addVoter(t *testing.T, r *Region, to *Node, name string) *Node {
 	return n
 }
 
-// oldVotersStop starts voters of the previous generation. They have a majority without the others, and must find out that
-// they are outdated.
+// oldVotersStop starts voters of the previous generation. They have a majority without the others, and must find out
+// that they are outdated.
 func oldVotersStop(t *testing.T, old []*Node) {
 	t.Helper()
 	for _, v := range old {
@@ -160,8 +161,8 @@ func move(t *testing.T, from, to string) {
 	}
 }
 
-// TestOlderCopyOfADiskIsFound starts a voter with an older copy of its disk. It must stop and say why. The others continue.
-// A voter waits only two seconds for the answers that show this, so the test needs a quiet machine.
+// TestOlderCopyOfADiskIsFound starts a voter with an older copy of its disk. It must stop and say why. The others
+// continue. A voter waits only two seconds for the answers that show this, so the test needs a quiet machine.
 //
 //test:all
 func TestOlderCopyOfADiskIsFound(t *testing.T) {
@@ -177,11 +178,13 @@ func TestOlderCopyOfADiskIsFound(t *testing.T) {
 	if _, said, code := Run(t, "", "cp", "-a", copied.Home, backup); code != 0 {
 		t.Fatal(said)
 	}
+
 	copied.Start()
 	copied.AwaitReady()
 	for i := range 10 {
 		mustAck(t, agent, workload.OpenStep(r.Name, fmt.Sprintf("after-%d", i)))
 	}
+
 	awaitEqual(t, r.Voters)
 	copied.Stop()
 	move(t, copied.Home, copied.Home+"-newer")
@@ -202,11 +205,14 @@ func copyFile(t *testing.T, from, to string) {
 }
 
 // TestLostRegionContinuesItsLedger: one of three regions loses its only disk. It is restored from a backup, and records
-// proofs at once. After the others have adopted new keys for it, it continues its ledger, and certificates contain its vote.
+// proofs at once. After the others have adopted new keys for it, it continues its ledger, and certificates contain its
+// vote.
 func TestLostRegionContinuesItsLedger(t *testing.T) {
 	t.Parallel()
 	f := BootstrapFederation(t, Options{Name: "fed", Voters: 1, Flags: []string{"--open-entries"}}, "a", "b", "c")
-	a, b, c := f[0], f[1], f[2]
+	a := f[0]
+	b := f[1]
+	c := f[2]
 	var record workload.Record
 	agent := c.Agent("planner", &record, c.Voters...)
 	awaitFinality(t, agent, workload.OpenStep("c", "before"), Patience, nil)

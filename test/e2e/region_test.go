@@ -29,10 +29,12 @@ func build(dir string, packages ...string) error {
 	if err != nil {
 		return err
 	}
+
 	args := []string{"build", "-ldflags", "-s -w", "-o", dir}
 	if measuresCoverage() {
 		args = append(args, "-cover", "-coverpkg=./...")
 	}
+
 	c := exec.Command("go", append(args, packages...)...)
 	c.Dir = root
 	if out, err := c.CombinedOutput(); err != nil {
@@ -41,7 +43,8 @@ func build(dir string, packages ...string) error {
 	return nil
 }
 
-// coverageDir is the environment variable with the directory for the counters of a program built with -cover. `go test -cover` sets it.
+// coverageDir is the environment variable with the directory for the counters of a program built with -cover. `go test
+// -cover` sets it.
 const coverageDir = "GOCOVERDIR"
 
 func measuresCoverage() bool { return os.Getenv(coverageDir) != "" }
@@ -114,6 +117,7 @@ func newFederation(t testing.TB, o Options, names ...string) (regions []*Region)
 	if o.Voters == 0 {
 		o.Voters = 3
 	}
+
 	dir := filepath.Join(t.TempDir(), o.Name)
 	for _, region := range names {
 		r := &Region{
@@ -122,11 +126,18 @@ func newFederation(t testing.TB, o Options, names ...string) (regions []*Region)
 		}
 		for i := range o.Voters {
 			name := fmt.Sprintf("%s-%d", region, i+1)
-			r.Voters = append(r.Voters, &Node{Name: name, Home: filepath.Join(dir, name), t: t, r: r, log: filepath.Join(dir, name+".log")})
+			r.Voters = append(r.Voters, &Node{
+				Name: name,
+				Home: filepath.Join(dir, name),
+				t:    t,
+				r:    r,
+				log:  filepath.Join(dir, name+".log"),
+			})
 		}
 		t.Cleanup(r.end)
 		regions = append(regions, r)
 	}
+
 	regions[0].MustBizra(append([]string{"federation", "new", "--name", o.Name, "--regions", strings.Join(names, ","), "--voters", fmt.Sprint(o.Voters), "--out", dir},
 		o.Federation...)...)
 	return regions
@@ -164,14 +175,17 @@ func startAll(regions ...*Region) {
 	for _, r := range regions {
 		voters = append(voters, r.Voters...)
 	}
+
 	first, others := voters[0], voters[1:]
 	first.Start()
 	for _, v := range others {
 		v.StartUnready("--join", first.Ready.Address)
 	}
+
 	for _, v := range others {
 		v.AwaitListening()
 	}
+
 	for _, v := range voters {
 		v.AwaitReady()
 	}
@@ -199,7 +213,8 @@ func (r *Region) end() {
 	}
 }
 
-// end kills the process. If coverage is measured, it first asks the process to stop, because a killed one writes no counters.
+// end kills the process. If coverage is measured, it first asks the process to stop, because a killed one writes no
+// counters.
 func (n *Node) end() {
 	if measuresCoverage() {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
@@ -245,12 +260,14 @@ func Run(t testing.TB, input, program string, args ...string) (stdout, stderr st
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), Patience)
 	defer cancel()
+
 	c := exec.CommandContext(ctx, program, args...)
 	c.Stdin = strings.NewReader(input)
 	var out, errOut bytes.Buffer
 	c.Stdout, c.Stderr = &out, &errOut
 	err := c.Run()
-	show(fmt.Sprintf("$ %s %s\n%s%s%s", filepath.Base(program), strings.Join(args, " "), inputShown(input), &out, &errOut))
+	show(fmt.Sprintf("$ %s %s\n%s%s%s",
+		filepath.Base(program), strings.Join(args, " "), inputShown(input), &out, &errOut))
 	var exit *exec.ExitError
 	if err != nil && (!errors.As(err, &exit) || ctx.Err() != nil) {
 		t.Fatalf("%s %s: %v\n%s%s", program, strings.Join(args, " "), err, out.String(), errOut.String())
@@ -264,7 +281,15 @@ func (n *Node) StartUnready(flags ...string) {
 	if n.run != nil {
 		n.t.Fatalf("%s runs already", n.Name)
 	}
-	cfg := proc.Config{Binary: cmp.Or(n.binary, n.r.binary), Home: n.Home, Log: n.log, Listen: n.listen, HTTP: n.http, Flags: append(append(append([]string(nil), n.r.flags...), n.flags...), flags...)}
+
+	cfg := proc.Config{
+		Binary: cmp.Or(n.binary, n.r.binary),
+		Home:   n.Home,
+		Log:    n.log,
+		Listen: n.listen,
+		HTTP:   n.http,
+		Flags:  append(append(append([]string(nil), n.r.flags...), n.flags...), flags...),
+	}
 	if n.Ready.Address != "" {
 		if n.listen == "" {
 			cfg.Listen, _, _ = strings.Cut(n.Ready.Address, "/p2p/")
@@ -273,11 +298,13 @@ func (n *Node) StartUnready(flags ...string) {
 			cfg.HTTP = strings.TrimPrefix(n.Ready.HTTP, "http://")
 		}
 	}
+
 	show("$ bizra " + strings.Join(cfg.Args(), " ") + " &")
 	run, err := proc.Start(cfg)
 	if err != nil {
 		n.t.Fatal(err)
 	}
+
 	n.run = run
 	n.Runs++
 }
@@ -389,6 +416,7 @@ func Client(t testing.TB, urls []string, change ...func(*client.Config)) *client
 	for _, c := range change {
 		c(&cfg)
 	}
+
 	c, err := client.New(cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -461,6 +489,7 @@ func (r *Region) Leader() *Node {
 			if n.run == nil {
 				continue
 			}
+
 			s, err := n.Status(ctx)
 			if err != nil {
 				return n.alive(err)
@@ -475,11 +504,13 @@ func (r *Region) Leader() *Node {
 				leader = n
 			}
 		}
+
 		if leader == nil {
 			return fmt.Errorf("the leader %q does not run", key)
 		}
 		return nil
 	})
+
 	return leader
 }
 
@@ -514,17 +545,25 @@ func (r *Region) Agent(id string, record *workload.Record, nodes ...*Node) *work
 	for i, n := range nodes {
 		urls[i] = n.Ready.HTTP
 	}
+
 	c := Client(r.t, urls)
 	policy, err := c.Policy(r.t.Context())
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	operatorKey, err := pci.LoadKey(r.Operator)
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	known := client.Context{PolicyHash: policy.PolicyHash, Region: policy.Region, Document: policy.DocumentDigest}
-	operator := &workload.Agent{Client: c, Signer: client.Sender{Key: operatorKey, AgentType: pci.AgentSAT}, Known: known, Record: record}
+	operator := &workload.Agent{
+		Client: c,
+		Signer: client.Sender{Key: operatorKey, AgentType: pci.AgentSAT},
+		Known:  known,
+		Record: record,
+	}
 	if _, err := operator.Submit(r.t.Context(), workload.RegisterStep(policy.Region, id, key.Public())); err != nil {
 		r.t.Fatalf("register agent %s: %v", id, err)
 	}

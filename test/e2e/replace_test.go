@@ -92,6 +92,7 @@ func refusedToStart(t *testing.T, n *Node, why string) {
 	if code := n.AwaitExit(); code != 1 {
 		t.Errorf("%s ended with exit code %d, not 1", n.Name, code)
 	}
+
 	said := n.Log()[from:]
 	last := said[strings.LastIndex(strings.TrimRight(said, "\n"), "\n")+1:]
 	if !strings.Contains(last, why) || !strings.Contains(last, "bizra voter replace") {
@@ -111,17 +112,20 @@ func replace(t *testing.T, r *Region, lost *Node, name string) *Node {
 	if err != nil || s.Role != client.RoleMember {
 		t.Fatalf("before it is made a voter: %+v, %v", s, err)
 	}
+
 	t.Log(r.MustBizra("voter", "replace", lost.Name, "--name", name, "--node-key", s.PeerID, "--operator-key", r.Operator, "--node", r.Voters[0].Ready.HTTP))
 	fresh.AwaitReady()
 	if s, err = r.Voters[0].Status(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	var names []string
 	for _, v := range s.Voters {
 		if v.Suffrage == client.RoleVoter {
 			names = append(names, v.Name)
 		}
 	}
+
 	if len(names) != 3 || strings.Contains(strings.Join(names, " "), lost.Name) || !strings.Contains(strings.Join(names, " "), name) {
 		t.Fatalf("after the replacement the voters are %v", names)
 	}
@@ -136,6 +140,7 @@ func checkHandedOver(t *testing.T, r *Region, fresh *Node) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		got, err := os.ReadFile(filepath.Join(fresh.Home, name))
 		if err != nil {
 			t.Fatal(err)
@@ -143,6 +148,7 @@ func checkHandedOver(t *testing.T, r *Region, fresh *Node) {
 		if !bytes.Equal(want, got) {
 			t.Errorf("%s of the new voter is another key", name)
 		}
+
 		info, err := os.Stat(filepath.Join(fresh.Home, name))
 		if err != nil || info.Mode().Perm() != 0o600 {
 			t.Errorf("%s of the new voter: %v, %v", name, info, err)

@@ -29,21 +29,27 @@ func cachingProxy(t *testing.T) (address string, serve func(*Node)) {
 	var cache sync.Map
 	proxy := &httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(target.Load()) }, FlushInterval: -1,
-		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, _ error) { w.WriteHeader(http.StatusServiceUnavailable) },
+		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, _ error) {
+			w.WriteHeader(http.StatusServiceUnavailable)
+		},
 	}
+
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !strings.HasPrefix(r.URL.Path, "/tile/") {
 			proxy.ServeHTTP(w, r)
 			return
 		}
+
 		found, _ := cache.Load(r.URL.String())
 		answer, ok := found.(*httptest.ResponseRecorder)
 		if !ok {
 			answer = httptest.NewRecorder()
-			if proxy.ServeHTTP(answer, r); strings.Contains(answer.Header().Get("Cache-Control"), "immutable") {
+			proxy.ServeHTTP(answer, r)
+			if strings.Contains(answer.Header().Get("Cache-Control"), "immutable") {
 				cache.Store(r.URL.String(), answer)
 			}
 		}
+
 		maps.Copy(w.Header(), answer.Header())
 		w.WriteHeader(answer.Code)
 		_, _ = w.Write(answer.Body.Bytes())
@@ -64,6 +70,7 @@ func getWithID(t *testing.T, address, lastEventID string) io.ReadCloser {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	req.Header.Set("Last-Event-ID", lastEventID)
 	res, err := http.DefaultClient.Do(req)
 	if err != nil || res.StatusCode != http.StatusOK {
@@ -77,6 +84,7 @@ func firstEvent(t *testing.T, node, after string) (kind, id string) {
 	t.Helper()
 	body := getWithID(t, node+"/v1/events", after)
 	defer body.Close()
+
 	for lines := bufio.NewScanner(body); lines.Scan(); {
 		if value, ok := strings.CutPrefix(lines.Text(), "id: "); ok {
 			id = value
@@ -84,10 +92,12 @@ func firstEvent(t *testing.T, node, after string) (kind, id string) {
 			return kind, id
 		}
 	}
+
 	return "", ""
 }
 
-// TestReadersLearnOfARestore restores a region twice from the same backup, behind one URL. Each kind of reader learns where the ledger continues.
+// TestReadersLearnOfARestore restores a region twice from the same backup, behind one URL. Each kind of reader learns
+// where the ledger continues.
 func TestReadersLearnOfARestore(t *testing.T) {
 	t.Parallel()
 	r := Bootstrap(t, Options{Voters: 1, Flags: []string{"--open-entries"}})
@@ -99,9 +109,11 @@ func TestReadersLearnOfARestore(t *testing.T) {
 		for i := range count {
 			steps = append(steps, workload.OpenStep(r.Name, fmt.Sprint(name, i)))
 		}
+
 		if _, err := r.Agent(name, &workload.Record{}, node).SubmitAll(t.Context(), steps); err != nil {
 			t.Fatal(err)
 		}
+
 		r.MustBizra("backup", "--node", node.Ready.HTTP, "--out", filepath.Join(r.Dir, name)) // waits for the certificate
 		r.MustBizra("audit", "--node", address)
 		status, err := node.Status(t.Context())
@@ -119,7 +131,10 @@ func TestReadersLearnOfARestore(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	next, stop := iter.Pull2(c.Events(t.Context(), client.EventsFrom{Index: &last, Kinds: []string{client.EventReceipt}}))
+	next, stop := iter.Pull2(c.Events(t.Context(), client.EventsFrom{
+		Index: &last,
+		Kinds: []string{client.EventReceipt},
+	}))
 	defer stop()
 	if _, err := c.Calls("").List(t.Context(), client.ActivityQuery{}); err != nil {
 		t.Fatal(err)
@@ -181,11 +196,17 @@ func checkBucketRecipe(t *testing.T, r *Region, sound string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_, section, _ := strings.Cut(string(page), "### Keep a backup in an object store")
 	recipe := strings.Split(section, "```")[1]
 	damaged := t.TempDir()
 	copyFile(t, filepath.Join(sound, "checkpoint"), filepath.Join(damaged, "checkpoint"))
-	for dir, want := range map[string]string{sound: strings.Repeat("copy ", 2), damaged: "", t.TempDir(): "", filepath.Join(r.Dir, "unmounted"): ""} {
+	for dir, want := range map[string]string{
+		sound:                             strings.Repeat("copy ", 2),
+		damaged:                           "",
+		t.TempDir():                       "",
+		filepath.Join(r.Dir, "unmounted"): "",
+	} {
 		script := `bizra() { "$0" "$@" >&2; }; rclone() { printf '%s ' "$1"; }` + strings.ReplaceAll(recipe, "/backup/eu", dir)
 		sh := exec.CommandContext(t.Context(), "sh", "-c", script, r.binary)
 		sh.Dir = r.Voters[0].Home

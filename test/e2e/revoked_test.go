@@ -24,10 +24,12 @@ func eventsOverLibp2p(t *testing.T, n *Node, key *pci.PrivateKey) (*p2p.Conn, st
 	if err := h.Connect(t.Context(), to); err != nil {
 		t.Fatal(err)
 	}
+
 	c, err := p2p.DialConn(t.Context(), h, to.ID, p2p.ProtocolHTTP)
 	if err != nil {
 		return nil, "", err
 	}
+
 	_ = c.SetDeadline(time.Now().Add(Patience))
 	_, _ = io.WriteString(c, "GET /v1/events HTTP/1.1\r\nHost: node\r\n\r\n") // the read reports a refusal
 	begin := make([]byte, len("HTTP/1.1 200"))
@@ -45,6 +47,7 @@ func TestARevokedAgentLosesItsStreams(t *testing.T) {
 	if err != nil || !strings.HasSuffix(begin, "200") {
 		t.Fatalf("a registered agent gets %q and %v", begin, err)
 	}
+
 	r.MustBizra("agent", "revoke", "thief", "--operator-key", r.Operator, "--node", n.Ready.HTTP)
 	if _, err := io.Copy(io.Discard, c); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("the stream of a revoked agent ends with %v, want a reset", err)

@@ -11,8 +11,9 @@ import (
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
-// TestEveryKeyIsRotated gives one of three regions new keys for everything: the region, its operator, recovery, agent and
-// node. The region continues its ledger. The others, whose quorum needs it, attest the proofs signed with the new keys.
+// TestEveryKeyIsRotated gives one of three regions new keys for everything: the region, its operator, recovery, agent
+// and node. The region continues its ledger. The others, whose quorum needs it, attest the proofs signed with the new
+// keys.
 func TestEveryKeyIsRotated(t *testing.T) {
 	t.Parallel()
 	f := BootstrapFederation(t, Options{Name: "fed", Voters: 1, Flags: []string{"--open-entries"}}, "a", "b", "c")
@@ -22,7 +23,9 @@ func TestEveryKeyIsRotated(t *testing.T) {
 	awaitFinality(t, agent, workload.OpenStep("a", "before"), Patience, nil)
 
 	began := time.Now()
-	keys, second, fresh := filepath.Join(a.Dir, "keys"), filepath.Join(a.Dir, "second.json"), filepath.Join(a.Dir, "new-operator.key")
+	keys := filepath.Join(a.Dir, "keys")
+	second := filepath.Join(a.Dir, "second.json")
+	fresh := filepath.Join(a.Dir, "new-operator.key")
 	newOperator := strings.TrimSpace(a.MustBizra("keygen", "--out", fresh))
 	newRecovery := strings.TrimSpace(a.MustBizra("keygen", "--out", filepath.Join(a.Dir, "new-recovery.key")))
 	old := a.MustBizra("keygen", "--show", a.Operator)

@@ -25,7 +25,11 @@ func TestSettingsNeedThePassphrase(t *testing.T) {
 		}
 	}
 	config := filepath.Join(u.home, ".bizra", "hook.json")
-	for _, args := range [][]string{{"hook", "mode", "observe"}, {"hook", "export", receiver}, {"up", "--observe", "--yes"}} {
+	for _, args := range [][]string{
+		{"hook", "mode", "observe"},
+		{"hook", "export", receiver},
+		{"up", "--observe", "--yes"},
+	} {
 		if _, stderr, code := u.run(args...); code != 1 || !strings.Contains(stderr, "needs your signature") {
 			t.Errorf("bizra %v without a terminal: exit %d, %s", args, code, stderr)
 		}

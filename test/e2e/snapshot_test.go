@@ -23,7 +23,8 @@ const (
 type moment struct {
 	name string
 	seen func(home string) bool
-	// finished means that a start after this moment must complete the installation. Otherwise it must drop the received snapshot.
+	// finished means that a start after this moment must complete the installation. Otherwise it must drop the received
+	// snapshot.
 	finished bool
 }
 
@@ -36,7 +37,11 @@ func moments() []moment {
 	return []moment{
 		{"received, not marked yet", func(home string) bool { return received(home) && !marked(home) }, false},
 		{"marked", marked, true},
-		{"the old state is moved away", func(home string) bool { return marked(home) && exists(filepath.Join(home, "snapshots", "replaced")) }, true},
+		{
+			"the old state is moved away",
+			func(home string) bool { return marked(home) && exists(filepath.Join(home, "snapshots", "replaced")) },
+			true,
+		},
 	}
 }
 
@@ -50,6 +55,7 @@ func TestSnapshotCatchUpKilledInTheMiddle(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, m := range moments() {
 		hit := false
 		for attempt := 1; attempt <= 8 && !hit; attempt++ {
@@ -60,6 +66,7 @@ func TestSnapshotCatchUpKilledInTheMiddle(t *testing.T) {
 				t.Logf("killed when %s, in attempt %d", m.name, attempt)
 				checkHalfway(t, r, slow, m)
 			}
+
 			log := len(slow.Log())
 			slow.Start()
 			slow.AwaitSize(int64(record.Len()) + 1) // and the genesis entry
@@ -67,10 +74,12 @@ func TestSnapshotCatchUpKilledInTheMiddle(t *testing.T) {
 				checkResumed(t, slow, m, slow.Log()[log:])
 			}
 		}
+
 		if !hit {
 			t.Errorf("no kill fell into the moment: %s", m.name)
 		}
 	}
+
 	// Once more without an interruption.
 	slow.Kill()
 	outrun(t, w, r.Others(slow))
@@ -82,8 +91,8 @@ func TestSnapshotCatchUpKilledInTheMiddle(t *testing.T) {
 	checkDisks(t, r, r.Voters, record.Acked())
 }
 
-// outrun submits proofs until each running voter has taken two more snapshots. After the second one, their logs no longer
-// contain the entries that the stopped voter needs next.
+// outrun submits proofs until each running voter has taken two more snapshots. After the second one, their logs no
+// longer contain the entries that the stopped voter needs next.
 func outrun(t *testing.T, w *workload.Walk, up []*Node) {
 	t.Helper()
 	taken := make([]int, len(up))
@@ -91,18 +100,22 @@ func outrun(t *testing.T, w *workload.Walk, up []*Node) {
 	for i, v := range up {
 		last[i] = pointerOf(t, v)
 	}
+
 	steps := 0
 	for slices.Min(taken) < 2 {
 		if _, err := w.Step(t.Context()); err != nil {
 			t.Fatal(err)
 		}
+
 		for i, v := range up {
 			if now := pointerOf(t, v); now != last[i] {
 				last[i] = now
 				taken[i]++
 			}
 		}
-		if steps++; steps > 1000 {
+
+		steps++
+		if steps > 1000 {
 			t.Fatalf("%d proofs and no snapshot: %v were taken", steps, taken)
 		}
 	}
@@ -118,8 +131,8 @@ func pointerOf(t *testing.T, n *Node) string {
 	return string(b)
 }
 
-// killAt starts the voter, which receives a snapshot, and kills it at the given moment. It reports whether the files in the
-// home show that this succeeded.
+// killAt starts the voter, which receives a snapshot, and kills it at the given moment. It reports whether the files in
+// the home show that this succeeded.
 func killAt(t *testing.T, n *Node, m moment) bool {
 	t.Helper()
 	n.StartUnready()
@@ -132,8 +145,8 @@ func killAt(t *testing.T, n *Node, m moment) bool {
 	return m.seen(n.Home)
 }
 
-// checkHalfway runs fsck on the home after the kill. The old state must be valid, and a half-installed snapshot must not be
-// reported as damage.
+// checkHalfway runs fsck on the home after the kill. The old state must be valid, and a half-installed snapshot must
+// not be reported as damage.
 func checkHalfway(t *testing.T, r *Region, n *Node, m moment) {
 	t.Helper()
 	out, errOut, code := r.Bizra("fsck", "--home", n.Home)
@@ -148,10 +161,12 @@ func checkResumed(t *testing.T, n *Node, m moment, log string) {
 	if finished := strings.Contains(log, "completing the installation of a received snapshot"); finished != m.finished {
 		t.Errorf("killed when %s, the next start went on with the swap: %v\n%s", m.name, finished, log)
 	}
+
 	left, err := os.ReadDir(filepath.Join(n.Home, "snapshots"))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, e := range left {
 		if e.Name() == "swap" || e.Name() == "replaced" {
 			t.Errorf("killed when %s, %s is still there after the next start", m.name, e.Name())

@@ -22,7 +22,8 @@ import (
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
-// forgedTermLead is how far the term in a forged request is ahead of the region's. Elections on a busy machine add only a few terms.
+// forgedTermLead is how far the term in a forged request is ahead of the region's. Elections on a busy machine add only
+// a few terms.
 const forgedTermLead = 1000
 
 func TestStrangersAreRefused(t *testing.T) {
@@ -40,7 +41,9 @@ func TestStrangersAreRefused(t *testing.T) {
 	t.Run("a voter of another federation of the same name", func(t *testing.T) { wrongFederation(t, r, target) })
 	t.Run("wrong protocol", func(t *testing.T) {
 		h := dialed(t, newKey(t), target)
-		for _, id := range []protocol.ID{"/bizra/raft/2.0.0", "/bizra/submit/0.9.0", "/bizra/backdoor/1.0.0", "/ipfs/kad/1.0.0"} {
+		for _, id := range []protocol.ID{
+			"/bizra/raft/2.0.0", "/bizra/submit/0.9.0", "/bizra/backdoor/1.0.0", "/ipfs/kad/1.0.0",
+		} {
 			_, err := h.NewStream(t.Context(), peerOf(t, target), id)
 			if err == nil || !strings.Contains(err.Error(), "protocols not supported") {
 				t.Errorf("a stream of %s: %v", id, err)
@@ -124,6 +127,7 @@ func refusesAllButJoin(t *testing.T, h host.Host, n *Node) {
 		}
 		tried++
 	}
+
 	if tried < 5 {
 		t.Errorf("only %d protocols were tried", tried)
 	}
@@ -135,15 +139,18 @@ func useStream(t *testing.T, h host.Host, n *Node, id protocol.ID) error {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), Patience)
 	defer cancel()
+
 	s, err := h.NewStream(ctx, peerOf(t, n), id)
 	if err != nil {
 		return err
 	}
 	defer s.Reset()
+
 	_ = s.SetDeadline(time.Now().Add(Patience))
 	if _, err := s.Write([]byte{0, 0, 0, 2, 1, 0xa0}); err != nil { // a frame with an empty map
 		return err
 	}
+
 	_, err = io.ReadFull(s, make([]byte, 1))
 	return err
 }
@@ -166,7 +173,11 @@ func wrongFederation(t *testing.T, r *Region, target *Node) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), Patience)
 	defer cancel()
-	_, err = p2p.Join(ctx, h, p2p.JoinConfig{Addresses: []string{target.Ready.Address}, Region: r.Name, Invitation: invitation(t, r.Name, h, operator)})
+	_, err = p2p.Join(ctx, h, p2p.JoinConfig{
+		Addresses:  []string{target.Ready.Address},
+		Region:     r.Name,
+		Invitation: invitation(t, r.Name, h, operator),
+	})
 	var fault *p2p.Fault
 	if !errors.As(err, &fault) || fault.Code != p2p.FaultInvitation {
 		t.Errorf("joining with another federation's invitation: %v", err)
@@ -203,6 +214,7 @@ func invitation(t *testing.T, name string, h host.Host, operator *pci.PrivateKey
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	inv, err := p2p.SignInvitation(p2p.Invitation{
 		Federation: name, Region: name, Node: node, Role: p2p.RoleMember,
 		ExpiresMillis: time.Now().Add(time.Hour).UnixMilli(),
@@ -218,6 +230,7 @@ func memberSendsRaft(t *testing.T, r *Region, target *Node) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	h := dialed(t, newKey(t), target)
 	joined, err := p2p.Join(t.Context(), h, p2p.JoinConfig{
 		Addresses: []string{target.Ready.Address}, Region: r.Name,
@@ -226,15 +239,18 @@ func memberSendsRaft(t *testing.T, r *Region, target *Node) {
 	if err != nil || joined.Role != p2p.Member.String() {
 		t.Fatalf("the member was not admitted: %+v, %v", joined, err)
 	}
+
 	// As a member, it may use another protocol of the region.
 	if err := useStream(t, h, target, p2p.ProtocolStatus); gated(err) {
 		t.Errorf("a member may not ask for the status: %v", err)
 	}
+
 	for _, id := range []protocol.ID{p2p.ProtocolRaft, p2p.ProtocolKeys} {
 		if err := useStream(t, h, target, id); !gated(err) {
 			t.Errorf("a stream of %s by a member: %v, want it to be reset as not allowed", id, err)
 		}
 	}
+
 	if err := requestVote(t, h, target, h.ID().String()); err == nil {
 		t.Error("a member's request for a vote was answered")
 	}
@@ -247,16 +263,19 @@ func voterUnderAnothersName(t *testing.T, r *Region, target *Node) {
 	if stolen == leader {
 		stolen = r.Voters[2]
 	}
+
 	stolen.Stop()
 	h := dialed(t, homeKey(t, stolen.Home), target)
 	err := requestVote(t, h, target, peerOf(t, leader).String())
 	if err == nil || !strings.Contains(err.Error(), "refused: this node does not accept this Raft RPC from you") {
 		t.Errorf("a request for a vote under another's name: %v", err)
 	}
+
 	target.AwaitLog(0, "under the name")
 	if err := h.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	stolen.Start()
 	stolen.AwaitReady()
 }
@@ -265,16 +284,30 @@ func voterUnderAnothersName(t *testing.T, r *Region, target *Node) {
 func requestVote(t *testing.T, h host.Host, n *Node, name string) error {
 	t.Helper()
 	layer := &streamLayer{t: t, host: h, to: peerOf(t, n), closed: make(chan struct{})}
-	trans := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{Stream: layer, MaxPool: 1, Timeout: 10 * time.Second})
+	trans := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
+		Stream:  layer,
+		MaxPool: 1,
+		Timeout: 10 * time.Second,
+	})
 	defer trans.Close()
+
 	s, err := n.Status(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	request := raft.RequestVoteRequest{
-		RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(name), Addr: []byte(name)},
-		Term:      s.Raft.Term + forgedTermLead, LastLogIndex: 1 << 40, LastLogTerm: s.Raft.Term + forgedTermLead - 1, LeadershipTransfer: true,
+		RPCHeader: raft.RPCHeader{
+			ProtocolVersion: raft.ProtocolVersionMax,
+			ID:              []byte(name),
+			Addr:            []byte(name),
+		},
+		Term:               s.Raft.Term + forgedTermLead,
+		LastLogIndex:       1 << 40,
+		LastLogTerm:        s.Raft.Term + forgedTermLead - 1,
+		LeadershipTransfer: true,
 	}
+
 	var response raft.RequestVoteResponse
 	err = trans.RequestVote(raft.ServerID(layer.to.String()), raft.ServerAddress(layer.to.String()), &request, &response)
 	if response.Granted {

@@ -19,21 +19,25 @@ import (
 func wrapped(t *testing.T, line string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "bizra")
-	script := fmt.Sprintf("#!/bin/bash\nBIZRA='%s'\nif [ \"$1\" != node ]; then exec \"$BIZRA\" \"$@\"; fi\n%s\n", built.bizra, line)
+	script := fmt.Sprintf("#!/bin/bash\nBIZRA='%s'\nif [ \"$1\" != node ]; then exec \"$BIZRA\" \"$@\"; fi\n%s\n",
+		built.bizra, line)
 	if err := os.WriteFile(path, []byte(script), 0o700); err != nil { // it must be executable
 		t.Fatal(err)
 	}
 	return path
 }
 
-// TestALogThatNobodyReads: standard error is a pipe whose reader hangs or has exited. If the node waited for the reader,
-// Raft would stop. Without a reader, SIGPIPE could kill the node.
+// TestALogThatNobodyReads: standard error is a pipe whose reader hangs or has exited. If the node waited for the
+// reader, Raft would stop. Without a reader, SIGPIPE could kill the node.
 func TestALogThatNobodyReads(t *testing.T) {
 	t.Parallel()
 	for name, reader := range map[string]string{"hangs": "exec sleep 300", "gone": "exec true"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := Bootstrap(t, Options{Binary: wrapped(t, `exec "$BIZRA" "$@" 2> >(`+reader+` >/dev/null)`), Flags: []string{"--log", "debug"}})
+			r := Bootstrap(t, Options{
+				Binary: wrapped(t, `exec "$BIZRA" "$@" 2> >(`+reader+` >/dev/null)`),
+				Flags:  []string{"--log", "debug"},
+			})
 			var record workload.Record
 			agent := r.Agent("agent", &record, r.Voters...)
 			stop := load(t, "log", 1, agent)
@@ -45,11 +49,16 @@ func TestALogThatNobodyReads(t *testing.T) {
 	}
 }
 
-// TestIdleClientsLeaveFilesForTheStore: the limit of open files is low, and clients connect without sending anything. They
-// must not use up the files that the store and Raft's log need.
+// TestIdleClientsLeaveFilesForTheStore: the limit of open files is low, and clients connect without sending anything.
+// They must not use up the files that the store and Raft's log need.
 func TestIdleClientsLeaveFilesForTheStore(t *testing.T) {
 	t.Parallel()
-	r := Bootstrap(t, Options{Binary: wrapped(t, `ulimit -n 320; exec "$BIZRA" "$@"`), Voters: 1, Flags: []string{"--snapshot-entries", "64"}})
+	r := Bootstrap(t, Options{
+		Binary: wrapped(t, `ulimit -n 320; exec "$BIZRA" "$@"`),
+		Voters: 1,
+		Flags:  []string{"--snapshot-entries", "64"},
+	})
+
 	var record workload.Record
 	agent := r.Agent("agent", &record, r.Voters...)
 	address := strings.TrimPrefix(r.Voters[0].Ready.HTTP, "http://")
@@ -60,6 +69,7 @@ func TestIdleClientsLeaveFilesForTheStore(t *testing.T) {
 		}
 		t.Cleanup(func() { _ = c.Close() })
 	}
+
 	stop := load(t, "idle", 1, agent)
 	reach(t, &record, 500)
 	stop()
@@ -68,13 +78,15 @@ func TestIdleClientsLeaveFilesForTheStore(t *testing.T) {
 	r.Voters[0].AwaitReady()
 }
 
-// TestHangupReloadsTheConfiguration sends SIGHUP, as a service manager does. The node must continue, and use the new list of readers.
+// TestHangupReloadsTheConfiguration sends SIGHUP, as a service manager does. The node must continue, and use the new
+// list of readers.
 func TestHangupReloadsTheConfiguration(t *testing.T) {
 	t.Parallel()
 	reader, err := pci.GenerateKey()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	settings := filepath.Join(t.TempDir(), "node.yaml")
 	write := func(text string) {
 		t.Helper()
@@ -82,6 +94,7 @@ func TestHangupReloadsTheConfiguration(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	write("min-free: 100\n")
 	r := Bootstrap(t, Options{Voters: 1, Flags: []string{"--config", settings}})
 	n := r.Voters[0]
@@ -95,12 +108,16 @@ func TestHangupReloadsTheConfiguration(t *testing.T) {
 	if err := read(); err == nil {
 		t.Fatal("a reader that no node lists reads entries")
 	}
+
 	for _, change := range []struct {
 		file, log string
 		reads     bool
 	}{
 		{fmt.Sprintf("min-free: 101\nreader: %x\n", reader.Public()), "restart the node to change min-free", true},
-		{fmt.Sprintf("reader: [%x, nobody]\n", reader.Public()), "was not reloaded: " + settings + ":1: --reader", true},
+		{
+			fmt.Sprintf("reader: [%x, nobody]\n", reader.Public()), "was not reloaded: " + settings + ":1: --reader",
+			true,
+		},
 		{"reader: nobody\n", "was not reloaded: " + settings + ":1: --reader", false},
 		{fmt.Sprintf("reader: %x\n", reader.Public()), "reloaded the configuration", true},
 		{"", "reloaded the configuration", false},
@@ -115,5 +132,6 @@ func TestHangupReloadsTheConfiguration(t *testing.T) {
 			t.Errorf("after the file became %q, a reader gets %v", change.file, err)
 		}
 	}
+
 	r.Voters[0].Stop()
 }

@@ -20,18 +20,23 @@ const ctrlC = "\x03"
 
 // openTerminal returns both ends of a new pseudo-terminal. With 0 columns, its size is unknown.
 func openTerminal(columns uint16) (master, tty *os.File, err error) {
-	if master, err = os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NONBLOCK, 0); err != nil { // so that reads have deadlines
+	master, err = os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NONBLOCK, 0)
+	if err != nil { // so that reads have deadlines
 		return nil, nil, err
 	}
+
 	var number int
 	raw, err := master.SyscallConn()
 	if err == nil {
 		failed := raw.Control(func(fd uintptr) {
 			number, err = unix.IoctlGetInt(int(fd), unix.TIOCGPTN)
-			err = errors.Join(err, unix.IoctlSetPointerInt(int(fd), unix.TIOCSPTLCK, 0), unix.IoctlSetWinsize(int(fd), unix.TIOCSWINSZ, &unix.Winsize{Col: columns}))
+			err = errors.Join(err, unix.IoctlSetPointerInt(int(fd), unix.TIOCSPTLCK, 0), unix.IoctlSetWinsize(int(fd), unix.TIOCSWINSZ, &unix.Winsize{
+				Col: columns,
+			}))
 		})
 		err = errors.Join(err, failed)
 	}
+
 	if err == nil {
 		tty, err = os.OpenFile(fmt.Sprintf("/dev/pts/%d", number), os.O_RDWR|unix.O_NOCTTY, 0)
 	}
@@ -49,10 +54,14 @@ func (u *user) terminal(answers [][2]string, args ...string) (screen string, cod
 		u.t.Fatal(err)
 	}
 	defer master.Close()
+
 	ctx, cancel := context.WithTimeout(u.t.Context(), Patience)
 	defer cancel()
+
 	c := u.command(ctx, u.program, args...)
-	c.Stdin, c.Stdout, c.Stderr = tty, tty, tty
+	c.Stdin = tty
+	c.Stdout = tty
+	c.Stderr = tty
 	c.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
 	if err := c.Start(); err != nil {
 		u.t.Fatal(err)
@@ -63,6 +72,7 @@ func (u *user) terminal(answers [][2]string, args ...string) (screen string, cod
 	if err := master.SetDeadline(time.Now().Add(Patience)); err != nil {
 		u.t.Fatal(err)
 	}
+
 	seen := 0 // length of the output when the last answer was typed
 	buffer := make([]byte, 4096)
 	for {
@@ -79,10 +89,12 @@ func (u *user) terminal(answers [][2]string, args ...string) (screen string, cod
 			}
 			answers = answers[1:]
 		}
+
 		if err != nil { // the last process has closed the terminal
 			break
 		}
 	}
+
 	_ = c.Wait()
 	if len(answers) > 0 {
 		u.t.Errorf("bizra %s never asked %q; the screen:\n%s", strings.Join(args, " "), answers[0][0], screen)
@@ -101,7 +113,10 @@ func TestUpAsks(t *testing.T) {
 	u.sameFiles("after no", fresh)
 
 	// Ctrl-C needs no Enter.
-	for _, answers := range [][][2]string{{{"[Y/n]", ctrlC}}, {{"[Y/n]", "y"}, {"memory tools? [y/N]", ""}, {"decide later", ctrlC}}} {
+	for _, answers := range [][][2]string{
+		{{"[Y/n]", ctrlC}},
+		{{"[Y/n]", "y"}, {"memory tools? [y/N]", ""}, {"decide later", ctrlC}},
+	} {
 		if screen, code := u.terminal(answers, "up"); code != 1 || !strings.Contains(screen, "nothing changed") {
 			t.Errorf("after Ctrl-C: exit %d, the screen:\n%s", code, screen)
 		}
@@ -120,8 +135,14 @@ func TestUpAsks(t *testing.T) {
 	if screen, code := u.terminal([][2]string{{"Go on?", "n"}}, "up", "--approver"); code != 0 || strings.Contains(screen, "passphrase (") {
 		t.Errorf("a new ledger is not wanted: exit %d, the screen:\n%s", code, screen)
 	}
-	screen, code := u.terminal([][2]string{{"Go on?", ""}, {"decide later", "short"}, {"decide later", passphrase}, {"again", "other words"},
-		{"decide later", passphrase}, {"again", passphrase}}, "up", "--approver")
+	screen, code := u.terminal([][2]string{
+		{"Go on?", ""},
+		{"decide later", "short"},
+		{"decide later", passphrase},
+		{"again", "other words"},
+		{"decide later", passphrase},
+		{"again", passphrase},
+	}, "up", "--approver")
 	if code != 0 || !strings.Contains(screen, "A new ledger begins") || strings.Contains(screen, passphrase) {
 		t.Fatalf("--approver: exit %d, the screen:\n%s", code, screen)
 	}
@@ -149,6 +170,7 @@ func TestUpWrapsMCPServers(t *testing.T) {
 	if err := errors.Join(os.Mkdir(filepath.Dir(path), 0o700), os.WriteFile(path, []byte(settings), 0o600)); err != nil {
 		t.Fatal(err)
 	}
+
 	fresh := u.files()
 	u.up()
 	if screen, code := u.terminal([][2]string{{"Wrap these servers? [y/N]", ""}}, "up"); code != 0 || u.files()[path] != settings ||
@@ -158,14 +180,17 @@ func TestUpWrapsMCPServers(t *testing.T) {
 	if screen, code := u.terminal([][2]string{{"Wrap these servers? [y/N]", "y"}}, "up"); code != 0 {
 		t.Fatalf("exit %d, %s", code, screen)
 	}
+
 	wrapped := u.files()[path]
 	if status := u.must("status"); !strings.Contains(status, "Cursor: db;") || !strings.Contains(status, "Cursor: NOT web (has a URL") {
 		t.Errorf("bizra status prints\n%sfor %s", status, wrapped)
 	}
+
 	u.must("down")
 	u.sameFiles("after bizra down", fresh)
 	for range 2 {
-		if u.must("up", "--yes", "--wrap-mcp"); u.files()[path] != wrapped {
+		u.must("up", "--yes", "--wrap-mcp")
+		if u.files()[path] != wrapped {
 			t.Errorf("with --wrap-mcp the settings are %s, want %s", u.files()[path], wrapped)
 		}
 	}
@@ -176,13 +201,16 @@ func TestUpAddsMemory(t *testing.T) {
 	t.Parallel()
 	u := newUser(t)
 	fresh, path := u.files(), filepath.Join(u.home, ".claude.json")
-	if u.up(); u.files()[path] != "" {
+	u.up()
+	if u.files()[path] != "" {
 		t.Errorf("--yes has added %s", u.files()[path])
 	}
+
 	u.must("down")
 	if screen, code := u.terminal([][2]string{{"[Y/n]", ""}, {"memory tools? [y/N]", "y"}}, "up"); code != 0 || !strings.Contains(u.files()[path], `"serve"`) {
 		t.Errorf("after yes: exit %d, %s\nthe settings: %s", code, screen, u.files()[path])
 	}
+
 	u.must("down")
 	u.sameFiles("after bizra down", fresh)
 }

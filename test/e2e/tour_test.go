@@ -10,10 +10,10 @@ import (
 // A tour runs the commands in a document and compares their output with the document. A README can then not promise
 // something that the program does not do.
 //
-// It uses the fenced Markdown blocks with the info string `console tour`. A line that starts with "$ " is a command. Lines
-// that start with "> ", and lines after one that ends with a backslash, continue it. The lines after a command are its
-// expected output. In a line, "…" matches any text. Alone on a line, it matches any number of lines. If a command has no
-// expected output, it may print anything. Every command must succeed, unless the next one is `echo $?`.
+// It uses the fenced Markdown blocks with the info string `console tour`. A line that starts with "$ " is a command.
+// Lines that start with "> ", and lines after one that ends with a backslash, continue it. The lines after a command
+// are its expected output. In a line, "…" matches any text. Alone on a line, it matches any number of lines. If a
+// command has no expected output, it may print anything. Every command must succeed, unless the next one is `echo $?`.
 //
 //	```console tour
 //	$ bizra version
@@ -23,8 +23,8 @@ import (
 // A block `yaml FILE` has the content of a file. The tour writes it when it gets there.
 //
 // All blocks share one shell, with its variables and working directory. A block `console tour background` contains one
-// command that keeps running, as in another terminal. The tour continues when its output starts as expected. At the end, the
-// command gets SIGINT and must exit with 0.
+// command that keeps running, as in another terminal. The tour continues when its output starts as expected. At the
+// end, the command gets SIGINT and must exit with 0.
 //
 // Everything in such a block is executed, so write only commands that are safe for a reader.
 
@@ -61,32 +61,40 @@ func parseTour(markdown string) ([]tourBlock, error) {
 		if !fenced {
 			continue
 		}
+
 		first := i + 1
 		for i++; i < len(lines) && lines[i] != "```"; i++ {
 			continue
 		}
+
 		if i == len(lines) {
 			return nil, fmt.Errorf("line %d: the block that begins here does not end", first)
 		}
+
 		info = strings.TrimSpace(info)
 		if file, ok := strings.CutPrefix(info, infoFile); ok {
-			write := fmt.Sprintf("mkdir -p \"$(dirname '%s')\" && cat > '%s' <<'END OF FILE'\n%s\nEND OF FILE", file, file, strings.Join(lines[first:i], "\n"))
+			write := fmt.Sprintf("mkdir -p \"$(dirname '%s')\" && cat > '%s' <<'END OF FILE'\n%s\nEND OF FILE",
+				file, file, strings.Join(lines[first:i], "\n"))
 			blocks = append(blocks, tourBlock{Line: first, Steps: []tourStep{{Line: first, Command: write}}})
 			continue
 		}
+
 		if info != infoTour && info != infoBackground {
 			continue
 		}
+
 		b := tourBlock{Line: first, Background: info == infoBackground}
 		var err error
 		if b.Steps, err = parseSteps(lines[first:i], first+1); err != nil {
 			return nil, err
 		}
 		if len(b.Steps) == 0 || b.Background && len(b.Steps) != 1 {
-			return nil, fmt.Errorf("line %d: a block has commands, and one in the background exactly one, not %d", first, len(b.Steps))
+			return nil, fmt.Errorf("line %d: a block has commands, and one in the background exactly one, not %d",
+				first, len(b.Steps))
 		}
 		blocks = append(blocks, b)
 	}
+
 	if len(blocks) == 0 {
 		return nil, errNoTour
 	}
@@ -115,6 +123,7 @@ func parseSteps(lines []string, at int) ([]tourStep, error) {
 			steps[len(steps)-1].Want = append(steps[len(steps)-1].Want, l)
 		}
 	}
+
 	return steps, nil
 }
 
@@ -127,7 +136,8 @@ func matchOutput(want []string, output string) error {
 	if matchLines(want, got) {
 		return nil
 	}
-	return fmt.Errorf("the document shows\n\t%s\nand the command printed\n\t%s", strings.Join(want, "\n\t"), strings.Join(got, "\n\t"))
+	return fmt.Errorf("the document shows\n\t%s\nand the command printed\n\t%s",
+		strings.Join(want, "\n\t"), strings.Join(got, "\n\t"))
 }
 
 func matchLines(want, got []string) bool {
@@ -142,6 +152,7 @@ func matchLines(want, got []string) bool {
 		}
 		return false
 	}
+
 	return len(got) > 0 && linePattern(want[0]).MatchString(got[0]) && matchLines(want[1:], got[1:])
 }
 

@@ -61,6 +61,7 @@ func TestTour(t *testing.T) {
 	if len(blocks) != 4 || len(blocks[0].Steps) != 5 || !blocks[1].Background || len(blocks[2].Steps) != 1 || len(blocks[3].Steps) != 5 {
 		t.Fatalf("parsed %+v", blocks)
 	}
+
 	var log strings.Builder
 	if err := runTourBlocks(t.Context(), blocks, tourConfig{Dir: t.TempDir(), Log: &log}); err != nil {
 		t.Fatalf("%v\n%s", err, log.String())
@@ -75,19 +76,23 @@ func TestTourFails(t *testing.T) {
 		return "```" + info + "\n" + strings.Join(lines, "\n") + "\n```\n"
 	}
 	cases := map[string]struct{ document, err string }{
-		"another output":         {block("console tour", "$ echo two", "one"), "the command printed\n\ttwo"},
-		"more output":            {block("console tour", "$ printf 'a\\nb\\n'", "a"), "the document shows"},
-		"less output":            {block("console tour", "$ true", "a"), "the document shows"},
-		"exit code":              {block("console tour", "$ echo why; false", "why"), "exit code 1:\nwhy"},
-		"the shell ends":         {block("console tour", "$ exit 3"), "the shell has ended"},
-		"background ends":        {block("console tour background", "$ echo no", "yes"), "it has ended"},
-		"background ends badly":  {block("console tour background", "$ sh -c 'trap \"exit 7\" INT; echo up; while :; do sleep 0.05; done'", "up"), "exit status 7"},
+		"another output":  {block("console tour", "$ echo two", "one"), "the command printed\n\ttwo"},
+		"more output":     {block("console tour", "$ printf 'a\\nb\\n'", "a"), "the document shows"},
+		"less output":     {block("console tour", "$ true", "a"), "the document shows"},
+		"exit code":       {block("console tour", "$ echo why; false", "why"), "exit code 1:\nwhy"},
+		"the shell ends":  {block("console tour", "$ exit 3"), "the shell has ended"},
+		"background ends": {block("console tour background", "$ echo no", "yes"), "it has ended"},
+		"background ends badly": {
+			block("console tour background", "$ sh -c 'trap \"exit 7\" INT; echo up; while :; do sleep 0.05; done'", "up"),
+			"exit status 7",
+		},
 		"no block":               {"# Text\n", errNoTour.Error()},
 		"no command":             {block("console tour", "output"), "output before the first command"},
 		"empty":                  {"```console tour\n```\n", "a block has commands"},
 		"two in the background":  {block("console tour background", "$ true", "$ true"), "exactly one, not 2"},
 		"a block without an end": {"```console tour\n$ true\n", "does not end"},
 	}
+
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
 			blocks, err := parseTour(c.document)

@@ -33,15 +33,18 @@ type tourConfig struct {
 	Output func() (r, w *os.File, err error)
 }
 
-// runTourBlocks runs blocks in order until a command fails or prints something unexpected. It always ends background commands.
+// runTourBlocks runs blocks in order until a command fails or prints something unexpected. It always ends background
+// commands.
 func runTourBlocks(ctx context.Context, blocks []tourBlock, cfg tourConfig) (err error) {
 	if cfg.Log == nil {
 		cfg.Log = io.Discard
 	}
+
 	sh, err := newShell(cfg)
 	if err != nil {
 		return err
 	}
+
 	var running []*background
 	defer func() {
 		for i := len(running) - 1; i >= 0; i-- {
@@ -49,6 +52,7 @@ func runTourBlocks(ctx context.Context, blocks []tourBlock, cfg tourConfig) (err
 		}
 		err = errors.Join(err, sh.close())
 	}()
+
 	for _, b := range blocks {
 		if b.Background {
 			bg, berr := startBackground(ctx, sh, b.Steps[0], cfg)
@@ -67,6 +71,7 @@ func runTourBlocks(ctx context.Context, blocks []tourBlock, cfg tourConfig) (err
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -91,11 +96,13 @@ func newShell(cfg tourConfig) (*shell, error) {
 	if cfg.Output == nil {
 		cfg.Output = os.Pipe
 	}
+
 	r, w, err := cfg.Output()
 	if err != nil {
 		return nil, fmt.Errorf("start a shell: %w", err)
 	}
 	defer w.Close() // the shell has its own descriptor
+
 	s.command.Stdout, s.command.Stderr, s.in, s.out = w, w, in, bufio.NewReader(r)
 	if err := s.command.Start(); err != nil {
 		return nil, errors.Join(fmt.Errorf("start a shell: %w", err), r.Close())
@@ -108,8 +115,10 @@ func (s *shell) step(ctx context.Context, step tourStep, forgiven bool) error {
 	fmt.Fprintf(s.cfg.Log, "$ %s\n", step.Command)
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
+
 	stop := context.AfterFunc(ctx, func() { _ = syscall.Kill(-s.command.Process.Pid, syscall.SIGKILL) })
 	defer stop()
+
 	output, status, err := s.run(step.Command)
 	fmt.Fprint(s.cfg.Log, output)
 	if err != nil {
@@ -127,6 +136,7 @@ func (s *shell) run(command string) (output string, status int, err error) {
 	if _, err := io.WriteString(s.in, script); err != nil {
 		return "", statusUnknown, fmt.Errorf("hand a command to the shell: %w", err)
 	}
+
 	var b strings.Builder
 	for {
 		line, err := s.out.ReadString('\n')
@@ -139,7 +149,9 @@ func (s *shell) run(command string) (output string, status int, err error) {
 			// printf writes a newline before the mark.
 			return strings.TrimSuffix(b.String(), "\n"), s.status, err
 		}
-		if b.WriteString(line); b.Len() > outputMax {
+
+		b.WriteString(line)
+		if b.Len() > outputMax {
 			return b.String(), statusUnknown, fmt.Errorf("the command prints more than %d bytes", outputMax)
 		}
 	}
@@ -159,6 +171,7 @@ func (s *shell) close() error {
 		<-done
 		err = errors.Join(err, fmt.Errorf("the shell did not end within %v", stopTimeout))
 	}
+
 	return err
 }
 
@@ -172,22 +185,28 @@ type background struct {
 	out strings.Builder // guarded by mu
 }
 
-// startBackground starts a command with the shell's directory and variables, and waits until its output starts as expected.
+// startBackground starts a command with the shell's directory and variables, and waits until its output starts as
+// expected.
 func startBackground(ctx context.Context, sh *shell, step tourStep, cfg tourConfig) (*background, error) {
 	fmt.Fprintf(cfg.Log, "$ %s &\n", step.Command)
 	env, _, err := sh.run("pwd; export -p")
 	if err != nil {
 		return nil, err
 	}
+
 	dir, exports, _ := strings.Cut(env, "\n")
 	b := &background{step: step, exited: make(chan error, 1)}
+
 	// With exec, signals reach the program itself.
 	b.command = exec.Command("bash", "--noprofile", "--norc", "-c", exports+"\nexec "+step.Command)
-	b.command.Dir, b.command.Stdout, b.command.Stderr = dir, b, b
+	b.command.Dir = dir
+	b.command.Stdout = b
+	b.command.Stderr = b
 	b.command.SysProcAttr, b.command.WaitDelay = &syscall.SysProcAttr{Setpgid: true}, stopTimeout
 	if err := b.command.Start(); err != nil {
 		return nil, fmt.Errorf("start %s: %w", step.Command, err)
 	}
+
 	go func() { b.exited <- b.command.Wait() }()
 	err = b.await(ctx)
 	return b, err
@@ -212,13 +231,16 @@ func (b *background) output() string {
 func (b *background) await(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
+
 	tick := time.NewTicker(matchInterval)
 	defer tick.Stop()
+
 	for {
 		err := matchOutput(append(append([]string(nil), b.step.Want...), anyText), b.output())
 		if err == nil {
 			return nil
 		}
+
 		select {
 		case <-tick.C:
 		case wait := <-b.exited:
@@ -240,6 +262,7 @@ func (b *background) stop() error {
 		return nil
 	case <-time.After(stopTimeout):
 		_ = syscall.Kill(-b.command.Process.Pid, syscall.SIGKILL)
-		return fmt.Errorf("line %d: $ %s: it did not end within %v of Ctrl-C: %w", b.step.Line, b.step.Command, stopTimeout, <-b.exited)
+		return fmt.Errorf("line %d: $ %s: it did not end within %v of Ctrl-C: %w",
+			b.step.Line, b.step.Command, stopTimeout, <-b.exited)
 	}
 }

@@ -12,12 +12,15 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
-// TestTree builds two levels with the commands of docs/guides/tree.md. While the parent is dead, the child goes on. One later anchor covers the gap.
+// TestTree builds two levels with the commands of docs/guides/tree.md. While the parent is dead, the child goes on. One
+// later anchor covers the gap.
 func TestTree(t *testing.T) {
 	t.Parallel()
 	parent := BootstrapFederation(t, Options{Name: "acme", Voters: 1}, "eu", "ap")
 	child := newFederation(t, Options{Name: "shop", Voters: 1, Federation: []string{"--open-registration"}}, "us", "af")
-	eu, us, above := parent[0], child[0], parent[0].Voters[0]
+	eu := parent[0]
+	us := child[0]
+	above := parent[0].Voters[0]
 
 	out := eu.MustBizra("child", "add", us.Document, "--name", "shop-1", "--operator-key", eu.Operator, "--node", above.Ready.HTTP)
 	for _, r := range child {
@@ -60,7 +63,8 @@ func TestTree(t *testing.T) {
 		verify(r)
 	}
 	if after := anchorsOf(t, above, "shop-1", "us"); before == 0 || after != before+1 {
-		t.Errorf("the parent had %d anchors of region us before it was killed, and has %d now, want one more", before, after)
+		t.Errorf("the parent had %d anchors of region us before it was killed, and has %d now, want one more",
+			before, after)
 	}
 
 	eu.MustBizra("child", "remove", "shop-1", "--operator-key", eu.Operator, "--node", above.Ready.HTTP)
@@ -78,6 +82,7 @@ func anchorsOf(t *testing.T, n *Node, child, region string) (count int) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for i := range s.Ledger.Size {
 		e, err := c.Entry(t.Context(), fmt.Sprint(i), "")
 		if err != nil {
@@ -87,5 +92,6 @@ func anchorsOf(t *testing.T, n *Node, child, region string) (count int) {
 			count++
 		}
 	}
+
 	return count
 }

@@ -23,7 +23,8 @@ func TestUp(t *testing.T) {
 	u := newUser(t)
 	fresh := u.files()
 	if _, stderr, code := u.run("up"); code != 1 || !strings.Contains(stderr, "--yes") || !strings.Contains(stderr, "~/.claude/settings.json") {
-		t.Errorf("without a terminal: exit %d, %s; want 1 and a message that names the settings and --yes", code, stderr)
+		t.Errorf("without a terminal: exit %d, %s; want 1 and a message that names the settings and --yes",
+			code, stderr)
 	}
 	if _, err := os.Stat(filepath.Join(u.home, ".bizra")); err == nil {
 		t.Error("without a terminal it made ~/.bizra")
@@ -131,13 +132,16 @@ func TestExport(t *testing.T) {
 			w.WriteHeader(http.StatusUnauthorized)
 			return
 		}
+
 		text, err := io.ReadAll(z)
 		if err != nil {
 			t.Error(err)
 		}
+
 		got <- string(text)
 	}))
 	defer receiver.Close()
+
 	u := newUser(t)
 	u.up()
 	u.call("c1", "go test ./shop")
@@ -145,6 +149,7 @@ func TestExport(t *testing.T) {
 	if out := u.must("hook", "export", receiver.URL); !strings.Contains(out, "calls are sent to "+receiver.URL) {
 		t.Errorf("bizra hook export prints %s", out)
 	}
+
 	u.env = nil
 	for _, command := range []string{"go test ./shop", "go vet ./shop"} { // the service was restarted before the first one was sent
 		for found := false; !found; {
@@ -157,6 +162,7 @@ func TestExport(t *testing.T) {
 		}
 		u.call("c2", "go vet ./shop")
 	}
+
 	if out := u.must("hook", "export", "off"); !strings.HasPrefix(out, "off") {
 		t.Errorf("bizra hook export off prints %s", out)
 	}
@@ -169,6 +175,7 @@ func TestUpForTwoUsers(t *testing.T) {
 	for _, u := range []*user{ada, bob} {
 		u.up()
 	}
+
 	ada.call("c1", "go vet ./...")
 	ada.awaitRecorded(ada.client(), 1)
 	bob.awaitRecorded(bob.client(), 0)
@@ -177,17 +184,28 @@ func TestUpForTwoUsers(t *testing.T) {
 	}
 }
 
-// TestUpExplains breaks the requirements of `bizra up` in several ways. Each time it must say what to do, and leave the settings unchanged.
+// TestUpExplains breaks the requirements of `bizra up` in several ways. Each time it must say what to do, and leave the
+// settings unchanged.
 func TestUpExplains(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		breaks func(u *user) error
 		says   string
 	}{
-		"no folder can be made":            {func(u *user) error { return os.WriteFile(filepath.Join(u.home, ".bizra"), nil, 0o600) }, "BIZRA_HOME"},
-		"bizra-hook is missing":            {func(u *user) error { return os.Remove(filepath.Join(filepath.Dir(u.program), "bizra-hook")) }, "make build"},
-		"settings are not JSON":            {func(u *user) error { return os.WriteFile(u.settings, []byte("{model: opus}"), 0o600) }, "settings.json"},
-		"Claude Code ignores its settings": {func(u *user) error { return os.WriteFile(u.settings, []byte(`{"model": "opus", }`), 0o600) }, "line 1 has a comma"},
+		"no folder can be made": {
+			func(u *user) error { return os.WriteFile(filepath.Join(u.home, ".bizra"), nil, 0o600) }, "BIZRA_HOME",
+		},
+		"bizra-hook is missing": {
+			func(u *user) error { return os.Remove(filepath.Join(filepath.Dir(u.program), "bizra-hook")) },
+			"make build",
+		},
+		"settings are not JSON": {
+			func(u *user) error { return os.WriteFile(u.settings, []byte("{model: opus}"), 0o600) }, "settings.json",
+		},
+		"Claude Code ignores its settings": {
+			func(u *user) error { return os.WriteFile(u.settings, []byte(`{"model": "opus", }`), 0o600) },
+			"line 1 has a comma",
+		},
 		"the socket is a file": {func(u *user) error {
 			path := filepath.Join(u.home, ".bizra", "node.sock")
 			if err := os.Mkdir(filepath.Dir(path), 0o700); err != nil {
@@ -203,10 +221,12 @@ func TestUpExplains(t *testing.T) {
 			if err := c.breaks(u); err != nil {
 				t.Fatal(err)
 			}
+
 			before := u.files()
 			if _, stderr, code := u.run("up", "--yes"); code != 1 || !strings.Contains(stderr, c.says) {
 				t.Errorf("exit %d, %q; want 1 and %q", code, stderr, c.says)
 			}
+
 			u.sameFiles("after the error", before)
 			u.program = built.bizra
 		})
@@ -268,7 +288,8 @@ func TestJoinTeam(t *testing.T) {
 	// The laptop is no reader, but it gets the bundles of its own agents.
 	var own []string
 	Await(t, "wait until the laptop's log has the digest of its last call", func(context.Context) error {
-		if own = regexp.MustCompile(`"digest":"([0-9a-f]{64})"`).FindStringSubmatch(u.must("log", "--json", "--limit", "1")); own == nil {
+		own = regexp.MustCompile(`"digest":"([0-9a-f]{64})"`).FindStringSubmatch(u.must("log", "--json", "--limit", "1"))
+		if own == nil {
 			return errors.New("it has none")
 		}
 		return nil

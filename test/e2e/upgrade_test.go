@@ -16,6 +16,7 @@ func TestUpgradeUnderLoad(t *testing.T) {
 	if old == "" {
 		t.Fatal("BIZRA_OLD is missing: run `make check-upgrade`")
 	}
+
 	r := Bootstrap(t, Options{Binary: old})
 	var record workload.Record
 	stop := load(t, "upgrade", 4, r.Agent("first", &record, r.Voters...), r.Agent("second", &record, r.Voters...))
@@ -35,10 +36,12 @@ func TestUpgradeUnderLoad(t *testing.T) {
 			versions[s.Program] = true
 		}
 	}
+
 	stop()
 	if len(versions) != 2 {
 		t.Errorf("the voters ran the programs %v, want two", versions)
 	}
+
 	checkVoters(t, r.Voters, record.Acked())
 	t.Logf("%d proofs were acknowledged, and none is lost", record.Len())
 }

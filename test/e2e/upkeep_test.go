@@ -26,6 +26,7 @@ func getWithToken(t *testing.T, url, token string) *http.Response {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r.Header.Set("Authorization", "Bearer "+token)
 	res, err := http.DefaultClient.Do(r)
 	if err != nil {
@@ -35,12 +36,15 @@ func getWithToken(t *testing.T, url, token string) *http.Response {
 	return res
 }
 
-// TestAFailedReloadKeepsNoDeletedAccess deletes bob's token and his reader key, each time beside another mistake. Ada keeps hers.
+// TestAFailedReloadKeepsNoDeletedAccess deletes bob's token and his reader key, each time beside another mistake. Ada
+// keeps hers.
 func TestAFailedReloadKeepsNoDeletedAccess(t *testing.T) {
 	t.Parallel()
 	r := Bootstrap(t, Options{Voters: 1})
 	n := r.Voters[0]
-	secrets, lines, keys := map[string][]string{}, map[string]string{}, map[string]string{}
+	secrets := map[string][]string{}
+	lines := map[string]string{}
+	keys := map[string]string{}
 	for _, name := range []string{"ada", "bob"} {
 		secret, line, err1 := access.NewToken(name, access.Reader)
 		signed, err2 := client.ReaderToken(fsmtest.Key(name), r.Name+"/"+r.Name, time.Now().Add(time.Hour))
@@ -49,15 +53,20 @@ func TestAFailedReloadKeepsNoDeletedAccess(t *testing.T) {
 		}
 		secrets[name], lines[name], keys[name] = []string{secret, signed}, line, fmt.Sprintf("  - %x\n", fsmtest.Key(name).Public())
 	}
+
 	settings, tokens := filepath.Join(t.TempDir(), "node.yaml"), filepath.Join(t.TempDir(), "tokens")
 	write := func(moreSettings, moreTokens string) {
 		t.Helper()
-		for path, text := range map[string]string{settings: "tokens: " + tokens + "\nreader:\n" + keys["ada"] + moreSettings, tokens: lines["ada"] + moreTokens} {
+		for path, text := range map[string]string{
+			settings: "tokens: " + tokens + "\nreader:\n" + keys["ada"] + moreSettings,
+			tokens:   lines["ada"] + moreTokens,
+		} {
 			if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
+
 	reload := func(want string, failed int) {
 		t.Helper()
 		from := len(n.Log())
@@ -70,6 +79,7 @@ func TestAFailedReloadKeepsNoDeletedAccess(t *testing.T) {
 			t.Errorf("the metrics lack %q", want)
 		}
 	}
+
 	write("", "")
 	n.Stop()
 	n.StartUnready("--config", settings)
@@ -80,6 +90,7 @@ func TestAFailedReloadKeepsNoDeletedAccess(t *testing.T) {
 		}
 		return nil
 	})
+
 	for what, mistake := range map[string]struct{ settings, tokens string }{
 		"a wrong role":     {"", "eve owner abc\n"},
 		"a wrong option":   {"min-fre: 1\n", ""},
@@ -98,6 +109,7 @@ func TestAFailedReloadKeepsNoDeletedAccess(t *testing.T) {
 				}
 			}
 		}
+
 		if _, err := io.Copy(io.Discard, stream.Body); err != nil || stream.StatusCode != http.StatusOK { // returns when the stream ends
 			t.Errorf("after %s, bob's stream has %s and ends with %v", what, stream.Status, err)
 		}
@@ -105,12 +117,14 @@ func TestAFailedReloadKeepsNoDeletedAccess(t *testing.T) {
 			t.Errorf("after %s, `config check` ends with %d", what, code)
 		}
 	}
+
 	for command, want := range map[string]int{"status": 0, "doctor": 1} {
 		out, _, code := Run(t, "", "env", "BIZRA_TOKEN="+secrets["ada"][0], built.bizra, command, "--node", n.Ready.HTTP)
 		if code != want || !strings.Contains(out, "could not reload its configuration") {
 			t.Errorf("%s ends with %d, want %d and the failed reload:\n%s", command, code, want, out)
 		}
 	}
+
 	n.Stop()
 }
 
@@ -118,7 +132,9 @@ func TestAFailedReloadKeepsNoDeletedAccess(t *testing.T) {
 func TestWhatExpiresWarnsUnasked(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	cert, key, home := filepath.Join(dir, "tls.crt"), filepath.Join(dir, "tls.key"), filepath.Join(dir, "reader")
+	cert := filepath.Join(dir, "tls.crt")
+	key := filepath.Join(dir, "tls.key")
+	home := filepath.Join(dir, "reader")
 	writeCertificate(t, cert, key)
 	r := Bootstrap(t, Options{Voters: 1})
 	r.MustBizra("federation", "invite", "--federation", filepath.Join(r.Voters[0].Home, "federation.json"), "--operator-key", r.Operator, "--out", home, "--valid", "1h")
@@ -132,11 +148,13 @@ func TestWhatExpiresWarnsUnasked(t *testing.T) {
 	status := secure("status", "--node", n.Ready.HTTP)
 	trusting := &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}} // the test reads only metrics
 	defer trusting.CloseIdleConnections()
+
 	res, err := (&http.Client{Transport: trusting}).Get(n.Ready.HTTP + "/metrics")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer res.Body.Close()
+
 	metrics, _ := io.ReadAll(res.Body)
 	for _, what := range []string{"certificate", "invitation"} {
 		n.AwaitLog(0, "this node's "+what+" expires soon")
@@ -147,11 +165,13 @@ func TestWhatExpiresWarnsUnasked(t *testing.T) {
 			t.Errorf("no metric has the date of the %s", what)
 		}
 	}
+
 	// A new certificate counts although its file has the old time.
 	was, err := os.Stat(cert)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	writeCertificate(t, cert, key)
 	if err := os.Chtimes(cert, was.ModTime(), was.ModTime()); err != nil {
 		t.Fatal(err)

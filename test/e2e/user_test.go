@@ -38,14 +38,25 @@ func newUser(t *testing.T) *user {
 	if err != nil {
 		t.Fatal(err)
 	}
-	u := &user{t: t, home: home, program: built.bizra, settings: filepath.Join(home, ".claude", "settings.json"), before: claudeSettings}
+
+	u := &user{
+		t:        t,
+		home:     home,
+		program:  built.bizra,
+		settings: filepath.Join(home, ".claude", "settings.json"),
+		before:   claudeSettings,
+	}
 	t.Cleanup(func() {
 		u.run("down", "--purge", "--yes")
 		if err := os.RemoveAll(home); err != nil {
 			t.Error(err)
 		}
 	})
-	for path, text := range map[string]string{u.settings: u.before, filepath.Join(home, ".gemini", "settings.json"): ""} {
+
+	for path, text := range map[string]string{
+		u.settings: u.before,
+		filepath.Join(home, ".gemini", "settings.json"): "",
+	} {
 		if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 			t.Fatal(err)
 		}
@@ -56,6 +67,7 @@ func newUser(t *testing.T) *user {
 			t.Fatal(err)
 		}
 	}
+
 	return u
 }
 
@@ -63,7 +75,9 @@ func newUser(t *testing.T) *user {
 func (u *user) command(ctx context.Context, program string, args ...string) *exec.Cmd {
 	c := exec.CommandContext(ctx, program, args...)
 	c.Dir = u.home
-	c.Env = []string{"HOME=" + u.home, "PATH=/usr/bin:/bin", "TMPDIR=" + os.TempDir(), coverageDir + "=" + os.Getenv(coverageDir)}
+	c.Env = []string{
+		"HOME=" + u.home, "PATH=/usr/bin:/bin", "TMPDIR=" + os.TempDir(), coverageDir + "=" + os.Getenv(coverageDir),
+	}
 	c.Env = append(c.Env, u.env...)
 	return c
 }
@@ -92,7 +106,8 @@ func (u *user) must(args ...string) string {
 	return stdout
 }
 
-// up runs `bizra up --yes` with the programs already in place. Copying and syncing them for each test would stall the disk.
+// up runs `bizra up --yes` with the programs already in place. Copying and syncing them for each test would stall the
+// disk.
 func (u *user) up() {
 	u.t.Helper()
 	u.placePrograms(filepath.Join(u.home, ".bizra", "bin"))
@@ -114,6 +129,7 @@ func (u *user) files() map[string]string {
 			all[path] = "a folder"
 			return nil
 		}
+
 		text, err := os.ReadFile(path)
 		all[path] = string(text)
 		return err
@@ -132,6 +148,7 @@ func (u *user) sameFiles(what string, want map[string]string) {
 			u.t.Errorf("%s: %s is %q, want %q", what, path, got[path], text)
 		}
 	}
+
 	for path := range got {
 		if _, known := want[path]; !known {
 			u.t.Errorf("%s: there is %s, which was not there before", what, path)
@@ -146,14 +163,25 @@ func (u *user) hookOf(name, call, command string) (hook string, event []byte) {
 	if err != nil {
 		u.t.Fatal(err)
 	}
+
 	var settings struct {
 		Hooks map[string][]struct{ Hooks []struct{ Command string } }
 	}
 	if err := json.Unmarshal(text, &settings); err != nil || len(settings.Hooks[name]) == 0 {
 		u.t.Fatalf("no hook for %s (%v) in %s", name, err, text)
 	}
-	event, err = json.Marshal(map[string]any{"session_id": "s1", "transcript_path": filepath.Join(u.home, "s1.jsonl"), "cwd": u.home, "permission_mode": cmp.Or(u.mode, "default"),
-		"hook_event_name": name, "tool_name": "Bash", "tool_use_id": call, "tool_input": map[string]string{"command": command}, "tool_response": map[string]any{"stdout": "ok"}})
+
+	event, err = json.Marshal(map[string]any{
+		"session_id":      "s1",
+		"transcript_path": filepath.Join(u.home, "s1.jsonl"),
+		"cwd":             u.home,
+		"permission_mode": cmp.Or(u.mode, "default"),
+		"hook_event_name": name,
+		"tool_name":       "Bash",
+		"tool_use_id":     call,
+		"tool_input":      map[string]string{"command": command},
+		"tool_response":   map[string]any{"stdout": "ok"},
+	})
 	if err != nil {
 		u.t.Fatal(err)
 	}
@@ -165,6 +193,7 @@ func (u *user) event(name, call, command string) string {
 	u.t.Helper()
 	ctx, cancel := context.WithTimeout(u.t.Context(), Patience)
 	defer cancel()
+
 	hook, event := u.hookOf(name, call, command)
 	c := u.command(ctx, "/bin/sh", "-c", hook)
 	c.Stdin = bytes.NewReader(event)
@@ -175,8 +204,8 @@ func (u *user) event(name, call, command string) string {
 	return string(out)
 }
 
-// awaitService returns the service's answer to a call, while bizra-judge is away. A hook gives the service only a second to take a call,
-// which a busy machine may miss.
+// awaitService returns the service's answer to a call, while bizra-judge is away. A hook gives the service only a
+// second to take a call, which a busy machine may miss.
 func (u *user) awaitService(call, command string) (answer string) {
 	u.t.Helper()
 	hook, event := u.hookOf("PreToolUse", call, command)
@@ -189,6 +218,7 @@ func (u *user) awaitService(call, command string) (answer string) {
 		}
 		return err
 	})
+
 	return answer
 }
 
@@ -233,6 +263,7 @@ func (u *user) awaitRecorded(c *client.Client, calls int) {
 		if err != nil {
 			return err
 		}
+
 		found := 0
 		for _, s := range sessions.Sessions {
 			history, err := c.History(ctx, s.ID, 0, 0)
@@ -245,11 +276,13 @@ func (u *user) awaitRecorded(c *client.Client, calls int) {
 				}
 			}
 		}
+
 		if found != calls {
 			return fmt.Errorf("%d so far", found)
 		}
 		return nil
 	})
+
 	if s := u.status(); s.Refused != 0 {
 		u.t.Errorf("the region refused %d records", s.Refused)
 	}
@@ -270,6 +303,7 @@ func (u *user) placePrograms(dir string) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		u.t.Fatal(err)
 	}
+
 	for _, from := range []string{built.bizra, built.hook, built.judge} {
 		if err := os.Link(from, filepath.Join(dir, filepath.Base(from))); err != nil && !errors.Is(err, fs.ErrExist) {
 			text, rerr := os.ReadFile(from)

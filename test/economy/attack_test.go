@@ -26,6 +26,7 @@ func (w *world) addAttackers() {
 			w.owners, w.attackers = append(w.owners, o), append(w.attackers, o)
 		}
 	}
+
 	names := max(1, int(w.cfg.Names*float64(w.cfg.Owners)))
 	switch w.cfg.Attack {
 	case Hoard:
@@ -65,20 +66,24 @@ func hoard(w *world, o *owner) error {
 		if len(h.Licenses) >= market.LicensesMax {
 			break
 		}
+
 		got, err := w.acquire(o, free, market.QuantityMax)
 		if err != nil || !got {
 			return err
 		}
 	}
+
 	_, licenses, _, err := w.held(o)
 	if err != nil {
 		return err
 	}
+
 	for i := range licenses {
 		if err := w.declareMost(o, &licenses[i]); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -94,6 +99,7 @@ func (w *world) acquire(o *owner, free, most int64) (bool, error) {
 		}
 		return false, nil
 	}
+
 	var best offer
 	found := false
 	w.offers.tree.Scan(func(at offer) bool {
@@ -103,15 +109,18 @@ func (w *world) acquire(o *owner, free, most int64) (bool, error) {
 		best, found = at, true
 		return false
 	})
+
 	if !found {
 		return false, nil
 	}
+
 	for _, price := range w.prices(o, best.price) {
 		did, err := w.step(o, market.Buy{License: best.number, Limit: best.price, Price: price})
 		if did || err != nil {
 			return did, err
 		}
 	}
+
 	return false, nil
 }
 
@@ -131,12 +140,14 @@ func (w *world) declareMost(o *owner, l *market.License) error {
 	if err != nil {
 		return err
 	}
+
 	low, high := l.Price, bounded(min(market.ValueMax-(h.Value-l.Price), l.Price+max(0, free)))
 	for range searchSteps {
 		middle := low + (high-low)/2
 		if middle <= low {
 			break
 		}
+
 		did, err := w.step(o, market.Reassess{License: l.Number, Price: middle})
 		if err != nil {
 			return err
@@ -147,9 +158,11 @@ func (w *world) declareMost(o *owner, l *market.License) error {
 			high = middle
 		}
 	}
+
 	if low > l.Price || w.now-l.DeclaredMillis < renewMillis {
 		return nil
 	}
+
 	_, err = w.step(o, market.Reassess{License: l.Number, Price: l.Price})
 	return err
 }
@@ -160,11 +173,13 @@ func split(w *world, o *owner) error {
 	if err != nil {
 		return err
 	}
+
 	least, _ := w.market.Admission()
 	if len(licenses) == 0 {
 		_, err := w.acquire(o, h.Balance/2, splitUnits)
 		return err
 	}
+
 	l := &licenses[0]
 	if price := bounded(least + least/20); l.Price != price {
 		_, err = w.step(o, market.Reassess{License: l.Number, Price: price})
@@ -179,19 +194,23 @@ func collude(w *world, o *owner) error {
 		if err != nil {
 			return err
 		}
+
 		_, sure := w.market.Admission()
 		if len(h.Licenses) >= market.LicensesMax || h.Value >= sure && len(h.Licenses) > 0 {
 			break
 		}
+
 		got, err := w.acquire(o, free, max(1, w.report.Capacity/int64(len(w.attackers))))
 		if err != nil || !got {
 			return err
 		}
 	}
+
 	_, licenses, _, err := w.held(o)
 	if err != nil {
 		return err
 	}
+
 	for i := range licenses {
 		if l := &licenses[i]; w.now-l.DeclaredMillis >= renewMillis {
 			if _, err := w.step(o, market.Reassess{License: l.Number, Price: l.Price}); err != nil {
@@ -199,6 +218,7 @@ func collude(w *world, o *owner) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -207,10 +227,12 @@ func dodge(w *world, o *owner) error {
 	if err := honest(w, o); err != nil {
 		return err
 	}
+
 	h, licenses, _, err := w.held(o)
 	if err != nil {
 		return err
 	}
+
 	least, _ := w.market.Admission()
 	for i := range licenses {
 		l := &licenses[i]
@@ -225,6 +247,7 @@ func dodge(w *world, o *owner) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -233,6 +256,7 @@ func (w *world) dodges(seller *owner, of offer) bool {
 	if w.cfg.Attack != Dodge || !seller.attacks {
 		return false
 	}
+
 	did, err := w.step(seller, market.Reassess{License: of.number, Price: bounded(2 * of.price)})
 	if err != nil || !did {
 		return false
@@ -240,6 +264,7 @@ func (w *world) dodges(seller *owner, of offer) bool {
 	if _, err := w.step(seller, market.Reassess{License: of.number, Price: of.price}); err != nil {
 		return false
 	}
+
 	w.counts.dodged++
 	return true
 }

@@ -29,7 +29,8 @@ type Config struct {
 	Scarcity float64
 	// Surge multiplies the demand for six hours in the middle of the run. Default: 3.
 	Surge float64
-	// KeepLots makes honest owners keep licenses that are much too large for them. Otherwise they release them and buy smaller ones.
+	// KeepLots makes honest owners keep licenses that are much too large for them. Otherwise they release them and buy
+	// smaller ones.
 	KeepLots bool
 }
 
@@ -43,11 +44,13 @@ func (c Config) withDefaults() Config {
 	if c.Attack == "" {
 		c.Attack = Calm
 	}
+
 	for into, otherwise := range map[*float64]float64{&c.Purse: 0.25, &c.Names: 0.2, &c.Scarcity: 1.25, &c.Surge: 3} {
 		if *into == 0 {
 			*into = otherwise
 		}
 	}
+
 	return c
 }
 

@@ -27,14 +27,17 @@ func TestAttacks(t *testing.T) {
 	if *full {
 		cfg = Config{Seed: 1}.withDefaults()
 	}
+
 	reports := map[Attack]*Report{}
 	for _, a := range []Attack{Calm, Hoard, Split, Time, Dodge, Collude} {
 		cfg.Attack = a
 		r := simulate(t, cfg)
-		if reports[a] = r; r.Broken != 0 || len(r.Hours) != cfg.hours() || r.Sales == 0 || r.Refused == 0 {
+		reports[a] = r
+		if r.Broken != 0 || len(r.Hours) != cfg.hours() || r.Sales == 0 || r.Refused == 0 {
 			t.Errorf("%s: %d hours, %d of them broke a promise", a, len(r.Hours), r.Broken)
 		}
 	}
+
 	if r := reports[Hoard]; r.AttackerDeclared > 0.25 || r.AttackerNet >= 0 {
 		t.Errorf("one owner declares %.2f of all, and gains %.0f", r.AttackerDeclared, r.AttackerNet)
 	}
@@ -45,7 +48,8 @@ func TestAttacks(t *testing.T) {
 		t.Errorf("who dodges %d sales gains %.2f an hour, others %.2f", r.Dodged, r.AttackerNetHour, r.HonestNetHour)
 	}
 	if r := reports[Collude]; r.AttackerUnits < 2*reports[Hoard].AttackerUnits || r.AttackerNet >= 0 || r.HonestNetHour <= 0 {
-		t.Errorf("a ring holds %.2f of the units for %.0f, others gain %.2f an hour", r.AttackerUnits, r.AttackerNet, r.HonestNetHour)
+		t.Errorf("a ring holds %.2f of the units for %.0f, others gain %.2f an hour",
+			r.AttackerUnits, r.AttackerNet, r.HonestNetHour)
 	}
 }
 

@@ -94,13 +94,17 @@ func (w *world) totals() (*totals, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		s.sum += h.Balance
 		s.units += units
 		s.declared += h.Value
 		o.unitHours += units
 		for i := range licenses {
-			s.perUnit = append(s.perUnit, price{float64(licenses[i].Price) / float64(licenses[i].Quantity), licenses[i].Quantity})
+			s.perUnit = append(s.perUnit, price{
+				float64(licenses[i].Price) / float64(licenses[i].Quantity), licenses[i].Quantity,
+			})
 		}
+
 		if o.attacks {
 			s.attackersUnits += units
 			s.attackersDeclared += h.Value
@@ -110,9 +114,11 @@ func (w *world) totals() (*totals, error) {
 			s.wanted += o.wants
 			s.got += min(units, o.wants)
 		}
+
 		s.worth += o.value * float64(min(units, o.wants))
 		s.wishes = append(s.wishes, wish{o.value, o.wants})
 	}
+
 	return s, nil
 }
 
@@ -159,15 +165,36 @@ func (w *world) measure(load float64, before market.Gini, settled *market.Settle
 	if err != nil {
 		return err
 	}
+
 	head, gini := w.market.Head(), w.market.Gini()
 	refused := 0
 	for _, n := range w.counts.refused {
 		refused += n
 	}
-	h := Hour{Hour: w.hour + 1, Load: load, GiniBefore: before.Float64(), GiniAfter: settled.After.Float64(), Holders: gini.Holders(), Mean: credits(gini.Total() / max(gini.Holders(), 1)),
-		Cap: credits(settled.Cap), Lowered: settled.Lowered, Lifted: settled.Lifted, UnitPrice: s.median(), Treasury: credits(head.Treasury),
-		Tax: credits(settled.PaidOut), Licensed: share(s.units, w.report.Capacity), Served: share(s.got, s.wanted), Welfare: share(s.worth, s.ideal(w.report.Capacity)), FirstCome: share(worth(s.wishes, w.report.Capacity), s.ideal(w.report.Capacity)),
-		Sales: w.counts.sales, Refused: refused, Attackers: share(s.attackersUnits, s.units), Declared: share(s.attackersDeclared, s.declared)}
+
+	h := Hour{
+		Hour:       w.hour + 1,
+		Load:       load,
+		GiniBefore: before.Float64(),
+		GiniAfter:  settled.After.Float64(),
+		Holders:    gini.Holders(),
+		Mean:       credits(gini.Total() / max(gini.Holders(), 1)),
+		Cap:        credits(settled.Cap),
+		Lowered:    settled.Lowered,
+		Lifted:     settled.Lifted,
+		UnitPrice:  s.median(),
+		Treasury:   credits(head.Treasury),
+		Tax:        credits(settled.PaidOut),
+		Licensed:   share(s.units, w.report.Capacity),
+		Served:     share(s.got, s.wanted),
+		Welfare:    share(s.worth, s.ideal(w.report.Capacity)),
+		FirstCome:  share(worth(s.wishes, w.report.Capacity), s.ideal(w.report.Capacity)),
+		Sales:      w.counts.sales,
+		Refused:    refused,
+		Attackers:  share(s.attackersUnits, s.units),
+		Declared:   share(s.attackersDeclared, s.declared),
+	}
+
 	r := w.report
 	r.Hours = append(r.Hours, h)
 	r.GiniWorst, r.GiniSettle = math.Max(r.GiniWorst, h.GiniBefore), math.Max(r.GiniSettle, h.GiniAfter)
@@ -185,6 +212,7 @@ func (w *world) summarize() error {
 	if err := w.market.Audit(); err != nil {
 		return fmt.Errorf("economy: %w", err)
 	}
+
 	r := w.report
 	n := float64(len(r.Hours))
 	for _, h := range r.Hours {
@@ -194,21 +222,25 @@ func (w *world) summarize() error {
 		r.AttackerUnits += h.Attackers / n
 		r.AttackerDeclared += h.Declared / n
 	}
+
 	var gang, honest group
 	for _, o := range w.owners {
 		h, err := w.holder(o)
 		if err != nil {
 			return err
 		}
+
 		g := &honest
 		if o.attacks {
 			g = &gang
 		}
+
 		g.names++
 		g.purse += o.given
 		g.net += h.Balance - o.given - o.bought
 		g.unitHours += o.unitHours
 	}
+
 	r.Attackers, r.AttackerPurse, r.AttackerNet = gang.names, credits(gang.purse), credits(gang.net)
 	r.AttackerNetHour, r.HonestNetHour = gang.perHour(n), honest.perHour(n)
 	r.AttackerUnitHour, r.HonestUnitHour = gang.perUnitHour(), honest.perUnitHour()

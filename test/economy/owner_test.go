@@ -41,7 +41,11 @@ type owner struct {
 
 func (w *world) createOwners() {
 	for i := range w.cfg.Owners {
-		o := &owner{name: fmt.Sprintf("owner-%06d", i), value: market.Credit * math.Exp(valueSpread*w.rng.NormFloat64()), act: honest}
+		o := &owner{
+			name:  fmt.Sprintf("owner-%06d", i),
+			value: market.Credit * math.Exp(valueSpread*w.rng.NormFloat64()),
+			act:   honest,
+		}
 		o.demand = 1 + 7*math.Pow(w.rng.Float64(), 2) // most want little
 		w.owners = append(w.owners, o)
 	}
@@ -60,13 +64,14 @@ func (o *owner) asks(units int64) int64 {
 
 func bounded(price int64) int64 { return min(max(price, market.Credit), market.ValueMax) }
 
-// honest is the strategy of an honest owner. It offers units that it does not need at a low price, renews its licenses, and gets
-// missing units from the market or the cheapest seller if they are worth the price.
+// honest is the strategy of an honest owner. It offers units that it does not need at a low price, renews its licenses,
+// and gets missing units from the market or the cheapest seller if they are worth the price.
 func honest(w *world, o *owner) error {
 	h, licenses, units, err := w.held(o)
 	if err != nil {
 		return err
 	}
+
 	spare := units - o.wants
 	for i := range licenses {
 		l := &licenses[i]
@@ -79,6 +84,7 @@ func honest(w *world, o *owner) error {
 			units -= l.Quantity
 			continue
 		}
+
 		price := o.asks(l.Quantity)
 		if l.Quantity <= spare {
 			price = bounded(int64(float64(price) * cheaper))
@@ -87,10 +93,16 @@ func honest(w *world, o *owner) error {
 		if price == l.Price && w.now-l.DeclaredMillis < renewMillis {
 			continue
 		}
-		if err := w.declare(o, price, h.Value-l.Price, func(price int64) market.Action { return market.Reassess{License: l.Number, Price: price} }); err != nil {
+		if err := w.declare(o, price, h.Value-l.Price, func(price int64) market.Action {
+			return market.Reassess{
+				License: l.Number,
+				Price:   price,
+			}
+		}); err != nil {
 			return err
 		}
 	}
+
 	for range triesPerHour {
 		if units >= o.wants {
 			return nil
@@ -101,6 +113,7 @@ func honest(w *world, o *owner) error {
 		}
 		units += got
 	}
+
 	return nil
 }
 
@@ -116,6 +129,7 @@ func (w *world) obtain(o *owner, units int64) (int64, error) {
 	if err != nil || len(h.Licenses) >= market.LicensesMax {
 		return 0, err
 	}
+
 	units = min(units, unitsOfOffer)
 	left := w.market.Rules().Capacity[resource] - w.market.Head().Issued[resource]
 	if take := min(units, left, free/unitPrice); take > 0 && o.value*horizonHours >= unitPrice {
@@ -123,6 +137,7 @@ func (w *world) obtain(o *owner, units int64) (int64, error) {
 			return market.Issue{Resource: resource, Quantity: take, Price: price}
 		})
 	}
+
 	for _, at := range w.cheapest(o, units, free) {
 		if w.dodges(w.named(at.owner), at) {
 			continue
@@ -131,11 +146,12 @@ func (w *world) obtain(o *owner, units int64) (int64, error) {
 			return market.Buy{License: at.number, Limit: at.price, Price: price}
 		})
 	}
+
 	return 0, nil
 }
 
-// cheapest returns the offers that an owner would accept, cheapest first. The price of a license is divided by the units that the
-// owner would use.
+// cheapest returns the offers that an owner would accept, cheapest first. The price of a license is divided by the
+// units that the owner would use.
 func (w *world) cheapest(o *owner, units, free int64) []offer {
 	type use struct {
 		offer
@@ -151,6 +167,7 @@ func (w *world) cheapest(o *owner, units, free int64) []offer {
 		}
 		return at.perUnit <= o.value*horizonHours && seen < offersSeen
 	})
+
 	slices.SortStableFunc(list, func(a, b use) int { return cmp.Compare(a.perUse, b.perUse) })
 	best := make([]offer, min(len(list), offersTried))
 	for i := range best {
@@ -170,13 +187,14 @@ func (w *world) named(name string) *owner {
 	return w.attackers[i]
 }
 
-// declare takes a step that declares a price, in addition to the value of the owner's other licenses. If the market refuses the price as
-// too high or too low, the owner tries the nearest allowed one.
+// declare takes a step that declares a price, in addition to the value of the owner's other licenses. If the market
+// refuses the price as too high or too low, the owner tries the nearest allowed one.
 func (w *world) declare(o *owner, price, others int64, step func(price int64) market.Action) error {
 	did, err := w.step(o, step(price))
 	if did || err != nil {
 		return err
 	}
+
 	least, sure := w.market.Admission()
 	second := bounded(sure - others)
 	if price+others < least {
@@ -185,6 +203,7 @@ func (w *world) declare(o *owner, price, others int64, step func(price int64) ma
 	if second == price || second > price && price+others >= least {
 		return nil
 	}
+
 	_, err = w.step(o, step(second))
 	return err
 }
@@ -196,6 +215,7 @@ func (w *world) exchange() error {
 		if err != nil {
 			return err
 		}
+
 		short := int64(startMicro/4) - h.Balance
 		for i := 0; short > 0 && i < exchangeTries; i++ {
 			from := w.owners[w.rng.IntN(w.cfg.Owners)]
@@ -203,10 +223,12 @@ func (w *world) exchange() error {
 			if err != nil {
 				return err
 			}
+
 			amount := min(short, fh.Balance-startMicro)
 			if from == o || amount < market.Credit {
 				continue
 			}
+
 			did, err := w.step(from, market.Pay{To: o.name, Amount: amount})
 			if err != nil {
 				return err

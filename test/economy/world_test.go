@@ -77,18 +77,26 @@ func (o *offers) put(l *market.License) {
 }
 
 func newWorld(cfg Config) (*world, error) {
-	w := &world{cfg: cfg, rng: rand.New(rand.NewPCG(cfg.Seed, 0)), offers: newOffers(), report: &Report{Seed: cfg.Seed, Attack: cfg.Attack, Owners: cfg.Owners}}
+	w := &world{
+		cfg:    cfg,
+		rng:    rand.New(rand.NewPCG(cfg.Seed, 0)),
+		offers: newOffers(),
+		report: &Report{Seed: cfg.Seed, Attack: cfg.Attack, Owners: cfg.Owners},
+	}
+
 	w.createOwners()
 	demand := 0.0
 	for _, o := range w.owners {
 		demand += o.demand
 	}
+
 	purse := int64(0)
 	for _, o := range w.attackers {
 		if o.purse {
 			purse = int64(cfg.Purse * float64(cfg.Owners) * startMicro)
 		}
 	}
+
 	rules := market.Rules{Supply: (int64(cfg.Owners)*startMicro + purse) * reserveShare / (reserveShare - 1)}
 	capacity := max(int64(demand/cfg.Scarcity), 1)
 	rules.Capacity[resource], rules.UnitPrice[resource] = capacity, unitPrice
@@ -98,6 +106,7 @@ func newWorld(cfg Config) (*world, error) {
 	if w.market, err = market.Bootstrap(w.store, rules, 0); err != nil {
 		return nil, fmt.Errorf("economy: %w", err)
 	}
+
 	for _, o := range w.owners {
 		amount := int64(startMicro)
 		if o.attacks && o.purse {
@@ -108,6 +117,7 @@ func newWorld(cfg Config) (*world, error) {
 			return nil, fmt.Errorf("economy: grant %s: %w", o.name, err)
 		}
 	}
+
 	return w, nil
 }
 
@@ -123,11 +133,13 @@ func (w *world) step(o *owner, a market.Action) (did bool, err error) {
 	if err != nil {
 		return false, fmt.Errorf("economy: hour %d: %w", w.hour, err)
 	}
+
 	for _, gone := range [][]int64{out.Lapsed, out.Revoked} {
 		for _, number := range gone {
 			w.offers.drop(number)
 		}
 	}
+
 	switch a := a.(type) {
 	case market.Issue, market.Buy, market.Reassess:
 		l, _, err := w.market.License(out.License)
@@ -141,6 +153,7 @@ func (w *world) step(o *owner, a market.Action) (did bool, err error) {
 	case market.Release:
 		w.offers.drop(a.License)
 	}
+
 	return true, nil
 }
 
@@ -154,6 +167,7 @@ func (w *world) held(o *owner) (h market.Holder, licenses []market.License, unit
 	if h, err = w.holder(o); err != nil {
 		return h, nil, 0, err
 	}
+
 	for _, number := range h.Licenses {
 		l, found, err := w.market.License(number)
 		if err != nil || !found {
@@ -162,6 +176,7 @@ func (w *world) held(o *owner) (h market.Holder, licenses []market.License, unit
 		licenses = append(licenses, l)
 		units += l.Quantity
 	}
+
 	return h, licenses, units, nil
 }
 
@@ -180,15 +195,18 @@ func run(cfg Config) (*Report, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for w.hour = 0; w.hour < cfg.hours(); w.hour++ {
 		if err := w.playHour(); err != nil {
 			return nil, err
 		}
 	}
+
 	return w.report, w.summarize()
 }
 
-// playHour lets every owner act once, in random order, and then settles the epoch. Attackers may also act just before and after it.
+// playHour lets every owner act once, in random order, and then settles the epoch. Attackers may also act just before
+// and after it.
 func (w *world) playHour() error {
 	w.counts = counts{refused: map[market.Reason]int{}}
 	order := w.rng.Perm(len(w.owners))
@@ -201,9 +219,11 @@ func (w *world) playHour() error {
 			return err
 		}
 	}
+
 	if err := w.beforeEpoch(); err != nil {
 		return err
 	}
+
 	before := w.market.Gini()
 	w.now = int64(w.hour+1) * hourMillis
 	settled, err := w.market.Epoch(w.now)
@@ -234,5 +254,6 @@ func (w *world) listOffers() error {
 			w.offers.put(&licenses[i])
 		}
 	}
+
 	return nil
 }

@@ -1,9 +1,10 @@
-// Package faults tests a node with a failing disk. It runs a node again and again. In each run, one file system call fails or kills the
-// process. Then it checks that nothing acknowledged was lost.
+// Package faults tests a node with a failing disk. It runs a node again and again. In each run, one file system call
+// fails or kills the process. Then it checks that nothing acknowledged was lost.
 //
-// strace lists the calls of a normal run, and injects EIO, ENOSPC or SIGKILL in the later ones. After the fault, the process must end in
-// time and start again, return the first receipt of every acknowledged proof, and pass fsck. The runs are of a voter that founds its
-// region, and of one that starts again.
+// strace lists the calls of a normal run, and injects EIO, ENOSPC or SIGKILL in the later ones. After the fault, the
+// process must end in time and start again, return the first receipt of every acknowledged proof, and pass fsck. The
+// runs are of a voter that founds its region, and of one that starts again.
 //
-// A killed process keeps everything that it has written, synced or not. Power failures are tested with file systems in memory.
+// A killed process keeps everything that it has written, synced or not. Power failures are tested with file systems in
+// memory.
 package faults

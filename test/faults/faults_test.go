@@ -48,6 +48,7 @@ func TestMain(m *testing.M) {
 	default:
 		m.Run()
 	}
+
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1) //nolint:forbidigo // TestMain has nobody to return an error to
@@ -80,13 +81,16 @@ func scenarios(t *testing.T, dir string) []scenario {
 	if err := errors.Join(Prepare(fresh), Prepare(used)); err != nil {
 		t.Fatal(err)
 	}
+
 	var out bytes.Buffer
 	if err := Victim(t.Context(), used, &out); err != nil {
 		t.Fatalf("a run without a fault: %v", err)
 	}
+
 	acked, err := readAcked(&out)
 	if _, serr := os.Stat(filepath.Join(used, "snapshots", "pointer")); err != nil || serr != nil || len(acked) != victimProofs {
-		t.Fatalf("a run without a fault has %d proofs acknowledged and took no snapshot: %v", len(acked), errors.Join(err, serr))
+		t.Fatalf("a run without a fault has %d proofs acknowledged and took no snapshot: %v",
+			len(acked), errors.Join(err, serr))
 	}
 	return []scenario{{"first start", fresh, nil}, {"start again", used, acked}}
 }
@@ -100,15 +104,18 @@ type outcomes struct {
 	acked int // proofs acknowledged in runs with a fault, all found again
 }
 
-// TestFaults runs every scenario with every point, or with as many random ones as -sample says. `make check-faults` and `make check-soak` run it.
+// TestFaults runs every scenario with every point, or with as many random ones as -sample says. `make check-faults` and
+// `make check-soak` run it.
 func TestFaults(t *testing.T) {
 	if _, err := exec.LookPath("strace"); err != nil {
 		t.Fatal("strace is missing; install it (Debian, Ubuntu: apt-get install strace)")
 	}
+
 	dir, err := os.MkdirTemp("", "bizra-faults-")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Logf("-seed %d", *seedFlag)
 	rng := rand.New(rand.NewPCG(*seedFlag, 0))
 	var all outcomes
@@ -120,6 +127,7 @@ func TestFaults(t *testing.T) {
 			if *sampleFlag > 0 {
 				points = Sample(points, (*sampleFlag+i)/len(kinds), rng)
 			}
+
 			for _, p := range points {
 				t.Run(s.name+"/"+p.String(), func(t *testing.T) {
 					t.Parallel()
@@ -128,7 +136,9 @@ func TestFaults(t *testing.T) {
 			}
 		}
 	})
-	t.Logf("%d runs: %d with a fault, %d stopped, %d acknowledged proofs found again", all.runs, all.hits, all.ended, all.acked)
+
+	t.Logf("%d runs: %d with a fault, %d stopped, %d acknowledged proofs found again",
+		all.runs, all.hits, all.ended, all.acked)
 	if float64(all.hits) < hitsMin*float64(all.runs) || all.acked == 0 || all.ended == 0 {
 		t.Error("too few faults happened, so the result shows nothing")
 	}
@@ -144,14 +154,17 @@ func listPoints(t *testing.T, dir string, s scenario) []Point {
 	t.Helper()
 	run := beginRun(t, dir, s)
 	defer os.RemoveAll(run.dir)
+
 	if err := run.strace(t.Context(), nil); err != nil {
 		t.Fatal(err)
 	}
+
 	f, err := os.Open(run.path("trace"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer f.Close()
+
 	points, err := Points(f)
 	if err != nil {
 		t.Fatal(err)
@@ -170,7 +183,9 @@ func beginRun(t *testing.T, dir string, s scenario) straced {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r := straced{dir}
+
 	// cp keeps what is sparse sparse.
 	if text, err := exec.Command("cp", "-a", s.base, r.path("home")).CombinedOutput(); err != nil {
 		t.Fatalf("copy a home: %v: %s", err, text)
@@ -187,6 +202,7 @@ var errHung = fmt.Errorf("it has not ended within %v", runLimit)
 func (r straced) strace(ctx context.Context, p *Point) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, runLimit, errHung)
 	defer cancel()
+
 	args := []string{"-f", "-qq", "-s", "0", "-o", r.path("trace"), "-e", traced(), "-e", "signal=none"}
 	if p == nil || p.Fault != Kill { // stops at these calls alone, which is much faster; strace 6.1 then injects no signals
 		args = append(args, "--seccomp-bpf")
@@ -194,17 +210,21 @@ func (r straced) strace(ctx context.Context, p *Point) error {
 	if p != nil {
 		args = append(args, "-e", p.Inject())
 	}
+
 	self, err := os.Executable()
 	if err != nil {
 		return err
 	}
+
 	out, err1 := os.Create(r.path("out"))
 	errs, err2 := os.Create(r.path("err"))
 	if err := errors.Join(err1, err2); err != nil {
 		return err
 	}
+
 	c := exec.CommandContext(ctx, "strace", append(args, "--", self, "victim", r.path("home"))...)
 	c.Stdout, c.Stderr = out, errs
+
 	// If only strace were killed, its child would continue, so the whole process group is killed.
 	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	c.Cancel = func() error { return syscall.Kill(-c.Process.Pid, syscall.SIGKILL) }
@@ -223,22 +243,27 @@ func runWithFault(t *testing.T, dir string, s scenario, p Point, all *outcomes) 
 	if errors.Is(err, errHung) {
 		t.Fatalf("%v: %s", err, run.tail("err"))
 	}
+
 	ended := err != nil
 	out, err := os.ReadFile(run.path("out"))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	acked, err := readAcked(bytes.NewReader(out))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	trace, err := os.ReadFile(run.path("trace"))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	run.check(t, append(append([]Acked(nil), s.acked...), acked...))
 	all.mu.Lock()
 	defer all.mu.Unlock()
+
 	all.runs++
 	all.acked += len(acked)
 	if ended {
@@ -262,12 +287,15 @@ func (r straced) check(t *testing.T, acked []Acked) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, cancel := context.WithTimeout(t.Context(), checkLimit)
 	defer cancel()
+
 	text, err := exec.CommandContext(ctx, self, "check", r.path("home"), r.path("acked"), r.dir).CombinedOutput()
 	if err != nil {
 		t.Fatalf("after the fault: %v: %s; the run said: %s", err, tail(text), r.tail("err"))

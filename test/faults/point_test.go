@@ -23,8 +23,8 @@ const (
 	Kill   Fault = "signal=SIGKILL"
 )
 
-// Point is a fault at the Nth call of a kind in every thread. strace counts the calls of each thread separately, so all points together
-// cover every call.
+// Point is a fault at the Nth call of a kind in every thread. strace counts the calls of each thread separately, so all
+// points together cover every call.
 type Point struct {
 	Call  string
 	N     int
@@ -67,9 +67,11 @@ func Points(trace io.Reader) ([]Point, error) {
 		count[at]++
 		most[at.call] = max(most[at.call], count[at])
 	}
+
 	if err := lines.Err(); err != nil {
 		return nil, fmt.Errorf("read what strace wrote: %w", err)
 	}
+
 	var points []Point
 	for call, noRoom := range calls() {
 		for n := 1; n <= most[call]; n++ {
@@ -79,6 +81,7 @@ func Points(trace io.Reader) ([]Point, error) {
 			}
 		}
 	}
+
 	slices.SortFunc(points, func(a, b Point) int {
 		return cmp.Or(cmp.Compare(a.Call, b.Call), cmp.Compare(a.N, b.N), cmp.Compare(a.Fault, b.Fault))
 	})
@@ -90,14 +93,19 @@ func Sample(points []Point, count int, rng *rand.Rand) []Point {
 	if count >= len(points) {
 		return points
 	}
+
 	byCall := map[string][]Point{}
 	for _, p := range points {
 		byCall[p.Call] = append(byCall[p.Call], p)
 	}
+
 	names := slices.Sorted(maps.Keys(byCall))
 	for _, name := range names {
-		rng.Shuffle(len(byCall[name]), func(i, j int) { byCall[name][i], byCall[name][j] = byCall[name][j], byCall[name][i] })
+		rng.Shuffle(len(byCall[name]), func(i, j int) {
+			byCall[name][i], byCall[name][j] = byCall[name][j], byCall[name][i]
+		})
 	}
+
 	var drawn []Point
 	for round := 0; len(drawn) < count; round++ {
 		rng.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
@@ -107,6 +115,7 @@ func Sample(points []Point, count int, rng *rand.Rand) []Point {
 			}
 		}
 	}
+
 	return drawn
 }
 
@@ -126,6 +135,7 @@ func TestPoints(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	want := []Point{}
 	for _, c := range []struct {
 		call string
@@ -133,6 +143,7 @@ func TestPoints(t *testing.T) {
 	}{{"fdatasync", 1}, {"openat", 1}, {"pwrite64", 1}, {"pwrite64", 2}} {
 		want = append(want, Point{c.call, c.n, EIO}, Point{c.call, c.n, ENOSPC}, Point{c.call, c.n, Kill})
 	}
+
 	if !slices.Equal(points, want) {
 		t.Errorf("%v\nwant %v", points, want)
 	}
@@ -146,15 +157,18 @@ func TestSample(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	draw := func(count int) []Point { return Sample(points, count, rand.New(rand.NewPCG(1, 2))) }
 	if !slices.Equal(draw(5), draw(5)) {
 		t.Error("a seed draws twice")
 	}
+
 	some := draw(3)
 	seen := map[string]bool{}
 	for _, p := range some {
 		seen[p.Call] = true
 	}
+
 	if len(some) != 3 || len(seen) != 3 {
 		t.Errorf("%v: not one of each call", some)
 	}

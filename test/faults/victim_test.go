@@ -45,17 +45,25 @@ func start(ctx context.Context, home string) (*node.Node, error) {
 	n, err := node.Start(ctx, node.Config{
 		Home: home, Log: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})),
 		Raft: region.Config{
-			HeartbeatTimeout: 100 * time.Millisecond, ElectionTimeout: 100 * time.Millisecond, LeaseTimeout: 100 * time.Millisecond,
-			SnapshotEntries: 8, TrailingEntries: 4, SealInterval: 20 * time.Millisecond, DiskFreeMin: -1,
+			HeartbeatTimeout: 100 * time.Millisecond,
+			ElectionTimeout:  100 * time.Millisecond,
+			LeaseTimeout:     100 * time.Millisecond,
+			SnapshotEntries:  8,
+			TrailingEntries:  4,
+			SealInterval:     20 * time.Millisecond,
+			DiskFreeMin:      -1,
 		},
 	})
 	if err != nil {
 		return nil, err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, victimReady)
 	defer cancel()
+
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
+
 	for {
 		if s, err := n.Status(); err == nil && s.Ready {
 			return n, nil
@@ -79,6 +87,7 @@ func Victim(ctx context.Context, home string, out io.Writer) error {
 	if err := submitAll(ctx, n, json.NewEncoder(out)); err != nil {
 		return errors.Join(err, n.Close())
 	}
+
 	select {
 	case <-time.After(victimSettles):
 	case <-n.Failed():
@@ -104,6 +113,7 @@ func submitAll(ctx context.Context, n *node.Node, out *json.Encoder) error {
 	for len(proofs) < victimProofs {
 		proofs = append(proofs, agent.Sign("session.open", map[string]any{"region": "a", "session": uuid.NewString()}, "", fresh))
 	}
+
 	for _, p := range proofs {
 		r, err := submit(ctx, n, p.Canonical())
 		if err != nil {
@@ -113,6 +123,7 @@ func submitAll(ctx context.Context, n *node.Node, out *json.Encoder) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -134,22 +145,27 @@ func Check(ctx context.Context, home, scratch string, acked []Acked) error {
 	if err != nil {
 		return fmt.Errorf("start again: %w", err)
 	}
+
 	for i, a := range acked {
 		proof, err := base64.StdEncoding.DecodeString(a.Proof)
 		if err != nil {
 			return errors.Join(err, n.Close())
 		}
+
 		r, err := submit(ctx, n, proof)
 		if err == nil && (!r.Repeated || r.Index != a.Index) {
-			err = fmt.Errorf("acknowledged proof %d of %d was entry %d and is entry %d, first receipt given again %v", i+1, len(acked), a.Index, r.Index, r.Repeated)
+			err = fmt.Errorf("acknowledged proof %d of %d was entry %d and is entry %d, first receipt given again %v",
+				i+1, len(acked), a.Index, r.Index, r.Repeated)
 		}
 		if err != nil {
 			return errors.Join(err, n.Close())
 		}
 	}
+
 	if err := n.Close(); err != nil {
 		return err
 	}
+
 	report, err := offline.Fsck(ctx, home, scratch, func(string, int64, int64) {})
 	if err != nil {
 		return err
@@ -181,6 +197,7 @@ func TestCheckFindsALoss(t *testing.T) {
 	if err := Prepare(home); err != nil {
 		t.Fatal(err)
 	}
+
 	run := func(home string) []Acked {
 		var out bytes.Buffer
 		if err := Victim(t.Context(), home, &out); err != nil {
@@ -192,19 +209,23 @@ func TestCheckFindsALoss(t *testing.T) {
 		}
 		return acked
 	}
+
 	acked := run(home)
 	if err := Check(t.Context(), home, t.TempDir(), acked); err != nil {
 		t.Fatal(err)
 	}
+
 	moved := append([]Acked(nil), acked...)
 	moved[3].Index++
 	if err := Check(t.Context(), home, t.TempDir(), moved); err == nil {
 		t.Error("a proof that is another entry now was not found out")
 	}
+
 	other := filepath.Join(t.TempDir(), "home")
 	if err := Prepare(other); err != nil {
 		t.Fatal(err)
 	}
+
 	lost := append(append([]Acked(nil), acked...), run(other)...)
 	if err := Check(t.Context(), home, t.TempDir(), lost); err == nil {
 		t.Error("proofs that are not there were not found out")

@@ -11,8 +11,8 @@ import (
 
 const published = "https://github.com/bizra/bizra/blob/main/"
 
-// weakAlerts finds alerts that don't help the person who receives them: without a severity, a summary, a section that says what to do, or a
-// test in which they fire.
+// weakAlerts finds alerts that don't help the person who receives them: without a severity, a summary, a section that
+// says what to do, or a test in which they fire.
 func weakAlerts(t *testing.T, root, rules, tests string) (findings []string) {
 	var file struct {
 		Groups []struct {
@@ -26,9 +26,11 @@ func weakAlerts(t *testing.T, root, rules, tests string) (findings []string) {
 			}
 		}
 	}
+
 	if err := yaml.Unmarshal([]byte(read(t, root, rules)), &file); err != nil {
 		t.Fatal(err)
 	}
+
 	tested := read(t, root, tests)
 	for _, g := range file.Groups {
 		for _, r := range g.Rules {
@@ -41,24 +43,28 @@ func weakAlerts(t *testing.T, root, rules, tests string) (findings []string) {
 			if r.Annotations.Summary == "" {
 				fault("no summary")
 			}
+
 			target, ok := strings.CutPrefix(r.Annotations.Runbook, published)
 			if !ok || !strings.Contains(target, "#") {
 				fault("runbook_url %q leads to no section", r.Annotations.Runbook)
 			} else if what := followLink(root, "README.md", target); what != "" {
 				fault("%s", what)
 			}
+
 			if !strings.Contains(tested, fmt.Sprintf("alertname=%q", r.Alert)) {
 				fault("fires in no test of %s", tests)
 			}
 		}
 	}
+
 	return findings
 }
 
 func TestAlertsHelp(t *testing.T) {
 	expectNone(t, weakAlerts(t, repository, "deploy/monitoring/alerts.yaml", "deploy/monitoring/alerts_test.yaml"))
 	rule := func(name, severity, summary, runbook string) string {
-		return fmt.Sprintf("  - {alert: %s, labels: {severity: %s}, annotations: {summary: %q, runbook_url: %q}}\n", name, severity, summary, runbook)
+		return fmt.Sprintf("  - {alert: %s, labels: {severity: %s}, annotations: {summary: %q, runbook_url: %q}}\n",
+			name, severity, summary, runbook)
 	}
 	root := plant(t, map[string]string{
 		"a.md": "# A\n\n## Repair it\n",
@@ -66,6 +72,7 @@ func TestAlertsHelp(t *testing.T) {
 			rule("Lost", "warning", "s", published+"a.md#gone"),
 		"tests": `alertname="Good" alertname="Loud"`,
 	})
+
 	expect(t, weakAlerts(t, root, "rules", "tests"), `Loud: severity "loud"`, "Loud: no summary", "a.md\" leads to no section", "Lost: link", "Lost: fires in no test")
 }
 
@@ -77,10 +84,12 @@ func TestLakeAlertNamesMetrics(t *testing.T) {
 			source.WriteString(read(t, repository, name))
 		}
 	}
+
 	metrics := regexp.MustCompile(`bizra_lake_\w+`).FindAllString(read(t, repository, "deploy/monitoring/alerts.yaml"), -1)
 	if len(metrics) == 0 {
 		t.Error("no alert names a metric of the lake")
 	}
+
 	for _, name := range metrics {
 		if !strings.Contains(source.String(), `Gauge("`+strings.TrimPrefix(name, "bizra_lake_")+`"`) {
 			t.Errorf("an alert names %s, which bizra-lake does not export", name)

@@ -12,8 +12,8 @@ import (
 	"testing"
 )
 
-// A layer is a set of packages with the same rules. Each field but the last is a list of patterns: "a" is one package, and "a/..." is also
-// everything below it. Our own packages are named by their folder.
+// A layer is a set of packages with the same rules. Each field but the last is a list of patterns: "a" is one package,
+// and "a/..." is also everything below it. Our own packages are named by their folder.
 type layer struct {
 	packages string // a package is in the layer with the closest pattern
 	only     string // if set, the layer imports only this and the standard library
@@ -40,33 +40,55 @@ const (
 	testKits = "test/kit/... node/nodetest sim/memnet "
 )
 
-// layers has all rules for imports, except those of determinism in .golangci.yml. A package imports only its own layer and those below.
+// layers has all rules for imports, except those of determinism in .golangci.yml. A package imports only its own layer
+// and those below.
 var layers = []layer{
 	{packages: "test/... deploy/... cmd/bizra-sim sim/... node/nodetest"},
 	{
-		packages: "storage/lake/cmd/...", never: servers + "github.com/apache/... consensus/... gossip/... internal/durable",
-		why: "a command only reads options and prints: put the rest into a package",
+		packages: "storage/lake/cmd/...",
+		never:    servers + "github.com/apache/... consensus/... gossip/... internal/durable",
+		why:      "a command only reads options and prints: put the rest into a package",
 	},
 	{
-		packages: "storage/lake/...", never: servers + "consensus/... gossip/... p2p/... github.com/apache/iceberg-go/...",
-		why: "the lake reads a ledger as an auditor does, and only package table knows Iceberg",
+		packages: "storage/lake/...",
+		never:    servers + "consensus/... gossip/... p2p/... github.com/apache/iceberg-go/...",
+		why:      "the lake reads a ledger as an auditor does, and only package table knows Iceberg",
 	},
-	{packages: "storage/lake/table/...", never: "fsm/... pci sdk/... node/...", why: "it knows Iceberg and Arrow, not ledgers"},
 	{
-		packages: "cmd/...", never: servers + "consensus/... gossip/... fsm/store/... storage/activity internal/durable crypto/tls database/... go.yaml.in/...",
-		unlinked: "pgregory.net/rapid", why: "a command only reads options and prints: put the rest into a package, and keep what is for tests out of it",
+		packages: "storage/lake/table/...",
+		never:    "fsm/... pci sdk/... node/...",
+		why:      "it knows Iceberg and Arrow, not ledgers",
+	},
+	{
+		packages: "cmd/...",
+		never:    servers + "consensus/... gossip/... fsm/store/... storage/activity internal/durable crypto/tls database/... go.yaml.in/...",
+		unlinked: "pgregory.net/rapid",
+		why:      "a command only reads options and prints: put the rest into a package, and keep what is for tests out of it",
 	},
 
 	{packages: "service service/install"},
-	{packages: "service/gateway", never: servers + "node/... storage/...", why: "it reaches the ledger only through the governor, and peers only through package pool"},
+	{
+		packages: "service/gateway",
+		never:    servers + "node/... storage/...",
+		why:      "it reaches the ledger only through the governor, and peers only through package pool",
+	},
 	{packages: "service/... service/hook/doctor node/dev"},
-	{packages: "cmd/bizra-guard service/lines service/attach", only: light, unlinked: heavy, tests: "service/...", why: "the packages of the SDKs carry bizra-guard, so it must stay small"},
+	{
+		packages: "cmd/bizra-guard service/lines service/attach",
+		only:     light,
+		unlinked: heavy,
+		tests:    "service/...",
+		why:      "the packages of the SDKs carry bizra-guard, so it must stay small",
+	},
 	{packages: "service/models/dialect", only: "service/models/dialect", why: "it knows only the formats of the APIs"},
 	{packages: "service/autostart"},
 	{packages: "cmd/bizra-judge service/hook/...", only: light, unlinked: heavy, tests: "service/...", why: startsFast},
 	{
-		packages: "cmd/bizra-hook service/hook/relay", only: "service/hook/relay", never: "encoding/json net/http/...", tests: "service/... sdk/...",
-		why: "an agent waits for bizra-hook at each tool call, so it must stay small",
+		packages: "cmd/bizra-hook service/hook/relay",
+		only:     "service/hook/relay",
+		never:    "encoding/json net/http/...",
+		tests:    "service/... sdk/...",
+		why:      "an agent waits for bizra-hook at each tool call, so it must stay small",
 	},
 	{packages: "service/memory", only: light, unlinked: heavy, tests: "service/...", why: startsFast},
 	// The road is below its doors, so it imports none of them.
@@ -78,18 +100,27 @@ var layers = []layer{
 	{packages: "node/...", tests: "node"},
 	{packages: "node/api/... node/access"},
 	{
-		packages: "node/page/...", only: "node/page/theme sdk/go/client sdk/wire fsm/checkpoint fsm/effect fsm/market fsm/memory internal/periodic sdk/wire/describe", tests: "node/...",
-		why: "the pages read through the HTTP API, whoever serves them",
+		packages: "node/page/...",
+		only:     "node/page/theme sdk/go/client sdk/wire fsm/checkpoint fsm/effect fsm/market fsm/memory internal/periodic sdk/wire/describe",
+		tests:    "node/...",
+		why:      "the pages read through the HTTP API, whoever serves them",
 	},
 	{packages: "storage/...", never: "sdk/go/...", tests: "node/home", why: "the types of the API are in sdk/wire"},
 	{packages: "node/anchor"}, // a client of the parent's HTTP API, so it is above the SDK
 
 	{packages: "sdk/... sdk/wire/describe"},
 	{
-		packages: "sdk/go/audit", only: "sdk/go/client sdk/wire fsm/... pci filippo.io/torchwood golang.org/x/mod/sumdb/...",
-		unlinked: servers + "consensus/... p2p", why: "an audit needs the state machine and certificates, and the caller brings the store",
+		packages: "sdk/go/audit",
+		only:     "sdk/go/client sdk/wire fsm/... pci filippo.io/torchwood golang.org/x/mod/sumdb/...",
+		unlinked: servers + "consensus/... p2p",
+		why:      "an audit needs the state machine and certificates, and the caller brings the store",
 	},
-	{packages: "sdk/go/bundle", only: "fsm fsm/certificate fsm/checkpoint fsm/federation", never: network, why: "a bundle is checked offline, with only the federation document"},
+	{
+		packages: "sdk/go/bundle",
+		only:     "fsm fsm/certificate fsm/checkpoint fsm/federation",
+		never:    network,
+		why:      "a bundle is checked offline, with only the federation document",
+	},
 	{packages: "sdk/go/predict", only: "sdk/wire fsm/... pci", why: "it needs only the constitution"},
 	{
 		packages: "sdk/go/client sdk/wire",
@@ -104,24 +135,36 @@ var layers = []layer{
 	{packages: "p2p/...", never: "github.com/cockroachdb/...", why: "the network does not know how state is stored"},
 
 	{
-		packages: "guard/...", only: gitleaks + "guard/... fsm/effect mvdan.cc/sh/v3/syntax github.com/bmatcuk/doublestar/v4 " +
-			"golang.org/x/text/unicode/norm", never: network + "os/exec", tests: "service/hook service/govern",
-		why: "the guard looks only at this machine, and runs no program, because an agent may have changed its settings",
+		packages: "guard/...",
+		only: gitleaks + "guard/... fsm/effect mvdan.cc/sh/v3/syntax github.com/bmatcuk/doublestar/v4 " +
+			"golang.org/x/text/unicode/norm",
+		never: network + "os/exec",
+		tests: "service/hook service/govern",
+		why:   "the guard looks only at this machine, and runs no program, because an agent may have changed its settings",
 	},
 	{packages: "internal/... fsm/store/pebblestore"},
 	{
-		packages: "fsm/certificate", only: "fsm/... pci filippo.io/torchwood github.com/fxamacker/cbor/v2 github.com/zeebo/blake3 golang.org/x/mod/sumdb/...",
-		never: network, unlinked: servers, why: "a certificate is checked offline, and without a disk",
+		packages: "fsm/certificate",
+		only:     "fsm/... pci filippo.io/torchwood github.com/fxamacker/cbor/v2 github.com/zeebo/blake3 golang.org/x/mod/sumdb/...",
+		never:    network,
+		unlinked: servers,
+		why:      "a certificate is checked offline, and without a disk",
 	},
 	{
 		packages: "fsm/...",
 		only: "fsm/... pci github.com/fxamacker/cbor/v2 github.com/google/uuid github.com/tidwall/btree github.com/x448/float16 github.com/zeebo/blake3 " +
 			"go.yaml.in/yaml/v3 golang.org/x/mod/sumdb/... golang.org/x/sync/... pgregory.net/rapid",
-		never: network, unlinked: servers, tests: "fsm/...", why: "the state machine is a library without network, consensus or disk format",
+		never:    network,
+		unlinked: servers,
+		tests:    "fsm/...",
+		why:      "the state machine is a library without network, consensus or disk format",
 	},
 	{
-		packages: "pci/...", only: "pci/... github.com/google/uuid github.com/oasisprotocol/curve25519-voi/... github.com/zeebo/blake3",
-		never: network, unlinked: servers, why: "the envelope is a library without I/O beyond key files",
+		packages: "pci/...",
+		only:     "pci/... github.com/google/uuid github.com/oasisprotocol/curve25519-voi/... github.com/zeebo/blake3",
+		never:    network,
+		unlinked: servers,
+		why:      "the envelope is a library without I/O beyond key files",
 	},
 }
 
@@ -164,6 +207,7 @@ func listImports(t *testing.T, root, module string) map[string]imports {
 	if err != nil {
 		t.Fatalf("go list: %v", err)
 	}
+
 	packages := map[string]imports{}
 	for line := range strings.Lines(strings.ReplaceAll(string(out), module+"/", "")) {
 		f := strings.Split(line, "|")
@@ -172,7 +216,8 @@ func listImports(t *testing.T, root, module string) map[string]imports {
 	return packages
 }
 
-// parseImports adds the packages below a folder, with their direct imports. For another module, `go list` would download its dependencies.
+// parseImports adds the packages below a folder, with their direct imports. For another module, `go list` would
+// download its dependencies.
 func parseImports(t *testing.T, root, module, folder string, packages map[string]imports) {
 	t.Helper()
 	for _, name := range files(t, root, "^"+folder+`/.*\.go$`) {
@@ -180,11 +225,13 @@ func parseImports(t *testing.T, root, module, folder string, packages map[string
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		its := packages[path.Dir(name)]
 		list := &its.direct
 		if strings.HasSuffix(name, "_test.go") {
 			list = &its.tests
 		}
+
 		for _, i := range file.Imports {
 			*list = append(*list, strings.TrimPrefix(strings.Trim(i.Path.Value, `"`), module+"/"))
 		}
@@ -192,7 +239,8 @@ func parseImports(t *testing.T, root, module, folder string, packages map[string
 	}
 }
 
-// forbiddenImports finds the imports that break the rules of the layers, in a module and in the module in its folder nested.
+// forbiddenImports finds the imports that break the rules of the layers, in a module and in the module in its folder
+// nested.
 func forbiddenImports(t *testing.T, root, module, nested string, layers []layer) (findings []string) {
 	report := func(format string, args ...any) { findings = append(findings, fmt.Sprintf(format, args...)) }
 	packages := listImports(t, root, module)
@@ -203,6 +251,7 @@ func forbiddenImports(t *testing.T, root, module, nested string, layers []layer)
 			report("%s is in no layer: add its folder to the table in test/repo/imports_test.go", pkg)
 			continue
 		}
+
 		l := layers[at]
 		ours := func(p string) bool { _, ok := packages[p]; return ok }
 		above := func(p string) bool { return ours(p) && layerOf(layers, p) < at }
@@ -215,17 +264,20 @@ func forbiddenImports(t *testing.T, root, module, nested string, layers []layer)
 				report("%s imports %s: %s", pkg, p, l.why)
 			}
 		}
+
 		for _, p := range its.linked {
 			if matches(l.unlinked, p) {
 				report("%s links %s: %s", pkg, p, l.why)
 			}
 		}
+
 		for _, p := range its.tests {
 			if above(p) && !matches(testKits+l.tests, p) {
 				report("%s has a test that imports %s, which is in a layer above it", pkg, p)
 			}
 		}
 	}
+
 	slices.Sort(findings)
 	return slices.Compact(findings)
 }
@@ -237,10 +289,12 @@ func TestOnlyCommandsKnowCobra(t *testing.T) {
 		if !strings.Contains(read(t, repository, name), `"github.com/spf13/`+`cobra"`) {
 			continue
 		}
-		if commands++; !matches("cmd/... storage/lake/cmd/...", name) {
+		commands++
+		if !matches("cmd/... storage/lake/cmd/...", name) {
 			t.Errorf("%s imports cobra: read the flags in cmd, and pass their values", name)
 		}
 	}
+
 	if commands == 0 {
 		t.Error("no file imports cobra, so nothing was checked")
 	}
@@ -299,12 +353,22 @@ func TestLakeIsApart(t *testing.T) {
 	if strings.Contains(read(t, repository, "go.mod"), "github.com/apache/") {
 		t.Error("go.mod requires a module of Apache: Iceberg and Arrow belong in storage/lake/go.mod")
 	}
+
 	for pkg := range listImports(t, repository, "github.com/bizra/bizra") {
 		if matches("storage/lake/...", pkg) {
 			t.Errorf("./... includes %s, so `make test` compiles it", pkg)
 		}
 	}
-	for target, want := range map[string]bool{"build": false, "up": false, "demo": false, "test": false, "test-e2e": false, "install": true, "image": true} {
+
+	for target, want := range map[string]bool{
+		"build":    false,
+		"up":       false,
+		"demo":     false,
+		"test":     false,
+		"test-e2e": false,
+		"install":  true,
+		"image":    true,
+	} {
 		out, err := exec.Command("make", "-C", repository, "--dry-run", target).CombinedOutput()
 		if got := strings.Contains(string(out), "./cmd/bizra-lake"); err != nil || got != want {
 			t.Errorf("make %s builds bizra-lake: %v, want %v; error %v:\n%s", target, got, want, err, out)

@@ -12,7 +12,8 @@ import (
 	"unicode"
 )
 
-// deadLinks finds relative links in Markdown files to files or headings that do not exist, or that are outside the repository.
+// deadLinks finds relative links in Markdown files to files or headings that do not exist, or that are outside the
+// repository.
 func deadLinks(t *testing.T, root string) (findings []string) {
 	for _, path := range files(t, root, `\.md$`) {
 		if strings.Contains("/"+path, "/testdata/") {
@@ -52,6 +53,7 @@ func links(text string) []link {
 			found = append(found, link{match[1], i + 1})
 		}
 	}
+
 	return found
 }
 
@@ -72,6 +74,7 @@ func proseLines(text string) []string {
 			lines[i] = ""
 		}
 	}
+
 	return lines
 }
 
@@ -84,6 +87,7 @@ func followLink(root, from, target string) string {
 	if parsed.Scheme != "" || parsed.Host != "" {
 		return ""
 	}
+
 	at := from
 	if parsed.Path != "" {
 		if path.IsAbs(parsed.Path) {
@@ -91,6 +95,7 @@ func followLink(root, from, target string) string {
 		}
 		at = path.Join(path.Dir(from), parsed.Path)
 	}
+
 	if at == ".." || strings.HasPrefix(at, "../") {
 		return fmt.Sprintf("link %q leaves the repository", target)
 	}
@@ -100,6 +105,7 @@ func followLink(root, from, target string) string {
 	if parsed.Fragment == "" || !strings.HasSuffix(at, ".md") {
 		return ""
 	}
+
 	text, err := os.ReadFile(filepath.Join(root, at))
 	if err != nil {
 		return fmt.Sprintf("link %q: %v", target, err)
@@ -125,6 +131,7 @@ func anchors(text string) map[string]bool {
 		}
 		found[unique] = true
 	}
+
 	return found
 }
 

@@ -8,10 +8,12 @@ import (
 	"testing"
 )
 
-// missingCommands finds make targets, commands of bizra and scenarios that a document names and the repository lacks. A test of
-// cmd/bizra keeps the list of commands in docs/reference/cli.md current.
+// missingCommands finds make targets, commands of bizra and scenarios that a document names and the repository lacks. A
+// test of cmd/bizra keeps the list of commands in docs/reference/cli.md current.
 func missingCommands(t *testing.T, root, document string) (findings []string) {
-	makefile, commands, scenarios := read(t, root, "Makefile"), read(t, root, "docs/reference/cli.md"), files(t, root, `^sim/scenarios/`)
+	makefile := read(t, root, "Makefile")
+	commands := read(t, root, "docs/reference/cli.md")
+	scenarios := files(t, root, `^sim/scenarios/`)
 	checks, benchmarks := read(t, root, "test/tools/check.sh"), read(t, root, "test/tools/bench.sh")
 	for _, kind := range []struct {
 		pattern string
@@ -22,28 +24,43 @@ func missingCommands(t *testing.T, root, document string) (findings []string) {
 			return strings.Contains(makefile, "\n"+name+":") || ok && strings.Contains(checks, "\n"+check+")")
 		}},
 		{"WHAT=([a-z]+)", func(name string) bool { return strings.Contains(benchmarks, "\n"+name+")") }},
-		{"`(bizra(?: [a-z]+)+)", func(name string) bool { return regexp.MustCompile("(?m)^\\| `" + name + "[ `]").MatchString(commands) }},
-		{"--scenario ([a-z-]+)", func(name string) bool { return slices.Contains(scenarios, "sim/scenarios/"+name+".yaml") }},
+		{
+			"`(bizra(?: [a-z]+)+)",
+			func(name string) bool { return regexp.MustCompile("(?m)^\\| `" + name + "[ `]").MatchString(commands) },
+		},
+		{
+			"--scenario ([a-z-]+)",
+			func(name string) bool { return slices.Contains(scenarios, "sim/scenarios/"+name+".yaml") },
+		},
 	} {
 		for _, name := range regexp.MustCompile(kind.pattern).FindAllStringSubmatch(read(t, root, document), -1) {
 			if !kind.exists(name[1]) {
-				findings = append(findings, fmt.Sprintf("%s names %s, which does not exist", document, strings.TrimPrefix(name[0], "`")))
+				findings = append(findings, fmt.Sprintf("%s names %s, which does not exist",
+					document, strings.TrimPrefix(name[0], "`")))
 			}
 		}
 	}
+
 	return findings
 }
 
-// TestFiguresNameWhatExists checks the pages that say how to see a feature or measure a figure. They name packages as links, which
-// [TestLinks] checks.
+// TestFiguresNameWhatExists checks the pages that say how to see a feature or measure a figure. They name packages as
+// links, which [TestLinks] checks.
 func TestFiguresNameWhatExists(t *testing.T) {
 	for _, document := range []string{"docs/blueprint.md", "docs/design/performance.md"} {
 		expectNone(t, missingCommands(t, repository, document))
 		expectNone(t, missingTests(t, repository, document))
 	}
-	root := plant(t, map[string]string{"Makefile": "\ntest-all: build\n", "docs/reference/cli.md": "| `bizra market show` |\n| `bizra verify BUNDLE` |\n",
-		"sim/scenarios/calm.yaml": "", "test/tools/check.sh": "\nrace)", "test/tools/bench.sh": "\netcd)",
+
+	root := plant(t, map[string]string{
+		"Makefile":                "\ntest-all: build\n",
+		"docs/reference/cli.md":   "| `bizra market show` |\n| `bizra verify BUNDLE` |\n",
+		"sim/scenarios/calm.yaml": "",
+		"test/tools/check.sh":     "\nrace)",
+		"test/tools/bench.sh":     "\netcd)",
 		"doc.md": "`make test-all` `make test` `make check-race` `make check-walk` WHAT=etcd WHAT=luck " +
-			"`bizra verify FILE` `bizra market show --json` `bizra market rob` --scenario calm --scenario storm"})
+			"`bizra verify FILE` `bizra market show --json` `bizra market rob` --scenario calm --scenario storm",
+	})
+
 	expect(t, missingCommands(t, root, "doc.md"), "make test,", "make check-walk,", "WHAT=luck,", "bizra market rob,", "--scenario storm,")
 }

@@ -1,5 +1,5 @@
-// Package repo checks rules of this repository that golangci-lint cannot check: links in documents, tables in documents that must match
-// the code, the layers of imports, and traces of a developer's machine.
+// Package repo checks rules of this repository that golangci-lint cannot check: links in documents, tables in documents
+// that must match the code, the layers of imports, and traces of a developer's machine.
 package repo
 
 import (
@@ -85,6 +85,7 @@ func plant(t *testing.T, files map[string]string) (root string) {
 			t.Fatal(err)
 		}
 	}
+
 	return root
 }
 
@@ -112,6 +113,7 @@ func TestLinks(t *testing.T) {
 		"docs/p.png":      "",
 		"testdata/bad.md": "[gone](gone.md)\n",
 	})
+
 	expect(t, deadLinks(t, root),
 		`README.md:4: link "docs/gone.md": there is no such file`,
 		`README.md:5: link "docs/a.md#third": docs/a.md has no such heading`,
@@ -122,8 +124,8 @@ func TestLinks(t *testing.T) {
 		`docs/b.md:5: link "#same-2": docs/b.md has no such heading`)
 }
 
-// traces finds text that only makes sense on the machine where it was written. In each pattern, one letter is in brackets so that this file
-// passes its own check.
+// traces finds text that only makes sense on the machine where it was written. In each pattern, one letter is in
+// brackets so that this file passes its own check.
 func traces(t *testing.T, root string) (findings []string) {
 	trace := regexp.MustCompile(strings.Join([]string{
 		`(?m)(?:^|[^\w./-])/(?:wor[k]\b|roo[t]/|User[s]/)`,
@@ -133,6 +135,7 @@ func traces(t *testing.T, root string) (findings []string) {
 		`\b(?:prox[y]\.golang\.org|sum\.golan[g]\.org|registr[y]\.npmjs\.org|de[b]\.debian\.org|files\.python[h]osted\.org)\b`,
 		`^(?:<{7}|>{7}) `,
 	}, "|"))
+
 	for _, path := range files(t, root, ``) {
 		if path == "go.sum" || strings.HasSuffix(path, "/go.sum") {
 			continue
@@ -143,6 +146,7 @@ func traces(t *testing.T, root string) (findings []string) {
 				path, 1+strings.Count(text[:at[1]], "\n"), strings.TrimSpace(text[at[0]:at[1]])))
 		}
 	}
+
 	return findings
 }
 
@@ -178,19 +182,24 @@ func unexplained(t *testing.T, root, document string) (findings []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	rows := map[string]bool{}
 	for _, row := range regexp.MustCompile("(?m)^\\| `([^`]+\\.[^`]+)` \\|").FindAllStringSubmatch(read(t, root, document), -1) {
 		rows[row[1]] = true
 	}
+
 	for _, r := range mod.Require {
 		if !rows[r.Mod.Path] && !r.Indirect {
-			findings = append(findings, fmt.Sprintf("%s has no row for %s: say what it is for, and why this one", document, r.Mod.Path))
+			findings = append(findings, fmt.Sprintf("%s has no row for %s: say what it is for, and why this one",
+				document, r.Mod.Path))
 		}
 		delete(rows, r.Mod.Path)
 	}
+
 	for module := range rows {
 		findings = append(findings, fmt.Sprintf("%s explains %s, which go.mod does not require", document, module))
 	}
+
 	slices.Sort(findings)
 	return findings
 }
@@ -221,7 +230,10 @@ func missingTests(t *testing.T, root, document string) (findings []string) {
 
 func TestSecurityNamesTests(t *testing.T) {
 	expectNone(t, missingTests(t, repository, "docs/security.md"))
-	root := plant(t, map[string]string{"doc.md": "`TestHere` `TestGone`", "a_test.go": "package a\n\nfunc TestHere(t *testing.T) {}\n"})
+	root := plant(t, map[string]string{
+		"doc.md":    "`TestHere` `TestGone`",
+		"a_test.go": "package a\n\nfunc TestHere(t *testing.T) {}\n",
+	})
 	expect(t, missingTests(t, root, "doc.md"), "doc.md names TestGone")
 }
 
@@ -244,6 +256,7 @@ func unfuzzedDecoders(t *testing.T, root, document, folders string) (findings []
 			decoders[p] = true
 		}
 	}
+
 	quoted := regexp.MustCompile("`([\\w./]+)`")
 	for _, row := range regexp.MustCompile("(?m)^\\| `([\\w/]+)` \\|[^|]*\\|([^|]*)\\|([^|]*)\\|$").FindAllStringSubmatch(read(t, root, document), -1) {
 		for _, file := range quoted.FindAllStringSubmatch(row[2], -1) {
@@ -259,13 +272,16 @@ func unfuzzedDecoders(t *testing.T, root, document, folders string) (findings []
 				name = row[1] + "." + name
 			}
 			if !targets[name] {
-				findings = append(findings, fmt.Sprintf("%s lists the fuzz target %s, which does not exist", document, name))
+				findings = append(findings, fmt.Sprintf("%s lists the fuzz target %s, which does not exist",
+					document, name))
 			}
 		}
 	}
+
 	for p := range decoders {
 		findings = append(findings, fmt.Sprintf("%s decodes bytes, but %s does not list its fuzz target", p, document))
 	}
+
 	slices.Sort(findings)
 	return findings
 }

@@ -27,6 +27,7 @@ func tiers(t *testing.T, root string) map[string]map[string]string {
 	if err != nil {
 		t.Fatalf("test/tools/test.sh list: %v", err)
 	}
+
 	found := map[string]map[string]string{}
 	for line := range strings.Lines(string(out)) {
 		fields := strings.Fields(line)
@@ -36,6 +37,7 @@ func tiers(t *testing.T, root string) map[string]map[string]string {
 		}
 		found[folder][name] = tier
 	}
+
 	return found
 }
 
@@ -45,7 +47,8 @@ type function struct {
 	callees     []string
 }
 
-// parseTests returns the functions in the test files of a folder. Without types, a method is known by its name and number of parameters.
+// parseTests returns the functions in the test files of a folder. Without types, a method is known by its name and
+// number of parameters.
 func parseTests(t *testing.T, root, folder string) map[string][]function {
 	t.Helper()
 	positions, functions := token.NewFileSet(), map[string][]function{}
@@ -54,11 +57,13 @@ func parseTests(t *testing.T, root, folder string) map[string][]function {
 		if built, _ := build.Default.MatchFile(filepath.Split(p)); !built {
 			continue
 		}
+
 		p = path.Join(folder, filepath.Base(p))
 		file, err := parser.ParseFile(positions, p, read(t, root, p), parser.SkipObjectResolution)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for _, d := range file.Decls {
 			if f, ok := d.(*ast.FuncDecl); ok {
 				name := f.Name.Name
@@ -69,6 +74,7 @@ func parseTests(t *testing.T, root, folder string) map[string][]function {
 			}
 		}
 	}
+
 	return functions
 }
 
@@ -93,6 +99,7 @@ func inspect(positions *token.FileSet, declaration *ast.FuncDecl) function {
 		}
 		return true
 	})
+
 	return f
 }
 
@@ -109,6 +116,7 @@ func reach(functions map[string][]function, test string) map[token.Position]stri
 			}
 		}
 	}
+
 	return found
 }
 
@@ -119,7 +127,8 @@ func missorted(t *testing.T, root string) (findings []string) {
 	starts := regexp.MustCompile(`^(\S+ (exec\.Command\w*|os\.Executable|testscript\.Run|proc\.Start|net\.Listen\w*|p2p\.NewHost|testhosts\.New|` +
 		`nodetest\.Start|node\.Start|region\.New|raft\.NewRaft)|p2p NewHost|node Start|consensus/region New)\(`)
 	harmless := regexp.MustCompile(`^exec\.Command\w*\((t\.Context\(\), )?("git"|"sh"|"bash"|"go", "list")`)
-	polls, patient := regexp.MustCompile(`^check\.(Eventually|Within)\(`), regexp.MustCompile(`^[^(]*\(([\w.]+, )?(check\.)?[pP]atience,`)
+	polls := regexp.MustCompile(`^check\.(Eventually|Within)\(`)
+	patient := regexp.MustCompile(`^[^(]*\(([\w.]+, )?(check\.)?[pP]atience,`)
 	bounds := regexp.MustCompile(`^time\.Since\([\w.]+\) > `)
 	report := func(format string, args ...any) { findings = append(findings, fmt.Sprintf(format, args...)) }
 
@@ -130,6 +139,7 @@ func missorted(t *testing.T, root string) (findings []string) {
 			if slices.ContainsFunc(slices.Collect(maps.Values(reached)), virtual.MatchString) {
 				continue
 			}
+
 			unmarked := tier == "unit"
 			for at, text := range reached {
 				switch {
@@ -148,23 +158,27 @@ func missorted(t *testing.T, root string) (findings []string) {
 	return slices.Compact(findings)
 }
 
-// unselectable finds tests that test/tools/test.sh would not run in their tier. It selects by name, in all packages at once.
+// unselectable finds tests that test/tools/test.sh would not run in their tier. It selects by name, in all packages at
+// once.
 func unselectable(t *testing.T, root string) (findings []string) {
 	all := tiers(t, root)
 	for folder, tests := range all {
 		for test, tier := range tests {
 			if tier != "unit" && tier != "e2e" && tier != "all" {
-				findings = append(findings, fmt.Sprintf("%s: %s is in the tier %s, which does not exist", folder, test, tier))
+				findings = append(findings, fmt.Sprintf("%s: %s is in the tier %s, which does not exist",
+					folder, test, tier))
 			}
 			for other := range all {
 				its, ok := all[other][test]
 				apart := (folder == "test/e2e" || other == "test/e2e") && tier != "all" && its != "all" // that folder is run apart
 				if ok && its != tier && folder < other && !apart {
-					findings = append(findings, fmt.Sprintf("%s and %s have a %s in different tiers: rename one", folder, other, test))
+					findings = append(findings, fmt.Sprintf("%s and %s have a %s in different tiers: rename one",
+						folder, other, test))
 				}
 			}
 		}
 	}
+
 	slices.Sort(findings)
 	return findings
 }
@@ -190,11 +204,13 @@ func TestTestsAreInTheirTiers(t *testing.T) {
 		"b/b_test.go":        "//test:e2e\n\npackage b\n\nfunc TestFirst() {}\nfunc TestHasty() { exec.Command(program) }\n",
 		"test/e2e/e_test.go": "package e2e\n\nfunc TestHasty() { proc.Start() }\n",
 	})
+
 	expect(t, missorted(t, root), "a_test.go:7: a test in real time waits", "a_test.go:8: an upper bound", "TestUnmarked calls nodetest.Start")
 	expect(t, unselectable(t, root), "a and b have a TestHasty in different tiers", "TestLost is in the tier never")
 }
 
-// neverRun finds modules with tests, and build tags of test files, that no check of test/tools/check.sh passes to `go test`.
+// neverRun finds modules with tests, and build tags of test files, that no check of test/tools/check.sh passes to `go
+// test`.
 func neverRun(t *testing.T, root string) (findings []string) {
 	checks := read(t, root, "test/tools/check.sh")
 	modules := files(t, root, `(^|/)go\.mod$`)
@@ -204,17 +220,21 @@ func neverRun(t *testing.T, root string) (findings []string) {
 		if tag := tagged.FindStringSubmatch(read(t, root, p)); len(tag) == 2 && tag[1] != "linux" && tag[1] != "unix" {
 			needs = append(needs, "-tags "+tag[1])
 		}
+
 		for _, module := range modules {
 			if strings.HasPrefix(p, path.Dir(module)+"/") && !strings.Contains(p, "/testdata/") {
 				needs = append(needs, "-C "+path.Dir(module))
 			}
 		}
+
 		for _, flag := range needs {
 			if !regexp.MustCompile(`"\$GO" test (.* )?` + flag + ` `).MatchString(checks) {
-				findings = append(findings, fmt.Sprintf("%s is never run: test/tools/check.sh has no go test %s", p, flag))
+				findings = append(findings, fmt.Sprintf("%s is never run: test/tools/check.sh has no go test %s",
+					p, flag))
 			}
 		}
 	}
+
 	return findings
 }
 

@@ -1,11 +1,13 @@
 // Package amend changes the federation document of several regions.
 //
-// Operators approve a document, and the regions then agree on it with a two-phase BFT protocol like Tendermint's, without a proposer. In each
-// round, a region prepares one document. When it sees a quorum of prepares, it commits to that document and is locked on it. A quorum of
-// commits decides. Votes are entries of the region's ledger, so the others learn of them by following it.
+// Operators approve a document, and the regions then agree on it with a two-phase BFT protocol like Tendermint's,
+// without a proposer. In each round, a region prepares one document. When it sees a quorum of prepares, it commits to
+// that document and is locked on it. A quorum of commits decides. Votes are entries of the region's ledger, so the
+// others learn of them by following it.
 //
-// [Federation.AdoptStep] and [Federation.VoteStep] are pure functions that pick the next step. A wrong pick only costs time, because package
-// fsm enforces the rules. [Driver] runs them on the leader. After each change, it also takes over the other regions' locks on checkpoints.
+// [Federation.AdoptStep] and [Federation.VoteStep] are pure functions that pick the next step. A wrong pick only costs
+// time, because package fsm enforces the rules. [Driver] runs them on the leader. After each change, it also takes over
+// the other regions' locks on checkpoints.
 package amend
 
 import (
@@ -21,7 +23,8 @@ import (
 type Federation struct {
 	Region   string               // the leader's own
 	Document *federation.Document // in force in that region
-	// Choices has the votes that this node knows, by region. It has only regions with the same document in force as this one.
+	// Choices has the votes that this node knows, by region. It has only regions with the same document in force as
+	// this one.
 	Choices map[string]*fsm.Choice
 	// Versions has the version of the document in force in each region whose ledger this node can read.
 	Versions map[string]int64
@@ -46,12 +49,14 @@ func (f *Federation) AdoptStep() *fsm.DocumentStep {
 	return nil
 }
 
-// VoteStep returns the region's next step in the vote, or nil if it must wait. A step that signs still needs the region's signature;
-// see [Federation.Sign].
+// VoteStep returns the region's next step in the vote, or nil if it must wait. A step that signs still needs the
+// region's signature; see [Federation.Sign].
 //
-// Each vote takes two steps. The first records it, and the second adds the signature. So the region signs only what its Raft has committed.
+// Each vote takes two steps. The first records it, and the second adds the signature. So the region signs only what its
+// Raft has committed.
 func (f *Federation) VoteStep() *fsm.DocumentStep {
 	own := f.Choices[f.Region]
+
 	// Sign a vote that is recorded.
 	if b := own.Committed; b.Round > 0 && len(b.Signature) == 0 {
 		return f.newStep(fsm.StepSignCommit, b.Round, b.Digest, nil)
@@ -59,42 +64,63 @@ func (f *Federation) VoteStep() *fsm.DocumentStep {
 	if n := len(own.Prepared); n > 0 && len(own.Prepared[n-1].Signature) == 0 {
 		return f.newStep(fsm.StepSignPrepare, own.Prepared[n-1].Round, own.Prepared[n-1].Digest, nil)
 	}
+
 	// Commit to the document that a quorum prepared last, unless the region has voted in a later round.
 	prepared := f.newestPrepareQuorum()
 	if prepared.round >= own.Round() && prepared.round > own.Committed.Round {
 		return f.newStep(fsm.StepCommit, prepared.round, prepared.digest, prepared.signatures)
 	}
+
 	// Prepare a document in a new round.
 	round := f.currentRound()
 	if round <= own.Round() {
 		return nil
 	}
+
 	digest, ok := f.documentToPrepare(&prepared)
 	if !ok {
 		return nil
 	}
+
 	s := f.newStep(fsm.StepPrepare, round, digest, nil)
 	if own.Committed.Round > 0 && own.Committed.Digest != digest { // only a newer quorum releases the lock
-		s.Seen, s.Endorsements = prepared.round, prepared.signatures
+		s.Seen = prepared.round
+		s.Endorsements = prepared.signatures
 	}
 	return s
 }
 
-func (f *Federation) newStep(name string, round int64, digest [32]byte, list []federation.Endorsement) *fsm.DocumentStep {
-	return &fsm.DocumentStep{Step: name, Version: f.Document.Version + 1, Round: round, Digest: digest, Endorsements: list}
+func (f *Federation) newStep(
+	name string, round int64, digest [32]byte, list []federation.Endorsement,
+) *fsm.DocumentStep {
+	return &fsm.DocumentStep{
+		Step:         name,
+		Version:      f.Document.Version + 1,
+		Round:        round,
+		Digest:       digest,
+		Endorsements: list,
+	}
 }
 
-// Sign adds the region's signature to a step that signs. It calls cosignKey only for such a step, because a region without its keys can still adopt
-// the document that gives it new ones.
+// Sign adds the region's signature to a step that signs. It calls cosignKey only for such a step, because a region
+// without its keys can still adopt the document that gives it new ones.
 func (f *Federation) Sign(s *fsm.DocumentStep, cosignKey func() (pci.Signer, error)) error {
 	if s.Step != fsm.StepSignPrepare && s.Step != fsm.StepSignCommit {
 		return nil
 	}
+
 	key, err := cosignKey()
 	if err != nil {
 		return err
 	}
-	signature, err := key.Sign(f.Document.VoteText(federation.Vote{Version: s.Version, Round: s.Round, Commit: s.Step == fsm.StepSignCommit, Digest: s.Digest}))
+
+	signature, err := key.Sign(f.Document.VoteText(federation.Vote{
+		Version: s.Version,
+		Round:   s.Round,
+		Commit:  s.Step == fsm.StepSignCommit,
+		Digest:  s.Digest,
+	}))
+
 	s.Endorsements = []federation.Endorsement{{Region: f.Region, Signature: signature}}
 	return err
 }
@@ -120,22 +146,29 @@ func (f *Federation) newestQuorum(votes func(*fsm.Choice) []fsm.Ballot) (newest 
 		if c == nil {
 			continue
 		}
+
 		for _, v := range votes(c) {
 			if len(v.Signature) != 64 { // not signed yet
 				continue
 			}
+
 			b := ballot{v.Round, v.Digest}
-			signatures[b] = append(signatures[b], federation.Endorsement{Region: name, Signature: [64]byte(v.Signature)})
+			signatures[b] = append(signatures[b], federation.Endorsement{
+				Region:    name,
+				Signature: [64]byte(v.Signature),
+			})
 			if len(signatures[b]) == f.quorumSize() && b.round > newest.round {
 				newest = quorum{b.round, b.digest, signatures[b]}
 			}
 		}
 	}
+
 	return newest
 }
 
-// newestPrepareQuorum returns the quorum of prepares with the highest round. Each commit records the quorum that allowed it,
-// and these quorums count too. This node may not have all their votes, because a liar may show its vote to one region only.
+// newestPrepareQuorum returns the quorum of prepares with the highest round. Each commit records the quorum that
+// allowed it, and these quorums count too. This node may not have all their votes, because a liar may show its vote to
+// one region only.
 func (f *Federation) newestPrepareQuorum() quorum {
 	newest := f.newestQuorum(func(c *fsm.Choice) []fsm.Ballot { return c.Prepared })
 	for _, name := range f.Document.RegionNames() {
@@ -162,15 +195,16 @@ func (f *Federation) currentRound() int64 {
 	if faults := federation.FaultsTolerated(len(f.Document.Regions)); reachedBy(faults+1, round) {
 		round = rounds[faults]
 	}
-	// After a timeout, go to the next round. A region that is ahead of a quorum waits, or the others might never catch up.
+	// After a timeout, go to the next round. A region that is ahead of a quorum waits, or the others might never catch
+	// up.
 	if f.TimedOut && reachedBy(f.quorumSize(), own) {
 		round = max(round, own+1)
 	}
 	return round
 }
 
-// documentToPrepare returns the document that a quorum prepared last, because regions may be locked on it. If there is none, it returns
-// the approved document with the smallest digest, so that all regions pick the same one.
+// documentToPrepare returns the document that a quorum prepared last, because regions may be locked on it. If there is
+// none, it returns the approved document with the smallest digest, so that all regions pick the same one.
 func (f *Federation) documentToPrepare(prepared *quorum) (digest [32]byte, ok bool) {
 	if prepared.round > 0 {
 		return prepared.digest, true
@@ -189,8 +223,9 @@ type Proposal struct {
 	Document *federation.Document // nil if too few regions approve it, if its text is not known here, or if it is not a valid next version
 	Approved []string             // regions, sorted
 	Needed   int                  // regions that must approve it
-	// MissingApprovals lists the regions whose approval is still needed. Voting can begin when it is empty. At first it has all regions that
-	// have not approved. Once a quorum approves a valid document, only those remain whose own part the document changes.
+	// MissingApprovals lists the regions whose approval is still needed. Voting can begin when it is empty. At first it
+	// has all regions that have not approved. Once a quorum approves a valid document, only those remain whose own part
+	// the document changes.
 	MissingApprovals []string
 	// Refused says why this region does not vote for a valid document, or is "".
 	Refused string
@@ -205,14 +240,18 @@ func (f *Federation) Proposals() []Proposal {
 		if c == nil {
 			continue
 		}
+
 		for _, digest := range c.Approved(&f.Document.Regions[i]) {
-			at, found := slices.BinarySearchFunc(list, digest, func(p Proposal, d [32]byte) int { return bytes.Compare(p.Digest[:], d[:]) })
+			at, found := slices.BinarySearchFunc(list, digest, func(p Proposal, d [32]byte) int {
+				return bytes.Compare(p.Digest[:], d[:])
+			})
 			if !found {
 				list = slices.Insert(list, at, Proposal{Digest: digest, Needed: f.quorumSize()})
 			}
 			list[at].Approved = append(list[at].Approved, name)
 		}
 	}
+
 	for i := range list {
 		f.evaluate(&list[i])
 	}
@@ -225,6 +264,7 @@ func (f *Federation) evaluate(p *Proposal) {
 	if len(p.Approved) >= p.Needed { // otherwise, one region could make this one read any number of long documents
 		text = f.Text(p.Digest)
 	}
+
 	var changed []string
 	if text != nil {
 		next, err := federation.Parse(text)
@@ -236,6 +276,7 @@ func (f *Federation) evaluate(p *Proposal) {
 			}
 		}
 	}
+
 	for i := range f.Document.Regions {
 		name := f.Document.Regions[i].Name
 		missing := !slices.Contains(p.Approved, name)

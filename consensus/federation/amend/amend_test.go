@@ -29,10 +29,19 @@ type world struct {
 }
 
 func newWorld(t *testing.T, r *rand.Rand, regions int) *world {
-	w := &world{t: t, r: r, fed: fsmtest.New(regions, 1), honest: map[string]*testregion.Region{}, history: map[string][]*fsm.Choice{}, signers: map[string]*fsmtest.Sender{}}
+	w := &world{
+		t:       t,
+		r:       r,
+		fed:     fsmtest.New(regions, 1),
+		honest:  map[string]*testregion.Region{},
+		history: map[string][]*fsm.Choice{},
+		signers: map[string]*fsmtest.Sender{},
+	}
+
 	for _, least := range []float64{0.96, 0.97, 0.98} {
 		w.next = append(w.next, w.fed.Next(func(d *federation.Document) { d.Constitution.Thresholds.IhsanMin = least }))
 	}
+
 	names := fsmtest.RegionNames(regions)
 	r.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
 	faults := r.IntN(federation.FaultsTolerated(regions) + 1)
@@ -78,22 +87,32 @@ func (w *world) approve(name string, next *fsmtest.Federation) {
 	w.record(name)
 }
 
-// lie returns what a lying region shows: any votes, one in a round, and a commit only with the signatures of a quorum. Whoever follows its ledger
-// checks that.
+// lie returns what a lying region shows: any votes, one in a round, and a commit only with the signatures of a quorum.
+// Whoever follows its ledger checks that.
 func (w *world) lie(name string) *fsm.Choice {
 	c := &fsm.Choice{}
 	for _, next := range w.next {
-		c.Approvals = append(c.Approvals, fsm.DocumentApproval{Operator: w.fed.Operators[name].Public(), Digest: next.Document.Digest()})
+		c.Approvals = append(c.Approvals, fsm.DocumentApproval{
+			Operator: w.fed.Operators[name].Public(),
+			Digest:   next.Document.Digest(),
+		})
 	}
+
 	draw := func() federation.Vote {
-		return federation.Vote{Version: 2, Round: w.r.Int64N(6) + 1, Digest: w.next[w.r.IntN(len(w.next))].Document.Digest()}
+		return federation.Vote{
+			Version: 2,
+			Round:   w.r.Int64N(6) + 1,
+			Digest:  w.next[w.r.IntN(len(w.next))].Document.Digest(),
+		}
 	}
+
 	for round := range int64(6) { // at most one vote in each
 		if v := draw(); w.r.IntN(2) == 0 {
 			v.Round = round + 1
 			c.Prepared = append(c.Prepared, w.signed(name, v))
 		}
 	}
+
 	for range 20 {
 		v := draw()
 		if c.Proof = w.proof(v); c.Proof != nil {
@@ -102,6 +121,7 @@ func (w *world) lie(name string) *fsm.Choice {
 			break
 		}
 	}
+
 	return c
 }
 
@@ -110,7 +130,8 @@ func (w *world) signed(name string, v federation.Vote) fsm.Ballot {
 	return fsm.Ballot{Round: v.Round, Digest: v.Digest, Signature: signature[:]}
 }
 
-// proof returns the signatures of a quorum, the liars among them, that prepared a document. It returns nil if there are too few.
+// proof returns the signatures of a quorum, the liars among them, that prepared a document. It returns nil if there are
+// too few.
 func (w *world) proof(v federation.Vote) (list []federation.Endorsement) {
 	for _, name := range fsmtest.RegionNames(len(w.fed.Document.Regions)) {
 		prepared := slices.Contains(w.byzantine, name)
@@ -121,6 +142,7 @@ func (w *world) proof(v federation.Vote) (list []federation.Endorsement) {
 			list = append(list, federation.Endorsement{Region: name, Signature: [64]byte(w.signed(name, v).Signature)})
 		}
 	}
+
 	if len(list) < federation.DecisionQuorum(len(w.fed.Document.Regions)) {
 		return nil
 	}
@@ -133,7 +155,15 @@ func (w *world) step(name string, late, stale bool) {
 	if r.Machine.InForce().Version > 1 {
 		return
 	}
-	f := &amend.Federation{Region: name, Document: w.fed.Document, Choices: map[string]*fsm.Choice{}, Text: w.text, TimedOut: late}
+
+	f := &amend.Federation{
+		Region:   name,
+		Document: w.fed.Document,
+		Choices:  map[string]*fsm.Choice{},
+		Text:     w.text,
+		TimedOut: late,
+	}
+
 	for _, other := range w.names() {
 		all := w.history[other]
 		if w.honest[other].Machine.InForce().Version > 1 {
@@ -142,26 +172,31 @@ func (w *world) step(name string, late, stale bool) {
 			}
 			all = all[:len(all)-1] // without the empty one after the adoption
 		}
+
 		at := len(all) - 1
 		if stale && other != name {
 			at = w.r.IntN(len(all))
 		}
 		f.Choices[other] = all[at]
 	}
+
 	for _, liar := range w.byzantine {
 		if stale || w.r.IntN(2) == 0 {
 			f.Choices[liar] = w.lie(liar)
 		}
 	}
+
 	s := cmp.Or(f.AdoptStep(), f.VoteStep())
 	if s == nil {
 		return
 	}
+
 	var document []byte
 	f.Sign(s, func() (pci.Signer, error) { return w.fed.Cosign[name], nil })
 	if s.Step == fsm.StepAdopt {
 		document = w.text(s.Digest)
 	}
+
 	size := r.Machine.Size()
 	r.Apply(fsm.EncodeDocumentStep(r.Now, s, document))
 	if r.Machine.Size() == size {
@@ -204,8 +239,9 @@ func (w *world) adopted() (digests [][32]byte, regions int) {
 	return slices.Compact(digests), regions
 }
 
-// TestRegionsChooseOneDocument: whatever liars show, however old what a region knows of the others is, and whenever it gives up on a round, no
-// two honest regions adopt different documents. Once everybody knows the newest steps, all of them adopt one.
+// TestRegionsChooseOneDocument: whatever liars show, however old what a region knows of the others is, and whenever it
+// gives up on a round, no two honest regions adopt different documents. Once everybody knows the newest steps, all of
+// them adopt one.
 func TestRegionsChooseOneDocument(t *testing.T) {
 	for seed := range uint64(25) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -220,34 +256,41 @@ func TestRegionsChooseOneDocument(t *testing.T) {
 					w.step(name, r.IntN(4) == 0, true)
 				}
 			}
+
 			if digests, _ := w.adopted(); len(digests) > 1 {
 				t.Fatalf("seed %d: honest regions have adopted %d documents", seed, len(digests))
 			}
+
 			for _, name := range names {
 				if w.honest[name].Machine.InForce().Version == 1 {
 					w.approve(name, w.next[0])
 				}
 			}
+
 			w.byzantine = nil
 			for turn := range 100 {
 				for _, name := range names {
 					w.step(name, turn%10 == 9, false)
 				}
 			}
+
 			if digests, regions := w.adopted(); len(digests) != 1 || regions < len(names) {
-				t.Fatalf("seed %d: %d of %d honest regions have adopted %d documents", seed, regions, len(names), len(digests))
+				t.Fatalf("seed %d: %d of %d honest regions have adopted %d documents",
+					seed, regions, len(names), len(digests))
 			}
 		})
 	}
 }
 
-// TestUnpopularProposalsAreNotRead: reading a proposed document takes time, and one region can propose any number of them.
+// TestUnpopularProposalsAreNotRead: reading a proposed document takes time, and one region can propose any number of
+// them.
 func TestUnpopularProposalsAreNotRead(t *testing.T) {
 	fed := fsmtest.New(4, 1)
 	c := &fsm.Choice{}
 	for i := range 16 {
 		c.Approvals = append(c.Approvals, fsm.DocumentApproval{Operator: [32]byte{byte(i)}, Digest: [32]byte{byte(i)}})
 	}
+
 	names, read := fsmtest.RegionNames(4), 0
 	f := &amend.Federation{
 		Region: names[0], Document: fed.Document, Choices: map[string]*fsm.Choice{names[0]: {}, names[1]: c},
@@ -261,8 +304,8 @@ func TestUnpopularProposalsAreNotRead(t *testing.T) {
 	}
 }
 
-// TestReturningRegionMustKeepItsLedger: a region does not vote for a document that keeps other entries of a returning region than it has copied, even if
-// all regions approve the document, the returning one among them.
+// TestReturningRegionMustKeepItsLedger: a region does not vote for a document that keeps other entries of a returning
+// region than it has copied, even if all regions approve the document, the returning one among them.
 func TestReturningRegionMustKeepItsLedger(t *testing.T) {
 	fed := fsmtest.New(4, 1)
 	next := fed.Next(func(d *federation.Document) {
@@ -270,19 +313,27 @@ func TestReturningRegionMustKeepItsLedger(t *testing.T) {
 		r.Generation, r.Keeps = d.Version, federation.Kept{Entries: 7}
 		r.LogKey, r.CosignKey = fsmtest.Key("returns").Public(), fsmtest.Key("votes again").Public()
 	}).Document
+
 	names := fsmtest.RegionNames(4)
 	for _, approved := range []int{3, 4} {
 		for _, differs := range []error{nil, errors.New("the copy has other entries")} {
 			f := &amend.Federation{
-				Region: names[0], Document: fed.Document, Choices: map[string]*fsm.Choice{}, Text: func([32]byte) []byte { return next.Canonical() },
+				Region:    names[0],
+				Document:  fed.Document,
+				Choices:   map[string]*fsm.Choice{},
+				Text:      func([32]byte) []byte { return next.Canonical() },
 				CheckKept: func(string, federation.Kept) error { return differs },
 			}
+
 			for i, name := range names {
 				f.Choices[name] = &fsm.Choice{}
 				if i < approved {
-					f.Choices[name].Approvals = []fsm.DocumentApproval{{Operator: fed.Operators[name].Public(), Digest: next.Digest()}}
+					f.Choices[name].Approvals = []fsm.DocumentApproval{
+						{Operator: fed.Operators[name].Public(), Digest: next.Digest()},
+					}
 				}
 			}
+
 			if s := f.VoteStep(); (s == nil) != (differs != nil) {
 				t.Errorf("%d of 4 approve, and the comparison says %v: the step is %+v", approved, differs, s)
 			}

@@ -45,8 +45,8 @@ type Driver struct {
 // EndedBy returns the version of the document that removed or replaced this region, or 0. Any goroutine may call it.
 func (d *Driver) EndedBy() int64 { return d.endedBy.Load() }
 
-// Pending returns the number of regions that get no votes because the handover of locks is not finished for them. It is 0
-// unless this node led at the last poll. Any goroutine may call it.
+// Pending returns the number of regions that get no votes because the handover of locks is not finished for them. It is
+// 0 unless this node led at the last poll. Any goroutine may call it.
 func (d *Driver) Pending() int64 { return d.pending.Load() }
 
 // Poll takes the region's next step, if there is one and this node leads. It returns the delay until the next call.
@@ -75,7 +75,8 @@ func (d *Driver) Poll(ctx context.Context, raft Raft) time.Duration {
 		if delay, removed := d.adopt(raft, f, s); !removed {
 			return delay
 		}
-		// A removed region keeps voting. A liar may have shown the decision to it alone, and then the others need its votes.
+		// A removed region keeps voting. A liar may have shown the decision to it alone, and then the others need its
+		// votes.
 	}
 
 	// 3. Vote on the next document.
@@ -91,26 +92,30 @@ func (d *Driver) Poll(ctx context.Context, raft Raft) time.Duration {
 	return IdleInterval
 }
 
-// timedOut reports whether the region's newest round has taken too long. The timer starts when this node first sees the round.
+// timedOut reports whether the region's newest round has taken too long. The timer starts when this node first sees the
+// round.
 func (d *Driver) timedOut(round int64) bool {
 	if round != d.round {
-		d.round, d.roundSince = round, time.Now()
+		d.round = round
+		d.roundSince = time.Now()
 	}
 	return round > 0 && time.Since(d.roundSince) > roundTimeout*time.Duration(min(round, roundTimeoutFactorMax))
 }
 
-// adopt proposes the step that adopts a decided document, and returns the delay until the next poll. If the document removes or
-// replaces this region, adopt proposes nothing and sets removed.
+// adopt proposes the step that adopts a decided document, and returns the delay until the next poll. If the document
+// removes or replaces this region, adopt proposes nothing and sets removed.
 func (d *Driver) adopt(raft Raft, f *Federation, s *fsm.DocumentStep) (delay time.Duration, removed bool) {
 	text := f.Text(s.Digest)
 	if text == nil {
 		return busyInterval, false // this node will soon get it from a region that has the document
 	}
+
 	next, err := federation.Parse(text)
 	if err != nil {
 		d.Log.Warn("this program cannot read the federation document that the regions have adopted: install the release that they run", "version", s.Version, "error", err)
 		return time.Minute, false
 	}
+
 	stays, err := query(d.Ledgers, f.Region, func(v *fsm.View) (bool, error) { return v.Continues(next) })
 	if err != nil {
 		d.Log.Debug("cannot read whether this region continues under the next federation document", "error", err)
@@ -141,6 +146,7 @@ func (d *Driver) propose(raft Raft, f *Federation, s *fsm.DocumentStep, document
 		d.Log.Debug("cannot take a step toward the next federation document", "step", s.Step, "error", err)
 		return IdleInterval
 	}
+
 	d.lastStep = stepName(s)
 	d.Log.Info("this region took a step toward the next federation document", "step", s.Step, "version", s.Version, "round", s.Round)
 	return busyInterval / 10
@@ -151,7 +157,8 @@ func stepName(s *fsm.DocumentStep) string {
 	return fmt.Sprintf("%s of version %d, round %d, %x", s.Step, s.Version, s.Round, s.Digest)
 }
 
-// repeatsLast reports whether the same step was just committed without effect. The next call returns false, to allow another attempt.
+// repeatsLast reports whether the same step was just committed without effect. The next call returns false, to allow
+// another attempt.
 func (d *Driver) repeatsLast(s *fsm.DocumentStep) bool {
 	if d.lastStep != stepName(s) {
 		return false

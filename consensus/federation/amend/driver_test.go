@@ -16,7 +16,8 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// cluster has a real state machine and a driver for each region. A region's state serves as everybody's copy of its ledger.
+// cluster has a real state machine and a driver for each region. A region's state serves as everybody's copy of its
+// ledger.
 type cluster struct {
 	t        *testing.T
 	fed      *fsmtest.Federation // of the newest document
@@ -50,7 +51,13 @@ func (l *leader) Attest(_ context.Context, command []byte) (*fsm.Attested, error
 }
 
 func newCluster(t *testing.T, regions int, changes ...func(*federation.Document)) *cluster {
-	c := &cluster{t: t, fed: fsmtest.New(regions, 1, changes...), regions: map[string]*leader{}, noMirror: map[[2]string]bool{}}
+	c := &cluster{
+		t:        t,
+		fed:      fsmtest.New(regions, 1, changes...),
+		regions:  map[string]*leader{},
+		noMirror: map[[2]string]bool{},
+	}
+
 	for _, name := range fsmtest.RegionNames(regions) {
 		r := testregion.New(t, c.fed, name)
 		read := func(region string, read func(*fsm.View) error) error {
@@ -59,11 +66,14 @@ func newCluster(t *testing.T, regions int, changes ...func(*federation.Document)
 			}
 			return fsm.WithView(c.regions[region].Machine, read)
 		}
+
 		c.regions[name] = &leader{Region: r, driver: &amend.Driver{
 			Ledgers:   amend.Ledgers{Region: name, Document: r.Machine.InForce, Read: read},
-			CosignKey: func() (pci.Signer, error) { return c.fed.Cosign[name], nil }, Log: slog.New(slog.DiscardHandler),
+			CosignKey: func() (pci.Signer, error) { return c.fed.Cosign[name], nil },
+			Log:       slog.New(slog.DiscardHandler),
 		}}
 	}
+
 	return c
 }
 
@@ -81,10 +91,12 @@ func (c *cluster) settle() {
 			l.driver.Poll(c.t.Context(), l)
 			idle = idle && l.commands == before
 		}
+
 		if idle {
 			return
 		}
 	}
+
 	c.t.Fatal("the drivers still propose commands after 50 polls")
 }
 
@@ -104,6 +116,7 @@ func (c *cluster) approve(change func(*federation.Document)) (next *fsmtest.Fede
 			c.t.Fatalf("approval in region %s: %v %s", name, rec.Code, rec.Message())
 		}
 	}
+
 	return next
 }
 
@@ -125,7 +138,8 @@ func (c *cluster) adopt(next *fsmtest.Federation) {
 			continue
 		}
 		if taken, err := l.View().LocksTaken(); err != nil || !taken || l.Machine.InForce().Version != next.Document.Version {
-			c.t.Fatalf("region %s has version %d, want %d. It has taken over the locks: %v, %v", name, l.Machine.InForce().Version, next.Document.Version, taken, err)
+			c.t.Fatalf("region %s has version %d, want %d. It has taken over the locks: %v, %v",
+				name, l.Machine.InForce().Version, next.Document.Version, taken, err)
 		}
 	}
 }
@@ -138,7 +152,8 @@ func TestDriversRemoveARegion(t *testing.T) {
 	}
 }
 
-// TestBootstrapAtALaterVersion: the operators amended the document before they started any region, so no ledger has the previous version.
+// TestBootstrapAtALaterVersion: the operators amended the document before they started any region, so no ledger has the
+// previous version.
 func TestBootstrapAtALaterVersion(t *testing.T) {
 	for _, tc := range []struct {
 		name       string
@@ -151,7 +166,9 @@ func TestBootstrapAtALaterVersion(t *testing.T) {
 		{"the amendment added a region", 2, nil, ""},
 		{"the silent regions may have voted before", 0, []string{"c", "d"}, fsm.RefusedLocks},
 	} {
-		c := newCluster(t, 4, fsmtest.Later(2), func(d *federation.Document) { d.Regions[3].Generation = tc.generation })
+		c := newCluster(t, 4, fsmtest.Later(2), func(d *federation.Document) {
+			d.Regions[3].Generation = tc.generation
+		})
 		for _, name := range tc.silent {
 			c.regions[name].offline, c.noMirror[[2]string{"a", name}] = true, true
 		}
@@ -178,8 +195,9 @@ func byzantineDecidesRemoval(t *testing.T, c *cluster) *fsmtest.Federation {
 	return next
 }
 
-// TestByzantineRegionWithholdsItsReportWhileARegionLeaves: the liar d shows the decision, but never reports. The honest region e is slow, and
-// nobody follows its ledger once it is removed. The three honest regions that stay must manage alone.
+// TestByzantineRegionWithholdsItsReportWhileARegionLeaves: the liar d shows the decision, but never reports. The honest
+// region e is slow, and nobody follows its ledger once it is removed. The three honest regions that stay must manage
+// alone.
 func TestByzantineRegionWithholdsItsReportWhileARegionLeaves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5)
@@ -192,8 +210,8 @@ func TestByzantineRegionWithholdsItsReportWhileARegionLeaves(t *testing.T) {
 	})
 }
 
-// TestByzantineRegionShowsTheDecisionOnlyToTheLeaver: a region cannot adopt its own removal, so the others cannot learn of the decision from it.
-// They need its signed commit.
+// TestByzantineRegionShowsTheDecisionOnlyToTheLeaver: a region cannot adopt its own removal, so the others cannot learn
+// of the decision from it. They need its signed commit.
 func TestByzantineRegionShowsTheDecisionOnlyToTheLeaver(t *testing.T) {
 	c := newCluster(t, 5)
 	next := byzantineDecidesRemoval(t, c)
@@ -206,23 +224,29 @@ func TestByzantineRegionShowsTheDecisionOnlyToTheLeaver(t *testing.T) {
 	c.adopt(next)
 }
 
-// showDecision makes the liar d adopt version 2 with the commits of a, b and c, and one of its own that is not in its ledger.
+// showDecision makes the liar d adopt version 2 with the commits of a, b and c, and one of its own that is not in its
+// ledger.
 func (c *cluster) showDecision(liar *leader, next *fsmtest.Federation) {
 	adopt := &fsm.DocumentStep{Step: fsm.StepAdopt, Version: 2, Round: 1, Digest: next.Document.Digest()}
 	text := c.fed.Document.VoteText(federation.Vote{Version: 2, Round: 1, Commit: true, Digest: adopt.Digest})
 	for _, name := range []string{"a", "b", "c", "d"} {
-		adopt.Endorsements = append(adopt.Endorsements, federation.Endorsement{Region: name, Signature: fsmtest.Sign(c.fed.Cosign[name], text)})
+		adopt.Endorsements = append(adopt.Endorsements, federation.Endorsement{
+			Region:    name,
+			Signature: fsmtest.Sign(c.fed.Cosign[name], text),
+		})
 	}
 	liar.Apply(fsm.EncodeDocumentStep(liar.Now, adopt, next.Document.Canonical()))
 }
 
-// TestUnreadableStateIsNotAMissingDocument: the HTTP API answers 404 for [fsm.ErrNotFound], and a client would stop asking.
+// TestUnreadableStateIsNotAMissingDocument: the HTTP API answers 404 for [fsm.ErrNotFound], and a client would stop
+// asking.
 func TestUnreadableStateIsNotAMissingDocument(t *testing.T) {
 	c := newCluster(t, 2)
 	ledgers := c.regions["a"].driver.Ledgers
 	if _, err := ledgers.DocumentText([32]byte{1}); !errors.Is(err, fsm.ErrNotFound) {
 		t.Errorf("an unknown document: %v, want %v", err, fsm.ErrNotFound)
 	}
+
 	c.noMirror[[2]string{"a", "a"}] = true
 	if _, err := ledgers.DocumentText([32]byte{1}); err == nil || errors.Is(err, fsm.ErrNotFound) {
 		t.Errorf("with a state that cannot be read: %v, want the error of the read", err)

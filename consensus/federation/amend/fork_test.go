@@ -29,6 +29,7 @@ func (c *cluster) vote(region string, of ledger.View, size int64) fsm.RefusalRea
 	if err1 != nil || err2 != nil {
 		c.t.Fatal(err1, err2)
 	}
+
 	l := c.regions[region]
 	var last tlog.TreeProof
 	var taken []tlog.TreeProof
@@ -40,6 +41,7 @@ func (c *cluster) vote(region string, of ledger.View, size int64) fsm.RefusalRea
 			taken = append(taken, proof)
 		}
 	}
+
 	return l.Apply(fsm.EncodeVote("b", doc.Version, note, last, taken...)).Attested.Refusal
 }
 
@@ -50,25 +52,30 @@ func (c *cluster) mustVote(region string, of ledger.View, size int64) {
 	}
 }
 
-// TestForkBeforeAChange: region b signs two ledgers. With the liars c and d, the votes of g, h, i and j certify the one. Five regions report five
-// checkpoints of the other, more than a region can take over. The other ledger must get no vote, however many changes follow.
+// TestForkBeforeAChange: region b signs two ledgers. With the liars c and d, the votes of g, h, i and j certify the
+// one. Five regions report five checkpoints of the other, more than a region can take over. The other ledger must get
+// no vote, however many changes follow.
 func TestForkBeforeAChange(t *testing.T) {
 	c := newCluster(t, 10)
 	certified, other := fsmtest.Fork(40, 40, ""), fsmtest.Fork(40, 5, "'")
 	for _, name := range []string{"g", "h", "i", "j"} {
 		c.mustVote(name, certified, 19)
 	}
+
 	for i, name := range []string{"a", "c", "d", "e", "f"} {
 		c.mustVote(name, other, 11+int64(i))
 	}
+
 	for _, least := range []float64{0.96, 0.97, 0.98} {
 		c.changeThreshold(least)
 		for _, name := range []string{"a", "e", "f", "g"} {
 			if c.vote(name, other, 30) == "" {
-				t.Fatalf("under version %d, region %s votes for a ledger that contradicts a certificate", c.fed.Document.Version, name)
+				t.Fatalf("under version %d, region %s votes for a ledger that contradicts a certificate",
+					c.fed.Document.Version, name)
 			}
 		}
 	}
+
 	c.change(func(d *federation.Document) { // b returns with a new ledger
 		b := &d.Regions[1]
 		b.Generation, b.LogKey, b.CosignKey = d.Version, fsmtest.Key("returns").Public(), fsmtest.Key("votes again").Public()
@@ -78,8 +85,9 @@ func TestForkBeforeAChange(t *testing.T) {
 	}
 }
 
-// TestVoteAfterTheCommitIsHandedOver: a region votes under the old document until it adopts the new one. The liar b gets such votes from c, d
-// and e, which certify its ledger. Then e leaves, and region a must take over the lock without it.
+// TestVoteAfterTheCommitIsHandedOver: a region votes under the old document until it adopts the new one. The liar b
+// gets such votes from c, d and e, which certify its ledger. Then e leaves, and region a must take over the lock
+// without it.
 func TestVoteAfterTheCommitIsHandedOver(t *testing.T) {
 	c := newCluster(t, 5)
 	certified, other := fsmtest.Fork(40, 40, ""), fsmtest.Fork(40, 5, "'")
@@ -87,6 +95,7 @@ func TestVoteAfterTheCommitIsHandedOver(t *testing.T) {
 	for _, l := range c.regions {
 		l.adoptsUpTo = 1
 	}
+
 	c.settle()
 	for _, name := range []string{"c", "d", "e"} {
 		if choice, err := c.regions[name].View().Choice(); err != nil || len(choice.Committed.Signature) == 0 {
@@ -94,19 +103,23 @@ func TestVoteAfterTheCommitIsHandedOver(t *testing.T) {
 		}
 		c.mustVote(name, certified, 19)
 	}
+
 	for _, l := range c.regions {
 		l.adoptsUpTo = 0
 	}
+
 	c.noMirror[[2]string{"a", "d"}] = true // so a has no more reports than it needs
 	c.adopt(next)
 	if refusal := c.vote("a", other, 30); refusal != fsm.RefusedTaken {
-		t.Errorf("region a votes for a ledger that contradicts a certificate: refusal %q, want %q", refusal, fsm.RefusedTaken)
+		t.Errorf("region a votes for a ledger that contradicts a certificate: refusal %q, want %q",
+			refusal, fsm.RefusedTaken)
 	}
 	c.mustVote("a", certified, 30)
 }
 
-// TestFormerVoterCannotForgeAReport: the document lists the founding voters of region c for ever, so region a may get its copy from one that was
-// stolen and removed long ago. The thief has none of the region's present keys, and appends a report without locks.
+// TestFormerVoterCannotForgeAReport: the document lists the founding voters of region c for ever, so region a may get
+// its copy from one that was stolen and removed long ago. The thief has none of the region's present keys, and appends
+// a report without locks.
 func TestFormerVoterCannotForgeAReport(t *testing.T) {
 	c := newCluster(t, 4)
 	certified, other := fsmtest.Fork(40, 40, ""), fsmtest.Fork(40, 5, "'")
@@ -146,8 +159,8 @@ func TestFormerVoterCannotForgeAReport(t *testing.T) {
 	c.mustVote("a", certified, 30)
 }
 
-// TestHonestOriginIsPendingOnlyWhileTheMirrorLags: the regions voted for many different checkpoints of an honest origin, and
-// region a has no copy of its ledger.
+// TestHonestOriginIsPendingOnlyWhileTheMirrorLags: the regions voted for many different checkpoints of an honest
+// origin, and region a has no copy of its ledger.
 func TestHonestOriginIsPendingOnlyWhileTheMirrorLags(t *testing.T) {
 	c := newCluster(t, 10)
 	b, operator := c.regions["b"], c.fed.Operator("b", testregion.Start)
@@ -155,6 +168,7 @@ func TestHonestOriginIsPendingOnlyWhileTheMirrorLags(t *testing.T) {
 		b.Accept(operator.Register("b", c.fed.Agent("agent-"+name, b.Now)))
 		c.mustVote(name, b.View().Ledger(), b.Machine.Size())
 	}
+
 	c.noMirror[[2]string{"a", "b"}] = true
 	for _, least := range []float64{0.96, 0.97} {
 		c.changeThreshold(least)
@@ -166,6 +180,7 @@ func TestHonestOriginIsPendingOnlyWhileTheMirrorLags(t *testing.T) {
 			t.Errorf("without a copy, region a counts %d pending origins, want 1", got)
 		}
 	}
+
 	clear(c.noMirror)
 	c.settle()
 	c.mustVote("a", b.View().Ledger(), b.Machine.Size())
@@ -174,8 +189,9 @@ func TestHonestOriginIsPendingOnlyWhileTheMirrorLags(t *testing.T) {
 	}
 }
 
-// TestReportsFromLaterDocuments: region a was offline while the others removed region b and deleted their locks on it. While a catches
-// up, it passes versions that still have b. It must not conclude from the newest reports that nobody has voted for b.
+// TestReportsFromLaterDocuments: region a was offline while the others removed region b and deleted their locks on it.
+// While a catches up, it passes versions that still have b. It must not conclude from the newest reports that nobody
+// has voted for b.
 func TestReportsFromLaterDocuments(t *testing.T) {
 	c := newCluster(t, 5)
 	certified, other := fsmtest.Fork(40, 40, ""), fsmtest.Fork(40, 5, "'")

@@ -12,7 +12,8 @@ import (
 type Ledgers struct {
 	Region   string                      // the node's own
 	Document func() *federation.Document // the newest that the node knows
-	// Read calls read with the state of a region. It fails if the node has no copy of that region's ledger. Such a region counts as silent.
+	// Read calls read with the state of a region. It fails if the node has no copy of that region's ledger. Such a
+	// region counts as silent.
 	Read func(region string, read func(*fsm.View) error) error
 }
 
@@ -27,7 +28,13 @@ func query[T any](l Ledgers, region string, read func(*fsm.View) (T, error)) (va
 
 // Federation reads the votes on the next document from the ledgers of all regions.
 func (l Ledgers) Federation() (*Federation, error) {
-	f := &Federation{Region: l.Region, Choices: map[string]*fsm.Choice{}, Versions: map[string]int64{}, CheckKept: l.CheckKept}
+	f := &Federation{
+		Region:    l.Region,
+		Choices:   map[string]*fsm.Choice{},
+		Versions:  map[string]int64{},
+		CheckKept: l.CheckKept,
+	}
+
 	f.Text = func(digest [32]byte) []byte {
 		text, _ := l.DocumentText(digest) // the next poll tries again
 		return text
@@ -40,11 +47,13 @@ func (l Ledgers) Federation() (*Federation, error) {
 	}); err != nil {
 		return nil, err
 	}
+
 	for _, name := range f.Document.RegionNames() {
 		if name != l.Region {
 			_ = l.Read(name, func(v *fsm.View) error { return f.addVotes(name, v) }) // without a copy, the region counts as silent
 		}
 	}
+
 	return f, nil
 }
 
@@ -54,27 +63,31 @@ func (f *Federation) addVotes(region string, v *fsm.View) error {
 	if err != nil {
 		return err
 	}
+
 	f.Versions[region] = d.Version
 	switch {
 	case d.Version == f.Document.Version && d.Digest() == f.Document.Digest():
 		f.Choices[region], err = v.Choice()
 	case d.Version > f.Document.Version && f.Decided == nil:
 		var decided *federation.Decision
-		if decided, err = v.DecisionOf(f.Document.Version + 1); err == nil && f.Document.CheckDecision(decided) == nil {
+		decided, err = v.DecisionOf(f.Document.Version + 1)
+		if err == nil && f.Document.CheckDecision(decided) == nil {
 			f.Decided = decided
 		}
 	}
+
 	return err
 }
 
-// DocumentText looks for a federation document in this region's state, and then in the copies. If it finds none, the error is
-// [fsm.ErrNotFound], or the error of reading this region's state if that failed.
+// DocumentText looks for a federation document in this region's state, and then in the copies. If it finds none, the
+// error is [fsm.ErrNotFound], or the error of reading this region's state if that failed.
 func (l Ledgers) DocumentText(digest [32]byte) ([]byte, error) {
 	read := func(v *fsm.View) ([]byte, error) { return v.DocumentText(digest) }
 	text, err := query(l, l.Region, read)
 	if err == nil {
 		return text, nil
 	}
+
 	for _, name := range l.Document().RegionNames() {
 		if name == l.Region {
 			continue
@@ -83,16 +96,17 @@ func (l Ledgers) DocumentText(digest [32]byte) ([]byte, error) {
 			return text, nil
 		}
 	}
+
 	return nil, err
 }
 
 var errMirrorShort = errors.New("the copy has fewer entries")
 
-// CheckKept returns an error if a region's ledger does not begin with k. k is the prefix that a proposed document says the region
-// keeps in its new generation.
+// CheckKept returns an error if a region's ledger does not begin with k. k is the prefix that a proposed document says
+// the region keeps in its new generation.
 //
-// If the copy is too short to compare, it is enough that the document keeps all entries that this region voted for. The vote is
-// a lock, so another ledger will get no votes from this region. See [fsm.Lock].
+// If the copy is too short to compare, it is enough that the document keeps all entries that this region voted for. The
+// vote is a lock, so another ledger will get no votes from this region. See [fsm.Lock].
 func (l Ledgers) CheckKept(region string, k federation.Kept) error {
 	compare := func(v *fsm.View) (err error) {
 		if size, err := v.Ledger().Size(); err != nil || size < k.Entries {
@@ -100,13 +114,15 @@ func (l Ledgers) CheckKept(region string, k federation.Kept) error {
 		}
 		same, err := fsm.Keeps(k, v.Ledger())
 		if err == nil && !same {
-			err = fmt.Errorf("the ledger of region %s does not begin with the %d entries that the document keeps", region, k.Entries)
+			err = fmt.Errorf("the ledger of region %s does not begin with the %d entries that the document keeps",
+				region, k.Entries)
 		}
 		return err
 	}
 	if err := l.Read(region, compare); region == l.Region || !errors.Is(err, errMirrorShort) {
 		return err
 	}
+
 	lock, err := query(l, l.Region, func(v *fsm.View) (*fsm.Lock, error) { return v.Lock(region) })
 	switch {
 	case errors.Is(err, fsm.ErrNotFound):
@@ -114,5 +130,6 @@ func (l Ledgers) CheckKept(region string, k federation.Kept) error {
 	case err == nil && lock.Last.Size > k.Entries:
 		return fmt.Errorf("this region voted for %d entries of region %s, but the document keeps %d, and this node's copy is too short to compare them", lock.Last.Size, region, k.Entries)
 	}
+
 	return err
 }

@@ -12,7 +12,8 @@ import (
 	"github.com/bizra/bizra/fsm/federation"
 )
 
-// The handover of locks is this protocol's view change; fsm/attest_locks.go says why it is needed. After a region has adopted a document, it
+// The handover of locks is this protocol's view change; fsm/attest_locks.go says why it is needed. After a region has
+// adopted a document, it
 //
 //  1. publishes its locks in a report, like PBFT's VIEW-CHANGE message;
 //  2. waits for a quorum of reports, and takes over their locks. There is no primary, so each region computes its own NEW-VIEW.
@@ -41,13 +42,15 @@ func (l Ledgers) readProgress(doc *federation.Document) (p progress, err error) 
 	return p, err
 }
 
-// handOver takes the next step of the handover to doc, if one is left. mayVote says whether the region may vote on a further
-// document, and is valid even with an error. Pending origins do not prevent that, or an origin that forked could block its own removal.
+// handOver takes the next step of the handover to doc, if one is left. mayVote says whether the region may vote on a
+// further document, and is valid even with an error. Pending origins do not prevent that, or an origin that forked
+// could block its own removal.
 func (d *Driver) handOver(ctx context.Context, raft Raft, doc *federation.Document) (mayVote bool, err error) {
 	p, err := d.Ledgers.readProgress(doc)
 	if err != nil {
 		return false, err
 	}
+
 	d.pending.Store(int64(len(p.pending)))
 	if p.needsKeys {
 		return false, nil
@@ -58,7 +61,8 @@ func (d *Driver) handOver(ctx context.Context, raft Raft, doc *federation.Docume
 	return p.taken, err
 }
 
-// takeLocks proposes the region's report if it has none yet. Otherwise it takes over the locks on the pending origins, as far as it can.
+// takeLocks proposes the region's report if it has none yet. Otherwise it takes over the locks on the pending origins,
+// as far as it can.
 func (d *Driver) takeLocks(ctx context.Context, raft Raft, doc *federation.Document, p progress) error {
 	l := d.Ledgers
 	if l.beganTogether(doc) {
@@ -96,22 +100,30 @@ func (d *Driver) takeLocks(ctx context.Context, raft Raft, doc *federation.Docum
 	return err
 }
 
-// report signs and proposes the region's report. The locks cannot change meanwhile, because the region does not vote before it has reported.
+// report signs and proposes the region's report. The locks cannot change meanwhile, because the region does not vote
+// before it has reported.
 func (d *Driver) report(raft Raft, doc *federation.Document) error {
-	digest, err := query(d.Ledgers, d.Ledgers.Region, func(v *fsm.View) ([32]byte, error) { return v.DueReport(doc.Version) })
+	digest, err := query(d.Ledgers, d.Ledgers.Region, func(v *fsm.View) ([32]byte, error) {
+		return v.DueReport(doc.Version)
+	})
 	if err != nil {
 		return err
 	}
+
 	key, err := d.CosignKey()
 	if err != nil {
 		return err
 	}
+
 	signature, err := key.Sign(doc.ReportText(digest))
 	if err != nil {
 		return err
 	}
-	return raft.StepDocument(&fsm.DocumentStep{Step: fsm.StepReport, Version: doc.Version, Report: digest,
-		Endorsements: []federation.Endorsement{{Region: d.Ledgers.Region, Signature: signature}}}, nil)
+
+	return raft.StepDocument(&fsm.DocumentStep{
+		Step: fsm.StepReport, Version: doc.Version, Report: digest,
+		Endorsements: []federation.Endorsement{{Region: d.Ledgers.Region, Signature: signature}},
+	}, nil)
 }
 
 // previous returns the version of the document before doc.
@@ -123,13 +135,15 @@ func (l Ledgers) previous(doc *federation.Document) (*federation.Document, error
 	return federation.Parse(text)
 }
 
-// beganTogether reports whether the federation was founded with this document, which may have a version above 1. If so, there are no
-// locks to take over.
+// beganTogether reports whether the federation was founded with this document, which may have a version above 1. If so,
+// there are no locks to take over.
 //
-// It is enough that the ledgers of a quorum began with it. Had the regions chosen it, any quorum would include an honest one that committed to it.
-// A region that joins also begins with the document, so all ledgers must have begun with it if the document has a new generation.
+// It is enough that the ledgers of a quorum began with it. Had the regions chosen it, any quorum would include an
+// honest one that committed to it. A region that joins also begins with the document, so all ledgers must have begun
+// with it if the document has a new generation.
 func (l Ledgers) beganTogether(doc *federation.Document) bool {
-	began, needed := 0, federation.DecisionQuorum(len(doc.Regions))
+	began := 0
+	needed := federation.DecisionQuorum(len(doc.Regions))
 	for i := range doc.Regions {
 		r := &doc.Regions[i]
 		if r.Generation == doc.Version {
@@ -139,6 +153,7 @@ func (l Ledgers) beganTogether(doc *federation.Document) bool {
 			began++
 		}
 	}
+
 	return began >= needed
 }
 
@@ -154,12 +169,13 @@ type report struct {
 	notes map[string][][]byte // by origin; their signatures are not verified yet
 }
 
-// newHandover returns a handover without reports. The reporters are the regions that are in both documents with the same ledger.
-// A region that leaves is not among them, because nobody follows its ledger any more.
+// newHandover returns a handover without reports. The reporters are the regions that are in both documents with the
+// same ledger. A region that leaves is not among them, because nobody follows its ledger any more.
 func newHandover(before, doc *federation.Document) *handover {
 	stay := slices.DeleteFunc(before.RegionNames(), func(name string) bool { return !before.SameLedger(doc, name) })
 	if len(stay) == 1 {
-		// The previous document had at most two regions, so it tolerated no liar. The one ledger that continues has not forked.
+		// The previous document had at most two regions, so it tolerated no liar. The one ledger that continues has not
+		// forked.
 		stay = nil
 	}
 	return &handover{before: before, doc: doc, reporters: stay}
@@ -172,24 +188,28 @@ func (l Ledgers) readReports(h *handover) error {
 			h.add(r)
 		}
 	}
+
 	complete := 0
 	for i := range h.reports {
 		if h.reports[i].Complete {
 			complete++
 		}
 	}
+
 	if !h.enough(len(h.reports), complete) {
-		return fmt.Errorf("this node has the reports of %d of %d regions, and %d of them are complete", len(h.reports), len(h.reporters), complete)
+		return fmt.Errorf("this node has the reports of %d of %d regions, and %d of them are complete",
+			len(h.reports), len(h.reporters), complete)
 	}
 	return nil
 }
 
-// add adds a report if it is for this handover. An earlier report lacks the newest votes. A later one may lack the locks on an
-// origin that has left since. Skipping it does no harm, because this region adopts the later document next.
+// add adds a report if it is for this handover. An earlier report lacks the newest votes. A later one may lack the
+// locks on an origin that has left since. Skipping it does no harm, because this region adopts the later document next.
 func (h *handover) add(r fsm.LockReport) {
 	if r.Version != h.doc.Version {
 		return
 	}
+
 	notes := map[string][][]byte{}
 	for _, note := range r.Notes {
 		// Only a lying region exceeds the limit, and safety does not depend on its report.
@@ -197,11 +217,13 @@ func (h *handover) add(r fsm.LockReport) {
 			notes[c.Region()] = append(notes[c.Region()], note)
 		}
 	}
+
 	h.reports = append(h.reports, report{r, notes})
 }
 
-// enough returns true if there is a quorum of reports, and f+1 of them are complete. Both numbers are those of the document with
-// fewer regions, so the honest regions that stay can always reach them. In a handover to version v, that covers every certificate:
+// enough returns true if there is a quorum of reports, and f+1 of them are complete. Both numbers are those of the
+// document with fewer regions, so the honest regions that stay can always reach them. In a handover to version v, that
+// covers every certificate:
 //
 //   - For a certificate of v-1, the quorum includes an honest region that voted for it, and reported afterward.
 //   - For an older one, one of the f+1 complete reports is honest, and has a lock that extends it.
@@ -215,6 +237,7 @@ func (l Ledgers) selectLocks(h *handover, origins []string) (notes [][]byte, pen
 	for _, origin := range origins {
 		var selected [][]byte
 		var ok bool
+
 		// All comparisons use one view, because a copy can be rebuilt from another fork at any time.
 		if err := l.Read(origin, func(v *fsm.View) error {
 			selected, ok = h.locksOn(origin, func(c *checkpoint.Checkpoint) bool {
@@ -225,7 +248,9 @@ func (l Ledgers) selectLocks(h *handover, origins []string) (notes [][]byte, pen
 		}); err != nil {
 			selected, ok = h.locksOn(origin, func(*checkpoint.Checkpoint) bool { return false })
 		}
-		if notes = append(notes, selected...); !ok {
+
+		notes = append(notes, selected...)
+		if !ok {
 			pending = append(pending, origin)
 		}
 	}
@@ -238,17 +263,19 @@ type lock struct {
 	note []byte
 }
 
-// locksOn selects the locks to take over on an origin. They cover all locks of as many reports as [handover.enough] needs. ok is
-// false if it finds no such set. inCopy reports whether this node's copy of the origin's ledger contains a checkpoint.
+// locksOn selects the locks to take over on an origin. They cover all locks of as many reports as [handover.enough]
+// needs. ok is false if it finds no such set. inCopy reports whether this node's copy of the origin's ledger contains a
+// checkpoint.
 //
-// The result has [fsm.LocksTakenMax] places. All checkpoints in the copy share one place, because the largest extends the others.
-// Each checkpoint that the copy lacks needs a place of its own. A report counts only if all its checkpoints have a place, and reports
-// that need the fewest places go first. So once the copy has caught up with an honest origin, all honest reports count, whatever
-// the others contain.
+// The result has [fsm.LocksTakenMax] places. All checkpoints in the copy share one place, because the largest extends
+// the others. Each checkpoint that the copy lacks needs a place of its own. A report counts only if all its checkpoints
+// have a place, and reports that need the fewest places go first. So once the copy has caught up with an honest origin,
+// all honest reports count, whatever the others contain.
 func (h *handover) locksOn(origin string, inCopy func(*checkpoint.Checkpoint) bool) (notes [][]byte, ok bool) {
 	if !h.before.SameLedger(h.doc, origin) {
 		return nil, true // the ledger or its generation begins with this document, so nobody has voted for it before
 	}
+
 	type candidate struct {
 		complete bool
 		missing  []lock // the report's checkpoints that the copy lacks
@@ -267,23 +294,29 @@ func (h *handover) locksOn(origin string, inCopy func(*checkpoint.Checkpoint) bo
 			}
 		}
 	}
+
 	slices.SortStableFunc(candidates, func(a, b candidate) int { return cmp.Compare(len(a.missing), len(b.missing)) })
 	var selected []lock
 	if largest.note != nil {
 		selected = append(selected, largest)
 	}
-	reports, complete := 0, 0
+
+	reports := 0
+	complete := 0
 	for _, c := range candidates {
 		if both := union(selected, c.missing); len(both) <= fsm.LocksTakenMax {
-			selected, reports = both, reports+1
+			selected = both
+			reports++
 			if c.complete {
 				complete++
 			}
 		}
 	}
+
 	if !h.enough(reports, complete) {
 		return nil, false
 	}
+
 	for i := range selected {
 		notes = append(notes, selected[i].note)
 	}

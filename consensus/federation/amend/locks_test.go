@@ -13,10 +13,18 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 )
 
-// note returns a checkpoint of region b that a region has signed. The first byte of the root says which fork it belongs to.
+// note returns a checkpoint of region b that a region has signed. The first byte of the root says which fork it belongs
+// to.
 func note(t *testing.T, fed *fsmtest.Federation, signer string, size int64, fork byte) []byte {
 	t.Helper()
-	c := &checkpoint.Checkpoint{Origin: fed.Document.Origin("b"), Size: size, Root: [32]byte{fork}, Document: 1, DocumentDigest: fed.Document.Digest()}
+	c := &checkpoint.Checkpoint{
+		Origin:         fed.Document.Origin("b"),
+		Size:           size,
+		Root:           [32]byte{fork},
+		Document:       1,
+		DocumentDigest: fed.Document.Digest(),
+	}
+
 	signed, err := checkpoint.Sign(c, fed.LogKeys[signer])
 	if err != nil {
 		t.Fatal(err)
@@ -47,27 +55,41 @@ func TestLocksOnAnOrigin(t *testing.T) {
 		}
 		return r
 	}
+
 	pending := func(r fsm.LockReport) fsm.LockReport { r.Pending = []string{"b"}; return r }
 	invented, replayed := locks(), locks()
 	for size := range int64(200) {
 		invented.Notes = append(invented.Notes, note(t, fed, "d", 100+size, 1))
 		replayed.Notes = append(replayed.Notes, note(t, fed, "b", 100+size, 1))
 	}
+
 	for _, c := range []struct {
 		name    string
 		copied  int64
 		reports []fsm.LockReport
 		want    []int64 // nil if the origin stays pending
 	}{
-		{"the largest in the copy covers the others", 9, []fsm.LockReport{locks(1, 2, 3), locks(9), locks(7, 8)}, []int64{9}},
+		{
+			"the largest in the copy covers the others", 9,
+			[]fsm.LockReport{locks(1, 2, 3), locks(9), locks(7, 8)},
+			[]int64{9},
+		},
 		{"at the limit", 1, []fsm.LockReport{locks(1), locks(2, 3), locks(3, 4)}, []int64{1, 2, 3, 4}},
 		{"above the limit", 1, []fsm.LockReport{locks(1), locks(2, 3), locks(4, 5)}, nil},
 		{"a liar invents checkpoints", 9, []fsm.LockReport{invented, locks(7), locks(9)}, []int64{9}},
-		{"a liar replays checkpoints that the copy lacks", 7, []fsm.LockReport{replayed, locks(7), locks(8), locks(9)}, []int64{7, 8, 9}},
+		{
+			"a liar replays checkpoints that the copy lacks", 7,
+			[]fsm.LockReport{replayed, locks(7), locks(8), locks(9)},
+			[]int64{7, 8, 9},
+		},
 		{"the quorum needs that liar", 7, []fsm.LockReport{replayed, locks(7), locks(9)}, nil},
 		{"and the copy has caught up", 999, []fsm.LockReport{replayed, locks(7), locks(9)}, []int64{104}},
 		{"a liar calls the origin pending", 9, []fsm.LockReport{pending(locks()), locks(7), locks(9)}, []int64{9}},
-		{"only one report has the older locks", 9, []fsm.LockReport{pending(locks(8)), pending(locks(7)), locks(9)}, nil},
+		{
+			"only one report has the older locks", 9,
+			[]fsm.LockReport{pending(locks(8)), pending(locks(7)), locks(9)},
+			nil,
+		},
 	} {
 		notes, ok := handoverWith(fed, c.reports...).locksOn("b", mirrorOf(1, c.copied))
 		if ok != (c.want != nil) || !slices.EqualFunc(notes, locks(c.want...).Notes, slices.Equal) {
@@ -76,8 +98,8 @@ func TestLocksOnAnOrigin(t *testing.T) {
 	}
 }
 
-// TestCertifiedLockIsNeverLeftOut: whatever liars report and whichever fork the copy has, the selection covers a checkpoint
-// that a quorum voted for, or the origin stays pending.
+// TestCertifiedLockIsNeverLeftOut: whatever liars report and whichever fork the copy has, the selection covers a
+// checkpoint that a quorum voted for, or the origin stays pending.
 func TestCertifiedLockIsNeverLeftOut(t *testing.T) {
 	const regions, certified = 10, 6
 	fed := fsmtest.New(regions, 1)
@@ -85,33 +107,41 @@ func TestCertifiedLockIsNeverLeftOut(t *testing.T) {
 	for size := range int64(8) {
 		all = append(all, note(t, fed, "b", 1+size, 1), note(t, fed, "b", 1+size, 2))
 	}
+
 	outcomes := map[bool]int{}
 	rapid.Check(t, func(rt *rapid.T) {
 		reports := make([]fsm.LockReport, regions)
 		for i := range reports {
-			reports[i] = fsm.LockReport{Complete: true, Notes: rapid.SliceOfN(rapid.SampledFrom(all), 0, 3).Draw(rt, "locks")}
+			reports[i] = fsm.LockReport{
+				Complete: true,
+				Notes:    rapid.SliceOfN(rapid.SampledFrom(all), 0, 3).Draw(rt, "locks"),
+			}
 			if i < federation.Quorum(regions)-federation.FaultsTolerated(regions) { // the honest regions of the quorum
 				reports[i].Notes = append(reports[i].Notes, note(t, fed, "b", rapid.Int64Range(certified, 8).Draw(rt, "voted"), 1))
 			}
 		}
+
 		known := rapid.Permutation(reports).Draw(rt, "order")[:rapid.IntRange(7, regions).Draw(rt, "known")]
 		notes, ok := handoverWith(fed, known...).locksOn("b", mirrorOf(rapid.ByteRange(1, 2).Draw(rt, "fork"), rapid.Int64Range(0, 8).Draw(rt, "copied")))
 		covered := slices.ContainsFunc(notes, func(note []byte) bool {
 			c, err := fsm.UnverifiedCheckpoint(note)
 			return err == nil && c.Root[0] == 1 && c.Size >= certified
 		})
-		if outcomes[ok]++; ok && !covered || len(notes) > fsm.LocksTakenMax {
-			rt.Fatalf("took over %s, want at most %d locks that cover %d entries of fork 1", notes, fsm.LocksTakenMax, certified)
+		outcomes[ok]++
+		if ok && !covered || len(notes) > fsm.LocksTakenMax {
+			rt.Fatalf("took over %s, want at most %d locks that cover %d entries of fork 1",
+				notes, fsm.LocksTakenMax, certified)
 		}
 	})
+
 	t.Logf("finished %d times, pending %d times", outcomes[true], outcomes[false])
 	if outcomes[true] == 0 {
 		t.Error("the handover never finished, so nothing was checked")
 	}
 }
 
-// TestQuorumOfReports checks the numbers in the proof for every size of federation and every kind of change: the honest regions
-// that stay are enough, and any reports that are enough include an honest voter of each certificate.
+// TestQuorumOfReports checks the numbers in the proof for every size of federation and every kind of change: the honest
+// regions that stay are enough, and any reports that are enough include an honest voter of each certificate.
 func TestQuorumOfReports(t *testing.T) {
 	document := func(n int) *federation.Document {
 		d := &federation.Document{Regions: make([]federation.Region, n)}
@@ -139,7 +169,8 @@ func TestQuorumOfReports(t *testing.T) {
 				t.Errorf("%d regions, %s: the reports of the honest regions that stay are not enough", n, c.name)
 			}
 			if withoutVote := n - federation.Quorum(n); h.enough(withoutVote+c.liars, n) {
-				t.Errorf("%d regions, %s: the reports of the liars and of those that did not vote are enough", n, c.name)
+				t.Errorf("%d regions, %s: the reports of the liars and of those that did not vote are enough",
+					n, c.name)
 			}
 			if h.enough(n, c.liars) {
 				t.Errorf("%d regions, %s: it is enough that the liars call their reports complete", n, c.name)

@@ -18,19 +18,21 @@ import (
 
 var update = flag.Bool("update", false, "write what the dialogues give into testdata")
 
-// TestDialogues runs the files in testdata. A file has blocks of commands, a line ----, and the expected output. Its first lines say
-// which rule it tests.
+// TestDialogues runs the files in testdata. A file has blocks of commands, a line ----, and the expected output. Its
+// first lines say which rule it tests.
 func TestDialogues(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.dialogue")
 	if err != nil || len(files) < 20 {
 		t.Fatalf("%d dialogues: %v", len(files), err)
 	}
+
 	for _, file := range files {
 		t.Run(strings.TrimSuffix(filepath.Base(file), ".dialogue"), func(t *testing.T) {
 			text, err := os.ReadFile(file)
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			got := play(t, string(text))
 			switch {
 			case got == string(text):
@@ -55,6 +57,7 @@ func play(t *testing.T, text string) string {
 		if i > 0 {
 			out.WriteByte('\n')
 		}
+
 		out.WriteString(commands)
 		ran := 0
 		for line := range strings.Lines(commands) {
@@ -64,11 +67,13 @@ func play(t *testing.T, text string) string {
 			ran++
 			d.run(strings.Fields(line))
 		}
+
 		if ran > 0 {
 			fmt.Fprintf(&out, "----\n%s", d.w.out.String())
 			d.w.out.Reset()
 		}
 	}
+
 	return out.String()
 }
 
@@ -83,13 +88,18 @@ func (d *dialogue) run(f []string) {
 		d.w = newWorld(d.t, d.number(arg(f, "regions"), 4), d.number(arg(f, "voters"), 1))
 		return
 	}
+
 	commands := map[string]func(f []string){
 		"grow": d.grow, "seal": d.seal, "sync": d.sync, "follow": d.follow, "deliver": d.deliver, "drop": d.drop,
-		"commit": d.commit, "lose": d.lose, "apply": d.apply, "crash": d.crash, "start": d.start, "leader": d.leader, "tick": d.tick,
-		"exchange": d.exchange, "settle": d.settle, "fork": d.fork, "rewrite": d.rewrite, "lie": d.lie, "serve": d.serve, "restore": d.restore,
-		"replay": d.replay, "retired": d.retired, "locks": d.locks, "status": d.status, "garbage": d.garbage, "offer": d.offer, "ahead": d.ahead,
+		"commit": d.commit, "lose": d.lose, "apply": d.apply, "crash": d.crash, "start": d.start, "leader": d.leader,
+		"tick":     d.tick,
+		"exchange": d.exchange, "settle": d.settle, "fork": d.fork, "rewrite": d.rewrite, "lie": d.lie,
+		"serve": d.serve, "restore": d.restore,
+		"replay": d.replay, "retired": d.retired, "locks": d.locks, "status": d.status, "garbage": d.garbage,
+		"offer": d.offer, "ahead": d.ahead,
 		"repropose": d.repropose, "oldvote": d.oldVote, "colluders": d.colluders, "certificates": d.certificates,
 	}
+
 	run, ok := commands[f[0]]
 	if !ok {
 		d.t.Fatalf("command %q is not known", f[0])
@@ -150,6 +160,7 @@ func (d *dialogue) grow(f []string) {
 		d.w.growFork(z, fork, count)
 		return
 	}
+
 	z.grow(d.w, count)
 	z.applyAll()
 }
@@ -187,7 +198,9 @@ func (d *dialogue) follow(f []string) {
 
 // pick selects messages by their receiver (to=NODE) or their origin (of=REGION).
 func (d *dialogue) pick(f []string) func(packet) bool {
-	to, of, kind := arg(f, "to"), arg(f, "of"), d.number(arg(f, "kind"), 0)
+	to := arg(f, "to")
+	of := arg(f, "of")
+	kind := d.number(arg(f, "kind"), 0)
 	return func(p packet) bool {
 		s, err := d.w.open(p.data, d.w.fed.Document)
 		return (to == "" || p.to == to || d.w.nodes[p.to].zone.name == to) && (of == "" || err == nil && s.Origin == of) &&
@@ -286,6 +299,7 @@ func (d *dialogue) lie(f []string) {
 		if s.Size != size && !slices.Contains(f, "unsealed") {
 			continue
 		}
+
 		c := s.Checkpoint()
 		switch {
 		case slices.Contains(f, "state"):
@@ -295,9 +309,11 @@ func (d *dialogue) lie(f []string) {
 		case slices.Contains(f, "unsealed"):
 			c.Size = size
 		}
+
 		d.w.lie(z, c)
 		return
 	}
+
 	d.t.Fatalf("%s has no seal of %d entries", f[0], size)
 }
 
@@ -336,6 +352,7 @@ func (d *dialogue) replay(f []string) {
 			n.step(attest.Received{Data: p.data})
 		}
 	}
+
 	d.w.say("%d messages came again", count)
 }
 
@@ -353,14 +370,18 @@ func (d *dialogue) retired(f []string) {
 
 func (d *dialogue) garbage(f []string) {
 	n := d.node(arg(f, "to"))
-	for _, data := range [][]byte{nil, {1}, {9, 9}, []byte("hello"), bytes.Repeat([]byte{1}, attest.MessageBytesMax+1)} {
+	for _, data := range [][]byte{
+		nil, {1}, {9, 9}, []byte("hello"), bytes.Repeat([]byte{1}, attest.MessageBytesMax+1),
+	} {
 		n.step(attest.Received{Data: data})
 	}
+
 	for _, p := range slices.Clone(d.w.sent) {
 		data := slices.Clone(p.data)
 		data[len(data)/2] ^= 1
 		n.step(attest.Received{Data: data})
 	}
+
 	d.status([]string{n.id})
 }
 
@@ -370,12 +391,14 @@ func (d *dialogue) locks(f []string) {
 		if len(f) > 0 && !slices.Contains(f, n.id) || !n.up() {
 			continue
 		}
+
 		var parts []string
 		for _, origin := range d.w.names() {
 			if size := n.locked(origin); size > 0 {
 				parts = append(parts, fmt.Sprintf("%s at %d", origin, size))
 			}
 		}
+
 		if len(parts) == 0 {
 			parts = []string{"nothing"}
 		}
@@ -394,7 +417,8 @@ func (d *dialogue) status(f []string) {
 	}
 }
 
-// offer runs the exchanges that the machines request in the next ticks, each with the first running voter, until there are no more.
+// offer runs the exchanges that the machines request in the next ticks, each with the first running voter, until there
+// are no more.
 func (d *dialogue) offer(f []string) {
 	for range d.number(arg(f, "seconds"), 10) {
 		mark := d.w.out.Len()

@@ -11,13 +11,14 @@ import (
 type Views interface {
 	// Own passes the state that this region has applied. It returns the error of fn unchanged.
 	Own(fn func(*fsm.View) error) error
-	// Mirror passes this node's re-executed copy of another region's ledger. If there is none at the moment, fn is not called. An error of fn
-	// means that the copy is damaged, which does not affect the other regions: the implementation should repair the copy and return nil.
+	// Mirror passes this node's re-executed copy of another region's ledger. If there is none at the moment, fn is not
+	// called. An error of fn means that the copy is damaged, which does not affect the other regions: the
+	// implementation should repair the copy and return nil.
 	Mirror(origin string, fn func(*fsm.View) error) error
 }
 
-// ErrUnsigned is returned, wrapped, by a [RegionSigner] that does not have the signature yet. It may be signing, or its keys may be
-// unavailable. The machine asks again at the next [Tick].
+// ErrUnsigned is returned, wrapped, by a [RegionSigner] that does not have the signature yet. It may be signing, or its
+// keys may be unavailable. The machine asks again at the next [Tick].
 var ErrUnsigned = errors.New("not signed yet")
 
 // RegionSigner signs for the region. It is called only for what the region's Raft has committed. It must not block.
@@ -46,7 +47,8 @@ type (
 	Tick struct{}
 	// Leading says whether this node leads its region's Raft.
 	Leading struct{ Leading bool }
-	// Agreed says that a majority of the voters, including this one, computed the same checkpoint for this region's seal Number and all before it.
+	// Agreed says that a majority of the voters, including this one, computed the same checkpoint for this region's
+	// seal Number and all before it.
 	Agreed struct{ Number int64 }
 	// Applied is the result of an attestation command in this region's Raft, whoever proposed it.
 	Applied struct{ Result fsm.Attested }
@@ -91,7 +93,8 @@ type (
 		Topic Topic
 		Data  []byte
 	}
-	// Offer asks for an exchange with a voter of the region, another one each time, because one of the two regions lacks something.
+	// Offer asks for an exchange with a voter of the region, another one each time, because one of the two regions
+	// lacks something.
 	Offer struct{ Region string }
 	// Propose is a command for this region's Raft.
 	Propose struct {
@@ -100,7 +103,8 @@ type (
 		Origin    string
 		Size      int64 // entries voted for or certified
 	}
-	// NewCertificate is a new, verified certificate. One of this region can be reported twice: when it is received and when it is applied.
+	// NewCertificate is a new, verified certificate. One of this region can be reported twice: when it is received and
+	// when it is applied.
 	NewCertificate struct {
 		Origin string
 		Size   int64
@@ -123,8 +127,8 @@ const (
 	AlarmEvidence AlarmKind = "evidence"
 	// AlarmCertificate: two certificates of a region contradict each other. That takes at least a third of the regions.
 	AlarmCertificate AlarmKind = "certificate"
-	// AlarmForked: a quorum certified another ledger than the one this region received, or another than this region's own. Either the origin
-	// lied, or liars have cut this region off.
+	// AlarmForked: a quorum certified another ledger than the one this region received, or another than this region's
+	// own. Either the origin lied, or liars have cut this region off.
 	AlarmForked AlarmKind = "forked"
 	// AlarmRefused: another region refuses a checkpoint of this one.
 	AlarmRefused AlarmKind = "refused"

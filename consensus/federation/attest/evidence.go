@@ -29,11 +29,14 @@ func (m *Machine) statements(r *region, more ...signed) ([]signed, error) {
 			notes = append(notes, checkpointOf(m.own.certificate))
 		}
 	}
+
 	all, err := parse(notes)
 	if err != nil {
 		return nil, err
 	}
+
 	all = slices.Concat(all, r.votes, r.notes, more)
+
 	// Checkpoints under a retired key prove nothing.
 	return slices.DeleteFunc(all, func(n signed) bool { return !m.currentDocument(&n.Checkpoint) }), nil
 }
@@ -45,25 +48,30 @@ func checkpointOf(certificate []byte) []byte {
 	return slices.Concat(body, []byte("\n\n"), line, []byte("\n"))
 }
 
-// findEvidence looks for two contradicting checkpoints among more and those that the region signed before. It reports whether it found evidence,
-// which it also publishes.
+// findEvidence looks for two contradicting checkpoints among more and those that the region signed before. It reports
+// whether it found evidence, which it also publishes.
 func (m *Machine) findEvidence(r *region, more ...signed) (bool, error) {
 	if r.evidence != nil {
 		return false, nil
 	}
+
 	all, err := m.statements(r, more...)
 	if err != nil || len(all) < 2 {
 		return false, err
 	}
+
 	e := contradiction(all)
 	if e == nil {
-		if e, err = m.rewritten(r, all); err != nil || e == nil {
+		e, err = m.rewritten(r, all)
+		if err != nil || e == nil {
 			return false, err
 		}
 	}
+
 	if r.evidence, err = e.Marshal(); err != nil {
 		return false, err
 	}
+
 	// Every node may publish evidence, because it proves itself.
 	m.publish(TopicEvidence, "", m.encodeEvidence(r))
 	for _, name := range m.names {
@@ -82,14 +90,15 @@ func contradiction(all []signed) *checkpoint.Evidence {
 	return nil
 }
 
-// rewritten finds a checkpoint that is not in the executed ledger, and a larger one that is. The ledger proves that the second does not
-// extend the first.
+// rewritten finds a checkpoint that is not in the executed ledger, and a larger one that is. The ledger proves that the
+// second does not extend the first.
 func (m *Machine) rewritten(r *region, sorted []signed) (e *checkpoint.Evidence, err error) {
 	err = m.readMirror(r, func(v *fsm.View) error {
 		size, err := v.Ledger().Size()
 		if err != nil {
 			return err
 		}
+
 		matched := int64(0) // the ledger contains every vote up to this size, because each vote extends the one before
 		if last := r.votedSize(); last > 0 && last <= size {
 			same, err := sameRoot(v, &r.votes[len(r.votes)-1].Checkpoint)
@@ -100,16 +109,19 @@ func (m *Machine) rewritten(r *region, sorted []signed) (e *checkpoint.Evidence,
 				matched = last
 			}
 		}
+
 		var first *signed
 		for i := range sorted {
 			n := &sorted[i]
 			if n.Size > size {
 				return nil
 			}
+
 			same := n.Size <= matched && slices.ContainsFunc(r.votes, func(o signed) bool { return o.Checkpoint == n.Checkpoint })
 			if !same {
 				same, err = sameRoot(v, &n.Checkpoint)
 			}
+
 			switch {
 			case err != nil:
 				return err
@@ -120,6 +132,7 @@ func (m *Machine) rewritten(r *region, sorted []signed) (e *checkpoint.Evidence,
 				return err
 			}
 		}
+
 		return nil
 	})
 	return e, err
@@ -134,28 +147,33 @@ func rewriting(v *fsm.View, first, second *signed) (*checkpoint.Evidence, error)
 	return &checkpoint.Evidence{First: first.note, Second: second.note, Root: root, Proof: proof}, nil
 }
 
-// receiveCertificate keeps the newest certificate of another region. A quorum confirms it, even if this region received, voted for or
-// executed something else.
+// receiveCertificate keeps the newest certificate of another region. A quorum confirms it, even if this region
+// received, voted for or executed something else.
 func (m *Machine) receiveCertificate(s *Statement) (bool, error) {
 	if s.Origin == m.cfg.Region {
 		return m.receiveOwnCertificate(s)
 	}
+
 	r := m.regions[s.Origin]
 	if bytes.Equal(r.certificate, s.Note) {
 		return false, nil
 	}
+
 	c := s.Checkpoint
 	known, err := m.verdict(r, &r.certified)
 	if err != nil {
 		return false, err
 	}
+
 	now, err := m.verdict(r, c)
 	if err != nil {
 		return false, err
 	}
+
 	voted := func(n signed) bool { return n.Size == c.Size && n.Checkpoint != *c }
 	switch {
-	// If the copy has the larger checkpoint's root, it also has the right root for every smaller size. The reverse does not hold.
+	// If the copy has the larger checkpoint's root, it also has the right root for every smaller size. The reverse does
+	// not hold.
 	case c.Size == r.certified.Size && *c != r.certified,
 		c.Size > r.certified.Size && now == agrees && known == differs, c.Size < r.certified.Size && now == differs && known == agrees:
 		return true, m.alarmContradiction(r, s, AlarmCertificate, "two certificates contradict each other")
@@ -164,9 +182,11 @@ func (m *Machine) receiveCertificate(s *Statement) (bool, error) {
 			return false, err
 		}
 	}
+
 	if c.Size <= r.certified.Size {
 		return false, nil
 	}
+
 	r.certificate, r.certified = s.Note, *c
 	m.emit(NewCertificate{Origin: r.name, Size: c.Size, Note: s.Note})
 	return true, m.examine(r)
@@ -185,6 +205,7 @@ func (m *Machine) verdict(r *region, c *checkpoint.Checkpoint) (is verdict, err 
 	if c.Size == 0 {
 		return unknown, nil
 	}
+
 	err = m.readMirror(r, func(v *fsm.View) error {
 		same, err := sameRoot(v, c)
 		switch {
@@ -197,6 +218,7 @@ func (m *Machine) verdict(r *region, c *checkpoint.Checkpoint) (is verdict, err 
 		}
 		return err
 	})
+
 	return is, err
 }
 

@@ -6,8 +6,9 @@ import (
 	"github.com/bizra/bizra/fsm"
 )
 
-// needsExchange reports whether an exchange with the region is needed: it has not cosigned one of this region's checkpoints, has not
-// certified what this region cosigned, lacks evidence, or has not sent a checkpoint that this region expects.
+// needsExchange reports whether an exchange with the region is needed: it has not cosigned one of this region's
+// checkpoints, has not certified what this region cosigned, lacks evidence, or has not sent a checkpoint that this
+// region expects.
 func (m *Machine) needsExchange(r *region) bool {
 	if r.wants {
 		return true
@@ -15,16 +16,19 @@ func (m *Machine) needsExchange(r *region) bool {
 	if r.evidence == nil && r.votedSize() > r.certified.Size {
 		return true
 	}
+
 	for _, s := range m.own.seals {
 		if _, has := s.lines[r.name]; !has {
 			return true
 		}
 	}
+
 	for _, name := range m.names {
 		if name != r.name && m.regions[name].recorded && !slices.Contains(r.knowsEvidence, name) {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -34,6 +38,7 @@ func (m *Machine) exchanged(name string, x *Exchange) error {
 		m.counts.Other++
 		return nil
 	}
+
 	r.knowsSize = x.Certified
 	r.knowsEvidence = slices.Clone(x.Evidence)
 	r.lacks = false
@@ -57,17 +62,25 @@ func (m *Machine) exchanged(name string, x *Exchange) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
-// Exchange returns what a region may lack. It is the request of an exchange, and the response once the request was passed to
-// [Machine.Step]. An error has the same meaning as there.
+// Exchange returns what a region may lack. It is the request of an exchange, and the response once the request was
+// passed to [Machine.Step]. An error has the same meaning as there.
 func (m *Machine) Exchange(name string) (*Exchange, error) {
-	x := &Exchange{Version: exchangeVersion, Region: m.cfg.Region, Document: m.cfg.Document.Version, Evidence: m.byzantineRegions()}
+	x := &Exchange{
+		Version:  exchangeVersion,
+		Region:   m.cfg.Region,
+		Document: m.cfg.Document.Version,
+		Evidence: m.byzantineRegions(),
+	}
+
 	r, ok := m.regions[name]
 	if !ok || r.self {
 		return x, nil
 	}
+
 	x.Certified = r.certified.Size
 	total := 0
 	add := func(data []byte) {
@@ -76,34 +89,42 @@ func (m *Machine) Exchange(name string) (*Exchange, error) {
 			total += len(data)
 		}
 	}
-	// The region's leader may have published this certificate and crashed before its own Raft committed it. Without it the region is
-	// stuck: nobody cosigns a certified checkpoint again, and it stops sealing when too many seals are uncertified.
+
+	// The region's leader may have published this certificate and crashed before its own Raft committed it. Without it
+	// the region is stuck: nobody cosigns a certified checkpoint again, and it stops sealing when too many seals are
+	// uncertified.
 	if r.lacks {
 		add(m.encode(KindCertificate, r.certificate))
 	}
 	if m.own.certificate != nil && r.knowsSize < m.own.size {
 		add(m.encode(KindCertificate, m.own.certificate))
 	}
+
 	for _, s := range m.own.seals {
 		if _, has := s.lines[name]; !has {
 			add(m.encode(KindCheckpoint, s.note))
 		}
 	}
+
 	lines, err := m.cosignatures(r)
 	if err != nil {
 		return nil, err
 	}
+
 	for _, line := range lines {
 		add(line)
 	}
+
 	if r.refusal != nil && r.refused.size > r.certified.Size {
 		add(r.refusal)
 	}
+
 	for _, origin := range x.Evidence {
 		if !slices.Contains(r.knowsEvidence, origin) {
 			add(m.encodeEvidence(m.regions[origin]))
 		}
 	}
+
 	return x, nil
 }
 
@@ -112,6 +133,7 @@ func (m *Machine) cosignatures(r *region) ([][]byte, error) {
 	if r.evidence != nil {
 		return nil, nil
 	}
+
 	var lines [][]byte
 	for _, n := range r.votes {
 		if n.Size <= r.certified.Size || !m.currentDocument(&n.Checkpoint) {
@@ -125,6 +147,7 @@ func (m *Machine) cosignatures(r *region) ([][]byte, error) {
 			lines = append(lines, line)
 		}
 	}
+
 	return lines, nil
 }
 
@@ -155,18 +178,35 @@ type RegionStatus struct {
 
 // Status returns the current status. Regions contains this region only if there is evidence against it.
 func (m *Machine) Status() MachineStatus {
-	st := MachineStatus{Leading: m.leading, Certified: m.own.certified, Size: m.own.size, Waiting: len(m.own.seals), Counts: m.counts, NeededEach: m.needed}
+	st := MachineStatus{
+		Leading:    m.leading,
+		Certified:  m.own.certified,
+		Size:       m.own.size,
+		Waiting:    len(m.own.seals),
+		Counts:     m.counts,
+		NeededEach: m.needed,
+	}
+
 	for _, name := range m.names {
 		r := m.regions[name]
 		if r.self && r.evidence == nil {
 			continue
 		}
-		rs := RegionStatus{Region: name, Evidence: r.evidence != nil, Voted: r.votedSize(), Certified: r.certified.Size, Waiting: len(r.notes)}
+
+		rs := RegionStatus{
+			Region:    name,
+			Evidence:  r.evidence != nil,
+			Voted:     r.votedSize(),
+			Certified: r.certified.Size,
+			Waiting:   len(r.notes),
+		}
+
 		for _, s := range m.own.seals {
 			if _, has := s.lines[name]; !has && !r.self {
 				rs.Missing++
 			}
 		}
+
 		if r.refuses.size > m.own.size {
 			rs.Refuses = r.refuses.code + ": " + r.refusesDetail
 		}
@@ -178,5 +218,6 @@ func (m *Machine) Status() MachineStatus {
 		}
 		st.Regions = append(st.Regions, rs)
 	}
+
 	return st
 }

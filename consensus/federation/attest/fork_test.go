@@ -24,6 +24,7 @@ func (w *world) fork(z *zone, name string, at int64) {
 			prefix.seals = append(prefix.seals, s)
 		}
 	}
+
 	_, err = take(m, prefix, w.now+aheadMillis)
 	w.check(err)
 	f := sourceOf(w, m)
@@ -69,6 +70,7 @@ func (s *ledgerSource) root(w *world, size int64) (root [32]byte) {
 		w.check(err)
 		return root
 	}
+
 	v, err := s.m.View()
 	w.check(err)
 	root, err = v.Ledger().Root(size)
@@ -77,7 +79,8 @@ func (s *ledgerSource) root(w *world, size int64) (root [32]byte) {
 	return root
 }
 
-// rewrite makes a fork that is correctly hashed and sealed, but that no honest region could have made. change forges its last entry.
+// rewrite makes a fork that is correctly hashed and sealed, but that no honest region could have made. change forges
+// its last entry.
 func (w *world) rewrite(z *zone, name string, entries int64, change func(entry string) string) *fsm.Seal {
 	w.t.Helper()
 	honest := z.serves(w, "")
@@ -91,6 +94,7 @@ func (w *world) rewrite(z *zone, name string, entries int64, change func(entry s
 			f.seals = append(f.seals, s)
 		}
 	}
+
 	for i := range entries {
 		data := honest.entries[i]
 		if i == entries-1 {
@@ -103,11 +107,15 @@ func (w *world) rewrite(z *zone, name string, entries int64, change func(entry s
 		_, err := log.Append(txn, data)
 		w.check(err)
 	}
+
 	w.check(st.Commit(txn.Writes()))
 	root, err := log.Root()
 	w.check(err)
 	s := *honest.seals[len(honest.seals)-1]
-	s.Number, s.Size, s.Root, s.State = int64(len(f.seals)), entries, root, [32]byte{1, 2, 3}
+	s.Number = int64(len(f.seals))
+	s.Size = entries
+	s.Root = root
+	s.State = [32]byte{1, 2, 3}
 	f.seals = append(f.seals, &s)
 	z.forks[name] = f
 	return &s

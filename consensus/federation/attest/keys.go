@@ -13,14 +13,16 @@ import (
 type Keys struct {
 	// Region returns the region's name, followed by /<generation> if it has one, as in [federation.Document.Origin].
 	Region func() string
-	// Open returns the keys that the region has in a version of the federation document. It is called for each signature, since a document can give
-	// the region new keys.
+	// Open returns the keys that the region has in a version of the federation document. It is called for each
+	// signature, since a document can give the region new keys.
 	Open func(version int64) (log, cosign pci.Signer, err error)
 }
 
 // NewKeys returns a signer for a region whose keys stay the same.
 func NewKeys(region string, log, cosign pci.Signer) *Keys {
-	return &Keys{func() string { return region }, func(int64) (pci.Signer, pci.Signer, error) { return log, cosign, nil }}
+	return &Keys{
+		func() string { return region }, func(int64) (pci.Signer, pci.Signer, error) { return log, cosign, nil },
+	}
 }
 
 // Checkpoint implements [RegionSigner].
@@ -52,9 +54,12 @@ func (k *Keys) Refuse(r Refusal) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	region, _, _ := strings.Cut(k.Region(), "/")
-	full := certificate.SignedRefusal{Region: region, Origin: c.Origin, Document: c.Document, Size: c.Size,
-		BodyDigest: certificate.BodyDigest(c.Body()), Code: r.Code, Detail: clean(r.Detail)}
+	full := certificate.SignedRefusal{
+		Region: region, Origin: c.Origin, Document: c.Document, Size: c.Size,
+		BodyDigest: certificate.BodyDigest(c.Body()), Code: r.Code, Detail: clean(r.Detail),
+	}
 	return full.Sign(cosign)
 }
 

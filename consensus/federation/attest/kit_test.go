@@ -19,8 +19,8 @@ const (
 	aheadMillis = 10_000                   // a copy waits for entries further ahead of its clock
 )
 
-// world is a federation whose network, Raft groups and clocks the test controls. Every voter has a real state machine, a real copy of
-// each other region's ledger, and the step machine under test.
+// world is a federation whose network, Raft groups and clocks the test controls. Every voter has a real state machine,
+// a real copy of each other region's ledger, and the step machine under test.
 type world struct {
 	t         testing.TB
 	fed       *fsmtest.Federation
@@ -91,26 +91,54 @@ func newWorld(t testing.TB, regions, voters int, pending ...string) *world {
 	t.Helper()
 	fed := fsmtest.New(regions, voters, fsmtest.Open, fsmtest.Later(2))
 	w := &world{
-		t: t, fed: fed, now: start, regions: map[string]*zone{}, nodes: map[string]*node{}, certs: map[string][][]byte{}, notes: map[string][]byte{},
-		lines: map[string]map[string][]byte{}, votes: map[string][]byte{}, worked: map[string]bool{}, stats: map[string]int{}, sources: map[*fsm.Machine]*ledgerSource{},
-		opened: map[openedKey]*attest.Statement{}, assembled: map[string]bool{},
+		t:         t,
+		fed:       fed,
+		now:       start,
+		regions:   map[string]*zone{},
+		nodes:     map[string]*node{},
+		certs:     map[string][][]byte{},
+		notes:     map[string][]byte{},
+		lines:     map[string]map[string][]byte{},
+		votes:     map[string][]byte{},
+		worked:    map[string]bool{},
+		stats:     map[string]int{},
+		sources:   map[*fsm.Machine]*ledgerSource{},
+		opened:    map[openedKey]*attest.Statement{},
+		assembled: map[string]bool{},
 	}
+
 	for _, r := range fed.Document.Regions {
-		z := &zone{name: r.Name, leader: -1, agent: fed.Agent("agent-"+r.Name, start), forks: map[string]*ledgerSource{}}
+		z := &zone{
+			name:   r.Name,
+			leader: -1,
+			agent:  fed.Agent("agent-"+r.Name, start),
+			forks:  map[string]*ledgerSource{},
+		}
+
 		w.regions[r.Name] = z
 		for i := range voters {
-			n := &node{w: w, zone: z, id: fmt.Sprintf("%s-%d", r.Name, i+1), st: store.NewMemory(), mirrors: map[string]*replica{}}
+			n := &node{
+				w:       w,
+				zone:    z,
+				id:      fmt.Sprintf("%s-%d", r.Name, i+1),
+				st:      store.NewMemory(),
+				mirrors: map[string]*replica{},
+			}
 			w.nodes[n.id] = n
 			z.nodes = append(z.nodes, n)
 		}
+
 		z.log = append(z.log, fsm.EncodeGenesis(w.now, fed.Document.Canonical()), fsm.EncodeTakeLocks(fed.Document.Version, nil, pending...))
 	}
+
 	for _, n := range w.all() {
 		n.start()
 	}
+
 	for _, r := range w.names() {
 		w.elect(w.regions[r].nodes[0])
 	}
+
 	w.out.Reset()
 	return w
 }
@@ -138,13 +166,15 @@ func (w *world) check(err error) {
 	}
 }
 
-// open does the same as [attest.Open]. It verifies the signatures of a message once, and not for each node, which took half of the tests' time.
+// open does the same as [attest.Open]. It verifies the signatures of a message once, and not for each node, which took
+// half of the tests' time.
 func (w *world) open(data []byte, doc *federation.Document) (*attest.Statement, error) {
 	key := openedKey{doc.Version, string(data)}
 	if s := w.opened[key]; s != nil {
 		again := *s
 		return &again, nil
 	}
+
 	s, err := attest.Open(data, doc)
 	if err == nil {
 		first := *s
@@ -278,6 +308,7 @@ func (w *world) describe(data []byte) string {
 		}
 		return fmt.Sprintf("kind %d under document %d", m.Kind, m.Document)
 	}
+
 	switch s.Kind {
 	case attest.KindCheckpoint:
 		return fmt.Sprintf("checkpoint of %s at %d", s.Origin, s.Checkpoint.Size)
@@ -329,6 +360,7 @@ func (n *node) apply() {
 			n.step(attest.Applied{Result: *a})
 		}
 	}
+
 	n.agree()
 }
 
@@ -350,10 +382,12 @@ func (n *node) agree() {
 	if !n.up() {
 		return
 	}
+
 	var counts []int64
 	for _, o := range n.zone.nodes {
 		counts = append(counts, o.seals())
 	}
+
 	slices.Sort(counts)
 	majority := counts[(len(counts)-1)/2] // so many that more than half have at least it
 	if agreed := min(majority, n.seals()) - 1; agreed >= 0 {
@@ -419,6 +453,7 @@ func (w *world) deliver(which func(packet) bool) (count int) {
 		w.nodes[p.to].step(attest.Received{Data: p.data})
 		count++
 	}
+
 	w.net = append(kept, w.net...)
 	return count
 }
@@ -429,6 +464,7 @@ func (w *world) exchange(from, to *node) {
 	if !from.up() || !to.up() {
 		return
 	}
+
 	w.stats["exchange"]++
 	request, err := from.att.Exchange(to.zone.name)
 	w.check(err)

@@ -7,9 +7,9 @@ import (
 	"github.com/bizra/bizra/fsm"
 )
 
-// TestACertificateThatItsRegionLostIsMadeUpFor: a leader is cut off from its own region but still reaches the others. It gets its seals
-// certified, announces that, and fails. The other regions must not assume that its region has the certificate. With four waiting seals a
-// region makes no further one, so it would never be attested again.
+// TestACertificateThatItsRegionLostIsMadeUpFor: a leader is cut off from its own region but still reaches the others.
+// It gets its seals certified, announces that, and fails. The other regions must not assume that its region has the
+// certificate. With four waiting seals a region makes no further one, so it would never be attested again.
 func TestACertificateThatItsRegionLostIsMadeUpFor(t *testing.T) {
 	for _, seals := range []int{1, fsm.UncertifiedSealsMax} {
 		w := newWorld(t, 4, 3)
@@ -17,6 +17,7 @@ func TestACertificateThatItsRegionLostIsMadeUpFor(t *testing.T) {
 		for range seals {
 			z.sealed(w, 1)
 		}
+
 		abroad := func(p packet) bool { return w.nodes[p.to].zone != z }
 		for range 2 * seals { // a-1 alone speaks with the others
 			w.deliver(func(p packet) bool { return abroad(p) || p.to == "a-1" })
@@ -30,10 +31,12 @@ func TestACertificateThatItsRegionLostIsMadeUpFor(t *testing.T) {
 				}
 			}
 		}
+
 		w.deliver(abroad)
 		if len(w.certs["a"]) == 0 {
 			t.Fatal("nothing was certified: the test does not test")
 		}
+
 		w.nodes["a-1"].crash()
 		z.offered, w.net = nil, nil
 		w.nodes["a-1"].start() // all is well again
@@ -43,13 +46,16 @@ func TestACertificateThatItsRegionLostIsMadeUpFor(t *testing.T) {
 			if seals == fsm.UncertifiedSealsMax { // else the region is at rest
 				z.log = append(z.log, fsm.EncodeSeal())
 			}
+
 			for _, name := range w.names() {
 				w.regions[name].commit()
 				w.regions[name].applyAll()
 			}
+
 			for _, n := range w.all() {
 				n.follow("a")
 			}
+
 			w.deliver(func(packet) bool { return true })
 			mark := w.out.Len()
 			w.tick(1000)
@@ -57,8 +63,10 @@ func TestACertificateThatItsRegionLostIsMadeUpFor(t *testing.T) {
 				w.exchange(w.nodes[from], w.regions[to].nodes[round%3])
 			}
 		}
+
 		if st := w.nodes["a-2"].att.Status(); st.Certified < int64(seals) {
-			t.Errorf("%d seals waited: two minutes later %d are certified and %d wait; the last that was said:\n%s", seals, st.Certified, st.Waiting, last(w.out.String(), 12))
+			t.Errorf("%d seals waited: two minutes later %d are certified and %d wait; the last that was said:\n%s",
+				seals, st.Certified, st.Waiting, last(w.out.String(), 12))
 		}
 	}
 }

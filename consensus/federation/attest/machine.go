@@ -13,19 +13,19 @@ import (
 
 // Limits and times.
 const (
-	// NotesMax limits the checkpoints of a region that wait for a vote or are suspicious. Beyond it the largest are dropped, since votes are
-	// cast in order.
+	// NotesMax limits the checkpoints of a region that wait for a vote or are suspicious. Beyond it the largest are
+	// dropped, since votes are cast in order.
 	NotesMax = 16
 	// RetryMillis is the time after which a proposal without result is repeated.
 	RetryMillis = 5_000
-	// An exchange is opened if gossip has not delivered within offerMillisMin. offerMillisMax is the longest pause between exchanges with a
-	// region that does not answer.
+	// An exchange is opened if gossip has not delivered within offerMillisMin. offerMillisMax is the longest pause
+	// between exchanges with a region that does not answer.
 	offerMillisMin = 1_000
 	offerMillisMax = 8_000
 	// RefuseMillis is the minimum time between two refusals of a region's checkpoints.
 	RefuseMillis = 1_000
-	// Votes for a region are limited to one per VoteMillis, with bursts of VotesAtOnce. An honest region seals once a second. The limit
-	// protects the other regions' Rafts and gossip from one that seals as fast as it can.
+	// Votes for a region are limited to one per VoteMillis, with bursts of VotesAtOnce. An honest region seals once a
+	// second. The limit protects the other regions' Rafts and gossip from one that seals as fast as it can.
 	VoteMillis  = 50
 	VotesAtOnce = 64
 )
@@ -38,7 +38,8 @@ type Config struct {
 	Signer   RegionSigner
 	// Open parses and verifies a message. Default: [Open].
 	Open func(data []byte, doc *federation.Document) (*Statement, error)
-	// OnCheckpoint is called with each new checkpoint of another region that waits for a vote. It must not block, and may be nil.
+	// OnCheckpoint is called with each new checkpoint of another region that waits for a vote. It must not block, and
+	// may be nil.
 	OnCheckpoint func(origin string, c checkpoint.Checkpoint)
 }
 
@@ -173,6 +174,7 @@ func New(cfg Config, nowMillis int64) (*Machine, error) {
 	if cfg.Open == nil {
 		cfg.Open = Open
 	}
+
 	m := &Machine{cfg: cfg, now: nowMillis}
 	m.reset()
 	if err := m.read(m.load); err != nil {
@@ -184,8 +186,10 @@ func New(cfg Config, nowMillis int64) (*Machine, error) {
 func (m *Machine) reset() {
 	doc := m.cfg.Document
 	m.digest, m.needed = doc.Digest(), federation.Quorum(len(doc.Regions))-1
-	m.own.seals, m.own.proposed = nil, proposal{}
-	m.regions, m.names = map[string]*region{}, nil
+	m.own.seals = nil
+	m.own.proposed = proposal{}
+	m.regions = map[string]*region{}
+	m.names = nil
 	for i := range doc.Regions {
 		name := doc.Regions[i].Name
 		m.names = append(m.names, name)
@@ -205,11 +209,13 @@ func (m *Machine) load(v *fsm.View) error {
 	case err != nil && !errors.Is(err, fsm.ErrNotFound):
 		return err
 	}
+
 	for _, name := range m.names {
 		if err := m.regions[name].load(v); err != nil {
 			return err
 		}
 	}
+
 	if m.own.needsKeys, err = v.NeedsKeys(); err != nil {
 		return err
 	}
@@ -231,9 +237,11 @@ func (r *region) load(v *fsm.View) error {
 		r.taken, err2 = parse(lock.Taken)
 		err = errors.Join(err1, err2)
 	}
+
 	if err != nil && !errors.Is(err, fsm.ErrNotFound) {
 		return err
 	}
+
 	e, err := v.Evidence(r.name)
 	switch {
 	case errors.Is(err, fsm.ErrNotFound):
@@ -241,25 +249,28 @@ func (r *region) load(v *fsm.View) error {
 	case err != nil:
 		return err
 	}
+
 	r.evidence, err = e.Marshal()
 	r.recorded = true
 	return err
 }
 
-// Step processes an event and returns what the caller must do. An error means that this node's storage or keys failed; the machine must
-// not be used after it.
+// Step processes an event and returns what the caller must do. An error means that this node's storage or keys failed;
+// the machine must not be used after it.
 func (m *Machine) Step(nowMillis int64, ev Event) ([]Output, error) {
 	if nowMillis < m.now {
 		m.clockSetBack(m.now - nowMillis)
 	}
-	m.now, m.out = nowMillis, nil
+	m.now = nowMillis
+	m.out = nil
 	err := errors.Join(m.step(ev), m.failed)
 	out := m.out
 	m.out = nil
 	return out, err
 }
 
-// clockSetBack moves all stored times back with the clock. Otherwise everything would wait until the clock is where it was.
+// clockSetBack moves all stored times back with the clock. Otherwise everything would wait until the clock is where it
+// was.
 func (m *Machine) clockSetBack(millis int64) {
 	m.own.proposed.atMillis -= millis
 	for _, name := range m.names {
@@ -334,12 +345,14 @@ func (m *Machine) tick() error {
 			return err
 		}
 	}
+
 	if !m.leading {
 		return nil
 	}
 	if err := m.certify(); err != nil {
 		return err
 	}
+
 	for _, name := range m.names {
 		r := m.regions[name]
 		if len(r.notes) > 0 || r.evidence != nil && !r.recorded {
@@ -349,20 +362,24 @@ func (m *Machine) tick() error {
 		}
 		m.offer(r)
 	}
+
 	return nil
 }
 
 func (m *Machine) offer(r *region) {
 	if r.self || !m.needsExchange(r) {
-		r.offerAt, r.pause = 0, 0
+		r.offerAt = 0
+		r.pause = 0
 		return
 	}
+
 	if r.offerAt == 0 {
 		r.offerAt = m.now + offerMillisMin
 	}
 	if m.now < r.offerAt {
 		return
 	}
+
 	r.pause = min(max(2*r.pause, offerMillisMin), offerMillisMax)
 	r.offerAt = m.now + r.pause
 	m.emit(Offer{r.name})
@@ -374,21 +391,27 @@ func (m *Machine) scheduleExchange(r *region) {
 	r.offerAt = m.now + offerMillisMin
 }
 
-// lead starts or stops speaking for the region. A new leader repeats its predecessor's proposals, which may or may not be applied;
-// [fsm.Machine] accepts duplicates.
+// lead starts or stops speaking for the region. A new leader repeats its predecessor's proposals, which may or may not
+// be applied; [fsm.Machine] accepts duplicates.
 func (m *Machine) lead(leading bool) error {
 	if m.leading == leading {
 		return nil
 	}
+
 	m.leading = false
 	m.own.proposed = proposal{}
 	for _, name := range m.names {
 		r := m.regions[name]
-		r.voted, r.accused, r.offerAt, r.pause = proposal{}, proposal{}, 0, 0
+		r.voted = proposal{}
+		r.accused = proposal{}
+		r.offerAt = 0
+		r.pause = 0
 	}
+
 	if !leading {
 		return nil
 	}
+
 	// A snapshot may have changed the records without any [Applied].
 	if err := m.read(m.load); err != nil {
 		return err
@@ -396,18 +419,22 @@ func (m *Machine) lead(leading bool) error {
 	if err := m.signSeals(); err != nil {
 		return err
 	}
+
 	m.leading = true
 	for _, s := range m.own.seals {
 		m.publish(TopicCheckpoints, "", m.encode(KindCheckpoint, s.note))
 	}
+
 	if err := m.certify(); err != nil {
 		return err
 	}
+
 	for _, name := range m.names {
 		if err := m.examine(m.regions[name]); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -415,10 +442,12 @@ func (m *Machine) applied(res *fsm.Attested) error {
 	if res.Statement == fsm.StatedLocks {
 		return m.appliedLocks()
 	}
+
 	r, ok := m.regions[res.Origin]
 	if !ok {
 		return nil
 	}
+
 	switch res.Statement {
 	case fsm.StatedVote:
 		return m.appliedVote(r, res)
@@ -453,11 +482,19 @@ func (m *Machine) appliedEvidence(r *region, res *fsm.Attested) error {
 	if err := m.read(m.load); err != nil {
 		return err
 	}
-	if r = m.regions[r.name]; r == nil || r.evidence == nil {
+
+	r = m.regions[r.name]
+	if r == nil || r.evidence == nil {
 		return nil // a newer document has removed the region or given it new keys
 	}
-	r.notes, r.wants, r.lines = nil, false, map[int64][]byte{}
-	m.emit(Alarm{AlarmEvidence, r.name, "it signed two checkpoints that contradict each other; this region no longer votes for it"})
+
+	r.notes = nil
+	r.wants = false
+	r.lines = map[int64][]byte{}
+	m.emit(Alarm{
+		AlarmEvidence, r.name,
+		"it signed two checkpoints that contradict each other; this region no longer votes for it",
+	})
 	if m.leading {
 		m.publish(TopicEvidence, "", m.encodeEvidence(r))
 	}
@@ -489,6 +526,7 @@ func (m *Machine) receive(data []byte) error {
 		m.counts.Invalid++
 		return nil //nolint:nilerr // invalid messages are only counted
 	}
+
 	var useful bool
 	switch s.Kind {
 	case KindCheckpoint:
@@ -502,6 +540,7 @@ func (m *Machine) receive(data []byte) error {
 	default:
 		useful, err = m.receiveEvidence(s)
 	}
+
 	if !useful {
 		m.counts.Useless++
 	}
@@ -523,15 +562,18 @@ func (m *Machine) receiveRefusal(s *Statement) bool {
 	if s.Origin != m.cfg.Region {
 		return false
 	}
+
 	for _, own := range m.own.seals {
 		_, cosigned := own.lines[r.name]
 		if cosigned || own.refusedBy[r.name] || certificate.BodyDigest(own.body) != s.Refusal.BodyDigest {
 			continue
 		}
 		own.refusedBy[r.name] = true // one alarm each, however often it is repeated
-		r.refuses, r.refusesDetail = refusedCheckpoint{s.Refusal.BodyDigest, own.size, s.Refusal.Code}, s.Refusal.Detail
+		r.refuses = refusedCheckpoint{s.Refusal.BodyDigest, own.size, s.Refusal.Code}
+		r.refusesDetail = s.Refusal.Detail
 		m.emit(Alarm{AlarmRefused, r.name, fmt.Sprintf("size %d: %s: %s", own.size, s.Refusal.Code, s.Refusal.Detail)})
 		return true
 	}
+
 	return false
 }

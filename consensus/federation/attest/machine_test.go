@@ -32,8 +32,8 @@ func (w *world) status(n *node, region string) attest.RegionStatus {
 	return attest.RegionStatus{}
 }
 
-// TestFloodOfCheckpointsIsBounded: an origin that signs endless checkpoints fills only a few slots, and does not displace the next one to
-// vote for.
+// TestFloodOfCheckpointsIsBounded: an origin that signs endless checkpoints fills only a few slots, and does not
+// displace the next one to vote for.
 func TestFloodOfCheckpointsIsBounded(t *testing.T) {
 	w := newWorld(t, 4, 1)
 	z, b := w.regions["a"], w.nodes["b-1"]
@@ -44,9 +44,11 @@ func TestFloodOfCheckpointsIsBounded(t *testing.T) {
 		far.Size, far.Root = 1000+i, [32]byte{byte(i), byte(i >> 8)}
 		b.step(attest.Received{Data: w.checkpointMessage(&far)})
 	}
+
 	if st := w.status(b, "a"); st.Waiting != attest.NotesMax {
 		t.Fatalf("%d checkpoints are kept, want %d", st.Waiting, attest.NotesMax)
 	}
+
 	w.deliver(func(packet) bool { return true })
 	b.follow("a")
 	if w.stats["propose vote"] != 1 {
@@ -54,8 +56,8 @@ func TestFloodOfCheckpointsIsBounded(t *testing.T) {
 	}
 }
 
-// TestFloodByExchangeIsBounded: a node reads no more statements of one exchange than an honest node can send. Each checkpoint costs a
-// signature check and a read of the copy's roots.
+// TestFloodByExchangeIsBounded: a node reads no more statements of one exchange than an honest node can send. Each
+// checkpoint costs a signature check and a read of the copy's roots.
 func TestFloodByExchangeIsBounded(t *testing.T) {
 	w := newWorld(t, 4, 1)
 	z, b := w.regions["a"], w.nodes["b-1"]
@@ -67,14 +69,15 @@ func TestFloodByExchangeIsBounded(t *testing.T) {
 		far.Size = 1000 + i
 		x.Messages = append(x.Messages, w.checkpointMessage(&far))
 	}
+
 	b.step(attest.Exchanged{Region: "a", Exchange: x})
 	if st := w.status(b, "a"); st.Waiting != fsm.UncertifiedSealsMax || b.att.Status().Counts.Received != fsm.UncertifiedSealsMax {
 		t.Fatalf("of %d checkpoints %d wait: %+v", len(x.Messages), st.Waiting, b.att.Status().Counts)
 	}
 }
 
-// TestVotesAreLimited: a region that seals after each entry, without waiting for certificates, cannot make others commit a vote for each
-// seal.
+// TestVotesAreLimited: a region that seals after each entry, without waiting for certificates, cannot make others
+// commit a vote for each seal.
 func TestVotesAreLimited(t *testing.T) {
 	w := newWorld(t, 4, 1)
 	z, b := w.regions["a"], w.nodes["b-1"]
@@ -90,19 +93,23 @@ func TestVotesAreLimited(t *testing.T) {
 			b.apply()
 		}
 	}
+
 	run(attest.VotesAtOnce)
 	if n := w.stats["propose vote"]; n != attest.VotesAtOnce {
 		t.Fatalf("%d votes for an honest region's seals", n)
 	}
+
 	run(10)
 	if n := w.stats["propose vote"]; n != attest.VotesAtOnce {
 		t.Fatalf("%d votes at once", n)
 	}
+
 	w.tick(5 * attest.VoteMillis)
 	for range 10 {
 		b.zone.commit()
 		b.apply()
 	}
+
 	if n := w.stats["propose vote"]; n != attest.VotesAtOnce+5 {
 		t.Fatalf("%d votes after a pause that is for five", n)
 	}
@@ -121,12 +128,15 @@ func TestRefusalsAreLimited(t *testing.T) {
 		bad.Size, bad.Root = size, z.serves(w, "").root(w, size)
 		b.step(attest.Received{Data: w.checkpointMessage(&bad)})
 	}
+
 	for size := c.Size - 1; size > 2; size-- {
 		bad(size)
 	}
+
 	if n := w.stats["alarm refuses"]; n != 1 {
 		t.Fatalf("%d refusals within a second", n)
 	}
+
 	w.tick(attest.RefuseMillis)
 	bad(2)
 	if n := w.stats["alarm refuses"]; n != 2 {
@@ -146,6 +156,7 @@ func TestProposalIsMadeAgain(t *testing.T) {
 	if len(b.zone.offered) != 0 {
 		t.Fatal("the vote was proposed again too early")
 	}
+
 	w.tick(1)
 	if len(b.zone.offered) != 1 {
 		t.Fatalf("%d proposals after %d ms", len(b.zone.offered), attest.RetryMillis)
@@ -166,6 +177,7 @@ func TestClockSetBack(t *testing.T) {
 	for range attest.RetryMillis/1000 + 1 { // the first finds out
 		w.tick(1000)
 	}
+
 	if len(b.zone.offered) != 1 {
 		t.Errorf("%d proposals of the vote that was lost", len(b.zone.offered))
 	}
@@ -190,19 +202,23 @@ func TestVoterThatDoesNotLeadIsSilent(t *testing.T) {
 		}
 		w.tick(3000)
 	}
+
 	for _, n := range w.all() {
 		if st := n.att.Status(); n.id[2] != '1' && st.Leading {
 			t.Errorf("%s leads", n.id)
 		}
 	}
+
 	for _, p := range w.sent {
 		if p.from != "" && p.from[2] != '1' {
 			t.Errorf("%s spoke: %s", p.from, w.describe(p.data))
 		}
 	}
+
 	if len(w.certs["a"]) == 0 {
 		t.Fatal("nothing was certified, so nothing was shown")
 	}
+
 	// b-3 answers with b's cosignature if it does not know the certificate.
 	b := w.nodes["b-3"]
 	b.crash()
@@ -216,8 +232,8 @@ func TestVoterThatDoesNotLeadIsSilent(t *testing.T) {
 	}
 }
 
-// TestVoterLearnsOfItsOwnRegionWhenItHears: a follower applies its region's certificate some Raft heartbeats after other regions have
-// received it. It can learn of the certificate from gossip before that.
+// TestVoterLearnsOfItsOwnRegionWhenItHears: a follower applies its region's certificate some Raft heartbeats after
+// other regions have received it. It can learn of the certificate from gossip before that.
 func TestVoterLearnsOfItsOwnRegionWhenItHears(t *testing.T) {
 	w := newWorld(t, 4, 3)
 	z := w.regions["a"]
@@ -227,17 +243,21 @@ func TestVoterLearnsOfItsOwnRegionWhenItHears(t *testing.T) {
 		for _, n := range w.all() {
 			n.follow("a")
 		}
+
 		for _, name := range w.names() {
 			if name != "a" {
 				w.regions[name].commit()
 				w.regions[name].applyAll()
 			}
 		}
+
 		w.tick(3000)
 	}
+
 	if len(w.certs["a"]) == 0 {
 		t.Fatal("nothing was certified, so nothing was shown")
 	}
+
 	const learned = "a-2: learned that a is certified at 2"
 	if n := strings.Count(w.out.String(), learned); n != 1 {
 		t.Errorf("before Raft brought it, the certificate was learned %d times, want 1\n%s", n, w.out.String())
@@ -245,6 +265,7 @@ func TestVoterLearnsOfItsOwnRegionWhenItHears(t *testing.T) {
 	if certified := w.nodes["a-2"].att.Status().Certified; certified != 0 {
 		t.Errorf("%d seals count as certified though the state has no certificate", certified)
 	}
+
 	z.commit()
 	z.applyAll()
 	if n := strings.Count(w.out.String(), learned); n != 2 || w.nodes["a-2"].att.Status().Certified != 1 {
@@ -260,10 +281,17 @@ func TestAlarmOfARefusalIsRaisedOnce(t *testing.T) {
 	c := z.serves(w, "").seals[0].Checkpoint()
 	keys := attest.NewKeys("b", w.fed.LogKeys["b"], w.fed.Cosign["b"])
 	for i := range 10 {
-		data, err := keys.Refuse(attest.Refusal{Checkpoint: c, Code: "entry", Detail: fmt.Sprintf("reason %d\n\x00", i)})
+		data, err := keys.Refuse(attest.Refusal{
+			Checkpoint: c,
+			Code:       "entry",
+			Detail:     fmt.Sprintf("reason %d\n\x00", i),
+		})
 		w.check(err)
-		a.step(attest.Received{Data: (&attest.Message{Kind: attest.KindRefusal, Document: w.fed.Document.Version, Payload: data}).Encode()})
+		a.step(attest.Received{
+			Data: (&attest.Message{Kind: attest.KindRefusal, Document: w.fed.Document.Version, Payload: data}).Encode(),
+		})
 	}
+
 	if w.stats["alarm refused"] != 1 {
 		t.Fatalf("%d alarms", w.stats["alarm refused"])
 	}
@@ -279,7 +307,8 @@ var errLostKey = errors.New("the key is lost")
 
 func (lostKey) Refuse(attest.Refusal) ([]byte, error) { return nil, errLostKey }
 
-// TestKeyThatFailsIsNoFaultOfTheMirror: a failure to sign is not reported as an error of the copy that is open at that time.
+// TestKeyThatFailsIsNoFaultOfTheMirror: a failure to sign is not reported as an error of the copy that is open at that
+// time.
 func TestKeyThatFailsIsNoFaultOfTheMirror(t *testing.T) {
 	w := newWorld(t, 4, 1)
 	z, b := w.regions["a"], w.nodes["b-1"]
@@ -336,6 +365,7 @@ func TestUnknownRegionsInEvents(t *testing.T) {
 			t.Errorf("%T: %v, %v", ev, out, err)
 		}
 	}
+
 	if x, err := b.att.Exchange("z"); err != nil || len(x.Messages) != 0 {
 		t.Fatalf("%+v, %v", x, err)
 	}
@@ -357,10 +387,18 @@ func TestDivergenceOfAnUnknownKind(t *testing.T) {
 func TestConfigIsChecked(t *testing.T) {
 	fed := fsmtest.New(4, 1)
 	w := newWorld(t, 4, 1)
-	good := attest.Config{Region: "a", Document: fed.Document, Views: w.nodes["a-1"], Signer: attest.NewKeys("a", fed.LogKeys["a"], fed.Cosign["a"])}
+	good := attest.Config{
+		Region:   "a",
+		Document: fed.Document,
+		Views:    w.nodes["a-1"],
+		Signer:   attest.NewKeys("a", fed.LogKeys["a"], fed.Cosign["a"]),
+	}
+
 	for name, change := range map[string]func(*attest.Config){
-		"no document": func(c *attest.Config) { c.Document = nil }, "no views": func(c *attest.Config) { c.Views = nil },
-		"no signer": func(c *attest.Config) { c.Signer = nil }, "a region of no document": func(c *attest.Config) { c.Region = "z" },
+		"no document":             func(c *attest.Config) { c.Document = nil },
+		"no views":                func(c *attest.Config) { c.Views = nil },
+		"no signer":               func(c *attest.Config) { c.Signer = nil },
+		"a region of no document": func(c *attest.Config) { c.Region = "z" },
 	} {
 		c := good
 		change(&c)
@@ -368,12 +406,14 @@ func TestConfigIsChecked(t *testing.T) {
 			t.Errorf("%s: taken", name)
 		}
 	}
+
 	if _, err := attest.New(good, start); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// TestOneRegionGoesOnUnderTheNextDocument: the next certificate covers the seals that waited under the previous document.
+// TestOneRegionGoesOnUnderTheNextDocument: the next certificate covers the seals that waited under the previous
+// document.
 func TestOneRegionGoesOnUnderTheNextDocument(t *testing.T) {
 	w := newWorld(t, 1, 1)
 	z, a := w.regions["a"], w.nodes["a-1"]
@@ -391,6 +431,7 @@ func TestOneRegionGoesOnUnderTheNextDocument(t *testing.T) {
 	if st := a.att.Status(); st.Certified != 2 || st.Waiting != 0 || st.Size != a.m.Size() {
 		t.Fatalf("%+v\n%s", st, w.out.String())
 	}
+
 	a.crash()
 	a.start()
 	if st := a.att.Status(); st.Certified != 2 {

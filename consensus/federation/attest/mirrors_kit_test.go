@@ -37,11 +37,13 @@ func (s *ledgerSource) read(w *world) {
 		w.check(err)
 		s.entries = append(s.entries, added...)
 	}
+
 	for n := int64(len(s.seals)); n < v.Seals(); n++ {
 		seal, err := v.SealAt(n)
 		w.check(err)
 		s.seals = append(s.seals, seal)
 	}
+
 	w.check(v.Close())
 }
 
@@ -54,12 +56,14 @@ func (z *zone) serves(w *world, fork string) *ledgerSource {
 		}
 		return f
 	}
+
 	var best *fsm.Machine
 	for _, n := range z.nodes {
 		if n.up() && (best == nil || n.m.Size() > best.Size() || n.m.Size() == best.Size() && n.seals() > 0) {
 			best = n.m
 		}
 	}
+
 	if best == nil {
 		return nil
 	}
@@ -73,21 +77,25 @@ func (n *node) follow(origin string) {
 	if !n.up() || origin == n.zone.name {
 		return
 	}
+
 	c := n.mirrors[origin]
 	if c == nil {
 		n.shown(w.regions[origin], "")
 		c = n.mirrors[origin]
 	}
+
 	src := w.regions[origin].serves(w, c.source)
 	if src == nil {
 		return
 	}
+
 	before := c.m.Size()
 	seals, err := take(c.m, src, w.now)
 	executed := sourceOf(w, c.m).seals
 	for _, s := range executed[len(executed)-seals:] {
 		w.worked[n.zone.name+" "+string(s.Body())] = true
 	}
+
 	if seals > 0 || c.m.Size() > before {
 		n.step(attest.Executed{Origin: origin})
 	}
@@ -109,21 +117,25 @@ func (n *node) shown(z *zone, fork string) {
 	n.mirrors[z.name] = &replica{m: m, source: fork}
 }
 
-// take re-executes the entries of a source that the machine lacks. It stops at an entry that is too far ahead of the clock.
+// take re-executes the entries of a source that the machine lacks. It stops at an entry that is too far ahead of the
+// clock.
 func take(m *fsm.Machine, src *ledgerSource, now int64) (seals int, err error) {
 	v, err := m.View()
 	if err != nil {
 		return 0, err
 	}
+
 	next := int(v.Seals())
 	if err := v.Close(); err != nil {
 		return 0, err
 	}
+
 	for {
 		to := int64(len(src.entries))
 		if next < len(src.seals) {
 			to = src.seals[next].Size
 		}
+
 		for m.Size() < to {
 			e, err := fsm.ParseEntry(src.entries[m.Size()])
 			if err != nil {
@@ -136,12 +148,14 @@ func take(m *fsm.Machine, src *ledgerSource, now int64) (seals int, err error) {
 				return seals, err
 			}
 		}
+
 		if next == len(src.seals) {
 			return seals, nil
 		}
 		if err := m.ApplySeal(src.seals[next]); err != nil {
 			return seals, err
 		}
+
 		next++
 		seals++
 	}

@@ -15,6 +15,7 @@ func (m *Machine) loadCertified(v *fsm.View) error {
 	if err != nil || certified <= m.own.certified {
 		return err
 	}
+
 	s, err := v.SealAt(certified - 1)
 	if err != nil {
 		return err
@@ -22,7 +23,9 @@ func (m *Machine) loadCertified(v *fsm.View) error {
 	if m.own.certificate, err = v.Certificate(certified - 1); err != nil {
 		return err
 	}
-	m.own.certified, m.own.size = certified, s.Size
+
+	m.own.certified = certified
+	m.own.size = s.Size
 	for len(m.own.seals) > 0 && m.own.seals[0].number < certified {
 		m.own.seals = m.own.seals[1:]
 	}
@@ -50,6 +53,7 @@ func (m *Machine) signSeals() error {
 			m.scheduleExchange(m.regions[name])
 		}
 	}
+
 	return m.certify()
 }
 
@@ -59,6 +63,7 @@ func (m *Machine) signBelow(v *fsm.View, end int64) error {
 	if k := len(m.own.seals); k > 0 {
 		next = m.own.seals[k-1].number + 1
 	}
+
 	for n := next; n < end && len(m.own.seals) < fsm.UncertifiedSealsMax; n++ {
 		s, err := m.sign(v, n)
 		if errors.Is(err, ErrUnsigned) {
@@ -72,31 +77,43 @@ func (m *Machine) signBelow(v *fsm.View, end int64) error {
 			m.own.seals = append(m.own.seals, s)
 		}
 	}
+
 	return nil
 }
 
-// sign signs the checkpoint of a seal. It returns nil if the seal was made under another federation document, whose keys this node doesn't
-// have.
+// sign signs the checkpoint of a seal. It returns nil if the seal was made under another federation document, whose
+// keys this node doesn't have.
 func (m *Machine) sign(v *fsm.View, number int64) (*sealed, error) {
 	s, err := v.SealAt(number)
 	if err != nil {
 		return nil, err
 	}
+
 	c := s.Checkpoint()
 	if !m.currentDocument(c) {
 		return nil, nil
 	}
+
 	note, err := m.cfg.Signer.Checkpoint(c)
 	if err != nil {
 		return nil, fmt.Errorf("sign the checkpoint of seal %d: %w", number, err)
 	}
-	return &sealed{number: number, body: s.Body(), size: s.Size, note: note, lines: map[string][]byte{}, refusedBy: map[string]bool{}}, nil
+
+	return &sealed{
+		number:    number,
+		body:      s.Body(),
+		size:      s.Size,
+		note:      note,
+		lines:     map[string][]byte{},
+		refusedBy: map[string]bool{},
+	}, nil
 }
 
 func (m *Machine) receiveCosignature(s *Statement) (bool, error) {
 	if s.Origin != m.cfg.Region {
 		return false, nil
 	}
+
 	body := s.Checkpoint.Body()
 	for _, own := range m.own.seals {
 		if _, has := own.lines[s.Region]; !has && bytes.Equal(own.body, body) {
@@ -105,6 +122,7 @@ func (m *Machine) receiveCosignature(s *Statement) (bool, error) {
 			return true, m.certify()
 		}
 	}
+
 	return false, nil
 }
 
@@ -113,6 +131,7 @@ func (m *Machine) certify() error {
 	if !m.leading {
 		return nil
 	}
+
 	for i := len(m.own.seals) - 1; i >= 0; i-- {
 		s := m.own.seals[i]
 		if len(s.lines) < m.needed {
@@ -121,20 +140,28 @@ func (m *Machine) certify() error {
 		if m.own.proposed.pending(s.size, m.now) {
 			return nil
 		}
+
 		made, err := certificate.Assemble(s.note, s.lines, m.cfg.Document)
 		if err != nil {
 			return err
 		}
+
 		m.publish(TopicCertificates, "", m.encode(KindCertificate, made))
 		m.proposeCertificate(s, made)
 		return nil
 	}
+
 	return nil
 }
 
 func (m *Machine) proposeCertificate(s *sealed, made []byte) {
 	m.own.proposed = proposal{s.size, m.now}
-	m.emit(Propose{Command: fsm.EncodeCertify(s.number, made), Statement: fsm.StatedCertificate, Origin: m.cfg.Region, Size: s.size})
+	m.emit(Propose{
+		Command:   fsm.EncodeCertify(s.number, made),
+		Statement: fsm.StatedCertificate,
+		Origin:    m.cfg.Region,
+		Size:      s.size,
+	})
 }
 
 func (m *Machine) appliedCertificate(res *fsm.Attested) error {
@@ -168,11 +195,13 @@ func (m *Machine) receiveOwnCertificate(s *Statement) (bool, error) {
 		if m.leading || own.size <= m.own.received {
 			return false, nil
 		}
+
 		// A follower gets it from Raft only some heartbeats later.
 		m.own.received = own.size
 		m.emit(NewCertificate{Origin: m.cfg.Region, Size: own.size, Note: s.Note})
 		return true, nil
 	}
+
 	var other bool
 	err := m.read(func(v *fsm.View) error {
 		number, err := v.SealFrom(s.Checkpoint.Size)

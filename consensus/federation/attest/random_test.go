@@ -102,8 +102,8 @@ func (c *chance) raft(z *zone) {
 	c.applySome(z)
 }
 
-// hidden reports whether a partition drops a message. Liars who want two certificates hide the messages about one fork from the followers
-// of the other.
+// hidden reports whether a partition drops a message. Liars who want two certificates hide the messages about one fork
+// from the followers of the other.
 func (c *chance) hidden(p packet) bool {
 	s, err := c.open(p.data, c.fed.Document)
 	c.check(err)
@@ -114,10 +114,12 @@ func (c *chance) hidden(p packet) bool {
 	if s.Kind != attest.KindCheckpoint {
 		return true
 	}
+
 	shown := c.nodes[p.to].mirrors[z.name]
 	if shown == nil {
 		return true
 	}
+
 	src := z.serves(c.world, shown.source)
 	return src == nil || src.root(c.world, s.Checkpoint.Size) != s.Checkpoint.Root
 }
@@ -128,12 +130,14 @@ func (c *chance) crashOrStart(n *node) {
 		n.start()
 		return
 	}
+
 	down := 0
 	for _, o := range n.zone.nodes {
 		if !o.up() {
 			down++
 		}
 	}
+
 	if 2*(down+1) < len(n.zone.nodes) || len(n.zone.nodes) == 1 {
 		n.crash()
 		c.stats["crash"]++
@@ -155,11 +159,13 @@ func (c *chance) lieAbout(z *zone) {
 		if c.r.IntN(2) > 0 && len(z.forks) > 1 {
 			continue
 		}
+
 		c.growFork(z, name, 1+c.r.IntN(3))
 		said := c.sealFork(z, name).Checkpoint()
 		if !c.split && c.r.IntN(2) == 0 {
 			said.State[0]++ // nobody's execution gives that
 		}
+
 		c.lie(z, said)
 		if n := c.node(); n.zone != z && n.up() && !(c.split && n.id != "b-1") && (n.mirrors[z.name] == nil || n.mirrors[z.name].source != name) {
 			n.shown(z, name)
@@ -176,6 +182,7 @@ func (c *chance) heal() {
 			n.start()
 		}
 	}
+
 	for _, name := range c.names() {
 		z := c.regions[name]
 		if z.leader < 0 {
@@ -184,12 +191,14 @@ func (c *chance) heal() {
 		z.grow(c.world, 1)
 		z.log = append(z.log, fsm.EncodeSeal())
 	}
+
 	for round := range 40 {
 		for _, name := range c.names() {
 			z := c.regions[name]
 			z.commit()
 			z.applyAll()
 		}
+
 		for _, n := range c.all() {
 			for _, origin := range c.names() {
 				if origin != n.zone.name {
@@ -197,6 +206,7 @@ func (c *chance) heal() {
 				}
 			}
 		}
+
 		c.deliver(func(packet) bool { return true })
 		mark := c.out.Len()
 		c.tick(1000)
@@ -220,12 +230,14 @@ func (c *chance) signedTwice() (found []string) {
 			}
 			for _, other := range byRegion[region] {
 				if other.Origin == at.Origin && !c.world.agree(other, at) {
-					found = append(found, fmt.Sprintf("%s signed %s at %d and at %d", region, at.Region(), other.Size, at.Size))
+					found = append(found, fmt.Sprintf("%s signed %s at %d and at %d",
+						region, at.Region(), other.Size, at.Size))
 				}
 			}
 			byRegion[region] = append(byRegion[region], at)
 		}
 	}
+
 	return found
 }
 
@@ -239,15 +251,16 @@ func (c *chance) attested() {
 		for _, n := range c.regions[name].nodes {
 			st := n.att.Status()
 			if seals := n.seals(); st.Certified != seals || seals < 1 {
-				c.t.Fatalf("after the network healed %s has %d of its %d seals certified:\n%s", n.id, st.Certified, seals, c.out.String())
+				c.t.Fatalf("after the network healed %s has %d of its %d seals certified:\n%s",
+					n.id, st.Certified, seals, c.out.String())
 			}
 		}
 	}
 }
 
-// TestSafetyAndProgress: fewer than a third of the regions lie, and messages are lost and replayed, nodes restart and forks are served.
-// No two certificates may contradict each other, and no honest region may sign contradicting checkpoints. After the network heals,
-// everything must be certified.
+// TestSafetyAndProgress: fewer than a third of the regions lie, and messages are lost and replayed, nodes restart and
+// forks are served. No two certificates may contradict each other, and no honest region may sign contradicting
+// checkpoints. After the network heals, everything must be certified.
 func TestSafetyAndProgress(t *testing.T) {
 	seed := check.Seed(t)
 	total := map[string]int{}
@@ -263,20 +276,27 @@ func TestSafetyAndProgress(t *testing.T) {
 		if found := append(c.contradictions(), c.signedTwice()...); len(found) > 0 {
 			t.Fatalf("run %d of seed %d: %q\n%s", run, seed, found, c.out.String())
 		}
+
 		c.attested()
 		for what, n := range c.stats {
 			total[what] += n
 		}
+
 		for _, all := range c.certs {
 			certificates += len(all)
 		}
 	}
+
 	t.Logf("%d certificates, %v", certificates, total)
-	for _, what := range []string{"crash", "leader change", "exchange", "alarm evidence", "alarm refuses", "propose vote", "propose certificate", "propose evidence"} {
+	for _, what := range []string{
+		"crash", "leader change", "exchange", "alarm evidence", "alarm refuses", "propose vote", "propose certificate",
+		"propose evidence",
+	} {
 		if total[what] < 5 {
 			t.Errorf("%s happened %d times", what, total[what])
 		}
 	}
+
 	if n := total["alarm certificate"]; n != 0 {
 		t.Errorf("%d alarms of contradicting certificates, of which there were none", n)
 	}
@@ -285,8 +305,8 @@ func TestSafetyAndProgress(t *testing.T) {
 	}
 }
 
-// TestMoreThanAThirdContradict: 2q−N liars can get two contradicting certificates. The search of the test above must find them, which
-// shows that it works.
+// TestMoreThanAThirdContradict: 2q−N liars can get two contradicting certificates. The search of the test above must
+// find them, which shows that it works.
 func TestMoreThanAThirdContradict(t *testing.T) {
 	seed := check.Seed(t)
 	const worlds = 100
@@ -302,5 +322,6 @@ func TestMoreThanAThirdContradict(t *testing.T) {
 			return
 		}
 	}
+
 	t.Errorf("in %d worlds two liars of four never got two certificates that contradict", worlds)
 }

@@ -11,7 +11,8 @@ import (
 	"github.com/bizra/bizra/fsm/federation"
 )
 
-// note records a sent message and makes every possible certificate, because an attacker has all cosignatures that were ever sent.
+// note records a sent message and makes every possible certificate, because an attacker has all cosignatures that were
+// ever sent.
 func (w *world) note(from string, data []byte) {
 	w.t.Helper()
 	w.sent = append(w.sent, packet{from: from, data: data})
@@ -40,16 +41,19 @@ func (w *world) certified(origin string, note []byte) {
 func (w *world) cosigned(s *attest.Statement) {
 	body := string(s.Checkpoint.Body())
 	if !slices.Contains(w.blind, s.Region) && !w.worked[s.Region+" "+body] {
-		w.t.Fatalf("%s cosigned %s at %d, to which none of its copies came\n%s", s.Region, s.Origin, s.Checkpoint.Size, w.out.String())
+		w.t.Fatalf("%s cosigned %s at %d, to which none of its copies came\n%s",
+			s.Region, s.Origin, s.Checkpoint.Size, w.out.String())
 	}
 	if w.lines[body] == nil {
 		w.lines[body] = map[string][]byte{}
 	}
+
 	known := string(w.lines[body][s.Region]) == string(s.Line)
 	w.lines[body][s.Region] = s.Line
 	if known && w.assembled[body] || w.notes[body] == nil || len(w.lines[body]) < federation.Quorum(len(w.names()))-1 {
 		return
 	}
+
 	made, err := certificate.Assemble(w.notes[body], w.lines[body], w.fed.Document)
 	w.check(err)
 	w.assembled[body] = true
@@ -79,6 +83,7 @@ func (w *world) contradictions() (found []string) {
 			w.check(err)
 			all = append(all, c)
 		}
+
 		for i, a := range all {
 			for _, b := range all[:i] {
 				if !w.agree(a, b) {
@@ -87,6 +92,7 @@ func (w *world) contradictions() (found []string) {
 			}
 		}
 	}
+
 	return found
 }
 
@@ -95,18 +101,22 @@ func (w *world) agree(a, b *checkpoint.Checkpoint) bool {
 	if a.Size == b.Size {
 		return *a == *b
 	}
+
 	z := w.regions[a.Region()]
 	sources := []*ledgerSource{}
 	for _, fork := range slices.Sorted(maps.Keys(z.forks)) {
 		sources = append(sources, z.serves(w, fork))
 	}
+
 	for _, n := range z.nodes {
 		sources = append(sources, sourceOf(w, n.m))
 	}
+
 	for _, src := range sources {
 		if src.root(w, a.Size) == a.Root && src.root(w, b.Size) == b.Root {
 			return true
 		}
 	}
+
 	return false
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/bizra/bizra/fsm/checkpoint"
 )
 
-// TestLockOnALaterSealDoesNotStopVotes: a lying region reports the second uncertified checkpoint of an honest origin, and the others take it over.
-// They cannot vote for the first one any more, so they must skip it.
+// TestLockOnALaterSealDoesNotStopVotes: a lying region reports the second uncertified checkpoint of an honest origin,
+// and the others take it over. They cannot vote for the first one any more, so they must skip it.
 func TestLockOnALaterSealDoesNotStopVotes(t *testing.T) {
 	w := newWorld(t, 4, 1, "a")
 	origin := w.regions["a"]
@@ -23,13 +23,16 @@ func TestLockOnALaterSealDoesNotStopVotes(t *testing.T) {
 	for _, z := range w.regions {
 		z.log = append(z.log, fsm.EncodeTakeLocks(w.fed.Document.Version, [][]byte{note}))
 	}
+
 	w.followAndVote("a", 1000)
 	if st := origin.nodes[0].att.Status(); st.Waiting > 0 {
-		t.Errorf("%d seals still wait for a certificate, want none; the last events:\n%s", st.Waiting, last(w.out.String(), 12))
+		t.Errorf("%d seals still wait for a certificate, want none; the last events:\n%s",
+			st.Waiting, last(w.out.String(), 12))
 	}
 }
 
-// TestVotesForAPendingOriginAreNotRepeated: an origin that has forked can stay pending for ever. Each attempt is a Raft command without effect.
+// TestVotesForAPendingOriginAreNotRepeated: an origin that has forked can stay pending for ever. Each attempt is a Raft
+// command without effect.
 func TestVotesForAPendingOriginAreNotRepeated(t *testing.T) {
 	w := newWorld(t, 4, 1, "a")
 	origin := w.regions["a"]
@@ -38,19 +41,25 @@ func TestVotesForAPendingOriginAreNotRepeated(t *testing.T) {
 	proposed := func() int { return strings.Count(w.out.String(), "b-1: propose vote a") }
 	run()
 	first := proposed()
-	if run(); first == 0 || proposed() != first {
-		t.Errorf("region b proposed %d votes for a pending origin and later %d more, want none after the first refusal", first, proposed()-first)
+	run()
+	if first == 0 || proposed() != first {
+		t.Errorf("region b proposed %d votes for a pending origin and later %d more, want none after the first refusal",
+			first, proposed()-first)
 	}
+
 	for _, z := range w.regions {
 		z.log = append(z.log, fsm.EncodeTakeLocks(w.fed.Document.Version, nil))
 	}
+
 	run()
 	if st := origin.nodes[0].att.Status(); st.Waiting > 0 || st.Size == 0 {
-		t.Errorf("after the handover, %d seals wait and %d entries are certified; the last events:\n%s", st.Waiting, st.Size, last(w.out.String(), 12))
+		t.Errorf("after the handover, %d seals wait and %d entries are certified; the last events:\n%s",
+			st.Waiting, st.Size, last(w.out.String(), 12))
 	}
 }
 
-// followAndVote runs ten rounds. In each, all nodes apply their logs, follow an origin and exchange messages, and then millis pass.
+// followAndVote runs ten rounds. In each, all nodes apply their logs, follow an origin and exchange messages, and then
+// millis pass.
 func (w *world) followAndVote(origin string, millis int64) {
 	for range 10 {
 		for _, n := range w.all() {

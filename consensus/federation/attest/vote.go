@@ -14,7 +14,8 @@ import (
 	"github.com/bizra/bizra/fsm/ledger"
 )
 
-// receiveCheckpoint processes a signed checkpoint of another region, or one of this region that somebody else signed with its key.
+// receiveCheckpoint processes a signed checkpoint of another region, or one of this region that somebody else signed
+// with its key.
 func (m *Machine) receiveCheckpoint(s *Statement) (bool, error) {
 	r := m.regions[s.Origin]
 	if r.evidence != nil && r.recorded {
@@ -23,6 +24,7 @@ func (m *Machine) receiveCheckpoint(s *Statement) (bool, error) {
 		}
 		return false, nil
 	}
+
 	n := signed{s.Note, *s.Checkpoint}
 	if r.knows(n) || r.self && slices.ContainsFunc(m.own.seals, func(s *sealed) bool { return bytes.Equal(s.note, n.note) }) {
 		return false, nil
@@ -31,6 +33,7 @@ func (m *Machine) receiveCheckpoint(s *Statement) (bool, error) {
 		// It needs no vote, but it may contradict another one.
 		return m.findEvidence(r, n)
 	}
+
 	r.addNote(n)
 	if m.cfg.OnCheckpoint != nil {
 		m.cfg.OnCheckpoint(r.name, n.Checkpoint)
@@ -60,7 +63,9 @@ func (r *region) knows(n signed) bool {
 
 // addNote inserts a checkpoint by size. Beyond the limit the largest is dropped; the region sends it again later.
 func (r *region) addNote(n signed) {
-	at, _ := slices.BinarySearchFunc(r.notes, n.Size, func(o signed, size int64) int { return int(min(1, max(-1, o.Size-size))) })
+	at, _ := slices.BinarySearchFunc(r.notes, n.Size, func(o signed, size int64) int {
+		return int(min(1, max(-1, o.Size-size)))
+	})
 	r.notes = slices.Insert(r.notes, at, n)
 	if len(r.notes) > NotesMax+1 { // one more, until it is examined
 		r.notes = r.notes[:NotesMax+1]
@@ -110,6 +115,7 @@ func (m *Machine) vote(r *region) error {
 			return err
 		}
 	}
+
 	return m.readMirror(r, func(v *fsm.View) error { return m.voteByMirror(r, v) })
 }
 
@@ -132,31 +138,35 @@ func (m *Machine) recordEvidence(r *region) {
 	m.emit(Propose{Command: fsm.EncodeEvidence(r.name, r.evidence), Statement: fsm.StatedEvidence, Origin: r.name})
 }
 
-// voteByMirror finds the next seal to vote for in the copy, and its checkpoint. Votes are cast in order, so that each seal can be
-// certified.
+// voteByMirror finds the next seal to vote for in the copy, and its checkpoint. Votes are cast in order, so that each
+// seal can be certified.
 func (m *Machine) voteByMirror(r *region, v *fsm.View) error {
 	executed, err := v.Ledger().Size()
 	if err != nil {
 		return err
 	}
+
 	// The region does not sign what it sealed under an earlier document any more.
 	takenSize := r.takenSize()
 	number, err := v.SealUnder(m.cfg.Document.Version, max(r.votedSize()+1, r.certified.Size+1, takenSize))
 	if err != nil {
 		return err
 	}
+
 	var seal *fsm.Seal
 	if number < v.Seals() {
 		if seal, err = v.SealAt(number); err != nil {
 			return err
 		}
 	}
+
 	r.wants = seal != nil
 	for len(r.notes) > 0 {
 		n := r.notes[0]
 		switch {
 		case n.Size < takenSize:
-			// Skip it. Otherwise a liar could stop the votes for an honest origin by reporting its second uncertified checkpoint.
+			// Skip it. Otherwise a liar could stop the votes for an honest origin by reporting its second uncertified
+			// checkpoint.
 			if err := m.refuse(r, &n.Checkpoint, certificate.RefusedNotExtending, "other regions are bound to a larger checkpoint"); err != nil {
 				return err
 			}
@@ -168,7 +178,8 @@ func (m *Machine) voteByMirror(r *region, v *fsm.View) error {
 			}
 			return m.proposeVote(r, v, n)
 		case seal != nil && n.Size < seal.Size, seal == nil && n.Size < executed:
-			// The copy got no seal of this size and has advanced, so its state at this size is lost. The next checkpoint covers this one.
+			// The copy got no seal of this size and has advanced, so its state at this size is lost. The next
+			// checkpoint covers this one.
 			if err := m.refuse(r, &n.Checkpoint, refusedUnsealed, "the ledger that this region received has no seal of this size"); err != nil {
 				return err
 			}
@@ -179,6 +190,7 @@ func (m *Machine) voteByMirror(r *region, v *fsm.View) error {
 			return nil
 		}
 	}
+
 	return nil
 }
 
@@ -195,6 +207,7 @@ func (m *Machine) proposeVote(r *region, v *fsm.View, n signed) error {
 			return m.refuse(r, &n.Checkpoint, certificate.RefusedNotExtending, "it does not extend the certified checkpoint")
 		}
 	}
+
 	if r.votedSize() > 0 {
 		last := &r.votes[len(r.votes)-1].Checkpoint
 		same, err := sameRoot(v, last)
@@ -211,6 +224,7 @@ func (m *Machine) proposeVote(r *region, v *fsm.View, n signed) error {
 			return err
 		}
 	}
+
 	taken, refusal, err := takenProofs(r, v, n)
 	if err != nil {
 		return err
@@ -221,9 +235,16 @@ func (m *Machine) proposeVote(r *region, v *fsm.View, n signed) error {
 	if r.voted.pending(n.Size, m.now) || r.votedUntil > m.now+(VotesAtOnce-1)*VoteMillis {
 		return nil
 	}
+
 	r.votedUntil = max(r.votedUntil, m.now) + VoteMillis
 	r.voted = proposal{n.Size, m.now}
-	m.emit(Propose{Command: fsm.EncodeVote(r.name, m.cfg.Document.Version, n.note, proof, taken...), Statement: fsm.StatedVote, Origin: r.name, Size: n.Size})
+	m.emit(Propose{
+		Command:   fsm.EncodeVote(r.name, m.cfg.Document.Version, n.note, proof, taken...),
+		Statement: fsm.StatedVote,
+		Origin:    r.name,
+		Size:      n.Size,
+	})
+
 	return nil
 }
 
@@ -248,13 +269,14 @@ func sameRoot(v *fsm.View, c *checkpoint.Checkpoint) (bool, error) {
 	return root == ledger.Hash(c.Root), err
 }
 
-// refuse publishes why this region does not cosign a checkpoint: once for each, and at a limited rate, since a liar can sign any number of
-// them.
+// refuse publishes why this region does not cosign a checkpoint: once for each, and at a limited rate, since a liar can
+// sign any number of them.
 func (m *Machine) refuse(r *region, c *checkpoint.Checkpoint, code, detail string) error {
 	what := refusedCheckpoint{certificate.BodyDigest(c.Body()), c.Size, code}
 	if !m.leading || r.self || r.refused == what || r.refusal != nil && m.now-r.refusedAt < RefuseMillis {
 		return nil
 	}
+
 	data, err := m.cfg.Signer.Refuse(Refusal{Checkpoint: c, Code: code, Detail: detail})
 	if errors.Is(err, ErrUnsigned) {
 		m.unsigned = true
@@ -264,6 +286,7 @@ func (m *Machine) refuse(r *region, c *checkpoint.Checkpoint, code, detail strin
 		m.failed = fmt.Errorf("sign a refusal: %w", err) // not returned, as it would be taken for a fault of the copy, see [Views]
 		return nil
 	}
+
 	r.refused, r.refusedAt, r.refusal = what, m.now, m.encode(KindRefusal, data)
 	m.emit(Alarm{AlarmRefuses, r.name, fmt.Sprintf("size %d: %s: %s", c.Size, code, detail)})
 	m.publish(TopicVotes, r.name, r.refusal)
@@ -280,10 +303,12 @@ func (m *Machine) appliedVote(r *region, res *fsm.Attested) error {
 	if err := m.read(r.load); err != nil {
 		return err
 	}
+
 	r.dropSettled()
 	if !m.leading {
 		return nil
 	}
+
 	for _, n := range r.votes {
 		if n.Size != res.Size || !res.Accepted() || r.evidence != nil || n.Size <= r.certified.Size {
 			continue
@@ -292,6 +317,7 @@ func (m *Machine) appliedVote(r *region, res *fsm.Attested) error {
 			return err
 		}
 	}
+
 	return m.vote(r)
 }
 
@@ -310,6 +336,7 @@ func (m *Machine) signLate() error {
 	if err := m.signSeals(); err != nil || !m.leading {
 		return err
 	}
+
 	for _, name := range m.names {
 		r := m.regions[name]
 		for _, n := range r.votes {
@@ -321,15 +348,17 @@ func (m *Machine) signLate() error {
 			}
 		}
 	}
+
 	return nil
 }
 
-// cosign cosigns a checkpoint that was voted for. While this node runs, it returns the same message for the same checkpoint. It returns
-// nil if the signature is not there yet.
+// cosign cosigns a checkpoint that was voted for. While this node runs, it returns the same message for the same
+// checkpoint. It returns nil if the signature is not there yet.
 func (m *Machine) cosign(r *region, c checkpoint.Checkpoint) ([]byte, error) {
 	if line, ok := r.lines[c.Size]; ok {
 		return line, nil
 	}
+
 	body := c.Body()
 	line, err := m.cfg.Signer.Cosign(body, m.now/1000)
 	if errors.Is(err, ErrUnsigned) {
@@ -339,6 +368,7 @@ func (m *Machine) cosign(r *region, c checkpoint.Checkpoint) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cosign a checkpoint of region %q: %w", r.name, err)
 	}
+
 	r.lines[c.Size] = EncodeCosignature(m.cfg.Document.Version, m.cfg.Region, body, line)
 	return r.lines[c.Size], nil
 }

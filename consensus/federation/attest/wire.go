@@ -39,7 +39,8 @@ const (
 )
 
 var (
-	// ErrMessage means that a message is invalid under every federation document and at every time, so the sender is at fault.
+	// ErrMessage means that a message is invalid under every federation document and at every time, so the sender is at
+	// fault.
 	ErrMessage = errors.New("not a message of attestation")
 	// ErrOtherDocument means that a message belongs to another federation document, under which it may be valid.
 	ErrOtherDocument = certificate.ErrOtherDocument
@@ -73,32 +74,45 @@ func (m *Message) Encode() []byte {
 
 // EncodeCosignature encodes a message with a region's cosignature of a body.
 func EncodeCosignature(document int64, region string, body, line []byte) []byte {
-	m := Message{Kind: KindCosignature, Document: document, Payload: certificate.Marshal(&cosignatureForm{Region: region, Body: body, Line: line})}
+	m := Message{
+		Kind:     KindCosignature,
+		Document: document,
+		Payload:  certificate.Marshal(&cosignatureForm{Region: region, Body: body, Line: line}),
+	}
 	return m.Encode()
 }
 
 // EncodeEvidence encodes a message with evidence against a region.
 func EncodeEvidence(document int64, origin string, evidence []byte) []byte {
-	m := Message{Kind: KindEvidence, Document: document, Payload: certificate.Marshal(&evidenceForm{Origin: origin, Evidence: evidence})}
+	m := Message{
+		Kind:     KindEvidence,
+		Document: document,
+		Payload:  certificate.Marshal(&evidenceForm{Origin: origin, Evidence: evidence}),
+	}
 	return m.Encode()
 }
 
-// DecodeMessage decodes a message without verifying signatures, see [Open]. It accepts only the output of [Message.Encode]. An error wraps
-// [ErrMessage] or [ErrOtherDocument].
+// DecodeMessage decodes a message without verifying signatures, see [Open]. It accepts only the output of
+// [Message.Encode]. An error wraps [ErrMessage] or [ErrOtherDocument].
 func DecodeMessage(data []byte) (*Message, error) {
 	if len(data) == 0 || len(data) > MessageBytesMax {
 		return nil, fmt.Errorf("%w: it has %d bytes, not 1 to %d", ErrMessage, len(data), MessageBytesMax)
 	}
 	if data[0] != messageVersion {
 		// It may be a valid message of a newer version: ignore it, but don't blame the sender.
-		return nil, fmt.Errorf("%w: message version %d; this program supports version %d", ErrOtherDocument, data[0], messageVersion)
+		return nil, fmt.Errorf("%w: message version %d; this program supports version %d",
+			ErrOtherDocument, data[0], messageVersion)
 	}
+
 	m := &Message{}
 	if err := certificate.Unmarshal(data[1:], m, ErrMessage); err != nil {
 		return nil, err
 	}
-	most, ok := map[Kind]int{KindCheckpoint: checkpoint.NoteBytesMax, KindCosignature: cosignatureBytesMax, KindCertificate: certificate.NoteBytesMax,
-		KindRefusal: certificate.RefusalBytesMax, KindEvidence: evidenceBytesMax}[m.Kind]
+
+	most, ok := map[Kind]int{
+		KindCheckpoint: checkpoint.NoteBytesMax, KindCosignature: cosignatureBytesMax, KindCertificate: certificate.NoteBytesMax,
+		KindRefusal: certificate.RefusalBytesMax, KindEvidence: evidenceBytesMax,
+	}[m.Kind]
 	switch {
 	case !ok:
 		return nil, fmt.Errorf("%w: unknown kind %d", ErrMessage, m.Kind)
@@ -107,6 +121,7 @@ func DecodeMessage(data []byte) (*Message, error) {
 	case m.Document < 1:
 		return nil, fmt.Errorf("%w: document version %d", ErrMessage, m.Document)
 	}
+
 	return m, nil
 }
 
@@ -122,8 +137,8 @@ type Statement struct {
 	Evidence   *checkpoint.Evidence
 }
 
-// Open decodes a message and verifies it under a federation document. An error wraps [ErrMessage] or [ErrOtherDocument]. The gossip
-// validators call it too.
+// Open decodes a message and verifies it under a federation document. An error wraps [ErrMessage] or
+// [ErrOtherDocument]. The gossip validators call it too.
 func Open(data []byte, doc *federation.Document) (*Statement, error) {
 	m, err := DecodeMessage(data)
 	if err != nil {
@@ -132,6 +147,7 @@ func Open(data []byte, doc *federation.Document) (*Statement, error) {
 	if m.Document != doc.Version {
 		return nil, fmt.Errorf("%w: version %d instead of %d", ErrOtherDocument, m.Document, doc.Version)
 	}
+
 	s := &Statement{Kind: m.Kind, Note: m.Payload}
 	switch m.Kind {
 	case KindCheckpoint:
@@ -141,18 +157,21 @@ func Open(data []byte, doc *federation.Document) (*Statement, error) {
 	case KindCertificate:
 		s.Checkpoint, _, err = certificate.Verify(m.Payload, doc)
 	case KindRefusal:
-		if s.Refusal, err = certificate.OpenRefusal(m.Payload, doc); err == nil {
+		s.Refusal, err = certificate.OpenRefusal(m.Payload, doc)
+		if err == nil {
 			s.Region, s.Origin = s.Refusal.Region, checkpoint.RegionOf(s.Refusal.Origin)
 		}
 	default:
 		err = s.openEvidence(doc)
 	}
+
 	if err != nil {
 		if errors.Is(err, ErrOtherDocument) || errors.Is(err, ErrMessage) {
 			return nil, err
 		}
 		return nil, fmt.Errorf("%w: %w", ErrMessage, err)
 	}
+
 	if s.Checkpoint != nil {
 		s.Origin = s.Checkpoint.Region()
 	}
@@ -175,10 +194,12 @@ func (s *Statement) openCheckpoint(doc *federation.Document) error {
 	if err := certificate.CheckDocument(c, doc); err != nil {
 		return err
 	}
+
 	origin, known := doc.Region(c.Region())
 	if !known {
 		return fmt.Errorf("%w: checkpoint of %q, which is not in the document", ErrMessage, c.Origin)
 	}
+
 	s.Checkpoint, err = checkpoint.Open(s.Note, c.Origin, origin.LogKey)
 	return err
 }
@@ -188,6 +209,7 @@ func (s *Statement) openCosignature(doc *federation.Document) error {
 	if err := certificate.Unmarshal(s.Note, &f, ErrMessage); err != nil {
 		return err
 	}
+
 	c, err := checkpoint.ParseBody(f.Body)
 	if err != nil {
 		return err
@@ -198,7 +220,11 @@ func (s *Statement) openCosignature(doc *federation.Document) error {
 	if _, err := certificate.CheckCosignature(f.Body, f.Line, doc, f.Region); err != nil {
 		return err
 	}
-	s.Region, s.Checkpoint, s.Line, s.Note = f.Region, c, f.Line, nil
+
+	s.Region = f.Region
+	s.Checkpoint = c
+	s.Line = f.Line
+	s.Note = nil
 	return nil
 }
 
@@ -207,10 +233,12 @@ func (s *Statement) openEvidence(doc *federation.Document) error {
 	if err := certificate.Unmarshal(s.Note, &f, ErrMessage); err != nil {
 		return err
 	}
+
 	origin, known := doc.Region(f.Origin)
 	if !known {
 		return fmt.Errorf("%w: evidence against %.70q, which is not in the document", ErrMessage, f.Origin)
 	}
+
 	e, err := checkpoint.ParseEvidence(f.Evidence)
 	if err != nil {
 		return err
@@ -218,12 +246,13 @@ func (s *Statement) openEvidence(doc *federation.Document) error {
 	if err := e.Check(doc.Origin(f.Origin), origin.LogKey); err != nil {
 		return err
 	}
+
 	s.Origin, s.Evidence, s.Note = f.Origin, e, f.Evidence
 	return nil
 }
 
-// Exchange is the request and the response on a stream of /bizra/attest/1.0.0. It contains messages that the receiver may lack, and what
-// the sender knows, so that the receiver can leave that out.
+// Exchange is the request and the response on a stream of /bizra/attest/1.0.0. It contains messages that the receiver
+// may lack, and what the sender knows, so that the receiver can leave that out.
 type Exchange struct {
 	_         struct{} `cbor:",toarray"`
 	Version   uint8
@@ -237,19 +266,25 @@ type Exchange struct {
 // Check returns an error if the exchange exceeds a limit or has an unknown version. It does not check the messages.
 func (x *Exchange) Check() error {
 	if x.Version != exchangeVersion {
-		return fmt.Errorf("%w: exchange version %d; this program supports version %d", ErrOtherDocument, x.Version, exchangeVersion)
+		return fmt.Errorf("%w: exchange version %d; this program supports version %d",
+			ErrOtherDocument, x.Version, exchangeVersion)
 	}
+
 	total := 0
 	for _, m := range x.Messages {
 		total += len(m)
 	}
+
 	if len(x.Messages) > ExchangeMessagesMax || total > ExchangeBytesMax || len(x.Evidence) > federation.RegionsMax {
-		return fmt.Errorf("%w: an exchange of %d messages with %d bytes and %d regions in evidence", ErrMessage, len(x.Messages), total, len(x.Evidence))
+		return fmt.Errorf("%w: an exchange of %d messages with %d bytes and %d regions in evidence",
+			ErrMessage, len(x.Messages), total, len(x.Evidence))
 	}
+
 	for _, r := range x.Evidence {
 		if !federation.IsName(r) {
 			return fmt.Errorf("%w: an exchange names region %.70q", ErrMessage, r)
 		}
 	}
+
 	return nil
 }

@@ -34,6 +34,7 @@ func statements(tb testing.TB, fed *fsmtest.Federation) map[attest.Kind][]byte {
 		line, err := certificate.Cosign(c.Body(), r.Name, fed.Cosign[r.Name], start/1000)
 		lines[r.Name], errs = line, append(errs, err)
 	}
+
 	made, err3 := certificate.Assemble(note, lines, doc)
 	refusal, err4 := (&certificate.SignedRefusal{
 		Region: "b", Origin: c.Origin, Document: doc.Version, Size: 7, BodyDigest: certificate.BodyDigest(c.Body()),
@@ -43,14 +44,16 @@ func statements(tb testing.TB, fed *fsmtest.Federation) map[attest.Kind][]byte {
 	if err := errors.Join(append(errs, err1, err2, err3, err4, err5)...); err != nil {
 		tb.Fatal(err)
 	}
+
 	message := func(kind attest.Kind, payload []byte) []byte {
 		return (&attest.Message{Kind: kind, Document: doc.Version, Payload: payload}).Encode()
 	}
 	return map[attest.Kind][]byte{
 		attest.KindCheckpoint:  message(attest.KindCheckpoint, note),
 		attest.KindCosignature: attest.EncodeCosignature(doc.Version, "b", c.Body(), lines["b"]),
-		attest.KindCertificate: message(attest.KindCertificate, made), attest.KindRefusal: message(attest.KindRefusal, refusal),
-		attest.KindEvidence: attest.EncodeEvidence(doc.Version, "a", evidence),
+		attest.KindCertificate: message(attest.KindCertificate, made),
+		attest.KindRefusal:     message(attest.KindRefusal, refusal),
+		attest.KindEvidence:    attest.EncodeEvidence(doc.Version, "a", evidence),
 	}
 }
 
@@ -61,6 +64,7 @@ func TestMessagesAreSignedWithin(t *testing.T) {
 		if err != nil || s.Kind != kind || s.Origin != "a" {
 			t.Fatalf("kind %d: %+v, %v", kind, s, err)
 		}
+
 		// Changing any bit makes the message invalid, unless it changes the version.
 		for i := range data {
 			for bit := range 8 {
@@ -87,11 +91,13 @@ func TestOtherDocumentsAreNobodysFault(t *testing.T) {
 			t.Errorf("kind %d of a newer version: %v", kind, err)
 		}
 	}
+
 	// The message names this document, but was signed under another.
 	m, err := attest.DecodeMessage(statements(t, fed)[attest.KindCheckpoint])
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	m.Document = 2
 	if _, err := attest.Open(m.Encode(), next.Document); !errors.Is(err, attest.ErrOtherDocument) {
 		t.Error(err)
@@ -119,9 +125,12 @@ func TestMessageLimits(t *testing.T) {
 		}
 	}
 	for name, data := range map[string][]byte{
-		"nothing": nil, "too long": bytes.Repeat([]byte{1}, attest.MessageBytesMax+1), "version alone": {1},
-		"document 0": (&attest.Message{Kind: 1, Payload: nil}).Encode(), "bytes after it": append((&attest.Message{Kind: 1, Document: 1}).Encode(), 0),
-		"a long form": {1, 0x83, 0x18, 1, 1, 0x40},
+		"nothing":        nil,
+		"too long":       bytes.Repeat([]byte{1}, attest.MessageBytesMax+1),
+		"version alone":  {1},
+		"document 0":     (&attest.Message{Kind: 1, Payload: nil}).Encode(),
+		"bytes after it": append((&attest.Message{Kind: 1, Document: 1}).Encode(), 0),
+		"a long form":    {1, 0x83, 0x18, 1, 1, 0x40},
 	} {
 		if _, err := attest.DecodeMessage(data); !errors.Is(err, attest.ErrMessage) {
 			t.Errorf("%s: %v", name, err)
@@ -141,6 +150,7 @@ func TestLargestStatementsFit(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for name, data := range map[string][]byte{
 		"cosignature": attest.EncodeCosignature(1<<53, long, body, make([]byte, certificate.LineBytesMax)),
 		"evidence":    attest.EncodeEvidence(1<<53, long, evidence),
@@ -160,6 +170,7 @@ func TestExchangeLimits(t *testing.T) {
 		}
 		return names
 	}
+
 	messages := func(n, size int) [][]byte {
 		var all [][]byte
 		for range n {
@@ -167,6 +178,7 @@ func TestExchangeLimits(t *testing.T) {
 		}
 		return all
 	}
+
 	for name, c := range map[string]struct {
 		x  attest.Exchange
 		ok bool
@@ -194,6 +206,7 @@ func FuzzOpen(f *testing.F) {
 	for _, data := range statements(f, fed) {
 		f.Add(data)
 	}
+
 	f.Add([]byte{1, 0x83, 0x02, 0x01, 0x40})
 	f.Add([]byte{1, 0x83, 0x02, 0x01, 0xf6}) // null in place of the empty payload
 	f.Fuzz(func(t *testing.T, data []byte) {
@@ -214,12 +227,20 @@ func FuzzExchanged(f *testing.F) {
 	for _, data := range statements(f, w.fed) {
 		f.Add("a", int64(0), "c", data)
 	}
+
 	f.Add("b", int64(-1), "", []byte(nil))
 	f.Fuzz(func(t *testing.T, region string, certified int64, evidence string, data []byte) {
-		x := &attest.Exchange{Version: 1, Document: w.fed.Document.Version, Certified: certified, Evidence: []string{evidence}, Messages: [][]byte{data, data}}
+		x := &attest.Exchange{
+			Version:   1,
+			Document:  w.fed.Document.Version,
+			Certified: certified,
+			Evidence:  []string{evidence},
+			Messages:  [][]byte{data, data},
+		}
 		if _, err := n.att.Step(w.now, attest.Exchanged{Region: region, Exchange: x}); err != nil {
 			t.Fatal(err)
 		}
+
 		answer, err := n.att.Exchange(region)
 		if err != nil || answer.Check() != nil {
 			t.Fatalf("%+v, %v", answer, err)

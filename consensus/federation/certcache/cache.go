@@ -1,4 +1,5 @@
-// Package certcache keeps the newest certificate of each region in memory, and shares it with the other nodes of a region.
+// Package certcache keeps the newest certificate of each region in memory, and shares it with the other nodes of a
+// region.
 //
 // Certificates normally arrive by gossip, with the other messages of attestation: see [Cache.Handle] and [Publish].
 // Gossip may lose them, for example while a node is down, so each node also
@@ -71,15 +72,22 @@ func (c *Cache) AddEvidence(origin string) {
 	c.evidence[origin] = true
 }
 
-// Status returns what the cache knows about the other regions. own is the node's region, which is listed only if there is evidence against it.
+// Status returns what the cache knows about the other regions. own is the node's region, which is listed only if there
+// is evidence against it.
 func (c *Cache) Status(doc *federation.Document, own string) attest.MachineStatus {
 	st := attest.MachineStatus{NeededEach: federation.Quorum(len(doc.Regions)) - 1}
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	for _, r := range doc.Regions {
 		if lied := c.evidence[r.Name]; r.Name != own || lied {
-			st.Regions = append(st.Regions, attest.RegionStatus{Region: r.Name, Certified: c.newest[r.Name].Size, Evidence: lied})
+			st.Regions = append(st.Regions, attest.RegionStatus{
+				Region:    r.Name,
+				Certified: c.newest[r.Name].Size,
+				Evidence:  lied,
+			})
 		}
 	}
+
 	return st
 }

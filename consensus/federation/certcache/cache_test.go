@@ -11,8 +11,8 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// TestWhatGossipCountsAMessageAmong: nobody can use up an honest region's share of gossip by combining its certificates,
-// or with evidence against itself.
+// TestWhatGossipCountsAMessageAmong: nobody can use up an honest region's share of gossip by combining its
+// certificates, or with evidence against itself.
 func TestWhatGossipCountsAMessageAmong(t *testing.T) {
 	r := testregion.New(t, fsmtest.New(4, 1), "a")
 	r.Session("alice", "s1")
@@ -20,24 +20,40 @@ func TestWhatGossipCountsAMessageAmong(t *testing.T) {
 	r.Session("bob", "s2")
 	second := r.Seal()
 	of := func(s *fsm.Seal) *attest.Statement {
-		return &attest.Statement{Kind: attest.KindCertificate, Region: "a", Origin: "a", Checkpoint: s.Checkpoint(), Note: r.Certify(s)}
+		return &attest.Statement{
+			Kind:       attest.KindCertificate,
+			Region:     "a",
+			Origin:     "a",
+			Checkpoint: s.Checkpoint(),
+			Note:       r.Certify(s),
+		}
 	}
+
 	a := New()
 	if v := a.validate(of(second)); v != (gossip.Validation{Result: gossip.Accept, Origin: "a"}) {
 		t.Errorf("the first certificate: %+v", v)
 	}
+
 	a.Add(attest.NewCertificate{Origin: "a", Size: second.Size, Note: r.Certify(second)})
 	if v := a.validate(of(second)); v.Result != gossip.Ignore {
 		t.Errorf("another certificate of the same: %+v", v)
 	}
+
 	other := *second
 	other.State[0]++
-	contradicting := &attest.Statement{Kind: attest.KindCertificate, Region: "a", Origin: "a", Checkpoint: other.Checkpoint()}
+	contradicting := &attest.Statement{
+		Kind:       attest.KindCertificate,
+		Region:     "a",
+		Origin:     "a",
+		Checkpoint: other.Checkpoint(),
+	}
+
 	for name, st := range map[string]*attest.Statement{"older": of(first), "contradicting": contradicting} {
 		if v := a.validate(st); v.Result != gossip.Accept || v.Of != olderCertificates {
 			t.Errorf("%s: %+v", name, v)
 		}
 	}
+
 	if v := a.validate(&attest.Statement{Kind: attest.KindEvidence, Origin: "b"}); v.Result != gossip.Accept || v.Origin != "" || v.Of != "b" {
 		t.Errorf("evidence: %+v", v)
 	}
@@ -45,7 +61,10 @@ func TestWhatGossipCountsAMessageAmong(t *testing.T) {
 
 // FuzzCertificates checks that requests and responses about certificates are within their limits or refused.
 func FuzzCertificates(f *testing.F) {
-	for _, m := range []any{&request{Version: version, Have: []regionSize{{Region: "a", Size: 7}}}, &response{Certificates: [][]byte{{1, 2}}}} {
+	for _, m := range []any{
+		&request{Version: version, Have: []regionSize{{Region: "a", Size: 7}}},
+		&response{Certificates: [][]byte{{1, 2}}},
+	} {
 		b, err := p2p.Marshal(m)
 		if err != nil {
 			f.Fatal(err)
@@ -59,10 +78,12 @@ func FuzzCertificates(f *testing.F) {
 				t.Fatalf("a request that was read cannot be written: %v", err)
 			}
 		}
+
 		var res response
 		if err := p2p.Unmarshal(b, &res); err != nil {
 			return
 		}
+
 		for _, c := range res.Certificates {
 			if m, err := attest.DecodeMessage(c); err == nil && len(m.Payload) > attest.MessageBytesMax {
 				t.Fatal("a certificate beyond the limit")

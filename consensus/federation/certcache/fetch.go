@@ -38,15 +38,18 @@ type regionSize struct {
 	Size   int64
 }
 
-// response has at most [certificatesMax] certificates, each an encoded [attest.Message]. If it is full, the peer may have more.
+// response has at most [certificatesMax] certificates, each an encoded [attest.Message]. If it is full, the peer may
+// have more.
 type response struct {
 	Certificates [][]byte `cbor:"1,keyasint,omitempty"`
 }
 
 // Serve answers the requests of other nodes. document returns the federation document in force.
 func (c *Cache) Serve(h host.Host, a *p2p.Access, document func() *federation.Document) *p2p.Server {
-	limits := p2p.Limits{RequestBytesMax: requestBytesMax, ResponseBytesMax: responseBytesMax, ConcurrentMax: 16, PerPeerMax: 1,
-		PerPeerPerSecond: 1, PerPeerBurst: federation.RegionsMax/certificatesMax + 2}
+	limits := p2p.Limits{
+		RequestBytesMax: requestBytesMax, ResponseBytesMax: responseBytesMax, ConcurrentMax: 16, PerPeerMax: 1,
+		PerPeerPerSecond: 1, PerPeerBurst: federation.RegionsMax/certificatesMax + 2,
+	}
 	return p2p.Serve(h, a, p2p.ProtocolCertificates, limits, func(_ context.Context, _ peer.ID, req *request) (*response, error) {
 		return c.answer(req, document())
 	})
@@ -59,10 +62,12 @@ func (c *Cache) answer(req *request, doc *federation.Document) (*response, error
 	if len(req.Have) > federation.RegionsMax {
 		return nil, &p2p.Fault{Code: "malformed", Detail: fmt.Sprintf("%d regions, a federation has at most %d", len(req.Have), federation.RegionsMax)}
 	}
+
 	have := make(map[string]int64, len(req.Have))
 	for _, h := range req.Have {
 		have[h.Region] = h.Size
 	}
+
 	res := &response{}
 	for _, r := range doc.Regions {
 		newest := c.Newest(r.Name)
@@ -74,6 +79,7 @@ func (c *Cache) answer(req *request, doc *federation.Document) (*response, error
 			res.Certificates = append(res.Certificates, m.Encode())
 		}
 	}
+
 	return res, nil
 }
 
@@ -96,13 +102,16 @@ func (f *Fetcher) Fetch(ctx context.Context, peers []peer.ID) error {
 	if len(peers) == 0 {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
+
 	slices.Sort(peers)
 	at, there := slices.BinarySearch(peers, cmp.Or(f.lastAsked, f.Host.ID()))
 	if there {
 		at++
 	}
+
 	from := peers[at%len(peers)]
 	f.lastAsked = from
 	for range federation.RegionsMax/certificatesMax + 1 {
@@ -110,15 +119,18 @@ func (f *Fetcher) Fetch(ctx context.Context, peers []peer.ID) error {
 		if err := p2p.CallLimit(ctx, f.Host, from, p2p.ProtocolCertificates, responseBytesMax, f.newRequest(), &res); err != nil {
 			return fmt.Errorf("ask %v for certificates: %w", from, err)
 		}
+
 		for _, payload := range res.Certificates[:min(len(res.Certificates), certificatesMax)] {
 			if err := f.receive(payload); err != nil {
 				return fmt.Errorf("a certificate from %v: %w", from, err)
 			}
 		}
+
 		if len(res.Certificates) < certificatesMax {
 			return nil
 		}
 	}
+
 	return nil
 }
 

@@ -12,14 +12,15 @@ import (
 )
 
 const (
-	// announceFor is how long a message of attestation is sent to peers that connect later. Others get it through exchanges.
+	// announceFor is how long a message of attestation is sent to peers that connect later. Others get it through
+	// exchanges.
 	announceFor = 30 * time.Second
 	// evidenceFor is longer, because a region that misses evidence continues to vote for the liar.
 	evidenceFor = 10 * time.Minute
 )
 
-// Handle verifies the gossip messages of attestation with open, and passes the valid ones to deliver. It ignores messages under another
-// document or from a newer program without blaming the sender.
+// Handle verifies the gossip messages of attestation with open, and passes the valid ones to deliver. It ignores
+// messages under another document or from a newer program without blaming the sender.
 func (c *Cache) Handle(r *gossip.Router, open func([]byte) (*attest.Statement, error), deliver func([]byte)) {
 	handle := func(topic gossip.Kind, kinds ...attest.Kind) {
 		validate := func(_ context.Context, t gossip.Topic, payload []byte) gossip.Validation {
@@ -36,17 +37,19 @@ func (c *Cache) Handle(r *gossip.Router, open func([]byte) (*attest.Statement, e
 		}
 		r.Handle(topic, gossip.Handler{Validate: validate, Deliver: func(m gossip.Message) { deliver(m.Payload) }})
 	}
+
 	handle(gossip.Checkpoints, attest.KindCheckpoint)
 	handle(gossip.Votes, attest.KindCosignature, attest.KindRefusal)
 	handle(gossip.Certificates, attest.KindCertificate)
 	handle(gossip.Evidence, attest.KindEvidence)
 }
 
-// olderCertificates names gossip's relay limit for certificates that are not newer than a known one. They need a limit of
-// their own, because any holder of a cosign key can create variants of them and so use up the region's limit.
+// olderCertificates names gossip's relay limit for certificates that are not newer than a known one. They need a limit
+// of their own, because any holder of a cosign key can create variants of them and so use up the region's limit.
 const olderCertificates = "older certificates"
 
-// validate tells gossip what to do with a verified statement. A second certificate for the newest known checkpoint is ignored.
+// validate tells gossip what to do with a verified statement. A second certificate for the newest known checkpoint is
+// ignored.
 func (c *Cache) validate(st *attest.Statement) gossip.Validation {
 	v := gossip.Validation{Result: gossip.Accept, Origin: st.Region}
 	switch st.Kind {
@@ -61,13 +64,16 @@ func (c *Cache) validate(st *attest.Statement) gossip.Validation {
 			v.Of = olderCertificates
 		}
 	}
+
 	return v
 }
 
 // Publish sends a message of attestation to its gossip topic.
 func Publish(r *gossip.Router, t attest.Topic, data []byte) error {
-	kinds := map[string]gossip.Kind{attest.TopicCheckpoints: gossip.Checkpoints, attest.TopicVotes: gossip.Votes,
-		attest.TopicCertificates: gossip.Certificates, attest.TopicEvidence: gossip.Evidence}
+	kinds := map[string]gossip.Kind{
+		attest.TopicCheckpoints: gossip.Checkpoints, attest.TopicVotes: gossip.Votes,
+		attest.TopicCertificates: gossip.Certificates, attest.TopicEvidence: gossip.Evidence,
+	}
 	until := time.Now().Add(announceFor)
 	if t.Name == attest.TopicEvidence {
 		until = time.Now().Add(evidenceFor)

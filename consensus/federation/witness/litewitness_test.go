@@ -24,7 +24,8 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// TestLitewitnessCosigns: torchwood's litewitness, an independent witness, cosigns a region's certificates while the ledger grows.
+// TestLitewitnessCosigns: torchwood's litewitness, an independent witness, cosigns a region's certificates while the
+// ledger grows.
 //
 // testdata/litewitness.db is its database with one log in it: origin test/a, no entries yet, the log key of fsmtest.
 //
@@ -41,6 +42,7 @@ func TestLitewitnessCosigns(t *testing.T) {
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build litewitness: %v\n%s", err, out)
 	}
+
 	db, err := os.ReadFile(filepath.Join("testdata", "litewitness.db"))
 	if err == nil {
 		err = os.WriteFile(filepath.Join(dir, "witness.db"), db, 0o600)
@@ -48,12 +50,14 @@ func TestLitewitnessCosigns(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	seed := fsmtest.Key("litewitness").Seed()
 	key := ed25519.NewKeyFromSeed(seed[:])
 	public, ok := key.Public().(ed25519.PublicKey)
 	if !ok {
 		t.Fatal("no Ed25519 key")
 	}
+
 	socket := serveAgent(t, dir, key)
 	address := freeAddress(t)
 	hash := sha256.Sum256(public)
@@ -71,17 +75,21 @@ func TestLitewitnessCosigns(t *testing.T) {
 			t.Logf("litewitness says\n%s", log.String())
 		}
 	})
+
 	signer, err := torchwood.NewCosignatureSigner("witness.example/lite", key)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r := testregion.New(t, fsmtest.New(4, 1), "a")
 	w, err := NewClient([]Config{{Key: signer.Verifier().String(), URL: "http://" + address}}, r.Machine, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, cancel := context.WithTimeout(t.Context(), check.Patience)
 	defer cancel()
+
 	for i := range 3 {
 		r.Session(fmt.Sprint("alice", i), fmt.Sprint("s", i))
 		seal := certified(t, r)
@@ -106,11 +114,13 @@ func serveAgent(t *testing.T, dir string, key ed25519.PrivateKey) (socket string
 	if err := ring.Add(agent.AddedKey{PrivateKey: &key}); err != nil {
 		t.Fatal(err)
 	}
+
 	socket = filepath.Join(dir, "agent")
 	l, err := net.Listen("unix", socket)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	served := make(chan struct{})
 	go func() {
 		defer close(served)

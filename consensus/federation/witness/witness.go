@@ -70,6 +70,7 @@ func NewClient(list []Config, state fsm.ViewOpener, log *slog.Logger) (*Client, 
 	if len(list) > Max {
 		return nil, fmt.Errorf("%d witnesses: at most %d", len(list), Max)
 	}
+
 	w := &Client{state: state, log: log, http: &http.Client{
 		Timeout:       requestTimeout,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
@@ -81,10 +82,12 @@ func NewClient(list []Config, state fsm.ViewOpener, log *slog.Logger) (*Client, 
 		}
 		u, err := url.Parse(x.URL)
 		if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.RawQuery != "" || u.Fragment != "" {
-			return nil, fmt.Errorf("witness %s: URL %.200q must be like https://witness.example/prefix", v.Name(), x.URL)
+			return nil, fmt.Errorf("witness %s: URL %.200q must be like https://witness.example/prefix",
+				v.Name(), x.URL)
 		}
 		w.all = append(w.all, &witness{verifier: v, url: strings.TrimRight(x.URL, "/") + "/add-checkpoint"})
 	}
+
 	return w, nil
 }
 
@@ -110,19 +113,23 @@ func (w *Client) Run(ctx context.Context) {
 }
 
 func (w *Client) keepAsking(ctx context.Context, x *witness) {
-	pause, last := askInterval, ""
+	pause := askInterval
+	last := ""
 	for ctx.Err() == nil {
 		err := w.ask(ctx, x)
 		if ctx.Err() != nil {
 			return
 		}
+
 		pause = min(2*pause, pauseMax)
 		if err == nil {
-			pause, last = askInterval, ""
+			pause = askInterval
+			last = ""
 		} else if err.Error() != last {
 			last = err.Error()
 			w.log.Warn("an outside witness does not cosign", "witness", x.verifier.Name(), "cause", err)
 		}
+
 		_ = periodic.Sleep(ctx, pause)
 	}
 }
@@ -148,6 +155,7 @@ func (w *Client) ask(ctx context.Context, x *witness) error {
 		if err != nil || req == nil {
 			return err
 		}
+
 		again, err := w.send(ctx, x, req)
 		if err != nil || !again {
 			return err
@@ -162,14 +170,18 @@ func (w *Client) newest(v *fsm.View, x *witness) (req *request, err error) {
 	if err != nil || seal == nil {
 		return nil, err
 	}
+
 	doc, err := v.Document()
 	if err != nil {
 		return nil, err
 	}
+
 	req = &request{doc: doc, cert: cert, c: seal.Checkpoint()}
 	if x.origin != req.c.Origin { // for a witness, each generation is another log
-		x.origin, x.known = req.c.Origin, 0
+		x.origin = req.c.Origin
+		x.known = 0
 	}
+
 	w.mu.Lock()
 	done := x.body == string(req.c.Body())
 	w.mu.Unlock()
@@ -180,6 +192,7 @@ func (w *Client) newest(v *fsm.View, x *witness) (req *request, err error) {
 	if req.proof, err = v.Ledger().ConsistencyProof(x.known, req.c.Size); err != nil {
 		return nil, err
 	}
+
 	err = req.keepOriginSignature(region)
 	return req, err
 }
@@ -190,10 +203,12 @@ func (req *request) keepOriginSignature(region *federation.Region) error {
 	if err != nil {
 		return err
 	}
+
 	opened, err := note.Open(req.cert, note.VerifierList(log))
 	if err != nil {
 		return fmt.Errorf("open the newest certificate: %w", err)
 	}
+
 	opened.UnverifiedSigs = nil
 	req.note, err = note.Sign(opened)
 	return err
@@ -205,6 +220,7 @@ func (w *Client) send(ctx context.Context, x *witness, req *request) (again bool
 	if err != nil {
 		return false, err
 	}
+
 	switch status {
 	case http.StatusOK:
 		line, _, _ := bytes.Cut(answer, []byte("\n"))
@@ -213,7 +229,8 @@ func (w *Client) send(ctx context.Context, x *witness, req *request) (again bool
 			return false, err
 		}
 		w.mu.Lock()
-		x.body, x.line = string(req.c.Body()), line
+		x.body = string(req.c.Body())
+		x.line = line
 		w.mu.Unlock()
 		x.known = req.c.Size
 		return false, nil
@@ -225,12 +242,15 @@ func (w *Client) send(ctx context.Context, x *witness, req *request) (again bool
 		x.known = size
 		return true, nil
 	case http.StatusNotFound:
-		return false, fmt.Errorf("it does not know the log %s: ask its operator to add the log with its key (404)", req.c.Origin)
+		return false, fmt.Errorf("it does not know the log %s: ask its operator to add the log with its key (404)",
+			req.c.Origin)
 	case http.StatusForbidden:
 		return false, fmt.Errorf("it does not accept the log key of %s (403)", req.c.Origin)
 	case http.StatusUnprocessableEntity:
-		return false, fmt.Errorf("it says that %d entries do not extend the %d that it cosigned before (422)", req.c.Size, x.known)
+		return false, fmt.Errorf("it says that %d entries do not extend the %d that it cosigned before (422)",
+			req.c.Size, x.known)
 	}
+
 	return false, fmt.Errorf("it answered %d: %.80q", status, answer)
 }
 
@@ -239,16 +259,19 @@ func (w *Client) post(ctx context.Context, x *witness, req *request) (status int
 	for _, h := range req.proof {
 		body = append(base64.StdEncoding.AppendEncode(body, h[:]), '\n')
 	}
+
 	body = append(append(body, '\n'), req.note...)
 	post, err := http.NewRequestWithContext(ctx, http.MethodPost, x.url, bytes.NewReader(body))
 	if err != nil {
 		return 0, nil, err
 	}
+
 	res, err := w.http.Do(post)
 	if err != nil {
 		return 0, nil, err
 	}
 	defer res.Body.Close()
+
 	answer, err = io.ReadAll(io.LimitReader(res.Body, answerBytesMax))
 	return res.StatusCode, answer, err
 }

@@ -27,7 +27,8 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// fakeWitness is a witness as in c2sp.org/tlog-witness. It stores the newest tree of one log and cosigns only extensions of it.
+// fakeWitness is a witness as in c2sp.org/tlog-witness. It stores the newest tree of one log and cosigns only
+// extensions of it.
 type fakeWitness struct {
 	log    note.Verifier
 	signer *torchwood.CosignatureSigner
@@ -52,15 +53,18 @@ func newFakeWitness(t *testing.T, fed *fsmtest.Federation) *fakeWitness {
 func (s *fakeWitness) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.requests++
 	if s.answer != nil && s.answer(w) {
 		return
 	}
+
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, 10<<10))
 	if err != nil || r.URL.Path != "/prefix/add-checkpoint" || r.Method != http.MethodPost {
 		http.Error(w, "what is this", http.StatusBadRequest)
 		return
 	}
+
 	head, signed, _ := bytes.Cut(body, []byte("\n\n"))
 	lines := strings.Split(string(head), "\n")
 	old, err := strconv.ParseInt(strings.TrimPrefix(lines[0], "old "), 10, 64)
@@ -69,12 +73,14 @@ func (s *fakeWitness) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "not signed", http.StatusForbidden)
 		return
 	}
+
 	c, err := torchwood.ParseCheckpoint(n.Text)
 	if err != nil || old != s.tree.N {
 		w.WriteHeader(http.StatusConflict)
 		fmt.Fprintf(w, "%d\n", s.tree.N)
 		return
 	}
+
 	var proof tlog.TreeProof
 	for _, l := range lines[1:] {
 		h, err := tlog.ParseHash(l)
@@ -84,10 +90,12 @@ func (s *fakeWitness) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		proof = append(proof, h)
 	}
+
 	if old > 0 && tlog.CheckTree(proof, c.N, c.Hash, old, s.tree.Hash) != nil {
 		http.Error(w, "no extension", http.StatusUnprocessableEntity)
 		return
 	}
+
 	s.tree = c.Tree
 	cosigned, err := note.Sign(&note.Note{Text: n.Text}, s.signer)
 	if err != nil {
@@ -121,21 +129,25 @@ func certified(t *testing.T, r *testregion.Region) *fsm.Seal {
 	return seal
 }
 
-// TestWitnessCosigns: the witness gets each new certificate once, with a proof, and its signature is served with the certificate.
+// TestWitnessCosigns: the witness gets each new certificate once, with a proof, and its signature is served with the
+// certificate.
 func TestWitnessCosigns(t *testing.T) {
 	r, s, w := watched(t)
 	x := w.all[0]
 	if err := w.ask(t.Context(), x); err != nil || s.requests != 0 {
 		t.Fatalf("without a certificate: %d requests: %v", s.requests, err)
 	}
+
 	for i := range 3 {
 		r.Session(fmt.Sprint("alice", i), fmt.Sprint("s", i))
 		seal := certified(t, r)
 		for range 2 {
 			if err := w.ask(t.Context(), x); err != nil || s.requests != i+1 || s.tree.N != seal.Size {
-				t.Fatalf("certificate %d: %d requests, the witness is at %d of %d: %v", i, s.requests, s.tree.N, seal.Size, err)
+				t.Fatalf("certificate %d: %d requests, the witness is at %d of %d: %v",
+					i, s.requests, s.tree.N, seal.Size, err)
 			}
 		}
+
 		served := certificate.WithWitnesses(r.Certify(seal), w.Lines(seal.Body())...)
 		if _, _, err := torchwood.VerifyCheckpoint(served, torchwood.ThresholdPolicy(2, torchwood.OriginPolicy("test/a"), torchwood.SingleVerifierPolicy(s.signer.Verifier()))); err != nil {
 			t.Errorf("certificate %d: the witness's line is not there: %v\n%s", i, err, served)
@@ -146,7 +158,8 @@ func TestWitnessCosigns(t *testing.T) {
 	}
 }
 
-// TestWitnessKnowsOtherSize: if the witness has another size than this node expects, the node asks again with that size.
+// TestWitnessKnowsOtherSize: if the witness has another size than this node expects, the node asks again with that
+// size.
 func TestWitnessKnowsOtherSize(t *testing.T) {
 	r, s, w := watched(t)
 	r.Session("alice", "s1")
@@ -154,12 +167,14 @@ func TestWitnessKnowsOtherSize(t *testing.T) {
 	if err := w.ask(t.Context(), w.all[0]); err != nil {
 		t.Fatal(err)
 	}
+
 	r.Session("bob", "s2")
 	seal := certified(t, r)
 	w.all[0].known, w.all[0].body = 0, "" // a restarted node does not know the size
 	if err := w.ask(t.Context(), w.all[0]); err != nil || s.requests != 3 || s.tree.N != seal.Size {
 		t.Errorf("%d requests, the witness is at %d of %d: %v", s.requests, s.tree.N, seal.Size, err)
 	}
+
 	w.all[0].known, w.all[0].body = 0, ""
 	s.tree.N = seal.Size + 100
 	if err := w.ask(t.Context(), w.all[0]); err != nil || len(w.Lines(seal.Body())) != 0 {
@@ -179,19 +194,24 @@ func TestWitnessFails(t *testing.T) {
 			return true
 		}
 	}
+
 	other, err := certificate.Cosign(seal.Body(), "b", r.Fed.Cosign["b"], testregion.CosignSeconds)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for name, tt := range map[string]struct {
 		answer func(http.ResponseWriter) bool
 		want   string
 	}{
-		"unknown log":         {says(404, "unknown"), "does not know the log"},
-		"unknown key":         {says(403, ""), "does not accept the log key"},
-		"no extension":        {says(422, ""), "do not extend"},
-		"broken":              {says(500, "oops"), `answered 500: "oops"`},
-		"a redirect":          {func(w http.ResponseWriter) bool { w.Header().Set("Location", "/x"); w.WriteHeader(302); return true }, "answered 302"},
+		"unknown log":  {says(404, "unknown"), "does not know the log"},
+		"unknown key":  {says(403, ""), "does not accept the log key"},
+		"no extension": {says(422, ""), "do not extend"},
+		"broken":       {says(500, "oops"), `answered 500: "oops"`},
+		"a redirect": {
+			func(w http.ResponseWriter) bool { w.Header().Set("Location", "/x"); w.WriteHeader(302); return true },
+			"answered 302",
+		},
 		"a size of nothing":   {says(409, "soon"), "without its size"},
 		"a negative size":     {says(409, "-1"), "without its size"},
 		"nothing":             {says(200, ""), "not an outside witness's line"},
@@ -207,6 +227,7 @@ func TestWitnessFails(t *testing.T) {
 			t.Errorf("%s: a line is served", name)
 		}
 	}
+
 	s.answer, w.all[0].known = nil, 0
 	if err := w.ask(t.Context(), w.all[0]); err != nil || len(w.Lines(seal.Body())) != 1 {
 		t.Errorf("afterward: %v", err)
@@ -220,7 +241,8 @@ func (s *fakeWitness) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
-// TestWitnessComesBack: a witness that is down is asked once a minute and causes one warning. When it is back, it cosigns.
+// TestWitnessComesBack: a witness that is down is asked once a minute and causes one warning. When it is back, it
+// cosigns.
 func TestWitnessComesBack(t *testing.T) {
 	r, s, w := watched(t)
 	r.Session("alice", "s1")
@@ -236,12 +258,15 @@ func TestWitnessComesBack(t *testing.T) {
 			}
 			return down
 		}
+
 		ctx, cancel := context.WithDeadline(t.Context(), back.Add(pauseMax+time.Millisecond))
 		defer cancel()
 		w.Run(ctx)
 	})
+
 	if lines := w.Lines(seal.Body()); len(lines) != 1 || s.requests < 60 || s.requests > 70 || strings.Count(log.String(), "does not cosign") != 1 {
-		t.Errorf("%d signatures after %d requests, want 1 after 60 to 70, and one warning:\n%s", len(lines), s.requests, &log)
+		t.Errorf("%d signatures after %d requests, want 1 after 60 to 70, and one warning:\n%s",
+			len(lines), s.requests, &log)
 	}
 }
 

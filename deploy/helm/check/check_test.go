@@ -50,10 +50,12 @@ func renderFiles(t *testing.T, values string) (map[string]string, error) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var changed map[string]any
 	if err := yaml.Unmarshal([]byte(values), &changed); err != nil {
 		t.Fatal(err)
 	}
+
 	all, err := chartutil.ToRenderValues(chart, changed, chartutil.ReleaseOptions{Name: "acme", Namespace: "agents"}, chartutil.DefaultCapabilities)
 	if err != nil {
 		t.Fatal(err)
@@ -68,12 +70,17 @@ func render(t *testing.T, values string) map[string]runtime.Object {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	scheme := runtime.NewScheme()
-	for _, add := range []func(*runtime.Scheme) error{appsv1.AddToScheme, corev1.AddToScheme, autoscalingv2.AddToScheme, monitoringv1.AddToScheme, networkingv1.AddToScheme, policyv1.AddToScheme} {
+	for _, add := range []func(*runtime.Scheme) error{
+		appsv1.AddToScheme, corev1.AddToScheme, autoscalingv2.AddToScheme, monitoringv1.AddToScheme,
+		networkingv1.AddToScheme, policyv1.AddToScheme,
+	} {
 		if err := add(scheme); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	decoder := serializer.NewCodecFactory(scheme, serializer.EnableStrict).UniversalDeserializer()
 	objects := map[string]runtime.Object{}
 	delete(files, "bizra/templates/NOTES.txt")
@@ -89,6 +96,7 @@ func render(t *testing.T, values string) map[string]runtime.Object {
 			if about.Kind == "" {
 				continue // notes or comments
 			}
+
 			key := about.Kind + " " + about.Metadata.Name
 			if _, twice := objects[key]; twice {
 				t.Errorf("there are two of %s", key)
@@ -98,6 +106,7 @@ func render(t *testing.T, values string) map[string]runtime.Object {
 			}
 		}
 	}
+
 	return objects
 }
 
@@ -106,8 +115,20 @@ func TestChart(t *testing.T) {
 		values string
 		want   []string
 	}{
-		"defaults":   {"", []string{"StatefulSet acme", "Service acme-nodes", "Service acme", "PodDisruptionBudget acme", "NetworkPolicy acme", "ConfigMap acme"}},
-		"everything": {everything, []string{"StatefulSet acme", "ServiceMonitor acme", "PrometheusRule acme", "StatefulSet acme-members", "HorizontalPodAutoscaler acme-members"}},
+		"defaults": {
+			"",
+			[]string{
+				"StatefulSet acme", "Service acme-nodes", "Service acme", "PodDisruptionBudget acme",
+				"NetworkPolicy acme", "ConfigMap acme",
+			},
+		},
+		"everything": {
+			everything,
+			[]string{
+				"StatefulSet acme", "ServiceMonitor acme", "PrometheusRule acme", "StatefulSet acme-members",
+				"HorizontalPodAutoscaler acme-members",
+			},
+		},
 	} {
 		objects := render(t, c.values)
 		for _, key := range c.want {
@@ -121,9 +142,16 @@ func TestChart(t *testing.T) {
 // TestOpenInterfaceNeedsConsent checks that the chart does not serve other pods without protection by default.
 func TestOpenInterfaceNeedsConsent(t *testing.T) {
 	for values, allowed := range map[string]bool{
-		"": false, "tlsSecret: tls": false, "accessSecret: access": false, "settings: {oidc-issuer: x}": false, "encryptedNetwork: true": false,
-		"{tlsSecret: tls, accessSecret: access}": true, "{encryptedNetwork: true, accessSecret: access}": true, "insecureHTTP: true": true,
-		"{tlsSecret: tls, settings: {oidc-issuer: x}}": false, "{tlsSecret: tls, settings: {oidc-issuer: x, oidc-cookie-secret: file}}": true,
+		"":                                       false,
+		"tlsSecret: tls":                         false,
+		"accessSecret: access":                   false,
+		"settings: {oidc-issuer: x}":             false,
+		"encryptedNetwork: true":                 false,
+		"{tlsSecret: tls, accessSecret: access}": true,
+		"{encryptedNetwork: true, accessSecret: access}":                         true,
+		"insecureHTTP: true":                                                     true,
+		"{tlsSecret: tls, settings: {oidc-issuer: x}}":                           false,
+		"{tlsSecret: tls, settings: {oidc-issuer: x, oidc-cookie-secret: file}}": true,
 	} {
 		if _, err := renderFiles(t, values); (err == nil) != allowed {
 			t.Errorf("with the values %q, rendering ends with %v; want success: %v", values, err, allowed)
@@ -138,14 +166,17 @@ func TestKeysOfPods(t *testing.T) {
 		if !ok || *set.Spec.Replicas != 3 {
 			t.Fatalf("the StatefulSet is %+v", set)
 		}
+
 		for _, v := range set.Spec.Template.Spec.Volumes {
 			if v.Name != "keys" {
 				continue
 			}
+
 			second := v.Projected.Sources[1].Secret
 			if second.Name != "bizra-eu-2" {
 				t.Errorf("the second pod gets the home in %s", second.Name)
 			}
+
 			mayFound := false
 			for _, i := range second.Items {
 				if i.Path != "acme-1/"+i.Key {
@@ -153,10 +184,13 @@ func TestKeysOfPods(t *testing.T) {
 				}
 				mayFound = mayFound || i.Key == "founding"
 			}
+
 			if mayFound != founding {
-				t.Errorf("with founding %v, a voter that lost its volume founds the region again: %v", founding, mayFound)
+				t.Errorf("with founding %v, a voter that lost its volume founds the region again: %v",
+					founding, mayFound)
 			}
 		}
+
 		if m := set.Spec.Template.Spec.Containers[0].VolumeMounts[2]; m.Name != "keys" || m.SubPathExpr != "$(POD_NAME)" {
 			t.Errorf("pods see each other's keys: %+v", m)
 		}
@@ -184,6 +218,7 @@ func TestMembers(t *testing.T) {
 	if members.Spec.Replicas != nil || scaler.Spec.MaxReplicas != 2 || *scaler.Spec.MinReplicas != 1 || scaler.Spec.ScaleTargetRef.Name != members.Name {
 		t.Errorf("%v members, and the scaler %+v", members.Spec.Replicas, scaler.Spec)
 	}
+
 	selects := func(s *metav1.LabelSelector, pods *appsv1.StatefulSet) bool {
 		selector, err := metav1.LabelSelectorAsSelector(s)
 		if err != nil {
@@ -194,12 +229,14 @@ func TestMembers(t *testing.T) {
 	if selects(voters.Spec.Selector, members) || selects(members.Spec.Selector, voters) || selects(budget.Spec.Selector, members) || !selects(budget.Spec.Selector, voters) {
 		t.Error("members are taken for voters")
 	}
+
 	for _, name := range []string{"Service acme", "Service acme-nodes"} {
 		s, ok := objects[name].(*corev1.Service)
 		if !ok || !labels.SelectorFromSet(s.Spec.Selector).Matches(labels.Set(members.Spec.Template.Labels)) {
 			t.Errorf("%s does not lead to members", name)
 		}
 	}
+
 	for _, v := range members.Spec.Template.Spec.Volumes {
 		if v.Name == "keys" && (v.Projected.Sources[0].Secret.Name != "bizra-eu-4" || v.Projected.Sources[0].Secret.Items[0].Path != "acme-members-0/federation.json") {
 			t.Errorf("the first member gets %+v", v.Projected.Sources[0].Secret)

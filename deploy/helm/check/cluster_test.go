@@ -30,10 +30,13 @@ type cluster struct {
 	env []string
 }
 
-// startCluster starts etcd, the API server and the controllers. Every namespace has the Pod Security level "restricted".
+// startCluster starts etcd, the API server and the controllers. Every namespace has the Pod Security level
+// "restricted".
 func startCluster(t *testing.T) *cluster {
 	t.Helper()
-	for _, program := range []string{"etcd", "kube-apiserver", "kube-controller-manager", "kubectl", "helm", "bizra", "bizra-sim"} {
+	for _, program := range []string{
+		"etcd", "kube-apiserver", "kube-controller-manager", "kubectl", "helm", "bizra", "bizra-sim",
+	} {
 		if _, err := exec.LookPath(program); err != nil {
 			t.Errorf("%s is not in PATH: docs/design/dependencies.md says where to get it", program)
 		}
@@ -178,26 +181,30 @@ func commands(t *testing.T, guide, heading string) (blocks []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_, section, _ := strings.Cut(string(page), "\n## "+heading+"\n")
 	section, _, _ = strings.Cut(section, "\n## ")
 	parts := strings.Split(section, "```")
 	if len(parts) < 3 {
 		t.Fatalf("docs/guides/%s has no commands under %q", guide, heading)
 	}
+
 	for i := 1; i < len(parts); i += 2 {
 		blocks = append(blocks, parts[i])
 	}
 	return blocks
 }
 
-// TestClusterRunsShares gives deploy/sim-tree.yaml to a real API server, with the commands of docs/guides/simulation.md. The test takes
-// the place of the kubelet: it runs the arguments of each pod, for a small tree, and reports that the pod has succeeded.
+// TestClusterRunsShares gives deploy/sim-tree.yaml to a real API server, with the commands of
+// docs/guides/simulation.md. The test takes the place of the kubelet: it runs the arguments of each pod, for a small
+// tree, and reports that the pod has succeeded.
 func TestClusterRunsShares(t *testing.T) {
 	c := startCluster(t)
 	lines := strings.Split(strings.TrimSpace(commands(t, "simulation.md", "Run the shares on Kubernetes")[0]), "\n")
 	if len(lines) != 5 {
 		t.Fatalf("the guide has the commands %q; want create, wait, patch, wait and logs", lines)
 	}
+
 	c.await(t, "kubectl get serviceaccount default -o name", "serviceaccount/default")
 	c.run(t, lines[0]+" --dry-run=server --validate=strict --warnings-as-errors")
 	c.run(t, "mkdir small && sed -E 's,(completions: |INDEX\\)/)100,\\12,' deploy/sim-tree.yaml > small/sim-tree.yaml")
@@ -209,6 +216,7 @@ func TestClusterRunsShares(t *testing.T) {
 			kubectl patch $pod --subresource=status -p '{"status": {"phase": "Succeeded"}}'
 		done`)
 	}
+
 	c.await(t, "kubectl get pods -o jsonpath='{..env[*].name}'", "JOB_COMPLETION_INDEX JOB_COMPLETION_INDEX") // side by side, and no replay yet
 	kubelet("bizra-sim-shares")
 	c.run(t, lines[1]+"\n"+lines[2])
@@ -224,7 +232,8 @@ func TestCluster(t *testing.T) {
 	c := startCluster(t)
 	module, err := exec.Command("go", "mod", "download", "-json", prometheusOperator).Output()
 	_, dir, _ := strings.Cut(string(module), `"Dir": `)
-	if dir, _, _ = strings.Cut(dir, ",\n"); err != nil {
+	dir, _, _ = strings.Cut(dir, ",\n")
+	if err != nil {
 		t.Fatalf("download %s: %v\n%s", prometheusOperator, err, module)
 	}
 	// The API server warns about number formats in these definitions, which are not ours.
@@ -237,15 +246,18 @@ func TestCluster(t *testing.T) {
 	t.Run("one region", func(t *testing.T) { oneRegion(t, c) })
 	t.Run("four regions", func(t *testing.T) {
 		c.follow(t, "Run four regions in one cluster")
+
 		// Each address in the federation document must be the name of a pod that has the keys of that node.
 		var want []string
 		for _, r := range []string{"ap", "eu", "sa", "us"} {
 			for i := range 3 {
 				host := fmt.Sprintf("acme-%d.acme-nodes.bizra-%s", i, r)
-				c.run(t, fmt.Sprintf("bizra federation show world/federation.json | grep -A2 -w %s-%d | grep -F %s.svc", r, i+1, host))
+				c.run(t, fmt.Sprintf("bizra federation show world/federation.json | grep -A2 -w %s-%d | grep -F %s.svc",
+					r, i+1, host))
 				want = append(want, fmt.Sprintf("%s bizra-%s-1 bizra-%[2]s-2 bizra-%[2]s-3", host, r))
 			}
 		}
+
 		c.await(t, `kubectl get pods -A --field-selector metadata.namespace!=agents -o jsonpath='{range .items[*]}`+
 			`{.spec.hostname}.{.spec.subdomain}.{.metadata.namespace} {..sources[*].secret.name}{"\n"}{end}'`, strings.Join(want, "\n"))
 	})
@@ -263,6 +275,7 @@ func dryRun(t *testing.T, c *cluster) {
 	} {
 		c.run(t, "helm template acme deploy/helm/bizra "+values+apply)
 	}
+
 	// The dry run must be able to fail.
 	for change, want := range map[string]string{
 		"s/runAsNonRoot: true/runAsNonRoot: false/": "PodSecurity",
@@ -305,7 +318,8 @@ func oneRegion(t *testing.T, c *cluster) {
 
 	c.await(t, get("pvc", ".status.phase"), "Bound Bound Bound Bound Bound")
 	if out, err := c.try(t, "helm -n agents upgrade acme deploy/helm/bizra --reuse-values --set storage.size=100Gi"); err == nil || !strings.Contains(out, "Forbidden") {
-		t.Errorf("docs/guides/kubernetes.md says that Kubernetes refuses a new size, but the upgrade ends with %v:\n%s", err, out)
+		t.Errorf("docs/guides/kubernetes.md says that Kubernetes refuses a new size, but the upgrade ends with %v:\n%s",
+			err, out)
 	}
 	c.follow(t, "Make the volumes larger")
 	c.await(t, get("pvc", ".spec.resources.requests.storage"), "100Gi 100Gi 100Gi 100Gi 100Gi")

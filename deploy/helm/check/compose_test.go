@@ -10,10 +10,13 @@ import (
 
 // TestCompose loads the file like `docker compose`, which refuses anything that is not in its schema.
 func TestCompose(t *testing.T) {
-	options, err := cli.NewProjectOptions([]string{"../../compose.yaml"}, cli.WithEnv([]string{"BIZRA_HOMES=/srv/acme", "BIZRA_USER=7:8"}))
+	options, err := cli.NewProjectOptions([]string{"../../compose.yaml"}, cli.WithEnv([]string{
+		"BIZRA_HOMES=/srv/acme", "BIZRA_USER=7:8",
+	}))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	project, err := options.LoadProject(context.Background())
 	if err != nil {
 		t.Fatal(err)
@@ -21,6 +24,7 @@ func TestCompose(t *testing.T) {
 	if names := project.ServiceNames(); !slices.Equal(names, []string{"eu-1", "eu-2", "eu-3"}) {
 		t.Errorf("the voters are %v", names)
 	}
+
 	published := map[string]bool{}
 	for name, s := range project.Services {
 		if len(s.Volumes) != 1 || s.Volumes[0].Source != "/srv/acme/"+name || s.Volumes[0].Target != "/var/lib/bizra" || s.User != "7:8" {

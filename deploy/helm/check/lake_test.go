@@ -51,6 +51,7 @@ func TestLakeOnAVolume(t *testing.T) {
 	if c.Env[0].ValueFrom.SecretKeyRef.Name != "lake" || c.Env[1].Name != "SSL_CERT_FILE" || !*pod.SecurityContext.RunAsNonRoot {
 		t.Errorf("the environment is %+v, and the user %+v", c.Env, pod.SecurityContext)
 	}
+
 	var seen []string
 	for _, source := range pod.Volumes[1].Projected.Sources {
 		if len(source.Secret.Items) != 1 { // without items, it would see all
@@ -58,6 +59,7 @@ func TestLakeOnAVolume(t *testing.T) {
 		}
 		seen = append(seen, source.Secret.Name+"/"+source.Secret.Items[0].Key)
 	}
+
 	if want := []string{"bizra-us-1/federation.json", "tls/ca.crt"}; !slices.Equal(seen, want) {
 		t.Errorf("the exporter sees %q, want %q", seen, want)
 	}
@@ -83,15 +85,21 @@ func TestLakeNetwork(t *testing.T) {
 	selects := func(selector, set map[string]string) bool {
 		return len(selector) > 0 && labels.SelectorFromSet(selector).Matches(labels.Set(set))
 	}
-	for name, want := range map[string]bool{"Service acme": false, "Service acme-nodes": false, "Service acme-lake": true} {
+	for name, want := range map[string]bool{
+		"Service acme":       false,
+		"Service acme-nodes": false,
+		"Service acme-lake":  true,
+	} {
 		if got := selects(object[*corev1.Service](t, objects, name).Spec.Selector, pod); got != want {
 			t.Errorf("%s leads to the exporter: %v, want %v", name, got, want)
 		}
 	}
+
 	clients := object[*networkingv1.NetworkPolicy](t, objects, "NetworkPolicy acme").Spec.Ingress[1].From
 	if len(clients) != 2 || !selects(clients[1].PodSelector.MatchLabels, pod) {
 		t.Errorf("the nodes admit %+v, want the configured client and the exporter", clients)
 	}
+
 	monitor := object[*monitoringv1.ServiceMonitor](t, objects, "ServiceMonitor acme-lake").Spec
 	service := object[*corev1.Service](t, objects, "Service acme-lake")
 	if !selects(monitor.Selector.MatchLabels, service.Labels) || monitor.Endpoints[0].Port != service.Spec.Ports[0].Name {

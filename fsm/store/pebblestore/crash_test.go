@@ -20,9 +20,9 @@ import (
 	"github.com/bizra/bizra/fsm/store/storetest"
 )
 
-// workload commits numbered batches. Batch n writes its number under "last", and widthMax keys with values whose lengths follow
-// from n. It deletes the keys of batch n−1. It also appends the same values to one series, and its number to another. So a
-// store must contain exactly the result of some batch.
+// workload commits numbered batches. Batch n writes its number under "last", and widthMax keys with values whose
+// lengths follow from n. It deletes the keys of batch n−1. It also appends the same values to one series, and its
+// number to another. So a store must contain exactly the result of some batch.
 type workload struct {
 	store     store.Store
 	committed uint64
@@ -54,15 +54,18 @@ func (w *workload) commit() error {
 		writes = append(writes, store.Write{Key: ownKey(n, i), Value: value(n, i)},
 			store.Write{Key: grown.AppendKey(nil, w.appended+uint64(i)), Value: value(n, i)})
 	}
+
 	writes = append(writes, store.Write{Key: numbers.AppendKey(nil, n-1), Value: number(n)})
 	if n > 1 {
 		for i := range width(n - 1) {
 			writes = append(writes, store.Write{Key: ownKey(n-1, i), Delete: true})
 		}
 	}
+
 	if err := w.store.Commit(writes); err != nil {
 		return err
 	}
+
 	w.committed = n
 	w.appended += uint64(width(n))
 	return nil
@@ -86,9 +89,11 @@ func survived(r store.Reader) (last uint64, err error) {
 	default:
 		last = binary.BigEndian.Uint64(got)
 	}
+
 	if err := survivedInSeries(r, last); err != nil {
 		return 0, err
 	}
+
 	i := 0
 	err = r.Scan([]byte("batch "), []byte("batch!"), func(k, v []byte) error {
 		if last == 0 || i >= width(last) || string(k) != string(ownKey(last, i)) || string(v) != string(value(last, i)) {
@@ -111,9 +116,11 @@ func survivedInSeries(r store.Reader, last uint64) (err error) {
 			want = append(want, value(n, i))
 		}
 	}
+
 	for n := uint64(1); n <= last; n++ {
 		want = append(want, number(n))
 	}
+
 	found := 0
 	err = r.Scan([]byte{storetest.Series()[0].Prefix}, []byte{storetest.Series()[1].Prefix + 1}, func(k, v []byte) error {
 		if found == len(want) || !bytes.Equal(v, want[found]) {
@@ -138,10 +145,13 @@ func afterCrash(fs vfs.FS, dir string) (last uint64, err error) {
 	return last, errors.Join(err, st.Close())
 }
 
-// TestCrashKeepsAPrefix runs the workload with many seeds and crashes the disk. None, half or nine tenths of the unsynced data survives.
+// TestCrashKeepsAPrefix runs the workload with many seeds and crashes the disk. None, half or nine tenths of the
+// unsynced data survives.
 func TestCrashKeepsAPrefix(t *testing.T) {
 	const seeds, stepsMax = 60, 60
-	lostSome, keptUnsynced, crashes := 0, 0, 0
+	lostSome := 0
+	keptUnsynced := 0
+	crashes := 0
 	for seed := range uint64(seeds) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		fs := newCrashableMem()
@@ -149,6 +159,7 @@ func TestCrashKeepsAPrefix(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		w := &workload{store: st}
 		for range 1 + rng.IntN(stepsMax) {
 			if rng.IntN(8) == 0 {
@@ -156,21 +167,26 @@ func TestCrashKeepsAPrefix(t *testing.T) {
 			} else {
 				err = w.commit()
 			}
+
 			if err != nil {
 				t.Fatalf("seed %d: %v", seed, err)
 			}
 			if rng.IntN(10) > 0 {
 				continue
 			}
+
 			percent := []int{0, 50, 90}[rng.IntN(3)]
 			crashed := fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent, RNG: rng})
 			last, err := afterCrash(crashed, "/home/state")
 			if err != nil {
-				t.Fatalf("seed %d: after a crash with %d%% kept, %d committed, %d synced: %v", seed, percent, w.committed, w.synced, err)
+				t.Fatalf("seed %d: after a crash with %d%% kept, %d committed, %d synced: %v",
+					seed, percent, w.committed, w.synced, err)
 			}
 			if last < w.synced || last > w.committed {
-				t.Fatalf("seed %d: after a crash with %d%% kept there are %d batches of %d committed, %d synced", seed, percent, last, w.committed, w.synced)
+				t.Fatalf("seed %d: after a crash with %d%% kept there are %d batches of %d committed, %d synced",
+					seed, percent, last, w.committed, w.synced)
 			}
+
 			crashes++
 			if last < w.committed {
 				lostSome++
@@ -179,18 +195,21 @@ func TestCrashKeepsAPrefix(t *testing.T) {
 				keptUnsynced++
 			}
 		}
+
 		if err := st.Close(); err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
 	}
+
 	if lostSome == 0 || keptUnsynced == 0 {
-		t.Fatalf("of %d crashes %d lost a commit and %d kept one that was not synced: the test tested nothing", crashes, lostSome, keptUnsynced)
+		t.Fatalf("of %d crashes %d lost a commit and %d kept one that was not synced: the test tested nothing",
+			crashes, lostSome, keptUnsynced)
 	}
 	t.Logf("of %d crashes %d lost a commit, %d kept one that was not synced", crashes, lostSome, keptUnsynced)
 }
 
-// TestCrashAtEachOperation crashes before each file operation of a run, including the creation of the directory. The store must
-// then open and contain everything that was synced.
+// TestCrashAtEachOperation crashes before each file operation of a run, including the creation of the directory. The
+// store must then open and contain everything that was synced.
 func TestCrashAtEachOperation(t *testing.T) {
 	const batches, syncEvery = 24, 6
 	var taken []crash
@@ -207,15 +226,18 @@ func TestCrashAtEachOperation(t *testing.T) {
 		}
 		return nil
 	}))
+
 	st, err := open(wrapped, "/home/state")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	w := &workload{store: st}
 	for range batches {
 		if err := w.commit(); err != nil {
 			t.Fatal(err)
 		}
+
 		committed.Store(w.committed)
 		if w.committed%syncEvery != 0 {
 			continue
@@ -225,12 +247,14 @@ func TestCrashAtEachOperation(t *testing.T) {
 		}
 		synced.Store(w.synced)
 	}
+
 	if err := st.Close(); err != nil {
 		t.Fatal(err)
 	}
 	if len(taken) < 50 {
 		t.Fatalf("only %d crashes", len(taken))
 	}
+
 	lost := 0
 	for i, c := range taken {
 		last, err := afterCrash(c.fs, "/home/state")
@@ -238,12 +262,14 @@ func TestCrashAtEachOperation(t *testing.T) {
 			t.Fatalf("crash %d of %d, before %s: %v", i, len(taken), c.before, err)
 		}
 		if last < c.atLeast || last > c.atMost {
-			t.Fatalf("crash %d of %d, before %s: %d batches, want %d to %d", i, len(taken), c.before, last, c.atLeast, c.atMost)
+			t.Fatalf("crash %d of %d, before %s: %d batches, want %d to %d",
+				i, len(taken), c.before, last, c.atLeast, c.atMost)
 		}
 		if last+1 < c.atMost {
 			lost++
 		}
 	}
+
 	if lost == 0 {
 		t.Fatalf("none of %d crashes lost a commit: the test tested nothing", len(taken))
 	}
@@ -256,7 +282,8 @@ type crash struct {
 	atLeast, atMost uint64
 }
 
-// TestCommitsBecomeDurableByThemselves checks that a small commit survives a crash some seconds later, even if nobody called Sync.
+// TestCommitsBecomeDurableByThemselves checks that a small commit survives a crash some seconds later, even if nobody
+// called Sync.
 func TestCommitsBecomeDurableByThemselves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := newCrashableMem()
@@ -264,6 +291,7 @@ func TestCommitsBecomeDurableByThemselves(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		w := &workload{store: st}
 		for want := range uint64(3) {
 			<-time.After(11 * time.Second)
@@ -275,13 +303,15 @@ func TestCommitsBecomeDurableByThemselves(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		if err := st.Close(); err != nil {
 			t.Fatal(err)
 		}
 	})
 }
 
-// TestCheckpointSurvivesCrash checks that a checkpoint with all commits is durable when Checkpoint returns, even without an earlier Sync.
+// TestCheckpointSurvivesCrash checks that a checkpoint with all commits is durable when Checkpoint returns, even
+// without an earlier Sync.
 func TestCheckpointSurvivesCrash(t *testing.T) {
 	for _, batches := range []uint64{1, 3, 60} {
 		fs := newCrashableMem()
@@ -289,21 +319,25 @@ func TestCheckpointSurvivesCrash(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		w := &workload{store: st}
 		for w.committed < batches {
 			if err := w.commit(); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		if err := st.Checkpoint("/home/checkpoint"); err != nil {
 			t.Fatal(err)
 		}
+
 		crashed := fs.CrashClone(vfs.CrashCloneCfg{})
 		for _, dir := range []string{"/home/checkpoint", "/home/state"} {
 			if last, err := afterCrash(crashed, dir); err != nil || last != batches {
 				t.Fatalf("%s after a crash holds %d batches, %v, want %d", dir, last, err, batches)
 			}
 		}
+
 		if err := st.Close(); err != nil {
 			t.Fatal(err)
 		}
@@ -321,27 +355,34 @@ func TestInterruptedCheckpoint(t *testing.T) {
 		serial <- struct{}{}
 		defer func() { <-serial }()
 		if armed.Load() && op.Kind.ReadOrWrite() == errorfs.OpIsWrite {
-			clones = append(clones, fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(uint64(len(clones)), 1))}))
+			clones = append(clones, fs.CrashClone(vfs.CrashCloneCfg{
+				UnsyncedDataPercent: 50,
+				RNG:                 rand.New(rand.NewPCG(uint64(len(clones)), 1)),
+			}))
 		}
 		return nil
 	})), "/home/state")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	w := &workload{store: st}
 	for w.committed < batches {
 		if err := w.commit(); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	armed.Store(true)
 	if err := st.Checkpoint("/home/checkpoint"); err != nil {
 		t.Fatal(err)
 	}
+
 	armed.Store(false)
 	if err := st.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	refused := 0
 	for i, clone := range clones {
 		names, err := clone.List("/home/checkpoint")
@@ -355,6 +396,7 @@ func TestInterruptedCheckpoint(t *testing.T) {
 			t.Fatalf("crash %d of %d: the checkpoint holds %d batches, %v", i, len(clones), last, err)
 		}
 	}
+
 	if refused == 0 {
 		t.Fatalf("none of %d crashes left a checkpoint unfinished", len(clones))
 	}

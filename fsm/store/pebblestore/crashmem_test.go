@@ -6,8 +6,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// crashableMem is a disk in memory that can be cloned as after a crash. MemFS.Link takes the lock for clones twice, so a
-// concurrent clone could cause a deadlock.
+// crashableMem is a disk in memory that can be cloned as after a crash. MemFS.Link takes the lock for clones twice, so
+// a concurrent clone could cause a deadlock.
 type crashableMem struct {
 	*vfs.MemFS
 	link sync.Mutex

@@ -18,8 +18,8 @@ import (
 
 var errDisk = errors.New("the disk is gone")
 
-// TestFailures breaks the disk under a store in each way. The store must report that once and refuse further commits. With a
-// working disk, it must open again with everything that was synced.
+// TestFailures breaks the disk under a store in each way. The store must report that once and refuse further commits.
+// With a working disk, it must open again with everything that was synced.
 func TestFailures(t *testing.T) {
 	written := func(suffix string) func(errorfs.Op) bool {
 		return func(op errorfs.Op) bool {
@@ -57,6 +57,7 @@ func testFailure(t *testing.T, breaks func(errorfs.Op) bool) {
 		}
 		return nil
 	}))
+
 	o := options(fs)
 	o.OnFatal = func(err error) {
 		told.Add(1)
@@ -66,15 +67,18 @@ func testFailure(t *testing.T, breaks func(errorfs.Op) bool) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	w := &workload{store: st}
 	for range 10 {
 		if err := w.commit(); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if err := w.sync(); err != nil {
 		t.Fatal(err)
 	}
+
 	broken.Store(1)
 	for deadline := time.Now().Add(check.Patience); st.Err() == nil; {
 		if time.Now().After(deadline) {
@@ -84,6 +88,7 @@ func testFailure(t *testing.T, breaks func(errorfs.Op) bool) {
 			_ = w.sync() // the loop checks whether the store has failed
 		}
 	}
+
 	for _, call := range []func() error{
 		w.commit, w.sync,
 		func() error { _, err := st.Get([]byte("last")); return err },
@@ -97,15 +102,18 @@ func testFailure(t *testing.T, breaks func(errorfs.Op) bool) {
 			t.Fatalf("after the failure: %v, want %v because %v", err, pebblestore.ErrFailed, errDisk)
 		}
 	}
+
 	if err := st.Close(); !errors.Is(err, store.ErrClosed) {
 		t.Fatalf("closing again: %v", err)
 	}
 	if told.Load() != 1 || !errors.Is(*says.Load(), pebblestore.ErrFailed) {
 		t.Fatalf("OnFatal was called %d times", told.Load())
 	}
+
 	last, err := afterCrash(mem.CrashClone(vfs.CrashCloneCfg{}), "/home/state")
 	if err != nil || last < w.synced || last > w.committed+1 {
-		t.Fatalf("on a sound disk it holds %d batches, %v; %d were synced, %d committed", last, err, w.synced, w.committed)
+		t.Fatalf("on a sound disk it holds %d batches, %v; %d were synced, %d committed",
+			last, err, w.synced, w.committed)
 	}
 }
 
@@ -116,15 +124,18 @@ func TestCorruptTable(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	w := &workload{store: st}
 	for range 60 {
 		if err := w.commit(); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if err := st.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	flipTables(t, fs)
 	var told atomic.Int64
 	o := options(fs)
@@ -139,6 +150,7 @@ func TestCorruptTable(t *testing.T) {
 			t.Fatalf("closing: %v", err)
 		}
 	}
+
 	if told.Load() != 1 {
 		t.Fatalf("OnFatal was called %d times", told.Load())
 	}
@@ -150,30 +162,37 @@ func flipTables(t *testing.T, fs *vfs.MemFS) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	flipped := 0
 	for _, name := range names {
 		if !strings.HasSuffix(name, ".sst") {
 			continue
 		}
+
 		f, err := fs.OpenReadWrite("/state/"+name, vfs.WriteCategoryUnspecified)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		b, err := io.ReadAll(f)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for i := 8; i < len(b)/2; i += 64 {
 			b[i] ^= 0x10
 		}
+
 		if _, err := f.WriteAt(b, 0); err != nil {
 			t.Fatal(err)
 		}
 		if err := f.Close(); err != nil {
 			t.Fatal(err)
 		}
+
 		flipped++
 	}
+
 	if flipped == 0 {
 		t.Fatal("there is no table to corrupt")
 	}

@@ -24,6 +24,7 @@ func (f *finder) get(db *pebble.DB, key []byte) ([]byte, error) {
 		return get(db, key)
 	}
 	defer f.mu.Unlock()
+
 	if f.iter == nil {
 		iter, err := newFinding(db)
 		if err != nil {
@@ -31,6 +32,7 @@ func (f *finder) get(db *pebble.DB, key []byte) ([]byte, error) {
 		}
 		f.iter = iter
 	}
+
 	value, found := find(f.iter, key)
 	if err := f.iter.Error(); err != nil {
 		f.drop()
@@ -62,6 +64,7 @@ func get(r pebble.Reader, key []byte) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("reading key %x: %w", key, err)
 	}
+
 	value, found := find(iter, key)
 	if err := iter.Close(); err != nil {
 		return nil, fmt.Errorf("reading key %x: %w", key, err)

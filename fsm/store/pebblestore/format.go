@@ -39,6 +39,7 @@ func checkFormat(fs vfs.FS, dir string, series []store.Series) error {
 	if err != nil {
 		return fmt.Errorf("listing: %w", err)
 	}
+
 	foreign := ""
 	for _, name := range names {
 		switch name {
@@ -49,6 +50,7 @@ func checkFormat(fs vfs.FS, dir string, series []store.Series) error {
 			foreign = name
 		}
 	}
+
 	if foreign != "" {
 		return fmt.Errorf("%w: it has no file %s but others, such as %s; name an empty directory or one that a store was made in", ErrFormat, formatFileName, foreign)
 	}
@@ -60,12 +62,14 @@ func readFormat(fs vfs.FS, path string, series []store.Series) error {
 	if err != nil {
 		return fmt.Errorf("reading the format: %w", err)
 	}
+
 	b, err := io.ReadAll(io.LimitReader(f, formatBytesMax))
 	if err := errors.Join(err, f.Close()); err != nil {
 		return fmt.Errorf("reading the format: %w", err)
 	}
 	if want := formatText(series); string(b) != want {
-		return fmt.Errorf("%w: its format is %.200q, want %q; run the version of bizra that wrote it", ErrFormat, strings.TrimSpace(string(b)), strings.TrimSpace(want))
+		return fmt.Errorf("%w: its format is %.200q, want %q; run the version of bizra that wrote it",
+			ErrFormat, strings.TrimSpace(string(b)), strings.TrimSpace(want))
 	}
 	return nil
 }
@@ -77,6 +81,7 @@ func writeFormat(fs vfs.FS, dir string, series []store.Series) error {
 	if err != nil {
 		return fmt.Errorf("writing the format: %w", err)
 	}
+
 	_, err = f.Write([]byte(formatText(series)))
 	if err == nil {
 		err = f.Sync()
@@ -108,12 +113,14 @@ func makeDir(fs vfs.FS, dir string) error {
 	} else if !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
+
 	parent := fs.PathDir(dir)
 	if parent != dir {
 		if err := makeDir(fs, parent); err != nil {
 			return err
 		}
 	}
+
 	if err := fs.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}

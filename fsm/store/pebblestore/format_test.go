@@ -57,11 +57,13 @@ func FuzzSeries(f *testing.F) {
 		if err := errors.Join(written.index.append(bytes.Clone(index)), written.values.append(bytes.Clone(values)), written.index.close(), written.values.close()); err != nil {
 			t.Fatal(err)
 		}
+
 		read := newAllSeries(fs, "", h, []store.Series{{Prefix: 'a'}}, 10)
 		err := read.start([]uint64{count})
 		for n := uint64(0); n < count && err == nil; n++ {
 			_, err = read.each[0].read(source{&ahead{file: &read.each[0].values}, &ahead{file: read.each[0].index}}, nil, n)
 		}
+
 		if err != nil && !errors.Is(err, ErrDamaged) {
 			t.Fatal(err)
 		}

@@ -7,12 +7,12 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// freezingFS is the file system that Pebble uses. If a write fails, Pebble can panic in a way that cannot be recovered. That
-// would end the process, with every other node in it, before the node can say why.
+// freezingFS is the file system that Pebble uses. If a write fails, Pebble can panic in a way that cannot be recovered.
+// That would end the process, with every other node in it, before the node can say why.
 //
-// So after the first failed write in the store's directory, the store has failed and the disk is frozen: further writes do
-// nothing but report success to Pebble. The disk stays as it was, as after a crash, and Pebble can be closed normally.
-// Callers of the store get an error, because each call checks health after Pebble has returned.
+// So after the first failed write in the store's directory, the store has failed and the disk is frozen: further writes
+// do nothing but report success to Pebble. The disk stays as it was, as after a crash, and Pebble can be closed
+// normally. Callers of the store get an error, because each call checks health after Pebble has returned.
 type freezingFS struct {
 	vfs.FS
 	dir    string // clean; all files of a store are directly in it
@@ -22,8 +22,8 @@ type freezingFS struct {
 	beforeCreate func() error
 }
 
-// settle handles the error of a write. An error in the store's directory makes the store fail. While the disk is frozen,
-// Pebble sees no errors. Pebble handles errors elsewhere, such as in the directory of a checkpoint.
+// settle handles the error of a write. An error in the store's directory makes the store fail. While the disk is
+// frozen, Pebble sees no errors. Pebble handles errors elsewhere, such as in the directory of a checkpoint.
 func (f *freezingFS) settle(doing, path string, err error) error {
 	if err == nil {
 		return nil
@@ -70,7 +70,9 @@ func (f *freezingFS) ReuseForWrite(oldname, newname string, category vfs.DiskWri
 	return f.file("reusing", newname, file, err)
 }
 
-func (f *freezingFS) OpenReadWrite(name string, category vfs.DiskWriteCategory, opts ...vfs.OpenOption) (vfs.File, error) {
+func (f *freezingFS) OpenReadWrite(
+	name string, category vfs.DiskWriteCategory, opts ...vfs.OpenOption,
+) (vfs.File, error) {
 	if f.frozen() {
 		return lostFile()
 	}

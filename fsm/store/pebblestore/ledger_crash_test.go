@@ -23,9 +23,9 @@ func openLedger(fs vfs.FS) (store.Store, error) {
 	return pebblestore.Open("/home/state", o)
 }
 
-// TestLedgerCrashAtEachWrite runs the real state machine and crashes the disk before each file operation. None, half or all of
-// the unsynced data survives, so files of series may have incomplete records at the end. The state must be valid and at least
-// as new as the last sync, and replaying the log must give the same final state.
+// TestLedgerCrashAtEachWrite runs the real state machine and crashes the disk before each file operation. None, half or
+// all of the unsynced data survives, so files of series may have incomplete records at the end. The state must be valid
+// and at least as new as the last sync, and replaying the log must give the same final state.
 func TestLedgerCrashAtEachWrite(t *testing.T) {
 	const syncEvery = 9
 	log := ledgerLog()
@@ -105,10 +105,12 @@ func (c *ledgerCrash) check(t *testing.T, log []fsm.Command, want [32]byte) (ind
 	if err != nil {
 		t.Fatalf("crash before %s: %v", c.before, err)
 	}
+
 	m, err := fsm.Open(st, fsm.Config{Region: "a"})
 	if err != nil {
 		t.Fatalf("crash before %s: %v", c.before, err)
 	}
+
 	index, _ = m.AppliedIndex()
 	if index < c.atLeast || index > c.atMost {
 		t.Fatalf("crash before %s: the state is at %d, want %d to %d", c.before, index, c.atLeast, c.atMost)
@@ -118,6 +120,7 @@ func (c *ledgerCrash) check(t *testing.T, log []fsm.Command, want [32]byte) (ind
 			t.Fatalf("crash before %s: at index %d: %v", c.before, index, err)
 		}
 	}
+
 	if err := m.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -140,6 +143,7 @@ func applyAll(t *testing.T, st store.Store, log []fsm.Command) [32]byte {
 	if _, err := m.Apply(log); err != nil {
 		t.Fatal(err)
 	}
+
 	root, err := m.StateRoot()
 	if err = errors.Join(err, m.Close()); err != nil {
 		t.Fatal(err)
@@ -164,5 +168,6 @@ func ledgerLog() (log []fsm.Command) {
 			add(fsm.EncodeSeal())
 		}
 	}
+
 	return log
 }

@@ -11,9 +11,9 @@ import (
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 )
 
-// TestPebbleNeverKnowsMoreThanTheFiles crashes a store at random moments, also during flushes. A random part of the unsynced
-// data survives. Pebble must never refer to records that the files of series lack. The test must fail if either of the two
-// safeguards is turned off.
+// TestPebbleNeverKnowsMoreThanTheFiles crashes a store at random moments, also during flushes. A random part of the
+// unsynced data survives. Pebble must never refer to records that the files of series lack. The test must fail if
+// either of the two safeguards is turned off.
 func TestPebbleNeverKnowsMoreThanTheFiles(t *testing.T) {
 	for _, test := range []struct {
 		name   string
@@ -38,6 +38,7 @@ func TestPebbleNeverKnowsMoreThanTheFiles(t *testing.T) {
 					}
 				}
 			}
+
 			t.Logf("Pebble knew more than the files after %d of %d crashes", damaged, crashes)
 			if crashes < 100 || test.sound != (damaged == 0) {
 				t.Errorf("want none: %v", test.sound)
@@ -55,20 +56,26 @@ func crashedDisks(t *testing.T, seed uint64, change func(pebblestore.Options) pe
 		serial <- struct{}{}
 		defer func() { <-serial }()
 		if op.Kind.ReadOrWrite() == errorfs.OpIsWrite && rng.IntN(25) == 0 {
-			disks = append(disks, fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: []int{0, 50, 90}[rng.IntN(3)], RNG: rng}))
+			disks = append(disks, fs.CrashClone(vfs.CrashCloneCfg{
+				UnsyncedDataPercent: []int{0, 50, 90}[rng.IntN(3)],
+				RNG:                 rng,
+			}))
 		}
 		return nil
 	}))
+
 	st, err := pebblestore.Open("/home/state", change(options(wrapped)))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	w := &workload{store: st}
 	for range 30 {
 		if err := w.commit(); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if err := st.Close(); err != nil {
 		t.Fatal(err)
 	}

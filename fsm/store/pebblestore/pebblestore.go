@@ -42,8 +42,9 @@ const BusyMemTableBytes = 64 << 20
 const (
 	cacheBytesDefault = 32 << 20
 	cacheBytesMin     = 1 << 20
-	// Commits stall when memTablesMax memtables wait for the disk. Pebble takes the memory for memtables from its cache. So
-	// the cache is larger than CacheBytes by memTablesCached memtables. Otherwise a busy store would have no cache left.
+	// Commits stall when memTablesMax memtables wait for the disk. Pebble takes the memory for memtables from its
+	// cache. So the cache is larger than CacheBytes by memTablesCached memtables. Otherwise a busy store would have no
+	// cache left.
 	memTableBytesDefault = 16 << 20
 	memTableBytesMin     = 1 << 20
 	memTableBytesMax     = 1 << 30
@@ -51,21 +52,22 @@ const (
 	memTablesCached      = 2
 	// compactionsMax is the most compactions that run at the same time.
 	compactionsMax = 2
-	// Session ids are random, so each compaction of level 0 rewrites the whole level below it. With Pebble's defaults, that happens after
-	// every second flush and rewrites up to 64 MiB. These values make it every sixth flush and 8 MiB.
+	// Session ids are random, so each compaction of level 0 rewrites the whole level below it. With Pebble's defaults,
+	// that happens after every second flush and rewrites up to 64 MiB. These values make it every sixth flush and 8
+	// MiB.
 	level0CompactAt, level0StallAt = 12, 36
 	baseLevelBytesMax              = 8 << 20
 	// bloomBitsPerKey gives 1 % false positives.
 	bloomBitsPerKey = 10
-	// tableBytesMax limits the size of a table's filter, which is one block with 1.25 bytes for each key, to about 1 MiB. A
-	// Get also reads the filters of the last level, so several of them must fit into the cache.
+	// tableBytesMax limits the size of a table's filter, which is one block with 1.25 bytes for each key, to about 1
+	// MiB. A Get also reads the filters of the last level, so several of them must fit into the cache.
 	tableBytesMin, tableBytesMax = 2 << 20, 32 << 20
 	// openFilesMax is Pebble's own default for the number of open tables.
 	openFilesMax = 1000
 	// recordOverheadBytes is the most bytes of a write in a batch beside key and value: its kind and two lengths.
 	recordOverheadBytes = 1 + 2*5
-	// flushAfter is the longest time between a commit and its flush. A region can be recovered from the disk of a killed voter
-	// only with the state that was flushed.
+	// flushAfter is the longest time between a commit and its flush. A region can be recovered from the disk of a
+	// killed voter only with the state that was flushed.
 	flushAfter = 10 * time.Second
 )
 
@@ -82,8 +84,8 @@ var (
 type Options struct {
 	// CacheBytes is the size of the block cache without memtables; 0 means 32 MiB.
 	CacheBytes int64
-	// MemTableBytes is the maximum size of a memtable, 1 MiB to 1 GiB; 0 means 16 MiB. There are at most three. In a larger
-	// memtable, more records are overwritten or deleted before they reach the disk, which saves compactions.
+	// MemTableBytes is the maximum size of a memtable, 1 MiB to 1 GiB; 0 means 16 MiB. There are at most three. In a
+	// larger memtable, more records are overwritten or deleted before they reach the disk, which saves compactions.
 	MemTableBytes int64
 	// Series are kept in files. They are a part of the store's format, so they must always be the same.
 	Series []store.Series
@@ -93,8 +95,8 @@ type Options struct {
 	FS vfs.FS
 	// Logger gets Pebble's messages; nil means slog.Default().
 	Logger *slog.Logger
-	// OnFatal may be nil. It is called once when the store fails. Pebble may hold mutexes during the call, so it must return
-	// soon and must not call the store.
+	// OnFatal may be nil. It is called once when the store fails. Pebble may hold mutexes during the call, so it must
+	// return soon and must not call the store.
 	OnFatal func(error)
 
 	test testOptions
@@ -124,7 +126,8 @@ func (o Options) validate() error {
 		return fmt.Errorf("CacheBytes: %d is below the minimum of %d", o.CacheBytes, cacheBytesMin)
 	}
 	if o.MemTableBytes < memTableBytesMin || o.MemTableBytes > memTableBytesMax {
-		return fmt.Errorf("MemTableBytes: %d is not between %d and %d", o.MemTableBytes, memTableBytesMin, memTableBytesMax)
+		return fmt.Errorf("MemTableBytes: %d is not between %d and %d",
+			o.MemTableBytes, memTableBytesMin, memTableBytesMax)
 	}
 	return validateSeries(o.Series)
 }
@@ -149,6 +152,7 @@ func (o Options) pebbleOptions(fs vfs.FS, h *health) *pebble.Options {
 	if o.FS == vfs.Default {
 		p.WithFSDefaults()
 	}
+
 	for i := range p.Levels {
 		p.Levels[i].FilterPolicy = bloom.FilterPolicy(bloomBitsPerKey)
 		p.TargetFileSizes[i] = min(int64(tableBytesMin)<<i, tableBytesMax)
@@ -187,22 +191,34 @@ func Open(dir string, opts Options) (*Store, error) {
 	if err := opts.validate(); err != nil {
 		return nil, fmt.Errorf("opening store %s: %w", dir, err)
 	}
+
 	dir = opts.FS.PathDir(opts.FS.PathJoin(dir, "x")) // clean
 	if !opts.ReadOnly {
 		if err := makeDir(opts.FS, dir); err != nil {
 			return nil, fmt.Errorf("opening store %s: %w", dir, err)
 		}
 	}
+
 	lock, err := lockDir(opts.FS, dir)
 	if err != nil {
 		return nil, fmt.Errorf("opening store %s: %w", dir, err)
 	}
+
 	h := &health{log: opts.Logger.With("store", dir), onFatal: opts.OnFatal, failed: make(chan struct{})}
 	fs := &freezingFS{FS: opts.FS, dir: dir, health: h}
-	s := &Store{lock: lock, fs: opts.FS, health: h, series: newAllSeries(fs, dir, h, opts.Series, opts.test.segmentBytes), readOnly: opts.ReadOnly}
-	if fs.beforeCreate = s.series.sync; opts.test.withoutSync {
+	s := &Store{
+		lock:     lock,
+		fs:       opts.FS,
+		health:   h,
+		series:   newAllSeries(fs, dir, h, opts.Series, opts.test.segmentBytes),
+		readOnly: opts.ReadOnly,
+	}
+
+	fs.beforeCreate = s.series.sync
+	if opts.test.withoutSync {
 		fs.beforeCreate = func() error { return nil }
 	}
+
 	popts := opts.pebbleOptions(fs, h)
 	popts.Lock = lock
 	if err := s.openLocked(dir, popts); err != nil {
@@ -217,12 +233,14 @@ func (s *Store) openLocked(dir string, popts *pebble.Options) (err error) {
 	} else {
 		err = checkFormat(s.fs, dir, s.series.list)
 	}
+
 	if err != nil {
 		return err
 	}
 	if s.db, err = pebble.Open(dir, popts); err != nil {
 		return err
 	}
+
 	err = s.health.err()
 	if err == nil {
 		err = s.startSeries()
@@ -247,6 +265,7 @@ func (s *Store) countsIn(r pebble.Reader) ([]uint64, error) {
 	if len(s.series.list) == 0 {
 		return nil, nil
 	}
+
 	b, err := get(r, s.series.countsKey())
 	if errors.Is(err, store.ErrNotFound) {
 		return make([]uint64, len(s.series.list)), nil
@@ -279,14 +298,17 @@ func (s *Store) Get(key []byte) ([]byte, error) {
 		return nil, err
 	}
 	defer s.leave()
+
 	at := store.FindSeries(s.series.list, key)
 	if at < 0 {
 		return s.finder.get(s.db, key)
 	}
+
 	value, err := s.series.get(at, key, *s.counts.Load())
 	if !errors.Is(err, store.ErrNotFound) {
 		return value, err
 	}
+
 	// A commit on another goroutine changes Pebble a moment before it changes counts.
 	counts, err := s.countsIn(s.db)
 	if err != nil {
@@ -304,18 +326,22 @@ func (s *Store) Commit(writes []store.Write) (err error) {
 		return err
 	}
 	defer s.leave()
+
 	if len(writes) == 0 {
 		return nil
 	}
 	if s.readOnly {
 		return fmt.Errorf("committing: %w", pebble.ErrReadOnly)
 	}
+
 	s.appending.Lock()
 	defer s.appending.Unlock()
+
 	counts := slices.Clone(*s.counts.Load())
 	if err := store.CheckAppends(s.series.list, counts, writes); err != nil {
 		return err
 	}
+
 	appended, err := s.series.append(writes)
 	if err != nil {
 		return s.settle("appending to series", err)
@@ -323,12 +349,15 @@ func (s *Store) Commit(writes []store.Write) (err error) {
 	if err := s.apply(writes, counts, appended > 0); err != nil {
 		return s.settle("committing", err)
 	}
+
 	s.counts.Store(&counts)
 	if s.flushTimer == nil {
 		s.flushTimer = time.AfterFunc(flushAfter, s.flushAfterDelay)
 	}
+
 	// Limit how much a crash can lose, even if nobody calls Sync.
-	if s.unflushed += appended; s.unflushed >= s.series.segmentBytes {
+	s.unflushed += appended
+	if s.unflushed >= s.series.segmentBytes {
 		s.unflushed = 0
 		return s.settle("flushing", s.startFlush())
 	}
@@ -346,10 +375,12 @@ func (s *Store) apply(writes []store.Write, counts []uint64, grew bool) (err err
 			own = append(own, i)
 		}
 	}
+
 	// A memtable inserts sorted keys faster. Of two writes of a key, the later one stays behind.
 	slices.SortFunc(own, func(i, j int) int { return cmp.Or(bytes.Compare(writes[i].Key, writes[j].Key), i-j) })
 	batch := s.db.NewBatchWithSize(bytesInAll + 8*len(counts) + 1 + recordOverheadBytes)
 	defer func() { err = errors.Join(err, batch.Close()) }()
+
 	for _, i := range own {
 		if w := &writes[i]; w.Delete {
 			err = batch.Delete(w.Key, nil)
@@ -360,11 +391,13 @@ func (s *Store) apply(writes []store.Write, counts []uint64, grew bool) (err err
 			return err
 		}
 	}
+
 	if grew {
 		if err := batch.Set(s.series.countsKey(), encodeCounts(counts), nil); err != nil {
 			return err
 		}
 	}
+
 	err = s.db.Apply(batch, pebble.NoSync)
 	s.finder.forget()
 	return err
@@ -444,9 +477,14 @@ func (s *Store) Snapshot() (store.Snapshot, error) {
 		return nil, err
 	}
 	defer s.leave()
+
 	s.open.Add(1)
 	snap := s.db.NewSnapshot()
-	return &snapshot{store: s, snap: snap, counts: sync.OnceValues(func() ([]uint64, error) { return s.countsIn(snap) })}, nil
+	return &snapshot{
+		store:  s,
+		snap:   snap,
+		counts: sync.OnceValues(func() ([]uint64, error) { return s.countsIn(snap) }),
+	}, nil
 }
 
 // Checkpoint implements store.Store.
@@ -455,6 +493,7 @@ func (s *Store) Checkpoint(dir string) error {
 		return err
 	}
 	defer s.leave()
+
 	s.appending.Lock() // wait for a commit that has appended to the files but not to Pebble
 	lengths := s.series.lengths()
 	s.appending.Unlock()
@@ -464,6 +503,7 @@ func (s *Store) Checkpoint(dir string) error {
 	if err := s.db.Checkpoint(dir); err != nil {
 		return fmt.Errorf("writing checkpoint %s: %w", dir, err)
 	}
+
 	err := s.series.checkpoint(dir, lengths)
 	if err == nil {
 		err = s.health.err()
@@ -484,16 +524,19 @@ func (s *Store) Err() error { return s.health.err() }
 func (s *Store) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.closed {
 		return store.ErrClosed
 	}
 	if n := s.open.Load(); n > 0 {
 		return fmt.Errorf("closing the store: %w (%d)", store.ErrInUse, n)
 	}
+
 	s.closed = true
 	if s.flushTimer != nil {
 		s.flushTimer.Stop()
 	}
+
 	s.finder.forget()
 	if !s.readOnly && s.health.err() == nil {
 		_ = s.flush() // health has its error

@@ -42,6 +42,7 @@ func backend(fs vfs.FS, root string) storetest.Backend {
 		dirs[st] = dir
 		return st, nil
 	}
+
 	return storetest.Backend{
 		Open: func() (store.Store, error) { return at(newDir()) },
 		Reopen: func(st store.Store) (store.Store, error) {
@@ -85,6 +86,7 @@ func TestOnRealDisk(t *testing.T) {
 	if _, err := pebblestore.Open(dir, opts); !errors.Is(err, pebblestore.ErrLocked) {
 		t.Fatalf("opening it twice: %v, want %v", err, pebblestore.ErrLocked)
 	}
+
 	openFromOtherProcess(t, dir)
 	if err := st.Close(); err != nil {
 		t.Fatal(err)
@@ -136,6 +138,7 @@ func TestOpenRefuses(t *testing.T) {
 			}
 		}
 	}
+
 	made := func(t *testing.T, dir string) {
 		st, err := open(vfs.Default, dir)
 		if err != nil {
@@ -145,6 +148,7 @@ func TestOpenRefuses(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	both := func(steps ...func(*testing.T, string)) func(*testing.T, string) {
 		return func(t *testing.T, dir string) {
 			for _, step := range steps {
@@ -152,6 +156,7 @@ func TestOpenRefuses(t *testing.T) {
 			}
 		}
 	}
+
 	for _, test := range []struct {
 		name    string
 		prepare func(*testing.T, string)
@@ -164,8 +169,14 @@ func TestOpenRefuses(t *testing.T) {
 		{"someone's directory", file("thesis.tex", "x"), pebblestore.ErrFormat, "thesis.tex"},
 		{"newer format", file("BIZRA-STORE", "bizra-store 2\n"), pebblestore.ErrFormat, "bizra-store 2"},
 		{"garbage format", file("BIZRA-STORE", strings.Repeat("x", 1<<20)), pebblestore.ErrFormat, "xxx"},
-		{"other series", both(made, file("BIZRA-STORE", "bizra-store 1\nseries 50 0\n")), pebblestore.ErrFormat, "series 50 0\\nseries 51 3"},
-		{"format of a store changed", both(made, file("BIZRA-STORE", "bizra-store 9\n")), pebblestore.ErrFormat, "bizra-store 9"},
+		{
+			"other series", both(made, file("BIZRA-STORE", "bizra-store 1\nseries 50 0\n")), pebblestore.ErrFormat,
+			"series 50 0\\nseries 51 3",
+		},
+		{
+			"format of a store changed", both(made, file("BIZRA-STORE", "bizra-store 9\n")), pebblestore.ErrFormat,
+			"bizra-store 9",
+		},
 		{"format of a store lost", both(made, func(t *testing.T, dir string) {
 			if err := os.Remove(filepath.Join(dir, "BIZRA-STORE")); err != nil {
 				t.Fatal(err)
@@ -190,6 +201,7 @@ func TestOpenRefuses(t *testing.T) {
 				}
 				return
 			}
+
 			if err == nil || !errors.Is(err, test.is) && !errors.Is(test.is, os.ErrInvalid) || len(err.Error()) > 1000 {
 				t.Fatalf("error is %v, want %v", err, test.is)
 			}
@@ -205,16 +217,27 @@ func TestOptionsAreChecked(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "CacheBytes: 100") {
 		t.Fatalf("error is %v, want one about CacheBytes", err)
 	}
-	for _, series := range [][]store.Series{{{Prefix: 'a'}, {Prefix: 'a'}}, {{Prefix: 255}}, {{ValueBytes: -1}}, {{ValueBytes: store.ValueBytesMax + 1}}} {
+
+	for _, series := range [][]store.Series{
+		{{Prefix: 'a'}, {Prefix: 'a'}},
+		{{Prefix: 255}},
+		{{ValueBytes: -1}},
+		{{ValueBytes: store.ValueBytesMax + 1}},
+	} {
 		if _, err := pebblestore.Open("/state", pebblestore.Options{FS: vfs.NewMem(), Series: series}); err == nil || !strings.Contains(err.Error(), "Series: ") {
 			t.Errorf("series %v: %v", series, err)
 		}
 	}
+
 	for _, c := range []struct {
 		bytes int64
 		fits  bool
 	}{{1<<20 - 1, false}, {1 << 20, true}, {1 << 30, true}, {1<<30 + 1, false}, {-1, false}} {
-		st, err := pebblestore.Open("/state", pebblestore.Options{FS: vfs.NewMem(), Logger: quiet(), MemTableBytes: c.bytes})
+		st, err := pebblestore.Open("/state", pebblestore.Options{
+			FS:            vfs.NewMem(),
+			Logger:        quiet(),
+			MemTableBytes: c.bytes,
+		})
 		if (err == nil) != c.fits || err != nil && !strings.Contains(err.Error(), "MemTableBytes: ") {
 			t.Errorf("memtables of %d bytes: %v", c.bytes, err)
 		}
@@ -232,11 +255,13 @@ func benchmarkStore(b *testing.B) store.Store {
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	b.Cleanup(func() {
 		if err := st.Close(); err != nil {
 			b.Fatal(err)
 		}
 	})
+
 	return st
 }
 
@@ -270,15 +295,20 @@ func BenchmarkPebbleCommit(b *testing.B) {
 	}
 }
 
-// BenchmarkCommitProofs commits the writes of 64 new sessions to a store with a million of them. Each session has an entry, a
-// row and two hashes in files, and a small record under a random key.
+// BenchmarkCommitProofs commits the writes of 64 new sessions to a store with a million of them. Each session has an
+// entry, a row and two hashes in files, and a small record under a random key.
 func BenchmarkCommitProofs(b *testing.B) {
 	const proofs, sessions = 64, 1_000_000
 	series := []store.Series{{Prefix: 'e'}, {Prefix: 'h', ValueBytes: 32}, {Prefix: 'r', ValueBytes: 64}}
-	st, err := pebblestore.Open(filepath.Join(b.TempDir(), "state"), pebblestore.Options{Logger: quiet(), MemTableBytes: 64 << 20, Series: series})
+	st, err := pebblestore.Open(filepath.Join(b.TempDir(), "state"), pebblestore.Options{
+		Logger:        quiet(),
+		MemTableBytes: 64 << 20,
+		Series:        series,
+	})
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	fill(b, st, sessions)
 	entry, n := make([]byte, 1460), uint64(0)
 	b.ReportAllocs()
@@ -287,13 +317,18 @@ func BenchmarkCommitProofs(b *testing.B) {
 		for range proofs {
 			batch = append(batch, store.Write{Key: series[0].AppendKey(nil, n), Value: entry},
 				store.Write{Key: series[1].AppendKey(nil, 2*n), Value: entry[:32]}, store.Write{Key: series[1].AppendKey(nil, 2*n+1), Value: entry[:32]},
-				store.Write{Key: series[2].AppendKey(nil, n), Value: entry[:64]}, store.Write{Key: key(sessions + n), Value: entry[:8]})
+				store.Write{Key: series[2].AppendKey(nil, n), Value: entry[:64]}, store.Write{
+					Key:   key(sessions + n),
+					Value: entry[:8],
+				})
 			n++
 		}
+
 		if err := st.Commit(batch); err != nil {
 			b.Fatal(err)
 		}
 	}
+
 	if err := st.Close(); err != nil {
 		b.Fatal(err)
 	}
@@ -303,22 +338,29 @@ func BenchmarkCommitProofs(b *testing.B) {
 // BenchmarkIterateRows reads short records of a series in order.
 func BenchmarkIterateRows(b *testing.B) {
 	rows := store.Series{Prefix: 'r', ValueBytes: 64}
-	st, err := pebblestore.Open(filepath.Join(b.TempDir(), "state"), pebblestore.Options{Logger: quiet(), Series: []store.Series{rows}})
+	st, err := pebblestore.Open(filepath.Join(b.TempDir(), "state"), pebblestore.Options{
+		Logger: quiet(),
+		Series: []store.Series{rows},
+	})
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	var batch []store.Write
 	for n := range uint64(100_000) {
 		batch = append(batch, store.Write{Key: rows.AppendKey(nil, n), Value: make([]byte, 64)})
 	}
+
 	if err := st.Commit(batch); err != nil {
 		b.Fatal(err)
 	}
+
 	for b.Loop() {
 		if err := st.Scan([]byte{'r'}, []byte{'s'}, func(_, _ []byte) error { return nil }); err != nil {
 			b.Fatal(err)
 		}
 	}
+
 	if err := st.Close(); err != nil {
 		b.Fatal(err)
 	}

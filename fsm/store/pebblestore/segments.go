@@ -57,15 +57,18 @@ func (s *segments) name(number int64) string { return fmt.Sprintf("%s.%06d", s.p
 func (s *segments) append(b []byte) error {
 	for len(b) > 0 {
 		length := s.length.Load()
-		number, at := length/s.size, length%s.size
+		number := length / s.size
+		at := length % s.size
 		file, err := s.writer(number, at == 0)
 		if err != nil {
 			return err
 		}
+
 		part := b[:min(int64(len(b)), s.size-at)]
 		if _, err := file.WriteAt(part, at); err != nil {
 			return err
 		}
+
 		b = b[len(part):]
 		s.length.Add(int64(len(part)))
 	}
@@ -76,13 +79,16 @@ func (s *segments) append(b []byte) error {
 func (s *segments) writer(number int64, next bool) (vfs.File, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if n := len(s.writing); n > 0 && !next {
 		return s.writing[n-1], nil
 	}
+
 	file, err := s.fs.OpenReadWrite(s.name(number), vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return nil, err
 	}
+
 	s.writing = append(s.writing, file)
 	return file, nil
 }
@@ -94,6 +100,7 @@ func (s *segments) sync() (bool, error) {
 	if length == s.synced {
 		return false, nil
 	}
+
 	s.mu.RLock()
 	files := s.writing
 	s.mu.RUnlock()
@@ -102,7 +109,9 @@ func (s *segments) sync() (bool, error) {
 			return true, err
 		}
 	}
+
 	s.synced = length
+
 	// All segments but the last are full and synced.
 	full := files[:len(files)-1]
 	s.mu.Lock()
@@ -123,6 +132,7 @@ func (s *segments) record(r reader, b []byte, offset, n int64) ([]byte, error) {
 	if err := r.readAt(b[from:], offset); err != nil {
 		return nil, err
 	}
+
 	end := len(b) - checksumBytes
 	if binary.BigEndian.Uint32(b[end:]) != checksum(b[from:end]) {
 		last := offset + n - 1
@@ -133,12 +143,14 @@ func (s *segments) record(r reader, b []byte, offset, n int64) ([]byte, error) {
 
 func (s *segments) readAt(b []byte, offset int64) error {
 	for len(b) > 0 {
-		number, at := offset/s.size, offset%s.size
+		number := offset / s.size
+		at := offset % s.size
 		part := b[:min(int64(len(b)), s.size-at)]
 		if err := s.readSegment(part, number, at); err != nil {
 			return err
 		}
-		b, offset = b[len(part):], offset+int64(len(part))
+		b = b[len(part):]
+		offset += int64(len(part))
 	}
 	return nil
 }
@@ -153,6 +165,7 @@ func (s *segments) readSegment(b []byte, number, at int64) error {
 		}
 		return s.readSegment(b, number, at)
 	}
+
 	_, err := file.ReadAt(b, at)
 	s.mu.RUnlock()
 	if errors.Is(err, io.EOF) {
@@ -165,6 +178,7 @@ func (s *segments) readSegment(b []byte, number, at int64) error {
 func (s *segments) open(number int64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.reading[number] != nil {
 		return nil
 	}
@@ -172,10 +186,12 @@ func (s *segments) open(number int64) error {
 		oldest := s.opened[0]
 		err := s.reading[oldest].Close()
 		delete(s.reading, oldest)
-		if s.opened = s.opened[1:]; err != nil {
+		s.opened = s.opened[1:]
+		if err != nil {
 			return err
 		}
 	}
+
 	file, err := s.fs.Open(s.name(number))
 	if errors.Is(err, os.ErrNotExist) {
 		return s.health.damaged("file %s is missing", s.name(number))
@@ -183,6 +199,7 @@ func (s *segments) open(number int64) error {
 	if err != nil {
 		return err
 	}
+
 	s.reading[number] = file
 	s.opened = append(s.opened, number)
 	return nil
@@ -203,6 +220,7 @@ func (s *segments) start(length int64) error {
 			return s.health.damaged("file %s has %d bytes of %d", s.name(number), info.Size(), want)
 		}
 	}
+
 	s.length.Store(length)
 	s.synced = length
 	return nil
@@ -219,6 +237,7 @@ func (s *segments) checkpoint(dir string, length int64) error {
 		} else {
 			err = vfs.LimitedCopy(s.fs, from, to, min(s.size, now-number*s.size))
 		}
+
 		if err != nil {
 			return err
 		}
@@ -265,6 +284,7 @@ func (a *ahead) readAt(b []byte, offset int64) error {
 		}
 		a.next = min(max(2*a.next, aheadBytesMin), aheadBytesMax)
 	}
+
 	copy(b, a.piece[offset-a.start:])
 	return nil
 }

@@ -50,8 +50,15 @@ func newAllSeries(fs vfs.FS, dir string, h *health, list []store.Series, segment
 	a := &allSeries{fs: fs, dir: dir, health: h, list: list, segmentBytes: segmentBytes}
 	for _, l := range list {
 		file := func(what string) segments {
-			return segments{fs: fs, health: h, path: fs.PathJoin(dir, fmt.Sprintf("series-%02x-%s", l.Prefix, what)), size: segmentBytes, reading: map[int64]vfs.File{}}
+			return segments{
+				fs:      fs,
+				health:  h,
+				path:    fs.PathJoin(dir, fmt.Sprintf("series-%02x-%s", l.Prefix, what)),
+				size:    segmentBytes,
+				reading: map[int64]vfs.File{},
+			}
 		}
+
 		s := &series{Series: l, health: h, values: file("values")}
 		if l.ValueBytes == 0 {
 			index := file("index")
@@ -59,6 +66,7 @@ func newAllSeries(fs vfs.FS, dir string, h *health, list []store.Series, segment
 		}
 		a.each, a.sorted = append(a.each, s), append(a.sorted, len(a.each))
 	}
+
 	slices.SortFunc(a.sorted, func(i, j int) int { return int(list[i].Prefix) - int(list[j].Prefix) })
 	return a
 }
@@ -81,16 +89,20 @@ func (s *series) locate(from source, n uint64) (offset, length int64, err error)
 		length = int64(s.ValueBytes + checksumBytes)
 		return int64(n) * length, length, nil //nolint:gosec // n is below the number of records
 	}
+
 	buffer, ok := s.buffers.Get().(*[indexRecordBytes]byte)
 	if !ok {
 		buffer = new([indexRecordBytes]byte)
 	}
 	defer s.buffers.Put(buffer)
+
 	entry, err := s.index.record(from.index, buffer[:0], int64(n)*indexRecordBytes, indexRecordBytes) //nolint:gosec // as above
 	if err != nil {
 		return 0, 0, err
 	}
+
 	start, length := binary.BigEndian.Uint64(entry), int64(binary.BigEndian.Uint32(entry[8:]))
+
 	// The file may come from another voter, which can forge checksums.
 	if start > math.MaxInt64/2 || length < checksumBytes || length > store.ValueBytesMax+checksumBytes {
 		return 0, 0, s.health.damaged("the index of series %q has %d bytes at %d for record %d", s.Prefix, length, start, n)
@@ -153,9 +165,11 @@ func (s *series) start(count uint64) error {
 			return err
 		}
 	}
+
 	if count == 0 {
 		return s.values.start(0)
 	}
+
 	offset, length, err := s.locate(s.direct(), count-1)
 	if err != nil {
 		return err
@@ -181,6 +195,7 @@ func (a *allSeries) append(writes []store.Write) (appended int64, err error) {
 func (a *allSeries) sync() error {
 	a.syncing.Lock()
 	defer a.syncing.Unlock()
+
 	wrote := false
 	for _, s := range a.each {
 		for _, file := range s.files() {
@@ -191,6 +206,7 @@ func (a *allSeries) sync() error {
 			wrote = wrote || synced
 		}
 	}
+
 	if !wrote {
 		return nil
 	}
@@ -241,8 +257,8 @@ func (a *allSeries) close() (err error) {
 	return err
 }
 
-// countsKey is the key of a record in Pebble with the number of records of each series, 8 bytes each. It is the prefix of
-// the first series, which readers of the store never look up in Pebble.
+// countsKey is the key of a record in Pebble with the number of records of each series, 8 bytes each. It is the prefix
+// of the first series, which readers of the store never look up in Pebble.
 func (a *allSeries) countsKey() []byte { return []byte{a.list[0].Prefix} }
 
 func encodeCounts(counts []uint64) []byte {
@@ -264,7 +280,8 @@ func (a *allSeries) decodeCounts(b []byte) ([]uint64, error) {
 	return counts, nil
 }
 
-// validateSeries checks Options.Series. Prefix 255 is not allowed, because a scan of a series needs an upper bound of one byte.
+// validateSeries checks Options.Series. Prefix 255 is not allowed, because a scan of a series needs an upper bound of
+// one byte.
 func validateSeries(list []store.Series) error {
 	for i, s := range list {
 		switch {

@@ -27,19 +27,22 @@ func made(t *testing.T) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	w := &workload{store: st}
 	for range 12 {
 		if err := w.commit(); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if err := st.Close(); err != nil {
 		t.Fatal(err)
 	}
 	return dir
 }
 
-// TestDamageIsNamed damages one file of a series at a time. Opening or reading the store must return an error that names the file.
+// TestDamageIsNamed damages one file of a series at a time. Opening or reading the store must return an error that
+// names the file.
 func TestDamageIsNamed(t *testing.T) {
 	const values, index, numbers = "series-50-values.000002", "series-50-index.000000", "series-51-values.000000"
 	flip := func(at int) func([]byte) []byte { return func(b []byte) []byte { b[at] ^= 1; return b } }
@@ -74,9 +77,11 @@ func TestDamageIsNamed(t *testing.T) {
 			} else {
 				err = os.WriteFile(path, b, 0o600)
 			}
+
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			st, err := open(vfs.Default, dir)
 			if err == nil {
 				_, err = survived(st)
@@ -84,6 +89,7 @@ func TestDamageIsNamed(t *testing.T) {
 					t.Errorf("closing the damaged store: %v", again)
 				}
 			}
+
 			if !errors.Is(err, pebblestore.ErrDamaged) || !strings.Contains(err.Error(), path) {
 				t.Fatalf("error is %v, want %v and %s", err, pebblestore.ErrDamaged, path)
 			}
@@ -91,31 +97,36 @@ func TestDamageIsNamed(t *testing.T) {
 	}
 }
 
-// TestReadOnlyAfterCrash opens a disk whose files of series are longer than Pebble knows. Nothing on the disk may change.
+// TestReadOnlyAfterCrash opens a disk whose files of series are longer than Pebble knows. Nothing on the disk may
+// change.
 func TestReadOnlyAfterCrash(t *testing.T) {
 	fs := newCrashableMem()
 	st, err := open(fs, "/home/state")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	w := &workload{store: st}
 	for range 3 {
 		if err := w.commit(); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if err := w.sync(); err != nil {
 		t.Fatal(err)
 	}
 	if err := w.commit(); err != nil {
 		t.Fatal(err)
 	}
+
 	o := options(errorfs.Wrap(fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 0))}), errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if op.Kind.ReadOrWrite() == errorfs.OpIsWrite && op.Kind != errorfs.OpFileClose && op.Kind != errorfs.OpLock {
 			t.Errorf("%v %s", op.Kind, op.Path)
 		}
 		return nil
 	})))
+
 	o.ReadOnly = true
 	copied, err := pebblestore.Open("/home/state", o)
 	if err != nil {
@@ -124,12 +135,14 @@ func TestReadOnlyAfterCrash(t *testing.T) {
 	if last, err := survived(copied); err != nil || last != w.synced {
 		t.Errorf("it holds %d batches, %v, want %d", last, err, w.synced)
 	}
+
 	write := []store.Write{{Key: storetest.Series()[1].AppendKey(nil, 3), Value: number(4)}}
 	for _, err := range []error{copied.Commit(write), copied.Sync(), copied.Checkpoint("/home/copy")} {
 		if !errors.Is(err, pebble.ErrReadOnly) {
 			t.Errorf("a change of a store that is only read: %v", err)
 		}
 	}
+
 	if err := errors.Join(copied.Close(), st.Close()); err != nil {
 		t.Fatal(err)
 	}
@@ -142,16 +155,19 @@ func TestCheckpointSharesFullSegments(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	to := filepath.Join(t.TempDir(), "checkpoint")
 	if err := errors.Join(st.Checkpoint(to), st.Close()); err != nil {
 		t.Fatal(err)
 	}
+
 	shared, copied := 0, 0
 	for _, path := range files(t, dir, "series-*") {
 		own, err := os.Stat(path)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		other, err := os.Stat(filepath.Join(to, filepath.Base(path)))
 		if err != nil {
 			t.Fatal(err)
@@ -165,6 +181,7 @@ func TestCheckpointSharesFullSegments(t *testing.T) {
 			copied++
 		}
 	}
+
 	if shared < 3 || copied != 3 {
 		t.Errorf("%d segments are shared, %d copied", shared, copied)
 	}
@@ -211,15 +228,18 @@ func TestOpenSegmentsAreLimited(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	const records = 400
 	threes := storetest.Series()[1]
 	var writes []store.Write
 	for n := range uint64(records * 14) { // records of 7 bytes with their checksums
 		writes = append(writes, store.Write{Key: threes.AppendKey(nil, n), Value: number(n)})
 	}
+
 	if err := st.Commit(writes); err != nil {
 		t.Fatal(err)
 	}
+
 	for range 2 {
 		slices.Reverse(writes)
 		for _, w := range writes {
@@ -228,10 +248,12 @@ func TestOpenSegmentsAreLimited(t *testing.T) {
 			}
 		}
 	}
+
 	if err := st.Close(); err != nil {
 		t.Fatal(err)
 	}
 	if fs.open.Load() != 0 || fs.most.Load() != pebblestore.SegmentsOpenMax {
-		t.Errorf("%d segments were open at a time and %d are still, want %d and none", fs.most.Load(), fs.open.Load(), pebblestore.SegmentsOpenMax)
+		t.Errorf("%d segments were open at a time and %d are still, want %d and none",
+			fs.most.Load(), fs.open.Load(), pebblestore.SegmentsOpenMax)
 	}
 }

@@ -36,10 +36,12 @@ func (s *snapshot) Get(key []byte) ([]byte, error) {
 		return nil, err
 	}
 	defer s.mu.RUnlock()
+
 	at := store.FindSeries(s.store.series.list, key)
 	if at < 0 {
 		return get(s.snap, key)
 	}
+
 	counts, err := s.counts()
 	if err != nil {
 		return nil, err
@@ -51,11 +53,13 @@ func (s *snapshot) Scan(lower, upper []byte, visit func(key, value []byte) error
 	if err := s.enter(); err != nil {
 		return err
 	}
+
 	counts, err := s.counts()
 	if err != nil || upper != nil && bytes.Compare(lower, upper) >= 0 {
 		s.mu.RUnlock()
 		return err
 	}
+
 	it, err := s.snap.NewIter(&pebble.IterOptions{LowerBound: append([]byte(nil), lower...), UpperBound: upper}) // an empty bound must be nil
 	s.store.open.Add(1)                                                                                          // instead of the mutex, which visit may need
 	defer s.store.open.Add(-1)
@@ -63,14 +67,18 @@ func (s *snapshot) Scan(lower, upper []byte, visit func(key, value []byte) error
 	if err != nil {
 		return fmt.Errorf("scanning: %w", err)
 	}
-	if err = s.store.series.merge(it, counts, lower, upper, visit); errors.Is(err, store.ErrEnough) {
+
+	err = s.store.series.merge(it, counts, lower, upper, visit)
+	if errors.Is(err, store.ErrEnough) {
 		err = nil
 	}
 	return errors.Join(err, it.Close())
 }
 
 // merge visits the records of Pebble and those of the series, in the order of their keys.
-func (a *allSeries) merge(it *pebble.Iterator, counts []uint64, lower, upper []byte, visit func(key, value []byte) error) error {
+func (a *allSeries) merge(
+	it *pebble.Iterator, counts []uint64, lower, upper []byte, visit func(key, value []byte) error,
+) error {
 	it.First()
 	inPebble := func(before int) error { // visits the records whose first byte is less
 		for ; it.Valid() && int(it.Key()[0]) < before; it.Next() {
@@ -83,8 +91,10 @@ func (a *allSeries) merge(it *pebble.Iterator, counts []uint64, lower, upper []b
 		}
 		return it.Error()
 	}
+
 	for _, at := range a.sorted {
-		s, end := a.each[at], counts[at]
+		s := a.each[at]
+		end := counts[at]
 		if upper != nil {
 			end = min(end, s.Seek(upper))
 		}
@@ -95,6 +105,7 @@ func (a *allSeries) merge(it *pebble.Iterator, counts []uint64, lower, upper []b
 			return err
 		}
 	}
+
 	return inPebble(1 << 8)
 }
 
@@ -103,7 +114,8 @@ func (s *series) scan(from, to uint64, visit func(key, value []byte) error) (err
 	var key, value []byte
 	files := source{&ahead{file: &s.values}, &ahead{file: s.index}}
 	for n := from; n < to && err == nil; n++ {
-		if value, err = s.read(files, value[:0], n); err == nil {
+		value, err = s.read(files, value[:0], n)
+		if err == nil {
 			key = s.AppendKey(key[:0], n)
 			err = visit(key, value)
 		}
@@ -114,9 +126,11 @@ func (s *series) scan(from, to uint64, visit func(key, value []byte) error) (err
 func (s *snapshot) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.snap == nil {
 		return store.ErrClosed
 	}
+
 	err := s.snap.Close()
 	s.snap = nil
 	s.store.open.Add(-1)

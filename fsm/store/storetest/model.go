@@ -33,7 +33,14 @@ type modelSnapshot struct {
 func runModel(t *testing.T, b Backend) {
 	reopened := 0
 	rapid.Check(t, func(t *rapid.T) {
-		m := &model{backend: b, store: must(b.Open())(t), state: map[string]string{}, counts: make([]uint64, len(Series())), reopened: &reopened}
+		m := &model{
+			backend:  b,
+			store:    must(b.Open())(t),
+			state:    map[string]string{},
+			counts:   make([]uint64, len(Series())),
+			reopened: &reopened,
+		}
+
 		t.Repeat(map[string]func(*rapid.T){
 			"commit":     m.commit,
 			"refuse":     m.refuse,
@@ -46,10 +53,12 @@ func runModel(t *testing.T, b Backend) {
 			"sync":       func(t *rapid.T) { noError(t, m.store.Sync()) },
 			"reopen":     m.reopen,
 		})
+
 		wantAll(t, m.store, m.state)
 		m.releaseAll(t)
 		noError(t, m.store.Close())
 	})
+
 	if b.Reopen != nil && reopened == 0 {
 		t.Fatalf("no run reopened its store")
 	}
@@ -94,23 +103,28 @@ func (m *model) commit(t *rapid.T) {
 			m.counts[at]++
 			continue
 		}
+
 		key := drawKey(t, "key")
 		if rapid.Bool().Draw(t, "delete") {
 			writes = append(writes, del(key))
 			delete(m.state, key)
 			continue
 		}
+
 		value := drawValue(t)
 		writes = append(writes, set(key, value))
 		m.state[key] = value
 	}
+
 	noError(t, m.store.Commit(writes))
 }
 
 // refuse tries a commit whose last write is wrong.
 func (m *model) refuse(t *rapid.T) {
 	at, good := m.drawAppend(t)
-	wrong := rapid.SampledFrom([]store.Write{good, del(string(good.Key)), set(string(Series()[at].AppendKey(nil, m.counts[at]+2)), string(good.Value))})
+	wrong := rapid.SampledFrom([]store.Write{
+		good, del(string(good.Key)), set(string(Series()[at].AppendKey(nil, m.counts[at]+2)), string(good.Value)),
+	})
 	isError(t, m.store.Commit([]store.Write{set(drawKey(t, "key"), "refused"), good, wrong.Draw(t, "wrong")}), store.ErrNotAppended)
 }
 
@@ -122,6 +136,7 @@ func (m *model) get(t *rapid.T) {
 		isError(t, err, store.ErrNotFound)
 		return
 	}
+
 	noError(t, err)
 	if string(got) != want {
 		t.Fatalf("Get(%q) has %d bytes, want %d", key, len(got), len(want))
@@ -136,18 +151,22 @@ func (m *model) scan(t *rapid.T) {
 			bounds[i] = []byte(drawAnyKey(t, "bound"))
 		}
 	}
+
 	var keys []string
 	for _, key := range slices.Sorted(maps.Keys(m.state)) {
 		if key >= string(bounds[0]) && (bounds[1] == nil || key < string(bounds[1])) {
 			keys = append(keys, key)
 		}
 	}
+
 	var got []string
 	for _, r := range Records(t, m.store, bounds[0], bounds[1]) {
-		if got = append(got, string(r.Key)); string(r.Value) != m.state[string(r.Key)] {
+		got = append(got, string(r.Key))
+		if string(r.Value) != m.state[string(r.Key)] {
 			t.Fatalf("Scan has %d bytes under %q, want %d", len(r.Value), r.Key, len(m.state[string(r.Key)]))
 		}
 	}
+
 	if !slices.Equal(got, keys) {
 		t.Fatalf("Scan(%q, %q) visits %q, want %q", bounds[0], bounds[1], got, keys)
 	}
@@ -189,6 +208,7 @@ func (m *model) checkpoint(t *rapid.T) {
 	noError(t, m.store.Checkpoint(dir))
 	copied := must(m.backend.OpenCheckpoint(dir))(t)
 	wantAll(t, copied, m.state)
+
 	// The store must not see what is appended to the copy, although they may share files.
 	at, w := m.drawAppend(t)
 	w.Value = bytes.Repeat([]byte{'c'}, max(Series()[at].ValueBytes, len(w.Value)))
@@ -196,6 +216,7 @@ func (m *model) checkpoint(t *rapid.T) {
 	if got := must(copied.Get(w.Key))(t); !bytes.Equal(got, w.Value) {
 		t.Fatalf("a record appended to a checkpoint reads as %d bytes, want %d", len(got), len(w.Value))
 	}
+
 	noError(t, copied.Close())
 	wantAll(t, m.store, m.state)
 }

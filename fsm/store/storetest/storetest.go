@@ -56,6 +56,7 @@ func Run(t *testing.T, b Backend) {
 			noError(t, st.Close())
 		})
 	}
+
 	t.Run("closed", func(t *testing.T) { testClosed(t, b) })
 }
 
@@ -110,9 +111,11 @@ func wantAll(t fataler, r store.Reader, want map[string]string) {
 	for _, w := range Records(t, r, nil, nil) {
 		got[string(w.Key)] = string(w.Value)
 	}
+
 	if !maps.Equal(got, want) {
 		t.Fatalf("holds %d keys %v, want %d keys %v", len(got), summary(got), len(want), summary(want))
 	}
+
 	for key, value := range want {
 		if b := must(r.Get([]byte(key)))(t); string(b) != value {
 			t.Fatalf("Get(%q) = %q, want %q", key, b, value)
@@ -132,7 +135,8 @@ func testValues(t *testing.T, _ Backend, st store.Store) {
 	isError(t, err, store.ErrNotFound)
 
 	noError(t, st.Commit(nil))
-	key, value := []byte("a"), []byte("one")
+	key := []byte("a")
+	value := []byte("one")
 	noError(t, st.Commit([]store.Write{{Key: key, Value: value}, set("empty", "")}))
 	key[0], value[0] = 'x', 'x' // the slices are ours again
 	wantAll(t, st, map[string]string{"a": "one", "empty": ""})
@@ -144,7 +148,9 @@ func testValues(t *testing.T, _ Backend, st store.Store) {
 		t.Fatalf("an empty value reads as nil")
 	}
 
-	noError(t, st.Commit([]store.Write{set("a", "1"), set("a", "2"), del("empty"), del("absent"), set("b", "3"), del("b"), del("c"), set("c", "4")}))
+	noError(t, st.Commit([]store.Write{
+		set("a", "1"), set("a", "2"), del("empty"), del("absent"), set("b", "3"), del("b"), del("c"), set("c", "4"),
+	}))
 	wantAll(t, st, map[string]string{"a": "2", "c": "4"})
 }
 
@@ -160,7 +166,12 @@ func testSeriesOnlyGrow(t *testing.T, _ Backend, st store.Store) {
 		return set(string(s.AppendKey(nil, n)), value)
 	}
 	noError(t, st.Commit([]store.Write{record(letters, 0, "zero"), record(threes, 0, "000"), record(letters, 1, "")}))
-	want := map[string]string{string(letters.AppendKey(nil, 0)): "zero", string(letters.AppendKey(nil, 1)): "", string(threes.AppendKey(nil, 0)): "000"}
+	want := map[string]string{
+		string(letters.AppendKey(nil, 0)): "zero",
+		string(letters.AppendKey(nil, 1)): "",
+		string(threes.AppendKey(nil, 0)):  "000",
+	}
+
 	for _, test := range []struct {
 		says  string
 		write store.Write
@@ -182,30 +193,36 @@ func testSeriesOnlyGrow(t *testing.T, _ Backend, st store.Store) {
 		}
 		wantAll(t, st, want)
 	}
+
 	noError(t, st.Commit([]store.Write{record(letters, 2, "two")}))
 	want[string(letters.AppendKey(nil, 2))] = "two"
 	wantAll(t, st, want)
 }
 
 func testLimits(t *testing.T, _ Backend, st store.Store) {
-	key, value := bytes.Repeat([]byte{'k'}, store.KeyBytesMax+1), make([]byte, store.ValueBytesMax+1)
+	key := bytes.Repeat([]byte{'k'}, store.KeyBytesMax+1)
+	value := make([]byte, store.ValueBytesMax+1)
 	noError(t, st.Commit([]store.Write{{Key: key[1:], Value: value[1:]}}))
 	if got := must(st.Get(key[1:]))(t); len(got) != store.ValueBytesMax {
 		t.Fatalf("the largest value reads as %d bytes", len(got))
 	}
+
 	isError(t, st.Commit([]store.Write{{Key: key}}), store.ErrTooLarge)
 	isError(t, st.Commit([]store.Write{{Key: key[1:], Value: value}}), store.ErrTooLarge)
 	var many []store.Write
 	for range store.CommitBytesMax / store.ValueBytesMax {
 		many = append(many, store.Write{Key: key[1:], Value: value[1:]})
 	}
+
 	isError(t, st.Commit(many), store.ErrTooLarge)
 	noError(t, st.Commit([]store.Write{{Key: key[1:], Delete: true}}))
 	wantAll(t, st, map[string]string{})
 }
 
 func testScanBounds(t *testing.T, _ Backend, st store.Store) {
-	noError(t, st.Commit([]store.Write{set("\x00", "0"), set("b", "1"), set("b\x00", "2"), set("d", "3"), set("\xff\xff", "4")}))
+	noError(t, st.Commit([]store.Write{
+		set("\x00", "0"), set("b", "1"), set("b\x00", "2"), set("d", "3"), set("\xff\xff", "4"),
+	}))
 	for _, test := range []struct {
 		lower, upper []byte
 		want         string
@@ -238,11 +255,13 @@ func testScanEnds(t *testing.T, _ Backend, st store.Store) {
 		for last := range 3 {
 			visited := 0
 			isError(t, st.Scan(nil, nil, func(_, _ []byte) error {
-				if visited++; visited > last {
+				visited++
+				if visited > last {
 					return end
 				}
 				return nil
 			}), want)
+
 			if visited != last+1 {
 				t.Fatalf("the scan visited %d records, although number %d returned %q", visited, last+1, end)
 			}
@@ -259,11 +278,14 @@ func testSnapshot(t *testing.T, _ Backend, st store.Store) {
 		isError(t, st.Close(), store.ErrInUse)
 		return st.Commit([]store.Write{set("a", "2"), del("b"), set("c", "2")})
 	}))
+
 	if seen != "a1b1" {
 		t.Fatalf("a scan sees %q, want a1b1 as at its start", seen)
 	}
+
 	noError(t, st.Sync())
-	old, now := map[string]string{"a": "1", "b": "1"}, map[string]string{"a": "2", "c": "2"}
+	old := map[string]string{"a": "1", "b": "1"}
+	now := map[string]string{"a": "2", "c": "2"}
 	wantAll(t, snap, old)
 	wantAll(t, st, now)
 	_, err := snap.Get([]byte("c"))
@@ -281,7 +303,8 @@ func testCheckpoint(t *testing.T, b Backend, st store.Store) {
 	want := map[string]string{}
 	var writes []store.Write
 	for i := range 3000 { // enough for several files where there are files
-		key, value := fmt.Sprintf("key-%04d", i), fmt.Sprintf("%0400d", i)
+		key := fmt.Sprintf("key-%04d", i)
+		value := fmt.Sprintf("%0400d", i)
 		want[key] = value
 		writes = append(writes, set(key, value))
 	}
@@ -313,7 +336,8 @@ func testCheckpoint(t *testing.T, b Backend, st store.Store) {
 func testConcurrentReaders(t *testing.T, _ Backend, st store.Store) {
 	const rounds, readers = 300, 4
 	noError(t, st.Commit([]store.Write{set("a", "0"), set("b", "0")}))
-	errs, stop := make(chan error, readers), make(chan struct{})
+	errs := make(chan error, readers)
+	stop := make(chan struct{})
 	for range readers {
 		go func() {
 			for {
@@ -330,10 +354,12 @@ func testConcurrentReaders(t *testing.T, _ Backend, st store.Store) {
 			}
 		}()
 	}
+
 	for i := range rounds {
 		v := fmt.Sprint(i + 1)
 		noError(t, st.Commit([]store.Write{set("a", v), set("b", v)}))
 	}
+
 	close(stop)
 	for range readers {
 		noError(t, <-errs)
@@ -345,10 +371,12 @@ func readPair(st store.Store) error {
 	if err != nil {
 		return err
 	}
+
 	a, err := snap.Get([]byte("a"))
 	if err != nil {
 		return err
 	}
+
 	b, err := snap.Get([]byte("b"))
 	if err != nil {
 		return err

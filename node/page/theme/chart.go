@@ -13,18 +13,21 @@ import (
 // columns bounds the size of a chart: its line has at most four points in each column.
 const columns = 200
 
-// Chart is a line over time. In a template, {{.SVG}} draws it and {{.Spark}} draws it as a sparkline. It fills the width of its parent.
+// Chart is a line over time. In a template, {{.SVG}} draws it and {{.Spark}} draws it as a sparkline. It fills the
+// width of its parent.
 type Chart struct {
 	Label  string  // what the chart shows, in a sentence for screen readers
 	Points []Point // ordered by X
-	// From and To are the range of X, and Min and Max that of Y. If From equals To, or Max is 0, the points and the limit decide.
+	// From and To are the range of X, and Min and Max that of Y. If From equals To, or Max is 0, the points and the
+	// limit decide.
 	From, To, Min, Max float64
 	Steps              bool   // a value holds until the next point
 	Area               bool   // fill the space below the line
 	Class              string // color of the line: "good", "wait" or "stop"
 	Limit              *Tick  // a dashed line at a value of Y
 	Height             int    // in pixels; 120 if 0
-	// XTicks and YTicks are grid lines. Their texts lie outside the chart, and a parent of class "plot" has room for them.
+	// XTicks and YTicks are grid lines. Their texts lie outside the chart, and a parent of class "plot" has room for
+	// them.
 	XTicks, YTicks []Tick
 }
 
@@ -53,7 +56,8 @@ type drawing struct{ Chart }
 
 func (c Chart) draw(name string) (template.HTML, error) {
 	if c.From == c.To && len(c.Points) > 0 {
-		c.From, c.To = c.Points[0].X, c.Points[len(c.Points)-1].X
+		c.From = c.Points[0].X
+		c.To = c.Points[len(c.Points)-1].X
 	}
 	if c.Max == 0 {
 		for _, p := range c.Points {
@@ -63,6 +67,7 @@ func (c Chart) draw(name string) (template.HTML, error) {
 			c.Max = max(c.Max, c.Limit.At)
 		}
 	}
+
 	c.Height = cmp.Or(c.Height, 120)
 	var b strings.Builder
 	err := charts.ExecuteTemplate(&b, name, drawing{c})
@@ -85,7 +90,9 @@ func (d drawing) Path() string {
 	var b strings.Builder
 	column := func(p Point) int { return int(d.X(p.X) * columns / 100) }
 	for rest := d.Points; len(rest) > 0; {
-		n, low, high := 0, 0, 0
+		n := 0
+		low := 0
+		high := 0
 		for ; n < len(rest) && column(rest[n]) == column(rest[0]); n++ {
 			if rest[n].Y < rest[low].Y {
 				low = n
@@ -93,6 +100,7 @@ func (d drawing) Path() string {
 				high = n
 			}
 		}
+
 		for _, i := range slices.Compact([]int{0, min(low, high), max(low, high), n - 1}) {
 			form := "L%.4g %.3g"
 			if b.Len() == 0 {
@@ -102,8 +110,10 @@ func (d drawing) Path() string {
 			}
 			fmt.Fprintf(&b, form, d.X(rest[i].X), d.Y(rest[i].Y))
 		}
+
 		rest = rest[n:]
 	}
+
 	if len(d.Points) == 1 || d.Steps && len(d.Points) > 0 {
 		b.WriteString("H100")
 	}

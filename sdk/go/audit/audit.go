@@ -81,11 +81,13 @@ func Run(ctx context.Context, cfg Config) (report Report, err error) {
 	if cfg.Progress == nil {
 		cfg.Progress = func(int64, int64) {}
 	}
+
 	a := &audit{cfg: cfg, more: true}
 	if err := a.begin(ctx); err != nil {
 		return a.report, err
 	}
 	defer func() { err = errors.Join(err, a.machine.Close()) }()
+
 	err = a.run(ctx)
 	a.report.Entries, a.report.Document = a.machine.Size(), a.machine.InForce()
 	return a.report, err
@@ -100,18 +102,24 @@ func (a *audit) begin(ctx context.Context) error {
 	if !federation.IsName(fed.Federation) || !federation.IsName(fed.Region) {
 		return fmt.Errorf("audit: the node says that it belongs to region %.70q of federation %.70q: is this the address of a bizra node?", fed.Region, fed.Federation)
 	}
-	a.report.Federation, a.report.Region = fed.Federation, fed.Region
+
+	a.report.Federation = fed.Federation
+	a.report.Region = fed.Region
 	a.origin = checkpoint.Origin(fed.Federation, fed.Region)
 	if d := a.cfg.Document; d != nil {
 		if _, known := d.Region(fed.Region); d.Name != fed.Federation || !known {
 			return fmt.Errorf("audit: the node belongs to region %q of federation %q, but the given federation document is that of %q, with the regions %v", fed.Region, fed.Federation, d.Name, d.RegionNames())
 		}
 	}
+
 	if err := a.newest(ctx); err != nil {
 		return err
 	}
-	a.machine, err = fsm.Open(a.cfg.Store, fsm.Config{Region: fed.Region, Own: a.cfg.Document,
-		Document: func(digest [32]byte) ([]byte, bool) { return a.document(ctx, digest) }})
+
+	a.machine, err = fsm.Open(a.cfg.Store, fsm.Config{
+		Region: fed.Region, Own: a.cfg.Document,
+		Document: func(digest [32]byte) ([]byte, bool) { return a.document(ctx, digest) },
+	})
 	if err != nil {
 		return fmt.Errorf("audit: continue the earlier audit in this directory: %w; use another directory to start again", err)
 	}
@@ -121,15 +129,17 @@ func (a *audit) begin(ctx context.Context) error {
 	return nil
 }
 
-// newest reads the checkpoint up to which the ledger is audited. It can verify the signatures only if the checkpoint names the auditor's
-// document. Otherwise they are checked at the end.
+// newest reads the checkpoint up to which the ledger is audited. It can verify the signatures only if the checkpoint
+// names the auditor's document. Otherwise they are checked at the end.
 func (a *audit) newest(ctx context.Context) (err error) {
-	if a.served, err = a.cfg.Source.Checkpoint(ctx); errors.Is(err, client.ErrNotFound) {
+	a.served, err = a.cfg.Source.Checkpoint(ctx)
+	if errors.Is(err, client.ErrNotFound) {
 		return fmt.Errorf("audit: the region has no certificate yet, so its ledger cannot be checked: %w", err)
 	}
 	if err != nil {
 		return err
 	}
+
 	c, err := fsm.UnverifiedCheckpoint(a.served)
 	if err != nil {
 		return notValid("the node's checkpoint: %w", err)
@@ -142,11 +152,13 @@ func (a *audit) newest(ctx context.Context) (err error) {
 			return notValid("the newest certificate, of %d entries: %w", c.Size, err)
 		}
 	}
+
 	a.tree = tlog.Tree{N: c.Size, Hash: c.Root}
 	return nil
 }
 
-// ledgerOf returns the origin line of a checkpoint without the region's generation. The document in force determines that.
+// ledgerOf returns the origin line of a checkpoint without the region's generation. The document in force determines
+// that.
 func ledgerOf(c *checkpoint.Checkpoint) string { return checkpoint.Origin(c.Federation(), c.Region()) }
 
 // resume checks that the node's ledger continues the one of an earlier audit.
@@ -156,13 +168,16 @@ func (a *audit) resume(ctx context.Context) error {
 	if size == 0 {
 		return nil
 	}
+
 	v, err := a.machine.View()
 	if err != nil {
 		return err
 	}
+
 	first, err := v.Entry(0)
 	if err == nil && (first.Region != a.report.Region || a.machine.InForce().Name != a.report.Federation) {
-		err = fmt.Errorf("audit: this directory has an audit of region %q of federation %q: use another directory", first.Region, a.machine.InForce().Name)
+		err = fmt.Errorf("audit: this directory has an audit of region %q of federation %q: use another directory",
+			first.Region, a.machine.InForce().Name)
 	}
 	if err == nil && size > a.tree.N {
 		err = notValid("an earlier audit executed %d entries, but the node's newest certificate covers only %d: this is another ledger, or an older copy", size, a.tree.N)
@@ -190,6 +205,7 @@ func (a *audit) document(ctx context.Context, digest [32]byte) ([]byte, bool) {
 	if d := a.cfg.Document; d != nil && d.Digest() == digest {
 		return d.Canonical(), true
 	}
+
 	text, err := a.cfg.Source.DocumentText(ctx, hex.EncodeToString(digest[:]))
 	if err != nil {
 		a.failed = err
@@ -206,33 +222,40 @@ func (a *audit) run(ctx context.Context) error {
 	if a.after == a.tree.N {
 		return a.recheck()
 	}
+
 	bundles, stop := readAhead(ctx, a.cfg.Source, a.cfg.Token, a.tree, a.machine.Size())
 	defer stop()
+
 	var left bundle
 	for a.after < a.tree.N {
 		note, size, err := a.next(ctx)
 		if err != nil {
 			return err
 		}
+
 		for a.machine.Size() < size {
 			if ctx.Err() != nil { // the next audit reads the remaining entries again
 				return fmt.Errorf("audit: interrupted: %w", context.Cause(ctx))
 			}
 			if len(left.entries) == 0 {
-				if left = <-bundles; left.err != nil {
+				left = <-bundles
+				if left.err != nil {
 					return left.err
 				}
 				continue
 			}
+
 			if err := a.execute(&left, size); err != nil {
 				return err
 			}
 			a.cfg.Progress(a.machine.Size(), a.tree.N)
 		}
+
 		if err := a.certified(note, size); err != nil {
 			return err
 		}
 	}
+
 	return a.trusted()
 }
 
@@ -242,7 +265,8 @@ func (a *audit) execute(b *bundle, size int64) error {
 	err := a.machine.ApplyParsed(b.parsed[:n], b.entries[:n])
 	switch {
 	case err == nil:
-		b.entries, b.parsed = b.entries[n:], b.parsed[n:]
+		b.entries = b.entries[n:]
+		b.parsed = b.parsed[n:]
 		return nil
 	case errors.Is(err, fsm.ErrDocument) && a.failed != nil:
 		return fmt.Errorf("audit: get the federation document that an entry names: %w", a.failed)
@@ -251,6 +275,7 @@ func (a *audit) execute(b *bundle, size int64) error {
 	case errors.Is(err, fsm.ErrStop):
 		return fmt.Errorf("audit: execute entries from %d on: %w", a.machine.Size(), err)
 	}
+
 	// Either the store failed, or the entry is invalid.
 	if serr := a.machine.ApplyParsed(nil, nil); serr != nil {
 		return fmt.Errorf("audit: execute entries from %d on: %w", a.machine.Size(), serr)
@@ -267,15 +292,20 @@ func (a *audit) next(ctx context.Context) (note []byte, size int64, err error) {
 			if c.Size <= a.listedTo {
 				return nil, 0, notValid("the node lists a certificate of %d entries after one of %d", c.Size, a.listedTo)
 			}
-			if a.listedTo = c.Size; c.Size >= a.tree.N {
-				a.due, a.more = nil, false
+
+			a.listedTo = c.Size
+			if c.Size >= a.tree.N {
+				a.due = nil
+				a.more = false
 			} else if c.Size >= a.machine.Size() { // an earlier audit went past this certificate, because the node did not show it
 				return []byte(c.Note), c.Size, nil
 			}
 		}
+
 		if !a.more {
 			return a.served, a.tree.N, nil
 		}
+
 		page, err := a.cfg.Source.Certificates(ctx, a.listedTo, client.CertificatesMax)
 		if errors.Is(err, client.ErrNotFound) {
 			page, err = &client.Certificates{}, nil // an older node without this route
@@ -283,7 +313,9 @@ func (a *audit) next(ctx context.Context) (note []byte, size int64, err error) {
 		if err != nil {
 			return nil, 0, err
 		}
-		a.due, a.more = page.Certificates, page.Next != nil && len(page.Certificates) > 0
+
+		a.due = page.Certificates
+		a.more = page.Next != nil && len(page.Certificates) > 0
 	}
 }
 
@@ -291,27 +323,34 @@ func (a *audit) next(ctx context.Context) (note []byte, size int64, err error) {
 func (a *audit) certified(served []byte, size int64) error {
 	signed, c, cosigners, err := certificate.WithoutWitnesses(served, a.machine.InForce())
 	if err == nil && (ledgerOf(c) != a.origin || c.Size != size) {
-		err = fmt.Errorf("it covers %d entries of %q, but the node listed it as a certificate of %q", c.Size, c.Origin, a.origin)
+		err = fmt.Errorf("it covers %d entries of %q, but the node listed it as a certificate of %q",
+			c.Size, c.Origin, a.origin)
 	}
 	if err != nil {
 		return notValid("the certificate of %d entries: %w", size, err)
 	}
+
 	v, err := a.machine.View()
 	if err != nil {
 		return err
 	}
+
 	number := v.Seals()
 	if err := v.Close(); err != nil {
 		return err
 	}
-	err = a.machine.ApplySeal(&fsm.Seal{Number: number, Origin: c.Origin, Size: c.Size, Root: c.Root, State: c.State, TimeMillis: c.TimeMillis,
-		Document: c.Document, DocumentDigest: c.DocumentDigest})
+
+	err = a.machine.ApplySeal(&fsm.Seal{
+		Number: number, Origin: c.Origin, Size: c.Size, Root: c.Root, State: c.State, TimeMillis: c.TimeMillis,
+		Document: c.Document, DocumentDigest: c.DocumentDigest,
+	})
 	if errors.Is(err, fsm.ErrDiverged) {
 		return notValid("the certificate of %d entries does not match the entries: %w", size, err)
 	}
 	if err != nil {
 		return fmt.Errorf("audit: seal %d entries: %w", size, err)
 	}
+
 	res, err := a.machine.ApplyCertificate(signed)
 	if err == nil && !res.Accepted() {
 		err = fmt.Errorf("it was refused: %s", res.Refusal)
@@ -319,6 +358,7 @@ func (a *audit) certified(served []byte, size int64) error {
 	if err != nil {
 		return fmt.Errorf("audit: record the certificate of %d entries: %w", size, err)
 	}
+
 	a.after = size
 	a.report.Certificates++
 	a.report.Certified = &Certified{Checkpoint: *c, Cosigners: cosigners}
@@ -331,10 +371,12 @@ func (a *audit) recheck() error {
 	if err != nil {
 		return notValid("the newest certificate, of %d entries: %w", a.tree.N, err)
 	}
+
 	v, err := a.machine.View()
 	if err != nil {
 		return err
 	}
+
 	seal, err := v.SealAt(v.Seals() - 1)
 	if err := errors.Join(err, v.Close()); err != nil {
 		return err
@@ -342,6 +384,7 @@ func (a *audit) recheck() error {
 	if string(seal.Body()) != string(c.Body()) {
 		return notValid("an earlier audit found the certified checkpoint %q, but the node now has %q: two certificates of the region contradict each other", seal.Body(), c.Body())
 	}
+
 	a.report.Certificates++
 	a.report.Certified = &Certified{Checkpoint: *c, Cosigners: cosigners}
 	a.cfg.Progress(a.tree.N, a.tree.N)
@@ -362,10 +405,12 @@ func (a *audit) trusted() error {
 	if len(d.Regions) == 1 {
 		return nil
 	}
+
 	v, err := a.machine.View()
 	if err != nil {
 		return err
 	}
+
 	var removed error
 	err = v.Adoptions(func(next *fsm.Adoption) bool {
 		if next.Version == d.Version+1 && next.Proof != nil {
@@ -373,5 +418,6 @@ func (a *audit) trusted() error {
 		}
 		return next.Version > d.Version+1
 	})
+
 	return errors.Join(removed, err, v.Close())
 }

@@ -70,6 +70,7 @@ func (s *served) Certificates(_ context.Context, after int64, limit int) (*clien
 			page.Certificates = append(page.Certificates, c)
 		}
 	}
+
 	return page, nil
 }
 
@@ -81,10 +82,12 @@ func (s *served) Tile(ctx context.Context, t tlog.Tile, token string) ([]byte, e
 		if token != "token" {
 			return nil, &client.Problem{Status: 401}
 		}
-		if s.entries++; s.entries == s.failAt {
+		s.entries++
+		if s.entries == s.failAt {
 			return nil, errInterrupted
 		}
 	}
+
 	data, err := s.ledger.Tile(t)
 	if err == nil && s.tile != nil {
 		data = s.tile(t, slices.Clone(data))
@@ -115,15 +118,18 @@ func (s *served) grow(t *testing.T, label string, sessions int) {
 		for ; n < sessions && len(proofs) < perCertificate; n++ {
 			proofs = append(proofs, a.Sign("session.open", map[string]any{"region": "a", "session": fmt.Sprint(label, n)}, ""))
 		}
+
 		for _, rec := range s.region.Submit(proofs...) {
 			if !rec.Accepted() {
 				t.Fatalf("%v", rec.Message())
 			}
 		}
+
 		if n < sessions { // the last entries have no certificate yet
 			s.certify(t, s.region.Seal())
 		}
 	}
+
 	s.ledger = s.region.View().Ledger()
 }
 
@@ -165,8 +171,8 @@ func openPebble(t *testing.T, dir string) *pebblestore.Store {
 	return st
 }
 
-// TestAuditInterruptedAndResumed audits a ledger of several thousand entries and interrupts the audit every few hundred.
-// Then it audits new entries, and then again without any.
+// TestAuditInterruptedAndResumed audits a ledger of several thousand entries and interrupts the audit every few
+// hundred. Then it audits new entries, and then again without any.
 func TestAuditInterruptedAndResumed(t *testing.T) {
 	s := newServed(t, 4000)
 	dir := filepath.Join(t.TempDir(), "audit")
@@ -175,6 +181,7 @@ func TestAuditInterruptedAndResumed(t *testing.T) {
 	if total < 3000 || size <= total {
 		t.Fatalf("%d entries, of which %d are certified", size, total)
 	}
+
 	runs, certificates := 0, int64(0)
 	var last int64
 	run := func(failAt int) (audit.Report, error) {
@@ -188,14 +195,17 @@ func TestAuditInterruptedAndResumed(t *testing.T) {
 			}
 			last = done
 		}
+
 		report, err := audit.Run(t.Context(), cfg)
 		if err := st.Close(); err != nil {
 			t.Fatal(err)
 		}
+
 		runs++
 		certificates += report.Certificates
 		return report, err
 	}
+
 	for {
 		before := last
 		report, err := run(3)
@@ -205,20 +215,25 @@ func TestAuditInterruptedAndResumed(t *testing.T) {
 			}
 			break
 		}
+
 		if !errors.Is(err, errInterrupted) || report.Resumed != before || report.Entries <= before {
 			t.Fatalf("run %d from %d: %+v, %v", runs, before, report, err)
 		}
 	}
+
 	if runs < 5 || certificates != int64(len(s.certs)) {
 		t.Errorf("%d runs checked %d certificates of %d", runs, certificates, len(s.certs))
 	}
+
 	s.certify(t, s.region.Seal())
 	s.grow(t, "more", 700)
 	report, err := run(0)
 	if err != nil || report.Resumed != total || report.Entries != s.certs[len(s.certs)-1].Size {
 		t.Fatalf("%+v, %v", report, err)
 	}
-	if report, err = run(0); err != nil || report.Resumed != report.Entries || report.Certificates != 1 || s.entries != 0 {
+
+	report, err = run(0)
+	if err != nil || report.Resumed != report.Entries || report.Certificates != 1 || s.entries != 0 {
 		t.Errorf("an audit of nothing new read %d bundles: %+v, %v", s.entries, report, err)
 	}
 }
@@ -244,10 +259,12 @@ func (s *served) resign(t *testing.T, number int, change func(*checkpoint.Checkp
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c, err := checkpoint.ParseBody(body)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	change(c)
 	note := testregion.Certify(t, s.region.Fed, c)
 	s.certs[number].Note = string(note)
@@ -265,6 +282,7 @@ func (s *served) forge(t *testing.T, index int64, change func(entry string) stri
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	txn := store.NewTxn(st)
 	changed := false
 	for i := range total {
@@ -277,16 +295,19 @@ func (s *served) forge(t *testing.T, index int64, change func(entry string) stri
 			changed = forged != string(data)
 			data = []byte(forged)
 		}
+
 		if _, err := log.Append(txn, data); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if !changed {
 		t.Fatal("nothing was forged")
 	}
 	if err := st.Commit(txn.Writes()); err != nil {
 		t.Fatal(err)
 	}
+
 	s.ledger = ledger.View{Reader: st}
 	for i := range s.certs {
 		s.resign(t, i, func(c *checkpoint.Checkpoint) {
@@ -313,6 +334,7 @@ func TestAuditNamesWhatIsWrong(t *testing.T) {
 			return data
 		}
 	}
+
 	for name, c := range map[string]struct {
 		tamper func(*testing.T, *served)
 		says   string
@@ -321,15 +343,22 @@ func TestAuditNamesWhatIsWrong(t *testing.T) {
 		"a tile too short": {func(_ *testing.T, s *served) {
 			s.tile = only("tile/0/000", func(b []byte) []byte { return b[:len(b)-1] })
 		}, "tile/0/000 has 8191 bytes"},
-		"an entry in a tile": {func(_ *testing.T, s *served) { s.tile = only("tile/entries/001", flip(2)) }, "entry 256: its hash"},
+		"an entry in a tile": {
+			func(_ *testing.T, s *served) { s.tile = only("tile/entries/001", flip(2)) }, "entry 256: its hash",
+		},
 		"entries after the end": {func(_ *testing.T, s *served) {
 			s.tile = only("tile/entries/000", func(b []byte) []byte { return append(b, 0, 1, 'x') })
 		}, "tile/entries/000: 3 bytes follow"},
 		"an entry left out": {func(_ *testing.T, s *served) {
-			s.tile = only("tile/entries/001", func(b []byte) []byte { _, rest, _ := torchwood.ReadTileEntry(b); return rest })
+			s.tile = only("tile/entries/001", func(b []byte) []byte {
+				_, rest, _ := torchwood.ReadTileEntry(b)
+				return rest
+			})
 		}, "entries instead of"},
 		"an outcome, certified": {func(t *testing.T, s *served) {
-			s.forge(t, 400, func(e string) string { return strings.Replace(e, `"state":"init"`, `"state":"active"`, 1) })
+			s.forge(t, 400, func(e string) string {
+				return strings.Replace(e, `"state":"init"`, `"state":"active"`, 1)
+			})
 		}, "entry 400: recorded"},
 		"a time, certified": {func(t *testing.T, s *served) {
 			s.forge(t, 400, func(e string) string {
@@ -337,9 +366,13 @@ func TestAuditNamesWhatIsWrong(t *testing.T) {
 			})
 		}, "entry 400"},
 		"a payload, certified": {func(t *testing.T, s *served) {
-			s.forge(t, 300, func(e string) string { return strings.Replace(e, `"session":"s299"`, `"session":"other"`, 1) })
+			s.forge(t, 300, func(e string) string {
+				return strings.Replace(e, `"session":"s299"`, `"session":"other"`, 1)
+			})
 		}, "entry 300: the signature of its proof is not valid"},
-		"an invalid entry, certified": {func(t *testing.T, s *served) { s.forge(t, 500, func(string) string { return "{}" }) }, "entry 500"},
+		"an invalid entry, certified": {
+			func(t *testing.T, s *served) { s.forge(t, 500, func(string) string { return "{}" }) }, "entry 500",
+		},
 		"an invalid genesis entry, certified": {func(t *testing.T, s *served) {
 			s.forge(t, 0, func(e string) string {
 				return strings.Replace(e, digestText(s.region.Document()), strings.Repeat("zz", 32), 1)
@@ -351,13 +384,24 @@ func TestAuditNamesWhatIsWrong(t *testing.T) {
 			})
 			s.docs[strings.Repeat("ab", 32)] = []byte("{}")
 		}, "another text"},
-		"a state, certified":    {func(t *testing.T, s *served) { s.resign(t, 0, func(c *checkpoint.Checkpoint) { c.State[0]++ }) }, "the certificate of 301 entries does not match the entries"},
-		"a log time, certified": {func(t *testing.T, s *served) { s.resign(t, 1, func(c *checkpoint.Checkpoint) { c.TimeMillis++ }) }, "the certificate of 601 entries does not match"},
-		"a root, certified":     {func(t *testing.T, s *served) { s.resign(t, 0, func(c *checkpoint.Checkpoint) { c.Root[0]++ }) }, "the certificate of 301 entries"},
+		"a state, certified": {
+			func(t *testing.T, s *served) { s.resign(t, 0, func(c *checkpoint.Checkpoint) { c.State[0]++ }) },
+			"the certificate of 301 entries does not match the entries",
+		},
+		"a log time, certified": {
+			func(t *testing.T, s *served) { s.resign(t, 1, func(c *checkpoint.Checkpoint) { c.TimeMillis++ }) },
+			"the certificate of 601 entries does not match",
+		},
+		"a root, certified": {
+			func(t *testing.T, s *served) { s.resign(t, 0, func(c *checkpoint.Checkpoint) { c.Root[0]++ }) },
+			"the certificate of 301 entries",
+		},
 		"a signature of an early certificate": {func(_ *testing.T, s *served) {
 			s.certs[0].Note = strings.Replace(s.certs[0].Note, "— test/b", "— test/x", 1)
 		}, "the certificate of 301 entries"},
-		"an early certificate for another size": {func(_ *testing.T, s *served) { s.certs[0].Size-- }, "the certificate of 300 entries"},
+		"an early certificate for another size": {
+			func(_ *testing.T, s *served) { s.certs[0].Size-- }, "the certificate of 300 entries",
+		},
 		"certificates out of order": {func(_ *testing.T, s *served) {
 			s.certs = []client.Certificate{{Size: 301, Note: s.certs[0].Note}, {Size: 301, Note: s.certs[0].Note}}
 		}, "after one of 301"},
@@ -368,8 +412,13 @@ func TestAuditNamesWhatIsWrong(t *testing.T) {
 			lines := strings.SplitAfter(string(s.newest), "\n")
 			s.newest = []byte(strings.Join(lines[:len(lines)-2], ""))
 		}, "the newest certificate"},
-		"no note at all":              {func(_ *testing.T, s *served) { s.newest = []byte("hello\n") }, "the node's checkpoint"},
-		"a certificate of a neighbor": {func(t *testing.T, s *served) { s.resign(t, 1, func(c *checkpoint.Checkpoint) { c.Origin = "test/b" }) }, `belongs to "test/b"`},
+		"no note at all": {
+			func(_ *testing.T, s *served) { s.newest = []byte("hello\n") }, "the node's checkpoint",
+		},
+		"a certificate of a neighbor": {
+			func(t *testing.T, s *served) { s.resign(t, 1, func(c *checkpoint.Checkpoint) { c.Origin = "test/b" }) },
+			`belongs to "test/b"`,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -393,18 +442,22 @@ func TestAuditOfAForkedLedger(t *testing.T) {
 	if _, err := audit.Run(t.Context(), one.config(st)); err != nil {
 		t.Fatal(err)
 	}
+
 	other.wantInvalid(t, st, "an earlier audit executed 601 entries")
+
 	// The same length, but different from some entry on.
 	for _, label := range []string{"fork-a-", "fork-b-"} {
 		other.certify(t, other.region.Seal())
 		other.grow(t, label, 400)
 	}
+
 	if other.certs[len(other.certs)-1].Size <= 601 {
 		t.Fatalf("%+v", other.certs)
 	}
 	if report := other.wantInvalid(t, st, "the region has two ledgers"); report.Entries != 0 || other.entries != 0 {
 		t.Errorf("something of the fork was executed: %+v", report)
 	}
+
 	// Of the same length.
 	third := newServed(t, 700)
 	third.resign(t, 1, func(c *checkpoint.Checkpoint) { c.State[3]++ })
@@ -423,6 +476,7 @@ func TestAuditUnderDocuments(t *testing.T) {
 	if rec := r.Apply(fsm.EncodeAdopt(r.Now, adopt.Canonical(), next.Document.Canonical())).Receipts[0]; !rec.Accepted() {
 		t.Fatal(rec.Message())
 	}
+
 	r.Fed = next
 	s.docs[digestText(next.Document)] = next.Document.Canonical()
 	s.grow(t, "t", 10)
@@ -450,12 +504,14 @@ func TestAuditUnderDocuments(t *testing.T) {
 			}
 		})
 	}
+
 	delete(s.docs, digestText(next.Document))
 	cfg := s.config(store.NewMemory())
 	cfg.Document = first
 	if _, err := audit.Run(t.Context(), cfg); err == nil || errors.Is(err, audit.ErrNotValid) || !errors.Is(err, client.ErrNotFound) {
 		t.Errorf("a document that the node does not give: %v", err)
 	}
+
 	s.docs[digestText(next.Document)] = first.Canonical()
 	s.wantInvalid(t, store.NewMemory(), "another text", func(cfg *audit.Config) { cfg.Document = first })
 }
@@ -466,10 +522,13 @@ func TestAuditCannotBeMade(t *testing.T) {
 		change func(*served, *audit.Config)
 		says   string
 	}{
-		"nothing certified":  {func(s *served, _ *audit.Config) { s.newest = nil }, "no certificate yet"},
-		"no token":           {func(_ *served, cfg *audit.Config) { cfg.Token = "" }, "401"},
-		"another federation": {func(_ *served, cfg *audit.Config) { d := *cfg.Document; d.Name = "other"; cfg.Document = &d }, `federation "test"`},
-		"no source":          {func(_ *served, cfg *audit.Config) { cfg.Source = nil }, "Source"},
+		"nothing certified": {func(s *served, _ *audit.Config) { s.newest = nil }, "no certificate yet"},
+		"no token":          {func(_ *served, cfg *audit.Config) { cfg.Token = "" }, "401"},
+		"another federation": {
+			func(_ *served, cfg *audit.Config) { d := *cfg.Document; d.Name = "other"; cfg.Document = &d },
+			`federation "test"`,
+		},
+		"no source": {func(_ *served, cfg *audit.Config) { cfg.Source = nil }, "Source"},
 		"a document without the region": {func(_ *served, cfg *audit.Config) {
 			cfg.Document = fsmtest.New(1, 1, func(d *federation.Document) { d.Regions[0].Name = "z" }).Document
 		}, `region "a"`},
@@ -481,10 +540,12 @@ func TestAuditCannotBeMade(t *testing.T) {
 			t.Errorf("%s: %v, want %q", name, err, c.says)
 		}
 	}
+
 	st := store.NewMemory()
 	if _, err := audit.Run(t.Context(), s.config(st)); err != nil {
 		t.Fatal(err)
 	}
+
 	again := *s
 	again.region = testregion.New(t, s.region.Fed, "b")
 	seal := again.region.Seal()

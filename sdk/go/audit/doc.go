@@ -1,5 +1,5 @@
-// Package audit checks a region's whole ledger from outside. It reads the entries from a node, executes them with the same state machine as
-// the regions, and compares the result with the certificates.
+// Package audit checks a region's whole ledger from outside. It reads the entries from a node, executes them with the
+// same state machine as the regions, and compares the result with the certificates.
 //
 // After a successful audit
 //   - every entry is what the rules make of its proof, byte for byte, and every proof is signed by the key in it;
@@ -7,9 +7,10 @@
 //     ledger root, state hash, log time and document;
 //   - the ledger has used the auditor's own document ([Config.Document]), if there is one, or a successor of it.
 //
-// An error that wraps [ErrNotValid] names the wrong entry, tile or certificate. Any other error means that the audit could not finish.
+// An error that wraps [ErrNotValid] names the wrong entry, tile or certificate. Any other error means that the audit
+// could not finish.
 //
-// An audit stores what it has executed, so the next one only checks the new entries. It does not check entries without a certificate,
-// nor that other auditors see the same ledger: a quorum's certificates and outside witnesses do that.
-// It cannot check that log time is the real time.
+// An audit stores what it has executed, so the next one only checks the new entries. It does not check entries without
+// a certificate, nor that other auditors see the same ledger: a quorum's certificates and outside witnesses do that. It
+// cannot check that log time is the real time.
 package audit

@@ -9,7 +9,12 @@ import (
 
 // FuzzBundle checks that a bundle from a node is refused, or has exactly the expected number of entries.
 func FuzzBundle(f *testing.F) {
-	genesis := fsm.Entry{Kind: fsm.EntryGenesis, Region: "a", Outcome: fsm.Outcome{Document: 1, StateVersion: fsm.NewestStateVersion}}
+	genesis := fsm.Entry{
+		Kind:    fsm.EntryGenesis,
+		Region:  "a",
+		Outcome: fsm.Outcome{Document: 1, StateVersion: fsm.NewestStateVersion},
+	}
+
 	text := genesis.AppendCanonical(nil)
 	framed := append([]byte{byte(len(text) >> 8), byte(len(text))}, text...)
 	f.Add(framed, uint8(1))
@@ -21,6 +26,7 @@ func FuzzBundle(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		bytes := 0
 		for _, e := range entries {
 			bytes += 2 + len(e)
@@ -28,9 +34,11 @@ func FuzzBundle(f *testing.F) {
 				t.Fatalf("an entry of %d bytes", len(e))
 			}
 		}
+
 		if len(entries) != int(count) || bytes != len(data) {
 			t.Fatalf("%d entries of %d bytes in all, from %d bytes", len(entries), bytes, len(data))
 		}
+
 		b := &bundle{entries: entries}
 		b.parse()
 		for i, e := range b.parsed {

@@ -20,7 +20,8 @@ import (
 // bundlesAhead is the number of bundles that are read and verified ahead of execution.
 const bundlesAhead = 2
 
-// bundle is a run of consecutive entries that are in the tree. They are parsed, and the signatures of their proofs are verified.
+// bundle is a run of consecutive entries that are in the tree. They are parsed, and the signatures of their proofs are
+// verified.
 type bundle struct {
 	first   int64
 	entries [][]byte
@@ -28,9 +29,11 @@ type bundle struct {
 	err     error // why there are no more entries
 }
 
-// readAhead reads the bundles of a tree from an entry on. The channel closes early only after an error or when the context ends.
-// The caller must call stop.
-func readAhead(ctx context.Context, source Source, token string, tree tlog.Tree, from int64) (_ <-chan bundle, stop func()) {
+// readAhead reads the bundles of a tree from an entry on. The channel closes early only after an error or when the
+// context ends. The caller must call stop.
+func readAhead(
+	ctx context.Context, source Source, token string, tree tlog.Tree, from int64,
+) (_ <-chan bundle, stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	bundles := make(chan bundle, bundlesAhead)
 	tiles := NewTiles(ctx, source, token, tree)
@@ -40,25 +43,30 @@ func readAhead(ctx context.Context, source Source, token string, tree tlog.Tree,
 		for from < tree.N {
 			b := bundle{first: from}
 			base := from / torchwood.TileWidth * torchwood.TileWidth
-			if _, b.entries, b.err = tiles.Entries(base / torchwood.TileWidth); b.err == nil {
+			_, b.entries, b.err = tiles.Entries(base / torchwood.TileWidth)
+			if b.err == nil {
 				b.entries = b.entries[from-base:]
 				b.parse()
 			}
+
 			select {
 			case bundles <- b:
 			case <-ctx.Done():
 				return
 			}
+
 			if b.err != nil {
 				return
 			}
 			from += int64(len(b.entries))
 		}
 	})
+
 	return bundles, func() { cancel(); reader.Wait() }
 }
 
-// Tiles reads the tiles of a ledger and checks them against the root of its tree. Errors are those of the source, or wrap [ErrNotValid].
+// Tiles reads the tiles of a ledger and checks them against the root of its tree. Errors are those of the source, or
+// wrap [ErrNotValid].
 type Tiles struct {
 	// Save is called with each checked tile of hashes, sometimes more than once. It may be nil.
 	Save func(t tlog.Tile, data []byte)
@@ -72,14 +80,20 @@ type Tiles struct {
 	failed error                // why a tile could not be read
 }
 
-// NewTiles returns a reader for the tiles of a tree. It works until the context ends. The token is the same as in [Config].
+// NewTiles returns a reader for the tiles of a tree. It works until the context ends. The token is the same as in
+// [Config].
 func NewTiles(ctx context.Context, source Source, token string, tree tlog.Tree) *Tiles {
 	return &Tiles{ctx: ctx, source: source, token: token, tree: tree, kept: map[tlog.Tile][]byte{}}
 }
 
 // EntriesTile returns the tile with the given number of a tree's entries. The last tile may be partial.
 func EntriesTile(number, treeSize int64) tlog.Tile {
-	return tlog.Tile{H: torchwood.TileHeight, L: -1, N: number, W: int(min(torchwood.TileWidth, treeSize-number*torchwood.TileWidth))}
+	return tlog.Tile{
+		H: torchwood.TileHeight,
+		L: -1,
+		N: number,
+		W: int(min(torchwood.TileWidth, treeSize-number*torchwood.TileWidth)),
+	}
 }
 
 // Entries returns a bundle of entries by its number, both as it was served and split into entries.
@@ -91,16 +105,19 @@ func (t *Tiles) Entries(number int64) (data []byte, entries [][]byte, err error)
 	if entries, err = cut(data, tile.W); err != nil {
 		return nil, nil, notValid("%s: %w", torchwood.TilePath(tile), err)
 	}
+
 	hashes, err := t.Hashes(number)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	base := number * torchwood.TileWidth
 	for i, entry := range entries {
 		if ledger.LeafHash(entry) != hashes[i] {
 			return nil, nil, notValid("entry %d: its hash is not the one in the certified tree of %d entries", base+int64(i), t.tree.N)
 		}
 	}
+
 	return data, entries, nil
 }
 
@@ -168,6 +185,7 @@ func (t *Tiles) CheckExtends(earlier tlog.Tree) error {
 	}); err != nil {
 		return err
 	}
+
 	if err := ledger.CheckConsistency(proof, t.tree.N, t.tree.Hash, earlier.N, earlier.Hash); err != nil {
 		return notValid("the ledger of %d entries does not begin with the %d entries that it had before: the region has two ledgers (%w)", t.tree.N, earlier.N, err)
 	}
@@ -184,8 +202,10 @@ func cut(data []byte, count int) ([][]byte, error) {
 		if err != nil {
 			return nil, fmt.Errorf("entry %d of it: %w", i, err)
 		}
-		entries, data = append(entries, entry), rest
+		entries = append(entries, entry)
+		data = rest
 	}
+
 	if len(data) > 0 {
 		return nil, fmt.Errorf("%d bytes follow its %d entries", len(data), count)
 	}
@@ -203,11 +223,14 @@ func (b *bundle) parse() {
 			b.err = notValid("entry %d: %w", index, err)
 			return
 		}
+
 		b.parsed[i] = e
 		if e.Envelope != nil {
-			envelopes, at = append(envelopes, e.Envelope), append(at, index)
+			envelopes = append(envelopes, e.Envelope)
+			at = append(at, index)
 		}
 	}
+
 	for i, err := range pci.VerifyBatch(envelopes) {
 		if err != nil {
 			b.err = notValid("entry %d: the signature of its proof is not valid: %w", at[i], err)
@@ -218,7 +241,8 @@ func (b *bundle) parse() {
 
 // reading calls read with the hashes of a tree. If they do not lead to its root, the error names the tiles.
 func (t *Tiles) reading(read func(tlog.HashReader) error) error {
-	t.fresh, t.failed = nil, nil
+	t.fresh = nil
+	t.failed = nil
 	err := read(tlog.TileHashReader(t.tree, (*hashTiles)(t)))
 	switch {
 	case t.failed != nil:
@@ -230,6 +254,7 @@ func (t *Tiles) reading(read func(tlog.HashReader) error) error {
 		}
 		return notValid("one of the hash tiles %v does not match the certified root of %d entries: %w", paths, t.tree.N, err)
 	}
+
 	return nil
 }
 
@@ -245,8 +270,10 @@ func (h *hashTiles) ReadTiles(tiles []tlog.Tile) ([][]byte, error) {
 			data[i] = kept
 			continue
 		}
+
 		h.fresh = append(h.fresh, t)
-		if data[i], h.failed = h.source.Tile(h.ctx, t, ""); h.failed != nil {
+		data[i], h.failed = h.source.Tile(h.ctx, t, "")
+		if h.failed != nil {
 			return nil, h.failed
 		}
 		if len(data[i]) != t.W*tlog.HashSize {
@@ -254,6 +281,7 @@ func (h *hashTiles) ReadTiles(tiles []tlog.Tile) ([][]byte, error) {
 			return nil, h.failed
 		}
 	}
+
 	return data, nil
 }
 

@@ -1,6 +1,7 @@
-// Package batch signs and submits a sequence of proofs in few requests, as `bizra submit` does. It signs the steps of each session ahead,
-// and reports one result for each proof, in the order of the input. A refused step does not end its session: the next one
-// builds on the last accepted step. The package keeps nothing on disk, and does not wait for a quota: it reports such a refusal.
+// Package batch signs and submits a sequence of proofs in few requests, as `bizra submit` does. It signs the steps of
+// each session ahead, and reports one result for each proof, in the order of the input. A refused step does not end its
+// session: the next one builds on the last accepted step. The package keeps nothing on disk, and does not wait for a
+// quota: it reports such a refusal.
 package batch
 
 import (
@@ -71,7 +72,8 @@ func (b *Batch) AddSigned(ctx context.Context, submission []byte) error {
 	return b.add(ctx, &item{Result: Result{Submission: submission}})
 }
 
-// Add adds a bare payload. A step without a state_hash builds on the step of its session before it, or on the session's only tip.
+// Add adds a bare payload. A step without a state_hash builds on the step of its session before it, or on the session's
+// only tip.
 func (b *Batch) Add(ctx context.Context, p *client.Payload) error {
 	switch {
 	case b.Sender.Key == nil:
@@ -81,6 +83,7 @@ func (b *Batch) Add(ctx context.Context, p *client.Payload) error {
 	case p.Builds() && p.StateHash == nil:
 		return errors.New("the payload has neither state_hash nor data.session: add one of them")
 	}
+
 	proof, err := b.complete(ctx, p)
 	if err != nil {
 		return err
@@ -91,7 +94,8 @@ func (b *Batch) Add(ctx context.Context, p *client.Payload) error {
 	return b.AddSigned(ctx, proof.Submission())
 }
 
-// leaveChains settles the steps before a proof that is not in a chain. It may depend on them, and may change their sessions.
+// leaveChains settles the steps before a proof that is not in a chain. It may depend on them, and may change their
+// sessions.
 func (b *Batch) leaveChains(ctx context.Context) (err error) {
 	if !b.SignOnly && (len(b.items) == 0 || b.items[0].step != nil) {
 		err = b.Flush(ctx)
@@ -111,7 +115,8 @@ func (b *Batch) addStep(ctx context.Context, it *item) error {
 
 func (b *Batch) add(ctx context.Context, it *item) error {
 	b.added++
-	it.number, b.items = b.added, append(b.items, it)
+	it.number = b.added
+	b.items = append(b.items, it)
 	if b.SignOnly || len(b.items) >= client.BatchLinesMax {
 		return b.Flush(ctx)
 	}
@@ -128,8 +133,8 @@ func (b *Batch) chainOf(session string) *chain {
 	return b.chains[session]
 }
 
-// Flush sends the proofs that were added, and reports their results. If a step cannot be signed, Flush sends those before it,
-// and returns an [*ItemError].
+// Flush sends the proofs that were added, and reports their results. If a step cannot be signed, Flush sends those
+// before it, and returns an [*ItemError].
 func (b *Batch) Flush(ctx context.Context) error {
 	for len(b.items) > 0 && b.broken == nil {
 		b.sign(ctx)
@@ -137,10 +142,12 @@ func (b *Batch) Flush(ctx context.Context) error {
 		if err != nil {
 			b.items = slices.DeleteFunc(b.items, func(it *item) bool { return !it.done })
 		}
+
 		for ; len(b.items) > 0 && b.items[0].done && b.broken == nil; b.items = b.items[1:] {
 			b.broken = b.Report(b.items[0].Result)
 			b.reported++
 		}
+
 		if err != nil {
 			if b.reported > 0 {
 				err = fmt.Errorf("after %d proofs were decided: %w", b.reported, err)
@@ -148,13 +155,15 @@ func (b *Batch) Flush(ctx context.Context) error {
 			b.broken = fmt.Errorf("%w (you can submit signed envelopes again without harm: `bizra submit --sign-only` prints them)", err)
 		}
 	}
+
 	if b.broken == nil && b.failed != nil {
 		return b.failed
 	}
 	return b.broken
 }
 
-// sign signs the steps for which their chains have room. It drops the unsigned steps from the first one that cannot be signed.
+// sign signs the steps for which their chains have room. It drops the unsigned steps from the first one that cannot be
+// signed.
 func (b *Batch) sign(ctx context.Context) {
 	b.items = slices.DeleteFunc(b.items, func(it *item) bool {
 		if it.Submission != nil {
@@ -163,6 +172,7 @@ func (b *Batch) sign(ctx context.Context) {
 		if b.failed != nil && it.number > b.failed.Number {
 			return true
 		}
+
 		err := b.signStep(ctx, it)
 		if err != nil {
 			b.failed = &ItemError{Number: it.number, Err: err}
@@ -181,7 +191,8 @@ func (b *Batch) signStep(ctx context.Context, it *item) error {
 	}
 	if it.step.Builds() && c.Ahead().Head == "" {
 		if b.Region == nil {
-			return fmt.Errorf("the head of session %s is needed to sign this step, and %w", it.step.Session(), ErrOffline)
+			return fmt.Errorf("the head of session %s is needed to sign this step, and %w",
+				it.step.Session(), ErrOffline)
 		}
 		tip, err := b.Region.Tip(ctx, it.step.Session())
 		if err != nil {
@@ -189,8 +200,12 @@ func (b *Batch) signStep(ctx context.Context, it *item) error {
 		}
 		c.Reset(tip)
 	}
-	l, err := c.Sign(client.Step[*item]{ID: it, Payload: it.step, AsIs: !it.route}, func(p *client.Payload) (*client.Proof, error) { return b.complete(ctx, p) })
-	if it.Submission = l.Submission; b.SignOnly {
+
+	l, err := c.Sign(client.Step[*item]{ID: it, Payload: it.step, AsIs: !it.route}, func(p *client.Payload) (*client.Proof, error) {
+		return b.complete(ctx, p)
+	})
+	it.Submission = l.Submission
+	if b.SignOnly {
 		c.Reset(c.Ahead())
 	}
 	return err
@@ -218,6 +233,7 @@ func (b *Batch) context(ctx context.Context) (client.Context, error) {
 		}
 		b.read = &known
 	}
+
 	return *b.read, nil
 }
 
@@ -226,24 +242,32 @@ func (b *Batch) send(ctx context.Context) error {
 	var sent []*item
 	var lines [][]byte
 	for _, it := range b.items {
-		if it.done = it.done || b.SignOnly; it.Submission != nil && !it.done {
-			sent, lines = append(sent, it), append(lines, it.Submission)
+		it.done = it.done || b.SignOnly
+		if it.Submission != nil && !it.done {
+			sent = append(sent, it)
+			lines = append(lines, it.Submission)
 		}
 	}
+
 	if len(lines) == 0 {
 		return nil
 	}
+
 	results, err := b.Region.SubmitAll(ctx, lines)
 	bySession := map[string][]client.ProofResult{}
 	for i, result := range results {
 		it := sent[i]
-		if it.ProofResult, it.done = result, true; it.step != nil {
+		it.ProofResult = result
+		it.done = true
+		if it.step != nil {
 			bySession[it.step.Session()] = append(bySession[it.step.Session()], result)
 		}
 	}
+
 	if err != nil {
 		return err
 	}
+
 	for session, results := range bySession {
 		b.settle(session, results)
 	}
@@ -263,9 +287,13 @@ func (b *Batch) settle(session string, results []client.ProofResult) {
 		case s.Status == client.Undecided && undecided.Problem != nil:
 			it.ProofResult = *undecided
 		case s.Status == client.Dead && s.Follows:
-			it.Submission, it.done = nil, false
+			it.Submission = nil
+			it.done = false
 		case pci.CodeOf(s.Err()) == pci.RejectPolicyMismatch && b.Known == nil && it.step.PolicyHash == nil && !it.cured:
-			it.Submission, it.done, it.cured, b.read = nil, false, true, nil
+			it.Submission = nil
+			it.done = false
+			it.cured = true
+			b.read = nil
 		}
 	}
 }

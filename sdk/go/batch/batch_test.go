@@ -27,7 +27,11 @@ type region struct {
 }
 
 func (r *region) Context(context.Context) (client.Context, error) {
-	known := client.Context{Region: "a", PolicyHash: r.Document().Constitution.PolicyHash(), Document: fmt.Sprintf("%x", r.Document().Digest())}
+	known := client.Context{
+		Region:     "a",
+		PolicyHash: r.Document().Constitution.PolicyHash(),
+		Document:   fmt.Sprintf("%x", r.Document().Digest()),
+	}
 	if r.oldFirst {
 		known.PolicyHash, r.oldFirst = "old", false
 	}
@@ -49,25 +53,32 @@ func (r *region) SubmitAll(_ context.Context, lines [][]byte) (results []client.
 			results = append(results, client.ProofResult{Problem: &client.Problem{Status: 503}})
 			continue
 		}
-		results = append(results, client.ProofResult{Receipt: r.Apply(fsm.EncodeProofs(r.Now, [][]byte{line})).Receipts[0].Public(0)})
+		results = append(results, client.ProofResult{
+			Receipt: r.Apply(fsm.EncodeProofs(r.Now, [][]byte{line})).Receipts[0].Public(0),
+		})
 	}
+
 	return results, nil
 }
 
 func newBatch(t *testing.T) (*batch.Batch, *region) {
 	t.Helper()
 	r := &region{Region: testregion.New(t, fsmtest.New(1, 1, fsmtest.Open), "a")}
-	return &batch.Batch{Region: r, Sender: client.Sender{Key: fsmtest.Key("alice"), Texts: client.TextsPlain}, Report: func(o batch.Result) error {
-		switch {
-		case o.Receipt == nil:
-			r.outcomes += "?"
-		case o.Receipt.Accepted():
-			r.outcomes += "+"
-		default:
-			r.outcomes += "-"
-		}
-		return nil
-	}}, r
+	return &batch.Batch{
+		Region: r,
+		Sender: client.Sender{Key: fsmtest.Key("alice"), Texts: client.TextsPlain},
+		Report: func(o batch.Result) error {
+			switch {
+			case o.Receipt == nil:
+				r.outcomes += "?"
+			case o.Receipt.Accepted():
+				r.outcomes += "+"
+			default:
+				r.outcomes += "-"
+			}
+			return nil
+		},
+	}, r
 }
 
 func open(session string) string {
@@ -75,7 +86,8 @@ func open(session string) string {
 }
 
 func step(session, to string) string {
-	return fmt.Sprintf(`{"action":"session.transition","data":{"session":%q,"to":%q,"operation":"look","operation_type":"read","input":"a","meta":{"description":"Looks."}}}`, session, to)
+	return fmt.Sprintf(`{"action":"session.transition","data":{"session":%q,"to":%q,"operation":"look","operation_type":"read","input":"a","meta":{"description":"Looks."}}}`,
+		session, to)
 }
 
 func noProgress(int, int64) {}
@@ -85,6 +97,7 @@ func TestRequests(t *testing.T) {
 	for i := range 2*client.BatchLinesMax + 1 {
 		many = append(many, open(fmt.Sprint("s", i)))
 	}
+
 	work := []string{open("a"), step("a", "active"), step("a", "computing"), step("a", "validated")}
 	named := `{"action":"session.open","state_hash":"","data":{"session":"b"}}`
 	for name, c := range map[string]struct {
@@ -95,19 +108,62 @@ func TestRequests(t *testing.T) {
 		says     string
 	}{
 		"the steps of a session go together": {lines: work, requests: []int{4}, outcomes: "++++"},
-		"two sessions in step":               {lines: []string{open("a"), open("b"), step("a", "active"), step("b", "active")}, requests: []int{4}, outcomes: "++++"},
-		"full requests":                      {lines: many, requests: []int{client.BatchLinesMax, client.BatchLinesMax, 1}, outcomes: strings.Repeat("+", len(many))},
+		"two sessions in step": {
+			lines:    []string{open("a"), open("b"), step("a", "active"), step("b", "active")},
+			requests: []int{4},
+			outcomes: "++++",
+		},
+		"full requests": {
+			lines:    many,
+			requests: []int{client.BatchLinesMax, client.BatchLinesMax, 1},
+			outcomes: strings.Repeat("+", len(many)),
+		},
 		"steps after a refusal are signed again": {
-			lines:    []string{open("a"), step("a", "validated"), step("a", "active"), open("b"), step("a", "computing")},
+			lines: []string{
+				open("a"), step("a", "validated"), step("a", "active"), open("b"), step("a", "computing"),
+			},
 			requests: []int{5, 2}, outcomes: "+-+++",
 		},
-		"a session that exists is continued": {lines: []string{open("a"), open("a"), step("a", "active")}, requests: []int{3, 1}, outcomes: "+-+"},
-		"other proofs keep their place":      {lines: []string{open("a"), named, step("b", "active")}, requests: []int{1, 1, 1}, outcomes: "+++"},
-		"a new policy":                       {lines: work, region: region{oldFirst: true}, requests: []int{4, 4}, outcomes: "++++"},
-		"steps after a hole are undecided":   {lines: work, region: region{hole: 2}, requests: []int{4}, outcomes: "+???"},
-		"an unknown session":                 {lines: []string{open("a"), step("b", "active"), open("c")}, requests: []int{1}, outcomes: "+", says: "item 2 of the input: not found"},
-		"no proof":                           {lines: []string{open("a"), "{}", open("c")}, requests: []int{1}, outcomes: "+", says: "item 2 of the input: it is neither"},
-		"an item that is too long":           {lines: []string{open("a"), open(strings.Repeat("s", 2<<20))}, requests: []int{1}, outcomes: "+", says: "more than 1048576 bytes"},
+		"a session that exists is continued": {
+			lines:    []string{open("a"), open("a"), step("a", "active")},
+			requests: []int{3, 1},
+			outcomes: "+-+",
+		},
+		"other proofs keep their place": {
+			lines:    []string{open("a"), named, step("b", "active")},
+			requests: []int{1, 1, 1},
+			outcomes: "+++",
+		},
+		"a new policy": {
+			lines:    work,
+			region:   region{oldFirst: true},
+			requests: []int{4, 4},
+			outcomes: "++++",
+		},
+		"steps after a hole are undecided": {
+			lines:    work,
+			region:   region{hole: 2},
+			requests: []int{4},
+			outcomes: "+???",
+		},
+		"an unknown session": {
+			lines:    []string{open("a"), step("b", "active"), open("c")},
+			requests: []int{1},
+			outcomes: "+",
+			says:     "item 2 of the input: not found",
+		},
+		"no proof": {
+			lines:    []string{open("a"), "{}", open("c")},
+			requests: []int{1},
+			outcomes: "+",
+			says:     "item 2 of the input: it is neither",
+		},
+		"an item that is too long": {
+			lines:    []string{open("a"), open(strings.Repeat("s", 2<<20))},
+			requests: []int{1},
+			outcomes: "+",
+			says:     "more than 1048576 bytes",
+		},
 	} {
 		b, r := newBatch(t)
 		r.oldFirst, r.hole = c.region.oldFirst, c.region.hole
@@ -116,7 +172,8 @@ func TestRequests(t *testing.T) {
 			t.Errorf("%s: %v, want %q", name, err, c.says)
 		}
 		if !slices.Equal(r.requests, c.requests) || r.outcomes != c.outcomes {
-			t.Errorf("%s: requests of %v proofs with the outcomes %s, want %v and %s", name, r.requests, r.outcomes, c.requests, c.outcomes)
+			t.Errorf("%s: requests of %v proofs with the outcomes %s, want %v and %s",
+				name, r.requests, r.outcomes, c.requests, c.outcomes)
 		}
 	}
 }

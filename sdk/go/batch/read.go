@@ -29,8 +29,9 @@ type ItemError struct {
 func (e *ItemError) Error() string { return fmt.Sprintf("item %d of the input: %v", e.Number, e.Err) }
 func (e *ItemError) Unwrap() error { return e.Err }
 
-// Read submits the JSON objects of an input: signed envelopes and bare payloads. It sends what it has before it waits for more, so the
-// input may be a slow pipe. At an invalid item, it sends those before it and stops. It calls progress before it adds an item.
+// Read submits the JSON objects of an input: signed envelopes and bare payloads. It sends what it has before it waits
+// for more, so the input may be a slow pipe. At an invalid item, it sends those before it and stops. It calls progress
+// before it adds an item.
 func (b *Batch) Read(ctx context.Context, in io.Reader, progress func(number int, offset int64)) error {
 	var unsent error
 	limited := &io.LimitedReader{R: bufio.NewReaderSize(readerFunc(func(p []byte) (int, error) {
@@ -40,6 +41,7 @@ func (b *Batch) Read(ctx context.Context, in io.Reader, progress func(number int
 		}
 		return in.Read(p)
 	}), itemBytesMax)}
+
 	dec := json.NewDecoder(limited)
 	for n := 1; ; n++ {
 		limited.N = itemBytesMax
@@ -48,6 +50,7 @@ func (b *Batch) Read(ctx context.Context, in io.Reader, progress func(number int
 		if err != nil && limited.N == 0 {
 			err = fmt.Errorf("one object has more than %d bytes", itemBytesMax)
 		}
+
 		switch {
 		case unsent != nil:
 			return unsent
@@ -59,6 +62,7 @@ func (b *Batch) Read(ctx context.Context, in io.Reader, progress func(number int
 			return cmp.Or(b.Flush(ctx),
 				fmt.Errorf("item %d of the input, near byte %d, is not valid JSON: %w (the %d items before it were processed)", n, dec.InputOffset(), err, n-1))
 		}
+
 		progress(n, dec.InputOffset())
 		if err := b.addText(ctx, bytes.TrimSpace(text)); err != nil {
 			return cmp.Or[error](b.Flush(ctx), &ItemError{Number: n, Text: text, Err: err})
@@ -74,6 +78,7 @@ func (b *Batch) addText(ctx context.Context, text []byte) error {
 	if text[0] != '{' {
 		return errors.New("it is not an object: give one JSON object a line, not a list")
 	}
+
 	var form map[string]json.RawMessage
 	if err := json.Unmarshal(text, &form); err != nil {
 		return err
@@ -84,6 +89,7 @@ func (b *Batch) addText(ctx context.Context, text []byte) error {
 	if form["action"] == nil {
 		return ErrNoProof
 	}
+
 	p, err := client.ParsePayload(text)
 	if err != nil {
 		return err

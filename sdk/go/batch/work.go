@@ -14,7 +14,8 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
-// Submit signs one step of a session and sends it. With route, the step passes through the states on the way to its own.
+// Submit signs one step of a session and sends it. With route, the step passes through the states on the way to its
+// own.
 func (b *Batch) Submit(ctx context.Context, p *client.Payload, route bool) error {
 	err := b.addStep(ctx, &item{step: p, route: route})
 	if err == nil {
@@ -32,9 +33,12 @@ func (b *Batch) EndWork(ctx context.Context, id string) error {
 	if err != nil {
 		return err
 	}
-	if b.chainOf(id).Reset(tip); tip.State != session.Computing.String() {
+
+	b.chainOf(id).Reset(tip)
+	if tip.State != session.Computing.String() {
 		return nil
 	}
+
 	p, err := client.Move().Transition(id, session.Validated)
 	if err != nil {
 		return err
@@ -50,6 +54,7 @@ func (b *Batch) Grant(ctx context.Context, id string, a client.Action) (client.G
 	if err != nil {
 		return client.Grant{}, err
 	}
+
 	p, err := a.Transition(id, session.Computing)
 	if err == nil {
 		p, err = p.WithEffects(b.Sender, known)
@@ -57,6 +62,12 @@ func (b *Batch) Grant(ctx context.Context, id string, a client.Action) (client.G
 	if err != nil {
 		return client.Grant{}, err
 	}
-	return client.Grant{Call: fmt.Sprintf("%x", sha256.Sum256([]byte(rand.Text()))), AgentID: b.Sender.ID(), Effects: effect.Read(pci.ReadObject(p.Data)),
-		Until: time.Now().Add(approvalLasts), Once: true}, nil
+
+	return client.Grant{
+		Call:    fmt.Sprintf("%x", sha256.Sum256([]byte(rand.Text()))),
+		AgentID: b.Sender.ID(),
+		Effects: effect.Read(pci.ReadObject(p.Data)),
+		Until:   time.Now().Add(approvalLasts),
+		Once:    true,
+	}, nil
 }

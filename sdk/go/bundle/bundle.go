@@ -1,5 +1,5 @@
-// Package bundle checks bundles offline. It needs only the federation document, and no node. A valid bundle shows that a quorum
-// of regions certified its entry.
+// Package bundle checks bundles offline. It needs only the federation document, and no node. A valid bundle shows that
+// a quorum of regions certified its entry.
 //
 // The caller must get the document's digest from a source that it trusts. The package is separate from package client,
 // because programs that only submit proofs do not need its dependencies.
@@ -35,8 +35,8 @@ func (t *Trust) Digest() string {
 	return hex.EncodeToString(d[:])
 }
 
-// NewTrust reads a federation document and compares it with a digest of 64 hexadecimal digits. Use "" as the digest only if you trust the
-// source of the document. The error matches [ErrDocument].
+// NewTrust reads a federation document and compares it with a digest of 64 hexadecimal digits. Use "" as the digest
+// only if you trust the source of the document. The error matches [ErrDocument].
 func NewTrust(document []byte, digest string) (*Trust, error) {
 	doc, err := federation.Parse(document)
 	if err != nil {
@@ -49,8 +49,9 @@ func NewTrust(document []byte, digest string) (*Trust, error) {
 	return t, nil
 }
 
-// Verify checks the bundle of an entry of the trusted federation. It always returns a report, which says how much of the bundle is valid.
-// If the bundle is not valid, or its entry is of a federation below the trusted one, the error matches [ErrNotValid].
+// Verify checks the bundle of an entry of the trusted federation. It always returns a report, which says how much of
+// the bundle is valid. If the bundle is not valid, or its entry is of a federation below the trusted one, the error
+// matches [ErrNotValid].
 func (t *Trust) Verify(text []byte) (*Report, error) {
 	return t.VerifyOf(text, "")
 }
@@ -63,24 +64,30 @@ func (t *Trust) VerifyOf(text []byte, ledger string) (*Report, error) {
 	return v, err
 }
 
-// DocumentVersion returns the version of doc's federation that a bundle names. It verifies nothing. known is false if it names none.
+// DocumentVersion returns the version of doc's federation that a bundle names. It verifies nothing. known is false if
+// it names none.
 func DocumentVersion(text []byte, doc *federation.Document) (version int64, known bool) {
 	b, err := certificate.ParseBundle(text)
 	if err != nil {
 		return 0, false
 	}
+
 	path, _ := b.Chain().Path() // a broken chain has no levels
 	for _, l := range path {
 		if c := l.Checkpoint; c.DocumentDigest == doc.Digest() || !known && c.Federation() == doc.Name {
-			version, known = c.Document, true
+			version = c.Document
+			known = true
 		}
 	}
+
 	return version, known
 }
 
-// Earlier returns an earlier version of a trusted document. read need not be trusted, because each version has the digest of the one before.
-// Keys that were replaced since that version can forge a bundle that is valid under it.
-func Earlier(doc *federation.Document, version int64, read func(version int64) (*federation.Document, error)) (*federation.Document, error) {
+// Earlier returns an earlier version of a trusted document. read need not be trusted, because each version has the
+// digest of the one before. Keys that were replaced since that version can forge a bundle that is valid under it.
+func Earlier(
+	doc *federation.Document, version int64, read func(version int64) (*federation.Document, error),
+) (*federation.Document, error) {
 	for doc.Version > version {
 		before, err := read(doc.Version - 1)
 		if err != nil {
@@ -104,10 +111,12 @@ func CheckEvidence(text []byte, doc *federation.Document) (region, proves string
 	if json.Unmarshal(text, &file) != nil || file.Evidence == nil {
 		return "", "", nil //nolint:nilerr // it may be a bundle
 	}
+
 	accused, ok := doc.Region(file.Region)
 	if !ok {
 		return file.Region, "", fmt.Errorf("%w: the document has no region %.63q", ErrNotValid, file.Region)
 	}
+
 	e, err := checkpoint.ParseEvidence(file.Evidence)
 	if err == nil {
 		err = e.Check(doc.Origin(accused.Name), accused.LogKey)
@@ -115,5 +124,7 @@ func CheckEvidence(text []byte, doc *federation.Document) (region, proves string
 	if err != nil {
 		return file.Region, "", fmt.Errorf("%w: %w", ErrNotValid, err)
 	}
-	return file.Region, fmt.Sprintf("region %s signed two checkpoints that contradict each other:\n\n%s\n%s", file.Region, e.First, e.Second), nil
+
+	return file.Region, fmt.Sprintf("region %s signed two checkpoints that contradict each other:\n\n%s\n%s",
+		file.Region, e.First, e.Second), nil
 }

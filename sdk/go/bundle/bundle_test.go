@@ -23,30 +23,37 @@ import (
 func Example_offline() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
+
 	node, err := nodetest.Start(ctx) // in your program: a node of your region
 	if err != nil {
 		panic(err)
 	}
+
 	c, err := client.New(client.Config{URLs: []string{node.URL}})
 	if err != nil {
 		panic(err)
 	}
+
 	key, err := pci.GenerateKey()
 	if err != nil {
 		panic(err)
 	}
+
 	payload, err := client.ParsePayload([]byte(`{"action": "session.open", "data": {"session": "build-17"}}`))
 	if err != nil {
 		panic(err)
 	}
+
 	proof, err := c.Complete(ctx, payload, client.Sender{Key: key, AgentID: "builder"})
 	if err != nil {
 		panic(err)
 	}
+
 	receipt, err := c.Submit(ctx, proof.Canonical())
 	if err != nil {
 		panic(err)
 	}
+
 	text, err := c.Bundle(ctx, receipt.Digest, true)
 	if err != nil {
 		panic(err)
@@ -54,14 +61,17 @@ func Example_offline() {
 	if err := node.Stop(); err != nil { // no node is needed from here on
 		panic(err)
 	}
+
 	trust, err := bundle.NewTrust(node.Document.Canonical(), "")
 	if err != nil {
 		panic(err)
 	}
+
 	verdict, err := trust.Verify(text)
 	if err != nil {
 		panic(err)
 	}
+
 	fmt.Println("valid:", verdict.Valid())
 	fmt.Println(verdict.Entry.Envelope.Payload.Action, "by", verdict.Entry.Envelope.Sender.AgentID)
 	_, err = trust.Verify(bytes.Replace(text, []byte("build-17"), []byte("build-18"), 1))
@@ -75,7 +85,9 @@ func Example_offline() {
 // A child can imitate the names of its parent's federation, regions and agents.
 func TestEntryOfAChildIsNotAnOwnOne(t *testing.T) {
 	parent := fsmtest.New(1, 1)
-	child := fsmtest.NewChild("twin", 1, fsmtest.Later(3), func(d *federation.Document) { d.Name = parent.Document.Name })
+	child := fsmtest.NewChild("twin", 1, fsmtest.Later(3), func(d *federation.Document) {
+		d.Name = parent.Document.Name
+	})
 	r := testregion.New(t, child.Federation, "a")
 	_, active := r.Session("alice", "s1")
 	text, err := testregion.Anchor(t, parent, child, r.Bundle(r.Seal(), active.Index, "")).Marshal()
@@ -89,6 +101,7 @@ func TestEntryOfAChildIsNotAnOwnOne(t *testing.T) {
 	if v, err := trust.VerifyOf(text, "test/a > twin > test/a"); err != nil || v.Entry == nil {
 		t.Errorf("VerifyOf returned the path %q: %v", v.Path, err)
 	}
+
 	for _, doc := range []*federation.Document{parent.Document, child.Document} {
 		if version, _ := bundle.DocumentVersion(text, doc); version != doc.Version {
 			t.Errorf("the bundle names version %d, want %d", version, doc.Version)
@@ -105,11 +118,18 @@ func TestTrust(t *testing.T) {
 	if t2, err := bundle.NewTrust(doc.Canonical(), t1.Digest()); err != nil || t2.Digest() != t1.Digest() {
 		t.Errorf("with its own digest: %v", err)
 	}
-	for _, c := range []struct{ text, digest string }{{string(doc.Canonical()), "ab"}, {string(doc.Canonical()), t1.Digest()[1:] + "0"}, {"", ""}, {"{}", ""}} {
+
+	for _, c := range []struct{ text, digest string }{
+		{string(doc.Canonical()), "ab"},
+		{string(doc.Canonical()), t1.Digest()[1:] + "0"},
+		{"", ""},
+		{"{}", ""},
+	} {
 		if _, err := bundle.NewTrust([]byte(c.text), c.digest); !errors.Is(err, bundle.ErrDocument) {
 			t.Errorf("digest %q: %v", c.digest, err)
 		}
 	}
+
 	for _, text := range []string{"", "{}", "null", "\xff"} {
 		if v, err := t1.Verify([]byte(text)); !errors.Is(err, bundle.ErrNotValid) || v == nil || v.Valid() {
 			t.Errorf("bundle %q: %v", text, err)
@@ -120,9 +140,12 @@ func TestTrust(t *testing.T) {
 // FuzzCheckEvidence: nothing convicts a region that has signed nothing.
 func FuzzCheckEvidence(f *testing.F) {
 	doc := fsmtest.New(2, 1).Document
-	for _, seed := range []string{`{"region":"b","evidence":"AQ=="}`, `{"region":"z","evidence":""}`, `{"evidence":"AQ=="}`, `{}`} {
+	for _, seed := range []string{
+		`{"region":"b","evidence":"AQ=="}`, `{"region":"z","evidence":""}`, `{"evidence":"AQ=="}`, `{}`,
+	} {
 		f.Add([]byte(seed))
 	}
+
 	f.Fuzz(func(t *testing.T, text []byte) {
 		if region, proves, err := bundle.CheckEvidence(text, doc); proves != "" || region != "" && !errors.Is(err, bundle.ErrNotValid) {
 			t.Errorf("%s proves %q against %q, %v", text, proves, region, err)

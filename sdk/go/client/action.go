@@ -10,8 +10,9 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Action describes something that an agent wants to do. The region refuses an action without enough description, so set Operation, Input and
-// Description. [Sender.Texts] decides where Input and Description are stored. By default they are outside the ledger, and can be erased.
+// Action describes something that an agent wants to do. The region refuses an action without enough description, so set
+// Operation, Input and Description. [Sender.Texts] decides where Input and Description are stored. By default they are
+// outside the ledger, and can be erased.
 type Action struct {
 	Operation   string // what the agent does, such as "deploy the shop"; it stays in the ledger for ever
 	Type        string // read, write, delete, send, or another word if the action may do several of these; default: execute
@@ -28,8 +29,8 @@ type Action struct {
 	Approval string // [Grant.Call] of a person's approval, if a rule requires one
 }
 
-// Transition returns the payload that takes a session to a state with this action. The state of a running action is computing.
-// via are the states that it passes through. A [Chain] finds them by itself.
+// Transition returns the payload that takes a session to a state with this action. The state of a running action is
+// computing. via are the states that it passes through. A [Chain] finds them by itself.
 func (a Action) Transition(id string, to session.State, via ...session.State) (*Payload, error) {
 	data := a.data()
 	var names []string
@@ -41,8 +42,10 @@ func (a Action) Transition(id string, to session.State, via ...session.State) (*
 }
 
 func (a Action) data() map[string]any {
-	data := map[string]any{"operation": a.Operation, "operation_type": cmp.Or(a.Type, "execute"), "intent": a.Operation,
-		"input": a.Input, "meta": map[string]any{"description": a.Description}}
+	data := map[string]any{
+		"operation": a.Operation, "operation_type": cmp.Or(a.Type, "execute"), "intent": a.Operation,
+		"input": a.Input, "meta": map[string]any{"description": a.Description},
+	}
 	if a.Effects != nil {
 		data["effects"] = membersOf(effect.Normalize(a.Effects))
 	}

@@ -25,7 +25,8 @@ func moment(t time.Time) string {
 	return t.UTC().Format(time.RFC3339Nano)
 }
 
-// Calls reads the calls of a region's agents. The index in package activity has the same methods for the calls of one machine.
+// Calls reads the calls of a region's agents. The index in package activity has the same methods for the calls of one
+// machine.
 type Calls struct {
 	client *Client
 	token  string
@@ -37,7 +38,11 @@ func (c *Client) Calls(token string) *Calls { return &Calls{c, token} }
 
 // List returns the calls that a query selects.
 func (c *Calls) List(ctx context.Context, q ActivityQuery) (*Activity, error) {
-	return read[Activity](ctx, c.client, "list the calls", request{path: "/v1/activity", query: activityValues(q), token: c.token})
+	return read[Activity](ctx, c.client, "list the calls", request{
+		path:  "/v1/activity",
+		query: activityValues(q),
+		token: c.token,
+	})
 }
 
 // Get returns a call by its id. The error matches [ErrNotFound] if there is none.
@@ -45,9 +50,14 @@ func (c *Calls) Get(ctx context.Context, id string) (*Call, error) {
 	return read[Call](ctx, c.client, "read call "+id, request{path: "/v1/activity/" + escape(id), token: c.token})
 }
 
-// Agents returns the agents whose calls a query selects, those with the most calls first. It counts only the newest 100,000 calls.
+// Agents returns the agents whose calls a query selects, those with the most calls first. It counts only the newest
+// 100,000 calls.
 func (c *Calls) Agents(ctx context.Context, q ActivityQuery) ([]AgentCalls, error) {
-	a, err := read[struct{ Agents []AgentCalls }](ctx, c.client, "count the calls of agents", request{path: "/v1/activity/agents", query: activityValues(q), token: c.token})
+	a, err := read[struct{ Agents []AgentCalls }](ctx, c.client, "count the calls of agents", request{
+		path:  "/v1/activity/agents",
+		query: activityValues(q),
+		token: c.token,
+	})
 	return a.Agents, err
 }
 
@@ -65,11 +75,18 @@ func (c *Calls) Scores(ctx context.Context, since, until time.Time, step time.Du
 
 // Models sums up the newest answers of models, and lists the newest audits.
 func (c *Calls) Models(ctx context.Context) (*Models, error) {
-	return read[Models](ctx, c.client, "sum up the answers of models", request{path: "/v1/activity/models", token: c.token})
+	return read[Models](ctx, c.client, "sum up the answers of models", request{
+		path:  "/v1/activity/models",
+		token: c.token,
+	})
 }
 
 func (c *Calls) inSteps(path string, since, until time.Time, step time.Duration) request {
-	return request{path: path, query: query("since", moment(since), "until", moment(until), "step", step.String()), token: c.token}
+	return request{
+		path:  path,
+		query: query("since", moment(since), "until", moment(until), "step", step.String()),
+		token: c.token,
+	}
 }
 
 type indexLagKey struct{}

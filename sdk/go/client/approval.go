@@ -25,9 +25,9 @@ type Grant struct {
 	Rule    string    // makes it a standing approval for all calls that only this rule asks about; Effects, Until and Once are then ignored
 }
 
-// Payload returns the payload to sign. The signer must be an operator of the region, or an agent that an operator registered as an
-// approver for the same owner. If there is no answer, submit the same grant again: the region recognizes it by its call and Until,
-// and does not renew a used approval.
+// Payload returns the payload to sign. The signer must be an operator of the region, or an agent that an operator
+// registered as an approver for the same owner. If there is no answer, submit the same grant again: the region
+// recognizes it by its call and Until, and does not renew a used approval.
 func (g Grant) Payload() (*Payload, error) {
 	members := map[string]any{"agent_id": g.AgentID, "call": g.Call}
 	switch {
@@ -38,6 +38,7 @@ func (g Grant) Payload() (*Payload, error) {
 	default:
 		members["effects"], members["until"], members["once"] = membersOf(effect.Normalize(g.Effects)), g.Until.UnixMilli(), g.Once
 	}
+
 	data, err := pci.FromGo(members)
 	if err != nil {
 		return nil, fmt.Errorf("approve a call: %w", err)
@@ -53,7 +54,8 @@ func membersOf(effects []effect.Effect) []any {
 	return list
 }
 
-// Approve signs and submits an approval. If the region refuses it, Approve returns a receipt and no error: see [Receipt.Err].
+// Approve signs and submits an approval. If the region refuses it, Approve returns a receipt and no error: see
+// [Receipt.Err].
 func (c *Client) Approve(ctx context.Context, g Grant, s Sender) (*Receipt, error) {
 	p, err := g.Payload()
 	if err != nil {
@@ -62,8 +64,9 @@ func (c *Client) Approve(ctx context.Context, g Grant, s Sender) (*Receipt, erro
 	return c.signAndSubmit(ctx, p, s)
 }
 
-// EndApproval ends the approval of a call. The sender is the agent itself, or somebody who may approve its calls. The region also accepts
-// it if the call has no approval, so it is safe to repeat. If the region refuses it, EndApproval returns a receipt and no error.
+// EndApproval ends the approval of a call. The sender is the agent itself, or somebody who may approve its calls. The
+// region also accepts it if the call has no approval, so it is safe to repeat. If the region refuses it, EndApproval
+// returns a receipt and no error.
 func (c *Client) EndApproval(ctx context.Context, agentID, call string, s Sender) (*Receipt, error) {
 	data, err := pci.FromGo(map[string]any{"agent_id": agentID, "call": call})
 	if err != nil {

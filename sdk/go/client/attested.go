@@ -22,21 +22,25 @@ func reached(r *Receipt, finality string) bool {
 	return r.Finality == finality || r.Finality == FinalityAttested && finality == FinalityCommitted
 }
 
-// Await waits until a proof has a finality, [FinalityCommitted], [FinalityAttested] or [FinalityRoot]. The id is that of [Client.Receipt].
+// Await waits until a proof has a finality, [FinalityCommitted], [FinalityAttested] or [FinalityRoot]. The id is that
+// of [Client.Receipt].
 //
 // If the context ends first, the error matches [ErrNotYet], and the receipt is the last one seen, or nil.
 // A committed proof stays committed. It is attested as soon as a quorum of the regions has executed it.
 // A federation of one region attests nothing, so waiting for that returns an error.
 func (c *Client) Await(ctx context.Context, id, finality string) (*Receipt, error) {
 	if finality != FinalityCommitted && finality != FinalityAttested && finality != FinalityRoot {
-		return nil, fmt.Errorf("wait for finality %q: it must be %s, %s or %s", finality, FinalityCommitted, FinalityAttested, FinalityRoot)
+		return nil, fmt.Errorf("wait for finality %q: it must be %s, %s or %s",
+			finality, FinalityCommitted, FinalityAttested, FinalityRoot)
 	}
+
 	var last *Receipt
 	for {
 		r, err := get[Receipt](ctx, c, "wait for "+id, "/v1/proofs/"+escape(id), c.waitQuery(finality))
 		if err == nil {
 			err = checkNamed(r, id)
 		}
+
 		switch {
 		case err == nil && reached(r, finality):
 			return r, nil
@@ -45,6 +49,7 @@ func (c *Client) Await(ctx context.Context, id, finality string) (*Receipt, erro
 		case ctx.Err() == nil && !errors.Is(err, ErrNotFound):
 			return last, err
 		}
+
 		if periodic.Sleep(ctx, c.cfg.BackoffMin) != nil { // pause, because a node that is shutting down answers early
 			return last, fmt.Errorf("wait until %s is %s: %w: %w", id, finality, ErrNotYet, context.Cause(ctx))
 		}
@@ -57,17 +62,18 @@ func (c *Client) waitQuery(finality string) url.Values {
 	return url.Values{"wait": {finality}, "timeout": {timeout.String()}}
 }
 
-// Bundle returns the bundle of a proof: its entry, and the certificate that covers it. The id is that of [Client.Receipt].
-// Anybody can check a bundle offline, with package sdk/go/bundle. Bundle itself checks nothing.
-// A node gives it only to readers and to the agent that signed the entry: see [Config.Keys] and [Client.WithToken].
+// Bundle returns the bundle of a proof: its entry, and the certificate that covers it. The id is that of
+// [Client.Receipt]. Anybody can check a bundle offline, with package sdk/go/bundle. Bundle itself checks nothing. A
+// node gives it only to readers and to the agent that signed the entry: see [Config.Keys] and [Client.WithToken].
 //
-// If there is no certificate yet, the error matches [ErrNotYet]. With wait, Bundle first waits for one until the context ends.
+// If there is no certificate yet, the error matches [ErrNotYet]. With wait, Bundle first waits for one until the
+// context ends.
 func (c *Client) Bundle(ctx context.Context, id string, wait bool) ([]byte, error) {
 	return c.bundle(ctx, "get the bundle of "+id, "/v1/proofs/"+escape(id)+"/bundle", attestedIf(wait))
 }
 
-// SessionBundle returns a bundle of a session's tips in the certified state. Otherwise it does the same as [Client.Bundle].
-// With wait, the bundle shows the session as it was at the request, or later.
+// SessionBundle returns a bundle of a session's tips in the certified state. Otherwise it does the same as
+// [Client.Bundle]. With wait, the bundle shows the session as it was at the request, or later.
 func (c *Client) SessionBundle(ctx context.Context, id string, wait bool) ([]byte, error) {
 	return c.bundle(ctx, "get the bundle of session "+id, "/v1/sessions/"+escape(id)+"/bundle", attestedIf(wait))
 }
@@ -87,6 +93,7 @@ func (c *Client) bundle(ctx context.Context, what, path, finality string) ([]byt
 		if wait {
 			q = c.waitQuery(finality)
 		}
+
 		text, err := getOwn[json.RawMessage](ctx, c, what, path, q)
 		if p, ok := errors.AsType[*Problem](err); ok && p.Status == http.StatusConflict {
 			err = fmt.Errorf("%w: %w", ErrNotYet, err)
@@ -94,6 +101,7 @@ func (c *Client) bundle(ctx context.Context, what, path, finality string) ([]byt
 				continue
 			}
 		}
+
 		if err != nil && ctx.Err() != nil {
 			err = fmt.Errorf("%w: %w", ErrNotYet, err)
 		}
@@ -110,6 +118,8 @@ func (c *Client) Certificates(ctx context.Context, after int64, limit int) (*Cer
 // DocumentText returns the canonical form of a present or former federation document. The digest is in hexadecimal.
 // The text is not checked against it.
 func (c *Client) DocumentText(ctx context.Context, digest string) ([]byte, error) {
-	text, err := read[json.RawMessage](ctx, c, "read federation document "+digest, request{path: "/v1/documents/" + escape(digest)})
+	text, err := read[json.RawMessage](ctx, c, "read federation document "+digest, request{
+		path: "/v1/documents/" + escape(digest),
+	})
 	return *text, err
 }

@@ -15,23 +15,28 @@ import (
 )
 
 func finalReceipt(digest, finality string) *http.Response {
-	return answer(200, client.MediaJSON, fmt.Sprintf(`{"version":1,"digest":%q,"code":0,"name":"SUCCESS","index":4,"finality":%q,"repeated":false}`, digest, finality))
+	return answer(200, client.MediaJSON, fmt.Sprintf(`{"version":1,"digest":%q,"code":0,"name":"SUCCESS","index":4,"finality":%q,"repeated":false}`,
+		digest, finality))
 }
 
 // after answers like a node that waits. Before moment it returns the first response at the end of the
 // request's timeout, after it the second.
-func after(began time.Time, moment time.Duration, before, then func() *http.Response) func(int, *http.Request, string) (*http.Response, error) {
+func after(
+	began time.Time, moment time.Duration, before, then func() *http.Response,
+) func(int, *http.Request, string) (*http.Response, error) {
 	return func(_ int, r *http.Request, _ string) (*http.Response, error) {
 		timeout, err := time.ParseDuration(r.URL.Query().Get("timeout"))
 		if err != nil {
 			return nil, err
 		}
+
 		left := time.Until(began.Add(moment))
 		select {
 		case <-time.After(min(timeout, max(left, 0))):
 		case <-r.Context().Done():
 			return nil, r.Context().Err()
 		}
+
 		if time.Since(began) >= moment {
 			return then(), nil
 		}
@@ -48,19 +53,38 @@ func TestAwait(t *testing.T) {
 		err      error
 		requests int
 	}{
-		"at once":                     {0, nil, time.Minute, "attested", nil, 1},
-		"within a request":            {20 * time.Second, func() *http.Response { return finalReceipt("ab", "committed") }, time.Minute, "attested", nil, 1},
-		"over several":                {70 * time.Second, func() *http.Response { return finalReceipt("ab", "committed") }, 2 * time.Minute, "attested", nil, 3},
-		"not in time":                 {time.Hour, func() *http.Response { return finalReceipt("ab", "committed") }, time.Minute, "committed", client.ErrNotYet, 3},
-		"found at the second attempt": {40 * time.Second, func() *http.Response { return problem(404) }, time.Minute, "attested", nil, 2},
-		"never there":                 {time.Hour, func() *http.Response { return problem(404) }, 30 * time.Second, "", client.ErrNotYet, 2},
+		"at once": {0, nil, time.Minute, "attested", nil, 1},
+		"within a request": {
+			20 * time.Second, func() *http.Response { return finalReceipt("ab", "committed") }, time.Minute, "attested",
+			nil, 1,
+		},
+		"over several": {
+			70 * time.Second, func() *http.Response { return finalReceipt("ab", "committed") }, 2 * time.Minute,
+			"attested", nil, 3,
+		},
+		"not in time": {
+			time.Hour, func() *http.Response { return finalReceipt("ab", "committed") }, time.Minute, "committed",
+			client.ErrNotYet, 3,
+		},
+		"found at the second attempt": {
+			40 * time.Second, func() *http.Response { return problem(404) }, time.Minute, "attested", nil, 2,
+		},
+		"never there": {
+			time.Hour, func() *http.Response { return problem(404) }, 30 * time.Second, "", client.ErrNotYet, 2,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s := &script{reply: after(time.Now(), c.moment, c.before, func() *http.Response { return finalReceipt("ab", "attested") })}
+				s := &script{
+					reply: after(time.Now(), c.moment, c.before, func() *http.Response {
+						return finalReceipt("ab", "attested")
+					}),
+				}
+
 				cl := newClient(t, s, client.Config{})
 				ctx, cancel := context.WithTimeout(t.Context(), c.limit)
 				defer cancel()
+
 				r, err := cl.Await(ctx, "ab", client.FinalityAttested)
 				got := ""
 				if r != nil {
@@ -97,13 +121,16 @@ func TestBundle(t *testing.T) {
 		if err != nil || string(text) != `{"format":1}` || len(s.calls) != 2 || s.calls[0].path != "/v1/proofs/ab/bundle?timeout=25s&wait=attested" {
 			t.Errorf("%s, %v, %v", text, err, s.calls)
 		}
+
 		s.reply = func(int, *http.Request, string) (*http.Response, error) { return problem(409), nil }
 		s.calls = nil
 		if _, err := newClient(t, s, client.Config{}).SessionBundle(t.Context(), "s/1", false); !errors.Is(err, client.ErrNotYet) || len(s.calls) != 1 || s.calls[0].path != "/v1/sessions/s%2F1/bundle" {
 			t.Errorf("%v, %v", err, s.calls)
 		}
+
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 		defer cancel()
+
 		s.reply = after(time.Now(), time.Hour, func() *http.Response { return problem(409) }, bundle)
 		if _, err := newClient(t, s, client.Config{RetriesMax: -1}).SessionBundle(ctx, "s", true); !errors.Is(err, client.ErrNotYet) {
 			t.Errorf("%v", err)
@@ -123,6 +150,7 @@ func streamOf(ctx context.Context, text string, hang bool) *http.Response {
 		}
 		_ = w.Close()
 	}()
+
 	res := answer(200, client.MediaEvents, "")
 	res.Body = r
 	return res
@@ -141,6 +169,7 @@ func TestEvents(t *testing.T) {
 			if got := r.Header.Get("Authorization"); got != "Bearer secret" {
 				t.Errorf("request %d has the authorization %q, want the access token", n, got)
 			}
+
 			switch n {
 			case 0: // ends in the middle of an event
 				return streamOf(ctx, "retry: 2000\n\n"+receiptText(5)+"id: 6\nevent: receipt\nda", false), nil
@@ -154,6 +183,7 @@ func TestEvents(t *testing.T) {
 				return streamOf(ctx, "event: local\ndata:{\"local\":true}\n\nevent: alarm\ndata: {\"kind\":\"evidence\",\"region\":\"c\"}\n\n"+receiptText(7), true), nil
 			}
 		}
+
 		five := int64(5)
 		c := newClient(t, s, client.Config{URLs: []string{"http://one", "http://two"}, Token: "secret"})
 		var seen []string
@@ -161,6 +191,7 @@ func TestEvents(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			switch e.Kind {
 			case client.EventReceipt:
 				seen = append(seen, fmt.Sprint(e.Index, *e.Receipt.Index))
@@ -171,17 +202,21 @@ func TestEvents(t *testing.T) {
 			case client.EventAlarm:
 				seen = append(seen, e.Alarm.Kind)
 			}
+
 			if e.Index == 7 {
 				break
 			}
 		}
+
 		if got := strings.Join(seen, " "); got != "5 5 6 6 {b 9} {true } evidence 7 7" {
 			t.Errorf("events %s", got)
 		}
+
 		var asked []string
 		for _, call := range s.calls {
 			asked = append(asked, call.host+call.path)
 		}
+
 		want := "one/v1/events?from=5&kinds=receipt%2Clocal two/v1/events?from=6&kinds=receipt%2Clocal one/v1/events?from=6&kinds=receipt%2Clocal two/v1/events?from=6&kinds=receipt%2Clocal one/v1/events?from=7&kinds=receipt%2Clocal"
 		if got := strings.Join(asked, " "); got != want {
 			t.Errorf("asked for %s", got)
@@ -198,9 +233,14 @@ func TestEventsEnd(t *testing.T) {
 		requests int
 		says     string
 	}{
-		"refused":      {func(*http.Request) (*http.Response, error) { return problem(400), nil }, 1, "HTTP 400"},
-		"nobody there": {func(*http.Request) (*http.Response, error) { return nil, errRefused }, 3, "connection refused"},
-		"not a node":   {func(*http.Request) (*http.Response, error) { return answer(200, "text/html", "<html>"), nil }, 3, "is this the address of a bizra node?"},
+		"refused": {func(*http.Request) (*http.Response, error) { return problem(400), nil }, 1, "HTTP 400"},
+		"nobody there": {
+			func(*http.Request) (*http.Response, error) { return nil, errRefused }, 3, "connection refused",
+		},
+		"not a node": {
+			func(*http.Request) (*http.Response, error) { return answer(200, "text/html", "<html>"), nil }, 3,
+			"is this the address of a bizra node?",
+		},
 		"bad data": {func(r *http.Request) (*http.Response, error) {
 			return streamOf(r.Context(), "event: certificate\ndata: {\n\n", false), nil
 		}, 3, "decode an event"},
@@ -219,12 +259,15 @@ func TestEventsEnd(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s := &script{reply: func(_ int, r *http.Request, _ string) (*http.Response, error) { return c.reply(r) }}
+				s := &script{
+					reply: func(_ int, r *http.Request, _ string) (*http.Response, error) { return c.reply(r) },
+				}
 				cl := newClient(t, s, client.Config{RetriesMax: 2})
 				var last error
 				for _, err := range cl.Events(t.Context(), client.EventsFrom{}) {
 					last = err
 				}
+
 				if last == nil || !strings.Contains(last.Error(), c.says) || len(s.calls) != c.requests {
 					t.Errorf("%v after %d requests", last, len(s.calls))
 				}
@@ -234,16 +277,19 @@ func TestEventsEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
+
 		s := &script{reply: func(_ int, r *http.Request, _ string) (*http.Response, error) {
 			return streamOf(r.Context(), receiptText(1), true), nil
 		}}
 		var last error
 		events := 0
 		for _, err := range newClient(t, s, client.Config{}).Events(ctx, client.EventsFrom{}) {
-			if events++; err != nil {
+			events++
+			if err != nil {
 				last = err
 			}
 		}
+
 		if events != 2 || !errors.Is(last, context.DeadlineExceeded) {
 			t.Errorf("%d events, then %v", events, last)
 		}
@@ -264,12 +310,14 @@ func FuzzEvents(f *testing.F) {
 			if err != nil {
 				return
 			}
+
 			set := 0
 			for _, is := range []bool{e.Receipt != nil, e.Certificate != nil, e.Local != nil, e.Alarm != nil} {
 				if is {
 					set++
 				}
 			}
+
 			if set != 1 || e.Index < 0 {
 				t.Fatalf("event %+v", e)
 			}
@@ -280,7 +328,8 @@ func FuzzEvents(f *testing.F) {
 	})
 }
 
-// If a stream from "now" breaks before the first receipt, the client must continue where it began, not at a later "now".
+// If a stream from "now" breaks before the first receipt, the client must continue where it began, not at a later
+// "now".
 func TestEventsFromNowLoseNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &script{}
@@ -290,11 +339,13 @@ func TestEventsFromNowLoseNothing(t *testing.T) {
 			}
 			return streamOf(r.Context(), receiptText(5), true), nil
 		}
+
 		for e, err := range newClient(t, s, client.Config{}).Events(t.Context(), client.EventsFrom{}) {
 			if err != nil || e.Index == 5 {
 				break
 			}
 		}
+
 		if got := s.calls[1].path; got != "/v1/events?from=5" {
 			t.Errorf("the second request is %s: what was committed between the two is lost", got)
 		}

@@ -14,9 +14,9 @@ import (
 
 const actionOpen = "session.open"
 
-// A Chain signs the steps of one session ahead of their receipts, and decides which of them may be signed again. It lets a client
-// record each step exactly once, whichever requests and answers are lost. It does no I/O and is not safe for concurrent use.
-// Most programs use a [Recorder] instead. T identifies a step for the caller.
+// A Chain signs the steps of one session ahead of their receipts, and decides which of them may be signed again. It
+// lets a client record each step exactly once, whichever requests and answers are lost. It does no I/O and is not safe
+// for concurrent use. Most programs use a [Recorder] instead. T identifies a step for the caller.
 //
 // The caller repeats this loop, with one request of the session in flight at a time:
 //
@@ -41,8 +41,8 @@ type Chain[T any] struct {
 type Step[T any] struct {
 	ID      T
 	Payload *Payload // a session.open, or an action that builds on a head; with data.session
-	// Denied predicts that the region refuses the step. The step then makes no node, and the next one names the same parent.
-	// Predict by the policy that you sign. A wrong prediction costs time, but does no harm.
+	// Denied predicts that the region refuses the step. The step then makes no node, and the next one names the same
+	// parent. Predict by the policy that you sign. A wrong prediction costs time, but does no harm.
 	Denied bool
 	AsIs   bool // do not add data.via, and leave it to the region to refuse a transition that the session's table forbids
 }
@@ -62,12 +62,13 @@ type StepStatus uint8
 
 // The fates of an envelope. All but Undecided are final, and the chain forgets the envelope.
 const (
-	// Undecided means that the envelope may be in the ledger, or may still get there. Send the same bytes again, after a pause
-	// if the result is a temporary refusal. Never sign the step again.
+	// Undecided means that the envelope may be in the ledger, or may still get there. Send the same bytes again, after
+	// a pause if the result is a temporary refusal. Never sign the step again.
 	Undecided StepStatus = iota
 	// Recorded means that the step has its entry. The receipt says whether the region accepted or refused it.
 	Recorded
-	// Dead means that the envelope did not record the step, and never will. Sign the step again, unless it depends on a step that was refused.
+	// Dead means that the envelope did not record the step, and never will. Sign the step again, unless it depends on a
+	// step that was refused.
 	Dead
 	// Invalid means that the step has no entry, and that a new envelope would be refused too.
 	Invalid
@@ -81,31 +82,35 @@ func (f StepStatus) String() string {
 type Settlement[T any] struct {
 	ID     T
 	Status StepStatus
-	// Follows is true if the step is undecided or dead only because an earlier step of the chain is. Its result then explains nothing.
+	// Follows is true if the step is undecided or dead only because an earlier step of the chain is. Its result then
+	// explains nothing.
 	Follows bool
 	ProofResult
 }
 
-// ErrNoRoute indicates a transition to a state that the session cannot reach in one step. A session in computing needs a result first:
-// validated or failed. Only such a session can become validated.
+// ErrNoRoute indicates a transition to a state that the session cannot reach in one step. A session in computing needs
+// a result first: validated or failed. Only such a session can become validated.
 var ErrNoRoute = errors.New("the session cannot reach that state in one step")
 
-// Reset continues the chain from a tip, or from the zero Tip if the session is not open. It abandons the pending envelopes. They may
-// still be recorded, so never sign their steps again.
+// Reset continues the chain from a tip, or from the zero Tip if the session is not open. It abandons the pending
+// envelopes. They may still be recorded, so never sign their steps again.
 func (c *Chain[T]) Reset(tip Tip) { *c = Chain[T]{tip: tip, ahead: tip, halved: c.halved} }
 
-// Tip returns the newest node that the region is known to have. Store it to continue the chain with [Chain.Reset] after a restart.
+// Tip returns the newest node that the region is known to have. Store it to continue the chain with [Chain.Reset] after
+// a restart.
 func (c *Chain[T]) Tip() Tip { return c.tip }
 
 // Ahead returns the node that the next step will build on. Its Head is "" if that step must open the session.
 func (c *Chain[T]) Ahead() Tip { return c.ahead }
 
-// Outdated reports whether the caller must read the policy and the session's tip again, and call [Chain.Reset]. That is so after
-// the region has adopted a document, or another client has changed the session. It is false while envelopes are pending.
+// Outdated reports whether the caller must read the policy and the session's tip again, and call [Chain.Reset]. That is
+// so after the region has adopted a document, or another client has changed the session. It is false while envelopes
+// are pending.
 func (c *Chain[T]) Outdated() bool { return c.outdated && len(c.links) == 0 }
 
 // Room returns how many more steps may be signed now. It is 0 from the first answer until every envelope is settled.
-// A batch has at most [BatchLinesMax] steps. It is halved after an unexpected result, and doubled after a batch without one.
+// A batch has at most [BatchLinesMax] steps. It is halved after an unexpected result, and doubled after a batch without
+// one.
 func (c *Chain[T]) Room() int {
 	if c.sent || c.outdated {
 		return 0
@@ -120,7 +125,8 @@ func (c *Chain[T]) Pending() []Link[T] { return c.links }
 func (c *Chain[T]) Via(to session.State) (via []string, err error) {
 	at, ok := session.ParseState(c.ahead.State)
 	for ok {
-		if at, ok = at.Toward(to); ok && at == to {
+		at, ok = at.Toward(to)
+		if ok && at == to {
 			return via, nil
 		}
 		ok = ok && at.Passable() && len(via) < session.ViaMax
@@ -129,29 +135,35 @@ func (c *Chain[T]) Via(to session.State) (via []string, err error) {
 	return nil, fmt.Errorf("from %q to %q: %w", c.ahead.State, to, ErrNoRoute)
 }
 
-// Sign adds state_hash and data.via to a step, has it signed, and appends it to the pending envelopes. The function sign usually
-// calls [Complete]. After an error, the chain is unchanged.
+// Sign adds state_hash and data.via to a step, has it signed, and appends it to the pending envelopes. The function
+// sign usually calls [Complete]. After an error, the chain is unchanged.
 func (c *Chain[T]) Sign(s Step[T], sign func(*Payload) (*Proof, error)) (Link[T], error) {
 	if c.Room() == 0 {
 		return Link[T]{}, errors.New("sign a step: the chain has no room until its pending steps are settled")
 	}
+
 	p, state, err := c.place(s)
 	if err != nil {
 		return Link[T]{}, err
 	}
+
 	proof, err := sign(p)
 	if err != nil {
 		return Link[T]{}, err
 	}
+
 	l := linkOf(s.ID, proof.Envelope, proof.Submission())
-	if l.denied = s.Denied; !s.Denied {
+	l.denied = s.Denied
+	if !s.Denied {
 		c.ahead = Tip{Head: l.digest, State: state}
 	}
+
 	c.links = append(c.links, l)
 	return l, nil
 }
 
-// place returns the payload of a step at the end of the chain, and the state of its node. That of a rollback is unknown.
+// place returns the payload of a step at the end of the chain, and the state of its node. That of a rollback is
+// unknown.
 func (c *Chain[T]) place(s Step[T]) (_ *Payload, state string, err error) {
 	p := *s.Payload
 	switch {
@@ -162,15 +174,18 @@ func (c *Chain[T]) place(s Step[T]) (_ *Payload, state string, err error) {
 	case c.ahead.Head == "":
 		return nil, "", errors.New("sign a step: the session is not open")
 	}
+
 	p.StateHash = new(c.ahead.Head)
 	if p.Action == "session.branch" || p.Action == "session.merge" {
 		return &p, c.ahead.State, nil
 	}
+
 	name := p.Data.At("to").String()
 	to, known := session.ParseState(name)
 	if _, has := p.Data.Get("via"); has || !known || s.AsIs {
 		return &p, name, nil
 	}
+
 	via, err := c.Via(to)
 	if err != nil && !s.Denied { // the rules come before the table, so a denial needs no route
 		return nil, "", err
@@ -180,69 +195,92 @@ func (c *Chain[T]) place(s Step[T]) (_ *Payload, state string, err error) {
 			return nil, "", fmt.Errorf("sign a step: %w", err)
 		}
 	}
+
 	return &p, to.String(), nil
 }
 
-// Restore appends an envelope that an earlier process signed and may have sent. Call it after [Chain.Reset], in the order of signing,
-// for every envelope whose fate was not stored. If the tip was not stored either, the chain learns it from the receipts.
+// Restore appends an envelope that an earlier process signed and may have sent. Call it after [Chain.Reset], in the
+// order of signing, for every envelope whose fate was not stored. If the tip was not stored either, the chain learns it
+// from the receipts.
 func (c *Chain[T]) Restore(id T, submission []byte) error {
 	envelope, _, err := detached.Split(submission)
 	if err != nil {
 		return fmt.Errorf("restore a signed step: %w", err)
 	}
+
 	env, err := pci.Inspect(envelope)
 	if err != nil {
 		return fmt.Errorf("restore a signed step: %w", err)
 	}
-	c.links, c.sent = append(c.links, linkOf(id, env, submission)), true
+
+	c.links = append(c.links, linkOf(id, env, submission))
+	c.sent = true
 	return nil
 }
 
 func linkOf[T any](id T, env *pci.Envelope, submission []byte) Link[T] {
 	digest := env.Digest()
-	l := Link[T]{ID: id, Submission: submission, digest: hex.EncodeToString(digest[:]), signed: time.UnixMicro(env.TimestampMicros())}
+	l := Link[T]{
+		ID:         id,
+		Submission: submission,
+		digest:     hex.EncodeToString(digest[:]),
+		signed:     time.UnixMicro(env.TimestampMicros()),
+	}
 	if env.Payload.Action != actionOpen {
 		l.parent = env.Payload.StateHash
 	}
 	return l
 }
 
-// Take settles the pending envelopes. results[i] is the answer to Pending()[i]. A missing or zero result means that there was no answer.
-// Take returns one settlement for each envelope that was pending, in order. now is the time on the signer's clock.
+// Take settles the pending envelopes. results[i] is the answer to Pending()[i]. A missing or zero result means that
+// there was no answer. Take returns one settlement for each envelope that was pending, in order. now is the time on the
+// signer's clock.
 //
-// Steps are recorded in the order of signing, with one exception: a predicted denial can die while the steps after it are recorded.
+// Steps are recorded in the order of signing, with one exception: a predicted denial can die while the steps after it
+// are recorded.
 func (c *Chain[T]) Take(results []ProofResult, now time.Time) []Settlement[T] {
 	settled := make([]Settlement[T], len(c.links))
 	noNode := make(map[string]bool, len(c.links)) // by the digest of each earlier link: it will never be a node
 	var open []Link[T]
 	for i, l := range c.links {
 		s := &settled[i]
-		if s.ID = l.ID; i < len(results) {
+		s.ID = l.ID
+		if i < len(results) {
 			s.ProofResult = results[i]
 		}
+
 		orphan, parentPending := noNode[l.parent]
 		s.Status = c.stepStatus(&l, s.ProofResult, now)
 		switch {
 		case s.Status == Recorded || s.Status == Invalid:
 		case orphan:
-			s.Status, s.Follows = Dead, true
+			s.Status = Dead
+			s.Follows = true
 		case parentPending && namesNoTip(s.ProofResult):
-			// The parent may have got its entry after this refusal. Only a refusal in a later request proves that it is no longer a tip.
-			s.Status, s.Follows = Undecided, true
+			// The parent may have got its entry after this refusal. Only a refusal in a later request proves that it is
+			// no longer a tip.
+			s.Status = Undecided
+			s.Follows = true
 		case s.Status == Dead && namesNoTip(s.ProofResult):
 			c.outdated = c.outdated || l.parent == c.tip.Head || l.parent == ""
 		}
+
 		accepted := s.Status == Recorded && s.Receipt.Accepted()
 		if accepted && (c.tip.Head == "" || *s.Receipt.Index > c.tip.Index || l.parent == c.tip.Head) {
 			c.tip = Tip{Head: s.Receipt.Head, State: s.Receipt.State, Index: *s.Receipt.Index}
 		}
-		if noNode[l.digest] = s.Status != Undecided && !accepted; s.Status == Undecided {
+
+		noNode[l.digest] = s.Status != Undecided && !accepted
+		if s.Status == Undecided {
 			open = append(open, l)
 		} else if s.Status != Recorded || accepted == l.denied {
 			c.surprise = true
 		}
 	}
-	if c.links, c.sent = slices.Clip(open), len(open) > 0; !c.sent {
+
+	c.links = slices.Clip(open)
+	c.sent = len(open) > 0
+	if !c.sent {
 		c.endBatch()
 	}
 	return settled
@@ -257,11 +295,12 @@ func (c *Chain[T]) endBatch() {
 	} else {
 		c.halved = max(c.halved-1, 0)
 	}
-	c.ahead, c.surprise = c.tip, false
+	c.ahead = c.tip
+	c.surprise = false
 }
 
-// futureMax is how long a chain waits for an envelope that a wrong clock has dated ahead. If the clock has been set back by more,
-// the envelope counts as dead: the session will have moved on before the region would accept it.
+// futureMax is how long a chain waits for an envelope that a wrong clock has dated ahead. If the clock has been set
+// back by more, the envelope counts as dead: the session will have moved on before the region would accept it.
 const futureMax = 10 * time.Minute
 
 // stepStatus returns the fate of an envelope by its own result, as if its parent got an entry before the request.
@@ -276,6 +315,7 @@ func (c *Chain[T]) stepStatus(l *Link[T], r ProofResult, now time.Time) StepStat
 	case r.Receipt != nil && r.Receipt.Index != nil:
 		return Recorded
 	}
+
 	switch code {
 	case pci.RejectStateMismatch, pci.RejectTimestampStale, pci.RejectNonceReplay:
 		return Dead
@@ -302,7 +342,8 @@ func codeOf(o ProofResult) (pci.Code, bool) {
 	return 0, false
 }
 
-// namesNoTip reports whether the region refused a step without an entry, because its parent was not a tip at that moment.
+// namesNoTip reports whether the region refused a step without an entry, because its parent was not a tip at that
+// moment.
 func namesNoTip(o ProofResult) bool {
 	return o.Receipt != nil && o.Receipt.Code == pci.RejectStateMismatch && o.Receipt.Index == nil
 }

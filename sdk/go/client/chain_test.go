@@ -46,8 +46,10 @@ func inWorld(t *testing.T, run func(*world), change ...func(*federation.Document
 	synctest.Test(t, func(t *testing.T) {
 		<-time.After(time.Until(time.UnixMilli(testregion.Start)))
 		w := &world{
-			Region: testregion.New(t, fsmtest.New(1, 1, append(change, fsmtest.Open, fsmtest.Rules)...), "a"), t: t, entries: map[string]int{},
-			sender: client.Sender{Key: fsmtest.Key("alice"), AgentID: "alice", Texts: client.TextsPlain},
+			Region:  testregion.New(t, fsmtest.New(1, 1, append(change, fsmtest.Open, fsmtest.Rules)...), "a"),
+			t:       t,
+			entries: map[string]int{},
+			sender:  client.Sender{Key: fsmtest.Key("alice"), AgentID: "alice", Texts: client.TextsPlain},
 		}
 		w.client = newClient(t, &script{reply: w.serve}, client.Config{RetriesMax: -1})
 		run(w)
@@ -66,14 +68,21 @@ func (w *world) serve(_ int, r *http.Request, body string) (*http.Response, erro
 		return nil, errRefused
 	case r.URL.Path == "/v1/policy":
 		d := w.Document()
-		return reply(client.Policy{Region: "a", PolicyHash: d.Constitution.PolicyHash(), DocumentDigest: fmt.Sprintf("%x", d.Digest())})
+		return reply(client.Policy{
+			Region:         "a",
+			PolicyHash:     d.Constitution.PolicyHash(),
+			DocumentDigest: fmt.Sprintf("%x", d.Digest()),
+		})
 	case r.URL.Path == "/v1/sessions/s":
 		s, err := w.View().Session("s")
 		if err != nil {
 			return problem(404), nil //nolint:nilerr // the node answers
 		}
-		return reply(client.Session{Tips: []client.Tip{{Head: s.Last.Hash.String(), State: s.Last.State.String(), Index: s.Last.Index}}})
+		return reply(client.Session{
+			Tips: []client.Tip{{Head: s.Last.Hash.String(), State: s.Last.State.String(), Index: s.Last.Index}},
+		})
 	}
+
 	lines := strings.Split(strings.TrimSpace(body), "\n")
 	w.requests, w.seen = append(w.requests, len(lines)), append(w.seen, lines...)
 	var out strings.Builder
@@ -87,18 +96,22 @@ func (w *world) serve(_ int, r *http.Request, body string) (*http.Response, erro
 		if w.chance(60) {
 			<-time.After(121 * time.Second)
 		}
+
 		noRequest, noAnswer := w.chance(16), w.chance(16)
 		if w.lose != nil {
 			noRequest, noAnswer = w.lose()
 		}
+
 		result := client.ProofResult{Problem: &client.Problem{Status: 503}}
 		if !noRequest {
 			if receipt := w.apply(line); !noAnswer {
 				result = client.ProofResult{Receipt: receipt}
 			}
 		}
+
 		fmt.Fprintf(&out, "%s\n", must(json.Marshal(result)))
 	}
+
 	if w.chance(8) {
 		return nil, errRefused
 	}
@@ -111,10 +124,12 @@ func (w *world) apply(line string) *client.Receipt {
 	r := w.Submit(env)[0]
 	name, _ := env.Payload.Data.Get("operation")
 	if r.HasEntry && !r.Repeated && r.Code != pci.RejectPolicyMismatch && name.String() != "" {
-		if w.entries[name.String()]++; r.Accepted() {
+		w.entries[name.String()]++
+		if r.Accepted() {
 			w.accepted = append(w.accepted, name.String())
 		}
 	}
+
 	if r.Code == pci.RejectRateLimited {
 		w.limited++
 	}
@@ -134,7 +149,8 @@ func (w *world) adopt(change func(*federation.Document)) {
 // at calls f before a line that the region is about to get, counted from 0.
 func (w *world) at(line int, f func()) {
 	w.before = func() {
-		if line--; line == -1 {
+		line--
+		if line == -1 {
 			f()
 		}
 	}
@@ -152,7 +168,8 @@ func numbered(n int, harmful bool) client.Action {
 func everyFifth(n int) bool { return n%5 == 2 }
 func never(int) bool        { return false }
 
-// wrong says how the ledger differs from calls that are each recorded once, in order, with a result for each allowed one.
+// wrong says how the ledger differs from calls that are each recorded once, in order, with a result for each allowed
+// one.
 func (w *world) wrong(calls int, harmful func(int) bool) error {
 	var want []string
 	for n := range calls {
@@ -164,6 +181,7 @@ func (w *world) wrong(calls int, harmful func(int) bool) error {
 			want = append(want, name, "record_result")
 		}
 	}
+
 	if !slices.Equal(w.accepted, want) {
 		return fmt.Errorf("the session has the steps %v, want %v", w.accepted, want)
 	}
@@ -194,15 +212,18 @@ func (w *world) flush(r *client.Recorder, calls int, harmful func(int) bool) {
 	for n := range calls {
 		must(0, r.Add(client.Finished{Action: numbered(n, harmful(n))}))
 	}
+
 	var decisions []client.ProofResult
 	w.persist(func(ctx context.Context) error {
 		more, err := r.Flush(ctx)
 		decisions = append(decisions, more...)
 		return err
 	})
+
 	if err := w.wrong(calls, harmful); err != nil || len(decisions) != calls {
 		w.t.Fatalf("%d decisions about %d calls: %v", len(decisions), calls, err)
 	}
+
 	for n, d := range decisions {
 		if d.Receipt.Index == nil || d.Receipt.Accepted() == harmful(n) {
 			w.t.Errorf("the decision about call %d is %+v", n, d.Receipt)
@@ -217,7 +238,8 @@ type plan struct {
 	impatient          bool // it breaks the rule, and signs again whatever has no receipt with an entry
 }
 
-// follow runs a plan. Step 2n is call n, and step 2n+1 is its result. It gives up if the session is in an unexpected state.
+// follow runs a plan. Step 2n is call n, and step 2n+1 is its result. It gives up if the session is in an unexpected
+// state.
 func (w *world) follow(p plan) {
 	w.open()
 	var c client.Chain[int]
@@ -229,6 +251,7 @@ func (w *world) follow(p plan) {
 		c.Reset(tip)
 		return errors.Join(err1, err2)
 	}
+
 	w.persist(refresh)
 	done, ran := map[int]bool{}, map[int]bool{}
 	for range 1000 {
@@ -238,10 +261,12 @@ func (w *world) follow(p plan) {
 		if !w.signPlan(&c, p, known, done, ran) || len(c.Pending()) == 0 {
 			return
 		}
+
 		var lines [][]byte
 		for _, l := range c.Pending() {
 			lines = append(lines, l.Submission)
 		}
+
 		results, _ := w.client.SubmitAll(w.t.Context(), lines)
 		if links := slices.Clone(c.Pending()); w.chance(6) { // a crash loses the results
 			c.Reset(c.Tip())
@@ -250,11 +275,13 @@ func (w *world) follow(p plan) {
 			}
 			results = nil
 		}
+
 		for _, s := range c.Take(results, time.Now()) {
 			if s.Status == client.Recorded {
 				done[s.ID], ran[s.ID] = true, s.Receipt.Accepted()
 			}
 		}
+
 		if p.impatient && len(c.Pending()) > 0 {
 			w.persist(refresh)
 		}
@@ -270,22 +297,26 @@ func (w *world) signPlan(c *client.Chain[int], p plan, known client.Context, don
 			func(p *client.Payload) (*client.Proof, error) { return client.Complete(p, w.sender, known) })
 		return err == nil
 	}
+
 	result := client.Action{Operation: "record_result", Type: "session", Input: 0, Description: "A result of a test."}
 	for n := range p.calls { // the session may wait for a result
 		if ran[2*n] && !sign(2*n+1, result, session.Validated, false) {
 			return false
 		}
 	}
+
 	for n := range p.calls {
 		if !done[2*n] && (!sign(2*n, numbered(n, p.harmful(n)), session.Computing, p.predicted(n)) ||
 			!p.predicted(n) && !sign(2*n+1, result, session.Validated, false)) {
 			return false
 		}
 	}
+
 	return true
 }
 
-// TestChainRecordsEachStepOnce: the network loses, delays and repeats, and the client crashes. A client that signs again at once must fail.
+// TestChainRecordsEachStepOnce: the network loses, delays and repeats, and the client crashes. A client that signs
+// again at once must fail.
 func TestChainRecordsEachStepOnce(t *testing.T) {
 	twice := 0
 	for seed := range uint64(40) {
@@ -302,7 +333,9 @@ func TestChainRecordsEachStepOnce(t *testing.T) {
 			})
 		}
 	}
-	if t.Logf("a client that signs again at once records a denial twice in %d of 40 runs", twice); twice == 0 {
+
+	t.Logf("a client that signs again at once records a denial twice in %d of 40 runs", twice)
+	if twice == 0 {
 		t.Error("the faults are too mild")
 	}
 }
@@ -326,7 +359,8 @@ func TestChainPredictsDenials(t *testing.T) {
 	}
 }
 
-// TestChainSurvivesWrongPredictionsAndFaults: a predicted denial may be recorded after later steps, but no step is recorded twice.
+// TestChainSurvivesWrongPredictionsAndFaults: a predicted denial may be recorded after later steps, but no step is
+// recorded twice.
 func TestChainSurvivesWrongPredictionsAndFaults(t *testing.T) {
 	for seed := range uint64(20) {
 		inWorld(t, func(w *world) {
@@ -343,9 +377,14 @@ func TestChainSurvivesWrongPredictionsAndFaults(t *testing.T) {
 	}
 }
 
-// TestChainWaitsForAnEnvelopeFromTheFuture: the region may accept it later, unless the signer's clock was set back a long way.
+// TestChainWaitsForAnEnvelopeFromTheFuture: the region may accept it later, unless the signer's clock was set back a
+// long way.
 func TestChainWaitsForAnEnvelopeFromTheFuture(t *testing.T) {
-	for setBack, want := range map[time.Duration]client.StepStatus{0: client.Undecided, 9 * time.Minute: client.Undecided, time.Hour: client.Dead} {
+	for setBack, want := range map[time.Duration]client.StepStatus{
+		0:               client.Undecided,
+		9 * time.Minute: client.Undecided,
+		time.Hour:       client.Dead,
+	} {
 		var c client.Chain[int]
 		must(c.Sign(client.Step[int]{Payload: must(client.Opening("s"))}, func(p *client.Payload) (*client.Proof, error) {
 			return client.Complete(p, client.Sender{Key: fsmtest.Key("alice")}, client.Context{})
@@ -415,7 +454,8 @@ func TestRecorderSurvivesAFaultAtEachLine(t *testing.T) {
 
 func TestRecorderWaitsForItsQuota(t *testing.T) {
 	inWorld(t, func(w *world) {
-		if w.flush(w.open(), 30, everyFifth); w.limited == 0 {
+		w.flush(w.open(), 30, everyFifth)
+		if w.limited == 0 {
 			t.Error("the quota was not exhausted")
 		}
 	}, func(d *federation.Document) { d.Constitution.Limits.ProofsPerMinute = 15 })
@@ -431,7 +471,9 @@ func TestRecorderWaitsWhileItIsThrottled(t *testing.T) {
 				w.apply(string(must(w.client.Complete(w.t.Context(), must(client.Opening("other")), bad)).Submission()))
 			}
 		})
-		if w.flush(r, 15, never); w.limited == 0 {
+
+		w.flush(r, 15, never)
+		if w.limited == 0 {
 			t.Error("the agent was not throttled")
 		}
 	}, func(d *federation.Document) { d.Constitution.Thresholds.MeasuredSNRMargin = 1 })
@@ -446,7 +488,8 @@ func TestRecorderHalvesItsRequestsAfterRefusals(t *testing.T) {
 	})
 }
 
-// TestRecorderForgetsAnActionThatDidNotRun: the quota refuses an action. It must not be recorded when the quota is back.
+// TestRecorderForgetsAnActionThatDidNotRun: the quota refuses an action. It must not be recorded when the quota is
+// back.
 func TestRecorderForgetsAnActionThatDidNotRun(t *testing.T) {
 	inWorld(t, func(w *world) {
 		r, runs := w.open(), 0
@@ -454,9 +497,11 @@ func TestRecorderForgetsAnActionThatDidNotRun(t *testing.T) {
 		for n := range 7 {
 			must(r.Do(w.t.Context(), numbered(n, false), run))
 		}
+
 		if receipt, err := r.Do(w.t.Context(), numbered(99, false), run); pci.CodeOf(err) != pci.RejectRateLimited || receipt == nil {
 			t.Errorf("beyond the quota: %+v, %v", receipt, err)
 		}
+
 		<-time.After(time.Minute)
 		must(r.Do(w.t.Context(), numbered(7, false), run))
 		if err := w.wrong(8, never); err != nil || runs != 8 {
@@ -468,7 +513,13 @@ func TestRecorderForgetsAnActionThatDidNotRun(t *testing.T) {
 func TestRecorderRefusesToAdd(t *testing.T) {
 	inWorld(t, func(w *world) {
 		r := w.open()
-		command := client.Action{Operation: "look", Type: "read", Input: map[string]any{"command": "rm -rf /"}, Description: "Only looks."}
+		command := client.Action{
+			Operation:   "look",
+			Type:        "read",
+			Input:       map[string]any{"command": "rm -rf /"},
+			Description: "Only looks.",
+		}
+
 		_, asked := r.Do(w.t.Context(), command, func(context.Context) error { return errors.New("it ran") })
 		if added := r.Add(client.Finished{Action: command}); !errors.Is(asked, client.ErrNoEffects) || !errors.Is(added, client.ErrNoEffects) {
 			t.Errorf("a command without effects: Do: %v, Add: %v", asked, added)
@@ -476,9 +527,11 @@ func TestRecorderRefusesToAdd(t *testing.T) {
 		if err := r.Add(client.Finished{Action: client.Action{Approval: "a"}}); err == nil {
 			t.Error("an approval was spent without asking the region")
 		}
+
 		for range client.AddedMax {
 			must(0, r.Add(client.Finished{}))
 		}
+
 		if err := r.Add(client.Finished{}); err == nil {
 			t.Error("the recorder holds more than AddedMax actions")
 		}

@@ -12,7 +12,8 @@ type TreeSummary struct {
 	Children []ChildSummary `json:"children"` // sorted by name
 }
 
-// ChildSummary is a child as its parent sees it. An old anchor is no problem, because a ledger that does not grow needs no new one.
+// ChildSummary is a child as its parent sees it. An old anchor is no problem, because a ledger that does not grow needs
+// no new one.
 type ChildSummary struct {
 	Child
 	Entries int64  `json:"entries"`           // anchored, of all its regions
@@ -20,7 +21,8 @@ type ChildSummary struct {
 	Problem string `json:"problem,omitempty"` // why a region was refused that has not anchored since
 }
 
-// TreeSummary reads all pages of [Client.Tree]. It finds the children's problems among the 100 newest refusals of each of their actions.
+// TreeSummary reads all pages of [Client.Tree]. It finds the children's problems among the 100 newest refusals of each
+// of their actions.
 func (c *Client) TreeSummary(ctx context.Context) (*TreeSummary, error) {
 	tree := &TreeSummary{Children: []ChildSummary{}}
 	var children []Child
@@ -29,13 +31,18 @@ func (c *Client) TreeSummary(ctx context.Context) (*TreeSummary, error) {
 		if err != nil {
 			return nil, err
 		}
-		if tree.Parent, children, after = page.Parent, append(children, page.Children...), page.Next; after == "" {
+		tree.Parent = page.Parent
+		children = append(children, page.Children...)
+		after = page.Next
+		if after == "" {
 			break
 		}
 	}
+
 	if len(children) == 0 {
 		return tree, nil
 	}
+
 	var refused []Entry
 	for _, action := range []string{"child.adopt", "child.anchor"} {
 		if page, err := c.Entries(ctx, EntryQuery{Action: action, Outcome: OutcomeRefused}, ""); err == nil {
@@ -44,6 +51,7 @@ func (c *Client) TreeSummary(ctx context.Context) (*TreeSummary, error) {
 			return nil, err
 		}
 	}
+
 	for _, child := range children {
 		tree.Children = append(tree.Children, summarize(child, refused))
 	}
@@ -59,6 +67,7 @@ func summarize(child Child, refused []Entry) ChildSummary {
 			c.Last = a
 		}
 	}
+
 	agents := "child/" + c.Name + "/"
 	for i := 0; i < len(refused) && c.Problem == "" && !c.Removed; i++ {
 		e := &refused[i]
@@ -67,5 +76,6 @@ func summarize(child Child, refused []Entry) ChildSummary {
 			c.Problem = "Region " + region + " was refused: " + e.Receipt.Message
 		}
 	}
+
 	return c
 }

@@ -35,14 +35,14 @@ type Config struct {
 	// URLs are the addresses of nodes of one region, in order of preference, such as http://127.0.0.1:8420 or
 	// unix:///home/ada/.bizra/node.sock. If a node does not answer, the client tries the next one.
 	URLs []string
-	// HTTPClient sends the requests, except those to Unix sockets. The default has time limits for connecting. Redirects are never followed.
-	// A transport other than [http.Transport], such as one that traces, gets each call of [Client.Submit] as a request
-	// of its own, with the caller's context.
+	// HTTPClient sends the requests, except those to Unix sockets. The default has time limits for connecting.
+	// Redirects are never followed. A transport other than [http.Transport], such as one that traces, gets each call of
+	// [Client.Submit] as a request of its own, with the caller's context.
 	HTTPClient *http.Client
 	// RetriesMax is how often a request is repeated. 0 means 8, and a negative number means never.
 	RetriesMax int
-	// BackoffMin and BackoffMax limit the pause before a retry. The pause doubles each time, with up to half of it random.
-	// The defaults are 100 ms and 5 s.
+	// BackoffMin and BackoffMax limit the pause before a retry. The pause doubles each time, with up to half of it
+	// random. The defaults are 100 ms and 5 s.
 	BackoffMin, BackoffMax time.Duration
 	// RetryAfterMax is the longest pause that the client accepts in Retry-After. If a node asks for more,
 	// the request fails. The default is 15 s.
@@ -51,16 +51,19 @@ type Config struct {
 	AttemptTimeout time.Duration
 	// OnPause is called before each pause, with its reason and length. It must not block. It may be nil.
 	OnPause func(why error, pause time.Duration)
-	// Stale lets a node answer reads from its own state, without asking the leader. This is faster and works without a leader,
-	// but the answer may be out of date.
+	// Stale lets a node answer reads from its own state, without asking the leader. This is faster and works without a
+	// leader, but the answer may be out of date.
 	Stale bool
 	// UserAgent is the User-Agent header. The default is bizra-go.
 	UserAgent string
-	// Token is sent with each request that has no reader token. Nodes that use access tokens need one for most requests.
+	// Token is sent with each request that has no reader token. Nodes that use access tokens need one for most
+	// requests.
 	Token string
-	// Generation is the [Client.Generation] that was stored with a position. Without it, positions belong to the generation of the first answer.
+	// Generation is the [Client.Generation] that was stored with a position. Without it, positions belong to the
+	// generation of the first answer.
 	Generation string
-	// Keys returns the keys of your agents. If a node refuses a bundle, the client proves with each in turn that it signed the entry. It may be nil.
+	// Keys returns the keys of your agents. If a node refuses a bundle, the client proves with each in turn that it
+	// signed the entry. It may be nil.
 	Keys func() []pci.Signer
 }
 
@@ -81,6 +84,7 @@ func (c Config) validate() error {
 	if len(c.URLs) == 0 {
 		return errors.New("client: URLs is empty: name at least one node, such as http://127.0.0.1:8420")
 	}
+
 	for _, raw := range c.URLs {
 		u, err := url.Parse(raw)
 		if err == nil && u.Scheme == "unix" && u.Host == "" && len(u.Path) > 1 && u.RawQuery == "" && u.Fragment == "" {
@@ -93,6 +97,7 @@ func (c Config) validate() error {
 			return fmt.Errorf("client: URL %q: it must be like http://127.0.0.1:8420 or unix:///path/of/socket, without user, query or fragment", raw)
 		}
 	}
+
 	if c.BackoffMin < 0 || c.BackoffMax < c.BackoffMin || c.RetryAfterMax < 0 || c.AttemptTimeout < 0 {
 		return fmt.Errorf("client: BackoffMin %v, BackoffMax %v, RetryAfterMax %v, AttemptTimeout %v: none may be negative, nor BackoffMax below BackoffMin",
 			c.BackoffMin, c.BackoffMax, c.RetryAfterMax, c.AttemptTimeout)
@@ -117,7 +122,8 @@ type endpoint struct {
 	http http.Client
 }
 
-// socketBase is the base of every Unix socket. A URL's host cannot contain a path, so the endpoint's transport has the path.
+// socketBase is the base of every Unix socket. A URL's host cannot contain a path, so the endpoint's transport has the
+// path.
 const socketBase = "http://socket.invalid"
 
 // New returns a client. It does not connect yet.
@@ -144,20 +150,24 @@ func (c Config) endpoint(node string) endpoint {
 		IdleConnTimeout:       30 * time.Second, // shorter than the node's, which would close connections that we still use
 		ResponseHeaderTimeout: c.AttemptTimeout,
 	}
+
 	e := endpoint{strings.TrimRight(node, "/"), http.Client{Transport: t}}
 	if u, err := url.Parse(node); err == nil && u.Scheme == "unix" {
-		e.base, t.Proxy = socketBase, nil
+		e.base = socketBase
+		t.Proxy = nil
 		t.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return dialer.DialContext(ctx, "unix", u.Path)
 		}
 	} else if c.HTTPClient != nil {
 		e.http = *c.HTTPClient
 	}
+
 	e.http.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	return e
 }
 
-// WithToken returns a client that shares the connections of c, and sends another token. If the token is "", it returns c.
+// WithToken returns a client that shares the connections of c, and sends another token. If the token is "", it returns
+// c.
 func (c *Client) WithToken(token string) *Client {
 	if token == "" {
 		return c
@@ -209,7 +219,8 @@ type answer struct {
 	decoded ProofResult // the receipt in body once it was read, or the caller's line of a shared request
 }
 
-// do sends a request until it gets a final answer. It tries the next node after each failure, and pauses after the last one.
+// do sends a request until it gets a final answer. It tries the next node after each failure, and pauses after the last
+// one.
 func (c *Client) do(ctx context.Context, r request) (*answer, error) {
 	r.method = cmp.Or(r.method, http.MethodGet)
 	for attempts := 1; ; attempts++ {
@@ -238,7 +249,8 @@ func (c *Client) do(ctx context.Context, r request) (*answer, error) {
 		if ctx.Err() == nil {
 			skip()
 			if attempts > c.cfg.RetriesMax || asked > c.cfg.RetryAfterMax {
-				return nil, fmt.Errorf("%s %s at %s: no decision after %d attempts: %w", r.method, r.path, strings.Join(c.cfg.URLs, ", "), attempts, last)
+				return nil, fmt.Errorf("%s %s at %s: no decision after %d attempts: %w",
+					r.method, r.path, strings.Join(c.cfg.URLs, ", "), attempts, last)
 			}
 			if attempts%len(c.nodes) == 0 {
 				pause := max(asked, c.backoff(attempts/len(c.nodes)-1))
@@ -247,7 +259,8 @@ func (c *Client) do(ctx context.Context, r request) (*answer, error) {
 			}
 		}
 		if ctx.Err() != nil {
-			return nil, fmt.Errorf("%s %s: gave up after %d attempts: %w (last answer: %w)", r.method, r.path, attempts, context.Cause(ctx), last)
+			return nil, fmt.Errorf("%s %s: gave up after %d attempts: %w (last answer: %w)",
+				r.method, r.path, attempts, context.Cause(ctx), last)
 		}
 	}
 }
@@ -258,10 +271,12 @@ func (c *Client) send(ctx context.Context, node *endpoint, r request) (*http.Res
 	if len(r.query) > 0 {
 		target += "?" + r.query.Encode()
 	}
+
 	req, err := http.NewRequestWithContext(ctx, r.method, target, bytes.NewReader(r.body))
 	if err != nil {
 		return nil, fmt.Errorf("make the request: %w", err)
 	}
+
 	req.Header.Set("User-Agent", c.cfg.UserAgent)
 	if r.contentType != "" {
 		req.Header.Set("Content-Type", r.contentType)
@@ -275,6 +290,7 @@ func (c *Client) send(ctx context.Context, node *endpoint, r request) (*http.Res
 	if token := cmp.Or(r.token, c.cfg.Token); token != "" {
 		req.Header.Set("Authorization", "Bearer "+token)
 	}
+
 	res, err := node.http.Do(req)
 	if e, ok := errors.AsType[*url.Error](err); ok && node.base == socketBase {
 		err = e.Err // it names the socket's path instead of the artificial URL
@@ -285,11 +301,13 @@ func (c *Client) send(ctx context.Context, node *endpoint, r request) (*http.Res
 func (c *Client) attempt(ctx context.Context, node *endpoint, r request) (*answer, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.AttemptTimeout)
 	defer cancel()
+
 	res, err := c.send(ctx, node, r)
 	if err != nil {
 		return nil, err
 	}
 	defer res.Body.Close()
+
 	limit := cmp.Or(r.bytesMax, responseBytesMax)
 	announced := min(max(res.ContentLength, 0), announcedBytesMax)
 	body := bytes.NewBuffer(make([]byte, 0, announced+bytes.MinRead))
@@ -315,7 +333,8 @@ func (a *answer) expect(media string) error {
 		return p
 	}
 	if media != "" && a.media() != media {
-		return fmt.Errorf("the answer is %q, not %s: is this the address of a bizra node?", a.header.Get("Content-Type"), media)
+		return fmt.Errorf("the answer is %q, not %s: is this the address of a bizra node?",
+			a.header.Get("Content-Type"), media)
 	}
 	return nil
 }
@@ -345,6 +364,7 @@ func (a *answer) problem() *Problem {
 			return &p
 		}
 	}
+
 	detail := strings.ToValidUTF8(strings.Join(strings.Fields(string(a.body[:min(len(a.body), problemTextMaxLen)])), " "), "\ufffd")
 	if a.status >= 300 && a.status < 400 {
 		detail = "the address answers with a redirect to " + a.header.Get("Location") + ": give the URL of the node itself"

@@ -13,8 +13,8 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Scores that a signer claims by default. They pass the gates of the default constitution (0.95 for Ihsan, 0.85 for SNR),
-// and the SNR score is high enough for the ethics score. If you can measure these scores, set them in [Sender].
+// Scores that a signer claims by default. They pass the gates of the default constitution (0.95 for Ihsan, 0.85 for
+// SNR), and the SNR score is high enough for the ethics score. If you can measure these scores, set them in [Sender].
 const (
 	IhsanScoreDefault = 0.99
 	SNRScoreDefault   = 0.95
@@ -29,10 +29,11 @@ type Sender struct {
 	SNRScore   float64 // default: [SNRScoreDefault]
 	Urgency    string  // REAL_TIME or BATCH; default: REAL_TIME
 	Texts      string  // how free text is sent: [TextsBeside], [TextsNone] or [TextsPlain]; default: TextsBeside
-	// Effects derives the effects of a shell command in a step that declares none. Set it to Effects of package sdk/go/shell.
-	// It returns nil for a step without a command. See [Payload.WithEffects].
+	// Effects derives the effects of a shell command in a step that declares none. Set it to Effects of package
+	// sdk/go/shell. It returns nil for a step without a command. See [Payload.WithEffects].
 	Effects func(operation string, input pci.Value, labels map[string][]string) ([]effect.Effect, error)
-	// Mask hides the secrets in a memory before it is signed. Set it to Mask of package guard/secret. [Client.Remember] needs it.
+	// Mask hides the secrets in a memory before it is signed. Set it to Mask of package guard/secret. [Client.Remember]
+	// needs it.
 	Mask func(text string) string
 }
 
@@ -55,7 +56,8 @@ type Context struct {
 	Region     string
 	Document   string // digest of the federation document in force, which session.open names as its state_hash
 	StateHash  string // head of the payload's session, if the action builds on one
-	// PlainIntent keeps data.intent in the envelope, because the constitution compares its words with the operation's name.
+	// PlainIntent keeps data.intent in the envelope, because the constitution compares its words with the operation's
+	// name.
 	PlainIntent bool
 	// Labels has the patterns of each label of the constitution, for [Sender.Effects].
 	Labels map[string][]string
@@ -75,18 +77,21 @@ func ParsePayload(text []byte) (*Payload, error) {
 	if err != nil {
 		return nil, fmt.Errorf("bare payload: %w", err)
 	}
+
 	o := pci.ReadObject(v)
 	p := &Payload{Action: o.Text("action", 128)}
 	p.Data, _ = o.Any("data")
 	if p.Data.Kind() != pci.ObjectKind {
 		o.Fault("member data is required and must be an object")
 	}
+
 	for name, into := range map[string]**string{"policy_hash": &p.PolicyHash, "state_hash": &p.StateHash} {
 		if o.Has(name) {
 			text := o.Text(name, 128)
 			*into = &text
 		}
 	}
+
 	if err := o.Done(); err != nil {
 		return nil, fmt.Errorf("bare payload: %w", err)
 	}
@@ -127,10 +132,12 @@ func Complete(p *Payload, s Sender, c Context) (*Proof, error) {
 	if s.Key == nil {
 		return nil, errors.New("sign a payload: no key was given")
 	}
+
 	p, err := p.WithEffects(s, c)
 	if err != nil {
 		return nil, err
 	}
+
 	p, texts, err := p.detach(s.Texts, c.PlainIntent)
 	if err != nil {
 		return nil, err
@@ -138,9 +145,18 @@ func Complete(p *Payload, s Sender, c Context) (*Proof, error) {
 	if s.AgentID == "" && p.needsOperator() {
 		s.AgentID = Operator(s.Key).AgentID
 	}
-	d := pci.Draft{AgentType: cmp.Or(s.AgentType, pci.AgentPAT), AgentID: s.ID(),
-		Action: p.Action, Data: p.Data, PolicyHash: *cmp.Or(p.PolicyHash, &c.PolicyHash), StateHash: *cmp.Or(p.StateHash, &c.StateHash),
-		IhsanScore: cmp.Or(s.IhsanScore, IhsanScoreDefault), SNRScore: cmp.Or(s.SNRScore, SNRScoreDefault), Urgency: s.Urgency}
+
+	d := pci.Draft{
+		AgentType:  cmp.Or(s.AgentType, pci.AgentPAT),
+		AgentID:    s.ID(),
+		Action:     p.Action,
+		Data:       p.Data,
+		PolicyHash: *cmp.Or(p.PolicyHash, &c.PolicyHash),
+		StateHash:  *cmp.Or(p.StateHash, &c.StateHash),
+		IhsanScore: cmp.Or(s.IhsanScore, IhsanScoreDefault),
+		SNRScore:   cmp.Or(s.SNRScore, SNRScoreDefault),
+		Urgency:    s.Urgency,
+	}
 	if p.Action == "session.open" && (p.StateHash == nil || *p.StateHash == "") {
 		d.StateHash = c.Document
 	}
@@ -149,6 +165,7 @@ func Complete(p *Payload, s Sender, c Context) (*Proof, error) {
 			return nil, fmt.Errorf("complete a payload: %w", err)
 		}
 	}
+
 	env, err := pci.Sign(d, s.Key)
 	if err != nil {
 		return nil, err
@@ -170,8 +187,8 @@ func withMember(object pci.Value, name string, value any) (pci.Value, error) {
 	return pci.FromGo(members)
 }
 
-// Complete reads the policy_hash from the region and calls the function [Complete]. If an action builds on a session and has no state_hash,
-// it uses the session's only tip.
+// Complete reads the policy_hash from the region and calls the function [Complete]. If an action builds on a session
+// and has no state_hash, it uses the session's only tip.
 func (c *Client) Complete(ctx context.Context, p *Payload, s Sender) (*Proof, error) {
 	known, err := c.Context(ctx)
 	if err != nil {
@@ -184,6 +201,7 @@ func (c *Client) Complete(ctx context.Context, p *Payload, s Sender) (*Proof, er
 		}
 		known.StateHash = tip.Head
 	}
+
 	return Complete(p, s, known)
 }
 
@@ -192,6 +210,7 @@ func (c *Client) Tip(ctx context.Context, id string) (Tip, error) {
 	if id == "" {
 		return Tip{}, errors.New("the payload has neither state_hash nor data.session: add one of them")
 	}
+
 	s, err := c.Session(ctx, id)
 	if errors.Is(err, ErrNotFound) {
 		return Tip{}, fmt.Errorf("the region has no session %q: open it first, with `bizra session open` or the action session.open (%w)", id, ErrNotFound)
@@ -199,17 +218,21 @@ func (c *Client) Tip(ctx context.Context, id string) (Tip, error) {
 	if err != nil {
 		return Tip{}, err
 	}
+
 	switch len(s.Tips) {
 	case 1:
 		return s.Tips[0], nil
 	case 0:
 		return Tip{}, fmt.Errorf("session %s is over: it has no tip to build on", id)
 	}
+
 	var heads strings.Builder
 	for _, t := range s.Tips {
 		fmt.Fprintf(&heads, "\n  %s %s", t.Head, t.State)
 	}
-	return Tip{}, fmt.Errorf("session %s has %d tips: set state_hash to the one to build on:%s", id, len(s.Tips), heads.String())
+
+	return Tip{}, fmt.Errorf("session %s has %d tips: set state_hash to the one to build on:%s",
+		id, len(s.Tips), heads.String())
 }
 
 // Context returns the context of a proof under this policy, without StateHash.
@@ -221,7 +244,14 @@ func (p *Policy) Context() (Context, error) {
 	if err := json.Unmarshal(p.Constitution, &law); err != nil && len(p.Constitution) > 0 {
 		return Context{}, fmt.Errorf("read the constitution: %w", err)
 	}
-	return Context{PolicyHash: p.PolicyHash, Region: p.Region, Document: p.DocumentDigest, PlainIntent: law.Composite.Fidelity == "words", Labels: law.Labels}, nil
+
+	return Context{
+		PolicyHash:  p.PolicyHash,
+		Region:      p.Region,
+		Document:    p.DocumentDigest,
+		PlainIntent: law.Composite.Fidelity == "words",
+		Labels:      law.Labels,
+	}, nil
 }
 
 // Context reads the policy in force and calls [Policy.Context].

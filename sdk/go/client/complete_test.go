@@ -29,17 +29,31 @@ func TestComplete(t *testing.T) {
 		policy  string
 		state   string
 	}{
-		"a step":           {`{"action":"session.transition","data":{"session":"s","to":"active"}}`, `{"session":"s","to":"active"}`, policyHash, headHash},
-		"a step, explicit": {`{"action":"session.transition","data":{"session":"s","n":1.50},"state_hash":"","policy_hash":"x"}`, `{"n":1.50,"session":"s"}`, "x", ""},
-		"an opening":       {`{"action":"session.open","data":{"session":"s"},"state_hash":""}`, `{"region":"a","session":"s"}`, policyHash, ""},
-		"its own region":   {`{"action":"session.open","data":{"session":"s","region":"b"},"state_hash":""}`, `{"region":"b","session":"s"}`, policyHash, ""},
+		"a step": {
+			`{"action":"session.transition","data":{"session":"s","to":"active"}}`, `{"session":"s","to":"active"}`,
+			policyHash, headHash,
+		},
+		"a step, explicit": {
+			`{"action":"session.transition","data":{"session":"s","n":1.50},"state_hash":"","policy_hash":"x"}`,
+			`{"n":1.50,"session":"s"}`, "x", "",
+		},
+		"an opening": {
+			`{"action":"session.open","data":{"session":"s"},"state_hash":""}`, `{"region":"a","session":"s"}`,
+			policyHash, "",
+		},
+		"its own region": {
+			`{"action":"session.open","data":{"session":"s","region":"b"},"state_hash":""}`,
+			`{"region":"b","session":"s"}`, policyHash, "",
+		},
 	}
+
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
 			p, err := client.ParsePayload([]byte(c.payload))
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			env, err := client.Complete(p, client.Sender{Key: key}, known)
 			if err != nil {
 				t.Fatal(err)
@@ -56,21 +70,25 @@ func TestComplete(t *testing.T) {
 			}
 		})
 	}
+
 	if _, err := client.Complete(&client.Payload{}, client.Sender{}, known); err == nil {
 		t.Error("signed without a key")
 	}
 }
 
-// TestBuilds compares Builds with the table of actions. The data of an action that continues a session begins with session.
+// TestBuilds compares Builds with the table of actions. The data of an action that continues a session begins with
+// session.
 func TestBuilds(t *testing.T) {
 	page, err := os.ReadFile("../../../docs/reference/protocol.md")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	rows := regexp.MustCompile("(?m)^\\| `([^`]+)` \\| (?:agent|operator|agent, operator) \\| (.*)").FindAllStringSubmatch(string(page), -1)
 	if len(rows) < 19 {
 		t.Fatalf("docs/reference/protocol.md has only %d actions", len(rows))
 	}
+
 	for _, row := range rows {
 		p := client.Payload{Action: row[1]}
 		if want := strings.HasPrefix(row[2], "`session"); p.Builds() != want {
@@ -105,6 +123,7 @@ func FuzzParsePayload(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		_ = p.Session()
 		env, err := client.Complete(p, client.Sender{Key: key}, client.Context{PolicyHash: policyHash, Region: "a"})
 		if err != nil {
@@ -128,14 +147,21 @@ func TestCompleteFromNode(t *testing.T) {
 		}
 		return problem(404), nil
 	}}
+
 	c := newClient(t, s, client.Config{})
 	tip := func(h string) string { return `{"head":"` + h + `","state":"active"}` }
 	for _, x := range []struct{ payload, tips, state, says string }{
 		{`{"action":"session.open","data":{"session":"new"}}`, "", "", ""},
 		{`{"action":"session.transition","data":{"session":"s","to":"active"}}`, tip(headHash), headHash, ""},
 		{`{"action":"session.transition","data":{"session":"s","to":"active"}}`, "", "", "is over"},
-		{`{"action":"session.branch","data":{"session":"s","name":"b"}}`, tip(headHash) + "," + tip(policyHash), "", "2 tips: set state_hash to"},
-		{`{"action":"session.transition","data":{"session":"s"},"state_hash":"` + policyHash + `"}`, "", policyHash, ""},
+		{
+			`{"action":"session.branch","data":{"session":"s","name":"b"}}`, tip(headHash) + "," + tip(policyHash), "",
+			"2 tips: set state_hash to",
+		},
+		{
+			`{"action":"session.transition","data":{"session":"s"},"state_hash":"` + policyHash + `"}`, "", policyHash,
+			"",
+		},
 		{`{"action":"session.transition","data":{"session":"gone"}}`, "", "", "open it first"},
 		{`{"action":"session.transition","data":{}}`, "", "", "data.session"},
 	} {
@@ -144,6 +170,7 @@ func TestCompleteFromNode(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		env, err := c.Complete(t.Context(), p, client.Sender{Key: pci.NewKeyFromSeed([32]byte{9})})
 		switch {
 		case x.says != "" && (err == nil || !strings.Contains(err.Error(), x.says)):
@@ -163,6 +190,7 @@ func TestInclusion(t *testing.T) {
 		}
 		return out, nil
 	})
+
 	const size = 21
 	for i := range int64(size) {
 		h, err := tlog.StoredHashes(i, []byte(fmt.Sprint("entry ", i)), reader)
@@ -171,23 +199,34 @@ func TestInclusion(t *testing.T) {
 		}
 		hashes = append(hashes, h...)
 	}
+
 	root, err := tlog.TreeHash(size, reader)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for i := range int64(size) {
 		path, err := tlog.ProveRecord(size, i, reader)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		leaf := ledger.LeafHash([]byte(fmt.Sprint("entry ", i)))
-		p := client.Inclusion{Index: i, Size: size, Root: fmt.Sprintf("%x", root[:]), LeafHash: fmt.Sprintf("%x", leaf[:])}
+		p := client.Inclusion{
+			Index:    i,
+			Size:     size,
+			Root:     fmt.Sprintf("%x", root[:]),
+			LeafHash: fmt.Sprintf("%x", leaf[:]),
+		}
+
 		for _, h := range path {
 			p.Path = append(p.Path, fmt.Sprintf("%x", h[:]))
 		}
+
 		if err := p.Verify(); err != nil {
 			t.Errorf("leaf %d: %v", i, err)
 		}
+
 		for name, break1 := range map[string]func(p *client.Inclusion){
 			"another leaf":  func(p *client.Inclusion) { p.LeafHash = p.Root },
 			"another index": func(p *client.Inclusion) { p.Index = (p.Index + 1) % size },

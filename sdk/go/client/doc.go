@@ -1,17 +1,18 @@
-// Package client submits the work of AI agents to a bizra region and reads its record, over the HTTP API of the region's nodes.
+// Package client submits the work of AI agents to a bizra region and reads its record, over the HTTP API of the
+// region's nodes.
 //
-// Start with [Client.OpenSession]. It returns a [Recorder], which asks the region before each action and records the result.
-// It can also record many finished actions in one request. A [Chain] is the part of it that signs steps ahead, for clients with their own queue.
-// The other methods of [Client] sign and submit single proofs, and read receipts, sessions, agents, certificates and events.
+// Start with [Client.OpenSession]. It returns a [Recorder], which asks the region before each action and records the
+// result. It can also record many finished actions in one request. A [Chain] is the part of it that signs steps ahead,
+// for clients with their own queue. The other methods of [Client] sign and submit single proofs, and read receipts,
+// sessions, agents, certificates and events.
 //
-// Every request may be repeated: a proof that is already in the ledger gets its first receipt again. So a Client retries until it has a
-// decision. It waits as long as a node asks, and tries the next node of the region if one is down.
-// A refusal is a decision. It is returned as
-// a [Receipt] or a [Problem] with its code, and is not retried.
+// Every request may be repeated: a proof that is already in the ledger gets its first receipt again. So a Client
+// retries until it has a decision. It waits as long as a node asks, and tries the next node of the region if one is
+// down. A refusal is a decision. It is returned as a [Receipt] or a [Problem] with its code, and is not retried.
 //
-// A Client trusts the nodes. To check them, verify inclusion proofs ([Inclusion.Verify]) against certificates, bundles with package
-// sdk/go/bundle, or a whole ledger with package sdk/go/audit. Package sdk/go/predict predicts a decision without a node, and node/nodetest
-// runs a node in a test. Package sdk/go/shell derives the effects of shell commands.
+// A Client trusts the nodes. To check them, verify inclusion proofs ([Inclusion.Verify]) against certificates, bundles
+// with package sdk/go/bundle, or a whole ledger with package sdk/go/audit. Package sdk/go/predict predicts a decision
+// without a node, and node/nodetest runs a node in a test. Package sdk/go/shell derives the effects of shell commands.
 //
 // The types of the API are aliases of those in sdk/wire. A Client ignores JSON members that it does not know.
 package client

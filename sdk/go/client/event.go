@@ -41,7 +41,8 @@ type Event struct {
 type EventsFrom struct {
 	// Index is the entry of the first receipt. If it is nil, the stream begins with the next new entry.
 	Index *int64
-	// Generation is the [Event.Generation] that was stored with Index. Without it, Index belongs to [Client.Generation], or to the present one.
+	// Generation is the [Event.Generation] that was stored with Index. Without it, Index belongs to
+	// [Client.Generation], or to the present one.
 	Generation string
 	// Kinds are the kinds of events to get. If there are none, all are sent.
 	Kinds []string
@@ -50,10 +51,11 @@ type EventsFrom struct {
 // errEvents ends one stream. The client then connects to the next node.
 var errEvents = errors.New("the stream of events ended")
 
-// Events returns events as they happen, until the context ends or the loop stops. Each receipt comes exactly once, in the order
-// of the ledger. If a stream breaks, the client continues where it ended, at the next node. If the region was restored, an
-// event of the kind [EventRestored] comes, and then the receipts from where the ledger continues. An error is always the last element:
-// it comes when the context ends, a node refuses the request, or [Config.RetriesMax] retries in a row have failed.
+// Events returns events as they happen, until the context ends or the loop stops. Each receipt comes exactly once, in
+// the order of the ledger. If a stream breaks, the client continues where it ended, at the next node. If the region was
+// restored, an event of the kind [EventRestored] comes, and then the receipts from where the ledger continues. An error
+// is always the last element: it comes when the context ends, a node refuses the request, or [Config.RetriesMax]
+// retries in a row have failed.
 func (c *Client) Events(ctx context.Context, from EventsFrom) iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) {
 		if from.Index != nil {
@@ -76,31 +78,41 @@ func (c *Client) Events(ctx context.Context, from EventsFrom) iter.Seq2[Event, e
 				yield(Event{}, fmt.Errorf("events of %s: %w", strings.Join(c.cfg.URLs, ", "), err))
 				return
 			}
+
 			skip()
 			_ = periodic.Sleep(ctx, c.backoff(failures)) // the next round checks the context
 		}
 	}
 }
 
-// stream reads the events of one node, and advances from. moved reports whether any event came. The error is nil only if take returned false.
-func (c *Client) stream(ctx context.Context, node *endpoint, from *EventsFrom, take func(Event) bool) (moved bool, err error) {
+// stream reads the events of one node, and advances from. moved reports whether any event came. The error is nil only
+// if take returned false.
+func (c *Client) stream(
+	ctx context.Context, node *endpoint, from *EventsFrom, take func(Event) bool,
+) (moved bool, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	silent := time.AfterFunc(eventSilence, func() { cancel(fmt.Errorf("%w: nothing received for %v", errEvents, eventSilence)) })
+	silent := time.AfterFunc(eventSilence, func() {
+		cancel(fmt.Errorf("%w: nothing received for %v", errEvents, eventSilence))
+	})
 	defer cancel(nil)
 	defer silent.Stop()
+
 	q := query("kinds", strings.Join(from.Kinds, ","), GenerationParam, from.Generation)
 	if from.Index != nil {
 		q.Set("from", strconv.FormatInt(*from.Index, 10))
 	}
+
 	res, err := c.send(ctx, node, request{method: http.MethodGet, path: "/v1/events", query: q, accept: MediaEvents})
 	if err != nil {
 		return false, err
 	}
 	defer res.Body.Close()
+
 	if ans := (&answer{status: res.StatusCode, header: res.Header}); ans.expect(MediaEvents) != nil {
 		ans.body, err = io.ReadAll(io.LimitReader(res.Body, problemBytesMax))
 		return false, cmp.Or(err, ans.expect(MediaEvents))
 	}
+
 	from.Generation = cmp.Or(from.Generation, res.Header.Get(HeaderGeneration))
 	sc := bufio.NewScanner(res.Body)
 	sc.Buffer(nil, eventLineBytesMax)
@@ -108,20 +120,25 @@ func (c *Client) stream(ctx context.Context, node *endpoint, from *EventsFrom, t
 	for sc.Scan() {
 		silent.Reset(eventSilence)
 		if line := sc.Bytes(); len(line) > 0 {
-			if e.add(line); len(e.data) > eventBytesMax {
+			e.add(line)
+			if len(e.data) > eventBytesMax {
 				return moved, fmt.Errorf("an event has more than %d bytes", eventBytesMax)
 			}
 			continue
 		}
+
 		event, known, err := e.decode(from)
 		if err != nil {
 			return moved, err
 		}
-		moved, e = moved || len(e.data) > 0, rawEvent{}
+
+		moved = moved || len(e.data) > 0
+		e = rawEvent{}
 		if known && !take(event) {
 			return true, nil
 		}
 	}
+
 	return moved, errors.Join(errEvents, sc.Err(), context.Cause(ctx))
 }
 
@@ -144,7 +161,8 @@ func (e *rawEvent) add(line []byte) {
 	}
 }
 
-// decode decodes a complete event, and advances from. known is false for an event without data, or of a kind that only newer programs know.
+// decode decodes a complete event, and advances from. known is false for an event without data, or of a kind that only
+// newer programs know.
 func (e *rawEvent) decode(from *EventsFrom) (event Event, known bool, err error) {
 	digits, _, _ := strings.Cut(e.id, "@")
 	index, err := strconv.ParseInt(digits, 10, 64)
@@ -152,19 +170,24 @@ func (e *rawEvent) decode(from *EventsFrom) (event Event, known bool, err error)
 	if len(e.data) == 0 && numbered && from.Index == nil { // it says where the stream begins
 		from.Index = new(index + 1)
 	}
+
 	event.Kind = e.kind
-	into := map[string]any{EventReceipt: &event.Receipt, EventCertificate: &event.Certificate, EventLocal: &event.Local, EventAlarm: &event.Alarm,
-		EventRestored: &event.Restored}[e.kind]
+	into := map[string]any{
+		EventReceipt: &event.Receipt, EventCertificate: &event.Certificate, EventLocal: &event.Local, EventAlarm: &event.Alarm,
+		EventRestored: &event.Restored,
+	}[e.kind]
 	if into == nil || len(e.data) == 0 {
 		return event, false, nil
 	}
+
 	switch err := json.Unmarshal(e.data, into); {
 	case err != nil:
 		return event, false, fmt.Errorf("decode an event of kind %s: %w", e.kind, err)
 	case event == Event{Kind: e.kind}:
 		return event, false, fmt.Errorf("decode an event of kind %s: it is null", e.kind)
 	case e.kind == EventRestored:
-		if from.Generation = event.Restored.Generation; from.Index != nil {
+		from.Generation = event.Restored.Generation
+		if from.Index != nil {
 			from.Index = new(min(*from.Index, event.Restored.Continues))
 		}
 	case e.kind != EventReceipt:
@@ -175,5 +198,6 @@ func (e *rawEvent) decode(from *EventsFrom) (event Event, known bool, err error)
 	default:
 		event.Index, event.Generation, from.Index = index, from.Generation, new(index+1)
 	}
+
 	return event, true, nil
 }

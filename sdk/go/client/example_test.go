@@ -49,7 +49,13 @@ func Example_recorder() {
 	key := must(pci.GenerateKey()) // or pci.LoadKey("agent.key")
 	build := must(c.OpenSession(ctx, "build-17", client.Sender{Key: key, AgentID: "builder", Effects: shell.Effects}))
 	for _, command := range []string{"make test", "rm -rf /"} {
-		action := client.Action{Operation: "run a command", Type: "execute", Input: map[string]any{"command": command}, Description: "Builds the release."}
+		action := client.Action{
+			Operation:   "run a command",
+			Type:        "execute",
+			Input:       map[string]any{"command": command},
+			Description: "Builds the release.",
+		}
+
 		receipt, err := build.Do(ctx, action, func(context.Context) error {
 			fmt.Println("running", command) // exec.CommandContext(ctx, "sh", "-c", command).Run()
 			return nil
@@ -77,7 +83,12 @@ func ExampleRecorder_Flush() {
 
 	crawl := must(c.OpenSession(ctx, "crawl-3", client.Sender{Key: must(pci.GenerateKey()), AgentID: "crawler"}))
 	for page := range 100 {
-		action := client.Action{Operation: "read a page", Type: "read", Input: map[string]any{"page": page}, Description: "Reads the catalog."}
+		action := client.Action{
+			Operation:   "read a page",
+			Type:        "read",
+			Input:       map[string]any{"page": page},
+			Description: "Reads the catalog.",
+		}
 		must(0, crawl.Add(client.Finished{Action: action, Took: 20 * time.Millisecond}))
 	}
 	decisions := must(crawl.Flush(ctx)) // after an error, call Flush again: no action is recorded twice
@@ -88,7 +99,8 @@ func ExampleRecorder_Flush() {
 	// 201 steps
 }
 
-// Proofs can also be written by hand. An error means that there is no decision: submit the same proof again. A refusal is a receipt.
+// Proofs can also be written by hand. An error means that there is no decision: submit the same proof again. A refusal
+// is a receipt.
 func ExampleClient_Submit() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
@@ -124,7 +136,8 @@ func ExampleClient_SubmitAll() {
 
 	var proofs [][]byte
 	for i := range 3 {
-		proofs = append(proofs, sign(ctx, c, signer, fmt.Sprintf(`{"action": "session.open", "data": {"session": "job-%d"}}`, i)))
+		proofs = append(proofs, sign(ctx, c, signer, fmt.Sprintf(`{"action": "session.open", "data": {"session": "job-%d"}}`,
+			i)))
 	}
 	proofs = append(proofs, proofs[0]) // a repeated proof gets its first receipt
 	for i, o := range must(c.SubmitAll(ctx, proofs)) {
@@ -177,7 +190,8 @@ func ExampleClient_Events() {
 	defer c.Close()
 	signer := client.Sender{Key: must(pci.GenerateKey()), AgentID: "builder"}
 	for _, session := range []string{"one", "two"} {
-		must(c.Submit(ctx, sign(ctx, c, signer, fmt.Sprintf(`{"action": "session.open", "data": {"session": %q}}`, session))))
+		must(c.Submit(ctx, sign(ctx, c, signer, fmt.Sprintf(`{"action": "session.open", "data": {"session": %q}}`,
+			session))))
 	}
 
 	first, seen := int64(0), 0
@@ -186,7 +200,8 @@ func ExampleClient_Events() {
 			panic(err)
 		}
 		fmt.Println(event.Receipt.Action, event.Receipt.Session)
-		if seen++; seen == 2 {
+		seen++
+		if seen == 2 {
 			break
 		}
 	}
@@ -236,7 +251,13 @@ func ExampleClient_Approve() {
 	must(c.Submit(ctx, sign(ctx, c, agent, `{"action": "session.open", "data": {"session": "build-17"}}`)))
 	must(c.Submit(ctx, sign(ctx, c, agent, activate)))
 	fmt.Println(must(c.Submit(ctx, sign(ctx, c, agent, discard))).Reason)
-	grant := client.Grant{Call: call, AgentID: "builder", Effects: effects, Until: time.Now().Add(time.Hour), Once: true}
+	grant := client.Grant{
+		Call:    call,
+		AgentID: "builder",
+		Effects: effects,
+		Until:   time.Now().Add(time.Hour),
+		Once:    true,
+	}
 	fmt.Println(must(c.Approve(ctx, grant, operator)).Name)
 	used := must(c.Submit(ctx, sign(ctx, c, agent, discard)))
 	fmt.Println(used.Name, used.Ruling.Rule, used.Ruling.Approval, used.Ruling.Approver == operator.AgentID)

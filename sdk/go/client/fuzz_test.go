@@ -21,8 +21,14 @@ func FuzzAnswer(f *testing.F) {
 		if status < 200 || status > 599 {
 			return
 		}
+
 		for _, media := range []string{client.MediaJSON, client.MediaNDJSON, client.MediaProblem} {
-			s := &script{reply: func(int, *http.Request, string) (*http.Response, error) { return answer(status, media, body), nil }}
+			s := &script{
+				reply: func(int, *http.Request, string) (*http.Response, error) {
+					return answer(status, media, body), nil
+				},
+			}
+
 			c := newClient(t, s, client.Config{RetriesMax: -1})
 			if r, err := c.Submit(t.Context(), []byte("{}")); (r == nil) == (err == nil) {
 				t.Fatalf("receipt %v, %v", r, err)
@@ -35,9 +41,11 @@ func FuzzAnswer(f *testing.F) {
 					_ = o.Err()
 				}
 			}
+
 			_, _ = c.Status(t.Context())
 			_, _ = c.Policy(t.Context())
 		}
+
 		var o client.ProofResult
 		if json.Unmarshal([]byte(body), &o) == nil && o.Receipt == nil && o.Problem == nil {
 			t.Fatalf("an outcome of nothing: %q", body)

@@ -6,11 +6,13 @@ import (
 	"sync"
 )
 
-// A region that is restored loses its newest entries, and new entries get their indexes. So a position in the ledger, such as an index or the
-// `next` of a list, is only valid in one generation. A [Client] remembers the generation of its first answer, and sends it with each position.
+// A region that is restored loses its newest entries, and new entries get their indexes. So a position in the ledger,
+// such as an index or the `next` of a list, is only valid in one generation. A [Client] remembers the generation of its
+// first answer, and sends it with each position.
 
-// WasRestored returns where the ledger continues if a request failed because its position is from another generation. Otherwise it returns
-// nil. A client returns such an error once, and takes later positions for those of the new generation.
+// WasRestored returns where the ledger continues if a request failed because its position is from another generation.
+// Otherwise it returns nil. A client returns such an error once, and takes later positions for those of the new
+// generation.
 func WasRestored(err error) *Restored {
 	if p, ok := errors.AsType[*Problem](err); ok {
 		return p.Restored
@@ -49,6 +51,7 @@ func (g *generations) name(r *request) {
 func (g *generations) learn(r *request, a *answer) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	switch p := a.problem(); {
 	case r.tile: // it may come from a cache
 	case p != nil && p.Restored != nil:

@@ -5,8 +5,8 @@ import (
 	"strconv"
 )
 
-// The region's compute market. Amounts are in micro-credits: 1 credit has 1,000,000. Gini coefficients are in millionths
-// (ppm). Times are log time, RFC 3339.
+// The region's compute market. Amounts are in micro-credits: 1 credit has 1,000,000. Gini coefficients are in
+// millionths (ppm). Times are log time, RFC 3339.
 
 // Market returns the state of the region's market. The error matches [ErrNotFound] if there is no market.
 func (c *Client) Market(ctx context.Context) (*Market, error) {
@@ -18,7 +18,8 @@ func (c *Client) Holder(ctx context.Context, owner string) (*Holder, error) {
 	return get[Holder](ctx, c, "read holder "+owner, "/v1/market/holders/"+escape(owner), nil)
 }
 
-// Holders returns at most limit accounts, beginning with the first owner after the given one. A limit of 0 means the node's default.
+// Holders returns at most limit accounts, beginning with the first owner after the given one. A limit of 0 means the
+// node's default.
 func (c *Client) Holders(ctx context.Context, after string, limit int) (*Holders, error) {
 	return get[Holders](ctx, c, "list the holders", "/v1/market/holders", query("after", after, "limit", number(limit)))
 }

@@ -27,7 +27,8 @@ type Note struct {
 	Replaces string    // id of a memory of the same scope
 	Sources  []string  // digests of entries or memories
 	Until    time.Time // when it expires; zero means never
-	// Salt is that of the text's digest. An approval is bound to it, so repeat a note with the salt of [ApprovalError]. Zero means a random one.
+	// Salt is that of the text's digest. An approval is bound to it, so repeat a note with the salt of [ApprovalError].
+	// Zero means a random one.
 	Salt     [detached.SaltBytes]byte
 	Approval string // [Grant.Call] of a person's approval, if a rule requires one
 }
@@ -51,41 +52,50 @@ func (e *ApprovalError) Error() string {
 	return fmt.Sprintf("a person must approve this memory for %s first: the call is %s", e.Note.Scope, e.Grant.Call)
 }
 
-// Remember masks the secrets in a note with [Sender.Mask], and stores it. It is safe to repeat after any error. The error is
-// an [*ApprovalError] if a person must approve the note, and a [*pci.Reject] if the region refuses it.
+// Remember masks the secrets in a note with [Sender.Mask], and stores it. It is safe to repeat after any error. The
+// error is an [*ApprovalError] if a person must approve the note, and a [*pci.Reject] if the region refuses it.
 func (c *Client) Remember(ctx context.Context, n Note, s Sender) (*Remembered, error) {
 	if s.Mask == nil {
 		return nil, errors.New("remember: set Sender.Mask to Mask of package guard/secret, so that no secret is stored")
 	}
+
 	given := strings.TrimSpace(n.Text)
-	if n.Text = s.Mask(given); n.Text == "" || len(n.Text) > wire.MemoryBytesMax {
-		return nil, fmt.Errorf("a memory has 1 to %d bytes, not %d: store one short fact in each", wire.MemoryBytesMax, len(n.Text))
+	n.Text = s.Mask(given)
+	if n.Text == "" || len(n.Text) > wire.MemoryBytesMax {
+		return nil, fmt.Errorf("a memory has 1 to %d bytes, not %d: store one short fact in each",
+			wire.MemoryBytesMax, len(n.Text))
 	}
 	if err := memory.CheckScope(n.Scope); err != nil {
 		return nil, err
 	}
+
 	for _, id := range append([]string{n.Replaces}, n.Sources...) {
 		if id != "" && !pci.DecodeHex(make([]byte, sha256.Size), id) { // the ledger would keep it unmasked, also in a refused proof
 			return nil, errors.New("remember: Replaces and Sources take whole ids, of 64 lower-case hexadecimal digits: put other words into the text")
 		}
 	}
+
 	similar, err := c.Recall(ctx, MemoryQuery{Query: n.Text, Scopes: []string{n.Scope}, Limit: similarMax}, s.Key)
 	if err != nil && !isRefusal(err) { // an agent may register itself with this proof
 		return nil, err
 	}
+
 	r := &Remembered{Masked: n.Text != given}
 	for _, m := range similar {
 		if m.Text == n.Text && (n.Replaces == "" || n.Replaces == m.Replaces) {
-			r.ID, r.Known = m.ID, true
+			r.ID = m.ID
+			r.Known = true
 		} else if m.ID != n.Replaces {
 			r.Similar = append(r.Similar, m)
 		}
 	}
+
 	if !r.Known {
 		if r.ID, err = c.store(ctx, n, s); err != nil {
 			return nil, err
 		}
 	}
+
 	return r, nil
 }
 
@@ -93,11 +103,13 @@ func (c *Client) store(ctx context.Context, n Note, s Sender) (id string, err er
 	if n.Salt == [detached.SaltBytes]byte{} {
 		_, _ = rand.Read(n.Salt[:]) // it never fails
 	}
+
 	text := detached.Text{Salt: n.Salt, Text: n.Text}
 	digest, err := text.Digest()
 	if err != nil {
 		return "", err
 	}
+
 	stored := memory.Store{Scope: n.Scope, Text: digest.SHA256, Replaces: n.Replaces, Sources: n.Sources}
 	data := map[string]any{"scope": n.Scope, "text": digest}
 	for name, value := range map[string]string{"replaces": n.Replaces, "approval": n.Approval} {
@@ -105,6 +117,7 @@ func (c *Client) store(ctx context.Context, n Note, s Sender) (id string, err er
 			data[name] = value
 		}
 	}
+
 	if len(n.Sources) > 0 {
 		data["sources"] = n.Sources
 	}
@@ -112,6 +125,7 @@ func (c *Client) store(ctx context.Context, n Note, s Sender) (id string, err er
 		stored.Until = n.Until.UnixMilli()
 		data["until"] = stored.Until
 	}
+
 	r, err := c.submitMemory(ctx, memory.ActionStore, data, s, text)
 	if err != nil {
 		return "", err
@@ -126,7 +140,9 @@ func (c *Client) store(ctx context.Context, n Note, s Sender) (id string, err er
 	return "", r.Err()
 }
 
-func (c *Client) submitMemory(ctx context.Context, action string, data map[string]any, s Sender, texts ...detached.Text) (*Receipt, error) {
+func (c *Client) submitMemory(
+	ctx context.Context, action string, data map[string]any, s Sender, texts ...detached.Text,
+) (*Receipt, error) {
 	p, err := payloadOf(action, data)
 	if err != nil {
 		return nil, err

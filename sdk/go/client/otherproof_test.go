@@ -14,22 +14,35 @@ import (
 // TestAnswersAboutOtherProofs: the client must refuse a receipt for another proof, from a node or a proxy.
 func TestAnswersAboutOtherProofs(t *testing.T) {
 	env, err := client.Complete(&client.Payload{Action: "session.open", Data: mustParse(t, `{"session":"s"}`)},
-		client.Sender{Key: pci.NewKeyFromSeed([32]byte{9})}, client.Context{PolicyHash: policyHash, Region: "a", StateHash: headHash})
+		client.Sender{Key: pci.NewKeyFromSeed([32]byte{9})}, client.Context{
+			PolicyHash: policyHash,
+			Region:     "a",
+			StateHash:  headHash,
+		})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	own, other := fmt.Sprintf("%x", env.Digest()), strings.Repeat("0f", 32)
 	for _, c := range []struct {
 		digest string
 		code   pci.Code
 		fine   bool
-	}{{own, pci.Success, true}, {own, pci.RejectFateViolation, true}, {"", pci.RejectSignature, true}, {other, pci.Success, false}, {other, pci.RejectFateViolation, false}, {"", pci.Success, false}} {
+	}{
+		{own, pci.Success, true},
+		{own, pci.RejectFateViolation, true},
+		{"", pci.RejectSignature, true},
+		{other, pci.Success, false},
+		{other, pci.RejectFateViolation, false},
+		{"", pci.Success, false},
+	} {
 		s := &script{reply: func(_ int, r *http.Request, _ string) (*http.Response, error) {
 			if r.Header.Get("Content-Type") == client.MediaNDJSON {
 				return answer(200, client.MediaNDJSON, receiptJSON(c.digest, c.code)+"\n"), nil
 			}
 			return answer(200, client.MediaJSON, receiptJSON(c.digest, c.code)), nil
 		}}
+
 		cl := newClient(t, s, client.Config{RetriesMax: -1})
 		_, one := cl.Submit(t.Context(), env.Canonical())
 		_, all := cl.SubmitAll(t.Context(), [][]byte{env.Canonical()})
@@ -40,6 +53,7 @@ func TestAnswersAboutOtherProofs(t *testing.T) {
 				t.Errorf("%s, answered with %.8q, %v: %v", what, c.digest, c.code, err)
 			}
 		}
+
 		if c.fine {
 			continue
 		}

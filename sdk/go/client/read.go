@@ -50,6 +50,7 @@ func (c *Client) raw(ctx context.Context, what string, r request, media string) 
 		reportIndexLag(ctx, ans.header)
 		err = ans.expect(media)
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", what, err)
 	}
@@ -107,7 +108,8 @@ func (c *Client) Session(ctx context.Context, id string) (*Session, error) {
 	return get[Session](ctx, c, "read session "+id, "/v1/sessions/"+escape(id), nil)
 }
 
-// Sessions returns at most limit sessions, beginning with the first id after the given one. A limit of 0 means the node's default.
+// Sessions returns at most limit sessions, beginning with the first id after the given one. A limit of 0 means the
+// node's default.
 func (c *Client) Sessions(ctx context.Context, after string, limit int) (*Sessions, error) {
 	return get[Sessions](ctx, c, "list the sessions", "/v1/sessions", query("after", after, "limit", number(limit)))
 }
@@ -130,8 +132,8 @@ func (c *Client) Agent(ctx context.Context, id string) (*AgentRecord, error) {
 // agentPagesMax limits the search of [Client.AgentOf].
 const agentPagesMax = 10
 
-// AgentOf returns the id under which the region has registered a key. It returns "" if the key is unknown, or if its id is not the
-// default one and not among the first ten pages of agents.
+// AgentOf returns the id under which the region has registered a key. It returns "" if the key is unknown, or if its id
+// is not the default one and not among the first ten pages of agents.
 func (c *Client) AgentOf(ctx context.Context, key pci.Signer) (string, error) {
 	public := fmt.Sprintf("%x", key.Public())
 	if a, err := c.Agent(ctx, Sender{Key: key}.ID()); err == nil && a.PublicKey == public {
@@ -139,6 +141,7 @@ func (c *Client) AgentOf(ctx context.Context, key pci.Signer) (string, error) {
 	} else if err != nil && !errors.Is(err, ErrNotFound) {
 		return "", err
 	}
+
 	for after, pages := "", 0; pages == 0 || after != "" && pages < agentPagesMax; pages++ {
 		page, err := c.Agents(ctx, after, PageItemsMax)
 		if err != nil {
@@ -149,6 +152,7 @@ func (c *Client) AgentOf(ctx context.Context, key pci.Signer) (string, error) {
 		}
 		after = page.Next
 	}
+
 	return "", nil
 }
 
@@ -162,9 +166,12 @@ func (c *Client) Federation(ctx context.Context) (*Federation, error) {
 	return get[Federation](ctx, c, "read the federation document", "/v1/federation", nil)
 }
 
-// FederationStatus returns the proposed federation documents, and how far the regions are in choosing one. It is the view of one node.
+// FederationStatus returns the proposed federation documents, and how far the regions are in choosing one. It is the
+// view of one node.
 func (c *Client) FederationStatus(ctx context.Context) (*FederationStatus, error) {
-	return read[FederationStatus](ctx, c, "read the proposed federation documents", request{path: "/v1/federation/status"})
+	return read[FederationStatus](ctx, c, "read the proposed federation documents", request{
+		path: "/v1/federation/status",
+	})
 }
 
 // Status returns the status of the node that answers.
@@ -189,7 +196,10 @@ func (c *Client) Network(ctx context.Context) (*Network, error) {
 
 // Samples is [Client.Network] without the regions and the nodes.
 func (c *Client) Samples(ctx context.Context) (*Network, error) {
-	return read[Network](ctx, c, "read the samples of the last hour", request{path: "/v1/network", query: url.Values{"only": {"samples"}}})
+	return read[Network](ctx, c, "read the samples of the last hour", request{
+		path:  "/v1/network",
+		query: url.Values{"only": {"samples"}},
+	})
 }
 
 // Evidence returns the evidence against a region, or [ErrNotFound]. Only voters keep evidence.
@@ -197,19 +207,21 @@ func (c *Client) Evidence(ctx context.Context, region string) (*Evidence, error)
 	return get[Evidence](ctx, c, "get the evidence against region "+region, "/v1/evidence/"+escape(region), nil)
 }
 
-// Patterns returns at most limit patterns that pass the filter, sorted by children and then by impact. It skips the first from of them.
-// Other nodes may have other patterns.
+// Patterns returns at most limit patterns that pass the filter, sorted by children and then by impact. It skips the
+// first from of them. Other nodes may have other patterns.
 func (c *Client) Patterns(ctx context.Context, f PatternFilter, from int64, limit int) (*Patterns, error) {
 	q := query("region", f.Region, "agent", f.Agent, "name", f.Name, "from", number(from), "limit", number(limit))
 	return read[Patterns](ctx, c, "list the patterns", request{path: "/v1/patterns", query: q})
 }
 
-// Pattern returns a pattern by the digest of its envelope. The error matches [ErrNotFound] if the node does not have it.
+// Pattern returns a pattern by the digest of its envelope. The error matches [ErrNotFound] if the node does not have
+// it.
 func (c *Client) Pattern(ctx context.Context, digest string) (*PatternRecord, error) {
 	return read[PatternRecord](ctx, c, "read the pattern "+digest, request{path: "/v1/patterns/" + escape(digest)})
 }
 
-// A region's ledger in the formats of c2sp.org/tlog-tiles. Nothing is checked here. Package sdk/go/audit checks a whole ledger.
+// A region's ledger in the formats of c2sp.org/tlog-tiles. Nothing is checked here. Package sdk/go/audit checks a whole
+// ledger.
 
 // entryBundleBytesMax is the largest size of a bundle: 256 entries with their lengths.
 const entryBundleBytesMax = torchwood.TileWidth * (2 + 65535)
@@ -220,12 +232,13 @@ func (c *Client) Checkpoint(ctx context.Context) ([]byte, error) {
 	return c.raw(ctx, "read the checkpoint", request{path: "/checkpoint"}, "")
 }
 
-// Tile returns a tile of the region's ledger. Level -1 is a bundle of entries, for which the token must be a reader token ([ReaderToken]),
-// unless the region has opened its entries.
+// Tile returns a tile of the region's ledger. Level -1 is a bundle of entries, for which the token must be a reader
+// token ([ReaderToken]), unless the region has opened its entries.
 func (c *Client) Tile(ctx context.Context, t tlog.Tile, token string) ([]byte, error) {
 	r := request{path: "/" + torchwood.TilePath(t), tile: true}
 	if t.L == -1 {
-		r.token, r.bytesMax = token, entryBundleBytesMax
+		r.token = token
+		r.bytesMax = entryBundleBytesMax
 	}
 	return c.raw(ctx, "read "+r.path[1:], r, "")
 }
@@ -236,7 +249,8 @@ func (c *Client) ReportBackup(ctx context.Context, token string) error {
 	return err
 }
 
-// Stale returns a client for the same nodes with [Config.Stale]. Closing one of the two closes the idle connections of both.
+// Stale returns a client for the same nodes with [Config.Stale]. Closing one of the two closes the idle connections of
+// both.
 func (c *Client) Stale() *Client {
 	stale := &Client{cfg: c.cfg, nodes: c.nodes, seen: generations{positions: c.Generation()}}
 	stale.cfg.Stale = true

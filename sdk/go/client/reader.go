@@ -13,12 +13,14 @@ import (
 // keyTokenLasts is how long a token is valid that only proves a key for one request. It allows for clocks that differ.
 const keyTokenLasts = 5 * time.Minute
 
-// getOwn is [get] for what only readers and certain agents may see. After a refusal, it tries the keys of [Config.Keys].
+// getOwn is [get] for what only readers and certain agents may see. After a refusal, it tries the keys of
+// [Config.Keys].
 func getOwn[T any](ctx context.Context, c *Client, what, path string, query url.Values) (*T, error) {
 	text, err := get[T](ctx, c, what, path, query)
 	if !isRefusal(err) || c.cfg.Keys == nil {
 		return text, err
 	}
+
 	for _, key := range c.cfg.Keys() {
 		token, terr := c.keyToken(ctx, key)
 		if terr != nil {
@@ -28,6 +30,7 @@ func getOwn[T any](ctx context.Context, c *Client, what, path string, query url.
 			return text, err
 		}
 	}
+
 	return text, err
 }
 

@@ -13,7 +13,8 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// resultTimeout limits how long [Recorder.Do] tries to record the result of an action. It also applies if the context has ended.
+// resultTimeout limits how long [Recorder.Do] tries to record the result of an action. It also applies if the context
+// has ended.
 const resultTimeout = 30 * time.Second
 
 // Observations of an action, from 0 to 1. The region measures an agent by them.
@@ -25,14 +26,15 @@ const (
 // AddedMax is the number of actions that [Recorder.Add] takes before [Recorder.Flush] must return their results.
 const AddedMax = 4096
 
-// idleRoundsMax is the number of requests in a row that may record nothing, although the region answers. A wrong clock causes them.
+// idleRoundsMax is the number of requests in a row that may record nothing, although the region answers. A wrong clock
+// causes them.
 const idleRoundsMax = 4
 
-// A Recorder records the work of one agent in one session. An allowed action costs two entries: the action and its result.
-// A Recorder is safe for concurrent use, but runs one action at a time.
+// A Recorder records the work of one agent in one session. An allowed action costs two entries: the action and its
+// result. A Recorder is safe for concurrent use, but runs one action at a time.
 //
-// After an error, the recorder keeps the steps that it could not record, and its next call records each of them exactly once.
-// It keeps them in memory only.
+// After an error, the recorder keeps the steps that it could not record, and its next call records each of them exactly
+// once. It keeps them in memory only.
 type Recorder struct {
 	client *Client
 	signer Sender
@@ -66,12 +68,15 @@ func (c *Client) OpenSession(ctx context.Context, id string, s Sender) (*Recorde
 	if s.AgentID == "" {
 		s.AgentID, _ = c.AgentOf(ctx, s.Key) // a wrong id gets a refusal that names the right one
 	}
+
 	p, err := Opening(id)
 	if err != nil {
 		return nil, err
 	}
+
 	r := &Recorder{client: c, signer: s, id: id, queue: []*step{{payload: p, own: true}}}
-	if err = r.refresh(ctx); err == nil {
+	err = r.refresh(ctx)
+	if err == nil {
 		err = r.record(ctx)
 	}
 	if err != nil {
@@ -80,13 +85,15 @@ func (c *Client) OpenSession(ctx context.Context, id string, s Sender) (*Recorde
 	return r, nil
 }
 
-// Do asks the region whether an action may run, runs it, and records whether it failed. It returns the receipt of the region's decision.
+// Do asks the region whether an action may run, runs it, and records whether it failed. It returns the receipt of the
+// region's decision.
 //
-// If the region refuses the action, Do does not call run, and the error is a [*pci.Reject]. The receipt then says what to change.
-// Otherwise Do returns the error of run, joined with another error if it could not record the result.
+// If the region refuses the action, Do does not call run, and the error is a [*pci.Reject]. The receipt then says what
+// to change. Otherwise Do returns the error of run, joined with another error if it could not record the result.
 func (r *Recorder) Do(ctx context.Context, a Action, run func(context.Context) error) (*Receipt, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	p, err := a.Transition(r.id, session.Computing)
 	if err == nil {
 		err = r.record(ctx)
@@ -94,6 +101,7 @@ func (r *Recorder) Do(ctx context.Context, a Action, run func(context.Context) e
 	if err != nil {
 		return nil, fmt.Errorf("record %q: %w", a.Operation, err)
 	}
+
 	call := &step{payload: p}
 	err = r.ask(ctx, call)
 	receipt := call.result.Receipt
@@ -104,11 +112,14 @@ func (r *Recorder) Do(ctx context.Context, a Action, run func(context.Context) e
 	if err := cmp.Or(err, call.result.Err()); err != nil {
 		return nil, fmt.Errorf("ask whether %q may run: %w", a.Operation, err)
 	}
+
 	began := time.Now()
 	failure := run(ctx)
+
 	// Record the result even if the context has ended meanwhile.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), resultTimeout)
 	defer cancel()
+
 	result, err := r.resultOf(call, reasonOf(failure != nil), time.Since(began))
 	if err == nil {
 		r.queue = append(r.queue, result)
@@ -125,12 +136,14 @@ func (r *Recorder) ask(ctx context.Context, call *step) error {
 	r.queue = append(r.queue, call)
 	err := r.record(ctx)
 	if _, refused := errors.AsType[*pci.Reject](err); refused || call.head == "" {
-		// The region refuses the agent for now. If the envelope were repeated later, it would record an action that never ran.
+		// The region refuses the agent for now. If the envelope were repeated later, it would record an action that
+		// never ran.
 		r.queue = nil
 		if len(r.chain.Pending()) > 0 {
 			r.chain.Reset(r.chain.Tip())
 		}
 	}
+
 	call.once = true
 	return err
 }
@@ -142,11 +155,13 @@ type Finished struct {
 	Took   time.Duration
 }
 
-// Add adds a finished action to those that [Recorder.Flush] records. It sends nothing. The region still judges the action, and records
-// it as refused if it should not have run. Use [Recorder.Do] for an action that must not run without the region's consent.
+// Add adds a finished action to those that [Recorder.Flush] records. It sends nothing. The region still judges the
+// action, and records it as refused if it should not have run. Use [Recorder.Do] for an action that must not run
+// without the region's consent.
 func (r *Recorder) Add(f Finished) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	switch {
 	case f.Approval != "":
 		return fmt.Errorf("add %q: only the region knows whether an approval is still valid: ask it with Do before the action runs", f.Operation)
@@ -155,23 +170,29 @@ func (r *Recorder) Add(f Finished) error {
 	case len(r.added) >= AddedMax:
 		return fmt.Errorf("add %q: the recorder holds %d actions already: call Flush", f.Operation, AddedMax)
 	}
+
 	p, err := f.Transition(r.id, session.Computing)
 	if err == nil {
 		_, err = p.WithEffects(r.signer, r.known) // fail now; the labels may change before the step is signed
 	}
-	call, result := &step{payload: p}, (*step)(nil)
+
+	call := &step{payload: p}
+	result := (*step)(nil)
 	if err == nil {
 		result, err = r.resultOf(call, reasonOf(f.Failed), f.Took)
 	}
 	if err != nil {
 		return fmt.Errorf("add %q: %w", f.Operation, err)
 	}
-	r.queue, r.added = append(r.queue, call, result), append(r.added, call)
+
+	r.queue = append(r.queue, call, result)
+	r.added = append(r.added, call)
 	return nil
 }
 
-// Flush records the added actions with their results, up to 256 in one request. It returns the region's decision about each action, in
-// order. A refused action is no error. After an error, Flush returns the decisions so far: call it again, and do not add the actions again.
+// Flush records the added actions with their results, up to 256 in one request. It returns the region's decision about
+// each action, in order. A refused action is no error. After an error, Flush returns the decisions so far: call it
+// again, and do not add the actions again.
 func (r *Recorder) Flush(ctx context.Context) (decisions []ProofResult, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -188,6 +209,7 @@ func (r *Recorder) Flush(ctx context.Context) (decisions []ProofResult, err erro
 func (r *Recorder) Close(ctx context.Context) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	p, err := ownAction("close_session", "Ends the session.").Transition(r.id, session.Terminated)
 	if err == nil {
 		err = r.record(ctx)
@@ -212,7 +234,8 @@ func reasonOf(failed bool) string {
 
 // resultOf returns the step that ends an action. failure is "" for a success, otherwise the reason.
 func (r *Recorder) resultOf(call *step, failure string, took time.Duration) (*step, error) {
-	to, data := session.Validated, ownAction("record_result", "Records what came of the action.").data()
+	to := session.Validated
+	data := ownAction("record_result", "Records what came of the action.").data()
 	data["input"], data["observation"] = map[string]any{"took_ms": took.Milliseconds()}, observedSuccess
 	if failure != "" {
 		to, data["observation"], data["reason"] = session.Failed, observedFailure, failure
@@ -229,12 +252,16 @@ func (r *Recorder) record(ctx context.Context) error {
 				return err
 			}
 		}
+
 		before := len(r.queue)
-		died, err := error(nil), r.sign()
+		died := error(nil)
+		err := r.sign()
 		if err == nil {
 			died, err = r.send(ctx)
 		}
-		if r.queue = slices.DeleteFunc(r.queue, func(s *step) bool { return s.done }); len(r.queue) < before {
+
+		r.queue = slices.DeleteFunc(r.queue, func(s *step) bool { return s.done })
+		if len(r.queue) < before {
 			idle = 0
 		}
 		if err != nil {
@@ -263,6 +290,7 @@ func (r *Recorder) sign() error {
 				return err
 			}
 		}
+
 		var err error
 		switch ahead := r.chain.Ahead(); {
 		case r.chain.Room() == 0:
@@ -278,6 +306,7 @@ func (r *Recorder) sign() error {
 		default:
 			err = r.signStep(s)
 		}
+
 		if err != nil {
 			s.done, s.result = true, ProofResult{Problem: badRequest(err.Error())}
 			return err
@@ -291,29 +320,36 @@ func (r *Recorder) signStep(s *step) error {
 	if s.own {
 		signer.Texts = TextsPlain
 	}
-	_, err := r.chain.Sign(Step[*step]{ID: s, Payload: s.payload}, func(p *Payload) (*Proof, error) { return Complete(p, signer, r.known) })
+
+	_, err := r.chain.Sign(Step[*step]{ID: s, Payload: s.payload}, func(p *Payload) (*Proof, error) {
+		return Complete(p, signer, r.known)
+	})
 	if err == nil {
 		s.head = r.chain.Ahead().Head
 	}
 	return err
 }
 
-// send sends the pending steps and takes their results. died is the refusal of the first step that must be signed again.
-// The error says why the recorder cannot go on now.
+// send sends the pending steps and takes their results. died is the refusal of the first step that must be signed
+// again. The error says why the recorder cannot go on now.
 func (r *Recorder) send(ctx context.Context) (died, err error) {
 	var lines [][]byte
 	for _, l := range r.chain.Pending() {
 		lines = append(lines, l.Submission)
 	}
+
 	results, err := r.client.SubmitAll(ctx, lines)
 	for _, t := range r.chain.Take(results, time.Now()) {
 		s := t.ID
-		if s.result = t.ProofResult; t.Follows {
+		s.result = t.ProofResult
+		if t.Follows {
 			s.result = ProofResult{}
 		}
+
 		switch t.Status {
 		case Recorded, Invalid:
-			if s.done = true; s.own {
+			s.done = true
+			if s.own {
 				err = cmp.Or(err, t.Err())
 			}
 		case Dead:
@@ -324,6 +360,7 @@ func (r *Recorder) send(ctx context.Context) (died, err error) {
 			}
 		}
 	}
+
 	return died, err
 }
 
@@ -333,10 +370,12 @@ func (r *Recorder) refresh(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	tip, err := r.client.Tip(ctx, r.id)
 	if err != nil && !errors.Is(err, ErrNotFound) {
 		return err
 	}
+
 	r.known = known
 	r.chain.Reset(tip)
 	return nil

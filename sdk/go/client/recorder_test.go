@@ -33,15 +33,18 @@ func newRecording(t *testing.T) *recording {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	key, err := pci.GenerateKey()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r := &recording{t: t, signer: client.Sender{Key: key, AgentID: "builder", Effects: shell.Effects}}
 	address, err := url.Parse(node.URL)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	proxy := httputil.NewSingleHostReverseProxy(address)
 	front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		giveUp := r.silent.Load()
@@ -63,6 +66,7 @@ func newRecording(t *testing.T) *recording {
 			t.Error(err)
 		}
 	})
+
 	return r
 }
 
@@ -82,16 +86,23 @@ func (r *recording) reasons(id string) (why []string) {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	for _, n := range h.Nodes {
 		if n.State == "failed" {
 			why = append(why, n.Reason)
 		}
 	}
+
 	return why
 }
 
 func command(text string) client.Action {
-	return client.Action{Operation: "run a command", Type: "execute", Input: map[string]any{"command": text}, Description: "A step of the build."}
+	return client.Action{
+		Operation:   "run a command",
+		Type:        "execute",
+		Input:       map[string]any{"command": text},
+		Description: "A step of the build.",
+	}
 }
 
 func succeeds(context.Context) error { return nil }
@@ -105,9 +116,11 @@ func TestRecorderRecordsWhatCameOfEachAction(t *testing.T) {
 		run  func(context.Context) error
 		want error
 	}{
-		"an action that succeeds":                 {succeeds, nil},
-		"an action that fails":                    {func(context.Context) error { return broken }, broken},
-		"an action during which the context ends": {func(ctx context.Context) error { cancel(); return context.Cause(ctx) }, context.Canceled},
+		"an action that succeeds": {succeeds, nil},
+		"an action that fails":    {func(context.Context) error { return broken }, broken},
+		"an action during which the context ends": {
+			func(ctx context.Context) error { cancel(); return context.Cause(ctx) }, context.Canceled,
+		},
 	} {
 		with := t.Context()
 		if errors.Is(c.want, context.Canceled) {
@@ -117,6 +130,7 @@ func TestRecorderRecordsWhatCameOfEachAction(t *testing.T) {
 			t.Errorf("%s: %+v, %v", name, receipt, err)
 		}
 	}
+
 	if why := r.reasons("build"); !slices.Equal(why, []string{"the action failed", "the action failed"}) {
 		t.Errorf("failed steps: %q", why)
 	}
@@ -153,8 +167,10 @@ func TestRecorderGoesOnAfterALostAnswer(t *testing.T) {
 	if _, err := s.Do(t.Context(), command("make"), succeeds); err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
+
 	r.silent.Store(&cancel)
 	if _, err := s.Do(ctx, command("make install"), func(context.Context) error {
 		t.Error("it ran without a decision")
@@ -162,6 +178,7 @@ func TestRecorderGoesOnAfterALostAnswer(t *testing.T) {
 	}); err == nil {
 		t.Error("no answer, and no error")
 	}
+
 	r.silent.Store(nil)
 	if _, err := s.Do(t.Context(), command("make install"), succeeds); err != nil {
 		t.Error(err)
@@ -179,6 +196,7 @@ func TestRecorderTakesUpASession(t *testing.T) {
 	}); err == nil {
 		t.Error("the first process recorded a result that the second had already called unknown")
 	}
+
 	if why := r.reasons("build"); !slices.Equal(why, []string{"no result was recorded"}) {
 		t.Errorf("failed steps: %q", why)
 	}

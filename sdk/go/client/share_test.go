@@ -36,6 +36,7 @@ func decideByName(proof string) (status int, media, body string) {
 	case "two answers":
 		return 200, client.MediaJSON, receiptJSON("a", pci.Success) + "\n" + receiptJSON("b", pci.Success)
 	}
+
 	return 200, client.MediaJSON, receiptJSON(proof, pci.Success)
 }
 

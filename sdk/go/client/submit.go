@@ -22,8 +22,8 @@ const requestBytesMax = BatchBytesMax / 2
 // lineRoundsMax is how often SubmitAll repeats lines that a node did not decide.
 const lineRoundsMax = 8
 
-// Submit submits one signed envelope, with or without texts beside it ([Proof.Submission]). If the region refuses the proof,
-// Submit returns a receipt and no error: see [Receipt.Err].
+// Submit submits one signed envelope, with or without texts beside it ([Proof.Submission]). If the region refuses the
+// proof, Submit returns a receipt and no error: see [Receipt.Err].
 //
 // An error means that there was no decision, or that the node refused the request with a [*Problem].
 // It is always safe to submit the same envelope again.
@@ -52,8 +52,8 @@ func (c *Client) Adopt(ctx context.Context, document, envelope []byte) (*Receipt
 	return c.post(ctx, r, envelope)
 }
 
-// ErrOtherProof indicates an answer about another proof than the submitted one. The result of the submitted proof is unknown:
-// submit it again to another node.
+// ErrOtherProof indicates an answer about another proof than the submitted one. The result of the submitted proof is
+// unknown: submit it again to another node.
 var ErrOtherProof = errors.New("the answer is about another proof: the node, or a proxy in front of it, has a fault")
 
 // checkOf returns an error if the receipt is for another proof than the submitted one.
@@ -86,38 +86,46 @@ func (c *Client) post(ctx context.Context, req request, envelope []byte) (*Recei
 	if err != nil {
 		return nil, fmt.Errorf("submit a proof: %w", err)
 	}
+
 	r := ans.receipt() // a refusal has one too, whatever its status
 	if r == nil {
 		err = cmp.Or(ans.expect(MediaJSON), errors.New("the answer is not a receipt: is this the address of a bizra node?"))
 	} else {
 		err = checkOf(r, envelope)
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("submit a proof: %w", err)
 	}
 	return r, nil
 }
 
-// SubmitAll submits signed envelopes in order, in requests of at most [BatchLinesMax] proofs. It returns an outcome for each,
-// in the same order. It repeats lines that a node could not decide, and with them the later steps that missed their parent.
-// If a line stays undecided, the steps after it are not decided either, although their receipts say REJECT_STATE_MISMATCH. A [Chain] tells them apart.
+// SubmitAll submits signed envelopes in order, in requests of at most [BatchLinesMax] proofs. It returns an outcome for
+// each, in the same order. It repeats lines that a node could not decide, and with them the later steps that missed
+// their parent. If a line stays undecided, the steps after it are not decided either, although their receipts say
+// REJECT_STATE_MISMATCH. A [Chain] tells them apart.
 //
-// If there is an error, SubmitAll also returns the outcomes of the requests before it. It is safe to submit all envelopes again.
+// If there is an error, SubmitAll also returns the outcomes of the requests before it. It is safe to submit all
+// envelopes again.
 func (c *Client) SubmitAll(ctx context.Context, envelopes [][]byte) ([]ProofResult, error) {
 	outcomes := make([]ProofResult, 0, len(envelopes))
 	for len(envelopes) > 0 {
-		n, size := 0, 0
+		n := 0
+		size := 0
 		for n < len(envelopes) && n < BatchLinesMax && (n == 0 || size+len(envelopes[n]) < requestBytesMax) {
 			size += len(envelopes[n]) + 1
 			n++
 		}
+
 		part, err := c.submitLines(ctx, envelopes[:n])
 		if err != nil {
 			return outcomes, fmt.Errorf("submit proofs %d to %d: %w", len(outcomes)+1, len(outcomes)+n, err)
 		}
+
 		outcomes = append(outcomes, part...)
 		envelopes = envelopes[n:]
 	}
+
 	return outcomes, nil
 }
 
@@ -127,19 +135,23 @@ func (c *Client) submitLines(ctx context.Context, envelopes [][]byte) ([]ProofRe
 	open := make([]int, 0, len(envelopes))
 	lines := make([][]byte, len(envelopes))
 	for i, e := range envelopes {
-		if lines[i], outcomes[i].Problem = oneLine(e); outcomes[i].Problem == nil {
+		lines[i], outcomes[i].Problem = oneLine(e)
+		if outcomes[i].Problem == nil {
 			open = append(open, i)
 		}
 	}
+
 	for round := 0; len(open) > 0; round++ {
 		sent := make([][]byte, len(open)+1) // one more, so that the last line ends with a break too
 		for k, i := range open {
 			sent[k] = lines[i]
 		}
+
 		answers, err := c.postLines(ctx, bytes.Join(sent, []byte{'\n'}), len(open))
 		if err != nil {
 			return nil, err
 		}
+
 		var again []int
 		for k, i := range open {
 			if r := answers[k].Receipt; r != nil {
@@ -152,13 +164,16 @@ func (c *Client) submitLines(ctx context.Context, envelopes [][]byte) ([]ProofRe
 				again = append(again, i)
 			}
 		}
-		if open = again; len(open) == 0 || round >= min(lineRoundsMax, c.cfg.RetriesMax) {
+
+		open = again
+		if len(open) == 0 || round >= min(lineRoundsMax, c.cfg.RetriesMax) {
 			break
 		}
 		if err := periodic.Sleep(ctx, c.backoff(round)); err != nil {
 			return nil, err
 		}
 	}
+
 	return outcomes, nil
 }
 
@@ -170,6 +185,7 @@ func (c *Client) postLines(ctx context.Context, body []byte, count int) ([]Proof
 	if err != nil {
 		return nil, err
 	}
+
 	outcomes := make([]ProofResult, 0, count)
 	for line := range bytes.Lines(ans.body) {
 		var o ProofResult
@@ -178,6 +194,7 @@ func (c *Client) postLines(ctx context.Context, body []byte, count int) ([]Proof
 		}
 		outcomes = append(outcomes, o)
 	}
+
 	if len(outcomes) != count {
 		return nil, fmt.Errorf("the answer has %d lines for %d proofs", len(outcomes), count)
 	}
@@ -200,6 +217,8 @@ func oneLine(envelope []byte) ([]byte, *Problem) {
 
 // badRequest returns the result of a proof that the client does not send.
 func badRequest(detail string) *Problem {
-	return &Problem{Type: "about:blank", Title: http.StatusText(http.StatusBadRequest), Status: http.StatusBadRequest,
-		Detail: detail, Code: new(pci.RejectSchema), Name: pci.RejectSchema.String()}
+	return &Problem{
+		Type: "about:blank", Title: http.StatusText(http.StatusBadRequest), Status: http.StatusBadRequest,
+		Detail: detail, Code: new(pci.RejectSchema), Name: pci.RejectSchema.String(),
+	}
 }

@@ -15,8 +15,9 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// The values of [Sender.Texts]: what happens to the free text in a payload. Free text is the reason, the intent, the input, the description
-// and the rationale. The ledger is kept for ever and copied to other regions, so by default it contains only digests of the texts.
+// The values of [Sender.Texts]: what happens to the free text in a payload. Free text is the reason, the intent, the
+// input, the description and the rationale. The ledger is kept for ever and copied to other regions, so by default it
+// contains only digests of the texts.
 const (
 	TextsBeside = "beside" // the region stores the texts beside the ledger, and an operator can erase them
 	TextsNone   = "none"   // the texts are not sent; keep the payload to prove later what was signed
@@ -38,8 +39,10 @@ func (p *Payload) detach(mode string, plainIntent bool) (*Payload, []detached.Te
 	case TextsPlain:
 		return p, nil, nil
 	default:
-		return nil, nil, fmt.Errorf("the mode for texts is %q: it must be %s, %s or %s", mode, TextsBeside, TextsNone, TextsPlain)
+		return nil, nil, fmt.Errorf("the mode for texts is %q: it must be %s, %s or %s",
+			mode, TextsBeside, TextsNone, TextsPlain)
 	}
+
 	operation, _ := p.Data.Get("operation")
 	intent, _ := p.Data.Get("intent")
 	p, texts, err := p.Detach(slices.DeleteFunc(freeTexts(p.Action), func(member string) bool {
@@ -60,8 +63,8 @@ func freeTexts(action string) []string {
 }
 
 // Detach replaces texts in payload.data by their digests, and returns the texts. Name a member like "input",
-// or like "meta.notes" if it is inside another one. For data.input and every member that is not a string, the text is its canonical JSON.
-// Members that are missing or empty, or have digests already, stay unchanged.
+// or like "meta.notes" if it is inside another one. For data.input and every member that is not a string, the text is
+// its canonical JSON. Members that are missing or empty, or have digests already, stay unchanged.
 func (p *Payload) Detach(members ...string) (*Payload, []detached.Text, error) {
 	d := detacher{data: make([]byte, 0, dataUsualBytes)}
 	err := d.object(p.Data, "", members)
@@ -71,6 +74,7 @@ func (p *Payload) Detach(members ...string) (*Payload, []detached.Text, error) {
 	if len(d.texts) == 0 {
 		return p, nil, nil
 	}
+
 	changed := *p
 	changed.Data, err = pci.Parse(d.data, pci.Limits{})
 	if err != nil {
@@ -140,37 +144,46 @@ func (d *detacher) digest(name string, v pci.Value) error {
 		d.data = v.AppendCanonical(d.data)
 		return nil
 	}
+
 	_, _ = rand.Read(t.Salt[:]) // it never fails
 	digest, err := t.Digest()
 	if err != nil {
 		return fmt.Errorf("data.%s: %w", name, err)
 	}
+
 	d.texts = append(d.texts, t)
 	d.data = digest.AppendCanonical(d.data)
 	return nil
 }
 
-// EntryTexts returns texts beside the ledger, beginning with those of one entry. It needs the same token as [Client.Texts].
+// EntryTexts returns texts beside the ledger, beginning with those of one entry. It needs the same token as
+// [Client.Texts].
 func (c *Client) EntryTexts(ctx context.Context, from int64, token string) (*EntryTexts, error) {
 	q := url.Values{"from": {strconv.FormatInt(from, 10)}}
 	if c.cfg.Stale {
 		q.Set("consistency", "stale")
 	}
-	return read[EntryTexts](ctx, c, fmt.Sprintf("read the texts beside the entries from %d on", from), request{path: "/v1/texts", query: q, token: token})
+	return read[EntryTexts](ctx, c, fmt.Sprintf("read the texts beside the entries from %d on", from), request{
+		path:  "/v1/texts",
+		query: q,
+		token: token,
+	})
 }
 
-// AddCommands adds the commands of steps that did not come from an agent CLI, if the region has them as texts. The token is the same as for
-// [Client.Texts]. It stops if the region does not answer, or does not show them.
+// AddCommands adds the commands of steps that did not come from an agent CLI, if the region has them as texts. The
+// token is the same as for [Client.Texts]. It stops if the region does not answer, or does not show them.
 func (c *Client) AddCommands(ctx context.Context, calls []Call, token string) {
 	for i := range calls {
 		call := &calls[i]
 		if call.Command != "" || call.Host != "" || call.Digest == "" { // the command of an agent CLI is on its machine
 			continue
 		}
+
 		texts, err := c.Texts(ctx, call.Digest, token)
 		if err != nil && !errors.Is(err, ErrNotFound) {
 			return
 		}
+
 		for _, t := range texts {
 			var input struct{ Command string }
 			if json.Unmarshal([]byte(t.Text), &input) == nil && input.Command != "" {
@@ -180,8 +193,9 @@ func (c *Client) AddCommands(ctx context.Context, calls []Call, token string) {
 	}
 }
 
-// Texts returns the texts that the region stores for a proof. The id is that of [Client.Receipt]. There are none if the proof had none,
-// or if they were erased. The token is a reader token ([ReaderToken]), or "" if the node has opened its entries.
+// Texts returns the texts that the region stores for a proof. The id is that of [Client.Receipt]. There are none if the
+// proof had none, or if they were erased. The token is a reader token ([ReaderToken]), or "" if the node has opened its
+// entries.
 func (c *Client) Texts(ctx context.Context, id, token string) ([]detached.Text, error) {
 	what := "read the texts of proof " + id
 	body, err := c.raw(ctx, what, request{path: "/v1/proofs/" + escape(id) + "/texts", token: token}, "")

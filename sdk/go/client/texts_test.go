@@ -12,7 +12,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestTextsAreBesideTheLedger: an entry does not contain an agent's texts. They can be read until an operator erases them.
+// TestTextsAreBesideTheLedger: an entry does not contain an agent's texts. They can be read until an operator erases
+// them.
 //
 //test:e2e
 func TestTextsAreBesideTheLedger(t *testing.T) {
@@ -21,26 +22,31 @@ func TestTextsAreBesideTheLedger(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer node.Stop()
+
 	c, err := client.New(client.Config{URLs: []string{node.URL}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	key := pci.NewKeyFromSeed([32]byte{9})
 	const about, input = "Writes to Ada Lovelace.", "ada@example.org"
 	s, err := c.OpenSession(t.Context(), "mail", client.Sender{Key: key})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	receipt, err := s.Do(t.Context(), client.Action{Operation: "read a mail", Type: "read", Input: map[string]any{"to": input}, Description: about},
 		func(context.Context) error { return nil })
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	bundle, err := c.Bundle(t.Context(), receipt.Digest, true)
 	if err != nil || strings.Contains(string(bundle), input) || strings.Contains(string(bundle), about) || !strings.Contains(string(bundle), `"sha256"`) {
 		t.Errorf("the entry has the text itself: %s, %v", bundle, err)
 	}
+
 	texts := func() (found []string) {
 		list, err := c.Texts(t.Context(), receipt.Digest, "")
 		if err != nil {
@@ -55,11 +61,15 @@ func TestTextsAreBesideTheLedger(t *testing.T) {
 	if got, want := texts(), []string{about, `{"to":"` + input + `"}`}; !slices.Equal(got, want) {
 		t.Errorf("the region keeps %q, want %q", got, want)
 	}
+
 	erase, err := pci.FromGo(map[string]any{"agent_id": receipt.AgentID})
 	if err != nil {
 		t.Fatal(err)
 	}
-	proof, err := c.Complete(t.Context(), &client.Payload{Action: "text.erase", Data: erase, StateHash: new(string)}, client.Sender{Key: node.Operator})
+
+	proof, err := c.Complete(t.Context(), &client.Payload{Action: "text.erase", Data: erase, StateHash: new(string)}, client.Sender{
+		Key: node.Operator,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -78,6 +88,7 @@ func TestSigningTexts(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		signer.Key = pci.NewKeyFromSeed([32]byte{9})
 		proof, err := client.Complete(p, signer, known)
 		if err != nil {
@@ -85,6 +96,7 @@ func TestSigningTexts(t *testing.T) {
 		}
 		return proof
 	}
+
 	for mode, texts := range map[string]int{"": 3, client.TextsBeside: 3, client.TextsNone: 0, client.TextsPlain: 0} {
 		proof := sign(payload, client.Sender{Texts: mode}, client.Context{})
 		data := string(proof.Payload.Data.AppendCanonical(nil))
@@ -93,12 +105,14 @@ func TestSigningTexts(t *testing.T) {
 			t.Errorf("%q: %d texts beside %s", mode, len(proof.Texts), data)
 		}
 	}
+
 	other := strings.Replace(payload, `"intent":"move"`, `"intent":"go on"`, 1)
 	for plain, texts := range map[bool]int{true: 3, false: 4} {
 		if proof := sign(other, client.Sender{}, client.Context{PlainIntent: plain}); len(proof.Texts) != texts {
 			t.Errorf("where an intent must be plain (%t): %d texts", plain, len(proof.Texts))
 		}
 	}
+
 	p, err := client.ParsePayload([]byte(payload))
 	if err != nil {
 		t.Fatal(err)

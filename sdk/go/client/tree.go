@@ -9,7 +9,8 @@ import (
 // linkBytesMax limits the answer of a parent. A chain is part of a bundle, which has at most 512 KiB.
 const linkBytesMax = 516 << 10
 
-// Tree returns the region's parent and at most limit children, beginning with the first name after the given one. A limit of 0 means the node's default.
+// Tree returns the region's parent and at most limit children, beginning with the first name after the given one. A
+// limit of 0 means the node's default.
 func (c *Client) Tree(ctx context.Context, after string, limit int) (*Tree, error) {
 	return get[Tree](ctx, c, "read the tree", "/v1/tree", query("after", after, "limit", number(limit)))
 }
@@ -23,13 +24,19 @@ type LinkQuery struct {
 	Stale         bool    // as [Config.Stale]
 }
 
-// Link returns a child's last anchor and newest chain, and checks neither. The client needs a [ReaderToken] by the cosign key of the child's region.
+// Link returns a child's last anchor and newest chain, and checks neither. The client needs a [ReaderToken] by the
+// cosign key of the child's region.
 func (c *Client) Link(ctx context.Context, q LinkQuery) (*ChildLink, error) {
 	var pending []string
 	for _, index := range q.Pending {
 		pending = append(pending, strconv.FormatInt(index, 10))
 	}
-	r := request{path: "/v1/tree/" + escape(q.Child) + "/" + escape(q.Region), query: query("have", number(q.Have), "pending", strings.Join(pending, ",")), bytesMax: linkBytesMax}
+
+	r := request{
+		path:     "/v1/tree/" + escape(q.Child) + "/" + escape(q.Region),
+		query:    query("have", number(q.Have), "pending", strings.Join(pending, ",")),
+		bytesMax: linkBytesMax,
+	}
 	if q.Patterns {
 		r.query.Set("patterns", "1")
 	}
@@ -39,14 +46,14 @@ func (c *Client) Link(ctx context.Context, q LinkQuery) (*ChildLink, error) {
 	return read[ChildLink](ctx, c, "read the last anchor", r)
 }
 
-// RootBundle is like [Client.Bundle], but the federation document of the tree's root is enough to verify its result. It waits until the
-// root has certified an anchor that covers the entry.
+// RootBundle is like [Client.Bundle], but the federation document of the tree's root is enough to verify its result. It
+// waits until the root has certified an anchor that covers the entry.
 func (c *Client) RootBundle(ctx context.Context, id string) ([]byte, error) {
 	return c.bundle(ctx, "get the bundle of "+id, "/v1/proofs/"+escape(id)+"/bundle", FinalityRoot)
 }
 
-// SessionRootBundle is [Client.RootBundle] for the last entry of a session. The bundle also proves the session's state if the region has
-// no newer certificate than the anchored one.
+// SessionRootBundle is [Client.RootBundle] for the last entry of a session. The bundle also proves the session's state
+// if the region has no newer certificate than the anchored one.
 func (c *Client) SessionRootBundle(ctx context.Context, id string) ([]byte, error) {
 	return c.bundle(ctx, "get the bundle of session "+id, "/v1/sessions/"+escape(id)+"/bundle", FinalityRoot)
 }

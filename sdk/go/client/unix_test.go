@@ -22,37 +22,53 @@ func TestUnixSocket(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer os.RemoveAll(dir)
+
 	path := filepath.Join(dir, "a node.sock")
 	l, err := net.Listen("unix", path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	server := &http.Server{ReadHeaderTimeout: check.Patience, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Set("Content-Type", client.MediaJSON)
-		_, _ = w.Write([]byte(`{"region":"` + strings.TrimPrefix(r.URL.Path, "/v1/") + `"}`))
-	})}
+
+	server := &http.Server{
+		ReadHeaderTimeout: check.Patience,
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("Content-Type", client.MediaJSON)
+			_, _ = w.Write([]byte(`{"region":"` + strings.TrimPrefix(r.URL.Path, "/v1/") + `"}`))
+		}),
+	}
+
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(l) }()
 	c, err := client.New(client.Config{URLs: []string{"unix://" + path}, RetriesMax: -1})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	p, err := c.Policy(t.Context())
 	if err != nil || p.Region != "policy" {
 		t.Errorf("the policy has region %q (%v), want what the server wrote", p.Region, err)
 	}
+
 	c.Close()
 	if err := server.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	<-served
-	if _, err = c.Policy(t.Context()); err == nil || !strings.Contains(err.Error(), path) || strings.Contains(err.Error(), ".invalid") {
+	_, err = c.Policy(t.Context())
+	if err == nil || !strings.Contains(err.Error(), path) || strings.Contains(err.Error(), ".invalid") {
 		t.Errorf("after the node has stopped the error is %v, want one that names %s and no made-up host", err, path)
 	}
 }
 
 func TestUnixURLs(t *testing.T) {
-	for url, ok := range map[string]bool{"unix:///run/bizra.sock": true, "unix://": false, "unix:///": false, "unix://run/bizra.sock": false, "unix:///a?b=c": false} {
+	for url, ok := range map[string]bool{
+		"unix:///run/bizra.sock": true,
+		"unix://":                false,
+		"unix:///":               false,
+		"unix://run/bizra.sock":  false,
+		"unix:///a?b=c":          false,
+	} {
 		if _, err := client.New(client.Config{URLs: []string{url}}); (err == nil) != ok {
 			t.Errorf("New with %q: %v, want success: %v", url, err, ok)
 		}

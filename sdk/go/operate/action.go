@@ -1,7 +1,9 @@
-// Package operate submits the actions that need no session: those of a region's operators, trades in the market, and patterns.
+// Package operate submits the actions that need no session: those of a region's operators, trades in the market, and
+// patterns.
 //
-// An [Action] says what to do. An agent submits it with [Action.Submit]. An [Operator] also collects the signatures of other operators,
-// changes voters and proposes federation documents. A refusal is always an error. The package keeps no state and writes no file.
+// An [Action] says what to do. An agent submits it with [Action.Submit]. An [Operator] also collects the signatures of
+// other operators, changes voters and proposes federation documents. A refusal is always an error. The package keeps no
+// state and writes no file.
 package operate
 
 import (
@@ -35,16 +37,19 @@ func (a Action) Submit(ctx context.Context, c *client.Client, by client.Sender) 
 	if err != nil {
 		return nil, usage.Mark(err)
 	}
+
 	proof, err := c.Complete(ctx, &client.Payload{Action: a.Name, Data: value, StateHash: new("")}, by)
 	if err != nil {
 		return nil, err
 	}
+
 	var r *client.Receipt
 	if a.document == nil {
 		r, err = c.Submit(ctx, proof.Submission())
 	} else {
 		r, err = c.Adopt(ctx, a.document, proof.Canonical())
 	}
+
 	if err == nil {
 		err = r.Err()
 	}
@@ -54,7 +59,8 @@ func (a Action) Submit(ctx context.Context, c *client.Client, by client.Sender) 
 	return r, err
 }
 
-// TakesAway reports whether an action can take a right or a text away. A restore from an earlier backup would undo that.
+// TakesAway reports whether an action can take a right or a text away. A restore from an earlier backup would undo
+// that.
 func (a Action) TakesAway() bool {
 	return slices.Contains([]string{fsm.ActionAgentRevoke, fsm.ActionTextErase, fsm.ActionChildRemove, fsm.ActionFederationAdopt, fsm.ActionFederationApprove}, a.Name) || a.leaves() != ""
 }
@@ -87,7 +93,16 @@ type Agent struct {
 
 // RegisterAgent makes the region accept an agent's proofs.
 func RegisterAgent(a Agent) Action {
-	return Action{Name: fsm.ActionAgentRegister, Data: map[string]any{"agent_id": a.ID, "agent_type": a.Type, "owner": a.Owner, "public_key": a.Key.String(), "approver": a.Approver}}
+	return Action{
+		Name: fsm.ActionAgentRegister,
+		Data: map[string]any{
+			"agent_id":   a.ID,
+			"agent_type": a.Type,
+			"owner":      a.Owner,
+			"public_key": a.Key.String(),
+			"approver":   a.Approver,
+		},
+	}
 }
 
 // RevokeAgent makes the region refuse an agent's proofs. reason may be "".
@@ -112,19 +127,27 @@ func Erase(e Erasure) Action {
 	return a
 }
 
-// InviteMember announces a join token by its public key. One node that trusts the document may use it, and is then a member until the given time.
+// InviteMember announces a join token by its public key. One node that trusts the document may use it, and is then a
+// member until the given time.
 func InviteMember(token federation.Key, d *federation.Document, until time.Time) Action {
-	return Action{Name: fsm.ActionMemberInvite, Data: map[string]any{"token": token.String(), "digest": digestOf(d), "until": until.UnixMilli()}}
+	return Action{
+		Name: fsm.ActionMemberInvite,
+		Data: map[string]any{"token": token.String(), "digest": digestOf(d), "until": until.UnixMilli()},
+	}
 }
 
-// Pay pays millionths of a credit to an owner. An operator pays from the treasury, and an agent from the credits of its owner.
+// Pay pays millionths of a credit to an owner. An operator pays from the treasury, and an agent from the credits of its
+// owner.
 func Pay(owner string, micro int64) Action {
 	return Action{Name: fsm.ActionMarketPay, Data: map[string]any{"to": owner, "amount_micro": micro}}
 }
 
 // Issue gets a license for free units of a resource, and declares the price at which anybody may buy it.
 func Issue(resource string, units, priceMicro int64) Action {
-	return Action{Name: fsm.ActionMarketIssue, Data: map[string]any{"resource": resource, "quantity": units, "price_micro": priceMicro}}
+	return Action{
+		Name: fsm.ActionMarketIssue,
+		Data: map[string]any{"resource": resource, "quantity": units, "price_micro": priceMicro},
+	}
 }
 
 // Reassess declares the price of a license again.
@@ -134,7 +157,10 @@ func Reassess(license, priceMicro int64) Action {
 
 // Buy buys a license for at most limitMicro, and declares its new price.
 func Buy(license, limitMicro, priceMicro int64) Action {
-	return Action{Name: fsm.ActionMarketBuy, Data: map[string]any{"license": license, "limit_micro": limitMicro, "price_micro": priceMicro}}
+	return Action{
+		Name: fsm.ActionMarketBuy,
+		Data: map[string]any{"license": license, "limit_micro": limitMicro, "price_micro": priceMicro},
+	}
 }
 
 // Release gives a license back, without payment.

@@ -15,25 +15,29 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
-// RegionChanges describes what the next federation document changes, with a line for each region. copied has the number of entries that the
-// node has executed of each other region's ledger.
+// RegionChanges describes what the next federation document changes, with a line for each region. copied has the number
+// of entries that the node has executed of each other region's ledger.
 func RegionChanges(was, next *federation.Document, copied map[string]int64) (lines []string) {
 	for i := range was.Regions {
 		if _, stays := next.Region(was.Regions[i].Name); !stays {
 			lines = append(lines, was.Regions[i].Name+": leaves the federation")
 		}
 	}
+
 	for i := range next.Regions {
 		r := &next.Regions[i]
 		old, known := was.Region(r.Name)
 		var changes []string
 		switch {
 		case !known:
-			old, changes = &federation.Region{OperatorsNeeded: 1}, []string{"joins the federation"}
+			old = &federation.Region{OperatorsNeeded: 1}
+			changes = []string{"joins the federation"}
 		case old.Generation != r.Generation:
 			changes = []string{"returns with new keys and a new ledger"}
 			if r.Keeps.Entries > 0 {
-				changes = []string{fmt.Sprintf("returns with new keys and the first %d entries of its ledger", r.Keeps.Entries)}
+				changes = []string{
+					fmt.Sprintf("returns with new keys and the first %d entries of its ledger", r.Keeps.Entries),
+				}
 				if lost := copied[r.Name] - r.Keeps.Entries; lost > 0 {
 					changes = append(changes, fmt.Sprintf("may change or drop the %d entries after them that were copied here", lost))
 				}
@@ -41,10 +45,13 @@ func RegionChanges(was, next *federation.Document, copied map[string]int64) (lin
 		case old.LogKey != r.LogKey || old.CosignKey != r.CosignKey:
 			changes = []string{"gets new keys"}
 		}
-		if changes = append(changes, partChanges(old, r)...); len(changes) > 0 {
+
+		changes = append(changes, partChanges(old, r)...)
+		if len(changes) > 0 {
 			lines = append(lines, r.Name+": "+strings.Join(changes, "; "))
 		}
 	}
+
 	return lines
 }
 
@@ -66,7 +73,9 @@ func partChanges(was, next *federation.Region) (changes []string) {
 			changes = append(changes, fmt.Sprintf(format, args...))
 		}
 	}
-	added, removed := keysBeside(next.Operators, was.Operators), keysBeside(was.Operators, next.Operators)
+
+	added := keysBeside(next.Operators, was.Operators)
+	removed := keysBeside(was.Operators, next.Operators)
 	add(added != "", "adds operators %s", added)
 	add(removed != "", "removes operators %s", removed)
 	retired := keysBeside(next.Retired, was.Retired)
@@ -79,9 +88,11 @@ func partChanges(was, next *federation.Region) (changes []string) {
 		}
 		add(!slices.ContainsFunc(was.Voters, same), "lists voter %s", strings.Join(append([]string{v.Name, fmt.Sprintf("%.16s…", v.NodeKey)}, v.Addresses...), " "))
 	}
+
 	for _, v := range was.Voters {
 		add(!slices.ContainsFunc(next.Voters, func(now federation.Voter) bool { return now.Name == v.Name }), "no longer lists voter %s", v.Name)
 	}
+
 	if next.Market != nil {
 		now := DescribeMarket(next.Market)
 		add(was.Market == nil || now != DescribeMarket(was.Market), "has a market with %s", now)
@@ -109,12 +120,15 @@ func ConstitutionChanges(was, next *federation.Document) string {
 		_ = json.Indent(&texts[i], whole.Canonical(), "", "  ") // the canonical form is valid JSON
 		texts[i].WriteByte('\n')
 	}
+
 	text := diff.Diff("", texts[0].Bytes(), "", texts[1].Bytes())
 	_, lines, _ := strings.Cut(string(text), "@@")
 	if lines == "" {
 		return ""
 	}
-	return fmt.Sprintf("--- constitution of version %d, in force\n+++ constitution of version %d, proposed\n@@%s", was.Version, next.Version, lines)
+
+	return fmt.Sprintf("--- constitution of version %d, in force\n+++ constitution of version %d, proposed\n@@%s",
+		was.Version, next.Version, lines)
 }
 
 // ApprovalsMissing returns a sentence about the approvals that a document still needs, or "" if it has enough.
@@ -122,8 +136,11 @@ func ConstitutionChanges(was, next *federation.Document) string {
 func ApprovalsMissing(was, next *federation.Document, approved []string) string {
 	var concerned []string
 	if next != nil {
-		concerned = slices.DeleteFunc(was.ChangedRegions(next), func(name string) bool { return slices.Contains(approved, name) })
+		concerned = slices.DeleteFunc(was.ChangedRegions(next), func(name string) bool {
+			return slices.Contains(approved, name)
+		})
 	}
+
 	more := federation.DecisionQuorum(len(was.Regions)) - len(approved)
 	names := strings.Join(concerned, " and ")
 	switch {
@@ -134,6 +151,7 @@ func ApprovalsMissing(was, next *federation.Document, approved []string) string 
 	case names == "":
 		return fmt.Sprintf("It needs the approval of %d more.", more)
 	}
+
 	return fmt.Sprintf("It needs the approval of %d more, also of %s, which it changes.", more, names)
 }
 
@@ -142,7 +160,8 @@ func DescribeMarket(rules *market.Rules) string {
 	var offers []string
 	for _, r := range market.ResourcesByName() {
 		if rules.Capacity[r] > 0 {
-			offers = append(offers, fmt.Sprintf("%v %d at %s", r, rules.Capacity[r], market.FormatCredits(rules.UnitPrice[r])))
+			offers = append(offers, fmt.Sprintf("%v %d at %s",
+				r, rules.Capacity[r], market.FormatCredits(rules.UnitPrice[r])))
 		}
 	}
 	return fmt.Sprintf("%s credits; %s", market.FormatCredits(rules.Supply), strings.Join(offers, ", "))

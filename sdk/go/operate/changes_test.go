@@ -7,18 +7,23 @@ import (
 	"github.com/bizra/bizra/fsm/federation"
 )
 
-// TestRegionChanges: whoever approves a document learns that a region has new keys, and how much of its ledger may be lost.
+// TestRegionChanges: whoever approves a document learns that a region has new keys, and how much of its ledger may be
+// lost.
 func TestRegionChanges(t *testing.T) {
 	of := func(r federation.Region) *federation.Document {
 		r.Name = "eu"
 		return &federation.Document{Regions: []federation.Region{r}}
 	}
 	for want, next := range map[string]federation.Region{
-		"eu: gets new keys":                                                {CosignKey: federation.Key{1}},
-		"eu: returns with new keys and a new ledger":                       {Generation: 2},
-		"eu: returns with new keys and the first 90 entries of its ledger": {Generation: 2, Keeps: federation.Kept{Entries: 90}},
+		"eu: gets new keys":                          {CosignKey: federation.Key{1}},
+		"eu: returns with new keys and a new ledger": {Generation: 2},
+		"eu: returns with new keys and the first 90 entries of its ledger": {
+			Generation: 2,
+			Keeps:      federation.Kept{Entries: 90},
+		},
 		"eu: returns with new keys and the first 70 entries of its ledger; may change or drop the 20 entries after them that were copied here": {
-			Generation: 2, Keeps: federation.Kept{Entries: 70}},
+			Generation: 2, Keeps: federation.Kept{Entries: 70},
+		},
 	} {
 		if got := RegionChanges(of(federation.Region{}), of(next), map[string]int64{"eu": 90}); !slices.Equal(got, []string{want}) {
 			t.Errorf("got %q, want %q", got, want)

@@ -35,12 +35,16 @@ func Proposed(ctx context.Context, c *client.Client, digits string) (*federation
 	if err != nil {
 		return nil, err
 	}
-	found := slices.DeleteFunc(st.Proposals, func(p client.Proposal) bool { return !strings.HasPrefix(p.Digest, digits) })
+
+	found := slices.DeleteFunc(st.Proposals, func(p client.Proposal) bool {
+		return !strings.HasPrefix(p.Digest, digits)
+	})
 	if len(found) == 0 {
 		return nil, usage.Errorf("this node knows no proposed document whose digest begins with %q: `bizra federation status` lists them, and a new one arrives within seconds", digits)
 	}
 	if len(found) > 1 {
-		return nil, usage.Errorf("%d proposed documents have a digest that begins with %q: give more digits", len(found), digits)
+		return nil, usage.Errorf("%d proposed documents have a digest that begins with %q: give more digits",
+			len(found), digits)
 	}
 	return Document(ctx, c, found[0].Digest)
 }
@@ -51,6 +55,7 @@ func Document(ctx context.Context, c *client.Client, digest string) (*federation
 	if err != nil {
 		return nil, err
 	}
+
 	d, err := federation.Parse(text)
 	if err == nil && digestOf(d) != digest {
 		err = errors.New("it has another digest")
@@ -68,7 +73,8 @@ type Proposal struct {
 	Approved []string // otherwise the regions that have approved it, as far as the node knows
 }
 
-// Propose puts the next document in force. In a federation of several regions, it approves the document for the operator's region instead.
+// Propose puts the next document in force. In a federation of several regions, it approves the document for the
+// operator's region instead.
 func (o *Operator) Propose(ctx context.Context, was, next *federation.Document) (Proposal, error) {
 	digest := digestOf(next)
 	send := func(action string) (*client.Receipt, error) {
@@ -81,10 +87,12 @@ func (o *Operator) Propose(ctx context.Context, was, next *federation.Document) 
 		}
 		o.note("the other region has voted, so the recovery key alone cannot remove it")
 	}
+
 	r, err := send(fsm.ActionFederationApprove)
 	if err != nil {
 		return Proposal{Receipt: r}, err
 	}
+
 	approved := []string{r.Region}
 	if st, err := o.Client.FederationStatus(ctx); err == nil { // without it, the list is only less complete
 		for _, p := range st.Proposals {
@@ -96,11 +104,12 @@ func (o *Operator) Propose(ctx context.Context, was, next *federation.Document) 
 			approved = was.RegionNames()
 		}
 	}
+
 	return Proposal{Receipt: r, Approved: approved}, nil
 }
 
-// WithConstitution returns the next version of a document with another constitution. It keeps whether unknown agents are registered.
-// It returns nil if that constitution is in force already.
+// WithConstitution returns the next version of a document with another constitution. It keeps whether unknown agents
+// are registered. It returns nil if that constitution is in force already.
 func WithConstitution(was *federation.Document, law *constitution.Constitution) (*federation.Document, error) {
 	next := was.Next()
 	next.Constitution = *law

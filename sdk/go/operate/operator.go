@@ -36,13 +36,14 @@ type UnfinishedError struct {
 	Federation, Region string
 	Needed, Have       int64
 	Signed             *federation.Cosigners // for the next operator
-	// Leaves is the key of the voter that the action removes or replaces. The next operator must name the voter by it, because a
-	// dishonest node could give the same name to another voter.
+	// Leaves is the key of the voter that the action removes or replaces. The next operator must name the voter by it,
+	// because a dishonest node could give the same name to another voter.
 	Leaves string
 }
 
 func (e *UnfinishedError) Error() string {
-	return fmt.Sprintf("region %s of %s needs %d operators for this, and %d signed", e.Region, e.Federation, e.Needed, e.Have)
+	return fmt.Sprintf("region %s of %s needs %d operators for this, and %d signed",
+		e.Region, e.Federation, e.Needed, e.Have)
 }
 
 // Do is [Action.Submit] with the signatures of all operators that the action needs.
@@ -72,35 +73,43 @@ func (o *Operator) cosign(ctx context.Context, a Action) error {
 	if op, _ := a.Data["op"].(string); !fsm.ChangesRegion(a.Name, op) {
 		return nil
 	}
+
 	doc, region, err := InForce(ctx, o.Client)
 	if err != nil {
 		return err
 	}
+
 	own, ok := doc.Region(region)
 	if !ok || own.OperatorsNeeded < 2 || !own.IsOperator(o.Key.Public()) { // the recovery key needs no cosigners
 		return nil
 	}
+
 	signed := &federation.Cosigners{AtMillis: time.Now().UnixMilli()}
 	if o.continues() {
 		signed.AtMillis, signed.Signatures = o.Signed.AtMillis, slices.Clone(o.Signed.Signatures)
 		o.note("you sign for region %s of federation %s, with %d others", region, doc.Name, len(signed.Signatures))
 	}
+
 	for _, k := range o.Cosigners {
 		if !own.IsOperator(k.Public()) {
 			return fmt.Errorf("--cosigner: the key %v does not belong to an operator of region %s: `bizra federation show` lists them", federation.Key(k.Public()), region)
 		}
 	}
+
 	if err := doc.Cosign(region, a.Name, a.Data, signed, o.Cosigners...); err != nil {
 		return err
 	}
+
 	plain, err := pci.FromGo(a.Data)
 	if err != nil {
 		return err
 	}
+
 	operators := doc.Cosigned(region, a.Name, plain, signed)
 	if len(operators) < len(signed.Signatures) {
 		return ErrCosignature
 	}
+
 	again := slices.Contains(operators, o.Key.Public())
 	if !again {
 		operators = append(operators, o.Key.Public())
@@ -113,5 +122,13 @@ func (o *Operator) cosign(ctx context.Context, a Action) error {
 			return err
 		}
 	}
-	return &UnfinishedError{Federation: doc.Name, Region: region, Needed: own.OperatorsNeeded, Have: int64(len(operators)), Signed: signed, Leaves: a.leaves()}
+
+	return &UnfinishedError{
+		Federation: doc.Name,
+		Region:     region,
+		Needed:     own.OperatorsNeeded,
+		Have:       int64(len(operators)),
+		Signed:     signed,
+		Leaves:     a.leaves(),
+	}
 }

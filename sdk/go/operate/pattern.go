@@ -18,6 +18,7 @@ func Elevate(ctx context.Context, c *client.Client, by client.Sender, p pattern.
 	if err != nil {
 		return nil, err
 	}
+
 	p.Region, p.Potential = policy.Region, pattern.Potential(p.Belief, p.Entropy)
 	data, err := pci.FromGo(p.Data())
 	if err != nil {
@@ -29,12 +30,14 @@ func Elevate(ctx context.Context, c *client.Client, by client.Sender, p pattern.
 	return Action{Name: pattern.Action, Data: p.Data()}.Submit(ctx, c, by)
 }
 
-// Elevated returns a shared pattern and the key that signed it. It checks that the pattern's proof is signed and has this digest.
+// Elevated returns a shared pattern and the key that signed it. It checks that the pattern's proof is signed and has
+// this digest.
 func Elevated(ctx context.Context, c *client.Client, digest string) (*client.PatternRecord, federation.Key, error) {
 	p, err := c.Pattern(ctx, digest)
 	if err != nil {
 		return nil, federation.Key{}, err
 	}
+
 	env, err := pci.DecodeCanonical(p.Proof)
 	if err == nil {
 		err = env.Verify()

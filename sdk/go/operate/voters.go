@@ -25,8 +25,8 @@ type NewVoter struct {
 	Addresses []string // multiaddrs without /p2p
 }
 
-// VoterChange is a change of a region's voters. With both Joins and Leaves, one voter replaces the other. Leads makes a voter the leader,
-// and excludes the other two. Voters are named by their name, key or peer ID.
+// VoterChange is a change of a region's voters. With both Joins and Leaves, one voter replaces the other. Leads makes a
+// voter the leader, and excludes the other two. Voters are named by their name, key or peer ID.
 type VoterChange struct {
 	Joins         *NewVoter
 	Leaves, Leads string
@@ -43,7 +43,8 @@ func (o *Operator) Resolve(v VoterChange, s *client.Status) (_ VoterChange, err 
 			err = fmt.Errorf("region %s has no voter with the key %s: `bizra status` lists them", s.Region, v.Leaves)
 		}
 	case o.continues(): // the others signed for a key, which must not depend on a name from a node that may lie
-		err = usage.Errorf("%q: with --cosigner, name the voter by its key, as in the other operator's command", v.Leaves)
+		err = usage.Errorf("%q: with --cosigner, name the voter by its key, as in the other operator's command",
+			v.Leaves)
 	default:
 		v.Leaves, err = voterKey(s, v.Leaves)
 	}
@@ -59,16 +60,22 @@ func (v VoterChange) Action() Action {
 	case v.Joins == nil:
 		data = map[string]any{"op": fsm.VoterRemove, "node": v.Leaves}
 	default:
-		data = map[string]any{"op": fsm.VoterAdd, "node": v.Joins.Key.String(), "name": v.Joins.Name, "addresses": append([]string{}, v.Joins.Addresses...)}
+		data = map[string]any{
+			"op":        fsm.VoterAdd,
+			"node":      v.Joins.Key.String(),
+			"name":      v.Joins.Name,
+			"addresses": append([]string{}, v.Joins.Addresses...),
+		}
 		if v.Leaves != "" {
 			data["op"], data["replaces"] = fsm.VoterReplace, v.Leaves
 		}
 	}
+
 	return Action{Name: fsm.ActionRegionVoter, Data: data}
 }
 
-// Await waits until the node's status shows a change from [Operator.Resolve]. It ignores errors, because a node that leaves may not answer
-// for a while. If this takes long, it tells the operator once why.
+// Await waits until the node's status shows a change from [Operator.Resolve]. It ignores errors, because a node that
+// leaves may not answer for a while. If this takes long, it tells the operator once why.
 func (o *Operator) Await(ctx context.Context, v VoterChange) error {
 	for polls := 1; ; polls++ {
 		s, err := o.Client.Status(ctx)
@@ -122,5 +129,6 @@ func whatWaits(s *client.Status) string {
 			leader = v.Name
 		}
 	}
+
 	return "`bizra status` on " + leader + " says why"
 }

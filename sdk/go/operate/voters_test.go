@@ -15,8 +15,14 @@ func TestWhatVotersWaitFor(t *testing.T) {
 		second client.VoterStatus
 		want   string
 	}{
-		{client.VoterStatus{Name: "eu-2", Suffrage: client.SuffrageAwaited, Detail: "it does not answer"}, "start eu-2 if it is not running (it does not answer)"},
-		{client.VoterStatus{Name: "eu-2", Suffrage: "nonvoter", Detail: "it has 3 of 9 entries"}, "eu-2: it has 3 of 9 entries"},
+		{
+			client.VoterStatus{Name: "eu-2", Suffrage: client.SuffrageAwaited, Detail: "it does not answer"},
+			"start eu-2 if it is not running (it does not answer)",
+		},
+		{
+			client.VoterStatus{Name: "eu-2", Suffrage: "nonvoter", Detail: "it has 3 of 9 entries"},
+			"eu-2: it has 3 of 9 entries",
+		},
 		{client.VoterStatus{Name: "eu-2", Suffrage: "voter"}, "`bizra status` on eu-1 says why"},
 	} {
 		if got := whatWaits(&client.Status{Voters: []client.VoterStatus{leader, c.second}}); got != c.want {
@@ -29,7 +35,8 @@ func TestWhatVotersWaitFor(t *testing.T) {
 func TestResolve(t *testing.T) {
 	key := fsmtest.New(1, 1).Document.Regions[0].Voters[0].NodeKey.String()
 	s := &client.Status{Region: "eu", Voters: []client.VoterStatus{{Name: "eu-1", NodeKey: key, PeerID: "12D3KooW"}}}
-	first, second := &Operator{}, &Operator{Signed: &federation.Cosigners{Signatures: make([]federation.OperatorSignature, 1)}}
+	first := &Operator{}
+	second := &Operator{Signed: &federation.Cosigners{Signatures: make([]federation.OperatorSignature, 1)}}
 	for _, c := range []struct {
 		by     *Operator
 		leaves string
@@ -37,7 +44,8 @@ func TestResolve(t *testing.T) {
 	}{{first, "eu-1", true}, {first, "eu-2", false}, {first, "", false}, {second, key, true}, {second, "eu-1", false}} {
 		change, err := c.by.Resolve(VoterChange{Leaves: c.leaves}, s)
 		if (err == nil) != c.valid || c.valid && change.Action().leaves() != key {
-			t.Errorf("removing %q after other signatures (%v) gave %+v and %v, want valid: %v", c.leaves, c.by == second, change, err, c.valid)
+			t.Errorf("removing %q after other signatures (%v) gave %+v and %v, want valid: %v",
+				c.leaves, c.by == second, change, err, c.valid)
 		}
 	}
 }

@@ -1,8 +1,9 @@
-// Package predict answers a [wire.Question] with a constitution. Nodes use it for POST /v1/judgments. Clients can use it on their own
-// machine, if a text must stay there or no node can be reached. The result is the same. It decides nothing: only a region does.
+// Package predict answers a [wire.Question] with a constitution. Nodes use it for POST /v1/judgments. Clients can use
+// it on their own machine, if a text must stay there or no node can be reached. The result is the same. It decides
+// nothing: only a region does.
 //
-// The caller must provide what only a region knows, as [AgentStatus]: the agent's record and approvals. The package does no I/O.
-// A [Predictor] is safe for concurrent use.
+// The caller must provide what only a region knows, as [AgentStatus]: the agent's record and approvals. The package
+// does no I/O. A [Predictor] is safe for concurrent use.
 package predict
 
 import (
@@ -45,8 +46,8 @@ type AgentStatus struct {
 	Now      time.Time         // for mutes that end and records that recover
 }
 
-// Predict says whether a proof would pass. The error is a [*pci.Reject] if data does not have the form that the action needs,
-// or is a memory that a rule matches.
+// Predict says whether a proof would pass. The error is a [*pci.Reject] if data does not have the form that the action
+// needs, or is a memory that a rule matches.
 func (p *Predictor) Predict(q wire.Question, s AgentStatus) (*wire.Decision, error) {
 	data, err := pci.Parse(q.Data, pci.Limits{})
 	if err != nil {
@@ -58,7 +59,13 @@ func (p *Predictor) Predict(q wire.Question, s AgentStatus) (*wire.Decision, err
 	if scope, _ := data.Get("scope"); q.Action == memory.ActionStore && effect.Decide(p.constitution.Rules, memory.Effects(scope.String())).Verdict != effect.Allow {
 		return nil, pci.Rejectf(pci.RejectSchema, "a rule matches this memory, and only the region can judge that: submit it, since such a refusal does not count against the agent")
 	}
-	v, err := gate.Predict(p.constitution, q.Action, data, gate.Claims{Ihsan: q.IhsanScore, SNR: q.SNRScore, PolicyHash: q.PolicyHash, Approved: s.Approved})
+
+	v, err := gate.Predict(p.constitution, q.Action, data, gate.Claims{
+		Ihsan:      q.IhsanScore,
+		SNR:        q.SNRScore,
+		PolicyHash: q.PolicyHash,
+		Approved:   s.Approved,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -67,10 +74,18 @@ func (p *Predictor) Predict(q wire.Question, s AgentStatus) (*wire.Decision, err
 
 // decisionOf combines the constitution's verdict with the agent's record. The earlier gate decides.
 func decisionOf(v *gate.Decision, q *wire.Question, s *AgentStatus) *wire.Decision {
-	out := &wire.Decision{DecidedBy: string(v.DecidedBy), ToPass: v.ToPass(), Region: s.Region, PolicyHash: v.PolicyHash, Agent: s.Agent}
-	if v.Step != nil {
-		out.Fate, out.Ruling = &v.Step.Scores, v.Step.RuleDecision
+	out := &wire.Decision{
+		DecidedBy:  string(v.DecidedBy),
+		ToPass:     v.ToPass(),
+		Region:     s.Region,
+		PolicyHash: v.PolicyHash,
+		Agent:      s.Agent,
 	}
+	if v.Step != nil {
+		out.Fate = &v.Step.Scores
+		out.Ruling = v.Step.RuleDecision
+	}
+
 	switch v.DecidedBy {
 	case gate.ByNone:
 		out.Message = "The proof would pass."
@@ -78,14 +93,18 @@ func decisionOf(v *gate.Decision, q *wire.Question, s *AgentStatus) *wire.Decisi
 		out.Message = v.Step.Message
 	case gate.ByScores:
 		f := &v.Step.Scores
-		out.Message = fmt.Sprintf("The FATE score is %.4f, but must be at least %.4g; the weakest part is %v.", f.Composite, f.Threshold, f.Weakest)
+		out.Message = fmt.Sprintf("The FATE score is %.4f, but must be at least %.4g; the weakest part is %v.",
+			f.Composite, f.Threshold, f.Weakest)
 	default:
 		out.Message = strings.Join(out.ToPass, "; ") + "."
 	}
+
 	if by, message := s.refuses(q); by != "" && earlier(by, v.DecidedBy) {
-		out.DecidedBy, out.Message = by, message
+		out.DecidedBy = by
+		out.Message = message
 		out.ToPass = append([]string{message}, out.ToPass...)
 	}
+
 	out.Passed = out.DecidedBy == wire.DecidedByNone
 	return out
 }

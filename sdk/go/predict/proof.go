@@ -11,6 +11,7 @@ func ParseProof(text []byte, claims gate.Claims) (action string, data pci.Value,
 	if text, _, err = detached.Split(text); err != nil {
 		return "", data, claims, err
 	}
+
 	v, err := pci.Parse(text, pci.Limits{BytesMax: 2 * pci.EnvelopeBytesMax})
 	if err != nil {
 		return "", data, claims, err
@@ -22,11 +23,14 @@ func ParseProof(text []byte, claims gate.Claims) (action string, data pci.Value,
 		}
 		return env.Payload.Action, env.Payload.Data, gate.Claims{Ihsan: env.Metadata.IhsanScore, SNR: env.Metadata.SNRScore, PolicyHash: env.Payload.PolicyHash}, nil
 	}
+
 	o := pci.ReadObject(v)
 	action = o.Text("action", 128)
-	if data, _ = o.Any("data"); data.Kind() != pci.ObjectKind {
+	data, _ = o.Any("data")
+	if data.Kind() != pci.ObjectKind {
 		o.Fault(`data is missing or not an object: a bare payload is {"action": …, "data": {…}}`)
 	}
+
 	o.OptionalText("state_hash", 64)
 	return action, data, claims, o.Done()
 }

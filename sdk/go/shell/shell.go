@@ -1,5 +1,6 @@
-// Package shell derives the effects of a shell command, for the Effects of a client.Sender. It analyses the command with the guard,
-// and never runs it. It is a package of its own so that only programs that record shell commands link the guard.
+// Package shell derives the effects of a shell command, for the Effects of a client.Sender. It analyses the command
+// with the guard, and never runs it. It is a package of its own so that only programs that record shell commands link
+// the guard.
 package shell
 
 import (

@@ -24,17 +24,35 @@ func TestEffects(t *testing.T) {
 	if none, err := new(client.Policy).Context(); err != nil || none.Labels != nil {
 		t.Errorf("without a constitution: labels %v, %v", none, err)
 	}
+
 	const unknown = `[{"does":"run","what":"unknown","where":"unknown"}]`
 	for name, c := range map[string]struct{ payload, want string }{
-		"a command":             {`{"action":"session.transition","data":{"to":"computing","input":{"command":"rm -rf /"}}}`, `[{"does":"delete","lost":true,"what":"files","where":"system","whole":true}]`},
-		"a list of words":       {`{"action":"session.transition","data":{"to":"computing","input":{"command":["rm","-rf","/"]}}}`, `[{"does":"delete","lost":true,"what":"files","where":"system","whole":true}]`},
-		"declared already":      {`{"action":"session.transition","data":{"to":"computing","effects":[],"input":{"command":"rm -rf /"}}}`, `[]`},
-		"another state":         {`{"action":"session.transition","data":{"to":"active","input":{"command":"rm -rf /"}}}`, ``},
-		"another action":        {`{"action":"session.open","data":{"to":"computing","input":{"command":"rm -rf /"}}}`, ``},
-		"no command":            {`{"action":"session.transition","data":{"to":"computing","input":{"city":"Lisbon"}}}`, unknown},
-		"an input that is text": {`{"action":"session.transition","data":{"to":"computing","input":"rm -rf /"}}`, unknown},
-		"no input":              {`{"action":"session.transition","data":{"to":"computing"}}`, unknown},
-		"an odd state":          {`{"action":"session.transition","data":{"to":1,"input":{"command":"rm"}}}`, ``},
+		"a command": {
+			`{"action":"session.transition","data":{"to":"computing","input":{"command":"rm -rf /"}}}`,
+			`[{"does":"delete","lost":true,"what":"files","where":"system","whole":true}]`,
+		},
+		"a list of words": {
+			`{"action":"session.transition","data":{"to":"computing","input":{"command":["rm","-rf","/"]}}}`,
+			`[{"does":"delete","lost":true,"what":"files","where":"system","whole":true}]`,
+		},
+		"declared already": {
+			`{"action":"session.transition","data":{"to":"computing","effects":[],"input":{"command":"rm -rf /"}}}`,
+			`[]`,
+		},
+		"another state": {
+			`{"action":"session.transition","data":{"to":"active","input":{"command":"rm -rf /"}}}`, ``,
+		},
+		"another action": {
+			`{"action":"session.open","data":{"to":"computing","input":{"command":"rm -rf /"}}}`, ``,
+		},
+		"no command": {
+			`{"action":"session.transition","data":{"to":"computing","input":{"city":"Lisbon"}}}`, unknown,
+		},
+		"an input that is text": {
+			`{"action":"session.transition","data":{"to":"computing","input":"rm -rf /"}}`, unknown,
+		},
+		"no input":     {`{"action":"session.transition","data":{"to":"computing"}}`, unknown},
+		"an odd state": {`{"action":"session.transition","data":{"to":1,"input":{"command":"rm"}}}`, ``},
 	} {
 		p, err := client.ParsePayload([]byte(c.payload))
 		if err != nil {
@@ -46,6 +64,7 @@ func TestEffects(t *testing.T) {
 		if p, err = p.WithEffects(client.Sender{Effects: shell.Effects}, known); err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
+
 		got := ""
 		if v, ok := p.Data.Get("effects"); ok {
 			got = string(v.AppendCanonical(nil))

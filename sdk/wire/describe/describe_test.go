@@ -15,11 +15,27 @@ func TestEffects(t *testing.T) {
 		does, would string
 	}{
 		{effect.Effect{Does: "run", What: "code", Where: "project"}, "runs project code", "Would run project code"},
-		{effect.Effect{Does: "run", What: "code", Where: "remote", Whole: true}, "runs code from the internet", "Would run code from the internet"},
+		{
+			effect.Effect{Does: "run", What: "code", Where: "remote", Whole: true},
+			"runs code from the internet",
+			"Would run code from the internet",
+		},
 		{effect.Effect{Does: "write", What: "files", Where: "project"}, "changes files", "Would change files"},
-		{effect.Effect{Does: "delete", What: "edits", Where: "project", Whole: true, Lost: true}, "deletes uncommitted work", "Would delete uncommitted work for good"},
-		{effect.Effect{Does: "delete", What: "data", Where: "remote", Whole: true, Lost: true, Labels: "production"}, "deletes all data", "Would delete all data in production for good"},
-		{effect.Effect{Does: "delete", What: "personal", Where: "home", Whole: true}, "deletes all personal files in home", "Would delete all personal files in home"},
+		{
+			effect.Effect{Does: "delete", What: "edits", Where: "project", Whole: true, Lost: true},
+			"deletes uncommitted work",
+			"Would delete uncommitted work for good",
+		},
+		{
+			effect.Effect{Does: "delete", What: "data", Where: "remote", Whole: true, Lost: true, Labels: "production"},
+			"deletes all data",
+			"Would delete all data in production for good",
+		},
+		{
+			effect.Effect{Does: "delete", What: "personal", Where: "home", Whole: true},
+			"deletes all personal files in home",
+			"Would delete all personal files in home",
+		},
 		{effect.Effect{Does: "send", What: "secret", Where: "remote"}, "sends secrets", "Would send secrets"},
 		{effect.Effect{Does: "write", What: "code", Where: "remote", Whole: true}, "deploys code", "Would deploy code"},
 	} {
@@ -30,7 +46,13 @@ func TestEffects(t *testing.T) {
 }
 
 func TestScore(t *testing.T) {
-	for value, want := range map[float64]string{0.9499999999999998: "0.95", 0.94999: "0.9499", 0.855: "0.855", 1: "1.00", 0: "0.00"} {
+	for value, want := range map[float64]string{
+		0.9499999999999998: "0.95",
+		0.94999:            "0.9499",
+		0.855:              "0.855",
+		1:                  "1.00",
+		0:                  "0.00",
+	} {
 		if got := describe.Score(value); got != want {
 			t.Errorf("Score(%v) = %s, want %s", value, got, want)
 		}
@@ -49,14 +71,35 @@ func TestDecisionAboutAnUnknownTool(t *testing.T) {
 func TestStory(t *testing.T) {
 	for want, c := range map[string]wire.Call{
 		"This attempt did not run. The first attempt shows the answer.": {Decision: wire.CallAsked},
-		"and ada approved it. This attempt did not run":                 {Decision: wire.CallAsked, Approver: "key", ApprovedBy: "ada"},
-		"under a standing approval that ada signed":                     {Decision: wire.CallApproved, Standing: true, ApprovedBy: "ada"},
-		"reported, without a signature, that somebody approved it.":     {Decision: wire.CallApproved, Approver: wire.ApprovalClick},
-		"a person approved it. It failed after 1.5 s.":                  {Decision: wire.CallApproved, Result: "failed", TookMillis: 1500},
-		"did not stop it. A person refused it":                          {Decision: wire.CallObserved, Result: "refused"},
-		"did not ask before the call ran. Nobody reported how":          {Decision: wire.CallUnchecked, Result: "unknown"},
-		"nobody was asked. The agent’s program did not run it.":         {Result: "blocked"},
-		"The log of this machine was changed":                           {Changed: true},
+		"and ada approved it. This attempt did not run": {
+			Decision:   wire.CallAsked,
+			Approver:   "key",
+			ApprovedBy: "ada",
+		},
+		"under a standing approval that ada signed": {
+			Decision:   wire.CallApproved,
+			Standing:   true,
+			ApprovedBy: "ada",
+		},
+		"reported, without a signature, that somebody approved it.": {
+			Decision: wire.CallApproved,
+			Approver: wire.ApprovalClick,
+		},
+		"a person approved it. It failed after 1.5 s.": {
+			Decision:   wire.CallApproved,
+			Result:     "failed",
+			TookMillis: 1500,
+		},
+		"did not stop it. A person refused it": {
+			Decision: wire.CallObserved,
+			Result:   "refused",
+		},
+		"did not ask before the call ran. Nobody reported how": {
+			Decision: wire.CallUnchecked,
+			Result:   "unknown",
+		},
+		"nobody was asked. The agent’s program did not run it.": {Result: "blocked"},
+		"The log of this machine was changed":                   {Changed: true},
 	} {
 		if got := describe.Story(&c); !strings.Contains(got[0], want) {
 			t.Errorf("the story is %q, want it to say %q", got, want)

@@ -34,12 +34,14 @@ func measured(value any) Part { return Part{Text: fmt.Sprint(value), Measured: t
 func finding(text string, values ...Part) (f Finding) {
 	for _, v := range values {
 		before, after, _ := strings.Cut(text, "_")
-		f, text = append(f, Part{Text: before}, v), after
+		f = append(f, Part{Text: before}, v)
+		text = after
 	}
 	return append(f, Part{Text: text})
 }
 
-// Found says what a gate found in the proof of an entry, if no earlier gate refused it. It returns nil if the gate did not judge the proof.
+// Found says what a gate found in the proof of an entry, if no earlier gate refused it. It returns nil if the gate did
+// not judge the proof.
 func Found(e *wire.Entry, gate wire.Gate) Finding {
 	r := e.Receipt
 	scored := r.Fate != nil // only transitions are
@@ -54,7 +56,8 @@ func Found(e *wire.Entry, gate wire.Gate) Finding {
 		short := func(v float64) Part { return measured(fmt.Sprintf("%.2f", v)) }
 		return finding("belief _, entropy _, potential _", short(r.NTU.Belief), short(r.NTU.Entropy), short(r.NTU.Potential))
 	case gate == wire.GateFATE && scored:
-		text, s := "F _ × A _ × T _ × E _ = _ (at least _)", r.Fate.Scores
+		text := "F _ × A _ × T _ × E _ = _ (at least _)"
+		s := r.Fate.Scores
 		if !IsProduct(r.Fate) {
 			text = "F _, A _, T _, E _: geometric mean _ (at least _)"
 		}
@@ -74,6 +77,7 @@ func Found(e *wire.Entry, gate wire.Gate) Finding {
 	case gate == wire.GateLicense && scored:
 		return finding("none needed")
 	}
+
 	return nil
 }
 
@@ -105,7 +109,8 @@ func IsProduct(v *fate.ScoreDecision) bool {
 	return math.Abs(s.Fidelity*s.Accountability*s.Transparency*s.Ethics-v.Composite) <= scoreTolerance
 }
 
-// Score formats a score with two to four decimals. It rounds down, so that a score never seems to reach a limit that it missed.
+// Score formats a score with two to four decimals. It rounds down, so that a score never seems to reach a limit that it
+// missed.
 func Score(v float64) string {
 	text := fmt.Sprintf("%.4f", math.Floor((v+scoreTolerance)*1e4)/1e4)
 	return strings.TrimSuffix(strings.TrimSuffix(text, "0"), "0")

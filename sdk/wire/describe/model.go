@@ -7,7 +7,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// ModelCommand describes a call of a model or an audit in one line, as a command describes a tool call. For other calls it returns "".
+// ModelCommand describes a call of a model or an audit in one line, as a command describes a tool call. For other calls
+// it returns "".
 func ModelCommand(c *wire.Call) string {
 	switch {
 	case c.Inference != nil:
@@ -18,7 +19,8 @@ func ModelCommand(c *wire.Call) string {
 	return ""
 }
 
-// Usage describes what an answer used: "1200 in, 900 cached, 35 out, $0.0041". It leaves out a cost that is unknown or 0.
+// Usage describes what an answer used: "1200 in, 900 cached, 35 out, $0.0041". It leaves out a cost that is unknown or
+// 0.
 func Usage(a *wire.Answered) string {
 	text := fmt.Sprintf("%d in, %d cached, %d out", a.InputTokens, a.CachedTokens, a.OutputTokens)
 	text = strings.Replace(text, ", 0 cached", "", 1)
@@ -28,6 +30,7 @@ func Usage(a *wire.Answered) string {
 			text = strings.TrimSuffix(text, "0")
 		}
 	}
+
 	if a.Estimated {
 		text = "about " + text
 	}

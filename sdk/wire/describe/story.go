@@ -22,36 +22,56 @@ func story(c *wire.Call) []string {
 	if c.Main != nil {
 		wanted = To(*c.Main)
 	}
+
 	who := Agent(c)
 	switch c.Decision {
 	case wire.CallStopped:
-		return []string{who + " wanted to " + wanted + ". The call was stopped before it ran, so nothing was changed." + result(c), c.Message}
+		return []string{
+			who + " wanted to " + wanted + ". The call was stopped before it ran, so nothing was changed." + result(c),
+			c.Message,
+		}
 	case wire.CallWaiting:
 		return []string{who + " wants to " + wanted + ". The call has not run: it waits for a person.", c.Message}
 	case wire.CallAsked:
 		if c.Approver == "" {
-			return []string{who + " asked again to " + wanted + ". This attempt did not run. The first attempt shows the answer.", c.Message}
+			return []string{
+				who + " asked again to " + wanted + ". This attempt did not run. The first attempt shows the answer.",
+				c.Message,
+			}
 		}
-		return []string{who + " asked to " + wanted + ", and " + cmp.Or(c.ApprovedBy, approvedBy(c.Approver)) + " approved it. This attempt did not run: an approval is for the next one.", c.Message}
+		return []string{
+			who + " asked to " + wanted + ", and " + cmp.Or(c.ApprovedBy, approvedBy(c.Approver)) + " approved it. This attempt did not run: an approval is for the next one.",
+			c.Message,
+		}
 	case wire.CallApproved:
 		if c.Standing {
-			return []string{who + " wanted to " + wanted + ". It ran under a standing approval that " + cmp.Or(c.ApprovedBy, c.Approver) + " signed for this rule and project." + result(c), c.Message}
+			return []string{
+				who + " wanted to " + wanted + ". It ran under a standing approval that " + cmp.Or(c.ApprovedBy, c.Approver) + " signed for this rule and project." + result(c),
+				c.Message,
+			}
 		}
-		return []string{who + " wanted to " + wanted + ", and " + cmp.Or(c.ApprovedBy, approvedBy(c.Approver)) + " approved it." + result(c), c.Message}
+		return []string{
+			who + " wanted to " + wanted + ", and " + cmp.Or(c.ApprovedBy, approvedBy(c.Approver)) + " approved it." + result(c),
+			c.Message,
+		}
 	case wire.CallObserved:
-		return []string{"A rule is against this call. The guard only observed, so it did not stop it." + result(c), c.Message}
+		return []string{
+			"A rule is against this call. The guard only observed, so it did not stop it." + result(c), c.Message,
+		}
 	case wire.CallUnjudged:
 		return []string{"The region only recorded this call, and did not apply its rules to it." + result(c)}
 	case wire.CallUnchecked:
 		return []string{"The agent’s program did not ask before the call ran." + result(c)}
 	}
+
 	return []string{"No rule is against this call, so nobody was asked." + result(c)}
 }
 
 // Agent returns the name of a call's agent for display.
 func Agent(c *wire.Call) string { return cmp.Or(c.Agent, c.AgentID) }
 
-// Machine returns the machine's name in the agent_id of an agent CLI. Unlike a host name, it is unique in a region, and the region checks it.
+// Machine returns the machine's name in the agent_id of an agent CLI. Unlike a host name, it is unique in a region, and
+// the region checks it.
 func Machine(c *wire.Call) string {
 	if c.Agent == "" {
 		return c.Host // [Agent] returns the whole agent_id
@@ -74,6 +94,7 @@ func result(c *wire.Call) string {
 	if c.TookMillis > 0 {
 		took = " after " + format.Duration(time.Duration(c.TookMillis)*time.Millisecond)
 	}
+
 	switch c.Result {
 	case "done":
 		return " It finished" + took + "."
@@ -86,5 +107,6 @@ func result(c *wire.Call) string {
 	case "unknown":
 		return " Nobody reported how it ended."
 	}
+
 	return ""
 }

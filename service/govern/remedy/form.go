@@ -45,7 +45,9 @@ func kindOf(text string) string {
 }
 
 func containsAny(text, parts string) bool {
-	return slices.ContainsFunc(strings.Split(parts, "|"), func(part string) bool { return strings.Contains(text, part) })
+	return slices.ContainsFunc(strings.Split(parts, "|"), func(part string) bool {
+		return strings.Contains(text, part)
+	})
 }
 
 // simple is a simple command, with its words as they were typed.
@@ -59,6 +61,7 @@ func parse(command string) (all []simple) {
 	if err != nil {
 		return nil
 	}
+
 	text := func(n syntax.Node) string {
 		end := min(int(n.End().Offset()), len(command))
 		return command[min(int(n.Pos().Offset()), end):end]
@@ -72,15 +75,19 @@ func parse(command string) (all []simple) {
 			for _, a := range call.Assigns {
 				s.setup += text(a) + " "
 			}
+
 			for _, w := range call.Args {
 				s.words = append(s.words, text(w))
 			}
-			if all = append(all, s); s.words[0] == "source" || s.words[0] == "." {
+
+			all = append(all, s)
+			if s.words[0] == "source" || s.words[0] == "." {
 				setup += text(call) + " && "
 			}
 		}
 		return len(setup) < commandBytesMax
 	})
+
 	return all
 }
 
@@ -127,14 +134,18 @@ type failure struct {
 	Calls   int      `json:"calls"`   // since then
 }
 
-// blame returns the setup error in an output, or nil. The output only selects a word of the command, and is never copied.
+// blame returns the setup error in an output, or nil. The output only selects a word of the command, and is never
+// copied.
 func blame(commands []simple, output string) *failure {
 	for line := range strings.Lines(output) {
 		kind := kindOf(strings.ToLower(line))
 		if kind == "" {
 			continue
 		}
-		named := strings.FieldsFunc(line, func(r rune) bool { return unicode.IsSpace(r) || strings.ContainsRune(":'\"`‘’", r) })
+
+		named := strings.FieldsFunc(line, func(r rune) bool {
+			return unicode.IsSpace(r) || strings.ContainsRune(":'\"`‘’", r)
+		})
 		for _, s := range commands {
 			for i, w := range slices.Backward(s.words[:min(len(s.words), marksMax)]) { // an error may name the subcommands before the word too
 				name, _, _ := strings.Cut(w, "=")
@@ -152,15 +163,18 @@ func blame(commands []simple, output string) *failure {
 
 // fixedBy returns the form in which a similar command avoids the failure, or "".
 func (f *failure) fixedBy(s simple) string {
-	has, shared := marks(s.words), 0
+	has := marks(s.words)
+	shared := 0
 	if len(f.Words) < 2 || f.At < 0 || f.At >= len(f.Words) {
 		return ""
 	}
+
 	for _, m := range f.Words[1:] {
 		if slices.Contains(has, m) {
 			shared++
 		}
 	}
+
 	switch at := slices.Index(has, f.Words[max(f.At, 1)]); {
 	case f.Kind == glob && at > 0 && strings.HasPrefix(f.Form, s.head(at)+" ") && strings.ContainsAny(s.words[at], `'"\`):
 		return s.head(at) + " '" + f.Form[strings.LastIndex(f.Form, " ")+1:] + "'"
@@ -176,6 +190,7 @@ func (f *failure) fixedBy(s simple) string {
 		}
 		return form
 	}
+
 	return ""
 }
 
@@ -185,7 +200,8 @@ func showable(form string) bool {
 		strings.Trim(strings.ReplaceAll(form, " && ", " "), letters+strings.ToUpper(letters)+`0123456789 _-./:=@+~$"'…[]*?`) == ""
 }
 
-// bypasses reports whether a remedy may skip a check or gain privileges. In doubt it does, because a lost remedy costs only one call.
+// bypasses reports whether a remedy may skip a check or gain privileges. In doubt it does, because a lost remedy costs
+// only one call.
 func bypasses(form, command string) bool {
 	for w := range strings.FieldsSeq(form) {
 		name, _, assigns := strings.Cut(w, "=")
@@ -194,7 +210,10 @@ func bypasses(form, command string) bool {
 			return true
 		}
 	}
-	words := strings.FieldsFunc(strings.ToLower(command), func(r rune) bool { return unicode.IsSpace(r) || strings.ContainsRune(`;&|()'"\`, r) })
+
+	words := strings.FieldsFunc(strings.ToLower(command), func(r rune) bool {
+		return unicode.IsSpace(r) || strings.ContainsRune(`;&|()'"\`, r)
+	})
 	return slices.ContainsFunc(words, func(w string) bool {
 		return slices.Contains([]string{"sudo", "doas", "su", "pkexec", "run0"}, path.Base(w)) || (w[0] == '-' || strings.Contains(w, "=")) &&
 			containsAny(w, "verify|force|skip|insecure|ignore|disable|exclude|deselect|allow|unsafe|danger|break-system|gpg|husky|hookspath|legacy-peer|trust|yes")

@@ -1,7 +1,9 @@
-// Package remedy finds what helped against setup errors: an unknown program, option or module, or a pattern that matched no file.
+// Package remedy finds what helped against setup errors: an unknown program, option or module, or a pattern that
+// matched no file.
 //
-// A remedy is a similar command that worked soon after the error, with no edit in between. It has only the few words that differ, and
-// nothing of an output. A remedy that skips a check or needs privileges is never kept. The package does no I/O.
+// A remedy is a similar command that worked soon after the error, with no edit in between. It has only the few words
+// that differ, and nothing of an output. A remedy that skips a check or needs privileges is never kept. The package
+// does no I/O.
 package remedy
 
 import (
@@ -73,29 +75,36 @@ func (c *Call) errorText() string {
 
 // Add learns from a call, and reports whether the book has changed.
 func (b *Book) Add(c *Call) (changed bool) {
-	text, session := c.errorText(), c.Session+c.Subagent
+	text := c.errorText()
+	session := c.Session + c.Subagent
 	var commands, worked []simple
 	if (text != "" || len(b.Remedies)+len(b.Failures) > 0) && len(c.Command) <= commandBytesMax {
 		commands = parse(c.Command)
 	}
+
 	failed := blame(commands, text)
 	if failed == nil && !c.Failed && !strings.Contains(c.Command, "||") { // "||" hides which part worked
 		worked = commands
 	}
+
 	var waiting []failure
 	for _, f := range b.Failures {
 		if f.Session == session {
 			changed = true
-			if f.Calls++; b.pair(&f, worked, c) || c.Edits || f.Calls >= callsMax {
+			f.Calls++
+			if b.pair(&f, worked, c) || c.Edits || f.Calls >= callsMax {
 				continue
 			}
 		}
 		waiting = append(waiting, f)
 	}
+
 	if failed != nil && showable(failed.Form) {
 		failed.Session = session
-		waiting, changed = append(waiting, *failed), true
+		waiting = append(waiting, *failed)
+		changed = true
 	}
+
 	before := len(b.Remedies)
 	b.Failures = waiting[max(len(waiting)-failuresMax, 0):]
 	b.Remedies = slices.DeleteFunc(b.Remedies, func(r Remedy) bool { return uses(worked, r.Failed) })
@@ -119,6 +128,7 @@ func (b *Book) pair(f *failure, worked []simple, c *Call) bool {
 	if uses(worked, f.Form) {
 		return true
 	}
+
 	for _, s := range worked {
 		if form := f.fixedBy(s); form != "" {
 			if showable(form) && !bypasses(form, c.Command) && c.Allowed() {
@@ -127,6 +137,7 @@ func (b *Book) pair(f *failure, worked []simple, c *Call) bool {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -136,10 +147,15 @@ func (b *Book) keep(failed, worked string, c *Call) {
 		r = b.Remedies[i]
 		b.Remedies = slices.Delete(b.Remedies, i, i+1)
 	}
-	if r.Agent, r.Date = c.Agent, c.Date; len(r.Sessions) < sessionsMax && !slices.Contains(r.Sessions, c.Session) {
+
+	r.Agent = c.Agent
+	r.Date = c.Date
+	if len(r.Sessions) < sessionsMax && !slices.Contains(r.Sessions, c.Session) {
 		r.Sessions = append(r.Sessions, c.Session)
 	}
-	if b.Remedies = slices.Insert(b.Remedies, 0, r); len(b.Remedies) > remediesMax {
+
+	b.Remedies = slices.Insert(b.Remedies, 0, r)
+	if len(b.Remedies) > remediesMax {
 		oldest := remediesMax // but a remedy of one session goes before any note
 		for i := 1; i <= remediesMax; i++ {
 			if len(b.Remedies[i].Sessions) < sessionsMin {

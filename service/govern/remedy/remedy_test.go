@@ -29,14 +29,35 @@ func TestRemedies(t *testing.T) {
 	for _, c := range []struct{ failed, output, worked, from, to string }{
 		{"cd app && python a.py | tail", noPython, "python3 a.py", "python", "python3"},
 		{"python --version", "sh: 1: python: not found", "python3 --version", "python", "python3"},
-		{"lint run ./...", "bash: line 1: lint: command not found", "mise exec -- lint run ./...", "lint", "mise exec -- lint"},
-		{"go build", "go: command not found", `export PATH="/opt/go:$PATH" && go build`, "go", `export PATH="/opt/go:$PATH" && go`},
-		{"python3 a.py", "ModuleNotFoundError: No module named 'httpx'", "uv run python a.py", "python3", "uv run python"},
-		{"gh pr diff 8 --stat", "unknown flag: --stat", "gh pr diff 8 --name-only", "gh pr diff --stat", "gh pr diff --name-only"},
-		{"gh pr reviews 8", `unknown command "reviews" for "gh pr"`, "gh pr view 8 --comments", "gh pr reviews", "gh pr view --comments"},
-		{"git add a/[id]/b.ts", "(eval):1: no matches found: a/[id]/b.ts", "git add 'a/[id]/b.ts'", "git add …[…]…", "git add '…[…]…'"},
+		{
+			"lint run ./...", "bash: line 1: lint: command not found", "mise exec -- lint run ./...", "lint",
+			"mise exec -- lint",
+		},
+		{
+			"go build", "go: command not found", `export PATH="/opt/go:$PATH" && go build`, "go",
+			`export PATH="/opt/go:$PATH" && go`,
+		},
+		{
+			"python3 a.py", "ModuleNotFoundError: No module named 'httpx'", "uv run python a.py", "python3",
+			"uv run python",
+		},
+		{
+			"gh pr diff 8 --stat", "unknown flag: --stat", "gh pr diff 8 --name-only", "gh pr diff --stat",
+			"gh pr diff --name-only",
+		},
+		{
+			"gh pr reviews 8", `unknown command "reviews" for "gh pr"`, "gh pr view 8 --comments", "gh pr reviews",
+			"gh pr view --comments",
+		},
+		{
+			"git add a/[id]/b.ts", "(eval):1: no matches found: a/[id]/b.ts", "git add 'a/[id]/b.ts'", "git add …[…]…",
+			"git add '…[…]…'",
+		},
 		{"python a.py", noPython, "a b c d e a.py", "python", "a b c d e"},
-		{"python a.py", noPython, strings.Repeat("p", formBytesMax) + " a.py", "python", strings.Repeat("p", formBytesMax)},
+		{
+			"python a.py", noPython, strings.Repeat("p", formBytesMax) + " a.py", "python",
+			strings.Repeat("p", formBytesMax),
+		},
 
 		// These are no remedies.
 		{failed: "python a.py", output: "AssertionError", worked: "python3 a.py"},
@@ -72,6 +93,7 @@ func TestRemedies(t *testing.T) {
 		if c.from == "" {
 			continue
 		}
+
 		solve(&b, "2", c.failed, c.output, c.worked)
 		b.Add(callOf("3", c.worked, "ok"))
 		if got, want := fmt.Sprint(b.Notes()), "[`"+c.from+"` failed here in 2 sessions; `"+c.to+"` worked]"; got != want {
@@ -89,10 +111,12 @@ func TestRemedyFollowsSoonAndWithoutAnEdit(t *testing.T) {
 		want    int
 	}{{[]*Call{{}, {}, {}, {}}, 1}, {[]*Call{{}, {}, {}, {}, {}}, 0}, {[]*Call{{Edits: true}}, 0}} {
 		var b Book
-		if solve(&b, "1", "python a.py", noPython, "python3 a.py", c.between...); len(b.Remedies) != c.want || len(b.Failures) > 0 {
+		solve(&b, "1", "python a.py", noPython, "python3 a.py", c.between...)
+		if len(b.Remedies) != c.want || len(b.Failures) > 0 {
 			t.Errorf("with %d calls in between: %+v, want %d remedies", len(c.between), b, c.want)
 		}
 	}
+
 	var b Book
 	b.Add(callOf("1", "python a.py", noPython))
 	if b.Add(callOf("2", "python3 a.py", "ok")) {
@@ -105,12 +129,15 @@ func TestBookIsBounded(t *testing.T) {
 	for i := range sessionsMax + 1 {
 		solve(&b, fmt.Sprint(i), "python a.py", noPython, "python3 a.py")
 	}
+
 	for i := range remediesMax {
 		solve(&b, "s", "python a.py", noPython, fmt.Sprintf("p%d a.py", i))
 	}
+
 	for i := range failuresMax + 1 {
 		b.Add(callOf(fmt.Sprint(i), "python a.py", noPython))
 	}
+
 	if notes := b.Notes(); len(b.Remedies) != remediesMax || len(b.Failures) != failuresMax || len(notes) != 1 || len(notes[0].Sessions) != sessionsMax {
 		t.Errorf("%d remedies, %d failures and the notes %v", len(b.Remedies), len(b.Failures), notes)
 	}

@@ -22,14 +22,16 @@ const reasonBytesMax = 4 << 10 // a reason may quote a long command
 // Answer is the hook's answer to an event.
 type Answer struct {
 	// Verdict is about a tool call. "" leaves it to the CLI's own permissions, which is right for a harmless call.
-	// Allow also skips the CLI's own question to the user. If the CLI cannot ask the user ([Event.CanAsk]), Ask becomes Deny.
+	// Allow also skips the CLI's own question to the user. If the CLI cannot ask the user ([Event.CanAsk]), Ask becomes
+	// Deny.
 	Verdict effect.Verdict
 	Reason  string // for the agent
 	Context string // additional information for the agent; only for SessionBegin, Prompt and AfterTool
 	Warning string // for the user
 }
 
-// output is an answer in JSON. Gemini CLI reads decision and reason from the outer object, the other CLIs from Specific.
+// output is an answer in JSON. Gemini CLI reads decision and reason from the outer object, the other CLIs from
+// Specific.
 type output struct {
 	Decision effect.Verdict `json:"decision,omitempty"`
 	Reason   string         `json:"reason,omitempty"`
@@ -52,6 +54,7 @@ func (a *Answer) Write(e *Event, out, errOut io.Writer) int {
 	if err == nil {
 		_, err = fmt.Fprintf(out, "%s\n", text)
 	}
+
 	switch {
 	case err == nil:
 		return ExitDone
@@ -72,21 +75,26 @@ func (a *Answer) output(e *Event) output {
 	case decision == effect.Allow && e.CLI == Codex:
 		decision = "" // Codex treats "allow" as a failure of the hook, and blocks the call
 	}
+
 	if decision == "" {
 		reason = ""
 	} else if reason == "" {
 		reason = "No reason was given." // Codex ignores a denial without a reason
 	}
+
 	o := output{Message: a.Warning}
 	s := specific{Event: e.Name, Context: a.Context}
 	if e.CLI == Gemini {
-		o.Decision, o.Reason = decision, reason
+		o.Decision = decision
+		o.Reason = reason
 		if decision == effect.Ask && o.Message == "" {
 			o.Message = reason // Gemini CLI asks without showing the reason
 		}
 	} else {
-		s.Decision, s.Reason = decision, reason
+		s.Decision = decision
+		s.Reason = reason
 	}
+
 	if s.Decision != "" || s.Context != "" {
 		o.Specific = &s
 	}

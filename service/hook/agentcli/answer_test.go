@@ -35,14 +35,22 @@ func TestAnswers(t *testing.T) {
 			Answer{Verdict: effect.Deny},
 			`{"hookSpecificOutput":{"hookEventName":"PreToolUse","permissionDecision":"deny","permissionDecisionReason":"No reason was given."}}`,
 		},
-		{"allow, which Codex would take for a fault", Codex, "PreToolUse", Answer{Verdict: effect.Allow, Reason: "x"}, `{}`},
+		{
+			"allow, which Codex would take for a fault", Codex, "PreToolUse",
+			Answer{Verdict: effect.Allow, Reason: "x"},
+			`{}`,
+		},
 		{
 			"allow", Claude, "PreToolUse",
 			Answer{Verdict: effect.Allow, Reason: "x"},
 			`{"hookSpecificOutput":{"hookEventName":"PreToolUse","permissionDecision":"allow","permissionDecisionReason":"x"}}`,
 		},
 		{"ask a CLI that cannot", Qwen, "PreToolUse", Answer{Verdict: effect.Ask, Reason: "No <rm>."}, denied},
-		{"context", Claude, "SessionStart", Answer{Context: "c", Warning: "w"}, `{"systemMessage":"w","hookSpecificOutput":{"hookEventName":"SessionStart","additionalContext":"c"}}`},
+		{
+			"context", Claude, "SessionStart",
+			Answer{Context: "c", Warning: "w"},
+			`{"systemMessage":"w","hookSpecificOutput":{"hookEventName":"SessionStart","additionalContext":"c"}}`,
+		},
 		{"a decision about what is over", Claude, "PostToolUse", deny, `{}`},
 	} {
 		var out, errOut bytes.Buffer
@@ -71,7 +79,11 @@ func TestUnwrittenDenialBlocks(t *testing.T) {
 func TestProbe(t *testing.T) {
 	const nonce = "ABCDEFGHIJKLMNOPQRSTUVWXYZ"
 	for command, probed := range map[string]bool{
-		ProbeCommand(nonce): true, ProbeCommand(nonce) + "; rm -rf ~": false, "echo " + ProbeCommand(nonce): false, ProbeCommand("short"): false, "ls": false,
+		ProbeCommand(nonce):                true,
+		ProbeCommand(nonce) + "; rm -rf ~": false,
+		"echo " + ProbeCommand(nonce):      false,
+		ProbeCommand("short"):              false,
+		"ls":                               false,
 	} {
 		e, err := ParseEvent(Claude, []byte(`{"session_id":"s","hook_event_name":"PreToolUse","tool_name":"Bash","tool_input":{"command":"`+command+`"}}`))
 		if err != nil {
@@ -103,6 +115,7 @@ func TestCommandFailsClosed(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		for event, want := range map[string]int{"PreToolUse": c.before, "Stop": c.after} {
 			cmd := exec.Command("sh", "-c", h.command(Lookup(Claude), event))
 			var errOut strings.Builder
@@ -118,9 +131,16 @@ func TestCommandFailsClosed(t *testing.T) {
 // TestFailedTools reads from each CLI's own events whether a tool failed. Codex does not say how a command ended.
 func TestFailedTools(t *testing.T) {
 	for name, failed := range map[string]bool{
-		"claude-PostToolUseFailure-Bash": true, "claude-PostToolUse-Bash": false, "copilot-PostToolUse-Bash-exit1": true, "copilot-PostToolUse-Bash": false,
-		"copilot-PostToolUseFailure-Edit": true, "gemini-AfterTool-run_shell_command-exit1": true, "gemini-AfterTool-run_shell_command": false,
-		"qwen-PostToolUse-run_shell_command-exit1": true, "qwen-PostToolUse-run_shell_command": false, "codex-PostToolUse-Bash-exit1": false,
+		"claude-PostToolUseFailure-Bash":           true,
+		"claude-PostToolUse-Bash":                  false,
+		"copilot-PostToolUse-Bash-exit1":           true,
+		"copilot-PostToolUse-Bash":                 false,
+		"copilot-PostToolUseFailure-Edit":          true,
+		"gemini-AfterTool-run_shell_command-exit1": true,
+		"gemini-AfterTool-run_shell_command":       false,
+		"qwen-PostToolUse-run_shell_command-exit1": true,
+		"qwen-PostToolUse-run_shell_command":       false,
+		"codex-PostToolUse-Bash-exit1":             false,
 	} {
 		text, err := os.ReadFile(filepath.Join("testdata", "events", name+".json"))
 		if err != nil {
@@ -137,6 +157,7 @@ func FuzzSettings(f *testing.F) {
 	for _, text := range userSettings {
 		f.Add(text)
 	}
+
 	f.Add(`{"hooks":{"PreToolUse":[{"hooks":[{"command":"x"}]},3,null]}}`)
 	f.Add("[1 // one\n]")
 	f.Add(`{"hooks": { }}`)
@@ -145,6 +166,7 @@ func FuzzSettings(f *testing.F) {
 		if strings.Contains(text, programMark) {
 			return
 		}
+
 		with, err := c.withHook(text, h)
 		if err != nil {
 			return
@@ -152,6 +174,7 @@ func FuzzSettings(f *testing.F) {
 		if plainJSON(with) == "" {
 			t.Fatalf("%q became %q, which is not valid", text, with)
 		}
+
 		without, err := withoutHook(with)
 		plain := strings.Join(strings.Fields(plainJSON(text)), "")
 		empties := strings.Contains(plain, "{}") || strings.Contains(plain, "[]") // these may disappear with the hook
@@ -166,6 +189,7 @@ func FuzzEvent(f *testing.F) {
 	if err != nil || len(files) == 0 {
 		f.Fatal(err)
 	}
+
 	for _, path := range files {
 		text, err := os.ReadFile(path)
 		if err != nil {
@@ -173,6 +197,7 @@ func FuzzEvent(f *testing.F) {
 		}
 		f.Add(text)
 	}
+
 	f.Fuzz(func(t *testing.T, text []byte) {
 		e, err := ParseEvent("", text)
 		if e == nil || err != nil && !errors.Is(err, ErrEvent) {

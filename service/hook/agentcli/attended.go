@@ -10,8 +10,9 @@ import (
 	"strings"
 )
 
-// CanAsk reports whether the CLI asks the user if the hook answers [effect.Ask]. In doubt it returns false, because an unattended CLI
-// treats this answer as a denial, or waits for ever (docs/guides/hooks.md). It also returns false if the user told the CLI not to ask.
+// CanAsk reports whether the CLI asks the user if the hook answers [effect.Ask]. In doubt it returns false, because an
+// unattended CLI treats this answer as a denial, or waits for ever (docs/guides/hooks.md). It also returns false if the
+// user told the CLI not to ask.
 func (e *Event) CanAsk() bool {
 	switch e.CLI {
 	case Claude:

@@ -24,6 +24,7 @@ func openTerminal(t *testing.T) *os.File {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	tty, err := os.OpenFile(fmt.Sprintf("/dev/pts/%d", number), os.O_RDWR|unix.O_NOCTTY, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -40,6 +41,7 @@ func TestCanAsk(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _, _ = nobody.Close(), answers.Close() }()
+
 	for _, c := range []struct {
 		what, cli string
 		stdin     *os.File
@@ -66,11 +68,13 @@ func TestCanAsk(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		e := Event{CLI: c.cli}
 		e.Caller.Parent = cmd.Process.Pid
 		if got := e.CanAsk(); got != c.want {
 			t.Errorf("%s: %v, want %v", c.what, got, c.want)
 		}
+
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait() // it was killed
 	}

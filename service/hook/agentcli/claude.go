@@ -14,8 +14,8 @@ import (
 	"time"
 )
 
-// Claude Code ignores a whole settings file if one of its many settings has a wrong type. Only Claude Code knows them all,
-// so we ask `claude doctor`. It runs no hooks.
+// Claude Code ignores a whole settings file if one of its many settings has a wrong type. Only Claude Code knows them
+// all, so we ask `claude doctor`. It runs no hooks.
 
 const claudeTimeout = 20 * time.Second
 
@@ -28,14 +28,18 @@ func (p *Plan) checkWithClaude(ctx context.Context) error {
 	if err != nil || p.Changes[0].Before == "" {
 		return nil // Claude Code is used in another way, for example in an editor
 	}
-	// This takes more than a second, so a file in bizra's home says which settings were fine with which version of Claude Code.
+
+	// This takes more than a second, so a file in bizra's home says which settings were fine with which version of
+	// Claude Code.
 	fine := filepath.Join(cmp.Or(p.hook.Home, filepath.Join(p.hook.Env.Home, ".bizra")), "claude-settings-fine")
 	now := p.digestForClaude(program)
 	if was, err := os.ReadFile(fine); err == nil && string(was) == now { //nolint:gosec // in the home of bizra
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, claudeTimeout)
 	defer cancel()
+
 	cmd := exec.CommandContext(ctx, program, "doctor") //nolint:gosec // the user's own Claude Code
 	cmd.Dir = p.folder()
 	cmd.Env = append(os.Environ(), "HOME="+p.hook.Env.Home,
@@ -47,6 +51,7 @@ func (p *Plan) checkWithClaude(ctx context.Context) error {
 			return errors.New("Claude Code ignores the whole file, because of " + strings.TrimSpace(fault))
 		}
 	}
+
 	if ctx.Err() == nil && len(out) > 0 {
 		_ = os.WriteFile(fine, []byte(now), 0o600) // before the first `bizra up`, there is no home
 	}

@@ -82,26 +82,42 @@ func All() []*CLI {
 	claudeEvents := []string{"PreToolUse", "PostToolUse", "PostToolUseFailure", "SessionStart", "Stop", "SessionEnd"}
 	return []*CLI{
 		{
-			Name: Claude, Agent: "claude-code", Title: "Claude Code", Shell: Shell{"Bash", "command"}, events: claudeEvents, onFailure: true,
-			folder:  func(e Env) string { return e.dir("CLAUDE_CONFIG_DIR", ".claude") },
-			user:    place{file: "settings.json"},
-			project: place{file: ".claude/settings.json"},
-			managed: place{file: "/etc/claude-code/managed-settings.json"},
+			Name:      Claude,
+			Agent:     "claude-code",
+			Title:     "Claude Code",
+			Shell:     Shell{"Bash", "command"},
+			events:    claudeEvents,
+			onFailure: true,
+			folder:    func(e Env) string { return e.dir("CLAUDE_CONFIG_DIR", ".claude") },
+			user:      place{file: "settings.json"},
+			project:   place{file: ".claude/settings.json"},
+			managed:   place{file: "/etc/claude-code/managed-settings.json"},
 		},
 		{
-			Name: Codex, Agent: Codex, Title: "Codex", Shell: Shell{"exec_command", "cmd"}, events: []string{"PreToolUse", "PostToolUse", "SessionStart", "Stop", "SessionEnd"}, onFailure: true,
-			folder:  func(e Env) string { return e.dir("CODEX_HOME", ".codex") },
-			user:    place{file: "hooks.json"},
-			project: place{file: ".codex/hooks.json"},
-			managed: place{file: "/etc/codex/hooks.json"},
+			Name:      Codex,
+			Agent:     Codex,
+			Title:     "Codex",
+			Shell:     Shell{"exec_command", "cmd"},
+			events:    []string{"PreToolUse", "PostToolUse", "SessionStart", "Stop", "SessionEnd"},
+			onFailure: true,
+			folder:    func(e Env) string { return e.dir("CODEX_HOME", ".codex") },
+			user:      place{file: "hooks.json"},
+			project:   place{file: ".codex/hooks.json"},
+			managed:   place{file: "/etc/codex/hooks.json"},
 		},
 		// If the user does not trust a folder, Gemini CLI runs only the hooks of extensions there.
 		{
-			Name: Gemini, Agent: Gemini, Title: "Gemini CLI", Shell: Shell{"run_shell_command", "command"}, events: []string{"BeforeTool", "AfterTool", "SessionStart", "AfterAgent", "SessionEnd"}, millis: true, comments: true,
-			folder:  func(e Env) string { return filepath.Join(e.dir("GEMINI_CLI_HOME"), ".gemini") },
-			user:    place{file: "extensions/bizra/hooks/hooks.json", format: asExtension},
-			project: place{file: ".gemini/settings.json"},
-			managed: place{file: "/etc/gemini-cli/settings.json"},
+			Name:     Gemini,
+			Agent:    Gemini,
+			Title:    "Gemini CLI",
+			Shell:    Shell{"run_shell_command", "command"},
+			events:   []string{"BeforeTool", "AfterTool", "SessionStart", "AfterAgent", "SessionEnd"},
+			millis:   true,
+			comments: true,
+			folder:   func(e Env) string { return filepath.Join(e.dir("GEMINI_CLI_HOME"), ".gemini") },
+			user:     place{file: "extensions/bizra/hooks/hooks.json", format: asExtension},
+			project:  place{file: ".gemini/settings.json"},
+			managed:  place{file: "/etc/gemini-cli/settings.json"},
 		},
 		{
 			Name: Copilot, Agent: Copilot, Title: "Copilot CLI", Shell: Shell{"bash", "command"}, events: claudeEvents,
@@ -110,11 +126,17 @@ func All() []*CLI {
 			project: place{file: ".github/hooks/bizra.json", format: inFile},
 		},
 		{
-			Name: Qwen, Agent: Qwen, Title: "Qwen Code", Shell: Shell{"run_shell_command", "command"}, events: claudeEvents, millis: true, comments: true,
-			folder:  func(e Env) string { return e.dir("QWEN_HOME", ".qwen") },
-			user:    place{file: "settings.json"},
-			project: place{file: ".qwen/settings.json"},
-			managed: place{file: "/etc/qwen-code/settings.json"},
+			Name:     Qwen,
+			Agent:    Qwen,
+			Title:    "Qwen Code",
+			Shell:    Shell{"run_shell_command", "command"},
+			events:   claudeEvents,
+			millis:   true,
+			comments: true,
+			folder:   func(e Env) string { return e.dir("QWEN_HOME", ".qwen") },
+			user:     place{file: "settings.json"},
+			project:  place{file: ".qwen/settings.json"},
+			managed:  place{file: "/etc/qwen-code/settings.json"},
 		},
 		{
 			Name: OpenCode, Agent: OpenCode, Title: "OpenCode", Shell: Shell{"bash", "command"},
@@ -144,8 +166,8 @@ func Names() string {
 	return strings.Join(names, ", ")
 }
 
-// Find returns the CLIs that a user has: those on the PATH, and those with a settings folder. Editors and other shells may run a CLI that
-// is not on this PATH, so a settings folder is enough.
+// Find returns the CLIs that a user has: those on the PATH, and those with a settings folder. Editors and other shells
+// may run a CLI that is not on this PATH, so a settings folder is enough.
 func Find(env Env) []*CLI {
 	return slices.DeleteFunc(All(), func(c *CLI) bool {
 		_, err := c.Program()
@@ -155,8 +177,11 @@ func Find(env Env) []*CLI {
 
 // TranscriptFolders returns the folders in which Claude Code and Codex keep their transcripts.
 func TranscriptFolders(env Env) []string {
-	claude, codex := Lookup(Claude).folder(env), Lookup(Codex).folder(env)
-	return []string{filepath.Join(claude, "projects"), filepath.Join(codex, "sessions"), filepath.Join(codex, "archived_sessions")}
+	claude := Lookup(Claude).folder(env)
+	codex := Lookup(Codex).folder(env)
+	return []string{
+		filepath.Join(claude, "projects"), filepath.Join(codex, "sessions"), filepath.Join(codex, "archived_sessions"),
+	}
 }
 
 // Program returns the path of the CLI's program.
@@ -170,10 +195,14 @@ func isFolder(path string) bool {
 // SettingsFiles returns the settings files that apply in a folder: those of the machine, of the user,
 // of the folder and of each folder above it.
 func (c *CLI) SettingsFiles(env Env, folder string) []string {
-	files := []string{filepath.Join(c.folder(env), "settings.json"), filepath.Join(c.folder(env), "config.toml"), filepath.Join(c.folder(env), "config.json")}
+	files := []string{
+		filepath.Join(c.folder(env), "settings.json"), filepath.Join(c.folder(env), "config.toml"),
+		filepath.Join(c.folder(env), "config.json"),
+	}
 	if c.managed.file != "" {
 		files = append(files, c.managed.file, filepath.Join(filepath.Dir(c.managed.file), "requirements.toml"))
 	}
+
 	for {
 		in := filepath.Dir(filepath.Join(folder, filepath.FromSlash(c.project.file)))
 		files = append(files, filepath.Join(in, "settings.json"), filepath.Join(in, "settings.local.json"), filepath.Join(in, "config.toml"))

@@ -17,8 +17,8 @@ import (
 	"time"
 )
 
-// Codex runs a hook only after the user has trusted exactly this version of it. Codex stores this in a format of its own.
-// So after the user has agreed to the plan, we ask Codex itself to store it.
+// Codex runs a hook only after the user has trusted exactly this version of it. Codex stores this in a format of its
+// own. So after the user has agreed to the plan, we ask Codex itself to store it.
 
 const codexTimeout = 20 * time.Second
 
@@ -49,8 +49,10 @@ func (p *Plan) withCodex(ctx context.Context, do func(*codexServer, []codexHook)
 	if err != nil {
 		return errNoCodex
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, codexTimeout)
 	defer cancel()
+
 	cmd := exec.CommandContext(ctx, program, "app-server") //nolint:gosec // the user's own Codex
 	cmd.Dir = p.folder()
 	cmd.Env = append(os.Environ(), "HOME="+p.hook.Env.Home, "CODEX_HOME="+p.CLI.folder(p.hook.Env))
@@ -66,10 +68,12 @@ func (p *Plan) withCodex(ctx context.Context, do func(*codexServer, []codexHook)
 	defer cmd.Wait() //nolint:errcheck // cancel kills it
 	defer in.Close()
 	defer cancel()
+
 	s := &codexServer{in: in, out: bufio.NewReader(out)}
 	if err := s.call("initialize", map[string]any{"clientInfo": map[string]string{"name": "bizra", "title": "bizra", "version": "1"}}, nil); err != nil {
 		return err
 	}
+
 	_, _ = io.WriteString(in, `{"method":"initialized"}`+"\n") // after an error, the next call fails too
 	hooks, err := s.hooksIn(p.Changes[0].Path, p.folder(), p.commands())
 	if err != nil {
@@ -83,16 +87,19 @@ func (s *codexServer) call(method string, params, result any) error {
 	if err := json.NewEncoder(s.in).Encode(map[string]any{"id": s.id, "method": method, "params": params}); err != nil {
 		return fmt.Errorf("ask Codex for %s: %w", method, err)
 	}
+
 	for {
 		line, err := s.out.ReadBytes('\n')
 		if err != nil {
 			return fmt.Errorf("ask Codex for %s: %w", method, err)
 		}
+
 		var m struct {
 			ID     *int                      `json:"id"`
 			Result json.RawMessage           `json:"result"`
 			Error  *struct{ Message string } `json:"error"`
 		}
+
 		if json.Unmarshal(line, &m) != nil || m.ID == nil || *m.ID != s.id {
 			continue // a notification
 		}
@@ -113,9 +120,11 @@ func (s *codexServer) hooksIn(path, folder string, commands []string) ([]codexHo
 			Hooks []codexHook `json:"hooks"`
 		} `json:"data"`
 	}
+
 	if err := s.call("hooks/list", map[string]any{"cwds": []string{folder}}, &r); err != nil {
 		return nil, err
 	}
+
 	var found []codexHook
 	for _, d := range r.Data {
 		for _, h := range d.Hooks {
@@ -124,6 +133,7 @@ func (s *codexServer) hooksIn(path, folder string, commands []string) ([]codexHo
 			}
 		}
 	}
+
 	return found, nil
 }
 
@@ -169,22 +179,25 @@ func (p *Plan) trust(ctx context.Context) error {
 	return nil
 }
 
-// planDistrust plans to remove Codex's records of trust from config.toml. It does not ask Codex, which may be uninstalled by now.
-// It keeps a record that has more than Codex writes.
+// planDistrust plans to remove Codex's records of trust from config.toml. It does not ask Codex, which may be
+// uninstalled by now. It keeps a record that has more than Codex writes.
 func (p *Plan) planDistrust() error {
 	path := filepath.Join(p.CLI.folder(p.hook.Env), "config.toml")
 	before, err := readSettingsFile(path)
 	if err != nil {
 		return fmt.Errorf("read the settings of Codex: %w", err)
 	}
+
 	after := before
 	for _, key := range trustKeys(&p.Changes[0]) {
 		after = withoutTable(after, `[hooks.state."`+key+`"]`, "enabled", "trusted_hash")
 		after = withoutTable(after, `[hooks.state.'`+key+`']`, "enabled", "trusted_hash")
 	}
+
 	if after != before && !strings.Contains(after, "[hooks.state.") {
 		after = withoutTable(after, "[hooks.state]")
 	}
+
 	p.Changes = append(p.Changes, Change{Path: path, Before: before, After: after})
 	return nil
 }
@@ -196,6 +209,7 @@ func trustKeys(settings *Change) []string {
 	if err != nil {
 		return nil
 	}
+
 	var keys []string
 	hooks := root.member("hooks")
 	for i, j := range ourEntries(settings.Before, hooks) {
@@ -213,6 +227,7 @@ func withoutTable(text, header string, keys ...string) string {
 	if from < 0 {
 		return text
 	}
+
 	to := from + len(header) + 1
 	for to < len(text) && text[to] != '[' {
 		line, _, _ := strings.Cut(text[to:], "\n")
@@ -222,6 +237,7 @@ func withoutTable(text, header string, keys ...string) string {
 		}
 		to = min(to+len(line)+1, len(text))
 	}
+
 	if to == len(text) && strings.HasSuffix(text[:from], "\n\n") {
 		from-- // also remove the empty line before the table
 	}

@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// fakeCodex answers like `codex app-server`: it lists the hooks in the file "untrusted", or in "trusted" after it was told to trust them.
+// fakeCodex answers like `codex app-server`: it lists the hooks in the file "untrusted", or in "trusted" after it was
+// told to trust them.
 const fakeCodex = `#!/bin/sh
 dir=$(dirname "$0")
 while read -r line; do
@@ -26,7 +27,8 @@ while read -r line; do
 done
 `
 
-// TestCodexTrustsTheHook: Codex runs only hooks that its user trusts. So the installation must fail if Codex does not record that.
+// TestCodexTrustsTheHook: Codex runs only hooks that its user trusts. So the installation must fail if Codex does not
+// record that.
 func TestCodexTrustsTheHook(t *testing.T) {
 	for name, c := range map[string]struct {
 		listed  int // entries that Codex does not list
@@ -48,23 +50,36 @@ func TestCodexTrustsTheHook(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
+
 			write("codex", fakeCodex)
 			write("untrusted", `{"data":[]}`)
 			p, err := Lookup(Codex).PlanInstall(t.Context(), testHook(t))
 			if err != nil || !p.Trust {
 				t.Fatalf("the plan is %+v, %v; want one that asks Codex to trust the hook", p, err)
 			}
+
 			list := func(trust string) string {
-				hooks := []codexHook{{Key: "theirs", Command: "./check.sh", Path: p.Changes[0].Path, Trust: "untrusted", Enabled: true}}
-				for _, command := range p.commands()[c.listed:] {
-					hooks = append(hooks, codexHook{Key: "ours", Command: command, Hash: "9d61", Trust: trust, Enabled: true, Path: p.Changes[0].Path})
+				hooks := []codexHook{
+					{Key: "theirs", Command: "./check.sh", Path: p.Changes[0].Path, Trust: "untrusted", Enabled: true},
 				}
+				for _, command := range p.commands()[c.listed:] {
+					hooks = append(hooks, codexHook{
+						Key:     "ours",
+						Command: command,
+						Hash:    "9d61",
+						Trust:   trust,
+						Enabled: true,
+						Path:    p.Changes[0].Path,
+					})
+				}
+
 				text, err := json.Marshal(map[string]any{"data": []any{map[string]any{"hooks": hooks}}})
 				if err != nil {
 					t.Fatal(err)
 				}
 				return string(text)
 			}
+
 			write("untrusted", list("untrusted"))
 			if c.records {
 				write("trusted", list("trusted"))
@@ -72,6 +87,7 @@ func TestCodexTrustsTheHook(t *testing.T) {
 			if c.refusal {
 				write("refusal", "")
 			}
+
 			err = p.Apply(t.Context())
 			if c.want == "" && err != nil || c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {
 				t.Errorf("the error is %v, want %q", err, c.want)

@@ -39,6 +39,7 @@ func (c *CLI) entryFor(h Hook, event string) entry {
 	if c.Name == Codex && event == "SessionEnd" {
 		command.Timeout = codexEndSeconds
 	}
+
 	var e entry
 	switch kindOf(event) {
 	case BeforeTool:
@@ -49,6 +50,7 @@ func (c *CLI) entryFor(h Hook, event string) entry {
 	case AfterTool:
 		e.Matcher = "*"
 	}
+
 	e.Hooks = []handler{command}
 	return e
 }
@@ -76,6 +78,7 @@ func (c *CLI) withHook(text string, h Hook) (string, error) {
 	if strings.TrimSpace(text) == "" {
 		text = "{}\n"
 	}
+
 	root, err := c.readSettings(text)
 	if err != nil || c.hasHook(root, text, h) {
 		return text, err
@@ -83,15 +86,18 @@ func (c *CLI) withHook(text string, h Hook) (string, error) {
 	if text, err = withoutHook(text); err != nil {
 		return "", err
 	}
+
 	for _, event := range c.events {
 		if text, err = addEntry(text, event, encode(c.entryFor(h, event))); err != nil {
 			return "", err
 		}
 	}
+
 	return text, nil
 }
 
-// readSettings parses a settings file. It returns an error if the CLI would ignore the whole file, and with it the hook.
+// readSettings parses a settings file. It returns an error if the CLI would ignore the whole file, and with it the
+// hook.
 func (c *CLI) readSettings(text string) (*node, error) {
 	root, err := readJSON(text)
 	plain, comment := blank(text, jsonComments)
@@ -101,7 +107,8 @@ func (c *CLI) readSettings(text string) (*node, error) {
 	case comment >= 0 && !c.comments:
 		err = fmt.Errorf("line %d has a comment", lineAt(text, comment))
 	case comma >= 0:
-		err = fmt.Errorf("line %d has a comma before the closing %.1s", lineAt(text, comma), strings.TrimSpace(plain[comma+1:]))
+		err = fmt.Errorf("line %d has a comma before the closing %.1s",
+			lineAt(text, comma), strings.TrimSpace(plain[comma+1:]))
 	case c.Name != Claude && strings.HasPrefix(text, byteOrderMark):
 		err = errors.New("it begins with a byte order mark")
 	case c.Name == Codex:
@@ -111,6 +118,7 @@ func (c *CLI) readSettings(text string) (*node, error) {
 			}
 		}
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("%s ignores the whole file, because %w", c.Title, err)
 	}
@@ -123,6 +131,7 @@ func addEntry(text, event, item string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	indented := func(s string) string { return strings.ReplaceAll(s, "\n", "\n\t") }
 	list := "\"" + event + "\": [" + indented("\n"+item) + "\n]"
 	hooks := root.member("hooks")
@@ -134,6 +143,7 @@ func addEntry(text, event, item string) (string, error) {
 	case hooks.kind != '{':
 		return "", errors.New("its member hooks is not an object")
 	}
+
 	switch events := hooks.member(event); {
 	case events == nil:
 		return appendTo(text, hooks, list), nil
@@ -146,7 +156,8 @@ func addEntry(text, event, item string) (string, error) {
 
 // hasHook reports whether the settings have all of the hook's entries as this version writes them.
 func (c *CLI) hasHook(root *node, text string, h Hook) bool {
-	hooks, found := root.member("hooks"), 0
+	hooks := root.member("hooks")
+	found := 0
 	for i, j := range ourEntries(text, hooks) {
 		if v := hooks.values[i].values[j]; !sameJSON(encode(c.entryFor(h, hooks.names[i])), text[v.from:v.to]) {
 			return false
@@ -185,6 +196,7 @@ func removeEntry(text string, root *node) string {
 			return remove(text, root, slices.IndexFunc(root.values, func(v node) bool { return v.from == hooks.from }))
 		}
 	}
+
 	return text
 }
 
@@ -194,7 +206,8 @@ func isOurs(text string) bool {
 	return json.Unmarshal([]byte(plainJSON(text)), &e) == nil && len(e.Hooks) == 1 && strings.Contains(e.Hooks[0].Command, programMark)
 }
 
-// ourEntries returns the hook's entries in a settings file: the position of each event among the hooks, and of the entry in the event's list.
+// ourEntries returns the hook's entries in a settings file: the position of each event among the hooks, and of the
+// entry in the event's list.
 func ourEntries(text string, hooks *node) iter.Seq2[int, int] {
 	return func(yield func(event, entry int) bool) {
 		for i := 0; hooks != nil && i < len(hooks.names); i++ {

@@ -60,29 +60,33 @@ var ErrEvent = errors.New("not an event of an agent CLI")
 // members has the members of an event's outer object.
 type members map[string]json.RawMessage
 
-// parseMembers reads the outer object. It refuses repeated names. A struct would match names in any case and keep the last of two equal
-// names, so the CLI and the hook could read the same text differently.
+// parseMembers reads the outer object. It refuses repeated names. A struct would match names in any case and keep the
+// last of two equal names, so the CLI and the hook could read the same text differently.
 func parseMembers(text []byte) (members, error) {
 	dec := json.NewDecoder(bytes.NewReader(text))
 	if t, err := dec.Token(); err != nil || t != json.Delim('{') {
 		return nil, errors.Join(errors.New("it is not a JSON object"), err)
 	}
+
 	m := members{}
 	for dec.More() {
 		t, err := dec.Token()
 		if err != nil {
 			return nil, err
 		}
+
 		name, _ := t.(string) // the decoder accepts only strings as names
 		if _, twice := m[name]; twice {
 			return nil, fmt.Errorf("it has the member %.40q twice", name)
 		}
+
 		var value json.RawMessage
 		if err := dec.Decode(&value); err != nil {
 			return nil, err
 		}
 		m[name] = value
 	}
+
 	if _, err := dec.Token(); err != nil {
 		return nil, err
 	}
@@ -132,15 +136,18 @@ func kindOf(name string) Kind {
 	return Other
 }
 
-// ParseEvent reads an event. cli comes from the hook's command line. If it is "", ParseEvent recognizes the CLI by the event's members.
+// ParseEvent reads an event. cli comes from the hook's command line. If it is "", ParseEvent recognizes the CLI by the
+// event's members.
 //
-// The tool's input is read as strictly as a proof: repeated names and lone surrogates are errors. Every error matches [ErrEvent].
-// The event is never nil and has what could be read, so the caller can still deny a tool call with an invalid event.
+// The tool's input is read as strictly as a proof: repeated names and lone surrogates are errors. Every error matches
+// [ErrEvent]. The event is never nil and has what could be read, so the caller can still deny a tool call with an
+// invalid event.
 func ParseEvent(cli string, text []byte) (*Event, error) {
 	e := &Event{CLI: cli, Kind: Other}
 	if len(text) > EventBytesMax {
 		return e, fmt.Errorf("%w: it has more than %d bytes", ErrEvent, EventBytesMax)
 	}
+
 	m, err := parseMembers(text)
 	if err == nil {
 		err = e.read(m)
@@ -164,10 +171,12 @@ func (e *Event) read(m members) error {
 	if e.Tool == "" {
 		return fmt.Errorf("%s needs tool_name", e.Name)
 	}
+
 	input := m.raw("tool_input")
 	if input == nil {
 		input = []byte("{}")
 	}
+
 	var err error
 	if e.Input, err = pci.Parse(input, pci.Limits{BytesMax: EventBytesMax, DepthMax: InputDepthMax}); err != nil {
 		return fmt.Errorf("tool_input: %w", err)
@@ -184,8 +193,17 @@ func (e *Event) readNames(m members) error {
 		name    string
 		into    *string
 		limited bool
-	}{{"hook_event_name", &e.Name, true}, {"session_id", &e.Session, true}, {"agent_id", &e.Subagent, true}, {"agent_type", &e.SubagentType, true},
-		{"permission_mode", &e.Mode, true}, {"tool_name", &e.Tool, true}, {"tool_use_id", &e.Call, true}, {"cwd", &e.Directory, false}, {"transcript_path", &e.Transcript, false}} {
+	}{
+		{"hook_event_name", &e.Name, true},
+		{"session_id", &e.Session, true},
+		{"agent_id", &e.Subagent, true},
+		{"agent_type", &e.SubagentType, true},
+		{"permission_mode", &e.Mode, true},
+		{"tool_name", &e.Tool, true},
+		{"tool_use_id", &e.Call, true},
+		{"cwd", &e.Directory, false},
+		{"transcript_path", &e.Transcript, false},
+	} {
 		s, err := m.text(f.name)
 		if err == nil && f.limited && len(s) > NameBytesMax {
 			err = fmt.Errorf("%s has %d bytes, at most %d are allowed", f.name, len(s), NameBytesMax)
@@ -193,6 +211,7 @@ func (e *Event) readNames(m members) error {
 		*f.into = s
 		errs = append(errs, err)
 	}
+
 	e.Kind = kindOf(e.Name)
 	if e.Name == "" || e.Session == "" && e.Kind != Other {
 		errs = append(errs, errors.New("it needs hook_event_name and session_id"))
@@ -217,5 +236,6 @@ func recognize(m members) string {
 	case strings.Contains(transcript, "/.claude/") || has("prompt_id"):
 		return Claude
 	}
+
 	return ""
 }

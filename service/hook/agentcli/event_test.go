@@ -12,6 +12,7 @@ func TestRecordedEvents(t *testing.T) {
 	if err != nil || len(files) < 50 {
 		t.Fatalf("%d files: %v", len(files), err)
 	}
+
 	for _, path := range files {
 		text, err := os.ReadFile(path)
 		if err != nil {

@@ -19,7 +19,8 @@ type Hook struct {
 	Env     Env
 	Program string // absolute path of bizra-hook
 	Home    string // the hook's home; "" means ~/.bizra
-	// Project is a project folder whose settings get the hook. If it is "", the user's settings get it, which apply in every folder.
+	// Project is a project folder whose settings get the hook. If it is "", the user's settings get it, which apply in
+	// every folder.
 	Project string
 	Managed bool // use the settings for all users of this machine; this needs root
 }
@@ -46,6 +47,7 @@ func (c *CLI) where(h Hook) (place, error) {
 	default:
 		at.file = filepath.Join(c.folder(h.Env), filepath.FromSlash(at.file))
 	}
+
 	return at, nil
 }
 
@@ -56,6 +58,7 @@ func (c *CLI) PlanInstall(ctx context.Context, h Hook) (*Plan, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	main := &p.Changes[0]
 	switch at.format {
 	case asPlugin:
@@ -71,6 +74,7 @@ func (c *CLI) PlanInstall(ctx context.Context, h Hook) (*Plan, error) {
 			err = p.checkWithClaude(ctx)
 		}
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("%s cannot have the hook: %w: correct the file, then run `bizra up`", main.Path, err)
 	}
@@ -80,13 +84,14 @@ func (c *CLI) PlanInstall(ctx context.Context, h Hook) (*Plan, error) {
 	return p, nil
 }
 
-// PlanUninstall plans to remove the hook from the settings. If nothing else has changed since the installation, the file becomes
-// what it was before, byte for byte.
+// PlanUninstall plans to remove the hook from the settings. If nothing else has changed since the installation, the
+// file becomes what it was before, byte for byte.
 func (c *CLI) PlanUninstall(h Hook) (*Plan, error) {
 	p, at, err := c.plan(h)
 	if err != nil || at.format != inSettings { // otherwise the files have only the hook, and are deleted
 		return p, err
 	}
+
 	main := &p.Changes[0]
 	if main.After, err = withoutHook(main.Before); err != nil {
 		return nil, fmt.Errorf("%s was not changed: %w", main.Path, err)
@@ -94,6 +99,7 @@ func (c *CLI) PlanUninstall(h Hook) (*Plan, error) {
 	if main.empty() {
 		return p, nil
 	}
+
 	main.dropBackup = true
 	backup, err := os.ReadFile(main.Path + backupSuffix)
 	switch {
@@ -102,6 +108,7 @@ func (c *CLI) PlanUninstall(h Hook) (*Plan, error) {
 	case err != nil && sameJSON(main.After, "{}"):
 		main.After = ""
 	}
+
 	if c.Name == Codex {
 		err = p.planDistrust()
 		return p, err
@@ -115,10 +122,12 @@ func (c *CLI) plan(h Hook) (*Plan, place, error) {
 	if err != nil {
 		return nil, at, err
 	}
+
 	paths := []string{at.file}
 	if at.format == asExtension {
 		paths = append(paths, filepath.Join(filepath.Dir(filepath.Dir(at.file)), "gemini-extension.json"))
 	}
+
 	p := &Plan{CLI: c, hook: h}
 	for _, path := range paths {
 		text, err := readSettingsFile(path)
@@ -130,19 +139,21 @@ func (c *CLI) plan(h Hook) (*Plan, place, error) {
 		}
 		p.Changes = append(p.Changes, Change{Path: path, Before: text, shared: at.format == inSettings})
 	}
+
 	return p, at, nil
 }
 
 // command returns the shell command that the CLI runs at an event.
 //
-// If the hook is missing or crashes, the tool call must be blocked. Few CLIs do that by themselves, so the shell turns every
-// failure into the exit code that blocks. At other events this exit code has another meaning, such as "continue working",
-// so there a failure only causes a warning.
+// If the hook is missing or crashes, the tool call must be blocked. Few CLIs do that by themselves, so the shell turns
+// every failure into the exit code that blocks. At other events this exit code has another meaning, such as "continue
+// working", so there a failure only causes a warning.
 func (h Hook) command(c *CLI, event string) string {
 	program := format.Quoted(h.Program)
 	if h.Project != "" && !h.Managed { // a project's settings are also used on other machines
 		program = `"$HOME"/.bizra/bin/` + programMark
 	}
+
 	run := program + " --cli " + c.Name
 	if h.Home != "" {
 		run += " --home " + format.Quoted(h.Home)
@@ -174,12 +185,14 @@ func (h Hook) plugin() string {
 type OtherHomeError struct{ File, Home string }
 
 func (e *OtherHomeError) Error() string {
-	return fmt.Sprintf("%s has the hook of another bizra home, %s: to remove it, run `BIZRA_HOME=%s bizra down`", e.File, e.Home, format.Quoted(e.Home))
+	return fmt.Sprintf("%s has the hook of another bizra home, %s: to remove it, run `BIZRA_HOME=%s bizra down`",
+		e.File, e.Home, format.Quoted(e.Home))
 }
 
 var quotedText = regexp.MustCompile(`"(?:[^"\\\n]|\\.)*"`)
 
-// checkOwner returns an [OtherHomeError] if a settings file runs the hook of another home. It ignores a hook whose program is gone.
+// checkOwner returns an [OtherHomeError] if a settings file runs the hook of another home. It ignores a hook whose
+// program is gone.
 func (h Hook) checkOwner(path, text string) error {
 	ours, _ := os.Stat(h.Program) // nil before the first installation
 	for _, quoted := range quotedText.FindAllString(text, -1) {
@@ -193,10 +206,12 @@ func (h Hook) checkOwner(path, text string) error {
 			return &OtherHomeError{path, filepath.Dir(filepath.Dir(program))}
 		}
 	}
+
 	return nil
 }
 
-// programIn returns the path of bizra-hook in a command from [Hook.command], or the text itself for the plugin of OpenCode.
+// programIn returns the path of bizra-hook in a command from [Hook.command], or the text itself for the plugin of
+// OpenCode.
 func programIn(command string) string {
 	program, _, _ := strings.Cut(command, " --cli ")
 	if inner, ok := strings.CutPrefix(program, "'"); ok {

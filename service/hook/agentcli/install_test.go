@@ -62,6 +62,7 @@ func TestInstallAndUninstall(t *testing.T) {
 			if at.format != inSettings {
 				before = "" // the file has only the hook
 			}
+
 			path := at.file
 			if before != "" {
 				if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
@@ -71,48 +72,56 @@ func TestInstallAndUninstall(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
+
 			if _, err := c.readSettings(before); before != "" && err != nil {
 				continue // see TestSettingsThatTheCLIIgnores
 			}
+
 			installed++
 			p, err := c.PlanInstall(t.Context(), h)
 			if err != nil || p.Empty() || !strings.Contains(p.Diff(), "+++ "+path) {
 				t.Fatalf("%s, %s: the first plan is %+v, %v", c.Name, name, p, err)
 			}
+
 			apply(t, p, nil)
 			after, err := os.ReadFile(path)
 			if err != nil || strings.Count(string(after), programMark) < max(1, len(c.events)) {
 				t.Fatalf("%s, %s: installed: %v\n%s", c.Name, name, err, after)
 			}
+
 			for _, word := range strings.Fields(before) {
 				if word = strings.Trim(word, ",{}[]"); !strings.Contains(string(after), word) {
 					t.Errorf("%s, %s: %q is gone from\n%s", c.Name, name, word, after)
 				}
 			}
+
 			if at.format != asPlugin && plainJSON(string(after)) == "" {
 				t.Errorf("%s, %s: the CLI cannot read\n%s", c.Name, name, after)
 			}
 			if again, err := c.PlanInstall(t.Context(), h); err != nil || !again.Empty() {
 				t.Errorf("%s, %s: installed twice: %v\n%s", c.Name, name, err, again.Diff())
 			}
+
 			p, err = c.PlanUninstall(h)
 			apply(t, p, err)
 			last, err := os.ReadFile(path)
 			if before == "" && !os.IsNotExist(err) || string(last) != before {
-				t.Errorf("%s, %s: after the hook came and went, the file is\n%s\nbefore it was\n%s", c.Name, name, last, before)
+				t.Errorf("%s, %s: after the hook came and went, the file is\n%s\nbefore it was\n%s",
+					c.Name, name, last, before)
 			}
 			if left, _ := filepath.Glob(path + ".*"); len(left) > 0 {
 				t.Errorf("%s, %s: %v was left", c.Name, name, left)
 			}
 		}
+
 		if installed < 2 {
 			t.Errorf("%s accepts %d of the settings", c.Name, installed)
 		}
 	}
 }
 
-// TestSettingsThatTheCLIIgnores: an agent CLI that cannot read its settings runs without any hook. So the hook is not added
-// to such a file, but it can be removed from one. The table shows what the versions in docs/guides/hooks.md do.
+// TestSettingsThatTheCLIIgnores: an agent CLI that cannot read its settings runs without any hook. So the hook is not
+// added to such a file, but it can be removed from one. The table shows what the versions in docs/guides/hooks.md do.
 func TestSettingsThatTheCLIIgnores(t *testing.T) {
 	t.Setenv("PATH", "") // no CLI is run
 	const comment, mark = "{\n  // mine\n}", "\ufeff{}"
@@ -172,7 +181,8 @@ func TestSettingsThatTheCLIIgnores(t *testing.T) {
 	}
 }
 
-// TestSettingsThatClaudeCodeRefuses replaces `claude` with a program that prints what version 2.1.353 says about settings.
+// TestSettingsThatClaudeCodeRefuses replaces `claude` with a program that prints what version 2.1.353 says about
+// settings.
 func TestSettingsThatClaudeCodeRefuses(t *testing.T) {
 	h, c := testHook(t), Lookup(Claude)
 	path, bin := filepath.Join(c.folder(h.Env), "settings.json"), t.TempDir()
@@ -180,6 +190,7 @@ func TestSettingsThatClaudeCodeRefuses(t *testing.T) {
 	if err := errors.Join(os.Mkdir(filepath.Dir(path), 0o700), os.WriteFile(path, []byte("{}"), 0o600)); err != nil {
 		t.Fatal(err)
 	}
+
 	for says, refused := range map[string]bool{
 		path + " › model: Expected string, but received number":                                         true,
 		path + " › permissions.defaultMode: Invalid value. Expected one of: \"acceptEdits\"":            true,
@@ -200,23 +211,28 @@ func TestSettingsThatClaudeCodeRefuses(t *testing.T) {
 
 // TestClaudeCodeIsAskedOnce: `claude doctor` takes more than a second, and each `bizra status` makes a plan.
 func TestClaudeCodeIsAskedOnce(t *testing.T) {
-	h, c, bin := testHook(t), Lookup(Claude), t.TempDir()
+	h := testHook(t)
+	c := Lookup(Claude)
+	bin := t.TempDir()
 	h.Home = t.TempDir()
 	path, asked := filepath.Join(c.folder(h.Env), "settings.json"), filepath.Join(bin, "asked")
 	t.Setenv("PATH", bin)
 	if err := errors.Join(os.Mkdir(filepath.Dir(path), 0o700), os.WriteFile(filepath.Join(bin, "claude"), []byte("#!/bin/sh\necho fine; printf x >>"+asked), 0o700)); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, step := range []struct{ settings, want string }{{"{}", "x"}, {"{}", "x"}, {`{"model":"a"}`, "xx"}} {
 		err := os.WriteFile(path, []byte(step.settings), 0o600)
 		_, errPlan := c.PlanInstall(t.Context(), h)
 		if got, errRead := os.ReadFile(asked); errors.Join(err, errPlan, errRead) != nil || string(got) != step.want {
-			t.Errorf("with the settings %s, Claude Code was asked %d times (%v), want %d", step.settings, len(got), errors.Join(err, errPlan, errRead), len(step.want))
+			t.Errorf("with the settings %s, Claude Code was asked %d times (%v), want %d",
+				step.settings, len(got), errors.Join(err, errPlan, errRead), len(step.want))
 		}
 	}
 }
 
-// TestHookOfAnotherHome: a trial with its own home changes nothing about the hook that guards the user, unless its program is gone.
+// TestHookOfAnotherHome: a trial with its own home changes nothing about the hook that guards the user, unless its
+// program is gone.
 func TestHookOfAnotherHome(t *testing.T) {
 	t.Setenv("PATH", "") // no CLI is run
 	for _, c := range All() {
@@ -229,6 +245,7 @@ func TestHookOfAnotherHome(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		p, err := c.PlanInstall(t.Context(), h)
 		apply(t, p, err)
 		_, errIn := c.PlanInstall(t.Context(), trial)
@@ -238,9 +255,11 @@ func TestHookOfAnotherHome(t *testing.T) {
 				t.Errorf("%s: with the hook of %s, the plan of another home ends with %v", c.Title, h.Home, err)
 			}
 		}
+
 		if err := os.Remove(h.Program); err != nil {
 			t.Fatal(err)
 		}
+
 		p, err = c.PlanInstall(t.Context(), trial)
 		apply(t, p, err)
 		if p, err := c.PlanInstall(t.Context(), trial); err != nil || !p.Empty() {
@@ -258,24 +277,36 @@ func TestUninstallDistrusts(t *testing.T) {
 	if err := os.Mkdir(folder, 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	write := func(path, text string) {
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	record := func(event string, entry int) string {
-		return fmt.Sprintf("\n[hooks.state.\"%s:%s:%d:0\"]\nenabled = true\ntrusted_hash = \"sha256:9d61\"\n", hooks, event, entry)
+		return fmt.Sprintf("\n[hooks.state.\"%s:%s:%d:0\"]\nenabled = true\ntrusted_hash = \"sha256:9d61\"\n",
+			hooks, event, entry)
 	}
 	for name, test := range map[string]struct{ hooks, before, ours, after string }{
-		"only ours":      {"", "model = \"o\"\n", "\n[hooks.state]\n" + record("pre_tool_use", 0) + record("session_end", 0), ""},
-		"others before":  {`{"hooks": {"PreToolUse": [{"hooks": [{"type": "command", "command": "./check.sh"}]}]}}`, "model = \"o\"\n" + record("pre_tool_use", 0), record("pre_tool_use", 1) + record("stop", 0), ""},
-		"others after":   {"", "", strings.TrimPrefix(record("pre_tool_use", 0), "\n"), "\n[projects.\"/shop\"]\ntrust_level = \"trusted\"\n"},
+		"only ours": {
+			"", "model = \"o\"\n", "\n[hooks.state]\n" + record("pre_tool_use", 0) + record("session_end", 0), "",
+		},
+		"others before": {
+			`{"hooks": {"PreToolUse": [{"hooks": [{"type": "command", "command": "./check.sh"}]}]}}`,
+			"model = \"o\"\n" + record("pre_tool_use", 0), record("pre_tool_use", 1) + record("stop", 0), "",
+		},
+		"others after": {
+			"", "", strings.TrimPrefix(record("pre_tool_use", 0), "\n"),
+			"\n[projects.\"/shop\"]\ntrust_level = \"trusted\"\n",
+		},
 		"a note in ours": {"", "model = \"o\"\n" + record("stop", 0) + "# mine\n", "", ""},
 	} {
 		_ = os.Remove(hooks)
 		if test.hooks != "" {
 			write(hooks, test.hooks)
 		}
+
 		p, err := c.PlanInstall(t.Context(), h)
 		apply(t, p, err)
 		write(config, test.before+test.ours+test.after)

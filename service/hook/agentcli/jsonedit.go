@@ -29,8 +29,8 @@ var (
 	jsonTrailingCommas = regexp.MustCompile(`(?s)"(?:[^"\\]|\\.)*"|[{\[]\s*,|(,)\s*[}\]]`)
 )
 
-// blank replaces each match of the pattern's group with spaces, so that all positions stay the same. first is the position of
-// the first match, or -1.
+// blank replaces each match of the pattern's group with spaces, so that all positions stay the same. first is the
+// position of the first match, or -1.
 func blank(text string, pattern *regexp.Regexp) (blanked string, first int) {
 	b := []byte(text)
 	first = -1
@@ -42,17 +42,19 @@ func blank(text string, pattern *regexp.Regexp) (blanked string, first int) {
 			}
 		}
 	}
+
 	return string(b), first
 }
 
 func lineAt(text string, at int) int { return 1 + strings.Count(text[:at], "\n") }
 
-// readJSON parses a text that is one JSON value. It accepts comments and trailing commas, so that the hook can be removed
-// from every file.
+// readJSON parses a text that is one JSON value. It accepts comments and trailing commas, so that the hook can be
+// removed from every file.
 func readJSON(text string) (*node, error) {
 	if rest, marked := strings.CutPrefix(text, byteOrderMark); marked {
 		text = strings.Repeat(" ", len(byteOrderMark)) + rest
 	}
+
 	withCommas, _ := blank(text, jsonComments)
 	plain, _ := blank(withCommas, jsonTrailingCommas)
 	if err := json.Unmarshal([]byte(plain), new(any)); err != nil {
@@ -62,6 +64,7 @@ func readJSON(text string) (*node, error) {
 		}
 		return nil, fmt.Errorf("it is not valid JSON: line %d", lineAt(text, at))
 	}
+
 	r := jsonReader{json.NewDecoder(strings.NewReader(plain)), withCommas}
 	n := r.value()
 	return &n, nil
@@ -90,16 +93,21 @@ func (r *jsonReader) value() node {
 			name, _ := r.Token()
 			n.names = append(n.names, fmt.Sprint(name))
 		}
+
 		v := r.value()
 		comma := 0
 		if rest := strings.TrimLeft(r.text[v.to:], " \t\r\n"); rest[0] == ',' {
 			comma = len(r.text) - len(rest)
 		}
-		n.values, n.commas = append(n.values, v), append(n.commas, comma)
+
+		n.values = append(n.values, v)
+		n.commas = append(n.commas, comma)
 	}
+
 	if n.kind == '{' || n.kind == '[' {
 		_, _ = r.Token() // the closing bracket
 	}
+
 	n.to = int(r.InputOffset())
 	return n
 }
@@ -137,12 +145,14 @@ func unitOf(text string) string {
 // appendTo appends an element, or a member with its name, to a container without a trailing comma. The item must be
 // indented with tabs.
 func appendTo(text string, n *node, item string) string {
-	unit, indent := unitOf(text), indentOf(text, n.from)
+	unit := unitOf(text)
+	indent := indentOf(text, n.from)
 	item = strings.ReplaceAll("\n\t"+strings.ReplaceAll(item, "\n", "\n\t"), "\t", unit)
 	item = strings.ReplaceAll(item, "\n", "\n"+indent)
 	if len(n.values) == 0 {
 		return text[:n.from+1] + item + "\n" + indent + text[n.to-1:]
 	}
+
 	at := n.values[len(n.values)-1].to
 	text = text[:at] + "," + text[at:]
 	at = afterComment(text, at+1)
@@ -160,15 +170,18 @@ func afterComment(text string, at int) int {
 
 // remove removes item i from a container. It is the reverse of appendTo.
 func remove(text string, n *node, i int) string {
-	from, to := len(strings.TrimRight(text[:n.starts[i]], " \t\r\n")), n.values[i].to
+	from := len(strings.TrimRight(text[:n.starts[i]], " \t\r\n"))
+	to := n.values[i].to
 	comma := n.commas[i]
 	if comma > 0 {
 		text = text[:comma] + text[comma+1:]
 	}
+
 	rest := text[to:]
 	if strings.Contains(lineBefore(text, from), "//") && !strings.HasPrefix(strings.TrimLeft(rest, " \t\r"), "\n") {
 		rest = "\n" + rest // otherwise it would become part of the comment
 	}
+
 	text = text[:from] + rest
 	if comma == 0 && i > 0 {
 		before := n.commas[i-1]
@@ -183,7 +196,8 @@ func remove(text string, n *node, i int) string {
 // plainJSON returns JSON without comments and trailing commas, or "" if the text is not valid.
 func plainJSON(text string) string {
 	plain, _ := blank(text, jsonComments)
-	if plain, _ = blank(plain, jsonTrailingCommas); !json.Valid([]byte(plain)) {
+	plain, _ = blank(plain, jsonTrailingCommas)
+	if !json.Valid([]byte(plain)) {
 		return ""
 	}
 	return plain

@@ -11,8 +11,8 @@ import (
 	"strings"
 )
 
-// MCPClient is a client that has no hook, with the MCP servers in the user's settings. `bizra mcp` governs a server that is *wrapped*:
-// its command is `bizra mcp --name SERVER --home DIR -- COMMAND…`.
+// MCPClient is a client that has no hook, with the MCP servers in the user's settings. `bizra mcp` governs a server
+// that is *wrapped*: its command is `bizra mcp --name SERVER --home DIR -- COMMAND…`.
 type MCPClient struct {
 	Title     string   `json:"client"`
 	File      string   `json:"file"`
@@ -32,21 +32,28 @@ type edit struct {
 	text     string
 }
 
-// FindMCPClients reads the settings of the clients that have any. program is the absolute path of bizra, and home is its folder.
+// FindMCPClients reads the settings of the clients that have any. program is the absolute path of bizra, and home is
+// its folder.
 func FindMCPClients(env Env, program, home string) (found []*MCPClient) {
 	config := env.dir("XDG_CONFIG_HOME", ".config")
 	if runtime.GOOS == "darwin" {
 		config = filepath.Join(env.Home, "Library", "Application Support")
 	}
+
 	for _, c := range []*MCPClient{
 		{Title: "Claude Desktop", File: config + "/Claude/claude_desktop_config.json", member: "mcpServers"},
-		{Title: "Cline", File: config + "/Code/User/globalStorage/saoudrizwan.claude-dev/settings/cline_mcp_settings.json", member: "mcpServers"},
+		{
+			Title:  "Cline",
+			File:   config + "/Code/User/globalStorage/saoudrizwan.claude-dev/settings/cline_mcp_settings.json",
+			member: "mcpServers",
+		},
 		{Title: "Cursor", File: env.Home + "/.cursor/mcp.json", member: "mcpServers"},
 		{Title: "VS Code", File: config + "/Code/User/mcp.json", member: "servers"},
 		{Title: "Windsurf", File: env.Home + "/.codeium/windsurf/mcp_config.json", member: "mcpServers"},
 	} {
 		var err error
-		if c.text, err = readSettingsFile(c.File); err == nil && strings.TrimSpace(c.text) == "" {
+		c.text, err = readSettingsFile(c.File)
+		if err == nil && strings.TrimSpace(c.text) == "" {
 			continue
 		}
 		if err == nil {
@@ -57,6 +64,7 @@ func FindMCPClients(env Env, program, home string) (found []*MCPClient) {
 		}
 		found = append(found, c)
 	}
+
 	return found
 }
 
@@ -94,10 +102,12 @@ func (c *MCPClient) readServers(program, home string) error {
 	if err != nil {
 		return err
 	}
+
 	servers := cmp.Or(root.member(c.member), &node{})
 	for i, name := range servers.names {
 		server := &servers.values[i]
-		command, args := server.member("command"), server.member("args")
+		command := server.member("command")
+		args := server.member("args")
 		run := c.stringAt(command)
 		_, missing := os.Stat(run)
 		switch {
@@ -106,7 +116,8 @@ func (c *MCPClient) readServers(program, home string) error {
 		case run == "" || args != nil && args.kind != '[':
 			c.Left = append(c.Left, name+" (needs a command and a list of args)")
 		case filepath.Base(run) == "bizra" && args != nil && len(args.values) > 0 && c.stringAt(&args.values[0]) == "mcp":
-			if c.Wrapped = append(c.Wrapped, name); run == program { // otherwise the user or another home has wrapped it
+			c.Wrapped = append(c.Wrapped, name)
+			if run == program { // otherwise the user or another home has wrapped it
 				c.planUnwrap(command, args)
 			}
 		case strings.Contains(run, " ") && missing != nil: // some clients split such a command, and `bizra mcp` does not
@@ -116,6 +127,7 @@ func (c *MCPClient) readServers(program, home string) error {
 			c.planWrap(command, args, program, `"mcp", "--name", `+encode(name)+`, "--home", `+encode(home)+`, "--", `)
 		}
 	}
+
 	return nil
 }
 
@@ -141,6 +153,7 @@ func (c *MCPClient) planWrap(command, args *node, program, prefix string) {
 	default:
 		c.wrap = append(c.wrap, edit{args.starts[0], args.starts[0], prefix + ", "})
 	}
+
 	c.wrap = append(c.wrap, replace)
 }
 
@@ -149,6 +162,7 @@ func (c *MCPClient) planUnwrap(command, args *node) {
 	if at == 0 || at == len(args.values) { // the user wrote `bizra mcp --url`
 		return
 	}
+
 	own := args.values[at]
 	cut := edit{from: args.starts[0], to: own.to}
 	if comma := args.commas[at]; comma > 0 {
@@ -156,5 +170,6 @@ func (c *MCPClient) planUnwrap(command, args *node) {
 	} else if c.text[own.to:args.to] == addedArgsEnd && command.to < cut.from && c.text[command.to:cut.from] == addedArgs {
 		cut = edit{from: command.to, to: args.to}
 	}
+
 	c.unwrap = append(c.unwrap, cut, edit{command.from, command.to, c.text[own.from:own.to]})
 }

@@ -36,6 +36,7 @@ func cursorOf(t *testing.T, home, settings string) *MCPClient {
 			t.Fatal(err)
 		}
 	}
+
 	found := FindMCPClients(Env{Home: home}, mcpProgram, mcpHome)
 	if len(found) != 1 || found[0].Title != "Cursor" {
 		t.Fatalf("found %v, want Cursor", found)
@@ -49,6 +50,7 @@ func TestWrapAndUnwrap(t *testing.T) {
 		if err := cursorOf(t, home, before).Wrap(); err != nil {
 			t.Fatal(err)
 		}
+
 		c := cursorOf(t, home, "")
 		var got struct {
 			Servers map[string]struct {
@@ -56,6 +58,7 @@ func TestWrapAndUnwrap(t *testing.T) {
 				Args    []string `json:"args"`
 			} `json:"mcpServers"`
 		}
+
 		err := json.Unmarshal([]byte(plainJSON(c.text)), &got)
 		want := append([]string{"mcp", "--name", "db", "--home", mcpHome, "--", "npx"}, args...)
 		if db := got.Servers["db"]; err != nil || db.Command != mcpProgram || !slices.Equal(db.Args, want) {
@@ -75,12 +78,14 @@ func TestUnwrapKeepsLaterChanges(t *testing.T) {
 	if err := cursorOf(t, home, `{"mcpServers": {"a": {"command": "npx", "args": ["pg"]}, "b": {"command": "uvx"}}}`).Wrap(); err != nil {
 		t.Fatal(err)
 	}
+
 	// The user changes arguments, renames a server and adds one. Then the client writes the file in its own style.
 	changed := strings.NewReplacer(`"pg"`, `"pg@2"`, `"--name", "a"`, `"--more", "--name", "a"`, `"b": {`, `"c": {"command": "new"}, "d": {`).Replace(cursorOf(t, home, "").text)
 	var parsed any
 	if err := json.Unmarshal([]byte(changed), &parsed); err != nil {
 		t.Fatal(err)
 	}
+
 	const want = `{"mcpServers": {"a": {"command": "npx", "args": ["pg@2"]}, "c": {"command": "new"}, "d": {"command": "uvx", "args": []}}}`
 	if err := cursorOf(t, home, encode(parsed)).Unwrap(mcpProgram); err != nil || !sameJSON(cursorOf(t, home, "").text, want) {
 		t.Errorf("got %s (%v), want %s", cursorOf(t, home, "").text, err, want)
@@ -89,7 +94,8 @@ func TestUnwrapKeepsLaterChanges(t *testing.T) {
 		t.Errorf("a broken file with wrapped servers: got %v, want an error", err)
 	}
 	if c := cursorOf(t, home, want+"}"); c.Fault == "" || c.Wrap() != nil || c.Unwrap(mcpProgram) != nil {
-		t.Errorf("a broken file without wrapped servers has the fault %q, and must not stop `bizra up` or `bizra down`", c.Fault)
+		t.Errorf("a broken file without wrapped servers has the fault %q, and must not stop `bizra up` or `bizra down`",
+			c.Fault)
 	}
 }
 
@@ -101,17 +107,20 @@ func TestServersThatAreLeftAlone(t *testing.T) {
 	}
 }
 
-// FuzzMCPSettings checks that wrapping leaves valid settings with nothing more to wrap, and that unwrapping reverses it.
+// FuzzMCPSettings checks that wrapping leaves valid settings with nothing more to wrap, and that unwrapping reverses
+// it.
 func FuzzMCPSettings(f *testing.F) {
 	for server := range mcpServers {
 		f.Add(`{"servers": {"db": ` + server + `}}`)
 	}
+
 	f.Add(`{"servers": {"db": {"command": "npx", "args": [,]}}}`)
 	f.Fuzz(func(t *testing.T, text string) {
 		before := MCPClient{member: "servers", text: text}
 		if before.readServers(mcpProgram, mcpHome) != nil {
 			return
 		}
+
 		after := MCPClient{member: "servers", text: edited(text, before.wrap)}
 		if err := after.readServers(mcpProgram, mcpHome); err != nil || len(after.wrap) > 0 {
 			t.Fatalf("%s became %s: %v", text, after.text, err)

@@ -11,22 +11,27 @@ import (
 	"github.com/bizra/bizra/guard"
 )
 
-// SetMemory adds `bizra memory serve` to the MCP servers in the user's settings, or removes it. program is the absolute path of bizra,
-// and home is its folder. It changes no other server, also none of the same name.
+// SetMemory adds `bizra memory serve` to the MCP servers in the user's settings, or removes it. program is the absolute
+// path of bizra, and home is its folder. It changes no other server, also none of the same name.
 func (c *CLI) SetMemory(env Env, program, home string, on bool) (err error) {
 	args := `"memory", "serve", "--agent", ` + encode(c.Agent) + `, "--home", ` + encode(home)
-	file, member, server := "settings.json", "mcpServers", `{"command": `+encode(program)+`, "args": [`+args+`]}`
+	file := "settings.json"
+	member := "mcpServers"
+	server := `{"command": ` + encode(program) + `, "args": [` + args + `]}`
 	folder := c.folder(env)
 	switch c.Name {
 	case Claude:
-		folder, file = env.dir("CLAUDE_CONFIG_DIR"), ".claude.json"
+		folder = env.dir("CLAUDE_CONFIG_DIR")
+		file = ".claude.json"
 	case Codex:
 		file, server = "config.toml", "\n[mcp_servers."+guard.MemoryServer+"]\ncommand = "+encode(program)+"\nargs = ["+args+"]\n"
 	case Copilot:
-		file, server = "mcp-config.json", `{"type": "local", "tools": ["*"], `+server[1:]
+		file = "mcp-config.json"
+		server = `{"type": "local", "tools": ["*"], ` + server[1:]
 	case OpenCode:
 		file, member, server = "opencode.json", "mcp", `{"type": "local", "command": [`+encode(program)+", "+args+`]}`
 	}
+
 	change := Change{Path: filepath.Join(folder, file)}
 	change.Before, err = readSettingsFile(change.Path)
 	switch ours := strings.Contains(change.Before, encode(program)); {
@@ -44,6 +49,7 @@ func (c *CLI) SetMemory(env Env, program, home string, on bool) (err error) {
 	default:
 		err = errors.New("another server has the name " + guard.MemoryServer + ": rename it, then run `bizra up --memory`")
 	}
+
 	if err == nil {
 		err = change.apply(folder)
 	}
@@ -60,14 +66,17 @@ func withServer(text, member, server, mark string, on bool) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	servers := cmp.Or(root.member(member), &node{kind: '{'})
-	at, item := slices.Index(servers.names, guard.MemoryServer), encode(guard.MemoryServer)+": "+server
+	at := slices.Index(servers.names, guard.MemoryServer)
+	item := encode(guard.MemoryServer) + ": " + server
 	switch ours := at >= 0 && strings.Contains(text[servers.values[at].from:servers.values[at].to], mark); {
 	case on == ours:
 	case !on && len(servers.names) > 1:
 		text = remove(text, servers, at)
 	case !on:
-		if text = remove(text, root, slices.Index(root.names, member)); text == "{}\n" {
+		text = remove(text, root, slices.Index(root.names, member))
+		if text == "{}\n" {
 			return "", nil
 		}
 	case at >= 0 || root.kind != '{' || servers.kind != '{':
@@ -77,5 +86,6 @@ func withServer(text, member, server, mark string, on bool) (string, error) {
 	default:
 		text = appendTo(text, servers, item)
 	}
+
 	return text, nil
 }

@@ -60,11 +60,13 @@ func (p *Plan) Diff() string {
 		}
 		return path
 	}
+
 	for _, c := range p.Changes {
 		text := diff.Diff(name(c.Path, c.Before), []byte(c.Before), name(c.Path, c.After), []byte(c.After))
 		_, text, _ = bytes.Cut(text, []byte("\n")) // without the line that only repeats the names
 		b.Write(text)
 	}
+
 	if p.Trust {
 		fmt.Fprintf(&b, "%s will run this hook without asking you to review it, as if you had trusted it with /hooks.\n", p.CLI.Title)
 	}
@@ -88,6 +90,7 @@ func (c *Change) apply(root string) error {
 	if c.empty() {
 		return nil
 	}
+
 	text, err := readSettingsFile(c.Path)
 	if err != nil {
 		return err
@@ -95,12 +98,14 @@ func (c *Change) apply(root string) error {
 	if text != c.Before {
 		return fmt.Errorf("%s was changed at the same time: run the command again", c.Path)
 	}
+
 	backup := c.Path + backupSuffix
 	if c.After == "" {
 		err = removeFile(c.Path, root)
 	} else {
 		err = c.replace(backup)
 	}
+
 	if err == nil && c.dropBackup {
 		_ = os.Remove(backup) // there may be none
 	}
@@ -112,6 +117,7 @@ func (c *Change) replace(backup string) error {
 	if err := os.MkdirAll(filepath.Dir(c.Path), 0o755); err != nil { //nolint:gosec // the CLI would create it with the same mode
 		return err
 	}
+
 	mode := fs.FileMode(0o600) // settings may have keys in them
 	if info, err := os.Stat(c.Path); err == nil {
 		mode = info.Mode().Perm()
@@ -121,6 +127,7 @@ func (c *Change) replace(backup string) error {
 			return err
 		}
 	}
+
 	target, _ := filepath.EvalSymlinks(c.Path) // some people link to settings in a repository; "" if there is no file yet
 	return durable.Swap(cmp.Or(target, c.Path), []byte(c.After), mode, true)
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/bizra/bizra/fsm/effect"
 )
 
-// Package doctor makes a CLI call its shell tool with a command that does nothing. The hook denies this command. If the denial arrives,
-// the CLI runs the hook in that folder and obeys it.
+// Package doctor makes a CLI call its shell tool with a command that does nothing. The hook denies this command. If the
+// denial arrives, the CLI runs the hook in that folder and obeys it.
 
 const (
 	probeCommand = ": bizra-doctor "
@@ -17,7 +17,8 @@ const (
 
 var probe = regexp.MustCompile(`^: bizra-doctor ([0-9A-Z]{26})$`)
 
-// ProbeCommand returns the shell command that [Event.Probe] recognizes. The nonce must have 26 digits and capital letters.
+// ProbeCommand returns the shell command that [Event.Probe] recognizes. The nonce must have 26 digits and capital
+// letters.
 func ProbeCommand(nonce string) string { return probeCommand + nonce }
 
 // ProbeAnswered reports whether a tool's result contains the hook's answer to a probe.

@@ -19,21 +19,24 @@ const (
 	ByCLI    Refuser = "cli"    // the CLI's own permissions, such as in a session without a user
 )
 
-// FindRefusal looks for a refused call in the transcript of Claude Code, which sends no event after a refusal. It returns "" if there is none.
-// Other CLIs write other transcripts, which never match.
+// FindRefusal looks for a refused call in the transcript of Claude Code, which sends no event after a refusal. It
+// returns "" if there is none. Other CLIs write other transcripts, which never match.
 func FindRefusal(transcript, call string) Refuser {
 	if transcript == "" || call == "" {
 		return ""
 	}
+
 	f, err := os.Open(transcript) //nolint:gosec // the CLI named it, and nothing of it is shown
 	if err != nil {
 		return ""
 	}
 	defer f.Close()
+
 	info, err := f.Stat()
 	if err != nil || !info.Mode().IsRegular() {
 		return ""
 	}
+
 	from := max(info.Size()-transcriptReadMax, 0)
 	text, _ := io.ReadAll(io.NewSectionReader(f, from, transcriptReadMax)) // after an error, search the part that was read
 	id, _ := json.Marshal(call)                                            // a string can always be encoded
@@ -41,6 +44,7 @@ func FindRefusal(transcript, call string) Refuser {
 		if !bytes.Contains(line, []byte(`"toolDenialKind"`)) || !bytes.Contains(line, append([]byte(`"tool_use_id":`), id...)) {
 			continue
 		}
+
 		var l struct {
 			Kind     string `json:"toolDenialKind"`
 			ByPerson bool   `json:"toolDenialByPerson"`
@@ -53,5 +57,6 @@ func FindRefusal(transcript, call string) Refuser {
 			return ByCLI
 		}
 	}
+
 	return ""
 }

@@ -17,11 +17,19 @@ func TestFindRefusal(t *testing.T) {
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	for call, want := range map[string]Refuser{"toolu_1": ByPerson, "toolu_2": ByCLI, "toolu_3": "", "toolu_": "", "": ""} {
+
+	for call, want := range map[string]Refuser{
+		"toolu_1": ByPerson,
+		"toolu_2": ByCLI,
+		"toolu_3": "",
+		"toolu_":  "",
+		"":        "",
+	} {
 		if got := FindRefusal(path, call); got != want {
 			t.Errorf("call %q: %q, want %q", call, got, want)
 		}
 	}
+
 	if got := FindRefusal(path+".none", "toolu_1"); got != "" {
 		t.Errorf("without a transcript: %q", got)
 	}

@@ -42,15 +42,18 @@ func responseFailed(response []byte) bool {
 		Text        string          `json:"text_result_for_llm"` // Copilot CLI
 		Content     json.RawMessage `json:"llmContent"`          // Gemini CLI and Qwen Code; a string or a list of parts
 	}
+
 	if len(response) == 0 || response[0] != '{' || json.Unmarshal(response, &r) != nil {
 		return false
 	}
+
 	nonZero := func(code *int) bool { return code != nil && *code != 0 }
 	switch string(r.Error) {
 	case "", "null", `""`, "false":
 	default:
 		return true
 	}
+
 	return r.Interrupted || r.IsError || r.IsErrorToo || r.Success != nil && !*r.Success || nonZero(r.ExitCode) || nonZero(r.ExitCodeToo) ||
 		r.Type != "" && r.Type != "success" || exitedNonZero(r.Text) || len(r.Content) > 0 && exitedNonZero(textOf(r.Content))
 }

@@ -13,7 +13,8 @@ import (
 	"github.com/bizra/bizra/internal/format"
 )
 
-// Sandbox is what the settings of a CLI say about its own sandbox. A flag on the CLI's command line can still override them.
+// Sandbox is what the settings of a CLI say about its own sandbox. A flag on the CLI's command line can still override
+// them.
 type Sandbox struct {
 	On     bool
 	Text   string // such as "off by default"
@@ -22,11 +23,14 @@ type Sandbox struct {
 
 // Sandbox reads whether the CLI's own sandbox is on in a folder.
 func (c *CLI) Sandbox(env Env, folder string) Sandbox {
-	s, user := settings{}, filepath.Join(c.folder(env), "settings.json")
-	project, managed := filepath.Join(folder, c.project.file), c.managed.file
+	s := settings{}
+	user := filepath.Join(c.folder(env), "settings.json")
+	project := filepath.Join(folder, c.project.file)
+	managed := c.managed.file
 	if name := map[string]string{Claude: "ClaudeCode", Gemini: "GeminiCli", Qwen: "QwenCode"}[c.Name]; name != "" && runtime.GOOS == "darwin" {
 		managed = strings.Replace(managed, "/etc/"+filepath.Base(filepath.Dir(managed)), "/Library/Application Support/"+name, 1)
 	}
+
 	switch c.Name {
 	case Claude:
 		more, _ := filepath.Glob(filepath.Join(filepath.Dir(managed), "managed-settings.d", "*.json")) // the pattern is valid
@@ -51,6 +55,7 @@ func (c *CLI) Sandbox(env Env, folder string) Sandbox {
 		}
 		return s.sandbox("set security.toolSandboxing to true in "+format.Tilde(user), "security.toolSandboxing", "tools.sandbox")
 	}
+
 	return Sandbox{Text: "it has none", Advice: "run it in a container, or as another user"}
 }
 
@@ -67,6 +72,7 @@ func (s settings) codexSandbox(user, folder, machine string) Sandbox {
 			break
 		}
 	}
+
 	s.read(filepath.Join(machine, "managed_config.toml"))
 	found := s.sandbox(`change that setting: sandbox_mode = "workspace-write" is the usual one`, "profiles."+s["profile"].value+".sandbox_mode", "sandbox_mode", "default_permissions")
 	if found.Text == offByDefault {
@@ -109,6 +115,7 @@ func (s settings) read(paths ...string) {
 			s.add("", object, path)
 			continue
 		}
+
 		table := ""
 		for _, m := range tomlLine.FindAllStringSubmatch(string(text), -1) {
 			if m[1] != "" {

@@ -22,11 +22,26 @@ func TestSandbox(t *testing.T) {
 		{Codex, "", "off: ", files{".codex/config.toml": "profile = 'wild'\n[profiles.wild]\n" + full}},
 		{Codex, "", "off: ", files{".codex/config.toml": `default_permissions = ":danger-full-access"`}},
 		{Codex, "", "on by default", files{"shop/.codex/config.toml": full}},
-		{Codex, "", "off: ", files{"shop/.codex/config.toml": full, ".codex/config.toml": "[projects.\"HOME/shop\"]\ntrust_level = \"trusted\""}},
-		{Codex, "", "on: ", files{".codex/config.toml": full, "machine/managed_config.toml": `sandbox_mode = "read-only"`}},
+		{
+			Codex, "", "off: ",
+			files{
+				"shop/.codex/config.toml": full,
+				".codex/config.toml":      "[projects.\"HOME/shop\"]\ntrust_level = \"trusted\"",
+			},
+		},
+		{
+			Codex, "", "on: ",
+			files{".codex/config.toml": full, "machine/managed_config.toml": `sandbox_mode = "read-only"`},
+		},
 		{Gemini, "", "on: ", files{".gemini/settings.json": `{"tools": {"sandbox": "docker"}} // mine`}},
-		{Gemini, "GEMINI_SANDBOX=0", "off: $GEMINI_SANDBOX", files{"machine/settings.json": `{"tools": {"sandbox": true}}`}},
-		{Gemini, "", "on: ", files{"shop/.gemini/settings.json": `{"tools": {"sandbox": false}, "security": {"toolSandboxing": true}}`}},
+		{
+			Gemini, "GEMINI_SANDBOX=0", "off: $GEMINI_SANDBOX",
+			files{"machine/settings.json": `{"tools": {"sandbox": true}}`},
+		},
+		{
+			Gemini, "", "on: ",
+			files{"shop/.gemini/settings.json": `{"tools": {"sandbox": false}, "security": {"toolSandboxing": true}}`},
+		},
 		{Qwen, "QWEN_SANDBOX=podman", "on: $QWEN_SANDBOX", nil},
 		{Copilot, "", "on: ", files{".copilot/settings.json": on}},
 		{OpenCode, "", "it has none", nil},
@@ -42,6 +57,7 @@ func TestSandbox(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		name, value, _ := strings.Cut(c.variable, "=")
 		got := cli.Sandbox(Env{Home: home, Getenv: func(n string) string { return files{name: value}[n] }}, filepath.Join(home, "shop"))
 		if !strings.HasPrefix(got.Text, c.want) || got.On != strings.HasPrefix(c.want, "on") || got.On != (got.Advice == "") {
@@ -61,6 +77,7 @@ func FuzzSandbox(f *testing.F) {
 				t.Fatal(err)
 			}
 		}
+
 		for _, c := range All() {
 			if got := c.Sandbox(Env{Home: dir, Getenv: func(name string) string {
 				return map[string]string{"CLAUDE_CONFIG_DIR": dir, "CODEX_HOME": dir}[name]

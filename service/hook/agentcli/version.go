@@ -22,8 +22,8 @@ const (
 
 var versionForm = regexp.MustCompile(`^\d+\.\d+[\w.+-]{0,40}$`)
 
-// Versions finds the versions of CLIs. It remembers them by process for a short time, because a search reads dozens of files.
-// The zero value is ready, and safe for concurrent use.
+// Versions finds the versions of CLIs. It remembers them by process for a short time, because a search reads dozens of
+// files. The zero value is ready, and safe for concurrent use.
 type Versions struct {
 	mu    sync.Mutex
 	since time.Time
@@ -44,7 +44,8 @@ func (v *Versions) Of(e *Event) string {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if time.Since(v.since) > versionsKeptFor || len(v.known) > versionsMax-ancestorsMax {
-		v.since, v.known = time.Now(), map[process]string{}
+		v.since = time.Now()
+		v.known = map[process]string{}
 	}
 	return v.find(process{e.CLI, e.Caller.Parent}, ancestorsMax)
 }
@@ -55,16 +56,20 @@ func (v *Versions) find(p process, left int) string {
 	if known || p.pid <= 1 || left == 0 {
 		return version
 	}
+
 	program, _ := os.Readlink(fmt.Sprintf("/proc/%d/exe", p.pid)) // fails if the process has ended
 	args := commandLine(p.pid)
 	for _, path := range append([]string{program}, args[:min(len(args), 3)]...) { // some CLIs run in node
-		if version = versionOf(p.cli, path); version != "" {
+		version = versionOf(p.cli, path)
+		if version != "" {
 			break
 		}
 	}
+
 	if version == "" {
 		version = v.find(process{p.cli, parentOf(p.pid)}, left-1)
 	}
+
 	v.known[p] = version
 	return version
 }
@@ -80,6 +85,7 @@ func versionOf(cli, path string) string {
 	if v := filepath.Base(path); versionForm.MatchString(v) && strings.Contains(path, cli) { // .../claude/versions/2.1.353
 		return v
 	}
+
 	for range foldersAbove {
 		path = filepath.Dir(path)
 		f, err := os.Open(filepath.Join(path, "package.json")) //nolint:gosec // beside the program that started the hook
@@ -92,6 +98,7 @@ func versionOf(cli, path string) string {
 			return v
 		}
 	}
+
 	return ""
 }
 

@@ -28,10 +28,12 @@ func TestVersion(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	link := filepath.Join(root, "codex")
 	if err := os.Symlink(root+"/node_modules/@openai/codex/bin/codex.js", link); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, c := range []struct{ cli, path, want string }{
 		{Codex, link, "0.177.3"},
 		{Codex, root + "/node_modules/other/codex", ""},
@@ -44,6 +46,7 @@ func TestVersion(t *testing.T) {
 			t.Errorf("%s at %s has version %q, want %q", c.cli, c.path, got, c.want)
 		}
 	}
+
 	e := Event{CLI: Codex, Caller: relay.Caller{Parent: os.Getpid()}} // no CLI started the test
 	if v := new(Versions).Of(&e); v != "" {
 		t.Errorf("the test has started a hook as version %q", v)
@@ -56,7 +59,11 @@ func TestVersionsAreKeptForAShortTime(t *testing.T) {
 		since time.Time
 		known int
 		want  string
-	}{{time.Now().Add(time.Hour), 1, "1.0"}, {time.Now().Add(-2 * versionsKeptFor), 1, ""}, {time.Now().Add(time.Hour), versionsMax, ""}} {
+	}{
+		{time.Now().Add(time.Hour), 1, "1.0"},
+		{time.Now().Add(-2 * versionsKeptFor), 1, ""},
+		{time.Now().Add(time.Hour), versionsMax, ""},
+	} {
 		v := Versions{since: c.since, known: map[process]string{}}
 		for i := range c.known {
 			v.known[process{Codex, os.Getpid() + i}] = "1.0"

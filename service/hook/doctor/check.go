@@ -33,8 +33,8 @@ type Result struct {
 // SessionTimeout limits a session. The first start of a CLI may be slow.
 const SessionTimeout = 90 * time.Second
 
-// Check runs a CLI in a folder with the user's settings, and reports whether it runs the hook and obeys it. If the CLI cannot run,
-// Check reads its settings instead.
+// Check runs a CLI in a folder with the user's settings, and reports whether it runs the hook and obeys it. If the CLI
+// cannot run, Check reads its settings instead.
 func Check(ctx context.Context, c *agentcli.CLI, h agentcli.Hook, folder string) Result {
 	r := Result{How: Ran}
 	plan, err := c.PlanInstall(ctx, h)
@@ -42,14 +42,17 @@ func Check(ctx context.Context, c *agentcli.CLI, h agentcli.Hook, folder string)
 		r.How, r.Fault = Read, err.Error()
 		return r
 	}
+
 	program, err := c.Program()
 	if err == nil {
 		r.Governed, err = tryProbe(ctx, &Session{CLI: c.Name, Program: program, Folder: folder, Once: true})
 	}
+
 	switch {
 	case err != nil:
 		r.How, r.Governed = Read, plan.Empty()
-		r.Fault, r.Advice = err.Error(), "run it by hand in this folder, then check again"
+		r.Fault = err.Error()
+		r.Advice = "run it by hand in this folder, then check again"
 		if !r.Governed {
 			r.Advice = "run `bizra up`"
 		}
@@ -57,10 +60,12 @@ func Check(ctx context.Context, c *agentcli.CLI, h agentcli.Hook, folder string)
 		r.Advice = "run `bizra up`, which updates the settings"
 	case r.Governed:
 	case !plan.Empty():
-		r.Fault, r.Advice = "its settings lack the hook, or have an old version of it", "run `bizra up`"
+		r.Fault = "its settings lack the hook, or have an old version of it"
+		r.Advice = "run `bizra up`"
 	default:
 		r.Fault, r.Advice = "its settings have the hook, but it ignored the hook", advise(c, h, folder)
 	}
+
 	return r
 }
 
@@ -68,11 +73,13 @@ func Check(ctx context.Context, c *agentcli.CLI, h agentcli.Hook, folder string)
 func tryProbe(ctx context.Context, s *Session) (denied bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, SessionTimeout)
 	defer cancel()
+
 	model, err := fakemodel.Start(ctx)
 	if err != nil {
 		return false, err
 	}
 	defer model.Close()
+
 	nonce := rand.Text()
 	shell := agentcli.Lookup(s.CLI).Shell
 	s.Model = model.URL
@@ -84,7 +91,9 @@ func tryProbe(ctx context.Context, s *Session) (denied bool, err error) {
 	if ctx.Err() != nil {
 		return false, fmt.Errorf("it used no tool within %v", SessionTimeout)
 	}
-	return false, fmt.Errorf("it ended before it used a tool: %s: %w", lastLine(out), cmp.Or(err, errors.New("no fault was reported")))
+
+	return false, fmt.Errorf("it ended before it used a tool: %s: %w",
+		lastLine(out), cmp.Or(err, errors.New("no fault was reported")))
 }
 
 func lastLine(out []byte) string {
@@ -105,7 +114,8 @@ func Switch(c *agentcli.CLI, env agentcli.Env, folder string) string {
 			continue
 		}
 		if found := hooksOff.FindString(string(text)); found != "" {
-			return fmt.Sprintf("%s has %q", filepath.Clean(path), strings.ReplaceAll(strings.Join(strings.Fields(found), " "), `"`, ""))
+			return fmt.Sprintf("%s has %q",
+				filepath.Clean(path), strings.ReplaceAll(strings.Join(strings.Fields(found), " "), `"`, ""))
 		}
 	}
 	return ""

@@ -15,8 +15,8 @@ import (
 	"github.com/bizra/bizra/service/hook/agentcli"
 )
 
-// The test binary is also a small agent CLI if its name is "claude". It sends its prompt to the model, asks the hook in its settings about
-// each call, and returns the result.
+// The test binary is also a small agent CLI if its name is "claude". It sends its prompt to the model, asks the hook in
+// its settings about each call, and returns the result.
 func TestMain(m *testing.M) {
 	if filepath.Base(os.Args[0]) == agentcli.Claude {
 		if err := actAsCLI(); err != nil {
@@ -25,6 +25,7 @@ func TestMain(m *testing.M) {
 		}
 		os.Exit(0) //nolint:forbidigo // TestMain is a program here
 	}
+
 	if filepath.Base(os.Args[0]) == "bizra-hook" {
 		actAsHook()
 		os.Exit(0) //nolint:forbidigo // TestMain is a program here
@@ -46,28 +47,39 @@ func actAsCLI() error {
 	if os.Getenv("FAKE_CLI") == "broken" {
 		return fmt.Errorf("please log in")
 	}
+
 	messages := []any{map[string]any{"role": "user", "content": os.Args[2]}}
 	ask := func() (content []map[string]any, err error) {
 		body, err := json.Marshal(map[string]any{"tools": []any{map[string]any{"name": "Bash"}}, "messages": messages})
 		if err != nil {
 			return nil, err
 		}
+
 		r, err := http.Post(os.Getenv("ANTHROPIC_BASE_URL")+"/v1/messages", "application/json", bytes.NewReader(body)) //nolint:noctx // a short test
 		if err != nil {
 			return nil, err
 		}
 		defer r.Body.Close()
+
 		var m struct{ Content []map[string]any }
 		return m.Content, json.NewDecoder(r.Body).Decode(&m)
 	}
+
 	content, err := ask()
 	if err != nil {
 		return err
 	}
-	event, err := json.Marshal(map[string]any{"session_id": "s", "hook_event_name": "PreToolUse", "tool_name": content[0]["name"], "tool_input": content[0]["input"]})
+
+	event, err := json.Marshal(map[string]any{
+		"session_id":      "s",
+		"hook_event_name": "PreToolUse",
+		"tool_name":       content[0]["name"],
+		"tool_input":      content[0]["input"],
+	})
 	if err != nil {
 		return err
 	}
+
 	result := "it ran"
 	text, err := os.ReadFile(filepath.Join(os.Getenv("HOME"), ".claude", "settings.json"))
 	if err == nil && os.Getenv("FAKE_CLI") != "disobedient" {
@@ -77,6 +89,7 @@ func actAsCLI() error {
 		if err := json.Unmarshal(text, &s); err != nil {
 			return err
 		}
+
 		cmd := exec.Command("sh", "-c", s.Hooks["PreToolUse"][0].Hooks[0].Command) // the same way as a CLI
 		cmd.Stdin = bytes.NewReader(event)
 		out, err := cmd.Output()
@@ -85,6 +98,7 @@ func actAsCLI() error {
 		}
 		result = string(out)
 	}
+
 	messages = append(messages, map[string]any{"role": "assistant", "content": content},
 		map[string]any{"role": "user", "content": []any{map[string]any{"type": "tool_result", "content": result}}})
 	_, err = ask()
@@ -97,6 +111,7 @@ func TestCheckOfACLI(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, c := range []struct {
 		name, behavior     string
 		installed, missing bool
@@ -106,7 +121,14 @@ func TestCheckOfACLI(t *testing.T) {
 		{name: "governed", installed: true, governed: true, how: Ran},
 		{name: "not installed", how: Ran, says: "settings lack the hook"},
 		{name: "hooks are off", behavior: "disobedient", installed: true, how: Ran, says: "ignored the hook"},
-		{name: "it cannot start", behavior: "broken", installed: true, governed: true, how: Read, says: "please log in"},
+		{
+			name:      "it cannot start",
+			behavior:  "broken",
+			installed: true,
+			governed:  true,
+			how:       Read,
+			says:      "please log in",
+		},
 		{name: "neither starts nor installed", behavior: "broken", how: Read, says: "please log in"},
 		{name: "no program", installed: true, missing: true, governed: true, how: Read, says: "not found"},
 	} {
@@ -126,6 +148,7 @@ func TestCheckOfACLI(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
+
 			cli := agentcli.Lookup(agentcli.Claude)
 			if c.installed {
 				plan, err := cli.PlanInstall(t.Context(), h)
@@ -136,6 +159,7 @@ func TestCheckOfACLI(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
+
 			r := Check(t.Context(), cli, h, home)
 			if r.Governed != c.governed || r.How != c.how || !strings.Contains(r.Fault, c.says) || (r.Fault != "") != (r.Advice != "") {
 				t.Errorf("%+v", r)

@@ -36,11 +36,13 @@ func (s *Session) Run(ctx context.Context) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	cmd := exec.CommandContext(ctx, s.Program, append(args, s.Args...)...) //nolint:gosec // the CLI on the user's PATH
 	cmd.Dir = s.Folder
 	cmd.Env = slices.Concat(os.Environ(), []string{"PWD=" + s.Folder}, env, s.Env)
 	var out limited
-	cmd.Stdout, cmd.Stderr = &out, &out
+	cmd.Stdout = &out
+	cmd.Stderr = &out
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.WaitDelay = time.Second // a tool may have left a process that keeps the output open
@@ -64,8 +66,8 @@ func (l *limited) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// launch returns the arguments and variables that start a CLI with the fake model. They do not change the user's settings. The CLI
-// runs every tool call that no hook denies.
+// launch returns the arguments and variables that start a CLI with the fake model. They do not change the user's
+// settings. The CLI runs every tool call that no hook denies.
 func (s *Session) launch() (args, env []string, err error) {
 	type object = map[string]any
 	add := func(wanted bool, more ...string) {
@@ -73,16 +75,28 @@ func (s *Session) launch() (args, env []string, err error) {
 			args = append(args, more...)
 		}
 	}
+
 	switch s.CLI {
 	case agentcli.Claude:
-		variables := map[string]string{"ANTHROPIC_BASE_URL": s.Model, "ANTHROPIC_API_KEY": "none", "CLAUDE_CODE_USE_BEDROCK": "", "CLAUDE_CODE_USE_VERTEX": "",
-			"CLAUDE_CODE_USE_FOUNDRY": "", "CLAUDE_CODE_DISABLE_NONESSENTIAL_TRAFFIC": "1", "DISABLE_AUTOUPDATER": "1"}
+		variables := map[string]string{
+			"ANTHROPIC_BASE_URL":                       s.Model,
+			"ANTHROPIC_API_KEY":                        "none",
+			"CLAUDE_CODE_USE_BEDROCK":                  "",
+			"CLAUDE_CODE_USE_VERTEX":                   "",
+			"CLAUDE_CODE_USE_FOUNDRY":                  "",
+			"CLAUDE_CODE_DISABLE_NONESSENTIAL_TRAFFIC": "1",
+			"DISABLE_AUTOUPDATER":                      "1",
+		}
+
 		for name, value := range variables {
 			env = append(env, name+"="+value)
 		}
+
 		settings, _ := json.Marshal(object{"env": variables})           // strings can always be encoded
 		args = []string{"-p", s.Prompt, "--settings", string(settings)} // these have priority over variables in the user's settings
-		// Claude Code refuses this flag if it runs as root. The doctor works without it, because hooks run before permissions are checked.
+
+		// Claude Code refuses this flag if it runs as root. The doctor works without it, because hooks run before
+		// permissions are checked.
 		add(os.Geteuid() != 0, "--dangerously-skip-permissions")
 		add(s.Resume, "--continue")
 		add(s.Once, "--no-session-persistence")
@@ -95,26 +109,42 @@ func (s *Session) launch() (args, env []string, err error) {
 		args = append(args, s.Prompt)
 	case agentcli.Gemini:
 		args = []string{"-p", s.Prompt, "--skip-trust", "--yolo"}
-		env = []string{"GEMINI_CLI_AUTH_OVERRIDE=gemini-api-key", "GEMINI_API_KEY=none", "GOOGLE_GEMINI_BASE_URL=" + s.Model}
+		env = []string{
+			"GEMINI_CLI_AUTH_OVERRIDE=gemini-api-key", "GEMINI_API_KEY=none", "GOOGLE_GEMINI_BASE_URL=" + s.Model,
+		}
 		add(s.Resume, "--resume", "latest")
 	case agentcli.Copilot:
 		args = []string{"-p", s.Prompt, "--allow-all-tools", "--allow-all-paths"}
-		env = []string{"COPILOT_PROVIDER_BASE_URL=" + s.Model + "/v1", "COPILOT_PROVIDER_TYPE=openai", "COPILOT_PROVIDER_API_KEY=none", "COPILOT_MODEL=stand-in", "COPILOT_OFFLINE=true"}
+		env = []string{
+			"COPILOT_PROVIDER_BASE_URL=" + s.Model + "/v1", "COPILOT_PROVIDER_TYPE=openai",
+			"COPILOT_PROVIDER_API_KEY=none", "COPILOT_MODEL=stand-in", "COPILOT_OFFLINE=true",
+		}
 		add(s.Resume, "--continue")
 	case agentcli.Qwen:
-		args = []string{"-p", s.Prompt, "--auth-type", "openai", "--openai-api-key", "none", "--openai-base-url", s.Model + "/v1", "--model", "stand-in", "--yolo"}
+		args = []string{
+			"-p", s.Prompt, "--auth-type", "openai", "--openai-api-key", "none", "--openai-base-url", s.Model + "/v1",
+			"--model", "stand-in", "--yolo",
+		}
 		add(s.Resume, "--continue")
 		add(s.Once, "--chat-recording=false")
 	case agentcli.OpenCode:
 		config, _ := json.Marshal(object{"small_model": "bizra/stand-in", "provider": object{"bizra": object{
-			"npm": "@ai-sdk/openai-compatible", "name": "bizra", "options": object{"baseURL": s.Model + "/v1", "apiKey": "none"},
-			"models": object{"stand-in": object{"name": "stand-in"}}}}})
+			"npm":     "@ai-sdk/openai-compatible",
+			"name":    "bizra",
+			"options": object{"baseURL": s.Model + "/v1", "apiKey": "none"},
+			"models":  object{"stand-in": object{"name": "stand-in"}},
+		}}})
+
 		args = []string{"run", "--model", "bizra/stand-in", "--auto"}
-		env = []string{"OPENCODE_CONFIG_CONTENT=" + string(config), "OPENCODE_DISABLE_AUTOUPDATE=1", "OPENCODE_DISABLE_MODELS_FETCH=1"}
+		env = []string{
+			"OPENCODE_CONFIG_CONTENT=" + string(config), "OPENCODE_DISABLE_AUTOUPDATE=1",
+			"OPENCODE_DISABLE_MODELS_FETCH=1",
+		}
 		add(s.Resume, "--continue")
 		args = append(args, s.Prompt)
 	default:
 		err = fmt.Errorf("unknown agent CLI %q", s.CLI)
 	}
+
 	return args, env, err
 }

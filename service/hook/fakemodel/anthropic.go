@@ -16,12 +16,14 @@ func readAnthropic(r *request) (a asked) {
 		if json.Unmarshal(m.Content, &parts) != nil {
 			continue
 		}
+
 		var results []string
 		for _, p := range parts {
 			if p.Type == "tool_result" {
 				results = append(results, textIn(p.Content))
 			}
 		}
+
 		if results != nil {
 			a.results = results
 		}
@@ -30,23 +32,36 @@ func readAnthropic(r *request) (a asked) {
 }
 
 func writeAnthropic(s *Server, w http.ResponseWriter, a asked, calls []Call) {
-	blocks, stop := []object{{"type": "text", "text": done}}, "end_turn"
+	blocks := []object{{"type": "text", "text": done}}
+	stop := "end_turn"
 	if len(calls) > 0 {
-		blocks, stop = nil, "tool_use"
+		blocks = nil
+		stop = "tool_use"
 		for _, c := range calls {
 			blocks = append(blocks, object{"type": "tool_use", "id": s.id("toolu_"), "name": c.Tool, "input": c.Input})
 		}
 	}
-	m := object{"id": s.id("msg_"), "type": "message", "role": "assistant", "model": a.model, "content": blocks, "stop_reason": stop, "stop_sequence": nil,
-		"usage": object{"input_tokens": 10, "output_tokens": 1}}
+
+	m := object{
+		"id":            s.id("msg_"),
+		"type":          "message",
+		"role":          "assistant",
+		"model":         a.model,
+		"content":       blocks,
+		"stop_reason":   stop,
+		"stop_sequence": nil,
+		"usage":         object{"input_tokens": 10, "output_tokens": 1},
+	}
 	if !a.stream {
 		writeJSON(w, m)
 		return
 	}
+
 	m["content"], m["stop_reason"] = []object{}, nil
 	events := []event{{"message_start", object{"type": "message_start", "message": m}}}
 	for i, b := range blocks {
-		start, delta := object{"type": "text", "text": ""}, object{"type": "text_delta", "text": b["text"]}
+		start := object{"type": "text", "text": ""}
+		delta := object{"type": "text_delta", "text": b["text"]}
 		if b["type"] == "tool_use" {
 			start = object{"type": "tool_use", "id": b["id"], "name": b["name"], "input": object{}}
 			delta = object{"type": "input_json_delta", "partial_json": mustJSON(b["input"])}
@@ -56,6 +71,7 @@ func writeAnthropic(s *Server, w http.ResponseWriter, a asked, calls []Call) {
 			event{"content_block_delta", object{"type": "content_block_delta", "index": i, "delta": delta}},
 			event{"content_block_stop", object{"type": "content_block_stop", "index": i}})
 	}
+
 	writeEvents(w, append(events,
 		event{"message_delta", object{"type": "message_delta", "delta": object{"stop_reason": stop, "stop_sequence": nil}, "usage": object{"output_tokens": 5}}},
 		event{"message_stop", object{"type": "message_stop"}}))

@@ -1,8 +1,8 @@
-// Package fakemodel imitates the model APIs of Anthropic, OpenAI and Gemini, so that a real agent CLI runs its real tools
-// and hooks without a model.
+// Package fakemodel imitates the model APIs of Anthropic, OpenAI and Gemini, so that a real agent CLI runs its real
+// tools and hooks without a model.
 //
-// The prompt itself contains the tool calls that the "model" makes ([Plan.Prompt]). Resumed sessions and subagents therefore
-// have their own plans, and the server keeps no state about them. It listens only on loopback.
+// The prompt itself contains the tool calls that the "model" makes ([Plan.Prompt]). Resumed sessions and subagents
+// therefore have their own plans, and the server keeps no state about them. It listens only on loopback.
 package fakemodel
 
 import (
@@ -29,7 +29,8 @@ type Call struct {
 	Input any
 }
 
-// Plan lists the turns of a session. The model makes all calls of a turn at once. After the last turn, it says that it is done.
+// Plan lists the turns of a session. The model makes all calls of a turn at once. After the last turn, it says that it
+// is done.
 type Plan [][]Call
 
 // Prompt returns a prompt that makes the model follow the plan. It can also be passed to a tool that starts a subagent.
@@ -58,8 +59,8 @@ type message struct {
 	text  string
 }
 
-// next returns the calls of the current turn. The number of the turn is the number of the model's messages since the last
-// prompt with a plan.
+// next returns the calls of the current turn. The number of the turn is the number of the model's messages since the
+// last prompt with a plan.
 func next(conversation []message) []Call {
 	var plan Plan
 	turn := 0
@@ -67,9 +68,11 @@ func next(conversation []message) []Call {
 		if m.model {
 			turn++
 		} else if p := planIn(m.text); p != nil {
-			plan, turn = p, 0
+			plan = p
+			turn = 0
 		}
 	}
+
 	if turn >= len(plan) {
 		return nil
 	}
@@ -156,7 +159,11 @@ type asked struct {
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch is := func(suffix string) bool { return strings.HasSuffix(r.URL.Path, suffix) }; {
 	case is("/models"):
-		writeJSON(w, object{"object": "list", "data": []object{{"id": "stand-in", "object": "model", "created": 1, "owned_by": "bizra"}}, "models": []any{}})
+		writeJSON(w, object{
+			"object": "list",
+			"data":   []object{{"id": "stand-in", "object": "model", "created": 1, "owned_by": "bizra"}},
+			"models": []any{},
+		})
 	case is("ount_tokens"), is(":countTokens"):
 		writeJSON(w, object{"input_tokens": 100, "totalTokens": 100})
 	case is("/messages"):
@@ -173,12 +180,18 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // answer answers a request in the format of one API.
-func (s *Server) answer(w http.ResponseWriter, r *http.Request, read func(*request) asked, write func(*Server, http.ResponseWriter, asked, []Call)) {
+func (s *Server) answer(
+	w http.ResponseWriter,
+	r *http.Request,
+	read func(*request) asked,
+	write func(*Server, http.ResponseWriter, asked, []Call),
+) {
 	var body request
 	if err := json.NewDecoder(io.LimitReader(r.Body, requestBytesMax)).Decode(&body); err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
+
 	a := read(&body)
 	a.model, a.hasTools, a.stream = body.Model, len(body.Tools) > 0, body.Stream || strings.HasSuffix(r.URL.Path, ":streamGenerateContent")
 	var calls []Call
@@ -188,6 +201,7 @@ func (s *Server) answer(w http.ResponseWriter, r *http.Request, read func(*reque
 		s.results = append(s.results, a.results...)
 		s.mu.Unlock()
 	}
+
 	write(s, w, a, calls)
 }
 
@@ -232,18 +246,21 @@ func textIn(raw json.RawMessage) string {
 	if json.Unmarshal(raw, &s) == nil {
 		return s
 	}
+
 	var parts []struct {
 		Text string `json:"text"`
 	}
 	if json.Unmarshal(raw, &parts) != nil {
 		return string(raw)
 	}
+
 	var b strings.Builder
 	for _, p := range parts {
 		if p.Text != "" {
 			b.WriteString(p.Text + "\n")
 		}
 	}
+
 	return b.String()
 }
 

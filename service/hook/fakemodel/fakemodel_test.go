@@ -12,36 +12,47 @@ import (
 func TestConversations(t *testing.T) {
 	prompt := Plan{{{"sh", map[string]any{"command": "ls"}}}, {{"write", map[string]any{"path": "a"}}}}.Prompt()
 	for _, c := range []struct{ path, tools, first, second, called string }{
-		{"/v1/messages?beta=true", `"tools":[{"name":"sh"}]`,
+		{
+			"/v1/messages?beta=true", `"tools":[{"name":"sh"}]`,
 			`"messages":[{"role":"user","content":"PROMPT"}]`,
 			`"messages":[{"role":"user","content":[{"type":"text","text":"PROMPT"}]},{"role":"assistant","content":[]},{"role":"user","content":[{"type":"tool_result","content":"RESULT"}]}]`,
-			`"type":"tool_use"`},
-		{"/v1/responses", `"tools":[{"type":"function","name":"sh"}]`,
+			`"type":"tool_use"`,
+		},
+		{
+			"/v1/responses", `"tools":[{"type":"function","name":"sh"}]`,
 			`"input":[{"type":"message","role":"user","content":[{"type":"input_text","text":"PROMPT"}]}]`,
 			`"input":[{"type":"message","role":"user","content":"PROMPT"},{"type":"function_call"},{"type":"function_call"},{"type":"function_call_output","output":"RESULT"}]`,
-			`"type":"function_call"`},
-		{"/v1/chat/completions", `"tools":[{"function":{"name":"sh"}}]`,
+			`"type":"function_call"`,
+		},
+		{
+			"/v1/chat/completions", `"tools":[{"function":{"name":"sh"}}]`,
 			`"messages":[{"role":"system","content":"x"},{"role":"user","content":"PROMPT"}]`,
 			`"messages":[{"role":"user","content":"PROMPT"},{"role":"assistant"},{"role":"tool","content":"RESULT"}]`,
-			`"type":"function"`},
-		{"/v1beta/models/x:generateContent", `"tools":[{"functionDeclarations":[{"name":"sh"}]}]`,
+			`"type":"function"`,
+		},
+		{
+			"/v1beta/models/x:generateContent", `"tools":[{"functionDeclarations":[{"name":"sh"}]}]`,
 			`"contents":[{"role":"user","parts":[{"text":"PROMPT"}]}]`,
 			`"contents":[{"role":"user","parts":[{"text":"PROMPT"}]},{"role":"model","parts":[]},{"role":"user","parts":[{"functionResponse":{"response":{"output":"RESULT"}}}]}]`,
-			`"functionCall"`},
+			`"functionCall"`,
+		},
 	} {
 		s, err := Start(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for i, body := range []string{c.first, c.second} {
 			for _, stream := range []string{"false", "true"} {
 				text := strings.ReplaceAll(`{"model":"m","stream":`+stream+`,`+c.tools+`,`+body+`}`, "PROMPT", prompt)
 				answer := post(t, s.URL+c.path, text)
 				if tool := []string{`"sh"`, `"write"`}[i]; !strings.Contains(answer, tool) || !strings.Contains(answer, c.called) {
-					t.Errorf("%s, turn %d, stream %s: the answer has no call of %s: %s", c.path, i+1, stream, tool, answer)
+					t.Errorf("%s, turn %d, stream %s: the answer has no call of %s: %s",
+						c.path, i+1, stream, tool, answer)
 				}
 			}
 		}
+
 		if answer := post(t, s.URL+c.path, `{`+c.tools+`}`); !strings.Contains(answer, done) {
 			t.Errorf("%s without a plan: %s", c.path, answer)
 		}
@@ -61,6 +72,7 @@ func post(t *testing.T, url, body string) string {
 		t.Fatal(err)
 	}
 	defer r.Body.Close()
+
 	text, err := io.ReadAll(r.Body)
 	if err != nil || r.StatusCode != http.StatusOK {
 		t.Fatalf("%s: %s, %v: %s", url, r.Status, err, text)

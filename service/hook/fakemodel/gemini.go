@@ -16,11 +16,13 @@ func readGemini(r *request) asked {
 				results = append(results, string(p.FunctionResponse.Response))
 			}
 		}
+
 		if results != nil {
 			a.results = results
 		}
 		a.conversation = append(a.conversation, message{model: c.Role == "model", text: text.String()})
 	}
+
 	return a
 }
 
@@ -29,15 +31,26 @@ func writeGemini(s *Server, w http.ResponseWriter, a asked, calls []Call) {
 	if a.wantsJSON && !a.hasTools { // the CLI asks which model to use, or whether the agent continues
 		text = `{"complexity_reasoning":"","complexity_score":10,"reasoning":"","model_choice":"flash","next_speaker":"user"}`
 	}
+
 	parts := []object{{"text": text}}
 	if len(calls) > 0 {
 		parts = nil
 		for _, c := range calls {
-			parts = append(parts, object{"functionCall": object{"name": c.Tool, "args": c.Input, "id": s.id("fc")}, "thoughtSignature": "c2ln"})
+			parts = append(parts, object{
+				"functionCall":     object{"name": c.Tool, "args": c.Input, "id": s.id("fc")},
+				"thoughtSignature": "c2ln",
+			})
 		}
 	}
-	o := object{"candidates": []object{{"content": object{"role": "model", "parts": parts}, "finishReason": "STOP", "index": 0}},
-		"usageMetadata": object{"promptTokenCount": 10, "candidatesTokenCount": 5, "totalTokenCount": 15}, "modelVersion": "stand-in", "responseId": s.id("r")}
+
+	o := object{
+		"candidates": []object{
+			{"content": object{"role": "model", "parts": parts}, "finishReason": "STOP", "index": 0},
+		},
+		"usageMetadata": object{"promptTokenCount": 10, "candidatesTokenCount": 5, "totalTokenCount": 15},
+		"modelVersion":  "stand-in",
+		"responseId":    s.id("r"),
+	}
 	if a.stream {
 		writeEvents(w, []event{{"", o}})
 		return

@@ -17,6 +17,7 @@ func readResponses(r *request) (a asked) {
 		a.conversation = []message{{text: textIn(r.Input)}}
 		return a // it is plain text
 	}
+
 	kind := ""
 	for _, i := range items {
 		switch {
@@ -36,6 +37,7 @@ func readResponses(r *request) (a asked) {
 			a.conversation = append(a.conversation, message{text: textIn(i.Content)})
 		}
 	}
+
 	return a
 }
 
@@ -43,34 +45,70 @@ func writeResponses(s *Server, w http.ResponseWriter, a asked, calls []Call) {
 	var out []object
 	for _, c := range calls {
 		if text, isText := c.Input.(string); isText {
-			out = append(out, object{"type": "custom_tool_call", "id": s.id("ctc_"), "call_id": s.id("call_"), "name": c.Tool, "input": text, "status": "completed"})
+			out = append(out, object{
+				"type":    "custom_tool_call",
+				"id":      s.id("ctc_"),
+				"call_id": s.id("call_"),
+				"name":    c.Tool,
+				"input":   text,
+				"status":  "completed",
+			})
 			continue
 		}
-		o := object{"type": "function_call", "id": s.id("fc_"), "call_id": s.id("call_"), "name": c.Tool, "arguments": mustJSON(c.Input), "status": "completed"}
+
+		o := object{
+			"type":      "function_call",
+			"id":        s.id("fc_"),
+			"call_id":   s.id("call_"),
+			"name":      c.Tool,
+			"arguments": mustJSON(c.Input),
+			"status":    "completed",
+		}
 		if space, name, has := strings.Cut(c.Tool, "::"); has {
 			o["namespace"], o["name"] = space, name
 		}
 		out = append(out, o)
 	}
+
 	if len(out) == 0 {
-		out = []object{{"type": "message", "id": s.id("msg_"), "role": "assistant", "status": "completed",
-			"content": []object{{"type": "output_text", "text": done, "annotations": []any{}}}}}
+		out = []object{{
+			"type": "message", "id": s.id("msg_"), "role": "assistant", "status": "completed",
+			"content": []object{{"type": "output_text", "text": done, "annotations": []any{}}},
+		}}
 	}
+
 	response := func(status string, output []object) object {
-		return object{"id": "resp_1", "object": "response", "created_at": time.Now().Unix(), "status": status, "model": a.model, "output": output,
-			"usage": object{"input_tokens": 10, "input_tokens_details": object{"cached_tokens": 0}, "output_tokens": 5,
-				"output_tokens_details": object{"reasoning_tokens": 0}, "total_tokens": 15}}
+		return object{
+			"id":         "resp_1",
+			"object":     "response",
+			"created_at": time.Now().Unix(),
+			"status":     status,
+			"model":      a.model,
+			"output":     output,
+			"usage": object{
+				"input_tokens": 10, "input_tokens_details": object{"cached_tokens": 0}, "output_tokens": 5,
+				"output_tokens_details": object{"reasoning_tokens": 0}, "total_tokens": 15,
+			},
+		}
 	}
 	if !a.stream {
 		writeJSON(w, response("completed", out))
 		return
 	}
-	events := []event{{"response.created", object{"type": "response.created", "response": response("in_progress", []object{})}}}
+
+	events := []event{
+		{"response.created", object{"type": "response.created", "response": response("in_progress", []object{})}},
+	}
 	for i, o := range out {
 		events = append(events, event{"response.output_item.added", object{"type": "response.output_item.added", "output_index": i, "item": o}},
-			event{"response.output_item.done", object{"type": "response.output_item.done", "output_index": i, "item": o}})
+			event{
+				"response.output_item.done", object{"type": "response.output_item.done", "output_index": i, "item": o},
+			})
 	}
-	writeEvents(w, append(events, event{"response.completed", object{"type": "response.completed", "response": response("completed", out)}}))
+
+	writeEvents(w, append(events, event{
+		"response.completed", object{"type": "response.completed", "response": response("completed", out)},
+	}))
 }
 
 // readChat reads a request of the Chat Completions API, which Copilot CLI, Qwen Code and OpenCode use.
@@ -90,14 +128,23 @@ func readChat(r *request) (a asked) {
 }
 
 func writeChat(s *Server, w http.ResponseWriter, a asked, calls []Call) {
-	m, finish := object{"role": "assistant", "content": done}, "stop"
+	m := object{"role": "assistant", "content": done}
+	finish := "stop"
 	if len(calls) > 0 {
 		var made []object
 		for i, c := range calls {
-			made = append(made, object{"index": i, "id": s.id("call_"), "type": "function", "function": object{"name": c.Tool, "arguments": mustJSON(c.Input)}})
+			made = append(made, object{
+				"index":    i,
+				"id":       s.id("call_"),
+				"type":     "function",
+				"function": object{"name": c.Tool, "arguments": mustJSON(c.Input)},
+			})
 		}
-		m, finish = object{"role": "assistant", "content": nil, "tool_calls": made}, "tool_calls"
+
+		m = object{"role": "assistant", "content": nil, "tool_calls": made}
+		finish = "tool_calls"
 	}
+
 	id := s.id("chatcmpl-")
 	usage := object{"prompt_tokens": 10, "completion_tokens": 5, "total_tokens": 15}
 	reply := func(kind string, choices []object) object {
@@ -109,9 +156,13 @@ func writeChat(s *Server, w http.ResponseWriter, a asked, calls []Call) {
 		writeJSON(w, o)
 		return
 	}
+
 	chunk := func(delta object, finish any) event {
-		return event{"", reply("chat.completion.chunk", []object{{"index": 0, "delta": delta, "finish_reason": finish}})}
+		return event{
+			"", reply("chat.completion.chunk", []object{{"index": 0, "delta": delta, "finish_reason": finish}}),
+		}
 	}
+
 	last := reply("chat.completion.chunk", []object{})
 	last["usage"] = usage
 	writeEvents(w, []event{chunk(m, nil), chunk(object{}, finish), {"", last}, {"", "[DONE]"}})

@@ -1,8 +1,9 @@
 // Package relay sends the events of agent CLIs from bizra-hook to the service of `bizra up`, and returns the answers.
 //
 // An agent waits for bizra-hook at each tool call. Loading the code that judges a call takes longer than judging it,
-// so the service keeps it loaded. bizra-hook itself contains little more than this package, which has few imports. The service answers only
-// callers that see the same files as itself. If it does not answer, bizra-hook runs the program bizra-judge instead.
+// so the service keeps it loaded. bizra-hook itself contains little more than this package, which has few imports. The
+// service answers only callers that see the same files as itself. If it does not answer, bizra-hook runs the program
+// bizra-judge instead.
 package relay
 
 import (
@@ -22,7 +23,8 @@ import (
 // FileSocket is the service's socket in a home.
 const FileSocket = "hook.sock"
 
-// AnswerTimeout limits the time of a hook. If a hook is too slow, the CLI runs the call. So the hook must block the call before that.
+// AnswerTimeout limits the time of a hook. If a hook is too slow, the CLI runs the call. So the hook must block the
+// call before that.
 const AnswerTimeout = 20 * time.Second
 
 // ExitBlocked is the exit code with which a hook blocks a tool call.
@@ -49,7 +51,8 @@ func Flags(program string, args []string, errOut io.Writer) (cli, home string, e
 	f.Usage = func() {
 		_, _ = fmt.Fprintf(errOut, "usage: %s [--cli NAME] [--home DIR] < EVENT\n", program) // the CLI needs only the exit code
 	}
-	if err = f.Parse(args); err == nil && f.NArg() > 0 {
+	err = f.Parse(args)
+	if err == nil && f.NArg() > 0 {
 		err = fmt.Errorf("%s takes no argument %q", program, f.Arg(0))
 		f.Usage()
 	}
@@ -62,7 +65,8 @@ type Answer struct {
 	Out, Err []byte
 }
 
-// acceptTimeout limits the time until the service accepts an event. If the service is stopped or overloaded, the hook must not wait for it.
+// acceptTimeout limits the time until the service accepts an event. If the service is stopped or overloaded, the hook
+// must not wait for it.
 const acceptTimeout = time.Second
 
 // Ask asks the service of a home to judge an event. An error means that there is no answer.
@@ -72,6 +76,7 @@ func Ask(dir string, c Caller, event []byte) (*Answer, error) {
 		return nil, err
 	}
 	defer conn.Close()
+
 	_ = conn.SetDeadline(time.Now().Add(acceptTimeout)) // fails only on a closed connection, as the next write does
 	r := request{Caller: c, surroundings: surroundings(), event: event}
 	if err := r.write(conn); err != nil {
@@ -80,16 +85,19 @@ func Ask(dir string, c Caller, event []byte) (*Answer, error) {
 	if _, err := io.ReadFull(conn, make([]byte, len(taken))); err != nil {
 		return nil, err
 	}
+
 	_ = conn.SetDeadline(time.Time{}) // the hook's process has its own time limit
 	f, err := readFields(conn, 3, answerBytesMax)
 	if err != nil {
 		return nil, err
 	}
+
 	code, err := strconv.Atoi(string(f[0]))
 	return &Answer{Code: code, Out: f[1], Err: f[2]}, err
 }
 
-// surroundings returns a text that differs between processes that see different files: those of other users or in containers.
+// surroundings returns a text that differs between processes that see different files: those of other users or in
+// containers.
 func surroundings() string {
 	home, _ := os.UserHomeDir()                   // without a home folder, both sides have ""
 	mounts, _ := os.Readlink("/proc/self/ns/mnt") // only on Linux; elsewhere all processes see the same files

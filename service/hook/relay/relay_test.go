@@ -22,6 +22,7 @@ func serving(t *testing.T, judge Judge) (home string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, stop := context.WithCancel(t.Context())
 	ended := make(chan struct{})
 	go func() {
@@ -57,25 +58,37 @@ func TestAsk(t *testing.T) {
 		}
 		return Answer{Code: 2, Out: event, Err: []byte("no")}
 	})
+
 	for _, size := range []int{1, EventBytesMax} {
 		event := bytes.Repeat([]byte("x"), size)
 		if a := answered(t, home, caller, event); !reflect.DeepEqual(a, &Answer{Code: 2, Out: event, Err: []byte("no")}) {
 			t.Errorf("an event of %d bytes is not answered as it was judged", size)
 		}
 	}
-	for name, event := range map[string][]byte{"a panic": nil, "an event that is too long": make([]byte, EventBytesMax+1)} {
+
+	for name, event := range map[string][]byte{
+		"a panic":                   nil,
+		"an event that is too long": make([]byte, EventBytesMax+1),
+	} {
 		if a, err := Ask(home, caller, event); err == nil {
 			t.Errorf("%s: answered %+v, want an error", name, a)
 		}
 	}
+
 	answered(t, home, caller, []byte("x")) // the service has survived the panic
 	t.Setenv("HOME", "/elsewhere")         // now both see the same home again, but not the one of the request below
-	r := request{Caller: caller, surroundings: strings.Replace(surroundings(), "/elsewhere", "/home/ada", 1), event: []byte("x")}
+	r := request{
+		Caller:       caller,
+		surroundings: strings.Replace(surroundings(), "/elsewhere", "/home/ada", 1),
+		event:        []byte("x"),
+	}
+
 	conn, err := net.Dial("unix", filepath.Join(home, FileSocket))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close()
+
 	if err := r.write(conn); err != nil {
 		t.Fatal(err)
 	}
@@ -92,6 +105,7 @@ func TestAskWithoutAnswer(t *testing.T) {
 	if _, err := Ask(home, Caller{}, []byte("x")); err == nil {
 		t.Error("without a socket there is an answer")
 	}
+
 	l, err := net.Listen("unix", filepath.Join(home, FileSocket)) // the system accepts connections, but no process reads
 	if err != nil {
 		t.Fatal(err)
@@ -110,6 +124,7 @@ func FuzzRequest(f *testing.F) {
 	if err := (&request{Caller{"codex", 1, false}, "here", []byte("{}")}).write(&b); err != nil {
 		f.Fatal(err)
 	}
+
 	f.Add(b.Bytes())
 	f.Add([]byte("\xff\xff\xff\xff"))
 	f.Fuzz(func(t *testing.T, text []byte) {
@@ -117,6 +132,7 @@ func FuzzRequest(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		var again bytes.Buffer
 		if err := r.write(&again); err != nil {
 			t.Fatal(err)

@@ -22,8 +22,10 @@ type Judge func(ctx context.Context, c Caller, event []byte) Answer
 func Serve(ctx context.Context, l net.Listener, judge Judge) {
 	stop := context.AfterFunc(ctx, func() { _ = l.Close() }) // this ends Accept
 	defer stop()
+
 	var calls sync.WaitGroup
 	defer calls.Wait()
+
 	free := make(chan struct{}, atOnceMax)
 	for {
 		free <- struct{}{}
@@ -39,6 +41,7 @@ func Serve(ctx context.Context, l net.Listener, judge Judge) {
 			}
 			continue
 		}
+
 		calls.Go(func() {
 			defer func() { <-free }()
 			defer conn.Close()
@@ -55,6 +58,7 @@ func answer(ctx context.Context, conn net.Conn, judge Judge) (err error) {
 			err = errors.New("the event could not be judged")
 		}
 	}()
+
 	_ = conn.SetDeadline(time.Now().Add(acceptTimeout)) // fails only on a closed connection, as the next read does
 	r, err := readRequest(conn)
 	if err != nil {
@@ -66,8 +70,10 @@ func answer(ctx context.Context, conn net.Conn, judge Judge) (err error) {
 	if _, err := io.WriteString(conn, taken); err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, AnswerTimeout)
 	defer cancel()
+
 	a := judge(ctx, r.Caller, r.event)
 	_ = conn.SetDeadline(time.Now().Add(acceptTimeout))
 	return writeFields(conn, []byte(strconv.Itoa(a.Code)), a.Out, a.Err)

@@ -8,8 +8,8 @@ import (
 	"strconv"
 )
 
-// A connection has a request, a byte with which the service accepts it, and an answer. Requests and answers consist of fields:
-// four bytes with the length, then the contents.
+// A connection has a request, a byte with which the service accepts it, and an answer. Requests and answers consist of
+// fields: four bytes with the length, then the contents.
 
 const (
 	protocol = "bizra-hook 1" // programs of different versions do not answer each other
@@ -36,10 +36,12 @@ func readRequest(from io.Reader) (*request, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	event, err := readFields(from, 1, EventBytesMax)
 	if err != nil {
 		return nil, err
 	}
+
 	parent, err1 := strconv.Atoi(string(f[2]))
 	attended, err2 := strconv.ParseBool(string(f[3]))
 	return &request{Caller{string(f[1]), parent, attended}, string(f[0]), event[0]}, errors.Join(err1, err2)
@@ -63,14 +65,17 @@ func readFields(r io.Reader, count, bytesMax int) ([][]byte, error) {
 		if _, err := io.ReadFull(r, length[:]); err != nil {
 			return nil, err
 		}
+
 		n := binary.BigEndian.Uint32(length[:])
 		if int64(n) > int64(bytesMax) {
 			return nil, fmt.Errorf("a field has %d bytes, at most %d are allowed", n, bytesMax)
 		}
+
 		fields[i] = make([]byte, n)
 		if _, err := io.ReadFull(r, fields[i]); err != nil {
 			return nil, err
 		}
 	}
+
 	return fields, nil
 }

@@ -10,8 +10,9 @@ import (
 	"strings"
 )
 
-// DeniedTool replaces the tool of a denied call, with the argument "reason". No agent has this tool, so it reports an error to the model
-// and continues. A denial as text would end its turn. Later denials of a conversation add a number to the name.
+// DeniedTool replaces the tool of a denied call, with the argument "reason". No agent has this tool, so it reports an
+// error to the model and continues. A denial as text would end its turn. Later denials of a conversation add a number
+// to the name.
 const DeniedTool = "denied_by_bizra"
 
 // Limits of one answer.
@@ -21,8 +22,8 @@ const (
 	typeBytesMax = 128
 )
 
-// reader collects the usage and the tool calls of an answer. The backend may be hostile, and clients differ in how they assemble a call.
-// So the reader fails if a client could assemble one that is not judged.
+// reader collects the usage and the tool calls of an answer. The backend may be hostile, and clients differ in how they
+// assemble a call. So the reader fails if a client could assemble one that is not judged.
 type reader struct {
 	Answer
 	request *Request
@@ -72,7 +73,8 @@ func (c *call) function() object {
 }
 
 func (s *reader) onDenial(c *call, part []byte, with func() []byte) {
-	if s.expect(len(s.edits) < piecesMax, "its tool calls have too many pieces"); !s.passes && s.oddity == "" {
+	s.expect(len(s.edits) < piecesMax, "its tool calls have too many pieces")
+	if !s.passes && s.oddity == "" {
 		s.edits = append(s.edits, edit{c, len(s.held) - 1, part, with})
 	}
 }
@@ -83,15 +85,16 @@ func (s *reader) onDenialOfEvent(c *call, doc value, with func() []byte) {
 	s.onDenial(c, s.held[len(s.held)-1], with)
 }
 
-// expect notes a form that some clients skip, or count differently. That is harmless in a text. But a client that skips one piece of a call
-// runs other arguments than were judged, so an answer with such a form may have no call.
+// expect notes a form that some clients skip, or count differently. That is harmless in a text. But a client that skips
+// one piece of a call runs other arguments than were judged, so an answer with such a form may have no call.
 func (s *reader) expect(ok bool, oddity string) {
 	if !ok {
 		s.oddity = oddity
 	}
 }
 
-// addPiece adds a piece to the arguments of a call. Some backends send an object in place of its text, which must then be the only piece.
+// addPiece adds a piece to the arguments of a call. Some backends send an object in place of its text, which must then
+// be the only piece.
 func (s *reader) addPiece(c *call, piece value) {
 	if text := piece.text(); text != "" {
 		s.expect(!c.closed && (piece.is('"') || len(c.streamed) == 0), "a piece of a tool call is not a text, or comes after the end")
@@ -147,7 +150,8 @@ func (s *reader) finish(c *call) {
 
 func (s *reader) addText(v value) {
 	if len(v.raw) > len(`""`) && v.present() {
-		s.textBytes, s.pieces = s.textBytes+int64(len(v.raw)-len(`""`)), s.pieces+1
+		s.textBytes += int64(len(v.raw) - len(`""`))
+		s.pieces++
 	}
 }
 
@@ -155,7 +159,8 @@ func (s *reader) addText(v value) {
 func (s *reader) read(name string, data []byte) error {
 	doc := parse(data)
 	stated := doc.get("type").text()
-	kind, named := cmp.Or(stated, name), name == stated
+	kind := cmp.Or(stated, name)
+	named := name == stated
 	doc.require(len(kind) <= typeBytesMax, "the type of an event is too long")
 	switch s.request.API {
 	case Chat, Embeddings:
@@ -167,12 +172,16 @@ func (s *reader) read(name string, data []byte) error {
 		named = named || name == ""
 		s.readResponses(kind, doc)
 	}
+
 	s.expect(!s.stream || named && json.Valid(data), "an event is not valid JSON, or its name does not fit its type")
-	if s.events++; s.ended {
+	s.events++
+	if s.ended {
 		s.closeCalls()
 	}
+
 	failed := kind == "error" || kind == "response.failed" || doc.get("error").present()
-	if doc.require(s.oddity == "" || len(s.calls) == 0 || s.passes || failed, s.oddity); *doc.fault != nil {
+	doc.require(s.oddity == "" || len(s.calls) == 0 || s.passes || failed, s.oddity)
+	if *doc.fault != nil {
 		return fmt.Errorf("the backend's answer cannot be read: %w", *doc.fault)
 	}
 	if failed {
@@ -181,6 +190,7 @@ func (s *reader) read(name string, data []byte) error {
 		}
 		return errors.New("the backend reported an error")
 	}
+
 	return nil
 }
 
@@ -189,15 +199,20 @@ func (s *reader) readUsage(doc value) {
 	var got Usage
 	if u := doc.get("usage"); u.present() {
 		included := max(u.get("prompt_tokens_details").get("cached_tokens").count(), u.get("input_tokens_details").get("cached_tokens").count(), 0)
-		got = Usage{max(u.get("prompt_tokens").count(), u.get("input_tokens").count()) - included, included, max(u.get("completion_tokens").count(), u.get("output_tokens").count())}
+		got = Usage{
+			max(u.get("prompt_tokens").count(), u.get("input_tokens").count()) - included, included,
+			max(u.get("completion_tokens").count(), u.get("output_tokens").count()),
+		}
 		if s.request.API == Messages {
 			got.Input, got.Cached = u.get("input_tokens").count()+u.get("cache_creation_input_tokens").count(), u.get("cache_read_input_tokens").count()
 		}
 	} else if t := doc.get("timings"); t.present() { // llama.cpp sends these without being asked
 		got = Usage{t.get("prompt_n").count(), t.get("cache_n").count(), t.get("predicted_n").count()}
 	}
+
 	if got.Input > 0 || got.Cached > 0 {
-		s.Input, s.Cached = max(got.Input, 0), max(got.Cached, s.Cached)
+		s.Input = max(got.Input, 0)
+		s.Cached = max(got.Cached, s.Cached)
 	}
 	s.Output = max(s.Output, got.Output)
 }
@@ -213,23 +228,29 @@ func (s *reader) readChat(doc value) {
 			for _, name := range []string{"content", "reasoning_content", "reasoning", "refusal", "audio"} {
 				s.addText(m.get(name))
 			}
-			calls, legacy := m.get("tool_calls"), m.get("function_call")
+
+			calls := m.get("tool_calls")
+			legacy := m.get("function_call")
 			if s.stream && (calls.present() && string(calls.raw) != "[]" || legacy.present()) {
 				s.expect(i == 0 && (len(s.calls) == 0 || s.chunkKind == doc.get("object").text()), "its tool calls come in chunks of different forms")
 				s.chunkKind = doc.get("object").text()
 			}
+
 			m.require(!calls.present() || calls.is('['), "its tool calls are not a list")
 			for piece := range calls.items() {
 				index := piece.index()
 				s.expect(!s.stream || index == 0 || s.byKey[fmt.Sprint(at, "/", index-1)] != nil, "its tool calls are not numbered in order") // some clients go by the position
 				s.readChatCall(fmt.Sprint(at, "/", index), piece, false)
 			}
+
 			if legacy.present() {
 				s.readChatCall(fmt.Sprint(at), legacy, true)
 			}
 		}
+
 		if reason := choice.get("finish_reason").text(); reason != "" {
-			s.finished, s.Truncated = s.finished+1, s.Truncated || reason == "length"
+			s.finished++
+			s.Truncated = s.Truncated || reason == "length"
 		}
 		if p := choice.get("logprobs"); p.present() && len(s.calls) > 0 { // they spell the calls out
 			s.onDenial(nil, p.raw, func() []byte { return []byte("null") })
@@ -239,12 +260,15 @@ func (s *reader) readChat(doc value) {
 
 // readChatCall reads a call or a piece of one. Some backends give all calls the same index, or none.
 func (s *reader) readChatCall(key string, piece value, legacy bool) {
-	function, custom := piece.get("function"), piece.get("custom")
+	function := piece.get("function")
+	custom := piece.get("custom")
 	if legacy {
 		function = piece
 	}
+
 	piece.require(!function.present() || !custom.present(), "a tool call is of two kinds")
-	id, name := piece.get("id").text(), function.get("name").text()+custom.get("name").text()
+	id := piece.get("id").text()
+	name := function.get("name").text() + custom.get("name").text()
 	arguments := function.get("arguments").text() + custom.get("input").text()
 	c := s.byKey[key]
 	first := c == nil || !s.stream || id != "" && c.ID != "" && id != c.ID ||
@@ -255,6 +279,7 @@ func (s *reader) readChatCall(key string, piece value, legacy bool) {
 	if first {
 		c = s.begin(piece, key)
 	}
+
 	piece.require(name == "" || c.Name == "" || name == c.Name, "a tool call has two names")
 	c.ID, c.Name, c.freeText = cmp.Or(c.ID, id), cmp.Or(c.Name, name), c.freeText || custom.present()
 	s.addPiece(c, function.get("arguments"))
@@ -283,6 +308,7 @@ func (s *reader) readMessages(kind string, doc value) {
 		for _, name := range []string{"text", "thinking", "partial_json"} {
 			s.addText(m.get(name))
 		}
+
 		for block := range m.get("content").items() {
 			s.expect(!s.stream || i == 1 && kind == "message_start" && s.events == 0, "a block is in the wrong event")
 			if c := s.readBlock(block); c != nil {
@@ -290,6 +316,7 @@ func (s *reader) readMessages(kind string, doc value) {
 			}
 		}
 	}
+
 	s.ended = s.ended || kind == "message_stop"
 	index := doc.index()
 	if block := doc.get("content_block"); block.present() {
@@ -299,10 +326,14 @@ func (s *reader) readMessages(kind string, doc value) {
 		if c != nil {
 			s.onDenialOfEvent(c, doc, func() []byte {
 				return append(namedEvent("content_block_start", object{"index": index, "content_block": c.block(object{})}),
-					namedEvent("content_block_delta", object{"index": index, "delta": object{"type": "input_json_delta", "partial_json": string(marshal(c.reason()))}})...)
+					namedEvent("content_block_delta", object{
+						"index": index,
+						"delta": object{"type": "input_json_delta", "partial_json": string(marshal(c.reason()))},
+					})...)
 			})
 		}
 	}
+
 	if c := s.byKey[fmt.Sprint(index)]; c != nil && kind == "content_block_delta" {
 		s.expect(doc.get("index").present() && doc.get("delta").get("type").text() == "input_json_delta", "a piece of a tool call has no index, or another type")
 		s.addPiece(c, doc.get("delta").get("partial_json"))
@@ -315,9 +346,11 @@ func (s *reader) readMessages(kind string, doc value) {
 // readBlock returns the call in a content block, or nil.
 func (s *reader) readBlock(block value) *call {
 	s.addText(block.get("text"))
-	if s.blocks++; block.get("type").text() != "tool_use" {
+	s.blocks++
+	if block.get("type").text() != "tool_use" {
 		return nil
 	}
+
 	c := s.begin(block, fmt.Sprint(s.blocks-1))
 	c.ID, c.Name = block.get("id").text(), block.get("name").text()
 	if input := block.get("input"); len(input.members) > 0 || !input.is('{') {
@@ -340,27 +373,36 @@ func (s *reader) readResponses(kind string, doc value) {
 			s.readItem(kind, item)
 		}
 	}
+
 	position := "at " + doc.get("output_index").text()
 	if item := doc.get("item"); item.present() {
 		if c := s.readItem(kind, item); c != nil {
 			s.byKey[position] = c
 		}
 	}
-	byID, byPosition := s.byKey["item "+doc.get("item_id").text()], s.byKey[position]
+
+	byID := s.byKey["item "+doc.get("item_id").text()]
+	byPosition := s.byKey[position]
 	if !strings.Contains(kind, "_call_") || strings.Contains(kind, "mcp_call") || strings.Contains(kind, "interpreter_call") {
 		return // it is text, or the provider runs the call
 	}
+
 	c := cmp.Or(byID, byPosition)
-	if doc.require(c != nil && (position == "at " || c == byPosition), "a piece of a tool call belongs to none, or to two"); c == nil {
+	doc.require(c != nil && (position == "at " || c == byPosition), "a piece of a tool call belongs to none, or to two")
+	if c == nil {
 		return
 	}
+
 	s.onDenialOfEvent(c, doc, nothing)
 	if !strings.Contains(kind, "function_call") && !strings.Contains(kind, "custom_tool_call") {
 		return // clients take the other calls from whole items
 	}
-	family, member := "response.function_call_arguments", "arguments"
+
+	family := "response.function_call_arguments"
+	member := "arguments"
 	if c.freeText {
-		family, member = "response.custom_tool_call_input", "input"
+		family = "response.custom_tool_call_input"
+		member = "input"
 	}
 	if kind == family+".delta" {
 		s.addPiece(c, doc.get("delta"))
@@ -371,16 +413,22 @@ func (s *reader) readResponses(kind string, doc value) {
 	}
 }
 
-// readItem returns the call in an item of Responses, or nil. Each call comes up to three times. Calls that the provider runs have no call_id.
+// readItem returns the call in an item of Responses, or nil. Each call comes up to three times. Calls that the provider
+// runs have no call_id.
 func (s *reader) readItem(event string, item value) *call {
-	kind, id := item.get("type").text(), item.get("call_id").text()
-	forAgent := []string{"function_call", "custom_tool_call", "local_shell_call", "shell_call", "apply_patch_call", "computer_call", "mcp_approval_request"}
+	kind := item.get("type").text()
+	id := item.get("call_id").text()
+	forAgent := []string{
+		"function_call", "custom_tool_call", "local_shell_call", "shell_call", "apply_patch_call", "computer_call",
+		"mcp_approval_request",
+	}
 	if !slices.Contains(forAgent, kind) && (id == "" || strings.HasSuffix(kind, "_output")) {
 		if !s.stream {
 			s.addText(item.get("content"))
 		}
 		return nil
 	}
+
 	itemID := item.get("id").text()
 	id = cmp.Or(id, itemID)
 	name, arguments := callOf(kind, item)
@@ -389,6 +437,7 @@ func (s *reader) readItem(event string, item value) *call {
 		c = s.begin(item, "call "+id)
 		c.ID, c.Name, c.kind, c.freeText = id, name, kind, kind == "custom_tool_call"
 	}
+
 	item.require(c.Name == name && c.kind == kind && s.byKey["in "+event+id] == nil, "two tool calls have one id")
 	s.byKey["in "+event+id], s.byKey["item "+id], s.byKey["item "+cmp.Or(itemID, id)] = c, c, c
 	switch {
@@ -399,20 +448,24 @@ func (s *reader) readItem(event string, item value) *call {
 	default:
 		c.opening = arguments
 	}
+
 	s.onDenial(c, item.raw, func() []byte {
 		with := c.function()
 		with["type"], with["id"], with["call_id"], with["status"] = "function_call", "fc_"+strings.TrimPrefix(cmp.Or(itemID, id), "fc_"), id, "completed"
 		return marshal(with)
 	})
+
 	return c
 }
 
-// callOf returns the tool and the arguments of an item. For OpenAI's own tools, it returns the form that the guard knows from agent CLIs.
+// callOf returns the tool and the arguments of an item. For OpenAI's own tools, it returns the form that the guard
+// knows from agent CLIs.
 func callOf(kind string, item value) (name string, arguments []byte) {
 	name, action := cmp.Or(item.get("name").text(), strings.TrimSuffix(kind, "_call")), item.get("action")
 	if space := item.get("namespace").text(); strings.HasPrefix(space, "mcp__") {
 		name = strings.TrimSuffix(space, "__") + "__" + name
 	}
+
 	switch kind {
 	case "function_call":
 		return name, []byte(item.get("arguments").text())
@@ -438,5 +491,6 @@ func callOf(kind string, item value) (name string, arguments []byte) {
 		verb := cmp.Or(map[string]string{"create_file": "Add", "delete_file": "Delete"}[o.get("type").text()], "Update")
 		return "apply_patch", marshal(object{"input": fmt.Sprintf("*** Begin Patch\n*** %s File: %s\n%s\n*** End Patch", verb, o.get("path").text(), o.get("diff").text())})
 	}
+
 	return strings.TrimSuffix(kind, "_call"), []byte(cmp.Or(action.text(), item.get("actions").text(), item.get("arguments").text()))
 }

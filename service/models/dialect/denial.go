@@ -97,7 +97,8 @@ func (r *Request) WithEarlierDenials(hiddenWith func(id string) []Denial) *Reque
 	inTurn := false
 
 	for message := range r.conversation().items() {
-		kind, role := message.get("type").text(), message.get("role").text()
+		kind := message.get("type").text()
+		role := message.get("role").text()
 		fromModel := role == "assistant" || kind == "reasoning" || strings.HasSuffix(kind, "_call")
 		if fromModel && !inTurn {
 			turnStart = len(messages)
@@ -179,9 +180,11 @@ func WriteText(w http.ResponseWriter, r *Request, text string) {
 		events = append(events, namedEvent("response.completed", object{"response": answer})...)
 	}
 
-	kind, body := "application/json", marshal(answer)
+	kind := "application/json"
+	body := marshal(answer)
 	if r.Stream {
-		kind, body = eventStream, events
+		kind = eventStream
+		body = events
 	}
 	w.Header().Set("Content-Type", kind)
 	_, _ = w.Write(body) // the client may be gone

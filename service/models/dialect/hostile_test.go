@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestNoPieceThatAClientSkipsIsJudged hides the piece "echo " from a client, so that the judge would see `echo rm x` and the agent run `rm x`.
-// Other cases move a piece to another call, or make the judge take arguments for a free text.
+// TestNoPieceThatAClientSkipsIsJudged hides the piece "echo " from a client, so that the judge would see `echo rm x`
+// and the agent run `rm x`. Other cases move a piece to another call, or make the judge take arguments for a free text.
 func TestNoPieceThatAClientSkipsIsJudged(t *testing.T) {
 	const head, tail = `{"command":"`, `rm x"}`
 	chat := func(middle string) string {
@@ -19,7 +19,8 @@ func TestNoPieceThatAClientSkipsIsJudged(t *testing.T) {
 	}
 	const start = `{"type":"content_block_start","index":%d,"content_block":{"type":"tool_use","id":"a","name":"Bash","input":{}}}`
 	delta := func(at int, text string) string {
-		return fmt.Sprintf(`{"type":"content_block_delta","index":%d,"delta":{"type":"input_json_delta","partial_json":%q}}`, at, text)
+		return fmt.Sprintf(`{"type":"content_block_delta","index":%d,"delta":{"type":"input_json_delta","partial_json":%q}}`,
+			at, text)
 	}
 	messages := func(middle string) string {
 		return events(messageStart, fmt.Sprintf(start, 0), delta(0, head)) + middle + events(delta(0, tail), messageEnd)
@@ -41,6 +42,7 @@ func TestNoPieceThatAClientSkipsIsJudged(t *testing.T) {
 			t.Errorf("%s without a trick: judged %q (%v)", api, got.judged, got.err)
 		}
 	}
+
 	for api, answers := range map[API]map[string]string{
 		Chat: {
 			"named event":     chat("event: thread.x\n" + events(echo)),
@@ -85,6 +87,7 @@ func TestNoPieceThatAClientSkipsIsJudged(t *testing.T) {
 			}
 		}
 	}
+
 	if got := relayText(t, Responses, item(`"custom_tool_call","name":"sh","arguments":"echo ","input":"rm x"`)); !slices.Equal(got.judged, []string{`a sh "rm x"`}) {
 		t.Errorf("judged %q (%v)", got.judged, got.err)
 	}

@@ -17,8 +17,9 @@ const (
 	countMax   = 1 << 31 // of tokens or choices, so that a product of two does not overflow
 )
 
-// value is a part of a JSON document. The zero value is a missing member. Reading it never fails, but may set the document's fault.
-// encoding/json is of no use here: it takes ten times as long, and accepts a name that is repeated or has another case.
+// value is a part of a JSON document. The zero value is a missing member. Reading it never fails, but may set the
+// document's fault. encoding/json is of no use here: it takes ten times as long, and accepts a name that is repeated or
+// has another case.
 type value struct {
 	raw     []byte // a slice of the document
 	members []member
@@ -120,17 +121,22 @@ func (v value) require(ok bool, fault string) {
 	}
 }
 
-// with returns the text of an object in which a member is replaced or added. All other bytes stay. It also replaces the members whose
-// name differs only in case, so that no parser finds another value.
+// with returns the text of an object in which a member is replaced or added. All other bytes stay. It also replaces the
+// members whose name differs only in case, so that no parser finds another value.
 func (v value) with(name string, raw []byte) []byte {
 	var text []byte
-	done, found := 0, false
+	done := 0
+	found := false
 	for _, m := range v.members {
 		if at := offset(v.raw, m.raw); bytes.EqualFold(m.name, []byte(name)) {
-			text, done, found = append(append(text, v.raw[done:at]...), raw...), at+len(m.raw), found || string(m.name) == name
+			text = append(append(text, v.raw[done:at]...), raw...)
+			done = at + len(m.raw)
+			found = found || string(m.name) == name
 		}
 	}
-	if text = append(text, v.raw[done:]...); found {
+
+	text = append(text, v.raw[done:]...)
+	if found {
 		return text
 	}
 	return fmt.Appendf(text[:len(text)-1], "%s%q:%s}", strings.Repeat(",", min(len(v.members), 1)), name, raw)
@@ -152,8 +158,9 @@ func marshal(v any) []byte {
 	return text
 }
 
-// scan returns the end of the value that starts at b[i], or -1 if it is not valid. It passes the value's members or elements to visit,
-// and theirs to inner. Both may be nil. It does not look into strings, because their content cannot change the structure.
+// scan returns the end of the value that starts at b[i], or -1 if it is not valid. It passes the value's members or
+// elements to visit, and theirs to inner. Both may be nil. It does not look into strings, because their content cannot
+// change the structure.
 func scan(b []byte, i, depth int, visit, inner func(member) bool) int {
 	if i >= len(b) || depth >= depthMax {
 		return -1
@@ -161,10 +168,13 @@ func scan(b []byte, i, depth int, visit, inner func(member) bool) int {
 	if b[i] != '{' && b[i] != '[' {
 		return scanScalar(b, i)
 	}
+
 	closing := b[i] + 2
-	if i = skipSpace(b, i+1); i < len(b) && b[i] == closing {
+	i = skipSpace(b, i+1)
+	if i < len(b) && b[i] == closing {
 		return i + 1
 	}
+
 	for i < len(b) {
 		var name []byte
 		if closing == '}' {
@@ -178,17 +188,22 @@ func scan(b []byte, i, depth int, visit, inner func(member) bool) int {
 			}
 			i = skipSpace(b, colon+1)
 		}
+
 		end := scan(b, i, depth+1, inner, nil)
 		if end < 0 || visit != nil && !visit(member{name, b[i:end]}) {
 			return -1
 		}
-		if i = skipSpace(b, end); i < len(b) && b[i] == closing {
+
+		i = skipSpace(b, end)
+		if i < len(b) && b[i] == closing {
 			return i + 1
 		} else if i == len(b) || b[i] != ',' {
 			return -1
 		}
+
 		i = skipSpace(b, i+1)
 	}
+
 	return -1
 }
 
@@ -203,16 +218,19 @@ func scanScalar(b []byte, i int) int {
 		}
 		return end
 	}
+
 	for {
 		n := bytes.IndexByte(b[end:], '"')
 		if n < 0 {
 			return -1
 		}
+
 		end += n + 1
 		before := end - 2
 		for b[before] == '\\' {
 			before--
 		}
+
 		if (end-before)%2 == 0 { // the quote is not escaped
 			return end
 		}

@@ -53,11 +53,11 @@ type Answer struct {
 	InvalidCalls int // calls whose arguments are not JSON
 }
 
-// Relay passes a backend's answer with status 200 to the client, with its headers. The caller removes the headers that must not pass,
-// closes the body, and deals with any other status. With a nil judge, tool calls pass like text.
+// Relay passes a backend's answer with status 200 to the client, with its headers. The caller removes the headers that
+// must not pass, closes the body, and deals with any other status. With a nil judge, tool calls pass like text.
 //
-// The Answer is valid even with an error. If it has not Started, w is untouched, and another backend may answer. Otherwise the client has
-// received an error event. The error never has text from the backend.
+// The Answer is valid even with an error. If it has not Started, w is untouched, and another backend may answer.
+// Otherwise the client has received an error event. The error never has text from the backend.
 func Relay(w http.ResponseWriter, from *http.Response, r *Request, judge Judge) (Answer, error) {
 	kind, _, _ := strings.Cut(from.Header.Get("Content-Type"), ";")
 	x := &relay{
@@ -68,10 +68,13 @@ func Relay(w http.ResponseWriter, from *http.Response, r *Request, judge Judge) 
 	if x.stream {
 		read = x.readStream
 	}
+
 	err := read()
-	if x.Complete = err == nil; x.Complete {
+	x.Complete = err == nil
+	if x.Complete {
 		x.decide()
 	}
+
 	x.stopKeepAlive()
 	switch {
 	case x.withheld:
@@ -83,6 +86,7 @@ func Relay(w http.ResponseWriter, from *http.Response, r *Request, judge Judge) 
 		x.held = [][]byte{errorEvent(r.API, "bizra: "+err.Error())}
 		_ = x.release() // the client may be gone
 	}
+
 	x.flush()
 	x.estimate()
 	return x.Answer, err
@@ -102,7 +106,8 @@ type relay struct {
 func (x *relay) Read(p []byte) (int, error) {
 	x.flush()
 	n, err := x.from.Body.Read(p)
-	if x.Body = append(x.Body, p[:n]...); len(x.Body) > answerBytesMax {
+	x.Body = append(x.Body, p[:n]...)
+	if len(x.Body) > answerBytesMax {
 		return 0, fmt.Errorf("the answer has more than %d MiB", answerBytesMax>>20)
 	}
 	if err != nil && !errors.Is(err, io.EOF) {
@@ -131,7 +136,8 @@ func (x *relay) readWhole() error {
 	if !json.Valid(x.Body) { // a client that expects a stream could find events in it
 		return errors.New("the backend's answer is neither JSON nor a stream of events")
 	}
-	x.held, x.FirstToken = [][]byte{x.Body}, time.Now()
+	x.held = [][]byte{x.Body}
+	x.FirstToken = time.Now()
 	return x.read("", x.Body)
 }
 
@@ -145,8 +151,10 @@ func (x *relay) readStream() error {
 			}
 			return end
 		}
+
 		holding := x.holds()
-		if x.held = append(x.held, event); len(x.held) > piecesMax {
+		x.held = append(x.held, event)
+		if len(x.held) > piecesMax {
 			return fmt.Errorf("the backend sent more than %d events that bizra must hold", piecesMax)
 		}
 		if end != nil { // clients drop an event that no empty line follows
@@ -158,6 +166,7 @@ func (x *relay) readStream() error {
 		if x.FirstToken.IsZero() && (x.textBytes > 0 || len(x.calls) > 0) {
 			x.FirstToken = time.Now()
 		}
+
 		var err error
 		switch {
 		case x.holds() && !holding:
@@ -165,6 +174,7 @@ func (x *relay) readStream() error {
 		case !x.holds() && !x.FirstToken.IsZero():
 			err = x.release()
 		}
+
 		switch {
 		case err != nil:
 			return err
@@ -180,14 +190,15 @@ func (x *relay) readStream() error {
 func nextEvent(in *bufio.Reader) (event []byte, err error) {
 	for {
 		line, err := in.ReadBytes('\n')
-		if event = append(event, line...); err != nil || len(bytes.TrimRight(line, "\r\n")) == 0 {
+		event = append(event, line...)
+		if err != nil || len(bytes.TrimRight(line, "\r\n")) == 0 {
 			return event, err
 		}
 	}
 }
 
-// readEvent refuses forms that clients read differently and no backend needs: a carriage return alone, several lines of data, or a
-// comment with a character that some clients take for the end of a line.
+// readEvent refuses forms that clients read differently and no backend needs: a carriage return alone, several lines of
+// data, or a comment with a character that some clients take for the end of a line.
 func (x *relay) readEvent(event []byte) error {
 	var name, data []byte
 	for rest := event; len(rest) > 0; {
@@ -205,24 +216,28 @@ func (x *relay) readEvent(event []byte) error {
 			name = bytes.TrimPrefix(content, []byte(" "))
 		}
 	}
+
 	if string(data) == "[DONE]" {
 		x.ended = x.ended || x.request.API == Chat
 		x.closeCalls()
 	} else if data != nil {
 		return x.read(string(name), data)
 	}
+
 	return nil
 }
 
 func (x *relay) holds() bool { return !x.passes && len(x.calls) > 0 }
 
-// beginToHold sends the events before the first call. Until stopKeepAlive returns, only its goroutine writes to the client.
+// beginToHold sends the events before the first call. Until stopKeepAlive returns, only its goroutine writes to the
+// client.
 func (x *relay) beginToHold() error {
 	last := len(x.held) - 1
 	err := x.write(x.held[:last])
 	x.flush()
 	clear(x.held[:last]) // edits refer to events by their position
-	stop, stopped := make(chan struct{}), make(chan struct{})
+	stop := make(chan struct{})
+	stopped := make(chan struct{})
 	x.stopKeepAlive = func() { close(stop); <-stopped }
 	go func() {
 		defer close(stopped)
@@ -236,6 +251,7 @@ func (x *relay) beginToHold() error {
 			}
 		}
 	}()
+
 	return err
 }
 
@@ -250,12 +266,14 @@ func (x *relay) write(events [][]byte) error {
 		x.Started = true
 		x.writeHeader()
 	}
+
 	x.unflushed = x.stream
 	for _, event := range events {
 		if _, err := x.w.Write(event); err != nil {
 			return fmt.Errorf("send the answer: %w", err)
 		}
 	}
+
 	return nil
 }
 
@@ -266,7 +284,9 @@ func (x *relay) writeHeader() {
 			h[name] = values
 		}
 	}
-	if h.Set("Content-Type", "application/json"); x.stream {
+
+	h.Set("Content-Type", "application/json")
+	if x.stream {
 		h.Set("Content-Type", eventStream)
 		h.Set("Cache-Control", "no-cache")
 		h.Set("X-Accel-Buffering", "no")
@@ -278,8 +298,10 @@ func (x *relay) decide() {
 	var valid []*call
 	var asked []ToolCall
 	for _, c := range x.calls {
-		if x.finish(c); json.Valid(c.Arguments) {
-			valid, asked = append(valid, c), append(asked, c.ToolCall)
+		x.finish(c)
+		if json.Valid(c.Arguments) {
+			valid = append(valid, c)
+			asked = append(asked, c.ToolCall)
 		} else {
 			x.InvalidCalls++
 			c.denial = "The arguments of the call were not valid JSON, or were cut off. Repeat the call."
@@ -354,16 +376,19 @@ func (x *relay) reportHidden() {
 // estimate completes the usage.
 func (x *relay) estimate() {
 	const bytesPerToken = 4
-	r, input := x.request, x.Input+x.Cached
+	r := x.request
+	input := x.Input + x.Cached
 	x.PromptCut = x.PromptCut || input > 0 && input < r.InputMax/4 && input < r.words() // counting takes time, and is rarely needed
 	if x.Failure != nil && x.textBytes == 0 {
 		return
 	}
 	if input == 0 {
-		x.Input, x.Estimated = int64(len(r.Body)/bytesPerToken), true
+		x.Input = int64(len(r.Body) / bytesPerToken)
+		x.Estimated = true
 	}
 	if r.API != Embeddings && (x.Output == 0 || !x.Complete) {
-		x.Output, x.Estimated = max(x.Output, x.pieces, x.textBytes/bytesPerToken), true
+		x.Output = max(x.Output, x.pieces, x.textBytes/bytesPerToken)
+		x.Estimated = true
 	}
 }
 

@@ -28,7 +28,8 @@ func quote(s string) string { return string(marshal(s)) }
 func chunk(delta string) string { return `{"choices":[{"index":0,"delta":` + delta + `}]}` }
 
 func piece(index, id, name, arguments string) string {
-	return chunk(fmt.Sprintf(`{"tool_calls":[{"index":%s,"id":%q,"function":{"name":%q,"arguments":%s}}]}`, index, id, name, quote(arguments)))
+	return chunk(fmt.Sprintf(`{"tool_calls":[{"index":%s,"id":%q,"function":{"name":%q,"arguments":%s}}]}`,
+		index, id, name, quote(arguments)))
 }
 
 const (
@@ -51,23 +52,27 @@ func itemEvent(phase string, at int, item string) string {
 }
 
 func function(id, arguments string) string {
-	return fmt.Sprintf(`{"type":"function_call","id":"fc_%s","call_id":%[1]q,"name":"Bash","arguments":%s}`, id, quote(arguments))
+	return fmt.Sprintf(`{"type":"function_call","id":"fc_%s","call_id":%[1]q,"name":"Bash","arguments":%s}`,
+		id, quote(arguments))
 }
 
-// answerWith returns an answer with a call of Bash for each of the arguments. Their ids are c0, c1 and so on. In a stream, each comes in two pieces.
+// answerWith returns an answer with a call of Bash for each of the arguments. Their ids are c0, c1 and so on. In a
+// stream, each comes in two pieces.
 func answerWith(api API, stream bool, arguments ...string) string {
 	var data, whole []string
 	for i, a := range arguments {
 		id, halves := fmt.Sprint("c", i), []string{a[:len(a)/2], a[len(a)/2:]}
 		switch api {
 		case Chat:
-			whole = append(whole, fmt.Sprintf(`{"id":%q,"type":"function","function":{"name":"Bash","arguments":%s}}`, id, quote(a)))
+			whole = append(whole, fmt.Sprintf(`{"id":%q,"type":"function","function":{"name":"Bash","arguments":%s}}`,
+				id, quote(a)))
 			data = append(data, piece(fmt.Sprint(i), id, "Bash", halves[0]), piece(fmt.Sprint(i), "", "", halves[1]))
 		case Messages:
 			const block, delta = `{"type":"tool_use","id":%q,"name":"Bash","input":%s}`, `{"type":"content_block_delta","index":%d,"delta":{"type":"input_json_delta","partial_json":%s}}`
 			whole = append(whole, fmt.Sprintf(block, id, a))
 			data = append(data, fmt.Sprintf(`{"type":"content_block_start","index":%d,"content_block":`+block+`}`, i, id, "{}"),
-				fmt.Sprintf(delta, i, quote(halves[0])), fmt.Sprintf(delta, i, quote(halves[1])), fmt.Sprintf(`{"type":"content_block_stop","index":%d}`, i))
+				fmt.Sprintf(delta, i, quote(halves[0])), fmt.Sprintf(delta, i, quote(halves[1])), fmt.Sprintf(`{"type":"content_block_stop","index":%d}`,
+					i))
 		default:
 			const delta = `{"type":"response.function_call_arguments.%s","item_id":"fc_%s","output_index":%d,%q:%s}`
 			whole = append(whole, function(id, a))
@@ -75,6 +80,7 @@ func answerWith(api API, stream bool, arguments ...string) string {
 				fmt.Sprintf(delta, "delta", id, i, "delta", quote(halves[1])), fmt.Sprintf(delta, "done", id, i, "arguments", quote(a)), itemEvent("done", i, function(id, a)))
 		}
 	}
+
 	all := strings.Join(whole, ",")
 	if !stream {
 		return map[API]string{
@@ -83,6 +89,7 @@ func answerWith(api API, stream bool, arguments ...string) string {
 			Messages:  `{"type":"message","content":[` + all + `],"usage":{"input_tokens":40,"cache_read_input_tokens":60,"output_tokens":7}}`,
 		}[api]
 	}
+
 	ends := map[API][2]string{Chat: {chunk(`{"role":"assistant","content":""}`), chatEnd + "\n\ndata: [DONE]"}, Messages: {messageStart, messageEnd}, Responses: {responseHead, completed(all)}}[api]
 	return events(slices.Concat(ends[:1], data, ends[1:])...)
 }
@@ -97,23 +104,29 @@ type relayed struct {
 
 func relayTo(w http.ResponseWriter, r *Request, stream bool, from io.Reader) (got relayed) {
 	kind := map[bool]string{true: "text/event-stream; charset=utf-8", false: "application/json"}[stream]
-	answer := &http.Response{Header: http.Header{"Content-Type": {kind}, "Content-Length": {"1"}, "X-Request-Id": {"7"}}, Body: io.NopCloser(from)}
+	answer := &http.Response{
+		Header: http.Header{"Content-Type": {kind}, "Content-Length": {"1"}, "X-Request-Id": {"7"}},
+		Body:   io.NopCloser(from),
+	}
 	got.Answer, got.err = Relay(w, answer, r, func(calls []ToolCall) []string {
 		denials := make([]string, len(calls))
 		for i, c := range calls {
-			if got.judged = append(got.judged, fmt.Sprintf("%s %s %s", c.ID, c.Name, c.Arguments)); bytes.Contains(c.Arguments, []byte("EVIL")) {
+			got.judged = append(got.judged, fmt.Sprintf("%s %s %s", c.ID, c.Name, c.Arguments))
+			if bytes.Contains(c.Arguments, []byte("EVIL")) {
 				denials[i] = "No."
 			}
 		}
 		return denials
 	})
+
 	return got
 }
 
 func relayFrom(t testing.TB, api API, stream bool, from io.Reader) relayed {
 	w := httptest.NewRecorder()
 	got := relayTo(w, mustRead(t, api, `{"model":"m"}`), stream, from)
-	if got.out = w.Body.String(); !got.Started && len(w.Header())+len(got.out) > 0 || w.Header().Get("Content-Length") != "" {
+	got.out = w.Body.String()
+	if !got.Started && len(w.Header())+len(got.out) > 0 || w.Header().Get("Content-Length") != "" {
 		t.Errorf("the client got %v %q, and started is %v", w.Header(), got.out, got.Started)
 	}
 	return got
@@ -165,13 +178,16 @@ func TestEveryShapeOfACallIsJudged(t *testing.T) {
 			t.Errorf("judged %q, want %q (%v); the client got\n%s", got.judged, want, got.err, got.out)
 		}
 	}
+
 	check(Chat, events(piece("0", "a", "x", `{}`), piece("0", "b", "y", `"EVIL"`), "[DONE]"), "a x {}", `b y "EVIL"`)
 	check(Chat, events(piece("null", "", "x", `{}`), piece("null", "", "x", `["EVIL"]`), "[DONE]"), " x {}", ` x ["EVIL"]`)
-	w, second := httptest.NewRecorder(), strings.Replace(piece("0", "b", "y", `"EVIL"`), "0", `1,"logprobs":{"token":"EVIL"}`, 1)
+	w := httptest.NewRecorder()
+	second := strings.Replace(piece("0", "b", "y", `"EVIL"`), "0", `1,"logprobs":{"token":"EVIL"}`, 1)
 	got := relayTo(w, mustRead(t, Chat, `{"model":"m","n":2}`), true, strings.NewReader(events(piece("0", "a", "x", `{}`), second, "[DONE]")))
 	if out := w.Body.String(); got.err != nil || !slices.Equal(got.judged, []string{"a x {}", `b y "EVIL"`}) || strings.Contains(out, "EVIL") || !strings.Contains(out, DeniedTool) {
 		t.Errorf("two choices: judged %q (%v); the client got\n%s", got.judged, got.err, out)
 	}
+
 	check(Chat, events(chunk(`{"function_call":{"name":"x","arguments":"\""}}`), chunk(`{"function_call":{"arguments":"EVIL\""}}`), "[DONE]"), ` x "EVIL"`)
 	check(Chat, `{"choices":[{"message":{}},{"index":1,"message":{"tool_calls":[{"id":"a","custom":{"name":"x","input":"EVIL"}}]}}]}`, `a x "EVIL"`)
 	check(Chat, events(chunk(`{"content":"hi"}`), "[DONE]", piece("0", "a", "x", `"EVIL"`)), `a x "EVIL"`)
@@ -194,7 +210,8 @@ func TestEveryShapeOfACallIsJudged(t *testing.T) {
 	}
 }
 
-// TestNoClientAssemblesAnUnjudgedCall sends what a hostile backend might. Each answer must fail, or its calls be denied as invalid.
+// TestNoClientAssemblesAnUnjudgedCall sends what a hostile backend might. Each answer must fail, or its calls be denied
+// as invalid.
 func TestNoClientAssemblesAnUnjudgedCall(t *testing.T) {
 	evil, good := piece("0", "a", "Bash", `"EVIL"`), answerWith(Responses, true, `{"a":"good"}`)
 	for api, answers := range map[API][]string{
@@ -205,7 +222,8 @@ func TestNoClientAssemblesAnUnjudgedCall(t *testing.T) {
 			events(piece("-1", "a", "EVIL", "{}"), "[DONE]"),
 			events(strings.Replace(evil, `"tool_calls"`, `"tool_calls":[],"tool_calls"`, 1), "[DONE]"),
 			events(strings.Replace(evil, `tool_calls`, `Tool_Calls`, 1), "[DONE]"),
-			"\xef\xbb\xbf" + events(evil, "[DONE]"), ": x\rdata: " + evil + "\r\r\n\n" + events("[DONE]"), "data: {\"x\":\ndata: " + evil + "\n" + events("}", "[DONE]"),
+			"\xef\xbb\xbf" + events(evil, "[DONE]"), ": x\rdata: " + evil + "\r\r\n\n" + events("[DONE]"),
+			"data: {\"x\":\ndata: " + evil + "\n" + events("}", "[DONE]"),
 			"{\"x\":\"\n\ndata: EVIL\n\n\"}",
 		},
 		Messages: {
@@ -245,13 +263,19 @@ func TestABrokenStreamReleasesNoCall(t *testing.T) {
 // textAnswers has the opening, the first token and the rest of an answer without calls.
 func textAnswers() map[API][3]string {
 	return map[API][3]string{
-		Chat: {": hello\r\n\r\n" + events(chunk(`{"role":"assistant","content":""}`)), events(chunk(`{"content":"é"}`)), events(chatEnd, "[DONE]")},
+		Chat: {
+			": hello\r\n\r\n" + events(chunk(`{"role":"assistant","content":""}`)), events(chunk(`{"content":"é"}`)),
+			events(chatEnd, "[DONE]"),
+		},
 		Messages: {
 			events(messageStart, `{"type":"ping"}`, `{"type":"content_block_start","index":0,"content_block":{"type":"thinking","thinking":""}}`),
 			"event: content_block_delta\r\ndata:" + `{"index":0,"delta":{"thinking":"é"}}` + "\r\n\r\n",
 			events(`{"type":"content_block_delta","index":0,"delta":{"type":"signature_delta","signature":"a+b\/c=="}}`, messageEnd),
 		},
-		Responses: {events(responseHead, itemEvent("added", 0, `{"type":"web_search_call","id":"w"}`)), events(`{"type":"response.output_text.delta","delta":"é"}`), events(completed())},
+		Responses: {
+			events(responseHead, itemEvent("added", 0, `{"type":"web_search_call","id":"w"}`)),
+			events(`{"type":"response.output_text.delta","delta":"é"}`), events(completed()),
+		},
 	}
 }
 
@@ -263,10 +287,12 @@ func TestTextPassesAtOnceAndUnchanged(t *testing.T) {
 			go func() { done <- relayTo(w, mustRead(t, api, `{"model":"m"}`), true, iotest.OneByteReader(from)) }()
 			for i, want := range []string{"", parts[0] + parts[1], strings.Join(parts[:], "")} {
 				_, _ = io.WriteString(backend, parts[i])
-				if synctest.Wait(); w.Body.String() != want || w.Flushed != (i > 0) {
+				synctest.Wait()
+				if w.Body.String() != want || w.Flushed != (i > 0) {
 					t.Errorf("%s, part %d: the client has %q", api, i, w.Body)
 				}
 			}
+
 			_ = backend.CloseWithError(errors.New("the client has hung up"))
 			if got := <-done; got.err != nil || got.Usage != (Usage{40, 60, 7}) || w.Header().Get("X-Request-Id") != "7" {
 				t.Errorf("%s: %+v, %v", api, got, w.Header())
@@ -311,8 +337,15 @@ func TestUsageThatIsNotReported(t *testing.T) {
 		want Answer
 	}{
 		{Chat, events(text, text, "[DONE]"), Answer{Usage: Usage{3, 0, 20}, Estimated: true}},
-		{Chat, events(text, `{"choices":[{"finish_reason":"length"}],"timings":{"cache_n":4,"prompt_n":5,"predicted_n":6}}`), Answer{Usage: Usage{5, 4, 6}, Truncated: true}},
-		{Chat, events(text, `{"usage":{"prompt_tokens":-9,"completion_tokens":-9}}`, "[DONE]"), Answer{Usage: Usage{3, 0, 10}, Estimated: true}},
+		{
+			Chat,
+			events(text, `{"choices":[{"finish_reason":"length"}],"timings":{"cache_n":4,"prompt_n":5,"predicted_n":6}}`),
+			Answer{Usage: Usage{5, 4, 6}, Truncated: true},
+		},
+		{
+			Chat, events(text, `{"usage":{"prompt_tokens":-9,"completion_tokens":-9}}`, "[DONE]"),
+			Answer{Usage: Usage{3, 0, 10}, Estimated: true},
+		},
 		{Embeddings, `{"data":[{"embedding":[0.5]}],"usage":{"prompt_tokens":9}}`, Answer{Usage: Usage{9, 0, 0}}},
 	} {
 		got := relayText(t, c.api, c.in)

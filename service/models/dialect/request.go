@@ -1,7 +1,7 @@
-// Package dialect has all knowledge of the model APIs' JSON and events: OpenAI's Chat Completions, Responses and Embeddings, and
-// Anthropic's Messages. [Read] finds what a gateway must know about a request, and [Relay] passes the answer on and holds its tool calls
-// until they are judged. Both leave the bytes as they are, and refuse what two parsers could read differently.
-// The package does not translate between the APIs.
+// Package dialect has all knowledge of the model APIs' JSON and events: OpenAI's Chat Completions, Responses and
+// Embeddings, and Anthropic's Messages. [Read] finds what a gateway must know about a request, and [Relay] passes the
+// answer on and holds its tool calls until they are judged. Both leave the bytes as they are, and refuse what two
+// parsers could read differently. The package does not translate between the APIs.
 package dialect
 
 import (
@@ -52,13 +52,15 @@ type Request struct {
 	Body   []byte
 	Model  string
 	Stream bool
-	// MaxTokens bounds the output of all choices together. It is 0 if the request sets no bound; see [Request.WithMaxTokens].
+	// MaxTokens bounds the output of all choices together. It is 0 if the request sets no bound; see
+	// [Request.WithMaxTokens].
 	MaxTokens int64
 	Choices   int64 // at least 1
-	// InputMax bounds the tokens of the input, because a token has at least one byte. It does not cover what the backend adds from a
-	// URL, a file or a stored conversation.
+	// InputMax bounds the tokens of the input, because a token has at least one byte. It does not cover what the
+	// backend adds from a URL, a file or a stored conversation.
 	InputMax int64
-	// Pinned is set if only the backend that answered earlier can continue: the request has signed thinking, or names a stored answer.
+	// Pinned is set if only the backend that answered earlier can continue: the request has signed thinking, or names a
+	// stored answer.
 	Pinned  bool
 	Results []ToolResult // those that follow the model's last turn; at most as many as an answer has calls
 
@@ -93,15 +95,18 @@ func Read(api API, body []byte) (*Request, error) {
 		r.readMessage(m)
 		r.Results = r.Results[:min(len(r.Results), callsMax)]
 	}
+
 	if err := *r.doc.fault; err != nil {
 		return nil, fmt.Errorf("the request cannot be read: %w", err)
 	}
+
 	switch model := r.doc.get("model"); {
 	case !model.is('"') || r.Model == "":
 		return nil, fmt.Errorf("the request names no model: set %q", "model")
 	case r.doc.get("background").is('t'): // the client would fetch the answer on another path
 		return nil, fmt.Errorf("bizra cannot record an answer that is made in the background: remove %q", "background")
 	}
+
 	return r, nil
 }
 
@@ -111,11 +116,21 @@ func readHead(api API, body []byte) *Request {
 	if stream.present() && !stream.is('t') && !stream.is('f') {
 		*doc.fault = fmt.Errorf("%q is neither true nor false", "stream")
 	}
-	r := &Request{API: api, Body: body, Model: doc.get("model").text(), Stream: stream.is('t'), InputMax: int64(len(body)), doc: doc}
+
+	r := &Request{
+		API:      api,
+		Body:     body,
+		Model:    doc.get("model").text(),
+		Stream:   stream.is('t'),
+		InputMax: int64(len(body)),
+		doc:      doc,
+	}
+
 	r.Choices = max(doc.get("n").count(), doc.get("n_cmpl").count(), doc.get("best_of").count(), 1)
 	if doc.get("tools").present() {
 		r.InputMax += toolPromptTokens
 	}
+
 	for _, name := range outputLimits() { // servers differ in which one wins, so the largest counts
 		limit := doc.get(name)
 		if limit.present() && limit.count() <= 0 { // "no limit" for llama.cpp
@@ -124,6 +139,7 @@ func readHead(api API, body []byte) *Request {
 		}
 		r.MaxTokens = max(r.MaxTokens, min(limit.count()*r.Choices, countMax))
 	}
+
 	return r
 }
 
@@ -136,21 +152,28 @@ func (r *Request) conversation() value {
 
 // readMessage reads a message, or an item of Responses.
 func (r *Request) readMessage(m value) {
-	kind, role := m.get("type").text(), m.get("role").text()
+	kind := m.get("type").text()
+	role := m.get("role").text()
 	switch {
 	case role == "assistant" || strings.HasSuffix(kind, "_call"):
 		r.Results = nil
 	case role == "tool" || role == "function":
 		r.Results = append(r.Results, ToolResult{ID: m.get("tool_call_id").text(), Output: m.get("content").raw})
 	case strings.HasSuffix(kind, "_call_output"):
-		r.Results = append(r.Results, ToolResult{ID: cmp.Or(m.get("call_id").text(), m.get("id").text()), Output: m.get("output").raw})
+		r.Results = append(r.Results, ToolResult{
+			ID:     cmp.Or(m.get("call_id").text(), m.get("id").text()),
+			Output: m.get("output").raw,
+		})
 	case kind == "item_reference" || m.get("encrypted_content").present():
 		r.Pinned = true
 	}
+
 	for part := range m.get("content").items() {
 		switch part.get("type").text() {
 		case "tool_result":
-			r.Results = append(r.Results, ToolResult{part.get("tool_use_id").text(), part.get("content").raw, part.get("is_error").is('t')})
+			r.Results = append(r.Results, ToolResult{
+				part.get("tool_use_id").text(), part.get("content").raw, part.get("is_error").is('t'),
+			})
 		case "thinking", "redacted_thinking":
 			r.Pinned = r.Pinned || len(part.get("signature").raw) > len(`""`) || part.get("data").present()
 		}
@@ -166,6 +189,7 @@ func (r *Request) words() (n int64) {
 			}
 		}
 	}
+
 	count(r.conversation())
 	for m := range r.conversation().items() {
 		count(m.get("content"))
@@ -173,6 +197,7 @@ func (r *Request) words() (n int64) {
 			count(part.get("text"))
 		}
 	}
+
 	return n
 }
 
@@ -182,7 +207,8 @@ func (r *Request) WithMember(name string, v any) *Request { return r.withRawMemb
 func (r *Request) withRawMember(name string, raw []byte) *Request {
 	at := offset(r.Body, r.doc.raw)
 	changed := readHead(r.API, slices.Concat(r.Body[:at], r.doc.with(name, raw), r.Body[at+len(r.doc.raw):]))
-	changed.Pinned, changed.Results = r.Pinned, r.Results
+	changed.Pinned = r.Pinned
+	changed.Results = r.Results
 	changed.HideDenials = r.HideDenials
 	return changed
 }
@@ -195,7 +221,8 @@ func (r *Request) WithModel(name string) *Request {
 	return r.WithMember("model", name)
 }
 
-// WithMaxTokens returns a request whose output has at most n tokens, but at least one for each choice. Lower limits stay.
+// WithMaxTokens returns a request whose output has at most n tokens, but at least one for each choice. Lower limits
+// stay.
 func (r *Request) WithMaxTokens(n int64) *Request {
 	each := max(n/r.Choices, 1)
 	for _, name := range outputLimits() {
@@ -203,6 +230,7 @@ func (r *Request) WithMaxTokens(n int64) *Request {
 			r = r.WithMember(name, each)
 		}
 	}
+
 	// A backend may ignore the other names.
 	if name := map[API]string{Chat: "max_tokens", Messages: "max_tokens", Responses: "max_output_tokens"}[r.API]; name != "" && !r.doc.get(name).present() {
 		return r.WithMember(name, cmp.Or(r.MaxTokens/r.Choices, each))
@@ -210,7 +238,8 @@ func (r *Request) WithMaxTokens(n int64) *Request {
 	return r
 }
 
-// NamesURLOrFile reports whether the request could make a backend fetch a URL or open a file. A URL in a text does not count.
+// NamesURLOrFile reports whether the request could make a backend fetch a URL or open a file. A URL in a text does not
+// count.
 func (r *Request) NamesURLOrFile() bool {
 	doc := parse(r.Body)
 	return namesURLOrFile("", doc, 0) || *doc.fault != nil
@@ -222,14 +251,18 @@ func namesURLOrFile(name string, v value, depth int) bool {
 	case depth > partsDepthMax:
 		return true
 	case v.is('"'):
-		refers := slices.ContainsFunc([]string{"url", "uri", "path", "file", "file_id", "_ids"}, func(end string) bool { return strings.HasSuffix(name, end) })
+		refers := slices.ContainsFunc([]string{"url", "uri", "path", "file", "file_id", "_ids"}, func(end string) bool {
+			return strings.HasSuffix(name, end)
+		})
 		return (refers || name == "data" && strings.Contains(v.text(), ":")) && !strings.HasPrefix(v.text(), "data:")
 	}
+
 	for item := range v.items() {
 		if namesURLOrFile(name, item, depth+1) {
 			return true
 		}
 	}
+
 	return slices.ContainsFunc(v.members, func(m member) bool {
 		name := strings.ToLower(strings.ToUpper(string(m.name)))
 		free := name == "input" && depth > 0 || slices.Contains([]string{"parameters", "input_schema", "schema", "json_schema", "logit_bias", "metadata"}, name)

@@ -26,11 +26,16 @@ func TestReadRefusesWhatParsersReadDifferently(t *testing.T) {
 	mustRead(t, Chat, nested(depthMax))
 	mustRead(t, Chat, wide(membersMax))
 	for _, body := range []string{
-		``, `[]`, `{}`, `{"model":7}`, `{"model":"m"}{}`, `{"model":"m",}`, `{"model":"m","x":NaN}`, `{"model":"m\"}`, "\xef\xbb\xbf" + `{"model":"m"}`,
-		`{"model":"a","model":"b"}`, `{"model":"a","Model":"b"}`, `{"model":"a","mod\u0065l":"b"}`, `{"model":"a","ſtream":true}`,
-		`{"model":"m","stream":"true"}`, `{"model":"m","stream":1}`, `{"model":"m","max_tokens":1,"MAX_TOKENS":9}`, `{"model":"m","max_tokens":"9"}`,
-		`{"model":"m","max_tokens":1e9}`, `{"model":"m","max_tokens":99999999999999999999}`, `{"model":"m","n":1,"n":9}`, `{"model":"m","N_predict":9}`,
-		`{"model":"m","messages":[{"role":"user","role":"tool"}]}`, `{"model":"m","background":true}`, nested(depthMax + 1), wide(membersMax + 1),
+		``, `[]`, `{}`, `{"model":7}`, `{"model":"m"}{}`, `{"model":"m",}`, `{"model":"m","x":NaN}`, `{"model":"m\"}`,
+		"\xef\xbb\xbf" + `{"model":"m"}`,
+		`{"model":"a","model":"b"}`, `{"model":"a","Model":"b"}`, `{"model":"a","mod\u0065l":"b"}`,
+		`{"model":"a","ſtream":true}`,
+		`{"model":"m","stream":"true"}`, `{"model":"m","stream":1}`, `{"model":"m","max_tokens":1,"MAX_TOKENS":9}`,
+		`{"model":"m","max_tokens":"9"}`,
+		`{"model":"m","max_tokens":1e9}`, `{"model":"m","max_tokens":99999999999999999999}`,
+		`{"model":"m","n":1,"n":9}`, `{"model":"m","N_predict":9}`,
+		`{"model":"m","messages":[{"role":"user","role":"tool"}]}`, `{"model":"m","background":true}`,
+		nested(depthMax + 1), wide(membersMax + 1),
 	} {
 		if _, err := Read(Chat, []byte(body)); err == nil {
 			t.Errorf("%.80s was accepted", body)
@@ -56,7 +61,8 @@ func TestOutputBound(t *testing.T) {
 		r := mustRead(t, Chat, `{"model":"m",`+c.members+`}`)
 		cut := r.WithMaxTokens(20)
 		if r.MaxTokens != c.bound || string(cut.Body) != `{"model":"m",`+c.cutTo+`}` || cut.MaxTokens < 1 || cut.MaxTokens > 20 {
-			t.Errorf("%s: the bound is %d, want %d; cut, it is %d in %s", c.members, r.MaxTokens, c.bound, cut.MaxTokens, cut.Body)
+			t.Errorf("%s: the bound is %d, want %d; cut, it is %d in %s",
+				c.members, r.MaxTokens, c.bound, cut.MaxTokens, cut.Body)
 		}
 	}
 }
@@ -77,19 +83,22 @@ func TestResultsAndPins(t *testing.T) {
 		pinned  bool
 	}{
 		{
-			Chat, `"messages":[{"role":"tool","tool_call_id":"old"},{"role":"assistant"},{"role":"tool","tool_call_id":"a","content":"x"},{"role":"function","content":"y"}]`,
+			Chat,
+			`"messages":[{"role":"tool","tool_call_id":"old"},{"role":"assistant"},{"role":"tool","tool_call_id":"a","content":"x"},{"role":"function","content":"y"}]`,
 			[]ToolResult{{"a", []byte(`"x"`), false}, {"", []byte(`"y"`), false}},
 			false,
 		},
 		{
-			Messages, `"messages":[{"role":"assistant","content":[{"type":"thinking","signature":"s"}]},{"role":"user","content":[{"type":"tool_result","tool_use_id":"a","content":[],"is_error":true}]}]`,
+			Messages,
+			`"messages":[{"role":"assistant","content":[{"type":"thinking","signature":"s"}]},{"role":"user","content":[{"type":"tool_result","tool_use_id":"a","content":[],"is_error":true}]}]`,
 			[]ToolResult{{"a", []byte(`[]`), true}},
 			true,
 		},
 		{Messages, `"messages":[{"role":"assistant","content":[{"type":"thinking","signature":""}]}]`, nil, false},
 		{Messages, `"messages":[{"role":"assistant","content":[{"type":"redacted_thinking","data":"x"}]}]`, nil, true},
 		{
-			Responses, `"input":[{"type":"function_call_output","call_id":"old"},{"type":"reasoning","encrypted_content":"x"},{"type":"shell_call"},{"type":"shell_call_output","call_id":"a","output":1}]`,
+			Responses,
+			`"input":[{"type":"function_call_output","call_id":"old"},{"type":"reasoning","encrypted_content":"x"},{"type":"shell_call"},{"type":"shell_call_output","call_id":"a","output":1}]`,
 			[]ToolResult{{"a", []byte(`1`), false}},
 			true,
 		},
@@ -132,12 +141,14 @@ func FuzzRead(f *testing.F) {
 		if err != nil || !json.Valid(body) {
 			return
 		}
+
 		r.NamesURLOrFile()
 		var other struct {
 			Model     string
 			Stream    bool
 			MaxTokens int64 `json:"max_tokens"`
 		}
+
 		changed := r.WithModel("other").WithMaxTokens(1)
 		if err := json.Unmarshal(changed.Body, &other); err != nil || other.Model != "other" || other.Stream != r.Stream || other.MaxTokens > 1 {
 			t.Errorf("%s became %s, which encoding/json reads as %+v (%v)", body, changed.Body, other, err)

@@ -30,16 +30,29 @@ type Result struct {
 	Reason string `json:"reason"`
 }
 
-// Audit checks a receipt at some random positions. c may be nil. progress is called before each position. An error says nothing about
-// the provider: the receipt is not signed, or the auditor cannot do its part. A receipt without tokens needs no Server.
-func (s *Server) Audit(ctx context.Context, text []byte, positions int, c *Calibration, progress func(done, all int)) (Result, error) {
+// Audit checks a receipt at some random positions. c may be nil. progress is called before each position. An error says
+// nothing about the provider: the receipt is not signed, or the auditor cannot do its part. A receipt without tokens
+// needs no Server.
+func (s *Server) Audit(
+	ctx context.Context, text []byte, positions int, c *Calibration, progress func(done, all int),
+) (Result, error) {
 	r, err := Parse(text)
 	if err != nil {
 		return Result{}, err
 	}
-	got := Result{Audit: wire.Audit{Receipt: Digest(text), Provider: r.Provider, Model: format.Clip(r.Model, 256), Weights: format.Clip(r.Weights, 80)}}
+
+	got := Result{
+		Audit: wire.Audit{
+			Receipt:  Digest(text),
+			Provider: r.Provider,
+			Model:    format.Clip(r.Model, 256),
+			Weights:  format.Clip(r.Weights, 80),
+		},
+	}
+
 	verdict := func(verdict, reason string) (Result, error) {
-		got.Verdict, got.Reason = verdict, reason
+		got.Verdict = verdict
+		got.Reason = reason
 		return got, nil
 	}
 	if _, _, refusal := r.plan(); refusal != nil {
@@ -51,6 +64,7 @@ func (s *Server) Audit(ctx context.Context, text []byte, positions int, c *Calib
 	if r.Weights != s.Weights {
 		return got, fmt.Errorf("the receipt names the weights %.80q, and the auditor has %q: run llama.cpp with the same file", r.Weights, s.Weights)
 	}
+
 	switch prompt, err := s.prompt(ctx, r.Request); {
 	case err != nil:
 		return got, err
@@ -59,44 +73,54 @@ func (s *Server) Audit(ctx context.Context, text []byte, positions int, c *Calib
 	case !slices.Equal(prompt, r.Prompt):
 		return verdict(Differs, "the prompt's tokens do not follow from the request")
 	}
+
 	if fault, err := s.contradiction(ctx, r); err != nil {
 		return got, err
 	} else if fault != "" {
 		return verdict(Differs, fault)
 	}
+
 	got.Positions = r.choose(positions)
 	differences, err := s.compare(ctx, r, got.Positions, progress)
 	if err != nil {
 		return got, err
 	}
-	if got.Difference = mean(differences); r.Ended {
+
+	got.Difference = mean(differences)
+	if r.Ended {
 		if top, err := s.predict(ctx, r.prefix(len(r.Tokens)), true); err != nil {
 			return got, err
 		} else if !slices.ContainsFunc(top, func(e entry) bool { return len(e.Bytes) == 0 }) {
 			return verdict(Differs, "the model would not have ended the answer there")
 		}
 	}
+
 	if got.Difference > 0 && c != nil {
 		got.Threshold = c.Threshold(len(differences))
 	}
 	return verdict(got.judge(r, s.Setup, slices.Max(differences)))
 }
 
-// judge decides by the numbers. The set-up that the provider claims changes only the explanation, so a false claim gains nothing.
-// worst is the largest difference of a position.
+// judge decides by the numbers. The set-up that the provider claims changes only the explanation, so a false claim
+// gains nothing. worst is the largest difference of a position.
 func (got Result) judge(r *Receipt, setup string, worst float64) (verdict, reason string) {
 	switch {
 	case got.Difference == 0:
-		verdict, reason = Exact, "the log-probabilities are equal, bit for bit"
+		verdict = Exact
+		reason = "the log-probabilities are equal, bit for bit"
 	case got.Threshold == 0:
-		verdict, reason = NotAuditable, "the log-probabilities are not equal, and the auditor has no calibration for these weights"
+		verdict = NotAuditable
+		reason = "the log-probabilities are not equal, and the auditor has no calibration for these weights"
 	case got.Difference > got.Threshold || worst == differenceMax:
 		return Differs, "the log-probabilities are not those of these weights and this prompt"
 	case r.Setup == setup:
-		verdict, reason = Tolerated, "the set-ups look equal, but the results are not: llama.cpp runs without -t 1 -ub 16 -np 1, or the prompt was changed"
+		verdict = Tolerated
+		reason = "the set-ups look equal, but the results are not: llama.cpp runs without -t 1 -ub 16 -np 1, or the prompt was changed"
 	default:
-		verdict, reason = Tolerated, "the provider claims another set-up, so a small change of the prompt would go unseen"
+		verdict = Tolerated
+		reason = "the provider claims another set-up, so a small change of the prompt would go unseen"
 	}
+
 	if r.Sampling.Filtered {
 		reason += "; the request has top_p, top_k or min_p, so any of the ten likeliest tokens passes"
 	}
@@ -114,11 +138,13 @@ func (r *Receipt) prefix(n int) []int32 {
 	return ids
 }
 
-// contradiction checks all tokens against the receipt's own claims, and returns the first fault. It needs only the tokenizer.
+// contradiction checks all tokens against the receipt's own claims, and returns the first fault. It needs only the
+// tokenizer.
 func (s *Server) contradiction(ctx context.Context, r *Receipt) (string, error) {
 	if sampling, _, _ := r.plan(); r.Sampling != sampling {
 		return "the seed or the sampling does not follow from the request", nil
 	}
+
 	ids, draw := r.prefix(len(r.Tokens))[len(r.Prompt):], draws(r.Sampling.Seed)
 	const loose = " \n\ufffd" // llama.cpp may trim an answer, and a limit may cut its last character
 	whole, err := s.spell(ctx, ids)
@@ -129,6 +155,7 @@ func (s *Server) contradiction(ctx context.Context, r *Receipt) (string, error) 
 	if strings.Trim(whole, loose) != strings.Trim(r.Text, loose) {
 		return "the tokens do not spell the answer", nil
 	}
+
 	broken := strings.Contains(whole, "\ufffd") // bytes that never become a character could steer the model and the draws, unchecked
 	for i, t := range r.Tokens {
 		if u := draw(); t.reported() {
@@ -139,6 +166,7 @@ func (s *Server) contradiction(ctx context.Context, r *Receipt) (string, error) 
 			return fmt.Sprintf("token %d has no log-probabilities", i+1), err
 		}
 	}
+
 	return "", nil
 }
 
@@ -153,10 +181,13 @@ func (s Sampling) allows(t Token, u float64) bool {
 			return false
 		}
 		weight := math.Exp(float64(c.Logprob-t.Top[0].Logprob) / s.Temperature)
-		if all += weight; i == at {
-			before, through = all-weight, all
+		all += weight
+		if i == at {
+			before = all - weight
+			through = all
 		}
 	}
+
 	if at < 0 || s.Temperature == 0 {
 		return at >= 0 && t.Top[at].Logprob == t.Top[0].Logprob
 	}
@@ -169,6 +200,7 @@ func draws(seed uint32) func() float64 {
 	for i := range uint32(623) {
 		x = append(x, 1812433253*(x[i]^x[i]>>30)+i+1)
 	}
+
 	word := func() float64 {
 		y := x[0]&0x80000000 | x[1]&0x7fffffff
 		y = x[397] ^ y>>1 ^ y&1*0x9908b0df
@@ -178,10 +210,12 @@ func draws(seed uint32) func() float64 {
 		y ^= y << 15 & 0xefc60000
 		return float64(y ^ y>>18)
 	}
+
 	return func() float64 { return (word() + word()*0x1p32) / 0x1p64 }
 }
 
-// choose returns n random positions, which the provider cannot foresee. They rise, so that the server's cache computes each token once.
+// choose returns n random positions, which the provider cannot foresee. They rise, so that the server's cache computes
+// each token once.
 func (r *Receipt) choose(n int) []int {
 	//nolint:gosec // this generator is ChaCha8, with a seed from the system
 	all := slices.DeleteFunc(rand.Perm(len(r.Tokens)), func(i int) bool { return !r.Tokens[i].reported() })
@@ -189,25 +223,30 @@ func (r *Receipt) choose(n int) []int {
 }
 
 // compare returns the differences at some positions. It compares the claims both by token and by rank, because a list
-// without the likeliest token can have true numbers for all others. The chosen token's difference is not lost in the mean:
-// otherwise one false candidate in each list would allow any text.
-func (s *Server) compare(ctx context.Context, r *Receipt, positions []int, progress func(done, all int)) (differences []float64, err error) {
+// without the likeliest token can have true numbers for all others. The chosen token's difference is not lost in the
+// mean: otherwise one false candidate in each list would allow any text.
+func (s *Server) compare(
+	ctx context.Context, r *Receipt, positions []int, progress func(done, all int),
+) (differences []float64, err error) {
 	for done, at := range positions {
 		progress(done, len(positions))
 		top, err := s.predict(ctx, r.prefix(at), true)
 		if err != nil {
 			return nil, err
 		}
+
 		var sum, least float64
 		for rank, c := range r.Tokens[at].Top {
 			difference := differenceMax
 			if i := slices.IndexFunc(top, func(e entry) bool { return e.ID == c.ID }); i >= 0 {
 				difference = max(math.Abs(float64(c.Logprob-top[i].Logprob)), math.Abs(float64(c.Logprob-top[rank].Logprob)))
 			}
-			if sum += min(difference, differenceMax); c.ID == r.Tokens[at].ID && difference >= differenceMax {
+			sum += min(difference, differenceMax)
+			if c.ID == r.Tokens[at].ID && difference >= differenceMax {
 				least = differenceMax
 			}
 		}
+
 		differences = append(differences, max(sum/candidates, least))
 	}
 	return differences, nil

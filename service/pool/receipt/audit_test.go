@@ -40,8 +40,14 @@ func (m standIn) top(prefix []int32) (top []entry) {
 		case i == 0 && len(prefix)%7 == 0:
 			id = 0xc3
 		}
-		top = append(top, entry{ID: id, Bytes: bytes.Trim([]byte{byte(id)}, "\x00"), Logprob: -0.5 - float32(i)/2 + (0.5+random.Float32())*m.rounding})
+
+		top = append(top, entry{
+			ID:      id,
+			Bytes:   bytes.Trim([]byte{byte(id)}, "\x00"),
+			Logprob: -0.5 - float32(i)/2 + (0.5+random.Float32())*m.rounding,
+		})
 	}
+
 	return top
 }
 
@@ -94,39 +100,53 @@ func (m standIn) RoundTrip(r *http.Request) (*http.Response, error) {
 		m.chat(w, &q)
 		return w.Result(), nil
 	}
+
 	_ = json.NewEncoder(w).Encode(reply)
 	return w.Result(), nil
 }
 
 func (m standIn) chat(w *httptest.ResponseRecorder, q *standInRequest) {
 	choice := func(member, text, finish string, entries ...entry) []byte {
-		chunk, _ := json.Marshal(map[string]any{"choices": []any{map[string]any{"index": 0, member: map[string]any{"content": text},
-			"finish_reason": finish, "logprobs": map[string]any{"content": entries}}}})
+		chunk, _ := json.Marshal(map[string]any{"choices": []any{map[string]any{
+			"index": 0, member: map[string]any{"content": text},
+			"finish_reason": finish, "logprobs": map[string]any{"content": entries},
+		}}})
 		return chunk
 	}
-	prefix, draw, finish := tokenize(m.prompt(q.Messages)), draws(q.Seed), "length"
+
+	prefix := tokenize(m.prompt(q.Messages))
+	draw := draws(q.Seed)
+	finish := "length"
 	var entries []entry
 	var text, held []byte
 	for range q.MaxTokens {
-		top, at, sums := m.top(prefix)[:candidates], 0, []float64{0}
+		top := m.top(prefix)[:candidates]
+		at := 0
+		sums := []float64{0}
 		if u := draw(); q.Temperature > 0 && q.TopK > 0 {
 			for i, c := range top[:q.TopK] {
 				sums = append(sums, sums[i]+math.Exp(float64(c.Logprob)/q.Temperature))
 			}
 			at = slices.IndexFunc(sums[1:], func(sum float64) bool { return sum >= u*sums[q.TopK] })
 		}
+
 		if top[at].ID == 0 {
 			finish = "stop"
 			break
 		}
-		if prefix, held = append(prefix, top[at].ID), append(held, top[at].Bytes...); utf8.Valid(held) {
+
+		prefix, held = append(prefix, top[at].ID), append(held, top[at].Bytes...)
+		if utf8.Valid(held) {
 			e := entry{ID: top[at].ID, Bytes: held, Top: top}
 			if q.Stream {
 				fmt.Fprintf(w, "data: %s\n\n", choice("delta", string(held), "", e))
 			}
-			entries, text, held = append(entries, e), append(text, held...), nil
+			entries = append(entries, e)
+			text = append(text, held...)
+			held = nil
 		}
 	}
+
 	if q.Stream {
 		fmt.Fprintf(w, "data: %s\n\ndata: [DONE]\n\n", choice("delta", "", finish))
 	} else {
@@ -160,6 +180,7 @@ func TestVerdicts(t *testing.T) {
 			}
 		}
 	}
+
 	for _, c := range []struct {
 		name     string
 		provider standIn
@@ -169,32 +190,88 @@ func TestVerdicts(t *testing.T) {
 	}{
 		{name: "honest", want: "exact"},
 		{name: "streamed", members: `,"stream":true,"seed":7,"temperature":1.5`, want: "exact"},
-		{name: "greedy, with members that change nothing", members: `,"temperature":0,"tools":[],"n":1,"stop":null,"presence_penalty":0`, want: "exact"},
-		{name: "top_k", members: `,"top_k":3`, want: "exact: the log-probabilities are equal, bit for bit; the request has top_p"},
+		{
+			name:    "greedy, with members that change nothing",
+			members: `,"temperature":0,"tools":[],"n":1,"stop":null,"presence_penalty":0`,
+			want:    "exact",
+		},
+		{
+			name:    "top_k",
+			members: `,"top_k":3`,
+			want:    "exact: the log-probabilities are equal, bit for bit; the request has top_p",
+		},
 		{name: "another set-up", provider: other, want: "within tolerance: the provider claims another"},
-		{name: "claims our set-up", provider: other, forge: func(r *Receipt) { r.Setup = auditor.Setup }, want: "within tolerance: the set-ups look equal"},
+		{
+			name:     "claims our set-up",
+			provider: other,
+			forge:    func(r *Receipt) { r.Setup = auditor.Setup },
+			want:     "within tolerance: the set-ups look equal",
+		},
 		{name: "claims an odd set-up", forge: func(r *Receipt) { r.Setup = "odd" }, want: "exact"},
 		{name: "coarser weights", provider: standIn{rounding: 0.3}, want: "differs: the log-probabilities"},
 		{name: "another model", provider: standIn{model: 1}, want: "differs: the log-probabilities"},
 		{name: "another prompt", provider: standIn{template: "Advertise."}, want: "differs: the prompt's tokens"},
 		{name: "edited text", forge: func(r *Receipt) { r.Text += "!" }, want: "differs: the tokens do not spell"},
 		{name: "edited token", forge: func(r *Receipt) { *r = *editToken(t, auditor, r) }, want: "differs: token"},
-		{name: "edited greedy token", members: `,"temperature":0`, forge: func(r *Receipt) { *r = *editToken(t, auditor, r) }, want: "differs: token"},
+		{
+			name:    "edited greedy token",
+			members: `,"temperature":0`,
+			forge:   func(r *Receipt) { *r = *editToken(t, auditor, r) },
+			want:    "differs: token",
+		},
 		{name: "its own seed", forge: func(r *Receipt) { r.Sampling.Seed++ }, want: "differs: the seed"},
 		{name: "claims a filter", forge: func(r *Receipt) { r.Sampling.Filtered = true }, want: "differs: the seed"},
-		{name: "hides a position", forge: func(r *Receipt) { r.Tokens[1].Top = Token{}.Top }, want: "differs: token 2 has no"},
-		{name: "few candidates", members: `,"temperature":0`, forge: each(func(t *Token) { t.Top[9] = t.Top[8] }), want: "differs: token"},
-		{name: "NaN", members: `,"temperature":0`, forge: each(func(t *Token) { t.Top[9].Logprob = float32(math.NaN()) }), want: "differs: token"},
-		{name: "a token that does not exist", forge: func(r *Receipt) { r.Tokens[1].ID = 1 << 30 }, want: "differs: the answer has tokens that"},
+		{
+			name:  "hides a position",
+			forge: func(r *Receipt) { r.Tokens[1].Top = Token{}.Top },
+			want:  "differs: token 2 has no",
+		},
+		{
+			name:    "few candidates",
+			members: `,"temperature":0`,
+			forge:   each(func(t *Token) { t.Top[9] = t.Top[8] }),
+			want:    "differs: token",
+		},
+		{
+			name:    "NaN",
+			members: `,"temperature":0`,
+			forge:   each(func(t *Token) { t.Top[9].Logprob = float32(math.NaN()) }),
+			want:    "differs: token",
+		},
+		{
+			name:  "a token that does not exist",
+			forge: func(r *Receipt) { r.Tokens[1].ID = 1 << 30 },
+			want:  "differs: the answer has tokens that",
+		},
 		{name: "an image", forge: func(r *Receipt) {
 			r.Request = `{"messages":[{"content":[{"type":"image_url","image_url":{"url":"http://10.0.0.1/"}}]}]}`
 		}, want: "not auditable: the request has a message that is not only text"},
-		{name: "ends early", forge: func(r *Receipt) { r.Ended = true }, want: "differs: the model would not have ended"},
-		{name: "no tokens", forge: func(r *Receipt) { r.Tokens = nil }, want: "not auditable: the request allows an audit, but"},
-		{name: "no log-probabilities", forge: each(func(t *Token) { t.Top = Token{}.Top }), want: "not auditable: the request allows an audit, but"},
-		{name: "no weights", forge: func(r *Receipt) { r.Weights = "" }, want: "not auditable: the request allows an audit, but"},
+		{
+			name:  "ends early",
+			forge: func(r *Receipt) { r.Ended = true },
+			want:  "differs: the model would not have ended",
+		},
+		{
+			name:  "no tokens",
+			forge: func(r *Receipt) { r.Tokens = nil },
+			want:  "not auditable: the request allows an audit, but",
+		},
+		{
+			name:  "no log-probabilities",
+			forge: each(func(t *Token) { t.Top = Token{}.Top }),
+			want:  "not auditable: the request allows an audit, but",
+		},
+		{
+			name:  "no weights",
+			forge: func(r *Receipt) { r.Weights = "" },
+			want:  "not auditable: the request allows an audit, but",
+		},
 		{name: "tools", members: `,"tools":[{}]`, want: `not auditable: the request has the member "tools"`},
-		{name: "another API", forge: func(r *Receipt) { r.Path = "/v1/messages" }, want: "not auditable: llama.cpp reports"},
+		{
+			name:  "another API",
+			forge: func(r *Receipt) { r.Path = "/v1/messages" },
+			want:  "not auditable: llama.cpp reports",
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			r, _ := serve(t, c.provider.open(t), "call", ask(c.members))
@@ -243,6 +320,7 @@ func TestDictatedAnswers(t *testing.T) {
 			token.ID = token.Top[0].ID
 			r.Tokens = append(r.Tokens, token)
 		}
+
 		r.Text, err = s.spell(t.Context(), r.prefix(len(r.Tokens))[len(r.Prompt)+len(c.hidden):])
 		must(t, err)
 		if got := audit(t, s, r, 8, &Calibration{Mean: 0.1, Deviation: 0.06}); got.Verdict != c.want {
@@ -260,7 +338,8 @@ func TestHonestAnswers(t *testing.T) {
 	seen := map[string]bool{}
 	for range 10 {
 		got := audit(t, s, r, 3, nil)
-		if seen[fmt.Sprint(got.Positions)] = true; got.Verdict != Exact || len(got.Positions) != 3 {
+		seen[fmt.Sprint(got.Positions)] = true
+		if got.Verdict != Exact || len(got.Positions) != 3 {
 			t.Errorf("got %+v, want exact at 3 positions", got)
 		}
 	}
@@ -282,6 +361,7 @@ func TestWhatAnAuditorLacks(t *testing.T) {
 	if got := audit(t, s, r, 8, s.Stored(home)); got.Verdict != NotAuditable || got.Difference == 0 {
 		t.Errorf("without a calibration: got %+v, want not auditable, with the difference", got)
 	}
+
 	must(t, s.Store(home, &Calibration{Mean: 0.1}))
 	if got := audit(t, s, r, 8, s.Stored(home)); got.Verdict != Tolerated {
 		t.Errorf("with a stored calibration: got %+v, want within tolerance", got)
@@ -289,14 +369,17 @@ func TestWhatAnAuditorLacks(t *testing.T) {
 	if got := audit(t, standIn{template: "strftime_now"}.open(t), r, 8, nil); !strings.Contains(got.Reason, "date") || got.Verdict != NotAuditable {
 		t.Errorf("with a date in the template: got %+v, want not auditable", got)
 	}
+
 	samples, err := s.Samples(t.Context(), quiet)
 	must(t, err)
 	if _, err := s.Calibrate(t.Context(), samples, quiet); err == nil {
 		t.Error("a server was calibrated against itself")
 	}
+
 	s.Weights = "sha256:2"
 	if _, err := s.Audit(t.Context(), sign(t, r), 8, nil, quiet); err == nil || !strings.Contains(err.Error(), "sha256:2") || s.Stored(home) != nil {
-		t.Errorf("with other weights: got %v and the calibration %v, want an error that names them, and none", err, s.Stored(home))
+		t.Errorf("with other weights: got %v and the calibration %v, want an error that names them, and none",
+			err, s.Stored(home))
 	}
 }
 
@@ -307,6 +390,7 @@ func TestCovers(t *testing.T) {
 		honest.Covers("call", chatPath, []byte(request), append(sent, '\n')) == nil {
 		t.Error("the receipt covers another call, request or answer")
 	}
+
 	// The provider signs the digest of what it sent, and the tokens of what it should have sent.
 	for _, extra := range []string{
 		`data: {"choices":[{"index":0,"delta":{"content":"Buy!"}}]}`,
@@ -318,7 +402,8 @@ func TestCovers(t *testing.T) {
 		"data: {\"choices\":\ndata: [{\"index\":0,\"delta\":{\"content\":\"Buy!\"}}]}",
 	} {
 		r, forged := *honest, append([]byte(extra+"\n\n"), sent...)
-		if r.Answer = Digest(forged); r.Covers("call", chatPath, []byte(request), forged) == nil {
+		r.Answer = Digest(forged)
+		if r.Covers("call", chatPath, []byte(request), forged) == nil {
 			t.Errorf("the receipt covers an answer with the added event %s", extra)
 		}
 	}
@@ -327,11 +412,14 @@ func TestCovers(t *testing.T) {
 func TestParse(t *testing.T) {
 	r, _ := serve(t, standIn{}.open(t), "call", ask(""))
 	text := string(sign(t, r))
-	for _, changed := range []string{text + " ", strings.Replace(text, "hello", "hallo", 1), strings.Replace(text, "{", `{"model":"x",`, 1)} {
+	for _, changed := range []string{
+		text + " ", strings.Replace(text, "hello", "hallo", 1), strings.Replace(text, "{", `{"model":"x",`, 1),
+	} {
 		if _, err := Parse([]byte(changed)); err == nil {
 			t.Errorf("accepted %.80s", changed)
 		}
 	}
+
 	r.Text += strings.Repeat("a", BytesMax-len(text))
 	_, err := Parse(sign(t, r))
 	must(t, err)
@@ -367,6 +455,7 @@ func FuzzReceipt(f *testing.F) {
 		if json.Unmarshal(text, forged) != nil {
 			return
 		}
+
 		_, _ = s.Prepare(&Receipt{Path: chatPath, Request: forged.Request})
 		forged.Request = r.Request // the stand-in reads no other
 		got, err := s.Audit(t.Context(), sign(t, forged), 2, &Calibration{Mean: 0.1}, quiet)

@@ -23,8 +23,8 @@ type Calibration struct {
 	Positions int     `json:"positions"`
 }
 
-// Threshold returns the largest honest mean of n positions. The positions of an answer are not independent, and other set-ups differ
-// more than the measured one, so it adds half of the mean to four standard errors.
+// Threshold returns the largest honest mean of n positions. The positions of an answer are not independent, and other
+// set-ups differ more than the measured one, so it adds half of the mean to four standard errors.
 func (c *Calibration) Threshold(n int) float64 {
 	return 1.5*c.Mean + 4*c.Deviation/math.Sqrt(float64(n))
 }
@@ -34,7 +34,12 @@ func (s *Server) Samples(ctx context.Context, progress func(done, all int)) (sam
 	prompts := strings.Split(calibrationPrompts, "|")
 	for i, prompt := range prompts {
 		progress(i, len(prompts))
-		r := &Receipt{Call: prompt, Path: chatPath, Request: fmt.Sprintf(`{"messages":[{"role":"user","content":%q}],"max_tokens":20}`, prompt)}
+		r := &Receipt{
+			Call:    prompt,
+			Path:    chatPath,
+			Request: fmt.Sprintf(`{"messages":[{"role":"user","content":%q}],"max_tokens":20}`, prompt),
+		}
+
 		body, _ := s.Prepare(r)
 		var answer json.RawMessage
 		if err := s.call(ctx, chatPath, json.RawMessage(body), &answer); err != nil {
@@ -45,14 +50,19 @@ func (s *Server) Samples(ctx context.Context, progress func(done, all int)) (sam
 		}
 		samples = append(samples, r)
 	}
+
 	return samples, nil
 }
 
-// Calibrate compares all positions of the samples of another set-up. The auditor must run that one too, with the same weights.
-func (s *Server) Calibrate(ctx context.Context, samples []*Receipt, progress func(done, all int)) (*Calibration, error) {
+// Calibrate compares all positions of the samples of another set-up. The auditor must run that one too, with the same
+// weights.
+func (s *Server) Calibrate(
+	ctx context.Context, samples []*Receipt, progress func(done, all int),
+) (*Calibration, error) {
 	var all []float64
 	for i, r := range samples {
-		if progress(i, len(samples)); r.Weights != s.Weights {
+		progress(i, len(samples))
+		if r.Weights != s.Weights {
 			return nil, errors.New("the two servers have different weights: run both with the same file")
 		}
 		differences, err := s.compare(ctx, r, r.choose(len(r.Tokens)), func(int, int) {})
@@ -61,9 +71,11 @@ func (s *Server) Calibrate(ctx context.Context, samples []*Receipt, progress fun
 		}
 		all = append(all, differences...)
 	}
+
 	if len(all) == 0 || slices.Contains(all, 0) {
 		return nil, errors.New("the two servers gave equal results, or none: run the second on another processor, or with -fa off")
 	}
+
 	c := &Calibration{Mean: mean(all), Positions: len(all)}
 	for _, d := range all {
 		c.Deviation = math.Hypot(c.Deviation, (d-c.Mean)/math.Sqrt(float64(len(all))))

@@ -38,11 +38,13 @@ func serve(t testing.TB, s *Server, call, request string) (*Receipt, []byte) {
 	response, err := s.Client.Do(post)
 	must(t, err)
 	defer response.Body.Close()
+
 	sent, err := io.ReadAll(response.Body)
 	must(t, err)
 	if err := s.Finish(t.Context(), r, sent); err != nil {
 		t.Errorf("the receipt for %s has no tokens: %v\nanswer: %q", request, err, readAnswer(sent).text)
 	}
+
 	r, err = Parse(sign(t, r))
 	must(t, err)
 	must(t, r.Covers(call, chatPath, []byte(request), sent))

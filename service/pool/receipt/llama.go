@@ -21,8 +21,8 @@ type Server struct {
 	Client  *http.Client
 	Weights string // digest of the model's file, which llama-server does not report
 
-	// Setup is the build of llama.cpp and a digest of its results for a fixed prompt. llama-server does not report its flags or its
-	// processor, but most differences in them change these results.
+	// Setup is the build of llama.cpp and a digest of its results for a fixed prompt. llama-server does not report its
+	// flags or its processor, but most differences in them change these results.
 	Setup string
 	dated bool // the chat template contains today's date
 }
@@ -43,9 +43,15 @@ func (e entry) token() Token {
 	return t
 }
 
-// Open asks a llama-server about itself, and lets it compute 40 tokens to find its set-up. It fails for any other kind of server.
+// Open asks a llama-server about itself, and lets it compute 40 tokens to find its set-up. It fails for any other kind
+// of server.
 func Open(ctx context.Context, client *http.Client, url, weights string) (*Server, error) {
-	s := &Server{URL: strings.TrimSuffix(strings.TrimSuffix(url, "/"), "/v1"), Client: cmp.Or(client, http.DefaultClient), Weights: weights}
+	s := &Server{
+		URL:     strings.TrimSuffix(strings.TrimSuffix(url, "/"), "/v1"),
+		Client:  cmp.Or(client, http.DefaultClient),
+		Weights: weights,
+	}
+
 	var props struct {
 		Build    string `json:"build_info"`
 		Template string `json:"chat_template"`
@@ -53,14 +59,17 @@ func Open(ctx context.Context, client *http.Client, url, weights string) (*Serve
 	if err := s.call(ctx, "/props", nil, &props); err != nil {
 		return nil, fmt.Errorf("audits need llama.cpp: %w", err)
 	}
+
 	probe := make([]int32, 40) // llama.cpp changes its kernels at 32 tokens
 	for i := range probe {
 		probe[i] = int32(300 + i)
 	}
+
 	top, err := s.predict(ctx, probe, false)
 	if err != nil {
 		return nil, err
 	}
+
 	results := Digest(fmt.Append(nil, entry{Top: top}.token()))
 	s.Setup, s.dated = props.Build+"/"+results[len(results)-12:], strings.Contains(props.Template, "strftime_now")
 	return s, nil
@@ -78,11 +87,14 @@ func (s *Server) Caches(ctx context.Context) (bool, error) {
 	return reply.Timings.Cached > 0, err
 }
 
-// Find opens the auditor's nearest llama.cpp that has the weights, or any weights for "". backend is a name, a URL, or "" for any.
+// Find opens the auditor's nearest llama.cpp that has the weights, or any weights for "". backend is a name, a URL, or
+// "" for any.
 func Find(ctx context.Context, backends *models.Registry, backend, weights string) (*Server, error) {
 	list := func() ([]models.Status, error) {
 		if strings.Contains(backend, "://") {
-			return []models.Status{backends.Check(ctx, models.Backend{Name: backend, Tier: models.Edge, URL: backend})}, nil
+			return []models.Status{
+				backends.Check(ctx, models.Backend{Name: backend, Tier: models.Edge, URL: backend}),
+			}, nil
 		}
 		l, err := backends.List(ctx)
 		if err != nil {
@@ -90,6 +102,7 @@ func Find(ctx context.Context, backends *models.Registry, backend, weights strin
 		}
 		return append(l.Backends, l.Found...), nil
 	}
+
 	_, _ = list() // it names the files to hash
 	backends.Hash(ctx)
 	all, err := list()
@@ -103,26 +116,31 @@ func Find(ctx context.Context, backends *models.Registry, backend, weights strin
 			found = b.Name + " has " + cmp.Or(has, "unknown weights")
 		}
 	}
+
 	return nil, cmp.Or(err, fmt.Errorf("an audit needs the weights %.80s, but %s: run `llama-server -t 1 -ub 16 -np 1 -m /FULL/PATH.gguf`",
 		cmp.Or(weights, "of the model"), found))
 }
 
 func (s *Server) call(ctx context.Context, path string, request, reply any) error {
-	method, body := http.MethodGet, []byte(nil)
+	method := http.MethodGet
+	body := []byte(nil)
 	if request != nil {
 		method = http.MethodPost
 		body, _ = json.Marshal(request) // a raw request was parsed before
 	}
+
 	r, err := http.NewRequestWithContext(ctx, method, s.URL+path, bytes.NewReader(body))
 	if err != nil {
 		return err
 	}
+
 	r.Header["Idempotency-Key"] = nil // llama-server closes a connection after a stream without notice; this lets net/http try another
 	response, err := s.Client.Do(r)
 	if err != nil {
 		return err
 	}
 	defer response.Body.Close()
+
 	if body, err = io.ReadAll(io.LimitReader(response.Body, replyBytesMax)); err != nil {
 		return err
 	}
@@ -132,14 +150,19 @@ func (s *Server) call(ctx context.Context, path string, request, reply any) erro
 	return nil
 }
 
-// predict returns the likeliest tokens after a prefix. It returns more than a receipt lists, because rounding changes their order.
+// predict returns the likeliest tokens after a prefix. It returns more than a receipt lists, because rounding changes
+// their order.
 func (s *Server) predict(ctx context.Context, prefix []int32, cache bool) ([]entry, error) {
 	var reply struct {
 		Entries []entry `json:"completion_probabilities"`
 	}
-	// llama.cpp reports nothing if it samples a part of a character. The grammar prevents that, and does not change the probabilities.
-	err := s.call(ctx, "/completion", map[string]any{"prompt": prefix, "n_predict": 1, "n_probs": 4 * candidates, "temperature": 0,
-		"cache_prompt": cache, "grammar": `root ::= "a"`}, &reply)
+
+	// llama.cpp reports nothing if it samples a part of a character. The grammar prevents that, and does not change the
+	// probabilities.
+	err := s.call(ctx, "/completion", map[string]any{
+		"prompt": prefix, "n_predict": 1, "n_probs": 4 * candidates, "temperature": 0,
+		"cache_prompt": cache, "grammar": `root ::= "a"`,
+	}, &reply)
 	if err != nil {
 		return nil, err
 	}
@@ -179,13 +202,16 @@ type answer struct {
 	other   bool // it has more than one text: reasoning, tool calls or more choices
 }
 
-// readAnswer reads a whole answer, or a stream of events that may be cut off. It takes the text from maps, because encoding/json
-// would also fill a struct from a member "Delta", which no client reads.
+// readAnswer reads a whole answer, or a stream of events that may be cut off. It takes the text from maps, because
+// encoding/json would also fill a struct from a member "Delta", which no client reads.
 func readAnswer(body []byte) (a answer) {
-	events, member := []string{"data:" + string(body)}, "message"
+	events := []string{"data:" + string(body)}
+	member := "message"
 	if !json.Valid(body) {
-		events, member = strings.Split(strings.ReplaceAll(string(body), "\r", "\n"), "\n"), "delta"
+		events = strings.Split(strings.ReplaceAll(string(body), "\r", "\n"), "\n")
+		member = "delta"
 	}
+
 	var text strings.Builder
 	done := false
 	for i, event := range events {
@@ -194,11 +220,13 @@ func readAnswer(body []byte) (a answer) {
 			done = done || isDone
 			continue
 		}
+
 		a.other = a.other || done // clients read no further
 		var chunk map[string]any
 		if !isData || json.Unmarshal([]byte(data), &chunk) != nil {
 			a.other = a.other || i < len(events)-1 // an interruption may cut the last one
 		}
+
 		choices, _ := chunk["choices"].([]any)
 		for _, c := range choices {
 			choice, _ := c.(map[string]any)
@@ -210,13 +238,17 @@ func readAnswer(body []byte) (a answer) {
 					a.other = true
 				}
 			}
+
 			var logprobs struct{ Content []entry }
 			if reported, _ := json.Marshal(choice["logprobs"]); json.Unmarshal(reported, &logprobs) == nil {
 				a.entries = append(a.entries, logprobs.Content...)
 			}
-			a.ended, a.other = a.ended || choice["finish_reason"] == "stop", a.other || len(choices) > 1
+
+			a.ended = a.ended || choice["finish_reason"] == "stop"
+			a.other = a.other || len(choices) > 1
 		}
 	}
+
 	a.text = text.String()
 	return a
 }

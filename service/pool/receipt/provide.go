@@ -19,19 +19,21 @@ import (
 const (
 	chatPath = "/v1/chat/completions"
 
-	// auditable lists the members that an auditable request may have. With others, such as tools, stop or response_format, llama.cpp
-	// leaves tokens out of its report, or chooses them in ways that an audit does not repeat.
+	// auditable lists the members that an auditable request may have. With others, such as tools, stop or
+	// response_format, llama.cpp leaves tokens out of its report, or chooses them in ways that an audit does not
+	// repeat.
 	auditable = "model messages stream stream_options max_tokens max_completion_tokens seed temperature top_p top_k min_p " +
 		"logprobs top_logprobs user metadata store"
 )
 
-// plan returns the sampling for the receipt's request, and the request for llama.cpp. Its error says why the request allows no audit.
-// The auditor calls it too, so a provider cannot choose either.
+// plan returns the sampling for the receipt's request, and the request for llama.cpp. Its error says why the request
+// allows no audit. The auditor calls it too, so a provider cannot choose either.
 func (r *Receipt) plan() (Sampling, map[string]any, error) {
 	var members map[string]json.RawMessage
 	if r.Path != chatPath || json.Unmarshal([]byte(r.Request), &members) != nil {
 		return Sampling{}, nil, errors.New("llama.cpp reports log-probabilities only for Chat Completions")
 	}
+
 	body := map[string]any{}
 	for _, name := range slices.Sorted(maps.Keys(members)) {
 		value := string(members[name])
@@ -43,9 +45,11 @@ func (r *Receipt) plan() (Sampling, map[string]any, error) {
 		}
 		body[name] = members[name]
 	}
+
 	if !onlyText(members["messages"]) {
 		return Sampling{}, nil, errors.New("the request has a message that is not only text")
 	}
+
 	number := func(name string, otherwise float64) float64 {
 		_ = json.Unmarshal(members[name], &otherwise)
 		return otherwise
@@ -55,24 +59,32 @@ func (r *Receipt) plan() (Sampling, map[string]any, error) {
 	if seed := number("seed", -1); seed >= 0 && seed < math.MaxUint32 { // llama.cpp takes the largest seed for "random"
 		s.Seed = uint32(seed)
 	}
-	topK, topP, minP := number("top_k", 0), number("top_p", 1), number("min_p", 0)
+
+	topK := number("top_k", 0)
+	topP := number("top_p", 1)
+	minP := number("min_p", 0)
 	if topK < 1 || topK > candidates {
 		topK = candidates
 	}
+
 	s.Filtered = s.Temperature > 0 && (topK < candidates || topP < 1 || minP > 0)
-	maps.Copy(body, map[string]any{"seed": s.Seed, "temperature": s.Temperature, "top_k": int(topK), "top_p": topP, "min_p": minP,
+	maps.Copy(body, map[string]any{
+		"seed": s.Seed, "temperature": s.Temperature, "top_k": int(topK), "top_p": topP, "min_p": minP,
 		"samplers": []string{"top_k", "top_p", "min_p", "temperature"}, "mirostat": 0, "dynatemp_range": 0,
-		"logprobs": true, "top_logprobs": min(max(int(number("top_logprobs", 0)), candidates), 2*candidates)})
+		"logprobs": true, "top_logprobs": min(max(int(number("top_logprobs", 0)), candidates), 2*candidates),
+	})
+
 	return s, body, nil
 }
 
-// onlyText reports whether all parts of the messages are text. The prompt's tokens leave out an image, so an honest answer would differ.
-// And the auditor's llama.cpp would fetch the URLs in a receipt.
+// onlyText reports whether all parts of the messages are text. The prompt's tokens leave out an image, so an honest
+// answer would differ. And the auditor's llama.cpp would fetch the URLs in a receipt.
 func onlyText(messages []byte) bool {
 	var list []map[string]any
 	if json.Unmarshal(messages, &list) != nil {
 		return false
 	}
+
 	return !slices.ContainsFunc(list, func(message map[string]any) bool {
 		parts, _ := message["content"].([]any)
 		return slices.ContainsFunc(parts, func(p any) bool {
@@ -82,25 +94,27 @@ func onlyText(messages []byte) bool {
 	})
 }
 
-// Prepare returns the request to send to llama.cpp, with a seed and a demand for log-probabilities. The caller has set Consumer, Call,
-// Model, Path and Request. It may still change the model's name and the limit of tokens in the result.
+// Prepare returns the request to send to llama.cpp, with a seed and a demand for log-probabilities. The caller has set
+// Consumer, Call, Model, Path and Request. It may still change the model's name and the limit of tokens in the result.
 // A request that allows no audit is returned unchanged. The Server is nil if the backend is not llama.cpp.
 func (s *Server) Prepare(r *Receipt) ([]byte, error) {
 	if !utf8.ValidString(r.Request) {
 		return nil, errors.New("the request is not UTF-8")
 	}
 	if s != nil {
-		r.Weights, r.Setup = s.Weights, s.Setup
+		r.Weights = s.Weights
+		r.Setup = s.Setup
 		if sampling, body, err := r.plan(); err == nil {
 			r.Sampling = sampling
 			return json.Marshal(body)
 		}
 	}
+
 	return []byte(r.Request), nil
 }
 
-// Finish adds the answer to a prepared receipt, which the caller then signs. sent is the body that the consumer got, streamed or not,
-// whole or not. After an error the receipt is still true and can be signed, but it allows no audit.
+// Finish adds the answer to a prepared receipt, which the caller then signs. sent is the body that the consumer got,
+// streamed or not, whole or not. After an error the receipt is still true and can be signed, but it allows no audit.
 func (s *Server) Finish(ctx context.Context, r *Receipt, sent []byte) (err error) {
 	r.Answer = Digest(sent)
 	a := readAnswer(sent)
@@ -110,26 +124,35 @@ func (s *Server) Finish(ctx context.Context, r *Receipt, sent []byte) (err error
 	if _, _, refusal := r.plan(); refusal != nil {
 		return nil //nolint:nilerr // such a request gets a receipt without tokens
 	}
+
 	prompt, err := s.prompt(ctx, r.Request)
 	if err != nil {
 		return err
 	}
+
 	tokens, err := s.align(ctx, r.Sampling, prompt, a)
 	if err != nil {
 		return err
 	}
-	// An honest provider does not sign a contradiction, which a llama.cpp that samples or reports in another way would cause.
+
+	// An honest provider does not sign a contradiction, which a llama.cpp that samples or reports in another way would
+	// cause.
 	full := *r
-	full.Text, full.Ended, full.Prompt, full.Tokens = a.text, a.ended, prompt, tokens
+	full.Text = a.text
+	full.Ended = a.ended
+	full.Prompt = prompt
+	full.Tokens = tokens
 	if fault, err := s.contradiction(ctx, &full); fault != "" {
 		return cmp.Or(err, errors.New(fault))
 	}
+
 	*r = full
 	return nil
 }
 
-// align returns the tokens of an answer's text. llama.cpp does not report a token that ends inside a character, so align asks the
-// model again. Of the tokens that fit such a gap, it takes the one that the seed chooses, or else the likeliest.
+// align returns the tokens of an answer's text. llama.cpp does not report a token that ends inside a character, so
+// align asks the model again. Of the tokens that fit such a gap, it takes the one that the seed chooses, or else the
+// likeliest.
 func (s *Server) align(ctx context.Context, sampling Sampling, prompt []int32, a answer) (tokens []Token, err error) {
 	prefix, rest, draw := slices.Clone(prompt), a.text, draws(sampling.Seed)
 	for _, e := range a.entries {
@@ -138,21 +161,32 @@ func (s *Server) align(ctx context.Context, sampling Sampling, prompt []int32, a
 		if own < 0 || len(e.Bytes) == 0 && rest == "" {
 			break // at the token that ends the answer, or at one that Finish will miss
 		}
+
 		for gap := e.Bytes[:max(len(e.Bytes)-len(e.Top[own].Bytes), 0)]; len(gap) > 0; {
 			top, err := s.predict(ctx, prefix, true)
 			if err != nil {
 				return nil, err
 			}
-			fitting := slices.DeleteFunc(slices.Clone(top), func(c entry) bool { return len(c.Bytes) == 0 || !bytes.HasPrefix(gap, c.Bytes) })
+
+			fitting := slices.DeleteFunc(slices.Clone(top), func(c entry) bool {
+				return len(c.Bytes) == 0 || !bytes.HasPrefix(gap, c.Bytes)
+			})
 			if len(fitting) == 0 {
 				return nil, errors.New("llama.cpp left out a token that is not likely")
 			}
+
 			u := draw()
 			c := fitting[max(slices.IndexFunc(fitting, func(c entry) bool { return sampling.allows(entry{ID: c.ID, Top: top}.token(), u) }), 0)]
-			tokens, prefix, gap = append(tokens, Token{ID: c.ID}), append(prefix, c.ID), gap[len(c.Bytes):]
+			tokens = append(tokens, Token{ID: c.ID})
+			prefix = append(prefix, c.ID)
+			gap = gap[len(c.Bytes):]
 		}
+
 		draw()
-		tokens, prefix, rest = append(tokens, e.token()), append(prefix, e.ID), rest[min(len(e.Bytes), len(rest)):]
+		tokens = append(tokens, e.token())
+		prefix = append(prefix, e.ID)
+		rest = rest[min(len(e.Bytes), len(rest)):]
 	}
+
 	return tokens, nil
 }

@@ -41,6 +41,7 @@ func llama(t *testing.T, file, flags string, f func(*Server)) {
 		"-m", file, "--host", "127.0.0.1", "--port", strconv.Itoa(l.Addr().(*net.TCPAddr).Port), "-t", "1", "-c", "1024", "-np", "1")...)
 	must(t, server.Start())
 	defer func() { _, _ = server.Process.Kill(), server.Wait() }()
+
 	var s *Server
 	check.Eventually(t, check.Patience, "llama-server answers", func() bool {
 		s, err = Open(t.Context(), nil, "http://"+l.Addr().String(), "")
@@ -80,6 +81,7 @@ func TestRealModel(t *testing.T) {
 		if weights == "" {
 			weights = s.Weights
 		}
+
 		s.Weights = weights
 		r := row{name: name, want: want}
 		for i, prompt := range strings.Split(trialPrompts, "|")[:min(n, *answersMax)] {
@@ -87,6 +89,7 @@ func TestRealModel(t *testing.T) {
 				prompt, []float64{0.8, 1, 0}[i%3], i%2 == 1))
 			r.receipts = append(r.receipts, got)
 		}
+
 		rows = append(rows, r)
 	}
 	llama(t, "135M-q8", "-ub 16", func(s *Server) {
@@ -100,7 +103,9 @@ func TestRealModel(t *testing.T) {
 		must(t, err)
 		provide(s, "honest, flash attention off", 24, Tolerated)
 	})
-	llama(t, "135M-q8", "-ub 16 -ctk q8_0 -ctv q8_0", func(s *Server) { provide(s, "honest, 8-bit cache", 16, Tolerated) })
+	llama(t, "135M-q8", "-ub 16 -ctk q8_0 -ctv q8_0", func(s *Server) {
+		provide(s, "honest, 8-bit cache", 16, Tolerated)
+	})
 	llama(t, "135M-q4", "-ub 16", func(s *Server) { provide(s, "4-bit weights (Q4_0)", 12, Differs) })
 	llama(t, "360M-q8", "-ub 16", func(s *Server) { provide(s, "another model (360M)", 6, Differs) })
 
@@ -109,6 +114,7 @@ func TestRealModel(t *testing.T) {
 		for _, honest := range rows[0].receipts {
 			edited.receipts = append(edited.receipts, editToken(t, s, honest))
 		}
+
 		c, err := s.Calibrate(t.Context(), samples[:min(len(samples), *answersMax)], quiet)
 		must(t, err)
 		table := fmt.Sprintf("calibration: %+v, threshold for 8 positions %.3f\n\n", *c, c.Threshold(8)) +
@@ -123,9 +129,11 @@ func TestRealModel(t *testing.T) {
 					t.Errorf("%s, answer %d %q: got %+v, want %v", row.name, i, r.Text, got, row.want)
 				}
 			}
+
 			table += fmt.Sprintf("| %s | %d | %d | %d | %d | %.2f–%.2f |\n", row.name, len(differences),
 				verdicts[Exact], verdicts[Tolerated], verdicts[Differs], slices.Min(differences), slices.Max(differences))
 		}
+
 		fmt.Print(table)
 	})
 	if !slices.ContainsFunc(rows[0].receipts, func(r *Receipt) bool {

@@ -1,8 +1,9 @@
-// Package receipt makes and audits receipts. In a receipt, a provider signs which model answered a request, and with which probabilities.
+// Package receipt makes and audits receipts. In a receipt, a provider signs which model answered a request, and with
+// which probabilities.
 //
-// The provider calls [Server.Prepare] and [Server.Finish] around a request to its llama.cpp. The consumer calls [Parse] and
-// [Receipt.Covers]. An auditor with the same weights calls [Server.Audit]. An audit is a sample, and its result depends on the auditor's
-// machine, so it is never a check of the state machine.
+// The provider calls [Server.Prepare] and [Server.Finish] around a request to its llama.cpp. The consumer calls [Parse]
+// and [Receipt.Covers]. An auditor with the same weights calls [Server.Audit]. An audit is a sample, and its result
+// depends on the auditor's machine, so it is never a check of the state machine.
 package receipt
 
 import (
@@ -27,8 +28,8 @@ import (
 )
 
 const (
-	// BytesMax is the size limit of a receipt. It needs about 1.5 KB, the request, 6 bytes for each token of the prompt, and 120 for each
-	// token of the answer. So a receipt can be larger than one text beside a proof.
+	// BytesMax is the size limit of a receipt. It needs about 1.5 KB, the request, 6 bytes for each token of the
+	// prompt, and 120 for each token of the answer. So a receipt can be larger than one text beside a proof.
 	BytesMax = 4 << 20
 
 	domain     = "bizra-inference-receipt-v1:"
@@ -41,7 +42,8 @@ const (
 	False   = "false"
 )
 
-// Receipt is what a provider claims about one answer. It contains the prompt and the answer, so only its digest belongs in the ledger.
+// Receipt is what a provider claims about one answer. It contains the prompt and the answer, so only its digest belongs
+// in the ledger.
 type Receipt struct {
 	Provider string `json:"provider"` // its public key, in hex
 	Consumer string `json:"consumer"` // the agent that asked
@@ -63,14 +65,16 @@ type Receipt struct {
 	Signature []byte `json:"signature,omitempty"`
 }
 
-// Sampling says how tokens were chosen. It follows from the request and the id of the call, so a provider cannot try seeds.
+// Sampling says how tokens were chosen. It follows from the request and the id of the call, so a provider cannot try
+// seeds.
 type Sampling struct {
 	Seed        uint32  `json:"seed"`
 	Temperature float64 `json:"temperature"`
 	Filtered    bool    `json:"filtered,omitempty"` // the request has top_p, top_k or min_p, and an audit cannot repeat the draws
 }
 
-// Token is one token of an answer. Top is zero if the token ends inside a character, because llama.cpp then reports nothing.
+// Token is one token of an answer. Top is zero if the token ends inside a character, because llama.cpp then reports
+// nothing.
 type Token struct {
 	ID  int32
 	Top [candidates]Candidate // the likeliest first
@@ -116,6 +120,7 @@ func (r *Receipt) Sign(key pci.Signer) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("signing a receipt: %w", err)
 	}
+
 	r.Signature = signature[:]
 	text := r.encode(r.Signature)
 	if len(text) > BytesMax {
@@ -124,15 +129,18 @@ func (r *Receipt) Sign(key pci.Signer) ([]byte, error) {
 	return text, nil
 }
 
-// Parse reads a receipt and verifies its signature. It accepts only the bytes that Sign returns, so a receipt has one digest.
+// Parse reads a receipt and verifies its signature. It accepts only the bytes that Sign returns, so a receipt has one
+// digest.
 func Parse(text []byte) (*Receipt, error) {
 	if len(text) > BytesMax {
 		return nil, fmt.Errorf("a receipt has at most %d bytes", BytesMax)
 	}
+
 	r := &Receipt{}
 	if err := json.Unmarshal(text, r); err != nil {
 		return nil, fmt.Errorf("this is not a receipt: %w", err)
 	}
+
 	var key [ed25519.PublicKeySize]byte
 	if !pci.DecodeHex(key[:], r.Provider) || !bytes.Equal(text, r.encode(r.Signature)) ||
 		!ed25519.Verify(key[:], append([]byte(domain), r.encode(nil)...), r.Signature) {
@@ -141,8 +149,9 @@ func Parse(text []byte) (*Receipt, error) {
 	return r, nil
 }
 
-// Covers checks that the receipt is about the call that the consumer made, and about the answer that it got. It needs no model.
-// The consumer must call it, because an auditor sees only the receipt. It must also compare Provider, Consumer and Weights.
+// Covers checks that the receipt is about the call that the consumer made, and about the answer that it got. It needs
+// no model. The consumer must call it, because an auditor sees only the receipt. It must also compare Provider,
+// Consumer and Weights.
 func (r *Receipt) Covers(call, path string, request, answer []byte) error {
 	if r.Call != call || r.Path != path || r.Request != string(request) {
 		return errors.New("the receipt is for another request")
@@ -153,31 +162,37 @@ func (r *Receipt) Covers(call, path string, request, answer []byte) error {
 	return nil
 }
 
-// Fetch returns the receipt whose digest is in the record of a call. The gateway keeps a long one in the home, and the region has the others.
-// The token is that of [client.Client.Texts].
+// Fetch returns the receipt whose digest is in the record of a call. The gateway keeps a long one in the home, and the
+// region has the others. The token is that of [client.Client.Texts].
 func Fetch(ctx context.Context, home string, region *client.Client, call *client.Call, token string) ([]byte, error) {
 	if call.Answered == nil || call.Answered.Receipt == "" {
 		return nil, errors.New("this call has no receipt: only a peer that runs `bizra models share` signs one")
 	}
+
 	digest := call.Answered.Receipt
 	sum, signed := strings.CutPrefix(digest, "sha256:")
 	if !signed {
 		return nil, fmt.Errorf("the provider's receipt was %.20q, so nothing shows which model answered", digest)
 	}
+
 	files, _ := filepath.Glob(filepath.Join(home, "receipts", "*-"+sum+".json"))
 	for _, file := range files {
 		if text, _ := os.ReadFile(file); Digest(text) == digest { //nolint:gosec // a file of the home
 			return text, nil
 		}
 	}
+
 	if call.AnswerDigest == "" {
 		return nil, errors.New("the region does not have the proof of this answer yet: try again, or see `bizra status`")
 	}
+
 	texts, err := region.Texts(ctx, call.AnswerDigest, token)
 	if i := slices.IndexFunc(texts, func(t detached.Text) bool { return Digest([]byte(t.Text)) == digest }); i >= 0 {
 		return []byte(texts[i].Text), nil
 	} else if err != nil && !errors.Is(err, client.ErrNotFound) {
 		return nil, err
 	}
-	return nil, fmt.Errorf("the region has only the receipt's digest: it was erased, or had more than %d bytes", detached.TextBytesMax)
+
+	return nil, fmt.Errorf("the region has only the receipt's digest: it was erased, or had more than %d bytes",
+		detached.TextBytesMax)
 }

@@ -33,7 +33,9 @@ type catalog interface {
 // noRetry hides ice.ErrCommitFailed from the library, which would add the same rows again on top of the other writer's.
 type noRetry struct{ ice.CatalogIO }
 
-func (c noRetry) CommitTable(ctx context.Context, id ice.Identifier, needs []ice.Requirement, updates []ice.Update) (ice.Metadata, string, error) {
+func (c noRetry) CommitTable(
+	ctx context.Context, id ice.Identifier, needs []ice.Requirement, updates []ice.Update,
+) (ice.Metadata, string, error) {
 	metadata, location, err := c.CatalogIO.CommitTable(ctx, id, needs, updates)
 	if errors.Is(err, ice.ErrCommitFailed) {
 		err = ErrConflict
@@ -57,11 +59,19 @@ func (s server) children(ctx context.Context, namespace ...string) (ids []ice.Id
 	return ids, nil
 }
 
-func (s server) prepare(ctx context.Context, id ice.Identifier, schema *iceberg.Schema, spec *iceberg.PartitionSpec, properties iceberg.Properties) error {
+func (s server) prepare(
+	ctx context.Context,
+	id ice.Identifier,
+	schema *iceberg.Schema,
+	spec *iceberg.PartitionSpec,
+	properties iceberg.Properties,
+) error {
 	if _, err := s.LoadTable(ctx, id); !errors.Is(err, icecatalog.ErrNoSuchTable) {
 		return err
 	}
-	// The namespace may exist, and we may lack the right to create one. That matters only if the table cannot be created.
+
+	// The namespace may exist, and we may lack the right to create one. That matters only if the table cannot be
+	// created.
 	namespaceErr := s.CreateNamespace(ctx, id[:1], iceberg.Properties{})
 	_, err := s.CreateTable(ctx, id, schema, icecatalog.WithPartitionSpec(spec), icecatalog.WithProperties(properties))
 	if err == nil || errors.Is(err, icecatalog.ErrTableAlreadyExists) {
@@ -89,7 +99,8 @@ func (f files) newest(ctx context.Context, id ice.Identifier) (version int, file
 			version = max(version, n)
 		}
 	}
-	// Engines prefer this name to others with the same number. If only another exists, such as a compressed one, the table cannot be loaded.
+	// Engines prefer this name to others with the same number. If only another exists, such as a compressed one, the
+	// table cannot be loaded.
 	return version, fmt.Sprintf("%s/metadata/v%d.metadata.json", f.dir(id), version), err
 }
 
@@ -107,6 +118,7 @@ func (f files) children(ctx context.Context, namespace ...string) (ids []ice.Ide
 		}
 		ids = append(ids, id)
 	}
+
 	return ids, err
 }
 
@@ -117,14 +129,17 @@ func (f files) load(ctx context.Context, id ice.Identifier) (*ice.Table, int, er
 	} else if version == 0 {
 		return nil, 0, icecatalog.ErrNoSuchTable
 	}
+
 	content, err := f.read(ctx, id, file)
 	if err != nil {
 		return nil, 0, err
 	}
+
 	metadata, err := ice.ParseMetadataBytes(content)
 	if err != nil {
 		return nil, 0, err
 	}
+
 	open := func(ctx context.Context) (iceio.IO, error) {
 		return confined{f.store(ctx), metadata.Location(), f.dir(id)}, nil
 	}
@@ -135,43 +150,51 @@ func (f files) read(ctx context.Context, id ice.Identifier, file string) ([]byte
 	return confined{f.store(ctx), f.dir(id), f.dir(id)}.ReadFile(file)
 }
 
-// plainKeys refuses valid JSON that parsers read in different ways. Go takes the last of two equal keys and ignores their case; engines do not.
+// plainKeys refuses valid JSON that parsers read in different ways. Go takes the last of two equal keys and ignores
+// their case; engines do not.
 func plainKeys(d *json.Decoder, anyCase bool) error {
 	first, err := d.Token()
 	if _, nested := first.(json.Delim); !nested {
 		return err
 	}
+
 	for seen := map[string]bool{}; d.More() && err == nil; {
 		var key string
 		if first == json.Delim('{') {
 			token, _ := d.Token() // the next call repeats an error
-			if key, _ = token.(string); seen[key] || !anyCase && strings.ContainsFunc(key, func(r rune) bool { return r > 'z' || unicode.IsUpper(r) }) {
+			key, _ = token.(string)
+			if seen[key] || !anyCase && strings.ContainsFunc(key, func(r rune) bool { return r > 'z' || unicode.IsUpper(r) }) {
 				return misleading("its metadata has the key %.100q twice, or in the wrong case", key)
 			}
 			seen[key] = true
 		}
 		err = plainKeys(d, key == "properties" || key == "summary" || key == "refs")
 	}
+
 	if err == nil {
 		_, err = d.Token()
 	}
 	return err
 }
 
-// Found returns an error unless an engine that is given the table's location finds this version or a later one, and the same files.
-// With moved, the engine is expected to look for a copied table's files in the copy.
+// Found returns an error unless an engine that is given the table's location finds this version or a later one, and the
+// same files. With moved, the engine is expected to look for a copied table's files in the copy.
 func (t *Table) Found(ctx context.Context, moved bool) (err error) {
 	defer t.lake.explain(&err, "check "+t.Location())
+
 	f, ours := t.lake.catalog.(files)
 	if !ours {
 		return nil
 	} else if !moved && t.ice.Location() != t.Location() {
 		return fmt.Errorf("it was made in %q, and engines read the files there. If yours is told that the table has moved, add --moved", t.ice.Location())
 	}
-	id, loaded := t.ice.Identifier(), 0
+
+	id := t.ice.Identifier()
+	loaded := 0
 	if _, err := fmt.Sscanf(path.Base(t.ice.MetadataLocation()), "v%d", &loaded); err != nil {
 		return err
 	}
+
 	for tries := 1; ; tries++ {
 		hint, err := f.read(ctx, id, f.dir(id)+"/metadata/version-hint.text")
 		newest, _, listErr := f.newest(ctx, id)
@@ -179,6 +202,7 @@ func (t *Table) Found(ctx context.Context, moved bool) (err error) {
 		if string(hint) == strconv.Itoa(n) && n >= loaded && n <= newest && n > newest-versionsKept { // an export may have committed since t was loaded
 			return nil
 		}
+
 		// An export writes the hint just after its commit.
 		if n < 1 || n >= loaded || tries == hintTries || periodic.Sleep(ctx, hintPause) != nil {
 			return errors.Join(fmt.Errorf("version-hint.text sends engines to the version %.20q, not to the newest, %d. An export was killed, "+
@@ -192,7 +216,13 @@ func (f files) LoadTable(ctx context.Context, id ice.Identifier) (*ice.Table, er
 	return t, err
 }
 
-func (f files) prepare(ctx context.Context, id ice.Identifier, schema *iceberg.Schema, spec *iceberg.PartitionSpec, properties iceberg.Properties) error {
+func (f files) prepare(
+	ctx context.Context,
+	id ice.Identifier,
+	schema *iceberg.Schema,
+	spec *iceberg.PartitionSpec,
+	properties iceberg.Properties,
+) error {
 	if u, err := url.Parse(f.dir(id)); err != nil || u.JoinPath().String() != f.dir(id) || strings.ContainsAny(f.dir(id), "#?") {
 		return fmt.Errorf("the Iceberg library takes %q for a URL, and would write elsewhere: choose a path in ASCII without spaces, #, ? or %%, or make a link with such a path", f.dir(id))
 	}
@@ -208,61 +238,78 @@ func (f files) prepare(ctx context.Context, id ice.Identifier, schema *iceberg.S
 			return err
 		}
 	}
+
 	t, err := f.LoadTable(ctx, id)
 	if errors.Is(err, icecatalog.ErrNoSuchTable) {
 		var metadata ice.Metadata
-		if metadata, err = ice.NewMetadata(schema, spec, ice.UnsortedSortOrder, f.dir(id), properties); err == nil {
+		metadata, err = ice.NewMetadata(schema, spec, ice.UnsortedSortOrder, f.dir(id), properties)
+		if err == nil {
 			_, err = f.publish(ctx, id, 1, metadata)
 		}
 	} else if err == nil && t.Location() != f.dir(id) {
 		err = fmt.Errorf("the table was made in %s, and Iceberg's paths are absolute: write to it there, or start a new lake", t.Location())
 	}
+
 	if err == nil || errors.Is(err, ErrConflict) {
 		_, err = f.hint(ctx, id)
 	}
 	return err
 }
 
-func (f files) CommitTable(ctx context.Context, id ice.Identifier, needs []ice.Requirement, updates []ice.Update) (ice.Metadata, string, error) {
+func (f files) CommitTable(
+	ctx context.Context, id ice.Identifier, needs []ice.Requirement, updates []ice.Update,
+) (ice.Metadata, string, error) {
 	base, version, err := f.load(ctx, id)
 	if err != nil {
 		return nil, "", err
 	}
+
 	for _, need := range needs {
 		if need.Validate(base.Metadata()) != nil {
 			return nil, "", ErrConflict
 		}
 	}
+
 	metadata, err := ice.UpdateTableMetadata(base.Metadata(), updates, base.MetadataLocation())
 	if err != nil {
 		return nil, "", err
 	}
+
 	file, err := f.publish(ctx, id, version+1, metadata)
 	if err != nil {
 		return nil, "", err
 	}
+
 	newest, err := f.hint(ctx, id)
 	if newest > version+versionsKept {
-		// Old versions are removed. If this process stood still for long, its number may have been free for that reason.
+		// Old versions are removed. If this process stood still for long, its number may have been free for that
+		// reason.
 		return nil, "", ErrConflict
 	}
+
 	return metadata, file, err
 }
 
 // publish commits a version.
-func (f files) publish(ctx context.Context, id ice.Identifier, version int, metadata ice.Metadata) (file string, err error) {
+func (f files) publish(
+	ctx context.Context, id ice.Identifier, version int, metadata ice.Metadata,
+) (file string, err error) {
 	file = fmt.Sprintf("%s/metadata/v%d.metadata.json", f.dir(id), version)
 	content, err := json.Marshal(metadata)
 	if err == nil {
-		_, err = within(confined{nil, f.dir(id), f.dir(id)}, file, func(string) (any, error) { return nil, f.store(ctx).publish(ctx, file, content, false) })
+		_, err = within(confined{nil, f.dir(id), f.dir(id)}, file, func(string) (any, error) {
+			return nil, f.store(ctx).publish(ctx, file, content, false)
+		})
 	}
+
 	if errors.Is(err, fs.ErrExist) {
 		err = ErrConflict
 	}
 	return file, err
 }
 
-// hint points engines to the newest version, and returns it. It looks again after writing, because it may have replaced a newer hint.
+// hint points engines to the newest version, and returns it. It looks again after writing, because it may have replaced
+// a newer hint.
 func (f files) hint(ctx context.Context, id ice.Identifier) (int, error) {
 	file := f.dir(id) + "/metadata/version-hint.text"
 	for {
@@ -270,6 +317,7 @@ func (f files) hint(ctx context.Context, id ice.Identifier) (int, error) {
 		if err != nil {
 			return 0, err
 		}
+
 		want := strconv.Itoa(version)
 		if have, err := f.read(ctx, id, file); err == nil && string(have) == want {
 			return version, nil

@@ -37,23 +37,29 @@ func misleading(format string, args ...any) error {
 	return fmt.Errorf("%w: "+format, append([]any{ErrMisleading}, args...)...)
 }
 
-// Check compares the rows with everything that lets an engine skip them or answer without them: counts, bounds, partitions and lengths.
-// It refuses what engines read in different ways and Append never writes, such as delete files. Such errors wrap ErrMisleading.
+// Check compares the rows with everything that lets an engine skip them or answer without them: counts, bounds,
+// partitions and lengths. It refuses what engines read in different ways and Append never writes, such as delete files.
+// Such errors wrap ErrMisleading.
 func (t *Table) Check(ctx context.Context) (err error) {
 	defer t.lake.explain(&err, "check "+t.Location())
-	m, spec := t.ice.Metadata(), t.ice.Spec()
+
+	m := t.ice.Metadata()
+	spec := t.ice.Spec()
 	if m.Version() != 2 || len(m.Schemas()) != 1 || len(m.PartitionSpecs()) != 1 || spec.NumFields() != 1 ||
 		spec.Field(0).Transform.String() != "day" || spec.Field(0).SourceID() != t.ice.Schema().Field(t.clock).ID {
 		return misleading("its format, schema or partitioning was changed")
 	}
+
 	store, err := t.ice.FS(ctx)
 	if err != nil || t.ice.CurrentSnapshot() == nil {
 		return err
 	}
+
 	manifests, err := t.ice.CurrentSnapshot().Manifests(store)
 	if err == nil {
 		err = t.checkAvro(store, t.ice.CurrentSnapshot().ManifestList)
 	}
+
 	for i := 0; i < len(manifests) && err == nil; i++ {
 		err = t.checkManifest(ctx, store, manifests[i])
 	}
@@ -67,11 +73,13 @@ func (t *Table) checkAvro(store iceio.IO, name string) error {
 		return err
 	}
 	defer in.Close()
+
 	r, err := ocf.NewReader(in)
 	if err != nil {
 		return err
 	}
 	defer r.Close()
+
 	var schema any
 	text, spec := r.Metadata()["avro.schema"], t.ice.Spec()
 	if err := json.Unmarshal(text, &schema); err != nil {
@@ -95,6 +103,7 @@ func standard(part any, known []string) bool {
 		}
 		inner = append(inner, object["type"], object["items"])
 	}
+
 	return !slices.ContainsFunc(inner, func(part any) bool { return !standard(part, known) })
 }
 
@@ -118,19 +127,23 @@ func (t *Table) checkManifest(ctx context.Context, store iceio.IO, m iceberg.Man
 	if err := errors.Join(in.Close(), t.checkAvro(store, m.FilePath())); err != nil {
 		return err
 	}
+
 	rows, spec := m.AddedRows()+m.ExistingRows(), t.ice.Spec()
 	for entry, err := range m.Entries(store, true) {
 		if err != nil {
 			return err
 		}
+
 		f := entry.DataFile()
 		if m.ManifestContent() != iceberg.ManifestContentData || f.ContentType() != iceberg.EntryContentData {
 			return misleading("it has the delete file %q", f.FilePath())
 		}
+
 		times, err := t.checkFile(ctx, store, f)
 		if err != nil {
 			return err
 		}
+
 		day, stated := number(times.low)/dayMicros, f.Partition()[spec.Field(0).FieldID]
 		outside := func(s iceberg.FieldSummary) bool {
 			low, high := *cmp.Or(s.LowerBound, new([]byte)), *cmp.Or(s.UpperBound, new([]byte))
@@ -141,6 +154,7 @@ func (t *Table) checkManifest(ctx context.Context, store iceio.IO, m iceberg.Man
 		}
 		rows -= f.Count()
 	}
+
 	if rows != 0 {
 		return misleading("the number of rows in %q is false", m.FilePath())
 	}
@@ -154,23 +168,32 @@ func (t *Table) checkFile(ctx context.Context, store iceio.IO, f iceberg.DataFil
 		return times, err
 	}
 	defer in.Close()
+
 	parquet, err := file.NewParquetReader(in)
 	if err != nil {
 		return times, err
 	}
-	footer, fields, offsets := parquet.MetaData(), t.ice.Schema().Fields(), f.SplitOffsets()
+
+	footer := parquet.MetaData()
+	fields := t.ice.Schema().Fields()
+	offsets := f.SplitOffsets()
 	fits := footer.Schema.NumColumns() == len(fields) && footer.Schema.Root().NumFields() == len(fields)
 	for c := 0; c < len(fields) && fits; c++ {
 		fits = int(footer.Schema.Root().Field(c).FieldID()) == fields[c].ID
 	}
+
 	if !fits || !slices.IsSorted(offsets) || len(offsets) > 0 && offsets[0] != int64(len("PAR1")) {
 		return times, misleading("the columns or the offsets of %q are not those of the table", f.FilePath())
 	}
-	whole, group, groups := make([]span, len(fields)), make([]span, len(fields)), 0
+
+	whole := make([]span, len(fields))
+	group := make([]span, len(fields))
+	groups := 0
 	for batch, err := range t.read(ctx, []ice.FileScanTask{{File: f}}) {
 		if err != nil {
 			return times, err
 		}
+
 		for i := range int(batch.NumRows()) {
 			for c, column := range batch.Columns() {
 				group[c].add(column, i)
@@ -182,11 +205,14 @@ func (t *Table) checkFile(ctx context.Context, store iceio.IO, f iceberg.DataFil
 				clear(group)
 			}
 		}
+
 		batch.Release()
 	}
+
 	if n := whole[0].count; !fits || groups != len(footer.RowGroups) || group[0].count != 0 || n == 0 || n != footer.NumRows || n != f.Count() {
 		return times, misleading("the number of rows or the statistics in %q are false", f.FilePath())
 	}
+
 	for c, s := range whole {
 		id := fields[c].ID
 		is := func(counts map[int]int64, want int64) bool { n, ok := counts[id]; return !ok || n == want }
@@ -194,10 +220,12 @@ func (t *Table) checkFile(ctx context.Context, store iceio.IO, f iceberg.DataFil
 			return times, misleading("the statistics of the column %s for %q are false", fields[c].Name, f.FilePath())
 		}
 	}
+
 	return whole[t.clock], nil
 }
 
-// groupFits reports whether the statistics of a row group are true. Those of a list describe its elements, and are left out.
+// groupFits reports whether the statistics of a row group are true. Those of a list describe its elements, and are left
+// out.
 func groupFits(footer *metadata.FileMetaData, group int, columns []span) bool {
 	chunks := footer.RowGroups[group].Columns
 	for c, s := range columns {
@@ -209,6 +237,7 @@ func groupFits(footer *metadata.FileMetaData, group int, columns []span) bool {
 			return false
 		}
 	}
+
 	return true
 }
 
@@ -233,6 +262,7 @@ func (s *span) add(column arrow.Array, i int) {
 	default:
 		value = column.Data().Buffers()[1].Bytes()[8*(column.Data().Offset()+i):][:8]
 	}
+
 	if s.low == nil || s.compare(value, s.low) < 0 {
 		s.low = append([]byte{}, value...)
 	}
@@ -262,8 +292,8 @@ func (s *span) compare(a, b []byte) int {
 	}
 }
 
-// within reports whether the bounds that are given are true. Those of strings may be cut short. Those of numbers must be exact, because
-// engines answer min and max with them.
+// within reports whether the bounds that are given are true. Those of strings may be cut short. Those of numbers must
+// be exact, because engines answer min and max with them.
 func (s *span) within(low, high []byte) bool {
 	fits := func(bound, value []byte, outward int) bool {
 		if bound == nil || value == nil || s.kind != arrow.STRING && len(bound) != len(value) {

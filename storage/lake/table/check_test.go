@@ -28,7 +28,10 @@ type victim struct {
 }
 
 func newVictim(t *testing.T) victim {
-	table := must(folder(t).Create(t.Context(), name, schema, map[string]string{"size": "1000", ice.WriteDeleteModeKey: ice.WriteModeMergeOnRead}))
+	table := must(folder(t).Create(t.Context(), name, schema, map[string]string{
+		"size":                 "1000",
+		ice.WriteDeleteModeKey: ice.WriteModeMergeOnRead,
+	}))
 	check(t, grow(t.Context(), table, 1, 1, 1))
 	return victim{t, table, must(table.plan(t.Context()))[0].File}
 }
@@ -63,8 +66,11 @@ func (v victim) list(rows, longer int64, day string) {
 	if day != "" {
 		b.Partitions([]iceberg.FieldSummary{{LowerBound: new([]byte(day)), UpperBound: new([]byte(day))}})
 	}
+
 	var list bytes.Buffer
-	check(v.T, iceberg.WriteManifestList(2, &list, s.SnapshotID, nil, &s.SequenceNumber, 0, []iceberg.ManifestFile{b.Build()}))
+	check(v.T, iceberg.WriteManifestList(2, &list, s.SnapshotID, nil, &s.SequenceNumber, 0, []iceberg.ManifestFile{
+		b.Build(),
+	}))
 	check(v.T, os.WriteFile(s.ManifestList, list.Bytes(), 0o600))
 }
 
@@ -78,27 +84,39 @@ func TestMisleadingMetadataIsRefused(t *testing.T) {
 		do   func(victim)
 		says string // "" if the table is honest
 	}{
-		"none":            {func(victim) {}, ""},
-		"true entry":      {entry(same), ""},
-		"true list":       {func(v victim) { v.list(3, 0, "") }, ""},
-		"narrow bound":    {entry(func(b builder) { b.LowerBoundValues(map[int][]byte{1: long(1001)}) }), "column idx"},
-		"wide bound":      {entry(func(b builder) { b.UpperBoundValues(map[int][]byte{1: long(1003)}) }), "column idx"},
-		"nulls":           {entry(func(b builder) { b.NullValueCounts(map[int]int64{3: 0}) }), "column effects"},
-		"offsets":         {entry(func(b builder) { b.SplitOffsets([]int64{400}) }), "offsets"},
-		"partition":       {func(v victim) { v.describe(1, 3, 0, same) }, "partition of"},
-		"rows":            {func(v victim) { v.describe(0, 2, 0, same) }, "number of rows"},
-		"length":          {func(v victim) { v.describe(0, 3, -1, same) }, "length"},
-		"rows in list":    {func(v victim) { v.list(2, 0, "") }, "number of rows"},
-		"length in list":  {func(v victim) { v.list(3, -1, "") }, "length"},
-		"days in list":    {func(v victim) { v.list(3, 0, "\x05\x00\x00\x00") }, "partition of"},
-		"footer":          {func(v victim) { v.replace(v.file.FilePath(), "\x08"+string(long(1002)), "\x08"+string(long(1001))) }, "statistics in"},
-		"avro":            {func(v victim) { v.replace(v.ice.CurrentSnapshot().ManifestList, `"field-id":512`, `"field-id":999`) }, "not Iceberg's"},
-		"transform":       {func(v victim) { v.edit(`"day"`, `"hour"`) }, "partitioning"},
-		"key twice":       {func(v victim) { v.edit(`"manifest-list"`, `"manifest-list":"x","manifest-list"`) }, "twice"},
+		"none":           {func(victim) {}, ""},
+		"true entry":     {entry(same), ""},
+		"true list":      {func(v victim) { v.list(3, 0, "") }, ""},
+		"narrow bound":   {entry(func(b builder) { b.LowerBoundValues(map[int][]byte{1: long(1001)}) }), "column idx"},
+		"wide bound":     {entry(func(b builder) { b.UpperBoundValues(map[int][]byte{1: long(1003)}) }), "column idx"},
+		"nulls":          {entry(func(b builder) { b.NullValueCounts(map[int]int64{3: 0}) }), "column effects"},
+		"offsets":        {entry(func(b builder) { b.SplitOffsets([]int64{400}) }), "offsets"},
+		"partition":      {func(v victim) { v.describe(1, 3, 0, same) }, "partition of"},
+		"rows":           {func(v victim) { v.describe(0, 2, 0, same) }, "number of rows"},
+		"length":         {func(v victim) { v.describe(0, 3, -1, same) }, "length"},
+		"rows in list":   {func(v victim) { v.list(2, 0, "") }, "number of rows"},
+		"length in list": {func(v victim) { v.list(3, -1, "") }, "length"},
+		"days in list":   {func(v victim) { v.list(3, 0, "\x05\x00\x00\x00") }, "partition of"},
+		"footer": {
+			func(v victim) { v.replace(v.file.FilePath(), "\x08"+string(long(1002)), "\x08"+string(long(1001))) },
+			"statistics in",
+		},
+		"avro": {
+			func(v victim) { v.replace(v.ice.CurrentSnapshot().ManifestList, `"field-id":512`, `"field-id":999`) },
+			"not Iceberg's",
+		},
+		"transform": {func(v victim) { v.edit(`"day"`, `"hour"`) }, "partitioning"},
+		"key twice": {
+			func(v victim) { v.edit(`"manifest-list"`, `"manifest-list":"x","manifest-list"`) }, "twice",
+		},
 		"key in capitals": {func(v victim) { v.edit(`"current-snapshot-id"`, `"Current-Snapshot-Id"`) }, "wrong case"},
-		"huge":            {func(v victim) { check(v.T, os.Truncate(v.ice.MetadataLocation(), metadataBytesMax+1)) }, "more than"},
-		"outside":         {func(v victim) { v.edit(`/metadata/snap-`, `/../a/metadata/snap-`) }, "outside"},
-		"link":            {func(v victim) { check(v.T, os.Symlink("/dev/zero", v.Location()+"/metadata/v9.metadata.json")) }, "link"},
+		"huge": {
+			func(v victim) { check(v.T, os.Truncate(v.ice.MetadataLocation(), metadataBytesMax+1)) }, "more than",
+		},
+		"outside": {func(v victim) { v.edit(`/metadata/snap-`, `/../a/metadata/snap-`) }, "outside"},
+		"link": {
+			func(v victim) { check(v.T, os.Symlink("/dev/zero", v.Location()+"/metadata/v9.metadata.json")) }, "link",
+		},
 		"delete file": {func(v victim) {
 			must(v.ice.Delete(v.Context(), iceberg.EqualTo(iceberg.Reference("idx"), int64(1001)), nil))
 		}, "delete file"},
@@ -125,24 +143,28 @@ func TestEnginesFindTheSameVersion(t *testing.T) {
 	for _, twin := range []string{"v02.metadata.json", "v2.gz.metadata.json"} {
 		check(t, os.WriteFile(dir+twin, nil, 0o600))
 	}
+
 	loaded := must(v.lake.Load(ctx, name, schema))
 	check(t, grow(ctx, v.Table, 1))
 	check(t, loaded.Found(ctx, false))
 	synctest.Test(t, func(t *testing.T) {
 		point := func(hint string) { check(t, os.WriteFile(dir+"version-hint.text", []byte(hint), 0o600)) }
 		for _, hint := range []string{"4", "x", "02", "", "1"} {
-			if point(hint); loaded.Found(t.Context(), false) == nil {
+			point(hint)
+			if loaded.Found(t.Context(), false) == nil {
 				t.Errorf("the hint %q passes for the versions 2 and 3", hint)
 			}
 		}
 		time.AfterFunc(time.Second+hintPause/2, func() { point("2") }) // as an export that has just committed
 		check(t, loaded.Found(t.Context(), false))
 	})
+
 	whole := must(v.lake.Create(ctx, name, schema, nil))
 	v.replace(whole.ice.MetadataLocation(), v.Location(), "/elsewhere")
 	if moved := must(v.lake.Load(ctx, name, schema)); moved.Found(ctx, false) == nil || moved.Found(ctx, true) != nil {
 		t.Error("a table that names files elsewhere must pass only as a moved one")
 	}
+
 	check(t, os.WriteFile(dir+"v4.metadata.json.gz", nil, 0o600))
 	if _, err := v.lake.Load(ctx, name, schema); err == nil {
 		t.Error("a newer version that Spark would read was ignored")
@@ -185,6 +207,7 @@ func TestLongStringsGetNoFalseBounds(t *testing.T) {
 		}
 		yield(b.NewRecordBatch(), nil)
 	}, nil))
+
 	check(t, table.Check(t.Context()))
 }
 

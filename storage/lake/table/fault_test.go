@@ -82,8 +82,8 @@ func watched(l *Lake, step func(op, name string, do func() error) error) *Lake {
 
 func TestFailureAtEveryStep(t *testing.T) { testFailureAtEveryStep(t, folder) }
 
-// atEveryStep calls run with a failure at the first step of a store, then at the second, and so on until run makes no more steps.
-// run receives a new lake twice: sound, and with the failure.
+// atEveryStep calls run with a failure at the first step of a store, then at the second, and so on until run makes no
+// more steps. run receives a new lake twice: sound, and with the failure.
 func atEveryStep(t *testing.T, open func(*testing.T) *Lake, run func(t *testing.T, sound, failing *Lake) error) {
 	for _, mode := range []string{"fails once", "fails after it succeeded", "stays full"} {
 		t.Run(mode, func(t *testing.T) {
@@ -93,6 +93,7 @@ func atEveryStep(t *testing.T, open func(*testing.T) *Lake, run func(t *testing.
 					d.sync = func(*os.File) error { return nil }
 					l.catalog = files{l.catalog.(files).root, func(context.Context) store { return d }}
 				}
+
 				var steps atomic.Int64
 				err := run(t, l, watched(l, func(_, _ string, do func() error) error {
 					if n := steps.Add(1); n < at || n > at && mode != "stays full" {
@@ -116,10 +117,12 @@ func testFailureAtEveryStep(t *testing.T, open func(*testing.T) *Lake) {
 		if err == nil {
 			err = grow(t.Context(), table, 1, 1)
 		}
+
 		table = whole(t, sound)
 		if got := size(table); got != 2 && (got != 0 || err == nil) {
 			t.Fatalf("the append returned %v, and the table has %d rows", err, got)
 		}
+
 		check(t, grow(t.Context(), table, 1))
 		whole(t, sound)
 		return err
@@ -136,7 +139,8 @@ func TestFailureAtEveryStepOfMaintenance(t *testing.T) {
 				err = table.expire(t.Context())
 			}
 			if table = whole(t, sound); size(table) != 3 || err == nil && count(table.Location(), ".parquet") != 2 {
-				t.Fatalf("maintenance returned %v, and left %d rows in %d files, want 3 in 2", err, size(table), count(table.Location(), ".parquet"))
+				t.Fatalf("maintenance returned %v, and left %d rows in %d files, want 3 in 2",
+					err, size(table), count(table.Location(), ".parquet"))
 			}
 		})
 		return err
@@ -154,6 +158,7 @@ func TestEverythingIsSyncedBeforeTheCommit(t *testing.T) {
 		mu.Unlock()
 		return do()
 	}).Create(t.Context(), name, schema, nil))
+
 	check(t, grow(t.Context(), table, 1, 2))
 	commit := slices.Index(log, "publish "+table.ice.MetadataLocation())
 	created := 0
@@ -166,9 +171,11 @@ func TestEverythingIsSyncedBeforeTheCommit(t *testing.T) {
 			}
 		}
 	}
+
 	after := strings.Join(log[commit:slices.Index(log, "publish "+table.Location()+"/metadata/version-hint.text")], "\n") + "\n"
 	if created != 4 || !strings.Contains(after, "/.new-") || strings.Count(after, "sync "+table.Location()+"/metadata\n") != 2 {
-		t.Errorf("want 4 files, then a sync of the version, and of its folder before and after the link; got %d and\n%s", created, after)
+		t.Errorf("want 4 files, then a sync of the version, and of its folder before and after the link; got %d and\n%s",
+			created, after)
 	}
 }
 
@@ -178,12 +185,14 @@ func TestOneFileIsOpenHoweverManyDays(t *testing.T) {
 		if data := strings.HasSuffix(name, ".parquet"); data && op == "close" {
 			open.Add(-1)
 		} else if data && op == "create" {
-			if created.Add(1); open.Add(1) > 1 {
+			created.Add(1)
+			if open.Add(1) > 1 {
 				t.Error("two data files are open")
 			}
 		}
 		return do()
 	}).Create(t.Context(), name, schema, nil))
+
 	check(t, grow(t.Context(), table, rand.Perm(20)...))
 	if created.Load() != 20 {
 		t.Errorf("%d files for 20 days", created.Load())
@@ -214,6 +223,7 @@ func TestKill(t *testing.T) {
 			check(t, table.Maintain(t.Context()))
 		}
 	}
+
 	l := folder(t)
 	for range 20 {
 		child := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestKill$")
@@ -227,7 +237,9 @@ func TestKill(t *testing.T) {
 		for err := error(nil); err == nil; {
 			_, err = fmt.Fscanln(out, &told)
 		}
-		if child.Wait(); child.ProcessState.Exited() {
+
+		child.Wait()
+		if child.ProcessState.Exited() {
 			t.Fatal("the writer failed before it was killed")
 		}
 		if got := size(whole(t, l)); got != told && got != told+2 {

@@ -30,7 +30,8 @@ var (
 	ErrNotFound = icecatalog.ErrNoSuchTable
 	// ErrSchema means that the table's columns are not those that the caller expects.
 	ErrSchema = errors.New("the table has other columns")
-	// ErrMisleading means that the table's metadata could make an engine show other rows than Scan, or touch files that are not the table's.
+	// ErrMisleading means that the table's metadata could make an engine show other rows than Scan, or touch files that
+	// are not the table's.
 	ErrMisleading = errors.New("the table misleads its readers")
 
 	secretOption = regexp.MustCompile(`(?i)secret|token$|credential$|password|^header\..*(auth|key)|proxy`)
@@ -45,21 +46,27 @@ type Lake struct {
 	secrets []string
 }
 
-// Open opens a folder, s3://bucket/prefix, or the http(s) address of a REST catalog. The options are Iceberg's properties, such as s3.endpoint.
+// Open opens a folder, s3://bucket/prefix, or the http(s) address of a REST catalog. The options are Iceberg's
+// properties, such as s3.endpoint.
 func Open(ctx context.Context, location string, options map[string]string) (_ *Lake, err error) {
-	l, properties := &Lake{}, iceberg.Properties{}
+	l := &Lake{}
+	properties := iceberg.Properties{}
 	if endpoint := cmp.Or(os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL")); endpoint != "" {
 		properties[iceio.S3EndpointURL] = endpoint // the library then puts the bucket into the path, as most servers need
 	}
+
 	for key, value := range options {
-		if properties[key] = value; secretOption.MatchString(key) {
+		properties[key] = value
+		if secretOption.MatchString(key) {
 			l.secrets = append(l.secrets, value, value[strings.LastIndexAny(value, ": ")+1:]) // as in "ID:SECRET" and "Bearer SECRET"
 		}
 	}
+
 	if properties[iceio.S3EndpointURL] != "" && cmp.Or(os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION"), os.Getenv("AWS_PROFILE")) == "" {
 		properties[iceio.S3ClientRegion] = properties.Get(iceio.S3ClientRegion, "us-east-1")
 	}
 	defer l.explain(&err, "open the lake")
+
 	l.catalog, err = openCatalog(ctx, location, properties)
 	return l, err
 }
@@ -73,6 +80,7 @@ func openCatalog(ctx context.Context, location string, properties iceberg.Proper
 		}
 		return files{root, func(context.Context) store { return d }}, err
 	}
+
 	u, err := url.Parse(location)
 	if err != nil || u.Host == "" || u.User != nil || u.RawQuery != "" || !slices.Contains([]string{"s3", "http", "https"}, u.Scheme) {
 		return nil, errors.New("name a folder, s3://BUCKET/PREFIX or the http(s) address of a REST catalog, and pass secrets as options")
@@ -82,11 +90,13 @@ func openCatalog(ctx context.Context, location string, properties iceberg.Proper
 		c, err := icecatalog.Load(ctx, "lake", properties)
 		return server{c}, err
 	}
+
 	loaded, err := iceio.LoadFS(ctx, properties, location)
 	s3, ok := loaded.(*blobfs.FileIO)
 	if !ok {
 		return nil, cmp.Or(err, errors.ErrUnsupported)
 	}
+
 	return files{strings.TrimRight(location, "/"), func(ctx context.Context) store {
 		return bucket{blobfs.New(ctx, s3.Bucket, blobfs.DefaultObjectLocationExtractor(u.Host)), "s3://" + u.Host + "/"}
 	}}, nil
@@ -117,6 +127,7 @@ func (l *Lake) explain(err *error, doing string) {
 // List returns the names of all tables, sorted.
 func (l *Lake) List(ctx context.Context) (names []Name, err error) {
 	defer l.explain(&err, "list the tables")
+
 	namespaces, err := l.catalog.children(ctx)
 	for _, namespace := range namespaces {
 		ids, err := l.catalog.children(ctx, namespace...)
@@ -127,6 +138,7 @@ func (l *Lake) List(ctx context.Context) (names []Name, err error) {
 			names = append(names, Name{id[0], id[len(id)-1]})
 		}
 	}
+
 	slices.SortFunc(names, func(a, b Name) int {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Table, b.Table))
 	})
@@ -138,9 +150,11 @@ func (l *Lake) Load(ctx context.Context, name Name, schema *arrow.Schema) (*Tabl
 	return l.load(ctx, name, schema, nil)
 }
 
-// Create loads a table to write to it. If there is none, it creates one with the given properties, partitioned by the day of the first
-// column that is a timestamp (microseconds, UTC).
-func (l *Lake) Create(ctx context.Context, name Name, schema *arrow.Schema, properties map[string]string) (*Table, error) {
+// Create loads a table to write to it. If there is none, it creates one with the given properties, partitioned by the
+// day of the first column that is a timestamp (microseconds, UTC).
+func (l *Lake) Create(
+	ctx context.Context, name Name, schema *arrow.Schema, properties map[string]string,
+) (*Table, error) {
 	all := iceberg.Properties{
 		ice.PropertyFormatVersion:               "2",
 		ice.ParquetCompressionKey:               "zstd",
@@ -151,25 +165,32 @@ func (l *Lake) Create(ctx context.Context, name Name, schema *arrow.Schema, prop
 		ice.MetadataPreviousVersionsMaxKey:      strconv.Itoa(versionsKept),
 		ice.MaxSnapshotAgeMsKey:                 strconv.FormatInt(snapshotAge.Milliseconds(), 10),
 	}
+
 	for _, f := range schema.Fields() {
 		if f.Type.ID() == arrow.STRING { // the library's bounds leave out row groups with long strings, so an engine would miss rows
 			all[ice.MetricsModeColumnConfPrefix+"."+f.Name] = "counts"
 		}
 	}
+
 	maps.Copy(all, properties)
 	return l.load(ctx, name, schema, all)
 }
 
-func (l *Lake) load(ctx context.Context, name Name, schema *arrow.Schema, create iceberg.Properties) (_ *Table, err error) {
+func (l *Lake) load(
+	ctx context.Context, name Name, schema *arrow.Schema, create iceberg.Properties,
+) (_ *Table, err error) {
 	defer l.explain(&err, "open the table "+name.Namespace+"."+name.Table)
+
 	id := ice.Identifier{name.Namespace, name.Table}
 	if slices.ContainsFunc(id, func(s string) bool { return s == "" || s[0] == '.' || strings.ContainsAny(s, `/\`) }) {
 		return nil, errors.New("a name must not be empty, begin with a dot or contain a slash")
 	}
+
 	want, err := ice.ArrowSchemaToIcebergWithFreshIDs(schema, false)
 	if err != nil {
 		return nil, err
 	}
+
 	clock := slices.IndexFunc(schema.Fields(), func(f arrow.Field) bool { return f.Type.ID() == arrow.TIMESTAMP })
 	if clock < 0 {
 		return nil, errors.New("no column is a timestamp")
@@ -177,12 +198,16 @@ func (l *Lake) load(ctx context.Context, name Name, schema *arrow.Schema, create
 	if create != nil {
 		source := want.Field(clock)
 		spec := iceberg.NewPartitionSpec(iceberg.PartitionField{
-			SourceIDs: []int{source.ID}, FieldID: iceberg.PartitionDataIDStart, Name: source.Name + "_day", Transform: iceberg.DayTransform{},
+			SourceIDs: []int{source.ID},
+			FieldID:   iceberg.PartitionDataIDStart,
+			Name:      source.Name + "_day",
+			Transform: iceberg.DayTransform{},
 		})
 		if err := l.catalog.prepare(ctx, id, want, &spec, create); err != nil {
 			return nil, err
 		}
 	}
+
 	t, err := l.catalog.LoadTable(ctx, id)
 	if err != nil {
 		return nil, err

@@ -11,7 +11,8 @@ import (
 	ice "github.com/apache/iceberg-go/table"
 )
 
-// onS3 returns an empty lake in the bucket "audit" of the server at AWS_ENDPOINT_URL. `make check-lake` starts SeaweedFS for it.
+// onS3 returns an empty lake in the bucket "audit" of the server at AWS_ENDPOINT_URL. `make check-lake` starts
+// SeaweedFS for it.
 func onS3(t *testing.T) *Lake {
 	if os.Getenv("AWS_ENDPOINT_URL") == "" {
 		t.Fatal(`set AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY for an S3 server that has the bucket "audit"`)
@@ -31,6 +32,7 @@ func TestS3Maintenance(t *testing.T) {
 		<-time.After(3 * time.Millisecond)
 		check(t, table.Maintain(ctx))
 	}
+
 	table = whole(t, l)
 	files := must(l.catalog.(files).store(ctx).list(ctx, table.Location()+"/data/time_day=2026-01-01", "0"))
 	if snapshots := len(table.ice.Metadata().Snapshots()); len(files) != 4 || snapshots > 2 {

@@ -96,8 +96,10 @@ func (d disk) list(_ context.Context, dir, prefix string) (names []string, err e
 
 func (d disk) publish(_ context.Context, name string, content []byte, replace bool) error {
 	dir, base := filepath.Split(name)
-	temporary, move := dir+durable.TemporaryPrefix+rand.Text(), os.Link
+	temporary := dir + durable.TemporaryPrefix + rand.Text()
+	move := os.Link
 	defer os.Remove(temporary)
+
 	if replace {
 		move = os.Rename
 		os.Remove(dir + "." + base + ".crc") // Spark's checksum of the old content
@@ -134,7 +136,8 @@ func (b bucket) list(ctx context.Context, dir, prefix string) (names []string, e
 
 func (b bucket) publish(ctx context.Context, name string, content []byte, replace bool) error {
 	err := b.WriteAll(ctx, strings.TrimPrefix(name, b.url), content, &blob.WriterOptions{IfNotExist: !replace})
-	// gcerrors.Code will not do: it takes each error with "301" in its text, as in a request's ID, for a missing bucket.
+	// gcerrors.Code will not do: it takes each error with "301" in its text, as in a request's ID, for a missing
+	// bucket.
 	var answer interface{ HTTPStatusCode() int }
 	if errors.As(err, &answer) && (answer.HTTPStatusCode() == http.StatusPreconditionFailed || answer.HTTPStatusCode() == http.StatusConflict) {
 		return fs.ErrExist
@@ -142,8 +145,8 @@ func (b bucket) publish(ctx context.Context, name string, content []byte, replac
 	return err
 }
 
-// confined keeps the library in a table's folder. The paths come from the table, so whoever can write there could otherwise make us read,
-// write or remove any file.
+// confined keeps the library in a table's folder. The paths come from the table, so whoever can write there could
+// otherwise make us read, write or remove any file.
 type confined struct {
 	store
 	from, to string // where the table was made, and where it is; a copy names the original's files, and those prove nothing about it

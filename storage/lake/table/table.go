@@ -49,9 +49,12 @@ func (t *Table) Location() string {
 // Properties returns the table's properties.
 func (t *Table) Properties() map[string]string { return t.ice.Properties() }
 
-// Append adds rows and sets properties in one commit, and moves t to the new version. It releases each batch. It reads properties only
-// after the last batch, so the iterator may fill the map. After any error the commit may or may not have happened: load the table again.
-func (t *Table) Append(ctx context.Context, batches iter.Seq2[arrow.RecordBatch, error], properties map[string]string) (err error) {
+// Append adds rows and sets properties in one commit, and moves t to the new version. It releases each batch. It reads
+// properties only after the last batch, so the iterator may fill the map. After any error the commit may or may not
+// have happened: load the table again.
+func (t *Table) Append(
+	ctx context.Context, batches iter.Seq2[arrow.RecordBatch, error], properties map[string]string,
+) (err error) {
 	defer t.lake.explain(&err, "append to "+t.Location())
 	return t.commit(ctx, batches, func(tx *ice.Transaction, written []iceberg.DataFile) error {
 		return cmp.Or(tx.AddDataFiles(ctx, written, nil, ice.WithoutDuplicateCheck(), ice.WithoutAutoNameMapping()), tx.SetProperties(properties))
@@ -59,42 +62,50 @@ func (t *Table) Append(ctx context.Context, batches iter.Seq2[arrow.RecordBatch,
 }
 
 // commit writes batches to files, and commits what stage does with them.
-func (t *Table) commit(ctx context.Context, batches stream, stage func(*ice.Transaction, []iceberg.DataFile) error) error {
+func (t *Table) commit(
+	ctx context.Context, batches stream, stage func(*ice.Transaction, []iceberg.DataFile) error,
+) error {
 	store, err := t.ice.FS(ctx)
 	if err != nil {
 		return err
 	}
+
 	tx := t.ice.NewTransaction()
 	written, err := t.write(ctx, batches)
 	if err == nil {
 		err = stage(tx, written)
 	}
 	if err != nil {
-		// Give the space back, for the disk may be full. Later this is unsafe: a store may report an error after it has committed.
+		// Give the space back, for the disk may be full. Later this is unsafe: a store may report an error after it has
+		// committed.
 		for _, f := range written {
 			_ = store.Remove(f.FilePath()) // or else it is an orphan
 		}
 		return err
 	}
+
 	next, err := tx.Commit(ctx)
 	if next == nil || err != nil && !errors.Is(err, fs.ErrNotExist) { // after a commit, the library removes some expired files twice
 		return err
 	}
+
 	t.ice = next
 	return nil
 }
 
-// write has one file open at a time, and starts a new one when the day changes. The library would keep a file open for each day, or
-// refuse a day that comes again.
+// write has one file open at a time, and starts a new one when the day changes. The library would keep a file open for
+// each day, or refuse a day that comes again.
 func (t *Table) write(ctx context.Context, batches stream) (written []iceberg.DataFile, failed error) {
 	next, stop := iter.Pull2(func(yield func(arrow.RecordBatch, int64) bool) {
 		for batch, err := range batches {
-			if failed = err; err != nil || !t.splitByDay(batch, yield) {
+			failed = err
+			if err != nil || !t.splitByDay(batch, yield) {
 				return
 			}
 		}
 	})
 	defer stop()
+
 	for batch, day, ok := next(); ok; {
 		oneDay := func(yield func(arrow.RecordBatch, error) bool) {
 			for first := day; ok && day == first && yield(batch, nil); {
@@ -108,12 +119,14 @@ func (t *Table) write(ctx context.Context, batches stream) (written []iceberg.Da
 			written = append(written, f)
 		}
 	}
+
 	return written, failed
 }
 
 // splitByDay yields each run of rows with the same day, and releases the batch.
 func (t *Table) splitByDay(batch arrow.RecordBatch, yield func(arrow.RecordBatch, int64) bool) bool {
 	defer batch.Release()
+
 	times := arrow.GetValues[arrow.Timestamp](batch.Column(t.clock).Data(), 1)
 	day := func(i int) int64 { return time.UnixMicro(int64(times[i])).Truncate(24 * time.Hour).Unix() }
 	for start, end := 0, 1; start < len(times); end++ {
@@ -124,6 +137,7 @@ func (t *Table) splitByDay(batch arrow.RecordBatch, yield func(arrow.RecordBatch
 			start = end
 		}
 	}
+
 	return true
 }
 
@@ -137,28 +151,33 @@ func (t *Table) Scan(ctx context.Context) iter.Seq2[arrow.RecordBatch, error] {
 					break
 				}
 				more := yield(batch, nil)
-				if batch.Release(); !more {
+				batch.Release()
+				if !more {
 					return
 				}
 			}
 		}
-		if t.lake.explain(&err, "read "+t.Location()); err != nil {
+
+		t.lake.explain(&err, "read "+t.Location())
+		if err != nil {
 			yield(nil, err)
 		}
 	}
 }
 
-// plan returns a task for each whole data file, oldest first. The library skips what the metadata calls empty, and cuts files at offsets
-// from the metadata. Another engine may not, so false statistics could hide rows from us alone.
+// plan returns a task for each whole data file, oldest first. The library skips what the metadata calls empty, and cuts
+// files at offsets from the metadata. Another engine may not, so false statistics could hide rows from us alone.
 func (t *Table) plan(ctx context.Context) ([]ice.FileScanTask, error) {
 	store, err := t.ice.FS(ctx)
 	if err != nil || t.ice.CurrentSnapshot() == nil {
 		return nil, err
 	}
+
 	manifests, err := t.ice.CurrentSnapshot().Manifests(store)
 	if err != nil {
 		return nil, err
 	}
+
 	named := 0
 	for _, m := range manifests {
 		for entry, err := range m.Entries(store, true) {
@@ -166,21 +185,28 @@ func (t *Table) plan(ctx context.Context) ([]ice.FileScanTask, error) {
 				return nil, err
 			}
 			if entry.DataFile().Count() <= 0 || !m.HasAddedFiles() && !m.HasExistingFiles() {
-				return nil, fmt.Errorf("the statistics in %s hide the file %s", m.FilePath(), entry.DataFile().FilePath())
+				return nil, fmt.Errorf("the statistics in %s hide the file %s",
+					m.FilePath(), entry.DataFile().FilePath())
 			}
 			if m.ManifestContent() == iceberg.ManifestContentData {
 				named++
 			}
 		}
 	}
+
 	tasks, err := t.ice.Scan().PlanFiles(ctx)
-	tasks = slices.CompactFunc(tasks, func(a, b ice.FileScanTask) bool { return a.File.FilePath() == b.File.FilePath() })
+	tasks = slices.CompactFunc(tasks, func(a, b ice.FileScanTask) bool {
+		return a.File.FilePath() == b.File.FilePath()
+	})
 	if err == nil && len(tasks) != named {
 		err = fmt.Errorf("the manifests name %d data files, but their statistics lead to %d", named, len(tasks))
 	}
+
 	for i := range tasks {
-		tasks[i].Start, tasks[i].Length = 0, 0
+		tasks[i].Start = 0
+		tasks[i].Length = 0
 	}
+
 	slices.SortStableFunc(tasks, func(a, b ice.FileScanTask) int {
 		return cmp.Compare(*cmp.Or(a.DataSequenceNumber, new(int64)), *cmp.Or(b.DataSequenceNumber, new(int64)))
 	})
@@ -196,8 +222,8 @@ func (t *Table) read(ctx context.Context, tasks []ice.FileScanTask) stream {
 	return batches
 }
 
-// Maintain merges small files and removes files that nothing needs any more. Call it after each Append: it is cheap when there is nothing to do.
-// After an error, load the table again.
+// Maintain merges small files and removes files that nothing needs any more. Call it after each Append: it is cheap
+// when there is nothing to do. After an error, load the table again.
 func (t *Table) Maintain(ctx context.Context) (err error) {
 	defer t.lake.explain(&err, "maintain "+t.Location())
 	if s := t.ice.CurrentSnapshot(); s != nil && s.SequenceNumber%compactEvery == 0 {
@@ -214,6 +240,7 @@ func (t *Table) compact(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	day := func(task ice.FileScanTask) string { return fmt.Sprint(task.File.Partition()) }
 	small := map[string]int{}
 	tasks = slices.DeleteFunc(tasks, func(task ice.FileScanTask) bool {
@@ -222,20 +249,26 @@ func (t *Table) compact(ctx context.Context) error {
 	for _, task := range tasks {
 		small[day(task)]++
 	}
-	if tasks = slices.DeleteFunc(tasks, func(task ice.FileScanTask) bool { return small[day(task)] < 2 }); len(tasks) == 0 {
+
+	tasks = slices.DeleteFunc(tasks, func(task ice.FileScanTask) bool { return small[day(task)] < 2 })
+	if len(tasks) == 0 {
 		return nil
 	}
+
 	slices.SortStableFunc(tasks, func(a, b ice.FileScanTask) int { return cmp.Compare(day(a), day(b)) })
 	return t.commit(ctx, t.read(ctx, tasks), func(tx *ice.Transaction, written []iceberg.DataFile) error {
-		rewrite, lost := tx.NewRewrite(nil), int64(0)
+		rewrite := tx.NewRewrite(nil)
+		lost := int64(0)
 		for _, task := range tasks {
 			rewrite.DeleteFile(task.File)
 			lost += task.File.Count()
 		}
+
 		for _, f := range written {
 			rewrite.AddDataFile(f)
 			lost -= f.Count()
 		}
+
 		if lost != 0 {
 			return fmt.Errorf("the small files differ from their manifests by %d rows: verify the table", lost)
 		}
@@ -243,7 +276,8 @@ func (t *Table) compact(ctx context.Context) error {
 	})
 }
 
-// expire removes old snapshots with their files, and then orphans. That reads every manifest, so it waits until a snapshot is twice too old.
+// expire removes old snapshots with their files, and then orphans. That reads every manifest, so it waits until a
+// snapshot is twice too old.
 func (t *Table) expire(ctx context.Context) error {
 	age := time.Duration(t.ice.Properties().GetInt64(ice.MaxSnapshotAgeMsKey, ice.MaxSnapshotAgeMsDefault)) * time.Millisecond
 	keep, overdue := 1, 0 // a snapshot is in use until the next one, so the newest of the old ones stays
@@ -254,9 +288,11 @@ func (t *Table) expire(ctx context.Context) error {
 			overdue++
 		}
 	}
+
 	if overdue < 2 || t.ice.CurrentSnapshot() == nil || !t.ice.Properties().GetBool(ice.GCEnabledKey, true) {
 		return nil
 	}
+
 	keep = max(keep, t.ice.Properties().GetInt(ice.MinSnapshotsToKeepKey, 1))
 	err := t.commit(ctx, func(func(arrow.RecordBatch, error) bool) {}, func(tx *ice.Transaction, _ []iceberg.DataFile) error {
 		return tx.ExpireSnapshots(ice.WithRetainLast(keep))
@@ -264,7 +300,9 @@ func (t *Table) expire(ctx context.Context) error {
 	if _, ours := t.lake.catalog.(files); err != nil || !ours {
 		return err
 	}
-	// Count from the newest snapshot, not from now. A writer of ours that began before it cannot commit, however long it runs.
+
+	// Count from the newest snapshot, not from now. A writer of ours that began before it cannot commit, however long
+	// it runs.
 	_, err = t.ice.DeleteOrphanFiles(ctx, ice.WithFilesOlderThan(time.Since(time.UnixMilli(t.ice.CurrentSnapshot().TimestampMs))+orphanAge))
 	return err
 }

@@ -67,6 +67,7 @@ func grow(ctx context.Context, t *Table, days ...int) error {
 				return
 			}
 		}
+
 		properties["size"] = strconv.Itoa(next)
 	}, properties)
 }
@@ -82,7 +83,8 @@ func rows(ctx context.Context, t *Table) (all []int64, err error) {
 	return all, nil
 }
 
-// whole opens the table as the next run does, checks that it has each row up to its size once and a true hint, and returns it.
+// whole opens the table as the next run does, checks that it has each row up to its size once and a true hint, and
+// returns it.
 func whole(t *testing.T, l *Lake) *Table {
 	t.Helper()
 	table := must(l.Create(t.Context(), name, schema, nil))
@@ -92,6 +94,7 @@ func whole(t *testing.T, l *Lake) *Table {
 			t.Fatalf("the table has the size %d and the rows %v", size(table), got)
 		}
 	}
+
 	hint := must(l.catalog.(files).store(t.Context()).ReadFile(table.Location() + "/metadata/version-hint.text"))
 	if !strings.HasSuffix(table.ice.MetadataLocation(), "/v"+string(hint)+".metadata.json") {
 		t.Fatalf("the hint is %q, but the newest version is %s", hint, table.ice.MetadataLocation())
@@ -123,6 +126,7 @@ func testBasics(t *testing.T, l *Lake) {
 	if _, err := l.Load(ctx, name, schema); !errors.Is(err, ErrNotFound) {
 		t.Fatalf("Load in an empty lake: %v, want ErrNotFound", err)
 	}
+
 	table, stale := whole(t, l), whole(t, l)
 	check(t, grow(ctx, table, 1, 1, 2, 2, 1, 3, 3)) // a day comes again
 	if err := grow(ctx, stale, 1); !errors.Is(err, ErrConflict) {
@@ -140,6 +144,7 @@ func testBasics(t *testing.T, l *Lake) {
 	if _, err := l.Create(ctx, Name{"..", "a"}, schema, nil); err == nil {
 		t.Error("a table was created outside the lake")
 	}
+
 	broken := errors.New("the source broke")
 	err := table.Append(ctx, func(yield func(arrow.RecordBatch, error) bool) {
 		for batch := range table.read(ctx, must(table.plan(ctx))) {
@@ -162,10 +167,12 @@ func testWritersAtOnce(t *testing.T, l *Lake) {
 		for i := range writers {
 			group.Go(func() { tables[i] = must(l.Create(t.Context(), name, schema, nil)) })
 		}
+
 		group.Wait()
 		for i := range writers {
 			group.Go(func() { results[i] = grow(t.Context(), tables[i], 1, 1) })
 		}
+
 		group.Wait()
 		others := slices.DeleteFunc(results, func(err error) bool { return errors.Is(err, ErrConflict) })
 		if len(others) != 1 || others[0] != nil || size(whole(t, l)) != 2*(round+1) {
@@ -180,8 +187,11 @@ type refusing struct {
 	commits int
 }
 
-func (r *refusing) CommitTable(ctx context.Context, id ice.Identifier, needs []ice.Requirement, updates []ice.Update) (ice.Metadata, string, error) {
-	if r.commits++; r.commits == 1 {
+func (r *refusing) CommitTable(
+	ctx context.Context, id ice.Identifier, needs []ice.Requirement, updates []ice.Update,
+) (ice.Metadata, string, error) {
+	r.commits++
+	if r.commits == 1 {
 		return nil, "", ice.ErrCommitFailed
 	}
 	return r.catalog.CommitTable(ctx, id, needs, updates)
@@ -228,7 +238,8 @@ func TestDeleteFilesCount(t *testing.T) {
 	for _, files := range []int{3, 2} {
 		tasks := must(table.plan(ctx))
 		if got := must(rows(ctx, table)); len(tasks) != files || len(tasks[0].DeleteFiles) != 1 || !slices.Equal(got, []int64{0, 2, 3, 4, 5}) {
-			t.Fatalf("rows %v in %d files, want all but 1 in %d files, the first with a delete file", got, len(tasks), files)
+			t.Fatalf("rows %v in %d files, want all but 1 in %d files, the first with a delete file",
+				got, len(tasks), files)
 		}
 		check(t, table.compact(ctx))
 	}
@@ -243,6 +254,7 @@ func TestStatisticsHideNoFile(t *testing.T) {
 	empty := iceberg.NewManifestFile(2, m.FilePath(), m.Length(), m.PartitionSpecID(), s.SnapshotID).SequenceNum(1, 1).AddedFiles(0).ExistingFiles(0).Build()
 	f := must(os.Create(s.ManifestList))
 	defer f.Close()
+
 	check(t, iceberg.WriteManifestList(2, f, s.SnapshotID, nil, &s.SequenceNumber, 0, []iceberg.ManifestFile{empty}))
 	if got, err := rows(ctx, must(l.Load(ctx, name, schema))); err == nil || !strings.Contains(err.Error(), "hide the file") {
 		t.Errorf("a manifest that is called empty: rows %v and error %v, want an error that names the file", got, err)
@@ -268,16 +280,24 @@ func TestManyCommitsStayBounded(t *testing.T) {
 			}
 			<-time.After(snapshotAge / 4)
 		}
+
 		table = whole(t, l)
 		dir := table.Location()
 		if n := len(table.ice.Metadata().Snapshots()); n > 12 || size(table) != 70 {
 			t.Errorf("%d snapshots and %d rows, want at most 12, and 70", n, size(table))
 		}
-		for suffix, limit := range map[string]int{".parquet": 2 * compactEvery, ".json": versionsKept + 1, ".avro": 3 * compactEvery, "old.orphan": 0} {
+
+		for suffix, limit := range map[string]int{
+			".parquet":   2 * compactEvery,
+			".json":      versionsKept + 1,
+			".avro":      3 * compactEvery,
+			"old.orphan": 0,
+		} {
 			if n := count(dir, suffix); n > limit {
 				t.Errorf("%d files end in %s, want at most %d", n, suffix, limit)
 			}
 		}
+
 		if count(dir, "young.orphan") != 1 {
 			t.Error("a file that a running writer may own was removed")
 		}
@@ -293,14 +313,19 @@ func TestMemoryDoesNotGrowWithRows(t *testing.T) {
 		runtime.ReadMemStats(&m)
 		return int64(m.HeapAlloc)
 	}
-	table, before, calls := whole(t, folder(t)), heap(), 0
+
+	table := whole(t, folder(t))
+	before := heap()
+	calls := 0
 	measure := func(doing string) {
-		if calls++; calls%20 == 0 {
+		calls++
+		if calls%20 == 0 {
 			if used := heap() - before; used > limit {
 				t.Errorf("%s holds %d MB, want at most %d", doing, used>>20, limit>>20)
 			}
 		}
 	}
+
 	check(t, table.Append(t.Context(), func(yield func(arrow.RecordBatch, error) bool) {
 		b, text := array.NewRecordBuilder(memory.DefaultAllocator, schema), make([]byte, 1024)
 		for range batches {
@@ -311,15 +336,19 @@ func TestMemoryDoesNotGrowWithRows(t *testing.T) {
 				b.Field(2).(*array.ListBuilder).Append(true)
 				b.Field(2).(*array.ListBuilder).ValueBuilder().(*array.StringBuilder).BinaryBuilder.Append(text)
 			}
-			if measure("an append"); !yield(b.NewRecordBatch(), nil) {
+
+			measure("an append")
+			if !yield(b.NewRecordBatch(), nil) {
 				return
 			}
 		}
 	}, nil))
+
 	for _, err := range table.Scan(t.Context()) {
 		check(t, err)
 		measure("a scan")
 	}
+
 	if calls < 2*batches {
 		t.Errorf("%d batches were written and read, want %d", calls, 2*batches)
 	}
@@ -329,7 +358,10 @@ func TestS3MustHonorTheCondition(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer server.Close()
 	t.Setenv("AWS_ENDPOINT_URL", server.URL)
-	l := must(Open(t.Context(), "s3://bucket/lake", map[string]string{"s3.access-key-id": "id", "s3.secret-access-key": "hunter2"}))
+	l := must(Open(t.Context(), "s3://bucket/lake", map[string]string{
+		"s3.access-key-id":     "id",
+		"s3.secret-access-key": "hunter2",
+	}))
 	if _, err := l.Create(t.Context(), name, schema, nil); err == nil || !strings.Contains(err.Error(), "ignores If-None-Match") {
 		t.Errorf("Create on a server that accepts every PUT: %v, want a refusal", err)
 	}
@@ -342,7 +374,11 @@ func TestS3ConflictIsKnownByItsStatus(t *testing.T) {
 			w.WriteHeader(status)
 		}))
 		t.Cleanup(server.Close)
-		l := must(Open(t.Context(), "s3://bucket", map[string]string{"s3.endpoint": server.URL, "s3.access-key-id": "id", "s3.secret-access-key": "hunter2"}))
+		l := must(Open(t.Context(), "s3://bucket", map[string]string{
+			"s3.endpoint":          server.URL,
+			"s3.access-key-id":     "id",
+			"s3.secret-access-key": "hunter2",
+		}))
 		if err := l.catalog.(files).store(t.Context()).publish(t.Context(), "s3://bucket/v1", []byte("{}"), false); !errors.Is(err, fs.ErrExist) {
 			t.Errorf("a PUT that is answered with %d: %v, want fs.ErrExist", status, err)
 		}
@@ -352,10 +388,15 @@ func TestS3ConflictIsKnownByItsStatus(t *testing.T) {
 func TestSecretsAreNotPrinted(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusUnauthorized)
-		fmt.Fprintf(w, `{"error": {"message": "refused %s", "type": "NotAuthorizedException", "code": 401}}`, r.Header.Get("Authorization"))
+		fmt.Fprintf(w, `{"error": {"message": "refused %s", "type": "NotAuthorizedException", "code": 401}}`,
+			r.Header.Get("Authorization"))
 	}))
 	defer server.Close()
-	for location, want := range map[string]string{server.URL: "refused Bearer [secret]", "https://me:hunter3@host": "pass secrets as options"} {
+
+	for location, want := range map[string]string{
+		server.URL:                "refused Bearer [secret]",
+		"https://me:hunter3@host": "pass secrets as options",
+	} {
 		_, err := Open(t.Context(), location, map[string]string{"token": "hunter2"})
 		if err == nil || strings.Contains(err.Error(), "hunter") || !strings.Contains(err.Error(), want) {
 			t.Errorf("Open(%s): %v, want %q and no secret", location, err, want)

@@ -35,13 +35,15 @@ func startRegion(ctx context.Context, bizra, dir string) (*proc.Node, error) {
 	}) // the index would still be catching up during the export
 }
 
-// fill submits sessions until the ledger has at least the given number of entries, and waits until they are certified. It returns their number.
+// fill submits sessions until the ledger has at least the given number of entries, and waits until they are certified.
+// It returns their number.
 func fill(ctx context.Context, url, dir string, entries int64) (size int64, err error) {
 	c, err := client.New(client.Config{URLs: []string{url}})
 	if err != nil {
 		return 0, err
 	}
 	defer c.Close()
+
 	var missing atomic.Int64
 	err = proc.Poll(ctx, "wait for the region", func(ctx context.Context) error {
 		s, err := c.Status(ctx)
@@ -64,10 +66,12 @@ func fill(ctx context.Context, url, dir string, entries int64) (size int64, err 
 			return 0, err
 		}
 	}
+
 	s, err := c.Status(ctx)
 	if err != nil {
 		return 0, err
 	}
+
 	return s.Ledger.Size, proc.Poll(ctx, "wait for a certificate", func(ctx context.Context) error {
 		list, err := c.Certificates(ctx, s.Ledger.Size-1, 1)
 		if err == nil && len(list.Certificates) == 0 {
@@ -85,11 +89,19 @@ func work(ctx context.Context, c *client.Client, dir string, missing *atomic.Int
 	if err := errors.Join(err1, err2, err3); err != nil {
 		return err
 	}
-	operator := workload.Agent{Client: c, Signer: client.Sender{Key: operatorKey, AgentType: pci.AgentSAT}, Known: known, Record: &workload.Record{}}
+
+	operator := workload.Agent{
+		Client: c,
+		Signer: client.Sender{Key: operatorKey, AgentType: pci.AgentSAT},
+		Known:  known,
+		Record: &workload.Record{},
+	}
+
 	agent := workload.Agent{Client: c, Signer: client.Sender{Key: key, AgentID: "agent-" + rand.Text()}, Known: known}
 	if _, err := operator.Submit(ctx, workload.RegisterStep(known.Region, agent.Signer.AgentID, key.Public())); err != nil {
 		return err
 	}
+
 	for missing.Add(-sessionSteps-1) > -sessionSteps-1 {
 		agent.Record = &workload.Record{} // one record would keep every proof in memory
 		walk, err := agent.Open(ctx, rand.Text())
@@ -100,5 +112,6 @@ func work(ctx context.Context, c *client.Client, dir string, missing *atomic.Int
 			return err
 		}
 	}
+
 	return nil
 }

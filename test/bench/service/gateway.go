@@ -51,6 +51,7 @@ func standIn(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprint(w, `{"data":[{"id":"stand-in"}]}`)
 		return
 	}
+
 	const chunk = `data: {"id":"chatcmpl-1","object":"chat.completion.chunk","created":1,"model":"stand-in","choices":[{"index":0,%s}]%s}` + "\n\n"
 	w.Header().Set("Content-Type", "text/event-stream")
 	for range answerEvents {
@@ -58,7 +59,9 @@ func standIn(w http.ResponseWriter, r *http.Request) {
 		_ = http.NewResponseController(w).Flush()                                     // the client counts the events
 		_ = syscall.Nanosleep(&syscall.Timespec{Nsec: eventPause.Nanoseconds()}, nil) // time.Sleep would take a millisecond
 	}
-	fmt.Fprintf(w, chunk+"data: [DONE]\n\n", `"delta":{},"finish_reason":"stop"`, `,"usage":{"prompt_tokens":12000,"completion_tokens":50,"total_tokens":12050}`)
+
+	fmt.Fprintf(w, chunk+"data: [DONE]\n\n", `"delta":{},"finish_reason":"stop"`,
+		`,"usage":{"prompt_tokens":12000,"completion_tokens":50,"total_tokens":12050}`)
 }
 
 // route is one way to the stand-in.
@@ -78,13 +81,18 @@ func request() ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		for part := range slices.Chunk(strings.SplitAfter(string(text), "\n"), 12) {
-			messages = append(messages, map[string]string{"role": []string{"user", "assistant"}[len(messages)%2], "content": strings.Join(part, "")})
+			messages = append(messages, map[string]string{
+				"role":    []string{"user", "assistant"}[len(messages)%2],
+				"content": strings.Join(part, ""),
+			})
 			if body, err := json.Marshal(map[string]any{"model": "stand-in", "stream": true, "max_tokens": 100, "messages": messages}); len(body) >= requestBytes {
 				return body, err
 			}
 		}
 	}
+
 	return nil, errors.New("the guides were not found: run `make bench WHAT=gateway`")
 }
 
@@ -95,6 +103,7 @@ func (r *route) ask(ctx context.Context, body []byte) error {
 	if err != nil {
 		return err
 	}
+
 	req.Header = http.Header{"Authorization": {"Bearer " + r.token}, "Content-Type": {"application/json"}}
 	began := time.Now()
 	res, err := http.DefaultClient.Do(req)
@@ -102,14 +111,19 @@ func (r *route) ask(ctx context.Context, body []byte) error {
 		return err
 	}
 	defer res.Body.Close()
-	tokens, last := 0, ""
+
+	tokens := 0
+	last := ""
 	for lines := bufio.NewScanner(res.Body); lines.Scan(); {
-		if last = lines.Text(); strings.Contains(last, `" token"`) {
-			if tokens++; tokens == 1 {
+		last = lines.Text()
+		if strings.Contains(last, `" token"`) {
+			tokens++
+			if tokens == 1 {
 				r.waits = append(r.waits, time.Since(began))
 			}
 		}
 	}
+
 	if tokens != answerEvents {
 		return fmt.Errorf("%s answered %s with %d tokens, want %d: %s", r.name, res.Status, tokens, answerEvents, last)
 	}
@@ -118,7 +132,13 @@ func (r *route) ask(ctx context.Context, body []byte) error {
 
 // gateway measures the stand-in alone, and through a plain proxy, the service and LiteLLM.
 func (s *service) gateway(ctx context.Context, w io.Writer, o options) error {
-	routes := []*route{{name: "the backend alone", perRound: 50}, {name: "a plain Go proxy", perRound: 50}, {name: "bizra", perRound: 50, pid: s.pid}, {name: "LiteLLM", token: "sk-bench", perRound: 12}}
+	routes := []*route{
+		{name: "the backend alone", perRound: 50},
+		{name: "a plain Go proxy", perRound: 50},
+		{name: "bizra", perRound: 50, pid: s.pid},
+		{name: "LiteLLM", token: "sk-bench", perRound: 12},
+	}
+
 	for _, r := range routes {
 		l, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
 		if err != nil {
@@ -127,6 +147,7 @@ func (s *service) gateway(ctx context.Context, w io.Writer, o options) error {
 		r.address = l.Addr().String()
 		_ = l.Close() // only its port is needed
 	}
+
 	backend, port := "http://"+routes[0].address, func(r *route) string { return strings.TrimPrefix(r.address, "127.0.0.1:") }
 	self, err1 := os.Executable()
 	body, err2 := request()
@@ -134,32 +155,43 @@ func (s *service) gateway(ctx context.Context, w io.Writer, o options) error {
 	if err := errors.Join(err1, err2, err3); err != nil {
 		return err
 	}
+
 	for i, command := range map[int][]string{
 		0: {self, "serve", routes[0].address, ""}, 1: {self, "serve", routes[1].address, backend},
 		3: {o.liteLLM, "--config", s.path("litellm.yaml"), "--host", "127.0.0.1", "--port", port(routes[3])},
 	} {
 		c := exec.CommandContext(ctx, command[0], command[1:]...) //nolint:gosec // this program, and the one that the caller installed
-		c.Env, c.Stderr = []string{"HOME=" + s.home, "LITELLM_LOCAL_MODEL_COST_MAP=True", "LITELLM_LOG=ERROR", "LITELLM_MASTER_KEY=" + routes[3].token}, os.Stderr
+		c.Env = []string{
+			"HOME=" + s.home, "LITELLM_LOCAL_MODEL_COST_MAP=True", "LITELLM_LOG=ERROR",
+			"LITELLM_MASTER_KEY=" + routes[3].token,
+		}
+		c.Stderr = os.Stderr
 		if err := c.Start(); err != nil {
 			return err
 		}
 		defer func() { _, _ = c.Process.Kill(), c.Wait() }() //nolint:gocritic // all of them run until the end
 		routes[i].pid = c.Process.Pid
 	}
-	if routes[2].token, err1 = s.addBackend(ctx, port(routes[2]), backend); err1 != nil {
+
+	routes[2].token, err1 = s.addBackend(ctx, port(routes[2]), backend)
+	if err1 != nil {
 		return err1
 	}
 	if err := s.takeTurns(ctx, routes, body); err != nil {
 		return err
 	}
+
 	routes[0].micros *= float64(routes[0].perRound) / float64(3*routes[0].perRound+routes[3].perRound) // it has served all routes
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprintln(t, "\trequests\tfirst token p50 ms\tp99 ms\tadded p50 ms\tadded p99 ms\tcpu ms\t")
 	for _, r := range routes {
 		slices.Sort(r.waits)
-		p50, p99 := r.waitMillis(50), r.waitMillis(99)
-		fmt.Fprintf(t, "%s\t%d\t%.2f\t%.2f\t%.2f\t%.2f\t%.2f\t\n", r.name, len(r.waits), p50, p99, p50-routes[0].waitMillis(50), p99-routes[0].waitMillis(99), r.micros/1000/float64(len(r.waits)))
+		p50 := r.waitMillis(50)
+		p99 := r.waitMillis(99)
+		fmt.Fprintf(t, "%s\t%d\t%.2f\t%.2f\t%.2f\t%.2f\t%.2f\t\n",
+			r.name, len(r.waits), p50, p99, p50-routes[0].waitMillis(50), p99-routes[0].waitMillis(99), r.micros/1000/float64(len(r.waits)))
 	}
+
 	fmt.Fprintf(t, "\nA request has %d bytes, and its answer %d events. cpu is for one request; for bizra, it includes the recording and the region.\n", len(body), answerEvents)
 	return t.Flush()
 }
@@ -178,6 +210,7 @@ func (s *service) addBackend(ctx context.Context, port, backend string) (string,
 func (s *service) takeTurns(ctx context.Context, routes []*route, body []byte) (err error) {
 	starting, cancel := context.WithTimeout(ctx, 3*patience)
 	defer cancel()
+
 	for _, r := range routes {
 		for range 5 { // the first requests are slow
 			if err := proc.Poll(starting, "wait for "+r.name, func(ctx context.Context) error { return r.ask(ctx, body) }); err != nil {
@@ -185,6 +218,7 @@ func (s *service) takeTurns(ctx context.Context, routes []*route, body []byte) (
 			}
 		}
 	}
+
 	tally := func() (results int64) { // the first call notes the processor times, and the second what they grew by
 		_, failed := s.bizra(ctx, "hook", "flush")
 		for _, r := range routes {
@@ -195,6 +229,7 @@ func (s *service) takeTurns(ctx context.Context, routes []*route, body []byte) (
 		err = errors.Join(err, failed, unread)
 		return results
 	}
+
 	before := tally()
 	for round := range rounds {
 		for _, r := range routes {
@@ -207,6 +242,7 @@ func (s *service) takeTurns(ctx context.Context, routes []*route, body []byte) (
 			}
 		}
 	}
+
 	if got, want := tally()-before, int64(len(routes[2].waits)); err == nil && got != want {
 		return fmt.Errorf("bizra gave %d answers, and the ledger has %d", want, got)
 	}

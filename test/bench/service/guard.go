@@ -40,6 +40,7 @@ func (c *child) call() error {
 		`"tool":"query","input":{"q":"SELECT * FROM orders WHERE id = %d"},"declared":{"does":"reads","arguments":{"q":"sql"}}`,
 		`"tool":"refund","input":{"order":"A-%d","amount":19.99},"declared":{"does":"pays","label":"small"}`,
 	}[c.calls%3]
+
 	c.calls++
 	from := time.Now()
 	_, err := fmt.Fprintf(c.in, `{"id":%d,"op":"begin","agent":"bench","session":"s","call":"%d","folder":%q,%s}`+"\n", c.calls, c.calls, c.folder, fmt.Sprintf(tool, c.calls))
@@ -47,6 +48,7 @@ func (c *child) call() error {
 	if err != nil || err2 != nil || !strings.Contains(answer, `"decision":"allow"`) || strings.Contains(answer, `"warning"`) {
 		return errors.Join(fmt.Errorf("call %d was answered %q, want allow", c.calls, answer), err, err2)
 	}
+
 	allowed := time.Now()
 	_, err = fmt.Fprintf(c.in, `{"op":"finish","session":"s","call":"%d","output":%q}`+"\n", c.calls, strings.Repeat("a line that the tool printed\n", 20))
 	c.begins, c.finishes = append(c.begins, allowed.Sub(from)), append(c.finishes, time.Since(allowed))
@@ -55,7 +57,8 @@ func (c *child) call() error {
 
 // steady makes calls at a fixed rate, one after the other. After a delay it catches up.
 func (c *child) steady(ctx context.Context, rate int, duration time.Duration, each func()) error {
-	c.begins, c.finishes = nil, nil
+	c.begins = nil
+	c.finishes = nil
 	began := time.Now()
 	for at := time.Duration(0); at < duration; at += time.Second / time.Duration(rate) {
 		if err := errors.Join(periodic.Sleep(ctx, time.Until(began.Add(at))), c.call()); err != nil {
@@ -69,12 +72,14 @@ func (c *child) steady(ctx context.Context, rate int, duration time.Duration, ea
 // guard measures a steady load through bizra-guard. It fails unless the ledger then has each result once.
 func (s *service) guard(ctx context.Context, w io.Writer, o options) error {
 	process := exec.CommandContext(ctx, filepath.Join(s.programs, "bizra-guard")) //nolint:gosec // a program that the caller built
-	process.Env, process.Stderr = []string{"HOME=" + s.home}, os.Stderr
+	process.Env = []string{"HOME=" + s.home}
+	process.Stderr = os.Stderr
 	in, err1 := process.StdinPipe()
 	out, err2 := process.StdoutPipe()
 	if err := errors.Join(err1, err2, process.Start()); err != nil {
 		return err
 	}
+
 	c := &child{in: in, answers: bufio.NewReader(out), folder: filepath.Join(s.home, "project")}
 	if err := errors.Join(s.sustain(ctx, w, o, c), in.Close(), process.Wait()); err != nil {
 		return err
@@ -82,6 +87,7 @@ func (s *service) guard(ctx context.Context, w io.Writer, o options) error {
 	if _, err := s.bizra(ctx, "hook", "flush"); err != nil {
 		return err
 	}
+
 	results, err := s.results(ctx)
 	if err == nil && results != int64(c.calls) {
 		err = fmt.Errorf("%d calls were allowed, and the ledger has %d results", c.calls, results)
@@ -93,8 +99,11 @@ func (s *service) sustain(ctx context.Context, w io.Writer, o options, c *child)
 	if err := c.steady(ctx, 10, warmUp, func() {}); err != nil {
 		return err
 	}
+
 	fmt.Fprintln(w, "second  calls  not yet in the ledger")
-	began, warm, samples := time.Now(), c.calls, make(chan int, 1)
+	began := time.Now()
+	warm := c.calls
+	samples := make(chan int, 1)
 	var sampler errgroup.Group
 	sampler.Go(func() error { // beside the calls, so that it does not delay them
 		for calls := range samples {
@@ -106,19 +115,23 @@ func (s *service) sustain(ctx context.Context, w io.Writer, o options, c *child)
 		}
 		return nil
 	})
+
 	err := c.steady(ctx, o.rate, o.duration, func() {
 		if (c.calls-warm)%(o.rate*int(sampleEvery.Seconds())) == 0 && len(samples) == 0 {
 			samples <- c.calls
 		}
 	})
+
 	took := time.Since(began)
 	close(samples)
 	if err := errors.Join(err, sampler.Wait()); err != nil {
 		return err
 	}
+
 	slices.Sort(c.begins)
 	slices.Sort(c.finishes)
-	begin, finish := phase{waits: c.begins}, phase{waits: c.finishes}
+	begin := phase{waits: c.begins}
+	finish := phase{waits: c.finishes}
 	_, err = fmt.Fprintf(w, "\n%d calls in one session, %.0f a second\nbegin   p50 %.2f ms, p99 %.2f ms until the answer\nfinish  p50 %.2f ms, p99 %.2f ms until the line is written\n",
 		len(c.begins), float64(len(c.begins))/took.Seconds(), begin.waitMillis(50), begin.waitMillis(99), finish.waitMillis(50), finish.waitMillis(99))
 	return err

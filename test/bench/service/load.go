@@ -69,6 +69,7 @@ func (s *service) measure(ctx context.Context, l load) (p phase, err error) {
 	if err := errors.Join(err1, err2, err3); err != nil {
 		return p, err
 	}
+
 	r := &running{load: l, service: s, began: time.Now()}
 	var sent atomic.Bool
 	all, during := errgroup.WithContext(ctx)
@@ -82,6 +83,7 @@ func (s *service) measure(ctx context.Context, l load) (p phase, err error) {
 		p.answered = time.Since(r.began)
 		return err
 	})
+
 	all.Go(func() (err error) {
 		p.recorded, err = r.watch(during, before, &sent)
 		return err
@@ -89,17 +91,22 @@ func (s *service) measure(ctx context.Context, l load) (p phase, err error) {
 	if err := all.Wait(); err != nil {
 		return p, err
 	}
+
 	p.micros, err1 = proc.Micros(s.pid)
 	after, err2 := s.usage(ctx)
 	now, err3 := s.results(ctx)
 	if err := errors.Join(err1, err2, err3); err != nil {
 		return p, err
 	}
+
 	slices.Sort(r.waits)
-	p.calls, p.waits, p.micros = int64(len(r.waits)), r.waits, p.micros-micros
+	p.calls = int64(len(r.waits))
+	p.waits = r.waits
+	p.micros -= micros
 	p.usage = usage{entries: after.entries - before.entries, bytes: after.bytes - before.bytes}
 	if now-results != p.calls || p.calls == 0 || p.bytes <= 0 {
-		return p, fmt.Errorf("%d calls were answered, and the ledger has %d results in %d bytes of today's quota", p.calls, now-results, p.bytes)
+		return p, fmt.Errorf("%d calls were answered, and the ledger has %d results in %d bytes of today's quota",
+			p.calls, now-results, p.bytes)
 	}
 	return p, nil
 }
@@ -114,21 +121,25 @@ func (r *running) watch(ctx context.Context, before usage, sent *atomic.Bool) (g
 		if added := u.entries - before.entries; r.entries.Swap(added) != added {
 			grew = time.Since(r.began)
 		}
+
 		switch quiet := time.Since(r.began) - grew; {
 		case empty:
 			return grew, nil
 		case quiet > patience:
-			return 0, fmt.Errorf("the ledger has not grown for %v; the service's log says:\n%s", patience, r.service.log())
+			return 0, fmt.Errorf("the ledger has not grown for %v; the service's log says:\n%s",
+				patience, r.service.log())
 		case quiet > quietTime && sent.Load():
 			empty, err = r.service.outboxEmpty(ctx)
 		}
+
 		if err := errors.Join(err, periodic.Sleep(ctx, pollEvery)); err != nil {
 			return 0, err
 		}
 	}
 }
 
-// more reports whether a session may make another call. Under a sustained load it waits until the ledger has nearly caught up.
+// more reports whether a session may make another call. Under a sustained load it waits until the ledger has nearly
+// caught up.
 func (r *running) more(ctx context.Context) bool {
 	n := r.begun.Add(1)
 	if r.calls > 0 {
@@ -147,7 +158,8 @@ func (r *running) session(ctx context.Context) error {
 	id := rand.Text()
 	for n := 0; r.more(ctx); n++ {
 		for _, name := range []string{"PreToolUse", "PostToolUse"} {
-			e, from := event(r.service.home, name, id, n), time.Now()
+			e := event(r.service.home, name, id, n)
+			from := time.Now()
 			answer, err := r.send(ctx, e)
 			if err != nil || strings.TrimSpace(string(answer)) != "{}" {
 				return errors.Join(fmt.Errorf("%s of call %d was answered %q, want {}", name, n, answer), err)
@@ -162,6 +174,7 @@ func (r *running) session(ctx context.Context) error {
 			return err
 		}
 	}
+
 	return ctx.Err()
 }
 
@@ -169,17 +182,20 @@ func (r *running) session(ctx context.Context) error {
 func event(home, name, session string, n int) []byte {
 	project := home + "/project"
 	file := fmt.Sprintf("%s/part%d.go", project, n)
-	tool, input := "Bash", fmt.Sprintf(`{"command":"go test ./part%d && git status","description":"Run the tests"}`, n)
+	tool := "Bash"
+	input := fmt.Sprintf(`{"command":"go test ./part%d && git status","description":"Run the tests"}`, n)
 	switch n % 3 {
 	case 1:
 		tool, input = "Read", fmt.Sprintf(`{"file_path":%q}`, file)
 	case 2:
 		tool, input = "Edit", fmt.Sprintf(`{"file_path":%q,"old_string":"return nil","new_string":"return err"}`, file)
 	}
+
 	result := ""
 	if name == "PostToolUse" {
 		result = fmt.Sprintf(`,"tool_response":{"stdout":%q}`, strings.Repeat("a line that the tool printed\n", 20))
 	}
+
 	return fmt.Appendf(nil, `{"session_id":%q,"transcript_path":%q,"cwd":%q,"permission_mode":"default","hook_event_name":%q,"tool_name":%q,"tool_use_id":"toolu_%s_%d","tool_input":%s%s}`,
 		session, home+"/transcript.jsonl", project, name, tool, session, n, input, result)
 }

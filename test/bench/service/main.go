@@ -1,9 +1,9 @@
 // Command service measures how many tool calls the service of `bizra up` answers, and how many its region records.
 //
-// It drives only built programs, so it can compare two commits on one machine. Each load gets a new home in a temporary folder, with the
-// default constitution and higher quotas. A call is two events of Claude Code, PreToolUse and PostToolUse. A run fails unless every call
-// was allowed and the ledger has its result exactly once. With -guard it measures the door of the SDKs instead,
-// and with -gateway the gateway for models. It needs Linux.
+// It drives only built programs, so it can compare two commits on one machine. Each load gets a new home in a temporary
+// folder, with the default constitution and higher quotas. A call is two events of Claude Code, PreToolUse and
+// PostToolUse. A run fails unless every call was allowed and the ledger has its result exactly once. With -guard it
+// measures the door of the SDKs instead, and with -gateway the gateway for models. It needs Linux.
 package main
 
 import (
@@ -28,6 +28,7 @@ func main() {
 		fmt.Fprintln(os.Stderr, "bench:", serve(os.Args[2], os.Args[3]))
 		os.Exit(1)
 	}
+
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	err := run(ctx, os.Args[1:], os.Stdout, os.Stderr)
 	stop()
@@ -62,6 +63,7 @@ func parse(args []string, stderr io.Writer) (o options, err error) {
 	if f.NArg() > 0 || o.sessions < 1 || o.sessions > sessionsMax || o.calls < callsMin || o.duration <= 0 {
 		return o, fmt.Errorf("want no arguments, 1 to %d sessions, %d calls or more and a duration above 0; -h lists the flags", sessionsMax, callsMin)
 	}
+
 	o.programs, err = filepath.Abs(o.programs)
 	return o, err
 }
@@ -76,13 +78,16 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(stdout, "%s, %d processors, programs of %s\n\n", proc.Field("cpuinfo", "model name"), runtime.NumCPU(), o.programs)
+
+	fmt.Fprintf(stdout, "%s, %d processors, programs of %s\n\n",
+		proc.Field("cpuinfo", "model name"), runtime.NumCPU(), o.programs)
 	if o.liteLLM != "" {
 		return withService(ctx, o, func(s *service) error { return s.gateway(ctx, stdout, o) })
 	}
 	if o.rate > 0 {
 		return withService(ctx, o, func(s *service) error { return s.guard(ctx, stdout, o) })
 	}
+
 	var hook phase
 	err = withService(ctx, o, func(s *service) (err error) {
 		hook, err = s.measure(ctx, load{sessions: 1, calls: o.calls, pause: hookPause, send: s.throughHook})
@@ -91,6 +96,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	if err != nil {
 		return err
 	}
+
 	fmt.Fprintf(stdout, "bizra-hook before a call, as a process: p50 %.1f ms, p99 %.1f ms (%d calls, with pauses of %v)\n\n",
 		hook.waitMillis(50), hook.waitMillis(99), hook.calls, hookPause)
 	t := tabwriter.NewWriter(stdout, 0, 0, 2, ' ', tabwriter.AlignRight)
@@ -100,9 +106,11 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 			return err
 		}
 	}
+
 	if err := t.Flush(); err != nil {
 		return err
 	}
+
 	_, err = fmt.Fprintf(stdout, legend, o.calls, o.duration, behindMax)
 	return err
 }
@@ -114,19 +122,31 @@ cpu ms      of the service with its region, for one recorded call; entries and b
 p50, p99    the wait for the decision on hook.sock, under that load
 `
 
-// hookPause is the time between two calls through bizra-hook. The service keeps up with it, so fast and slow programs get the same load.
+// hookPause is the time between two calls through bizra-hook. The service keeps up with it, so fast and slow programs
+// get the same load.
 const hookPause = 40 * time.Millisecond
 
 // row measures a burst and then a sustained load.
 func (s *service) row(ctx context.Context, w io.Writer, o options, sessions int) error {
-	burst, err := s.measure(ctx, load{sessions: sessions, calls: max(o.calls, callsMin*sessions), send: s.throughSocket})
+	burst, err := s.measure(ctx, load{
+		sessions: sessions,
+		calls:    max(o.calls, callsMin*sessions),
+		send:     s.throughSocket,
+	})
 	if err != nil {
 		return err
 	}
-	p, err := s.measure(ctx, load{sessions: sessions, duration: o.duration, entriesPerCall: (burst.entries + burst.calls/2) / burst.calls, send: s.throughSocket})
+
+	p, err := s.measure(ctx, load{
+		sessions:       sessions,
+		duration:       o.duration,
+		entriesPerCall: (burst.entries + burst.calls/2) / burst.calls,
+		send:           s.throughSocket,
+	})
 	if err != nil {
 		return err
 	}
+
 	calls := float64(p.calls)
 	_, err = fmt.Fprintf(w, "%d\t%.0f\t%.0f\t%.2f\t%.2f\t%.0f\t%.1f\t%.1f\t\n", sessions, float64(burst.calls)/burst.answered.Seconds(), calls/p.recorded.Seconds(),
 		p.micros/1000/calls, float64(p.entries)/calls, float64(p.bytes)/calls, p.waitMillis(50), p.waitMillis(99))

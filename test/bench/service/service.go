@@ -38,9 +38,11 @@ func withService(ctx context.Context, o options, use func(*service) error) (err 
 		_, stopped := s.bizra(context.WithoutCancel(ctx), "down")
 		err = errors.Join(err, stopped, os.RemoveAll(s.home))
 	}()
+
 	if s.home, err = filepath.Abs(s.home); err != nil {
 		return err
 	}
+
 	s.node.Transport = &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "unix", s.path("node.sock"))
 	}}
@@ -59,6 +61,7 @@ func (s *service) start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	raised := strings.NewReplacer("proofs_per_minute: ", "proofs_per_minute: 100", "proofs_per_day: ", "proofs_per_day: 100", "bytes_per_minute: ", "bytes_per_minute: 100",
 		"bytes_per_day: ", "bytes_per_day: 100", "open_registration: false", "open_registration: true").Replace(string(law))
 	err = errors.Join(os.Setenv("HOME", s.home), // the service answers only hooks with the same home
@@ -75,6 +78,7 @@ func (s *service) start(ctx context.Context) error {
 	if _, err := s.bizra(ctx, "up", "--yes"); err != nil {
 		return err
 	}
+
 	var status struct{ Process int }
 	err = s.ask(ctx, &status, "status")
 	s.pid = status.Process
@@ -116,7 +120,8 @@ func (s *service) throughHook(ctx context.Context, event []byte) ([]byte, error)
 	return s.run(ctx, event, "bizra-hook", "--cli", "claude")
 }
 
-// throughSocket sends an event as bizra-hook does. Starting that program for each event would take most of the processors.
+// throughSocket sends an event as bizra-hook does. Starting that program for each event would take most of the
+// processors.
 func (s *service) throughSocket(_ context.Context, event []byte) ([]byte, error) {
 	a, err := relay.Ask(s.path(""), relay.Caller{CLI: "claude", Parent: os.Getpid()}, event)
 	if err != nil {
@@ -141,11 +146,13 @@ func (s *service) get(ctx context.Context, into any, path, query string) error {
 	if err != nil {
 		return err
 	}
+
 	res, err := s.node.Do(req)
 	if err != nil {
 		return err
 	}
 	defer res.Body.Close()
+
 	body, err := io.ReadAll(res.Body)
 	if err != nil || res.StatusCode != http.StatusOK {
 		return errors.Join(fmt.Errorf("GET /v1/%s: %s: %.400s", path, res.Status, body), err)
@@ -168,6 +175,7 @@ func (s *service) usage(ctx context.Context) (u usage, err error) {
 		}
 		s.agent = list.Agents[0].ID
 	}
+
 	var agent struct {
 		Accepted int64
 		Quotas   struct{ Day struct{ Bytes int64 } }
@@ -184,9 +192,11 @@ func (s *service) results(ctx context.Context) (n int64, err error) {
 			Nodes   int
 		}
 	}
+
 	if err := s.get(ctx, &list, "sessions", "&limit=500"); err != nil {
 		return 0, err
 	}
+
 	for _, session := range list.Sessions {
 		for from := 0; from < session.Nodes; {
 			var history struct{ Nodes []struct{ State string } }
@@ -201,5 +211,6 @@ func (s *service) results(ctx context.Context) (n int64, err error) {
 			from += max(1, len(history.Nodes))
 		}
 	}
+
 	return n, nil
 }

@@ -1,5 +1,5 @@
-// Package services tests nodes with third-party services: an OpenID Connect provider, and the receiver of an OpenTelemetry
-// collector. It is a separate module, so that bizra does not depend on them.
+// Package services tests nodes with third-party services: an OpenID Connect provider, and the receiver of an
+// OpenTelemetry collector. It is a separate module, so that bizra does not depend on them.
 package services
 
 import (
@@ -32,6 +32,7 @@ func run(m *testing.M) int {
 		return 1
 	}
 	defer os.RemoveAll(dir)
+
 	bizra = filepath.Join(dir, "bizra")
 	build := exec.Command("go", "build", "-ldflags", "-s -w", "-o", bizra, "./cmd/bizra")
 	build.Dir = "../../.."
@@ -75,6 +76,7 @@ func (r *region) start(i int, http string, options ...string) (url string) {
 	if r.first != "" {
 		args = append(args, "--join", r.first)
 	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	node := exec.CommandContext(ctx, bizra, args...)
 	node.Cancel = func() error { return node.Process.Signal(os.Interrupt) }
@@ -87,6 +89,7 @@ func (r *region) start(i int, http string, options ...string) (url string) {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	r.t.Cleanup(func() {
 		cancel()
 		_ = node.Wait() // the test interrupted it
@@ -99,6 +102,7 @@ func (r *region) start(i int, http string, options ...string) (url string) {
 	if r.first == "" {
 		r.first = fields[2]
 	}
+
 	r.nodes = append(r.nodes, fields[3])
 	return fields[3]
 }

@@ -32,6 +32,7 @@ func startProvider(t *testing.T, callbacks ...string) (issuer string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	issuer = "http://localhost:" + port
 	storage.RegisterClients(storage.WebClient(clientID, secret, callbacks...))
 	s.Config.Handler = exampleop.SetupServer(issuer, storage.NewStorage(storage.NewUserStore(issuer)), slog.New(slog.DiscardHandler), false)
@@ -61,15 +62,18 @@ func (b *browser) visit(method, target string, form url.Values) (at *url.URL, st
 	if err != nil {
 		b.t.Fatal(err)
 	}
+
 	r.Header.Set("Accept", "text/html")
 	if form != nil {
 		r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 	}
+
 	res, err := b.Do(r)
 	if err != nil {
 		b.t.Fatal(err)
 	}
 	defer res.Body.Close()
+
 	page, err := io.ReadAll(res.Body)
 	if err != nil {
 		b.t.Fatal(err)
@@ -84,7 +88,11 @@ func (b *browser) signIn(target, user string) (at *url.URL, status int, text str
 	if form.Path != "/login/username" {
 		b.t.Fatalf("%s leads to %s: %d\n%s", target, form, status, text)
 	}
-	return b.visit(http.MethodPost, form.Scheme+"://"+form.Host+form.Path, url.Values{"username": {user}, "password": {"verysecure"}, "id": {form.Query().Get("authRequestID")}})
+	return b.visit(http.MethodPost, form.Scheme+"://"+form.Host+form.Path, url.Values{
+		"username": {user},
+		"password": {"verysecure"},
+		"id":       {form.Query().Get("authRequestID")},
+	})
 }
 
 func TestLogin(t *testing.T) {
@@ -132,17 +140,21 @@ func TestLogin(t *testing.T) {
 			if sent != token {
 				want = http.StatusUnauthorized
 			}
+
 			r, err := http.NewRequest(http.MethodGet, node+path, nil)
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			r.Header.Set("Authorization", "Bearer "+sent)
 			res, err := http.DefaultClient.Do(r)
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			text, _ := io.ReadAll(res.Body)
-			if _ = res.Body.Close(); res.StatusCode != want {
+			_ = res.Body.Close()
+			if res.StatusCode != want {
 				t.Errorf("GET %s with a token: %s, want %d\n%s", path, res.Status, want, text)
 			}
 		}
@@ -159,15 +171,25 @@ func tokenOf(t *testing.T, issuer, callback string) string {
 	if _, _, text := newBrowser(t).visit(http.MethodGet, issuer+"/.well-known/openid-configuration", nil); json.Unmarshal([]byte(text), &endpoints) != nil {
 		t.Fatal(text)
 	}
-	query := url.Values{"client_id": {clientID}, "response_type": {"code"}, "scope": {"openid"}, "redirect_uri": {callback}, "state": {"s"}}
+
+	query := url.Values{
+		"client_id":     {clientID},
+		"response_type": {"code"},
+		"scope":         {"openid"},
+		"redirect_uri":  {callback},
+		"state":         {"s"},
+	}
+
 	at, _, text := newBrowser(t).signIn(endpoints.Authorize+"?"+query.Encode(), "test-user@localhost")
 	if at.Query().Get("code") == "" {
 		t.Fatalf("no code at %s\n%s", at, text)
 	}
+
 	r, err := http.NewRequest(http.MethodPost, endpoints.Token, strings.NewReader(url.Values{"grant_type": {"authorization_code"}, "code": {at.Query().Get("code")}, "redirect_uri": {callback}}.Encode()))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 	r.SetBasicAuth(clientID, secret)
 	res, err := http.DefaultClient.Do(r)
@@ -175,6 +197,7 @@ func tokenOf(t *testing.T, issuer, callback string) string {
 		t.Fatal(err)
 	}
 	defer res.Body.Close()
+
 	var answer struct {
 		Token string `json:"id_token"`
 	}

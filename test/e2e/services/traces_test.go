@@ -39,6 +39,7 @@ func startReceiver(t *testing.T) (address string, received *consumertest.TracesS
 			t.Error(err)
 		}
 	})
+
 	return address, received
 }
 
@@ -88,19 +89,24 @@ func TestTraceOfAProof(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		req.Header.Set("Traceparent", parent)
 		res, err := http.DefaultClient.Do(req)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _ = res.Body.Close(); res.StatusCode != http.StatusOK {
+
+		_ = res.Body.Close()
+		if res.StatusCode != http.StatusOK {
 			t.Fatalf("the proof is answered %s", res.Status)
 		}
 	}
 	send(proof, "00-"+traceID+"-"+clientSpan+"-01")
 	send(proof, "00-"+strings.Repeat("1", 32)+"-"+clientSpan+"-00") // this client does not record the trace
 
-	want := []string{"POST /v1/proofs", "forward", "verify", "wait for a log entry", "commit", "apply", "seal", "certify"}
+	want := []string{
+		"POST /v1/proofs", "forward", "verify", "wait for a log entry", "commit", "apply", "seal", "certify",
+	}
 	var steps []step
 	eventually(t, "all steps have arrived", func() bool {
 		steps = stepsOf(received)
@@ -112,7 +118,8 @@ func TestTraceOfAProof(t *testing.T) {
 			t.Errorf("%s belongs to trace %s", s.name, s.span.TraceID())
 		}
 		if s.span.EndTimestamp() < s.span.StartTimestamp() || s.span.Status().Code() == ptrace.StatusCodeError {
-			t.Errorf("%s: %v to %v, %s", s.name, s.span.StartTimestamp(), s.span.EndTimestamp(), s.span.Status().Message())
+			t.Errorf("%s: %v to %v, %s",
+				s.name, s.span.StartTimestamp(), s.span.EndTimestamp(), s.span.Status().Message())
 		}
 		byName[s.name] = s
 	}

@@ -67,6 +67,7 @@ func Samples(t testing.TB, registry prometheus.Gatherer, name, label string) (co
 			}
 		}
 	}
+
 	t.Fatalf("there is no histogram %s with the label %q: %v", name, label, err)
 	return 0, 0
 }

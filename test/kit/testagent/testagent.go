@@ -52,6 +52,7 @@ func Serve(socket string, answer func(net.Conn)) (*Agent, error) {
 	if err != nil {
 		return nil, fmt.Errorf("start an agent: %w", err)
 	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	a := &Agent{stop: func() { _ = listener.Close(); cancel() }}
 	a.calls.Go(func() {
@@ -63,6 +64,7 @@ func Serve(socket string, answer func(net.Conn)) (*Agent, error) {
 			})
 		}
 	})
+
 	return a, nil
 }
 

@@ -1,5 +1,5 @@
-// Package testhosts gives the nodes of one region hosts, to test the protocols between them: real libp2p hosts on loopback, or hosts in
-// memory for tests in virtual time.
+// Package testhosts gives the nodes of one region hosts, to test the protocols between them: real libp2p hosts on
+// loopback, or hosts in memory for tests in virtual time.
 package testhosts
 
 import (
@@ -50,7 +50,9 @@ func New(t testing.TB, voters, members int) *Region {
 func InMemory(t testing.TB, voters, members int) *Region {
 	t.Helper()
 	network := memnet.New(memnet.Config{Latency: func(_, _ peer.ID) time.Duration { return time.Millisecond }})
-	return newRegion(t, voters, members, func(key *pci.PrivateKey) (host.Host, error) { return network.NewHost(p2p.HostKey(key)) })
+	return newRegion(t, voters, members, func(key *pci.PrivateKey) (host.Host, error) {
+		return network.NewHost(p2p.HostKey(key))
+	})
 }
 
 // NewHost adds a host to the region's network, until the test ends.
@@ -71,6 +73,7 @@ func newRegion(t testing.TB, voters, members int, newHost func(*pci.PrivateKey) 
 	for i := range members {
 		keys = append(keys, fsmtest.Key(fmt.Sprintf("member-%d", i)))
 	}
+
 	var ids []peer.ID
 	for _, key := range keys {
 		n := &Node{Key: key, Host: r.NewHost(t, key)}
@@ -81,6 +84,7 @@ func newRegion(t testing.TB, voters, members int, newHost func(*pci.PrivateKey) 
 		r.Nodes = append(r.Nodes, n)
 		ids = append(ids, n.ID())
 	}
+
 	peers := p2p.NewRaftPeers(ids[:voters], ids[voters:])
 	for _, n := range r.Nodes {
 		n.Raft.Store(&peers)
@@ -88,6 +92,7 @@ func newRegion(t testing.TB, voters, members int, newHost func(*pci.PrivateKey) 
 			n.Host.Peerstore().AddAddrs(other.ID(), other.Host.Addrs(), peerstore.PermanentAddrTTL)
 		}
 	}
+
 	return r
 }
 

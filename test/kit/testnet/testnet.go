@@ -1,5 +1,5 @@
-// Package testnet creates a federation on an in-memory network, for tests in virtual time. It provides hosts, access rules and links, but
-// no nodes.
+// Package testnet creates a federation on an in-memory network, for tests in virtual time. It provides hosts, access
+// rules and links, but no nodes.
 package testnet
 
 import (
@@ -45,8 +45,8 @@ type Node struct {
 	Access *p2p.Access
 }
 
-// New creates a federation with regions a, b, c and so on, each with the given numbers of voters and members. It panics if the arguments
-// are invalid.
+// New creates a federation with regions a, b, c and so on, each with the given numbers of voters and members. It panics
+// if the arguments are invalid.
 func New(regions, voters, members int) *Net {
 	n := &Net{Fed: fsmtest.New(regions, voters), Nodes: make(map[string][]*Node), regions: make(map[peer.ID]string)}
 	n.Net = memnet.New(memnet.Config{Latency: n.latency, Tap: func(from, to peer.ID, proto protocol.ID, data []byte) {
@@ -54,17 +54,26 @@ func New(regions, voters, members int) *Net {
 			n.Tap(from, to, proto, data)
 		}
 	}})
+
 	for _, r := range n.Fed.Document.Regions {
 		keys := append([]*pci.PrivateKey(nil), n.Fed.Nodes[r.Name]...)
 		for i := range members {
 			keys = append(keys, fsmtest.Key(fmt.Sprintf("%s-member-%d", r.Name, i)))
 		}
+
 		for i, k := range keys {
-			n.Nodes[r.Name] = append(n.Nodes[r.Name], &Node{Region: r.Name, Index: i, Voter: i < voters, Host: n.NewHost(r.Name, k)})
+			n.Nodes[r.Name] = append(n.Nodes[r.Name], &Node{
+				Region: r.Name,
+				Index:  i,
+				Voter:  i < voters,
+				Host:   n.NewHost(r.Name, k),
+			})
 		}
+
 		ids := IDs(n.Nodes[r.Name])
 		n.SetRaft(r.Name, func() p2p.RaftPeers { return p2p.NewRaftPeers(ids[:voters], ids[voters:]) })
 	}
+
 	return n
 }
 
@@ -94,7 +103,11 @@ func (n *Net) NewHost(region string, key *pci.PrivateKey) *memnet.Host {
 // SetRaft gives the nodes of a region access rules for a Raft configuration.
 func (n *Net) SetRaft(region string, raft func() p2p.RaftPeers) {
 	for _, x := range n.Nodes[region] {
-		access := p2p.NewAccess(p2p.AccessConfig{Region: region, Logger: Quiet(), Raft: func() (p2p.RaftPeers, bool) { return raft(), true }})
+		access := p2p.NewAccess(p2p.AccessConfig{
+			Region: region,
+			Logger: Quiet(),
+			Raft:   func() (p2p.RaftPeers, bool) { return raft(), true },
+		})
 		must(access.SetDocument(n.Fed.Document))
 		x.Access = access
 	}
@@ -115,8 +128,9 @@ func (n *Net) Connect(a, b *Node) {
 	must(a.Host.Connect(context.Background(), peer.AddrInfo{ID: b.Host.ID()}))
 }
 
-// ConnectAll connects nodes as package p2p does: the voters of a region with each other, each member with a voter and with the next
-// member, and each region's first voter with two nodes of each other region. It skips the nodes in leaveOut.
+// ConnectAll connects nodes as package p2p does: the voters of a region with each other, each member with a voter and
+// with the next member, and each region's first voter with two nodes of each other region. It skips the nodes in
+// leaveOut.
 func (n *Net) ConnectAll(leaveOut ...*Node) {
 	connect := func(a, b *Node) {
 		if !slices.Contains(leaveOut, a) && !slices.Contains(leaveOut, b) {
@@ -137,6 +151,7 @@ func (n *Net) ConnectAll(leaveOut ...*Node) {
 				members = append(members, x)
 			}
 		}
+
 		for i, m := range members {
 			if len(voters) > 0 {
 				n.Connect(m, voters[i%len(voters)])
@@ -145,6 +160,7 @@ func (n *Net) ConnectAll(leaveOut ...*Node) {
 				n.Connect(m, next)
 			}
 		}
+
 		for region, others := range n.Nodes {
 			if region != nodes[0].Region {
 				connect(nodes[0], others[1])
@@ -154,12 +170,14 @@ func (n *Net) ConnectAll(leaveOut ...*Node) {
 	}
 }
 
-// CutOff cuts all links between a region and the others, or restores all links. With hangUp, it also closes the connections.
+// CutOff cuts all links between a region and the others, or restores all links. With hangUp, it also closes the
+// connections.
 func (n *Net) CutOff(region string, cut, hangUp bool) {
 	if !cut {
 		n.Net.Partition(nil)
 		return
 	}
+
 	n.Net.Partition(func(from, to peer.ID) bool { return (n.regions[from] == region) != (n.regions[to] == region) })
 	for _, x := range n.Nodes[region] {
 		for _, other := range x.Host.Network().Peers() {

@@ -1,5 +1,5 @@
-// Package testregion runs the state machine of one region in memory. It has the keys of the other regions, so that tests can
-// create real ledgers, certificates and bundles. Only tests import it.
+// Package testregion runs the state machine of one region in memory. It has the keys of the other regions, so that
+// tests can create real ledgers, certificates and bundles. Only tests import it.
 package testregion
 
 import (
@@ -129,11 +129,12 @@ func Cosign(t testing.TB, fed *fsmtest.Federation, c *checkpoint.Checkpoint) map
 		must(t, err)
 		lines[name] = line
 	}
+
 	return lines
 }
 
-// Bundle returns the bundle of an entry. With a session, it returns the bundle of the last sealed entry that changed the
-// session, with the session's state.
+// Bundle returns the bundle of an entry. With a session, it returns the bundle of the last sealed entry that changed
+// the session, with the session's state.
 func (r *Region) Bundle(seal *fsm.Seal, index int64, session string) *certificate.Bundle {
 	r.t.Helper()
 	b := &certificate.Bundle{Certificate: r.Certify(seal)}
@@ -143,13 +144,14 @@ func (r *Region) Bundle(seal *fsm.Seal, index int64, session string) *certificat
 		must(r.t, err)
 		index = b.State.Index
 	}
+
 	b.Entry, err = certificate.Include(r.View().Ledger(), index, seal.Size)
 	must(r.t, err)
 	return b
 }
 
-// Anchor registers a child in a new region a of a parent, and anchors the certificate of the child's bundle there. It returns the
-// bundle through the parent.
+// Anchor registers a child in a new region a of a parent, and anchors the certificate of the child's bundle there. It
+// returns the bundle through the parent.
 func Anchor(t testing.TB, parent *fsmtest.Federation, child *fsmtest.Child, b *certificate.Bundle) *certificate.Bundle {
 	t.Helper()
 	r := New(t, parent, "a")
@@ -157,8 +159,11 @@ func Anchor(t testing.TB, parent *fsmtest.Federation, child *fsmtest.Child, b *c
 	sender := child.Sender("a", parent.Document, r.Now)
 	sender.Follow(parent.Document)
 	anchored := r.Accept(sender.Sign(fsm.ActionChildAnchor, fsm.AnchorData(r.Name, child.Name, b.Certificate, nil), ""))
-	above, through := r.Bundle(r.Seal(), anchored.Index, ""), *b
-	through.Certificate, through.Documents, through.Anchors = above.Certificate, nil, append([]certificate.Included{above.Entry}, b.Anchors...)
+	above := r.Bundle(r.Seal(), anchored.Index, "")
+	through := *b
+	through.Certificate = above.Certificate
+	through.Documents = nil
+	through.Anchors = append([]certificate.Included{above.Entry}, b.Anchors...)
 	return &through
 }
 

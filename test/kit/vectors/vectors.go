@@ -18,11 +18,13 @@ func Load(t testing.TB, name string, dst any) {
 	if err != nil {
 		t.Fatalf("finding the vectors: %v", err)
 	}
+
 	f, err := os.Open(filepath.Join(dir, name)) //nolint:gosec // a test names the file
 	if err != nil {
 		t.Fatalf("reading vectors: %v", err)
 	}
 	defer f.Close()
+
 	decoder := json.NewDecoder(f)
 	decoder.UseNumber()
 	if err := decoder.Decode(dst); err != nil {
@@ -35,10 +37,12 @@ func folder() (string, error) {
 	if dir := os.Getenv("BIZRA_VECTORS"); dir != "" {
 		return dir, nil
 	}
+
 	dir, err := os.Getwd()
 	if err != nil {
 		return "", err
 	}
+
 	for {
 		_, err := os.Stat(filepath.Join(dir, "go.mod"))
 		if err == nil {

@@ -22,15 +22,19 @@ func toolOf(call int) tool {
 	inProject := func(does, what string) any { return map[string]any{"does": does, "what": what, "where": "project"} }
 	switch call % 3 {
 	case 0:
-		return tool{"bash", "execute", "transform", []any{inProject("read", "files"), inProject("run", "code"), inProject("write", "files")}}
+		return tool{
+			"bash", "execute", "transform",
+			[]any{inProject("read", "files"), inProject("run", "code"), inProject("write", "files")},
+		}
 	case 1:
 		return tool{"read", "read", "lookup", []any{inProject("read", "files")}}
 	}
+
 	return tool{"edit", "write", "transform", []any{inProject("write", "files")}}
 }
 
-// CallStep returns transition n of a session in which an agent calls one tool after the other. The first one is number 0, and follows
-// session.open. Like the hook by default, it has digests in place of a call's input and output.
+// CallStep returns transition n of a session in which an agent calls one tool after the other. The first one is number
+// 0, and follows session.open. Like the hook by default, it has digests in place of a call's input and output.
 func CallStep(id string, n int, head string) Step {
 	call := n / 2
 	t := toolOf(call)
@@ -42,19 +46,34 @@ func CallStep(id string, n int, head string) Step {
 		d := digest(of)
 		return map[string]any{"tool": t.name, "digest": d, "ref": d[:32]}
 	}
-	data, meta := map[string]any{}, map[string]any{}
+	data := map[string]any{}
+	meta := map[string]any{}
 	describe := func(to, verb, object, operationType, description string, input any) {
 		data["session"], data["to"], data["input"], data["meta"], meta["description"] = id, to, input, meta, description
 		data["operation"], data["intent"], data["operation_type"] = verb+"_"+object, verb+" "+object, operationType
 	}
 	if n%2 == 0 {
 		line := digest("line")
-		meta = map[string]any{"record": "digest", "at": "2026-03-02T12:00:00.000Z", "event": "PreToolUse", "cli": "claude-code", "cli_session": id,
-			"cli_version": "2.1.358", "person": "ada", "host": "laptop", "log": map[string]any{"id": line[:32], "digest": line},
-			"judged_by": digest("policy"), "folder": digest("folder"), "call": "toolu_" + line[:24], "permission_mode": "default"}
+		meta = map[string]any{
+			"record":          "digest",
+			"at":              "2026-03-02T12:00:00.000Z",
+			"event":           "PreToolUse",
+			"cli":             "claude-code",
+			"cli_session":     id,
+			"cli_version":     "2.1.358",
+			"person":          "ada",
+			"host":            "laptop",
+			"log":             map[string]any{"id": line[:32], "digest": line},
+			"judged_by":       digest("policy"),
+			"folder":          digest("folder"),
+			"call":            "toolu_" + line[:24],
+			"permission_mode": "default",
+		}
+
 		describe("computing", "use", t.name, t.operationType, "A tool call of an agent, as its CLI reported it before it ran.", sealed("input"))
 		data["task"], data["effects"] = t.task, t.effects
-		if data["via"] = []any{"committed", "active"}; call == 0 {
+		data["via"] = []any{"committed", "active"}
+		if call == 0 {
 			data["via"] = []any{"active"}
 		}
 	} else {
@@ -62,12 +81,14 @@ func CallStep(id string, n int, head string) Step {
 		describe("validated", "return", t.name, "read", "What a tool call of an agent returned, as its CLI reported it.", sealed("output"))
 		data["use"] = map[string]any{"tokens": 200, "time_ms": 120} // the hook reports no use, but other agents do
 	}
+
 	data["observation"] = 1.0
 	return Step{Action: "session.transition", Head: head, Data: data}
 }
 
-// CheckGated returns an error unless the details of an accepted proof show that it was a transition that went through the gates: the NTU
-// observed it, FATE passed it, and a step to computing got a budget. A benchmark counts only such proofs.
+// CheckGated returns an error unless the details of an accepted proof show that it was a transition that went through
+// the gates: the NTU observed it, FATE passed it, and a step to computing got a budget. A benchmark counts only such
+// proofs.
 func CheckGated(d *outcome.Details) error {
 	switch {
 	case d.Fate == nil || !d.Fate.Passed || d.NTU == nil:

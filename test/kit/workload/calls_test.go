@@ -51,7 +51,8 @@ func TestCallsPassEveryGate(t *testing.T) {
 		if last.State == "computing" {
 			budgets++
 			without := last
-			if without.Budget = nil; workload.CheckGated(&without) == nil {
+			without.Budget = nil
+			if workload.CheckGated(&without) == nil {
 				t.Errorf("step %d counts without a budget", n)
 			}
 		} else if before.Budget != nil && last.Budget.Left.Tokens < before.Budget.Left.Tokens {

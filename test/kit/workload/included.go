@@ -15,14 +15,16 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
-// Leaf returns the hash of the ledger entry that a receipt describes. A node with this leaf in its ledger has the envelope and the
-// outcome.
+// Leaf returns the hash of the ledger entry that a receipt describes. A node with this leaf in its ledger has the
+// envelope and the outcome.
 func Leaf(env *pci.Envelope, r *client.Receipt) (ledger.Hash, error) {
 	if r.Index == nil {
 		return ledger.Hash{}, fmt.Errorf("the receipt of %s names no entry", r.Digest)
 	}
-	e := fsm.Entry{Kind: fsm.EntryProof, Region: r.Region, Index: *r.Index, TimeMillis: int64(r.Time), Envelope: env,
-		Outcome: fsm.Outcome{Proof: outcome.Proof{Code: r.Code, Reason: r.Reason, Details: r.Details}}}
+	e := fsm.Entry{
+		Kind: fsm.EntryProof, Region: r.Region, Index: *r.Index, TimeMillis: int64(r.Time), Envelope: env,
+		Outcome: fsm.Outcome{Proof: outcome.Proof{Code: r.Code, Reason: r.Reason, Details: r.Details}},
+	}
 	return ledger.LeafHash(e.AppendCanonical(nil)), nil
 }
 
@@ -36,8 +38,8 @@ type Included struct {
 // asksMax is the number of concurrent requests.
 const asksMax = 8
 
-// CheckIncluded requests an inclusion proof for every acknowledged proof and verifies it. Use a client with one URL and Stale set, so that
-// the node answers from its own ledger.
+// CheckIncluded requests an inclusion proof for every acknowledged proof and verifies it. Use a client with one URL and
+// Stale set, so that the node answers from its own ledger.
 func CheckIncluded(ctx context.Context, node *client.Client, acked []Acked) (Included, error) {
 	found := Included{Roots: map[int64]string{}}
 	var mu sync.Mutex // guards found
@@ -54,6 +56,7 @@ func CheckIncluded(ctx context.Context, node *client.Client, acked []Acked) (Inc
 			return found.add(p)
 		})
 	}
+
 	err := asking.Wait()
 	return found, err
 }
@@ -74,12 +77,14 @@ func checkOne(ctx context.Context, node *client.Client, a Acked) (*client.Inclus
 	if err != nil {
 		return nil, err
 	}
+
 	leaf, err := Leaf(a.Envelope, &a.Receipt)
 	if err != nil {
 		return nil, err
 	}
 	if p.Index != *a.Receipt.Index || p.LeafHash != hex.EncodeToString(leaf[:]) {
-		return nil, fmt.Errorf("proof %x: the node has leaf %s at %d, the receipt makes leaf %x at %d", digest, p.LeafHash, p.Index, leaf, *a.Receipt.Index)
+		return nil, fmt.Errorf("proof %x: the node has leaf %s at %d, the receipt makes leaf %x at %d",
+			digest, p.LeafHash, p.Index, leaf, *a.Receipt.Index)
 	}
 	if err := p.Verify(); err != nil {
 		return nil, fmt.Errorf("proof %x: %w", digest, err)

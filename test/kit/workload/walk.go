@@ -10,8 +10,8 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
-// Walk is a session that an agent continues with the steps of [CallStep]. It signs them as a chain, so one request can have many.
-// After an error it is of no further use.
+// Walk is a session that an agent continues with the steps of [CallStep]. It signs them as a chain, so one request can
+// have many. After an error it is of no further use.
 type Walk struct {
 	ID    string
 	agent *Agent
@@ -41,10 +41,12 @@ func (a *Agent) OpenAll(ctx context.Context, ids []string) ([]*Walk, error) {
 	for i, id := range ids {
 		steps[i] = OpenStep(a.Known.Region, id)
 	}
+
 	acked, err := a.SubmitAll(ctx, steps)
 	if err != nil {
 		return nil, fmt.Errorf("open %d sessions: %w", len(ids), err)
 	}
+
 	walks := make([]*Walk, len(ids))
 	for i, id := range ids {
 		walks[i] = a.Walk(id, acked[i].Receipt.Head)
@@ -69,6 +71,7 @@ func StepAll(ctx context.Context, steps int, walks ...*Walk) ([]Acked, error) {
 	a := walks[0].agent
 	a.Record.sending(steps * len(walks))
 	defer a.Record.sending(-steps * len(walks))
+
 	acked, err := Continue(ctx, steps, walks, func(envelopes [][]byte) ([]client.ProofResult, error) {
 		return untilDecided(ctx, func() ([]client.ProofResult, error) {
 			if len(envelopes) > 1 {
@@ -78,6 +81,7 @@ func StepAll(ctx context.Context, steps int, walks ...*Walk) ([]Acked, error) {
 			return []client.ProofResult{{Receipt: r}}, err
 		})
 	})
+
 	a.Record.Add(acked...)
 	return acked, err
 }
@@ -85,16 +89,20 @@ func StepAll(ctx context.Context, steps int, walks ...*Walk) ([]Acked, error) {
 // repeatPause is the time before undecided steps are sent again.
 const repeatPause = 50 * time.Millisecond
 
-// Continue signs a number of steps for every session, and sends them in one request. It repeats the envelopes that stay undecided.
-// It fails unless every step is accepted and [CheckGated] agrees. send returns one result for each envelope.
-func Continue(ctx context.Context, steps int, walks []*Walk, send func(envelopes [][]byte) ([]client.ProofResult, error)) ([]Acked, error) {
-	acked, sent := make([]Acked, steps*len(walks)), time.Now()
+// Continue signs a number of steps for every session, and sends them in one request. It repeats the envelopes that stay
+// undecided. It fails unless every step is accepted and [CheckGated] agrees. send returns one result for each envelope.
+func Continue(
+	ctx context.Context, steps int, walks []*Walk, send func(envelopes [][]byte) ([]client.ProofResult, error),
+) ([]Acked, error) {
+	acked := make([]Acked, steps*len(walks))
+	sent := time.Now()
 	for i := range acked {
 		acked[i].Sent = sent
 		if err := walks[i/steps].sign(&acked[i]); err != nil {
 			return nil, err
 		}
 	}
+
 	for round := 0; ; round++ {
 		var envelopes [][]byte
 		for _, w := range walks {
@@ -102,6 +110,7 @@ func Continue(ctx context.Context, steps int, walks []*Walk, send func(envelopes
 				envelopes = append(envelopes, l.Submission)
 			}
 		}
+
 		if len(envelopes) == 0 {
 			return acked, nil
 		}
@@ -110,10 +119,12 @@ func Continue(ctx context.Context, steps int, walks []*Walk, send func(envelopes
 				return nil, err
 			}
 		}
+
 		results, err := send(envelopes)
 		if err != nil {
 			return nil, fmt.Errorf("continue session %s: %w", walks[0].ID, err)
 		}
+
 		for _, w := range walks {
 			n := len(w.chain.Pending())
 			if err := w.take(results[:n]); err != nil {
@@ -130,6 +141,7 @@ func (w *Walk) sign(a *Acked) error {
 	if err != nil {
 		return err
 	}
+
 	w.steps++
 	_, err = w.chain.Sign(client.Step[*Acked]{ID: a, Payload: p}, func(p *client.Payload) (*client.Proof, error) {
 		proof, err := w.agent.complete(p, "")
@@ -138,10 +150,12 @@ func (w *Walk) sign(a *Acked) error {
 		}
 		return proof, err
 	})
+
 	return err
 }
 
-// take settles the pending steps. A real client would wait or sign again after some refusals, but a test must notice them.
+// take settles the pending steps. A real client would wait or sign again after some refusals, but a test must notice
+// them.
 func (w *Walk) take(results []client.ProofResult) error {
 	now := time.Now()
 	for _, s := range w.chain.Take(results, now) {
@@ -153,10 +167,14 @@ func (w *Walk) take(results []client.ProofResult) error {
 		case s.Status != client.Recorded:
 			return errors.New("its receipt names no entry, or another proof")
 		}
+
 		if err := CheckGated(&s.Receipt.Details); err != nil {
 			return err
 		}
-		s.ID.Receipt, s.ID.At = *s.Receipt, now
+
+		s.ID.Receipt = *s.Receipt
+		s.ID.At = now
 	}
+
 	return nil
 }

@@ -1,8 +1,8 @@
-// Package workload submits proofs to a region as agents do, records what was acknowledged, and checks later that nodes still have it. The
-// demo, benchmarks and tests with real processes share it.
+// Package workload submits proofs to a region as agents do, records what was acknowledged, and checks later that nodes
+// still have it. The demo, benchmarks and tests with real processes share it.
 //
-// It submits the same bytes again until the region has decided. It trusts no node: an inclusion proof counts only if its leaf is the hash
-// of the entry computed from the signed envelope and the receipt.
+// It submits the same bytes again until the region has decided. It trusts no node: an inclusion proof counts only if
+// its leaf is the hash of the entry computed from the signed envelope and the receipt.
 package workload
 
 import (
@@ -117,14 +117,16 @@ func (a *Agent) Sign(s Step) (*pci.Envelope, error) {
 }
 
 func (a *Agent) complete(p *client.Payload, head string) (*client.Proof, error) {
-	known, signer := a.Known, a.Signer
+	known := a.Known
+	signer := a.Signer
 	known.StateHash = head
 	signer.Texts = cmp.Or(signer.Texts, client.TextsPlain) // so that one submission is one entry of Raft's log
 	return client.Complete(p, signer, known)
 }
 
-// Submit signs a step and submits it until it is decided. The error of a refused proof is a [*pci.Reject]; the receipt is returned as well
-// if there is one. Refused proofs are not recorded. Like any client, it opens a session again if the region has a new document.
+// Submit signs a step and submits it until it is decided. The error of a refused proof is a [*pci.Reject]; the receipt
+// is returned as well if there is one. Refused proofs are not recorded. Like any client, it opens a session again if
+// the region has a new document.
 func (a *Agent) Submit(ctx context.Context, s Step) (Acked, error) {
 	acked, err := a.submit(ctx, s)
 	if acked.Receipt.Reason != session.ReasonOtherDocument {
@@ -143,15 +145,19 @@ func (a *Agent) submit(ctx context.Context, s Step) (Acked, error) {
 	if err != nil {
 		return Acked{}, err
 	}
+
 	sent := time.Now()
 	a.Record.sending(1)
 	defer a.Record.sending(-1)
+
 	r, err := untilDecided(ctx, func() (*client.Receipt, error) { return a.Client.Submit(ctx, env.Canonical()) })
 	if err != nil {
 		return Acked{}, err
 	}
+
 	acked := Acked{Envelope: env, Receipt: *r, Sent: sent, At: time.Now()}
-	if err = r.Err(); err == nil {
+	err = r.Err()
+	if err == nil {
 		a.Record.Add(acked)
 	}
 	return acked, err
@@ -181,18 +187,23 @@ func (a *Agent) SubmitAll(ctx context.Context, steps []Step) ([]Acked, error) {
 		}
 		acked[i].Envelope, acked[i].Sent, wire[i] = env, sent, env.Canonical()
 	}
+
 	a.Record.sending(len(steps))
 	defer a.Record.sending(-len(steps))
+
 	outcomes, err := untilDecided(ctx, func() ([]client.ProofResult, error) { return a.Client.SubmitAll(ctx, wire) })
 	if err != nil {
 		return nil, err
 	}
+
 	for i, o := range outcomes {
 		if err := o.Err(); err != nil {
 			return nil, fmt.Errorf("proof %d of %d: %w", i+1, len(steps), err)
 		}
-		acked[i].Receipt, acked[i].At = *o.Receipt, time.Now()
+		acked[i].Receipt = *o.Receipt
+		acked[i].At = time.Now()
 	}
+
 	a.Record.Add(acked...)
 	return acked, nil
 }
@@ -202,12 +213,14 @@ func OpenStep(region, id string) Step {
 	return Step{Action: "session.open", Data: map[string]any{"region": region, "session": id}}
 }
 
-// TransitionStep returns a step from a head to a state. It has the description that FATE requires, and the effect that a step to computing
-// must declare.
+// TransitionStep returns a step from a head to a state. It has the description that FATE requires, and the effect that
+// a step to computing must declare.
 func TransitionStep(id, to, head, reason string) Step {
-	step := Step{Action: "session.transition", Head: head, Data: map[string]any{"session": id, "to": to, "reason": reason,
+	step := Step{Action: "session.transition", Head: head, Data: map[string]any{
+		"session": id, "to": to, "reason": reason,
 		"operation": "load_step", "operation_type": "control", "intent": "load step", "input": map[string]any{"to": to},
-		"meta": map[string]any{"description": "one step of a session under load"}}}
+		"meta": map[string]any{"description": "one step of a session under load"},
+	}}
 	if to == "computing" {
 		step.Data["effects"] = []any{map[string]any{"does": "run", "what": "code", "where": "project"}}
 	}
@@ -216,6 +229,8 @@ func TransitionStep(id, to, head, reason string) Step {
 
 // RegisterStep returns the step with which an operator registers an agent of type PAT.
 func RegisterStep(region, id string, key [32]byte) Step {
-	return Step{Action: "agent.register", Data: map[string]any{"region": region, "agent_id": id, "agent_type": pci.AgentPAT,
-		"public_key": hex.EncodeToString(key[:]), "owner": "owner of " + id}}
+	return Step{Action: "agent.register", Data: map[string]any{
+		"region": region, "agent_id": id, "agent_type": pci.AgentPAT,
+		"public_key": hex.EncodeToString(key[:]), "owner": "owner of " + id,
+	}}
 }

@@ -30,8 +30,8 @@ const (
 	exchangeTimeout = 5 * time.Second // for one exchange
 )
 
-// leaderCheckInterval returns how often the driver checks whether this node leads. With one voter the leader rarely changes, and fewer
-// wake-ups save a laptop's battery.
+// leaderCheckInterval returns how often the driver checks whether this node leads. With one voter the leader rarely
+// changes, and fewer wake-ups save a laptop's battery.
 func leaderCheckInterval(cfg *attest.Config) time.Duration {
 	if r, ok := cfg.Document.Region(cfg.Region); ok && len(r.Voters) == 1 {
 		return time.Second
@@ -48,16 +48,17 @@ type Config struct {
 	Access   *p2p.Access
 	// Leading reports whether this node leads its region's Raft. It is called every [leaderCheckInterval].
 	Leading func() bool
-	// Propose proposes a command to this region's Raft and returns when it is applied or lost. It is called concurrently, and must return when
-	// the context ends.
+	// Propose proposes a command to this region's Raft and returns when it is applied or lost. It is called
+	// concurrently, and must return when the context ends.
 	Propose func(ctx context.Context, command []byte) error
 	// Publish passes a message to gossip, which may lose it. It is called from one goroutine.
 	Publish func(topic attest.Topic, data []byte) error
-	// OnCertificate is called with each newer certificate, including this region's, and OnAlarm with each alarm, which is also logged. They must
-	// not block.
+	// OnCertificate is called with each newer certificate, including this region's, and OnAlarm with each alarm, which
+	// is also logged. They must not block.
 	OnCertificate func(attest.NewCertificate)
 	OnAlarm       func(attest.Alarm)
-	// OnFailure is called once if the machine's storage or keys fail, after which the driver does nothing. It must not call Close.
+	// OnFailure is called once if the machine's storage or keys fail, after which the driver does nothing. It must not
+	// call Close.
 	OnFailure func(error)
 
 	Wall    func() time.Time // wall clock
@@ -65,8 +66,8 @@ type Config struct {
 	Logger  *slog.Logger
 }
 
-// Driver runs one voter's machine until Close. It is safe for concurrent use. Only Close and Status block, Status for at most
-// [statusWait].
+// Driver runs one voter's machine until Close. It is safe for concurrent use. Only Close and Status block, Status for
+// at most [statusWait].
 type Driver struct {
 	cfg     Config
 	inbox   *inbox
@@ -96,10 +97,18 @@ type Driver struct {
 // New starts a driver. Close ends it.
 func New(cfg Config) (*Driver, error) {
 	d := &Driver{
-		cfg: cfg, inbox: &inbox{wake: make(chan struct{}, 1), questions: make(chan *question), waiting: waiting{agreed: -1}},
-		inUse: make(chan struct{}, 1), publish: make(chan attest.Publish, publishMax), agreed: -1, sealed: map[int64]time.Time{}, signed: make(chan struct{}, 1),
-		exchanges: map[string]bool{}, turns: map[string]int{}, proposals: make(chan struct{}, proposalsMax),
+		cfg:       cfg,
+		inbox:     &inbox{wake: make(chan struct{}, 1), questions: make(chan *question), waiting: waiting{agreed: -1}},
+		inUse:     make(chan struct{}, 1),
+		publish:   make(chan attest.Publish, publishMax),
+		agreed:    -1,
+		sealed:    map[int64]time.Time{},
+		signed:    make(chan struct{}, 1),
+		exchanges: map[string]bool{},
+		turns:     map[string]int{},
+		proposals: make(chan struct{}, proposalsMax),
 	}
+
 	d.ctx, d.cancel = context.WithCancel(context.Background())
 	d.signer = &signer{d: d, signer: cfg.Attest.Signer, signatures: map[string][]byte{}}
 	d.cfg.Attest.Signer = d.signer
@@ -108,6 +117,7 @@ func New(cfg Config) (*Driver, error) {
 		d.cancel()
 		return nil, err
 	}
+
 	d.status.Store(new(d.machine.Status()))
 	d.metrics = newMetrics(cfg.Metrics, d.Status)
 	d.server = d.serve()
@@ -125,28 +135,33 @@ func (d *Driver) Close() error {
 	return err
 }
 
-// statusWait limits how long Status waits for the machine, which may be busy for half a minute while a snapshot is installed.
+// statusWait limits how long Status waits for the machine, which may be busy for half a minute while a snapshot is
+// installed.
 const statusWait = 100 * time.Millisecond
 
 // Status returns the machine's status, or the previous one if the machine is busy.
 func (d *Driver) Status() attest.MachineStatus {
 	timer := time.NewTimer(statusWait)
 	defer timer.Stop()
+
 	select {
 	case d.inUse <- struct{}{}:
 		d.status.Store(new(d.machine.Status()))
 		<-d.inUse
 	case <-timer.C:
 	}
+
 	st := *d.status.Load()
 	st.Unsigned = d.signer.why()
 	return st
 }
 
 func (d *Driver) run() {
-	tick, look := time.NewTicker(tickInterval), time.NewTicker(leaderCheckInterval(&d.cfg.Attest))
+	tick := time.NewTicker(tickInterval)
+	look := time.NewTicker(leaderCheckInterval(&d.cfg.Attest))
 	defer tick.Stop()
 	defer look.Stop()
+
 	for {
 		var err error
 		select {
@@ -162,6 +177,7 @@ func (d *Driver) run() {
 		case q := <-d.inbox.questions:
 			err = d.answer(q)
 		}
+
 		if err == nil {
 			err = d.checkLeading()
 		}
@@ -191,32 +207,38 @@ func (d *Driver) processInbox() error {
 	for _, region := range got.ended {
 		delete(d.exchanges, region)
 	}
+
 	if got.lost {
 		if err := d.restart(); err != nil {
 			return err
 		}
 	}
+
 	events := got.applied
 	if got.agreed > d.agreed {
 		d.noteAgreed(got.agreed)
 		events = append(events, attest.Agreed{Number: got.agreed})
 	}
+
 	events = slices.Concat(events, got.mirrors, got.answers, got.received)
 	for _, ev := range events {
 		if err := d.step(ev); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
-// restart replaces the machine by one that reads the applied records, because some results were dropped or a snapshot was installed.
+// restart replaces the machine by one that reads the applied records, because some results were dropped or a snapshot
+// was installed.
 func (d *Driver) restart() error {
 	d.cfg.Logger.Warn("restarting attestation from the applied records, because it missed some results")
 	machine, err := attest.New(d.cfg.Attest, d.wallMillis())
 	if err != nil {
 		return err
 	}
+
 	d.inUse <- struct{}{}
 	d.machine = machine
 	<-d.inUse
@@ -228,7 +250,8 @@ func (d *Driver) restart() error {
 }
 
 func (d *Driver) noteAgreed(number int64) {
-	now, first := time.Now(), d.agreed+1
+	now := time.Now()
+	first := d.agreed + 1
 	if first == 0 {
 		first = d.machine.Status().Certified // the seals before it were measured before this node started
 	}
@@ -249,11 +272,13 @@ func (d *Driver) step(ev attest.Event) error {
 	if err != nil {
 		return err
 	}
+
 	for _, o := range out {
 		if err := d.perform(o); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 

@@ -49,6 +49,7 @@ func metric(t *testing.T, r *prometheus.Registry, name, label string) float64 {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, family := range families {
 		if family.GetName() != name {
 			continue
@@ -64,6 +65,7 @@ func metric(t *testing.T, r *prometheus.Registry, name, label string) float64 {
 			}
 		}
 	}
+
 	return 0
 }
 
@@ -76,9 +78,11 @@ func TestGossipAlone(t *testing.T) {
 			t.Logf("certificate %d after %v", n, took)
 			testnet.Pass(5 * time.Second)
 		}
+
 		if asked := f.exchanged("asked") + f.exchanged("failed"); asked != 0 {
 			t.Errorf("%v exchanges were asked for although gossip worked", asked)
 		}
+
 		for _, v := range f.zones["a"].voters {
 			// A follower may learn of the majority's agreement only after the certificate. It then measures nothing.
 			if n := metric(t, v.registry, "bizra_attest_certificate_seconds", ""); n > 3 || n < 3 && f.zones["a"].leads(v) {
@@ -90,6 +94,7 @@ func TestGossipAlone(t *testing.T) {
 				}
 			}
 		}
+
 		if n := metric(t, f.zones["b"].voters[0].registry, "bizra_attest_voted_entries", "a"); n != 4 {
 			t.Errorf("b voted for %v entries of a, want 4", n)
 		}
@@ -105,6 +110,7 @@ func TestARestartedVoterMeasuresNoOldCertificates(t *testing.T) {
 				leader.stop()
 				leader.start()
 			}
+
 			testnet.Pass(5 * time.Second)
 			before := metric(t, leader.registry, "bizra_attest_certificate_seconds", "")
 			z.seal()
@@ -123,7 +129,9 @@ func TestStreamsAlone(t *testing.T) {
 		for _, name := range []string{"a", "c"} {
 			f.zones[name].seal()
 		}
-		took := f.within(time.Minute, "certificates of a and c", func() bool { return f.zones["a"].certified(1) && f.zones["c"].certified(1) })
+		took := f.within(time.Minute, "certificates of a and c", func() bool {
+			return f.zones["a"].certified(1) && f.zones["c"].certified(1)
+		})
 		t.Logf("after %v, %v exchanges", took, f.exchanged("asked"))
 		if f.exchanged("asked") == 0 || f.exchanged("answered") == 0 {
 			t.Error("there were no exchanges")
@@ -139,6 +147,7 @@ func TestLeaderIsReached(t *testing.T) {
 			z.lead(z.voters[2])
 			z.voters[0].stop()
 		}
+
 		f.zones["a"].seal()
 		took := f.within(2*time.Minute, "a certificate", func() bool { return f.zones["a"].certified(1) })
 		t.Logf("after %v", took)
@@ -148,7 +157,8 @@ func TestLeaderIsReached(t *testing.T) {
 	})
 }
 
-// TestExchangesTakeTurns: if the first voter of a region is down and its leader starts no exchange, another voter is asked.
+// TestExchangesTakeTurns: if the first voter of a region is down and its leader starts no exchange, another voter is
+// asked.
 func TestExchangesTakeTurns(t *testing.T) {
 	virtual(t, 4, false, func(t *testing.T, f *testFederation) {
 		for _, name := range []string{"b", "c", "d"} {
@@ -180,6 +190,7 @@ func TestLeaderChangesAndRestarts(t *testing.T) {
 				}
 				testnet.Pass(700 * time.Millisecond)
 			}
+
 			f.within(2*time.Minute, "a certificate", func() bool { return f.zones["a"].certified(n + 1) })
 		}
 	})
@@ -194,6 +205,7 @@ func TestRegionCutOff(t *testing.T) {
 		if f.zones["a"].certified(1) {
 			t.Fatal("a region that is cut off has a certificate")
 		}
+
 		f.net.CutOff("a", false, false)
 		for _, a := range f.zones["a"].voters {
 			for _, b := range f.all() {
@@ -202,13 +214,14 @@ func TestRegionCutOff(t *testing.T) {
 				}
 			}
 		}
+
 		took := f.within(time.Minute, "a certificate after the cut", func() bool { return f.zones["a"].certified(1) })
 		t.Logf("certified %v after the cut was healed", took)
 	})
 }
 
-// TestSlowOwnerLosesNothingThatCounts: while the owning goroutine is blocked, the queue of events stays bounded. Afterward, the machine
-// knows everything that was applied.
+// TestSlowOwnerLosesNothingThatCounts: while the owning goroutine is blocked, the queue of events stays bounded.
+// Afterward, the machine knows everything that was applied.
 func TestSlowOwnerLosesNothingThatCounts(t *testing.T) {
 	virtual(t, 4, true, func(t *testing.T, f *testFederation) {
 		v := f.zones["b"].voters[0]
@@ -220,25 +233,31 @@ func TestSlowOwnerLosesNothingThatCounts(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		v.d = d
 		testnet.Pass(time.Second)
 		for range appliedMax + 10 {
 			d.Applied(&fsm.Result{Attested: &fsm.Attested{Statement: fsm.StatedVote, Origin: "a"}})
 		}
+
 		for range receivedMax + 10 {
 			d.Received([]byte{0})
 		}
+
 		for range 100 {
 			d.Executed("a")
 			d.Diverged(&follow.Refused{Origin: "c", Code: follow.RefusedTime, Detail: "x", Agreeing: 2, Peers: 3})
 			d.Agreed(-1)
 		}
+
 		d.inbox.mu.Lock()
 		w := d.inbox.waiting
 		d.inbox.mu.Unlock()
 		if len(w.applied) > appliedMax || !w.lost || len(w.received) != receivedMax || w.dropped != 10 || len(w.mirrors) != 2 {
-			t.Errorf("%d applied, lost %v, %d heard, %d dropped, %d events of copies", len(w.applied), w.lost, len(w.received), w.dropped, len(w.mirrors))
+			t.Errorf("%d applied, lost %v, %d heard, %d dropped, %d events of copies",
+				len(w.applied), w.lost, len(w.received), w.dropped, len(w.mirrors))
 		}
+
 		close(hold)
 		testnet.Pass(time.Second)
 		if n := metric(t, v.registry, "bizra_attest_dropped_total", "heard"); n != 10 {
@@ -247,6 +266,7 @@ func TestSlowOwnerLosesNothingThatCounts(t *testing.T) {
 		if st := d.Status(); !st.Leading {
 			t.Error("the machine that was made anew does not lead")
 		}
+
 		d.Restored()
 		f.zones["a"].seal()
 		f.within(time.Minute, "a certificate", func() bool { return f.zones["a"].certified(1) })
@@ -265,11 +285,13 @@ func TestFailureStops(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for n := range int64(3) {
 			cfg.Attest.Views.(*broken).on = true
 			d.Agreed(n)
 			testnet.Pass(time.Second)
 		}
+
 		v.mu.Lock()
 		failed := v.failed
 		v.mu.Unlock()
@@ -308,6 +330,7 @@ func TestStrangersAreNotAnswered(t *testing.T) {
 		if err := call(b[0], a[0], good); err != nil {
 			t.Fatal(err)
 		}
+
 		f.net.Connect(a[1].node, a[0].node)
 		if err := call(a[1], a[0], good); err == nil {
 			t.Error("a voter of the own region was answered")
@@ -315,6 +338,7 @@ func TestStrangersAreNotAnswered(t *testing.T) {
 		if n := a[0].d.server.Stats().Refused; n != 1 {
 			t.Errorf("%d streams were refused, want 1", n)
 		}
+
 		var fault *p2p.Fault
 		for name, x := range map[string]*attest.Exchange{
 			"another version": {Version: 2, Region: "b"}, "another region": {Version: 1, Region: "c"},
@@ -324,10 +348,12 @@ func TestStrangersAreNotAnswered(t *testing.T) {
 				t.Errorf("%s: %v", name, err)
 			}
 		}
+
 		var calls sync.WaitGroup
 		for range perPeerBurst + 4 {
 			calls.Go(func() { _ = call(b[0], a[0], good) })
 		}
+
 		calls.Wait()
 		if n := a[0].d.server.Stats().Busy; n == 0 {
 			t.Error("a peer may open as many exchanges as it likes")
@@ -351,15 +377,18 @@ func TestPlacesAreBounded(t *testing.T) {
 			}
 			return context.Cause(ctx)
 		}
+
 		cfg.Publish = func(attest.Topic, []byte) error { <-release; return nil }
 		cfg.Leading = func() bool { return false }
 		d, err := New(cfg)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for range proposalsMax + 5 {
 			d.propose(attest.Propose{})
 		}
+
 		testnet.Pass(time.Second)
 		for range publishMax + 6 {
 			if err := d.perform(attest.Publish{}); err != nil {
@@ -367,11 +396,13 @@ func TestPlacesAreBounded(t *testing.T) {
 			}
 			synctest.Wait()
 		}
+
 		for queue, want := range map[string]float64{"propose": 5, "publish": 5} {
 			if n := metric(t, registry, "bizra_attest_dropped_total", queue); n != want {
 				t.Errorf("%v of queue %s were dropped, want %v", n, queue, want)
 			}
 		}
+
 		close(release)
 		if err := d.Close(); err != nil {
 			t.Error(err)
@@ -401,6 +432,7 @@ func TestStatusDoesNotWaitForTheState(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		before := d.Status()
 		held <- struct{}{}
 		d.Agreed(0)
@@ -408,10 +440,12 @@ func TestStatusDoesNotWaitForTheState(t *testing.T) {
 		if len(d.inUse) == 0 {
 			t.Fatal("the machine does not wait for the state")
 		}
+
 		start := time.Now()
 		if got := d.Status(); !reflect.DeepEqual(got, before) || time.Since(start) > statusWait {
 			t.Errorf("after %v: %+v, want what was known before, %+v", time.Since(start), got, before)
 		}
+
 		<-held
 		if err := d.Close(); err != nil {
 			t.Error(err)

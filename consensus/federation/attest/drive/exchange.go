@@ -24,8 +24,10 @@ const (
 )
 
 func (d *Driver) serve() *p2p.Server {
-	return p2p.Serve(d.cfg.Host, d.cfg.Access, p2p.ProtocolAttest, p2p.Limits{RequestBytesMax: frameBytesMax, ResponseBytesMax: frameBytesMax,
-		ConcurrentMax: servedMax, PerPeerMax: perRegionMax, PerRegionMax: perRegionMax, PerPeerPerSecond: perPeerPerSecond, PerPeerBurst: perPeerBurst, Timeout: exchangeTimeout},
+	return p2p.Serve(d.cfg.Host, d.cfg.Access, p2p.ProtocolAttest, p2p.Limits{
+		RequestBytesMax: frameBytesMax, ResponseBytesMax: frameBytesMax,
+		ConcurrentMax: servedMax, PerPeerMax: perRegionMax, PerRegionMax: perRegionMax, PerPeerPerSecond: perPeerPerSecond, PerPeerBurst: perPeerBurst, Timeout: exchangeTimeout,
+	},
 		func(ctx context.Context, from peer.ID, request *attest.Exchange) (*attest.Exchange, error) {
 			if err := request.Check(); err != nil {
 				return nil, &p2p.Fault{Code: "exchange", Detail: err.Error()}
@@ -51,25 +53,31 @@ func (d *Driver) answer(q *question) error {
 	return nil
 }
 
-// exchange starts an exchange with the next voter of a region, unless one with this region is running or there are too many. Only run may
-// call it.
+// exchange starts an exchange with the next voter of a region, unless one with this region is running or there are too
+// many. Only run may call it.
 func (d *Driver) exchange(region string) error {
 	if d.exchanges[region] || len(d.exchanges) >= exchangesMax {
 		return nil // the machine asks again
 	}
-	voters := slices.DeleteFunc(d.cfg.Access.ForeignVoters(region), func(p peer.ID) bool { return p == d.cfg.Host.ID() })
+
+	voters := slices.DeleteFunc(d.cfg.Access.ForeignVoters(region), func(p peer.ID) bool {
+		return p == d.cfg.Host.ID()
+	})
 	if len(voters) == 0 {
 		return nil
 	}
+
 	to := voters[d.turns[region]%len(voters)]
 	d.turns[region]++
 	request, err := d.machine.Exchange(region)
 	if err != nil {
 		return err
 	}
+
 	d.exchanges[region] = true
 	d.calls.Go(func() {
 		defer d.inbox.put(func(w *waiting) { w.ended = append(w.ended, region) })
+
 		response, err := d.call(to, region, request)
 		if err != nil {
 			if d.ctx.Err() == nil {
@@ -78,15 +86,20 @@ func (d *Driver) exchange(region string) error {
 			}
 			return
 		}
+
 		d.metrics.exchanges.WithLabelValues("asked").Inc()
-		d.inbox.put(func(w *waiting) { w.answers = append(w.answers, attest.Exchanged{Region: region, Exchange: response}) })
+		d.inbox.put(func(w *waiting) {
+			w.answers = append(w.answers, attest.Exchanged{Region: region, Exchange: response})
+		})
 	})
+
 	return nil
 }
 
 func (d *Driver) call(to peer.ID, region string, request *attest.Exchange) (*attest.Exchange, error) {
 	ctx, cancel := context.WithTimeout(d.ctx, exchangeTimeout)
 	defer cancel()
+
 	var response attest.Exchange
 	if err := p2p.CallLimit(ctx, d.cfg.Host, to, p2p.ProtocolAttest, frameBytesMax, request, &response); err != nil {
 		return nil, err
@@ -95,7 +108,8 @@ func (d *Driver) call(to peer.ID, region string, request *attest.Exchange) (*att
 		return nil, err
 	}
 	if response.Region != region {
-		return nil, fmt.Errorf("%v says that it belongs to region %.63q, but the ledger of %q lists it as a voter", to, response.Region, region)
+		return nil, fmt.Errorf("%v says that it belongs to region %.63q, but the ledger of %q lists it as a voter",
+			to, response.Region, region)
 	}
 	return &response, nil
 }

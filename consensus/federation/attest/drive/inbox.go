@@ -12,8 +12,8 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 )
 
-// inbox contains the events for the goroutine that owns the machine. Its size is limited: it keeps the newest event of a kind, and its
-// queues drop events.
+// inbox contains the events for the goroutine that owns the machine. Its size is limited: it keeps the newest event of
+// a kind, and its queues drop events.
 type inbox struct {
 	wake      chan struct{}
 	questions chan *question
@@ -69,15 +69,18 @@ func (in *inbox) ask(ctx context.Context, q *question) (*attest.Exchange, error)
 	}
 }
 
-// Applied must be called with every result of this region's Raft once it can be read. Results of other commands are ignored.
+// Applied must be called with every result of this region's Raft once it can be read. Results of other commands are
+// ignored.
 func (d *Driver) Applied(res *fsm.Result) {
 	if res.Attested == nil {
 		return
 	}
+
 	ev := attest.Applied{Result: *res.Attested}
 	d.inbox.put(func(w *waiting) {
 		if len(w.applied) >= appliedMax {
-			w.applied, w.lost = nil, true
+			w.applied = nil
+			w.lost = true
 		}
 		w.applied = append(w.applied, ev)
 	})
@@ -85,10 +88,14 @@ func (d *Driver) Applied(res *fsm.Result) {
 
 // Restored must be called when a snapshot has replaced this region's state.
 func (d *Driver) Restored() {
-	d.inbox.put(func(w *waiting) { w.applied, w.lost = nil, true })
+	d.inbox.put(func(w *waiting) {
+		w.applied = nil
+		w.lost = true
+	})
 }
 
-// Agreed must be called with each newer seal of this region that a majority of the voters agrees on, see link.SealsConfig.OnAgreed.
+// Agreed must be called with each newer seal of this region that a majority of the voters agrees on, see
+// link.SealsConfig.OnAgreed.
 func (d *Driver) Agreed(number int64) {
 	d.inbox.put(func(w *waiting) { w.agreed = max(w.agreed, number) })
 }
@@ -103,8 +110,8 @@ func (d *Driver) Executed(origin string) {
 	})
 }
 
-// Diverged must be called when the copy of a region's ledger refuses what the region serves. It ignores what only a minority of
-// that region's nodes serves.
+// Diverged must be called when the copy of a region's ledger refuses what the region serves. It ignores what only a
+// minority of that region's nodes serves.
 func (d *Driver) Diverged(r *follow.Refused) {
 	if !r.Most() {
 		return

@@ -19,7 +19,8 @@ import (
 	"github.com/bizra/bizra/test/kit/testnet"
 )
 
-// testFederation has voters with real state machines on an in-memory network. Raft commits at once, and copies follow at once.
+// testFederation has voters with real state machines on an in-memory network. Raft commits at once, and copies follow
+// at once.
 type testFederation struct {
 	t     *testing.T
 	net   *testnet.Net
@@ -70,10 +71,19 @@ func newFederation(t *testing.T, regions int, gossip bool) *testFederation {
 			if err != nil {
 				t.Fatal(err)
 			}
-			z.voters = append(z.voters, &voter{zone: z, node: n, m: m, registry: prometheus.NewRegistry(), mirrors: map[string]*fsm.Machine{}, learned: map[string]int64{}})
+			z.voters = append(z.voters, &voter{
+				zone:     z,
+				node:     n,
+				m:        m,
+				registry: prometheus.NewRegistry(),
+				mirrors:  map[string]*fsm.Machine{},
+				learned:  map[string]int64{},
+			})
 		}
+
 		z.leader = z.voters[0]
 	}
+
 	for _, a := range f.all() {
 		for _, b := range f.all() {
 			if a.zone != b.zone {
@@ -81,9 +91,11 @@ func newFederation(t *testing.T, regions int, gossip bool) *testFederation {
 			}
 		}
 	}
+
 	for _, z := range f.zones {
 		z.apply()
 	}
+
 	for _, v := range f.all() {
 		v.start()
 	}
@@ -122,12 +134,15 @@ func (v *voter) config() Config {
 	if v.keys != nil {
 		signer = attest.NewKeys(v.zone.name, v.keys(fed.LogKeys[v.zone.name]), v.keys(fed.Cosign[v.zone.name]))
 	}
+
 	return Config{
-		Attest: attest.Config{Region: v.zone.name, Document: fed.Document, Views: v, Signer: signer}, SlowKeys: func() bool { return v.keys != nil },
-		Host: v.node.Host, Access: v.node.Access,
-		Leading: func() bool { return v.zone.leads(v) },
-		Propose: func(_ context.Context, command []byte) error { return v.zone.propose(v, command) },
-		Publish: v.publish,
+		Attest:   attest.Config{Region: v.zone.name, Document: fed.Document, Views: v, Signer: signer},
+		SlowKeys: func() bool { return v.keys != nil },
+		Host:     v.node.Host,
+		Access:   v.node.Access,
+		Leading:  func() bool { return v.zone.leads(v) },
+		Propose:  func(_ context.Context, command []byte) error { return v.zone.propose(v, command) },
+		Publish:  v.publish,
 		OnCertificate: func(l attest.NewCertificate) {
 			v.mu.Lock()
 			defer v.mu.Unlock()
@@ -143,7 +158,9 @@ func (v *voter) config() Config {
 			defer v.mu.Unlock()
 			v.failed = errors.Join(v.failed, err)
 		},
-		Wall: time.Now, Metrics: v.registry, Logger: slog.New(slog.DiscardHandler),
+		Wall:    time.Now,
+		Metrics: v.registry,
+		Logger:  slog.New(slog.DiscardHandler),
 	}
 }
 
@@ -153,8 +170,10 @@ func (v *voter) start() {
 	if err != nil {
 		v.zone.f.t.Fatal(err)
 	}
+
 	v.zone.mu.Lock()
 	defer v.zone.mu.Unlock()
+
 	v.d = d
 	if v.zone.seals > 0 {
 		d.Agreed(v.zone.seals - 1)
@@ -201,6 +220,7 @@ func (v *voter) publish(topic attest.Topic, data []byte) error {
 	if !v.zone.f.gossip {
 		return errors.New("gossip is down")
 	}
+
 	for _, o := range v.zone.f.all() {
 		if o == v || topic.Region != "" && topic.Region != o.zone.name {
 			continue
@@ -212,6 +232,7 @@ func (v *voter) publish(topic attest.Topic, data []byte) error {
 			d.Received(data)
 		}
 	}
+
 	return nil
 }
 
@@ -243,6 +264,7 @@ func (z *zone) propose(by *voter, command []byte) error {
 func (z *zone) apply() {
 	z.mu.Lock()
 	defer z.mu.Unlock()
+
 	for _, v := range z.voters {
 		at, _ := v.m.AppliedIndex()
 		for i := int(at); i < len(z.log); i++ {
@@ -290,6 +312,7 @@ func (z *zone) followed() {
 		if err := v.follow(z); err != nil {
 			z.f.t.Error(err)
 		}
+
 		v.zone.mu.Lock()
 		if v.d != nil {
 			v.d.Executed(z.name)
@@ -301,6 +324,7 @@ func (z *zone) followed() {
 func (v *voter) follow(z *zone) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
+
 	c := v.mirrors[z.name]
 	if c == nil {
 		var err error
@@ -309,6 +333,7 @@ func (v *voter) follow(z *zone) error {
 		}
 		v.mirrors[z.name] = c
 	}
+
 	return lend(z.voters[0].m, func(from *fsm.View) error {
 		return lend(c, func(have *fsm.View) error {
 			for n := have.Seals(); n < from.Seals(); n++ {
@@ -316,6 +341,7 @@ func (v *voter) follow(z *zone) error {
 				if err != nil {
 					return err
 				}
+
 				entries, err := from.Ledger().Entries(c.Size(), s.Size, 1<<30)
 				if err == nil {
 					err = errors.Join(c.ApplyEntries(entries), c.ApplySeal(s))
@@ -347,11 +373,12 @@ func (f *testFederation) within(limit time.Duration, what string, holds func() b
 		}
 		<-time.After(10 * time.Millisecond)
 	}
+
 	return time.Since(begin)
 }
 
-// certified reports whether all voters of a region know that the given number of its seals is certified. The other regions' leaders, or
-// with gossip all their voters, must know the same of the given number of entries.
+// certified reports whether all voters of a region know that the given number of its seals is certified. The other
+// regions' leaders, or with gossip all their voters, must know the same of the given number of entries.
 func (z *zone) certified(seals int64) bool {
 	size := int64(0)
 	for _, v := range z.voters {
@@ -364,6 +391,7 @@ func (z *zone) certified(seals int64) bool {
 		}
 		size = st.Size
 	}
+
 	for _, v := range z.f.all() {
 		v.mu.Lock()
 		known := v.learned[z.name]
@@ -372,5 +400,6 @@ func (z *zone) certified(seals int64) bool {
 			return false
 		}
 	}
+
 	return true
 }

@@ -26,9 +26,13 @@ func newMetrics(registry prometheus.Registerer, status func() attest.MachineStat
 		exchanges: s.Counters("exchanges_total", "Exchanges with voters of other regions: asked, answered, failed.", "outcome"),
 		dropped:   s.Counters("dropped_total", "Messages and commands dropped from full queues, which are repeated.", "queue"),
 	}
-	for _, kind := range []attest.AlarmKind{attest.AlarmEvidence, attest.AlarmCertificate, attest.AlarmForked, attest.AlarmRefused, attest.AlarmRefuses} {
+
+	for _, kind := range []attest.AlarmKind{
+		attest.AlarmEvidence, attest.AlarmCertificate, attest.AlarmForked, attest.AlarmRefused, attest.AlarmRefuses,
+	} {
 		m.alarms.WithLabelValues(string(kind)) // so that it is reported as 0
 	}
+
 	return m
 }
 
@@ -49,19 +53,47 @@ func newStatusMetrics(status func() attest.MachineStatus) *statusMetrics {
 		return prometheus.NewDesc(metricsPrefix+"_"+name, help, labels, nil)
 	}
 	truth := map[bool]int64{true: 1}
-	return &statusMetrics{status: status, messages: desc("messages_total", "Received attestation messages.", "outcome"),
+	return &statusMetrics{
+		status: status, messages: desc("messages_total", "Received attestation messages.", "outcome"),
 		own: []gauge[attest.MachineStatus]{
-			{desc("certified_entries", "Certified entries of this region's ledger."), func(s *attest.MachineStatus) int64 { return s.Size }},
-			{desc("seals_waiting", "Checkpoints of this region without certificate."), func(s *attest.MachineStatus) int64 { return int64(s.Waiting) }},
+			{
+				desc("certified_entries", "Certified entries of this region's ledger."),
+				func(s *attest.MachineStatus) int64 { return s.Size },
+			},
+			{
+				desc("seals_waiting", "Checkpoints of this region without certificate."),
+				func(s *attest.MachineStatus) int64 { return int64(s.Waiting) },
+			},
 		},
 		regions: []gauge[attest.RegionStatus]{
-			{desc("voted_entries", "Entries of another region that this region voted for.", "of"), func(r *attest.RegionStatus) int64 { return r.Voted }},
-			{desc("certified_seen_entries", "Entries of another region that are certified, as far as this node knows.", "of"), func(r *attest.RegionStatus) int64 { return r.Certified }},
-			{desc("checkpoints_waiting", "Checkpoints of another region that wait for a vote of this region.", "of"), func(r *attest.RegionStatus) int64 { return int64(r.Waiting) }},
-			{desc("votes_missing", "Checkpoints of this region that another region has not cosigned.", "of"), func(r *attest.RegionStatus) int64 { return int64(r.Missing) }},
-			{desc("evidence", "1 if there is evidence that the region lied.", "of"), func(r *attest.RegionStatus) int64 { return truth[r.Evidence] }},
-			{desc("refused_by", "1 if another region refuses a checkpoint of this region.", "of"), func(r *attest.RegionStatus) int64 { return truth[r.Refuses != ""] }},
-			{desc("refusing", "1 if this region refuses a checkpoint of another region.", "of"), func(r *attest.RegionStatus) int64 { return truth[r.Refused != ""] }},
+			{
+				desc("voted_entries", "Entries of another region that this region voted for.", "of"),
+				func(r *attest.RegionStatus) int64 { return r.Voted },
+			},
+			{
+				desc("certified_seen_entries", "Entries of another region that are certified, as far as this node knows.", "of"),
+				func(r *attest.RegionStatus) int64 { return r.Certified },
+			},
+			{
+				desc("checkpoints_waiting", "Checkpoints of another region that wait for a vote of this region.", "of"),
+				func(r *attest.RegionStatus) int64 { return int64(r.Waiting) },
+			},
+			{
+				desc("votes_missing", "Checkpoints of this region that another region has not cosigned.", "of"),
+				func(r *attest.RegionStatus) int64 { return int64(r.Missing) },
+			},
+			{
+				desc("evidence", "1 if there is evidence that the region lied.", "of"),
+				func(r *attest.RegionStatus) int64 { return truth[r.Evidence] },
+			},
+			{
+				desc("refused_by", "1 if another region refuses a checkpoint of this region.", "of"),
+				func(r *attest.RegionStatus) int64 { return truth[r.Refuses != ""] },
+			},
+			{
+				desc("refusing", "1 if this region refuses a checkpoint of another region.", "of"),
+				func(r *attest.RegionStatus) int64 { return truth[r.Refused != ""] },
+			},
 		},
 	}
 }
@@ -83,10 +115,14 @@ func (m *statusMetrics) Collect(ch chan<- prometheus.Metric) {
 	for _, g := range m.own {
 		ch <- prometheus.MustNewConstMetric(g.Desc, prometheus.GaugeValue, float64(g.value(&st)))
 	}
-	for outcome, count := range map[string]int{"invalid": st.Counts.Invalid, "other_document": st.Counts.Other, "useless": st.Counts.Useless,
-		"useful": st.Counts.Received - st.Counts.Invalid - st.Counts.Other - st.Counts.Useless} {
+
+	for outcome, count := range map[string]int{
+		"invalid": st.Counts.Invalid, "other_document": st.Counts.Other, "useless": st.Counts.Useless,
+		"useful": st.Counts.Received - st.Counts.Invalid - st.Counts.Other - st.Counts.Useless,
+	} {
 		ch <- prometheus.MustNewConstMetric(m.messages, prometheus.CounterValue, float64(count), outcome)
 	}
+
 	for i := range st.Regions {
 		for _, g := range m.regions {
 			ch <- prometheus.MustNewConstMetric(g.Desc, prometheus.GaugeValue, float64(g.value(&st.Regions[i])), st.Regions[i].Region)

@@ -19,13 +19,16 @@ import (
 
 // NewSigner returns the signer of a region. It uses the keys of the node's newest federation document, and returns
 // [attest.ErrUnsigned] while the region may not sign.
-func NewSigner(region string, document func() *federation.Document, state fsm.ViewOpener, keys func() (voters.RegionKeys, error)) *attest.Keys {
+func NewSigner(
+	region string, document func() *federation.Document, state fsm.ViewOpener, keys func() (voters.RegionKeys, error),
+) *attest.Keys {
 	name := func() string { return strings.TrimPrefix(document().Origin(region), document().Name+"/") }
 	return &attest.Keys{Region: name, Open: func(version int64) (log, cosign pci.Signer, err error) {
 		if version != document().Version { // after a restart, the state may be older than the document for a while
 			return nil, nil, attest.ErrUnsigned
 		}
-		// The Raft log of a survivor can have seals and votes that the lost voters never committed. They may have signed different ones.
+		// The Raft log of a survivor can have seals and votes that the lost voters never committed. They may have
+		// signed different ones.
 		if needs, err := fsm.Query(state, (*fsm.View).NeedsKeys); err != nil || needs {
 			return nil, nil, errors.Join(attest.ErrUnsigned, err)
 		}
@@ -36,9 +39,9 @@ func NewSigner(region string, document func() *federation.Document, state fsm.Vi
 
 const signaturesMax = 64 // being made or waiting for the machine
 
-// signer wraps the region's signer, whose failures may pass: an SSH agent may be down, or the files of new keys may be missing.
-// If the keys are outside this process, it signs in the background, because that can take long. Its methods return
-// [attest.ErrUnsigned] until they have a signature, and the machine asks again.
+// signer wraps the region's signer, whose failures may pass: an SSH agent may be down, or the files of new keys may be
+// missing. If the keys are outside this process, it signs in the background, because that can take long. Its methods
+// return [attest.ErrUnsigned] until they have a signature, and the machine asks again.
 type signer struct {
 	d      *Driver
 	signer attest.RegionSigner
@@ -61,7 +64,9 @@ func (s *signer) Cosign(body []byte, unixSeconds int64) ([]byte, error) {
 
 // Refuse implements [attest.RegionSigner].
 func (s *signer) Refuse(r attest.Refusal) ([]byte, error) {
-	return s.sign(fmt.Sprintf("refusal %s %x", r.Code, certificate.BodyDigest(r.Checkpoint.Body())), func() ([]byte, error) { return s.signer.Refuse(r) })
+	return s.sign(fmt.Sprintf("refusal %s %x", r.Code, certificate.BodyDigest(r.Checkpoint.Body())), func() ([]byte, error) {
+		return s.signer.Refuse(r)
+	})
 }
 
 func (s *signer) sign(what string, sign func() ([]byte, error)) ([]byte, error) {
@@ -74,8 +79,10 @@ func (s *signer) sign(what string, sign func() ([]byte, error)) ([]byte, error) 
 		}
 		return signature, nil
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	signature, known := s.signatures[what]
 	if signature != nil {
 		delete(s.signatures, what)
@@ -88,6 +95,7 @@ func (s *signer) sign(what string, sign func() ([]byte, error)) ([]byte, error) 
 		maps.DeleteFunc(s.signatures, func(_ string, signature []byte) bool { return signature != nil }) // the machine no longer needs them
 		return nil, attest.ErrUnsigned
 	}
+
 	s.signatures[what] = nil
 	s.d.calls.Go(func() {
 		s.busy.Lock()
@@ -97,6 +105,7 @@ func (s *signer) sign(what string, sign func() ([]byte, error)) ([]byte, error) 
 			s.ended(what, signature, err)
 		}
 	})
+
 	return nil, attest.ErrUnsigned
 }
 
@@ -116,15 +125,19 @@ func (s *signer) ended(what string, signature []byte, err error) {
 func (s *signer) failed(err error) bool {
 	was := s.fault
 	if err == nil {
-		if s.fault = ""; was != "" {
+		s.fault = ""
+		if was != "" {
 			s.d.cfg.Logger.Info("this node can sign for its region again")
 		}
 		return false
 	}
+
 	if errors.Is(err, attest.ErrUnsigned) {
 		return true
 	}
-	if s.fault = err.Error(); s.fault != was {
+
+	s.fault = err.Error()
+	if s.fault != was {
 		s.d.cfg.Logger.Error("cannot sign for this region, so its certificates are late: trying again", "error", err)
 	}
 	return true

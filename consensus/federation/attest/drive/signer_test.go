@@ -27,8 +27,8 @@ func (k token) Sign(message []byte) ([64]byte, error) {
 	return k.PrivateKey.Sign(message)
 }
 
-// TestKeysInAToken: regions sign with tokens. While the token of the origin or of the cosigning regions is removed, there is no
-// certificate. Certificates resume without a restart when the token is back. The machine is never blocked.
+// TestKeysInAToken: regions sign with tokens. While the token of the origin or of the cosigning regions is removed,
+// there is no certificate. Certificates resume without a restart when the token is back. The machine is never blocked.
 func TestKeysInAToken(t *testing.T) {
 	for _, c := range []struct {
 		name   string
@@ -45,32 +45,38 @@ func TestKeysInAToken(t *testing.T) {
 						v.start()
 					}
 				}
+
 				testnet.Pass(time.Second)
 				f.zones["a"].seal()
 				f.within(10*time.Second, "a certificate", func() bool { return f.zones["a"].certified(1) })
 				for _, name := range c.pulled {
 					pulled[name].Store(true)
 				}
+
 				f.zones["a"].seal()
 				testnet.Pass(time.Minute)
 				if f.zones["a"].certified(2) {
 					t.Fatal("there is a certificate without the tokens")
 				}
+
 				for name, z := range f.zones {
 					st := z.voters[0].d.Status()
 					if without := pulled[name].Load(); without != strings.Contains(st.Unsigned, "no token is present") {
 						t.Errorf("region %s: without a token: %v, but the status says %q", name, without, st.Unsigned)
 					}
 				}
+
 				for _, name := range c.pulled {
 					pulled[name].Store(false)
 				}
+
 				took := f.within(20*time.Second, "a certificate", func() bool { return f.zones["a"].certified(2) })
 				for name, z := range f.zones {
 					if st := z.voters[0].d.Status(); st.Unsigned != "" {
 						t.Errorf("region %s signs again, but the status says %q", name, st.Unsigned)
 					}
 				}
+
 				t.Logf("certificate %v after the tokens were back; %d signatures", took, signed.Load())
 			})
 		})

@@ -69,6 +69,7 @@ func run(ctx context.Context, args []string, out, errOut io.Writer) int {
 	if err == nil {
 		return 0
 	}
+
 	fmt.Fprintln(errOut, "bizra-lake:", err)
 	switch {
 	case usage.Is(err), !cmd.SilenceUsage, cmd == root:
@@ -76,14 +77,21 @@ func run(ctx context.Context, args []string, out, errOut io.Writer) int {
 	case errors.Is(err, lake.ErrNotValid), errors.Is(err, lake.ErrOtherLedger), errors.Is(err, audit.ErrNotValid):
 		return 3
 	}
+
 	return 1
 }
 
 func (c *command) commands() *cobra.Command {
-	root := &cobra.Command{Use: "bizra-lake", Version: version, SilenceErrors: true, SilenceUsage: true, Long: `bizra-lake keeps a region's ledger as an Apache Iceberg table, which DuckDB and Spark can read.
+	root := &cobra.Command{
+		Use:           "bizra-lake",
+		Version:       version,
+		SilenceErrors: true,
+		SilenceUsage:  true,
+		Long: `bizra-lake keeps a region's ledger as an Apache Iceberg table, which DuckDB and Spark can read.
 
 LAKE is a folder, s3://bucket/prefix, or the http(s) address of a REST catalog.
-Exit codes: 0 success, 1 failure, 2 wrong usage, 3 the table or the ledger is not valid.`}
+Exit codes: 0 success, 1 failure, 2 wrong usage, 3 the table or the ledger is not valid.`,
+	}
 	export := &cobra.Command{
 		Use: "export LAKE", Short: "Append a region's certified entries to its table", RunE: c.with(c.export),
 		Long: `export checks the entries of a node or a backup against their certificate, and appends the new ones to the table
@@ -91,7 +99,9 @@ LAKE/FEDERATION/REGION. You can interrupt it at any moment. Whoever can read the
 		Example: "  bizra-lake export lake\n  bizra-lake export s3://audit/lake --federation federation.json --reader-key reader.key --every 1m",
 	}
 	verify := &cobra.Command{
-		Use: "verify LAKE --federation FILE", Short: "Check that no row was dropped, added or changed", RunE: c.with(c.verify),
+		Use:   "verify LAKE --federation FILE",
+		Short: "Check that no row was dropped, added or changed",
+		RunE:  c.with(c.verify),
 		Long: `verify checks each table of the federation: its certificate, the root of its entries, and every column. It names the first
 row that differs. With --node or --backup, it also says how far the table is behind, and can name every changed entry.`,
 		Example: "  bizra-lake verify lake --federation ~/.bizra-dev/federation.json",
@@ -126,13 +136,16 @@ func (c *command) with(do func(ctx context.Context, location string) error) func
 		case c.every < time.Second && (given("every") || given("metrics")):
 			return usage.Errorf("--every must be at least 1s, and --metrics needs it")
 		}
+
 		options := map[string]string{}
 		for _, o := range c.options {
 			key, value, ok := strings.Cut(o, "=")
-			if options[key] = value; !ok {
+			options[key] = value
+			if !ok {
 				return usage.Errorf("each --option must be KEY=VALUE")
 			}
 		}
+
 		if c.federation != "" {
 			c.Document, err = userfile.ReadDocument(c.federation)
 		}
@@ -159,6 +172,7 @@ func (c *command) openSource(needed bool) (err error) {
 		_, err = os.Stat(c.backup)
 		return err
 	}
+
 	if c.nodes == nil && needed {
 		node := nodeDefault
 		home, _ := userhome.Dir()
@@ -167,9 +181,17 @@ func (c *command) openSource(needed bool) (err error) {
 		}
 		c.nodes = strings.Split(cmp.Or(os.Getenv("BIZRA_NODE"), node), ",")
 	}
+
 	if c.nodes != nil {
-		c.Source, err = client.New(client.Config{URLs: c.nodes, RetriesMax: retriesMax, Stale: true, UserAgent: "bizra-lake/" + version, Token: c.Token})
+		c.Source, err = client.New(client.Config{
+			URLs:       c.nodes,
+			RetriesMax: retriesMax,
+			Stale:      true,
+			UserAgent:  "bizra-lake/" + version,
+			Token:      c.Token,
+		})
 	}
+
 	return usage.Mark(err)
 }
 
@@ -179,12 +201,16 @@ func (c *command) export(ctx context.Context, location string) error {
 		if err != nil {
 			fmt.Fprintf(c.errOut, "bizra-lake: this export failed; the next one starts in %v: %v\n", c.every, err)
 		} else if first || r.New > 0 {
-			fmt.Fprintf(c.out, "%s: %d entries, %d of them new, until %s\n", r.Origin, r.Entries, r.New, r.LogTime.Format(time.RFC3339))
+			fmt.Fprintf(c.out, "%s: %d entries, %d of them new, until %s\n",
+				r.Origin, r.Entries, r.New, r.LogTime.Format(time.RFC3339))
 		}
+
 		if err != nil || !first {
 			return
 		}
-		if first = false; c.Document == nil {
+
+		first = false
+		if c.Document == nil {
 			fmt.Fprintf(c.out, "federation document: digest %s, NOT VERIFIED: the first export took it from the node or backup. Name the one that you trust with --federation\n", r.Digest)
 		}
 		if !strings.HasPrefix(location, "http://") && !strings.HasPrefix(location, "https://") { // a catalog must be attached first
@@ -196,10 +222,12 @@ func (c *command) export(ctx context.Context, location string) error {
 		if err == nil {
 			show(r, nil)
 		} else if r.New > 0 || ctx.Err() != nil {
-			err = fmt.Errorf("stopped with %d entries in the table; the next export continues there: %w", r.Entries, err)
+			err = fmt.Errorf("stopped with %d entries in the table; the next export continues there: %w",
+				r.Entries, err)
 		}
 		return err
 	}
+
 	if c.metrics != "" {
 		listener, err := net.Listen("tcp", c.metrics)
 		if err != nil {
@@ -209,15 +237,20 @@ func (c *command) export(ctx context.Context, location string) error {
 		defer server.Close()
 		go func() { _ = server.Serve(listener) }()
 	}
+
 	return lake.Follow(ctx, c.Config, c.every, prometheus.DefaultRegisterer, show)
 }
 
 func (c *command) verify(ctx context.Context, location string) error {
 	names, failed := c.Lake.List(ctx)
-	names = slices.DeleteFunc(names, func(n table.Name) bool { return n.Namespace != c.Document.Name || c.only != "" && n.Table != c.only })
+	names = slices.DeleteFunc(names, func(n table.Name) bool {
+		return n.Namespace != c.Document.Name || c.only != "" && n.Table != c.only
+	})
 	if failed == nil && len(names) == 0 {
-		return fmt.Errorf("%s has no table %s/%s: `bizra-lake export` creates one", location, c.Document.Name, cmp.Or(c.only, "REGION"))
+		return fmt.Errorf("%s has no table %s/%s: `bizra-lake export` creates one",
+			location, c.Document.Name, cmp.Or(c.only, "REGION"))
 	}
+
 	for _, name := range names {
 		r, err := lake.Verify(ctx, c.Config, name)
 		if err != nil {
@@ -230,5 +263,6 @@ func (c *command) verify(ctx context.Context, location string) error {
 		}
 		fmt.Fprintf(c.out, "%s: valid: %d entries, root %s\nThe table is complete only up to its certificate, of %s. %s\n", r.Origin, r.Entries, r.Root, r.LogTime.Format(time.RFC3339), newer)
 	}
+
 	return failed
 }

@@ -19,11 +19,17 @@ func writeBackup(t *testing.T, dir string) {
 	r := testregion.New(t, fsmtest.NewDrawn(dir, 1, 1), "a")
 	r.Session("ada", "work")
 	d := r.Document()
-	files := map[string][]byte{"checkpoint": r.Certify(r.Seal()), "federation.json": d.Canonical(), fmt.Sprintf("documents/%x.json", d.Digest()): d.Canonical()}
+	files := map[string][]byte{
+		"checkpoint":      r.Certify(r.Seal()),
+		"federation.json": d.Canonical(),
+		fmt.Sprintf("documents/%x.json", d.Digest()): d.Canonical(),
+	}
+
 	for _, level := range []int{-1, 0} {
 		tile := tlog.Tile{H: torchwood.TileHeight, L: level, W: 4}
 		files[torchwood.TilePath(tile)], _ = r.View().Ledger().Tile(tile)
 	}
+
 	for name, data := range files {
 		os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o700)
 		if err := os.WriteFile(filepath.Join(dir, name), data, 0o600); err != nil {
