@@ -45,13 +45,16 @@ linters:
     # Readability.
     - copyloopvar
     - dupword
+    - gocognit
     - gocritic
     - intrange
+    - lll
     - misspell
     - nakedret
     - revive
     - unconvert
     - unparam
+    - varnamelen
 
   settings:
     # The rules of layers are in test/repo/imports_test.go.
@@ -67,6 +70,7 @@ linters:
             - "!$test"
             - "!${config-path}/fsm/certificate/**" # a format that the state machine does not use
             - "!${config-path}/fsm/constitution/tree.go" # only people write YAML; the state machine reads canonical JSON
+            - "!${config-path}/fsm/fsmtest/**"
             - "!${config-path}/fsm/store/memory.go" # a checkpoint on disk is the state, not an input to it
             - "!${config-path}/fsm/store/pebblestore/**"
             - "!${config-path}/fsm/store/storetest/**"
@@ -151,6 +155,20 @@ linters:
       statements: 60
       ignore-comments: true
 
+    gocognit:
+      min-complexity: 30
+
+    lll:
+      line-length: 120
+      tab-width: 4
+
+    # A name of one letter is for a few lines only.
+    varnamelen:
+      max-distance: 25
+      min-name-length: 2
+      ignore-names: [i, t]
+      ignore-decls: [w http.ResponseWriter, r *http.Request, w io.Writer]
+
     gocritic:
       enabled-tags: [diagnostic]
       disabled-checks:
@@ -214,7 +232,10 @@ linters:
       - std-error-handling
     rules:
       - path: _test\.go
-        linters: [errcheck, funlen, gosec, bodyclose, gochecknoglobals, unparam]
+        linters: [errcheck, funlen, gosec, bodyclose, gochecknoglobals, unparam, gocognit, lll, varnamelen]
+      # A message in one piece can be searched for, and a directive cannot be wrapped.
+      - linters: [lll]
+        source: '^\s*(\w+: +)?("([^"\\]|\\.)*"|`[^`]*`)[,+) ]*$|//nolint'
       # Test kits are test code that several packages share.
       - path: (^|/)\w+test/
         linters: [funlen, gosec]
@@ -224,7 +245,7 @@ linters:
       - path-except: ^(fsm|pci)/
         linters: [forbidigo]
         text: not deterministic
-      - path: _test\.go|^fsm/certificate/|^fsm/store/(memory\.go|pebblestore/|storetest/)|^pci/(key|sign)\.go
+      - path: _test\.go|^fsm/(certificate|fsmtest)/|^fsm/store/(memory\.go|pebblestore/|storetest/)|^pci/(key|sign)\.go
         linters: [forbidigo]
         text: not deterministic
       # A command writes to the terminal and ends the process.
@@ -245,7 +266,7 @@ linters:
 
 formatters:
   enable:
-    - gofmt
+    - gofumpt
     - goimports
   settings:
     goimports:

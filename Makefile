@@ -69,14 +69,14 @@ up: build ## Guard the agent CLIs of this user: build bizra, then run `bizra up`
 test test-e2e: export RAPID_SEED ?= 1
 
 .PHONY: test
-# The programs are built first, because that compiles most dependencies and shows its progress.
+# The programs are built first, because that compiles most dependencies and shows its progress. `make lint` runs vet.
 test: build ## Run the tests that need no processes and no real time (TEST_FLAGS=-count=1 runs unchanged ones again)
 	@echo "Testing. Each package prints a line when it is done. All of them take a few minutes."
-	@test/tools/test.sh unit -timeout $(TEST_TIMEOUT) $(TEST_FLAGS)
+	$(GO) test -vet off -timeout $(TEST_TIMEOUT) $(TEST_FLAGS) ./...
 
 .PHONY: test-e2e
-test-e2e: build ## Run the tests with real processes, sockets and Raft timers
-	@test/tools/test.sh e2e -timeout $(TEST_TIMEOUT) $(TEST_FLAGS)
+test-e2e: ## Run `make test`, and with it the tests with real processes, sockets and Raft timers
+	@BIZRA_E2E=1 $(MAKE) --no-print-directory test
 
 .PHONY: test-sdk
 test-sdk: build ## Test the SDKs, their packages and `bizra mcp` with the real frameworks (needs Python with venv, and npm)
@@ -131,7 +131,7 @@ npm-package: ## Build the npm package for this machine, as bin/bizra.tgz
 demo: build ## A federation of 12 processes: submit, kill a leader, lose nothing, attest, catch a region that lies, verify offline
 	@echo "Preparing the demo."
 	@$(GO) test -vet off -c -o bin/e2e.test ./test/e2e
-	@cd test/e2e && ../../bin/e2e.test -test.run '^TestDemo$$' -test.timeout 5m -narrate $(DEMO_FLAGS)
+	@cd test/e2e && BIZRA_E2E=1 ../../bin/e2e.test -test.run '^TestDemo$$' -test.timeout 5m -narrate $(DEMO_FLAGS)
 
 .PHONY: clean
 clean: ## Remove what the targets built

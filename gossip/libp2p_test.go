@@ -18,9 +18,9 @@ import (
 )
 
 // The other tests use a network in memory. This one uses TCP and QUIC.
-//
-//test:e2e
 func TestOverRealHosts(t *testing.T) {
+	check.E2E(t)
+
 	for _, listen := range []string{"/ip4/127.0.0.1/tcp/0", "/ip4/127.0.0.1/udp/0/quic-v1"} {
 		t.Run(strings.Split(listen, "/")[3], func(t *testing.T) {
 			fed := fsmtest.New(2, 3)

@@ -18,6 +18,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/storage/otlp"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // traced sends each request as a part of one trace.
@@ -31,9 +32,8 @@ func (c *traced) RoundTrip(r *http.Request) (*http.Response, error) {
 
 // TestCallsGoToTheReceiverOfLogs records a call at a node and waits for it at a receiver of OpenTelemetry logs and
 // traces.
-//
-//test:e2e
 func TestCallsGoToTheReceiverOfLogs(t *testing.T) {
+	check.E2E(t)
 	t.Parallel()
 	got := make(chan string, 100)
 	receiver := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {

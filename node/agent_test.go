@@ -19,9 +19,9 @@ import (
 
 // TestRegionKeysInAnAgent: an SSH agent holds the region's keys. The region commits proofs even if the agent fails,
 // and certifies them as soon as the agent signs.
-//
-//test:e2e
 func TestRegionKeysInAnAgent(t *testing.T) {
+	check.E2E(t)
+
 	fed := fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.Open)
 	dir := fed.Home(t, "a", 0)
 	for name, key := range map[string]string{

@@ -13,12 +13,13 @@ import (
 
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // If there is too little free space, this must show in the answer to a proof, in the status and in the metrics.
-//
-//test:e2e
 func TestLowDiskIsShown(t *testing.T) {
+	check.E2E(t)
+
 	dir, fed := newHome(t)
 	n, err := Start(t.Context(), Config{Home: dir, HTTP: "127.0.0.1:0", Raft: region.Config{
 		DiskFreeMin: 1 << 50,

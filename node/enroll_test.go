@@ -42,9 +42,9 @@ func TestOpenMembershipNeedsLoopback(t *testing.T) {
 
 // TestARestartedNodeKnowsItsMembers: the address book is read before the ledger is open. Members that restart while no
 // voter runs find each other only through it.
-//
-//test:e2e
 func TestARestartedNodeKnowsItsMembers(t *testing.T) {
+	check.E2E(t)
+
 	dir, fed := newHome(t)
 	voter := startNode(t, dir)
 	awaitReady(t, voter)
@@ -76,9 +76,9 @@ func TestARestartedNodeKnowsItsMembers(t *testing.T) {
 
 // TestAMemberOfAnotherFederationIsTold: a federation that begins afresh keeps its name, but its old members can never
 // follow it.
-//
-//test:e2e
 func TestAMemberOfAnotherFederationIsTold(t *testing.T) {
+	check.E2E(t)
+
 	dir, fed := newHome(t)
 	voter := startNode(t, dir)
 	defer closeNode(t, voter)

@@ -1,5 +1,3 @@
-//test:e2e
-
 package node
 
 import (
@@ -22,6 +20,8 @@ import (
 // TestStatusShowsAPendingRegion: region a begins with version 2 of the document and cannot reach region b, so it cannot
 // take over the locks.
 func TestStatusShowsAPendingRegion(t *testing.T) {
+	check.E2E(t)
+
 	a := startNode(t, fsmtest.New(2, 1, fsmtest.Later(2)).Home(t, "a", 0))
 	defer closeNode(t, a)
 	check.Eventually(t, check.Patience, "the status says that region b is pending", func() bool {
@@ -32,6 +32,7 @@ func TestStatusShowsAPendingRegion(t *testing.T) {
 
 // TestWhatANodeShowsOfItsFederation runs two regions of one voter each.
 func TestWhatANodeShowsOfItsFederation(t *testing.T) {
+	check.E2E(t)
 	t.Parallel()
 	fed := fsmtest.New(2, 1, fsmtest.Open)
 	homeB := fed.Home(t, "b", 0)
@@ -115,6 +116,7 @@ func TestWhatANodeShowsOfItsFederation(t *testing.T) {
 // TestEvidenceCanBeCheckedOffline: the file from the page Network convicts the region that signed it, and no region
 // with other keys.
 func TestEvidenceCanBeCheckedOffline(t *testing.T) {
+	check.E2E(t)
 	t.Parallel()
 	fed := fsmtest.New(2, 1)
 	a, err := Start(t.Context(), Config{

@@ -1,5 +1,3 @@
-//test:e2e
-
 package node
 
 import (
@@ -19,6 +17,8 @@ import (
 )
 
 func TestPinAndBusyAddress(t *testing.T) {
+	check.E2E(t)
+
 	dir, fed := newHome(t)
 	if _, err := Start(t.Context(), Config{Home: dir, Pin: &[32]byte{1}}); err == nil || !strings.Contains(err.Error(), "another federation") {
 		t.Errorf("a document that is not the pinned one: %v", err)
@@ -44,6 +44,8 @@ func TestPinAndBusyAddress(t *testing.T) {
 
 // TestMetricsAreExported checks that a running node has each metric in the alerts, the dashboards and the runbook.
 func TestMetricsAreExported(t *testing.T) {
+	check.E2E(t)
+
 	files, err := filepath.Glob("../deploy/monitoring/dashboards/*.json")
 	if err != nil {
 		t.Fatal(err)

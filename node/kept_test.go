@@ -24,6 +24,7 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/offline"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 var keepHome = flag.Bool("keep-home", false, "make the home of the present state version for testdata/homes anew")
@@ -55,9 +56,9 @@ const (
 // TestKeptHomes opens homes that earlier versions have left, checks them and continues with them. There must be one
 // with the present state version. After a change of the version, `go test ./node -run TestKeptHomes -keep-home` creates
 // it.
-//
-//test:e2e
 func TestKeptHomes(t *testing.T) {
+	check.E2E(t)
+
 	present := filepath.Join(keptDir, fmt.Sprintf("state-%d.tar.gz", fsm.NewestStateVersion))
 	if *keepHome {
 		makeKept(t, present)

@@ -11,9 +11,9 @@ import (
 )
 
 // A node in whole: what a failing agent runs into is shown everywhere, and the flood stays out of the log.
-//
-//test:e2e
 func TestLimitedAgentIsShownAndHeldBack(t *testing.T) {
+	check.E2E(t)
+
 	dir, fed := newHome(t)
 	n, err := Start(t.Context(), Config{Home: dir, Listen: []string{"/ip4/127.0.0.1/tcp/0"}})
 	if err != nil {

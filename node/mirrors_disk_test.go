@@ -14,12 +14,12 @@ import (
 	"github.com/bizra/bizra/node/offline"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // Two regions of one voter each copy each other. After a restart they continue, and they rebuild damaged copies.
-//
-//test:e2e
 func TestVotersMirrorTheOtherRegions(t *testing.T) {
+	check.E2E(t)
 	t.Parallel()
 	fed := fsmtest.New(2, 1, fsmtest.Open)
 	homeA, homeB := fed.Home(t, "a", 0), fed.Home(t, "b", 0)

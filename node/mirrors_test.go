@@ -1,5 +1,3 @@
-//test:e2e
-
 package node
 
 import (
@@ -47,6 +45,8 @@ func awaitRegion(t *testing.T, n *Node, what string, is func(client.RegionStatus
 }
 
 func TestAFederationOfOneRegionMirrorsNothing(t *testing.T) {
+	check.E2E(t)
+
 	dir, _ := newHome(t)
 	n := startNode(t, dir)
 	awaitReady(t, n)
@@ -62,6 +62,7 @@ func TestAFederationOfOneRegionMirrorsNothing(t *testing.T) {
 // TestAMirrorIsBuiltAnewFromFellows: a region may have replaced all voters in the document. Only its ledger has the new
 // ones, and only a copy of the ledger shows them. Here the founders of b are gone, and a voter of a has lost its copy.
 func TestAMirrorIsBuiltAnewFromFellows(t *testing.T) {
+	check.E2E(t)
 	t.Parallel()
 	fed := fsmtest.New(2, 3, fsmtest.Open)
 	var nodes []*Node

@@ -27,9 +27,9 @@ func awaitReady(t *testing.T, n *Node) {
 }
 
 // A node that is stopped while it starts must leave nothing running and its home intact.
-//
-//test:e2e
 func TestCloseWhileStarting(t *testing.T) {
+	check.E2E(t)
+
 	dir, _ := newHome(t)
 	for round := range 12 {
 		n, err := Start(t.Context(), Config{Home: dir, Listen: []string{"/ip4/127.0.0.1/tcp/0"}})

@@ -1,5 +1,3 @@
-//test:e2e
-
 package node
 
 import (
@@ -27,6 +25,8 @@ import (
 // TestReplayAcrossNewKeys: after a power failure, a voter replays entries from before its region got new keys. It must
 // not sign the seals of that time with the new keys.
 func TestReplayAcrossNewKeys(t *testing.T) {
+	check.E2E(t)
+
 	fed := fsmtest.New(1, 1, fsmtest.Open, fsmtest.Unlimited)
 	dir := fed.Home(t, "a", 0)
 	start := func() *Node {
@@ -133,6 +133,8 @@ func TestReplayAcrossNewKeys(t *testing.T) {
 // TestRecoveredRegionSignsNothing: the log of the survivor has a seal that the lost voters may not have had.
 // They may have signed another one. So the old keys must sign nothing more.
 func TestRecoveredRegionSignsNothing(t *testing.T) {
+	check.E2E(t)
+
 	fed := fsmtest.New(2, 1, fsmtest.Open, fsmtest.Unlimited)
 	n, err := Start(t.Context(), Config{
 		Home:   fed.Home(t, "a", 0),

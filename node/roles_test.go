@@ -49,9 +49,9 @@ func clientOverLibp2p(t *testing.T, n *Node, key *pci.PrivateKey) *client.Client
 
 // TestRolesOverLibp2p: a thief has an operator's key. He connects with it, and uses it to invite a member that checks
 // no tokens.
-//
-//test:e2e
 func TestRolesOverLibp2p(t *testing.T) {
+	check.E2E(t)
+
 	secret, line, err := access.NewToken("ada", access.Operator)
 	if err != nil {
 		t.Fatal(err)

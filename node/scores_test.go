@@ -12,9 +12,9 @@ import (
 
 // TestScoresAreCountedOnce compares the histograms with the receipts of an accepted and a refused step, each sent
 // twice.
-//
-//test:e2e
 func TestScoresAreCountedOnce(t *testing.T) {
+	check.E2E(t)
+
 	n, err := Start(t.Context(), Config{
 		Home: fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.Open).Home(t, "a", 0),
 		HTTP: "127.0.0.1:0",

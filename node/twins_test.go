@@ -1,5 +1,3 @@
-//test:e2e
-
 package node
 
 import (
@@ -18,6 +16,7 @@ import (
 
 // TestAClonedVoterIsNamedAndStops: the copy is as new as the original, so the check for old copies does not stop it.
 func TestAClonedVoterIsNamedAndStops(t *testing.T) {
+	check.E2E(t)
 	t.Parallel()
 	fed := fsmtest.New(1, 3)
 	observer := startNode(t, fed.Home(t, "a", 0))

@@ -1,5 +1,3 @@
-//test:e2e
-
 package node
 
 import (
@@ -26,6 +24,8 @@ import (
 // TestAnAddedVoterThatRestartsHearsItsRegion: a new voter restarts before Raft has sent it anything. The federation
 // document has only the founding voters. They may all be gone, or none of them may lead.
 func TestAnAddedVoterThatRestartsHearsItsRegion(t *testing.T) {
+	check.E2E(t)
+
 	fed := fsmtest.New(1, 1)
 	dir := fed.Home(t, "a", 0)
 	leader := p2p.PeerID(fsmtest.Key("a leader that is no founder").Public())
@@ -64,6 +64,8 @@ func TestAnAddedVoterThatRestartsHearsItsRegion(t *testing.T) {
 // TestARestartedVoterTellsOfItsOwnCertificate: all voters of an idle region were restarted. A member that joins
 // afterward can only get the newest certificate from them.
 func TestARestartedVoterTellsOfItsOwnCertificate(t *testing.T) {
+	check.E2E(t)
+
 	dir, _ := newHome(t)
 	told := func(n *Node) bool {
 		return check.Within(check.Patience, func() bool { return n.certificates.Size(n.home.Identity.Region) > 0 })
@@ -88,6 +90,7 @@ func TestARestartedVoterTellsOfItsOwnCertificate(t *testing.T) {
 // TestANodeIsReadyWhenItIsUpToDate starts a voter and a member that are far behind. Rolling restarts and autoscalers
 // depend on this.
 func TestANodeIsReadyWhenItIsUpToDate(t *testing.T) {
+	check.E2E(t)
 	t.Parallel()
 	fed := fsmtest.New(1, 3)
 	var nodes []*Node
@@ -173,6 +176,7 @@ func memberHome(t *testing.T, fed *fsmtest.Federation) string {
 
 // TestAVoterThatWasRemovedSaysSo: the region no longer sends anything to a removed voter, although the network works.
 func TestAVoterThatWasRemovedSaysSo(t *testing.T) {
+	check.E2E(t)
 	t.Parallel()
 	fed := fsmtest.New(1, 3)
 	var homes []string

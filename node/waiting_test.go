@@ -14,9 +14,9 @@ import (
 
 // TestANodeSaysWhomItWaitsFor: the message has the address of a founding voter that is down, or says that there is
 // none.
-//
-//test:e2e
 func TestANodeSaysWhomItWaitsFor(t *testing.T) {
+	check.E2E(t)
+
 	const nobody = "/ip4/127.0.0.1/tcp/1"
 	fed := fsmtest.New(1, 3, func(d *federation.Document) { d.Regions[0].Voters[1].Addresses = []string{nobody} })
 	n, err := Start(t.Context(), Config{Home: fed.Home(t, "a", 0), Listen: []string{"/ip4/127.0.0.1/tcp/0"}})
@@ -39,9 +39,9 @@ func TestANodeSaysWhomItWaitsFor(t *testing.T) {
 }
 
 // TestAnEmptyLedgerAnswersNoRead: before the first entry, a read gets 503, so that the client tries again.
-//
-//test:e2e
 func TestAnEmptyLedgerAnswersNoRead(t *testing.T) {
+	check.E2E(t)
+
 	n, err := Start(t.Context(), Config{
 		Home:   fsmtest.New(1, 3).Home(t, "a", 0),
 		Listen: []string{"/ip4/127.0.0.1/tcp/0"},

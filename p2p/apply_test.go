@@ -11,6 +11,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestApplicationsAreLimited(t *testing.T) {
@@ -60,8 +61,9 @@ func TestApplicationsAreLimited(t *testing.T) {
 	}
 }
 
-//test:e2e
 func TestApplyChecksTheAnswer(t *testing.T) {
+	check.E2E(t)
+
 	fed, key := fsmtest.New(2, 1), fsmtest.Key("member")
 	forged := func(i *Invitation) { i.Federation = "other" }
 	answers := map[string][]byte{

@@ -7,13 +7,15 @@ import (
 	"net"
 	"net/http"
 	"testing"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestHTTPOverStreams runs an ordinary HTTP client and server over libp2p. It also tries a client that the node does
 // not know.
-//
-//test:e2e
 func TestHTTPOverStreams(t *testing.T) {
+	check.E2E(t)
+
 	for _, c := range []struct {
 		client  string
 		refused bool

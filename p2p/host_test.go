@@ -17,8 +17,9 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-//test:e2e
 func TestIdentity(t *testing.T) {
+	check.E2E(t)
+
 	key := fsmtest.Key("node")
 	h := newHost(t, key)
 	id := idOf(t, key)
@@ -47,8 +48,9 @@ func TestIdentity(t *testing.T) {
 	}
 }
 
-//test:e2e
 func TestHostServesTCPAndQUICAndSaysWhatItIs(t *testing.T) {
+	check.E2E(t)
+
 	noLeaks(t, "github.com/libp2p/go-libp2p")
 	server := newHostWith(t, Config{Key: fsmtest.Key("server"), Version: "1.2.3", Listen: []string{onTCP, onQUIC}})
 	for _, want := range []string{"tcp", "quic-v1"} {
@@ -78,8 +80,9 @@ func TestHostServesTCPAndQUICAndSaysWhatItIs(t *testing.T) {
 	}
 }
 
-//test:e2e
 func TestHostAnnounces(t *testing.T) {
+	check.E2E(t)
+
 	const public = "/ip4/203.0.113.7/tcp/4420"
 	h := newHostWith(t, Config{Key: fsmtest.Key("natted"), Listen: []string{onTCP}, Announce: []string{public}})
 	if got := fmt.Sprint(h.Addrs()); got != "["+public+"]" {
@@ -96,8 +99,9 @@ func TestHostAnnounces(t *testing.T) {
 	})
 }
 
-//test:e2e
 func TestHostConfigRefused(t *testing.T) {
+	check.E2E(t)
+
 	key := fsmtest.Key("node")
 	for name, c := range map[string]struct {
 		cfg  Config
@@ -124,8 +128,9 @@ func TestHostConfigRefused(t *testing.T) {
 	}
 }
 
-//test:e2e
 func TestHostFailsOnATakenPort(t *testing.T) {
+	check.E2E(t)
+
 	noLeaks(t, "github.com/libp2p/go-libp2p")
 	first := newHostWith(t, Config{Key: fsmtest.Key("first"), Listen: []string{onTCP, onQUIC}})
 	for _, a := range first.Network().ListenAddresses() {
@@ -139,8 +144,9 @@ func TestHostFailsOnATakenPort(t *testing.T) {
 	}
 }
 
-//test:e2e
 func TestHostLimitsConnections(t *testing.T) {
+	check.E2E(t)
+
 	limits := defaultHostLimits()
 	limits.conns, limits.connsPerPeer = 8, 1
 	server := newHostWith(t, Config{Key: fsmtest.Key("server"), Listen: []string{onTCP}, limits: limits})
@@ -172,8 +178,9 @@ func TestHostLimitsConnections(t *testing.T) {
 	})
 }
 
-//test:e2e
 func TestHostLimitsStreams(t *testing.T) {
+	check.E2E(t)
+
 	limits := defaultHostLimits()
 	limits.streamsPerPeer = 16
 	server := newHostWith(t, Config{Key: fsmtest.Key("server"), Listen: []string{onTCP}, limits: limits})

@@ -8,13 +8,14 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestAMemberReachesAVoterThatItIsNotConnectedTo: the member is connected to one voter, and calls another one that
 // leads.
-//
-//test:e2e
 func TestAMemberReachesAVoterThatItIsNotConnectedTo(t *testing.T) {
+	check.E2E(t)
+
 	fed := fsmtest.New(1, 3)
 	member, leader := newHost(t, fsmtest.Key("member")), newHost(t, fed.Nodes["a"][1])
 	const echo = "/test/echo"

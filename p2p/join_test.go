@@ -98,8 +98,9 @@ func silentAddress(t *testing.T, accepted *atomic.Int32) string {
 	return fmt.Sprintf("/ip4/127.0.0.1/tcp/%d/p2p/%s", port, idOf(t, fsmtest.Key("silent")))
 }
 
-//test:e2e
 func TestJoinWithTheFirstPeersDown(t *testing.T) {
+	check.E2E(t)
+
 	for name, listen := range map[string]string{"tcp": onTCP, "quic": onQUIC} {
 		t.Run(name, func(t *testing.T) {
 			noLeaks(t)
@@ -147,8 +148,9 @@ func TestJoinWithTheFirstPeersDown(t *testing.T) {
 	}
 }
 
-//test:e2e
 func TestJoinSurvivesUntilAPeerComesUp(t *testing.T) {
+	check.E2E(t)
+
 	noLeaks(t)
 	fed := fsmtest.New(1, 1)
 	key := fed.Nodes["a"][0]
@@ -197,8 +199,9 @@ func TestJoinGivesUpWithItsContext(t *testing.T) {
 	})
 }
 
-//test:e2e
 func TestJoinRefused(t *testing.T) {
+	check.E2E(t)
+
 	noLeaks(t)
 	fed := fsmtest.New(2, 1)
 	other := fsmtest.New(1, 1, func(d *federation.Document) { d.Name = "other" })
@@ -252,8 +255,9 @@ func TestJoinRefused(t *testing.T) {
 	}
 }
 
-//test:e2e
 func TestJoinByAPeerOfAnotherRegion(t *testing.T) {
+	check.E2E(t)
+
 	noLeaks(t)
 	fed := fsmtest.New(2, 1)
 	r := newRegion(t, "b", fed, onTCP)
@@ -280,9 +284,9 @@ func TestJoinByAPeerOfAnotherRegion(t *testing.T) {
 
 // One address is enough for a whole federation. The node at this address tells other voters how to reach each other, in
 // the same region and in different ones.
-//
-//test:e2e
 func TestRegionsFindEachOtherByOneAddress(t *testing.T) {
+	check.E2E(t)
+
 	noLeaks(t)
 	fed := fsmtest.New(3, 3)
 	regions := map[string][]host.Host{}
@@ -320,8 +324,9 @@ func TestRegionsFindEachOtherByOneAddress(t *testing.T) {
 	}
 }
 
-//test:e2e
 func TestJoinAddressesAreChecked(t *testing.T) {
+	check.E2E(t)
+
 	h := newHost(t, fsmtest.Key("member"))
 	for name, c := range map[string]struct {
 		addresses []string

@@ -6,12 +6,14 @@ import (
 	"testing"
 
 	ma "github.com/multiformats/go-multiaddr"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestSegmentsAreLimitedBothWays: a tunnel that silently drops packets of the usual size must not stop a region.
-//
-//test:e2e
 func TestSegmentsAreLimitedBothWays(t *testing.T) {
+	check.E2E(t)
+
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -92,9 +92,9 @@ func TestTheAddressThatWorksComesFirst(t *testing.T) {
 
 // TestANodeBehindManyBridgesIsFound: a node sends more addresses than b stores. Only the last one can be dialed from
 // other machines.
-//
-//test:e2e
 func TestANodeBehindManyBridgesIsFound(t *testing.T) {
+	check.E2E(t)
+
 	noLeaks(t)
 	fed := fsmtest.New(1, 3)
 	a := newHost(t, fed.Nodes["a"][0])
@@ -115,8 +115,9 @@ func TestANodeBehindManyBridgesIsFound(t *testing.T) {
 	check.Eventually(t, patience, "a finds c by what b knows", func() bool { return linked(a, c) })
 }
 
-//test:e2e
 func TestSeenFirst(t *testing.T) {
+	check.E2E(t)
+
 	server, client := newHost(t, fsmtest.Key("server")), newHost(t, fsmtest.Key("client"))
 	connect(t, client, server)
 	elsewhere, here := "/ip4/172.17.0.1/tcp/4420", "/ip4/127.0.0.1/tcp/4420"
@@ -141,9 +142,9 @@ func TestSeenFirst(t *testing.T) {
 }
 
 // TestEveryNodeIsStartedWithTheSameJoin: even the node that --join names.
-//
-//test:e2e
 func TestEveryNodeIsStartedWithTheSameJoin(t *testing.T) {
+	check.E2E(t)
+
 	noLeaks(t)
 	fed := fsmtest.New(1, 3)
 	a, b := newHost(t, fed.Nodes["a"][0]), newHost(t, fed.Nodes["a"][1])

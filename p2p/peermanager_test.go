@@ -25,8 +25,9 @@ func linked(a, b host.Host) bool {
 	return a.Network().Connectedness(b.ID()) == network.Connected && b.Network().Connectedness(a.ID()) == network.Connected
 }
 
-//test:e2e
 func TestKeepersFindEachOtherByOneAddress(t *testing.T) {
+	check.E2E(t)
+
 	for name, listen := range map[string]string{"tcp": onTCP, "quic": onQUIC} {
 		t.Run(name, func(t *testing.T) {
 			noLeaks(t)
@@ -64,8 +65,9 @@ func TestKeepersFindEachOtherByOneAddress(t *testing.T) {
 	}
 }
 
-//test:e2e
 func TestKeeperFollowsAPeerToAnotherPort(t *testing.T) {
+	check.E2E(t)
+
 	noLeaks(t)
 	fed := fsmtest.New(1, 3)
 	a, b := newHost(t, fed.Nodes["a"][0]), newHost(t, fed.Nodes["a"][1])
@@ -116,8 +118,9 @@ func TestKeeperFollowsAPeerToAnotherPort(t *testing.T) {
 	}
 }
 
-//test:e2e
 func TestKeeperRemembersAcrossRestarts(t *testing.T) {
+	check.E2E(t)
+
 	noLeaks(t)
 	fed := fsmtest.New(1, 2+1)
 	path := filepath.Join(t.TempDir(), "peers.json")
@@ -166,8 +169,9 @@ func TestKeeperRemembersAcrossRestarts(t *testing.T) {
 	})
 }
 
-//test:e2e
 func TestKeeperPassesOverHearsayAboutStrangers(t *testing.T) {
+	check.E2E(t)
+
 	noLeaks(t)
 	fed := fsmtest.New(2, 1)
 	a := newHost(t, fed.Nodes["a"][0])
@@ -214,8 +218,9 @@ func TestKeeperPassesOverHearsayAboutStrangers(t *testing.T) {
 	}
 }
 
-//test:e2e
 func TestJoinAnswerIsBounded(t *testing.T) {
+	check.E2E(t)
+
 	fed := fsmtest.New(1, 3)
 	h := newHost(t, fed.Nodes["a"][0])
 	access := newAccess(t, "a", fed.Document)
@@ -264,8 +269,9 @@ func TestJoinAnswerIsBounded(t *testing.T) {
 	}
 }
 
-//test:e2e
 func TestKeeperConfigRefused(t *testing.T) {
+	check.E2E(t)
+
 	fed := fsmtest.New(1, 1)
 	h := newHost(t, fed.Nodes["a"][0])
 	for name, cfg := range map[string]PeerManagerConfig{

@@ -8,10 +8,12 @@ import (
 	"github.com/libp2p/go-libp2p/core/host"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
-//test:e2e
 func TestReach(t *testing.T) {
+	check.E2E(t)
+
 	one := newHostWith(t, Config{Key: fsmtest.Key("one"), Listen: []string{onTCP}})
 	other := newHostWith(t, Config{Key: fsmtest.Key("other"), Listen: []string{onTCP, onQUIC}})
 	addresses := func(h host.Host) []string { return texts(h.Addrs()) }

@@ -69,8 +69,9 @@ func (p *pair) call(t *testing.T, text string) (string, error) {
 
 func sameAgain(_ context.Context, _ peer.ID, in *echo) (*echo, error) { return in, nil }
 
-//test:e2e
 func TestCall(t *testing.T) {
+	check.E2E(t)
+
 	for name, listen := range map[string]string{"tcp": onTCP, "quic": onQUIC} {
 		t.Run(name, func(t *testing.T) {
 			p := newPair(t, "a-2", listen)
@@ -95,8 +96,9 @@ func TestCall(t *testing.T) {
 	}
 }
 
-//test:e2e
 func TestCallRefused(t *testing.T) {
+	check.E2E(t)
+
 	for name, listen := range map[string]string{"tcp": onTCP, "quic": onQUIC} {
 		for who, key := range map[string]string{"stranger": "mallory", "another region's voter": "b-1"} {
 			t.Run(name+" "+who, func(t *testing.T) {
@@ -117,8 +119,9 @@ func TestCallRefused(t *testing.T) {
 	}
 }
 
-//test:e2e
 func TestWrongProtocolIsRefused(t *testing.T) {
+	check.E2E(t)
+
 	p := newPair(t, "a-2", onTCP)
 	p.serve(t, Limits{}, sameAgain)
 	for _, proto := range []protocol.ID{
@@ -131,8 +134,9 @@ func TestWrongProtocolIsRefused(t *testing.T) {
 	}
 }
 
-//test:e2e
 func TestMemberSendingRaftIsRefused(t *testing.T) {
+	check.E2E(t)
+
 	p := newPair(t, "member", onTCP)
 	if _, err := p.access.Admit(p.client.ID(), invite(t, p.fed, "a", fsmtest.Key("member"))); err != nil {
 		t.Fatal(err)
@@ -232,8 +236,9 @@ func (p *pair) raw(t *testing.T, b []byte, closeWrite bool) network.Stream {
 	return s
 }
 
-//test:e2e
 func TestHostileBytes(t *testing.T) {
+	check.E2E(t)
+
 	p := newPair(t, "a-2", onTCP)
 	var handled atomic.Int32
 	srv := p.serve(t, Limits{RequestBytesMax: 1000}, func(_ context.Context, _ peer.ID, in *echo) (*echo, error) {
@@ -273,8 +278,9 @@ func TestHostileBytes(t *testing.T) {
 	}
 }
 
-//test:e2e
 func TestSlowPeersAreCutOff(t *testing.T) {
+	check.E2E(t)
+
 	for name, listen := range map[string]string{"tcp": onTCP, "quic": onQUIC} {
 		t.Run(name, func(t *testing.T) {
 			p := newPair(t, "a-2", listen)
@@ -299,8 +305,9 @@ func TestSlowPeersAreCutOff(t *testing.T) {
 	}
 }
 
-//test:e2e
 func TestCallEndsWithItsContext(t *testing.T) {
+	check.E2E(t)
+
 	p := newPair(t, "a-2", onTCP)
 	inside := make(chan struct{})
 	p.serve(t, Limits{}, func(ctx context.Context, _ peer.ID, in *echo) (*echo, error) {
@@ -322,8 +329,9 @@ func TestCallEndsWithItsContext(t *testing.T) {
 	}
 }
 
-//test:e2e
 func TestServerCloseEndsHandlersAndWaits(t *testing.T) {
+	check.E2E(t)
+
 	p := newPair(t, "a-2", onTCP)
 	var ended atomic.Bool
 	inside := make(chan struct{})
@@ -360,9 +368,9 @@ func TestServerCloseEndsHandlersAndWaits(t *testing.T) {
 }
 
 // A node that connects may open its streams before the peer has its invitation.
-//
-//test:e2e
 func TestAStrangersStreamWaitsForItsAdmission(t *testing.T) {
+	check.E2E(t)
+
 	awaited := func(a *Access) int {
 		a.mu.Lock()
 		defer a.mu.Unlock()
@@ -411,9 +419,9 @@ func TestAStrangersStreamWaitsForItsAdmission(t *testing.T) {
 }
 
 // Where registration is open, a member counts as a client until its invitation has arrived.
-//
-//test:e2e
 func TestAClientsStreamWaitsForItsAdmission(t *testing.T) {
+	check.E2E(t)
+
 	p := newPair(t, "member", onTCP)
 	access := newAccessWith(t, AccessConfig{Region: "a", Client: func(peer.ID) bool { return true }}, p.fed.Document)
 	closing(t, Serve(p.server, access, ProtocolGossip, Limits{AdmitTimeout: time.Hour}, sameAgain))
@@ -447,8 +455,9 @@ func TestOnlySoManyStrangersAreWaitedFor(t *testing.T) {
 	}
 }
 
-//test:e2e
 func TestStreamEndsWithTheRightToIt(t *testing.T) {
+	check.E2E(t)
+
 	noLeaks(t)
 	fed := fsmtest.New(1, 3)
 	server, client := newHost(t, fed.Nodes["a"][0]), newHost(t, fed.Nodes["a"][1])
@@ -487,9 +496,9 @@ func TestStreamEndsWithTheRightToIt(t *testing.T) {
 }
 
 // Strangers that open streams of the join protocol and send nothing must not keep voters from using it.
-//
-//test:e2e
 func TestSilentStrangersLeavePlacesForNodes(t *testing.T) {
+	check.E2E(t)
+
 	p := newPair(t, "mallory-0", onTCP)
 	srv := Serve(p.server, p.access, ProtocolJoin, (&joinServer{}).limits(), sameAgain)
 	closing(t, srv)

@@ -1,5 +1,3 @@
-//test:e2e
-
 package p2p
 
 import (
@@ -17,6 +15,8 @@ import (
 )
 
 func TestLimitsOfStreams(t *testing.T) {
+	check.E2E(t)
+
 	p := newPair(t, "a-2", onTCP)
 	other := newHost(t, p.fed.Nodes["a"][2])
 	connect(t, other, p.server)
@@ -69,6 +69,8 @@ func TestLimitsOfStreams(t *testing.T) {
 // TestLimitsOfRegions: the nodes of one region use all streams that a region may have. A node of another region can
 // still open one.
 func TestLimitsOfRegions(t *testing.T) {
+	check.E2E(t)
+
 	p := newPair(t, "b-1", onTCP)
 	second, other := newHost(t, p.fed.Nodes["b"][1]), newHost(t, p.fed.Nodes["a"][1])
 	connect(t, second, p.server)
@@ -121,6 +123,8 @@ type held struct {
 // TestNamingAnothersVotersTakesNoPlaces: region c also lists the voter of region b, and then opens as many streams as
 // it can.
 func TestNamingAnothersVotersTakesNoPlaces(t *testing.T) {
+	check.E2E(t)
+
 	fed := fsmtest.New(3, 1)
 	ofB, ofC := idOf(t, fed.Nodes["b"][0]), idOf(t, fed.Nodes["c"][0])
 	access := newAccessWith(t, AccessConfig{Region: "a", Foreign: func() map[peer.ID]ForeignVoter {
@@ -157,6 +161,8 @@ func TestNamingAnothersVotersTakesNoPlaces(t *testing.T) {
 // TestManyRegionsLeaveRoom: a third of all regions open as many streams as they can. Each of the other regions can
 // still open one.
 func TestManyRegionsLeaveRoom(t *testing.T) {
+	check.E2E(t)
+
 	const regions, lying = 100, 33
 	fed, names := fsmtest.New(regions, 5), fsmtest.RegionNames(regions)
 	access := NewAccess(AccessConfig{Region: names[0]})
@@ -204,6 +210,8 @@ func TestManyRegionsLeaveRoom(t *testing.T) {
 }
 
 func TestLimitsOfRate(t *testing.T) {
+	check.E2E(t)
+
 	p := newPair(t, "a-2", onTCP)
 	srv := p.serve(t, Limits{PerPeerPerSecond: 0.001, PerPeerBurst: 3}, sameAgain)
 	for i := range 3 {
@@ -221,6 +229,8 @@ func TestLimitsOfRate(t *testing.T) {
 }
 
 func TestStrangersShareOneRate(t *testing.T) {
+	check.E2E(t)
+
 	p := newPair(t, "mallory-0", onTCP)
 	srv := Serve(p.server, p.access, ProtocolJoin, Limits{StrangerPerSec: 0.001, StrangerBurst: 2}, sameAgain)
 	closing(t, srv)

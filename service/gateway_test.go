@@ -1,5 +1,3 @@
-//test:e2e
-
 package service
 
 import (
@@ -20,6 +18,8 @@ import (
 )
 
 func TestServiceRecordsTheAnswerOfAModel(t *testing.T) {
+	check.E2E(t)
+
 	must := func(err error) {
 		t.Helper()
 		if err != nil {

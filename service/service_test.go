@@ -1,5 +1,3 @@
-//test:e2e
-
 package service
 
 import (
@@ -76,6 +74,8 @@ func call(t *testing.T, dir userdir.Dir, id, command string) string {
 }
 
 func TestServiceRecordsCallsAcrossARestart(t *testing.T) {
+	check.E2E(t)
+
 	dir := newDir(t)
 	region, err := client.New(client.Config{URLs: []string{dir.URL()}})
 	if err != nil {
@@ -103,6 +103,8 @@ func TestServiceRecordsCallsAcrossARestart(t *testing.T) {
 }
 
 func TestAFailedStartLeavesNothingRunning(t *testing.T) {
+	check.E2E(t)
+
 	if _, err := Start(t.Context(), Config{Dir: userdir.Dir(t.TempDir())}); err == nil || !strings.Contains(err.Error(), "run `bizra up`") {
 		t.Errorf("without a region, the error is %v, want the advice to run `bizra up`", err)
 	}
@@ -121,6 +123,8 @@ func TestAFailedStartLeavesNothingRunning(t *testing.T) {
 }
 
 func TestAPartThatFailsStopsTheService(t *testing.T) {
+	check.E2E(t)
+
 	s, cause := &Service{failed: make(chan struct{})}, errors.New("the disk is full")
 	s.run(func(ctx context.Context) error {
 		<-ctx.Done()
@@ -146,6 +150,8 @@ func join(t *testing.T, dir userdir.Dir) {
 // A person refuses a call in the agent CLI, which sends no event then. Only the service may record that, so the result
 // shows who has answered.
 func TestTheLogAsksTheService(t *testing.T) {
+	check.E2E(t)
+
 	for name, prepare := range map[string]func(*testing.T, userdir.Dir){
 		"own region": func(*testing.T, userdir.Dir) {},
 		"team":       join,
@@ -232,6 +238,8 @@ func askEverything(t *testing.T, log *calllog.Log) {
 }
 
 func TestALongLogIsMovedAside(t *testing.T) {
+	check.E2E(t)
+
 	path := filepath.Join(t.TempDir(), "service.log")
 	log, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
 	if err != nil {

@@ -26,9 +26,8 @@ import (
 
 // TestPartsOfANode compares a simulated federation with one in [node.OSEnv], the environment of cmd/bizra. Voters must
 // serve the same protocols, and so must members. Together, they must have the same metrics.
-//
-//test:e2e
 func TestPartsOfANode(t *testing.T) {
+	check.E2E(t)
 	t.Parallel()
 	partsOnMachine := startOnMachine(t)
 	simulated := map[string][]string{}

@@ -9,15 +9,16 @@ import (
 
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/sim/report"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestScenarios runs the small size of every built-in scenario. Each fault must take effect. The run must find what the
 // scenario expects, and nothing else.
 // It runs in virtual time, but needs more processor time than any package of `make test`. Simulations must not run in
 // parallel, because the auditor counts the goroutines and the heap of the whole process.
-//
-//test:e2e
 func TestScenarios(t *testing.T) {
+	check.E2E(t)
+
 	for _, name := range ScenarioNames() {
 		t.Run(name, func(t *testing.T) {
 			s, err := LoadScenario(name)

@@ -1,5 +1,3 @@
-//test:e2e
-
 package sim
 
 import (
@@ -20,6 +18,7 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // removeAndSteal removes a founding voter. Its thief then serves the true ledger as the voter had it, and says that it
@@ -115,6 +114,8 @@ func (w *World) rollingRestart(t *testing.T, thief *Node) {
 // TestARemovedFounderCannotStopCertificates depends on the peer that a copy chooses after a restart. With seed 3, that
 // is the thief.
 func TestARemovedFounderCannotStopCertificates(t *testing.T) {
+	check.E2E(t)
+
 	for _, seed := range []uint64{1, 2, 3, 4} {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			bubble(t, func(c *Config) { c.Voters, c.Seed = 5, seed }, func(t *testing.T, w *World) {
@@ -148,6 +149,8 @@ func TestARemovedFounderCannotStopCertificates(t *testing.T) {
 // TestARetiredFounderCannotRead: after its removal, a founder still reads every ledger. That ends when the document
 // retires its key.
 func TestARetiredFounderCannotRead(t *testing.T) {
+	check.E2E(t)
+
 	bubble(t, nil, func(t *testing.T, w *World) {
 		thief := w.Voters("a")[slices.IndexFunc(w.Voters("a"), func(n *Node) bool { return n != w.Leader("a") })]
 		w.removeAndSteal(t, thief)()

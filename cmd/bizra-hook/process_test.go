@@ -93,9 +93,9 @@ func useNoNode(t testing.TB, home string) {
 }
 
 // TestProcess runs the program as an agent CLI does: without a home, then without a service, then with one.
-//
-//test:e2e
 func TestProcess(t *testing.T) {
+	check.E2E(t)
+
 	program, home := build(t), filepath.Join(t.TempDir(), "home")
 
 	// answer returns the decision about a call. A service that does not take it within a second counts as absent.

@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/sim/scale"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestMain(m *testing.M) {
@@ -28,9 +29,8 @@ func TestMain(m *testing.M) {
 //	exits CODE bizra-sim …    the command ends with this code
 //	field PATH TEST VALUE     the JSON object on the last command's output has this member, dots go
 //	                          into it; TEST is is, above, below
-//
-//test:e2e
 func TestScripts(t *testing.T) {
+	check.E2E(t)
 	t.Parallel()
 	testscript.Run(t, testscript.Params{
 		Dir: "testdata/script", RequireUniqueNames: true, RequireExplicitExec: true,

@@ -49,9 +49,8 @@ func TestMain(m *testing.M) {
 //	stopnode NAME        stops it
 //	hooknode HOME URL    makes the hooks of a home send their proofs to this node
 //	sshagent [FILE.key …] moves keys into an SSH agent, and leaves FILE.pub in their place; without a key, it stops the agent
-//
-//test:e2e
 func TestScripts(t *testing.T) {
+	check.E2E(t)
 	t.Parallel()
 	testscript.Run(t, testscript.Params{
 		Dir:                 "testdata/script",

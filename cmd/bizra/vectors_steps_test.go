@@ -18,6 +18,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/shell"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/vectors"
 )
 
@@ -73,8 +74,9 @@ func (v *stepVector) commandLine(id string) (args []string, stdin string) {
 	return []string{"submit"}, fmt.Sprintf(`{"action":%q,"data":%s}`, payload.Action, payload.Data.AppendCanonical(nil))
 }
 
-//test:e2e
 func TestClientsSignTheSameEffects(t *testing.T) {
+	check.E2E(t)
+
 	var file struct{ Cases []stepVector }
 	vectors.Load(t, "steps.json", &file)
 	if len(file.Cases) == 0 {

@@ -8,6 +8,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -32,9 +33,8 @@ func writeBundle(e *testscript.Env, bundle, document []byte) error {
 }
 
 // TestVerifyScripts runs testdata/verify with a bundle.json and a federation.json.
-//
-//test:e2e
 func TestVerifyScripts(t *testing.T) {
+	check.E2E(t)
 	t.Parallel()
 	bundle, document := madeBundle(t)
 	testscript.Run(t, testscript.Params{

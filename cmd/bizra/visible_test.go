@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/node/nodetest"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestWrapped(t *testing.T) {
@@ -43,9 +44,9 @@ func TestFittedHelp(t *testing.T) {
 }
 
 // An agent chooses the reason of a step. This one erases a line and sets the clipboard.
-//
-//test:e2e
 func TestSecurityRegionTextsShowNoControlCharacters(t *testing.T) {
+	check.E2E(t)
+
 	n, err := nodetest.Start(t.Context())
 	if err != nil {
 		t.Fatal(err)

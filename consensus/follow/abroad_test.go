@@ -58,9 +58,9 @@ func (c *Mirror) reaches(t testing.TB, o *origin) {
 // TestMirrorsOverLibp2p lets a voter of region b copy region a's ledger, with real access rules. The origin restarts.
 // The copy restarts from its disk, once with damaged files. A voter that only a's ledger lists gets access. At the end,
 // the origin lies.
-//
-//test:e2e
 func TestMirrorsOverLibp2p(t *testing.T) {
+	check.E2E(t)
+
 	fed := openFed()
 	o := newOriginAt(t, fed, "a", time.Now().UnixMilli()).grow(700).seal()
 	listed, copying := newHost(t, fed.Nodes["a"][0], overTCP), newHost(t, fed.Nodes["b"][0], overTCP)

@@ -1,5 +1,3 @@
-//test:e2e
-
 package follow
 
 import (
@@ -142,6 +140,8 @@ func noGoroutines(t testing.TB) {
 // TestOverLibp2p catches up over real hosts while the first peer is down. It then follows new entries, and continues
 // when the server restarts.
 func TestOverLibp2p(t *testing.T) {
+	check.E2E(t)
+
 	fed := openFed()
 	o := newOrigin(t, fed, "a")
 	for range 10 {
@@ -200,6 +200,8 @@ func TestOverLibp2p(t *testing.T) {
 }
 
 func TestOverQUIC(t *testing.T) {
+	check.E2E(t)
+
 	fed := openFed()
 	o := newOrigin(t, fed, "a").grow(600).seal().grow(5)
 	voter, member := newHost(t, fed.Nodes["a"][0], overQUIC), newHost(t, fed.Nodes["a"][1], overQUIC)
@@ -220,6 +222,8 @@ func TestOverQUIC(t *testing.T) {
 }
 
 func TestWhoMayNotFollowLearnsNothing(t *testing.T) {
+	check.E2E(t)
+
 	fed := openFed()
 	o := newOrigin(t, fed, "a").grow(10)
 	voter := newHost(t, fed.Nodes["a"][0], overTCP)
@@ -246,6 +250,8 @@ func TestWhoMayNotFollowLearnsNothing(t *testing.T) {
 }
 
 func TestLimitsOverLibp2p(t *testing.T) {
+	check.E2E(t)
+
 	fed := openFed()
 	o := newOrigin(t, fed, "a").grow(4000)
 	voter, member := newHost(t, fed.Nodes["a"][0], overTCP), newHost(t, fed.Nodes["a"][1], overTCP)

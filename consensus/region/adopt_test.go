@@ -15,9 +15,9 @@ import (
 
 // A document is adopted while proofs are committed. Every voter must use it, including one that needs a snapshot.
 // Proofs with the old policy hash are then refused.
-//
-//test:e2e
 func TestRealRegionAdopts(t *testing.T) {
+	check.E2E(t)
+
 	c := newReal(t)
 	l := c.leader()
 	first := c.fed

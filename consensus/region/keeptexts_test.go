@@ -10,10 +10,12 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
-//test:e2e
 func TestARepeatStoresATextAtMostOnce(t *testing.T) {
+	check.E2E(t)
+
 	c := newReal(t)
 	leader := c.leader()
 	operator := c.fed.Operator("a", time.Now().UnixMilli())

@@ -1,5 +1,3 @@
-//test:e2e
-
 package region
 
 import (
@@ -388,6 +386,8 @@ func (l *linearRun) show(session string) {
 // 200,000. The faults take some time whatever the clients do, so without it the clients pause, and leave the processors
 // to other tests.
 func TestLinearizable(t *testing.T) {
+	check.E2E(t)
+
 	target, pause := linearOperations, linearPause
 	if text := os.Getenv("BIZRA_OPERATIONS"); text != "" {
 		n, err := strconv.Atoi(text)
@@ -542,6 +542,8 @@ func (l *linearRun) fault(rng *rand.Rand, kind string) {
 
 // The check must detect a region in which any node answers reads.
 func TestStaleReadsAreFoundOut(t *testing.T) {
+	check.E2E(t)
+
 	seed := check.Seed(t)
 	l := newLinearRun(t, 0)
 	l.stale = true

@@ -1,5 +1,3 @@
-//test:e2e
-
 package region
 
 import (
@@ -289,6 +287,8 @@ func (c *realRegion) takeDown(leader *realNode) (away *realNode, behind uint64) 
 }
 
 func TestRealRegion(t *testing.T) {
+	check.E2E(t)
+
 	c := newReal(t)
 	agent := c.fed.Agent("agent-1", time.Now().UnixMilli())
 	l := c.leader()
@@ -351,6 +351,8 @@ func TestRealRegion(t *testing.T) {
 
 // Only the leader can commit commands of attestation.
 func TestRealRegionAttests(t *testing.T) {
+	check.E2E(t)
+
 	c := newReal(t)
 	l := c.leader()
 	c.submit(l, c.fed.Agent("agent-1", time.Now().UnixMilli()), "s-first")
@@ -391,6 +393,8 @@ func TestRealRegionAttests(t *testing.T) {
 
 // Attest must return when its context ends, even if the command cannot be committed.
 func TestRealRegionAttestsNoLongerThanAsked(t *testing.T) {
+	check.E2E(t)
+
 	cuts := newCuts()
 	c := newReal(t, func(_ *realNode, cfg *Config) { cfg.Network = &cutNetwork{cfg.Network, cuts} })
 	l := c.leader()
@@ -412,6 +416,8 @@ func TestRealRegionAttestsNoLongerThanAsked(t *testing.T) {
 
 // Strangers and members must be refused, without an effect on the region.
 func TestRealRegionRefusesOthers(t *testing.T) {
+	check.E2E(t)
+
 	c := newReal(t)
 	l := c.leader()
 	stranger := newHost(t)

@@ -311,9 +311,9 @@ func sender(t *testing.T) (stream []byte, index uint64, entries []string) {
 
 // Each step of receiving and installing a snapshot is interrupted once. The next start must find the complete old or
 // new state, with the matching pointer.
-//
-//test:e2e
 func TestCrashWhileReceiving(t *testing.T) {
+	check.E2E(t)
+
 	stream, index, sent := sender(t)
 	crashed := 0
 	before := 0
@@ -364,9 +364,9 @@ func TestCrashWhileReceiving(t *testing.T) {
 }
 
 // The same for a crash during a start that completes an interrupted installation.
-//
-//test:e2e
 func TestCrashWhileFinishingASwap(t *testing.T) {
+	check.E2E(t)
+
 	stream, index, sent := sender(t)
 	crashed := 0
 	for first := 1; ; first++ {
@@ -400,8 +400,9 @@ func TestCrashWhileFinishingASwap(t *testing.T) {
 	}
 }
 
-//test:e2e
 func TestCrashWhilePersisting(t *testing.T) {
+	check.E2E(t)
+
 	crashed := 0
 	for stop := 1; ; stop++ {
 		l := newLab(t, t.TempDir(), "a", "b")
@@ -601,9 +602,9 @@ func ownSnapshotWhileReceiving(t *testing.T, onDisk bool) {
 
 // A replication that belongs to an ended leadership opens a snapshot for a dead voter, while this node installs a
 // received one.
-//
-//test:e2e
 func TestASnapshotIsOpenedWhileAnotherIsPutInPlace(t *testing.T) {
+	check.E2E(t)
+
 	stream, index, _ := sender(t)
 	l := newLab(t, t.TempDir(), "a", "b")
 	if err := errors.Join(l.open(), l.persist()); err != nil {

@@ -74,9 +74,9 @@ func (c *realRegion) commit(n *realNode, env *pci.Envelope, texts ...detached.Te
 
 // TestErasedTextsLeaveEveryDisk checks that no file of any voter has an erased text. Some voters were down at the time,
 // and got the log or a snapshot later. All ledgers must stay valid.
-//
-//test:e2e
 func TestErasedTextsLeaveEveryDisk(t *testing.T) {
+	check.E2E(t)
+
 	c := newReal(t)
 	agent, operator := c.fed.Agent("agent-1", time.Now().UnixMilli()), c.fed.Operator("a", time.Now().UnixMilli())
 	l := c.leader()

@@ -157,8 +157,9 @@ func (s *station) answer(t *testing.T, response any) any {
 	}
 }
 
-//test:e2e
 func TestTransportKeepsPreVote(t *testing.T) {
+	check.E2E(t)
+
 	var trans raft.Transport = newStations(t, 1)[0].trans
 	if _, ok := trans.(raft.WithPreVote); !ok {
 		t.Error("raft would turn pre-vote off silently")
@@ -168,8 +169,9 @@ func TestTransportKeepsPreVote(t *testing.T) {
 	}
 }
 
-//test:e2e
 func TestTransportCarriesEveryRPC(t *testing.T) {
+	check.E2E(t)
+
 	s := newStations(t, 2)
 	a, b := s[0], s[1]
 	to := raft.ServerAddress(b.id)
@@ -238,8 +240,9 @@ func TestTransportCarriesEveryRPC(t *testing.T) {
 	}
 }
 
-//test:e2e
 func TestHeartbeatsTakeTheOrdinaryWay(t *testing.T) {
+	check.E2E(t)
+
 	s := newStations(t, 2)
 	a, b := s[0], s[1]
 	b.trans.SetHeartbeatHandler(func(raft.RPC) { t.Error("a heartbeat went beside the main thread") })
@@ -260,8 +263,9 @@ func TestHeartbeatsTakeTheOrdinaryWay(t *testing.T) {
 	<-done
 }
 
-//test:e2e
 func TestTransportRefuses(t *testing.T) {
+	check.E2E(t)
+
 	s := newStations(t, 3)
 	a := s[0]
 	b := s[1]
@@ -349,8 +353,9 @@ func (s *station) install(to *station, req raft.InstallSnapshotRequest) error {
 	return s.trans.InstallSnapshot(to.id, raft.ServerAddress(to.id), &req, &raft.InstallSnapshotResponse{}, bytes.NewReader(body))
 }
 
-//test:e2e
 func TestOnlyVotersMaySend(t *testing.T) {
+	check.E2E(t)
+
 	s := newStations(t, 2)
 	a, b := s[0], s[1]
 	send := func() error {
@@ -387,8 +392,9 @@ func TestOnlyVotersMaySend(t *testing.T) {
 	}
 }
 
-//test:e2e
 func TestTransportClosesCleanly(t *testing.T) {
+	check.E2E(t)
+
 	s := newStations(t, 2)
 	a, b := s[0], s[1]
 	for range 4 {
@@ -427,8 +433,9 @@ func ours() []string {
 	return found
 }
 
-//test:e2e
 func TestKeepForgetsPeersThatLeft(t *testing.T) {
+	check.E2E(t)
+
 	s := newStations(t, 2)
 	a, b := s[0], s[1]
 	go b.answer(t, &raft.AppendEntriesResponse{Success: true})
@@ -497,8 +504,9 @@ func TestCommitIndexStaysBehindWhatWasCompared(t *testing.T) {
 	}
 }
 
-//test:e2e
 func TestBoundaryIsNeverSent(t *testing.T) {
+	check.E2E(t)
+
 	req := &raft.AppendEntriesRequest{Entries: []*raft.Log{{Index: 3, Type: boundaryType}}}
 	s := newStations(t, 1)[0]
 	if err := s.trans.AppendEntries("x", "x", req, &raft.AppendEntriesResponse{}); !errors.Is(err, raft.ErrLogNotFound) {

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestWatchdog(t *testing.T) {
@@ -28,9 +30,8 @@ func TestWatchdog(t *testing.T) {
 
 // TestWatchdogOfASuspendedProcess checks that the watchdog does not expire because the process was suspended for longer
 // than the limit.
-//
-//test:e2e
 func TestWatchdogOfASuspendedProcess(t *testing.T) {
+	check.E2E(t)
 	t.Parallel()
 	const limit, child = 2 * time.Second, "REGION_TEST_SUSPENDED"
 	if os.Getenv(child) != "" {

@@ -14,9 +14,9 @@ import (
 )
 
 // A machine that is down does not even refuse a connection. Proofs must go to the next leader as soon as there is one.
-//
-//test:e2e
 func TestSubmitLeavesALeaderThatIsGone(t *testing.T) {
+	check.E2E(t)
+
 	c := castOn(t, testhosts.New(t, 3, 0), nil)
 	silent, err := net.ListenPacket("udp4", "127.0.0.1:0")
 	if err != nil {

@@ -54,9 +54,9 @@ func (c *cast) client(t *testing.T, name string) host.Host {
 }
 
 // Clients that open streams and send nothing must not block the region's own nodes.
-//
-//test:e2e
 func TestSilentClientsLeavePlacesForNodes(t *testing.T) {
+	check.E2E(t)
+
 	c := castOn(t, testhosts.New(t, 3, 1), nil)
 	in := openTo(t, c)
 	for _, name := range []string{"s1", "s2", "s3", "s4"} {

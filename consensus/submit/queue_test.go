@@ -582,9 +582,9 @@ func TestSubmitCloseEndsEverything(t *testing.T) {
 }
 
 // Only nodes of the region may submit over a stream.
-//
-//test:e2e
 func TestSubmitRefusesStrangers(t *testing.T) {
+	check.E2E(t)
+
 	c := castOn(t, testhosts.New(t, 1, 1), nil)
 	c.lead(0)
 	peers := p2p.NewRaftPeers(c.VoterIDs(), nil)

@@ -395,9 +395,9 @@ func TestNamedByChecksTheSigner(t *testing.T) {
 }
 
 // A voter must send the keys only to the node that the entry names, and that node must accept them only from a voter.
-//
-//test:e2e
 func TestKeysOverTheNetwork(t *testing.T) {
+	check.E2E(t)
+
 	net := testhosts.New(t, 1, 2) // a voter, the node that is to be one, and another member
 	state := newMachine(t, net.Fed)
 	voter := net.Nodes[0]

@@ -1,5 +1,3 @@
-//test:e2e
-
 package voters
 
 import (
@@ -82,6 +80,8 @@ func (w *watcher) dial(t *testing.T, to *watcher) {
 func (w *watcher) address() string { return w.Host.Addrs()[0].String() }
 
 func TestOnlyAVoterStopsATwin(t *testing.T) {
+	check.E2E(t)
+
 	fed := fsmtest.New(1, 3)
 	keys := fed.Nodes["a"]
 	member, voter := startWatcher(t, fed, keys[0], 0, keys[1:]...), startWatcher(t, fed, keys[1], 0, keys[1:]...)
@@ -106,6 +106,8 @@ func TestOnlyAVoterStopsATwin(t *testing.T) {
 }
 
 func TestTwoGenerationsNameEachOther(t *testing.T) {
+	check.E2E(t)
+
 	fed := fsmtest.New(1, 3)
 	keys := fed.Nodes["a"]
 	restored := fed.Next(func(d *federation.Document) {
@@ -131,6 +133,8 @@ func TestTwoGenerationsNameEachOther(t *testing.T) {
 
 // A restored node leads and connects within milliseconds of its start, before it knows that it votes.
 func TestARestoredNodeLooksAgainUntilItKnowsItsRole(t *testing.T) {
+	check.E2E(t)
+
 	w := startWatcher(t, fsmtest.New(1, 1), fsmtest.Key("restored"), 1)
 	w.task.Stop()
 	if next := w.check(t.Context()); next != twinsRetry {
@@ -139,6 +143,8 @@ func TestARestoredNodeLooksAgainUntilItKnowsItsRole(t *testing.T) {
 }
 
 func TestTwinsAreLimitedAndForgotten(t *testing.T) {
+	check.E2E(t)
+
 	synctest.Test(t, func(t *testing.T) {
 		twins := &Twins{Logger: slog.New(slog.DiscardHandler)}
 		for i := range twinsMax + 1 {

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"testing/cryptotest"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func valuesIn(output string) (values []string) {
@@ -29,8 +31,9 @@ func folded(text string, columns int, lineBreak string) string {
 	return strings.Join(rows, lineBreak)
 }
 
-//test:e2e
 func TestSecretsInDumps(t *testing.T) {
+	check.E2E(t)
+
 	cryptotest.SetGlobalRandom(t, 1)
 	file := "# café\n\tA = \"" + signedToken + "\"\r\n" + newSSHKey() + "use " + githubToken
 	harmless := string(must(os.ReadFile("view.go")))

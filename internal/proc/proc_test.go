@@ -46,8 +46,9 @@ func soon(t *testing.T) context.Context {
 	return ctx
 }
 
-//test:e2e
 func TestNodeIsStartedAndStopped(t *testing.T) {
+	check.E2E(t)
+
 	n := start(t, "trap 'echo bye >&2; exit 0' TERM\necho \"$@\" >&2\n"+ready+forever)
 	r, err := n.Ready(soon(t))
 	if err != nil || r != (proc.Ready{Name: "a-1", Address: "/ip4/127.0.0.1/tcp/1/p2p/X", HTTP: "http://127.0.0.1:2"}) {
@@ -69,8 +70,9 @@ func TestNodeIsStartedAndStopped(t *testing.T) {
 	}
 }
 
-//test:e2e
 func TestNodeIsKilledAndPaused(t *testing.T) {
+	check.E2E(t)
+
 	n := start(t, ready+"while :; do echo tick >&2; sleep 0.02; done\n")
 	if _, err := n.Ready(soon(t)); err != nil {
 		t.Fatal(err)
@@ -83,8 +85,9 @@ func TestNodeIsKilledAndPaused(t *testing.T) {
 	}
 }
 
-//test:e2e
 func TestNodeFails(t *testing.T) {
+	check.E2E(t)
+
 	cases := map[string]struct {
 		script string
 		act    func(n *proc.Node, ctx context.Context) error

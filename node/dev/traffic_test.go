@@ -10,12 +10,13 @@ import (
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestExamples runs one session of each example agent. The region must refuse the steps that expect it, and no others.
-//
-//test:e2e
 func TestExamples(t *testing.T) {
+	check.E2E(t)
+
 	n, err := nodetest.Start(t.Context(), func(d *federation.Document) { d.Regions[0].Market = marketRules() })
 	if err != nil {
 		t.Fatal(err)

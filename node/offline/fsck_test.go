@@ -19,9 +19,9 @@ import (
 
 // TestFsckChangesNothing: operators often run fsck as root. The node could not read files that root creates in its
 // home.
-//
-//test:e2e
 func TestFsckChangesNothing(t *testing.T) {
+	check.E2E(t)
+
 	dir := fsmtest.New(1, 1).Home(t, "a", 0)
 	n, err := node.Start(t.Context(), node.Config{Home: dir})
 	if err != nil {

@@ -1,5 +1,3 @@
-//test:e2e
-
 package page_test
 
 import (
@@ -19,6 +17,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/storage/activity"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // regionSite starts a region, and serves its pages.
@@ -62,6 +61,8 @@ func expectWords(t *testing.T, text string, wants ...string) {
 
 // TestHarmfulAgentGetsNoGoodRating: FATE's scores of an agent's accepted calls are high, whatever else it tried.
 func TestHarmfulAgentGetsNoGoodRating(t *testing.T) {
+	check.E2E(t)
+
 	s, _, c := regionSite(t)
 	key, err := pci.GenerateKey()
 	if err != nil {
@@ -103,6 +104,8 @@ func TestHarmfulAgentGetsNoGoodRating(t *testing.T) {
 }
 
 func TestGovernanceCountsEachCallOnce(t *testing.T) {
+	check.E2E(t)
+
 	s := newSite(t, nil)
 	if err := s.index.Write(t.Context(), func(w *activity.Writer) error {
 		for _, c := range []struct {
@@ -150,6 +153,8 @@ func TestGovernanceCountsEachCallOnce(t *testing.T) {
 }
 
 func TestModelCallsDoNotTakeTheHeadline(t *testing.T) {
+	check.E2E(t)
+
 	s := newSite(t, nil)
 	if err := s.index.Write(t.Context(), func(w *activity.Writer) (err error) {
 		for _, label := range []string{"model-edge", "model-edge", "production"} {

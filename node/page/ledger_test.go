@@ -1,5 +1,3 @@
-//test:e2e
-
 package page_test
 
 import (
@@ -89,6 +87,8 @@ func ledgerSite(t *testing.T) (*site, *nodetest.Node) {
 }
 
 func TestLedger(t *testing.T) {
+	check.E2E(t)
+
 	s, n := ledgerSite(t)
 	for path, want := range map[string][]string{
 		"/ledger?since=2h": {
@@ -161,6 +161,8 @@ func TestLedger(t *testing.T) {
 
 // TestDenyIsSuggestedIfNothingUndoesACall checks which button of an approval is the primary one.
 func TestDenyIsSuggestedIfNothingUndoesACall(t *testing.T) {
+	check.E2E(t)
+
 	for lost, want := range map[bool]string{false: "once", true: "deny"} {
 		waiting := page.Waiting{
 			ID:      "k7f2",

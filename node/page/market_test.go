@@ -1,5 +1,3 @@
-//test:e2e
-
 package page_test
 
 import (
@@ -21,6 +19,8 @@ import (
 )
 
 func TestMarketPage(t *testing.T) {
+	check.E2E(t)
+
 	expectWords(t, newSite(t, nil).get("/market", http.StatusOK), "This region has no market", "bizra federation amend")
 
 	s, n, c := regionSite(t, func(d *federation.Document) {

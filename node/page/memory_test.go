@@ -1,5 +1,3 @@
-//test:e2e
-
 package page_test
 
 import (
@@ -14,6 +12,7 @@ import (
 	"github.com/bizra/bizra/node/page"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // agentMemories gives the page one agent's memories, as `bizra open` does.
@@ -57,6 +56,8 @@ func (s *site) post(path, from, search string, status int) string {
 }
 
 func TestMemoryPage(t *testing.T) {
+	check.E2E(t)
+
 	a := newAuthor(t)
 	key, err := pci.GenerateKey()
 	if err != nil {

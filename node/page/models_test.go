@@ -1,5 +1,3 @@
-//test:e2e
-
 package page_test
 
 import (
@@ -13,6 +11,7 @@ import (
 	"github.com/bizra/bizra/fsm/budget"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/node/page"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // ask signs the steps of a model call, as a gateway does. They lead from the state active back to it.
@@ -28,6 +27,8 @@ func (a *author) ask(on, tier, backend, model, end string, facts map[string]any)
 }
 
 func TestModelsPage(t *testing.T) {
+	check.E2E(t)
+
 	a := newAuthor(t, func(d *federation.Document) {
 		d.Constitution.Spending.Day = budget.Amount{Tokens: 50_000, Cost: 2 * budget.Dollar}
 	})

@@ -1,5 +1,3 @@
-//test:e2e
-
 package page_test
 
 import (
@@ -16,6 +14,7 @@ import (
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/node/page"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // troubledSite serves the pages of a federation in which the first regions and nodes each have a problem.
@@ -139,6 +138,8 @@ func wordsByRow(text string) map[string]string {
 
 // TestNetworkOfAFederation: the page shows the state of each region and node beside its name.
 func TestNetworkOfAFederation(t *testing.T) {
+	check.E2E(t)
+
 	s := troubledSite(t, 6, 1)
 	text := s.get("/network", http.StatusOK)
 	rows := wordsByRow(text)
@@ -182,6 +183,8 @@ func TestNetworkOfAFederation(t *testing.T) {
 // TestNetworkOfAHundredRegions: the page has every region and cosignature, but no cell for each, and a limited number
 // of members.
 func TestNetworkOfAHundredRegions(t *testing.T) {
+	check.E2E(t)
+
 	text := troubledSite(t, 100, 100).get("/network", http.StatusOK)
 	for part, want := range map[string]int{
 		`<tr id="region-`:  100,

@@ -1,5 +1,3 @@
-//test:e2e
-
 package page_test
 
 import (
@@ -22,6 +20,7 @@ import (
 	"github.com/bizra/bizra/node/page"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/storage/activity"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 var (
@@ -147,6 +146,8 @@ func rowsOf(text string) (ids, classes []string) {
 
 // TestPagesWithoutCalls: on the first day there is nothing to show, and each page says so.
 func TestPagesWithoutCalls(t *testing.T) {
+	check.E2E(t)
+
 	s := newSite(t, func(c *page.Config) { c.Approvals = &fakeApprovals{} })
 	for path, want := range map[string]string{
 		"/":           "No agent has made a call today.",
@@ -166,6 +167,8 @@ func TestPagesWithoutCalls(t *testing.T) {
 }
 
 func TestFiltersOfThePage(t *testing.T) {
+	check.E2E(t)
+
 	s := filled(t)
 	start := s.get("/activity", http.StatusOK)
 	all, _ := rowsOf(start)
@@ -220,6 +223,8 @@ func TestFiltersOfThePage(t *testing.T) {
 
 // TestOlder goes through all pages of the log.
 func TestOlder(t *testing.T) {
+	check.E2E(t)
+
 	s := filled(t)
 	seen := map[string]bool{}
 	for path := "/activity?since=7d"; path != ""; {
@@ -258,6 +263,8 @@ const hostile = "<script>alert(1)</script>\x1b[8m\u202e\" onclick=\"x"
 
 // TestHostileText checks that malicious text in a call is escaped.
 func TestHostileText(t *testing.T) {
+	check.E2E(t)
+
 	s := newSite(t, nil)
 	err := s.index.Write(t.Context(), func(w *activity.Writer) error {
 		return w.Add(time.Now(), &activity.Row{Record: "bad", Call: client.Call{
@@ -297,6 +304,8 @@ func TestHostileText(t *testing.T) {
 }
 
 func TestOneCall(t *testing.T) {
+	check.E2E(t)
+
 	s := filled(t)
 	ids, _ := rowsOf(s.get("/activity?text=terraform+destroy", http.StatusOK))
 	text := s.get("/activity/"+ids[0]+"?decision=stopped", http.StatusOK)
@@ -322,6 +331,8 @@ func TestOneCall(t *testing.T) {
 
 // TestHeaders: the browser must load nothing from other origins and run no inline scripts.
 func TestHeaders(t *testing.T) {
+	check.E2E(t)
+
 	s := newSite(t, nil)
 	for _, path := range []string{"/", "/docs", "/nothing", "/approvals"} {
 		r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, s.url+path, nil)
@@ -342,6 +353,8 @@ func TestHeaders(t *testing.T) {
 
 // The link at the bottom also works with `bizra open`, which serves no HTTP API.
 func TestPagesLeadToTheDescriptionOfTheAPI(t *testing.T) {
+	check.E2E(t)
+
 	s := newSite(t, nil)
 	for from, to := range map[string]string{"/activity": "/docs", "/docs": "/openapi.json"} {
 		if !strings.Contains(s.get(from, http.StatusOK), `href="`+to+`"`) || !strings.Contains(s.get(to, http.StatusOK), "/v1/proofs") {
@@ -367,6 +380,8 @@ func (s *site) decide(id, step, passphrase string, header http.Header) (string, 
 }
 
 func TestApprove(t *testing.T) {
+	check.E2E(t)
+
 	s := newSite(t, nil)
 	if text := s.get("/approvals", http.StatusOK); !strings.Contains(text, "Two calls wait") || !strings.Contains(text, "interval &#39;90") {
 		t.Fatalf("the page does not show both calls whole:\n%s", text)
@@ -400,6 +415,8 @@ func TestApprove(t *testing.T) {
 
 // TestPassphraseCannotBeGuessed checks that after several wrong passphrases, the page rejects even the correct one.
 func TestPassphraseCannotBeGuessed(t *testing.T) {
+	check.E2E(t)
+
 	s := newSite(t, nil)
 	for range 5 {
 		s.decide("k7f2", "once", "guess", nil)
@@ -411,6 +428,8 @@ func TestPassphraseCannotBeGuessed(t *testing.T) {
 
 // TestStream checks that an open page receives a new call.
 func TestStream(t *testing.T) {
+	check.E2E(t)
+
 	s := newSite(t, nil)
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, s.url+"/activity", nil)
 	if err != nil {
@@ -452,6 +471,8 @@ func TestStream(t *testing.T) {
 
 // TestRegionDoesNotAnswer: the page still shows the calls of this machine.
 func TestRegionDoesNotAnswer(t *testing.T) {
+	check.E2E(t)
+
 	s := newSite(t, func(c *page.Config) {
 		var err error
 		if c.Region, err = client.New(client.Config{URLs: []string{"http://127.0.0.1:1"}, RetriesMax: -1}); err != nil {

@@ -1,5 +1,3 @@
-//test:e2e
-
 package page_test
 
 import (
@@ -9,10 +7,13 @@ import (
 
 	"github.com/bizra/bizra/node/page"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestWhatNeedsAPerson: a checkpoint that waits for a moment is not a problem, but missing regions are.
 func TestWhatNeedsAPerson(t *testing.T) {
+	check.E2E(t)
+
 	heard := time.Now().UTC().Format(time.RFC3339)
 	for _, c := range []struct {
 		what    string
@@ -52,6 +53,8 @@ func TestWhatNeedsAPerson(t *testing.T) {
 
 // TestNoFalseAlarm: the first problem is the one that the operator must solve.
 func TestNoFalseAlarm(t *testing.T) {
+	check.E2E(t)
+
 	for _, c := range []struct {
 		what   string
 		status client.Status
@@ -95,6 +98,8 @@ func TestNoFalseAlarm(t *testing.T) {
 
 // TestProblemsSayWhatToDo: each kind of problem has its own title and says what to do.
 func TestProblemsSayWhatToDo(t *testing.T) {
+	check.E2E(t)
+
 	for _, c := range []struct {
 		change func(s *client.Status, other *client.RegionStatus)
 		want   string

@@ -1,5 +1,3 @@
-//test:e2e
-
 package page_test
 
 import (
@@ -21,6 +19,8 @@ import (
 // TestApprovalsOfOtherMachines: a server lists the calls that wait, but only the machine that has the command can
 // approve it.
 func TestApprovalsOfOtherMachines(t *testing.T) {
+	check.E2E(t)
+
 	s := newSite(t, func(c *page.Config) { c.Calls, c.Approvals = sample, nil })
 	text := s.get("/approvals", http.StatusOK)
 	ids := regexp.MustCompile(`href="/activity/(r[0-9]+)`).FindStringSubmatch(text)
@@ -34,6 +34,8 @@ func TestApprovalsOfOtherMachines(t *testing.T) {
 
 // TestProofOfACall downloads the proof of a call from its page, and verifies it offline.
 func TestProofOfACall(t *testing.T) {
+	check.E2E(t)
+
 	n, err := nodetest.Start(t.Context())
 	if err != nil {
 		t.Fatal(err)

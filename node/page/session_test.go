@@ -1,5 +1,3 @@
-//test:e2e
-
 package page_test
 
 import (
@@ -142,6 +140,8 @@ func wantTexts(t *testing.T, text string, wanted ...string) {
 
 // TestSessionPage draws a session with every kind of step. Its id is one that a browser would resolve.
 func TestSessionPage(t *testing.T) {
+	check.E2E(t)
+
 	a := newAuthor(t)
 	s := a.site(t)
 	wantTexts(t, s.get("/sessions", http.StatusOK), "No agent has opened a session", "bizra dev --traffic")
@@ -194,6 +194,8 @@ func TestSessionPage(t *testing.T) {
 
 // TestMissedTip: a step on an old head has a good signature.
 func TestMissedTip(t *testing.T) {
+	check.E2E(t)
+
 	a := newAuthor(t)
 	old := a.open("s1")
 	a.to(old, "computing")
@@ -205,6 +207,8 @@ func TestMissedTip(t *testing.T) {
 
 // TestPagesOfALongSession: a later page knows the lanes of branches that began on an earlier one.
 func TestPagesOfALongSession(t *testing.T) {
+	check.E2E(t)
+
 	a := newAuthor(t)
 	first := a.open("long")
 	second := a.step("branch", first, map[string]any{"name": "second"})

@@ -1,5 +1,3 @@
-//test:e2e
-
 package page_test
 
 import (
@@ -12,6 +10,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // treeOf283 answers for a region that has a parent and 283 children, in two pages. The last children have problems.
@@ -66,6 +65,8 @@ func treeOf283(r *http.Request) any {
 
 // TestNetworkOfATree: the page shows the parent, and of many children first those that need attention.
 func TestNetworkOfATree(t *testing.T) {
+	check.E2E(t)
+
 	text := troubledSite(t, 6, 1).get("/network", http.StatusOK)
 	rows := wordsByRow(text)
 	for id, want := range map[string]string{

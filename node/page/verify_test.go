@@ -1,5 +1,3 @@
-//test:e2e
-
 package page_test
 
 import (
@@ -9,11 +7,14 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/sdk/go/bundle"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestVerifyPage: the page offers only bundles of this server, and says what to do without its script. test/e2e runs
 // the script.
 func TestVerifyPage(t *testing.T) {
+	check.E2E(t)
+
 	s := filled(t)
 	for _, path := range []string{
 		"/ledger/2/proof", "/activity/a1/proof", "/sessions/~../proof", "/sessions/.a.b/proof",

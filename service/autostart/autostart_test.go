@@ -114,8 +114,9 @@ func await(t *testing.T, s Service, before int) int {
 	return 0
 }
 
-//test:e2e
 func TestBackground(t *testing.T) {
+	check.E2E(t)
+
 	s := testService(t)
 	m := &backgroundManager{s}
 	if pid := Running(s.LockFile); pid != 0 {
@@ -152,9 +153,9 @@ func TestBackground(t *testing.T) {
 }
 
 // TestLaunchd runs the manager with a fake launchctl that records its arguments, because only macOS has the real one.
-//
-//test:e2e
 func TestLaunchd(t *testing.T) {
+	check.E2E(t)
+
 	bin := t.TempDir()
 	calls := filepath.Join(bin, "calls")
 	script := "#!/bin/sh\necho \"$1\" >> '" + calls + "'\n[ \"$1\" != print ] || [ -e '" + bin + "/loaded' ]\n"

@@ -5,13 +5,15 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestSystemctl runs the manager with a fake systemctl that records its arguments, because not every machine has
 // systemd. `make check-systemd` uses a real one.
-//
-//test:e2e
 func TestSystemctl(t *testing.T) {
+	check.E2E(t)
+
 	bin := t.TempDir()
 	calls := filepath.Join(bin, "calls")
 	script := "#!/bin/sh\necho \"$2\" >> '" + calls + "'\ncase $2 in is-*|start) [ -e '" + bin + "'/$2 ] ;; esac\n"

@@ -9,12 +9,13 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestModelCallsAreListed finds an answer and an audit in the log of the machine and in the index of the region.
-//
-//test:e2e
 func TestModelCallsAreListed(t *testing.T) {
+	check.E2E(t)
+
 	ctx := t.Context()
 	n, g := must(nodetest.Start(ctx)), must(govern.Open(t.TempDir()))
 	defer n.Stop()

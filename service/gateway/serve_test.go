@@ -18,8 +18,9 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-//test:e2e
 func TestPortIsOpenOnlyWhileThereIsAToken(t *testing.T) {
+	check.E2E(t)
+
 	other, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	noError(t, err)
 	address := other.Addr().String()

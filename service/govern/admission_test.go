@@ -1,5 +1,3 @@
-//test:e2e
-
 package govern
 
 import (
@@ -177,6 +175,8 @@ func gapsOf(t *testing.T, h *Governor) string {
 }
 
 func TestARevokedAgentIsDenied(t *testing.T) {
+	check.E2E(t)
+
 	for name, learn := range map[string]func(*testing.T, *Governor){
 		"after a minute without a call": func(t *testing.T, h *Governor) {
 			known := h.lastAdmission(h.AgentID(bot))
@@ -221,6 +221,8 @@ func TestARevokedAgentIsDenied(t *testing.T) {
 }
 
 func TestAConstitutionThatNoRecordPassesDeniesCalls(t *testing.T) {
+	check.E2E(t)
+
 	for name, change := range map[string]func(*federation.Document){
 		"FATE_VIOLATION": func(d *federation.Document) { d.Constitution.Thresholds.FateMin = 1 },
 		"SNR_BELOW_MIN":  func(d *federation.Document) { d.Constitution.Thresholds.SNRMin = 0.951 },
@@ -248,6 +250,8 @@ func TestAConstitutionThatNoRecordPassesDeniesCalls(t *testing.T) {
 }
 
 func TestAnotherAgentCannotTakeASession(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	for name, invited := range map[string]bool{"for itself": false, "and invites the victim": true} {
 		h := quietHome(t, n.URL)
@@ -279,6 +283,8 @@ func TestAnotherAgentCannotTakeASession(t *testing.T) {
 }
 
 func TestNamesLikeCredentialsAreRecorded(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	for _, credential := range []string{
 		"AKIA" + "Q7ZP3MX2K6WD4TRB", "xoxb-" + "2847193650-8203948571-k3j9x0q7m2p5w8z1c4v6b9n0",
@@ -325,6 +331,8 @@ func TestNamesLikeCredentialsAreRecorded(t *testing.T) {
 }
 
 func TestAStandInKeepsTheEffectsAndMatchesTheLog(t *testing.T) {
+	check.E2E(t)
+
 	for name, flaw := range map[string]any{"refused": 7, "too long": strings.Repeat("x", itemBytesMax)} {
 		n := region(t)
 		h := quietHome(t, n.URL)
@@ -346,6 +354,8 @@ func TestAStandInKeepsTheEffectsAndMatchesTheLog(t *testing.T) {
 }
 
 func TestACallThatRanBeforeANewRuleIsListedOnce(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	h := quietHome(t, n.URL)
 	runCall(t, h, listing(t))
@@ -370,6 +380,8 @@ func TestACallThatRanBeforeANewRuleIsListedOnce(t *testing.T) {
 }
 
 func TestDeletedRecordsLeaveAGap(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	for deleted, want := range map[string]string{"": "", dirOutbox: "2-3", dirOutbox + " " + dirCounters: "2-0"} {
 		h := quietHome(t, n.URL)
@@ -391,6 +403,8 @@ func TestDeletedRecordsLeaveAGap(t *testing.T) {
 }
 
 func TestACallThatKillsItsCLIIsRecorded(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	h := quietHome(t, n.URL)
 	tryCall(t, h)
@@ -417,6 +431,8 @@ func TestACallThatKillsItsCLIIsRecorded(t *testing.T) {
 
 // TestEachAllowedCallHasARecord tries orders of events in which two calls look like one.
 func TestEachAllowedCallHasARecord(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	for _, test := range []struct {
 		name   string
@@ -470,6 +486,8 @@ func TestEachAllowedCallHasARecord(t *testing.T) {
 }
 
 func TestARevokedAgentCannotFillTheOutbox(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t, func(d *federation.Document) { d.Constitution.Limits.OpenRegistration = false })
 	h := quietHome(t, n.URL)
 	tryCall(t, h)

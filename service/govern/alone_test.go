@@ -15,13 +15,14 @@ import (
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestPinnedRulesApply: a node with weaker rules cannot loosen those of the pinned document, or pass its own document
 // off as that one.
-//
-//test:e2e
 func TestPinnedRulesApply(t *testing.T) {
+	check.E2E(t)
+
 	const harm = `{"command":"rm -rf ~/Documents"}`
 	var document []byte
 	var pin string

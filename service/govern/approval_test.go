@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // approve signs an approval of a waiting call with the key of the region's operator.
@@ -57,9 +58,9 @@ func waits(t *testing.T, h *Governor, event string) *ApprovalRequest {
 }
 
 // TestApproval denies a call until a person has signed an approval, which is valid for one call.
-//
-//test:e2e
 func TestApproval(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	h := newHome(t, n.URL)
 	described := func(call, description string) string {
@@ -120,9 +121,9 @@ func TestOneIDForACall(t *testing.T) {
 }
 
 // TestApprovalForAWhile checks that an approval with a time limit is valid for repeated calls.
-//
-//test:e2e
 func TestApprovalForAWhile(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	h := newHome(t, n.URL)
 	approve(t, n, h, waits(t, h, bashBefore("s1", "t1", askedCommand)), false)
@@ -138,9 +139,9 @@ func TestApprovalForAWhile(t *testing.T) {
 }
 
 // TestForgedApproval edits the home, as an agent might, but has no signed approval.
-//
-//test:e2e
 func TestForgedApproval(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	h := newHome(t, n.URL)
 	flush(t, h)
@@ -239,9 +240,9 @@ func TestForgedReceipt(t *testing.T) {
 
 // TestOneApprovalForEqualCalls repeats an approved call many times at once, and again after the files of the approval
 // were put back.
-//
-//test:e2e
 func TestOneApprovalForEqualCalls(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	h := newHome(t, n.URL)
 	w := waits(t, h, bashBefore("s1", "t0", askedCommand))
@@ -304,9 +305,9 @@ func TestForgedRule(t *testing.T) {
 }
 
 // TestIntroduce approves a call of an agent that the region does not know, for example because it began a new ledger.
-//
-//test:e2e
 func TestIntroduce(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	h := newHome(t)
 	w := waits(t, h, bashBefore("s1", "t1", askedCommand))
@@ -326,9 +327,9 @@ func TestIntroduce(t *testing.T) {
 }
 
 // TestResultOfAnApprovedCallIsProven changes the result of a call whose proof was made before it ran.
-//
-//test:e2e
 func TestResultOfAnApprovedCallIsProven(t *testing.T) {
+	check.E2E(t)
+
 	for result, event := range map[string]string{
 		ResultDone:    bashAfter("s1", "t2", askedCommand, wentWell),
 		ResultUnknown: stop("s1"),
@@ -358,9 +359,9 @@ func TestResultOfAnApprovedCallIsProven(t *testing.T) {
 }
 
 // TestCallsAcrossANewName renames the machine while one call waits and another runs.
-//
-//test:e2e
 func TestCallsAcrossANewName(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	h := newHome(t, n.URL)
 	id := waits(t, h, bashBefore("s1", "t1", askedCommand)).ID

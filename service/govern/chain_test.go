@@ -1,5 +1,3 @@
-//test:e2e
-
 package govern
 
 import (
@@ -209,6 +207,8 @@ func adopt(t *testing.T, n *nodetest.Node, change func(*federation.Document)) {
 
 // Many calls of many sessions take one request, and an allowed call two entries.
 func TestOneRequest(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	m := newMeddler(t, n)
 	h := newHome(t, m.url)
@@ -229,6 +229,8 @@ func TestOneRequest(t *testing.T) {
 
 // At every line of a batch: the node stops and the answer is lost, the rest arrives late, or only that line fails.
 func TestLostAnswers(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	m := newMeddler(t, n)
 	h := newHome(t, m.url)
@@ -280,6 +282,8 @@ func TestLostAnswers(t *testing.T) {
 
 // The region records a line, but the node reports a failure for it. The receipts of the later lines come first.
 func TestLineRecordedWithoutReceipt(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	m := newMeddler(t, n)
 	h := newHome(t, m.url)
@@ -309,6 +313,8 @@ func TestLineRecordedWithoutReceipt(t *testing.T) {
 
 // The submitter predicts by a copy of the rules that differs from the region's.
 func TestWrongPredictions(t *testing.T) {
+	check.E2E(t)
+
 	for name, c := range map[string]struct {
 		rules  func([]effect.Rule) []effect.Rule
 		second string
@@ -346,6 +352,8 @@ func TestWrongPredictions(t *testing.T) {
 // The hook has denied a call that the region's new rules allow. The call has no result, and the next one must still be
 // recorded.
 func TestDenialThatTheRegionAccepts(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t, func(d *federation.Document) { d.Constitution.Rules = d.Constitution.Rules[:0] })
 	h := newHome(t, n.URL)
 	queueCalls(t, h, "s", deniedCommand, "ls")
@@ -354,6 +362,8 @@ func TestDenialThatTheRegionAccepts(t *testing.T) {
 }
 
 func TestConstitutionInMidChain(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	m := newMeddler(t, n)
 	h := newHome(t, m.url)
@@ -372,6 +382,8 @@ func TestConstitutionInMidChain(t *testing.T) {
 
 // The region stops accepting an agent's proofs in the middle of a chain, and accepts them again later.
 func TestLimitsInMidChain(t *testing.T) {
+	check.E2E(t)
+
 	for says, limit := range map[string]func(*federation.Document){
 		"quota": func(d *federation.Document) { d.Constitution.Limits.ProofsPerDay = 2 },
 		"throttled": func(d *federation.Document) {
@@ -425,6 +437,8 @@ func TestLimitsInMidChain(t *testing.T) {
 
 // The service does not wait for the end of a pause if the constitution has changed.
 func TestNewConstitutionEndsAPause(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	h := newHome(t, n.URL)
 	_, err := h.Refresh(t.Context())
@@ -449,6 +463,8 @@ func TestNewConstitutionEndsAPause(t *testing.T) {
 // The journal is deleted during a round. The numbers of items begin again, and the round's results must not count for
 // the new ones.
 func TestJournalDeletedInARound(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	m := newMeddler(t, n)
 	h := newHome(t, m.url)
@@ -471,6 +487,8 @@ func TestJournalDeletedInARound(t *testing.T) {
 
 // Somebody deletes the folders of a home that is in use.
 func TestMissingFolders(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	h := newHome(t, n.URL)
 	for _, dir := range []string{
@@ -487,6 +505,8 @@ func TestMissingFolders(t *testing.T) {
 
 // A chain that spends an approval reaches the region twice. The call runs once.
 func TestRepeatedChainSpendsOneApproval(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	m := newMeddler(t, n)
 	h := newHome(t, m.url)
@@ -510,6 +530,8 @@ func TestRepeatedChainSpendsOneApproval(t *testing.T) {
 
 // A home has lost its journal, so a turn gets the name of a session that has ended.
 func TestSessionThatHasEnded(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	h := newHome(t, n.URL)
 	for _, command := range []string{"ls", "pwd"} {

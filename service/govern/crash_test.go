@@ -1,5 +1,3 @@
-//test:e2e
-
 package govern
 
 import (
@@ -18,6 +16,7 @@ import (
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/service/hook/agentcli"
 	"github.com/bizra/bizra/service/hook/relay"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // With these variables, the test binary is the hook, and kills itself at the n-th point of a run.
@@ -92,6 +91,8 @@ func process(t *testing.T, h *Governor, event string, at int) (out string, kille
 // TestKilled kills the hook at every point while it records a denial, a call and the end of a turn. Afterward,
 // nothing may be lost, doubled or reordered.
 func TestKilled(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	h := newHome(t, n.URL)
 	kills := 0
@@ -135,6 +136,8 @@ func TestKilled(t *testing.T) {
 // TestServiceKilled kills the submitter at every point of a batch with several sessions, and of the compaction after
 // it.
 func TestServiceKilled(t *testing.T) {
+	check.E2E(t)
+
 	t.Setenv(crashService, "1")
 	n := region(t)
 	h := newHome(t, n.URL)
@@ -152,6 +155,8 @@ func TestServiceKilled(t *testing.T) {
 // TestFullDisk lets the journal grow by only a part of a line. The hook must say so, and the records before and after
 // must be submitted.
 func TestFullDisk(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	h := newHome(t, n.URL)
 	want := queueTurns(t, h, "a")
@@ -173,6 +178,8 @@ func TestFullDisk(t *testing.T) {
 // TestAtOnce runs many hook processes of several sessions at the same time, and kills some. The ledger must have each
 // call exactly once.
 func TestAtOnce(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	h := newHome(t, n.URL)
 	const sessions, calls = 3, 4

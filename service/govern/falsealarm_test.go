@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // wantLeaves sends a request, checks whether it may leave, and returns the reason if not.
@@ -23,8 +24,9 @@ func wantLeaves(t *testing.T, h *Governor, when string, request *ModelCall, want
 	return decision.Reason
 }
 
-//test:e2e
 func TestAPersonGetsPastAFalseAlarm(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	for _, once := range []bool{true, false} {
 		h := newHome(t, n.URL)
@@ -72,8 +74,9 @@ func callWith(t *testing.T, tool, input, value string) *Call {
 
 const writesToken = `{"file_path":"login_test.py","content":"t = 'TOKEN'"}`
 
-//test:e2e
 func TestAToolCallGetsPastAFalseAlarm(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	h := newHome(t, n.URL)
 	for i, c := range []struct {
@@ -155,8 +158,9 @@ func TestAFalseAlarmIsOfferedOnlyIfItHelps(t *testing.T) {
 	}
 }
 
-//test:e2e
 func TestAnAgentCannotProlongAFalseAlarm(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	for _, claimsOnce := range []bool{true, false} {
 		h := newHome(t, n.URL)

@@ -22,12 +22,13 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/service/hook/agentcli"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestTornFiles damages files that are written without sync, as a crash of the machine may.
-//
-//test:e2e
 func TestTornFiles(t *testing.T) {
+	check.E2E(t)
+
 	for name, torn := range map[string]string{"empty": "", "zeros": "\x00\x00\x00\x00", "half": `{"version"`} {
 		n := region(t)
 		h := newHome(t, n.URL)
@@ -63,9 +64,9 @@ func TestTornFiles(t *testing.T) {
 }
 
 // TestRejected submits an item that no region accepts. It must not block the next ones.
-//
-//test:e2e
 func TestRejected(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	h := newHome(t, n.URL)
 	if err := h.put(t.Context(), "s1", func(_ *turn, i *OutboxItem) bool {
@@ -87,9 +88,9 @@ func TestRejected(t *testing.T) {
 }
 
 // TestOldEnvelopes checks that an envelope is signed again if the constitution or the session's head has changed.
-//
-//test:e2e
 func TestOldEnvelopes(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	h := newHome(t, n.URL)
 	p, err := h.Refresh(t.Context())
@@ -129,9 +130,9 @@ func TestOldEnvelopes(t *testing.T) {
 
 // TestAnswersWithoutAReceipt uses a node that refuses a record before the region decides about it. No record may be
 // lost, and the user must learn the reason. Afterward, the region accepts the waiting records.
-//
-//test:e2e
 func TestAnswersWithoutAReceipt(t *testing.T) {
+	check.E2E(t)
+
 	for code, c := range map[pci.Code]struct {
 		rejected int // records
 		says     string
@@ -281,9 +282,9 @@ func FuzzEvent(f *testing.F) {
 }
 
 // TestGarbageInTheOutbox puts other lines into the outbox. They must not block the items behind them.
-//
-//test:e2e
 func TestGarbageInTheOutbox(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	h := newHome(t, n.URL)
 	garbage := [][]byte{

@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 const leakedToken = "ghp_" + "k7Rm2Vq9Lp4Zs8Wd3Hn6Bc1Jf5Gt0YuAe2Xo"
@@ -145,9 +146,9 @@ func TestPriceCost(t *testing.T) {
 }
 
 // TestModelCallsInTheLedger records every kind of outcome in one session, beside a tool call.
-//
-//test:e2e
 func TestModelCallsInTheLedger(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	h := newHome(t, n.URL)
 	gone, cancel := context.WithCancel(t.Context())
@@ -219,9 +220,9 @@ func wantSameAsLog(t *testing.T, h *Governor, proofs []recordedProof, want int, 
 }
 
 // TestAnswersAtOnceAndAKilledGateway checks that each request has exactly one answer in the ledger.
-//
-//test:e2e
 func TestAnswersAtOnceAndAKilledGateway(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	h := newHome(t, n.URL)
 	var running sync.WaitGroup
@@ -254,9 +255,9 @@ func TestAnswersAtOnceAndAKilledGateway(t *testing.T) {
 }
 
 // TestAskedAndObservedTier lets a request pass with a person's approval, and in the mode observe.
-//
-//test:e2e
 func TestAskedAndObservedTier(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t, func(d *federation.Document) {
 		d.Constitution.Rules = withRule(t, "ask: {label: model-pool}").Rules
 	})
@@ -288,9 +289,9 @@ func TestAskedAndObservedTier(t *testing.T) {
 }
 
 // TestTextsOfModelCalls checks which texts the region keeps beside the proofs.
-//
-//test:e2e
 func TestTextsOfModelCalls(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	h := newHome(t, n.URL)
 	c, err := client.New(client.Config{URLs: []string{n.URL}})

@@ -8,6 +8,7 @@ import (
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/service/hook/agentcli"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestRedOutput(t *testing.T) {
@@ -103,9 +104,9 @@ func TestLoopWarning(t *testing.T) {
 }
 
 // TestRedSessionLimitsNothing uses the default constitution, with its breaker.
-//
-//test:e2e
 func TestRedSessionLimitsNothing(t *testing.T) {
+	check.E2E(t)
+
 	const red, command = 300, "go test ./... | tail"
 	n, err := nodetest.Start(t.Context())
 	succeed(t, err)

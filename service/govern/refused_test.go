@@ -1,5 +1,3 @@
-//test:e2e
-
 package govern
 
 import (
@@ -13,10 +11,13 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/service/hook/agentcli"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestRefusedInTheCLI answers "No" to the question of Claude Code, which sends no event then.
 func TestRefusedInTheCLI(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	h := newHome(t, n.URL)
 	transcript := filepath.Join(t.TempDir(), "s1.jsonl")
@@ -75,6 +76,8 @@ func TestRefusedInTheCLI(t *testing.T) {
 
 // Two agent CLIs may use the same id for their sessions. The region refuses a step in the session of another agent.
 func TestTwoCLIsWithOneSessionID(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	h := newHome(t, n.URL)
 	for i, cli := range []string{agentcli.Claude, agentcli.Codex, agentcli.Claude} {
@@ -94,6 +97,8 @@ func TestTwoCLIsWithOneSessionID(t *testing.T) {
 
 // Each refused claim would make the agent's record worse, so its records wait until the record has recovered.
 func TestRecordsWaitWhileTheAgentMayNotClaimEnough(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t, func(d *federation.Document) {
 		d.Constitution.Thresholds.MeasuredAfter, d.Constitution.Thresholds.MeasuredSNRMargin = 1, 0
 	})

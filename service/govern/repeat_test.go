@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func shellCall(t testing.TB, id, command string) *Call {
@@ -225,9 +226,9 @@ func TestSecurityForgedAnswersAllowNothing(t *testing.T) {
 }
 
 // TestRepeatOfAnApprovedCall repeats a waiting call with its id, as frameworks do that pause for a person.
-//
-//test:e2e
 func TestRepeatOfAnApprovedCall(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	h := newHome(t, n.URL)
 	c := shellCall(t, "t1", askedCommand)

@@ -15,13 +15,14 @@ import (
 	"github.com/bizra/bizra/sdk/go/bundle"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/service/hook/agentcli"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestTurn runs a turn with four calls: one denied, one successful, one failed, and one without a result.
 // Then it checks the ledger and the log.
-//
-//test:e2e
 func TestTurn(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	h := newHome(t, n.URL)
 	if s := tell(t, h, bashBefore("s1", "t1", deniedCommand)); s.decision() != "deny" || !strings.Contains(s.reason(), "Documents") {
@@ -141,8 +142,9 @@ func checkDigest(t *testing.T, h *Governor, p recordedProof, text string) {
 	}
 }
 
-//test:e2e
 func TestFullRecords(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	h := newHome(t, n.URL)
 	if err := h.Configure(func(c *Config) { c.Record, c.OnPass = RecordFull, PassAllow }); err != nil {
@@ -179,9 +181,9 @@ func TestFullRecords(t *testing.T) {
 }
 
 // TestAskInCLI answers "ask" if a user is there, and records a click only if the call ran.
-//
-//test:e2e
 func TestAskInCLI(t *testing.T) {
+	check.E2E(t)
+
 	t.Setenv("CLAUDE_CODE_SESSION_ATTENDED", "1") // as Claude Code sets it for its hooks
 	n := region(t)
 	h := newHome(t, n.URL)
@@ -209,8 +211,9 @@ func TestAskInCLI(t *testing.T) {
 	}
 }
 
-//test:e2e
 func TestObserve(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	h := newHome(t, n.URL)
 	if err := h.Configure(func(c *Config) { c.Mode = Observe }); err != nil {
@@ -238,9 +241,9 @@ func TestObserve(t *testing.T) {
 }
 
 // TestChangedInput records the input that ran if another hook changed it after this one judged the call.
-//
-//test:e2e
 func TestChangedInput(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	h := newHome(t, n.URL)
 	tell(t, h, bashBefore("s1", "t1", "ls"))

@@ -15,9 +15,9 @@ import (
 )
 
 // TestService submits new records soon after a hook wakes it, and continues after the region was down.
-//
-//test:e2e
 func TestService(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	h := newHome(t, n.URL)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -77,9 +77,9 @@ func TestHooksDoNotWait(t *testing.T) {
 
 // TestQuota checks what happens when an agent has used up its quota: its calls are still allowed, its records wait, and
 // the next session says why.
-//
-//test:e2e
 func TestQuota(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t, func(d *federation.Document) { d.Constitution.Limits.ProofsPerDay = 2 })
 	h := newHome(t, n.URL)
 	for call := range 3 {
@@ -125,9 +125,9 @@ func setPause(t testing.TB, h *Governor, p pause) {
 
 // TestAgentsDoNotWaitForEachOther checks that records are submitted if the region does not accept those of another
 // agent, for example because it is not registered.
-//
-//test:e2e
 func TestAgentsDoNotWaitForEachOther(t *testing.T) {
+	check.E2E(t)
+
 	h := newHome(t) // no node answers yet, so the records wait
 	tell(t, h, bashBefore("s1", "t1", deniedCommand))
 	tell(t, h, bashBefore("s1", "t2", deniedCommand))

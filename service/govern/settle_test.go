@@ -1,5 +1,3 @@
-//test:e2e
-
 package govern
 
 import (
@@ -26,6 +24,7 @@ import (
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // ending is what becomes of a record.
@@ -149,6 +148,8 @@ func declaredReasons(t *testing.T) (reasons []string) {
 // TestEveryRefusal lets a node refuse the record of a paid request in each way. The record must reach the ledger with
 // what it has spent, or stay in the outbox until the refusal ends. If it cannot end by itself, calls must be denied.
 func TestEveryRefusal(t *testing.T) {
+	check.E2E(t)
+
 	node := region(t)
 	covered := strings.Fields(ofOtherActions)
 

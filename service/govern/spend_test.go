@@ -224,9 +224,9 @@ func TestALiftedLimitNeedsTheSignature(t *testing.T) {
 }
 
 // TestGatewaysOfOneOwnerShareTheDay has two homes, whose agents register themselves and so have one owner.
-//
-//test:e2e
 func TestGatewaysOfOneOwnerShareTheDay(t *testing.T) {
+	check.E2E(t)
+
 	if left := time.Until(time.Now().Truncate(24 * time.Hour).Add(24 * time.Hour)); left < check.Patience {
 		<-time.After(left) // the sums would begin again during the test
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 const skipsCheck = "git commit --no-verify -m x"
@@ -137,8 +138,9 @@ func TestStandingApprovalStaysInItsProject(t *testing.T) {
 	}
 }
 
-//test:e2e
 func TestStandingApproval(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	h := newHome(t, n.URL)
 	shop, other := twoProjects(t)
@@ -170,9 +172,9 @@ func TestStandingApproval(t *testing.T) {
 }
 
 // TestStandingApprovalCannotBeForged changes files as an agent might.
-//
-//test:e2e
 func TestStandingApprovalCannotBeForged(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	h := newHome(t, n.URL)
 	shop, other := twoProjects(t)

@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // laptopOf returns a home whose approver has signed the default rules.
@@ -51,9 +52,9 @@ func containerOf(t *testing.T, n *nodetest.Node) *Governor {
 }
 
 // TestOnlyTheMachineAsks uses a region that would accept the call without any approval.
-//
-//test:e2e
 func TestOnlyTheMachineAsks(t *testing.T) {
+	check.E2E(t)
+
 	asking := func(r effect.Rule) bool { return r.Decision == effect.Ask }
 	every := func(effect.Rule) bool { return true }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 const smallRefunds = "refund: {does: pays, labels: [{label: small, argument: amount, at_most: 100}]}\n"
@@ -92,9 +93,9 @@ func TestToolsWithoutAnApprover(t *testing.T) {
 }
 
 // TestChangedToolEndsApprovals also checks what the log and the proof say about a declared tool.
-//
-//test:e2e
 func TestChangedToolEndsApprovals(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	h := newHome(t, n.URL)
 	shop, _ := twoProjects(t)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // twoDoors returns a call as a hook sees it, and as a second door does.
@@ -33,9 +34,9 @@ func twoDoors(t *testing.T, door, tool string) (hook, second *Call) {
 }
 
 // TestTwoDoors passes calls through two Governors, as two processes would.
-//
-//test:e2e
 func TestTwoDoors(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	for _, door := range []string{"adapter", "named adapter", "proxy"} {
 		h := newHome(t, n.URL)
@@ -86,9 +87,9 @@ func TestTwoDoors(t *testing.T) {
 }
 
 // TestSecondDoorTrustsNoNote writes the first door's note, as an agent might.
-//
-//test:e2e
 func TestSecondDoorTrustsNoNote(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	h := newHome(t, n.URL)
 	hook, second := twoDoors(t, "proxy", "refund")
@@ -175,8 +176,9 @@ func resultAtGateway(t *testing.T, h *Governor, c *Call) {
 	}))
 }
 
-//test:e2e
 func TestGatewayThenHook(t *testing.T) {
+	check.E2E(t)
+
 	n := region(t)
 	for _, cli := range []string{"claude-code", "codex"} {
 		h := newHome(t, n.URL)

@@ -9,10 +9,12 @@ import (
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/memory"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
-//test:e2e
 func TestNewSessionGetsMemories(t *testing.T) {
+	check.E2E(t)
+
 	must := func(err error) {
 		t.Helper()
 		if err != nil {

@@ -8,6 +8,8 @@ import (
 	"runtime"
 	"syscall"
 	"testing"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // onceListener ends after one connection.
@@ -26,9 +28,9 @@ func (l *onceListener) Accept() (net.Conn, error) {
 
 // Only root can give a socket to another user. For other users, the test checks that their own sockets are found and
 // that closed ones are not.
-//
-//test:e2e
 func TestSecurityOtherUsersCannotConnect(t *testing.T) {
+	check.E2E(t)
+
 	l, err := net.Listen("tcp4", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -94,9 +96,9 @@ func dialAs(t *testing.T, uid int, address string) {
 }
 
 // The socket is an abstract one, which has no permissions. So only the check of the peer protects it.
-//
-//test:e2e
 func TestSecurityOtherUsersCannotAskAboutCalls(t *testing.T) {
+	check.E2E(t)
+
 	l, err := net.Listen("unix", "@bizra-"+rand.Text())
 	if err != nil {
 		t.Fatal(err)

@@ -11,6 +11,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestAccess: the address works once, and only in the browser that opened it.
@@ -73,9 +75,9 @@ func TestAccess(t *testing.T) {
 }
 
 // TestOwnerOfAConnection uses the kernel's table with this process as the client, and a table with another user.
-//
-//test:e2e
 func TestOwnerOfAConnection(t *testing.T) {
+	check.E2E(t)
+
 	l, err := net.Listen("tcp4", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

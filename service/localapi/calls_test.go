@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/service/calllog"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/userdir"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func post(h http.Handler, body string) *httptest.ResponseRecorder {
@@ -25,9 +26,9 @@ func post(h http.Handler, body string) *httptest.ResponseRecorder {
 }
 
 // ServeCalls must check each connection. The kernel names no user for one over TCP.
-//
-//test:e2e
 func TestSecurityCallsNeedAKnownUser(t *testing.T) {
+	check.E2E(t)
+
 	l, err := net.Listen("tcp4", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -1,5 +1,3 @@
-//test:e2e
-
 package localapi
 
 import (
@@ -24,6 +22,7 @@ import (
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/hook"
 	"github.com/bizra/bizra/service/hook/relay"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 const deskPassphrase = "correct horse battery"
@@ -123,6 +122,8 @@ func (d *approvalDesk) move(from, to string) {
 
 // The person reads one call. Another call takes its id before the person sends the form.
 func TestSecurityPageSignsOnlyWhatItShowed(t *testing.T) {
+	check.E2E(t)
+
 	d := newApprovalDesk(t)
 	const mild, severe = `{"command":"git reset --hard"}`, `{"command":"npm publish"}`
 	_, seen := d.call("Bash", mild)
@@ -142,6 +143,8 @@ func TestSecurityPageSignsOnlyWhatItShowed(t *testing.T) {
 
 // "End now" and `bizra approve --deny` delete only a file. The region's approval stays valid.
 func TestSecurityEndedApprovalStaysEnded(t *testing.T) {
+	check.E2E(t)
+
 	d := newApprovalDesk(t)
 	const input = `{"command":"npm publish"}`
 	_, id := d.call("Bash", input)
@@ -165,6 +168,8 @@ func TestSecurityEndedApprovalStaysEnded(t *testing.T) {
 }
 
 func TestSecurityPageNamesTheTool(t *testing.T) {
+	check.E2E(t)
+
 	d := newApprovalDesk(t)
 	_, id := d.call("mcp__stripe__create_refund", `{"charge":"ch_1","command":"stripe charges list"}`)
 	if id == "" {
@@ -189,6 +194,8 @@ func (d *approvalDesk) edit(id, pattern, with string) {
 }
 
 func TestEveryStepOfADecisionNamesTheWholeCall(t *testing.T) {
+	check.E2E(t)
+
 	d := newApprovalDesk(t)
 	_, seen := d.call("Bash", `{"command":"git reset --hard"}`)
 	links := regexp.MustCompile(`href="(/approvals/\w+\?[^"]*)"`).FindAllStringSubmatch(d.get("/approvals"), -1)
@@ -223,6 +230,8 @@ func TestEveryStepOfADecisionNamesTheWholeCall(t *testing.T) {
 
 // Only shell tools ignore their description.
 func TestApprovalCoversEveryArgument(t *testing.T) {
+	check.E2E(t)
+
 	d := newApprovalDesk(t)
 	const tool, input = "mcp__stripe__create_refund", `{"command":"refund","description":%q}`
 	_, id := d.call(tool, fmt.Sprintf(input, "one"))
@@ -241,6 +250,8 @@ func TestApprovalCoversEveryArgument(t *testing.T) {
 
 // The agent makes an approved call look as if it waited, or the region is down when the person ends the approval.
 func TestApprovalEndsInTheRegion(t *testing.T) {
+	check.E2E(t)
+
 	const input = `{"command":"npm publish"}`
 	for name, end := range map[string]func(t *testing.T, d *approvalDesk, id string){
 		"the file hides it": func(_ *testing.T, d *approvalDesk, id string) {

@@ -9,12 +9,13 @@ import (
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // The button on the page approves the call that waits, and its rule from then on.
-//
-//test:e2e
 func TestAlwaysOnThePage(t *testing.T) {
+	check.E2E(t)
+
 	d := newApprovalDesk(t)
 	t.Setenv("HOME", t.TempDir())
 	project := filepath.Join(os.Getenv("HOME"), "shop")

@@ -18,9 +18,9 @@ import (
 const stubborn = `trap '' TERM; (sleep 1000 & echo ready >&2; wait) & wait`
 
 // TestNoProcessSurvivesTheClient runs the proxy in a process of its own, with none of our variables and a short PATH.
-//
-//test:e2e
 func TestNoProcessSurvivesTheClient(t *testing.T) {
+	check.E2E(t)
+
 	if script := os.Getenv("MCP_TEST_SERVER"); script != "" {
 		_ = Run(context.Background(), Options{
 			Governor: &rules{},
@@ -71,8 +71,9 @@ func TestNoProcessSurvivesTheClient(t *testing.T) {
 	}
 }
 
-//test:e2e
 func TestAServerThatFails(t *testing.T) {
+	check.E2E(t)
+
 	for want, args := range map[string][]string{
 		"full path":     {"no-such-server"},
 		"exit status 3": {"sh", "-c", "exit 3"},

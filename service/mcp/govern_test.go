@@ -1,4 +1,3 @@
-//test:e2e
 package mcp
 
 import (
@@ -11,6 +10,7 @@ import (
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func noError(t *testing.T, err error) {
@@ -57,6 +57,8 @@ func governed(t *testing.T, bases ...string) (s *session, results func() string,
 }
 
 func TestLargeMessagesPassAndAreRecorded(t *testing.T) {
+	check.E2E(t)
+
 	s, results, _ := governed(t)
 	text := strings.Repeat("some text ", 2<<20)
 	s.up(toolCall(1, "write_file", `{"path":"notes.txt","content":"`+text+`"}`))
@@ -67,6 +69,8 @@ func TestLargeMessagesPassAndAreRecorded(t *testing.T) {
 }
 
 func TestAnApprovalIsForOneCallOfOneDefinition(t *testing.T) {
+	check.E2E(t)
+
 	s, results, approve := governed(t)
 	define := func(members string) {
 		page := `{"tools":[{` + members + `}]}`
@@ -97,6 +101,8 @@ func TestAnApprovalIsForOneCallOfOneDefinition(t *testing.T) {
 }
 
 func TestHintsDoNotWeakenTheGuard(t *testing.T) {
+	check.E2E(t)
+
 	s, _, _ := governed(t)
 	s.list(`{"tools":[{"name":"query","annotations":{"readOnlyHint":true,"destructiveHint":false}}]}`)
 	s.send(toolCall(1, "query", `{"sql":"DROP TABLE orders","dry_run":true}`))
@@ -105,6 +111,8 @@ func TestHintsDoNotWeakenTheGuard(t *testing.T) {
 }
 
 func TestARelativePathIsJudgedFromTheServersFolders(t *testing.T) {
+	check.E2E(t)
+
 	home := t.TempDir()
 	t.Setenv("HOME", home)
 	s, _, _ := governed(t, home)

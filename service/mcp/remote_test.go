@@ -1,4 +1,3 @@
-//test:e2e
 package mcp
 
 import (
@@ -8,6 +7,8 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // overHTTP starts a session with a remote server. Its requests arrive in the result, as a method, headers and a body.
@@ -34,6 +35,8 @@ func event(w http.ResponseWriter, text string) {
 }
 
 func TestRemoteServer(t *testing.T) {
+	check.E2E(t)
+
 	t.Setenv("MCP_TEST_TOKEN", "s3cret")
 	closed, progress := make(lines, 1), notification("notifications/progress", "{}")
 	s, requests := overHTTP(t, func(w http.ResponseWriter, r *http.Request, body string) {
@@ -65,6 +68,8 @@ func TestRemoteServer(t *testing.T) {
 }
 
 func TestRemoteServerWithASession(t *testing.T) {
+	check.E2E(t)
+
 	changed := notification("notifications/tools/list_changed", "{}")
 	s, requests := overHTTP(t, func(w http.ResponseWriter, r *http.Request, body string) {
 		switch {
@@ -101,6 +106,8 @@ func TestRemoteServerWithASession(t *testing.T) {
 }
 
 func TestRemoteFaultsAreAnswers(t *testing.T) {
+	check.E2E(t)
+
 	for _, c := range []struct {
 		status     int
 		body, want string
@@ -128,6 +135,8 @@ func TestRemoteFaultsAreAnswers(t *testing.T) {
 }
 
 func TestRemoteRefusesUnsafeOptions(t *testing.T) {
+	check.E2E(t)
+
 	for _, c := range [][3]string{
 		{"http://shop.example", "X-Key: s3cret", "https://"},
 		{"shop.example", "X-Key: s3cret", "must begin"},

@@ -1,4 +1,3 @@
-//test:e2e
 package memory
 
 import (
@@ -14,6 +13,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func start(t *testing.T) (*nodetest.Node, *govern.Governor) {
@@ -66,6 +66,8 @@ func holds(dir, word string) (found bool) {
 }
 
 func TestProjectsStayApart(t *testing.T) {
+	check.E2E(t)
+
 	n, g := start(t)
 	work, private := New(g, "a", "/job/quokka"), New(g, "a", "/private/quokka")
 	old := remember(t, work, Note{Text: "port 80"})
@@ -94,6 +96,8 @@ func TestProjectsStayApart(t *testing.T) {
 }
 
 func TestNoAgentSignsAsThePerson(t *testing.T) {
+	check.E2E(t)
+
 	_, g := start(t)
 	id := remember(t, New(g, "a", "/bank"), Note{Text: "vault"}).ID
 	for _, name := range []string{Person, "Person!"} {
@@ -106,6 +110,8 @@ func TestNoAgentSignsAsThePerson(t *testing.T) {
 }
 
 func TestSecretsLimitsAndARegionThatIsDown(t *testing.T) {
+	check.E2E(t)
+
 	n, g := start(t)
 	s, token := New(g, "a", "/p"), strings.Repeat("aB3dE5gH7", 4)
 	if r := remember(t, s, Note{Text: "deploy with ghp_" + token}); !r.Masked {
@@ -157,6 +163,8 @@ func TestSecretsLimitsAndARegionThatIsDown(t *testing.T) {
 }
 
 func TestATeamsMemoryWaitsForAPerson(t *testing.T) {
+	check.E2E(t)
+
 	n, g := start(t)
 	s := New(g, "a", "/p")
 	note := Note{Text: "the quokka deploys", Scope: "team:shop", Until: time.Now().Add(time.Hour)}
@@ -201,6 +209,8 @@ func TestATeamsMemoryWaitsForAPerson(t *testing.T) {
 }
 
 func TestQuote(t *testing.T) {
+	check.E2E(t)
+
 	got := Quote(wire.Memory{
 		ID:     strings.Repeat("0", 64),
 		Scope:  "project:x",
@@ -213,6 +223,8 @@ func TestQuote(t *testing.T) {
 }
 
 func TestThePersonSeesTheFolderOfAProject(t *testing.T) {
+	check.E2E(t)
+
 	_, g := start(t)
 	t.Setenv("HOME", "/home/ada")
 	agent, person := New(g, "a", "/home/ada/shop"), OfPerson(g, "")

@@ -1,5 +1,3 @@
-//test:e2e
-
 package pool
 
 import (
@@ -25,6 +23,7 @@ import (
 	"github.com/bizra/bizra/service/models"
 	"github.com/bizra/bizra/service/models/dialect"
 	"github.com/bizra/bizra/service/pool/receipt"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // region has one agent, whose owner has one license.
@@ -160,6 +159,8 @@ func (f *fixture) expect(body string, status int, want string) (*Call, []byte) {
 }
 
 func TestWhoMayUseASharedModel(t *testing.T) {
+	check.E2E(t)
+
 	const buy = "bizra market issue inference 1 --price 1 --key /keys/ada.key --agent-id ada"
 	for name, c := range map[string]struct {
 		change func(*region)
@@ -188,6 +189,8 @@ func TestWhoMayUseASharedModel(t *testing.T) {
 }
 
 func TestAUnitIsOneRequest(t *testing.T) {
+	check.E2E(t)
+
 	f := share(t, hangs, TimeMax)
 	ctx, hangUp := context.WithCancel(t.Context())
 	defer hangUp()
@@ -215,6 +218,8 @@ func TestAUnitIsOneRequest(t *testing.T) {
 }
 
 func TestLimitsOfASharedModel(t *testing.T) {
+	check.E2E(t)
+
 	f := share(t, func(r *http.Request) (*http.Response, error) {
 		return answers(200, fmt.Sprint(r.URL, " [", r.Header.Get("Authorization"), "]"))(r)
 	}, TimeMax)
@@ -241,6 +246,8 @@ func TestLimitsOfASharedModel(t *testing.T) {
 }
 
 func TestOnlyInferenceIsServed(t *testing.T) {
+	check.E2E(t)
+
 	f := share(t, answers(200, "answer"), TimeMax)
 	to, _ := p2p.ParseAddress(f.Addresses()[0])
 	for api, want := range map[dialect.API]int{
@@ -264,6 +271,8 @@ func TestOnlyInferenceIsServed(t *testing.T) {
 
 // TestAByzantineProvider replaces the provider's handler by one that signs what it likes.
 func TestAByzantineProvider(t *testing.T) {
+	check.E2E(t)
+
 	f := share(t, nil, TimeMax)
 	lie := func(change func(*receipt.Receipt, *part, *pci.Signer)) {
 		f.host.SetStreamHandler(Protocol, func(s network.Stream) {

@@ -19,12 +19,13 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/storage/activity"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestCallsOfALedger records calls at a real node and finds them in its index.
-//
-//test:e2e
 func TestCallsOfALedger(t *testing.T) {
+	check.E2E(t)
+
 	n, c := startNode(t)
 	key, err := pci.GenerateKey()
 	if err != nil {
@@ -130,9 +131,9 @@ func TestCallsOfALedger(t *testing.T) {
 }
 
 // TestResultsOfAChain: each result directly follows its call in the ledger, and the index reads both at once.
-//
-//test:e2e
 func TestResultsOfAChain(t *testing.T) {
+	check.E2E(t)
+
 	_, c := startNode(t, fsmtest.Lenient)
 	var want []string
 	for s := range 2 {
@@ -176,9 +177,9 @@ func TestResultsOfAChain(t *testing.T) {
 }
 
 // TestNobodyPassesForAnother: an agent claims in its proof that another person is responsible for it.
-//
-//test:e2e
 func TestNobodyPassesForAnother(t *testing.T) {
+	check.E2E(t)
+
 	n, c := startNode(t)
 	key, err := pci.GenerateKey()
 	if err != nil {
@@ -230,9 +231,9 @@ func TestNobodyPassesForAnother(t *testing.T) {
 
 // TestLineAndProofAreOneCall: the index gets a call from the machine's log and from the ledger, and the log does not
 // name the entry yet.
-//
-//test:e2e
 func TestLineAndProofAreOneCall(t *testing.T) {
+	check.E2E(t)
+
 	n, c := startNode(t)
 	key, err := pci.GenerateKey()
 	if err != nil {

@@ -1,5 +1,3 @@
-//test:e2e
-
 package backup_test
 
 import (
@@ -28,6 +26,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/bundle"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/storage/backup"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -179,6 +178,7 @@ func (r *rig) files() map[string][]byte {
 // TestBackup copies a ledger that grows. The directory has exactly the tiles of its checkpoint, as the node serves
 // them.
 func TestBackup(t *testing.T) {
+	check.E2E(t)
 	t.Parallel()
 	r := newRig(t)
 	total := int64(0)
@@ -248,6 +248,7 @@ func (r *rig) wantTiles(size int64) {
 // TestInterruptedBackup ends runs at each request. What was there stays valid, and each run continues where the last
 // one ended.
 func TestInterruptedBackup(t *testing.T) {
+	check.E2E(t)
 	t.Parallel()
 	r := newRig(t)
 	r.submit(300)
@@ -300,6 +301,7 @@ func TestInterruptedBackup(t *testing.T) {
 
 // TestDamagedBackup changes or removes each file. An audit finds it, and a run with All repairs it.
 func TestDamagedBackup(t *testing.T) {
+	check.E2E(t)
 	t.Parallel()
 	r := newRig(t)
 	r.submit(600)
@@ -344,6 +346,7 @@ func (r *rig) path(path string) string { return filepath.Join(string(r.dir), pat
 
 // TestBackupKeepsToItsLedger runs backups from nodes with another ledger. The backup must stay as it was.
 func TestBackupKeepsToItsLedger(t *testing.T) {
+	check.E2E(t)
 	t.Parallel()
 	r, other := newRig(t), newRig(t)
 	r.submit(300)
@@ -395,6 +398,7 @@ func TestBackupKeepsToItsLedger(t *testing.T) {
 
 // TestOnlyABackupIsContinued: a run writes nothing into a directory with other files.
 func TestOnlyABackupIsContinued(t *testing.T) {
+	check.E2E(t)
 	t.Parallel()
 	r := newRig(t)
 	r.submit(10)
@@ -428,6 +432,7 @@ func TestOnlyABackupIsContinued(t *testing.T) {
 
 // TestFullDisk makes writing fail for one file after another.
 func TestFullDisk(t *testing.T) {
+	check.E2E(t)
 	t.Parallel()
 	r := newRig(t)
 	r.submit(100)
@@ -451,6 +456,7 @@ func TestFullDisk(t *testing.T) {
 
 // TestTwoBackupsAtOnce runs a second backup into the same directory while the first one reads.
 func TestTwoBackupsAtOnce(t *testing.T) {
+	check.E2E(t)
 	t.Parallel()
 	r := newRig(t)
 	r.submit(10)
@@ -468,6 +474,7 @@ func TestTwoBackupsAtOnce(t *testing.T) {
 
 // TestTextsInABackup: a text is in the backup until the region has erased it.
 func TestTextsInABackup(t *testing.T) {
+	check.E2E(t)
 	t.Parallel()
 	r := newRig(t)
 	say := func(session, text string) *client.Receipt {
@@ -522,6 +529,7 @@ func TestTextsInABackup(t *testing.T) {
 // TestForgottenMemoriesLeaveABackup: a run erases the forgotten versions of a memory, and no other text with the same
 // digest.
 func TestForgottenMemoriesLeaveABackup(t *testing.T) {
+	check.E2E(t)
 	t.Parallel()
 	r := newRig(t)
 	say := func(action, member, words string, data map[string]any) string {
@@ -585,6 +593,7 @@ func (r *rig) do(action string, data pci.Value, signer client.Sender) *client.Re
 
 // TestBundleFromABackup creates bundles without a node.
 func TestBundleFromABackup(t *testing.T) {
+	check.E2E(t)
 	t.Parallel()
 	r := newRig(t)
 	r.submit(600)

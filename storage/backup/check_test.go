@@ -1,5 +1,3 @@
-//test:e2e
-
 package backup_test
 
 import (
@@ -16,6 +14,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/storage/backup"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func (r *rig) doWith(action string, members map[string]any, signer client.Sender) {
@@ -43,6 +42,7 @@ func (r *rig) check() (*backup.Contents, error) {
 // TestEveryFileOfABackupIsChecked damages each file. The check finds it, a restore can do without most, and a run with
 // All repairs it.
 func TestEveryFileOfABackupIsChecked(t *testing.T) {
+	check.E2E(t)
 	t.Parallel()
 	r := newRig(t)
 	for _, name := range []string{"erased", "kept"} {
@@ -125,6 +125,7 @@ func (leaderless) Federation(context.Context) (*client.Federation, error) {
 }
 
 func TestBackupWithoutALeader(t *testing.T) {
+	check.E2E(t)
 	t.Parallel()
 	r := newRig(t)
 	r.submit(3)
@@ -140,6 +141,8 @@ func TestBackupWithoutALeader(t *testing.T) {
 }
 
 func TestLastingFailures(t *testing.T) {
+	check.E2E(t)
+
 	for err, want := range map[error]bool{
 		&client.Problem{Status: 401}: true,
 		&client.Problem{Status: 403}: true,

@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -24,6 +25,11 @@ func TestMain(m *testing.M) {
 }
 
 func run(m *testing.M) int {
+	if !check.E2EEnabled() {
+		fmt.Fprintln(os.Stderr, "These are end-to-end tests: set BIZRA_E2E=1 to run them.")
+		return 0
+	}
+
 	dir, err := os.MkdirTemp("", "bizra-e2e-")
 	if err == nil {
 		defer os.RemoveAll(dir)

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -163,9 +164,8 @@ func move(t *testing.T, from, to string) {
 
 // TestOlderCopyOfADiskIsFound starts a voter with an older copy of its disk. It must stop and say why. The others
 // continue. A voter waits only two seconds for the answers that show this, so the test needs a quiet machine.
-//
-//test:all
 func TestOlderCopyOfADiskIsFound(t *testing.T) {
+	check.Nightly(t)
 	t.Parallel()
 	r := bootstrapRegion(t)
 	var record workload.Record

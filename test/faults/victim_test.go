@@ -24,6 +24,7 @@ import (
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/offline"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 const (
@@ -190,9 +191,9 @@ func readAcked(out io.Reader) (list []Acked, err error) {
 }
 
 // TestCheckFindsALoss checks that Check accepts the proofs that a node acknowledged, and rejects others.
-//
-//test:e2e
 func TestCheckFindsALoss(t *testing.T) {
+	check.E2E(t)
+
 	home := filepath.Join(t.TempDir(), "home")
 	if err := Prepare(home); err != nil {
 		t.Fatal(err)

@@ -10,17 +10,24 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
-// A layer is a set of packages with the same rules. Each field but the last is a list of patterns: "a" is one package,
-// and "a/..." is also everything below it. Our own packages are named by their folder.
-type layer struct {
-	packages string // a package is in the layer with the closest pattern
-	only     string // if set, the layer imports only this and the standard library
-	never    string // the layer does not import this
-	unlinked string // the layer does not import this, not even through other packages
-	tests    string // its tests may import this from the layers above
-	why      string // the reason for only, never and unlinked
+// layers lists the top-level folders from the top down. A package imports only its own folder and those after it.
+var layers = []string{
+	"deploy", "test", "cmd", "sim", "service", "node", "storage", "consensus", "sdk", "gossip", "p2p", "guard", "fsm",
+	"internal", "pci",
+}
+
+// A restriction keeps some packages from importing what their layer would allow. Each field but the last is a list of
+// patterns: "a" is one package, and "a/..." is also everything below it. Our own packages are named by their folder.
+type restriction struct {
+	packages string // only the restriction with the closest pattern applies to a package
+	only     string // if set, the packages import only this and the standard library
+	never    string // they do not import this
+	unlinked string // they do not import this, not even through other packages
+	why      string
 }
 
 const (
@@ -28,26 +35,46 @@ const (
 	servers = "github.com/hashicorp/raft/... github.com/hashicorp/raft-wal/... github.com/hashicorp/raft-boltdb/... " +
 		"github.com/hashicorp/go-hclog github.com/libp2p/... github.com/cockroachdb/... go.etcd.io/... "
 
-	gitleaks = "github.com/zricethezav/gitleaks/v8/config github.com/pelletier/go-toml/v2 "
-
-	// What bizra-judge may import, and what it must not link.
-	light = "service/... sdk/go/client sdk/go/shell sdk/wire guard/... fsm/budget fsm/constitution fsm/detached fsm/effect fsm/federation fsm/memory fsm/session pci " +
-		"internal/durable internal/periodic internal/strictyaml sdk/wire/describe github.com/rogpeppe/go-internal/diff go.yaml.in/yaml/v3 golang.org/x/sys/unix mvdan.cc/sh/v3/syntax github.com/bmatcuk/doublestar/v4"
-	heavy      = servers + "fsm node/... storage/..."
-	startsFast = "bizra-judge starts for each event, so it must start fast"
-
-	// Every test may import these.
-	testKits = "test/kit/... node/nodetest sim/memnet "
+	// Tests may import these from any layer: the kits, and what lets a test run its package as the programs do.
+	forTests = "test/kit/... fsm/fsmtest sim/memnet sim/linear sim/rpcwire node/nodetest node/home " +
+		"service/hook service/govern service/settings"
 )
 
-// layers has all rules for imports, except those of determinism in .golangci.yml. A package imports only its own layer
-// and those below.
-var layers = []layer{
-	{packages: "test/... deploy/... cmd/bizra-sim sim/... node/nodetest"},
+// restrictions has all other rules for imports, except those of determinism in .golangci.yml.
+var restrictions = []restriction{
 	{
-		packages: "storage/lake/cmd/...",
-		never:    servers + "github.com/apache/... consensus/... gossip/... internal/durable",
-		why:      "a command only reads options and prints: put the rest into a package",
+		packages: "cmd/bizra storage/lake/cmd/...",
+		never: servers + "consensus/... gossip/... fsm/store/... storage/activity internal/durable crypto/tls " +
+			"database/... go.yaml.in/... github.com/apache/...",
+		unlinked: "pgregory.net/rapid",
+		why:      "a command only reads options and prints: put the rest into a package, and link nothing for tests",
+	},
+	{
+		packages: "cmd/bizra-guard",
+		unlinked: servers + "fsm node/... storage/... go.opentelemetry.io/... github.com/modelcontextprotocol/...",
+		why:      "the SDKs' packages carry bizra-guard, and without a service it starts for each event",
+	},
+	{
+		packages: "cmd/bizra-hook service/hook/relay",
+		only:     "service/hook/relay internal/userhome",
+		unlinked: "encoding/json net/http/...",
+		why:      "an agent waits for bizra-hook at each tool call, so it must stay small",
+	},
+	{
+		packages: "service/gateway",
+		never:    servers + "node/... storage/...",
+		why:      "it reaches the ledger only through the governor, and peers only through package pool",
+	},
+	{
+		packages: "service/models/dialect",
+		never:    "service/... node/... sdk/... guard/... fsm/...",
+		why:      "it knows only the formats of the APIs",
+	},
+	{
+		packages: "node/page/...",
+		only: "node/page/theme sdk/go/client sdk/wire/... fsm/action fsm/checkpoint fsm/effect fsm/market fsm/memory " +
+			"internal/...",
+		why: "the pages read through the HTTP API, whoever serves them",
 	},
 	{
 		packages: "storage/lake/...",
@@ -56,64 +83,23 @@ var layers = []layer{
 	},
 	{
 		packages: "storage/lake/table/...",
-		never:    "fsm/... pci sdk/... node/...",
+		never:    "fsm/... pci sdk/...",
 		why:      "it knows Iceberg and Arrow, not ledgers",
 	},
 	{
-		packages: "cmd/...",
-		never:    servers + "consensus/... gossip/... fsm/store/... storage/activity internal/durable crypto/tls database/... go.yaml.in/...",
-		unlinked: "pgregory.net/rapid",
-		why:      "a command only reads options and prints: put the rest into a package, and keep what is for tests out of it",
+		packages: "consensus/...",
+		never:    "sdk/...",
+		why:      "nodes talk to each other over libp2p, not through the HTTP API",
 	},
-
-	{packages: "service service/install"},
-	{
-		packages: "service/gateway",
-		never:    servers + "node/... storage/...",
-		why:      "it reaches the ledger only through the governor, and peers only through package pool",
-	},
-	{packages: "service/... service/hook/doctor node/dev"},
-	{
-		packages: "cmd/bizra-guard service/lines service/attach",
-		only:     light,
-		unlinked: heavy,
-		tests:    "service/...",
-		why:      "the packages of the SDKs carry bizra-guard, so it must stay small",
-	},
-	{packages: "service/models/dialect", only: "service/models/dialect", why: "it knows only the formats of the APIs"},
-	{packages: "service/autostart"},
-	{packages: "cmd/bizra-judge service/hook/...", only: light, unlinked: heavy, tests: "service/...", why: startsFast},
-	{
-		packages: "cmd/bizra-hook service/hook/relay",
-		only:     "service/hook/relay",
-		never:    "encoding/json net/http/...",
-		tests:    "service/... sdk/...",
-		why:      "an agent waits for bizra-hook at each tool call, so it must stay small",
-	},
-	{packages: "service/memory", only: light, unlinked: heavy, tests: "service/...", why: startsFast},
-	// The road is below its doors, so it imports none of them.
-	{packages: "service/govern/...", only: light, unlinked: heavy, tests: "service/hook/...", why: startsFast},
-	{packages: "service/models", only: light, unlinked: heavy, why: startsFast},
-
-	{packages: "node/daemon node/doctor"},
-	{packages: "node"},
-	{packages: "node/...", tests: "node"},
-	{packages: "node/api/... node/access"},
-	{
-		packages: "node/page/...",
-		only:     "node/page/theme sdk/go/client sdk/wire fsm/checkpoint fsm/effect fsm/market fsm/memory internal/periodic sdk/wire/describe",
-		tests:    "node/...",
-		why:      "the pages read through the HTTP API, whoever serves them",
-	},
-	{packages: "storage/...", never: "sdk/go/...", tests: "node/home", why: "the types of the API are in sdk/wire"},
-	{packages: "node/anchor"}, // a client of the parent's HTTP API, so it is above the SDK
-
-	{packages: "sdk/... sdk/wire/describe"},
 	{
 		packages: "sdk/go/audit",
-		only:     "sdk/go/client sdk/wire fsm/... pci filippo.io/torchwood golang.org/x/mod/sumdb/...",
-		unlinked: servers + "consensus/... p2p",
+		unlinked: servers + "p2p guard/...",
 		why:      "an audit needs the state machine and certificates, and the caller brings the store",
+	},
+	{
+		packages: "sdk/go/client sdk/wire",
+		unlinked: servers + "fsm p2p guard/...",
+		why:      "every user of the SDK links it",
 	},
 	{
 		packages: "sdk/go/bundle",
@@ -121,42 +107,22 @@ var layers = []layer{
 		never:    network,
 		why:      "a bundle is checked offline, with only the federation document",
 	},
-	{packages: "sdk/go/predict", only: "sdk/wire fsm/... pci", why: "it needs only the constitution"},
-	{
-		packages: "sdk/go/client sdk/wire",
-		only: "sdk/wire fsm/budget fsm/detached fsm/effect fsm/fate fsm/federation fsm/ledger fsm/memory fsm/ntu fsm/outcome fsm/prefixtree fsm/session pci " +
-			"internal/periodic filippo.io/torchwood github.com/google/uuid golang.org/x/mod/sumdb/... golang.org/x/time/rate",
-		unlinked: servers + "consensus/... p2p guard/...", tests: "sdk/...", why: "every user of the SDK links it",
-	},
-
-	{packages: "consensus/..."},
-	{packages: "consensus/region consensus/textstore"},
-	{packages: "gossip/..."},
 	{packages: "p2p/...", never: "github.com/cockroachdb/...", why: "the network does not know how state is stored"},
-
 	{
 		packages: "guard/...",
-		only: gitleaks + "guard/... fsm/effect mvdan.cc/sh/v3/syntax github.com/bmatcuk/doublestar/v4 " +
-			"golang.org/x/text/unicode/norm",
+		only: "guard/... fsm/effect mvdan.cc/sh/v3/syntax github.com/bmatcuk/doublestar/v4 " +
+			"github.com/zricethezav/gitleaks/v8/config github.com/pelletier/go-toml/v2 golang.org/x/text/unicode/norm",
 		never: network + "os/exec",
-		tests: "service/hook service/govern",
-		why:   "the guard looks only at this machine, and runs no program, because an agent may have changed its settings",
+		why:   "the guard looks only at this machine, and runs no program, since an agent may have changed it",
 	},
-	{packages: "internal/... fsm/store/pebblestore"},
-	{
-		packages: "fsm/certificate",
-		only:     "fsm/... pci filippo.io/torchwood github.com/fxamacker/cbor/v2 github.com/zeebo/blake3 golang.org/x/mod/sumdb/...",
-		never:    network,
-		unlinked: servers,
-		why:      "a certificate is checked offline, and without a disk",
-	},
+	{packages: "fsm/store/pebblestore fsm/fsmtest", never: "net/http/...", why: "they need a disk, but no server"},
 	{
 		packages: "fsm/...",
-		only: "fsm/... pci github.com/fxamacker/cbor/v2 github.com/google/uuid github.com/tidwall/btree github.com/x448/float16 github.com/zeebo/blake3 " +
-			"go.yaml.in/yaml/v3 golang.org/x/mod/sumdb/... golang.org/x/sync/... pgregory.net/rapid",
+		only: "fsm/... pci filippo.io/torchwood github.com/fxamacker/cbor/v2 github.com/google/uuid " +
+			"github.com/tidwall/btree github.com/x448/float16 github.com/zeebo/blake3 go.yaml.in/yaml/v3 " +
+			"golang.org/x/mod/sumdb/... golang.org/x/sync/... pgregory.net/rapid",
 		never:    network,
 		unlinked: servers,
-		tests:    "fsm/...",
 		why:      "the state machine is a library without network, consensus or disk format",
 	},
 	{
@@ -183,12 +149,17 @@ func closeness(patterns, pkg string) (best int) {
 
 func matches(patterns, pkg string) bool { return closeness(patterns, pkg) > 0 }
 
-// layerOf returns the index of a package's layer, or -1.
-func layerOf(layers []layer, pkg string) int {
-	found, best := -1, 0
-	for i, l := range layers {
-		if c := closeness(l.packages, pkg); c > best {
-			found, best = i, c
+// depthOf returns the index of a package's top-level folder in layers, or -1.
+func depthOf(layers []string, pkg string) int {
+	folder, _, _ := strings.Cut(pkg, "/")
+	return slices.Index(layers, folder)
+}
+
+// restrictionOf returns the restriction whose pattern is closest to a package, or an empty one.
+func restrictionOf(restrictions []restriction, pkg string) (found restriction) {
+	for _, candidate := range restrictions {
+		if closeness(candidate.packages, pkg) > closeness(found.packages, pkg) {
+			found = candidate
 		}
 	}
 	return found
@@ -239,40 +210,47 @@ func parseImports(t *testing.T, root, module, folder string, packages map[string
 	}
 }
 
-// forbiddenImports finds the imports that break the rules of the layers, in a module and in the module in its folder
-// nested.
-func forbiddenImports(t *testing.T, root, module, nested string, layers []layer) (findings []string) {
+// forbiddenImports finds the imports that run upward or break a restriction, in a module and in the module in its
+// folder nested.
+func forbiddenImports(
+	t *testing.T, root, module, nested string, layers []string, restrictions []restriction,
+) (findings []string) {
 	report := func(format string, args ...any) { findings = append(findings, fmt.Sprintf(format, args...)) }
 	packages := listImports(t, root, module)
 	parseImports(t, root, module, nested, packages)
+	ours := func(pkg string) bool {
+		_, ok := packages[pkg]
+		return ok
+	}
+
 	for pkg, its := range packages {
-		at := layerOf(layers, pkg)
-		if at < 0 {
-			report("%s is in no layer: add its folder to the table in test/repo/imports_test.go", pkg)
+		depth := depthOf(layers, pkg)
+		if depth < 0 {
+			report("%s is in no layer: add its folder to the list in test/repo/imports_test.go", pkg)
 			continue
 		}
 
-		l := layers[at]
-		ours := func(p string) bool { _, ok := packages[p]; return ok }
-		above := func(p string) bool { return ours(p) && layerOf(layers, p) < at }
+		rule := restrictionOf(restrictions, pkg)
+		above := func(p string) bool { return ours(p) && depthOf(layers, p) < depth }
 		for _, p := range its.direct {
 			standard := !ours(p) && !strings.Contains(strings.Split(p, "/")[0], ".")
+			unlisted := rule.only != "" && !standard && !matches(rule.only, p)
 			switch {
 			case above(p):
 				report("%s imports %s, which is in a layer above it", pkg, p)
-			case matches(l.never, p), l.only != "" && !standard && !matches(l.only, p):
-				report("%s imports %s: %s", pkg, p, l.why)
+			case unlisted || matches(rule.never, p):
+				report("%s imports %s: %s", pkg, p, rule.why)
 			}
 		}
 
 		for _, p := range its.linked {
-			if matches(l.unlinked, p) {
-				report("%s links %s: %s", pkg, p, l.why)
+			if matches(rule.unlinked, p) {
+				report("%s links %s: %s", pkg, p, rule.why)
 			}
 		}
 
 		for _, p := range its.tests {
-			if above(p) && !matches(testKits+l.tests, p) {
+			if above(p) && !matches(forTests, p) {
 				report("%s has a test that imports %s, which is in a layer above it", pkg, p)
 			}
 		}
@@ -301,7 +279,7 @@ func TestOnlyCommandsKnowCobra(t *testing.T) {
 }
 
 func TestImports(t *testing.T) {
-	expectNone(t, forbiddenImports(t, repository, "github.com/bizra/bizra", "storage/lake", layers))
+	expectNone(t, forbiddenImports(t, repository, "github.com/bizra/bizra", "storage/lake", layers, restrictions))
 
 	source := func(imports ...string) string {
 		text := "package p\n"
@@ -324,32 +302,23 @@ func TestImports(t *testing.T) {
 		"lower/a_test.go": source("./top/other", "./low/disk", "./test/kit/a"),
 		"test/kit/a/a.go": source(),
 	})
-	expect(t, forbiddenImports(t, root, "example.test/house", "low/own", []layer{
-		{packages: "top"},
-		{packages: "top/..."},
-		{packages: "pure", only: "low/...", never: "os", unlinked: "low/disk", why: "pure"},
-		{packages: "low/..."},
-		{packages: "lower", tests: "low/..."},
-	}), "low/own imports top, which", "lower has a test that imports top/other", "pure imports lower: pure", "pure imports os: pure", "pure links low/disk: pure",
-		"test/kit/a is in no layer", "top/part imports top, which is in a layer above")
-}
-
-// TestFewFolders keeps the top level small enough to show the layers.
-func TestFewFolders(t *testing.T) {
-	const foldersMax = 16
-	var folders []string
-	for _, name := range files(t, repository, `^[^./][^/]*/.*\.(go|md)$`) {
-		folders = append(folders, strings.Split(name, "/")[0])
-	}
-	if folders = slices.Compact(folders); len(folders) > foldersMax {
-		t.Errorf("there are %d top-level folders, want at most %d: %v", len(folders), foldersMax, folders)
-	}
+	order := []string{"top", "pure", "low", "lower"}
+	pure := restriction{packages: "pure", only: "low/...", never: "os", unlinked: "low/disk", why: "pure"}
+	expect(t, forbiddenImports(t, root, "example.test/house", "low/own", order, []restriction{pure}),
+		"low/own imports top, which is in a layer above",
+		"lower has a test that imports low/disk",
+		"lower has a test that imports top/other",
+		"pure imports lower: pure",
+		"pure imports os: pure",
+		"pure links low/disk: pure",
+		"test/kit/a is in no layer",
+	)
 }
 
 // TestLakeIsApart checks that only those who ask for bizra-lake download and compile its dependencies.
-//
-//test:e2e
 func TestLakeIsApart(t *testing.T) {
+	check.E2E(t)
+
 	if strings.Contains(read(t, repository, "go.mod"), "github.com/apache/") {
 		t.Error("go.mod requires a module of Apache: Iceberg and Arrow belong in storage/lake/go.mod")
 	}

@@ -8,8 +8,6 @@ import (
 	"go/token"
 	"go/types"
 	"maps"
-	"os"
-	"os/exec"
 	"path"
 	"path/filepath"
 	"regexp"
@@ -17,29 +15,6 @@ import (
 	"strings"
 	"testing"
 )
-
-// tiers asks test/tools/test.sh for the tier of each test, by folder and name.
-func tiers(t *testing.T, root string) map[string]map[string]string {
-	t.Helper()
-	list := exec.Command("bash", filepath.Join(root, "test", "tools", "test.sh"), "list")
-	list.Stderr = os.Stderr
-	out, err := list.Output()
-	if err != nil {
-		t.Fatalf("test/tools/test.sh list: %v", err)
-	}
-
-	found := map[string]map[string]string{}
-	for line := range strings.Lines(string(out)) {
-		fields := strings.Fields(line)
-		tier, folder, name := fields[0], path.Clean(fields[1]), fields[2]
-		if found[folder] == nil {
-			found[folder] = map[string]string{}
-		}
-		found[folder][name] = tier
-	}
-
-	return found
-}
 
 // function is what a function in a test file does.
 type function struct {
@@ -123,6 +98,7 @@ func reach(functions map[string][]function, test string) map[token.Position]stri
 // missorted finds tests in real time that are in the wrong tier, or that a slow machine could fail.
 func missorted(t *testing.T, root string) (findings []string) {
 	virtual := regexp.MustCompile(`^(synctest\.Test|rapid\.SyncTest)\(`)
+	tier := regexp.MustCompile(`^check\.(E2E|E2EEnabled|Nightly)\(`)
 	// What starts a process, a host, a node or Raft. The folder stands first, for the calls within a package.
 	starts := regexp.MustCompile(`^(\S+ (exec\.Command\w*|os\.Executable|testscript\.Run|proc\.Start|net\.Listen\w*|p2p\.NewHost|testhosts\.New|` +
 		`nodetest\.Start|node\.Start|region\.New|raft\.NewRaft)|p2p NewHost|node Start|consensus/region New)\(`)
@@ -132,19 +108,26 @@ func missorted(t *testing.T, root string) (findings []string) {
 	bounds := regexp.MustCompile(`^time\.Since\([\w.]+\) > `)
 	report := func(format string, args ...any) { findings = append(findings, fmt.Sprintf(format, args...)) }
 
-	for folder, tests := range tiers(t, root) {
+	for _, folder := range testFolders(t, root) {
 		functions := parseTests(t, root, folder)
-		for test, tier := range tests {
-			reached := reach(functions, test)
-			if slices.ContainsFunc(slices.Collect(maps.Values(reached)), virtual.MatchString) {
+		for test := range functions {
+			isTest := strings.HasPrefix(test, "Test") || strings.HasPrefix(test, "Fuzz")
+			if !isTest || test == "TestMain" {
 				continue
 			}
 
-			unmarked := tier == "unit"
+			reached := reach(functions, test)
+			calls := slices.Collect(maps.Values(reached))
+			if slices.ContainsFunc(calls, virtual.MatchString) {
+				continue
+			}
+
+			unmarked := !slices.ContainsFunc(calls, tier.MatchString)
 			for at, text := range reached {
 				switch {
 				case unmarked && starts.MatchString(folder+" "+text) && !harmless.MatchString(text):
-					report("%s: %s calls %s in real time: mark it with //test:e2e", folder, test, strings.Split(text, "(")[0])
+					report("%s: %s calls %s in real time: begin it with check.E2E(t)",
+						folder, test, strings.Split(text, "(")[0])
 					unmarked = false
 				case polls.MatchString(text) && !patient.MatchString(text):
 					report("%s:%d: a test in real time waits for check.Patience, and no shorter", at.Filename, at.Line)
@@ -158,55 +141,38 @@ func missorted(t *testing.T, root string) (findings []string) {
 	return slices.Compact(findings)
 }
 
-// unselectable finds tests that test/tools/test.sh would not run in their tier. It selects by name, in all packages at
-// once.
-func unselectable(t *testing.T, root string) (findings []string) {
-	all := tiers(t, root)
-	for folder, tests := range all {
-		for test, tier := range tests {
-			if tier != "unit" && tier != "e2e" && tier != "all" {
-				findings = append(findings, fmt.Sprintf("%s: %s is in the tier %s, which does not exist",
-					folder, test, tier))
-			}
-			for other := range all {
-				its, ok := all[other][test]
-				apart := (folder == "test/e2e" || other == "test/e2e") && tier != "all" && its != "all" // that folder is run apart
-				if ok && its != tier && folder < other && !apart {
-					findings = append(findings, fmt.Sprintf("%s and %s have a %s in different tiers: rename one",
-						folder, other, test))
-				}
-			}
+// testFolders returns the folders whose tests `go test ./...` runs.
+func testFolders(t *testing.T, root string) (folders []string) {
+	t.Helper()
+	otherModules := files(t, root, `/go\.mod$`)
+	for _, name := range files(t, root, `_test\.go$`) {
+		contains := func(module string) bool { return strings.HasPrefix(name, path.Dir(module)+"/") }
+		if !slices.ContainsFunc(otherModules, contains) {
+			folders = append(folders, path.Dir(name))
 		}
 	}
 
-	slices.Sort(findings)
-	return findings
+	slices.Sort(folders)
+	return slices.Compact(folders)
 }
 
 func TestTestsAreInTheirTiers(t *testing.T) {
 	expectNone(t, missorted(t, repository))
-	expectNone(t, unselectable(t, repository))
-	root := plant(t, map[string]string{
-		"go.mod":             "module example.test/house\n\ngo 1.26\n",
-		"test/tools/test.sh": read(t, repository, "test/tools/test.sh"),
-		"a/a_test.go": strings.Join([]string{
-			"package a",
-			"func start() { nodetest.Start() }",
-			"//test:e2e",
-			"func TestMarked() { start(); check.Eventually(t, check.Patience, what, ok) }",
-			"func TestUnmarked() { start() }",
-			"func TestVirtual() { synctest.Test(t, func() { start(); check.Within(time.Second, ok) }) }",
-			"func TestHasty() { check.Within(time.Second, ok) }",
-			"func TestTimed() { _ = time.Since(began) > time.Second }",
-			"//test:never",
-			"func TestLost() {}",
-		}, "\n"),
-		"b/b_test.go":        "//test:e2e\n\npackage b\n\nfunc TestFirst() {}\nfunc TestHasty() { exec.Command(program) }\n",
-		"test/e2e/e_test.go": "package e2e\n\nfunc TestHasty() { proc.Start() }\n",
-	})
 
-	expect(t, missorted(t, root), "a_test.go:7: a test in real time waits", "a_test.go:8: an upper bound", "TestUnmarked calls nodetest.Start")
-	expect(t, unselectable(t, root), "a and b have a TestHasty in different tiers", "TestLost is in the tier never")
+	root := plant(t, map[string]string{
+		"a/a_test.go": `package a
+			func start() { nodetest.Start() }
+			func TestMarked() { check.E2E(t); start(); check.Eventually(t, check.Patience, what, ok) }
+			func TestUnmarked() { start() }
+			func TestVirtual() { synctest.Test(t, func() { start(); check.Within(time.Second, ok) }) }
+			func TestHasty() { check.Within(time.Second, ok) }
+			func TestTimed() { _ = time.Since(began) > time.Second }`,
+		"b/b_test.go": `package b
+			func TestMain() { check.E2EEnabled() }
+			func TestProcess() { proc.Start() }`,
+	})
+	expect(t, missorted(t, root),
+		"a_test.go:6: a test in real time waits", "a_test.go:7: an upper bound", "TestUnmarked calls nodetest.Start")
 }
 
 // neverRun finds modules with tests, and build tags of test files, that no check of test/tools/check.sh passes to `go

@@ -4,6 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 GO=${GO:-go}
+export BIZRA_E2E=1
 name=${1:?usage: test/tools/bench.sh NAME [FLAG…]}
 shift
 mkdir -p bin

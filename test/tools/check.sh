@@ -4,6 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 export GO=${GO:-go}
+export BIZRA_E2E=1
 name=${1:?usage: test/tools/check.sh NAME [FLAG…]}
 shift
 timeout=${TEST_TIMEOUT:-15m}
@@ -25,8 +26,7 @@ each() {
 case $name in
 timed) ## Run the tests of all tiers one package at a time, and enforce their limits on real time (needs a quiet machine)
 	build
-	tier() { BIZRA_TIME_LIMITS=1 test/tools/test.sh "$1" -p 1 -timeout "$timeout" "${test_flags[@]}"; }
-	each tier unit e2e all
+	BIZRA_NIGHTLY=1 BIZRA_TIME_LIMITS=1 "$GO" test -vet off -p 1 -timeout "$timeout" "${test_flags[@]}" ./...
 	;;
 modules) ## Test the other modules, which compile Iceberg, etcd, CometBFT, Prometheus and more
 	"$GO" test -C storage/lake -vet off -timeout "$timeout" "${test_flags[@]}" ./...

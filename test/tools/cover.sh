@@ -19,10 +19,8 @@ mkdir -p "$counters/tests" "$counters/processes"
 # Programs write their counters to GOCOVERDIR. `go test` sets it to a folder that it deletes, so -exec sets it again.
 # Every package is instrumented in the same way, so each is compiled once for all tests.
 passed=yes
-for tier in unit e2e all; do
-	test/tools/test.sh "$tier" -timeout "$timeout" -coverpkg ./... -exec "env GOCOVERDIR=$counters/processes" \
-		-args -test.gocoverdir="$counters/tests" 2>&1 | sed -u '/^\t.*coverage: 0.0%/d; s/\tcoverage: .*//' || passed=no
-done
+BIZRA_E2E=1 BIZRA_NIGHTLY=1 "$GO" test -vet off ./... -timeout "$timeout" -coverpkg ./... -exec "env GOCOVERDIR=$counters/processes" \
+	-args -test.gocoverdir="$counters/tests" 2>&1 | sed -u '/^\t.*coverage: 0.0%/d; s/\tcoverage: .*//' || passed=no
 export LC_ALL=C # for sort and awk
 "$GO" tool covdata textfmt -i "$counters/tests,$counters/processes" -o "$counters/all.out"
 rm -r "$counters/tests" "$counters/processes"

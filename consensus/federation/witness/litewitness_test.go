@@ -28,9 +28,9 @@ import (
 // ledger grows.
 //
 // testdata/litewitness.db is its database with one log in it: origin test/a, no entries yet, the log key of fsmtest.
-//
-//test:all
 func TestLitewitnessCosigns(t *testing.T) {
+	check.Nightly(t)
+
 	dir, err := os.MkdirTemp("", "litewitness") //nolint:usetesting // a socket's path must be short
 	if err != nil {
 		t.Fatal(err)

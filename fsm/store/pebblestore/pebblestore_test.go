@@ -18,6 +18,7 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/fsm/store/storetest"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func quiet() *slog.Logger { return slog.New(slog.DiscardHandler) }
@@ -66,8 +67,9 @@ func TestConformsInMemory(t *testing.T) {
 	storetest.Run(t, backend(fs, "/stores"))
 }
 
-//test:e2e
 func TestOnRealDisk(t *testing.T) {
+	check.E2E(t)
+
 	dir := filepath.Join(t.TempDir(), "home", "state")
 	opts := pebblestore.Options{Logger: quiet()}
 	st, err := pebblestore.Open(dir, opts)

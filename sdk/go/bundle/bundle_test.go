@@ -18,8 +18,6 @@ import (
 )
 
 // A bundle can be checked without a node: the federation document is enough.
-//
-//test:e2e
 func Example_offline() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()

@@ -1,5 +1,3 @@
-//test:e2e
-
 package client_test
 
 import (

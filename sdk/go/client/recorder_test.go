@@ -1,5 +1,3 @@
-//test:e2e
-
 package client_test
 
 import (
@@ -17,6 +15,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/shell"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // recording is a client of a real node, behind a proxy that can withhold the node's answers.
@@ -108,6 +107,8 @@ func command(text string) client.Action {
 func succeeds(context.Context) error { return nil }
 
 func TestRecorderRecordsWhatCameOfEachAction(t *testing.T) {
+	check.E2E(t)
+
 	r := newRecording(t)
 	s := r.open("build")
 	ctx, cancel := context.WithCancel(t.Context())
@@ -146,6 +147,8 @@ func TestRecorderRecordsWhatCameOfEachAction(t *testing.T) {
 }
 
 func TestRecorderDoesNotRunWhatIsRefused(t *testing.T) {
+	check.E2E(t)
+
 	s := newRecording(t).open("build")
 	receipt, err := s.Do(t.Context(), command("rm -rf /"), func(context.Context) error {
 		t.Error("it ran")
@@ -162,6 +165,8 @@ func TestRecorderDoesNotRunWhatIsRefused(t *testing.T) {
 
 // The region accepted the transition, but its answer was lost. The action did not run, and the record must say so.
 func TestRecorderGoesOnAfterALostAnswer(t *testing.T) {
+	check.E2E(t)
+
 	r := newRecording(t)
 	s := r.open("build")
 	if _, err := s.Do(t.Context(), command("make"), succeeds); err != nil {
@@ -187,6 +192,8 @@ func TestRecorderGoesOnAfterALostAnswer(t *testing.T) {
 
 // A process ends during an action. The next one continues the session and records that the result is unknown.
 func TestRecorderTakesUpASession(t *testing.T) {
+	check.E2E(t)
+
 	r := newRecording(t)
 	first, second := r.open("build"), (*client.Recorder)(nil)
 	if _, err := first.Do(t.Context(), command("make"), func(context.Context) error {

@@ -14,9 +14,9 @@ import (
 
 // TestTextsAreBesideTheLedger: an entry does not contain an agent's texts. They can be read until an operator erases
 // them.
-//
-//test:e2e
 func TestTextsAreBesideTheLedger(t *testing.T) {
+	check.E2E(t)
+
 	node, err := nodetest.Start(t.Context())
 	if err != nil {
 		t.Fatal(err)

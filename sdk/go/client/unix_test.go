@@ -13,9 +13,9 @@ import (
 )
 
 // TestUnixSocket reads from a node on a Unix socket while an HTTP proxy is set.
-//
-//test:e2e
 func TestUnixSocket(t *testing.T) {
+	check.E2E(t)
+
 	t.Setenv("HTTP_PROXY", "http://127.0.0.1:1") // nobody listens there
 	dir, err := os.MkdirTemp("", "bizra")        //nolint:usetesting // t.TempDir is too long for a socket on some systems
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/service/hook/agentcli"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // The test binary is also a small agent CLI if its name is "claude". It sends its prompt to the model, asks the hook in
@@ -105,8 +106,9 @@ func actAsCLI() error {
 	return err
 }
 
-//test:e2e
 func TestCheckOfACLI(t *testing.T) {
+	check.E2E(t)
+
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)

@@ -46,8 +46,9 @@ func answered(t *testing.T, home string, c Caller, event []byte) (a *Answer) {
 	return a
 }
 
-//test:e2e
 func TestAsk(t *testing.T) {
+	check.E2E(t)
+
 	caller := Caller{CLI: "claude", Parent: 7, Attended: true}
 	home := serving(t, func(_ context.Context, c Caller, event []byte) Answer {
 		if c != caller {
@@ -98,9 +99,9 @@ func TestAsk(t *testing.T) {
 }
 
 // TestAskWithoutAnswer asks services that do not answer. The hook must notice soon, so that it can judge by itself.
-//
-//test:e2e
 func TestAskWithoutAnswer(t *testing.T) {
+	check.E2E(t)
+
 	home := t.TempDir()
 	if _, err := Ask(home, Caller{}, []byte("x")); err == nil {
 		t.Error("without a socket there is an answer")

@@ -214,7 +214,6 @@ func TestWriterThatStoodStillIsNotToldItCommitted(t *testing.T) {
 	}
 }
 
-//test:e2e
 func TestKill(t *testing.T) {
 	if dir := os.Getenv("LAKE_TO_WRITE"); dir != "" {
 		for table := must(must(Open(t.Context(), dir, nil)).Create(t.Context(), name, schema, map[string]string{"history.expire.max-snapshot-age-ms": "1"})); ; {
