@@ -54,7 +54,7 @@ const (
 )
 
 // TestKeptHomes opens homes that earlier versions have left, checks them and continues with them. There must be one
-// with the present state version. After a change of the version, `go test ./node -run TestKeptHomes -keep-home` creates
+// with the present state version. After a change of the version, `BIZRA_E2E=1 go test ./node -run TestKeptHomes -keep-home` creates
 // it.
 func TestKeptHomes(t *testing.T) {
 	check.E2E(t)
@@ -76,7 +76,7 @@ func TestKeptHomes(t *testing.T) {
 	}
 
 	if !found {
-		t.Errorf("there is no %s: make it with `go test ./node -run TestKeptHomes -keep-home`", present)
+		t.Errorf("there is no %s: make it with `BIZRA_E2E=1 go test ./node -run TestKeptHomes -keep-home`", present)
 	}
 }
 

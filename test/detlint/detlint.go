@@ -38,8 +38,9 @@ func analyzer() *analysis.Analyzer {
 }
 
 func run(pass *analysis.Pass) (any, error) {
-	if strings.HasSuffix(pass.Pkg.Path(), "/pebblestore") || strings.HasSuffix(pass.Pkg.Path(), "/storetest") {
-		return nil, nil // the disk itself, and the tests for all stores
+	// These packages are the disk itself and the kits for tests. The state machine runs none of their logic.
+	if slices.Contains([]string{"pebblestore", "storetest", "fsmtest"}, pass.Pkg.Name()) {
+		return nil, nil
 	}
 
 	syntax, ok := pass.ResultOf[inspect.Analyzer].(*inspector.Inspector)

@@ -251,7 +251,8 @@ func unfuzzedDecoders(t *testing.T, root, document, folders string) (findings []
 			for _, m := range declaration.FindAllStringSubmatch(text, -1) {
 				targets[path.Dir(p)+"."+m[1]] = true
 			}
-		case strings.Contains(p, "/fakemodel/") || strings.HasPrefix(p, "node/page/"): // they read only what this program wrote or checked
+		case strings.Contains(p, "/fakemodel/") || matches("node/page/... node/dev/...", p):
+			// they read only what this program wrote or checked
 		case !strings.Contains(p, "/testdata/") && decodes.MatchString(text):
 			decoders[p] = true
 		}
@@ -287,7 +288,7 @@ func unfuzzedDecoders(t *testing.T, root, document, folders string) (findings []
 }
 
 func TestEveryDecoderIsFuzzed(t *testing.T) {
-	expectNone(t, unfuzzedDecoders(t, repository, "docs/security.md", "cmd/bizra|consensus|fsm|gossip|guard/secret|storage/userfile|node|p2p|pci|sdk|service|storage/lake|storage/memory"))
+	expectNone(t, unfuzzedDecoders(t, repository, "docs/security.md", "cmd/bizra|consensus|fsm|gossip|guard/secret|storage/userfile|node|p2p|pci|sdk|service|storage/backup|storage/lake|storage/memory"))
 	root := plant(t, map[string]string{
 		"doc.md":   "| `a` | x | `old.go` | `FuzzGone` |\n",
 		"a/new.go": "package a\n\nfunc f() { json.Unmarshal(nil, nil) }\n",

@@ -144,10 +144,10 @@ func missorted(t *testing.T, root string) (findings []string) {
 // testFolders returns the folders whose tests `go test ./...` runs.
 func testFolders(t *testing.T, root string) (folders []string) {
 	t.Helper()
-	otherModules := files(t, root, `/go\.mod$`)
+	modules := files(t, root, `go\.mod$`)
 	for _, name := range files(t, root, `_test\.go$`) {
 		contains := func(module string) bool { return strings.HasPrefix(name, path.Dir(module)+"/") }
-		if !slices.ContainsFunc(otherModules, contains) {
+		if !slices.ContainsFunc(modules, contains) {
 			folders = append(folders, path.Dir(name))
 		}
 	}
@@ -160,6 +160,7 @@ func TestTestsAreInTheirTiers(t *testing.T) {
 	expectNone(t, missorted(t, repository))
 
 	root := plant(t, map[string]string{
+		"go.mod": "",
 		"a/a_test.go": `package a
 			func start() { nodetest.Start() }
 			func TestMarked() { check.E2E(t); start(); check.Eventually(t, check.Patience, what, ok) }

@@ -8,6 +8,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 GO=${GO:-go}
+export BIZRA_E2E=1
 fuzztime=${1:?usage: test/tools/fuzz.sh TIME}
 # Coverage guidance needs every package to be compiled again. For a run of a few seconds, that is not worth the time.
 guided=(-fuzz=.)
