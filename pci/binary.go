@@ -24,6 +24,7 @@ func DecodeHex(dst []byte, text string) bool {
 		all |= high | low
 	}
 
+	// A character that is no digit has left high bits. One test after the loop is faster than one for each digit.
 	return all <= 0xf
 }
 

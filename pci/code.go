@@ -93,7 +93,8 @@ var described = []struct {
 	},
 	{
 		RejectFateViolation, "REJECT_FATE_VIOLATION",
-		"The operation scores too low in fidelity, accountability, transparency or ethics, or a rule of the constitution denies it; the detail says which.",
+		"The operation scores too low in fidelity, accountability, transparency or ethics, " +
+			"or a rule of the constitution denies it; the detail says which.",
 	},
 	{
 		RejectInvariantFailed, "REJECT_INVARIANT_FAILED",

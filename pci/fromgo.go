@@ -25,8 +25,8 @@ func FromGo(x any) (Value, error) {
 	return v, nil
 }
 
-// appendGo appends x in canonical form.
-func appendGo(dst []byte, x any, depth int) ([]byte, error) {
+// appendGo appends value in canonical form.
+func appendGo(dst []byte, value any, depth int) ([]byte, error) {
 	if depth > DepthMax {
 		return nil, Rejectf(RejectSchema, "arrays and objects are nested more than %d deep", DepthMax)
 	}
@@ -34,46 +34,46 @@ func appendGo(dst []byte, x any, depth int) ([]byte, error) {
 		return nil, Rejectf(RejectSchema, "the canonical form has more than %d bytes", EnvelopeBytesMax)
 	}
 
-	switch x := x.(type) {
+	switch value := value.(type) {
 	case nil:
 		return append(dst, "null"...), nil
 	case bool:
-		return strconv.AppendBool(dst, x), nil
+		return strconv.AppendBool(dst, value), nil
 	case string:
-		return appendValidString(dst, x)
+		return appendValidString(dst, value)
 	case int:
-		return strconv.AppendInt(dst, int64(x), 10), nil
+		return strconv.AppendInt(dst, int64(value), 10), nil
 	case int64:
-		return strconv.AppendInt(dst, x, 10), nil
+		return strconv.AppendInt(dst, value, 10), nil
 	case uint64:
-		return strconv.AppendUint(dst, x, 10), nil
+		return strconv.AppendUint(dst, value, 10), nil
 	case float64:
-		if math.IsNaN(x) || math.IsInf(x, 0) {
-			return nil, Rejectf(RejectSchema, "%v is not a JSON number", x)
+		if math.IsNaN(value) || math.IsInf(value, 0) {
+			return nil, Rejectf(RejectSchema, "%v is not a JSON number", value)
 		}
-		return AppendFloat(dst, x), nil
+		return AppendFloat(dst, value), nil
 	case json.Number:
-		if n := numberLen(string(x)); n == 0 || n != len(x) {
-			return nil, Rejectf(RejectSchema, "%s is not a JSON number", quote(string(x)))
+		if n := numberLen(string(value)); n == 0 || n != len(value) {
+			return nil, Rejectf(RejectSchema, "%s is not a JSON number", quote(string(value)))
 		}
-		return append(dst, x...), nil
+		return append(dst, value...), nil
 	case Value:
-		return x.AppendCanonical(dst), nil
+		return value.AppendCanonical(dst), nil
 	case []any:
-		return appendSlice(dst, x, depth)
+		return appendSlice(dst, value, depth)
 	case []string:
-		return appendSlice(dst, x, depth)
+		return appendSlice(dst, value, depth)
 	case []Value:
-		return appendSlice(dst, x, depth)
+		return appendSlice(dst, value, depth)
 	case map[string]any:
-		return appendMap(dst, x, depth)
+		return appendMap(dst, value, depth)
 	case map[string]string:
-		return appendMap(dst, x, depth)
+		return appendMap(dst, value, depth)
 	case map[string]Value:
-		return appendMap(dst, x, depth)
+		return appendMap(dst, value, depth)
 	}
 
-	return nil, Rejectf(RejectSchema, "a Go value of type %T cannot be converted to JSON", x)
+	return nil, Rejectf(RejectSchema, "a Go value of type %T cannot be converted to JSON", value)
 }
 
 func appendSlice[T any](dst []byte, elems []T, depth int) (_ []byte, err error) {

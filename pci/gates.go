@@ -25,9 +25,13 @@ func (e *Envelope) CheckTime(nowMillis int64, t Thresholds) error {
 	window := t.TimestampWindow.Microseconds()
 	switch age := now - e.micros; {
 	case age > window:
-		return Rejectf(RejectTimestampStale, "timestamp is %v behind the region's clock, which says %s; at most %v is allowed", micros(age), clockText(nowMillis), t.TimestampWindow)
+		return Rejectf(RejectTimestampStale,
+			"timestamp is %v behind the region's clock, which says %s; at most %v is allowed",
+			micros(age), clockText(nowMillis), t.TimestampWindow)
 	case age < -window:
-		return Rejectf(RejectTimestampFuture, "timestamp is %v ahead of the region's clock, which says %s; at most %v is allowed", micros(-age), clockText(nowMillis), t.TimestampWindow)
+		return Rejectf(RejectTimestampFuture,
+			"timestamp is %v ahead of the region's clock, which says %s; at most %v is allowed",
+			micros(-age), clockText(nowMillis), t.TimestampWindow)
 	}
 
 	return nil
@@ -63,7 +67,8 @@ func (e *Envelope) CheckPolicy(t Thresholds) error {
 		return Rejectf(RejectPolicyMismatch, "payload.policy_hash is empty, but must be the digest of the constitution")
 	}
 	if subtle.ConstantTimeCompare([]byte(e.Payload.PolicyHash), []byte(t.PolicyHash)) != 1 {
-		return Rejectf(RejectPolicyMismatch, "payload.policy_hash is not the digest of the constitution in force, which is %s", t.PolicyHash)
+		return Rejectf(RejectPolicyMismatch,
+			"payload.policy_hash is not the digest of the constitution in force, which is %s", t.PolicyHash)
 	}
 	return nil
 }

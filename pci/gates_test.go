@@ -36,7 +36,7 @@ func TestCheckTime(t *testing.T) {
 	} {
 		micros, ok := parseTimestamp(c.stamp)
 		if !ok {
-			t.Fatal(c.stamp)
+			t.Fatalf("parseTimestamp(%q) failed, want a valid time", c.stamp)
 		}
 		e := &Envelope{micros: micros}
 		if err := e.CheckTime(c.now, thresholds); CodeOf(err) != c.want {
@@ -157,7 +157,7 @@ func TestHTTPStatus(t *testing.T) {
 func TestReject(t *testing.T) {
 	r := Rejectf(RejectSchema, "member %d", 7)
 	if r.Error() != "REJECT_SCHEMA: member 7" || (&Reject{Code: RejectRateLimited}).Error() != "REJECT_RATE_LIMITED" {
-		t.Errorf("%v", r)
+		t.Errorf("Error() = %q, want the code, and the detail if there is one", r)
 	}
 	if CodeOf(errors.Join(errors.New("deciding"), r)) != RejectSchema || CodeOf(errors.New("disk")) != RejectInternalError || CodeOf(nil) != Success {
 		t.Error("wrong code of an error")

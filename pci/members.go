@@ -42,18 +42,20 @@ func (m *Members) object(list func(*Members)) {
 	m.more = true
 }
 
-// name writes the name of a member. When reading, it only returns false.
-func (m *Members) name(name string) bool {
-	if m.from != nil {
-		return false
-	}
+func (m *Members) writing() bool { return m.from == nil }
+
+// writeName writes all that precedes the value of a member. The name must need no escape.
+func (m *Members) writeName(name string) {
 	text := m.text
 	if m.more {
 		text = append(text, ',')
 	}
+	text = append(text, '"')
+	text = append(text, name...)
+	text = append(text, '"', ':')
+
+	m.text = text
 	m.more = true
-	m.text = append(append(append(text, '"'), name...), '"', ':')
-	return true
 }
 
 // Fault is [Object.Fault] when reading. When writing, it does nothing.
@@ -68,7 +70,8 @@ func (m *Members) Has(name string) bool { return m.from != nil && m.from.Has(nam
 
 // Int reads or writes a whole number.
 func (m *Members) Int(name string, n *int64) {
-	if m.name(name) {
+	if m.writing() {
+		m.writeName(name)
 		m.text = strconv.AppendInt(m.text, *n, 10)
 	} else {
 		*n = m.from.Int(name)
@@ -77,7 +80,8 @@ func (m *Members) Int(name string, n *int64) {
 
 // Float reads or writes a finite number.
 func (m *Members) Float(name string, f *float64) {
-	if m.name(name) {
+	if m.writing() {
+		m.writeName(name)
 		m.text = AppendFloat(m.text, *f)
 	} else {
 		*f = m.from.Float(name)
@@ -86,7 +90,8 @@ func (m *Members) Float(name string, f *float64) {
 
 // Bool reads or writes true or false.
 func (m *Members) Bool(name string, v *bool) {
-	if m.name(name) {
+	if m.writing() {
+		m.writeName(name)
 		m.text = strconv.AppendBool(m.text, *v)
 	} else {
 		*v = m.from.Bool(name)
@@ -95,7 +100,8 @@ func (m *Members) Bool(name string, v *bool) {
 
 // Text reads or writes a string. When reading, it may have at most bytesMax bytes.
 func (m *Members) Text(name string, s *string, bytesMax int) {
-	if m.name(name) {
+	if m.writing() {
+		m.writeName(name)
 		m.text = AppendString(m.text, *s)
 	} else {
 		*s = m.from.Text(name, bytesMax)
@@ -103,23 +109,33 @@ func (m *Members) Text(name string, s *string, bytesMax int) {
 }
 
 // Token reads or writes one of a fixed set of names.
-func (m *Members) Token(name string, v interface {
-	fmt.Stringer
-	UnmarshalText(text []byte) error
-},
-) {
-	if m.name(name) {
+func (m *Members) Token(name string, v Enum) {
+	if m.writing() {
+		m.writeName(name)
 		m.text = AppendString(m.text, v.String())
-	} else if text := m.from.Text(name, tokenBytesMax); v.UnmarshalText([]byte(text)) != nil || v.String() != text {
+		return
+	}
+
+	// A name that is written back differently would give one value two encodings.
+	text := m.from.Text(name, tokenBytesMax)
+	err := v.UnmarshalText([]byte(text))
+	if err != nil || v.String() != text {
 		m.Fault("member %s%s: %.40q is not known here", m.from.path(), name, text)
 	}
+}
+
+// Enum is a pointer to a value that has one of a fixed set of names.
+type Enum interface {
+	fmt.Stringer
+	UnmarshalText(text []byte) error
 }
 
 const tokenBytesMax = 32
 
 // Hex reads or writes a string with two lower-case hexadecimal digits for each byte of b.
 func (m *Members) Hex(name string, b []byte) {
-	if m.name(name) {
+	if m.writing() {
+		m.writeName(name)
 		m.text = append(hex.AppendEncode(append(m.text, '"'), b), '"')
 	} else if !DecodeHex(b, m.from.Text(name, hex.EncodedLen(len(b)))) {
 		m.Fault("member %s%s must be %d lower-case hexadecimal digits", m.from.path(), name, hex.EncodedLen(len(b)))
@@ -128,7 +144,8 @@ func (m *Members) Hex(name string, b []byte) {
 
 // Raw reads or writes any value in canonical form.
 func (m *Members) Raw(name string, canonical *[]byte) {
-	if m.name(name) {
+	if m.writing() {
+		m.writeName(name)
 		m.text = append(m.text, *canonical...)
 	} else if v, ok := m.from.Any(name); ok {
 		*canonical = v.AppendCanonical(nil)
@@ -139,7 +156,8 @@ func (m *Members) Raw(name string, canonical *[]byte) {
 
 // Texts reads or writes an array of at most countMax strings. After reading, an empty one is nil.
 func (m *Members) Texts(name string, texts *[]string, countMax, bytesMax int) {
-	if m.name(name) {
+	if m.writing() {
+		m.writeName(name)
 		m.array(len(*texts), func(i int) { m.text = AppendString(m.text, (*texts)[i]) })
 	} else if read := m.from.Texts(name, countMax, bytesMax); len(read) > 0 {
 		*texts = read
@@ -148,7 +166,8 @@ func (m *Members) Texts(name string, texts *[]string, countMax, bytesMax int) {
 
 // Ints reads or writes an array of at most countMax whole numbers. After reading, an empty one is nil.
 func (m *Members) Ints(name string, numbers *[]int64, countMax int) {
-	if m.name(name) {
+	if m.writing() {
+		m.writeName(name)
 		m.array(len(*numbers), func(i int) { m.text = strconv.AppendInt(m.text, (*numbers)[i], 10) })
 		return
 	}
@@ -174,7 +193,8 @@ func (m *Members) array(n int, element func(i int)) {
 
 // Object reads or writes an object.
 func (m *Members) Object(name string, list func(*Members)) {
-	if m.name(name) {
+	if m.writing() {
+		m.writeName(name)
 		m.object(list)
 	} else {
 		m.from.Object(name).Read(list)
@@ -188,7 +208,7 @@ func (m *Members) null(name string, absent bool) bool {
 		return v.Kind() == NullKind
 	}
 	if absent {
-		m.name(name)
+		m.writeName(name)
 		m.text = append(m.text, "null"...)
 	}
 	return absent
@@ -225,7 +245,8 @@ func Optional[T any](m *Members, name string, v **T, list func(*T, *Members)) {
 
 // List reads or writes an array of at most countMax objects. After reading, an empty one is nil.
 func List[T any](m *Members, name string, v *[]T, countMax int, list func(*T, *Members)) {
-	if m.name(name) {
+	if m.writing() {
+		m.writeName(name)
 		m.array(len(*v), func(i int) { m.object(func(m *Members) { list(&(*v)[i], m) }) })
 		return
 	}

@@ -23,7 +23,8 @@ const (
 
 func marshalOpenSSH(key ed25519.PrivateKey) []byte {
 	public := string(key[ed25519.SeedSize:])
-	return []byte(opensshHeader + public + opensshPrivate + opensshCheck + opensshEd25519 + public + opensshSecret + string(key) + opensshComment)
+	privatePart := opensshCheck + opensshEd25519 + public + opensshSecret + string(key) + opensshComment
+	return []byte(opensshHeader + public + opensshPrivate + privatePart)
 }
 
 // parseOpenSSH returns nil if the key is not an Ed25519 key or has a passphrase.

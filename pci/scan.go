@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode/utf16"
 	"unicode/utf8"
 )
 
@@ -184,6 +185,7 @@ type member struct{ start, nameEnd, end int }
 
 func (s *scanner) inner(m member) []byte { return s.dst[m.start+1 : m.nameEnd-1] }
 
+// object reads an object. It writes the members as they come, and sorts them at the end only if that is needed.
 func (s *scanner) object() error {
 	s.pos++
 	s.dst = append(s.dst, '{')
@@ -261,6 +263,7 @@ func (s *scanner) order(members []member) error {
 		start = min(start, m.start)
 	}
 
+	// The members are written back over themselves, so they are read from a copy.
 	s.scratch = append(s.scratch[:0], s.dst[start:]...)
 	s.dst = s.dst[:start]
 	for i, m := range members {
@@ -307,6 +310,7 @@ func (s *scanner) text() error {
 	}
 }
 
+// escape reads one escape in a string, and writes the canonical form of its character.
 func (s *scanner) escape() error {
 	rest := s.src[s.pos:]
 	if len(rest) < 2 {
@@ -334,23 +338,24 @@ func (s *scanner) escape() error {
 // unicodeEscape decodes \uXXXX, or two of them that are a surrogate pair, at the start of rest. The rune is -1 if they
 // are malformed or a surrogate is alone.
 func unicodeEscape(rest []byte) (r rune, size int) {
-	if len(rest) < 6 {
+	const single, pair = len(`\ud83d`), len(`\ud83d\ude00`)
+	if len(rest) < single {
 		return -1, 0
 	}
 
-	r = hexUnit(rest[2:6])
-	switch {
-	case r < 0xd800 || r > 0xdfff:
-		return r, 6
-	case r >= 0xdc00 || len(rest) < 12 || rest[6] != '\\' || rest[7] != 'u':
-		return -1, 0
+	first := hexUnit(rest[2:single])
+	if !utf16.IsSurrogate(first) {
+		return first, single
 	}
 
-	low := hexUnit(rest[8:12])
-	if low < 0xdc00 || low > 0xdfff {
+	if len(rest) < pair || !bytes.HasPrefix(rest[single:], []byte(`\u`)) {
 		return -1, 0
 	}
-	return (r-0xd800)<<10 + low - 0xdc00 + 0x10000, 12
+	r = utf16.DecodeRune(first, hexUnit(rest[single+2:pair]))
+	if r == utf8.RuneError {
+		return -1, 0
+	}
+	return r, pair
 }
 
 // number reads a number and copies it unchanged.
@@ -370,38 +375,42 @@ func (s *scanner) number() error {
 	return nil
 }
 
-// numberLen returns the length of the JSON number at the start of b, or 0 if there is none.
-func numberLen[T string | []byte](b T) int {
+// numberLen returns the length of the JSON number at the start of data, or 0 if there is none.
+func numberLen[T string | []byte](data T) int {
 	i := 0
-	digits := func() bool {
+	at := func(c byte) bool { return i < len(data) && data[i] == c }
+	skipDigits := func() bool {
 		start := i
-		for i < len(b) && b[i] >= '0' && b[i] <= '9' {
+		for i < len(data) && data[i] >= '0' && data[i] <= '9' {
 			i++
 		}
 		return i > start
 	}
-	if i < len(b) && b[i] == '-' {
+
+	if at('-') {
 		i++
 	}
-	if i < len(b) && b[i] == '0' {
-		i++ // a digit after it is a fault that the caller finds
-	} else if !digits() {
+
+	// A leading zero stands alone. A digit after it is a fault that the caller finds.
+	if at('0') {
+		i++
+	} else if !skipDigits() {
 		return 0
 	}
 
-	if i < len(b) && b[i] == '.' {
+	if at('.') {
 		i++
-		if !digits() {
+		if !skipDigits() {
 			return 0
 		}
 	}
 
-	if i < len(b) && (b[i] == 'e' || b[i] == 'E') {
+	if at('e') || at('E') {
 		i++
-		if i < len(b) && (b[i] == '+' || b[i] == '-') {
+		if at('+') || at('-') {
 			i++
 		}
-		if !digits() {
+		if !skipDigits() {
 			return 0
 		}
 	}

@@ -58,10 +58,14 @@ func (r *reader) unknown(name string) {
 // fault.
 func (r *reader) find(name string) bool {
 	rest := r.canonical[r.pos:]
-	if n := len(name); r.err == nil && len(rest) > n+2 && rest[0] == '"' && rest[1:1+n] == name && rest[1+n] == '"' {
+	n := len(name)
+	isNext := len(rest) > n+2 && rest[0] == '"' && rest[1:1+n] == name && rest[1+n] == '"'
+	if isNext && r.err == nil {
 		r.pos += n + len(`"":`)
 		return true
 	}
+
+	// The names are asked for in order, so nobody will ask for one that sorts before this one.
 	if next, ok := r.nextName(); ok && next < name {
 		r.unknown(next)
 	}
@@ -94,7 +98,9 @@ func (r *reader) want(name string, kind Kind) Value {
 	if !r.expect(name, kind) {
 		return Value{}
 	}
-	from, end := r.pos, skip(r.canonical, r.pos)
+
+	from := r.pos
+	end := skip(r.canonical, from)
 	r.moveBehind(end)
 	return Value{kind: kind, text: r.canonical[from:end]}
 }
@@ -166,37 +172,43 @@ func newEnvelope(canonical []byte, digest *[32]byte) (*Envelope, error) {
 	}
 	r.enter("")
 
-	e := &Envelope{canonical: canonical}
-	e.EnvelopeID = r.text("envelope_id")
-	if r.err == nil && (len(e.EnvelopeID) != 36 || uuid.Validate(e.EnvelopeID) != nil) {
-		r.fault("envelope_id must be a UUID in its form of 36 characters, not %s", quote(e.EnvelopeID))
+	envelope := &Envelope{canonical: canonical}
+	envelope.EnvelopeID = r.text("envelope_id")
+	if r.err == nil && (len(envelope.EnvelopeID) != 36 || uuid.Validate(envelope.EnvelopeID) != nil) {
+		r.fault("envelope_id must be a UUID in its form of 36 characters, not %s", quote(envelope.EnvelopeID))
 	}
-	e.metadata(&r)
-	e.Nonce = r.hex32("nonce")
-	e.payload(&r)
-	e.sender(&r)
+	envelope.metadata(&r)
+	envelope.Nonce = r.hex32("nonce")
+	envelope.payload(&r)
+	envelope.sender(&r)
+
+	// The digest covers everything before and after the signature.
 	before := r.pos
 	if r.find("signature") {
-		e.signature(&r)
+		envelope.signature(&r)
 	}
 	after := r.pos
-	e.Timestamp = r.text("timestamp")
-	e.Version = r.oneOf("version", Version, Version)
+
+	envelope.Timestamp = r.text("timestamp")
+	envelope.Version = r.oneOf("version", Version, Version)
 	if err := r.done(); err != nil {
 		return nil, err
 	}
-	micros, ok := parseTimestamp(e.Timestamp)
+
+	micros, ok := parseTimestamp(envelope.Timestamp)
 	if !ok {
-		return nil, Rejectf(RejectSchema, "timestamp must be RFC 3339 with Z and at most 6 decimals, such as 2026-03-02T12:00:00.000001Z, not %s", quote(e.Timestamp))
+		return nil, Rejectf(RejectSchema,
+			"timestamp must be RFC 3339 with Z and at most 6 decimals, such as 2026-03-02T12:00:00.000001Z, not %s",
+			quote(envelope.Timestamp))
 	}
-	e.micros = micros
+	envelope.micros = micros
 
 	if digest != nil {
-		e.digest = *digest
+		envelope.digest = *digest
 	} else {
-		e.digest = digestOf(canonical[:before], canonical[after:])
+		envelope.digest = digestOf(canonical[:before], canonical[after:])
 	}
-	return e, nil
+	return envelope, nil
 }
 
 func (e *Envelope) metadata(r *reader) {
@@ -266,7 +278,7 @@ func (e *Envelope) signature(r *reader) {
 }
 
 // isControl reports whether a code point is a control character.
-func isControl(c rune) bool { return c < 0x20 || 0x7f <= c && c < 0xa0 }
+func isControl(c rune) bool { return c < 0x20 || (0x7f <= c && c < 0xa0) }
 
 // shortened returns a short, harmless text as it is, and [quote] of any other.
 func shortened(s string) string {
@@ -280,10 +292,16 @@ func shortened(s string) string {
 // parseTimestamp parses RFC 3339 with Z and at most six decimals. It returns microseconds since 1970.
 func parseTimestamp(s string) (micros int64, ok bool) {
 	const form, decimalsMax = "2006-01-02T15:04:05Z", 6
-	// time.Parse would also accept a comma, more decimals, a time zone and an hour of one digit.
-	if len(s) < len(form) || len(s) > len(form)+1+decimalsMax || s[13] != ':' || s[len(s)-1] != 'Z' || strings.Contains(s, ",") {
+
+	// time.Parse would also accept more decimals, an hour of one digit, a time zone and a comma.
+	if len(s) < len(form) || len(s) > len(form)+len(".")+decimalsMax {
 		return 0, false
 	}
+	hasFullHour := s[len("2006-01-02T15")] == ':'
+	if !hasFullHour || !strings.HasSuffix(s, "Z") || strings.Contains(s, ",") {
+		return 0, false
+	}
+
 	t, err := time.Parse(time.RFC3339, s)
 	if err != nil {
 		return 0, false

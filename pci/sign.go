@@ -84,7 +84,8 @@ func Sign(d Draft, key Signer) (*Envelope, error) {
 
 // assemble appends the member signature and the second part of a canonical form to the first part.
 func assemble(text []byte, signature [64]byte, after []byte) []byte {
-	text = append(text, `,"signature":{"algorithm":"`+SignatureAlgorithm+`","signed_fields":`+signedFields+`,"value":"`...)
+	text = append(text, `,"signature":{"algorithm":"`+SignatureAlgorithm+`"`...)
+	text = append(text, `,"signed_fields":`+signedFields+`,"value":"`...)
 	text = hex.AppendEncode(text, signature[:])
 	text = append(text, `"}`...)
 	return append(text, after...)

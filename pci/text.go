@@ -87,6 +87,7 @@ func appendEscaped(dst []byte, r rune) []byte {
 		}
 	}
 
+	// JSON writes such a character as a surrogate pair of UTF-16.
 	if r > 0xffff {
 		r -= 0x10000
 		return appendUnit(appendUnit(dst, 0xd800+r>>10), 0xdc00+r&0x3ff)
@@ -183,7 +184,10 @@ func compareInner(a, b []byte) int {
 		return cmp.Compare(a[n], b[n])
 	}
 
-	for a, b = a[n:], b[n:]; len(a) > 0 && len(b) > 0; {
+	// One string has ended or has an escape here, so go on by characters.
+	a = a[n:]
+	b = b[n:]
+	for len(a) > 0 && len(b) > 0 {
 		ra, na := nextRune(a)
 		rb, nb := nextRune(b)
 		if ra != rb {

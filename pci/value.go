@@ -246,13 +246,20 @@ func skip(text string, i int) int {
 	case '"':
 		return skipString(text, i)
 	case '{', '[':
-	default:
-		for i < len(text) && text[i] != ',' && text[i] != '}' && text[i] != ']' {
-			i++
-		}
-		return i
+		return skipNested(text, i)
 	}
-	for depth := 0; ; {
+
+	for i < len(text) && text[i] != ',' && text[i] != '}' && text[i] != ']' {
+		i++
+	}
+	return i
+}
+
+// skipNested returns the end of the array or object that begins at i. The text is valid, so brackets outside strings
+// need only be counted.
+func skipNested(text string, i int) int {
+	depth := 0
+	for {
 		switch text[i] {
 		case '"':
 			i = skipString(text, i)

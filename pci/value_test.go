@@ -110,12 +110,12 @@ func TestValueInEncodingJSON(t *testing.T) {
 	type box struct{ V Value }
 	text, err := json.Marshal(box{parse(t, `{"b":1,"a":[true]}`)})
 	if err != nil || string(text) != `{"V":{"a":[true],"b":1}}` {
-		t.Errorf("%s, %v", text, err)
+		t.Errorf("Marshal returned %s, %v; want the canonical form", text, err)
 	}
 
 	var b box
 	if err := json.Unmarshal([]byte(`{"V":{"b" : 1.0}}`), &b); err != nil || b.V != parse(t, `{"b":1.0}`) {
-		t.Errorf("%v, %v", b, err)
+		t.Errorf(`Unmarshal returned %v, %v; want {"b":1.0}`, b, err)
 	}
 	if err := json.Unmarshal([]byte(`{"V":{"a":1,"a":2}}`), &b); CodeOf(err) != RejectSchema {
 		t.Errorf("a duplicate passed through encoding/json: %v", err)
