@@ -2,7 +2,6 @@ package pci
 
 import (
 	"bytes"
-	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -28,27 +27,25 @@ func finite(token []byte) bool {
 	}
 
 	mantissa := token
-	power := 0
+	var power int64
 	if at := bytes.IndexAny(token, "eE"); at >= 0 {
-		var err error
 		mantissa = token[:at]
-		if power, err = strconv.Atoi(string(token[at+1:])); err != nil { // the exponent does not fit into an int
-			power = math.MaxInt32
-			if token[at+1] == '-' {
-				power = -power
-			}
-		}
+
+		// The only possible error is the range. ParseInt then returns the nearest number of 32 bits, with which the
+		// sums below cannot overflow.
+		power, _ = strconv.ParseInt(string(token[at+1:]), 10, 32)
 	}
 
+	// Find the exponent of the first digit that is not 0.
 	whole, fraction, _ := bytes.Cut(bytes.TrimPrefix(mantissa, []byte("-")), []byte("."))
-	exponent := len(whole) - 1 + power // of the first digit
+	exponent := int64(len(whole)-1) + power
 	whole = bytes.TrimLeft(whole, "0")
 	if len(whole) == 0 {
 		significant := bytes.TrimLeft(fraction, "0")
 		if len(significant) == 0 {
 			return true // 0
 		}
-		exponent -= len(fraction) - len(significant) + 1
+		exponent -= int64(len(fraction) - len(significant) + 1)
 		fraction = significant
 	}
 
