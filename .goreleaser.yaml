@@ -23,10 +23,6 @@ builds:
     main: ./cmd/bizra-hook
     binary: bizra-hook
   - <<: *program
-    id: bizra-judge
-    main: ./cmd/bizra-judge
-    binary: bizra-judge
-  - <<: *program
     id: bizra-guard
     main: ./cmd/bizra-guard
     binary: bizra-guard
@@ -42,7 +38,7 @@ builds:
 
 archives:
   - id: bizra
-    ids: [bizra, bizra-hook, bizra-judge, bizra-guard, bizra-lake]
+    ids: [bizra, bizra-hook, bizra-guard, bizra-lake]
     name_template: "bizra_{{ .Version }}_{{ .Os }}_{{ .Arch }}"
     files: &texts
       - LICENSE
@@ -59,7 +55,7 @@ archives:
 
 nfpms:
   - id: packages
-    ids: [bizra, bizra-hook, bizra-judge, bizra-guard, bizra-lake]
+    ids: [bizra, bizra-hook, bizra-guard, bizra-lake]
     package_name: bizra
     formats: [deb, rpm]
     vendor: bizra

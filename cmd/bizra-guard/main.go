@@ -1,6 +1,11 @@
-// Command bizra-guard does only what `bizra guard` does. It is small enough for the packages of the SDKs to carry it.
+// Command bizra-guard judges and records tool calls in its own process. It has none of a node's code, so it starts
+// quickly, and is small enough for the packages of the SDKs to carry it.
 //
+// Without arguments, it does what `bizra guard` does: it answers the JSON lines of an SDK.
 // Exit codes: 0 success; 1 records still wait in the outbox; 2 wrong usage.
+//
+// `bizra-guard hook` judges one event of an agent CLI. bizra-hook runs it if no service answers.
+// Exit codes: 0 success; 1 a failure at an event that is no tool call; 2 the tool call is blocked.
 package main
 
 import (
@@ -8,16 +13,52 @@ import (
 	"fmt"
 	"os"
 
+	"github.com/bizra/bizra/service/hook"
+	"github.com/bizra/bizra/service/hook/relay"
 	"github.com/bizra/bizra/service/lines"
 )
 
-func main() {
-	if len(os.Args) > 1 {
-		fmt.Fprintln(os.Stderr, "bizra-guard takes no arguments. An SDK starts it and sends it JSON lines: see docs/reference/guard-protocol.md.")
-		os.Exit(2)
+const usage = `usage: bizra-guard [hook]
+An SDK starts bizra-guard and sends it JSON lines: see docs/reference/guard-protocol.md.
+bizra-hook starts "bizra-guard hook" if no service answers.`
+
+func main() { os.Exit(run(os.Args[1:])) }
+
+func run(args []string) int {
+	switch {
+	case len(args) == 0:
+		return serveLines()
+	case args[0] == "hook":
+		return judgeEvent(args[1:])
+	default:
+		fmt.Fprintln(os.Stderr, usage)
+		return 2
 	}
+}
+
+func serveLines() int {
 	if err := lines.Run(context.Background()); err != nil {
 		fmt.Fprintln(os.Stderr, "bizra:", err)
-		os.Exit(1)
+		return 1
 	}
+	return 0
+}
+
+func judgeEvent(args []string) int {
+	cli, home, err := relay.Flags("bizra-guard hook", args, os.Stderr)
+	if err != nil {
+		return relay.ExitBlocked
+	}
+
+	// bizra-hook does not wait longer than this.
+	ctx, cancel := context.WithTimeout(context.Background(), relay.AnswerTimeout)
+	defer cancel()
+
+	return hook.Run(ctx, hook.Options{
+		Dir:    home,
+		Caller: relay.ThisProcess(cli),
+		In:     os.Stdin,
+		Out:    os.Stdout,
+		Err:    os.Stderr,
+	})
 }

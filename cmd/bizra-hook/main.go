@@ -1,6 +1,6 @@
 // Command bizra-hook is the program that agent CLIs run at their events. It sends an event from standard input to the
-// service of `bizra up`, which judges it, and writes the answer to standard output. If no service answers, it runs the
-// program bizra-judge in the same folder instead.
+// service of `bizra up`, which judges it, and writes the answer to standard output. If no service answers, it runs
+// `bizra-guard hook` from the same folder instead.
 //
 // Exit codes: 0 success; 1 a failure at an event that is no tool call; 2 the tool call is blocked.
 package main
@@ -56,7 +56,7 @@ func write(a *relay.Answer, out, errOut io.Writer) int {
 	return a.Code
 }
 
-// judgeAlone runs bizra-judge, which contains all code that judges.
+// judgeAlone runs `bizra-guard hook`, which contains all code that judges.
 func judgeAlone(args []string, event io.Reader, out, errOut io.Writer) int {
 	self, err := os.Executable()
 	if err == nil {
@@ -66,7 +66,8 @@ func judgeAlone(args []string, event io.Reader, out, errOut io.Writer) int {
 		return block(errOut, fmt.Errorf("find this program: %w", err))
 	}
 
-	judge := exec.Command(filepath.Join(filepath.Dir(self), "bizra-judge"), args...) //nolint:gosec // the program beside this one
+	program := filepath.Join(filepath.Dir(self), "bizra-guard")
+	judge := exec.Command(program, append([]string{"hook"}, args...)...) //nolint:gosec // the program beside this one
 	judge.Stdin = event
 	judge.Stdout = out
 	judge.Stderr = errOut

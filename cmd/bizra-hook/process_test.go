@@ -29,7 +29,7 @@ func build(t testing.TB) string {
 	if os.Getenv("GOCOVERDIR") != "" {
 		args = append(args, "-cover", "-coverpkg=github.com/bizra/bizra/...")
 	}
-	if out, err := exec.Command("go", append(args, ".", "../bizra-judge")...).CombinedOutput(); err != nil {
+	if out, err := exec.Command("go", append(args, ".", "../bizra-guard")...).CombinedOutput(); err != nil {
 		t.Fatalf("go build: %v\n%s", err, out)
 	}
 	return filepath.Join(dir, "bizra-hook")
@@ -99,14 +99,14 @@ func TestProcess(t *testing.T) {
 	program, home := build(t), filepath.Join(t.TempDir(), "home")
 
 	// answer returns the decision about a call. A service that does not take it within a second counts as absent.
-	// Without bizra-judge the call is then blocked, so the test waits for a call that the service takes.
+	// Without bizra-guard the call is then blocked, so the test waits for a call that the service takes.
 	served := false
 	answer := func(event string, args ...string) (out string) {
 		var errOut string
 		var code int
 		check.Eventually(t, check.Patience, "the service takes a call", func() bool {
 			out, errOut, code, _ = runHook(t, program, event, args...)
-			return !served || !strings.Contains(errOut, "bizra-judge")
+			return !served || !strings.Contains(errOut, "bizra-guard")
 		})
 		if code != agentcli.ExitDone {
 			t.Errorf("exit code %d: %s%s", code, out, errOut)
@@ -142,14 +142,14 @@ func TestProcess(t *testing.T) {
 		}
 	}
 
-	if err := os.Remove(filepath.Join(filepath.Dir(program), "bizra-judge")); err != nil {
+	if err := os.Remove(filepath.Join(filepath.Dir(program), "bizra-guard")); err != nil {
 		t.Fatal(err)
 	}
 	if out, errOut, code, _ := runHook(t, program, before("t5", "ls")); code != agentcli.ExitBlocked || !strings.Contains(errOut, "make up") {
-		t.Errorf("without bizra-judge: %d %s%s, want the call blocked, and what to do", code, out, errOut)
+		t.Errorf("without bizra-guard: %d %s%s, want the call blocked, and what to do", code, out, errOut)
 	}
 
-	serveHooks(t, home) // bizra-judge is not needed then
+	serveHooks(t, home) // bizra-guard is not needed then
 	served = true
 	harmless("with a service")
 	harmful("with a service")

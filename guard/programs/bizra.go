@@ -103,7 +103,7 @@ func builtHere(args []string) ([]string, bool) {
 		return nil, false
 	}
 	name, _, _ := strings.Cut(path.Base(rest[0]), "@")
-	return append([]string{name}, rest[1:]...), match.In(name, "bizra", "bizra-hook", "bizra-judge", "bizra-guard")
+	return append([]string{name}, rest[1:]...), match.In(name, "bizra", "bizra-hook", "bizra-guard")
 }
 
 // plain lists programs that only read their files, and programs whose own function finds out what they write.

@@ -289,8 +289,8 @@ var index = map[string]program{
 	"ssh-keygen": makeKey,
 	"Get-AppxPackage Get-Package Get-Process":     named,
 	"Remove-AppxPackage Uninstall-Package winget": uninstall,
-	"bizra":                              guarding,
-	"bizra-hook bizra-judge bizra-guard": inventing,
+	"bizra":                  guarding,
+	"bizra-hook bizra-guard": inventing,
 }
 
 // byProgram is index with one entry for each program.

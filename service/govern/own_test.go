@@ -146,7 +146,7 @@ func TestOwnFilesInOtherSpellings(t *testing.T) {
 			"echo x > records/hook.json", "cat rec*/sa*", "cd records && sed -n 'w hook.json' a",
 			"rm -r ~/.local/state/bizra", "cp ~/.bizra/bin/bizra b", "cp -s ~/.bizra/hook.json h",
 			"awk -v f=$HOME/.bizra/hook.json '{print > f}' a", "find ~ -name 'hook.*' | xargs sed -i s/a/b/",
-			"find ~ -name signed.json -delete", "bizra-judge < a.json",
+			"find ~ -name signed.json -delete", "bizra-guard hook < a.json",
 			"bizra-guard < a.jsonl", "bizra guard < a.jsonl", "go run ./cmd/bizra-guard",
 			"cp /bin/true .venv/lib/python3.12/site-packages/bizra/bin/bizra-guard", "rm /usr/local/bin/bizra-guard",
 			"go run ./cmd/bizra-hook < a.json", "nc -U ~/.bizra/hook.sock < a", "sed -i s/a/b/ ~/.cl*/sett*.json",

@@ -145,7 +145,7 @@ func (h Config) installPrograms() (changed bool, err error) {
 		return false, fmt.Errorf("make the folder for the programs: %w", err)
 	}
 
-	for _, name := range []string{"bizra", "bizra-judge", "bizra-hook"} {
+	for _, name := range []string{"bizra", "bizra-guard", "bizra-hook"} {
 		from := self
 		if name != "bizra" {
 			from = filepath.Join(filepath.Dir(self), name)

@@ -70,7 +70,7 @@ func ReadStatus(ctx context.Context, cfg Config) (*Status, error) {
 	}
 
 	s.Stopped = s.Process == 0 && h.Dir.Has(userdir.Stopped)
-	for _, name := range []string{"bizra-judge", "bizra-hook"} {
+	for _, name := range []string{"bizra-guard", "bizra-hook"} {
 		if _, err := exec.LookPath(h.Dir.Path(userdir.Programs, name)); err != nil && !s.Stopped {
 			s.HookBroken = h.Dir.Path(userdir.Programs, name)
 		}

@@ -18,7 +18,7 @@ import (
 )
 
 // built contains the paths of the programs under test.
-var built struct{ bizra, hook, judge, guard string }
+var built struct{ bizra, hook, guard string }
 
 func TestMain(m *testing.M) {
 	os.Exit(run(m)) //nolint:forbidigo // TestMain has nobody to return an error to
@@ -41,7 +41,9 @@ func run(m *testing.M) int {
 	}
 
 	in := func(name string) string { return filepath.Join(dir, name) }
-	built.bizra, built.hook, built.judge, built.guard = in("bizra"), in("bizra-hook"), in("bizra-judge"), in("bizra-guard")
+	built.bizra = in("bizra")
+	built.hook = in("bizra-hook")
+	built.guard = in("bizra-guard")
 	return m.Run()
 }
 

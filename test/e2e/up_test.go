@@ -49,8 +49,8 @@ func TestUp(t *testing.T) {
 	c := u.client()
 	u.awaitRecorded(c, 1)
 
-	// The service decides about calls. bizra-judge does so only if there is no service.
-	judge := filepath.Join(u.home, ".bizra", "bin", "bizra-judge")
+	// The service decides about calls. bizra-guard does so only if there is no service.
+	judge := filepath.Join(u.home, ".bizra", "bin", "bizra-guard")
 	if err := os.Rename(judge, judge+".away"); err != nil {
 		t.Fatal(err)
 	}

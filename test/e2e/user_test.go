@@ -204,7 +204,7 @@ func (u *user) event(name, call, command string) string {
 	return string(out)
 }
 
-// awaitService returns the service's answer to a call, while bizra-judge is away. A hook gives the service only a
+// awaitService returns the service's answer to a call, while bizra-guard is away. A hook gives the service only a
 // second to take a call, which a busy machine may miss.
 func (u *user) awaitService(call, command string) (answer string) {
 	u.t.Helper()
@@ -213,7 +213,7 @@ func (u *user) awaitService(call, command string) (answer string) {
 		c := u.command(ctx, "/bin/sh", "-c", hook)
 		c.Stdin = bytes.NewReader(event)
 		out, err := c.CombinedOutput()
-		if answer = string(out); err != nil && !strings.Contains(answer, "bizra-judge") {
+		if answer = string(out); err != nil && !strings.Contains(answer, "bizra-guard") {
 			u.t.Fatalf("the hook for %q: %v\n%s", command, err, out)
 		}
 		return err
@@ -304,7 +304,7 @@ func (u *user) placePrograms(dir string) {
 		u.t.Fatal(err)
 	}
 
-	for _, from := range []string{built.bizra, built.hook, built.judge} {
+	for _, from := range []string{built.bizra, built.hook, built.guard} {
 		if err := os.Link(from, filepath.Join(dir, filepath.Base(from))); err != nil && !errors.Is(err, fs.ErrExist) {
 			text, rerr := os.ReadFile(from)
 			if err := errors.Join(rerr, os.WriteFile(filepath.Join(dir, filepath.Base(from)), text, 0o700)); err != nil { // must be executable

@@ -33,7 +33,7 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 chmod 755 "$work"
 mkdir "$work/bin" "$work/homes"
-$go build -o "$work/bin/" ./cmd/bizra ./cmd/bizra-hook ./cmd/bizra-judge
+$go build -o "$work/bin/" ./cmd/bizra ./cmd/bizra-hook ./cmd/bizra-guard
 $go build -o "$work/clilab" ./test/clilab
 chown 65534:65534 "$work/homes"
 cd "$work/homes"

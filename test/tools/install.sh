@@ -3,7 +3,7 @@
 # usage: test/tools/install.sh install|uninstall [FOLDER]
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-programs=(bizra bizra-sim bizra-hook bizra-judge bizra-guard bizra-lake)
+programs=(bizra bizra-sim bizra-hook bizra-guard bizra-lake)
 
 on_path() { [[ :$PATH: == *":$1:"* || :$PATH: == *":$1/:"* ]]; }
 

@@ -3,7 +3,7 @@
 // An agent waits for bizra-hook at each tool call. Loading the code that judges a call takes longer than judging it,
 // so the service keeps it loaded. bizra-hook itself contains little more than this package, which has few imports. The
 // service answers only callers that see the same files as itself. If it does not answer, bizra-hook runs the program
-// bizra-judge instead.
+// `bizra-guard hook` instead.
 package relay
 
 import (

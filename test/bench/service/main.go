@@ -50,7 +50,7 @@ type options struct {
 func parse(args []string, stderr io.Writer) (o options, err error) {
 	f := flag.NewFlagSet("service", flag.ContinueOnError)
 	f.SetOutput(stderr)
-	f.StringVar(&o.programs, "programs", "bin", "`folder` with bizra, bizra-hook and bizra-judge")
+	f.StringVar(&o.programs, "programs", "bin", "`folder` with bizra, bizra-hook and bizra-guard")
 	f.StringVar(&o.dir, "dir", "", "`folder` on the disk to measure, with a short path, in which homes are made and removed again; default: the temporary folder")
 	f.IntVar(&o.sessions, "sessions", 8, "sessions of the second load; the first has one")
 	f.IntVar(&o.calls, "calls", 400, "calls through bizra-hook, and calls of the burst")
