@@ -25,7 +25,7 @@ const (
 	Stranger Role = iota // unknown or retired, or its invitation has expired
 	Client               // a registered agent or an operator of this region; not a node
 	Foreign              // a voter of another region, by the federation document or by that region's ledger
-	Member               // a node of this region that doesn't vote: invited, a Raft non-voter, or listed in the document but not in Raft
+	Member               // a node of this region without a vote: invited, a Raft non-voter, or only in the document
 	Voter                // a current Raft voter of this region
 )
 
@@ -80,7 +80,8 @@ func Rules() []Rule {
 		},
 		{
 			ProtocolJoin, Roles(),
-			"a new node needs the federation document, and may ask for an invitation; a laptop asks who votes; strangers get only that, at a low rate",
+			"a new node needs the federation document, and may ask for an invitation; a laptop asks who votes; " +
+				"strangers get only that, at a low rate",
 		},
 		{ProtocolStatus, region, "the nodes of a region compare clocks, progress and seals"},
 		{ProtocolRead, region, "a node asks the leader which log index a linearizable read needs"},
@@ -134,7 +135,7 @@ type AccessConfig struct {
 	// Behind reports whether the node may lack entries of its region, so that Client may not know a registered agent.
 	// Nil: it never does.
 	Behind func() bool
-	// Foreign returns the voters of other regions according to this node's copies of their ledgers. They count in
+	// Foreign returns the voters of other regions according to this node's mirrors of their ledgers. They count in
 	// addition to those in the document, which may be older. It is called as often as Raft, and its result must not
 	// change. Nil: none.
 	Foreign func() map[peer.ID]ForeignVoter
@@ -238,6 +239,8 @@ func (a *Access) Role(p peer.ID) Role {
 // role also reports whether the peer is a stranger because its invitation expired.
 func (a *Access) role(p peer.ID) (role Role, expired bool) {
 	listed := a.listed.Load()
+
+	// A region retires a key only for itself. If another region lists it, it is still a voter there.
 	if listed.retiredBy(p, a.cfg.Region) && len(listed.roles[p].regions)+len(a.claims(p)) == 0 {
 		return Stranger, false
 	}
@@ -248,9 +251,9 @@ func (a *Access) role(p peer.ID) (role Role, expired bool) {
 	}
 
 	a.mu.Lock()
-	ad, ok := a.admitted[p]
+	credential, ok := a.admitted[p]
 	a.mu.Unlock()
-	if ok && time.Now().Before(ad.expires) {
+	if ok && time.Now().Before(credential.expires) {
 		return Member, false
 	}
 	if len(a.claims(p)) > 0 {
@@ -264,8 +267,10 @@ func (a *Access) role(p peer.ID) (role Role, expired bool) {
 
 // Place is the role of a peer and its region.
 type Place struct {
-	Role    Role
-	Regions []string // the regions that claim the peer as a node; empty for clients and strangers. The caller must not change it
+	Role Role
+
+	// Regions are those that claim the peer as a node: none for clients and strangers. The caller must not change them.
+	Regions []string
 }
 
 // Of reports whether the peer may be a node of this region.
@@ -316,6 +321,7 @@ func (a *Access) Allow(p peer.ID, proto protocol.ID) error {
 	return fmt.Errorf("%w: protocol %s from peer %v: %w", ErrRefused, abbreviate(string(proto)), p, reason)
 }
 
+// check returns the reason why a peer may not use a protocol, or nil.
 func (a *Access) check(p peer.ID, proto protocol.ID) error {
 	i := slices.IndexFunc(a.rules, func(r Rule) bool { return r.Protocol == proto })
 	if i < 0 {
@@ -327,7 +333,8 @@ func (a *Access) check(p peer.ID, proto protocol.ID) error {
 	case slices.Contains(a.rules[i].From, role):
 		return nil
 	case role == Foreign && slices.Contains(a.rules[i].From, Client) && a.cfg.Client(p):
-		return nil // otherwise another region could lock out an agent by listing its key as a voter
+		// Otherwise another region could lock out an agent by listing its key as a voter.
+		return nil
 	case a.retired(p):
 		return ErrRetired
 	case expired:

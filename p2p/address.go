@@ -24,7 +24,8 @@ const (
 )
 
 const (
-	joinForm   = "/ip4/203.0.113.7/tcp/4420/p2p/12D3KooW… or /dns4/node.example.org/udp/4420/quic-v1/p2p/12D3KooW… (a node prints its own when it listens)"
+	joinForm = "/ip4/203.0.113.7/tcp/4420/p2p/12D3KooW… or /dns4/node.example.org/udp/4420/quic-v1/p2p/12D3KooW… " +
+		"(a node prints its own when it listens)"
 	listenForm = "/ip4/0.0.0.0/tcp/4420 or /ip4/0.0.0.0/udp/4420/quic-v1, without /p2p"
 )
 

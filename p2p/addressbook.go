@@ -157,8 +157,10 @@ func (b *AddressBook) Learn(p peer.ID, addresses []string) (news bool) {
 	return b.merge(p, func(known []string) []string {
 		unknown := slices.DeleteFunc(usable(addresses, known), func(a string) bool { return slices.Contains(known, a) })
 		// Keep the better half of the known addresses: this node used them, or the peer sent them itself.
-		unknown = unknown[:min(len(unknown), AddressesMax-min(len(known), AddressesMax/2))]
-		return slices.Concat(known[:min(len(known), AddressesMax-len(unknown))], unknown)
+		reserved := min(len(known), AddressesMax/2)
+		added := min(len(unknown), AddressesMax-reserved)
+		kept := min(len(known), AddressesMax-added)
+		return slices.Concat(known[:kept], unknown[:added])
 	})
 }
 
@@ -169,6 +171,7 @@ func (b *AddressBook) Confirm(p peer.ID, addresses []string) (news bool) {
 	})
 }
 
+// merge replaces the addresses of a peer by the result of a function, and reports whether one is new.
 func (b *AddressBook) merge(p peer.ID, with func(known []string) []string) (news bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -37,7 +37,8 @@ type Inviter func(ctx context.Context, from Applicant) (Invitation, error)
 // join token, or nil. If the peer refuses, the error wraps [ErrInvitation].
 func Apply(ctx context.Context, h host.Host, joined *Joined, proof []byte) (Invitation, error) {
 	var response joinResponse
-	err := Call(ctx, h, joined.From, ProtocolJoin, &joinRequest{Region: joined.Region, Apply: true, Proof: proof}, &response)
+	request := &joinRequest{Region: joined.Region, Apply: true, Proof: proof}
+	err := Call(ctx, h, joined.From, ProtocolJoin, request, &response)
 	if fault, ok := errors.AsType[*Fault](err); ok && fault.Code == FaultInvitation {
 		return Invitation{}, fmt.Errorf("%w: %s", ErrInvitation, fault.Detail)
 	}

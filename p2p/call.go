@@ -114,6 +114,7 @@ func CallConn(
 	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
 	defer cancel()
 
+	// The host would pick any connection, so open the stream on this one and select the protocol by hand.
 	s, err := c.NewStream(ctx)
 	if err != nil {
 		return openError(ctx, p, proto, err)
@@ -131,7 +132,9 @@ func CallConn(
 
 // ManyOrigins reports whether connections have different remote addresses, and so may lead to different processes.
 func ManyOrigins(conns []network.Conn) bool {
-	return len(conns) > 1 && slices.ContainsFunc(conns, func(c network.Conn) bool { return !c.RemoteMultiaddr().Equal(conns[0].RemoteMultiaddr()) })
+	return len(conns) > 1 && slices.ContainsFunc(conns, func(c network.Conn) bool {
+		return !c.RemoteMultiaddr().Equal(conns[0].RemoteMultiaddr())
+	})
 }
 
 func callOver(
@@ -153,19 +156,19 @@ func exchange(ctx context.Context, s network.Stream, responseBytesMax int, reque
 		_ = s.SetDeadline(deadline)
 	}
 
-	sent := WriteMessage(s, messageBytesMax, request)
-	if errors.Is(sent, ErrFrameTooLong) || errors.Is(sent, errEncode) {
-		return sent
+	sendErr := WriteMessage(s, messageBytesMax, request)
+	if errors.Is(sendErr, ErrFrameTooLong) || errors.Is(sendErr, errEncode) {
+		return sendErr
 	}
-	if sent == nil {
-		sent = s.CloseWrite()
+	if sendErr == nil {
+		sendErr = s.CloseWrite()
 	}
 
 	// Read even if sending failed: only reading returns the peer's reason for a reset.
 	var answer reply
 	if err := ReadMessage(s, responseBytesMax+replyBytesMax, &answer); err != nil {
-		if sent != nil {
-			return fmt.Errorf("send request: %w: %w", sent, err)
+		if sendErr != nil {
+			return fmt.Errorf("send request: %w: %w", sendErr, err)
 		}
 		return err
 	}

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	connsSpare        = 64               // that clients leave free: a node that connects needs one before it can say who it is
+	connsSpare        = 64               // that clients leave free: a node needs one before it can say who it is
 	connsSpareAddress = 16               // the same for each address
 	clientConnsMin    = 16               // that clients get however many nodes are connected
 	clientConnsMax    = 320              // for all clients together, even if nodes leave more free
@@ -83,23 +83,33 @@ func (l *ClientLimiter) sweep() time.Duration {
 	l.clients = slices.DeleteFunc(l.clients, clientConn.IsClosed)
 	clients := slices.Clone(l.clients)
 	l.mu.Unlock()
+
+	// Clients make room when the host is nearly full, but keep a minimum. They never get more than their maximum.
 	excess := min(len(l.host.Network().Conns())-l.limits.withClients(), len(clients)-clientConnsMin)
 	excess = max(excess, len(clients)-clientConnsMax)
-	at := make(map[netip.Prefix]int, len(clients))
+
+	perSite := make(map[netip.Prefix]int, len(clients))
 	for _, c := range clients {
-		at[c.site]++
+		perSite[c.site]++
 	}
 
 	tooMany := func(c clientConn) bool {
-		return excess > 0 || c.site.IsValid() && at[c.site] > l.limits.connsPerAddress-connsSpareAddress
+		siteIsFull := c.site.IsValid() && perSite[c.site] > l.limits.connsPerAddress-connsSpareAddress
+		return excess > 0 || siteIsFull
 	}
-	for _, c := range closingOrder(slices.DeleteFunc(clients, func(c clientConn) bool { return !tooMany(c) })) {
+	candidates := slices.DeleteFunc(clients, func(c clientConn) bool { return !tooMany(c) })
+
+	for _, c := range closingOrder(candidates) {
+		// The connections closed so far may have made enough room.
 		if !tooMany(c) {
 			continue
 		}
 
-		at[c.site]--
-		if l.access.Role(c.RemotePeer()) <= Client { // with open registration, a member is a client until it shows its invitation
+		perSite[c.site]--
+
+		// With open registration, a member is a client until it shows its invitation. If it has done so, it only leaves
+		// the list.
+		if l.access.Role(c.RemotePeer()) <= Client {
 			excess--
 			_ = c.CloseWithError(network.ConnRateLimited)
 		}

@@ -56,16 +56,21 @@ type dialTargets struct {
 // mu.
 func (k *PeerManager) currentTargets(now time.Time) *dialTargets {
 	standby := k.cfg.Standby()
-	if t := k.targets; t != nil && !k.stale.Swap(false) && now.Sub(t.computed) < targetsTTL && t.standby == standby {
-		return t
+	if last := k.targets; last != nil {
+		hasNewAddresses := k.stale.Swap(false)
+		if !hasNewAddresses && now.Sub(last.computed) < targetsTTL && last.standby == standby {
+			return last
+		}
 	}
 
 	own := k.ownVoters()
 	self := k.network.self()
-	t := &dialTargets{computed: now, voter: slices.Contains(own, self), standby: standby}
-	t.members = k.neighbor(k.rememberedMembers(t), now)
-	t.voters = rendezvousOrder(self, slices.DeleteFunc(slices.Clone(own), func(p peer.ID) bool { return p == self }))
-	if t.voter {
+	targets := &dialTargets{computed: now, voter: slices.Contains(own, self), standby: standby}
+	targets.members = k.neighbor(k.rememberedMembers(targets), now)
+	targets.voters = rendezvousOrder(self, slices.DeleteFunc(slices.Clone(own), func(p peer.ID) bool {
+		return p == self
+	}))
+	if targets.voter {
 		regions := k.access.ForeignRegions()
 		if standby && len(regions) > standbyRegionsMax {
 			// Each node picks other regions, so that each region is reached by some standby of every other one.
@@ -73,17 +78,17 @@ func (k *PeerManager) currentTargets(now time.Time) *dialTargets {
 		}
 		voters := k.access.votersOf(regions...)
 		for _, region := range regions {
-			t.foreign = append(t.foreign, k.foreignOrder(region, voters[region], own))
+			targets.foreign = append(targets.foreign, k.foreignOrder(region, voters[region], own))
 		}
 	}
 
-	for _, id := range t.voters {
+	for _, id := range targets.voters {
 		// A member is connected to one voter only, but calls whichever leads.
 		k.network.addTempAddresses(id, func() []ma.Multiaddr { return k.addresses(id) })
 	}
 
-	k.targets = t
-	return t
+	k.targets = targets
+	return targets
 }
 
 // ownVoters returns the voters of this region, sorted. The caller must not change them.
@@ -96,7 +101,7 @@ func (k *PeerManager) rememberedMembers(t *dialTargets) []peer.ID {
 	self := k.network.self()
 	var members []peer.ID
 	for _, id := range k.access.ownRegion().members {
-		if id != self && (len(k.book.addressTexts(id)) > 0 || len(k.bootstrap[id]) > 0 || len(k.access.Listed(id)) > 0) {
+		if id != self && k.hasAddress(id) {
 			members = append(members, id)
 		}
 	}
@@ -109,7 +114,12 @@ func (k *PeerManager) rememberedMembers(t *dialTargets) []peer.ID {
 	rotated := slices.Concat(members[start:], members[:start])
 	others := rendezvousOrder(self, rotated[memberNeighbors:])
 	const keep = membersRemembered - memberNeighbors
-	t.full, t.lastFollower, t.weightMax = true, rotated[memberNeighbors-1], weight(self, others[keep-1])
+
+	// With these bounds, wouldForget can turn down a new member before its invitation is verified.
+	t.full = true
+	t.lastFollower = rotated[memberNeighbors-1]
+	t.weightMax = weight(self, others[keep-1])
+
 	for _, id := range others[keep:] {
 		if _, invited := k.access.Invited(id); invited && !k.network.connected(id) {
 			k.access.Dismiss(id)
@@ -141,24 +151,42 @@ func (k *PeerManager) wouldForget(id peer.ID) bool {
 // neighbor returns the member that follows this node in ID order. A node of a new region learns of nearer members every
 // few seconds, so it keeps a working neighbor for some minutes. The caller holds mu.
 func (k *PeerManager) neighbor(members []peer.ID, now time.Time) []peer.ID {
-	self := k.network.self()
-	if k.targets != nil && len(k.targets.members) > 0 {
-		id := k.targets.members[0]
-		// The time differs between nodes, because the nodes of a region start together and must not all change at once.
-		keep := neighborTTL/2 + time.Duration(weight(self, id)%uint64(neighborTTL/2))
-		if _, known := slices.BinarySearch(members, id); known {
-			if s := k.peers[id]; s != nil && (s.busy || k.network.connected(id) && (s.ready() && now.Sub(s.handshakeAt) < keep || !s.ready() && s.handshakeFailures == 0)) {
-				return k.targets.members
-			}
-		}
-	}
-
 	if len(members) == 0 {
 		return nil
 	}
 
-	start, _ := slices.BinarySearch(members, self)
-	return []peer.ID{members[start%len(members)]}
+	if k.targets != nil && len(k.targets.members) > 0 {
+		current := k.targets.members[0]
+		if _, known := slices.BinarySearch(members, current); known && k.keepsNeighbor(current, now) {
+			return k.targets.members
+		}
+	}
+
+	next, _ := slices.BinarySearch(members, k.network.self())
+	return []peer.ID{members[next%len(members)]}
+}
+
+// keepsNeighbor reports whether the connection to the current neighbor is being set up, or works and is still young.
+func (k *PeerManager) keepsNeighbor(id peer.ID, now time.Time) bool {
+	state := k.peers[id]
+	switch {
+	case state == nil:
+		return false
+	case state.busy:
+		return true
+	case !k.network.connected(id):
+		return false
+	case !state.ready():
+		return state.handshakeFailures == 0
+	}
+
+	// The time differs between nodes, because the nodes of a region start together and must not all change at once.
+	keep := neighborTTL/2 + time.Duration(weight(k.network.self(), id)%uint64(neighborTTL/2))
+	return now.Sub(state.handshakeAt) < keep
+}
+
+func (k *PeerManager) hasAddress(id peer.ID) bool {
+	return len(k.book.addressTexts(id)) > 0 || len(k.bootstrap[id]) > 0 || len(k.access.Listed(id)) > 0
 }
 
 // rendezvousOrder sorts ids by a hash of both ends (rendezvous hashing). The order differs between nodes, and is stable
@@ -202,7 +230,10 @@ func (k *PeerManager) foreignOrder(region string, ids, own []peer.ID) []peer.ID 
 	_, _ = h.Write([]byte(min(home, region)))
 	_, _ = h.Write([]byte{'/'})
 	_, _ = h.Write([]byte(max(home, region)))
-	offset, n := int(h.Sum64()%uint64(len(ids))), len(ids) //nolint:gosec // less than len(ids)
+	n := len(ids)
+	offset := int(h.Sum64() % uint64(len(ids))) //nolint:gosec // less than len(ids)
+
+	// The two regions count in opposite directions, so that their choices meet.
 	ordered := make([]peer.ID, 0, n)
 	for i := range n {
 		partner := position + offset + i
@@ -238,7 +269,8 @@ func (k *PeerManager) wanted(now time.Time) map[peer.ID]bool {
 		return s == nil || s.busy || !now.Before(s.nextDial) || k.network.connected(id)
 	})
 	for i, id := range t.voters {
-		if t.voter || i == first || k.network.connected(id) { // a connection opened to call the leader needs a handshake too
+		// A connection that was opened to call the leader needs a handshake too.
+		if t.voter || i == first || k.network.connected(id) {
 			wanted[id] = true
 		}
 	}
@@ -312,7 +344,8 @@ func (k *PeerManager) inUse(voter peer.ID, state *peerState) bool {
 
 // candidate reports whether the peer is not wanted now but may be later.
 func (t *dialTargets) candidate(id peer.ID) bool {
-	return slices.Contains(t.voters, id) || slices.ContainsFunc(t.foreign, func(ids []peer.ID) bool { return slices.Contains(ids, id) })
+	hasPeer := func(ids []peer.ID) bool { return slices.Contains(ids, id) }
+	return hasPeer(t.voters) || slices.ContainsFunc(t.foreign, hasPeer)
 }
 
 // choose adds up to n of ids to wanted: first those that are connected or being dialed, then, in order, those that are
@@ -326,7 +359,7 @@ func (k *PeerManager) choose(wanted map[peer.ID]bool, ids []peer.ID, n int, now 
 			}
 		}
 	}
-	add(func(id peer.ID, s *peerState) bool { return k.network.connected(id) || s != nil && s.busy })
+	add(func(id peer.ID, s *peerState) bool { return k.network.connected(id) || (s != nil && s.busy) })
 	add(func(_ peer.ID, s *peerState) bool { return s == nil || !now.Before(s.nextDial) })
 }
 
@@ -350,5 +383,8 @@ func (k *PeerManager) missingConns(now time.Time) bool {
 	if t.voter {
 		want = len(t.voters)
 	}
-	return short(t.voters, want) || slices.ContainsFunc(t.foreign, func(ids []peer.ID) bool { return short(ids, t.foreignWanted()) })
+	if short(t.voters, want) {
+		return true
+	}
+	return slices.ContainsFunc(t.foreign, func(ids []peer.ID) bool { return short(ids, t.foreignWanted()) })
 }

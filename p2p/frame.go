@@ -109,47 +109,47 @@ func ReadMessage(r io.Reader, bytesMax int, message any) error {
 }
 
 // readMessage calls reserve, unless nil, before it allocates memory for a frame.
-func readMessage(r io.Reader, bytesMax int, message any, reserve func(bytes int) error) error {
+func readMessage(reader io.Reader, bytesMax int, message any, reserve func(bytes int) error) error {
 	var header [FrameHeaderBytes]byte
-	if _, err := io.ReadFull(r, header[:]); err != nil {
+	if _, err := io.ReadFull(reader, header[:]); err != nil {
 		if errors.Is(err, io.EOF) {
 			return io.EOF
 		}
 		return fmt.Errorf("read message: %w", err)
 	}
 
-	n := int64(binary.BigEndian.Uint32(header[:]))
-	if n > int64(bytesMax) {
-		return fmt.Errorf("%w: the frame has %d bytes, and at most %d are allowed", ErrFrameTooLong, n, bytesMax)
+	length := int64(binary.BigEndian.Uint32(header[:]))
+	if length > int64(bytesMax) {
+		return fmt.Errorf("%w: the frame has %d bytes, and at most %d are allowed", ErrFrameTooLong, length, bytesMax)
 	}
-	if n == 0 {
+	if length == 0 {
 		return fmt.Errorf("%w: the frame is empty", ErrFrameMalformed)
 	}
 	if reserve != nil {
-		if err := reserve(int(n)); err != nil {
-			return fmt.Errorf("read message of %d bytes: %w", n, err)
+		if err := reserve(int(length)); err != nil {
+			return fmt.Errorf("read message of %d bytes: %w", length, err)
 		}
 	}
 
 	// Decoding copies everything, so the buffer can go back to the pool.
-	frame := pool.Get(int(min(n, frameChunkBytes)))[:0]
+	frame := pool.Get(int(min(length, frameChunkBytes)))[:0]
 	defer func() { pool.Put(frame) }()
 
-	for int64(len(frame)) < n {
+	for int64(len(frame)) < length {
 		if len(frame) == cap(frame) {
-			longer := pool.Get(int(min(n, 2*int64(len(frame)))))
+			longer := pool.Get(int(min(length, 2*int64(len(frame)))))
 			copy(longer, frame)
 			pool.Put(frame)
 			frame = longer[:len(frame)]
 		}
 
-		got, err := io.ReadFull(r, frame[len(frame):min(n, int64(cap(frame)))])
+		got, err := io.ReadFull(reader, frame[len(frame):min(length, int64(cap(frame)))])
 		frame = frame[:len(frame)+got]
 		if err != nil {
 			if errors.Is(err, io.EOF) {
 				err = io.ErrUnexpectedEOF
 			}
-			return fmt.Errorf("read message: got %d of %d bytes: %w", len(frame), n, err)
+			return fmt.Errorf("read message: got %d of %d bytes: %w", len(frame), length, err)
 		}
 	}
 

@@ -72,7 +72,7 @@ func (l *hostLimits) withClients() int { return min(l.conns*3/4, l.files) - conn
 type Config struct {
 	Key      *pci.PrivateKey // the node's identity
 	Listen   []string        // multiaddrs with /tcp/PORT or /udp/PORT/quic-v1; if empty, the node can only dial out
-	Announce []string        // addresses to tell other nodes instead of the interfaces', for a node behind NAT or a load balancer
+	Announce []string        // told to others instead of the interfaces' addresses, behind NAT or a load balancer
 	PortMap  bool            // request a port from the router by UPnP or NAT-PMP
 	Version  string          // of the program, for libp2p's identify protocol; "dev" if empty
 
@@ -160,7 +160,8 @@ func NewHost(cfg Config) (host.Host, error) {
 func listenOn(h host.Host, listen []ma.Multiaddr) (host.Host, error) {
 	for _, a := range listen {
 		if err := h.Network().Listen(a); err != nil {
-			return nil, errors.Join(fmt.Errorf("host: listen on %s: %w; is another node running there?", a, err), h.Close())
+			err = fmt.Errorf("host: listen on %s: %w; is another node running there?", a, err)
+			return nil, errors.Join(err, h.Close())
 		}
 	}
 	return h, nil
@@ -173,35 +174,40 @@ func NewResources() (network.ResourceManager, error) { return newResources(defau
 func newResources(limits *hostLimits) (network.ResourceManager, error) {
 	defaults := rcmgr.DefaultLimits
 	libp2p.SetDefaultServiceLimits(&defaults)
-	n := func(v int) rcmgr.LimitVal { return rcmgr.LimitVal(v) }
+	limit := func(v int) rcmgr.LimitVal { return rcmgr.LimitVal(v) }
 	total := rcmgr.ResourceLimits{
-		Conns: n(limits.conns), ConnsInbound: n(limits.conns * 3 / 4), ConnsOutbound: n(limits.conns * 3 / 4),
-		Streams: n(limits.streams), StreamsInbound: n(limits.streams), StreamsOutbound: n(limits.streams),
-		FD: n(limits.files), Memory: rcmgr.LimitVal64(limits.memory),
+		Conns:           limit(limits.conns),
+		ConnsInbound:    limit(limits.conns * 3 / 4),
+		ConnsOutbound:   limit(limits.conns * 3 / 4),
+		Streams:         limit(limits.streams),
+		StreamsInbound:  limit(limits.streams),
+		StreamsOutbound: limit(limits.streams),
+		FD:              limit(limits.files),
+		Memory:          rcmgr.LimitVal64(limits.memory),
 	}
 
 	// One peer may take at most an eighth of the memory.
 	perPeer := rcmgr.ResourceLimits{
-		Conns:           n(limits.connsPerPeer),
-		ConnsInbound:    n(limits.connsPerPeer),
-		ConnsOutbound:   n(limits.connsPerPeer),
-		Streams:         n(limits.streamsPerPeer),
-		StreamsInbound:  n(limits.streamsPerPeer),
-		StreamsOutbound: n(limits.streamsPerPeer),
-		FD:              n(limits.connsPerPeer),
+		Conns:           limit(limits.connsPerPeer),
+		ConnsInbound:    limit(limits.connsPerPeer),
+		ConnsOutbound:   limit(limits.connsPerPeer),
+		Streams:         limit(limits.streamsPerPeer),
+		StreamsInbound:  limit(limits.streamsPerPeer),
+		StreamsOutbound: limit(limits.streamsPerPeer),
+		FD:              limit(limits.connsPerPeer),
 		Memory:          rcmgr.LimitVal64(limits.memory / 8),
 	}
 
 	perProtocolPeer := rcmgr.ResourceLimits{
-		Streams: n(limits.streamsPerPeer), StreamsInbound: n(limits.streamsPerPeer / 2),
-		StreamsOutbound: n(limits.streamsPerPeer / 2), Memory: rcmgr.LimitVal64(limits.memory / 8),
+		Streams: limit(limits.streamsPerPeer), StreamsInbound: limit(limits.streamsPerPeer / 2),
+		StreamsOutbound: limit(limits.streamsPerPeer / 2), Memory: rcmgr.LimitVal64(limits.memory / 8),
 	}
 
 	// Every connected node keeps a gossip stream in each direction. By default, a protocol gets only some hundreds.
 	gossip := rcmgr.ResourceLimits{
-		Streams:         n(2 * limits.conns),
-		StreamsInbound:  n(limits.conns),
-		StreamsOutbound: n(limits.conns),
+		Streams:         limit(2 * limits.conns),
+		StreamsInbound:  limit(limits.conns),
+		StreamsOutbound: limit(limits.conns),
 	}
 
 	concrete := rcmgr.PartialLimitConfig{
@@ -225,7 +231,11 @@ func newResources(limits *hostLimits) (network.ResourceManager, error) {
 		rcmgr.WithMetricsDisabled(),
 		rcmgr.WithLimitPerSubnet(perSubnet, perSubnet6),
 		rcmgr.WithConnRateLimiters(&rate.Limiter{
-			NetworkPrefixLimits: []rate.PrefixLimit{{Prefix: netip.MustParsePrefix("127.0.0.0/8")}, {Prefix: netip.MustParsePrefix("::1/128")}}, // unlimited
+			// Loopback has no limit.
+			NetworkPrefixLimits: []rate.PrefixLimit{
+				{Prefix: netip.MustParsePrefix("127.0.0.0/8")},
+				{Prefix: netip.MustParsePrefix("::1/128")},
+			},
 			SubnetRateLimiter: rate.SubnetLimiter{
 				IPv4SubnetLimits: []rate.SubnetLimit{{PrefixLength: 32, Limit: newConns}},
 				IPv6SubnetLimits: []rate.SubnetLimit{{PrefixLength: ipv6SiteBits, Limit: newConns}},

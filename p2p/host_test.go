@@ -218,7 +218,7 @@ func TestParseAddress(t *testing.T) {
 	} {
 		got, err := ParseAddress(good + "/p2p/" + id)
 		if err != nil || got.ID.String() != id || len(got.Addrs) != 1 || got.Addrs[0].String() != good {
-			t.Errorf("%s: %v, %v", good, got, err)
+			t.Errorf("ParseAddress of %s returned %v, %v; want that address and the ID", good, got, err)
 		}
 	}
 

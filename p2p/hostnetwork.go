@@ -22,7 +22,9 @@ type peerNetwork interface {
 	connected(p peer.ID) bool
 	inUse(p peer.ID, except ...protocol.ID) bool
 	observedFirst(p peer.ID, addresses []string) []string
-	addTempAddresses(p peer.ID, addrs func() []ma.Multiaddr) // unless libp2p knows some; opening a stream then dials them
+
+	// addTempAddresses does nothing if libp2p knows some addresses. Opening a stream then dials them.
+	addTempAddresses(p peer.ID, addrs func() []ma.Multiaddr)
 	protect(p peer.ID, on bool)
 	exchange(ctx context.Context, p peer.ID, request *joinRequest) (*joinResponse, error)
 	ping(ctx context.Context, p peer.ID) error

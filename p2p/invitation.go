@@ -154,8 +154,8 @@ func (inv *Invitation) Verify(d *federation.Document, now time.Time) error {
 
 func (inv *Invitation) checkTime(now time.Time) error {
 	if !now.Before(time.UnixMilli(inv.ExpiresMillis)) {
-		return fmt.Errorf("%w: %w: it expired at %s; ask an operator of region %q for a new one", ErrInvitation, ErrInvitationExpired,
-			time.UnixMilli(inv.ExpiresMillis).UTC().Format(time.RFC3339), inv.Region)
+		return fmt.Errorf("%w: %w: it expired at %s; ask an operator of region %q for a new one",
+			ErrInvitation, ErrInvitationExpired, time.UnixMilli(inv.ExpiresMillis).UTC().Format(time.RFC3339), inv.Region)
 	}
 	return nil
 }
@@ -218,7 +218,10 @@ func NewCredential(text []byte, d *federation.Document) (*Credential, error) {
 	id := PeerID(inv.Node)
 
 	// Substrings would keep the whole text in memory.
-	inv.Federation, inv.Region, inv.Role = strings.Clone(inv.Federation), strings.Clone(inv.Region), strings.Clone(inv.Role)
+	inv.Federation = strings.Clone(inv.Federation)
+	inv.Region = strings.Clone(inv.Region)
+	inv.Role = strings.Clone(inv.Role)
+
 	return &Credential{
 		Invitation: inv,
 		peer:       id,
@@ -229,25 +232,26 @@ func NewCredential(text []byte, d *federation.Document) (*Credential, error) {
 
 // Admit makes a peer a [Member] until its invitation expires, or until a new document no longer lists the operator. The
 // invitation may come from the peer or from others. Errors wrap [ErrInvitation] or [ErrAdmissionsFull].
-func (a *Access) Admit(p peer.ID, text []byte) (*Credential, error) {
-	if known, ok := a.Invited(p); ok && bytes.Equal(known.canonical, text) {
+func (a *Access) Admit(id peer.ID, invitation []byte) (*Credential, error) {
+	if known, ok := a.Invited(id); ok && bytes.Equal(known.canonical, invitation) {
 		return known, nil // the common case: peers show their invitation in each exchange
 	}
 
 	d := a.Document()
-	c, err := a.cfg.Credential(text, d)
+	credential, err := a.cfg.Credential(invitation, d)
 	if err != nil {
 		return nil, err
 	}
 
 	now := time.Now()
 	switch {
-	case c.Invitation.Region != a.cfg.Region:
+	case credential.Invitation.Region != a.cfg.Region:
 		return nil, fmt.Errorf("%w: it is for region %q, and this node belongs to %q",
-			ErrInvitation, c.Invitation.Region, a.cfg.Region)
-	case c.peer != p:
-		return nil, fmt.Errorf("%w: it names node %v, and the peer is %v", ErrInvitation, c.Invitation.Node, p)
-	case c.Invitation.HasToken() && !a.cfg.InLedger(c.Invitation):
+			ErrInvitation, credential.Invitation.Region, a.cfg.Region)
+	case credential.peer != id:
+		return nil, fmt.Errorf("%w: it names node %v, and the peer is %v",
+			ErrInvitation, credential.Invitation.Node, id)
+	case credential.Invitation.HasToken() && !a.cfg.InLedger(credential.Invitation):
 		return nil, fmt.Errorf("%w: this node's ledger does not show that the node has used the token", ErrInvitation)
 	}
 
@@ -255,19 +259,20 @@ func (a *Access) Admit(p peer.ID, text []byte) (*Credential, error) {
 	defer a.mu.Unlock()
 
 	// Check again under the mutex, because the document may have changed.
-	if now := a.Document(); now != d {
-		if err := c.Invitation.checkDocument(now); err != nil {
+	if current := a.Document(); current != d {
+		if err := credential.Invitation.checkDocument(current); err != nil {
 			return nil, err
 		}
 	}
 
-	if err := c.Invitation.checkTime(now); err != nil {
+	if err := credential.Invitation.checkTime(now); err != nil {
 		return nil, err
 	}
 
-	known := a.admitted[p]
-	if known != nil && !c.expires.After(known.expires) {
-		return c, nil
+	// Others may pass on an older invitation of the peer. It must not shorten the admission.
+	known := a.admitted[id]
+	if known != nil && !credential.expires.After(known.expires) {
+		return credential, nil
 	}
 	if known == nil && len(a.admitted) >= AdmissionsMax {
 		maps.DeleteFunc(a.admitted, func(_ peer.ID, ad *Credential) bool { return !now.Before(ad.expires) })
@@ -276,13 +281,13 @@ func (a *Access) Admit(p peer.ID, text []byte) (*Credential, error) {
 		}
 	}
 
-	a.admitted[p] = c
+	a.admitted[id] = credential
 	a.admissions++
-	if admitted, ok := a.awaited[p]; ok {
-		delete(a.awaited, p)
+	if admitted, ok := a.awaited[id]; ok {
+		delete(a.awaited, id)
 		close(admitted)
 	}
-	return c, nil
+	return credential, nil
 }
 
 // awaitedMax limits the strangers whose admission is awaited. Others are refused at once.

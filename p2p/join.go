@@ -68,7 +68,8 @@ func Join(ctx context.Context, h host.Host, cfg JoinConfig) (*Joined, error) {
 		return nil, fmt.Errorf("join: %w", err)
 	}
 	if len(targets) == 0 {
-		return nil, errors.New("join: all given addresses belong to this node; name another node of the federation with --join")
+		return nil, errors.New("join: all given addresses belong to this node; " +
+			"name another node of the federation with --join")
 	}
 
 	return join(ctx, cfg, targets, func(ctx context.Context, target peer.AddrInfo) (*Joined, error) {
@@ -96,7 +97,8 @@ func join(
 
 		pause := periodic.Vary(periodic.Backoff(joinRetryMin, joinRetryMax, round))
 		if ctx.Err() == nil {
-			cfg.Logger.Warn("not joined yet; trying again", "round", round, "retry_in", pause.Round(time.Millisecond), "error", err)
+			cfg.Logger.Warn("not joined yet; trying again",
+				"round", round, "retry_in", pause.Round(time.Millisecond), "error", err)
 		}
 		if periodic.Sleep(ctx, pause) != nil {
 			return nil, fmt.Errorf("join: %w after %d rounds; the last one: %w", ctx.Err(), round, err)
@@ -195,7 +197,8 @@ type VoterSource func(from int64, addresses func(peer.ID) []string) ([]byte, err
 // AskVoters decodes the result of a peer's [VoterSource] into response.
 func AskVoters(ctx context.Context, h host.Host, p peer.ID, from int64, response any) error {
 	var joined joinResponse
-	if err := CallLimit(ctx, h, p, ProtocolJoin, JoinResponseBytesMax, &joinRequest{VotersFrom: &from, NoDocument: true}, &joined); err != nil {
+	request := &joinRequest{VotersFrom: &from, NoDocument: true}
+	if err := CallLimit(ctx, h, p, ProtocolJoin, JoinResponseBytesMax, request, &joined); err != nil {
 		return err
 	}
 	return Unmarshal(joined.Voters, response)

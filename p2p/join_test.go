@@ -194,7 +194,7 @@ func TestJoinGivesUpWithItsContext(t *testing.T) {
 			Logger:    quiet(),
 		})
 		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "after 1 rounds") {
-			t.Errorf("%v", err)
+			t.Errorf("Join through a dead peer returned %v, want the deadline after one round", err)
 		}
 	})
 }
@@ -268,7 +268,7 @@ func TestJoinByAPeerOfAnotherRegion(t *testing.T) {
 		Invitation: invite(t, fed, "a", fsmtest.Key("member")), Logger: quiet(),
 	})
 	if err != nil || joined.Role != "stranger" || len(joined.Peers) != 0 {
-		t.Errorf("%+v, %v", joined, err)
+		t.Errorf("joining returned %+v, %v; want a stranger without peers", joined, err)
 	}
 
 	// A listed voter of region a that joins through region b gets b's voters.
@@ -278,7 +278,7 @@ func TestJoinByAPeerOfAnotherRegion(t *testing.T) {
 		Logger:    quiet(),
 	})
 	if err != nil || joined.Role != "foreign" || len(joined.Peers) != 1 || peer.ID(joined.Peers[0].ID) != r.hosts[0].ID() {
-		t.Errorf("%+v, %v", joined, err)
+		t.Errorf("joining returned %+v, %v; want a foreign voter that knows b's voter", joined, err)
 	}
 }
 
@@ -395,7 +395,7 @@ func TestJoinStaggersInVirtualTime(t *testing.T) {
 
 		joined, err := join(t.Context(), cfg, fakeTargets(6), ask)
 		if err != nil || joined.From != "peer-3" {
-			t.Fatalf("%+v, %v", joined, err)
+			t.Fatalf("joining returned %+v, %v; want the answer of peer-3", joined, err)
 		}
 
 		close(started)

@@ -77,14 +77,14 @@ func workingFirst(addrs []ma.Multiaddr, conns []network.Conn, route func(net.IP)
 		working[local.String()] = true
 	}
 
-	place := func(a ma.Multiaddr) int {
+	rank := func(a ma.Multiaddr) int {
 		if ip, err := manet.ToIP(a); err == nil && working[ip.String()] {
 			return 0
 		}
 		return 1
 	}
 
-	slices.SortStableFunc(addrs, func(x, y ma.Multiaddr) int { return place(x) - place(y) })
+	slices.SortStableFunc(addrs, func(x, y ma.Multiaddr) int { return rank(x) - rank(y) })
 	return addrs
 }
 
@@ -103,7 +103,7 @@ func routeTo(ip net.IP) net.IP {
 
 // sortAddresses puts public addresses first, then those of the interfaces in the given order, then loopback.
 func sortAddresses(addrs []ma.Multiaddr, interfaces []net.IP) []ma.Multiaddr {
-	place := func(a ma.Multiaddr) int {
+	rank := func(a ma.Multiaddr) int {
 		ip, err := manet.ToIP(a)
 		switch {
 		case err != nil || manet.IsPublicAddr(a):
@@ -118,7 +118,7 @@ func sortAddresses(addrs []ma.Multiaddr, interfaces []net.IP) []ma.Multiaddr {
 		return len(interfaces)
 	}
 
-	slices.SortStableFunc(addrs, func(x, y ma.Multiaddr) int { return place(x) - place(y) })
+	slices.SortStableFunc(addrs, func(x, y ma.Multiaddr) int { return rank(x) - rank(y) })
 	return addrs
 }
 
@@ -150,7 +150,8 @@ func interfaceIPs() (ips []net.IP) {
 // isVirtualBridge guesses by its name whether an interface leads only to the containers or virtual machines of this
 // machine.
 func isVirtualBridge(name string) bool {
-	return slices.ContainsFunc([]string{"docker", "br-", "virbr", "cni", "podman", "lxcbr", "lxdbr"}, func(prefix string) bool {
+	prefixes := []string{"docker", "br-", "virbr", "cni", "podman", "lxcbr", "lxdbr"}
+	return slices.ContainsFunc(prefixes, func(prefix string) bool {
 		return strings.HasPrefix(name, prefix)
 	})
 }
@@ -173,16 +174,19 @@ func observedFirst(h host.Host, p peer.ID, sent []string) []string {
 	seen := func(address string) bool {
 		return slices.ContainsFunc(hosts, func(host string) bool { return strings.HasPrefix(address, host) })
 	}
-	sorted := dialed
-	for _, at := range []bool{true, false} {
-		for _, a := range sent {
-			if seen(a) == at && !slices.Contains(dialed, a) {
-				sorted = append(sorted, a)
-			}
+
+	var observed, rest []string
+	for _, address := range sent {
+		switch {
+		case slices.Contains(dialed, address):
+		case seen(address):
+			observed = append(observed, address)
+		default:
+			rest = append(rest, address)
 		}
 	}
 
-	return sorted
+	return slices.Concat(dialed, observed, rest)
 }
 
 // AddressOf names the process at the other end of a connection for people. listens has the addresses that the process

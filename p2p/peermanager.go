@@ -41,12 +41,15 @@ const (
 // PeerManagerConfig configures a [PeerManager].
 type PeerManagerConfig struct {
 	BookPath   string   // file of the address book; "" keeps it in memory
-	Bootstrap  []string // addresses with /p2p/ID to stay connected to, such as those of --join; a member leaves spare voters
+	Bootstrap  []string // addresses with /p2p/ID to stay connected to, as of --join; a member leaves spare voters
 	Invitation []byte   // shown to every peer, if the federation document does not list this node
 	Inviter    Inviter  // answers nodes that ask for an invitation; nil refuses them
 	// Voters tells clients who votes. It may be nil.
-	Voters  VoterSource
-	Standby func() bool // reports whether another voter of this region connects to all other regions, so this one needs few; nil: never. Called often
+	Voters VoterSource
+
+	// Standby reports whether another voter of this region connects to all other regions, so that this one needs few
+	// connections. It is called often. Nil means never.
+	Standby func() bool
 	Logger  *slog.Logger
 
 	timing *timing // set by tests
@@ -168,7 +171,9 @@ func newPeerManager(a *Access, cfg PeerManagerConfig, net peerNetwork) *PeerMana
 		cfg.Standby = func() bool { return false }
 	}
 
-	cfg.Logger, cfg.timing = cmp.Or(cfg.Logger, slog.Default()), cmp.Or(cfg.timing, defaultTiming())
+	cfg.Logger = cmp.Or(cfg.Logger, slog.Default())
+	cfg.timing = cmp.Or(cfg.timing, defaultTiming())
+
 	ctx, cancel := context.WithCancel(context.Background())
 	return &PeerManager{
 		access:    a,
@@ -306,20 +311,28 @@ func (k *PeerManager) begin() {
 		return wait
 	})
 
-	checkEvery := k.timing.exchange / missingConnSpeedup
-	next := time.Now().Add(periodic.Vary(k.timing.exchange)) // random, so that nodes that start together do not stay in step
-	unproductive := 0                                        // exchanges in a row without new addresses
-	k.exchanging.Start(periodic.Jitter(checkEvery), func() time.Duration {
+	checkInterval := k.timing.exchange / missingConnSpeedup
+
+	// The times are random, so that nodes that start together do not stay in step.
+	next := time.Now().Add(periodic.Vary(k.timing.exchange))
+	unproductive := 0 // exchanges in a row without new addresses
+	k.exchanging.Start(periodic.Jitter(checkInterval), func() time.Duration {
 		now := time.Now()
 		due := !now.Before(next)
-		if (due || k.missingConns(now)) && k.exchangeWithRandomPeer() && due {
+		if !due && !k.missingConns(now) {
+			return checkInterval
+		}
+
+		// An extra exchange for a missing connection leaves the schedule as it is.
+		started := k.exchangeWithRandomPeer()
+		if started && due {
 			unproductive = min(unproductive+1, exchangeDoublingsMax)
 			if k.news.Swap(false) {
 				unproductive = 0
 			}
 			next = now.Add(periodic.Vary(k.timing.exchange << unproductive))
 		}
-		return checkEvery
+		return checkInterval
 	})
 }
 
@@ -346,35 +359,35 @@ func (k *PeerManager) startDue() time.Duration {
 
 	k.closeSurplus(now)
 	due := now.Add(targetsTTL)
-	for id, s := range k.peers {
+	for id, state := range k.peers {
 		want := wanted[id]
-		if want != s.protected {
-			s.protected = want
+		if want != state.protected {
+			state.protected = want
 			k.network.protect(id, want)
 		}
 
 		switch {
-		case !want && !s.busy && !k.targets.candidate(id):
+		case !want && !state.busy && !k.targets.candidate(id):
 			delete(k.peers, id)
 			// Another node is now the neighbor of this member and holds the connection.
-			if s.dialed && k.access.Role(id) == Member && k.network.connected(id) {
+			if state.dialed && k.access.Role(id) == Member && k.network.connected(id) {
 				k.wg.Go(func() { k.network.disconnect(id) })
 			}
 		case !want: // a candidate: keep its dial failures
-		case s.busy:
+		case state.busy:
 		case !k.network.connected(id):
-			due = earlier(due, s.nextDial)
-			if !now.Before(s.nextDial) {
-				k.start(id, s, k.dials, k.dial)
+			due = earlier(due, state.nextDial)
+			if !now.Before(state.nextDial) {
+				k.start(id, state, k.dials, k.dial)
 			}
-		case !s.ready() && !now.Before(s.nextHandshake):
+		case !state.ready() && !now.Before(state.nextHandshake):
 			due = now
-			k.start(id, s, k.exchanges, k.handshake)
-		case now.Sub(s.lastPing) >= k.timing.ping:
-			s.lastPing = now
-			k.start(id, s, k.exchanges, k.ping)
+			k.start(id, state, k.exchanges, k.handshake)
+		case now.Sub(state.lastPing) >= k.timing.ping:
+			state.lastPing = now
+			k.start(id, state, k.exchanges, k.ping)
 		default:
-			due = earlier(due, s.lastPing.Add(k.timing.ping))
+			due = earlier(due, state.lastPing.Add(k.timing.ping))
 		}
 	}
 
@@ -426,6 +439,7 @@ func (k *PeerManager) addresses(p peer.ID) []ma.Multiaddr {
 	return addrs
 }
 
+// dial connects to a peer, and returns the function that stores the result. See [PeerManager.start].
 func (k *PeerManager) dial(p peer.ID) func(*peerState) {
 	ctx, cancel := context.WithTimeout(k.ctx, k.timing.dialTimeout)
 	defer cancel()
@@ -445,6 +459,7 @@ func (k *PeerManager) dial(p peer.ID) func(*peerState) {
 	}
 }
 
+// handshake runs the first exchange on a connection, and returns the function that stores the result.
 func (k *PeerManager) handshake(p peer.ID) func(*peerState) {
 	err := k.exchange(p)
 	return func(s *peerState) {
@@ -466,7 +481,7 @@ func (k *PeerManager) handshake(p peer.ID) func(*peerState) {
 }
 
 // exchange sends this node's addresses to a peer and stores the addresses that the peer knows.
-func (k *PeerManager) exchange(p peer.ID) error {
+func (k *PeerManager) exchange(id peer.ID) error {
 	ctx, cancel := context.WithTimeout(k.ctx, k.timing.dialTimeout)
 	defer cancel()
 
@@ -477,7 +492,7 @@ func (k *PeerManager) exchange(p peer.ID) error {
 		NoDocument: true,
 	}
 
-	response, err := k.network.exchange(ctx, p, request)
+	response, err := k.network.exchange(ctx, id, request)
 	if err != nil {
 		return err
 	}
@@ -485,7 +500,7 @@ func (k *PeerManager) exchange(p peer.ID) error {
 	var own []string // the peer's own addresses
 	others := response.Peers[:0]
 	for _, r := range response.Peers {
-		if string(r.ID) == string(p) {
+		if string(r.ID) == string(id) {
 			own = r.Addresses
 		} else {
 			others = append(others, r)
@@ -494,9 +509,10 @@ func (k *PeerManager) exchange(p peer.ID) error {
 
 	k.Learn(others)
 	if response.Role == Stranger.String() {
-		k.cfg.Logger.Warn("a peer does not recognize this node: it belongs to another federation, has another federation document, or rejected the invitation", "peer", p)
+		k.cfg.Logger.Warn("a peer does not recognize this node: it belongs to another federation, "+
+			"has another federation document, or rejected the invitation", "peer", id)
 	}
-	if k.access.Role(p) >= Foreign && k.book.Confirm(p, k.network.observedFirst(p, own)) {
+	if k.access.Role(id) >= Foreign && k.book.Confirm(id, k.network.observedFirst(id, own)) {
 		k.wake()
 	}
 	return nil
@@ -528,6 +544,7 @@ func (k *PeerManager) exchangeWithRandomPeer() (started bool) {
 	})
 }
 
+// ping pings a peer, and returns the function that stores the result. See [PeerManager.start].
 func (k *PeerManager) ping(p peer.ID) func(*peerState) {
 	ctx, cancel := context.WithTimeout(k.ctx, k.timing.pingTimeout)
 	defer cancel()

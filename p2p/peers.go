@@ -72,7 +72,9 @@ func (k *PeerManager) Region() []peer.ID {
 			pending = true
 		case k.network.connected(id):
 			up = append(up, id)
-			starting = starting || s != nil && s.ready() && time.Since(s.handshakeAt) < startupTime
+			if s != nil && s.ready() && time.Since(s.handshakeAt) < startupTime {
+				starting = true
+			}
 		default:
 			down = append(down, id)
 		}
@@ -88,7 +90,8 @@ func (k *PeerManager) Region() []peer.ID {
 		}
 	}
 
-	if pending && len(up) == 0 || starting {
+	awaitsFirstHandshake := pending && len(up) == 0
+	if awaitsFirstHandshake || starting {
 		down = nil
 	}
 	return slices.Concat(rendezvousOrder(self, up), rendezvousOrder(self, down), rendezvousOrder(self, members))

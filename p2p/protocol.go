@@ -9,15 +9,15 @@ import (
 const (
 	ProtocolRaft         protocol.ID = "/bizra/raft/1.0.0"         // Raft RPCs; raw stream
 	ProtocolSubmit       protocol.ID = "/bizra/submit/1.0.0"       // proofs forwarded to the leader
-	ProtocolHTTP         protocol.ID = "/bizra/http/1.0.0"         // the HTTP API for clients that know a node's multiaddr; raw stream
+	ProtocolHTTP         protocol.ID = "/bizra/http/1.0.0"         // the HTTP API, reached by multiaddr; raw stream
 	ProtocolEntries      protocol.ID = "/bizra/entries/1.0.0"      // ledger entries for followers; raw stream
 	ProtocolJoin         protocol.ID = "/bizra/join/1.0.0"         // the federation document and peers
-	ProtocolStatus       protocol.ID = "/bizra/status/1.0.0"       // clock, applied index, seals, whether Raft has started
+	ProtocolStatus       protocol.ID = "/bizra/status/1.0.0"       // clock, applied index, seals, state of Raft
 	ProtocolRead         protocol.ID = "/bizra/read/1.0.0"         // the log index for a linearizable read
 	ProtocolKeys         protocol.ID = "/bizra/keys/1.0.0"         // the region's keys
-	ProtocolAttest       protocol.ID = "/bizra/attest/1.0.0"       // checkpoints, cosignatures and certificates, between voters of different regions
+	ProtocolAttest       protocol.ID = "/bizra/attest/1.0.0"       // checkpoints, cosignatures and certificates
 	ProtocolCertificates protocol.ID = "/bizra/certificates/1.0.0" // the newest certificate of each region
 	ProtocolPatterns     protocol.ID = "/bizra/patterns/1.0.0"     // the patterns that a node keeps
 	ProtocolAnchors      protocol.ID = "/bizra/anchors/1.0.0"      // the chain from the root of the tree to the region
-	ProtocolGossip       protocol.ID = "/bizra/gossip/1.0.0"       // GossipSub 1.2 under this product's own name; raw stream
+	ProtocolGossip       protocol.ID = "/bizra/gossip/1.0.0"       // GossipSub 1.2 under our own name; raw stream
 )

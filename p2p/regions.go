@@ -25,7 +25,7 @@ type listedPeer struct {
 
 // NewDirectory indexes a document. The caller must not change the document afterward.
 func NewDirectory(d *federation.Document) *Directory {
-	l := &Directory{
+	directory := &Directory{
 		document: d,
 		roles:    make(map[peer.ID]listedPeer),
 		voters:   make(map[string][]peer.ID),
@@ -35,7 +35,7 @@ func NewDirectory(d *federation.Document) *Directory {
 	for _, r := range d.Regions {
 		for _, key := range r.Retired {
 			id := PeerID(key)
-			l.retired[id] = append(l.retired[id], r.Name)
+			directory.retired[id] = append(directory.retired[id], r.Name)
 		}
 
 		for _, v := range r.Voters {
@@ -43,14 +43,14 @@ func NewDirectory(d *federation.Document) *Directory {
 				continue
 			}
 			id := PeerID(v.NodeKey)
-			l.roles[id] = listedPeer{regions: []string{r.Name}, addresses: usable(v.Addresses, nil)}
-			l.voters[r.Name] = append(l.voters[r.Name], id)
+			directory.roles[id] = listedPeer{regions: []string{r.Name}, addresses: usable(v.Addresses, nil)}
+			directory.voters[r.Name] = append(directory.voters[r.Name], id)
 		}
 
-		slices.Sort(l.voters[r.Name])
+		slices.Sort(directory.voters[r.Name])
 	}
 
-	return l
+	return directory
 }
 
 // retiredBy reports whether a region has retired the peer's key. The directory may be nil.
@@ -64,10 +64,11 @@ func (a *Access) retired(p peer.ID) bool {
 	return l != nil && len(l.retired[p]) > 0 && a.Role(p) == Stranger
 }
 
-// claims returns the other regions whose ledgers list the peer as a voter, except those that have retired it. A copy
+// claims returns the other regions whose ledgers list the peer as a voter, except those that have retired it. A mirror
 // that is behind, or that a thief has forged, may still list a retired key. The caller must not change the result.
 func (a *Access) claims(p peer.ID) []string {
-	regions, l := a.cfg.Foreign()[p].Regions, a.listed.Load()
+	regions := a.cfg.Foreign()[p].Regions
+	l := a.listed.Load()
 	if l == nil || len(l.retired[p]) == 0 {
 		return regions
 	}
@@ -97,14 +98,20 @@ type ownRegion struct {
 
 // valid reports whether the inputs are unchanged. The caller holds the mutex of a.
 func (o *ownRegion) valid(a *Access, listed *Directory, raft RaftPeers, known bool, now time.Time) bool {
-	return o != nil && o.listed == listed && o.known == known && o.admissions == a.admissions && (o.until.IsZero() || now.Before(o.until)) &&
-		maps.Equal(o.raft.Voters, raft.Voters) && maps.Equal(o.raft.NonVoters, raft.NonVoters)
+	if o == nil || o.listed != listed || o.admissions != a.admissions {
+		return false
+	}
+	if expired := !o.until.IsZero() && !now.Before(o.until); expired {
+		return false
+	}
+	return o.known == known && maps.Equal(o.raft.Voters, raft.Voters) && maps.Equal(o.raft.NonVoters, raft.NonVoters)
 }
 
 // OwnRegion returns the nodes of this region, sorted: Raft's voters and non-voters, the voters in the document, and
 // admitted members. The caller must not change the result.
 func (a *Access) OwnRegion() []peer.ID { return a.ownRegion().all }
 
+// ownRegion returns the nodes of this region by role. It computes them again only if an input has changed.
 func (a *Access) ownRegion() *ownRegion {
 	raft, known := a.cfg.Raft()
 	now := time.Now()
@@ -116,44 +123,46 @@ func (a *Access) ownRegion() *ownRegion {
 		return a.own
 	}
 
-	o := &ownRegion{listed: listed, raft: raft, known: known, admissions: a.admissions}
-	o.all = make([]peer.ID, 0, len(raft.Voters)+len(raft.NonVoters)+len(a.admitted))
-	for id, ad := range a.admitted {
-		if !now.Before(ad.expires) {
+	own := &ownRegion{listed: listed, raft: raft, known: known, admissions: a.admissions}
+	own.all = make([]peer.ID, 0, len(raft.Voters)+len(raft.NonVoters)+len(a.admitted))
+	for id, credential := range a.admitted {
+		if !now.Before(credential.expires) {
 			continue
 		}
-		o.all = append(o.all, id)
-		if o.until.IsZero() || ad.expires.Before(o.until) {
-			o.until = ad.expires
+		own.all = append(own.all, id)
+		if own.until.IsZero() || credential.expires.Before(own.until) {
+			own.until = credential.expires
 		}
 	}
 
 	if listed != nil {
-		o.all = append(o.all, listed.voters[a.cfg.Region]...)
+		own.all = append(own.all, listed.voters[a.cfg.Region]...)
 	}
 
-	o.all = slices.AppendSeq(slices.AppendSeq(o.all, maps.Keys(raft.Voters)), maps.Keys(raft.NonVoters))
-	slices.Sort(o.all)
-	o.all = slices.DeleteFunc(slices.Compact(o.all), func(id peer.ID) bool {
+	own.all = slices.AppendSeq(own.all, maps.Keys(raft.Voters))
+	own.all = slices.AppendSeq(own.all, maps.Keys(raft.NonVoters))
+
+	slices.Sort(own.all)
+	own.all = slices.DeleteFunc(slices.Compact(own.all), func(id peer.ID) bool {
 		return listed.retiredBy(id, a.cfg.Region)
 	})
-	for _, id := range o.all {
+	for _, id := range own.all {
 		switch a.roleOf(id, listed, raft, known) {
 		case Voter:
-			o.voters = append(o.voters, id)
+			own.voters = append(own.voters, id)
 		case Foreign: // was invited, and the document now lists it as a voter of another region
 		default:
-			o.members = append(o.members, id)
+			own.members = append(own.members, id)
 		}
 	}
 
-	a.own = o
-	return o
+	a.own = own
+	return own
 }
 
 // roleOf returns the role according to the Raft configuration and the document, or [Stranger].
-func (a *Access) roleOf(p peer.ID, listed *Directory, raft RaftPeers, known bool) Role {
-	if known && !listed.retiredBy(p, a.cfg.Region) {
+func (a *Access) roleOf(p peer.ID, listed *Directory, raft RaftPeers, hasRaft bool) Role {
+	if hasRaft && !listed.retiredBy(p, a.cfg.Region) {
 		if _, ok := raft.Voters[p]; ok {
 			return Voter
 		}
@@ -166,13 +175,14 @@ func (a *Access) roleOf(p peer.ID, listed *Directory, raft RaftPeers, known bool
 		return Stranger
 	}
 
-	lp, ok := listed.roles[p]
+	entry, ok := listed.roles[p]
 	switch {
 	case !ok:
 		return Stranger
-	case lp.regions[0] != a.cfg.Region:
+	case entry.regions[0] != a.cfg.Region:
 		return Foreign
-	case known:
+	case hasRaft:
+		// The document lists it as a voter, but Raft does not, and Raft decides.
 		return Member
 	default:
 		return Voter
@@ -215,20 +225,21 @@ func (a *Access) ForeignVoters(region string) []peer.ID { return a.votersOf(regi
 // votersOf returns the same as ForeignVoters for several regions. It reads the list of all ledgers' voters only once.
 func (a *Access) votersOf(regions ...string) map[string][]peer.ID {
 	voters := make(map[string][]peer.ID, len(regions))
-	l := a.listed.Load()
+	directory := a.listed.Load()
 	for _, region := range regions {
 		if region == a.cfg.Region {
 			continue
 		}
 		voters[region] = nil
-		if l != nil {
-			voters[region] = slices.Clone(l.voters[region])
+		if directory != nil {
+			voters[region] = slices.Clone(directory.voters[region])
 		}
 	}
 
 	for id, v := range a.cfg.Foreign() {
 		for _, region := range v.Regions {
-			if ids, asked := voters[region]; asked && !slices.Contains(ids, id) && !l.retiredBy(id, region) && a.Role(id) == Foreign {
+			ids, asked := voters[region]
+			if asked && !slices.Contains(ids, id) && !directory.retiredBy(id, region) && a.Role(id) == Foreign {
 				voters[region] = append(ids, id)
 			}
 		}

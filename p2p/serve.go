@@ -29,14 +29,14 @@ type Limits struct {
 	ConcurrentMax    int           // open streams; 256
 	PerPeerMax       int           // open streams of one peer; 32
 	PerRegionMax     int           // open streams of one region; 0: unlimited
-	RoomForAll       bool          // allows a region a second stream only if enough are left for all regions without one
-	Timeout          time.Duration // each for reading the request, handling it and writing the response; 10 s. Not used by ServeStream
+	RoomForAll       bool          // a region gets a second stream only if one is left for each region without
+	Timeout          time.Duration // each for reading, handling and answering a request; 10 s. Not for ServeStream
 	PerPeerPerSecond float64       // rate of new streams from one peer; 0: unlimited
 	PerPeerBurst     int           // burst for PerPeerPerSecond; 10
 	StrangerPerSec   float64       // rate of new streams from all strangers together; 4
 	StrangerBurst    int           // burst for StrangerPerSec; 16
 	RecheckInterval  time.Duration // interval between checks whether open streams are still allowed; 5 s
-	AdmitTimeout     time.Duration // how long the stream of a stranger waits for its admission; 0: it is refused at once
+	AdmitTimeout     time.Duration // how long a stranger's stream waits for its admission; 0: it is refused at once
 }
 
 func (l Limits) withDefaults() Limits {
@@ -181,7 +181,9 @@ func (srv *Server) serve(s network.Stream, handle func(context.Context, peer.ID,
 // enter checks access and limits. If one fails, it resets the stream and returns ok = false.
 func (srv *Server) enter(s network.Stream) (ctx context.Context, done func(), ok bool) {
 	from := s.Conn().RemotePeer()
-	if srv.limits.AdmitTimeout > 0 && srv.access.Role(from) <= Client { // with open registration, every stranger is a client
+
+	// With open registration, every stranger is a client.
+	if srv.limits.AdmitTimeout > 0 && srv.access.Role(from) <= Client {
 		srv.awaitAdmission(from)
 	}
 	if err := srv.access.Allow(from, srv.proto); err != nil {
@@ -206,7 +208,8 @@ func (srv *Server) enter(s network.Stream) (ctx context.Context, done func(), ok
 func (srv *Server) recoverPanic(s network.Stream) {
 	if p := recover(); p != nil {
 		srv.count(&srv.stats.Panics)
-		srv.logger.Error("handler panicked", "peer", s.Conn().RemotePeer(), "panic", fmt.Sprint(p), "stack", string(debug.Stack()))
+		srv.logger.Error("handler panicked",
+			"peer", s.Conn().RemotePeer(), "panic", fmt.Sprint(p), "stack", string(debug.Stack()))
 		_ = s.ResetWithError(network.StreamProtocolViolation)
 	}
 }
@@ -229,79 +232,115 @@ func (srv *Server) awaitAdmission(from peer.ID) {
 	srv.access.awaitAdmission(ctx, from)
 }
 
-// admit counts the stream and returns its context, or ok = false if a limit is reached.
-func (srv *Server) admit(from peer.ID, s network.Stream) (ctx context.Context, done func(), ok bool) {
-	place := srv.access.Place(from)
-	role := place.Role
-	stranger := place.Role == Stranger
+// opener is the peer that has opened a stream, with all that the stream counts against.
+type opener struct {
+	id      peer.ID
+	role    Role
+	region  string
+	address string // only of a client on another machine
+}
 
-	address := ""
-	if role == Client {
-		address = remote.Name(remoteAddr(s.Conn()))
+// admit counts the stream and returns its context, or ok = false if a limit is reached.
+func (srv *Server) admit(id peer.ID, stream network.Stream) (ctx context.Context, done func(), ok bool) {
+	place := srv.access.Place(id)
+	from := opener{id: id, role: place.Role}
+	if from.role == Client {
+		from.address = remote.Name(remoteAddr(stream.Conn()))
 	}
-	remoteClient := address != ""
 
 	srv.mu.Lock()
 	defer srv.mu.Unlock()
-	region := srv.chargedRegion(place)
-	free := srv.capacity(role) - len(srv.streams)
-	if srv.closed || free <= 0 || srv.perPeer[from] >= srv.limits.PerPeerMax {
+
+	from.region = srv.chargedRegion(place)
+	if srv.closed || !srv.hasRoom(from) {
 		return nil, nil, false
 	}
-	// A client may have many keys, so its address must leave room too. The share is large, because all laptops of an
-	// office may have one address.
-	if remoteClient && srv.clientsAt[address] >= max(1, srv.capacity(Client)*3/4) {
+	if !srv.takeToken(from) {
 		return nil, nil, false
 	}
-	if srv.limits.PerRegionMax > 0 && srv.perRegion[region] >= srv.limits.PerRegionMax {
-		return nil, nil, false
-	}
-	if role == Foreign && srv.limits.RoomForAll && srv.perRegion[region] > 0 && free <= len(srv.access.Document().Regions)-len(srv.perRegion) {
-		return nil, nil, false
-	}
-	// Strangers can create any number of identities, so they share one rate limiter.
-	if stranger && !srv.strangers.Allow() || !stranger && srv.limits.PerPeerPerSecond > 0 && !srv.rate(from).Allow() {
-		return nil, nil, false
-	}
+
 	ctx, cancel := context.WithCancel(srv.ctx)
-	srv.streams[s] = cancel
-	srv.perPeer[from]++
-	srv.perRegion[region]++
-	if remoteClient {
-		srv.clientsAt[address]++
-	}
+	srv.streams[stream] = cancel
+	srv.countStreams(from, 1)
 	srv.wg.Add(1)
+
 	srv.rechecks.Start(srv.limits.RecheckInterval, srv.recheck) // only the first call has an effect
 	srv.rechecks.RunWithin(srv.limits.RecheckInterval)
-	return context.WithValue(ctx, addressKey{}, address), func() {
+
+	done = func() {
 		cancel()
+		srv.release(from, stream)
+	}
+	return context.WithValue(ctx, addressKey{}, from.address), done, true
+}
 
-		// A stranger that has shown an invitation gives its token back. Otherwise the members of a large region
-		// would need minutes to get in, at its start and after a voter has failed.
-		if stranger && srv.access.Role(from) >= Member {
-			srv.strangers.AllowN(time.Now(), -1)
-		}
+// hasRoom reports whether the limits on open streams allow one more. The caller holds mu.
+func (srv *Server) hasRoom(from opener) bool {
+	free := srv.capacity(from.role) - len(srv.streams)
+	if free <= 0 || srv.perPeer[from.id] >= srv.limits.PerPeerMax {
+		return false
+	}
 
-		srv.mu.Lock()
-		delete(srv.streams, s)
-		srv.perPeer[from]--
-		if srv.perPeer[from] <= 0 {
-			delete(srv.perPeer, from)
-		}
+	// A client may have many keys, so its address must leave room too. The share is large, because all laptops of an
+	// office may have one address.
+	if from.address != "" && srv.clientsAt[from.address] >= max(1, srv.capacity(Client)*3/4) {
+		return false
+	}
 
-		srv.perRegion[region]--
-		if srv.perRegion[region] <= 0 {
-			delete(srv.perRegion, region)
-		}
-		if remoteClient {
-			srv.clientsAt[address]--
-			if srv.clientsAt[address] == 0 {
-				delete(srv.clientsAt, address)
-			}
-		}
-		srv.mu.Unlock()
-		srv.wg.Done()
-	}, true
+	ofRegion := srv.perRegion[from.region]
+	if srv.limits.PerRegionMax > 0 && ofRegion >= srv.limits.PerRegionMax {
+		return false
+	}
+	if from.role == Foreign && srv.limits.RoomForAll && ofRegion > 0 {
+		regionsWithout := len(srv.access.Document().Regions) - len(srv.perRegion)
+		return free > regionsWithout
+	}
+	return true
+}
+
+// takeToken charges a new stream to the peer's rate limiter, and reports whether that allows it. The caller holds mu.
+func (srv *Server) takeToken(from opener) bool {
+	// Strangers can create any number of identities, so they share one rate limiter.
+	if from.role == Stranger {
+		return srv.strangers.Allow()
+	}
+	if srv.limits.PerPeerPerSecond > 0 {
+		return srv.rate(from.id).Allow()
+	}
+	return true
+}
+
+// release undoes [Server.admit] when a stream has ended.
+func (srv *Server) release(from opener, stream network.Stream) {
+	// A stranger that has shown an invitation gives its token back. Otherwise the members of a large region
+	// would need minutes to get in, at its start and after a voter has failed.
+	if from.role == Stranger && srv.access.Role(from.id) >= Member {
+		srv.strangers.AllowN(time.Now(), -1)
+	}
+
+	srv.mu.Lock()
+	delete(srv.streams, stream)
+	srv.countStreams(from, -1)
+	srv.mu.Unlock()
+
+	srv.wg.Done()
+}
+
+// countStreams changes the numbers of open streams. The caller holds mu.
+func (srv *Server) countStreams(from opener, change int) {
+	addCount(srv.perPeer, from.id, change)
+	addCount(srv.perRegion, from.region, change)
+	if from.address != "" {
+		addCount(srv.clientsAt, from.address, change)
+	}
+}
+
+// addCount changes a count, and removes it when it reaches zero.
+func addCount[K comparable](counts map[K]int, key K, change int) {
+	counts[key] += change
+	if counts[key] <= 0 {
+		delete(counts, key)
+	}
 }
 
 type addressKey struct{}
@@ -390,15 +429,17 @@ func Serve[Request, Response any](h host.Host, a *Access, proto protocol.ID, lim
 	return srv
 }
 
-func serveCall[Request, Response any](ctx context.Context, srv *Server, from peer.ID, s network.Stream,
+// serveCall reads one request and writes the handler's response or fault. It returns an error only if the stream fails.
+// The request counts against libp2p's limit on memory until then.
+func serveCall[Request, Response any](ctx context.Context, srv *Server, from peer.ID, stream network.Stream,
 	handle func(context.Context, peer.ID, *Request) (*Response, error),
 ) error {
 	lim := srv.limits
 	reserved := 0
-	defer func() { s.Scope().ReleaseMemory(reserved) }()
+	defer func() { stream.Scope().ReleaseMemory(reserved) }()
 
 	reserve := func(n int) error {
-		if err := s.Scope().ReserveMemory(n, network.ReservationPriorityMedium); err != nil {
+		if err := stream.Scope().ReserveMemory(n, network.ReservationPriorityMedium); err != nil {
 			return err
 		}
 		reserved += n
@@ -406,8 +447,8 @@ func serveCall[Request, Response any](ctx context.Context, srv *Server, from pee
 	}
 
 	var request Request
-	_ = s.SetReadDeadline(time.Now().Add(lim.Timeout))
-	if err := readMessage(s, lim.RequestBytesMax, &request, reserve); err != nil {
+	_ = stream.SetReadDeadline(time.Now().Add(lim.Timeout))
+	if err := readMessage(stream, lim.RequestBytesMax, &request, reserve); err != nil {
 		return srv.failed(from, "request", err)
 	}
 
@@ -432,8 +473,8 @@ func serveCall[Request, Response any](ctx context.Context, srv *Server, from pee
 		}
 	}
 
-	_ = s.SetWriteDeadline(time.Now().Add(lim.Timeout))
-	if err := WriteMessage(s, lim.ResponseBytesMax+replyBytesMax, &answer); err != nil {
+	_ = stream.SetWriteDeadline(time.Now().Add(lim.Timeout))
+	if err := WriteMessage(stream, lim.ResponseBytesMax+replyBytesMax, &answer); err != nil {
 		return srv.failed(from, "response", err)
 	}
 	return nil

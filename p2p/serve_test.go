@@ -82,7 +82,7 @@ func TestCall(t *testing.T) {
 			})
 			got, err := p.call(t, "proof")
 			if err != nil || got != "PROOF" {
-				t.Fatalf("%q, %v", got, err)
+				t.Fatalf("the call returned %q, %v; want PROOF", got, err)
 			}
 			if who := <-from; who != p.client.ID() {
 				t.Errorf("the handler was told that %v calls", who)
