@@ -230,8 +230,10 @@ func (v view) entryOf(r *http.Request, e *fsm.Entry, attested int64) wire.Entry 
 			Name:      data.At("name").String(),
 			Reason:    textOf(data.At("reason")),
 			Effects:   effect.Read(pci.ReadObject(data)),
-			Model:     format.Clip(data.At("meta", "inference", "model").String(), 128),
-			Tier:      format.Clip(data.At("meta", "inference", "tier").String(), 16),
+		}
+		if model := wire.ReadCallMeta(data).Inference; model != nil {
+			shown.Sent.Model = format.Clip(model.Model, 128)
+			shown.Sent.Tier = format.Clip(model.Tier, 16)
 		}
 		if shown.Session == "" {
 			shown.Sent.Name = cmp.Or(shown.Sent.Name, data.At("agent_id").String(), data.At("to").String(), data.At("scope").String(), data.At("child").String())

@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/service/govern"
 )
 
@@ -109,7 +110,7 @@ func (d *Details) compare(e *fsm.Entry, now *federation.Document) {
 	if hash != now.Constitution.PolicyHash() {
 		d.Rules = "constitution " + hash[:min(len(hash), 8)] + ", replaced since: `bizra log --tool federation` lists the changes"
 	}
-	if old := e.Envelope.Payload.Data.At("meta", "judged_by").String(); old != "" && old != hash {
+	if old := wire.ReadCallMeta(e.Envelope.Payload.Data).JudgedBy; old != "" && old != hash {
 		d.Rules = "constitution " + old[:min(len(old), 8)] + " on the agent's machine; the region checked the record by " + d.Rules
 	}
 	if d.governor == nil {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -304,7 +303,7 @@ func onlyEnvelopeRefused(e *fsm.Entry) bool {
 		return false
 	}
 
-	_, isStandIn := e.Envelope.Payload.Data.At("meta").Get("stand_in")
+	isStandIn := wire.ReadCallMeta(e.Envelope.Payload.Data).StandIn
 	return e.Outcome.Code == pci.RejectPolicyMismatch || (isStandIn && e.Outcome.Ruling == nil)
 }
 
@@ -412,34 +411,35 @@ func text(v pci.Value, path ...string) string { return v.At(path...).String() }
 // call adds the transition with which an agent made a call.
 func (w *Writer) call(v *fsm.View, e *fsm.Entry, to session.State) error {
 	data, receipt := e.Envelope.Payload.Data, v.ReceiptOf(e)
-	meta := data.At("meta")
+	meta := wire.ReadCallMeta(data)
 	digest := e.Envelope.Digest()
 	r := &Row{Call: wire.Call{
 		Entry:    &e.Index,
 		Digest:   hex.EncodeToString(digest[:]),
 		AgentID:  e.Envelope.Sender.AgentID,
-		Agent:    text(meta, "cli"),
-		Subagent: text(meta, "subagent_type"),
-		Person:   text(meta, "person"),
-		Host:     text(meta, "host"),
+		Agent:    meta.CLI,
+		Subagent: meta.SubagentType,
+		Person:   meta.Person,
+		Host:     meta.Host,
 		Session:  receipt.Session,
 		Tool:     text(data, "input", "tool"),
 		Command:  text(data, "input", "command"),
 		Effects:  effect.Read(pci.ReadObject(data)),
-		Result:   text(meta, "result"),
+		Result:   meta.Result,
 	}}
 	r.Tool, r.Session = cmp.Or(r.Tool, text(data, "operation")), cmp.Or(r.Session, text(data, "session"))
 	r.Person = cmp.Or(w.ownerOf(v, r.AgentID), r.Person) // the name in the proof is only the agent's claim
-	r.TookMillis, r.Line = number(meta, "took_ms"), LineKey(text(meta, "at"), text(meta, "log", "id"))
+	r.TookMillis = meta.TookMillis
+	r.Line = LineKey(meta.At, meta.Log.ID)
 	r.decide(&receipt, data, to)
 	r.addInference(e)
 	r.Command = cmp.Or(r.Command, describe.ModelCommand(&r.Call))
 	r.ApprovedBy = w.ownerOf(v, r.Approver)
 	r.Generation = w.generationOf(e)
-	at := r.setTimes(e, text(meta, "at"))
+	at := r.setTimes(e, meta.At)
 	w.score(&receipt, at)
 	if r.Decision == wire.CallWaiting {
-		r.Awaits = text(meta, "awaits")
+		r.Awaits = meta.Awaits
 	}
 	if to == session.Computing && receipt.Code == pci.Success && r.Decision != wire.CallStopped {
 		r.Head = receipt.Head
@@ -467,7 +467,7 @@ func (w *Writer) call(v *fsm.View, e *fsm.Entry, to session.State) error {
 // decide sets the decision. If a hook judged the call by an older constitution than the region, the hook's decision
 // says whether it ran.
 func (r *Row) decide(receipt *fsm.Receipt, data pci.Value, to session.State) {
-	meta := data.At("meta")
+	meta := wire.ReadCallMeta(data)
 	_, reported := data.Get("observation")
 	ruling := receipt.Ruling
 	if ruling != nil && ruling.Rule != "" {
@@ -476,10 +476,10 @@ func (r *Row) decide(receipt *fsm.Receipt, data pci.Value, to session.State) {
 	} else if len(r.Effects) > 0 {
 		r.Main = new(slices.MinFunc(r.Effects, effect.BySeverity))
 	}
-	verdict := text(meta, "verdict")
+	verdict := meta.Verdict
 
 	// A hook submits a call after it has run, so no refusal of the region has stopped it.
-	ran := reported && text(meta, "judged_by") != "" && r.Result != "refused" && r.Result != "blocked"
+	ran := reported && meta.JudgedBy != "" && r.Result != "refused" && r.Result != "blocked"
 	switch {
 	case receipt.Code != pci.Success && ran:
 		r.Decision = wire.CallObserved
@@ -488,15 +488,15 @@ func (r *Row) decide(receipt *fsm.Receipt, data pci.Value, to session.State) {
 		r.Decision, r.Message = wire.CallStopped, receipt.Message()
 		if ruling != nil && ruling.Verdict == effect.Ask {
 			r.Decision = wire.CallWaiting
-			if text(meta, "repeats") != "" { // the first attempt waits
+			if meta.Repeats != "" { // the first attempt waits
 				r.Decision = wire.CallAsked
 			}
 		}
 		if ruling == nil {
 			r.Rule, r.Gate = receipt.Reason, wire.GateOf(receipt.Public(0))
 		}
-	case verdict == "denied":
-		r.Decision, r.Rule = wire.CallStopped, text(meta, "rule")
+	case verdict == wire.VerdictDenied:
+		r.Decision, r.Rule = wire.CallStopped, meta.Rule
 	case ruling != nil && ruling.Approval != "":
 		r.Decision = wire.CallApproved
 		r.Approver = ruling.Approver
@@ -504,12 +504,12 @@ func (r *Row) decide(receipt *fsm.Receipt, data pci.Value, to session.State) {
 		if ruling.Approval == outcome.ApprovalClick {
 			r.Approver = outcome.ApprovalClick
 		}
-	case to == session.Suspended && verdict == "withheld":
-		r.Decision, r.Message = wire.CallStopped, text(meta, "fault")
+	case to == session.Suspended && verdict == wire.VerdictWithheld:
+		r.Decision, r.Message = wire.CallStopped, meta.Fault
 	case to == session.Suspended && verdict == "" && (r.Result == "refused" || r.Result == "blocked"):
 		r.Decision = wire.CallStopped
 	case to == session.Suspended && verdict != "":
-		r.Decision, r.Rule = wire.CallObserved, text(meta, "rule")
+		r.Decision, r.Rule = wire.CallObserved, meta.Rule
 	case to != session.Computing && len(r.Effects) > 0: // accepted, but the rules were not applied
 		r.Decision = wire.CallUnjudged
 	default:
@@ -531,26 +531,28 @@ func (r *Row) addResult(e *fsm.Entry) {
 
 // addInference adds what an entry says about a call of a model, or about an audit.
 func (r *Row) addInference(e *fsm.Entry) {
-	meta := e.Envelope.Payload.Data.At("meta")
-	r.Inference, r.Audit = cmp.Or(r.Inference, member[wire.Inference](meta, "inference")), cmp.Or(r.Audit, member[wire.Audit](meta, "audit"))
-	if _, answered := e.Envelope.Payload.Data.Get("spent"); answered && r.Inference != nil {
-		r.Answered, r.AnswerDigest = member[wire.Answered](meta, "inference"), fmt.Sprintf("%x", e.Envelope.Digest())
+	data := e.Envelope.Payload.Data
+	meta := wire.ReadCallMeta(data)
+	r.Audit = cmp.Or(r.Audit, meta.Audit)
+	if meta.Inference == nil {
+		return
 	}
-}
 
-// member decodes a member that is an object. It returns nil if there is none, or if an agent gave it another form.
-func member[T any](of pci.Value, name string) *T {
-	var decoded T
-	if v := of.At(name); v.Kind() != pci.ObjectKind || json.Unmarshal(v.AppendCanonical(nil), &decoded) != nil {
-		return nil
+	r.Inference = cmp.Or(r.Inference, &meta.Inference.Inference)
+	if _, answered := data.Get("spent"); answered {
+		r.Answered = meta.Inference.Answered
+		r.AnswerDigest = fmt.Sprintf("%x", e.Envelope.Digest())
 	}
-	return &decoded
 }
 
 // TookMillis returns the duration of a call, as the payload.data of its result claims it.
 func TookMillis(data pci.Value) int64 {
-	meta := data.At("meta")
-	return max(number(meta, "took_ms"), number(data, "input", "took_ms"), number(meta, "inference", "took_ms"))
+	meta := wire.ReadCallMeta(data)
+	took := max(0, meta.TookMillis, number(data, "input", "took_ms"))
+	if model := meta.Inference; model != nil && model.Answered != nil {
+		took = max(took, model.TookMillis)
+	}
+	return took
 }
 
 func number(v pci.Value, path ...string) int64 {

@@ -29,28 +29,32 @@ func (w *Writer) addModel(e *fsm.Entry, k *wire.Entry) {
 		return
 	}
 
-	meta, _ := e.Envelope.Payload.Data.Get("meta")
-	name := func(path ...string) string { return format.Clip(text(meta, path...), nameBytesMax) }
-	if a := member[wire.Audit](meta, "audit"); a != nil {
+	meta := wire.ReadCallMeta(e.Envelope.Payload.Data)
+	name := func(claimed string) string { return format.Clip(claimed, nameBytesMax) }
+	if audit := meta.Audit; audit != nil {
 		w.exec(`INSERT INTO audits VALUES (NULL, ?, ?, ?, ?, ?, ?, ?, ?)`, e.Index, e.TimeMillis, k.AgentID,
-			name("audit", "provider"), name("audit", "model"), name("audit", "verdict"), a.Difference, a.Threshold)
+			name(audit.Provider), name(audit.Model), name(audit.Verdict), audit.Difference, audit.Threshold)
 		w.exec(`DELETE FROM audits WHERE n <= last_insert_rowid() - ?`, auditsMax)
 	}
 
-	a, _ := meta.Get("inference")
-	count := func(name string) any { // nil if it is missing
-		if _, has := a.Get(name); !has {
-			return nil
-		}
-		return min(max(number(a, name), 0), claimedMax)
-	}
-	if count("took_ms") == nil { // only the step that ends a call has it
+	model := meta.Inference
+	if model == nil || model.Answered == nil {
 		return
 	}
 
-	w.exec(`INSERT INTO answers VALUES (NULL, ?, ?, ?, ?, ?, ?6, ifnull(?7, 0) + ifnull(?8, 0) + ifnull(?9, 0), ?10, iif(?6, NULL, ?11), iif(?6, NULL, ?12))`, e.Index,
-		name("inference", "tier"), name("inference", "backend"), name("inference", "model"), name("inference", "weights"), k.To == "failed" || name("result") == "failed",
-		count("input_tokens"), count("cached_tokens"), count("output_tokens"), count("cost"), count("first_token_ms"), count("took_ms"))
+	count := func(claimed int64) int64 { return min(max(claimed, 0), claimedMax) }
+	countOrNull := func(claimed *int64) any {
+		if claimed == nil {
+			return nil
+		}
+		return count(*claimed)
+	}
+	failed := k.To == "failed" || meta.Result == "failed"
+	tokens := count(model.InputTokens) + count(model.CachedTokens) + count(model.OutputTokens)
+
+	w.exec(`INSERT INTO answers VALUES (NULL, ?, ?, ?, ?, ?, ?6, ?7, ?8, iif(?6, NULL, ?9), iif(?6, NULL, ?10))`,
+		e.Index, name(model.Tier), name(model.Backend), name(model.Model), name(model.Weights),
+		failed, tokens, countOrNull(model.Cost), countOrNull(model.FirstTokenMillis), count(model.TookMillis))
 	w.exec(`DELETE FROM answers WHERE n <= last_insert_rowid() - ?`, wire.ModelAnswersMax)
 }
 

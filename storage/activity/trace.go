@@ -46,16 +46,21 @@ func (w *Writer) addProgress(e *fsm.Entry, k wire.Entry) {
 	k.Receipt = &wire.Receipt{Details: e.Outcome.Details}
 	p.Lanes.Add(&k)
 	p.Entries++
+
+	var meta wire.CallMeta
+	if k.To != "" {
+		meta = wire.ReadCallMeta(e.Envelope.Payload.Data)
+	}
 	switch {
 	case k.Gate == wire.GateBudget:
 		p.Overspent++
 	case k.Gate != "":
-	case k.To != "" && text(e.Envelope.Payload.Data, "meta", "inference", "tier") != "": // the session's SNR is about its tools
+	case meta.Inference != nil && meta.Inference.Tier != "": // the session's SNR is about its tools
 	case k.To == "computing":
 		p.Calls++
 	case k.Ancestor != "":
 		p.Rollbacks++
-	case k.To == "failed", k.To == "validated" && text(e.Envelope.Payload.Data, "meta", "noise") != "":
+	case k.To == "failed", k.To == "validated" && meta.Noise != "":
 		p.Noise = min(p.Noise+1, p.Calls) // a session can also fail without a call
 	}
 

@@ -62,7 +62,7 @@ func (r row) addProof(e *fsm.Entry) {
 	o := &e.Outcome
 	action := e.Envelope.Payload.Action
 	data := e.Envelope.Payload.Data
-	meta := data.At("meta")
+	meta := wire.ReadCallMeta(data)
 	accepted := o.Code == pci.Success
 	r["action"], r["outcome"], r["ihsan"], r["snr"] = action, wire.OutcomeRefused, e.Envelope.Metadata.IhsanScore, e.Envelope.Metadata.SNRScore
 	if accepted {
@@ -82,10 +82,10 @@ func (r row) addProof(e *fsm.Entry) {
 	if strings.HasPrefix(action, "session.") {
 		r.set("session", data.At("session").String())
 		r.set("tool", cmp.Or(data.At("input", "tool").String(), data.At("operation").String()))
-		r.set("verdict", meta.At("verdict").String())
-		r.set("rule", meta.At("rule").String()) // the rule that the agent's hook applied; the region's own replaces it below
+		r.set("verdict", meta.Verdict)
+		r.set("rule", meta.Rule) // the rule that the agent's hook applied; the region's own replaces it below
 		r.addEffects(effect.Read(pci.ReadObject(data)))
-		r.addModel(meta.At("inference"), accepted)
+		r.addModel(meta.Inference, accepted)
 	}
 
 	if o.Ruling != nil {
@@ -116,15 +116,21 @@ func (r row) addEffects(effects []effect.Effect) {
 
 // addModel counts tokens and cost once for a call: in the accepted step that ends it. A refused step may be signed
 // again.
-func (r row) addModel(inference pci.Value, accepted bool) {
-	r.set("model", inference.At("model").String())
-	if _, ends := inference.Get("took_ms"); !ends || !accepted {
+func (r row) addModel(model *wire.ModelMeta, accepted bool) {
+	if model == nil {
 		return
 	}
-	for _, name := range []string{"input_tokens", "cached_tokens", "output_tokens", "cost"} {
-		if n, ok := inference.At(name).Float64(); ok {
-			r[name] = int64(min(max(n, 0), claimedMax))
-		}
+	r.set("model", model.Model)
+	if model.Answered == nil || !accepted {
+		return
+	}
+
+	count := func(claimed int64) int64 { return min(max(claimed, 0), claimedMax) }
+	r["input_tokens"] = count(model.InputTokens)
+	r["cached_tokens"] = count(model.CachedTokens)
+	r["output_tokens"] = count(model.OutputTokens)
+	if model.Cost != nil {
+		r["cost"] = count(*model.Cost)
 	}
 }
 

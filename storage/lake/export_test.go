@@ -319,7 +319,7 @@ func TestColumns(t *testing.T) {
 			"output_tokens": int64(0),
 			"cost":          int64(claimedMax),
 		},
-		16: {"outcome": "accepted", "model": nil, "input_tokens": nil, "cost": nil},
+		16: {"outcome": "accepted", "model": nil, "input_tokens": int64(0), "cost": nil},
 	} {
 		for name, value := range want {
 			if !reflect.DeepEqual(rows[index][name], value) {

@@ -1,0 +1,60 @@
+package wire
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/pci"
+)
+
+func readMeta(t *testing.T, meta string) CallMeta {
+	t.Helper()
+	data, err := pci.Parse([]byte(`{"meta":`+meta+`}`), pci.Limits{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return ReadCallMeta(data)
+}
+
+// TestEachFieldOfCallMeta gives each field a value of each type.
+func TestEachFieldOfCallMeta(t *testing.T) {
+	reference, err := os.ReadFile("../../docs/reference/protocol.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, table, _ := strings.Cut(string(reference), "### The record of a call")
+	table, _, _ = strings.Cut(table, "\n#")
+
+	for field := range reflect.TypeFor[CallMeta]().Fields() {
+		name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
+		if !strings.Contains(table, "`"+name+"`") {
+			t.Errorf("the reference does not have meta.%s", name)
+		}
+
+		isRead := false
+		for _, value := range []string{`"x"`, `7`, `true`, `[1]`, `{"id":"a"}`} {
+			meta := fmt.Sprintf(`{%q:%s}`, name, value)
+			got := readMeta(t, meta)
+			var want CallMeta
+			if json.Unmarshal([]byte(meta), &want) == nil && reflect.DeepEqual(got, want) {
+				isRead = true
+			} else if !reflect.DeepEqual(got, CallMeta{}) {
+				t.Errorf("%s is read as %+v, want nothing", meta, got)
+			}
+		}
+		if !isRead {
+			t.Errorf("ReadCallMeta reads no value of meta.%s", name)
+		}
+	}
+}
+
+func TestAWrongFieldOfCallMetaSpoilsNoOther(t *testing.T) {
+	got := readMeta(t, `{"cli":7,"rule":"r","inference":{"model":[],"tier":"edge","took_ms":5}}`)
+	if got.Rule != "r" || got.Inference.Tier != "edge" || got.Inference.TookMillis != 5 {
+		t.Errorf("got %+v, want the rule, the tier and the time", got)
+	}
+}
