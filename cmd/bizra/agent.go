@@ -23,37 +23,50 @@ func newAgentCommand() *cobra.Command {
 		newAgentRegisterCommand(), newAgentRevokeCommand(), newAgentListCommand(), newAgentShowCommand())
 }
 
+type agentRegisterOptions struct {
+	clientOptions
+	operatorOptions
+
+	agentType     string
+	agent         []string
+	approverAgent []string
+	owner         string
+}
+
 func newAgentRegisterCommand() *cobra.Command {
+	opts := &agentRegisterOptions{}
 	c := &cobra.Command{
 		Use:   "register --agent ID=KEY --owner OWNER --operator-key FILE",
 		Short: "Register agents, so that the region accepts their proofs",
 		Args:  takes(),
 		Example: `  bizra agent register --operator-key operators/eu.key --owner acme --agent builder=builder.key
   bizra agent register --operator-key operators/eu.key --owner ada --agent ada-laptop=9d61b19d… --agent ada-laptop.claude-code=d75a9801…`,
-		RunE: onNode(runAgentRegister),
+		RunE: opts.onNode(opts.run),
 	}
 
-	addOperatorFlags(c)
-	neededFlag(c, "owner", "who is responsible for the agents; owners hold licenses", "name who is responsible for the agent")
-	restrict(c, "agent-type", c.Flags().String("agent-type", pci.AgentPAT, "type of the agents: PAT or SAT"), "it must be PAT or SAT", oneOf(pci.AgentPAT, pci.AgentSAT))
-	c.Flags().StringArray("agent", nil, "`ID=KEY`: an agent_id, and its public key or its key file; only the public key leaves this machine; may be repeated")
-	c.Flags().StringArray("approver-agent", nil, "`ID=KEY`: like --agent, but for the key of a person who approves calls of the owner's agents; may be repeated")
+	opts.addNodeFlag(c)
+	opts.addOperatorFlags(c)
+	neededFlag(c, &opts.owner, "owner", "who is responsible for the agents; owners hold licenses", "name who is responsible for the agent")
+	c.Flags().StringVar(&opts.agentType, "agent-type", pci.AgentPAT, "type of the agents: PAT or SAT")
+	restrict(c, "agent-type", &opts.agentType, "it must be PAT or SAT", oneOf(pci.AgentPAT, pci.AgentSAT))
+	c.Flags().StringArrayVar(&opts.agent, "agent", nil, "`ID=KEY`: an agent_id, and its public key or its key file; only the public key leaves this machine; may be repeated")
+	c.Flags().StringArrayVar(&opts.approverAgent, "approver-agent", nil, "`ID=KEY`: like --agent, but for the key of a person who approves calls of the owner's agents; may be repeated")
 	return c
 }
 
-func runAgentRegister(cmd *cobra.Command, c *client.Client, _ []string) error {
-	agents, err := agentsToRegister(cmd)
+func (opts *agentRegisterOptions) run(cmd *cobra.Command, c *client.Client, _ []string) error {
+	agents, err := opts.agentsToRegister()
 	if err != nil {
 		return err
 	}
 
-	o, err := operatorOf(cmd, c)
+	o, err := opts.operator(cmd, c)
 	if err != nil {
 		return err
 	}
 
 	for _, a := range agents {
-		a.Owner, a.Type = textFlag(cmd, "owner"), textFlag(cmd, "agent-type")
+		a.Owner, a.Type = opts.owner, opts.agentType
 		r, err := o.Do(cmd.Context(), operate.RegisterAgent(a))
 		if err != nil && r != nil && r.Reason == "agent-exists" {
 			err = fmt.Errorf("%w If it belongs to another machine with the same name, run `bizra join --name NAME` on this one", err)
@@ -69,25 +82,23 @@ func runAgentRegister(cmd *cobra.Command, c *client.Client, _ []string) error {
 	return nil
 }
 
-func agentsToRegister(cmd *cobra.Command) ([]operate.Agent, error) {
+func (opts *agentRegisterOptions) agentsToRegister() ([]operate.Agent, error) {
 	var agents []operate.Agent
-	for _, name := range []string{"agent", "approver-agent"} {
-		for _, text := range listFlag(cmd, name) {
-			id, given, _ := strings.Cut(text, "=")
-			key, err := federation.ParseKey(given)
-			if id == "" || err != nil && !exists(given) {
-				return nil, usagef("--%s %q: it must be ID=KEY, where KEY is a key file or a public key of 64 lower-case hexadecimal digits", name, text)
-			}
-			if err != nil {
-				signer, err := openKeyFile(given)
-				if err != nil {
-					return nil, fmt.Errorf("--%s: %w", name, err)
-				}
-				key = signer.Public()
-			}
-
-			agents = append(agents, operate.Agent{ID: id, Key: key, Approver: name != "agent"})
+	for _, text := range opts.agent {
+		agent, err := parseAgent("agent", text)
+		if err != nil {
+			return nil, err
 		}
+		agents = append(agents, agent)
+	}
+
+	for _, text := range opts.approverAgent {
+		agent, err := parseAgent("approver-agent", text)
+		if err != nil {
+			return nil, err
+		}
+		agent.Approver = true
+		agents = append(agents, agent)
 	}
 
 	if len(agents) == 0 {
@@ -96,28 +107,64 @@ func agentsToRegister(cmd *cobra.Command) ([]operate.Agent, error) {
 	return agents, nil
 }
 
+// parseAgent reads ID=KEY, where KEY is a public key or a key file. flag is for errors.
+func parseAgent(flag, text string) (operate.Agent, error) {
+	id, keyOrFile, _ := strings.Cut(text, "=")
+	key, err := federation.ParseKey(keyOrFile)
+	isKey := err == nil
+	if id == "" || (!isKey && !exists(keyOrFile)) {
+		return operate.Agent{}, usagef("--%s %q: it must be ID=KEY, where KEY is a key file or a public key of 64 lower-case hexadecimal digits", flag, text)
+	}
+	if isKey {
+		return operate.Agent{ID: id, Key: key}, nil
+	}
+
+	signer, err := openKeyFile(keyOrFile)
+	if err != nil {
+		return operate.Agent{}, fmt.Errorf("--%s: %w", flag, err)
+	}
+	return operate.Agent{ID: id, Key: signer.Public()}, nil
+}
+
+type agentRevokeOptions struct {
+	clientOptions
+	operatorOptions
+
+	reason string
+}
+
 func newAgentRevokeCommand() *cobra.Command {
+	opts := &agentRevokeOptions{}
 	c := &cobra.Command{
 		Use:     "revoke AGENT --operator-key FILE",
 		Short:   "Revoke an agent, so that the region refuses its proofs",
 		Args:    takes("an agent_id"),
 		Example: "  bizra agent revoke builder --operator-key operators/eu.key --reason 'key lost'",
-		RunE: onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
-			return asOperator(cmd, c, operate.RevokeAgent(args[0], textFlag(cmd, "reason")), "agent %s is revoked", args[0])
+		RunE: opts.onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
+			return opts.asOperator(cmd, c, operate.RevokeAgent(args[0], opts.reason), "agent %s is revoked", args[0])
 		}),
 	}
 
-	addOperatorFlags(c)
-	c.Flags().String("reason", "", "reason for the revocation")
+	opts.addNodeFlag(c)
+	opts.addOperatorFlags(c)
+	c.Flags().StringVar(&opts.reason, "reason", "", "reason for the revocation")
 	return c
 }
 
+type agentListOptions struct {
+	clientOptions
+
+	after string
+	limit int
+}
+
 func newAgentListCommand() *cobra.Command {
+	opts := &agentListOptions{}
 	c := &cobra.Command{
 		Use: "list", Short: "List the agents of a region", Args: takes(), Example: "  bizra agent list --json",
-		RunE: reads(func(cmd *cobra.Command, c *client.Client, _ []string) (*client.Agents, error) {
+		RunE: reads(&opts.clientOptions, func(cmd *cobra.Command, c *client.Client, _ []string) (*client.Agents, error) {
 			all := &client.Agents{Agents: []client.Agent{}}
-			return all, eachPage(cmd, textFlag(cmd, "after"), func(after string, limit int) (string, error) {
+			return all, eachPage(opts.limit, opts.after, func(after string, limit int) (string, error) {
 				page, err := c.Agents(cmd.Context(), after, limit)
 				all.Agents = append(all.Agents, page.Agents...)
 				all.Next = page.Next
@@ -132,21 +179,22 @@ func newAgentListCommand() *cobra.Command {
 		}),
 	}
 
-	readFlags(c)
-	addPageFlags(c)
-	c.Flags().String("after", "", "start after this agent_id")
+	opts.addReadFlags(c)
+	addPageFlags(c, &opts.limit)
+	c.Flags().StringVar(&opts.after, "after", "", "start after this agent_id")
 	return c
 }
 
 func newAgentShowCommand() *cobra.Command {
-	return readFlags(&cobra.Command{
+	opts := &clientOptions{}
+	return opts.addReadFlags(&cobra.Command{
 		Use:     "show AGENT",
 		Short:   "Show an agent's registration, record and limits",
 		Args:    takes("an agent_id"),
 		Example: "  bizra agent show alice",
 		Long: `show prints an agent's registration, the results of its proofs, its limits, and whether the region throttles or mutes it.
 All values are as of the time of the region's last entry.`,
-		RunE: reads(func(cmd *cobra.Command, c *client.Client, args []string) (*client.AgentRecord, error) {
+		RunE: reads(opts, func(cmd *cobra.Command, c *client.Client, args []string) (*client.AgentRecord, error) {
 			a, err := c.Agent(cmd.Context(), args[0])
 			return a, ifNotFound(err, "the region has no agent %q: `bizra agent list` shows the registered agents", args[0])
 		}, printAgent),

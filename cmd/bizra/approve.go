@@ -24,14 +24,19 @@ const (
 	reachTimeout  = 5 * time.Second
 )
 
+type approvalsOptions struct {
+	always bool
+}
+
 func newApprovalsCommand() *cobra.Command {
+	opts := &approvalsOptions{}
 	c := &cobra.Command{
 		Use:     "approvals",
 		Short:   "List the calls that wait for your approval",
 		Args:    takes(),
 		Example: "  bizra approvals\n  bizra approvals --always",
 		RunE: withHome(func(cmd *cobra.Command, h *govern.Governor, _ []string) error {
-			if boolFlag(cmd, "always") {
+			if opts.always {
 				return listStandingApprovals(cmd, h)
 			}
 
@@ -58,7 +63,7 @@ func newApprovalsCommand() *cobra.Command {
 		}),
 	}
 
-	c.Flags().Bool("always", false, "list the standing approvals instead")
+	c.Flags().BoolVar(&opts.always, "always", false, "list the standing approvals instead")
 	return c
 }
 
@@ -111,7 +116,16 @@ func ageOf(w *govern.ApprovalRequest) string {
 	return fmt.Sprintf("%dm", int(age.Minutes()))
 }
 
+type approveOptions struct {
+	validFor time.Duration
+	deny     bool
+	always   bool
+	end      bool
+	key      string
+}
+
 func newApproveCommand() *cobra.Command {
+	opts := &approveOptions{}
 	c := &cobra.Command{
 		Use:   "approve ID|RULE",
 		Short: "Let an agent make a call that waits for you",
@@ -131,25 +145,26 @@ that the SSH agent asks you each time.`,
   bizra approve --always check-skipped
   bizra approve --end 3fa81c07d2b9`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			err := withHome(runApprove)(cmd, args)
+			err := withHome(opts.run)(cmd, args)
 			if isHex(args[0]) && (errors.Is(err, userdir.ErrNotSetUp) || errors.Is(err, govern.ErrNotWaiting)) {
 				return fmt.Errorf("%w\nIf that is the digest of a federation document, use `bizra federation approve %s`", err, args[0])
 			}
 			return err
 		},
 	}
-	restrict(c, "for", c.Flags().Duration("for", 0, "approve every repetition of the call for this long"), fmt.Sprintf("it must be above 0 and at most %v", approveForMax), between(0, approveForMax))
-	c.Flags().Bool("deny", false, "deny the call, or end its approval")
-	c.Flags().Bool("always", false, "approve every call in this project that only this rule asks about")
-	c.Flags().Bool("end", false, "end a standing approval")
+	c.Flags().DurationVar(&opts.validFor, "for", 0, "approve every repetition of the call for this long")
+	restrict(c, "for", &opts.validFor, fmt.Sprintf("it must be above 0 and at most %v", approveForMax), between(0, approveForMax))
+	c.Flags().BoolVar(&opts.deny, "deny", false, "deny the call, or end its approval")
+	c.Flags().BoolVar(&opts.always, "always", false, "approve every call in this project that only this rule asks about")
+	c.Flags().BoolVar(&opts.end, "end", false, "end a standing approval")
 	c.MarkFlagsMutuallyExclusive("for", "always", "end")
 	c.MarkFlagsMutuallyExclusive("deny", "always", "end")
-	c.Flags().String("key", "", "the approver's key file (default: "+govern.FileApprover+" in ~/.bizra)")
+	c.Flags().StringVar(&opts.key, "key", "", "the approver's key file (default: "+govern.FileApprover+" in ~/.bizra)")
 	return c
 }
 
-func runApprove(cmd *cobra.Command, h *govern.Governor, args []string) error {
-	if boolFlag(cmd, "end") {
+func (opts *approveOptions) run(cmd *cobra.Command, h *govern.Governor, args []string) error {
+	if opts.end {
 		if err := h.EndStanding(cmd.Context(), args[0]); err != nil {
 			return err
 		}
@@ -158,7 +173,7 @@ func runApprove(cmd *cobra.Command, h *govern.Governor, args []string) error {
 
 	w, err := localapi.WaitingCall(h, args[0])
 	var s *govern.Standing
-	if always := boolFlag(cmd, "always"); always && err == nil {
+	if always := opts.always; always && err == nil {
 		s, err = h.NewStanding(w.Rule, w.RealProject, w.ToolVersion)
 	} else if always {
 		s, err = h.NewStanding(args[0], govern.WorkingProject(), "")
@@ -167,14 +182,14 @@ func runApprove(cmd *cobra.Command, h *govern.Governor, args []string) error {
 	if err != nil {
 		return err
 	}
-	if boolFlag(cmd, "deny") {
+	if opts.deny {
 		if err := h.Refuse(cmd.Context(), w); err != nil {
 			return err
 		}
 		return showf(cmd, w, "stopped: %s in %s\n", visible(w.Command()), visible(format.Tilde(w.Folder)))
 	}
 
-	limit := durationFlag(cmd, "for")
+	limit := opts.validFor
 	err = localapi.Approve(cmd.Context(), h, w, s, limit, userAgent(), func() (pci.Signer, error) {
 		if w != nil {
 			if err := describeWaiting(cmd.ErrOrStderr(), w); err != nil {
@@ -190,7 +205,7 @@ func runApprove(cmd *cobra.Command, h *govern.Governor, args []string) error {
 				visible(w.Tool))
 		}
 
-		path := cmp.Or(textFlag(cmd, "key"), h.ApproverPath())
+		path := cmp.Or(opts.key, h.ApproverPath())
 		return localapi.OpenApprover(path, passphraseOf(path))
 	})
 	if err != nil {

@@ -65,9 +65,9 @@ func confirm(cmd *cobra.Command, question string, otherwise bool) (bool, error) 
 	return answer == "y" || answer == "yes" || answer == "" && otherwise, nil
 }
 
-// agree asks the user to confirm something, unless there is --yes. Without a terminal, it returns unattended.
-func agree(cmd *cobra.Command, question string, unattended error) (bool, error) {
-	if boolFlag(cmd, "yes") {
+// agree asks the user to confirm something, unless yes is set. Without a terminal, it returns unattended.
+func agree(cmd *cobra.Command, yes bool, question string, unattended error) (bool, error) {
+	if yes {
 		return true, nil
 	}
 	if !isTerminal(cmd.InOrStdin()) {

@@ -20,7 +20,16 @@ import (
 // auditRetriesMax is how often a request is repeated. It is high enough for a restart of the node during a long audit.
 const auditRetriesMax = 12
 
+type auditOptions struct {
+	clientOptions
+
+	federation string
+	dir        string
+	backup     string
+}
+
 func newAuditCommand() *cobra.Command {
+	opts := &auditOptions{}
 	c := &cobra.Command{
 		Use:   "audit [--node URL | --backup DIR]",
 		Short: "Check a region's whole ledger from outside: execute every entry again",
@@ -39,13 +48,13 @@ Exit codes: 0 the ledger is valid, 3 it is not, 1 it could not be checked.`,
 		Example: `  bizra audit --backup /backup/eu --federation federation.json
   bizra audit --node http://127.0.0.1:8420 --federation federation.json --dir audit-eu
   bizra audit --node http://10.0.0.7:8420 --federation federation.json --token "$(bizra token --key reader.key --origin demo/eu)" --json`,
-		RunE: runAudit,
+		RunE: opts.run,
 	}
-	addNodeFlag(c)
-	addBackupFlag(c)
-	c.Flags().String("federation", "", "federation document that you trust (file)")
-	c.Flags().String("dir", "", "folder for the progress of the audit; the next audit continues there")
-	addTokenFlag(c)
+	opts.addNodeFlag(c)
+	addBackupFlag(c, &opts.backup)
+	c.Flags().StringVar(&opts.federation, "federation", "", "federation document that you trust (file)")
+	c.Flags().StringVar(&opts.dir, "dir", "", "folder for the progress of the audit; the next audit continues there")
+	opts.addTokenFlag(c)
 	return c
 }
 
@@ -66,15 +75,15 @@ type auditReport struct {
 	Trusted        bool       `json:"document_trusted"` // the document is the auditor's own, or a successor of it
 }
 
-func runAudit(cmd *cobra.Command, _ []string) (err error) {
-	cfg := audit.Config{Token: tokenOf(cmd)}
-	if cfg.Document, err = trustedDocument(cmd); err != nil {
+func (opts *auditOptions) run(cmd *cobra.Command, _ []string) (err error) {
+	cfg := audit.Config{Token: opts.token}
+	if cfg.Document, err = trustedDocument(opts.federation); err != nil {
 		return err
 	}
-	if dir := textFlag(cmd, "backup"); dir != "" {
+	if dir := opts.backup; dir != "" {
 		cfg.Source = backup.Dir(dir)
 	} else {
-		source, err := dialAudited(cmd)
+		source, err := opts.dialAudited(cmd)
 		if err != nil {
 			return err
 		}
@@ -84,15 +93,15 @@ func runAudit(cmd *cobra.Command, _ []string) (err error) {
 
 	bar := newProgress(cmd, "auditing", -1, false)
 	cfg.Progress = bar.of
-	report, contents, err := offline.Audit(cmd.Context(), textFlag(cmd, "dir"), cfg)
+	report, contents, err := offline.Audit(cmd.Context(), opts.dir, cfg)
 	bar.done()
 	return showAudit(cmd, &report, contents, cfg.Document, err)
 }
 
 // dialAudited returns a client that waits while a node restarts. It fails soon if no node listens at all, which
 // suggests a wrong address.
-func dialAudited(cmd *cobra.Command) (*client.Client, error) {
-	urls, err := targets(cmd)
+func (opts *auditOptions) dialAudited(cmd *cobra.Command) (*client.Client, error) {
+	urls, err := opts.targets()
 	if err != nil {
 		return nil, err
 	}
@@ -102,7 +111,7 @@ func dialAudited(cmd *cobra.Command) (*client.Client, error) {
 		RetriesMax: max(readRetriesMax, len(urls)),
 		Stale:      true,
 		UserAgent:  userAgent(),
-		Token:      cmp.Or(tokenOf(cmd), os.Getenv(tokenVariable)),
+		Token:      cmp.Or(opts.token, os.Getenv(tokenVariable)),
 		OnPause:    sayOnce(cmd),
 	}
 

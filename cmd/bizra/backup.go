@@ -23,7 +23,18 @@ const (
 	backupIntervalMin = 10 * time.Second
 )
 
+type backupOptions struct {
+	clientOptions
+
+	readerKey  string
+	federation string
+	every      time.Duration
+	all        bool
+	out        string
+}
+
 func newBackupCommand() *cobra.Command {
+	opts := &backupOptions{}
 	c := &cobra.Command{
 		Use: "backup --out DIR", Short: "Copy a region's ledger into a directory", Args: takes(),
 		Long: `backup copies the ledger of a running region into a directory, with its certificates, federation documents and the
@@ -39,40 +50,41 @@ The exit code is 5 if the backup is valid but not up to date: the newest entries
 With --every, the command ends if the node refuses its token, or after another failure that will not pass by itself.`,
 		Example: `  bizra backup --node http://10.0.0.11:8420 --out /backup/eu --federation federation.json
   bizra backup --out /backup/eu --reader-key reader.key --every 10m`,
-		RunE: runBackup,
+		RunE: opts.run,
 	}
-	readFlags(c)
-	addTokenFlag(c)
-	c.Flags().String("reader-key", "", "reader key (file); the command creates its tokens with it, so you do not need --token")
-	neededFlag(c, "out", "directory of the backup; for the first one, it must be empty or missing", "name the directory of the backup")
-	c.Flags().String("federation", "", "federation document that you trust (file); without it, the first backup trusts the node")
-	restrict(c, "every", c.Flags().Duration("every", 0, "run again after each interval, until the command is stopped"),
+	opts.addReadFlags(c)
+	opts.addTokenFlag(c)
+	c.Flags().StringVar(&opts.readerKey, "reader-key", "", "reader key (file); the command creates its tokens with it, so you do not need --token")
+	neededFlag(c, &opts.out, "out", "directory of the backup; for the first one, it must be empty or missing", "name the directory of the backup")
+	c.Flags().StringVar(&opts.federation, "federation", "", "federation document that you trust (file); without it, the first backup trusts the node")
+	c.Flags().DurationVar(&opts.every, "every", 0, "run again after each interval, until the command is stopped")
+	restrict(c, "every", &opts.every,
 		fmt.Sprintf("it must be at least %v", backupIntervalMin), func(d time.Duration) bool {
 			return d == 0 || d >= backupIntervalMin
 		})
-	c.Flags().Bool("all", false, "check all existing files, and replace damaged and missing ones")
+	c.Flags().BoolVar(&opts.all, "all", false, "check all existing files, and replace damaged and missing ones")
 	return c
 }
 
-func runBackup(cmd *cobra.Command, _ []string) (err error) {
+func (opts *backupOptions) run(cmd *cobra.Command, _ []string) (err error) {
 	job := &backup.Job{
-		Config: backup.Config{Dir: backup.Dir(textFlag(cmd, "out")), Token: tokenOf(cmd), All: boolFlag(cmd, "all")},
+		Config: backup.Config{Dir: backup.Dir(opts.out), Token: opts.token, All: opts.all},
 		Note:   noter(cmd),
 	}
-	if job.Document, err = trustedDocument(cmd); err != nil {
+	if job.Document, err = trustedDocument(opts.federation); err != nil {
 		return err
 	}
-	if cmd.Flags().Changed("reader-key") {
-		if job.Reader, err = openKey(cmd, "reader-key", "the reader key"); err != nil {
+	if isGiven(cmd, "reader-key") {
+		if job.Reader, err = openKey("reader-key", opts.readerKey, "the reader key"); err != nil {
 			return err
 		}
 	}
 
-	if job.Client, err = dial(cmd, backupRetriesMax); err != nil {
+	if job.Client, err = opts.dial(cmd, backupRetriesMax); err != nil {
 		return err
 	}
 
-	every := durationFlag(cmd, "every")
+	every := opts.every
 	if every == 0 {
 		return backupOnce(cmd, job)
 	}
@@ -82,9 +94,10 @@ func runBackup(cmd *cobra.Command, _ []string) (err error) {
 }
 
 // addBackupFlag adds --backup, for commands that read a ledger from a node or from a backup.
-func addBackupFlag(c *cobra.Command) {
-	restrict(c, "backup", c.Flags().String("backup", "", "directory of a backup to read instead of a node"), "it must be the directory of a backup, without --node",
-		func(dir string) bool { return exists(dir) && !c.Flags().Changed("node") })
+func addBackupFlag(c *cobra.Command, backup *string) {
+	c.Flags().StringVar(backup, "backup", "", "directory of a backup to read instead of a node")
+	restrict(c, "backup", backup, "it must be the directory of a backup, without --node",
+		func(dir string) bool { return exists(dir) && !isGiven(c, "node") })
 }
 
 // backupOnce updates the backup and prints the result.
@@ -112,7 +125,14 @@ func backupOnce(cmd *cobra.Command, job *backup.Job) error {
 	}), r.Err())
 }
 
+type restoreOptions struct {
+	operatorKey string
+	federation  string
+	home        string
+}
+
 func newRestoreCommand() *cobra.Command {
+	opts := &restoreOptions{}
 	c := &cobra.Command{
 		Use: "restore DIR --home HOME", Short: "Make a node from a backup", Args: takes("the directory of a backup"),
 		Long: `restore creates the home of a new member from a backup. It executes every entry again, as an audit does.
@@ -124,11 +144,11 @@ It can do without hashes, older certificates and texts that are damaged, and say
 
 HOME must be empty or missing, or be the home of a member that has never run ("bizra federation invite").`,
 		Example: `  bizra restore /backup/eu --home eu-4 --operator-key operators/eu.key`,
-		RunE:    runRestore,
+		RunE:    opts.run,
 	}
-	neededFlag(c, "home", "home to create for the node", "name the home to create")
-	c.Flags().String("operator-key", "", "key file of an operator of the region, who invites the new node")
-	c.Flags().String("federation", "", "federation document that you trust (file); without it, that of the home, or else that of the backup")
+	neededFlag(c, &opts.home, "home", "home to create for the node", "name the home to create")
+	c.Flags().StringVar(&opts.operatorKey, "operator-key", "", "key file of an operator of the region, who invites the new node")
+	c.Flags().StringVar(&opts.federation, "federation", "", "federation document that you trust (file); without it, that of the home, or else that of the backup")
 	return c
 }
 
@@ -142,17 +162,17 @@ type restored struct {
 	Digest     string `json:"document_digest"`
 }
 
-func runRestore(cmd *cobra.Command, args []string) error {
-	home := textFlag(cmd, "home")
+func (opts *restoreOptions) run(cmd *cobra.Command, args []string) error {
+	home := opts.home
 	from := backup.Dir(args[0])
 	var trusted []*federation.Document
-	if d, err := trustedDocument(cmd); err != nil {
+	if d, err := trustedDocument(opts.federation); err != nil {
 		return err
 	} else if d != nil {
 		trusted = append(trusted, d)
 	}
 	if bootstrap.IsUnused(home) {
-		if err := makeHomeFor(cmd, from, home); err != nil {
+		if err := opts.makeHomeFor(cmd, from, home); err != nil {
 			return err
 		}
 	}
@@ -179,7 +199,7 @@ What the region recorded after that is not in the backup.
 If the region still runs:   bizra node --home %s --join %s
 If all its voters are lost: bizra region recover --home %s --backup %s --operator-key %s
 `, r.Region, r.Federation, r.Entries, describe.LogTime(r.LogTime), format.Shell(home), voterAddress(report.Document, r.Region), format.Shell(home), format.Shell(args[0]),
-		format.Shell(cmp.Or(textFlag(cmd, "operator-key"), "FILE")))
+		format.Shell(cmp.Or(opts.operatorKey, "FILE")))
 }
 
 // noteContents says how many texts a backup has, and what is damaged.
@@ -205,13 +225,13 @@ func voterAddress(d *federation.Document, region string) string {
 }
 
 // makeHomeFor invites a new member to the region of a backup, and creates its home.
-func makeHomeFor(cmd *cobra.Command, from backup.Dir, home string) error {
-	operator, err := openKey(cmd, "operator-key", "name the key file of an operator of the region, who invites the new node")
+func (opts *restoreOptions) makeHomeFor(cmd *cobra.Command, from backup.Dir, home string) error {
+	operator, err := openKey("operator-key", opts.operatorKey, "name the key file of an operator of the region, who invites the new node")
 	if err != nil {
 		return err
 	}
 
-	d, err := trustedDocument(cmd)
+	d, err := trustedDocument(opts.federation)
 	if d == nil && err == nil {
 		note(cmd, "without --federation, restore trusts the document in the backup, so it would not notice a forged backup")
 		d, err = from.Document(cmd.Context())

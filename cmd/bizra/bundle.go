@@ -29,7 +29,21 @@ const (
 	waitMax         = 24 * time.Hour
 )
 
+type bundleOptions struct {
+	clientOptions
+
+	session string
+	call    string
+	out     string
+	texts   bool
+	wait    bool
+	root    bool
+	backup  string
+	timeout time.Duration
+}
+
 func newBundleCommand() *cobra.Command {
+	opts := &bundleOptions{}
 	c := &cobra.Command{
 		Use:   "bundle DIGEST|--call N|--session ID",
 		Short: "Save a proof, or the state of a session, to check it offline",
@@ -55,7 +69,7 @@ document. With --session, it proves the session's last entry. It also proves the
   bizra bundle --session build-17 > session.json
   bizra verify bundle.json --federation federation.json`,
 		Args: func(cmd *cobra.Command, args []string) error {
-			switch session, call := cmd.Flags().Changed("session"), cmd.Flags().Changed("call"); {
+			switch session, call := isGiven(cmd, "session"), isGiven(cmd, "call"); {
 			case len(args) > 1, len(args) == 1 && (session || call), session && call:
 				return usagef("%s takes one digest, or --session, or --call", cmd.CommandPath())
 			case len(args) == 0 && !session && !call:
@@ -65,7 +79,7 @@ document. With --session, it proves the session's last entry. It also proves the
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			text, err := getBundle(cmd, args)
+			text, err := opts.getBundle(cmd, args)
 			if err != nil {
 				return err
 			}
@@ -74,13 +88,13 @@ document. With --session, it proves the session's last entry. It also proves the
 			if err != nil {
 				return fmt.Errorf("the node sent an invalid bundle: %w", err)
 			}
-			if boolFlag(cmd, "texts") {
-				if text, err = withTexts(cmd, b); err != nil {
+			if opts.texts {
+				if text, err = opts.withTexts(cmd, b); err != nil {
 					return err
 				}
 			}
 
-			path := textFlag(cmd, "out")
+			path := opts.out
 			text = append(bytes.TrimSpace(text), '\n')
 			if path == "" || path == "-" {
 				_, err := cmd.OutOrStdout().Write(text)
@@ -90,7 +104,7 @@ document. With --session, it proves the session's last entry. It also proves the
 				return fmt.Errorf("write the bundle: %w", err)
 			}
 
-			commands, warning := checkCommands(cmd, path)
+			commands, warning := opts.checkCommands(cmd, path)
 			if len(b.Anchors) > 0 {
 				levels, err := b.Chain().Path()
 				if err != nil {
@@ -105,38 +119,38 @@ document. With --session, it proves the session's last entry. It also proves the
 			return nil
 		},
 	}
-	readFlags(c)
-	c.Flags().String("session", "", "save the state of this session instead of a proof")
-	c.Flags().String("call", "", "save the proof of this call of \"bizra log\"")
-	addBackupFlag(c)
-	c.Flags().String("out", "", "file to write (default: standard output)")
-	c.Flags().Bool("texts", false, "add the texts of the proof")
-	c.Flags().String("key", "", "key file of the agent that signed the entry (default: the keys of this machine's agents)")
-	addTokenFlag(c)
-	c.Flags().Bool("wait", false, "wait until a certificate covers the entry")
-	c.Flags().Bool("root", false, "wait until the entry has reached the root of the tree, and add the anchors")
-	addWaitTimeout(c)
+	opts.addReadFlags(c)
+	c.Flags().StringVar(&opts.session, "session", "", "save the state of this session instead of a proof")
+	c.Flags().StringVar(&opts.call, "call", "", "save the proof of this call of \"bizra log\"")
+	addBackupFlag(c, &opts.backup)
+	c.Flags().StringVar(&opts.out, "out", "", "file to write (default: standard output)")
+	c.Flags().BoolVar(&opts.texts, "texts", false, "add the texts of the proof")
+	c.Flags().StringVar(&opts.key, "key", "", "key file of the agent that signed the entry (default: the keys of this machine's agents)")
+	opts.addTokenFlag(c)
+	c.Flags().BoolVar(&opts.wait, "wait", false, "wait until a certificate covers the entry")
+	c.Flags().BoolVar(&opts.root, "root", false, "wait until the entry has reached the root of the tree, and add the anchors")
+	addWaitTimeout(c, &opts.timeout)
 	return c
 }
 
 // checkCommands returns the commands that check a saved bundle against the federation document of its source.
-func checkCommands(cmd *cobra.Command, path string) (commands []string, warning string) {
+func (opts *bundleOptions) checkCommands(cmd *cobra.Command, path string) (commands []string, warning string) {
 	var doc *federation.Document // stays nil after an error, which only makes the advice less precise
-	if from := textFlag(cmd, "backup"); from != "" {
+	if from := opts.backup; from != "" {
 		doc, _ = backup.Dir(from).Document(cmd.Context())
 		if doc != nil && findDocument(doc) == "" {
 			return []string{
 				"bizra verify " + format.Shell(path) + " --federation " + format.Path(backup.Dir(from).DocumentPath(doc)),
 			}, sameSource
 		}
-	} else if c, err := dial(cmd, -1); err == nil {
+	} else if c, err := opts.dial(cmd, -1); err == nil {
 		doc, _, _ = operate.InForce(cmd.Context(), c)
 	}
 
-	return verifyCommands(path, doc, nodeOption(cmd))
+	return verifyCommands(path, doc, opts.nodeOption())
 }
 
-func withTexts(cmd *cobra.Command, b *certificate.Bundle) ([]byte, error) {
+func (opts *bundleOptions) withTexts(cmd *cobra.Command, b *certificate.Bundle) ([]byte, error) {
 	e, err := fsm.ParseEntry(b.Entry.Data)
 	if err != nil {
 		return nil, fmt.Errorf("read the entry in the bundle: %w", err)
@@ -145,11 +159,11 @@ func withTexts(cmd *cobra.Command, b *certificate.Bundle) ([]byte, error) {
 		return nil, errors.New("the entry in the bundle has no proof, and so no texts: leave out --texts")
 	}
 
-	c, err := dial(cmd, readRetriesMax)
+	c, err := opts.dial(cmd, readRetriesMax)
 	if err != nil {
 		return nil, err
 	}
-	if b.Texts, err = c.Texts(cmd.Context(), fmt.Sprintf("%x", e.Envelope.Digest()), tokenOf(cmd)); err != nil {
+	if b.Texts, err = c.Texts(cmd.Context(), fmt.Sprintf("%x", e.Envelope.Digest()), opts.token); err != nil {
 		return nil, err
 	}
 	if len(b.Texts) == 0 {
@@ -158,39 +172,48 @@ func withTexts(cmd *cobra.Command, b *certificate.Bundle) ([]byte, error) {
 	return b.Marshal()
 }
 
-func addWaitTimeout(c *cobra.Command) {
-	restrict(c, "timeout", c.Flags().Duration("timeout", waitDefault, "how long to wait; for the root, "+waitRootDefault.String()+" unless it is given"), fmt.Sprintf("it must be above 0 and at most %v", waitMax), between(1, waitMax))
+func addWaitTimeout(c *cobra.Command, timeout *time.Duration) {
+	c.Flags().DurationVar(timeout, "timeout", waitDefault, "how long to wait; for the root, "+waitRootDefault.String()+" unless it is given")
+	restrict(c, "timeout", timeout, fmt.Sprintf("it must be above 0 and at most %v", waitMax), between(1, waitMax))
+}
+
+// waitOptions say which finality a command waits for, and how long.
+type waitOptions struct {
+	wait    string
+	timeout time.Duration
 }
 
 // addWaitFlags adds the flags for commands that submit proofs.
-func addWaitFlags(c *cobra.Command) {
-	restrict(c, "wait", c.Flags().String("wait", client.FinalityCommitted, "what to wait for: committed (on a majority of the region's disks), attested (checked and signed by a quorum of the regions) or root (anchored up to the root of the tree)"),
+func (opts *waitOptions) addWaitFlags(c *cobra.Command) {
+	c.Flags().StringVar(&opts.wait, "wait", client.FinalityCommitted, "what to wait for: committed (on a majority of the region's disks), attested (checked and signed by a quorum of the regions) or root (anchored up to the root of the tree)")
+	restrict(c, "wait", &opts.wait,
 		"it must be committed, attested or root", oneOf(client.FinalityCommitted, client.FinalityAttested, client.FinalityRoot))
-	addWaitTimeout(c)
+	addWaitTimeout(c, &opts.timeout)
 }
 
 // waiting says what a command waits for.
 type waiting struct {
 	finality string
 	timeout  time.Duration
-	node     string // see [nodeOption]
+	node     string // see [clientOptions.nodeOption]
 	failed   error  // why the finality was not reached; there is no waiting after that
 }
 
-func waitOf(cmd *cobra.Command) *waiting {
-	finality := textFlag(cmd, "wait")
+// waiting returns what the command waits for. node is the option --node for suggested commands, or "".
+func (opts *waitOptions) waiting(cmd *cobra.Command, node string) *waiting {
+	finality := opts.wait
 	return &waiting{
 		finality: finality,
-		timeout:  waitTimeout(cmd, finality == client.FinalityRoot),
-		node:     nodeOption(cmd),
+		timeout:  waitTimeout(cmd, opts.timeout, finality == client.FinalityRoot),
+		node:     node,
 	}
 }
 
-func waitTimeout(cmd *cobra.Command, root bool) time.Duration {
-	if root && !cmd.Flags().Changed("timeout") {
+func waitTimeout(cmd *cobra.Command, timeout time.Duration, root bool) time.Duration {
+	if root && !isGiven(cmd, "timeout") {
 		return waitRootDefault
 	}
-	return durationFlag(cmd, "timeout")
+	return timeout
 }
 
 // waits reports whether the command waits for more than the commit.
@@ -223,22 +246,22 @@ func (w *waiting) await(ctx context.Context, c *client.Client, r *client.Receipt
 	return cmp.Or(later, r)
 }
 
-func getBundle(cmd *cobra.Command, args []string) ([]byte, error) {
-	if from := textFlag(cmd, "backup"); from != "" {
-		if len(args) == 0 || cmd.Flags().Changed("texts") || cmd.Flags().Changed("wait") || cmd.Flags().Changed("root") {
+func (opts *bundleOptions) getBundle(cmd *cobra.Command, args []string) ([]byte, error) {
+	if from := opts.backup; from != "" {
+		if len(args) == 0 || isGiven(cmd, "texts") || isGiven(cmd, "wait") || isGiven(cmd, "root") {
 			return nil, usagef("--backup: a backup has only bundles of proofs: name a digest, and leave out --call, --session, --root, --texts and --wait")
 		}
 		return backup.Dir(from).Bundle(cmd.Context(), args[0])
 	}
 
-	root := boolFlag(cmd, "root")
-	wait := root || boolFlag(cmd, "wait")
-	ctx, cancel := patiently(cmd, waitTimeout(cmd, root))
+	root := opts.root
+	wait := root || opts.wait
+	ctx, cancel := patiently(cmd, waitTimeout(cmd, opts.timeout, root))
 	defer cancel()
 
 	advice := "check the digest and --node. Some refused proofs get no entry; their receipt has no index"
-	if cmd.Flags().Changed("call") {
-		digest, err := proofOfCall(ctx, cmd, textFlag(cmd, "call"), wait)
+	if isGiven(cmd, "call") {
+		digest, err := opts.proofOfCall(ctx, cmd, opts.call, wait)
 		if err != nil {
 			return nil, err
 		}
@@ -246,7 +269,7 @@ func getBundle(cmd *cobra.Command, args []string) ([]byte, error) {
 		advice = "the call is in another ledger, such as this machine's own from before `bizra join`, which `bizra join --leave` opens again"
 	}
 
-	c, err := dial(cmd, readRetriesMax)
+	c, err := opts.dial(cmd, readRetriesMax)
 	if err != nil {
 		return nil, err
 	}
@@ -259,7 +282,7 @@ func getBundle(cmd *cobra.Command, args []string) ([]byte, error) {
 	}
 
 	var text []byte
-	if session := textFlag(cmd, "session"); len(args) == 0 {
+	if session := opts.session; len(args) == 0 {
 		text, err = ofSession(ctx, session, wait)
 		err = notFound(session, err)
 	} else {
@@ -277,8 +300,8 @@ func getBundle(cmd *cobra.Command, args []string) ([]byte, error) {
 }
 
 // proofOfCall returns the digest of a call's proof. With wait, it waits while the call is in the outbox.
-func proofOfCall(ctx context.Context, cmd *cobra.Command, name string, wait bool) (string, error) {
-	from, err := callsWith(cmd, name)
+func (opts *bundleOptions) proofOfCall(ctx context.Context, cmd *cobra.Command, name string, wait bool) (string, error) {
+	from, err := opts.callsWith(cmd, name)
 	if err != nil {
 		return "", err
 	}

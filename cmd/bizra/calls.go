@@ -22,21 +22,21 @@ type calls interface {
 }
 
 // openCalls connects to the node that the user named. Without one, it returns the calls of this machine.
-func openCalls(cmd *cobra.Command) (calls, error) {
-	if len(namedNodes(cmd)) == 0 {
+func (opts *clientOptions) openCalls(cmd *cobra.Command) (calls, error) {
+	if len(opts.namedNodes()) == 0 {
 		return openLocalCalls()
 	}
-	c, err := dial(cmd, readRetriesMax)
+	c, err := opts.dial(cmd, readRetriesMax)
 	if err != nil {
 		return nil, err
 	}
-	return nodeCalls{c.Calls(tokenOf(cmd))}, nil
+	return nodeCalls{c.Calls(opts.token)}, nil
 }
 
 // withCalls returns the RunE of a command that reads calls.
-func withCalls(run func(cmd *cobra.Command, from calls, args []string) error) func(*cobra.Command, []string) error {
+func (opts *clientOptions) withCalls(run func(cmd *cobra.Command, from calls, args []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
-		from, err := openCalls(cmd)
+		from, err := opts.openCalls(cmd)
 		if err != nil {
 			return err
 		}
@@ -45,15 +45,15 @@ func withCalls(run func(cmd *cobra.Command, from calls, args []string) error) fu
 }
 
 // addCallSource adds the flags of a command that reads calls.
-func addCallSource(c *cobra.Command) {
-	addNodeFlag(c)
+func (opts *clientOptions) addCallSource(c *cobra.Command) {
+	opts.addNodeFlag(c)
 	c.Flags().Lookup("node").Usage = "URL of a node whose region's calls you want, or of several, separated by commas (default: $BIZRA_NODE, else the calls of this machine)"
-	addTokenFlag(c)
+	opts.addTokenFlag(c)
 }
 
 // regionOf returns a client for the region that has the proofs of the calls. It does not retry.
-func regionOf(cmd *cobra.Command, from calls) (*client.Client, error) {
-	if l, ok := from.(*calllog.Log); ok && len(namedNodes(cmd)) == 0 {
+func (opts *clientOptions) regionOf(cmd *cobra.Command, from calls) (*client.Client, error) {
+	if l, ok := from.(*calllog.Log); ok && len(opts.namedNodes()) == 0 {
 		return l.Governor.Connect(client.Config{
 			RetriesMax:     -1,
 			AttemptTimeout: reachTimeout,
@@ -61,7 +61,7 @@ func regionOf(cmd *cobra.Command, from calls) (*client.Client, error) {
 			Token:          os.Getenv(tokenVariable),
 		}), nil
 	}
-	return dial(cmd, 0)
+	return opts.dial(cmd, 0)
 }
 
 // openLocalCalls returns the calls of this machine's agents.

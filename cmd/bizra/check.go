@@ -15,7 +15,12 @@ import (
 	"github.com/bizra/bizra/service/userdir"
 )
 
+type checkOptions struct {
+	constitution string
+}
+
 func newCheckCommand() *cobra.Command {
+	opts := &checkOptions{}
 	c := &cobra.Command{
 		Use:   "check COMMAND",
 		Short: "Show what bizra would decide about a command of an agent",
@@ -27,9 +32,9 @@ Exit codes: 0 allowed, 3 stopped, or a person must decide.`,
 		Example: `  bizra check 'rm -rf ~/Documents'
   bizra check 'git push --force origin main'
   bizra check --constitution policy.yaml 'dropdb shop'`,
-		RunE: runCheck,
+		RunE: opts.run,
 	}
-	c.Flags().String("constitution", "", "constitution to use (file; default: the one in force)")
+	c.Flags().StringVar(&opts.constitution, "constitution", "", "constitution to use (file; default: the one in force)")
 	c.SetFlagErrorFunc(func(_ *cobra.Command, err error) error {
 		return usagef("%w; put the command that you want to check in quotes, as in: bizra check 'git push --force'",
 			err)
@@ -40,13 +45,13 @@ Exit codes: 0 allowed, 3 stopped, or a person must decide.`,
 // errNotAllowed makes a command exit with the code for a refusal. The details are printed already.
 var errNotAllowed = fmt.Errorf("%w by the rules", errRefused)
 
-func runCheck(cmd *cobra.Command, args []string) error {
+func (opts *checkOptions) run(cmd *cobra.Command, args []string) error {
 	folder, err := os.Getwd()
 	if err != nil {
 		return err
 	}
 
-	policy, err := chosenPolicy(cmd, policyHere)
+	policy, err := chosenPolicy(cmd, opts.constitution, policyHere)
 	if err != nil {
 		return err
 	}
@@ -90,8 +95,7 @@ func writeCheck(w io.Writer, j *govern.Judgment) {
 }
 
 // chosenPolicy returns the policy of the constitution in --constitution. Without the flag, it calls otherwise.
-func chosenPolicy(cmd *cobra.Command, otherwise func() (*govern.Policy, error)) (*govern.Policy, error) {
-	path := textFlag(cmd, "constitution")
+func chosenPolicy(cmd *cobra.Command, path string, otherwise func() (*govern.Policy, error)) (*govern.Policy, error) {
 	if path == "" {
 		return otherwise()
 	}

@@ -27,7 +27,15 @@ These commands ask a node of the parent's region.`,
 		newChildAddCommand(), newChildRemoveCommand(), newChildListCommand())
 }
 
+type childAddOptions struct {
+	clientOptions
+	operatorOptions
+
+	name string
+}
+
 func newChildAddCommand() *cobra.Command {
+	opts := &childAddOptions{}
 	c := &cobra.Command{
 		Use:   "add DOCUMENT --operator-key FILE",
 		Short: "Register a federation as a child",
@@ -38,20 +46,22 @@ name, so compare its digest with the child's operators first: "bizra federation 
 The child sends its later documents by itself. A region never uses a name twice, not even after "bizra child remove".`,
 		Example: `  bizra child add shop/federation.json --operator-key operators/eu.key --node https://eu1.example.org:8420
   bizra child add shop/federation.json --name shop-2 --operator-key operators/eu.key`,
-		RunE: onNode(runChildAdd),
+		RunE: opts.onNode(opts.run),
 	}
-	addChangeFlags(c)
-	restrict(c, "name", c.Flags().String("name", "", "name of the child in this region (default: the name of its federation)"), "it must have 1 to 63 of a-z, 0-9, '.' and '-'", federation.IsName)
+	opts.addNodeFlag(c)
+	opts.addChangeFlags(c)
+	c.Flags().StringVar(&opts.name, "name", "", "name of the child in this region (default: the name of its federation)")
+	restrict(c, "name", &opts.name, "it must have 1 to 63 of a-z, 0-9, '.' and '-'", federation.IsName)
 	return c
 }
 
-func runChildAdd(cmd *cobra.Command, c *client.Client, args []string) error {
+func (opts *childAddOptions) run(cmd *cobra.Command, c *client.Client, args []string) error {
 	doc, err := userfile.ReadDocument(args[0])
 	if err != nil {
 		return err
 	}
 
-	name := cmp.Or(textFlag(cmd, "name"), doc.Name)
+	name := cmp.Or(opts.name, doc.Name)
 	register, err := operate.RegisterChild(name, doc)
 	if err != nil {
 		return err
@@ -59,11 +69,11 @@ func runChildAdd(cmd *cobra.Command, c *client.Client, args []string) error {
 	if !asJSON(cmd) {
 		note(cmd, "Version %d of federation %s has this digest. Its operators must get the same from `bizra federation show`:\n  %x", doc.Version, doc.Name, doc.Digest())
 	}
-	if err := asOperator(cmd, c, register, "child %s is registered", name); err != nil || asJSON(cmd) {
+	if err := opts.asOperator(cmd, c, register, "child %s is registered", name); err != nil || asJSON(cmd) {
 		return err
 	}
 
-	urls := must(targets(cmd)) // dial has checked them
+	urls := must(opts.targets()) // dial has checked them
 	for i, url := range urls {
 		if !strings.HasPrefix(url, "http") { // a socket or a multiaddr
 			urls[i] = "URL-OF-A-NODE"
@@ -79,29 +89,37 @@ func runChildAdd(cmd *cobra.Command, c *client.Client, args []string) error {
 	return err
 }
 
+type childRemoveOptions struct {
+	clientOptions
+	operatorOptions
+}
+
 func newChildRemoveCommand() *cobra.Command {
+	opts := &childRemoveOptions{}
 	c := &cobra.Command{
 		Use:     "remove NAME --operator-key FILE",
 		Short:   "Refuse the anchors of a child, for good",
 		Args:    takes("the name of a child"),
 		Long:    `remove cannot be undone, and the name stays taken. The child goes on by itself. Bundles through its earlier anchors stay valid.`,
 		Example: "  bizra child remove shop --operator-key operators/eu.key",
-		RunE: onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
-			return asOperator(cmd, c, operate.RemoveChild(args[0]), "child %s is removed", args[0])
+		RunE: opts.onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
+			return opts.asOperator(cmd, c, operate.RemoveChild(args[0]), "child %s is removed", args[0])
 		}),
 	}
 
-	addChangeFlags(c)
+	opts.addNodeFlag(c)
+	opts.addChangeFlags(c)
 	return c
 }
 
 func newChildListCommand() *cobra.Command {
-	return readFlags(&cobra.Command{
+	opts := &clientOptions{}
+	return opts.addReadFlags(&cobra.Command{
 		Use:     "list",
 		Short:   "List the children of a region, with their last anchors",
 		Args:    takes(),
 		Example: "  bizra child list\n  bizra child list --json   # with the anchor of each region",
-		RunE:    shows((*client.Client).TreeSummary, printChildren),
+		RunE:    shows(opts, (*client.Client).TreeSummary, printChildren),
 	})
 }
 

@@ -14,9 +14,9 @@ import (
 )
 
 // onNode returns the RunE of a command that uses a node.
-func onNode(run func(cmd *cobra.Command, c *client.Client, args []string) error) func(*cobra.Command, []string) error {
+func (opts *clientOptions) onNode(run func(cmd *cobra.Command, c *client.Client, args []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
-		c, err := dial(cmd, readRetriesMax)
+		c, err := opts.dial(cmd, readRetriesMax)
 		if err != nil {
 			return err
 		}
@@ -26,9 +26,10 @@ func onNode(run func(cmd *cobra.Command, c *client.Client, args []string) error)
 
 // reads returns the RunE of a command that reads something from a node and prints it.
 func reads[T any](
+	node *clientOptions,
 	read func(cmd *cobra.Command, c *client.Client, args []string) (T, error), table func(io.Writer, T),
 ) func(*cobra.Command, []string) error {
-	return onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
+	return node.onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
 		v, err := read(cmd, c, args)
 		if err != nil {
 			return err
@@ -39,33 +40,36 @@ func reads[T any](
 
 // shows is reads for a client method without parameters.
 func shows[T any](
-	read func(*client.Client, context.Context) (T, error), table func(io.Writer, T),
+	node *clientOptions, read func(*client.Client, context.Context) (T, error), table func(io.Writer, T),
 ) func(*cobra.Command, []string) error {
-	return reads(func(cmd *cobra.Command, c *client.Client, _ []string) (T, error) { return read(c, cmd.Context()) }, table)
+	return reads(node, func(cmd *cobra.Command, c *client.Client, _ []string) (T, error) {
+		return read(c, cmd.Context())
+	}, table)
 }
 
-func readFlags(c *cobra.Command) *cobra.Command {
-	addNodeFlag(c)
-	c.Flags().Bool("stale", false, "read the node's own data, which may be old, without asking the region's leader")
+func (opts *clientOptions) addReadFlags(c *cobra.Command) *cobra.Command {
+	opts.addNodeFlag(c)
+	c.Flags().BoolVar(&opts.stale, "stale", false, "read the node's own data, which may be old, without asking the region's leader")
 	return c
 }
 
 // addPageFlags adds the flags of a list. Without --limit, the command reads all pages.
-func addPageFlags(c *cobra.Command) {
-	addLimitFlag(c, fmt.Sprintf("maximum number to print, 1 to %d (default: all)", client.PageItemsMax))
+func addPageFlags(c *cobra.Command, limit *int) {
+	addLimitFlag(c, limit, fmt.Sprintf("maximum number to print, 1 to %d (default: all)", client.PageItemsMax))
 }
 
-func addLimitFlag(c *cobra.Command, usage string) {
-	restrict(c, "limit", c.Flags().Int("limit", 0, usage), fmt.Sprintf("it must be from 1 to %d", client.PageItemsMax), between(0, client.PageItemsMax))
+func addLimitFlag(c *cobra.Command, limit *int, usage string) {
+	c.Flags().IntVar(limit, "limit", 0, usage)
+	restrict(c, "limit", limit, fmt.Sprintf("it must be from 1 to %d", client.PageItemsMax), between(0, client.PageItemsMax))
 }
 
 // eachPage reads the page that begins at a cursor. Without --limit, it also reads the following pages, until read
 // returns the zero cursor.
 func eachPage[Cursor comparable](
-	cmd *cobra.Command, from Cursor, read func(from Cursor, limit int) (next Cursor, err error),
+	limit int, from Cursor, read func(from Cursor, limit int) (next Cursor, err error),
 ) (err error) {
 	var end Cursor
-	for limit := intFlag(cmd, "limit"); ; {
+	for {
 		from, err = read(from, limit)
 		if err != nil || limit > 0 || from == end {
 			return err

@@ -15,7 +15,12 @@ import (
 	"github.com/bizra/bizra/service/govern"
 )
 
+type constitutionTestOptions struct {
+	cases string
+}
+
 func newConstitutionTestCommand() *cobra.Command {
+	opts := &constitutionTestOptions{}
 	c := &cobra.Command{
 		Use:   "test FILE|- --cases DIR",
 		Short: "Test a constitution with a folder of cases",
@@ -32,9 +37,9 @@ lists the rules that decided no case, because no case would fail if you removed 
 The exit code is 1 if a decision is not the expected one.`,
 		Example: `  bizra constitution test policy.yaml --cases cases/
   bizra constitution default | bizra constitution test - --cases fsm/constitution/testdata/cases --json`,
-		RunE: runConstitutionTest,
+		RunE: opts.run,
 	}
-	neededFlag(c, "cases", "folder with the cases", "name the folder with the cases")
+	neededFlag(c, &opts.cases, "cases", "folder with the cases", "name the folder with the cases")
 	return c
 }
 
@@ -56,8 +61,8 @@ type failedCase struct {
 	Message string         `json:"message"`
 }
 
-func runConstitutionTest(cmd *cobra.Command, args []string) error {
-	dir := textFlag(cmd, "cases")
+func (opts *constitutionTestOptions) run(cmd *cobra.Command, args []string) error {
+	dir := opts.cases
 	law, err := readConstitution(cmd, args[0])
 	if err != nil {
 		return err

@@ -17,7 +17,12 @@ import (
 	"github.com/bizra/bizra/storage/userfile"
 )
 
+type constitutionExplainOptions struct {
+	scoreOptions
+}
+
 func newConstitutionExplainCommand() *cobra.Command {
+	opts := &constitutionExplainOptions{}
 	c := &cobra.Command{
 		Use: "explain FILE|- PROOF", Short: "Show what a constitution decides about a proof, and what would pass",
 		Args: takes("a constitution", "a proof"),
@@ -32,9 +37,9 @@ The exit code is 3 if the constitution refuses the proof.`,
 		Example: `  bizra constitution explain policy.yaml proof.json
   bizra constitution explain policy.yaml payload.json --snr 0.97 --json
   bizra submit --sign-only --key agent.key steps.ndjson | head -1 | bizra constitution explain policy.yaml -`,
-		RunE: runConstitutionExplain,
+		RunE: opts.run,
 	}
-	addScoreFlags(c)
+	opts.addScoreFlags(c)
 	return c
 }
 
@@ -52,7 +57,7 @@ type shownDecision struct {
 	ToPass     []string             `json:"to_pass"`
 }
 
-func runConstitutionExplain(cmd *cobra.Command, args []string) error {
+func (opts *constitutionExplainOptions) run(cmd *cobra.Command, args []string) error {
 	if args[0] == "-" && args[1] == "-" {
 		return usagef("only one of the two, the constitution or the proof, can come from standard input")
 	}
@@ -62,7 +67,7 @@ func runConstitutionExplain(cmd *cobra.Command, args []string) error {
 		return err
 	}
 
-	action, data, claims, err := readProof(cmd, args[1])
+	action, data, claims, err := opts.readProof(cmd, args[1])
 	if err != nil {
 		return err
 	}
@@ -97,7 +102,7 @@ func runConstitutionExplain(cmd *cobra.Command, args []string) error {
 }
 
 // readProof reads a signed envelope or a bare payload.
-func readProof(cmd *cobra.Command, path string) (action string, data pci.Value, claims gate.Claims, err error) {
+func (opts *constitutionExplainOptions) readProof(cmd *cobra.Command, path string) (action string, data pci.Value, claims gate.Claims, err error) {
 	text, err := readBounded(cmd, path, detached.SubmissionBytesMax, "proof", "name a file with a signed envelope or a bare payload, or - for standard input")
 	if err != nil {
 		return "", data, claims, err
@@ -107,8 +112,8 @@ func readProof(cmd *cobra.Command, path string) (action string, data pci.Value, 
 	}
 
 	action, data, claims, err = predict.ParseProof(text, gate.Claims{
-		Ihsan: floatFlag(cmd, "ihsan"),
-		SNR:   floatFlag(cmd, "snr"),
+		Ihsan: opts.ihsan,
+		SNR:   opts.snr,
 	})
 	if err != nil {
 		err = fmt.Errorf("%s: %w", path, err)

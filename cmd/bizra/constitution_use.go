@@ -17,7 +17,15 @@ import (
 	"github.com/bizra/bizra/service/userdir"
 )
 
+type constitutionUseOptions struct {
+	clientOptions
+	operatorOptions
+
+	yes bool
+}
+
 func newConstitutionUseCommand() *cobra.Command {
+	opts := &constitutionUseOptions{}
 	c := &cobra.Command{
 		Use: "use FILE", Short: "Put a constitution in force in your region", Args: takes("a constitution"),
 		Long: `use puts a constitution in force. Your region and the hooks of this machine decide by it from then on. You sign the change with
@@ -27,14 +35,15 @@ the key that approves calls. In a federation of several regions, the others must
 If rules that are in force are not in the file, the command lists them and asks you first.`,
 		Example: `  bizra constitution lint policy.yaml
   bizra constitution use policy.yaml`,
-		RunE: runConstitutionUse,
+		RunE: opts.run,
 	}
-	addChangeFlags(c)
-	c.Flags().Bool("yes", false, "do not ask about rules that end")
+	opts.addNodeFlag(c)
+	opts.addChangeFlags(c)
+	c.Flags().BoolVar(&opts.yes, "yes", false, "do not ask about rules that end")
 	return c
 }
 
-func runConstitutionUse(cmd *cobra.Command, args []string) error {
+func (opts *constitutionUseOptions) run(cmd *cobra.Command, args []string) error {
 	law, err := readConstitution(cmd, args[0])
 	if err != nil {
 		return err
@@ -45,19 +54,16 @@ func runConstitutionUse(cmd *cobra.Command, args []string) error {
 		return err
 	}
 
-	f := cmd.Flags().Lookup("operator-key")
-	own := f.Value.String() == "" && home != nil
+	own := opts.operatorKey == "" && home != nil
 	if own {
-		if err := f.Value.Set(home.ApproverPath()); err != nil {
-			return err
-		}
+		opts.operatorKey = home.ApproverPath()
 	}
 
-	c, was, err := dialForDocument(cmd)
+	c, was, err := opts.dialForDocument(cmd)
 	if err != nil {
 		return err
 	}
-	if public, kerr := keyfile.PublicKey(f.Value.String()); own && kerr == nil &&
+	if public, kerr := keyfile.PublicKey(opts.operatorKey); own && kerr == nil &&
 		!slices.ContainsFunc(was.Regions, func(r federation.Region) bool { return r.IsOperator(public) }) {
 		return fmt.Errorf("the operators of federation %s decide about its constitution, and you are not one of them: ask them, or name the key of one with --operator-key", was.Name)
 	}
@@ -72,14 +78,14 @@ func runConstitutionUse(cmd *cobra.Command, args []string) error {
 	}
 
 	law = &next.Constitution
-	if agreed, err := agreesToLose(cmd, args[0], noteLostRules(cmd, args[0], &was.Constitution, law)); err != nil || !agreed {
+	if agreed, err := agreesToLose(cmd, opts.yes, args[0], noteLostRules(cmd, args[0], &was.Constitution, law)); err != nil || !agreed {
 		return err
 	}
 	if law.PolicyHash() != hash {
 		note(cmd, "Your region keeps its setting limits.open_registration: %v, so its policy hash is not that of %s.", law.Limits.OpenRegistration, args[0])
 	}
 
-	key, err := propose(cmd, c, was, next)
+	key, err := opts.propose(cmd, c, was, next)
 	if err != nil || home == nil {
 		return err
 	}
@@ -92,11 +98,11 @@ func runConstitutionUse(cmd *cobra.Command, args []string) error {
 }
 
 // agreesToLose asks whether to go on if rules were lost. what names the cause.
-func agreesToLose(cmd *cobra.Command, what string, lost bool) (bool, error) {
+func agreesToLose(cmd *cobra.Command, yes bool, what string, lost bool) (bool, error) {
 	if !lost {
 		return true, nil
 	}
-	return agree(cmd, "Go on without these rules?", usagef("%s ends rules that are in force: confirm it with --yes",
+	return agree(cmd, yes, "Go on without these rules?", usagef("%s ends rules that are in force: confirm it with --yes",
 		what))
 }
 

@@ -28,7 +28,18 @@ const (
 	trafficPause = 5 * time.Second
 )
 
+type devOptions struct {
+	traffic bool
+	tree    bool
+	regions int
+	dir     string
+	http    string
+	voters  int
+	log     string
+}
+
 func newDevCommand() *cobra.Command {
+	opts := &devOptions{}
 	c := &cobra.Command{
 		Use: "dev", Short: "Try a cluster: run a federation of four regions on this machine", Args: takes(),
 		Long: `dev creates a federation, runs all its nodes in this process until you stop it, and prints commands to try. Each region is a Raft
@@ -44,30 +55,32 @@ this machine can read the entries, and any node on it can join as a member.`,
   bizra dev --traffic                            # with example agents
   bizra dev --tree                               # a parent and two children
   bizra dev --regions 1 --voters 1 --dir ./small`,
-		RunE: runDev,
+		RunE: opts.run,
 	}
-	c.Flags().Bool("traffic", false, "run example agents and a member for an hour, so that there is something to look at")
-	c.Flags().Bool("tree", false, "also run two child federations; a new parent then has one voter in each region, unless --voters is given")
-	restrict(c, "regions", c.Flags().Int("regions", 4, "number of regions; their names are a, b and so on"), "it must be from 1 to 26", between(1, dev.RegionsMax))
-	addVotersFlag(c, "number of voters of each region: 1, 3 or 5")
-	c.Flags().String("dir", "", "folder to keep the data in (default: ~/"+devDirInHome+")")
-	restrict(c, "http", c.Flags().String("http", "", "address of the first node's HTTP interface; the others take the next ports (default: "+daemon.HTTPDefault+", or the next free port)"),
+	c.Flags().BoolVar(&opts.traffic, "traffic", false, "run example agents and a member for an hour, so that there is something to look at")
+	c.Flags().BoolVar(&opts.tree, "tree", false, "also run two child federations; a new parent then has one voter in each region, unless --voters is given")
+	c.Flags().IntVar(&opts.regions, "regions", 4, "number of regions; their names are a, b and so on")
+	restrict(c, "regions", &opts.regions, "it must be from 1 to 26", between(1, dev.RegionsMax))
+	addVotersFlag(c, &opts.voters, "number of voters of each region: 1, 3 or 5")
+	c.Flags().StringVar(&opts.dir, "dir", "", "folder to keep the data in (default: ~/"+devDirInHome+")")
+	c.Flags().StringVar(&opts.http, "http", "", "address of the first node's HTTP interface; the others take the next ports (default: "+daemon.HTTPDefault+", or the next free port)")
+	restrict(c, "http", &opts.http,
 		"it must be HOST:PORT, such as "+daemon.HTTPDefault, func(address string) bool {
 			_, port, err := net.SplitHostPort(address)
 			_, perr := strconv.ParseUint(port, 10, 16)
 			return err == nil && perr == nil
 		})
-	addLogFlag(c, "error") // Raft's messages would hide the commands that the user tries
+	addLogFlag(c, &opts.log, "error") // Raft's messages would hide the commands that the user tries
 	return c
 }
 
-func runDev(cmd *cobra.Command, _ []string) (err error) {
+func (opts *devOptions) run(cmd *cobra.Command, _ []string) (err error) {
 	var level slog.LevelVar
-	level.Set(logLevel(cmd))
+	level.Set(logLevel(opts.log))
 	cfg := dev.Config{
-		Dir:     textFlag(cmd, "dir"),
-		HTTP:    textFlag(cmd, "http"),
-		Tree:    boolFlag(cmd, "tree"),
+		Dir:     opts.dir,
+		HTTP:    opts.http,
+		Tree:    opts.tree,
 		Version: programVersion(),
 		Log:     newLogger(cmd, &level),
 	}
@@ -82,7 +95,7 @@ func runDev(cmd *cobra.Command, _ []string) (err error) {
 	if cfg.Dir, err = filepath.Abs(cfg.Dir); err != nil { // the printed commands must work in any folder
 		return err
 	}
-	if cfg.Document, err = openDev(cmd, cfg.Dir); err != nil {
+	if cfg.Document, err = opts.openDev(cmd, cfg.Dir); err != nil {
 		return err
 	}
 	if !daemon.StaysHere(cfg.HTTP) {
@@ -94,7 +107,7 @@ func runDev(cmd *cobra.Command, _ []string) (err error) {
 		return err
 	}
 	defer func() {
-		if !cmd.Flags().Changed("log") {
+		if !isGiven(cmd, "log") {
 			level.Set(slog.LevelError + 1) // the nodes that still run would complain about those that have stopped
 		}
 		err = errors.Join(err, f.Close())
@@ -115,13 +128,13 @@ func runDev(cmd *cobra.Command, _ []string) (err error) {
 	case cfg.Tree:
 		err = greetTree(cmd, f)
 	default:
-		err = greet(cmd, f, cfg)
+		err = opts.greet(cmd, f, cfg)
 	}
 
 	if err != nil {
 		return err
 	}
-	if boolFlag(cmd, "traffic") {
+	if opts.traffic {
 		defer startTraffic(cmd, f)()
 	}
 	return untilStopped(cmd, func() { cfg.Log.Warn("SIGHUP has no effect: `bizra dev` has no configuration to reload") }, nodes...)
@@ -142,28 +155,30 @@ func startTraffic(cmd *cobra.Command, f *dev.Federation) (stop func()) {
 }
 
 // openDev opens the federation in a folder, and creates it if there is none.
-func openDev(cmd *cobra.Command, dir string) (*federation.Document, error) {
-	voters := intFlag(cmd, "voters")
-	if boolFlag(cmd, "tree") && !cmd.Flags().Changed("voters") {
+func (opts *devOptions) openDev(cmd *cobra.Command, dir string) (*federation.Document, error) {
+	voters := opts.voters
+	if opts.tree && !isGiven(cmd, "voters") {
 		voters = 1 // so that three federations are as light as one
 	}
 
-	doc, err := dev.Open(dir, intFlag(cmd, "regions"), voters)
+	doc, err := dev.Open(dir, opts.regions, voters)
 	if err != nil {
 		return nil, err
 	}
 
-	for flag, has := range map[string]int{"regions": len(doc.Regions), "voters": len(doc.Regions[0].Voters)} {
-		if f := cmd.Flags().Lookup(flag); f.Changed && f.Value.String() != strconv.Itoa(has) {
-			return nil, usagef("--%s %s: the federation in %s was created with %d: leave out the option, name a new folder with --dir, or delete this one", flag, f.Value, dir, has)
-		}
+	const differs = "--%s %d: the federation in %s was created with %d: leave out the option, name a new folder with --dir, or delete this one"
+	if has := len(doc.Regions); isGiven(cmd, "regions") && opts.regions != has {
+		return nil, usagef(differs, "regions", opts.regions, dir, has)
+	}
+	if has := len(doc.Regions[0].Voters); isGiven(cmd, "voters") && opts.voters != has {
+		return nil, usagef(differs, "voters", opts.voters, dir, has)
 	}
 
 	return doc, nil
 }
 
 // greet prints commands that work when they are pasted.
-func greet(cmd *cobra.Command, f *dev.Federation, cfg dev.Config) error {
+func (opts *devOptions) greet(cmd *cobra.Command, f *dev.Federation, cfg dev.Config) error {
 	session, err := f.FreeSession(cmd.Context())
 	if err != nil {
 		return err
@@ -179,7 +194,7 @@ func greet(cmd *cobra.Command, f *dev.Federation, cfg dev.Config) error {
 	if !daemon.StaysHere(cfg.HTTP) { // membership is closed
 		join = "bizra federation invite --operator-key " + file(bootstrap.DirOperators, "a.key")
 	}
-	if boolFlag(cmd, "traffic") {
+	if opts.traffic {
 		agents = "Example agents are at work, and a member is about to join: watch them at " + f.Nodes[0].HTTPAddress() + "/ledger and /network.\n" +
 			"The pages show everything, also what the agents sent, without a sign-in."
 	}

@@ -24,7 +24,16 @@ type finding = nodedoctor.Finding
 
 const stateOK, stateWarning, stateFault = nodedoctor.OK, nodedoctor.Warning, nodedoctor.Fault
 
+type doctorOptions struct {
+	clientOptions
+
+	cli    []string
+	config string
+	home   string
+}
+
 func newDoctorCommand() *cobra.Command {
+	opts := &doctorOptions{}
 	c := &cobra.Command{
 		Use:   "doctor [FOLDER]...",
 		Short: "Find out why agents are not guarded in a folder, or what is wrong with a node",
@@ -44,10 +53,10 @@ The exit code is 1 if something does not work, and 0 if there are only warnings 
   bizra doctor --config /etc/bizra/node.yaml
   bizra doctor --node https://eu1.example.org:8420`,
 		RunE: func(cmd *cobra.Command, folders []string) error {
-			check := checkFolders
-			named := cmd.Flags().Changed("config") || cmd.Flags().Changed("home") || cmd.Flags().Changed("node")
-			if named || len(namedNodes(cmd)) > 0 && len(folders) == 0 && !cmd.Flags().Changed("cli") {
-				check = checkNode
+			check := opts.checkFolders
+			named := isGiven(cmd, "config") || isGiven(cmd, "home") || opts.node != nil
+			if named || len(opts.namedNodes()) > 0 && len(folders) == 0 && !isGiven(cmd, "cli") {
+				check = opts.checkNode
 			}
 			findings, err := check(cmd, folders)
 			if err != nil {
@@ -56,10 +65,10 @@ The exit code is 1 if something does not work, and 0 if there are only warnings 
 			return report(cmd, findings)
 		},
 	}
-	c.Flags().StringSlice("cli", nil, "check only these: "+agentcli.Names())
-	c.Flags().String("config", "", "check the node with this configuration file")
-	c.Flags().String("home", "", "check the node with this home")
-	addNodeFlag(c)
+	c.Flags().StringSliceVar(&opts.cli, "cli", nil, "check only these: "+agentcli.Names())
+	c.Flags().StringVar(&opts.config, "config", "", "check the node with this configuration file")
+	c.Flags().StringVar(&opts.home, "home", "", "check the node with this home")
+	opts.addNodeFlag(c)
 	return c
 }
 
@@ -102,7 +111,7 @@ func writeFindings(w io.Writer, findings []finding) {
 }
 
 // checkFolders checks whether the agent CLIs run the hook in folders.
-func checkFolders(cmd *cobra.Command, folders []string) (findings []finding, err error) {
+func (opts *doctorOptions) checkFolders(cmd *cobra.Command, folders []string) (findings []finding, err error) {
 	dir, err := userdir.Find()
 	if err != nil {
 		return nil, err
@@ -111,8 +120,8 @@ func checkFolders(cmd *cobra.Command, folders []string) (findings []finding, err
 		folders = []string{"."}
 	}
 
-	names := listFlag(cmd, "cli")
-	checks, err := install.CheckFolders(cmd.Context(), installFor(cmd, dir), names, folders, func(cli, folder string) {
+	names := opts.cli
+	checks, err := install.CheckFolders(cmd.Context(), installFor(cmd, dir, mustAsk), names, folders, func(cli, folder string) {
 		note(cmd, "checking %s in %s; this can take up to %.0f s", cli, visible(format.Tilde(folder)), doctor.SessionTimeout.Seconds())
 	})
 	if err != nil {

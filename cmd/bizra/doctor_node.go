@@ -10,26 +10,27 @@ import (
 )
 
 // checkNode checks a node on this machine, or the node in --node.
-func checkNode(cmd *cobra.Command, folders []string) ([]doctor.Finding, error) {
+func (opts *doctorOptions) checkNode(cmd *cobra.Command, folders []string) ([]doctor.Finding, error) {
 	if len(folders) > 0 {
 		return nil, usagef("%s: folders are for a check of agent CLIs, not for a check of a node", folders[0])
 	}
-	if !cmd.Flags().Changed("node") && (cmd.Flags().Changed("config") || cmd.Flags().Changed("home")) {
+	if opts.node == nil && (isGiven(cmd, "config") || isGiven(cmd, "home")) {
 		given := nodeOptions(cmd)
-		for _, name := range []string{"config", "home"} {
-			if cmd.Flags().Changed(name) {
-				_ = given.Flags().Set(name, textFlag(cmd, name)) // any text is valid
-			}
+		if isGiven(cmd, "config") {
+			_ = given.Flags().Set("config", opts.config) // any text is valid
 		}
-		return doctor.Local(cmd.Context(), cmp.Or(textFlag(cmd, "config"), textFlag(cmd, "home")), given, os.Getenv(tokenVariable))
+		if isGiven(cmd, "home") {
+			_ = given.Flags().Set("home", opts.home)
+		}
+		return doctor.Local(cmd.Context(), cmp.Or(opts.config, opts.home), given, os.Getenv(tokenVariable))
 	}
 
-	nodes, err := targets(cmd)
+	nodes, err := opts.targets()
 	if err != nil {
 		return nil, err
 	}
 
-	to, err := dial(cmd, -1)
+	to, err := opts.dial(cmd, -1)
 	if err != nil {
 		return nil, err
 	}

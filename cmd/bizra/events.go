@@ -13,7 +13,17 @@ import (
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
+type eventsOptions struct {
+	clientOptions
+
+	from       int64
+	generation string
+	kind       []string
+	limit      int
+}
+
 func newEventsCommand() *cobra.Command {
+	opts := &eventsOptions{}
 	c := &cobra.Command{
 		Use: "events", Short: "Show what happens in a region, live", Args: takes(),
 		Long: `events prints a line for each new entry and each certificate, for alarms about regions, and when the node loses or regains contact
@@ -23,13 +33,15 @@ It runs until you interrupt it. If the connection breaks, it connects again and 
 restored, it says so, and continues with the first entry that may have changed.`,
 		Example: `  bizra events
   bizra events --from 0 --kind receipt --json`,
-		RunE: runEvents,
+		RunE: opts.run,
 	}
-	addNodeFlag(c)
-	restrict(c, "from", c.Flags().Int64("from", 0, "start with the entry of this index (default: only new events)"), "the first entry has index 0", atLeast[int64](0))
-	c.Flags().String("generation", "", "the generation to which --from belongs, as --json prints it (default: the present one)")
-	c.Flags().StringSlice("kind", nil, "print only these kinds: "+strings.Join(eventKinds(), ", ")+" (default: all)")
-	restrict(c, "limit", c.Flags().Int("limit", 0, "stop after this many events (default: never)"), "it must not be negative", atLeast(0))
+	opts.addNodeFlag(c)
+	c.Flags().Int64Var(&opts.from, "from", 0, "start with the entry of this index (default: only new events)")
+	restrict(c, "from", &opts.from, "the first entry has index 0", atLeast[int64](0))
+	c.Flags().StringVar(&opts.generation, "generation", "", "the generation to which --from belongs, as --json prints it (default: the present one)")
+	c.Flags().StringSliceVar(&opts.kind, "kind", nil, "print only these kinds: "+strings.Join(eventKinds(), ", ")+" (default: all)")
+	c.Flags().IntVar(&opts.limit, "limit", 0, "stop after this many events (default: never)")
+	restrict(c, "limit", &opts.limit, "it must not be negative", atLeast(0))
 	return c
 }
 
@@ -37,10 +49,10 @@ func eventKinds() []string {
 	return []string{client.EventReceipt, client.EventCertificate, client.EventLocal, client.EventAlarm}
 }
 
-func runEvents(cmd *cobra.Command, _ []string) error {
-	from := client.EventsFrom{Kinds: listFlag(cmd, "kind"), Generation: textFlag(cmd, "generation")}
-	if cmd.Flags().Changed("from") {
-		from.Index = new(int64Flag(cmd, "from"))
+func (opts *eventsOptions) run(cmd *cobra.Command, _ []string) error {
+	from := client.EventsFrom{Kinds: opts.kind, Generation: opts.generation}
+	if isGiven(cmd, "from") {
+		from.Index = new(opts.from)
 	}
 
 	for _, k := range from.Kinds {
@@ -49,13 +61,13 @@ func runEvents(cmd *cobra.Command, _ []string) error {
 		}
 	}
 
-	c, err := dial(cmd, submitRetriesMax)
+	c, err := opts.dial(cmd, submitRetriesMax)
 	if err != nil {
 		return err
 	}
 
 	out := cmd.OutOrStdout()
-	count := intFlag(cmd, "limit")
+	count := opts.limit
 	seen := 0
 	for event, err := range c.Events(cmd.Context(), from) {
 		if err != nil {

@@ -12,7 +12,12 @@ import (
 	"github.com/bizra/bizra/storage/otlp"
 )
 
+type hookExportOptions struct {
+	withoutCommands bool
+}
+
 func newHookExportCommand() *cobra.Command {
+	opts := &hookExportOptions{}
 	c := &cobra.Command{
 		Use: "export [URL|off]", Short: "Send what your agents do to an OpenTelemetry receiver, such as a SIEM",
 		Long: `export sends each call of your agents as a log record (OTLP/HTTP), with its command, folder, effects and decision. Secrets in commands are masked,
@@ -26,9 +31,9 @@ If the receiver needs a token, put it into OTEL_EXPORTER_OTLP_HEADERS before you
 		Example: `  bizra hook export https://collector.example:4318
   OTEL_EXPORTER_OTLP_HEADERS="authorization=Bearer%20$TOKEN" bizra hook export https://siem.example/otlp/v1/logs
   bizra hook export off`,
-		RunE: withHome(runHookExport),
+		RunE: withHome(opts.run),
 	}
-	c.Flags().Bool("without-commands", false, "send tools, effects and decisions, but not the text of calls")
+	c.Flags().BoolVar(&opts.withoutCommands, "without-commands", false, "send tools, effects and decisions, but not the text of calls")
 	return c
 }
 
@@ -38,7 +43,7 @@ type exportStatus struct {
 	Waiting int64  `json:"waiting"` // number of calls to send
 }
 
-func runHookExport(cmd *cobra.Command, g *govern.Governor, args []string) error {
+func (opts *hookExportOptions) run(cmd *cobra.Command, g *govern.Governor, args []string) error {
 	dir, err := userdir.FindToChange()
 	if err != nil {
 		return err
@@ -49,11 +54,11 @@ func runHookExport(cmd *cobra.Command, g *govern.Governor, args []string) error 
 	case args[0] == "": // the environment must not choose the receiver
 		err = usagef("name the receiver by its URL")
 	case args[0] == "off":
-		err = install.SetReceiver(cmd.Context(), installFor(cmd, dir), g, nil)
+		err = install.SetReceiver(cmd.Context(), installFor(cmd, dir, mustAsk), g, nil)
 	default:
 		to := otlp.ReceiverOf(otlp.Logs, args[0], os.Getenv)
-		to.WithoutCommands = boolFlag(cmd, "without-commands")
-		err = install.SetReceiver(cmd.Context(), installFor(cmd, dir), g, &to)
+		to.WithoutCommands = opts.withoutCommands
+		err = install.SetReceiver(cmd.Context(), installFor(cmd, dir, mustAsk), g, &to)
 	}
 
 	if err != nil {

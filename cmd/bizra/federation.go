@@ -21,8 +21,8 @@ func newFederationCommand() *cobra.Command {
 }
 
 // trustedDocument reads the document in --federation. Without the flag, it returns nil.
-func trustedDocument(cmd *cobra.Command) (*federation.Document, error) {
-	if path := textFlag(cmd, "federation"); path != "" {
+func trustedDocument(path string) (*federation.Document, error) {
+	if path != "" {
 		return userfile.ReadDocument(path)
 	}
 	return nil, nil //nolint:nilnil // the user trusts the node
@@ -62,7 +62,14 @@ func (s documentSummary) writeTo(w io.Writer) {
 	}
 }
 
+type federationShowOptions struct {
+	clientOptions
+
+	pin string
+}
+
 func newFederationShowCommand() *cobra.Command {
+	opts := &federationShowOptions{}
 	c := &cobra.Command{
 		Use:   "show [FILE]",
 		Short: "Show the content of a federation document",
@@ -77,13 +84,13 @@ The document lists the founding voters of each region. "bizra status" shows the 
 			if len(args) == 1 {
 				d, err = userfile.ReadDocument(args[0])
 			} else {
-				_, d, err = dialForDocument(cmd)
+				_, d, err = opts.dialForDocument(cmd)
 			}
 
 			if err != nil {
 				return err
 			}
-			if err := checkPin(cmd, d); err != nil {
+			if err := checkPin(opts.pin, d); err != nil {
 				return err
 			}
 			if asJSON(cmd) {
@@ -97,17 +104,17 @@ The document lists the founding voters of each region. "bizra status" shows the 
 			})
 		},
 	}
-	addNodeFlag(c)
-	addPinFlag(c)
+	opts.addNodeFlag(c)
+	addPinFlag(c, &opts.pin)
 	return c
 }
 
-func addPinFlag(c *cobra.Command) {
-	c.Flags().String("pin", "", "digest that the federation document must have, from a source that you trust")
+func addPinFlag(c *cobra.Command, pin *string) {
+	c.Flags().StringVar(pin, "pin", "", "digest that the federation document must have, from a source that you trust")
 }
 
-func checkPin(cmd *cobra.Command, d *federation.Document) error {
-	if got, pin := fmt.Sprintf("%x", d.Digest()), textFlag(cmd, "pin"); pin != "" && pin != got {
+func checkPin(pin string, d *federation.Document) error {
+	if got := fmt.Sprintf("%x", d.Digest()); pin != "" && pin != got {
 		return fmt.Errorf("this is not the document that you trust: its digest is %s, not %s", got, pin)
 	}
 	return nil

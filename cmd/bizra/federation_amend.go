@@ -17,7 +17,23 @@ import (
 	"github.com/bizra/bizra/storage/userfile"
 )
 
+type federationAmendOptions struct {
+	marketOptions
+
+	constitution    string
+	addOperator     []string
+	removeOperator  []string
+	operatorsNeeded int
+	recoveryKey     string
+	newKeys         string
+	retireNode      []string
+	removeRegion    string
+	region          string
+	out             string
+}
+
 func newFederationAmendCommand() *cobra.Command {
+	opts := &federationAmendOptions{}
 	c := &cobra.Command{
 		Use:   "amend FILE --out NEW",
 		Short: "Write the next version of a federation document",
@@ -36,43 +52,43 @@ The document in force is federation.json in the home of any node. To get it from
   bizra federation amend federation.json --add-operator 9d61b19d… --add-operator 51ab70e2… --operators-needed 2 --out federation-2.json
   bizra federation amend federation.json --retire-node eu-2 --out federation-2.json
   bizra federation amend federation.json --market-supply 1000000 --market-resource gpu=64@2.5 --out federation-2.json`,
-		RunE: runFederationAmend,
+		RunE: opts.run,
 	}
-	c.Flags().String("constitution", "", "`file` of the constitution in YAML, or - for standard input")
-	c.Flags().StringArray("add-operator", nil, "public `key` of an operator to add; may be repeated")
-	c.Flags().StringArray("remove-operator", nil, "public `key` of an operator to remove; may be repeated")
-	c.Flags().Int("operators-needed", 0, "how many operators must sign a change of the document or voters")
-	c.Flags().String("recovery-key", "", "public `key` that replaces lost or stolen operator keys")
-	c.Flags().String("new-keys", "", "`folder` for new keys; the region continues its ledger with them")
-	c.Flags().StringArray("retire-node", nil, "peer ID, key or founder's name of a `node` to shut out; may be repeated")
-	c.Flags().String("remove-region", "", "`name` of a region that leaves the federation")
-	c.Flags().String("region", "", "region whose operators, keys, nodes or market change (default: the only region)")
-	neededFlag(c, "out", "file to write; it must not exist", "name the file to write")
-	addMarketFlags(c)
+	c.Flags().StringVar(&opts.constitution, "constitution", "", "`file` of the constitution in YAML, or - for standard input")
+	c.Flags().StringArrayVar(&opts.addOperator, "add-operator", nil, "public `key` of an operator to add; may be repeated")
+	c.Flags().StringArrayVar(&opts.removeOperator, "remove-operator", nil, "public `key` of an operator to remove; may be repeated")
+	c.Flags().IntVar(&opts.operatorsNeeded, "operators-needed", 0, "how many operators must sign a change of the document or voters")
+	c.Flags().StringVar(&opts.recoveryKey, "recovery-key", "", "public `key` that replaces lost or stolen operator keys")
+	c.Flags().StringVar(&opts.newKeys, "new-keys", "", "`folder` for new keys; the region continues its ledger with them")
+	c.Flags().StringArrayVar(&opts.retireNode, "retire-node", nil, "peer ID, key or founder's name of a `node` to shut out; may be repeated")
+	c.Flags().StringVar(&opts.removeRegion, "remove-region", "", "`name` of a region that leaves the federation")
+	c.Flags().StringVar(&opts.region, "region", "", "region whose operators, keys, nodes or market change (default: the only region)")
+	neededFlag(c, &opts.out, "out", "file to write; it must not exist", "name the file to write")
+	opts.addMarketFlags(c)
 	return c
 }
 
-func runFederationAmend(cmd *cobra.Command, args []string) error {
-	out := textFlag(cmd, "out")
+func (opts *federationAmendOptions) run(cmd *cobra.Command, args []string) error {
+	out := opts.out
 	was, err := userfile.ReadDocument(args[0])
 	if err != nil {
 		return err
 	}
 
 	a := &bootstrap.Amendment{
-		RemoveRegion:    textFlag(cmd, "remove-region"),
-		Region:          textFlag(cmd, "region"),
-		AddOperators:    listFlag(cmd, "add-operator"),
-		RemoveOperators: listFlag(cmd, "remove-operator"),
-		OperatorsNeeded: intFlag(cmd, "operators-needed"),
-		RecoveryKey:     textFlag(cmd, "recovery-key"),
-		Retire:          listFlag(cmd, "retire-node"),
-		NewKeys:         textFlag(cmd, "new-keys"),
+		RemoveRegion:    opts.removeRegion,
+		Region:          opts.region,
+		AddOperators:    opts.addOperator,
+		RemoveOperators: opts.removeOperator,
+		OperatorsNeeded: opts.operatorsNeeded,
+		RecoveryKey:     opts.recoveryKey,
+		Retire:          opts.retireNode,
+		NewKeys:         opts.newKeys,
 	}
-	if a.Constitution, err = constitutionFlag(cmd, &was.Constitution); err != nil {
+	if a.Constitution, err = chosenConstitution(cmd, opts.constitution, &was.Constitution); err != nil {
 		return err
 	}
-	if a.Market, err = marketFlags(cmd); err != nil {
+	if a.Market, err = opts.marketChange(); err != nil {
 		return err
 	}
 
@@ -114,15 +130,21 @@ func runFederationAmend(cmd *cobra.Command, args []string) error {
 	})
 }
 
-func addMarketFlags(c *cobra.Command) {
-	addCreditsFlag(c, "market-supply", "total of `credits` in the region's market; together with --market-resource, it creates the market")
-	c.Flags().StringArray("market-resource", nil, "`NAME=UNITS@CREDITS`: a resource, its number of units, and the price of a free unit, such as gpu=64@2.5; may be repeated")
+// marketOptions describe a region's market.
+type marketOptions struct {
+	marketResource []string
+	marketSupply   string
 }
 
-// marketFlags reads the flags of [addMarketFlags]. It returns nil if there are none.
-func marketFlags(cmd *cobra.Command) (*bootstrap.MarketChange, error) {
-	supply, given := creditsFlag(cmd, "market-supply")
-	resources := listFlag(cmd, "market-resource")
+func (opts *marketOptions) addMarketFlags(c *cobra.Command) {
+	addCreditsFlag(c, &opts.marketSupply, "market-supply", "total of `credits` in the region's market; together with --market-resource, it creates the market")
+	c.Flags().StringArrayVar(&opts.marketResource, "market-resource", nil, "`NAME=UNITS@CREDITS`: a resource, its number of units, and the price of a free unit, such as gpu=64@2.5; may be repeated")
+}
+
+// marketChange reads the flags of [marketOptions.addMarketFlags]. It returns nil if there are none.
+func (opts *marketOptions) marketChange() (*bootstrap.MarketChange, error) {
+	supply, given := optionalCredits(opts.marketSupply)
+	resources := opts.marketResource
 	if !given && len(resources) == 0 {
 		return nil, nil //nolint:nilnil // nothing changes
 	}

@@ -13,7 +13,15 @@ import (
 	"github.com/bizra/bizra/storage/userfile"
 )
 
+type federationExtendOptions struct {
+	bootstrapOptions
+
+	replace bool
+	region  string
+}
+
 func newFederationExtendCommand() *cobra.Command {
+	opts := &federationExtendOptions{}
 	c := &cobra.Command{
 		Use:   "extend FILE --region NAME --out DIR",
 		Short: "Create a region that will join a federation",
@@ -27,24 +35,24 @@ With --replace, the new region replaces the one of the same name, and begins a n
 most of its disks, because the other regions count the replaced region as faulty.`,
 		Example: `  bizra federation extend federation.json --region ap --voters 3 --out ap --address ap-1=/dns4/ap1.example.org/tcp/4420
   bizra federation propose ap/federation.json --operator-key operators/eu.key   # an operator of another region`,
-		RunE: runFederationExtend,
+		RunE: opts.run,
 	}
-	neededFlag(c, "region", "name of the new region: a-z, 0-9, '.' and '-'", "name the new region")
-	addBootstrapFlags(c, "voters of the region: 1, 3 or 5")
-	c.Flags().Bool("replace", false, "replace the region of this name")
+	neededFlag(c, &opts.region, "region", "name of the new region: a-z, 0-9, '.' and '-'", "name the new region")
+	opts.addBootstrapFlags(c, "voters of the region: 1, 3 or 5")
+	c.Flags().BoolVar(&opts.replace, "replace", false, "replace the region of this name")
 	return c
 }
 
-func runFederationExtend(cmd *cobra.Command, args []string) error {
-	out := textFlag(cmd, "out")
-	name := textFlag(cmd, "region")
-	replace := boolFlag(cmd, "replace")
+func (opts *federationExtendOptions) run(cmd *cobra.Command, args []string) error {
+	out := opts.out
+	name := opts.region
+	replace := opts.replace
 	was, err := userfile.ReadDocument(args[0])
 	if err != nil {
 		return err
 	}
 
-	shape, err := shapeOf(cmd)
+	shape, err := opts.shape()
 	if err != nil {
 		return err
 	}

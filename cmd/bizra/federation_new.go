@@ -18,7 +18,18 @@ import (
 	"github.com/bizra/bizra/p2p"
 )
 
+type federationNewOptions struct {
+	bootstrapOptions
+	marketOptions
+
+	regions          []string
+	constitution     string
+	openRegistration bool
+	name             string
+}
+
 func newFederationNewCommand() *cobra.Command {
+	opts := &federationNewOptions{}
 	c := &cobra.Command{
 		Use:   "new --name NAME --regions A,B,… --out DIR",
 		Short: "Create a federation: its document, its keys, and a home for each node",
@@ -33,36 +44,46 @@ func newFederationNewCommand() *cobra.Command {
   bizra federation new --name agents --regions eu,us,ap,af --voters 3 --out agents \
       --address eu-1=/dns4/eu1.example.org/tcp/4420 --address eu-2=/dns4/eu2.example.org/tcp/4420
   bizra federation new --name demo --regions eu --operators 3 --operators-needed 2 --out demo`,
-		RunE: runFederationNew,
+		RunE: opts.run,
 	}
-	neededFlag(c, "name", "name of the federation: a-z, 0-9, '.' and '-'", "name the federation")
-	c.Flags().StringSlice("regions", nil, "names of the regions")
-	addBootstrapFlags(c, "voters of each region: 1, 3 or 5")
-	c.Flags().String("constitution", "", "`file` of the constitution in YAML; without it the default one")
-	c.Flags().Bool("open-registration", false, "register unknown agents with their first accepted proof, whatever the constitution says; only for demonstrations")
-	addMarketFlags(c)
+	neededFlag(c, &opts.name, "name", "name of the federation: a-z, 0-9, '.' and '-'", "name the federation")
+	c.Flags().StringSliceVar(&opts.regions, "regions", nil, "names of the regions")
+	opts.addBootstrapFlags(c, "voters of each region: 1, 3 or 5")
+	c.Flags().StringVar(&opts.constitution, "constitution", "", "`file` of the constitution in YAML; without it the default one")
+	c.Flags().BoolVar(&opts.openRegistration, "open-registration", false, "register unknown agents with their first accepted proof, whatever the constitution says; only for demonstrations")
+	opts.addMarketFlags(c)
 	return c
 }
 
+// bootstrapOptions describe new regions.
+type bootstrapOptions struct {
+	operators       int
+	operatorsNeeded int
+	address         []string
+	out             string
+	voters          int
+}
+
 // addBootstrapFlags adds the flags of a command that creates regions.
-func addBootstrapFlags(c *cobra.Command, votersUsage string) {
-	addVotersFlag(c, votersUsage)
-	c.Flags().Int("operators", 1, "number of operators of each region; each gets a key")
-	c.Flags().Int("operators-needed", 1, "how many operators of a region must sign a change of its document or voters")
-	neededFlag(c, "out", "folder to create; it must be empty or missing", "name the folder to create")
-	c.Flags().StringArray("address", nil, "NODE=MULTIADDR without /p2p, where a voter can be reached; may be repeated")
+func (opts *bootstrapOptions) addBootstrapFlags(c *cobra.Command, votersUsage string) {
+	addVotersFlag(c, &opts.voters, votersUsage)
+	c.Flags().IntVar(&opts.operators, "operators", 1, "number of operators of each region; each gets a key")
+	c.Flags().IntVar(&opts.operatorsNeeded, "operators-needed", 1, "how many operators of a region must sign a change of its document or voters")
+	neededFlag(c, &opts.out, "out", "folder to create; it must be empty or missing", "name the folder to create")
+	c.Flags().StringArrayVar(&opts.address, "address", nil, "NODE=MULTIADDR without /p2p, where a voter can be reached; may be repeated")
 }
 
-func addVotersFlag(c *cobra.Command, usage string) {
-	restrict(c, "voters", c.Flags().Int("voters", 3, usage), "a region starts with 1, 3 or 5 voters", oneOf(1, 3, 5))
+func addVotersFlag(c *cobra.Command, voters *int, usage string) {
+	c.Flags().IntVar(voters, "voters", 3, usage)
+	restrict(c, "voters", voters, "a region starts with 1, 3 or 5 voters", oneOf(1, 3, 5))
 }
 
-// shapeOf reads the flags of [addBootstrapFlags].
-func shapeOf(cmd *cobra.Command) (bootstrap.Shape, error) {
+// shape reads the flags of [bootstrapOptions.addBootstrapFlags].
+func (opts *bootstrapOptions) shape() (bootstrap.Shape, error) {
 	shape := bootstrap.Shape{
-		Voters:          intFlag(cmd, "voters"),
-		Operators:       intFlag(cmd, "operators"),
-		OperatorsNeeded: intFlag(cmd, "operators-needed"),
+		Voters:          opts.voters,
+		Operators:       opts.operators,
+		OperatorsNeeded: opts.operatorsNeeded,
 		Recovery:        true,
 		Addresses:       map[string][]string{},
 	}
@@ -70,7 +91,7 @@ func shapeOf(cmd *cobra.Command) (bootstrap.Shape, error) {
 		return shape, usagef("--operators %d --operators-needed %d: a region has 1 to %d operators, and cannot need more than it has", shape.Operators, shape.OperatorsNeeded, federation.OperatorsMax)
 	}
 
-	for _, text := range listFlag(cmd, "address") {
+	for _, text := range opts.address {
 		voter, address, ok := strings.Cut(text, "=")
 		if !ok {
 			return shape, usagef("--address %q: it must be NODE=MULTIADDR, such as eu-1=/ip4/192.0.2.1/tcp/4420", text)
@@ -84,9 +105,9 @@ func shapeOf(cmd *cobra.Command) (bootstrap.Shape, error) {
 	return shape, nil
 }
 
-func runFederationNew(cmd *cobra.Command, _ []string) error {
-	out := textFlag(cmd, "out")
-	f, err := plan(cmd)
+func (opts *federationNewOptions) run(cmd *cobra.Command, _ []string) error {
+	out := opts.out
+	f, err := opts.plan(cmd)
 	if err != nil {
 		return err
 	}
@@ -147,8 +168,8 @@ func writeStart(w io.Writer, f *bootstrap.Federation, homes []string) {
 }
 
 // plan creates the document and the keys, and checks them before anything is written.
-func plan(cmd *cobra.Command) (*bootstrap.Federation, error) {
-	regions := listFlag(cmd, "regions")
+func (opts *federationNewOptions) plan(cmd *cobra.Command) (*bootstrap.Federation, error) {
+	regions := opts.regions
 	if len(regions) == 0 {
 		return nil, usagef("--regions is missing: name at least one region, such as --regions eu")
 	}
@@ -163,29 +184,28 @@ func plan(cmd *cobra.Command) (*bootstrap.Federation, error) {
 		}
 	}
 
-	law, err := constitutionFlag(cmd, builtInConstitution())
+	law, err := chosenConstitution(cmd, opts.constitution, builtInConstitution())
 	if err != nil {
 		return nil, err
 	}
 
-	law.Limits.OpenRegistration = law.Limits.OpenRegistration || boolFlag(cmd, "open-registration")
-	change, err := marketFlags(cmd)
+	law.Limits.OpenRegistration = law.Limits.OpenRegistration || opts.openRegistration
+	change, err := opts.marketChange()
 	if err != nil {
 		return nil, err
 	}
 
-	shape, err := shapeOf(cmd)
+	shape, err := opts.shape()
 	if err != nil {
 		return nil, err
 	}
 
 	shape.Market = change.Apply(nil)
-	return bootstrap.New(textFlag(cmd, "name"), law, shape, regions...)
+	return bootstrap.New(opts.name, law, shape, regions...)
 }
 
-// constitutionFlag returns the constitution in --constitution, or was if there is none.
-func constitutionFlag(cmd *cobra.Command, was *constitution.Constitution) (*constitution.Constitution, error) {
-	path := textFlag(cmd, "constitution")
+// chosenConstitution returns the constitution in --constitution, or was if there is none.
+func chosenConstitution(cmd *cobra.Command, path string, was *constitution.Constitution) (*constitution.Constitution, error) {
 	if path == "" {
 		return was, nil
 	}

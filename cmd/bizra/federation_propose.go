@@ -16,7 +16,13 @@ import (
 	"github.com/bizra/bizra/storage/userfile"
 )
 
+type federationProposeOptions struct {
+	clientOptions
+	operatorOptions
+}
+
 func newFederationProposeCommand() *cobra.Command {
+	opts := &federationProposeOptions{}
 	c := &cobra.Command{
 		Use:   "propose FILE --operator-key FILE",
 		Short: "Propose the next version of the federation document",
@@ -34,20 +40,21 @@ Once the document is in force, proofs that were signed under the old policy hash
 cannot withdraw a document: amend it and propose the next version.`,
 		Example: `  bizra federation amend federation.json --constitution policy.yaml --out federation-2.json
   bizra federation propose federation-2.json --operator-key operators/eu.key`,
-		RunE: runFederationPropose,
+		RunE: opts.run,
 	}
-	addChangeFlags(c)
+	opts.addNodeFlag(c)
+	opts.addChangeFlags(c)
 	return c
 }
 
-func runFederationPropose(cmd *cobra.Command, args []string) error {
+func (opts *federationProposeOptions) run(cmd *cobra.Command, args []string) error {
 	path := args[0]
 	next, err := userfile.ReadDocument(path)
 	if err != nil {
 		return err
 	}
 
-	c, was, err := dialForDocument(cmd)
+	c, was, err := opts.dialForDocument(cmd)
 	if err != nil {
 		return err
 	}
@@ -65,7 +72,7 @@ func runFederationPropose(cmd *cobra.Command, args []string) error {
 		return fmt.Errorf("%s cannot be adopted: %w", path, err)
 	}
 
-	signed, _, err := cosigners(cmd)
+	signed, _, err := opts.cosigners()
 	if err != nil {
 		return err
 	}
@@ -78,7 +85,7 @@ func runFederationPropose(cmd *cobra.Command, args []string) error {
 		}
 	}
 
-	_, err = propose(cmd, c, was, next)
+	_, err = opts.propose(cmd, c, was, next)
 	return err
 }
 
@@ -88,8 +95,8 @@ func showChanges(cmd *cobra.Command, c *client.Client, was, next *federation.Doc
 }
 
 // dialForDocument connects to a node and returns the federation document of its region.
-func dialForDocument(cmd *cobra.Command) (*client.Client, *federation.Document, error) {
-	c, err := dialChecked(cmd)
+func (opts *clientOptions) dialForDocument(cmd *cobra.Command) (*client.Client, *federation.Document, error) {
+	c, err := opts.dialChecked(cmd)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -99,8 +106,8 @@ func dialForDocument(cmd *cobra.Command) (*client.Client, *federation.Document, 
 
 // propose proposes the next document as the operator in --operator-key, and prints the result. It returns the
 // operator's key.
-func propose(cmd *cobra.Command, c *client.Client, was, next *federation.Document) (pci.Signer, error) {
-	o, err := operatorOf(cmd, c)
+func (opts *operatorOptions) propose(cmd *cobra.Command, c *client.Client, was, next *federation.Document) (pci.Signer, error) {
+	o, err := opts.operator(cmd, c)
 	if err != nil {
 		return nil, err
 	}
@@ -121,7 +128,15 @@ func propose(cmd *cobra.Command, c *client.Client, was, next *federation.Documen
 	return o.Key, showf(cmd, p.Receipt, "Region %s approves version %d of the federation document. %s\n`bizra federation status` shows the progress.\n", p.Receipt.Region, next.Version, text)
 }
 
+type federationApproveOptions struct {
+	clientOptions
+	operatorOptions
+
+	yes bool
+}
+
 func newFederationApproveCommand() *cobra.Command {
+	opts := &federationApproveOptions{}
 	c := &cobra.Command{
 		Use:   "approve DIGEST --operator-key FILE",
 		Short: "Approve a federation document that another region proposed",
@@ -131,21 +146,22 @@ lists the proposals. The first digits of a digest are enough if you read the cha
 could propose another document with the same first digits. If an operator approves several documents, the newest approval counts.`,
 		Example: `  bizra federation status
   bizra federation approve 81ab03f2 --operator-key operators/us.key`,
-		RunE: runFederationApprove,
+		RunE: opts.run,
 	}
 
-	addChangeFlags(c)
-	c.Flags().Bool("yes", false, "approve without asking")
+	opts.addNodeFlag(c)
+	opts.addChangeFlags(c)
+	c.Flags().BoolVar(&opts.yes, "yes", false, "approve without asking")
 	return c
 }
 
-func runFederationApprove(cmd *cobra.Command, args []string) error {
+func (opts *federationApproveOptions) run(cmd *cobra.Command, args []string) error {
 	if !isHex(args[0]) {
 		return usagef("%q is not the digest of a document: `bizra federation status` lists them\n%s",
 			args[0], lookalikes()["federation approve"])
 	}
 
-	c, was, err := dialForDocument(cmd)
+	c, was, err := opts.dialForDocument(cmd)
 	if err != nil {
 		return err
 	}
@@ -161,25 +177,26 @@ func runFederationApprove(cmd *cobra.Command, args []string) error {
 	if err := was.CheckSuccessor(next); err != nil {
 		return fmt.Errorf("document %s cannot follow the one in force: %w", args[0], err)
 	}
-	if !boolFlag(cmd, "yes") {
+	if !opts.yes {
 		showChanges(cmd, c, was, next)
 	}
-	if agreed, err := agree(cmd, "Approve these changes?", usagef("these are the changes; approve them with --yes")); !agreed {
+	if agreed, err := agree(cmd, opts.yes, "Approve these changes?", usagef("these are the changes; approve them with --yes")); !agreed {
 		return err
 	}
 
-	_, err = propose(cmd, c, was, next)
+	_, err = opts.propose(cmd, c, was, next)
 	return err
 }
 
 func newFederationStatusCommand() *cobra.Command {
+	opts := &clientOptions{}
 	c := &cobra.Command{
 		Use: "status", Short: "Show proposed federation documents, and the progress of their adoption", Args: takes(),
 		Long: `status shows which version of the federation document each region uses, which documents operators have proposed, and whose approval
 is missing. If a region cannot be reached, status says why. Such a region delays a change only if the others are too few.`,
 		Example: "  bizra federation status",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			c, was, err := dialForDocument(cmd)
+			c, was, err := opts.dialForDocument(cmd)
 			if err != nil {
 				return err
 			}
@@ -200,7 +217,7 @@ is missing. If a region cannot be reached, status says why. Such a region delays
 		},
 	}
 
-	addNodeFlag(c)
+	opts.addNodeFlag(c)
 	return c
 }
 

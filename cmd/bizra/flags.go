@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -12,27 +11,15 @@ import (
 	"github.com/bizra/bizra/internal/format"
 )
 
-// These functions return the value of a flag. Each command declares its flags, so a missing one is a bug.
+// Each command binds its flags to the fields of a struct, such as backupOptions, and runs as a method of that struct.
+// Flags that several commands share have a struct of their own, such as clientOptions, which the others embed.
 
-func boolFlag(cmd *cobra.Command, name string) bool   { return must(cmd.Flags().GetBool(name)) }
-func intFlag(cmd *cobra.Command, name string) int     { return must(cmd.Flags().GetInt(name)) }
-func int64Flag(cmd *cobra.Command, name string) int64 { return must(cmd.Flags().GetInt64(name)) }
-
-func floatFlag(cmd *cobra.Command, name string) float64 {
-	return must(cmd.Flags().GetFloat64(name))
-}
-
-func durationFlag(cmd *cobra.Command, name string) time.Duration {
-	return must(cmd.Flags().GetDuration(name))
-}
-
-// listFlag returns the values of a repeatable flag, or the only value of another flag.
-func listFlag(cmd *cobra.Command, name string) []string {
-	value := cmd.Flags().Lookup(name).Value
-	if list, ok := value.(pflag.SliceValue); ok {
+// valuesOf returns the values of a repeatable flag, or the only value of another flag.
+func valuesOf(f *pflag.Flag) []string {
+	if list, ok := f.Value.(pflag.SliceValue); ok {
 		return list.GetSlice()
 	}
-	return []string{value.String()}
+	return []string{f.Value.String()}
 }
 
 // must returns the result of a call that fails only because of a bug.
@@ -43,13 +30,9 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-// textFlag returns the value of any flag as text, or "" if the command has no such flag.
-func textFlag(cmd *cobra.Command, name string) string {
-	if f := cmd.Flags().Lookup(name); f != nil {
-		return f.Value.String()
-	}
-	return ""
-}
+// isGiven reports whether a flag is on the command line, even if its value is empty or the default. It panics if the
+// command has no such flag.
+func isGiven(cmd *cobra.Command, name string) bool { return cmd.Flag(name).Changed }
 
 // checkFirst adds a check of the command line. The checks run in this order before the command does.
 func checkFirst(c *cobra.Command, check func() error) {
@@ -88,21 +71,17 @@ func oneOf[T comparable](values ...T) func(T) bool {
 }
 
 // neededFlag declares a flag without which the command cannot run. what tells the user what to give.
-func neededFlag(c *cobra.Command, name, usage, what string) {
-	c.Flags().String(name, "", usage)
-	checkFirst(c, func() error {
-		_, err := need(c, name, what)
-		return err
-	})
+func neededFlag(c *cobra.Command, value *string, name, usage, what string) {
+	c.Flags().StringVar(value, name, "", usage)
+	checkFirst(c, func() error { return need(name, *value, what) })
 }
 
-// need returns the value of a flag that some uses of a command require.
-func need(cmd *cobra.Command, name, what string) (string, error) {
-	text := textFlag(cmd, name)
-	if text == "" {
-		return "", usagef("--%s is missing: %s", name, what)
+// need returns a usage error if the value of a required flag is empty. what tells the user what to give.
+func need(name, value, what string) error {
+	if value == "" {
+		return usagef("--%s is missing: %s", name, what)
 	}
-	return text, nil
+	return nil
 }
 
 // widenValues lets the durations of a command and those below it take days, and the lists commas.

@@ -15,8 +15,8 @@ func TestDurationsTakeDaysAndListsTakeCommas(t *testing.T) {
 	if err := node.ParseFlags([]string{"--anchor-interval=2d", "--join=a,b", "--join=c", "--parent=d,e", "--listen=", "--oidc-role=reader=dn=a,b"}); err != nil {
 		t.Fatal(err)
 	}
-	if got := durationFlag(node, "anchor-interval"); got != 48*time.Hour {
-		t.Errorf("2d is %v", got)
+	if got := must(node.Flags().GetDuration("anchor-interval")); got != 48*time.Hour {
+		t.Errorf("2d is %v, want 48h", got)
 	}
 
 	for name, want := range map[string][]string{
@@ -25,7 +25,7 @@ func TestDurationsTakeDaysAndListsTakeCommas(t *testing.T) {
 		"listen":    {""},
 		"oidc-role": {"reader=dn=a,b"},
 	} {
-		if got := listFlag(node, name); !slices.Equal(got, want) {
+		if got := valuesOf(node.Flag(name)); !slices.Equal(got, want) {
 			t.Errorf("--%s is %q, want %q", name, got, want)
 		}
 	}

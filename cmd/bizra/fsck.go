@@ -11,7 +11,14 @@ import (
 	"github.com/bizra/bizra/node/offline"
 )
 
+type fsckOptions struct {
+	copyOf  string
+	scratch string
+	home    string
+}
+
 func newFsckCommand() *cobra.Command {
+	opts := &fsckOptions{}
 	c := &cobra.Command{
 		Use:   "fsck --home DIR",
 		Short: "Check the disk of a stopped node: execute every entry again and compare",
@@ -19,20 +26,20 @@ func newFsckCommand() *cobra.Command {
 		Long: `fsck checks the hashes and indexes of the ledger. It also executes every entry again, and compares the root, the state, every session
 and every seal with the disk. It changes nothing. Stop the node first.`,
 		Example: "  bizra fsck --home demo/eu-1\n  bizra fsck --home demo/eu-1 --copy us",
-		RunE:    runFsck,
+		RunE:    opts.run,
 	}
 
-	neededFlag(c, "home", "the node's home", "name the node's home")
-	c.Flags().String("copy", "", "check the copy of this other region's ledger instead of the node's own")
-	c.Flags().String("scratch", "", "folder for temporary files (default: that of the system)")
+	neededFlag(c, &opts.home, "home", "the node's home", "name the node's home")
+	c.Flags().StringVar(&opts.copyOf, "copy", "", "check the copy of this other region's ledger instead of the node's own")
+	c.Flags().StringVar(&opts.scratch, "scratch", "", "folder for temporary files (default: that of the system)")
 	return c
 }
 
-func runFsck(cmd *cobra.Command, _ []string) (err error) {
-	home := textFlag(cmd, "home")
+func (opts *fsckOptions) run(cmd *cobra.Command, _ []string) (err error) {
+	home := opts.home
 	bar := newProgress(cmd, "checking", 100, false)
-	scratch := textFlag(cmd, "scratch")
-	region := textFlag(cmd, "copy")
+	scratch := opts.scratch
+	region := opts.copyOf
 	progress := func(_ string, done, total int64) { bar.at(100 * done / max(total, 1)) }
 	var report offline.FsckReport
 	if region == "" {

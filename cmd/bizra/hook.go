@@ -123,7 +123,7 @@ func newHookModeCommand() *cobra.Command {
   bizra log --decision observed`,
 		RunE: withHome(func(cmd *cobra.Command, h *govern.Governor, args []string) error {
 			if len(args) == 1 {
-				if err := install.SetMode(installFor(cmd, userdir.Dir(h.Dir)), h, args[0]); err != nil {
+				if err := install.SetMode(installFor(cmd, userdir.Dir(h.Dir), mustAsk), h, args[0]); err != nil {
 					return err
 				}
 			}
@@ -136,11 +136,16 @@ func newHookModeCommand() *cobra.Command {
 	}
 }
 
+type hookFlushOptions struct {
+	timeout time.Duration
+}
+
 func newHookFlushCommand() *cobra.Command {
+	opts := &hookFlushOptions{}
 	c := &cobra.Command{
 		Use: "flush", Short: "Submit the waiting records", Args: takes(), Example: "  bizra hook flush --timeout 1m",
 		RunE: withHome(func(cmd *cobra.Command, h *govern.Governor, _ []string) error {
-			ctx, cancel := patiently(cmd, durationFlag(cmd, "timeout"))
+			ctx, cancel := patiently(cmd, opts.timeout)
 			defer cancel()
 			n, err := h.Flush(ctx)
 			if err != nil {
@@ -150,11 +155,16 @@ func newHookFlushCommand() *cobra.Command {
 		}),
 	}
 
-	c.Flags().Duration("timeout", time.Minute, "how long to wait")
+	c.Flags().DurationVar(&opts.timeout, "timeout", time.Minute, "how long to wait")
 	return c
 }
 
+type hookOpenOptions struct {
+	digest string
+}
+
 func newHookOpenCommand() *cobra.Command {
+	opts := &hookOpenOptions{}
 	c := &cobra.Command{
 		Use:   "open REF",
 		Short: "Check that a text belongs to a digest in a proof",
@@ -167,7 +177,7 @@ salt. Anybody who has the text and the salt can compute the digest, an HMAC-SHA-
 			if err != nil {
 				return fmt.Errorf("read the text: %w", err)
 			}
-			o, err := h.OpenDigest(args[0], textFlag(cmd, "digest"), text)
+			o, err := h.OpenDigest(args[0], opts.digest, text)
 			if err != nil {
 				return err
 			}
@@ -175,6 +185,6 @@ salt. Anybody who has the text and the salt can compute the digest, an HMAC-SHA-
 		}),
 	}
 
-	c.Flags().String("digest", "", "the digest that the text must have")
+	c.Flags().StringVar(&opts.digest, "digest", "", "the digest that the text must have")
 	return c
 }

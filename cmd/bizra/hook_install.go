@@ -13,49 +13,58 @@ import (
 )
 
 func newHookInstallCommand() *cobra.Command {
+	opts := &settingsOptions{}
 	c := &cobra.Command{
 		Use: "install [CLI]...", Short: "Add the hook to the settings of agent CLIs", Args: cobra.ArbitraryArgs,
 		Long: `install shows the changes to the settings of your agent CLIs, asks you, and makes them. "bizra up" does this for
 all CLIs that you have; use install for the settings of a project, or for all users of a machine.`,
 		Example: `  bizra hook install claude --project . --yes
   sudo bizra hook install claude codex --managed --yes`,
-		RunE: func(cmd *cobra.Command, args []string) error { return changeSettings(cmd, args, true) },
+		RunE: func(cmd *cobra.Command, args []string) error { return opts.changeSettings(cmd, args, true) },
 	}
-	addSettingsFlags(c)
+	opts.addSettingsFlags(c)
 	return c
 }
 
 func newHookUninstallCommand() *cobra.Command {
+	opts := &settingsOptions{}
 	c := &cobra.Command{
 		Use: "uninstall [CLI]...", Short: "Remove the hook from the settings of agent CLIs", Args: cobra.ArbitraryArgs,
 		Long: `uninstall shows the changes to the settings of your agent CLIs, asks you, and makes them. If nothing else was changed
 since the hook was installed, a settings file becomes what it was before.`,
 		Example: `  bizra hook uninstall --yes`,
-		RunE:    func(cmd *cobra.Command, args []string) error { return changeSettings(cmd, args, false) },
+		RunE:    func(cmd *cobra.Command, args []string) error { return opts.changeSettings(cmd, args, false) },
 	}
-	addSettingsFlags(c)
+	opts.addSettingsFlags(c)
 	return c
 }
 
-func addSettingsFlags(c *cobra.Command) {
-	c.Flags().String("project", "", "change the settings of the project in this folder, not your own")
-	c.Flags().Bool("managed", false, "change the settings for all users of this machine")
-	c.Flags().Bool("yes", false, "make the change without asking")
+// settingsOptions choose the settings of agent CLIs that a command changes.
+type settingsOptions struct {
+	project string
+	managed bool
+	yes     bool
+}
+
+func (opts *settingsOptions) addSettingsFlags(c *cobra.Command) {
+	c.Flags().StringVar(&opts.project, "project", "", "change the settings of the project in this folder, not your own")
+	c.Flags().BoolVar(&opts.managed, "managed", false, "change the settings for all users of this machine")
+	c.Flags().BoolVar(&opts.yes, "yes", false, "make the change without asking")
 }
 
 // changeSettings adds the hook to the settings of CLIs, or removes it, if the user agrees.
-func changeSettings(cmd *cobra.Command, names []string, add bool) error {
+func (opts *settingsOptions) changeSettings(cmd *cobra.Command, names []string, add bool) error {
 	dir, err := userdir.Find()
 	if err != nil {
 		return err
 	}
 
-	all, err := install.ChangeHooks(cmd.Context(), installFor(cmd, dir), install.HookChange{
+	all, err := install.ChangeHooks(cmd.Context(), installFor(cmd, dir, opts.yes), install.HookChange{
 		CLIs:    names,
 		Remove:  !add,
-		Project: textFlag(cmd, "project"),
-		Managed: boolFlag(cmd, "managed"),
-		Agree:   func(all []install.ChangedSettings) (bool, error) { return agreeToChanges(cmd, all) },
+		Project: opts.project,
+		Managed: opts.managed,
+		Agree:   func(all []install.ChangedSettings) (bool, error) { return opts.agreeToChanges(cmd, all) },
 	})
 	if all == nil {
 		return err
@@ -73,7 +82,7 @@ func changeSettings(cmd *cobra.Command, names []string, add bool) error {
 }
 
 // agreeToChanges shows the changes and reports whether the user agrees. It does not ask if there are none.
-func agreeToChanges(cmd *cobra.Command, all []install.ChangedSettings) (bool, error) {
+func (opts *settingsOptions) agreeToChanges(cmd *cobra.Command, all []install.ChangedSettings) (bool, error) {
 	var files []string
 	var text strings.Builder
 	for _, c := range all {
@@ -86,7 +95,7 @@ func agreeToChanges(cmd *cobra.Command, all []install.ChangedSettings) (bool, er
 	}
 
 	switch {
-	case len(files) == 0 || boolFlag(cmd, "yes"):
+	case len(files) == 0 || opts.yes:
 		return true, nil
 	case asJSON(cmd) || !isTerminal(cmd.InOrStdin()):
 		return false, fmt.Errorf("`%s` changes %s, and there is no terminal to ask you: confirm with --yes",

@@ -19,7 +19,12 @@ const (
 	unreadMax     = 1000 // lines that cannot be read at the beginning of a file
 )
 
+type hookTestOptions struct {
+	constitution string
+}
+
 func newHookTestCommand() *cobra.Command {
+	opts := &hookTestOptions{}
 	c := &cobra.Command{
 		Use:   "test FILE",
 		Short: "Show how the guard decides about recorded events",
@@ -35,14 +40,14 @@ Nothing is recorded, no node is needed, and the folders of the events need not e
 as the hook does. The hook denies an event that it cannot read. If no line is an event, the exit code is 1.`,
 		Example: `  bizra hook test events.jsonl
   bizra hook test --constitution constitution.yaml - < events.jsonl`,
-		RunE: runHookTest,
+		RunE: opts.run,
 	}
-	c.Flags().String("constitution", "", "constitution to use (file; default: the built-in one)")
+	c.Flags().StringVar(&opts.constitution, "constitution", "", "constitution to use (file; default: the built-in one)")
 	return c
 }
 
-func runHookTest(cmd *cobra.Command, args []string) (err error) {
-	policy, err := chosenPolicy(cmd, func() (*govern.Policy, error) { return govern.DefaultPolicy(), nil })
+func (opts *hookTestOptions) run(cmd *cobra.Command, args []string) (err error) {
+	policy, err := chosenPolicy(cmd, opts.constitution, func() (*govern.Policy, error) { return govern.DefaultPolicy(), nil })
 	if err != nil {
 		return err
 	}

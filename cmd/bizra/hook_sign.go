@@ -27,7 +27,7 @@ Do not sign a change that you did not expect: an agent may have made it.`,
 }
 
 func runHookSign(cmd *cobra.Command, g *govern.Governor, _ []string) error {
-	signed, err := install.Sign(cmd.Context(), installFor(cmd, userdir.Dir(g.Dir)), g)
+	signed, err := install.Sign(cmd.Context(), installFor(cmd, userdir.Dir(g.Dir), mustAsk), g)
 	if err != nil {
 		return err
 	}

@@ -18,7 +18,20 @@ import (
 	"github.com/bizra/bizra/storage/userfile"
 )
 
+type federationInviteOptions struct {
+	clientOptions
+	operatorOptions
+
+	address    string
+	federation string
+	out        string
+	nodeKey    string
+	name       string
+	valid      time.Duration
+}
+
 func newFederationInviteCommand() *cobra.Command {
+	opts := &federationInviteOptions{}
 	c := &cobra.Command{
 		Use:   "invite --operator-key FILE",
 		Short: "Invite a node to a region as a member", Args: takes(),
@@ -31,45 +44,46 @@ Two other ways need --federation, and no running node. With --out, invite create
 		Example: `  bizra federation invite --operator-key demo/operators/eu.key
   bizra federation invite --federation demo/federation.json --operator-key demo/operators/eu.key --name eu-reader --out eu-reader
   bizra federation invite --federation demo/federation.json --operator-key demo/operators/eu.key --node-key 12D3KooW… > invitation.json`,
-		RunE: runInvite,
+		RunE: opts.run,
 	}
-	addOperatorFlags(c)
-	c.Flags().String("address", "", "multiaddr with /p2p/ID at which the new machine reaches the region (default: the first one of --node)")
-	c.Flags().String("federation", "", "the federation document; without --out and --node-key, the node must have the same")
-	c.Flags().String("out", "", "home to create for the new member; it must be empty or missing")
-	c.Flags().String("node-key", "", "peer ID or public key of a node that has a key already")
-	c.Flags().String("name", "", "the new member's name, with --out (default: the name of the folder)")
-	restrict(c, "valid", c.Flags().Duration("valid", enroll.MembershipDefault, "how long the node may be a member"), "it must be above 0", atLeast[time.Duration](1))
+	opts.addNodeFlag(c)
+	opts.addOperatorFlags(c)
+	c.Flags().StringVar(&opts.address, "address", "", "multiaddr with /p2p/ID at which the new machine reaches the region (default: the first one of --node)")
+	c.Flags().StringVar(&opts.federation, "federation", "", "the federation document; without --out and --node-key, the node must have the same")
+	c.Flags().StringVar(&opts.out, "out", "", "home to create for the new member; it must be empty or missing")
+	c.Flags().StringVar(&opts.nodeKey, "node-key", "", "peer ID or public key of a node that has a key already")
+	c.Flags().StringVar(&opts.name, "name", "", "the new member's name, with --out (default: the name of the folder)")
+	c.Flags().DurationVar(&opts.valid, "valid", enroll.MembershipDefault, "how long the node may be a member")
+	restrict(c, "valid", &opts.valid, "it must be above 0", atLeast[time.Duration](1))
 	return c
 }
 
-func runInvite(cmd *cobra.Command, _ []string) error {
-	operator, err := openKey(cmd, "operator-key", "name the key file of an operator of the region")
+func (opts *federationInviteOptions) run(cmd *cobra.Command, _ []string) error {
+	operator, err := openKey("operator-key", opts.operatorKey, "name the key file of an operator of the region")
 	if err != nil {
 		return err
 	}
 
-	out := textFlag(cmd, "out")
-	given := textFlag(cmd, "node-key")
+	out := opts.out
+	given := opts.nodeKey
 	if out == "" && given == "" {
-		return inviteWithToken(cmd, operator)
+		return opts.inviteWithToken(cmd, operator)
 	}
 	if out != "" && given != "" {
 		return usagef("give either --out, to create a home for a new member, or --node-key, for a node that has a key already")
 	}
 
-	valid := durationFlag(cmd, "valid")
-	path, err := need(cmd, "federation", "name the federation document")
-	if err != nil {
+	valid := opts.valid
+	if err := need("federation", opts.federation, "name the federation document"); err != nil {
 		return err
 	}
 
-	d, err := userfile.ReadDocument(path)
+	d, err := userfile.ReadDocument(opts.federation)
 	if err != nil {
 		return err
 	}
 	if out != "" {
-		name := cmp.Or(textFlag(cmd, "name"), bootstrap.FolderName(out))
+		name := cmp.Or(opts.name, bootstrap.FolderName(out))
 		inv, err := bootstrap.NewMember(d, operator, out, name, valid)
 		if err != nil {
 			return err
@@ -85,10 +99,10 @@ func runInvite(cmd *cobra.Command, _ []string) error {
 		}
 
 		return showf(cmd, result, "%s: a member of region %s until %s\n\nStart it:         bizra node --home %s --join %s\nMake it a voter:  bizra voter add %s --node-key %v --operator-key %s\n",
-			out, inv.Region, expires, format.Shell(out), voterAddress(d, inv.Region), name, p2p.PeerID(inv.Node), format.Shell(textFlag(cmd, "operator-key")))
+			out, inv.Region, expires, format.Shell(out), voterAddress(d, inv.Region), name, p2p.PeerID(inv.Node), format.Shell(opts.operatorKey))
 	}
 
-	key, err := nodeKeyFlag(cmd)
+	key, err := parseNodeKey(opts.nodeKey)
 	if err != nil {
 		return err
 	}
@@ -103,17 +117,17 @@ func runInvite(cmd *cobra.Command, _ []string) error {
 }
 
 // inviteWithToken announces a new join token in the ledger, and prints the command that uses it.
-func inviteWithToken(cmd *cobra.Command, operator pci.Signer) error {
-	if textFlag(cmd, "name") != "" {
+func (opts *federationInviteOptions) inviteWithToken(cmd *cobra.Command, operator pci.Signer) error {
+	if opts.name != "" {
 		return usagef("--name needs --out: a node that joins with a token names itself")
 	}
 
-	address := textFlag(cmd, "address")
+	address := opts.address
 	if _, err := p2p.ParseAddress(address); address != "" && err != nil {
 		return usagef("--address: %w", err)
 	}
 
-	c, err := dialChecked(cmd)
+	c, err := opts.dialChecked(cmd)
 	if err != nil {
 		return err
 	}
@@ -135,7 +149,7 @@ func inviteWithToken(cmd *cobra.Command, operator pci.Signer) error {
 	}
 
 	digest := fmt.Sprintf("%x", d.Digest())
-	if path := textFlag(cmd, "federation"); path != "" {
+	if path := opts.federation; path != "" {
 		if own, err := userfile.ReadDocument(path); err != nil {
 			return err
 		} else if own.Digest() != d.Digest() {
@@ -144,7 +158,7 @@ func inviteWithToken(cmd *cobra.Command, operator pci.Signer) error {
 	}
 
 	token := newKey()
-	until := time.Now().Add(durationFlag(cmd, "valid"))
+	until := time.Now().Add(opts.valid)
 	if _, err := operate.InviteMember(token.Public(), d, until).Submit(cmd.Context(), c, client.Operator(operator)); err != nil {
 		return err
 	}
@@ -161,9 +175,9 @@ func inviteWithToken(cmd *cobra.Command, operator pci.Signer) error {
 	return showf(cmd, map[string]string{"command": line, "address": address, "token": enroll.FormatToken(token), "digest": digest, "region": s.Region}, "%s\n", line)
 }
 
-// nodeKeyFlag returns the key in --node-key, which may be a peer ID.
-func nodeKeyFlag(cmd *cobra.Command) (key federation.Key, err error) {
-	id, err := p2p.ParseNode(textFlag(cmd, "node-key"))
+// parseNodeKey returns the key in --node-key, which may be a peer ID.
+func parseNodeKey(text string) (key federation.Key, err error) {
+	id, err := p2p.ParseNode(text)
 	if err == nil {
 		key, err = p2p.NodeKey(id)
 	}

@@ -13,7 +13,15 @@ import (
 	"github.com/bizra/bizra/service/userdir"
 )
 
+type joinOptions struct {
+	leave bool
+	name  string
+	yes   bool
+	pin   string
+}
+
 func newJoinCommand() *cobra.Command {
+	opts := &joinOptions{}
 	c := &cobra.Command{
 		Use: "join MULTIADDR", Short: "Send the records of your agents to a team's region",
 		Long: `join sends new records to a team's region. MULTIADDR is the address of any node of that region. Your agents get new keys
@@ -34,44 +42,44 @@ goes back to the ledger of this machine, with your own rules. It asks first if r
   bizra join --name ada-vm2    # if another machine of the region has the same name
   bizra join --leave`,
 		Args: func(cmd *cobra.Command, args []string) error {
-			if len(args) > 1 || boolFlag(cmd, "leave") && (len(args) > 0 || cmd.Flags().Changed("name")) {
+			if len(args) > 1 || opts.leave && (len(args) > 0 || isGiven(cmd, "name")) {
 				return usagef("%s takes one multiaddr, or --leave", cmd.CommandPath())
 			}
 			return nil
 		},
-		RunE: runJoin,
+		RunE: opts.run,
 	}
-	c.Flags().Bool("leave", false, "go back to the ledger of this machine")
-	c.Flags().String("name", "", "new name of this machine, with which the agent_ids of its agents begin: a-z, 0-9 and '-'")
-	c.Flags().Bool("yes", false, "do not ask about rules that end, or about waiting records that go to another ledger")
-	addPinFlag(c)
+	c.Flags().BoolVar(&opts.leave, "leave", false, "go back to the ledger of this machine")
+	c.Flags().StringVar(&opts.name, "name", "", "new name of this machine, with which the agent_ids of its agents begin: a-z, 0-9 and '-'")
+	c.Flags().BoolVar(&opts.yes, "yes", false, "do not ask about rules that end, or about waiting records that go to another ledger")
+	addPinFlag(c, &opts.pin)
 	return c
 }
 
-func runJoin(cmd *cobra.Command, args []string) error {
+func (opts *joinOptions) run(cmd *cobra.Command, args []string) error {
 	dir, err := userdir.FindToChange()
 	if err != nil {
 		return err
 	}
 
-	o := install.JoinOptions{Address: strings.Join(args, ""), Name: textFlag(cmd, "name")}
+	o := install.JoinOptions{Address: strings.Join(args, ""), Name: opts.name}
 	if !dir.HasRegion() {
 		return fmt.Errorf("your agents are not governed yet: run `bizra up` first\nTo run a node in the peer network instead, use `bizra node --join %s`",
 			format.Shell(cmp.Or(o.Address, "MULTIADDR")))
 	}
-	if boolFlag(cmd, "leave") {
-		unsent, left, err := install.Leave(cmd.Context(), installFor(cmd, dir))
+	if opts.leave {
+		unsent, left, err := install.Leave(cmd.Context(), installFor(cmd, dir, opts.yes))
 		if !left {
 			return err
 		}
 		return showf(cmd, map[string]any{"region": userdir.LocalRegion, "unsent": unsent}, "new records are kept by this machine again: committed, not attested\n")
 	}
 
-	if o.Pin, err = pinFlag(cmd); err != nil {
+	if o.Pin, err = parsePin(opts.pin); err != nil {
 		return err
 	}
 
-	m, err := install.Join(cmd.Context(), installFor(cmd, dir), o)
+	m, err := install.Join(cmd.Context(), installFor(cmd, dir, opts.yes), o)
 	if m == nil {
 		return err
 	}

@@ -14,7 +14,13 @@ import (
 	"github.com/bizra/bizra/storage/userfile"
 )
 
+type keygenOptions struct {
+	out  string
+	show string
+}
+
 func newKeygenCommand() *cobra.Command {
+	opts := &keygenOptions{}
 	c := &cobra.Command{
 		Use: "keygen --out FILE", Short: "Create a key for an agent or an operator", Args: takes(),
 		Long: `keygen creates an Ed25519 key, writes it to a new file that only you may read, and prints the public key. The
@@ -24,16 +30,16 @@ With --show, it prints the public key of an existing file instead. The file can 
 keygen, an Ed25519 key from ssh-keygen or openssl, or a public key file (*.pub) whose private key is in an SSH agent.`,
 		Example: "  bizra keygen --out agent.key\n  bizra keygen --show id_ed25519.pub",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if cmd.Flags().Changed("show") {
-				key, err := openKey(cmd, "show", "name a key file")
+			if isGiven(cmd, "show") {
+				key, err := openKey("show", opts.show, "name a key file")
 				if err != nil {
 					return err
 				}
-				return showPublic(cmd, textFlag(cmd, "show"), key)
+				return showPublic(cmd, opts.show, key)
 			}
 
-			out, err := need(cmd, "out", "name the file for the new key")
-			if err != nil {
+			out := opts.out
+			if err := need("out", opts.out, "name the file for the new key"); err != nil {
 				return err
 			}
 
@@ -47,8 +53,8 @@ keygen, an Ed25519 key from ssh-keygen or openssl, or a public key file (*.pub) 
 			return showPublic(cmd, out, key)
 		},
 	}
-	c.Flags().String("out", "", "file for the new key; it must not exist")
-	c.Flags().String("show", "", "print the public key of this existing key `file`")
+	c.Flags().StringVar(&opts.out, "out", "", "file for the new key; it must not exist")
+	c.Flags().StringVar(&opts.show, "show", "", "print the public key of this existing key `file`")
 	return c
 }
 
@@ -67,10 +73,9 @@ func passphraseOf(path string) func() ([]byte, error) {
 // newKey returns a new key. Go's source of randomness never fails.
 func newKey() *pci.PrivateKey { return must(pci.GenerateKey()) }
 
-// openKey opens the key file in a flag.
-func openKey(cmd *cobra.Command, flag, what string) (pci.Signer, error) {
-	path, err := need(cmd, flag, what)
-	if err != nil {
+// openKey opens the key file at path, which is the value of a flag. what tells the user what to give if it is empty.
+func openKey(flag, path, what string) (pci.Signer, error) {
+	if err := need(flag, path, what); err != nil {
 		return nil, err
 	}
 

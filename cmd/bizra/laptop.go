@@ -17,13 +17,13 @@ import (
 )
 
 // wantsLaptop returns the user's home, and whether a command is about this machine and not about a given node.
-func wantsLaptop(cmd *cobra.Command) (userdir.Dir, bool) {
+func (opts *clientOptions) wantsLaptop() (userdir.Dir, bool) {
 	home, err := userdir.Find()
-	return home, err == nil && len(namedNodes(cmd)) == 0
+	return home, err == nil && len(opts.namedNodes()) == 0
 }
 
 func runLaptopStatus(cmd *cobra.Command, home userdir.Dir) error {
-	s, err := install.ReadStatus(cmd.Context(), installFor(cmd, home))
+	s, err := install.ReadStatus(cmd.Context(), installFor(cmd, home, mustAsk))
 	if err != nil {
 		return err
 	}

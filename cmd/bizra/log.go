@@ -24,7 +24,18 @@ import (
 	"github.com/bizra/bizra/service/userdir"
 )
 
+type logOptions struct {
+	callFilterOptions
+
+	denied bool
+	grep   string
+	folder string
+	limit  int
+	follow bool
+}
+
 func newLogCommand() *cobra.Command {
+	opts := &logOptions{}
 	c := group("log", "Show what agents did, and the decisions",
 		`log lists the calls of your agents, the newest last. On your machine it shows folders and commands, with secrets masked.
 With --node or $BIZRA_NODE it shows the calls of all agents of a region. The region knows the effects that an agent claims, not the text.
@@ -49,58 +60,74 @@ Give the ID to "bizra log show" to see details, or to "bizra approve" if the cal
   bizra log -f --folder ~/shop
   bizra log show 1      # the newest`,
 		newLogShowCommand(), newLogAgentsCommand())
-	c.RunE = withCalls(runLog)
-	addCallFilters(c)
+	c.RunE = opts.withCalls(opts.run)
+	opts.addCallFilters(c)
 	f := c.Flags()
-	f.Bool("denied", false, "only calls that were stopped or wait for a person")
-	f.String("grep", "", "only calls that match this regular expression in command, rule or message")
-	f.String("folder", "", "only calls in this folder or below it")
-	f.IntP("limit", "n", 20, "maximum number of calls; 0: all")
-	f.BoolP("follow", "f", false, "keep running, and print new calls")
+	f.BoolVar(&opts.denied, "denied", false, "only calls that were stopped or wait for a person")
+	f.StringVar(&opts.grep, "grep", "", "only calls that match this regular expression in command, rule or message")
+	f.StringVar(&opts.folder, "folder", "", "only calls in this folder or below it")
+	f.IntVarP(&opts.limit, "limit", "n", 20, "maximum number of calls; 0: all")
+	f.BoolVarP(&opts.follow, "follow", "f", false, "keep running, and print new calls")
 	return c
 }
 
+// callFilterOptions select calls.
+type callFilterOptions struct {
+	clientOptions
+
+	since         string
+	until         string
+	recordedSince string
+	agent         string
+	person        string
+	effect        string
+	decision      string
+	by            string
+	tool          string
+	session       string
+	text          string
+}
+
 // addCallFilters adds the filters that the index supports. They are the same as on the page.
-func addCallFilters(c *cobra.Command) {
+func (opts *callFilterOptions) addCallFilters(c *cobra.Command) {
 	f := c.Flags()
-	f.String("since", "", "only calls that ran since this time: today, 2h, 3d, 2026-12-01 or 2026-12-01T14:00")
-	f.String("until", "", "only calls that ran before this time")
-	f.String("recorded-since", "", "only calls that the region recorded since this time, whenever they ran")
-	f.String("agent", "", "only calls of this agent CLI, such as claude, or agent_id")
-	f.String("person", "", "only calls of agents for which this person is responsible")
-	f.String("effect", "", "only calls whose effects have these words, such as delete, secret or production")
+	f.StringVar(&opts.since, "since", "", "only calls that ran since this time: today, 2h, 3d, 2026-12-01 or 2026-12-01T14:00")
+	f.StringVar(&opts.until, "until", "", "only calls that ran before this time")
+	f.StringVar(&opts.recordedSince, "recorded-since", "", "only calls that the region recorded since this time, whenever they ran")
+	f.StringVar(&opts.agent, "agent", "", "only calls of this agent CLI, such as claude, or agent_id")
+	f.StringVar(&opts.person, "person", "", "only calls of agents for which this person is responsible")
+	f.StringVar(&opts.effect, "effect", "", "only calls whose effects have these words, such as delete, secret or production")
 	decisions := strings.Join(client.CallDecisions(), ", ")
-	restrict(c, "decision", f.String("decision", "", "only calls with this decision: "+decisions), "it must be one of "+decisions, oneOf(append(client.CallDecisions(), "")...))
-	f.String("by", "", "only calls that this person approved; \"click\" means in the agent CLI")
-	f.String("tool", "", "only calls of this tool, such as Bash")
-	f.String("session", "", "only calls in this session of the ledger")
-	f.String("text", "", "only calls with these words; ord* finds all words that begin with ord")
-	addCallSource(c)
+	f.StringVar(&opts.decision, "decision", "", "only calls with this decision: "+decisions)
+	restrict(c, "decision", &opts.decision, "it must be one of "+decisions, oneOf(append(client.CallDecisions(), "")...))
+	f.StringVar(&opts.by, "by", "", "only calls that this person approved; \"click\" means in the agent CLI")
+	f.StringVar(&opts.tool, "tool", "", "only calls of this tool, such as Bash")
+	f.StringVar(&opts.session, "session", "", "only calls in this session of the ledger")
+	f.StringVar(&opts.text, "text", "", "only calls with these words; ord* finds all words that begin with ord")
+	opts.addCallSource(c)
 }
 
 // callQuery returns the query from the filters on the command line.
-func callQuery(cmd *cobra.Command, from calls) (q client.ActivityQuery, err error) {
-	text := func(name string) string { return textFlag(cmd, name) }
+func (opts *callFilterOptions) callQuery(cmd *cobra.Command, from calls) (q client.ActivityQuery, err error) {
 	q = client.ActivityQuery{
-		Agent:    text("agent"),
-		Person:   text("person"),
-		Effect:   text("effect"),
-		Decision: text("decision"),
-		By:       text("by"),
-		Tool:     text("tool"),
-		Session:  text("session"),
-		Text:     text("text"),
+		Agent:    opts.agent,
+		Person:   opts.person,
+		Effect:   opts.effect,
+		Decision: opts.decision,
+		By:       opts.by,
+		Tool:     opts.tool,
+		Session:  opts.session,
+		Text:     opts.text,
 	}
 
-	for name, at := range map[string]*time.Time{
-		"since":          &q.Since,
-		"until":          &q.Until,
-		"recorded-since": &q.RecordedSince,
-	} {
-		*at, err = format.ParseTime(text(name), time.Now())
-		if err != nil && text(name) != "" {
-			return q, usagef("--%s: %w", name, err)
-		}
+	if q.Since, err = parseTimeFlag("since", opts.since); err != nil {
+		return q, err
+	}
+	if q.Until, err = parseTimeFlag("until", opts.until); err != nil {
+		return q, err
+	}
+	if q.RecordedSince, err = parseTimeFlag("recorded-since", opts.recordedSince); err != nil {
+		return q, err
 	}
 
 	if c := agentcli.Lookup(q.Agent); c != nil {
@@ -117,19 +144,28 @@ func callQuery(cmd *cobra.Command, from calls) (q client.ActivityQuery, err erro
 	return q, nil
 }
 
+// parseTimeFlag parses the value of a flag. An empty value is not an error.
+func parseTimeFlag(name, text string) (time.Time, error) {
+	at, err := format.ParseTime(text, time.Now())
+	if err != nil && text != "" {
+		return at, usagef("--%s: %w", name, err)
+	}
+	return at, nil
+}
+
 // localTime parses the time of a call. If it is not valid, the result is the zero time.
 func localTime(text string) time.Time {
 	at, _ := time.Parse(time.RFC3339, text)
 	return at.Local()
 }
 
-func newLogFilter(cmd *cobra.Command) (f calllog.Filter, err error) {
-	f.Denied = boolFlag(cmd, "denied")
-	if f.Grep, err = regexp.Compile(textFlag(cmd, "grep")); err != nil {
+func (opts *logOptions) newLogFilter() (f calllog.Filter, err error) {
+	f.Denied = opts.denied
+	if f.Grep, err = regexp.Compile(opts.grep); err != nil {
 		return f, usagef("--grep: %v", err)
 	}
-	if folder := textFlag(cmd, "folder"); folder != "" {
-		if len(namedNodes(cmd)) > 0 {
+	if folder := opts.folder; folder != "" {
+		if len(opts.namedNodes()) > 0 {
 			return f, usagef("--folder: a region does not know folders: leave out --node, and unset BIZRA_NODE")
 		}
 		f.Folder, err = filepath.Abs(folder)
@@ -149,9 +185,9 @@ func noteNoCalls(cmd *cobra.Command) {
 }
 
 // noteSource says that the answer comes from $BIZRA_NODE, if this machine also has a record of its own.
-func noteSource(cmd *cobra.Command) {
-	nodes := namedNodes(cmd)
-	if len(nodes) == 0 || cmd.Flags().Changed("node") || asJSON(cmd) || !isTerminal(cmd.InOrStdin()) {
+func (opts *clientOptions) noteSource(cmd *cobra.Command) {
+	nodes := opts.namedNodes()
+	if len(nodes) == 0 || opts.node != nil || asJSON(cmd) || !isTerminal(cmd.InOrStdin()) {
 		return
 	}
 	if _, err := userdir.OpenGovernor(); err == nil {
@@ -159,29 +195,29 @@ func noteSource(cmd *cobra.Command) {
 	}
 }
 
-func runLog(cmd *cobra.Command, from calls, _ []string) error {
-	q, err := callQuery(cmd, from)
+func (opts *logOptions) run(cmd *cobra.Command, from calls, _ []string) error {
+	q, err := opts.callQuery(cmd, from)
 	if err != nil {
 		return err
 	}
 
-	filter, err := newLogFilter(cmd)
+	filter, err := opts.newLogFilter()
 	if err != nil {
 		return err
 	}
 
-	last := intFlag(cmd, "limit")
+	last := opts.limit
 	if last < 0 {
 		return usagef("-n %d: it must be 0 or more", last)
 	}
 
-	noteSource(cmd)
+	opts.noteSource(cmd)
 	chosen, more, err := calllog.Newest(cmd.Context(), from, q, &filter, last)
 	if err != nil {
 		return err
 	}
 
-	follow := boolFlag(cmd, "follow")
+	follow := opts.follow
 	if len(chosen) == 0 && !asJSON(cmd) {
 		noteNoCalls(cmd)
 		if !follow {
@@ -189,7 +225,7 @@ func runLog(cmd *cobra.Command, from calls, _ []string) error {
 		}
 	}
 
-	addCommands(cmd, from, chosen)
+	opts.addCommands(cmd, from, chosen)
 	if l, ok := from.(*calllog.Log); ok {
 		l.MarkChanged(cmd.Context(), chosen)
 	}
@@ -200,8 +236,8 @@ func runLog(cmd *cobra.Command, from calls, _ []string) error {
 		return err
 	}
 
-	p.noteMissing(cmd, chosen)
-	noteSessionSNR(cmd, from, q.Session)
+	p.noteMissing(cmd, chosen, opts.nodeOption())
+	opts.noteSessionSNR(cmd, from, q.Session)
 	if more && !asJSON(cmd) {
 		note(cmd, "These are the newest %d; `-n 0` shows all.", last)
 	}
@@ -218,18 +254,18 @@ func runLog(cmd *cobra.Command, from calls, _ []string) error {
 
 // addCommands adds the commands that the region has as texts. It ignores a region that does not answer or does not show
 // them.
-func addCommands(cmd *cobra.Command, from calls, list []client.Call) {
-	if c, err := regionOf(cmd, from); err == nil {
-		c.AddCommands(cmd.Context(), list, tokenOf(cmd))
+func (opts *clientOptions) addCommands(cmd *cobra.Command, from calls, list []client.Call) {
+	if c, err := opts.regionOf(cmd, from); err == nil {
+		c.AddCommands(cmd.Context(), list, opts.token)
 		c.Close()
 	}
 }
 
-func noteSessionSNR(cmd *cobra.Command, from calls, session string) {
+func (opts *logOptions) noteSessionSNR(cmd *cobra.Command, from calls, session string) {
 	if session == "" || asJSON(cmd) {
 		return
 	}
-	if c, err := regionOf(cmd, from); err == nil {
+	if c, err := opts.regionOf(cmd, from); err == nil {
 		defer c.Close()
 		if t := traceOf(cmd, c, session); t.SNR != nil {
 			note(cmd, "%s", describe.SessionSNR(t))
@@ -237,14 +273,14 @@ func noteSessionSNR(cmd *cobra.Command, from calls, session string) {
 	}
 }
 
-// noteMissing says what the table does not show.
-func (p *logPrinter) noteMissing(cmd *cobra.Command, calls []client.Call) {
+// noteMissing says what the table does not show. node is the option --node for suggested commands, or "".
+func (p *logPrinter) noteMissing(cmd *cobra.Command, calls []client.Call, node string) {
 	if p.json != nil {
 		return
 	}
 
 	details := func(c *client.Call) string {
-		return "`bizra log show " + format.Shell(visible(c.ID)) + nodeOption(cmd) + "`"
+		return "`bizra log show " + format.Shell(visible(c.ID)) + node + "`"
 	}
 	if len(p.table.same) > 0 {
 		note(cmd, "In all rows: %s.", strings.Join(p.table.same, ", "))
@@ -375,13 +411,14 @@ func outcome(c *client.Call) string {
 }
 
 func newLogAgentsCommand() *cobra.Command {
+	opts := &callFilterOptions{}
 	c := &cobra.Command{
 		Use: "agents", Short: "Count the calls of each agent", Args: takes(),
 		Long: `agents lists the agents whose calls the filters select, those with most calls first.`,
 		Example: `  bizra log agents --effect production --since 7d
   bizra log agents --decision stopped --node http://10.0.0.7:8420 --token "$TOKEN"`,
-		RunE: withCalls(func(cmd *cobra.Command, from calls, _ []string) error {
-			q, err := callQuery(cmd, from)
+		RunE: opts.withCalls(func(cmd *cobra.Command, from calls, _ []string) error {
+			q, err := opts.callQuery(cmd, from)
 			if err != nil {
 				return err
 			}
@@ -408,6 +445,6 @@ func newLogAgentsCommand() *cobra.Command {
 		}),
 	}
 
-	addCallFilters(c)
+	opts.addCallFilters(c)
 	return c
 }

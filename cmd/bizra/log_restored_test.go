@@ -43,7 +43,7 @@ func TestFollowingTheLogAcrossARestore(t *testing.T) {
 	cmd := &cobra.Command{}
 	cmd.SetContext(ctx)
 	cmd.SetErr(&said)
-	filter, err := newLogFilter(newLogCommand())
+	filter, err := new(logOptions).newLogFilter()
 	if err != nil {
 		t.Fatal(err)
 	}

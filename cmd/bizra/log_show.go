@@ -20,7 +20,12 @@ import (
 	"github.com/bizra/bizra/service/userdir"
 )
 
+type logShowOptions struct {
+	clientOptions
+}
+
 func newLogShowCommand() *cobra.Command {
+	opts := &logShowOptions{}
 	c := &cobra.Command{
 		Use:   "show N|ID",
 		Short: "Show everything about one call",
@@ -29,48 +34,48 @@ func newLogShowCommand() *cobra.Command {
 have confirmed it, and how to verify that. With --node or $BIZRA_NODE, N is the index of the call's entry.`,
 		Example: "  bizra log show 1",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			from, err := callsWith(cmd, args[0])
+			from, err := opts.callsWith(cmd, args[0])
 			if err != nil {
 				return err
 			}
-			return runLogShow(cmd, from, args[0])
+			return opts.run(cmd, from, args[0])
 		},
 	}
 
-	addCallSource(c)
+	opts.addCallSource(c)
 	return c
 }
 
 // callsWith is openCalls for one call. Only this machine knows the ids in its log, so it answers for them even if the
 // user named a node.
-func callsWith(cmd *cobra.Command, name string) (calls, error) {
+func (opts *clientOptions) callsWith(cmd *cobra.Command, name string) (calls, error) {
 	if _, err := strconv.Atoi(strings.TrimPrefix(name, calllog.EntryPrefix)); err != nil {
 		l, err := openLocalCalls()
-		if err == nil && len(namedNodes(cmd)) > 0 && !cmd.Flags().Changed("node") { // $BIZRA_NODE may name another ledger than the call's
-			err = cmd.Flags().Set("node", strings.Join(l.Governor.Config.Nodes, ","))
+		if err == nil && len(opts.namedNodes()) > 0 && opts.node == nil { // $BIZRA_NODE may name another ledger than the call's
+			opts.node = append([]string{}, l.Governor.Config.Nodes...)
 		}
 		if !errors.Is(err, userdir.ErrNotSetUp) {
 			return l, err
 		}
 	}
-	return openCalls(cmd)
+	return opts.openCalls(cmd)
 }
 
-func runLogShow(cmd *cobra.Command, from calls, name string) error {
+func (opts *logShowOptions) run(cmd *cobra.Command, from calls, name string) error {
 	c, err := from.Named(cmd.Context(), name)
 	if err != nil {
 		return err
 	}
 
 	one := []client.Call{*c}
-	addCommands(cmd, from, one)
+	opts.addCommands(cmd, from, one)
 	s := &shownCall{
 		Details: calllog.Details{Call: &one[0], ConfirmedBy: []string{}},
-		node:    nodeOption(cmd),
+		node:    opts.nodeOption(),
 		width:   terminalWidth(cmd.OutOrStdout()),
 	}
 	if l, ok := from.(*calllog.Log); ok {
-		if usual, err := targets(cmd); err == nil && len(namedNodes(cmd)) == 0 && !slices.Contains(l.Governor.Config.Nodes, usual[0]) {
+		if usual, err := opts.targets(); err == nil && len(opts.namedNodes()) == 0 && !slices.Contains(l.Governor.Config.Nodes, usual[0]) {
 			s.node = " --node " + format.Shell(strings.Join(l.Governor.Config.Nodes, ","))
 		}
 		if err := s.AddRecord(l); err != nil {
@@ -78,7 +83,7 @@ func runLogShow(cmd *cobra.Command, from calls, name string) error {
 		}
 	}
 
-	if region, err := regionOf(cmd, from); err == nil {
+	if region, err := opts.regionOf(cmd, from); err == nil {
 		defer region.Close()
 		s.AskRegion(cmd.Context(), region)
 	}

@@ -29,12 +29,13 @@ Amounts are in credits, such as 2.5; docs/reference/market.md has the rules.`,
 }
 
 func newMarketShowCommand() *cobra.Command {
-	return readFlags(&cobra.Command{
+	opts := &clientOptions{}
+	return opts.addReadFlags(&cobra.Command{
 		Use:     "show",
 		Short:   "Show the state of the market",
 		Args:    takes(),
 		Example: "  bizra market show\n  bizra market show --json",
-		RunE: reads(func(cmd *cobra.Command, c *client.Client, _ []string) (*client.Market, error) {
+		RunE: reads(opts, func(cmd *cobra.Command, c *client.Client, _ []string) (*client.Market, error) {
 			m, err := c.Market(cmd.Context())
 			return m, ifNotFound(err, "the region has no market: an operator can create one with `bizra federation amend --market-supply`")
 		}, printMarket),
@@ -68,20 +69,28 @@ func credits(micro int64) string { return market.FormatCredits(micro) }
 // share formats millionths as a fraction.
 func share(ppm int64) string { return market.FormatCredits(ppm) }
 
+type marketHoldersOptions struct {
+	clientOptions
+
+	after string
+	limit int
+}
+
 func newMarketHoldersCommand() *cobra.Command {
-	c := readFlags(&cobra.Command{
+	opts := &marketHoldersOptions{}
+	c := opts.addReadFlags(&cobra.Command{
 		Use:     "holders [OWNER]",
 		Short:   "List owners and what they hold, or show one of them",
 		Args:    takesAtMost("an owner"),
 		Example: "  bizra market holders\n  bizra market holders acme --json",
-		RunE: reads(func(cmd *cobra.Command, c *client.Client, args []string) (*client.Holders, error) {
+		RunE: reads(&opts.clientOptions, func(cmd *cobra.Command, c *client.Client, args []string) (*client.Holders, error) {
 			if len(args) == 1 {
 				h, err := c.Holder(cmd.Context(), args[0])
 				return &client.Holders{Holders: []client.Holder{*h}}, ifNotFound(err, "owner %q has nothing in the market: `bizra market holders` lists all holders", args[0])
 			}
 
 			all := &client.Holders{Holders: []client.Holder{}}
-			return all, eachPage(cmd, textFlag(cmd, "after"), func(after string, limit int) (string, error) {
+			return all, eachPage(opts.limit, opts.after, func(after string, limit int) (string, error) {
 				page, err := c.Holders(cmd.Context(), after, limit)
 				all.Holders = append(all.Holders, page.Holders...)
 				all.Next = page.Next
@@ -96,8 +105,8 @@ func newMarketHoldersCommand() *cobra.Command {
 		}),
 	})
 
-	addPageFlags(c)
-	c.Flags().String("after", "", "start after this owner")
+	addPageFlags(c, &opts.limit)
+	c.Flags().StringVar(&opts.after, "after", "", "start after this owner")
 	return c
 }
 
@@ -105,15 +114,22 @@ func numbers(list []int64) string {
 	return strings.Trim(strings.ReplaceAll(fmt.Sprint(list), " ", ", "), "[]")
 }
 
+type marketLicensesOptions struct {
+	clientOptions
+
+	resource string
+}
+
 func newMarketLicensesCommand() *cobra.Command {
-	c := readFlags(&cobra.Command{
+	opts := &marketLicensesOptions{}
+	c := opts.addReadFlags(&cobra.Command{
 		Use:     "licenses",
 		Short:   "List the licenses and their prices",
 		Args:    takes(),
 		Long:    "licenses lists what can be bought, the cheapest unit first.",
 		Example: "  bizra market licenses --resource gpu",
-		RunE: reads(func(cmd *cobra.Command, c *client.Client, _ []string) (*client.Licenses, error) {
-			resource := textFlag(cmd, "resource")
+		RunE: reads(&opts.clientOptions, func(cmd *cobra.Command, c *client.Client, _ []string) (*client.Licenses, error) {
+			resource := opts.resource
 			if _, ok := market.ParseResource(resource); resource != "" && !ok {
 				return nil, usagef("--resource %q: %s", resource, resourceNames())
 			}
@@ -140,7 +156,7 @@ func newMarketLicensesCommand() *cobra.Command {
 		}, printLicenses),
 	})
 
-	c.Flags().String("resource", "", "list only licenses for this resource")
+	c.Flags().StringVar(&opts.resource, "resource", "", "list only licenses for this resource")
 	return c
 }
 
@@ -160,15 +176,22 @@ func resourceNames() string {
 	return "it must be one of " + strings.Join(names, ", ")
 }
 
+type marketEpochsOptions struct {
+	clientOptions
+
+	limit int
+}
+
 func newMarketEpochsCommand() *cobra.Command {
-	c := readFlags(&cobra.Command{
+	opts := &marketEpochsOptions{}
+	c := opts.addReadFlags(&cobra.Command{
 		Use:     "epochs",
 		Short:   "List the hourly settlements, newest first",
 		Args:    takes(),
 		Example: "  bizra market epochs --limit 24",
-		RunE: reads(func(cmd *cobra.Command, c *client.Client, _ []string) (*client.Epochs, error) {
+		RunE: reads(&opts.clientOptions, func(cmd *cobra.Command, c *client.Client, _ []string) (*client.Epochs, error) {
 			all := &client.Epochs{Epochs: []client.Epoch{}}
-			return all, eachPage(cmd, new(int64), func(from *int64, limit int) (*int64, error) {
+			return all, eachPage(opts.limit, new(int64), func(from *int64, limit int) (*int64, error) {
 				page, err := c.Epochs(cmd.Context(), *from, limit)
 				all.Epochs = append(all.Epochs, page.Epochs...)
 				all.Next = page.Next
@@ -177,7 +200,7 @@ func newMarketEpochsCommand() *cobra.Command {
 		}, printEpochs),
 	})
 
-	addPageFlags(c)
+	addPageFlags(c, &opts.limit)
 	return c
 }
 

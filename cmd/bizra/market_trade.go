@@ -13,32 +13,36 @@ import (
 	"github.com/bizra/bizra/sdk/go/operate"
 )
 
-// tradeFlags adds the flags of a command with which an agent acts in the market for its owner.
-func tradeFlags(c *cobra.Command) *cobra.Command {
-	addNodeFlag(c)
-	addSignerFlags(c)
+// addTradeFlags adds the flags of a command with which an agent acts in the market for its owner.
+func (opts *signerOptions) addTradeFlags(c *cobra.Command) *cobra.Command {
+	opts.addNodeFlag(c)
+	opts.addSignerFlags(c)
 	return c
 }
 
-// creditsFlag returns the amount in a flag from [addCreditsFlag]. given is false if the flag is missing.
-func creditsFlag(cmd *cobra.Command, name string) (micro int64, given bool) {
-	micro, err := market.ParseCredits(textFlag(cmd, name))
+// optionalCredits returns the amount in a flag from [addCreditsFlag]. given is false if the flag is missing.
+func optionalCredits(text string) (micro int64, given bool) {
+	micro, err := market.ParseCredits(text)
 	return micro, err == nil
 }
 
-// neededPrice adds a --price without which the command cannot run.
-func neededPrice(c *cobra.Command) *cobra.Command {
-	addCreditsFlag(c, "price", "`credits` at which you would sell it")
+// priceOptions have the price that the holder of a license declares.
+type priceOptions struct {
+	price string
+}
+
+// addNeededPrice adds a --price without which the command cannot run.
+func (opts *priceOptions) addNeededPrice(c *cobra.Command) *cobra.Command {
+	addCreditsFlag(c, &opts.price, "price", "`credits` at which you would sell it")
 	checkFirst(c, func() error {
-		_, err := need(c, "price", "declare the price in credits at which you would sell the license; you pay 5 % of it in tax each hour")
-		return err
+		return need("price", opts.price, "declare the price in credits at which you would sell the license; you pay 5 % of it in tax each hour")
 	})
 	return c
 }
 
 // creditsOrPrice returns the amount in a flag, or the present price of a license if the flag is missing.
-func creditsOrPrice(cmd *cobra.Command, c *client.Client, name string, license int64) (int64, error) {
-	if amount, given := creditsFlag(cmd, name); given {
+func creditsOrPrice(cmd *cobra.Command, c *client.Client, flagValue string, license int64) (int64, error) {
+	if amount, given := optionalCredits(flagValue); given {
 		return amount, nil
 	}
 	l, err := c.License(cmd.Context(), license)
@@ -47,10 +51,10 @@ func creditsOrPrice(cmd *cobra.Command, c *client.Client, name string, license i
 
 // trade signs a market action with the agent's key in --key, submits it, and prints the text that describe returns for
 // its result.
-func trade(cmd *cobra.Command, c *client.Client, a operate.Action, describe func(*client.Trade) string) error {
-	signer, err := signerOf(cmd)
+func (opts *signerOptions) trade(cmd *cobra.Command, c *client.Client, a operate.Action, describe func(*client.Trade) string) error {
+	signer, err := opts.signer()
 	if err == nil && signer.Key == nil {
-		_, err = need(cmd, "key", "name the key file of an agent of the owner, such as builder.key")
+		err = need("key", opts.key, "name the key file of an agent of the owner, such as builder.key")
 	}
 	if err != nil {
 		return err
@@ -64,25 +68,31 @@ func trade(cmd *cobra.Command, c *client.Client, a operate.Action, describe func
 }
 
 // onLicense makes a command that acts on the license in its argument.
-func onLicense(c *cobra.Command, step func(cmd *cobra.Command, c *client.Client, number int64) error) *cobra.Command {
+func (opts *signerOptions) onLicense(c *cobra.Command, step func(cmd *cobra.Command, c *client.Client, number int64) error) *cobra.Command {
 	c.Args = takes("a license")
-	c.RunE = onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
+	c.RunE = opts.onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
 		number, err := strconv.ParseInt(args[0], 10, 64)
 		if err != nil || number < 0 {
 			return usagef("%q is not the number of a license: `bizra market licenses` lists the numbers", args[0])
 		}
 		return step(cmd, c, number)
 	})
-	return tradeFlags(c)
+	return opts.addTradeFlags(c)
+}
+
+type marketIssueOptions struct {
+	priceOptions
+	signerOptions
 }
 
 func newMarketIssueCommand() *cobra.Command {
-	return neededPrice(tradeFlags(&cobra.Command{
+	opts := &marketIssueOptions{}
+	return opts.addNeededPrice(opts.addTradeFlags(&cobra.Command{
 		Use:     "issue RESOURCE UNITS --price CREDITS --key FILE",
 		Short:   "Get a license for free units, at the region's price",
 		Args:    takes("a resource", "units"),
 		Example: "  bizra market issue gpu 4 --price 20 --key builder.key --agent-id builder",
-		RunE: onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
+		RunE: opts.onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
 			if _, ok := market.ParseResource(args[0]); !ok {
 				return usagef("%q is not a resource: %s", args[0], resourceNames())
 			}
@@ -92,8 +102,8 @@ func newMarketIssueCommand() *cobra.Command {
 				return usagef("%q is not a number of units: it must be at least 1", args[1])
 			}
 
-			price, _ := creditsFlag(cmd, "price")
-			return trade(cmd, c, operate.Issue(args[0], units, price), func(t *client.Trade) string {
+			price, _ := optionalCredits(opts.price)
+			return opts.trade(cmd, c, operate.Issue(args[0], units, price), func(t *client.Trade) string {
 				return fmt.Sprintf("license %d for %d units of %s: paid %s credits, and anybody may now buy it for %s",
 					*cmp.Or(t.License, new(int64)), units, args[0], credits(t.Paid), credits(price))
 			})
@@ -101,88 +111,111 @@ func newMarketIssueCommand() *cobra.Command {
 	}))
 }
 
+type marketReassessOptions struct {
+	signerOptions
+
+	price string
+}
+
 func newMarketReassessCommand() *cobra.Command {
-	c := onLicense(&cobra.Command{
+	opts := &marketReassessOptions{}
+	c := opts.onLicense(&cobra.Command{
 		Use: "reassess LICENSE --key FILE", Short: "Declare a new price for a license, or renew it at the old one",
 		Example: "  bizra market reassess 7 --key builder.key --agent-id builder             # the same price for another day\n  bizra market reassess 7 --price 25 --key builder.key --agent-id builder",
 	},
 		func(cmd *cobra.Command, c *client.Client, number int64) error {
-			price, err := creditsOrPrice(cmd, c, "price", number)
+			price, err := creditsOrPrice(cmd, c, opts.price, number)
 			if err != nil {
 				return err
 			}
-			return trade(cmd, c, operate.Reassess(number, price), func(*client.Trade) string {
+			return opts.trade(cmd, c, operate.Reassess(number, price), func(*client.Trade) string {
 				return fmt.Sprintf("license %d is priced at %s credits", number, credits(price))
 			})
 		})
 
-	addCreditsFlag(c, "price", "`credits` at which you would sell it (default: as before)")
+	addCreditsFlag(c, &opts.price, "price", "`credits` at which you would sell it (default: as before)")
 	return c
 }
 
+type marketBuyOptions struct {
+	priceOptions
+	signerOptions
+
+	maxPrice string
+}
+
 func newMarketBuyCommand() *cobra.Command {
-	c := onLicense(&cobra.Command{
+	opts := &marketBuyOptions{}
+	c := opts.onLicense(&cobra.Command{
 		Use: "buy LICENSE --price CREDITS --key FILE", Short: "Buy a license from its holder, who cannot refuse",
 		Example: "  bizra market buy 7 --price 25 --key builder.key --agent-id builder\n  bizra market buy 7 --max-price 30 --price 25 --key builder.key --agent-id builder",
 	},
 		func(cmd *cobra.Command, c *client.Client, number int64) error {
-			price, _ := creditsFlag(cmd, "price")
-			limit, err := creditsOrPrice(cmd, c, "max-price", number)
+			price, _ := optionalCredits(opts.price)
+			limit, err := creditsOrPrice(cmd, c, opts.maxPrice, number)
 			if err != nil {
 				return err
 			}
-			return trade(cmd, c, operate.Buy(number, limit, price), func(t *client.Trade) string {
+			return opts.trade(cmd, c, operate.Buy(number, limit, price), func(t *client.Trade) string {
 				return fmt.Sprintf("license %d: paid %s credits, and anybody may now buy it for %s",
 					number, credits(t.Paid), credits(price))
 			})
 		})
 
-	addCreditsFlag(neededPrice(c), "max-price", "maximum of `credits` to pay for it (default: its current price)")
+	opts.addNeededPrice(c)
+	addCreditsFlag(c, &opts.maxPrice, "max-price", "maximum of `credits` to pay for it (default: its current price)")
 	return c
 }
 
 func newMarketReleaseCommand() *cobra.Command {
-	return onLicense(&cobra.Command{Use: "release LICENSE --key FILE", Short: "Give a license back, without payment", Example: "  bizra market release 7 --key builder.key --agent-id builder"},
+	opts := &signerOptions{}
+	return opts.onLicense(&cobra.Command{Use: "release LICENSE --key FILE", Short: "Give a license back, without payment", Example: "  bizra market release 7 --key builder.key --agent-id builder"},
 		func(cmd *cobra.Command, c *client.Client, number int64) error {
-			return trade(cmd, c, operate.Release(number), func(*client.Trade) string {
+			return opts.trade(cmd, c, operate.Release(number), func(*client.Trade) string {
 				return fmt.Sprintf("license %d is given back", number)
 			})
 		})
 }
 
+type marketPayOptions struct {
+	operatorOptions
+	signerOptions
+}
+
 func newMarketPayCommand() *cobra.Command {
-	c := tradeFlags(&cobra.Command{
+	opts := &marketPayOptions{}
+	c := opts.addTradeFlags(&cobra.Command{
 		Use:     "pay OWNER CREDITS (--key FILE | --operator-key FILE)",
 		Short:   "Pay credits to an owner; operators pay from the treasury",
 		Args:    takes("an owner", "credits"),
 		Example: "  bizra market pay acme 500 --operator-key operators/eu.key\n  bizra market pay acme 2.5 --key builder.key --agent-id builder",
-		RunE: onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
+		RunE: opts.onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
 			amount, err := market.ParseCredits(args[1])
 			if err != nil {
 				return usage.Mark(err)
 			}
 
-			byOperator := textFlag(cmd, "operator-key") != ""
-			if byOperator == (textFlag(cmd, "key") != "") {
+			byOperator := opts.operatorKey != ""
+			if byOperator == (opts.key != "") {
 				return usagef("give either --key FILE of an agent, whose owner pays, or --operator-key FILE to pay from the treasury")
 			}
 
 			payment := operate.Pay(args[0], amount)
 			paid := fmt.Sprintf("%s credits are paid to %s", credits(amount), args[0])
 			if byOperator {
-				return asOperator(cmd, c, payment, "%s", paid)
+				return opts.asOperator(cmd, c, payment, "%s", paid)
 			}
-			return trade(cmd, c, payment, func(*client.Trade) string { return paid })
+			return opts.trade(cmd, c, payment, func(*client.Trade) string { return paid })
 		}),
 	})
 
-	c.Flags().String("operator-key", "", "key file of an operator of the region")
+	c.Flags().StringVar(&opts.operatorKey, "operator-key", "", "key file of an operator of the region")
 	return c
 }
 
 // addCreditsFlag adds a flag with an amount of credits.
-func addCreditsFlag(c *cobra.Command, name, usage string) {
-	text := c.Flags().String(name, "", usage)
+func addCreditsFlag(c *cobra.Command, text *string, name, usage string) {
+	c.Flags().StringVar(text, name, "", usage)
 	checkFirst(c, func() error {
 		if _, err := market.ParseCredits(*text); err != nil && *text != "" {
 			return usagef("--%s: %w", name, err)

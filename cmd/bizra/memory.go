@@ -28,7 +28,16 @@ const (
 	scopeHelp    = "project, person or team:NAME"
 )
 
+type memoryOptions struct {
+	clientOptions
+
+	limit int
+	scope []string
+	all   bool
+}
+
 func newMemoryCommand() *cobra.Command {
+	opts := &memoryOptions{}
 	c := &cobra.Command{
 		Use:   "memory [WORDS]",
 		Short: "Search what your agents remember, add to it, and forget",
@@ -39,14 +48,15 @@ With --node or $BIZRA_NODE, it searches all that your token may read there. docs
   bizra memory testing with postgres
   bizra memory -- add a column    # words that begin like a command
   bizra memory forget 7564d2a1`,
-		RunE: runRecall,
+		RunE: opts.run,
 	}
 
-	addNodeFlag(c)
-	addTokenFlag(c)
-	restrict(c, "limit", c.Flags().Int("limit", 10, "maximum number to print"), "it must be at least 1", atLeast(1))
-	c.Flags().StringArray("scope", nil, "search only this scope: "+scopeHelp+"; may be repeated")
-	c.Flags().Bool("all", false, "search your other projects too")
+	opts.addNodeFlag(c)
+	opts.addTokenFlag(c)
+	c.Flags().IntVar(&opts.limit, "limit", 10, "maximum number to print")
+	restrict(c, "limit", &opts.limit, "it must be at least 1", atLeast(1))
+	c.Flags().StringArrayVar(&opts.scope, "scope", nil, "search only this scope: "+scopeHelp+"; may be repeated")
+	c.Flags().BoolVar(&opts.all, "all", false, "search your other projects too")
 	c.MarkFlagsMutuallyExclusive("scope", "all")
 	c.AddCommand(
 		// One subcommand in each line.
@@ -68,9 +78,9 @@ func personsMemory(h *govern.Governor) *memory.Store {
 
 // readMemory reads with this machine's key, or from the node that the user named.
 func readMemory[T any](
-	cmd *cobra.Command, here func(*memory.Store) (T, error), there func(*client.Client) (T, error),
+	cmd *cobra.Command, node *clientOptions, here func(*memory.Store) (T, error), there func(*client.Client) (T, error),
 ) (none T, err error) {
-	if _, local := wantsLaptop(cmd); local {
+	if _, local := node.wantsLaptop(); local {
 		h, err := userdir.OpenGovernor()
 		if err != nil {
 			return none, err
@@ -78,26 +88,26 @@ func readMemory[T any](
 		return here(personsMemory(h))
 	}
 
-	c, err := dial(cmd, readRetriesMax)
+	c, err := node.dial(cmd, readRetriesMax)
 	if err != nil {
 		return none, err
 	}
 	defer c.Close()
 
-	noteSource(cmd)
+	node.noteSource(cmd)
 	return there(c)
 }
 
-func runRecall(cmd *cobra.Command, args []string) error {
+func (opts *memoryOptions) run(cmd *cobra.Command, args []string) error {
 	ctx := cmd.Context()
 	q := client.MemoryQuery{
 		Query:  strings.Join(args, " "),
-		Scopes: listFlag(cmd, "scope"),
-		Limit:  intFlag(cmd, "limit"),
+		Scopes: opts.scope,
+		Limit:  opts.limit,
 	}
 
-	found, err := readMemory(cmd, func(s *memory.Store) ([]client.Memory, error) {
-		if boolFlag(cmd, "all") {
+	found, err := readMemory(cmd, &opts.clientOptions, func(s *memory.Store) ([]client.Memory, error) {
+		if opts.all {
 			return s.Search(ctx, q)
 		}
 		return s.Recall(ctx, q.Query, q.Limit, q.Scopes...)
@@ -128,7 +138,15 @@ func writeMemories(cmd *cobra.Command, w io.Writer, list ...client.Memory) {
 	}
 }
 
+type memoryAddOptions struct {
+	scope    string
+	replaces string
+	until    string
+	source   []string
+}
+
 func newMemoryAddCommand() *cobra.Command {
+	opts := &memoryAddOptions{}
 	c := &cobra.Command{
 		Use: "add [TEXT]", Short: "Store a memory", Args: takesAtMost("the text in quotes"),
 		Long: `add masks the secrets in a text and stores it. Without TEXT, it reads standard input, which keeps the text out of your shell's
@@ -136,25 +154,25 @@ history. For a team's scope, it asks for the passphrase of your approver key. Th
 		Example: `  bizra memory add "The tests need Postgres."
   bizra memory add "The tests need Postgres 17." --replaces 7564d2a1
   bizra memory add --scope team:shop --until 2027-03-01 < freeze.txt`,
-		RunE: withHome(runRemember),
+		RunE: withHome(opts.run),
 	}
 
-	c.Flags().String("scope", memory.ScopeProject, "who reads it: "+scopeHelp)
-	c.Flags().String("replaces", "", "id of the memory that this one corrects")
-	c.Flags().String("until", "", "when it expires: a date such as 2027-03-01, or a time from now such as 3d")
-	c.Flags().StringArray("source", nil, "digest of an entry or a memory that it is based on; may be repeated")
+	c.Flags().StringVar(&opts.scope, "scope", memory.ScopeProject, "who reads it: "+scopeHelp)
+	c.Flags().StringVar(&opts.replaces, "replaces", "", "id of the memory that this one corrects")
+	c.Flags().StringVar(&opts.until, "until", "", "when it expires: a date such as 2027-03-01, or a time from now such as 3d")
+	c.Flags().StringArrayVar(&opts.source, "source", nil, "digest of an entry or a memory that it is based on; may be repeated")
 	return c
 }
 
-func noteOf(cmd *cobra.Command, args []string) (n memory.Note, err error) {
+func (opts *memoryAddOptions) memoryNote(cmd *cobra.Command, args []string) (n memory.Note, err error) {
 	n = memory.Note{
 		Text:     strings.Join(args, ""),
-		Scope:    textFlag(cmd, "scope"),
-		Replaces: textFlag(cmd, "replaces"),
-		Sources:  listFlag(cmd, "source"),
+		Scope:    opts.scope,
+		Replaces: opts.replaces,
+		Sources:  opts.source,
 	}
 
-	until := textFlag(cmd, "until")
+	until := opts.until
 	if d, err := format.ParseDuration(until); err == nil {
 		n.Until = time.Now().Add(d)
 	} else if n.Until, err = time.ParseInLocation(time.DateOnly, until, time.Local); err != nil && until != "" {
@@ -173,8 +191,8 @@ func noteOf(cmd *cobra.Command, args []string) (n memory.Note, err error) {
 	return n, err
 }
 
-func runRemember(cmd *cobra.Command, h *govern.Governor, args []string) error {
-	n, err := noteOf(cmd, args)
+func (opts *memoryAddOptions) run(cmd *cobra.Command, h *govern.Governor, args []string) error {
+	n, err := opts.memoryNote(cmd, args)
 	if err != nil {
 		return err
 	}
@@ -230,13 +248,14 @@ func approveMemory(cmd *cobra.Command, h *govern.Governor, id string) error {
 }
 
 func newMemoryShowCommand() *cobra.Command {
+	opts := &clientOptions{}
 	c := &cobra.Command{
 		Use:     "show ID",
 		Short:   "Show who wrote a memory, from what, and its history",
 		Args:    takes("the id of a memory, or its first digits"),
 		Example: "  bizra memory show 7564d2a1",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			m, err := readMemory(cmd, func(s *memory.Store) (*client.MemoryHistory, error) { return s.History(cmd.Context(), args[0]) },
+			m, err := readMemory(cmd, opts, func(s *memory.Store) (*client.MemoryHistory, error) { return s.History(cmd.Context(), args[0]) },
 				func(c *client.Client) (*client.MemoryHistory, error) { return c.Memory(cmd.Context(), args[0], nil) })
 			if err != nil {
 				return err
@@ -245,8 +264,8 @@ func newMemoryShowCommand() *cobra.Command {
 		},
 	}
 
-	addNodeFlag(c)
-	addTokenFlag(c)
+	opts.addNodeFlag(c)
+	opts.addTokenFlag(c)
 	return c
 }
 
@@ -274,7 +293,13 @@ func writeHistory(cmd *cobra.Command, w io.Writer, m *client.MemoryHistory) {
 	}
 }
 
+type memoryForgetOptions struct {
+	clientOptions
+	operatorOptions
+}
+
 func newMemoryForgetCommand() *cobra.Command {
+	opts := &memoryForgetOptions{}
 	c := &cobra.Command{
 		Use:   "forget ID",
 		Short: "Erase a memory and its earlier versions",
@@ -284,8 +309,8 @@ The agent CLI's own transcripts keep the text, and so does a backup until its ne
 		Example: `  bizra memory forget 7564d2a1
   bizra memory forget 7564d2a1 --node https://node.example.org:8420 --operator-key operators/eu.key`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if len(namedNodes(cmd)) > 0 || cmd.Flags().Changed("operator-key") {
-				return onNode(forgetAsOperator)(cmd, args)
+			if len(opts.namedNodes()) > 0 || isGiven(cmd, "operator-key") {
+				return opts.onNode(opts.forgetAsOperator)(cmd, args)
 			}
 			return withHome(func(cmd *cobra.Command, h *govern.Governor, args []string) error {
 				if err := personsMemory(h).Forget(cmd.Context(), args[0]); err != nil {
@@ -296,20 +321,21 @@ The agent CLI's own transcripts keep the text, and so does a backup until its ne
 		},
 	}
 
-	addOperatorFlags(c)
-	addTokenFlag(c)
+	opts.addNodeFlag(c)
+	opts.addOperatorFlags(c)
+	opts.addTokenFlag(c)
 	return c
 }
 
-func forgetAsOperator(cmd *cobra.Command, c *client.Client, args []string) error {
-	o, err := operatorOf(cmd, c)
+func (opts *memoryForgetOptions) forgetAsOperator(cmd *cobra.Command, c *client.Client, args []string) error {
+	o, err := opts.operator(cmd, c)
 	if err != nil {
 		return err
 	}
 
 	id := args[0]
 	reader := o.Key
-	if cmp.Or(tokenOf(cmd), os.Getenv(tokenVariable)) != "" {
+	if cmp.Or(opts.token, os.Getenv(tokenVariable)) != "" {
 		reader = nil // a region with tokens ignores the key
 	}
 	if len(id) < 2*sha256.Size { // a whole id also works while the index does not

@@ -15,37 +15,44 @@ import (
 	"github.com/bizra/bizra/service/govern/remedy"
 )
 
+type memoryRemediesOptions struct {
+	drop  string
+	share string
+	yes   bool
+}
+
 func newMemoryRemediesCommand() *cobra.Command {
+	opts := &memoryRemediesOptions{}
 	c := &cobra.Command{
 		Use: "remedies", Short: "List, drop or share what helped against setup errors in this project", Args: takes(),
 		Long: `A remedy is a command that worked after a similar one had failed with a setup error. Once two sessions have found it, each new
 session in the project gets it as a note. Remedies stay on this machine, unless you share one as a pattern.`,
 		Example: "  bizra memory remedies\n  bizra memory remedies --drop 3fa81c07\n  bizra memory remedies --share 3fa81c07",
-		RunE:    withHome(runRemedies),
+		RunE:    withHome(opts.run),
 	}
 
-	c.Flags().String("drop", "", "give this remedy to no further session")
-	c.Flags().String("share", "", "share this remedy with all regions, as a pattern that cannot be erased")
-	c.Flags().Bool("yes", false, "share without a question")
+	c.Flags().StringVar(&opts.drop, "drop", "", "give this remedy to no further session")
+	c.Flags().StringVar(&opts.share, "share", "", "share this remedy with all regions, as a pattern that cannot be erased")
+	c.Flags().BoolVar(&opts.yes, "yes", false, "share without a question")
 	c.MarkFlagsMutuallyExclusive("drop", "share")
 	return c
 }
 
-func runRemedies(cmd *cobra.Command, g *govern.Governor, _ []string) error {
+func (opts *memoryRemediesOptions) run(cmd *cobra.Command, g *govern.Governor, _ []string) error {
 	folder, err := os.Getwd()
 	if err != nil {
 		return err
 	}
 
 	all, err := g.Remedies(folder)
-	id := textFlag(cmd, "drop") + textFlag(cmd, "share")
+	id := opts.drop + opts.share
 	switch i := slices.IndexFunc(all, func(r remedy.Remedy) bool { return r.ID == id }); {
 	case err != nil:
 		return err
 	case id != "" && i < 0:
 		return fmt.Errorf("this project has no remedy %q: `bizra memory remedies` lists them", id)
-	case textFlag(cmd, "share") != "":
-		return shareRemedy(cmd, g, all[i])
+	case opts.share != "":
+		return opts.shareRemedy(cmd, g, all[i])
 	case id != "":
 		if err := g.DropRemedy(cmd.Context(), folder, id); err != nil {
 			return err
@@ -63,9 +70,9 @@ func runRemedies(cmd *cobra.Command, g *govern.Governor, _ []string) error {
 	})
 }
 
-func shareRemedy(cmd *cobra.Command, g *govern.Governor, r remedy.Remedy) error {
+func (opts *memoryRemediesOptions) shareRemedy(cmd *cobra.Command, g *govern.Governor, r remedy.Remedy) error {
 	note(cmd, "%s\nThis text goes into the ledger, and every region gets it, as may other federations of a tree. A pattern can never be erased.", r)
-	if ok, err := agree(cmd, "Share it?", usagef("nothing was shared: run this in a terminal, or add --yes")); err != nil || !ok {
+	if ok, err := agree(cmd, opts.yes, "Share it?", usagef("nothing was shared: run this in a terminal, or add --yes")); err != nil || !ok {
 		return err
 	}
 

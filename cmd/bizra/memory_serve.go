@@ -12,24 +12,30 @@ import (
 	"github.com/bizra/bizra/service/userdir"
 )
 
+type memoryServeOptions struct {
+	agent string
+	home  string
+}
+
 func newMemoryServeCommand() *cobra.Command {
+	opts := &memoryServeOptions{}
 	c := &cobra.Command{
 		Use: "serve", Short: "Give an MCP client the tools remember, recall and forget", Args: takes(),
 		Long: `serve is an MCP server on standard input and output. The project is that of the folder in which the client starts it.
 "bizra up --memory" adds it to your agent CLIs. In another client, name the server bizra: only under that name does the log
 leave out the words of memories.`,
 		Example: "  bizra memory serve --agent cursor",
-		RunE:    runMemoryServe,
+		RunE:    opts.run,
 	}
 
-	c.Flags().String("agent", "mcp", "kind of agent, whose key signs the memories")
-	c.Flags().String("home", "", "folder of bizra, for clients that do not pass $BIZRA_HOME on")
+	c.Flags().StringVar(&opts.agent, "agent", "mcp", "kind of agent, whose key signs the memories")
+	c.Flags().StringVar(&opts.home, "home", "", "folder of bizra, for clients that do not pass $BIZRA_HOME on")
 	return c
 }
 
-func runMemoryServe(cmd *cobra.Command, _ []string) error {
+func (opts *memoryServeOptions) run(cmd *cobra.Command, _ []string) error {
 	folder, err := os.Getwd()
-	if home := textFlag(cmd, "home"); err == nil && home != "" {
+	if home := opts.home; err == nil && home != "" {
 		err = os.Setenv(userhome.Env, home)
 	}
 	if err != nil {
@@ -40,7 +46,7 @@ func runMemoryServe(cmd *cobra.Command, _ []string) error {
 	go func() { // a signal cannot interrupt its read, so it ends with the process
 		end(mcp.ServeMemory(ctx, os.Stdin, os.Stdout, programVersion(), func() (*memory.Store, error) {
 			g, err := userdir.OpenGovernor()
-			return memory.New(g, textFlag(cmd, "agent"), folder), err
+			return memory.New(g, opts.agent, folder), err
 		}))
 	}()
 

@@ -13,7 +13,17 @@ import (
 	"github.com/bizra/bizra/service/userdir"
 )
 
+type modelsAuditOptions struct {
+	clientOptions
+
+	backend   string
+	positions int
+	exact     bool
+	printOnly bool
+}
+
 func newModelsAuditCommand() *cobra.Command {
+	opts := &modelsAuditOptions{}
 	c := &cobra.Command{
 		Use:   "audit ID|FILE",
 		Short: "Check that a peer's answer came from the model that it names",
@@ -23,23 +33,24 @@ ID is the header Bizra-Proof of the answer. docs/guides/pool.md says what an aud
 
 Exit codes: 0 exact or within tolerance, 3 differs, 1 not auditable or not checked.`,
 		Example: "  bizra models audit 1\n  bizra models audit 1 --print > receipt.json\n  bizra models audit receipt.json --backend http://127.0.0.1:8081 --exact",
-		RunE:    runModelsAudit,
+		RunE:    opts.run,
 	}
-	c.Flags().String("backend", "", "name or URL of your llama.cpp (default: the nearest with the receipt's weights)")
-	restrict(c, "positions", c.Flags().Int("positions", 8, "how many random tokens of the answer to compute again"), "from 1 to 1024", between(1, 1024))
-	c.Flags().Bool("exact", false, "exit with 3 also if the answer is only within tolerance")
-	c.Flags().Bool("print", false, "only print the receipt, for another auditor; it contains the prompt and the answer")
-	addCallSource(c)
+	c.Flags().StringVar(&opts.backend, "backend", "", "name or URL of your llama.cpp (default: the nearest with the receipt's weights)")
+	c.Flags().IntVar(&opts.positions, "positions", 8, "how many random tokens of the answer to compute again")
+	restrict(c, "positions", &opts.positions, "from 1 to 1024", between(1, 1024))
+	c.Flags().BoolVar(&opts.exact, "exact", false, "exit with 3 also if the answer is only within tolerance")
+	c.Flags().BoolVar(&opts.printOnly, "print", false, "only print the receipt, for another auditor; it contains the prompt and the answer")
+	opts.addCallSource(c)
 	return c
 }
 
 // readModelReceipt reads a receipt from a file, or from the region that has the call.
-func readModelReceipt(cmd *cobra.Command, home, name string) ([]byte, error) {
+func (opts *modelsAuditOptions) readModelReceipt(cmd *cobra.Command, home, name string) ([]byte, error) {
 	if name == "-" || exists(name) {
 		return readBounded(cmd, name, receipt.BytesMax, "a receipt", "")
 	}
 
-	from, err := callsWith(cmd, name)
+	from, err := opts.callsWith(cmd, name)
 	if err != nil {
 		return nil, err
 	}
@@ -49,25 +60,25 @@ func readModelReceipt(cmd *cobra.Command, home, name string) ([]byte, error) {
 		return nil, err
 	}
 
-	region, err := regionOf(cmd, from)
+	region, err := opts.regionOf(cmd, from)
 	if err != nil {
 		return nil, err
 	}
 	defer region.Close()
-	return receipt.Fetch(cmd.Context(), home, region, call, tokenOf(cmd))
+	return receipt.Fetch(cmd.Context(), home, region, call, opts.token)
 }
 
 func findAuditor(cmd *cobra.Command, g *govern.Governor, backend, weights string) (*receipt.Server, error) {
 	return receipt.Find(cmd.Context(), backendsOf(g), backend, weights)
 }
 
-func runModelsAudit(cmd *cobra.Command, args []string) error {
+func (opts *modelsAuditOptions) run(cmd *cobra.Command, args []string) error {
 	g, err := userdir.OpenGovernor()
 	if err != nil {
 		return err
 	}
 
-	text, err := readModelReceipt(cmd, g.Dir, args[0])
+	text, err := opts.readModelReceipt(cmd, g.Dir, args[0])
 	if err != nil {
 		return err
 	}
@@ -76,7 +87,7 @@ func runModelsAudit(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
-	if boolFlag(cmd, "print") {
+	if opts.printOnly {
 		_, err := cmd.OutOrStdout().Write(text)
 		return err
 	}
@@ -86,14 +97,14 @@ func runModelsAudit(cmd *cobra.Command, args []string) error {
 		calibration *receipt.Calibration
 	)
 	if len(r.Tokens) > 0 && r.Weights != "" {
-		if s, err = findAuditor(cmd, g, textFlag(cmd, "backend"), r.Weights); err != nil {
+		if s, err = findAuditor(cmd, g, opts.backend, r.Weights); err != nil {
 			return err
 		}
 		calibration = s.Stored(g.Dir)
 	}
 
 	bar := newProgress(cmd, "positions", -1, false)
-	got, err := s.Audit(cmd.Context(), text, intFlag(cmd, "positions"), calibration, bar.count)
+	got, err := s.Audit(cmd.Context(), text, opts.positions, calibration, bar.count)
 	bar.done()
 	if err != nil {
 		return err
@@ -107,7 +118,7 @@ func runModelsAudit(cmd *cobra.Command, args []string) error {
 	switch {
 	case got.Verdict == receipt.NotAuditable:
 		return errors.New("the answer was not audited")
-	case got.Verdict == receipt.Differs, got.Verdict != receipt.Exact && boolFlag(cmd, "exact"):
+	case got.Verdict == receipt.Differs, got.Verdict != receipt.Exact && opts.exact:
 		return fmt.Errorf("the audit %w the answer", errRefused)
 	}
 

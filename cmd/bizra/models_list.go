@@ -133,7 +133,14 @@ func describeServer(s models.Status) string {
 		cmp.Or(s.Kind, "a server"), s.Address, format.Count(len(s.Models), "model", "models"))
 }
 
+type modelsAddOptions struct {
+	tier string
+	name string
+	yes  bool
+}
+
 func newModelsAddCommand() *cobra.Command {
+	opts := &modelsAddOptions{}
 	c := &cobra.Command{
 		Use:   "add [URL]",
 		Short: "Confirm a server of models, so that it gets requests",
@@ -143,17 +150,17 @@ on port 8080 and Ollama on port 11434. It asks first, because a port of this mac
 
 For a backend with a key or with prices, edit the file and run "bizra hook sign".`,
 		Example: "  bizra models add\n  bizra models add http://gpu.internal:8000 --tier local --name team",
-		RunE:    withHome(runModelsAdd),
+		RunE:    withHome(opts.run),
 	}
-	c.Flags().String("tier", models.Edge, "edge for this machine, or local for your team's server")
-	c.Flags().String("name", "", "the backend's name (default: llama, ollama, or the tier)")
-	c.Flags().Bool("yes", false, "do not ask whether the tier is right")
+	c.Flags().StringVar(&opts.tier, "tier", models.Edge, "edge for this machine, or local for your team's server")
+	c.Flags().StringVar(&opts.name, "name", "", "the backend's name (default: llama, ollama, or the tier)")
+	c.Flags().BoolVar(&opts.yes, "yes", false, "do not ask whether the tier is right")
 	return c
 }
 
-func runModelsAdd(cmd *cobra.Command, g *govern.Governor, args []string) error {
+func (opts *modelsAddOptions) run(cmd *cobra.Command, g *govern.Governor, args []string) error {
 	registry := backendsOf(g)
-	tier := textFlag(cmd, "tier")
+	tier := opts.tier
 	var servers []models.Status
 	if len(args) == 1 {
 		servers = append(servers, registry.Check(cmd.Context(), models.Backend{Tier: tier, URL: args[0]}))
@@ -169,10 +176,10 @@ func runModelsAdd(cmd *cobra.Command, g *govern.Governor, args []string) error {
 			return fmt.Errorf("cannot add this server: %s", s.Problem)
 		}
 
-		name := cmp.Or(textFlag(cmd, "name"), s.Name)
-		yes, err := agree(cmd, fmt.Sprintf("Found %s. Trust it with your prompts, as tier %s?", describeServer(s), tier), usagef("confirm %s with --yes", describeServer(s)))
+		name := cmp.Or(opts.name, s.Name)
+		yes, err := agree(cmd, opts.yes, fmt.Sprintf("Found %s. Trust it with your prompts, as tier %s?", describeServer(s), tier), usagef("confirm %s with --yes", describeServer(s)))
 		if yes {
-			added, err = append(added, name), install.AddBackend(installFor(cmd, userdir.Dir(g.Dir)), g, name, tier, s.Address)
+			added, err = append(added, name), install.AddBackend(installFor(cmd, userdir.Dir(g.Dir), opts.yes), g, name, tier, s.Address)
 		}
 		if err != nil {
 			return err

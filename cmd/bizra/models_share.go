@@ -14,7 +14,15 @@ import (
 	"github.com/bizra/bizra/service/userdir"
 )
 
+type modelsShareOptions struct {
+	listen    []string
+	announce  []string
+	maxTokens int
+	maxTime   time.Duration
+}
+
 func newModelsShareCommand() *cobra.Command {
+	opts := &modelsShareOptions{}
 	c := &cobra.Command{
 		Use:   "share MODEL --listen MULTIADDR",
 		Short: "Offer a model to the agents of your region",
@@ -22,18 +30,18 @@ func newModelsShareCommand() *cobra.Command {
 		Long: `share serves one of your models to registered agents whose owner has a license for inference, and signs a receipt for each answer.
 It runs until you stop it. Others must be able to reach its address, because there is no relay. docs/guides/pool.md is the guide.`,
 		Example: "  bizra models share smol --listen /ip4/0.0.0.0/tcp/4430",
-		RunE:    runModelsShare,
+		RunE:    opts.run,
 	}
 
-	c.Flags().StringArray("listen", nil, "`multiaddr` to listen on, such as /ip4/0.0.0.0/tcp/4430; may be repeated")
-	c.Flags().StringArray("announce", nil, "`multiaddr` at which others reach this machine, if it is behind NAT; may be repeated")
-	c.Flags().Int("max-tokens", 1024, "most tokens of one answer")
-	c.Flags().Duration("max-time", 5*time.Minute, "longest time for one answer")
+	c.Flags().StringArrayVar(&opts.listen, "listen", nil, "`multiaddr` to listen on, such as /ip4/0.0.0.0/tcp/4430; may be repeated")
+	c.Flags().StringArrayVar(&opts.announce, "announce", nil, "`multiaddr` at which others reach this machine, if it is behind NAT; may be repeated")
+	c.Flags().IntVar(&opts.maxTokens, "max-tokens", 1024, "most tokens of one answer")
+	c.Flags().DurationVar(&opts.maxTime, "max-time", 5*time.Minute, "longest time for one answer")
 	checkFirst(c, func() error {
-		if len(listFlag(c, "listen")) == 0 {
+		if len(opts.listen) == 0 {
 			return usagef("--listen is missing: name an address that others can reach, such as /ip4/0.0.0.0/tcp/4430")
 		}
-		if limit := durationFlag(c, "max-time"); intFlag(c, "max-tokens") < 1 || limit <= 0 || limit > pool.TimeMax {
+		if limit := opts.maxTime; opts.maxTokens < 1 || limit <= 0 || limit > pool.TimeMax {
 			return usagef("--max-tokens must be at least 1, and --max-time above 0 and at most %v", pool.TimeMax)
 		}
 		return nil
@@ -42,7 +50,7 @@ It runs until you stop it. Others must be able to reach its address, because the
 	return c
 }
 
-func runModelsShare(cmd *cobra.Command, args []string) error {
+func (opts *modelsShareOptions) run(cmd *cobra.Command, args []string) error {
 	g, err := userdir.OpenGovernor()
 	if err != nil {
 		return err
@@ -58,7 +66,7 @@ func runModelsShare(cmd *cobra.Command, args []string) error {
 		return err
 	}
 
-	offer.TokensMax, offer.Timeout = int64(intFlag(cmd, "max-tokens")), durationFlag(cmd, "max-time")
+	offer.TokensMax, offer.Timeout = int64(opts.maxTokens), opts.maxTime
 	key, err := pool.OpenKey(userdir.Dir(g.Dir).Path(pool.FileKey))
 	if err != nil {
 		return err
@@ -68,8 +76,8 @@ func runModelsShare(cmd *cobra.Command, args []string) error {
 		Offer: offer, Region: region, Log: slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), nil)),
 		Host: p2p.Config{
 			Key:      key,
-			Listen:   listFlag(cmd, "listen"),
-			Announce: listFlag(cmd, "announce"),
+			Listen:   opts.listen,
+			Announce: opts.announce,
 			Version:  programVersion(),
 		},
 	})

@@ -13,7 +13,13 @@ import (
 	"github.com/bizra/bizra/service/userdir"
 )
 
+type modelsTokenOptions struct {
+	folder      string
+	passthrough string
+}
+
 func newModelsTokenCommand() *cobra.Command {
+	opts := &modelsTokenOptions{}
 	c := &cobra.Command{
 		Use:   "token AGENT",
 		Short: "Create a token with which an agent calls models through the gateway",
@@ -25,10 +31,10 @@ With --passthrough, the client keeps its own API key or login, and sends the tok
 go to that one backend, which has "key: passthrough" in models.yaml.`,
 		Example: `  eval "$(bizra models token my-agent --folder ~/shop)"
   eval "$(bizra models token claude-code --passthrough anthropic)"`,
-		RunE: runModelsToken,
+		RunE: opts.run,
 	}
-	c.Flags().String("folder", ".", "folder in which the agent works")
-	c.Flags().String("passthrough", "", "the backend that gets the client's own credentials")
+	c.Flags().StringVar(&opts.folder, "folder", ".", "folder in which the agent works")
+	c.Flags().StringVar(&opts.passthrough, "passthrough", "", "the backend that gets the client's own credentials")
 	c.AddCommand(&cobra.Command{
 		Use: "list", Short: "List the tokens of the gateway", Args: takes(), Example: "  bizra models token list",
 		Long: "list shows the id, the agent and the folder of each token. The tokens themselves are not stored.",
@@ -67,7 +73,7 @@ go to that one backend, which has "key: passthrough" in models.yaml.`,
 	return c
 }
 
-func runModelsToken(cmd *cobra.Command, args []string) error {
+func (opts *modelsTokenOptions) run(cmd *cobra.Command, args []string) error {
 	dir, err := userdir.FindToChange()
 	if err != nil {
 		return err
@@ -83,7 +89,7 @@ func runModelsToken(cmd *cobra.Command, args []string) error {
 		return err
 	}
 
-	t := &gateway.Token{Agent: args[0], Folder: textFlag(cmd, "folder"), Passthrough: textFlag(cmd, "passthrough")}
+	t := &gateway.Token{Agent: args[0], Folder: opts.folder, Passthrough: opts.passthrough}
 	if t.Passthrough != "" && config.Backends[t.Passthrough].Key != models.Passthrough {
 		return usagef("--passthrough %q: name a backend that has `key: passthrough` in models.yaml", t.Passthrough)
 	}

@@ -122,9 +122,9 @@ func greetMember(cmd *cobra.Command, d *daemon.Daemon) error {
 	})
 }
 
-// pinFlag returns the digest in --pin, or nil.
-func pinFlag(cmd *cobra.Command) (pin *[32]byte, err error) {
-	if text := textFlag(cmd, "pin"); text != "" {
+// parsePin returns the digest in --pin, or nil.
+func parsePin(text string) (pin *[32]byte, err error) {
+	if text != "" {
 		return daemon.ParsePin(text)
 	}
 	return pin, nil
@@ -192,8 +192,8 @@ func whileRunning(ctx context.Context, nodes []*node.Node, run func(context.Cont
 	return errors.Join(watchers.Wait(), err)
 }
 
-func logLevel(cmd *cobra.Command) (level slog.Level) {
-	_ = level.UnmarshalText([]byte(textFlag(cmd, "log"))) // see addLogFlag
+func logLevel(name string) (level slog.Level) {
+	_ = level.UnmarshalText([]byte(name)) // see addLogFlag
 	return level
 }
 
@@ -214,8 +214,9 @@ func finishLog(errOut io.Writer) {
 	}
 }
 
-func addLogFlag(c *cobra.Command, otherwise string) {
-	restrict(c, "log", c.Flags().String("log", otherwise, "level of the log on standard error: debug, info, warn or error"),
+func addLogFlag(c *cobra.Command, log *string, otherwise string) {
+	c.Flags().StringVar(log, "log", otherwise, "level of the log on standard error: debug, info, warn or error")
+	restrict(c, "log", log,
 		"it must be debug, info, warn or error", func(text string) bool {
 			return new(slog.Level).UnmarshalText([]byte(text)) == nil
 		})

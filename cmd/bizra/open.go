@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"runtime"
+	"strconv"
 
 	"github.com/spf13/cobra"
 
@@ -16,7 +17,17 @@ import (
 	"github.com/bizra/bizra/service/userdir"
 )
 
+type openOptions struct {
+	clientOptions
+
+	readerKey string
+	port      uint16
+	noBrowser bool
+	log       string
+}
+
 func newOpenCommand() *cobra.Command {
+	opts := &openOptions{}
 	c := &cobra.Command{
 		Use: "open", Short: "Show in a browser what agents did, and decide about calls that wait", Args: takes(),
 		Long: `open serves the pages of bizra to a browser on this machine until you stop it. They show what your agents did, the calls that wait
@@ -27,29 +38,29 @@ The address works only once, so that nobody else can use it. For another browser
 With --node or $BIZRA_NODE, the pages show the calls of all agents of a region. If the region requires a reader key, name yours with --reader-key.`,
 		Example: `  bizra open
   bizra open --node http://10.0.0.7:8420 --reader-key reader.key`,
-		RunE: runOpen,
+		RunE: opts.run,
 	}
-	addNodeFlag(c)
-	c.Flags().String("reader-key", "", "reader key (file) for the calls of a region")
-	c.Flags().Uint16("port", 0, "port on 127.0.0.1 (0: any)")
-	c.Flags().Bool("no-browser", false, "only print the address")
-	addLogFlag(c, "warn")
+	opts.addNodeFlag(c)
+	c.Flags().StringVar(&opts.readerKey, "reader-key", "", "reader key (file) for the calls of a region")
+	c.Flags().Uint16Var(&opts.port, "port", 0, "port on 127.0.0.1 (0: any)")
+	c.Flags().BoolVar(&opts.noBrowser, "no-browser", false, "only print the address")
+	addLogFlag(c, &opts.log, "warn")
 	return c
 }
 
-// runOpen serves pages about this machine's agents, or about those of a region.
-func runOpen(cmd *cobra.Command, _ []string) error {
-	_, local := wantsLaptop(cmd)
+// run serves pages about this machine's agents, or about those of a region.
+func (opts *openOptions) run(cmd *cobra.Command, _ []string) error {
+	_, local := opts.wantsLaptop()
 	if local {
 		if calls, err := openLocalCalls(); err == nil {
-			return servePages(cmd, localapi.LocalPages(calls, pageClient(calls.Governor.Config.Nodes)))
+			return opts.servePages(cmd, localapi.LocalPages(calls, pageClient(calls.Governor.Config.Nodes)))
 		} else if !errors.Is(err, userdir.ErrNotSetUp) {
 			return err
 		}
 	}
 
-	noteSource(cmd)
-	nodes, err := targets(cmd)
+	opts.noteSource(cmd)
+	nodes, err := opts.targets()
 	if err != nil {
 		return err
 	}
@@ -64,22 +75,22 @@ func runOpen(cmd *cobra.Command, _ []string) error {
 		}
 	}
 
-	if cmd.Flags().Changed("reader-key") {
-		key, err := openKey(cmd, "reader-key", "the reader key")
+	if isGiven(cmd, "reader-key") {
+		key, err := openKey("reader-key", opts.readerKey, "the reader key")
 		if err != nil {
 			return err
 		}
 		cfg.Token = localapi.ReaderTokens(cfg.Region, key)
 	}
 
-	return servePages(cmd, cfg)
+	return opts.servePages(cmd, cfg)
 }
 
-func servePages(cmd *cobra.Command, cfg page.Config) error {
+func (opts *openOptions) servePages(cmd *cobra.Command, cfg page.Config) error {
 	defer cfg.Region.Close()
-	cfg.Log = newLogger(cmd, logLevel(cmd))
-	return localapi.ServePages(cmd.Context(), cfg, textFlag(cmd, "port"), func(address string) error {
-		return offer(cmd, address)
+	cfg.Log = newLogger(cmd, logLevel(opts.log))
+	return localapi.ServePages(cmd.Context(), cfg, strconv.Itoa(int(opts.port)), func(address string) error {
+		return opts.offer(cmd, address)
 	})
 }
 
@@ -97,9 +108,9 @@ func pageClient(nodes []string) client.Config {
 }
 
 // offer prints the address, and opens it in a browser if there is one.
-func offer(cmd *cobra.Command, address string) error {
+func (opts *openOptions) offer(cmd *cobra.Command, address string) error {
 	err := showf(cmd, map[string]string{"address": address}, "Open %s\nCtrl-C stops it.\n", address)
-	if err != nil || asJSON(cmd) || boolFlag(cmd, "no-browser") {
+	if err != nil || asJSON(cmd) || opts.noBrowser {
 		return err
 	}
 

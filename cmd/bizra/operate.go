@@ -19,34 +19,39 @@ import (
 
 const operatorKeyHelp = "name the key file of an operator of the region, such as operators/eu.key"
 
-func addOperatorFlags(c *cobra.Command) {
-	addNodeFlag(c)
-	c.Flags().String("operator-key", "", "key file of an operator of the region")
+// operatorOptions name the operators who sign an action.
+type operatorOptions struct {
+	operatorKey string
+	cosigner    []string
+}
+
+func (opts *operatorOptions) addOperatorFlags(c *cobra.Command) {
+	c.Flags().StringVar(&opts.operatorKey, "operator-key", "", "key file of an operator of the region")
 }
 
 // addChangeFlags adds the flags of a command that changes a region's document, voters or children.
-func addChangeFlags(c *cobra.Command) {
-	addOperatorFlags(c)
-	c.Flags().StringArray("cosigner", nil, cosignerHelp)
+func (opts *operatorOptions) addChangeFlags(c *cobra.Command) {
+	opts.addOperatorFlags(c)
+	c.Flags().StringArrayVar(&opts.cosigner, "cosigner", nil, cosignerHelp)
 }
 
-// operatorOf returns the operator in --operator-key, with those in --cosigner.
-func operatorOf(cmd *cobra.Command, c *client.Client) (o *operate.Operator, err error) {
+// operator returns the operator in --operator-key, with those in --cosigner.
+func (opts *operatorOptions) operator(cmd *cobra.Command, c *client.Client) (o *operate.Operator, err error) {
 	o = &operate.Operator{Client: c, Note: noter(cmd), Accepted: func(a operate.Action) {
 		if a.TakesAway() && !asJSON(cmd) {
 			note(cmd, "Run `bizra backup` as soon as this is in force: a restore from an earlier backup would undo it.")
 		}
 	}}
-	o.Key, err = openKey(cmd, "operator-key", operatorKeyHelp)
-	if err == nil && cmd.Flags().Changed("cosigner") {
-		o.Signed, o.Cosigners, err = cosigners(cmd)
+	o.Key, err = openKey("operator-key", opts.operatorKey, operatorKeyHelp)
+	if err == nil && len(opts.cosigner) > 0 {
+		o.Signed, o.Cosigners, err = opts.cosigners()
 	}
 	return o, err
 }
 
 // asOperator submits an action of the operator in --operator-key, and prints the result.
-func asOperator(cmd *cobra.Command, c *client.Client, a operate.Action, format string, args ...any) error {
-	o, err := operatorOf(cmd, c)
+func (opts *operatorOptions) asOperator(cmd *cobra.Command, c *client.Client, a operate.Action, format string, args ...any) error {
+	o, err := opts.operator(cmd, c)
 	if err != nil {
 		return err
 	}
@@ -91,8 +96,8 @@ type unfinished struct{ says string }
 func (u *unfinished) Error() string { return u.says }
 
 // cosigners reads the values of --cosigner: existing signatures, and keys that must still sign.
-func cosigners(cmd *cobra.Command) (signed *federation.Cosigners, keys []pci.Signer, err error) {
-	given := listFlag(cmd, "cosigner")
+func (opts *operatorOptions) cosigners() (signed *federation.Cosigners, keys []pci.Signer, err error) {
+	given := opts.cosigner
 	signed = &federation.Cosigners{}
 	for _, text := range given {
 		if _, err := os.Stat(text); err == nil {
@@ -156,7 +161,7 @@ func sameCommand(cmd *cobra.Command, leaves string) string {
 		case "operator-key", "cosigner", "node", "json", "yes", "timeout":
 			return
 		}
-		for _, v := range listFlag(cmd, f.Name) {
+		for _, v := range valuesOf(f) {
 			add("--"+f.Name, v)
 		}
 	})

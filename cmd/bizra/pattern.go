@@ -28,15 +28,24 @@ children that report them.`,
 		newPatternsListCommand(), newPatternsShowCommand(), newPatternsElevateCommand())
 }
 
+type patternsListOptions struct {
+	clientOptions
+
+	region string
+	agent  string
+	name   string
+	limit  int
+}
+
 func newPatternsListCommand() *cobra.Command {
+	opts := &patternsListOptions{}
 	c := &cobra.Command{
 		Use: "list", Short: "List the patterns that a node keeps, first those that most children report", Args: takes(),
 		Example: "  bizra pattern list --region eu --limit 20",
-		RunE: reads(func(cmd *cobra.Command, c *client.Client, _ []string) (*client.Patterns, error) {
-			flag := func(name string) string { return textFlag(cmd, name) }
-			f := client.PatternFilter{Region: flag("region"), Agent: flag("agent"), Name: flag("name")}
+		RunE: reads(&opts.clientOptions, func(cmd *cobra.Command, c *client.Client, _ []string) (*client.Patterns, error) {
+			f := client.PatternFilter{Region: opts.region, Agent: opts.agent, Name: opts.name}
 			all := &client.Patterns{Patterns: []client.Pattern{}}
-			return all, eachPage(cmd, new(int64), func(from *int64, limit int) (*int64, error) {
+			return all, eachPage(opts.limit, new(int64), func(from *int64, limit int) (*int64, error) {
 				page, err := c.Patterns(cmd.Context(), f, *from, limit)
 				all.Patterns = append(all.Patterns, page.Patterns...)
 				all.Next = page.Next
@@ -57,11 +66,11 @@ func newPatternsListCommand() *cobra.Command {
 		}),
 	}
 
-	addNodeFlag(c)
-	addLimitFlag(c, "maximum number to print (default: all)")
-	c.Flags().String("region", "", "only patterns of this region")
-	c.Flags().String("agent", "", "only patterns of this agent")
-	c.Flags().String("name", "", "only patterns of this name")
+	opts.addNodeFlag(c)
+	addLimitFlag(c, &opts.limit, "maximum number to print (default: all)")
+	c.Flags().StringVar(&opts.region, "region", "", "only patterns of this region")
+	c.Flags().StringVar(&opts.agent, "agent", "", "only patterns of this agent")
+	c.Flags().StringVar(&opts.name, "name", "", "only patterns of this name")
 	return c
 }
 
@@ -73,12 +82,13 @@ func oneLine(s string) string {
 }
 
 func newPatternsShowCommand() *cobra.Command {
+	opts := &clientOptions{}
 	c := &cobra.Command{
 		Use:     "show DIGEST",
 		Short:   "Show a pattern",
 		Args:    takes("the digest of a pattern"),
 		Example: "  bizra pattern show 7564d2… --json",
-		RunE: onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
+		RunE: opts.onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
 			p, key, err := operate.Elevated(cmd.Context(), c, args[0])
 			if err != nil {
 				return ifNotFound(err, "this node has no pattern %s: `bizra pattern list` lists its patterns", args[0])
@@ -88,11 +98,24 @@ func newPatternsShowCommand() *cobra.Command {
 		}),
 	}
 
-	addNodeFlag(c)
+	opts.addNodeFlag(c)
 	return c
 }
 
+type patternsElevateOptions struct {
+	signerOptions
+	waitOptions
+
+	session      string
+	belief       float64
+	entropy      float64
+	observations int64
+	name         string
+	statement    string
+}
+
 func newPatternsElevateCommand() *cobra.Command {
+	opts := &patternsElevateOptions{}
 	c := &cobra.Command{
 		Use: "elevate", Short: "Share a pattern: sign it and submit it", Args: takes(),
 		Long: `elevate signs a proof with the action pattern.elevate and submits it. Once it is an entry of the region's ledger, every node gets the
@@ -102,22 +125,22 @@ With --session, belief, entropy and observations come from the session, unless y
 		Example: `  bizra pattern elevate --key agent.key --name retries-help --statement "A second attempt succeeds where the first timed out." \
       --belief 0.9 --entropy 0.1 --observations 40
   bizra pattern elevate --key agent.key --name steady --statement "Builds of this kind pass." --session build-17`,
-		RunE: runElevate,
+		RunE: opts.run,
 	}
-	addNodeFlag(c)
-	addSignerFlags(c)
-	neededFlag(c, "name", "name of the pattern, at most 128 bytes", "give the pattern a name")
-	neededFlag(c, "statement", "the pattern in words, at most 2048 bytes", "put the pattern into words")
-	c.Flags().String("session", "", "session in which it was observed")
-	c.Flags().Float64("belief", 0, "from 0 to 1 (default: that of the session)")
-	c.Flags().Float64("entropy", 0, "from 0 to 1 (default: that of the session)")
-	c.Flags().Int64("observations", 0, "number of observations (default: number of the session's nodes)")
-	addWaitFlags(c)
+	opts.addNodeFlag(c)
+	opts.addSignerFlags(c)
+	neededFlag(c, &opts.name, "name", "name of the pattern, at most 128 bytes", "give the pattern a name")
+	neededFlag(c, &opts.statement, "statement", "the pattern in words, at most 2048 bytes", "put the pattern into words")
+	c.Flags().StringVar(&opts.session, "session", "", "session in which it was observed")
+	c.Flags().Float64Var(&opts.belief, "belief", 0, "from 0 to 1 (default: that of the session)")
+	c.Flags().Float64Var(&opts.entropy, "entropy", 0, "from 0 to 1 (default: that of the session)")
+	c.Flags().Int64Var(&opts.observations, "observations", 0, "number of observations (default: number of the session's nodes)")
+	opts.addWaitFlags(c)
 	return c
 }
 
-func runElevate(cmd *cobra.Command, _ []string) error {
-	signer, err := signerOf(cmd)
+func (opts *patternsElevateOptions) run(cmd *cobra.Command, _ []string) error {
+	signer, err := opts.signer()
 	if err != nil {
 		return err
 	}
@@ -125,12 +148,12 @@ func runElevate(cmd *cobra.Command, _ []string) error {
 		return usagef("--key is missing: name the agent's key file")
 	}
 
-	c, err := dial(cmd, submitRetriesMax)
+	c, err := opts.dial(cmd, submitRetriesMax)
 	if err != nil {
 		return err
 	}
 
-	p, err := patternOf(cmd, c)
+	p, err := opts.pattern(cmd, c)
 	if err != nil {
 		return err
 	}
@@ -140,19 +163,19 @@ func runElevate(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 
-	until := waitOf(cmd)
+	until := opts.waiting(cmd, opts.nodeOption())
 	r = until.await(cmd.Context(), c, r)
 	err = showf(cmd, r, "elevated %s: entry %d of region %s, %s, digest %s\n",
 		oneLine(p.Name), *cmp.Or(r.Index, new(int64)), r.Region, r.Finality, r.Digest)
 	return errors.Join(err, until.failed)
 }
 
-// patternOf returns the pattern from the command line.
-func patternOf(cmd *cobra.Command, c *client.Client) (pattern.Pattern, error) {
+// pattern returns the pattern from the command line.
+func (opts *patternsElevateOptions) pattern(cmd *cobra.Command, c *client.Client) (pattern.Pattern, error) {
 	p := pattern.Pattern{
-		Name:      textFlag(cmd, "name"),
-		Statement: textFlag(cmd, "statement"),
-		Session:   textFlag(cmd, "session"),
+		Name:      opts.name,
+		Statement: opts.statement,
+		Session:   opts.session,
 	}
 	if p.Session != "" {
 		s, err := c.Session(cmd.Context(), p.Session)
@@ -166,16 +189,20 @@ func patternOf(cmd *cobra.Command, c *client.Client) (pattern.Pattern, error) {
 		}
 	}
 
-	for name, into := range map[string]*float64{"belief": &p.Belief, "entropy": &p.Entropy} {
-		if cmd.Flags().Changed(name) {
-			*into = floatFlag(cmd, name)
-		} else if p.Session == "" {
+	for _, name := range []string{"belief", "entropy"} {
+		if p.Session == "" && !isGiven(cmd, name) {
 			return p, usagef("--%s is missing: give a number from 0 to 1, or --session to take it from a session", name)
 		}
 	}
 
-	if cmd.Flags().Changed("observations") {
-		p.Observations = int64Flag(cmd, "observations")
+	if isGiven(cmd, "belief") {
+		p.Belief = opts.belief
+	}
+	if isGiven(cmd, "entropy") {
+		p.Entropy = opts.entropy
+	}
+	if isGiven(cmd, "observations") {
+		p.Observations = opts.observations
 	}
 	return p, nil
 }

@@ -13,6 +13,7 @@ import (
 )
 
 func newPeersCommand() *cobra.Command {
+	opts := &clientOptions{}
 	c := &cobra.Command{
 		Use: "peers", Short: "List the nodes that a node knows, with their state and score", Args: takes(),
 		Long: `peers lists the nodes that a node knows, connected or not. STATE comes from heartbeats: alive, suspect, left or unknown. A SCORE
@@ -20,9 +21,9 @@ below 0 means that the peer misbehaved. The lines below the table give the reaso
 
 "bizra node --join" and "bizra join" accept an ADDRESS as it is. Its last part is the peer ID.`,
 		Example: "  bizra peers\n  bizra peers --json",
-		RunE:    shows((*client.Client).Peers, printPeers),
+		RunE:    shows(opts, (*client.Client).Peers, printPeers),
 	}
-	addNodeFlag(c)
+	opts.addNodeFlag(c)
 	return c
 }
 

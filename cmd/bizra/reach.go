@@ -36,30 +36,45 @@ const (
 	noticeablePause  = time.Second // tell the user when a retry waits this long
 )
 
-func addNodeFlag(cmd *cobra.Command) {
-	cmd.Flags().StringSlice("node", nil, "URL of a node, or of several nodes of one region, separated by commas (default: $BIZRA_NODE, else the service of \"bizra up\", else "+nodeDefault+")")
+// clientOptions say how a command reaches a node. A command binds only the flags that it has.
+type clientOptions struct {
+	node  []string // nil without --node
+	stale bool
+	token string // without it, a client sends $BIZRA_TOKEN
+	key   string // an agent's key file, with which it can also read its own entries
+}
+
+// addNodeFlag adds --node. It also wraps c.RunE, which must be set already, to give advice if no node answers.
+func (opts *clientOptions) addNodeFlag(c *cobra.Command) {
+	c.Flags().StringSliceVar(&opts.node, "node", nil, "URL of a node, or of several nodes of one region, separated by commas (default: $BIZRA_NODE, else the service of \"bizra up\", else "+nodeDefault+")")
+
+	run := c.RunE
+	c.RunE = func(cmd *cobra.Command, args []string) error {
+		err := run(cmd, args)
+		return opts.explained(err)
+	}
 }
 
 // namedNodes returns the nodes in --node, otherwise those in $BIZRA_NODE, otherwise none.
-func namedNodes(cmd *cobra.Command) []string {
-	if cmd.Flags().Changed("node") {
-		return listFlag(cmd, "node")
+func (opts *clientOptions) namedNodes() []string {
+	if opts.node != nil {
+		return opts.node
 	}
 	return strings.FieldsFunc(os.Getenv("BIZRA_NODE"), func(r rune) bool { return r == ',' })
 }
 
 // nodeOption returns --node as it is on the command line, or "". A suggested command needs it to reach the same node.
-func nodeOption(cmd *cobra.Command) string {
-	if !cmd.Flags().Changed("node") {
+func (opts *clientOptions) nodeOption() string {
+	if opts.node == nil {
 		return ""
 	}
-	return " --node " + format.Shell(strings.Join(namedNodes(cmd), ","))
+	return " --node " + format.Shell(strings.Join(opts.namedNodes(), ","))
 }
 
 // targets returns the nodes that a command uses: those that the user named, otherwise the user's service, otherwise the
 // default.
-func targets(cmd *cobra.Command) ([]string, error) {
-	nodes := namedNodes(cmd)
+func (opts *clientOptions) targets() ([]string, error) {
+	nodes := opts.namedNodes()
 	if len(nodes) == 0 {
 		nodes = []string{nodeDefault}
 		if home, err := userdir.Find(); err == nil && home.Has(userdir.NodeSocket) {
@@ -90,8 +105,8 @@ func userAgent() string { return "bizra/" + programVersion() }
 
 // dial returns a client for the nodes on the command line. It is never closed, because the process ends with the
 // command.
-func dial(cmd *cobra.Command, retriesMax int) (*client.Client, error) {
-	nodes, err := targets(cmd)
+func (opts *clientOptions) dial(cmd *cobra.Command, retriesMax int) (*client.Client, error) {
+	nodes, err := opts.targets()
 	if err != nil {
 		return nil, err
 	}
@@ -102,11 +117,11 @@ func dial(cmd *cobra.Command, retriesMax int) (*client.Client, error) {
 	cfg := client.Config{
 		URLs:       nodes,
 		RetriesMax: retriesMax,
-		Stale:      textFlag(cmd, "stale") == "true",
+		Stale:      opts.stale,
 		UserAgent:  userAgent(),
 		OnPause:    sayOnce(cmd),
-		Token:      cmp.Or(tokenOf(cmd), os.Getenv(tokenVariable)),
-		Keys:       func() []pci.Signer { return ownKeys(cmd, nodes) },
+		Token:      cmp.Or(opts.token, os.Getenv(tokenVariable)),
+		Keys:       func() []pci.Signer { return opts.ownKeys(cmd, nodes) },
 	}
 
 	c, err := client.New(cfg)
@@ -118,9 +133,9 @@ func dial(cmd *cobra.Command, retriesMax int) (*client.Client, error) {
 
 // ownKeys returns the key in --key, otherwise those of this machine's agents. Only the nodes that get their records may
 // see tokens of these.
-func ownKeys(cmd *cobra.Command, nodes []string) []pci.Signer {
-	if textFlag(cmd, "key") != "" {
-		key, err := openKey(cmd, "key", "")
+func (opts *clientOptions) ownKeys(cmd *cobra.Command, nodes []string) []pci.Signer {
+	if opts.key != "" {
+		key, err := openKey("key", opts.key, "")
 		if err != nil {
 			note(cmd, "%v", err)
 			return nil
@@ -137,8 +152,8 @@ func ownKeys(cmd *cobra.Command, nodes []string) []pci.Signer {
 
 // dialChecked returns a client for submitting, which waits until an election is over. It fails soon if the address is
 // wrong.
-func dialChecked(cmd *cobra.Command) (*client.Client, error) {
-	c, err := dial(cmd, readRetriesMax)
+func (opts *clientOptions) dialChecked(cmd *cobra.Command) (*client.Client, error) {
+	c, err := opts.dial(cmd, readRetriesMax)
 	if err != nil {
 		return nil, err
 	}
@@ -146,7 +161,7 @@ func dialChecked(cmd *cobra.Command) (*client.Client, error) {
 	if _, err := c.Status(cmd.Context()); err != nil {
 		return nil, err
 	}
-	return dial(cmd, submitRetriesMax)
+	return opts.dial(cmd, submitRetriesMax)
 }
 
 // sayOnce tells the user once why a command waits, if it takes longer than an election.
@@ -160,12 +175,12 @@ func sayOnce(cmd *cobra.Command) func(error, time.Duration) {
 }
 
 // explained adds advice to the error of a command that could not reach its node.
-func explained(cmd *cobra.Command, err error) error {
-	if err == nil || cmd.Flags().Lookup("node") == nil {
-		return err
+func (opts *clientOptions) explained(err error) error {
+	if err == nil {
+		return nil
 	}
 
-	nodes, terr := targets(cmd)
+	nodes, terr := opts.targets()
 	op, ok := errors.AsType[*net.OpError](err)
 	if terr != nil || !ok || op.Op != "dial" {
 		return err
@@ -175,7 +190,7 @@ func explained(cmd *cobra.Command, err error) error {
 	}
 
 	start := ": is one running there? Start one"
-	if len(namedNodes(cmd)) == 0 { // the node might be the user's service
+	if len(opts.namedNodes()) == 0 { // the node might be the user's service
 		if _, herr := userdir.Find(); herr != nil {
 			return herr
 		}

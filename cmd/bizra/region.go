@@ -21,7 +21,23 @@ import (
 )
 
 func newRegionCommand() *cobra.Command {
-	recovering := &cobra.Command{
+	return group("region", "Recover a region that lost most of its disks, or that lied", "These commands are for a whole region.",
+		"  bizra region recover --home demo/eu-1 --operator-key operators/eu.key", newRegionRecoverCommand(), newRegionReadmitCommand())
+}
+
+type regionRecoverOptions struct {
+	operatorOptions
+
+	join   []string
+	backup string
+	yes    bool
+	home   string
+	log    string
+}
+
+func newRegionRecoverCommand() *cobra.Command {
+	opts := &regionRecoverOptions{}
+	c := &cobra.Command{
 		Use:   "recover --home DIR --operator-key FILE",
 		Short: "Continue from one voter's disk after most disks were lost",
 		Args:  takes(),
@@ -44,16 +60,30 @@ Run it on the voter with the longest ledger, and on one only. If it is interrupt
 If no voter is left, use the home of a member, or one that "bizra restore" made from a backup.`,
 		Example: `  bizra region recover --home demo/eu-1 --operator-key operators/eu.key
   bizra region recover --home demo/eu-1 --operator-key operators/eu.key --yes --json`,
-		RunE: runRegionRecover,
+		RunE: opts.run,
 	}
-	neededFlag(recovering, "home", "the home of the voter that still has its disk, or of a member if none has", "name the home of the voter that still has its disk")
-	recovering.Flags().String("operator-key", "", "key file of an operator of the region")
-	recovering.Flags().StringArray("cosigner", nil, "key `file` of another operator, if the region needs several; may be repeated")
-	recovering.Flags().StringArray("join", nil, "multiaddr with /p2p/ID of a node that may have more of the ledger, beside those in the home's address book; may be repeated")
-	recovering.Flags().String("backup", "", "backup with the texts of the region, if the home was restored from one")
-	recovering.Flags().Bool("yes", false, "continue without asking")
-	addLogFlag(recovering, "error")
-	readmitting := &cobra.Command{
+	neededFlag(c, &opts.home, "home", "the home of the voter that still has its disk, or of a member if none has", "name the home of the voter that still has its disk")
+	c.Flags().StringVar(&opts.operatorKey, "operator-key", "", "key file of an operator of the region")
+	c.Flags().StringArrayVar(&opts.cosigner, "cosigner", nil, "key `file` of another operator, if the region needs several; may be repeated")
+	c.Flags().StringArrayVar(&opts.join, "join", nil, "multiaddr with /p2p/ID of a node that may have more of the ledger, beside those in the home's address book; may be repeated")
+	c.Flags().StringVar(&opts.backup, "backup", "", "backup with the texts of the region, if the home was restored from one")
+	c.Flags().BoolVar(&opts.yes, "yes", false, "continue without asking")
+	addLogFlag(c, &opts.log, "error")
+	return c
+}
+
+type regionReadmitOptions struct {
+	clientOptions
+
+	federation string
+	address    []string
+	home       string
+	out        string
+}
+
+func newRegionReadmitCommand() *cobra.Command {
+	opts := &regionReadmitOptions{}
+	c := &cobra.Command{
 		Use:   "readmit --home DIR --node URL --out FILE",
 		Short: "Write the document with which the other regions readmit this one",
 		Args:  takes(),
@@ -66,32 +96,31 @@ The new keys are in the voter's home. The document says which entries the region
 Never readmit a region that works. It would forget what it voted for, which counts as a fault.`,
 		Example: `  bizra region readmit --home demo/eu-1 --node http://10.0.0.11:8420 --out readmit-eu.json
   bizra federation propose readmit-eu.json --operator-key operators/us.key   # an operator of another region`,
-		RunE: runRegionReadmit,
+		RunE: opts.run,
 	}
-	neededFlag(readmitting, "home", "the home of the voter whose ledger the region continues", "name the home of the voter whose ledger the region continues")
-	addNodeFlag(readmitting)
-	readmitting.Flags().String("federation", "", "the federation document that the other regions use, if the node does not have it yet")
-	neededFlag(readmitting, "out", "file to write; it must not exist", "name the file to write")
-	readmitting.Flags().StringArray("address", nil, "`multiaddr` where the other regions can reach the voter (default: those in the document); may be repeated")
-	return group("region", "Recover a region that lost most of its disks, or that lied", "These commands are for a whole region.",
-		"  bizra region recover --home demo/eu-1 --operator-key operators/eu.key", recovering, readmitting)
+	neededFlag(c, &opts.home, "home", "the home of the voter whose ledger the region continues", "name the home of the voter whose ledger the region continues")
+	opts.addNodeFlag(c)
+	c.Flags().StringVar(&opts.federation, "federation", "", "the federation document that the other regions use, if the node does not have it yet")
+	neededFlag(c, &opts.out, "out", "file to write; it must not exist", "name the file to write")
+	c.Flags().StringArrayVar(&opts.address, "address", nil, "`multiaddr` where the other regions can reach the voter (default: those in the document); may be repeated")
+	return c
 }
 
-func runRegionReadmit(cmd *cobra.Command, _ []string) error {
-	dir := textFlag(cmd, "home")
-	out := textFlag(cmd, "out")
+func (opts *regionReadmitOptions) run(cmd *cobra.Command, _ []string) error {
+	dir := opts.home
+	out := opts.out
 	h, err := home.Open(dir)
 	if err != nil {
 		return err
 	}
 
-	c, inForce, err := dialForDocument(cmd)
+	c, inForce, err := opts.dialForDocument(cmd)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
 
-	if path := textFlag(cmd, "federation"); path != "" {
+	if path := opts.federation; path != "" {
 		if inForce, err = userfile.ReadDocument(path); err != nil {
 			return err
 		}
@@ -110,7 +139,7 @@ func runRegionReadmit(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 
-	addresses, err := addressFlag(cmd, h.NodeKey.Public())
+	addresses, err := parseAddresses(opts.address, h.NodeKey.Public())
 	if err != nil {
 		return err
 	}
@@ -134,21 +163,21 @@ const givenBack = `WARNING: what the region took away after %s is valid again. S
   - removals of operators and voters, changes of keys and of the constitution ("bizra federation propose").
 Approvals, join tokens and credits that were used since then can be used again.`
 
-func runRegionRecover(cmd *cobra.Command, _ []string) (err error) {
-	dir := textFlag(cmd, "home")
-	key, err := openKey(cmd, "operator-key", operatorKeyHelp)
+func (opts *regionRecoverOptions) run(cmd *cobra.Command, _ []string) (err error) {
+	dir := opts.home
+	key, err := openKey("operator-key", opts.operatorKey, operatorKeyHelp)
 	if err != nil {
 		return err
 	}
 
-	_, others, err := cosigners(cmd)
+	_, others, err := opts.cosigners()
 	if err != nil {
 		return err
 	}
 
-	log := newLogger(cmd, logLevel(cmd))
+	log := newLogger(cmd, logLevel(opts.log))
 	texts := ""
-	if from := textFlag(cmd, "backup"); from != "" {
+	if from := opts.backup; from != "" {
 		if _, err := backup.Dir(from).Federation(cmd.Context()); err != nil {
 			return err
 		}
@@ -159,7 +188,7 @@ func runRegionRecover(cmd *cobra.Command, _ []string) (err error) {
 	note(cmd, "asking the other nodes of the region what they have")
 	r, err := offline.OpenRecovery(cmd.Context(), offline.RecoveryConfig{
 		Home:  dir,
-		Join:  listFlag(cmd, "join"),
+		Join:  opts.join,
 		Texts: texts,
 		Log:   log,
 	})
@@ -177,7 +206,7 @@ func runRegionRecover(cmd *cobra.Command, _ []string) (err error) {
 	}
 
 	note(cmd, givenBack, r.Report.LogTime)
-	if !boolFlag(cmd, "yes") {
+	if !opts.yes {
 		if err := describeRecovery(cmd.ErrOrStderr(), &r.Report); err != nil {
 			return err
 		}

@@ -21,7 +21,14 @@ import (
 	"github.com/bizra/bizra/service/hook/agentcli"
 )
 
+type replayOptions struct {
+	folder       string
+	list         bool
+	constitution string
+}
+
 func newReplayCommand() *cobra.Command {
+	opts := &replayOptions{}
 	c := &cobra.Command{
 		Use:   "replay [FILE...]",
 		Short: "Show what the guard would have done in your past sessions",
@@ -38,23 +45,23 @@ Credentials in the output are masked.`,
   bizra replay --list                              # every question and denial
   bizra replay --constitution policy.yaml          # try other rules
   bizra replay --json --folder shop old/*.jsonl    # transcripts of another machine`,
-		RunE: runReplay,
+		RunE: opts.run,
 	}
-	c.Flags().String("folder", "", "judge the transcripts as if their project were in this folder")
-	c.Flags().Bool("list", false, "list every question and denial, with its whole command")
-	c.Flags().String("constitution", "", "constitution to use (file; default: the one in force)")
+	c.Flags().StringVar(&opts.folder, "folder", "", "judge the transcripts as if their project were in this folder")
+	c.Flags().BoolVar(&opts.list, "list", false, "list every question and denial, with its whole command")
+	c.Flags().StringVar(&opts.constitution, "constitution", "", "constitution to use (file; default: the one in force)")
 	return c
 }
 
-func runReplay(cmd *cobra.Command, paths []string) error {
-	policy, err := chosenPolicy(cmd, policyHere)
+func (opts *replayOptions) run(cmd *cobra.Command, paths []string) error {
+	policy, err := chosenPolicy(cmd, opts.constitution, policyHere)
 	if err != nil {
 		return err
 	}
 
-	h := hook.History{Judge: govern.NewJudge(policy), List: boolFlag(cmd, "list")}
+	h := hook.History{Judge: govern.NewJudge(policy), List: opts.list}
 	h.Own, _ = userhome.Dir() // without one, the guard knows only ~/.bizra
-	if folder := textFlag(cmd, "folder"); folder != "" {
+	if folder := opts.folder; folder != "" {
 		if info, err := os.Stat(folder); err != nil || !info.IsDir() || len(paths) == 0 {
 			return usagef("--folder needs a folder that exists, and the transcripts of its project, as in: bizra replay --folder shop old/*.jsonl")
 		}

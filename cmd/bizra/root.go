@@ -69,7 +69,7 @@ func run(ctx context.Context, args []string, in io.Reader, out, errOut io.Writer
 	})
 
 	cmd, err := root.ExecuteContextC(ctx)
-	err = explainedToOperator(cmd, explained(cmd, err))
+	err = explainedToOperator(cmd, err)
 	errOut = root.ErrOrStderr()
 	defer finishLog(errOut)
 	code := exitCode(err)
@@ -119,7 +119,7 @@ Environment variables:
   BIZRA_NODE   node to use without --node
   BIZRA_TOKEN  token for that node
 {{end}}`)
-	root.PersistentFlags().Bool("json", false, "print JSON, for errors too")
+	root.PersistentFlags().Bool(jsonFlag, false, "print JSON, for errors too")
 	root.Version = programVersion()
 	root.SilenceUsage = true
 	root.SilenceErrors = true
@@ -224,7 +224,13 @@ func takesAtMost(name string) cobra.PositionalArgs {
 	}
 }
 
-func asJSON(cmd *cobra.Command) bool { return textFlag(cmd, "json") == "true" }
+// jsonFlag belongs to the root, and every command inherits it.
+const jsonFlag = "json"
+
+func asJSON(cmd *cobra.Command) bool {
+	on, _ := cmd.Flags().GetBool(jsonFlag) // false if the command line was never parsed
+	return on
+}
 
 // show prints v as JSON if there is --json, otherwise the output of text. Tabs in the text separate columns.
 func show(cmd *cobra.Command, v any, text func(w io.Writer)) error {

@@ -10,7 +10,12 @@ import (
 	"github.com/bizra/bizra/service/userdir"
 )
 
+type serviceOptions struct {
+	log string
+}
+
 func newServiceCommand() *cobra.Command {
+	opts := &serviceOptions{}
 	c := &cobra.Command{
 		Use: "service", Short: "Run the service that `bizra up` starts", Args: takes(),
 		Long: `service runs in the foreground until you stop it. "bizra up" lets systemd or launchd run it, so you need this command only
@@ -21,19 +26,19 @@ on the Unix socket hook.sock in ~/.bizra, and submits the records that they leav
 and "bizra log" on api.sock.`,
 		Example: `  bizra service --log debug
   curl --unix-socket ~/.bizra/node.sock http://bizra/readyz`,
-		RunE: runService,
+		RunE: opts.run,
 	}
-	addLogFlag(c, "warn")
+	addLogFlag(c, &opts.log, "warn")
 	return c
 }
 
-func runService(cmd *cobra.Command, _ []string) error {
+func (opts *serviceOptions) run(cmd *cobra.Command, _ []string) error {
 	dir, err := userdir.FindToChange()
 	if err != nil {
 		return err
 	}
 
-	log := newLogger(cmd, logLevel(cmd))
+	log := newLogger(cmd, logLevel(opts.log))
 	s, err := service.Start(cmd.Context(), service.Config{Dir: dir, Version: programVersion(), Log: log})
 	if err != nil {
 		return err

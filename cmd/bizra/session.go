@@ -30,12 +30,13 @@ func notFound(id string, err error) error {
 }
 
 func newSessionShowCommand() *cobra.Command {
-	return readFlags(&cobra.Command{
+	opts := &clientOptions{}
+	return opts.addReadFlags(&cobra.Command{
 		Use:     "show SESSION",
 		Short:   "Show the current state of a session",
 		Args:    takes("a session"),
 		Example: "  bizra session show build-17",
-		RunE: reads(func(cmd *cobra.Command, c *client.Client, args []string) (*shownSession, error) {
+		RunE: reads(opts, func(cmd *cobra.Command, c *client.Client, args []string) (*shownSession, error) {
 			s, err := c.Session(cmd.Context(), args[0])
 			if err != nil {
 				return nil, notFound(args[0], err)
@@ -94,12 +95,20 @@ func printSession(w io.Writer, s *shownSession) {
 	fmt.Fprintf(w, "%s; `bizra session history %s` lists them\n", format.Count(s.Nodes, "step", "steps"), s.ID)
 }
 
+type sessionListOptions struct {
+	clientOptions
+
+	after string
+	limit int
+}
+
 func newSessionListCommand() *cobra.Command {
-	c := readFlags(&cobra.Command{
+	opts := &sessionListOptions{}
+	c := opts.addReadFlags(&cobra.Command{
 		Use: "list", Short: "List the sessions of a region", Args: takes(), Example: "  bizra session list --limit 20",
-		RunE: reads(func(cmd *cobra.Command, c *client.Client, _ []string) (*client.Sessions, error) {
+		RunE: reads(&opts.clientOptions, func(cmd *cobra.Command, c *client.Client, _ []string) (*client.Sessions, error) {
 			all := &client.Sessions{Sessions: []client.Session{}}
-			return all, eachPage(cmd, textFlag(cmd, "after"), func(after string, limit int) (string, error) {
+			return all, eachPage(opts.limit, opts.after, func(after string, limit int) (string, error) {
 				page, err := c.Sessions(cmd.Context(), after, limit)
 				all.Sessions = append(all.Sessions, page.Sessions...)
 				all.Next = page.Next
@@ -113,18 +122,26 @@ func newSessionListCommand() *cobra.Command {
 		}),
 	})
 
-	addPageFlags(c)
-	c.Flags().String("after", "", "start after this session")
+	addPageFlags(c, &opts.limit)
+	c.Flags().StringVar(&opts.after, "after", "", "start after this session")
 	return c
 }
 
+type sessionHistoryOptions struct {
+	clientOptions
+
+	from  int64
+	limit int
+}
+
 func newSessionHistoryCommand() *cobra.Command {
-	c := readFlags(&cobra.Command{
+	opts := &sessionHistoryOptions{}
+	c := opts.addReadFlags(&cobra.Command{
 		Use: "history SESSION", Short: "List the steps of a session, oldest first", Args: takes("a session"),
 		Example: "  bizra session history build-17 --from 100 --limit 50",
-		RunE: reads(func(cmd *cobra.Command, c *client.Client, args []string) (*client.History, error) {
+		RunE: reads(&opts.clientOptions, func(cmd *cobra.Command, c *client.Client, args []string) (*client.History, error) {
 			all := &client.History{Session: args[0], Nodes: []client.Node{}}
-			return all, eachPage(cmd, new(int64Flag(cmd, "from")), func(from *int64, limit int) (*int64, error) {
+			return all, eachPage(opts.limit, new(opts.from), func(from *int64, limit int) (*int64, error) {
 				page, err := c.History(cmd.Context(), args[0], *from, limit)
 				all.Nodes = append(all.Nodes, page.Nodes...)
 				all.Next = page.Next
@@ -139,8 +156,9 @@ func newSessionHistoryCommand() *cobra.Command {
 		}),
 	})
 
-	addPageFlags(c)
-	addTokenFlag(c)
-	restrict(c, "from", c.Flags().Int64("from", 0, "start at this number"), "the first step has number 0", atLeast[int64](0))
+	addPageFlags(c, &opts.limit)
+	opts.addTokenFlag(c)
+	c.Flags().Int64Var(&opts.from, "from", 0, "start at this number")
+	restrict(c, "from", &opts.from, "the first step has number 0", atLeast[int64](0))
 	return c
 }

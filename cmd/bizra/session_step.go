@@ -21,11 +21,12 @@ const receiptHelp = `In a terminal, the receipt shows the way through the gates.
 the proof was refused.`
 
 func newSessionOpenCommand() *cobra.Command {
+	opts := &submissionOptions{}
 	c := &cobra.Command{
 		Use: "open SESSION --key FILE", Short: "Open a session with a signed proof", Args: takes("a session"),
 		Long:    "open signs a proof that opens a session, and submits it. \"bizra session step\" then adds steps.\n\n" + receiptHelp,
 		Example: "  bizra keygen --out agent.key\n  bizra session open trip-1 --key agent.key",
-		RunE: signsSteps(func(cmd *cobra.Command, s *submission, id string) error {
+		RunE: opts.signsSteps(func(cmd *cobra.Command, s *submission, id string) error {
 			p, err := client.Opening(id)
 			if err != nil {
 				return err
@@ -34,11 +35,29 @@ func newSessionOpenCommand() *cobra.Command {
 		}),
 	}
 
-	addSubmitFlags(c)
+	opts.addSubmitFlags(c)
 	return c
 }
 
+type sessionStepOptions struct {
+	submissionOptions
+
+	description   string
+	command       string
+	operation     string
+	input         string
+	operationType string
+	effect        []string
+	task          string
+	tokens        int64
+	resource      string
+	approverKey   string
+	to            string
+	via           []string
+}
+
 func newSessionStepCommand() *cobra.Command {
+	opts := &sessionStepOptions{}
 	c := &cobra.Command{
 		Use:   "step SESSION --key FILE",
 		Short: "Submit a step of a session to the gates, as a signed proof",
@@ -62,36 +81,39 @@ is first recorded as validated. To record that it failed, or to end the session,
   bizra session step s1 --key agent.key --command 'npm publish' --description 'Release 1.2' --approver-key operators/a.key
   bizra session step s1 --key agent.key --to failed
   bizra session step s1 --key agent.key --via recovered --via active --to terminated`,
-		RunE: signsSteps(runSessionStep),
+		RunE: opts.signsSteps(opts.run),
 	}
 	c.Flags().SortFlags = false
-	c.Flags().String("description", "", "what the step is for")
-	c.Flags().String("command", "", "shell command of the step; its effects are derived from it")
-	c.Flags().String("operation", "", "name of the operation; it stays in the ledger for ever (default with --command: run_command)")
-	c.Flags().String("input", "", "what the operation works on")
-	c.Flags().String("type", "", "read, write, delete, send or execute (default: execute)")
-	c.Flags().StringArray("effect", nil, "`DOES:WHAT:WHERE`, such as write:files:project; may be repeated")
-	restrict(c, "task", c.Flags().String("task", "transform", "kind of task, which chooses the tier of the budget"), "it must be one of "+budget.TaskNames(),
+	c.Flags().StringVar(&opts.description, "description", "", "what the step is for")
+	c.Flags().StringVar(&opts.command, "command", "", "shell command of the step; its effects are derived from it")
+	c.Flags().StringVar(&opts.operation, "operation", "", "name of the operation; it stays in the ledger for ever (default with --command: run_command)")
+	c.Flags().StringVar(&opts.input, "input", "", "what the operation works on")
+	c.Flags().StringVar(&opts.operationType, "type", "", "read, write, delete, send or execute (default: execute)")
+	c.Flags().StringArrayVar(&opts.effect, "effect", nil, "`DOES:WHAT:WHERE`, such as write:files:project; may be repeated")
+	c.Flags().StringVar(&opts.task, "task", "transform", "kind of task, which chooses the tier of the budget")
+	restrict(c, "task", &opts.task, "it must be one of "+budget.TaskNames(),
 		func(name string) bool { _, ok := budget.ParseTask(name); return ok })
-	restrict(c, "tokens", c.Flags().Int64("tokens", 0, "tokens to charge to the budget"), "it must not be negative", atLeast[int64](0))
-	c.Flags().String("resource", "", "`NAME=UNITS` that the step needs a license for, such as gpu=2")
-	c.Flags().String("approver-key", "", "key `file` of an operator or approver who approves this step once, if a rule asks for a person")
-	restrict(c, "to", c.Flags().String("to", "", "take exactly one step, to this `state`"),
+	c.Flags().Int64Var(&opts.tokens, "tokens", 0, "tokens to charge to the budget")
+	restrict(c, "tokens", &opts.tokens, "it must not be negative", atLeast[int64](0))
+	c.Flags().StringVar(&opts.resource, "resource", "", "`NAME=UNITS` that the step needs a license for, such as gpu=2")
+	c.Flags().StringVar(&opts.approverKey, "approver-key", "", "key `file` of an operator or approver who approves this step once, if a rule asks for a person")
+	c.Flags().StringVar(&opts.to, "to", "", "take exactly one step, to this `state`")
+	restrict(c, "to", &opts.to,
 		"it must be active, computing, validated, committed, suspended, resumed, failed, recovered or terminated",
 		func(name string) bool { to, ok := session.ParseState(name); return ok && to != session.Init })
-	c.Flags().StringArray("via", nil, "with --to: a `state` to pass through, which is active, committed, recovered or resumed; may be given twice")
-	addSubmitFlags(c)
+	c.Flags().StringArrayVar(&opts.via, "via", nil, "with --to: a `state` to pass through, which is active, committed, recovered or resumed; may be given twice")
+	opts.addSubmitFlags(c)
 	return c
 }
 
 // signsSteps returns the RunE of a command that signs proofs for the session in its argument.
-func signsSteps(submit func(cmd *cobra.Command, s *submission, id string) error) func(*cobra.Command, []string) error {
+func (opts *submissionOptions) signsSteps(submit func(cmd *cobra.Command, s *submission, id string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
-		if _, err := need(cmd, "key", "name the agent's key file; `bizra keygen --out agent.key` creates one"); err != nil {
+		if err := need("key", opts.key, "name the agent's key file; `bizra keygen --out agent.key` creates one"); err != nil {
 			return err
 		}
 
-		s, err := newSubmission(cmd, "data.meta.description, or give data.meta.rationale", "--description", "An operator, or an approver of the agent's owner, can approve the call with approval.grant; then repeat the call with its id in data.approval.",
+		s, err := opts.newSubmission(cmd, "data.meta.description, or give data.meta.rationale", "--description", "An operator, or an approver of the agent's owner, can approve the call with approval.grant; then repeat the call with its id in data.approval.",
 			"To approve it, repeat the command with --approver-key and the key file of an operator; `bizra dev` prints where its operator's key is.",
 			"data.operation_type", "--type", "its operation_type", "its --type",
 			"data.operation", "--operation", "data.input", "--input", "data.effects", "--effect", "data.use.tokens", "--tokens", "data.resource", "--resource",
@@ -103,14 +125,14 @@ func signsSteps(submit func(cmd *cobra.Command, s *submission, id string) error)
 	}
 }
 
-func runSessionStep(cmd *cobra.Command, s *submission, id string) error {
-	action, err := actionOf(cmd)
+func (opts *sessionStepOptions) run(cmd *cobra.Command, s *submission, id string) error {
+	action, err := opts.action()
 	if err != nil {
 		return err
 	}
 
-	to, given := session.ParseState(textFlag(cmd, "to"))
-	via, err := viaOf(cmd, given)
+	to, given := session.ParseState(opts.to)
+	via, err := opts.viaStates(given)
 	if err != nil {
 		return err
 	}
@@ -125,8 +147,8 @@ func runSessionStep(cmd *cobra.Command, s *submission, id string) error {
 		move := client.Move()
 		action.Operation, action.Type, action.Input, action.Description = move.Operation, move.Type, move.Input, cmp.Or(action.Description, move.Description)
 	}
-	if textFlag(cmd, "approver-key") != "" {
-		if action.Approval, err = s.approve(cmd, action, id); err != nil {
+	if opts.approverKey != "" {
+		if action.Approval, err = s.approve(cmd, opts.approverKey, action, id); err != nil {
 			return err
 		}
 	}
@@ -138,9 +160,9 @@ func runSessionStep(cmd *cobra.Command, s *submission, id string) error {
 	return s.Submit(cmd.Context(), p, !given)
 }
 
-// viaOf returns the states that --via names.
-func viaOf(cmd *cobra.Command, hasTo bool) (via []session.State, err error) {
-	for i, name := range listFlag(cmd, "via") {
+// viaStates returns the states that --via names.
+func (opts *sessionStepOptions) viaStates(hasTo bool) (via []session.State, err error) {
+	for i, name := range opts.via {
 		state, ok := session.ParseState(name)
 		switch {
 		case !hasTo:
@@ -155,8 +177,8 @@ func viaOf(cmd *cobra.Command, hasTo bool) (via []session.State, err error) {
 }
 
 // approve signs and submits an approval of an action, for one use. It returns the id of the approved call.
-func (s *submission) approve(cmd *cobra.Command, a client.Action, id string) (call string, err error) {
-	key, err := openKey(cmd, "approver-key", "")
+func (s *submission) approve(cmd *cobra.Command, keyFile string, a client.Action, id string) (call string, err error) {
+	key, err := openKey("approver-key", keyFile, "")
 	if err != nil {
 		return "", err
 	}
@@ -190,17 +212,17 @@ func (s *submission) endWork(ctx context.Context, id string) error {
 	return ifNotFound(s.EndWork(ctx, id), "the region has no session %q: open it first, with `bizra session open`", id)
 }
 
-// actionOf returns the action that the command line describes.
-func actionOf(cmd *cobra.Command) (client.Action, error) {
+// action returns the action that the command line describes.
+func (opts *sessionStepOptions) action() (client.Action, error) {
 	a := client.Action{
-		Operation:   textFlag(cmd, "operation"),
-		Type:        textFlag(cmd, "type"),
-		Description: textFlag(cmd, "description"),
-		Task:        textFlag(cmd, "task"),
-		Tokens:      int64Flag(cmd, "tokens"),
+		Operation:   opts.operation,
+		Type:        opts.operationType,
+		Description: opts.description,
+		Task:        opts.task,
+		Tokens:      opts.tokens,
 	}
 
-	switch command, input := textFlag(cmd, "command"), textFlag(cmd, "input"); {
+	switch command, input := opts.command, opts.input; {
 	case command != "" && input != "":
 		return a, usagef("--command is the input of the step: leave out --input")
 	case command != "":
@@ -210,7 +232,7 @@ func actionOf(cmd *cobra.Command) (client.Action, error) {
 		a.Input = input
 	}
 
-	for _, text := range listFlag(cmd, "effect") {
+	for _, text := range opts.effect {
 		parts := slices.Concat(strings.SplitN(text, ":", 3), []string{"", ""})
 		e := effect.Effect{Does: parts[0], What: parts[1], Where: parts[2]}
 		if err := e.Validate(); err != nil {
@@ -219,10 +241,10 @@ func actionOf(cmd *cobra.Command) (client.Action, error) {
 		a.Effects = append(a.Effects, e)
 	}
 
-	if a.Effects != nil && textFlag(cmd, "command") != "" {
+	if a.Effects != nil && opts.command != "" {
 		return a, usagef("the effects of --command are derived from it: leave out --effect")
 	}
-	if text := textFlag(cmd, "resource"); text != "" {
+	if text := opts.resource; text != "" {
 		name, units, _ := strings.Cut(text, "=")
 		_, known := market.ParseResource(name)
 		n, err := strconv.ParseInt(units, 10, 64)

@@ -17,7 +17,8 @@ import (
 )
 
 func newStatusCommand() *cobra.Command {
-	ofNode := shows((*client.Client).Status, printStatus)
+	opts := &clientOptions{}
+	ofNode := shows(opts, (*client.Client).Status, printStatus)
 	c := &cobra.Command{
 		Use: "status", Short: "Show how your agents are governed, or the state of a node and its region", Args: takes(),
 		Long: `status shows the service that "bizra up" started, the agent CLIs that it governs, what waits, and the newest calls. With
@@ -26,11 +27,11 @@ func newStatusCommand() *cobra.Command {
   bizra status --node http://10.0.0.7:8420 --json
   bizra status --node unix://$HOME/.bizra/node.sock`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			home, ok := wantsLaptop(cmd)
+			home, ok := opts.wantsLaptop()
 			if ok && home.HasRegion() {
 				return runLaptopStatus(cmd, home)
 			}
-			noteSource(cmd)
+			opts.noteSource(cmd)
 			err := ofNode(cmd, args)
 			if ok && unreached(err) {
 				return userdir.ErrNotSetUp
@@ -39,7 +40,7 @@ func newStatusCommand() *cobra.Command {
 		},
 	}
 
-	addNodeFlag(c)
+	opts.addNodeFlag(c)
 	return c
 }
 

@@ -12,10 +12,10 @@ import (
 
 // streamKey returns the key for a connection to a multiaddr: the one that --node-key names, else the signer's, else a
 // new one. Nodes accept the keys of registered agents.
-func streamKey(cmd *cobra.Command, signer pci.Signer) (*pci.PrivateKey, error) {
-	if cmd.Flags().Changed("connection-key") {
+func (opts *submissionOptions) streamKey(cmd *cobra.Command, signer pci.Signer) (*pci.PrivateKey, error) {
+	if isGiven(cmd, "connection-key") {
 		var err error
-		if signer, err = openKey(cmd, "connection-key", "name the key file of a node"); err != nil {
+		if signer, err = openKey("connection-key", opts.connectionKey, "name the key file of a node"); err != nil {
 			return nil, err
 		}
 	}
@@ -33,8 +33,8 @@ func streamKey(cmd *cobra.Command, signer pci.Signer) (*pci.PrivateKey, error) {
 
 // dialStream returns a client that sends its HTTP requests over libp2p to the nodes at multiaddrs, for nodes without a
 // reachable HTTP address.
-func dialStream(cmd *cobra.Command, multiaddrs []string, signer pci.Signer) (*client.Client, error) {
-	key, err := streamKey(cmd, signer)
+func (opts *submissionOptions) dialStream(cmd *cobra.Command, multiaddrs []string, signer pci.Signer) (*client.Client, error) {
+	key, err := opts.streamKey(cmd, signer)
 	if err != nil {
 		return nil, err
 	}

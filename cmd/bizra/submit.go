@@ -20,7 +20,12 @@ import (
 	"github.com/bizra/bizra/storage/userfile"
 )
 
+type submitOptions struct {
+	submissionOptions
+}
+
 func newSubmitCommand() *cobra.Command {
+	opts := &submitOptions{}
 	c := &cobra.Command{
 		Use: "submit [FILE|-]", Short: "Submit PCI proofs from JSON: signed envelopes, or payloads to sign",
 		Long: `submit reads JSON objects from FILE or standard input, and prints a receipt for each one. In a terminal, the receipt shows the way
@@ -53,54 +58,81 @@ The exit code is 3 if a proof was refused, and 1 if a proof was left undecided o
   bizra submit --key agent.key --sign-only step.json > signed.ndjson
   bizra submit --node /ip4/127.0.0.1/tcp/4420/p2p/12D3KooW… --key agent.key signed.ndjson`,
 		Args: takesAtMost("one file"),
-		RunE: runSubmit,
+		RunE: opts.run,
 	}
-	addSubmitFlags(c)
-	c.Flags().Bool("sign-only", false, "print the signed envelopes with their texts, and submit nothing")
+	opts.addSubmitFlags(c)
+	c.Flags().BoolVar(&opts.signOnly, "sign-only", false, "print the signed envelopes with their texts, and submit nothing")
 	return c
 }
 
-// addSubmitFlags adds the flags that [newSubmission] reads.
-func addSubmitFlags(c *cobra.Command) {
-	addSignerFlags(c)
-	addWaitFlags(c)
-	addNodeFlag(c)
-	restrict(c, "texts", c.Flags().String("texts", client.TextsBeside, "where free text goes: beside (the envelope), none (it is not sent) or plain (in the envelope)"),
-		"it must be beside, none or plain", oneOf(client.TextsBeside, client.TextsNone, client.TextsPlain))
-	c.Flags().String("connection-key", "", "key file for the connection if --node is a multiaddr: of an agent, an operator or a node that is not running (default: --key, else a new key)")
-	c.Flags().String("federation", "", "federation document with the rules in force (default: ask the node)")
+// submissionOptions are shared by the commands that print receipts.
+type submissionOptions struct {
+	signerOptions
+	waitOptions
+
+	texts         string
+	connectionKey string
+	federation    string
+	signOnly      bool // only `bizra submit` has this flag
 }
 
-func addSignerFlags(c *cobra.Command) {
-	c.Flags().String("key", "", "key file to sign with")
-	c.Flags().String("agent-id", "", "sender.agent_id, as the agent was registered (default: the id that the region has for the key; for a new key, agent- and its first 16 digits)")
-	restrict(c, "agent-type", c.Flags().String("agent-type", pci.AgentPAT, "sender.agent_type: PAT for an agent that works for a person, SAT for one that works for the system"), "it must be PAT or SAT", oneOf(pci.AgentPAT, pci.AgentSAT))
-	addScoreFlags(c)
+// addSubmitFlags adds the flags that [submissionOptions.newSubmission] reads.
+func (opts *submissionOptions) addSubmitFlags(c *cobra.Command) {
+	opts.addSignerFlags(c)
+	opts.addWaitFlags(c)
+	opts.addNodeFlag(c)
+	c.Flags().StringVar(&opts.texts, "texts", client.TextsBeside, "where free text goes: beside (the envelope), none (it is not sent) or plain (in the envelope)")
+	restrict(c, "texts", &opts.texts,
+		"it must be beside, none or plain", oneOf(client.TextsBeside, client.TextsNone, client.TextsPlain))
+	c.Flags().StringVar(&opts.connectionKey, "connection-key", "", "key file for the connection if --node is a multiaddr: of an agent, an operator or a node that is not running (default: --key, else a new key)")
+	c.Flags().StringVar(&opts.federation, "federation", "", "federation document with the rules in force (default: ask the node)")
+}
+
+// signerOptions name the agent that signs a proof.
+type signerOptions struct {
+	clientOptions
+	scoreOptions
+
+	agentID   string
+	agentType string
+}
+
+func (opts *signerOptions) addSignerFlags(c *cobra.Command) {
+	c.Flags().StringVar(&opts.key, "key", "", "key file to sign with")
+	c.Flags().StringVar(&opts.agentID, "agent-id", "", "sender.agent_id, as the agent was registered (default: the id that the region has for the key; for a new key, agent- and its first 16 digits)")
+	c.Flags().StringVar(&opts.agentType, "agent-type", pci.AgentPAT, "sender.agent_type: PAT for an agent that works for a person, SAT for one that works for the system")
+	restrict(c, "agent-type", &opts.agentType, "it must be PAT or SAT", oneOf(pci.AgentPAT, pci.AgentSAT))
+	opts.addScoreFlags(c)
+}
+
+// scoreOptions are the scores that an agent claims.
+type scoreOptions struct {
+	ihsan float64
+	snr   float64
 }
 
 // addScoreFlags adds --ihsan and --snr.
-func addScoreFlags(c *cobra.Command) {
-	add := func(name string, otherwise float64, usage string) {
-		restrict(c, name, c.Flags().Float64(name, otherwise, usage), "it must be above 0 and at most 1", func(v float64) bool {
-			return v > 0 && v <= 1
-		})
-	}
-	add("ihsan", client.IhsanScoreDefault, "Ihsan score that the agent claims: the excellence of its work, from 0 to 1")
-	add("snr", client.SNRScoreDefault, "SNR score that the agent claims: the signal-to-noise ratio of its work, from 0 to 1")
+func (opts *scoreOptions) addScoreFlags(c *cobra.Command) {
+	const rule = "it must be above 0 and at most 1"
+	isScore := func(v float64) bool { return v > 0 && v <= 1 }
+
+	c.Flags().Float64Var(&opts.ihsan, "ihsan", client.IhsanScoreDefault, "Ihsan score that the agent claims: the excellence of its work, from 0 to 1")
+	restrict(c, "ihsan", &opts.ihsan, rule, isScore)
+	c.Flags().Float64Var(&opts.snr, "snr", client.SNRScoreDefault, "SNR score that the agent claims: the signal-to-noise ratio of its work, from 0 to 1")
+	restrict(c, "snr", &opts.snr, rule, isScore)
 }
 
-// signerOf returns the signer from the command line. Its key is nil without --key.
-func signerOf(cmd *cobra.Command) (s client.Sender, err error) {
+// signer returns the signer from the command line. Its key is nil without --key.
+func (opts *signerOptions) signer() (s client.Sender, err error) {
 	s = client.Sender{
-		AgentID:    textFlag(cmd, "agent-id"),
-		AgentType:  textFlag(cmd, "agent-type"),
-		IhsanScore: floatFlag(cmd, "ihsan"),
-		SNRScore:   floatFlag(cmd, "snr"),
-		Texts:      textFlag(cmd, "texts"),
+		AgentID:    opts.agentID,
+		AgentType:  opts.agentType,
+		IhsanScore: opts.ihsan,
+		SNRScore:   opts.snr,
 		Effects:    shell.Effects,
 	}
-	if textFlag(cmd, "key") != "" {
-		s.Key, err = openKey(cmd, "key", "")
+	if opts.key != "" {
+		s.Key, err = openKey("key", opts.key, "")
 	}
 	return s, err
 }
@@ -114,7 +146,7 @@ func identified(ctx context.Context, c *client.Client, s client.Sender) client.S
 	return s
 }
 
-func runSubmit(cmd *cobra.Command, args []string) (err error) {
+func (opts *submitOptions) run(cmd *cobra.Command, args []string) (err error) {
 	path := append(args, "-")[0]
 	size := int64(-1)
 	switch info, err := os.Stat(path); {
@@ -133,7 +165,7 @@ func runSubmit(cmd *cobra.Command, args []string) (err error) {
 	}
 	defer in.Close()
 
-	line, err := newSubmission(cmd)
+	line, err := opts.newSubmission(cmd)
 	if err != nil {
 		return err
 	}
@@ -260,17 +292,18 @@ func (s *submission) verdict() error {
 
 // newSubmission prepares a run of submit. The form of --node decides whether it uses HTTP or libp2p.
 // options has pairs of an envelope's member and the option that sets it.
-func newSubmission(cmd *cobra.Command, options ...string) (*submission, error) {
-	signer, err := signerOf(cmd)
+func (opts *submissionOptions) newSubmission(cmd *cobra.Command, options ...string) (*submission, error) {
+	signer, err := opts.signer()
 	if err != nil {
 		return nil, err
 	}
+	signer.Texts = opts.texts
 
 	s := &submission{
-		Batch: batch.Batch{Sender: signer, SignOnly: textFlag(cmd, "sign-only") == "true"},
+		Batch: batch.Batch{Sender: signer, SignOnly: opts.signOnly},
 		out:   cmd.OutOrStdout(),
 		bar:   &progress{},
-		until: waitOf(cmd),
+		until: opts.waiting(cmd, opts.nodeOption()),
 	}
 
 	s.Report = func(o batch.Result) error { return s.take(cmd.Context(), o) }
@@ -278,7 +311,7 @@ func newSubmission(cmd *cobra.Command, options ...string) (*submission, error) {
 		s.person = newReceiptPrinter(s.out, options...)
 	}
 
-	d, err := trustedDocument(cmd)
+	d, err := trustedDocument(opts.federation)
 	if err != nil {
 		return nil, err
 	}
@@ -294,7 +327,7 @@ func newSubmission(cmd *cobra.Command, options ...string) (*submission, error) {
 		}
 	}
 
-	nodes, err := targets(cmd)
+	nodes, err := opts.targets()
 	if err != nil {
 		return nil, err
 	}
@@ -302,11 +335,11 @@ func newSubmission(cmd *cobra.Command, options ...string) (*submission, error) {
 	switch offline := s.SignOnly && s.Known != nil; {
 	case isMultiaddr(nodes) && offline:
 	case isMultiaddr(nodes):
-		s.region, err = dialStream(cmd, nodes, signer.Key)
+		s.region, err = opts.dialStream(cmd, nodes, signer.Key)
 	case offline:
-		s.region, err = dial(cmd, submitRetriesMax)
+		s.region, err = opts.dial(cmd, submitRetriesMax)
 	default:
-		s.region, err = dialChecked(cmd)
+		s.region, err = opts.dialChecked(cmd)
 	}
 
 	if s.region != nil {

@@ -19,12 +19,9 @@ operator can erase them there, and every proof stays valid.`,
 }
 
 // addTokenFlag adds --token, for commands that read what agents sent.
-func addTokenFlag(c *cobra.Command) {
-	c.Flags().String("token", "", "reader token (default: $BIZRA_TOKEN)")
+func (opts *clientOptions) addTokenFlag(c *cobra.Command) {
+	c.Flags().StringVar(&opts.token, "token", "", "reader token (default: $BIZRA_TOKEN)")
 }
-
-// tokenOf returns --token, or "". Without it, a client sends $BIZRA_TOKEN.
-func tokenOf(cmd *cobra.Command) string { return textFlag(cmd, "token") }
 
 // shownText is a text in the output of `bizra text show --json`.
 type shownText struct {
@@ -34,6 +31,7 @@ type shownText struct {
 }
 
 func newTextShowCommand() *cobra.Command {
+	opts := &clientOptions{}
 	c := &cobra.Command{
 		Use:   "show DIGEST",
 		Short: "Show the texts of a proof",
@@ -41,8 +39,8 @@ func newTextShowCommand() *cobra.Command {
 		Long: `show prints the texts of a proof and their SHA-256, which the proof contains. You need a reader token ("bizra token"), unless everybody
 may read the region's entries.`,
 		Example: "  bizra text show 7564d2…",
-		RunE: onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
-			texts, err := c.Texts(cmd.Context(), args[0], tokenOf(cmd))
+		RunE: opts.onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
+			texts, err := c.Texts(cmd.Context(), args[0], opts.token)
 			if err != nil {
 				return ifNotFound(err, "the region has no entry of a proof %s", args[0])
 			}
@@ -63,12 +61,22 @@ may read the region's entries.`,
 		}),
 	}
 
-	addNodeFlag(c)
-	addTokenFlag(c)
+	opts.addNodeFlag(c)
+	opts.addTokenFlag(c)
 	return c
 }
 
+type textEraseOptions struct {
+	clientOptions
+	operatorOptions
+
+	session string
+	agent   string
+	reason  string
+}
+
 func newTextEraseCommand() *cobra.Command {
+	opts := &textEraseOptions{}
 	c := &cobra.Command{
 		Use: "erase [SHA256...]", Short: "Erase texts from every voter of the region", Args: cobra.ArbitraryArgs,
 		Long: `erase deletes texts by their SHA-256, which "bizra text show" prints, or all present texts of a session or an agent. The order to
@@ -76,19 +84,20 @@ erase them becomes an entry of the ledger. Each voter overwrites the texts on it
 it is back if it was down. Copies elsewhere, such as bundles with texts and backups of a node's home, are not erased.`,
 		Example: `  bizra text erase 9d61… --operator-key operators/eu.key
   bizra text erase --agent alice --reason 'she asked for it' --operator-key operators/eu.key`,
-		RunE: onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
-			e := operate.Erasure{Texts: args, Session: textFlag(cmd, "session"), AgentID: textFlag(cmd, "agent")}
+		RunE: opts.onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
+			e := operate.Erasure{Texts: args, Session: opts.session, AgentID: opts.agent}
 			if len(operate.Erase(e).Data) != 1 {
 				return usagef("name either texts by their SHA-256, or a session with --session, or an agent with --agent")
 			}
-			e.Reason = textFlag(cmd, "reason")
-			return asOperator(cmd, c, operate.Erase(e), "the texts are being erased")
+			e.Reason = opts.reason
+			return opts.asOperator(cmd, c, operate.Erase(e), "the texts are being erased")
 		}),
 	}
 
-	addOperatorFlags(c)
-	c.Flags().String("session", "", "erase all texts of this session")
-	c.Flags().String("agent", "", "erase all texts of the agent with this agent_id")
-	c.Flags().String("reason", "", "reason; the region keeps it as a text that can be erased too")
+	opts.addNodeFlag(c)
+	opts.addOperatorFlags(c)
+	c.Flags().StringVar(&opts.session, "session", "", "erase all texts of this session")
+	c.Flags().StringVar(&opts.agent, "agent", "", "erase all texts of the agent with this agent_id")
+	c.Flags().StringVar(&opts.reason, "reason", "", "reason; the region keeps it as a text that can be erased too")
 	return c
 }

@@ -12,7 +12,14 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
+type tokenOptions struct {
+	key    string
+	valid  time.Duration
+	origin string
+}
+
 func newTokenCommand() *cobra.Command {
+	opts := &tokenOptions{}
 	c := &cobra.Command{
 		Use:   "token --key FILE --origin FEDERATION/REGION",
 		Short: "Create a token for reading a region's entries",
@@ -23,17 +30,17 @@ ledger, with their payloads, until the token expires. The region's nodes must ha
 		Example: `  bizra token --key reader.key --origin demo/eu --valid 1h
   curl -H "Authorization: Bearer $(bizra token --key reader.key --origin demo/eu)" http://127.0.0.1:8420/tile/entries/000`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			key, err := openKey(cmd, "key", "the reader key")
+			key, err := openKey("key", opts.key, "the reader key")
 			if err != nil {
 				return err
 			}
 
-			origin := textFlag(cmd, "origin")
+			origin := opts.origin
 			if name, region, _ := strings.Cut(origin, "/"); !federation.IsName(name) || !federation.IsName(region) {
 				return usagef("--origin %q: it must be FEDERATION/REGION, such as demo/eu", origin)
 			}
 
-			expires := time.Now().Add(durationFlag(cmd, "valid"))
+			expires := time.Now().Add(opts.valid)
 			token, err := client.ReaderToken(key, origin, expires)
 			if err != nil {
 				return err
@@ -44,15 +51,22 @@ ledger, with their payloads, until the token expires. The region's nodes must ha
 		},
 	}
 
-	c.Flags().String("key", "", "reader key (file)")
-	neededFlag(c, "origin", "region whose entries you want to read: FEDERATION/REGION", "name the region whose entries you want to read, such as demo/eu\n"+lookalikes()["token"])
-	restrict(c, "valid", c.Flags().Duration("valid", time.Hour, "how long the token is valid, at most a week"),
+	c.Flags().StringVar(&opts.key, "key", "", "reader key (file)")
+	neededFlag(c, &opts.origin, "origin", "region whose entries you want to read: FEDERATION/REGION", "name the region whose entries you want to read, such as demo/eu\n"+lookalikes()["token"])
+	c.Flags().DurationVar(&opts.valid, "valid", time.Hour, "how long the token is valid, at most a week")
+	restrict(c, "valid", &opts.valid,
 		fmt.Sprintf("it must be from 1s to %v", client.ReaderTokenLongest), between(time.Second, client.ReaderTokenLongest))
 	c.AddCommand(newTokenAddCommand())
 	return c
 }
 
+type tokenAddOptions struct {
+	name string
+	role string
+}
+
 func newTokenAddCommand() *cobra.Command {
+	opts := &tokenAddOptions{}
 	c := &cobra.Command{
 		Use:   "add FILE --name NAME --role ROLE",
 		Short: "Create a token for the HTTP interface of a region, and add its hash to a file",
@@ -68,8 +82,8 @@ reload (SIGHUP). To revoke it, delete its line and reload again.
 Whatever the role, proofs, approvals and changes must be signed.`,
 		Example: "  bizra token add /etc/bizra/tokens --name grafana --role agent",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			name := textFlag(cmd, "name")
-			role, err := access.ParseRole(textFlag(cmd, "role"))
+			name := opts.name
+			role, err := access.ParseRole(opts.role)
 			if err != nil {
 				return usagef("--role: %w", err)
 			}
@@ -84,7 +98,7 @@ Whatever the role, proofs, approvals and changes must be signed.`,
 			return showf(cmd, map[string]string{"token": secret, "name": name, "role": role.String()}, "%s\n", secret)
 		},
 	}
-	neededFlag(c, "name", "who gets the token", "say who gets the token; the log shows this name\n"+lookalikes()["token add"])
-	neededFlag(c, "role", "what the token allows: agent, reader, approver or operator", "agent, reader, approver or operator")
+	neededFlag(c, &opts.name, "name", "who gets the token", "say who gets the token; the log shows this name\n"+lookalikes()["token add"])
+	neededFlag(c, &opts.role, "role", "what the token allows: agent, reader, approver or operator", "agent, reader, approver or operator")
 	return c
 }

@@ -15,7 +15,16 @@ import (
 	"github.com/bizra/bizra/service/userdir"
 )
 
+type upOptions struct {
+	yes      bool
+	observe  bool
+	approver bool
+	memory   bool
+	wrapMCP  bool
+}
+
 func newUpCommand() *cobra.Command {
+	opts := &upOptions{}
 	c := &cobra.Command{
 		Use: "up", Short: "Guard the agent CLIs of this user, and record what they do", Args: takes(),
 		Long: `up puts your agent CLIs under governance, in every folder:
@@ -36,23 +45,23 @@ regions check it. "bizra join" sends your records to a team's region.`,
 		Example: `  bizra up
   bizra up --observe    # deny nothing at first; "bizra log --decision observed" shows what would be denied
   bizra up --yes        # for scripts: ask nothing`,
-		RunE: runUp,
+		RunE: opts.run,
 	}
-	c.Flags().Bool("yes", false, "change the settings of the agent CLIs without asking")
-	c.Flags().Bool("observe", false, "deny nothing, and record what would be denied; \"bizra hook mode enforce\" changes that")
-	c.Flags().Bool("approver", false, "choose the passphrase for approvals and settings, if you have not done so yet")
-	c.Flags().Bool("memory", false, "give the agent CLIs the memory tools, without asking; --yes alone does not")
-	c.Flags().Bool("wrap-mcp", false, "wrap the MCP servers of clients that have no hook, without asking; --yes alone does not")
+	c.Flags().BoolVar(&opts.yes, "yes", false, "change the settings of the agent CLIs without asking")
+	c.Flags().BoolVar(&opts.observe, "observe", false, "deny nothing, and record what would be denied; \"bizra hook mode enforce\" changes that")
+	c.Flags().BoolVar(&opts.approver, "approver", false, "choose the passphrase for approvals and settings, if you have not done so yet")
+	c.Flags().BoolVar(&opts.memory, "memory", false, "give the agent CLIs the memory tools, without asking; --yes alone does not")
+	c.Flags().BoolVar(&opts.wrapMCP, "wrap-mcp", false, "wrap the MCP servers of clients that have no hook, without asking; --yes alone does not")
 	return c
 }
 
-func runUp(cmd *cobra.Command, _ []string) error {
+func (opts *upOptions) run(cmd *cobra.Command, _ []string) error {
 	o := install.UpOptions{
-		Yes:      boolFlag(cmd, "yes"),
-		Observe:  boolFlag(cmd, "observe"),
-		Approver: boolFlag(cmd, "approver"),
-		WrapMCP:  boolFlag(cmd, "wrap-mcp"),
-		Memory:   boolFlag(cmd, "memory"),
+		Yes:      opts.yes,
+		Observe:  opts.observe,
+		Approver: opts.approver,
+		WrapMCP:  opts.wrapMCP,
+		Memory:   opts.memory,
 		Terminal: isTerminal(cmd.InOrStdin()) && !asJSON(cmd),
 	}
 	if o.Approver && !o.Terminal {
@@ -64,7 +73,7 @@ func runUp(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 
-	r, err := install.Up(cmd.Context(), installFor(cmd, dir), o)
+	r, err := install.Up(cmd.Context(), installFor(cmd, dir, opts.yes), o)
 	if err != nil {
 		return err
 	}
@@ -141,7 +150,13 @@ Use your agents as before. Next:
   bizra log                         # what your agents did
   bizra open                        # the same in a browser`
 
+type downOptions struct {
+	purge bool
+	yes   bool
+}
+
 func newDownCommand() *cobra.Command {
+	opts := &downOptions{}
 	c := &cobra.Command{
 		Use: "down", Short: "Stop guarding the agent CLIs of this user", Args: takes(),
 		Long: `down stops the service and removes the hook and the memory tools from the settings of your agent CLIs. If nothing else
@@ -152,21 +167,21 @@ Your records and keys stay in ~/.bizra, and "bizra up" uses them again. --purge 
 that "bizra node --join" has made there.`,
 		Example: `  bizra down
   bizra down --purge`,
-		RunE: runDown,
+		RunE: opts.run,
 	}
-	c.Flags().Bool("purge", false, "delete records, keys and programs too")
-	c.Flags().Bool("yes", false, "with --purge: delete without asking")
+	c.Flags().BoolVar(&opts.purge, "purge", false, "delete records, keys and programs too")
+	c.Flags().BoolVar(&opts.yes, "yes", false, "with --purge: delete without asking")
 	return c
 }
 
-func runDown(cmd *cobra.Command, _ []string) error {
+func (opts *downOptions) run(cmd *cobra.Command, _ []string) error {
 	dir, err := userdir.Find()
 	if err != nil {
 		return err
 	}
 
-	purge := boolFlag(cmd, "purge")
-	if done, err := install.Down(cmd.Context(), installFor(cmd, dir), purge); !done {
+	purge := opts.purge
+	if done, err := install.Down(cmd.Context(), installFor(cmd, dir, opts.yes), purge); !done {
 		return err
 	}
 

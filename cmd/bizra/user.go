@@ -10,11 +10,17 @@ import (
 )
 
 // terminalUser is the person at the terminal, as package install needs one.
-type terminalUser struct{ cmd *cobra.Command }
+type terminalUser struct {
+	cmd *cobra.Command
+	yes bool // the value of --yes
+}
+
+// mustAsk is the value of --yes for a command that has no such flag.
+const mustAsk = false
 
 // installFor returns the configuration with which package install works for the user of a command.
-func installFor(cmd *cobra.Command, dir userdir.Dir) install.Config {
-	return install.Config{Dir: dir, Version: programVersion(), User: terminalUser{cmd}}
+func installFor(cmd *cobra.Command, dir userdir.Dir, yes bool) install.Config {
+	return install.Config{Dir: dir, Version: programVersion(), User: terminalUser{cmd: cmd, yes: yes}}
 }
 
 func (u terminalUser) Note(format string, args ...any) { note(u.cmd, format, args...) }
@@ -30,11 +36,12 @@ func (u terminalUser) Confirm(question string, otherwise bool) (bool, error) {
 }
 
 func (u terminalUser) Agree(question string, unattended error) (bool, error) {
-	return agree(u.cmd, question, unattended)
+	return agree(u.cmd, u.yes, question, unattended)
 }
 
 func (u terminalUser) AgreeToJoin(region string, was, next []effect.Rule) (bool, error) {
-	return agreesToLose(u.cmd, "joining", noteLost(u.cmd, region, was, next))
+	lost := noteLost(u.cmd, region, was, next)
+	return agreesToLose(u.cmd, u.yes, "joining", lost)
 }
 
 func (terminalUser) Passphrase(prompt string) ([]byte, error) { return askPassphrase(prompt) }

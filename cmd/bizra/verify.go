@@ -26,7 +26,15 @@ import (
 	"github.com/bizra/bizra/storage/userfile"
 )
 
+type verifyOptions struct {
+	ledger       string
+	allowEarlier bool
+	federation   string
+	pin          string
+}
+
 func newVerifyCommand() *cobra.Command {
+	opts := &verifyOptions{}
 	c := &cobra.Command{
 		Use: "verify BUNDLE", Short: "Check a bundle against a federation document, offline", Args: takes("a bundle"),
 		Long: `verify checks a bundle step by step, and needs only the federation document and no node. For each step, it prints what it checked,
@@ -49,12 +57,12 @@ Exit codes: 0 the bundle is valid, 3 it is not, 1 it could not be checked.`,
   bizra verify bundle.json --federation federation.json --json
   bizra verify bundle.json --federation acme.json --ledger 'acme/eu > shop > shop/us'`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			path := textFlag(cmd, "federation")
+			path := opts.federation
 			doc, err := userfile.ReadDocument(path)
 			if err != nil {
 				return err
 			}
-			if err := checkPin(cmd, doc); err != nil {
+			if err := checkPin(opts.pin, doc); err != nil {
 				return err
 			}
 
@@ -66,14 +74,14 @@ Exit codes: 0 the bundle is valid, 3 it is not, 1 it could not be checked.`,
 				if err != nil {
 					return err
 				}
-				if cmd.Flags().Changed("ledger") {
+				if isGiven(cmd, "ledger") {
 					return fmt.Errorf("%w: the file is evidence, and has no entry", certificate.ErrNotValid)
 				}
 				return showf(cmd, map[string]any{"valid": true, "convicted": region}, "%s\nvalid, by federation document %s, version %d, digest %x\n", says, doc.Name, doc.Version, doc.Digest())
 			}
 
-			used, advice := chooseDocument(path, doc, text, boolFlag(cmd, "allow-earlier"))
-			err = verify(cmd, text, used, used != doc)
+			used, advice := chooseDocument(path, doc, text, opts.allowEarlier)
+			err = opts.verify(cmd, text, used, used != doc)
 			if err != nil && advice != "" {
 				err = fmt.Errorf("%w. The bundle is older than the document: %s", err, advice)
 			}
@@ -83,10 +91,10 @@ Exit codes: 0 the bundle is valid, 3 it is not, 1 it could not be checked.`,
 			return err
 		},
 	}
-	neededFlag(c, "federation", "federation document (file)", "the federation document that you trust; if you have none, `bizra federation show --json` prints that of a node")
-	addPinFlag(c)
-	c.Flags().String("ledger", "", "`path` of the ledger that must have the entry (default: any region of the document)")
-	c.Flags().Bool("allow-earlier", false, "also trust the keys of earlier versions of the document, even those that were replaced")
+	neededFlag(c, &opts.federation, "federation", "federation document (file)", "the federation document that you trust; if you have none, `bizra federation show --json` prints that of a node")
+	addPinFlag(c, &opts.pin)
+	c.Flags().StringVar(&opts.ledger, "ledger", "", "`path` of the ledger that must have the entry (default: any region of the document)")
+	c.Flags().BoolVar(&opts.allowEarlier, "allow-earlier", false, "also trust the keys of earlier versions of the document, even those that were replaced")
 	return c
 }
 
@@ -216,8 +224,8 @@ func certifiedOf(c *checkpoint.Checkpoint, cosigners []string) *certified {
 	}
 }
 
-func verify(cmd *cobra.Command, text []byte, doc *federation.Document, earlier bool) error {
-	found := certificate.VerifyBundleOf(text, doc, textFlag(cmd, "ledger"))
+func (opts *verifyOptions) verify(cmd *cobra.Command, text []byte, doc *federation.Document, earlier bool) error {
+	found := certificate.VerifyBundleOf(text, doc, opts.ledger)
 	digest := doc.Digest()
 	v := verifyReport{
 		Valid:          found.Valid(),

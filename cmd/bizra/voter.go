@@ -25,55 +25,82 @@ An operator signs each change. The region makes one change at a time, and the co
 		newVoterAddCommand(), newVoterRemoveCommand(), newVoterReplaceCommand(), newVoterTransferCommand())
 }
 
-func voterFlags(c *cobra.Command) *cobra.Command {
-	addChangeFlags(c)
-	restrict(c, "timeout", c.Flags().Duration("timeout", 5*time.Minute, "how long to wait for the change; a new voter must catch up first"), "it must be above 0", atLeast[time.Duration](1))
+// voterOptions are shared by all changes of voters.
+type voterOptions struct {
+	clientOptions
+	operatorOptions
+
+	timeout time.Duration
+}
+
+func (opts *voterOptions) addVoterFlags(c *cobra.Command) *cobra.Command {
+	opts.addNodeFlag(c)
+	opts.addChangeFlags(c)
+	c.Flags().DurationVar(&opts.timeout, "timeout", 5*time.Minute, "how long to wait for the change; a new voter must catch up first")
+	restrict(c, "timeout", &opts.timeout, "it must be above 0", atLeast[time.Duration](1))
 	return c
 }
 
-func newVoterFlags(c *cobra.Command) *cobra.Command {
-	neededFlag(c, "node-key", "the new voter's peer ID or public key; its own \"bizra status\" shows it", "give the new voter's peer ID, which its own `bizra status` shows")
-	c.Flags().StringArray("address", nil, "multiaddr where the new voter can be reached; may be repeated")
+// newVoterOptions describe the node that becomes a voter.
+type newVoterOptions struct {
+	voterOptions
+
+	address []string
+	nodeKey string
+}
+
+func (opts *newVoterOptions) addNewVoterFlags(c *cobra.Command) *cobra.Command {
+	neededFlag(c, &opts.nodeKey, "node-key", "the new voter's peer ID or public key; its own \"bizra status\" shows it", "give the new voter's peer ID, which its own `bizra status` shows")
+	c.Flags().StringArrayVar(&opts.address, "address", nil, "multiaddr where the new voter can be reached; may be repeated")
 	checkFirst(c, func() error {
-		key, err := nodeKeyFlag(c)
+		key, err := parseNodeKey(opts.nodeKey)
 		if err == nil {
-			_, err = addressFlag(c, key)
+			_, err = parseAddresses(opts.address, key)
 		}
 		return err
 	})
-	return voterFlags(c)
+	return opts.addVoterFlags(c)
 }
 
-// newVoter reads the flags that [newVoterFlags] has checked.
-func newVoter(cmd *cobra.Command, name string) *operate.NewVoter {
-	key := must(nodeKeyFlag(cmd))
-	return &operate.NewVoter{Name: name, Key: key, Addresses: must(addressFlag(cmd, key))}
+// newVoter reads the flags that [newVoterOptions.addNewVoterFlags] has checked.
+func (opts *newVoterOptions) newVoter(name string) *operate.NewVoter {
+	key := must(parseNodeKey(opts.nodeKey))
+	return &operate.NewVoter{Name: name, Key: key, Addresses: must(parseAddresses(opts.address, key))}
 }
 
 func newVoterAddCommand() *cobra.Command {
-	return newVoterFlags(&cobra.Command{
+	opts := &newVoterOptions{}
+	return opts.addNewVoterFlags(&cobra.Command{
 		Use:     "add NAME --node-key KEY --operator-key FILE",
 		Short:   "Make a member a voter",
 		Args:    takes("a name for the voter"),
 		Example: "  bizra voter add eu-4 --node-key 12D3KooW… --operator-key operators/eu.key",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return changeVoters(cmd, operate.VoterChange{Joins: newVoter(cmd, args[0])}, "add "+args[0]+" as a voter", args[0]+" is a voter")
+			return opts.changeVoters(cmd, operate.VoterChange{Joins: opts.newVoter(args[0])}, "add "+args[0]+" as a voter", args[0]+" is a voter")
 		},
 	})
 }
 
 func newVoterRemoveCommand() *cobra.Command {
-	return voterFlags(&cobra.Command{
+	opts := &voterOptions{}
+	return opts.addVoterFlags(&cobra.Command{
 		Use: "remove VOTER --operator-key FILE", Short: "Remove a voter, for good", Args: takes("a voter"),
 		Example: "  bizra voter remove eu-2 --operator-key operators/eu.key",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return changeVoters(cmd, operate.VoterChange{Leaves: args[0]}, "remove voter "+args[0], "voter "+args[0]+" is removed")
+			return opts.changeVoters(cmd, operate.VoterChange{Leaves: args[0]}, "remove voter "+args[0], "voter "+args[0]+" is removed")
 		},
 	})
 }
 
+type voterReplaceOptions struct {
+	newVoterOptions
+
+	name string
+}
+
 func newVoterReplaceCommand() *cobra.Command {
-	c := newVoterFlags(&cobra.Command{
+	opts := &voterReplaceOptions{}
+	c := opts.addNewVoterFlags(&cobra.Command{
 		Use:     "replace OLD --name NEW --node-key KEY --operator-key FILE",
 		Short:   "Replace a voter with a new node",
 		Args:    takes("the voter to replace"),
@@ -82,32 +109,33 @@ func newVoterReplaceCommand() *cobra.Command {
 			if args[0] == "" { // as from an unset variable; the command would only add a voter
 				return usagef("name the voter to replace")
 			}
-			name := textFlag(cmd, "name")
-			return changeVoters(cmd, operate.VoterChange{Joins: newVoter(cmd, name), Leaves: args[0]},
+			name := opts.name
+			return opts.changeVoters(cmd, operate.VoterChange{Joins: opts.newVoter(name), Leaves: args[0]},
 				fmt.Sprintf("replace voter %s with %s", args[0], name), fmt.Sprintf("%s replaces %s as a voter",
 					name, args[0]))
 		},
 	})
 
-	neededFlag(c, "name", "name of the new voter", "name the new voter")
+	neededFlag(c, &opts.name, "name", "name of the new voter", "name the new voter")
 	return c
 }
 
 func newVoterTransferCommand() *cobra.Command {
-	return voterFlags(&cobra.Command{
+	opts := &voterOptions{}
+	return opts.addVoterFlags(&cobra.Command{
 		Use: "transfer VOTER --operator-key FILE", Short: "Make a voter the leader", Args: takes("a voter"),
 		Example: "  bizra voter transfer eu-3 --operator-key operators/eu.key",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return changeVoters(cmd, operate.VoterChange{Leads: args[0]}, "hand leadership to "+args[0], args[0]+" leads")
+			return opts.changeVoters(cmd, operate.VoterChange{Leads: args[0]}, "hand leadership to "+args[0], args[0]+" leads")
 		},
 	})
 }
 
-// addressFlag returns the addresses in --address as a document has them, without /p2p. They may end with the node's
+// parseAddresses returns the addresses in --address as a document has them, without /p2p. They may end with the node's
 // peer ID, as bizra prints them.
-func addressFlag(cmd *cobra.Command, node federation.Key) ([]string, error) {
+func parseAddresses(given []string, node federation.Key) ([]string, error) {
 	addresses := []string{}
-	for _, text := range listFlag(cmd, "address") {
+	for _, text := range given {
 		address, id, whole := strings.Cut(text, "/p2p/")
 		if whole && id != p2p.PeerID(node).String() {
 			return nil, usagef("--address %s is the address of another node: this one has the peer ID %v",
@@ -124,18 +152,18 @@ func addressFlag(cmd *cobra.Command, node federation.Key) ([]string, error) {
 
 // changeVoters signs and submits a change, and waits until the region's configuration shows it. what and result
 // describe it before and after.
-func changeVoters(cmd *cobra.Command, named operate.VoterChange, what, result string) error {
-	c, err := dial(cmd, readRetriesMax)
+func (opts *voterOptions) changeVoters(cmd *cobra.Command, named operate.VoterChange, what, result string) error {
+	c, err := opts.dial(cmd, readRetriesMax)
 	if err != nil {
 		return err
 	}
 
-	o, err := operatorOf(cmd, c)
+	o, err := opts.operator(cmd, c)
 	if err != nil {
 		return err
 	}
 
-	ctx, cancel := patiently(cmd, durationFlag(cmd, "timeout"))
+	ctx, cancel := patiently(cmd, opts.timeout)
 	defer cancel()
 
 	s, err := c.Status(ctx)
