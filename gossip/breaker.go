@@ -78,14 +78,21 @@ func (b *breaker) step(now time.Time, share float64) (changed bool) {
 		if now.Before(b.until) {
 			return false
 		}
-		b.unit, b.state, b.until = newBreaker().unit, breakerHalfOpen, now.Add(probation)
+
+		// The probation begins with a clean record.
+		b.unit = newBreaker().unit
+		b.state = breakerHalfOpen
+		b.until = now.Add(probation)
 		return true
 	}
 
 	belief := b.observe(share)
+	failsProbation := b.state == breakerHalfOpen && share >= probationBadMin
 	switch {
-	case belief >= breakerTrips || b.state == breakerHalfOpen && share >= probationBadMin:
-		b.state, b.until, b.share = breakerOpen, now.Add(min(muteMin<<b.strikes, muteMax)), share
+	case belief >= breakerTrips || failsProbation:
+		b.state = breakerOpen
+		b.until = now.Add(min(muteMin<<b.strikes, muteMax))
+		b.share = share
 		b.strikes = min(b.strikes+1, strikesMax)
 		b.struck = now
 		return true

@@ -49,7 +49,7 @@ const (
 	outboxEntriesMax     = 1024
 	outboxBytesMax       = 8 << 20
 	voterHeartbeat       = time.Second
-	memberHeartbeat      = 5 * time.Second // saves traffic; a member asks later for messages that its voter did not relay
+	memberHeartbeat      = 5 * time.Second // saves traffic; a member asks later for what its voter did not relay
 	historyTime          = 5 * time.Second // how long messages can be requested after they were offered
 	voterMeshDegree      = peersMax        // a voter relays to every peer that may be in its mesh
 	memberMeshDegree     = 2               // neighbors that a member adds to its mesh if that is empty

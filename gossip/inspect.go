@@ -99,6 +99,7 @@ func (r *Router) inspectMessages(p *peerRecord, sender affiliation, rpc *pubsub.
 	rpc.Publish = keep
 }
 
+// inspectControl removes each group of control messages that exceeds the peer's rate, and records the offense.
 func (r *Router) inspectControl(p *peerRecord, rpc *pubsub.RPC, now time.Time) {
 	changes := len(rpc.Subscriptions)
 	if c := rpc.GetControl(); c != nil {
@@ -176,41 +177,42 @@ type relayKey struct {
 
 const relayLimitsSweepMin = 8
 
-func (r *Router) mayRelay(k Kind, of string, now time.Time) bool {
+// mayRelay takes a token from the relay limit of a kind and a region, and reports whether there was one.
+func (r *Router) mayRelay(kind Kind, of string, now time.Time) bool {
 	if r.cfg.off.relayLimits {
 		return true
 	}
 
-	l := &r.relays
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	relays := &r.relays
+	relays.mu.Lock()
+	defer relays.mu.Unlock()
 
-	key := relayKey{k, of}
-	if l.limits[key] == nil {
-		if len(l.limits) >= l.sweepAt {
+	key := relayKey{kind, of}
+	if relays.limits[key] == nil {
+		if len(relays.limits) >= relays.sweepAt {
 			// A full limiter is as good as a new one.
-			maps.DeleteFunc(l.limits, func(_ relayKey, l *rate.Limiter) bool {
+			maps.DeleteFunc(relays.limits, func(_ relayKey, l *rate.Limiter) bool {
 				return l.TokensAt(now) >= float64(l.Burst())
 			})
-			l.sweepAt = max(relayLimitsSweepMin, 2*len(l.limits))
+			relays.sweepAt = max(relayLimitsSweepMin, 2*len(relays.limits))
 		}
 
-		if len(l.limits) >= int(kinds)*regionsSeenMax {
+		if len(relays.limits) >= int(kinds)*regionsSeenMax {
 			return false
 		}
 
 		// The rate that a peer grants this node is shared equally by all regions, messages of no region, and this
 		// node's own.
 		shares := r.cfg.Regions + 2
-		if k == Members || k == Roster {
+		if kind == Members || kind == Roster {
 			shares = 3 // these topics belong to one region
 		}
 
-		perSecond, burst := r.cfg.rateLimit(int(k))
-		l.limits[key] = rate.NewLimiter(rate.Limit(perSecond/float64(shares)), max(1, burst/shares))
+		perSecond, burst := r.cfg.rateLimit(int(kind))
+		relays.limits[key] = rate.NewLimiter(rate.Limit(perSecond/float64(shares)), max(1, burst/shares))
 	}
 
-	return l.limits[key].AllowN(now, 1)
+	return relays.limits[key].AllowN(now, 1)
 }
 
 // subscriptionFilter ignores subscriptions to topics that the peer may not receive.

@@ -49,7 +49,12 @@ func (i *isolation) seenRegion(region string, at time.Time) {
 	if at.After(i.last) {
 		i.last = at
 	}
-	if last, ok := i.seen[region]; ok && at.After(last) || !ok && len(i.seen) < regionsSeenMax {
+
+	last, known := i.seen[region]
+	if !known && len(i.seen) >= regionsSeenMax {
+		return
+	}
+	if !known || at.After(last) {
 		i.seen[region] = at
 	}
 }
@@ -112,11 +117,14 @@ func (r *Router) checkIsolation(now time.Time) {
 	if doc := r.access.Document(); doc == nil || len(doc.Regions) < 2 {
 		silenceMax = math.MaxInt64 // there are no other regions
 	}
-	if !r.isolation.update(now, links, silenceMax) {
+
+	changed := r.isolation.update(now, links, silenceMax)
+	if !changed {
 		return
 	}
 	if st := r.LocalOnly(); st.Local {
-		r.cfg.Logger.Warn("no messages from other regions: this region continues alone, and its commits are attested once other regions can be reached")
+		r.cfg.Logger.Warn("no messages from other regions: this region continues alone, " +
+			"and its commits are attested once other regions can be reached")
 	} else {
 		r.cfg.Logger.Info("messages from other regions arrive again", "regions", len(st.Regions))
 	}

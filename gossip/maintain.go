@@ -30,6 +30,7 @@ func (r *Router) maintain() time.Duration {
 	return sampleInterval
 }
 
+// samplePeers ends an interval for the breaker of each peer, and forgets the peers that have long been silent.
 func (r *Router) samplePeers(now time.Time) {
 	distinct := r.distinct.Load()
 	r.peers.mu.Lock()
@@ -40,7 +41,8 @@ func (r *Router) samplePeers(now time.Time) {
 	r.peers.distinctBefore = r.peers.distinctLast
 	r.peers.distinctLast = distinct
 	for id, p := range r.peers.records {
-		if p.sample(now, float64(recent), r.metrics.offenses, r.cfg.off.breaker) {
+		changed := p.sample(now, float64(recent), r.metrics.offenses, r.cfg.off.breaker)
+		if changed {
 			r.logBreaker(id, p, now)
 		}
 		if now.Sub(p.lastSeen) >= peerRecordTTL && !p.muted(now) {
@@ -104,7 +106,9 @@ func (r *Router) reconnectGossip() {
 		if r.outbound.of(p) != nil || r.access.Role(p) < p2p.Foreign {
 			continue
 		}
-		if supported, err := r.host.Peerstore().SupportsProtocols(p, p2p.ProtocolGossip); err == nil && len(supported) > 0 {
+
+		supported, err := r.host.Peerstore().SupportsProtocols(p, p2p.ProtocolGossip)
+		if err == nil && len(supported) > 0 {
 			_ = r.emitter.Emit(event.EvtPeerProtocolsUpdated{Peer: p, Added: []protocol.ID{p2p.ProtocolGossip}})
 		}
 	}

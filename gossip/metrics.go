@@ -33,11 +33,17 @@ func newMetrics(r *Router) *metrics {
 	s := instrument.New(r.cfg.Metrics, "bizra_gossip", nil)
 	r.gauges(s)
 	m := &metrics{
-		results:    s.Counters("messages_total", "Distinct messages received, by kind of topic and verdict. The verdict known is for a payload that was judged before.", "kind", "verdict"),
-		published:  s.Counters("published_total", "Messages that this node published, including repetitions.", "kind"),
-		repeated:   s.Counters("reannounced_total", "Messages that this node repeated.", "kind"),
-		unheard:    s.Counters("published_to_nobody_total", "Messages published while no connected peer subscribed to their topic.", "kind"),
-		dropped:    s.Counters("dropped_total", "Messages and RPCs dropped, by reason: muted, unknown_peer, trespass, rate, signed, validate_queue, deliver_queue, outbound_queue. The reason relay is for messages that were delivered but not relayed.", "reason"),
+		results: s.Counters("messages_total",
+			"Distinct messages received, by kind of topic and verdict. "+
+				"The verdict known is for a payload that was judged before.", "kind", "verdict"),
+		published: s.Counters("published_total", "Messages that this node published, including repetitions.", "kind"),
+		repeated:  s.Counters("reannounced_total", "Messages that this node repeated.", "kind"),
+		unheard: s.Counters("published_to_nobody_total",
+			"Messages published while no connected peer subscribed to their topic.", "kind"),
+		dropped: s.Counters("dropped_total",
+			"Messages and RPCs dropped, by reason: muted, unknown_peer, trespass, rate, signed, "+
+				"validate_queue, deliver_queue, outbound_queue. "+
+				"The reason relay is for messages that were delivered but not relayed.", "reason"),
 		offenses:   s.Counters("offenses_total", "Offenses of peers, by kind.", "offense"),
 		duplicates: s.Counter("duplicates_total", "Messages received again from another peer."),
 		sent:       s.Counter("messages_sent_total", "Copies of messages sent to peers."),
@@ -74,7 +80,8 @@ func (r *Router) gauges(s *instrument.Set) {
 		return float64(r.deliveries.size())
 	})
 	s.Flag("local_only", "1 while no messages arrive from other regions.", func() bool { return r.LocalOnly().Local })
-	s.GaugeFuncs("peers_restrained", "Peers that the circuit breaker restrains, by state.", "state", []string{"muted", "probation"},
+	s.GaugeFuncs("peers_restrained", "Peers that the circuit breaker restrains, by state.", "state",
+		[]string{"muted", "probation"},
 		func(i int) float64 { return float64(r.countRestrained()[i]) })
 	s.GaugeFuncs("peers_by_score", "Peers by the lowest threshold that their score is below.", "level",
 		[]string{"good", "low", "no_gossip", "no_publish", "graylisted"}, func(i int) float64 {

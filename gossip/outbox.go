@@ -35,7 +35,7 @@ type announcement struct {
 
 // Announce publishes a payload, and publishes it again whenever a peer may have missed it: when a peer subscribes, or
 // after a full queue dropped messages. It stops at the given time, or earlier if the outbox is full and this is the
-// oldest entry. The caller must not change the payload.
+// oldest entry. The caller must not change the payload. Its errors are those of [Router.Publish].
 func (r *Router) Announce(t Topic, payload []byte, until time.Time) error {
 	missed := r.missed.Load()
 	if err := r.publish(t, 0, payload); err != nil {

@@ -29,7 +29,16 @@ const (
 // penalty is what one offense takes off the peer's score; docs/reference/network.md explains the numbers. GossipSub
 // itself penalizes invalid messages (P4).
 func (o offense) penalty() float64 {
-	return [...]float64{spam: 0.1, invalid: 0, replay: 0.1, trespass: 1, ihaveFlood: 0.01, iwantFlood: 0.02, graftFlood: 1}[o]
+	penalties := [...]float64{
+		spam:       0.1,
+		invalid:    0,
+		replay:     0.1,
+		trespass:   1,
+		ihaveFlood: 0.01,
+		iwantFlood: 0.02,
+		graftFlood: 1,
+	}
+	return penalties[o]
 }
 
 // weight is how much one offense counts for the circuit breaker. A good message counts 1.
@@ -150,7 +159,11 @@ func (p *peerRecord) sample(
 	}
 
 	f.recent = [offenses]float64{}
-	return !breakerOff && f.breaker.step(now, offenseShare(bad, good))
+
+	if breakerOff {
+		return false
+	}
+	return f.breaker.step(now, offenseShare(bad, good))
 }
 
 // score is the application's part of the peer's score (P5). It is never positive.
@@ -171,13 +184,13 @@ func (p *peerRecord) score(now time.Time) float64 {
 
 // why returns the reasons for a low score, worst first.
 func (p *peerRecord) why(now time.Time) []string {
-	f := p.faults
-	if f == nil {
+	history := p.faults
+	if history == nil {
 		return nil
 	}
 
 	var reasons []string
-	switch b := &f.breaker; {
+	switch b := &history.breaker; {
 	case b.muted(now):
 		reasons = append(reasons, fmt.Sprintf("muted until %s: %.0f %% of its recent messages were offenses",
 			b.until.UTC().Format(time.RFC3339), 100*b.share))
@@ -187,18 +200,18 @@ func (p *peerRecord) why(now time.Time) []string {
 
 	worst := make([]offense, 0, offenses)
 	for o := range offenses {
-		if f.total[o] >= 0.5 {
+		if history.total[o] >= 0.5 {
 			worst = append(worst, o)
 		}
 	}
 
 	slices.SortStableFunc(worst, func(a, b offense) int {
-		return cmp.Compare(f.total[b]*(b.penalty()+b.weight()), f.total[a]*(a.penalty()+a.weight()))
+		return cmp.Compare(history.total[b]*(b.penalty()+b.weight()), history.total[a]*(a.penalty()+a.weight()))
 	})
 	for _, o := range worst {
-		text := o.describe(f.total[o])
-		if o == invalid && f.rejected != "" {
-			text += "; the last one: " + f.rejected
+		text := o.describe(history.total[o])
+		if o == invalid && history.rejected != "" {
+			text += "; the last one: " + history.rejected
 		}
 		reasons = append(reasons, text)
 	}

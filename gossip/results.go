@@ -42,7 +42,9 @@ func (c *resultCache) put(key payloadKey, accepted bool, now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.newer == nil || len(c.newer) >= cachedResultsMax || now.Sub(c.newerSince) >= cachedResultTTL {
-		c.newer, c.older, c.newerSince = make(map[payloadKey]bool), c.newer, now
+		c.older = c.newer
+		c.newer = make(map[payloadKey]bool)
+		c.newerSince = now
 	}
 	c.newer[key] = accepted
 }

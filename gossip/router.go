@@ -125,10 +125,12 @@ func (r *Router) open() error {
 
 func (r *Router) options() []pubsub.Option {
 	workers, queue := r.cfg.validation()
+	supports := func(feature pubsub.GossipSubFeature, proto protocol.ID) bool {
+		return proto == p2p.ProtocolGossip && feature != pubsub.GossipSubFeatureExtensions
+	}
+
 	opts := []pubsub.Option{
-		pubsub.WithGossipSubProtocols([]protocol.ID{p2p.ProtocolGossip}, func(f pubsub.GossipSubFeature, p protocol.ID) bool {
-			return p == p2p.ProtocolGossip && f != pubsub.GossipSubFeatureExtensions
-		}),
+		pubsub.WithGossipSubProtocols([]protocol.ID{p2p.ProtocolGossip}, supports),
 		pubsub.WithGossipSubParams(r.cfg.meshParams()),
 		// Payloads are signed already.
 		pubsub.WithMessageSignaturePolicy(pubsub.StrictNoSign),
@@ -175,7 +177,7 @@ func (r *Router) Close() error {
 }
 
 // Publish sends a payload to a topic once. It returns nil even if no connected peer subscribes. Use [Router.Announce]
-// for messages that should reach peers that connect later.
+// for messages that should reach peers that connect later. Test its error for [ErrTopic], [ErrTooLong] and [ErrClosed].
 func (r *Router) Publish(t Topic, payload []byte) error { return r.publish(t, 0, payload) }
 
 // HasSubscribers reports whether a connected peer subscribes to a topic.
@@ -212,7 +214,8 @@ func (r *Router) publish(t Topic, attempt uint8, payload []byte) error {
 
 func (r *Router) checkPublish(t Topic, payload []byte) error {
 	rule := t.Kind.rule()
-	if t.Kind >= kinds || rule.perRegion != (t.Region != "") || len(t.Region) > regionBytesMax || !r.affiliation(r.host.ID()).maySend(t) {
+	wellFormed := t.Kind < kinds && rule.perRegion == (t.Region != "") && len(t.Region) <= regionBytesMax
+	if !wellFormed || !r.affiliation(r.host.ID()).maySend(t) {
 		return fmt.Errorf("%w: %v", ErrTopic, t)
 	}
 	if len(payload) == 0 || len(payload) > rule.bytesMax {
@@ -294,22 +297,28 @@ func (r *Router) validate(ctx context.Context, t Topic, from peer.ID, m *pubsub.
 		return r.knownResult(t, from, accepted)
 	}
 
-	v := Validation{Result: Ignore}
+	validation := Validation{Result: Ignore}
 	if validate := r.handlers[t.Kind].Validate; validate != nil {
-		v = validate(ctx, t, payload)
-	}
-	if v.Result == Accept {
-		r.seenMessage(from, v.Origin, now)
+		validation = validate(ctx, t, payload)
 	}
 
-	// A message that finds the delivery queue full is relayed but not remembered, so that a repetition can still be
-	// delivered.
-	if v.Result == Reject || v.Result == Accept && r.enqueue(Message{Topic: t, Payload: payload, Received: now}) {
-		r.results.put(key, v.Result == Accept, now)
+	switch validation.Result {
+	case Reject:
+		r.results.put(key, false, now)
+	case Accept:
+		r.seenMessage(from, validation.Origin, now)
+
+		// A message that finds the delivery queue full is relayed but not remembered, so that a repetition can still be
+		// delivered.
+		queued := r.enqueue(Message{Topic: t, Payload: payload, Received: now})
+		if queued {
+			r.results.put(key, true, now)
+		}
 	}
 
-	result := r.result(t, from, v)
-	if v.Result == Accept && !r.mayRelay(t.Kind, cmp.Or(v.Of, v.Origin), now) {
+	// Above the relay limit, the message is delivered here, but GossipSub is told to drop it.
+	result := r.result(t, from, validation)
+	if validation.Result == Accept && !r.mayRelay(t.Kind, cmp.Or(validation.Of, validation.Origin), now) {
 		r.metrics.dropped.WithLabelValues("relay").Inc()
 		return Ignore
 	}

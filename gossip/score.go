@@ -98,34 +98,34 @@ func (c *Config) topicScore(k Kind) *pubsub.TopicScoreParams {
 
 // meshParams returns GossipSub's default parameters with other mesh sizes, limits against floods, and no peer exchange.
 func (c *Config) meshParams() pubsub.GossipSubParams {
-	p := pubsub.DefaultGossipSubParams()
+	params := pubsub.DefaultGossipSubParams()
 
 	// No mesh is ever too large, because package p2p limits the connections. GossipSub would shrink a mesh at
 	// random, and so could part a member from its voter for a minute.
-	p.Dhi = peersMax + 1
-	p.Dout = 0
-	p.GossipFactor = 0
+	params.Dhi = peersMax + 1
+	params.Dout = 0
+	params.GossipFactor = 0
 	if c.Voter {
-		p.D = voterMeshDegree
+		params.D = voterMeshDegree
 		// Nearly all peers outside a voter's mesh are voters of other regions, which ignore offers (inMesh).
-		p.Dlazy = lazyPeersPerBeat
+		params.Dlazy = lazyPeersPerBeat
 	} else {
-		p.D = memberMeshDegree
+		params.D = memberMeshDegree
 		// A message is offered only once, and any neighbor may be the one whose voter has failed.
-		p.Dlazy = peersMax
+		params.Dlazy = peersMax
 	}
-	p.Dlo = p.D - 1
+	params.Dlo = params.D - 1
 
 	// A node receives few copies of a certificate, and telling every peer to send no more takes as many messages.
-	p.IDontWantMessageThreshold = Certificates.rule().bytesMax
-	p.HeartbeatInterval = c.heartbeat
-	p.HistoryLength = max(2, int((historyTime+c.heartbeat-1)/c.heartbeat))
-	p.HistoryGossip = 1 // streams lose nothing, so one offer is enough
-	p.MaxIHaveLength = ihaveLengthMax
-	p.MaxIHaveMessages = ihaveMessagesMax
-	p.Connectors = 0
-	p.MaxPendingConnections = 1
-	return p
+	params.IDontWantMessageThreshold = Certificates.rule().bytesMax
+	params.HeartbeatInterval = c.heartbeat
+	params.HistoryLength = max(2, int((historyTime+c.heartbeat-1)/c.heartbeat))
+	params.HistoryGossip = 1 // streams lose nothing, so one offer is enough
+	params.MaxIHaveLength = ihaveLengthMax
+	params.MaxIHaveMessages = ihaveMessagesMax
+	params.Connectors = 0
+	params.MaxPendingConnections = 1
+	return params
 }
 
 // PeerStatus is this node's assessment of a peer.
@@ -186,7 +186,8 @@ func (r *Router) whyLow(s *pubsub.PeerScoreSnapshot) []string {
 
 	slices.Sort(reasons)
 	if over := s.BehaviourPenalty - behaviorFree; over > 0 {
-		reasons = append(reasons, fmt.Sprintf("offered messages that it did not send, or rejoined meshes too soon: %.1f after decay, score −%.0f",
+		reasons = append(reasons, fmt.Sprintf(
+			"offered messages that it did not send, or rejoined meshes too soon: %.1f after decay, score −%.0f",
 			s.BehaviourPenalty, math.Abs(behaviorWeight)*over*over))
 	}
 	return reasons

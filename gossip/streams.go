@@ -23,16 +23,20 @@ type gossipHost struct {
 }
 
 func (h gossipHost) SetStreamHandler(proto protocol.ID, handle network.StreamHandler) {
-	h.r.server = p2p.ServeStream(h.Host, h.r.access, proto, p2p.Limits{ConcurrentMax: streamsMax, PerPeerMax: streamsPerPeerMax, AdmitTimeout: admitTimeout},
-		func(ctx context.Context, from peer.ID, s network.Stream) error {
-			limited := &limitedStream{Stream: s, ctx: ctx, limit: rate.NewLimiter(peerBytesPerSecond, peerBytesBurst)}
-			defer h.r.streams.add(from)()
-			var repeating sync.WaitGroup
-			defer repeating.Wait()
-			repeating.Go(func() { h.r.repeatSubscriptions(ctx, from) })
-			handle(limited)
-			return nil
-		})
+	serve := func(ctx context.Context, from peer.ID, s network.Stream) error {
+		remove := h.r.streams.add(from)
+		defer remove()
+
+		var repeating sync.WaitGroup
+		defer repeating.Wait()
+		repeating.Go(func() { h.r.repeatSubscriptions(ctx, from) })
+
+		handle(&limitedStream{Stream: s, ctx: ctx, limit: rate.NewLimiter(peerBytesPerSecond, peerBytesBurst)})
+		return nil
+	}
+
+	limits := p2p.Limits{ConcurrentMax: streamsMax, PerPeerMax: streamsPerPeerMax, AdmitTimeout: admitTimeout}
+	h.r.server = p2p.ServeStream(h.Host, h.r.access, proto, limits, serve)
 }
 
 // NewStream never dials. Package p2p decides which connections exist; otherwise GossipSub would reconnect to peers that

@@ -26,8 +26,14 @@ func (r *Router) repeatSubscriptions(ctx context.Context, to peer.ID) {
 	if s == nil {
 		return // a new stream begins with the subscriptions
 	}
-	defer context.AfterFunc(ctx, func() { _ = s.Reset() })() // ends a write that is blocked
-	defer s.lock()()                                         // first, so that a later change of the subscriptions is also sent later
+
+	// Only a reset ends a write that is blocked.
+	stop := context.AfterFunc(ctx, func() { _ = s.Reset() })
+	defer stop()
+
+	// Lock before the subscriptions are read, so that a later change of them is also sent later.
+	unlock := s.lock()
+	defer unlock()
 
 	var rpc pb.RPC
 	r.topics.mu.Lock()

@@ -145,7 +145,8 @@ func parseTopic(federation, name string) (Topic, bool) {
 	kind, region, split := strings.Cut(rest, "/")
 	for k := range kinds {
 		if r := k.rule(); r.name == kind && r.perRegion == split {
-			return Topic{Kind: k, Region: region}, !split || region != "" && len(region) <= regionBytesMax
+			validRegion := region != "" && len(region) <= regionBytesMax
+			return Topic{Kind: k, Region: region}, validRegion || !r.perRegion
 		}
 	}
 

@@ -153,9 +153,9 @@ func (inv *Invitation) Verify(d *federation.Document, now time.Time) error {
 }
 
 func (inv *Invitation) checkTime(now time.Time) error {
-	if !now.Before(time.UnixMilli(inv.ExpiresMillis)) {
+	if expires := time.UnixMilli(inv.ExpiresMillis); !now.Before(expires) {
 		return fmt.Errorf("%w: %w: it expired at %s; ask an operator of region %q for a new one",
-			ErrInvitation, ErrInvitationExpired, time.UnixMilli(inv.ExpiresMillis).UTC().Format(time.RFC3339), inv.Region)
+			ErrInvitation, ErrInvitationExpired, expires.UTC().Format(time.RFC3339), inv.Region)
 	}
 	return nil
 }

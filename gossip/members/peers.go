@@ -141,7 +141,8 @@ func (s *Service) Peers() []Peer {
 
 	addListed := func(d *digest) {
 		region, known := s.cfg.Access.Document().Region(d.Region)
-		for _, m := range d.Members[:min(len(d.Members), max(0, PeersMax-len(listedIn)))] {
+		room := max(0, PeersMax-len(listedIn))
+		for _, m := range d.Members[:min(len(d.Members), room)] {
 			if known && !region.IsRetired(m.Node) { // the digest may be older than the document
 				listedIn[p2p.PeerID(m.Node)] = d.Region
 			}
@@ -172,7 +173,7 @@ func (s *Service) Peers() []Peer {
 
 // peer describes one node. listedIn is the region whose digest lists it, or empty.
 func (s *Service) peer(id peer.ID, listedIn string) Peer {
-	p := Peer{
+	info := Peer{
 		ID:            id.String(),
 		Region:        s.cfg.Access.RegionOf(id),
 		Role:          s.cfg.Access.Role(id).String(),
@@ -180,26 +181,30 @@ func (s *Service) peer(id peer.ID, listedIn string) Peer {
 		LatencyMillis: float64(s.cfg.Host.Peerstore().LatencyEWMA(id)) / float64(time.Millisecond),
 		PeerStatus:    s.cfg.Gossip.PeerStatus(id),
 	}
-	if p.Region == "" && listedIn != "" {
-		p.Region, p.Role = listedIn, p2p.Member.String()
+	if info.Region == "" && listedIn != "" {
+		info.Region = listedIn
+		info.Role = p2p.Member.String()
 	}
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	state, at := s.table.state(id, p.Region, p.Region == s.cfg.Access.Region(), time.Now())
-	p.State = state.String()
+	state, at := s.table.state(id, info.Region, info.Region == s.cfg.Access.Region(), time.Now())
+	info.State = state.String()
 	if !at.IsZero() {
-		p.SeenMillis = at.UnixMilli()
+		info.SeenMillis = at.UnixMilli()
 	}
 	if m := s.table.members[id]; m != nil {
-		p.Name = m.heartbeat.Name
-		p.Version = m.heartbeat.Version
-		p.Entries = m.heartbeat.Entries
-		p.ClockMillis = new(int64(m.heartbeat.Seq) - m.received.UnixMilli() + int64(p.LatencyMillis/2)) //nolint:gosec // Seq is close to this node's clock
+		info.Name = m.heartbeat.Name
+		info.Version = m.heartbeat.Version
+		info.Entries = m.heartbeat.Entries
+
+		// Seq is the sender's clock, which has advanced by half a round trip on the way.
+		sentMillis := int64(m.heartbeat.Seq) //nolint:gosec // close to this node's clock
+		info.ClockMillis = new(sentMillis - m.received.UnixMilli() + int64(info.LatencyMillis/2))
 	}
 
-	return p
+	return info
 }
 
 func (s *Service) registerMetrics() {
@@ -213,12 +218,14 @@ func (s *Service) registerMetrics() {
 	})
 
 	latency := instrument.Register(m, prometheus.NewHistogramVec(prometheus.HistogramOpts{
-		Name:    "bizra_gossip_latency_seconds",
-		Help:    "Time from a leader's signing of its roster or digest until its arrival here, by the clocks of both nodes. Negative times count as 0.",
+		Name: "bizra_gossip_latency_seconds",
+		Help: "Time from a leader's signing of its roster or digest until its arrival here, " +
+			"by the clocks of both nodes. Negative times count as 0.",
 		Buckets: []float64{0, .002, .005, .01, .025, .05, .075, .1, .15, .2, .3, .5, 1, 2.5, 10},
 	}, []string{"from"}))
 
-	s.rosterLatency, s.digestLatency = latency.WithLabelValues("own_region"), latency.WithLabelValues("other_regions")
+	s.rosterLatency = latency.WithLabelValues("own_region")
+	s.digestLatency = latency.WithLabelValues("other_regions")
 }
 
 // observeLatency records how long another node's summary took to arrive. Its sequence number is the sender's clock.

@@ -105,14 +105,19 @@ func (s *Service) Start() {
 	first := true
 	started := time.Now()
 	s.heartbeats.Start(periodic.Jitter(time.Second), func() time.Duration {
-		if first && !s.isVoter() && time.Since(started) < gossip.HeartbeatInterval &&
-			!s.cfg.Gossip.HasSubscribers(gossip.Topic{Kind: gossip.Members, Region: s.cfg.Access.Region()}) {
-			return time.Second // no voter would receive the heartbeat, and a new member would have no name until the next one
+		// A new member waits a while for a voter to subscribe. Otherwise nobody would receive its first heartbeat, and
+		// it would have no name until the next one.
+		mayWait := first && !s.isVoter() && time.Since(started) < gossip.HeartbeatInterval
+		if mayWait && !s.cfg.Gossip.HasSubscribers(gossip.Topic{Kind: gossip.Members, Region: s.cfg.Access.Region()}) {
+			return time.Second
 		}
 
 		next := s.sendHeartbeat(false)
-		if first { // spread the heartbeats of nodes that started together
-			first, next = false, periodic.Jitter(next)
+
+		// Spread the heartbeats of nodes that started together.
+		if first {
+			first = false
+			next = periodic.Jitter(next)
 		}
 
 		s.mu.Lock()
@@ -170,7 +175,17 @@ func (s *Service) sendHeartbeat(leaving bool) time.Duration {
 	now := time.Now()
 	s.mu.Lock()
 	interval := heartbeatInterval(s.table.regionSize(now))
-	h := heartbeat{EveryMillis: uint32(interval / time.Millisecond), Federation: s.cfg.Federation, Region: s.cfg.Access.Region(), Node: s.node, Seq: s.nextSeq(), Leaving: leaving, Name: s.cfg.Name, Version: s.cfg.Version, Entries: s.cfg.Entries()} //nolint:gosec // at most heartbeatIntervalMax
+	h := heartbeat{
+		EveryMillis: uint32(interval / time.Millisecond), //nolint:gosec // at most heartbeatIntervalMax
+		Federation:  s.cfg.Federation,
+		Region:      s.cfg.Access.Region(),
+		Node:        s.node,
+		Seq:         s.nextSeq(),
+		Leaving:     leaving,
+		Name:        s.cfg.Name,
+		Version:     s.cfg.Version,
+		Entries:     s.cfg.Entries(),
+	}
 	s.table.addHeartbeat(s.cfg.Host.ID(), &h, now)
 	s.mu.Unlock()
 	s.send(gossip.Topic{Kind: gossip.Members, Region: h.Region}, &h)
@@ -185,7 +200,11 @@ func (s *Service) summarize() (digest, []worldRegion) {
 	defer s.mu.Unlock()
 	s.forgetStrangers()
 	d := s.table.summarize(now, func(id peer.ID) bool { return s.cfg.Access.Role(id) == p2p.Voter })
-	d.Federation, d.Region, d.Node, d.Seq, d.StateVersion = s.cfg.Federation, s.cfg.Access.Region(), s.node, s.nextSeq(), version
+	d.Federation = s.cfg.Federation
+	d.Region = s.cfg.Access.Region()
+	d.Node = s.node
+	d.Seq = s.nextSeq()
+	d.StateVersion = version
 	return d, s.table.otherRegions(now)
 }
 
@@ -234,7 +253,10 @@ func (s *Service) validate(
 func (s *Service) validateHeartbeat(_ context.Context, t gossip.Topic, payload []byte) gossip.Validation {
 	var h heartbeat
 	return s.validate(t, payload, &h, func(sender peer.ID, now time.Time) bool {
-		return s.table.newerHeartbeat(sender, h.Seq, now) && s.cfg.Access.Role(sender) >= p2p.Member && h.Region == s.cfg.Access.Region()
+		if !s.table.newerHeartbeat(sender, h.Seq, now) {
+			return false
+		}
+		return s.cfg.Access.Role(sender) >= p2p.Member && h.Region == s.cfg.Access.Region()
 	})
 }
 
@@ -242,7 +264,8 @@ func (s *Service) validateDigest(_ context.Context, t gossip.Topic, payload []by
 	var d digest
 	return s.validate(t, payload, &d, func(sender peer.ID, now time.Time) bool {
 		from := s.cfg.Access.Place(sender)
-		return s.table.newerDigest(d.Region, d.Seq, now) && (from.Role == p2p.Voter || from.Role == p2p.Foreign) && from.Of(d.Region)
+		votesThere := (from.Role == p2p.Voter || from.Role == p2p.Foreign) && from.Of(d.Region)
+		return votesThere && s.table.newerDigest(d.Region, d.Seq, now)
 	})
 }
 

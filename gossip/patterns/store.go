@@ -107,7 +107,8 @@ func New(cfg Config) *Store {
 	}
 
 	m := instrument.New(cfg.Metrics, "bizra_gossip", nil)
-	s.evicted = m.Counter("patterns_not_kept_total", "Patterns that were not stored, or removed, because others have more impact or are newer.")
+	s.evicted = m.Counter("patterns_not_kept_total",
+		"Patterns that were not stored, or removed, because others have more impact or are newer.")
 	m.GaugeFunc("patterns", "Patterns in the store.", func() float64 { return float64(s.Len()) })
 	cfg.Gossip.Handle(gossip.Patterns, gossip.Handler{Validate: s.validate, Deliver: s.deliver})
 	return s
@@ -164,11 +165,16 @@ func (s *Store) validate(ctx context.Context, _ gossip.Topic, payload []byte) go
 	return s.cfg.Validate(ctx, env, &k.p)
 }
 
+// deliver stores a message. It ignores errors, because validate has parsed the message and verified its signature.
 func (s *Store) deliver(m gossip.Message) {
-	// validate has verified the signature.
-	if env, err := s.openWith(pci.DecodeCanonical, m.Payload); err == nil && env.Payload.Action == actionSummary {
-		_ = s.addSummary(env) // validate has parsed it before
-	} else if err == nil {
+	env, err := s.openWith(pci.DecodeCanonical, m.Payload)
+	if err != nil {
+		return
+	}
+
+	if env.Payload.Action == actionSummary {
+		_ = s.addSummary(env)
+	} else {
 		_, _ = s.Add(env)
 	}
 }
@@ -187,7 +193,7 @@ func (s *Store) Share(env *pci.Envelope, until time.Time) error {
 // Add stores a pattern if its impact is great enough, and reports whether it did. The caller must have checked the
 // signature and the agent.
 func (s *Store) Add(env *pci.Envelope) (bool, error) {
-	k, err := parse(env)
+	added, err := parse(env)
 	if err != nil {
 		return false, err
 	}
@@ -195,16 +201,21 @@ func (s *Store) Add(env *pci.Envelope) (bool, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	i, stored := slices.BinarySearchFunc(s.ordered, k, compare)
+	i, stored := slices.BinarySearchFunc(s.ordered, added, compare)
 	if stored {
 		return true, nil
 	}
 
-	s.ordered = slices.Insert(s.ordered, i, k)
-	own := slices.DeleteFunc(slices.Clone(s.ordered), func(other *storedPattern) bool { return !sameAgent(k, other) })
-	namesakes := slices.DeleteFunc(slices.Clone(own), func(other *storedPattern) bool {
-		return other.p.Name != k.p.Name
+	s.ordered = slices.Insert(s.ordered, i, added)
+	own := slices.DeleteFunc(slices.Clone(s.ordered), func(other *storedPattern) bool {
+		return !sameAgent(added, other)
 	})
+	namesakes := slices.DeleteFunc(slices.Clone(own), func(other *storedPattern) bool {
+		return other.p.Name != added.p.Name
+	})
+
+	// At most one pattern has to go, and it may be the new one: the older of two with one name, or the one with the
+	// least impact of its agent or of all.
 	var dropped *storedPattern
 	switch {
 	case len(namesakes) > 1:
@@ -222,11 +233,12 @@ func (s *Store) Add(env *pci.Envelope) (bool, error) {
 
 	s.ordered = slices.DeleteFunc(s.ordered, func(other *storedPattern) bool { return other == dropped })
 	s.evicted.Inc()
-	return dropped != k, nil
+	return dropped != added, nil
 }
 
 func sameAgent(a, b *storedPattern) bool {
-	return a.env.Sender.PublicKey == b.env.Sender.PublicKey && a.env.Sender.AgentID == b.env.Sender.AgentID && a.p.Region == b.p.Region
+	sameSender := a.env.Sender.PublicKey == b.env.Sender.PublicKey && a.env.Sender.AgentID == b.env.Sender.AgentID
+	return sameSender && a.p.Region == b.p.Region
 }
 
 // compareTimes orders patterns by when they were elevated, according to the agent's clock.
@@ -252,24 +264,36 @@ type Filter struct {
 // only among the patterns of this federation's agents. It skips the first offset ones and returns at most limit, and
 // never more than [ListMax].
 func (s *Store) List(f Filter, offset, limit int) []outcome.Pattern {
+	type content struct{ name, statement string }
 	rows := s.summarized("")
-	elevated := map[[2]string]bool{}
+	isStored := map[content]bool{}
+
 	s.mu.RLock()
-	for _, k := range s.ordered {
-		if f.Name == "" || f.Name == k.p.Name {
-			rows, elevated[[2]string{k.p.Name, k.p.Statement}] = append(rows, k.item()), true
+	for _, stored := range s.ordered {
+		if f.Name == "" || f.Name == stored.p.Name {
+			rows = append(rows, stored.item())
+			isStored[content{stored.p.Name, stored.p.Statement}] = true
 		}
 	}
 	s.mu.RUnlock()
+
+	// An agent's pattern can also be in its region's summary, without a digest. The stored one says more.
 	rows = slices.DeleteFunc(rows, func(p outcome.Pattern) bool {
-		double := p.From == outcome.FromAgent && p.Digest == "" && elevated[[2]string{p.Name, p.Statement}]
-		return double || f.Region != "" && f.Region != p.Region || f.Agent != "" && f.Agent != p.Agent || f.Name != "" && f.Name != p.Name
+		double := p.From == outcome.FromAgent && p.Digest == "" && isStored[content{p.Name, p.Statement}]
+		return double || !f.matches(&p)
 	})
 	slices.SortStableFunc(rows, func(a, b outcome.Pattern) int {
 		return cmp.Or(cmp.Compare(b.Children, a.Children), cmp.Compare(b.Impact, a.Impact))
 	})
+
 	rows = rows[min(offset, len(rows)):]
-	return append([]outcome.Pattern{}, rows[:max(0, min(limit, ListMax, len(rows)))]...)
+	count := max(0, min(limit, ListMax, len(rows)))
+	return append([]outcome.Pattern{}, rows[:count]...)
+}
+
+func (f Filter) matches(p *outcome.Pattern) bool {
+	fits := func(want, got string) bool { return want == "" || want == got }
+	return fits(f.Region, p.Region) && fits(f.Agent, p.Agent) && fits(f.Name, p.Name)
 }
 
 // Get returns the pattern and the envelope with the given digest.

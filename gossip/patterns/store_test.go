@@ -173,7 +173,7 @@ func TestALaterOneOfTheNameReplaces(t *testing.T) {
 			}
 		}
 		if items := s.List(Filter{}, 0, 10); len(items) != 1 || items[0].Observations != 1 {
-			t.Errorf("%s: %+v", name, items)
+			t.Errorf("%s: the store lists %+v, want only the later pattern", name, items)
 		}
 	}
 }
@@ -185,7 +185,7 @@ func TestListAndGet(t *testing.T) {
 	for i := range 10 {
 		third = sign.elevate(fmt.Sprintf("agent-%d", i%2), fmt.Sprintf("p%d", i), float64(i)/10, 7, int64(i+1)*1000)
 		if kept, err := s.Add(third); err != nil || !kept {
-			t.Fatalf("%v, %v", kept, err)
+			t.Fatalf("Add returned %v, %v; want the pattern kept", kept, err)
 		}
 	}
 

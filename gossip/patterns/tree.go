@@ -31,11 +31,14 @@ type summary struct {
 }
 
 func readSummary(env *pci.Envelope) (summary, error) {
-	o := pci.ReadObject(env.Payload.Data)
-	return summary{
-		o.Text("region", pattern.RegionBytesMax), time.UnixMicro(env.TimestampMicros()), pattern.ReadList(o, "own"),
-		pattern.ReadList(o, "parent"),
-	}, o.Done()
+	data := pci.ReadObject(env.Payload.Data)
+	read := summary{
+		region: data.Text("region", pattern.RegionBytesMax),
+		signed: time.UnixMicro(env.TimestampMicros()),
+		own:    pattern.ReadList(data, "own"),
+		parent: pattern.ReadList(data, "parent"),
+	}
+	return read, data.Done()
 }
 
 func (s *Store) current(u *summary) bool {
@@ -45,22 +48,24 @@ func (s *Store) current(u *summary) bool {
 
 // validateSummary rejects nothing, because another version of the program or of the document may accept the summary.
 func (s *Store) validateSummary(env *pci.Envelope) gossip.Validation {
-	u, err := readSummary(env)
-	if r, ok := s.cfg.Document().Region(u.region); err != nil || !ok || r.CosignKey != env.Sender.PublicKey || !s.current(&u) {
+	received, err := readSummary(env)
+	region, known := s.cfg.Document().Region(received.region)
+	signedByRegion := known && region.CosignKey == env.Sender.PublicKey
+	if err != nil || !signedByRegion || !s.current(&received) {
 		return gossip.Validation{Result: gossip.Ignore}
 	}
 	// Summaries have a relay limit of their own, so that agents cannot use it up.
-	return gossip.Validation{Result: gossip.Accept, Origin: u.region, Of: "summary/" + u.region}
+	return gossip.Validation{Result: gossip.Accept, Origin: received.region, Of: "summary/" + received.region}
 }
 
 // addSummary keeps a validated summary if it is its region's newest.
 func (s *Store) addSummary(env *pci.Envelope) error {
-	u, err := readSummary(env)
+	received, err := readSummary(env)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	maps.DeleteFunc(s.summaries, func(_ string, old summary) bool { return !s.current(&old) })
-	if err == nil && u.signed.After(s.summaries[u.region].signed) {
-		s.summaries[u.region] = u
+	if err == nil && received.signed.After(s.summaries[received.region].signed) {
+		s.summaries[received.region] = received
 	}
 	return err
 }
@@ -79,28 +84,33 @@ func (s *Store) summarized(exceptRegion string) (rows []outcome.Pattern) {
 	add := func(x pattern.Item, from string) *outcome.Pattern {
 		row := outcome.Pattern{From: from, Name: x.Name, Statement: x.Statement}
 		if _, ok := at[row]; !ok {
-			at[row], rows = len(rows), append(rows, row)
+			at[row] = len(rows)
+			rows = append(rows, row)
 		}
 		return &rows[at[row]]
 	}
 
 	regions := slices.Sorted(maps.Keys(s.summaries))
-	for turn := range pattern.ListMax { // the regions take turns, which decides between equal counts
+
+	// The regions take turns, which decides between equal counts.
+	for turn := range pattern.ListMax {
 		for _, region := range regions {
-			u := s.summaries[region]
-			if region == exceptRegion || !s.current(&u) {
+			latest := s.summaries[region]
+			if region == exceptRegion || !s.current(&latest) {
 				continue
 			}
-			if turn < len(u.own) && u.own[turn].Children == 0 {
-				add(u.own[turn], outcome.FromAgent).Region = region
-			} else if turn < len(u.own) {
-				row := add(u.own[turn], outcome.FromChildren)
-				row.Children = min(row.Children+u.own[turn].Children, pattern.ChildrenMax)
+
+			// An item that no child reports comes from an agent of the region.
+			if turn < len(latest.own) && latest.own[turn].Children == 0 {
+				add(latest.own[turn], outcome.FromAgent).Region = region
+			} else if turn < len(latest.own) {
+				row := add(latest.own[turn], outcome.FromChildren)
+				row.Children = min(row.Children+latest.own[turn].Children, pattern.ChildrenMax)
 			}
 
-			if turn < len(u.parent) {
-				row := add(u.parent[turn], outcome.FromParent)
-				row.Children = max(row.Children, u.parent[turn].Children)
+			if turn < len(latest.parent) {
+				row := add(latest.parent[turn], outcome.FromParent)
+				row.Children = max(row.Children, latest.parent[turn].Children)
 			}
 		}
 	}
@@ -167,15 +177,24 @@ func (s *Store) summarize() error {
 	if !s.cfg.Leading() {
 		return nil
 	}
+
+	// Without a new list from the parent, the last one still holds.
 	if !s.cfg.HasParent {
 		parent = new([]pattern.Item)
+	} else if parent == nil {
+		parent = &last.parent
 	}
 
-	parent = cmp.Or(parent, &last.parent)
 	own, err := s.ForParent()
-	due := !last.signed.IsZero() && s.cfg.Wall().Sub(last.signed) >= gossip.DigestInterval(len(s.cfg.Document().Regions))
-	if err != nil || !due && slices.Equal(own, last.own) && slices.Equal(*parent, last.parent) {
+	if err != nil {
 		return err
+	}
+
+	interval := gossip.DigestInterval(len(s.cfg.Document().Regions))
+	due := !last.signed.IsZero() && s.cfg.Wall().Sub(last.signed) >= interval
+	unchanged := slices.Equal(own, last.own) && slices.Equal(*parent, last.parent)
+	if unchanged && !due {
+		return nil
 	}
 	return s.shareSummary(own, *parent)
 }
@@ -195,11 +214,20 @@ func (s *Store) shareSummary(own, parent []pattern.Item) error {
 		return err
 	}
 
-	env, err := pci.Sign(pci.Draft{Timestamp: s.cfg.Wall(), AgentType: pci.AgentSAT, AgentID: s.cfg.Region, Action: actionSummary, Data: data}, key)
+	draft := pci.Draft{
+		Timestamp: s.cfg.Wall(),
+		AgentType: pci.AgentSAT,
+		AgentID:   s.cfg.Region,
+		Action:    actionSummary,
+		Data:      data,
+	}
+	env, err := pci.Sign(draft, key)
 	if err != nil {
 		return err
 	}
-	if err := s.cfg.Gossip.Announce(gossip.Topic{Kind: gossip.Patterns}, env.Canonical(), time.Now().Add(summaryInterval)); err != nil {
+
+	until := time.Now().Add(summaryInterval)
+	if err := s.cfg.Gossip.Announce(gossip.Topic{Kind: gossip.Patterns}, env.Canonical(), until); err != nil {
 		return err
 	}
 	return s.addSummary(env)
