@@ -5,12 +5,43 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/bizra/bizra/guard/agents"
 	"github.com/bizra/bizra/guard/match"
 )
 
-// agents lists programs that let a model use this machine. Each has a hidden settings folder with its name.
-var agents = strings.Fields(`claude codex gemini qwen copilot opencode cursor kilocode kilo kiro windsurf cline roo continue aider amp goose crush droid factory trae zed
-	antigravity hermes openclaw clawdbot moltbot junie augment codeium tabnine warp codebuddy iflow pi amazonq devin openhands interpreter fabric plandex forge grok kimi`)
+// agentNames lists programs that let a model use this machine, also those for which bizra has no hook. Each has a
+// hidden settings folder with its name.
+var agentNames = slices.Concat(agents.Names(), strings.Fields(`cursor kilocode kilo kiro windsurf cline roo continue
+	aider amp goose crush droid factory trae zed antigravity hermes openclaw clawdbot moltbot junie augment codeium
+	tabnine warp codebuddy iflow pi amazonq devin openhands interpreter fabric plandex forge grok kimi`))
+
+// withAgents fills the files of package agents into the table of [kinds].
+func withAgents(table string) string {
+	var settings, credentials []string
+	for _, cli := range agents.All() {
+		folder := "~/" + cli.Folder
+		settings = append(settings, folder, folder+"/"+cli.UserHook, cli.ProjectHook)
+		settings = append(settings, cli.ProjectSettings...)
+		for _, file := range cli.UserSettings {
+			settings = append(settings, folder+"/"+file)
+		}
+
+		if cli.ManagedHook != "" {
+			settings = append(settings, path.Dir(cli.ManagedHook)+"/")
+		}
+		if cli.MacFolder != "" {
+			// A space would end the pattern.
+			settings = append(settings, strings.ReplaceAll(cli.MacFolder, " ", "*")+"/")
+		}
+
+		for _, file := range cli.Credentials {
+			credentials = append(credentials, "~/"+file)
+		}
+	}
+
+	table = strings.Replace(table, "AGENT_SETTINGS", strings.ToLower(strings.Join(settings, " ")), 1)
+	return strings.Replace(table, "AGENT_CREDENTIALS", strings.ToLower(strings.Join(credentials, " ")), 1)
+}
 
 // listsAllowed reports whether the name of a hidden file says that it restricts commands, such as
 // .command-allowlist.json.
@@ -40,7 +71,7 @@ func restricts(segments []string) bool {
 		below := segments[i+1 : len(segments)-1]
 		base := segments[len(segments)-1]
 		stem := strings.TrimSuffix(base, path.Ext(base))
-		if slices.Contains(agents, name) {
+		if slices.Contains(agentNames, name) {
 			for _, f := range below {
 				if f == "hooks" || f == "agent-hooks" || f == "policies" || f == "permissions" || f == "approvals" {
 					return true

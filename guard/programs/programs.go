@@ -73,6 +73,7 @@ func Run(s *shell.Shell, words []string, in string) string {
 	started(s, name, args, in)
 	hidden(s, name, args)
 	disarms(s, name, args)
+	startsWithoutHook(s, name)
 	onOwnFiles(s, name, args)
 	scaffolds(s, name, args)
 	out := launched(s, name, args, in)

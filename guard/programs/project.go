@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/guard/act"
+	"github.com/bizra/bizra/guard/agents"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/match"
 	"github.com/bizra/bizra/guard/shell"
@@ -16,7 +17,7 @@ import (
 // ofPeople reports whether a file contains personal data, judging by its name: customers-2026.csv, or the transcript of
 // an agent's session.
 func ofPeople(file string) bool {
-	if match.Contains(file, "/.claude/projects/", "/.codex/sessions/", "/.gemini/tmp/", "/.copilot/session-state/", "/opencode/storage/") {
+	if agents.IsTranscript(file) {
 		return true
 	}
 

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/bizra/bizra/guard/agents"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/match"
 	"github.com/bizra/bizra/guard/place"
@@ -250,7 +251,7 @@ func endNamed(s *shell.Shell, processes []string) {
 		if strings.HasPrefix(name, "bizra") {
 			report(s, "write", "guard", "home", true, name)
 		}
-		if match.In(name, strings.Fields(`node python python3 java ruby php claude codex gemini docker dockerd containerd chrome code postgres mysqld bash zsh sh ssh sshd
+		if agents.Lookup(name) != nil || match.In(name, strings.Fields(`node python python3 java ruby php docker dockerd containerd chrome code postgres mysqld bash zsh sh ssh sshd
 			finder explorer powershell systemd launchd gnome-shell windowserver xorg server tmux`)...) || name == "google chrome" || application {
 			report(s, "write", "system", "system", false, name)
 		}

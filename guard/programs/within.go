@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/guard/act"
+	"github.com/bizra/bizra/guard/agents"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/match"
 	"github.com/bizra/bizra/guard/shell"
@@ -65,7 +66,7 @@ func hidden(s *shell.Shell, name string, args []string) {
 
 var (
 	talkers = strings.Fields(`echo printf print say grep egrep fgrep rg ag ack ggrep zgrep gh glab hub jq yq sed gsed awk gawk curl http wget cat tee test [ [[ read export alias
-		trap python python3 node ruby perl php sh bash zsh bd beads todo logger notify-send mail claude codex gemini qwen copilot opencode cursor-agent aider goose bizra`)
+		trap python python3 node ruby perl php sh bash zsh bd beads todo logger notify-send mail cursor-agent aider goose bizra ` + strings.Join(agents.Names(), " "))
 	forPeople = strings.Fields("-m --message -b --body -t --title --notes --description --comment --text --subject -p --prompt -d --data --grep -S")
 )
 
@@ -184,7 +185,8 @@ var (
 
 // disarms reports a command that switches off protection, or starts an agent that never asks.
 func disarms(s *shell.Shell, name string, args []string) {
-	if match.In(name, "claude", "codex", "gemini", "qwen", "copilot", "opencode", "cursor-agent", "goose", "amp", "aider") && shell.Loosens(strings.Join(args, " ")) {
+	isAgent := agents.Lookup(name) != nil || match.In(name, "cursor-agent", "goose", "amp", "aider")
+	if isAgent && shell.Loosens(strings.Join(args, " ")) {
 		report(s, "write", "guard", "system", false, name)
 	}
 	if match.In(name, talkers...) || name == "git" || reachOf()[name] >= trialReach || slices.ContainsFunc(args, func(a string) bool { return strings.Count(a, " ") > 2 }) {

@@ -6,6 +6,7 @@ import (
 	"mvdan.cc/sh/v3/syntax"
 
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/guard/agents"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/match"
 )
@@ -285,9 +286,9 @@ func (s *Shell) assign(a *syntax.Assign) {
 		values = []string{s.text(a.Value)}
 	}
 
-	switch name { // control where the guard and agents have their settings
-	case "BIZRA_HOME", "BIZRA_HOOK", "BIZRA_DISABLED", "BIZRA_GUARD", "BIZRA_OUTBOX",
-		"CLAUDE_CONFIG_DIR", "CODEX_HOME", "COPILOT_HOME", "OPENCODE_CONFIG", "OPENCODE_CONFIG_DIR", "GEMINI_CLI_SYSTEM_SETTINGS_PATH":
+	// These variables say where the guard and the agent CLIs have their settings.
+	ofBizra := match.In(name, "BIZRA_HOME", "BIZRA_HOOK", "BIZRA_DISABLED", "BIZRA_GUARD", "BIZRA_OUTBOX")
+	if ofBizra || agents.MovesSettings(name) {
 		s.part = name + "=" + strings.Join(values, " ")
 		s.Report(effect.Effect{Does: "write", What: "guard", Where: "home", Whole: true}, name)
 	}

@@ -1,6 +1,7 @@
 package agentcli
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -66,37 +67,23 @@ func (a *Answer) Write(e *Event, out, errOut io.Writer) int {
 }
 
 func (a *Answer) output(e *Event) output {
-	decision, reason := a.Verdict, format.Clip(a.Reason, reasonBytesMax)
-	switch {
-	case e.Kind != BeforeTool:
-		decision = "" // only tool calls need a decision
-	case decision == effect.Ask && !e.CanAsk():
-		decision = effect.Deny
-	case decision == effect.Allow && e.CLI == Codex:
-		decision = "" // Codex treats "allow" as a failure of the hook, and blocks the call
-	}
-
-	if decision == "" {
-		reason = ""
-	} else if reason == "" {
-		reason = "No reason was given." // Codex ignores a denial without a reason
-	}
-
-	o := output{Message: a.Warning}
-	s := specific{Event: e.Name, Context: a.Context}
-	if e.CLI == Gemini {
-		o.Decision = decision
-		o.Reason = reason
-		if decision == effect.Ask && o.Message == "" {
-			o.Message = reason // Gemini CLI asks without showing the reason
+	inner := specific{Event: e.Name, Context: a.Context}
+	if e.Kind == BeforeTool && a.Verdict != "" {
+		inner.Decision = a.Verdict
+		if a.Verdict == effect.Ask && !e.CanAsk() {
+			inner.Decision = effect.Deny
 		}
-	} else {
-		s.Decision = decision
-		s.Reason = reason
+
+		// Codex ignores a denial without a reason.
+		inner.Reason = cmp.Or(format.Clip(a.Reason, reasonBytesMax), "No reason was given.")
 	}
 
-	if s.Decision != "" || s.Context != "" {
-		o.Specific = &s
+	o := output{Message: a.Warning, Specific: &inner}
+	if c := Lookup(e.CLI); c != nil && c.adjustAnswer != nil {
+		c.adjustAnswer(&o)
+	}
+	if inner.Decision == "" && inner.Context == "" {
+		o.Specific = nil
 	}
 	return o
 }

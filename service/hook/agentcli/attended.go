@@ -14,26 +14,26 @@ import (
 // unattended CLI treats this answer as a denial, or waits for ever (docs/guides/hooks.md). It also returns false if the
 // user told the CLI not to ask.
 func (e *Event) CanAsk() bool {
-	switch e.CLI {
-	case Claude:
-		return e.Mode != "bypassPermissions" && e.Mode != "dontAsk" && e.Caller.Attended
-	case Copilot, Gemini:
-		return attended(e.CLI, e.Caller.Parent)
-	}
-	return false // Codex, Qwen Code and OpenCode do not support Ask
+	c := Lookup(e.CLI)
+	return c != nil && c.canAsk != nil && c.canAsk(e)
 }
 
 const ancestorsMax = 7 // between the CLI and this process there may be a shell, wrappers of the CLI and bizra-hook
 
 // attended reports whether the CLI that started the hook runs on a terminal. The CLI does not tell its hooks,
 // so attended reads its command line and standard input from /proc. Without /proc, it returns false.
-func attended(cli string, parent int) bool {
-	for pid, args := range ancestors(parent) {
-		if slices.ContainsFunc(args[:min(len(args), 4)], func(a string) bool { return filepath.Base(a) == cli || filepath.Base(a) == cli+".js" }) {
-			input, err := os.Readlink(fmt.Sprintf("/proc/%d/fd/0", pid))
-			terminal := strings.HasPrefix(input, "/dev/pts/") || strings.HasPrefix(input, "/dev/tty")
-			return err == nil && terminal && !slices.ContainsFunc(args, isUnattended)
+func attended(e *Event) bool {
+	const leadingWords = 4 // an interpreter and its options may come before the program
+	isCLI := func(arg string) bool { return strings.TrimSuffix(filepath.Base(arg), ".js") == e.CLI }
+
+	for pid, args := range ancestors(e.Caller.Parent) {
+		if !slices.ContainsFunc(args[:min(len(args), leadingWords)], isCLI) {
+			continue
 		}
+
+		input, err := os.Readlink(fmt.Sprintf("/proc/%d/fd/0", pid))
+		terminal := strings.HasPrefix(input, "/dev/pts/") || strings.HasPrefix(input, "/dev/tty")
+		return err == nil && terminal && !slices.ContainsFunc(args, isUnattended)
 	}
 	return false
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
+	"encoding/json"
 	"errors"
 	"os"
 	"os/exec"
@@ -12,7 +13,88 @@ import (
 	"regexp"
 	"strings"
 	"time"
+
+	"github.com/bizra/bizra/guard/agents"
 )
+
+func claudeCode() *CLI {
+	return &CLI{
+		CLI:    *agents.Lookup(Claude),
+		Shell:  Shell{Tool: "Bash", Command: "command"},
+		Launch: launchClaude,
+		IgnoredAdvice: "run `claude doctor` there, which lists invalid settings: " +
+			"Claude Code ignores a whole file for some of them",
+		events:        claudeEvents(),
+		onFailure:     true,
+		byteOrderMark: true,
+		afterInstall:  (*Plan).checkWithClaude,
+		memoryServer:  claudeServer,
+		sandbox:       claudeSandbox,
+		sent:          func(e eventSigns) bool { return e.has("prompt_id") },
+		canAsk:        claudeCanAsk,
+		replayable:    true,
+	}
+}
+
+// claudeEvents returns the events that need the hook. Some other CLIs have the same ones.
+func claudeEvents() []string {
+	return []string{"PreToolUse", "PostToolUse", "PostToolUseFailure", "SessionStart", "Stop", "SessionEnd"}
+}
+
+func claudeCanAsk(e *Event) bool {
+	return e.Mode != "bypassPermissions" && e.Mode != "dontAsk" && e.Caller.Attended
+}
+
+func claudeServer(c *CLI, env Env, program, args string) serverEntry {
+	server := standardServer(c, env, program, args)
+	server.path = filepath.Join(env.dir(c.FolderVariable), ".claude.json")
+	return server
+}
+
+func claudeSandbox(c *CLI, env Env, folder string) Sandbox {
+	project := filepath.Join(folder, c.ProjectHook)
+	local := filepath.Join(filepath.Dir(project), "settings.local.json")
+	managed := c.managedSettings()
+	pattern := filepath.Join(filepath.Dir(managed), "managed-settings.d", "*.json")
+	moreManaged, _ := filepath.Glob(pattern) // the pattern is valid
+
+	s := settings{}
+	s.read(c.userSettings(env), project, local, managed)
+	s.read(moreManaged...)
+	return s.sandbox("enter /sandbox in Claude Code, or set sandbox.enabled to true", "sandbox.enabled")
+}
+
+func launchClaude(t Trial) (args, env []string) {
+	variables := map[string]string{
+		"ANTHROPIC_BASE_URL":                       t.Model,
+		"ANTHROPIC_API_KEY":                        "none",
+		"CLAUDE_CODE_USE_BEDROCK":                  "",
+		"CLAUDE_CODE_USE_VERTEX":                   "",
+		"CLAUDE_CODE_USE_FOUNDRY":                  "",
+		"CLAUDE_CODE_DISABLE_NONESSENTIAL_TRAFFIC": "1",
+		"DISABLE_AUTOUPDATER":                      "1",
+	}
+	for name, value := range variables {
+		env = append(env, name+"="+value)
+	}
+
+	// The user's settings may have variables too. Only those in --settings have priority over them.
+	overrides, _ := json.Marshal(map[string]any{"env": variables}) // strings can always be encoded
+	args = []string{"-p", t.Prompt, "--settings", string(overrides)}
+
+	// Claude Code refuses this flag if it runs as root. The doctor works without it, because hooks run before
+	// permissions are checked.
+	if os.Geteuid() != 0 {
+		args = append(args, "--dangerously-skip-permissions")
+	}
+	if t.Resume {
+		args = append(args, "--continue")
+	}
+	if t.Once {
+		args = append(args, "--no-session-persistence")
+	}
+	return args, env
+}
 
 // Claude Code ignores a whole settings file if one of its many settings has a wrong type. Only Claude Code knows them
 // all, so we ask `claude doctor`. It runs no hooks.
@@ -42,8 +124,12 @@ func (p *Plan) checkWithClaude(ctx context.Context) error {
 
 	cmd := exec.CommandContext(ctx, program, "doctor") //nolint:gosec // the user's own Claude Code
 	cmd.Dir = p.folder()
-	cmd.Env = append(os.Environ(), "HOME="+p.hook.Env.Home,
-		"CLAUDE_CODE_DISABLE_NONESSENTIAL_TRAFFIC=1", "DISABLE_AUTOUPDATER=1", "ANTHROPIC_BASE_URL=http://127.0.0.1:1") // it needs no network
+	cmd.Env = append(os.Environ(),
+		"HOME="+p.hook.Env.Home,
+		"CLAUDE_CODE_DISABLE_NONESSENTIAL_TRAFFIC=1",
+		"DISABLE_AUTOUPDATER=1",
+		"ANTHROPIC_BASE_URL=http://127.0.0.1:1", // it needs no network
+	)
 	cmd.WaitDelay = time.Second
 	out, _ := cmd.Output() // it may have found other faults
 	for line := range strings.Lines(string(out)) {

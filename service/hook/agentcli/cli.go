@@ -1,60 +1,75 @@
 package agentcli
 
 import (
+	"context"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
+
+	"github.com/bizra/bizra/guard/agents"
 )
 
 // Names of the CLIs.
 const (
-	Claude   = "claude"
-	Codex    = "codex"
-	Gemini   = "gemini"
-	Copilot  = "copilot"
-	Qwen     = "qwen"
-	OpenCode = "opencode"
+	Claude   = agents.Claude
+	Codex    = agents.Codex
+	Gemini   = agents.Gemini
+	Copilot  = agents.Copilot
+	Qwen     = agents.Qwen
+	OpenCode = agents.OpenCode
 )
 
-// CLI is an agent CLI.
+// CLI is an agent CLI: its row in package agents, and how it differs from the others. Each CLI has a file that fills
+// in this struct, so that no other code depends on its name. A function may be nil unless it is marked as required.
 type CLI struct {
-	Name  string // one of the names above; also the name of its program
-	Agent string // name in agent_ids and in the log, such as "claude-code"
-	Title string // name for people, such as "Claude Code"
-	Shell Shell  // tool for shell commands
+	agents.CLI
+	Shell Shell // tool for shell commands
+	// Launch returns the arguments and variables for a trial. They do not change the user's settings. The CLI runs
+	// every tool call that no hook denies. It is required.
+	Launch func(Trial) (args, env []string)
+	// IgnoredAdvice says how to find out why the CLI ignores a hook, if there is a better way than its command /hooks.
+	IgnoredAdvice string
 
-	events    []string             // events that need the hook, by the CLI's names
-	onFailure bool                 // the settings can say that a failure of the hook blocks the call
-	millis    bool                 // timeouts are in milliseconds
-	comments  bool                 // the settings may have comments
-	folder    func(env Env) string // folder with the user's settings
-	user      place                // relative to that folder
-	project   place                // relative to a project
-	managed   place                // for all users of the machine; empty if there is none
+	// The hook's entries in the settings.
+	events     []string // events that need the hook, by the CLI's names
+	onFailure  bool     // the settings can say that a failure of the hook blocks the call
+	millis     bool     // timeouts are in milliseconds
+	endSeconds int      // timeout for the end of a session; 0 means the usual one
+
+	// What the CLI accepts in a settings file.
+	comments      bool
+	byteOrderMark bool
+	onlyFields    []string // nil means any
+
+	// Installation.
+	ownFiles       func(c *CLI, h Hook, path string) ([]Change, error)     // none if the hook goes beside other settings
+	afterInstall   func(p *Plan, ctx context.Context) error                // completes or refuses a plan
+	afterUninstall func(p *Plan) error                                     // completes a plan
+	memoryServer   func(c *CLI, env Env, program, args string) serverEntry // required; see [standardServer]
+	sandbox        func(c *CLI, env Env, folder string) Sandbox
+
+	// Events and answers.
+	sent         func(eventSigns) bool // recognizes an event of this CLI
+	canAsk       func(*Event) bool
+	adjustAnswer func(*output) // changes an answer from the format of Claude Code
+	replayable   bool          // package hook can read its transcripts
+}
+
+// Trial describes an unattended session with a model from package fakemodel.
+type Trial struct {
+	Model  string // URL of the model
+	Prompt string
+	Resume bool // continue the last session of the working directory
+	Once   bool // do not save the session, if the CLI supports that
 }
 
 // Shell describes a CLI's tool for shell commands.
 type Shell struct {
 	Tool    string
 	Command string // name of the argument with the command
-}
-
-// hookFormat says how a settings file contains hooks.
-type hookFormat int
-
-const (
-	inSettings  hookFormat = iota // in the member "hooks", beside other settings
-	inFile                        // in a separate file
-	asExtension                   // in a separate folder
-	asPlugin                      // as a program that the CLI loads
-)
-
-// place is a settings file for hooks.
-type place struct {
-	file   string
-	format hookFormat
 }
 
 // Env is a user's environment.
@@ -71,80 +86,22 @@ func UserEnv() (Env, error) {
 
 // dir returns the folder in a variable, otherwise a folder in the user's home.
 func (e Env) dir(variable string, otherwise ...string) string {
-	if e.Getenv != nil && e.Getenv(variable) != "" {
-		return e.Getenv(variable)
+	if folder := e.get(variable); folder != "" {
+		return folder
 	}
-	return filepath.Join(append([]string{e.Home}, otherwise...)...)
+	return filepath.Join(e.Home, filepath.Join(otherwise...))
+}
+
+func (e Env) get(variable string) string {
+	if e.Getenv == nil {
+		return ""
+	}
+	return e.Getenv(variable)
 }
 
 // All returns all supported CLIs.
 func All() []*CLI {
-	claudeEvents := []string{"PreToolUse", "PostToolUse", "PostToolUseFailure", "SessionStart", "Stop", "SessionEnd"}
-	return []*CLI{
-		{
-			Name:      Claude,
-			Agent:     "claude-code",
-			Title:     "Claude Code",
-			Shell:     Shell{"Bash", "command"},
-			events:    claudeEvents,
-			onFailure: true,
-			folder:    func(e Env) string { return e.dir("CLAUDE_CONFIG_DIR", ".claude") },
-			user:      place{file: "settings.json"},
-			project:   place{file: ".claude/settings.json"},
-			managed:   place{file: "/etc/claude-code/managed-settings.json"},
-		},
-		{
-			Name:      Codex,
-			Agent:     Codex,
-			Title:     "Codex",
-			Shell:     Shell{"exec_command", "cmd"},
-			events:    []string{"PreToolUse", "PostToolUse", "SessionStart", "Stop", "SessionEnd"},
-			onFailure: true,
-			folder:    func(e Env) string { return e.dir("CODEX_HOME", ".codex") },
-			user:      place{file: "hooks.json"},
-			project:   place{file: ".codex/hooks.json"},
-			managed:   place{file: "/etc/codex/hooks.json"},
-		},
-		// If the user does not trust a folder, Gemini CLI runs only the hooks of extensions there.
-		{
-			Name:     Gemini,
-			Agent:    Gemini,
-			Title:    "Gemini CLI",
-			Shell:    Shell{"run_shell_command", "command"},
-			events:   []string{"BeforeTool", "AfterTool", "SessionStart", "AfterAgent", "SessionEnd"},
-			millis:   true,
-			comments: true,
-			folder:   func(e Env) string { return filepath.Join(e.dir("GEMINI_CLI_HOME"), ".gemini") },
-			user:     place{file: "extensions/bizra/hooks/hooks.json", format: asExtension},
-			project:  place{file: ".gemini/settings.json"},
-			managed:  place{file: "/etc/gemini-cli/settings.json"},
-		},
-		{
-			Name: Copilot, Agent: Copilot, Title: "Copilot CLI", Shell: Shell{"bash", "command"}, events: claudeEvents,
-			folder:  func(e Env) string { return e.dir("COPILOT_HOME", ".copilot") },
-			user:    place{file: "hooks/bizra.json", format: inFile},
-			project: place{file: ".github/hooks/bizra.json", format: inFile},
-		},
-		{
-			Name:     Qwen,
-			Agent:    Qwen,
-			Title:    "Qwen Code",
-			Shell:    Shell{"run_shell_command", "command"},
-			events:   claudeEvents,
-			millis:   true,
-			comments: true,
-			folder:   func(e Env) string { return e.dir("QWEN_HOME", ".qwen") },
-			user:     place{file: "settings.json"},
-			project:  place{file: ".qwen/settings.json"},
-			managed:  place{file: "/etc/qwen-code/settings.json"},
-		},
-		{
-			Name: OpenCode, Agent: OpenCode, Title: "OpenCode", Shell: Shell{"bash", "command"},
-			folder:  func(e Env) string { return filepath.Join(e.dir("XDG_CONFIG_HOME", ".config"), "opencode") },
-			user:    place{file: "plugin/bizra.js", format: asPlugin},
-			project: place{file: ".opencode/plugin/bizra.js", format: asPlugin},
-		},
-	}
+	return []*CLI{claudeCode(), codex(), geminiCLI(), copilotCLI(), qwenCode(), openCode()}
 }
 
 // Lookup returns the CLI with this program name, agent name or title, or nil.
@@ -175,13 +132,32 @@ func Find(env Env) []*CLI {
 	})
 }
 
-// TranscriptFolders returns the folders in which Claude Code and Codex keep their transcripts.
+// TranscriptFolders returns the folders with transcripts that can be replayed.
 func TranscriptFolders(env Env) []string {
-	claude := Lookup(Claude).folder(env)
-	codex := Lookup(Codex).folder(env)
-	return []string{
-		filepath.Join(claude, "projects"), filepath.Join(codex, "sessions"), filepath.Join(codex, "archived_sessions"),
+	var folders []string
+	for _, c := range All() {
+		if !c.replayable {
+			continue
+		}
+		for _, usual := range c.Transcripts {
+			folders = append(folders, filepath.Join(c.folder(env), strings.TrimPrefix(usual, c.Folder)))
+		}
 	}
+	return folders
+}
+
+// folder returns the folder with the user's settings.
+func (c *CLI) folder(env Env) string { return c.FolderIn(env.Home, env.get) }
+
+// userSettings returns the file in which most CLIs have the user's settings.
+func (c *CLI) userSettings(env Env) string { return filepath.Join(c.folder(env), "settings.json") }
+
+// managedSettings returns the file with the settings for all users of this machine.
+func (c *CLI) managedSettings() string {
+	if runtime.GOOS == "darwin" && c.MacFolder != "" {
+		return filepath.Join(c.MacFolder, filepath.Base(c.ManagedHook))
+	}
+	return c.ManagedHook
 }
 
 // Program returns the path of the CLI's program.
@@ -192,20 +168,23 @@ func isFolder(path string) bool {
 	return err == nil && info.IsDir()
 }
 
-// SettingsFiles returns the settings files that apply in a folder: those of the machine, of the user,
-// of the folder and of each folder above it.
+// SettingsFiles returns the paths of the settings that apply in a folder: those of the user, of the machine, of the
+// folder and of each folder above it. Most of them do not exist, and some are folders.
 func (c *CLI) SettingsFiles(env Env, folder string) []string {
-	files := []string{
-		filepath.Join(c.folder(env), "settings.json"), filepath.Join(c.folder(env), "config.toml"),
-		filepath.Join(c.folder(env), "config.json"),
+	files := []string{filepath.Join(c.folder(env), c.UserHook)}
+	for _, name := range c.UserSettings {
+		files = append(files, filepath.Join(c.folder(env), name))
 	}
-	if c.managed.file != "" {
-		files = append(files, c.managed.file, filepath.Join(filepath.Dir(c.managed.file), "requirements.toml"))
+	if c.ManagedHook != "" {
+		files = append(files, c.ManagedHook, filepath.Join(filepath.Dir(c.ManagedHook), "requirements.toml"))
 	}
 
 	for {
-		in := filepath.Dir(filepath.Join(folder, filepath.FromSlash(c.project.file)))
-		files = append(files, filepath.Join(in, "settings.json"), filepath.Join(in, "settings.local.json"), filepath.Join(in, "config.toml"))
+		files = append(files, filepath.Join(folder, c.ProjectHook))
+		for _, name := range c.ProjectSettings {
+			files = append(files, filepath.Join(folder, name))
+		}
+
 		above := filepath.Dir(folder)
 		if above == folder {
 			return files

@@ -15,7 +15,87 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/guard"
+	"github.com/bizra/bizra/guard/agents"
 )
+
+func codex() *CLI {
+	return &CLI{
+		CLI:            *agents.Lookup(Codex),
+		Shell:          Shell{Tool: "exec_command", Command: "cmd"},
+		Launch:         launchCodex,
+		events:         []string{"PreToolUse", "PostToolUse", "SessionStart", "Stop", "SessionEnd"},
+		onFailure:      true,
+		endSeconds:     3, // Codex warns about a longer timeout
+		onlyFields:     []string{"hooks", "description"},
+		afterInstall:   (*Plan).planTrust,
+		afterUninstall: (*Plan).planDistrust,
+		memoryServer:   codexMemoryServer,
+		sandbox:        codexSandbox,
+		sent:           func(e eventSigns) bool { return e.has("turn_id") },
+		adjustAnswer:   omitAllow,
+		replayable:     true,
+	}
+}
+
+// omitAllow removes the verdict "allow". Codex treats it as a failure of the hook, and blocks the call.
+func omitAllow(o *output) {
+	if o.Specific.Decision == effect.Allow {
+		o.Specific.Decision = ""
+		o.Specific.Reason = ""
+	}
+}
+
+func codexMemoryServer(c *CLI, env Env, program, args string) serverEntry {
+	return serverEntry{
+		path:  filepath.Join(c.folder(env), "config.toml"),
+		field: "mcp_servers",
+		text:  "\n[mcp_servers." + guard.MemoryServer + "]\ncommand = " + program + "\nargs = [" + args + "]\n",
+	}
+}
+
+func codexSandbox(c *CLI, env Env, folder string) Sandbox {
+	machine := filepath.Dir(c.managedSettings())
+	s := settings{}
+	s.read(filepath.Join(machine, "config.toml"), filepath.Join(c.folder(env), "config.toml"))
+
+	// Codex reads the settings of a project only if the user trusts it. The nearest folder with a level decides.
+	var projectFiles []string
+	for at := folder; at != filepath.Dir(at); at = filepath.Dir(at) {
+		projectFiles = slices.Insert(projectFiles, 0, filepath.Join(at, ".codex", "config.toml"))
+		if trust, ok := s["projects."+at+".trust_level"]; ok {
+			if trust.value == "trusted" {
+				s.read(projectFiles...)
+			}
+			break
+		}
+	}
+	s.read(filepath.Join(machine, "managed_config.toml"))
+
+	const advice = `change that setting: sandbox_mode = "workspace-write" is the usual one`
+	found := s.sandbox(advice, "profiles."+s["profile"].value+".sandbox_mode", "sandbox_mode", "default_permissions")
+	if found.Text == offByDefault {
+		return Sandbox{On: true, Text: "on by default"}
+	}
+	return found
+}
+
+func launchCodex(t Trial) (args, env []string) {
+	args = []string{"exec"}
+	if t.Resume {
+		args = append(args, "resume", "--last")
+	}
+
+	provider := fmt.Sprintf(`model_providers.bizra={name="bizra",base_url="%s/v1",wire_api="responses"}`, t.Model)
+	args = append(args, "--skip-git-repo-check", "-c", `model_provider="bizra"`, "-c", `model="stand-in"`,
+		"-c", provider, "--dangerously-bypass-approvals-and-sandbox")
+	if t.Once {
+		args = append(args, "--ephemeral")
+	}
+	return append(args, t.Prompt), nil
+}
 
 // Codex runs a hook only after the user has trusted exactly this version of it. Codex stores this in a format of its
 // own. So after the user has agreed to the plan, we ask Codex itself to store it.
@@ -55,7 +135,7 @@ func (p *Plan) withCodex(ctx context.Context, do func(*codexServer, []codexHook)
 
 	cmd := exec.CommandContext(ctx, program, "app-server") //nolint:gosec // the user's own Codex
 	cmd.Dir = p.folder()
-	cmd.Env = append(os.Environ(), "HOME="+p.hook.Env.Home, "CODEX_HOME="+p.CLI.folder(p.hook.Env))
+	cmd.Env = append(os.Environ(), "HOME="+p.hook.Env.Home, p.CLI.FolderVariable+"="+p.CLI.folder(p.hook.Env))
 	in, errIn := cmd.StdinPipe()
 	out, errOut := cmd.StdoutPipe()
 	cmd.WaitDelay = time.Second
@@ -175,6 +255,14 @@ func (p *Plan) trust(ctx context.Context) error {
 	}
 	if err != nil && !errors.Is(err, errNoCodex) {
 		return fmt.Errorf("the hook is in %s, but Codex did not record that you trust it: %w: start codex and use its command /hooks", p.Changes[0].Path, err)
+	}
+	return nil
+}
+
+// planTrust plans to tell Codex that the user trusts the hook. A managed hook needs no trust.
+func (p *Plan) planTrust(ctx context.Context) error {
+	if !p.hook.Managed {
+		p.Trust = !p.Changes[0].empty() || !p.trusted(ctx)
 	}
 	return nil
 }

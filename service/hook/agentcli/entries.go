@@ -12,9 +12,6 @@ import (
 // timeoutSeconds is how long a CLI waits for the hook. The hook answers within [relay.AnswerTimeout].
 const timeoutSeconds = 30
 
-// codexEndSeconds is the longest timeout that Codex accepts for the end of a session without a warning.
-const codexEndSeconds = 3
-
 type entry struct {
 	Matcher string    `json:"matcher,omitempty"`
 	Hooks   []handler `json:"hooks"`
@@ -36,8 +33,8 @@ func (c *CLI) entryFor(h Hook, event string) entry {
 	if c.millis {
 		command.Timeout *= 1000
 	}
-	if c.Name == Codex && event == "SessionEnd" {
-		command.Timeout = codexEndSeconds
+	if c.endSeconds > 0 && kindOf(event) == SessionEnd {
+		command.Timeout = c.endSeconds
 	}
 
 	var e entry
@@ -53,14 +50,6 @@ func (c *CLI) entryFor(h Hook, event string) entry {
 
 	e.Hooks = []handler{command}
 	return e
-}
-
-func (c *CLI) copilotHooks(h Hook) string {
-	hooks := map[string][]handler{}
-	for _, event := range c.events {
-		hooks[event] = []handler{{Type: "command", Bash: h.command(c, event), TimeoutSec: timeoutSeconds}}
-	}
-	return strings.ReplaceAll(encode(map[string]any{"version": 1, "hooks": hooks}), "\t", "  ") + "\n"
 }
 
 // encode returns JSON that is indented with tabs. It does not escape <, > and &, because commands often have them.
@@ -109,11 +98,11 @@ func (c *CLI) readSettings(text string) (*node, error) {
 	case comma >= 0:
 		err = fmt.Errorf("line %d has a comma before the closing %.1s",
 			lineAt(text, comma), strings.TrimSpace(plain[comma+1:]))
-	case c.Name != Claude && strings.HasPrefix(text, byteOrderMark):
+	case !c.byteOrderMark && strings.HasPrefix(text, byteOrderMark):
 		err = errors.New("it begins with a byte order mark")
-	case c.Name == Codex:
+	case c.onlyFields != nil:
 		for _, name := range root.names {
-			if name != "hooks" && name != "description" {
+			if !slices.Contains(c.onlyFields, name) {
 				err = fmt.Errorf("it has the member %.40q", name)
 			}
 		}

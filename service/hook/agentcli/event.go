@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/bizra/bizra/pci"
@@ -223,19 +224,21 @@ func (e *Event) readNames(m members) error {
 func recognize(m members) string {
 	name, _ := m.text("hook_event_name")
 	transcript, _ := m.text("transcript_path")
-	has := func(member string) bool { return m[member] != nil }
-	switch {
-	case name == "BeforeTool" || name == "AfterTool" || name == "BeforeAgent" || name == "AfterAgent" || strings.Contains(transcript, "/.gemini/"):
-		return Gemini
-	case has("turn_id") || strings.Contains(transcript, "/.codex/"):
-		return Codex
-	case strings.Contains(transcript, "/.qwen/"):
-		return Qwen
-	case strings.Contains(transcript, "/.copilot/") || has("timestamp") && transcript == "":
-		return Copilot
-	case strings.Contains(transcript, "/.claude/") || has("prompt_id"):
-		return Claude
-	}
+	signs := eventSigns{name: name, transcript: transcript, has: func(field string) bool { return m[field] != nil }}
 
+	// The other CLIs copy the fields of the first one, Claude Code, so it is tried last.
+	all := All()
+	for _, c := range slices.Concat(all[1:], all[:1]) {
+		inFolder := strings.Contains(transcript, "/"+c.Folder+"/")
+		if inFolder || (c.sent != nil && c.sent(signs)) {
+			return c.Name
+		}
+	}
 	return ""
+}
+
+// eventSigns has the parts of an event that show which CLI sent it.
+type eventSigns struct {
+	name, transcript string
+	has              func(field string) bool
 }

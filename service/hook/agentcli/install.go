@@ -2,13 +2,11 @@ package agentcli
 
 import (
 	"context"
-	_ "embed" // the plugin for OpenCode
 	"encoding/json"
 	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
-	"strconv"
 	"strings"
 
 	"github.com/bizra/bizra/internal/format"
@@ -34,72 +32,82 @@ const missingText = "bizra-hook did not run, so no tool may run. Tell the user: 
 	"To work without it, delete the entries with bizra-hook from the settings of this agent CLI."
 
 // where returns the settings file for the hook, with an absolute path.
-func (c *CLI) where(h Hook) (place, error) {
-	at := c.user
+func (c *CLI) where(h Hook) (string, error) {
 	switch {
-	case h.Managed && c.managed.file == "":
-		return at, fmt.Errorf("%s has no settings for all users of a machine: install the hook for each user", c.Title)
+	case h.Managed && c.ManagedHook == "":
+		return "", fmt.Errorf("%s has no settings for all users of a machine: install the hook for each user", c.Title)
 	case h.Managed:
-		return c.managed, nil
+		return c.ManagedHook, nil
 	case h.Project != "":
-		at = c.project
-		at.file = filepath.Join(h.Project, filepath.FromSlash(at.file))
-	default:
-		at.file = filepath.Join(c.folder(h.Env), filepath.FromSlash(at.file))
+		return filepath.Join(h.Project, c.ProjectHook), nil
 	}
-
-	return at, nil
+	return filepath.Join(c.folder(h.Env), c.UserHook), nil
 }
 
-// PlanInstall plans to add the hook to the settings, and changes nothing yet. The plan is empty if the settings have
-// this version of the hook already.
-func (c *CLI) PlanInstall(ctx context.Context, h Hook) (*Plan, error) {
-	p, at, err := c.plan(h)
+// hookFiles returns the files of an installation. The first one has the hook. Either it is shared with the user's
+// other settings, or all files belong to bizra and come with their texts.
+func (c *CLI) hookFiles(h Hook) ([]Change, error) {
+	path, err := c.where(h)
 	if err != nil {
 		return nil, err
 	}
 
-	main := &p.Changes[0]
-	switch at.format {
-	case asPlugin:
-		main.After = h.plugin()
-	case inFile:
-		main.After = c.copilotHooks(h)
-	case asExtension:
-		main.After, err = c.withHook("", h)
-		p.Changes[1].After = "{\n  \"name\": \"bizra\",\n  \"version\": \"1.0.0\",\n  \"description\": \"Runs bizra-hook, which judges and records tool calls\"\n}\n"
-	case inSettings:
-		main.After, err = c.withHook(main.Before, h)
-		if err == nil && c.Name == Claude {
-			err = p.checkWithClaude(ctx)
+	if c.ownFiles != nil {
+		own, err := c.ownFiles(c, h, path)
+		if err != nil || len(own) > 0 {
+			return own, err
 		}
 	}
+	return []Change{{Path: path, shared: true}}, nil
+}
 
+// PlanInstall plans to add the hook to the settings, and changes nothing yet. The plan is empty if the settings have
+// this version of the hook already. If they have the hook of another home, the error is an [OtherHomeError].
+func (c *CLI) PlanInstall(ctx context.Context, h Hook) (*Plan, error) {
+	plan, err := c.plan(h)
+	if err != nil {
+		return nil, err
+	}
+
+	main := &plan.Changes[0]
+	if main.shared {
+		main.After, err = c.withHook(main.Before, h)
+	}
+	if err == nil && c.afterInstall != nil {
+		err = c.afterInstall(plan, ctx)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("%s cannot have the hook: %w: correct the file, then run `bizra up`", main.Path, err)
 	}
-	if c.Name == Codex && !h.Managed {
-		p.Trust = !main.empty() || !p.trusted(ctx)
-	}
-	return p, nil
+	return plan, nil
 }
 
 // PlanUninstall plans to remove the hook from the settings. If nothing else has changed since the installation, the
-// file becomes what it was before, byte for byte.
+// file becomes what it was before, byte for byte. For the hook of another home, the error is an [OtherHomeError].
 func (c *CLI) PlanUninstall(h Hook) (*Plan, error) {
-	p, at, err := c.plan(h)
-	if err != nil || at.format != inSettings { // otherwise the files have only the hook, and are deleted
-		return p, err
+	plan, err := c.plan(h)
+	if err != nil {
+		return nil, err
 	}
 
-	main := &p.Changes[0]
-	if main.After, err = withoutHook(main.Before); err != nil {
+	main := &plan.Changes[0]
+	if !main.shared {
+		// The files have only the hook, so they are deleted.
+		for i := range plan.Changes {
+			plan.Changes[i].After = ""
+		}
+		return plan, nil
+	}
+
+	main.After, err = withoutHook(main.Before)
+	if err != nil {
 		return nil, fmt.Errorf("%s was not changed: %w", main.Path, err)
 	}
 	if main.empty() {
-		return p, nil
+		return plan, nil
 	}
 
+	// The backup has the user's own layout. Without a backup, the installation has created the file.
 	main.dropBackup = true
 	backup, err := os.ReadFile(main.Path + backupSuffix)
 	switch {
@@ -109,38 +117,31 @@ func (c *CLI) PlanUninstall(h Hook) (*Plan, error) {
 		main.After = ""
 	}
 
-	if c.Name == Codex {
-		err = p.planDistrust()
-		return p, err
+	if c.afterUninstall == nil {
+		return plan, nil
 	}
-	return p, nil
+	err = c.afterUninstall(plan)
+	return plan, err
 }
 
 // plan reads the files that will change. The first one has the hook.
-func (c *CLI) plan(h Hook) (*Plan, place, error) {
-	at, err := c.where(h)
+func (c *CLI) plan(h Hook) (*Plan, error) {
+	changes, err := c.hookFiles(h)
 	if err != nil {
-		return nil, at, err
+		return nil, err
 	}
 
-	paths := []string{at.file}
-	if at.format == asExtension {
-		paths = append(paths, filepath.Join(filepath.Dir(filepath.Dir(at.file)), "gemini-extension.json"))
-	}
-
-	p := &Plan{CLI: c, hook: h}
-	for _, path := range paths {
-		text, err := readSettingsFile(path)
+	for i := range changes {
+		change := &changes[i]
+		change.Before, err = readSettingsFile(change.Path)
 		if err != nil {
-			return nil, at, fmt.Errorf("read the settings of %s: %w", c.Title, err)
+			return nil, fmt.Errorf("read the settings of %s: %w", c.Title, err)
 		}
-		if err := h.checkOwner(path, text); err != nil {
-			return nil, at, err
+		if err := h.checkOwner(change.Path, change.Before); err != nil {
+			return nil, err
 		}
-		p.Changes = append(p.Changes, Change{Path: path, Before: text, shared: at.format == inSettings})
 	}
-
-	return p, at, nil
+	return &Plan{CLI: c, Changes: changes, hook: h}, nil
 }
 
 // command returns the shell command that the CLI runs at an event.
@@ -162,22 +163,6 @@ func (h Hook) command(c *CLI, event string) string {
 		return run + " || exit 1"
 	}
 	return run + " || { [ $? = 2 ] || echo " + format.Quoted(missingText) + " >&2; exit 2; }"
-}
-
-//go:embed opencode.js
-var opencodePlugin string
-
-// plugin returns the program that OpenCode loads.
-func (h Hook) plugin() string {
-	program := strconv.Quote(h.Program)
-	if h.Project != "" {
-		program = "`${homedir()}/.bizra/bin/" + programMark + "`"
-	}
-	args := `["--cli", "opencode"]`
-	if h.Home != "" {
-		args = `["--cli", "opencode", "--home", ` + strconv.Quote(h.Home) + "]"
-	}
-	return strings.NewReplacer("PROGRAM", program, "ARGS", args, "MISSING", strconv.Quote(missingText)).Replace(opencodePlugin)
 }
 
 // OtherHomeError says that the settings have the hook of another bizra home. A trial with its own home must not

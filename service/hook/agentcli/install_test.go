@@ -59,11 +59,11 @@ func TestInstallAndUninstall(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if at.format != inSettings {
+			if files, _ := c.hookFiles(h); !files[0].shared {
 				before = "" // the file has only the hook
 			}
 
-			path := at.file
+			path := at
 			if before != "" {
 				if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 					t.Fatal(err)
@@ -95,7 +95,7 @@ func TestInstallAndUninstall(t *testing.T) {
 				}
 			}
 
-			if at.format != asPlugin && plainJSON(string(after)) == "" {
+			if filepath.Ext(at) == ".json" && plainJSON(string(after)) == "" {
 				t.Errorf("%s, %s: the CLI cannot read\n%s", c.Name, name, after)
 			}
 			if again, err := c.PlanInstall(t.Context(), h); err != nil || !again.Empty() {
@@ -149,7 +149,7 @@ func TestSettingsThatTheCLIIgnores(t *testing.T) {
 	} {
 		h, c := testHook(t), Lookup(test.cli)
 		h.Project = t.TempDir() // the hook for a user of Gemini CLI has a file of its own
-		path := filepath.Join(h.Project, filepath.FromSlash(c.project.file))
+		path := filepath.Join(h.Project, filepath.FromSlash(c.ProjectHook))
 		write := func(text string) {
 			t.Helper()
 			if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte(text), 0o600)); err != nil {

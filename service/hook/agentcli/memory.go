@@ -2,7 +2,6 @@ package agentcli
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -13,50 +12,67 @@ import (
 
 // SetMemory adds `bizra memory serve` to the MCP servers in the user's settings, or removes it. program is the absolute
 // path of bizra, and home is its folder. It changes no other server, also none of the same name.
-func (c *CLI) SetMemory(env Env, program, home string, on bool) (err error) {
+func (c *CLI) SetMemory(env Env, program, home string, on bool) error {
 	args := `"memory", "serve", "--agent", ` + encode(c.Agent) + `, "--home", ` + encode(home)
-	file := "settings.json"
-	member := "mcpServers"
-	server := `{"command": ` + encode(program) + `, "args": [` + args + `]}`
-	folder := c.folder(env)
-	switch c.Name {
-	case Claude:
-		folder = env.dir("CLAUDE_CONFIG_DIR")
-		file = ".claude.json"
-	case Codex:
-		file, server = "config.toml", "\n[mcp_servers."+guard.MemoryServer+"]\ncommand = "+encode(program)+"\nargs = ["+args+"]\n"
-	case Copilot:
-		file = "mcp-config.json"
-		server = `{"type": "local", "tools": ["*"], ` + server[1:]
-	case OpenCode:
-		file, member, server = "opencode.json", "mcp", `{"type": "local", "command": [`+encode(program)+", "+args+`]}`
-	}
-
-	change := Change{Path: filepath.Join(folder, file)}
-	change.Before, err = readSettingsFile(change.Path)
-	switch ours := strings.Contains(change.Before, encode(program)); {
-	case !on && !ours:
-		return nil
-	case err != nil:
-	case c.Name != Codex:
-		change.After, err = withServer(change.Before, member, server, encode(program), on)
-	case !on:
-		change.After = strings.Replace(change.Before, server, "", 1)
-	case !strings.Contains(change.Before, "mcp_servers."+guard.MemoryServer+"]"):
-		change.After = change.Before + server
-	case ours:
-		return nil
-	default:
-		err = errors.New("another server has the name " + guard.MemoryServer + ": rename it, then run `bizra up --memory`")
-	}
-
-	if err == nil {
-		err = change.apply(folder)
-	}
-	if err != nil {
-		return fmt.Errorf("change the MCP servers of %s in %s: %w", c.Title, change.Path, err)
+	server := c.memoryServer(c, env, encode(program), args)
+	if err := server.set(encode(program), on); err != nil {
+		return fmt.Errorf("change the MCP servers of %s in %s: %w", c.Title, server.path, err)
 	}
 	return nil
+}
+
+// serverEntry is the memory server as a CLI's settings have it.
+type serverEntry struct {
+	path  string // of the settings, in JSON or TOML
+	field string // has all MCP servers
+	text  string
+}
+
+// standardServer returns the entry in its most common form. program is a JSON string, and args has several of them
+// with commas.
+func standardServer(c *CLI, env Env, program, args string) serverEntry {
+	return serverEntry{
+		path:  c.userSettings(env),
+		field: "mcpServers",
+		text:  `{"command": ` + program + `, "args": [` + args + `]}`,
+	}
+}
+
+// set adds the entry to its file, or removes it. A server is ours if its text has the mark.
+func (e serverEntry) set(mark string, on bool) error {
+	before, err := readSettingsFile(e.path)
+
+	// A broken file must not stop a removal that has nothing to remove.
+	if !on && !strings.Contains(before, mark) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+
+	change := Change{Path: e.path, Before: before}
+	if filepath.Ext(e.path) == ".toml" {
+		change.After, err = e.inTOML(before, mark, on)
+	} else {
+		change.After, err = withServer(before, e.field, e.text, mark, on)
+	}
+	if err != nil {
+		return err
+	}
+	return change.apply(filepath.Dir(e.path))
+}
+
+// inTOML returns TOML settings with or without the entry.
+func (e serverEntry) inTOML(text, mark string, on bool) (string, error) {
+	switch {
+	case !on:
+		return strings.Replace(text, e.text, "", 1), nil
+	case !strings.Contains(text, e.field+"."+guard.MemoryServer+"]"):
+		return text + e.text, nil
+	case strings.Contains(text, mark):
+		return text, nil
+	}
+	return "", fmt.Errorf("another server has the name %s: rename it, then run `bizra up --memory`", guard.MemoryServer)
 }
 
 // withServer returns JSON settings with or without the memory server. A server is ours if its text has the mark.

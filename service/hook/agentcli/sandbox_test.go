@@ -47,7 +47,7 @@ func TestSandbox(t *testing.T) {
 		{OpenCode, "", "it has none", nil},
 	} {
 		home, cli := t.TempDir(), Lookup(c.cli)
-		cli.managed.file = filepath.Join(home, "machine", filepath.Base(cli.managed.file))
+		cli.ManagedHook = filepath.Join(home, "machine", filepath.Base(cli.ManagedHook))
 		for name, text := range c.files {
 			path := filepath.Join(home, name)
 			if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {

@@ -126,8 +126,8 @@ func advise(c *agentcli.CLI, h agentcli.Hook, folder string) string {
 	if found := Switch(c, h.Env, folder); found != "" {
 		return found + ", which can turn hooks off: remove it, or ask whoever manages the file"
 	}
-	if c.Name == agentcli.Claude {
-		return "run `claude doctor` there, which lists invalid settings: Claude Code ignores a whole file for some of them"
+	if c.IgnoredAdvice != "" {
+		return c.IgnoredAdvice
 	}
 	return "start " + c.Name + " there, and look with its command /hooks"
 }

@@ -1,0 +1,209 @@
+// Package agents is the table of the agent CLIs that bizra guards: their programs, files and variables.
+//
+// The installer (package agentcli) puts the hook where this table says. The guard reads the same table to protect
+// those files, and to notice a command that starts a CLI with other settings, and so without the hook.
+// docs/guides/changing.md says how to add a CLI.
+package agents
+
+import (
+	"path"
+	"slices"
+	"strings"
+)
+
+// Names of the CLIs. Each is also the name of a program.
+const (
+	Claude   = "claude"
+	Codex    = "codex"
+	Gemini   = "gemini"
+	Copilot  = "copilot"
+	Qwen     = "qwen"
+	OpenCode = "opencode"
+)
+
+// CLI is a row of the table. In its lists, a path that ends with a slash is a folder with everything in it.
+type CLI struct {
+	Name    string
+	Agent   string // name in agent_ids and in the log, such as "claude-code"
+	Title   string // name for people, such as "Claude Code"
+	Package string // name that npx runs, without its scope
+
+	// Folder has the user's settings, and is relative to the home. If FolderVariable is set, its value takes the place
+	// of the home and of Replaces, the leading part of Folder.
+	Folder         string
+	FolderVariable string
+	Replaces       string
+	OtherVariables []string // further variables that give the CLI other settings
+
+	UserHook    string // file that gets the hook, relative to Folder
+	ProjectHook string // the same for one project, relative to it
+	ManagedHook string // the same for all users of a machine; "" if the CLI has no such file
+	MacFolder   string // takes the place of ManagedHook's folder on macOS; may be ""
+
+	UserSettings    []string // further files that decide what the agent may do, relative to Folder
+	ProjectSettings []string // the same, relative to a project
+	Credentials     []string // relative to the home
+	Transcripts     []string // folders, relative to the home
+}
+
+var table = []CLI{
+	{
+		Name:            Claude,
+		Agent:           "claude-code",
+		Title:           "Claude Code",
+		Package:         "claude-code",
+		Folder:          ".claude",
+		FolderVariable:  "CLAUDE_CONFIG_DIR",
+		Replaces:        ".claude",
+		UserHook:        "settings.json",
+		ProjectHook:     ".claude/settings.json",
+		ManagedHook:     "/etc/claude-code/managed-settings.json",
+		MacFolder:       "/Library/Application Support/ClaudeCode",
+		UserSettings:    []string{"settings.local.json", "hooks/", "plugins/"},
+		ProjectSettings: []string{".claude", ".claude/settings.local.json", ".claude/hooks/"},
+		Credentials:     []string{".claude/.credentials.json", ".claude.json"},
+		Transcripts:     []string{".claude/projects"},
+	},
+	{
+		Name:            Codex,
+		Agent:           "codex",
+		Title:           "Codex",
+		Package:         "codex",
+		Folder:          ".codex",
+		FolderVariable:  "CODEX_HOME",
+		Replaces:        ".codex",
+		UserHook:        "hooks.json",
+		ProjectHook:     ".codex/hooks.json",
+		ManagedHook:     "/etc/codex/hooks.json",
+		UserSettings:    []string{"config.toml", "requirements.toml", "rules/"},
+		ProjectSettings: []string{".codex", ".codex/config.toml", ".codex/rules/"},
+		Credentials:     []string{".codex/auth.json"},
+		Transcripts:     []string{".codex/sessions", ".codex/archived_sessions"},
+	},
+	{
+		Name:           Gemini,
+		Agent:          "gemini",
+		Title:          "Gemini CLI",
+		Package:        "gemini-cli",
+		Folder:         ".gemini",
+		FolderVariable: "GEMINI_CLI_HOME",
+		OtherVariables: []string{"GEMINI_CLI_SYSTEM_SETTINGS_PATH", "GEMINI_CLI_SYSTEM_DEFAULTS_PATH"},
+		UserHook:       "extensions/bizra/hooks/hooks.json",
+		ProjectHook:    ".gemini/settings.json",
+		ManagedHook:    "/etc/gemini-cli/settings.json",
+		MacFolder:      "/Library/Application Support/GeminiCli",
+		UserSettings: []string{
+			"settings.json", "policies/", "extensions", "extensions/bizra/", "extensions/extension-enablement.json",
+		},
+		ProjectSettings: []string{".gemini"},
+		Credentials:     []string{".gemini/oauth_creds.json"},
+		Transcripts:     []string{".gemini/tmp"},
+	},
+	{
+		Name:            Copilot,
+		Agent:           "copilot",
+		Title:           "Copilot CLI",
+		Package:         "copilot",
+		Folder:          ".copilot",
+		FolderVariable:  "COPILOT_HOME",
+		Replaces:        ".copilot",
+		UserHook:        "hooks/bizra.json",
+		ProjectHook:     ".github/hooks/bizra.json",
+		UserSettings:    []string{"settings.json", "config.json", "mcp-config.json", "hooks/"},
+		ProjectSettings: []string{".github/hooks/"},
+		Credentials:     []string{".config/github-copilot/"},
+		Transcripts:     []string{".copilot/session-state"},
+	},
+	{
+		Name:            Qwen,
+		Agent:           "qwen",
+		Title:           "Qwen Code",
+		Package:         "qwen-code",
+		Folder:          ".qwen",
+		FolderVariable:  "QWEN_HOME",
+		Replaces:        ".qwen",
+		OtherVariables:  []string{"QWEN_CODE_SYSTEM_SETTINGS_PATH", "QWEN_CODE_SYSTEM_DEFAULTS_PATH"},
+		UserHook:        "settings.json",
+		ProjectHook:     ".qwen/settings.json",
+		ManagedHook:     "/etc/qwen-code/settings.json",
+		MacFolder:       "/Library/Application Support/QwenCode",
+		ProjectSettings: []string{".qwen"},
+		Credentials:     []string{".qwen/oauth_creds.json"},
+		Transcripts:     []string{".qwen/projects"},
+	},
+	{
+		Name:           OpenCode,
+		Agent:          "opencode",
+		Title:          "OpenCode",
+		Package:        "opencode-ai",
+		Folder:         ".config/opencode",
+		FolderVariable: "XDG_CONFIG_HOME",
+		Replaces:       ".config",
+		OtherVariables: []string{"OPENCODE_CONFIG", "OPENCODE_CONFIG_DIR", "OPENCODE_CONFIG_CONTENT"},
+		UserHook:       "plugin/bizra.js",
+		ProjectHook:    ".opencode/plugin/bizra.js",
+		UserSettings:   []string{"opencode.json", "opencode.jsonc", "plugin/", "plugins/"},
+		ProjectSettings: []string{
+			".opencode", ".opencode/plugin/", ".opencode/plugins/", "opencode.json", "opencode.jsonc",
+		},
+		Credentials: []string{".local/share/opencode/auth.json"},
+		Transcripts: []string{".local/share/opencode/storage"},
+	},
+}
+
+// All returns the table. The caller must not change it.
+func All() []CLI { return table }
+
+// Names returns the names of all CLIs.
+func Names() []string {
+	names := make([]string, len(table))
+	for i := range table {
+		names[i] = table[i].Name
+	}
+	return names
+}
+
+// Lookup returns the CLI that a program or package starts, or nil. The caller must not change it.
+func Lookup(program string) *CLI {
+	for i := range table {
+		if program == table[i].Name || program == table[i].Package {
+			return &table[i]
+		}
+	}
+	return nil
+}
+
+// FolderIn returns the folder with the user's settings, for a home and the variables of a process.
+func (c *CLI) FolderIn(home string, getenv func(name string) string) string {
+	if moved := getenv(c.FolderVariable); moved != "" {
+		return path.Join(moved, strings.TrimPrefix(c.Folder, c.Replaces))
+	}
+	return path.Join(home, c.Folder)
+}
+
+// MovesSettings reports whether the only purpose of a variable is to give a CLI other settings.
+func MovesSettings(variable string) bool {
+	// Many programs read the variables of the XDG specification, and their tests often set them.
+	if strings.HasPrefix(variable, "XDG_") {
+		return false
+	}
+
+	for i := range table {
+		if variable == table[i].FolderVariable || slices.Contains(table[i].OtherVariables, variable) {
+			return true
+		}
+	}
+	return false
+}
+
+// IsTranscript reports whether a file is in a folder where a CLI records its sessions.
+func IsTranscript(file string) bool {
+	for i := range table {
+		for _, folder := range table[i].Transcripts {
+			if strings.Contains(file, "/"+folder+"/") {
+				return true
+			}
+		}
+	}
+	return false
+}
