@@ -32,7 +32,8 @@ func run(args []string, in io.Reader, out, errOut io.Writer) int {
 	})
 	defer late.Stop()
 
-	event, err := io.ReadAll(io.LimitReader(in, relay.EventBytesMax+1)) // one more byte shows that the event is too long
+	// One more byte shows that the event is too long.
+	event, err := io.ReadAll(io.LimitReader(in, relay.EventBytesMax+1))
 	if err != nil {
 		return block(errOut, fmt.Errorf("the event could not be read: %w", err))
 	}

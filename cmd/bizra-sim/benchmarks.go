@@ -22,30 +22,31 @@ const (
 )
 
 func newBenchmarksCommand() *cobra.Command {
-	s := &settings{}
+	opts := &settings{}
 	var known, only []string
-	for _, y := range measure.Benchmarks() {
-		known = append(known, y.Name)
+	for _, benchmark := range measure.Benchmarks() {
+		known = append(known, benchmark.Name)
 	}
 
 	known = append(known, growthName)
-	c := &cobra.Command{
-		Use: "yardsticks", Short: "Compare full-size runs with their limits",
+	cmd := &cobra.Command{
+		Use:   "yardsticks",
+		Short: "Compare full-size runs with their limits",
 		Long: `yardsticks makes the default run, and then runs the scenario turns: as it is, for a minute, with 100 turns,
 with 30,000 nodes, and with growing numbers of nodes. It prints each figure with its limit, and exits with 1 if
 one is missed. The limits for wall time are for an idle machine with two processors.`,
 		Example: `  bizra-sim yardsticks
   bizra-sim yardsticks --only world,growth --json`,
 		Args: noArguments,
-		RunE: func(cmd *cobra.Command, _ []string) error { return s.benchmarks(cmd, known, only) },
+		RunE: func(cmd *cobra.Command, _ []string) error { return opts.benchmarks(cmd, known, only) },
 	}
 
-	f := c.Flags()
-	f.Uint64Var(&s.seed, "seed", 1, "seed for topology, keys, placement and workload")
-	f.BoolVar(&s.json, "json", false, "print JSON")
-	f.DurationVar(&s.stall, "stall", stallDefault, "exit if virtual time does not advance for this long")
+	f := cmd.Flags()
+	f.Uint64Var(&opts.seed, "seed", 1, "seed for topology, keys, placement and workload")
+	f.BoolVar(&opts.json, "json", false, "print JSON")
+	f.DurationVar(&opts.stall, "stall", stallDefault, "exit if virtual time does not advance for this long")
 	f.StringSliceVar(&only, "only", known, "run only these")
-	return c
+	return cmd
 }
 
 func (s *settings) benchmarks(cmd *cobra.Command, known, only []string) error {
@@ -56,19 +57,19 @@ func (s *settings) benchmarks(cmd *cobra.Command, known, only []string) error {
 	}
 
 	var list []report.Benchmark
-	for _, y := range measure.Benchmarks() {
-		if !slices.Contains(only, y.Name) {
+	for _, benchmark := range measure.Benchmarks() {
+		if !slices.Contains(only, benchmark.Name) {
 			continue
 		}
 
-		rep, err := s.benchmarkRun(cmd, y.Flags)
+		rep, err := s.benchmarkRun(cmd, benchmark.Flags)
 		if err == nil && !s.json {
 			err = rep.Table(cmd.OutOrStdout())
 		}
 		if err != nil {
 			return err
 		}
-		list = append(list, report.Measure(y.Name, rep, y.Bounds)...)
+		list = append(list, report.Measure(benchmark.Name, rep, benchmark.Bounds)...)
 	}
 
 	if slices.Contains(only, growthName) {
@@ -82,7 +83,7 @@ func (s *settings) benchmarks(cmd *cobra.Command, known, only []string) error {
 	if err := s.print(cmd, list, func(w io.Writer) error { return report.WriteBenchmarks(w, list) }); err != nil {
 		return err
 	}
-	if slices.ContainsFunc(list, func(y report.Benchmark) bool { return !y.Met }) {
+	if slices.ContainsFunc(list, func(benchmark report.Benchmark) bool { return !benchmark.Met }) {
 		return errMissed
 	}
 	return nil

@@ -32,12 +32,16 @@ func (s *settings) child(cmd *cobra.Command, flags ...string) (*report.Report, e
 	// In its own process group, the child gets Ctrl-C only from this process, and only once.
 	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	c.Cancel = func() error { return c.Process.Signal(os.Interrupt) }
+
 	var out bytes.Buffer
-	c.Stdout, c.Stderr = &out, cmd.ErrOrStderr()
-	ran := c.Run()
+	c.Stdout = &out
+	c.Stderr = cmd.ErrOrStderr()
+
+	// A run that breaks a promise exits with an error but has a report. So the error counts only without one.
+	runErr := c.Run()
 	var rep report.Report
 	if err := json.Unmarshal(out.Bytes(), &rep); err != nil || rep.Schema != report.Schema {
-		return nil, errors.Join(fmt.Errorf("the run with seed %d returned no report", s.seed), ran)
+		return nil, errors.Join(fmt.Errorf("the run with seed %d returned no report", s.seed), runErr)
 	}
 	return &rep, cmd.Context().Err()
 }
@@ -83,12 +87,20 @@ func (s *settings) repeat(cmd *cobra.Command) (err error) {
 	if len(reports) == 0 {
 		return err
 	}
+
+	shown := reports[0]
+	if i := slices.IndexFunc(reports, func(r *report.Report) bool { return !r.OK() }); i >= 0 {
+		shown = reports[i]
+	}
+
 	runs := report.NewRuns(reports)
-	shown := reports[max(0, slices.IndexFunc(reports, func(r *report.Report) bool { return !r.OK() }))]
 	tables := func(w io.Writer) error {
 		err := runs.Table(w)
 		fmt.Fprintf(w, "\nThe run with seed %d:\n", shown.Seed)
 		return errors.Join(err, s.text(shown)(w))
 	}
-	return cmp.Or(errors.Join(err, s.print(cmd, runs, tables), s.files(cmd, shown, reports...)), held(reports...))
+
+	printErr := s.print(cmd, runs, tables)
+	filesErr := s.files(cmd, shown, reports...)
+	return cmp.Or(errors.Join(err, printErr, filesErr), held(reports...))
 }

@@ -53,10 +53,12 @@ func (s *settings) once(cmd *cobra.Command) (*report.Report, error) {
 		os.Exit(exitFailure)
 	})
 	defer dog.Stop()
+
 	profiles := &measure.Profiles{Prefix: s.profile}
 	if err := profiles.Saw(sim.PhaseBootstrap); err != nil {
 		return nil, err
 	}
+
 	rep, err := sim.Simulate(cmd.Context(), plan, func(p sim.Progress) {
 		dog.Saw(p)
 		adjustMemory()
@@ -84,7 +86,8 @@ func newBar(w io.Writer) *bar {
 	if !ok || !term.IsTerminal(int(f.Fd())) || os.Getenv("TERM") == "dumb" {
 		return b
 	}
-	b.bar = progressbar.NewOptions(1, progressbar.OptionSetWriter(f), progressbar.OptionSetPredictTime(false), progressbar.OptionClearOnFinish(),
+	b.bar = progressbar.NewOptions(1, progressbar.OptionSetWriter(f), progressbar.OptionSetPredictTime(false),
+		progressbar.OptionClearOnFinish(),
 		progressbar.OptionSetWidth(8), progressbar.OptionSetElapsedTime(false))
 	return b
 }

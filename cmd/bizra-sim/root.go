@@ -51,9 +51,10 @@ func run(ctx context.Context, args []string, out, errOut io.Writer) int {
 }
 
 func newRootCommand() *cobra.Command {
-	s := &settings{}
+	opts := &settings{}
 	root := &cobra.Command{
-		Use: "bizra-sim", Short: "Simulate a whole federation in one process",
+		Use:   "bizra-sim",
+		Short: "Simulate a whole federation in one process",
 		Long: `bizra-sim runs the real nodes of a federation in one process and in virtual time, with the latencies
 between 33 cloud regions. Agents run whole sessions under the default constitution: each step passes the rules,
 FATE and a budget, and tool calls use licenses from the region's market. One proof in twenty is made to fail one gate.
@@ -78,23 +79,28 @@ Ctrl-C stops the run and prints what there is. Press it again to exit at once.`,
   bizra-sim scale --nodes 8e9                  # the tree for that many devices, and its costs
   bizra-sim yardsticks                         # compares full-size runs with their limits`,
 		Args: noArguments,
-		RunE: func(cmd *cobra.Command, _ []string) error { return s.simulate(cmd) },
+		RunE: func(cmd *cobra.Command, _ []string) error { return opts.simulate(cmd) },
 	}
-	s.flags(root)
+
+	opts.flags(root)
 	root.AddCommand(newScaleCommand(), newBenchmarksCommand(), newScenariosCommand())
 	root.SilenceUsage = true
 	root.SilenceErrors = true
-	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error {
-		if invalid, ok := errors.AsType[*pflag.InvalidValueError](err); ok && errors.Is(err, strconv.ErrSyntax) {
-			example := invalid.GetFlag().DefValue
-			if example == "0" { // the default is computed
-				example = "5"
-			}
-			return usagef("--%s %s: it must be a value such as %s", invalid.GetFlag().Name, invalid.GetValue(), example)
-		}
-		return usage.Mark(err)
-	})
+	root.SetFlagErrorFunc(explainFlagError)
 	return root
+}
+
+// explainFlagError turns an error of the flag parser into a usage error, with an example of a valid value.
+func explainFlagError(_ *cobra.Command, err error) error {
+	if invalid, ok := errors.AsType[*pflag.InvalidValueError](err); ok && errors.Is(err, strconv.ErrSyntax) {
+		example := invalid.GetFlag().DefValue
+		// A default of 0 means that the value is computed, so it is no example.
+		if example == "0" {
+			example = "5"
+		}
+		return usagef("--%s %s: it must be a value such as %s", invalid.GetFlag().Name, invalid.GetValue(), example)
+	}
+	return usage.Mark(err)
 }
 
 func noArguments(cmd *cobra.Command, args []string) error {
@@ -118,7 +124,9 @@ func (s *settings) simulate(cmd *cobra.Command) error {
 		return err
 	}
 
-	err = cmp.Or(errors.Join(err, s.print(cmd, rep, s.text(rep)), s.files(cmd, rep, rep)), held(rep))
+	printErr := s.print(cmd, rep, s.text(rep))
+	filesErr := s.files(cmd, rep, rep)
+	err = cmp.Or(errors.Join(err, printErr, filesErr), held(rep))
 	return s.withCommands(err, s.seed)
 }
 
@@ -158,10 +166,15 @@ func (s *settings) notef(cmd *cobra.Command, format string, args ...any) {
 
 // files writes the requested files. The HTML file describes one run, the CSV file all of them.
 func (s *settings) files(cmd *cobra.Command, rep *report.Report, all ...*report.Report) error {
-	for _, f := range []struct {
+	outputs := []struct {
 		path  string
 		write func(io.Writer) error
-	}{{s.csv, func(w io.Writer) error { return report.CSV(w, all...) }}, {s.html, rep.HTML}} {
+	}{
+		{s.csv, func(w io.Writer) error { return report.CSV(w, all...) }},
+		{s.html, rep.HTML},
+	}
+
+	for _, f := range outputs {
 		if f.path == "" {
 			continue
 		}

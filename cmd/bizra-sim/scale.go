@@ -24,9 +24,11 @@ type scaleSettings struct {
 }
 
 func newScaleCommand() *cobra.Command {
-	s, a := &scaleSettings{}, scale.Default()
-	c := &cobra.Command{
-		Use: "scale", Short: "Compute the tree of federations for a number of devices",
+	opts := &scaleSettings{}
+	defaults := scale.Default()
+	cmd := &cobra.Command{
+		Use:   "scale",
+		Short: "Compute the tree of federations for a number of devices",
 		Long: `scale prints the tree of federations for a number of devices, and what one voter of each level needs. It answers at once,
 from formulas that were fitted on real runs. It also prints their errors on runs that they have not seen.
 
@@ -36,23 +38,26 @@ from formulas that were fitted on real runs. It also prints their errors on runs
   bizra-sim scale --measure leaf,root
   bizra-sim --scenario tree --json > tree.json && bizra-sim scale --add tree.json`,
 		Args: noArguments,
-		RunE: func(cmd *cobra.Command, _ []string) error { return s.scale(cmd) },
+		RunE: func(cmd *cobra.Command, _ []string) error { return opts.scale(cmd) },
 	}
-	f := c.Flags()
-	f.Float64Var(&s.devices, "nodes", float64(a.Devices), "number of devices")
-	f.Int64Var(&s.assumed.ProofsPerDay, "proofs", a.ProofsPerDay, "proofs that a device sends in a day")
-	f.Int64Var(&s.assumed.LeafDevices, "leaf", a.LeafDevices, "devices in a full leaf")
-	f.Int64Var(&s.assumed.Children, "children", a.Children, "children of a full parent")
-	f.BoolVar(&s.json, "json", false, "print JSON")
-	f.StringVar(&s.html, "html", "", "write a page with plots to this `file`")
-	f.StringVar(&s.data, "data", "", "use the runs in this `file` instead of the built-in ones")
-	f.StringVar(&s.add, "add", "", "add the run of a tree, from the `file` with its JSON")
-	f.StringSliceVar(&s.parts, "measure", nil, "make the runs of these `parts` again: all, or some of "+strings.Join(append(scale.Levels(), treePart), ","))
-	return c
+
+	f := cmd.Flags()
+	f.Float64Var(&opts.devices, "nodes", float64(defaults.Devices), "number of devices")
+	f.Int64Var(&opts.assumed.ProofsPerDay, "proofs", defaults.ProofsPerDay, "proofs that a device sends in a day")
+	f.Int64Var(&opts.assumed.LeafDevices, "leaf", defaults.LeafDevices, "devices in a full leaf")
+	f.Int64Var(&opts.assumed.Children, "children", defaults.Children, "children of a full parent")
+	f.BoolVar(&opts.json, "json", false, "print JSON")
+	f.StringVar(&opts.html, "html", "", "write a page with plots to this `file`")
+	f.StringVar(&opts.data, "data", "", "use the runs in this `file` instead of the built-in ones")
+	f.StringVar(&opts.add, "add", "", "add the run of a tree, from the `file` with its JSON")
+	f.StringSliceVar(&opts.parts, "measure", nil,
+		"make the runs of these `parts` again: all, or some of "+strings.Join(append(scale.Levels(), treePart), ","))
+	return cmd
 }
 
 func (s *scaleSettings) scale(cmd *cobra.Command) error {
-	a, parts := s.assumed, append(scale.Levels(), treePart)
+	assumed := s.assumed
+	parts := append(scale.Levels(), treePart)
 	if slices.Equal(s.parts, []string{"all"}) {
 		s.parts = parts
 	}
@@ -60,10 +65,10 @@ func (s *scaleSettings) scale(cmd *cobra.Command) error {
 	switch {
 	case math.IsNaN(s.devices) || s.devices < 1 || s.devices > scale.DevicesMax:
 		return usagef("--nodes %g: it must be 1 to %g", s.devices, scale.DevicesMax)
-	case min(a.ProofsPerDay, a.LeafDevices) < 1 || max(a.ProofsPerDay, a.LeafDevices) > 1e7:
-		return usagef("--proofs %d, --leaf %d: each must be 1 to 10000000", a.ProofsPerDay, a.LeafDevices)
-	case a.Children < 2 || a.Children > fsm.ChildrenMax:
-		return usagef("--children %d: it must be 2 to %d", a.Children, fsm.ChildrenMax)
+	case min(assumed.ProofsPerDay, assumed.LeafDevices) < 1 || max(assumed.ProofsPerDay, assumed.LeafDevices) > 1e7:
+		return usagef("--proofs %d, --leaf %d: each must be 1 to 10000000", assumed.ProofsPerDay, assumed.LeafDevices)
+	case assumed.Children < 2 || assumed.Children > fsm.ChildrenMax:
+		return usagef("--children %d: it must be 2 to %d", assumed.Children, fsm.ChildrenMax)
 	case slices.ContainsFunc(s.parts, func(p string) bool { return !slices.Contains(parts, p) }):
 		return usagef("--measure %s: it must be all, or some of %s",
 			strings.Join(s.parts, ","), strings.Join(parts, ", "))
@@ -81,8 +86,8 @@ func (s *scaleSettings) scale(cmd *cobra.Command) error {
 		return err
 	}
 
-	a.Devices = int64(s.devices)
-	tree, err := runs.Tree(a)
+	assumed.Devices = int64(s.devices)
+	tree, err := runs.Tree(assumed)
 	if err == nil && s.html != "" {
 		err = report.WriteFile(s.html, tree.HTML)
 	}

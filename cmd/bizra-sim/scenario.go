@@ -98,10 +98,12 @@ func (d described) table(w io.Writer) error {
 }
 
 func newScenariosCommand() *cobra.Command {
-	s := &settings{}
-	c := &cobra.Command{
-		Use: "scenarios", Short: "List the built-in scenarios and all faults",
-		Long: "scenarios lists the built-in scenarios for --scenario, and the faults that you can use in your own scenario files.",
+	opts := &settings{}
+	cmd := &cobra.Command{
+		Use:   "scenarios",
+		Short: "List the built-in scenarios and all faults",
+		Long: "scenarios lists the built-in scenarios for --scenario, and the faults that you can use in your own " +
+			"scenario files.",
 		Example: `  bizra-sim scenarios
   bizra-sim scenarios --json | jq -r .scenarios[].name`,
 		Args: noArguments,
@@ -119,10 +121,10 @@ func newScenariosCommand() *cobra.Command {
 			for _, kind := range slices.Sorted(maps.Keys(kinds)) {
 				d.Faults = append(d.Faults, about{kind, kinds[kind]})
 			}
-			return s.print(cmd, d, d.table)
+			return opts.print(cmd, d, d.table)
 		},
 	}
 
-	c.Flags().BoolVar(&s.json, "json", false, "print JSON")
-	return c
+	cmd.Flags().BoolVar(&opts.json, "json", false, "print JSON")
+	return cmd
 }

@@ -35,7 +35,7 @@ type agentRegisterOptions struct {
 
 func newAgentRegisterCommand() *cobra.Command {
 	opts := &agentRegisterOptions{}
-	c := &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "register --agent ID=KEY --owner OWNER --operator-key FILE",
 		Short: "Register agents, so that the region accepts their proofs",
 		Args:  takes(),
@@ -44,32 +44,39 @@ func newAgentRegisterCommand() *cobra.Command {
 		RunE: opts.onNode(opts.run),
 	}
 
-	opts.addNodeFlag(c)
-	opts.addOperatorFlags(c)
-	neededFlag(c, &opts.owner, "owner", "who is responsible for the agents; owners hold licenses", "name who is responsible for the agent")
-	c.Flags().StringVar(&opts.agentType, "agent-type", pci.AgentPAT, "type of the agents: PAT or SAT")
-	restrict(c, "agent-type", &opts.agentType, "it must be PAT or SAT", oneOf(pci.AgentPAT, pci.AgentSAT))
-	c.Flags().StringArrayVar(&opts.agent, "agent", nil, "`ID=KEY`: an agent_id, and its public key or its key file; only the public key leaves this machine; may be repeated")
-	c.Flags().StringArrayVar(&opts.approverAgent, "approver-agent", nil, "`ID=KEY`: like --agent, but for the key of a person who approves calls of the owner's agents; may be repeated")
-	return c
+	opts.addNodeFlag(cmd)
+	opts.addOperatorFlags(cmd)
+	neededFlag(cmd, &opts.owner, "owner", "who is responsible for the agents; owners hold licenses",
+		"name who is responsible for the agent")
+	cmd.Flags().StringVar(&opts.agentType, "agent-type", pci.AgentPAT, "type of the agents: PAT or SAT")
+	restrict(cmd, "agent-type", &opts.agentType, "it must be PAT or SAT", oneOf(pci.AgentPAT, pci.AgentSAT))
+	cmd.Flags().StringArrayVar(&opts.agent, "agent", nil,
+		"`ID=KEY`: an agent_id, and its public key or its key file; only the public key leaves this machine; "+
+			"may be repeated")
+	cmd.Flags().StringArrayVar(&opts.approverAgent, "approver-agent", nil,
+		"`ID=KEY`: like --agent, but for the key of a person who approves calls of the owner's agents; may be repeated")
+	return cmd
 }
 
-func (opts *agentRegisterOptions) run(cmd *cobra.Command, c *client.Client, _ []string) error {
+func (opts *agentRegisterOptions) run(cmd *cobra.Command, region *client.Client, _ []string) error {
 	agents, err := opts.agentsToRegister()
 	if err != nil {
 		return err
 	}
 
-	o, err := opts.operator(cmd, c)
+	operator, err := opts.operator(cmd, region)
 	if err != nil {
 		return err
 	}
 
 	for _, a := range agents {
-		a.Owner, a.Type = opts.owner, opts.agentType
-		r, err := o.Do(cmd.Context(), operate.RegisterAgent(a))
+		a.Owner = opts.owner
+		a.Type = opts.agentType
+		r, err := operator.Do(cmd.Context(), operate.RegisterAgent(a))
 		if err != nil && r != nil && r.Reason == "agent-exists" {
-			err = fmt.Errorf("%w If it belongs to another machine with the same name, run `bizra join --name NAME` on this one", err)
+			err = fmt.Errorf(
+				"%w If it belongs to another machine with the same name, run `bizra join --name NAME` on this one",
+				err)
 		}
 		if err != nil {
 			return err
@@ -113,7 +120,9 @@ func parseAgent(flag, text string) (operate.Agent, error) {
 	key, err := federation.ParseKey(keyOrFile)
 	isKey := err == nil
 	if id == "" || (!isKey && !exists(keyOrFile)) {
-		return operate.Agent{}, usagef("--%s %q: it must be ID=KEY, where KEY is a key file or a public key of 64 lower-case hexadecimal digits", flag, text)
+		return operate.Agent{}, usagef(
+			"--%s %q: it must be ID=KEY, where KEY is a key file or a public key of 64 lower-case hexadecimal digits",
+			flag, text)
 	}
 	if isKey {
 		return operate.Agent{ID: id, Key: key}, nil
@@ -135,20 +144,21 @@ type agentRevokeOptions struct {
 
 func newAgentRevokeCommand() *cobra.Command {
 	opts := &agentRevokeOptions{}
-	c := &cobra.Command{
+	cmd := &cobra.Command{
 		Use:     "revoke AGENT --operator-key FILE",
 		Short:   "Revoke an agent, so that the region refuses its proofs",
 		Args:    takes("an agent_id"),
 		Example: "  bizra agent revoke builder --operator-key operators/eu.key --reason 'key lost'",
-		RunE: opts.onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
-			return opts.asOperator(cmd, c, operate.RevokeAgent(args[0], opts.reason), "agent %s is revoked", args[0])
+		RunE: opts.onNode(func(cmd *cobra.Command, region *client.Client, args []string) error {
+			return opts.asOperator(cmd, region, operate.RevokeAgent(args[0], opts.reason), "agent %s is revoked",
+				args[0])
 		}),
 	}
 
-	opts.addNodeFlag(c)
-	opts.addOperatorFlags(c)
-	c.Flags().StringVar(&opts.reason, "reason", "", "reason for the revocation")
-	return c
+	opts.addNodeFlag(cmd)
+	opts.addOperatorFlags(cmd)
+	cmd.Flags().StringVar(&opts.reason, "reason", "", "reason for the revocation")
+	return cmd
 }
 
 type agentListOptions struct {
@@ -160,29 +170,37 @@ type agentListOptions struct {
 
 func newAgentListCommand() *cobra.Command {
 	opts := &agentListOptions{}
-	c := &cobra.Command{
-		Use: "list", Short: "List the agents of a region", Args: takes(), Example: "  bizra agent list --json",
-		RunE: reads(&opts.clientOptions, func(cmd *cobra.Command, c *client.Client, _ []string) (*client.Agents, error) {
-			all := &client.Agents{Agents: []client.Agent{}}
-			return all, eachPage(opts.limit, opts.after, func(after string, limit int) (string, error) {
-				page, err := c.Agents(cmd.Context(), after, limit)
-				all.Agents = append(all.Agents, page.Agents...)
-				all.Next = page.Next
-				return page.Next, err
-			})
-		}, func(w io.Writer, all *client.Agents) {
-			fmt.Fprintln(w, "AGENT\tTYPE\tOWNER\tREGISTERED\tREVOKED\tPUBLIC KEY")
-			for _, a := range all.Agents {
-				fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n",
-					a.AgentID, a.AgentType, a.Owner, describe.LogTime(a.Registered.String()), revoked(&a), a.PublicKey)
-			}
-		}),
+	cmd := &cobra.Command{
+		Use:     "list",
+		Short:   "List the agents of a region",
+		Args:    takes(),
+		Example: "  bizra agent list --json",
+		RunE:    reads(&opts.clientOptions, opts.read, printAgents),
 	}
 
-	opts.addReadFlags(c)
-	addPageFlags(c, &opts.limit)
-	c.Flags().StringVar(&opts.after, "after", "", "start after this agent_id")
-	return c
+	opts.addReadFlags(cmd)
+	addPageFlags(cmd, &opts.limit)
+	cmd.Flags().StringVar(&opts.after, "after", "", "start after this agent_id")
+	return cmd
+}
+
+func (opts *agentListOptions) read(cmd *cobra.Command, region *client.Client, _ []string) (*client.Agents, error) {
+	all := &client.Agents{Agents: []client.Agent{}}
+	err := eachPage(opts.limit, opts.after, func(after string, limit int) (string, error) {
+		page, err := region.Agents(cmd.Context(), after, limit)
+		all.Agents = append(all.Agents, page.Agents...)
+		all.Next = page.Next
+		return page.Next, err
+	})
+	return all, err
+}
+
+func printAgents(w io.Writer, all *client.Agents) {
+	fmt.Fprintln(w, "AGENT\tTYPE\tOWNER\tREGISTERED\tREVOKED\tPUBLIC KEY")
+	for _, a := range all.Agents {
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n",
+			a.AgentID, a.AgentType, a.Owner, describe.LogTime(a.Registered.String()), revoked(&a), a.PublicKey)
+	}
 }
 
 func newAgentShowCommand() *cobra.Command {
@@ -194,52 +212,56 @@ func newAgentShowCommand() *cobra.Command {
 		Example: "  bizra agent show alice",
 		Long: `show prints an agent's registration, the results of its proofs, its limits, and whether the region throttles or mutes it.
 All values are as of the time of the region's last entry.`,
-		RunE: reads(opts, func(cmd *cobra.Command, c *client.Client, args []string) (*client.AgentRecord, error) {
-			a, err := c.Agent(cmd.Context(), args[0])
-			return a, ifNotFound(err, "the region has no agent %q: `bizra agent list` shows the registered agents", args[0])
+		RunE: reads(opts, func(cmd *cobra.Command, region *client.Client, args []string) (*client.AgentRecord, error) {
+			a, err := region.Agent(cmd.Context(), args[0])
+			return a, ifNotFound(err, "the region has no agent %q: `bizra agent list` shows the registered agents",
+				args[0])
 		}, printAgent),
 	})
 }
 
-func printAgent(w io.Writer, a *client.AgentRecord) {
-	fmt.Fprintf(w, "agent\t%s (%s) of %s\n", a.AgentID, a.AgentType, a.Owner)
-	fmt.Fprintf(w, "public key\t%s\n", a.PublicKey)
-	fmt.Fprintf(w, "registered\t%s, revoked %s\n", describe.LogTime(a.Registered.String()), revoked(&a.Agent))
-	if a.Approver {
-		fmt.Fprintf(w, "approver\tof other agents of %s\n", a.Owner)
+func printAgent(w io.Writer, agent *client.AgentRecord) {
+	fmt.Fprintf(w, "agent\t%s (%s) of %s\n", agent.AgentID, agent.AgentType, agent.Owner)
+	fmt.Fprintf(w, "public key\t%s\n", agent.PublicKey)
+	fmt.Fprintf(w, "registered\t%s, revoked %s\n", describe.LogTime(agent.Registered.String()), revoked(&agent.Agent))
+	if agent.Approver {
+		fmt.Fprintf(w, "approver\tof other agents of %s\n", agent.Owner)
 	}
 
-	fmt.Fprintf(w, "entries\t%d accepted, %d refused; %d steps failed\n", a.Accepted, a.Refused, a.Failed)
-	fmt.Fprintf(w, "outcomes\t%d counted\n", a.Outcomes)
-	fmt.Fprintf(w, "measured SNR\t%.4f; may claim up to %.4f\n", a.MeasuredSNR, math.Floor(a.ClaimMax*1e4)/1e4) // rounded up, the claim would be refused
+	fmt.Fprintf(w, "entries\t%d accepted, %d refused; %d steps failed\n", agent.Accepted, agent.Refused, agent.Failed)
+	fmt.Fprintf(w, "outcomes\t%d counted\n", agent.Outcomes)
+
+	// The limit is rounded down, because a claim above it would be denied.
+	claimMax := math.Floor(agent.ClaimMax*1e4) / 1e4
+	fmt.Fprintf(w, "measured SNR\t%.4f; may claim up to %.4f\n", agent.MeasuredSNR, claimMax)
 	fmt.Fprintf(w, "NTU\tbelief %.4f, entropy %.4f, potential %.4f over the last %d outcomes\n",
-		a.NTU.Belief, a.NTU.Entropy, a.NTU.Potential, a.Observed)
-	fmt.Fprintf(w, "reputation\t%.4f\n", a.Reputation)
-	breaker := a.Breaker.String()
-	if a.DecidedAt != 0 {
-		breaker += ", decided at " + describe.LogTime(a.DecidedAt.String())
-	}
+		agent.NTU.Belief, agent.NTU.Entropy, agent.NTU.Potential, agent.Observed)
+	fmt.Fprintf(w, "reputation\t%.4f\n", agent.Reputation)
 
+	breaker := agent.Breaker.String()
+	if agent.DecidedAt != 0 {
+		breaker += ", decided at " + describe.LogTime(agent.DecidedAt.String())
+	}
 	fmt.Fprintf(w, "breaker\t%s\n", breaker)
+
 	shared := ""
-	if a.Quotas.Shared {
+	if agent.Quotas.Shared {
 		shared = ", shared by all agents that registered themselves"
 	}
-
 	fmt.Fprintf(w, "quota\t%s this minute, %s this day%s\n",
-		quotaText(a.Quotas.Minute), quotaText(a.Quotas.Day), shared)
-	if a.Until != 0 {
-		fmt.Fprintf(w, "restricted\tuntil %s\n", a.Until)
+		quotaText(agent.Quotas.Minute), quotaText(agent.Quotas.Day), shared)
+	if agent.Until != 0 {
+		fmt.Fprintf(w, "restricted\tuntil %s\n", agent.Until)
 	}
 
-	for _, machine := range a.Machines {
+	for _, machine := range agent.Machines {
 		heard := describe.LogTime(machine.HeardAt.String())
 		fmt.Fprintf(w, "machine\t%s: records up to number %d, the last at %s\n",
 			machine.Machine, machine.Highest, heard)
 		printGaps(w, &machine)
 	}
 
-	fmt.Fprintf(w, "as of\t%s\n", describe.LogTime(a.LogTime.String()))
+	fmt.Fprintf(w, "as of\t%s\n", describe.LogTime(agent.LogTime.String()))
 }
 
 // printGaps prints a line for each range of records that the region has not received from a machine.

@@ -30,45 +30,49 @@ type approvalsOptions struct {
 
 func newApprovalsCommand() *cobra.Command {
 	opts := &approvalsOptions{}
-	c := &cobra.Command{
+	cmd := &cobra.Command{
 		Use:     "approvals",
 		Short:   "List the calls that wait for your approval",
 		Args:    takes(),
 		Example: "  bizra approvals\n  bizra approvals --always",
-		RunE: withHome(func(cmd *cobra.Command, h *govern.Governor, _ []string) error {
-			if opts.always {
-				return listStandingApprovals(cmd, h)
-			}
-
-			all := h.WaitingCalls()
-			if len(all) == 0 {
-				return showf(cmd, all, "no call waits for an approval\n")
-			}
-
-			masked := make([]*govern.ApprovalRequest, len(all))
-			for i, w := range all {
-				masked[i] = w.Masked()
-			}
-
-			return show(cmd, masked, func(w io.Writer) {
-				t := table{main: 3, optional: []string{"FOLDER", "RULE", "AGENT", "AGE"}}
-				t.add("ID", "AGENT", "FOLDER", "COMMAND", "RULE", "AGE", "STATE")
-				for _, w := range all {
-					_, agent, _ := strings.Cut(w.AgentID, ".") // all agents here have the same prefix, the machine's name
-					t.add(w.ID, agent, shortFolder(w.Folder), w.Command(), w.Rule, ageOf(w), stateOf(h, w))
-				}
-				t.fit(terminalWidth(cmd.OutOrStdout()))
-				fmt.Fprint(w, t.text())
-			})
-		}),
+		RunE:    withHome(opts.run),
 	}
 
-	c.Flags().BoolVar(&opts.always, "always", false, "list the standing approvals instead")
-	return c
+	cmd.Flags().BoolVar(&opts.always, "always", false, "list the standing approvals instead")
+	return cmd
 }
 
-func listStandingApprovals(cmd *cobra.Command, h *govern.Governor) error {
-	all, err := h.StandingApprovals(cmd.Context())
+func (opts *approvalsOptions) run(cmd *cobra.Command, gov *govern.Governor, _ []string) error {
+	if opts.always {
+		return listStandingApprovals(cmd, gov)
+	}
+
+	all := gov.WaitingCalls()
+	if len(all) == 0 {
+		return showf(cmd, all, "no call waits for an approval\n")
+	}
+
+	masked := make([]*govern.ApprovalRequest, len(all))
+	for i, w := range all {
+		masked[i] = w.Masked()
+	}
+
+	return show(cmd, masked, func(w io.Writer) {
+		t := table{main: 3, optional: []string{"FOLDER", "RULE", "AGENT", "AGE"}}
+		t.add("ID", "AGENT", "FOLDER", "COMMAND", "RULE", "AGE", "STATE")
+		for _, request := range all {
+			// All agents here have the same prefix, the machine's name.
+			_, agent, _ := strings.Cut(request.AgentID, ".")
+			t.add(request.ID, agent, shortFolder(request.Folder), request.Command(), request.Rule, ageOf(request),
+				stateOf(gov, request))
+		}
+		t.fit(terminalWidth(cmd.OutOrStdout()))
+		fmt.Fprint(w, t.text())
+	})
+}
+
+func listStandingApprovals(cmd *cobra.Command, gov *govern.Governor) error {
+	all, err := gov.StandingApprovals(cmd.Context())
 	if err != nil {
 		return err
 	}
@@ -80,25 +84,26 @@ func listStandingApprovals(cmd *cobra.Command, h *govern.Governor) error {
 		fmt.Fprintln(w, "ID\tRULE\tPROJECT\tAGENT\tENTRY")
 		for _, s := range all {
 			fmt.Fprintf(w, "%.*s\t%s\t%s\t%s\t%d\n",
-				govern.StandingIDDigits, s.ID, s.Rule, cmp.Or(visible(format.Tilde(s.Project)), "(changed or unknown)"), s.AgentID, s.Granted)
+				govern.StandingIDDigits, s.ID, s.Rule, cmp.Or(visible(format.Tilde(s.Project)), "(changed or unknown)"),
+				s.AgentID, s.Granted)
 		}
 		fmt.Fprintln(w, "`bizra approve --end ID` ends one.")
 	})
 }
 
-func stateOf(h *govern.Governor, w *govern.ApprovalRequest) string {
+func stateOf(gov *govern.Governor, request *govern.ApprovalRequest) string {
 	switch {
-	case h.Check(w) != nil:
+	case gov.Check(request) != nil:
 		return "CHANGED, do not approve"
-	case w.Approved() && w.Ending:
+	case request.Approved() && request.Ending:
 		return "ended here, not yet in the region"
-	case w.Approved() && w.Once:
+	case request.Approved() && request.Once:
 		return "approved once"
-	case w.Approved() && time.Until(w.Until) > 12*time.Hour:
-		return "approved until " + w.Until.Local().Format("Jan 2 15:04")
-	case w.Approved():
-		return "approved until " + w.Until.Local().Format("15:04")
-	case !w.Until.IsZero():
+	case request.Approved() && time.Until(request.Until) > 12*time.Hour:
+		return "approved until " + request.Until.Local().Format("Jan 2 15:04")
+	case request.Approved():
+		return "approved until " + request.Until.Local().Format("15:04")
+	case !request.Until.IsZero():
 		return "approval expired"
 	}
 	return "waiting"
@@ -126,7 +131,7 @@ type approveOptions struct {
 
 func newApproveCommand() *cobra.Command {
 	opts := &approveOptions{}
-	c := &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "approve ID|RULE",
 		Short: "Let an agent make a call that waits for you",
 		Args:  takes("an id from `bizra approvals`"),
@@ -147,77 +152,93 @@ that the SSH agent asks you each time.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			err := withHome(opts.run)(cmd, args)
 			if isHex(args[0]) && (errors.Is(err, userdir.ErrNotSetUp) || errors.Is(err, govern.ErrNotWaiting)) {
-				return fmt.Errorf("%w\nIf that is the digest of a federation document, use `bizra federation approve %s`", err, args[0])
+				return fmt.Errorf(
+					"%w\nIf that is the digest of a federation document, use `bizra federation approve %s`",
+					err, args[0])
 			}
 			return err
 		},
 	}
-	c.Flags().DurationVar(&opts.validFor, "for", 0, "approve every repetition of the call for this long")
-	restrict(c, "for", &opts.validFor, fmt.Sprintf("it must be above 0 and at most %v", approveForMax), between(0, approveForMax))
-	c.Flags().BoolVar(&opts.deny, "deny", false, "deny the call, or end its approval")
-	c.Flags().BoolVar(&opts.always, "always", false, "approve every call in this project that only this rule asks about")
-	c.Flags().BoolVar(&opts.end, "end", false, "end a standing approval")
-	c.MarkFlagsMutuallyExclusive("for", "always", "end")
-	c.MarkFlagsMutuallyExclusive("deny", "always", "end")
-	c.Flags().StringVar(&opts.key, "key", "", "the approver's key file (default: "+govern.FileApprover+" in ~/.bizra)")
-	return c
+	cmd.Flags().DurationVar(&opts.validFor, "for", 0, "approve every repetition of the call for this long")
+	restrict(cmd, "for", &opts.validFor, fmt.Sprintf("it must be above 0 and at most %v", approveForMax),
+		between(0, approveForMax))
+	cmd.Flags().BoolVar(&opts.deny, "deny", false, "deny the call, or end its approval")
+	cmd.Flags().BoolVar(&opts.always, "always", false,
+		"approve every call in this project that only this rule asks about")
+	cmd.Flags().BoolVar(&opts.end, "end", false, "end a standing approval")
+	cmd.MarkFlagsMutuallyExclusive("for", "always", "end")
+	cmd.MarkFlagsMutuallyExclusive("deny", "always", "end")
+	cmd.Flags().StringVar(&opts.key, "key", "",
+		"the approver's key file (default: "+govern.FileApprover+" in ~/.bizra)")
+	return cmd
 }
 
-func (opts *approveOptions) run(cmd *cobra.Command, h *govern.Governor, args []string) error {
+func (opts *approveOptions) run(cmd *cobra.Command, gov *govern.Governor, args []string) error {
 	if opts.end {
-		if err := h.EndStanding(cmd.Context(), args[0]); err != nil {
+		if err := gov.EndStanding(cmd.Context(), args[0]); err != nil {
 			return err
 		}
 		return showf(cmd, map[string]string{"ended": args[0]}, "ended: the rule asks again\n")
 	}
 
-	w, err := localapi.WaitingCall(h, args[0])
-	var s *govern.Standing
-	if always := opts.always; always && err == nil {
-		s, err = h.NewStanding(w.Rule, w.RealProject, w.ToolVersion)
-	} else if always {
-		s, err = h.NewStanding(args[0], govern.WorkingProject(), "")
+	request, err := localapi.WaitingCall(gov, args[0])
+	var standing *govern.Standing
+	if opts.always {
+		// The argument is the id of a waiting call, or else the name of a rule. In the second case, request stays nil.
+		if err == nil {
+			standing, err = gov.NewStanding(request.Rule, request.RealProject, request.ToolVersion)
+		} else {
+			standing, err = gov.NewStanding(args[0], govern.WorkingProject(), "")
+		}
 	}
-
 	if err != nil {
 		return err
 	}
 	if opts.deny {
-		if err := h.Refuse(cmd.Context(), w); err != nil {
+		if err := gov.Refuse(cmd.Context(), request); err != nil {
 			return err
 		}
-		return showf(cmd, w, "stopped: %s in %s\n", visible(w.Command()), visible(format.Tilde(w.Folder)))
+		return showf(cmd, request, "stopped: %s in %s\n",
+			visible(request.Command()), visible(format.Tilde(request.Folder)))
 	}
 
-	limit := opts.validFor
-	err = localapi.Approve(cmd.Context(), h, w, s, limit, userAgent(), func() (pci.Signer, error) {
-		if w != nil {
-			if err := describeWaiting(cmd.ErrOrStderr(), w); err != nil {
-				return nil, err
-			}
+	openApprover := func() (pci.Signer, error) {
+		if err := describeApproval(cmd.ErrOrStderr(), request, standing); err != nil {
+			return nil, err
 		}
-
-		if s != nil {
-			fmt.Fprintf(cmd.ErrOrStderr(), "project  %s\nalways   EVERY call there runs without a question by the rule %s: %s\n", visible(format.Tilde(s.Project)), s.Rule, visible(s.Message))
-		}
-		if s != nil && s.ToolVersion != "" {
-			fmt.Fprintf(cmd.ErrOrStderr(), "only     for the tool %s, until its declaration or definition changes\n",
-				visible(w.Tool))
-		}
-
-		path := cmp.Or(opts.key, h.ApproverPath())
+		path := cmp.Or(opts.key, gov.ApproverPath())
 		return localapi.OpenApprover(path, passphraseOf(path))
-	})
+	}
+	err = localapi.Approve(cmd.Context(), gov, request, standing, opts.validFor, userAgent(), openApprover)
 	if err != nil {
 		return err
 	}
-	if s != nil {
-		return showf(cmd, s, "approved always: %s in %s\n`bizra approve --end %.*s` ends that.\n",
-			s.Rule, visible(format.Tilde(s.Project)), govern.StandingIDDigits, s.ID)
+	if standing != nil {
+		return showf(cmd, standing, "approved always: %s in %s\n`bizra approve --end %.*s` ends that.\n",
+			standing.Rule, visible(format.Tilde(standing.Project)), govern.StandingIDDigits, standing.ID)
 	}
 
-	return showf(cmd, w, "%s: %s in %s\nThe agent can repeat the call now.\n",
-		stateOf(h, w), visible(w.Command()), visible(format.Tilde(w.Folder)))
+	return showf(cmd, request, "%s: %s in %s\nThe agent can repeat the call now.\n",
+		stateOf(gov, request), visible(request.Command()), visible(format.Tilde(request.Folder)))
+}
+
+// describeApproval shows what a person is about to sign. Either the request or the standing approval may be nil.
+func describeApproval(out io.Writer, request *govern.ApprovalRequest, standing *govern.Standing) error {
+	if request != nil {
+		if err := describeWaiting(out, request); err != nil {
+			return err
+		}
+	}
+
+	if standing != nil {
+		fmt.Fprintf(out, "project  %s\nalways   EVERY call there runs without a question by the rule %s: %s\n",
+			visible(format.Tilde(standing.Project)), standing.Rule, visible(standing.Message))
+	}
+	if standing != nil && standing.ToolVersion != "" {
+		fmt.Fprintf(out, "only     for the tool %s, until its declaration or definition changes\n",
+			visible(request.Tool))
+	}
+	return nil
 }
 
 const (
@@ -232,42 +253,44 @@ var blankLines = regexp.MustCompile(`\n(\s*\n){2,}`)
 // describeWaiting shows a call to the person who approves it. It shows the whole input, because the end of a command
 // matters as much as its beginning. An agent's text can neither imitate nor hide the important parts: the first column
 // has only labels of this program, and the effects and the rule come last.
-func describeWaiting(out io.Writer, c *govern.ApprovalRequest) error {
+func describeWaiting(out io.Writer, request *govern.ApprovalRequest) error {
 	width := max(cmp.Or(terminalWidth(out), widthUnknown)-labelWidth, narrowest)
-	var b strings.Builder
+	var page strings.Builder
 	lines := 0
 	row := func(label, text string) {
 		for _, line := range wrapped(visible(text), width) {
-			fmt.Fprintf(&b, "%-*s%s\n", labelWidth, label, line)
+			fmt.Fprintf(&page, "%-*s%s\n", labelWidth, label, line)
 			label = ""
 			lines++
 		}
 	}
 
-	row("agent", c.AgentID+" in "+format.Tilde(c.Folder))
-	row("tool", c.Tool)
+	row("agent", request.AgentID+" in "+format.Tilde(request.Folder))
+	row("tool", request.Tool)
 	lines = 0
-	for _, m := range c.Arguments() {
-		text := localapi.ArgumentText(m.Value)
+	for _, argument := range request.Arguments() {
+		text := localapi.ArgumentText(argument.Value)
 		text = blankLines.ReplaceAllStringFunc(text, func(blank string) string {
 			return fmt.Sprintf("\n(%d empty lines)\n", strings.Count(blank, "\n")-1)
 		})
 		label := "input"
-		for line := range strings.SplitSeq(m.Name+": "+text, "\n") {
+		for line := range strings.SplitSeq(argument.Name+": "+text, "\n") {
 			row(label, line)
 			label = ""
 		}
 	}
 
 	if lines > screenful {
-		row("length", fmt.Sprintf("The input has %d lines. Scroll up and read all of them: your approval is for the whole call.", lines))
+		row("length",
+			fmt.Sprintf("The input has %d lines. Scroll up and read all of them: your approval is for the whole call.",
+				lines))
 	}
 
-	for _, e := range c.Effects {
+	for _, e := range request.Effects {
 		row("effect", describe.To(e))
 	}
 
-	row("rule", c.Rule+": "+c.Message)
-	_, err := io.WriteString(out, b.String())
+	row("rule", request.Rule+": "+request.Message)
+	_, err := io.WriteString(out, page.String())
 	return err
 }

@@ -26,19 +26,19 @@ func (in input) Fd() uintptr { return in.file.Fd() }
 
 func (in input) Read(p []byte) (int, error) {
 	type result struct {
-		text []byte
+		data []byte
 		err  error
 	}
 	read := make(chan result, 1)
 	go func() { // ends with the process, if the read does not
-		text := make([]byte, len(p)) // p belongs to the caller after an interruption
-		n, err := in.file.Read(text)
-		read <- result{text[:n], err}
+		data := make([]byte, len(p)) // p belongs to the caller after an interruption
+		n, err := in.file.Read(data)
+		read <- result{data[:n], err}
 	}()
 
 	select {
 	case r := <-read:
-		return copy(p, r.text), r.err
+		return copy(p, r.data), r.err
 	case <-in.ctx.Done():
 		return 0, context.Cause(in.ctx)
 	}
@@ -62,7 +62,10 @@ func confirm(cmd *cobra.Command, question string, otherwise bool) (bool, error) 
 	}
 
 	answer = strings.ToLower(strings.TrimSpace(answer))
-	return answer == "y" || answer == "yes" || answer == "" && otherwise, nil
+	if answer == "" {
+		return otherwise, nil
+	}
+	return answer == "y" || answer == "yes", nil
 }
 
 // agree asks the user to confirm something, unless yes is set. Without a terminal, it returns unattended.
@@ -121,7 +124,8 @@ func askPassphrase(text string) ([]byte, error) {
 
 	passphrase, err := term.NewTerminal(tty, "").ReadPassword(text)
 	rerr := term.Restore(int(tty.Fd()), before)
-	if errors.Is(err, io.EOF) && rerr == nil { // the user pressed Ctrl-C, which sends no signal while echo is off
+	// EOF means that the user pressed Ctrl-C, which sends no signal while echo is off.
+	if errors.Is(err, io.EOF) && rerr == nil {
 		fmt.Fprintln(tty)
 		return nil, errInterrupted
 	}

@@ -30,7 +30,7 @@ type auditOptions struct {
 
 func newAuditCommand() *cobra.Command {
 	opts := &auditOptions{}
-	c := &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "audit [--node URL | --backup DIR]",
 		Short: "Check a region's whole ledger from outside: execute every entry again",
 		Args:  takes(),
@@ -50,12 +50,13 @@ Exit codes: 0 the ledger is valid, 3 it is not, 1 it could not be checked.`,
   bizra audit --node http://10.0.0.7:8420 --federation federation.json --token "$(bizra token --key reader.key --origin demo/eu)" --json`,
 		RunE: opts.run,
 	}
-	opts.addNodeFlag(c)
-	addBackupFlag(c, &opts.backup)
-	c.Flags().StringVar(&opts.federation, "federation", "", "federation document that you trust (file)")
-	c.Flags().StringVar(&opts.dir, "dir", "", "folder for the progress of the audit; the next audit continues there")
-	opts.addTokenFlag(c)
-	return c
+
+	opts.addNodeFlag(cmd)
+	addBackupFlag(cmd, &opts.backup)
+	cmd.Flags().StringVar(&opts.federation, "federation", "", "federation document that you trust (file)")
+	cmd.Flags().StringVar(&opts.dir, "dir", "", "folder for the progress of the audit; the next audit continues there")
+	opts.addTokenFlag(cmd)
+	return cmd
 }
 
 // auditReport is the output of `bizra audit --json`.
@@ -80,8 +81,9 @@ func (opts *auditOptions) run(cmd *cobra.Command, _ []string) (err error) {
 	if cfg.Document, err = trustedDocument(opts.federation); err != nil {
 		return err
 	}
-	if dir := opts.backup; dir != "" {
-		cfg.Source = backup.Dir(dir)
+
+	if opts.backup != "" {
+		cfg.Source = backup.Dir(opts.backup)
 	} else {
 		source, err := opts.dialAudited(cmd)
 		if err != nil {
@@ -91,7 +93,7 @@ func (opts *auditOptions) run(cmd *cobra.Command, _ []string) (err error) {
 		cfg.Source = source
 	}
 
-	bar := newProgress(cmd, "auditing", -1, false)
+	bar := newProgress(cmd, "auditing", sizeUnknown, false)
 	cfg.Progress = bar.of
 	report, contents, err := offline.Audit(cmd.Context(), opts.dir, cfg)
 	bar.done()
@@ -140,7 +142,7 @@ func showAudit(
 		return err
 	}
 
-	r := auditReport{
+	report := auditReport{
 		Valid:        err == nil,
 		Federation:   found.Federation,
 		Region:       found.Region,
@@ -148,23 +150,27 @@ func showAudit(
 		Resumed:      found.Resumed,
 		Certificates: found.Certificates,
 		Trusted:      own != nil,
+		Backup:       contents,
 	}
-
-	r.Backup = contents
 	if err != nil {
-		r.Found = err.Error()
+		report.Found = err.Error()
 	}
 	if d := found.Document; d != nil {
-		r.Document, r.DocumentDigest = d.Version, fmt.Sprintf("%x", d.Digest())
+		report.Document = d.Version
+		report.DocumentDigest = fmt.Sprintf("%x", d.Digest())
 	}
 	if c := found.Certified; c != nil {
-		r.Certified = certifiedOf(&c.Checkpoint, c.Cosigners)
+		report.Certified = certifiedOf(&c.Checkpoint, c.Cosigners)
 	}
-	return errors.Join(show(cmd, r, r.writeTo), err)
+
+	showErr := show(cmd, report, report.writeTo)
+	return errors.Join(showErr, err)
 }
 
 func (r auditReport) writeTo(w io.Writer) {
-	fmt.Fprintf(w, "region %s of %s: %d entries executed again, %d of them by earlier audits; %d certificates checked\n", r.Region, r.Federation, r.Entries, r.Resumed, r.Certificates)
+	fmt.Fprintf(w,
+		"region %s of %s: %d entries executed again, %d of them by earlier audits; %d certificates checked\n",
+		r.Region, r.Federation, r.Entries, r.Resumed, r.Certificates)
 	if c := r.Certified; c != nil {
 		fmt.Fprintf(w, "certified: %d entries, root %s, state %s, cosigned by %v\n",
 			c.Size, c.Root, c.State, c.Cosigners)

@@ -35,8 +35,10 @@ type backupOptions struct {
 
 func newBackupCommand() *cobra.Command {
 	opts := &backupOptions{}
-	c := &cobra.Command{
-		Use: "backup --out DIR", Short: "Copy a region's ledger into a directory", Args: takes(),
+	cmd := &cobra.Command{
+		Use:   "backup --out DIR",
+		Short: "Copy a region's ledger into a directory",
+		Args:  takes(),
 		Long: `backup copies the ledger of a running region into a directory, with its certificates, federation documents and the
 texts beside proofs. It checks everything against the newest certificate before it writes it. Run it again to copy what
 is new, and to erase texts that were erased in the region. You can interrupt it at any moment.
@@ -52,18 +54,22 @@ With --every, the command ends if the node refuses its token, or after another f
   bizra backup --out /backup/eu --reader-key reader.key --every 10m`,
 		RunE: opts.run,
 	}
-	opts.addReadFlags(c)
-	opts.addTokenFlag(c)
-	c.Flags().StringVar(&opts.readerKey, "reader-key", "", "reader key (file); the command creates its tokens with it, so you do not need --token")
-	neededFlag(c, &opts.out, "out", "directory of the backup; for the first one, it must be empty or missing", "name the directory of the backup")
-	c.Flags().StringVar(&opts.federation, "federation", "", "federation document that you trust (file); without it, the first backup trusts the node")
-	c.Flags().DurationVar(&opts.every, "every", 0, "run again after each interval, until the command is stopped")
-	restrict(c, "every", &opts.every,
+
+	opts.addReadFlags(cmd)
+	opts.addTokenFlag(cmd)
+	cmd.Flags().StringVar(&opts.readerKey, "reader-key", "",
+		"reader key (file); the command creates its tokens with it, so you do not need --token")
+	neededFlag(cmd, &opts.out, "out", "directory of the backup; for the first one, it must be empty or missing",
+		"name the directory of the backup")
+	cmd.Flags().StringVar(&opts.federation, "federation", "",
+		"federation document that you trust (file); without it, the first backup trusts the node")
+	cmd.Flags().DurationVar(&opts.every, "every", 0, "run again after each interval, until the command is stopped")
+	restrict(cmd, "every", &opts.every,
 		fmt.Sprintf("it must be at least %v", backupIntervalMin), func(d time.Duration) bool {
 			return d == 0 || d >= backupIntervalMin
 		})
-	c.Flags().BoolVar(&opts.all, "all", false, "check all existing files, and replace damaged and missing ones")
-	return c
+	cmd.Flags().BoolVar(&opts.all, "all", false, "check all existing files, and replace damaged and missing ones")
+	return cmd
 }
 
 func (opts *backupOptions) run(cmd *cobra.Command, _ []string) (err error) {
@@ -84,25 +90,25 @@ func (opts *backupOptions) run(cmd *cobra.Command, _ []string) (err error) {
 		return err
 	}
 
-	every := opts.every
-	if every == 0 {
+	if opts.every == 0 {
 		return backupOnce(cmd, job)
 	}
 
-	return backup.Repeat(cmd.Context(), every, func() error { return backupOnce(cmd, job) },
-		func(err error) { note(cmd, "this backup failed; the next one starts in %v: %v", every, err) })
+	once := func() error { return backupOnce(cmd, job) }
+	onFailure := func(err error) { note(cmd, "this backup failed; the next one starts in %v: %v", opts.every, err) }
+	return backup.Repeat(cmd.Context(), opts.every, once, onFailure)
 }
 
 // addBackupFlag adds --backup, for commands that read a ledger from a node or from a backup.
-func addBackupFlag(c *cobra.Command, backup *string) {
-	c.Flags().StringVar(backup, "backup", "", "directory of a backup to read instead of a node")
-	restrict(c, "backup", backup, "it must be the directory of a backup, without --node",
-		func(dir string) bool { return exists(dir) && !isGiven(c, "node") })
+func addBackupFlag(cmd *cobra.Command, backup *string) {
+	cmd.Flags().StringVar(backup, "backup", "", "directory of a backup to read instead of a node")
+	restrict(cmd, "backup", backup, "it must be the directory of a backup, without --node",
+		func(dir string) bool { return exists(dir) && !isGiven(cmd, "node") })
 }
 
 // backupOnce updates the backup and prints the result.
 func backupOnce(cmd *cobra.Command, job *backup.Job) error {
-	bar := newProgress(cmd, "copying", -1, false)
+	bar := newProgress(cmd, "copying", sizeUnknown, false)
 	job.Progress = bar.of
 	r, err := job.Run(cmd.Context())
 	bar.done()
@@ -110,11 +116,14 @@ func backupOnce(cmd *cobra.Command, job *backup.Job) error {
 		return err
 	}
 
-	return cmp.Or(show(cmd, r, func(w io.Writer) {
+	err = show(cmd, r, func(w io.Writer) {
+		lastTime := time.UnixMilli(r.LogTime).UTC().Format(time.RFC3339)
 		fmt.Fprintf(w, "region %s of %s: %d entries, %d of them new, until %s\n",
-			r.Region, r.Federation, r.Entries, r.New, describe.LogTime(time.UnixMilli(r.LogTime).UTC().Format(time.RFC3339)))
+			r.Region, r.Federation, r.Entries, r.New, describe.LogTime(lastTime))
 		if r.Missing > 0 {
-			fmt.Fprintf(w, "not in the backup: the last %d entries, which no certificate covers yet. `bizra status` says why\n", r.Missing)
+			fmt.Fprintf(w,
+				"not in the backup: the last %d entries, which no certificate covers yet. `bizra status` says why\n",
+				r.Missing)
 		}
 		if r.Leaderless {
 			fmt.Fprintln(w, "not in the backup: entries that only other nodes have, because this one reaches no leader")
@@ -122,7 +131,8 @@ func backupOnce(cmd *cobra.Command, job *backup.Job) error {
 		if r.Textless {
 			fmt.Fprintln(w, "not in the backup: the texts of proofs, which only voters have. Name a voter with --node")
 		}
-	}), r.Err())
+	})
+	return cmp.Or(err, r.Err())
 }
 
 type restoreOptions struct {
@@ -133,8 +143,10 @@ type restoreOptions struct {
 
 func newRestoreCommand() *cobra.Command {
 	opts := &restoreOptions{}
-	c := &cobra.Command{
-		Use: "restore DIR --home HOME", Short: "Make a node from a backup", Args: takes("the directory of a backup"),
+	cmd := &cobra.Command{
+		Use:   "restore DIR --home HOME",
+		Short: "Make a node from a backup",
+		Args:  takes("the directory of a backup"),
 		Long: `restore creates the home of a new member from a backup. It executes every entry again, as an audit does.
 
 If the region still runs, start the node: it gets what the backup lacks. If all voters of the region are lost, the
@@ -146,10 +158,13 @@ HOME must be empty or missing, or be the home of a member that has never run ("b
 		Example: `  bizra restore /backup/eu --home eu-4 --operator-key operators/eu.key`,
 		RunE:    opts.run,
 	}
-	neededFlag(c, &opts.home, "home", "home to create for the node", "name the home to create")
-	c.Flags().StringVar(&opts.operatorKey, "operator-key", "", "key file of an operator of the region, who invites the new node")
-	c.Flags().StringVar(&opts.federation, "federation", "", "federation document that you trust (file); without it, that of the home, or else that of the backup")
-	return c
+
+	neededFlag(cmd, &opts.home, "home", "home to create for the node", "name the home to create")
+	cmd.Flags().StringVar(&opts.operatorKey, "operator-key", "",
+		"key file of an operator of the region, who invites the new node")
+	cmd.Flags().StringVar(&opts.federation, "federation", "",
+		"federation document that you trust (file); without it, that of the home, or else that of the backup")
+	return cmd
 }
 
 // restored is the output of `bizra restore --json`.
@@ -163,30 +178,36 @@ type restored struct {
 }
 
 func (opts *restoreOptions) run(cmd *cobra.Command, args []string) error {
-	home := opts.home
 	from := backup.Dir(args[0])
-	var trusted []*federation.Document
-	if d, err := trustedDocument(opts.federation); err != nil {
+
+	doc, err := trustedDocument(opts.federation)
+	if err != nil {
 		return err
-	} else if d != nil {
-		trusted = append(trusted, d)
 	}
-	if bootstrap.IsUnused(home) {
-		if err := opts.makeHomeFor(cmd, from, home); err != nil {
+	var trusted []*federation.Document
+	if doc != nil {
+		trusted = append(trusted, doc)
+	}
+
+	if bootstrap.IsUnused(opts.home) {
+		if err := opts.makeHomeFor(cmd, from, opts.home); err != nil {
 			return err
 		}
 	}
-	bar := newProgress(cmd, "restoring", -1, false)
-	report, err := offline.RestoreOrSalvage(cmd.Context(), home, from, bar.of, func(err error) {
+
+	onDamage := func(err error) {
 		note(cmd, "%v\nTrying again with only the entries, the documents and the newest certificate.", err)
-	}, trusted...)
+	}
+	bar := newProgress(cmd, "restoring", sizeUnknown, false)
+	report, err := offline.RestoreOrSalvage(cmd.Context(), opts.home, from, bar.of, onDamage, trusted...)
 	bar.done()
 	if err != nil {
 		return err
 	}
 	noteContents(cmd, from)
+
 	r := restored{
-		Home:       home,
+		Home:       opts.home,
 		Federation: report.Federation,
 		Region:     report.Region,
 		Entries:    report.Entries,
@@ -198,7 +219,9 @@ What the region recorded after that is not in the backup.
 
 If the region still runs:   bizra node --home %s --join %s
 If all its voters are lost: bizra region recover --home %s --backup %s --operator-key %s
-`, r.Region, r.Federation, r.Entries, describe.LogTime(r.LogTime), format.Shell(home), voterAddress(report.Document, r.Region), format.Shell(home), format.Shell(args[0]),
+`,
+		r.Region, r.Federation, r.Entries, describe.LogTime(r.LogTime), format.Shell(opts.home),
+		voterAddress(report.Document, r.Region), format.Shell(opts.home), format.Shell(args[0]),
 		format.Shell(cmp.Or(opts.operatorKey, "FILE")))
 }
 
@@ -226,20 +249,22 @@ func voterAddress(d *federation.Document, region string) string {
 
 // makeHomeFor invites a new member to the region of a backup, and creates its home.
 func (opts *restoreOptions) makeHomeFor(cmd *cobra.Command, from backup.Dir, home string) error {
-	operator, err := openKey("operator-key", opts.operatorKey, "name the key file of an operator of the region, who invites the new node")
+	operator, err := openKey("operator-key", opts.operatorKey,
+		"name the key file of an operator of the region, who invites the new node")
 	if err != nil {
 		return err
 	}
 
-	d, err := trustedDocument(opts.federation)
-	if d == nil && err == nil {
-		note(cmd, "without --federation, restore trusts the document in the backup, so it would not notice a forged backup")
-		d, err = from.Document(cmd.Context())
+	doc, err := trustedDocument(opts.federation)
+	if doc == nil && err == nil {
+		note(cmd,
+			"without --federation, restore trusts the document in the backup, so it would not notice a forged backup")
+		doc, err = from.Document(cmd.Context())
 	}
 	if err != nil {
 		return err
 	}
 
-	_, err = bootstrap.NewMember(d, operator, home, bootstrap.FolderName(home), enroll.MembershipDefault)
+	_, err = bootstrap.NewMember(doc, operator, home, bootstrap.FolderName(home), enroll.MembershipDefault)
 	return err
 }

@@ -44,7 +44,7 @@ type bundleOptions struct {
 
 func newBundleCommand() *cobra.Command {
 	opts := &bundleOptions{}
-	c := &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "bundle DIGEST|--call N|--session ID",
 		Short: "Save a proof, or the state of a session, to check it offline",
 		Long: `bundle saves everything that is needed to check a proof offline: its entry in the ledger, the path from the entry to the root of
@@ -68,83 +68,102 @@ document. With --session, it proves the session's last entry. It also proves the
   bizra bundle --call 1 --wait --out call.json
   bizra bundle --session build-17 > session.json
   bizra verify bundle.json --federation federation.json`,
-		Args: func(cmd *cobra.Command, args []string) error {
-			switch session, call := isGiven(cmd, "session"), isGiven(cmd, "call"); {
-			case len(args) > 1, len(args) == 1 && (session || call), session && call:
-				return usagef("%s takes one digest, or --session, or --call", cmd.CommandPath())
-			case len(args) == 0 && !session && !call:
-				return usagef("%s: name a proof by its digest, or a session with --session, or a call with --call",
-					cmd.CommandPath())
-			}
-			return nil
-		},
-		RunE: func(cmd *cobra.Command, args []string) error {
-			text, err := opts.getBundle(cmd, args)
-			if err != nil {
-				return err
-			}
-
-			b, err := certificate.ParseBundle(text)
-			if err != nil {
-				return fmt.Errorf("the node sent an invalid bundle: %w", err)
-			}
-			if opts.texts {
-				if text, err = opts.withTexts(cmd, b); err != nil {
-					return err
-				}
-			}
-
-			path := opts.out
-			text = append(bytes.TrimSpace(text), '\n')
-			if path == "" || path == "-" {
-				_, err := cmd.OutOrStdout().Write(text)
-				return err
-			}
-			if err := os.WriteFile(path, text, 0o600); err != nil {
-				return fmt.Errorf("write the bundle: %w", err)
-			}
-
-			commands, warning := opts.checkCommands(cmd, path)
-			if len(b.Anchors) > 0 {
-				levels, err := b.Chain().Path()
-				if err != nil {
-					return fmt.Errorf("read the anchors of the bundle: %w", err)
-				}
-				ledger := format.Shell(levels.String())
-				commands = []string{"bizra verify " + format.Shell(path) + " --federation ROOT.json --ledger " + ledger}
-				warning = "ROOT.json is the federation document of the tree's root. Check that you expect this ledger."
-			}
-
-			note(cmd, "%s", strings.TrimSpace("wrote "+path+": check it with `"+strings.Join(commands, " && ")+"`\n"+warning))
-			return nil
-		},
+		Args: opts.checkArgs,
+		RunE: opts.run,
 	}
-	opts.addReadFlags(c)
-	c.Flags().StringVar(&opts.session, "session", "", "save the state of this session instead of a proof")
-	c.Flags().StringVar(&opts.call, "call", "", "save the proof of this call of \"bizra log\"")
-	addBackupFlag(c, &opts.backup)
-	c.Flags().StringVar(&opts.out, "out", "", "file to write (default: standard output)")
-	c.Flags().BoolVar(&opts.texts, "texts", false, "add the texts of the proof")
-	c.Flags().StringVar(&opts.key, "key", "", "key file of the agent that signed the entry (default: the keys of this machine's agents)")
-	opts.addTokenFlag(c)
-	c.Flags().BoolVar(&opts.wait, "wait", false, "wait until a certificate covers the entry")
-	c.Flags().BoolVar(&opts.root, "root", false, "wait until the entry has reached the root of the tree, and add the anchors")
-	addWaitTimeout(c, &opts.timeout)
-	return c
+
+	opts.addReadFlags(cmd)
+	cmd.Flags().StringVar(&opts.session, "session", "", "save the state of this session instead of a proof")
+	cmd.Flags().StringVar(&opts.call, "call", "", "save the proof of this call of \"bizra log\"")
+	addBackupFlag(cmd, &opts.backup)
+	cmd.Flags().StringVar(&opts.out, "out", "", "file to write (default: standard output)")
+	cmd.Flags().BoolVar(&opts.texts, "texts", false, "add the texts of the proof")
+	cmd.Flags().StringVar(&opts.key, "key", "",
+		"key file of the agent that signed the entry (default: the keys of this machine's agents)")
+	opts.addTokenFlag(cmd)
+	cmd.Flags().BoolVar(&opts.wait, "wait", false, "wait until a certificate covers the entry")
+	cmd.Flags().BoolVar(&opts.root, "root", false,
+		"wait until the entry has reached the root of the tree, and add the anchors")
+	addWaitTimeout(cmd, &opts.timeout)
+	return cmd
+}
+
+func (opts *bundleOptions) checkArgs(cmd *cobra.Command, args []string) error {
+	subjects := len(args)
+	if isGiven(cmd, "session") {
+		subjects++
+	}
+	if isGiven(cmd, "call") {
+		subjects++
+	}
+
+	switch {
+	case subjects > 1:
+		return usagef("%s takes one digest, or --session, or --call", cmd.CommandPath())
+	case subjects == 0:
+		return usagef("%s: name a proof by its digest, or a session with --session, or a call with --call",
+			cmd.CommandPath())
+	}
+	return nil
+}
+
+func (opts *bundleOptions) run(cmd *cobra.Command, args []string) error {
+	data, err := opts.getBundle(cmd, args)
+	if err != nil {
+		return err
+	}
+
+	bundle, err := certificate.ParseBundle(data)
+	if err != nil {
+		return fmt.Errorf("the node sent an invalid bundle: %w", err)
+	}
+	if opts.texts {
+		if data, err = opts.withTexts(cmd, bundle); err != nil {
+			return err
+		}
+	}
+
+	data = append(bytes.TrimSpace(data), '\n')
+	if opts.out == "" || opts.out == "-" {
+		_, err := cmd.OutOrStdout().Write(data)
+		return err
+	}
+	if err := os.WriteFile(opts.out, data, 0o600); err != nil {
+		return fmt.Errorf("write the bundle: %w", err)
+	}
+
+	return opts.adviseCheck(cmd, bundle, opts.out)
+}
+
+// adviseCheck tells the user how to verify the bundle that was saved at path.
+func (opts *bundleOptions) adviseCheck(cmd *cobra.Command, b *certificate.Bundle, path string) error {
+	commands, warning := opts.checkCommands(cmd, path)
+	if len(b.Anchors) > 0 {
+		levels, err := b.Chain().Path()
+		if err != nil {
+			return fmt.Errorf("read the anchors of the bundle: %w", err)
+		}
+		ledger := format.Shell(levels.String())
+		commands = []string{"bizra verify " + format.Shell(path) + " --federation ROOT.json --ledger " + ledger}
+		warning = "ROOT.json is the federation document of the tree's root. Check that you expect this ledger."
+	}
+
+	advice := "wrote " + path + ": check it with `" + strings.Join(commands, " && ") + "`\n" + warning
+	note(cmd, "%s", strings.TrimSpace(advice))
+	return nil
 }
 
 // checkCommands returns the commands that check a saved bundle against the federation document of its source.
 func (opts *bundleOptions) checkCommands(cmd *cobra.Command, path string) (commands []string, warning string) {
 	var doc *federation.Document // stays nil after an error, which only makes the advice less precise
-	if from := opts.backup; from != "" {
-		doc, _ = backup.Dir(from).Document(cmd.Context())
+	if opts.backup != "" {
+		doc, _ = backup.Dir(opts.backup).Document(cmd.Context())
 		if doc != nil && findDocument(doc) == "" {
-			return []string{
-				"bizra verify " + format.Shell(path) + " --federation " + format.Path(backup.Dir(from).DocumentPath(doc)),
-			}, sameSource
+			document := format.Path(backup.Dir(opts.backup).DocumentPath(doc))
+			return []string{"bizra verify " + format.Shell(path) + " --federation " + document}, sameSource
 		}
-	} else if c, err := opts.dial(cmd, -1); err == nil {
-		doc, _, _ = operate.InForce(cmd.Context(), c)
+	} else if region, err := opts.dial(cmd, noRetries); err == nil {
+		doc, _, _ = operate.InForce(cmd.Context(), region)
 	}
 
 	return verifyCommands(path, doc, opts.nodeOption())
@@ -159,11 +178,11 @@ func (opts *bundleOptions) withTexts(cmd *cobra.Command, b *certificate.Bundle) 
 		return nil, errors.New("the entry in the bundle has no proof, and so no texts: leave out --texts")
 	}
 
-	c, err := opts.dial(cmd, readRetriesMax)
+	region, err := opts.dial(cmd, readRetriesMax)
 	if err != nil {
 		return nil, err
 	}
-	if b.Texts, err = c.Texts(cmd.Context(), fmt.Sprintf("%x", e.Envelope.Digest()), opts.token); err != nil {
+	if b.Texts, err = region.Texts(cmd.Context(), fmt.Sprintf("%x", e.Envelope.Digest()), opts.token); err != nil {
 		return nil, err
 	}
 	if len(b.Texts) == 0 {
@@ -172,9 +191,10 @@ func (opts *bundleOptions) withTexts(cmd *cobra.Command, b *certificate.Bundle) 
 	return b.Marshal()
 }
 
-func addWaitTimeout(c *cobra.Command, timeout *time.Duration) {
-	c.Flags().DurationVar(timeout, "timeout", waitDefault, "how long to wait; for the root, "+waitRootDefault.String()+" unless it is given")
-	restrict(c, "timeout", timeout, fmt.Sprintf("it must be above 0 and at most %v", waitMax), between(1, waitMax))
+func addWaitTimeout(cmd *cobra.Command, timeout *time.Duration) {
+	cmd.Flags().DurationVar(timeout, "timeout", waitDefault,
+		"how long to wait; for the root, "+waitRootDefault.String()+" unless it is given")
+	restrict(cmd, "timeout", timeout, fmt.Sprintf("it must be above 0 and at most %v", waitMax), between(1, waitMax))
 }
 
 // waitOptions say which finality a command waits for, and how long.
@@ -184,11 +204,14 @@ type waitOptions struct {
 }
 
 // addWaitFlags adds the flags for commands that submit proofs.
-func (opts *waitOptions) addWaitFlags(c *cobra.Command) {
-	c.Flags().StringVar(&opts.wait, "wait", client.FinalityCommitted, "what to wait for: committed (on a majority of the region's disks), attested (checked and signed by a quorum of the regions) or root (anchored up to the root of the tree)")
-	restrict(c, "wait", &opts.wait,
-		"it must be committed, attested or root", oneOf(client.FinalityCommitted, client.FinalityAttested, client.FinalityRoot))
-	addWaitTimeout(c, &opts.timeout)
+func (opts *waitOptions) addWaitFlags(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&opts.wait, "wait", client.FinalityCommitted,
+		"what to wait for: committed (on a majority of the region's disks), attested (checked and signed by a quorum "+
+			"of the regions) or root (anchored up to the root of the tree)")
+	restrict(cmd, "wait", &opts.wait,
+		"it must be committed, attested or root",
+		oneOf(client.FinalityCommitted, client.FinalityAttested, client.FinalityRoot))
+	addWaitTimeout(cmd, &opts.timeout)
 }
 
 // waiting says what a command waits for.
@@ -201,10 +224,9 @@ type waiting struct {
 
 // waiting returns what the command waits for. node is the option --node for suggested commands, or "".
 func (opts *waitOptions) waiting(cmd *cobra.Command, node string) *waiting {
-	finality := opts.wait
 	return &waiting{
-		finality: finality,
-		timeout:  waitTimeout(cmd, opts.timeout, finality == client.FinalityRoot),
+		finality: opts.wait,
+		timeout:  waitTimeout(cmd, opts.timeout, opts.wait == client.FinalityRoot),
 		node:     node,
 	}
 }
@@ -223,7 +245,7 @@ func (w *waiting) waits() bool {
 
 // await waits until the receipt has the wanted finality, and returns the new receipt. After the timeout, it returns the
 // last one.
-func (w *waiting) await(ctx context.Context, c *client.Client, r *client.Receipt) *client.Receipt {
+func (w *waiting) await(ctx context.Context, region *client.Client, r *client.Receipt) *client.Receipt {
 	if w.failed != nil || !w.waits() || r.Index == nil {
 		return r
 	}
@@ -231,14 +253,15 @@ func (w *waiting) await(ctx context.Context, c *client.Client, r *client.Receipt
 	limited, cancel := context.WithTimeoutCause(ctx, w.timeout, fmt.Errorf("it took longer than %v", w.timeout))
 	defer cancel()
 
-	later, err := c.Await(limited, r.Digest, w.finality)
+	later, err := region.Await(limited, r.Digest, w.finality)
+	timedOut := errors.Is(err, client.ErrNotYet) && ctx.Err() == nil
 	switch {
-	case errors.Is(err, client.ErrNotYet) && ctx.Err() == nil && w.finality == client.FinalityRoot:
+	case timedOut && w.finality == client.FinalityRoot:
 		w.failed = fmt.Errorf("not at the root within %v: %s; `bizra bundle %s%s --root` continues to wait",
-			w.timeout, whyNotAtRoot(ctx, c), r.Digest, w.node)
-	case errors.Is(err, client.ErrNotYet) && ctx.Err() == nil:
+			w.timeout, whyNotAtRoot(ctx, region), r.Digest, w.node)
+	case timedOut:
 		w.failed = fmt.Errorf("not attested within %v: %s; `bizra bundle %s%s --wait` continues to wait",
-			w.timeout, whyNotAttested(ctx, c), r.Digest, w.node)
+			w.timeout, whyNotAttested(ctx, region), r.Digest, w.node)
 	case err != nil:
 		w.failed = err
 	}
@@ -246,17 +269,19 @@ func (w *waiting) await(ctx context.Context, c *client.Client, r *client.Receipt
 	return cmp.Or(later, r)
 }
 
+// getBundle returns the bundle that the command line names, as its source sent it. With --wait or --root, it waits
+// until the bundle exists.
 func (opts *bundleOptions) getBundle(cmd *cobra.Command, args []string) ([]byte, error) {
-	if from := opts.backup; from != "" {
+	if opts.backup != "" {
 		if len(args) == 0 || isGiven(cmd, "texts") || isGiven(cmd, "wait") || isGiven(cmd, "root") {
-			return nil, usagef("--backup: a backup has only bundles of proofs: name a digest, and leave out --call, --session, --root, --texts and --wait")
+			return nil, usagef("--backup: a backup has only bundles of proofs: name a digest, and leave out --call, " +
+				"--session, --root, --texts and --wait")
 		}
-		return backup.Dir(from).Bundle(cmd.Context(), args[0])
+		return backup.Dir(opts.backup).Bundle(cmd.Context(), args[0])
 	}
 
-	root := opts.root
-	wait := root || opts.wait
-	ctx, cancel := patiently(cmd, waitTimeout(cmd, opts.timeout, root))
+	wait := opts.root || opts.wait
+	ctx, cancel := patiently(cmd, waitTimeout(cmd, opts.timeout, opts.root))
 	defer cancel()
 
 	advice := "check the digest and --node. Some refused proofs get no entry; their receipt has no index"
@@ -266,41 +291,47 @@ func (opts *bundleOptions) getBundle(cmd *cobra.Command, args []string) ([]byte,
 			return nil, err
 		}
 		args = []string{digest}
-		advice = "the call is in another ledger, such as this machine's own from before `bizra join`, which `bizra join --leave` opens again"
+		advice = "the call is in another ledger, such as this machine's own from before `bizra join`, " +
+			"which `bizra join --leave` opens again"
 	}
 
-	c, err := opts.dial(cmd, readRetriesMax)
+	region, err := opts.dial(cmd, readRetriesMax)
 	if err != nil {
 		return nil, err
 	}
 
-	ofSession := c.SessionBundle
-	ofProof := c.Bundle
-	if root {
-		ofSession = func(ctx context.Context, id string, _ bool) ([]byte, error) { return c.SessionRootBundle(ctx, id) }
-		ofProof = func(ctx context.Context, id string, _ bool) ([]byte, error) { return c.RootBundle(ctx, id) }
+	ofSession := region.SessionBundle
+	ofProof := region.Bundle
+	if opts.root {
+		ofSession = func(ctx context.Context, id string, _ bool) ([]byte, error) {
+			return region.SessionRootBundle(ctx, id)
+		}
+		ofProof = func(ctx context.Context, id string, _ bool) ([]byte, error) { return region.RootBundle(ctx, id) }
 	}
 
-	var text []byte
-	if session := opts.session; len(args) == 0 {
-		text, err = ofSession(ctx, session, wait)
-		err = notFound(session, err)
+	var data []byte
+	if len(args) == 0 {
+		data, err = ofSession(ctx, opts.session, wait)
+		err = notFound(opts.session, err)
 	} else {
-		text, err = ofProof(ctx, args[0], wait)
+		data, err = ofProof(ctx, args[0], wait)
 		err = ifNotFound(err, "the region has no entry for proof %s: %s", args[0], advice)
 	}
 
-	if errors.Is(err, client.ErrNotYet) && root {
-		return nil, fmt.Errorf("it has not reached the root yet: %s", whyNotAtRoot(cmd.Context(), c))
-	} else if errors.Is(err, client.ErrNotYet) {
-		return nil, fmt.Errorf("no certificate covers it yet: %s", whyNotAttested(cmd.Context(), c))
+	if errors.Is(err, client.ErrNotYet) && opts.root {
+		return nil, fmt.Errorf("it has not reached the root yet: %s", whyNotAtRoot(cmd.Context(), region))
+	}
+	if errors.Is(err, client.ErrNotYet) {
+		return nil, fmt.Errorf("no certificate covers it yet: %s", whyNotAttested(cmd.Context(), region))
 	}
 
-	return text, err
+	return data, err
 }
 
 // proofOfCall returns the digest of a call's proof. With wait, it waits while the call is in the outbox.
-func (opts *bundleOptions) proofOfCall(ctx context.Context, cmd *cobra.Command, name string, wait bool) (string, error) {
+func (opts *bundleOptions) proofOfCall(
+	ctx context.Context, cmd *cobra.Command, name string, wait bool,
+) (string, error) {
 	from, err := opts.callsWith(cmd, name)
 	if err != nil {
 		return "", err
@@ -315,40 +346,43 @@ func (opts *bundleOptions) proofOfCall(ctx context.Context, cmd *cobra.Command, 
 			return digest, nil
 		}
 
+		// A number counts from the newest call, so it could name another call in the next round.
 		name = c.ID
 		if !wait || periodic.Sleep(ctx, 100*time.Millisecond) != nil {
-			return "", fmt.Errorf("call %s is not in the ledger yet: `bizra hook status` says what waits, and --wait waits for it", name)
+			return "", fmt.Errorf(
+				"call %s is not in the ledger yet: `bizra hook status` says what waits, and --wait waits for it",
+				name)
 		}
 	}
 }
 
 // whyNotAtRoot explains why no more of the region's ledger has reached the root.
-func whyNotAtRoot(ctx context.Context, c *client.Client) string {
+func whyNotAtRoot(ctx context.Context, region *client.Client) string {
 	ctx, cancel := context.WithTimeout(ctx, waitDefault)
 	defer cancel()
-	if t, err := c.Tree(ctx, "", 1); err == nil && t.Parent != nil {
+	if t, err := region.Tree(ctx, "", 1); err == nil && t.Parent != nil {
 		return parentText(t.Parent)
 	}
-	return whyNotAttested(ctx, c)
+	return whyNotAttested(ctx, region)
 }
 
 // whyNotAttested explains why the region's ledger is not certified further.
-func whyNotAttested(ctx context.Context, c *client.Client) string {
+func whyNotAttested(ctx context.Context, region *client.Client) string {
 	ctx, cancel := context.WithTimeout(ctx, waitDefault)
 	defer cancel()
 
 	const stays = "no proof is lost: it is attested once a quorum of the regions has executed it"
-	s, err := c.Status(ctx)
+	status, err := region.Status(ctx)
 	switch {
 	case err != nil:
 		return stays
-	case s.Local != nil && s.Local.Local:
-		return fmt.Sprintf("no contact with other regions since %s; %s", s.Local.Since, stays)
-	case s.Attestation.Evidence:
+	case status.Local != nil && status.Local.Local:
+		return fmt.Sprintf("no contact with other regions since %s; %s", status.Local.Since, stays)
+	case status.Attestation.Evidence:
 		return "this region signed two contradicting statements, so the others do not vote for it"
-	case len(s.Attestation.Missing) > 0:
+	case len(status.Attestation.Missing) > 0:
 		return fmt.Sprintf("%d seals wait for %d votes each; the votes of %v are missing; %s",
-			s.Attestation.Waiting, s.Attestation.Needed, s.Attestation.Missing, stays)
+			status.Attestation.Waiting, status.Attestation.Needed, status.Attestation.Missing, stays)
 	}
 
 	return stays

@@ -26,15 +26,17 @@ func (opts *clientOptions) openCalls(cmd *cobra.Command) (calls, error) {
 	if len(opts.namedNodes()) == 0 {
 		return openLocalCalls()
 	}
-	c, err := opts.dial(cmd, readRetriesMax)
+	region, err := opts.dial(cmd, readRetriesMax)
 	if err != nil {
 		return nil, err
 	}
-	return nodeCalls{c.Calls(opts.token)}, nil
+	return nodeCalls{region.Calls(opts.token)}, nil
 }
 
 // withCalls returns the RunE of a command that reads calls.
-func (opts *clientOptions) withCalls(run func(cmd *cobra.Command, from calls, args []string) error) func(*cobra.Command, []string) error {
+func (opts *clientOptions) withCalls(
+	run func(cmd *cobra.Command, from calls, args []string) error,
+) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		from, err := opts.openCalls(cmd)
 		if err != nil {
@@ -45,17 +47,18 @@ func (opts *clientOptions) withCalls(run func(cmd *cobra.Command, from calls, ar
 }
 
 // addCallSource adds the flags of a command that reads calls.
-func (opts *clientOptions) addCallSource(c *cobra.Command) {
-	opts.addNodeFlag(c)
-	c.Flags().Lookup("node").Usage = "URL of a node whose region's calls you want, or of several, separated by commas (default: $BIZRA_NODE, else the calls of this machine)"
-	opts.addTokenFlag(c)
+func (opts *clientOptions) addCallSource(cmd *cobra.Command) {
+	opts.addNodeFlag(cmd)
+	cmd.Flags().Lookup("node").Usage = "URL of a node whose region's calls you want, or of several, " +
+		"separated by commas (default: $BIZRA_NODE, else the calls of this machine)"
+	opts.addTokenFlag(cmd)
 }
 
 // regionOf returns a client for the region that has the proofs of the calls. It does not retry.
 func (opts *clientOptions) regionOf(cmd *cobra.Command, from calls) (*client.Client, error) {
 	if l, ok := from.(*calllog.Log); ok && len(opts.namedNodes()) == 0 {
 		return l.Governor.Connect(client.Config{
-			RetriesMax:     -1,
+			RetriesMax:     noRetries,
 			AttemptTimeout: reachTimeout,
 			UserAgent:      userAgent(),
 			Token:          os.Getenv(tokenVariable),
@@ -66,15 +69,15 @@ func (opts *clientOptions) regionOf(cmd *cobra.Command, from calls) (*client.Cli
 
 // openLocalCalls returns the calls of this machine's agents.
 func openLocalCalls() (*calllog.Log, error) {
-	g, err := userdir.OpenGovernor()
+	gov, err := userdir.OpenGovernor()
 	if err != nil {
 		return nil, err
 	}
-	return logOf(g), nil
+	return logOf(gov), nil
 }
 
-func logOf(g *govern.Governor) *calllog.Log {
-	return &calllog.Log{Governor: g, UserAgent: userAgent(), ReaderToken: os.Getenv(tokenVariable)}
+func logOf(gov *govern.Governor) *calllog.Log {
+	return &calllog.Log{Governor: gov, UserAgent: userAgent(), ReaderToken: os.Getenv(tokenVariable)}
 }
 
 // nodeCalls are the calls of a region's agents.

@@ -21,7 +21,7 @@ type checkOptions struct {
 
 func newCheckCommand() *cobra.Command {
 	opts := &checkOptions{}
-	c := &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "check COMMAND",
 		Short: "Show what bizra would decide about a command of an agent",
 		Args:  takes("one shell command, in quotes"),
@@ -34,12 +34,14 @@ Exit codes: 0 allowed, 3 stopped, or a person must decide.`,
   bizra check --constitution policy.yaml 'dropdb shop'`,
 		RunE: opts.run,
 	}
-	c.Flags().StringVar(&opts.constitution, "constitution", "", "constitution to use (file; default: the one in force)")
-	c.SetFlagErrorFunc(func(_ *cobra.Command, err error) error {
+
+	cmd.Flags().StringVar(&opts.constitution, "constitution", "",
+		"constitution to use (file; default: the one in force)")
+	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error {
 		return usagef("%w; put the command that you want to check in quotes, as in: bizra check 'git push --force'",
 			err)
 	})
-	return c
+	return cmd
 }
 
 // errNotAllowed makes a command exit with the code for a refusal. The details are printed already.
@@ -57,15 +59,17 @@ func (opts *checkOptions) run(cmd *cobra.Command, args []string) error {
 	}
 
 	own, _ := userhome.Dir() // without one, the guard knows only ~/.bizra
-	j := govern.NewJudge(policy).CheckCommand(args[0], folder, own)
-	err = show(cmd, struct {
+	judgment := govern.NewJudge(policy).CheckCommand(args[0], folder, own)
+
+	result := struct {
 		Decision effect.Verdict  `json:"decision"`
 		Rule     string          `json:"rule"`
 		Message  string          `json:"message,omitempty"`
 		Part     string          `json:"part,omitempty"`
 		Effects  []effect.Effect `json:"effects"`
-	}{j.Decision, j.Rule, j.Message, j.Part, j.Effects}, func(w io.Writer) { writeCheck(w, &j) })
-	if err == nil && j.Decision != effect.Allow {
+	}{judgment.Decision, judgment.Rule, judgment.Message, judgment.Part, judgment.Effects}
+	err = show(cmd, result, func(w io.Writer) { writeCheck(w, &judgment) })
+	if err == nil && judgment.Decision != effect.Allow {
 		return errNotAllowed
 	}
 	return err
@@ -84,8 +88,10 @@ func writeCheck(w io.Writer, j *govern.Judgment) {
 		line("decision", "stopped by rule %s", j.Rule)
 	}
 
-	for i, e := range j.Effects {
-		line(map[bool]string{true: "effects"}[i == 0], "%s", describe.Does(e))
+	label := "effects"
+	for _, e := range j.Effects {
+		line(label, "%s", describe.Does(e))
+		label = ""
 	}
 
 	if j.Rule != "" {
@@ -108,12 +114,12 @@ func chosenPolicy(cmd *cobra.Command, path string, otherwise func() (*govern.Pol
 
 // policyHere returns the policy for this user's agents. If bizra is not set up, it is the built-in one.
 func policyHere() (*govern.Policy, error) {
-	h, err := userdir.OpenGovernor()
+	gov, err := userdir.OpenGovernor()
 	if errors.Is(err, userdir.ErrNotSetUp) {
 		return govern.DefaultPolicy(), nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	return h.Policy()
+	return gov.Policy()
 }

@@ -36,7 +36,7 @@ type childAddOptions struct {
 
 func newChildAddCommand() *cobra.Command {
 	opts := &childAddOptions{}
-	c := &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "add DOCUMENT --operator-key FILE",
 		Short: "Register a federation as a child",
 		Args:  takes("the child's federation document"),
@@ -48,14 +48,16 @@ The child sends its later documents by itself. A region never uses a name twice,
   bizra child add shop/federation.json --name shop-2 --operator-key operators/eu.key`,
 		RunE: opts.onNode(opts.run),
 	}
-	opts.addNodeFlag(c)
-	opts.addChangeFlags(c)
-	c.Flags().StringVar(&opts.name, "name", "", "name of the child in this region (default: the name of its federation)")
-	restrict(c, "name", &opts.name, "it must have 1 to 63 of a-z, 0-9, '.' and '-'", federation.IsName)
-	return c
+
+	opts.addNodeFlag(cmd)
+	opts.addChangeFlags(cmd)
+	cmd.Flags().StringVar(&opts.name, "name", "",
+		"name of the child in this region (default: the name of its federation)")
+	restrict(cmd, "name", &opts.name, "it must have 1 to 63 of a-z, 0-9, '.' and '-'", federation.IsName)
+	return cmd
 }
 
-func (opts *childAddOptions) run(cmd *cobra.Command, c *client.Client, args []string) error {
+func (opts *childAddOptions) run(cmd *cobra.Command, region *client.Client, args []string) error {
 	doc, err := userfile.ReadDocument(args[0])
 	if err != nil {
 		return err
@@ -67,15 +69,19 @@ func (opts *childAddOptions) run(cmd *cobra.Command, c *client.Client, args []st
 		return err
 	}
 	if !asJSON(cmd) {
-		note(cmd, "Version %d of federation %s has this digest. Its operators must get the same from `bizra federation show`:\n  %x", doc.Version, doc.Name, doc.Digest())
+		note(cmd,
+			"Version %d of federation %s has this digest. "+
+				"Its operators must get the same from `bizra federation show`:\n  %x",
+			doc.Version, doc.Name, doc.Digest())
 	}
-	if err := opts.asOperator(cmd, c, register, "child %s is registered", name); err != nil || asJSON(cmd) {
+	if err := opts.asOperator(cmd, region, register, "child %s is registered", name); err != nil || asJSON(cmd) {
 		return err
 	}
 
 	urls := must(opts.targets()) // dial has checked them
 	for i, url := range urls {
-		if !strings.HasPrefix(url, "http") { // a socket or a multiaddr
+		// --parent needs an HTTP address, so a socket or a multiaddr is of no use.
+		if !strings.HasPrefix(url, "http") {
 			urls[i] = "URL-OF-A-NODE"
 		}
 	}
@@ -85,7 +91,10 @@ func (opts *childAddOptions) run(cmd *cobra.Command, c *client.Client, args []st
 		options += " --parent-name " + name
 	}
 
-	_, err = fmt.Fprintf(cmd.OutOrStdout(), "Start each voter of %s with these options. Add more nodes of this region to --parent, separated by commas:\n %s\n", doc.Name, options)
+	_, err = fmt.Fprintf(cmd.OutOrStdout(),
+		"Start each voter of %s with these options. Add more nodes of this region to --parent, "+
+			"separated by commas:\n %s\n",
+		doc.Name, options)
 	return err
 }
 
@@ -96,20 +105,20 @@ type childRemoveOptions struct {
 
 func newChildRemoveCommand() *cobra.Command {
 	opts := &childRemoveOptions{}
-	c := &cobra.Command{
+	cmd := &cobra.Command{
 		Use:     "remove NAME --operator-key FILE",
 		Short:   "Refuse the anchors of a child, for good",
 		Args:    takes("the name of a child"),
 		Long:    `remove cannot be undone, and the name stays taken. The child goes on by itself. Bundles through its earlier anchors stay valid.`,
 		Example: "  bizra child remove shop --operator-key operators/eu.key",
-		RunE: opts.onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
-			return opts.asOperator(cmd, c, operate.RemoveChild(args[0]), "child %s is removed", args[0])
+		RunE: opts.onNode(func(cmd *cobra.Command, region *client.Client, args []string) error {
+			return opts.asOperator(cmd, region, operate.RemoveChild(args[0]), "child %s is removed", args[0])
 		}),
 	}
 
-	opts.addNodeFlag(c)
-	opts.addChangeFlags(c)
-	return c
+	opts.addNodeFlag(cmd)
+	opts.addChangeFlags(cmd)
+	return cmd
 }
 
 func newChildListCommand() *cobra.Command {
@@ -125,7 +134,8 @@ func newChildListCommand() *cobra.Command {
 
 func printChildren(w io.Writer, tree *client.TreeSummary) {
 	if len(tree.Children) == 0 {
-		fmt.Fprintln(w, "This region has no children. Other regions of its federation may have some: ask them with --node.")
+		fmt.Fprintln(w,
+			"This region has no children. Other regions of its federation may have some: ask them with --node.")
 		return
 	}
 

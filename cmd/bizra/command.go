@@ -14,23 +14,25 @@ import (
 )
 
 // onNode returns the RunE of a command that uses a node.
-func (opts *clientOptions) onNode(run func(cmd *cobra.Command, c *client.Client, args []string) error) func(*cobra.Command, []string) error {
+func (opts *clientOptions) onNode(
+	run func(cmd *cobra.Command, region *client.Client, args []string) error,
+) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
-		c, err := opts.dial(cmd, readRetriesMax)
+		region, err := opts.dial(cmd, readRetriesMax)
 		if err != nil {
 			return err
 		}
-		return run(cmd, c, args)
+		return run(cmd, region, args)
 	}
 }
 
 // reads returns the RunE of a command that reads something from a node and prints it.
 func reads[T any](
 	node *clientOptions,
-	read func(cmd *cobra.Command, c *client.Client, args []string) (T, error), table func(io.Writer, T),
+	read func(cmd *cobra.Command, region *client.Client, args []string) (T, error), table func(io.Writer, T),
 ) func(*cobra.Command, []string) error {
-	return node.onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
-		v, err := read(cmd, c, args)
+	return node.onNode(func(cmd *cobra.Command, region *client.Client, args []string) error {
+		v, err := read(cmd, region, args)
 		if err != nil {
 			return err
 		}
@@ -42,25 +44,27 @@ func reads[T any](
 func shows[T any](
 	node *clientOptions, read func(*client.Client, context.Context) (T, error), table func(io.Writer, T),
 ) func(*cobra.Command, []string) error {
-	return reads(node, func(cmd *cobra.Command, c *client.Client, _ []string) (T, error) {
-		return read(c, cmd.Context())
+	return reads(node, func(cmd *cobra.Command, region *client.Client, _ []string) (T, error) {
+		return read(region, cmd.Context())
 	}, table)
 }
 
-func (opts *clientOptions) addReadFlags(c *cobra.Command) *cobra.Command {
-	opts.addNodeFlag(c)
-	c.Flags().BoolVar(&opts.stale, "stale", false, "read the node's own data, which may be old, without asking the region's leader")
-	return c
+func (opts *clientOptions) addReadFlags(cmd *cobra.Command) *cobra.Command {
+	opts.addNodeFlag(cmd)
+	cmd.Flags().BoolVar(&opts.stale, "stale", false,
+		"read the node's own data, which may be old, without asking the region's leader")
+	return cmd
 }
 
 // addPageFlags adds the flags of a list. Without --limit, the command reads all pages.
-func addPageFlags(c *cobra.Command, limit *int) {
-	addLimitFlag(c, limit, fmt.Sprintf("maximum number to print, 1 to %d (default: all)", client.PageItemsMax))
+func addPageFlags(cmd *cobra.Command, limit *int) {
+	addLimitFlag(cmd, limit, fmt.Sprintf("maximum number to print, 1 to %d (default: all)", client.PageItemsMax))
 }
 
-func addLimitFlag(c *cobra.Command, limit *int, usage string) {
-	c.Flags().IntVar(limit, "limit", 0, usage)
-	restrict(c, "limit", limit, fmt.Sprintf("it must be from 1 to %d", client.PageItemsMax), between(0, client.PageItemsMax))
+func addLimitFlag(cmd *cobra.Command, limit *int, usage string) {
+	cmd.Flags().IntVar(limit, "limit", 0, usage)
+	restrict(cmd, "limit", limit, fmt.Sprintf("it must be from 1 to %d", client.PageItemsMax),
+		between(0, client.PageItemsMax))
 }
 
 // eachPage reads the page that begins at a cursor. Without --limit, it also reads the following pages, until read

@@ -17,19 +17,11 @@ func newConfigCommand() *cobra.Command {
   bizra config check node.yaml
   bizra node --config node.yaml`,
 		&cobra.Command{
-			Use: "check FILE", Short: "Check a configuration file", Args: takes("the file"), Example: "  bizra config check /etc/bizra/node.yaml",
-			RunE: func(cmd *cobra.Command, args []string) error {
-				given := nodeOptions(cmd)
-				_ = given.Flags().Set("config", args[0]) // any text is valid
-				o, err := given.Settle()
-				if err != nil {
-					return err
-				}
-				if err := o.Check(); err != nil {
-					return fmt.Errorf("%s: %w", args[0], err)
-				}
-				return showf(cmd, map[string]any{"file": args[0], "valid": true}, "%s is valid\n", args[0])
-			},
+			Use:     "check FILE",
+			Short:   "Check a configuration file",
+			Args:    takes("the file"),
+			Example: "  bizra config check /etc/bizra/node.yaml",
+			RunE:    runConfigCheck,
 		},
 		&cobra.Command{
 			Use:     "example",
@@ -43,8 +35,21 @@ func newConfigCommand() *cobra.Command {
 		})
 }
 
-// nodeOptions returns the default options of a node, whose remarks a command prints.
-func nodeOptions(cmd *cobra.Command) *daemon.Options {
+func runConfigCheck(cmd *cobra.Command, args []string) error {
+	given := daemonOptions(cmd)
+	_ = given.Flags().Set("config", args[0]) // any text is valid
+	o, err := given.Settle()
+	if err != nil {
+		return err
+	}
+	if err := o.Check(); err != nil {
+		return fmt.Errorf("%s: %w", args[0], err)
+	}
+	return showf(cmd, map[string]any{"file": args[0], "valid": true}, "%s is valid\n", args[0])
+}
+
+// daemonOptions returns the default options of a node, whose remarks a command prints.
+func daemonOptions(cmd *cobra.Command) *daemon.Options {
 	o := daemon.NewOptions()
 	o.Note = noter(cmd)
 	return o

@@ -28,7 +28,9 @@ part of the federation document; "bizra constitution use" puts a changed one in 
 
 func newConstitutionDefaultCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "default", Short: "Print the default constitution", Args: takes(),
+		Use:     "default",
+		Short:   "Print the default constitution",
+		Args:    takes(),
 		Example: "  bizra constitution default > policy.yaml",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if !asJSON(cmd) {
@@ -45,7 +47,8 @@ func builtInConstitution() *constitution.Constitution { return must(constitution
 
 // readConstitutionText reads a constitution's file, or standard input for "-".
 func readConstitutionText(cmd *cobra.Command, path string) ([]byte, error) {
-	return readBounded(cmd, path, constitution.DocumentBytesMax, "constitution", "`bizra constitution default` prints one to start from")
+	return readBounded(cmd, path, constitution.DocumentBytesMax, "constitution",
+		"`bizra constitution default` prints one to start from")
 }
 
 // readConstitution reads and checks a constitution. The error lists its mistakes with line and column.
@@ -56,7 +59,9 @@ func readConstitution(cmd *cobra.Command, path string) (*constitution.Constituti
 	}
 	c, err := constitution.Parse(text)
 	if err != nil {
-		return nil, userfile.Misread(path, text, userfile.Constitution, fmt.Errorf("no region could adopt the constitution %s; `bizra constitution lint` lists its faults:\n%w", path, err))
+		err = fmt.Errorf("no region could adopt the constitution %s; `bizra constitution lint` lists its faults:\n%w",
+			path, err)
+		return nil, userfile.Misread(path, text, userfile.Constitution, err)
 	}
 	return c, nil
 }
@@ -99,7 +104,10 @@ func runConstitutionLint(cmd *cobra.Command, args []string) error {
 	report := lintReport{File: args[0], Problems: append(constitution.Problems{}, problems...)}
 	switch {
 	case err == nil:
-		report.Valid, report.PolicyHash, report.Rules, report.Spending = true, c.PolicyHash(), len(c.Rules), c.Spending
+		report.Valid = true
+		report.PolicyHash = c.PolicyHash()
+		report.Rules = len(c.Rules)
+		report.Spending = c.Spending
 	case !faulty:
 		return err
 	}

@@ -21,7 +21,7 @@ type constitutionTestOptions struct {
 
 func newConstitutionTestCommand() *cobra.Command {
 	opts := &constitutionTestOptions{}
-	c := &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "test FILE|- --cases DIR",
 		Short: "Test a constitution with a folder of cases",
 		Args:  takes("a constitution"),
@@ -39,8 +39,9 @@ The exit code is 1 if a decision is not the expected one.`,
   bizra constitution default | bizra constitution test - --cases fsm/constitution/testdata/cases --json`,
 		RunE: opts.run,
 	}
-	neededFlag(c, &opts.cases, "cases", "folder with the cases", "name the folder with the cases")
-	return c
+
+	neededFlag(cmd, &opts.cases, "cases", "folder with the cases", "name the folder with the cases")
+	return cmd
 }
 
 // caseReport is the result of a folder of cases.
@@ -62,25 +63,27 @@ type failedCase struct {
 }
 
 func (opts *constitutionTestOptions) run(cmd *cobra.Command, args []string) error {
-	dir := opts.cases
-	law, err := readConstitution(cmd, args[0])
+	chosen, err := readConstitution(cmd, args[0])
 	if err != nil {
 		return err
 	}
-	if info, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) || err == nil && !info.IsDir() {
-		return fmt.Errorf("--cases %s is not a folder: put the files *.yaml with the cases into one", dir)
+
+	info, err := os.Stat(opts.cases)
+	isFile := err == nil && !info.IsDir()
+	if isFile || errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("--cases %s is not a folder: put the files *.yaml with the cases into one", opts.cases)
 	}
 
-	cases, err := constitution.ReadCases(os.DirFS(dir))
+	cases, err := constitution.ReadCases(os.DirFS(opts.cases))
 	if err != nil {
-		return fmt.Errorf("read the cases of %s: %w", dir, err)
+		return fmt.Errorf("read the cases of %s: %w", opts.cases, err)
 	}
 
-	results := law.Run(cases)
+	results := chosen.Run(cases)
 	report := caseReport{
 		Cases:       len(cases),
 		Failed:      []failedCase{},
-		UnusedRules: append([]string{}, law.Unused(results)...),
+		UnusedRules: append([]string{}, chosen.Unused(results)...),
 	}
 
 	text, ok := constitution.Report(results)
@@ -88,22 +91,19 @@ func (opts *constitutionTestOptions) run(cmd *cobra.Command, args []string) erro
 	for _, r := range results {
 		if !r.OK {
 			report.Failed = append(report.Failed, failedCase{
-				r.Case.File, r.Case.Line, r.Case.Name, r.Case.Expect, r.Decision.Verdict, r.Rule, r.String(),
+				File:    r.Case.File,
+				Line:    r.Case.Line,
+				Name:    r.Case.Name,
+				Expect:  r.Case.Expect,
+				Decided: r.Decision.Verdict,
+				Rule:    r.Rule,
+				Message: r.String(),
 			})
 		}
 	}
 
 	if len(report.UnusedRules) > 0 {
-		builtIn := govern.DefaultPolicy().Rules
-		own := slices.DeleteFunc(slices.Clone(report.UnusedRules), func(name string) bool {
-			return slices.ContainsFunc(builtIn, func(r effect.Rule) bool { return r.Name == name })
-		})
-		if len(own) > 0 {
-			text += "\nrules that decided no case: " + strings.Join(own, ", ")
-		}
-		if others := len(report.UnusedRules) - len(own); others > 0 {
-			text += fmt.Sprintf("\nbuilt-in rules that decided no case: %d; --json lists them", others)
-		}
+		text += report.describeUnused()
 	}
 
 	err = showf(cmd, report, "%s\n", text)
@@ -111,4 +111,20 @@ func (opts *constitutionTestOptions) run(cmd *cobra.Command, args []string) erro
 		err = fmt.Errorf("%d of %d cases have an unexpected decision", len(report.Failed), len(cases))
 	}
 	return err
+}
+
+// describeUnused names the user's own rules that decided no case. It only counts the built-in ones.
+func (report *caseReport) describeUnused() (text string) {
+	builtIn := govern.DefaultPolicy().Rules
+	own := slices.DeleteFunc(slices.Clone(report.UnusedRules), func(name string) bool {
+		return slices.ContainsFunc(builtIn, func(r effect.Rule) bool { return r.Name == name })
+	})
+
+	if len(own) > 0 {
+		text += "\nrules that decided no case: " + strings.Join(own, ", ")
+	}
+	if others := len(report.UnusedRules) - len(own); others > 0 {
+		text += fmt.Sprintf("\nbuilt-in rules that decided no case: %d; --json lists them", others)
+	}
+	return text
 }

@@ -23,9 +23,10 @@ type constitutionExplainOptions struct {
 
 func newConstitutionExplainCommand() *cobra.Command {
 	opts := &constitutionExplainOptions{}
-	c := &cobra.Command{
-		Use: "explain FILE|- PROOF", Short: "Show what a constitution decides about a proof, and what would pass",
-		Args: takes("a constitution", "a proof"),
+	cmd := &cobra.Command{
+		Use:   "explain FILE|- PROOF",
+		Short: "Show what a constitution decides about a proof, and what would pass",
+		Args:  takes("a constitution", "a proof"),
 		Long: `explain judges a signed envelope, or a bare payload {"action": …, "data": {…}} with the claims of --ihsan and --snr. It shows the
 claimed scores, the policy hash, the rule that matches an effect of the proof, and the four scores, and says what
 would make the proof pass.
@@ -39,8 +40,9 @@ The exit code is 3 if the constitution refuses the proof.`,
   bizra submit --sign-only --key agent.key steps.ndjson | head -1 | bizra constitution explain policy.yaml -`,
 		RunE: opts.run,
 	}
-	opts.addScoreFlags(c)
-	return c
+
+	opts.addScoreFlags(cmd)
+	return cmd
 }
 
 // shownDecision is the verdict in the output of --json.
@@ -62,7 +64,7 @@ func (opts *constitutionExplainOptions) run(cmd *cobra.Command, args []string) e
 		return usagef("only one of the two, the constitution or the proof, can come from standard input")
 	}
 
-	law, err := readConstitution(cmd, args[0])
+	chosen, err := readConstitution(cmd, args[0])
 	if err != nil {
 		return err
 	}
@@ -72,38 +74,41 @@ func (opts *constitutionExplainOptions) run(cmd *cobra.Command, args []string) e
 		return err
 	}
 
-	v, err := gate.Predict(law, action, data, claims)
+	decision, err := gate.Predict(chosen, action, data, claims)
 	if err != nil {
 		return fmt.Errorf("%s would be %w before the constitution applies: %w", args[1], errRefused, err)
 	}
 
 	shown := shownDecision{
-		Passed:     v.Passed(),
-		DecidedBy:  v.DecidedBy,
-		PolicyHash: v.PolicyHash,
-		HashOK:     !v.HashDiffers,
-		Ihsan:      v.Ihsan,
-		SNR:        v.SNR,
-		ToPass:     v.ToPass(),
+		Passed:     decision.Passed(),
+		DecidedBy:  decision.DecidedBy,
+		PolicyHash: decision.PolicyHash,
+		HashOK:     !decision.HashDiffers,
+		Ihsan:      decision.Ihsan,
+		SNR:        decision.SNR,
+		ToPass:     decision.ToPass(),
 	}
-	if v.Step != nil {
-		shown.Reason = v.Step.Reason
-		shown.Ruling = v.Step.RuleDecision
-		shown.Fate = &v.Step.Scores
+	if decision.Step != nil {
+		shown.Reason = decision.Step.Reason
+		shown.Ruling = decision.Step.RuleDecision
+		shown.Fate = &decision.Step.Scores
 	}
 
-	if err := show(cmd, shown, func(w io.Writer) { writeDecision(w, &v, claims, law.Spending) }); err != nil {
+	if err := show(cmd, shown, func(w io.Writer) { writeDecision(w, &decision, claims, chosen.Spending) }); err != nil {
 		return err
 	}
-	if !v.Passed() {
-		return fmt.Errorf("the proof would be %w, by %s", errRefused, decider(&v))
+	if !decision.Passed() {
+		return fmt.Errorf("the proof would be %w, by %s", errRefused, decider(&decision))
 	}
 	return nil
 }
 
 // readProof reads a signed envelope or a bare payload.
-func (opts *constitutionExplainOptions) readProof(cmd *cobra.Command, path string) (action string, data pci.Value, claims gate.Claims, err error) {
-	text, err := readBounded(cmd, path, detached.SubmissionBytesMax, "proof", "name a file with a signed envelope or a bare payload, or - for standard input")
+func (opts *constitutionExplainOptions) readProof(
+	cmd *cobra.Command, path string,
+) (action string, data pci.Value, claims gate.Claims, err error) {
+	text, err := readBounded(cmd, path, detached.SubmissionBytesMax, "proof",
+		"name a file with a signed envelope or a bare payload, or - for standard input")
 	if err != nil {
 		return "", data, claims, err
 	}
@@ -134,7 +139,7 @@ func decider(v *gate.Decision) string {
 	}
 }
 
-func writeDecision(w io.Writer, v *gate.Decision, claims gate.Claims, limits budget.Limits) {
+func writeDecision(w io.Writer, decision *gate.Decision, claims gate.Claims, limits budget.Limits) {
 	mark := func(passed bool) string {
 		if passed {
 			return "passes"
@@ -142,29 +147,31 @@ func writeDecision(w io.Writer, v *gate.Decision, claims gate.Claims, limits bud
 		return "refused"
 	}
 
-	fmt.Fprintf(w, "ihsan_score  %v, at least %v: %s\n", v.Ihsan.Claimed, v.Ihsan.Least, mark(v.Ihsan.Passed))
-	fmt.Fprintf(w, "snr_score    %v, at least %v: %s\n", v.SNR.Claimed, v.SNR.Least, mark(v.SNR.Passed))
+	fmt.Fprintf(w, "ihsan_score  %v, at least %v: %s\n",
+		decision.Ihsan.Claimed, decision.Ihsan.Least, mark(decision.Ihsan.Passed))
+	fmt.Fprintf(w, "snr_score    %v, at least %v: %s\n",
+		decision.SNR.Claimed, decision.SNR.Least, mark(decision.SNR.Passed))
 	switch {
 	case claims.PolicyHash == "":
-		fmt.Fprintf(w, "policy_hash  to be signed with %s\n", v.PolicyHash)
-	case v.HashDiffers:
-		fmt.Fprintf(w, "policy_hash  refused: signed under %s, this is %s\n", claims.PolicyHash, v.PolicyHash)
+		fmt.Fprintf(w, "policy_hash  to be signed with %s\n", decision.PolicyHash)
+	case decision.HashDiffers:
+		fmt.Fprintf(w, "policy_hash  refused: signed under %s, this is %s\n", claims.PolicyHash, decision.PolicyHash)
 	default:
-		fmt.Fprintf(w, "policy_hash  passes: %s\n", v.PolicyHash)
+		fmt.Fprintf(w, "policy_hash  passes: %s\n", decision.PolicyHash)
 	}
 
-	if v.Step == nil {
+	if decision.Step == nil {
 		fmt.Fprintln(w, "rules        none: rules and scores apply only to transitions")
 	} else {
-		writeStep(w, v.Step, mark)
+		writeStep(w, decision.Step, mark)
 	}
 
 	writeSpending(w, limits)
-	if v.Passed() {
+	if decision.Passed() {
 		fmt.Fprintln(w, "\nIt would pass.")
 	} else {
-		fmt.Fprintf(w, "\nIt would be refused, by %s. To pass:\n", decider(v))
-		for _, s := range v.ToPass() {
+		fmt.Fprintf(w, "\nIt would be refused, by %s. To pass:\n", decider(decision))
+		for _, s := range decision.ToPass() {
 			fmt.Fprintf(w, "  - %s\n", s)
 		}
 	}

@@ -26,8 +26,10 @@ type constitutionUseOptions struct {
 
 func newConstitutionUseCommand() *cobra.Command {
 	opts := &constitutionUseOptions{}
-	c := &cobra.Command{
-		Use: "use FILE", Short: "Put a constitution in force in your region", Args: takes("a constitution"),
+	cmd := &cobra.Command{
+		Use:   "use FILE",
+		Short: "Put a constitution in force in your region",
+		Args:  takes("a constitution"),
 		Long: `use puts a constitution in force. Your region and the hooks of this machine decide by it from then on. You sign the change with
 the key that approves calls. In a federation of several regions, the others must approve the change first: see
 "bizra federation propose". The command does not change whether the region registers unknown agents.
@@ -37,14 +39,15 @@ If rules that are in force are not in the file, the command lists them and asks 
   bizra constitution use policy.yaml`,
 		RunE: opts.run,
 	}
-	opts.addNodeFlag(c)
-	opts.addChangeFlags(c)
-	c.Flags().BoolVar(&opts.yes, "yes", false, "do not ask about rules that end")
-	return c
+
+	opts.addNodeFlag(cmd)
+	opts.addChangeFlags(cmd)
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "do not ask about rules that end")
+	return cmd
 }
 
 func (opts *constitutionUseOptions) run(cmd *cobra.Command, args []string) error {
-	law, err := readConstitution(cmd, args[0])
+	chosen, err := readConstitution(cmd, args[0])
 	if err != nil {
 		return err
 	}
@@ -54,47 +57,67 @@ func (opts *constitutionUseOptions) run(cmd *cobra.Command, args []string) error
 		return err
 	}
 
+	// Without --operator-key, the user signs with the key that approves calls.
 	own := opts.operatorKey == "" && home != nil
 	if own {
 		opts.operatorKey = home.ApproverPath()
 	}
 
-	c, was, err := opts.dialForDocument(cmd)
+	region, was, err := opts.dialForDocument(cmd)
 	if err != nil {
 		return err
 	}
-	if public, kerr := keyfile.PublicKey(opts.operatorKey); own && kerr == nil &&
-		!slices.ContainsFunc(was.Regions, func(r federation.Region) bool { return r.IsOperator(public) }) {
-		return fmt.Errorf("the operators of federation %s decide about its constitution, and you are not one of them: ask them, or name the key of one with --operator-key", was.Name)
+	if own && isNoOperator(was, opts.operatorKey) {
+		return fmt.Errorf("the operators of federation %s decide about its constitution, "+
+			"and you are not one of them: ask them, or name the key of one with --operator-key",
+			was.Name)
 	}
 
-	hash := law.PolicyHash()
-	next, err := operate.WithConstitution(was, law)
+	hash := chosen.PolicyHash()
+	next, err := operate.WithConstitution(was, chosen)
 	if err != nil {
 		return err
-	} else if next == nil {
+	}
+	if next == nil {
 		note(cmd, "%s is in force already", args[0])
 		return nil
 	}
 
-	law = &next.Constitution
-	if agreed, err := agreesToLose(cmd, opts.yes, args[0], noteLostRules(cmd, args[0], &was.Constitution, law)); err != nil || !agreed {
+	chosen = &next.Constitution
+	lost := noteLostRules(cmd, args[0], &was.Constitution, chosen)
+	if agreed, err := agreesToLose(cmd, opts.yes, args[0], lost); err != nil || !agreed {
 		return err
 	}
-	if law.PolicyHash() != hash {
-		note(cmd, "Your region keeps its setting limits.open_registration: %v, so its policy hash is not that of %s.", law.Limits.OpenRegistration, args[0])
+	if chosen.PolicyHash() != hash {
+		note(cmd, "Your region keeps its setting limits.open_registration: %v, so its policy hash is not that of %s.",
+			chosen.Limits.OpenRegistration, args[0])
 	}
 
-	key, err := opts.propose(cmd, c, was, next)
+	key, err := opts.propose(cmd, region, was, next)
 	if err != nil || home == nil {
 		return err
 	}
 
 	now, err := home.Refresh(cmd.Context())
-	if err != nil || !own || !home.Protected() || now.Hash != law.PolicyHash() {
+	if err != nil {
 		return err
 	}
-	return home.Sign(key, govern.PolicyOf(law))
+
+	// If the settings of this machine are protected, the hooks use new rules only with the user's signature.
+	needsSignature := own && home.Protected() && now.Hash == chosen.PolicyHash()
+	if !needsSignature {
+		return nil
+	}
+	return home.Sign(key, govern.PolicyOf(chosen))
+}
+
+// isNoOperator reports whether the key in a file is certainly not that of an operator of any region.
+func isNoOperator(doc *federation.Document, keyFile string) bool {
+	public, err := keyfile.PublicKey(keyFile)
+	if err != nil {
+		return false
+	}
+	return !slices.ContainsFunc(doc.Regions, func(r federation.Region) bool { return r.IsOperator(public) })
 }
 
 // agreesToLose asks whether to go on if rules were lost. what names the cause.
@@ -102,8 +125,8 @@ func agreesToLose(cmd *cobra.Command, yes bool, what string, lost bool) (bool, e
 	if !lost {
 		return true, nil
 	}
-	return agree(cmd, yes, "Go on without these rules?", usagef("%s ends rules that are in force: confirm it with --yes",
-		what))
+	unattended := usagef("%s ends rules that are in force: confirm it with --yes", what)
+	return agree(cmd, yes, "Go on without these rules?", unattended)
 }
 
 // noteLostRules tells the user which rules a new constitution lacks, and reports whether there are any.

@@ -40,8 +40,10 @@ type devOptions struct {
 
 func newDevCommand() *cobra.Command {
 	opts := &devOptions{}
-	c := &cobra.Command{
-		Use: "dev", Short: "Try a cluster: run a federation of four regions on this machine", Args: takes(),
+	cmd := &cobra.Command{
+		Use:   "dev",
+		Short: "Try a cluster: run a federation of four regions on this machine",
+		Args:  takes(),
 		Long: `dev creates a federation, runs all its nodes in this process until you stop it, and prints commands to try. Each region is a Raft
 cluster with a compute market. The regions attest each other; of four, one may lie or be down.
 
@@ -57,21 +59,31 @@ this machine can read the entries, and any node on it can join as a member.`,
   bizra dev --regions 1 --voters 1 --dir ./small`,
 		RunE: opts.run,
 	}
-	c.Flags().BoolVar(&opts.traffic, "traffic", false, "run example agents and a member for an hour, so that there is something to look at")
-	c.Flags().BoolVar(&opts.tree, "tree", false, "also run two child federations; a new parent then has one voter in each region, unless --voters is given")
-	c.Flags().IntVar(&opts.regions, "regions", 4, "number of regions; their names are a, b and so on")
-	restrict(c, "regions", &opts.regions, "it must be from 1 to 26", between(1, dev.RegionsMax))
-	addVotersFlag(c, &opts.voters, "number of voters of each region: 1, 3 or 5")
-	c.Flags().StringVar(&opts.dir, "dir", "", "folder to keep the data in (default: ~/"+devDirInHome+")")
-	c.Flags().StringVar(&opts.http, "http", "", "address of the first node's HTTP interface; the others take the next ports (default: "+daemon.HTTPDefault+", or the next free port)")
-	restrict(c, "http", &opts.http,
-		"it must be HOST:PORT, such as "+daemon.HTTPDefault, func(address string) bool {
-			_, port, err := net.SplitHostPort(address)
-			_, perr := strconv.ParseUint(port, 10, 16)
-			return err == nil && perr == nil
-		})
-	addLogFlag(c, &opts.log, "error") // Raft's messages would hide the commands that the user tries
-	return c
+
+	cmd.Flags().BoolVar(&opts.traffic, "traffic", false,
+		"run example agents and a member for an hour, so that there is something to look at")
+	cmd.Flags().BoolVar(&opts.tree, "tree", false,
+		"also run two child federations; a new parent then has one voter in each region, unless --voters is given")
+	cmd.Flags().IntVar(&opts.regions, "regions", 4, "number of regions; their names are a, b and so on")
+	restrict(cmd, "regions", &opts.regions, "it must be from 1 to 26", between(1, dev.RegionsMax))
+	addVotersFlag(cmd, &opts.voters, "number of voters of each region: 1, 3 or 5")
+	cmd.Flags().StringVar(&opts.dir, "dir", "", "folder to keep the data in (default: ~/"+devDirInHome+")")
+	cmd.Flags().StringVar(&opts.http, "http", "",
+		"address of the first node's HTTP interface; the others take the next ports (default: "+daemon.HTTPDefault+
+			", or the next free port)")
+	restrict(cmd, "http", &opts.http,
+		"it must be HOST:PORT, such as "+daemon.HTTPDefault, isHostPort)
+	addLogFlag(cmd, &opts.log, "error") // Raft's messages would hide the commands that the user tries
+	return cmd
+}
+
+func isHostPort(address string) bool {
+	_, port, err := net.SplitHostPort(address)
+	if err != nil {
+		return false
+	}
+	_, err = strconv.ParseUint(port, 10, 16)
+	return err == nil
 }
 
 func (opts *devOptions) run(cmd *cobra.Command, _ []string) (err error) {
@@ -92,7 +104,8 @@ func (opts *devOptions) run(cmd *cobra.Command, _ []string) (err error) {
 		cfg.Dir = filepath.Join(user, devDirInHome)
 	}
 
-	if cfg.Dir, err = filepath.Abs(cfg.Dir); err != nil { // the printed commands must work in any folder
+	// The printed commands must work in any folder.
+	if cfg.Dir, err = filepath.Abs(cfg.Dir); err != nil {
 		return err
 	}
 	if cfg.Document, err = opts.openDev(cmd, cfg.Dir); err != nil {
@@ -102,7 +115,7 @@ func (opts *devOptions) run(cmd *cobra.Command, _ []string) (err error) {
 		note(cmd, "bizra: everybody who can reach %s can read the entries and submit proofs", cfg.HTTP)
 	}
 
-	f, err := dev.Start(cmd.Context(), cfg)
+	fed, err := dev.Start(cmd.Context(), cfg)
 	if err != nil {
 		return err
 	}
@@ -110,34 +123,39 @@ func (opts *devOptions) run(cmd *cobra.Command, _ []string) (err error) {
 		if !isGiven(cmd, "log") {
 			level.Set(slog.LevelError + 1) // the nodes that still run would complain about those that have stopped
 		}
-		err = errors.Join(err, f.Close())
+		err = errors.Join(err, fed.Close())
 		if err == nil && !asJSON(cmd) {
 			note(cmd, "Stopped. The data stay in %s.", format.Tilde(cfg.Dir))
 		}
 	}()
 
 	var nodes []*node.Node
-	for _, each := range append([]*dev.Federation{f}, f.Children...) {
+	for _, each := range append([]*dev.Federation{fed}, fed.Children...) {
 		for _, n := range each.Nodes {
-			nodes, err = append(nodes, n), errors.Join(err, announce(cmd, each.NameOf(n.Name()), n))
+			nodes = append(nodes, n)
+			announceErr := announce(cmd, each.NameOf(n.Name()), n)
+			err = errors.Join(err, announceErr)
 		}
 	}
 
 	switch {
 	case err != nil || asJSON(cmd):
 	case cfg.Tree:
-		err = greetTree(cmd, f)
+		err = greetTree(cmd, fed)
 	default:
-		err = opts.greet(cmd, f, cfg)
+		err = opts.greet(cmd, fed, cfg)
 	}
 
 	if err != nil {
 		return err
 	}
 	if opts.traffic {
-		defer startTraffic(cmd, f)()
+		stopTraffic := startTraffic(cmd, fed)
+		defer stopTraffic()
 	}
-	return untilStopped(cmd, func() { cfg.Log.Warn("SIGHUP has no effect: `bizra dev` has no configuration to reload") }, nodes...)
+
+	onHangup := func() { cfg.Log.Warn("SIGHUP has no effect: `bizra dev` has no configuration to reload") }
+	return untilStopped(cmd, onHangup, nodes...)
 }
 
 // startTraffic runs the example agents until stop is called, or their time is over.
@@ -151,7 +169,10 @@ func startTraffic(cmd *cobra.Command, f *dev.Federation) (stop func()) {
 			note(cmd, "The example agents have stopped after an hour, to save disk space. The federation still runs.")
 		}
 	})
-	return func() { cancel(); agents.Wait() }
+	return func() {
+		cancel()
+		agents.Wait()
+	}
 }
 
 // openDev opens the federation in a folder, and creates it if there is none.
@@ -166,7 +187,8 @@ func (opts *devOptions) openDev(cmd *cobra.Command, dir string) (*federation.Doc
 		return nil, err
 	}
 
-	const differs = "--%s %d: the federation in %s was created with %d: leave out the option, name a new folder with --dir, or delete this one"
+	const differs = "--%s %d: the federation in %s was created with %d: leave out the option, " +
+		"name a new folder with --dir, or delete this one"
 	if has := len(doc.Regions); isGiven(cmd, "regions") && opts.regions != has {
 		return nil, usagef(differs, "regions", opts.regions, dir, has)
 	}
@@ -178,26 +200,33 @@ func (opts *devOptions) openDev(cmd *cobra.Command, dir string) (*federation.Doc
 }
 
 // greet prints commands that work when they are pasted.
-func (opts *devOptions) greet(cmd *cobra.Command, f *dev.Federation, cfg dev.Config) error {
-	session, err := f.FreeSession(cmd.Context())
+func (opts *devOptions) greet(cmd *cobra.Command, fed *dev.Federation, cfg dev.Config) error {
+	session, err := fed.FreeSession(cmd.Context())
 	if err != nil {
 		return err
 	}
+
 	file := func(name ...string) string { return format.Path(filepath.Join(cfg.Dir, filepath.Join(name...))) }
+
 	regions := len(cfg.Document.Regions)
 	wait := " --wait attested"
-	agents := "Add --traffic for example agents."
 	if regions == 1 {
 		wait = ""
 	}
-	join := "bizra node --join " + f.Nodes[0].Addresses()[0]
-	if !daemon.StaysHere(cfg.HTTP) { // membership is closed
+
+	join := "bizra node --join " + fed.Nodes[0].Addresses()[0]
+	// If other machines can reach the federation, a new member needs an invitation.
+	if !daemon.StaysHere(cfg.HTTP) {
 		join = "bizra federation invite --operator-key " + file(bootstrap.DirOperators, "a.key")
 	}
+
+	agents := "Add --traffic for example agents."
 	if opts.traffic {
-		agents = "Example agents are at work, and a member is about to join: watch them at " + f.Nodes[0].HTTPAddress() + "/ledger and /network.\n" +
+		agents = "Example agents are at work, and a member is about to join: watch them at " +
+			fed.Nodes[0].HTTPAddress() + "/ledger and /network.\n" +
 			"The pages show everything, also what the agents sent, without a sign-in."
 	}
+
 	_, err = fmt.Fprintf(cmd.OutOrStdout(), `
 A federation of %[1]s is up, with %[2]s each. Its data are in %[3]s.
 Open %[4]s/ in a browser, or paste this into another terminal:
@@ -216,7 +245,9 @@ Join it as a peer, in a third terminal:
 
 The key of region a's operator is %[10]s.
 %[11]s Ctrl-C stops the federation.
-`, format.Count(regions, "region", "regions"), format.Count(len(f.Nodes)/regions, "voter", "voters"), format.Tilde(cfg.Dir), f.Nodes[0].HTTPAddress(), session,
+`,
+		format.Count(regions, "region", "regions"), format.Count(len(fed.Nodes)/regions, "voter", "voters"),
+		format.Tilde(cfg.Dir), fed.Nodes[0].HTTPAddress(), session,
 		file(dev.FileAgentKey), wait, file(home.FileDocument), join, file(bootstrap.DirOperators, "a.key"), agents)
 	return err
 }
@@ -228,6 +259,7 @@ func greetTree(cmd *cobra.Command, root *dev.Federation) error {
 	if err != nil {
 		return err
 	}
+
 	_, err = fmt.Fprintf(cmd.OutOrStdout(), `
 A tree is up: the root dev and its children east and west, with %[1]s each. Its data are in %[2]s.
 Open %[3]s/network for the root, and %[4]s/network for east.
@@ -243,7 +275,11 @@ Paste this into another terminal. It takes a step in east, and verifies it with 
   bizra child list --node %[3]s
 
 The key of the operator of the root's region a is %[8]s. Ctrl-C stops the tree.
-`, format.Count(len(root.Document.Regions), "region", "regions"), format.Tilde(root.Dir), root.Nodes[0].HTTPAddress(), child.Nodes[0].HTTPAddress(), session,
-		format.Path(filepath.Join(child.Dir, dev.FileAgentKey)), format.Path(filepath.Join(root.Dir, home.FileDocument)), format.Path(filepath.Join(root.Dir, bootstrap.DirOperators, "a.key")))
+`,
+		format.Count(len(root.Document.Regions), "region", "regions"), format.Tilde(root.Dir),
+		root.Nodes[0].HTTPAddress(), child.Nodes[0].HTTPAddress(), session,
+		format.Path(filepath.Join(child.Dir, dev.FileAgentKey)),
+		format.Path(filepath.Join(root.Dir, home.FileDocument)),
+		format.Path(filepath.Join(root.Dir, bootstrap.DirOperators, "a.key")))
 	return err
 }

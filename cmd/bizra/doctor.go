@@ -34,7 +34,7 @@ type doctorOptions struct {
 
 func newDoctorCommand() *cobra.Command {
 	opts := &doctorOptions{}
-	c := &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "doctor [FOLDER]...",
 		Short: "Find out why agents are not guarded in a folder, or what is wrong with a node",
 		Args:  cobra.ArbitraryArgs,
@@ -52,24 +52,32 @@ The exit code is 1 if something does not work, and 0 if there are only warnings 
   bizra doctor ~/shop ~/notes --cli claude --json
   bizra doctor --config /etc/bizra/node.yaml
   bizra doctor --node https://eu1.example.org:8420`,
-		RunE: func(cmd *cobra.Command, folders []string) error {
-			check := opts.checkFolders
-			named := isGiven(cmd, "config") || isGiven(cmd, "home") || opts.node != nil
-			if named || len(opts.namedNodes()) > 0 && len(folders) == 0 && !isGiven(cmd, "cli") {
-				check = opts.checkNode
-			}
-			findings, err := check(cmd, folders)
-			if err != nil {
-				return err
-			}
-			return report(cmd, findings)
-		},
+		RunE: opts.run,
 	}
-	c.Flags().StringSliceVar(&opts.cli, "cli", nil, "check only these: "+agentcli.Names())
-	c.Flags().StringVar(&opts.config, "config", "", "check the node with this configuration file")
-	c.Flags().StringVar(&opts.home, "home", "", "check the node with this home")
-	opts.addNodeFlag(c)
-	return c
+
+	cmd.Flags().StringSliceVar(&opts.cli, "cli", nil, "check only these: "+agentcli.Names())
+	cmd.Flags().StringVar(&opts.config, "config", "", "check the node with this configuration file")
+	cmd.Flags().StringVar(&opts.home, "home", "", "check the node with this home")
+	opts.addNodeFlag(cmd)
+	return cmd
+}
+
+func (opts *doctorOptions) run(cmd *cobra.Command, folders []string) error {
+	named := isGiven(cmd, "config") || isGiven(cmd, "home") || opts.node != nil
+	namesAgents := len(folders) > 0 || isGiven(cmd, "cli")
+	// $BIZRA_NODE counts only if the command line does not ask about agent CLIs.
+	implied := len(opts.namedNodes()) > 0 && !namesAgents
+
+	check := opts.checkFolders
+	if named || implied {
+		check = opts.checkNode
+	}
+
+	findings, err := check(cmd, folders)
+	if err != nil {
+		return err
+	}
+	return report(cmd, findings)
 }
 
 // report prints the findings. It returns an error if there are faults.
@@ -120,14 +128,17 @@ func (opts *doctorOptions) checkFolders(cmd *cobra.Command, folders []string) (f
 		folders = []string{"."}
 	}
 
-	names := opts.cli
-	checks, err := install.CheckFolders(cmd.Context(), installFor(cmd, dir, mustAsk), names, folders, func(cli, folder string) {
-		note(cmd, "checking %s in %s; this can take up to %.0f s", cli, visible(format.Tilde(folder)), doctor.SessionTimeout.Seconds())
-	})
+	onStart := func(cli, folder string) {
+		note(cmd, "checking %s in %s; this can take up to %.0f s",
+			cli, visible(format.Tilde(folder)), doctor.SessionTimeout.Seconds())
+	}
+	checks, err := install.CheckFolders(cmd.Context(), installFor(cmd, dir, mustAsk), opts.cli, folders, onStart)
 	if err != nil {
 		return nil, err
 	}
-	if cmd.Context().Err() != nil { // the checks that were cut short have found nothing out
+
+	// The checks that were cut short have found nothing out.
+	if cmd.Context().Err() != nil {
 		return nil, errInterrupted
 	}
 
@@ -135,7 +146,7 @@ func (opts *doctorOptions) checkFolders(cmd *cobra.Command, folders []string) (f
 		findings = append(findings, findingOf(&checks[i]), sandboxFinding(&checks[i]))
 	}
 
-	if len(names) > 0 || !dir.HasRegion() {
+	if len(opts.cli) > 0 || !dir.HasRegion() {
 		return findings, nil
 	}
 

@@ -16,27 +16,30 @@ import (
 const differencesShown = 5
 
 // checkLog compares the log of this machine with the proofs in the ledger.
-func checkLog(ctx context.Context, h *govern.Governor) finding {
-	f := finding{Where: h.Dir, Check: "log", State: stateWarning}
-	same, differ, err := logOf(h).Compare(ctx)
-	if p, ok := errors.AsType[*client.Problem](err); ok && (p.Status == http.StatusUnauthorized || p.Status == http.StatusForbidden) {
-		f.Text = "not compared with the ledger, because the region shows it only to its readers"
-		f.Do = "set BIZRA_TOKEN to a reader token; `bizra log show ID` checks a single call without one"
-		return f
+func checkLog(ctx context.Context, gov *govern.Governor) finding {
+	result := finding{Where: gov.Dir, Check: "log", State: stateWarning}
+	same, differ, err := logOf(gov).Compare(ctx)
+	p, ok := errors.AsType[*client.Problem](err)
+	forbidden := ok && (p.Status == http.StatusUnauthorized || p.Status == http.StatusForbidden)
+	if forbidden {
+		result.Text = "not compared with the ledger, because the region shows it only to its readers"
+		result.Do = "set BIZRA_TOKEN to a reader token; `bizra log show ID` checks a single call without one"
+		return result
 	}
 
 	if err != nil {
-		f.Text = "not compared with the ledger: " + err.Error()
-		f.Do = "run `bizra status`"
-		return f
+		result.Text = "not compared with the ledger: " + err.Error()
+		result.Do = "run `bizra status`"
+		return result
 	}
 
 	if len(differ) == 0 {
-		f.State, f.Text = stateOK, format.Count(same, "call says", "calls say")+" the same as the ledger"
-		return f
+		result.State = stateOK
+		result.Text = format.Count(same, "call says", "calls say") + " the same as the ledger"
+		return result
 	}
 	if slices.ContainsFunc(differ, func(d govern.Difference) bool { return d.What != govern.Unproven }) {
-		f.State = stateFault
+		result.State = stateFault
 	}
 
 	var list []string
@@ -48,10 +51,12 @@ func checkLog(ctx context.Context, h *govern.Governor) finding {
 		list = append(list, fmt.Sprintf("and %d more", more))
 	}
 
-	f.Text = format.Count(len(differ), "call is", "calls are") + " not as in the ledger: " + strings.Join(list, ", ")
-	f.Do = "find out who changed " + format.Tilde(h.Dir) + "/" + govern.FileLog
-	if f.State == stateWarning {
-		f.Do = "if they were not recorded by a team that you left, nor reported twice by the agent CLI, somebody added them to " + format.Tilde(h.Dir) + "/" + govern.FileLog
+	result.Text = format.Count(len(differ), "call is", "calls are") + " not as in the ledger: " +
+		strings.Join(list, ", ")
+	result.Do = "find out who changed " + format.Tilde(gov.Dir) + "/" + govern.FileLog
+	if result.State == stateWarning {
+		result.Do = "if they were not recorded by a team that you left, nor reported twice by the agent CLI, " +
+			"somebody added them to " + format.Tilde(gov.Dir) + "/" + govern.FileLog
 	}
-	return f
+	return result
 }

@@ -15,7 +15,7 @@ func (opts *doctorOptions) checkNode(cmd *cobra.Command, folders []string) ([]do
 		return nil, usagef("%s: folders are for a check of agent CLIs, not for a check of a node", folders[0])
 	}
 	if opts.node == nil && (isGiven(cmd, "config") || isGiven(cmd, "home")) {
-		given := nodeOptions(cmd)
+		given := daemonOptions(cmd)
 		if isGiven(cmd, "config") {
 			_ = given.Flags().Set("config", opts.config) // any text is valid
 		}
@@ -30,7 +30,7 @@ func (opts *doctorOptions) checkNode(cmd *cobra.Command, folders []string) ([]do
 		return nil, err
 	}
 
-	to, err := opts.dial(cmd, -1)
+	to, err := opts.dial(cmd, noRetries)
 	if err != nil {
 		return nil, err
 	}

@@ -24,8 +24,10 @@ type eventsOptions struct {
 
 func newEventsCommand() *cobra.Command {
 	opts := &eventsOptions{}
-	c := &cobra.Command{
-		Use: "events", Short: "Show what happens in a region, live", Args: takes(),
+	cmd := &cobra.Command{
+		Use:   "events",
+		Short: "Show what happens in a region, live",
+		Args:  takes(),
 		Long: `events prints a line for each new entry and each certificate, for alarms about regions, and when the node loses or regains contact
 with the other regions. With --json, it prints the events as the node sends them.
 
@@ -35,14 +37,17 @@ restored, it says so, and continues with the first entry that may have changed.`
   bizra events --from 0 --kind receipt --json`,
 		RunE: opts.run,
 	}
-	opts.addNodeFlag(c)
-	c.Flags().Int64Var(&opts.from, "from", 0, "start with the entry of this index (default: only new events)")
-	restrict(c, "from", &opts.from, "the first entry has index 0", atLeast[int64](0))
-	c.Flags().StringVar(&opts.generation, "generation", "", "the generation to which --from belongs, as --json prints it (default: the present one)")
-	c.Flags().StringSliceVar(&opts.kind, "kind", nil, "print only these kinds: "+strings.Join(eventKinds(), ", ")+" (default: all)")
-	c.Flags().IntVar(&opts.limit, "limit", 0, "stop after this many events (default: never)")
-	restrict(c, "limit", &opts.limit, "it must not be negative", atLeast(0))
-	return c
+
+	opts.addNodeFlag(cmd)
+	cmd.Flags().Int64Var(&opts.from, "from", 0, "start with the entry of this index (default: only new events)")
+	restrict(cmd, "from", &opts.from, "the first entry has index 0", atLeast[int64](0))
+	cmd.Flags().StringVar(&opts.generation, "generation", "",
+		"the generation to which --from belongs, as --json prints it (default: the present one)")
+	cmd.Flags().StringSliceVar(&opts.kind, "kind", nil,
+		"print only these kinds: "+strings.Join(eventKinds(), ", ")+" (default: all)")
+	cmd.Flags().IntVar(&opts.limit, "limit", 0, "stop after this many events (default: never)")
+	restrict(cmd, "limit", &opts.limit, "it must not be negative", atLeast(0))
+	return cmd
 }
 
 func eventKinds() []string {
@@ -61,15 +66,14 @@ func (opts *eventsOptions) run(cmd *cobra.Command, _ []string) error {
 		}
 	}
 
-	c, err := opts.dial(cmd, submitRetriesMax)
+	region, err := opts.dial(cmd, submitRetriesMax)
 	if err != nil {
 		return err
 	}
 
 	out := cmd.OutOrStdout()
-	count := opts.limit
 	seen := 0
-	for event, err := range c.Events(cmd.Context(), from) {
+	for event, err := range region.Events(cmd.Context(), from) {
 		if err != nil {
 			if cmd.Context().Err() != nil {
 				return nil // the user pressed Ctrl-C
@@ -82,7 +86,7 @@ func (opts *eventsOptions) run(cmd *cobra.Command, _ []string) error {
 		}
 
 		seen++
-		if seen == count {
+		if seen == opts.limit {
 			return nil
 		}
 	}
@@ -90,17 +94,17 @@ func (opts *eventsOptions) run(cmd *cobra.Command, _ []string) error {
 	return errors.New("the stream of events ended")
 }
 
-func printEvent(out io.Writer, e *client.Event, raw bool) error {
+func printEvent(out io.Writer, event *client.Event, raw bool) error {
 	if raw {
-		return newJSONEncoder(out).Encode(e)
+		return newJSONEncoder(out).Encode(event)
 	}
 
 	var text string
-	switch e.Kind {
+	switch event.Kind {
 	case client.EventReceipt:
-		r := e.Receipt
+		r := event.Receipt
 		text = fmt.Sprintf("%s %d  %s by %s: %s",
-			describe.LogTime(r.Time.String()), e.Index, r.Action, r.AgentID, r.Name)
+			describe.LogTime(r.Time.String()), event.Index, r.Action, r.AgentID, r.Name)
 		if r.Session != "" {
 			text += ", session " + r.Session
 		}
@@ -108,16 +112,16 @@ func printEvent(out io.Writer, e *client.Event, raw bool) error {
 			text += " is " + r.State
 		}
 	case client.EventRestored:
-		text = "RESTORED: " + e.Restored.String()
+		text = "RESTORED: " + event.Restored.String()
 	case client.EventCertificate:
-		text = fmt.Sprintf("certificate of region %s: %d entries", e.Certificate.Region, e.Certificate.Size)
+		text = fmt.Sprintf("certificate of region %s: %d entries", event.Certificate.Region, event.Certificate.Size)
 	case client.EventLocal:
 		text = "contact with other regions again"
-		if e.Local.Local {
+		if event.Local.Local {
 			text = "LOCAL ONLY: no contact with other regions; proofs are committed now and attested later"
 		}
 	case client.EventAlarm:
-		a := e.Alarm
+		a := event.Alarm
 		text = fmt.Sprintf("ALARM %s, region %s: %s", a.Kind, a.Region, a.Detail)
 		if a.Over {
 			text = fmt.Sprintf("alarm over: %s, region %s", a.Kind, a.Region)

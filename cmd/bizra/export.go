@@ -18,8 +18,9 @@ type hookExportOptions struct {
 
 func newHookExportCommand() *cobra.Command {
 	opts := &hookExportOptions{}
-	c := &cobra.Command{
-		Use: "export [URL|off]", Short: "Send what your agents do to an OpenTelemetry receiver, such as a SIEM",
+	cmd := &cobra.Command{
+		Use:   "export [URL|off]",
+		Short: "Send what your agents do to an OpenTelemetry receiver, such as a SIEM",
 		Long: `export sends each call of your agents as a log record (OTLP/HTTP), with its command, folder, effects and decision. Secrets in commands are masked,
 but masking can miss one. --without-commands sends everything except the commands.
 
@@ -33,8 +34,10 @@ If the receiver needs a token, put it into OTEL_EXPORTER_OTLP_HEADERS before you
   bizra hook export off`,
 		RunE: withHome(opts.run),
 	}
-	c.Flags().BoolVar(&opts.withoutCommands, "without-commands", false, "send tools, effects and decisions, but not the text of calls")
-	return c
+
+	cmd.Flags().BoolVar(&opts.withoutCommands, "without-commands", false,
+		"send tools, effects and decisions, but not the text of calls")
+	return cmd
 }
 
 // exportStatus is the output of `bizra hook export --json`.
@@ -43,7 +46,7 @@ type exportStatus struct {
 	Waiting int64  `json:"waiting"` // number of calls to send
 }
 
-func (opts *hookExportOptions) run(cmd *cobra.Command, g *govern.Governor, args []string) error {
+func (opts *hookExportOptions) run(cmd *cobra.Command, gov *govern.Governor, args []string) error {
 	dir, err := userdir.FindToChange()
 	if err != nil {
 		return err
@@ -54,18 +57,18 @@ func (opts *hookExportOptions) run(cmd *cobra.Command, g *govern.Governor, args 
 	case args[0] == "": // the environment must not choose the receiver
 		err = usagef("name the receiver by its URL")
 	case args[0] == "off":
-		err = install.SetReceiver(cmd.Context(), installFor(cmd, dir, mustAsk), g, nil)
+		err = install.SetReceiver(cmd.Context(), installFor(cmd, dir, mustAsk), gov, nil)
 	default:
 		to := otlp.ReceiverOf(otlp.Logs, args[0], os.Getenv)
 		to.WithoutCommands = opts.withoutCommands
-		err = install.SetReceiver(cmd.Context(), installFor(cmd, dir, mustAsk), g, &to)
+		err = install.SetReceiver(cmd.Context(), installFor(cmd, dir, mustAsk), gov, &to)
 	}
 
 	if err != nil {
 		return err
 	}
 
-	to, err := calllog.Receiver(g)
+	to, err := calllog.Receiver(gov)
 	if err != nil {
 		return err
 	}
@@ -74,7 +77,7 @@ func (opts *hookExportOptions) run(cmd *cobra.Command, g *govern.Governor, args 
 	if s.URL == "" {
 		return showf(cmd, s, "off: calls stay on this machine and in the ledger\n")
 	}
-	if s.Waiting, err = logOf(g).Unsent(cmd.Context()); err != nil {
+	if s.Waiting, err = logOf(gov).Unsent(cmd.Context()); err != nil {
 		return err
 	}
 	return showf(cmd, s, "calls are sent to %s; %d wait\n", s.URL, s.Waiting)

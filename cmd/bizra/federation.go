@@ -17,7 +17,9 @@ func newFederationCommand() *cobra.Command {
 	return group("federation", "Create, show and change federation documents, and invite members", "",
 		`  bizra federation new --name demo --regions eu --voters 3 --out demo
   bizra federation show demo/federation.json`,
-		newFederationNewCommand(), newFederationShowCommand(), newFederationAmendCommand(), newFederationExtendCommand(), newFederationProposeCommand(), newFederationApproveCommand(), newFederationStatusCommand(), newFederationInviteCommand())
+		newFederationNewCommand(), newFederationShowCommand(), newFederationAmendCommand(),
+		newFederationExtendCommand(), newFederationProposeCommand(), newFederationApproveCommand(),
+		newFederationStatusCommand(), newFederationInviteCommand())
 }
 
 // trustedDocument reads the document in --federation. Without the flag, it returns nil.
@@ -55,7 +57,9 @@ func summarize(d *federation.Document, written string) documentSummary {
 }
 
 func (s documentSummary) writeTo(w io.Writer) {
-	fmt.Fprintf(w, "federation   %s, version %d\ndigest       %s\npolicy_hash  %s\nregions      %d; a certificate needs %d, and %d may be faulty\n",
+	fmt.Fprintf(w,
+		"federation   %s, version %d\ndigest       %s\npolicy_hash  %s\n"+
+			"regions      %d; a certificate needs %d, and %d may be faulty\n",
 		s.Name, s.Version, s.Digest, s.PolicyHash, s.Regions, s.Quorum, s.FaultsTolerated)
 	if s.Document != "" {
 		fmt.Fprintf(w, "document     %s\n", s.Document)
@@ -70,7 +74,7 @@ type federationShowOptions struct {
 
 func newFederationShowCommand() *cobra.Command {
 	opts := &federationShowOptions{}
-	c := &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "show [FILE]",
 		Short: "Show the content of a federation document",
 		Args:  takesAtMost("a federation document"),
@@ -78,39 +82,43 @@ func newFederationShowCommand() *cobra.Command {
 Before you trust a node's document, compare its digest with one from another source, or give that digest as --pin.
 
 The document lists the founding voters of each region. "bizra status" shows the current voters.`,
-		Example: "  bizra federation show demo/federation.json\n  bizra federation show --json --node http://10.0.0.7:8420 > acme.json",
-		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			var d *federation.Document
-			if len(args) == 1 {
-				d, err = userfile.ReadDocument(args[0])
-			} else {
-				_, d, err = opts.dialForDocument(cmd)
-			}
-
-			if err != nil {
-				return err
-			}
-			if err := checkPin(opts.pin, d); err != nil {
-				return err
-			}
-			if asJSON(cmd) {
-				_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s\n", d.Canonical())
-				return err
-			}
-
-			return show(cmd, d, func(w io.Writer) {
-				summarize(d, "").writeTo(w)
-				printRegions(w, d)
-			})
-		},
+		Example: "  bizra federation show demo/federation.json\n" +
+			"  bizra federation show --json --node http://10.0.0.7:8420 > acme.json",
+		RunE: opts.run,
 	}
-	opts.addNodeFlag(c)
-	addPinFlag(c, &opts.pin)
-	return c
+
+	opts.addNodeFlag(cmd)
+	addPinFlag(cmd, &opts.pin)
+	return cmd
 }
 
-func addPinFlag(c *cobra.Command, pin *string) {
-	c.Flags().StringVar(pin, "pin", "", "digest that the federation document must have, from a source that you trust")
+func (opts *federationShowOptions) run(cmd *cobra.Command, args []string) (err error) {
+	var doc *federation.Document
+	if len(args) == 1 {
+		doc, err = userfile.ReadDocument(args[0])
+	} else {
+		_, doc, err = opts.dialForDocument(cmd)
+	}
+
+	if err != nil {
+		return err
+	}
+	if err := checkPin(opts.pin, doc); err != nil {
+		return err
+	}
+	if asJSON(cmd) {
+		_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s\n", doc.Canonical())
+		return err
+	}
+
+	return show(cmd, doc, func(w io.Writer) {
+		summarize(doc, "").writeTo(w)
+		printRegions(w, doc)
+	})
+}
+
+func addPinFlag(cmd *cobra.Command, pin *string) {
+	cmd.Flags().StringVar(pin, "pin", "", "digest that the federation document must have, from a source that you trust")
 }
 
 func checkPin(pin string, d *federation.Document) error {
@@ -120,12 +128,14 @@ func checkPin(pin string, d *federation.Document) error {
 	return nil
 }
 
-func printRegions(w io.Writer, d *federation.Document) {
-	c := d.Constitution
-	fmt.Fprintf(w, "constitution ihsan_score ≥ %v, snr_score ≥ %v, FATE ≥ %v by %s, %d deny rules, timestamps within %v, open registration %v\n",
+func printRegions(w io.Writer, doc *federation.Document) {
+	c := doc.Constitution
+	fmt.Fprintf(w,
+		"constitution ihsan_score ≥ %v, snr_score ≥ %v, FATE ≥ %v by %s, %d deny rules, timestamps within %v, "+
+			"open registration %v\n",
 		c.Thresholds.IhsanMin, c.Thresholds.SNRMin, c.Thresholds.FateMin, c.Composite.Rule, len(c.Rules),
 		time.Duration(c.Thresholds.TimestampWindowMillis)*time.Millisecond, c.Limits.OpenRegistration)
-	for _, r := range d.Regions {
+	for _, r := range doc.Regions {
 		fmt.Fprintf(w, "\nregion %s\n  log key\t%v\n  cosign key\t%v\n", r.Name, r.LogKey, r.CosignKey)
 		for _, k := range r.Operators {
 			fmt.Fprintf(w, "  operator\t%v\n", k)

@@ -34,7 +34,7 @@ type federationAmendOptions struct {
 
 func newFederationAmendCommand() *cobra.Command {
 	opts := &federationAmendOptions{}
-	c := &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "amend FILE --out NEW",
 		Short: "Write the next version of a federation document",
 		Args:  takes("a federation document"),
@@ -54,28 +54,36 @@ The document in force is federation.json in the home of any node. To get it from
   bizra federation amend federation.json --market-supply 1000000 --market-resource gpu=64@2.5 --out federation-2.json`,
 		RunE: opts.run,
 	}
-	c.Flags().StringVar(&opts.constitution, "constitution", "", "`file` of the constitution in YAML, or - for standard input")
-	c.Flags().StringArrayVar(&opts.addOperator, "add-operator", nil, "public `key` of an operator to add; may be repeated")
-	c.Flags().StringArrayVar(&opts.removeOperator, "remove-operator", nil, "public `key` of an operator to remove; may be repeated")
-	c.Flags().IntVar(&opts.operatorsNeeded, "operators-needed", 0, "how many operators must sign a change of the document or voters")
-	c.Flags().StringVar(&opts.recoveryKey, "recovery-key", "", "public `key` that replaces lost or stolen operator keys")
-	c.Flags().StringVar(&opts.newKeys, "new-keys", "", "`folder` for new keys; the region continues its ledger with them")
-	c.Flags().StringArrayVar(&opts.retireNode, "retire-node", nil, "peer ID, key or founder's name of a `node` to shut out; may be repeated")
-	c.Flags().StringVar(&opts.removeRegion, "remove-region", "", "`name` of a region that leaves the federation")
-	c.Flags().StringVar(&opts.region, "region", "", "region whose operators, keys, nodes or market change (default: the only region)")
-	neededFlag(c, &opts.out, "out", "file to write; it must not exist", "name the file to write")
-	opts.addMarketFlags(c)
-	return c
+
+	cmd.Flags().StringVar(&opts.constitution, "constitution", "",
+		"`file` of the constitution in YAML, or - for standard input")
+	cmd.Flags().StringArrayVar(&opts.addOperator, "add-operator", nil,
+		"public `key` of an operator to add; may be repeated")
+	cmd.Flags().StringArrayVar(&opts.removeOperator, "remove-operator", nil,
+		"public `key` of an operator to remove; may be repeated")
+	cmd.Flags().IntVar(&opts.operatorsNeeded, "operators-needed", 0,
+		"how many operators must sign a change of the document or voters")
+	cmd.Flags().StringVar(&opts.recoveryKey, "recovery-key", "",
+		"public `key` that replaces lost or stolen operator keys")
+	cmd.Flags().StringVar(&opts.newKeys, "new-keys", "",
+		"`folder` for new keys; the region continues its ledger with them")
+	cmd.Flags().StringArrayVar(&opts.retireNode, "retire-node", nil,
+		"peer ID, key or founder's name of a `node` to shut out; may be repeated")
+	cmd.Flags().StringVar(&opts.removeRegion, "remove-region", "", "`name` of a region that leaves the federation")
+	cmd.Flags().StringVar(&opts.region, "region", "",
+		"region whose operators, keys, nodes or market change (default: the only region)")
+	neededFlag(cmd, &opts.out, "out", "file to write; it must not exist", "name the file to write")
+	opts.addMarketFlags(cmd)
+	return cmd
 }
 
 func (opts *federationAmendOptions) run(cmd *cobra.Command, args []string) error {
-	out := opts.out
 	was, err := userfile.ReadDocument(args[0])
 	if err != nil {
 		return err
 	}
 
-	a := &bootstrap.Amendment{
+	amendment := &bootstrap.Amendment{
 		RemoveRegion:    opts.removeRegion,
 		Region:          opts.region,
 		AddOperators:    opts.addOperator,
@@ -85,17 +93,20 @@ func (opts *federationAmendOptions) run(cmd *cobra.Command, args []string) error
 		Retire:          opts.retireNode,
 		NewKeys:         opts.newKeys,
 	}
-	if a.Constitution, err = chosenConstitution(cmd, opts.constitution, &was.Constitution); err != nil {
+	if amendment.Constitution, err = chosenConstitution(cmd, opts.constitution, &was.Constitution); err != nil {
 		return err
 	}
-	if a.Market, err = opts.marketChange(); err != nil {
+	if amendment.Market, err = opts.marketChange(); err != nil {
 		return err
 	}
 
-	next, newKeys, err := bootstrap.Amend(was, a)
+	next, newKeys, err := bootstrap.Amend(was, amendment)
 	if errors.Is(err, bootstrap.ErrNoChange) {
-		return usagef("%w: give --constitution, --add-operator, --remove-operator, --operators-needed, --recovery-key, --new-keys, --retire-node, --remove-region, --market-supply or --market-resource", err)
-	} else if err != nil {
+		return usagef("%w: give --constitution, --add-operator, --remove-operator, --operators-needed, "+
+			"--recovery-key, --new-keys, --retire-node, --remove-region, --market-supply or --market-resource",
+			err)
+	}
+	if err != nil {
 		return err
 	}
 
@@ -105,28 +116,35 @@ func (opts *federationAmendOptions) run(cmd *cobra.Command, args []string) error
 		keys = append(keys, k.Path+", "+k.Kind)
 	}
 
-	if err := userfile.WriteDocument(out, next); err != nil {
+	if err := userfile.WriteDocument(opts.out, next); err != nil {
 		return err
 	}
 
-	s := summarize(next, out)
-	return show(cmd, struct {
+	summary := summarize(next, opts.out)
+	result := struct {
 		documentSummary
 		Keys []string `json:"keys,omitempty"`
-	}{s, files}, func(w io.Writer) {
-		s.writeTo(w)
+	}{summary, files}
+
+	return show(cmd, result, func(w io.Writer) {
+		summary.writeTo(w)
 		if len(keys) > 0 {
 			fmt.Fprintf(w, "new keys     %s\n\nCopy the new keys into the home of each voter first.",
 				strings.Join(keys, "\n             "))
 		}
 
-		fmt.Fprintf(w, "\nPropose it:  bizra federation propose %s --operator-key FILE\n", format.Shell(out))
-		if slices.ContainsFunc(was.Regions, func(r federation.Region) bool {
-			now, stays := next.Region(r.Name)
-			return stays && r.RecoveryKey != (federation.Key{}) && r.RecoveryKey != now.RecoveryKey
-		}) {
+		fmt.Fprintf(w, "\nPropose it:  bizra federation propose %s --operator-key FILE\n", format.Shell(opts.out))
+		if replacesRecoveryKey(was, next) {
 			fmt.Fprintln(w, "FILE must be the old recovery key: only its holder can replace it.")
 		}
+	})
+}
+
+// replacesRecoveryKey reports whether a region that has a recovery key stays, and no longer has that key.
+func replacesRecoveryKey(was, next *federation.Document) bool {
+	return slices.ContainsFunc(was.Regions, func(r federation.Region) bool {
+		now, stays := next.Region(r.Name)
+		return stays && r.RecoveryKey != (federation.Key{}) && r.RecoveryKey != now.RecoveryKey
 	})
 }
 
@@ -136,16 +154,18 @@ type marketOptions struct {
 	marketSupply   string
 }
 
-func (opts *marketOptions) addMarketFlags(c *cobra.Command) {
-	addCreditsFlag(c, &opts.marketSupply, "market-supply", "total of `credits` in the region's market; together with --market-resource, it creates the market")
-	c.Flags().StringArrayVar(&opts.marketResource, "market-resource", nil, "`NAME=UNITS@CREDITS`: a resource, its number of units, and the price of a free unit, such as gpu=64@2.5; may be repeated")
+func (opts *marketOptions) addMarketFlags(cmd *cobra.Command) {
+	addCreditsFlag(cmd, &opts.marketSupply, "market-supply",
+		"total of `credits` in the region's market; together with --market-resource, it creates the market")
+	cmd.Flags().StringArrayVar(&opts.marketResource, "market-resource", nil,
+		"`NAME=UNITS@CREDITS`: a resource, its number of units, and the price of a free unit, such as gpu=64@2.5; "+
+			"may be repeated")
 }
 
 // marketChange reads the flags of [marketOptions.addMarketFlags]. It returns nil if there are none.
 func (opts *marketOptions) marketChange() (*bootstrap.MarketChange, error) {
 	supply, given := optionalCredits(opts.marketSupply)
-	resources := opts.marketResource
-	if !given && len(resources) == 0 {
+	if !given && len(opts.marketResource) == 0 {
 		return nil, nil //nolint:nilnil // nothing changes
 	}
 
@@ -154,11 +174,11 @@ func (opts *marketOptions) marketChange() (*bootstrap.MarketChange, error) {
 		change.Supply = &supply
 	}
 
-	for _, text := range resources {
-		name, offer, ok1 := strings.Cut(text, "=")
-		units, price, ok2 := strings.Cut(offer, "@")
-		r, ok3 := market.ParseResource(name)
-		if !ok1 || !ok2 || !ok3 {
+	for _, text := range opts.marketResource {
+		name, offer, hasOffer := strings.Cut(text, "=")
+		units, price, hasPrice := strings.Cut(offer, "@")
+		r, known := market.ParseResource(name)
+		if !hasOffer || !hasPrice || !known {
 			return nil, usagef("--market-resource %q: write NAME=UNITS@CREDITS, such as gpu=64@2.5; NAME: %s",
 				text, resourceNames())
 		}

@@ -22,7 +22,7 @@ type federationExtendOptions struct {
 
 func newFederationExtendCommand() *cobra.Command {
 	opts := &federationExtendOptions{}
-	c := &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "extend FILE --region NAME --out DIR",
 		Short: "Create a region that will join a federation",
 		Args:  takes("the federation document in force"),
@@ -37,16 +37,14 @@ most of its disks, because the other regions count the replaced region as faulty
   bizra federation propose ap/federation.json --operator-key operators/eu.key   # an operator of another region`,
 		RunE: opts.run,
 	}
-	neededFlag(c, &opts.region, "region", "name of the new region: a-z, 0-9, '.' and '-'", "name the new region")
-	opts.addBootstrapFlags(c, "voters of the region: 1, 3 or 5")
-	c.Flags().BoolVar(&opts.replace, "replace", false, "replace the region of this name")
-	return c
+
+	neededFlag(cmd, &opts.region, "region", "name of the new region: a-z, 0-9, '.' and '-'", "name the new region")
+	opts.addBootstrapFlags(cmd, "voters of the region: 1, 3 or 5")
+	cmd.Flags().BoolVar(&opts.replace, "replace", false, "replace the region of this name")
+	return cmd
 }
 
 func (opts *federationExtendOptions) run(cmd *cobra.Command, args []string) error {
-	out := opts.out
-	name := opts.region
-	replace := opts.replace
 	was, err := userfile.ReadDocument(args[0])
 	if err != nil {
 		return err
@@ -57,18 +55,20 @@ func (opts *federationExtendOptions) run(cmd *cobra.Command, args []string) erro
 		return err
 	}
 
-	f, err := bootstrap.Extend(was, shape, name, replace)
+	fed, err := bootstrap.Extend(was, shape, opts.region, opts.replace)
 	if err != nil {
 		return err
 	}
-	if err := f.Write(out); err != nil {
+	if err := fed.Write(opts.out); err != nil {
 		return err
 	}
 
-	s := summarize(f.Document, filepath.Join(out, home.FileDocument))
-	return show(cmd, s, func(w io.Writer) {
-		s.writeTo(w)
-		fmt.Fprintf(w, "\nAn operator of the federation proposes it:  bizra federation propose %s --operator-key FILE\nWhen it is in force, start each node:      bizra node --home %s\n",
-			format.Shell(s.Document), format.Shell(filepath.Join(out, f.Nodes()[0])))
+	summary := summarize(fed.Document, filepath.Join(opts.out, home.FileDocument))
+	return show(cmd, summary, func(w io.Writer) {
+		summary.writeTo(w)
+		fmt.Fprintf(w,
+			"\nAn operator of the federation proposes it:  bizra federation propose %s --operator-key FILE\n"+
+				"When it is in force, start each node:      bizra node --home %s\n",
+			format.Shell(summary.Document), format.Shell(filepath.Join(opts.out, fed.Nodes()[0])))
 	})
 }

@@ -30,7 +30,7 @@ type federationNewOptions struct {
 
 func newFederationNewCommand() *cobra.Command {
 	opts := &federationNewOptions{}
-	c := &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "new --name NAME --regions A,B,… --out DIR",
 		Short: "Create a federation: its document, its keys, and a home for each node",
 		Args:  takes(),
@@ -46,13 +46,17 @@ func newFederationNewCommand() *cobra.Command {
   bizra federation new --name demo --regions eu --operators 3 --operators-needed 2 --out demo`,
 		RunE: opts.run,
 	}
-	neededFlag(c, &opts.name, "name", "name of the federation: a-z, 0-9, '.' and '-'", "name the federation")
-	c.Flags().StringSliceVar(&opts.regions, "regions", nil, "names of the regions")
-	opts.addBootstrapFlags(c, "voters of each region: 1, 3 or 5")
-	c.Flags().StringVar(&opts.constitution, "constitution", "", "`file` of the constitution in YAML; without it the default one")
-	c.Flags().BoolVar(&opts.openRegistration, "open-registration", false, "register unknown agents with their first accepted proof, whatever the constitution says; only for demonstrations")
-	opts.addMarketFlags(c)
-	return c
+
+	neededFlag(cmd, &opts.name, "name", "name of the federation: a-z, 0-9, '.' and '-'", "name the federation")
+	cmd.Flags().StringSliceVar(&opts.regions, "regions", nil, "names of the regions")
+	opts.addBootstrapFlags(cmd, "voters of each region: 1, 3 or 5")
+	cmd.Flags().StringVar(&opts.constitution, "constitution", "",
+		"`file` of the constitution in YAML; without it the default one")
+	cmd.Flags().BoolVar(&opts.openRegistration, "open-registration", false,
+		"register unknown agents with their first accepted proof, whatever the constitution says; "+
+			"only for demonstrations")
+	opts.addMarketFlags(cmd)
+	return cmd
 }
 
 // bootstrapOptions describe new regions.
@@ -65,17 +69,19 @@ type bootstrapOptions struct {
 }
 
 // addBootstrapFlags adds the flags of a command that creates regions.
-func (opts *bootstrapOptions) addBootstrapFlags(c *cobra.Command, votersUsage string) {
-	addVotersFlag(c, &opts.voters, votersUsage)
-	c.Flags().IntVar(&opts.operators, "operators", 1, "number of operators of each region; each gets a key")
-	c.Flags().IntVar(&opts.operatorsNeeded, "operators-needed", 1, "how many operators of a region must sign a change of its document or voters")
-	neededFlag(c, &opts.out, "out", "folder to create; it must be empty or missing", "name the folder to create")
-	c.Flags().StringArrayVar(&opts.address, "address", nil, "NODE=MULTIADDR without /p2p, where a voter can be reached; may be repeated")
+func (opts *bootstrapOptions) addBootstrapFlags(cmd *cobra.Command, votersUsage string) {
+	addVotersFlag(cmd, &opts.voters, votersUsage)
+	cmd.Flags().IntVar(&opts.operators, "operators", 1, "number of operators of each region; each gets a key")
+	cmd.Flags().IntVar(&opts.operatorsNeeded, "operators-needed", 1,
+		"how many operators of a region must sign a change of its document or voters")
+	neededFlag(cmd, &opts.out, "out", "folder to create; it must be empty or missing", "name the folder to create")
+	cmd.Flags().StringArrayVar(&opts.address, "address", nil,
+		"NODE=MULTIADDR without /p2p, where a voter can be reached; may be repeated")
 }
 
-func addVotersFlag(c *cobra.Command, voters *int, usage string) {
-	c.Flags().IntVar(voters, "voters", 3, usage)
-	restrict(c, "voters", voters, "a region starts with 1, 3 or 5 voters", oneOf(1, 3, 5))
+func addVotersFlag(cmd *cobra.Command, voters *int, usage string) {
+	cmd.Flags().IntVar(voters, "voters", 3, usage)
+	restrict(cmd, "voters", voters, "a region starts with 1, 3 or 5 voters", oneOf(1, 3, 5))
 }
 
 // shape reads the flags of [bootstrapOptions.addBootstrapFlags].
@@ -87,8 +93,12 @@ func (opts *bootstrapOptions) shape() (bootstrap.Shape, error) {
 		Recovery:        true,
 		Addresses:       map[string][]string{},
 	}
-	if shape.OperatorsNeeded < 1 || shape.OperatorsNeeded > shape.Operators || shape.Operators > federation.OperatorsMax {
-		return shape, usagef("--operators %d --operators-needed %d: a region has 1 to %d operators, and cannot need more than it has", shape.Operators, shape.OperatorsNeeded, federation.OperatorsMax)
+
+	canSign := 1 <= shape.OperatorsNeeded && shape.OperatorsNeeded <= shape.Operators
+	if !canSign || shape.Operators > federation.OperatorsMax {
+		return shape, usagef(
+			"--operators %d --operators-needed %d: a region has 1 to %d operators, and cannot need more than it has",
+			shape.Operators, shape.OperatorsNeeded, federation.OperatorsMax)
 	}
 
 	for _, text := range opts.address {
@@ -106,61 +116,67 @@ func (opts *bootstrapOptions) shape() (bootstrap.Shape, error) {
 }
 
 func (opts *federationNewOptions) run(cmd *cobra.Command, _ []string) error {
-	out := opts.out
-	f, err := opts.plan(cmd)
+	fed, err := opts.plan(cmd)
 	if err != nil {
 		return err
 	}
-	if err := f.Write(out); err != nil {
+	if err := fed.Write(opts.out); err != nil {
 		return err
 	}
 
-	s := summarize(f.Document, filepath.Join(out, home.FileDocument))
-	if s.FaultsTolerated == 0 && s.Regions > 1 {
-		note(cmd, "warning: with %d regions, a certificate needs all of them. With 4, one may be down.", s.Regions)
+	summary := summarize(fed.Document, filepath.Join(opts.out, home.FileDocument))
+	if summary.FaultsTolerated == 0 && summary.Regions > 1 {
+		note(cmd, "warning: with %d regions, a certificate needs all of them. With 4, one may be down.",
+			summary.Regions)
 	}
 
 	var homes []string
-	for _, name := range f.Nodes() {
-		homes = append(homes, filepath.Join(out, name))
+	for _, name := range fed.Nodes() {
+		homes = append(homes, filepath.Join(opts.out, name))
 	}
 
 	keys := map[string]string{}
-	for file, key := range f.Keys {
-		keys[filepath.Join(out, file)] = federation.Key(key.Public()).String()
+	for file, key := range fed.Keys {
+		keys[filepath.Join(opts.out, file)] = federation.Key(key.Public()).String()
 	}
 
 	result := struct {
 		documentSummary
 		Homes []string          `json:"homes"`
 		Keys  map[string]string `json:"keys"` // public keys of the operators' and recovery keys, by file
-	}{s, homes, keys}
+	}{summary, homes, keys}
 
 	return show(cmd, result, func(w io.Writer) {
-		s.writeTo(w)
-		fmt.Fprintf(w, "homes        %s\n\nKeep %s offline, and %s apart from it: a recovery key replaces lost or stolen operator keys. Their public keys are:\n",
-			strings.Join(homes, " "), filepath.Join(out, bootstrap.DirOperators), filepath.Join(out, bootstrap.DirRecovery))
+		summary.writeTo(w)
+		fmt.Fprintf(w,
+			"homes        %s\n\nKeep %s offline, and %s apart from it: "+
+				"a recovery key replaces lost or stolen operator keys. Their public keys are:\n",
+			strings.Join(homes, " "), filepath.Join(opts.out, bootstrap.DirOperators),
+			filepath.Join(opts.out, bootstrap.DirRecovery))
 		for _, file := range slices.Sorted(maps.Keys(keys)) {
 			fmt.Fprintf(w, "  %s\t%s\n", file, keys[file])
 		}
 		fmt.Fprintln(w)
-		writeStart(w, f, homes)
+		writeStart(w, fed, homes)
 	})
 }
 
 // writeStart prints how to start the nodes.
-func writeStart(w io.Writer, f *bootstrap.Federation, homes []string) {
+func writeStart(w io.Writer, fed *bootstrap.Federation, homes []string) {
 	join := ""
 	hasAddress := func(r federation.Region) bool {
 		return slices.ContainsFunc(r.Voters, func(v federation.Voter) bool { return len(v.Addresses) > 0 })
 	}
-	if len(homes) > 1 && !slices.ContainsFunc(f.Document.Regions, hasAddress) {
-		join = fmt.Sprintf(" --join /ip4/ADDRESS/tcp/4420/p2p/%s", p2p.PeerID(f.Document.Regions[0].Voters[0].NodeKey))
+	if len(homes) > 1 && !slices.ContainsFunc(fed.Document.Regions, hasAddress) {
+		join = fmt.Sprintf(" --join /ip4/ADDRESS/tcp/4420/p2p/%s",
+			p2p.PeerID(fed.Document.Regions[0].Voters[0].NodeKey))
 	}
 
 	fmt.Fprintf(w, "Start a node:  bizra node --home %s%s\n", format.Shell(homes[0]), join)
 	if join != "" {
-		fmt.Fprintf(w, "and the others with their own homes and the same --join. ADDRESS is the IP address of %s's machine.\n", f.Nodes()[0])
+		fmt.Fprintf(w,
+			"and the others with their own homes and the same --join. ADDRESS is the IP address of %s's machine.\n",
+			fed.Nodes()[0])
 	}
 	if len(homes) > 1 {
 		fmt.Fprintln(w, "A region begins once all of its voters have started.")
@@ -169,27 +185,26 @@ func writeStart(w io.Writer, f *bootstrap.Federation, homes []string) {
 
 // plan creates the document and the keys, and checks them before anything is written.
 func (opts *federationNewOptions) plan(cmd *cobra.Command) (*bootstrap.Federation, error) {
-	regions := opts.regions
-	if len(regions) == 0 {
+	if len(opts.regions) == 0 {
 		return nil, usagef("--regions is missing: name at least one region, such as --regions eu")
 	}
-	if len(regions) > federation.RegionsMax {
-		return nil, usagef("--regions names %d regions: at most %d", len(regions), federation.RegionsMax)
+	if len(opts.regions) > federation.RegionsMax {
+		return nil, usagef("--regions names %d regions: at most %d", len(opts.regions), federation.RegionsMax)
 	}
 
-	slices.Sort(regions)
-	for i := 1; i < len(regions); i++ {
-		if regions[i] == regions[i-1] {
-			return nil, usagef("--regions names %s twice: name each once", regions[i])
+	slices.Sort(opts.regions)
+	for i := 1; i < len(opts.regions); i++ {
+		if opts.regions[i] == opts.regions[i-1] {
+			return nil, usagef("--regions names %s twice: name each once", opts.regions[i])
 		}
 	}
 
-	law, err := chosenConstitution(cmd, opts.constitution, builtInConstitution())
+	chosen, err := chosenConstitution(cmd, opts.constitution, builtInConstitution())
 	if err != nil {
 		return nil, err
 	}
 
-	law.Limits.OpenRegistration = law.Limits.OpenRegistration || opts.openRegistration
+	chosen.Limits.OpenRegistration = chosen.Limits.OpenRegistration || opts.openRegistration
 	change, err := opts.marketChange()
 	if err != nil {
 		return nil, err
@@ -201,17 +216,19 @@ func (opts *federationNewOptions) plan(cmd *cobra.Command) (*bootstrap.Federatio
 	}
 
 	shape.Market = change.Apply(nil)
-	return bootstrap.New(opts.name, law, shape, regions...)
+	return bootstrap.New(opts.name, chosen, shape, opts.regions...)
 }
 
 // chosenConstitution returns the constitution in --constitution, or was if there is none.
-func chosenConstitution(cmd *cobra.Command, path string, was *constitution.Constitution) (*constitution.Constitution, error) {
+func chosenConstitution(
+	cmd *cobra.Command, path string, was *constitution.Constitution,
+) (*constitution.Constitution, error) {
 	if path == "" {
 		return was, nil
 	}
-	law, err := readConstitution(cmd, path)
+	chosen, err := readConstitution(cmd, path)
 	if err == nil {
-		noteLostRules(cmd, path, was, law)
+		noteLostRules(cmd, path, was, chosen)
 	}
-	return law, err
+	return chosen, err
 }

@@ -23,7 +23,7 @@ type federationProposeOptions struct {
 
 func newFederationProposeCommand() *cobra.Command {
 	opts := &federationProposeOptions{}
-	c := &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "propose FILE --operator-key FILE",
 		Short: "Propose the next version of the federation document",
 		Args:  takes("the federation document that `bizra federation amend` wrote"),
@@ -42,9 +42,10 @@ cannot withdraw a document: amend it and propose the next version.`,
   bizra federation propose federation-2.json --operator-key operators/eu.key`,
 		RunE: opts.run,
 	}
-	opts.addNodeFlag(c)
-	opts.addChangeFlags(c)
-	return c
+
+	opts.addNodeFlag(cmd)
+	opts.addChangeFlags(cmd)
+	return cmd
 }
 
 func (opts *federationProposeOptions) run(cmd *cobra.Command, args []string) error {
@@ -54,14 +55,14 @@ func (opts *federationProposeOptions) run(cmd *cobra.Command, args []string) err
 		return err
 	}
 
-	c, was, err := opts.dialForDocument(cmd)
+	region, was, err := opts.dialForDocument(cmd)
 	if err != nil {
 		return err
 	}
 	if was.Digest() == next.Digest() {
 		note(cmd, "%s is in force already", path)
-		s := summarize(next, "")
-		return show(cmd, s, s.writeTo)
+		summary := summarize(next, "")
+		return show(cmd, summary, summary.writeTo)
 	}
 
 	if err := was.CheckSuccessor(next); err != nil {
@@ -76,8 +77,10 @@ func (opts *federationProposeOptions) run(cmd *cobra.Command, args []string) err
 	if err != nil {
 		return err
 	}
-	if len(signed.Signatures) > 0 { // another operator wrote the document
-		showChanges(cmd, c, was, next)
+
+	// If there are signatures already, another operator wrote the document, and this one must see what it changes.
+	if len(signed.Signatures) > 0 {
+		showChanges(cmd, region, was, next)
 		if isTerminal(cmd.InOrStdin()) {
 			if agreed, err := confirm(cmd, "Approve these changes?", false); !agreed {
 				return err
@@ -85,39 +88,45 @@ func (opts *federationProposeOptions) run(cmd *cobra.Command, args []string) err
 		}
 	}
 
-	_, err = opts.propose(cmd, c, was, next)
+	_, err = opts.propose(cmd, region, was, next)
 	return err
 }
 
 // showChanges prints what a document changes.
-func showChanges(cmd *cobra.Command, c *client.Client, was, next *federation.Document) {
-	note(cmd, "%s", strings.Join(append(operate.RegionChanges(was, next, operate.MirroredEntries(cmd.Context(), c)), operate.ConstitutionChanges(was, next)), "\n"))
+func showChanges(cmd *cobra.Command, region *client.Client, was, next *federation.Document) {
+	mirrored := operate.MirroredEntries(cmd.Context(), region)
+	changes := operate.RegionChanges(was, next, mirrored)
+	changes = append(changes, operate.ConstitutionChanges(was, next))
+	note(cmd, "%s", strings.Join(changes, "\n"))
 }
 
 // dialForDocument connects to a node and returns the federation document of its region.
 func (opts *clientOptions) dialForDocument(cmd *cobra.Command) (*client.Client, *federation.Document, error) {
-	c, err := opts.dialChecked(cmd)
+	region, err := opts.dialChecked(cmd)
 	if err != nil {
 		return nil, nil, err
 	}
-	d, _, err := operate.InForce(cmd.Context(), c)
-	return c, d, err
+	d, _, err := operate.InForce(cmd.Context(), region)
+	return region, d, err
 }
 
 // propose proposes the next document as the operator in --operator-key, and prints the result. It returns the
 // operator's key.
-func (opts *operatorOptions) propose(cmd *cobra.Command, c *client.Client, was, next *federation.Document) (pci.Signer, error) {
-	o, err := opts.operator(cmd, c)
+func (opts *operatorOptions) propose(
+	cmd *cobra.Command, region *client.Client, was, next *federation.Document,
+) (pci.Signer, error) {
+	operator, err := opts.operator(cmd, region)
 	if err != nil {
 		return nil, err
 	}
 
-	p, err := o.Propose(cmd.Context(), was, next)
+	p, err := operator.Propose(cmd.Context(), was, next)
 	if err != nil {
 		return nil, err
 	}
 	if p.InForce {
-		return o.Key, done(cmd, p.Receipt, "version %d of the federation document is in force, policy hash %s", next.Version, next.Constitution.PolicyHash())
+		return operator.Key, done(cmd, p.Receipt, "version %d of the federation document is in force, policy hash %s",
+			next.Version, next.Constitution.PolicyHash())
 	}
 
 	text := "Enough regions have approved it. They adopt it within seconds."
@@ -125,7 +134,9 @@ func (opts *operatorOptions) propose(cmd *cobra.Command, c *client.Client, was, 
 		text = fmt.Sprintf("%s An operator there runs:\n\n  bizra federation approve %.4x --operator-key FILE\n",
 			missing, next.Digest())
 	}
-	return o.Key, showf(cmd, p.Receipt, "Region %s approves version %d of the federation document. %s\n`bizra federation status` shows the progress.\n", p.Receipt.Region, next.Version, text)
+	return operator.Key, showf(cmd, p.Receipt,
+		"Region %s approves version %d of the federation document. %s\n`bizra federation status` shows the progress.\n",
+		p.Receipt.Region, next.Version, text)
 }
 
 type federationApproveOptions struct {
@@ -137,7 +148,7 @@ type federationApproveOptions struct {
 
 func newFederationApproveCommand() *cobra.Command {
 	opts := &federationApproveOptions{}
-	c := &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "approve DIGEST --operator-key FILE",
 		Short: "Approve a federation document that another region proposed",
 		Args:  takes("the digest of a document"),
@@ -149,10 +160,10 @@ could propose another document with the same first digits. If an operator approv
 		RunE: opts.run,
 	}
 
-	opts.addNodeFlag(c)
-	opts.addChangeFlags(c)
-	c.Flags().BoolVar(&opts.yes, "yes", false, "approve without asking")
-	return c
+	opts.addNodeFlag(cmd)
+	opts.addChangeFlags(cmd)
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "approve without asking")
+	return cmd
 }
 
 func (opts *federationApproveOptions) run(cmd *cobra.Command, args []string) error {
@@ -161,7 +172,7 @@ func (opts *federationApproveOptions) run(cmd *cobra.Command, args []string) err
 			args[0], lookalikes()["federation approve"])
 	}
 
-	c, was, err := opts.dialForDocument(cmd)
+	region, was, err := opts.dialForDocument(cmd)
 	if err != nil {
 		return err
 	}
@@ -170,7 +181,7 @@ func (opts *federationApproveOptions) run(cmd *cobra.Command, args []string) err
 		return nil
 	}
 
-	next, err := operate.Proposed(cmd.Context(), c, args[0])
+	next, err := operate.Proposed(cmd.Context(), region, args[0])
 	if err != nil {
 		return err
 	}
@@ -178,67 +189,80 @@ func (opts *federationApproveOptions) run(cmd *cobra.Command, args []string) err
 		return fmt.Errorf("document %s cannot follow the one in force: %w", args[0], err)
 	}
 	if !opts.yes {
-		showChanges(cmd, c, was, next)
+		showChanges(cmd, region, was, next)
 	}
-	if agreed, err := agree(cmd, opts.yes, "Approve these changes?", usagef("these are the changes; approve them with --yes")); !agreed {
+	unattended := usagef("these are the changes; approve them with --yes")
+	if agreed, err := agree(cmd, opts.yes, "Approve these changes?", unattended); !agreed {
 		return err
 	}
 
-	_, err = opts.propose(cmd, c, was, next)
+	_, err = opts.propose(cmd, region, was, next)
 	return err
 }
 
+type federationStatusOptions struct {
+	clientOptions
+}
+
 func newFederationStatusCommand() *cobra.Command {
-	opts := &clientOptions{}
-	c := &cobra.Command{
-		Use: "status", Short: "Show proposed federation documents, and the progress of their adoption", Args: takes(),
+	opts := &federationStatusOptions{}
+	cmd := &cobra.Command{
+		Use:   "status",
+		Short: "Show proposed federation documents, and the progress of their adoption",
+		Args:  takes(),
 		Long: `status shows which version of the federation document each region uses, which documents operators have proposed, and whose approval
 is missing. If a region cannot be reached, status says why. Such a region delays a change only if the others are too few.`,
 		Example: "  bizra federation status",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			c, was, err := opts.dialForDocument(cmd)
-			if err != nil {
-				return err
-			}
-
-			st, err := c.FederationStatus(cmd.Context())
-			if err != nil {
-				return err
-			}
-
-			own, err := c.Status(cmd.Context())
-			if err != nil {
-				return err
-			}
-			if ended := own.Document.EndedBy; ended > 0 {
-				return showf(cmd, st, "Region %s is no longer a part of the federation: version %d of the document removed or replaced it.\n", own.Region, ended)
-			}
-			return show(cmd, st, func(w io.Writer) { writeFederationStatus(cmd.Context(), w, c, was, st) })
-		},
+		RunE:    opts.run,
 	}
 
-	opts.addNodeFlag(c)
-	return c
+	opts.addNodeFlag(cmd)
+	return cmd
+}
+
+func (opts *federationStatusOptions) run(cmd *cobra.Command, _ []string) error {
+	region, was, err := opts.dialForDocument(cmd)
+	if err != nil {
+		return err
+	}
+
+	st, err := region.FederationStatus(cmd.Context())
+	if err != nil {
+		return err
+	}
+
+	own, err := region.Status(cmd.Context())
+	if err != nil {
+		return err
+	}
+	if ended := own.Document.EndedBy; ended > 0 {
+		return showf(cmd, st,
+			"Region %s is no longer a part of the federation: version %d of the document removed or replaced it.\n",
+			own.Region, ended)
+	}
+	return show(cmd, st, func(w io.Writer) { writeFederationStatus(cmd.Context(), w, region, was, st) })
 }
 
 func writeFederationStatus(
-	ctx context.Context, w io.Writer, c *client.Client, was *federation.Document, st *client.FederationStatus,
+	ctx context.Context, w io.Writer, region *client.Client, was *federation.Document, st *client.FederationStatus,
 ) {
 	writeRegionVersions(w, st)
 	if len(st.Proposals) == 0 {
-		fmt.Fprintln(w, "\nThis node knows no proposed document. A new one of another region arrives within seconds. `bizra federation amend` writes one.")
+		fmt.Fprintln(w,
+			"\nThis node knows no proposed document. A new one of another region arrives within seconds. "+
+				"`bizra federation amend` writes one.")
 	}
-	copied := operate.MirroredEntries(ctx, c)
+	mirrored := operate.MirroredEntries(ctx, region)
 	for i := range st.Proposals {
-		next, _ := operate.Document(ctx, c, st.Proposals[i].Digest) // this node may not have the text yet
-		writeProposal(w, &st.Proposals[i], was, next, copied)
+		next, _ := operate.Document(ctx, region, st.Proposals[i].Digest) // this node may not have the text yet
+		writeProposal(w, &st.Proposals[i], was, next, mirrored)
 	}
 }
 
-func writeProposal(w io.Writer, p *client.Proposal, was, next *federation.Document, copied map[string]int64) {
+func writeProposal(w io.Writer, p *client.Proposal, was, next *federation.Document, mirrored map[string]int64) {
 	fmt.Fprintf(w, "\nVersion %d with digest %s is proposed.\n", p.Version, p.Digest)
 	if next != nil {
-		for _, line := range operate.RegionChanges(was, next, copied) {
+		for _, line := range operate.RegionChanges(was, next, mirrored) {
 			fmt.Fprintf(w, "  %s\n", line)
 		}
 		if next.Constitution.PolicyHash() != was.Constitution.PolicyHash() {

@@ -86,23 +86,29 @@ func need(name, value, what string) error {
 
 // widenValues lets the durations of a command and those below it take days, and the lists commas.
 func widenValues(c *cobra.Command) {
-	c.Flags().VisitAll(func(f *pflag.Flag) {
-		hasCommas := slices.Contains([]string{"header", "oidc-role", "cosigner", "agent", "approver-agent"}, f.Name) // one value may have them
-		switch list, _ := f.Value.(pflag.SliceValue); {
-		case f.Value.Type() == "duration":
-			f.Value = durationValue{f.Value}
-		case f.Value.Type() == "stringArray" && !hasCommas:
-			f.Value = listValue{f.Value, list}
-		default:
-			return
-		}
-
-		if f.DefValue == "0s" || f.DefValue == "[]" { // the help hides these only for pflag's own types
-			f.DefValue = ""
-		}
-	})
+	c.Flags().VisitAll(widenValue)
 	for _, below := range c.Commands() {
 		widenValues(below)
+	}
+}
+
+func widenValue(f *pflag.Flag) {
+	// A single value of these flags may contain commas.
+	keepsCommas := slices.Contains([]string{"header", "oidc-role", "cosigner", "agent", "approver-agent"}, f.Name)
+
+	switch {
+	case f.Value.Type() == "duration":
+		f.Value = durationValue{f.Value}
+	case f.Value.Type() == "stringArray" && !keepsCommas:
+		list, _ := f.Value.(pflag.SliceValue)
+		f.Value = listValue{f.Value, list}
+	default:
+		return
+	}
+
+	// The help hides these empty defaults only for pflag's own types.
+	if f.DefValue == "0s" || f.DefValue == "[]" {
+		f.DefValue = ""
 	}
 }
 

@@ -20,7 +20,11 @@ func laidOut(text string, width int) string {
 		if at == nil {
 			break
 		}
-		out.WriteString(folded(aligned(text[:at[0]]), width) + stacked(text[at[0]:at[1]], width))
+
+		prose := text[:at[0]]
+		rows := text[at[0]:at[1]]
+		out.WriteString(folded(aligned(prose), width))
+		out.WriteString(stacked(rows, width))
 		text = text[at[1]:]
 	}
 	return out.String() + folded(aligned(text), width)
@@ -42,15 +46,19 @@ func aligned(text string) string {
 func stacked(text string, width int) string {
 	var rows [][]string
 	for line := range strings.Lines(text) {
-		rows = append(rows, strings.Split(strings.TrimSuffix(line, "\n"), "\t"))
-		if len(rows[len(rows)-1]) != len(rows[0]) {
+		row := strings.Split(strings.TrimSuffix(line, "\n"), "\t")
+		rows = append(rows, row)
+		if len(row) != len(rows[0]) {
 			return aligned(text)
 		}
 	}
 
 	t := table{widths: widthsOf(rows), whole: true}
-	for lineWidth(t.widths) > width && slices.Max(t.widths[1:]) > 0 {
-		t.widths[1+slices.Index(t.widths[1:], slices.Max(t.widths[1:]))] = 0
+	// The first column always stays. A width of 0 marks a column that has moved.
+	movable := t.widths[1:]
+	for lineWidth(t.widths) > width && slices.Max(movable) > 0 {
+		widest := slices.Index(movable, slices.Max(movable))
+		movable[widest] = 0
 	}
 
 	var out strings.Builder
@@ -58,7 +66,8 @@ func stacked(text string, width int) string {
 		t.rows = [][]string{row}
 		out.WriteString(t.text())
 		for i, cell := range row {
-			if n > 0 && t.widths[i] == 0 && cell != "-" && cell != "" {
+			moved := n > 0 && t.widths[i] == 0
+			if moved && cell != "-" && cell != "" {
 				out.WriteString(folded(columnGap+strings.ToLower(rows[0][i])+columnGap+cell+"\n", width))
 			}
 		}
@@ -87,20 +96,26 @@ func folded(text string, width int) string {
 			continue
 		}
 
-		label := lineLabel.FindString(line)
-		indent := strings.Repeat(" ", utf8.RuneCountInString(label))
-		var done []string
-		next := label
-		for n, word := range lineWord.FindAllString(line[len(label):], -1) {
-			if n > 0 && utf8.RuneCountInString(next+strings.TrimRight(word, " ")) > width {
-				done = append(done, strings.TrimRight(next, " "))
-				next = indent
-			}
-			next += word
-		}
-
-		lines[i] = strings.Join(append(done, strings.TrimRight(next, " ")), "\n")
+		lines[i] = foldedLine(line, width)
 	}
 
 	return strings.Join(lines, "\n")
+}
+
+// foldedLine breaks one line between words. The first word always stays beside the label.
+func foldedLine(line string, width int) string {
+	label := lineLabel.FindString(line)
+	indent := strings.Repeat(" ", utf8.RuneCountInString(label))
+
+	var done []string
+	next := label
+	for n, word := range lineWord.FindAllString(line[len(label):], -1) {
+		if n > 0 && utf8.RuneCountInString(next+strings.TrimRight(word, " ")) > width {
+			done = append(done, strings.TrimRight(next, " "))
+			next = indent
+		}
+		next += word
+	}
+
+	return strings.Join(append(done, strings.TrimRight(next, " ")), "\n")
 }

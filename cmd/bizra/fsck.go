@@ -19,7 +19,7 @@ type fsckOptions struct {
 
 func newFsckCommand() *cobra.Command {
 	opts := &fsckOptions{}
-	c := &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "fsck --home DIR",
 		Short: "Check the disk of a stopped node: execute every entry again and compare",
 		Args:  takes(),
@@ -29,23 +29,21 @@ and every seal with the disk. It changes nothing. Stop the node first.`,
 		RunE:    opts.run,
 	}
 
-	neededFlag(c, &opts.home, "home", "the node's home", "name the node's home")
-	c.Flags().StringVar(&opts.copyOf, "copy", "", "check the copy of this other region's ledger instead of the node's own")
-	c.Flags().StringVar(&opts.scratch, "scratch", "", "folder for temporary files (default: that of the system)")
-	return c
+	neededFlag(cmd, &opts.home, "home", "the node's home", "name the node's home")
+	cmd.Flags().StringVar(&opts.copyOf, "copy", "",
+		"check the copy of this other region's ledger instead of the node's own")
+	cmd.Flags().StringVar(&opts.scratch, "scratch", "", "folder for temporary files (default: that of the system)")
+	return cmd
 }
 
 func (opts *fsckOptions) run(cmd *cobra.Command, _ []string) (err error) {
-	home := opts.home
 	bar := newProgress(cmd, "checking", 100, false)
-	scratch := opts.scratch
-	region := opts.copyOf
 	progress := func(_ string, done, total int64) { bar.at(100 * done / max(total, 1)) }
 	var report offline.FsckReport
-	if region == "" {
-		report, err = offline.Fsck(cmd.Context(), home, scratch, progress)
+	if opts.copyOf == "" {
+		report, err = offline.Fsck(cmd.Context(), opts.home, opts.scratch, progress)
 	} else {
-		report, err = offline.FsckMirror(cmd.Context(), home, region, scratch, progress)
+		report, err = offline.FsckMirror(cmd.Context(), opts.home, opts.copyOf, opts.scratch, progress)
 	}
 
 	bar.done()
@@ -63,15 +61,23 @@ func (opts *fsckOptions) run(cmd *cobra.Command, _ []string) (err error) {
 		Root     string `json:"root"`
 		State    string `json:"state"`
 	}{
-		home, report.Entries, report.Sessions, report.Agents, report.Seals, report.Applied,
-		hex.EncodeToString(report.Root[:]), hex.EncodeToString(report.State[:]),
+		Home:     opts.home,
+		Entries:  report.Entries,
+		Sessions: report.Sessions,
+		Agents:   report.Agents,
+		Seals:    report.Seals,
+		Applied:  report.Applied,
+		Root:     hex.EncodeToString(report.Root[:]),
+		State:    hex.EncodeToString(report.State[:]),
 	}
 
-	checked := filepath.Clean(home)
-	if region != "" {
-		checked = fmt.Sprintf("the copy of region %s in %s", region, checked)
+	checked := filepath.Clean(opts.home)
+	if opts.copyOf != "" {
+		checked = fmt.Sprintf("the copy of region %s in %s", opts.copyOf, checked)
 	}
 
-	return showf(cmd, result, "ledger and state of %s are correct: %s re-executed, %s, %s, %s\nroot   %s\nstate  %s\n", checked, entries(report.Entries),
-		format.Count(report.Sessions, "session", "sessions"), format.Count(report.Agents, "agent", "agents"), format.Count(report.Seals, "seal", "seals"), result.Root, result.State)
+	return showf(cmd, result, "ledger and state of %s are correct: %s re-executed, %s, %s, %s\nroot   %s\nstate  %s\n",
+		checked, entries(report.Entries),
+		format.Count(report.Sessions, "session", "sessions"), format.Count(report.Agents, "agent", "agents"),
+		format.Count(report.Seals, "seal", "seals"), result.Root, result.State)
 }

@@ -53,17 +53,19 @@ func fitted(text string, width int) string {
 			continue
 		}
 
+		// Join the lines of the paragraph, so that it can be wrapped anew.
 		for i+1 < len(lines) && line != "" && isContinued(lines[i+1], indent) {
 			i++
 			line += " " + strings.TrimSpace(lines[i])
 		}
 
-		first := line[:min(len(indent), len(line))]
-		for n, part := range wrapped(line[len(first):], max(width-len(indent), 20)) {
+		// The first line begins with the flag or the dash, and the others with as many spaces.
+		prefix := line[:min(len(indent), len(line))]
+		for n, part := range wrapped(line[len(prefix):], max(width-len(indent), narrowest)) {
 			if n > 0 {
-				first = indent
+				prefix = indent
 			}
-			out.WriteString(strings.TrimRight(first+part, " ") + "\n")
+			out.WriteString(strings.TrimRight(prefix+part, " ") + "\n")
 		}
 	}
 

@@ -39,19 +39,20 @@ If you have chosen a passphrase, a change of this file is in force only after "b
 		`  bizra hook status
   bizra hook mode observe
   bizra hook test events.jsonl`,
-		newHookInstallCommand(), newHookUninstallCommand(), newHookStatusCommand(), newHookModeCommand(), newHookSignCommand(), newHookExportCommand(), newHookFlushCommand(), newHookOpenCommand(), newHookTestCommand())
+		newHookInstallCommand(), newHookUninstallCommand(), newHookStatusCommand(), newHookModeCommand(),
+		newHookSignCommand(), newHookExportCommand(), newHookFlushCommand(), newHookOpenCommand(), newHookTestCommand())
 }
 
 // withHome returns the RunE of a command that uses the home of this user's hooks.
 func withHome(
-	run func(cmd *cobra.Command, h *govern.Governor, args []string) error,
+	run func(cmd *cobra.Command, gov *govern.Governor, args []string) error,
 ) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
-		h, err := userdir.OpenGovernor()
+		gov, err := userdir.OpenGovernor()
 		if err != nil {
 			return err
 		}
-		return run(cmd, h, args)
+		return run(cmd, gov, args)
 	}
 }
 
@@ -73,36 +74,37 @@ func newHookStatusCommand() *cobra.Command {
 
 const unsentShown = 10
 
-func writeHookStatus(w io.Writer, s *govern.HomeStatus) {
-	fmt.Fprintf(w, "home\t%s\n", s.Dir)
-	fmt.Fprintf(w, "mode\t%s\n", s.Mode)
+func writeHookStatus(w io.Writer, status *govern.HomeStatus) {
+	fmt.Fprintf(w, "home\t%s\n", status.Dir)
+	fmt.Fprintf(w, "mode\t%s\n", status.Mode)
 	line := func(name, format string, args ...any) { fmt.Fprintf(w, "%s\t%s\n", name, fmt.Sprintf(format, args...)) }
-	writeProtection(line, s.Protected, s.Unsigned)
-	writeDenied(line, s.Denied)
-	if s.Region == "" {
+	writeProtection(line, status.Protected, status.Unsigned)
+	writeDenied(line, status.Denied)
+	if status.Region == "" {
 		fmt.Fprintf(w, "region\tnone reached yet at %s; the built-in constitution decides\n",
-			strings.Join(s.Nodes, ", "))
+			strings.Join(status.Nodes, ", "))
 	} else {
-		fmt.Fprintf(w, "region\t%s, at %s\n", s.Region, strings.Join(s.Nodes, ", "))
+		fmt.Fprintf(w, "region\t%s, at %s\n", status.Region, strings.Join(status.Nodes, ", "))
 	}
 
-	fmt.Fprintf(w, "decisions\t%s\n", counts(s.Decisions))
-	if s.P99Micros > 0 {
-		fmt.Fprintf(w, "time\t%.1f ms (median), %.1f ms (99%%)\n", float64(s.P50Micros)/1e3, float64(s.P99Micros)/1e3)
+	fmt.Fprintf(w, "decisions\t%s\n", counts(status.Decisions))
+	if status.P99Micros > 0 {
+		fmt.Fprintf(w, "time\t%.1f ms (median), %.1f ms (99%%)\n",
+			float64(status.P50Micros)/1e3, float64(status.P99Micros)/1e3)
 	}
 
-	fmt.Fprintf(w, "unsent\t%d records\n", len(s.Unsent))
-	for _, i := range s.Unsent[:min(len(s.Unsent), unsentShown)] {
+	fmt.Fprintf(w, "unsent\t%d records\n", len(status.Unsent))
+	for _, i := range status.Unsent[:min(len(status.Unsent), unsentShown)] {
 		fmt.Fprintf(w, "\t%d %s %s of %s: %s\n",
 			i.Item, visible(i.Kind), visible(cmp.Or(i.Tool, "-")), visible(i.At), visible(cmp.Or(i.Problem, "-")))
 	}
 
-	if s.Rejected > 0 {
+	if status.Rejected > 0 {
 		fmt.Fprintf(w, "refused\t%d records that the ledger does not have in full, in %s\n",
-			s.Rejected, filepath.Join(s.Dir, "rejected"))
+			status.Rejected, filepath.Join(status.Dir, "rejected"))
 	}
-	if s.Errors > 0 {
-		fmt.Fprintf(w, "errors\t%d; `bizra log --grep error --json` shows them\n", s.Errors)
+	if status.Errors > 0 {
+		fmt.Fprintf(w, "errors\t%d; `bizra log --grep error --json` shows them\n", status.Errors)
 	}
 }
 
@@ -116,8 +118,10 @@ func counts(of map[string]int) string {
 
 func newHookModeCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "mode [enforce|observe]", Short: "Deny harmful calls, or only record what would be denied",
-		Long: "mode sets whether harmful calls are denied. Without an argument it prints the mode. observe asks for your passphrase, if you have chosen one.",
+		Use:   "mode [enforce|observe]",
+		Short: "Deny harmful calls, or only record what would be denied",
+		Long: "mode sets whether harmful calls are denied. Without an argument it prints the mode. " +
+			"observe asks for your passphrase, if you have chosen one.",
 		Args: takesAtMost("enforce or observe"),
 		Example: `  bizra hook mode observe
   bizra log --decision observed`,
@@ -142,21 +146,26 @@ type hookFlushOptions struct {
 
 func newHookFlushCommand() *cobra.Command {
 	opts := &hookFlushOptions{}
-	c := &cobra.Command{
-		Use: "flush", Short: "Submit the waiting records", Args: takes(), Example: "  bizra hook flush --timeout 1m",
-		RunE: withHome(func(cmd *cobra.Command, h *govern.Governor, _ []string) error {
-			ctx, cancel := patiently(cmd, opts.timeout)
-			defer cancel()
-			n, err := h.Flush(ctx)
-			if err != nil {
-				return err
-			}
-			return showf(cmd, map[string]int{"submitted": n}, "every record is submitted\n")
-		}),
+	cmd := &cobra.Command{
+		Use:     "flush",
+		Short:   "Submit the waiting records",
+		Args:    takes(),
+		Example: "  bizra hook flush --timeout 1m",
+		RunE:    withHome(opts.run),
 	}
 
-	c.Flags().DurationVar(&opts.timeout, "timeout", time.Minute, "how long to wait")
-	return c
+	cmd.Flags().DurationVar(&opts.timeout, "timeout", time.Minute, "how long to wait")
+	return cmd
+}
+
+func (opts *hookFlushOptions) run(cmd *cobra.Command, gov *govern.Governor, _ []string) error {
+	ctx, cancel := patiently(cmd, opts.timeout)
+	defer cancel()
+	n, err := gov.Flush(ctx)
+	if err != nil {
+		return err
+	}
+	return showf(cmd, map[string]int{"submitted": n}, "every record is submitted\n")
 }
 
 type hookOpenOptions struct {
@@ -165,26 +174,28 @@ type hookOpenOptions struct {
 
 func newHookOpenCommand() *cobra.Command {
 	opts := &hookOpenOptions{}
-	c := &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "open REF",
 		Short: "Check that a text belongs to a digest in a proof",
 		Args:  takes("the reference beside the digest in the proof"),
 		Long: `open reads a text from standard input, such as a tool's input, and recomputes its digest. It also prints the digest's
 salt. Anybody who has the text and the salt can compute the digest, an HMAC-SHA-256. The salt is of no use for other digests.`,
 		Example: `  echo '{"command":"go test ./..."}' | bizra hook open 3f0a… --digest 9d61…`,
-		RunE: withHome(func(cmd *cobra.Command, h *govern.Governor, args []string) error {
-			text, err := io.ReadAll(io.LimitReader(cmd.InOrStdin(), agentcli.EventBytesMax))
-			if err != nil {
-				return fmt.Errorf("read the text: %w", err)
-			}
-			o, err := h.OpenDigest(args[0], opts.digest, text)
-			if err != nil {
-				return err
-			}
-			return showf(cmd, o, "digest  %s\nsalt    %s\n", o.Digest, o.Salt)
-		}),
+		RunE:    withHome(opts.run),
 	}
 
-	c.Flags().StringVar(&opts.digest, "digest", "", "the digest that the text must have")
-	return c
+	cmd.Flags().StringVar(&opts.digest, "digest", "", "the digest that the text must have")
+	return cmd
+}
+
+func (opts *hookOpenOptions) run(cmd *cobra.Command, gov *govern.Governor, args []string) error {
+	text, err := io.ReadAll(io.LimitReader(cmd.InOrStdin(), agentcli.EventBytesMax))
+	if err != nil {
+		return fmt.Errorf("read the text: %w", err)
+	}
+	o, err := gov.OpenDigest(args[0], opts.digest, text)
+	if err != nil {
+		return err
+	}
+	return showf(cmd, o, "digest  %s\nsalt    %s\n", o.Digest, o.Salt)
 }

@@ -14,29 +14,35 @@ import (
 
 func newHookInstallCommand() *cobra.Command {
 	opts := &settingsOptions{}
-	c := &cobra.Command{
-		Use: "install [CLI]...", Short: "Add the hook to the settings of agent CLIs", Args: cobra.ArbitraryArgs,
+	cmd := &cobra.Command{
+		Use:   "install [CLI]...",
+		Short: "Add the hook to the settings of agent CLIs",
+		Args:  cobra.ArbitraryArgs,
 		Long: `install shows the changes to the settings of your agent CLIs, asks you, and makes them. "bizra up" does this for
 all CLIs that you have; use install for the settings of a project, or for all users of a machine.`,
 		Example: `  bizra hook install claude --project . --yes
   sudo bizra hook install claude codex --managed --yes`,
 		RunE: func(cmd *cobra.Command, args []string) error { return opts.changeSettings(cmd, args, true) },
 	}
-	opts.addSettingsFlags(c)
-	return c
+
+	opts.addSettingsFlags(cmd)
+	return cmd
 }
 
 func newHookUninstallCommand() *cobra.Command {
 	opts := &settingsOptions{}
-	c := &cobra.Command{
-		Use: "uninstall [CLI]...", Short: "Remove the hook from the settings of agent CLIs", Args: cobra.ArbitraryArgs,
+	cmd := &cobra.Command{
+		Use:   "uninstall [CLI]...",
+		Short: "Remove the hook from the settings of agent CLIs",
+		Args:  cobra.ArbitraryArgs,
 		Long: `uninstall shows the changes to the settings of your agent CLIs, asks you, and makes them. If nothing else was changed
 since the hook was installed, a settings file becomes what it was before.`,
 		Example: `  bizra hook uninstall --yes`,
 		RunE:    func(cmd *cobra.Command, args []string) error { return opts.changeSettings(cmd, args, false) },
 	}
-	opts.addSettingsFlags(c)
-	return c
+
+	opts.addSettingsFlags(cmd)
+	return cmd
 }
 
 // settingsOptions choose the settings of agent CLIs that a command changes.
@@ -46,10 +52,11 @@ type settingsOptions struct {
 	yes     bool
 }
 
-func (opts *settingsOptions) addSettingsFlags(c *cobra.Command) {
-	c.Flags().StringVar(&opts.project, "project", "", "change the settings of the project in this folder, not your own")
-	c.Flags().BoolVar(&opts.managed, "managed", false, "change the settings for all users of this machine")
-	c.Flags().BoolVar(&opts.yes, "yes", false, "make the change without asking")
+func (opts *settingsOptions) addSettingsFlags(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&opts.project, "project", "",
+		"change the settings of the project in this folder, not your own")
+	cmd.Flags().BoolVar(&opts.managed, "managed", false, "change the settings for all users of this machine")
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "make the change without asking")
 }
 
 // changeSettings adds the hook to the settings of CLIs, or removes it, if the user agrees.

@@ -25,7 +25,7 @@ type hookTestOptions struct {
 
 func newHookTestCommand() *cobra.Command {
 	opts := &hookTestOptions{}
-	c := &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "test FILE",
 		Short: "Show how the guard decides about recorded events",
 		Args:  takes("a file of hook events, or - for standard input"),
@@ -42,12 +42,16 @@ as the hook does. The hook denies an event that it cannot read. If no line is an
   bizra hook test --constitution constitution.yaml - < events.jsonl`,
 		RunE: opts.run,
 	}
-	c.Flags().StringVar(&opts.constitution, "constitution", "", "constitution to use (file; default: the built-in one)")
-	return c
+
+	cmd.Flags().StringVar(&opts.constitution, "constitution", "",
+		"constitution to use (file; default: the built-in one)")
+	return cmd
 }
 
 func (opts *hookTestOptions) run(cmd *cobra.Command, args []string) (err error) {
-	policy, err := chosenPolicy(cmd, opts.constitution, func() (*govern.Policy, error) { return govern.DefaultPolicy(), nil })
+	policy, err := chosenPolicy(cmd, opts.constitution, func() (*govern.Policy, error) {
+		return govern.DefaultPolicy(), nil
+	})
 	if err != nil {
 		return err
 	}
@@ -81,27 +85,38 @@ var errNoEvents = errors.New("no line can be read")
 // replayTo prints the decision for each event. It returns errNoEvents if it can read no event, and then prints nothing.
 func replayTo(out, errOut io.Writer, j *govern.Judge, in io.Reader) (unread int, err error) {
 	enc := newJSONEncoder(out)
-	var held []hook.Replayed // lines before the first event
+	write := func(r hook.Replayed) error {
+		if r.Problem != "" {
+			unread++
+			if unread <= problemsShown {
+				fmt.Fprintf(errOut, "event %s: %s\n", r.ID, r.Problem)
+			}
+		}
+		return enc.Encode(r)
+	}
+
+	// Lines are held back until the first event, because the input may be another kind of file.
+	var held []hook.Replayed
 	found := false
-	err = hook.Replay(j, in, func(r hook.Replayed) (err error) {
+	err = hook.Replay(j, in, func(r hook.Replayed) error {
 		held = append(held, r)
 		found = found || r.Problem == ""
-		if !found && len(held) > unreadMax {
-			return errNoEvents
-		}
-
-		for ; found && len(held) > 0 && err == nil; held = held[1:] {
-			if r := held[0]; r.Problem != "" {
-				unread++
-				if unread <= problemsShown {
-					fmt.Fprintf(errOut, "event %s: %s\n", r.ID, r.Problem)
-				}
+		if !found {
+			if len(held) > unreadMax {
+				return errNoEvents
 			}
-			err = enc.Encode(held[0])
+			return nil
 		}
 
-		return err
+		for _, line := range held {
+			if err := write(line); err != nil {
+				return err
+			}
+		}
+		held = held[:0]
+		return nil
 	})
+
 	if !found && len(held) > 0 {
 		err = fmt.Errorf("%w: %s", errNoEvents, held[0].Problem)
 	}

@@ -26,8 +26,8 @@ Do not sign a change that you did not expect: an agent may have made it.`,
 	}
 }
 
-func runHookSign(cmd *cobra.Command, g *govern.Governor, _ []string) error {
-	signed, err := install.Sign(cmd.Context(), installFor(cmd, userdir.Dir(g.Dir), mustAsk), g)
+func runHookSign(cmd *cobra.Command, gov *govern.Governor, _ []string) error {
+	signed, err := install.Sign(cmd.Context(), installFor(cmd, userdir.Dir(gov.Dir), mustAsk), gov)
 	if err != nil {
 		return err
 	}
@@ -39,14 +39,18 @@ func changeText(c govern.Change) string {
 		return visible(c.Setting + ": " + strings.ReplaceAll(c.Found, "\n", "; "))
 	}
 	if c.Setting == govern.SettingApprover {
-		return "approver key: " + cmp.Or(c.Found, "none") + "; unless you changed its passphrase, restore approver.key and approver.key.pub from a backup"
+		return "approver key: " + cmp.Or(c.Found, "none") + "; unless you changed its passphrase, " +
+			"restore approver.key and approver.key.pub from a backup"
 	}
 	text := fmt.Sprintf("%s: %s instead of %s", c.Setting, cmp.Or(c.Found, "none"), cmp.Or(c.Signed, "the default"))
 	return visible(strings.ReplaceAll(text, "\n", ", "))
 }
 
+// lineFunc prints a line of a status, with its label in the first column.
+type lineFunc func(label, format string, args ...any)
+
 // writeProtection prints the lines of a status about the signature of the settings.
-func writeProtection(line func(name, format string, args ...any), protected bool, unsigned []govern.Change) {
+func writeProtection(line lineFunc, protected bool, unsigned []govern.Change) {
 	if !protected {
 		line("settings", "%s", install.Unprotected)
 	}

@@ -32,9 +32,10 @@ type federationInviteOptions struct {
 
 func newFederationInviteCommand() *cobra.Command {
 	opts := &federationInviteOptions{}
-	c := &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "invite --operator-key FILE",
-		Short: "Invite a node to a region as a member", Args: takes(),
+		Short: "Invite a node to a region as a member",
+		Args:  takes(),
 		Long: `invite prints one line to paste on a new machine. The line makes that machine a member of the region of --node. A member follows
 the whole ledger, answers reads and forwards proofs, but does not vote. The line has a token, which one node can use within an hour,
 and the digest of the federation document. Keep it secret until it is used.
@@ -46,16 +47,19 @@ Two other ways need --federation, and no running node. With --out, invite create
   bizra federation invite --federation demo/federation.json --operator-key demo/operators/eu.key --node-key 12D3KooW… > invitation.json`,
 		RunE: opts.run,
 	}
-	opts.addNodeFlag(c)
-	opts.addOperatorFlags(c)
-	c.Flags().StringVar(&opts.address, "address", "", "multiaddr with /p2p/ID at which the new machine reaches the region (default: the first one of --node)")
-	c.Flags().StringVar(&opts.federation, "federation", "", "the federation document; without --out and --node-key, the node must have the same")
-	c.Flags().StringVar(&opts.out, "out", "", "home to create for the new member; it must be empty or missing")
-	c.Flags().StringVar(&opts.nodeKey, "node-key", "", "peer ID or public key of a node that has a key already")
-	c.Flags().StringVar(&opts.name, "name", "", "the new member's name, with --out (default: the name of the folder)")
-	c.Flags().DurationVar(&opts.valid, "valid", enroll.MembershipDefault, "how long the node may be a member")
-	restrict(c, "valid", &opts.valid, "it must be above 0", atLeast[time.Duration](1))
-	return c
+
+	opts.addNodeFlag(cmd)
+	opts.addOperatorFlags(cmd)
+	cmd.Flags().StringVar(&opts.address, "address", "",
+		"multiaddr with /p2p/ID at which the new machine reaches the region (default: the first one of --node)")
+	cmd.Flags().StringVar(&opts.federation, "federation", "",
+		"the federation document; without --out and --node-key, the node must have the same")
+	cmd.Flags().StringVar(&opts.out, "out", "", "home to create for the new member; it must be empty or missing")
+	cmd.Flags().StringVar(&opts.nodeKey, "node-key", "", "peer ID or public key of a node that has a key already")
+	cmd.Flags().StringVar(&opts.name, "name", "", "the new member's name, with --out (default: the name of the folder)")
+	cmd.Flags().DurationVar(&opts.valid, "valid", enroll.MembershipDefault, "how long the node may be a member")
+	restrict(cmd, "valid", &opts.valid, "it must be above 0", atLeast[time.Duration](1))
+	return cmd
 }
 
 func (opts *federationInviteOptions) run(cmd *cobra.Command, _ []string) error {
@@ -64,42 +68,24 @@ func (opts *federationInviteOptions) run(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 
-	out := opts.out
-	given := opts.nodeKey
-	if out == "" && given == "" {
+	if opts.out == "" && opts.nodeKey == "" {
 		return opts.inviteWithToken(cmd, operator)
 	}
-	if out != "" && given != "" {
-		return usagef("give either --out, to create a home for a new member, or --node-key, for a node that has a key already")
+	if opts.out != "" && opts.nodeKey != "" {
+		return usagef(
+			"give either --out, to create a home for a new member, or --node-key, for a node that has a key already")
 	}
 
-	valid := opts.valid
 	if err := need("federation", opts.federation, "name the federation document"); err != nil {
 		return err
 	}
 
-	d, err := userfile.ReadDocument(opts.federation)
+	doc, err := userfile.ReadDocument(opts.federation)
 	if err != nil {
 		return err
 	}
-	if out != "" {
-		name := cmp.Or(opts.name, bootstrap.FolderName(out))
-		inv, err := bootstrap.NewMember(d, operator, out, name, valid)
-		if err != nil {
-			return err
-		}
-
-		expires := time.UnixMilli(inv.ExpiresMillis).UTC().Format(time.RFC3339)
-		result := map[string]string{
-			"home":     out,
-			"name":     name,
-			"region":   inv.Region,
-			"node_key": inv.Node.String(),
-			"expires":  expires,
-		}
-
-		return showf(cmd, result, "%s: a member of region %s until %s\n\nStart it:         bizra node --home %s --join %s\nMake it a voter:  bizra voter add %s --node-key %v --operator-key %s\n",
-			out, inv.Region, expires, format.Shell(out), voterAddress(d, inv.Region), name, p2p.PeerID(inv.Node), format.Shell(opts.operatorKey))
+	if opts.out != "" {
+		return opts.createHome(cmd, doc, operator)
 	}
 
 	key, err := parseNodeKey(opts.nodeKey)
@@ -107,13 +93,40 @@ func (opts *federationInviteOptions) run(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 
-	inv, err := bootstrap.Invite(d, operator, key, valid)
+	inv, err := bootstrap.Invite(doc, operator, key, opts.valid)
 	if err != nil {
 		return err
 	}
 
 	_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s\n", inv.Canonical())
 	return err
+}
+
+// createHome makes the home of a new member in --out, with its key and its invitation.
+func (opts *federationInviteOptions) createHome(
+	cmd *cobra.Command, doc *federation.Document, operator pci.Signer,
+) error {
+	name := cmp.Or(opts.name, bootstrap.FolderName(opts.out))
+	inv, err := bootstrap.NewMember(doc, operator, opts.out, name, opts.valid)
+	if err != nil {
+		return err
+	}
+
+	expires := time.UnixMilli(inv.ExpiresMillis).UTC().Format(time.RFC3339)
+	result := map[string]string{
+		"home":     opts.out,
+		"name":     name,
+		"region":   inv.Region,
+		"node_key": inv.Node.String(),
+		"expires":  expires,
+	}
+
+	return showf(cmd, result,
+		"%s: a member of region %s until %s\n\nStart it:         bizra node --home %s --join %s\n"+
+			"Make it a voter:  bizra voter add %s --node-key %v --operator-key %s\n",
+		opts.out, inv.Region, expires, format.Shell(opts.out), voterAddress(doc, inv.Region), name,
+		p2p.PeerID(inv.Node),
+		format.Shell(opts.operatorKey))
 }
 
 // inviteWithToken announces a new join token in the ledger, and prints the command that uses it.
@@ -127,52 +140,66 @@ func (opts *federationInviteOptions) inviteWithToken(cmd *cobra.Command, operato
 		return usagef("--address: %w", err)
 	}
 
-	c, err := opts.dialChecked(cmd)
+	region, err := opts.dialChecked(cmd)
 	if err != nil {
 		return err
 	}
 
-	s, err := c.Status(cmd.Context())
+	status, err := region.Status(cmd.Context())
 	if err != nil {
 		return err
 	}
-	if address == "" && len(s.Addresses) == 0 {
+	if address == "" && len(status.Addresses) == 0 {
 		return fmt.Errorf("node %s does not listen for other nodes: name another node of the region with --node",
-			s.Node)
-	} else if address == "" {
-		address = s.Addresses[0]
+			status.Node)
+	}
+	if address == "" {
+		address = status.Addresses[0]
 	}
 
-	d, _, err := operate.InForce(cmd.Context(), c)
+	doc, _, err := operate.InForce(cmd.Context(), region)
 	if err != nil {
 		return err
 	}
 
-	digest := fmt.Sprintf("%x", d.Digest())
-	if path := opts.federation; path != "" {
-		if own, err := userfile.ReadDocument(path); err != nil {
+	digest := fmt.Sprintf("%x", doc.Digest())
+	if opts.federation != "" {
+		own, err := userfile.ReadDocument(opts.federation)
+		if err != nil {
 			return err
-		} else if own.Digest() != d.Digest() {
-			return fmt.Errorf("node %s has version %d of the document of %s, and %s is another one: name a node of that federation with --node, or the newest document", s.Node, d.Version, d.Name, path)
+		}
+		if own.Digest() != doc.Digest() {
+			return fmt.Errorf("node %s has version %d of the document of %s, and %s is another one: "+
+				"name a node of that federation with --node, or the newest document",
+				status.Node, doc.Version, doc.Name, opts.federation)
 		}
 	}
 
 	token := newKey()
 	until := time.Now().Add(opts.valid)
-	if _, err := operate.InviteMember(token.Public(), d, until).Submit(cmd.Context(), c, client.Operator(operator)); err != nil {
+	invitation := operate.InviteMember(token.Public(), doc, until)
+	if _, err := invitation.Submit(cmd.Context(), region, client.Operator(operator)); err != nil {
 		return err
 	}
 
 	line := fmt.Sprintf("bizra node --join %s --join-token %s --pin %s",
 		format.Shell(address), enroll.FormatToken(token), digest)
 	if !asJSON(cmd) {
-		note(cmd, "Paste this on the new machine within an hour. It makes one node a member of region %s, until %s.", s.Region, until.Format(time.DateOnly))
+		note(cmd, "Paste this on the new machine within an hour. It makes one node a member of region %s, until %s.",
+			status.Region, until.Format(time.DateOnly))
 		if p2p.OnLoopback([]string{address}) {
-			note(cmd, "The address works only on the machine of node %s; --address names another one.", s.Node)
+			note(cmd, "The address works only on the machine of node %s; --address names another one.", status.Node)
 		}
 	}
 
-	return showf(cmd, map[string]string{"command": line, "address": address, "token": enroll.FormatToken(token), "digest": digest, "region": s.Region}, "%s\n", line)
+	result := map[string]string{
+		"command": line,
+		"address": address,
+		"token":   enroll.FormatToken(token),
+		"digest":  digest,
+		"region":  status.Region,
+	}
+	return showf(cmd, result, "%s\n", line)
 }
 
 // parseNodeKey returns the key in --node-key, which may be a peer ID.

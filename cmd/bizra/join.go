@@ -22,8 +22,9 @@ type joinOptions struct {
 
 func newJoinCommand() *cobra.Command {
 	opts := &joinOptions{}
-	c := &cobra.Command{
-		Use: "join MULTIADDR", Short: "Send the records of your agents to a team's region",
+	cmd := &cobra.Command{
+		Use:   "join MULTIADDR",
+		Short: "Send the records of your agents to a team's region",
 		Long: `join sends new records to a team's region. MULTIADDR is the address of any node of that region. Your agents get new keys
 for it. An operator of the region registers them once, with a command that join prints. Until then, their calls are denied.
 
@@ -41,19 +42,25 @@ goes back to the ledger of this machine, with your own rules. It asks first if r
   bizra join
   bizra join --name ada-vm2    # if another machine of the region has the same name
   bizra join --leave`,
-		Args: func(cmd *cobra.Command, args []string) error {
-			if len(args) > 1 || opts.leave && (len(args) > 0 || isGiven(cmd, "name")) {
-				return usagef("%s takes one multiaddr, or --leave", cmd.CommandPath())
-			}
-			return nil
-		},
+		Args: opts.checkArgs,
 		RunE: opts.run,
 	}
-	c.Flags().BoolVar(&opts.leave, "leave", false, "go back to the ledger of this machine")
-	c.Flags().StringVar(&opts.name, "name", "", "new name of this machine, with which the agent_ids of its agents begin: a-z, 0-9 and '-'")
-	c.Flags().BoolVar(&opts.yes, "yes", false, "do not ask about rules that end, or about waiting records that go to another ledger")
-	addPinFlag(c, &opts.pin)
-	return c
+
+	cmd.Flags().BoolVar(&opts.leave, "leave", false, "go back to the ledger of this machine")
+	cmd.Flags().StringVar(&opts.name, "name", "",
+		"new name of this machine, with which the agent_ids of its agents begin: a-z, 0-9 and '-'")
+	cmd.Flags().BoolVar(&opts.yes, "yes", false,
+		"do not ask about rules that end, or about waiting records that go to another ledger")
+	addPinFlag(cmd, &opts.pin)
+	return cmd
+}
+
+func (opts *joinOptions) checkArgs(cmd *cobra.Command, args []string) error {
+	joins := len(args) > 0 || isGiven(cmd, "name")
+	if len(args) > 1 || (opts.leave && joins) {
+		return usagef("%s takes one multiaddr, or --leave", cmd.CommandPath())
+	}
+	return nil
 }
 
 func (opts *joinOptions) run(cmd *cobra.Command, args []string) error {
@@ -64,7 +71,8 @@ func (opts *joinOptions) run(cmd *cobra.Command, args []string) error {
 
 	o := install.JoinOptions{Address: strings.Join(args, ""), Name: opts.name}
 	if !dir.HasRegion() {
-		return fmt.Errorf("your agents are not governed yet: run `bizra up` first\nTo run a node in the peer network instead, use `bizra node --join %s`",
+		return fmt.Errorf("your agents are not governed yet: run `bizra up` first\n"+
+			"To run a node in the peer network instead, use `bizra node --join %s`",
 			format.Shell(cmp.Or(o.Address, "MULTIADDR")))
 	}
 	if opts.leave {
@@ -72,7 +80,8 @@ func (opts *joinOptions) run(cmd *cobra.Command, args []string) error {
 		if !left {
 			return err
 		}
-		return showf(cmd, map[string]any{"region": userdir.LocalRegion, "unsent": unsent}, "new records are kept by this machine again: committed, not attested\n")
+		result := map[string]any{"region": userdir.LocalRegion, "unsent": unsent}
+		return showf(cmd, result, "new records are kept by this machine again: committed, not attested\n")
 	}
 
 	if o.Pin, err = parsePin(opts.pin); err != nil {
@@ -88,24 +97,26 @@ func (opts *joinOptions) run(cmd *cobra.Command, args []string) error {
 
 // showMembership prints where records go. If the region does not know all agents of this machine, it also prints what
 // an operator must do.
-func showMembership(cmd *cobra.Command, m *install.Membership) error {
-	name := m.Region + " of " + m.Federation
+func showMembership(cmd *cobra.Command, membership *install.Membership) error {
+	name := membership.Region + " of " + membership.Federation
 	when := ", but an operator there must register a key:"
 	until := "you cannot approve calls"
 	switch {
-	case m.Silent:
-		return showf(cmd, m, "new records wait for region %s, which cannot say whether it knows your agents: %s\n",
-			name, visible(m.Problem))
-	case len(m.Unregistered) == 0:
-		return showf(cmd, m, "new records go to region %s\n%s", name, teamLogHelp)
-	case m.Waits == install.AllRecordsWait:
+	case membership.Silent:
+		return showf(cmd, membership,
+			"new records wait for region %s, which cannot say whether it knows your agents: %s\n",
+			name, visible(membership.Problem))
+	case len(membership.Unregistered) == 0:
+		return showf(cmd, membership, "new records go to region %s\n%s", name, teamLogHelp)
+	case membership.Waits == install.AllRecordsWait:
 		when = " once an operator there has registered your agents:"
 		until = "bizra denies your agents' calls, because it could not record them. `bizra join --leave` goes back"
-	case m.Waits == install.SomeRecordsWait:
+	case membership.Waits == install.SomeRecordsWait:
 		when = ", but an operator there must register more agents:"
 		until = "bizra denies the calls of these agents, because it could not record them"
 	}
-	return showf(cmd, m, `new records go to region %s%s
+
+	return showf(cmd, membership, `new records go to region %s%s
 
   bizra agent register --node URL --operator-key FILE --owner %s \
     %s
@@ -113,7 +124,7 @@ func showMembership(cmd *cobra.Command, m *install.Membership) error {
 URL is a server of that region, %s on the server itself. FILE is the operator's key.
 If the server requires tokens, the operator first sets %s to one with the role operator.
 Until then, %s.
-%s`, name, when, cmp.Or(govern.UserName(), "OWNER"), strings.Join(m.Unregistered, " \\\n    "), nodeDefault, tokenVariable, until, teamLogHelp)
+%s`, name, when, cmp.Or(govern.UserName(), "OWNER"), strings.Join(membership.Unregistered, " \\\n    "), nodeDefault, tokenVariable, until, teamLogHelp)
 }
 
 const teamLogHelp = `

@@ -21,41 +21,45 @@ type keygenOptions struct {
 
 func newKeygenCommand() *cobra.Command {
 	opts := &keygenOptions{}
-	c := &cobra.Command{
-		Use: "keygen --out FILE", Short: "Create a key for an agent or an operator", Args: takes(),
+	cmd := &cobra.Command{
+		Use:   "keygen --out FILE",
+		Short: "Create a key for an agent or an operator",
+		Args:  takes(),
 		Long: `keygen creates an Ed25519 key, writes it to a new file that only you may read, and prints the public key. The
 file has OpenSSH's format, so ssh-add and ssh-keygen can use it.
 
 With --show, it prints the public key of an existing file instead. The file can be any key that other commands accept: a key from
 keygen, an Ed25519 key from ssh-keygen or openssl, or a public key file (*.pub) whose private key is in an SSH agent.`,
 		Example: "  bizra keygen --out agent.key\n  bizra keygen --show id_ed25519.pub",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			if isGiven(cmd, "show") {
-				key, err := openKey("show", opts.show, "name a key file")
-				if err != nil {
-					return err
-				}
-				return showPublic(cmd, opts.show, key)
-			}
-
-			out := opts.out
-			if err := need("out", opts.out, "name the file for the new key"); err != nil {
-				return err
-			}
-
-			key := newKey()
-			if err := userfile.SaveKey(key, out); err != nil {
-				return err
-			}
-			if terminalWidth(cmd.OutOrStdout()) > 0 && !asJSON(cmd) {
-				note(cmd, "Wrote the secret key to %s. Its public key is:", out)
-			}
-			return showPublic(cmd, out, key)
-		},
+		RunE:    opts.run,
 	}
-	c.Flags().StringVar(&opts.out, "out", "", "file for the new key; it must not exist")
-	c.Flags().StringVar(&opts.show, "show", "", "print the public key of this existing key `file`")
-	return c
+
+	cmd.Flags().StringVar(&opts.out, "out", "", "file for the new key; it must not exist")
+	cmd.Flags().StringVar(&opts.show, "show", "", "print the public key of this existing key `file`")
+	return cmd
+}
+
+func (opts *keygenOptions) run(cmd *cobra.Command, _ []string) error {
+	if isGiven(cmd, "show") {
+		key, err := openKey("show", opts.show, "name a key file")
+		if err != nil {
+			return err
+		}
+		return showPublic(cmd, opts.show, key)
+	}
+
+	if err := need("out", opts.out, "name the file for the new key"); err != nil {
+		return err
+	}
+
+	key := newKey()
+	if err := userfile.SaveKey(key, opts.out); err != nil {
+		return err
+	}
+	if terminalWidth(cmd.OutOrStdout()) > 0 && !asJSON(cmd) {
+		note(cmd, "Wrote the secret key to %s. Its public key is:", opts.out)
+	}
+	return showPublic(cmd, opts.out, key)
 }
 
 func showPublic(cmd *cobra.Command, file string, key pci.Signer) error {
@@ -81,7 +85,9 @@ func openKey(flag, path, what string) (pci.Signer, error) {
 
 	key, err := openKeyFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("--%s: there is no file %s: `bizra keygen --out %s` creates an agent's key, `bizra federation new` the keys of operators", flag, path, format.Shell(path))
+		return nil, fmt.Errorf("--%s: there is no file %s: `bizra keygen --out %s` creates an agent's key, "+
+			"`bizra federation new` the keys of operators",
+			flag, path, format.Shell(path))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("--%s: %w", flag, err)

@@ -34,81 +34,92 @@ func runLaptopStatus(cmd *cobra.Command, home userdir.Dir) error {
 	return newLogPrinter(cmd).list(s.Calls...)
 }
 
-func writeLaptop(w io.Writer, s *install.Status) {
+func writeLaptop(w io.Writer, status *install.Status) {
 	line := func(name, format string, args ...any) {
 		fmt.Fprintf(w, "%-10s "+format+"\n", append([]any{name}, args...)...)
 	}
 	switch {
-	case s.Stopped:
+	case status.Stopped:
 		line("service", "stopped by `bizra down`; `bizra up` starts it again")
-	case s.Process == 0:
-		line("service", "NOT running: run `bizra up`; `%s` says why it stopped", s.Log)
+	case status.Process == 0:
+		line("service", "NOT running: run `bizra up`; `%s` says why it stopped", status.Log)
 	default:
-		line("service", "running; %s", s.Restarts)
+		line("service", "running; %s", status.Restarts)
 	}
 
-	if s.HookBroken != "" {
-		line("hook", "NOT working, so calls of your agents are blocked: %s is missing or not executable", format.Tilde(s.HookBroken))
+	if status.HookBroken != "" {
+		line("hook", "NOT working, so calls of your agents are blocked: %s is missing or not executable",
+			format.Tilde(status.HookBroken))
 		line("", "run `make up` in the folder that you built bizra in, or `bizra down` to stop guarding")
 	}
 
-	line("governed", "%s", cmp.Or(strings.Join(s.Governed, ", "), "no agent CLI"))
-	if len(s.Ungoverned) > 0 && !s.Stopped {
-		line("", "NOT %s: run `bizra up`", strings.Join(s.Ungoverned, ", "))
+	line("governed", "%s", cmp.Or(strings.Join(status.Governed, ", "), "no agent CLI"))
+	if len(status.Ungoverned) > 0 && !status.Stopped {
+		line("", "NOT %s: run `bizra up`", strings.Join(status.Ungoverned, ", "))
 	}
 
-	for _, c := range s.Off {
+	for _, c := range status.Off {
 		line("", "NOT %s; `bizra doctor` checks it", visible(c))
 	}
 
-	if !s.Stopped {
-		writeMCPClients(w, s.MCP)
+	if !status.Stopped {
+		writeMCPClients(w, status.MCP)
 	}
 
-	for _, f := range s.Faults {
+	for _, f := range status.Faults {
 		line("settings", "%s", visible(f))
 	}
 
-	if s.Mode == govern.Observe {
+	if status.Mode == govern.Observe {
 		line("mode", "observe: nothing is denied; `bizra hook mode enforce` changes that")
 	}
 
-	writeProtection(line, s.Protected, s.Unsigned)
-	if s.Receiver != "" {
-		line("export", "calls are sent to %s", visible(s.Receiver))
+	writeProtection(line, status.Protected, status.Unsigned)
+	if status.Receiver != "" {
+		line("export", "calls are sent to %s", visible(status.Receiver))
 	}
 
-	writeLaptopRegion(line, s)
-	writeDenied(line, s.Denied)
+	writeLaptopRegion(line, status)
+	writeDenied(line, status.Denied)
+	writeLaptopBacklog(line, status)
+}
+
+// writeLaptopBacklog prints what waits, and what has failed in the background.
+func writeLaptopBacklog(line lineFunc, status *install.Status) {
 	switch {
-	case s.Unsent > 0 && s.Process == 0:
-		line("unsent", "%s, waiting for the service", format.Count(s.Unsent, "record", "records"))
-	case s.Unsent > 0:
-		line("unsent", "%s; the oldest is of %s: %s", format.Count(s.Unsent, "record", "records"), s.Oldest.At, visible(strings.ReplaceAll(cmp.Or(s.Oldest.Problem, "-"), "\n", "; ")))
+	case status.Unsent > 0 && status.Process == 0:
+		line("unsent", "%s, waiting for the service", format.Count(status.Unsent, "record", "records"))
+	case status.Unsent > 0:
+		line("unsent", "%s; the oldest is of %s: %s",
+			format.Count(status.Unsent, "record", "records"), status.Oldest.At,
+			visible(strings.ReplaceAll(cmp.Or(status.Oldest.Problem, "-"), "\n", "; ")))
 	}
 
-	if s.Refused > 0 {
-		line("refused", "%s that the ledger does not have in full; `bizra hook status` says where", format.Count(s.Refused, "record", "records"))
+	if status.Refused > 0 {
+		line("refused", "%s that the ledger does not have in full; `bizra hook status` says where",
+			format.Count(status.Refused, "record", "records"))
 	}
-	if s.WordsOnly {
-		line("memories", "found by their words alone, because the embedding endpoint fails; the log of the region's voter has its error")
+	if status.WordsOnly {
+		line("memories",
+			"found by their words alone, because the embedding endpoint fails; "+
+				"the log of the region's voter has its error")
 	}
-	if s.NoApproval {
+	if status.NoApproval {
 		line("approvals", "off until an operator registers your key: `bizra join` shows the command")
 	}
-	if s.Waiting > 0 {
-		line("waiting", "%s for your approval: `bizra approvals`", format.Count(s.Waiting, "call", "calls"))
+	if status.Waiting > 0 {
+		line("waiting", "%s for your approval: `bizra approvals`", format.Count(status.Waiting, "call", "calls"))
 	}
 }
 
 // writeDenied says why all calls of some agents are denied.
-func writeDenied(line func(name, format string, args ...any), problems map[string]string) {
+func writeDenied(line lineFunc, problems map[string]string) {
 	for _, agentID := range slices.Sorted(maps.Keys(problems)) {
 		line("DENIED", "all calls of %s, because %s", visible(agentID), visible(problems[agentID]))
 	}
 }
 
-func writeLaptopRegion(line func(name, format string, args ...any), s *install.Status) {
+func writeLaptopRegion(line lineFunc, s *install.Status) {
 	switch {
 	case s.Joined && s.Problem != "":
 		line("records", "go to region %s of %s; %s", s.Region, s.Federation, s.Problem)

@@ -36,7 +36,7 @@ type logOptions struct {
 
 func newLogCommand() *cobra.Command {
 	opts := &logOptions{}
-	c := group("log", "Show what agents did, and the decisions",
+	cmd := group("log", "Show what agents did, and the decisions",
 		`log lists the calls of your agents, the newest last. On your machine it shows folders and commands, with secrets masked.
 With --node or $BIZRA_NODE it shows the calls of all agents of a region. The region knows the effects that an agent claims, not the text.
 
@@ -60,15 +60,15 @@ Give the ID to "bizra log show" to see details, or to "bizra approve" if the cal
   bizra log -f --folder ~/shop
   bizra log show 1      # the newest`,
 		newLogShowCommand(), newLogAgentsCommand())
-	c.RunE = opts.withCalls(opts.run)
-	opts.addCallFilters(c)
-	f := c.Flags()
+	cmd.RunE = opts.withCalls(opts.run)
+	opts.addCallFilters(cmd)
+	f := cmd.Flags()
 	f.BoolVar(&opts.denied, "denied", false, "only calls that were stopped or wait for a person")
 	f.StringVar(&opts.grep, "grep", "", "only calls that match this regular expression in command, rule or message")
 	f.StringVar(&opts.folder, "folder", "", "only calls in this folder or below it")
 	f.IntVarP(&opts.limit, "limit", "n", 20, "maximum number of calls; 0: all")
 	f.BoolVarP(&opts.follow, "follow", "f", false, "keep running, and print new calls")
-	return c
+	return cmd
 }
 
 // callFilterOptions select calls.
@@ -89,27 +89,31 @@ type callFilterOptions struct {
 }
 
 // addCallFilters adds the filters that the index supports. They are the same as on the page.
-func (opts *callFilterOptions) addCallFilters(c *cobra.Command) {
-	f := c.Flags()
-	f.StringVar(&opts.since, "since", "", "only calls that ran since this time: today, 2h, 3d, 2026-12-01 or 2026-12-01T14:00")
+func (opts *callFilterOptions) addCallFilters(cmd *cobra.Command) {
+	f := cmd.Flags()
+	f.StringVar(&opts.since, "since", "",
+		"only calls that ran since this time: today, 2h, 3d, 2026-12-01 or 2026-12-01T14:00")
 	f.StringVar(&opts.until, "until", "", "only calls that ran before this time")
-	f.StringVar(&opts.recordedSince, "recorded-since", "", "only calls that the region recorded since this time, whenever they ran")
+	f.StringVar(&opts.recordedSince, "recorded-since", "",
+		"only calls that the region recorded since this time, whenever they ran")
 	f.StringVar(&opts.agent, "agent", "", "only calls of this agent CLI, such as claude, or agent_id")
 	f.StringVar(&opts.person, "person", "", "only calls of agents for which this person is responsible")
-	f.StringVar(&opts.effect, "effect", "", "only calls whose effects have these words, such as delete, secret or production")
+	f.StringVar(&opts.effect, "effect", "",
+		"only calls whose effects have these words, such as delete, secret or production")
 	decisions := strings.Join(client.CallDecisions(), ", ")
 	f.StringVar(&opts.decision, "decision", "", "only calls with this decision: "+decisions)
-	restrict(c, "decision", &opts.decision, "it must be one of "+decisions, oneOf(append(client.CallDecisions(), "")...))
+	restrict(cmd, "decision", &opts.decision, "it must be one of "+decisions,
+		oneOf(append(client.CallDecisions(), "")...))
 	f.StringVar(&opts.by, "by", "", "only calls that this person approved; \"click\" means in the agent CLI")
 	f.StringVar(&opts.tool, "tool", "", "only calls of this tool, such as Bash")
 	f.StringVar(&opts.session, "session", "", "only calls in this session of the ledger")
 	f.StringVar(&opts.text, "text", "", "only calls with these words; ord* finds all words that begin with ord")
-	opts.addCallSource(c)
+	opts.addCallSource(cmd)
 }
 
 // callQuery returns the query from the filters on the command line.
-func (opts *callFilterOptions) callQuery(cmd *cobra.Command, from calls) (q client.ActivityQuery, err error) {
-	q = client.ActivityQuery{
+func (opts *callFilterOptions) callQuery(cmd *cobra.Command, from calls) (query client.ActivityQuery, err error) {
+	query = client.ActivityQuery{
 		Agent:    opts.agent,
 		Person:   opts.person,
 		Effect:   opts.effect,
@@ -120,28 +124,32 @@ func (opts *callFilterOptions) callQuery(cmd *cobra.Command, from calls) (q clie
 		Text:     opts.text,
 	}
 
-	if q.Since, err = parseTimeFlag("since", opts.since); err != nil {
-		return q, err
+	if query.Since, err = parseTimeFlag("since", opts.since); err != nil {
+		return query, err
 	}
-	if q.Until, err = parseTimeFlag("until", opts.until); err != nil {
-		return q, err
+	if query.Until, err = parseTimeFlag("until", opts.until); err != nil {
+		return query, err
 	}
-	if q.RecordedSince, err = parseTimeFlag("recorded-since", opts.recordedSince); err != nil {
-		return q, err
+	if query.RecordedSince, err = parseTimeFlag("recorded-since", opts.recordedSince); err != nil {
+		return query, err
 	}
 
-	if c := agentcli.Lookup(q.Agent); c != nil {
-		q.Agent = c.Agent
-	} else if _, local := from.(*calllog.Log); local && q.Agent != "" { // the name may be misspelled
-		known, err := from.List(cmd.Context(), client.ActivityQuery{Agent: q.Agent, Limit: 1})
+	if c := agentcli.Lookup(query.Agent); c != nil {
+		query.Agent = c.Agent
+		return query, nil
+	}
+
+	// An agent without any call on this machine may be a misspelled name.
+	if _, local := from.(*calllog.Log); local && query.Agent != "" {
+		known, err := from.List(cmd.Context(), client.ActivityQuery{Agent: query.Agent, Limit: 1})
 		if err == nil && len(known.Calls) == 0 {
 			err = usagef("--agent %q has made no calls here: it must be %s, or an agent_id from `bizra log agents`",
-				q.Agent, agentcli.Names())
+				query.Agent, agentcli.Names())
 		}
-		return q, err
+		return query, err
 	}
 
-	return q, nil
+	return query, nil
 }
 
 // parseTimeFlag parses the value of a flag. An empty value is not an error.
@@ -164,11 +172,11 @@ func (opts *logOptions) newLogFilter() (f calllog.Filter, err error) {
 	if f.Grep, err = regexp.Compile(opts.grep); err != nil {
 		return f, usagef("--grep: %v", err)
 	}
-	if folder := opts.folder; folder != "" {
+	if opts.folder != "" {
 		if len(opts.namedNodes()) > 0 {
 			return f, usagef("--folder: a region does not know folders: leave out --node, and unset BIZRA_NODE")
 		}
-		f.Folder, err = filepath.Abs(folder)
+		f.Folder, err = filepath.Abs(opts.folder)
 	}
 
 	return f, err
@@ -177,7 +185,8 @@ func (opts *logOptions) newLogFilter() (f calllog.Filter, err error) {
 func noteNoCalls(cmd *cobra.Command) {
 	text := "There are no calls yet. They appear here when a governed agent uses a tool."
 	cmd.Flags().Visit(func(f *pflag.Flag) {
-		if f.Name != "node" && f.Name != "token" && f.Name != "limit" {
+		isFilter := f.Name != "node" && f.Name != "token" && f.Name != "limit"
+		if isFilter {
 			text = "No calls match."
 		}
 	})
@@ -191,12 +200,13 @@ func (opts *clientOptions) noteSource(cmd *cobra.Command) {
 		return
 	}
 	if _, err := userdir.OpenGovernor(); err == nil {
-		note(cmd, "This is the region at %s, from $BIZRA_NODE. For this machine's agents, run `unset BIZRA_NODE`.", nodes[0])
+		note(cmd, "This is the region at %s, from $BIZRA_NODE. For this machine's agents, run `unset BIZRA_NODE`.",
+			nodes[0])
 	}
 }
 
 func (opts *logOptions) run(cmd *cobra.Command, from calls, _ []string) error {
-	q, err := opts.callQuery(cmd, from)
+	query, err := opts.callQuery(cmd, from)
 	if err != nil {
 		return err
 	}
@@ -206,21 +216,19 @@ func (opts *logOptions) run(cmd *cobra.Command, from calls, _ []string) error {
 		return err
 	}
 
-	last := opts.limit
-	if last < 0 {
-		return usagef("-n %d: it must be 0 or more", last)
+	if opts.limit < 0 {
+		return usagef("-n %d: it must be 0 or more", opts.limit)
 	}
 
 	opts.noteSource(cmd)
-	chosen, more, err := calllog.Newest(cmd.Context(), from, q, &filter, last)
+	chosen, more, err := calllog.Newest(cmd.Context(), from, query, &filter, opts.limit)
 	if err != nil {
 		return err
 	}
 
-	follow := opts.follow
 	if len(chosen) == 0 && !asJSON(cmd) {
 		noteNoCalls(cmd)
-		if !follow {
+		if !opts.follow {
 			return nil
 		}
 	}
@@ -230,26 +238,27 @@ func (opts *logOptions) run(cmd *cobra.Command, from calls, _ []string) error {
 		l.MarkChanged(cmd.Context(), chosen)
 	}
 
-	p := newLogPrinter(cmd)
-	p.table.grows = follow
-	if err := p.list(chosen...); err != nil {
+	printer := newLogPrinter(cmd)
+	printer.table.grows = opts.follow
+	if err := printer.list(chosen...); err != nil {
 		return err
 	}
 
-	p.noteMissing(cmd, chosen, opts.nodeOption())
-	opts.noteSessionSNR(cmd, from, q.Session)
+	printer.noteMissing(cmd, chosen, opts.nodeOption())
+	opts.noteSessionSNR(cmd, from, query.Session)
 	if more && !asJSON(cmd) {
-		note(cmd, "These are the newest %d; `-n 0` shows all.", last)
+		note(cmd, "These are the newest %d; `-n 0` shows all.", opts.limit)
 	}
-	if !follow {
+	if !opts.follow {
 		return nil
 	}
 
-	q.After = 1
-	for i := range chosen { // the call that ran last need not be the one that arrived last
-		q.After = max(q.After, chosen[i].Number)
+	// Continue after the highest number. The call that ran last need not be the one that arrived last.
+	query.After = 1
+	for i := range chosen {
+		query.After = max(query.After, chosen[i].Number)
 	}
-	return p.follow(cmd, from, q, &filter)
+	return printer.follow(cmd, from, query, &filter)
 }
 
 // addCommands adds the commands that the region has as texts. It ignores a region that does not answer or does not show
@@ -286,18 +295,24 @@ func (p *logPrinter) noteMissing(cmd *cobra.Command, calls []client.Call, node s
 		note(cmd, "In all rows: %s.", strings.Join(p.table.same, ", "))
 	}
 	if len(p.table.omitted) > 0 {
-		note(cmd, "No room for %s: %s shows everything about a call.", strings.Join(p.table.omitted, ", "), details(&calls[len(calls)-1]))
+		note(cmd, "No room for %s: %s shows everything about a call.",
+			strings.Join(p.table.omitted, ", "), details(&calls[len(calls)-1]))
 	}
 	if i := slices.IndexFunc(calls, func(c client.Call) bool { return c.Changed }); i >= 0 {
-		note(cmd, "The log of this machine was CHANGED: %s compares a call with its signed proof, and `bizra doctor` all of them.", details(&calls[i]))
+		note(cmd,
+			"The log of this machine was CHANGED: %s compares a call with its signed proof, "+
+				"and `bizra doctor` all of them.",
+			details(&calls[i]))
 	}
 }
 
 // follow prints new calls until the user presses Ctrl-C.
 func (p *logPrinter) follow(cmd *cobra.Command, from calls, q client.ActivityQuery, filter *calllog.Filter) error {
-	return calllog.Follow(cmd.Context(), from, q, filter, func(c client.Call) error { return p.list(c) }, func(r *client.Restored) {
+	onCall := func(c client.Call) error { return p.list(c) }
+	onRestore := func(r *client.Restored) {
 		note(cmd, "RESTORED: %v", r)
-	})
+	}
+	return calllog.Follow(cmd.Context(), from, q, filter, onCall, onRestore)
 }
 
 // logPrinter prints calls as a table, or as one JSON object a line.
@@ -327,29 +342,20 @@ func (p *logPrinter) list(calls ...client.Call) error {
 		return nil
 	}
 
-	if len(calls) == 0 { // the first calls decide the names and widths of the columns
+	// The first calls decide the names and widths of the columns.
+	if len(calls) == 0 {
 		return nil
 	}
 
 	first := p.table.widths == nil
 	if first {
-		folder := "FOLDER"
-		effects := "EFFECT"
-		p.table.main = 4
-		p.table.optional = []string{"RULE", "FOLDER", "EFFECT", "AGENT"}
-		if !slices.ContainsFunc(calls, func(c client.Call) bool { return c.Folder != "" }) { // a region knows neither folders nor most commands
-			effects = "CLAIMED EFFECT"
-			folder = "MACHINE"
-			p.table.optional = []string{effects, "MACHINE", "AGENT", "RULE"}
-		}
-
-		p.table.shared = []string{folder, "AGENT"}
-		p.table.add("ID", "TIME", folder, "AGENT", "COMMAND", effects, "DECISION", "RULE")
+		p.addHeader(calls)
 	}
 
 	for i := range calls {
 		c := &calls[i]
-		p.table.add(c.ID, callTime(c), cmp.Or(shortFolder(c.Folder), describe.Machine(c)), cmp.Or(c.Agent, c.AgentID), cmp.Or(c.Command, c.Tool), mainEffect(c), outcome(c), c.Rule)
+		p.table.add(c.ID, callTime(c), cmp.Or(shortFolder(c.Folder), describe.Machine(c)), cmp.Or(c.Agent, c.AgentID),
+			cmp.Or(c.Command, c.Tool), mainEffect(c), outcome(c), c.Rule)
 	}
 
 	if first {
@@ -358,6 +364,25 @@ func (p *logPrinter) list(calls ...client.Call) error {
 
 	_, err := io.WriteString(p.out, p.table.text())
 	return err
+}
+
+// addHeader chooses the columns that suit the first calls.
+func (p *logPrinter) addHeader(calls []client.Call) {
+	folder := "FOLDER"
+	effects := "EFFECT"
+	p.table.main = 4
+	p.table.optional = []string{"RULE", "FOLDER", "EFFECT", "AGENT"}
+
+	// Calls without folders come from a region, which does not know most commands either. So the effect matters most.
+	hasFolders := slices.ContainsFunc(calls, func(c client.Call) bool { return c.Folder != "" })
+	if !hasFolders {
+		effects = "CLAIMED EFFECT"
+		folder = "MACHINE"
+		p.table.optional = []string{effects, "MACHINE", "AGENT", "RULE"}
+	}
+
+	p.table.shared = []string{folder, "AGENT"}
+	p.table.add("ID", "TIME", folder, "AGENT", "COMMAND", effects, "DECISION", "RULE")
 }
 
 // callTime returns when a call ran, and its other time if that differs.
@@ -412,9 +437,11 @@ func outcome(c *client.Call) string {
 
 func newLogAgentsCommand() *cobra.Command {
 	opts := &callFilterOptions{}
-	c := &cobra.Command{
-		Use: "agents", Short: "Count the calls of each agent", Args: takes(),
-		Long: `agents lists the agents whose calls the filters select, those with most calls first.`,
+	cmd := &cobra.Command{
+		Use:   "agents",
+		Short: "Count the calls of each agent",
+		Args:  takes(),
+		Long:  `agents lists the agents whose calls the filters select, those with most calls first.`,
 		Example: `  bizra log agents --effect production --since 7d
   bizra log agents --decision stopped --node http://10.0.0.7:8420 --token "$TOKEN"`,
 		RunE: opts.withCalls(func(cmd *cobra.Command, from calls, _ []string) error {
@@ -436,7 +463,8 @@ func newLogAgentsCommand() *cobra.Command {
 				t := table{main: 1}
 				t.add("AGENT", "PERSON", "CALLS", "STOPPED", "WAITING", "LAST")
 				for _, a := range agents {
-					t.add(a.AgentID, a.Person, strconv.FormatInt(a.Calls, 10), strconv.FormatInt(a.Stopped, 10), strconv.FormatInt(a.Waiting, 10),
+					t.add(a.AgentID, a.Person, strconv.FormatInt(a.Calls, 10), strconv.FormatInt(a.Stopped, 10),
+						strconv.FormatInt(a.Waiting, 10),
 						shortTime(a.Last))
 				}
 				t.fit(terminalWidth(cmd.OutOrStdout()))
@@ -445,6 +473,6 @@ func newLogAgentsCommand() *cobra.Command {
 		}),
 	}
 
-	opts.addCallFilters(c)
-	return c
+	opts.addCallFilters(cmd)
+	return cmd
 }

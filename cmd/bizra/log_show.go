@@ -26,7 +26,7 @@ type logShowOptions struct {
 
 func newLogShowCommand() *cobra.Command {
 	opts := &logShowOptions{}
-	c := &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "show N|ID",
 		Short: "Show everything about one call",
 		Args:  takes("a number (1 is the newest call) or an id"),
@@ -42,23 +42,31 @@ have confirmed it, and how to verify that. With --node or $BIZRA_NODE, N is the 
 		},
 	}
 
-	opts.addCallSource(c)
-	return c
+	opts.addCallSource(cmd)
+	return cmd
 }
 
 // callsWith is openCalls for one call. Only this machine knows the ids in its log, so it answers for them even if the
 // user named a node.
 func (opts *clientOptions) callsWith(cmd *cobra.Command, name string) (calls, error) {
-	if _, err := strconv.Atoi(strings.TrimPrefix(name, calllog.EntryPrefix)); err != nil {
-		l, err := openLocalCalls()
-		if err == nil && len(opts.namedNodes()) > 0 && opts.node == nil { // $BIZRA_NODE may name another ledger than the call's
-			opts.node = append([]string{}, l.Governor.Config.Nodes...)
-		}
-		if !errors.Is(err, userdir.ErrNotSetUp) {
-			return l, err
-		}
+	if _, err := strconv.Atoi(strings.TrimPrefix(name, calllog.EntryPrefix)); err == nil {
+		return opts.openCalls(cmd)
 	}
-	return opts.openCalls(cmd)
+
+	local, err := openLocalCalls()
+	if errors.Is(err, userdir.ErrNotSetUp) {
+		return opts.openCalls(cmd)
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	// $BIZRA_NODE may name another ledger than the call's, so the rest of the command uses this machine's nodes.
+	namedByVariable := opts.node == nil && len(opts.namedNodes()) > 0
+	if namedByVariable {
+		opts.node = append([]string{}, local.Governor.Config.Nodes...)
+	}
+	return local, nil
 }
 
 func (opts *logShowOptions) run(cmd *cobra.Command, from calls, name string) error {
@@ -75,7 +83,10 @@ func (opts *logShowOptions) run(cmd *cobra.Command, from calls, name string) err
 		width:   terminalWidth(cmd.OutOrStdout()),
 	}
 	if l, ok := from.(*calllog.Log); ok {
-		if usual, err := opts.targets(); err == nil && len(opts.namedNodes()) == 0 && !slices.Contains(l.Governor.Config.Nodes, usual[0]) {
+		// The suggested commands need --node if they would otherwise not reach the ledger of this machine's calls.
+		usual, err := opts.targets()
+		usesDefault := err == nil && len(opts.namedNodes()) == 0
+		if usesDefault && !slices.Contains(l.Governor.Config.Nodes, usual[0]) {
 			s.node = " --node " + format.Shell(strings.Join(l.Governor.Config.Nodes, ","))
 		}
 		if err := s.AddRecord(l); err != nil {
@@ -112,10 +123,12 @@ func (s *shownCall) times() string {
 const shownLabels = len("confirmed" + columnGap)
 
 func (s *shownCall) writeTo(w io.Writer) {
+	// line prints a text beside its label, or nothing if the text is empty.
 	line := func(name, format string, args ...any) {
 		text := visible(fmt.Sprintf(format, args...))
 		lines := []string{text}
-		if s.width > 0 && !strings.HasPrefix(text, "bizra ") { // a command must stay whole
+		// A command must stay whole.
+		if s.width > 0 && !strings.HasPrefix(text, "bizra ") {
 			lines = wrapped(text, max(s.width-shownLabels, narrowest))
 		}
 
@@ -137,7 +150,8 @@ func (s *shownCall) writeTo(w io.Writer) {
 	line("input", "%s", s.Input)
 	s.writeModel(line)
 	source := ""
-	if s.Record == nil { // the guard of this machine has not seen the call
+	// Without a record, the guard of this machine has not seen the call.
+	if s.Record == nil {
 		source = ", as the agent claims"
 	}
 
@@ -155,11 +169,18 @@ func (s *shownCall) writeTo(w io.Writer) {
 	line("rule", "%s", s.Rule)
 	line("matched", "%s", s.Part)
 	line("message", "%s", s.Message)
+	s.writeApproval(line)
+	s.writeResult(line)
+	s.writeProof(line)
+}
+
+func (s *shownCall) writeApproval(line lineFunc) {
 	switch {
 	case s.Approver == govern.ApprovalClick:
 		line("approval", "not signed: the agent CLI reported that the call ran after its question")
 	case s.Standing:
-		line("approval", "standing, for this rule and project: signed by %s with key %s", cmp.Or(s.ApprovedBy, "an approver"), s.Approver)
+		line("approval", "standing, for this rule and project: signed by %s with key %s",
+			cmp.Or(s.ApprovedBy, "an approver"), s.Approver)
 	case s.Approver == client.ApprovalSigned:
 		line("approval", "signed")
 	case s.ApprovedBy != "":
@@ -173,7 +194,9 @@ func (s *shownCall) writeTo(w io.Writer) {
 	case s.Decision == client.CallWaiting:
 		line("approval", "none yet: the agent CLI asks its user")
 	}
+}
 
+func (s *shownCall) writeResult(line lineFunc) {
 	switch s.Result {
 	case "":
 	case govern.ResultRefused:
@@ -185,11 +208,9 @@ func (s *shownCall) writeTo(w io.Writer) {
 	default:
 		line("result", "%s after %v", s.Result, time.Duration(s.TookMillis)*time.Millisecond)
 	}
-
-	s.writeProof(line)
 }
 
-func (s *shownCall) writeModel(line func(name, format string, args ...any)) {
+func (s *shownCall) writeModel(line lineFunc) {
 	if a := s.Audit; a != nil {
 		line("audit", "%s: difference %.3f, threshold %.3f", a.Verdict, a.Difference, a.Threshold)
 		line("model", "%s from %s", a.Model, a.Provider)
@@ -202,39 +223,44 @@ func (s *shownCall) writeModel(line func(name, format string, args ...any)) {
 		line("why", "%s", s.Why)
 	}
 
-	a := s.Answered
-	if a == nil {
+	answer := s.Answered
+	if answer == nil {
 		return
 	}
 
-	line("tokens", "%s", describe.Usage(a))
-	if a.FirstTokenMillis != nil {
-		line("latency", "%v to the first token", time.Duration(*a.FirstTokenMillis)*time.Millisecond)
+	line("tokens", "%s", describe.Usage(answer))
+	if answer.FirstTokenMillis != nil {
+		line("latency", "%v to the first token", time.Duration(*answer.FirstTokenMillis)*time.Millisecond)
 	}
 
 	faults := []string{s.Failure}
-	for fault, is := range map[string]bool{
-		"interrupted":                       a.Interrupted,
-		"cut by a limit of tokens":          a.Cut,
-		"a tool call has invalid arguments": a.BadArguments,
-	} {
-		if is {
-			faults = append(faults, fault)
-		}
+	if answer.Interrupted {
+		faults = append(faults, "interrupted")
+	}
+	if answer.Cut {
+		faults = append(faults, "cut by a limit of tokens")
+	}
+	if answer.BadArguments {
+		faults = append(faults, "a tool call has invalid arguments")
 	}
 
+	// An empty failure sorts first, and leaves only a separator to trim.
 	slices.Sort(faults)
 	line("faults", "%s", strings.TrimPrefix(strings.Join(faults, "; "), "; "))
-	line("receipt", "%s", a.Receipt)
-	if a.Request.Ref != "" && s.Record != nil { // only this machine has the salts
-		line("request", "bizra hook open %s --digest %s < request.json", a.Request.Ref, a.Request.Digest)
-		line("answer", "bizra hook open %s --digest %s < answer.txt", a.Answer.Ref, a.Answer.Digest)
+	line("receipt", "%s", answer.Receipt)
+
+	// Only this machine has the salts.
+	if answer.Request.Ref != "" && s.Record != nil {
+		line("request", "bizra hook open %s --digest %s < request.json", answer.Request.Ref, answer.Request.Digest)
+		line("answer", "bizra hook open %s --digest %s < answer.txt", answer.Answer.Ref, answer.Answer.Digest)
 	}
 }
 
-func (s *shownCall) writeProof(line func(name, format string, args ...any)) {
+func (s *shownCall) writeProof(line lineFunc) {
 	if s.Entry == nil && s.Lost {
-		line("ledger", "MISSING in the ledger, and it does not wait: somebody invented or changed the call in the log, or its proof was lost in a crash")
+		line("ledger",
+			"MISSING in the ledger, and it does not wait: somebody invented or changed the call in the log, "+
+				"or its proof was lost in a crash")
 		return
 	}
 	if s.Entry == nil {
@@ -270,7 +296,9 @@ func (s *shownCall) writeProof(line func(name, format string, args ...any)) {
 	if warning != "" {
 		line(" ", "# %s", warning)
 	}
-	if s.Command == "" { // only the agent's machine has the command; the region may have texts beside the proof
+
+	// Only the agent's machine has the command; the region may have texts beside the proof.
+	if s.Command == "" {
 		line("texts", "bizra text show %s%s", s.Digest, s.node)
 	}
 }

@@ -25,7 +25,8 @@ Amounts are in credits, such as 2.5; docs/reference/market.md has the rules.`,
   bizra market licenses --resource gpu
   bizra market buy 7 --price 25 --key builder.key --agent-id builder`,
 		newMarketShowCommand(), newMarketHoldersCommand(), newMarketLicensesCommand(), newMarketEpochsCommand(),
-		newMarketIssueCommand(), newMarketReassessCommand(), newMarketBuyCommand(), newMarketReleaseCommand(), newMarketPayCommand())
+		newMarketIssueCommand(), newMarketReassessCommand(), newMarketBuyCommand(), newMarketReleaseCommand(),
+		newMarketPayCommand())
 }
 
 func newMarketShowCommand() *cobra.Command {
@@ -35,9 +36,10 @@ func newMarketShowCommand() *cobra.Command {
 		Short:   "Show the state of the market",
 		Args:    takes(),
 		Example: "  bizra market show\n  bizra market show --json",
-		RunE: reads(opts, func(cmd *cobra.Command, c *client.Client, _ []string) (*client.Market, error) {
-			m, err := c.Market(cmd.Context())
-			return m, ifNotFound(err, "the region has no market: an operator can create one with `bizra federation amend --market-supply`")
+		RunE: reads(opts, func(cmd *cobra.Command, region *client.Client, _ []string) (*client.Market, error) {
+			m, err := region.Market(cmd.Context())
+			return m, ifNotFound(err,
+				"the region has no market: an operator can create one with `bizra federation amend --market-supply`")
 		}, printMarket),
 	})
 }
@@ -51,7 +53,9 @@ func printMarket(w io.Writer, m *client.Market) {
 	fmt.Fprintf(w, "Gini\t%s (limit %s after each epoch, alert at %s)\n",
 		share(m.Gini), share(m.GiniLimit), share(m.GiniAlert))
 	fmt.Fprintf(w, "epochs\t%d settled, the next with the first proof after %s\n", m.Epoch, m.NextEpoch)
-	if m.Holders > 0 { // otherwise any price passes
+
+	// Without holders, any price passes.
+	if m.Holders > 0 {
 		fmt.Fprintf(w, "newcomer\ta first license always passes the Gini limit at a price from %s to %s credits\n",
 			credits(m.Newcomer.Least), credits(m.Newcomer.Sure))
 	}
@@ -78,36 +82,44 @@ type marketHoldersOptions struct {
 
 func newMarketHoldersCommand() *cobra.Command {
 	opts := &marketHoldersOptions{}
-	c := opts.addReadFlags(&cobra.Command{
+	cmd := opts.addReadFlags(&cobra.Command{
 		Use:     "holders [OWNER]",
 		Short:   "List owners and what they hold, or show one of them",
 		Args:    takesAtMost("an owner"),
 		Example: "  bizra market holders\n  bizra market holders acme --json",
-		RunE: reads(&opts.clientOptions, func(cmd *cobra.Command, c *client.Client, args []string) (*client.Holders, error) {
-			if len(args) == 1 {
-				h, err := c.Holder(cmd.Context(), args[0])
-				return &client.Holders{Holders: []client.Holder{*h}}, ifNotFound(err, "owner %q has nothing in the market: `bizra market holders` lists all holders", args[0])
-			}
-
-			all := &client.Holders{Holders: []client.Holder{}}
-			return all, eachPage(opts.limit, opts.after, func(after string, limit int) (string, error) {
-				page, err := c.Holders(cmd.Context(), after, limit)
-				all.Holders = append(all.Holders, page.Holders...)
-				all.Next = page.Next
-				return page.Next, err
-			})
-		}, func(w io.Writer, all *client.Holders) {
-			fmt.Fprintln(w, "OWNER\tCREDITS\tDECLARED\tTAX PAID UNTIL\tLICENSES")
-			for _, h := range all.Holders {
-				fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n",
-					h.Owner, credits(h.Balance), credits(h.Declared), h.Taxed, cmp.Or(numbers(h.Licenses), "-"))
-			}
-		}),
+		RunE:    reads(&opts.clientOptions, opts.read, printHolders),
 	})
 
-	addPageFlags(c, &opts.limit)
-	c.Flags().StringVar(&opts.after, "after", "", "start after this owner")
-	return c
+	addPageFlags(cmd, &opts.limit)
+	cmd.Flags().StringVar(&opts.after, "after", "", "start after this owner")
+	return cmd
+}
+
+func (opts *marketHoldersOptions) read(
+	cmd *cobra.Command, region *client.Client, args []string,
+) (*client.Holders, error) {
+	if len(args) == 1 {
+		h, err := region.Holder(cmd.Context(), args[0])
+		err = ifNotFound(err, "owner %q has nothing in the market: `bizra market holders` lists all holders", args[0])
+		return &client.Holders{Holders: []client.Holder{*h}}, err
+	}
+
+	all := &client.Holders{Holders: []client.Holder{}}
+	err := eachPage(opts.limit, opts.after, func(after string, limit int) (string, error) {
+		page, err := region.Holders(cmd.Context(), after, limit)
+		all.Holders = append(all.Holders, page.Holders...)
+		all.Next = page.Next
+		return page.Next, err
+	})
+	return all, err
+}
+
+func printHolders(w io.Writer, all *client.Holders) {
+	fmt.Fprintln(w, "OWNER\tCREDITS\tDECLARED\tTAX PAID UNTIL\tLICENSES")
+	for _, h := range all.Holders {
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n",
+			h.Owner, credits(h.Balance), credits(h.Declared), h.Taxed, cmp.Or(numbers(h.Licenses), "-"))
+	}
 }
 
 func numbers(list []int64) string {
@@ -122,42 +134,45 @@ type marketLicensesOptions struct {
 
 func newMarketLicensesCommand() *cobra.Command {
 	opts := &marketLicensesOptions{}
-	c := opts.addReadFlags(&cobra.Command{
+	cmd := opts.addReadFlags(&cobra.Command{
 		Use:     "licenses",
 		Short:   "List the licenses and their prices",
 		Args:    takes(),
 		Long:    "licenses lists what can be bought, the cheapest unit first.",
 		Example: "  bizra market licenses --resource gpu",
-		RunE: reads(&opts.clientOptions, func(cmd *cobra.Command, c *client.Client, _ []string) (*client.Licenses, error) {
-			resource := opts.resource
-			if _, ok := market.ParseResource(resource); resource != "" && !ok {
-				return nil, usagef("--resource %q: %s", resource, resourceNames())
-			}
-
-			all := &client.Licenses{Licenses: []client.License{}}
-			for from := new(int64); from != nil; {
-				page, err := c.Licenses(cmd.Context(), *from, client.PageItemsMax)
-				if err != nil {
-					return nil, err
-				}
-				for _, l := range page.Licenses {
-					if resource == "" || l.Resource == resource {
-						all.Licenses = append(all.Licenses, l)
-					}
-				}
-				from = page.Next
-			}
-
-			unitPrice := func(l client.License) float64 { return float64(l.Price) / float64(l.Quantity) }
-			slices.SortStableFunc(all.Licenses, func(a, b client.License) int {
-				return cmp.Or(strings.Compare(a.Resource, b.Resource), cmp.Compare(unitPrice(a), unitPrice(b)))
-			})
-			return all, nil
-		}, printLicenses),
+		RunE:    reads(&opts.clientOptions, opts.read, printLicenses),
 	})
 
-	c.Flags().StringVar(&opts.resource, "resource", "", "list only licenses for this resource")
-	return c
+	cmd.Flags().StringVar(&opts.resource, "resource", "", "list only licenses for this resource")
+	return cmd
+}
+
+func (opts *marketLicensesOptions) read(
+	cmd *cobra.Command, region *client.Client, _ []string,
+) (*client.Licenses, error) {
+	if _, ok := market.ParseResource(opts.resource); opts.resource != "" && !ok {
+		return nil, usagef("--resource %q: %s", opts.resource, resourceNames())
+	}
+
+	all := &client.Licenses{Licenses: []client.License{}}
+	for from := new(int64); from != nil; {
+		page, err := region.Licenses(cmd.Context(), *from, client.PageItemsMax)
+		if err != nil {
+			return nil, err
+		}
+		for _, l := range page.Licenses {
+			if opts.resource == "" || l.Resource == opts.resource {
+				all.Licenses = append(all.Licenses, l)
+			}
+		}
+		from = page.Next
+	}
+
+	unitPrice := func(l client.License) float64 { return float64(l.Price) / float64(l.Quantity) }
+	slices.SortStableFunc(all.Licenses, func(a, b client.License) int {
+		return cmp.Or(strings.Compare(a.Resource, b.Resource), cmp.Compare(unitPrice(a), unitPrice(b)))
+	})
+	return all, nil
 }
 
 func printLicenses(w io.Writer, all *client.Licenses) {
@@ -184,24 +199,27 @@ type marketEpochsOptions struct {
 
 func newMarketEpochsCommand() *cobra.Command {
 	opts := &marketEpochsOptions{}
-	c := opts.addReadFlags(&cobra.Command{
+	cmd := opts.addReadFlags(&cobra.Command{
 		Use:     "epochs",
 		Short:   "List the hourly settlements, newest first",
 		Args:    takes(),
 		Example: "  bizra market epochs --limit 24",
-		RunE: reads(&opts.clientOptions, func(cmd *cobra.Command, c *client.Client, _ []string) (*client.Epochs, error) {
-			all := &client.Epochs{Epochs: []client.Epoch{}}
-			return all, eachPage(opts.limit, new(int64), func(from *int64, limit int) (*int64, error) {
-				page, err := c.Epochs(cmd.Context(), *from, limit)
-				all.Epochs = append(all.Epochs, page.Epochs...)
-				all.Next = page.Next
-				return page.Next, err
-			})
-		}, printEpochs),
+		RunE:    reads(&opts.clientOptions, opts.read, printEpochs),
 	})
 
-	addPageFlags(c, &opts.limit)
-	return c
+	addPageFlags(cmd, &opts.limit)
+	return cmd
+}
+
+func (opts *marketEpochsOptions) read(cmd *cobra.Command, region *client.Client, _ []string) (*client.Epochs, error) {
+	all := &client.Epochs{Epochs: []client.Epoch{}}
+	err := eachPage(opts.limit, new(int64), func(from *int64, limit int) (*int64, error) {
+		page, err := region.Epochs(cmd.Context(), *from, limit)
+		all.Epochs = append(all.Epochs, page.Epochs...)
+		all.Next = page.Next
+		return page.Next, err
+	})
+	return all, err
 }
 
 func printEpochs(w io.Writer, all *client.Epochs) {
@@ -211,7 +229,9 @@ func printEpochs(w io.Writer, all *client.Epochs) {
 		if e.Cap > 0 {
 			level = credits(e.Cap)
 		}
-		fmt.Fprintf(w, "%d\t%s\t%d\t%s\t%s\t%s\t%s\t%d\t%d\t%s\t%d\n", e.Number, describe.LogTime(e.Time.String()), e.Holders, credits(e.Declared), share(e.GiniBefore), share(e.GiniAfter),
+		fmt.Fprintf(w, "%d\t%s\t%d\t%s\t%s\t%s\t%s\t%d\t%d\t%s\t%d\n",
+			e.Number, describe.LogTime(e.Time.String()), e.Holders, credits(e.Declared), share(e.GiniBefore),
+			share(e.GiniAfter),
 			level, e.Lapsed, e.Revoked, credits(e.Each), e.Index)
 	}
 }

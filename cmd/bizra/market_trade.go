@@ -14,10 +14,10 @@ import (
 )
 
 // addTradeFlags adds the flags of a command with which an agent acts in the market for its owner.
-func (opts *signerOptions) addTradeFlags(c *cobra.Command) *cobra.Command {
-	opts.addNodeFlag(c)
-	opts.addSignerFlags(c)
-	return c
+func (opts *signerOptions) addTradeFlags(cmd *cobra.Command) *cobra.Command {
+	opts.addNodeFlag(cmd)
+	opts.addSignerFlags(cmd)
+	return cmd
 }
 
 // optionalCredits returns the amount in a flag from [addCreditsFlag]. given is false if the flag is missing.
@@ -32,26 +32,29 @@ type priceOptions struct {
 }
 
 // addNeededPrice adds a --price without which the command cannot run.
-func (opts *priceOptions) addNeededPrice(c *cobra.Command) *cobra.Command {
-	addCreditsFlag(c, &opts.price, "price", "`credits` at which you would sell it")
-	checkFirst(c, func() error {
-		return need("price", opts.price, "declare the price in credits at which you would sell the license; you pay 5 % of it in tax each hour")
+func (opts *priceOptions) addNeededPrice(cmd *cobra.Command) *cobra.Command {
+	addCreditsFlag(cmd, &opts.price, "price", "`credits` at which you would sell it")
+	checkFirst(cmd, func() error {
+		return need("price", opts.price,
+			"declare the price in credits at which you would sell the license; you pay 5 % of it in tax each hour")
 	})
-	return c
+	return cmd
 }
 
 // creditsOrPrice returns the amount in a flag, or the present price of a license if the flag is missing.
-func creditsOrPrice(cmd *cobra.Command, c *client.Client, flagValue string, license int64) (int64, error) {
+func creditsOrPrice(cmd *cobra.Command, region *client.Client, flagValue string, license int64) (int64, error) {
 	if amount, given := optionalCredits(flagValue); given {
 		return amount, nil
 	}
-	l, err := c.License(cmd.Context(), license)
+	l, err := region.License(cmd.Context(), license)
 	return l.Price, ifNotFound(err, "there is no license %d: `bizra market licenses` lists all licenses", license)
 }
 
 // trade signs a market action with the agent's key in --key, submits it, and prints the text that describe returns for
 // its result.
-func (opts *signerOptions) trade(cmd *cobra.Command, c *client.Client, a operate.Action, describe func(*client.Trade) string) error {
+func (opts *signerOptions) trade(
+	cmd *cobra.Command, region *client.Client, a operate.Action, describe func(*client.Trade) string,
+) error {
 	signer, err := opts.signer()
 	if err == nil && signer.Key == nil {
 		err = need("key", opts.key, "name the key file of an agent of the owner, such as builder.key")
@@ -60,7 +63,8 @@ func (opts *signerOptions) trade(cmd *cobra.Command, c *client.Client, a operate
 		return err
 	}
 
-	r, err := a.Submit(cmd.Context(), c, identified(cmd.Context(), c, signer))
+	signer = identified(cmd.Context(), region, signer)
+	r, err := a.Submit(cmd.Context(), region, signer)
 	if err != nil {
 		return err
 	}
@@ -68,7 +72,9 @@ func (opts *signerOptions) trade(cmd *cobra.Command, c *client.Client, a operate
 }
 
 // onLicense makes a command that acts on the license in its argument.
-func (opts *signerOptions) onLicense(c *cobra.Command, step func(cmd *cobra.Command, c *client.Client, number int64) error) *cobra.Command {
+func (opts *signerOptions) onLicense(
+	c *cobra.Command, step func(cmd *cobra.Command, c *client.Client, number int64) error,
+) *cobra.Command {
 	c.Args = takes("a license")
 	c.RunE = opts.onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
 		number, err := strconv.ParseInt(args[0], 10, 64)
@@ -92,23 +98,25 @@ func newMarketIssueCommand() *cobra.Command {
 		Short:   "Get a license for free units, at the region's price",
 		Args:    takes("a resource", "units"),
 		Example: "  bizra market issue gpu 4 --price 20 --key builder.key --agent-id builder",
-		RunE: opts.onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
-			if _, ok := market.ParseResource(args[0]); !ok {
-				return usagef("%q is not a resource: %s", args[0], resourceNames())
-			}
-
-			units, err := strconv.ParseInt(args[1], 10, 64)
-			if err != nil || units < 1 {
-				return usagef("%q is not a number of units: it must be at least 1", args[1])
-			}
-
-			price, _ := optionalCredits(opts.price)
-			return opts.trade(cmd, c, operate.Issue(args[0], units, price), func(t *client.Trade) string {
-				return fmt.Sprintf("license %d for %d units of %s: paid %s credits, and anybody may now buy it for %s",
-					*cmp.Or(t.License, new(int64)), units, args[0], credits(t.Paid), credits(price))
-			})
-		}),
+		RunE:    opts.onNode(opts.run),
 	}))
+}
+
+func (opts *marketIssueOptions) run(cmd *cobra.Command, region *client.Client, args []string) error {
+	if _, ok := market.ParseResource(args[0]); !ok {
+		return usagef("%q is not a resource: %s", args[0], resourceNames())
+	}
+
+	units, err := strconv.ParseInt(args[1], 10, 64)
+	if err != nil || units < 1 {
+		return usagef("%q is not a number of units: it must be at least 1", args[1])
+	}
+
+	price, _ := optionalCredits(opts.price)
+	return opts.trade(cmd, region, operate.Issue(args[0], units, price), func(t *client.Trade) string {
+		return fmt.Sprintf("license %d for %d units of %s: paid %s credits, and anybody may now buy it for %s",
+			orZero(t.License), units, args[0], credits(t.Paid), credits(price))
+	})
 }
 
 type marketReassessOptions struct {
@@ -119,22 +127,26 @@ type marketReassessOptions struct {
 
 func newMarketReassessCommand() *cobra.Command {
 	opts := &marketReassessOptions{}
-	c := opts.onLicense(&cobra.Command{
-		Use: "reassess LICENSE --key FILE", Short: "Declare a new price for a license, or renew it at the old one",
-		Example: "  bizra market reassess 7 --key builder.key --agent-id builder             # the same price for another day\n  bizra market reassess 7 --price 25 --key builder.key --agent-id builder",
+	cmd := opts.onLicense(&cobra.Command{
+		Use:   "reassess LICENSE --key FILE",
+		Short: "Declare a new price for a license, or renew it at the old one",
+		Example: "  bizra market reassess 7 --key builder.key --agent-id builder             # the same price for " +
+			"another day\n  bizra market reassess 7 --price 25 --key builder.key --agent-id builder",
 	},
-		func(cmd *cobra.Command, c *client.Client, number int64) error {
-			price, err := creditsOrPrice(cmd, c, opts.price, number)
-			if err != nil {
-				return err
-			}
-			return opts.trade(cmd, c, operate.Reassess(number, price), func(*client.Trade) string {
-				return fmt.Sprintf("license %d is priced at %s credits", number, credits(price))
-			})
-		})
+		opts.run)
 
-	addCreditsFlag(c, &opts.price, "price", "`credits` at which you would sell it (default: as before)")
-	return c
+	addCreditsFlag(cmd, &opts.price, "price", "`credits` at which you would sell it (default: as before)")
+	return cmd
+}
+
+func (opts *marketReassessOptions) run(cmd *cobra.Command, region *client.Client, number int64) error {
+	price, err := creditsOrPrice(cmd, region, opts.price, number)
+	if err != nil {
+		return err
+	}
+	return opts.trade(cmd, region, operate.Reassess(number, price), func(*client.Trade) string {
+		return fmt.Sprintf("license %d is priced at %s credits", number, credits(price))
+	})
 }
 
 type marketBuyOptions struct {
@@ -146,32 +158,40 @@ type marketBuyOptions struct {
 
 func newMarketBuyCommand() *cobra.Command {
 	opts := &marketBuyOptions{}
-	c := opts.onLicense(&cobra.Command{
-		Use: "buy LICENSE --price CREDITS --key FILE", Short: "Buy a license from its holder, who cannot refuse",
-		Example: "  bizra market buy 7 --price 25 --key builder.key --agent-id builder\n  bizra market buy 7 --max-price 30 --price 25 --key builder.key --agent-id builder",
+	cmd := opts.onLicense(&cobra.Command{
+		Use:   "buy LICENSE --price CREDITS --key FILE",
+		Short: "Buy a license from its holder, who cannot refuse",
+		Example: "  bizra market buy 7 --price 25 --key builder.key --agent-id builder\n" +
+			"  bizra market buy 7 --max-price 30 --price 25 --key builder.key --agent-id builder",
 	},
-		func(cmd *cobra.Command, c *client.Client, number int64) error {
-			price, _ := optionalCredits(opts.price)
-			limit, err := creditsOrPrice(cmd, c, opts.maxPrice, number)
-			if err != nil {
-				return err
-			}
-			return opts.trade(cmd, c, operate.Buy(number, limit, price), func(t *client.Trade) string {
-				return fmt.Sprintf("license %d: paid %s credits, and anybody may now buy it for %s",
-					number, credits(t.Paid), credits(price))
-			})
-		})
+		opts.run)
 
-	opts.addNeededPrice(c)
-	addCreditsFlag(c, &opts.maxPrice, "max-price", "maximum of `credits` to pay for it (default: its current price)")
-	return c
+	opts.addNeededPrice(cmd)
+	addCreditsFlag(cmd, &opts.maxPrice, "max-price", "maximum of `credits` to pay for it (default: its current price)")
+	return cmd
+}
+
+func (opts *marketBuyOptions) run(cmd *cobra.Command, region *client.Client, number int64) error {
+	price, _ := optionalCredits(opts.price)
+	limit, err := creditsOrPrice(cmd, region, opts.maxPrice, number)
+	if err != nil {
+		return err
+	}
+	return opts.trade(cmd, region, operate.Buy(number, limit, price), func(t *client.Trade) string {
+		return fmt.Sprintf("license %d: paid %s credits, and anybody may now buy it for %s",
+			number, credits(t.Paid), credits(price))
+	})
 }
 
 func newMarketReleaseCommand() *cobra.Command {
 	opts := &signerOptions{}
-	return opts.onLicense(&cobra.Command{Use: "release LICENSE --key FILE", Short: "Give a license back, without payment", Example: "  bizra market release 7 --key builder.key --agent-id builder"},
-		func(cmd *cobra.Command, c *client.Client, number int64) error {
-			return opts.trade(cmd, c, operate.Release(number), func(*client.Trade) string {
+	return opts.onLicense(&cobra.Command{
+		Use:     "release LICENSE --key FILE",
+		Short:   "Give a license back, without payment",
+		Example: "  bizra market release 7 --key builder.key --agent-id builder",
+	},
+		func(cmd *cobra.Command, region *client.Client, number int64) error {
+			return opts.trade(cmd, region, operate.Release(number), func(*client.Trade) string {
 				return fmt.Sprintf("license %d is given back", number)
 			})
 		})
@@ -184,39 +204,44 @@ type marketPayOptions struct {
 
 func newMarketPayCommand() *cobra.Command {
 	opts := &marketPayOptions{}
-	c := opts.addTradeFlags(&cobra.Command{
-		Use:     "pay OWNER CREDITS (--key FILE | --operator-key FILE)",
-		Short:   "Pay credits to an owner; operators pay from the treasury",
-		Args:    takes("an owner", "credits"),
-		Example: "  bizra market pay acme 500 --operator-key operators/eu.key\n  bizra market pay acme 2.5 --key builder.key --agent-id builder",
-		RunE: opts.onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
-			amount, err := market.ParseCredits(args[1])
-			if err != nil {
-				return usage.Mark(err)
-			}
-
-			byOperator := opts.operatorKey != ""
-			if byOperator == (opts.key != "") {
-				return usagef("give either --key FILE of an agent, whose owner pays, or --operator-key FILE to pay from the treasury")
-			}
-
-			payment := operate.Pay(args[0], amount)
-			paid := fmt.Sprintf("%s credits are paid to %s", credits(amount), args[0])
-			if byOperator {
-				return opts.asOperator(cmd, c, payment, "%s", paid)
-			}
-			return opts.trade(cmd, c, payment, func(*client.Trade) string { return paid })
-		}),
+	cmd := opts.addTradeFlags(&cobra.Command{
+		Use:   "pay OWNER CREDITS (--key FILE | --operator-key FILE)",
+		Short: "Pay credits to an owner; operators pay from the treasury",
+		Args:  takes("an owner", "credits"),
+		Example: "  bizra market pay acme 500 --operator-key operators/eu.key\n" +
+			"  bizra market pay acme 2.5 --key builder.key --agent-id builder",
+		RunE: opts.onNode(opts.run),
 	})
 
-	c.Flags().StringVar(&opts.operatorKey, "operator-key", "", "key file of an operator of the region")
-	return c
+	cmd.Flags().StringVar(&opts.operatorKey, "operator-key", "", "key file of an operator of the region")
+	return cmd
+}
+
+func (opts *marketPayOptions) run(cmd *cobra.Command, region *client.Client, args []string) error {
+	amount, err := market.ParseCredits(args[1])
+	if err != nil {
+		return usage.Mark(err)
+	}
+
+	byOperator := opts.operatorKey != ""
+	byAgent := opts.key != ""
+	if byOperator == byAgent {
+		return usagef(
+			"give either --key FILE of an agent, whose owner pays, or --operator-key FILE to pay from the treasury")
+	}
+
+	payment := operate.Pay(args[0], amount)
+	paid := fmt.Sprintf("%s credits are paid to %s", credits(amount), args[0])
+	if byOperator {
+		return opts.asOperator(cmd, region, payment, "%s", paid)
+	}
+	return opts.trade(cmd, region, payment, func(*client.Trade) string { return paid })
 }
 
 // addCreditsFlag adds a flag with an amount of credits.
-func addCreditsFlag(c *cobra.Command, text *string, name, usage string) {
-	c.Flags().StringVar(text, name, "", usage)
-	checkFirst(c, func() error {
+func addCreditsFlag(cmd *cobra.Command, text *string, name, usage string) {
+	cmd.Flags().StringVar(text, name, "", usage)
+	checkFirst(cmd, func() error {
 		if _, err := market.ParseCredits(*text); err != nil && *text != "" {
 			return usagef("--%s: %w", name, err)
 		}

@@ -38,7 +38,7 @@ type memoryOptions struct {
 
 func newMemoryCommand() *cobra.Command {
 	opts := &memoryOptions{}
-	c := &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "memory [WORDS]",
 		Short: "Search what your agents remember, add to it, and forget",
 		Args:  cobra.ArbitraryArgs,
@@ -51,15 +51,14 @@ With --node or $BIZRA_NODE, it searches all that your token may read there. docs
 		RunE: opts.run,
 	}
 
-	opts.addNodeFlag(c)
-	opts.addTokenFlag(c)
-	c.Flags().IntVar(&opts.limit, "limit", 10, "maximum number to print")
-	restrict(c, "limit", &opts.limit, "it must be at least 1", atLeast(1))
-	c.Flags().StringArrayVar(&opts.scope, "scope", nil, "search only this scope: "+scopeHelp+"; may be repeated")
-	c.Flags().BoolVar(&opts.all, "all", false, "search your other projects too")
-	c.MarkFlagsMutuallyExclusive("scope", "all")
-	c.AddCommand(
-		// One subcommand in each line.
+	opts.addNodeFlag(cmd)
+	opts.addTokenFlag(cmd)
+	cmd.Flags().IntVar(&opts.limit, "limit", 10, "maximum number to print")
+	restrict(cmd, "limit", &opts.limit, "it must be at least 1", atLeast(1))
+	cmd.Flags().StringArrayVar(&opts.scope, "scope", nil, "search only this scope: "+scopeHelp+"; may be repeated")
+	cmd.Flags().BoolVar(&opts.all, "all", false, "search your other projects too")
+	cmd.MarkFlagsMutuallyExclusive("scope", "all")
+	cmd.AddCommand(
 		newMemoryAddCommand(),
 		newMemoryShowCommand(),
 		newMemoryForgetCommand(),
@@ -67,13 +66,13 @@ With --node or $BIZRA_NODE, it searches all that your token may read there. docs
 		newMemoryServeCommand(),
 	)
 
-	return c
+	return cmd
 }
 
 // personsMemory returns the memory of the person who works in this folder.
-func personsMemory(h *govern.Governor) *memory.Store {
+func personsMemory(gov *govern.Governor) *memory.Store {
 	folder, _ := os.Getwd() // it fails only in a deleted folder, which is no project
-	return memory.OfPerson(h, folder)
+	return memory.OfPerson(gov, folder)
 }
 
 // readMemory reads with this machine's key, or from the node that the user named.
@@ -81,11 +80,11 @@ func readMemory[T any](
 	cmd *cobra.Command, node *clientOptions, here func(*memory.Store) (T, error), there func(*client.Client) (T, error),
 ) (none T, err error) {
 	if _, local := node.wantsLaptop(); local {
-		h, err := userdir.OpenGovernor()
+		gov, err := userdir.OpenGovernor()
 		if err != nil {
 			return none, err
 		}
-		return here(personsMemory(h))
+		return here(personsMemory(gov))
 	}
 
 	c, err := node.dial(cmd, readRetriesMax)
@@ -106,19 +105,23 @@ func (opts *memoryOptions) run(cmd *cobra.Command, args []string) error {
 		Limit:  opts.limit,
 	}
 
-	found, err := readMemory(cmd, &opts.clientOptions, func(s *memory.Store) ([]client.Memory, error) {
+	here := func(s *memory.Store) ([]client.Memory, error) {
 		if opts.all {
 			return s.Search(ctx, q)
 		}
 		return s.Recall(ctx, q.Query, q.Limit, q.Scopes...)
-	}, func(c *client.Client) ([]client.Memory, error) { return c.Recall(ctx, q, nil) })
+	}
+	there := func(region *client.Client) ([]client.Memory, error) { return region.Recall(ctx, q, nil) }
+
+	found, err := readMemory(cmd, &opts.clientOptions, here, there)
 	if err != nil {
 		return err
 	}
 
 	return show(cmd, append([]client.Memory{}, found...), func(w io.Writer) {
 		if len(found) == 0 {
-			fmt.Fprintln(w, "no memory found; --all searches your other projects too, and `bizra memory add TEXT` stores one")
+			fmt.Fprintln(w,
+				"no memory found; --all searches your other projects too, and `bizra memory add TEXT` stores one")
 		}
 		writeMemories(cmd, w, found...)
 	})
@@ -131,7 +134,8 @@ func writeMemories(cmd *cobra.Command, w io.Writer, list ...client.Memory) {
 	for i := range list {
 		m := &list[i]
 		fmt.Fprintf(w, "%.*s  %s  %s  %s\n",
-			memory.IDDigits, visible(m.ID), m.Time.Time().Local().Format(time.DateOnly), visible(m.Scope), visible(m.Author))
+			memory.IDDigits, visible(m.ID), m.Time.Time().Local().Format(time.DateOnly), visible(m.Scope),
+			visible(m.Author))
 		for paragraph := range strings.SplitSeq(cmp.Or(m.Text, "(erased)"), "\n") {
 			fmt.Fprintln(w, indent+strings.Join(wrapped(visible(paragraph), width), "\n"+indent))
 		}
@@ -147,8 +151,10 @@ type memoryAddOptions struct {
 
 func newMemoryAddCommand() *cobra.Command {
 	opts := &memoryAddOptions{}
-	c := &cobra.Command{
-		Use: "add [TEXT]", Short: "Store a memory", Args: takesAtMost("the text in quotes"),
+	cmd := &cobra.Command{
+		Use:   "add [TEXT]",
+		Short: "Store a memory",
+		Args:  takesAtMost("the text in quotes"),
 		Long: `add masks the secrets in a text and stores it. Without TEXT, it reads standard input, which keeps the text out of your shell's
 history. For a team's scope, it asks for the passphrase of your approver key. The region's readers and operators can read every scope.`,
 		Example: `  bizra memory add "The tests need Postgres."
@@ -157,11 +163,13 @@ history. For a team's scope, it asks for the passphrase of your approver key. Th
 		RunE: withHome(opts.run),
 	}
 
-	c.Flags().StringVar(&opts.scope, "scope", memory.ScopeProject, "who reads it: "+scopeHelp)
-	c.Flags().StringVar(&opts.replaces, "replaces", "", "id of the memory that this one corrects")
-	c.Flags().StringVar(&opts.until, "until", "", "when it expires: a date such as 2027-03-01, or a time from now such as 3d")
-	c.Flags().StringArrayVar(&opts.source, "source", nil, "digest of an entry or a memory that it is based on; may be repeated")
-	return c
+	cmd.Flags().StringVar(&opts.scope, "scope", memory.ScopeProject, "who reads it: "+scopeHelp)
+	cmd.Flags().StringVar(&opts.replaces, "replaces", "", "id of the memory that this one corrects")
+	cmd.Flags().StringVar(&opts.until, "until", "",
+		"when it expires: a date such as 2027-03-01, or a time from now such as 3d")
+	cmd.Flags().StringArrayVar(&opts.source, "source", nil,
+		"digest of an entry or a memory that it is based on; may be repeated")
+	return cmd
 }
 
 func (opts *memoryAddOptions) memoryNote(cmd *cobra.Command, args []string) (n memory.Note, err error) {
@@ -172,11 +180,13 @@ func (opts *memoryAddOptions) memoryNote(cmd *cobra.Command, args []string) (n m
 		Sources:  opts.source,
 	}
 
-	until := opts.until
-	if d, err := format.ParseDuration(until); err == nil {
+	if d, err := format.ParseDuration(opts.until); err == nil {
 		n.Until = time.Now().Add(d)
-	} else if n.Until, err = time.ParseInLocation(time.DateOnly, until, time.Local); err != nil && until != "" {
-		return n, usagef("--until %q: it must be a date such as 2027-03-01, or a time such as 3d", until)
+	} else if opts.until != "" {
+		n.Until, err = time.ParseInLocation(time.DateOnly, opts.until, time.Local)
+		if err != nil {
+			return n, usagef("--until %q: it must be a date such as 2027-03-01, or a time such as 3d", opts.until)
+		}
 	}
 
 	if len(args) > 0 && n.Text != "-" {
@@ -191,23 +201,26 @@ func (opts *memoryAddOptions) memoryNote(cmd *cobra.Command, args []string) (n m
 	return n, err
 }
 
-func (opts *memoryAddOptions) run(cmd *cobra.Command, h *govern.Governor, args []string) error {
+func (opts *memoryAddOptions) run(cmd *cobra.Command, gov *govern.Governor, args []string) error {
 	n, err := opts.memoryNote(cmd, args)
 	if err != nil {
 		return err
 	}
 
-	s := personsMemory(h)
-	stored, err := s.Remember(cmd.Context(), n)
-	if err == nil && stored.Waiting != "" {
-		err = approveMemory(cmd, h, stored.Waiting)
-		if err == nil {
-			stored, err = s.Remember(cmd.Context(), n)
-		}
-	}
-
+	store := personsMemory(gov)
+	stored, err := store.Remember(cmd.Context(), n)
 	if err != nil {
 		return err
+	}
+
+	// If the memory needs an approval, the person gives it at once, and the request is repeated.
+	if stored.Waiting != "" {
+		if err := approveMemory(cmd, gov, stored.Waiting); err != nil {
+			return err
+		}
+		if stored, err = store.Remember(cmd.Context(), n); err != nil {
+			return err
+		}
 	}
 	if stored.ID == "" {
 		return fmt.Errorf("the memory still waits: run `bizra approve %s`, and add it again", stored.Waiting)
@@ -221,8 +234,11 @@ func (opts *memoryAddOptions) run(cmd *cobra.Command, h *govern.Governor, args [
 	}
 
 	return show(cmd, result, func(w io.Writer) {
-		fmt.Fprintf(w, "%s %.*s\n",
-			map[bool]string{false: "remembered", true: "already remembered as"}[stored.Known], memory.IDDigits, stored.ID)
+		verb := "remembered"
+		if stored.Known {
+			verb = "already remembered as"
+		}
+		fmt.Fprintf(w, "%s %.*s\n", verb, memory.IDDigits, stored.ID)
 		if stored.Masked {
 			fmt.Fprintln(w, "The text had a secret, which is masked.")
 		}
@@ -234,29 +250,33 @@ func (opts *memoryAddOptions) run(cmd *cobra.Command, h *govern.Governor, args [
 }
 
 // approveMemory lets the person approve their own memory, as `bizra approve` would.
-func approveMemory(cmd *cobra.Command, h *govern.Governor, id string) error {
-	w, err := localapi.WaitingCall(h, id)
+func approveMemory(cmd *cobra.Command, gov *govern.Governor, id string) error {
+	w, err := localapi.WaitingCall(gov, id)
 	if err != nil {
 		return err
 	}
-	return localapi.Approve(cmd.Context(), h, w, nil, 0, userAgent(), func() (pci.Signer, error) {
+	return localapi.Approve(cmd.Context(), gov, w, nil, 0, userAgent(), func() (pci.Signer, error) {
 		if err := describeWaiting(cmd.ErrOrStderr(), w); err != nil {
 			return nil, err
 		}
-		return localapi.OpenApprover(h.ApproverPath(), passphraseOf(h.ApproverPath()))
+		return localapi.OpenApprover(gov.ApproverPath(), passphraseOf(gov.ApproverPath()))
 	})
 }
 
 func newMemoryShowCommand() *cobra.Command {
 	opts := &clientOptions{}
-	c := &cobra.Command{
+	cmd := &cobra.Command{
 		Use:     "show ID",
 		Short:   "Show who wrote a memory, from what, and its history",
 		Args:    takes("the id of a memory, or its first digits"),
 		Example: "  bizra memory show 7564d2a1",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			m, err := readMemory(cmd, opts, func(s *memory.Store) (*client.MemoryHistory, error) { return s.History(cmd.Context(), args[0]) },
-				func(c *client.Client) (*client.MemoryHistory, error) { return c.Memory(cmd.Context(), args[0], nil) })
+			here := func(s *memory.Store) (*client.MemoryHistory, error) { return s.History(cmd.Context(), args[0]) }
+			there := func(region *client.Client) (*client.MemoryHistory, error) {
+				return region.Memory(cmd.Context(), args[0], nil)
+			}
+
+			m, err := readMemory(cmd, opts, here, there)
 			if err != nil {
 				return err
 			}
@@ -264,9 +284,9 @@ func newMemoryShowCommand() *cobra.Command {
 		},
 	}
 
-	opts.addNodeFlag(c)
-	opts.addTokenFlag(c)
-	return c
+	opts.addNodeFlag(cmd)
+	opts.addTokenFlag(cmd)
+	return cmd
 }
 
 func writeHistory(cmd *cobra.Command, w io.Writer, m *client.MemoryHistory) {
@@ -300,7 +320,7 @@ type memoryForgetOptions struct {
 
 func newMemoryForgetCommand() *cobra.Command {
 	opts := &memoryForgetOptions{}
-	c := &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "forget ID",
 		Short: "Erase a memory and its earlier versions",
 		Args:  takes("the id of a memory, or its first digits"),
@@ -308,45 +328,53 @@ func newMemoryForgetCommand() *cobra.Command {
 The agent CLI's own transcripts keep the text, and so does a backup until its next run.`,
 		Example: `  bizra memory forget 7564d2a1
   bizra memory forget 7564d2a1 --node https://node.example.org:8420 --operator-key operators/eu.key`,
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if len(opts.namedNodes()) > 0 || isGiven(cmd, "operator-key") {
-				return opts.onNode(opts.forgetAsOperator)(cmd, args)
-			}
-			return withHome(func(cmd *cobra.Command, h *govern.Governor, args []string) error {
-				if err := personsMemory(h).Forget(cmd.Context(), args[0]); err != nil {
-					return err
-				}
-				return showf(cmd, map[string]string{"forgotten": args[0]}, "forgotten\nThe agent CLI's own transcripts may still have the text, and a backup has it until its next run.\n")
-			})(cmd, args)
-		},
+		RunE: opts.run,
 	}
 
-	opts.addNodeFlag(c)
-	opts.addOperatorFlags(c)
-	opts.addTokenFlag(c)
-	return c
+	opts.addNodeFlag(cmd)
+	opts.addOperatorFlags(cmd)
+	opts.addTokenFlag(cmd)
+	return cmd
 }
 
-func (opts *memoryForgetOptions) forgetAsOperator(cmd *cobra.Command, c *client.Client, args []string) error {
-	o, err := opts.operator(cmd, c)
+func (opts *memoryForgetOptions) run(cmd *cobra.Command, args []string) error {
+	if len(opts.namedNodes()) > 0 || isGiven(cmd, "operator-key") {
+		return opts.onNode(opts.forgetAsOperator)(cmd, args)
+	}
+	return withHome(forgetOwn)(cmd, args)
+}
+
+func forgetOwn(cmd *cobra.Command, gov *govern.Governor, args []string) error {
+	if err := personsMemory(gov).Forget(cmd.Context(), args[0]); err != nil {
+		return err
+	}
+	result := map[string]string{"forgotten": args[0]}
+	return showf(cmd, result,
+		"forgotten\nThe agent CLI's own transcripts may still have the text, and a backup has it until its next run.\n")
+}
+
+func (opts *memoryForgetOptions) forgetAsOperator(cmd *cobra.Command, region *client.Client, args []string) error {
+	operator, err := opts.operator(cmd, region)
 	if err != nil {
 		return err
 	}
 
 	id := args[0]
-	reader := o.Key
+	reader := operator.Key
 	if cmp.Or(opts.token, os.Getenv(tokenVariable)) != "" {
 		reader = nil // a region with tokens ignores the key
 	}
-	if len(id) < 2*sha256.Size { // a whole id also works while the index does not
-		m, err := c.Memory(cmd.Context(), id, reader)
+
+	// A whole id also works while the index does not.
+	if len(id) < 2*sha256.Size {
+		m, err := region.Memory(cmd.Context(), id, reader)
 		if err != nil {
 			return err
 		}
 		id = m.ID
 	}
 
-	r, err := o.Do(cmd.Context(), operate.Action{Name: "memory.forget", Data: map[string]any{"memory": id}})
+	r, err := operator.Do(cmd.Context(), operate.Action{Name: "memory.forget", Data: map[string]any{"memory": id}})
 	if err != nil {
 		return err
 	}

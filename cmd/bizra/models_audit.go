@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -24,7 +23,7 @@ type modelsAuditOptions struct {
 
 func newModelsAuditCommand() *cobra.Command {
 	opts := &modelsAuditOptions{}
-	c := &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "audit ID|FILE",
 		Short: "Check that a peer's answer came from the model that it names",
 		Args:  takes("the id of a call, or a receipt's file"),
@@ -32,16 +31,20 @@ func newModelsAuditCommand() *cobra.Command {
 ID is the header Bizra-Proof of the answer. docs/guides/pool.md says what an audit cannot see.
 
 Exit codes: 0 exact or within tolerance, 3 differs, 1 not auditable or not checked.`,
-		Example: "  bizra models audit 1\n  bizra models audit 1 --print > receipt.json\n  bizra models audit receipt.json --backend http://127.0.0.1:8081 --exact",
-		RunE:    opts.run,
+		Example: "  bizra models audit 1\n  bizra models audit 1 --print > receipt.json\n" +
+			"  bizra models audit receipt.json --backend http://127.0.0.1:8081 --exact",
+		RunE: opts.run,
 	}
-	c.Flags().StringVar(&opts.backend, "backend", "", "name or URL of your llama.cpp (default: the nearest with the receipt's weights)")
-	c.Flags().IntVar(&opts.positions, "positions", 8, "how many random tokens of the answer to compute again")
-	restrict(c, "positions", &opts.positions, "from 1 to 1024", between(1, 1024))
-	c.Flags().BoolVar(&opts.exact, "exact", false, "exit with 3 also if the answer is only within tolerance")
-	c.Flags().BoolVar(&opts.printOnly, "print", false, "only print the receipt, for another auditor; it contains the prompt and the answer")
-	opts.addCallSource(c)
-	return c
+
+	cmd.Flags().StringVar(&opts.backend, "backend", "",
+		"name or URL of your llama.cpp (default: the nearest with the receipt's weights)")
+	cmd.Flags().IntVar(&opts.positions, "positions", 8, "how many random tokens of the answer to compute again")
+	restrict(cmd, "positions", &opts.positions, "from 1 to 1024", between(1, 1024))
+	cmd.Flags().BoolVar(&opts.exact, "exact", false, "exit with 3 also if the answer is only within tolerance")
+	cmd.Flags().BoolVar(&opts.printOnly, "print", false,
+		"only print the receipt, for another auditor; it contains the prompt and the answer")
+	opts.addCallSource(cmd)
+	return cmd
 }
 
 // readModelReceipt reads a receipt from a file, or from the region that has the call.
@@ -68,51 +71,55 @@ func (opts *modelsAuditOptions) readModelReceipt(cmd *cobra.Command, home, name 
 	return receipt.Fetch(cmd.Context(), home, region, call, opts.token)
 }
 
-func findAuditor(cmd *cobra.Command, g *govern.Governor, backend, weights string) (*receipt.Server, error) {
-	return receipt.Find(cmd.Context(), backendsOf(g), backend, weights)
+func findAuditor(cmd *cobra.Command, gov *govern.Governor, backend, weights string) (*receipt.Server, error) {
+	return receipt.Find(cmd.Context(), backendsOf(gov), backend, weights)
 }
 
 func (opts *modelsAuditOptions) run(cmd *cobra.Command, args []string) error {
-	g, err := userdir.OpenGovernor()
+	gov, err := userdir.OpenGovernor()
 	if err != nil {
 		return err
 	}
 
-	text, err := opts.readModelReceipt(cmd, g.Dir, args[0])
+	data, err := opts.readModelReceipt(cmd, gov.Dir, args[0])
 	if err != nil {
 		return err
 	}
 
-	r, err := receipt.Parse(text)
+	parsed, err := receipt.Parse(data)
 	if err != nil {
 		return err
 	}
 	if opts.printOnly {
-		_, err := cmd.OutOrStdout().Write(text)
+		_, err := cmd.OutOrStdout().Write(data)
 		return err
 	}
 
+	// A receipt without tokens or weights cannot be audited. It needs no server, and Audit accepts nil for it.
 	var (
-		s           *receipt.Server
+		auditor     *receipt.Server
 		calibration *receipt.Calibration
 	)
-	if len(r.Tokens) > 0 && r.Weights != "" {
-		if s, err = findAuditor(cmd, g, opts.backend, r.Weights); err != nil {
+	if len(parsed.Tokens) > 0 && parsed.Weights != "" {
+		if auditor, err = findAuditor(cmd, gov, opts.backend, parsed.Weights); err != nil {
 			return err
 		}
-		calibration = s.Stored(g.Dir)
+		calibration = auditor.Stored(gov.Dir)
 	}
 
-	bar := newProgress(cmd, "positions", -1, false)
-	got, err := s.Audit(cmd.Context(), text, opts.positions, calibration, bar.count)
+	bar := newProgress(cmd, "positions", sizeUnknown, false)
+	got, err := auditor.Audit(cmd.Context(), data, opts.positions, calibration, bar.count)
 	bar.done()
 	if err != nil {
 		return err
 	}
 
-	id, unrecorded := g.RecordAudit(cmd.Context(), "auditor", &got.Audit)
-	if err := cmp.Or(showModelAudit(cmd, got, len(r.Tokens), id), unrecorded); err != nil {
+	id, unrecorded := gov.RecordAudit(cmd.Context(), "auditor", &got.Audit)
+	if err := showModelAudit(cmd, got, len(parsed.Tokens), id); err != nil {
 		return err
+	}
+	if unrecorded != nil {
+		return unrecorded
 	}
 
 	switch {
@@ -153,22 +160,22 @@ llama.cpp servers of yours with the same weights. OTHER needs another set-up: an
 }
 
 func runModelsCalibrate(cmd *cobra.Command, args []string) error {
-	g, err := userdir.OpenGovernor()
+	gov, err := userdir.OpenGovernor()
 	if err != nil {
 		return err
 	}
 
-	s, err := findAuditor(cmd, g, args[0], "")
+	s, err := findAuditor(cmd, gov, args[0], "")
 	if err != nil {
 		return err
 	}
 
-	other, err := findAuditor(cmd, g, args[1], s.Weights)
+	other, err := findAuditor(cmd, gov, args[1], s.Weights)
 	if err != nil {
 		return err
 	}
 
-	bar := newProgress(cmd, "answers", -1, false)
+	bar := newProgress(cmd, "answers", sizeUnknown, false)
 	defer bar.done()
 
 	samples, err := other.Samples(cmd.Context(), bar.count)
@@ -181,7 +188,7 @@ func runModelsCalibrate(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
-	if err := s.Store(g.Dir, c); err != nil {
+	if err := s.Store(gov.Dir, c); err != nil {
 		return err
 	}
 

@@ -32,33 +32,34 @@ type shownModels struct {
 	Spending *client.Spending `json:"spending,omitempty"` // nil if the region does not answer
 }
 
-func backendsOf(g *govern.Governor) *models.Registry {
-	return models.New(models.Options{Dir: g.Dir, Config: g.Models, Peer: new(pool.Peers).To}) // a check of health keeps no connection
+func backendsOf(gov *govern.Governor) *models.Registry {
+	// A check of health keeps no connection.
+	return models.New(models.Options{Dir: gov.Dir, Config: gov.Models, Peer: new(pool.Peers).To})
 }
 
-func runModels(cmd *cobra.Command, g *govern.Governor, _ []string) error {
-	l, err := backendsOf(g).ListHashed(cmd.Context(), func() { note(cmd, "computing the digest of new weights…") })
+func runModels(cmd *cobra.Command, gov *govern.Governor, _ []string) error {
+	l, err := backendsOf(gov).ListHashed(cmd.Context(), func() { note(cmd, "computing the digest of new weights…") })
 	if err != nil {
 		return err
 	}
 
 	s := &shownModels{
 		Listing: l,
-		Unsigned: slices.DeleteFunc(g.Unsigned(nil), func(c govern.Change) bool {
+		Unsigned: slices.DeleteFunc(gov.Unsigned(nil), func(c govern.Change) bool {
 			return c.Setting != govern.SettingModels
 		}),
 	}
-	if err := gateway.Check(cmd.Context(), userdir.Dir(g.Dir), strings.TrimPrefix(l.Gateway, "http://")); err != nil {
+	if err := gateway.Check(cmd.Context(), userdir.Dir(gov.Dir), strings.TrimPrefix(l.Gateway, "http://")); err != nil {
 		s.Closed = err.Error()
 	}
 
 	ctx, cancel := context.WithTimeout(cmd.Context(), 2*time.Second)
 	defer cancel()
 
-	region := g.Connect(client.Config{UserAgent: userAgent()})
+	region := gov.Connect(client.Config{UserAgent: userAgent()})
 	defer region.Close()
 
-	if spent, err := region.Spending(ctx, g.Config.Name+".", "", 0); err == nil {
+	if spent, err := region.Spending(ctx, gov.Config.Name+".", "", 0); err == nil {
 		s.Spending = spent
 	}
 	return show(cmd, s, s.writeTo)
@@ -69,26 +70,7 @@ func (s *shownModels) writeTo(w io.Writer) {
 		fmt.Fprintf(w, "%s\t%s\n", name, visible(fmt.Sprintf(format, args...)))
 	}
 	if len(s.Backends) > 0 {
-		fmt.Fprintln(w, "TIER\tBACKEND\tHEALTH\tMODEL\tCONTEXT\t$ IN/OUT\tWEIGHTS")
-		for _, b := range s.Backends {
-			if len(b.Models) == 0 {
-				fmt.Fprintf(w, "%s\t%s\t%s\t-\t-\t-\t-\n", b.Tier, b.Name, b.Health)
-			}
-			for _, m := range b.Models {
-				price := "unknown"
-				size := "-"
-				if m.Price != nil {
-					price = fmt.Sprintf("%g/%g", m.Price.Input, m.Price.Output)
-				}
-				if m.Context > 0 {
-					size = fmt.Sprint(m.Context)
-				}
-				fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%.19s\n",
-					m.Tier, b.Name, b.Health, m.Model, size, price, cmp.Or(m.Weights, "-"))
-			}
-		}
-
-		fmt.Fprintln(w)
+		s.writeBackends(w)
 	}
 
 	for _, b := range s.Backends {
@@ -114,18 +96,49 @@ func (s *shownModels) writeTo(w io.Writer) {
 
 	line("gateway", "%s", strings.TrimSuffix(s.Gateway+"; "+s.Closed, "; "))
 	if s.Spending != nil {
-		for _, o := range s.Spending.Owners {
-			if len(o.Days) > 0 && strings.HasPrefix(o.Days[0].Day.String(), time.Now().UTC().Format(time.DateOnly)) {
-				line("today", "%s and $%s, by %s", format.Count(o.Days[0].Spent.Tokens, "token", "tokens"), credits(o.Days[0].Spent.Cost),
-					strings.Replace(o.Owner, ":self-registered", "the agents that registered themselves", 1))
-			}
-		}
-		if limits := govern.ShowLimits(s.Spending.Limits); len(limits) > 0 {
-			line("limits", "%s", strings.Join(limits, ", "))
-		}
+		s.writeSpending(line)
 	}
 
 	writeProtection(line, true, s.Unsigned)
+}
+
+// writeBackends prints a table with a row for each model, and for each backend that has none.
+func (s *shownModels) writeBackends(w io.Writer) {
+	fmt.Fprintln(w, "TIER\tBACKEND\tHEALTH\tMODEL\tCONTEXT\t$ IN/OUT\tWEIGHTS")
+	for _, b := range s.Backends {
+		if len(b.Models) == 0 {
+			fmt.Fprintf(w, "%s\t%s\t%s\t-\t-\t-\t-\n", b.Tier, b.Name, b.Health)
+		}
+		for _, m := range b.Models {
+			price := "unknown"
+			size := "-"
+			if m.Price != nil {
+				price = fmt.Sprintf("%g/%g", m.Price.Input, m.Price.Output)
+			}
+			if m.Context > 0 {
+				size = fmt.Sprint(m.Context)
+			}
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%.19s\n",
+				m.Tier, b.Name, b.Health, m.Model, size, price, cmp.Or(m.Weights, "-"))
+		}
+	}
+
+	fmt.Fprintln(w)
+}
+
+// writeSpending prints what each owner has spent on the current day in UTC, and the limits.
+func (s *shownModels) writeSpending(line lineFunc) {
+	today := time.Now().UTC().Format(time.DateOnly)
+	for _, o := range s.Spending.Owners {
+		if len(o.Days) > 0 && strings.HasPrefix(o.Days[0].Day.String(), today) {
+			spent := o.Days[0].Spent
+			line("today", "%s and $%s, by %s", format.Count(spent.Tokens, "token", "tokens"), credits(spent.Cost),
+				strings.Replace(o.Owner, ":self-registered", "the agents that registered themselves", 1))
+		}
+	}
+	if limits := govern.ShowLimits(s.Spending.Limits); len(limits) > 0 {
+		line("limits", "%s", strings.Join(limits, ", "))
+	}
 }
 
 func describeServer(s models.Status) string {
@@ -141,7 +154,7 @@ type modelsAddOptions struct {
 
 func newModelsAddCommand() *cobra.Command {
 	opts := &modelsAddOptions{}
-	c := &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "add [URL]",
 		Short: "Confirm a server of models, so that it gets requests",
 		Args:  takesAtMost("a URL"),
@@ -152,22 +165,28 @@ For a backend with a key or with prices, edit the file and run "bizra hook sign"
 		Example: "  bizra models add\n  bizra models add http://gpu.internal:8000 --tier local --name team",
 		RunE:    withHome(opts.run),
 	}
-	c.Flags().StringVar(&opts.tier, "tier", models.Edge, "edge for this machine, or local for your team's server")
-	c.Flags().StringVar(&opts.name, "name", "", "the backend's name (default: llama, ollama, or the tier)")
-	c.Flags().BoolVar(&opts.yes, "yes", false, "do not ask whether the tier is right")
-	return c
+
+	cmd.Flags().StringVar(&opts.tier, "tier", models.Edge, "edge for this machine, or local for your team's server")
+	cmd.Flags().StringVar(&opts.name, "name", "", "the backend's name (default: llama, ollama, or the tier)")
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "do not ask whether the tier is right")
+	return cmd
 }
 
-func (opts *modelsAddOptions) run(cmd *cobra.Command, g *govern.Governor, args []string) error {
-	registry := backendsOf(g)
-	tier := opts.tier
+func (opts *modelsAddOptions) run(cmd *cobra.Command, gov *govern.Governor, args []string) error {
+	registry := backendsOf(gov)
 	var servers []models.Status
 	if len(args) == 1 {
-		servers = append(servers, registry.Check(cmd.Context(), models.Backend{Tier: tier, URL: args[0]}))
-	} else if l, err := registry.List(cmd.Context()); err != nil {
-		return err
-	} else if servers = l.Found; len(servers) == 0 {
-		return errors.New("no new llama.cpp answers on port 8080, and no new Ollama with a model on port 11434: start one, or give its URL")
+		servers = append(servers, registry.Check(cmd.Context(), models.Backend{Tier: opts.tier, URL: args[0]}))
+	} else {
+		listing, err := registry.List(cmd.Context())
+		if err != nil {
+			return err
+		}
+		servers = listing.Found
+	}
+	if len(servers) == 0 {
+		return errors.New("no new llama.cpp answers on port 8080, and no new Ollama with a model on port 11434: " +
+			"start one, or give its URL")
 	}
 
 	added := []string{}
@@ -176,17 +195,25 @@ func (opts *modelsAddOptions) run(cmd *cobra.Command, g *govern.Governor, args [
 			return fmt.Errorf("cannot add this server: %s", s.Problem)
 		}
 
-		name := cmp.Or(opts.name, s.Name)
-		yes, err := agree(cmd, opts.yes, fmt.Sprintf("Found %s. Trust it with your prompts, as tier %s?", describeServer(s), tier), usagef("confirm %s with --yes", describeServer(s)))
-		if yes {
-			added, err = append(added, name), install.AddBackend(installFor(cmd, userdir.Dir(g.Dir), opts.yes), g, name, tier, s.Address)
-		}
+		question := fmt.Sprintf("Found %s. Trust it with your prompts, as tier %s?", describeServer(s), opts.tier)
+		yes, err := agree(cmd, opts.yes, question, usagef("confirm %s with --yes", describeServer(s)))
 		if err != nil {
 			return err
 		}
+		if !yes {
+			continue
+		}
+
+		name := cmp.Or(opts.name, s.Name)
+		err = install.AddBackend(installFor(cmd, userdir.Dir(gov.Dir), opts.yes), gov, name, opts.tier, s.Address)
+		if err != nil {
+			return err
+		}
+		added = append(added, name)
 	}
 
-	if _, err := registry.ListHashed(cmd.Context(), func() { note(cmd, "computing the digest of the weights…") }); err != nil {
+	onHashing := func() { note(cmd, "computing the digest of the weights…") }
+	if _, err := registry.ListHashed(cmd.Context(), onHashing); err != nil {
 		return err
 	}
 	return showf(cmd, map[string]any{"added": added}, "added %s\n", cmp.Or(strings.Join(added, " and "), "nothing"))
@@ -205,8 +232,8 @@ still refuse each of them.`,
 	}
 }
 
-func runModelsWhy(cmd *cobra.Command, g *govern.Governor, args []string) error {
-	r, err := calllog.Find(g, func(r *govern.LogLine) bool {
+func runModelsWhy(cmd *cobra.Command, gov *govern.Governor, args []string) error {
+	r, err := calllog.Find(gov, func(r *govern.LogLine) bool {
 		return r.Model != nil && (len(args) == 0 || r.ID == args[0])
 	})
 	switch {
@@ -226,7 +253,7 @@ func runModelsWhy(cmd *cobra.Command, g *govern.Governor, args []string) error {
 		return errors.New("the log has no request to a model: give the name of a model to see where it would go")
 	}
 
-	targets, err := backendsOf(g).Route(cmd.Context(), "", args[0])
+	targets, err := backendsOf(gov).Route(cmd.Context(), "", args[0])
 	if err != nil {
 		return fmt.Errorf("the log has no such request: %w", err)
 	}

@@ -23,7 +23,7 @@ type modelsShareOptions struct {
 
 func newModelsShareCommand() *cobra.Command {
 	opts := &modelsShareOptions{}
-	c := &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "share MODEL --listen MULTIADDR",
 		Short: "Offer a model to the agents of your region",
 		Args:  takes("a model"),
@@ -33,11 +33,13 @@ It runs until you stop it. Others must be able to reach its address, because the
 		RunE:    opts.run,
 	}
 
-	c.Flags().StringArrayVar(&opts.listen, "listen", nil, "`multiaddr` to listen on, such as /ip4/0.0.0.0/tcp/4430; may be repeated")
-	c.Flags().StringArrayVar(&opts.announce, "announce", nil, "`multiaddr` at which others reach this machine, if it is behind NAT; may be repeated")
-	c.Flags().IntVar(&opts.maxTokens, "max-tokens", 1024, "most tokens of one answer")
-	c.Flags().DurationVar(&opts.maxTime, "max-time", 5*time.Minute, "longest time for one answer")
-	checkFirst(c, func() error {
+	cmd.Flags().StringArrayVar(&opts.listen, "listen", nil,
+		"`multiaddr` to listen on, such as /ip4/0.0.0.0/tcp/4430; may be repeated")
+	cmd.Flags().StringArrayVar(&opts.announce, "announce", nil,
+		"`multiaddr` at which others reach this machine, if it is behind NAT; may be repeated")
+	cmd.Flags().IntVar(&opts.maxTokens, "max-tokens", 1024, "most tokens of one answer")
+	cmd.Flags().DurationVar(&opts.maxTime, "max-time", 5*time.Minute, "longest time for one answer")
+	checkFirst(cmd, func() error {
 		if len(opts.listen) == 0 {
 			return usagef("--listen is missing: name an address that others can reach, such as /ip4/0.0.0.0/tcp/4430")
 		}
@@ -47,33 +49,38 @@ It runs until you stop it. Others must be able to reach its address, because the
 		return nil
 	})
 
-	return c
+	return cmd
 }
 
 func (opts *modelsShareOptions) run(cmd *cobra.Command, args []string) error {
-	g, err := userdir.OpenGovernor()
+	gov, err := userdir.OpenGovernor()
 	if err != nil {
 		return err
 	}
 
-	region := g.Connect(client.Config{RetriesMax: 3, UserAgent: userAgent()})
+	region := gov.Connect(client.Config{RetriesMax: 3, UserAgent: userAgent()})
 	if _, err := region.Market(cmd.Context()); err != nil {
-		return ifNotFound(err, "your region has no market, so nobody can get a license: `bizra join` one that has, or ask its operator for `bizra federation amend --market-supply`")
+		return ifNotFound(err,
+			"your region has no market, so nobody can get a license: `bizra join` one that has, "+
+				"or ask its operator for `bizra federation amend --market-supply`")
 	}
 
-	offer, err := pool.NewOffer(cmd.Context(), backendsOf(g), args[0])
+	offer, err := pool.NewOffer(cmd.Context(), backendsOf(gov), args[0])
 	if err != nil {
 		return err
 	}
 
-	offer.TokensMax, offer.Timeout = int64(opts.maxTokens), opts.maxTime
-	key, err := pool.OpenKey(userdir.Dir(g.Dir).Path(pool.FileKey))
+	offer.TokensMax = int64(opts.maxTokens)
+	offer.Timeout = opts.maxTime
+	key, err := pool.OpenKey(userdir.Dir(gov.Dir).Path(pool.FileKey))
 	if err != nil {
 		return err
 	}
 
 	p, err := pool.Share(pool.Config{
-		Offer: offer, Region: region, Log: slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), nil)),
+		Offer:  offer,
+		Region: region,
+		Log:    slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), nil)),
 		Host: p2p.Config{
 			Key:      key,
 			Listen:   opts.listen,
@@ -85,7 +92,7 @@ func (opts *modelsShareOptions) run(cmd *cobra.Command, args []string) error {
 		return err
 	}
 
-	printOffer(cmd.OutOrStdout(), g.Config.Name, offer, p.Addresses())
+	printOffer(cmd.OutOrStdout(), gov.Config.Name, offer, p.Addresses())
 	<-cmd.Context().Done()
 	return p.Close()
 }

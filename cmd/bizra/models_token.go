@@ -20,7 +20,7 @@ type modelsTokenOptions struct {
 
 func newModelsTokenCommand() *cobra.Command {
 	opts := &modelsTokenOptions{}
-	c := &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "token AGENT",
 		Short: "Create a token with which an agent calls models through the gateway",
 		Args:  takes("the agent's name, such as claude-code"),
@@ -33,11 +33,20 @@ go to that one backend, which has "key: passthrough" in models.yaml.`,
   eval "$(bizra models token claude-code --passthrough anthropic)"`,
 		RunE: opts.run,
 	}
-	c.Flags().StringVar(&opts.folder, "folder", ".", "folder in which the agent works")
-	c.Flags().StringVar(&opts.passthrough, "passthrough", "", "the backend that gets the client's own credentials")
-	c.AddCommand(&cobra.Command{
-		Use: "list", Short: "List the tokens of the gateway", Args: takes(), Example: "  bizra models token list",
-		Long: "list shows the id, the agent and the folder of each token. The tokens themselves are not stored.",
+
+	cmd.Flags().StringVar(&opts.folder, "folder", ".", "folder in which the agent works")
+	cmd.Flags().StringVar(&opts.passthrough, "passthrough", "", "the backend that gets the client's own credentials")
+	cmd.AddCommand(newModelsTokenListCommand(), newModelsTokenRevokeCommand())
+	return cmd
+}
+
+func newModelsTokenListCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:     "list",
+		Short:   "List the tokens of the gateway",
+		Args:    takes(),
+		Example: "  bizra models token list",
+		Long:    "list shows the id, the agent and the folder of each token. The tokens themselves are not stored.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			dir, err := userdir.Find()
 			if err != nil {
@@ -53,12 +62,17 @@ go to that one backend, which has "key: passthrough" in models.yaml.`,
 				}
 			})
 		},
-	}, &cobra.Command{
+	}
+}
+
+func newModelsTokenRevokeCommand() *cobra.Command {
+	return &cobra.Command{
 		Use:     "revoke ID",
 		Short:   "Revoke a token of the gateway",
 		Args:    takes("the token's id"),
 		Example: "  bizra models token revoke 3fa1c07e",
-		Long:    "revoke deletes a token, so the gateway refuses its next request. Without any token, the gateway closes its port.",
+		Long: "revoke deletes a token, so the gateway refuses its next request. " +
+			"Without any token, the gateway closes its port.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			dir, err := userdir.FindToChange()
 			if err == nil {
@@ -69,8 +83,7 @@ go to that one backend, which has "key: passthrough" in models.yaml.`,
 			}
 			return showf(cmd, map[string]string{"revoked": args[0]}, "token %s is revoked\n", args[0])
 		},
-	})
-	return c
+	}
 }
 
 func (opts *modelsTokenOptions) run(cmd *cobra.Command, args []string) error {
@@ -79,12 +92,12 @@ func (opts *modelsTokenOptions) run(cmd *cobra.Command, args []string) error {
 		return err
 	}
 
-	g, err := userdir.OpenGovernor()
+	gov, err := userdir.OpenGovernor()
 	if err != nil {
 		return err
 	}
 
-	config, err := g.Models()
+	config, err := gov.Models()
 	if err != nil {
 		return err
 	}
@@ -94,13 +107,18 @@ func (opts *modelsTokenOptions) run(cmd *cobra.Command, args []string) error {
 		return usagef("--passthrough %q: name a backend that has `key: passthrough` in models.yaml", t.Passthrough)
 	}
 
-	secret, err := gateway.AddToken(g, t)
+	secret, err := gateway.AddToken(gov, t)
 	if err != nil {
 		return err
 	}
-	if err := gateway.Check(cmd.Context(), dir, config.Address()); errors.Is(err, gateway.ErrPortTaken) {
-		return errors.Join(err, gateway.RevokeToken(g.Dir, t.ID))
-	} else if err != nil {
+
+	err = gateway.Check(cmd.Context(), dir, config.Address())
+	if errors.Is(err, gateway.ErrPortTaken) {
+		// The agent would send its token to whichever program has the port.
+		revokeErr := gateway.RevokeToken(gov.Dir, t.ID)
+		return errors.Join(err, revokeErr)
+	}
+	if err != nil {
 		note(cmd, "%v", err)
 	}
 
@@ -114,6 +132,9 @@ func (opts *modelsTokenOptions) run(cmd *cobra.Command, args []string) error {
 		return show(cmd, map[string]string{"id": t.ID, "token": secret, "url": url}, nil)
 	}
 
-	_, err = fmt.Fprintf(cmd.OutOrStdout(), "export OPENAI_BASE_URL=%[1]s/v1 ANTHROPIC_BASE_URL=%[1]s\nexport "+keys+"\n", url, secret) // show would fold the lines
+	// These lines are for a shell, and show would fold them.
+	_, err = fmt.Fprintf(cmd.OutOrStdout(),
+		"export OPENAI_BASE_URL=%[1]s/v1 ANTHROPIC_BASE_URL=%[1]s\nexport "+keys+"\n",
+		url, secret)
 	return err
 }

@@ -24,8 +24,10 @@ import (
 
 func newNodeCommand() *cobra.Command {
 	given := daemon.NewOptions()
-	c := &cobra.Command{
-		Use: "node (--join MULTIADDR | --home DIR)", Short: "Run a node, or join a network as a new one", Args: takes(),
+	cmd := &cobra.Command{
+		Use:   "node (--join MULTIADDR | --home DIR)",
+		Short: "Run a node, or join a network as a new one",
+		Args:  takes(),
 		Long: `node runs a node.
 
 With --join alone, it joins the region of the node at that address as a member: it makes a home, chooses free ports, fetches the
@@ -48,9 +50,10 @@ of the first one. Later starts need no --join.`,
       --join /ip4/127.0.0.1/tcp/4421/p2p/12D3KooW…`,
 		RunE: func(cmd *cobra.Command, _ []string) error { return runNode(cmd, given) },
 	}
-	c.Flags().SortFlags = false
-	c.Flags().AddFlagSet(given.Flags())
-	return c
+
+	cmd.Flags().SortFlags = false
+	cmd.Flags().AddFlagSet(given.Flags())
+	return cmd
 }
 
 func runNode(cmd *cobra.Command, given *daemon.Options) (err error) {
@@ -86,35 +89,38 @@ func greetMember(cmd *cobra.Command, d *daemon.Daemon) error {
 		return nil //nolint:nilerr // the user has stopped the node
 	}
 
-	n := d.Node
+	member := d.Node
 	dir := d.Enrolled
-	s, err := n.Status()
+	status, err := member.Status()
 	if err != nil {
 		return err
 	}
 
 	result := map[string]any{
-		"federation": s.Federation,
-		"region":     s.Region,
-		"digest":     s.Document.Digest,
+		"federation": status.Federation,
+		"region":     status.Region,
+		"digest":     status.Document.Digest,
 		"home":       dir,
-		"ready":      s.Ready,
-		"entries":    s.Ledger.Size,
+		"ready":      status.Ready,
+		"entries":    status.Ledger.Size,
 	}
 
 	return show(cmd, result, func(w io.Writer) {
 		is := "is a member of"
 		ledger := fmt.Sprintf("%s checked; new ones follow as they are committed",
-			format.Count(s.Ledger.Size, "entry", "entries"))
-		if !s.Ready {
+			format.Count(status.Ledger.Size, "entry", "entries"))
+		if !status.Ready {
 			is = "is not ready yet in"
-			ledger = s.Reason
+			ledger = status.Reason
 		}
 
-		fmt.Fprintf(w, "\nThis node %s region %s of federation %s. A member answers reads and forwards proofs, but does not vote.\n\n", is, s.Region, s.Federation)
+		fmt.Fprintf(w,
+			"\nThis node %s region %s of federation %s. A member answers reads and forwards proofs, "+
+				"but does not vote.\n\n",
+			is, status.Region, status.Federation)
 		fmt.Fprintf(w, "  document\tversion %d, digest %s\n  ledger\t%s\n  home\t%s\n\n",
-			s.Document.Version, s.Document.Digest, ledger, format.Tilde(dir))
-		if url := n.HTTPAddress(); url != "" {
+			status.Document.Version, status.Document.Digest, ledger, format.Tilde(dir))
+		if url := member.HTTPAddress(); url != "" {
 			fmt.Fprintf(w, "In another terminal:\n\n  bizra status --node %[1]s\n  bizra peers --node %[1]s\n\n",
 				format.Shell(url))
 		}
@@ -214,9 +220,9 @@ func finishLog(errOut io.Writer) {
 	}
 }
 
-func addLogFlag(c *cobra.Command, log *string, otherwise string) {
-	c.Flags().StringVar(log, "log", otherwise, "level of the log on standard error: debug, info, warn or error")
-	restrict(c, "log", log,
+func addLogFlag(cmd *cobra.Command, log *string, otherwise string) {
+	cmd.Flags().StringVar(log, "log", otherwise, "level of the log on standard error: debug, info, warn or error")
+	restrict(cmd, "log", log,
 		"it must be debug, info, warn or error", func(text string) bool {
 			return new(slog.Level).UnmarshalText([]byte(text)) == nil
 		})

@@ -28,8 +28,10 @@ type openOptions struct {
 
 func newOpenCommand() *cobra.Command {
 	opts := &openOptions{}
-	c := &cobra.Command{
-		Use: "open", Short: "Show in a browser what agents did, and decide about calls that wait", Args: takes(),
+	cmd := &cobra.Command{
+		Use:   "open",
+		Short: "Show in a browser what agents did, and decide about calls that wait",
+		Args:  takes(),
 		Long: `open serves the pages of bizra to a browser on this machine until you stop it. They show what your agents did, the calls that wait
 for you, and problems of the record.
 
@@ -40,21 +42,24 @@ With --node or $BIZRA_NODE, the pages show the calls of all agents of a region. 
   bizra open --node http://10.0.0.7:8420 --reader-key reader.key`,
 		RunE: opts.run,
 	}
-	opts.addNodeFlag(c)
-	c.Flags().StringVar(&opts.readerKey, "reader-key", "", "reader key (file) for the calls of a region")
-	c.Flags().Uint16Var(&opts.port, "port", 0, "port on 127.0.0.1 (0: any)")
-	c.Flags().BoolVar(&opts.noBrowser, "no-browser", false, "only print the address")
-	addLogFlag(c, &opts.log, "warn")
-	return c
+
+	opts.addNodeFlag(cmd)
+	cmd.Flags().StringVar(&opts.readerKey, "reader-key", "", "reader key (file) for the calls of a region")
+	cmd.Flags().Uint16Var(&opts.port, "port", 0, "port on 127.0.0.1 (0: any)")
+	cmd.Flags().BoolVar(&opts.noBrowser, "no-browser", false, "only print the address")
+	addLogFlag(cmd, &opts.log, "warn")
+	return cmd
 }
 
 // run serves pages about this machine's agents, or about those of a region.
 func (opts *openOptions) run(cmd *cobra.Command, _ []string) error {
 	_, local := opts.wantsLaptop()
 	if local {
-		if calls, err := openLocalCalls(); err == nil {
+		calls, err := openLocalCalls()
+		if err == nil {
 			return opts.servePages(cmd, localapi.LocalPages(calls, pageClient(calls.Governor.Config.Nodes)))
-		} else if !errors.Is(err, userdir.ErrNotSetUp) {
+		}
+		if !errors.Is(err, userdir.ErrNotSetUp) {
 			return err
 		}
 	}
@@ -69,7 +74,9 @@ func (opts *openOptions) run(cmd *cobra.Command, _ []string) error {
 	if cfg.Region, err = client.New(pageClient(nodes)); err != nil {
 		return usage.Mark(err)
 	}
-	if local { // the address is only the default one
+
+	// The user has named no node. If none runs at the default address either, the right advice is `bizra up`.
+	if local {
 		if _, err := cfg.Region.Status(cmd.Context()); unreached(err) {
 			return userdir.ErrNotSetUp
 		}

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -25,23 +24,25 @@ type operatorOptions struct {
 	cosigner    []string
 }
 
-func (opts *operatorOptions) addOperatorFlags(c *cobra.Command) {
-	c.Flags().StringVar(&opts.operatorKey, "operator-key", "", "key file of an operator of the region")
+func (opts *operatorOptions) addOperatorFlags(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&opts.operatorKey, "operator-key", "", "key file of an operator of the region")
 }
 
 // addChangeFlags adds the flags of a command that changes a region's document, voters or children.
-func (opts *operatorOptions) addChangeFlags(c *cobra.Command) {
-	opts.addOperatorFlags(c)
-	c.Flags().StringArrayVar(&opts.cosigner, "cosigner", nil, cosignerHelp)
+func (opts *operatorOptions) addChangeFlags(cmd *cobra.Command) {
+	opts.addOperatorFlags(cmd)
+	cmd.Flags().StringArrayVar(&opts.cosigner, "cosigner", nil, cosignerHelp)
 }
 
 // operator returns the operator in --operator-key, with those in --cosigner.
-func (opts *operatorOptions) operator(cmd *cobra.Command, c *client.Client) (o *operate.Operator, err error) {
-	o = &operate.Operator{Client: c, Note: noter(cmd), Accepted: func(a operate.Action) {
+func (opts *operatorOptions) operator(cmd *cobra.Command, region *client.Client) (o *operate.Operator, err error) {
+	adviseBackup := func(a operate.Action) {
 		if a.TakesAway() && !asJSON(cmd) {
 			note(cmd, "Run `bizra backup` as soon as this is in force: a restore from an earlier backup would undo it.")
 		}
-	}}
+	}
+	o = &operate.Operator{Client: region, Note: noter(cmd), Accepted: adviseBackup}
+
 	o.Key, err = openKey("operator-key", opts.operatorKey, operatorKeyHelp)
 	if err == nil && len(opts.cosigner) > 0 {
 		o.Signed, o.Cosigners, err = opts.cosigners()
@@ -50,8 +51,10 @@ func (opts *operatorOptions) operator(cmd *cobra.Command, c *client.Client) (o *
 }
 
 // asOperator submits an action of the operator in --operator-key, and prints the result.
-func (opts *operatorOptions) asOperator(cmd *cobra.Command, c *client.Client, a operate.Action, format string, args ...any) error {
-	o, err := opts.operator(cmd, c)
+func (opts *operatorOptions) asOperator(
+	cmd *cobra.Command, region *client.Client, a operate.Action, format string, args ...any,
+) error {
+	o, err := opts.operator(cmd, region)
 	if err != nil {
 		return err
 	}
@@ -69,10 +72,20 @@ func noter(cmd *cobra.Command) func(format string, args ...any) {
 
 // done prints the result of an operator's action.
 func done(cmd *cobra.Command, r *client.Receipt, format string, args ...any) error {
-	return showf(cmd, r, format+", entry %d of region %s\n", append(args, *cmp.Or(r.Index, new(int64)), r.Region)...)
+	args = append(args, orZero(r.Index), r.Region)
+	return showf(cmd, r, format+", entry %d of region %s\n", args...)
 }
 
-const cosignerHelp = "another operator's key `file`, or the text from the command that this operator sent you, if the region needs several operators; may be repeated"
+// orZero returns an optional number of a receipt, or 0 if it is missing.
+func orZero(number *int64) int64 {
+	if number == nil {
+		return 0
+	}
+	return *number
+}
+
+const cosignerHelp = "another operator's key `file`, or the text from the command that this operator sent you, " +
+	"if the region needs several operators; may be repeated"
 
 // explainedToOperator adds what another operator must run, or should have run, to an error about signatures.
 func explainedToOperator(cmd *cobra.Command, err error) error {
@@ -82,8 +95,10 @@ func explainedToOperator(cmd *cobra.Command, err error) error {
 	}
 	if u, ok := errors.AsType[*operate.UnfinishedError](err); ok {
 		return &unfinished{
-			fmt.Sprintf("Region %s of %s needs %d operators for this, and %d signed. Nothing has changed yet. Another operator must run this by %s%s:\n\n  %s --cosigner %s --operator-key FILE",
-				u.Region, u.Federation, u.Needed, u.Have, shownUntil(u.Signed), sameFile(cmd), sameCommand(cmd, u.Leaves), u.Signed),
+			fmt.Sprintf("Region %s of %s needs %d operators for this, and %d signed. Nothing has changed yet. "+
+				"Another operator must run this by %s%s:\n\n  %s --cosigner %s --operator-key FILE",
+				u.Region, u.Federation, u.Needed, u.Have, shownUntil(u.Signed), sameFile(cmd),
+				sameCommand(cmd, u.Leaves), u.Signed),
 		}
 	}
 
@@ -97,9 +112,8 @@ func (u *unfinished) Error() string { return u.says }
 
 // cosigners reads the values of --cosigner: existing signatures, and keys that must still sign.
 func (opts *operatorOptions) cosigners() (signed *federation.Cosigners, keys []pci.Signer, err error) {
-	given := opts.cosigner
 	signed = &federation.Cosigners{}
-	for _, text := range given {
+	for _, text := range opts.cosigner {
 		if _, err := os.Stat(text); err == nil {
 			key, err := openKeyFile(text)
 			if err != nil {
@@ -110,13 +124,16 @@ func (opts *operatorOptions) cosigners() (signed *federation.Cosigners, keys []p
 		}
 
 		if len(signed.Signatures) > 0 {
-			return nil, nil, usagef("--cosigner: give only the text of the last operator: it contains all earlier signatures")
+			return nil, nil, usagef(
+				"--cosigner: give only the text of the last operator: it contains all earlier signatures")
 		}
 		if signed, err = federation.ParseCosigners(text); err != nil {
 			return nil, nil, usagef("--cosigner %.20s…: there is no such file, and %w", text, err)
 		}
 		if signed.Expired(time.Now().UnixMilli()) {
-			return nil, nil, fmt.Errorf("--cosigner: the signatures of the other operators expired at %s: start again without them", shownUntil(signed))
+			return nil, nil, fmt.Errorf(
+				"--cosigner: the signatures of the other operators expired at %s: start again without them",
+				shownUntil(signed))
 		}
 	}
 

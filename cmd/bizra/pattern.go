@@ -39,39 +39,48 @@ type patternsListOptions struct {
 
 func newPatternsListCommand() *cobra.Command {
 	opts := &patternsListOptions{}
-	c := &cobra.Command{
-		Use: "list", Short: "List the patterns that a node keeps, first those that most children report", Args: takes(),
+	cmd := &cobra.Command{
+		Use:     "list",
+		Short:   "List the patterns that a node keeps, first those that most children report",
+		Args:    takes(),
 		Example: "  bizra pattern list --region eu --limit 20",
-		RunE: reads(&opts.clientOptions, func(cmd *cobra.Command, c *client.Client, _ []string) (*client.Patterns, error) {
-			f := client.PatternFilter{Region: opts.region, Agent: opts.agent, Name: opts.name}
-			all := &client.Patterns{Patterns: []client.Pattern{}}
-			return all, eachPage(opts.limit, new(int64), func(from *int64, limit int) (*int64, error) {
-				page, err := c.Patterns(cmd.Context(), f, *from, limit)
-				all.Patterns = append(all.Patterns, page.Patterns...)
-				all.Next = page.Next
-				return page.Next, err
-			})
-		}, func(w io.Writer, all *client.Patterns) {
-			fmt.Fprintln(w, "CHILDREN\tFROM\tIMPACT\tNAME\tREGION\tAGENT\tBELIEF\tOBSERVATIONS\tDIGEST\tSTATEMENT")
-			for i := range all.Patterns {
-				p := &all.Patterns[i]
-				if p.Digest == "" { // from a list, which has no author and no claims
-					fmt.Fprintf(w, "%d\t%s\t-\t%s\t%s\t-\t-\t-\t-\t%s\n",
-						p.Children, p.From, oneLine(p.Name), cmp.Or(p.Region, "-"), oneLine(p.Statement))
-					continue
-				}
-				fmt.Fprintf(w, "-\t%s\t%.3f\t%s\t%s\t%s\t%.3f\t%d\t%s\t%s\n",
-					p.From, p.Impact, oneLine(p.Name), p.Region, p.Agent, p.Belief, p.Observations, p.Digest, oneLine(p.Statement))
-			}
-		}),
+		RunE:    reads(&opts.clientOptions, opts.read, printPatterns),
 	}
 
-	opts.addNodeFlag(c)
-	addLimitFlag(c, &opts.limit, "maximum number to print (default: all)")
-	c.Flags().StringVar(&opts.region, "region", "", "only patterns of this region")
-	c.Flags().StringVar(&opts.agent, "agent", "", "only patterns of this agent")
-	c.Flags().StringVar(&opts.name, "name", "", "only patterns of this name")
-	return c
+	opts.addNodeFlag(cmd)
+	addLimitFlag(cmd, &opts.limit, "maximum number to print (default: all)")
+	cmd.Flags().StringVar(&opts.region, "region", "", "only patterns of this region")
+	cmd.Flags().StringVar(&opts.agent, "agent", "", "only patterns of this agent")
+	cmd.Flags().StringVar(&opts.name, "name", "", "only patterns of this name")
+	return cmd
+}
+
+func (opts *patternsListOptions) read(cmd *cobra.Command, region *client.Client, _ []string) (*client.Patterns, error) {
+	f := client.PatternFilter{Region: opts.region, Agent: opts.agent, Name: opts.name}
+	all := &client.Patterns{Patterns: []client.Pattern{}}
+	err := eachPage(opts.limit, new(int64), func(from *int64, limit int) (*int64, error) {
+		page, err := region.Patterns(cmd.Context(), f, *from, limit)
+		all.Patterns = append(all.Patterns, page.Patterns...)
+		all.Next = page.Next
+		return page.Next, err
+	})
+	return all, err
+}
+
+func printPatterns(w io.Writer, all *client.Patterns) {
+	fmt.Fprintln(w, "CHILDREN\tFROM\tIMPACT\tNAME\tREGION\tAGENT\tBELIEF\tOBSERVATIONS\tDIGEST\tSTATEMENT")
+	for i := range all.Patterns {
+		p := &all.Patterns[i]
+		// A pattern without a digest comes from a list, which has no author and no claims.
+		if p.Digest == "" {
+			fmt.Fprintf(w, "%d\t%s\t-\t%s\t%s\t-\t-\t-\t-\t%s\n",
+				p.Children, p.From, oneLine(p.Name), cmp.Or(p.Region, "-"), oneLine(p.Statement))
+			continue
+		}
+		fmt.Fprintf(w, "-\t%s\t%.3f\t%s\t%s\t%s\t%.3f\t%d\t%s\t%s\n",
+			p.From, p.Impact, oneLine(p.Name), p.Region, p.Agent, p.Belief, p.Observations, p.Digest,
+			oneLine(p.Statement))
+	}
 }
 
 const statementShownMax = 60
@@ -83,23 +92,26 @@ func oneLine(s string) string {
 
 func newPatternsShowCommand() *cobra.Command {
 	opts := &clientOptions{}
-	c := &cobra.Command{
+	cmd := &cobra.Command{
 		Use:     "show DIGEST",
 		Short:   "Show a pattern",
 		Args:    takes("the digest of a pattern"),
 		Example: "  bizra pattern show 7564d2… --json",
-		RunE: opts.onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
-			p, key, err := operate.Elevated(cmd.Context(), c, args[0])
+		RunE: opts.onNode(func(cmd *cobra.Command, region *client.Client, args []string) error {
+			p, key, err := operate.Elevated(cmd.Context(), region, args[0])
 			if err != nil {
 				return ifNotFound(err, "this node has no pattern %s: `bizra pattern list` lists its patterns", args[0])
 			}
-			return showf(cmd, p, "%s, by agent %s of region %s at %s\n%s\nimpact %.4f: belief %.4f, entropy %.4f, potential %.4f, %d observations\nsession %s\nsigned by key %v\n",
-				oneLine(p.Name), p.Agent, p.Region, p.Elevated, strings.ToValidUTF8(p.Statement, "?"), p.Impact, p.Belief, p.Entropy, p.Potential, p.Observations, cmp.Or(p.Session, "-"), key)
+			return showf(cmd, p,
+				"%s, by agent %s of region %s at %s\n%s\nimpact %.4f: belief %.4f, entropy %.4f, potential %.4f, "+
+					"%d observations\nsession %s\nsigned by key %v\n",
+				oneLine(p.Name), p.Agent, p.Region, p.Elevated, strings.ToValidUTF8(p.Statement, "?"), p.Impact,
+				p.Belief, p.Entropy, p.Potential, p.Observations, cmp.Or(p.Session, "-"), key)
 		}),
 	}
 
-	opts.addNodeFlag(c)
-	return c
+	opts.addNodeFlag(cmd)
+	return cmd
 }
 
 type patternsElevateOptions struct {
@@ -116,8 +128,10 @@ type patternsElevateOptions struct {
 
 func newPatternsElevateCommand() *cobra.Command {
 	opts := &patternsElevateOptions{}
-	c := &cobra.Command{
-		Use: "elevate", Short: "Share a pattern: sign it and submit it", Args: takes(),
+	cmd := &cobra.Command{
+		Use:   "elevate",
+		Short: "Share a pattern: sign it and submit it",
+		Args:  takes(),
 		Long: `elevate signs a proof with the action pattern.elevate and submits it. Once it is an entry of the region's ledger, every node gets the
 pattern. If an agent shares another pattern with the same name, the new one replaces the old one.
 
@@ -127,16 +141,19 @@ With --session, belief, entropy and observations come from the session, unless y
   bizra pattern elevate --key agent.key --name steady --statement "Builds of this kind pass." --session build-17`,
 		RunE: opts.run,
 	}
-	opts.addNodeFlag(c)
-	opts.addSignerFlags(c)
-	neededFlag(c, &opts.name, "name", "name of the pattern, at most 128 bytes", "give the pattern a name")
-	neededFlag(c, &opts.statement, "statement", "the pattern in words, at most 2048 bytes", "put the pattern into words")
-	c.Flags().StringVar(&opts.session, "session", "", "session in which it was observed")
-	c.Flags().Float64Var(&opts.belief, "belief", 0, "from 0 to 1 (default: that of the session)")
-	c.Flags().Float64Var(&opts.entropy, "entropy", 0, "from 0 to 1 (default: that of the session)")
-	c.Flags().Int64Var(&opts.observations, "observations", 0, "number of observations (default: number of the session's nodes)")
-	opts.addWaitFlags(c)
-	return c
+
+	opts.addNodeFlag(cmd)
+	opts.addSignerFlags(cmd)
+	neededFlag(cmd, &opts.name, "name", "name of the pattern, at most 128 bytes", "give the pattern a name")
+	neededFlag(cmd, &opts.statement, "statement", "the pattern in words, at most 2048 bytes",
+		"put the pattern into words")
+	cmd.Flags().StringVar(&opts.session, "session", "", "session in which it was observed")
+	cmd.Flags().Float64Var(&opts.belief, "belief", 0, "from 0 to 1 (default: that of the session)")
+	cmd.Flags().Float64Var(&opts.entropy, "entropy", 0, "from 0 to 1 (default: that of the session)")
+	cmd.Flags().Int64Var(&opts.observations, "observations", 0,
+		"number of observations (default: number of the session's nodes)")
+	opts.addWaitFlags(cmd)
+	return cmd
 }
 
 func (opts *patternsElevateOptions) run(cmd *cobra.Command, _ []string) error {
@@ -148,61 +165,63 @@ func (opts *patternsElevateOptions) run(cmd *cobra.Command, _ []string) error {
 		return usagef("--key is missing: name the agent's key file")
 	}
 
-	c, err := opts.dial(cmd, submitRetriesMax)
+	region, err := opts.dial(cmd, submitRetriesMax)
 	if err != nil {
 		return err
 	}
 
-	p, err := opts.pattern(cmd, c)
+	p, err := opts.pattern(cmd, region)
 	if err != nil {
 		return err
 	}
 
-	r, err := operate.Elevate(cmd.Context(), c, identified(cmd.Context(), c, signer), p)
+	signer = identified(cmd.Context(), region, signer)
+	r, err := operate.Elevate(cmd.Context(), region, signer, p)
 	if err != nil {
 		return err
 	}
 
 	until := opts.waiting(cmd, opts.nodeOption())
-	r = until.await(cmd.Context(), c, r)
+	r = until.await(cmd.Context(), region, r)
 	err = showf(cmd, r, "elevated %s: entry %d of region %s, %s, digest %s\n",
-		oneLine(p.Name), *cmp.Or(r.Index, new(int64)), r.Region, r.Finality, r.Digest)
+		oneLine(p.Name), orZero(r.Index), r.Region, r.Finality, r.Digest)
 	return errors.Join(err, until.failed)
 }
 
 // pattern returns the pattern from the command line.
-func (opts *patternsElevateOptions) pattern(cmd *cobra.Command, c *client.Client) (pattern.Pattern, error) {
-	p := pattern.Pattern{
+func (opts *patternsElevateOptions) pattern(cmd *cobra.Command, region *client.Client) (pattern.Pattern, error) {
+	learned := pattern.Pattern{
 		Name:      opts.name,
 		Statement: opts.statement,
 		Session:   opts.session,
 	}
-	if p.Session != "" {
-		s, err := c.Session(cmd.Context(), p.Session)
+	if learned.Session != "" {
+		s, err := region.Session(cmd.Context(), learned.Session)
 		if err != nil {
-			return p, notFound(p.Session, err)
+			return learned, notFound(learned.Session, err)
 		}
-		p.Observations = s.Nodes
+		learned.Observations = s.Nodes
 		if s.NTU != nil {
-			p.Belief = s.NTU.Belief
-			p.Entropy = s.NTU.Entropy
+			learned.Belief = s.NTU.Belief
+			learned.Entropy = s.NTU.Entropy
 		}
 	}
 
 	for _, name := range []string{"belief", "entropy"} {
-		if p.Session == "" && !isGiven(cmd, name) {
-			return p, usagef("--%s is missing: give a number from 0 to 1, or --session to take it from a session", name)
+		if learned.Session == "" && !isGiven(cmd, name) {
+			return learned, usagef("--%s is missing: give a number from 0 to 1, or --session to take it from a session",
+				name)
 		}
 	}
 
 	if isGiven(cmd, "belief") {
-		p.Belief = opts.belief
+		learned.Belief = opts.belief
 	}
 	if isGiven(cmd, "entropy") {
-		p.Entropy = opts.entropy
+		learned.Entropy = opts.entropy
 	}
 	if isGiven(cmd, "observations") {
-		p.Observations = opts.observations
+		learned.Observations = opts.observations
 	}
-	return p, nil
+	return learned, nil
 }

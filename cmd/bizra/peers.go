@@ -14,8 +14,10 @@ import (
 
 func newPeersCommand() *cobra.Command {
 	opts := &clientOptions{}
-	c := &cobra.Command{
-		Use: "peers", Short: "List the nodes that a node knows, with their state and score", Args: takes(),
+	cmd := &cobra.Command{
+		Use:   "peers",
+		Short: "List the nodes that a node knows, with their state and score",
+		Args:  takes(),
 		Long: `peers lists the nodes that a node knows, connected or not. STATE comes from heartbeats: alive, suspect, left or unknown. A SCORE
 below 0 means that the peer misbehaved. The lines below the table give the reasons.
 
@@ -23,8 +25,9 @@ below 0 means that the peer misbehaved. The lines below the table give the reaso
 		Example: "  bizra peers\n  bizra peers --json",
 		RunE:    shows(opts, (*client.Client).Peers, printPeers),
 	}
-	opts.addNodeFlag(c)
-	return c
+
+	opts.addNodeFlag(cmd)
+	return cmd
 }
 
 func printPeers(w io.Writer, peers *client.Peers) {
@@ -35,8 +38,10 @@ func printPeers(w io.Writer, peers *client.Peers) {
 		if p.RTTMillis > 0 {
 			latency = fmt.Sprintf("%.1f ms", p.RTTMillis)
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%v\t%s\t%s\t%s\t%s\n", cmp.Or(visible(p.Name), "-"), cmp.Or(p.Region, "-"), cmp.Or(p.Role, "-"), cmp.Or(p.State, "-"), p.Connected,
-			scoreText(p), latency, cmp.Or(visible(p.Version), "-"), cmp.Or(strings.Join(p.Addresses, " "), "unknown; its peer ID is "+p.PeerID))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%v\t%s\t%s\t%s\t%s\n",
+			cmp.Or(visible(p.Name), "-"), cmp.Or(p.Region, "-"), cmp.Or(p.Role, "-"), cmp.Or(p.State, "-"), p.Connected,
+			scoreText(p), latency, cmp.Or(visible(p.Version), "-"),
+			cmp.Or(strings.Join(p.Addresses, " "), "unknown; its peer ID is "+p.PeerID))
 	}
 
 	for i := range peers.Peers {

@@ -13,7 +13,9 @@ const progressThrottle = 100 * time.Millisecond
 // progress shows progress on a terminal.
 type progress struct{ bar *progressbar.ProgressBar }
 
-// newProgress returns a progress bar for size items or bytes. -1 means that the size is unknown.
+const sizeUnknown = -1
+
+// newProgress returns a progress bar for size items or bytes. size may be sizeUnknown.
 func newProgress(cmd *cobra.Command, what string, size int64, bytes bool) *progress {
 	f, ok := fileOf(cmd.ErrOrStderr())
 	if !ok {
@@ -27,7 +29,8 @@ func newProgress(cmd *cobra.Command, what string, size int64, bytes bool) *progr
 
 	return &progress{
 		progressbar.NewOptions64(size, progressbar.OptionSetWriter(f), progressbar.OptionSetDescription(what),
-			progressbar.OptionShowBytes(bytes), progressbar.OptionShowCount(), progressbar.OptionThrottle(progressThrottle), progressbar.OptionClearOnFinish()),
+			progressbar.OptionShowBytes(bytes), progressbar.OptionShowCount(),
+			progressbar.OptionThrottle(progressThrottle), progressbar.OptionClearOnFinish()),
 	}
 }
 

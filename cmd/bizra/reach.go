@@ -31,6 +31,7 @@ const tokenVariable = "BIZRA_TOKEN" //nolint:gosec // the name, not a token
 // How often a request is repeated if there is no decision. Reads fail soon, so that the user sees that no node runs.
 // Submissions wait until an election is over.
 const (
+	noRetries        = -1 // 0 would mean the default of the client
 	readRetriesMax   = 3
 	submitRetriesMax = 12
 	noticeablePause  = time.Second // tell the user when a retry waits this long
@@ -44,12 +45,14 @@ type clientOptions struct {
 	key   string // an agent's key file, with which it can also read its own entries
 }
 
-// addNodeFlag adds --node. It also wraps c.RunE, which must be set already, to give advice if no node answers.
-func (opts *clientOptions) addNodeFlag(c *cobra.Command) {
-	c.Flags().StringSliceVar(&opts.node, "node", nil, "URL of a node, or of several nodes of one region, separated by commas (default: $BIZRA_NODE, else the service of \"bizra up\", else "+nodeDefault+")")
+// addNodeFlag adds --node. It also wraps cmd.RunE, which must be set already, to give advice if no node answers.
+func (opts *clientOptions) addNodeFlag(cmd *cobra.Command) {
+	cmd.Flags().StringSliceVar(&opts.node, "node", nil,
+		"URL of a node, or of several nodes of one region, separated by commas (default: "+
+			"$BIZRA_NODE, else the service of \"bizra up\", else "+nodeDefault+")")
 
-	run := c.RunE
-	c.RunE = func(cmd *cobra.Command, args []string) error {
+	run := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		err := run(cmd, args)
 		return opts.explained(err)
 	}
@@ -92,7 +95,9 @@ func (opts *clientOptions) targets() ([]string, error) {
 				return nil, usagef("--node: %w", err)
 			}
 		default:
-			return nil, usagef("--node %q: it must be a URL such as %s, or a multiaddr such as /ip4/127.0.0.1/tcp/4420/p2p/12D3KooW…", n, nodeDefault)
+			return nil, usagef(
+				"--node %q: it must be a URL such as %s, or a multiaddr such as /ip4/127.0.0.1/tcp/4420/p2p/12D3KooW…",
+				n, nodeDefault)
 		}
 	}
 
@@ -111,7 +116,9 @@ func (opts *clientOptions) dial(cmd *cobra.Command, retriesMax int) (*client.Cli
 		return nil, err
 	}
 	if isMultiaddr(nodes) {
-		return nil, usagef("--node %s: this command needs HTTP: give the node's URL, which `bizra node` prints when it starts", nodes[0])
+		return nil, usagef(
+			"--node %s: this command needs HTTP: give the node's URL, which `bizra node` prints when it starts",
+			nodes[0])
 	}
 
 	cfg := client.Config{
@@ -143,22 +150,27 @@ func (opts *clientOptions) ownKeys(cmd *cobra.Command, nodes []string) []pci.Sig
 		return []pci.Signer{key}
 	}
 
-	h, err := userdir.OpenGovernor()
-	if err != nil || slices.ContainsFunc(nodes, func(n string) bool { return !slices.Contains(h.Config.Nodes, n) }) {
+	gov, err := userdir.OpenGovernor()
+	if err != nil {
 		return nil
 	}
-	return h.Keys()
+
+	isForeign := func(n string) bool { return !slices.Contains(gov.Config.Nodes, n) }
+	if slices.ContainsFunc(nodes, isForeign) {
+		return nil
+	}
+	return gov.Keys()
 }
 
 // dialChecked returns a client for submitting, which waits until an election is over. It fails soon if the address is
 // wrong.
 func (opts *clientOptions) dialChecked(cmd *cobra.Command) (*client.Client, error) {
-	c, err := opts.dial(cmd, readRetriesMax)
+	region, err := opts.dial(cmd, readRetriesMax)
 	if err != nil {
 		return nil, err
 	}
-	defer c.Close()
-	if _, err := c.Status(cmd.Context()); err != nil {
+	defer region.Close()
+	if _, err := region.Status(cmd.Context()); err != nil {
 		return nil, err
 	}
 	return opts.dial(cmd, submitRetriesMax)
@@ -185,19 +197,24 @@ func (opts *clientOptions) explained(err error) error {
 	if terr != nil || !ok || op.Op != "dial" {
 		return err
 	}
-	if socket, ok := op.Addr.(*net.UnixAddr); ok { // the settings may name a socket that is missing
+
+	// The settings may name a socket that is missing.
+	if socket, ok := op.Addr.(*net.UnixAddr); ok {
 		nodes = []string{"unix://" + socket.Name}
 	}
 
 	start := ": is one running there? Start one"
-	if len(opts.namedNodes()) == 0 { // the node might be the user's service
+	// If the user has named no node, it might be the user's service.
+	if len(opts.namedNodes()) == 0 {
 		if _, herr := userdir.Find(); herr != nil {
 			return herr
 		}
 		start = ": run `bizra up` to start the service of your user, start a node"
 	}
 
-	return fmt.Errorf("no node answers at %s%s with `bizra node` or `bizra dev`, or name another with --node or BIZRA_NODE (%w)", strings.Join(nodes, ", "), start, op)
+	return fmt.Errorf(
+		"no node answers at %s%s with `bizra node` or `bizra dev`, or name another with --node or BIZRA_NODE (%w)",
+		strings.Join(nodes, ", "), start, op)
 }
 
 // unreached reports whether nobody listens at an address.

@@ -19,7 +19,7 @@ type receiptPrinter struct {
 	out   io.Writer
 	width int
 	brief bool              // one line for each accepted proof
-	names *strings.Replacer // replaces the names of an envelope's members by those of options
+	names *strings.Replacer // replaces the names of an envelope's fields by those of options
 }
 
 const (
@@ -43,7 +43,7 @@ func newReceiptPrinter(out io.Writer, options ...string) *receiptPrinter {
 func (p *receiptPrinter) write(o client.ProofResult, submission []byte) error {
 	var b strings.Builder
 	line := func(head, text string) {
-		for _, part := range wrapped(visible(text), max(p.width-len(gateIndent)-2, 20)) {
+		for _, part := range wrapped(visible(text), max(p.width-len(gateIndent)-2, narrowest)) {
 			fmt.Fprintf(&b, "%-*s%s\n", len(gateIndent)+2, head, strings.TrimRight(part, " "))
 			head = ""
 		}
@@ -57,7 +57,7 @@ func (p *receiptPrinter) write(o client.ProofResult, submission []byte) error {
 	case r == nil || err != nil:
 		line("refused", cmp.Or(o.Err(), err).Error())
 	case p.brief && r.Accepted():
-		line("accepted", fmt.Sprintf("%s (entry %d)", subject(env), *cmp.Or(r.Index, new(int64))))
+		line("accepted", fmt.Sprintf("%s (entry %d)", subject(env), orZero(r.Index)))
 	default:
 		p.writeGates(r, env, line)
 	}
@@ -66,19 +66,23 @@ func (p *receiptPrinter) write(o client.ProofResult, submission []byte) error {
 	return err
 }
 
-func (p *receiptPrinter) writeGates(r *client.Receipt, env *pci.Envelope, line func(head, text string)) {
+func (p *receiptPrinter) writeGates(receipt *client.Receipt, env *pci.Envelope, line func(head, text string)) {
 	verdict := "accepted"
-	stop := client.GateOf(r)
+	stop := client.GateOf(receipt)
 	if stop != "" {
 		verdict = "refused"
 	}
-	if stop == client.GateGini || stop == client.GateMarket || stop == client.GateAction { // the step of an action outside sessions
+
+	// For an action outside sessions, these gates take the place of the step.
+	if stop == client.GateGini || stop == client.GateMarket || stop == client.GateAction {
 		stop = client.GateStep
 	}
 
 	line(verdict, fmt.Sprintf("%s, by %s", subject(env), env.Sender.AgentID))
-	e := entryOf(r, env)
-	for _, name := range []string{"proof", "claims", "NTU", "rules", "FATE", "step", "budget", "license"} { // in the order in which a proof meets them
+	e := entryOf(receipt, env)
+
+	// The gates are in the order in which a proof meets them.
+	for _, name := range []string{"proof", "claims", "NTU", "rules", "FATE", "step", "budget", "license"} {
 		gate := client.Gate(strings.ToLower(name))
 		found := describe.Found(e, gate).String()
 		if gate != stop {
@@ -94,18 +98,19 @@ func (p *receiptPrinter) writeGates(r *client.Receipt, env *pci.Envelope, line f
 			head = ""
 		}
 
-		line(head, p.names.Replace(describe.Advice(r)))
-		code := r.Name
-		if r.Index != nil { // without an entry, the reason is a part of the message
-			code += ", " + r.Reason
+		line(head, p.names.Replace(describe.Advice(receipt)))
+		code := receipt.Name
+		// Without an entry, the reason is a part of the message.
+		if receipt.Index != nil {
+			code += ", " + receipt.Reason
 		}
 
 		line("  code", code)
 		break
 	}
 
-	line("  finality", finalityOf(r))
-	line("  digest", r.Digest)
+	line("  finality", finalityOf(receipt))
+	line("  digest", receipt.Digest)
 }
 
 // subject says what a proof is about.

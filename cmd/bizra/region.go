@@ -21,8 +21,10 @@ import (
 )
 
 func newRegionCommand() *cobra.Command {
-	return group("region", "Recover a region that lost most of its disks, or that lied", "These commands are for a whole region.",
-		"  bizra region recover --home demo/eu-1 --operator-key operators/eu.key", newRegionRecoverCommand(), newRegionReadmitCommand())
+	return group("region", "Recover a region that lost most of its disks, or that lied",
+		"These commands are for a whole region.",
+		"  bizra region recover --home demo/eu-1 --operator-key operators/eu.key", newRegionRecoverCommand(),
+		newRegionReadmitCommand())
 }
 
 type regionRecoverOptions struct {
@@ -37,7 +39,7 @@ type regionRecoverOptions struct {
 
 func newRegionRecoverCommand() *cobra.Command {
 	opts := &regionRecoverOptions{}
-	c := &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "recover --home DIR --operator-key FILE",
 		Short: "Continue from one voter's disk after most disks were lost",
 		Args:  takes(),
@@ -62,14 +64,20 @@ If no voter is left, use the home of a member, or one that "bizra restore" made 
   bizra region recover --home demo/eu-1 --operator-key operators/eu.key --yes --json`,
 		RunE: opts.run,
 	}
-	neededFlag(c, &opts.home, "home", "the home of the voter that still has its disk, or of a member if none has", "name the home of the voter that still has its disk")
-	c.Flags().StringVar(&opts.operatorKey, "operator-key", "", "key file of an operator of the region")
-	c.Flags().StringArrayVar(&opts.cosigner, "cosigner", nil, "key `file` of another operator, if the region needs several; may be repeated")
-	c.Flags().StringArrayVar(&opts.join, "join", nil, "multiaddr with /p2p/ID of a node that may have more of the ledger, beside those in the home's address book; may be repeated")
-	c.Flags().StringVar(&opts.backup, "backup", "", "backup with the texts of the region, if the home was restored from one")
-	c.Flags().BoolVar(&opts.yes, "yes", false, "continue without asking")
-	addLogFlag(c, &opts.log, "error")
-	return c
+
+	neededFlag(cmd, &opts.home, "home", "the home of the voter that still has its disk, or of a member if none has",
+		"name the home of the voter that still has its disk")
+	cmd.Flags().StringVar(&opts.operatorKey, "operator-key", "", "key file of an operator of the region")
+	cmd.Flags().StringArrayVar(&opts.cosigner, "cosigner", nil,
+		"key `file` of another operator, if the region needs several; may be repeated")
+	cmd.Flags().StringArrayVar(&opts.join, "join", nil,
+		"multiaddr with /p2p/ID of a node that may have more of the ledger, beside those in the home's address book; "+
+			"may be repeated")
+	cmd.Flags().StringVar(&opts.backup, "backup", "",
+		"backup with the texts of the region, if the home was restored from one")
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "continue without asking")
+	addLogFlag(cmd, &opts.log, "error")
+	return cmd
 }
 
 type regionReadmitOptions struct {
@@ -83,7 +91,7 @@ type regionReadmitOptions struct {
 
 func newRegionReadmitCommand() *cobra.Command {
 	opts := &regionReadmitOptions{}
-	c := &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "readmit --home DIR --node URL --out FILE",
 		Short: "Write the document with which the other regions readmit this one",
 		Args:  takes(),
@@ -98,40 +106,42 @@ Never readmit a region that works. It would forget what it voted for, which coun
   bizra federation propose readmit-eu.json --operator-key operators/us.key   # an operator of another region`,
 		RunE: opts.run,
 	}
-	neededFlag(c, &opts.home, "home", "the home of the voter whose ledger the region continues", "name the home of the voter whose ledger the region continues")
-	opts.addNodeFlag(c)
-	c.Flags().StringVar(&opts.federation, "federation", "", "the federation document that the other regions use, if the node does not have it yet")
-	neededFlag(c, &opts.out, "out", "file to write; it must not exist", "name the file to write")
-	c.Flags().StringArrayVar(&opts.address, "address", nil, "`multiaddr` where the other regions can reach the voter (default: those in the document); may be repeated")
-	return c
+
+	neededFlag(cmd, &opts.home, "home", "the home of the voter whose ledger the region continues",
+		"name the home of the voter whose ledger the region continues")
+	opts.addNodeFlag(cmd)
+	cmd.Flags().StringVar(&opts.federation, "federation", "",
+		"the federation document that the other regions use, if the node does not have it yet")
+	neededFlag(cmd, &opts.out, "out", "file to write; it must not exist", "name the file to write")
+	cmd.Flags().StringArrayVar(&opts.address, "address", nil,
+		"`multiaddr` where the other regions can reach the voter (default: those in the document); may be repeated")
+	return cmd
 }
 
 func (opts *regionReadmitOptions) run(cmd *cobra.Command, _ []string) error {
-	dir := opts.home
-	out := opts.out
-	h, err := home.Open(dir)
+	voter, err := home.Open(opts.home)
 	if err != nil {
 		return err
 	}
 
-	c, inForce, err := opts.dialForDocument(cmd)
+	region, inForce, err := opts.dialForDocument(cmd)
 	if err != nil {
 		return err
 	}
-	defer c.Close()
+	defer region.Close()
 
-	if path := opts.federation; path != "" {
-		if inForce, err = userfile.ReadDocument(path); err != nil {
+	if opts.federation != "" {
+		if inForce, err = userfile.ReadDocument(opts.federation); err != nil {
 			return err
 		}
 	}
 
-	status, err := c.Status(cmd.Context())
+	status, err := region.Status(cmd.Context())
 	if err != nil {
 		return err
 	}
-	if status.Region != h.Identity.Region {
-		return usagef("--node is a node of region %s, and --home of region %s", status.Region, h.Identity.Region)
+	if status.Region != voter.Identity.Region {
+		return usagef("--node is a node of region %s, and --home of region %s", status.Region, voter.Identity.Region)
 	}
 
 	keeps, err := offline.KeptEntries(status)
@@ -139,22 +149,24 @@ func (opts *regionReadmitOptions) run(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 
-	addresses, err := parseAddresses(opts.address, h.NodeKey.Public())
+	addresses, err := parseAddresses(opts.address, voter.NodeKey.Public())
 	if err != nil {
 		return err
 	}
 
-	next, err := offline.Readmission(h, inForce, keeps, addresses)
+	next, err := offline.Readmission(voter, inForce, keeps, addresses)
 	if err == nil {
-		err = userfile.WriteDocument(out, next)
+		err = userfile.WriteDocument(opts.out, next)
 	}
 	if err != nil {
 		return err
 	}
 
-	return showf(cmd, summarize(next, out),
-		"document     %s, version %d\nkeeps        the first %d entries of the ledger, which are certified\nnew keys     in %s\n\nAn operator of another region proposes it:  bizra federation propose %s --operator-key FILE\n",
-		out, next.Version, keeps.Entries, dir, format.Shell(out))
+	return showf(cmd, summarize(next, opts.out),
+		"document     %s, version %d\nkeeps        the first %d entries of the ledger, which are certified\n"+
+			"new keys     in %s\n\nAn operator of another region proposes it:  bizra federation propose %s "+
+			"--operator-key FILE\n",
+		opts.out, next.Version, keeps.Entries, opts.home, format.Shell(opts.out))
 }
 
 // givenBack warns that a lost entry no longer takes away what it took.
@@ -164,7 +176,6 @@ const givenBack = `WARNING: what the region took away after %s is valid again. S
 Approvals, join tokens and credits that were used since then can be used again.`
 
 func (opts *regionRecoverOptions) run(cmd *cobra.Command, _ []string) (err error) {
-	dir := opts.home
 	key, err := openKey("operator-key", opts.operatorKey, operatorKeyHelp)
 	if err != nil {
 		return err
@@ -177,17 +188,17 @@ func (opts *regionRecoverOptions) run(cmd *cobra.Command, _ []string) (err error
 
 	log := newLogger(cmd, logLevel(opts.log))
 	texts := ""
-	if from := opts.backup; from != "" {
-		if _, err := backup.Dir(from).Federation(cmd.Context()); err != nil {
+	if opts.backup != "" {
+		if _, err := backup.Dir(opts.backup).Federation(cmd.Context()); err != nil {
 			return err
 		}
-		texts = backup.Dir(from).Texts()
-		noteContents(cmd, backup.Dir(from))
+		texts = backup.Dir(opts.backup).Texts()
+		noteContents(cmd, backup.Dir(opts.backup))
 	}
 
 	note(cmd, "asking the other nodes of the region what they have")
-	r, err := offline.OpenRecovery(cmd.Context(), offline.RecoveryConfig{
-		Home:  dir,
+	recovery, err := offline.OpenRecovery(cmd.Context(), offline.RecoveryConfig{
+		Home:  opts.home,
 		Join:  opts.join,
 		Texts: texts,
 		Log:   log,
@@ -195,39 +206,61 @@ func (opts *regionRecoverOptions) run(cmd *cobra.Command, _ []string) (err error
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, r.Close()) }()
+	defer func() { err = errors.Join(err, recovery.Close()) }()
 
-	for _, name := range slices.Sorted(maps.Keys(r.Report.Unread)) {
-		note(cmd, "the copy of the ledger in region %s cannot be read: %s. It may have more entries, which are lost if you continue", name, r.Report.Unread[name])
+	if err := opts.confirmLosses(cmd, &recovery.Report, texts != ""); err != nil {
+		return err
+	}
+	if err := recovery.Commit(cmd.Context(), client.Operator(key), others...); err != nil {
+		return err
+	}
+	return showRecovered(cmd, &recovery.Report, opts.home)
+}
+
+// confirmLosses says what the recovery loses. It returns an error unless the user agrees, or has given --yes.
+func (opts *regionRecoverOptions) confirmLosses(
+	cmd *cobra.Command, report *offline.RecoveryReport, hasTexts bool,
+) error {
+	for _, name := range slices.Sorted(maps.Keys(report.Unread)) {
+		note(cmd,
+			"the copy of the ledger in region %s cannot be read: %s. It may have more entries, "+
+				"which are lost if you continue",
+			name, report.Unread[name])
 	}
 
-	if r.Report.Member && texts == "" {
-		note(cmd, "WARNING: only voters have the texts of proofs, so the region continues without any. To keep them, name a backup with --backup")
+	if report.Member && !hasTexts {
+		note(cmd,
+			"WARNING: only voters have the texts of proofs, so the region continues without any. "+
+				"To keep them, name a backup with --backup")
 	}
 
-	note(cmd, givenBack, r.Report.LogTime)
+	note(cmd, givenBack, report.LogTime)
 	if !opts.yes {
-		if err := describeRecovery(cmd.ErrOrStderr(), &r.Report); err != nil {
+		if err := describeRecovery(cmd.ErrOrStderr(), report); err != nil {
 			return err
 		}
 		if yes, err := confirm(cmd, "Give up the other voters, and the entries that only they had?", false); !yes {
 			return cmp.Or(err, errors.New("nothing changed"))
 		}
 	}
+	return nil
+}
 
-	if err := r.Commit(cmd.Context(), client.Operator(key), others...); err != nil {
-		return err
-	}
-
-	as := fmt.Sprintf(" as generation %d", r.Report.Generation)
+// showRecovered prints the result of a recovery in the home dir, and the next steps.
+func showRecovered(cmd *cobra.Command, report *offline.RecoveryReport, dir string) error {
+	as := fmt.Sprintf(" as generation %d", report.Generation)
 	keys := ""
-	if r.Report.Generation == 0 {
+	if report.Generation == 0 {
 		as = ""
-		keys = fmt.Sprintf("Get new keys:      bizra region readmit --home %s --out readmit.json\n\nUntil the other regions adopt that document, this one accepts proofs but signs nothing.\n", format.Shell(dir))
+		keys = fmt.Sprintf("Get new keys:      bizra region readmit --home %s --out readmit.json\n\n"+
+			"Until the other regions adopt that document, this one accepts proofs but signs nothing.\n",
+			format.Shell(dir))
 	}
 
-	return showf(cmd, r.Report, "region %s continues%s with %d entries; its only voter is %s\n\nStart it:          bizra node --home %s\nThen add voters:   bizra voter add --help\n%s",
-		r.Report.Region, as, r.Report.Entries, r.Report.Survivor, format.Shell(dir), keys)
+	return showf(cmd, report,
+		"region %s continues%s with %d entries; its only voter is %s\n\nStart it:          bizra node --home %s\n"+
+			"Then add voters:   bizra voter add --help\n%s",
+		report.Region, as, report.Entries, report.Survivor, format.Shell(dir), keys)
 }
 
 // describeRecovery prints the state from which the region would continue.

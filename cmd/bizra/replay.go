@@ -29,7 +29,7 @@ type replayOptions struct {
 
 func newReplayCommand() *cobra.Command {
 	opts := &replayOptions{}
-	c := &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "replay [FILE...]",
 		Short: "Show what the guard would have done in your past sessions",
 		Args:  cobra.ArbitraryArgs,
@@ -47,10 +47,12 @@ Credentials in the output are masked.`,
   bizra replay --json --folder shop old/*.jsonl    # transcripts of another machine`,
 		RunE: opts.run,
 	}
-	c.Flags().StringVar(&opts.folder, "folder", "", "judge the transcripts as if their project were in this folder")
-	c.Flags().BoolVar(&opts.list, "list", false, "list every question and denial, with its whole command")
-	c.Flags().StringVar(&opts.constitution, "constitution", "", "constitution to use (file; default: the one in force)")
-	return c
+
+	cmd.Flags().StringVar(&opts.folder, "folder", "", "judge the transcripts as if their project were in this folder")
+	cmd.Flags().BoolVar(&opts.list, "list", false, "list every question and denial, with its whole command")
+	cmd.Flags().StringVar(&opts.constitution, "constitution", "",
+		"constitution to use (file; default: the one in force)")
+	return cmd
 }
 
 func (opts *replayOptions) run(cmd *cobra.Command, paths []string) error {
@@ -59,13 +61,14 @@ func (opts *replayOptions) run(cmd *cobra.Command, paths []string) error {
 		return err
 	}
 
-	h := hook.History{Judge: govern.NewJudge(policy), List: opts.list}
-	h.Own, _ = userhome.Dir() // without one, the guard knows only ~/.bizra
+	history := hook.History{Judge: govern.NewJudge(policy), List: opts.list}
+	history.Own, _ = userhome.Dir() // without one, the guard knows only ~/.bizra
 	if folder := opts.folder; folder != "" {
 		if info, err := os.Stat(folder); err != nil || !info.IsDir() || len(paths) == 0 {
-			return usagef("--folder needs a folder that exists, and the transcripts of its project, as in: bizra replay --folder shop old/*.jsonl")
+			return usagef("--folder needs a folder that exists, and the transcripts of its project, as in: " +
+				"bizra replay --folder shop old/*.jsonl")
 		}
-		h.Checkout, _ = filepath.Abs(folder) // Stat has found it
+		history.Checkout, _ = filepath.Abs(folder) // Stat has found it
 	}
 
 	if len(paths) == 0 {
@@ -82,8 +85,8 @@ func (opts *replayOptions) run(cmd *cobra.Command, paths []string) error {
 	}
 
 	bar := newProgress(cmd, "transcripts", int64(max(1, len(files))), false)
-	h.Progress = func(done int) { bar.at(int64(done)) }
-	r, err := h.Replay(cmd.Context(), files)
+	history.Progress = func(done int) { bar.at(int64(done)) }
+	r, err := history.Replay(cmd.Context(), files)
 	bar.done()
 	if err != nil {
 		return err
@@ -91,48 +94,56 @@ func (opts *replayOptions) run(cmd *cobra.Command, paths []string) error {
 	return show(cmd, r, func(w io.Writer) { writeReplay(w, r) })
 }
 
-func writeReplay(w io.Writer, r *hook.Report) {
+func writeReplay(w io.Writer, report *hook.Report) {
 	rate := func(n int) string {
-		return fmt.Sprintf("%d (%.1f in 1,000)", n, 1000*float64(n)/float64(max(1, r.Calls)))
+		return fmt.Sprintf("%d (%.1f in 1,000)", n, 1000*float64(n)/float64(max(1, report.Calls)))
 	}
 	fmt.Fprintf(w, "calls    %d in %s\nasked    %s\ndenied   %s\n",
-		r.Calls, format.Count(r.Transcripts, "transcript", "transcripts"), rate(r.Asked), rate(r.Denied))
-	if r.Unseen > 0 {
-		fmt.Fprintf(w, "unseen   %s of Codex, counted as allowed: input for a running program, or a script that calls tools\n", format.Count(r.Unseen, "call", "calls"))
+		report.Calls, format.Count(report.Transcripts, "transcript", "transcripts"), rate(report.Asked),
+		rate(report.Denied))
+	if report.Unseen > 0 {
+		fmt.Fprintf(w,
+			"unseen   %s of Codex, counted as allowed: input for a running program, or a script that calls tools\n",
+			format.Count(report.Unseen, "call", "calls"))
 	}
-	if r.Skipped > 0 {
+	if report.Skipped > 0 {
 		fmt.Fprintf(w, "skipped  %s: broken, or longer than %d MiB\n",
-			format.Count(r.Skipped, "line", "lines"), agentcli.EventBytesMax>>20)
+			format.Count(report.Skipped, "line", "lines"), agentcli.EventBytesMax>>20)
 	}
-	if gone := slices.Sorted(maps.Keys(r.Missing)); len(gone) > 0 {
-		most := slices.MaxFunc(gone, func(a, b string) int { return r.Missing[a] - r.Missing[b] })
+	if gone := slices.Sorted(maps.Keys(report.Missing)); len(gone) > 0 {
+		most := slices.MaxFunc(gone, func(a, b string) int { return report.Missing[a] - report.Missing[b] })
 		fmt.Fprintf(w, "missing  %s, such as %s; calls there were judged without their files\n",
 			format.Count(len(gone), "folder", "folders"), visible(format.Tilde(most)))
 	}
 
-	if r.Calls == 0 {
-		fmt.Fprintln(w, "\nNo tool call was found. Without files, replay looks in ~/.claude and ~/.codex. To name transcripts: bizra replay FILE...")
+	if report.Calls == 0 {
+		fmt.Fprintln(w,
+			"\nNo tool call was found. Without files, replay looks in ~/.claude and ~/.codex. To name transcripts: "+
+				"bizra replay FILE...")
 	}
 
-	for _, rule := range r.Rules {
-		fmt.Fprintf(w, "\n%s: %s %s\n",
-			rule.Rule, map[effect.Verdict]string{effect.Ask: "asked", effect.Deny: "denied"}[rule.Verdict], rate(rule.Count))
+	verbs := map[effect.Verdict]string{effect.Ask: "asked", effect.Deny: "denied"}
+	for _, rule := range report.Rules {
+		fmt.Fprintf(w, "\n%s: %s %s\n", rule.Rule, verbs[rule.Verdict], rate(rule.Count))
 		for _, e := range rule.Examples {
 			fmt.Fprintf(w, "  %s\n    %s in %s, %.10s\n",
 				visible(cmp.Or(e.Part, e.Command)), visible(e.Tool), visible(format.Tilde(e.Folder)), visible(e.Time))
 		}
 	}
 
-	if len(r.Rules) > 0 && len(r.Interruptions) == 0 {
-		fmt.Fprintln(w, "\nThe examples show the part that matched. `bizra replay --list` shows every question and denial, with its whole command.")
+	if len(report.Rules) > 0 && len(report.Interruptions) == 0 {
+		fmt.Fprintln(w,
+			"\nThe examples show the part that matched. `bizra replay --list` shows every question and denial, "+
+				"with its whole command.")
 	}
 
-	for _, e := range r.Interruptions {
+	for _, e := range report.Interruptions {
 		var effects []string
 		for _, f := range e.Effects {
 			effects = append(effects, describe.Does(f))
 		}
-		fmt.Fprintf(w, "\n%s  %s by rule %s\n  folder   %s\n  %-8s %s\n  matched  %s\n  effects  %s\n", visible(e.Time), e.Verdict, e.Rule,
+		fmt.Fprintf(w, "\n%s  %s by rule %s\n  folder   %s\n  %-8s %s\n  matched  %s\n  effects  %s\n",
+			visible(e.Time), e.Verdict, e.Rule,
 			visible(e.Folder), visible(e.Tool), visible(e.Command), visible(e.Part), strings.Join(effects, "; "))
 	}
 }

@@ -43,7 +43,9 @@ func exitCode(err error) int {
 	if usage.Is(err) {
 		return exitUsage
 	}
-	if errors.Is(err, errRefused) || errors.Is(err, operate.ErrRefused) || errors.Is(err, certificate.ErrNotValid) || errors.Is(err, audit.ErrNotValid) {
+	refused := errors.Is(err, errRefused) || errors.Is(err, operate.ErrRefused)
+	invalid := errors.Is(err, certificate.ErrNotValid) || errors.Is(err, audit.ErrNotValid)
+	if refused || invalid {
 		return exitRefused
 	}
 	if _, ok := errors.AsType[*unfinished](err); ok {
@@ -70,8 +72,11 @@ func run(ctx context.Context, args []string, in io.Reader, out, errOut io.Writer
 
 	cmd, err := root.ExecuteContextC(ctx)
 	err = explainedToOperator(cmd, err)
+
+	// A command with a log has replaced standard error by a queue.
 	errOut = root.ErrOrStderr()
 	defer finishLog(errOut)
+
 	code := exitCode(err)
 	if err == nil || errors.Is(err, errNotAllowed) {
 		return code
@@ -83,10 +88,13 @@ func run(ctx context.Context, args []string, in io.Reader, out, errOut io.Writer
 		}{err.Error(), code})
 		return code
 	}
-	if code == exitCosign { // nothing went wrong
+
+	// Waiting for another operator is no failure, so the message has no prefix.
+	if code == exitCosign {
 		note(root, "%v", err)
 		return code
 	}
+
 	note(root, "bizra: %v", err)
 	if code == exitUsage {
 		fmt.Fprintf(errOut, "See `%s --help`.\n", cmd.CommandPath())
@@ -123,24 +131,45 @@ Environment variables:
 	root.Version = programVersion()
 	root.SilenceUsage = true
 	root.SilenceErrors = true
-	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
-		if before := cmd.Flags().Args(); cmd.HasSubCommands() && cmd.Args(cmd, before) != nil { // the flag is for a command that does not exist
-			return cmd.Args(cmd, before)
-		}
+	root.SetFlagErrorFunc(explainFlagError)
 
-		var invalid *pflag.InvalidValueError
-		switch {
-		case !errors.As(err, &invalid):
-		case invalid.GetFlag().Value.Type() == "duration":
-			err = fmt.Errorf("--%s %s: it must be a time in s, m, h or d, such as 90s or 7d",
-				invalid.GetFlag().Name, invalid.GetValue())
-		case errors.Is(err, strconv.ErrSyntax):
-			err = fmt.Errorf("--%s %s: it must be a number", invalid.GetFlag().Name, invalid.GetValue())
-		}
+	addCommandGroups(root)
+	root.AddCommand(newServiceCommand(), newVersionCommand(), newManCommand())
 
+	tellApart(root)
+	fitHelp(root)
+	refuseEmptyTrust(root)
+	widenValues(root)
+	return root
+}
+
+// explainFlagError turns an error of the flag parser into a usage error that says what is valid.
+func explainFlagError(cmd *cobra.Command, err error) error {
+	// If the flag follows a subcommand that does not exist, the subcommand is the mistake.
+	if cmd.HasSubCommands() {
+		if unknown := cmd.Args(cmd, cmd.Flags().Args()); unknown != nil {
+			return unknown
+		}
+	}
+
+	invalid, ok := errors.AsType[*pflag.InvalidValueError](err)
+	if !ok {
 		return usage.Mark(err)
-	})
-	for _, g := range []struct {
+	}
+
+	flag := invalid.GetFlag()
+	switch {
+	case flag.Value.Type() == "duration":
+		err = fmt.Errorf("--%s %s: it must be a time in s, m, h or d, such as 90s or 7d", flag.Name, invalid.GetValue())
+	case errors.Is(err, strconv.ErrSyntax):
+		err = fmt.Errorf("--%s %s: it must be a number", flag.Name, invalid.GetValue())
+	}
+	return usage.Mark(err)
+}
+
+// addCommandGroups adds the commands in the order and under the headings that the help shows.
+func addCommandGroups(root *cobra.Command) {
+	groups := []struct {
 		id, title string
 		commands  []*cobra.Command
 	}{
@@ -167,25 +196,24 @@ Environment variables:
 			newFederationCommand(), newConfigCommand(), newAgentCommand(), newTokenCommand(), newVoterCommand(),
 			newChildCommand(), newBackupCommand(), newRestoreCommand(), newFsckCommand(), newRegionCommand(),
 		}},
-	} {
+	}
+
+	for _, g := range groups {
 		root.AddGroup(&cobra.Group{ID: g.id, Title: g.title})
 		for _, c := range g.commands {
 			c.GroupID = g.id
 			root.AddCommand(c)
 		}
 	}
-	root.AddCommand(newServiceCommand(), newVersionCommand(), newManCommand())
-	tellApart(root)
-	fitHelp(root)
-	refuseEmptyTrust(root)
-	widenValues(root)
-	return root
 }
 
 // group returns a command that only has subcommands.
 func group(use, short, long, example string, subs ...*cobra.Command) *cobra.Command {
 	c := &cobra.Command{
-		Use: use, Short: short, Long: long, Example: example,
+		Use:     use,
+		Short:   short,
+		Long:    long,
+		Example: example,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
 				return nil
@@ -210,7 +238,8 @@ func takes(names ...string) cobra.PositionalArgs {
 			return usagef("%s takes no arguments, not %q", cmd.CommandPath(), args[0])
 		}
 		return usagef("%s takes %s: %s, not %d",
-			cmd.CommandPath(), strings.Join(names, " and "), format.Count(len(names), "argument", "arguments"), len(args))
+			cmd.CommandPath(), strings.Join(names, " and "), format.Count(len(names), "argument", "arguments"),
+			len(args))
 	}
 }
 

@@ -318,7 +318,7 @@ func TestJSONErrors(t *testing.T) {
 			Exit  int
 		}
 		if err := json.Unmarshal(errOut.Bytes(), &e); err != nil || code != c.exit || e.Exit != c.exit || e.Error == "" || out.Len() != 0 {
-			t.Errorf("%v: %d, %q, %q", c.args, code, out.String(), errOut.String())
+			t.Errorf("bizra %v: exit code %d, output %q, error %q; want %d and only an error in JSON", c.args, code, out.String(), errOut.String(), c.exit)
 		}
 	}
 }

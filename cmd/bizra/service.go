@@ -16,8 +16,10 @@ type serviceOptions struct {
 
 func newServiceCommand() *cobra.Command {
 	opts := &serviceOptions{}
-	c := &cobra.Command{
-		Use: "service", Short: "Run the service that `bizra up` starts", Args: takes(),
+	cmd := &cobra.Command{
+		Use:   "service",
+		Short: "Run the service that `bizra up` starts",
+		Args:  takes(),
 		Long: `service runs in the foreground until you stop it. "bizra up" lets systemd or launchd run it, so you need this command only
 to find a fault.
 
@@ -28,8 +30,9 @@ and "bizra log" on api.sock.`,
   curl --unix-socket ~/.bizra/node.sock http://bizra/readyz`,
 		RunE: opts.run,
 	}
-	addLogFlag(c, &opts.log, "warn")
-	return c
+
+	addLogFlag(cmd, &opts.log, "warn")
+	return cmd
 }
 
 func (opts *serviceOptions) run(cmd *cobra.Command, _ []string) error {

@@ -17,11 +17,13 @@ import (
 
 func newSessionCommand() *cobra.Command {
 	return group("session", "Open a session, submit steps to it, and show them",
-		"A session is one piece of an agent's work. Each of its steps is a signed proof, which passes the gates and becomes an entry of the ledger.",
+		"A session is one piece of an agent's work. Each of its steps is a signed proof, which passes the gates and "+
+			"becomes an entry of the ledger.",
 		`  bizra session open s1 --key agent.key
   bizra session step s1 --key agent.key --command 'go test ./...' --description 'Run the tests'
   bizra session history s1`,
-		newSessionOpenCommand(), newSessionStepCommand(), newSessionShowCommand(), newSessionListCommand(), newSessionHistoryCommand())
+		newSessionOpenCommand(), newSessionStepCommand(), newSessionShowCommand(), newSessionListCommand(),
+		newSessionHistoryCommand())
 }
 
 // notFound explains that a session does not exist.
@@ -36,12 +38,12 @@ func newSessionShowCommand() *cobra.Command {
 		Short:   "Show the current state of a session",
 		Args:    takes("a session"),
 		Example: "  bizra session show build-17",
-		RunE: reads(opts, func(cmd *cobra.Command, c *client.Client, args []string) (*shownSession, error) {
-			s, err := c.Session(cmd.Context(), args[0])
+		RunE: reads(opts, func(cmd *cobra.Command, region *client.Client, args []string) (*shownSession, error) {
+			s, err := region.Session(cmd.Context(), args[0])
 			if err != nil {
 				return nil, notFound(args[0], err)
 			}
-			t := traceOf(cmd, c, s.ID)
+			t := traceOf(cmd, region, s.ID)
 			return &shownSession{s, t.SNR, t}, nil
 		}, printSession),
 	})
@@ -56,13 +58,13 @@ type shownSession struct {
 const traceTimeout = 3 * time.Second
 
 // traceOf returns the trace of a session. It is empty if the node has no index, or one that is behind.
-func traceOf(cmd *cobra.Command, c *client.Client, session string) *client.Trace {
+func traceOf(cmd *cobra.Command, region *client.Client, session string) *client.Trace {
 	ctx, cancel := context.WithTimeout(cmd.Context(), traceTimeout)
 	defer cancel()
 
 	behind := false
 	ctx = client.OnIndexLag(ctx, func(client.IndexLag) { behind = true })
-	if t, err := c.Trace(ctx, session, 0); err == nil && !behind {
+	if t, err := region.Trace(ctx, session, 0); err == nil && !behind {
 		return t
 	}
 	return &client.Trace{}
@@ -104,27 +106,35 @@ type sessionListOptions struct {
 
 func newSessionListCommand() *cobra.Command {
 	opts := &sessionListOptions{}
-	c := opts.addReadFlags(&cobra.Command{
-		Use: "list", Short: "List the sessions of a region", Args: takes(), Example: "  bizra session list --limit 20",
-		RunE: reads(&opts.clientOptions, func(cmd *cobra.Command, c *client.Client, _ []string) (*client.Sessions, error) {
-			all := &client.Sessions{Sessions: []client.Session{}}
-			return all, eachPage(opts.limit, opts.after, func(after string, limit int) (string, error) {
-				page, err := c.Sessions(cmd.Context(), after, limit)
-				all.Sessions = append(all.Sessions, page.Sessions...)
-				all.Next = page.Next
-				return page.Next, err
-			})
-		}, func(w io.Writer, all *client.Sessions) {
-			fmt.Fprintln(w, "SESSION\tSTATE\tTIPS\tSTEPS\tOPENED\tBY")
-			for _, s := range all.Sessions {
-				fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\t%s\n", s.ID, s.Last.State, len(s.Tips), s.Nodes, s.Opened, s.Opener)
-			}
-		}),
+	cmd := opts.addReadFlags(&cobra.Command{
+		Use:     "list",
+		Short:   "List the sessions of a region",
+		Args:    takes(),
+		Example: "  bizra session list --limit 20",
+		RunE:    reads(&opts.clientOptions, opts.read, printSessions),
 	})
 
-	addPageFlags(c, &opts.limit)
-	c.Flags().StringVar(&opts.after, "after", "", "start after this session")
-	return c
+	addPageFlags(cmd, &opts.limit)
+	cmd.Flags().StringVar(&opts.after, "after", "", "start after this session")
+	return cmd
+}
+
+func (opts *sessionListOptions) read(cmd *cobra.Command, region *client.Client, _ []string) (*client.Sessions, error) {
+	all := &client.Sessions{Sessions: []client.Session{}}
+	err := eachPage(opts.limit, opts.after, func(after string, limit int) (string, error) {
+		page, err := region.Sessions(cmd.Context(), after, limit)
+		all.Sessions = append(all.Sessions, page.Sessions...)
+		all.Next = page.Next
+		return page.Next, err
+	})
+	return all, err
+}
+
+func printSessions(w io.Writer, all *client.Sessions) {
+	fmt.Fprintln(w, "SESSION\tSTATE\tTIPS\tSTEPS\tOPENED\tBY")
+	for _, s := range all.Sessions {
+		fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\t%s\n", s.ID, s.Last.State, len(s.Tips), s.Nodes, s.Opened, s.Opener)
+	}
 }
 
 type sessionHistoryOptions struct {
@@ -136,29 +146,39 @@ type sessionHistoryOptions struct {
 
 func newSessionHistoryCommand() *cobra.Command {
 	opts := &sessionHistoryOptions{}
-	c := opts.addReadFlags(&cobra.Command{
-		Use: "history SESSION", Short: "List the steps of a session, oldest first", Args: takes("a session"),
+	cmd := opts.addReadFlags(&cobra.Command{
+		Use:     "history SESSION",
+		Short:   "List the steps of a session, oldest first",
+		Args:    takes("a session"),
 		Example: "  bizra session history build-17 --from 100 --limit 50",
-		RunE: reads(&opts.clientOptions, func(cmd *cobra.Command, c *client.Client, args []string) (*client.History, error) {
-			all := &client.History{Session: args[0], Nodes: []client.Node{}}
-			return all, eachPage(opts.limit, new(opts.from), func(from *int64, limit int) (*int64, error) {
-				page, err := c.History(cmd.Context(), args[0], *from, limit)
-				all.Nodes = append(all.Nodes, page.Nodes...)
-				all.Next = page.Next
-				return page.Next, notFound(args[0], err)
-			})
-		}, func(w io.Writer, all *client.History) {
-			fmt.Fprintln(w, "NO\tTIME\tTYPE\tSTATE\tENTRY\tHEAD\tREASON")
-			for _, n := range all.Nodes {
-				fmt.Fprintf(w, "%d\t%s\t%s\t%s\t%d\t%s\t%s\n",
-					n.Number, describe.LogTime(n.Time.String()), n.Type, strings.Join(append(n.Via, n.State), ">"), n.Index, n.Head, visible(cmp.Or(n.Reason, "-")))
-			}
-		}),
+		RunE:    reads(&opts.clientOptions, opts.read, printHistory),
 	})
 
-	addPageFlags(c, &opts.limit)
-	opts.addTokenFlag(c)
-	c.Flags().Int64Var(&opts.from, "from", 0, "start at this number")
-	restrict(c, "from", &opts.from, "the first step has number 0", atLeast[int64](0))
-	return c
+	addPageFlags(cmd, &opts.limit)
+	opts.addTokenFlag(cmd)
+	cmd.Flags().Int64Var(&opts.from, "from", 0, "start at this number")
+	restrict(cmd, "from", &opts.from, "the first step has number 0", atLeast[int64](0))
+	return cmd
+}
+
+func (opts *sessionHistoryOptions) read(
+	cmd *cobra.Command, region *client.Client, args []string,
+) (*client.History, error) {
+	all := &client.History{Session: args[0], Nodes: []client.Node{}}
+	err := eachPage(opts.limit, new(opts.from), func(from *int64, limit int) (*int64, error) {
+		page, err := region.History(cmd.Context(), args[0], *from, limit)
+		all.Nodes = append(all.Nodes, page.Nodes...)
+		all.Next = page.Next
+		return page.Next, notFound(args[0], err)
+	})
+	return all, err
+}
+
+func printHistory(w io.Writer, all *client.History) {
+	fmt.Fprintln(w, "NO\tTIME\tTYPE\tSTATE\tENTRY\tHEAD\tREASON")
+	for _, n := range all.Nodes {
+		fmt.Fprintf(w, "%d\t%s\t%s\t%s\t%d\t%s\t%s\n",
+			n.Number, describe.LogTime(n.Time.String()), n.Type, strings.Join(append(n.Via, n.State), ">"), n.Index,
+			n.Head, visible(cmp.Or(n.Reason, "-")))
+	}
 }

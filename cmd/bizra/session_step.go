@@ -22,9 +22,12 @@ the proof was refused.`
 
 func newSessionOpenCommand() *cobra.Command {
 	opts := &submissionOptions{}
-	c := &cobra.Command{
-		Use: "open SESSION --key FILE", Short: "Open a session with a signed proof", Args: takes("a session"),
-		Long:    "open signs a proof that opens a session, and submits it. \"bizra session step\" then adds steps.\n\n" + receiptHelp,
+	cmd := &cobra.Command{
+		Use:   "open SESSION --key FILE",
+		Short: "Open a session with a signed proof",
+		Args:  takes("a session"),
+		Long: "open signs a proof that opens a session, and submits it. " +
+			"\"bizra session step\" then adds steps.\n\n" + receiptHelp,
 		Example: "  bizra keygen --out agent.key\n  bizra session open trip-1 --key agent.key",
 		RunE: opts.signsSteps(func(cmd *cobra.Command, s *submission, id string) error {
 			p, err := client.Opening(id)
@@ -35,8 +38,8 @@ func newSessionOpenCommand() *cobra.Command {
 		}),
 	}
 
-	opts.addSubmitFlags(c)
-	return c
+	opts.addSubmitFlags(cmd)
+	return cmd
 }
 
 type sessionStepOptions struct {
@@ -58,7 +61,7 @@ type sessionStepOptions struct {
 
 func newSessionStepCommand() *cobra.Command {
 	opts := &sessionStepOptions{}
-	c := &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "step SESSION --key FILE",
 		Short: "Submit a step of a session to the gates, as a signed proof",
 		Args:  takes("a session"),
@@ -83,49 +86,86 @@ is first recorded as validated. To record that it failed, or to end the session,
   bizra session step s1 --key agent.key --via recovered --via active --to terminated`,
 		RunE: opts.signsSteps(opts.run),
 	}
-	c.Flags().SortFlags = false
-	c.Flags().StringVar(&opts.description, "description", "", "what the step is for")
-	c.Flags().StringVar(&opts.command, "command", "", "shell command of the step; its effects are derived from it")
-	c.Flags().StringVar(&opts.operation, "operation", "", "name of the operation; it stays in the ledger for ever (default with --command: run_command)")
-	c.Flags().StringVar(&opts.input, "input", "", "what the operation works on")
-	c.Flags().StringVar(&opts.operationType, "type", "", "read, write, delete, send or execute (default: execute)")
-	c.Flags().StringArrayVar(&opts.effect, "effect", nil, "`DOES:WHAT:WHERE`, such as write:files:project; may be repeated")
-	c.Flags().StringVar(&opts.task, "task", "transform", "kind of task, which chooses the tier of the budget")
-	restrict(c, "task", &opts.task, "it must be one of "+budget.TaskNames(),
-		func(name string) bool { _, ok := budget.ParseTask(name); return ok })
-	c.Flags().Int64Var(&opts.tokens, "tokens", 0, "tokens to charge to the budget")
-	restrict(c, "tokens", &opts.tokens, "it must not be negative", atLeast[int64](0))
-	c.Flags().StringVar(&opts.resource, "resource", "", "`NAME=UNITS` that the step needs a license for, such as gpu=2")
-	c.Flags().StringVar(&opts.approverKey, "approver-key", "", "key `file` of an operator or approver who approves this step once, if a rule asks for a person")
-	c.Flags().StringVar(&opts.to, "to", "", "take exactly one step, to this `state`")
-	restrict(c, "to", &opts.to,
+
+	cmd.Flags().SortFlags = false
+	cmd.Flags().StringVar(&opts.description, "description", "", "what the step is for")
+	cmd.Flags().StringVar(&opts.command, "command", "", "shell command of the step; its effects are derived from it")
+	cmd.Flags().StringVar(&opts.operation, "operation", "",
+		"name of the operation; it stays in the ledger for ever (default with --command: run_command)")
+	cmd.Flags().StringVar(&opts.input, "input", "", "what the operation works on")
+	cmd.Flags().StringVar(&opts.operationType, "type", "", "read, write, delete, send or execute (default: execute)")
+	cmd.Flags().StringArrayVar(&opts.effect, "effect", nil,
+		"`DOES:WHAT:WHERE`, such as write:files:project; may be repeated")
+	cmd.Flags().StringVar(&opts.task, "task", "transform", "kind of task, which chooses the tier of the budget")
+	restrict(cmd, "task", &opts.task, "it must be one of "+budget.TaskNames(),
+		func(name string) bool {
+			_, ok := budget.ParseTask(name)
+			return ok
+		})
+	cmd.Flags().Int64Var(&opts.tokens, "tokens", 0, "tokens to charge to the budget")
+	restrict(cmd, "tokens", &opts.tokens, "it must not be negative", atLeast[int64](0))
+	cmd.Flags().StringVar(&opts.resource, "resource", "",
+		"`NAME=UNITS` that the step needs a license for, such as gpu=2")
+	cmd.Flags().StringVar(&opts.approverKey, "approver-key", "",
+		"key `file` of an operator or approver who approves this step once, if a rule asks for a person")
+	cmd.Flags().StringVar(&opts.to, "to", "", "take exactly one step, to this `state`")
+	restrict(cmd, "to", &opts.to,
 		"it must be active, computing, validated, committed, suspended, resumed, failed, recovered or terminated",
-		func(name string) bool { to, ok := session.ParseState(name); return ok && to != session.Init })
-	c.Flags().StringArrayVar(&opts.via, "via", nil, "with --to: a `state` to pass through, which is active, committed, recovered or resumed; may be given twice")
-	opts.addSubmitFlags(c)
-	return c
+		func(name string) bool {
+			to, ok := session.ParseState(name)
+			return ok && to != session.Init
+		})
+	cmd.Flags().StringArrayVar(&opts.via, "via", nil,
+		"with --to: a `state` to pass through, which is active, committed, recovered or resumed; may be given twice")
+	opts.addSubmitFlags(cmd)
+	return cmd
 }
 
 // signsSteps returns the RunE of a command that signs proofs for the session in its argument.
-func (opts *submissionOptions) signsSteps(submit func(cmd *cobra.Command, s *submission, id string) error) func(*cobra.Command, []string) error {
+func (opts *submissionOptions) signsSteps(
+	submit func(cmd *cobra.Command, s *submission, id string) error,
+) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
-		if err := need("key", opts.key, "name the agent's key file; `bizra keygen --out agent.key` creates one"); err != nil {
+		const keyHelp = "name the agent's key file; `bizra keygen --out agent.key` creates one"
+		if err := need("key", opts.key, keyHelp); err != nil {
 			return err
 		}
 
-		s, err := opts.newSubmission(cmd, "data.meta.description, or give data.meta.rationale", "--description", "An operator, or an approver of the agent's owner, can approve the call with approval.grant; then repeat the call with its id in data.approval.",
-			"To approve it, repeat the command with --approver-key and the key file of an operator; `bizra dev` prints where its operator's key is.",
-			"data.operation_type", "--type", "its operation_type", "its --type",
-			"data.operation", "--operation", "data.input", "--input", "data.effects", "--effect", "data.use.tokens", "--tokens", "data.resource", "--resource",
-			"metadata.snr_score", "--snr", "metadata.ihsan_score", "--ihsan")
+		s, err := opts.newSubmission(cmd, adviceInFlags()...)
 		if err != nil {
 			return err
 		}
-		return cmp.Or(submit(cmd, s, args[0]), s.settle(cmd.Context()), s.verdict())
+
+		submitErr := submit(cmd, s, args[0])
+		settleErr := s.settle(cmd.Context())
+		return cmp.Or(submitErr, settleErr, s.verdict())
 	}
 }
 
-func (opts *sessionStepOptions) run(cmd *cobra.Command, s *submission, id string) error {
+// adviceInFlags returns pairs of a region's advice, which names fields of an envelope, and the same advice in terms of
+// flags. A longer text comes before one that it begins with.
+func adviceInFlags() []string {
+	return []string{
+		"data.meta.description, or give data.meta.rationale", "--description",
+
+		"An operator, or an approver of the agent's owner, can approve the call with approval.grant; " +
+			"then repeat the call with its id in data.approval.",
+		"To approve it, repeat the command with --approver-key and the key file of an operator; " +
+			"`bizra dev` prints where its operator's key is.",
+
+		"data.operation_type", "--type",
+		"its operation_type", "its --type",
+		"data.operation", "--operation",
+		"data.input", "--input",
+		"data.effects", "--effect",
+		"data.use.tokens", "--tokens",
+		"data.resource", "--resource",
+		"metadata.snr_score", "--snr",
+		"metadata.ihsan_score", "--ihsan",
+	}
+}
+
+func (opts *sessionStepOptions) run(cmd *cobra.Command, sub *submission, id string) error {
 	action, err := opts.action()
 	if err != nil {
 		return err
@@ -136,19 +176,25 @@ func (opts *sessionStepOptions) run(cmd *cobra.Command, s *submission, id string
 	if err != nil {
 		return err
 	}
+
+	// Without --to, the step is new work, so the earlier work must end first. If that fails, sub.verdict reports it.
 	if !given {
 		to = session.Computing
-		if err := s.endWork(cmd.Context(), id); err != nil || s.first != nil {
+		if err := sub.endWork(cmd.Context(), id); err != nil || sub.first != nil {
 			return err
 		}
 	}
 
-	if to != session.Computing && action.Operation == "" && action.Input == nil { // a change of state describes itself
+	// A change of state describes itself.
+	if to != session.Computing && action.Operation == "" && action.Input == nil {
 		move := client.Move()
-		action.Operation, action.Type, action.Input, action.Description = move.Operation, move.Type, move.Input, cmp.Or(action.Description, move.Description)
+		action.Operation = move.Operation
+		action.Type = move.Type
+		action.Input = move.Input
+		action.Description = cmp.Or(action.Description, move.Description)
 	}
 	if opts.approverKey != "" {
-		if action.Approval, err = s.approve(cmd, opts.approverKey, action, id); err != nil {
+		if action.Approval, err = sub.approve(cmd, opts.approverKey, action, id); err != nil {
 			return err
 		}
 	}
@@ -157,7 +203,7 @@ func (opts *sessionStepOptions) run(cmd *cobra.Command, s *submission, id string
 	if err != nil {
 		return err
 	}
-	return s.Submit(cmd.Context(), p, !given)
+	return sub.Submit(cmd.Context(), p, !given)
 }
 
 // viaStates returns the states that --via names.
@@ -214,7 +260,7 @@ func (s *submission) endWork(ctx context.Context, id string) error {
 
 // action returns the action that the command line describes.
 func (opts *sessionStepOptions) action() (client.Action, error) {
-	a := client.Action{
+	action := client.Action{
 		Operation:   opts.operation,
 		Type:        opts.operationType,
 		Description: opts.description,
@@ -222,38 +268,39 @@ func (opts *sessionStepOptions) action() (client.Action, error) {
 		Tokens:      opts.tokens,
 	}
 
-	switch command, input := opts.command, opts.input; {
-	case command != "" && input != "":
-		return a, usagef("--command is the input of the step: leave out --input")
-	case command != "":
-		a.Operation = cmp.Or(a.Operation, "run_command")
-		a.Input = map[string]string{"command": command}
-	case input != "":
-		a.Input = input
+	switch {
+	case opts.command != "" && opts.input != "":
+		return action, usagef("--command is the input of the step: leave out --input")
+	case opts.command != "":
+		action.Operation = cmp.Or(action.Operation, "run_command")
+		action.Input = map[string]string{"command": opts.command}
+	case opts.input != "":
+		action.Input = opts.input
 	}
 
 	for _, text := range opts.effect {
+		// Missing parts are empty, and Validate decides whether they may be.
 		parts := slices.Concat(strings.SplitN(text, ":", 3), []string{"", ""})
 		e := effect.Effect{Does: parts[0], What: parts[1], Where: parts[2]}
 		if err := e.Validate(); err != nil {
-			return a, usagef("--effect %q: write DOES:WHAT:WHERE, such as write:files:project: %w", text, err)
+			return action, usagef("--effect %q: write DOES:WHAT:WHERE, such as write:files:project: %w", text, err)
 		}
-		a.Effects = append(a.Effects, e)
+		action.Effects = append(action.Effects, e)
 	}
 
-	if a.Effects != nil && opts.command != "" {
-		return a, usagef("the effects of --command are derived from it: leave out --effect")
+	if action.Effects != nil && opts.command != "" {
+		return action, usagef("the effects of --command are derived from it: leave out --effect")
 	}
 	if text := opts.resource; text != "" {
 		name, units, _ := strings.Cut(text, "=")
 		_, known := market.ParseResource(name)
 		n, err := strconv.ParseInt(units, 10, 64)
 		if !known || err != nil || n < 1 {
-			return a, usagef("--resource %q: write NAME=UNITS, such as gpu=2; NAME: %s", text, resourceNames())
+			return action, usagef("--resource %q: write NAME=UNITS, such as gpu=2; NAME: %s", text, resourceNames())
 		}
-		a.Resource = name
-		a.Units = n
+		action.Resource = name
+		action.Units = n
 	}
 
-	return a, nil
+	return action, nil
 }

@@ -19,8 +19,10 @@ import (
 func newStatusCommand() *cobra.Command {
 	opts := &clientOptions{}
 	ofNode := shows(opts, (*client.Client).Status, printStatus)
-	c := &cobra.Command{
-		Use: "status", Short: "Show how your agents are governed, or the state of a node and its region", Args: takes(),
+	cmd := &cobra.Command{
+		Use:   "status",
+		Short: "Show how your agents are governed, or the state of a node and its region",
+		Args:  takes(),
 		Long: `status shows the service that "bizra up" started, the agent CLIs that it governs, what waits, and the newest calls. With
 --node or $BIZRA_NODE, or if you never ran "bizra up", it shows a node and its region.`,
 		Example: `  bizra status
@@ -40,34 +42,63 @@ func newStatusCommand() *cobra.Command {
 		},
 	}
 
-	opts.addNodeFlag(c)
-	return c
+	opts.addNodeFlag(cmd)
+	return cmd
 }
 
-func printStatus(out io.Writer, s *client.Status) {
+func printStatus(out io.Writer, status *client.Status) {
 	ready := "ready"
 	switch {
-	case s.Removed:
+	case status.Removed:
 		ready = "removed"
-	case !s.Ready:
-		ready = "NOT READY: " + s.Reason
+	case !status.Ready:
+		ready = "NOT READY: " + status.Reason
 	}
 
-	for _, p := range page.Problems(s) {
+	for _, p := range page.Problems(status) {
 		fmt.Fprintf(out, "%s: %s. %s\n", p.When, visible(p.Title), visible(p.Do))
 	}
 
-	w := tabwriter.NewWriter(out, len("votes missing")+2, 8, 2, ' ', 0) // the same width with and without missing votes
-	fmt.Fprintf(w, "node\t%s, %s of region %s of %s, %s\n", s.Node, s.Role, s.Region, s.Federation, ready)
-	fmt.Fprintf(w, "program\t%s, started %s\n", s.Program, s.Started)
-	fmt.Fprintf(w, "peer id\t%s\n", s.PeerID)
-	for _, a := range s.Addresses {
-		fmt.Fprintf(w, "address\t%s\n", a)
+	// The first column has the same width with and without missing votes.
+	columns := tabwriter.NewWriter(out, len("votes missing")+2, 8, 2, ' ', 0)
+	fmt.Fprintf(columns, "node\t%s, %s of region %s of %s, %s\n",
+		status.Node, status.Role, status.Region, status.Federation, ready)
+	fmt.Fprintf(columns, "program\t%s, started %s\n", status.Program, status.Started)
+	fmt.Fprintf(columns, "peer id\t%s\n", status.PeerID)
+	for _, a := range status.Addresses {
+		fmt.Fprintf(columns, "address\t%s\n", a)
 	}
 
-	fmt.Fprintf(w, "document\tversion %d, digest %s\n", s.Document.Version, s.Document.Digest)
-	fmt.Fprintf(w, "policy hash\t%s\n", s.Document.PolicyHash)
-	fmt.Fprintf(w, "state version\t%s\n", versionText(&s.StateVersion))
+	fmt.Fprintf(columns, "document\tversion %d, digest %s\n", status.Document.Version, status.Document.Digest)
+	fmt.Fprintf(columns, "policy hash\t%s\n", status.Document.PolicyHash)
+	fmt.Fprintf(columns, "state version\t%s\n", versionText(&status.StateVersion))
+
+	printRaft(columns, status)
+	printLedger(columns, status)
+	if b := status.Breakers; b != (client.BreakerCounts{}) {
+		fmt.Fprintf(columns, "breaker\t%s throttled, %d muted, %d on probation\n",
+			format.Count(b.Throttled, "agent", "agents"), b.Muted, b.Probation)
+	}
+
+	for _, machine := range status.Gaps {
+		printGaps(columns, &machine)
+	}
+	if status.Disk != nil {
+		printDisk(columns, status)
+	}
+
+	printVoters(columns, status)
+	printAttestation(columns, status)
+	if status.Parent != nil {
+		fmt.Fprintf(columns, "parent\t%s\n", parentText(status.Parent))
+	}
+	if status.Role == client.RoleVoter && status.Raft.Leader == "" && !status.Removed {
+		fmt.Fprintf(columns, "leader\tnone known: proofs wait for an election, reads need --stale\n")
+	}
+	columns.Flush()
+}
+
+func printRaft(w io.Writer, s *client.Status) {
 	switch {
 	case s.Role != client.RoleVoter:
 	case s.Raft.State == "":
@@ -82,6 +113,9 @@ func printStatus(out io.Writer, s *client.Status) {
 	if s.Raft.Receiving != "" {
 		fmt.Fprintf(w, "catching up\t%s\n", s.Raft.Receiving)
 	}
+}
+
+func printLedger(w io.Writer, s *client.Status) {
 	if s.Ledger.Size == 0 {
 		fmt.Fprintf(w, "ledger\tno entries yet\n")
 	} else {
@@ -92,27 +126,22 @@ func printStatus(out io.Writer, s *client.Status) {
 		fmt.Fprintf(w, "seal\tnumber %d of %s at %s, state %s\n",
 			seal.Number, entries(seal.Size), describe.LogTime(seal.Time.String()), seal.State)
 	}
-	if b := s.Breakers; b != (client.BreakerCounts{}) {
-		fmt.Fprintf(w, "breaker\t%s throttled, %d muted, %d on probation\n",
-			format.Count(b.Throttled, "agent", "agents"), b.Muted, b.Probation)
-	}
+}
 
-	for _, machine := range s.Gaps {
-		printGaps(w, &machine)
+func printDisk(w io.Writer, s *client.Status) {
+	d := s.Disk
+	free := fmt.Sprintf("%d MiB free", d.FreeBytes>>20)
+	switch {
+	case d.Low && d.FreeBytes >= d.MinBytes:
+		free += fmt.Sprintf("; LOW: only %d free inodes, so it accepts no proofs while it is the leader",
+			d.FreeFiles)
+	case d.Low:
+		free += fmt.Sprintf("; LOW: below %d MiB it accepts no proofs while it is the leader", d.MinBytes>>20)
 	}
+	fmt.Fprintf(w, "disk\t%s\n", free)
+}
 
-	if d := s.Disk; d != nil {
-		free := fmt.Sprintf("%d MiB free", d.FreeBytes>>20)
-		switch {
-		case d.Low && d.FreeBytes >= d.MinBytes:
-			free += fmt.Sprintf("; LOW: only %d free inodes, so it accepts no proofs while it is the leader",
-				d.FreeFiles)
-		case d.Low:
-			free += fmt.Sprintf("; LOW: below %d MiB it accepts no proofs while it is the leader", d.MinBytes>>20)
-		}
-		fmt.Fprintf(w, "disk\t%s\n", free)
-	}
-
+func printVoters(w io.Writer, s *client.Status) {
 	for _, v := range s.Voters {
 		leads := ""
 		if v.Leader {
@@ -126,15 +155,6 @@ func printStatus(out io.Writer, s *client.Status) {
 		}
 		fmt.Fprintf(w, "%s %s\t%s%s\n", v.Suffrage, v.Name, v.NodeKey, leads)
 	}
-
-	printAttestation(w, s)
-	if s.Parent != nil {
-		fmt.Fprintf(w, "parent\t%s\n", parentText(s.Parent))
-	}
-	if s.Role == client.RoleVoter && s.Raft.Leader == "" && !s.Removed {
-		fmt.Fprintf(w, "leader\tnone known: proofs wait for an election, reads need --stale\n")
-	}
-	w.Flush()
 }
 
 func entries(n int64) string { return format.Count(n, "entry", "entries") }
@@ -160,7 +180,9 @@ func versionText(v *client.StateVersionStatus) string {
 		text = fmt.Sprint(v.InForce)
 	}
 	if v.Newer > 0 {
-		text += fmt.Sprintf("; UPGRADE THIS NODE: it knows version %d, other nodes know version %d, and it stops when the newer version comes into force", v.Known, v.Newer)
+		text += fmt.Sprintf("; UPGRADE THIS NODE: it knows version %d, other nodes know version %d, "+
+			"and it stops when the newer version comes into force",
+			v.Known, v.Newer)
 	}
 	if len(v.WaitsFor) > 0 {
 		text += fmt.Sprintf("; version %d waits for an upgrade of %s", v.InForce+1, strings.Join(v.WaitsFor, ", "))
@@ -169,44 +191,52 @@ func versionText(v *client.StateVersionStatus) string {
 }
 
 // printAttestation prints how much of the ledger is certified, and the state of the votes between the regions.
-func printAttestation(w io.Writer, s *client.Status) {
-	a := &s.Attestation
+func printAttestation(w io.Writer, status *client.Status) {
+	attestation := &status.Attestation
 	certified := "nothing yet"
-	if a.Certified > 0 {
-		certified = fmt.Sprintf("%s, until %s", entries(a.Certified), describe.LogTime(a.Time.String()))
+	if attestation.Certified > 0 {
+		certified = fmt.Sprintf("%s, until %s",
+			entries(attestation.Certified), describe.LogTime(attestation.Time.String()))
 	}
 
 	switch {
-	case a.Needed == 0:
-	case a.Waiting > 0:
+	case attestation.Needed == 0:
+	case attestation.Waiting > 0:
 		certified += fmt.Sprintf("; %s for the votes of %s",
-			format.Count(a.Waiting, "seal waits", "seals wait"), format.Count(a.Needed, "other region", "other regions"))
-	case a.Certified < s.Ledger.Size:
-		certified += "; the next certificate covers " + format.Count(s.Ledger.Size-a.Certified, "more entry", "more entries")
-	case a.Certified > 0:
+			format.Count(attestation.Waiting, "seal waits", "seals wait"),
+			format.Count(attestation.Needed, "other region", "other regions"))
+	case attestation.Certified < status.Ledger.Size:
+		certified += "; the next certificate covers " + format.Count(status.Ledger.Size-attestation.Certified,
+			"more entry",
+			"more entries")
+	case attestation.Certified > 0:
 		certified += "; all entries are certified"
 	}
 
 	fmt.Fprintf(w, "certified\t%s\n", certified)
-	if len(a.Missing) > 0 {
-		fmt.Fprintf(w, "votes missing\t%s\n", strings.Join(a.Missing, ", "))
+	if len(attestation.Missing) > 0 {
+		fmt.Fprintf(w, "votes missing\t%s\n", strings.Join(attestation.Missing, ", "))
 	}
-	if a.Unsigned != "" {
-		fmt.Fprintf(w, "CANNOT SIGN\tproofs are committed, but certificates are late: %s\n", visible(a.Unsigned))
+	if attestation.Unsigned != "" {
+		fmt.Fprintf(w, "CANNOT SIGN\tproofs are committed, but certificates are late: %s\n",
+			visible(attestation.Unsigned))
 	}
-	if a.Evidence {
-		fmt.Fprintf(w, "EVIDENCE\tthis region signed two contradicting statements: docs/guides/runbooks.md says what to do\n")
+	if attestation.Evidence {
+		fmt.Fprintf(w,
+			"EVIDENCE\tthis region signed two contradicting statements: docs/guides/runbooks.md says what to do\n")
 	}
-	if l := s.Local; l != nil && l.Local {
-		fmt.Fprintf(w, "LOCAL ONLY\tno contact with other regions since %s; proofs are committed now and attested later\n", l.Since)
+	if l := status.Local; l != nil && l.Local {
+		fmt.Fprintf(w,
+			"LOCAL ONLY\tno contact with other regions since %s; proofs are committed now and attested later\n",
+			l.Since)
 	}
-	if s.Document.EndedBy > 0 {
+	if status.Document.EndedBy > 0 {
 		return // the other regions refuse connections
 	}
 
-	for i := range s.Regions {
-		r := &s.Regions[i]
-		if s.Role != client.RoleVoter && !r.Evidence {
+	for i := range status.Regions {
+		r := &status.Regions[i]
+		if status.Role != client.RoleVoter && !r.Evidence {
 			continue // only voters follow other regions
 		}
 		fmt.Fprintf(w, "region %s\t%s\n", r.Region, regionText(r))
@@ -244,7 +274,8 @@ func votesText(r *client.RegionStatus) string {
 
 	add(r.Missing > 0, "%d of our seals lack its vote", r.Missing)
 	add(r.Waiting > 0, "%d of its checkpoints wait for our vote", r.Waiting)
-	add(r.Pending, "pending: it gets no votes until we have taken over the locks on it from before the document changed")
+	add(r.Pending,
+		"pending: it gets no votes until we have taken over the locks on it from before the document changed")
 	add(r.Refuses != "", "it refuses our ledger: %s", r.Refuses)
 	add(r.Refusal != "", "we refuse its ledger: %s", r.Refusal)
 	add(r.Diverged != "", "its ledger cannot be re-executed: %s", r.Diverged)

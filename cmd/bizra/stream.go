@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/service/team"
 )
 
-// streamKey returns the key for a connection to a multiaddr: the one that --node-key names, else the signer's, else a
+// streamKey returns the key for a connection to a multiaddr: the one in --connection-key, else the signer's, else a
 // new one. Nodes accept the keys of registered agents.
 func (opts *submissionOptions) streamKey(cmd *cobra.Command, signer pci.Signer) (*pci.PrivateKey, error) {
 	if isGiven(cmd, "connection-key") {
@@ -26,14 +26,17 @@ func (opts *submissionOptions) streamKey(cmd *cobra.Command, signer pci.Signer) 
 
 	key, ok := signer.(*pci.PrivateKey)
 	if !ok {
-		return nil, usagef("a connection to a multiaddr needs a private key, and an SSH agent does not reveal it: name a key file with --node-key, or an http:// URL with --node")
+		return nil, usagef("a connection to a multiaddr needs a private key, and an SSH agent does not reveal it: " +
+			"name a key file with --node-key, or an http:// URL with --node")
 	}
 	return key, nil
 }
 
 // dialStream returns a client that sends its HTTP requests over libp2p to the nodes at multiaddrs, for nodes without a
 // reachable HTTP address.
-func (opts *submissionOptions) dialStream(cmd *cobra.Command, multiaddrs []string, signer pci.Signer) (*client.Client, error) {
+func (opts *submissionOptions) dialStream(
+	cmd *cobra.Command, multiaddrs []string, signer pci.Signer,
+) (*client.Client, error) {
 	key, err := opts.streamKey(cmd, signer)
 	if err != nil {
 		return nil, err

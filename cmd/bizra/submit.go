@@ -26,8 +26,9 @@ type submitOptions struct {
 
 func newSubmitCommand() *cobra.Command {
 	opts := &submitOptions{}
-	c := &cobra.Command{
-		Use: "submit [FILE|-]", Short: "Submit PCI proofs from JSON: signed envelopes, or payloads to sign",
+	cmd := &cobra.Command{
+		Use:   "submit [FILE|-]",
+		Short: "Submit PCI proofs from JSON: signed envelopes, or payloads to sign",
 		Long: `submit reads JSON objects from FILE or standard input, and prints a receipt for each one. In a terminal, the receipt shows the way
 through the gates. Otherwise, and with --json, it is one line of JSON. "bizra session open" and "bizra session step" need no JSON.
 
@@ -60,9 +61,11 @@ The exit code is 3 if a proof was refused, and 1 if a proof was left undecided o
 		Args: takesAtMost("one file"),
 		RunE: opts.run,
 	}
-	opts.addSubmitFlags(c)
-	c.Flags().BoolVar(&opts.signOnly, "sign-only", false, "print the signed envelopes with their texts, and submit nothing")
-	return c
+
+	opts.addSubmitFlags(cmd)
+	cmd.Flags().BoolVar(&opts.signOnly, "sign-only", false,
+		"print the signed envelopes with their texts, and submit nothing")
+	return cmd
 }
 
 // submissionOptions are shared by the commands that print receipts.
@@ -77,15 +80,19 @@ type submissionOptions struct {
 }
 
 // addSubmitFlags adds the flags that [submissionOptions.newSubmission] reads.
-func (opts *submissionOptions) addSubmitFlags(c *cobra.Command) {
-	opts.addSignerFlags(c)
-	opts.addWaitFlags(c)
-	opts.addNodeFlag(c)
-	c.Flags().StringVar(&opts.texts, "texts", client.TextsBeside, "where free text goes: beside (the envelope), none (it is not sent) or plain (in the envelope)")
-	restrict(c, "texts", &opts.texts,
+func (opts *submissionOptions) addSubmitFlags(cmd *cobra.Command) {
+	opts.addSignerFlags(cmd)
+	opts.addWaitFlags(cmd)
+	opts.addNodeFlag(cmd)
+	cmd.Flags().StringVar(&opts.texts, "texts", client.TextsBeside,
+		"where free text goes: beside (the envelope), none (it is not sent) or plain (in the envelope)")
+	restrict(cmd, "texts", &opts.texts,
 		"it must be beside, none or plain", oneOf(client.TextsBeside, client.TextsNone, client.TextsPlain))
-	c.Flags().StringVar(&opts.connectionKey, "connection-key", "", "key file for the connection if --node is a multiaddr: of an agent, an operator or a node that is not running (default: --key, else a new key)")
-	c.Flags().StringVar(&opts.federation, "federation", "", "federation document with the rules in force (default: ask the node)")
+	cmd.Flags().StringVar(&opts.connectionKey, "connection-key", "",
+		"key file for the connection if --node is a multiaddr: of an agent, an operator or a node that is not "+
+			"running (default: --key, else a new key)")
+	cmd.Flags().StringVar(&opts.federation, "federation", "",
+		"federation document with the rules in force (default: ask the node)")
 }
 
 // signerOptions name the agent that signs a proof.
@@ -97,12 +104,15 @@ type signerOptions struct {
 	agentType string
 }
 
-func (opts *signerOptions) addSignerFlags(c *cobra.Command) {
-	c.Flags().StringVar(&opts.key, "key", "", "key file to sign with")
-	c.Flags().StringVar(&opts.agentID, "agent-id", "", "sender.agent_id, as the agent was registered (default: the id that the region has for the key; for a new key, agent- and its first 16 digits)")
-	c.Flags().StringVar(&opts.agentType, "agent-type", pci.AgentPAT, "sender.agent_type: PAT for an agent that works for a person, SAT for one that works for the system")
-	restrict(c, "agent-type", &opts.agentType, "it must be PAT or SAT", oneOf(pci.AgentPAT, pci.AgentSAT))
-	opts.addScoreFlags(c)
+func (opts *signerOptions) addSignerFlags(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&opts.key, "key", "", "key file to sign with")
+	cmd.Flags().StringVar(&opts.agentID, "agent-id", "",
+		"sender.agent_id, as the agent was registered (default: the id that the region has for the key; "+
+			"for a new key, agent- and its first 16 digits)")
+	cmd.Flags().StringVar(&opts.agentType, "agent-type", pci.AgentPAT,
+		"sender.agent_type: PAT for an agent that works for a person, SAT for one that works for the system")
+	restrict(cmd, "agent-type", &opts.agentType, "it must be PAT or SAT", oneOf(pci.AgentPAT, pci.AgentSAT))
+	opts.addScoreFlags(cmd)
 }
 
 // scoreOptions are the scores that an agent claims.
@@ -112,14 +122,16 @@ type scoreOptions struct {
 }
 
 // addScoreFlags adds --ihsan and --snr.
-func (opts *scoreOptions) addScoreFlags(c *cobra.Command) {
+func (opts *scoreOptions) addScoreFlags(cmd *cobra.Command) {
 	const rule = "it must be above 0 and at most 1"
 	isScore := func(v float64) bool { return v > 0 && v <= 1 }
 
-	c.Flags().Float64Var(&opts.ihsan, "ihsan", client.IhsanScoreDefault, "Ihsan score that the agent claims: the excellence of its work, from 0 to 1")
-	restrict(c, "ihsan", &opts.ihsan, rule, isScore)
-	c.Flags().Float64Var(&opts.snr, "snr", client.SNRScoreDefault, "SNR score that the agent claims: the signal-to-noise ratio of its work, from 0 to 1")
-	restrict(c, "snr", &opts.snr, rule, isScore)
+	cmd.Flags().Float64Var(&opts.ihsan, "ihsan", client.IhsanScoreDefault,
+		"Ihsan score that the agent claims: the excellence of its work, from 0 to 1")
+	restrict(cmd, "ihsan", &opts.ihsan, rule, isScore)
+	cmd.Flags().Float64Var(&opts.snr, "snr", client.SNRScoreDefault,
+		"SNR score that the agent claims: the signal-to-noise ratio of its work, from 0 to 1")
+	restrict(cmd, "snr", &opts.snr, rule, isScore)
 }
 
 // signer returns the signer from the command line. Its key is nil without --key.
@@ -139,16 +151,20 @@ func (opts *signerOptions) signer() (s client.Sender, err error) {
 
 // identified gives a signer without an id the one that the region has for its key. If the region does not say, the
 // default id stays.
-func identified(ctx context.Context, c *client.Client, s client.Sender) client.Sender {
+func identified(ctx context.Context, region *client.Client, s client.Sender) client.Sender {
 	if s.Key != nil && s.AgentID == "" {
-		s.AgentID, _ = c.AgentOf(ctx, s.Key) // a wrong id gets a refusal that names the right one
+		s.AgentID, _ = region.AgentOf(ctx, s.Key) // a wrong id gets a refusal that names the right one
 	}
 	return s
 }
 
 func (opts *submitOptions) run(cmd *cobra.Command, args []string) (err error) {
-	path := append(args, "-")[0]
-	size := int64(-1)
+	path := "-"
+	if len(args) > 0 {
+		path = args[0]
+	}
+
+	size := int64(sizeUnknown)
 	switch info, err := os.Stat(path); {
 	case path == "-":
 	case errors.Is(err, fs.ErrNotExist):
@@ -165,17 +181,20 @@ func (opts *submitOptions) run(cmd *cobra.Command, args []string) (err error) {
 	}
 	defer in.Close()
 
-	line, err := opts.newSubmission(cmd)
+	sub, err := opts.newSubmission(cmd)
 	if err != nil {
 		return err
 	}
-	if line.person == nil { // on a terminal, the receipts show the progress
-		line.bar = newProgress(cmd, "submitting", size, true)
+
+	// On a terminal, the receipts show the progress.
+	if sub.person == nil {
+		sub.bar = newProgress(cmd, "submitting", size, true)
 	}
 
-	err = line.run(cmd.Context(), in)
-	line.bar.done()
-	return cmp.Or(err, line.settle(cmd.Context()), line.verdict())
+	err = sub.run(cmd.Context(), in)
+	sub.bar.done()
+	settleErr := sub.settle(cmd.Context())
+	return cmp.Or(err, settleErr, sub.verdict())
 }
 
 // submission is one run of a command that submits proofs. It counts and prints the results of its batch.
@@ -216,15 +235,15 @@ func (s *submission) run(ctx context.Context, in io.Reader) error {
 }
 
 // take counts an outcome and prints it. If the command waits for attestation, it prints it later.
-func (s *submission) take(ctx context.Context, o batch.Result) error {
+func (s *submission) take(ctx context.Context, result batch.Result) error {
 	if s.SignOnly {
-		_, err := fmt.Fprintf(s.out, "%s\n", o.Submission)
+		_, err := fmt.Fprintf(s.out, "%s\n", result.Submission)
 		return err
 	}
 
 	s.sent++
-	if err := o.Err(); err != nil {
-		if o.Receipt == nil && o.Problem.Code == nil {
+	if err := result.Err(); err != nil {
+		if result.Receipt == nil && result.Problem.Code == nil {
 			s.undecided++
 		} else {
 			s.refused++
@@ -233,13 +252,16 @@ func (s *submission) take(ctx context.Context, o batch.Result) error {
 	}
 
 	if !s.until.waits() {
-		return s.print(o)
+		return s.print(result)
 	}
-	if r := o.Receipt; r != nil && r.Index != nil && (s.last == nil || *r.Index > *s.last.Index) {
+
+	r := result.Receipt
+	hasEntry := r != nil && r.Index != nil
+	if hasEntry && (s.last == nil || *r.Index > *s.last.Index) {
 		s.last = r
 	}
 
-	s.held = append(s.held, o)
+	s.held = append(s.held, result)
 	if len(s.held) >= client.BatchLinesMax {
 		return s.settle(ctx)
 	}
@@ -291,7 +313,7 @@ func (s *submission) verdict() error {
 }
 
 // newSubmission prepares a run of submit. The form of --node decides whether it uses HTTP or libp2p.
-// options has pairs of an envelope's member and the option that sets it.
+// options has pairs of an envelope's field and the option that sets it.
 func (opts *submissionOptions) newSubmission(cmd *cobra.Command, options ...string) (*submission, error) {
 	signer, err := opts.signer()
 	if err != nil {
@@ -299,31 +321,31 @@ func (opts *submissionOptions) newSubmission(cmd *cobra.Command, options ...stri
 	}
 	signer.Texts = opts.texts
 
-	s := &submission{
+	sub := &submission{
 		Batch: batch.Batch{Sender: signer, SignOnly: opts.signOnly},
 		out:   cmd.OutOrStdout(),
 		bar:   &progress{},
 		until: opts.waiting(cmd, opts.nodeOption()),
 	}
 
-	s.Report = func(o batch.Result) error { return s.take(cmd.Context(), o) }
+	sub.Report = func(o batch.Result) error { return sub.take(cmd.Context(), o) }
 	if !asJSON(cmd) {
-		s.person = newReceiptPrinter(s.out, options...)
+		sub.person = newReceiptPrinter(sub.out, options...)
 	}
 
-	d, err := trustedDocument(opts.federation)
+	doc, err := trustedDocument(opts.federation)
 	if err != nil {
 		return nil, err
 	}
-	if d != nil {
-		s.Known = &client.Context{
-			PolicyHash:  d.Constitution.PolicyHash(),
-			Document:    fmt.Sprintf("%x", d.Digest()),
-			PlainIntent: d.Constitution.Composite.Fidelity == constitution.FidelityOfWords,
-			Labels:      d.Constitution.Labels,
+	if doc != nil {
+		sub.Known = &client.Context{
+			PolicyHash:  doc.Constitution.PolicyHash(),
+			Document:    fmt.Sprintf("%x", doc.Digest()),
+			PlainIntent: doc.Constitution.Composite.Fidelity == constitution.FidelityOfWords,
+			Labels:      doc.Constitution.Labels,
 		}
-		if len(d.Regions) == 1 {
-			s.Known.Region = d.Regions[0].Name
+		if len(doc.Regions) == 1 {
+			sub.Known.Region = doc.Regions[0].Name
 		}
 	}
 
@@ -332,21 +354,24 @@ func (opts *submissionOptions) newSubmission(cmd *cobra.Command, options ...stri
 		return nil, err
 	}
 
-	switch offline := s.SignOnly && s.Known != nil; {
+	// With --sign-only and a document, no node needs to answer. An HTTP client connects only if a payload needs it.
+	offline := sub.SignOnly && sub.Known != nil
+	switch {
 	case isMultiaddr(nodes) && offline:
 	case isMultiaddr(nodes):
-		s.region, err = opts.dialStream(cmd, nodes, signer.Key)
+		sub.region, err = opts.dialStream(cmd, nodes, signer.Key)
 	case offline:
-		s.region, err = opts.dial(cmd, submitRetriesMax)
+		sub.region, err = opts.dial(cmd, submitRetriesMax)
 	default:
-		s.region, err = opts.dialChecked(cmd)
+		sub.region, err = opts.dialChecked(cmd)
 	}
 
-	if s.region != nil {
-		s.Region = s.region
+	// A nil client must not become an interface that is not nil.
+	if sub.region != nil {
+		sub.Region = sub.region
 	}
-	if err == nil && (!s.SignOnly || s.Known == nil) {
-		s.Sender = identified(cmd.Context(), s.region, s.Sender)
+	if err == nil && !offline {
+		sub.Sender = identified(cmd.Context(), sub.region, sub.Sender)
 	}
-	return s, err
+	return sub, err
 }

@@ -16,27 +16,30 @@ import (
 // without "bizra", separated by "|". ID is replaced by the argument that the user gave.
 func guesses() map[string]string {
 	return map[string]string{
-		"sim|simulate|simulator|simulation":  "the simulator is a program of its own: `bizra-sim --nodes 10000`",
-		"deny|reject|refuse":                 "`bizra approve ID --deny` denies a call that waits",
-		"allow|accept|grant":                 "`bizra approve ID` allows a call that waits",
-		"pending|waiting":                    "`bizra approvals` lists the calls that wait",
-		"start|init|setup|install|run|serve": "`bizra up` guards your agents, `bizra dev` starts a cluster to try, and `bizra node` runs one node",
-		"stop|uninstall":                     "`bizra down` stops guarding your agents",
-		"restart|upgrade|update":             "`bizra up` starts the service, and upgrades it to this version",
-		"leave":                              "`bizra join --leave` leaves a team's region",
-		"connect":                            "`bizra node --join` joins a peer network, and `bizra join` sends your agents' records to a region",
-		"logs|history|activity|calls|tail":   "`bizra log` shows what agents did",
-		"ui|web|dashboard|browse":            "`bizra open` shows the pages in a browser",
-		"observe|enforce":                    "`bizra hook mode observe` denies nothing, and `bizra hook mode enforce` denies again",
-		"rules|policy":                       "`bizra constitution` has the commands for the rules",
-		"health|info":                        "`bizra status` shows the state, and `bizra doctor` looks for faults",
-		"nodes|members":                      "`bizra peers` lists the nodes",
-		"demo|cluster":                       "`bizra dev` starts a cluster on this machine",
-		"send|prove|proof":                   "`bizra submit` signs and submits proofs",
-		"key|keys":                           "`bizra keygen` creates a key",
-		"federation join":                    "`bizra node --join` joins a federation as a member",
-		"agent add":                          "`bizra agent register` adds an agent",
-		"agent remove|agent delete":          "`bizra agent revoke` removes an agent",
+		"sim|simulate|simulator|simulation": "the simulator is a program of its own: `bizra-sim --nodes 10000`",
+		"deny|reject|refuse":                "`bizra approve ID --deny` denies a call that waits",
+		"allow|accept|grant":                "`bizra approve ID` allows a call that waits",
+		"pending|waiting":                   "`bizra approvals` lists the calls that wait",
+		"start|init|setup|install|run|serve": "`bizra up` guards your agents, `bizra dev` starts a cluster to try, " +
+			"and `bizra node` runs one node",
+		"stop|uninstall":         "`bizra down` stops guarding your agents",
+		"restart|upgrade|update": "`bizra up` starts the service, and upgrades it to this version",
+		"leave":                  "`bizra join --leave` leaves a team's region",
+		"connect": "`bizra node --join` joins a peer network, and `bizra join` sends your " +
+			"agents' records to a region",
+		"logs|history|activity|calls|tail": "`bizra log` shows what agents did",
+		"ui|web|dashboard|browse":          "`bizra open` shows the pages in a browser",
+		"observe|enforce": "`bizra hook mode observe` denies nothing, " +
+			"and `bizra hook mode enforce` denies again",
+		"rules|policy":              "`bizra constitution` has the commands for the rules",
+		"health|info":               "`bizra status` shows the state, and `bizra doctor` looks for faults",
+		"nodes|members":             "`bizra peers` lists the nodes",
+		"demo|cluster":              "`bizra dev` starts a cluster on this machine",
+		"send|prove|proof":          "`bizra submit` signs and submits proofs",
+		"key|keys":                  "`bizra keygen` creates a key",
+		"federation join":           "`bizra node --join` joins a federation as a member",
+		"agent add":                 "`bizra agent register` adds an agent",
+		"agent remove|agent delete": "`bizra agent revoke` removes an agent",
 		"region list|region status|region show|voter list": "`bizra status` lists the voters and the regions",
 	}
 }
@@ -83,14 +86,16 @@ func commandsNamed(c *cobra.Command, name string) (paths []string) {
 // lookalikes returns, for each command that people confuse with another one, the sentence that names the other.
 func lookalikes() map[string]string {
 	return map[string]string{ //nolint:gosec // names of commands, not tokens
-		"join":               "To run a node in a peer network, use `bizra node --join MULTIADDR`.",
-		"node":               "`bizra node --join MULTIADDR` runs a peer. To only send your agents' records to a region, use `bizra join MULTIADDR`.",
+		"join": "To run a node in a peer network, use `bizra node --join MULTIADDR`.",
+		"node": "`bizra node --join MULTIADDR` runs a peer. " +
+			"To only send your agents' records to a region, use `bizra join MULTIADDR`.",
 		"open":               "To check a text against a digest in a proof, use `bizra hook open`.",
 		"hook open":          "To see the pages in a browser, use `bizra open`.",
 		"approve":            "To approve a federation document as an operator, use `bizra federation approve`.",
 		"federation approve": "To approve a call of an agent, use `bizra approve`.",
 		"token":              "To create a token with a role, for nodes with --tokens, use `bizra token add`.",
-		"token add":          "To sign a short-lived reader token with a key, for nodes with --reader, use `bizra token`.",
+		"token add": "To sign a short-lived reader token with a key, for nodes with --reader, " +
+			"use `bizra token`.",
 	}
 }
 
@@ -100,7 +105,8 @@ func tellApart(root *cobra.Command) {
 	for path, other := range lookalikes() {
 		c, _, _ := root.Find(strings.Fields(path)) // a test checks that each exists
 		c.Long += "\n\n" + other
-		args, flagError := c.Args, c.Root().FlagErrorFunc()
+		args := c.Args
+		flagError := c.Root().FlagErrorFunc()
 		c.Args = func(cmd *cobra.Command, given []string) error {
 			err := args(cmd, given)
 			if err != nil {

@@ -30,7 +30,9 @@ type table struct {
 
 const (
 	mainWidthMin = 20 // an optional column must leave this much to the main one
-	paddedMax    = 60 // longest padding in a table that is not cut, so that one long command does not push the next column out of sight
+	// paddedMax is the longest padding in a table that is not cut, so that one long command does not
+	// push the next column out of sight.
+	paddedMax = 60
 )
 
 func (t *table) add(cells ...string) {
@@ -57,6 +59,7 @@ func (t *table) fit(width int) {
 		return
 	}
 
+	// Begin with the narrowest table, and add the optional columns that fit, the most important first.
 	wanted := slices.Clone(t.widths)
 	t.widths[t.main] = min(wanted[t.main], mainWidthMin)
 	for _, name := range t.optional {
@@ -67,8 +70,9 @@ func (t *table) fit(width int) {
 		i := slices.Index(names, name)
 		value := t.rows[len(t.rows)-1][i]
 		switch {
-		case !t.grows && !slices.ContainsFunc(t.rows[1:], func(row []string) bool { return row[i] != "" }): // an empty column says nothing
-		case !t.grows && value != "" && slices.Contains(t.shared, name) && !slices.ContainsFunc(t.rows[1:], func(row []string) bool { return row[i] != value }):
+		case t.allRowsHave(i, ""):
+		// An empty column says nothing.
+		case slices.Contains(t.shared, name) && t.allRowsHave(i, value):
 			t.same = append(t.same, strings.ToLower(name)+" "+value)
 		case lineWidth(t.widths)+len(columnGap)+wanted[i] <= width:
 			t.widths[i] = wanted[i]
@@ -77,7 +81,15 @@ func (t *table) fit(width int) {
 		}
 	}
 
-	t.widths[t.main] = max(min(wanted[t.main], t.widths[t.main]+width-lineWidth(t.widths)), len(names[t.main]))
+	// The main column gets the rest, but is never narrower than its name.
+	room := t.widths[t.main] + width - lineWidth(t.widths)
+	t.widths[t.main] = max(min(wanted[t.main], room), len(names[t.main]))
+}
+
+// allRowsHave reports whether a column has this value in every row. That is never known of a table that grows.
+func (t *table) allRowsHave(column int, value string) bool {
+	differs := func(row []string) bool { return row[column] != value }
+	return !t.grows && !slices.ContainsFunc(t.rows[1:], differs)
 }
 
 // widthsOf returns the length of the longest cell in each column.

@@ -19,8 +19,8 @@ operator can erase them there, and every proof stays valid.`,
 }
 
 // addTokenFlag adds --token, for commands that read what agents sent.
-func (opts *clientOptions) addTokenFlag(c *cobra.Command) {
-	c.Flags().StringVar(&opts.token, "token", "", "reader token (default: $BIZRA_TOKEN)")
+func (opts *clientOptions) addTokenFlag(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&opts.token, "token", "", "reader token (default: $BIZRA_TOKEN)")
 }
 
 // shownText is a text in the output of `bizra text show --json`.
@@ -32,15 +32,15 @@ type shownText struct {
 
 func newTextShowCommand() *cobra.Command {
 	opts := &clientOptions{}
-	c := &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "show DIGEST",
 		Short: "Show the texts of a proof",
 		Args:  takes("the digest of a proof's envelope, or its envelope_id"),
 		Long: `show prints the texts of a proof and their SHA-256, which the proof contains. You need a reader token ("bizra token"), unless everybody
 may read the region's entries.`,
 		Example: "  bizra text show 7564d2…",
-		RunE: opts.onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
-			texts, err := c.Texts(cmd.Context(), args[0], opts.token)
+		RunE: opts.onNode(func(cmd *cobra.Command, region *client.Client, args []string) error {
+			texts, err := region.Texts(cmd.Context(), args[0], opts.token)
 			if err != nil {
 				return ifNotFound(err, "the region has no entry of a proof %s", args[0])
 			}
@@ -61,9 +61,9 @@ may read the region's entries.`,
 		}),
 	}
 
-	opts.addNodeFlag(c)
-	opts.addTokenFlag(c)
-	return c
+	opts.addNodeFlag(cmd)
+	opts.addTokenFlag(cmd)
+	return cmd
 }
 
 type textEraseOptions struct {
@@ -77,27 +77,32 @@ type textEraseOptions struct {
 
 func newTextEraseCommand() *cobra.Command {
 	opts := &textEraseOptions{}
-	c := &cobra.Command{
-		Use: "erase [SHA256...]", Short: "Erase texts from every voter of the region", Args: cobra.ArbitraryArgs,
+	cmd := &cobra.Command{
+		Use:   "erase [SHA256...]",
+		Short: "Erase texts from every voter of the region",
+		Args:  cobra.ArbitraryArgs,
 		Long: `erase deletes texts by their SHA-256, which "bizra text show" prints, or all present texts of a session or an agent. The order to
 erase them becomes an entry of the ledger. Each voter overwrites the texts on its disk as soon as it has that entry, or when
 it is back if it was down. Copies elsewhere, such as bundles with texts and backups of a node's home, are not erased.`,
 		Example: `  bizra text erase 9d61… --operator-key operators/eu.key
   bizra text erase --agent alice --reason 'she asked for it' --operator-key operators/eu.key`,
-		RunE: opts.onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
-			e := operate.Erasure{Texts: args, Session: opts.session, AgentID: opts.agent}
-			if len(operate.Erase(e).Data) != 1 {
-				return usagef("name either texts by their SHA-256, or a session with --session, or an agent with --agent")
-			}
-			e.Reason = opts.reason
-			return opts.asOperator(cmd, c, operate.Erase(e), "the texts are being erased")
-		}),
+		RunE: opts.onNode(opts.run),
 	}
 
-	opts.addNodeFlag(c)
-	opts.addOperatorFlags(c)
-	c.Flags().StringVar(&opts.session, "session", "", "erase all texts of this session")
-	c.Flags().StringVar(&opts.agent, "agent", "", "erase all texts of the agent with this agent_id")
-	c.Flags().StringVar(&opts.reason, "reason", "", "reason; the region keeps it as a text that can be erased too")
-	return c
+	opts.addNodeFlag(cmd)
+	opts.addOperatorFlags(cmd)
+	cmd.Flags().StringVar(&opts.session, "session", "", "erase all texts of this session")
+	cmd.Flags().StringVar(&opts.agent, "agent", "", "erase all texts of the agent with this agent_id")
+	cmd.Flags().StringVar(&opts.reason, "reason", "", "reason; the region keeps it as a text that can be erased too")
+	return cmd
+}
+
+func (opts *textEraseOptions) run(cmd *cobra.Command, region *client.Client, args []string) error {
+	e := operate.Erasure{Texts: args, Session: opts.session, AgentID: opts.agent}
+	// The action has a field for each way of naming texts that the user has used.
+	if len(operate.Erase(e).Data) != 1 {
+		return usagef("name either texts by their SHA-256, or a session with --session, or an agent with --agent")
+	}
+	e.Reason = opts.reason
+	return opts.asOperator(cmd, region, operate.Erase(e), "the texts are being erased")
 }

@@ -84,7 +84,7 @@ func TestEmptyTrustOptionsAreRefused(t *testing.T) {
 
 			_ = c.Flags().Set(name, "")
 			if err := c.PreRunE(c, nil); exitCode(err) != exitUsage || !strings.Contains(err.Error(), "--"+name) {
-				t.Errorf(`%s --%s "": %v`, c.CommandPath(), name, err)
+				t.Errorf(`%s --%s "": got %v, want a usage error that names the flag`, c.CommandPath(), name, err)
 			}
 
 			tried++

@@ -25,8 +25,10 @@ type upOptions struct {
 
 func newUpCommand() *cobra.Command {
 	opts := &upOptions{}
-	c := &cobra.Command{
-		Use: "up", Short: "Guard the agent CLIs of this user, and record what they do", Args: takes(),
+	cmd := &cobra.Command{
+		Use:   "up",
+		Short: "Guard the agent CLIs of this user, and record what they do",
+		Args:  takes(),
 		Long: `up puts your agent CLIs under governance, in every folder:
 
   - It copies bizra into ~/.bizra/bin, so that you can delete the folder that you built it in.
@@ -47,12 +49,17 @@ regions check it. "bizra join" sends your records to a team's region.`,
   bizra up --yes        # for scripts: ask nothing`,
 		RunE: opts.run,
 	}
-	c.Flags().BoolVar(&opts.yes, "yes", false, "change the settings of the agent CLIs without asking")
-	c.Flags().BoolVar(&opts.observe, "observe", false, "deny nothing, and record what would be denied; \"bizra hook mode enforce\" changes that")
-	c.Flags().BoolVar(&opts.approver, "approver", false, "choose the passphrase for approvals and settings, if you have not done so yet")
-	c.Flags().BoolVar(&opts.memory, "memory", false, "give the agent CLIs the memory tools, without asking; --yes alone does not")
-	c.Flags().BoolVar(&opts.wrapMCP, "wrap-mcp", false, "wrap the MCP servers of clients that have no hook, without asking; --yes alone does not")
-	return c
+
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "change the settings of the agent CLIs without asking")
+	cmd.Flags().BoolVar(&opts.observe, "observe", false,
+		"deny nothing, and record what would be denied; \"bizra hook mode enforce\" changes that")
+	cmd.Flags().BoolVar(&opts.approver, "approver", false,
+		"choose the passphrase for approvals and settings, if you have not done so yet")
+	cmd.Flags().BoolVar(&opts.memory, "memory", false,
+		"give the agent CLIs the memory tools, without asking; --yes alone does not")
+	cmd.Flags().BoolVar(&opts.wrapMCP, "wrap-mcp", false,
+		"wrap the MCP servers of clients that have no hook, without asking; --yes alone does not")
+	return cmd
 }
 
 func (opts *upOptions) run(cmd *cobra.Command, _ []string) error {
@@ -73,25 +80,26 @@ func (opts *upOptions) run(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 
-	r, err := install.Up(cmd.Context(), installFor(cmd, dir, opts.yes), o)
+	result, err := install.Up(cmd.Context(), installFor(cmd, dir, opts.yes), o)
 	if err != nil {
 		return err
 	}
-	if r == nil {
+	if result == nil {
 		note(cmd, "Nothing changed.")
 		return nil
 	}
-	if err := show(cmd, r, func(w io.Writer) { writeUp(w, r) }); err != nil || asJSON(cmd) {
+	if err := show(cmd, result, func(w io.Writer) { writeUp(w, result) }); err != nil || asJSON(cmd) {
 		return err
 	}
-	if r.Changed {
-		for _, a := range r.Advice {
+	if result.Changed {
+		for _, a := range result.Advice {
 			note(cmd, "To do: %s", a) // without a full stop, so that a command at the end can be copied
 		}
 	}
 
-	if !r.Protected {
-		note(cmd, "Without a passphrase, your settings are not protected: any program of yours can switch the guard off.")
+	if !result.Protected {
+		note(cmd,
+			"Without a passphrase, your settings are not protected: any program of yours can switch the guard off.")
 	}
 
 	note(cmd, "%s", upNext)
@@ -101,7 +109,8 @@ func (opts *upOptions) run(cmd *cobra.Command, _ []string) error {
 func writeUp(w io.Writer, r *install.UpResult) {
 	fmt.Fprintf(w, "service    running; %s\n", r.Restarts)
 	if len(r.Governed) == 0 {
-		fmt.Fprintf(w, "governed   no agent CLI, because none was found; run `bizra up` again when you have installed one\n")
+		fmt.Fprintf(w,
+			"governed   no agent CLI, because none was found; run `bizra up` again when you have installed one\n")
 	} else {
 		fmt.Fprintf(w, "governed   %s: every folder of this user\n", strings.Join(r.Governed, ", "))
 	}
@@ -122,7 +131,9 @@ func writeUp(w io.Writer, r *install.UpResult) {
 		fmt.Fprintf(w, "approvals  off: nobody can approve calls yet; run `bizra up --approver` in a terminal\n")
 	}
 	if r.Unregistered {
-		fmt.Fprintf(w, "approvals  off until an operator of your team's region registers your key: `bizra join` shows the command\n")
+		fmt.Fprintf(w,
+			"approvals  off until an operator of your team's region registers your key: "+
+				"`bizra join` shows the command\n")
 	}
 }
 
@@ -157,8 +168,10 @@ type downOptions struct {
 
 func newDownCommand() *cobra.Command {
 	opts := &downOptions{}
-	c := &cobra.Command{
-		Use: "down", Short: "Stop guarding the agent CLIs of this user", Args: takes(),
+	cmd := &cobra.Command{
+		Use:   "down",
+		Short: "Stop guarding the agent CLIs of this user",
+		Args:  takes(),
 		Long: `down stops the service and removes the hook and the memory tools from the settings of your agent CLIs. If nothing else
 changed in a settings file, the file is again as it was before, byte for byte.
 MCP servers that "bizra up" wrapped get their own commands again.
@@ -169,9 +182,10 @@ that "bizra node --join" has made there.`,
   bizra down --purge`,
 		RunE: opts.run,
 	}
-	c.Flags().BoolVar(&opts.purge, "purge", false, "delete records, keys and programs too")
-	c.Flags().BoolVar(&opts.yes, "yes", false, "with --purge: delete without asking")
-	return c
+
+	cmd.Flags().BoolVar(&opts.purge, "purge", false, "delete records, keys and programs too")
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "with --purge: delete without asking")
+	return cmd
 }
 
 func (opts *downOptions) run(cmd *cobra.Command, _ []string) error {
@@ -180,18 +194,18 @@ func (opts *downOptions) run(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 
-	purge := opts.purge
-	if done, err := install.Down(cmd.Context(), installFor(cmd, dir, opts.yes), purge); !done {
+	if done, err := install.Down(cmd.Context(), installFor(cmd, dir, opts.yes), opts.purge); !done {
 		return err
 	}
 
 	where := "kept in " + dir.String() + "; `bizra log` shows them, `bizra down --purge` deletes them"
 	switch {
-	case purge:
+	case opts.purge:
 		where = "deleted, with " + dir.String()
 	case !dir.Has():
 		where = "none: `bizra up` was never run, or its records were deleted"
 	}
 
-	return showf(cmd, map[string]any{"home": string(dir), "purged": purge}, "service    stopped; it does not start again\ngoverned   nothing\nrecords    %s\n", where)
+	result := map[string]any{"home": string(dir), "purged": opts.purge}
+	return showf(cmd, result, "service    stopped; it does not start again\ngoverned   nothing\nrecords    %s\n", where)
 }

@@ -122,7 +122,7 @@ func TestClientsSignTheSameEffects(t *testing.T) {
 		for i, v := range file.Cases {
 			receipt, err := submit(fmt.Sprint(name, i), &v)
 			if receipt == nil {
-				t.Fatalf("%s, %s: %v", name, v.Name, err)
+				t.Fatalf("%s, %s: got the error %v, want a receipt", name, v.Name, err)
 			}
 			digests = append(digests, receipt.Digest)
 		}

@@ -99,7 +99,7 @@ func TestVectorsBundles(t *testing.T) {
 		code := run(t.Context(), []string{"verify", "-", "--json", "--federation", path, "--ledger", c.Ledger}, strings.NewReader(c.Bundle), &out, &errOut)
 		var got verifyReport
 		if err := json.Unmarshal(out.Bytes(), &got); err != nil {
-			t.Fatalf("%s: %v: %s", c.Name, err, &errOut)
+			t.Fatalf("%s: the output of bizra verify is no JSON report: %v: %s", c.Name, err, &errOut)
 		}
 
 		fails := ""

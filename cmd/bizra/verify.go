@@ -35,8 +35,10 @@ type verifyOptions struct {
 
 func newVerifyCommand() *cobra.Command {
 	opts := &verifyOptions{}
-	c := &cobra.Command{
-		Use: "verify BUNDLE", Short: "Check a bundle against a federation document, offline", Args: takes("a bundle"),
+	cmd := &cobra.Command{
+		Use:   "verify BUNDLE",
+		Short: "Check a bundle against a federation document, offline",
+		Args:  takes("a bundle"),
 		Long: `verify checks a bundle step by step, and needs only the federation document and no node. For each step, it prints what it checked,
 against what, and the result. BUNDLE may be - for standard input. verify also checks the evidence against a region, which the page
 Network offers.
@@ -56,50 +58,64 @@ Exit codes: 0 the bundle is valid, 3 it is not, 1 it could not be checked.`,
 		Example: `  bizra verify bundle.json --federation federation.json
   bizra verify bundle.json --federation federation.json --json
   bizra verify bundle.json --federation acme.json --ledger 'acme/eu > shop > shop/us'`,
-		RunE: func(cmd *cobra.Command, args []string) error {
-			path := opts.federation
-			doc, err := userfile.ReadDocument(path)
-			if err != nil {
-				return err
-			}
-			if err := checkPin(opts.pin, doc); err != nil {
-				return err
-			}
-
-			text, err := readBundle(cmd, args[0])
-			if err != nil {
-				return err
-			}
-			if region, says, err := bundle.CheckEvidence(text, doc); region != "" {
-				if err != nil {
-					return err
-				}
-				if isGiven(cmd, "ledger") {
-					return fmt.Errorf("%w: the file is evidence, and has no entry", certificate.ErrNotValid)
-				}
-				return showf(cmd, map[string]any{"valid": true, "convicted": region}, "%s\nvalid, by federation document %s, version %d, digest %x\n", says, doc.Name, doc.Version, doc.Digest())
-			}
-
-			used, advice := chooseDocument(path, doc, text, opts.allowEarlier)
-			err = opts.verify(cmd, text, used, used != doc)
-			if err != nil && advice != "" {
-				err = fmt.Errorf("%w. The bundle is older than the document: %s", err, advice)
-			}
-			if kind := userfile.Misread(args[0], text, userfile.Bundle, nil); kind != nil && errors.Is(err, certificate.ErrNotValid) {
-				err = fmt.Errorf("%w: %w", certificate.ErrNotValid, kind)
-			}
-			return err
-		},
+		RunE: opts.run,
 	}
-	neededFlag(c, &opts.federation, "federation", "federation document (file)", "the federation document that you trust; if you have none, `bizra federation show --json` prints that of a node")
-	addPinFlag(c, &opts.pin)
-	c.Flags().StringVar(&opts.ledger, "ledger", "", "`path` of the ledger that must have the entry (default: any region of the document)")
-	c.Flags().BoolVar(&opts.allowEarlier, "allow-earlier", false, "also trust the keys of earlier versions of the document, even those that were replaced")
-	return c
+
+	neededFlag(cmd, &opts.federation, "federation", "federation document (file)",
+		"the federation document that you trust; if you have none, `bizra federation show --json` prints "+
+			"that of a node")
+	addPinFlag(cmd, &opts.pin)
+	cmd.Flags().StringVar(&opts.ledger, "ledger", "",
+		"`path` of the ledger that must have the entry (default: any region of the document)")
+	cmd.Flags().BoolVar(&opts.allowEarlier, "allow-earlier", false,
+		"also trust the keys of earlier versions of the document, even those that were replaced")
+	return cmd
+}
+
+func (opts *verifyOptions) run(cmd *cobra.Command, args []string) error {
+	doc, err := userfile.ReadDocument(opts.federation)
+	if err != nil {
+		return err
+	}
+	if err := checkPin(opts.pin, doc); err != nil {
+		return err
+	}
+
+	data, err := readBundle(cmd, args[0])
+	if err != nil {
+		return err
+	}
+
+	// The file may be evidence against a region instead of a bundle.
+	if region, says, err := bundle.CheckEvidence(data, doc); region != "" {
+		if err != nil {
+			return err
+		}
+		if isGiven(cmd, "ledger") {
+			return fmt.Errorf("%w: the file is evidence, and has no entry", certificate.ErrNotValid)
+		}
+		result := map[string]any{"valid": true, "convicted": region}
+		return showf(cmd, result, "%s\nvalid, by federation document %s, version %d, digest %x\n",
+			says, doc.Name, doc.Version, doc.Digest())
+	}
+
+	used, advice := chooseDocument(opts.federation, doc, data, opts.allowEarlier)
+	err = opts.verify(cmd, data, used, used != doc)
+	if err != nil && advice != "" {
+		err = fmt.Errorf("%w. The bundle is older than the document: %s", err, advice)
+	}
+
+	// If the user has named another kind of file, saying so helps more than the failed step.
+	kind := userfile.Misread(args[0], data, userfile.Bundle, nil)
+	if kind != nil && errors.Is(err, certificate.ErrNotValid) {
+		err = fmt.Errorf("%w: %w", certificate.ErrNotValid, kind)
+	}
+	return err
 }
 
 // sameSource warns of a check with a document that comes from the same source as the bundle.
-const sameSource = "That document comes from the same source as the bundle, which could forge both: compare its digest with one from a source that you trust."
+const sameSource = "That document comes from the same source as the bundle, which could forge both: " +
+	"compare its digest with one from a source that you trust."
 
 // verifyCommands returns the commands that check a bundle against a federation document. If no file nearby has the
 // document, the first one saves it, and there is a warning. doc is nil if it is not known. node is the option --node,
@@ -143,14 +159,18 @@ func findDocument(doc *federation.Document) string {
 // version and that is allowed. It then looks for federation-1.json and so on beside doc, where nodes store them. advice
 // says what to do if doc is returned for an older bundle.
 func chooseDocument(
-	path string, doc *federation.Document, text []byte, allowEarlier bool,
+	path string, doc *federation.Document, data []byte, allowEarlier bool,
 ) (_ *federation.Document, advice string) {
-	version, known := bundle.DocumentVersion(text, doc)
-	if !known || version >= doc.Version { // the check reports a bundle that cannot be read
+	version, known := bundle.DocumentVersion(data, doc)
+
+	// The check reports a bundle that cannot be read.
+	if !known || version >= doc.Version {
 		return doc, ""
 	}
 	if !allowEarlier {
-		return doc, "get a new one for the same entry with `bizra bundle`. --allow-earlier accepts it, but keys that were replaced since could have forged it"
+		return doc,
+			"get a new one for the same entry with `bizra bundle`. --allow-earlier accepts it, " +
+				"but keys that were replaced since could have forged it"
 	}
 
 	var file string
@@ -166,33 +186,40 @@ func chooseDocument(
 
 // readBundle reads the text of a bundle without checking it.
 func readBundle(cmd *cobra.Command, path string) ([]byte, error) {
-	var text []byte
+	var data []byte
 	in, err := openInput(cmd, path)
 	if err == nil {
 		defer in.Close()
-		text, err = io.ReadAll(io.LimitReader(in, certificate.BundleBytesMax+1)) // one more byte shows that the text is too long
+
+		// One more byte shows that the text is too long.
+		data, err = io.ReadAll(io.LimitReader(in, certificate.BundleBytesMax+1))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read the bundle: %w", err)
 	}
-	return text, nil
+	return data, nil
 }
 
 const notAttested = "committed, not attested: no other region has checked it, so its owner could rewrite it"
 
 // verifyReport is the output of `bizra verify --json`.
 type verifyReport struct {
-	Valid          bool               `json:"valid"`
-	Attested       bool               `json:"attested"`                   // other regions have checked the record
-	Earlier        bool               `json:"earlier_document,omitempty"` // it was checked with an earlier document than the given one
-	Federation     string             `json:"federation"`
-	Document       int64              `json:"document"`
-	DocumentDigest string             `json:"document_digest"`
-	Certified      *certified         `json:"certified,omitempty"`
-	Path           []level            `json:"path,omitempty"`               // of a valid bundle with anchors, from the document's federation down
-	Above          int                `json:"levels_not_checked,omitempty"` // above the document's federation
-	Steps          []certificate.Step `json:"steps"`
-	Inference      *inferenceClaim    `json:"inference,omitempty"` // of a valid proof that a model's answer was accepted
+	Valid    bool `json:"valid"`
+	Attested bool `json:"attested"` // other regions have checked the record
+	// Earlier is set if the bundle was checked with an earlier document than the given one.
+	Earlier        bool       `json:"earlier_document,omitempty"`
+	Federation     string     `json:"federation"`
+	Document       int64      `json:"document"`
+	DocumentDigest string     `json:"document_digest"`
+	Certified      *certified `json:"certified,omitempty"`
+
+	// Path is set for a valid bundle with anchors. It leads from the document's federation down.
+	Path  []level            `json:"path,omitempty"`
+	Above int                `json:"levels_not_checked,omitempty"` // above the document's federation
+	Steps []certificate.Step `json:"steps"`
+
+	// Inference is set for a valid proof that a model's answer was accepted.
+	Inference *inferenceClaim `json:"inference,omitempty"`
 }
 
 // level is a ledger on the path to an entry.
@@ -219,44 +246,59 @@ type certified struct {
 
 func certifiedOf(c *checkpoint.Checkpoint, cosigners []string) *certified {
 	return &certified{
-		Origin: c.Origin, Size: c.Size, Root: hex.EncodeToString(c.Root[:]), State: hex.EncodeToString(c.State[:]),
-		TimeMillis: c.TimeMillis, Cosigners: append([]string{}, cosigners...),
+		Origin:     c.Origin,
+		Size:       c.Size,
+		Root:       hex.EncodeToString(c.Root[:]),
+		State:      hex.EncodeToString(c.State[:]),
+		TimeMillis: c.TimeMillis,
+		Cosigners:  append([]string{}, cosigners...),
 	}
 }
 
-func (opts *verifyOptions) verify(cmd *cobra.Command, text []byte, doc *federation.Document, earlier bool) error {
-	found := certificate.VerifyBundleOf(text, doc, opts.ledger)
+func (opts *verifyOptions) verify(cmd *cobra.Command, data []byte, doc *federation.Document, earlier bool) error {
+	found := certificate.VerifyBundleOf(data, doc, opts.ledger)
 	digest := doc.Digest()
-	v := verifyReport{
+	report := verifyReport{
 		Valid:          found.Valid(),
 		Earlier:        earlier,
 		Federation:     doc.Name,
 		Document:       doc.Version,
 		DocumentDigest: hex.EncodeToString(digest[:]),
 		Steps:          found.Steps,
+		Attested:       found.Attested(),
+		Above:          found.Above,
 	}
 
-	v.Attested = found.Attested()
-	v.Above = found.Above
 	for i, l := range found.Path {
-		v.Certified = certifiedOf(l.Checkpoint, l.Cosigners)
-		v.Certified.Origin = found.Path[:i+1].String() // a child can choose its origin line, but not its path
-		if v.Valid && v.Above+len(found.Path) > 1 {
-			v.Path = append(v.Path, level{*v.Certified, found.Path.Proves(i)})
+		report.Certified = certifiedOf(l.Checkpoint, l.Cosigners)
+		report.Certified.Origin = found.Path[:i+1].String() // a child can choose its origin line, but not its path
+		if report.Valid && report.Above+len(found.Path) > 1 {
+			report.Path = append(report.Path, level{*report.Certified, found.Path.Proves(i)})
 		}
 	}
 
-	if e := found.Entry; v.Valid && e != nil && e.Envelope != nil && e.Outcome.Code == pci.Success {
-		claim := e.Envelope.Payload.Data.At("meta", "inference")
-		if _, answered := e.Envelope.Payload.Data.Get("spent"); answered && json.Unmarshal(claim.AppendCanonical(nil), &v.Inference) != nil {
-			v.Inference = nil
-		}
+	if e := found.Entry; report.Valid && e != nil && e.Envelope != nil && e.Outcome.Code == pci.Success {
+		report.Inference = inferenceOf(e.Envelope.Payload.Data)
 	}
 
-	if err := show(cmd, v, v.writeTo); err != nil {
+	if err := show(cmd, report, report.writeTo); err != nil {
 		return err
 	}
 	return found.Err()
+}
+
+// inferenceOf returns what a proof claims about a model's answer, or nil if it has no such claim that can be read.
+func inferenceOf(data pci.Value) *inferenceClaim {
+	if _, answered := data.Get("spent"); !answered {
+		return nil
+	}
+
+	var claim *inferenceClaim
+	encoded := data.At("meta", "inference").AppendCanonical(nil)
+	if json.Unmarshal(encoded, &claim) != nil {
+		return nil
+	}
+	return claim
 }
 
 func (v verifyReport) writeTo(w io.Writer) {
@@ -266,11 +308,16 @@ func (v verifyReport) writeTo(w io.Writer) {
 	}
 
 	if c := v.Inference; c != nil {
-		fmt.Fprintf(w, "answer, as its gateway claims\n  model    %s\n  weights  %s\n  tokens   %s\n  digests  %s\n", visible(c.Model+" at "+c.Backend+", tier "+c.Tier),
-			visible(cmp.Or(c.Weights, "not known")), describe.Usage(&c.Answered), visible("request "+cmp.Or(c.Request.Digest, "missing")+", answer "+cmp.Or(c.Answer.Digest, "missing")))
+		fmt.Fprintf(w, "answer, as its gateway claims\n  model    %s\n  weights  %s\n  tokens   %s\n  digests  %s\n",
+			visible(c.Model+" at "+c.Backend+", tier "+c.Tier),
+			visible(cmp.Or(c.Weights, "not known")), describe.Usage(&c.Answered),
+			visible("request "+cmp.Or(c.Request.Digest, "missing")+", answer "+cmp.Or(c.Answer.Digest, "missing")))
 	}
 	if v.Valid && v.Above > 0 {
-		fmt.Fprintf(w, "levels above your document's federation: %d, not checked. Nothing shows here that its ledger was never rewritten\n", v.Above)
+		fmt.Fprintf(w,
+			"levels above your document's federation: %d, not checked. "+
+				"Nothing shows here that its ledger was never rewritten\n",
+			v.Above)
 	}
 
 	for _, l := range v.Path {
@@ -288,10 +335,13 @@ func (v verifyReport) writeTo(w io.Writer) {
 	fmt.Fprintf(w, "%s, by federation document %s, version %d, digest %s\n",
 		says, v.Federation, v.Document, v.DocumentDigest)
 	if v.Valid && v.Earlier {
-		fmt.Fprintln(w, "that is an earlier document than yours: whoever has its keys could have forged the bundle, even after they were replaced")
+		fmt.Fprintln(w,
+			"that is an earlier document than yours: whoever has its keys could have forged the bundle, "+
+				"even after they were replaced")
 	}
 	if v.Valid && !v.Attested && len(v.Path) > 1 {
-		fmt.Fprintln(w, "not attested: a federation on the path has only one region, and no other has checked what it recorded")
+		fmt.Fprintln(w,
+			"not attested: a federation on the path has only one region, and no other has checked what it recorded")
 	} else if v.Valid && !v.Attested {
 		fmt.Fprintln(w, notAttested)
 	}

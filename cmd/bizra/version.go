@@ -42,40 +42,46 @@ func newVersionCommand() *cobra.Command {
 		Args:    takes(),
 		Example: "  bizra version --json",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			v := aboutProgram{
-				Version:      programVersion(),
-				Commit:       "unknown",
-				Go:           runtime.Version(),
-				Platform:     runtime.GOOS + "/" + runtime.GOARCH,
-				Kernel:       "unknown",
-				Processors:   runtime.NumCPU(),
-				StateVersion: fsm.NewestStateVersion,
-			}
-			if info, ok := debug.ReadBuildInfo(); ok {
-				for _, s := range info.Settings {
-					switch s.Key {
-					case "vcs.revision":
-						v.Commit = s.Value
-					case "vcs.modified":
-						v.Modified = s.Value == "true"
-					}
-				}
-			}
-
-			var system unix.Utsname
-			if unix.Uname(&system) == nil {
-				v.Kernel = unix.ByteSliceToString(system.Sysname[:]) + " " + unix.ByteSliceToString(system.Release[:])
-			}
-
+			v := describeProgram()
 			changed := ""
 			if v.Modified {
 				changed = ", with changes"
 			}
 
-			return showf(cmd, v, "bizra          %s\ncommit         %s%s\nbuilt          with %s for %s\nstate version  %d\nsystem         %s, %d processors\n",
+			return showf(cmd, v,
+				"bizra          %s\ncommit         %s%s\nbuilt          with %s for %s\nstate version  %d\n"+
+					"system         %s, %d processors\n",
 				v.Version, v.Commit, changed, v.Go, v.Platform, v.StateVersion, v.Kernel, v.Processors)
 		},
 	}
+}
+
+func describeProgram() aboutProgram {
+	v := aboutProgram{
+		Version:      programVersion(),
+		Commit:       "unknown",
+		Go:           runtime.Version(),
+		Platform:     runtime.GOOS + "/" + runtime.GOARCH,
+		Kernel:       "unknown",
+		Processors:   runtime.NumCPU(),
+		StateVersion: fsm.NewestStateVersion,
+	}
+	if info, ok := debug.ReadBuildInfo(); ok {
+		for _, s := range info.Settings {
+			switch s.Key {
+			case "vcs.revision":
+				v.Commit = s.Value
+			case "vcs.modified":
+				v.Modified = s.Value == "true"
+			}
+		}
+	}
+
+	var system unix.Utsname
+	if unix.Uname(&system) == nil {
+		v.Kernel = unix.ByteSliceToString(system.Sysname[:]) + " " + unix.ByteSliceToString(system.Release[:])
+	}
+	return v
 }
 
 // newManCommand writes the manual pages that packages contain.
@@ -88,7 +94,11 @@ func newManCommand() *cobra.Command {
 		Example: "  bizra man man1",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			cmd.Root().DisableAutoGenTag = true // the date would make each build differ
-			return doc.GenManTree(cmd.Root(), &doc.GenManHeader{Section: "1", Manual: "bizra", Source: "bizra " + programVersion()}, args[0])
+			return doc.GenManTree(cmd.Root(), &doc.GenManHeader{
+				Section: "1",
+				Manual:  "bizra",
+				Source:  "bizra " + programVersion(),
+			}, args[0])
 		},
 	}
 }

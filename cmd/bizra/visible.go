@@ -85,7 +85,9 @@ const wideFrom = 0x1100 // from this character on, many take two columns
 // them, the rest would begin in the first column. A line can end with one space more than fits.
 func wrapped(text string, width int) []string {
 	var lines []string
-	start, space, used := 0, 0, 0 // the line starts at start; space is after its last space; used counts its columns
+	start := 0 // offset of the current line
+	space := 0 // offset after the last space
+	used := 0  // columns of the current line
 	for i, r := range text {
 		fits := width
 		if r == ' ' {
@@ -97,6 +99,8 @@ func wrapped(text string, width int) []string {
 				end = space
 			}
 			lines = append(lines, text[start:end])
+
+			// The beginning of the current word moves to the new line.
 			used = 0
 			for _, moved := range text[end:i] {
 				used += columns(moved)

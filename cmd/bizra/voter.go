@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -33,12 +32,13 @@ type voterOptions struct {
 	timeout time.Duration
 }
 
-func (opts *voterOptions) addVoterFlags(c *cobra.Command) *cobra.Command {
-	opts.addNodeFlag(c)
-	opts.addChangeFlags(c)
-	c.Flags().DurationVar(&opts.timeout, "timeout", 5*time.Minute, "how long to wait for the change; a new voter must catch up first")
-	restrict(c, "timeout", &opts.timeout, "it must be above 0", atLeast[time.Duration](1))
-	return c
+func (opts *voterOptions) addVoterFlags(cmd *cobra.Command) *cobra.Command {
+	opts.addNodeFlag(cmd)
+	opts.addChangeFlags(cmd)
+	cmd.Flags().DurationVar(&opts.timeout, "timeout", 5*time.Minute,
+		"how long to wait for the change; a new voter must catch up first")
+	restrict(cmd, "timeout", &opts.timeout, "it must be above 0", atLeast[time.Duration](1))
+	return cmd
 }
 
 // newVoterOptions describe the node that becomes a voter.
@@ -49,17 +49,20 @@ type newVoterOptions struct {
 	nodeKey string
 }
 
-func (opts *newVoterOptions) addNewVoterFlags(c *cobra.Command) *cobra.Command {
-	neededFlag(c, &opts.nodeKey, "node-key", "the new voter's peer ID or public key; its own \"bizra status\" shows it", "give the new voter's peer ID, which its own `bizra status` shows")
-	c.Flags().StringArrayVar(&opts.address, "address", nil, "multiaddr where the new voter can be reached; may be repeated")
-	checkFirst(c, func() error {
+func (opts *newVoterOptions) addNewVoterFlags(cmd *cobra.Command) *cobra.Command {
+	neededFlag(cmd, &opts.nodeKey, "node-key",
+		"the new voter's peer ID or public key; its own \"bizra status\" shows it",
+		"give the new voter's peer ID, which its own `bizra status` shows")
+	cmd.Flags().StringArrayVar(&opts.address, "address", nil,
+		"multiaddr where the new voter can be reached; may be repeated")
+	checkFirst(cmd, func() error {
 		key, err := parseNodeKey(opts.nodeKey)
 		if err == nil {
 			_, err = parseAddresses(opts.address, key)
 		}
 		return err
 	})
-	return opts.addVoterFlags(c)
+	return opts.addVoterFlags(cmd)
 }
 
 // newVoter reads the flags that [newVoterOptions.addNewVoterFlags] has checked.
@@ -76,7 +79,8 @@ func newVoterAddCommand() *cobra.Command {
 		Args:    takes("a name for the voter"),
 		Example: "  bizra voter add eu-4 --node-key 12D3KooW… --operator-key operators/eu.key",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return opts.changeVoters(cmd, operate.VoterChange{Joins: opts.newVoter(args[0])}, "add "+args[0]+" as a voter", args[0]+" is a voter")
+			return opts.changeVoters(cmd, operate.VoterChange{Joins: opts.newVoter(args[0])},
+				"add "+args[0]+" as a voter", args[0]+" is a voter")
 		},
 	})
 }
@@ -84,10 +88,13 @@ func newVoterAddCommand() *cobra.Command {
 func newVoterRemoveCommand() *cobra.Command {
 	opts := &voterOptions{}
 	return opts.addVoterFlags(&cobra.Command{
-		Use: "remove VOTER --operator-key FILE", Short: "Remove a voter, for good", Args: takes("a voter"),
+		Use:     "remove VOTER --operator-key FILE",
+		Short:   "Remove a voter, for good",
+		Args:    takes("a voter"),
 		Example: "  bizra voter remove eu-2 --operator-key operators/eu.key",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return opts.changeVoters(cmd, operate.VoterChange{Leaves: args[0]}, "remove voter "+args[0], "voter "+args[0]+" is removed")
+			return opts.changeVoters(cmd, operate.VoterChange{Leaves: args[0]}, "remove voter "+args[0],
+				"voter "+args[0]+" is removed")
 		},
 	})
 }
@@ -100,33 +107,38 @@ type voterReplaceOptions struct {
 
 func newVoterReplaceCommand() *cobra.Command {
 	opts := &voterReplaceOptions{}
-	c := opts.addNewVoterFlags(&cobra.Command{
+	cmd := opts.addNewVoterFlags(&cobra.Command{
 		Use:     "replace OLD --name NEW --node-key KEY --operator-key FILE",
 		Short:   "Replace a voter with a new node",
 		Args:    takes("the voter to replace"),
 		Example: "  bizra voter replace eu-2 --name eu-4 --node-key 12D3KooW… --operator-key operators/eu.key",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if args[0] == "" { // as from an unset variable; the command would only add a voter
-				return usagef("name the voter to replace")
-			}
-			name := opts.name
-			return opts.changeVoters(cmd, operate.VoterChange{Joins: opts.newVoter(name), Leaves: args[0]},
-				fmt.Sprintf("replace voter %s with %s", args[0], name), fmt.Sprintf("%s replaces %s as a voter",
-					name, args[0]))
-		},
+		RunE:    opts.run,
 	})
 
-	neededFlag(c, &opts.name, "name", "name of the new voter", "name the new voter")
-	return c
+	neededFlag(cmd, &opts.name, "name", "name of the new voter", "name the new voter")
+	return cmd
+}
+
+func (opts *voterReplaceOptions) run(cmd *cobra.Command, args []string) error {
+	// An unset variable gives an empty name, with which the command would only add a voter.
+	if args[0] == "" {
+		return usagef("name the voter to replace")
+	}
+	return opts.changeVoters(cmd, operate.VoterChange{Joins: opts.newVoter(opts.name), Leaves: args[0]},
+		fmt.Sprintf("replace voter %s with %s", args[0], opts.name), fmt.Sprintf("%s replaces %s as a voter",
+			opts.name, args[0]))
 }
 
 func newVoterTransferCommand() *cobra.Command {
 	opts := &voterOptions{}
 	return opts.addVoterFlags(&cobra.Command{
-		Use: "transfer VOTER --operator-key FILE", Short: "Make a voter the leader", Args: takes("a voter"),
+		Use:     "transfer VOTER --operator-key FILE",
+		Short:   "Make a voter the leader",
+		Args:    takes("a voter"),
 		Example: "  bizra voter transfer eu-3 --operator-key operators/eu.key",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return opts.changeVoters(cmd, operate.VoterChange{Leads: args[0]}, "hand leadership to "+args[0], args[0]+" leads")
+			return opts.changeVoters(cmd, operate.VoterChange{Leads: args[0]}, "hand leadership to "+args[0],
+				args[0]+" leads")
 		},
 	})
 }
@@ -153,12 +165,12 @@ func parseAddresses(given []string, node federation.Key) ([]string, error) {
 // changeVoters signs and submits a change, and waits until the region's configuration shows it. what and result
 // describe it before and after.
 func (opts *voterOptions) changeVoters(cmd *cobra.Command, named operate.VoterChange, what, result string) error {
-	c, err := opts.dial(cmd, readRetriesMax)
+	region, err := opts.dial(cmd, readRetriesMax)
 	if err != nil {
 		return err
 	}
 
-	o, err := opts.operator(cmd, c)
+	operator, err := opts.operator(cmd, region)
 	if err != nil {
 		return err
 	}
@@ -166,30 +178,34 @@ func (opts *voterOptions) changeVoters(cmd *cobra.Command, named operate.VoterCh
 	ctx, cancel := patiently(cmd, opts.timeout)
 	defer cancel()
 
-	s, err := c.Status(ctx)
+	status, err := region.Status(ctx)
 	if err != nil {
 		return err
 	}
 
-	change, err := o.Resolve(named, s)
+	change, err := operator.Resolve(named, status)
 	if err != nil {
 		return err
 	}
 
 	note(cmd, "1/2 submitting: %s", what)
-	r, err := o.Do(ctx, change.Action())
+	r, err := operator.Do(ctx, change.Action())
 	if err != nil {
 		return err
 	}
 
-	note(cmd, "2/2 recorded as entry %d; waiting for the voters to change", *cmp.Or(r.Index, new(int64)))
-	if err := o.Await(ctx, change); err != nil {
-		return fmt.Errorf("%s: the change is recorded but not complete: %w. The region completes it later; `bizra status` shows when", what, err)
+	note(cmd, "2/2 recorded as entry %d; waiting for the voters to change", orZero(r.Index))
+	if err := operator.Await(ctx, change); err != nil {
+		return fmt.Errorf(
+			"%s: the change is recorded but not complete: %w. The region completes it later; `bizra status` shows when",
+			what, err)
 	}
 	if change.Leaves != "" {
 		note(cmd, "Stop %s, and destroy its disk: it has the region's keys.", named.Leaves)
-		note(cmd, "Its key can still read the ledger. Retire it, and propose the new document:\n  bizra federation amend federation.json --region %s --retire-node %s --out next.json",
-			s.Region, change.Leaves)
+		note(cmd,
+			"Its key can still read the ledger. Retire it, and propose the new document:\n"+
+				"  bizra federation amend federation.json --region %s --retire-node %s --out next.json",
+			status.Region, change.Leaves)
 	}
 
 	return done(cmd, r, "%s", result)
