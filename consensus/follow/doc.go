@@ -3,19 +3,22 @@
 // [Serve] sends a region's ledger to followers: first the entries that they lack, then each new entry and seal. Every
 // node of a region can serve it. A [Follower] receives a ledger from one peer at a time and executes each entry again
 // with its own replica. If the peer fails, falls silent, stays behind or lies, it continues with another one. [Mirrors]
-// keeps a copy of each other region's ledger on a voter.
+// keeps a mirror of each other region's ledger on a voter.
 //
 // # Guarantees
 //
-//   - A follower keeps only what its own replica computes from an entry, in order and without gaps. It accepts a seal only if the replica
-//     computes the same one. A peer that sends anything else is not asked again for some minutes.
-//   - If most of the region's voters send the same thing and the replica refuses it, the replica is wrong. The follower then stops with
-//     [ErrDiverged] and removes nothing. A copy of another region's ledger reports it instead ([Config.OnRefused]) and stays as it is.
-//   - A replica never mixes two ledgers. Each stream starts with the root of the entries that the replica has. If most of the region's
-//     voters have another root, the follower stops with [ErrForked], and the replica must be built again.
-//   - A copy leaves a peer whose entries do not reproduce a checkpoint that the region signed, or not within 30 s: see signed.go.
-//   - [FollowerStatus.Age] limits how old the replica is, through any chain of peers and without comparing clocks. If two members are cut off
-//     together and follow each other, both see their age grow.
+//   - A follower keeps only what its own replica computes from an entry, in order and without gaps. It accepts a seal
+//     only if the replica computes the same one. A peer that sends anything else is not asked again for some minutes.
+//   - If most of the region's voters send the same thing and the replica refuses it, the replica is wrong. The follower
+//     then stops with [ErrDiverged] and removes nothing. A mirror of another region's ledger reports it instead
+//     ([Config.OnRefused]) and stays as it is.
+//   - A replica never mixes two ledgers. Each stream starts with the root of the entries that the replica has. If most
+//     of the region's voters have another root, the follower stops with [ErrForked], and the replica must be built
+//     again.
+//   - A mirror leaves a peer whose entries do not reproduce a checkpoint that the region signed, or not within 30 s:
+//     see signed.go.
+//   - [FollowerStatus.Age] limits how old the replica is, through any chain of peers and without comparing clocks. If
+//     two members are cut off together and follow each other, both see their age grow.
 //   - Frames, entries, streams and waits have limits. A reader that is too slow is disconnected.
 //
 // Inside a region, the voters are trusted: see voters.go.
@@ -25,14 +28,15 @@
 // Package p2p defines the framing. The client opens a stream and sends one request {version, body}. The server reads
 // the version before the body. The body contains the region, the index of the first entry, the number of the first
 // seal, the maximum number of entries (0: the stream stays open), and the digest of the federation document that the
-// client has. A copy of another region's ledger counts seals by itself, so it sends the least size of the first seal
+// client has. A mirror of another region's ledger counts seals by itself, so it sends the least size of the first seal
 // instead of its number. The first frame contains the root of the entries before the first requested one.
 //
 // The server answers with frames. Each says how many entries and seals the server has, the log time of its last entry,
 // and how old its knowledge of the region is:
 //
 //   - entries: consecutive, and never beyond the size of a seal that was not sent yet
-//   - document: a part of the federation document that the next entry puts in force, unless the client has it; all parts come before the entry
+//   - document: a part of the federation document that the next entry puts in force, unless the client has it; all
+//     parts come before the entry
 //   - seal: directly after the entry that completes its size
 //   - heartbeat: when everything was sent, and every 5 s from then on
 //   - refusal: the last frame, with a code and a sentence, for example because the client has more than the server

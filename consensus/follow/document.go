@@ -14,7 +14,8 @@ import (
 const documentPartBytes = 64 << 10
 
 func (f *frame) checkDocument() error {
-	if f.DocumentSize > federation.DocumentBytesMax || f.DocumentFrom < 0 || f.DocumentFrom+int64(len(f.Document)) > f.DocumentSize {
+	end := f.DocumentFrom + int64(len(f.Document))
+	if f.DocumentSize > federation.DocumentBytesMax || f.DocumentFrom < 0 || end > f.DocumentSize {
 		return fmt.Errorf("%w: %d bytes from %d on of a federation document of %d bytes, at most %d", ErrMalformed,
 			len(f.Document), f.DocumentFrom, f.DocumentSize, federation.DocumentBytesMax)
 	}
@@ -26,18 +27,18 @@ func (f *frame) checkDocument() error {
 func documentDue(v *fsm.View, f *frame, pos *position, to *int64) (due bool, err error) {
 	index, digest, found, err := v.NextDocument(pos.next)
 	if err == nil && found && index == pos.next {
-		var text []byte
+		var data []byte
 		if !bytes.Equal(digest[:], pos.holds) {
-			if text, err = v.DocumentText(digest); err != nil {
+			if data, err = v.DocumentText(digest); err != nil {
 				return false, err
 			}
 		}
 
-		if pos.document < int64(len(text)) {
+		if pos.document < int64(len(data)) {
 			f.Kind = frameDocument
 			f.DocumentFrom = pos.document
-			f.DocumentSize = int64(len(text))
-			f.Document = text[pos.document:min(int64(len(text)), pos.document+documentPartBytes)]
+			f.DocumentSize = int64(len(data))
+			f.Document = data[pos.document:min(int64(len(data)), pos.document+documentPartBytes)]
 			pos.document += int64(len(f.Document))
 			return true, nil
 		}
@@ -59,7 +60,8 @@ type incoming struct {
 func (f *Follower) takeDocument(fr *frame) error {
 	in := &f.document
 	if in.whole || fr.DocumentFrom != int64(len(in.text)) {
-		return outOfOrder("bytes of a document from %d on, after %d received bytes (complete: %v)", fr.DocumentFrom, len(in.text), in.whole)
+		return outOfOrder("bytes of a document from %d on, after %d received bytes (complete: %v)",
+			fr.DocumentFrom, len(in.text), in.whole)
 	}
 
 	in.text = append(in.text, fr.Document...)

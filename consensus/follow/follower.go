@@ -72,10 +72,11 @@ type Config struct {
 	Metrics     prometheus.Registerer
 	Logger      *slog.Logger
 
-	signed   *expectation                                         // of a copy that follows its region
+	signed   *expectation                                         // of a mirror that follows its region
 	open     func(ctx context.Context, p peer.ID) (Stream, error) // replaced by tests
 	avoidFor time.Duration                                        // changed by tests
-	once     bool                                                 // return nil when a peer has no more entries, and blame nobody
+	// once makes Run return nil when a peer has no more entries, and blame nobody.
+	once bool
 }
 
 const (
@@ -115,9 +116,11 @@ type Follower struct {
 
 	expected atomic.Int64 // size of the region's ledger according to others than the current peer
 
-	mu        sync.Mutex // guards the fields below
-	status    FollowerStatus
-	currentAt time.Time            // when the replica last had everything that its region had committed, at the earliest; zero if it never had
+	mu     sync.Mutex // guards the fields below
+	status FollowerStatus
+	// currentAt is when the replica last had everything that its region had committed, at the earliest. It is zero if
+	// it never had.
+	currentAt time.Time
 	sources   map[peer.ID]struct{} // non-voters that sent entries which no voter has confirmed yet
 }
 
@@ -168,10 +171,10 @@ func (f *Follower) Run(ctx context.Context) error {
 
 	var next peer.ID // a voter that answered while another peer was followed
 	for {
-		p := next
+		current := next
 		wait := time.Duration(0)
-		if p == "" {
-			p, wait = f.history.choose(f.cfg.signed.order(f.peers()), time.Now())
+		if current == "" {
+			current, wait = f.history.choose(f.cfg.signed.order(f.peers()), time.Now())
 		}
 		if wait > 0 {
 			if err := periodic.Sleep(ctx, wait); err != nil {
@@ -181,7 +184,7 @@ func (f *Follower) Run(ctx context.Context) error {
 		}
 
 		var err error
-		next, err = f.followOrReturn(ctx, p)
+		next, err = f.followOrReturn(ctx, current)
 		f.set(func(s *FollowerStatus) {
 			s.Peer = ""
 			s.Following = false
@@ -195,11 +198,11 @@ func (f *Follower) Run(ctx context.Context) error {
 			f.cfg.Logger.Error("stopped following because the replica failed", "error", err)
 			return err
 		case next != "":
-			f.cfg.Logger.Info("following a voter instead of a member", "peer", next, "member", p)
+			f.cfg.Logger.Info("following a voter instead of a member", "peer", next, "member", current)
 			continue
 		}
 
-		if err := f.leave(p, err); err != nil {
+		if err := f.leave(current, err); err != nil {
 			return err
 		}
 	}
@@ -220,7 +223,7 @@ func (f *Follower) others(all []peer.ID) []peer.ID {
 }
 
 // leave records why a peer was left. It returns an error if this replica is wrong.
-func (f *Follower) leave(p peer.ID, err error) error {
+func (f *Follower) leave(id peer.ID, err error) error {
 	why, ok := errors.AsType[*fault](err)
 	if !ok {
 		why = &fault{reason: leftNetwork, err: err}
@@ -228,52 +231,68 @@ func (f *Follower) leave(p peer.ID, err error) error {
 
 	f.metrics.left.WithLabelValues(why.reason).Inc()
 	f.set(func(s *FollowerStatus) {
-		s.LastError = fmt.Sprintf("%v: %s", p, cut(why.Error()))
+		s.LastError = fmt.Sprintf("%v: %s", id, cut(why.Error()))
 		if why.lie() {
 			s.Refused = s.LastError
 		}
 	})
 
-	repeated := f.history.left(p, why, time.Now())
+	repeated := f.history.left(id, why, time.Now())
 
 	// A peer must not get another turn by ending the stream just before its time is up.
 	if why.reason == leftCheckpoint || f.cfg.signed.next() != nil {
-		f.cfg.signed.demote(p)
+		f.cfg.signed.demote(id)
 	}
 
+	f.logLeft(id, why, repeated)
+
+	switch {
+	case why.claim == nil:
+		return nil
+	case f.cfg.Foreign:
+		return f.foreignClaim(why)
+	default:
+		return f.ownClaim(why)
+	}
+}
+
+func (f *Follower) logLeft(p peer.ID, why *fault, repeated bool) {
 	switch {
 	case why.code == unknownVersion:
-		f.cfg.Logger.Warn("this program is too old to execute the ledger any further", "peer", p, "error", why.err, "size", f.at.size)
+		f.cfg.Logger.Warn("this program is too old to execute the ledger any further",
+			"peer", p, "error", why.err, "size", f.at.size)
 	case why.lie():
-		f.cfg.Logger.Warn("peer sent invalid data and is not used for some minutes", "peer", p, "reason", why.reason, "error", why.err, "size", f.at.size)
+		f.cfg.Logger.Warn("peer sent invalid data and is not used for some minutes",
+			"peer", p, "reason", why.reason, "error", why.err, "size", f.at.size)
 	case repeated:
 		f.cfg.Logger.Debug("peer left", "peer", p, "reason", why.reason, "error", why.err)
 	case why.reason == leftRefused && !f.cfg.Foreign:
-		f.cfg.Logger.Warn("the peer refuses this node: `bizra status` says why", "peer", p, "error", why.err, "size", f.at.size)
+		f.cfg.Logger.Warn("the peer refuses this node: `bizra status` says why",
+			"peer", p, "error", why.err, "size", f.at.size)
 	default:
 		f.cfg.Logger.Info("peer left", "peer", p, "reason", why.reason, "error", why.err, "size", f.at.size)
 	}
+}
 
-	if why.claim == nil {
-		return nil
-	}
-	if f.cfg.Foreign {
-		return f.foreignClaim(why)
-	}
-
-	voters := f.others(f.cfg.Voters()) // more than half of them must agree that the replica is wrong
+// ownClaim judges a claim about this region's ledger. If more than half of the voters make it, the replica is wrong,
+// and the error is [ErrForked] or [ErrDiverged].
+func (f *Follower) ownClaim(why *fault) error {
+	voters := f.others(f.cfg.Voters())
 	agree := f.history.claimants(*why.claim, voters)
 	if agree < len(voters)/2+1 {
 		return nil
 	}
-	if why.reason == leftFork || len(f.Suspects()) > 0 { // one of them may have forged entries
-		return &forked{agree, len(voters), f.at.size, why.err}
+
+	// A suspect may have forged entries, so a difference counts as a fork while there is one.
+	if why.reason == leftFork || len(f.Suspects()) > 0 {
+		return &forked{agreeing: agree, peers: len(voters), at: f.at.size, err: why.err}
 	}
 
-	err = fmt.Errorf("%w: %d of %d voters agree on what it refuses at entry %d, seal %d: %w",
+	err := fmt.Errorf("%w: %d of %d voters agree on what it refuses at entry %d, seal %d: %w",
 		ErrDiverged, agree, len(voters), f.at.size, f.at.seals, why.err)
 	f.set(func(s *FollowerStatus) { s.Diverged = err.Error() })
-	f.cfg.Logger.Error("stopped following because the replica has diverged; nothing was removed. If this program is older than that of other nodes, update it. Otherwise start the node with an empty home",
+	f.cfg.Logger.Error("stopped following because the replica has diverged; nothing was removed. "+
+		"If this program is older than that of other nodes, update it. Otherwise start the node with an empty home",
 		"error", err)
 	return err
 }

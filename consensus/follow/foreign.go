@@ -13,7 +13,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 )
 
-// FutureMax is how far the clock of the leader that made an entry may be ahead of this node's clock. Copies of other
+// FutureMax is how far the clock of the leader that made an entry may be ahead of this node's clock. Mirrors of other
 // regions' ledgers wait with entries that are earlier; see docs/reference/protocol.md.
 const FutureMax = 10 * time.Second
 
@@ -31,24 +31,24 @@ const (
 	RefusedSignature = "signature" // an envelope's signature is wrong
 	RefusedTime      = "time"      // log time goes back
 	RefusedOutcome   = "outcome"   // re-execution has another result
-	RefusedGenesis   = "genesis"   // the region was founded with another document
+	RefusedGenesis   = "genesis"   // the region was bootstrapped with another document
 	RefusedForm      = "form"      // this program can't parse the entry
 	RefusedSeal      = "seal"      // re-execution gives another ledger or state
-	RefusedRewritten = "rewritten" // the region has another ledger now, and this copy contains entries that were voted for
+	RefusedRewritten = "rewritten" // the region has another ledger now, and entries of this mirror were voted for
 )
 
 // unknownVersion is the code of an entry whose state version this program does not know. That is not the region's
-// fault, so the copy reports no [Refused]. It waits until this program is updated.
+// fault, so the mirror reports no [Refused]. It waits until this program is updated.
 const unknownVersion = "version"
 
-// Refused is an entry or a seal of another region that a copy refuses.
+// Refused is an entry or a seal of another region that a mirror refuses.
 type Refused struct {
 	Origin string // the region
 	Index  int64  // of the entry; for a seal, its size
 	Code   string // one of the constants above
 	Detail string // at most 512 bytes
-	// Agreeing of Peers nodes have sent the same since the copy last advanced. A single node may lie or have a damaged
-	// disk. If most nodes agree, the region itself is responsible.
+	// Agreeing of Peers nodes have sent the same since the mirror last advanced. A single node may lie or have a
+	// damaged disk. If most nodes agree, the region itself is responsible.
 	Agreeing, Peers int
 }
 
@@ -79,7 +79,8 @@ type early struct {
 }
 
 func (e *early) Error() string {
-	return fmt.Sprintf("the clock of the leader that made entry %d is more than %v ahead of this node's clock, until %s; correct the one that is wrong",
+	return fmt.Sprintf("the clock of the leader that made entry %d is more than %v ahead of this node's clock, "+
+		"until %s; correct the one that is wrong",
 		e.index, FutureMax, e.until.UTC().Format(time.RFC3339Nano))
 }
 
@@ -87,7 +88,8 @@ var errTimeBack = errors.New("log time goes back")
 
 // times returns how many entries of a frame have acceptable log times, and what is wrong with the next one.
 func (f *Follower) times(parsed []*fsm.Entry, fr *frame) (int, error) {
-	last, latest := f.at.timeMillis, f.cfg.Wall().Add(FutureMax).UnixMilli()
+	last := f.at.timeMillis
+	latest := f.cfg.Wall().Add(FutureMax).UnixMilli()
 
 	// The region's clocks may have been ahead and be correct again. The peer's newest entry, which has the latest log
 	// time, shows it.
@@ -158,7 +160,8 @@ func (f *Follower) foreignClaim(why *fault) error {
 
 		f.metrics.refused.WithLabelValues(r.Code).Inc()
 		if r.Most() {
-			f.cfg.Logger.Error("most nodes of a region send entries or seals that fail re-execution; this region doesn't vote for them and tries again later",
+			f.cfg.Logger.Error("most nodes of a region send entries or seals that fail re-execution; "+
+				"this region doesn't vote for them and tries again later",
 				"code", r.Code, "index", r.Index, "agreeing", agree, "peers", len(peers), "error", why.err)
 		}
 		return f.cfg.OnRefused(r)
@@ -167,7 +170,7 @@ func (f *Follower) foreignClaim(why *fault) error {
 	if agree <= len(peers)/2 {
 		return nil
 	}
-	return &forked{agree, len(peers), f.at.size, why.err}
+	return &forked{agreeing: agree, peers: len(peers), at: f.at.size, err: why.err}
 }
 
 // mostHave reports whether most peers have a ledger that starts with this many entries and this root.

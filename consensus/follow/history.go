@@ -73,6 +73,7 @@ func newPeerHistory(avoidFor time.Duration) *peerHistory {
 	return &peerHistory{avoidFor: avoidFor, known: make(map[peer.ID]*candidate)}
 }
 
+// choose returns the first peer that may be asked now, or else how long to wait.
 func (h *peerHistory) choose(peers []peer.ID, now time.Time) (p peer.ID, wait time.Duration) {
 	h.keep(peers, now)
 	wait = nobodyWait // the list of peers may change
@@ -110,7 +111,8 @@ func (h *peerHistory) left(p peer.ID, why *fault, now time.Time) (repeated bool)
 		c = &candidate{}
 		h.known[p] = c
 	}
-	if e, ok := errors.AsType[*early](why.err); ok { // this is not the peer's fault
+	// An early entry is not the peer's fault, so it does not count as a failure.
+	if e, ok := errors.AsType[*early](why.err); ok {
 		c.notBefore = now.Add(min(max(e.until.Sub(now), retryMin), earlyMax))
 		return false
 	}

@@ -244,7 +244,7 @@ func TestWhoMayNotFollowLearnsNothing(t *testing.T) {
 			t.Fatalf("%s: server %+v", name, srv.streams.Stats())
 		}
 		if s := r.f.Status(); r.replica.Size() != 0 || s.Following || !strings.Contains(s.LastError, "refused access to the protocol") {
-			t.Fatalf("%s: %+v", name, s)
+			t.Fatalf("%s: status = %+v, want refused access and no entries", name, s)
 		}
 	}
 }

@@ -9,17 +9,17 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 )
 
-const pauseCheck = 10 * time.Second // between calls of [CopiesConfig.Pause]
+const pauseCheck = 10 * time.Second // between calls of [MirrorsConfig.Pause]
 
 // turns limits how much of the machine the ledgers of other regions take. Half of the processors execute them, and
-// regions take turns, so that a region with many entries delays the copies of others little, and this region's own work
-// even less.
+// regions take turns, so that a region with many entries delays the mirrors of others little, and this region's own
+// work even less.
 type turns struct {
 	places chan struct{}
 
 	mu    sync.Mutex // guards the fields below
 	usage usage      // of the current period
-	pace  float64    // from the last period; see [Copies.Pace]
+	pace  float64    // from the last period; see [Mirrors.Pace]
 }
 
 func newTurns(processors int) *turns {
@@ -39,7 +39,8 @@ func (t *turns) take(region string, executed [][]byte) (done func()) {
 
 func (t *turns) open(region string, do OpenEntries) OpenEntries {
 	return func(entries [][]byte, verify bool) ([]*fsm.Entry, int, error) {
-		defer t.take(region, nil)()
+		done := t.take(region, nil)
+		defer done()
 		return do(entries, verify)
 	}
 }
@@ -51,11 +52,12 @@ type replicaInTurn struct {
 }
 
 func (r replicaInTurn) ApplyParsed(parsed []*fsm.Entry, entries [][]byte) error {
-	defer r.turns.take(r.region, entries)()
+	done := r.turns.take(r.region, entries)
+	defer done()
 	return r.MirrorReplica.ApplyParsed(parsed, entries)
 }
 
-// paused waits while the copy may not grow, and reports whether it had to. The copy can be read meanwhile.
+// paused waits while the mirror may not grow, and reports whether it had to. The mirror can be read meanwhile.
 func (c *Mirror) paused(ctx context.Context) bool {
 	why := c.set.cfg.Pause(c.region)
 	if why == "" {
@@ -67,7 +69,7 @@ func (c *Mirror) paused(ctx context.Context) bool {
 		c.note(func(st *MirrorStatus) { st.Paused = why })
 		c.closeUnreadable()
 		if err := c.openStandby(ctx); err != nil && ctx.Err() == nil {
-			c.failed(err) // a damaged copy is discarded in the next round, which makes room
+			c.failed(err) // a damaged mirror is discarded in the next round, which makes room
 		}
 		_ = periodic.Sleep(ctx, pauseCheck) // if ctx has ended, so does the loop
 		why = c.set.cfg.Pause(c.region)
@@ -78,7 +80,7 @@ func (c *Mirror) paused(ctx context.Context) bool {
 	return true
 }
 
-// checkPause stops following if the copy may no longer grow. It returns the time until the next check.
+// checkPause stops following if the mirror may no longer grow. It returns the time until the next check.
 func (c *Mirror) checkPause(stop context.CancelCauseFunc) time.Duration {
 	if c.set.cfg.Pause(c.region) != "" {
 		stop(errPaused)

@@ -48,31 +48,37 @@ type followerMetrics struct {
 }
 
 func newFollowerMetrics(cfg *Config, status func() FollowerStatus) *followerMetrics {
-	s := instrument.New(cfg.Metrics, "bizra_follow", of(cfg.Region))
+	set := instrument.New(cfg.Metrics, "bizra_follow", of(cfg.Region))
 	gauge := func(name, help string, value func(FollowerStatus) float64) {
-		s.GaugeFunc(name, help, func() float64 { return value(status()) })
+		set.GaugeFunc(name, help, func() float64 { return value(status()) })
 	}
 	gauge("size_entries", "Entries of the replica.", func(s FollowerStatus) float64 { return float64(s.Size) })
-	gauge("lag_entries", "Entries that the replica lacked at the last message from the followed peer.", func(s FollowerStatus) float64 {
-		return float64(s.LagEntries)
-	})
-	gauge("lag_seconds", "Log time by which the followed peer was ahead at its last message.", func(s FollowerStatus) float64 {
-		return float64(s.LagMillis) / 1000
-	})
-	gauge("age_seconds", "Longest possible time since the replica had everything that the region had committed.", func(s FollowerStatus) float64 {
-		return s.Age.Seconds()
-	})
+	gauge("lag_entries", "Entries that the replica lacked at the last message from the followed peer.",
+		func(s FollowerStatus) float64 {
+			return float64(s.LagEntries)
+		})
+	gauge("lag_seconds", "Log time by which the followed peer was ahead at its last message.",
+		func(s FollowerStatus) float64 {
+			return float64(s.LagMillis) / 1000
+		})
+	gauge("age_seconds", "Longest possible time since the replica had everything that the region had committed.",
+		func(s FollowerStatus) float64 {
+			return s.Age.Seconds()
+		})
 	gauge("diverged", "1 if the replica diverged and the follower stopped.", func(s FollowerStatus) float64 {
 		return instrument.Bool(s.Diverged != "")
 	})
 	return &followerMetrics{
-		Set:     s,
-		count:   s.Counter("entries_total", "Entries taken from peers and re-executed."),
-		bytes:   s.Counter("bytes_total", "Bytes of entries taken from peers."),
-		seals:   s.Counter("seals_total", "Seals taken from peers that matched the replica's."),
-		left:    s.Counters("peers_left_total", "Times that the follower disconnected a peer, by reason.", "reason"),
-		early:   s.Counter("early_total", "Times that an entry of another region had to wait, because its log time was more than 10 s ahead of this clock."),
-		refused: s.Counters("refused_total", "Entries and seals of another region that re-execution refused, by code.", "code"),
+		Set:   set,
+		count: set.Counter("entries_total", "Entries taken from peers and re-executed."),
+		bytes: set.Counter("bytes_total", "Bytes of entries taken from peers."),
+		seals: set.Counter("seals_total", "Seals taken from peers that matched the replica's."),
+		left:  set.Counters("peers_left_total", "Times that the follower disconnected a peer, by reason.", "reason"),
+		early: set.Counter("early_total", "Times that an entry of another region had to wait, "+
+			"because its log time was more than 10 s ahead of this clock."),
+		refused: set.Counters("refused_total",
+			"Entries and seals of another region that re-execution refused, by code.",
+			"code"),
 	}
 }
 

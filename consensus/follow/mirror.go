@@ -19,11 +19,12 @@ import (
 
 // Errors of a [Mirror].
 var (
-	// ErrNoMirror means that the copy is not open.
+	// ErrNoMirror means that the mirror is not open.
 	ErrNoMirror = errors.New("the copy of that region's ledger is not open")
 
 	errPaused = errors.New("the copy is paused")
-	errKept   = errors.New("the region has rewritten its ledger; this copy is kept, because this region voted for its entries")
+	errKept   = errors.New("the region has rewritten its ledger; this copy is kept, " +
+		"because this region voted for its entries")
 )
 
 // Mirror is a copy of another region's ledger and state, computed by executing all entries again. Its methods are safe
@@ -36,36 +37,36 @@ type Mirror struct {
 	rebuilt prometheus.Counter
 	signed  expectation
 
-	size      atomic.Int64  // known number of entries; 0 until the copy was opened
-	replicaMu sync.RWMutex  // guards replica. The goroutine that opens and closes the replica may read the field without it
+	size      atomic.Int64  // known number of entries; 0 until the mirror was opened
+	replicaMu sync.RWMutex  // guards replica; the goroutine that opens and closes it may read without the lock
 	replica   MirrorReplica // nil while closed
 
 	mu         sync.Mutex   // guards the fields below
 	status     MirrorStatus // without the follower's part
 	follower   *Follower
-	stop       context.CancelCauseFunc // ends following; nil while the copy does not follow
-	unreadable bool                    // a reader reported an error while the copy was a standby
+	stop       context.CancelCauseFunc // ends following; nil while the mirror does not follow
+	unreadable bool                    // a reader reported an error while the mirror was a standby
 	closeErr   error
 
-	// The fields below belong to the goroutine of run or, for a standby, of [Copies.updateStandbys].
+	// The fields below belong to the goroutine of run or, for a standby, of [Mirrors.updateStandbys].
 	updatedAt  time.Time // last update as a standby; before the first, when it became one
 	retryAt    time.Time // no update as a standby before this time
 	voters     []fsm.Voter
 	failures   int           // in a row
 	suspect    bool          // the replica failed and must be checked before it is used again
 	soundAt    int64         // size at the last successful check; -1: none
-	notBefore  time.Time     // earliest time to discard the copy
+	notBefore  time.Time     // earliest time to discard the mirror
 	rebuildIn  time.Duration // time until it may be discarded again
-	discarding error         // why the copy must be discarded before it is opened
+	discarding error         // why the mirror must be discarded before it is opened
 }
 
-// MirrorStatus describes a copy.
+// MirrorStatus describes a mirror.
 type MirrorStatus struct {
 	FollowerStatus
 	Region  string
 	Open    bool
-	Standby bool      // it is updated now and then instead of following its region; see [Copies.SetStandby]
-	Paused  string    // why it may not grow for now; see [CopiesConfig.Pause]
+	Standby bool      // it is updated now and then instead of following its region; see [Mirrors.SetStandby]
+	Paused  string    // why it may not grow for now; see [MirrorsConfig.Pause]
 	Error   string    // why it is not open, or was last closed
 	Rebuilt int       // how often it was discarded since the start
 	Seal    *fsm.Seal // the newest; nil before the first
@@ -76,25 +77,29 @@ func newMirror(s *Mirrors, region string) *Mirror {
 	c := &Mirror{region: region, set: s, feed: NewFeed(0), soundAt: -1}
 	c.status.Region = region
 	c.metrics = instrument.New(s.cfg.Metrics, "bizra_copy", of(region))
-	c.rebuilt = c.metrics.Counter("rebuilt_total", "Times that the copy of another region's ledger was discarded and built again.")
+	c.rebuilt = c.metrics.Counter("rebuilt_total",
+		"Times that the copy of another region's ledger was discarded and built again.")
 	c.metrics.Flag("open", "1 while the copy of another region's ledger is open.", func() bool {
 		return c.Status().Open
 	})
-	c.metrics.Flag("paused", "1 while another region's ledger is not copied, because the disk lacks space or there is evidence against that region.", func() bool {
+	c.metrics.Flag("paused", "1 while another region's ledger is not copied, "+
+		"because the disk lacks space or there is evidence against that region.", func() bool {
 		return c.Status().Paused != ""
 	})
-	c.metrics.Flag("blamed", "1 while most of a region's nodes send entries or seals that fail re-execution.", func() bool {
-		return c.Status().Blame != nil
-	})
+	c.metrics.Flag("blamed", "1 while most of a region's nodes send entries or seals that fail re-execution.",
+		func() bool {
+			return c.Status().Blame != nil
+		})
 	return c
 }
 
-// Status returns the copy's status.
+// Status returns the mirror's status.
 func (c *Mirror) Status() MirrorStatus {
 	c.mu.Lock()
 	st := c.status
 	f := c.follower
 	c.mu.Unlock()
+
 	st.Standby = c.set.standby.Load()
 	if f != nil {
 		st.FollowerStatus = f.Status()
@@ -112,7 +117,7 @@ func (c *Mirror) Read(fn func(*fsm.View) error) error {
 	return fsm.WithView(c.replica, fn)
 }
 
-// Suspect reports that reading the copy failed. The copy is closed and checked before it is used again. If it is
+// Suspect reports that reading the mirror failed. The mirror is closed and checked before it is used again. If it is
 // damaged, it is built again.
 func (c *Mirror) Suspect(err error) {
 	c.mu.Lock()
@@ -124,10 +129,11 @@ func (c *Mirror) Suspect(err error) {
 	c.unreadable = c.status.Open
 }
 
+// run follows the region until ctx ends. After a failure it waits, and then opens or rebuilds the mirror.
 func (c *Mirror) run(ctx context.Context) {
 	log := c.set.cfg.Logger.With("copy_of", c.region)
 	for ctx.Err() == nil {
-		if c.paused(ctx) {
+		if waited := c.paused(ctx); waited {
 			continue
 		}
 
@@ -148,7 +154,8 @@ func (c *Mirror) run(ctx context.Context) {
 		wait := periodic.Backoff(reopenMin, reopenMax, c.failures)
 		if c.discarding != nil {
 			wait = max(0, time.Until(c.notBefore))
-			log.Error("the copy of another region's ledger will be discarded and built again", "wait", wait, "error", err)
+			log.Error("the copy of another region's ledger will be discarded and built again",
+				"wait", wait, "error", err)
 		} else {
 			log.Error("the copy of another region's ledger failed and will be opened again", "wait", wait, "error", err)
 		}
@@ -161,14 +168,15 @@ func (c *Mirror) run(ctx context.Context) {
 	}
 }
 
-// waitReadable waits with an open copy. If its region returns with new keys, this copy shows whether it has changed
+// waitReadable waits with an open mirror. If its region returns with new keys, this mirror shows whether it has changed
 // what it recorded.
 func (c *Mirror) waitReadable(ctx context.Context, wait time.Duration) {
 	blame := c.Status().Blame
 	if err := c.openStandby(ctx); err != nil && ctx.Err() == nil {
 		c.failed(err)
 	}
-	if blame != nil { // an opened copy blames nobody
+	// Opening a mirror clears its blame, so restore that.
+	if blame != nil {
 		c.note(func(st *MirrorStatus) { st.Blame = blame })
 		c.set.cfg.OnRefused(blame)
 	}
@@ -176,7 +184,7 @@ func (c *Mirror) waitReadable(ctx context.Context, wait time.Duration) {
 	c.closeStandby()
 }
 
-// follow opens the copy and follows until that fails. It reports whether the copy has advanced.
+// follow opens the mirror and follows until that fails. It reports whether the mirror has advanced.
 func (c *Mirror) follow(ctx context.Context) (moved bool, err error) {
 	replica, err := c.open(ctx)
 	if err != nil {
@@ -232,7 +240,7 @@ func (c *Mirror) followerConfig(replica MirrorReplica) Config {
 	}
 }
 
-// failed records an error and decides what must happen before the copy is used again.
+// failed records an error and decides what must happen before the mirror is used again.
 func (c *Mirror) failed(err error) {
 	c.note(func(st *MirrorStatus) { st.Error = cut(err.Error()) })
 	if errors.Is(err, ErrMirrorUnusable) || errors.Is(err, ErrForked) {
@@ -242,7 +250,8 @@ func (c *Mirror) failed(err error) {
 	}
 }
 
-// rewritten decides about a copy if its region has another ledger now. If the copy must be kept, the region is blamed.
+// rewritten decides about a mirror if its region has another ledger now. If the mirror must be kept, the region is
+// blamed.
 func (c *Mirror) rewritten(ctx context.Context, f *Follower, fork *forked) error {
 	var keep int64
 	var root tlog.Hash
@@ -334,11 +343,14 @@ func (c *Mirror) check(ctx context.Context, replica MirrorReplica) error {
 	}
 }
 
+// attach makes an open replica readable and announces its state. f and stop are nil for a standby.
 func (c *Mirror) attach(replica MirrorReplica, f *Follower, stop context.CancelCauseFunc) {
 	c.replicaMu.Lock()
 	c.replica = replica
 	c.replicaMu.Unlock()
-	last, _ := fsm.Query(replica, (*fsm.View).LastSeal) // after an error it is nil, and the follower will report the error
+
+	// After an error, last is nil, and the follower will report the error.
+	last, _ := fsm.Query(replica, (*fsm.View).LastSeal)
 	c.mu.Lock()
 	c.follower = f
 	c.stop = stop
@@ -347,6 +359,7 @@ func (c *Mirror) attach(replica MirrorReplica, f *Follower, stop context.CancelC
 	c.unreadable = false
 	c.status.Size = replica.Size()
 	c.mu.Unlock()
+
 	c.advanced(replica, replica.Size(), true)
 	if last != nil {
 		c.set.cfg.OnOpened(c.region)
@@ -357,6 +370,7 @@ func (c *Mirror) detach(replica MirrorReplica) error {
 	c.replicaMu.Lock()
 	c.replica = nil
 	c.replicaMu.Unlock()
+
 	err := replica.Close()
 	c.setFollower(nil)
 	c.mu.Lock()
@@ -373,7 +387,8 @@ func (c *Mirror) advanced(replica MirrorReplica, size int64, sealed bool) {
 	c.size.Store(size)
 	voters, err := fsm.Query(replica, (*fsm.View).Voters)
 	same := func(a, b fsm.Voter) bool { return a.NodeKey == b.NodeKey && slices.Equal(a.Addresses, b.Addresses) }
-	if err == nil && size > 0 && !slices.EqualFunc(voters, c.voters, same) { // if reading failed, the follower will report the error
+	// If reading failed, the follower will report the error.
+	if err == nil && size > 0 && !slices.EqualFunc(voters, c.voters, same) {
 		c.voters = voters
 		c.set.setVoters(c.region, voters)
 	}
@@ -387,7 +402,7 @@ func (c *Mirror) executed(s *fsm.Seal) {
 }
 
 // refused reports what the region sends and re-execution refuses. Before it blames the whole region, it checks the
-// copy.
+// mirror.
 func (c *Mirror) refused(ctx context.Context, replica MirrorReplica, r *Refused) error {
 	if r.Most() && c.soundAt != replica.Size() {
 		if err := c.check(ctx, replica); err != nil {

@@ -23,13 +23,13 @@ import (
 	"github.com/bizra/bizra/p2p"
 )
 
-const opensMax = 4 // copies that are opened or checked at the same time
+const opensMax = 4 // mirrors that are opened or checked at the same time
 
-// ErrMirrorUnusable is wrapped by errors of [CopiesConfig.Open] if the data can't be used, because it is damaged or
-// from another program. The copy is then discarded and built again. After other errors, it is opened again later.
+// ErrMirrorUnusable is wrapped by errors of [MirrorsConfig.Open] if the data can't be used, because it is damaged or
+// from another program. The mirror is then discarded and built again. After other errors, it is opened again later.
 var ErrMirrorUnusable = errors.New("this copy cannot be used")
 
-// MirrorReplica is the replica of a copy.
+// MirrorReplica is the replica of a mirror.
 type MirrorReplica interface {
 	Replica
 	// Check verifies all data of the replica. It is called before a whole region is blamed, while the replica doesn't
@@ -38,8 +38,8 @@ type MirrorReplica interface {
 	Close() error
 }
 
-// OpenMirror opens a copy in a store. It closes the store after an error; otherwise the copy's Close does. The error
-// wraps [ErrMirrorUnusable] if the state machine can't continue from the data.
+// OpenMirror opens a mirror in a store. It closes the store after an error; otherwise the mirror's Close does. The
+// error wraps [ErrMirrorUnusable] if the state machine can't continue from the data.
 func OpenMirror(st store.Store, cfg fsm.Config) (MirrorReplica, error) {
 	m, err := fsm.Open(st, cfg)
 	if err != nil {
@@ -58,8 +58,8 @@ func unusable(err error) error {
 	return fmt.Errorf("%w: %w", ErrMirrorUnusable, err)
 }
 
-// StoreError adds [ErrMirrorUnusable] to an error from opening the store of a copy, unless the error is temporary, such
-// as a full disk.
+// StoreError adds [ErrMirrorUnusable] to an error from opening the store of a mirror, unless the error is temporary,
+// such as a full disk.
 func StoreError(err error) error {
 	var errno syscall.Errno
 	passing := errors.As(err, &errno) && !errors.Is(err, fs.ErrNotExist)
@@ -81,31 +81,31 @@ func (c *storedMirror) Check(ctx context.Context) error {
 // MirrorsConfig configures [Mirrors].
 type MirrorsConfig struct {
 	Host    host.Host
-	Regions []string // whose ledgers to copy
-	// Open opens the copy of a region, or creates an empty one. It is called concurrently for different regions.
+	Regions []string // whose ledgers to mirror
+	// Open opens the mirror of a region, or creates an empty one. It is called concurrently for different regions.
 	Open func(region string) (MirrorReplica, error)
-	// Discard removes the data that Open opened. The copy is closed.
+	// Discard removes the data that Open opened. The mirror is closed.
 	Discard func(region string) error
-	// Keep returns how many entries of a copy were voted for or certified. It is called if the region has another
-	// ledger now. If the region no longer has these entries, the copy is kept, because it may be the last one. See
+	// Keep returns how many entries of a mirror were voted for or certified. It is called if the region has another
+	// ledger now. If the region no longer has these entries, the mirror is kept, because it may be the last one. See
 	// [EntriesToKeep].
 	Keep func(region string, v *fsm.View) (size int64, err error)
-	// Peers returns the known voters of a region; see [Config.Peers]. If none is connected, a copy that is behind asks
-	// LocalVoters too.
+	// Peers returns the known voters of a region; see [Config.Peers]. If none is connected, a mirror that is behind
+	// asks LocalVoters too.
 	Peers     func(region string) []peer.ID
 	Connected func(peer.ID) bool
 	// Own is the state of this node's region. It has the region's votes.
 	Own fsm.ViewOpener
-	// OnExecuted and OnRefused do the same as in [Config], for all copies. They are called concurrently for different
-	// regions. A copy that is built again reports its seals again.
+	// OnExecuted and OnRefused do the same as in [Config], for all mirrors. They are called concurrently for different
+	// regions. A mirror that is built again reports its seals again.
 	OnExecuted func(region string, seal *fsm.Seal)
 	OnRefused  func(*Refused)
-	// Pause returns why the copy of a region may not grow now, or "". It is called every few seconds. See
+	// Pause returns why the mirror of a region may not grow now, or "". It is called every few seconds. See
 	// [PauseReason].
 	Pause func(region string) (why string)
-	// OnOpened is called when a copy can be read that contains a seal.
+	// OnOpened is called when a mirror can be read that contains a seal.
 	OnOpened func(region string)
-	// Standby starts the copies as standbys; see [Copies.SetStandby].
+	// Standby starts the mirrors as standbys; see [Mirrors.SetStandby].
 	Standby bool
 	// LocalVoters lists the other voters of this node's region, the leader first. Standbys are updated from them.
 	LocalVoters func() []peer.ID
@@ -123,17 +123,17 @@ type MirrorsConfig struct {
 }
 
 const (
-	reopenMin  = time.Second // before a failed copy is opened again; doubled after each failure
+	reopenMin  = time.Second // before a failed mirror is opened again; doubled after each failure
 	reopenMax  = time.Minute
-	rebuildMin = time.Minute // between two times that a copy is discarded; doubled each time
+	rebuildMin = time.Minute // between two times that a mirror is discarded; doubled each time
 	rebuildMax = time.Hour
 
 	standbyPace     = 500 * time.Millisecond // between updates of two standbys
 	standbyInterval = 2 * time.Minute        // between updates of one standby when nothing new is certified
 )
 
-// Mirrors keeps a copy of the ledger and the state of each other region, by executing every entry again. A failure in
-// one region affects neither the others nor this node. A copy that is damaged or forked is discarded and built again.
+// Mirrors keeps a mirror of the ledger and the state of each other region, by executing every entry again. A failure in
+// one region affects neither the others nor this node. A mirror that is damaged or forked is discarded and built again.
 type Mirrors struct {
 	cfg         MirrorsConfig
 	mirrors     map[string]*Mirror
@@ -149,7 +149,7 @@ type Mirrors struct {
 	byMirror map[string]map[peer.ID]p2p.ForeignVoter // guarded by mu: the voters that each ledger lists
 }
 
-// NewMirrors starts to follow. It doesn't wait until the copies are open.
+// NewMirrors starts to follow. It doesn't wait until the mirrors are open.
 func NewMirrors(cfg MirrorsConfig) *Mirrors {
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &Mirrors{
@@ -171,10 +171,10 @@ func NewMirrors(cfg MirrorsConfig) *Mirrors {
 	return s
 }
 
-// Of returns the copy of a region, or nil.
+// Of returns the mirror of a region, or nil.
 func (s *Mirrors) Of(region string) *Mirror { return s.mirrors[region] }
 
-// Status returns the status of all copies, in the order of Regions.
+// Status returns the status of all mirrors, in the order of Regions.
 func (s *Mirrors) Status() []MirrorStatus {
 	list := make([]MirrorStatus, 0, len(s.mirrors))
 	for _, r := range s.cfg.Regions {
@@ -183,8 +183,8 @@ func (s *Mirrors) Status() []MirrorStatus {
 	return list
 }
 
-// Voters returns the voters in the copied ledgers, for [p2p.AccessConfig.Foreign]. The result doesn't depend on the
-// order in which copies were opened. The caller must not change it.
+// Voters returns the voters in the mirrored ledgers, for [p2p.AccessConfig.Foreign]. The result doesn't depend on the
+// order in which mirrors were opened. The caller must not change it.
 func (s *Mirrors) Voters() map[peer.ID]p2p.ForeignVoter {
 	if all := s.voters.Load(); all != nil {
 		return *all
@@ -210,7 +210,7 @@ func (s *Mirrors) Voters() map[peer.ID]p2p.ForeignVoter {
 	return all
 }
 
-// Close stops following and closes all copies.
+// Close stops following and closes all mirrors.
 func (s *Mirrors) Close() error {
 	s.cancel()
 	s.wg.Wait()
@@ -235,7 +235,7 @@ func (s *Mirrors) setVoters(region string, voters []fsm.Voter) {
 	s.voters.Store(nil) // computed when needed, because many regions change while a node starts
 }
 
-// Source returns the copy of a region for a [Server]. Other voters of this region update their copies from it.
+// Source returns the mirror of a region for a [Server]. Other voters of this region update their mirrors from it.
 func (s *Mirrors) Source(region string) (Source, bool) {
 	c := s.mirrors[region]
 	if c == nil {

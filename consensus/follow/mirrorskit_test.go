@@ -160,7 +160,7 @@ func mirrored(t testing.TB, o *origin, c *Mirror) {
 		return nil
 	})
 	if err != nil {
-		t.Fatalf("%v; %+v", err, c.Status())
+		t.Fatalf("read the mirror: %v; its status is %+v", err, c.Status())
 	}
 }
 

@@ -5,7 +5,7 @@ import "time"
 const (
 	pacePeriod = 2 * time.Second // of one measurement
 	paceMin    = 100             // entries a second that a region may commit whatever the others send
-	busyShare  = 1.0 / 3         // there is no pace while copies use less than this share of their time
+	busyShare  = 1.0 / 3         // there is no pace while mirrors use less than this share of their time
 	workBytes  = 4 << 10         // count as one more entry, so that large entries do not make this node look slow
 )
 
@@ -13,10 +13,10 @@ const (
 // count as one more entry.
 //
 // Every region executes the entries of all others, so together they must not commit more than one node can execute.
-// While its copies keep this node busy, it divides its own speed equally among the regions that write, its own
-// included. An equally fast node does not copy its own ledger, so it has one share left to catch up with.
+// While its mirrors keep this node busy, it divides its own speed equally among the regions that write, its own
+// included. An equally fast node does not mirror its own ledger, so it has one share left to catch up with.
 //
-// Only work that this node has done counts. The lag of a copy would be a worse signal: a peer can claim any lag, and
+// Only work that this node has done counts. The lag of a mirror would be a worse signal: a peer can claim any lag, and
 // the region that writes most sees the least.
 func (s *Mirrors) Pace() float64 {
 	t := s.turns
@@ -27,7 +27,7 @@ func (s *Mirrors) Pace() float64 {
 	return t.pace
 }
 
-// usage is what the copies did in one period.
+// usage is what the mirrors did in one period.
 type usage struct {
 	since   time.Time
 	busy    time.Duration   // sum of all turns
@@ -39,7 +39,7 @@ func newUsage() usage {
 	return usage{since: time.Now(), writers: map[string]bool{}}
 }
 
-// pace computes the result of [Copies.Pace] for a node on which this number of turns can run at once.
+// pace computes the result of [Mirrors.Pace] for a node on which this number of turns can run at once.
 func (u *usage) pace(places int) float64 {
 	seconds := time.Since(u.since).Seconds()
 	busySeconds := u.busy.Seconds() / float64(places)

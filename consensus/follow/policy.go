@@ -13,9 +13,9 @@ import (
 	"github.com/bizra/bizra/fsm/checkpoint"
 )
 
-// peers returns the peers from which the copy gets entries: the known voters of its region. Only that region's ledger
-// names later voters. If the copy lacks voted or certified entries and none of the known voters is connected, it also
-// asks the other voters of this node's region, which have copies too.
+// peers returns the peers from which the mirror gets entries: the known voters of its region. Only that region's ledger
+// names later voters. If the mirror lacks voted or certified entries and none of the known voters is connected, it also
+// asks the other voters of this node's region, which have mirrors too.
 func (c *Mirror) peers() []peer.ID {
 	cfg := &c.set.cfg
 	ids := cfg.Peers(c.region)
@@ -25,7 +25,8 @@ func (c *Mirror) peers() []peer.ID {
 
 	wanted := cfg.Certified(c.region)
 	has := c.Status().Size
-	_ = fsm.WithView(cfg.Own, func(own *fsm.View) error { // if this region has not voted for it, the certified size decides
+	// If this region has not voted for the other one, the certified size decides.
+	_ = fsm.WithView(cfg.Own, func(own *fsm.View) error {
 		lock, err := own.Lock(c.region)
 		if err == nil {
 			wanted = max(wanted, lock.Last.Size)
@@ -38,9 +39,9 @@ func (c *Mirror) peers() []peer.ID {
 	return append(slices.Clip(ids), cfg.LocalVoters()...)
 }
 
-// EntriesToKeep computes the result of [CopiesConfig.Keep] for the copy v. It compares the copy with the newest
-// certified checkpoint, which may be nil. If the copy is shorter, it uses the last vote of this node's region that the
-// copy reaches. readOwn reads that region's state.
+// EntriesToKeep computes the result of [MirrorsConfig.Keep] for the mirror v. It compares the mirror with the newest
+// certified checkpoint, which may be nil. If the mirror is shorter, it uses the last vote of this node's region that
+// the mirror reaches. readOwn reads that region's state.
 func EntriesToKeep(
 	region string, v *fsm.View, certified *checkpoint.Checkpoint, readOwn func(func(*fsm.View) error) error,
 ) (keep int64, err error) {
@@ -86,11 +87,12 @@ func EntriesToKeep(
 	return keep, err
 }
 
-// PauseReason computes the result of [CopiesConfig.Pause] for the copy in dir. It pauses the copy of a region with
-// evidence against it, and a copy that is larger than the free space that is left. So a region that records without end
-// cannot stop this region or the other copies.
+// PauseReason computes the result of [MirrorsConfig.Pause] for the mirror in dir. It pauses the mirror of a region with
+// evidence against it, and a mirror that is larger than the free space that is left. So a region that records without
+// end cannot stop this region or the other mirrors.
 func PauseReason(region, dir string, own fsm.ViewOpener, freeBytes func() (int64, error)) string {
-	if lied, err := fsm.Query(own, func(v *fsm.View) (bool, error) { return v.HasEvidence(region) }); lied && err == nil {
+	hasEvidence, err := fsm.Query(own, func(v *fsm.View) (bool, error) { return v.HasEvidence(region) })
+	if err == nil && hasEvidence {
 		return "there is evidence against that region: it signed two statements that contradict each other"
 	}
 

@@ -30,7 +30,7 @@ func TestAMirrorThatLagsIsKept(t *testing.T) {
 			t.Fatal(err)
 		}
 		if res := a.Apply(fsm.EncodeVote("b", 1, note, proof)).Attested; !res.Accepted() {
-			t.Fatalf("%+v", res)
+			t.Fatalf("vote for b = %+v, want it accepted", res)
 		}
 	}
 

@@ -29,14 +29,18 @@ type openedEntries struct {
 
 // rest returns the entries of a frame that the replica doesn't have yet.
 func (a *arrival) rest(size int64) *arrival {
-	k := size - a.frame.First
-	left, fr := *a, *a.frame
-	fr.Entries = a.frame.Entries[k:]
+	applied := size - a.frame.First
+
+	// Other followers may share the frame, so change a duplicate.
+	fr := *a.frame
+	fr.Entries = a.frame.Entries[applied:]
 	fr.First = size
 	fr.Root = nil
+
+	left := *a
 	left.frame = &fr
-	left.parsed = a.parsed[k:]
-	left.good = a.good - int(k)
+	left.parsed = a.parsed[applied:]
+	left.good = a.good - int(applied)
 	return &left
 }
 

@@ -27,7 +27,7 @@ type sender struct {
 
 	// Owned by the task's function.
 	pos  position
-	beat time.Time // when the next heartbeat is due; the first one is due at once, so that the follower knows its position
+	beat time.Time // when the next heartbeat is due; at first at once, so that the follower knows its position
 
 	ended chan struct{} // closed after the last run
 	err   error         // why it was the last run; nil if everything was sent
@@ -58,7 +58,9 @@ func (srv *Server) newSender(from peer.ID, s Stream, src Source, want *requestBo
 const (
 	frameInterval        = 50 * time.Millisecond // within the region
 	foreignFrameInterval = time.Second           // to other regions
-	foreignBacklogMax    = 32                    // entries that do not wait that long, because they must be executed before the next seal can be cosigned
+	// foreignBacklogMax entries do not wait that long, because they must be executed before the next seal can be
+	// cosigned.
+	foreignBacklogMax = 32
 )
 
 func (p *sender) notify(size int64, sealed bool) {
@@ -69,7 +71,9 @@ func (p *sender) notify(size int64, sealed bool) {
 	case p.foreign && size-p.sent.Load() < foreignBacklogMax:
 		wait = foreignFrameInterval
 	}
-	p.task.RunWithin(min(wait, max(0, wait-time.Since(time.Unix(0, p.last.Load())))))
+
+	sinceLast := time.Since(time.Unix(0, p.last.Load()))
+	p.task.RunWithin(min(wait, max(0, wait-sinceLast)))
 }
 
 // sendNew sends everything that is new, and returns the time until the next heartbeat.
@@ -78,7 +82,8 @@ func (p *sender) sendNew() time.Duration {
 	for {
 		f, err := p.next()
 		if err != nil {
-			return p.end(p.srv.refuse(p.stream, f, err))
+			err = p.srv.refuse(p.stream, f, err)
+			return p.end(err)
 		}
 
 		idle := f.Kind == frameHeartbeat
@@ -121,25 +126,29 @@ func (p *sender) end(err error) time.Duration {
 	return periodic.Done
 }
 
+// next returns the next frame and advances the position. Senders at the same position share the frame.
 func (p *sender) next() (*frame, error) {
-	m, mine := p.srv.cache.after(p.src.Feed.Changed(), &p.pos) // changed before the ledger is read
+	// Get the channel before the ledger is read, so that no change is missed.
+	changed := p.src.Feed.Changed()
+	cached, mine := p.srv.cache.after(changed, &p.pos)
 	if mine {
-		f, err := frameOf(&p.src, &m.to)
+		f, err := frameOf(&p.src, &cached.to)
 		if err == nil {
-			m.frame = f
+			cached.frame = f
 		}
-		close(m.done)
+		close(cached.done)
 	}
 
-	<-m.done
-	if m.frame == nil {
+	<-cached.done
+	if cached.frame == nil {
 		return frameOf(&p.src, &p.pos) // each sender makes its own refusal
 	}
 
-	left := p.pos.left - (m.to.next - p.pos.next)
-	p.pos = m.to
+	// Take over the shared position, but keep this stream's own count of entries that may still be sent.
+	left := p.pos.left - (cached.to.next - p.pos.next)
+	p.pos = cached.to
 	p.pos.left = left
-	return m.frame, nil
+	return cached.frame, nil
 }
 
 // cachedFrame is the next frame at a position, until the feed changes. The first sender that needs it makes it, and
@@ -168,7 +177,8 @@ func (l *frameCache) after(changed <-chan struct{}, pos *position) (m *cachedFra
 	defer l.mu.Unlock()
 
 	for _, m := range l.made {
-		if m != nil && m.changed == changed && time.Since(m.at) < frameInterval && m.from.same(pos) { // a frame contains the age of the ledger
+		// A frame expires even without a change, because it contains the age of the ledger.
+		if m != nil && m.changed == changed && time.Since(m.at) < frameInterval && m.from.same(pos) {
 			return m, false
 		}
 	}

@@ -31,7 +31,7 @@ type ServerConfig struct {
 	Access *p2p.Access
 	Region string // whose ledger to serve
 	Source
-	// Mirror returns the copy of another region's ledger, for nodes of this region.
+	// Mirror returns the mirror of another region's ledger, for nodes of this region.
 	Mirror  func(region string) (Source, bool)
 	Metrics prometheus.Registerer
 	Logger  *slog.Logger
@@ -56,7 +56,7 @@ type Source struct {
 	Age func() time.Duration
 }
 
-// source returns the ledger that a peer requests. Only nodes of this region get copies of other regions' ledgers. A
+// source returns the ledger that a peer requests. Only nodes of this region get mirrors of other regions' ledgers. A
 // voter that lost what its own region recorded gets that too.
 func (srv *Server) source(from peer.ID, region string) (Source, error) {
 	if region == srv.cfg.Region {
@@ -67,7 +67,8 @@ func (srv *Server) source(from peer.ID, region string) (Source, error) {
 			return src, nil
 		}
 	}
-	return Source{}, &refusal{refusedRegion, fmt.Sprintf("this node serves the ledger of region %q, not of %q", srv.cfg.Region, region)}
+	detail := fmt.Sprintf("this node serves the ledger of region %q, not of %q", srv.cfg.Region, region)
+	return Source{}, &refusal{refusedRegion, detail}
 }
 
 func (srv *Server) mayHaveMirror(from peer.ID, region string) bool {
@@ -98,7 +99,8 @@ type Server struct {
 // Serve serves a region's ledger to peers with access to the protocol.
 func Serve(cfg ServerConfig) *Server {
 	srv := newServer(cfg)
-	srv.streams = p2p.ServeStream(cfg.Host, cfg.Access, p2p.ProtocolEntries, p2p.Limits{ConcurrentMax: streamsMax, PerPeerMax: streamsPerPeerMax, RoomForAll: true},
+	limits := p2p.Limits{ConcurrentMax: streamsMax, PerPeerMax: streamsPerPeerMax, RoomForAll: true}
+	srv.streams = p2p.ServeStream(cfg.Host, cfg.Access, p2p.ProtocolEntries, limits,
 		func(ctx context.Context, from peer.ID, s network.Stream) error { return srv.handle(ctx, from, s) })
 	return srv
 }
@@ -140,53 +142,58 @@ func endReason(err error) string {
 		return no.code
 	case errors.Is(err, errSlowReader):
 		return "slow"
-	case errors.Is(err, errExtraData), errors.Is(err, errSlowRequest), errors.Is(err, p2p.ErrFrameMalformed), errors.Is(err, p2p.ErrFrameTooLong), errors.Is(err, p2p.ErrFrameVersion):
+	case errors.Is(err, errExtraData), errors.Is(err, errSlowRequest), errors.Is(err, p2p.ErrFrameMalformed),
+		errors.Is(err, p2p.ErrFrameTooLong), errors.Is(err, p2p.ErrFrameVersion):
 		return refusedMalformed
 	default:
 		return "gone"
 	}
 }
 
-func (srv *Server) stream(ctx context.Context, from peer.ID, s Stream) error {
+// stream reads a request and runs its sender until that ends, the follower leaves or ctx ends. It returns the reason.
+func (srv *Server) stream(ctx context.Context, from peer.ID, stream Stream) error {
 	// Streams ignore the context.
-	stop := context.AfterFunc(ctx, func() { _ = s.Reset() })
+	stop := context.AfterFunc(ctx, func() { _ = stream.Reset() })
 	defer stop()
 
-	want, err := srv.request(s)
+	want, err := srv.request(stream)
 	if err != nil {
-		return srv.refuse(s, &frame{}, err)
+		return srv.refuse(stream, &frame{}, err)
 	}
 
 	src, err := srv.source(from, want.Region)
 	if err != nil {
-		return srv.refuse(s, &frame{}, err)
+		return srv.refuse(stream, &frame{}, err)
 	}
 
-	p := srv.newSender(from, s, src, want)
-	unsubscribe := src.Feed.subscribe(p)
-	p.task.Start(0, p.sendNew)
-	left := awaitLeave(s)
+	sending := srv.newSender(from, stream, src, want)
+	unsubscribe := src.Feed.subscribe(sending)
+	sending.task.Start(0, sending.sendNew)
+
+	left := awaitLeave(stream)
 	if left == nil {
 		select {
-		case <-p.ended:
+		case <-sending.ended:
 		case <-ctx.Done():
 		}
 	}
 
 	unsubscribe()
 	select {
-	case <-p.ended:
-		stop() // so that written frames still arrive
-		p.task.Stop()
-		return p.err
+	case <-sending.ended:
+		// The sender ended by itself. Do not reset the stream, so that written frames still arrive.
+		stop()
+		sending.task.Stop()
+		return sending.err
 	default:
 	}
 
-	_ = s.Reset()
-	p.task.Stop()
+	// The sender may be blocked in a write, which the reset ends.
+	_ = stream.Reset()
+	sending.task.Stop()
 	switch {
-	case errors.Is(p.err, errSlowReader):
-		return p.err
+	case errors.Is(sending.err, errSlowReader):
+		return sending.err
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
 	default:
@@ -211,7 +218,7 @@ func awaitLeave(s Stream) error {
 func (srv *Server) request(s Stream) (*requestBody, error) {
 	slow := time.AfterFunc(requestTimeout, func() { _ = s.Reset() })
 	want, err := readRequest(s)
-	if !slow.Stop() {
+	if inTime := slow.Stop(); !inTime {
 		return nil, errSlowRequest
 	}
 	return want, err
@@ -237,7 +244,7 @@ func (srv *Server) refuse(s Stream, f *frame, err error) error {
 func (srv *Server) write(s Stream, f *frame) error {
 	slow := time.AfterFunc(srv.cfg.writeTimeout, func() { _ = s.Reset() })
 	err := p2p.WriteMessage(s, FrameBytesMax, f)
-	if !slow.Stop() {
+	if inTime := slow.Stop(); !inTime {
 		return fmt.Errorf("%w: it did not accept a frame within %v", errSlowReader, srv.cfg.writeTimeout)
 	}
 	if err == nil {

@@ -15,10 +15,10 @@ import (
 
 // A peer that serves another region's ledger shows only a node key, which may be that of a removed voter. It can send
 // old entries, send them slowly, leave out seals, or forge a ledger from the region's proofs. Re-execution finds none
-// of that, but the checkpoints that the region signs do. So a copy leaves a peer that does not reproduce a signed
+// of that, but the checkpoints that the region signs do. So a mirror leaves a peer that does not reproduce a signed
 // checkpoint in time.
 //
-// An honest peer misses that time too if the copy is far behind. So the peer is not avoided, but only goes to the end
+// An honest peer misses that time too if the mirror is far behind. So the peer is not avoided, but only goes to the end
 // of the line. The peers then take turns, and the next one continues where the last one stopped.
 
 const (
@@ -28,9 +28,9 @@ const (
 	documentTimeout = 4 * reproduceTimeout
 )
 
-// expectation has the signed checkpoints that a copy has not reproduced yet, and the peers that failed to. It outlives
-// the copy's followers, so a copy that is built again does not return to the peer that forged it. It is safe for
-// concurrent use.
+// expectation has the signed checkpoints that a mirror has not reproduced yet, and the peers that failed to. It
+// outlives the mirror's followers, so a mirror that is built again does not return to the peer that forged it. It is
+// safe for concurrent use.
 type expectation struct {
 	mu sync.Mutex
 	// The time runs for the oldest checkpoint, so that newer ones do not extend it. The newest one is next. Both may be
@@ -44,8 +44,8 @@ type miss struct {
 	at   time.Time
 }
 
-// ExpectCheckpoint tells the copy that its region has signed a checkpoint. A peer whose entries do not reproduce it in
-// time is left.
+// ExpectCheckpoint tells the mirror that its region has signed a checkpoint. A peer whose entries do not reproduce it
+// in time is left.
 func (c *Mirror) ExpectCheckpoint(signed checkpoint.Checkpoint) { c.signed.add(&signed) }
 
 func (e *expectation) add(c *checkpoint.Checkpoint) {
@@ -53,11 +53,15 @@ func (e *expectation) add(c *checkpoint.Checkpoint) {
 	defer e.mu.Unlock()
 
 	switch {
-	case e.oldest == nil || c.Document > e.oldest.Document: // a thief may have signed the earlier ones with keys that are replaced now
+	case e.oldest == nil || c.Document > e.oldest.Document:
+		// Forget checkpoints under an earlier document. A thief may have signed them with keys that are replaced now.
 		e.oldest = c
 		e.newest = nil
 	case c.Size < e.oldest.Size:
-		e.oldest, e.newest = c, cmp.Or(e.newest, e.oldest)
+		if e.newest == nil {
+			e.newest = e.oldest
+		}
+		e.oldest = c
 	case c.Size > cmp.Or(e.newest, e.oldest).Size:
 		e.newest = c
 	}
@@ -84,7 +88,8 @@ func (e *expectation) settle(c *checkpoint.Checkpoint) {
 func (e *expectation) demote(p peer.ID) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.missed = append(slices.DeleteFunc(e.missed, func(m miss) bool { return m.peer == p }), miss{p, time.Now()})
+	e.missed = slices.DeleteFunc(e.missed, func(m miss) bool { return m.peer == p })
+	e.missed = append(e.missed, miss{peer: p, at: time.Now()})
 }
 
 // order sorts peers: first those that missed no checkpoint, in their order, then the others, the latest last.
@@ -100,35 +105,40 @@ func (e *expectation) order(peers []peer.ID) []peer.ID {
 // checkSigned returns an error if the current peer has failed to reproduce a signed checkpoint. document is true if its
 // last frame was a part of a document.
 func (f *Follower) checkSigned(document bool) error {
-	for c := f.cfg.signed.next(); c != nil; c = f.cfg.signed.next() {
-		if f.at.size <= c.Size && f.at.sealedSize < c.Size { // it may still come
-			return f.checkDeadline(c, document)
+	for signed := f.cfg.signed.next(); signed != nil; signed = f.cfg.signed.next() {
+		mayStillCome := f.at.size <= signed.Size && f.at.sealedSize < signed.Size
+		if mayStillCome {
+			return f.checkDeadline(signed, document)
 		}
 
 		var sameRoot, sameSeal bool
-		if err := fsm.WithView(f.cfg.Replica, func(v *fsm.View) (err error) {
-			sameRoot, sameSeal, err = reproduces(v, c)
+		err := fsm.WithView(f.cfg.Replica, func(v *fsm.View) (err error) {
+			sameRoot, sameSeal, err = reproduces(v, signed)
 			return err
-		}); err != nil {
+		})
+		if err != nil {
 			return fmt.Errorf("%w: %w", ErrReplica, err)
 		}
 
-		if !sameRoot { // the copy is forged, and an honest peer will say so; or the region has signed a false checkpoint
-			return f.checkDeadline(c, document)
+		if !sameRoot {
+			// Either the mirror is forged, and an honest peer will say so, or the region has signed a false checkpoint.
+			return f.checkDeadline(signed, document)
 		}
 
-		f.cfg.signed.settle(c) // no peer can add a seal to entries that the copy has passed
+		// Stop waiting even if the seal is missing. No peer can add one to entries that the mirror has passed.
+		f.cfg.signed.settle(signed)
 		f.awaitingSince = time.Time{}
 		if !sameSeal && len(f.peers()) > 1 {
 			return &fault{
 				reason: leftCheckpoint,
-				err:    fmt.Errorf("it has not sent the seal of size %d that its region signed", c.Size),
+				err:    fmt.Errorf("it has not sent the seal of size %d that its region signed", signed.Size),
 			}
 		}
 	}
 	return nil
 }
 
+// checkDeadline returns an error if the current peer has owed a checkpoint for too long, and there is another peer.
 func (f *Follower) checkDeadline(c *checkpoint.Checkpoint, document bool) error {
 	limit := reproduceTimeout
 	if document {
@@ -143,7 +153,8 @@ func (f *Follower) checkDeadline(c *checkpoint.Checkpoint, document bool) error 
 
 	return &fault{
 		reason: leftCheckpoint,
-		err:    fmt.Errorf("its region signed a checkpoint of size %d, which this copy has not reproduced after %v, with %d entries", c.Size, limit, f.at.size),
+		err: fmt.Errorf("its region signed a checkpoint of size %d, which this copy has not reproduced after %v, "+
+			"with %d entries", c.Size, limit, f.at.size),
 	}
 }
 
@@ -161,7 +172,7 @@ func reproduces(v *fsm.View, c *checkpoint.Checkpoint) (sameRoot, sameSeal bool,
 	return true, err == nil && *seal.Checkpoint() == *c, err
 }
 
-// contradicted returns the signed checkpoint that the copy's entries contradict, or nil.
+// contradicted returns the signed checkpoint that the mirror's entries contradict, or nil.
 func (f *Follower) contradicted() *checkpoint.Checkpoint {
 	c := f.cfg.signed.next()
 	if c == nil || c.Size > f.at.size {
@@ -174,7 +185,8 @@ func (f *Follower) contradicted() *checkpoint.Checkpoint {
 	return c
 }
 
-// demoteForgers is called when most peers have another ledger than the copy. The new copy must begin with one of them.
+// demoteForgers is called when most peers have another ledger than the mirror. The new mirror must begin with one of
+// them.
 func (f *Follower) demoteForgers() {
 	for _, p := range f.peers() {
 		if f.history.claimants(*forkClaim(), []peer.ID{p}) == 0 {

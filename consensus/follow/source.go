@@ -31,72 +31,78 @@ func (pos *position) begin(v *fsm.View) (root []byte, err error) {
 
 // same reports whether the next frame is the same at both positions.
 func (pos *position) same(other *position) bool {
-	return pos.next == other.next && pos.seal == other.seal && pos.sealsFrom == other.sealsFrom && pos.begun == other.begun && pos.document == other.document && bytes.Equal(pos.holds, other.holds) &&
-		min(pos.left, other.left) >= FrameEntriesMax
+	sameEntry := pos.next == other.next && pos.begun == other.begun
+	sameSeal := pos.seal == other.seal && pos.sealsFrom == other.sealsFrom
+	sameDocument := pos.document == other.document && bytes.Equal(pos.holds, other.holds)
+	roomForFullFrame := min(pos.left, other.left) >= FrameEntriesMax
+	return sameEntry && sameSeal && sameDocument && roomForFullFrame
 }
 
 func (pos *position) ends(f *frame) bool { return pos.next == f.Size && pos.seal == f.Seals }
 
 // nextFrame returns the next frame and advances pos. If there is nothing to send, it is a heartbeat. The error is a
 // *refusal if the stream can't continue with this view.
-func nextFrame(v *fsm.View, age time.Duration, pos *position) (*frame, error) {
-	size, err := v.Ledger().Size()
+func nextFrame(view *fsm.View, age time.Duration, pos *position) (*frame, error) {
+	size, err := view.Ledger().Size()
 	if err != nil {
 		return nil, err
 	}
 
-	f := &frame{
+	fr := &frame{
 		Kind:        frameHeartbeat,
 		Size:        size,
-		Seals:       v.Seals(),
-		TimeMillis:  v.LogTimeMillis(),
-		AheadMillis: v.AheadMillis(),
+		Seals:       view.Seals(),
+		TimeMillis:  view.LogTimeMillis(),
+		AheadMillis: view.AheadMillis(),
 		AgeMillis:   clampAge(age).Milliseconds(),
 	}
-	if pos.next > f.Size || pos.seal > f.Seals {
-		return f, &refusal{refusedBeyond, fmt.Sprintf("this node is behind: it has %d entries and %d seals, and the request starts at entry %d and seal %d; ask another node",
-			f.Size, f.Seals, pos.next, pos.seal)}
+	if pos.next > fr.Size || pos.seal > fr.Seals {
+		return fr, &refusal{refusedBeyond, fmt.Sprintf("this node is behind: it has %d entries and %d seals, "+
+			"and the request starts at entry %d and seal %d; ask another node",
+			fr.Size, fr.Seals, pos.next, pos.seal)}
 	}
 	if !pos.begun {
-		if f.Root, err = pos.begin(v); err != nil {
+		if fr.Root, err = pos.begin(view); err != nil {
 			return nil, err
 		}
 	}
 
-	to := f.Size
-	if pos.seal < f.Seals {
-		s, err := v.SealAt(pos.seal)
+	// A seal goes directly after the entry that completes its size, so entries stop there.
+	to := fr.Size
+	if pos.seal < fr.Seals {
+		s, err := view.SealAt(pos.seal)
 		if err != nil {
 			return nil, err
 		}
 		if s.Size == pos.next {
-			f.Kind, f.Seal = frameSeal, newWireSeal(s)
+			fr.Kind = frameSeal
+			fr.Seal = newWireSeal(s)
 			pos.seal++
-			return f, nil
+			return fr, nil
 		}
 		to = s.Size
 	}
 
 	to = min(to, pos.next+FrameEntriesMax, pos.next+pos.left)
 	if to <= pos.next {
-		return f, nil
+		return fr, nil
 	}
-	if due, err := documentDue(v, f, pos, &to); due || err != nil {
-		return f, err
+	if due, err := documentDue(view, fr, pos, &to); due || err != nil {
+		return fr, err
 	}
 
-	entries, err := v.Ledger().Entries(pos.next, to, frameEntriesBytes)
+	entries, err := view.Ledger().Entries(pos.next, to, frameEntriesBytes)
 	if err != nil {
 		return nil, err
 	}
 
-	f.Kind = frameEntries
-	f.First = pos.next
-	f.Entries = entries
+	fr.Kind = frameEntries
+	fr.First = pos.next
+	fr.Entries = entries
 	pos.next += int64(len(entries))
 	pos.document = 0
 	pos.left -= int64(len(entries))
-	return f, nil
+	return fr, nil
 }
 
 func clampAge(age time.Duration) time.Duration { return min(max(age, 0), ageUnknown) }

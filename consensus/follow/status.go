@@ -16,13 +16,14 @@ type FollowerStatus struct {
 	CaughtUp   bool    // since New, the replica has had all entries of a peer at least once
 	Size       int64   // entries of the replica
 	Seals      int64
-	LagEntries int64         // entries that the peer has and the replica lacks
-	LagMillis  int64         // the same in log time
-	Age        time.Duration // how long ago, at most, the replica had everything that its region had committed; a year if it never had
-	LastError  string        // why the last peer was left
-	Refused    string        // the last wrong thing that a peer sent since the replica advanced
-	EarlyUntil time.Time     // when the next entry of a foreign ledger can be accepted; zero unless it is early
-	Diverged   string        // why the follower stopped, if the replica has diverged
+	LagEntries int64 // entries that the peer has and the replica lacks
+	LagMillis  int64 // the same in log time
+	// Age is how long ago, at most, the replica had everything that its region had committed; a year if it never had.
+	Age        time.Duration
+	LastError  string    // why the last peer was left
+	Refused    string    // the last wrong thing that a peer sent since the replica advanced
+	EarlyUntil time.Time // when the next entry of a foreign ledger can be accepted; zero unless it is early
+	Diverged   string    // why the follower stopped, if the replica has diverged
 }
 
 // Status returns the follower's status. It is safe for concurrent use.
@@ -40,6 +41,7 @@ func (f *Follower) set(change func(*FollowerStatus)) {
 	change(&f.status)
 }
 
+// updateStatus records the replica's position, lag and age after a frame.
 func (f *Follower) updateStatus(fr *frame, received time.Time, advanced bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

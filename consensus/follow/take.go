@@ -55,7 +55,8 @@ func (f *Follower) send(ctx context.Context, p peer.ID, request *requestBody) (S
 // leaveReason says why a peer is left after an error of its stream.
 func leaveReason(err error) *fault {
 	switch err := p2p.StreamError(context.Background(), err); {
-	case errors.Is(err, ErrMalformed), errors.Is(err, p2p.ErrFrameMalformed), errors.Is(err, p2p.ErrFrameTooLong), errors.Is(err, p2p.ErrFrameVersion):
+	case errors.Is(err, ErrMalformed), errors.Is(err, p2p.ErrFrameMalformed), errors.Is(err, p2p.ErrFrameTooLong),
+		errors.Is(err, p2p.ErrFrameVersion):
 		return &fault{reason: leftMalformed, err: err}
 	case errors.Is(err, p2p.ErrCallRefused), errors.Is(err, p2p.ErrBusy):
 		return &fault{reason: leftRefused, err: err}
@@ -77,8 +78,8 @@ func (f *Follower) request() *requestBody {
 
 // take applies the frames that arrive. While a goroutine applies one, this one reads the next and verifies its
 // signatures. No goroutine waits between frames.
-func (f *Follower) take(ctx context.Context, p peer.ID, s Stream, votes bool) error {
-	in := &frameReader{stream: s, verify: !votes, open: f.cfg.OpenEntries, frames: f.cfg.Frames}
+func (f *Follower) take(ctx context.Context, p peer.ID, stream Stream, votes bool) error {
+	in := &frameReader{stream: stream, verify: !votes, open: f.cfg.OpenEntries, frames: f.cfg.Frames}
 	taken := make(chan error, 1) // result of the previous frame
 	taken <- nil
 	var peerSize int64 // size of the peer's ledger according to its last frame
@@ -103,7 +104,7 @@ func (f *Follower) take(ctx context.Context, p peer.ID, s Stream, votes bool) er
 			periodic.GrowStack()
 			err := f.takeOne(ctx, p, a, first)
 			if err != nil {
-				_ = s.Reset() // no other frame is wanted
+				_ = stream.Reset() // no other frame is wanted
 			}
 			taken <- err
 		}()
@@ -130,22 +131,22 @@ func (f *Follower) takeOne(ctx context.Context, p peer.ID, a *arrival, first boo
 }
 
 // applyWhenDue applies a frame. It waits if entries are a little early.
-func (f *Follower) applyWhenDue(ctx context.Context, p peer.ID, a *arrival) error {
+func (f *Follower) applyWhenDue(ctx context.Context, p peer.ID, arrived *arrival) error {
 	for {
-		advanced, err := f.apply(a)
+		advanced, err := f.apply(arrived)
 		if advanced {
-			f.cfg.OnAdvance(f.at.size, a.frame.Kind == frameSeal)
+			f.cfg.OnAdvance(f.at.size, arrived.frame.Kind == frameSeal)
 		}
 		if advanced || err == nil {
 			f.history.served(p, advanced)
-			f.updateStatus(a.frame, a.received, advanced)
+			f.updateStatus(arrived.frame, arrived.received, advanced)
 		}
 
 		e, isEarly := errors.AsType[*early](err)
 		if err != nil && !isEarly {
 			return err
 		}
-		if err := f.checkSigned(a.frame.Kind == frameDocument); err != nil {
+		if err := f.checkSigned(arrived.frame.Kind == frameDocument); err != nil {
 			return err
 		}
 		if !isEarly {
@@ -159,7 +160,7 @@ func (f *Follower) applyWhenDue(ctx context.Context, p peer.ID, a *arrival) erro
 		if err := periodic.Sleep(ctx, wait); err != nil {
 			return err
 		}
-		a = a.rest(f.at.size)
+		arrived = arrived.rest(f.at.size)
 	}
 }
 
@@ -198,6 +199,7 @@ func outOfOrder(format string, args ...any) error {
 
 const emptyAfter = 2 * time.Second // maximum age of a peer without a ledger
 
+// heartbeat returns an error if the peer's knowledge of its region is too old, and there is another peer to try.
 func (f *Follower) heartbeat(fr *frame) error {
 	// A server sends heartbeats only after everything else.
 	if fr.Size != f.at.size {
@@ -205,10 +207,13 @@ func (f *Follower) heartbeat(fr *frame) error {
 	}
 
 	age := time.Duration(fr.AgeMillis) * time.Millisecond
-	most := staleAfter
-	if (f.at.size == 0 || age == ageUnknown) && f.cfg.Foreign && time.Since(f.began) < emptyAfter {
-		return nil // the region may be starting, and its other voters know no more
+	knowsNothing := f.at.size == 0 || age == ageUnknown
+	if knowsNothing && f.cfg.Foreign && time.Since(f.began) < emptyAfter {
+		// The region may be starting, and then its other voters know no more.
+		return nil
 	}
+
+	most := staleAfter
 	if f.at.size == 0 {
 		// If members start together while their voters are busy, they may follow each other in a circle.
 		most = min(most, emptyAfter)
@@ -224,14 +229,17 @@ func (f *Follower) heartbeat(fr *frame) error {
 	return &fault{reason: leftStale, err: fmt.Errorf("the peer has received nothing from its region for %v", age)}
 }
 
+// refused returns the reason to leave a peer that has sent a refusal.
 func (f *Follower) refused(fr *frame) error {
 	no := &refusal{fr.Code, fr.Detail}
 	if fr.Code == refusedBeyond {
-		if c := f.contradicted(); c != nil && fr.Size >= c.Size { // a forged ledger can be longer than the true one
+		// A forged ledger can be longer than the true one, so a peer with fewer entries may be right.
+		if c := f.contradicted(); c != nil && fr.Size >= c.Size {
 			return &fault{
 				reason: leftFork,
-				err:    fmt.Errorf("this copy contradicts the signed checkpoint of size %d, and the peer has a shorter ledger: %w", c.Size, no),
-				claim:  forkClaim(),
+				err: fmt.Errorf("this copy contradicts the signed checkpoint of size %d, "+
+					"and the peer has a shorter ledger: %w", c.Size, no),
+				claim: forkClaim(),
 			}
 		}
 		return &fault{
@@ -313,13 +321,19 @@ func (f *Follower) applyBatch(parsed []*fsm.Entry, entries [][]byte) (advanced b
 // refuse returns the error for a refused entry: the peer's fault, or [ErrReplica] if the replica's store failed.
 func (f *Follower) refuse(index int64, entry []byte, err error) error {
 	e, parseErr := fsm.ParseEntry(entry)
-	if parseErr == nil && e.Kind != fsm.EntryGenesis && !fsm.IsVersionUnknown(err) && !errors.Is(err, fsm.ErrDiverged) && !errors.Is(err, fsm.ErrDocument) && !errors.Is(err, errSignature) && !errors.Is(err, errTimeBack) {
+	if parseErr == nil && e.Kind != fsm.EntryGenesis && !causedByEntry(err) {
 		return fmt.Errorf("%w: entry %d: %w", ErrReplica, index, err)
 	}
 	return &fault{
 		reason: leftEntry, err: fmt.Errorf("entry %d is refused: %w", index, err), code: codeOf(err, e),
 		claim: newClaim("entry "+strconv.FormatInt(index, 10), entry),
 	}
+}
+
+// causedByEntry reports whether an error comes from the content of an entry, and not from the replica's store.
+func causedByEntry(err error) bool {
+	invalid := errors.Is(err, errSignature) || errors.Is(err, errTimeBack) || errors.Is(err, fsm.ErrDocument)
+	return invalid || errors.Is(err, fsm.ErrDiverged) || fsm.IsVersionUnknown(err)
 }
 
 // alive checks whether the replica can still commit. Its errors don't always distinguish a wrong entry from a broken
@@ -347,7 +361,8 @@ func (f *Follower) moved(entries [][]byte) error {
 
 func (f *Follower) applySeal(w *wireSeal) (advanced bool, err error) {
 	if w.Size != f.at.size || w.Size <= f.at.sealedSize {
-		return false, outOfOrder("seal %d of size %d, at %d entries and with the last seal at %d", w.Number, w.Size, f.at.size, f.at.sealedSize)
+		return false, outOfOrder("seal %d of size %d, at %d entries and with the last seal at %d",
+			w.Number, w.Size, f.at.size, f.at.sealedSize)
 	}
 
 	s := w.seal()

@@ -80,7 +80,11 @@ func (f *Follower) Suspects() []peer.ID {
 // Expect tells the follower that the region has at least this many entries, according to a certificate or the leader. A
 // peer that doesn't send them is left. It is safe for concurrent use.
 func (f *Follower) Expect(size int64) {
-	for was := f.expected.Load(); size > was && !f.expected.CompareAndSwap(was, size); was = f.expected.Load() {
+	for {
+		was := f.expected.Load()
+		if size <= was || f.expected.CompareAndSwap(was, size) {
+			return
+		}
 	}
 }
 
@@ -94,6 +98,8 @@ type lack struct {
 // is ten times faster.
 const leastGain = 64
 
+// checkExpected returns an error if the replica lacks entries that the region is known to have, and the current peer
+// sends them too slowly.
 func (f *Follower) checkExpected() error {
 	expected := f.expected.Load()
 	switch {
@@ -102,10 +108,12 @@ func (f *Follower) checkExpected() error {
 	case f.lacking.since.IsZero():
 		f.lacking = lack{time.Now(), f.at.size}
 	case time.Since(f.lacking.since) < staleAfter || len(f.peers()) == 1:
+		// It is too early to judge, or there is no other peer.
 	case f.at.size-f.lacking.size < leastGain:
 		return &fault{
 			reason: leftStale,
-			err:    fmt.Errorf("the peer withholds entries that its region has: it has %d entries, but sent only %d in %v", expected, f.at.size-f.lacking.size, staleAfter),
+			err: fmt.Errorf("the peer withholds entries that its region has: it has %d entries, "+
+				"but sent only %d in %v", expected, f.at.size-f.lacking.size, staleAfter),
 		}
 	default:
 		f.lacking = lack{time.Now(), f.at.size}

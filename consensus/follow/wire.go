@@ -107,13 +107,15 @@ type frame struct {
 	Seal       *wireSeal `cbor:"8,keyasint,omitempty"`
 	Code       string    `cbor:"9,keyasint,omitempty"`
 	Detail     string    `cbor:"10,keyasint,omitempty"`
-	Root       []byte    `cbor:"20,keyasint,omitempty"` // of the entries before the first requested one; only in the first frame, and not in refusals
+	// Root covers the entries before the first requested one. Only the first frame has it, unless that is a refusal.
+	Root []byte `cbor:"20,keyasint,omitempty"`
 
 	Document     []byte `cbor:"11,keyasint,omitempty"` // part of a federation document's canonical form
 	DocumentFrom int64  `cbor:"12,keyasint,omitempty"` // position of the part
 	DocumentSize int64  `cbor:"13,keyasint,omitempty"` // total size
 
-	AheadMillis int64 `cbor:"14,keyasint,omitempty"` // how far TimeMillis is ahead of the clock of the leader that made the entry
+	// AheadMillis is how far TimeMillis is ahead of the clock of the leader that made the entry.
+	AheadMillis int64 `cbor:"14,keyasint,omitempty"`
 }
 
 // EncodedBytesMost returns an upper bound for the encoded size.
@@ -156,8 +158,10 @@ func (w *wireSeal) seal() *fsm.Seal {
 
 func (w *wireSeal) check() error {
 	switch {
-	case w.Number < 0 || w.Number >= ledger.SizeMax, w.Size < 1 || w.Size > ledger.SizeMax,
-		w.TimeMillis < 0 || w.TimeMillis > logTimeMillisMax, w.Document < 0 || w.Document > documentVersionMax:
+	case !between(w.Number, 0, ledger.SizeMax-1),
+		!between(w.Size, 1, ledger.SizeMax),
+		!between(w.TimeMillis, 0, logTimeMillisMax),
+		!between(w.Document, 0, documentVersionMax):
 		return fmt.Errorf("%w: seal number %d of size %d, time %d, document %d",
 			ErrMalformed, w.Number, w.Size, w.TimeMillis, w.Document)
 	case len(w.Root) != 32 || len(w.State) != 32 || len(w.DocumentDigest) != 32:
@@ -168,16 +172,19 @@ func (w *wireSeal) check() error {
 	return nil
 }
 
+func between(n, least, most int64) bool { return least <= n && n <= most }
+
 // check validates a frame by itself. The follower checks whether it is in order.
 func (f *frame) check() error {
 	switch {
-	case f.Size < 0 || f.Size > ledger.SizeMax, f.Seals < 0 || f.Seals > f.Size,
-		f.TimeMillis < 0 || f.TimeMillis > logTimeMillisMax, f.AheadMillis < 0 || f.AheadMillis > f.TimeMillis, f.AgeMillis < 0 || f.AgeMillis > ageMillisMax:
+	case !between(f.Size, 0, ledger.SizeMax),
+		!between(f.Seals, 0, f.Size),
+		!between(f.TimeMillis, 0, logTimeMillisMax),
+		!between(f.AheadMillis, 0, f.TimeMillis),
+		!between(f.AgeMillis, 0, ageMillisMax):
 		return fmt.Errorf("%w: a frame of a peer with %d entries, %d seals, log time %d, ahead by %d ms, age %d ms",
 			ErrMalformed, f.Size, f.Seals, f.TimeMillis, f.AheadMillis, f.AgeMillis)
-	case (f.Kind == frameEntries) != (len(f.Entries) > 0), f.Kind != frameEntries && f.First != 0,
-		(f.Kind == frameSeal) != (f.Seal != nil), (f.Kind == frameRefusal) != (f.Code != ""), f.Kind != frameRefusal && f.Detail != "",
-		(f.Kind == frameDocument) != (len(f.Document) > 0), f.Kind != frameDocument && (f.DocumentFrom != 0 || f.DocumentSize != 0):
+	case !f.fieldsMatchKind():
 		return fmt.Errorf("%w: a frame of kind %d has members of another", ErrMalformed, f.Kind)
 	case f.Root != nil && (len(f.Root) != 32 || f.Kind == frameRefusal):
 		return fmt.Errorf("%w: a frame of kind %d with a root of %d bytes", ErrMalformed, f.Kind, len(f.Root))
@@ -206,6 +213,26 @@ func (f *frame) check() error {
 	}
 
 	return nil
+}
+
+// fieldsMatchKind reports whether a frame has the content of its kind, and no field of another kind.
+func (f *frame) fieldsMatchKind() bool {
+	entriesOK := len(f.Entries) == 0 && f.First == 0
+	sealOK := f.Seal == nil
+	refusalOK := f.Code == "" && f.Detail == ""
+	documentOK := len(f.Document) == 0 && f.DocumentFrom == 0 && f.DocumentSize == 0
+
+	switch f.Kind {
+	case frameEntries:
+		entriesOK = len(f.Entries) > 0
+	case frameSeal:
+		sealOK = f.Seal != nil
+	case frameRefusal:
+		refusalOK = f.Code != ""
+	case frameDocument:
+		documentOK = len(f.Document) > 0
+	}
+	return entriesOK && sealOK && refusalOK && documentOK
 }
 
 func (f *frame) checkEntries() error {
@@ -250,7 +277,8 @@ func readRequest(r io.Reader) (*requestBody, error) {
 		return nil, err
 	}
 	if req.Version != requestVersion {
-		return nil, &refusal{refusedVersion, fmt.Sprintf("this node supports version %d of the request, not %d; update the older program",
+		return nil, &refusal{refusedVersion, fmt.Sprintf("this node supports version %d of the request, not %d; "+
+			"update the older program",
 			requestVersion, req.Version)}
 	}
 

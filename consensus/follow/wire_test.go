@@ -269,7 +269,7 @@ func FuzzReadRequest(f *testing.F) {
 
 		var again bytes.Buffer
 		if err := errors.Join(body.check(), writeRequest(&again, body)); err != nil {
-			t.Fatalf("%+v: %v", body, err)
+			t.Fatalf("check and encode the accepted request %+v: %v", body, err)
 		}
 		if second, err := readRequest(&again); err != nil || !reflect.DeepEqual(second, body) {
 			t.Fatalf("%+v was asked on as %+v: %v", body, second, err)

@@ -167,9 +167,11 @@ func (m *Member) Run(ctx context.Context) error {
 func (m *Member) replace(ctx context.Context, old *replica, cause error) error {
 	suspects := old.follower.Suspects()
 	if old.lastCopy {
-		m.backoff.wait(ctx) // before the state is closed, so that others can copy what the region has lost
+		// Wait before the state is closed, so that others can copy what the region has lost.
+		m.backoff.wait(ctx)
 	} else {
-		m.cfg.Follow.Logger.Error("this node's ledger differs from its region's: it answers no reads until it has copied the ledger again", "suspects", suspects, "error", cause)
+		m.cfg.Follow.Logger.Error("this node's ledger differs from its region's: "+
+			"it answers no reads until it has copied the ledger again", "suspects", suspects, "error", cause)
 	}
 
 	lastCopy, err := m.discard(ctx, old)
@@ -177,7 +179,8 @@ func (m *Member) replace(ctx context.Context, old *replica, cause error) error {
 		return err
 	}
 	if !lastCopy {
-		m.backoff.wait(ctx) // after the state is removed, so that no read sees the wrong ledger
+		// Wait only after the state is removed, so that no read sees the wrong ledger.
+		m.backoff.wait(ctx)
 	}
 	if ctx.Err() != nil {
 		return nil //nolint:nilerr // this node is stopping
@@ -203,15 +206,20 @@ func (m *Member) discard(ctx context.Context, r *replica) (lastCopy bool, err er
 	}
 
 	m.cfg.Follow.OnAdvance(0, true)
+
+	// Ask until the region answers. Without certified entries, there is nothing to ask.
 	for here.Size > 0 {
 		there, err := m.cfg.RegionPrefix(ctx, here.Size)
 		if err == nil && there.Root == here.Root {
 			break
 		}
 		if err == nil {
-			m.cfg.Follow.Logger.Error("the region has lost certified entries that this node has: the node keeps its ledger, which may be the last copy. "+
-				"Do not delete this node's home. If the region was restored, stop the node and move its folder follow elsewhere. "+
-				"Otherwise find out whether voters were started from old copies of their disks", "certified", here.Size, "region_has", there.Total)
+			m.cfg.Follow.Logger.Error("the region has lost certified entries that this node has: "+
+				"the node keeps its ledger, which may be the last copy. "+
+				"Do not delete this node's home. If the region was restored, "+
+				"stop the node and move its folder follow elsewhere. "+
+				"Otherwise find out whether voters were started from old copies of their disks",
+				"certified", here.Size, "region_has", there.Total)
 			return true, nil
 		}
 

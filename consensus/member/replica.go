@@ -1,7 +1,6 @@
 package member
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,7 +30,10 @@ type replica struct {
 // follow runs the follower, and returns why it stopped: its own error, or the one passed to abandon.
 func (r *replica) follow() error {
 	err := r.follower.Run(r.following)
-	return cmp.Or(context.Cause(r.following), err)
+	if cause := context.Cause(r.following); cause != nil {
+		return cause
+	}
+	return err
 }
 
 func (r *replica) OfferDocument(canonical []byte) error {
@@ -80,7 +82,10 @@ func (r *replica) recordCertificateLocked() error {
 	if newest.Size == 0 || r.ended {
 		return nil
 	}
-	return errors.Join(r.compareLocked(newest), r.Certify(newest.Note))
+
+	compareErr := r.compareLocked(newest)
+	certifyErr := r.Certify(newest.Note)
+	return errors.Join(compareErr, certifyErr)
 }
 
 // compareLocked compares a certificate with the ledger if the ledger is long enough.
@@ -99,7 +104,8 @@ func (r *replica) compareLocked(cert attest.NewCertificate) error {
 		return err
 	}
 	if here.Root != c.Root {
-		r.abandon(fmt.Errorf("%w: a certificate says that its first %d entries have root %x, but here they have root %x", follow.ErrForked, c.Size, c.Root, here.Root))
+		r.abandon(fmt.Errorf("%w: a certificate says that its first %d entries have root %x, "+
+			"but here they have root %x", follow.ErrForked, c.Size, c.Root, here.Root))
 		return nil
 	}
 

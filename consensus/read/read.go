@@ -35,7 +35,8 @@ var (
 	// ErrNoLeader is returned if no leader answers in time, or if its entries do not arrive in time.
 	ErrNoLeader = errors.New("the region has no leader that this node can reach")
 	// ErrLedgerDiffers is returned on a node whose ledger differs from the region's.
-	ErrLedgerDiffers = errors.New("this node's ledger differs from its region's, so it answers no reads: ask another node. A member copies the ledger again by itself; a voter must be replaced")
+	ErrLedgerDiffers = errors.New("this node's ledger differs from its region's, so it answers no reads: " +
+		"ask another node. A member copies the ledger again by itself; a voter must be replaced")
 )
 
 // Raft is the part of [region.Region] that reads need.
@@ -83,6 +84,7 @@ func PrefixOf(v *fsm.View, at int64) (p Prefix, err error) {
 }
 
 // View opens a view that has everything that the region acknowledged before the call.
+// It returns [ErrNoLeader], [ErrLedgerDiffers], or [fsm.ErrNoState] while the state is being replaced.
 func (r *Reader) View(ctx context.Context) (*fsm.View, error) {
 	want, err := r.CatchUp(ctx)
 	if err != nil {
@@ -116,7 +118,8 @@ func (r *Reader) checkPrefix(ctx context.Context, v *fsm.View, want Prefix) erro
 	return r.Confirm(ctx, v) // a member may have newer entries from an untrusted peer
 }
 
-// Confirm checks that the region has all entries of a view.
+// Confirm checks that the region has all entries of a view. It returns [ErrLedgerDiffers] if not, and [ErrNoLeader] if
+// it cannot find out.
 func (r *Reader) Confirm(ctx context.Context, v *fsm.View) error {
 	here, err := PrefixOf(v, 0)
 	if err != nil {
@@ -168,6 +171,7 @@ func (r *Reader) CatchUp(ctx context.Context) (want Prefix, err error) {
 	return want, r.awaitSize(ctx, want.Total)
 }
 
+// readIndex asks the leader for its prefix of size at, or for its whole ledger if at is 0. It tries for leaderTimeout.
 func (r *Reader) readIndex(ctx context.Context, at int64) (want Prefix, err error) {
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()

@@ -45,14 +45,17 @@ func Serve(h host.Host, a *p2p.Access, raft func() Raft) *p2p.Server {
 		PerPeerMax:       64,
 		PerPeerBurst:     64,
 	}
-	return p2p.Serve(h, a, p2p.ProtocolRead, limits, func(ctx context.Context, _ peer.ID, req *request) (*response, error) {
+	handle := func(ctx context.Context, _ peer.ID, req *request) (*response, error) {
 		return answer(ctx, raft(), req)
-	})
+	}
+	return p2p.Serve(h, a, p2p.ProtocolRead, limits, handle)
 }
 
 func answer(ctx context.Context, raft Raft, req *request) (*response, error) {
 	if req.Version != version {
-		return nil, &p2p.Fault{Code: "version", Detail: fmt.Sprintf("version %d of the read request is not supported: this node supports version %d", req.Version, version)}
+		detail := fmt.Sprintf("version %d of the read request is not supported: this node supports version %d",
+			req.Version, version)
+		return nil, &p2p.Fault{Code: "version", Detail: detail}
 	}
 	if raft == nil || req.Size < 0 {
 		return &response{}, nil
@@ -96,7 +99,8 @@ func (r *Reader) askPrefix(ctx context.Context, to peer.ID, req *request) (p Pre
 	}
 
 	p = Prefix{Total: res.Total, Size: res.Size}
-	if copy(p.Root[:], res.Root) != len(p.Root) || p.Total < 0 || p.Size < 0 || p.Size > p.Total {
+	rootBytes := copy(p.Root[:], res.Root)
+	if rootBytes != len(p.Root) || p.Total < 0 || p.Size < 0 || p.Size > p.Total {
 		return p, "", fmt.Errorf("%v returned %d of %d entries with a root of %d bytes",
 			to, p.Size, p.Total, len(res.Root))
 	}

@@ -16,14 +16,14 @@ import (
 // A voter without its Raft store has forgotten its votes and its log. Under its old ID, it could help to elect a
 // leader that lacks acknowledged proofs (docs/design/decisions/0007). Marker files distinguish that case from a first
 // start:
-//   - founding is created with the home. When all founding voters are running, and none has commands in its log, each
+//   - founding is created with the home. When all initial voters are running, and none has commands in its log, each
 //     writes the first entry of its log and deletes the file. Only after that may it vote.
 //   - added is created by StartAsAdded, for a node with a new ID that joins a running region. It is deleted as soon
 //     as the log or the state has content, which is before the node can vote.
 //   - senders says who may send the log to an added node, until a configuration lists it.
 //
 // A home with neither a store nor one of the first two does not start. The first command is proposed only after every
-// founding voter has deleted its file, so a home with an old founding file, such as a restored one, does not start.
+// initial voter has deleted its file, so a home with an old founding file, such as a restored one, does not start.
 
 // Names of the marker files in a home.
 const (
@@ -32,7 +32,7 @@ const (
 	sendersName   = "senders"
 )
 
-// Phase is a voter's progress in founding the region.
+// Phase is a voter's progress in bootstrapping the region.
 type Phase uint8
 
 // The phases, in their order.
@@ -53,76 +53,82 @@ type logState struct {
 	commands          bool // there is a command or a snapshot
 }
 
+// readLogState summarizes a Raft store. newest is the home's snapshot, or nil.
 func readLogState(log interface {
 	raft.LogStore
 	raft.StableStore
 }, newest *pointer,
 ) (logState, error) {
-	var s logState
+	var state logState
 	var err error
-	s.term, err = log.GetUint64([]byte(currentTermKey))
+	state.term, err = log.GetUint64([]byte(currentTermKey))
 	if err != nil && !isKeyNotFound(err) {
-		return s, err
+		return state, err
 	}
 
 	switch vote, err := log.GetUint64([]byte(voteTermKey)); {
 	case err == nil:
-		s.voted = vote > 0
+		state.voted = vote > 0
 	case !isKeyNotFound(err):
-		return s, err
+		return state, err
 	}
 
-	if s.first, err = log.FirstIndex(); err != nil {
-		return s, err
+	if state.first, err = log.FirstIndex(); err != nil {
+		return state, err
 	}
-	if s.last, err = log.LastIndex(); err != nil {
-		return s, err
+	if state.last, err = log.LastIndex(); err != nil {
+		return state, err
 	}
 
-	s.commands = newest != nil || s.last > bootstrapScanMax
-	for i := s.first; i <= s.last && s.last > 0 && !s.commands; i++ {
+	state.commands = newest != nil || state.last > bootstrapScanMax
+	for i := state.first; i <= state.last && state.last > 0 && !state.commands; i++ {
 		var entry raft.Log
 		if err := log.GetLog(i, &entry); err != nil {
-			return s, fmt.Errorf("read entry %d of the Raft log: %w", i, err)
+			return state, fmt.Errorf("read entry %d of the Raft log: %w", i, err)
 		}
-		s.commands = entry.Type == raft.LogCommand
+		state.commands = entry.Type == raft.LogCommand
 	}
 
-	return s, nil
+	return state, nil
 }
 
+// prepareHome decides from the Raft store and the marker files how this node starts: by bootstrapping, with its log,
+// or as an added node. It returns errNoStore if the voter has lost its store.
 func (r *Region) prepareHome(ctx context.Context) error {
-	s, err := readLogState(r.logs.watchedStore, r.snapshots.newest())
+	stored, err := readLogState(r.logs.watchedStore, r.snapshots.newest())
 	if err != nil {
 		return err
 	}
-	if s.commands {
+	if stored.commands {
 		r.setPhase(PhasePast)
 	}
 
-	founding, err := exists(r.path(BootstrapName))
+	bootstrapping, err := exists(r.path(BootstrapName))
 	if err != nil {
 		return err
 	}
 
-	p := r.snapshots.newest()
-	if p != nil && s.term < p.Term {
+	snapshot := r.snapshots.newest()
+	if snapshot != nil && stored.term < snapshot.Term {
 		return r.noStore(fmt.Sprintf("a snapshot of term %d is there, but the Raft store knows term %d",
-			p.Term, s.term))
+			snapshot.Term, stored.term))
 	}
 
-	holds := s.term > 0 && (s.last > 0 || p != nil)
+	hasStore := stored.term > 0 && (stored.last > 0 || snapshot != nil)
+	pastFirstEntry := stored.term > bootstrapIndexTerm || stored.last > bootstrapIndexTerm
+	storeInUse := stored.voted || pastFirstEntry || snapshot != nil
 	switch {
-	case founding && (s.voted || s.term > bootstrapIndexTerm || s.last > bootstrapIndexTerm || p != nil):
+	case bootstrapping && storeInUse:
 		// The store has voted, so it belongs to this voter, and the file is a leftover.
 		r.cfg.Logger.Warn("removing a founding file beside a Raft store that is in use")
 		return r.disk.remove(r.path(BootstrapName))
-	case founding:
-		return r.joinBootstrap(ctx, s)
-	case holds:
+	case bootstrapping:
+		return r.joinBootstrap(ctx, stored)
+	case hasStore:
 		// Without this file, a node that stopped while it was catching up waits for a voter that it knows.
 		if err := r.readSenders(sendersName); err != nil && !errors.Is(err, os.ErrNotExist) {
-			r.cfg.Logger.Warn("cannot read which voters may send the log to this node", "file", r.path(sendersName), "error", err)
+			r.cfg.Logger.Warn("cannot read which voters may send the log to this node",
+				"file", r.path(sendersName), "error", err)
 		}
 		return r.disk.remove(r.path(addedName))
 	default:
@@ -154,8 +160,8 @@ func (r *Region) readSenders(name string) error {
 	return err
 }
 
-func parseAddedMark(text []byte) (mark addedMark, err error) {
-	if err := json.Unmarshal(text, &mark); err != nil {
+func parseAddedMark(data []byte) (mark addedMark, err error) {
+	if err := json.Unmarshal(data, &mark); err != nil {
 		return addedMark{}, fmt.Errorf("decode it: %w", err)
 	}
 	if len(mark.Senders) == 0 {
@@ -165,7 +171,8 @@ func parseAddedMark(text []byte) (mark addedMark, err error) {
 }
 
 func (r *Region) noStore(why string) error {
-	return fmt.Errorf("%w: %s: %s. A voter that lost its Raft store must not vote with its old ID: replace it with `bizra voter replace`",
+	return fmt.Errorf("%w: %s: %s. A voter that lost its Raft store must not vote with its old ID: "+
+		"replace it with `bizra voter replace`",
 		errNoStore, r.cfg.Home, why)
 }
 
@@ -214,7 +221,7 @@ func (r *Region) onStored(commands bool) {
 	})
 }
 
-// joinBootstrap waits for the other founding voters, writes the first entry of the log and deletes the founding file.
+// joinBootstrap waits for the other initial voters, writes the first entry of the log and deletes the founding file.
 func (r *Region) joinBootstrap(ctx context.Context, s logState) error {
 	if index := r.replica.index.Load(); index > 0 {
 		return r.noStore(fmt.Sprintf("its state is at index %d, so the file %s does not belong here",
@@ -247,7 +254,7 @@ func (r *Region) joinBootstrap(ctx context.Context, s logState) error {
 	return nil
 }
 
-// bootstrap writes the configuration of the founding voters as the log's first entry. It may be repeated after a
+// bootstrap writes the configuration of the initial voters as the log's first entry. It may be repeated after a
 // crash.
 func (r *Region) bootstrap() error {
 	if err := r.disk.step("write the first term"); err != nil {
@@ -278,7 +285,7 @@ func (r *Region) founders() raft.Configuration {
 	return c
 }
 
-// awaitFounders waits until every other founding voter has reached a phase. During founding, it returns an error if
+// awaitFounders waits until every other initial voter has reached a phase. During the bootstrap, it returns an error if
 // one of them already has commands.
 func (r *Region) awaitFounders(ctx context.Context, least Phase) error {
 	waiting := slices.DeleteFunc(slices.Clone(r.cfg.Founders), func(id raft.ServerID) bool { return id == r.id })
@@ -292,7 +299,8 @@ func (r *Region) awaitFounders(ctx context.Context, least Phase) error {
 			case err != nil:
 				r.cfg.Logger.Debug("a founding voter does not answer yet", "peer", string(id), "error", err)
 			case peer.Phase == PhasePast && least == PhaseBootstrap:
-				return fmt.Errorf("%w: voter %s has proofs in its log, and this home has none. If its disk was lost, replace the voter with `bizra voter replace`",
+				return fmt.Errorf("%w: voter %s has proofs in its log, and this home has none. "+
+					"If its disk was lost, replace the voter with `bizra voter replace`",
 					errPastBootstrap, id)
 			case peer.Phase >= least:
 				waiting = slices.DeleteFunc(waiting, func(other raft.ServerID) bool { return other == id })

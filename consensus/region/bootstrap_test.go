@@ -96,7 +96,7 @@ func TestBootstrapEndsWithItsContext(t *testing.T) {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
 		if err := c.prepare(c.nodes[c.ids[0]]).Start(ctx); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("%v", err)
+			t.Errorf("Start without the other voters = %v, want DeadlineExceeded", err)
 		}
 	})
 }

@@ -17,7 +17,7 @@ const (
 	clockOffMax           = 2 * time.Second // difference to the median of the voters' clocks
 	clockTimeout          = time.Second     // for one request; a slower answer is too imprecise
 	clockSoftTimeout      = 200 * time.Millisecond
-	clockJumpMax          = clockOffMax // difference between the wall clock and the monotonic clock since the last comparison
+	clockJumpMax          = clockOffMax // between the wall clock and the monotonic clock since the last comparison
 	clockTransferInterval = 10 * time.Second
 )
 
@@ -68,7 +68,8 @@ func (r *Region) askClocks(ctx context.Context) []clock {
 	var clocks []clock
 	patient := true
 	for answered := 0; answered < len(voters); {
-		if !patient && 2*(len(clocks)+1) > len(voters)+1 {
+		hasMajority := 2*(len(clocks)+1) > len(voters)+1
+		if !patient && hasMajority {
 			break
 		}
 		select {
@@ -94,13 +95,17 @@ func (r *Region) askClock(ctx context.Context, id raft.ServerID) *clock {
 		r.cfg.Logger.Debug("a voter did not report its clock", "peer", string(id), "error", err)
 		return nil
 	}
-	return &clock{id, time.UnixMilli(peer.ClockMillis).Sub(wall.Add(took / 2).Round(0))}
+
+	// Assume that the peer read its clock halfway through the request.
+	ownTime := wall.Add(took / 2).Round(0)
+	return &clock{of: id, ahead: time.UnixMilli(peer.ClockMillis).Sub(ownTime)}
 }
 
 // checkClock compares this leader's clock with those of its voters, and stores which voter's clock is closest to the
 // median.
 func (r *Region) checkClock(ctx context.Context) error {
-	sample := r.sampleClock() // first, so that a clock change during the requests is detected later
+	// The sample comes first, so that a change of the clock during the requests is detected later.
+	sample := r.sampleClock()
 	clocks := r.askClocks(ctx)
 	offsets := make([]time.Duration, 0, len(clocks)+1)
 	for _, c := range clocks {
@@ -115,8 +120,12 @@ func (r *Region) checkClock(ctx context.Context) error {
 
 	offset := clockOffset(offsets)
 	if len(clocks) > 0 {
-		r.bestClock.Store(slices.MinFunc(clocks, func(a, b clock) int { return cmp.Compare((a.ahead - offset).Abs(), (b.ahead - offset).Abs()) }).of)
+		closest := slices.MinFunc(clocks, func(a, b clock) int {
+			return cmp.Compare((a.ahead - offset).Abs(), (b.ahead - offset).Abs())
+		})
+		r.bestClock.Store(closest.of)
 	}
+
 	if offset.Abs() <= clockOffMax {
 		r.cfg.Hooks.ClockOff(0)
 		r.lastGoodClock.Store(sample)

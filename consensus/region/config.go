@@ -15,7 +15,7 @@ import (
 type Config struct {
 	Home     string          // the node's directory
 	Network  Network         // connects the Raft nodes
-	Founders []raft.ServerID // the region's founding voters, from its federation document
+	Founders []raft.ServerID // the region's initial voters, from its federation document
 	Document []byte          // the federation document in canonical form, for the ledger's first entry
 
 	// OpenState opens the state machine in a directory, or creates it.
@@ -45,7 +45,8 @@ type Config struct {
 	TransferTimeout  time.Duration // for a leadership transfer; 5 s
 	StoreLimit       time.Duration // for one call of the log store, after which the replica stops; 10 s
 
-	DiskFreeMin int64                           // free bytes that a leader needs to accept proofs; 512 MiB. A negative value disables the check
+	// DiskFreeMin is the free bytes that a leader needs to accept proofs; 512 MiB. A negative value disables the check.
+	DiskFreeMin int64
 	FreeSpace   func(dir string) (Space, error) // free space of a directory's file system; [FreeSpace]
 
 	SnapshotEntries uint64 // Raft entries between snapshots; 8192
@@ -54,7 +55,7 @@ type Config struct {
 	TrailingBytes   uint64 // limit of their size, rounded to a mebibyte; 256 MiB
 
 	SealInterval  time.Duration // between seals while the ledger grows; 1 s
-	PhaseInterval time.Duration // between requests to founding voters that have not answered; 500 ms
+	PhaseInterval time.Duration // between requests to initial voters that have not answered; 500 ms
 
 	Logger *slog.Logger
 	// PeerText describes a voter in log messages, for example with its name and address. Raft's goroutines do not
@@ -79,8 +80,9 @@ type Peer struct {
 type Hooks struct {
 	RPCRefused func(from raft.ServerID, err error)
 	Leading    func(leading bool)
-	ClockOff   func(offset time.Duration) // how far this leader's clock is off, after each comparison; 0 if it is good enough
-	Snapshot   func(took time.Duration, err error)
+	// ClockOff is called after each comparison with how far this leader's clock is off, or 0 if it is good enough.
+	ClockOff func(offset time.Duration)
+	Snapshot func(took time.Duration, err error)
 }
 
 func (c Config) withDefaults() Config {

@@ -14,13 +14,14 @@ import (
 // snapshot need the rest of the space. It transfers leadership to a voter with enough space, if there is one. Followers
 // with a full disk continue as long as they can.
 const (
-	diskFreeMinDefault = 512 << 20        // bytes
-	diskFilesMin       = 1024             // free inodes; the state and Raft's log create a file every few seconds
-	diskInterval       = time.Second      // between checks
-	diskResumeShare    = 4                // proofs are accepted again with a quarter more than the minimum, to avoid switching back and forth
-	diskRetryAfter     = 30 * time.Second // sent to clients if no voter has enough space
-	diskMoveInterval   = 10 * time.Second // between searches for a voter with enough space
-	diskAskTimeout     = time.Second      // for each voter; short, because no proofs are accepted meanwhile
+	diskFreeMinDefault = 512 << 20   // bytes
+	diskFilesMin       = 1024        // free inodes; the state and Raft's log create a file every few seconds
+	diskInterval       = time.Second // between checks
+	// Proofs are accepted again with a quarter more than the minimum, to avoid switching back and forth.
+	diskResumeShare  = 4
+	diskRetryAfter   = 30 * time.Second // sent to clients if no voter has enough space
+	diskMoveInterval = 10 * time.Second // between searches for a voter with enough space
+	diskAskTimeout   = time.Second      // for each voter; short, because no proofs are accepted meanwhile
 )
 
 // Space is the free space of a file system.
@@ -78,7 +79,8 @@ func (r *diskMonitor) check() {
 	switch was := r.low.Load(); {
 	case r.min >= 0 && !was && !free.atLeast(r.required()):
 		r.low.Store(true)
-		r.logger.Error("the disk is nearly full: this node accepts no proofs when it leads", "free", free, "least", r.required(), "until", r.resumeAt())
+		r.logger.Error("the disk is nearly full: this node accepts no proofs when it leads",
+			"free", free, "least", r.required(), "until", r.resumeAt())
 	case was && (r.min < 0 || free.atLeast(r.resumeAt())):
 		r.low.Store(false)
 		r.logger.Info("there is enough disk space again", "free", free)
@@ -96,11 +98,13 @@ func (r *diskMonitor) refusal() error {
 		retry = time.Second // another voter is about to become the leader
 	}
 
-	free, enough := *r.free.Load(), r.resumeAt()
+	free := *r.free.Load()
+	enough := r.resumeAt()
 	cause := fmt.Errorf("%w: %d MiB are free, proofs are accepted again at %d MiB: delete files or enlarge the disk",
 		ErrDiskLow, free.Bytes>>20, enough.Bytes>>20)
 	if free.Bytes >= enough.Bytes {
-		cause = fmt.Errorf("%w: only %d more files can be made on it (inodes, see `df -i`), proofs are accepted again at %d: delete files or move the home to a file system with more inodes",
+		cause = fmt.Errorf("%w: only %d more files can be made on it (inodes, see `df -i`), "+
+			"proofs are accepted again at %d: delete files or move the home to a file system with more inodes",
 			ErrDiskLow, free.Files, enough.Files)
 	}
 	return &OverloadedError{RetryAfter: retry, Cause: cause}
@@ -112,6 +116,7 @@ func (r *Region) watchDisk() {
 	}
 }
 
+// moveFromFullDisk transfers leadership to a voter with enough space if this leader's disk is nearly full.
 func (r *Region) moveFromFullDisk(ctx context.Context) {
 	if !r.diskSpace.low.Load() || time.Since(r.diskSpace.askedAt) < diskMoveInterval {
 		return

@@ -15,7 +15,7 @@
 //
 // A home has these parts: raft/ with the votes (bolt) and the log (a write-ahead log), state/ with the state
 // machine's store, snapshots/ with the snapshot pointer and snapshots that are being sent or received, and at most
-// one of the marker files founding and added (founding.go).
+// one of the marker files that bootstrap.go describes.
 //
 // Besides Raft's goroutines, there is one each for: the leader's duties (duties.go), snapshots and other maintenance,
 // each pending command, each remote peer, and the leader's current log write (overlap.go). Each struct says which

@@ -18,16 +18,17 @@ func (r *Region) followLeadership() {
 
 	changes := r.raft.Load().LeaderCh()
 	silent := &silentVoters{logger: r.cfg.Logger, name: r.cfg.PeerText, voters: map[raft.ServerID]silence{}}
-	observations, unobserved := heartbeatEvents(r.raft.Load())
-	defer unobserved()
+	observations, stopObserving := heartbeatEvents(r.raft.Load())
+	defer stopObserving()
 
-	look := time.NewTimer(0)
-	defer look.Stop()
+	leaderCheck := time.NewTimer(0)
+	defer leaderCheck.Stop()
 
 	for {
 		select {
-		case <-look.C:
-			look.Reset(r.checkLeader())
+		case <-leaderCheck.C:
+			delay := r.checkLeader()
+			leaderCheck.Reset(delay)
 		case o := <-observations:
 			silent.observed(o.Data)
 		case leading := <-changes:
@@ -58,11 +59,14 @@ func (r *Region) startLeading() (stop func()) {
 	}
 }
 
+// lead does the leader's duties until ctx ends. While its clock is good, it accepts proofs and seals the ledger.
+// Otherwise it tries to transfer leadership.
 func (r *Region) lead(ctx context.Context) {
 	defer r.gate.refuse(ErrNotLeader)
 
 	r.gate.hold()
-	r.sealAfter.Store(nil) // the missing certificate may have come with a snapshot
+	// Stop withholding seals, because the missing certificate may have come with a snapshot.
+	r.sealAfter.Store(nil)
 	if !r.awaitLeadership(ctx) {
 		return
 	}
@@ -131,7 +135,7 @@ func (r *Region) checkMayPropose(ctx context.Context) bool {
 	return true
 }
 
-// bootstrapLedger commits the ledger's first entry when every founding voter has started. It tries until that succeeds
+// bootstrapLedger commits the ledger's first entry when every initial voter has started. It tries until that succeeds
 // or ctx ends.
 func (r *Region) bootstrapLedger(ctx context.Context) {
 	for r.replica.size.Load() == 0 && ctx.Err() == nil {
@@ -155,12 +159,16 @@ func (r *Region) bootstrapLedger(ctx context.Context) {
 // Each attempt adds an entry to the log, which must not grow without end in an isolated region.
 const withheldSealInterval = time.Minute
 
+// seal commits a seal if the ledger has entries that the last seal does not cover.
 func (r *Region) seal() {
 	size := r.replica.size.Load()
 	if size == 0 || size == r.sealed.Load() {
 		return
 	}
-	if after := r.sealAfter.Load(); after != nil && size == r.compared.Load() && time.Now().Before(*after) {
+
+	retryAt := r.sealAfter.Load()
+	withheld := retryAt != nil && size == r.compared.Load() && time.Now().Before(*retryAt)
+	if withheld {
 		return
 	}
 
@@ -186,8 +194,12 @@ func (r *Region) giveUpLeadership(ctx context.Context) {
 
 	to, _ := r.bestClock.Load().(raft.ServerID)
 	err := r.LeadershipTransfer(ctx, to)
-	if err != nil && to != "" && r.awaitLeadership(ctx) { // the target may be far behind; Raft must end this transfer before it starts another
-		err = errors.Join(err, r.LeadershipTransfer(ctx, ""))
+	if err != nil && to != "" {
+		// The target may be far behind, so let Raft choose. It must end the first transfer before it starts another.
+		if stillLeading := r.awaitLeadership(ctx); stillLeading {
+			retryErr := r.LeadershipTransfer(ctx, "")
+			err = errors.Join(err, retryErr)
+		}
 	}
 	if err != nil {
 		r.cfg.Logger.Warn("leadership was not transferred", "error", err)

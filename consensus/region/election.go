@@ -19,9 +19,12 @@ const (
 func (r *Region) checkLeader() time.Duration {
 	rf := r.raft.Load()
 	leader := r.LeaderID()
-	limit := r.cfg.HeartbeatTimeout*leaderSilentQuarters/4 + time.Duration(r.electionOrder(leader))*r.cfg.HeartbeatTimeout/electionStepShare
+	stagger := time.Duration(r.electionOrder(leader)) * r.cfg.HeartbeatTimeout / electionStepShare
+	limit := r.cfg.HeartbeatTimeout*leaderSilentQuarters/4 + stagger
+
 	alone := isVoter(r.Configuration(), r.id) && len(r.otherVoters()) == 0
-	if rf.State() != raft.Follower || leader == "" && !alone { // Raft has noticed the loss
+	lossNoticed := leader == "" && !alone
+	if rf.State() != raft.Follower || lossNoticed {
 		return limit
 	}
 	if silent := time.Since(rf.LastContact()); silent < limit {
@@ -35,7 +38,7 @@ func (r *Region) checkLeader() time.Duration {
 
 	// A shorter timeout makes Raft check at once. ReloadConfig only fails if the timeout is at its minimum.
 	times.HeartbeatTimeout -= time.Millisecond
-	if rf.ReloadConfig(times) == nil {
+	if err := rf.ReloadConfig(times); err == nil {
 		times.HeartbeatTimeout = r.cfg.HeartbeatTimeout
 		_ = rf.ReloadConfig(times) // it was valid before
 	}

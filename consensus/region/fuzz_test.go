@@ -149,7 +149,7 @@ func FuzzRaftStream(f *testing.F) {
 
 		select {
 		case fault := <-faults:
-			t.Fatal(fault)
+			t.Fatalf("the stream caused a fault, want none: %v", fault)
 		default:
 		}
 	})

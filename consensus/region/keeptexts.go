@@ -32,7 +32,8 @@ func (r *Region) KeepTexts(ctx context.Context, receipts []fsm.Receipt, texts []
 	block := &textBlock{}
 	for i := range receipts {
 		receipt := &receipts[i]
-		refusedMemory := receipt.Action == fsm.ActionMemoryStore && !receipt.Accepted() // no agent could forget it
+		// The text of a denied memory is not kept, because no agent could forget it.
+		refusedMemory := receipt.Action == fsm.ActionMemoryStore && !receipt.Accepted()
 		if !receipt.HasEntry || refusedMemory || revoked[receipt.Index] {
 			continue
 		}

@@ -33,7 +33,8 @@ func (w *logSizes) add(logs []*raft.Log) {
 	defer w.mu.Unlock()
 
 	for _, log := range logs {
-		for len(w.marks) > 0 && w.marks[len(w.marks)-1].index >= log.Index { // the Raft entry is overwritten
+		// Drop the marks of Raft entries that are overwritten.
+		for len(w.marks) > 0 && w.marks[len(w.marks)-1].index >= log.Index {
 			w.marks = w.marks[:len(w.marks)-1]
 		}
 		w.total += uint64(logBytes(log)) //nolint:gosec // never negative

@@ -14,7 +14,9 @@ import (
 const (
 	bootstrapScanMax   = 64 // a log with more entries has commands, whatever they are
 	bootstrapIndexTerm = 1  // index and term of the first Raft entry
-	logCacheEntries    = 64 // newest Raft entries that stay in memory for followers and this node's state machine; few are longer than 512 KiB
+	// The newest logCacheEntries stay in memory for followers and this node's state machine. Few are longer than 512
+	// KiB.
+	logCacheEntries = 64
 )
 
 // watchedStore reports the first call of a log store that fails or takes too long. Without that, a leader whose disk
@@ -28,7 +30,11 @@ type watchedStore struct {
 // watched makes a call of the store. It reports a call that stalls, and an error after which the content of the disk is
 // unknown.
 func watched[T any](w *watchedStore, op string, call func() (T, error)) (T, error) {
-	defer startWatchdog(w.limit, func() { w.report(fmt.Errorf("log store: %s: %w for %v", op, errStalled, w.limit)) })()
+	stop := startWatchdog(w.limit, func() {
+		w.report(fmt.Errorf("log store: %s: %w for %v", op, errStalled, w.limit))
+	})
+	defer stop()
+
 	value, err := call()
 	if err != nil && !errors.Is(err, raft.ErrLogNotFound) && !isKeyNotFound(err) {
 		err = fmt.Errorf("log store: %s: %w", op, err)
@@ -119,8 +125,13 @@ func newLogStore(w *watchedStore, leading func() bool, stored func(commands bool
 	o := &overlappedLog{watchedStore: w, allowed: func() bool { return false }}
 	cache, _ := raft.NewLogCache(logCacheEntries, o) // fails only without room for a Raft entry
 	return &logStore{
-		overlappedLog: o, cache: cache, leading: leading, stored: stored,
-		needed: func() uint64 { return 0 }, spare: func() uint64 { return 0 }, cutEarly: func(uint64) {},
+		overlappedLog: o,
+		cache:         cache,
+		leading:       leading,
+		stored:        stored,
+		needed:        func() uint64 { return 0 },
+		spare:         func() uint64 { return 0 },
+		cutEarly:      func(uint64) {},
 	}
 }
 
@@ -134,6 +145,7 @@ func (*logStore) IsMonotonic() bool { return true }
 func (l *logStore) GetLog(index uint64, log *raft.Log) error {
 	err := l.cache.GetLog(index, log)
 	if err == nil && !l.leading() {
+		// The cache may have an entry that this former leader is still writing; see [overlappedLog].
 		err = l.await(index, nil)
 	}
 
@@ -166,6 +178,7 @@ func (l *logStore) StoreLogs(logs []*raft.Log) error {
 	return nil
 }
 
+// DeleteRange implements raft.LogStore. It may remove fewer entries than Raft asks for; see [logStore].
 func (l *logStore) DeleteRange(first, last uint64) error {
 	end, err := l.LastIndex()
 	if err != nil {
@@ -189,6 +202,7 @@ func (l *logStore) DeleteRange(first, last uint64) error {
 
 // cut returns the last entry to remove. last is the one that Raft would remove.
 func (l *logStore) cut(last, end uint64) uint64 {
+	// Keep the trailing entries from first on, limited both by their bytes and by their number.
 	first := l.sizes.firstWithin(l.trailingBytes)
 	if end >= l.trailing {
 		first = max(first, end-l.trailing+1)
@@ -223,6 +237,7 @@ func (l *logStore) cutFront(first, last uint64) error {
 	return nil
 }
 
+// installed adapts the log to a received snapshot, and protects the entries after it from Raft's next DeleteRange.
 func (l *logStore) installed(p *pointer) error {
 	if err := l.align(p); err != nil {
 		return err

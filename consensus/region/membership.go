@@ -82,12 +82,14 @@ func (r *Region) transferLeadership(ctx context.Context, to raft.ServerID) error
 		defer r.inFlight.Done()
 		defer r.transfer.Unlock()
 
-		future := rf.LeadershipTransfer
-		if to != "" {
-			future = func() raft.Future { return rf.LeadershipTransferToServer(to, raft.ServerAddress(to)) }
+		var future raft.Future
+		if to == "" {
+			future = rf.LeadershipTransfer()
+		} else {
+			future = rf.LeadershipTransferToServer(to, raft.ServerAddress(to))
 		}
 
-		err := future().Error()
+		err := future.Error()
 		if !errors.Is(err, raft.ErrLeadershipTransferInProgress) {
 			r.writesRefused.Store(nil) // earlier refusals say nothing about the next transfer
 		}

@@ -54,7 +54,8 @@ func (o *overlappedLog) StoreLogs(logs []*raft.Log) error {
 	}
 
 	// A new configuration may allow this node to commit alone.
-	if len(logs) == 0 || !o.allowed() || slices.ContainsFunc(logs, func(l *raft.Log) bool { return l.Type == raft.LogConfiguration }) {
+	isConfiguration := func(l *raft.Log) bool { return l.Type == raft.LogConfiguration }
+	if len(logs) == 0 || !o.allowed() || slices.ContainsFunc(logs, isConfiguration) {
 		return o.watchedStore.StoreLogs(logs)
 	}
 

@@ -50,16 +50,17 @@ func (p *pipeline) pump() {
 	for {
 		select {
 		case answer := <-p.AppendPipeline.Consumer():
-			last := answer.Error() != nil || !answer.Response().Success || answer.Response().Term > answer.Request().Term
-			if last {
-				_ = p.AppendPipeline.Close() // never fails; unblocks a request that is being sent
+			failed := answer.Error() != nil || !answer.Response().Success ||
+				answer.Response().Term > answer.Request().Term
+			if failed {
+				// Close unblocks a request that is being sent. It never fails.
+				_ = p.AppendPipeline.Close()
 			} else {
 				p.acknowledged(answer.Request())
-			}
-
-			if !last && awaitOwn(p.stored, answer.Request(), p.closed) != nil {
-				_ = p.AppendPipeline.Close() // this node is stopping
-				return
+				if err := awaitOwn(p.stored, answer.Request(), p.closed); err != nil {
+					_ = p.AppendPipeline.Close() // this node is stopping
+					return
+				}
 			}
 
 			select {
@@ -69,7 +70,7 @@ func (p *pipeline) pump() {
 				return
 			}
 
-			if last {
+			if failed {
 				return
 			}
 		case <-p.closed:
@@ -86,9 +87,12 @@ func (p *pipeline) AppendEntries(
 	if err := checkOutgoing(args); err != nil {
 		return nil, err
 	}
-	if len(args.Entries) == 0 && args.LeaderCommitIndex == p.commit && p.unanswered.Load() == 0 && time.Since(p.sent) < repeatInterval {
+
+	nothingNew := len(args.Entries) == 0 && args.LeaderCommitIndex == p.commit
+	if nothingNew && p.unanswered.Load() == 0 && time.Since(p.sent) < repeatInterval {
 		return nil, nil //nolint:nilnil // see above
 	}
+
 	p.commit = args.LeaderCommitIndex
 	p.sent = time.Now()
 	p.unanswered.Add(1)

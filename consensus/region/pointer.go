@@ -25,7 +25,7 @@ type pointer struct {
 	Term               uint64
 	Configuration      raft.Configuration
 	ConfigurationIndex uint64
-	Applied            uint64 // last command that the state machine applied; lower than Index after barriers and configurations
+	Applied            uint64 // last command applied; lower than Index after barriers and configurations
 	StateBytes         int64  // approximate size of the state store
 }
 
@@ -56,7 +56,11 @@ func (p *pointer) encode() ([]byte, error) {
 	}
 
 	for _, s := range p.Configuration.Servers {
-		c.Servers = append(c.Servers, serverCBOR{Suffrage: uint8(s.Suffrage), ID: string(s.ID), Address: string(s.Address)}) //nolint:gosec // three values
+		c.Servers = append(c.Servers, serverCBOR{
+			Suffrage: uint8(s.Suffrage), //nolint:gosec // three values
+			ID:       string(s.ID),
+			Address:  string(s.Address),
+		})
 	}
 
 	body, err := p2p.Marshal(c)
@@ -127,7 +131,8 @@ func (p *pointer) validate() error {
 	}
 
 	for _, s := range p.Configuration.Servers {
-		if len(s.ID) == 0 || len(s.ID) > pointerServerIDsMax || len(s.Address) > pointerServerIDsMax || s.Suffrage > raft.Staging {
+		tooLong := len(s.ID) > pointerServerIDsMax || len(s.Address) > pointerServerIDsMax
+		if len(s.ID) == 0 || tooLong || s.Suffrage > raft.Staging {
 			return fmt.Errorf("a snapshot pointer with the server %q", printable([]byte(s.ID)))
 		}
 	}

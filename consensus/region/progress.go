@@ -38,7 +38,7 @@ func (r *voterProgress) acknowledged(id raft.ServerID, request *raft.AppendEntri
 
 	last := request.PrevLogEntry + uint64(len(request.Entries))
 	if at, ok := r.catchingUp[id]; ok && last > at.index {
-		r.catchingUp[id] = (catchUp{last, time.Now()})
+		r.catchingUp[id] = catchUp{index: last, updated: time.Now()}
 		if last >= request.LeaderCommitIndex {
 			delete(r.catchingUp, id) // the voter has caught up
 		}
@@ -74,15 +74,21 @@ func (r *voterProgress) needed() (first uint64) {
 // needed returns the first Raft entry that must be kept for a voter that is receiving a snapshot or catching up after
 // one, or 0.
 func (r *Region) needed() uint64 {
-	first := r.snapshots.needed()
-	if catchingUp := r.progress.needed(); first == 0 || catchingUp > 0 && catchingUp < first {
-		first = catchingUp
+	sending := r.snapshots.needed()
+	catchingUp := r.progress.needed()
+	switch {
+	case sending == 0:
+		return catchingUp
+	case catchingUp == 0:
+		return sending
+	default:
+		return min(sending, catchingUp)
 	}
-	return first
 }
 
 func (r *Region) logCutEarly(needed uint64) {
-	r.cfg.Logger.Warn("a voter that is catching up needs another snapshot, because this disk has no space for the Raft entries after the last one: delete files or enlarge the disk",
+	r.cfg.Logger.Warn("a voter that is catching up needs another snapshot, "+
+		"because this disk has no space for the Raft entries after the last one: delete files or enlarge the disk",
 		"log_from", needed, "free", r.diskSpace.free.Load())
 }
 

@@ -89,14 +89,22 @@ func (r *Region) commitContext(ctx context.Context, log raft.Log) (*fsm.Result, 
 	wait := r.submit(log)
 	var res *fsm.Result
 	var err error
-	if ended := await(ctx, func() error { res, err = wait(); return nil }); ended != nil { // wait counts as inFlight
+	ended := await(ctx, func() error {
+		res, err = wait() // counts as inFlight
+		return nil
+	})
+	if ended != nil {
 		return nil, UnknownOutcome(ended)
 	}
 	return res, err
 }
 
-func (r *Region) commit(data []byte) (*fsm.Result, error) { return r.submit(raft.Log{Data: data})() }
+func (r *Region) commit(data []byte) (*fsm.Result, error) {
+	wait := r.submit(raft.Log{Data: data})
+	return wait()
+}
 
+// outcome waits for a command's result. Only errors that Raft returns before it appends become ErrNotCommitted.
 func (r *Region) outcome(future raft.ApplyFuture) (*fsm.Result, error) {
 	switch err := future.Error(); {
 	case err == nil:
@@ -111,6 +119,7 @@ func (r *Region) outcome(future raft.ApplyFuture) (*fsm.Result, error) {
 	default:
 		return nil, UnknownOutcome(err)
 	}
+
 	switch response := future.Response().(type) {
 	case *fsm.Result:
 		if response.Skipped {
@@ -164,16 +173,18 @@ type gate struct {
 	held chan struct{} // closed when the gate is decided; nil unless it is held
 }
 
+// wait blocks while the gate is held, and returns nil if it is then open. If the clock was changed, wait itself holds
+// an open gate until the leader has compared the clock again.
 func (g *gate) wait(ctx context.Context) error {
 	for {
 		g.mu.Lock()
 		if g.err == nil && g.held == nil && !g.steady() {
 			g.held = make(chan struct{})
 		}
-
 		held := g.held
 		err := g.err
 		g.mu.Unlock()
+
 		if held == nil {
 			return err
 		}

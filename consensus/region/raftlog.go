@@ -49,7 +49,7 @@ func (l *raftLog) Close() error { return errors.Join(l.walLog.Close(), l.closeVo
 
 // openLog opens the Raft log in dir, a home's raft/, or creates it in a new home. It returns errNoStore if the entries
 // or the votes are missing while the other part exists, because such a voter could vote twice in one term.
-func openLog(d *disk, dir string, logger *slog.Logger) (log LogBacking, err error) {
+func openLog(files *disk, dir string, logger *slog.Logger) (log LogBacking, err error) {
 	// bolt and raft-wal panic if pages are missing or zero, which can happen after a power failure.
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
@@ -59,11 +59,14 @@ func openLog(d *disk, dir string, logger *slog.Logger) (log LogBacking, err erro
 		}
 
 		// If a new segment's file exists, the log has lost its record of it.
-		damaged := slices.ContainsFunc([]error{bbolt.ErrInvalid, bbolt.ErrChecksum, bbolt.ErrVersionMismatch, fs.ErrExist}, func(e error) bool {
+		signsOfDamage := []error{bbolt.ErrInvalid, bbolt.ErrChecksum, bbolt.ErrVersionMismatch, fs.ErrExist}
+		damaged := slices.ContainsFunc(signsOfDamage, func(e error) bool {
 			return errors.Is(err, e)
 		})
 		if p != nil || damaged {
-			log, err = nil, fmt.Errorf("%w: what is left of it in %s is damaged: replace this voter with `bizra voter replace` (%w)", errNoStore, dir, err)
+			log = nil
+			err = fmt.Errorf("%w: what is left of it in %s is damaged: "+
+				"replace this voter with `bizra voter replace` (%w)", errNoStore, dir, err)
 		}
 	}()
 
@@ -72,7 +75,7 @@ func openLog(d *disk, dir string, logger *slog.Logger) (log LogBacking, err erro
 		return nil, err
 	}
 
-	entries, err := openEntries(d, dir, votes, logger)
+	entries, err := openEntries(files, dir, votes, logger)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open the Raft log in %s: %w", dir, err), votes.Close())
 	}
@@ -89,7 +92,8 @@ func openVotes(dir string) (*raftboltdb.BoltStore, error) {
 		BoltOptions: &bbolt.Options{Timeout: votesLockWait, InitialMmapSize: votesMmapBytes},
 	})
 	if errors.Is(err, bbolt.ErrTimeout) {
-		return nil, fmt.Errorf("open the Raft log in %s: another process has it open, such as a node of this home: stop it first: %w", dir, err)
+		return nil, fmt.Errorf("open the Raft log in %s: another process has it open, such as a node of this home: "+
+			"stop it first: %w", dir, err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open the Raft log in %s: %w", dir, err)
@@ -113,7 +117,8 @@ func openEntries(d *disk, dir string, votes raft.StableStore, logger *slog.Logge
 	}
 	if !made {
 		if term > 0 {
-			return nil, fmt.Errorf("%w: its votes are there and its Raft entries, in %s, are not: replace this voter with `bizra voter replace`", errNoStore, path)
+			return nil, fmt.Errorf("%w: its votes are there and its Raft entries, in %s, are not: "+
+				"replace this voter with `bizra voter replace`", errNoStore, path)
 		}
 		if err := makeWAL(d, dir, logger); err != nil {
 			return nil, err
@@ -127,7 +132,8 @@ func openEntries(d *disk, dir string, votes raft.StableStore, logger *slog.Logge
 
 	last, err := log.LastIndex()
 	if err == nil && last > 0 {
-		err = fmt.Errorf("%w: its Raft entries are there and its votes, in %s, are not: replace this voter with `bizra voter replace`",
+		err = fmt.Errorf("%w: its Raft entries are there and its votes, in %s, are not: "+
+			"replace this voter with `bizra voter replace`",
 			errNoStore, filepath.Join(dir, votesName))
 	}
 	if err != nil {
@@ -165,7 +171,8 @@ type walLog struct {
 
 func openWAL(path string, logger *slog.Logger) (*walLog, error) {
 	meta := &metadb.BoltMetaDB{}
-	w, err := wal.Open(path, wal.WithMetaStore(meta), wal.WithSegmentSize(walSegmentBytes), wal.WithLogger(newRaftLogger(logger)))
+	w, err := wal.Open(path, wal.WithMetaStore(meta), wal.WithSegmentSize(walSegmentBytes),
+		wal.WithLogger(newRaftLogger(logger)))
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open the write-ahead log in %s: %w", path, err), meta.Close())
 	}

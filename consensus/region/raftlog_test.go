@@ -153,7 +153,7 @@ func TestADamagedRaftLogIsRefused(t *testing.T) {
 			if err != nil {
 				refused++
 				if !errors.Is(err, errNoStore) || !strings.Contains(err.Error(), "bizra voter replace") {
-					t.Errorf("%s, %s: %v", file, name, err)
+					t.Errorf("%s, %s: opening the log = %v, want errNoStore with the advice to replace the voter", file, name, err)
 				}
 				continue
 			}
@@ -239,7 +239,7 @@ func TestTornTailOfTheWriteAheadLog(t *testing.T) {
 
 	segments, err := filepath.Glob(filepath.Join(dir, walName, "*.wal"))
 	if err != nil || len(segments) != 1 {
-		t.Fatalf("%v: %v", segments, err)
+		t.Fatalf("segments of the log = %v, %v; want one", segments, err)
 	}
 
 	whole, err := os.ReadFile(segments[0])

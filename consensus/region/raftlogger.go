@@ -28,11 +28,15 @@ func newRaftLogger(l *slog.Logger) hclog.Logger {
 // times a second. [silentVoters] logs once that a voter does not answer.
 func isNoise(msg string) bool {
 	switch msg {
-	case "failed to heartbeat to", "failed to appendEntries to", "failed to contact", "failed to pipeline appendEntries", // on a leader
-		"failed to start pipeline replication to", "aborting pipeline replication", "opening snapshot", "failed to send snapshot to",
-		"failed to make requestVote RPC", "entering candidate state", "Election timeout reached, restarting election", // without a leader
-		"pre-vote campaign failed, waiting for election timeout",
-		"failed to decode incoming command", "failed to flush response": // for a closed connection
+	case // On a leader:
+		"failed to heartbeat to", "failed to appendEntries to", "failed to contact",
+		"failed to pipeline appendEntries", "failed to start pipeline replication to",
+		"aborting pipeline replication", "opening snapshot", "failed to send snapshot to",
+		// Without a leader:
+		"failed to make requestVote RPC", "entering candidate state",
+		"Election timeout reached, restarting election", "pre-vote campaign failed, waiting for election timeout",
+		// For a closed connection:
+		"failed to decode incoming command", "failed to flush response":
 		return true
 	}
 	return false
@@ -56,7 +60,9 @@ func (l *raftLogger) loggedRecently(msg string) bool {
 }
 
 func (l *raftLogger) log(level slog.Level, msg string, args []any) {
-	firstElection := msg == "heartbeat timeout reached, starting election" && slices.Contains(args, any(raft.ServerID(""))) // no leader was lost
+	// If the last leader's ID is empty, no leader was lost.
+	firstElection := msg == "heartbeat timeout reached, starting election" &&
+		slices.Contains(args, any(raft.ServerID("")))
 	if firstElection || isNoise(msg) || l.loggedRecently(msg) {
 		level = slog.LevelDebug
 	}

@@ -85,9 +85,9 @@ func (b *sharedBarrier) wait(ctx context.Context, closing <-chan struct{}) error
 		b.next = &pendingBarrier{done: make(chan struct{})}
 		go b.run(b.next)
 	}
-
 	next := b.next
 	b.mu.Unlock()
+
 	select {
 	case <-next.done:
 		return next.err
@@ -104,6 +104,7 @@ func (b *sharedBarrier) run(p *pendingBarrier) {
 	b.mu.Lock()
 	b.next = nil // later reads need another barrier
 	b.mu.Unlock()
+
 	p.err = b.barrier()
 	close(p.done)
 }

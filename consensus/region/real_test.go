@@ -376,7 +376,7 @@ func TestRealRegionAttests(t *testing.T) {
 
 	for _, repeated := range []bool{false, true} {
 		if res, err := l.current().Attest(t.Context(), c.fed.Certify(seal)); err != nil || !res.Accepted() || res.Repeated != repeated {
-			t.Fatalf("%+v, %v", res, err)
+			t.Fatalf("Attest = %+v, %v; want it accepted, and repeated only the second time", res, err)
 		}
 	}
 

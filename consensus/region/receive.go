@@ -47,7 +47,7 @@ func (s *snapshots) receive(
 	}
 
 	ctx, cancel := context.WithCancel(ctx)
-	r := &snapshotReceiver{
+	receiver := &snapshotReceiver{
 		store:  s,
 		from:   from,
 		term:   request.Term,
@@ -63,20 +63,20 @@ func (s *snapshots) receive(
 			ConfigurationIndex: request.ConfigurationIndex,
 		},
 	}
-	if err := s.begin(ctx, r); err != nil {
+	if err := s.begin(ctx, receiver); err != nil {
 		cancel()
 		return "", nil, err
 	}
 
-	r.logger.Info("receiving a snapshot", "bytes", r.total, "index", r.pointer.Index)
-	if err := r.run(ctx, body); err != nil {
-		return "", nil, errors.Join(fmt.Errorf("receive snapshot %s: %w", r.id, err), r.end())
+	receiver.logger.Info("receiving a snapshot", "bytes", receiver.total, "index", receiver.pointer.Index)
+	if err := receiver.run(ctx, body); err != nil {
+		return "", nil, errors.Join(fmt.Errorf("receive snapshot %s: %w", receiver.id, err), receiver.end())
 	}
 
-	r.logger.Info("received and verified a snapshot", "took", time.Since(r.began))
-	return r.id, func() {
-		if err := r.end(); err != nil {
-			r.logger.Warn("a useless snapshot was not removed; the next start removes it", "error", err)
+	receiver.logger.Info("received and verified a snapshot", "took", time.Since(receiver.began))
+	return receiver.id, func() {
+		if err := receiver.end(); err != nil {
+			receiver.logger.Warn("a useless snapshot was not removed; the next start removes it", "error", err)
 		}
 	}, nil
 }
@@ -91,11 +91,13 @@ func (s *snapshots) begin(ctx context.Context, r *snapshotReceiver) error {
 			s.serial++
 			r.id = fmt.Sprintf("%s-%d", snapshotID(&r.pointer), s.serial)
 			r.logger = s.logger.With("from", string(r.from), "id", r.id)
-			s.receiving, s.incoming[r.id] = r, r
+			s.receiving = r
+			s.incoming[r.id] = r
 			s.mu.Unlock()
 			return nil
 		}
 		s.mu.Unlock()
+
 		if before.term > r.term {
 			return fmt.Errorf("a leader of term %d is already sending a snapshot, and this one has term %d",
 				before.term, r.term)
@@ -122,6 +124,7 @@ func (r *snapshotReceiver) end() error {
 		delete(s.incoming, r.id)
 	}
 	s.mu.Unlock()
+
 	var err error
 	if !taken {
 		err = errors.Join(s.disk.remove(r.dir()+"."+pointerName), s.removeCopy(r.dir()))
@@ -139,7 +142,8 @@ func (r *snapshotReceiver) dir() string { return r.store.path(incomingPrefix + r
 // run stores the snapshot. When it returns nil, the snapshot is complete, durable and verified, and has a pointer
 // file.
 func (r *snapshotReceiver) run(ctx context.Context, body io.Reader) error {
-	s, dir := r.store, r.dir()
+	s := r.store
+	dir := r.dir()
 	if err := s.disk.mkdir(dir); err != nil {
 		return err
 	}
@@ -149,7 +153,7 @@ func (r *snapshotReceiver) run(ctx context.Context, body io.Reader) error {
 		return err
 	}
 
-	claimed, err := unpack(readerFunc(func(b []byte) (int, error) {
+	counted := readerFunc(func(b []byte) (int, error) {
 		if ctx.Err() != nil {
 			return 0, context.Cause(ctx)
 		}
@@ -157,7 +161,8 @@ func (r *snapshotReceiver) run(ctx context.Context, body io.Reader) error {
 		r.received.Add(int64(n))
 		r.progress()
 		return n, err
-	}), dir, s.disk, free.Bytes-freeBytesKept)
+	})
+	claimed, err := unpack(counted, dir, s.disk, free.Bytes-freeBytesKept)
 	if err != nil {
 		return err
 	}
@@ -175,6 +180,7 @@ func (r *snapshotReceiver) run(ctx context.Context, body io.Reader) error {
 	return r.point(claimed)
 }
 
+// point makes the verified snapshot durable and writes its pointer file.
 func (r *snapshotReceiver) point(applied uint64) error {
 	dir := r.dir()
 

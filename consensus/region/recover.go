@@ -17,7 +17,8 @@ import (
 // its own state, with a Raft configuration that lists only itself. It installs that like a snapshot from another
 // voter (swap.go). A crash therefore leaves the region either unchanged or recovered.
 
-var errNothingToRecover = errors.New("this voter is the only one of its region: start its node, there is nothing to recover")
+var errNothingToRecover = errors.New("this voter is the only one of its region: start its node, " +
+	"there is nothing to recover")
 
 // Recovery turns the home of a stopped voter into that of its region's only voter.
 type Recovery struct {
@@ -41,7 +42,7 @@ func OpenRecovery(
 func openRecovery(
 	d *disk, home string, id raft.ServerID, copyState func(from, to string) error, logger *slog.Logger,
 ) (r *Recovery, err error) {
-	s := &snapshots{
+	store := &snapshots{
 		dir:      filepath.Join(home, snapshotsName),
 		stateDir: filepath.Join(home, stateName),
 		disk:     d,
@@ -50,7 +51,7 @@ func openRecovery(
 	if there, err := exists(filepath.Join(home, raftName, votesName)); err != nil || !there {
 		return nil, errors.Join(err, fmt.Errorf("%w: %s: use a voter that still has its disk", errNoStore, home))
 	}
-	if err := openSnapshots(s); err != nil {
+	if err := openSnapshots(store); err != nil {
 		return nil, err
 	}
 
@@ -59,7 +60,7 @@ func openRecovery(
 		return nil, err
 	}
 
-	r = &Recovery{id: id, snapshots: s, log: log}
+	r = &Recovery{id: id, snapshots: store, log: log}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, r.Close())
@@ -67,7 +68,7 @@ func openRecovery(
 		}
 	}()
 
-	if r.stored, err = readLogState(log, s.newest()); err != nil {
+	if r.stored, err = readLogState(log, store.newest()); err != nil {
 		return r, err
 	}
 	if !r.stored.commands {
@@ -84,12 +85,12 @@ func openRecovery(
 
 	r.Term = r.stored.term
 	r.Index = r.stored.last + 1
-	if p := s.newest(); p != nil {
+	if p := store.newest(); p != nil {
 		r.Index = max(r.Index, p.Index+1)
 	}
 
-	r.Dir = s.path(fmt.Sprintf("%srecovery-%d", incomingPrefix, r.Index))
-	return r, copyState(s.stateDir, r.Dir)
+	r.Dir = store.path(fmt.Sprintf("%srecovery-%d", incomingPrefix, r.Index))
+	return r, copyState(store.stateDir, r.Dir)
 }
 
 // OpenMemberRecovery is [OpenRecovery] for the home of a member, which has never voted and has its state in
@@ -102,24 +103,28 @@ func OpenMemberRecovery(
 }
 
 func openMemberRecovery(
-	d *disk, home, memberState string, id raft.ServerID, copyState func(from, to string) error, logger *slog.Logger,
+	files *disk, home, memberState string, id raft.ServerID, copyState func(from, to string) error, logger *slog.Logger,
 ) (r *Recovery, err error) {
 	if there, err := exists(memberState); err != nil || !there {
-		return nil, errors.Join(err, fmt.Errorf("%w: %s has no ledger either: use a node that has it", errNoStore, home))
+		return nil, errors.Join(err, fmt.Errorf("%w: %s has no ledger either: use a node that has it",
+			errNoStore, home))
 	}
 
 	r = &Recovery{
-		id: id, made: filepath.Join(home, newRaftName), Term: bootstrapIndexTerm, Index: bootstrapIndexTerm,
+		id:    id,
+		made:  filepath.Join(home, newRaftName),
+		Term:  bootstrapIndexTerm,
+		Index: bootstrapIndexTerm,
 		snapshots: &snapshots{
 			dir:      filepath.Join(home, snapshotsName),
 			stateDir: filepath.Join(home, stateName),
-			disk:     d,
+			disk:     files,
 			logger:   logger,
 		},
 	}
 
 	for _, leftover := range []string{r.made, r.snapshots.dir, r.snapshots.stateDir} {
-		if err := d.remove(leftover); err != nil {
+		if err := files.remove(leftover); err != nil {
 			return nil, err
 		}
 	}
@@ -127,7 +132,7 @@ func openMemberRecovery(
 	if err := openSnapshots(r.snapshots); err != nil {
 		return nil, err
 	}
-	if r.log, err = openLog(d, r.made, logger); err != nil {
+	if r.log, err = openLog(files, r.made, logger); err != nil {
 		return nil, err
 	}
 
@@ -231,14 +236,19 @@ func (r *Recovery) Install(applied uint64) error {
 	}
 
 	id := filepath.Base(r.Dir)[len(incomingPrefix):]
-	r.Dir = "" // Close must not remove it now; the next start removes it if the file swap does not name it
+	// Close must not remove the new state from now on. The next start does, unless the swap file names it.
+	r.Dir = ""
 	if err := s.disk.write(s.path(swapName), []byte(id)); err != nil {
 		return err
 	}
-	if err := errors.Join(s.finishSwap(id), s.clean()); err != nil || r.made == "" {
+	if err := errors.Join(s.finishSwap(id), s.clean()); err != nil {
 		return err
 	}
+	if r.made == "" {
+		return nil
+	}
 
+	// A member becomes a voter when its new Raft store gets its name.
 	log := r.log
 	r.log = nil
 	if err := log.Close(); err != nil {

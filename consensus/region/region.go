@@ -43,18 +43,20 @@ type Region struct {
 	running    chan struct{}  // closed when Raft runs
 	storedOnce sync.Once
 
-	sealed         atomic.Int64                  // size of the ledger at the last seal, -1 before one is seen
-	sealAfter      atomic.Pointer[time.Time]     // before this time, no seal is proposed unless the ledger grows, because too many wait for certificates; nil: no limit
+	sealed atomic.Int64 // size of the ledger at the last seal, -1 before one is seen
+	// sealAfter is set while too many seals wait for certificates. Before that time, no seal is proposed unless the
+	// ledger grows.
+	sealAfter      atomic.Pointer[time.Time]
 	compared       atomic.Int64                  // size of the ledger when a seal was last committed or withheld
 	snapshot       atomic.Bool                   // a snapshot is due
 	snapshotAt     atomic.Uint64                 // bytes stored in the log when the last snapshot was taken
 	transfer       sync.Mutex                    // held during a leadership transfer
-	writesRefused  atomic.Pointer[writesRefused] // since when Raft refuses writes because of a transfer; nil if it accepts them
+	writesRefused  atomic.Pointer[writesRefused] // since when Raft refuses writes because of a transfer, or nil
 	starting       atomic.Bool                   // Start was called
-	earlyCandidate atomic.Bool                   // this founder requests votes before the others until there is a leader
+	earlyCandidate atomic.Bool                   // this voter requests votes before the others until one leads
 	lastGoodClock  atomic.Value                  // clockSample of the last good comparison
 	clockCh        chan struct{}                 // wakes the leader if its clock was changed
-	bestClock      atomic.Value                  // raft.ServerID of the other voter whose clock was closest to the median
+	bestClock      atomic.Value                  // raft.ServerID of the other voter closest to the median clock
 
 	mu        sync.Mutex // guards what follows
 	transport *transport // nil before Raft runs
@@ -72,7 +74,7 @@ func New(cfg Config) (*Region, error) {
 		return nil, fmt.Errorf("region: the seal interval is %v: it must be positive", cfg.SealInterval)
 	}
 
-	r := &Region{
+	region := &Region{
 		cfg:        cfg,
 		disk:       &disk{},
 		maintainCh: make(chan struct{}, 1),
@@ -80,41 +82,41 @@ func New(cfg Config) (*Region, error) {
 		running:    make(chan struct{}),
 	}
 
-	r.id = cfg.Network.Local()
-	if err := raft.ValidateConfig(cfg.raft(r.id)); err != nil {
+	region.id = cfg.Network.Local()
+	if err := raft.ValidateConfig(cfg.raft(region.id)); err != nil {
 		return nil, fmt.Errorf("region: %w", err)
 	}
 
-	r.ctx, r.cancel = context.WithCancel(context.Background())
-	r.closing = r.ctx.Done()
-	r.sealed.Store(-1)
-	r.diskSpace = newDiskMonitor(cfg)
-	r.gate.steady = r.clockSteady
-	r.gate.refuse(ErrNotLeader)
-	r.reads.barrier = r.barrier
-	r.reads.busy = make(chan struct{}, 1)
-	r.snapshots = &snapshots{
-		dir: r.path(snapshotsName), stateDir: r.path(stateName), disk: r.disk, logger: cfg.Logger,
+	region.ctx, region.cancel = context.WithCancel(context.Background())
+	region.closing = region.ctx.Done()
+	region.sealed.Store(-1)
+	region.diskSpace = newDiskMonitor(cfg)
+	region.gate.steady = region.clockSteady
+	region.gate.refuse(ErrNotLeader)
+	region.reads.barrier = region.barrier
+	region.reads.busy = make(chan struct{}, 1)
+	region.snapshots = &snapshots{
+		dir: region.path(snapshotsName), stateDir: region.path(stateName), disk: region.disk, logger: cfg.Logger,
 		verify: cfg.VerifyState, space: cfg.FreeSpace,
 	}
-	r.replica = &replica{
-		open:            func() (StateMachine, error) { return cfg.OpenState(r.path(stateName)) },
-		snapshots:       r.snapshots,
-		align:           func(p *pointer) error { return r.logs.installed(p) },
+	region.replica = &replica{
+		open:            func() (StateMachine, error) { return cfg.OpenState(region.path(stateName)) },
+		snapshots:       region.snapshots,
+		align:           func(p *pointer) error { return region.logs.installed(p) },
 		limit:           applyLimit,
-		fail:            r.fail,
-		failed:          r.Failed,
-		onConfiguration: r.onConfiguration,
-		onApplied:       r.onApplied,
-		onOpened:        r.onStateOpened,
-		onCopied:        func(dir string) error { return r.texts.LinkTo(dir) },
+		fail:            region.fail,
+		failed:          region.Failed,
+		onConfiguration: region.onConfiguration,
+		onApplied:       region.onApplied,
+		onOpened:        region.onStateOpened,
+		onCopied:        func(dir string) error { return region.texts.LinkTo(dir) },
 	}
 
-	r.snapshots.checkpoint = r.replica.checkpoint
-	return r, nil
+	region.snapshots.checkpoint = region.replica.checkpoint
+	return region, nil
 }
 
-// Start opens the home and starts Raft. A founding voter first waits for the other founding voters, until ctx ends.
+// Start opens the home and starts Raft. An initial voter first waits for the other initial voters, until ctx ends.
 // If Start fails, nothing is left running, and the Region cannot be used again.
 func (r *Region) Start(ctx context.Context) (err error) {
 	if r.starting.Swap(true) {
@@ -135,7 +137,8 @@ func (r *Region) Start(ctx context.Context) (err error) {
 	}
 	if p := r.snapshots.newest(); p != nil {
 		if index := r.replica.index.Load(); index < p.Applied {
-			return fmt.Errorf("%w: state at index %d, snapshot at %d. Restore the whole home, or replace this voter with `bizra voter replace`",
+			return fmt.Errorf("%w: state at index %d, snapshot at %d. Restore the whole home, "+
+				"or replace this voter with `bizra voter replace`",
 				errBehindSnapshot, index, p.Applied)
 		}
 		r.onConfiguration(p.Configuration)
@@ -181,21 +184,23 @@ func (r *Region) openHome() error {
 	if err != nil {
 		return err
 	}
-
 	r.texts = texts
+
 	backing, err := r.cfg.OpenLog(r.path(raftName))
 	if err != nil {
 		return err
 	}
 
-	backing = &textLog{textstore.Log{LogStore: backing, Texts: texts}, backing, backing}
-	r.logs = newLogStore(&watchedStore{backing: backing, limit: r.cfg.StoreLimit, report: r.fail}, r.IsLeader, r.onStored)
+	backing = &textLog{Log: textstore.Log{LogStore: backing, Texts: texts}, StableStore: backing, backing: backing}
+	store := &watchedStore{backing: backing, limit: r.cfg.StoreLimit, report: r.fail}
+	r.logs = newLogStore(store, r.IsLeader, r.onStored)
 	r.logs.needed = r.needed
 	r.logs.spare = r.diskSpace.spareBytes
 	r.logs.cutEarly = r.logCutEarly
 	r.logs.allowed = r.overlapAllowed
 	r.logs.trailing = r.cfg.TrailingEntries
 	r.logs.trailingBytes = r.cfg.TrailingBytes
+
 	r.replica.mu.Lock() // ReadStale may already be called
 	defer r.replica.mu.Unlock()
 	return r.replica.start()
@@ -218,8 +223,10 @@ func (r *Region) startRaft() error {
 	r.mu.Lock()
 	r.transport = transport
 	r.mu.Unlock()
+
 	result := make(chan error, 1)
 	go func() {
+		// This error remains if the goroutine is ended before NewRaft returns.
 		err := errors.New("start Raft: its log cannot be read")
 		defer func() {
 			if p := recover(); p != nil {
@@ -247,8 +254,8 @@ func (r *Region) startRaft() error {
 	return nil
 }
 
-// raftConfig returns Raft's initial configuration. While a region is being founded, the voter with the lowest ID has
-// a shorter timeout and usually becomes the first leader. That avoids split votes, and voters of other regions know
+// raftConfig returns Raft's initial configuration. While a region is being bootstrapped, the voter with the lowest ID
+// has a shorter timeout and usually becomes the first leader. That avoids split votes, and voters of other regions know
 // whom to contact first ([p2p.PeerManager]).
 func (r *Region) raftConfig() *raft.Config {
 	c := r.cfg.raft(r.id)
@@ -300,6 +307,7 @@ func (r *Region) admit(from raft.ServerID, command any) error {
 	committed := r.committed
 	senders := r.senders
 	r.mu.Unlock()
+
 	if isVoter(latest, from) || isVoter(committed, from) {
 		return nil
 	}
@@ -307,7 +315,8 @@ func (r *Region) admit(from raft.ServerID, command any) error {
 	// Raft votes for any candidate while it has no configuration, so these peers may not request votes.
 	switch command.(type) {
 	case nil, *raft.AppendEntriesRequest, *raft.InstallSnapshotRequest:
-		if !names(latest, r.id) && slices.Contains(senders, from) || r.cfg.KnownVoter(from) {
+		sendsToAddedNode := !names(latest, r.id) && slices.Contains(senders, from)
+		if sendsToAddedNode || r.cfg.KnownVoter(from) {
 			return nil
 		}
 	}
@@ -335,6 +344,7 @@ func (r *Region) onConfiguration(c raft.Configuration) {
 		r.senders = nil
 	}
 	r.mu.Unlock()
+
 	if caughtUp {
 		if err := r.disk.remove(r.path(sendersName)); err != nil {
 			r.fail(fmt.Errorf("remove the file %s: %w", sendersName, err))
@@ -344,12 +354,14 @@ func (r *Region) onConfiguration(c raft.Configuration) {
 	periodic.Wake(r.maintainCh)
 }
 
+// onApplied schedules the seals, snapshots and erasures that a result calls for, and passes the result on.
 func (r *Region) onApplied(index uint64, result *fsm.Result) {
 	if result.Sealed > 0 {
 		r.sealed.Store(result.Sealed)
 		r.compared.Store(result.Size)
 		r.sealAfter.Store(nil)
 		if result.Sealed < result.Size {
+			// The state machine withheld the seal, because too many wait for certificates.
 			r.sealAfter.Store(new(time.Now().Add(withheldSealInterval)))
 		}
 	}
@@ -385,31 +397,39 @@ func (r *Region) maintain() {
 		r.endEarlyCandidacy()
 		r.eraseTexts()
 		if r.snapshot.Swap(false) {
-			start := time.Now()
-			stored := r.logs.sizes.stored()
-			err := r.raft.Load().Snapshot().Error()
-			r.cfg.Hooks.Snapshot(time.Since(start), err)
-			if err == nil {
-				r.snapshotAt.Store(stored)
-			}
-			if err != nil && !errors.Is(err, raft.ErrNothingNewToSnapshot) {
-				r.cfg.Logger.Warn("no snapshot was taken; the next Raft entry tries again", "error", err)
-			}
+			r.takeSnapshot()
 		}
+	}
+}
+
+func (r *Region) takeSnapshot() {
+	start := time.Now()
+	stored := r.logs.sizes.stored()
+	err := r.raft.Load().Snapshot().Error()
+	r.cfg.Hooks.Snapshot(time.Since(start), err)
+
+	switch {
+	case err == nil:
+		r.snapshotAt.Store(stored)
+	case !errors.Is(err, raft.ErrNothingNewToSnapshot):
+		r.cfg.Logger.Warn("no snapshot was taken; the next Raft entry tries again", "error", err)
 	}
 }
 
 func (r *Region) closeFormerPeers() {
 	r.mu.Lock()
-	t, committed, ids := r.transport, r.committed, slices.Clone(r.senders)
+	t := r.transport
+	committed := r.committed
+	ids := slices.Clone(r.senders)
 	r.mu.Unlock()
+
 	for _, s := range slices.Concat(committed.Servers, r.Configuration().Servers) {
 		ids = append(ids, s.ID)
 	}
 	t.keepOnly(ids)
 }
 
-// Phase returns the progress of founding.
+// Phase returns the progress of the bootstrap.
 func (r *Region) Phase() Phase {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -170,18 +170,18 @@ func (c *conn) Read(b []byte) (int, error) {
 		return c.Conn.Read(b)
 	}
 
-	switch receiving := c.layer.receiving.Load() > 0; {
-	case receiving:
+	if c.layer.receiving.Load() > 0 {
+		// A snapshot may have any size, but it must not stall.
 		c.bounded.Store(true)
 		if err := c.SetReadDeadline(time.Now().Add(c.layer.timeout)); err != nil {
 			return 0, err
 		}
-	case c.bounded.Swap(false):
-		if err := c.SetReadDeadline(time.Time{}); err != nil {
-			return 0, err
+	} else {
+		if hadDeadline := c.bounded.Swap(false); hadDeadline {
+			if err := c.SetReadDeadline(time.Time{}); err != nil {
+				return 0, err
+			}
 		}
-		fallthrough
-	default:
 		if c.unanswered.Load() > rpcBytesMax {
 			return 0, errUnanswered
 		}
@@ -206,6 +206,7 @@ func (c *conn) Close() error {
 			c.layer.inbound--
 		}
 		c.layer.mu.Unlock()
+
 		if c.inbound {
 			c.layer.handlers.Done()
 		}

@@ -50,7 +50,8 @@ func (s *silentVoters) observed(event any) {
 		switch {
 		case v.logged.IsZero() && away >= silentAfter:
 			v.logged = now
-			s.logger.Warn("a voter does not answer. The region goes on while most of its voters do: start this one again, or replace it if its disk is lost",
+			s.logger.Warn("a voter does not answer. The region goes on while most of its voters do: "+
+				"start this one again, or replace it if its disk is lost",
 				"voter", s.name(e.PeerID))
 		case !v.logged.IsZero() && now.Sub(v.logged) >= silentReminder:
 			v.logged = now
@@ -60,7 +61,8 @@ func (s *silentVoters) observed(event any) {
 		s.voters[e.PeerID] = v
 	case raft.ResumedHeartbeatObservation:
 		if v := s.voters[e.PeerID]; !v.logged.IsZero() {
-			s.logger.Info("a voter answers again", "voter", s.name(e.PeerID), "after", now.Sub(v.since).Round(time.Second))
+			s.logger.Info("a voter answers again",
+				"voter", s.name(e.PeerID), "after", now.Sub(v.since).Round(time.Second))
 		}
 		delete(s.voters, e.PeerID)
 	}

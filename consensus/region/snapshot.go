@@ -151,6 +151,7 @@ func (o *outgoingSnapshot) Close() error {
 		o.store.mu.Lock()
 		delete(o.store.outgoing, o)
 		o.store.mu.Unlock()
+
 		err = errors.Join(err, os.RemoveAll(o.dir))
 	})
 	return err

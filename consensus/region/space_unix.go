@@ -16,7 +16,8 @@ func FreeSpace(dir string) (Space, error) {
 		return Space{}, fmt.Errorf("read the free space of %s: %w", dir, err)
 	}
 
-	free, size := uint64(st.Bavail), uint64(st.Bsize) //nolint:gosec,unconvert // the types differ between systems; neither is negative
+	free := uint64(st.Bavail) //nolint:unconvert // the type differs between systems; never negative
+	size := uint64(st.Bsize)  //nolint:gosec,unconvert // the type differs between systems; never negative
 	s := Space{Bytes: math.MaxInt64, Files: math.MaxInt64}
 	if size == 0 || free <= math.MaxInt64/size {
 		s.Bytes = int64(free * size) //nolint:gosec // bounded above

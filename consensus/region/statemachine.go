@@ -218,7 +218,8 @@ func (s *replicaSnapshot) Persist(to raft.SnapshotSink) error {
 		return fmt.Errorf("persist into a %T", to)
 	}
 
-	return s.replica.use(func(state StateMachine) error { // blocks Restore, which changes the pointer too
+	// use blocks Restore, which changes the pointer too.
+	return s.replica.use(func(state StateMachine) error {
 		if p := sink.store.newest(); p != nil && p.Index > sink.pointer.Index {
 			return fmt.Errorf("a newer snapshot was received: it ends at %d, this one at %d",
 				p.Index, sink.pointer.Index)

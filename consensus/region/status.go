@@ -27,7 +27,7 @@ type ReplicaStatus struct {
 
 // Status returns the current status.
 func (r *Region) Status() ReplicaStatus {
-	s := ReplicaStatus{
+	status := ReplicaStatus{
 		Phase:        r.Phase(),
 		AppliedIndex: r.replica.index.Load(),
 		Entries:      r.replica.size.Load(),
@@ -37,19 +37,22 @@ func (r *Region) Status() ReplicaStatus {
 		Receiving:    r.snapshots.progress(),
 	}
 	if p := r.snapshots.newest(); p != nil {
-		s.SnapshotIndex = p.Index
+		status.SnapshotIndex = p.Index
 	}
 
 	rf := r.raft.Load()
 	if rf == nil {
-		return s
+		return status
 	}
 
-	s.Leader, s.Role, s.Term = r.LeaderID(), rf.State().String(), rf.CurrentTerm()
-	s.LastIndex, s.CommitIndex = rf.LastIndex(), rf.CommitIndex()
-	s.Servers = rf.GetConfiguration().Configuration().Servers
+	status.Leader = r.LeaderID()
+	status.Role = rf.State().String()
+	status.Term = rf.CurrentTerm()
+	status.LastIndex = rf.LastIndex()
+	status.CommitIndex = rf.CommitIndex()
+	status.Servers = rf.GetConfiguration().Configuration().Servers
 	if rf.State() != raft.Leader {
-		s.LastContact = rf.LastContact()
+		status.LastContact = rf.LastContact()
 	}
-	return s
+	return status
 }

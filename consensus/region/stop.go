@@ -51,6 +51,7 @@ func (r *Region) closeTransport() {
 	r.mu.Lock()
 	t := r.transport
 	r.mu.Unlock()
+
 	if t != nil {
 		_ = t.Close() // never fails
 	}
@@ -64,10 +65,10 @@ func (r *Region) Close() error {
 		r.mu.Unlock()
 		return nil
 	}
-
 	r.closed = true
 	failed := r.failure != nil
 	r.mu.Unlock()
+
 	r.gate.refuse(ErrClosed)
 	if r.IsLeader() && !failed && len(r.Configuration().Servers) > 1 {
 		r.inFlight.Add(1)
@@ -77,9 +78,11 @@ func (r *Region) Close() error {
 	}
 
 	r.cancel()
-	if !within(drainTimeout, r.inFlight.Wait) || !within(drainTimeout, r.workers.Wait) {
+	drained := within(drainTimeout, r.inFlight.Wait) && within(drainTimeout, r.workers.Wait)
+	if !drained {
 		r.cfg.Logger.Warn("closing although Raft has not answered all requests")
 	}
+
 	if rf := r.raft.Load(); rf != nil {
 		future := rf.Shutdown()
 		r.closeTransport()
@@ -97,6 +100,7 @@ func (r *Region) undoStart() {
 	r.mu.Lock()
 	r.closed = true
 	r.mu.Unlock()
+
 	r.cancel()
 	r.closeTransport()
 	r.workers.Wait()

@@ -40,6 +40,7 @@ type packer struct {
 	open *os.File // the current file
 }
 
+// newPacker returns the stream for the files of a directory. It opens each file only when the stream reaches it.
 func newPacker(dir string, applied uint64) (*packer, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -49,7 +50,7 @@ func newPacker(dir string, applied uint64) (*packer, error) {
 		return nil, fmt.Errorf("a snapshot of %d files: 1 to %d", len(entries), streamFilesMax)
 	}
 
-	p := &packer{size: int64(streamHeaderBytes + streamTrailerBytes)}
+	stream := &packer{size: int64(streamHeaderBytes + streamTrailerBytes)}
 	parts := []io.Reader{bytes.NewReader(binary.BigEndian.AppendUint64([]byte(streamMagic), applied))}
 	for _, e := range entries {
 		info, err := e.Info()
@@ -62,21 +63,24 @@ func newPacker(dir string, applied uint64) (*packer, error) {
 
 		header := append([]byte{byte(len(e.Name()))}, e.Name()...)          //nolint:gosec // names are at most 128 bytes
 		header = binary.BigEndian.AppendUint64(header, uint64(info.Size())) //nolint:gosec // sizes are not negative
-		parts = append(parts, bytes.NewReader(header), &packedFile{p, filepath.Join(dir, e.Name()), info.Size()})
-		p.size += int64(len(header)) + info.Size()
+		parts = append(parts, bytes.NewReader(header), &packedFile{stream, filepath.Join(dir, e.Name()), info.Size()})
+		stream.size += int64(len(header)) + info.Size()
 	}
 
+	endMark := bytes.NewReader([]byte{0})
+	parts = append(parts, endMark)
+
 	hash := sha256.New()
-	content := io.TeeReader(io.MultiReader(append(parts, bytes.NewReader([]byte{0}))...), hash)
+	content := io.TeeReader(io.MultiReader(parts...), hash)
 	var sum *bytes.Reader
-	p.Reader = io.MultiReader(content, readerFunc(func(b []byte) (int, error) {
+	stream.Reader = io.MultiReader(content, readerFunc(func(b []byte) (int, error) {
 		if sum == nil { // the content is complete now
 			sum = bytes.NewReader(hash.Sum(nil))
 		}
 		return sum.Read(b)
 	}))
 
-	return p, nil
+	return stream, nil
 }
 
 // packedFile is a file of a snapshot. It is open only while it is read, because there may be thousands.
@@ -132,20 +136,25 @@ type unpacker struct {
 
 // unpack writes a stream into a directory and returns the applied index in its header. The snapshot is complete and
 // durable only if there is no error.
-func unpack(stream io.Reader, dir string, d *disk, bytesMax int64) (applied uint64, err error) {
+func unpack(stream io.Reader, dir string, target *disk, bytesMax int64) (applied uint64, err error) {
 	hash := sha256.New()
-	u := &unpacker{stream: io.TeeReader(stream, hash), dir: dir, disk: d, bytesLeft: bytesMax}
+	u := &unpacker{stream: io.TeeReader(stream, hash), dir: dir, disk: target, bytesLeft: bytesMax}
 	header, err := u.read(streamHeaderBytes)
-	if err == nil && !bytes.HasPrefix(header, []byte(streamMagic)) {
-		err = fmt.Errorf("%w: it has the wrong magic bytes", errSnapshotStream)
-	}
-
-	for more := true; err == nil && more; {
-		more, err = u.next()
-	}
-
 	if err != nil {
 		return 0, err
+	}
+	if !bytes.HasPrefix(header, []byte(streamMagic)) {
+		return 0, fmt.Errorf("%w: it has the wrong magic bytes", errSnapshotStream)
+	}
+
+	for {
+		more, err := u.next()
+		if err != nil {
+			return 0, err
+		}
+		if !more {
+			break
+		}
 	}
 
 	want := hash.Sum(nil)
@@ -161,7 +170,7 @@ func unpack(stream io.Reader, dir string, d *disk, bytesMax int64) (applied uint
 	if _, err := io.ReadFull(stream, make([]byte, 1)); !errors.Is(err, io.EOF) {
 		return 0, fmt.Errorf("%w: bytes after its end", errSnapshotStream)
 	}
-	return binary.BigEndian.Uint64(header[len(streamMagic):]), d.sync(dir)
+	return binary.BigEndian.Uint64(header[len(streamMagic):]), target.sync(dir)
 }
 
 func (u *unpacker) read(n int) ([]byte, error) {
@@ -172,6 +181,7 @@ func (u *unpacker) read(n int) ([]byte, error) {
 	return b, nil
 }
 
+// next writes the stream's next file durably. It returns false at the end mark.
 func (u *unpacker) next() (more bool, err error) {
 	length, err := u.read(1)
 	if err != nil || length[0] == 0 {

@@ -124,7 +124,7 @@ func TestUnpackerBounds(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			rest := bytes.NewReader(append(append(bytes.Clone(start), b...), make([]byte, 100)...))
 			if _, err := unpack(rest, t.TempDir(), &disk{}, 1000); !errors.Is(err, errSnapshotStream) {
-				t.Errorf("%v", err)
+				t.Errorf("unpack = %v, want errSnapshotStream", err)
 			}
 			if rest.Len() < 100 {
 				t.Errorf("it goes on after an error, until %d bytes before the end", rest.Len())
@@ -202,7 +202,7 @@ func TestPointerIsChecked(t *testing.T) {
 
 	p, err := decodePointer(good)
 	if err != nil || p.Index != 9 || p.Applied != 8 || len(p.Configuration.Servers) != 2 || p.Configuration.Servers[1].Suffrage != raft.Nonvoter {
-		t.Errorf("%+v, %v", p, err)
+		t.Errorf("decodePointer = %+v, %v; want index 9, applied 8, and a non-voter as the second of 2 servers", p, err)
 	}
 
 	for i := range good {

@@ -81,6 +81,7 @@ func (s *snapshots) swap(id string) error {
 	s.mu.Lock()
 	_, ok := s.incoming[id]
 	s.mu.Unlock()
+
 	if !ok {
 		return fmt.Errorf("there is no received snapshot %s", id)
 	}
@@ -114,7 +115,8 @@ func (s *snapshots) finishSwap(id string) error {
 		return err
 	}
 	if p == nil {
-		return errors.New("its pointer is missing: the home is damaged: restore it, or replace this voter (bizra voter replace)")
+		return errors.New("its pointer is missing: the home is damaged: restore it, " +
+			"or replace this voter (bizra voter replace)")
 	}
 
 	waiting, err := exists(incoming)

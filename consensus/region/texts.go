@@ -79,6 +79,7 @@ func (r *Region) noteErasures(receipts []fsm.Receipt) {
 	}
 }
 
+// eraseFrom lowers r.erasing to entry, so that the next eraseTexts covers it.
 func (r *Region) eraseFrom(entry int64) {
 	for was := r.erasing.Load(); was == 0 || entry < was; was = r.erasing.Load() {
 		if r.erasing.CompareAndSwap(was, entry) {
@@ -87,6 +88,7 @@ func (r *Region) eraseFrom(entry int64) {
 	}
 }
 
+// eraseTexts carries out the erasures that eraseFrom has scheduled.
 func (r *Region) eraseTexts() {
 	from := r.erasing.Swap(0)
 	if from == 0 {
@@ -107,7 +109,8 @@ func (r *Region) eraseTexts() {
 	case errors.Is(err, ErrClosed): // the next start repeats it
 	case err != nil:
 		r.erasing.CompareAndSwap(0, from)
-		r.cfg.Logger.Error("texts that an operator erased are still on this disk; the next snapshot or start tries again", "error", err)
+		r.cfg.Logger.Error("texts that an operator erased are still on this disk; "+
+			"the next snapshot or start tries again", "error", err)
 	case count > 0:
 		r.cfg.Logger.Info("texts were erased from this disk", "texts", count)
 	}

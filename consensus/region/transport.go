@@ -30,15 +30,20 @@ const (
 var errRefused = errors.New("refused: this node does not accept this Raft RPC from you")
 
 type transportConfig struct {
-	Network         Network
-	Admit           func(from raft.ServerID, command any) error // reports whether a peer may send this RPC now, or open a stream (nil)
-	RPCTimeout      time.Duration                               // for one RPC; for snapshots see snapshotBytesPerTimeout
-	TransferTimeout time.Duration                               // for the RPC that transfers leadership: Raft refuses all writes until it returns
+	Network Network
+	// Admit reports whether a peer may send this RPC now, or open a stream if command is nil.
+	Admit func(from raft.ServerID, command any) error
+	// RPCTimeout limits one RPC. For snapshots, see snapshotBytesPerTimeout.
+	RPCTimeout time.Duration
+	// TransferTimeout limits the RPC that transfers leadership. Raft refuses all writes until it returns.
+	TransferTimeout time.Duration
 	// Stored waits until this node's own disk has the entry at index, or returns an error; see [overlappedLog].
 	Stored func(index uint64, stop <-chan struct{}) error
 	// Receive stores and verifies a snapshot, and returns the name that Raft gets instead of the data. release is
 	// called when Raft has answered. By default, Raft reads the data itself.
-	Receive   func(ctx context.Context, from raft.ServerID, request *raft.InstallSnapshotRequest, body io.Reader) (name string, release func(), err error)
+	Receive func(
+		ctx context.Context, from raft.ServerID, request *raft.InstallSnapshotRequest, body io.Reader,
+	) (name string, release func(), err error)
 	Progress  *voterProgress // updated with what other voters acknowledge
 	Logger    *slog.Logger
 	OnRefused func(from raft.ServerID, err error)
@@ -77,19 +82,23 @@ func newTransport(cfg transportConfig) *transport {
 }
 
 func (t *transport) serve(from raft.ServerID, conn net.Conn) {
-	err := t.cfg.Admit(from, nil)
-	if err == nil {
-		var r *remote
-		r, err = t.remote(from)
-		if err == nil {
-			err = r.layer.offer(conn)
-		}
-	}
-
-	if err != nil {
+	if err := t.accept(from, conn); err != nil {
 		t.refused(from, fmt.Errorf("open a stream: %w", err))
 		abort(conn)
 	}
+}
+
+// accept gives an incoming stream to the transport of its peer, if the peer may open one.
+func (t *transport) accept(from raft.ServerID, conn net.Conn) error {
+	if err := t.cfg.Admit(from, nil); err != nil {
+		return err
+	}
+
+	peer, err := t.remote(from)
+	if err != nil {
+		return err
+	}
+	return peer.layer.offer(conn)
 }
 
 // refused reports a peer whose stream or RPC was refused. A node that shuts down refuses everything, which says nothing
@@ -133,39 +142,40 @@ func (t *transport) keepOnly(ids []raft.ServerID) {
 		}
 	}
 	t.mu.Unlock()
+
 	for _, r := range gone {
 		r.close()
 	}
 }
 
 // consume checks the RPCs of a peer and forwards the valid ones to Raft.
-func (t *transport) consume(r *remote) {
+func (t *transport) consume(peer *remote) {
 	for {
 		select {
-		case rpc := <-r.trans.Consumer():
-			if err := t.check(r.id, rpc.Command); err != nil {
-				t.refused(r.id, err)
+		case rpc := <-peer.trans.Consumer():
+			if err := t.check(peer.id, rpc.Command); err != nil {
+				t.refused(peer.id, err)
 				if rpc.Reader != nil {
 					// The data of a refused snapshot follows on this stream and must not be read as RPCs. The stream is
 					// reset before Raft gets the response: Raft would only close it, and the sender would wait for room
 					// for ever.
-					r.layer.dropInbound()
+					peer.layer.dropInbound()
 				}
 				rpc.Respond(struct{}{}, errRefused) // the codec needs a response beside the error
 				continue
 			}
 
 			if rpc.Reader != nil {
-				t.workers.Go(func() { t.receive(r, rpc) })
+				t.workers.Go(func() { t.receive(peer, rpc) })
 				continue
 			}
 
 			select {
 			case t.rpcs <- rpc:
-			case <-r.done:
+			case <-peer.done:
 				return
 			}
-		case <-r.done:
+		case <-peer.done:
 			return
 		}
 	}
@@ -173,16 +183,17 @@ func (t *transport) consume(r *remote) {
 
 // receive receives the snapshot that belongs to a request, and then forwards the request to Raft. The limits on
 // unanswered requests do not apply during that time.
-func (t *transport) receive(r *remote, rpc raft.RPC) {
-	r.layer.receiving.Add(1)
-	defer r.layer.receiving.Add(-1)
+func (t *transport) receive(peer *remote, rpc raft.RPC) {
+	peer.layer.receiving.Add(1)
+	defer peer.layer.receiving.Add(-1)
 
 	request, ok := rpc.Command.(*raft.InstallSnapshotRequest)
 	if ok && t.cfg.Receive != nil {
-		name, release, err := t.cfg.Receive(t.ctx, r.id, request, rpc.Reader)
+		name, release, err := t.cfg.Receive(t.ctx, peer.id, request, rpc.Reader)
 		_, _ = io.Copy(io.Discard, rpc.Reader) // the rest of the data must not be read as RPCs
 		if err != nil {
-			t.cfg.Logger.Warn("a snapshot was not received; its sender will try again", "peer", string(r.id), "error", err)
+			t.cfg.Logger.Warn("a snapshot was not received; its sender will try again",
+				"peer", string(peer.id), "error", err)
 			rpc.Respond(&raft.InstallSnapshotResponse{}, err)
 			return
 		}
@@ -190,22 +201,24 @@ func (t *transport) receive(r *remote, rpc raft.RPC) {
 
 		short := *request
 		short.Size = int64(len(name))
-		rpc.Command, rpc.Reader = &short, strings.NewReader(name)
+		rpc.Command = &short
+		rpc.Reader = strings.NewReader(name)
 	}
 
+	// Intercept Raft's response, because the snapshot must not be released before it.
 	original := rpc.RespChan // has a buffer of one
 	answered := make(chan raft.RPCResponse, 1)
 	rpc.RespChan = answered
 	select {
 	case t.rpcs <- rpc:
-	case <-r.done:
+	case <-peer.done:
 		return
 	}
 
 	select {
 	case response := <-answered:
 		original <- response
-	case <-r.done:
+	case <-peer.done:
 	}
 }
 
@@ -236,7 +249,9 @@ func (t *transport) AppendEntries(
 	if err := checkOutgoing(args); err != nil {
 		return err
 	}
-	if err := t.call(id, func(n *raft.NetworkTransport) error { return n.AppendEntries(id, target, args, resp) }); err != nil {
+
+	err := t.call(id, func(n *raft.NetworkTransport) error { return n.AppendEntries(id, target, args, resp) })
+	if err != nil {
 		return err
 	}
 	if resp.Success {
@@ -291,6 +306,7 @@ func (t *transport) TimeoutNow(
 		fmt.Errorf("ask %s to take over: no answer within %v", id, t.cfg.TransferTimeout))
 	defer cancel()
 
+	// The RPC may outlive this call, so it must not write to resp.
 	var late raft.TimeoutNowResponse
 	err := await(ctx, func() error {
 		return t.call(id, func(n *raft.NetworkTransport) error { return n.TimeoutNow(id, target, args, &late) })
@@ -323,6 +339,7 @@ func (t *transport) Close() error {
 	t.closed = true
 	t.remotes = nil
 	t.mu.Unlock()
+
 	t.cancel(raft.ErrTransportShutdown)
 	for _, r := range remotes {
 		r.close()

@@ -229,7 +229,7 @@ func TestTransportCarriesEveryRPC(t *testing.T) {
 			go func() { defer close(done); b.answer(t, call.response) }()
 			granted, err := call.do()
 			if err != nil || !granted {
-				t.Errorf("%v, %v", granted, err)
+				t.Errorf("RPC = %v, %v; want it granted", granted, err)
 			}
 			<-done
 		})
@@ -258,7 +258,7 @@ func TestHeartbeatsTakeTheOrdinaryWay(t *testing.T) {
 	var resp raft.AppendEntriesResponse
 	err := a.trans.AppendEntries(b.id, raft.ServerAddress(b.id), &raft.AppendEntriesRequest{RPCHeader: header(a), Term: 1}, &resp)
 	if err != nil || !resp.Success {
-		t.Errorf("%v, %v", resp.Success, err)
+		t.Errorf("heartbeat = %v, %v; want success", resp.Success, err)
 	}
 	<-done
 }
@@ -510,10 +510,10 @@ func TestBoundaryIsNeverSent(t *testing.T) {
 	req := &raft.AppendEntriesRequest{Entries: []*raft.Log{{Index: 3, Type: boundaryType}}}
 	s := newStations(t, 1)[0]
 	if err := s.trans.AppendEntries("x", "x", req, &raft.AppendEntriesResponse{}); !errors.Is(err, raft.ErrLogNotFound) {
-		t.Errorf("%v", err)
+		t.Errorf("sending a boundary entry = %v, want ErrLogNotFound", err)
 	}
 	if _, err := newPipelineForTest().AppendEntries(req, &raft.AppendEntriesResponse{}); !errors.Is(err, raft.ErrLogNotFound) {
-		t.Errorf("%v", err)
+		t.Errorf("pipelining a boundary entry = %v, want ErrLogNotFound", err)
 	}
 }
 

@@ -74,6 +74,7 @@ func (q *Queue) proposeEntries() {
 	for {
 		q.awaitPace()
 		stamp, err := region.Stamp(q.ctx)
+
 		q.mu.Lock()
 		if err != nil {
 			q.refuse(err)
@@ -89,6 +90,7 @@ func (q *Queue) proposeEntries() {
 
 		q.entries++
 		q.mu.Unlock()
+
 		command, decoded := encode(stamp, batch)
 		start := time.Now()
 		region.Propose(command, decoded, func(result *fsm.Result, err error) {
@@ -163,7 +165,8 @@ func (q *Queue) nextEntry() (batch []proof) {
 				continue
 			}
 			size += len(e.Canonical())
-			if len(batch) == fsm.BatchProofsMax || len(batch) > 0 && size > fsm.BatchBytesMax {
+			tooManyBytes := len(batch) > 0 && size > fsm.BatchBytesMax
+			if len(batch) == fsm.BatchProofsMax || tooManyBytes {
 				return batch
 			}
 			batch = append(batch, proof{s, s.next})
@@ -184,16 +187,21 @@ func (q *Queue) decided(batch []proof, result *fsm.Result, err error, took time.
 	}
 	if err == nil {
 		q.cfg.Committed(len(batch), took)
-		if r := &result.Receipts[0]; batch[0].of.document != nil && r.Code == pci.Success && !r.Repeated {
+
+		first := &result.Receipts[0]
+		adopted := batch[0].of.document != nil && first.Code == pci.Success && !first.Repeated
+		if adopted {
 			q.throttle.forgive()
 		}
 	}
+
 	pace := q.pace()
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
 	var completed []*submission
 	for i, p := range batch {
+		// The source pays even if its caller has hung up.
 		if err == nil {
 			q.chargeOutcome(p, &Decided{Receipt: result.Receipts[i]})
 			q.throttle.learn(p.of.envelopes[p.at], &result.Receipts[i])

@@ -294,7 +294,8 @@ func TestSubmissionsSettle(t *testing.T) {
 		}
 
 		if errors.Is(s.err, region.ErrNotCommitted) != c.certain || errors.Is(s.err, region.ErrUnknownOutcome) != c.unknown {
-			t.Errorf("%s: %v", name, s.err)
+			t.Errorf("%s: settled with %v, want ErrNotCommitted %v, ErrUnknownOutcome %v",
+				name, s.err, c.certain, c.unknown)
 		}
 	}
 }

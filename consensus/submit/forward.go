@@ -3,7 +3,6 @@ package submit
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -39,6 +38,7 @@ func (q *Queue) forward(ctx context.Context, s *submission, to peer.ID, limit ti
 	return q.wait(ctx, s, limit)
 }
 
+// forwardAll calls a node until no submission waits for it.
 func (q *Queue) forwardAll(to peer.ID, c *calls) {
 	for {
 		q.mu.Lock()
@@ -52,10 +52,11 @@ func (q *Queue) forwardAll(to peer.ID, c *calls) {
 			return
 		}
 		q.mu.Unlock()
+
 		steps, traces := q.traceForward(load, to.String())
 		call := q.call
-		if c := load[0].credentials; c != nil {
-			call = q.caller(c)
+		if credentials := load[0].credentials; credentials != nil {
+			call = q.caller(credentials)
 		}
 
 		outcomes, err := call(to, raw, load[0].document, traces)
@@ -70,26 +71,46 @@ func (q *Queue) forwardAll(to peer.ID, c *calls) {
 // call of its own. The caller must hold mu.
 func (c *calls) next() (load []*submission, raw [][]byte) {
 	size := 0
-	c.waiting = slices.DeleteFunc(c.waiting, func(s *submission) bool {
-		fits := len(load) == 0 || !s.goesAlone() && !load[0].goesAlone() && len(raw)+len(s.raw) <= ProofsMax && size+sizeOf(s.raw) <= BytesMax
-		if fits {
-			s.sent = true
-			load, raw, size = append(load, s), append(raw, s.raw...), size+sizeOf(s.raw)
+	fitsCall := func(s *submission) bool {
+		if len(load) == 0 {
+			return true
 		}
-		return fits
-	})
+		if s.goesAlone() || load[0].goesAlone() {
+			return false
+		}
+		return len(raw)+len(s.raw) <= ProofsMax && size+sizeOf(s.raw) <= BytesMax
+	}
+
+	left := c.waiting[:0]
+	for _, s := range c.waiting {
+		if !fitsCall(s) {
+			left = append(left, s)
+			continue
+		}
+
+		s.sent = true
+		load = append(load, s)
+		raw = append(raw, s.raw...)
+		size += sizeOf(s.raw)
+	}
+
+	clear(c.waiting[len(left):])
+	c.waiting = left
 	return load, raw
 }
 
 func (s *submission) goesAlone() bool { return s.document != nil || s.credentials != nil }
 
+// answered divides the outcomes of a call among its submissions, and ends them.
 func (q *Queue) answered(load []*submission, outcomes []Decided, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
 	for _, s := range load {
 		if err == nil {
-			s.outcomes, outcomes = outcomes[:len(s.raw):len(s.raw)], outcomes[len(s.raw):]
+			n := len(s.raw)
+			s.outcomes = outcomes[:n:n]
+			outcomes = outcomes[n:]
 			for i := range s.outcomes {
 				q.chargeOutcome(proof{s, i}, &s.outcomes[i])
 			}
@@ -121,8 +142,13 @@ func (q *Queue) callNode(to peer.ID, request *submitRequest) ([]Decided, error) 
 		return nil, region.NotCommitted(fmt.Errorf("connect to %v: %w", to, err))
 	}
 
-	request.Hops, request.TimeoutMillis = 1, max(1, q.cfg.attemptTimeout.Milliseconds())
-	if p := q.leads.Load(); p != nil && *p == to || q.RaftLeader() == to {
+	request.TimeoutMillis = max(1, q.cfg.attemptTimeout.Milliseconds())
+	request.Hops = 1
+
+	// A node that is thought to lead must not forward the proofs again; see [submitRequest].
+	named := q.leads.Load()
+	isNamedLeader := named != nil && *named == to
+	if isNamedLeader || q.RaftLeader() == to {
 		request.Hops = hopsMax
 	}
 	return call(ctx, q.cfg.Host, to, request)

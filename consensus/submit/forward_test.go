@@ -51,7 +51,7 @@ func TestForwardsGoTogether(t *testing.T) {
 			wg.Go(func() {
 				outcomes, err := q.forwardTo(t.Context(), to, nil, raw...)
 				if err != nil {
-					t.Errorf("%v", err)
+					t.Errorf("forward the proofs: %v", err)
 					return
 				}
 				for i, o := range outcomes {

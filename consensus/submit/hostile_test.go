@@ -128,7 +128,7 @@ func TestAnActionOfAnyTextHurtsNobodyElse(t *testing.T) {
 				if err != nil {
 					t.Errorf("%s: %v", name, err)
 				} else if got[0].Reject != nil || got[0].Receipt.Code != want {
-					t.Errorf("%s: %+v", name, got[0])
+					t.Errorf("%s: outcome = %+v, want a receipt with code %v", name, got[0], want)
 				}
 			})
 		}

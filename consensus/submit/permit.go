@@ -33,12 +33,16 @@ func (q *Queue) answerPermitted(
 	if err := fits(request.Proofs); err != nil {
 		return nil, err
 	}
-	var c Credentials
+
+	var credentials Credentials
 	if request.Credentials != nil {
-		c = *request.Credentials
+		credentials = *request.Credentials
 	}
-	if key, _ := p2p.NodeKey(from); name.client || c.PeerKey == nil { // without an Ed25519 key, the zero key belongs to nobody
-		c.PeerKey = key[:]
+
+	// Only a node may name another peer's key. A peer without an Ed25519 key gets the zero key, which is nobody's.
+	key, _ := p2p.NodeKey(from)
+	if name.client || credentials.PeerKey == nil {
+		credentials.PeerKey = key[:]
 	}
 
 	ctx = decoded.NewContext(ctx) // for what Permit decodes
@@ -46,7 +50,7 @@ func (q *Queue) answerPermitted(
 	permitted := *request
 	permitted.Proofs = nil
 	for i, raw := range request.Proofs {
-		outcomes[i].Reject = q.cfg.Permit(ctx, from, c, raw)
+		outcomes[i].Reject = q.cfg.Permit(ctx, from, credentials, raw)
 		if outcomes[i].Reject == nil {
 			permitted.Proofs = append(permitted.Proofs, raw)
 		}
@@ -54,19 +58,24 @@ func (q *Queue) answerPermitted(
 	if len(permitted.Proofs) == 0 {
 		return outcomes, nil
 	}
+
 	if len(permitted.Proofs) < len(outcomes) {
-		permitted.Traces = nil // they count the proofs
+		// Traces name proofs by their positions, which have changed.
+		permitted.Traces = nil
 	}
 	if request.Credentials != nil {
-		ctx = WithCredentials(ctx, c) // for a member that passes a client's proofs on
+		ctx = WithCredentials(ctx, credentials) // for a member that passes a client's proofs on
 	}
 	decided, err := q.answer(ctx, name, &permitted)
 	if err != nil {
 		return nil, err
 	}
+
+	// Put the decided outcomes into the places of the permitted proofs.
 	for i := range outcomes {
 		if outcomes[i].Reject == nil {
-			outcomes[i], decided = decided[0], decided[1:]
+			outcomes[i] = decided[0]
+			decided = decided[1:]
 		}
 	}
 	return outcomes, nil

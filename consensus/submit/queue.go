@@ -120,10 +120,11 @@ type Queue struct {
 	sweptAt time.Time
 
 	// Proofs to be verified.
-	ready       []*source // sources with waiting proofs
-	waiting     int       // number of waiting proofs
-	busy        int       // workers, and callers that verify their own proofs
-	servedFloor float64   // where source.served starts for a source that was idle: the value of the source that was served last
+	ready   []*source // sources with waiting proofs
+	waiting int       // number of waiting proofs
+	busy    int       // workers, and callers that verify their own proofs
+	// servedFloor is source.served of the source that was served last. A source that was idle starts there.
+	servedFloor float64
 
 	// Submissions that wait for a Raft entry.
 	verified   []*submission
@@ -161,6 +162,7 @@ func (q *Queue) Close() error {
 	q.closed = true
 	q.startWorkers()
 	q.mu.Unlock()
+
 	q.cancel(region.ErrClosed)
 	err := q.server.Close()
 	q.wg.Wait()
@@ -244,13 +246,16 @@ func (s *submission) again() *submission {
 		source:      s.source,
 		bytes:       s.bytes,
 		credentials: s.credentials,
+		decoded:     s.decoded,
 		traced:      s.traced.again(),
 		done:        make(chan struct{}),
 	}
 
-	n.decoded = s.decoded
 	if s.checked {
-		n.checked, n.envelopes, n.texts, n.outcomes = true, s.envelopes, s.texts, slices.Clone(s.outcomes)
+		n.checked = true
+		n.envelopes = s.envelopes
+		n.texts = s.texts
+		n.outcomes = slices.Clone(s.outcomes)
 	}
 	return n
 }
@@ -272,22 +277,28 @@ func (s *submission) settle(proofs int, err error) {
 		return
 	}
 
-	s.err = cmp.Or(s.doubtful, s.refused)
-	if s.doubtful == nil && s.refused != nil && s.committed > 0 {
-		s.err = fmt.Errorf("%w: %d of %d proofs were committed, but not the others: %v", region.ErrUnknownOutcome, s.committed, len(s.raw), s.refused) //nolint:errorlint // not to be taken for region.ErrNotCommitted
+	switch {
+	case s.doubtful != nil:
+		s.err = s.doubtful
+	case s.refused != nil && s.committed > 0:
+		//nolint:errorlint // not to be taken for region.ErrNotCommitted
+		s.err = fmt.Errorf("%w: %d of %d proofs were committed, but not the others: %v",
+			region.ErrUnknownOutcome, s.committed, len(s.raw), s.refused)
+	default:
+		s.err = s.refused
 	}
 	close(s.done)
 }
 
 // wait waits until a submission is decided, ctx or the queue ends, or the limit has passed.
-func (q *Queue) wait(ctx context.Context, s *submission, limit time.Duration) error {
+func (q *Queue) wait(ctx context.Context, sub *submission, limit time.Duration) error {
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
 
 	var cause error
 	select {
-	case <-s.done:
-		return s.err
+	case <-sub.done:
+		return sub.err
 	case <-ctx.Done():
 		cause = context.Cause(ctx)
 	case <-q.ctx.Done():
@@ -299,20 +310,21 @@ func (q *Queue) wait(ctx context.Context, s *submission, limit time.Duration) er
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
+	// It may have been decided before this goroutine got the lock.
 	select {
-	case <-s.done:
-		return s.err
+	case <-sub.done:
+		return sub.err
 	default:
 	}
 
-	s.gone = true
+	sub.gone = true
 	if ctx.Err() != nil {
-		q.chargeAbandoned(s)
+		q.chargeAbandoned(sub)
 	}
-	if s.queued != nil {
-		*s.queued = slices.DeleteFunc(*s.queued, func(o *submission) bool { return o == s })
+	if sub.queued != nil {
+		*sub.queued = slices.DeleteFunc(*sub.queued, func(o *submission) bool { return o == sub })
 	}
-	if s.sent {
+	if sub.sent {
 		return region.UnknownOutcome(cause)
 	}
 	return region.NotCommitted(cause)

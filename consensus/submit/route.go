@@ -26,23 +26,27 @@ type attempts struct {
 func (q *Queue) submitUntilDecided(ctx context.Context, s *submission) ([]Decided, error) {
 	until := time.Now().Add(q.cfg.patience)
 	pause := q.cfg.retryBase
-	for a := new(attempts); ; s = s.again() {
-		err := q.attempt(ctx, s, a)
+	tried := new(attempts)
+	for ; ; s = s.again() {
+		err := q.attempt(ctx, s, tried)
 		if err == nil {
 			return s.outcomes, nil
 		}
 
-		a.doubt = a.doubt || errors.Is(err, region.ErrUnknownOutcome)
-		a.hint = q.named(err)
-		if a.hint != "" && !a.followed { // ask the named leader at once
-			a.followed = true
+		tried.doubt = tried.doubt || errors.Is(err, region.ErrUnknownOutcome)
+		tried.hint = q.named(err)
+		if tried.hint != "" && !tried.followed { // ask the named leader at once
+			tried.followed = true
 			continue
 		}
 
 		var over *region.OverloadedError
-		last := errors.As(err, &over) || errors.Is(err, ErrTooLarge)
-		if last || time.Now().Add(pause).After(until) || !q.sleep(ctx, pause) {
-			return nil, q.giveUp(ctx, a, err)
+		final := errors.As(err, &over) || errors.Is(err, ErrTooLarge)
+		if final || time.Now().Add(pause).After(until) {
+			return nil, q.giveUp(ctx, tried, err)
+		}
+		if slept := q.sleep(ctx, pause); !slept {
+			return nil, q.giveUp(ctx, tried, err)
 		}
 		pause = min(2*pause, q.cfg.retryMax)
 	}
@@ -94,7 +98,8 @@ func (q *Queue) attempt(ctx context.Context, s *submission, a *attempts) error {
 	}
 
 	limit := q.cfg.attemptTimeout
-	if !leads && !a.doubt { // leave enough time to ask another voter
+	// If this voter is only a guess, leave enough time to ask another one.
+	if !leads && !a.doubt {
 		limit = min(limit, q.cfg.patience/2)
 	}
 
@@ -173,12 +178,14 @@ func (q *Queue) target(a *attempts) (to peer.ID, leads bool) {
 	}
 	if !a.looked {
 		a.looked = true
-		if i := slices.IndexFunc(voters, func(p peer.ID) bool { return len(q.cfg.Host.Network().ConnsToPeer(p)) > 0 }); i >= 0 {
+		connected := func(p peer.ID) bool { return len(q.cfg.Host.Network().ConnsToPeer(p)) > 0 }
+		if i := slices.IndexFunc(voters, connected); i >= 0 {
 			return voters[i], false
 		}
 	}
 
-	return voters[q.asked.Add(1)%uint64(len(voters))], false
+	turn := q.asked.Add(1)
+	return voters[turn%uint64(len(voters))], false
 }
 
 // RaftLeader returns the leader that this node's Raft knows, or "".
@@ -194,7 +201,9 @@ func (q *Queue) RaftLeader() peer.ID {
 	return id
 }
 
+// configured reports whether Raft's configuration has this node.
 func (q *Queue) configured() bool {
 	r := q.cfg.Region()
-	return r != nil && slices.ContainsFunc(r.Configuration().Servers, func(s raft.Server) bool { return string(s.ID) == q.cfg.Host.ID().String() })
+	isSelf := func(s raft.Server) bool { return string(s.ID) == q.cfg.Host.ID().String() }
+	return r != nil && slices.ContainsFunc(r.Configuration().Servers, isSelf)
 }

@@ -19,9 +19,14 @@ const (
 )
 
 func (q *Queue) serve() {
-	q.server = p2p.Serve(q.cfg.Host, q.cfg.Access, p2p.ProtocolSubmit,
-		p2p.Limits{RequestBytesMax: submitRequestBytesMax, ResponseBytesMax: submitResponseBytesMax, ConcurrentMax: 256, PerPeerMax: 64, Timeout: handleTimeout},
-		q.handle)
+	limits := p2p.Limits{
+		RequestBytesMax:  submitRequestBytesMax,
+		ResponseBytesMax: submitResponseBytesMax,
+		ConcurrentMax:    256,
+		PerPeerMax:       64,
+		Timeout:          handleTimeout,
+	}
+	q.server = p2p.Serve(q.cfg.Host, q.cfg.Access, p2p.ProtocolSubmit, limits, q.handle)
 }
 
 func (q *Queue) handle(ctx context.Context, from peer.ID, request *submitRequest) (*submitResponse, error) {
@@ -30,10 +35,13 @@ func (q *Queue) handle(ctx context.Context, from peer.ID, request *submitRequest
 		ctx, cancel = context.WithTimeout(ctx, time.Duration(t)*time.Millisecond)
 		defer cancel()
 	}
+
+	// A node forwards what others signed, so it is not responsible for the proofs as a client is.
 	role := q.cfg.Access.Role(from)
-	name := sourceName{name: "peer " + from.String(), client: role != p2p.Member && role != p2p.Voter} // nodes forward what others signed
+	name := sourceName{name: "peer " + from.String(), client: role != p2p.Member && role != p2p.Voter}
 	if address := p2p.ClientAddress(ctx); name.client && address != "" {
-		name.name = address // as over HTTP: neither a new key nor another transport brings a new allowance
+		// Name a client by its address, as over HTTP, so that a new key or another transport brings no new allowance.
+		name.name = address
 	}
 
 	outcomes, err := q.answerPermitted(ctx, from, role, name, request)
@@ -93,8 +101,11 @@ func (q *Queue) failureOf(err error) *wireFailure {
 	var over *region.OverloadedError
 	switch {
 	case errors.Is(err, region.ErrUnknownOutcome):
+		// The code stays failUnknown, whatever else the error wraps.
 	case errors.As(err, &over):
-		f.Code, f.Detail, f.RetryAfterMillis = failOverloaded, clip(over.Reason()), over.RetryAfter.Milliseconds()
+		f.Code = failOverloaded
+		f.Detail = clip(over.Reason())
+		f.RetryAfterMillis = over.RetryAfter.Milliseconds()
 		if errors.Is(err, region.ErrDiskLow) {
 			f.Code = failNoRoom
 		}

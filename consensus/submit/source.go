@@ -1,7 +1,6 @@
 package submit
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,7 +16,7 @@ const (
 	inFlightBytesMax     = 128 << 20
 	sourceShare          = 4 // one source gets at most this part of the two limits above
 	sourcesMax           = 4096
-	badSignaturesBurst   = 256 // bad signatures, and other proofs without a ledger entry, that a client may send at once
+	badSignaturesBurst   = 256 // bad signatures, and other proofs without an entry, that a client may send at once
 	badSignaturesPerSec  = 32  // and per second in the long run
 	overloadedRetryAfter = time.Second
 )
@@ -132,7 +131,11 @@ func (q *Queue) admit(name sourceName, raw [][]byte, document []byte) (*submissi
 
 	s := q.source(name, now)
 	size := sizeOf(raw) + len(document)
-	if err := cmp.Or(q.refusal(s, len(raw), size, now), q.pacedRefusal(s, len(raw), pace)); err != nil {
+	err := q.refusal(s, len(raw), size, now)
+	if err == nil {
+		err = q.pacedRefusal(s, len(raw), pace)
+	}
+	if err != nil {
 		q.cfg.Overloaded(len(raw))
 		q.forget(s, now)
 		return nil, err
@@ -156,13 +159,15 @@ func fits(raw [][]byte) error {
 func (q *Queue) refusal(s *source, proofs, bytes int, now time.Time) error {
 	if debt := s.owes(now); s.name.client && debt > badSignaturesBurst {
 		return &region.OverloadedError{
-			Cause:      errors.New("too many of your proofs had a bad signature, were signed by an unknown agent, or were refused without an entry for another reason"),
+			Cause: errors.New("too many of your proofs had a bad signature, were signed by an unknown agent, " +
+				"or were refused without an entry for another reason"),
 			RetryAfter: time.Duration((debt - badSignaturesBurst) / badSignaturesPerSec * float64(time.Second)),
 		}
 	}
 
-	if s.proofs+proofs > inFlightProofsMax/sourceShare || s.bytes+bytes > inFlightBytesMax/sourceShare ||
-		q.proofs+proofs > inFlightProofsMax || q.bytes+bytes > inFlightBytesMax {
+	sourceFull := s.proofs+proofs > inFlightProofsMax/sourceShare || s.bytes+bytes > inFlightBytesMax/sourceShare
+	nodeFull := q.proofs+proofs > inFlightProofsMax || q.bytes+bytes > inFlightBytesMax
+	if sourceFull || nodeFull {
 		return &region.OverloadedError{
 			Cause:      errors.New("too many proofs are on their way through this node"),
 			RetryAfter: overloadedRetryAfter,

@@ -56,7 +56,7 @@ func TestTextsTravel(t *testing.T) {
 				}
 				outcomes, err := c.queues[from].Submit(t.Context(), raw)
 				if err != nil || outcomes[0].Reject != nil || outcomes[1].Reject != nil || outcomes[2].Reject == nil || outcomes[2].Reject.Code != pci.RejectSchema {
-					t.Fatalf("%+v, %v", outcomes, err)
+					t.Fatalf("Submit = %+v, %v; want two receipts and a SCHEMA rejection", outcomes, err)
 				}
 				if !slices.Equal(leader.texts, []detached.Text{text}) {
 					t.Errorf("the region keeps %v", leader.texts)

@@ -38,19 +38,22 @@ type throttledAgent struct {
 	status *outcome.AgentStatus
 }
 
-func (t *throttle) learn(e *pci.Envelope, r *fsm.Receipt) {
+// learn limits an agent for as long as a receipt says that the state machine does. A new entry ends that early.
+func (t *throttle) learn(envelope *pci.Envelope, receipt *fsm.Receipt) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	a := t.agents[e.Sender.PublicKey]
-	if r.Code != pci.RejectRateLimited || r.Agent == nil || r.Agent.Until == 0 {
-		if a != nil && r.HasEntry && !r.Repeated {
-			a.until = time.Time{} // its proofs are accepted again, for example because an operator raised the quota
+	agent := t.agents[envelope.Sender.PublicKey]
+	limited := receipt.Code == pci.RejectRateLimited && receipt.Agent != nil && receipt.Agent.Until != 0
+	if !limited {
+		if agent != nil && receipt.HasEntry && !receipt.Repeated {
+			// Its proofs are accepted again, for example because an operator raised the quota.
+			agent.until = time.Time{}
 		}
 		return
 	}
 
-	if a == nil {
+	if agent == nil {
 		if len(t.agents) >= refusedAgentsMax {
 			maps.DeleteFunc(t.agents, func(_ federation.Key, a *throttledAgent) bool { return a.over(time.Now()) })
 		}
@@ -58,16 +61,16 @@ func (t *throttle) learn(e *pci.Envelope, r *fsm.Receipt) {
 			return
 		}
 
-		a = &throttledAgent{limiter: rate.NewLimiter(throttledPerSecond, throttledBurst)}
+		agent = &throttledAgent{limiter: rate.NewLimiter(throttledPerSecond, throttledBurst)}
 		if t.agents == nil {
 			t.agents = make(map[federation.Key]*throttledAgent)
 		}
-		t.agents[e.Sender.PublicKey] = a
+		t.agents[envelope.Sender.PublicKey] = agent
 	}
 
-	a.until = r.Agent.Until.Time()
-	a.reason = r.Reason
-	a.status = r.Agent
+	agent.until = receipt.Agent.Until.Time()
+	agent.reason = receipt.Reason
+	agent.status = receipt.Agent
 }
 
 // forgive forgets the refusals and renews the bursts, after the region has adopted a document. Its constitution may
@@ -76,7 +79,8 @@ func (t *throttle) forgive() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, a := range t.agents {
-		a.until, a.limiter = time.Time{}, rate.NewLimiter(throttledPerSecond, throttledBurst)
+		a.until = time.Time{}
+		a.limiter = rate.NewLimiter(throttledPerSecond, throttledBurst)
 	}
 }
 
@@ -143,9 +147,14 @@ func (q *Queue) holdsBack(e *pci.Envelope, receipt *fsm.Receipt) bool {
 	}
 
 	*receipt = fsm.Receipt{
-		Digest: e.Digest(), EnvelopeID: e.EnvelopeID, Code: pci.RejectRateLimited, Region: q.cfg.Access.Region(),
-		Action: e.Payload.Action, AgentID: e.Sender.AgentID,
-		Reason: fmt.Sprintf("agent %.80q is %v, so this node accepts only %d of its proofs a second; `bizra agent show` shows until when", e.Sender.AgentID, by.breaker, throttledPerSecond),
+		Digest:     e.Digest(),
+		EnvelopeID: e.EnvelopeID,
+		Code:       pci.RejectRateLimited,
+		Region:     q.cfg.Access.Region(),
+		Action:     e.Payload.Action,
+		AgentID:    e.Sender.AgentID,
+		Reason: fmt.Sprintf("agent %.80q is %v, so this node accepts only %d of its proofs a second; "+
+			"`bizra agent show` shows until when", e.Sender.AgentID, by.breaker, throttledPerSecond),
 	}
 	if time.Now().Before(by.until) {
 		receipt.Reason = by.reason

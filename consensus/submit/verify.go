@@ -33,11 +33,13 @@ func (q *Queue) verify(s *submission) {
 	s.outcomes = make([]Decided, len(s.raw))
 	s.left = len(s.raw)
 	s.texts = make([][]detached.Text, len(s.raw))
+
 	q.mu.Lock()
 	idle := q.proofs <= batchProofsMin && q.waiting == 0 && q.busy < q.cfg.workers
 	from := s.source
 	if len(from.waiting) == 0 {
-		from.served = max(from.served, q.servedFloor) // an idle source must not save up a lead over busy ones
+		// An idle source must not save up a lead over busy ones.
+		from.served = max(from.served, q.servedFloor)
 		q.ready = append(q.ready, from)
 	}
 
@@ -55,7 +57,9 @@ func (q *Queue) verify(s *submission) {
 	q.busy++
 	batch := q.nextBatch(batchProofsMin)
 	q.mu.Unlock()
+
 	q.verifyProofs(batch)
+
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
@@ -79,7 +83,9 @@ func (q *Queue) startWorkers() {
 	if q.busy == q.cfg.workers || !q.batchDue() {
 		return
 	}
-	for size := q.batchSize(); q.waiting > 0 && q.busy < q.cfg.workers; {
+
+	size := q.batchSize()
+	for q.waiting > 0 && q.busy < q.cfg.workers {
 		batch := q.nextBatch(size)
 		q.busy++
 		q.wg.Go(func() { q.work(batch) })
@@ -189,7 +195,7 @@ func (q *Queue) verifyProofs(batch []proof) {
 			e := envelopes[i]
 			if err != nil {
 				p.of.outcomes[p.at].Reject = rejectOf(err)
-			} else if !q.holdsBack(e, &p.of.outcomes[p.at].Receipt) {
+			} else if held := q.holdsBack(e, &p.of.outcomes[p.at].Receipt); !held {
 				p.of.envelopes[p.at] = e
 			}
 			if p.of.document != nil && !q.mayAdopt(e) {
@@ -205,7 +211,8 @@ func (q *Queue) verifyProofs(batch []proof) {
 // adopt one.
 func (q *Queue) mayAdopt(e *pci.Envelope) bool {
 	doc := q.cfg.Access.Document()
-	if doc == nil || e.Payload.Action != fsm.ActionFederationAdopt && e.Payload.Action != fsm.ActionFederationApprove {
+	bringsDocument := e.Payload.Action == fsm.ActionFederationAdopt || e.Payload.Action == fsm.ActionFederationApprove
+	if doc == nil || !bringsDocument {
 		return false
 	}
 	r, ok := doc.Region(q.cfg.Access.Region())

@@ -264,7 +264,7 @@ func TestVerifySuspectsAreAlone(t *testing.T) {
 			g := newGated(1, make(chan struct{}, 10))
 			g.gate <- struct{}{}
 			if vs, err := g.submit(t.Context(), "evil", forged(proofsOf("evil", 1)[0])); err != nil || vs[0].Reject == nil {
-				t.Fatal(vs, err)
+				t.Fatalf("submitting a forged proof = %v, %v; want a rejection", vs, err)
 			}
 			if evilFirst {
 				// Other sources have had higher costs since, so the bad one is served first.
@@ -430,7 +430,7 @@ func TestVerifyAbandoned(t *testing.T) {
 		s.charge(1, time.Now()) // even if a whole batch of a source with debt is dropped, the worker must continue
 		wg.Go(func() {
 			if err := g.submitOf(ctx, s, proofsOf("gone", 20)); !errors.Is(err, context.Canceled) || !errors.Is(err, region.ErrNotCommitted) {
-				t.Errorf("%v", err)
+				t.Errorf("abandoned submission = %v, want Canceled and ErrNotCommitted", err)
 			}
 		})
 

@@ -39,10 +39,11 @@ const (
 // leader. Any node forwards a client's proofs. Only a voter forwards those of another node, and nobody forwards them a
 // third time.
 type submitRequest struct {
-	Proofs        [][]byte `cbor:"1,keyasint"`
-	Hops          uint8    `cbor:"2,keyasint,omitempty"` // 0 from a client, 1 from a node that does not know the leader, 2 from a node that does
-	TimeoutMillis int64    `cbor:"3,keyasint,omitempty"` // how long the sender waits; 0 if unknown
-	Document      []byte   `cbor:"4,keyasint,omitempty"` // document that the only proof adopts, in canonical form
+	Proofs [][]byte `cbor:"1,keyasint"`
+	// Hops is 0 from a client, 1 from a node that does not know the leader, and 2 from a node that does.
+	Hops          uint8  `cbor:"2,keyasint,omitempty"`
+	TimeoutMillis int64  `cbor:"3,keyasint,omitempty"` // how long the sender waits; 0 if unknown
+	Document      []byte `cbor:"4,keyasint,omitempty"` // document that the only proof adopts, in canonical form
 
 	Traces []tracedProofs `cbor:"5,keyasint,omitempty"` // of another node
 

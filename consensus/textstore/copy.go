@@ -124,7 +124,9 @@ func Inspect(erasures []fsm.Erasure) func(path string) ([]Found, error) {
 	erased := erasedBy(erasures)
 	return func(path string) (found []Found, err error) {
 		b, err := os.ReadFile(path) //nolint:gosec // the caller names the file
-		frames(b, func(_ int, f *frame) { found = append(found, Found{f.entry, f.sum, f.there(), erased.has(f)}) })
+		frames(b, func(_ int, f *frame) {
+			found = append(found, Found{Entry: f.entry, Sum: f.sum, Intact: f.there(), Erased: erased.has(f)})
+		})
 		return found, err
 	}
 }

@@ -40,7 +40,7 @@ func (s *Store) Erase(all []fsm.Erasure, from int64) (count int, err error) {
 		return 0, err
 	}
 
-	due := all[:0:0]
+	var due []fsm.Erasure
 	for i := range all {
 		if all[i].Index > done {
 			due = append(due, all[i])
@@ -53,17 +53,8 @@ func (s *Store) Erase(all []fsm.Erasure, from int64) (count int, err error) {
 			continue
 		}
 
-		n := 0
-		sums := map[[4]byte]bool{}
-		if err := s.with(one.number, func(f *os.File, size int64) (err error) {
-			n, err = overwrite(f, size, func(f *frame) bool {
-				if f.session == "" {
-					sums[[4]byte(f.sum[:])] = true
-				}
-				return match.has(f)
-			})
-			return err
-		}); err != nil {
+		n, sums, err := s.eraseIn(one.number, match)
+		if err != nil {
 			return count, fmt.Errorf("erase texts: %w", err)
 		}
 
@@ -78,6 +69,24 @@ func (s *Store) Erase(all []fsm.Erasure, from int64) (count int, err error) {
 	return count, s.setDone(newest)
 }
 
+// eraseIn overwrites the matching texts of a segment. It returns their number, and the segment's [segment.sums].
+func (s *Store) eraseIn(number uint32, match *erased) (count int, sums map[[4]byte]bool, err error) {
+	sums = map[[4]byte]bool{}
+	noteAndMatch := func(f *frame) bool {
+		if f.session == "" {
+			sums[[4]byte(f.sum[:])] = true
+		}
+		return match.has(f)
+	}
+
+	err = s.with(number, func(file *os.File, size int64) (err error) {
+		count, err = overwrite(file, size, noteAndMatch)
+		return err
+	})
+	return count, sums, err
+}
+
+// overwrite durably zeroes the bodies of the intact records that match. It calls match for every record.
 func overwrite(f *os.File, size int64, match func(f *frame) bool) (count int, err error) {
 	b := make([]byte, size)
 	if _, err := io.ReadFull(io.NewSectionReader(f, 0, size), b); err != nil {

@@ -33,9 +33,13 @@ func (l *Log) StoreLogs(logs []*raft.Log) error {
 			return err
 		}
 
+		place := binary.BigEndian.AppendUint32(nil, p.Segment)
+		place = binary.BigEndian.AppendUint32(place, p.Offset)
+		place = binary.BigEndian.AppendUint32(place, p.Length)
+
 		// Raft still uses the original entry, so change a copy.
 		changed := *log
-		changed.Extensions = binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(nil, p.Segment), p.Offset), p.Length)
+		changed.Extensions = place
 		without[i] = &changed
 	}
 

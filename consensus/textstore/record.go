@@ -44,9 +44,13 @@ func AppendRecord(b []byte, r *Record) []byte {
 	b = binary.BigEndian.AppendUint32(b, uint32(detached.SaltBytes+len(r.Text.Text))) //nolint:gosec // detached.Check limits it
 	b = binary.BigEndian.AppendUint64(b, uint64(r.Entry))                             //nolint:gosec // an index is never negative
 	sum := r.Text.Sum()
-	b = append(append(append(b, sum[:]...), r.Session...), r.Agent...)
+	b = append(b, sum[:]...)
+	b = append(b, r.Session...)
+	b = append(b, r.Agent...)
 	binary.BigEndian.PutUint32(b[from:], checksum(b[from+checksumBytes:]))
-	return append(append(b, r.Text.Salt[:]...), r.Text.Text...)
+
+	b = append(b, r.Text.Salt[:]...)
+	return append(b, r.Text.Text...)
 }
 
 type frame struct {
@@ -63,22 +67,24 @@ func parseFrame(b []byte) (f frame, ok bool) {
 		return f, false
 	}
 
-	names := int(binary.BigEndian.Uint16(b[4:]))
-	f.header = fixedBytes + names + int(binary.BigEndian.Uint16(b[6:]))
-	body := binary.BigEndian.Uint32(b[8:])
-	if body <= detached.SaltBytes || body > bodyBytesMax || names > sessionBytes || f.header > fixedBytes+sessionBytes+agentBytesMax {
+	sessionLen := int(binary.BigEndian.Uint16(b[4:]))
+	f.header = fixedBytes + sessionLen + int(binary.BigEndian.Uint16(b[6:]))
+	bodyLen := binary.BigEndian.Uint32(b[8:])
+	bodyFits := bodyLen > detached.SaltBytes && bodyLen <= bodyBytesMax
+	headerFits := sessionLen <= sessionBytes && f.header <= fixedBytes+sessionBytes+agentBytesMax
+	if !bodyFits || !headerFits {
 		return f, false
 	}
 
-	f.size = f.header + int(body)
+	f.size = f.header + int(bodyLen)
 	if f.size > len(b) || binary.BigEndian.Uint32(b) != checksum(b[checksumBytes:f.header]) {
 		return f, false
 	}
 
 	f.entry = int64(binary.BigEndian.Uint64(b[12:])) //nolint:gosec // written from an int64
 	f.sum = [sha256.Size]byte(b[20:])
-	f.session = string(b[fixedBytes : fixedBytes+names])
-	f.agent = string(b[fixedBytes+names : f.header])
+	f.session = string(b[fixedBytes : fixedBytes+sessionLen])
+	f.agent = string(b[fixedBytes+sessionLen : f.header])
 	f.body = b[f.header:f.size]
 	return f, f.entry >= 0
 }

@@ -48,7 +48,9 @@ type segment struct {
 	number      uint32
 	first, last int64 // entries
 	sealed      bool
-	sums        map[[4]byte]bool // how the digests of its texts outside of sessions begin; nil until an erasure has read the sealed segment
+	// sums has the first bytes of the digests of its texts outside of sessions. It is nil until an erasure has read
+	// the sealed segment.
+	sums map[[4]byte]bool
 }
 
 func (s *segment) name() string {
@@ -68,9 +70,9 @@ func parseName(name string) (s *segment, ok bool) {
 
 // Open opens the texts in a directory. The first append makes the directory if it does not exist.
 func Open(dir string) (*Store, error) {
-	s := &Store{dir: dir, erased: erasedBy(nil)}
-	s.index.spans = map[int64][]span{}
-	s.index.readTo = map[uint32]int64{}
+	store := &Store{dir: dir, erased: erasedBy(nil)}
+	store.index.spans = map[int64][]span{}
+	store.index.readTo = map[uint32]int64{}
 
 	files, err := readDir(dir)
 	if err != nil {
@@ -78,26 +80,27 @@ func Open(dir string) (*Store, error) {
 	}
 	for _, f := range files {
 		if one, ok := parseName(f.Name()); ok {
-			s.segments = append(s.segments, one)
+			store.segments = append(store.segments, one)
 		}
 	}
-	slices.SortFunc(s.segments, func(a, b *segment) int { return int(a.number) - int(b.number) })
-	for _, one := range s.segments {
+	slices.SortFunc(store.segments, func(a, b *segment) int { return int(a.number) - int(b.number) })
+
+	for _, one := range store.segments {
 		if one.sealed {
 			continue
 		}
 
 		// The process ended before it sealed this segment. An incomplete record at the end is never read.
-		b, err := os.ReadFile(s.path(one))
+		b, err := os.ReadFile(store.path(one))
 		if err == nil {
 			one.first, one.last = rangeOf(b)
-			err = s.seal(one)
+			err = store.seal(one)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("open the texts: %w", err)
 		}
 	}
-	return s, nil
+	return store, nil
 }
 
 // readDir lists a directory. One that does not exist is empty.
@@ -157,6 +160,7 @@ func (s *Store) Append(block []byte) (Place, error) {
 	return p, err
 }
 
+// write appends a block durably, in a new segment if the open one has no room. The caller must hold mu.
 func (s *Store) write(block []byte) (Place, error) {
 	if s.open != nil && s.size+int64(len(block)) > segmentBytesMax {
 		if err := s.end(); err != nil {
@@ -272,6 +276,7 @@ func (s *Store) From(first, last, bytesMax int64) (records []Record, next int64,
 		return nil, 0, err
 	}
 
+	// Read a group of entries at a time, until there are enough bytes.
 	var bytes int64
 	for from := first; from <= last && bytes <= bytesMax; from = next {
 		next = min(from+groupEntries, last+1)
@@ -292,6 +297,7 @@ func (s *Store) From(first, last, bytesMax int64) (records []Record, next int64,
 		}
 	}
 
+	// The last group may have brought too much. Cut after the entry that reaches bytesMax.
 	slices.SortStableFunc(records, func(a, b Record) int { return cmp.Compare(a.Entry, b.Entry) })
 	for i := range records {
 		if bytesMax <= 0 && records[i].Entry != records[i-1].Entry {
@@ -364,6 +370,7 @@ func (s *Store) with(number uint32, use func(f *os.File, size int64) error) (err
 	path := s.path(s.segments[i])
 	f, err := os.OpenFile(path, os.O_RDWR, fileMode) //nolint:gosec // a file of this store
 	s.mu.Unlock()
+
 	if err != nil {
 		return err
 	}

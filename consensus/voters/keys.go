@@ -123,30 +123,34 @@ func namedBy(v StateView, regionName string, node federation.Key, index int64) e
 	refused := func(format string, args ...any) error {
 		return fmt.Errorf("%w: ledger entry %d: %w", ErrKeysRefused, index, fmt.Errorf(format, args...))
 	}
-	e, err := v.Entry(index)
+	entry, err := v.Entry(index)
 	if err != nil {
 		return fmt.Errorf("read ledger entry %d: %w", index, err)
 	}
-	if e.Kind != fsm.EntryProof || e.Envelope == nil || e.Outcome.Code != pci.Success || e.Region != regionName {
+	isProof := entry.Kind == fsm.EntryProof && entry.Envelope != nil
+	if !isProof || entry.Outcome.Code != pci.Success || entry.Region != regionName {
 		return refused("it is not an accepted proof of region %q", regionName)
 	}
 
-	text := func(name string) string { return e.Envelope.Payload.Data.At(name).String() }
-	if op := text("op"); e.Envelope.Payload.Action != fsm.ActionRegionVoter || op != fsm.VoterAdd && op != fsm.VoterReplace {
+	text := func(name string) string { return entry.Envelope.Payload.Data.At(name).String() }
+	op := text("op")
+	adds := op == fsm.VoterAdd || op == fsm.VoterReplace
+	if entry.Envelope.Payload.Action != fsm.ActionRegionVoter || !adds {
 		return refused("it does not add a voter")
 	}
 	if text("node") != node.String() {
 		return refused("it names another node")
 	}
 
-	doc, err := v.DocumentAt(index) // not the current one: the operators may have changed
+	// Use the document that was in force at the entry, because the operators may have changed since.
+	doc, err := v.DocumentAt(index)
 	if err != nil {
 		return fmt.Errorf("read the federation document: %w", err)
 	}
-	if err := doc.CheckOperators(regionName, e.Envelope, nil); err != nil {
+	if err := doc.CheckOperators(regionName, entry.Envelope, nil); err != nil {
 		return refused("%w", err)
 	}
-	if err := e.Envelope.Verify(); err != nil {
+	if err := entry.Envelope.Verify(); err != nil {
 		return refused("%w", err)
 	}
 	return nil
@@ -200,6 +204,7 @@ func (k *KeySender) SendKeys(ctx context.Context, node federation.Key) error {
 	return nil
 }
 
+// check verifies that the node may get these keys, and sets the request's Document and Entry.
 func (k *KeySender) check(v StateView, node federation.Key, keys RegionKeys, request *keysRequest) error {
 	voters, err := v.Voters()
 	if err != nil {
@@ -268,10 +273,16 @@ func ServeKeys(h host.Host, a *p2p.Access, cfg KeysConfig) (*p2p.Server, error) 
 		return nil, fmt.Errorf("keys: %w", err)
 	}
 	t := &keyTaker{cfg: cfg, access: a, self: self}
-	return p2p.Serve(h, a, p2p.ProtocolKeys, p2p.Limits{
-		RequestBytesMax: keysRequestBytesMax, ResponseBytesMax: keysResponseBytesMax,
-		ConcurrentMax: 8, PerPeerMax: 2, Timeout: keysTimeout, PerPeerPerSecond: keysPerPeerPerSec, PerPeerBurst: keysPerPeerBurst,
-	}, t.handle), nil
+	limits := p2p.Limits{
+		RequestBytesMax:  keysRequestBytesMax,
+		ResponseBytesMax: keysResponseBytesMax,
+		ConcurrentMax:    8,
+		PerPeerMax:       2,
+		Timeout:          keysTimeout,
+		PerPeerPerSecond: keysPerPeerPerSec,
+		PerPeerBurst:     keysPerPeerBurst,
+	}
+	return p2p.Serve(h, a, p2p.ProtocolKeys, limits, t.handle), nil
 }
 
 func (t *keyTaker) handle(ctx context.Context, from peer.ID, request *keysRequest) (*keysResponse, error) {
@@ -286,6 +297,7 @@ func (t *keyTaker) handle(ctx context.Context, from peer.ID, request *keysReques
 	return response, nil
 }
 
+// take checks a request, stores the keys, and starts Raft unless an earlier request has done that.
 func (t *keyTaker) take(ctx context.Context, from peer.ID, request *keysRequest) (*keysResponse, error) {
 	senders, err := t.checkSender(from, request)
 	if err != nil {
@@ -308,7 +320,8 @@ func (t *keyTaker) take(ctx context.Context, from peer.ID, request *keysRequest)
 		return nil, fmt.Errorf("read this node's home: %w", err)
 	}
 	if home != RaftNone && home != RaftAdded {
-		return nil, errors.New("this node's home has a Raft store that voted under this ID; add the node under a new ID")
+		return nil, errors.New("this node's home has a Raft store that voted under this ID; " +
+			"add the node under a new ID")
 	}
 	if err := t.cfg.Store(keys); err != nil {
 		return nil, fmt.Errorf("store the region's keys: %w", err)
@@ -342,8 +355,10 @@ func (t *keyTaker) keysOf(request *keysRequest) (keys RegionKeys, err error) {
 		keys.Cosign = pci.NewKeyFromSeed(request.CosignSeed)
 	}
 	if keys.Log == nil || keys.Cosign == nil {
-		return keys, errors.New("an SSH agent has the region's keys, so they cannot be sent: copy the public key files region-log*.key and " +
-			"region-cosign*.key from the home of another voter into the home of this node, and give this node an SSH agent that has the keys")
+		return keys, errors.New("an SSH agent has the region's keys, so they cannot be sent: " +
+			"copy the public key files region-log*.key and " +
+			"region-cosign*.key from the home of another voter into the home of this node, " +
+			"and give this node an SSH agent that has the keys")
 	}
 	return keys, nil
 }
@@ -352,7 +367,8 @@ func (t *keyTaker) keysOf(request *keysRequest) (keys RegionKeys, err error) {
 // from the federation document, and one of those may have been removed since because it was stolen.
 func (t *keyTaker) checkSignature(request *keysRequest) error {
 	if doc := t.access.Document(); doc != nil {
-		if r, ok := doc.Region(t.cfg.Region); ok && ed25519.Verify(r.LogKey[:], request.signed(t.self), request.Signature) {
+		r, ok := doc.Region(t.cfg.Region)
+		if ok && ed25519.Verify(r.LogKey[:], request.signed(t.self), request.Signature) {
 			return nil
 		}
 	}

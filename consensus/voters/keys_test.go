@@ -295,7 +295,7 @@ func TestKeysReceiverTakes(t *testing.T) {
 		taker.cfg.StartAsAdded = func(_ context.Context, ids []raft.ServerID) error { senders = ids; return nil }
 		response, err := taker.take(t.Context(), k.sender, &request)
 		if err != nil || response.Started != test.start {
-			t.Errorf("%s: %+v, %v", name, response, err)
+			t.Errorf("%s: take = %+v, %v; want Started %v", name, response, err, test.start)
 			continue
 		}
 		if got.Log.Public() != k.keys().Log.Public() || got.Cosign.Public() != k.keys().Cosign.Public() {

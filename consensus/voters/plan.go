@@ -99,7 +99,8 @@ func votersAfter(config []raft.Server, removed, promoted raft.ServerID) []raft.S
 func successors(ws []wanted, config []raft.Server, self raft.ServerID) []raft.ServerID {
 	var ids []raft.ServerID
 	for _, w := range ws {
-		if w.id != self && slices.ContainsFunc(config, func(s raft.Server) bool { return s.ID == w.id && s.Suffrage == raft.Voter }) {
+		votes := func(s raft.Server) bool { return s.ID == w.id && s.Suffrage == raft.Voter }
+		if w.id != self && slices.ContainsFunc(config, votes) {
 			ids = append(ids, w.id)
 		}
 	}

@@ -94,7 +94,8 @@ func (ro *Roster) OtherVoters() (ids []peer.ID) {
 		}
 	}
 
-	if own, ok := ro.Document().Region(ro.Region); ok && len(own.Retired) > 0 { // a member that catches up still has them in its ledger
+	// Leave out retired voters. A member that is catching up still has them in its ledger.
+	if own, ok := ro.Document().Region(ro.Region); ok && len(own.Retired) > 0 {
 		ids = slices.DeleteFunc(ids, func(id peer.ID) bool {
 			key, err := p2p.NodeKey(id)
 			return err == nil && own.IsRetired(key)
@@ -171,7 +172,8 @@ func (ro *Roster) LeaderFirst() []peer.ID {
 }
 
 // ErrRemoved is returned by a voter that an operator has removed.
-var ErrRemoved = errors.New("this node was removed from its region's voters: stop it, and destroy its disk, which has the region's keys")
+var ErrRemoved = errors.New("this node was removed from its region's voters: stop it, and destroy its disk, " +
+	"which has the region's keys")
 
 // Removed reports whether the node was removed. A voter that was just added has a sender, even if its ledger does
 // not name it yet.
@@ -184,7 +186,8 @@ func (ro *Roster) unlisted() bool {
 	return len(voters) > 0 && !slices.Contains(voters, ro.Self)
 }
 
-// CanCatchUp returns an error if this voter waits in vain for its region: the region is not founded, or has removed it.
+// CanCatchUp returns an error if this voter waits in vain for its region: the region is not bootstrapped, or has
+// removed it.
 func (ro *Roster) CanCatchUp() error {
 	switch r := ro.Raft(); {
 	case r == nil:

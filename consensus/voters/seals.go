@@ -37,9 +37,12 @@ func (d *Divergence) Error() string {
 	for i, p := range d.With {
 		names[i] = p.String()
 	}
-	return fmt.Sprintf("this replica differs from its region: seal %d covers %d ledger entries here and its body has SHA-256 %x; "+
-		"%d of %d voters (%s) have %d entries and %x. Keep this home for examination, run `bizra fsck` on it, and replace the voter with `bizra voter replace`",
-		d.Number, d.Own.Size, d.Own.Body, len(d.With), d.OfVoters, strings.Join(names, ", "), d.Majority.Size, d.Majority.Body)
+	return fmt.Sprintf("this replica differs from its region: "+
+		"seal %d covers %d ledger entries here and its body has SHA-256 %x; "+
+		"%d of %d voters (%s) have %d entries and %x. Keep this home for examination, run `bizra fsck` on it, "+
+		"and replace the voter with `bizra voter replace`",
+		d.Number, d.Own.Size, d.Own.Body, len(d.With), d.OfVoters, strings.Join(names, ", "),
+		d.Majority.Size, d.Majority.Body)
 }
 
 // SealsConfig configures [Seals].
@@ -150,8 +153,10 @@ func (s *Seals) run() {
 			return
 		}
 
+		// A new timer is cheaper than Reset, which makes the runtime scan all timers.
 		timer.Stop()
-		timer = time.NewTimer(s.requestAll(time.Now())) // cheaper than Reset, which makes the runtime scan all timers
+		wait := s.requestAll(time.Now())
+		timer = time.NewTimer(wait)
 	}
 }
 
@@ -179,13 +184,14 @@ func (s *Seals) refresh() error {
 	})
 }
 
+// receive records the seals of a voter. If the newest is not among them, it schedules another request.
 func (s *Seals) receive(r sealReply) {
-	p, known := s.peers[r.from]
+	voter, known := s.peers[r.from]
 	if !known {
 		return
 	}
 
-	p.asking = false
+	voter.asking = false
 	if r.err != nil {
 		s.cfg.Logger.Debug("can't get the seals of a voter", "peer", r.from, "error", r.err)
 	}
@@ -201,13 +207,13 @@ func (s *Seals) receive(r sealReply) {
 	}
 
 	if _, reported := s.reports[s.newest][r.from]; reported {
-		p.pause = 0
-		p.next = time.Time{}
+		voter.pause = 0
+		voter.next = time.Time{}
 		return
 	}
 
-	p.pause = min(max(2*p.pause, sealRetryMin), sealRetryMax)
-	p.next = time.Now().Add(p.pause)
+	voter.pause = min(max(2*voter.pause, sealRetryMin), sealRetryMax)
+	voter.next = time.Now().Add(voter.pause)
 }
 
 // requestAll sends requests to the voters that have not reported the newest seal. It returns the time until the next

@@ -223,7 +223,7 @@ func TestSealsStopWhoDiffers(t *testing.T) {
 			}
 
 			if d == nil || d.Number != 1 || d.Own != sumOf(1, r.all[2].made[1]) || d.Majority != sumOf(1, r.all[0].made[1]) || len(d.With) != 2 {
-				t.Fatalf("%+v", d)
+				t.Fatalf("divergence = %+v, want the third voter's seal 1 against that of the other two", d)
 			}
 
 			for _, want := range []string{
@@ -471,7 +471,7 @@ func TestSealsFindADivergedStateMachine(t *testing.T) {
 		select {
 		case d := <-diverged:
 			if d.Number != 0 || d.Own.Size != 2 || d.Own.Body == d.Majority.Body || slices.Contains(d.With, net.Nodes[2].ID()) {
-				t.Errorf("%v", d)
+				t.Errorf("divergence = %v, want seal 0 of size 2, with another body on the other voters", d)
 			}
 		case <-time.After(10 * time.Second):
 			t.Fatal("nobody noticed")

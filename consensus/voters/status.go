@@ -48,24 +48,27 @@ func sumOf(number int64, s *fsm.Seal) SealSum {
 
 // NodeStatus is what a node says about itself. It is not verified.
 type NodeStatus struct {
-	Version      string       `cbor:"1,keyasint,omitempty"` // of bizra
-	ClockMillis  int64        `cbor:"2,keyasint"`           // Unix time
-	Region       string       `cbor:"3,keyasint"`
-	Role         string       `cbor:"4,keyasint,omitempty"` // in Raft: Follower, Candidate, Leader, Shutdown; "" if Raft is not running
+	Version     string `cbor:"1,keyasint,omitempty"` // of bizra
+	ClockMillis int64  `cbor:"2,keyasint"`           // Unix time
+	Region      string `cbor:"3,keyasint"`
+	// Role is Follower, Candidate, Leader or Shutdown, or "" if Raft is not running.
+	Role         string       `cbor:"4,keyasint,omitempty"`
 	Phase        region.Phase `cbor:"5,keyasint,omitempty"`
 	AppliedIndex uint64       `cbor:"6,keyasint,omitempty"`  // in Raft's log
 	Entries      int64        `cbor:"7,keyasint,omitempty"`  // in the ledger
 	Seals        []SealSum    `cbor:"8,keyasint,omitempty"`  // the requested and the newest ones, by number
 	DiskLow      bool         `cbor:"9,keyasint,omitempty"`  // it would accept no proofs as leader
 	Withheld     []SealSum    `cbor:"10,keyasint,omitempty"` // the same for withheld seals
-	Recoveries   int64        `cbor:"11,keyasint,omitempty"` // how often the region continued from one disk, as far as the node knows
-	StateVersion int64        `cbor:"13,keyasint,omitempty"` // newest that its program supports
-	FreeBytes    int64        `cbor:"14,keyasint,omitempty"` // on the disk of a voter
-	Acknowledged uint64       `cbor:"12,keyasint,omitempty"` // last committed Raft entry that the asking node acknowledged to this one
-	Reached      *Reached     `cbor:"15,keyasint,omitempty"` // if the asking node wanted to know
-	Term         uint64       `cbor:"16,keyasint,omitempty"` // in Raft
-	Commits      []uint64     `cbor:"17,keyasint,omitempty"` // see [StatusConfig.Commits]
-	Process      *process     `cbor:"20,keyasint,omitempty"` // if the asking node has sent its own
+	// Recoveries is how often the region continued from one disk, as far as the node knows.
+	Recoveries   int64 `cbor:"11,keyasint,omitempty"`
+	StateVersion int64 `cbor:"13,keyasint,omitempty"` // newest that its program supports
+	FreeBytes    int64 `cbor:"14,keyasint,omitempty"` // on the disk of a voter
+	// Acknowledged is the last committed Raft entry that the asking node acknowledged to this one.
+	Acknowledged uint64   `cbor:"12,keyasint,omitempty"`
+	Reached      *Reached `cbor:"15,keyasint,omitempty"` // if the asking node wanted to know
+	Term         uint64   `cbor:"16,keyasint,omitempty"` // in Raft
+	Commits      []uint64 `cbor:"17,keyasint,omitempty"` // see [StatusConfig.Commits]
+	Process      *process `cbor:"20,keyasint,omitempty"` // if the asking node has sent its own
 }
 
 // Reached is the result of a new connection to the node that asked for it.
@@ -104,47 +107,62 @@ type StatusConfig struct {
 	Twins *Twins
 }
 
-// ServeStatus answers requests for this node's status. It must run before Raft starts, because founding voters ask each
+// ServeStatus answers requests for this node's status. It must run before Raft starts, because initial voters ask each
 // other first.
-func ServeStatus(h host.Host, a *p2p.Access, cfg StatusConfig) (*p2p.Server, error) {
+func ServeStatus(node host.Host, access *p2p.Access, cfg StatusConfig) (*p2p.Server, error) {
 	if len(cfg.Version) > statusTextBytesMax {
 		return nil, fmt.Errorf("status: Version has %d bytes, at most %d", len(cfg.Version), statusTextBytesMax)
 	}
 
 	reachLimit := rate.NewLimiter(reachPerSecond, reachBurst)
-	return p2p.Serve(h, a, p2p.ProtocolStatus, p2p.Limits{
-		RequestBytesMax: statusRequestBytesMax, ResponseBytesMax: statusResponseBytesMax,
-		Timeout: statusTimeout, PerPeerPerSecond: statusPerPeerPerSec, PerPeerBurst: statusPerPeerBurst,
-	},
-		func(ctx context.Context, from peer.ID, request *statusRequest) (*NodeStatus, error) {
-			s, err := cfg.status(ctx, request)
-			if err == nil {
-				s.Acknowledged = cfg.Acknowledged(from)
-			}
-			if err == nil && request.Process != nil && cfg.Twins != nil {
-				s.Process = cfg.Twins.answer(from, request)
-			}
-			if err == nil && request.Reach {
-				s.Reached = &Reached{}
-				if !reachLimit.Allow() {
-					s.Reached.Fault = "too many nodes request this at the same time"
-				} else if s.Reached.Address, err = p2p.Reach(ctx, from, cfg.Addresses(from)); err != nil {
-					s.Reached.Fault = err.Error()
-					err = nil
-				}
-			}
+	handle := func(ctx context.Context, from peer.ID, request *statusRequest) (*NodeStatus, error) {
+		status, err := cfg.status(ctx, request)
+		if err != nil {
+			return nil, err
+		}
 
-			return s, err
-		}), nil
+		status.Acknowledged = cfg.Acknowledged(from)
+		if request.Process != nil && cfg.Twins != nil {
+			status.Process = cfg.Twins.answer(from, request)
+		}
+		if request.Reach {
+			status.Reached = cfg.reach(ctx, from, reachLimit)
+		}
+		return status, nil
+	}
+
+	limits := p2p.Limits{
+		RequestBytesMax:  statusRequestBytesMax,
+		ResponseBytesMax: statusResponseBytesMax,
+		Timeout:          statusTimeout,
+		PerPeerPerSecond: statusPerPeerPerSec,
+		PerPeerBurst:     statusPerPeerBurst,
+	}
+	return p2p.Serve(node, access, p2p.ProtocolStatus, limits, handle), nil
+}
+
+// reach tries a new connection to a node, if the limit allows one.
+func (c StatusConfig) reach(ctx context.Context, to peer.ID, limit *rate.Limiter) *Reached {
+	if !limit.Allow() {
+		return &Reached{Fault: "too many nodes request this at the same time"}
+	}
+
+	address, err := p2p.Reach(ctx, to, c.Addresses(to))
+	reached := &Reached{Address: address}
+	if err != nil {
+		reached.Fault = err.Error()
+	}
+	return reached
 }
 
 func (c StatusConfig) status(ctx context.Context, asked *statusRequest) (*NodeStatus, error) {
 	if n := max(len(asked.Seals), len(asked.Withheld)); n > SealsAskedMax {
-		return nil, &p2p.Fault{Code: "too-many", Detail: fmt.Sprintf("%d seals requested, at most %d", n, SealsAskedMax)}
+		detail := fmt.Sprintf("%d seals requested, at most %d", n, SealsAskedMax)
+		return nil, &p2p.Fault{Code: "too-many", Detail: detail}
 	}
 
 	r := c.Raft()
-	s := &NodeStatus{
+	status := &NodeStatus{
 		Version:      c.Version,
 		StateVersion: c.StateVersion,
 		Region:       c.Region,
@@ -157,26 +175,27 @@ func (c StatusConfig) status(ctx context.Context, asked *statusRequest) (*NodeSt
 		DiskLow:      r.DiskLow,
 	}
 	if r.Free != nil {
-		s.FreeBytes = r.Free.Bytes
+		status.FreeBytes = r.Free.Bytes
 	}
 	if c.Commits != nil {
-		s.Commits = c.Commits()
+		status.Commits = c.Commits()
 	}
 
 	// A node without state still reports its clock.
-	if err := c.Read(ctx, func(v StateView) (err error) {
-		s.Seals, err = sums(v, asked.Seals)
+	err := c.Read(ctx, func(v StateView) (err error) {
+		status.Seals, err = sums(v, asked.Seals)
 		if err == nil {
-			s.Withheld, err = sums(withheldView{v}, asked.Withheld)
+			status.Withheld, err = sums(withheldView{v}, asked.Withheld)
 		}
 		return err
-	}); err != nil {
-		s.Seals = nil
-		s.Withheld = nil
+	})
+	if err != nil {
+		status.Seals = nil
+		status.Withheld = nil
 	}
 
-	s.ClockMillis = c.Wall().UnixMilli()
-	return s, nil
+	status.ClockMillis = c.Wall().UnixMilli()
+	return status, nil
 }
 
 // sums returns the requested and the newest seals.
@@ -253,8 +272,11 @@ func (a *Asker) check(p peer.ID, s *NodeStatus) error {
 	if s.Region != a.Region {
 		return fmt.Errorf("ask %v for its status: it belongs to region %.63q, not %q", p, s.Region, a.Region)
 	}
-	if max(len(s.Seals), len(s.Withheld)) > statusSealsLast+SealsAskedMax || len(s.Version) > statusTextBytesMax || len(s.Role) > statusTextBytesMax || s.Phase > region.PhasePast ||
-		s.Reached != nil && len(s.Reached.Address)+len(s.Reached.Fault) > statusReachedBytesMax {
+
+	tooManySeals := max(len(s.Seals), len(s.Withheld)) > statusSealsLast+SealsAskedMax
+	textTooLong := len(s.Version) > statusTextBytesMax || len(s.Role) > statusTextBytesMax
+	reachedTooLong := s.Reached != nil && len(s.Reached.Address)+len(s.Reached.Fault) > statusReachedBytesMax
+	if tooManySeals || textTooLong || reachedTooLong || s.Phase > region.PhasePast {
 		return fmt.Errorf("ask %v for its status: %w", p, p2p.ErrFrameMalformed)
 	}
 	return nil

@@ -64,7 +64,7 @@ func TestStatusTellsWhatANodeIs(t *testing.T) {
 			t.Fatal(err)
 		}
 		if s.Version != "v1.2.3" || s.Region != "a" || s.Role != "Leader" || s.Phase != region.PhasePast || s.AppliedIndex != 41 || s.Entries != 21 {
-			t.Errorf("%+v", s)
+			t.Errorf("Status = %+v, want v1.2.3, the leader of a, past the bootstrap, at index 41 with 21 entries", s)
 		}
 		if s.ClockMillis < before || s.ClockMillis > time.Now().UnixMilli() {
 			t.Errorf("clock %d", s.ClockMillis)
@@ -107,7 +107,7 @@ func TestStatusWithoutState(t *testing.T) {
 		asker := serveStatus(t, net.Nodes[1], StatusConfig{Read: none})
 		s, err := asker.Status(t.Context(), net.Nodes[0].ID(), 0)
 		if err != nil || s.ClockMillis == 0 || s.Phase != region.PhaseBootstrap || len(s.Seals) != 0 {
-			t.Errorf("%+v, %v", s, err)
+			t.Errorf("Status = %+v, %v; want a clock, PhaseBootstrap and no seals", s, err)
 		}
 	})
 }

@@ -34,11 +34,12 @@ var ErrTwin = errors.New("another process runs with this node's key")
 
 // process tells the processes with one key apart, and the generations of a region.
 type process struct {
-	StartedNanos int64          `cbor:"1,keyasint"`
-	Recoveries   int64          `cbor:"2,keyasint,omitempty"`
-	Led          bool           `cbor:"3,keyasint,omitempty"` // it is a voter with a leader, so its region takes proofs
-	Addresses    []string       `cbor:"4,keyasint,omitempty"`
-	FirstKey     federation.Key `cbor:"5,keyasint"` // the first log key of its generation; two restores of one backup differ only in this
+	StartedNanos int64    `cbor:"1,keyasint"`
+	Recoveries   int64    `cbor:"2,keyasint,omitempty"`
+	Led          bool     `cbor:"3,keyasint,omitempty"` // it is a voter with a leader, so its region takes proofs
+	Addresses    []string `cbor:"4,keyasint,omitempty"`
+	// FirstKey is the first log key of its generation. Two restores of one backup differ only in this.
+	FirstKey federation.Key `cbor:"5,keyasint"`
 }
 
 func (p *process) sameGeneration(other *process) bool {
@@ -124,7 +125,8 @@ func (t *Twins) record(tw Twin) {
 		return
 	}
 	if !known {
-		t.Logger.Error("a node or this region runs twice: `bizra status` says what to do", "peer", tw.Peer, "region", tw.Region, "first", tw.Addresses[0], "second", tw.Addresses[1])
+		t.Logger.Error("a node or this region runs twice: `bizra status` says what to do",
+			"peer", tw.Peer, "region", tw.Region, "first", tw.Addresses[0], "second", tw.Addresses[1])
 	}
 
 	tw.Seen = time.Now()
@@ -151,18 +153,25 @@ func (t *Twins) check(ctx context.Context) time.Duration {
 	settled := map[string]bool{}
 	asked := 0
 	recovered := false
-	if t.Recoveries() > 0 { // this node may learn its role, and a peer may be admitted, after they have connected
-		next, recovered = twinsRetry, t.Access.Role(t.Host.ID()) == p2p.Voter
+	if t.Recoveries() > 0 {
+		// Look again soon. This node may learn its role, and a peer may be admitted, after they have connected.
+		next = twinsRetry
+		recovered = t.Access.Role(t.Host.ID()) == p2p.Voter
 	}
 
 	for _, p := range t.Host.Network().Peers() {
 		conns := t.Host.Network().ConnsToPeer(p)
-		if !recovered && !p2p.ManyOrigins(conns) || t.Access.Role(p) < p2p.Member {
+		inDoubt := recovered || p2p.ManyOrigins(conns)
+		if !inDoubt || t.Access.Role(p) < p2p.Member {
 			continue
 		}
 		if slices.ContainsFunc(conns, func(c network.Conn) bool { return !t.settled[c.ID()] }) {
 			asked++
-			if asked > twinsAskMax || !t.compare(ctx, p, conns) {
+			single := false
+			if asked <= twinsAskMax {
+				single = t.compare(ctx, p, conns)
+			}
+			if !single {
 				next = twinsRetry
 				continue
 			}
@@ -178,7 +187,7 @@ func (t *Twins) check(ctx context.Context) time.Duration {
 }
 
 // compare asks over each connection of a peer, and reports whether all lead to one process of this generation.
-func (t *Twins) compare(ctx context.Context, p peer.ID, conns []network.Conn) (settled bool) {
+func (t *Twins) compare(ctx context.Context, id peer.ID, conns []network.Conn) (settled bool) {
 	type answer struct {
 		*process
 		conn network.Conn
@@ -191,7 +200,7 @@ func (t *Twins) compare(ctx context.Context, p peer.ID, conns []network.Conn) (s
 		settled = settled && other != nil && self.sameGeneration(other)
 		if other != nil {
 			answers = append(answers, answer{other, c})
-			t.compareGenerations(p, self, other, p2p.AddressOf(c, other.Addresses))
+			t.compareGenerations(id, self, other, p2p.AddressOf(c, other.Addresses))
 		}
 	}
 
@@ -200,22 +209,26 @@ func (t *Twins) compare(ctx context.Context, p peer.ID, conns []network.Conn) (s
 		return settled
 	}
 
+	// Two processes have answered. If the earlier one is still there, the later one must stop.
 	first := answers[0]
 	last := answers[len(answers)-1]
 	earlier := p2p.AddressOf(first.conn, first.Addresses)
-	if t.ask(ctx, first.conn, &statusRequest{Process: self}) == nil {
+	if again := t.ask(ctx, first.conn, &statusRequest{Process: self}); again == nil {
 		return false // the node has restarted between the two answers
 	}
 
-	t.record(Twin{Peer: p, Addresses: [2]string{earlier, p2p.AddressOf(last.conn, last.Addresses)}})
+	t.record(Twin{Peer: id, Addresses: [2]string{earlier, p2p.AddressOf(last.conn, last.Addresses)}})
 	t.ask(ctx, last.conn, &statusRequest{Process: self, Stop: &stopOrder{last.StartedNanos, earlier}})
 	return false
 }
 
 func (t *Twins) compareGenerations(p peer.ID, self, other *process, address string) {
 	if self.Led && other.Led && !self.sameGeneration(other) && t.Access.Role(p) != p2p.Voter {
-		own := append(slices.Clip(self.Addresses), "this node")
-		t.record(Twin{Peer: p, Region: true, Addresses: [2]string{own[0], address}})
+		own := "this node"
+		if len(self.Addresses) > 0 {
+			own = self.Addresses[0]
+		}
+		t.record(Twin{Peer: p, Region: true, Addresses: [2]string{own, address}})
 	}
 }
 
@@ -233,8 +246,10 @@ func (t *Twins) ask(ctx context.Context, c network.Conn, request *statusRequest)
 // answer handles the request of another node's Twins. Only a voter can stop this node.
 func (t *Twins) answer(from peer.ID, request *statusRequest) *process {
 	self := t.self()
-	if order := request.Stop; order != nil && order.StartedNanos == self.StartedNanos && t.Access.Role(from) == p2p.Voter {
-		t.Stop(fmt.Errorf("%w, at %.256q, and has started first. If this home is a copy, delete it. If it is the original, stop the other process, delete its home, and start this one again",
+	order := request.Stop
+	if order != nil && order.StartedNanos == self.StartedNanos && t.Access.Role(from) == p2p.Voter {
+		t.Stop(fmt.Errorf("%w, at %.256q, and has started first. If this home is a copy, delete it. "+
+			"If it is the original, stop the other process, delete its home, and start this one again",
 			ErrTwin, order.Earlier))
 	}
 	if conns := t.Host.Network().ConnsToPeer(from); len(conns) > 0 {

@@ -43,9 +43,10 @@ type Versions struct {
 	State    fsm.ViewOpener
 	Raft     func() VersionRaft // nil while the node is a member
 	Document func() *federation.Document
-	Regions  func() map[string]int64 // the result of [Versions.OfRegion] in each region, as far as gossip has reported it
-	Name     func(peer.ID) string    // of a voter
-	Logger   *slog.Logger
+	// Regions returns the result of [Versions.OfRegion] in each region, as far as gossip has reported it.
+	Regions func() map[string]int64
+	Name    func(peer.ID) string // of a voter
+	Logger  *slog.Logger
 
 	reported sync.Map         // peer.ID to int64
 	waits    periodic.WaitLog // owned by the caller of Poll
@@ -80,7 +81,10 @@ func (v *Versions) OfRegion() int64 {
 // Status returns the state version in force, and which nodes prevent the next one.
 func (v *Versions) Status() (outcome.StateVersionStatus, error) {
 	s := outcome.StateVersionStatus{Known: v.Known}
-	err := fsm.WithView(v.State, func(view *fsm.View) error { s.InForce = view.StateVersion(); return nil })
+	err := fsm.WithView(v.State, func(view *fsm.View) error {
+		s.InForce = view.StateVersion()
+		return nil
+	})
 	if err != nil && !errors.Is(err, fsm.ErrNoState) {
 		return s, err
 	}
@@ -123,7 +127,9 @@ func (v *Versions) outdated(version int64, regions map[string]int64) (list []str
 		}
 	}
 
-	if know := len(document.Regions) - 1 - len(others); know < federation.Quorum(len(document.Regions))-1 {
+	othersUpToDate := len(document.Regions) - 1 - len(others)
+	cosignersNeeded := federation.Quorum(len(document.Regions)) - 1
+	if othersUpToDate < cosignersNeeded {
 		list = append(list, others...)
 	}
 
@@ -144,8 +150,11 @@ func (v *Versions) Poll() time.Duration {
 	if s.Newer > 0 {
 		about = "this program"
 	}
-	if due, _ := v.waits.Update(time.Now(), about); due && s.Newer > 0 {
-		v.Logger.Warn("other nodes of this region know a newer state version: install their release here before it is activated, or this node will stop",
+
+	due, _ := v.waits.Update(time.Now(), about)
+	if due && s.Newer > 0 {
+		v.Logger.Warn("other nodes of this region know a newer state version: "+
+			"install their release here before it is activated, or this node will stop",
 			"known_here", s.Known, "known_there", s.Newer)
 	} else if due {
 		v.Logger.Warn("the next state version waits for nodes that do not know it: install this node's release there",

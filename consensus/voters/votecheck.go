@@ -30,8 +30,10 @@ const (
 
 // VoteCheck asks the other voters whether this voter may still vote. All fields are required.
 type VoteCheck struct {
-	Others     func() []peer.ID                                                          // the other voters that the ledger lists
-	Recoveries func() int64                                                              // how often the region continued from one disk, according to this node's ledger
+	// Others returns the other voters that the ledger lists.
+	Others func() []peer.ID
+	// Recoveries returns how often the region continued from one disk, according to this node's ledger.
+	Recoveries func() int64
 	Ask        func(ctx context.Context, p peer.ID, seals ...int64) (*NodeStatus, error) // [Asker.Status]
 	Name       func(peer.ID) string                                                      // of a voter, for errors
 	Logger     *slog.Logger
@@ -73,7 +75,8 @@ func (c *VoteCheck) MayVote(ctx context.Context, last uint64) error {
 
 		switch {
 		case a.Acknowledged > last:
-			return fmt.Errorf("%w: it ends at entry %d of the Raft log, and this voter acknowledged entry %d to %s. It has forgotten votes and must not vote again: replace it with `bizra voter replace`",
+			return fmt.Errorf("%w: it ends at entry %d of the Raft log, and this voter acknowledged entry %d to %s. "+
+				"It has forgotten votes and must not vote again: replace it with `bizra voter replace`",
 				errOlderCopy, last, a.Acknowledged, c.Name(a.from))
 		case a.Role == raft.Leader.String():
 			time.AfterFunc(voteCheckGrace, cancel)
@@ -90,7 +93,9 @@ func (c *VoteCheck) MayVote(ctx context.Context, last uint64) error {
 // checkRecoveries returns an error if the region continued from another voter's disk without this voter.
 func (c *VoteCheck) checkRecoveries(s *NodeStatus) error {
 	if s.Recoveries > c.Recoveries() {
-		return fmt.Errorf("%w. Stop this node and keep its disk, which may have proofs that no other node has. To make it a voter again, create a new home for it and add it (`bizra federation invite`, `bizra voter add`, or `bizra voter replace`)",
+		return fmt.Errorf("%w. Stop this node and keep its disk, which may have proofs that no other node has. "+
+			"To make it a voter again, create a new home for it and add it (`bizra federation invite`, "+
+			"`bizra voter add`, or `bizra voter replace`)",
 			errAbandoned)
 	}
 	return nil

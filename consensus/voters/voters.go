@@ -95,7 +95,9 @@ type transfer struct {
 
 // New starts the loop. Close ends it.
 func New(cfg Config) *Voters {
-	cfg.interval, cfg.retryMin = cmp.Or(cfg.interval, time.Second), cmp.Or(cfg.retryMin, time.Second)
+	cfg.interval = cmp.Or(cfg.interval, time.Second)
+	cfg.retryMin = cmp.Or(cfg.retryMin, time.Second)
+
 	v := &Voters{
 		cfg:      cfg,
 		self:     cfg.Region.ID(),
@@ -138,9 +140,13 @@ func (v *Voters) run() {
 	defer tick.Stop()
 
 	for {
-		for v.ctx.Err() == nil && v.step() {
-			// One step may enable the next.
+		// One step may enable the next.
+		for v.ctx.Err() == nil {
+			if stepped := v.step(); !stepped {
+				break
+			}
 		}
+
 		select {
 		case <-v.ctx.Done():
 			return
@@ -168,7 +174,7 @@ func (v *Voters) step() bool {
 		v.resign()
 		return false
 	}
-	if v.transferDue() {
+	if pending := v.tryTransfer(); pending {
 		return false
 	}
 
@@ -187,7 +193,7 @@ func (v *Voters) step() bool {
 
 	config := v.cfg.Region.Configuration().Servers
 	for _, c := range plan(ws, config, v.self) {
-		if v.try(c, ws, config) {
+		if done := v.try(c, ws, config); done {
 			return true
 		}
 		if v.ctx.Err() != nil {
@@ -210,40 +216,44 @@ func (v *Voters) read(ctx context.Context, read Reader) (ws []wanted, err error)
 }
 
 // try takes a step unless it failed recently, and reports whether it succeeded.
-func (v *Voters) try(c change, ws []wanted, config []raft.Server) bool {
+func (v *Voters) try(step change, ws []wanted, config []raft.Server) bool {
 	v.mu.Lock()
-	n := v.attempts[c.id]
+	last := v.attempts[step.id]
 	v.mu.Unlock()
-	if n.op != c.op {
-		n = attempt{op: c.op}
+
+	if last.op != step.op {
+		last = attempt{op: step.op}
 	}
-	if time.Now().Before(n.next) {
+	if time.Now().Before(last.next) {
 		return false
 	}
 
 	ctx, cancel := context.WithTimeout(v.ctx, changeTimeout)
 	defer cancel()
 
-	err := v.do(ctx, c, ws, config)
+	err := v.do(ctx, step, ws, config)
+
 	v.mu.Lock()
 	defer v.mu.Unlock()
 
 	if err == nil {
-		delete(v.attempts, c.id)
-		v.cfg.Logger.Info("voters changed", "step", string(c.op), "node", string(c.id))
+		delete(v.attempts, step.id)
+		v.cfg.Logger.Info("voters changed", "step", string(step.op), "node", string(step.id))
 		return true
 	}
 
-	n.detail = err.Error()
+	last.detail = err.Error()
 	if errors.Is(err, ErrNotCaughtUp) {
-		n.failures, n.next = 0, time.Now().Add(v.cfg.interval/2)
+		last.failures = 0
+		last.next = time.Now().Add(v.cfg.interval / 2)
 	} else {
-		n.failures++
-		n.next = time.Now().Add(periodic.Backoff(v.cfg.retryMin, changeRetryMax, n.failures))
-		v.cfg.Logger.Warn("voters not changed yet", "step", string(c.op), "node", string(c.id), "failures", n.failures, "error", err)
+		last.failures++
+		last.next = time.Now().Add(periodic.Backoff(v.cfg.retryMin, changeRetryMax, last.failures))
+		v.cfg.Logger.Warn("voters not changed yet",
+			"step", string(step.op), "node", string(step.id), "failures", last.failures, "error", err)
 	}
 
-	v.attempts[c.id] = n
+	v.attempts[step.id] = last
 	return false
 }
 
@@ -313,7 +323,8 @@ func (v *Voters) caughtUp(ctx context.Context, w wanted) error {
 // safe returns an error unless a majority of the future voters responds. Raft would accept the change anyway, could not
 // commit it, and would be stuck.
 func (v *Voters) safe(ctx context.Context, ids []raft.ServerID) error {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout) // so that no answer is older than this when the change begins
+	// The timeout also limits how old an answer can be when the change begins.
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 
 	var count atomic.Int64
@@ -361,9 +372,9 @@ func (v *Voters) resign() {
 	v.transfer.Store(nil)
 }
 
-// transferDue tries the leadership transfer that an operator requested. It reports whether the transfer is still
+// tryTransfer tries the leadership transfer that an operator requested. It reports whether the transfer is still
 // pending.
-func (v *Voters) transferDue() bool {
+func (v *Voters) tryTransfer() bool {
 	t := v.transfer.Load()
 	if t == nil {
 		return false

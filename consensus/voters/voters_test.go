@@ -217,7 +217,7 @@ func TestVotersBackOff(t *testing.T) {
 
 		c.after(t.Context(), 5*time.Minute)
 		if c.voters() != "A B C E" {
-			t.Fatalf("%s", c.voters())
+			t.Fatalf("voters after 5 minutes = %s, want A B C E", c.voters())
 		}
 
 		loops["A"].mu.Lock()
@@ -230,7 +230,7 @@ func TestVotersBackOff(t *testing.T) {
 		c.set(func() { c.down[c.id("D")] = false; c.applied[c.id("D")] = 5000 })
 		c.after(t.Context(), time.Minute)
 		if c.voters() != "A B C D E" {
-			t.Errorf("%s", c.voters())
+			t.Errorf("voters after another minute = %s, want A B C D E", c.voters())
 		}
 	})
 }
@@ -416,12 +416,12 @@ func TestPlanKeepsTheLastVoter(t *testing.T) {
 		return text
 	}
 	if got := steps(); !slices.Equal(got, []string{"add B"}) {
-		t.Errorf("%q", got)
+		t.Errorf("plan = %q, want only to add B", got)
 	}
 
 	c.config = append(c.config, raft.Server{Suffrage: raft.Voter, ID: c.id("B")})
 	if got := steps(); !slices.Equal(got, []string{"hand over leadership A"}) {
-		t.Errorf("%q", got)
+		t.Errorf("plan = %q, want only that A hands over leadership", got)
 	}
 }
 

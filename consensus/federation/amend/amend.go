@@ -43,7 +43,9 @@ func (f *Federation) AdoptStep() *fsm.DocumentStep {
 	if d := f.Decided; d != nil {
 		return f.newStep(fsm.StepAdopt, d.Round, d.Digest, d.Endorsements)
 	}
-	if q := f.newestQuorum(func(c *fsm.Choice) []fsm.Ballot { return []fsm.Ballot{c.Committed} }); q.round > 0 {
+
+	committed := func(c *fsm.Choice) []fsm.Ballot { return []fsm.Ballot{c.Committed} }
+	if q := f.newestQuorum(committed); q.round > 0 {
 		return f.newStep(fsm.StepAdopt, q.round, q.digest, q.signatures)
 	}
 	return nil
@@ -83,7 +85,8 @@ func (f *Federation) VoteStep() *fsm.DocumentStep {
 	}
 
 	s := f.newStep(fsm.StepPrepare, round, digest, nil)
-	if own.Committed.Round > 0 && own.Committed.Digest != digest { // only a newer quorum releases the lock
+	// The region is locked on the document that it committed to. Only a newer quorum releases that lock.
+	if own.Committed.Round > 0 && own.Committed.Digest != digest {
 		s.Seen = prepared.round
 		s.Endorsements = prepared.signatures
 	}
@@ -167,8 +170,8 @@ func (f *Federation) newestQuorum(votes func(*fsm.Choice) []fsm.Ballot) (newest 
 }
 
 // newestPrepareQuorum returns the quorum of prepares with the highest round. Each commit records the quorum that
-// allowed it, and these quorums count too. This node may not have all their votes, because a liar may show its vote to
-// one region only.
+// allowed it, and these quorums count too. This node may not have all their votes, because a Byzantine region may show
+// its vote to one region only.
 func (f *Federation) newestPrepareQuorum() quorum {
 	newest := f.newestQuorum(func(c *fsm.Choice) []fsm.Ballot { return c.Prepared })
 	for _, name := range f.Document.RegionNames() {
@@ -191,7 +194,7 @@ func (f *Federation) currentRound() int64 {
 
 	own := f.Choices[f.Region].Round()
 	round := max(1, own)
-	// Catch up with f+1 regions. One of them is honest, so liars alone cannot raise the round.
+	// Catch up with f+1 regions. One of them is honest, so Byzantine regions alone cannot raise the round.
 	if faults := federation.FaultsTolerated(len(f.Document.Regions)); reachedBy(faults+1, round) {
 		round = rounds[faults]
 	}
@@ -219,10 +222,12 @@ func (f *Federation) documentToPrepare(prepared *quorum) (digest [32]byte, ok bo
 
 // Proposal is a document that operators have approved.
 type Proposal struct {
-	Digest   [32]byte
-	Document *federation.Document // nil if too few regions approve it, if its text is not known here, or if it is not a valid next version
-	Approved []string             // regions, sorted
-	Needed   int                  // regions that must approve it
+	Digest [32]byte
+	// Document is nil if too few regions approve it, if its text is not known here, or if it is not a valid next
+	// version.
+	Document *federation.Document
+	Approved []string // regions, sorted
+	Needed   int      // regions that must approve it
 	// MissingApprovals lists the regions whose approval is still needed. Voting can begin when it is empty. At first it
 	// has all regions that have not approved. Once a quorum approves a valid document, only those remain whose own part
 	// the document changes.
@@ -259,29 +264,33 @@ func (f *Federation) Proposals() []Proposal {
 }
 
 // evaluate sets Document, MissingApprovals and Refused of a proposal.
-func (f *Federation) evaluate(p *Proposal) {
+func (f *Federation) evaluate(proposal *Proposal) {
 	var text []byte
-	if len(p.Approved) >= p.Needed { // otherwise, one region could make this one read any number of long documents
-		text = f.Text(p.Digest)
+	// Read the document only if a quorum approves it. Otherwise one region could make this one read any number of
+	// long documents.
+	if len(proposal.Approved) >= proposal.Needed {
+		text = f.Text(proposal.Digest)
 	}
 
 	var changed []string
 	if text != nil {
 		next, err := federation.Parse(text)
 		if err == nil && f.Document.CheckSuccessor(next) == nil {
-			p.Document = next
+			proposal.Document = next
 			changed = f.Document.ChangedRegions(next)
 			if err := f.checkKept(next); err != nil {
-				p.Refused = err.Error()
+				proposal.Refused = err.Error()
 			}
 		}
 	}
 
+	// Once a quorum approves a valid document, only the regions whose own part it changes must still approve.
+	validWithQuorum := len(proposal.Approved) >= proposal.Needed && proposal.Document != nil
 	for i := range f.Document.Regions {
 		name := f.Document.Regions[i].Name
-		missing := !slices.Contains(p.Approved, name)
-		if missing && (slices.Contains(changed, name) || len(p.Approved) < p.Needed || p.Document == nil) {
-			p.MissingApprovals = append(p.MissingApprovals, name)
+		needed := !validWithQuorum || slices.Contains(changed, name)
+		if needed && !slices.Contains(proposal.Approved, name) {
+			proposal.MissingApprovals = append(proposal.MissingApprovals, name)
 		}
 	}
 }

@@ -56,33 +56,33 @@ func (d *Driver) Poll(ctx context.Context, raft Raft) time.Duration {
 		d.pending.Store(0)
 		return IdleInterval
 	}
-	f, err := d.Ledgers.Federation()
+	votes, err := d.Ledgers.Federation()
 	if err != nil {
 		d.Log.Debug("cannot read the regions' votes on the next federation document", "error", err)
 		return IdleInterval
 	}
-	f.TimedOut = d.timedOut(f.Choices[f.Region].Round())
+	votes.TimedOut = d.timedOut(votes.Choices[votes.Region].Round())
 
 	// 1. Finish the last change: hand over the locks.
-	mayVote, err := d.handOver(ctx, raft, f.Document)
+	mayVote, err := d.handOver(ctx, raft, votes.Document)
 	if err != nil {
 		d.Log.Debug("this region cannot take over the other regions' locks yet", "error", err)
 	}
 
 	// 2. Adopt the next document if it is decided. This does not wait for the handover, because the others may have
 	// replaced the reports that it needs with newer ones.
-	if s := f.AdoptStep(); s != nil {
-		if delay, removed := d.adopt(raft, f, s); !removed {
+	if s := votes.AdoptStep(); s != nil {
+		if delay, removed := d.adopt(raft, votes, s); !removed {
 			return delay
 		}
-		// A removed region keeps voting. A liar may have shown the decision to it alone, and then the others need its
-		// votes.
+		// A removed region keeps voting. A Byzantine region may have shown the decision to it alone, and then the
+		// others need its votes.
 	}
 
 	// 3. Vote on the next document.
 	if mayVote {
-		if s := f.VoteStep(); s != nil {
-			return d.propose(raft, f, s, nil)
+		if s := votes.VoteStep(); s != nil {
+			return d.propose(raft, votes, s, nil)
 		}
 	}
 
@@ -112,7 +112,8 @@ func (d *Driver) adopt(raft Raft, f *Federation, s *fsm.DocumentStep) (delay tim
 
 	next, err := federation.Parse(text)
 	if err != nil {
-		d.Log.Warn("this program cannot read the federation document that the regions have adopted: install the release that they run", "version", s.Version, "error", err)
+		d.Log.Warn("this program cannot read the federation document that the regions have adopted: "+
+			"install the release that they run", "version", s.Version, "error", err)
 		return time.Minute, false
 	}
 
@@ -125,7 +126,8 @@ func (d *Driver) adopt(raft Raft, f *Federation, s *fsm.DocumentStep) (delay tim
 		return d.propose(raft, f, s, text), false
 	}
 	if d.endedBy.Swap(next.Version) == 0 {
-		d.Log.Warn("this region is no longer a part of the federation: the others have adopted a federation document without its keys, and no longer attest its proofs",
+		d.Log.Warn("this region is no longer a part of the federation: "+
+			"the others have adopted a federation document without its keys, and no longer attest its proofs",
 			"version", next.Version)
 	}
 	return 0, true
@@ -135,7 +137,8 @@ func (d *Driver) adopt(raft Raft, f *Federation, s *fsm.DocumentStep) (delay tim
 // propose returns the delay until the next poll.
 func (d *Driver) propose(raft Raft, f *Federation, s *fsm.DocumentStep, document []byte) time.Duration {
 	if d.repeatsLast(s) {
-		d.Log.Warn("this region cannot take the next step toward a new federation document: check that all regions run the same release", "step", stepName(s))
+		d.Log.Warn("this region cannot take the next step toward a new federation document: "+
+			"check that all regions run the same release", "step", stepName(s))
 		return time.Minute
 	}
 	if err := f.Sign(s, d.CosignKey); err != nil {
@@ -148,7 +151,8 @@ func (d *Driver) propose(raft Raft, f *Federation, s *fsm.DocumentStep, document
 	}
 
 	d.lastStep = stepName(s)
-	d.Log.Info("this region took a step toward the next federation document", "step", s.Step, "version", s.Version, "round", s.Round)
+	d.Log.Info("this region took a step toward the next federation document",
+		"step", s.Step, "version", s.Version, "round", s.Round)
 	return busyInterval / 10
 }
 

@@ -8,11 +8,11 @@ import (
 	"github.com/bizra/bizra/fsm/federation"
 )
 
-// Ledgers is what a node can read: the state of its own region, and its copies of the other regions' ledgers.
+// Ledgers is what a node can read: the state of its own region, and its mirrors of the other regions' ledgers.
 type Ledgers struct {
 	Region   string                      // the node's own
 	Document func() *federation.Document // the newest that the node knows
-	// Read calls read with the state of a region. It fails if the node has no copy of that region's ledger. Such a
+	// Read calls read with the state of a region. It fails if the node has no mirror of that region's ledger. Such a
 	// region counts as silent.
 	Read func(region string, read func(*fsm.View) error) error
 }
@@ -28,33 +28,36 @@ func query[T any](l Ledgers, region string, read func(*fsm.View) (T, error)) (va
 
 // Federation reads the votes on the next document from the ledgers of all regions.
 func (l Ledgers) Federation() (*Federation, error) {
-	f := &Federation{
+	votes := &Federation{
 		Region:    l.Region,
 		Choices:   map[string]*fsm.Choice{},
 		Versions:  map[string]int64{},
 		CheckKept: l.CheckKept,
 	}
 
-	f.Text = func(digest [32]byte) []byte {
+	votes.Text = func(digest [32]byte) []byte {
 		text, _ := l.DocumentText(digest) // the next poll tries again
 		return text
 	}
-	if err := l.Read(l.Region, func(v *fsm.View) (err error) {
-		if f.Document, err = v.Document(); err != nil {
+
+	err := l.Read(l.Region, func(v *fsm.View) (err error) {
+		if votes.Document, err = v.Document(); err != nil {
 			return err
 		}
-		return f.addVotes(l.Region, v)
-	}); err != nil {
+		return votes.addVotes(l.Region, v)
+	})
+	if err != nil {
 		return nil, err
 	}
 
-	for _, name := range f.Document.RegionNames() {
+	for _, name := range votes.Document.RegionNames() {
 		if name != l.Region {
-			_ = l.Read(name, func(v *fsm.View) error { return f.addVotes(name, v) }) // without a copy, the region counts as silent
+			// Without a mirror, the region counts as silent.
+			_ = l.Read(name, func(v *fsm.View) error { return votes.addVotes(name, v) })
 		}
 	}
 
-	return f, nil
+	return votes, nil
 }
 
 // addVotes adds the votes in a region's ledger, or the decision if that region has adopted the next document already.
@@ -79,7 +82,7 @@ func (f *Federation) addVotes(region string, v *fsm.View) error {
 	return err
 }
 
-// DocumentText looks for a federation document in this region's state, and then in the copies. If it finds none, the
+// DocumentText looks for a federation document in this region's state, and then in the mirrors. If it finds none, the
 // error is [fsm.ErrNotFound], or the error of reading this region's state if that failed.
 func (l Ledgers) DocumentText(digest [32]byte) ([]byte, error) {
 	read := func(v *fsm.View) ([]byte, error) { return v.DocumentText(digest) }
@@ -105,8 +108,8 @@ var errMirrorShort = errors.New("the copy has fewer entries")
 // CheckKept returns an error if a region's ledger does not begin with k. k is the prefix that a proposed document says
 // the region keeps in its new generation.
 //
-// If the copy is too short to compare, it is enough that the document keeps all entries that this region voted for. The
-// vote is a lock, so another ledger will get no votes from this region. See [fsm.Lock].
+// If the mirror is too short to compare, it is enough that the document keeps all entries that this region voted for.
+// The vote is a lock, so another ledger will get no votes from this region. See [fsm.Lock].
 func (l Ledgers) CheckKept(region string, k federation.Kept) error {
 	compare := func(v *fsm.View) (err error) {
 		if size, err := v.Ledger().Size(); err != nil || size < k.Entries {
@@ -128,7 +131,8 @@ func (l Ledgers) CheckKept(region string, k federation.Kept) error {
 	case errors.Is(err, fsm.ErrNotFound):
 		return nil
 	case err == nil && lock.Last.Size > k.Entries:
-		return fmt.Errorf("this region voted for %d entries of region %s, but the document keeps %d, and this node's copy is too short to compare them", lock.Last.Size, region, k.Entries)
+		return fmt.Errorf("this region voted for %d entries of region %s, but the document keeps %d, "+
+			"and this node's copy is too short to compare them", lock.Last.Size, region, k.Entries)
 	}
 
 	return err

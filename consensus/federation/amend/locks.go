@@ -16,7 +16,8 @@ import (
 // adopted a document, it
 //
 //  1. publishes its locks in a report, like PBFT's VIEW-CHANGE message;
-//  2. waits for a quorum of reports, and takes over their locks. There is no primary, so each region computes its own NEW-VIEW.
+//  2. waits for a quorum of reports, and takes over their locks. There is no primary, so each region computes its own
+//     NEW-VIEW.
 //
 // Step 2 can succeed for some origins and not for others. Those stay pending, and the step is repeated for them.
 // Safety depends on this file, because the state machine cannot read the other regions' reports.
@@ -63,7 +64,7 @@ func (d *Driver) handOver(ctx context.Context, raft Raft, doc *federation.Docume
 
 // takeLocks proposes the region's report if it has none yet. Otherwise it takes over the locks on the pending origins,
 // as far as it can.
-func (d *Driver) takeLocks(ctx context.Context, raft Raft, doc *federation.Document, p progress) error {
+func (d *Driver) takeLocks(ctx context.Context, raft Raft, doc *federation.Document, state progress) error {
 	l := d.Ledgers
 	if l.beganTogether(doc) {
 		_, err := raft.Attest(ctx, fsm.EncodeTakeLocks(doc.Version, nil))
@@ -88,12 +89,13 @@ func (d *Driver) takeLocks(ctx context.Context, raft Raft, doc *federation.Docum
 	if err := l.readReports(h); err != nil {
 		return err
 	}
-	notes, stillPending := l.selectLocks(h, p.pending)
-	if p.taken && len(stillPending) == len(p.pending) {
+	notes, stillPending := l.selectLocks(h, state.pending)
+	if state.taken && len(stillPending) == len(state.pending) {
 		return nil // the command would change nothing
 	}
 	if len(stillPending) > 0 {
-		d.Log.Warn("this region does not vote for some regions until its copies of their ledgers contain the checkpoints that others voted for; "+
+		d.Log.Warn("this region does not vote for some regions until its copies of their ledgers contain the "+
+			"checkpoints that others voted for; "+
 			"if this lasts, such a region has signed two ledgers and must be readmitted", "regions", stillPending)
 	}
 	_, err = raft.Attest(ctx, fsm.EncodeTakeLocks(doc.Version, notes, stillPending...))
@@ -135,8 +137,8 @@ func (l Ledgers) previous(doc *federation.Document) (*federation.Document, error
 	return federation.Parse(text)
 }
 
-// beganTogether reports whether the federation was founded with this document, which may have a version above 1. If so,
-// there are no locks to take over.
+// beganTogether reports whether the federation was bootstrapped with this document, which may have a version above 1.
+// If so, there are no locks to take over.
 //
 // It is enough that the ledgers of a quorum began with it. Had the regions chosen it, any quorum would include an
 // honest one that committed to it. A region that joins also begins with the document, so all ledgers must have begun
@@ -149,7 +151,9 @@ func (l Ledgers) beganTogether(doc *federation.Document) bool {
 		if r.Generation == doc.Version {
 			needed = len(doc.Regions)
 		}
-		if first, err := query(l, r.Name, func(v *fsm.View) (*fsm.Entry, error) { return v.Entry(0) }); err == nil && first.Outcome.Document == doc.Version {
+
+		first, err := query(l, r.Name, func(v *fsm.View) (*fsm.Entry, error) { return v.Entry(0) })
+		if err == nil && first.Outcome.Document == doc.Version {
 			began++
 		}
 	}
@@ -174,8 +178,8 @@ type report struct {
 func newHandover(before, doc *federation.Document) *handover {
 	stay := slices.DeleteFunc(before.RegionNames(), func(name string) bool { return !before.SameLedger(doc, name) })
 	if len(stay) == 1 {
-		// The previous document had at most two regions, so it tolerated no liar. The one ledger that continues has not
-		// forked.
+		// The previous document had at most two regions, so it tolerated no Byzantine region. The one ledger that
+		// continues has not forked.
 		stay = nil
 	}
 	return &handover{before: before, doc: doc, reporters: stay}
@@ -184,7 +188,8 @@ func newHandover(before, doc *federation.Document) *handover {
 // readReports adds the reports that this node has to h. It fails if there are too few.
 func (l Ledgers) readReports(h *handover) error {
 	for _, name := range h.reporters {
-		if r, err := query(l, name, (*fsm.View).LockReport); err == nil { // otherwise the region counts as silent
+		// A region whose report cannot be read counts as silent.
+		if r, err := query(l, name, (*fsm.View).LockReport); err == nil {
 			h.add(r)
 		}
 	}
@@ -212,7 +217,7 @@ func (h *handover) add(r fsm.LockReport) {
 
 	notes := map[string][][]byte{}
 	for _, note := range r.Notes {
-		// Only a lying region exceeds the limit, and safety does not depend on its report.
+		// Only a Byzantine region exceeds the limit, and safety does not depend on its report.
 		if c, err := fsm.UnverifiedCheckpoint(note); err == nil && len(notes[c.Region()]) < fsm.LocksReportedMax {
 			notes[c.Region()] = append(notes[c.Region()], note)
 		}
@@ -228,8 +233,12 @@ func (h *handover) add(r fsm.LockReport) {
 //   - For a certificate of v-1, the quorum includes an honest region that voted for it, and reported afterward.
 //   - For an older one, one of the f+1 complete reports is honest, and has a lock that extends it.
 func (h *handover) enough(reports, complete int) bool {
+	if len(h.reporters) == 0 {
+		return true
+	}
+
 	n := min(len(h.before.Regions), len(h.doc.Regions))
-	return len(h.reporters) == 0 || reports >= federation.DecisionQuorum(n) && complete > federation.FaultsTolerated(n)
+	return reports >= federation.DecisionQuorum(n) && complete > federation.FaultsTolerated(n)
 }
 
 // selectLocks returns the locks to take over on the given origins, and the origins that stay pending.
@@ -238,14 +247,16 @@ func (l Ledgers) selectLocks(h *handover, origins []string) (notes [][]byte, pen
 		var selected [][]byte
 		var ok bool
 
-		// All comparisons use one view, because a copy can be rebuilt from another fork at any time.
-		if err := l.Read(origin, func(v *fsm.View) error {
+		// All comparisons use one view, because a mirror can be rebuilt from another fork at any time.
+		err := l.Read(origin, func(v *fsm.View) error {
 			selected, ok = h.locksOn(origin, func(c *checkpoint.Checkpoint) bool {
 				root, err := v.Ledger().Root(c.Size)
 				return err == nil && root == c.Root
 			})
 			return nil
-		}); err != nil {
+		})
+		if err != nil {
+			// A mirror that cannot be read contains none of the checkpoints.
 			selected, ok = h.locksOn(origin, func(*checkpoint.Checkpoint) bool { return false })
 		}
 
@@ -264,30 +275,30 @@ type lock struct {
 }
 
 // locksOn selects the locks to take over on an origin. They cover all locks of as many reports as [handover.enough]
-// needs. ok is false if it finds no such set. inCopy reports whether this node's copy of the origin's ledger contains a
-// checkpoint.
+// needs. ok is false if it finds no such set. inMirror reports whether this node's mirror of the origin's ledger
+// contains a checkpoint.
 //
-// The result has [fsm.LocksTakenMax] places. All checkpoints in the copy share one place, because the largest extends
-// the others. Each checkpoint that the copy lacks needs a place of its own. A report counts only if all its checkpoints
-// have a place, and reports that need the fewest places go first. So once the copy has caught up with an honest origin,
-// all honest reports count, whatever the others contain.
-func (h *handover) locksOn(origin string, inCopy func(*checkpoint.Checkpoint) bool) (notes [][]byte, ok bool) {
+// The result has [fsm.LocksTakenMax] places. All checkpoints in the mirror share one place, because the largest extends
+// the others. Each checkpoint that the mirror lacks needs a place of its own. A report counts only if all its
+// checkpoints have a place, and reports that need the fewest places go first. So once the mirror has caught up with an
+// honest origin, all honest reports count, whatever the others contain.
+func (h *handover) locksOn(origin string, inMirror func(*checkpoint.Checkpoint) bool) (notes [][]byte, ok bool) {
 	if !h.before.SameLedger(h.doc, origin) {
 		return nil, true // the ledger or its generation begins with this document, so nobody has voted for it before
 	}
 
 	type candidate struct {
 		complete bool
-		missing  []lock // the report's checkpoints that the copy lacks
+		missing  []lock // the report's checkpoints that the mirror lacks
 	}
-	var largest lock // of the reported checkpoints that the copy contains
+	var largest lock // of the reported checkpoints that the mirror contains
 	candidates := make([]candidate, len(h.reports))
 	for i := range h.reports {
 		candidates[i].complete = h.reports[i].CompleteFor(origin)
 		for _, note := range h.reports[i].notes[origin] {
 			switch c, err := fsm.OpenCheckpoint(h.doc, note); {
 			case err != nil: // the origin did not sign it
-			case !inCopy(c):
+			case !inMirror(c):
 				candidates[i].missing = append(candidates[i].missing, lock{*c, note})
 			case c.Size > largest.Size:
 				largest = lock{*c, note}

@@ -11,9 +11,9 @@ import (
 type Views interface {
 	// Own passes the state that this region has applied. It returns the error of fn unchanged.
 	Own(fn func(*fsm.View) error) error
-	// Mirror passes this node's re-executed copy of another region's ledger. If there is none at the moment, fn is not
-	// called. An error of fn means that the copy is damaged, which does not affect the other regions: the
-	// implementation should repair the copy and return nil.
+	// Mirror passes this node's re-executed mirror of another region's ledger. If there is none at the moment, fn is
+	// not called. An error of fn means that the mirror is damaged, which does not affect the other regions: the
+	// implementation should repair the mirror and return nil.
 	Mirror(origin string, fn func(*fsm.View) error) error
 }
 
@@ -52,9 +52,9 @@ type (
 	Agreed struct{ Number int64 }
 	// Applied is the result of an attestation command in this region's Raft, whoever proposed it.
 	Applied struct{ Result fsm.Attested }
-	// Executed says that the copy of a region's ledger has advanced.
+	// Executed says that the mirror of a region's ledger has advanced.
 	Executed struct{ Origin string }
-	// Diverged says that the copy of a region's ledger refuses what the region serves.
+	// Diverged says that the mirror of a region's ledger refuses what the region serves.
 	Diverged struct {
 		Origin string
 		Code   string // a refusal code of package certificate
@@ -128,7 +128,7 @@ const (
 	// AlarmCertificate: two certificates of a region contradict each other. That takes at least a third of the regions.
 	AlarmCertificate AlarmKind = "certificate"
 	// AlarmForked: a quorum certified another ledger than the one this region received, or another than this region's
-	// own. Either the origin lied, or liars have cut this region off.
+	// own. Either the origin lied, or Byzantine regions have cut this region off.
 	AlarmForked AlarmKind = "forked"
 	// AlarmRefused: another region refuses a checkpoint of this one.
 	AlarmRefused AlarmKind = "refused"

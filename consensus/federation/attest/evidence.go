@@ -2,6 +2,7 @@ package attest
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -50,38 +51,39 @@ func checkpointOf(certificate []byte) []byte {
 
 // findEvidence looks for two contradicting checkpoints among more and those that the region signed before. It reports
 // whether it found evidence, which it also publishes.
-func (m *Machine) findEvidence(r *region, more ...signed) (bool, error) {
-	if r.evidence != nil {
+func (m *Machine) findEvidence(origin *region, more ...signed) (bool, error) {
+	if origin.evidence != nil {
 		return false, nil
 	}
 
-	all, err := m.statements(r, more...)
+	all, err := m.statements(origin, more...)
 	if err != nil || len(all) < 2 {
 		return false, err
 	}
 
 	e := contradiction(all)
 	if e == nil {
-		e, err = m.rewritten(r, all)
+		e, err = m.rewritten(origin, all)
 		if err != nil || e == nil {
 			return false, err
 		}
 	}
 
-	if r.evidence, err = e.Marshal(); err != nil {
+	if origin.evidence, err = e.Marshal(); err != nil {
 		return false, err
 	}
 
 	// Every node may publish evidence, because it proves itself.
-	m.publish(TopicEvidence, "", m.encodeEvidence(r))
+	m.publish(TopicEvidence, "", m.encodeEvidence(origin))
 	for _, name := range m.names {
 		m.scheduleExchange(m.regions[name])
 	}
-	return true, m.vote(r)
+	return true, m.vote(origin)
 }
 
+// contradiction sorts checkpoints by size, and returns evidence if two of the same size differ.
 func contradiction(all []signed) *checkpoint.Evidence {
-	slices.SortStableFunc(all, func(a, b signed) int { return int(min(1, max(-1, a.Size-b.Size))) })
+	slices.SortStableFunc(all, func(a, b signed) int { return cmp.Compare(a.Size, b.Size) })
 	for i := 1; i < len(all); i++ {
 		if all[i-1].Size == all[i].Size && all[i-1].Checkpoint != all[i].Checkpoint {
 			return checkpoint.Contradiction(all[i-1].note, all[i].note)
@@ -93,49 +95,56 @@ func contradiction(all []signed) *checkpoint.Evidence {
 // rewritten finds a checkpoint that is not in the executed ledger, and a larger one that is. The ledger proves that the
 // second does not extend the first.
 func (m *Machine) rewritten(r *region, sorted []signed) (e *checkpoint.Evidence, err error) {
-	err = m.readMirror(r, func(v *fsm.View) error {
-		size, err := v.Ledger().Size()
-		if err != nil {
-			return err
-		}
-
-		matched := int64(0) // the ledger contains every vote up to this size, because each vote extends the one before
-		if last := r.votedSize(); last > 0 && last <= size {
-			same, err := sameRoot(v, &r.votes[len(r.votes)-1].Checkpoint)
-			if err != nil {
-				return err
-			}
-			if same {
-				matched = last
-			}
-		}
-
-		var first *signed
-		for i := range sorted {
-			n := &sorted[i]
-			if n.Size > size {
-				return nil
-			}
-
-			same := n.Size <= matched && slices.ContainsFunc(r.votes, func(o signed) bool { return o.Checkpoint == n.Checkpoint })
-			if !same {
-				same, err = sameRoot(v, &n.Checkpoint)
-			}
-
-			switch {
-			case err != nil:
-				return err
-			case !same && first == nil:
-				first = n
-			case same && first != nil:
-				e, err = rewriting(v, first, n)
-				return err
-			}
-		}
-
-		return nil
+	err = m.readMirror(r, func(v *fsm.View) (err error) {
+		e, err = r.findRewriting(v, sorted)
+		return err
 	})
 	return e, err
+}
+
+// findRewriting does the work of [Machine.rewritten] on one view of the region's ledger.
+func (r *region) findRewriting(mirror *fsm.View, sorted []signed) (*checkpoint.Evidence, error) {
+	size, err := mirror.Ledger().Size()
+	if err != nil {
+		return nil, err
+	}
+
+	// If the ledger contains the last vote, it contains all votes, because each extends the one before.
+	matched := int64(0)
+	if last := r.votedSize(); last > 0 && last <= size {
+		same, err := sameRoot(mirror, &r.votes[len(r.votes)-1].Checkpoint)
+		if err != nil {
+			return nil, err
+		}
+		if same {
+			matched = last
+		}
+	}
+
+	var firstAbsent *signed
+	for i := range sorted {
+		n := &sorted[i]
+		if n.Size > size {
+			break
+		}
+
+		isThis := func(vote signed) bool { return vote.Checkpoint == n.Checkpoint }
+		inLedger := n.Size <= matched && slices.ContainsFunc(r.votes, isThis)
+		if !inLedger {
+			inLedger, err = sameRoot(mirror, &n.Checkpoint)
+		}
+
+		switch {
+		case err != nil:
+			return nil, err
+		case !inLedger && firstAbsent == nil:
+			firstAbsent = n
+		case inLedger && firstAbsent != nil:
+			return rewriting(mirror, firstAbsent, n)
+		}
+	}
+
+	return nil, nil
 }
 
 func rewriting(v *fsm.View, first, second *signed) (*checkpoint.Evidence, error) {
@@ -149,50 +158,55 @@ func rewriting(v *fsm.View, first, second *signed) (*checkpoint.Evidence, error)
 
 // receiveCertificate keeps the newest certificate of another region. A quorum confirms it, even if this region
 // received, voted for or executed something else.
-func (m *Machine) receiveCertificate(s *Statement) (bool, error) {
-	if s.Origin == m.cfg.Region {
-		return m.receiveOwnCertificate(s)
+func (m *Machine) receiveCertificate(stmt *Statement) (bool, error) {
+	if stmt.Origin == m.cfg.Region {
+		return m.receiveOwnCertificate(stmt)
 	}
 
-	r := m.regions[s.Origin]
-	if bytes.Equal(r.certificate, s.Note) {
+	origin := m.regions[stmt.Origin]
+	if bytes.Equal(origin.certificate, stmt.Note) {
 		return false, nil
 	}
 
-	c := s.Checkpoint
-	known, err := m.verdict(r, &r.certified)
+	cp := stmt.Checkpoint
+	known, err := m.verdict(origin, &origin.certified)
 	if err != nil {
 		return false, err
 	}
 
-	now, err := m.verdict(r, c)
+	received, err := m.verdict(origin, cp)
 	if err != nil {
 		return false, err
 	}
 
-	voted := func(n signed) bool { return n.Size == c.Size && n.Checkpoint != *c }
+	// If the mirror has the larger checkpoint's root, it also has the right root for every smaller size. The reverse
+	// does not hold.
+	sameSizeDiffers := cp.Size == origin.certified.Size && *cp != origin.certified
+	doesNotExtendKnown := cp.Size > origin.certified.Size && received == agrees && known == differs
+	notExtendedByKnown := cp.Size < origin.certified.Size && received == differs && known == agrees
+	contradicts := func(vote signed) bool { return vote.Size == cp.Size && vote.Checkpoint != *cp }
+
 	switch {
-	// If the copy has the larger checkpoint's root, it also has the right root for every smaller size. The reverse does
-	// not hold.
-	case c.Size == r.certified.Size && *c != r.certified,
-		c.Size > r.certified.Size && now == agrees && known == differs, c.Size < r.certified.Size && now == differs && known == agrees:
-		return true, m.alarmContradiction(r, s, AlarmCertificate, "two certificates contradict each other")
-	case now == differs, slices.ContainsFunc(r.votes, voted):
-		if err := m.alarmContradiction(r, s, AlarmForked, "a quorum certified another ledger than this region received"); err != nil {
+	case sameSizeDiffers, doesNotExtendKnown, notExtendedByKnown:
+		return true, m.alarmContradiction(origin, stmt, AlarmCertificate, "two certificates contradict each other")
+	case received == differs, slices.ContainsFunc(origin.votes, contradicts):
+		const detail = "a quorum certified another ledger than this region received"
+		if err := m.alarmContradiction(origin, stmt, AlarmForked, detail); err != nil {
 			return false, err
 		}
 	}
 
-	if c.Size <= r.certified.Size {
+	if cp.Size <= origin.certified.Size {
 		return false, nil
 	}
 
-	r.certificate, r.certified = s.Note, *c
-	m.emit(NewCertificate{Origin: r.name, Size: c.Size, Note: s.Note})
-	return true, m.examine(r)
+	origin.certificate = stmt.Note
+	origin.certified = *cp
+	m.emit(NewCertificate{Origin: origin.name, Size: cp.Size, Note: stmt.Note})
+	return true, m.examine(origin)
 }
 
-// verdict says whether the copy of a region's ledger contains a checkpoint.
+// verdict says whether the mirror of a region's ledger contains a checkpoint.
 type verdict uint8
 
 const (

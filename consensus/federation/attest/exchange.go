@@ -32,19 +32,25 @@ func (m *Machine) needsExchange(r *region) bool {
 	return false
 }
 
+// exchanged notes what a region knows, and processes the messages of its exchange, up to a limit for each kind.
 func (m *Machine) exchanged(name string, x *Exchange) error {
-	r, ok := m.regions[name]
-	if good := x != nil && x.Check() == nil && x.Document == m.cfg.Document.Version; !good || !ok || r.self {
+	other, ok := m.regions[name]
+	usable := x != nil && x.Check() == nil && x.Document == m.cfg.Document.Version
+	if !usable || !ok || other.self {
 		m.counts.Other++
 		return nil
 	}
 
-	r.knowsSize = x.Certified
-	r.knowsEvidence = slices.Clone(x.Evidence)
-	r.lacks = false
+	other.knowsSize = x.Certified
+	other.knowsEvidence = slices.Clone(x.Evidence)
+	other.lacks = false
+
 	left := map[Kind]int{
-		KindCheckpoint: fsm.UncertifiedSealsMax, KindCosignature: fsm.LockNotesMax, KindCertificate: 2, KindRefusal: 1,
-		KindEvidence: ExchangeMessagesMax,
+		KindCheckpoint:  fsm.UncertifiedSealsMax,
+		KindCosignature: fsm.LockNotesMax,
+		KindCertificate: 2,
+		KindRefusal:     1,
+		KindEvidence:    ExchangeMessagesMax,
 	}
 	for _, data := range x.Messages {
 		if s, err := DecodeMessage(data); err == nil {
@@ -53,9 +59,8 @@ func (m *Machine) exchanged(name string, x *Exchange) error {
 				continue
 			}
 			left[s.Kind]--
-			if s.Kind == KindCheckpoint {
-				c, err := bodyOf(s.Payload)
-				r.lacks = r.lacks || err == nil && c.Region() == name && c.Size <= r.certified.Size
+			if s.Kind == KindCheckpoint && other.isCertified(s.Payload) {
+				other.lacks = true
 			}
 		}
 		if err := m.receive(data); err != nil {
@@ -66,26 +71,32 @@ func (m *Machine) exchanged(name string, x *Exchange) error {
 	return nil
 }
 
+// isCertified reports whether a note is a checkpoint of the region that its newest known certificate covers.
+func (r *region) isCertified(note []byte) bool {
+	c, err := bodyOf(note)
+	return err == nil && c.Region() == r.name && c.Size <= r.certified.Size
+}
+
 // Exchange returns what a region may lack. It is the request of an exchange, and the response once the request was
 // passed to [Machine.Step]. An error has the same meaning as there.
 func (m *Machine) Exchange(name string) (*Exchange, error) {
-	x := &Exchange{
+	exchange := &Exchange{
 		Version:  exchangeVersion,
 		Region:   m.cfg.Region,
 		Document: m.cfg.Document.Version,
 		Evidence: m.byzantineRegions(),
 	}
 
-	r, ok := m.regions[name]
-	if !ok || r.self {
-		return x, nil
+	other, ok := m.regions[name]
+	if !ok || other.self {
+		return exchange, nil
 	}
 
-	x.Certified = r.certified.Size
+	exchange.Certified = other.certified.Size
 	total := 0
 	add := func(data []byte) {
-		if len(x.Messages) < ExchangeMessagesMax && total+len(data) <= ExchangeBytesMax {
-			x.Messages = append(x.Messages, data)
+		if len(exchange.Messages) < ExchangeMessagesMax && total+len(data) <= ExchangeBytesMax {
+			exchange.Messages = append(exchange.Messages, data)
 			total += len(data)
 		}
 	}
@@ -93,10 +104,10 @@ func (m *Machine) Exchange(name string) (*Exchange, error) {
 	// The region's leader may have published this certificate and crashed before its own Raft committed it. Without it
 	// the region is stuck: nobody cosigns a certified checkpoint again, and it stops sealing when too many seals are
 	// uncertified.
-	if r.lacks {
-		add(m.encode(KindCertificate, r.certificate))
+	if other.lacks {
+		add(m.encode(KindCertificate, other.certificate))
 	}
-	if m.own.certificate != nil && r.knowsSize < m.own.size {
+	if m.own.certificate != nil && other.knowsSize < m.own.size {
 		add(m.encode(KindCertificate, m.own.certificate))
 	}
 
@@ -106,7 +117,7 @@ func (m *Machine) Exchange(name string) (*Exchange, error) {
 		}
 	}
 
-	lines, err := m.cosignatures(r)
+	lines, err := m.cosignatures(other)
 	if err != nil {
 		return nil, err
 	}
@@ -115,17 +126,17 @@ func (m *Machine) Exchange(name string) (*Exchange, error) {
 		add(line)
 	}
 
-	if r.refusal != nil && r.refused.size > r.certified.Size {
-		add(r.refusal)
+	if other.refusal != nil && other.refused.size > other.certified.Size {
+		add(other.refusal)
 	}
 
-	for _, origin := range x.Evidence {
-		if !slices.Contains(r.knowsEvidence, origin) {
+	for _, origin := range exchange.Evidence {
+		if !slices.Contains(other.knowsEvidence, origin) {
 			add(m.encodeEvidence(m.regions[origin]))
 		}
 	}
 
-	return x, nil
+	return exchange, nil
 }
 
 // cosignatures returns those of the region's checkpoints that no known certificate covers.
@@ -188,33 +199,33 @@ func (m *Machine) Status() MachineStatus {
 	}
 
 	for _, name := range m.names {
-		r := m.regions[name]
-		if r.self && r.evidence == nil {
+		other := m.regions[name]
+		if other.self && other.evidence == nil {
 			continue
 		}
 
 		rs := RegionStatus{
 			Region:    name,
-			Evidence:  r.evidence != nil,
-			Voted:     r.votedSize(),
-			Certified: r.certified.Size,
-			Waiting:   len(r.notes),
+			Evidence:  other.evidence != nil,
+			Voted:     other.votedSize(),
+			Certified: other.certified.Size,
+			Waiting:   len(other.notes),
 		}
 
 		for _, s := range m.own.seals {
-			if _, has := s.lines[name]; !has && !r.self {
+			if _, has := s.lines[name]; !has && !other.self {
 				rs.Missing++
 			}
 		}
 
-		if r.refuses.size > m.own.size {
-			rs.Refuses = r.refuses.code + ": " + r.refusesDetail
+		if other.refuses.size > m.own.size {
+			rs.Refuses = other.refuses.code + ": " + other.refusesDetail
 		}
-		if r.refused.size > max(r.certified.Size, r.votedSize()) {
-			rs.Refused = r.refused.code
+		if other.refused.size > max(other.certified.Size, other.votedSize()) {
+			rs.Refused = other.refused.code
 		}
-		if r.diverged != nil {
-			rs.Diverged = r.diverged.Code + ": " + r.diverged.Detail
+		if other.diverged != nil {
+			rs.Diverged = other.diverged.Code + ": " + other.diverged.Detail
 		}
 		st.Regions = append(st.Regions, rs)
 	}

@@ -21,7 +21,8 @@ type Keys struct {
 // NewKeys returns a signer for a region whose keys stay the same.
 func NewKeys(region string, log, cosign pci.Signer) *Keys {
 	return &Keys{
-		func() string { return region }, func(int64) (pci.Signer, pci.Signer, error) { return log, cosign, nil },
+		Region: func() string { return region },
+		Open:   func(int64) (pci.Signer, pci.Signer, error) { return log, cosign, nil },
 	}
 }
 

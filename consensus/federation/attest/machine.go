@@ -65,7 +65,7 @@ type Machine struct {
 	names   []string           // of all regions, sorted
 	counts  Counts
 	out     []Output
-	failed  error // from signing while a copy was read
+	failed  error // from signing while a mirror was read
 
 	unsigned bool // a signature was not there when it was needed
 }
@@ -185,7 +185,8 @@ func New(cfg Config, nowMillis int64) (*Machine, error) {
 
 func (m *Machine) reset() {
 	doc := m.cfg.Document
-	m.digest, m.needed = doc.Digest(), federation.Quorum(len(doc.Regions))-1
+	m.digest = doc.Digest()
+	m.needed = federation.Quorum(len(doc.Regions)) - 1
 	m.own.seals = nil
 	m.own.proposed = proposal{}
 	m.regions = map[string]*region{}
@@ -197,6 +198,8 @@ func (m *Machine) reset() {
 	}
 }
 
+// load reads the applied votes, evidence and certificates. If another document is in force, it first forgets what it
+// knew about the regions.
 func (m *Machine) load(v *fsm.View) error {
 	doc, err := v.Document()
 	switch {
@@ -263,7 +266,10 @@ func (m *Machine) Step(nowMillis int64, ev Event) ([]Output, error) {
 	}
 	m.now = nowMillis
 	m.out = nil
-	err := errors.Join(m.step(ev), m.failed)
+
+	err := m.step(ev)
+	err = errors.Join(err, m.failed)
+
 	out := m.out
 	m.out = nil
 	return out, err
@@ -355,7 +361,8 @@ func (m *Machine) tick() error {
 
 	for _, name := range m.names {
 		r := m.regions[name]
-		if len(r.notes) > 0 || r.evidence != nil && !r.recorded {
+		unrecordedEvidence := r.evidence != nil && !r.recorded
+		if len(r.notes) > 0 || unrecordedEvidence {
 			if err := m.vote(r); err != nil {
 				return err
 			}
@@ -366,6 +373,7 @@ func (m *Machine) tick() error {
 	return nil
 }
 
+// offer asks for an exchange with a region if one is needed and due. The pause between exchanges doubles each time.
 func (m *Machine) offer(r *region) {
 	if r.self || !m.needsExchange(r) {
 		r.offerAt = 0
@@ -398,6 +406,7 @@ func (m *Machine) lead(leading bool) error {
 		return nil
 	}
 
+	// A new leader sets leading only after signSeals, and then publishes all uncertified checkpoints itself.
 	m.leading = false
 	m.own.proposed = proposal{}
 	for _, name := range m.names {
@@ -471,32 +480,34 @@ func (m *Machine) appliedLocks() error {
 	return nil
 }
 
-func (m *Machine) appliedEvidence(r *region, res *fsm.Attested) error {
+// appliedEvidence drops the pending checkpoints of a region whose evidence is now recorded, and raises the alarm.
+func (m *Machine) appliedEvidence(accused *region, res *fsm.Attested) error {
 	if !res.Accepted() {
-		r.evidence = nil // our evidence is invalid, which must be a bug
+		accused.evidence = nil // our evidence is invalid, which must be a bug
 		return nil
 	}
-	if r.recorded {
+	if accused.recorded {
 		return nil
 	}
 	if err := m.read(m.load); err != nil {
 		return err
 	}
 
-	r = m.regions[r.name]
-	if r == nil || r.evidence == nil {
+	// load may have replaced all regions.
+	accused = m.regions[accused.name]
+	if accused == nil || accused.evidence == nil {
 		return nil // a newer document has removed the region or given it new keys
 	}
 
-	r.notes = nil
-	r.wants = false
-	r.lines = map[int64][]byte{}
+	accused.notes = nil
+	accused.wants = false
+	accused.lines = map[int64][]byte{}
 	m.emit(Alarm{
-		AlarmEvidence, r.name,
+		AlarmEvidence, accused.name,
 		"it signed two checkpoints that contradict each other; this region no longer votes for it",
 	})
 	if m.leading {
-		m.publish(TopicEvidence, "", m.encodeEvidence(r))
+		m.publish(TopicEvidence, "", m.encodeEvidence(accused))
 	}
 	return nil
 }
@@ -557,6 +568,7 @@ func (m *Machine) receiveEvidence(s *Statement) (bool, error) {
 	return true, m.vote(r)
 }
 
+// receiveRefusal raises an alarm if a region refuses an uncertified checkpoint of this one. It reports whether it did.
 func (m *Machine) receiveRefusal(s *Statement) bool {
 	r := m.regions[s.Region]
 	if s.Origin != m.cfg.Region {

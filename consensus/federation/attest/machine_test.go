@@ -228,7 +228,7 @@ func TestVoterThatDoesNotLeadIsSilent(t *testing.T) {
 		t.Fatalf("%d messages, %v", len(x.Messages), err)
 	}
 	if s, err := attest.Open(x.Messages[0], w.fed.Document); err != nil || s.Kind != attest.KindCosignature || s.Region != "b" {
-		t.Fatalf("%+v, %v", s, err)
+		t.Fatalf("Open of the first message = %+v, %v; want a cosignature of b", s, err)
 	}
 }
 
@@ -296,7 +296,7 @@ func TestAlarmOfARefusalIsRaisedOnce(t *testing.T) {
 		t.Fatalf("%d alarms", w.stats["alarm refused"])
 	}
 	if st := w.status(a, "b"); st.Refuses != "entry: reason 0  " || st.Missing != 1 {
-		t.Fatalf("%+v", st)
+		t.Fatalf("status of b = %+v, want the first refusal and 1 missing cosignature", st)
 	}
 }
 
@@ -362,12 +362,12 @@ func TestUnknownRegionsInEvents(t *testing.T) {
 		attest.Applied{Result: fsm.Attested{Origin: "z"}},
 	} {
 		if out, err := b.att.Step(w.now, ev); err != nil || len(out) != 0 {
-			t.Errorf("%T: %v, %v", ev, out, err)
+			t.Errorf("Step(%T) = %v, %v; want no output and no error", ev, out, err)
 		}
 	}
 
 	if x, err := b.att.Exchange("z"); err != nil || len(x.Messages) != 0 {
-		t.Fatalf("%+v, %v", x, err)
+		t.Fatalf("Exchange with an unknown region = %+v, %v; want no messages", x, err)
 	}
 }
 
@@ -380,7 +380,7 @@ func TestDivergenceOfAnUnknownKind(t *testing.T) {
 	b.shown(z, "")
 	b.step(attest.Diverged{Origin: "a", Code: "No such code", Detail: string(slices.Repeat([]byte("é\n"), 1000))})
 	if w.stats["alarm refuses"] != 1 || w.stats[fmt.Sprintf("sent kind %d", attest.KindRefusal)] != 1 {
-		t.Fatalf("%v", w.stats)
+		t.Fatalf("counts after a divergence with an unknown code = %v, want 1 alarm and 1 refusal", w.stats)
 	}
 }
 
@@ -429,7 +429,7 @@ func TestOneRegionGoesOnUnderTheNextDocument(t *testing.T) {
 	z.commit()
 	z.applyAll()
 	if st := a.att.Status(); st.Certified != 2 || st.Waiting != 0 || st.Size != a.m.Size() {
-		t.Fatalf("%+v\n%s", st, w.out.String())
+		t.Fatalf("status = %+v, want 2 certified seals that cover the ledger, and none waiting\n%s", st, w.out.String())
 	}
 
 	a.crash()

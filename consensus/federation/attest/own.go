@@ -180,16 +180,18 @@ func (m *Machine) appliedCertificate(res *fsm.Attested) error {
 }
 
 // receiveOwnCertificate proposes a certificate that an earlier leader of this region published.
-func (m *Machine) receiveOwnCertificate(s *Statement) (bool, error) {
+func (m *Machine) receiveOwnCertificate(stmt *Statement) (bool, error) {
+	const forked = "a quorum certified another ledger than that of this region"
+
 	for _, own := range m.own.seals {
-		if own.size != s.Checkpoint.Size {
+		if own.size != stmt.Checkpoint.Size {
 			continue
 		}
-		if !bytes.Equal(own.body, s.Checkpoint.Body()) {
-			return true, m.alarmContradiction(m.regions[m.cfg.Region], s, AlarmForked, "a quorum certified another ledger than that of this region")
+		if !bytes.Equal(own.body, stmt.Checkpoint.Body()) {
+			return true, m.alarmContradiction(m.regions[m.cfg.Region], stmt, AlarmForked, forked)
 		}
 		if m.leading && !m.own.proposed.pending(own.size, m.now) {
-			m.proposeCertificate(own, s.Note)
+			m.proposeCertificate(own, stmt.Note)
 			return true, nil
 		}
 		if m.leading || own.size <= m.own.received {
@@ -198,22 +200,23 @@ func (m *Machine) receiveOwnCertificate(s *Statement) (bool, error) {
 
 		// A follower gets it from Raft only some heartbeats later.
 		m.own.received = own.size
-		m.emit(NewCertificate{Origin: m.cfg.Region, Size: own.size, Note: s.Note})
+		m.emit(NewCertificate{Origin: m.cfg.Region, Size: own.size, Note: stmt.Note})
 		return true, nil
 	}
 
-	var other bool
+	// No checkpoint of this size waits for a certificate, so compare with the applied seals.
+	var contradicts bool
 	err := m.read(func(v *fsm.View) error {
-		number, err := v.SealFrom(s.Checkpoint.Size)
+		number, err := v.SealFrom(stmt.Checkpoint.Size)
 		if err != nil || number == v.Seals() {
 			return err // not applied yet
 		}
 		seal, err := v.SealAt(number)
-		other = err == nil && !bytes.Equal(seal.Body(), s.Checkpoint.Body())
+		contradicts = err == nil && !bytes.Equal(seal.Body(), stmt.Checkpoint.Body())
 		return err
 	})
-	if err == nil && other {
-		err = m.alarmContradiction(m.regions[m.cfg.Region], s, AlarmForked, "a quorum certified another ledger than that of this region")
+	if err == nil && contradicts {
+		err = m.alarmContradiction(m.regions[m.cfg.Region], stmt, AlarmForked, forked)
 	}
-	return other, err
+	return contradicts, err
 }

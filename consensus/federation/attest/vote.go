@@ -2,6 +2,7 @@ package attest
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -17,28 +18,33 @@ import (
 // receiveCheckpoint processes a signed checkpoint of another region, or one of this region that somebody else signed
 // with its key.
 func (m *Machine) receiveCheckpoint(s *Statement) (bool, error) {
-	r := m.regions[s.Origin]
-	if r.evidence != nil && r.recorded {
-		if s.Checkpoint.Size > r.votedSize() {
-			return true, m.refuse(r, s.Checkpoint, certificate.RefusedEvidence, "the region provably lied")
+	origin := m.regions[s.Origin]
+	if origin.evidence != nil && origin.recorded {
+		if s.Checkpoint.Size > origin.votedSize() {
+			return true, m.refuse(origin, s.Checkpoint, certificate.RefusedEvidence, "the region provably lied")
 		}
 		return false, nil
 	}
 
 	n := signed{s.Note, *s.Checkpoint}
-	if r.knows(n) || r.self && slices.ContainsFunc(m.own.seals, func(s *sealed) bool { return bytes.Equal(s.note, n.note) }) {
+	if origin.knows(n) {
 		return false, nil
 	}
-	if r.self || n.Size <= max(r.votedSize(), r.certified.Size) {
+
+	sameNote := func(own *sealed) bool { return bytes.Equal(own.note, n.note) }
+	if origin.self && slices.ContainsFunc(m.own.seals, sameNote) {
+		return false, nil
+	}
+	if origin.self || n.Size <= max(origin.votedSize(), origin.certified.Size) {
 		// It needs no vote, but it may contradict another one.
-		return m.findEvidence(r, n)
+		return m.findEvidence(origin, n)
 	}
 
-	r.addNote(n)
+	origin.addNote(n)
 	if m.cfg.OnCheckpoint != nil {
-		m.cfg.OnCheckpoint(r.name, n.Checkpoint)
+		m.cfg.OnCheckpoint(origin.name, n.Checkpoint)
 	}
-	return true, m.examine(r)
+	return true, m.examine(origin)
 }
 
 func (r *region) votedSize() int64 {
@@ -64,7 +70,7 @@ func (r *region) knows(n signed) bool {
 // addNote inserts a checkpoint by size. Beyond the limit the largest is dropped; the region sends it again later.
 func (r *region) addNote(n signed) {
 	at, _ := slices.BinarySearchFunc(r.notes, n.Size, func(o signed, size int64) int {
-		return int(min(1, max(-1, o.Size-size)))
+		return cmp.Compare(o.Size, size)
 	})
 	r.notes = slices.Insert(r.notes, at, n)
 	if len(r.notes) > NotesMax+1 { // one more, until it is examined
@@ -106,12 +112,15 @@ func (m *Machine) vote(r *region) error {
 	if r.self || m.own.needsKeys {
 		return nil
 	}
-	if r.awaitsLocks { // possibly for ever, so do not fill Raft's log with attempts
-		if err := m.read(func(v *fsm.View) error {
+
+	// The wait for the locks may never end, so do not fill Raft's log with attempts.
+	if r.awaitsLocks {
+		err := m.read(func(v *fsm.View) error {
 			taken, err := v.LocksTakenOn(r.name)
 			r.awaitsLocks = !taken
 			return err
-		}); err != nil || r.awaitsLocks {
+		})
+		if err != nil || r.awaitsLocks {
 			return err
 		}
 	}
@@ -138,7 +147,7 @@ func (m *Machine) recordEvidence(r *region) {
 	m.emit(Propose{Command: fsm.EncodeEvidence(r.name, r.evidence), Statement: fsm.StatedEvidence, Origin: r.name})
 }
 
-// voteByMirror finds the next seal to vote for in the copy, and its checkpoint. Votes are cast in order, so that each
+// voteByMirror finds the next seal to vote for in the mirror, and its checkpoint. Votes are cast in order, so that each
 // seal can be certified.
 func (m *Machine) voteByMirror(r *region, v *fsm.View) error {
 	executed, err := v.Ledger().Size()
@@ -147,8 +156,8 @@ func (m *Machine) voteByMirror(r *region, v *fsm.View) error {
 	}
 
 	// The region does not sign what it sealed under an earlier document any more.
-	takenSize := r.takenSize()
-	number, err := v.SealUnder(m.cfg.Document.Version, max(r.votedSize()+1, r.certified.Size+1, takenSize))
+	leastSize := max(r.votedSize()+1, r.certified.Size+1, r.takenSize())
+	number, err := v.SealUnder(m.cfg.Document.Version, leastSize)
 	if err != nil {
 		return err
 	}
@@ -161,31 +170,41 @@ func (m *Machine) voteByMirror(r *region, v *fsm.View) error {
 	}
 
 	r.wants = seal != nil
-	for len(r.notes) > 0 {
-		n := r.notes[0]
+	return m.voteOnNotes(r, v, seal, executed)
+}
+
+// voteOnNotes refuses and drops the waiting checkpoints that can get no vote, smallest first, and votes for the one
+// that matches seal. seal is the next one to vote for, or nil if the mirror has none. executed is the mirror's size.
+func (m *Machine) voteOnNotes(origin *region, mirror *fsm.View, seal *fsm.Seal, executed int64) error {
+	takenSize := origin.takenSize()
+	for len(origin.notes) > 0 {
+		note := origin.notes[0]
 		switch {
-		case n.Size < takenSize:
-			// Skip it. Otherwise a liar could stop the votes for an honest origin by reporting its second uncertified
-			// checkpoint.
-			if err := m.refuse(r, &n.Checkpoint, certificate.RefusedNotExtending, "other regions are bound to a larger checkpoint"); err != nil {
+		case note.Size < takenSize:
+			// Skip it. Otherwise a Byzantine region could stop the votes for an honest origin by reporting its second
+			// uncertified checkpoint.
+			const detail = "other regions are bound to a larger checkpoint"
+			if err := m.refuse(origin, &note.Checkpoint, certificate.RefusedNotExtending, detail); err != nil {
 				return err
 			}
-			r.notes = r.notes[1:]
-		case seal != nil && n.Size == seal.Size:
-			r.wants = false
-			if n.Checkpoint != *seal.Checkpoint() {
-				return m.refuse(r, &n.Checkpoint, certificate.RefusedDiverged, "re-execution gives another root, state or time")
+			origin.notes = origin.notes[1:]
+		case seal != nil && note.Size == seal.Size:
+			origin.wants = false
+			if note.Checkpoint != *seal.Checkpoint() {
+				return m.refuse(origin, &note.Checkpoint, certificate.RefusedDiverged,
+					"re-execution gives another root, state or time")
 			}
-			return m.proposeVote(r, v, n)
-		case seal != nil && n.Size < seal.Size, seal == nil && n.Size < executed:
-			// The copy got no seal of this size and has advanced, so its state at this size is lost. The next
+			return m.proposeVote(origin, mirror, note)
+		case seal != nil && note.Size < seal.Size, seal == nil && note.Size < executed:
+			// The mirror got no seal of this size and has advanced, so its state at this size is lost. The next
 			// checkpoint covers this one.
-			if err := m.refuse(r, &n.Checkpoint, refusedUnsealed, "the ledger that this region received has no seal of this size"); err != nil {
+			const detail = "the ledger that this region received has no seal of this size"
+			if err := m.refuse(origin, &note.Checkpoint, refusedUnsealed, detail); err != nil {
 				return err
 			}
-			r.notes = r.notes[1:]
-		case seal == nil && r.diverged != nil && n.Size > executed:
-			return m.refuse(r, &n.Checkpoint, r.diverged.Code, r.diverged.Detail)
+			origin.notes = origin.notes[1:]
+		case seal == nil && origin.diverged != nil && note.Size > executed:
+			return m.refuse(origin, &note.Checkpoint, origin.diverged.Code, origin.diverged.Detail)
 		default:
 			return nil
 		}
@@ -194,55 +213,63 @@ func (m *Machine) voteByMirror(r *region, v *fsm.View) error {
 	return nil
 }
 
-// refusedUnsealed is the code of a refusal if the copy is larger than the checkpoint and received no seal of its size.
+// refusedUnsealed is the code of a refusal if the mirror is larger than the checkpoint and received no seal of its
+// size.
 const refusedUnsealed = "unsealed"
 
 // proposeVote proposes a vote for a checkpoint that re-execution confirmed, unless [fsm.Machine] would refuse it.
-func (m *Machine) proposeVote(r *region, v *fsm.View, n signed) error {
-	var proof []ledger.Hash
-	if r.certified.Size > 0 {
-		if same, err := sameRoot(v, &r.certified); err != nil {
-			return err
-		} else if !same {
-			return m.refuse(r, &n.Checkpoint, certificate.RefusedNotExtending, "it does not extend the certified checkpoint")
-		}
-	}
-
-	if r.votedSize() > 0 {
-		last := &r.votes[len(r.votes)-1].Checkpoint
-		same, err := sameRoot(v, last)
+func (m *Machine) proposeVote(origin *region, mirror *fsm.View, next signed) error {
+	if origin.certified.Size > 0 {
+		same, err := sameRoot(mirror, &origin.certified)
 		if err != nil {
 			return err
 		}
 		if !same {
-			return m.refuse(r, &n.Checkpoint, certificate.RefusedNotExtending, "it does not extend the checkpoint that this region voted for")
+			return m.refuse(origin, &next.Checkpoint, certificate.RefusedNotExtending,
+				"it does not extend the certified checkpoint")
 		}
-		if n.TimeMillis < last.TimeMillis {
-			return m.refuse(r, &n.Checkpoint, certificate.RefusedTime, "its log time is before that of the checkpoint that this region voted for")
+	}
+
+	var proof []ledger.Hash
+	if origin.votedSize() > 0 {
+		last := &origin.votes[len(origin.votes)-1].Checkpoint
+		same, err := sameRoot(mirror, last)
+		if err != nil {
+			return err
 		}
-		if proof, err = v.Ledger().ConsistencyProof(last.Size, n.Size); err != nil {
+		if !same {
+			return m.refuse(origin, &next.Checkpoint, certificate.RefusedNotExtending,
+				"it does not extend the checkpoint that this region voted for")
+		}
+		if next.TimeMillis < last.TimeMillis {
+			return m.refuse(origin, &next.Checkpoint, certificate.RefusedTime,
+				"its log time is before that of the checkpoint that this region voted for")
+		}
+		if proof, err = mirror.Ledger().ConsistencyProof(last.Size, next.Size); err != nil {
 			return err
 		}
 	}
 
-	taken, refusal, err := takenProofs(r, v, n)
+	taken, refusal, err := takenProofs(origin, mirror, next)
 	if err != nil {
 		return err
 	}
 	if refusal != "" {
-		return m.refuse(r, &n.Checkpoint, certificate.RefusedNotExtending, refusal)
+		return m.refuse(origin, &next.Checkpoint, certificate.RefusedNotExtending, refusal)
 	}
-	if r.voted.pending(n.Size, m.now) || r.votedUntil > m.now+(VotesAtOnce-1)*VoteMillis {
+
+	rateLimited := origin.votedUntil > m.now+(VotesAtOnce-1)*VoteMillis
+	if origin.voted.pending(next.Size, m.now) || rateLimited {
 		return nil
 	}
 
-	r.votedUntil = max(r.votedUntil, m.now) + VoteMillis
-	r.voted = proposal{n.Size, m.now}
+	origin.votedUntil = max(origin.votedUntil, m.now) + VoteMillis
+	origin.voted = proposal{next.Size, m.now}
 	m.emit(Propose{
-		Command:   fsm.EncodeVote(r.name, m.cfg.Document.Version, n.note, proof, taken...),
+		Command:   fsm.EncodeVote(origin.name, m.cfg.Document.Version, next.note, proof, taken...),
 		Statement: fsm.StatedVote,
-		Origin:    r.name,
-		Size:      n.Size,
+		Origin:    origin.name,
+		Size:      next.Size,
 	})
 
 	return nil
@@ -269,11 +296,12 @@ func sameRoot(v *fsm.View, c *checkpoint.Checkpoint) (bool, error) {
 	return root == ledger.Hash(c.Root), err
 }
 
-// refuse publishes why this region does not cosign a checkpoint: once for each, and at a limited rate, since a liar can
-// sign any number of them.
+// refuse publishes why this region does not cosign a checkpoint: once for each, and at a limited rate, since a
+// Byzantine region can sign any number of them.
 func (m *Machine) refuse(r *region, c *checkpoint.Checkpoint, code, detail string) error {
 	what := refusedCheckpoint{certificate.BodyDigest(c.Body()), c.Size, code}
-	if !m.leading || r.self || r.refused == what || r.refusal != nil && m.now-r.refusedAt < RefuseMillis {
+	tooSoon := r.refusal != nil && m.now-r.refusedAt < RefuseMillis
+	if !m.leading || r.self || r.refused == what || tooSoon {
 		return nil
 	}
 
@@ -283,11 +311,15 @@ func (m *Machine) refuse(r *region, c *checkpoint.Checkpoint, code, detail strin
 		return nil
 	}
 	if err != nil {
-		m.failed = fmt.Errorf("sign a refusal: %w", err) // not returned, as it would be taken for a fault of the copy, see [Views]
+		// A returned error would be taken for a fault of the mirror; see [Views].
+		m.failed = fmt.Errorf("sign a refusal: %w", err)
 		return nil
 	}
 
-	r.refused, r.refusedAt, r.refusal = what, m.now, m.encode(KindRefusal, data)
+	r.refused = what
+	r.refusedAt = m.now
+	r.refusal = m.encode(KindRefusal, data)
+
 	m.emit(Alarm{AlarmRefuses, r.name, fmt.Sprintf("size %d: %s: %s", c.Size, code, detail)})
 	m.publish(TopicVotes, r.name, r.refusal)
 	return nil
@@ -340,7 +372,8 @@ func (m *Machine) signLate() error {
 	for _, name := range m.names {
 		r := m.regions[name]
 		for _, n := range r.votes {
-			if _, signed := r.lines[n.Size]; signed || r.evidence != nil || n.Size <= r.certified.Size || !m.currentDocument(&n.Checkpoint) {
+			_, cosigned := r.lines[n.Size]
+			if cosigned || r.evidence != nil || n.Size <= r.certified.Size || !m.currentDocument(&n.Checkpoint) {
 				continue
 			}
 			if err := m.publishCosignature(r, n.Checkpoint); err != nil {

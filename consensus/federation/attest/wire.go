@@ -109,10 +109,14 @@ func DecodeMessage(data []byte) (*Message, error) {
 		return nil, err
 	}
 
-	most, ok := map[Kind]int{
-		KindCheckpoint: checkpoint.NoteBytesMax, KindCosignature: cosignatureBytesMax, KindCertificate: certificate.NoteBytesMax,
-		KindRefusal: certificate.RefusalBytesMax, KindEvidence: evidenceBytesMax,
-	}[m.Kind]
+	payloadBytesMax := map[Kind]int{
+		KindCheckpoint:  checkpoint.NoteBytesMax,
+		KindCosignature: cosignatureBytesMax,
+		KindCertificate: certificate.NoteBytesMax,
+		KindRefusal:     certificate.RefusalBytesMax,
+		KindEvidence:    evidenceBytesMax,
+	}
+	most, ok := payloadBytesMax[m.Kind]
 	switch {
 	case !ok:
 		return nil, fmt.Errorf("%w: unknown kind %d", ErrMessage, m.Kind)
@@ -140,29 +144,30 @@ type Statement struct {
 // Open decodes a message and verifies it under a federation document. An error wraps [ErrMessage] or
 // [ErrOtherDocument]. The gossip validators call it too.
 func Open(data []byte, doc *federation.Document) (*Statement, error) {
-	m, err := DecodeMessage(data)
+	msg, err := DecodeMessage(data)
 	if err != nil {
 		return nil, err
 	}
-	if m.Document != doc.Version {
-		return nil, fmt.Errorf("%w: version %d instead of %d", ErrOtherDocument, m.Document, doc.Version)
+	if msg.Document != doc.Version {
+		return nil, fmt.Errorf("%w: version %d instead of %d", ErrOtherDocument, msg.Document, doc.Version)
 	}
 
-	s := &Statement{Kind: m.Kind, Note: m.Payload}
-	switch m.Kind {
+	stmt := &Statement{Kind: msg.Kind, Note: msg.Payload}
+	switch msg.Kind {
 	case KindCheckpoint:
-		err = s.openCheckpoint(doc)
+		err = stmt.openCheckpoint(doc)
 	case KindCosignature:
-		err = s.openCosignature(doc)
+		err = stmt.openCosignature(doc)
 	case KindCertificate:
-		s.Checkpoint, _, err = certificate.Verify(m.Payload, doc)
+		stmt.Checkpoint, _, err = certificate.Verify(msg.Payload, doc)
 	case KindRefusal:
-		s.Refusal, err = certificate.OpenRefusal(m.Payload, doc)
+		stmt.Refusal, err = certificate.OpenRefusal(msg.Payload, doc)
 		if err == nil {
-			s.Region, s.Origin = s.Refusal.Region, checkpoint.RegionOf(s.Refusal.Origin)
+			stmt.Region = stmt.Refusal.Region
+			stmt.Origin = checkpoint.RegionOf(stmt.Refusal.Origin)
 		}
 	default:
-		err = s.openEvidence(doc)
+		err = stmt.openEvidence(doc)
 	}
 
 	if err != nil {
@@ -172,13 +177,13 @@ func Open(data []byte, doc *federation.Document) (*Statement, error) {
 		return nil, fmt.Errorf("%w: %w", ErrMessage, err)
 	}
 
-	if s.Checkpoint != nil {
-		s.Origin = s.Checkpoint.Region()
+	if stmt.Checkpoint != nil {
+		stmt.Origin = stmt.Checkpoint.Region()
 	}
-	if m.Kind == KindCheckpoint || m.Kind == KindCertificate {
-		s.Region = s.Origin
+	if msg.Kind == KindCheckpoint || msg.Kind == KindCertificate {
+		stmt.Region = stmt.Origin
 	}
-	return s, nil
+	return stmt, nil
 }
 
 func bodyOf(note []byte) (*checkpoint.Checkpoint, error) {
@@ -247,7 +252,9 @@ func (s *Statement) openEvidence(doc *federation.Document) error {
 		return err
 	}
 
-	s.Origin, s.Evidence, s.Note = f.Origin, e, f.Evidence
+	s.Origin = f.Origin
+	s.Evidence = e
+	s.Note = f.Evidence
 	return nil
 }
 

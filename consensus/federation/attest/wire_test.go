@@ -215,7 +215,7 @@ func FuzzOpen(f *testing.F) {
 			t.Fatalf("%x and %x are the same message", data, m.Encode())
 		}
 		if _, err := attest.Open(data, fed.Document); err != nil && !errors.Is(err, attest.ErrMessage) && !errors.Is(err, attest.ErrOtherDocument) {
-			t.Fatalf("%x: %v", data, err)
+			t.Fatalf("Open(%x) = %v, want nil, ErrMessage or ErrOtherDocument", data, err)
 		}
 	})
 }
@@ -243,7 +243,7 @@ func FuzzExchanged(f *testing.F) {
 
 		answer, err := n.att.Exchange(region)
 		if err != nil || answer.Check() != nil {
-			t.Fatalf("%+v, %v", answer, err)
+			t.Fatalf("Exchange = %+v, %v; want a valid exchange", answer, err)
 		}
 	})
 }

@@ -50,7 +50,7 @@ func TestWhatGossipCountsAMessageAmong(t *testing.T) {
 
 	for name, st := range map[string]*attest.Statement{"older": of(first), "contradicting": contradicting} {
 		if v := a.validate(st); v.Result != gossip.Accept || v.Of != olderCertificates {
-			t.Errorf("%s: %+v", name, v)
+			t.Errorf("validate(%s) = %+v, want it accepted among the older certificates", name, v)
 		}
 	}
 

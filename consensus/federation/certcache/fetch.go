@@ -50,17 +50,21 @@ func (c *Cache) Serve(h host.Host, a *p2p.Access, document func() *federation.Do
 		RequestBytesMax: requestBytesMax, ResponseBytesMax: responseBytesMax, ConcurrentMax: 16, PerPeerMax: 1,
 		PerPeerPerSecond: 1, PerPeerBurst: federation.RegionsMax/certificatesMax + 2,
 	}
-	return p2p.Serve(h, a, p2p.ProtocolCertificates, limits, func(_ context.Context, _ peer.ID, req *request) (*response, error) {
+	handle := func(_ context.Context, _ peer.ID, req *request) (*response, error) {
 		return c.answer(req, document())
-	})
+	}
+	return p2p.Serve(h, a, p2p.ProtocolCertificates, limits, handle)
 }
 
 func (c *Cache) answer(req *request, doc *federation.Document) (*response, error) {
 	if req.Version != version {
-		return nil, &p2p.Fault{Code: "version", Detail: fmt.Sprintf("version %d of the certificates request is not supported: this node supports version %d", req.Version, version)}
+		detail := fmt.Sprintf("version %d of the certificates request is not supported: this node supports version %d",
+			req.Version, version)
+		return nil, &p2p.Fault{Code: "version", Detail: detail}
 	}
 	if len(req.Have) > federation.RegionsMax {
-		return nil, &p2p.Fault{Code: "malformed", Detail: fmt.Sprintf("%d regions, a federation has at most %d", len(req.Have), federation.RegionsMax)}
+		detail := fmt.Sprintf("%d regions, a federation has at most %d", len(req.Have), federation.RegionsMax)
+		return nil, &p2p.Fault{Code: "malformed", Detail: detail}
 	}
 
 	have := make(map[string]int64, len(req.Have))
@@ -106,17 +110,20 @@ func (f *Fetcher) Fetch(ctx context.Context, peers []peer.ID) error {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 
+	// Take the peer after the one that was asked last, or at first the one after this node.
 	slices.Sort(peers)
 	at, there := slices.BinarySearch(peers, cmp.Or(f.lastAsked, f.Host.ID()))
 	if there {
 		at++
 	}
-
 	from := peers[at%len(peers)]
 	f.lastAsked = from
+
+	// A full response means that the peer may have more.
 	for range federation.RegionsMax/certificatesMax + 1 {
 		var res response
-		if err := p2p.CallLimit(ctx, f.Host, from, p2p.ProtocolCertificates, responseBytesMax, f.newRequest(), &res); err != nil {
+		err := p2p.CallLimit(ctx, f.Host, from, p2p.ProtocolCertificates, responseBytesMax, f.newRequest(), &res)
+		if err != nil {
 			return fmt.Errorf("ask %v for certificates: %w", from, err)
 		}
 

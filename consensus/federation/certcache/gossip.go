@@ -15,7 +15,7 @@ const (
 	// announceFor is how long a message of attestation is sent to peers that connect later. Others get it through
 	// exchanges.
 	announceFor = 30 * time.Second
-	// evidenceFor is longer, because a region that misses evidence continues to vote for the liar.
+	// evidenceFor is longer, because a region that misses evidence continues to vote for the Byzantine region.
 	evidenceFor = 10 * time.Minute
 )
 
@@ -58,6 +58,7 @@ func (c *Cache) validate(st *attest.Statement) gossip.Validation {
 	case attest.KindCertificate:
 		switch known := c.Newest(st.Origin); {
 		case known.Size < st.Checkpoint.Size:
+			// It is newer, so it counts against the region's own limit.
 		case bytes.HasPrefix(known.Note, append(st.Checkpoint.Body(), '\n')):
 			v.Result = gossip.Ignore
 		default:

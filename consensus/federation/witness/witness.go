@@ -78,10 +78,11 @@ func NewClient(list []Config, state fsm.ViewOpener, log *slog.Logger) (*Client, 
 	for _, x := range list {
 		v, err := torchwood.NewCosignatureVerifier(x.Key)
 		if err != nil {
-			return nil, fmt.Errorf("witness %.100q: %w: its key must look like witness.example/w+0123abcd+BASE64, of type 0x04", x.Key, err)
+			return nil, fmt.Errorf("witness %.100q: %w: its key must look like witness.example/w+0123abcd+BASE64, "+
+				"of type 0x04", x.Key, err)
 		}
 		u, err := url.Parse(x.URL)
-		if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.RawQuery != "" || u.Fragment != "" {
+		if err != nil || !isHTTPPrefix(u) {
 			return nil, fmt.Errorf("witness %s: URL %.200q must be like https://witness.example/prefix",
 				v.Name(), x.URL)
 		}
@@ -89,6 +90,12 @@ func NewClient(list []Config, state fsm.ViewOpener, log *slog.Logger) (*Client, 
 	}
 
 	return w, nil
+}
+
+// isHTTPPrefix reports whether u is an HTTP URL to which a path can be appended.
+func isHTTPPrefix(u *url.URL) bool {
+	isHTTP := u.Scheme == "http" || u.Scheme == "https"
+	return isHTTP && u.Host != "" && u.RawQuery == "" && u.Fragment == ""
 }
 
 // Lines returns the witnesses' signatures of a checkpoint, in the order of the configuration.
@@ -165,31 +172,33 @@ func (w *Client) ask(ctx context.Context, x *witness) error {
 }
 
 // newest returns the next request for a witness, or nil if there is nothing new.
-func (w *Client) newest(v *fsm.View, x *witness) (req *request, err error) {
-	seal, cert, err := v.NewestCertificate()
+func (w *Client) newest(view *fsm.View, to *witness) (req *request, err error) {
+	seal, cert, err := view.NewestCertificate()
 	if err != nil || seal == nil {
 		return nil, err
 	}
 
-	doc, err := v.Document()
+	doc, err := view.Document()
 	if err != nil {
 		return nil, err
 	}
 
 	req = &request{doc: doc, cert: cert, c: seal.Checkpoint()}
-	if x.origin != req.c.Origin { // for a witness, each generation is another log
-		x.origin = req.c.Origin
-		x.known = 0
+	if to.origin != req.c.Origin { // for a witness, each generation is another log
+		to.origin = req.c.Origin
+		to.known = 0
 	}
 
 	w.mu.Lock()
-	done := x.body == string(req.c.Body())
+	done := to.body == string(req.c.Body())
 	w.mu.Unlock()
+
 	region, listed := doc.Region(req.c.Region())
-	if done || !listed || x.known > req.c.Size { // another node of the region has sent it a newer one
+	// The witness knows a larger size if another node of the region has sent it a newer checkpoint.
+	if done || !listed || to.known > req.c.Size {
 		return nil, nil
 	}
-	if req.proof, err = v.Ledger().ConsistencyProof(x.known, req.c.Size); err != nil {
+	if req.proof, err = view.Ledger().ConsistencyProof(to.known, req.c.Size); err != nil {
 		return nil, err
 	}
 
@@ -215,8 +224,8 @@ func (req *request) keepOriginSignature(region *federation.Region) error {
 }
 
 // send sends the checkpoint with a proof. It reports whether to try again with the size that the witness returned.
-func (w *Client) send(ctx context.Context, x *witness, req *request) (again bool, err error) {
-	status, answer, err := w.post(ctx, x, req)
+func (w *Client) send(ctx context.Context, to *witness, req *request) (again bool, err error) {
+	status, answer, err := w.post(ctx, to, req)
 	if err != nil {
 		return false, err
 	}
@@ -225,21 +234,22 @@ func (w *Client) send(ctx context.Context, x *witness, req *request) (again bool
 	case http.StatusOK:
 		line, _, _ := bytes.Cut(answer, []byte("\n"))
 		line = append(line, '\n')
-		if err := certificate.CheckWitness(req.cert, line, x.verifier, req.doc); err != nil {
+		if err := certificate.CheckWitness(req.cert, line, to.verifier, req.doc); err != nil {
 			return false, err
 		}
 		w.mu.Lock()
-		x.body = string(req.c.Body())
-		x.line = line
+		to.body = string(req.c.Body())
+		to.line = line
 		w.mu.Unlock()
-		x.known = req.c.Size
+
+		to.known = req.c.Size
 		return false, nil
 	case http.StatusConflict:
 		size, err := strconv.ParseInt(strings.TrimSpace(string(answer)), 10, 64)
 		if err != nil || size < 0 {
 			return false, fmt.Errorf("it answered 409 without its size: %.80q", answer)
 		}
-		x.known = size
+		to.known = size
 		return true, nil
 	case http.StatusNotFound:
 		return false, fmt.Errorf("it does not know the log %s: ask its operator to add the log with its key (404)",
@@ -248,7 +258,7 @@ func (w *Client) send(ctx context.Context, x *witness, req *request) (again bool
 		return false, fmt.Errorf("it does not accept the log key of %s (403)", req.c.Origin)
 	case http.StatusUnprocessableEntity:
 		return false, fmt.Errorf("it says that %d entries do not extend the %d that it cosigned before (422)",
-			req.c.Size, x.known)
+			req.c.Size, to.known)
 	}
 
 	return false, fmt.Errorf("it answered %d: %.80q", status, answer)
@@ -257,10 +267,12 @@ func (w *Client) send(ctx context.Context, x *witness, req *request) (again bool
 func (w *Client) post(ctx context.Context, x *witness, req *request) (status int, answer []byte, err error) {
 	body := fmt.Appendf(nil, "old %d\n", x.known)
 	for _, h := range req.proof {
-		body = append(base64.StdEncoding.AppendEncode(body, h[:]), '\n')
+		body = base64.StdEncoding.AppendEncode(body, h[:])
+		body = append(body, '\n')
 	}
+	body = append(body, '\n')
+	body = append(body, req.note...)
 
-	body = append(append(body, '\n'), req.note...)
 	post, err := http.NewRequestWithContext(ctx, http.MethodPost, x.url, bytes.NewReader(body))
 	if err != nil {
 		return 0, nil, err

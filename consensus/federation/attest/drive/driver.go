@@ -96,7 +96,7 @@ type Driver struct {
 
 // New starts a driver. Close ends it.
 func New(cfg Config) (*Driver, error) {
-	d := &Driver{
+	driver := &Driver{
 		cfg:       cfg,
 		inbox:     &inbox{wake: make(chan struct{}, 1), questions: make(chan *question), waiting: waiting{agreed: -1}},
 		inUse:     make(chan struct{}, 1),
@@ -109,21 +109,21 @@ func New(cfg Config) (*Driver, error) {
 		proposals: make(chan struct{}, proposalsMax),
 	}
 
-	d.ctx, d.cancel = context.WithCancel(context.Background())
-	d.signer = &signer{d: d, signer: cfg.Attest.Signer, signatures: map[string][]byte{}}
-	d.cfg.Attest.Signer = d.signer
+	driver.ctx, driver.cancel = context.WithCancel(context.Background())
+	driver.signer = &signer{d: driver, signer: cfg.Attest.Signer, signatures: map[string][]byte{}}
+	driver.cfg.Attest.Signer = driver.signer
 	var err error
-	if d.machine, err = attest.New(d.cfg.Attest, d.wallMillis()); err != nil {
-		d.cancel()
+	if driver.machine, err = attest.New(driver.cfg.Attest, driver.wallMillis()); err != nil {
+		driver.cancel()
 		return nil, err
 	}
 
-	d.status.Store(new(d.machine.Status()))
-	d.metrics = newMetrics(cfg.Metrics, d.Status)
-	d.server = d.serve()
-	d.loop.Go(d.run)
-	d.loop.Go(d.runPublisher)
-	return d, nil
+	driver.status.Store(new(driver.machine.Status()))
+	driver.metrics = newMetrics(cfg.Metrics, driver.Status)
+	driver.server = driver.serve()
+	driver.loop.Go(driver.run)
+	driver.loop.Go(driver.runPublisher)
+	return driver, nil
 }
 
 // Close stops the driver and waits for all its goroutines.
@@ -156,11 +156,12 @@ func (d *Driver) Status() attest.MachineStatus {
 	return st
 }
 
+// run owns the machine. It passes events to it until the driver is closed or a step fails.
 func (d *Driver) run() {
 	tick := time.NewTicker(tickInterval)
-	look := time.NewTicker(leaderCheckInterval(&d.cfg.Attest))
+	leaderCheck := time.NewTicker(leaderCheckInterval(&d.cfg.Attest))
 	defer tick.Stop()
-	defer look.Stop()
+	defer leaderCheck.Stop()
 
 	for {
 		var err error
@@ -171,7 +172,7 @@ func (d *Driver) run() {
 			err = d.step(attest.Tick{})
 		case <-d.signed:
 			err = d.step(attest.Tick{})
-		case <-look.C:
+		case <-leaderCheck.C:
 		case <-d.inbox.wake:
 			err = d.processInbox()
 		case q := <-d.inbox.questions:
@@ -201,6 +202,7 @@ func (d *Driver) checkLeading() error {
 	return d.step(attest.Leading{Leading: leading})
 }
 
+// processInbox passes all waiting events to the machine, Raft's results first and gossip last.
 func (d *Driver) processInbox() error {
 	got := d.inbox.take()
 	d.metrics.dropped.WithLabelValues("heard").Add(float64(got.dropped))
@@ -249,6 +251,7 @@ func (d *Driver) restart() error {
 	return nil
 }
 
+// noteAgreed records when the seals up to number were agreed on, to measure how long their certificates take.
 func (d *Driver) noteAgreed(number int64) {
 	now := time.Now()
 	first := d.agreed + 1
@@ -327,7 +330,8 @@ func (d *Driver) runPublisher() {
 		case p := <-d.publish:
 			if err := d.cfg.Publish(p.Topic, p.Data); err != nil {
 				d.metrics.dropped.WithLabelValues("gossip").Inc()
-				d.cfg.Logger.Debug("can't publish a message", "topic", p.Topic.Name, "region", p.Topic.Region, "error", err)
+				d.cfg.Logger.Debug("can't publish a message",
+					"topic", p.Topic.Name, "region", p.Topic.Region, "error", err)
 			}
 		}
 	}
@@ -345,7 +349,8 @@ func (d *Driver) propose(o attest.Propose) {
 		defer func() { <-d.proposals }()
 		if err := d.cfg.Propose(d.ctx, o.Command); err != nil && d.ctx.Err() == nil {
 			d.metrics.dropped.WithLabelValues("raft").Inc()
-			d.cfg.Logger.Debug("can't commit an attestation command", "statement", o.Statement, "origin", o.Origin, "error", err)
+			d.cfg.Logger.Debug("can't commit an attestation command",
+				"statement", o.Statement, "origin", o.Origin, "error", err)
 		}
 	})
 }

@@ -24,19 +24,32 @@ const (
 )
 
 func (d *Driver) serve() *p2p.Server {
-	return p2p.Serve(d.cfg.Host, d.cfg.Access, p2p.ProtocolAttest, p2p.Limits{
-		RequestBytesMax: frameBytesMax, ResponseBytesMax: frameBytesMax,
-		ConcurrentMax: servedMax, PerPeerMax: perRegionMax, PerRegionMax: perRegionMax, PerPeerPerSecond: perPeerPerSecond, PerPeerBurst: perPeerBurst, Timeout: exchangeTimeout,
-	},
-		func(ctx context.Context, from peer.ID, request *attest.Exchange) (*attest.Exchange, error) {
-			if err := request.Check(); err != nil {
-				return nil, &p2p.Fault{Code: "exchange", Detail: err.Error()}
-			}
-			if request.Region == d.cfg.Attest.Region || !d.cfg.Access.Place(from).Of(request.Region) {
-				return nil, &p2p.Fault{Code: "exchange", Detail: fmt.Sprintf("as far as this node knows, %v is not a voter of another region %.63q", from, request.Region)}
-			}
-			return d.inbox.ask(ctx, &question{request.Region, request, make(chan *attest.Exchange, 1)})
-		})
+	limits := p2p.Limits{
+		RequestBytesMax:  frameBytesMax,
+		ResponseBytesMax: frameBytesMax,
+		ConcurrentMax:    servedMax,
+		PerPeerMax:       perRegionMax,
+		PerRegionMax:     perRegionMax,
+		PerPeerPerSecond: perPeerPerSecond,
+		PerPeerBurst:     perPeerBurst,
+		Timeout:          exchangeTimeout,
+	}
+	return p2p.Serve(d.cfg.Host, d.cfg.Access, p2p.ProtocolAttest, limits, d.handle)
+}
+
+// handle checks the request of another region's voter, and waits until run has answered it.
+func (d *Driver) handle(ctx context.Context, from peer.ID, request *attest.Exchange) (*attest.Exchange, error) {
+	if err := request.Check(); err != nil {
+		return nil, &p2p.Fault{Code: "exchange", Detail: err.Error()}
+	}
+	if request.Region == d.cfg.Attest.Region || !d.cfg.Access.Place(from).Of(request.Region) {
+		detail := fmt.Sprintf("as far as this node knows, %v is not a voter of another region %.63q",
+			from, request.Region)
+		return nil, &p2p.Fault{Code: "exchange", Detail: detail}
+	}
+
+	q := &question{region: request.Region, request: request, answered: make(chan *attest.Exchange, 1)}
+	return d.inbox.ask(ctx, q)
 }
 
 // answer passes a request to the machine and returns its response. Only run may call it.

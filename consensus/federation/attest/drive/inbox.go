@@ -52,6 +52,7 @@ func (in *inbox) put(change func(w *waiting)) {
 	in.mu.Lock()
 	change(&in.waiting)
 	in.mu.Unlock()
+
 	periodic.Wake(in.wake)
 }
 
@@ -95,12 +96,12 @@ func (d *Driver) Restored() {
 }
 
 // Agreed must be called with each newer seal of this region that a majority of the voters agrees on, see
-// link.SealsConfig.OnAgreed.
+// voters.SealsConfig.OnAgreed.
 func (d *Driver) Agreed(number int64) {
 	d.inbox.put(func(w *waiting) { w.agreed = max(w.agreed, number) })
 }
 
-// Executed must be called when the copy of a region's ledger has a new seal.
+// Executed must be called when the mirror of a region's ledger has a new seal.
 func (d *Driver) Executed(origin string) {
 	d.inbox.put(func(w *waiting) {
 		w.forgetDiverged(origin)
@@ -110,7 +111,7 @@ func (d *Driver) Executed(origin string) {
 	})
 }
 
-// Diverged must be called when the copy of a region's ledger refuses what the region serves. It ignores what only a
+// Diverged must be called when the mirror of a region's ledger refuses what the region serves. It ignores what only a
 // minority of that region's nodes serves.
 func (d *Driver) Diverged(r *follow.Refused) {
 	if !r.Most() {

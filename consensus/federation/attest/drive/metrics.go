@@ -20,11 +20,15 @@ func newMetrics(registry prometheus.Registerer, status func() attest.MachineStat
 	s := instrument.New(registry, metricsPrefix, nil)
 	instrument.Register(s, prometheus.Collector(newStatusMetrics(status)))
 	m := &metrics{
-		latency: s.Histogram("certificate_seconds", "Time from a majority of this region's voters agreeing on a seal until its certificate was applied.",
+		latency: s.Histogram("certificate_seconds",
+			"Time from a majority of this region's voters agreeing on a seal until its certificate was applied.",
 			[]float64{.025, .05, .1, .15, .25, .5, 1, 2.5, 5, 10, 30, 60, 300}),
-		alarms:    s.Counters("alarms_total", "Alarms for operators: evidence, contradicting certificates, refusals.", "kind"),
-		exchanges: s.Counters("exchanges_total", "Exchanges with voters of other regions: asked, answered, failed.", "outcome"),
-		dropped:   s.Counters("dropped_total", "Messages and commands dropped from full queues, which are repeated.", "queue"),
+		alarms: s.Counters("alarms_total", "Alarms for operators: evidence, contradicting certificates, refusals.",
+			"kind"),
+		exchanges: s.Counters("exchanges_total", "Exchanges with voters of other regions: asked, answered, failed.",
+			"outcome"),
+		dropped: s.Counters("dropped_total", "Messages and commands dropped from full queues, which are repeated.",
+			"queue"),
 	}
 
 	for _, kind := range []attest.AlarmKind{
@@ -52,9 +56,11 @@ func newStatusMetrics(status func() attest.MachineStatus) *statusMetrics {
 	desc := func(name, help string, labels ...string) *prometheus.Desc {
 		return prometheus.NewDesc(metricsPrefix+"_"+name, help, labels, nil)
 	}
-	truth := map[bool]int64{true: 1}
+	truth := func(b bool) int64 { return int64(instrument.Bool(b)) }
+
 	return &statusMetrics{
-		status: status, messages: desc("messages_total", "Received attestation messages.", "outcome"),
+		status:   status,
+		messages: desc("messages_total", "Received attestation messages.", "outcome"),
 		own: []gauge[attest.MachineStatus]{
 			{
 				desc("certified_entries", "Certified entries of this region's ledger."),
@@ -71,7 +77,8 @@ func newStatusMetrics(status func() attest.MachineStatus) *statusMetrics {
 				func(r *attest.RegionStatus) int64 { return r.Voted },
 			},
 			{
-				desc("certified_seen_entries", "Entries of another region that are certified, as far as this node knows.", "of"),
+				desc("certified_seen_entries",
+					"Entries of another region that are certified, as far as this node knows.", "of"),
 				func(r *attest.RegionStatus) int64 { return r.Certified },
 			},
 			{
@@ -84,15 +91,15 @@ func newStatusMetrics(status func() attest.MachineStatus) *statusMetrics {
 			},
 			{
 				desc("evidence", "1 if there is evidence that the region lied.", "of"),
-				func(r *attest.RegionStatus) int64 { return truth[r.Evidence] },
+				func(r *attest.RegionStatus) int64 { return truth(r.Evidence) },
 			},
 			{
 				desc("refused_by", "1 if another region refuses a checkpoint of this region.", "of"),
-				func(r *attest.RegionStatus) int64 { return truth[r.Refuses != ""] },
+				func(r *attest.RegionStatus) int64 { return truth(r.Refuses != "") },
 			},
 			{
 				desc("refusing", "1 if this region refuses a checkpoint of another region.", "of"),
-				func(r *attest.RegionStatus) int64 { return truth[r.Refused != ""] },
+				func(r *attest.RegionStatus) int64 { return truth(r.Refused != "") },
 			},
 		},
 	}
@@ -116,16 +123,20 @@ func (m *statusMetrics) Collect(ch chan<- prometheus.Metric) {
 		ch <- prometheus.MustNewConstMetric(g.Desc, prometheus.GaugeValue, float64(g.value(&st)))
 	}
 
-	for outcome, count := range map[string]int{
-		"invalid": st.Counts.Invalid, "other_document": st.Counts.Other, "useless": st.Counts.Useless,
-		"useful": st.Counts.Received - st.Counts.Invalid - st.Counts.Other - st.Counts.Useless,
-	} {
+	messages := map[string]int{
+		"invalid":        st.Counts.Invalid,
+		"other_document": st.Counts.Other,
+		"useless":        st.Counts.Useless,
+		"useful":         st.Counts.Received - st.Counts.Invalid - st.Counts.Other - st.Counts.Useless,
+	}
+	for outcome, count := range messages {
 		ch <- prometheus.MustNewConstMetric(m.messages, prometheus.CounterValue, float64(count), outcome)
 	}
 
 	for i := range st.Regions {
+		region := &st.Regions[i]
 		for _, g := range m.regions {
-			ch <- prometheus.MustNewConstMetric(g.Desc, prometheus.GaugeValue, float64(g.value(&st.Regions[i])), st.Regions[i].Region)
+			ch <- prometheus.MustNewConstMetric(g.Desc, prometheus.GaugeValue, float64(g.value(region)), region.Region)
 		}
 	}
 }

@@ -64,17 +64,21 @@ func (s *signer) Cosign(body []byte, unixSeconds int64) ([]byte, error) {
 
 // Refuse implements [attest.RegionSigner].
 func (s *signer) Refuse(r attest.Refusal) ([]byte, error) {
-	return s.sign(fmt.Sprintf("refusal %s %x", r.Code, certificate.BodyDigest(r.Checkpoint.Body())), func() ([]byte, error) {
+	what := fmt.Sprintf("refusal %s %x", r.Code, certificate.BodyDigest(r.Checkpoint.Body()))
+	return s.sign(what, func() ([]byte, error) {
 		return s.signer.Refuse(r)
 	})
 }
 
+// sign returns the result of sign. With slow keys, the first call starts it in the background, and a later call with
+// the same what collects the signature.
 func (s *signer) sign(what string, sign func() ([]byte, error)) ([]byte, error) {
 	if !s.d.cfg.SlowKeys() {
 		signature, err := sign()
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if s.failed(err) {
+		s.noteResult(err)
+		if err != nil {
 			return nil, attest.ErrUnsigned
 		}
 		return signature, nil
@@ -92,7 +96,8 @@ func (s *signer) sign(what string, sign func() ([]byte, error)) ([]byte, error) 
 		return nil, attest.ErrUnsigned
 	}
 	if len(s.signatures) >= signaturesMax {
-		maps.DeleteFunc(s.signatures, func(_ string, signature []byte) bool { return signature != nil }) // the machine no longer needs them
+		// Drop the finished signatures. The machine has not collected them, so it no longer needs them.
+		maps.DeleteFunc(s.signatures, func(_ string, signature []byte) bool { return signature != nil })
 		return nil, attest.ErrUnsigned
 	}
 
@@ -113,7 +118,9 @@ func (s *signer) sign(what string, sign func() ([]byte, error)) ([]byte, error) 
 func (s *signer) ended(what string, signature []byte, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.failed(err) {
+
+	s.noteResult(err)
+	if err != nil {
 		delete(s.signatures, what)
 		return
 	}
@@ -121,26 +128,25 @@ func (s *signer) ended(what string, signature []byte, err error) {
 	periodic.Wake(s.d.signed)
 }
 
-// failed remembers and logs whether signing works. It is called with mu held.
-func (s *signer) failed(err error) bool {
+// noteResult remembers and logs whether signing works. It is called with mu held.
+func (s *signer) noteResult(err error) {
 	was := s.fault
 	if err == nil {
 		s.fault = ""
 		if was != "" {
 			s.d.cfg.Logger.Info("this node can sign for its region again")
 		}
-		return false
+		return
 	}
 
 	if errors.Is(err, attest.ErrUnsigned) {
-		return true
+		return
 	}
 
 	s.fault = err.Error()
 	if s.fault != was {
 		s.d.cfg.Logger.Error("cannot sign for this region, so its certificates are late: trying again", "error", err)
 	}
-	return true
 }
 
 func (s *signer) why() string {
