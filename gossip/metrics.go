@@ -32,7 +32,7 @@ type metrics struct {
 func newMetrics(r *Router) *metrics {
 	s := instrument.New(r.cfg.Metrics, "bizra_gossip", nil)
 	r.gauges(s)
-	m := &metrics{
+	counters := &metrics{
 		results: s.Counters("messages_total",
 			"Distinct messages received, by kind of topic and verdict. "+
 				"The verdict known is for a payload that was judged before.", "kind", "verdict"),
@@ -57,10 +57,10 @@ func newMetrics(r *Router) *metrics {
 		"muted", "unknown_peer", "trespass", "rate", "signed", "validate_queue", "deliver_queue", "outbound_queue",
 		"relay",
 	} {
-		m.dropped.WithLabelValues(reason) // shows 0 instead of nothing
+		counters.dropped.WithLabelValues(reason) // shows 0 instead of nothing
 	}
 
-	return m
+	return counters
 }
 
 func (r *Router) gauges(s *instrument.Set) {

@@ -22,17 +22,17 @@ const writeTimeout = 30 * time.Second
 // stream if it is too busy to admit the member in time. That member would never again send to the voter, or add it to a
 // mesh.
 func (r *Router) repeatSubscriptions(ctx context.Context, to peer.ID) {
-	s := r.outbound.of(to)
-	if s == nil {
+	stream := r.outbound.of(to)
+	if stream == nil {
 		return // a new stream begins with the subscriptions
 	}
 
 	// Only a reset ends a write that is blocked.
-	stop := context.AfterFunc(ctx, func() { _ = s.Reset() })
+	stop := context.AfterFunc(ctx, func() { _ = stream.Reset() })
 	defer stop()
 
 	// Lock before the subscriptions are read, so that a later change of them is also sent later.
-	unlock := s.lock()
+	unlock := stream.lock()
 	defer unlock()
 
 	var rpc pb.RPC
@@ -51,9 +51,9 @@ func (r *Router) repeatSubscriptions(ctx context.Context, to peer.ID) {
 		return
 	}
 
-	_ = s.SetWriteDeadline(time.Now().Add(writeTimeout)) // if it fails, so does the write
-	if _, err := s.Stream.Write(append(binary.AppendUvarint(nil, uint64(len(body))), body...)); err != nil {
-		_ = s.Reset() // GossipSub opens a new stream
+	_ = stream.SetWriteDeadline(time.Now().Add(writeTimeout)) // if it fails, so does the write
+	if _, err := stream.Stream.Write(append(binary.AppendUvarint(nil, uint64(len(body))), body...)); err != nil {
+		_ = stream.Reset() // GossipSub opens a new stream
 	}
 }
 
