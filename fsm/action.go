@@ -87,19 +87,18 @@ type action struct {
 
 // work has the members of a transition's payload.data that describe the operation.
 type work struct {
-	operation      fate.Operation  // without the fields that [work.scored] sets
-	effects        []effect.Effect // nil if none were given
-	approval       claimedApproval
-	input          pci.Value
-	intentIsDigest bool
-	task           budget.Task
-	use            budget.Use
-	spent          budget.Amount
-	serial         serial
-	gap            float64
-	hasGap         bool
-	observation    float64
-	observed       bool
+	operation   fate.Operation  // without the fields that [work.scored] sets
+	effects     []effect.Effect // nil if none were given
+	approval    claimedApproval
+	input       pci.Value
+	task        budget.Task
+	use         budget.Use
+	spent       budget.Amount
+	serial      serial
+	gap         float64
+	hasGap      bool
+	observation float64
+	observed    bool
 }
 
 type voterChange struct {
@@ -310,7 +309,7 @@ func CheckAgentID(id string) error {
 func (a *action) readOpen(o *pci.Object) {
 	a.step.Type = session.Genesis
 	a.step.Session = sessionID(o)
-	a.step.Reason, _ = freeText(o, "reason")
+	a.step.Reason = freeText(o, "reason")
 	if !o.Has("agents") {
 		return
 	}
@@ -344,14 +343,14 @@ func (a *action) readStep(o *pci.Object) {
 		if o.Text("name", session.NameBytesMax) == "" {
 			o.Fault("data.name of a branch must not be empty")
 		}
-		a.step.Reason, _ = freeText(o, "reason")
+		a.step.Reason = freeText(o, "reason")
 	case ActionSessionMerge:
 		a.step.Type = session.Merge
 		a.step.Heads = hashes(o, "heads", session.TipsMax)
 		if len(a.step.Heads) < 2 {
 			o.Fault("data.heads must name two or more distinct tips")
 		}
-		a.step.Reason, _ = freeText(o, "reason")
+		a.step.Reason = freeText(o, "reason")
 	case ActionSessionRollback:
 		a.step.Type = session.Rollback
 		h, err := session.ParseHash(o.Text("ancestor", 64))
@@ -359,7 +358,7 @@ func (a *action) readStep(o *pci.Object) {
 			o.Fault("data.ancestor: %v", err)
 		}
 		a.step.Ancestor = h
-		a.step.Reason, _ = freeText(o, "reason")
+		a.step.Reason = freeText(o, "reason")
 		if a.step.Reason == "" {
 			o.Fault("data.reason of a rollback must not be empty")
 		}
@@ -415,10 +414,10 @@ func (a *action) readTransition(o *pci.Object) {
 	}
 
 	a.step.Via = readVia(o)
-	a.step.Reason, _ = freeText(o, "reason")
+	a.step.Reason = freeText(o, "reason")
 	w := &a.work
 	w.operation.Name, w.operation.Type = o.OptionalText("operation", wordsBytesMax), o.OptionalText("operation_type", wordsBytesMax)
-	w.operation.Intent, w.intentIsDigest = freeText(o, "intent")
+	freeText(o, "intent")
 	w.task, ok = budget.ParseTask(o.OptionalText("task", wordsBytesMax))
 	if !ok {
 		o.Fault("data.task must be a task that has a budget: %s", budget.TaskNames())

@@ -19,7 +19,6 @@ import (
 func TestGateAgreesWithTheRegion(t *testing.T) {
 	for name, edit := range map[string]func(*constitution.Constitution){
 		"default": func(*constitution.Constitution) {},
-		"words":   func(c *constitution.Constitution) { c.Composite.Fidelity = constitution.FidelityOfWords },
 		"geometric": func(c *constitution.Constitution) {
 			c.Thresholds.FateMin, c.Composite.Rule = 0.9, constitution.Geometric
 		},

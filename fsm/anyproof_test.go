@@ -9,9 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/session"
@@ -23,10 +21,9 @@ import (
 // their limits, heads of other sessions, missing members. An error of Apply would stop every replica, and stop it again
 // after each start. The test fails for a new action until [chooser.data] draws its data.
 func TestNoProofStopsApply(t *testing.T) {
-	words := func(d *federation.Document) { d.Constitution.Composite.Fidelity = constitution.FidelityOfWords }
 	feds := []*fsmtest.Federation{
 		fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.Market, fsmtest.Lenient),
-		fsmtest.New(1, 1, fsmtest.Rules, fsmtest.Open, fsmtest.Lenient, words), fsmtest.New(1, 1, fsmtest.DefaultRules),
+		fsmtest.New(1, 1, fsmtest.Rules, fsmtest.Open, fsmtest.Lenient), fsmtest.New(1, 1, fsmtest.DefaultRules),
 	}
 	known := knownActions(t)
 	accepted := map[string]int{}

@@ -24,7 +24,6 @@ type worst struct {
 	name         string
 	constitution func(*federation.Document)
 	sign         func(r *rig, a *fsmtest.Sender, id string) *pci.Envelope // for a session of that id, after what it needs
-	code         pci.Code
 	// The most that Apply may read from the store, right after a start. 0 means usualReads and usualBytes.
 	reads int
 	bytes int // written beside the envelope
@@ -57,10 +56,6 @@ func manyRules(d *federation.Document) {
 			Match: effect.Match{Does: effect.Verbs(), What: effect.Things(), Where: effect.Places(), Label: names},
 		})
 	}
-}
-
-func byWords(d *federation.Document) {
-	d.Constitution.Composite.Fidelity = constitution.FidelityOfWords
 }
 
 // manyEffects returns the largest number of effects that a step may have.
@@ -149,10 +144,6 @@ func costliest() []worst {
 			constitution: manyRules,
 			sign:         step("computing", "operation_type", "execute", "effects", manyEffects()),
 		},
-		{
-			name: "most words", constitution: byWords, code: pci.RejectFateViolation,
-			sign: step("active", "intent", distinct(0x100), "operation", distinct(0x1000)),
-		},
 		{name: "session.branch", bytes: sessionBytes, sign: func(r *rig, a *fsmtest.Sender, id string) *pci.Envelope {
 			return a.Sign("session.branch", map[string]any{"session": id, "name": strings.Repeat("n", session.NameBytesMax)}, branched(r, a, id, 1)[0])
 		}},
@@ -212,16 +203,6 @@ func costliest() []worst {
 	}
 }
 
-// distinct is a text of as many different words as an intent may have.
-func distinct(from rune) string {
-	var b strings.Builder
-	for r := from; b.Len() < 508; r++ {
-		b.WriteRune(r)
-		b.WriteByte(' ')
-	}
-	return b.String()
-}
-
 // fresh gives an operator's proof a nonce of its own.
 func fresh(id string, n int) func(*pci.Draft) {
 	return func(d *pci.Draft) { d.Nonce = fsmtest.Key(fmt.Sprintf("%s %d", id, n)).Seed() }
@@ -248,7 +229,7 @@ func TestCostliestProofs(t *testing.T) {
 			r, a := w.prepared(t, st)
 			env := w.sign(r, a, "s")
 			r.open() // so that nothing is in memory
-			c := st.cost(func() { r.want(w.code, env) })
+			c := st.cost(func() { r.want(pci.Success, env) })
 			c.bytes -= len(env.Canonical())
 			t.Logf("%d reads, %d records written with %d bytes beside the envelope of %d",
 				c.reads+c.steps, c.writes, c.bytes, len(env.Canonical()))
@@ -269,7 +250,7 @@ func BenchmarkCostliestProofs(b *testing.B) {
 				b.StopTimer()
 				env := w.sign(r, a, fmt.Sprintf("s%d", n))
 				b.StartTimer()
-				r.want(w.code, env)
+				r.want(pci.Success, env)
 			}
 		})
 	}

@@ -133,11 +133,6 @@ func explainScoreDecision(v *fate.ScoreDecision) string {
 // advice says how to improve a part, with the names of the envelope's members.
 func advice(g fate.Gap) string {
 	switch g.Part {
-	case fate.PartIntent:
-		if g.Missing {
-			return "say in data.intent what this is for, with words from data.operation"
-		}
-		return fmt.Sprintf("add words of data.intent to data.operation: %s", strings.Join(g.Words, ", "))
 	case fate.PartName:
 		return "name the operation in data.operation"
 	case fate.PartType:

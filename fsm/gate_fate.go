@@ -11,16 +11,14 @@ import (
 
 // scored returns the operation that FATE scores. The envelope always has an id, a timestamp and a head. They count as
 // its execution id, timestamp and trace.
-func (w *work) scored(snr float64, con *constitution.Constitution) fate.Operation {
+func (w *work) scored(snr float64) fate.Operation {
 	o := w.operation
 	o.SNR = snr
 	o.HasSNR = true
 	o.HasExecutionID = true
 	o.HasTimestamp = true
 	o.HasTrace = true
-	if con.Composite.Fidelity == constitution.FidelityOfEffects {
-		o.ByEffects, o.Undeclared = true, effect.Undeclared(o.Type, w.effects)
-	}
+	o.Undeclared = effect.Undeclared(o.Type, w.effects)
 	return o
 }
 
@@ -49,11 +47,8 @@ func (m *Machine) judgeFate(j *evaluation) error {
 	if err := m.judgeRules(j); err != nil {
 		return err
 	}
-	if j.act.work.intentUnreadable(m.constitution) {
-		return refuse(pci.RejectFateViolation, reasonIntentDigest)
-	}
 
-	operation := j.act.work.scored(j.env.Metadata.SNRScore, m.constitution)
+	operation := j.act.work.scored(j.env.Metadata.SNRScore)
 	v := m.fate.Judge(&operation)
 	j.out.Fate = &v
 	if !v.Passed {

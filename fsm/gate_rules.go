@@ -144,11 +144,9 @@ func JudgeStep(con *constitution.Constitution, data pci.Value, snr float64, appr
 
 	if v.Reason != "" {
 		v.Message = explainRules(v.RuleDecision, v.Reason, ruleMessage(con, v.RuleDecision))
-	} else if a.work.intentUnreadable(con) {
-		v.Reason, v.Message = reasonIntentDigest, sentence(reasonIntentDigest)
 	}
 
-	operation := a.work.scored(snr, con)
+	operation := a.work.scored(snr)
 	v.Scores = scores.Judge(&operation)
 	return v, nil
 }

@@ -59,21 +59,9 @@ func TestFateNamesWhatIsMissing(t *testing.T) {
 	}{
 		"nothing said": {
 			without(to("s", "active"), "operation", "operation_type", "intent", "input", "meta"), 0.95,
-			fate.Scores{Fidelity: 0.7, Accountability: 0.8, Transparency: 0.7, Ethics: 0.95},
-			fate.Fidelity,
-			[]string{"data.intent", "data.operation", "data.operation_type", "data.input", "data.meta.description"},
-		},
-		"no intent": {
-			without(to("s", "active"), "intent"), 0.95,
-			fate.Scores{Fidelity: 0.7, Accountability: 1, Transparency: 1, Ethics: 0.95},
-			fate.Fidelity,
-			[]string{"data.intent"},
-		},
-		"another intent": {
-			to("s", "active", "intent", "advance money"), 0.95,
-			fate.Scores{Fidelity: 0.85, Accountability: 1, Transparency: 1, Ethics: 0.95},
-			fate.Fidelity,
-			[]string{"add words of data.intent to data.operation: money"},
+			fate.Scores{Fidelity: 1, Accountability: 0.8, Transparency: 0.7, Ethics: 0.95},
+			fate.Transparency,
+			[]string{"data.operation", "data.operation_type", "data.input", "data.meta.description"},
 		},
 		"no input": {
 			without(to("s", "active"), "input"), 0.95,
@@ -119,7 +107,7 @@ func TestFateNamesWhatIsMissing(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(t, withConstitution("version: 3\ncomposite: {fidelity: words}"))
+			r := newRig(t, withConstitution("version: 3"))
 			a := r.registered("alice")
 			head := r.walk(a, "s").Head
 			rec := r.want(pci.RejectFateViolation, a.Sign("session.transition", c.data, head, snr(c.score)))
@@ -331,13 +319,13 @@ func TestBudgetIsAllocatedChargedAndInherited(t *testing.T) {
 
 // TestDecisionsStandInTheLedger reads receipts of all kinds from their entries again.
 func TestDecisionsStandInTheLedger(t *testing.T) {
-	r := newRig(t, withConstitution("version: 3\ncomposite: {fidelity: words}"))
+	r := newRig(t, withConstitution("version: 3"))
 	a := r.registered("alice")
 	head := r.walk(a, "s").Head
 	var receipts []fsm.Receipt
 	for _, e := range []*pci.Envelope{
 		a.Sign("session.transition", map[string]any{"session": "s", "to": "active"}, head),
-		a.Sign("session.transition", to("s", "active", "intent", "advance "+strings.Repeat("é ", 100)), head),
+		a.Sign("session.transition", to("s", "active", "operation_type", "read", "effects", manyEffects()), head),
 		a.Sign("session.transition", to("s", "active", "use", map[string]any{"tokens": 1}), head),
 		a.Sign("session.transition", to("s", "computing"), head), // FATE passed, INVARIANT did not
 		a.Sign("session.transition", to("s", "active"), head),

@@ -37,7 +37,6 @@ const (
 	reasonFateRule       = "fate-rule-denies"
 	reasonEffects        = "effects-missing"
 	reasonEffectsState   = "effects-not-judged"
-	reasonIntentDigest   = "intent-is-a-digest"
 	reasonBudgetNone     = "budget-none"
 	reasonBudgetOver     = "budget-exceeded"
 	reasonBreaker        = "breaker"      // of a refusal without an entry
@@ -119,7 +118,6 @@ var sentences = map[string]string{
 	reasonTokenExists:     "The region knows this join token already; make a new one with `bizra federation invite`.",
 	reasonDocumentDiffers: "data.digest is not the digest of the federation document in force; `bizra status` shows it.",
 	reasonEffects:         "A step into computing must say in data.effects what it does, unless its operation_type is read; an empty list means that it does nothing. docs/reference/governance.md has the vocabulary.",
-	reasonIntentDigest:    "The constitution compares the words of data.intent with data.operation (composite.fidelity is words), but the intent is only a digest; send it as plain text.",
 	reasonEffectsState:    "The rules judge only steps into computing, so this step must have neither data.effects nor a signed approval. Leave them out, or go to computing.",
 	reasonApprovalNeeded:  "An operator, or an approver of the agent's owner, can approve the call with approval.grant; then repeat the call with its id in data.approval.",
 	reasonApprovalUnknown: "The state holds no approval of the call named in data.approval; have the call approved.",

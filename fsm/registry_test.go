@@ -197,7 +197,7 @@ func FuzzParseEntry(f *testing.F) {
 			Composite: 0.5,
 			Threshold: 0.95,
 			Gaps: []fate.Gap{
-				{Part: fate.PartIntent, Required: true, Words: []string{"naïve", "😀"}},
+				{Part: fate.PartEffects, Required: true, Words: []string{"naïve", "😀"}},
 				{Part: fate.PartSNR, Least: 0.95},
 			},
 		},

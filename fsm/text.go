@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"github.com/bizra/bizra/fsm/budget"
-	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/pci"
@@ -10,15 +9,15 @@ import (
 
 // freeText reads a member that is a text or the digest of one ([detached.Digest]). It returns the text, or the digest
 // in text form. The text is empty if the member is missing.
-func freeText(o *pci.Object, name string) (kept string, isDigest bool) {
+func freeText(o *pci.Object, name string) string {
 	if v, _ := o.Any(name); v.Kind() == pci.ObjectKind {
 		d, ok := detached.ParseDigest(v)
 		if !ok {
 			o.Fault("data.%s must be a text, or the digest of one with the members sha256, length and entropy", name)
 		}
-		return d.String(), true
+		return d.String()
 	}
-	return o.OptionalText(name, session.ReasonBytesMax), false
+	return o.OptionalText(name, session.ReasonBytesMax)
 }
 
 // hasText reports whether a value is a text that is not empty, or the digest of one. ok is false for other values.
@@ -38,10 +37,4 @@ func (w *work) measureInput() (budget.Text, error) {
 		return budget.Measure("")
 	}
 	return budget.Measure(w.input.Canonical())
-}
-
-// intentUnreadable reports whether the constitution compares the words of the intent, but the envelope has only the
-// intent's digest.
-func (w *work) intentUnreadable(con *constitution.Constitution) bool {
-	return w.intentIsDigest && con.Composite.Fidelity != constitution.FidelityOfEffects
 }

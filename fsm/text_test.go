@@ -5,16 +5,10 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
 )
-
-func fidelityOf(rule string) func(*federation.Document) {
-	return func(d *federation.Document) { d.Constitution.Composite.Fidelity = rule }
-}
 
 // digestOf returns the digest of a text, with a fixed salt.
 func digestOf(t *testing.T, text string) detached.Digest {
@@ -28,7 +22,7 @@ func digestOf(t *testing.T, text string) detached.Digest {
 
 // TestDigestsCountAsTheirTexts: a session gets the same scores and budget with digests as with the texts themselves.
 func TestDigestsCountAsTheirTexts(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3, fidelityOf(constitution.FidelityOfEffects)))
+	r := newRig(t, fsmtest.New(1, 3))
 	a := r.registered("alice")
 	const input, about, reason = "list the files of the project, and what is in them", "tells what there is", "somebody asked"
 	computing := func(id string, input, about, reason any) fsm.Receipt {
@@ -52,24 +46,6 @@ func TestDigestsCountAsTheirTexts(t *testing.T) {
 		t.Errorf("the history holds %+v: %v", nodes, err)
 	}
 	r.checked()
-}
-
-func TestWordsNeedAPlainIntent(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3, fidelityOf(constitution.FidelityOfWords)))
-	a := r.registered("alice")
-	head := r.want(pci.Success, a.Sign("session.open", open("s"), "")).Head
-	step := to("s", "active", "intent", digestOf(t, "advance session").Members())
-	wantReason(t, r.want(pci.RejectFateViolation, a.Sign("session.transition", step, head)), "intent-is-a-digest")
-	data, err := pci.FromGo(step)
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	v, err := fsm.JudgeStep(&r.fed.Document.Constitution, data, 1, false)
-	if err != nil || v.Reason != "intent-is-a-digest" || !strings.Contains(v.Message, "plain text") {
-		t.Errorf("judged beforehand: %+v, %v", v, err)
-	}
-	r.want(pci.Success, a.Sign("session.transition", to("s", "active"), head))
 }
 
 func TestDigestsOfAnotherForm(t *testing.T) {

@@ -13,7 +13,6 @@ import (
 	"github.com/bizra/bizra/fsm/gate"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/go/predict"
 	"github.com/bizra/bizra/storage/userfile"
 )
 
@@ -116,7 +115,7 @@ func (opts *constitutionExplainOptions) readProof(
 		return "", data, claims, err
 	}
 
-	action, data, claims, err = predict.ParseProof(text, gate.Claims{
+	action, data, claims, err = gate.ParseProof(text, gate.Claims{
 		Ihsan: opts.ihsan,
 		SNR:   opts.snr,
 	})

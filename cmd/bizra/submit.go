@@ -12,7 +12,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/batch"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -339,10 +338,9 @@ func (opts *submissionOptions) newSubmission(cmd *cobra.Command, options ...stri
 	}
 	if doc != nil {
 		sub.Known = &client.Context{
-			PolicyHash:  doc.Constitution.PolicyHash(),
-			Document:    fmt.Sprintf("%x", doc.Digest()),
-			PlainIntent: doc.Constitution.Composite.Fidelity == constitution.FidelityOfWords,
-			Labels:      doc.Constitution.Labels,
+			PolicyHash: doc.Constitution.PolicyHash(),
+			Document:   fmt.Sprintf("%x", doc.Digest()),
+			Labels:     doc.Constitution.Labels,
 		}
 		if len(doc.Regions) == 1 {
 			sub.Known.Region = doc.Regions[0].Name

@@ -125,7 +125,7 @@ func TestLargestResponseFits(t *testing.T) {
 
 	gap := fate.Gap{Part: fate.PartToxicity, Gain: 0.1, Composite: 0.1, Least: 0.1}
 	receipt.Fate = &fate.ScoreDecision{Composite: 0.1, Threshold: 0.1, Gaps: slices.Repeat([]fate.Gap{gap}, 13)} // one for each part
-	receipt.Fate.Gaps[0].Words = slices.Repeat([]string{"xy"}, fate.IntentBytesMax/3)
+	receipt.Fate.Gaps[0].Words = []string{"delete", "read", "run", "send", "write"}
 	for name, o := range map[string]Decided{
 		"receipt": {Receipt: receipt},
 		"refusal": {Reject: &pci.Reject{Code: 1, Detail: long(10 * detailBytesMax)}},

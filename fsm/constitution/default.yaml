@@ -48,11 +48,10 @@ breaker:
 
 # Four scores measure how a step is described. They are combined into their product, or into their
 # weighted geometric mean (geometric), which alone has weights. The score fidelity compares the step's
-# effects with its operation_type (effects), or the words of its intent with its name (words).
+# effects with its operation_type.
 composite:
   rule: product
   weights: {fidelity: 1, accountability: 1, transparency: 1, ethics: 1}
-  fidelity: effects
 
 # A guard gives an effect every label of which a pattern matches the path,
 # host, branch or name concerned. Paths follow gitignore. Rules select it by `label`.

@@ -43,12 +43,6 @@ const (
 	Geometric = "geometric" // the weighted geometric mean
 )
 
-// What the score fidelity compares.
-const (
-	FidelityOfEffects = "effects" // the effects with the declared operation_type
-	FidelityOfWords   = "words"   // the words of the intent with those of the operation's name
-)
-
 // Constitution is a document of format version 3. The zero value is not valid; start with [Default]. It is replicated
 // state: a node never reads it from its own configuration.
 type Constitution struct {
@@ -99,9 +93,8 @@ type Breaker struct {
 
 // Composite says how the four scores are combined into one.
 type Composite struct {
-	Rule     string // Product or Geometric
-	Weights  Weights
-	Fidelity string // FidelityOfEffects or FidelityOfWords
+	Rule    string // Product or Geometric
+	Weights Weights
 }
 
 // Weights are the weights of the scores, each from 0 to 100 and not all 0.
@@ -130,7 +123,7 @@ func withDefaults() Constitution {
 			After: 12, ThrottleBelow: 0.2, MuteBelow: 0.17, RestoreAbove: 0.5, ThrottledPerMinute: 6, MuteAfter: 6,
 			MuteMillis: 300_000, MuteMillisMax: 3_600_000, ProbationFailures: 2,
 		},
-		Composite: Composite{Rule: Product, Weights: Weights{1, 1, 1, 1}, Fidelity: FidelityOfEffects},
+		Composite: Composite{Rule: Product, Weights: Weights{1, 1, 1, 1}},
 	}
 }
 
@@ -193,7 +186,6 @@ func (b *Breaker) members(m *pci.Members) {
 }
 
 func (c *Composite) members(m *pci.Members) {
-	m.Text("fidelity", &c.Fidelity, NameBytesMax)
 	m.Text("rule", &c.Rule, NameBytesMax)
 	m.Object("weights", func(m *pci.Members) {
 		m.Float("accountability", &c.Weights.Accountability)

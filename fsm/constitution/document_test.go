@@ -62,7 +62,7 @@ func TestHashIsOfTheMeaning(t *testing.T) {
 		"version: 3\nrules: [{name: a, deny: {does: delete, where: [home, system]}, message: No x.}]\n",
 		"# a comment\nrules:\n  - message: |\n      No x.\n    deny:\n      where: [system, home]\n      does: [delete]\n    name: \"a\"   # another\n\nversion: 3\nlabels: {}\n",
 		`{"version": 3, "rules": [{"name": "a", "deny": {"does": "delete", "where": ["home", "system"]}, "message": "No x."}], "thresholds": {"ihsan_min": 0.950, "snr_min": 8.5e-1}}`,
-		"version: 3\nlimits: {refusals_per_minute: 60, open_registration: false}\ncomposite: {rule: product, weights: {ethics: 1.0}, fidelity: effects}\nrules:\n- {name: a, deny: {does: delete, where: [home, system]}, message: No x.}\n",
+		"version: 3\nlimits: {refusals_per_minute: 60, open_registration: false}\ncomposite: {rule: product, weights: {ethics: 1.0}}\nrules:\n- {name: a, deny: {does: delete, where: [home, system]}, message: No x.}\n",
 	}
 
 	first := ""
@@ -98,7 +98,7 @@ func TestHashIsOfTheMeaning(t *testing.T) {
 	}
 
 	const canonical = `{"breaker":{"after":12,"mute_after":6,"mute_below":0.17,"mute_ms":300000,"mute_ms_max":3600000,"probation_failures":2,"restore_above":0.5,"throttle_below":0.2,"throttled_per_minute":6},` +
-		`"composite":{"fidelity":"effects","rule":"product","weights":{"accountability":1.0,"ethics":1.0,"fidelity":1.0,"transparency":1.0}},` +
+		`"composite":{"rule":"product","weights":{"accountability":1.0,"ethics":1.0,"fidelity":1.0,"transparency":1.0}},` +
 		`"labels":{},"limits":{"bytes_per_day":1073741824,"bytes_per_minute":134217728,"open_registration":false,"proofs_per_day":500000,"proofs_per_minute":60000,"refusals_per_minute":60,"state_mismatches_per_minute":6000},` +
 		`"rules":[{"deny":{"does":["delete"],"where":["home","system"]},"message":"No x.","name":"a"}],` +
 		`"thresholds":{"fate_min":0.95,"ihsan_min":0.95,"measured_after":20,"measured_snr_margin":0.1,"nonce_window_ms":300000,"snr_min":0.85,"timestamp_window_ms":120000},"version":3}`
@@ -330,7 +330,6 @@ func TestCanonicalRoundTrip(t *testing.T) {
 					Transparency:   weight.Draw(rt, "t"),
 					Ethics:         weight.Draw(rt, "e"),
 				},
-				Fidelity: rapid.SampledFrom([]string{constitution.FidelityOfEffects, constitution.FidelityOfWords}).Draw(rt, "fidelity"),
 			},
 			Labels: map[string][]string{"b": {text.Draw(rt, "pattern")}, "a": {"*"}},
 			Rules: []effect.Rule{{

@@ -224,15 +224,9 @@ func (r *reader) readBreaker(n *node, b *Breaker) {
 }
 
 func (r *reader) readComposite(n *node, c *Composite) {
-	m := r.mapping(n, "composite", "rule", "weights", "fidelity")
+	m := r.mapping(n, "composite", "rule", "weights")
 	if m == nil {
 		return
-	}
-	if at := m.get("fidelity"); at != nil {
-		m.text("fidelity", &c.Fidelity, NameBytesMax)
-		if c.Fidelity != FidelityOfEffects && c.Fidelity != FidelityOfWords {
-			r.fault(at, "composite.fidelity", "%q is not known: it must be %s or %s", c.Fidelity, FidelityOfEffects, FidelityOfWords)
-		}
 	}
 
 	if at := m.get("rule"); at != nil {

@@ -15,7 +15,7 @@ func Example() {
 	}
 
 	operation := fate.Operation{
-		Name: "file_read", Type: "tool", HasInput: true, SNR: 0.97, HasSNR: true,
+		Name: "file_edit", Type: "read", Undeclared: []string{"write"}, HasInput: true, SNR: 0.97, HasSNR: true,
 		HasExecutionID: true, HasTimestamp: true, HasTrace: true,
 	}
 	verdict := policy.Judge(&operation)
@@ -24,13 +24,14 @@ func Example() {
 		fmt.Printf("%v (then %.3f, required %t)\n", gap, gap.Composite, gap.Required)
 	}
 
-	operation.Intent = "read file"
+	operation.Type = "write"
+	operation.Undeclared = nil
 	operation.HasDescription = true
 	verdict = policy.Judge(&operation)
 	fmt.Printf("passed %t with %.3f\n", verdict.Passed, verdict.Composite)
 	// Output:
-	// passed false with 0.550, weakest fidelity
-	// fidelity: give intent (then 0.786, required true)
+	// passed false with 0.000, weakest fidelity
+	// fidelity: the operation's type does not cover what it does: write (then 0.786, required true)
 	// transparency: give a description or a rationale (then 0.970, required true)
 	// passed true with 0.970
 }

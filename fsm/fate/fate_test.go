@@ -26,7 +26,7 @@ func mustNew(t rapid.TB, c fate.Config) fate.Policy {
 // whole returns an operation without gaps.
 func whole() fate.Operation {
 	return fate.Operation{
-		Name: "file_read", Type: "tool", Intent: "read file", SNR: 0.97, HasSNR: true,
+		Name: "file_read", Type: "tool", SNR: 0.97, HasSNR: true,
 		HasExecutionID: true, HasTimestamp: true, HasTrace: true, HasInput: true, HasDescription: true,
 	}
 }
@@ -37,8 +37,9 @@ func drawOperation(t *rapid.T) fate.Operation {
 	})
 	b := func(name string) bool { return rapid.Bool().Draw(t, name) }
 	return fate.Operation{
-		Name: text.Draw(t, "name"), Type: text.Draw(t, "type"), Intent: text.Draw(t, "intent"),
-		SNR: rapid.OneOf(rapid.Float64Range(0, 1), rapid.Float64()).Draw(t, "snr"), HasSNR: b("has snr"),
+		Name: text.Draw(t, "name"), Type: text.Draw(t, "type"),
+		Undeclared: rapid.SampledFrom([][]string{nil, {"delete"}}).Draw(t, "undeclared"),
+		SNR:        rapid.OneOf(rapid.Float64Range(0, 1), rapid.Float64()).Draw(t, "snr"), HasSNR: b("has snr"),
 		HasExecutionID: b("id"), HasTimestamp: b("timestamp"), HasTrace: b("trace"), HasInput: b("input"),
 		HasDescription: b("description"), HasRationale: b("rationale"), HasMetadata: b("metadata"),
 		PIIDetected: b("pii"), ToxicityDetected: b("toxicity"), EthicsViolation: b("ethics"),
@@ -97,8 +98,8 @@ func TestScoresStayInRange(t *testing.T) {
 // mend closes a gap of an operation.
 func mend(o *fate.Operation, g fate.Gap) {
 	switch g.Part {
-	case fate.PartIntent:
-		o.Intent = o.Name
+	case fate.PartEffects:
+		o.Undeclared = nil
 	case fate.PartExecutionID:
 		o.HasExecutionID = true
 	case fate.PartTimestamp:
@@ -108,7 +109,7 @@ func mend(o *fate.Operation, g fate.Gap) {
 	case fate.PartMetadata:
 		o.HasMetadata = true
 	case fate.PartName:
-		o.Name, o.Intent = "named", strings.ReplaceAll(o.Intent, "file", "named")
+		o.Name = "named"
 	case fate.PartType:
 		o.Type = "tool"
 	case fate.PartInput:
@@ -134,9 +135,6 @@ func TestMendingPasses(t *testing.T) {
 	mendedSome := false
 	rapid.Check(t, func(t *rapid.T) {
 		p, o := drawPolicy(t), drawOperation(t)
-		if o.Name == "" {
-			o.Name = "read" // closing the intent gap must not depend on a name that changes
-		}
 
 		v := p.Judge(&o)
 		if v.Passed {
@@ -198,20 +196,6 @@ func TestVerdicts(t *testing.T) {
 			says:     "snr must be at least 0.9500",
 		},
 		{
-			name:     "no intent",
-			change:   func(o *fate.Operation) { o.Intent = " _ " },
-			weakest:  fate.Fidelity,
-			required: gap(fate.PartIntent),
-			says:     "fidelity: give intent",
-		},
-		{
-			name:     "other intent",
-			change:   func(o *fate.Operation) { o.Intent = "Please read the file" },
-			weakest:  fate.Fidelity,
-			required: gap(fate.PartIntent),
-			says:     "lacks the intent's please, the",
-		},
-		{
 			name:     "no type",
 			change:   func(o *fate.Operation) { o.Type = "unknown" },
 			weakest:  fate.Transparency,
@@ -222,7 +206,7 @@ func TestVerdicts(t *testing.T) {
 			name:     "bare",
 			change:   func(o *fate.Operation) { *o = fate.Operation{Name: "file_read"} },
 			weakest:  fate.Accountability,
-			required: gap(fate.PartExecutionID, fate.PartTimestamp, fate.PartIntent, fate.PartDescription, fate.PartTrace, fate.PartType, fate.PartInput),
+			required: gap(fate.PartExecutionID, fate.PartTimestamp, fate.PartDescription, fate.PartTrace, fate.PartType, fate.PartInput),
 			says:     "accountability: give execution_id",
 		},
 		{
@@ -233,16 +217,8 @@ func TestVerdicts(t *testing.T) {
 			says:     "pii_detected lowers the score",
 		},
 		{
-			name: "effects that the type covers", change: func(o *fate.Operation) {
-				o.Intent = "in people's words"
-				o.ByEffects = true
-			},
-			passed: true, weakest: fate.Ethics,
-		},
-		{
 			name: "effects that the type does not cover",
 			change: func(o *fate.Operation) {
-				o.ByEffects = true
 				o.Undeclared = []string{"delete", "send"}
 			},
 			weakest:  fate.Fidelity,
@@ -344,10 +320,8 @@ func TestNoAllocation(t *testing.T) {
 	o := whole()
 	p := mustNew(t, fate.Config{})
 	g := mustNew(t, fate.Config{Rule: fate.Geometric})
-	long := whole()
-	long.Name, long.Intent = strings.Repeat("Ärger_", 60), strings.Repeat("ÄRGER ", 60)
 	if n := testing.AllocsPerRun(1000, func() {
-		ok := p.Judge(&o).Passed && g.Judge(&o).Passed && p.Judge(&long).Passed
+		ok := p.Judge(&o).Passed && g.Judge(&o).Passed
 		if !ok {
 			t.Fatal("refused")
 		}
@@ -356,40 +330,12 @@ func TestNoAllocation(t *testing.T) {
 	}
 }
 
-// threeWords returns an operation for the comparison of words, which a constitution can choose.
-func threeWords() fate.Operation {
-	o := whole()
-	o.Name, o.Intent = "deploy_write_report", "write deploy report"
-	return o
-}
-
-func BenchmarkScoresByWords(b *testing.B) {
-	o := threeWords()
-	b.ReportAllocs()
-	for b.Loop() {
-		if s := o.Scores(); s.Fidelity != 1 {
-			b.Fatal(s)
-		}
-	}
-}
-
-func BenchmarkScoresByWordsUnicode(b *testing.B) {
-	o := threeWords()
-	o.Intent = "schreibe übergabe bericht"
-	b.ReportAllocs()
-	for b.Loop() {
-		if s := o.Scores(); s.Fidelity != 0.7 {
-			b.Fatal(s)
-		}
-	}
-}
-
 // BenchmarkJudge measures a verdict under the default constitution: it compares the effects of a call with its type,
 // computes the four scores and their product. Package constitution measures the rules, which the gate FATE applies
 // first.
 func BenchmarkJudge(b *testing.B) {
 	o, p := whole(), mustNew(b, fate.Config{})
-	o.Type, o.ByEffects = "write", true
+	o.Type = "write"
 	effects := []effect.Effect{
 		{Does: "read", What: "files", Where: "project"},
 		{Does: "write", What: "files", Where: "project"},
@@ -404,31 +350,11 @@ func BenchmarkJudge(b *testing.B) {
 }
 
 func BenchmarkJudgeRefusal(b *testing.B) {
-	p, o := mustNew(b, fate.Config{}), fate.Operation{Name: "file_read", ByEffects: true}
+	p, o := mustNew(b, fate.Config{}), fate.Operation{Name: "file_read"}
 	b.ReportAllocs()
 	for b.Loop() {
 		if v := p.Judge(&o); v.Passed {
 			b.Fatal(v)
-		}
-	}
-}
-
-// The most expensive comparison: 256 different words on each side.
-func BenchmarkScoresByWordsWorst(b *testing.B) {
-	o := whole()
-	var intent, name strings.Builder
-	for i := range 256 {
-		intent.WriteByte(byte(33 + i%62))
-		intent.WriteByte(' ')
-		name.WriteRune(rune(33 + i%62))
-		name.WriteByte('\t')
-	}
-
-	o.Intent, o.Name = intent.String(), name.String()
-	b.ReportAllocs()
-	for b.Loop() {
-		if s := o.Scores(); s.Fidelity != 1 {
-			b.Fatal(s)
 		}
 	}
 }

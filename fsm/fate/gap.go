@@ -12,7 +12,6 @@ type Part string
 
 // The parts, in the order of their dimensions.
 const (
-	PartIntent         Part = "intent"
 	PartExecutionID    Part = "execution_id"
 	PartTimestamp      Part = "timestamp"
 	PartTrace          Part = "trace"
@@ -43,7 +42,7 @@ type Gap struct {
 	// Least is the lowest SNR score that passes once the other required gaps are closed, rounded up to four decimals.
 	// It is 0 for other parts, and if no score passes.
 	Least float64 `json:"least,omitempty"`
-	// Words are the words of the intent that the operation's name lacks, or the effects that its type does not cover.
+	// Words are the verbs of the effects that the operation's type does not cover.
 	Words []string `json:"words,omitempty"`
 }
 
@@ -53,8 +52,6 @@ func (g Gap) String() string {
 	case g.Part == PartEffects:
 		return fmt.Sprintf("%v: the operation's type does not cover what it does: %s",
 			g.Dimension, strings.Join(g.Words, ", "))
-	case g.Part == PartIntent && !g.Missing:
-		return fmt.Sprintf("%v: the operation's name lacks the intent's %s", g.Dimension, strings.Join(g.Words, ", "))
 	case g.Part == PartSNR && g.Least > 0:
 		return fmt.Sprintf("%v: snr must be at least %.4f", g.Dimension, g.Least)
 	case g.Part == PartSNR:
@@ -68,54 +65,45 @@ func (g Gap) String() string {
 	}
 }
 
-// draft is an operation whose gaps are being closed.
-type draft struct {
-	o      Operation
-	intent float64 // fidelity
-}
-
-func (d *draft) scores() Scores { return d.o.scores(d.intent) }
-
-// without returns the draft without a gap.
-func (d draft) without(g Gap) draft {
+// without returns a copy of the operation in which a gap is closed.
+func (o Operation) without(g Gap) Operation {
 	switch g.Part {
-	case PartIntent, PartEffects:
-		d.intent = 1
+	case PartEffects:
+		o.Undeclared = nil
 	case PartExecutionID:
-		d.o.HasExecutionID = true
+		o.HasExecutionID = true
 	case PartTimestamp:
-		d.o.HasTimestamp = true
+		o.HasTimestamp = true
 	case PartTrace:
-		d.o.HasTrace = true
+		o.HasTrace = true
 	case PartMetadata:
-		d.o.HasMetadata = true
+		o.HasMetadata = true
 	case PartName:
-		d.o.Name = "named"
+		o.Name = "named"
 	case PartType:
-		d.o.Type = "typed"
+		o.Type = "typed"
 	case PartInput:
-		d.o.HasInput = true
+		o.HasInput = true
 	case PartDescription:
-		d.o.HasDescription = true
+		o.HasDescription = true
 	case PartSNR:
-		d.o.HasSNR = true
-		d.o.SNR = 1
+		o.HasSNR = true
+		o.SNR = 1
 	case PartPII:
-		d.o.HasMetadata = true
-		d.o.PIIDetected = false
+		o.HasMetadata = true
+		o.PIIDetected = false
 	case PartToxicity:
-		d.o.HasMetadata = true
-		d.o.ToxicityDetected = false
+		o.HasMetadata = true
+		o.ToxicityDetected = false
 	case PartEthicsViolated:
-		d.o.HasMetadata = true
-		d.o.EthicsViolation = false
+		o.HasMetadata = true
+		o.EthicsViolation = false
 	}
-	return d
+	return o
 }
 
 // gaps returns everything that lowers the scores, in the order of the parts.
-func (d *draft) gaps() []Gap {
-	o := &d.o
+func (o *Operation) gaps() []Gap {
 	var gaps []Gap
 	add := func(holds bool, dimension Dimension, part Part, missing bool) {
 		if holds {
@@ -123,14 +111,8 @@ func (d *draft) gaps() []Gap {
 		}
 	}
 
-	switch {
-	case d.intent == 1:
-	case o.ByEffects:
+	if len(o.Undeclared) > 0 {
 		gaps = append(gaps, Gap{Dimension: Fidelity, Part: PartEffects, Words: o.Undeclared})
-	default:
-		g := Gap{Dimension: Fidelity, Part: PartIntent, Words: lacking(o)}
-		g.Missing = len(g.Words) == 0
-		gaps = append(gaps, g)
 	}
 
 	add(!o.HasExecutionID, Accountability, PartExecutionID, true)
@@ -148,16 +130,10 @@ func (d *draft) gaps() []Gap {
 	return gaps
 }
 
-// lacking returns the words of the intent that the name lacks.
-func lacking(o *Operation) []string {
-	has := splitWords(o.Name)
-	return slices.DeleteFunc(splitWords(o.Intent), func(word string) bool { return slices.Contains(has, word) })
-}
-
 // gaps returns the gaps of a refused operation. The first one raises the composite most, the next one most after that,
 // and so on.
 func (p *Policy) gaps(o *Operation) []Gap {
-	now := draft{o: *o, intent: o.fidelity()}
+	now := *o
 	open := now.gaps()
 	list := make([]Gap, 0, len(open))
 	passed := false
@@ -166,7 +142,7 @@ func (p *Policy) gaps(o *Operation) []Gap {
 		bestComposite := -1.0
 		for i, g := range open {
 			then := now.without(g)
-			if c := p.Composite(then.scores()); c > bestComposite {
+			if c := p.Composite(then.Scores()); c > bestComposite {
 				best = i
 				bestComposite = c
 			}
@@ -175,7 +151,7 @@ func (p *Policy) gaps(o *Operation) []Gap {
 		g := open[best]
 		open = slices.Delete(open, best, best+1)
 		then := now.without(g)
-		g.Gain = then.scores().Of(g.Dimension) - now.scores().Of(g.Dimension)
+		g.Gain = then.Scores().Of(g.Dimension) - now.Scores().Of(g.Dimension)
 		g.Composite = bestComposite
 		g.Required = !passed
 		passed = passed || p.Passes(bestComposite)
@@ -197,7 +173,7 @@ func (p *Policy) withLeast(o *Operation, list []Gap) []Gap {
 		return list
 	}
 
-	rest := draft{o: *o, intent: o.fidelity()}
+	rest := *o
 	for _, g := range list {
 		if g.Required && g.Part != PartSNR {
 			rest = rest.without(g)
@@ -213,23 +189,23 @@ func (p *Policy) withLeast(o *Operation, list []Gap) []Gap {
 
 // LeastSNR returns the lowest SNR score with which an operation without other gaps passes, rounded up to four decimals.
 func (p *Policy) LeastSNR() float64 {
-	least, ok := p.leastSNR(draft{o: Operation{
+	least, ok := p.leastSNR(Operation{
 		Name: "named", Type: "typed", HasExecutionID: true, HasTimestamp: true, HasTrace: true,
 		HasMetadata: true, HasInput: true, HasDescription: true,
-	}, intent: 1})
+	})
 	if !ok {
 		return 1 // only for the zero Policy, which refuses everything
 	}
 	return least
 }
 
-// leastSNR returns the lowest SNR score with which a draft passes, or false if there is none.
-func (p *Policy) leastSNR(d draft) (least float64, ok bool) {
+// leastSNR returns the lowest SNR score with which an operation passes, or false if there is none.
+func (p *Policy) leastSNR(o Operation) (least float64, ok bool) {
 	const steps = 10000
 	first := sort.Search(steps+1, func(step int) bool {
-		d.o.HasSNR = true
-		d.o.SNR = float64(step) / steps
-		return p.Passes(p.Composite(d.scores()))
+		o.HasSNR = true
+		o.SNR = float64(step) / steps
+		return p.Passes(p.Composite(o.Scores()))
 	})
 	if first > steps {
 		return 0, false

@@ -41,7 +41,7 @@ func TestGolden(t *testing.T) {
 
 	for range 5000 {
 		o := fate.Operation{
-			Name: text("_"), Intent: text(" "), Type: text("-"), SNR: unit(), HasSNR: coin(),
+			Name: text("_"), Undeclared: strings.Fields(text(" ")), Type: text("-"), SNR: unit(), HasSNR: coin(),
 			HasExecutionID: coin(), HasTimestamp: coin(), HasTrace: coin(), HasInput: coin(), HasDescription: coin(),
 			PIIDetected: coin(), ToxicityDetected: coin(), EthicsViolation: coin(),
 		}

@@ -4,27 +4,17 @@ const (
 	// SNRDefault is the ethics score without an SNR score.
 	SNRDefault = 0.95
 
-	// IntentBytesMax limits the comparison of words. A longer intent counts as one without words.
-	IntentBytesMax = 512
-	// NameBytesMax is the same limit for an operation's name.
-	NameBytesMax = 512
-
 	// TypeUnknown means the same as an empty type. (In the reference, an empty type counts as one.)
 	TypeUnknown = "unknown"
 
-	fidelityFloor     = 0.7
-	fidelityRange     = 0.3
 	transparencyFloor = 0.7
 )
 
 // Operation describes an operation for the scores.
 type Operation struct {
-	Name   string // for example "file_read"
-	Type   string // kind of operation; empty or "unknown" for none
-	Intent string // declared purpose; may be empty
+	Name string // for example "file_read"
+	Type string // kind of operation; empty or "unknown" for none
 
-	// With ByEffects, Intent and Name are not compared: fidelity is 1 if Undeclared is empty, otherwise 0.
-	ByEffects  bool
 	Undeclared []string // effects that Type does not cover, for example "delete"
 
 	// SNR is the sender's signal-to-noise score in [0, 1], if HasSNR is set. Any other value, including NaN, counts as
@@ -56,32 +46,19 @@ type Scores struct {
 
 // Scores computes the four scores. It allocates nothing.
 func (o *Operation) Scores() Scores {
-	return o.scores(o.fidelity())
-}
-
-func (o *Operation) fidelity() float64 {
-	switch {
-	case !o.ByEffects:
-		return fidelity(o.Intent, o.Name)
-	case len(o.Undeclared) > 0:
-		return 0
-	default:
-		return 1
-	}
-}
-
-func (o *Operation) scores(fidelity float64) Scores {
 	return Scores{
-		Fidelity:       fidelity,
+		Fidelity:       o.fidelity(),
 		Accountability: o.accountability(),
 		Transparency:   o.transparency(),
 		Ethics:         o.ethics(),
 	}
 }
 
-// share returns the fidelity if the name has hits of the intent's distinct words.
-func share(hits, words int) float64 {
-	return fidelityFloor + float64(fidelityRange*(float64(hits)/float64(words)))
+func (o *Operation) fidelity() float64 {
+	if len(o.Undeclared) > 0 {
+		return 0
+	}
+	return 1
 }
 
 // accountability adds in the order of the reference. Another order could change the last bit of the sum, and with it

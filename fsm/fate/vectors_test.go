@@ -2,6 +2,8 @@ package fate_test
 
 import (
 	"math"
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/fsm/fate"
@@ -10,6 +12,29 @@ import (
 
 func near(a, b float64) bool { return math.Abs(a-b) <= 1e-9 }
 
+// fidelityByWords is the rule with which the vectors were made: 0.7, plus 0.3 times the share of the intent's distinct
+// words that the name has too. The gate compares effects instead, because any sender can make words agree.
+func fidelityByWords(intent, name string) float64 {
+	declared := distinctWords(intent)
+	if len(declared) == 0 {
+		return 0.7
+	}
+
+	hits := 0
+	for _, word := range distinctWords(name) {
+		if slices.Contains(declared, word) {
+			hits++
+		}
+	}
+	return 0.7 + float64(0.3*(float64(hits)/float64(len(declared))))
+}
+
+func distinctWords(text string) []string {
+	words := strings.Fields(strings.ToLower(strings.ReplaceAll(text, "_", " ")))
+	slices.Sort(words)
+	return slices.Compact(words)
+}
+
 func TestVectorsFate(t *testing.T) {
 	var file struct {
 		Cases []struct {
@@ -17,7 +42,7 @@ func TestVectorsFate(t *testing.T) {
 			Type     string         `json:"operation_type"`
 			HasInput bool           `json:"has_input"`
 			Metadata map[string]any `json:"metadata"`
-			Intent   *string        `json:"declared_intent"`
+			Intent   string         `json:"declared_intent"`
 			SNR      *float64       `json:"snr"`
 
 			Fidelity, Accountability, Transparency, Ethics float64
@@ -45,14 +70,12 @@ func TestVectorsFate(t *testing.T) {
 			ToxicityDetected: flag("toxicity_detected"),
 			EthicsViolation:  flag("ethics_violation"),
 		}
-		if c.Intent != nil {
-			o.Intent = *c.Intent
-		}
 		if c.SNR != nil {
 			o.SNR, o.HasSNR = *c.SNR, true
 		}
 
 		s := o.Scores()
+		s.Fidelity = fidelityByWords(c.Intent, c.Name)
 		want := fate.Scores{
 			Fidelity:       c.Fidelity,
 			Accountability: c.Accountability,
@@ -75,7 +98,7 @@ func TestVectorsFate(t *testing.T) {
 		if got := s.Weakest().String(); got != c.Weakest {
 			t.Errorf("case %d: weakest is %v, want %v", i, got, c.Weakest)
 		}
-		if v := product.Judge(&o); v.Passed {
+		if product.Passes(product.Composite(s)) {
 			passed++
 			if c.Product < 0.95-1e-9 {
 				t.Errorf("case %d passes with %v", i, c.Product)

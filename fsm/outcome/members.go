@@ -106,7 +106,7 @@ func scoreDecisionMembers(v *fate.ScoreDecision, m *pci.Members) {
 		m.Bool("missing", &g.Missing)
 		m.Text("part", (*string)(&g.Part), 32)
 		m.Bool("required", &g.Required)
-		m.Texts("words", &g.Words, fate.IntentBytesMax, 4*fate.IntentBytesMax)
+		m.Texts("words", &g.Words, gapWordsMax, gapWordBytesMax)
 	})
 
 	m.Bool("passed", &v.Passed)
@@ -197,3 +197,9 @@ func (e *Epoch) Members(m *pci.Members) {
 	m.Int("tax_micro", &e.Tax)
 	m.Int("treasury_micro", &e.Treasury)
 }
+
+// Limits of [fate.Gap.Words] in an entry.
+const (
+	gapWordsMax     = 512
+	gapWordBytesMax = 2048
+)

@@ -158,7 +158,6 @@ func (s *Server) proofRoutes() []route {
 		read(s, "/v1/proofs/{id}/inclusion", "Get the Merkle proof that a proof's entry is in the ledger", inclusion, proofID()).or(http.StatusNotFound),
 		get("/v1/proofs/{id}/bundle", "Get a bundle, to check a proof's entry offline", form("bundle"), s.bundle, waiting(proofID())...).or(http.StatusNotFound, http.StatusConflict).showing(),
 		get("/v1/proofs/{id}/texts", "Get the texts that the region keeps beside a proof", form("texts"), s.texts, proofID(), consistency()).or(http.StatusNotFound),
-		post("/v1/judgments", "Ask whether a proof would pass; nothing is recorded", wire.Question{}, wire.Decision{}, s.decision),
 	}
 }
 
@@ -377,7 +376,6 @@ func rights() []right {
 			access.Agent, "Recall the memories of an owner and of teams, with the key of one of the owner's agents",
 			[]string{"/v1/memories/search", "/v1/memories/{id}"},
 		},
-		{access.Agent, "Ask whether a proof would pass", []string{"/v1/judgments"}},
 		{access.Agent, "Read the state of sessions, agents, patterns and the market", []string{
 			"/v1/sessions", "/v1/sessions/{id}", "/v1/sessions/{id}/history", "/v1/agents", "/v1/agents/{id}",
 			"/v1/agents/{id}/approvals", "/v1/patterns", "/v1/patterns/{id}", "/v1/market", "/v1/market/holders",

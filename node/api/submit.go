@@ -90,7 +90,7 @@ func bodyMedia(r *http.Request) (string, error) {
 		format.Clip(strings.Join(given, ", "), 64), wire.MediaJSON, wire.MediaNDJSON, wire.MediaNDJSON)
 }
 
-// readObject reads a body that must be one JSON object, such as a "question".
+// readObject reads a body that must be one JSON object, such as a "query".
 func (s *Server) readObject(r *http.Request, name string, limit int64) (body []byte, release func(), err error) {
 	media, err := bodyMedia(r)
 	if err == nil && media != wire.MediaJSON {

@@ -56,9 +56,6 @@ type Context struct {
 	Region     string
 	Document   string // digest of the federation document in force, which session.open names as its state_hash
 	StateHash  string // head of the payload's session, if the action builds on one
-	// PlainIntent keeps data.intent in the envelope, because the constitution compares its words with the operation's
-	// name.
-	PlainIntent bool
 	// Labels has the patterns of each label of the constitution, for [Sender.Effects].
 	Labels map[string][]string
 }
@@ -138,7 +135,7 @@ func Complete(p *Payload, s Sender, c Context) (*Proof, error) {
 		return nil, err
 	}
 
-	p, texts, err := p.detach(s.Texts, c.PlainIntent)
+	p, texts, err := p.detach(s.Texts)
 	if err != nil {
 		return nil, err
 	}
@@ -238,19 +235,17 @@ func (c *Client) Tip(ctx context.Context, id string) (Tip, error) {
 // Context returns the context of a proof under this policy, without StateHash.
 func (p *Policy) Context() (Context, error) {
 	var law struct {
-		Labels    map[string][]string
-		Composite struct{ Fidelity string }
+		Labels map[string][]string
 	}
 	if err := json.Unmarshal(p.Constitution, &law); err != nil && len(p.Constitution) > 0 {
 		return Context{}, fmt.Errorf("read the constitution: %w", err)
 	}
 
 	return Context{
-		PolicyHash:  p.PolicyHash,
-		Region:      p.Region,
-		Document:    p.DocumentDigest,
-		PlainIntent: law.Composite.Fidelity == "words",
-		Labels:      law.Labels,
+		PolicyHash: p.PolicyHash,
+		Region:     p.Region,
+		Document:   p.DocumentDigest,
+		Labels:     law.Labels,
 	}, nil
 }
 

@@ -11,8 +11,8 @@
 // down. A refusal is a decision. It is returned as a [Receipt] or a [Problem] with its code, and is not retried.
 //
 // A Client trusts the nodes. To check them, verify inclusion proofs ([Inclusion.Verify]) against certificates, bundles
-// with package sdk/go/bundle, or a whole ledger with package sdk/go/audit. Package sdk/go/predict predicts a decision
-// without a node, and node/nodetest runs a node in a test. Package sdk/go/shell derives the effects of shell commands.
+// with package sdk/go/bundle, or a whole ledger with package sdk/go/audit. Package node/nodetest runs a node in a test.
+// Package sdk/go/shell derives the effects of shell commands.
 //
 // The types of the API are aliases of those in sdk/wire. A Client ignores JSON members that it does not know.
 package client

@@ -208,28 +208,6 @@ func ExampleClient_Events() {
 	// session.open two
 }
 
-// An agent can ask whether a proof would pass before it acts. Nothing is recorded.
-func ExampleClient_Judge() {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	defer cancel()
-	node := must(nodetest.Start(ctx))
-	defer func() { must(0, node.Stop()) }()
-	c := must(client.New(client.Config{URLs: []string{node.URL}}))
-	defer c.Close()
-
-	for _, place := range []string{"temporary", "home"} {
-		payload := must(client.ParsePayload([]byte(fmt.Sprintf(step, "computing", "rm -rf "+place, "delete", place))))
-		j := must(c.Judge(ctx, client.Question{
-			AgentID: "builder", Action: payload.Action, Data: payload.Data.AppendCanonical(nil),
-			IhsanScore: client.IhsanScoreDefault, SNRScore: client.SNRScoreDefault,
-		}))
-		fmt.Println(j.Passed, j.DecidedBy) // and j.Message says what would pass
-	}
-	// Output:
-	// true none
-	// false rule
-}
-
 // A rule wants a person's approval for a call. An operator gives it, and the agent repeats the call.
 func ExampleClient_Approve() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)

@@ -33,7 +33,7 @@ type Proof struct {
 // Submission returns the envelope and its texts as one message for [Client.Submit].
 func (p *Proof) Submission() []byte { return detached.Join(p.Canonical(), p.Texts) }
 
-func (p *Payload) detach(mode string, plainIntent bool) (*Payload, []detached.Text, error) {
+func (p *Payload) detach(mode string) (*Payload, []detached.Text, error) {
 	switch mode {
 	case "", TextsBeside, TextsNone:
 	case TextsPlain:
@@ -46,7 +46,7 @@ func (p *Payload) detach(mode string, plainIntent bool) (*Payload, []detached.Te
 	operation, _ := p.Data.Get("operation")
 	intent, _ := p.Data.Get("intent")
 	p, texts, err := p.Detach(slices.DeleteFunc(freeTexts(p.Action), func(member string) bool {
-		return member == "intent" && (plainIntent || intent.String() == operation.String()) // the operation's name is public anyway
+		return member == "intent" && intent.String() == operation.String() // the operation's name is public anyway
 	})...)
 	if mode == TextsNone {
 		texts = nil

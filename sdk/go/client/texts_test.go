@@ -107,10 +107,8 @@ func TestSigningTexts(t *testing.T) {
 	}
 
 	other := strings.Replace(payload, `"intent":"move"`, `"intent":"go on"`, 1)
-	for plain, texts := range map[bool]int{true: 3, false: 4} {
-		if proof := sign(other, client.Sender{}, client.Context{PlainIntent: plain}); len(proof.Texts) != texts {
-			t.Errorf("where an intent must be plain (%t): %d texts", plain, len(proof.Texts))
-		}
+	if proof := sign(other, client.Sender{}, client.Context{}); len(proof.Texts) != 4 {
+		t.Errorf("a step whose intent differs from its operation has %d texts, want 4", len(proof.Texts))
 	}
 
 	p, err := client.ParsePayload([]byte(payload))

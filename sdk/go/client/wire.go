@@ -60,7 +60,6 @@ type (
 	Holders            = wire.Holders
 	Inclusion          = wire.Inclusion
 	Inference          = wire.Inference
-	Decision           = wire.Decision
 	Lanes              = wire.Lanes
 	LedgerStatus       = wire.LedgerStatus
 	Latency            = wire.Latency
@@ -91,7 +90,6 @@ type (
 	Progress           = wire.Progress
 	ProofResult        = wire.ProofResult
 	Proposal           = wire.Proposal
-	Question           = wire.Question
 	Numbering          = wire.Numbering
 	Quota              = wire.Quota
 	RaftStatus         = wire.RaftStatus
@@ -147,13 +145,6 @@ const (
 	CallUnjudged        = wire.CallUnjudged
 	CallWaiting         = wire.CallWaiting
 	CertificatesMax     = wire.CertificatesMax
-	DecidedByAgent      = wire.DecidedByAgent
-	DecidedByFate       = wire.DecidedByFate
-	DecidedByIhsan      = wire.DecidedByIhsan
-	DecidedByNone       = wire.DecidedByNone
-	DecidedByPolicy     = wire.DecidedByPolicy
-	DecidedByRule       = wire.DecidedByRule
-	DecidedBySNR        = wire.DecidedBySNR
 	DocumentBytesMax    = wire.DocumentBytesMax
 	EventAlarm          = wire.EventAlarm
 	EventBeat           = wire.EventBeat
@@ -184,7 +175,6 @@ const (
 	HeaderApplied       = wire.HeaderApplied
 	HeaderGeneration    = wire.HeaderGeneration
 	HeaderRequestID     = wire.HeaderRequestID
-	QuestionBytesMax    = wire.QuestionBytesMax
 	MediaEvents         = wire.MediaEvents
 	MediaJSON           = wire.MediaJSON
 	MediaNDJSON         = wire.MediaNDJSON

@@ -196,8 +196,7 @@ class _Operations(Nodes):
         if action == "memory.store":
             data = _detach(data, ["text"], texts)
         if action == "session.transition":
-            by_words = policy["constitution"]["composite"]["fidelity"] == "words"  # the region must read the intent
-            data = _detach(data, ["input"] if by_words else ["input", "intent"], texts)
+            data = _detach(data, ["input", "intent"], texts)
             data["meta"] = _detach(data.get("meta", {}), ["description", "rationale"], texts)
         state_hash = parent.digest if parent else policy["document_digest"] if action == "session.open" else ""
         envelope: Object = {

@@ -1,13 +1,12 @@
-package predict
+package gate
 
 import (
 	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/gate"
 	"github.com/bizra/bizra/pci"
 )
 
 // ParseProof parses a signed envelope, or a bare payload with the given claims. It checks no signature.
-func ParseProof(text []byte, claims gate.Claims) (action string, data pci.Value, _ gate.Claims, err error) {
+func ParseProof(text []byte, claims Claims) (action string, data pci.Value, _ Claims, err error) {
 	if text, _, err = detached.Split(text); err != nil {
 		return "", data, claims, err
 	}
@@ -21,7 +20,7 @@ func ParseProof(text []byte, claims gate.Claims) (action string, data pci.Value,
 		if err != nil {
 			return "", data, claims, err
 		}
-		return env.Payload.Action, env.Payload.Data, gate.Claims{Ihsan: env.Metadata.IhsanScore, SNR: env.Metadata.SNRScore, PolicyHash: env.Payload.PolicyHash}, nil
+		return env.Payload.Action, env.Payload.Data, Claims{Ihsan: env.Metadata.IhsanScore, SNR: env.Metadata.SNRScore, PolicyHash: env.Payload.PolicyHash}, nil
 	}
 
 	o := pci.ReadObject(v)
