@@ -12,6 +12,8 @@ require (
 	golang.org/x/mod v0.42.0
 )
 
+require github.com/tmaxmax/go-sse v0.12.0 // indirect
+
 require (
 	filippo.io/torchwood v0.9.0 // indirect
 	github.com/DataDog/zstd v1.5.7 // indirect
