@@ -96,8 +96,8 @@ func TestFaultyLinesAreDenied(t *testing.T) {
 	for _, c := range []struct{ line, id, reason string }{
 		{`hello`, "null", "not a JSON object"},
 		{`[` + head + `}]`, "null", "not a JSON object"},
-		{head, "7", "not exactly one"},
-		{head + `} {}`, "7", "not exactly one"},
+		{head, "7", "not JSON"},
+		{head + `} {}`, "7", "something follows"},
 		{head + `,"input":{"a":NaN}}`, "7", "not JSON"},
 		{head + `,"tool":"other"}`, "7", "repeated"},
 		{head + `,"Tool":"other"}`, "7", "does not know"},

@@ -2,14 +2,15 @@ package lines
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
+	"maps"
 	"path/filepath"
+	"slices"
 
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/internal/strictjson"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/service/govern"
 )
@@ -47,99 +48,122 @@ type answer struct {
 
 func parse(line []byte) *request {
 	r := &request{size: len(line)}
-	r.fault = r.decode(line)
-	switch {
-	case len(line) > lineBytesMax:
-		r.fault = fmt.Errorf("the line has more than %d bytes: pass large data in a file", lineBytesMax)
-	case r.fault != nil:
-	case r.op == "mask":
-		if r.id == nil || r.text == "" {
-			r.fault = errors.New("a member is missing: mask needs id and text")
-		}
-	case r.op == "effects":
-		if r.id == nil || !filepath.IsAbs(r.call.Folder) {
-			r.fault = errors.New("a member is missing: effects needs id, and folder as an absolute path")
-		}
-	case r.op != "begin" && r.op != "finish" && r.op != "end":
-		r.fault = fmt.Errorf("op is %.40q: it must be begin, finish, end, mask or effects", r.op)
-	case r.call.Session == "" || r.op != "end" && r.call.ID == "" || r.op == "begin" && (r.id == nil || r.call.Tool == ""):
-		r.fault = errors.New("a member is missing: begin needs id, session, call and tool; finish needs session and call; end needs session")
-	case r.call.Folder != "" && !filepath.IsAbs(r.call.Folder):
-		r.fault = fmt.Errorf("folder is %.40q: it must be an absolute path", r.call.Folder)
-	}
 
+	// Even a line that is too long is decoded, because its answer needs the id.
+	r.fault = r.decode(line)
+	if len(line) > lineBytesMax {
+		r.fault = fmt.Errorf("the line has more than %d bytes: pass large data in a file", lineBytesMax)
+	}
+	if r.fault == nil {
+		r.fault = r.validate()
+	}
 	return r
 }
 
-// decode reads the members one by one. json.Unmarshal would accept repeated names and names in another case, and would
-// return no id for a line that is cut off.
+// validate checks that the request has the fields that its op needs.
+func (r *request) validate() error {
+	complete := r.call.Session != ""
+	switch r.op {
+	case "mask":
+		if r.id == nil || r.text == "" {
+			return errors.New("a field is missing: mask needs id and text")
+		}
+		return nil
+	case "effects":
+		if r.id == nil || !filepath.IsAbs(r.call.Folder) {
+			return errors.New("a field is missing: effects needs id, and folder as an absolute path")
+		}
+		return nil
+	case "begin":
+		complete = complete && r.call.ID != "" && r.id != nil && r.call.Tool != ""
+	case "finish":
+		complete = complete && r.call.ID != ""
+	case "end":
+	default:
+		return fmt.Errorf("op is %.40q: it must be begin, finish, end, mask or effects", r.op)
+	}
+
+	if !complete {
+		return errors.New("a field is missing: begin needs id, session, call and tool; " +
+			"finish needs session and call; end needs session")
+	}
+	if r.call.Folder != "" && !filepath.IsAbs(r.call.Folder) {
+		return fmt.Errorf("folder is %.40q: it must be an absolute path", r.call.Folder)
+	}
+	return nil
+}
+
+// decode sets every field that it can read, even after a fault, so that the answer has the request's id. It returns
+// the first fault.
 func (r *request) decode(line []byte) (fault error) {
-	dec := json.NewDecoder(bytes.NewReader(line))
-	seen := map[string]bool{}
-	if first, _ := dec.Token(); first != json.Delim('{') {
-		return errors.New("the line is not a JSON object")
+	fields, err := strictjson.Object(line)
+	if err != nil {
+		fault = fmt.Errorf("the line cannot be read: %w", err)
 	}
 
-	for dec.More() {
-		var value json.RawMessage
-		token, err := dec.Token()
-		name, _ := token.(string)
-		if err = cmp.Or(err, dec.Decode(&value)); err != nil {
-			return fmt.Errorf("the line is not JSON: %w", err)
+	for _, name := range slices.Sorted(maps.Keys(fields)) {
+		if string(fields[name]) == "null" {
+			continue
 		}
-		if seen[name] {
-			err = errors.New("it is repeated")
-		} else if string(value) != "null" {
-			err = r.set(name, value)
-		}
-
-		seen[name] = true
+		err := r.set(name, fields[name])
 		if err != nil && fault == nil {
-			fault = fmt.Errorf("the member %.40q: %w", name, err)
+			fault = fmt.Errorf("the field %.40q: %w", name, err)
 		}
-	}
-
-	_, closing := dec.Token()
-	if _, rest := dec.Token(); closing != nil || !errors.Is(rest, io.EOF) {
-		return errors.New("the line is not exactly one JSON object")
 	}
 	return fault
 }
 
+// set decodes one field of the line.
 func (r *request) set(name string, value json.RawMessage) (err error) {
-	c := &r.call
 	switch name {
 	case "id":
-		if v, err := pci.Parse(value, pci.Limits{BytesMax: idBytesMax}); err != nil || v.Kind() != pci.NumberKind && v.Kind() != pci.StringKind {
-			return fmt.Errorf("it must be a number or a string of at most %d bytes", idBytesMax)
-		}
-		r.id = value
-	case "input":
-		c.Input, err = govern.ParseInput(value)
-	case "rejected":
-		err = json.Unmarshal(value, &c.Rejected)
+		r.id, err = idOf(value)
+	case "op":
+		r.op, err = stringOf(value, textBytesMax)
+	case "agent":
+		r.call.Agent, err = stringOf(value, textBytesMax)
+	case "session":
+		r.call.Session, err = stringOf(value, textBytesMax)
+	case "call":
+		r.call.ID, err = stringOf(value, textBytesMax)
+	case "tool":
+		r.call.Tool, err = stringOf(value, textBytesMax)
+	case "folder":
+		r.call.Folder, err = stringOf(value, textBytesMax)
 	case "text":
 		r.text, err = stringOf(value, maskBytesMax)
+	case "input":
+		r.call.Input, err = govern.ParseInput(value)
+	case "rejected":
+		err = json.Unmarshal(value, &r.call.Rejected)
 	case "labels":
 		err = json.Unmarshal(value, &r.labels)
 	case "declared":
-		dec := json.NewDecoder(bytes.NewReader(value))
-		dec.DisallowUnknownFields()
-		_, err = pci.Parse(value, pci.Limits{}) // it refuses repeated names
-		err = cmp.Or(err, dec.Decode(&c.Declared))
+		// The decoder would accept repeated names.
+		if _, err := pci.Parse(value, pci.Limits{}); err != nil {
+			return err
+		}
+		decoder := json.NewDecoder(bytes.NewReader(value))
+		decoder.DisallowUnknownFields()
+		err = decoder.Decode(&r.call.Declared)
 	case "output", "error":
+		// If a line has both, the error counts.
 		if !r.result.Failed {
 			r.result = govern.Result{Output: value, Failed: name == "error"}
 		}
 	default:
-		field := map[string]*string{"op": &r.op, "agent": &c.Agent, "session": &c.Session, "call": &c.ID, "tool": &c.Tool, "folder": &c.Folder}[name]
-		if field == nil {
-			return errors.New("this guard does not know it: correct its name, or update bizra")
-		}
-		*field, err = stringOf(value, textBytesMax)
+		err = errors.New("this guard does not know it: correct its name, or update bizra")
 	}
-
 	return err
+}
+
+func idOf(value json.RawMessage) (json.RawMessage, error) {
+	id, err := pci.Parse(value, pci.Limits{BytesMax: idBytesMax})
+	scalar := id.Kind() == pci.NumberKind || id.Kind() == pci.StringKind
+	if err != nil || !scalar {
+		return nil, fmt.Errorf("it must be a number or a string of at most %d bytes", idBytesMax)
+	}
+	return value, nil
 }
 
 func stringOf(value json.RawMessage, bytesMax int) (string, error) {

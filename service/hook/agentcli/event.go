@@ -1,14 +1,13 @@
 package agentcli
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 
+	"github.com/bizra/bizra/internal/strictjson"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/service/hook/relay"
 )
@@ -59,43 +58,7 @@ type Event struct {
 var ErrEvent = errors.New("not an event of an agent CLI")
 
 // members has the members of an event's outer object.
-type members map[string]json.RawMessage
-
-// parseMembers reads the outer object. It refuses repeated names. A struct would match names in any case and keep the
-// last of two equal names, so the CLI and the hook could read the same text differently.
-func parseMembers(text []byte) (members, error) {
-	dec := json.NewDecoder(bytes.NewReader(text))
-	if t, err := dec.Token(); err != nil || t != json.Delim('{') {
-		return nil, errors.Join(errors.New("it is not a JSON object"), err)
-	}
-
-	m := members{}
-	for dec.More() {
-		t, err := dec.Token()
-		if err != nil {
-			return nil, err
-		}
-
-		name, _ := t.(string) // the decoder accepts only strings as names
-		if _, twice := m[name]; twice {
-			return nil, fmt.Errorf("it has the member %.40q twice", name)
-		}
-
-		var value json.RawMessage
-		if err := dec.Decode(&value); err != nil {
-			return nil, err
-		}
-		m[name] = value
-	}
-
-	if _, err := dec.Token(); err != nil {
-		return nil, err
-	}
-	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
-		return nil, errors.New("something follows the object")
-	}
-	return m, nil
-}
+type members map[string][]byte
 
 // raw returns the first of these members that exists and is not null, or nil.
 func (m members) raw(names ...string) []byte {
@@ -149,7 +112,7 @@ func ParseEvent(cli string, text []byte) (*Event, error) {
 		return e, fmt.Errorf("%w: it has more than %d bytes", ErrEvent, EventBytesMax)
 	}
 
-	m, err := parseMembers(text)
+	m, err := strictjson.Object(text)
 	if err == nil {
 		err = e.read(m)
 	}

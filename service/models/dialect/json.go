@@ -8,6 +8,8 @@ import (
 	"iter"
 	"strconv"
 	"strings"
+
+	"github.com/bizra/bizra/internal/strictjson"
 )
 
 // Limits of a JSON document.
@@ -18,17 +20,19 @@ const (
 )
 
 // value is a part of a JSON document. The zero value is a missing member. Reading it never fails, but may set the
-// document's fault. encoding/json is of no use here: it takes ten times as long, and accepts a name that is repeated or
-// has another case.
+// document's fault.
 type value struct {
 	raw     []byte // a slice of the document
 	members []member
 	fault   *error
 }
 
-type member struct{ name, raw []byte }
+type member struct {
+	name string
+	raw  []byte
+}
 
-// parse checks the structure of a document, which must be an object.
+// parse checks the syntax of a document, which must be an object.
 func parse(text []byte) value {
 	doc := value{fault: new(error)}
 	doc = doc.child(bytes.Trim(text, " \t\r\n"))
@@ -36,23 +40,33 @@ func parse(text []byte) value {
 	return doc
 }
 
+// child returns the value for a part of the same document. If that is an object, it splits it into its fields.
 func (v value) child(raw []byte) value {
-	c := value{raw: raw, fault: v.fault}
-	if c.is('{') && scan(raw, 0, 0, c.add, nil) != len(raw) {
-		*v.fault = fmt.Errorf("it is not valid JSON, or has more than %d levels", depthMax)
+	child := value{raw: raw, fault: v.fault}
+	if !child.is('{') {
+		return child
 	}
-	return c
+
+	child.each(func(name string, raw []byte) bool {
+		if len(child.members) == membersMax {
+			*v.fault = fmt.Errorf("an object has more than %d fields", membersMax)
+			return false
+		}
+
+		// In JavaScript, the fields of __proto__ can become those of the object.
+		v.require(name != "__proto__", "a field is named __proto__")
+		child.members = append(child.members, member{name: name, raw: raw})
+		return true
+	})
+	return child
 }
 
-func (v *value) add(m member) bool {
-	if m.name != nil {
-		v.members = append(v.members, m)
+// each visits the fields of an object or the elements of an array, until visit returns false.
+func (v value) each(visit func(name string, raw []byte) bool) {
+	if err := strictjson.Each(v.raw, depthMax, visit); err != nil {
+		// The parser's error is left out, because it may quote a backend's text.
+		*v.fault = fmt.Errorf("it is not valid JSON, or has more than %d levels", depthMax)
 	}
-	v.require(string(m.name) != "__proto__", "a member is named __proto__") // in JavaScript, its members can become those of the object
-	if len(v.members) > membersMax {
-		v.members, *v.fault = nil, fmt.Errorf("an object has more than %d members", membersMax)
-	}
-	return true
 }
 
 func (v value) is(first byte) bool { return len(v.raw) > 0 && v.raw[0] == first }
@@ -61,10 +75,10 @@ func (v value) present() bool      { return len(v.raw) > 0 && !v.is('n') }
 // get returns a member. If another parser could find another one under that name, it sets the fault.
 func (v value) get(name string) (found value) {
 	for _, m := range v.members {
-		if !bytes.EqualFold(m.name, []byte(name)) {
+		if !strings.EqualFold(m.name, name) {
 			continue
 		}
-		if found.raw != nil || string(m.name) != name {
+		if found.raw != nil || m.name != name {
 			*v.fault = fmt.Errorf("the member %q is repeated, or has another case", name)
 		}
 		found = v.child(m.raw)
@@ -75,14 +89,13 @@ func (v value) get(name string) (found value) {
 // items returns the elements of an array. If the value is something else, it returns none. It stops at a fault.
 func (v value) items() iter.Seq[value] {
 	return func(yield func(value) bool) {
-		if v.is('[') {
-			item := value{fault: v.fault}
-			scan(v.raw, 0, 0, func(m member) bool {
-				members := item.members
-				item.members = nil
-				return *v.fault == nil && yield(value{m.raw, members, v.fault})
-			}, item.add)
+		if !v.is('[') {
+			return
 		}
+		v.each(func(_ string, raw []byte) bool {
+			item := v.child(raw)
+			return *v.fault == nil && yield(item)
+		})
 	}
 }
 
@@ -128,10 +141,10 @@ func (v value) with(name string, raw []byte) []byte {
 	done := 0
 	found := false
 	for _, m := range v.members {
-		if at := offset(v.raw, m.raw); bytes.EqualFold(m.name, []byte(name)) {
+		if at := offset(v.raw, m.raw); strings.EqualFold(m.name, name) {
 			text = append(append(text, v.raw[done:at]...), raw...)
 			done = at + len(m.raw)
-			found = found || string(m.name) == name
+			found = found || m.name == name
 		}
 	}
 
@@ -156,90 +169,4 @@ func unquote(raw []byte) []byte {
 func marshal(v any) []byte {
 	text, _ := json.Marshal(v) // v has only strings, numbers and valid JSON
 	return text
-}
-
-// scan returns the end of the value that starts at b[i], or -1 if it is not valid. It passes the value's members or
-// elements to visit, and theirs to inner. Both may be nil. It does not look into strings, because their content cannot
-// change the structure.
-func scan(b []byte, i, depth int, visit, inner func(member) bool) int {
-	if i >= len(b) || depth >= depthMax {
-		return -1
-	}
-	if b[i] != '{' && b[i] != '[' {
-		return scanScalar(b, i)
-	}
-
-	closing := b[i] + 2
-	i = skipSpace(b, i+1)
-	if i < len(b) && b[i] == closing {
-		return i + 1
-	}
-
-	for i < len(b) {
-		var name []byte
-		if closing == '}' {
-			end := scanScalar(b, i)
-			colon := skipSpace(b, max(end, 0))
-			if end < 0 || b[i] != '"' || colon == len(b) || b[colon] != ':' {
-				return -1
-			}
-			if visit != nil {
-				name = unquote(b[i:end])
-			}
-			i = skipSpace(b, colon+1)
-		}
-
-		end := scan(b, i, depth+1, inner, nil)
-		if end < 0 || visit != nil && !visit(member{name, b[i:end]}) {
-			return -1
-		}
-
-		i = skipSpace(b, end)
-		if i < len(b) && b[i] == closing {
-			return i + 1
-		} else if i == len(b) || b[i] != ',' {
-			return -1
-		}
-
-		i = skipSpace(b, i+1)
-	}
-
-	return -1
-}
-
-func scanScalar(b []byte, i int) int {
-	end := i + 1
-	if b[i] != '"' {
-		for end < len(b) && b[end] > ' ' && b[end] != ',' && b[end] != ']' && b[end] != '}' {
-			end++
-		}
-		if !json.Valid(b[i:end]) {
-			return -1
-		}
-		return end
-	}
-
-	for {
-		n := bytes.IndexByte(b[end:], '"')
-		if n < 0 {
-			return -1
-		}
-
-		end += n + 1
-		before := end - 2
-		for b[before] == '\\' {
-			before--
-		}
-
-		if (end-before)%2 == 0 { // the quote is not escaped
-			return end
-		}
-	}
-}
-
-func skipSpace(b []byte, i int) int {
-	for i < len(b) && (b[i] == ' ' || b[i] == '\n' || b[i] == '\t' || b[i] == '\r') {
-		i++
-	}
-	return i
 }

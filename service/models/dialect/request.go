@@ -232,7 +232,14 @@ func (r *Request) WithMaxTokens(n int64) *Request {
 	}
 
 	// A backend may ignore the other names.
-	if name := map[API]string{Chat: "max_tokens", Messages: "max_tokens", Responses: "max_output_tokens"}[r.API]; name != "" && !r.doc.get(name).present() {
+	var name string
+	switch r.API {
+	case Chat, Messages:
+		name = "max_tokens"
+	case Responses:
+		name = "max_output_tokens"
+	}
+	if name != "" && !r.doc.get(name).present() {
 		return r.WithMember(name, cmp.Or(r.MaxTokens/r.Choices, each))
 	}
 	return r
@@ -254,7 +261,8 @@ func namesURLOrFile(name string, v value, depth int) bool {
 		refers := slices.ContainsFunc([]string{"url", "uri", "path", "file", "file_id", "_ids"}, func(end string) bool {
 			return strings.HasSuffix(name, end)
 		})
-		return (refers || name == "data" && strings.Contains(v.text(), ":")) && !strings.HasPrefix(v.text(), "data:")
+		hasScheme := name == "data" && strings.Contains(v.text(), ":")
+		return (refers || hasScheme) && !strings.HasPrefix(v.text(), "data:")
 	}
 
 	for item := range v.items() {
@@ -264,8 +272,19 @@ func namesURLOrFile(name string, v value, depth int) bool {
 	}
 
 	return slices.ContainsFunc(v.members, func(m member) bool {
-		name := strings.ToLower(strings.ToUpper(string(m.name)))
-		free := name == "input" && depth > 0 || slices.Contains([]string{"parameters", "input_schema", "schema", "json_schema", "logit_bias", "metadata"}, name)
-		return !free && namesURLOrFile(name, v.child(m.raw), depth+1) // in a free member, the client chooses the names
+		name := strings.ToLower(strings.ToUpper(m.name))
+		return !isFreeForm(name, depth) && namesURLOrFile(name, v.child(m.raw), depth+1)
 	})
+}
+
+// isFreeForm reports whether the client chooses the names inside a field, so that they mean nothing to a backend.
+func isFreeForm(name string, depth int) bool {
+	switch name {
+	case "parameters", "input_schema", "schema", "json_schema", "logit_bias", "metadata":
+		return true
+	case "input":
+		// At the top, it is the conversation of Responses. Below, it has the arguments of a tool call.
+		return depth > 0
+	}
+	return false
 }
