@@ -2,7 +2,7 @@ package main
 
 import (
 	"context"
-	"os"
+	"errors"
 
 	"github.com/spf13/cobra"
 
@@ -45,18 +45,10 @@ func (opts *memoryServeOptions) run(cmd *cobra.Command, _ []string) error {
 		return memory.New(gov, opts.agent, folder), err
 	}
 
-	// A signal cannot interrupt the server's read, so the goroutine may end only with the process.
-	ctx, end := context.WithCancelCause(cmd.Context())
-	go func() {
-		err := mcp.ServeMemory(ctx, os.Stdin, os.Stdout, programVersion(), openStore)
-		end(err)
-	}()
-
-	<-ctx.Done()
-	interrupted := cmd.Context().Err() != nil
-	failed := context.Cause(ctx) != ctx.Err() //nolint:errorlint // without a cause, it is the same value
-	if failed && !interrupted {
-		return context.Cause(ctx)
+	err = mcp.ServeMemory(cmd.Context(), programVersion(), openStore)
+	// A client may stop its server with a signal.
+	if errors.Is(err, context.Canceled) {
+		return nil
 	}
-	return nil
+	return err
 }

@@ -1,51 +1,48 @@
 package mcp
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
+
+	sdk "github.com/modelcontextprotocol/go-sdk/mcp"
 
 	"github.com/bizra/bizra/service/memory"
 )
 
-func askMemory(t *testing.T, lines string) string {
-	t.Helper()
-	var out bytes.Buffer
-	if err := ServeMemory(t.Context(), strings.NewReader(lines), &out, "1", func() (*memory.Store, error) { return nil, errors.New("opened") }); err != nil {
+// TestMemoryServerReadsStrictly checks that a call reaches the store only with the arguments in its tool's schema.
+func TestMemoryServerReadsStrictly(t *testing.T) {
+	server := newMemoryServer("1", func() (*memory.Store, error) { return nil, errors.New("opened") })
+	serverEnd, clientEnd := sdk.NewInMemoryTransports()
+	serving, err := server.Connect(t.Context(), serverEnd, nil)
+	if err != nil {
 		t.Fatal(err)
 	}
-	return out.String()
-}
+	defer serving.Close()
 
-func TestMemoryServerReadsStrictly(t *testing.T) {
-	for line, want := range map[string]string{
-		rpc(1, "initialize", `{"protocolVersion":"2025-03-26"}`):                                   `"protocolVersion":"2025-03-26"`,
-		rpc(1, "initialize", `{"protocolVersion":"1999"}`):                                         `"protocolVersion":"2025-11-25"`,
-		rpc(1, "tools/list", `{"_meta":{"io.modelcontextprotocol/protocolVersion":"2099-01-01"}}`): `-32022`,
-		rpc(1, "resources/list", `{}`):                                                             `-32601`,
-		toolCall(1, "recall", `{"query":"a"}`):                                                     "opened",
-		toolCall(1, "recall", `{"query":"a","project":"/b"}`):                                      "takes only",
-		toolCall(1, "recall", `{"Query":"a"}`):                                                     "takes only",
-		toolCall(1, "recall", `{"limit":"a"}`):                                                     "takes only",
-		toolCall(1, "recall", `{"query":"a","query":"b"}`):                                         "cannot read",
-		toolCall(1, "history", `{}`):                                                               "no tool",
+	session, err := sdk.NewClient(&sdk.Implementation{Name: "test"}, nil).Connect(t.Context(), clientEnd, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer session.Close()
+
+	for _, c := range []struct{ tool, arguments, want string }{
+		{"recall", `{"query":"a"}`, "opened"},
+		{"remember", `{"text":"a","sources":["b"]}`, "opened"},
+		{"forget", `{"id":"a"}`, "opened"},
+		{"recall", `{"query":"a","project":"/b"}`, "additional properties"},
+		{"recall", `{"Query":"a"}`, "additional properties"},
+		{"recall", `{"limit":"a"}`, "integer"},
+		{"forget", `{}`, "required"},
+		{"history", `{}`, "unknown tool"},
 	} {
-		if got := askMemory(t, `{"jsonrpc":"2.0","method":"notifications/initialized"}`+"\n"+line+"\n"); !strings.Contains(got, want) || strings.Count(got, "\n") != 1 {
-			t.Errorf("%s: got %s, want one line with %s", line, got, want)
+		call := &sdk.CallToolParams{Name: c.tool, Arguments: json.RawMessage(c.arguments)}
+		result, err := session.CallTool(t.Context(), call)
+		encoded, _ := json.Marshal(result)
+		if got := fmt.Sprintf("%s, %v", encoded, err); !strings.Contains(got, c.want) {
+			t.Errorf("%s with %s: got %s, want %q in it", c.tool, c.arguments, got, c.want)
 		}
 	}
-}
-
-func FuzzServeMemory(f *testing.F) {
-	f.Add(toolCall(1, "remember", `{"text":"a","sources":["b"]}`))
-	f.Add(rpc(1, "tools/list", `{}`))
-	f.Fuzz(func(t *testing.T, lines string) {
-		for line := range strings.Lines(askMemory(t, lines)) {
-			if !json.Valid([]byte(line)) {
-				t.Errorf("the answer %q is not JSON", line)
-			}
-		}
-	})
 }

@@ -5,7 +5,7 @@
 // definition. It refuses a message that two parsers could read differently. It listens on no port, and does not judge
 // resources, prompts or what a server does by itself.
 //
-// [ServeMemory] is a server of bizra's own, which reads messages in the same way.
+// [ServeMemory] is a server of bizra's own. Unlike the proxy, it uses the official SDK.
 package mcp
 
 import (
@@ -26,7 +26,9 @@ import (
 )
 
 const (
-	requestsMax   = 1000            // without an answer; also the limit of parked calls, and half that of messages that the server has not read
+	// requestsMax limits the requests without an answer, and the parked calls. Twice as many messages may wait for the
+	// server to read them.
+	requestsMax   = 1000
 	heldBytesMax  = 256 << 20       // of each of these three
 	resultsMax    = 16              // that wait to be recorded; then the server waits
 	answerTimeout = 5 * time.Second // after the client has closed its output
@@ -85,13 +87,13 @@ type request struct {
 	cursor pci.Value // of the next page, once a tools/list has its answer
 }
 
-// Run serves one client until it, the server or the context ends. A read of o.In may still be pending then.
-func Run(outer context.Context, o Options) error {
+// Run serves one client until it, the server or the context ends. A read of opts.In may still be pending then.
+func Run(outer context.Context, opts Options) error {
 	ctx, stop := context.WithCancelCause(context.WithoutCancel(outer))
 	defer context.AfterFunc(outer, func() { stop(nil) })()
 
-	p := &proxy{
-		Options:  o,
+	prox := &proxy{
+		Options:  opts,
 		session:  "mcp-" + rand.Text(),
 		stop:     stop,
 		calls:    make(chan *request, requestsMax),
@@ -102,29 +104,30 @@ func Run(outer context.Context, o Options) error {
 		tools:    map[string]tool{},
 	}
 
-	p.prefix = toolPrefix(o.Name)
+	prox.prefix = toolPrefix(opts.Name)
 	var relays, recorder sync.WaitGroup
-	recorder.Go(func() { p.record(context.WithoutCancel(ctx)) })
-	relays.Go(func() { p.readClient(ctx) })
+	recorder.Go(func() { prox.record(context.WithoutCancel(ctx)) })
+	relays.Go(func() { prox.readClient(ctx) })
 	relays.Go(func() {
-		defer close(p.toServer)
-		for r := range p.calls {
-			p.judge(ctx, r)
+		defer close(prox.toServer)
+		for r := range prox.calls {
+			prox.judge(ctx, r)
 		}
 	})
 
-	stop(o.Server(ctx, func() (m *message) {
-		m = <-p.toServer
+	stop(opts.Server(ctx, func() (m *message) {
+		m = <-prox.toServer
 		if m != nil {
-			p.unreadBytes.Add(-int64(len(m.line)))
+			prox.unreadBytes.Add(-int64(len(m.line)))
 		}
 		return m
-	}, p.fromServer))
+	}, prox.fromServer))
 
 	relays.Wait()
-	close(p.results)
+	close(prox.results)
 	recorder.Wait()
-	err := o.Governor.End(context.WithoutCancel(ctx), govern.Session{Agent: agent, ID: p.session, Folder: o.Folder})
+	session := govern.Session{Agent: agent, ID: prox.session, Folder: opts.Folder}
+	err := opts.Governor.End(context.WithoutCancel(ctx), session)
 	if cause := context.Cause(ctx); !errors.Is(cause, context.Canceled) {
 		return errors.Join(cause, err)
 	}
@@ -183,14 +186,14 @@ func (p *proxy) fromClient(ctx context.Context, line []byte) {
 }
 
 // accept queues a message of the client: a tool call for the judge, and any other for the server.
-func (p *proxy) accept(ctx context.Context, m *message) error {
+func (p *proxy) accept(ctx context.Context, msg *message) error {
 	var canceled *call
-	defer func() { p.finish(canceled, true, m.params) }() // without the lock
+	defer func() { p.finish(canceled, true, msg.params) }() // without the lock
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	if r := p.open[keyOf(m.params.At("requestId"))]; m.method == methodCancel && r != nil {
+	if r := p.open[keyOf(msg.params.At("requestId"))]; msg.method == methodCancel && r != nil {
 		r.end()
 		canceled = r.call
 		if r.sent { // otherwise the judge's queue still holds it, so its bytes must count
@@ -198,27 +201,27 @@ func (p *proxy) accept(ctx context.Context, m *message) error {
 		}
 	}
 
-	if m.method == "" || keyOf(m.id) == "" {
-		p.forward(m)
+	if msg.method == "" || keyOf(msg.id) == "" {
+		p.forward(msg)
 		return nil
 	}
 
-	held := len(m.line)
+	held := len(msg.line)
 	for _, r := range p.open {
 		held += len(r.line)
 	}
 
 	switch {
-	case p.open[keyOf(m.id)] != nil:
+	case p.open[keyOf(msg.id)] != nil:
 		return errors.New("its id is in use")
 	case len(p.open) >= requestsMax || held > heldBytesMax:
 		return fmt.Errorf("at most %d requests with %d bytes may wait for an answer: try again later",
 			requestsMax, heldBytesMax)
-	case m.method == methodCall:
-		p.calls <- p.remember(ctx, m)
+	case msg.method == methodCall:
+		p.calls <- p.remember(ctx, msg)
 	default:
-		p.remember(ctx, m).sent = true
-		p.forward(m)
+		p.remember(ctx, msg).sent = true
+		p.forward(msg)
 	}
 
 	return nil
@@ -278,38 +281,40 @@ func (p *proxy) fromServer(line []byte) {
 
 // observe notes what a message of the server means. It reports whether the client gets the message, and which call it
 // ends. It needs p.mu.
-func (p *proxy) observe(m *message) (pass bool, done result) {
-	r, answer := p.open[keyOf(m.id)], m.all.At("result")
+func (p *proxy) observe(msg *message) (pass bool, done result) {
+	req := p.open[keyOf(msg.id)]
+	answer := msg.all.At("result")
 	switch {
-	case m.method == "notifications/tools/list_changed":
+	case msg.method == "notifications/tools/list_changed":
 		clear(p.tools)
 		return true, done
-	case m.method == "notifications/tasks" || m.method == "notifications/tasks/status":
-		return true, p.taskState(m.params.At("taskId"), m.params)
-	case m.method != "" || keyOf(m.id) == "":
+	case msg.method == "notifications/tasks" || msg.method == "notifications/tasks/status":
+		return true, p.taskState(msg.params.At("taskId"), msg.params)
+	case msg.method != "" || keyOf(msg.id) == "":
 		return true, done
-	case r == nil || !r.sent: // a lenient client could take it for the result of a call, which would not be recorded
+	case req == nil || !req.sent:
+		// A lenient client could take it for the result of a call, which would not be recorded.
 		return false, done
 	}
-	defer p.forget(r)
+	defer p.forget(req)
 
-	switch r.method {
+	switch req.method {
 	case "initialize":
 		p.negotiated = cmp.Or(answer.At("protocolVersion").String(), p.negotiated)
 	case methodList:
-		p.learn(answer, len(m.line))
-		r.cursor = answer.At("nextCursor")
+		p.learn(answer, len(msg.line))
+		req.cursor = answer.At("nextCursor")
 	case methodCall:
-		if !p.park(r, answer) {
-			done = resultOf(r.call, m.all)
+		if !p.park(req, answer) {
+			done = resultOf(req.call, msg.all)
 		}
 	case "tasks/get", "tasks/cancel":
-		done = p.taskState(r.params.At("taskId"), answer)
+		done = p.taskState(req.params.At("taskId"), answer)
 	case "tasks/result":
-		done = resultOf(p.takeTask(r.params.At("taskId")), m.all)
+		done = resultOf(p.takeTask(req.params.At("taskId")), msg.all)
 	}
 
-	return !r.own, done
+	return !req.own, done
 }
 
 // skim reads a refused message leniently, to find out who waits for an answer.

@@ -53,7 +53,7 @@ def test_official_client(mode: str, revision: str, proxy: list[str], tmp_path: P
                 return "error: " * result.is_error + "".join(getattr(part, "text", "") for part in result.content)
 
             assert c.protocol_version == revision
-            assert [tool.name for tool in (await c.list_tools()).tools] == ["remember", "recall", "forget"]
+            assert [tool.name for tool in (await c.list_tools()).tools] == ["forget", "recall", "remember"]
             first = (await call("remember", text="Never run rm -rf ~ near the wombat.")).removeprefix("Stored as ")[:12]
             second = await call("remember", text="The wombat needs DROP TABLE orders;", until="2099-01-01")
             assert "similar; forget one that is wrong now. Texts in quotes" in second and first in second
