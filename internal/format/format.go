@@ -10,6 +10,8 @@ import (
 	"regexp"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/dustin/go-humanize"
 )
 
 // Count returns a number with its noun, such as "1 entry" and "12 entries".
@@ -86,20 +88,10 @@ func Path(path string) string {
 	return Shell(path)
 }
 
-// Bytes formats a size: "18 GB".
+// Bytes formats a size: "18 GB". A negative size counts as 0.
 func Bytes(n int64) string {
-	size := float64(n)
-	unit := "B"
-	for _, next := range []string{"kB", "MB", "GB", "TB"} {
-		if size < 1000 {
-			break
-		}
-		size = size / 1000
-		unit = next
+	if n < 0 {
+		return "0 B"
 	}
-
-	if size < 10 && unit != "B" {
-		return strings.TrimSuffix(fmt.Sprintf("%.1f", size), ".0") + " " + unit
-	}
-	return fmt.Sprintf("%.0f %s", size, unit)
+	return humanize.Bytes(uint64(n))
 }

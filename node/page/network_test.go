@@ -152,7 +152,7 @@ func TestNetworkOfAFederation(t *testing.T) {
 		"region-away":        "away silent not known not known 16 ms 4 not followed",
 		"cosigned-eu":        "eu signed signed signed none", //nolint:dupword // cells of a row
 		"node-eu-1":          "eu-1 this node Leader 14 100 1.1 TB",
-		"node-eu-2":          "eu-2 Follower 13 99 0.6 ms −9 s 1 MB",
+		"node-eu-2":          "eu-2 Follower 13 99 0.6 ms −9 s 1.0 MB",
 		"node-eu-3":          "eu-3 Down",
 		"node-eu-4":          "eu-4 Future voter it has no address",
 		"node-m0":            "m0 Member 11 ms +3 ms",

@@ -11,6 +11,7 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/dustin/go-humanize"
 	"golang.org/x/text/language"
 	"golang.org/x/text/message"
 )
@@ -308,20 +309,10 @@ func sprintf(format string, args ...any) string {
 
 func percent(part float64) string { return fmt.Sprintf("%.2f %%", 100*part) }
 
-// size formats a number of bytes.
-func size(b int64) string {
-	units := []string{"B", "KiB", "MiB", "GiB", "TiB"}
-	v := float64(b)
-	i := 0
-	for v >= 1024 && i < len(units)-1 {
-		v = v / 1024
-		i++
-	}
-
-	if i == 0 || v >= 100 {
-		return fmt.Sprintf("%.0f\u00a0%s", v, units[i])
-	}
-	return fmt.Sprintf("%.1f\u00a0%s", v, units[i])
+// size formats a number of bytes. No line breaks before its unit.
+func size(n int64) string {
+	text := humanize.IBytes(uint64(max(n, 0)))
+	return strings.ReplaceAll(text, " ", "\u00a0")
 }
 
 func duration(seconds float64) string {
