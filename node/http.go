@@ -10,6 +10,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
+	oteltrace "go.opentelemetry.io/otel/trace"
 
 	"github.com/bizra/bizra/consensus/federation/witness"
 	"github.com/bizra/bizra/consensus/submit"
@@ -244,7 +245,7 @@ func (n *Node) trackTrace(ctx context.Context, outcomes []submit.Decided) {
 	}
 
 	if last >= 0 {
-		n.tracker.Add(trace.From(ctx), last)
+		n.tracker.Add(oteltrace.SpanContextFromContext(ctx), last)
 	}
 }
 

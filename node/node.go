@@ -145,7 +145,7 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 
 	n.metrics = status.NewMetrics(n.registry)
 	if cfg.Traces.URL != "" {
-		n.traces = new(trace.Recorder)
+		n.traces = trace.NewRecorder()
 	}
 
 	n.state = &state{node: n}

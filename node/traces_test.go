@@ -4,6 +4,8 @@ import (
 	"context"
 	"testing"
 
+	oteltrace "go.opentelemetry.io/otel/trace"
+
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/trace"
@@ -15,7 +17,8 @@ func TestTraceWaitsForTheLastEntry(t *testing.T) {
 	entry := func(index int64) submit.Decided {
 		return submit.Decided{Receipt: fsm.Receipt{HasEntry: true, Index: index}}
 	}
-	traced := trace.With(t.Context(), trace.Parse("00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"))
+	parent := trace.Parse("00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01")
+	traced := oteltrace.ContextWithSpanContext(t.Context(), parent)
 	for name, c := range map[string]struct {
 		outcomes  []submit.Decided
 		certified int64
@@ -25,8 +28,8 @@ func TestTraceWaitsForTheLastEntry(t *testing.T) {
 		"one of two is certified":    {[]submit.Decided{entry(4), entry(5)}, 5, 0},
 		"both of them are certified": {[]submit.Decided{entry(4), entry(5)}, 6, 2},
 	} {
-		var spans trace.Recorder
-		n := &Node{tracker: trace.NewTracker(&spans)}
+		spans := trace.NewRecorder()
+		n := &Node{tracker: trace.NewTracker(spans)}
 		n.trackTrace(traced, c.outcomes)
 		ended, cancel := context.WithCancel(t.Context())
 		cancel() // Run checks before it waits

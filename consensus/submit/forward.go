@@ -8,6 +8,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/consensus/region"
+	"github.com/bizra/bizra/internal/trace"
 )
 
 const leaderWatchInterval = 100 * time.Millisecond
@@ -61,7 +62,7 @@ func (q *Queue) forwardAll(to peer.ID, c *calls) {
 
 		outcomes, err := call(to, raw, load[0].document, traces)
 		for _, step := range steps {
-			q.cfg.Traces.End(step, err)
+			trace.End(step, err)
 		}
 		q.answered(load, outcomes, err)
 	}

@@ -4,6 +4,9 @@ import (
 	"context"
 	"time"
 
+	"go.opentelemetry.io/otel/attribute"
+	oteltrace "go.opentelemetry.io/otel/trace"
+
 	"github.com/bizra/bizra/internal/trace"
 )
 
@@ -11,7 +14,21 @@ import (
 type tracedProofs struct {
 	_     struct{} `cbor:",toarray"`
 	First int      // index of the first of these proofs, which represents them all
-	Step  trace.Context
+	Step  stepID
+}
+
+// stepID identifies a step of a trace in a message between nodes.
+type stepID struct {
+	Trace [16]byte
+	Span  [8]byte
+}
+
+func stepIDOf(step oteltrace.SpanContext) stepID {
+	return stepID{Trace: step.TraceID(), Span: step.SpanID()}
+}
+
+func (id stepID) spanContext() oteltrace.SpanContext {
+	return oteltrace.NewSpanContext(oteltrace.SpanContextConfig{TraceID: id.Trace, SpanID: id.Span})
 }
 
 type traced struct {
@@ -32,11 +49,11 @@ func (q *Queue) tracesOf(ctx context.Context) *traced {
 	if q.cfg.Traces == nil {
 		return nil
 	}
-	step := trace.From(ctx)
-	if step.IsZero() {
+	step := oteltrace.SpanContextFromContext(ctx)
+	if !step.IsValid() {
 		return nil
 	}
-	return &traced{proofs: []tracedProofs{{Step: step}}}
+	return &traced{proofs: []tracedProofs{{Step: stepIDOf(step)}}}
 }
 
 func (q *Queue) tracesIn(request *submitRequest) *traced {
@@ -48,15 +65,15 @@ func (q *Queue) tracesIn(request *submitRequest) *traced {
 
 // traceForward begins a step for each trace in a call. It also returns the contexts with which the other node continues
 // the traces.
-func (q *Queue) traceForward(load []*submission, to string) (steps []*trace.Span, sent []tracedProofs) {
+func (q *Queue) traceForward(load []*submission, to string) (steps []oteltrace.Span, sent []tracedProofs) {
 	first := 0
 	for _, s := range load {
 		if s.traced != nil {
 			for _, t := range s.traced.proofs {
-				step := trace.Begin(t.Step, "forward")
-				step.Set("bizra.peer_id", to)
+				step := q.cfg.Traces.Begin(t.Step.spanContext(), "forward")
+				step.SetAttributes(attribute.String("bizra.peer_id", to))
 				steps = append(steps, step)
-				sent = append(sent, tracedProofs{First: first + t.First, Step: step.Context})
+				sent = append(sent, tracedProofs{First: first + t.First, Step: stepIDOf(step.SpanContext())})
 			}
 		}
 		first += len(s.raw)
@@ -75,18 +92,18 @@ func (q *Queue) traceEntry(batch []proof, proposed, applied time.Time, err error
 				continue
 			}
 
-			q.cfg.Traces.Step(t.Step, "verify", p.of.traced.began, p.of.traced.wasVerified)
-			q.cfg.Traces.Step(t.Step, "wait for a log entry", p.of.traced.wasVerified, proposed)
-			commit := trace.Begin(t.Step, "commit")
-			commit.Begin = proposed
-			commit.Set("bizra.proofs", int64(len(batch)))
+			parent := t.Step.spanContext()
+			q.cfg.Traces.Step(parent, "verify", p.of.traced.began, p.of.traced.wasVerified)
+			q.cfg.Traces.Step(parent, "wait for a log entry", p.of.traced.wasVerified, proposed)
+			commit := q.cfg.Traces.Begin(parent, "commit", oteltrace.WithTimestamp(proposed))
+			commit.SetAttributes(attribute.Int("bizra.proofs", len(batch)))
 			if err != nil || applied.IsZero() {
-				q.cfg.Traces.End(commit, err)
+				trace.End(commit, err)
 				continue
 			}
 
-			q.cfg.Traces.EndAt(commit, applied)
-			q.cfg.Traces.Step(t.Step, "apply", applied, time.Now())
+			commit.End(oteltrace.WithTimestamp(applied))
+			q.cfg.Traces.Step(parent, "apply", applied, time.Now())
 		}
 	}
 }

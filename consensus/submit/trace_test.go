@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 
+	oteltrace "go.opentelemetry.io/otel/trace"
+
 	"github.com/bizra/bizra/internal/trace"
 )
 
@@ -16,18 +18,18 @@ func TestTracesOfManySubmissions(t *testing.T) {
 		const submissions = 64
 		var recorders []*trace.Recorder
 		c := newCast(t, 3, 0, func(cfg *Config) {
-			cfg.Traces = new(trace.Recorder)
+			cfg.Traces = trace.NewRecorder()
 			recorders = append(recorders, cfg.Traces)
 		})
 		c.lead(0)
-		parents := map[[16]byte]trace.Context{}
+		parents := map[[16]byte]oteltrace.SpanContext{}
 		var all sync.WaitGroup
 		for i := range submissions {
 			ctx, raw := t.Context(), c.proofs(1+i%3)
 			if i%2 == 0 {
 				parent := trace.Parse(fmt.Sprintf("00-%032x-%016x-01", i+1, i+1))
-				parents[parent.Trace] = parent
-				ctx = trace.With(ctx, parent)
+				parents[parent.TraceID()] = parent
+				ctx = oteltrace.ContextWithSpanContext(ctx, parent)
 			}
 
 			if i%5 == 0 {
@@ -41,13 +43,14 @@ func TestTracesOfManySubmissions(t *testing.T) {
 		}
 
 		all.Wait()
-		forwards := map[[16]byte]*trace.Span{}
+		forwards := map[[16]byte]oteltrace.SpanID{}
 		for _, s := range recorders[1].Take(1000) {
-			parent, traced := parents[s.Trace]
-			if s.Name != "forward" || !traced || s.Parent != parent.Span || forwards[s.Trace] != nil {
+			id := s.SpanContext().TraceID()
+			parent, traced := parents[id]
+			if s.Name() != "forward" || !traced || s.Parent().SpanID() != parent.SpanID() || forwards[id].IsValid() {
 				t.Errorf("the node that was asked records %+v", s)
 			}
-			forwards[s.Trace] = s
+			forwards[id] = s.SpanContext().SpanID()
 		}
 
 		if len(forwards) != submissions/2 {
@@ -56,15 +59,16 @@ func TestTracesOfManySubmissions(t *testing.T) {
 
 		steps := map[[16]byte]string{}
 		for _, s := range recorders[0].Take(1000) {
-			if f := forwards[s.Trace]; f == nil || s.Parent != f.Span || s.End.Before(s.Begin) {
+			id := s.SpanContext().TraceID()
+			if s.Parent().SpanID() != forwards[id] || s.EndTime().Before(s.StartTime()) {
 				t.Errorf("the leader records %+v", s)
 			}
-			steps[s.Trace] += s.Name + ", "
+			steps[id] += s.Name() + ", "
 		}
 
 		for id, parent := range parents {
 			want := "verify, wait for a log entry, commit, apply, "
-			if (parent.Span[7]-1)%5 == 0 {
+			if (parent.SpanID()[7]-1)%5 == 0 {
 				want = ""
 			}
 			if steps[id] != want {

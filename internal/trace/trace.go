@@ -1,4 +1,4 @@
-// Package trace records the duration of the steps of a traced proof, as OpenTelemetry spans.
+// Package trace records the duration of the steps of a traced proof, with OpenTelemetry's SDK.
 //
 // A client traces a proof by sending it with the header traceparent (https://www.w3.org/TR/trace-context). Other proofs
 // are not recorded, and neither is anything without a [Recorder]. Package storage/otlp exports the spans.
@@ -6,138 +6,96 @@ package trace
 
 import (
 	"context"
-	"crypto/rand"
-	"encoding/hex"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/bizra/bizra/pci"
+	"go.opentelemetry.io/otel/codes"
+	"go.opentelemetry.io/otel/propagation"
+	sdktrace "go.opentelemetry.io/otel/sdk/trace"
+	oteltrace "go.opentelemetry.io/otel/trace"
 )
 
-// Header is the name of the HTTP header with a [Context].
+// Header is the name of the HTTP header that [Parse] reads.
 const Header = "Traceparent"
+
+// Scope is the name of the instrumentation scope of all spans.
+const Scope = "github.com/bizra/bizra/internal/trace"
 
 // spansMax limits the spans that wait to be exported. Further ones are dropped.
 const spansMax = 8192
 
-// Context identifies a step of a trace. The zero value means that there is no trace.
-type Context struct {
-	Trace [16]byte
-	Span  [8]byte
-}
-
-// Parse reads a header. It returns the zero value if the header is not valid, or if the client does not record the
-// trace.
-func Parse(header string) (c Context) {
-	parts := strings.Split(header, "-")
-	var flags [1]byte
-	if len(parts) < 4 || len(parts[0]) != 2 || parts[0] == "ff" || parts[0] == "00" && len(parts) != 4 ||
-		!pci.DecodeHex(c.Trace[:], parts[1]) || !pci.DecodeHex(c.Span[:], parts[2]) || !pci.DecodeHex(flags[:], parts[3]) ||
-		flags[0]&1 == 0 || c.Trace == [16]byte{} || c.Span == [8]byte{} {
-		return Context{}
+// Parse reads a header. The result is not valid if the header is not, or if the client does not record the trace.
+func Parse(header string) oteltrace.SpanContext {
+	ctx := propagation.TraceContext{}.Extract(context.Background(), propagation.HeaderCarrier{Header: {header}})
+	parent := oteltrace.SpanContextFromContext(ctx)
+	if !parent.IsSampled() {
+		return oteltrace.SpanContext{}
 	}
-	return c
+	return parent
 }
 
-// String returns the header's value.
-func (c Context) String() string {
-	return "00-" + hex.EncodeToString(c.Trace[:]) + "-" + hex.EncodeToString(c.Span[:]) + "-01"
-}
-
-// IsZero reports whether there is no trace.
-func (c Context) IsZero() bool { return c.Trace == [16]byte{} }
-
-type contextKey struct{}
-
-// With returns a context for work that is part of a step.
-func With(ctx context.Context, c Context) context.Context {
-	return context.WithValue(ctx, contextKey{}, c)
-}
-
-// From returns the step in a context.
-func From(ctx context.Context) Context {
-	c, _ := ctx.Value(contextKey{}).(Context)
-	return c
-}
-
-// Span is a recorded step.
-type Span struct {
-	Context
-	Parent     [8]byte
-	Name       string
-	Server     bool // answers a request from outside
-	Begin, End time.Time
-	Fault      string // error message, or ""
-	Attributes []Attribute
-}
-
-// Attribute is an attribute of a span. Value is a string or an int64.
-type Attribute struct {
-	Name  string
-	Value any
-}
-
-// Begin starts a step within another one.
-func Begin(parent Context, name string) *Span {
-	s := &Span{Context: Context{Trace: parent.Trace}, Parent: parent.Span, Name: name, Begin: time.Now()}
-	_, _ = rand.Read(s.Span[:]) // never fails
-	return s
-}
-
-// Set adds an attribute.
-func (s *Span) Set(name string, value any) {
-	s.Attributes = append(s.Attributes, Attribute{name, value})
-}
-
-// Recorder holds the spans that wait to be exported. A nil Recorder records nothing.
+// Recorder makes spans, and holds the ended ones until they are exported. It replaces the SDK's batch processor, which
+// drops a batch whose export fails, and does not tell its owner how many spans it has dropped.
 type Recorder struct {
 	Dropped atomic.Int64 // number of spans dropped because too many waited
 
+	tracer oteltrace.Tracer
+
 	mu    sync.Mutex
-	spans []*Span
+	spans []sdktrace.ReadOnlySpan
+}
+
+// NewRecorder returns an empty recorder. It starts no goroutine, and need not be closed.
+func NewRecorder() *Recorder {
+	r := new(Recorder)
+	// The client has decided to record the trace, so the node does not sample again.
+	provider := sdktrace.NewTracerProvider(sdktrace.WithSyncer(r), sdktrace.WithSampler(sdktrace.AlwaysSample()))
+	r.tracer = provider.Tracer(Scope)
+	return r
+}
+
+// Begin starts a step within another one. The caller ends it.
+func (r *Recorder) Begin(parent oteltrace.SpanContext, name string, opts ...oteltrace.SpanStartOption) oteltrace.Span {
+	ctx := oteltrace.ContextWithSpanContext(context.Background(), parent)
+	_, span := r.tracer.Start(ctx, name, opts...)
+	return span
 }
 
 // Step records a step that has begun and ended.
-func (r *Recorder) Step(parent Context, name string, begin, end time.Time) {
-	s := Begin(parent, name)
-	s.Begin = begin
-	r.EndAt(s, end)
+func (r *Recorder) Step(parent oteltrace.SpanContext, name string, begin, end time.Time) {
+	span := r.Begin(parent, name, oteltrace.WithTimestamp(begin))
+	span.End(oteltrace.WithTimestamp(end))
 }
 
-// EndAt records a step that ended at a given time.
-func (r *Recorder) EndAt(s *Span, end time.Time) {
-	if r == nil {
-		return
-	}
-	s.End = end
-	r.add(s)
-}
-
-// End records a step that ends now.
-func (r *Recorder) End(s *Span, err error) {
+// End ends a step now. The step has failed unless err is nil.
+func End(span oteltrace.Span, err error) {
 	if err != nil {
-		s.Fault = err.Error()
+		span.SetStatus(codes.Error, err.Error())
 	}
-	r.EndAt(s, time.Now())
+	span.End()
 }
 
-func (r *Recorder) add(s *Span) {
+// ExportSpans implements [sdktrace.SpanExporter]. It keeps the spans for [Recorder.Take], and never fails.
+func (r *Recorder) ExportSpans(_ context.Context, spans []sdktrace.ReadOnlySpan) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(r.spans) >= spansMax {
-		r.Dropped.Add(1)
-		return
-	}
-	r.spans = append(r.spans, s)
+
+	kept := min(len(spans), spansMax-len(r.spans))
+	r.spans = append(r.spans, spans[:kept]...)
+	r.Dropped.Add(int64(len(spans) - kept))
+	return nil
 }
+
+// Shutdown implements [sdktrace.SpanExporter].
+func (*Recorder) Shutdown(context.Context) error { return nil }
 
 // Take removes and returns the oldest spans, at most the given number.
-func (r *Recorder) Take(most int) []*Span {
+func (r *Recorder) Take(most int) []sdktrace.ReadOnlySpan {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	n := min(most, len(r.spans))
 	taken := slices.Clone(r.spans[:n])
 	r.spans = slices.Delete(r.spans, 0, n)

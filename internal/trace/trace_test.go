@@ -22,7 +22,8 @@ func TestParse(t *testing.T) {
 		"":                                                   false,
 	} {
 		c := Parse(header)
-		if c.IsZero() == want || want && !strings.HasPrefix(c.String(), "00-"+id+"-"+span+"-") {
+		same := c.TraceID().String() == id && c.SpanID().String() == span
+		if c.IsValid() != want || same != want {
 			t.Errorf("%q is read as %v, want that it is valid: %v", header, c, want)
 		}
 	}
@@ -30,11 +31,9 @@ func TestParse(t *testing.T) {
 
 func TestRecorder(t *testing.T) {
 	parent := Parse("00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01")
-	var none *Recorder
-	none.End(Begin(parent, "x"), nil) // a nil Recorder records nothing
-	r := new(Recorder)
+	r := NewRecorder()
 	for range spansMax + 3 {
-		r.End(Begin(parent, "x"), errors.New("why"))
+		End(r.Begin(parent, "x"), errors.New("why"))
 	}
 
 	if r.Dropped.Load() != 3 {
@@ -43,9 +42,9 @@ func TestRecorder(t *testing.T) {
 
 	first, rest := r.Take(10), r.Take(spansMax)
 	if len(first) != 10 || len(rest) != spansMax-10 || len(r.Take(1)) != 0 {
-		t.Errorf("%d spans, then %d", len(first), len(rest))
+		t.Errorf("took %d spans, then %d; want 10, then all the other %d", len(first), len(rest), spansMax-10)
 	}
-	if s := first[0]; s.Trace != parent.Trace || s.Parent != parent.Span || s.Span == first[1].Span || s.Fault != "why" || s.End.Before(s.Begin) {
-		t.Errorf("%+v", s)
+	if span := first[0]; !span.Parent().Equal(parent) || span.Status().Description != "why" {
+		t.Errorf("a failed step has the parent %v and the status %v, want %v and why", span.Parent(), span.Status(), parent)
 	}
 }

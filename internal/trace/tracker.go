@@ -7,6 +7,8 @@ import (
 	"sync"
 	"time"
 
+	oteltrace "go.opentelemetry.io/otel/trace"
+
 	"github.com/bizra/bizra/internal/periodic"
 )
 
@@ -27,7 +29,7 @@ type Tracker struct {
 
 // waitingEntry is the last entry of a traced request.
 type waitingEntry struct {
-	step   Context
+	step   oteltrace.SpanContext
 	index  int64
 	since  time.Time // time of the entry, later time of its seal
 	sealed bool
@@ -37,8 +39,8 @@ type waitingEntry struct {
 func NewTracker(r *Recorder) *Tracker { return &Tracker{record: r, added: make(chan struct{}, 1)} }
 
 // Add continues a trace until the ledger entry with this index is certified. It does not block.
-func (t *Tracker) Add(step Context, index int64) {
-	if step.IsZero() {
+func (t *Tracker) Add(step oteltrace.SpanContext, index int64) {
+	if !step.IsValid() {
 		return
 	}
 
@@ -104,9 +106,8 @@ func (t *Tracker) check(now time.Time, sealed, certified func() int64) bool {
 			t.record.Step(e.step, name, e.since, now)
 			return true
 		case now.Sub(e.since) > waitMax:
-			s := Begin(e.step, name)
-			s.Begin = e.since
-			t.record.End(s, errors.New("not done within "+waitMax.String()))
+			span := t.record.Begin(e.step, name, oteltrace.WithTimestamp(e.since))
+			End(span, errors.New("not done within "+waitMax.String()))
 			return true
 		}
 

@@ -14,13 +14,13 @@ func TestTracedProofsEnd(t *testing.T) {
 	steps := func(tr *Tracker) string {
 		var names []string
 		for _, s := range tr.record.Take(10) {
-			names = append(names, s.Name+s.Fault)
+			names = append(names, s.Name()+s.Status().Description)
 		}
 		return strings.Join(names, ", ")
 	}
 
-	tr := NewTracker(new(Recorder))
-	tr.Add(Context{}, 1) // not traced
+	tr := NewTracker(NewRecorder())
+	tr.Add(Parse(""), 1) // not traced
 	if tr.check(time.Now(), size(9), size(9)) || steps(tr) != "" {
 		t.Error("something is awaited")
 	}

@@ -13,6 +13,8 @@ import (
 	"strings"
 	"time"
 
+	oteltrace "go.opentelemetry.io/otel/trace"
+
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/internal/connlimit"
@@ -29,14 +31,13 @@ func (s *Server) submit(r *http.Request, _ args) (*reply, error) {
 	}
 
 	from := trace.Parse(r.Header.Get(trace.Header))
-	if from.IsZero() {
+	if !from.IsValid() {
 		return s.submitBody(r)
 	}
 
-	span := trace.Begin(from, "POST /v1/proofs")
-	span.Server = true
-	rep, err := s.submitBody(r.WithContext(trace.With(r.Context(), span.Context)))
-	s.cfg.Traces.End(span, err)
+	span := s.cfg.Traces.Begin(from, "POST /v1/proofs", oteltrace.WithSpanKind(oteltrace.SpanKindServer))
+	rep, err := s.submitBody(r.WithContext(oteltrace.ContextWithSpan(r.Context(), span)))
+	trace.End(span, err)
 	return rep, err
 }
 

@@ -5,6 +5,9 @@ import (
 	"errors"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"go.opentelemetry.io/otel/codes"
+	sdktrace "go.opentelemetry.io/otel/sdk/trace"
+	oteltrace "go.opentelemetry.io/otel/trace"
 	collector "go.opentelemetry.io/proto/slim/otlp/collector/trace/v1"
 	common "go.opentelemetry.io/proto/slim/otlp/common/v1"
 	traces "go.opentelemetry.io/proto/slim/otlp/trace/v1"
@@ -21,7 +24,7 @@ type TraceExporter struct {
 	to   *sender
 	sent prometheus.Counter
 
-	waiting []*trace.Span // from the recorder, and not accepted yet
+	waiting []sdktrace.ReadOnlySpan // from the recorder, and not accepted yet
 }
 
 // NewTraceExporter returns an exporter for the spans of a recorder.
@@ -95,7 +98,7 @@ func (e *TraceExporter) sendAll(ctx context.Context) error {
 	}
 }
 
-func (e *TraceExporter) request(list []*trace.Span) *collector.ExportTraceServiceRequest {
+func (e *TraceExporter) request(list []sdktrace.ReadOnlySpan) *collector.ExportTraceServiceRequest {
 	spans := make([]*traces.Span, len(list))
 	for i, s := range list {
 		spans[i] = spanOf(s)
@@ -106,7 +109,7 @@ func (e *TraceExporter) request(list []*trace.Span) *collector.ExportTraceServic
 		ScopeSpans: []*traces.ScopeSpans{
 			{
 				Scope: &common.InstrumentationScope{
-					Name:    "github.com/bizra/bizra/internal/trace",
+					Name:    trace.Scope,
 					Version: e.cfg.Version,
 				},
 				Spans: spans,
@@ -115,33 +118,39 @@ func (e *TraceExporter) request(list []*trace.Span) *collector.ExportTraceServic
 	}}}
 }
 
-func spanOf(s *trace.Span) *traces.Span {
+// spanOf converts the parts of a span that nodes set. The SDK's own converter comes only with its exporters, which
+// require gRPC.
+func spanOf(recorded sdktrace.ReadOnlySpan) *traces.Span {
+	traceID := recorded.SpanContext().TraceID()
+	spanID := recorded.SpanContext().SpanID()
+	parentID := recorded.Parent().SpanID()
+	start := nanos(recorded.StartTime())
 	span := &traces.Span{
-		TraceId:           s.Trace[:],
-		SpanId:            s.Span[:],
-		ParentSpanId:      s.Parent[:],
-		Name:              s.Name,
+		TraceId:           traceID[:],
+		SpanId:            spanID[:],
+		ParentSpanId:      parentID[:],
+		Name:              recorded.Name(),
 		Kind:              traces.Span_SPAN_KIND_INTERNAL,
-		StartTimeUnixNano: nanos(s.Begin),
-		EndTimeUnixNano:   max(nanos(s.Begin), nanos(s.End)),
-	} // the clock may have been set back
-	if s.Server {
+		StartTimeUnixNano: start,
+		EndTimeUnixNano:   max(start, nanos(recorded.EndTime())), // the clock may have been set back
+	}
+	if recorded.SpanKind() == oteltrace.SpanKindServer {
 		span.Kind = traces.Span_SPAN_KIND_SERVER
 	}
-	if s.Fault != "" {
-		span.Status = &traces.Status{Code: traces.Status_STATUS_CODE_ERROR, Message: s.Fault}
+	if status := recorded.Status(); status.Code == codes.Error {
+		span.Status = &traces.Status{Code: traces.Status_STATUS_CODE_ERROR, Message: status.Description}
 	}
 
-	var a attributes
-	for _, one := range s.Attributes {
-		switch v := one.Value.(type) {
+	var converted attributes
+	for _, attribute := range recorded.Attributes() {
+		switch value := attribute.Value.AsInterface().(type) {
 		case string:
-			a.add(one.Name, v)
+			converted.add(string(attribute.Key), value)
 		case int64:
-			a.set(one.Name, number(v))
+			converted.set(string(attribute.Key), number(value))
 		}
 	}
 
-	span.Attributes = a
+	span.Attributes = converted
 	return span
 }

@@ -12,6 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"go.opentelemetry.io/otel/attribute"
+
 	"github.com/bizra/bizra/internal/trace"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -29,7 +31,7 @@ func TestTracesWait(t *testing.T) {
 	}))
 	defer server.Close()
 
-	record := new(trace.Recorder)
+	record := trace.NewRecorder()
 	e, err := NewTraceExporter(record, Config{
 		Receiver: Receiver{URL: server.URL, Headers: "X-Team=a"},
 		Log:      slog.New(slog.DiscardHandler),
@@ -39,9 +41,9 @@ func TestTracesWait(t *testing.T) {
 	}
 
 	step := func() {
-		s := trace.Begin(trace.Parse("00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"), "commit")
-		s.Set("bizra.proofs", int64(3))
-		record.End(s, errors.New("why"))
+		s := record.Begin(trace.Parse("00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"), "commit")
+		s.SetAttributes(attribute.Int("bizra.proofs", 3))
+		trace.End(s, errors.New("why"))
 	}
 
 	step()
@@ -80,7 +82,7 @@ func (h inMemory) RoundTrip(r *http.Request) (*http.Response, error) {
 func TestTracesOutlastAnOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
-		record := new(trace.Recorder)
+		record := trace.NewRecorder()
 		e, err := NewTraceExporter(record, Config{
 			Receiver: Receiver{URL: "http://collector"},
 			Log:      slog.New(slog.NewTextHandler(&log, nil)),
