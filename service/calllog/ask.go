@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/gofrs/flock"
+
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/service/userdir"
@@ -38,7 +40,7 @@ func Own(ctx context.Context, dir userdir.Dir) (x *activity.Index, release func(
 	defer cancel()
 
 	for {
-		x, release, err = open(ctx, dir, syscall.LOCK_EX)
+		x, release, err = open(ctx, dir, exclusive)
 		if !errors.Is(err, errLocked) {
 			return x, release, err
 		}
@@ -51,22 +53,31 @@ func Own(ctx context.Context, dir userdir.Dir) (x *activity.Index, release func(
 
 var errLocked = errors.New("another process writes the index of calls")
 
+type lockMode int
+
+const (
+	shared lockMode = iota
+	exclusive
+)
+
 // open opens the index if it gets the file lock at once. Otherwise it returns errLocked.
-func open(ctx context.Context, dir userdir.Dir, how int) (x *activity.Index, release func() error, err error) {
-	lock, err := os.OpenFile(dir.Path(userdir.IndexLock), os.O_RDONLY|os.O_CREATE|syscall.O_NOFOLLOW, userdir.FileMode)
+func open(ctx context.Context, dir userdir.Dir, mode lockMode) (x *activity.Index, release func() error, err error) {
+	const flags = os.O_RDONLY | os.O_CREATE | syscall.O_NOFOLLOW
+	lock := flock.New(dir.Path(userdir.IndexLock), flock.SetFlag(flags), flock.SetPermissions(userdir.FileMode))
+	tryLock := lock.TryRLock
+	if mode == exclusive {
+		tryLock = lock.TryLock
+	}
+
+	locked, err := tryLock()
 	if err != nil {
 		return nil, nil, fmt.Errorf("lock the index of calls: %w", err)
 	}
-
-	switch err = syscall.Flock(int(lock.Fd()), how|syscall.LOCK_NB); {
-	case errors.Is(err, syscall.EWOULDBLOCK):
-		err = errLocked
-	case err != nil:
-		err = fmt.Errorf("lock the index of calls: %w", err)
-	default:
-		x, err = activity.Open(ctx, dir.Path(home.FileActivity))
+	if !locked {
+		return nil, nil, errLocked
 	}
 
+	x, err = activity.Open(ctx, dir.Path(home.FileActivity))
 	if err != nil {
 		return nil, nil, errors.Join(err, lock.Close())
 	}
@@ -81,7 +92,7 @@ var ErrNoAnswer = errors.New("the service does not answer")
 func (l *Log) ask(ctx context.Context, q *Query) (Answer, error) {
 	dir := userdir.Dir(l.Governor.Dir)
 	for within := time.Now().Add(askTimeout); ; {
-		x, release, err := open(ctx, dir, syscall.LOCK_SH)
+		x, release, err := open(ctx, dir, shared)
 		if err == nil {
 			a, err := Search(ctx, x, l.Governor, q)
 			return a, errors.Join(err, release())

@@ -3,7 +3,6 @@ package calllog
 import (
 	"errors"
 	"os"
-	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -43,7 +42,7 @@ func TestALogWaitsForTheOwnerOfTheIndex(t *testing.T) {
 func TestTheServiceWaitsForAQuery(t *testing.T) {
 	dir := userdir.Dir(t.TempDir())
 	synctest.Test(t, func(t *testing.T) {
-		_, finish, err := open(t.Context(), dir, syscall.LOCK_SH)
+		_, finish, err := open(t.Context(), dir, shared)
 		if err != nil {
 			t.Fatal(err)
 		}
