@@ -2,7 +2,6 @@ package client
 
 import (
 	"bufio"
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -15,14 +14,15 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tmaxmax/go-sse"
+
 	"github.com/bizra/bizra/internal/periodic"
 )
 
 const (
 	// eventSilence is the time without a message after which a stream counts as broken.
-	eventSilence      = 3 * EventBeat
-	eventLineBytesMax = 256 << 10
-	eventBytesMax     = eventLineBytesMax // all data lines of an event together
+	eventSilence  = 3 * EventBeat
+	eventBytesMax = 256 << 10 // all lines of an event together
 )
 
 // Event is one event of a node's stream. Kind says which of the last five fields is set.
@@ -114,85 +114,75 @@ func (c *Client) stream(
 	}
 
 	from.Generation = cmp.Or(from.Generation, res.Header.Get(HeaderGeneration))
-	sc := bufio.NewScanner(res.Body)
-	sc.Buffer(nil, eventLineBytesMax)
-	var e rawEvent
-	for sc.Scan() {
-		silent.Reset(eventSilence)
-		if line := sc.Bytes(); len(line) > 0 {
-			e.add(line)
-			if len(e.data) > eventBytesMax {
-				return moved, fmt.Errorf("an event has more than %d bytes", eventBytesMax)
-			}
-			continue
+	body := &watchedReader{body: res.Body, silent: silent}
+	for raw, err := range sse.Read(body, &sse.ReadConfig{MaxEventSize: eventBytesMax}) {
+		if errors.Is(err, bufio.ErrTooLong) {
+			return moved, fmt.Errorf("an event is too long: it has more than %d bytes", eventBytesMax)
+		}
+		if err != nil {
+			return moved, errors.Join(errEvents, err, context.Cause(ctx))
 		}
 
-		event, known, err := e.decode(from)
+		event, known, err := decodeEvent(raw, from)
 		if err != nil {
 			return moved, err
 		}
 
-		moved = moved || len(e.data) > 0
-		e = rawEvent{}
+		moved = moved || raw.Data != ""
 		if known && !take(event) {
 			return true, nil
 		}
 	}
 
-	return moved, errors.Join(errEvents, sc.Err(), context.Cause(ctx))
+	return moved, errors.Join(errEvents, context.Cause(ctx))
 }
 
-// rawEvent is an event as it is in the stream (WHATWG HTML §9.2).
-type rawEvent struct {
-	id, kind string
-	data     []byte
+// watchedReader restarts a timer whenever bytes arrive. A node's heartbeats are comments, which [sse.Read] skips.
+type watchedReader struct {
+	body   io.Reader
+	silent *time.Timer
 }
 
-func (e *rawEvent) add(line []byte) {
-	name, value, _ := bytes.Cut(line, []byte(":"))
-	value = bytes.TrimPrefix(value, []byte(" "))
-	switch string(name) {
-	case "id":
-		e.id = string(value)
-	case "event":
-		e.kind = string(value)
-	case "data":
-		e.data = append(e.data, value...)
+func (r *watchedReader) Read(p []byte) (int, error) {
+	n, err := r.body.Read(p)
+	if n > 0 {
+		r.silent.Reset(eventSilence)
 	}
+	return n, err
 }
 
-// decode decodes a complete event, and advances from. known is false for an event without data, or of a kind that only
+// decodeEvent decodes an event, and advances from. known is false for an event without data, or of a kind that only
 // newer programs know.
-func (e *rawEvent) decode(from *EventsFrom) (event Event, known bool, err error) {
-	digits, _, _ := strings.Cut(e.id, "@")
+func decodeEvent(raw sse.Event, from *EventsFrom) (event Event, known bool, err error) {
+	digits, _, _ := strings.Cut(raw.LastEventID, "@")
 	index, err := strconv.ParseInt(digits, 10, 64)
 	numbered := err == nil && index >= 0
-	if len(e.data) == 0 && numbered && from.Index == nil { // it says where the stream begins
+	if raw.Data == "" && numbered && from.Index == nil { // it says where the stream begins
 		from.Index = new(index + 1)
 	}
 
-	event.Kind = e.kind
+	event.Kind = raw.Type
 	into := map[string]any{
 		EventReceipt: &event.Receipt, EventCertificate: &event.Certificate, EventLocal: &event.Local, EventAlarm: &event.Alarm,
 		EventRestored: &event.Restored,
-	}[e.kind]
-	if into == nil || len(e.data) == 0 {
+	}[raw.Type]
+	if into == nil || raw.Data == "" {
 		return event, false, nil
 	}
 
-	switch err := json.Unmarshal(e.data, into); {
+	switch err := json.Unmarshal([]byte(raw.Data), into); {
 	case err != nil:
-		return event, false, fmt.Errorf("decode an event of kind %s: %w", e.kind, err)
-	case event == Event{Kind: e.kind}:
-		return event, false, fmt.Errorf("decode an event of kind %s: it is null", e.kind)
-	case e.kind == EventRestored:
+		return event, false, fmt.Errorf("decode an event of kind %s: %w", raw.Type, err)
+	case event == Event{Kind: raw.Type}:
+		return event, false, fmt.Errorf("decode an event of kind %s: it is null", raw.Type)
+	case raw.Type == EventRestored:
 		from.Generation = event.Restored.Generation
 		if from.Index != nil {
 			from.Index = new(min(*from.Index, event.Restored.Continues))
 		}
-	case e.kind != EventReceipt:
+	case raw.Type != EventReceipt:
 	case !numbered:
-		return event, false, fmt.Errorf("decode a receipt: its id %.40q is not the index of an entry", e.id)
+		return event, false, fmt.Errorf("decode a receipt: its id %.40q is not the index of an entry", raw.LastEventID)
 	case from.Index != nil && index < *from.Index:
 		return event, false, fmt.Errorf("the node sent the receipt of entry %d instead of that of entry %d or a later one", index, *from.Index)
 	default:
