@@ -4,9 +4,9 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
-	"sync"
 	"time"
 
+	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	ma "github.com/multiformats/go-multiaddr"
@@ -31,9 +31,7 @@ const (
 // not looked up again for some time.
 type dnsResolver struct {
 	resolver ipResolver
-
-	mu     sync.Mutex
-	failed map[string]dnsFailure // by name
+	failed   *lru.Cache[string, dnsFailure] // by name
 }
 
 // ipResolver is implemented by [net.Resolver].
@@ -50,7 +48,8 @@ type dnsFailure struct {
 var _ network.MultiaddrDNSResolver = (*dnsResolver)(nil)
 
 func newDNSResolver(r ipResolver) *dnsResolver {
-	return &dnsResolver{resolver: r, failed: make(map[string]dnsFailure)}
+	failed, _ := lru.New[string, dnsFailure](dnsFailuresMax) // fails only if the size is not positive
+	return &dnsResolver{resolver: r, failed: failed}
 }
 
 // ResolveDNSAddr implements [network.MultiaddrDNSResolver]. Nodes don't use /dnsaddr; see [ParseAddress].
@@ -85,9 +84,7 @@ func (n *dnsResolver) ResolveDNSComponent(
 }
 
 func (n *dnsResolver) lookup(ctx context.Context, family, name string) ([]netip.Addr, error) {
-	n.mu.Lock()
-	last := n.failed[name]
-	n.mu.Unlock()
+	last, _ := n.failed.Get(name)
 	if time.Now().Before(last.until) {
 		return nil, last.err
 	}
@@ -97,20 +94,14 @@ func (n *dnsResolver) lookup(ctx context.Context, family, name string) ([]netip.
 	defer cancel()
 
 	ips, err := n.resolver.LookupNetIP(lookupCtx, family, name)
-	n.mu.Lock()
-	defer n.mu.Unlock()
-
 	switch {
 	case err == nil:
-		delete(n.failed, name)
+		n.failed.Remove(name)
 	case ctx.Err() == nil: // otherwise the caller gave up, and the name may be fine
-		if len(n.failed) >= dnsFailuresMax {
-			clear(n.failed)
-		}
 		last.count++
 		last.until = time.Now().Add(periodic.Vary(periodic.Backoff(dnsRetryMin, dnsRetryMax, last.count)))
 		last.err = err
-		n.failed[name] = last
+		n.failed.Add(name, last)
 	}
 
 	return ips, err

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"sync"
 
+	lru "github.com/hashicorp/golang-lru/v2"
+
 	"github.com/bizra/bizra/consensus/federation/attest"
 	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/fsm"
@@ -34,7 +36,7 @@ const (
 	memoSignature   = "signature"    // of a heartbeat, digest or roster, verified
 )
 
-const memoMax = 1 << 14 // entries in each generation of a cache
+const memoMax = 1 << 14 // entries in each cache
 
 // memoCount says how often something was computed, and how often an earlier result was used instead.
 type memoCount struct{ Real, Memoized int64 }
@@ -45,14 +47,14 @@ type memo struct {
 	seeds [2]maphash.Seed // of fingerprints
 
 	frames      follow.FrameCache
-	patterns    cache[fingerprint, *pci.Envelope]
-	statements  cache[statementKey, *attest.Statement]
-	shared      cache[sharedKey, *attest.Statement] // like statements, for data that Share has returned
-	entries     cache[entryKey, *fsm.Entry]
-	invitations cache[statementKey, *p2p.Credential]
-	signatures  cache[signatureKey, bool]
-	messages    cache[string, []byte]                    // gossip messages of at least sharedBytesMin, by ID
-	directories cache[[sha256.Size]byte, *p2p.Directory] // by digest of the document
+	patterns    *lru.Cache[fingerprint, *pci.Envelope]
+	statements  *lru.Cache[statementKey, *attest.Statement]
+	shared      *lru.Cache[sharedKey, *attest.Statement] // like statements, for data that Share has returned
+	entries     *lru.Cache[entryKey, *fsm.Entry]
+	invitations *lru.Cache[statementKey, *p2p.Credential]
+	signatures  *lru.Cache[signatureKey, bool]
+	messages    *lru.Cache[string, []byte]                    // gossip messages of at least sharedBytesMin, by ID
+	directories *lru.Cache[[sha256.Size]byte, *p2p.Directory] // by digest of the document
 
 	mu      sync.Mutex // guards the fields below
 	counts  map[string]memoCount
@@ -102,9 +104,17 @@ func (m *memo) extend(input fingerprint, kind string, data []byte) fingerprint {
 
 func newMemo() *memo {
 	return &memo{
-		seeds:   [2]maphash.Seed{maphash.MakeSeed(), maphash.MakeSeed()},
-		counts:  map[string]memoCount{},
-		ledgers: map[ledgerKey]*sharedLedger{},
+		seeds:       [2]maphash.Seed{maphash.MakeSeed(), maphash.MakeSeed()},
+		patterns:    newCache[fingerprint, *pci.Envelope](),
+		statements:  newCache[statementKey, *attest.Statement](),
+		shared:      newCache[sharedKey, *attest.Statement](),
+		entries:     newCache[entryKey, *fsm.Entry](),
+		invitations: newCache[statementKey, *p2p.Credential](),
+		signatures:  newCache[signatureKey, bool](),
+		messages:    newCache[string, []byte](),
+		directories: newCache[[sha256.Size]byte, *p2p.Directory](),
+		counts:      map[string]memoCount{},
+		ledgers:     map[ledgerKey]*sharedLedger{},
 	}
 }
 
@@ -164,10 +174,10 @@ func (m *memo) OpenStatement(data []byte, doc *federation.Document) (*attest.Sta
 	}
 
 	var key statementKey
-	s, known := m.shared.get(address) // saves the hash of a long certificate
+	s, known := m.shared.Get(address) // saves the hash of a long certificate
 	if !known {
 		key = statementKey{doc.Digest(), m.fingerprint(data)}
-		s, known = m.statements.get(key)
+		s, known = m.statements.Get(key)
 	}
 	if known {
 		m.count(memoKind(s.Kind), 0, 1)
@@ -180,9 +190,9 @@ func (m *memo) OpenStatement(data []byte, doc *federation.Document) (*attest.Sta
 	}
 
 	m.count(memoKind(s.Kind), 1, 0)
-	m.statements.put(key, s)
+	m.statements.Add(key, s)
 	if address.size > 0 {
-		m.shared.put(address, s)
+		m.shared.Add(address, s)
 	}
 	return new(*s), nil
 }
@@ -206,7 +216,7 @@ func memoKind(kind attest.Kind) string {
 // OpenPattern does the same as [patterns.Open].
 func (m *memo) OpenPattern(payload []byte) (*pci.Envelope, error) {
 	key := m.fingerprint(payload)
-	if env, ok := m.patterns.get(key); ok {
+	if env, ok := m.patterns.Get(key); ok {
 		m.count(memoPattern, 0, 1)
 		return env, nil
 	}
@@ -216,7 +226,7 @@ func (m *memo) OpenPattern(payload []byte) (*pci.Envelope, error) {
 		return nil, err
 	}
 	m.count(memoPattern, 1, 0)
-	m.patterns.put(key, env)
+	m.patterns.Add(key, env)
 	return env, nil
 }
 
@@ -224,7 +234,7 @@ func (m *memo) OpenPattern(payload []byte) (*pci.Envelope, error) {
 func (m *memo) OpenEntries(entries [][]byte, verify bool) (parsed []*fsm.Entry, good int, flaw error) {
 	key := func(entry []byte) entryKey { return entryKey{m.fingerprint(entry), verify} }
 	for _, entry := range entries {
-		e, ok := m.entries.get(key(entry))
+		e, ok := m.entries.Get(key(entry))
 		if !ok {
 			break
 		}
@@ -239,7 +249,7 @@ func (m *memo) OpenEntries(entries [][]byte, verify bool) (parsed []*fsm.Entry, 
 	}
 
 	for i := known; i < known+good; i++ {
-		m.entries.put(key(entries[i]), parsed[i])
+		m.entries.Add(key(entries[i]), parsed[i])
 	}
 
 	m.count(memoEntry, good, known)
@@ -248,10 +258,10 @@ func (m *memo) OpenEntries(entries [][]byte, verify bool) (parsed []*fsm.Entry, 
 
 // Directory does the same as [p2p.NewDirectory].
 func (m *memo) Directory(doc *federation.Document) *p2p.Directory {
-	d, ok := m.directories.get(doc.Digest())
+	d, ok := m.directories.Get(doc.Digest())
 	if !ok {
 		d = p2p.NewDirectory(doc)
-		m.directories.put(doc.Digest(), d)
+		m.directories.Add(doc.Digest(), d)
 	}
 	return d
 }
@@ -263,7 +273,7 @@ func (m *memo) Credential(text []byte, doc *federation.Document) (*p2p.Credentia
 	}
 
 	key := statementKey{doc.Digest(), m.fingerprint(text)}
-	if c, ok := m.invitations.get(key); ok {
+	if c, ok := m.invitations.Get(key); ok {
 		m.count(memoInvitation, 0, 1)
 		return c, nil
 	}
@@ -271,7 +281,7 @@ func (m *memo) Credential(text []byte, doc *federation.Document) (*p2p.Credentia
 	c, err := p2p.NewCredential(text, doc)
 	if err == nil {
 		m.count(memoInvitation, 1, 0)
-		m.invitations.put(key, c)
+		m.invitations.Add(key, c)
 	}
 	return c, err
 }
@@ -279,7 +289,7 @@ func (m *memo) Credential(text []byte, doc *federation.Document) (*p2p.Credentia
 // Verify does the same as ed25519.Verify.
 func (m *memo) Verify(public [32]byte, message, signature []byte) bool {
 	key := signatureKey{public, string(signature), m.fingerprint(message)}
-	if _, ok := m.signatures.get(key); ok {
+	if _, ok := m.signatures.Get(key); ok {
 		m.count(memoSignature, 0, 1)
 		return true
 	}
@@ -287,7 +297,7 @@ func (m *memo) Verify(public [32]byte, message, signature []byte) bool {
 	valid := ed25519.Verify(public[:], message, signature)
 	if valid {
 		m.count(memoSignature, 1, 0)
-		m.signatures.put(key, true)
+		m.signatures.Add(key, true)
 	}
 	return valid
 }
@@ -299,35 +309,14 @@ func (m *memo) Share(id string, data []byte) []byte {
 	if len(data) < sharedBytesMin {
 		return data
 	}
-	if same, ok := m.messages.get(id); ok {
+	if same, ok := m.messages.Get(id); ok {
 		return same
 	}
-	m.messages.put(id, data)
+	m.messages.Add(id, data)
 	return data
 }
 
-// cache holds the last memoMax values or more, and at most twice as many. It is safe for concurrent use.
-type cache[K comparable, V any] struct {
-	mu         sync.Mutex
-	young, old map[K]V
-}
-
-func (c *cache[K, V]) get(key K) (v V, ok bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	v, ok = c.young[key]
-	if !ok {
-		v, ok = c.old[key]
-	}
-	return v, ok
-}
-
-func (c *cache[K, V]) put(key K, v V) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.young == nil || len(c.young) >= memoMax {
-		c.old = c.young
-		c.young = make(map[K]V)
-	}
-	c.young[key] = v
+func newCache[K comparable, V any]() *lru.Cache[K, V] {
+	cache, _ := lru.New[K, V](memoMax) // fails only if the size is not positive
+	return cache
 }

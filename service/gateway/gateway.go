@@ -74,7 +74,7 @@ func newGateway(g *govern.Governor) *gateway {
 	peers := &pool.Peers{}
 	return &gateway{
 		governor: g, peers: peers, quota: newQuota(requestsMax, bodiesBytesMax),
-		sessions: sessions{open: map[sessionKey]sessionUse{}, fellBack: map[[2]string]string{}},
+		sessions: newSessions(),
 		registry: models.New(models.Options{Dir: g.Dir, Config: g.Models, Peer: peers.To}),
 	}
 }

@@ -5,6 +5,8 @@ import (
 	"sync"
 	"time"
 
+	lru "github.com/hashicorp/golang-lru/v2"
+
 	"github.com/bizra/bizra/service/govern"
 )
 
@@ -23,28 +25,31 @@ type sessionUse struct {
 
 // sessions knows the sessions whose turn has not ended. It is safe for concurrent use.
 type sessions struct {
-	mu       sync.Mutex
-	open     map[sessionKey]sessionUse
-	fellBack map[[2]string]string // by session and model: the backend that answered last, unless it was the first choice
+	mu   sync.Mutex
+	open map[sessionKey]sessionUse
+
+	// fellBack has, by session and model, the backend that answered last, unless it was the first choice.
+	fellBack *lru.Cache[[2]string, string]
+}
+
+func newSessions() sessions {
+	fellBack, _ := lru.New[[2]string, string](sessionsMax) // fails only if the size is not positive
+	return sessions{open: map[sessionKey]sessionUse{}, fellBack: fellBack}
 }
 
 // answered notes the backend to which a pinned request must go next.
 func (s *sessions) answered(session, model, backend string, fellBack bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	delete(s.fellBack, [2]string{session, model})
-	if len(s.fellBack) >= sessionsMax {
-		clear(s.fellBack)
-	}
+	key := [2]string{session, model}
 	if fellBack {
-		s.fellBack[[2]string{session, model}] = backend
+		s.fellBack.Add(key, backend)
+	} else {
+		s.fellBack.Remove(key)
 	}
 }
 
 func (s *sessions) backend(session, model string) string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.fellBack[[2]string{session, model}]
+	backend, _ := s.fellBack.Get([2]string{session, model})
+	return backend
 }
 
 // count adds 1 when a request of a session begins, and -1 when it ends.
