@@ -39,7 +39,8 @@ func RegionNames(regions int) []string {
 
 // Key derives a key from a label.
 func Key(label string) *pci.PrivateKey {
-	return pci.NewKeyFromSeed(sha256.Sum256([]byte("fsmtest:" + label)))
+	// The golden files and the worked examples depend on this prefix.
+	return pci.NewKeyFromSeed(sha256.Sum256([]byte("testfed:" + label)))
 }
 
 // Sign returns a signature by a private key.
