@@ -36,14 +36,15 @@ func (f *Follower) followOrReturn(ctx context.Context, p peer.ID) (voter peer.ID
 
 	ctx, leave := context.WithCancel(ctx)
 	var seek periodic.Task
-	pause := seekFirst
-	seek.Start(pause, func() time.Duration {
+	failures := 0
+	seek.Start(seekFirst, func() time.Duration {
 		if v := f.nearestVoter(); v != "" && (v == p || f.answers(ctx, v)) {
 			voter = v
 			leave()
 			return periodic.Done
 		}
-		pause = min(2*pause, seekMax)
+		failures++
+		pause := periodic.Backoff(seekFirst, seekMax, failures+1)
 		return pause/2 + periodic.Jitter(pause/2)
 	})
 

@@ -234,17 +234,17 @@ func (m *Member) discard(ctx context.Context, r *replica) (lastCopy bool, err er
 // backoff keeps rebuilds apart. The first one starts at once. The delay between further ones doubles from
 // rebuildDelayMin to rebuildDelayMax.
 type backoff struct {
-	delay time.Duration
-	until time.Time // the next rebuild may start then
+	rebuilds int       // in a row
+	until    time.Time // the next rebuild may start then
 }
 
 func (b *backoff) wait(ctx context.Context) { _ = periodic.Sleep(ctx, time.Until(b.until)) }
 
 // restart begins the next delay.
 func (b *backoff) restart() {
-	b.delay = min(2*b.delay, rebuildDelayMax)
+	b.rebuilds++
 	if time.Since(b.until) > rebuildDelayMax { // there was no rebuild for a long time
-		b.delay = rebuildDelayMin
+		b.rebuilds = 1
 	}
-	b.until = time.Now().Add(b.delay)
+	b.until = time.Now().Add(periodic.Backoff(rebuildDelayMin, rebuildDelayMax, b.rebuilds))
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/consensus/region"
+	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/p2p"
 )
 
@@ -25,7 +26,7 @@ type attempts struct {
 // submitUntilDecided repeats a submission until the region has decided it or another attempt is useless.
 func (q *Queue) submitUntilDecided(ctx context.Context, s *submission) ([]Decided, error) {
 	until := time.Now().Add(q.cfg.patience)
-	pause := q.cfg.retryBase
+	failures := 0
 	tried := new(attempts)
 	for ; ; s = s.again() {
 		err := q.attempt(ctx, s, tried)
@@ -40,6 +41,8 @@ func (q *Queue) submitUntilDecided(ctx context.Context, s *submission) ([]Decide
 			continue
 		}
 
+		failures++
+		pause := periodic.Backoff(q.cfg.retryBase, q.cfg.retryMax, failures)
 		var over *region.OverloadedError
 		final := errors.As(err, &over) || errors.Is(err, ErrTooLarge)
 		if final || time.Now().Add(pause).After(until) {
@@ -48,7 +51,6 @@ func (q *Queue) submitUntilDecided(ctx context.Context, s *submission) ([]Decide
 		if slept := q.sleep(ctx, pause); !slept {
 			return nil, q.giveUp(ctx, tried, err)
 		}
-		pause = min(2*pause, q.cfg.retryMax)
 	}
 }
 

@@ -120,7 +120,7 @@ func (w *Client) Run(ctx context.Context) {
 }
 
 func (w *Client) keepAsking(ctx context.Context, x *witness) {
-	pause := askInterval
+	failures := 0
 	last := ""
 	for ctx.Err() == nil {
 		err := w.ask(ctx, x)
@@ -128,16 +128,16 @@ func (w *Client) keepAsking(ctx context.Context, x *witness) {
 			return
 		}
 
-		pause = min(2*pause, pauseMax)
+		failures++
 		if err == nil {
-			pause = askInterval
+			failures = 0
 			last = ""
 		} else if err.Error() != last {
 			last = err.Error()
 			w.log.Warn("an outside witness does not cosign", "witness", x.verifier.Name(), "cause", err)
 		}
 
-		_ = periodic.Sleep(ctx, pause)
+		_ = periodic.Sleep(ctx, periodic.Backoff(askInterval, pauseMax, failures+1))
 	}
 }
 
