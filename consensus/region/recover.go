@@ -241,7 +241,12 @@ func (r *Recovery) Install(applied uint64) error {
 	if err := s.disk.write(s.path(swapName), []byte(id)); err != nil {
 		return err
 	}
-	if err := errors.Join(s.finishSwap(id), s.clean()); err != nil {
+
+	// After a failed swap, the folders that clean removes may be the only copies of the state.
+	if err := s.finishSwap(id); err != nil {
+		return err
+	}
+	if err := s.clean(); err != nil {
 		return err
 	}
 	if r.made == "" {

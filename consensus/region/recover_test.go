@@ -127,6 +127,30 @@ func TestCrashWhileRecovering(t *testing.T) {
 	}
 }
 
+// After an error, unlike after a crash, later steps still reach the disk. They must not remove the state.
+func TestOneFailedStepOfARecoveryLosesNothing(t *testing.T) {
+	for failing := 1; ; failing++ {
+		home := survivorHome(t)
+		var steps []string
+		_ = recoverHome(&disk{hook: func(step string) error {
+			steps = append(steps, step)
+			if len(steps) == failing {
+				return errCrash
+			}
+			return nil
+		}}, home)
+		if len(steps) < failing {
+			return
+		}
+
+		at := steps[failing-1]
+		if err := recoverHome(&disk{}, home); err != nil && !errors.Is(err, errNothingToRecover) {
+			t.Fatalf("after an error at %s, the next recovery returned %v, want it to complete", at, err)
+		}
+		checkRecovered(t, home, at)
+	}
+}
+
 func checkRecovered(t *testing.T, home, at string) {
 	t.Helper()
 	state, err := openFake(filepath.Join(home, stateName))

@@ -179,11 +179,15 @@ func discard(own, path string) error {
 // the store is overwritten.
 func owns(dir string, file fs.FileInfo) (bool, error) {
 	files, err := readDir(dir)
+	if err != nil {
+		return true, err
+	}
+
 	for _, f := range files {
 		own, err := f.Info()
 		if err != nil || os.SameFile(own, file) {
 			return true, nil //nolint:nilerr // the file was renamed meanwhile
 		}
 	}
-	return false, err
+	return false, nil
 }

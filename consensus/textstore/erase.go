@@ -1,6 +1,7 @@
 package textstore
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -86,7 +87,7 @@ func (s *Store) eraseIn(number uint32, match *erased) (count int, sums map[[4]by
 	return count, sums, err
 }
 
-// overwrite durably zeroes the bodies of the intact records that match. It calls match for every record.
+// overwrite durably zeroes the bodies of the records that match. It calls match for every record.
 func overwrite(f *os.File, size int64, match func(f *frame) bool) (count int, err error) {
 	b := make([]byte, size)
 	if _, err := io.ReadFull(io.NewSectionReader(f, 0, size), b); err != nil {
@@ -94,9 +95,11 @@ func overwrite(f *os.File, size int64, match func(f *frame) bool) (count int, er
 	}
 
 	frames(b, func(at int, one *frame) {
-		if !match(one) || !one.there() {
+		// A damaged body, or one that a crash left half erased, no longer has its hash, but can still be read.
+		if !match(one) || len(bytes.TrimLeft(one.body, "\x00")) == 0 {
 			return
 		}
+
 		count++
 		_, werr := f.WriteAt(make([]byte, len(one.body)), int64(at+one.header))
 		err = errors.Join(err, werr)

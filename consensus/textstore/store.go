@@ -300,7 +300,7 @@ func (s *Store) From(first, last, bytesMax int64) (records []Record, next int64,
 	// The last group may have brought too much. Cut after the entry that reaches bytesMax.
 	slices.SortStableFunc(records, func(a, b Record) int { return cmp.Compare(a.Entry, b.Entry) })
 	for i := range records {
-		if bytesMax <= 0 && records[i].Entry != records[i-1].Entry {
+		if i > 0 && bytesMax <= 0 && records[i].Entry != records[i-1].Entry {
 			return records[:i], records[i].Entry, nil
 		}
 		bytesMax -= int64(len(records[i].Text.Text))

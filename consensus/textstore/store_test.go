@@ -267,7 +267,10 @@ func TestCopies(t *testing.T) {
 		t.Errorf("%v is left of the received copy: %v", files, err)
 	}
 
-	// A copy that was made here shares its files with the store.
+	// A copy that was made here shares its files with the store, even if the store's folder cannot be read.
+	if err := textstore.Discard(os.DevNull, sent); err == nil {
+		t.Error("Discard succeeded without a list of the store's files, want an error")
+	}
 	if err := textstore.Discard(filepath.Join(root, "from"), sent); err != nil {
 		t.Fatal(err)
 	}
@@ -370,5 +373,30 @@ func TestTextsOfManyEntries(t *testing.T) {
 	}
 	if err := copied.CopyBefore(filepath.Join(dir, "missing"), math.MaxInt64); err != nil {
 		t.Errorf("a backup without texts: %v", err)
+	}
+}
+
+func TestADamagedTextIsErasedToo(t *testing.T) {
+	dir := t.TempDir()
+	s := open(t, dir)
+	secret := record(1, "s", "a", "the password is swordfish")
+	add(t, s, secret)
+	if err := s.Close(); err != nil {
+		t.Fatal(err)
+	}
+
+	segment := filepath.Join(dir, "00000001-1-1")
+	data, err := os.ReadFile(segment)
+	if err != nil {
+		t.Fatal(err)
+	}
+	damaged := bytes.Replace(data, []byte("password"), make([]byte, len("password")), 1)
+	if err := os.WriteFile(segment, damaged, 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	erase(t, open(t, dir), 1, fsm.Erasure{Index: 2, Texts: [][32]byte{secret.Text.Sum()}})
+	if holds(t, dir, "swordfish") {
+		t.Error("the rest of a damaged text is still on the disk after its erasure")
 	}
 }
