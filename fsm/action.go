@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/budget"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/fate"
@@ -17,31 +18,6 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// The actions.
-const (
-	ActionAgentRegister     = "agent.register"
-	ActionAgentRevoke       = "agent.revoke"
-	ActionApprovalGrant     = "approval.grant"
-	ActionApprovalEnd       = "approval.end"
-	ActionSessionOpen       = "session.open"
-	ActionSessionTransition = "session.transition"
-	ActionSessionBranch     = "session.branch"
-	ActionSessionMerge      = "session.merge"
-	ActionSessionRollback   = "session.rollback"
-	ActionPatternElevate    = pattern.Action
-	ActionMemoryStore       = memory.ActionStore
-	ActionMemoryForget      = memory.ActionForget
-	ActionMarketIssue       = "market.issue"
-	ActionMarketReassess    = "market.reassess"
-	ActionMarketBuy         = "market.buy"
-	ActionMarketRelease     = "market.release"
-	ActionMarketPay         = "market.pay"
-	ActionRegionVoter       = "region.voter"
-	ActionFederationAdopt   = "federation.adopt"   // in a federation of one region
-	ActionFederationApprove = "federation.approve" // in a federation of several regions
-	ActionRegionRecover     = "region.recover"
-)
-
 // Values of data.op of region.voter.
 const (
 	VoterAdd      = "add"
@@ -52,21 +28,21 @@ const (
 
 // Limits of payload.data.
 const (
-	agentIDBytesMax = 256
-	ownerBytesMax   = 256
-	wordsBytesMax   = 1024
-	aboutBytesMax   = 4 << 10 // of a description or a rationale
-	metaMembersMax  = 64
-	voterNameBytes  = 80
+	agentIDBytesMax    = 256
+	ownerBytesMax      = 256
+	wordsBytesMax      = 1024
+	aboutBytesMax      = 4 << 10 // of a description or a rationale
+	metaMembersMax     = 64
+	regionNameBytesMax = 63
+	voterNameBytes     = 80
 )
 
-// action is the parsed payload.data of a proof. Only the fields for its name are set.
-type action struct {
+// parsedAction is the parsed payload.data of a proof. Only the fields for its name are set.
+type parsedAction struct {
 	reader pci.ObjectReader // kept from one proof to the next, to save allocations
 
 	name     string
-	operator bool // only operators of the region may send it
-	anyone   bool // agents and operators may send it
+	senders  action.Senders
 	step     session.Step
 	work     work // of session.transition; memory.store has only effects and an approval
 	register Agent
@@ -109,152 +85,140 @@ type voterChange struct {
 
 // ChangesRegion reports whether an action changes the federation document, or the voters or children of a region. Such
 // actions may need the signatures of several operators. op is data.op of region.voter.
-func ChangesRegion(action, op string) bool {
-	switch action {
-	case ActionFederationAdopt, ActionFederationApprove, ActionRegionRecover, ActionChildRegister, ActionChildRemove:
-		return true
-	}
-	return action == ActionRegionVoter && op != VoterTransfer
+func ChangesRegion(name, op string) bool {
+	onlyMovesLeader := name == action.RegionVoter && op == VoterTransfer
+	return action.Of(name).ChangesRegion && !onlyMovesLeader
 }
 
-func (a *action) changesRegion() bool { return ChangesRegion(a.name, a.voter.op) }
+func (a *parsedAction) changesRegion() bool { return ChangesRegion(a.name, a.voter.op) }
 
-// NeedsOperator reports whether only an operator of the region may send an action.
-func NeedsOperator(action string) bool {
-	switch action {
-	case ActionAgentRegister, ActionAgentRevoke, ActionTextErase, ActionMemberInvite, ActionRegionVoter, ActionFederationAdopt, ActionFederationApprove, ActionRegionRecover,
-		ActionChildRegister, ActionChildRemove:
-		return true
+// handler has the two halves of an action.
+type handler struct {
+	// read parses payload.data without looking at the state. It reports mistakes with [pci.Object.Fault].
+	read func(*parsedAction, *pci.Object)
+	// apply writes the action's changes to scratch, after [Machine.judge] has checked its sender.
+	apply func(*Machine, *evaluation) error
+}
+
+// handlerOf is the table of handlers. It returns the zero handler for an unknown action.
+func handlerOf(name string) handler {
+	switch name {
+	case action.SessionOpen:
+		return handler{(*parsedAction).readOpen, (*Machine).applySessionStep}
+	case action.SessionTransition, action.SessionBranch, action.SessionMerge, action.SessionRollback:
+		return handler{(*parsedAction).readStep, (*Machine).applySessionStep}
+	case action.PatternElevate:
+		return handler{(*parsedAction).readPattern, (*Machine).elevatePattern}
+	case action.MemoryStore:
+		return handler{(*parsedAction).readMemory, (*Machine).storeMemory}
+	case action.MemoryForget:
+		return handler{(*parsedAction).readForget, (*Machine).forgetMemory}
+	case action.ApprovalGrant:
+		return handler{(*parsedAction).readGrant, (*Machine).grantApproval}
+	case action.ApprovalEnd:
+		return handler{(*parsedAction).readApprovedCall, (*Machine).endApproval}
+	case action.MarketIssue, action.MarketReassess, action.MarketBuy, action.MarketRelease, action.MarketPay:
+		return handler{(*parsedAction).readTrade, (*Machine).applyTrade}
+	case action.AgentRegister:
+		return handler{(*parsedAction).readRegister, (*Machine).applyRegister}
+	case action.AgentRevoke:
+		return handler{(*parsedAction).readRevoke, (*Machine).applyRevoke}
+	case action.TextErase:
+		return handler{(*parsedAction).readErase, (*Machine).eraseTexts}
+	case action.MemberInvite:
+		return handler{(*parsedAction).readInvite, (*Machine).inviteMember}
+	case action.MemberJoin:
+		return handler{(*parsedAction).readJoin, (*Machine).joinMember}
+	case action.RegionVoter:
+		return handler{(*parsedAction).readVoter, (*Machine).applyVoter}
+	case action.RegionRecover:
+		return handler{(*parsedAction).readRecover, (*Machine).recoverRegion}
+	case action.FederationAdopt:
+		return handler{(*parsedAction).readAdopt, (*Machine).adoptDocument}
+	case action.FederationApprove:
+		return handler{(*parsedAction).readAdopt, (*Machine).approveDocument}
+	case action.ChildRegister:
+		return handler{(*parsedAction).readChild, (*Machine).registerChild}
+	case action.ChildRemove:
+		return handler{(*parsedAction).readChild, (*Machine).removeChild}
+	case action.ChildAnchor:
+		return handler{(*parsedAction).readChild, (*Machine).anchorChild}
+	case action.ChildAdopt:
+		return handler{(*parsedAction).readChild, (*Machine).adoptChild}
+	case action.ChildReport:
+		return handler{(*parsedAction).readChild, (*Machine).reportPatterns}
+	default:
+		return handler{}
 	}
-	return false
 }
 
 // read parses and checks payload.data. That is the second half of the gate SCHEMA.
-func (a *action) read(env *pci.Envelope, region string, hasMarket bool) error {
-	*a = action{reader: a.reader, name: env.Payload.Action, operator: NeedsOperator(env.Payload.Action)}
-	o := a.reader.Read(env.Payload.Data)
-	headed := false
-	switch a.name {
-	case ActionSessionOpen:
-		a.readOpen(o)
-	case ActionSessionTransition, ActionSessionBranch, ActionSessionMerge, ActionSessionRollback:
-		headed = true
-		a.readStep(o)
-	case ActionPatternElevate:
-		a.elevated = pattern.Read(o)
-	case ActionAgentRegister:
-		a.readRegister(o)
-	case ActionAgentRevoke:
-		a.revoke = managedAgentID(o)
-		freeText(o, "reason")
-	case ActionTextErase:
-		a.readErase(o)
-	case ActionMemoryStore:
-		a.readMemory(o)
-	case ActionMemoryForget:
-		a.anyone, a.forget = true, memory.ReadID(o, "memory")
-	case ActionMemberInvite:
-		a.readInvite(o)
-	case ActionMemberJoin:
-		a.readJoin(o)
-	case ActionChildRegister, ActionChildRemove, ActionChildAnchor, ActionChildAdopt, ActionChildReport:
-		a.readChild(o)
-	case ActionApprovalGrant:
-		a.readGrant(o)
-	case ActionApprovalEnd:
-		a.readApprovedCall(o)
-	case ActionRegionVoter:
-		a.readVoter(o)
-	case ActionFederationAdopt, ActionFederationApprove:
-		a.readAdopt(o)
-	case ActionRegionRecover:
-		a.readRecover(o)
-	case ActionMarketIssue, ActionMarketReassess, ActionMarketBuy, ActionMarketRelease, ActionMarketPay:
-		if !hasMarket {
-			return pci.Rejectf(pci.RejectSchema, "payload.action %s: %s", a.name, noMarket(region))
-		}
-		a.readTrade(o)
-	default:
-		return pci.Rejectf(pci.RejectSchema, "payload.action %q is not known here", clip(env.Payload.Action))
+func (a *parsedAction) read(env *pci.Envelope, region string, hasMarket bool) error {
+	info := action.Of(env.Payload.Action)
+	*a = parsedAction{reader: a.reader, name: env.Payload.Action, senders: info.Senders}
+
+	// A handler without a row in package action counts as unknown, because nothing says who may send it.
+	readData := handlerOf(info.Name).read
+	if readData == nil {
+		return pci.Rejectf(pci.RejectSchema, "payload.action %q is not known here", clip(a.name))
+	}
+	if !hasMarket && action.MarketFamily.Has(a.name) {
+		return pci.Rejectf(pci.RejectSchema, "payload.action %s: %s", a.name, noMarket(region))
 	}
 
+	data := a.reader.Read(env.Payload.Data)
+	readData(a, data)
 	if a.changesRegion() {
-		a.cosigned = federation.ReadCosigners(o)
+		a.cosigned = federation.ReadCosigners(data)
 	}
-	if !headed {
-		if r := o.Text("region", 63); r != region {
-			o.Fault("data.region is %q: this proof was sent to region %q", r, region)
+	a.step.Agent = env.Sender.AgentID
+
+	if !info.BuildsOnHead {
+		if named := data.Text("region", regionNameBytesMax); named != region {
+			data.Fault("data.region is %q: this proof was sent to region %q", named, region)
 		}
-		if env.Payload.StateHash != "" && a.name != ActionSessionOpen { // it names the document, see openSession
-			o.Fault("payload.state_hash must be empty for %s", a.name)
+		// The state_hash of session.open names the federation document: see [Machine.openSession].
+		if env.Payload.StateHash != "" && a.name != action.SessionOpen {
+			data.Fault("payload.state_hash must be empty for %s", a.name)
 		}
+		return data.Done()
 	}
 
-	a.step.Agent = env.Sender.AgentID
-	if err := o.Done(); err != nil || !headed {
+	if err := data.Done(); err != nil {
 		return err
 	}
 	if a.needs.quantity > 0 && !hasMarket {
 		return pci.Rejectf(pci.RejectSchema, "data.resource names %v: %s", a.needs.kind, noMarket(region))
 	}
-	if h, err := session.ParseHash(env.Payload.StateHash); err == nil { // it may be empty, and no session has the zero head
-		a.step.StateHash = h
+
+	// An empty state_hash leaves the zero hash, which is the head of no session.
+	if head, err := session.ParseHash(env.Payload.StateHash); err == nil {
+		a.step.StateHash = head
 	}
 	return nil
 }
 
-// applyAction applies an action to scratch, after [Machine.judge] has checked its sender.
-func (m *Machine) applyAction(j *evaluation) error {
-	act := j.act
-	switch act.name {
-	case ActionAgentRegister:
-		return m.registerAgent(act.register, j.at.log)
-	case ActionAgentRevoke:
-		return m.revokeAgent(act.revoke, j.at.log)
-	case ActionTextErase:
-		return m.eraseTexts(j)
-	case ActionMemoryStore:
-		return m.storeMemory(j)
-	case ActionMemoryForget:
-		return m.forgetMemory(j)
-	case ActionMemberInvite:
-		return m.inviteMember(j)
-	case ActionMemberJoin:
-		return m.joinMember(j)
-	case ActionChildRegister:
-		return m.registerChild(j)
-	case ActionChildRemove:
-		return m.removeChild(j)
-	case ActionChildAnchor:
-		return m.anchorChild(j)
-	case ActionChildAdopt:
-		return m.adoptChild(j)
-	case ActionApprovalGrant:
-		return m.grantApproval(j)
-	case ActionApprovalEnd:
-		return m.endApproval(j)
-	case ActionRegionVoter:
-		return m.changeVoters(&act.voter)
-	case ActionFederationAdopt:
-		return m.adoptDocument(j)
-	case ActionRegionRecover:
-		return m.recoverRegion(j)
-	case ActionFederationApprove:
-		return m.approveDocument(j)
-	case ActionMarketIssue, ActionMarketReassess, ActionMarketBuy, ActionMarketRelease, ActionMarketPay:
-		return m.applyTrade(j)
-	case ActionPatternElevate:
-		return m.elevatePattern(j)
-	case ActionChildReport:
-		return m.reportPatterns(j)
-	default: // session.open and the steps of a session
-		if act.step.Session == "" {
-			return fmt.Errorf("%w: action %s is read, but applyAction has no case for it", ErrStop, act.name)
-		}
-		act.step.TimeMillis = j.at.log
-		act.step.Digest = j.env.Digest()
-		return m.applySession(j)
-	}
+func (a *parsedAction) readPattern(o *pci.Object) { a.elevated = pattern.Read(o) }
+
+func (a *parsedAction) readForget(o *pci.Object) { a.forget = memory.ReadID(o, "memory") }
+
+func (a *parsedAction) readRevoke(o *pci.Object) {
+	a.revoke = managedAgentID(o)
+	freeText(o, "reason")
+}
+
+func (m *Machine) applyRegister(j *evaluation) error {
+	return m.registerAgent(j.act.register, j.at.log)
+}
+
+func (m *Machine) applyRevoke(j *evaluation) error { return m.revokeAgent(j.act.revoke, j.at.log) }
+
+func (m *Machine) applyVoter(j *evaluation) error { return m.changeVoters(&j.act.voter) }
+
+func (m *Machine) applySessionStep(j *evaluation) error {
+	j.act.step.TimeMillis = j.at.log
+	j.act.step.Digest = j.env.Digest()
+	return m.applySession(j)
 }
 
 func sessionID(o *pci.Object) string {
@@ -306,7 +270,7 @@ func CheckAgentID(id string) error {
 	return nil
 }
 
-func (a *action) readOpen(o *pci.Object) {
+func (a *parsedAction) readOpen(o *pci.Object) {
 	a.step.Type = session.Genesis
 	a.step.Session = sessionID(o)
 	a.step.Reason = freeText(o, "reason")
@@ -333,25 +297,25 @@ func (a *action) readOpen(o *pci.Object) {
 	a.step.Agents = agents
 }
 
-func (a *action) readStep(o *pci.Object) {
+func (a *parsedAction) readStep(o *pci.Object) {
 	a.step.Session = sessionID(o)
 	switch a.name {
-	case ActionSessionTransition:
+	case action.SessionTransition:
 		a.readTransition(o)
-	case ActionSessionBranch:
+	case action.SessionBranch:
 		a.step.Type = session.Branch
 		if o.Text("name", session.NameBytesMax) == "" {
 			o.Fault("data.name of a branch must not be empty")
 		}
 		a.step.Reason = freeText(o, "reason")
-	case ActionSessionMerge:
+	case action.SessionMerge:
 		a.step.Type = session.Merge
 		a.step.Heads = hashes(o, "heads", session.TipsMax)
 		if len(a.step.Heads) < 2 {
 			o.Fault("data.heads must name two or more distinct tips")
 		}
 		a.step.Reason = freeText(o, "reason")
-	case ActionSessionRollback:
+	case action.SessionRollback:
 		a.step.Type = session.Rollback
 		h, err := session.ParseHash(o.Text("ancestor", 64))
 		if err != nil {
@@ -397,7 +361,7 @@ func readVia(o *pci.Object) (via []session.State) {
 	return via
 }
 
-func (a *action) readTransition(o *pci.Object) {
+func (a *parsedAction) readTransition(o *pci.Object) {
 	to, ok := session.ParseState(o.Text("to", 16))
 	if !ok || to == session.Init {
 		o.Fault("data.to must be active, computing, validated, committed, suspended, resumed, failed, recovered or terminated")
@@ -498,7 +462,7 @@ func (w *work) readMeta(o *pci.Object, meta pci.Value) {
 	}
 }
 
-func (a *action) readRegister(o *pci.Object) {
+func (a *parsedAction) readRegister(o *pci.Object) {
 	a.register = Agent{ID: managedAgentID(o), Type: o.Text("agent_type", 3), Owner: o.Text("owner", ownerBytesMax)}
 	key, err := federation.ParseKey(o.Text("public_key", 64))
 	if err != nil {
@@ -518,7 +482,7 @@ func (a *action) readRegister(o *pci.Object) {
 	}
 }
 
-func (a *action) readVoter(o *pci.Object) {
+func (a *parsedAction) readVoter(o *pci.Object) {
 	c := voterChange{op: o.Text("op", 16)}
 	key, err := federation.ParseKey(o.Text("node", 64))
 	if err != nil {

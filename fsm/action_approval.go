@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/federation"
@@ -55,12 +56,12 @@ type approvals struct {
 	List []approval
 }
 
-func (a *action) readApprovedCall(o *pci.Object) {
-	a.anyone, a.grant.agent = true, agentID(o)
+func (a *parsedAction) readApprovedCall(o *pci.Object) {
+	a.grant.agent = agentID(o)
 	a.grant.approval.Call = readCallID(o, "call", o.Text("call", 64))
 }
 
-func (a *action) readGrant(o *pci.Object) {
+func (a *parsedAction) readGrant(o *pci.Object) {
 	a.readApprovedCall(o)
 	if o.Has("rule") {
 		a.grant.rule = o.Text("rule", constitution.NameBytesMax)
@@ -317,7 +318,7 @@ func (m *Machine) spendApproval(j *evaluation) error {
 		return err
 	}
 
-	isMemory := j.act.name == ActionMemoryStore
+	isMemory := j.act.name == action.MemoryStore
 	if isMemory && used.standing() { // nobody has read the text
 		return refuse(pci.RejectFateViolation, reasonApprovalDiffers)
 	}

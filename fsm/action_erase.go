@@ -6,14 +6,14 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/pci"
 )
 
-// ActionTextErase is the operator's action that erases texts beside envelopes. The ledger and the state have only the
+// With text.erase, an operator erases texts beside envelopes. The ledger and the state have only the
 // digests of these texts, so they do not change. The program that stores the texts calls [Machine.Erasures] to learn
 // which ones to delete.
-const ActionTextErase = "text.erase"
 
 // ErasedTextsMax is the most texts that one entry can name.
 const ErasedTextsMax = 256
@@ -29,7 +29,7 @@ type Erasure struct {
 	Index    int64 `cbor:"-"` // of the entry; it erases texts of a memory, a session or an agent only if their proofs came before it
 }
 
-func (a *action) readErase(o *pci.Object) {
+func (a *parsedAction) readErase(o *pci.Object) {
 	e := &a.erase
 	named := 0
 	if o.Has("texts") {
@@ -64,10 +64,10 @@ func (e *Entry) accepted(action string) bool {
 // Erasure returns the texts that the entry erased with text.erase. ok is false for other entries; see also
 // [Entry.ForgottenMemory].
 func (e *Entry) Erasure() (erased Erasure, ok bool) {
-	if !e.accepted(ActionTextErase) {
+	if !e.accepted(action.TextErase) {
 		return erased, false
 	}
-	var a action
+	var a parsedAction
 	a.readErase(pci.ReadObject(e.Envelope.Payload.Data)) // an accepted proof has no fault
 	a.erase.Index = e.Index
 	return a.erase, true

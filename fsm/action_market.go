@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/market"
 	"github.com/bizra/bizra/fsm/outcome"
@@ -34,22 +35,21 @@ func readResource(o *pci.Object, name string) market.Resource {
 }
 
 // readTrade reads the data of a market action. Package market checks its values.
-func (a *action) readTrade(o *pci.Object) {
+func (a *parsedAction) readTrade(o *pci.Object) {
 	switch a.name {
-	case ActionMarketIssue:
+	case action.MarketIssue:
 		a.trade = market.Issue{
 			Resource: readResource(o, "resource"),
 			Quantity: o.Int("quantity"),
 			Price:    o.Int("price_micro"),
 		}
-	case ActionMarketReassess:
+	case action.MarketReassess:
 		a.trade = market.Reassess{License: readLicense(o), Price: o.Int("price_micro")}
-	case ActionMarketBuy:
+	case action.MarketBuy:
 		a.trade = market.Buy{License: readLicense(o), Limit: o.Int("limit_micro"), Price: o.Int("price_micro")}
-	case ActionMarketRelease:
+	case action.MarketRelease:
 		a.trade = market.Release{License: readLicense(o)}
 	default:
-		a.anyone = true
 		to := o.Text("to", ownerBytesMax)
 		if err := CheckAgentID(to); err != nil { // owners' names have the form of agent ids
 			o.Fault("data.to: %v", err)
@@ -67,7 +67,7 @@ func readLicense(o *pci.Object) int64 {
 }
 
 // readNeeds reads the resource that a transition uses.
-func (a *action) readNeeds(o *pci.Object) {
+func (a *parsedAction) readNeeds(o *pci.Object) {
 	if !o.Has("resource") {
 		return
 	}
@@ -180,13 +180,13 @@ func (m *Machine) applyTrade(j *evaluation) error {
 		return err
 	}
 
-	action := j.act.trade
-	if pay, ok := action.(market.Pay); ok && j.sender.operator {
-		action = market.Grant(pay)
+	actionName := j.act.trade
+	if pay, ok := actionName.(market.Pay); ok && j.sender.operator {
+		actionName = market.Grant(pay)
 	}
 
 	// The market in memory cannot be rolled back, so nothing may refuse the proof after this.
-	did, err := mk.Apply(j.at.log, market.Actor{Owner: j.sender.agent.Owner, Ihsan: j.env.Metadata.IhsanScore}, action)
+	did, err := mk.Apply(j.at.log, market.Actor{Owner: j.sender.agent.Owner, Ihsan: j.env.Metadata.IhsanScore}, actionName)
 	var refusal *market.RefusedError
 	switch {
 	case errors.As(err, &refusal):
@@ -199,7 +199,7 @@ func (m *Machine) applyTrade(j *evaluation) error {
 	}
 
 	j.out.Market = &outcome.Trade{Paid: did.Paid, Tax: did.Tax, Lapsed: did.Lapsed, Revoked: did.Revoked}
-	if j.act.name != ActionMarketPay {
+	if j.act.name != action.MarketPay {
 		j.out.Market.License = &did.License
 	}
 	return nil

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/memory"
 	"github.com/bizra/bizra/pci"
 )
@@ -26,7 +27,7 @@ type MemoryText struct {
 
 func (t *MemoryText) key() []byte { return stateKeyOf(stateMemoryText, string(t.Text[:])+t.Author) }
 
-func (a *action) readMemory(o *pci.Object) {
+func (a *parsedAction) readMemory(o *pci.Object) {
 	a.memory = memory.ReadStore(o)
 	a.work.effects, a.work.approval = memory.Effects(a.memory.Scope), readClaimedApproval(o)
 	a.work.approval.click = false // a click approves no memory
@@ -35,7 +36,7 @@ func (a *action) readMemory(o *pci.Object) {
 // StoredMemory returns the memory that the entry stored. ok is false if it stored none. The memory's id is the digest
 // of the envelope, its author is the sender, and [View.Memory] has its owner.
 func (e *Entry) StoredMemory() (s memory.Store, ok bool) {
-	if !e.accepted(memory.ActionStore) {
+	if !e.accepted(action.MemoryStore) {
 		return s, false
 	}
 	return memory.ReadStore(pci.ReadObject(e.Envelope.Payload.Data)), true
@@ -44,7 +45,7 @@ func (e *Entry) StoredMemory() (s memory.Store, ok bool) {
 // ForgottenMemory returns the ids of the newest and the oldest memory that the entry erased. It also erased the
 // versions between them. ok is false if it erased none.
 func (e *Entry) ForgottenMemory() (newest, oldest string, ok bool) {
-	if !e.accepted(memory.ActionForget) || e.Outcome.Record == "" {
+	if !e.accepted(action.MemoryForget) || e.Outcome.Record == "" {
 		return "", "", false
 	}
 	return memory.ReadID(pci.ReadObject(e.Envelope.Payload.Data), "memory"), e.Outcome.Record, true

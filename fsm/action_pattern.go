@@ -8,9 +8,6 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// ActionChildReport replaces the list of patterns that a region of a child offers.
-const ActionChildReport = "child.report"
-
 // offer has the patterns that one region of a child has reported last, or the newest ones of this region's agents.
 // Their texts stay in the ledger.
 type offer struct {
@@ -116,7 +113,7 @@ func (v *View) Patterns(elsewhere map[string]int64) (list []pattern.Item, err er
 			return nil, err
 		}
 
-		var a action
+		var a parsedAction
 		if err := a.read(e.Envelope, e.Region, false); err != nil {
 			return nil, err
 		}

@@ -25,7 +25,7 @@ type abandonment struct {
 	kept     int64          // of these entries, those that are from before the recovery
 }
 
-func (a *action) readRecover(o *pci.Object) {
+func (a *parsedAction) readRecover(o *pci.Object) {
 	if o.Has("digest") {
 		a.readAdopt(o)
 	}

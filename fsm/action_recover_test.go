@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
@@ -35,7 +36,7 @@ func (r *rig) recovers(
 	data := next.Adopts()
 	data["survivor"], data["entries"], data["root"] = survivor.String(), r.m.Size(), fmt.Sprintf("%x", root[:])
 	change(data)
-	return r.fed.Operator("a", r.now).Sign(fsm.ActionRegionRecover, data, "", func(d *pci.Draft) {
+	return r.fed.Operator("a", r.now).Sign(action.RegionRecover, data, "", func(d *pci.Draft) {
 		d.Nonce = fsmtest.Key(fmt.Sprintf("recover %d %v", r.index, data)).Seed()
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/ntu"
 	"github.com/bizra/bizra/fsm/session"
@@ -57,7 +58,7 @@ func (m *Machine) applySession(j *evaluation) (err error) {
 	if err := s.CheckHeads(st); err != nil {
 		return err
 	}
-	transition := j.act.name == ActionSessionTransition
+	transition := j.act.name == action.SessionTransition
 	var unit ntu.Unit
 	if transition {
 		if unit, err = m.observe(j, rec); err != nil {

@@ -2,14 +2,12 @@ package fsm_test
 
 import (
 	"maps"
-	"os"
-	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/pattern"
 	"github.com/bizra/bizra/pci"
@@ -133,38 +131,11 @@ func validData() []actionData {
 	}
 }
 
-// actionsInCode returns the values of the constants named Action…, in this package and those below it.
-func actionsInCode(t *testing.T) (actions []string) {
-	t.Helper()
-	constant := regexp.MustCompile(`(?m)^(?:const |\t)Action\w* += "([^"]+)"`)
-	for _, files := range []string{"*.go", "*/*.go"} {
-		sources, err := filepath.Glob(files)
-		if err != nil {
-			t.Fatal(err)
-		}
-
-		for _, source := range sources {
-			text, err := os.ReadFile(source)
-			if err != nil {
-				t.Fatal(err)
-			}
-			for _, m := range constant.FindAllSubmatch(text, -1) {
-				actions = append(actions, string(m[1]))
-			}
-		}
-	}
-
-	if len(actions) < 19 {
-		t.Fatalf("found only these actions in the code: %v", actions)
-	}
-	return actions
-}
-
 // TestDataOfEveryAction tries each member of each action missing, with another type and too long. A proof with wrong
 // data is refused with SCHEMA and gets no entry.
 func TestDataOfEveryAction(t *testing.T) {
 	rows := validData()
-	for _, action := range actionsInCode(t) {
+	for _, action := range knownActions() {
 		if !slices.ContainsFunc(rows, func(d actionData) bool { return d.action == action }) {
 			t.Errorf("action %s has no row in validData: add one", action)
 		}
@@ -177,7 +148,7 @@ func TestDataOfEveryAction(t *testing.T) {
 func (d actionData) tryVariants(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3, fsmtest.Market))
 	signer := r.registered("alice")
-	if fsm.NeedsOperator(d.action) {
+	if action.NeedsOperator(d.action) {
 		signer = r.operator().Sender
 	}
 
@@ -206,7 +177,7 @@ func (d actionData) tryVariants(t *testing.T) {
 
 	stateHash := strings.Repeat("0", 64)
 	if _, hasRegion := full["region"]; hasRegion {
-		try("a state_hash", full, stateHash, d.action != fsm.ActionSessionOpen) // session.open is refused later, with an entry
+		try("a state_hash", full, stateHash, d.action != action.SessionOpen) // session.open is refused later, with an entry
 		stateHash = ""
 		try("another region", changed("region", "b"), stateHash, true)
 	}
@@ -275,4 +246,13 @@ func TestValuesOfSteps(t *testing.T) {
 	if rec := r.submit(a.Sign("session.transition", to("s", "active", "resource", map[string]any{"type": "cpu"}), head))[0]; rec.Code != pci.RejectSchema || rec.HasEntry {
 		t.Errorf("a resource without a quantity: %v", rec.Code)
 	}
+}
+
+// knownActions returns the names of all actions, sorted.
+func knownActions() (names []string) {
+	for _, info := range action.All() {
+		names = append(names, info.Name)
+	}
+	slices.Sort(names)
+	return names
 }

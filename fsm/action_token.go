@@ -4,16 +4,13 @@ import (
 	"crypto/ed25519"
 	"fmt"
 
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/pci"
 )
 
 // A join token is a private key. An operator announces its public key with member.invite, and a new node signs
 // member.join with it. The ledger has no secret, and the signature is of no use to another node.
-const (
-	ActionMemberInvite = "member.invite"
-	ActionMemberJoin   = "member.join"
-)
 
 // TokenValidMillis is how long a join token can be used, in log time.
 const TokenValidMillis = 60 * minuteMillis
@@ -61,12 +58,12 @@ func JoinDraft(d *federation.Document, region string, token [32]byte, node pci.S
 	})
 
 	return pci.Draft{
-		AgentType: pci.AgentSAT, AgentID: tokenID(token), Action: ActionMemberJoin, Data: data,
+		AgentType: pci.AgentSAT, AgentID: tokenID(token), Action: action.MemberJoin, Data: data,
 		PolicyHash: d.Constitution.PolicyHash(), IhsanScore: 1, SNRScore: 1,
 	}, err
 }
 
-func (a *action) readInvite(o *pci.Object) {
+func (a *parsedAction) readInvite(o *pci.Object) {
 	readHex(o, "token", a.member.token[:])
 	readHex(o, "digest", a.member.document[:])
 	a.member.untilMillis = o.Int("until")
@@ -75,7 +72,7 @@ func (a *action) readInvite(o *pci.Object) {
 	}
 }
 
-func (a *action) readJoin(o *pci.Object) {
+func (a *parsedAction) readJoin(o *pci.Object) {
 	readHex(o, "node", a.member.node[:])
 	readHex(o, "node_signature", a.member.consent[:])
 }

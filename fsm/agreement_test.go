@@ -5,7 +5,7 @@ import (
 	"reflect"
 	"testing"
 
-	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/federation"
@@ -92,7 +92,7 @@ func (w *worker) random(r *rand.Rand) *pci.Envelope {
 	}
 
 	w.NowMillis = w.r.now
-	return w.Sign(fsm.ActionSessionTransition, to("of-alice", round[w.next%len(round)], more...), w.head, snr([]float64{0.99, 0.97, 0.95, 0.8}[r.IntN(4)]))
+	return w.Sign(action.SessionTransition, to("of-alice", round[w.next%len(round)], more...), w.head, snr([]float64{0.99, 0.97, 0.95, 0.8}[r.IntN(4)]))
 }
 
 // asMembers is data.effects for effects in any order.

@@ -2,44 +2,16 @@ package fsm_test
 
 import (
 	"fmt"
-	"os"
-	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
-	"testing"
 
 	"pgregory.net/rapid"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
 )
-
-// knownActions returns all actions of the state machine. It tries each string in the source that looks like one, so
-// nobody has to keep a list.
-func knownActions(t *testing.T) []string {
-	own, _ := filepath.Glob("*.go")
-	below, _ := filepath.Glob("*/*.go")
-	dotted := regexp.MustCompile(`"[a-z_-]+(\.[a-z_-]+)+"`)
-
-	var names []string
-	for _, file := range slices.Concat(own, below) {
-		source, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, literal := range dotted.FindAllString(string(source), -1) {
-			names = append(names, strings.Trim(literal, `"`))
-		}
-	}
-	slices.Sort(names)
-
-	r := newRig(t, fsmtest.New(1, 1))
-	return slices.DeleteFunc(slices.Compact(names), func(name string) bool {
-		return strings.Contains(r.submit(r.byOperator(name, inMarket()))[0].Reason, "is not known here")
-	})
-}
 
 // actions draws the actions of one run: each known one, an unknown one, and more of those that build on each other.
 func (c *chooser) actions(known []string) []string {
@@ -54,15 +26,15 @@ func (c *chooser) actions(known []string) []string {
 }
 
 // sender usually returns a sender that may take the action.
-func (c *chooser) sender(action string) *fsmtest.Sender {
+func (c *chooser) sender(actionName string) *fsmtest.Sender {
 	switch {
 	case rapid.IntRange(0, 3).Draw(c.rt, "any sender") == 3:
 		return rapid.SampledFrom(c.senders).Draw(c.rt, "sender")
-	case fsm.NeedsOperator(action), action == fsm.ActionApprovalGrant:
+	case action.NeedsOperator(actionName), actionName == action.ApprovalGrant:
 		return c.senders[len(c.senders)-1]
-	case strings.HasPrefix(action, "child."):
+	case strings.HasPrefix(actionName, "child."):
 		return c.child.as("a")
-	case action == fsm.ActionMemberJoin:
+	case actionName == action.MemberJoin:
 		token := c.r.fed.Keyholder(fsmtest.Key("token"), c.r.now)
 		token.AgentID = fmt.Sprintf("token-%.8x", token.Key.Public())
 		return token
@@ -70,9 +42,9 @@ func (c *chooser) sender(action string) *fsmtest.Sender {
 	return c.senders[0]
 }
 
-func (c *chooser) memoryData(action string) map[string]any {
+func (c *chooser) memoryData(actionName string) map[string]any {
 	id := rapid.SampledFrom(slices.Concat(c.memories, []string{callID(0)})).Draw(c.rt, "memory")
-	if action == fsm.ActionMemoryForget {
+	if actionName == action.MemoryForget {
 		return inMarket("memory", id)
 	}
 
@@ -81,9 +53,9 @@ func (c *chooser) memoryData(action string) map[string]any {
 	return note(scope, c.text(4096), rapid.SampledFrom(options).Draw(c.rt, "option")...)
 }
 
-func (c *chooser) memberData(action string) map[string]any {
+func (c *chooser) memberData(actionName string) map[string]any {
 	token := fsmtest.Key("token").Public()
-	if action == fsm.ActionMemberInvite {
+	if actionName == action.MemberInvite {
 		digest := fmt.Sprintf("%x", c.r.fed.Document.Digest())
 		return inMarket("token", fmt.Sprintf("%x", token), "digest", digest, "until", c.count())
 	}
@@ -96,29 +68,29 @@ func (c *chooser) memberData(action string) map[string]any {
 	return inMarket("node", draft.Data.At("node"), "node_signature", draft.Data.At("node_signature"))
 }
 
-func (c *chooser) childData(action string) (data map[string]any) {
+func (c *chooser) childData(actionName string) (data map[string]any) {
 	name := rapid.SampledFrom([]string{c.child.Name, c.child.Name, strings.Repeat("c", 63)}).Draw(c.rt, "child")
 
 	var err error
-	switch action {
-	case fsm.ActionChildRegister:
+	switch actionName {
+	case action.ChildRegister:
 		document := c.child.Document
 		if rapid.Bool().Draw(c.rt, "its own parent") {
 			document = c.r.fed.Document
 		}
 		data, err = fsm.RegisterChildData("a", name, document)
-	case fsm.ActionChildAdopt:
+	case action.ChildAdopt:
 		_, adoption := c.child.adoption(unchanged)
 		if rapid.Bool().Draw(c.rt, "unsigned") {
 			adoption = &fsm.Adoption{Document: adoption.Document}
 		}
 		data, err = fsm.AdoptChildData("a", name, adoption)
-	case fsm.ActionChildAnchor:
+	case action.ChildAnchor:
 		size := rapid.SampledFrom([]int64{1, 1000, 1 << 40}).Draw(c.rt, "size")
 		certificate := c.child.Certificate("a", size, c.child.Ledger.Root(size), c.r.now)
 		hashes := rapid.SampledFrom([]int{0, 0, 1, 64}).Draw(c.rt, "hashes")
 		data = fsm.AnchorData("a", name, certificate, make([]ledger.Hash, hashes))
-	case fsm.ActionChildReport:
+	case action.ChildReport:
 		pattern := map[string]any{"name": c.text(128), "statement": c.text(2048), "children": c.count()}
 		data = inMarket("child", name, "patterns", []any{pattern})
 	default:

@@ -9,6 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/outcome"
@@ -25,7 +26,7 @@ func TestNoProofStopsApply(t *testing.T) {
 		fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.Market, fsmtest.Lenient),
 		fsmtest.New(1, 1, fsmtest.Rules, fsmtest.Open, fsmtest.Lenient), fsmtest.New(1, 1, fsmtest.DefaultRules),
 	}
-	known := knownActions(t)
+	known := knownActions()
 	accepted := map[string]int{}
 	recorded := map[string]int{}
 	rapid.Check(t, func(rt *rapid.T) {
@@ -50,9 +51,9 @@ func TestNoProofStopsApply(t *testing.T) {
 		}
 
 		c.child = r.child("leaf", rapid.IntRange(1, 2).Draw(rt, "regions of the child"))
-		for _, action := range c.actions(known) {
+		for _, actionName := range c.actions(known) {
 			r.now += rapid.SampledFrom([]int64{0, 0, 0, 0, 1, 1000, minute, hour, oneDay}).Draw(rt, "later")
-			env := c.proof(action)
+			env := c.proof(actionName)
 			if env == nil {
 				continue
 			}
@@ -78,9 +79,9 @@ func TestNoProofStopsApply(t *testing.T) {
 				accepted[env.Payload.Action]++
 			}
 			if first.HasEntry {
-				recorded[action]++
+				recorded[actionName]++
 			}
-			if first.Accepted() && action == fsm.ActionMemoryStore {
+			if first.Accepted() && actionName == action.MemoryStore {
 				c.memories = append(c.memories, fmt.Sprintf("%x", first.Digest))
 			}
 			if first.Head != "" {
@@ -98,9 +99,9 @@ func TestNoProofStopsApply(t *testing.T) {
 	})
 
 	t.Logf("entries: %v", recorded)
-	for _, action := range known {
-		if recorded[action] == 0 {
-			t.Errorf("no %s got an entry: draw data that passes the first gates", action)
+	for _, actionName := range known {
+		if recorded[actionName] == 0 {
+			t.Errorf("no %s got an entry: draw data that passes the first gates", actionName)
 		}
 	}
 	if len(accepted) < 15 || accepted["session.transition"] < 15 {

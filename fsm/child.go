@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/pattern"
@@ -15,12 +16,6 @@ import (
 
 // A child is another federation that anchors its certificates in this region's ledger. The region checks that a quorum
 // of the child signed each one, and that each ledger of the child only grows. It does not see the child's entries.
-const (
-	ActionChildRegister = "child.register"
-	ActionChildRemove   = "child.remove"
-	ActionChildAnchor   = "child.anchor"
-	ActionChildAdopt    = "child.adopt"
-)
 
 // Limits of children. gate_child.go has those in log time.
 const (
@@ -127,15 +122,15 @@ func AnchorData(region, child string, certificate []byte, proof []ledger.Hash) m
 
 // ReadAnchor returns the child's name and its certificate, if the entry is an accepted anchor.
 func ReadAnchor(e *Entry) (child string, certificate []byte, ok bool) {
-	var a action
-	if e.Envelope == nil || e.Envelope.Payload.Action != ActionChildAnchor || e.Outcome.Code != pci.Success || a.read(e.Envelope, e.Region, false) != nil {
+	var a parsedAction
+	if e.Envelope == nil || e.Envelope.Payload.Action != action.ChildAnchor || e.Outcome.Code != pci.Success || a.read(e.Envelope, e.Region, false) != nil {
 		return "", nil, false
 	}
 	return a.child.name, a.child.certificate, true
 }
 
 // readChild reads an action about a child.
-func (a *action) readChild(o *pci.Object) {
+func (a *parsedAction) readChild(o *pci.Object) {
 	c := &a.child
 	c.name = o.Text("child", 63)
 	if !federation.IsName(c.name) {
@@ -143,13 +138,13 @@ func (a *action) readChild(o *pci.Object) {
 	}
 
 	switch a.name {
-	case ActionChildRegister:
+	case action.ChildRegister:
 		c.adoption.readDocument(o)
-	case ActionChildAdopt:
+	case action.ChildAdopt:
 		c.adoption = ReadAdoption(o.Object("adoption"))
-	case ActionChildReport:
+	case action.ChildReport:
 		c.patterns = pattern.ReadList(o, "patterns")
-	case ActionChildAnchor:
+	case action.ChildAnchor:
 		c.certificate = []byte(o.Text("certificate", childNoteBytesMax))
 		for _, text := range o.Texts("proof", childProofHashesMax, 44) {
 			h, ok := pci.DecodeBase64(text)

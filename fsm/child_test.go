@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
@@ -35,11 +36,11 @@ func (r *rig) registration(name string, d *federation.Document) *pci.Envelope {
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	return r.byOperator(fsm.ActionChildRegister, map[string]any{"region": "a", "child": name, "document": document})
+	return r.byOperator(action.ChildRegister, map[string]any{"region": "a", "child": name, "document": document})
 }
 
 func (r *rig) removal(name string) *pci.Envelope {
-	return r.byOperator(fsm.ActionChildRemove, map[string]any{"region": "a", "child": name})
+	return r.byOperator(action.ChildRemove, map[string]any{"region": "a", "child": name})
 }
 
 func (r *rig) child(name string, regions int, change ...func(*federation.Document)) child {
@@ -70,7 +71,7 @@ func (c child) next(region string) *pci.Envelope {
 }
 
 func (c child) anchors(region string, certificate []byte, proof []ledger.Hash) *pci.Envelope {
-	return c.as(region).Sign(fsm.ActionChildAnchor, fsm.AnchorData("a", c.Name, certificate, proof), "")
+	return c.as(region).Sign(action.ChildAnchor, fsm.AnchorData("a", c.Name, certificate, proof), "")
 }
 
 func (c child) last(region string) fsm.Anchor {
@@ -95,7 +96,7 @@ func (c child) adoption(change func(*federation.Document)) (*fsmtest.Federation,
 			Endorsements: endorse(c.Federation, v, c.Document.RegionNames()[:federation.DecisionQuorum(n)]...),
 		}
 	} else {
-		a.Proof = c.Operator("a", c.r.now).Sign(fsm.ActionFederationAdopt, next.Adopts(), "")
+		a.Proof = c.Operator("a", c.r.now).Sign(action.FederationAdopt, next.Adopts(), "")
 	}
 
 	return next, a
@@ -107,7 +108,7 @@ func (c child) brings(region string, a *fsm.Adoption) *pci.Envelope {
 	if err != nil {
 		c.r.t.Fatal(err)
 	}
-	return c.as(region).Sign(fsm.ActionChildAdopt, data, "")
+	return c.as(region).Sign(action.ChildAdopt, data, "")
 }
 
 // adopt changes the child's document, here and in the parent. The keys in the maps change only afterward.
@@ -253,13 +254,13 @@ func TestAnchoredLedgersOnlyGrow(t *testing.T) {
 	}
 
 	data := fsm.AnchorData("a", "leaf", good, proof)
-	r.refusedAs("anchor-of-another-ledger", withEntry, c.as("b").Sign(fsm.ActionChildAnchor, data, ""))
+	r.refusedAs("anchor-of-another-ledger", withEntry, c.as("b").Sign(action.ChildAnchor, data, ""))
 	for _, s := range []*fsmtest.Sender{other.as("a"), r.registered("alice"), r.operator().Sender} {
-		r.refusedAs("children-only", withoutEntry, s.Sign(fsm.ActionChildAnchor, data, ""))
+		r.refusedAs("children-only", withoutEntry, s.Sign(action.ChildAnchor, data, ""))
 	}
 
 	for _, s := range []*fsmtest.Sender{other.as("a"), c.as("b")} {
-		r.refusedAs("child-key-differs", withoutEntry, s.Sign(fsm.ActionChildAnchor, data, "", func(d *pci.Draft) {
+		r.refusedAs("child-key-differs", withoutEntry, s.Sign(action.ChildAnchor, data, "", func(d *pci.Draft) {
 			d.AgentID = fsm.ChildAgent("leaf", "a")
 		}))
 	}
@@ -280,7 +281,7 @@ func TestChildChangesItsKeys(t *testing.T) {
 	few, swapped, signed := *a, *a, *a
 	few.Decision = &federation.Decision{Round: 1, Endorsements: a.Decision.Endorsements[1:]}
 	swapped.Document = c.Next(rekeyed("c")).Document.Canonical()
-	signed.Decision, signed.Proof = nil, c.Operator("a", r.now).Sign(fsm.ActionFederationAdopt, c.Next(rekeyed("b")).Adopts(), "")
+	signed.Decision, signed.Proof = nil, c.Operator("a", r.now).Sign(action.FederationAdopt, c.Next(rekeyed("b")).Adopts(), "")
 	for _, bad := range []*fsm.Adoption{&few, &swapped, &signed, {Document: a.Document}} {
 		r.refusedAs("child-adoption-invalid", withEntry, c.brings("a", bad))
 	}
@@ -317,7 +318,7 @@ func TestLoneRegionChangesItsKeys(t *testing.T) {
 
 	state := r.plainState()
 	forged := *second
-	forged.Proof = c.Keyholder(fsmtest.Key("stranger"), r.now).Sign(fsm.ActionFederationAdopt, map[string]any{"region": "a", "version": 2, "digest": fmt.Sprintf("%x", federation.DigestOf(second.Document))}, "")
+	forged.Proof = c.Keyholder(fsmtest.Key("stranger"), r.now).Sign(action.FederationAdopt, map[string]any{"region": "a", "version": 2, "digest": fmt.Sprintf("%x", federation.DigestOf(second.Document))}, "")
 	r.refusedAs("child-adoption-invalid", withoutEntry, c.brings("a", &forged))
 	r.refusedAs("child-version-not-next", withoutEntry, c.brings("a", third))
 	if r.plainState() != state {
@@ -338,7 +339,7 @@ func TestOneRegionCannotTakeOverAChild(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3))
 	takeOver := func(c child) *pci.Envelope {
 		next := c.Next(dropped("b"))
-		proof := c.Keyholder(fsmtest.Key("a-recovery"), r.now).Sign(fsm.ActionFederationAdopt, next.Adopts(), "")
+		proof := c.Keyholder(fsmtest.Key("a-recovery"), r.now).Sign(action.FederationAdopt, next.Adopts(), "")
 		return c.brings("a", &fsm.Adoption{Document: next.Document.Canonical(), Proof: proof})
 	}
 	r.refusedAs("child-adoption-invalid", withEntry, takeOver(r.child("pair", 1, withRecoveryKeyOfA, fsmtest.Later(2), begun("b"))))
@@ -388,7 +389,7 @@ func TestNameOfAChildIsNeverReused(t *testing.T) {
 	r.want(pci.Success, c.next("a"))
 	was := c.last("a")
 	r.refusedAs("child-exists", withEntry, r.registration("leaf", fsmtest.NewChild("other", 1).Document))
-	r.refusedAs("operators-only", withEntry, alice.Sign(fsm.ActionChildRemove, map[string]any{"region": "a", "child": "leaf"}, ""))
+	r.refusedAs("operators-only", withEntry, alice.Sign(action.ChildRemove, map[string]any{"region": "a", "child": "leaf"}, ""))
 	r.refusedAs("operators-only", withEntry, fsmtest.NewChild("other", 1).Register(alice, "a"))
 	r.refusedAs("child-unknown", withEntry, r.removal("other"))
 	r.want(pci.Success, r.removal("leaf"))
@@ -422,7 +423,7 @@ func TestChildGetsNothingOfAgents(t *testing.T) {
 		id := fsm.ChildAgent("leaf", "a")
 		r.want(pci.Success, alice.Sign("session.open", open("s", id), ""))
 		for _, d := range validData() {
-			if strings.HasPrefix(d.action, "child.") && !fsm.NeedsOperator(d.action) ||
+			if strings.HasPrefix(d.action, "child.") && !action.NeedsOperator(d.action) ||
 				strings.HasPrefix(d.action, "market.") && fed.Document.Regions[0].Market == nil {
 				continue
 			}
@@ -482,16 +483,16 @@ func FuzzChildProof(f *testing.F) {
 		}
 
 		c := setUp(t)
-		for _, action := range []string{
-			fsm.ActionChildAnchor, fsm.ActionChildReport, fsm.ActionChildAdopt, fsm.ActionChildRegister,
-			fsm.ActionChildRemove,
+		for _, actionName := range []string{
+			action.ChildAnchor, action.ChildReport, action.ChildAdopt, action.ChildRegister,
+			action.ChildRemove,
 		} {
 			s := c.as("a")
-			if fsm.NeedsOperator(action) {
+			if action.NeedsOperator(actionName) {
 				s = c.r.operator().Sender
 			}
-			c.r.submit(s.Sign(action, map[string]any{}, "", func(d *pci.Draft) {
-				d.Data, d.Nonce = data, fsmtest.Key(action).Seed()
+			c.r.submit(s.Sign(actionName, map[string]any{}, "", func(d *pci.Draft) {
+				d.Data, d.Nonce = data, fsmtest.Key(actionName).Seed()
 			}))
 		}
 

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
@@ -25,7 +26,7 @@ type adoption struct {
 	decided  bool         // a quorum of the regions has chosen the document
 }
 
-func (a *action) readAdopt(o *pci.Object) {
+func (a *parsedAction) readAdopt(o *pci.Object) {
 	a.adopt.version = o.Int("version")
 	if !pci.DecodeHex(a.adopt.digest[:], o.Text("digest", 64)) {
 		o.Fault("data.digest must be the document's digest in 64 lower-case hexadecimal digits")
@@ -350,9 +351,9 @@ func (e *Entry) namesDocument() bool {
 	}
 
 	switch e.Envelope.Payload.Action {
-	case ActionFederationAdopt, ActionFederationApprove:
+	case action.FederationAdopt, action.FederationApprove:
 		return true
-	case ActionRegionRecover: // names none if there are other regions
+	case action.RegionRecover: // names none if there are other regions
 		_, names := e.Envelope.Payload.Data.Get("digest")
 		return names
 	}
@@ -379,7 +380,7 @@ func (e *Entry) PutsInForce() (digest [32]byte, ok bool) {
 	case e.Kind == EntryDocument:
 		return e.Outcome.Step.Digest, e.Outcome.Step.Step == StepAdopt
 	case e.namesDocument():
-		return e.named(), e.Envelope.Payload.Action != ActionFederationApprove
+		return e.named(), e.Envelope.Payload.Action != action.FederationApprove
 	}
 	return digest, false
 }

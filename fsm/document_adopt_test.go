@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
@@ -22,7 +23,7 @@ func (r *rig) offer(proof *pci.Envelope, document []byte) fsm.Receipt {
 }
 
 func (r *rig) adoption(next *fsmtest.Federation) *pci.Envelope {
-	return r.fed.Operator("a", r.now).Sign(fsm.ActionFederationAdopt, next.Adopts(), "", func(d *pci.Draft) {
+	return r.fed.Operator("a", r.now).Sign(action.FederationAdopt, next.Adopts(), "", func(d *pci.Draft) {
 		d.Nonce = fsmtest.Key(fmt.Sprintf("adopt %d %x", r.index, next.Document.Digest())).Seed()
 	})
 }
@@ -58,7 +59,7 @@ func TestAdoption(t *testing.T) {
 	next := old.Next(fsmtest.Stricter)
 	capitals := next.Adopts()
 	capitals["digest"] = strings.ToUpper(fmt.Sprint(capitals["digest"]))
-	if rec := r.offer(r.fed.Operator("a", r.now).Sign(fsm.ActionFederationAdopt, capitals, ""), next.Document.Canonical()); rec.Code != pci.RejectSchema {
+	if rec := r.offer(r.fed.Operator("a", r.now).Sign(action.FederationAdopt, capitals, ""), next.Document.Canonical()); rec.Code != pci.RejectSchema {
 		t.Fatalf("a digest in capitals: %+v", rec)
 	}
 
@@ -242,7 +243,7 @@ func TestAdoptionRefused(t *testing.T) {
 			next := c.next(r.fed)
 			proof := r.adoption(next)
 			if c.signer != nil {
-				proof = c.signer(r).Sign(fsm.ActionFederationAdopt, next.Adopts(), "", func(d *pci.Draft) {
+				proof = c.signer(r).Sign(action.FederationAdopt, next.Adopts(), "", func(d *pci.Draft) {
 					d.Nonce = fsmtest.Key("n").Seed()
 				})
 			}
@@ -281,7 +282,7 @@ func TestADocumentIsThereForItsCommandOnly(t *testing.T) {
 	next := r.fed.Next(fsmtest.Stricter)
 	stale := r.fed.Operator("a", r.now)
 	stale.PolicyHash = strings.Repeat("0", 64)
-	if rec := r.offer(stale.Sign(fsm.ActionFederationAdopt, next.Adopts(), ""), next.Document.Canonical()); rec.Code != pci.RejectPolicyMismatch {
+	if rec := r.offer(stale.Sign(action.FederationAdopt, next.Adopts(), ""), next.Document.Canonical()); rec.Code != pci.RejectPolicyMismatch {
 		t.Fatalf("got %+v", rec)
 	}
 

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
@@ -28,13 +29,13 @@ func endorse(fed *fsmtest.Federation, v federation.Vote, regions ...string) (lis
 func TestStepsTowardADocument(t *testing.T) {
 	r := newRig(t, fsmtest.New(4, 1))
 	fed, next, other := r.fed, r.fed.Next(fsmtest.Stricter), r.fed.Next(func(d *federation.Document) { d.Constitution.Thresholds.IhsanMin = 0.97 })
-	approval := func(next *fsmtest.Federation, action string) fsm.Receipt {
-		return r.offer(fed.Operator("a", r.now).Sign(action, next.Adopts(), "", func(d *pci.Draft) { d.Nonce = fsmtest.Key(action).Seed() }), next.Document.Canonical())
+	approval := func(next *fsmtest.Federation, actionName string) fsm.Receipt {
+		return r.offer(fed.Operator("a", r.now).Sign(actionName, next.Adopts(), "", func(d *pci.Draft) { d.Nonce = fsmtest.Key(actionName).Seed() }), next.Document.Canonical())
 	}
-	if rec := approval(next, fsm.ActionFederationAdopt); rec.Reason != "needs-quorum" {
+	if rec := approval(next, action.FederationAdopt); rec.Reason != "needs-quorum" {
 		t.Fatalf("adoption by one region: %+v", rec)
 	}
-	if rec := approval(next, fsm.ActionFederationApprove); !rec.Accepted() || r.m.InForce().Version != 1 {
+	if rec := approval(next, action.FederationApprove); !rec.Accepted() || r.m.InForce().Version != 1 {
 		t.Fatalf("approval: %+v", rec)
 	}
 	if c, err := r.view().Choice(); err != nil || len(c.Approvals) != 1 || c.Approvals[0].Digest != next.Document.Digest() {
@@ -272,7 +273,7 @@ func TestApprovalsAreLimited(t *testing.T) {
 			d.Constitution.Thresholds.IhsanMin = 0.96 + float64(count)/1000
 		})
 		by.NowMillis = r.now
-		rec = r.offer(by.Sign(fsm.ActionFederationApprove, next.Adopts(), ""), next.Document.Canonical())
+		rec = r.offer(by.Sign(action.FederationApprove, next.Adopts(), ""), next.Document.Canonical())
 		_, err := r.view().DocumentText(next.Document.Digest())
 		return rec, err == nil
 	}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
@@ -78,15 +79,15 @@ func (a *adoption) checkScope(region string, was, next *federation.Document) err
 func CheckAdoptionProof(was, next *federation.Document, proof *pci.Envelope) error {
 	check := was.CheckSuccessor
 	switch proof.Payload.Action {
-	case ActionFederationAdopt:
-	case ActionRegionRecover:
+	case action.FederationAdopt:
+	case action.RegionRecover:
 		check = was.CheckRecovery
 	default:
 		return fmt.Errorf("its proof has the action %q, which adopts no document", clip(proof.Payload.Action))
 	}
 
 	region := proof.Payload.Data.At("region").String()
-	var act action
+	var act parsedAction
 	if err := act.read(proof, region, false); err != nil {
 		return fmt.Errorf("its proof: %w", err)
 	}

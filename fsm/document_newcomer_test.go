@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
@@ -26,7 +27,7 @@ func TestSecurityRecoveryKeyOutlastsAThief(t *testing.T) {
 	})
 
 	adopt := func(by *fsmtest.Sender, next *fsmtest.Federation) fsm.Receipt {
-		proof := by.Sign(fsm.ActionFederationAdopt, next.Adopts(), "")
+		proof := by.Sign(action.FederationAdopt, next.Adopts(), "")
 		return r.Apply(fsm.EncodeAdopt(r.Now, proof.Canonical(), next.Document.Canonical())).Receipts[0]
 	}
 	if rec := adopt(first.Operator("a", r.Now), second); !rec.Accepted() {
@@ -57,7 +58,7 @@ func removesRegionB(d *federation.Document) { d.Regions = d.Regions[:1] }
 
 // adoptWithKey lets the key with a label adopt the document of next.
 func adoptWithKey(r *testregion.Region, label string, next *fsmtest.Federation) fsm.Receipt {
-	proof := r.Fed.Keyholder(fsmtest.Key(label), r.Now).Sign(fsm.ActionFederationAdopt, next.Adopts(), "", func(d *pci.Draft) {
+	proof := r.Fed.Keyholder(fsmtest.Key(label), r.Now).Sign(action.FederationAdopt, next.Adopts(), "", func(d *pci.Draft) {
 		d.Nonce = next.Document.Digest()
 	})
 	rec := r.Apply(fsm.EncodeAdopt(r.Now, proof.Canonical(), next.Document.Canonical())).Receipts[0]

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/pattern"
 	"github.com/bizra/bizra/fsm/store"
@@ -165,9 +166,9 @@ func TestReportsOfAChild(t *testing.T) {
 	}
 
 	report := func(name string) *pci.Envelope {
-		return child.Sender("a", r.fed.Document, r.now).Sign(fsm.ActionChildReport, data(name), "")
+		return child.Sender("a", r.fed.Document, r.now).Sign(action.ChildReport, data(name), "")
 	}
-	r.want(pci.RejectRoleViolation, r.registered("alice").Sign(fsm.ActionChildReport, data("forged"), ""))
+	r.want(pci.RejectRoleViolation, r.registered("alice").Sign(action.ChildReport, data("forged"), ""))
 	r.want(pci.Success, report("first"))
 	size := r.size()
 	r.now += pattern.ReportInterval.Milliseconds() - 1

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/market"
 	"github.com/bizra/bizra/fsm/memory"
@@ -110,7 +111,7 @@ func parseEntry(data []byte, needsOutcome bool) (*Entry, error) {
 		o.Fault("entry version %d is not known to this program, which knows version %d: a newer bizra may read it", ver, entryVersion)
 	}
 
-	isTransition := decoded != nil && decoded.Payload.Action == ActionSessionTransition
+	isTransition := decoded != nil && decoded.Payload.Action == action.SessionTransition
 	withOutcome := needsOutcome || !isTransition
 	if !withOutcome {
 		o.Any("outcome") // marks it as known
@@ -168,7 +169,7 @@ func (e *Entry) receipt(con *constitution.Constitution) Receipt {
 
 	if o.Ruling != nil && con != nil && con.PolicyHash() == e.Envelope.Payload.PolicyHash {
 		r.RuleMessage = ruleMessage(con, o.Ruling)
-		if r.Action == ActionMemoryStore && o.Reason == reasonApprovalNeeded {
+		if r.Action == action.MemoryStore && o.Reason == reasonApprovalNeeded {
 			s := memory.ReadStore(pci.ReadObject(e.Envelope.Payload.Data))
 			r.RuleMessage += " The id of the call is " + s.Call() + "; it changes with the text's salt."
 		}

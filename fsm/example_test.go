@@ -149,7 +149,7 @@ func TestProtocolTables(t *testing.T) {
 		}
 	}
 
-	for _, a := range actionsInCode(t) {
+	for _, a := range knownActions() {
 		if !strings.Contains(string(doc), "| `"+a+"` |") {
 			t.Errorf("action %s has no row in docs/reference/protocol.md", a)
 		}

@@ -5,6 +5,7 @@ import (
 	"math"
 	"strings"
 
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/fate"
@@ -54,9 +55,9 @@ func explainUnlicensed(u *outcome.Unlicensed) string {
 func floored(score float64) string { return fmt.Sprintf("%.4f", math.Floor(float64(score*1e4))/1e4) }
 
 // claimMin returns the lowest snr_score with which an action can pass under a constitution.
-func claimMin(con *constitution.Constitution, action string) float64 {
+func claimMin(con *constitution.Constitution, actionName string) float64 {
 	least := con.Thresholds.SNRMin
-	if action != ActionSessionTransition {
+	if actionName != action.SessionTransition {
 		return least
 	}
 	if p, err := FatePolicy(con); err == nil { // a constitution in force has no error

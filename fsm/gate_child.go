@@ -3,6 +3,7 @@ package fsm
 import (
 	"strings"
 
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/pci"
 )
@@ -29,8 +30,8 @@ type childSender struct {
 }
 
 // byChild reports whether the action is one that children send. They send no others, and nobody else sends these.
-func (a *action) byChild() bool {
-	return a.name == ActionChildAnchor || a.name == ActionChildAdopt || a.name == ActionChildReport
+func (a *parsedAction) byChild() bool {
+	return a.senders == action.Children
 }
 
 // findChild is findSender for the agents and actions of children. Its refusals are cheap, and make no entry.
@@ -56,7 +57,7 @@ func (m *Machine) findChild(j *evaluation) (sender, error) {
 	}
 
 	from := &childSender{record: c, region: region, unlisted: a.PublicKey != key}
-	adopts := j.act.name == ActionChildAdopt
+	adopts := j.act.name == action.ChildAdopt
 
 	// If the only region of a child gets new keys, nobody has the key that is listed here. So any key may bring the
 	// next document of such a child. It gets an entry only if the adoption is valid.
@@ -93,9 +94,9 @@ func (m *Machine) chargeChild(j *evaluation, bytes int64) error {
 	signatures := 1
 	n := len(from.record.Keys)
 	switch j.act.name {
-	case ActionChildAnchor:
+	case action.ChildAnchor:
 		signatures += federation.Quorum(n)
-	case ActionChildAdopt:
+	case action.ChildAdopt:
 		signatures += adoptionSignatures
 	}
 

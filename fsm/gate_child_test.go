@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
@@ -23,7 +24,7 @@ func TestOneChildCannotUseUpItsParent(t *testing.T) {
 		"accepted anchors": {quorum + 1, func(c child) *pci.Envelope { return c.next("r000") }},
 		"refused anchors":  {quorum + 1, func(c child) *pci.Envelope { return c.anchors("r000", nil, nil) }},
 		"refused claims": {quorum + 1, func(c child) *pci.Envelope {
-			return c.as("r000").Sign(fsm.ActionChildAnchor, fsm.AnchorData("a", "leaf", nil, nil), "", func(d *pci.Draft) {
+			return c.as("r000").Sign(action.ChildAnchor, fsm.AnchorData("a", "leaf", nil, nil), "", func(d *pci.Draft) {
 				d.PolicyHash = ""
 			})
 		}},
@@ -185,7 +186,7 @@ func TestAStrangersDocumentIsNotParsed(t *testing.T) {
 
 	document := []byte(strings.Replace(string(genuine.Document), `"breaker":{`, `"breaker":{`+unknown.String(), 1))
 	adopts := map[string]any{"region": "a", "version": 2, "digest": fmt.Sprintf("%x", federation.DigestOf(document))}
-	forged := c.Operator("a", r.now).Sign(fsm.ActionFederationAdopt, adopts, "")
+	forged := c.Operator("a", r.now).Sign(action.FederationAdopt, adopts, "")
 	forged, err := pci.DecodeCanonical([]byte(strings.Replace(string(forged.Canonical()), fmt.Sprintf("%x", forged.Signature.Value), fmt.Sprintf("%x", genuine.Proof.Signature.Value), 1)))
 	if err != nil || forged.Verify() == nil {
 		t.Fatalf("the proof was not forged: %v", err)
@@ -194,7 +195,7 @@ func TestAStrangersDocumentIsNotParsed(t *testing.T) {
 	c.Cosign["a"] = fsmtest.Key("stranger")
 	for name, proof := range map[string]*pci.Envelope{
 		"no proof": nil, "the proof of another document": genuine.Proof, "a false signature": forged,
-		"the stranger's proof": c.Keyholder(fsmtest.Key("stranger"), r.now).Sign(fsm.ActionFederationAdopt, adopts, ""),
+		"the stranger's proof": c.Keyholder(fsmtest.Key("stranger"), r.now).Sign(action.FederationAdopt, adopts, ""),
 	} {
 		env := c.brings("a", &fsm.Adoption{Document: document, Proof: proof})
 		if n := testing.AllocsPerRun(1, func() { r.refusedAs(fsm.ReasonChildAdoption, withoutEntry, env) }); n > faults {
@@ -211,14 +212,14 @@ func TestOneOperatorOfSeveralCannotChangeChildren(t *testing.T) {
 	}
 
 	for _, step := range []struct {
-		action string
-		data   map[string]any
-	}{{fsm.ActionChildRegister, register}, {fsm.ActionChildRemove, map[string]any{"region": "a", "child": "leaf"}}} {
-		r.want(pci.RejectRoleViolation, r.byOperator(step.action, step.data))
-		if err := r.fed.Document.Cosign("a", step.action, step.data, &federation.Cosigners{AtMillis: r.now}, fsmtest.Key("a-bob")); err != nil {
+		actionName string
+		data       map[string]any
+	}{{action.ChildRegister, register}, {action.ChildRemove, map[string]any{"region": "a", "child": "leaf"}}} {
+		r.want(pci.RejectRoleViolation, r.byOperator(step.actionName, step.data))
+		if err := r.fed.Document.Cosign("a", step.actionName, step.data, &federation.Cosigners{AtMillis: r.now}, fsmtest.Key("a-bob")); err != nil {
 			t.Fatal(err)
 		}
-		r.want(pci.Success, r.byOperator(step.action, step.data))
+		r.want(pci.Success, r.byOperator(step.actionName, step.data))
 	}
 
 	r.checked()

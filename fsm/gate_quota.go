@@ -3,6 +3,7 @@ package fsm
 import (
 	"fmt"
 
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/memory"
@@ -88,7 +89,7 @@ func (m *Machine) countUsage(j *evaluation) error {
 // storedBytes returns the most that a voter stores for a text of the proof. The state machine never sees the text.
 func (j *evaluation) storedBytes(text detached.Digest) int64 {
 	header := int64(detached.RecordBytes + len(j.out.Session) + len(j.env.Sender.AgentID))
-	if j.act.name == ActionMemoryStore && j.out.Code == pci.Success {
+	if j.act.name == action.MemoryStore && j.out.Code == pci.Success {
 		return header + memory.StoredBytes(text)
 	}
 	return header + text.BytesMax()

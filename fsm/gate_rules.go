@@ -3,6 +3,7 @@ package fsm
 import (
 	"slices"
 
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/fate"
@@ -46,7 +47,7 @@ const operationRead = "read"
 
 // ruleDecision applies the rules to a transition. r is nil if no rule matched, and reason is "" if the rules allow it.
 // If the transition names a signed approval, the caller must check that too.
-func (a *action) ruleDecision(rules []effect.Rule) (r *outcome.RuleDecision, reason string) {
+func (a *parsedAction) ruleDecision(rules []effect.Rule) (r *outcome.RuleDecision, reason string) {
 	w := &a.work
 	switch a.step.To {
 	case session.Computing:
@@ -90,7 +91,7 @@ func (w *work) ruleDecision(rules []effect.Rule) (r *outcome.RuleDecision, reaso
 
 // usesApproval reports whether a transition passes only if its signed approval is valid. That does not depend on the
 // region's rules: an agent's machine may have stricter ones, and only the region can tell it whether a person signed.
-func (a *action) usesApproval() bool {
+func (a *parsedAction) usesApproval() bool {
 	return a.step.To == session.Computing && a.work.approval.given
 }
 
@@ -121,7 +122,7 @@ type StepDecision struct {
 // malformed.
 func JudgeStep(con *constitution.Constitution, data pci.Value, snr float64, approved bool) (StepDecision, error) {
 	o := pci.ReadObject(data)
-	a := action{name: ActionSessionTransition}
+	a := parsedAction{name: action.SessionTransition}
 	a.readStep(o)
 	if err := o.Done(); err != nil {
 		return StepDecision{}, err

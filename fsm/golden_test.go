@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/market"
@@ -196,7 +197,7 @@ func (g *golden) submit(envs ...*pci.Envelope) {
 		if rec.Ruling != nil && rec.Ruling.Approval == outcome.ApprovalSigned {
 			g.approved++
 		}
-		if rec.Action == memory.ActionStore && rec.Code == pci.Success {
+		if rec.Action == action.MemoryStore && rec.Code == pci.Success {
 			g.memories = append(g.memories, fmt.Sprintf("%x", rec.Digest))
 		}
 
@@ -287,7 +288,7 @@ func (g *golden) memorize() {
 		g.submit(g.operator.Sign("approval.grant", memoryGrant(a.AgentID, s, g.r.now+minute), ""))
 		data["approval"] = s.Call()
 	}
-	g.submit(a.Sign(memory.ActionStore, data, ""))
+	g.submit(a.Sign(action.MemoryStore, data, ""))
 }
 
 // operate makes an operator's action. Some of them are invalid.

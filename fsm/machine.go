@@ -152,7 +152,7 @@ func Open(st store.Store, cfg Config) (*Machine, error) {
 		enc:        enc,
 		cache:      newRecordCache(st),
 		proofIndex: newProofIndex(),
-		buffers:    buffers{current: evaluation{act: &action{}}},
+		buffers:    buffers{current: evaluation{act: &parsedAction{}}},
 	}
 
 	m.txn = store.NewTxn(m.cache)

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
@@ -58,25 +59,25 @@ func TestSeveralOperators(t *testing.T) {
 		want   string
 	}{
 		{"one operator", bob, remove, few},
-		{"one operator twice", bob, cosigned(t, doc, fsm.ActionRegionVoter, remove, at, bob, bob), few},
+		{"one operator twice", bob, cosigned(t, doc, action.RegionVoter, remove, at, bob, bob), few},
 		{
-			"a stranger's signature", bob, cosigned(t, doc, fsm.ActionRegionVoter, remove, at, fsmtest.Key("mallory")),
+			"a stranger's signature", bob, cosigned(t, doc, action.RegionVoter, remove, at, fsmtest.Key("mallory")),
 			few,
 		},
-		{"a node's signature", bob, cosigned(t, doc, fsm.ActionRegionVoter, remove, at, r.fed.Nodes["a"][0]), few},
+		{"a node's signature", bob, cosigned(t, doc, action.RegionVoter, remove, at, r.fed.Nodes["a"][0]), few},
 		{
 			"a signature under another change", bob,
-			cosignersOf(remove, cosigned(t, doc, fsm.ActionRegionVoter, other, at, eve)), few,
+			cosignersOf(remove, cosigned(t, doc, action.RegionVoter, other, at, eve)), few,
 		},
-		{"a signature under another action", bob, cosigned(t, doc, fsm.ActionFederationAdopt, remove, at, eve), few},
+		{"a signature under another action", bob, cosigned(t, doc, action.FederationAdopt, remove, at, eve), few},
 		{
 			"an expired signature", bob,
-			cosigned(t, doc, fsm.ActionRegionVoter, remove, r.now-federation.CosignedMillisMax-1, eve), late,
+			cosigned(t, doc, action.RegionVoter, remove, r.now-federation.CosignedMillisMax-1, eve), late,
 		},
-		{"two operators", bob, cosigned(t, doc, fsm.ActionRegionVoter, remove, at, eve), ""},
+		{"two operators", bob, cosigned(t, doc, action.RegionVoter, remove, at, eve), ""},
 		{"the recovery key", recovery, other, ""},
 	} {
-		rec := r.submit(by(c.sender).Sign(fsm.ActionRegionVoter, c.data, ""))[0]
+		rec := r.submit(by(c.sender).Sign(action.RegionVoter, c.data, ""))[0]
 		if rec.Reason != c.want || rec.Accepted() != (c.want == "") || !rec.HasEntry {
 			t.Errorf("%s: %v %s, want reason %q in an entry", c.name, rec.Code, rec.Reason, c.want)
 		}
@@ -92,24 +93,24 @@ func TestSeveralOperators(t *testing.T) {
 		"op":     fsm.VoterTransfer,
 		"node":   federation.Key(r.fed.Nodes["a"][0].Public()).String(),
 	}
-	r.want(pci.Success, by(bob).Sign(fsm.ActionRegionVoter, transfer, ""))
+	r.want(pci.Success, by(bob).Sign(action.RegionVoter, transfer, ""))
 
 	next := r.fed.Next(fsmtest.Stricter)
-	if rec := r.offer(by(bob).Sign(fsm.ActionFederationAdopt, next.Adopts(), ""), next.Document.Canonical()); rec.Reason != few {
+	if rec := r.offer(by(bob).Sign(action.FederationAdopt, next.Adopts(), ""), next.Document.Canonical()); rec.Reason != few {
 		t.Errorf("one operator adopts a document: %v %s", rec.Code, rec.Reason)
 	}
-	both := cosigned(t, doc, fsm.ActionFederationAdopt, next.Adopts(), at, eve)
-	if rec := r.offer(by(bob).Sign(fsm.ActionFederationAdopt, both, ""), next.Document.Canonical()); !rec.Accepted() {
+	both := cosigned(t, doc, action.FederationAdopt, next.Adopts(), at, eve)
+	if rec := r.offer(by(bob).Sign(action.FederationAdopt, both, ""), next.Document.Canonical()); !rec.Accepted() {
 		t.Fatalf("two operators adopt a document: %v %s", rec.Code, rec.Reason)
 	}
 	// Nobody but its holder changes the recovery key, not even all operators together.
 	r.fed, doc = next, next.Document
 	robbed := r.fed.Next(func(d *federation.Document) { d.Regions[0].RecoveryKey = federation.Key{} })
-	all := cosigned(t, doc, fsm.ActionFederationAdopt, robbed.Adopts(), at, eve, r.fed.Operators["a"])
-	if rec := r.offer(by(bob).Sign(fsm.ActionFederationAdopt, all, ""), robbed.Document.Canonical()); rec.Code != pci.RejectRoleViolation || rec.HasEntry {
+	all := cosigned(t, doc, action.FederationAdopt, robbed.Adopts(), at, eve, r.fed.Operators["a"])
+	if rec := r.offer(by(bob).Sign(action.FederationAdopt, all, ""), robbed.Document.Canonical()); rec.Code != pci.RejectRoleViolation || rec.HasEntry {
 		t.Errorf("the operators take the recovery key away: %v %s", rec.Code, rec.Reason)
 	}
-	if rec := r.offer(by(recovery).Sign(fsm.ActionFederationAdopt, robbed.Adopts(), ""), robbed.Document.Canonical()); !rec.Accepted() {
+	if rec := r.offer(by(recovery).Sign(action.FederationAdopt, robbed.Adopts(), ""), robbed.Document.Canonical()); !rec.Accepted() {
 		t.Errorf("its holder gives the recovery key up: %v %s", rec.Code, rec.Reason)
 	}
 	r.fed = robbed
@@ -141,7 +142,7 @@ func TestNewestApprovalCounts(t *testing.T) {
 		t.Helper()
 		r.now += 1000
 		signers[by].NowMillis = r.now
-		rec := r.offer(signers[by].Sign(fsm.ActionFederationApprove, data, ""), next.Document.Canonical())
+		rec := r.offer(signers[by].Sign(action.FederationApprove, data, ""), next.Document.Canonical())
 		if !strings.Contains(rec.Reason, want) || rec.Accepted() != (want == "") {
 			t.Fatalf("approval by %s: %v %q, want reason %q", by, rec.Code, rec.Reason, want)
 		}
@@ -160,7 +161,7 @@ func TestNewestApprovalCounts(t *testing.T) {
 	}
 
 	both := func(next *fsmtest.Federation, with string) map[string]any {
-		return cosigned(t, doc, fsm.ActionFederationApprove, next.Adopts(), r.now, fsmtest.Key(with))
+		return cosigned(t, doc, action.FederationApprove, next.Adopts(), r.now, fsmtest.Key(with))
 	}
 	old := both(first, "a-eve")
 	approve("a-bob", first, old, "")
@@ -191,6 +192,6 @@ func TestCosignersAfterWrongClocks(t *testing.T) {
 		"node":   federation.Key(r.fed.Nodes["a"][2].Public()).String(),
 	}
 
-	r.want(pci.Success, bob.Sign(fsm.ActionRegionVoter, cosigned(t, r.fed.Document, fsm.ActionRegionVoter, remove, r.now, fsmtest.Key("a-eve")), ""))
+	r.want(pci.Success, bob.Sign(action.RegionVoter, cosigned(t, r.fed.Document, action.RegionVoter, remove, r.now, fsmtest.Key("a-eve")), ""))
 	r.checked()
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/ntu"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/session"
@@ -17,7 +18,7 @@ const minuteMillis = 60_000
 // evaluation is the evaluation of one proof.
 type evaluation struct {
 	env     *pci.Envelope
-	act     *action // reused for all proofs, to save allocations
+	act     *parsedAction // reused for all proofs, to save allocations
 	sender  sender
 	at      moment
 	unseen  bool                 // neither the proof nor its nonce is in the ledger, see [Machine.unseen]
@@ -206,7 +207,7 @@ func (m *Machine) recordConduct(j *evaluation) error {
 func (j *evaluation) measured() (measured bool, value float64) {
 	switch j.out.Code {
 	case pci.Success:
-		return j.act.name == ActionSessionTransition && j.act.step.To != session.Failed, 1
+		return j.act.name == action.SessionTransition && j.act.step.To != session.Failed, 1
 	case pci.RejectIhsanBelowMin, pci.RejectSNRBelowMin, pci.RejectFateViolation:
 		return j.out.Reason == reasonIhsan || j.out.Reason == reasonSNR || j.out.Reason == reasonFate, 0
 	default:
@@ -223,11 +224,11 @@ func clip(action string) string {
 const actionShownMax = 64
 
 // reportVoters adds to the result what an accepted action changed about the region's voters.
-func (m *Machine) reportVoters(act *action, res *Result) {
-	if act.name == ActionRegionRecover {
+func (m *Machine) reportVoters(act *parsedAction, res *Result) {
+	if act.name == action.RegionRecover {
 		res.VotersChanged = true
 	}
-	if act.name != ActionRegionVoter {
+	if act.name != action.RegionVoter {
 		return
 	}
 	if act.voter.op == VoterTransfer {
@@ -276,7 +277,7 @@ func (m *Machine) admit(j *evaluation) (err error) {
 		if m.region.IsRecoveryKey(env.Sender.PublicKey) {
 			return pci.Rejectf(pci.RejectRoleViolation, "the recovery key of region %q signs only changes of its document and its voters, and adds or removes children", m.cfg.Region)
 		}
-		if _, refused := errors.AsType[*pci.Reject](err); refused && j.act.operator {
+		if _, refused := errors.AsType[*pci.Reject](err); refused && j.act.senders == action.Operators {
 			return pci.Rejectf(pci.RejectRoleViolation, "this key does not belong to an operator of region %s: use one that `bizra federation show` lists", m.cfg.Region)
 		}
 		return err
@@ -308,7 +309,7 @@ func (m *Machine) findSender(j *evaluation) (sender, error) {
 	if act.byChild() || isChildAgent(env.Sender.AgentID) {
 		return m.findChild(j)
 	}
-	if act.name == ActionMemberJoin {
+	if act.senders == action.JoinTokens {
 		return m.findToken(j)
 	}
 	if m.region.IsOperator(key) || act.changesRegion() && m.region.IsRecoveryKey(key) {
@@ -371,9 +372,9 @@ func (m *Machine) judge(j *evaluation) error {
 	act := j.act
 	from := &j.sender
 	switch {
-	case act.operator && !from.operator:
+	case act.senders == action.Operators && !from.operator:
 		return &pci.Reject{Code: pci.RejectRoleViolation, Detail: reasonOperatorsOnly}
-	case !act.operator && !act.anyone && from.operator:
+	case act.senders != action.Operators && act.senders != action.AgentsAndOperators && from.operator:
 		return &pci.Reject{Code: pci.RejectRoleViolation, Detail: reasonAgentsOnly}
 	case from.isAgent() && from.agent.Type != env.Sender.AgentType:
 		return &pci.Reject{Code: pci.RejectRoleViolation, Detail: reasonAgentType}
@@ -391,7 +392,7 @@ func (m *Machine) judge(j *evaluation) error {
 		}
 	}
 
-	return m.applyAction(j)
+	return handlerOf(act.name).apply(m, j)
 }
 
 // checkOperators refuses a change of the region if too few of its operators have signed it.

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/budget"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/fate"
@@ -250,7 +251,7 @@ func FuzzParseEntry(f *testing.F) {
 	}
 	f.Add(e.AppendCanonical(nil))
 	e = fsm.Entry{Kind: fsm.EntryProof, Region: "a", AheadMillis: 1}
-	e.Envelope = fed.Agent("x", start).Sign(fsm.ActionSessionTransition, map[string]any{"envelope": nil}, "")
+	e.Envelope = fed.Agent("x", start).Sign(action.SessionTransition, map[string]any{"envelope": nil}, "")
 	f.Add(e.AppendCanonical(nil))
 	license := int64(4)
 	e = fsm.Entry{
@@ -310,7 +311,7 @@ func FuzzApply(f *testing.F) {
 	f.Add(fsm.EncodeGenesis(start, fed.Document.Canonical()))
 	f.Add(fsm.EncodeRaise(start, fsm.NewestStateVersion+1, "1.0.0"))
 	next := fed.Next(fsmtest.Stricter)
-	f.Add(fsm.EncodeAdopt(start, fed.Operator("a", start).Sign(fsm.ActionFederationAdopt, next.Adopts(), "").Canonical(), next.Document.Canonical()))
+	f.Add(fsm.EncodeAdopt(start, fed.Operator("a", start).Sign(action.FederationAdopt, next.Adopts(), "").Canonical(), next.Document.Canonical()))
 	f.Add(fsm.EncodeDocumentStep(start, &fsm.DocumentStep{Step: fsm.StepPrepare, Version: 2, Round: 1}, nil))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		r := newRig(t, fed)

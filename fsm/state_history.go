@@ -122,7 +122,7 @@ func (e *Entry) node() (*session.Node, error) {
 		return nil, fmt.Errorf("%w: entry %d did not change a session", ErrDiverged, e.Index)
 	}
 
-	var a action
+	var a parsedAction
 	if err := a.read(e.Envelope, e.Region, true); err != nil {
 		return nil, fmt.Errorf("entry %d: %w", e.Index, err)
 	}

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/fsm/store"
@@ -66,7 +67,7 @@ func rowOf(e *Entry) (r row) {
 	r.proof, r.digest, r.nonce = true, fingerprint(digest[:]), hashedFingerprint(e.Envelope.Nonce[:])
 	r.envelopeID = hashedFingerprint(append(make([]byte, 0, 36), e.Envelope.EnvelopeID...))
 	if e.Outcome.Head != "" {
-		r.moved, r.merge, r.digestMore = true, e.Envelope.Payload.Action == ActionSessionMerge, fingerprint(digest[8:])
+		r.moved, r.merge, r.digestMore = true, e.Envelope.Payload.Action == action.SessionMerge, fingerprint(digest[8:])
 	}
 	return r
 }

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/enroll"
@@ -51,7 +51,7 @@ func TestARestartedNodeKnowsItsMembers(t *testing.T) {
 	token := fsmtest.Key("token")
 	digest := fed.Document.Digest()
 	joined := t.TempDir()
-	invite := fed.Operator("a", time.Now().UnixMilli()).Sign(fsm.ActionMemberInvite, map[string]any{
+	invite := fed.Operator("a", time.Now().UnixMilli()).Sign(action.MemberInvite, map[string]any{
 		"region": "a",
 		"token":  fmt.Sprintf("%x", token.Public()), "digest": fmt.Sprintf("%x", digest), "until": time.Now().Add(time.Hour).UnixMilli(),
 	}, "")

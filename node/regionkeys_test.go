@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/consensus/federation/attest/drive"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/home"
@@ -91,7 +92,7 @@ func TestReplayAcrossNewKeys(t *testing.T) {
 		}
 	}
 	op := fed.Operator("a", time.Now().UnixMilli())
-	adopt := op.Sign(fsm.ActionFederationAdopt, map[string]any{"region": "a", "version": 2, "digest": fmt.Sprintf("%x", next.Digest())}, "")
+	adopt := op.Sign(action.FederationAdopt, map[string]any{"region": "a", "version": 2, "digest": fmt.Sprintf("%x", next.Digest())}, "")
 	out, err := n.Adopt(t.Context(), adopt.Canonical(), next.Canonical())
 	if err != nil || !out.Receipt.Accepted() {
 		t.Fatal(err, out)
@@ -162,7 +163,7 @@ func TestRecoveredRegionSignsNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	proof := fed.Operator("a", time.Now().UnixMilli()).Sign(fsm.ActionRegionRecover, map[string]any{
+	proof := fed.Operator("a", time.Now().UnixMilli()).Sign(action.RegionRecover, map[string]any{
 		"region": "a", "survivor": fmt.Sprintf("%x", fed.Nodes["a"][0].Public()),
 		"entries": kept.Entries, "root": fmt.Sprintf("%x", kept.Root),
 	}, "")

@@ -8,6 +8,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sim/report"
@@ -216,5 +217,5 @@ func (c *agentGroup) register(agent *fsmtest.Sender) *proof {
 }
 
 func (c *agentGroup) open(agent *fsmtest.Sender, id string) *proof {
-	return c.sign(agent, purposeOther, fsm.ActionSessionOpen, map[string]any{"region": c.region, "session": id}, "")
+	return c.sign(agent, purposeOther, action.SessionOpen, map[string]any{"region": c.region, "session": id}, "")
 }

@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/node/api"
@@ -77,7 +77,7 @@ func TestACycleReachesNoRoot(t *testing.T) {
 		first.must(first.registered().Nodes("a")[0].Start(t.Context()))
 		<-time.After(2 * time.Minute)
 		for l, want := range map[*linked]int64{first: 0, second: atRoot} {
-			anchors, refused := l.fromChildren(fsm.ActionChildAnchor)
+			anchors, refused := l.fromChildren(action.ChildAnchor)
 			if s := l.status("a"); s.RootSize != want || anchors < 2 || anchors > 20 || refused > 0 {
 				t.Errorf("%s accepted %d anchors and refused %d; its status is %+v, want %d entries at the root",
 					l.name, anchors, refused, s, want)

@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
@@ -127,7 +128,7 @@ func (l *linked) registered() *linked {
 	l.t.Helper()
 	data, err := fsm.RegisterChildData("a", l.name, l.Fed.Document)
 	l.must(err)
-	l.parent.operate(fsm.ActionChildRegister, data)
+	l.parent.operate(action.ChildRegister, data)
 	return l
 }
 
@@ -315,10 +316,10 @@ func TestAChildAsksItsParentLittle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		parent, child := anchoredPair(t, oneVoter(), Config{Regions: 1, Voters: 3})
 		count := func() (requests int64, anchors int) {
-			before, _ := parent.fromChildren(fsm.ActionChildAnchor)
+			before, _ := parent.fromChildren(action.ChildAnchor)
 			parent.requests.Store(0)
 			<-time.After(2 * time.Minute)
-			anchors, _ = parent.fromChildren(fsm.ActionChildAnchor)
+			anchors, _ = parent.fromChildren(action.ChildAnchor)
 			return parent.requests.Load(), anchors - before
 		}
 		if requests, anchors := count(); requests > 6 || anchors > 0 {
@@ -396,7 +397,7 @@ func TestAChildNeverWaitsForItsParent(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				parent, child := anchoredPair(t, oneVoter(), Config{Regions: 2, Voters: 1})
 				child.reachesRoot("b", time.Minute)
-				before, _ := parent.fromChildren(fsm.ActionChildAnchor)
+				before, _ := parent.fromChildren(action.ChildAnchor)
 				atRoot, last := child.status("a").RootSize, ""
 				parent.proxy.Store(&c.proxy)
 				for range 4 {
@@ -412,7 +413,7 @@ func TestAChildNeverWaitsForItsParent(t *testing.T) {
 					t.Errorf("the status is %+v, want the error %q and %d entries at the root", s, c.says, atRoot)
 				}
 
-				meanwhile, _ := parent.fromChildren(fsm.ActionChildAnchor)
+				meanwhile, _ := parent.fromChildren(action.ChildAnchor)
 				goOn := strings.Contains(name, "chain")
 				if goOn != (meanwhile > before) {
 					t.Errorf("%d anchors were accepted meanwhile, but only a false chain lets them go on",
@@ -421,7 +422,7 @@ func TestAChildNeverWaitsForItsParent(t *testing.T) {
 
 				parent.proxy.Store(nil)
 				child.verified(2*time.Minute, child.reader(child.leader("a")).RootBundle, last)
-				if accepted, refused := parent.fromChildren(fsm.ActionChildAnchor); accepted > meanwhile+1 || refused > 0 || child.status("a").Error != "" {
+				if accepted, refused := parent.fromChildren(action.ChildAnchor); accepted > meanwhile+1 || refused > 0 || child.status("a").Error != "" {
 					t.Errorf("%d anchors covered the gap and %d were refused, want one and none; status %+v",
 						accepted-meanwhile, refused, child.status("a"))
 				}
@@ -449,7 +450,7 @@ func TestAnchorsSurviveFailedNodesOnBothSides(t *testing.T) {
 			child.within(t, time.Minute, "the node to be ready", func() bool { return n.Running().NotReady() == "" })
 		}
 
-		if _, refused := parent.fromChildren(fsm.ActionChildAnchor); refused > 0 {
+		if _, refused := parent.fromChildren(action.ChildAnchor); refused > 0 {
 			t.Errorf("%d anchors were refused: a new leader must ask for the last one", refused)
 		}
 	})
@@ -501,7 +502,7 @@ func TestTheParentFollowsTheChildsDocuments(t *testing.T) {
 				t.Errorf("region %s is anchored under version %d, want 5", region, version)
 			}
 		}
-		if accepted, _ := parent.fromChildren(fsm.ActionChildAdopt); accepted != 4 {
+		if accepted, _ := parent.fromChildren(action.ChildAdopt); accepted != 4 {
 			t.Errorf("the parent adopted %d documents, want 4", accepted)
 		}
 	})
@@ -515,7 +516,7 @@ func TestARefusalIsLoggedOnceAndSaysWhatToDo(t *testing.T) {
 		"not registered": {func(_, _ *linked) {}, `No child "shop" is registered`},
 		"removed": {func(parent, child *linked) {
 			child.registered()
-			parent.operate(fsm.ActionChildRemove, map[string]any{"region": "a", "child": "shop"})
+			parent.operate(action.ChildRemove, map[string]any{"region": "a", "child": "shop"})
 		}, "has removed the child"},
 		"fork": {func(parent, child *linked) {
 			child.registered()

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/home"
@@ -51,7 +52,7 @@ func (w *World) agree(t *testing.T, change func(*federation.Document)) {
 		var proof *pci.Envelope
 		w.byOperator(region, func(operator *fsmtest.Sender) {
 			operator.Follow(w.Fed.Document)
-			proof = operator.Sign(fsm.ActionFederationApprove, map[string]any{"region": region, "version": next.Version, "digest": fmt.Sprintf("%x", digest)}, "")
+			proof = operator.Sign(action.FederationApprove, map[string]any{"region": region, "version": next.Version, "digest": fmt.Sprintf("%x", digest)}, "")
 		})
 		o, err := leader.Running().Adopt(t.Context(), proof.Canonical(), next.Canonical())
 		if err != nil || o.Reject != nil || !o.Receipt.Accepted() {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/pci"
@@ -150,7 +151,7 @@ func (c *sessionClient) register(ctx context.Context, n *Node) bool {
 		}
 		c.registered = true // by this proof, or by an earlier one whose answer was lost
 	}
-	r, err := c.send(ctx, n, c.sign("session.open", map[string]any{"region": c.region, "session": fmt.Sprintf("own-%s-%d", c.region, c.number)}, ""))
+	r, err := c.send(ctx, n, c.sign(action.SessionOpen, map[string]any{"region": c.region, "session": fmt.Sprintf("own-%s-%d", c.region, c.number)}, ""))
 	return err == nil && (r.Accepted() || r.Repeated)
 }
 

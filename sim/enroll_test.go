@@ -17,7 +17,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
 
-	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/enroll"
@@ -34,7 +34,7 @@ func (w *World) token(t *testing.T) enroll.Config {
 	token, digest := fsmtest.Key("token"), w.Fed.Document.Digest()
 	var proof *pci.Envelope
 	w.byOperator("a", func(operator *fsmtest.Sender) {
-		proof = operator.Sign(fsm.ActionMemberInvite, map[string]any{
+		proof = operator.Sign(action.MemberInvite, map[string]any{
 			"region": "a", "token": fmt.Sprintf("%x", token.Public()),
 			"digest": fmt.Sprintf("%x", digest), "until": time.Now().Add(enroll.MembershipDefault).UnixMilli(),
 		}, "")

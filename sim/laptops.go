@@ -14,6 +14,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	ma "github.com/multiformats/go-multiaddr"
 
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/node/discover"
@@ -179,7 +180,7 @@ type laptop struct {
 // long for either.
 func (l *laptop) record(ctx context.Context, at time.Time, took *[]time.Duration) (err error) {
 	l.agent.NowMillis = at.UnixMilli()
-	proof := l.agent.Sign("session.open", map[string]any{"region": l.region, "session": fmt.Sprint(l.agent.AgentID, "-", at.Unix())}, "").Canonical()
+	proof := l.agent.Sign(action.SessionOpen, map[string]any{"region": l.region, "session": fmt.Sprint(l.agent.AgentID, "-", at.Unix())}, "").Canonical()
 	for submit := at; max(time.Since(at), time.Since(l.read)) <= starvedAfter && ctx.Err() == nil; {
 		if !time.Now().Before(l.refresh) {
 			_, err = l.reader.Policy(ctx)

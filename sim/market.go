@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/market"
@@ -39,7 +40,7 @@ func (c *agentGroup) licensed() bool {
 // pay signs the operator's payment to an agent's owner.
 func (c *agentGroup) pay(to *fsmtest.Sender, amount int64) (p *proof) {
 	c.world.byOperator(c.region, func(operator *fsmtest.Sender) {
-		p = c.act(operator, fsm.ActionMarketPay, map[string]any{"to": "owner-of-" + to.AgentID, "amount_micro": amount})
+		p = c.act(operator, action.MarketPay, map[string]any{"to": "owner-of-" + to.AgentID, "amount_micro": amount})
 	})
 	return p
 }
@@ -51,7 +52,7 @@ func (c *agentGroup) act(agent *fsmtest.Sender, action string, data map[string]a
 }
 
 func (c *agentGroup) issue(agent *fsmtest.Sender, r market.Resource, units int, price int64) *proof {
-	return c.act(agent, fsm.ActionMarketIssue, map[string]any{
+	return c.act(agent, action.MarketIssue, map[string]any{
 		"resource":    r.String(),
 		"quantity":    units,
 		"price_micro": price,
@@ -84,18 +85,18 @@ func (t *trade) next() *proof {
 		t.seller = 1 + t.draw.IntN(traders)
 		return t.issue(t.agents[t.seller], market.GPU, 1, sparePrice)
 	case 1:
-		return t.act(t.agents[t.seller], fsm.ActionMarketReassess, map[string]any{
+		return t.act(t.agents[t.seller], action.MarketReassess, map[string]any{
 			"license":     t.seller,
 			"price_micro": priceMin + t.draw.Int64N(priceRange),
 		})
 	case 2:
-		return t.act(buyer, fsm.ActionMarketBuy, map[string]any{
+		return t.act(buyer, action.MarketBuy, map[string]any{
 			"license":     t.spare,
 			"limit_micro": sparePrice,
 			"price_micro": sparePrice,
 		})
 	default:
-		return t.act(buyer, fsm.ActionMarketRelease, map[string]any{"license": t.spare})
+		return t.act(buyer, action.MarketRelease, map[string]any{"license": t.spare})
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/consensus/federation/attest"
 	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
@@ -655,7 +656,7 @@ func TestForgedInvitationsAndSignaturesAreNotMemoized(t *testing.T) {
 func TestForgedPatternsAreNotMemoized(t *testing.T) {
 	agent := fsmtest.New(1, 1).Agent("alice", 1_772_452_800_000)
 	elevated := pattern.Pattern{Region: "a", Name: "genuine", Statement: "It is signed.", Observations: 1}
-	genuine := agent.Sign(pattern.Action, elevated.Data(), "").Canonical()
+	genuine := agent.Sign(action.PatternElevate, elevated.Data(), "").Canonical()
 
 	m := newMemo()
 	dice := seeded(t)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/market"
 	"github.com/bizra/bizra/fsm/session"
@@ -149,7 +150,7 @@ func (o *offender) next() *proof {
 	case stageOpen:
 		return o.open(o.agent, o.agent.AgentID)
 	default:
-		return o.sign(o.agent, purposeStep, fsm.ActionSessionTransition, fsmtest.Transition(o.agent.AgentID, session.Active.String()), o.head)
+		return o.sign(o.agent, purposeStep, action.SessionTransition, fsmtest.Transition(o.agent.AgentID, session.Active.String()), o.head)
 	}
 }
 
@@ -185,7 +186,7 @@ func (c *agentGroup) offend(g *gate, clocksWrong bool) *job {
 func (o *offender) step(members map[string]any, change ...func(*pci.Draft)) *proof {
 	data := fsmtest.Transition(o.agent.AgentID, session.Computing.String())
 	maps.Copy(data, members)
-	return o.sign(o.agent, purposeStep, fsm.ActionSessionTransition, data, o.head, change...)
+	return o.sign(o.agent, purposeStep, action.SessionTransition, data, o.head, change...)
 }
 
 // skip goes to a state that does not follow the session's. With effects, an earlier gate would refuse that.

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/pattern"
 	"github.com/bizra/bizra/gossip/patterns"
 	"github.com/bizra/bizra/internal/periodic"
@@ -71,7 +72,7 @@ func (c *agentGroup) timePattern(ctx context.Context, name string, to []*Node) (
 	agent.NowMillis = n.world.wallMillis()
 	p := pattern.Pattern{Region: n.Region, Name: name, Statement: "This pattern is timed.", Observations: 1}
 	began := time.Now()
-	err = refusal(n.submit(ctx, agent.Sign(pattern.Action, p.Data(), "").Canonical()))
+	err = refusal(n.submit(ctx, agent.Sign(action.PatternElevate, p.Data(), "").Canonical()))
 
 	waiting := make([]*patternWatch, len(to))
 	for i, n := range to {

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/pattern"
 	"github.com/bizra/bizra/sdk/go/client"
 )
@@ -17,7 +17,7 @@ func (l *linked) elevate(name string) {
 	agent := l.agent("a")
 	agent.NowMillis = l.wallMillis()
 	p := pattern.Pattern{Region: "a", Name: name, Statement: "It is so.", Observations: 1}
-	l.must(l.submitOwn(l.t.Context(), "a", agent.Sign(pattern.Action, p.Data(), "")))
+	l.must(l.submitOwn(l.t.Context(), "a", agent.Sign(action.PatternElevate, p.Data(), "")))
 }
 
 // lists waits until every node lists exactly these patterns through its HTTP API, in any order.
@@ -69,15 +69,15 @@ func TestPatternsTravelThroughATree(t *testing.T) {
 		}
 		everywhere()
 
-		middle.operate(fsm.ActionChildRemove, map[string]any{"region": "a", "child": "mill"})
+		middle.operate(action.ChildRemove, map[string]any{"region": "a", "child": "mill"})
 		shop.lists("common 0 agent", "common 1 parent", "rule 0 parent")
-		if accepted, refused := middle.fromChildren(fsm.ActionChildReport); accepted != 2 || refused != 0 {
+		if accepted, refused := middle.fromChildren(action.ChildReport); accepted != 2 || refused != 0 {
 			t.Errorf("%d reports were accepted and %d refused, want one of each child: nothing has changed below",
 				accepted, refused)
 		}
 
 		// The root still sends the pattern down for a while, which must not keep it alive.
-		middle.operate(fsm.ActionChildRemove, map[string]any{"region": "a", "child": "shop"})
+		middle.operate(action.ChildRemove, map[string]any{"region": "a", "child": "shop"})
 		root.lists("rule 0 agent")
 		middle.lists("rule 0 parent")
 	})
@@ -93,7 +93,7 @@ func TestPatternsDoNotFloodALink(t *testing.T) {
 			<-time.After(5 * time.Second)
 		}
 
-		if accepted, refused := parent.fromChildren(fsm.ActionChildReport); accepted < 2 || accepted > 3 || refused != 0 {
+		if accepted, refused := parent.fromChildren(action.ChildReport); accepted < 2 || accepted > 3 || refused != 0 {
 			t.Errorf("%d reports were accepted and %d refused in three minutes, want one a minute", accepted, refused)
 		}
 		parent.lists(want[len(want)-pattern.ListMax:]...)

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/consensus/submit"
-	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/pci"
@@ -118,11 +118,11 @@ func (s *agentSession) pending() (all []*proof) {
 }
 
 // step returns the step into a state.
-func (s *agentSession) step(to session.State) (what purpose, action string, data map[string]any) {
+func (s *agentSession) step(to session.State) (what purpose, actionName string, data map[string]any) {
 	what, data = purposeStep, fsmtest.Transition(s.id, to.String())
 	switch to {
 	case session.Init:
-		return purposeOther, fsm.ActionSessionOpen, map[string]any{"region": s.region, "session": s.id}
+		return purposeOther, action.SessionOpen, map[string]any{"region": s.region, "session": s.id}
 	case session.Computing:
 		calls := toolCalls()
 		data = calls[s.draw.IntN(len(calls))].data(s.id)
@@ -136,7 +136,7 @@ func (s *agentSession) step(to session.State) (what purpose, action string, data
 	default:
 	}
 
-	return what, fsm.ActionSessionTransition, data
+	return what, action.SessionTransition, data
 }
 
 // take settles the pending steps. For each, it reports whether it failed only because an earlier one did.

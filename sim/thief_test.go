@@ -13,6 +13,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
@@ -28,7 +29,7 @@ func (w *World) removeAndSteal(t *testing.T, thief *Node) (stop func()) {
 	honest := w.Voters(thief.Region)[(thief.Index+1)%w.cfg.Voters]
 	var proof *pci.Envelope
 	w.byOperator(thief.Region, func(o *fsmtest.Sender) {
-		proof = o.Sign(fsm.ActionRegionVoter, map[string]any{"region": thief.Region, "op": "remove", "node": federation.Key(thief.key.Public()).String()}, "")
+		proof = o.Sign(action.RegionVoter, map[string]any{"region": thief.Region, "op": "remove", "node": federation.Key(thief.key.Public()).String()}, "")
 	})
 	if err := refusal(honest.submit(t.Context(), proof.Canonical())); err != nil {
 		t.Fatal(err)

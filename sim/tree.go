@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/market"
@@ -328,7 +329,7 @@ func (b *branch) register(ctx context.Context) error {
 	}
 	var proof *pci.Envelope
 	b.parent.world.byOperator(b.under, func(operator *fsmtest.Sender) {
-		proof = operator.Sign(fsm.ActionChildRegister, data, "")
+		proof = operator.Sign(action.ChildRegister, data, "")
 	})
 	return refusal(b.parent.world.Voters(b.under)[0].submit(ctx, proof.Canonical()))
 }

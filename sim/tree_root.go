@@ -10,6 +10,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
@@ -247,7 +248,7 @@ func (b *branch) sendAnchor(
 	ctx context.Context, from *fsmtest.Child, region string, note []byte, proof []ledger.Hash,
 ) (submit.Decided, error) {
 	w := b.parent.world
-	signed := from.Sender(region, w.Fed.Document, w.wallMillis()).Sign(fsm.ActionChildAnchor, fsm.AnchorData(b.under, b.name, note, proof), "")
+	signed := from.Sender(region, w.Fed.Document, w.wallMillis()).Sign(action.ChildAnchor, fsm.AnchorData(b.under, b.name, note, proof), "")
 	return w.Voters(b.under)[0].submit(ctx, signed.Canonical())
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/p2p"
@@ -125,5 +126,5 @@ func (w *World) wallMillis() int64 { return time.Now().Add(time.Duration(w.leape
 func (w *World) opening(region, session string, change ...func(*pci.Draft)) []byte {
 	agent := w.agent(region)
 	agent.NowMillis = w.wallMillis()
-	return agent.Sign("session.open", map[string]any{"region": region, "session": session}, "", change...).Canonical()
+	return agent.Sign(action.SessionOpen, map[string]any{"region": region, "session": session}, "", change...).Canonical()
 }

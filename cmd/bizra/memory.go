@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -374,7 +375,7 @@ func (opts *memoryForgetOptions) forgetAsOperator(cmd *cobra.Command, region *cl
 		id = m.ID
 	}
 
-	r, err := operator.Do(cmd.Context(), operate.Action{Name: "memory.forget", Data: map[string]any{"memory": id}})
+	r, err := operator.Do(cmd.Context(), operate.Action{Name: action.MemoryForget, Data: map[string]any{"memory": id}})
 	if err != nil {
 		return err
 	}

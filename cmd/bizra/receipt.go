@@ -6,7 +6,7 @@ import (
 	"io"
 	"strings"
 
-	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/pci"
@@ -117,9 +117,9 @@ func (p *receiptPrinter) writeGates(receipt *client.Receipt, env *pci.Envelope, 
 func subject(env *pci.Envelope) string {
 	data := env.Payload.Data
 	switch env.Payload.Action {
-	case fsm.ActionSessionOpen:
+	case action.SessionOpen:
 		return "opening of session " + data.At("session").String()
-	case fsm.ActionSessionTransition:
+	case action.SessionTransition:
 		way := ""
 		word := " through "
 		for _, state := range data.At("via").Elems() {
@@ -129,7 +129,7 @@ func subject(env *pci.Envelope) string {
 		return fmt.Sprintf("step of session %s%s to %s", data.At("session").String(), way, data.At("to").String())
 	}
 
-	if child, ok := data.Get("child"); ok && strings.HasPrefix(env.Payload.Action, "child.") {
+	if child, ok := data.Get("child"); ok && action.ChildFamily.Has(env.Payload.Action) {
 		return env.Payload.Action + " of child " + child.String()
 	}
 	return env.Payload.Action

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/detached"
@@ -493,7 +494,7 @@ func (f *forger) documentForms() {
 }
 
 func (f *forger) adoptionForms() {
-	const adopt = fsm.ActionFederationAdopt
+	const adopt = action.FederationAdopt
 	first := fsmtest.New(1, 1, fsmtest.Open)
 	second := first.Next(fsmtest.Stricter)
 	with := func(a fsm.Adoption) *certificate.Bundle { return f.step(second, firstDocument(first), a) }
@@ -515,7 +516,7 @@ func (f *forger) adoptionForms() {
 	second = first.Next(fsmtest.Stricter)
 	for _, c := range [][3]string{
 		{"a stranger as the second operator", "mallory", adopt},
-		{"a second operator who signed another action", "a-bob", fsm.ActionFederationApprove},
+		{"a second operator who signed another action", "a-bob", action.FederationApprove},
 	} {
 		data := second.Adopts()
 		if err := first.Document.Cosign("a", c[2], data, &federation.Cosigners{AtMillis: testregion.Start}, fsmtest.Key(c[1])); err != nil {
@@ -531,7 +532,7 @@ func (f *forger) spellings() {
 		d.Regions[0].RecoveryKey = federation.Key{}
 	})
 	second := first.Next(fsmtest.Stricter)
-	b := f.step(second, firstDocument(first), adoptedBy(second, "a-operator", fsm.ActionFederationAdopt, second.Adopts()))
+	b := f.step(second, firstDocument(first), adoptedBy(second, "a-operator", action.FederationAdopt, second.Adopts()))
 	zeros := `"` + strings.Repeat("0", 64) + `"`
 	f.add("documents without optional members", "", first, b)
 	f.add("a previous document of zeros", "document", first, b, `"regions":[`, `"previous":`+zeros+`,"regions":[`)

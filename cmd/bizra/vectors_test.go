@@ -15,6 +15,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/federation"
@@ -301,7 +302,7 @@ func (f *forger) chosenDocuments() {
 	f.add("a later document without the ones before", "document", first, f.step(second))
 	f.add("another second version than the trusted one", "document", first.Next(fsmtest.Unlimited), sound)
 	f.add("an earlier document than the trusted one", "document", second, f.step(first))
-	f.add("an operator instead of a quorum", "document", first, with(adoptedBy(second, "a-operator", fsm.ActionFederationAdopt, second.Adopts())))
+	f.add("an operator instead of a quorum", "document", first, with(adoptedBy(second, "a-operator", action.FederationAdopt, second.Adopts())))
 	two := first.Next(func(d *federation.Document) { d.Regions = d.Regions[:2] })
 	f.add("two regions leave at once", "document", first, f.step(two, firstDocument(first), chosenBy(two, 1, true, "a", "b", "c")))
 }
@@ -314,20 +315,20 @@ func adoptedBy(next *fsmtest.Federation, key, action string, data map[string]any
 }
 
 func (f *forger) adoptedDocuments() {
-	const adopt = fsm.ActionFederationAdopt
+	const adopt = action.FederationAdopt
 	first := fsmtest.New(1, 1, fsmtest.Open, fsmtest.TwoOperators)
 	second := first.Next(fsmtest.Stricter)
 	for _, c := range []struct {
-		name, fails, key, cosigner, action string
-		data                               map[string]any
+		name, fails, key, cosigner, actionName string
+		data                                   map[string]any
 	}{
 		{"adopted by two operators", "", "a-operator", "a-bob", adopt, nil},
 		{"adopted with the recovery key", "", "a-recovery", "", adopt, nil},
 		{"adopted by too few operators", "document", "a-operator", "", adopt, nil},
 		{"adopted by one operator twice", "document", "a-operator", "a-operator", adopt, nil},
 		{"adopted by a stranger", "document", "mallory", "a-bob", adopt, nil},
-		{"an approval as an adoption", "document", "a-operator", "a-bob", fsm.ActionFederationApprove, nil},
-		{"an erasure as an adoption", "document", "a-operator", "a-bob", fsm.ActionTextErase, nil},
+		{"an approval as an adoption", "document", "a-operator", "a-bob", action.FederationApprove, nil},
+		{"an erasure as an adoption", "document", "a-operator", "a-bob", action.TextErase, nil},
 		{"an adoption for another region", "document", "a-recovery", "", adopt, map[string]any{"region": "b"}},
 		{"an adoption of another version", "document", "a-recovery", "", adopt, map[string]any{"version": 3}},
 		{
@@ -338,11 +339,11 @@ func (f *forger) adoptedDocuments() {
 		data := second.Adopts()
 		maps.Copy(data, c.data)
 		if c.cosigner != "" {
-			if err := first.Document.Cosign("a", c.action, data, &federation.Cosigners{AtMillis: testregion.Start}, fsmtest.Key(c.cosigner)); err != nil {
+			if err := first.Document.Cosign("a", c.actionName, data, &federation.Cosigners{AtMillis: testregion.Start}, fsmtest.Key(c.cosigner)); err != nil {
 				f.t.Fatal(err)
 			}
 		}
-		f.add(c.name, c.fails, first, f.step(second, firstDocument(first), adoptedBy(second, c.key, c.action, data)))
+		f.add(c.name, c.fails, first, f.step(second, firstDocument(first), adoptedBy(second, c.key, c.actionName, data)))
 	}
 
 	f.add("an adoption with a bad signature", "document", first, f.step(second, firstDocument(first), adoptedBy(second, "a-recovery", adopt, second.Adopts())),
@@ -350,12 +351,12 @@ func (f *forger) adoptedDocuments() {
 }
 
 func (f *forger) changedRegions() {
-	const adopt = fsm.ActionFederationAdopt
+	const adopt = action.FederationAdopt
 	first := fsmtest.New(1, 1, fsmtest.Open, func(d *federation.Document) {
 		d.Regions[0].RecoveryKey = fsmtest.Key("a-recovery").Public()
 	})
-	after := func(next *fsmtest.Federation, action string, data map[string]any) *certificate.Bundle {
-		return f.step(next, firstDocument(first), adoptedBy(next, "a-operator", action, data))
+	after := func(next *fsmtest.Federation, actionName string, data map[string]any) *certificate.Bundle {
+		return f.step(next, firstDocument(first), adoptedBy(next, "a-operator", actionName, data))
 	}
 	robbed := first.Next(func(d *federation.Document) { d.Regions[0].RecoveryKey = fsmtest.Key("mallory").Public() })
 	f.add("an operator replaces the recovery key", "document", first, after(robbed, adopt, robbed.Adopts()))
@@ -367,13 +368,13 @@ func (f *forger) changedRegions() {
 	recovered.LogKeys = map[string]*pci.PrivateKey{"a": fsmtest.Key("new-log")}
 	data := recovered.Adopts()
 	f.add("a new generation without a recovery", "document", first, after(recovered, adopt, data))
-	f.add("a recovery that names no ledger", "document", first, after(recovered, fsm.ActionRegionRecover, data))
+	f.add("a recovery that names no ledger", "document", first, after(recovered, action.RegionRecover, data))
 	maps.Copy(data, map[string]any{
 		"survivor": first.Document.Regions[0].Voters[0].NodeKey.String(),
 		"entries":  1,
 		"root":     strings.Repeat("0", 64),
 	})
-	f.add("a recovery", "", first, after(recovered, fsm.ActionRegionRecover, data))
+	f.add("a recovery", "", first, after(recovered, action.RegionRecover, data))
 	f.add("a key that was replaced", "document", recovered, f.step(first))
 
 	joined := first.Next(func(d *federation.Document) {

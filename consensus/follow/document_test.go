@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
@@ -23,7 +24,7 @@ import (
 func (o *origin) adopt(change func(*federation.Document)) *origin {
 	o.t.Helper()
 	next := o.fed.Next(change)
-	proof := o.fed.Operator(o.region, o.now).Sign(fsm.ActionFederationAdopt, next.Adopts(), "", func(d *pci.Draft) {
+	proof := o.fed.Operator(o.region, o.now).Sign(action.FederationAdopt, next.Adopts(), "", func(d *pci.Draft) {
 		d.Nonce = fsmtest.Key(fmt.Sprintf("adopt %d", next.Document.Version)).Seed()
 	})
 	if r := o.apply(fsm.EncodeAdopt(o.now, proof.Canonical(), next.Document.Canonical())).Receipts[0]; !r.Accepted() {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/test/kit/check"
@@ -25,7 +26,7 @@ func TestRealRegionAdopts(t *testing.T) {
 	c.submit(l, agent, "s-first")
 	away, behind := c.takeDown(l)
 	second := first.Next(fsmtest.Stricter)
-	proof := first.Operator("a", time.Now().UnixMilli()).Sign(fsm.ActionFederationAdopt, second.Adopts(), "")
+	proof := first.Operator("a", time.Now().UnixMilli()).Sign(action.FederationAdopt, second.Adopts(), "")
 
 	var wg sync.WaitGroup
 	for i := range 20 {

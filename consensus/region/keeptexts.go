@@ -12,6 +12,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/textstore"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/outcome"
 )
@@ -33,7 +34,7 @@ func (r *Region) KeepTexts(ctx context.Context, receipts []fsm.Receipt, texts []
 	for i := range receipts {
 		receipt := &receipts[i]
 		// The text of a denied memory is not kept, because no agent could forget it.
-		refusedMemory := receipt.Action == fsm.ActionMemoryStore && !receipt.Accepted()
+		refusedMemory := receipt.Action == action.MemoryStore && !receipt.Accepted()
 		if !receipt.HasEntry || refusedMemory || revoked[receipt.Index] {
 			continue
 		}

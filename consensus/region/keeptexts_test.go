@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/test/kit/check"
@@ -82,16 +83,16 @@ func TestARepeatStoresATextAtMostOnce(t *testing.T) {
 }
 
 func TestARepeatStartsNoErasure(t *testing.T) {
-	for _, action := range []string{fsm.ActionTextErase, fsm.ActionMemoryForget} {
+	for _, actionName := range []string{action.TextErase, action.MemoryForget} {
 		for _, repeated := range []bool{false, true} {
-			receipt := fsm.Receipt{Action: action, HasEntry: true, Index: 7, Repeated: repeated}
+			receipt := fsm.Receipt{Action: actionName, HasEntry: true, Index: 7, Repeated: repeated}
 			receipt.Record = "a memory"
 
 			r := &Region{maintainCh: make(chan struct{}, 1)}
 			r.noteErasures([]fsm.Receipt{receipt})
 
 			if started := r.erasing.Load() != 0; started == repeated {
-				t.Errorf("%s, repeated: %t, started an erasure: %t", action, repeated, started)
+				t.Errorf("%s, repeated: %t, started an erasure: %t", actionName, repeated, started)
 			}
 		}
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/textstore"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/internal/periodic"
 )
 
@@ -68,8 +69,8 @@ func (r *Region) onStateOpened(state StateMachine) error {
 func (r *Region) noteErasures(receipts []fsm.Receipt) {
 	for i := range receipts {
 		rec := &receipts[i]
-		forgets := rec.Action == fsm.ActionMemoryForget && rec.Record != ""
-		erases := rec.Action == fsm.ActionTextErase || forgets
+		forgets := rec.Action == action.MemoryForget && rec.Record != ""
+		erases := rec.Action == action.TextErase || forgets
 
 		// Anybody can repeat a proof, and an erasure may read every file.
 		if erases && rec.Accepted() && !rec.Repeated {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/p2p"
@@ -26,7 +26,7 @@ func TestAdoptTravels(t *testing.T) {
 				c := newCast(t, 3, 1, nil)
 				c.lead(0)
 				document := bytes.Repeat([]byte("d"), federation.DocumentBytesMax)
-				proof := c.Fed.Operator("a", startMillis).Sign(fsm.ActionFederationAdopt, c.Fed.Next(fsmtest.Stricter).Adopts(), "")
+				proof := c.Fed.Operator("a", startMillis).Sign(action.FederationAdopt, c.Fed.Next(fsmtest.Stricter).Adopts(), "")
 				o, err := c.queues[from].Adopt(t.Context(), proof.Canonical(), document)
 				if err != nil || o.Reject != nil || o.Receipt.Digest != proof.Digest() {
 					t.Fatalf("outcome %+v, %v", o, err)
@@ -37,7 +37,7 @@ func TestAdoptTravels(t *testing.T) {
 					t.Fatalf("%d documents came to the leader", len(leader.documents))
 				}
 
-				theirs := c.agent.Sign(fsm.ActionFederationAdopt, c.Fed.Next(fsmtest.Stricter).Adopts(), "")
+				theirs := c.agent.Sign(action.FederationAdopt, c.Fed.Next(fsmtest.Stricter).Adopts(), "")
 				if o, err := c.queues[from].Adopt(t.Context(), theirs.Canonical(), document); err != nil || o.Reject != nil {
 					t.Fatalf("an agent's: %+v, %v", o, err)
 				}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
@@ -47,11 +48,11 @@ func (c *cast) withMachine(t *testing.T, leader int) {
 
 // chainOf signs n steps of a session ahead. Each has an input of the given size.
 func chainOf(agent *fsmtest.Sender, id string, n, inputBytes int) (raw [][]byte) {
-	e := agent.Sign(fsm.ActionSessionOpen, map[string]any{"region": "a", "session": id}, "")
+	e := agent.Sign(action.SessionOpen, map[string]any{"region": "a", "session": id}, "")
 	for i := range n {
 		raw = append(raw, e.Canonical())
 		data := fsmtest.Transition(id, []string{"active", "suspended", "resumed"}[i%3], "input", strings.Repeat("x", inputBytes))
-		e = agent.Sign(fsm.ActionSessionTransition, data, fmt.Sprintf("%x", e.Digest()))
+		e = agent.Sign(action.SessionTransition, data, fmt.Sprintf("%x", e.Digest()))
 	}
 	return raw
 }

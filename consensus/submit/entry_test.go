@@ -17,6 +17,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
@@ -198,7 +199,7 @@ func TestAdoptGoesAlone(t *testing.T) {
 				if proofs > 0 {
 					_, err = q.Submit(t.Context(), proofsOf("agent", proofs))
 				} else {
-					_, err = q.Adopt(t.Context(), operator.Sign(fsm.ActionFederationAdopt, map[string]any{}, "").Canonical(), document)
+					_, err = q.Adopt(t.Context(), operator.Sign(action.FederationAdopt, map[string]any{}, "").Canonical(), document)
 				}
 				if err != nil {
 					t.Error(err)

@@ -12,7 +12,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/peerstore"
 
-	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
@@ -136,7 +136,7 @@ func TestAnActionOfAnyTextHurtsNobodyElse(t *testing.T) {
 		for range 4 {
 			submit(stranger.Sign(strings.Repeat("x", 63)+"é", map[string]any{}, "").Canonical(), "an unknown action", pci.RejectSchema)
 			agent := c.Fed.Agent("agent-1", startMillis)
-			submit(agent.Sign(fsm.ActionSessionOpen, map[string]any{"region": "a", "session": "s"}, "").Canonical(), "another's proof", pci.Success)
+			submit(agent.Sign(action.SessionOpen, map[string]any{"region": "a", "session": "s"}, "").Canonical(), "another's proof", pci.Success)
 		}
 
 		all.Wait()

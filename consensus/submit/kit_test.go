@@ -15,6 +15,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
@@ -262,7 +263,7 @@ func (c *cast) proofs(n int) [][]byte { return proofsBy(c.agent, n) }
 func proofsBy(agent *fsmtest.Sender, n int) [][]byte {
 	raw := make([][]byte, n)
 	for i := range raw {
-		raw[i] = agent.Sign(fsm.ActionSessionOpen, map[string]any{"region": "a", "session": "s"}, "").Canonical()
+		raw[i] = agent.Sign(action.SessionOpen, map[string]any{"region": "a", "session": "s"}, "").Canonical()
 	}
 	return raw
 }

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/memory"
 	"github.com/bizra/bizra/pci"
@@ -176,7 +176,7 @@ func (q *Queue) verifyProofs(batch []proof) {
 	decoded := make([]proof, 0, len(batch))
 	for _, p := range batch {
 		e, texts, err := p.of.decoded.Open(p.of.raw[p.at])
-		if err == nil && e.Payload.Action == memory.ActionStore {
+		if err == nil && e.Payload.Action == action.MemoryStore {
 			err = memory.CheckTexts(texts)
 		}
 		if err != nil {
@@ -211,7 +211,7 @@ func (q *Queue) verifyProofs(batch []proof) {
 // adopt one.
 func (q *Queue) mayAdopt(e *pci.Envelope) bool {
 	doc := q.cfg.Access.Document()
-	bringsDocument := e.Payload.Action == fsm.ActionFederationAdopt || e.Payload.Action == fsm.ActionFederationApprove
+	bringsDocument := e.Payload.Action == action.FederationAdopt || e.Payload.Action == action.FederationApprove
 	if doc == nil || !bringsDocument {
 		return false
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
@@ -135,7 +136,7 @@ func namedBy(v StateView, regionName string, node federation.Key, index int64) e
 	text := func(name string) string { return entry.Envelope.Payload.Data.At(name).String() }
 	op := text("op")
 	adds := op == fsm.VoterAdd || op == fsm.VoterReplace
-	if entry.Envelope.Payload.Action != fsm.ActionRegionVoter || !adds {
+	if entry.Envelope.Payload.Action != action.RegionVoter || !adds {
 		return refused("it does not add a voter")
 	}
 	if text("node") != node.String() {

@@ -15,6 +15,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
@@ -101,7 +102,7 @@ func newKeyCast(t testing.TB) *keyCast {
 	t.Helper()
 	k := &keyCast{fed: fsmtest.New(2, 1, fsmtest.Open), node: fsmtest.Key("new-node")}
 	k.state, k.op = newMachine(t, k.fed), k.fed.Operator("a", startMillis)
-	k.entry = k.state.submit(t, k.op.Sign(fsm.ActionRegionVoter, voterChange(fsm.VoterAdd, k.node.Public(), "a-2"), ""))
+	k.entry = k.state.submit(t, k.op.Sign(action.RegionVoter, voterChange(fsm.VoterAdd, k.node.Public(), "a-2"), ""))
 	id := p2p.PeerID(k.fed.Nodes["a"][0].Public())
 	k.sender = id
 	k.access = p2p.NewAccess(p2p.AccessConfig{Region: "a"})
@@ -143,9 +144,9 @@ func (k *keyCast) taker(home RaftHistory) *keyTaker {
 // The receiver must detect each fault.
 func TestKeysReceiverRefuses(t *testing.T) {
 	k := newKeyCast(t)
-	other := k.state.submit(t, k.op.Sign(fsm.ActionRegionVoter,
+	other := k.state.submit(t, k.op.Sign(action.RegionVoter,
 		voterChange(fsm.VoterAdd, fsmtest.Key("somebody else").Public(), "a-3"), ""))
-	session := k.state.submit(t, k.fed.Agent("x", startMillis).Sign(fsm.ActionSessionOpen, map[string]any{"region": "a", "session": "s"}, ""))
+	session := k.state.submit(t, k.fed.Agent("x", startMillis).Sign(action.SessionOpen, map[string]any{"region": "a", "session": "s"}, ""))
 	for name, test := range map[string]struct {
 		change func(r *keysRequest)
 		cfg    func(c *KeysConfig)
@@ -329,7 +330,7 @@ func TestKeysSenderRefuses(t *testing.T) {
 	_, err = checked(RegionKeys{k.fed.LogKeys["b"], k.fed.Cosign["b"]}, k.node.Public())
 	check.ErrorIs(t, err, ErrKeysRefused)
 
-	k.state.submit(t, k.op.Sign(fsm.ActionRegionVoter, voterChange(fsm.VoterRemove, k.node.Public(), ""), ""))
+	k.state.submit(t, k.op.Sign(action.RegionVoter, voterChange(fsm.VoterRemove, k.node.Public(), ""), ""))
 	_, err = checked(k.keys(), k.node.Public())
 	check.ErrorIs(t, err, ErrKeysRefused) // the voter was removed again
 }
@@ -354,7 +355,7 @@ func TestNamedByChecksTheSigner(t *testing.T) {
 	}
 
 	operator := k.fed.Operator("a", startMillis)
-	good := operator.Sign(fsm.ActionRegionVoter, data, "")
+	good := operator.Sign(action.RegionVoter, data, "")
 	badly, err := pci.Decode(bytes.Replace(good.Canonical(), []byte(`"ihsan_score":0.99`), []byte(`"ihsan_score":0.98`), 1))
 	if err != nil {
 		t.Fatal(err)
@@ -366,14 +367,14 @@ func TestNamedByChecksTheSigner(t *testing.T) {
 	}{
 		"operator": {entry(good), true},
 		"replace": {
-			entry(operator.Sign(fsm.ActionRegionVoter, voterChange(fsm.VoterReplace, k.node.Public(), "a-2"), "")),
+			entry(operator.Sign(action.RegionVoter, voterChange(fsm.VoterReplace, k.node.Public(), "a-2"), "")),
 			true,
 		},
 		"agent": {
-			entry(k.fed.Agent("x", startMillis).Sign(fsm.ActionRegionVoter, data, "")), false,
+			entry(k.fed.Agent("x", startMillis).Sign(action.RegionVoter, data, "")), false,
 		},
 		"operator of another region": {
-			entry(k.fed.Operator("b", startMillis).Sign(fsm.ActionRegionVoter, data, "")), false,
+			entry(k.fed.Operator("b", startMillis).Sign(action.RegionVoter, data, "")), false,
 		},
 		"bad signature": {entry(badly), false},
 		"refused": {
@@ -381,9 +382,9 @@ func TestNamedByChecksTheSigner(t *testing.T) {
 		},
 		"of another region": {entry(good, func(e *fsm.Entry) { e.Region = "b" }), false},
 		"remove": {
-			entry(operator.Sign(fsm.ActionRegionVoter, voterChange(fsm.VoterRemove, k.node.Public(), ""), "")), false,
+			entry(operator.Sign(action.RegionVoter, voterChange(fsm.VoterRemove, k.node.Public(), ""), "")), false,
 		},
-		"another action": {entry(operator.Sign(fsm.ActionAgentRegister, data, "")), false},
+		"another action": {entry(operator.Sign(action.AgentRegister, data, "")), false},
 	} {
 		err := k.state.read(t.Context(), func(v StateView) error {
 			return namedBy(forgedView{v, test.entry}, "a", k.node.Public(), 1)
@@ -403,7 +404,7 @@ func TestKeysOverTheNetwork(t *testing.T) {
 	voter := net.Nodes[0]
 	added := net.Nodes[1]
 	other := net.Nodes[2]
-	state.submit(t, net.Fed.Operator("a", startMillis).Sign(fsm.ActionRegionVoter, voterChange(fsm.VoterAdd, added.Key.Public(), "a-2"), ""))
+	state.submit(t, net.Fed.Operator("a", startMillis).Sign(action.RegionVoter, voterChange(fsm.VoterAdd, added.Key.Public(), "a-2"), ""))
 	var logs bytes.Buffer
 	var starts, stores atomic.Int32
 	home := RaftNone
@@ -510,11 +511,11 @@ func TestKeysAreHandedOverAfterTheOperatorsChanged(t *testing.T) {
 	fed := fsmtest.New(1, 1, fsmtest.Open)
 	m, node := newMachine(t, fed), fsmtest.Key("new-node")
 	op := fed.Operator("a", startMillis)
-	index := m.submit(t, op.Sign(fsm.ActionRegionVoter, voterChange(fsm.VoterAdd, node.Public(), "a-2"), ""))
+	index := m.submit(t, op.Sign(action.RegionVoter, voterChange(fsm.VoterAdd, node.Public(), "a-2"), ""))
 	next := fed.Next(func(d *federation.Document) {
 		d.Regions[0].Operators = []federation.Key{fsmtest.Key("fresh").Public()}
 	})
-	if r := m.apply(t, fsm.EncodeAdopt(startMillis, op.Sign(fsm.ActionFederationAdopt, next.Adopts(), "").Canonical(), next.Document.Canonical()))[0].Receipts[0]; !r.Accepted() {
+	if r := m.apply(t, fsm.EncodeAdopt(startMillis, op.Sign(action.FederationAdopt, next.Adopts(), "").Canonical(), next.Document.Canonical()))[0].Receipts[0]; !r.Accepted() {
 		t.Fatalf("refused: %s", r.Message())
 	}
 

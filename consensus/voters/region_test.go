@@ -21,6 +21,7 @@ import (
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/p2p"
@@ -304,7 +305,7 @@ func TestALeaderThatDiffersStopsThoughNoCertificateComes(t *testing.T) {
 		open := func(l *liveNode) {
 			sent++
 			agent.NowMillis = time.Now().UnixMilli()
-			l.submit("open a session", agent.Sign(fsm.ActionSessionOpen, map[string]any{"region": "a", "session": fmt.Sprintf("s-%d", sent)}, "").Canonical())
+			l.submit("open a session", agent.Sign(action.SessionOpen, map[string]any{"region": "a", "session": fmt.Sprintf("s-%d", sent)}, "").Canonical())
 		}
 
 		check.Eventually(t, check.Patience, "a voter to withhold a seal", func() (withheld bool) {
@@ -346,7 +347,7 @@ func TestRegionWithEverything(t *testing.T) {
 		session := 0
 		open := func() []byte {
 			session++
-			return agent.Sign(fsm.ActionSessionOpen, map[string]any{"region": "a", "session": fmt.Sprintf("s-%d", session)}, "").Canonical()
+			return agent.Sign(action.SessionOpen, map[string]any{"region": "a", "session": fmt.Sprintf("s-%d", session)}, "").Canonical()
 		}
 		for i, l := range nodes {
 			var batch [][]byte
@@ -383,7 +384,7 @@ func TestRegionWithEverything(t *testing.T) {
 
 		nodes[2].close() // it never returns
 		operator.NowMillis = time.Now().UnixMilli()
-		nodes[0].submit("replace", operator.Sign(fsm.ActionRegionVoter,
+		nodes[0].submit("replace", operator.Sign(action.RegionVoter,
 			voterChange(fsm.VoterReplace, nodes[3].Key.Public(), "a-4", "replaces", fmt.Sprintf("%x", nodes[2].Key.Public())), "").Canonical())
 		voting := func() string {
 			var names []string
@@ -403,7 +404,7 @@ func TestRegionWithEverything(t *testing.T) {
 		nodes[3].submit("through the new voter", open())
 		operator.NowMillis = time.Now().UnixMilli()
 		target := nodes[3].Key.Public()
-		nodes[1].submit("transfer", operator.Sign(fsm.ActionRegionVoter, voterChange(fsm.VoterTransfer, target, ""), "").Canonical())
+		nodes[1].submit("transfer", operator.Sign(action.RegionVoter, voterChange(fsm.VoterTransfer, target, ""), "").Canonical())
 		check.Eventually(t, check.Patience, "the new voter leads", nodes[3].region.IsLeader)
 		nodes[1].submit("after the transfer", open())
 		if got := RaftVoters(nodes[3].region.Configuration()); len(got) != 3 {

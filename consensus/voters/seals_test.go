@@ -17,6 +17,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/test/kit/check"
@@ -452,7 +453,7 @@ func TestSealsFindADivergedStateMachine(t *testing.T) {
 			}
 
 			agent := fsmtest.New(1, 3, fsmtest.Open).Agent("agent-1", startMillis)
-			m.submit(t, agent.Sign(fsm.ActionSessionOpen, map[string]any{"region": "a", "session": session}, ""))
+			m.submit(t, agent.Sign(action.SessionOpen, map[string]any{"region": "a", "session": session}, ""))
 			m.apply(t, fsm.EncodeSeal())
 			asker := serveStatus(t, n, StatusConfig{Read: m.read})
 			s := NewSeals(SealsConfig{

@@ -13,6 +13,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/test/kit/testhosts"
 )
@@ -23,7 +24,7 @@ func sealed(t testing.TB, n *testhosts.Region, seals int) *machine {
 	m := newMachine(t, n.Fed)
 	agent := n.Fed.Agent("agent-1", startMillis)
 	for i := range seals {
-		m.submit(t, agent.Sign(fsm.ActionSessionOpen, map[string]any{"region": "a", "session": string(rune('a' + i))}, ""))
+		m.submit(t, agent.Sign(action.SessionOpen, map[string]any{"region": "a", "session": string(rune('a' + i))}, ""))
 		m.apply(t, n.Fed.Certify(m.apply(t, fsm.EncodeSeal())[0].Seal))
 	}
 	return m

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
@@ -102,7 +103,7 @@ func TestBundleUnderALaterDocument(t *testing.T) {
 	} {
 		data := next.Adopts()
 		if c.cosigner != "" {
-			if err := one.Document.Cosign("a", fsm.ActionFederationAdopt, data, &federation.Cosigners{}, fsmtest.Key(c.cosigner)); err != nil {
+			if err := one.Document.Cosign("a", action.FederationAdopt, data, &federation.Cosigners{}, fsmtest.Key(c.cosigner)); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -111,7 +112,7 @@ func TestBundleUnderALaterDocument(t *testing.T) {
 		signer.Key = fsmtest.Key(c.sender)
 		b.Documents = []fsm.Adoption{
 			{Version: 1, Document: one.Document.Canonical()},
-			{Version: 2, Document: next.Document.Canonical(), Proof: signer.Sign(fsm.ActionFederationAdopt, data, "")},
+			{Version: 2, Document: next.Document.Canonical(), Proof: signer.Sign(action.FederationAdopt, data, "")},
 		}
 		text, err := b.Marshal()
 		if err != nil {

@@ -9,6 +9,7 @@ import (
 	"github.com/zeebo/blake3"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
@@ -34,7 +35,7 @@ func TestCosignKeySignsDistinctMessages(t *testing.T) {
 	c := fsmtest.NewChild("leaf", 4)
 	key := &spy{Signer: c.Cosign["b"]}
 	data := must[pci.Value](t)(pci.FromGo(fsm.AnchorData("a", "leaf", nil, nil)))
-	env := must[*pci.Envelope](t)(pci.Sign(pci.Draft{AgentType: pci.AgentSAT, AgentID: fsm.ChildAgent("leaf", "b"), Action: fsm.ActionChildAnchor, Data: data}, key))
+	env := must[*pci.Envelope](t)(pci.Sign(pci.Draft{AgentType: pci.AgentSAT, AgentID: fsm.ChildAgent("leaf", "b"), Action: action.ChildAnchor, Data: data}, key))
 	before, rest, _ := bytes.Cut(env.Canonical(), []byte(`,"signature":{`))
 	_, after, _ := bytes.Cut(rest, []byte("}"))
 	if digest := blake3.Sum256(fmt.Appendf(nil, "bizra-pci-v1:%s%s", before, after)); !bytes.Equal(key.message, digest[:]) {

@@ -7,6 +7,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
@@ -45,7 +46,7 @@ func AsChild(name string, f *Federation) *Child {
 func (c *Child) Register(operator *Sender, parentRegion string) *pci.Envelope {
 	data, err := fsm.RegisterChildData(parentRegion, c.Name, c.Document)
 	must(err)
-	return operator.Sign(fsm.ActionChildRegister, data, "")
+	return operator.Sign(action.ChildRegister, data, "")
 }
 
 // Sender returns the signer of a region's proofs to a parent.
@@ -67,7 +68,7 @@ func (c *Child) Anchor(region string, parent *federation.Document, parentRegion 
 	size := max(last, 1_000_000) + 1657
 	c.Anchored[region] = size
 	data := fsm.AnchorData(parentRegion, c.Name, c.Certificate(region, size, c.Ledger.Root(size), nowMillis), c.Ledger.Consistency(last, size))
-	return c.Sender(region, parent, nowMillis).Sign(fsm.ActionChildAnchor, data, "")
+	return c.Sender(region, parent, nowMillis).Sign(action.ChildAnchor, data, "")
 }
 
 // Certificate returns a certificate for a region's ledger, signed by a quorum.

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/market"
@@ -191,10 +192,10 @@ func (f *Federation) Operator(region string, nowMillis int64) *Sender {
 }
 
 // Sign returns a signed proof. The change functions can modify the draft.
-func (s *Sender) Sign(action string, data map[string]any, stateHash string, change ...func(*pci.Draft)) *pci.Envelope {
+func (s *Sender) Sign(actionName string, data map[string]any, stateHash string, change ...func(*pci.Draft)) *pci.Envelope {
 	v, err := pci.FromGo(data)
 	must(err)
-	if action == "session.open" && stateHash == "" {
+	if actionName == action.SessionOpen && stateHash == "" {
 		stateHash = s.Document
 	}
 
@@ -202,7 +203,7 @@ func (s *Sender) Sign(action string, data map[string]any, stateHash string, chan
 	pub := s.Key.Public()
 	n := sha256.Sum256(binary.BigEndian.AppendUint64(pub[:], s.count))
 	d := pci.Draft{
-		Action:     action,
+		Action:     actionName,
 		Data:       v,
 		PolicyHash: s.PolicyHash,
 		StateHash:  stateHash,
@@ -253,7 +254,7 @@ func Transition(session, to string, more ...any) map[string]any {
 // Register returns the operator's proof that registers an agent.
 func (s *Sender) Register(region string, agent *Sender) *pci.Envelope {
 	key := federation.Key(agent.Key.Public())
-	return s.Sign("agent.register", map[string]any{
+	return s.Sign(action.AgentRegister, map[string]any{
 		"region": region, "agent_id": agent.AgentID, "agent_type": agent.AgentType,
 		"public_key": key.String(), "owner": "owner-of-" + agent.AgentID,
 	}, "")

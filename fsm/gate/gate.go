@@ -12,6 +12,7 @@ import (
 	"fmt"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/pci"
 )
@@ -57,14 +58,14 @@ type Decision struct {
 func (v *Decision) Passed() bool { return v.DecidedBy == ByNone }
 
 // Predict says whether a proof would pass. The error is a [*pci.Reject] for a transition with malformed data.
-func Predict(law *constitution.Constitution, action string, data pci.Value, claims Claims) (Decision, error) {
+func Predict(law *constitution.Constitution, actionName string, data pci.Value, claims Claims) (Decision, error) {
 	t := law.Thresholds
 	v := Decision{
 		PolicyHash: law.PolicyHash(), Ihsan: Threshold{claims.Ihsan, t.IhsanMin, claims.Ihsan >= t.IhsanMin},
 		SNR: Threshold{claims.SNR, t.SNRMin, claims.SNR >= t.SNRMin},
 	}
 	v.HashDiffers = claims.PolicyHash != "" && claims.PolicyHash != v.PolicyHash
-	if action == fsm.ActionSessionTransition {
+	if actionName == action.SessionTransition {
 		step, err := fsm.JudgeStep(law, data, claims.SNR, claims.Approved)
 		if err != nil {
 			return v, err

@@ -16,12 +16,6 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// The actions.
-const (
-	ActionStore  = "memory.store"
-	ActionForget = "memory.forget"
-)
-
 // The scopes. A person's and a project's belong to the author's owner. A team's belongs to the region.
 const (
 	Person        = "person"

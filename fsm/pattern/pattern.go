@@ -8,9 +8,6 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Action is the payload.action of an envelope that elevates a pattern.
-const Action = "pattern.elevate"
-
 // Limits of a pattern.
 const (
 	NameBytesMax      = 128

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/pattern"
 	"github.com/bizra/bizra/gossip"
@@ -46,7 +47,7 @@ func Registered(
 // ShareResult shares the patterns that a voter has just applied. It does not block.
 func (s *Store) ShareResult(ctx context.Context, res *fsm.Result) {
 	for i := range res.Receipts {
-		if r := &res.Receipts[i]; r.Action == pattern.Action && r.Accepted() && !r.Repeated {
+		if r := &res.Receipts[i]; r.Action == action.PatternElevate && r.Accepted() && !r.Repeated {
 			s.shareLater(ctx, r.Index)
 		}
 	}
@@ -55,7 +56,7 @@ func (s *Store) ShareResult(ctx context.Context, res *fsm.Result) {
 // ShareEntries shares the patterns that a member has just applied. It does not block.
 func (s *Store) ShareEntries(ctx context.Context, entries []*fsm.Entry) {
 	for _, e := range entries {
-		if e.Envelope != nil && e.Envelope.Payload.Action == pattern.Action && e.Outcome.Code == pci.Success {
+		if e.Envelope != nil && e.Envelope.Payload.Action == action.PatternElevate && e.Outcome.Code == pci.Success {
 			s.shareLater(ctx, e.Index)
 		}
 	}

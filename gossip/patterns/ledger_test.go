@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/pattern"
 	"github.com/bizra/bizra/gossip"
@@ -35,7 +36,7 @@ func TestRegistered(t *testing.T) {
 		"a region that is not known": {alice, "z", gossip.Ignore},
 	} {
 		p := pattern.Pattern{Region: c.region, Name: "p"}
-		if got := validate(t.Context(), c.agent.Sign(pattern.Action, p.Data(), ""), &p); got.Result != c.want {
+		if got := validate(t.Context(), c.agent.Sign(action.PatternElevate, p.Data(), ""), &p); got.Result != c.want {
 			t.Errorf("%s: %v (%s), want %v", name, got.Result, got.Why, c.want)
 		}
 	}
@@ -56,7 +57,7 @@ func TestCommittedPatternsAreShared(t *testing.T) {
 	a := testregion.New(t, fsmtest.New(1, 1, fsmtest.Open), "a")
 	alice, opened := a.Session("alice", "s1")
 	p := pattern.Pattern{Region: "a", Name: "p", Statement: "it is so", Belief: 0.5, Potential: 0.5, Observations: 10}
-	env := alice.Sign(pattern.Action, p.Data(), "")
+	env := alice.Sign(action.PatternElevate, p.Data(), "")
 	receipt := a.Accept(env)
 	repeated, refused := receipt, receipt
 	repeated.Repeated, refused.Code = true, pci.Success+1

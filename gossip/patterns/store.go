@@ -16,6 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/pattern"
@@ -115,7 +116,7 @@ func New(cfg Config) *Store {
 }
 
 func parse(env *pci.Envelope) (*storedPattern, error) {
-	if env.Payload.Action != pattern.Action {
+	if env.Payload.Action != action.PatternElevate {
 		return nil, fmt.Errorf("%w: the action is %q", ErrNotPattern, env.Payload.Action)
 	}
 	p, err := pattern.ReadData(env.Payload.Data)
@@ -153,7 +154,7 @@ func (s *Store) validate(ctx context.Context, _ gossip.Topic, payload []byte) go
 	if env.Payload.Action == actionSummary {
 		return s.validateSummary(env)
 	}
-	if env.Payload.Action != pattern.Action {
+	if env.Payload.Action != action.PatternElevate {
 		return gossip.Validation{Result: gossip.Reject, Why: ErrNotPattern.Error()}
 	}
 

@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"pgregory.net/rapid"
 
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/pattern"
@@ -73,7 +74,7 @@ func (s *signers) elevate(agent, name string, potential float64, observations, a
 		Observations: observations,
 	}
 
-	return s.by[agent].Sign(pattern.Action, p.Data(), "")
+	return s.by[agent].Sign(action.PatternElevate, p.Data(), "")
 }
 
 // twin is a simple reference implementation. It keeps all patterns and sorts them.
@@ -257,7 +258,7 @@ func TestWhatIsJudged(t *testing.T) {
 	sign := newSigners()
 	good := sign.elevate("x", "p", 0.5, 10, 1000)
 	other := sign.by["x"].Sign("session.open", map[string]any{"region": "a", "session": "s"}, "")
-	odd := sign.by["x"].Sign(pattern.Action, map[string]any{"region": "a", "name": "p"}, "")
+	odd := sign.by["x"].Sign(action.PatternElevate, map[string]any{"region": "a", "name": "p"}, "")
 	forged := []byte(strings.Replace(string(good.Canonical()), "it is so", "it is no", 1))
 	_, g := store(t, func(c *Config) {
 		c.Validate = func(ctx context.Context, env *pci.Envelope, p *pattern.Pattern) gossip.Validation {

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/pattern"
@@ -111,7 +111,7 @@ func (r *treeRig) addChild(region, name string, lists ...[]string) {
 			"child":    name,
 			"patterns": pattern.ListData(items(pattern.ChildrenMax, lists[i]...)),
 		}
-		parent.Accept(c.Sender(own, r.fed.Document, parent.Now).Sign(fsm.ActionChildReport, data, ""))
+		parent.Accept(c.Sender(own, r.fed.Document, parent.Now).Sign(action.ChildReport, data, ""))
 	}
 }
 
@@ -138,7 +138,7 @@ func TestChildrenAreCountedOnce(t *testing.T) {
 	r.want("b", "common 3 children", "loud 1 children")
 
 	for _, name := range []string{"x", "y"} {
-		r.regions["a"].Accept(r.operators["a"].Sign(fsm.ActionChildRemove, map[string]any{"region": "a", "child": name}, ""))
+		r.regions["a"].Accept(r.operators["a"].Sign(action.ChildRemove, map[string]any{"region": "a", "child": name}, ""))
 	}
 	r.pass(time.Second)
 	r.want("b", "common 2 children")
@@ -167,7 +167,7 @@ func TestFloodsDisplaceNothing(t *testing.T) {
 				Observations: pattern.ObservationsMax,
 			}
 
-			env := agent.Sign(pattern.Action, p.Data(), "")
+			env := agent.Sign(action.PatternElevate, p.Data(), "")
 			r.regions["a"].Accept(env)
 			if _, err := r.stores["a"].Add(env); err != nil {
 				t.Fatal(err)

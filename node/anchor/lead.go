@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/periodic"
@@ -249,7 +250,7 @@ func (r *Relay) adopt(ctx context.Context, after int64) error {
 		if key, err := r.cfg.CosignKey(was); err == nil { // the parent knows this one. If it is lost, the parent may take the new one
 			signer.key = key
 		}
-		if _, err := signer.Submit(ctx, fsm.ActionChildAdopt, data); err != nil {
+		if _, err := signer.Submit(ctx, action.ChildAdopt, data); err != nil {
 			return err
 		}
 		known = a.Document
@@ -278,7 +279,7 @@ func (r *Relay) anchor(ctx context.Context) error {
 		return err
 	}
 
-	rec, err := c.Submit(ctx, fsm.ActionChildAnchor, data)
+	rec, err := c.Submit(ctx, action.ChildAnchor, data)
 	if err != nil {
 		return err
 	}

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/pattern"
 	"github.com/bizra/bizra/gossip/patterns"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -37,7 +37,7 @@ func ExchangePatterns(store *patterns.Store) func(context.Context, *Conn) error 
 			return err
 		}
 
-		_, err = c.Submit(ctx, fsm.ActionChildReport, map[string]any{"patterns": pattern.ListData(own)})
+		_, err = c.Submit(ctx, action.ChildReport, map[string]any{"patterns": pattern.ListData(own)})
 		if err == nil || errors.Is(err, errRefused) {
 			next = time.Now().Add(pattern.ReportInterval)
 		}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/internal/format"
@@ -138,7 +139,7 @@ func (s *Server) entries(r *http.Request, a args) (*reply, error) {
 				return nil, err
 			}
 			shown := v.entryOf(r, e, attested)
-			if shown.Sent != nil && shown.Action == fsm.ActionSessionRollback && reasons < reasonsMax && s.addTexts(index, &shown.Sent.Reason) {
+			if shown.Sent != nil && shown.Action == action.SessionRollback && reasons < reasonsMax && s.addTexts(index, &shown.Sent.Reason) {
 				reasons++
 			}
 			page.Entries = append(page.Entries, shown)
@@ -205,7 +206,7 @@ func (v view) entryOf(r *http.Request, e *fsm.Entry, attested int64) wire.Entry 
 	data, receipt := e.Envelope.Payload.Data, v.ReceiptOf(e)
 	shown.Receipt = receipt.Public(attested)
 	shown.Claims = &wire.Claims{SNR: e.Envelope.Metadata.SNRScore, Ihsan: e.Envelope.Metadata.IhsanScore}
-	if shown.Session != "" && shown.Action != fsm.ActionSessionOpen {
+	if shown.Session != "" && shown.Action != action.SessionOpen {
 		for _, state := range data.At("via").Elems() {
 			shown.Via = append(shown.Via, state.String())
 		}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/submit/decoded"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/internal/connlimit"
 	"github.com/bizra/bizra/internal/remote"
@@ -60,9 +61,9 @@ func peerKey(r *http.Request) []byte {
 // an operator's id.
 func roleForProof(e *pci.Envelope) access.Role {
 	switch {
-	case e.Payload.Action == fsm.ActionApprovalGrant:
+	case e.Payload.Action == action.ApprovalGrant:
 		return access.Approver
-	case fsm.NeedsOperator(e.Payload.Action), strings.HasPrefix(e.Sender.AgentID, outcome.OperatorPrefix):
+	case action.NeedsOperator(e.Payload.Action), strings.HasPrefix(e.Sender.AgentID, outcome.OperatorPrefix):
 		return access.Operator
 	}
 	return access.Anybody

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
@@ -427,7 +428,7 @@ func TestWaitWhileAlone(t *testing.T) {
 		d.Regions = append(d.Regions, fsmtest.New(2, 1).Document.Regions[1])
 		d.Regions[1].Generation = d.Version
 	})
-	adoption := r.Fed.Operator("a", r.Now).Sign(fsm.ActionFederationAdopt, next.Adopts(), "", func(d *pci.Draft) {
+	adoption := r.Fed.Operator("a", r.Now).Sign(action.FederationAdopt, next.Adopts(), "", func(d *pci.Draft) {
 		d.Nonce = [32]byte{1}
 	})
 	target := "/v1/proofs/" + hexOf(rec.Digest) + "?wait=attested&timeout=5s"

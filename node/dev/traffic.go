@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/market"
 	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/internal/periodic"
@@ -228,14 +229,14 @@ func (w *worker) move(ctx context.Context, s step, to session.State) error {
 }
 
 // send submits an action of the session.
-func (w *worker) send(ctx context.Context, branch, action string, data map[string]any) error {
+func (w *worker) send(ctx context.Context, branch, actionName string, data map[string]any) error {
 	data["session"] = w.session
 	value, err := pci.FromGo(data)
 	if err != nil {
 		return err
 	}
 	return w.submit(ctx, step{branch: branch, as: client.Sender{Texts: client.TextsPlain}}, &client.Payload{
-		Action: "session." + action,
+		Action: string(action.SessionFamily) + actionName,
 		Data:   value,
 	})
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/p2p"
@@ -26,13 +27,13 @@ func signedBy(s *fsmtest.Sender, action string, data map[string]any) change {
 }
 
 func voterChange(s *fsmtest.Sender, op string, node federation.Key) change {
-	return signedBy(s, fsm.ActionRegionVoter, map[string]any{"region": "a", "op": op, "node": node.String()})
+	return signedBy(s, action.RegionVoter, map[string]any{"region": "a", "op": op, "node": node.String()})
 }
 
 func adoption(f *fsmtest.Federation, by ...*fsmtest.Sender) change {
 	c := change{Document: f.Document.Canonical()}
 	for _, s := range by {
-		c.Proofs = append(c.Proofs, s.Sign(fsm.ActionFederationApprove, f.Adopts(), "").Canonical())
+		c.Proofs = append(c.Proofs, s.Sign(action.FederationApprove, f.Adopts(), "").Canonical())
 	}
 	return c
 }
@@ -60,7 +61,7 @@ func TestOnlyOperatorsChooseVoters(t *testing.T) {
 	forged.Proofs[0] = []byte(strings.Replace(string(forged.Proofs[0]), founder.String(), node.String(), 1))
 	retired := f.Next(func(d *federation.Document) { d.Regions[0].Retired = []federation.Key{founder} })
 	recovery := func(survivor federation.Key) change {
-		return signedBy(later, fsm.ActionRegionRecover, map[string]any{"region": "a", "survivor": survivor.String()})
+		return signedBy(later, action.RegionRecover, map[string]any{"region": "a", "survivor": survivor.String()})
 	}
 	for name, c := range map[string]struct {
 		trusted       *fsmtest.Federation
@@ -74,7 +75,7 @@ func TestOnlyOperatorsChooseVoters(t *testing.T) {
 		"added to another region": {
 			f,
 			[]change{
-				signedBy(operator, fsm.ActionRegionVoter, map[string]any{
+				signedBy(operator, action.RegionVoter, map[string]any{
 					"region": "b",
 					"op":     fsm.VoterAdd,
 					"node":   node.String(),
@@ -85,7 +86,7 @@ func TestOnlyOperatorsChooseVoters(t *testing.T) {
 		"replaced": {
 			f,
 			[]change{
-				signedBy(operator, fsm.ActionRegionVoter, map[string]any{
+				signedBy(operator, action.RegionVoter, map[string]any{
 					"region":   "a",
 					"op":       fsm.VoterReplace,
 					"node":     node.String(),

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/pci"
 )
@@ -183,12 +184,12 @@ func (h *history) changeVoters(p *pci.Envelope) {
 	op := p.Payload.Data.At("op").String()
 	switch {
 	case at.Before(h.recovered.Add(-clockSkew)): // the region has lost this entry
-	case p.Payload.Action == fsm.ActionRegionRecover:
+	case p.Payload.Action == action.RegionRecover:
 		for node := range h.votes {
 			h.votes[node] = false
 		}
 		h.votes[key("survivor")], h.recovered = true, at
-	case p.Payload.Action != fsm.ActionRegionVoter:
+	case p.Payload.Action != action.RegionVoter:
 	case op == fsm.VoterRemove:
 		h.votes[key("node")] = false
 	case op == fsm.VoterReplace:

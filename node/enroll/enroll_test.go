@@ -13,6 +13,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/home"
@@ -44,7 +45,7 @@ func (r *region) Submit(_ context.Context, raw [][]byte) ([]submit.Decided, erro
 func newInviter(t testing.TB) (*Inviter, *region) {
 	fed := fsmtest.New(1, 1, fsmtest.Open)
 	r := &region{Region: testregion.New(t, fed, "a")}
-	r.Accept(fed.Operator("a", r.Now).Sign(fsm.ActionMemberInvite, map[string]any{
+	r.Accept(fed.Operator("a", r.Now).Sign(action.MemberInvite, map[string]any{
 		"region": "a", "token": fmt.Sprintf("%x", fsmtest.Key("token").Public()),
 		"digest": fmt.Sprintf("%x", fed.Document.Digest()), "until": time.Now().Add(MembershipDefault).UnixMilli(),
 	}, ""))

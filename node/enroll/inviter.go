@@ -12,6 +12,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
@@ -91,8 +92,8 @@ func (in *Inviter) inviteOpenly(node federation.Key) (p2p.Invitation, error) {
 // receipt: an earlier request of the same node may be committed at any time.
 func (in *Inviter) useToken(ctx context.Context, node federation.Key, proof []byte) (p2p.Invitation, error) {
 	env, err := pci.Decode(proof)
-	if err != nil || env.Payload.Action != fsm.ActionMemberJoin || env.Verify() != nil {
-		return p2p.Invitation{}, refuse("the request has no valid proof of %s", fsm.ActionMemberJoin)
+	if err != nil || env.Payload.Action != action.MemberJoin || env.Verify() != nil {
+		return p2p.Invitation{}, refuse("the request has no valid proof of %s", action.MemberJoin)
 	}
 	var inv p2p.Invitation
 	read := func(v *fsm.View) (err error) {

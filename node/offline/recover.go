@@ -21,6 +21,7 @@ import (
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
@@ -462,7 +463,7 @@ func (r *Recovery) begin(next *federation.Document, operator client.Sender) (app
 			data["version"], data["digest"] = next.Version, fmt.Sprintf("%x", next.Digest())
 		}
 
-		proof, err := r.sign(operator, fsm.ActionRegionRecover, data)
+		proof, err := r.sign(operator, action.RegionRecover, data)
 		if err != nil {
 			return 0, err
 		}
@@ -490,7 +491,7 @@ func (r *Recovery) replaceLostVoter(survivor federation.Key, operator client.Sen
 		return nil
 	}
 
-	proof, err := r.sign(operator, fsm.ActionRegionVoter, map[string]any{
+	proof, err := r.sign(operator, action.RegionVoter, map[string]any{
 		"region": r.home.Identity.Region, "op": fsm.VoterReplace, "node": survivor.String(),
 		"name": r.home.Identity.Name, "replaces": r.replaces.String(),
 	})

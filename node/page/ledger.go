@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -56,11 +57,20 @@ func (r entryRow) Why() string {
 }
 
 // Verb says that the agent did something, or only wanted to.
-func (r entryRow) Verb(do, did string) string {
+func (r entryRow) Verb() string {
 	if r.Gate != "" {
-		return "wanted to " + do
+		return "wanted to " + r.Words().Do
 	}
-	return did
+	return r.Words().Did
+}
+
+// Words returns the words for the entry's action. A newer node may list an action that this program does not know.
+func (r entryRow) Words() action.Words {
+	info := action.Of(r.Action)
+	if info.Name == "" {
+		return action.Words{Do: "send", Did: "sent", Object: r.Action}
+	}
+	return info.Words
 }
 
 func (h *Handler) ledger(q *request) (*content, error) {
@@ -166,7 +176,7 @@ func (h *Handler) countProofs(q *request, f *filter, p *ledgerPage) error {
 	}
 
 	for _, g := range client.Gates() {
-		if slices.Contains(gatesOf("session.transition"), g) || refused[g] > 0 {
+		if slices.Contains(gatesOf(action.SessionTransition), g) || refused[g] > 0 {
 			p.Gates = append(p.Gates, gateCount{
 				g,
 				choice{
@@ -253,15 +263,15 @@ type passage struct {
 }
 
 // gatesOf returns the gates that an action must pass.
-func gatesOf(action string) []client.Gate {
-	switch kind, _, _ := strings.Cut(action, "."); {
-	case action == "session.transition":
+func gatesOf(actionName string) []client.Gate {
+	switch {
+	case actionName == action.SessionTransition:
 		return client.Gates()[:slices.Index(client.Gates(), client.GateLicense)+1]
-	case kind == "session":
+	case action.SessionFamily.Has(actionName):
 		return []client.Gate{client.GateProof, client.GateClaims, client.GateStep}
-	case action == "memory.store":
+	case actionName == action.MemoryStore:
 		return []client.Gate{client.GateProof, client.GateClaims, client.GateAction, client.GateRules}
-	case kind == "market":
+	case action.MarketFamily.Has(actionName):
 		return []client.Gate{client.GateProof, client.GateClaims, client.GateMarket, client.GateGini}
 	}
 	return []client.Gate{client.GateProof, client.GateClaims, client.GateAction}

@@ -1,9 +1,9 @@
 package wire
 
 import (
-	"strings"
 	"time"
 
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/pci"
@@ -62,9 +62,9 @@ func GateOf(r *Receipt) Gate {
 		return GateLicense
 	case r.Code == pci.RejectADLGiniExceeded:
 		return GateGini
-	case strings.HasPrefix(r.Action, "market."):
+	case action.MarketFamily.Has(r.Action):
 		return GateMarket
-	case r.Action != "" && !strings.HasPrefix(r.Action, "session."):
+	case r.Action != "" && !action.SessionFamily.Has(r.Action):
 		return GateAction
 	}
 	return GateStep

@@ -3,6 +3,7 @@ package wire
 import (
 	"slices"
 
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/outcome"
 )
 
@@ -55,7 +56,7 @@ func (l *Lanes) Add(e *Entry) (lane int, from []int) {
 		}
 	}
 
-	if e.Gate == "" && e.Action != "session.branch" && len(from) > 0 {
+	if e.Gate == "" && e.Action != action.SessionBranch && len(from) > 0 {
 		for _, i := range from {
 			(*l)[i] = ""
 		}

@@ -18,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
@@ -190,7 +190,7 @@ func adopt(t *testing.T, n *nodetest.Node, change func(*federation.Document)) {
 	}
 	defer c.Close()
 
-	proof := now.Operator("a", time.Now().UnixMilli()).Sign(fsm.ActionFederationAdopt, next.Adopts(), "", func(d *pci.Draft) {
+	proof := now.Operator("a", time.Now().UnixMilli()).Sign(action.FederationAdopt, next.Adopts(), "", func(d *pci.Draft) {
 		d.Nonce = next.Document.Digest()
 		d.SNRScore = 1
 	})

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/pci"
@@ -283,17 +284,17 @@ type itemSigner struct {
 func (s *itemSigner) addStep(index int, step Step, denied bool) error {
 	if s.lane.chain.Ahead().Head == "" {
 		opening := Step{Data: []byte(`{"reason":"a turn of a session of an agent CLI"}`)}
-		if err := s.addEnvelope(stepBefore, "session.open", opening, false); err != nil {
+		if err := s.addEnvelope(stepBefore, action.SessionOpen, opening, false); err != nil {
 			return err
 		}
 	}
 
 	if to := detour(s.lane.chain.Ahead().State, step.To); to != "" {
-		if err := s.addEnvelope(stepBefore, actionTransition, moveSession(to), false); err != nil {
+		if err := s.addEnvelope(stepBefore, action.SessionTransition, moveSession(to), false); err != nil {
 			return err
 		}
 	}
-	return s.addEnvelope(index, actionTransition, step, denied)
+	return s.addEnvelope(index, action.SessionTransition, step, denied)
 }
 
 func (s *itemSigner) addEnvelope(index int, action string, step Step, denied bool) error {
@@ -343,8 +344,6 @@ func (s *itemSigner) complete(payload *client.Payload, long []detached.Text) (*c
 	proof.Texts = sendableTexts(slices.Concat(long, texts))
 	return proof, nil
 }
-
-const actionTransition = "session.transition"
 
 // refuses predicts whether a region with this policy refuses a step by its rules. The hook may have judged the call by
 // an older policy.

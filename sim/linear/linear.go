@@ -13,6 +13,7 @@ import (
 	"github.com/anishathalye/porcupine"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
 )
@@ -71,7 +72,7 @@ func OutcomeOf(r *fsm.Receipt) (won, ok bool) {
 	case pci.RejectStateMismatch:
 		return false, true
 	case pci.RejectInvariantFailed: // opened already
-		return false, r.Action == fsm.ActionSessionOpen
+		return false, r.Action == action.SessionOpen
 	default:
 		return false, false
 	}
@@ -92,12 +93,12 @@ func Chain(agent *fsmtest.Sender, open map[string]any, from Tip, n int) []Step {
 	id := fmt.Sprint(open["session"])
 	steps := make([]Step, n)
 	for i := range steps {
-		action := fsm.ActionSessionTransition
+		actionName := action.SessionTransition
 		to := "computing"
 		data := open
 		switch from.State {
 		case "":
-			action = fsm.ActionSessionOpen
+			actionName = action.SessionOpen
 			to = "init"
 		case "init":
 			data = fsmtest.Transition(id, to, "via", []any{"active"})
@@ -107,7 +108,7 @@ func Chain(agent *fsmtest.Sender, open map[string]any, from Tip, n int) []Step {
 			data = fsmtest.Transition(id, to, "via", []any{"committed", "active"})
 		}
 
-		e := agent.Sign(action, data, from.Head)
+		e := agent.Sign(actionName, data, from.Head)
 		steps[i] = Step{Envelope: e, From: from, To: Tip{fmt.Sprintf("%x", e.Digest()), to}}
 		from = steps[i].To
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -45,10 +46,10 @@ func Keys(e *fsm.Entry) wire.Entry {
 		Action:  k.Action,
 		Details: e.Outcome.Details,
 	})
-	if strings.HasPrefix(k.Action, "session.") {
+	if action.SessionFamily.Has(k.Action) {
 		k.Session = text(e.Envelope.Payload.Data, "session")
 	}
-	if data := e.Envelope.Payload.Data; k.Session != "" && k.Action != fsm.ActionSessionOpen {
+	if data := e.Envelope.Payload.Data; k.Session != "" && k.Action != action.SessionOpen {
 		k.To, k.Ancestor = text(data, "to"), text(data, "ancestor")
 		for _, head := range data.At("heads").Elems() {
 			k.Parents = append(k.Parents, head.String())
@@ -74,7 +75,7 @@ func scopeOf(agent, session string) int64 {
 
 // addEntries adds the results of [Keys]. It groups them, because a statement costs more than a row.
 func (w *Writer) addEntries(list []wire.Entry) {
-	type group struct{ agent, session, action, gate string }
+	type group struct{ agent, session, actionName, gate string }
 	type slot struct {
 		slot int64
 		gate string
@@ -101,7 +102,7 @@ func (w *Writer) addEntries(list []wire.Entry) {
 		if strings.Contains(e.Action, ".") { // a proof
 			counts[slot{slotOf(e.Time.Time()), gate}]++
 		}
-		if e.Action == fsm.ActionSessionOpen && gate == "" { // refusals before that are not steps of this session
+		if e.Action == action.SessionOpen && gate == "" { // refusals before that are not steps of this session
 			w.exec(`INSERT OR REPLACE INTO sessions VALUES (?, ?, ?, 0)`, e.Index, e.Session, int64(e.Time))
 			delete(sessions, e.Session)
 		} else if e.Session != "" {
@@ -119,7 +120,7 @@ func (w *Writer) addEntries(list []wire.Entry) {
 		array, _ := json.Marshal(indexes) //nolint:errchkjson // numbers
 		// OR FAIL spares SQLite a journal for the statement. An error rolls back the whole transaction anyway.
 		w.exec(`INSERT OR FAIL INTO entries SELECT ?, class, value FROM classes, json_each(?) WHERE action = ? AND gate = ?`,
-			scopeOf(g.agent, g.session), string(array), g.action, g.gate)
+			scopeOf(g.agent, g.session), string(array), g.actionName, g.gate)
 	}
 
 	for c, n := range counts {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/session"
@@ -288,7 +289,7 @@ func (w *Writer) result(e *fsm.Entry) error {
 
 // isResult reports whether an entry has the result of a call.
 func isResult(e *fsm.Entry) bool {
-	if e.Envelope == nil || e.Outcome.Code != pci.Success || e.Envelope.Payload.Action != "session.transition" {
+	if e.Envelope == nil || e.Outcome.Code != pci.Success || e.Envelope.Payload.Action != action.SessionTransition {
 		return false
 	}
 	to, _ := session.ParseState(text(e.Envelope.Payload.Data, "to"))
@@ -318,25 +319,25 @@ func (w *Writer) entry(v *fsm.View, e *fsm.Entry) error {
 	data := e.Envelope.Payload.Data
 	to, _ := session.ParseState(text(data, "to")) // the state machine has checked this
 	_, judged := data.Get("effects")
-	switch action := e.Envelope.Payload.Action; {
+	switch actionName := e.Envelope.Payload.Action; {
 	case onlyEnvelopeRefused(e):
-	case action == "session.transition" && (to == session.Computing || judged):
+	case actionName == action.SessionTransition && (to == session.Computing || judged):
 		return w.call(v, e, to)
 	case e.Outcome.Code != pci.Success:
 	case isResult(e):
 		return w.result(e)
-	case action == fsm.ActionFederationAdopt:
+	case actionName == action.FederationAdopt:
 		return w.newRules(e, e.Envelope.Sender.AgentID, number(data, "version"))
-	case action == fsm.ActionRegionRecover:
+	case actionName == action.RegionRecover:
 		return w.regionCall(e, e.Envelope.Sender.AgentID, fmt.Sprintf("restored the region; earlier entries from %d on may be lost", cmp.Or(number(data, "kept"), e.Index)))
-	case action == fsm.ActionApprovalEnd:
+	case actionName == action.ApprovalEnd:
 		return w.Answer(text(data, "agent_id"), text(data, "call"), func(r *Row) {
 			if r.Entry != nil && *r.Entry < e.Index { // the log of this machine may have a later attempt already
 				r.Decision = wire.CallStopped
 				r.Approve = ""
 			}
 		})
-	case action == fsm.ActionApprovalGrant:
+	case actionName == action.ApprovalGrant:
 		return w.Grant(text(data, "agent_id"), text(data, "call"), func(r *Row) {
 			r.Decision = wire.CallApproved
 			r.Approver = e.Envelope.Sender.AgentID

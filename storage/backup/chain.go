@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
@@ -94,8 +95,8 @@ func (c *chain) take(index int64, text []byte) error {
 }
 
 func mayNameDocument(index int64, text []byte) bool {
-	return index == 0 || bytes.Contains(text, []byte(fsm.ActionFederationAdopt)) || bytes.Contains(text, []byte(fsm.ActionFederationApprove)) ||
-		bytes.Contains(text, []byte(fsm.ActionRegionRecover)) || bytes.Contains(text, []byte(`"kind":"`+fsm.EntryDocument))
+	return index == 0 || bytes.Contains(text, []byte(action.FederationAdopt)) || bytes.Contains(text, []byte(action.FederationApprove)) ||
+		bytes.Contains(text, []byte(action.RegionRecover)) || bytes.Contains(text, []byte(`"kind":"`+fsm.EntryDocument))
 }
 
 // copyNamed copies the proposed document or the report that an entry names. Without it, nobody can execute the entry

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 )
 
 // erasures collects what the entries of a ledger have erased. An entry that forgets memories names only their ids, so
@@ -22,7 +23,7 @@ type storedMemory struct {
 
 // mayErase reports whether [erasures.add] needs an entry. Parsing all entries would be slow.
 func mayErase(entry []byte) bool {
-	return bytes.Contains(entry, []byte(fsm.ActionTextErase)) || bytes.Contains(entry, []byte(`"memory.`))
+	return bytes.Contains(entry, []byte(action.TextErase)) || bytes.Contains(entry, []byte(`"`+action.MemoryFamily))
 }
 
 func (x *erasures) add(e *fsm.Entry) {

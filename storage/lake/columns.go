@@ -3,12 +3,12 @@ package lake
 import (
 	"cmp"
 	"slices"
-	"strings"
 
 	"github.com/apache/arrow-go/v18/arrow"
 	"github.com/apache/arrow-go/v18/arrow/array"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/wire"
@@ -60,11 +60,11 @@ func rowOf(e *fsm.Entry, text string) row {
 
 func (r row) addProof(e *fsm.Entry) {
 	o := &e.Outcome
-	action := e.Envelope.Payload.Action
+	actionName := e.Envelope.Payload.Action
 	data := e.Envelope.Payload.Data
 	meta := wire.ReadCallMeta(data)
 	accepted := o.Code == pci.Success
-	r["action"], r["outcome"], r["ihsan"], r["snr"] = action, wire.OutcomeRefused, e.Envelope.Metadata.IhsanScore, e.Envelope.Metadata.SNRScore
+	r["action"], r["outcome"], r["ihsan"], r["snr"] = actionName, wire.OutcomeRefused, e.Envelope.Metadata.IhsanScore, e.Envelope.Metadata.SNRScore
 	if accepted {
 		r["outcome"] = wire.OutcomeAccepted
 	}
@@ -75,11 +75,11 @@ func (r row) addProof(e *fsm.Entry) {
 	if o.Fate != nil {
 		r["fate"] = o.Fate.Composite
 	}
-	if action == fsm.ActionAgentRegister && accepted {
+	if actionName == action.AgentRegister && accepted {
 		r.set("registered", data.At("agent_id").String())
 		r.set("owner", data.At("owner").String())
 	}
-	if strings.HasPrefix(action, "session.") {
+	if action.SessionFamily.Has(actionName) {
 		r.set("session", data.At("session").String())
 		r.set("tool", cmp.Or(data.At("input", "tool").String(), data.At("operation").String()))
 		r.set("verdict", meta.Verdict)

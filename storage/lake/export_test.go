@@ -15,6 +15,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/outcome"
@@ -119,7 +120,7 @@ func TestDocumentsAreFollowed(t *testing.T) {
 	s := newSource(t, oneRegion()).grow(110)
 	versions := []*federation.Document{nil, s.Document()}
 	for range 2 {
-		s.adopt(s.withNewKeys(false), fsm.ActionFederationAdopt, nil)
+		s.adopt(s.withNewKeys(false), action.FederationAdopt, nil)
 		versions = append(versions, s.grow(110).Document())
 	}
 
@@ -186,7 +187,7 @@ func TestNewGenerationHasItsOwnTable(t *testing.T) {
 	cfg := s.config()
 	wantExport(t, cfg, 111, 111)
 	root := must(s.ledger.Root(111))
-	s.adopt(s.withNewKeys(true), fsm.ActionRegionRecover,
+	s.adopt(s.withNewKeys(true), action.RegionRecover,
 		map[string]any{
 			"survivor": s.Document().Regions[0].Voters[0].NodeKey.String(),
 			"entries":  111,

@@ -11,6 +11,7 @@ import (
 	"github.com/apache/arrow-go/v18/arrow"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/storage/lake/table"
@@ -132,7 +133,7 @@ func TestFirstRowThatDiffersIsNamed(t *testing.T) {
 func TestPropertiesAreVerified(t *testing.T) {
 	s := newSource(t, oneRegion()).grow(3)
 	first := s.Document()
-	s.adopt(s.withNewKeys(false), fsm.ActionFederationAdopt, nil)
+	s.adopt(s.withNewKeys(false), action.FederationAdopt, nil)
 	f := newForgery(t, s.grow(3), first)
 	other := newForgery(t, newSource(t, fsmtest.NewDrawn("other", 1, 1, fsmtest.Open)).grow(7), nil)
 	documents := strings.SplitAfter(f.properties[propertyDocuments], "\n")
@@ -175,7 +176,7 @@ func TestPropertiesAreVerified(t *testing.T) {
 func FuzzProperties(f *testing.F) {
 	s := newSource(f, oneRegion()).grow(1)
 	first := s.Document()
-	s.adopt(s.withNewKeys(false), fsm.ActionFederationAdopt, nil)
+	s.adopt(s.withNewKeys(false), action.FederationAdopt, nil)
 	p := newForgery(f, s.grow(1), first).properties
 	want := must(parseSigned([]byte(p[propertyCertificate])))
 	f.Add(p[propertyCertificate], p[propertyDocuments])

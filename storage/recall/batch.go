@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/storage/memory"
 )
@@ -71,7 +72,7 @@ func (b *batch) record(id string, index, count int64) (*fsm.Memory, string, erro
 
 func (b *batch) entry(index int64) error {
 	raw, err := b.view.Ledger().Entry(index)
-	if err != nil || !slices.ContainsFunc([]string{`"memory.`, fsm.ActionTextErase, fsm.ActionAgentRevoke}, func(s string) bool { return bytes.Contains(raw, []byte(s)) }) {
+	if err != nil || !slices.ContainsFunc([]string{`"` + string(action.MemoryFamily), action.TextErase, action.AgentRevoke}, func(s string) bool { return bytes.Contains(raw, []byte(s)) }) {
 		return err // decoding every entry would cost too much
 	}
 
@@ -88,7 +89,7 @@ func (b *batch) entry(index int64) error {
 	if erased, ok := e.Erasure(); ok && erased.Session == "" {
 		return b.erase(erased)
 	}
-	if agent, _ := e.Envelope.Payload.Data.Get("agent_id"); e.Envelope.Payload.Action == fsm.ActionAgentRevoke {
+	if agent, _ := e.Envelope.Payload.Data.Get("agent_id"); e.Envelope.Payload.Action == action.AgentRevoke {
 		return b.tx.Hide(agent.String())
 	}
 	return nil

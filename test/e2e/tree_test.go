@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
@@ -88,7 +89,7 @@ func anchorsOf(t *testing.T, n *Node, child, region string) (count int) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if e.Action == fsm.ActionChildAnchor && e.AgentID == fsm.ChildAgent(child, region) && e.Receipt.Accepted() {
+		if e.Action == action.ChildAnchor && e.AgentID == fsm.ChildAgent(child, region) && e.Receipt.Accepted() {
 			count++
 		}
 	}

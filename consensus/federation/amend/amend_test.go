@@ -10,6 +10,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/federation/amend"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
@@ -80,7 +81,7 @@ func (w *world) approve(name string, next *fsmtest.Federation) {
 	r := w.honest[name]
 	data := next.Adopts()
 	data["region"] = name
-	proof := w.signers[name].Sign(fsm.ActionFederationApprove, data, "")
+	proof := w.signers[name].Sign(action.FederationApprove, data, "")
 	if rec := r.Apply(fsm.EncodeAdopt(r.Now, proof.Canonical(), next.Document.Canonical())).Receipts[0]; !rec.Accepted() && !rec.Repeated {
 		w.t.Fatalf("approval: %v %s", rec.Code, rec.Message())
 	}

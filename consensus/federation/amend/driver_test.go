@@ -10,6 +10,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/federation/amend"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
@@ -111,7 +112,7 @@ func (c *cluster) approve(change func(*federation.Document)) (next *fsmtest.Fede
 		}
 		data["region"] = name
 		l.Now += 600_000 // a new sender repeats the nonces of the last one
-		proof := c.fed.Operator(name, l.Now).Sign(fsm.ActionFederationApprove, data, "")
+		proof := c.fed.Operator(name, l.Now).Sign(action.FederationApprove, data, "")
 		if rec := l.Apply(fsm.EncodeAdopt(l.Now, proof.Canonical(), next.Document.Canonical())).Receipts[0]; !rec.Accepted() {
 			c.t.Fatalf("approval in region %s: %v %s", name, rec.Code, rec.Message())
 		}

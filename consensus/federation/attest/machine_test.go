@@ -9,6 +9,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/federation/attest"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/fsmtest"
 )
@@ -420,7 +421,7 @@ func TestOneRegionGoesOnUnderTheNextDocument(t *testing.T) {
 	z.sealed(w, 1)
 	z.offered = nil // its certificate is lost
 	next := w.fed.Next(fsmtest.Stricter)
-	proof := w.fed.Operator("a", w.now).Sign(fsm.ActionFederationAdopt, next.Adopts(), "")
+	proof := w.fed.Operator("a", w.now).Sign(action.FederationAdopt, next.Adopts(), "")
 	z.log = append(z.log, fsm.EncodeAdopt(w.now, proof.Canonical(), next.Document.Canonical()))
 	z.applyAll()
 	w.fed = next

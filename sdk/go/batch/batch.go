@@ -11,7 +11,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/bizra/bizra/fsm/memory"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 )
@@ -212,7 +212,7 @@ func (b *Batch) signStep(ctx context.Context, it *item) error {
 }
 
 func (b *Batch) complete(ctx context.Context, p *client.Payload) (*client.Proof, error) {
-	if p.Action == memory.ActionStore || p.Action == memory.ActionForget { // guarded agents may run `bizra submit`, which knows no projects
+	if p.Action == action.MemoryStore || p.Action == action.MemoryForget { // guarded agents may run `bizra submit`, which knows no projects
 		return nil, fmt.Errorf("%s is not signed here: use `bizra memory`, its tools for agents, or an SDK", p.Action)
 	}
 	known, err := b.context(ctx)

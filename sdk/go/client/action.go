@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/pci"
@@ -75,12 +76,12 @@ func ownAction(operation, description string) Action {
 
 // Opening returns the payload that opens a session.
 func Opening(id string) (*Payload, error) {
-	return payloadOf(actionOpen, map[string]any{"session": id})
+	return payloadOf(action.SessionOpen, map[string]any{"session": id})
 }
 
 func transition(id string, to session.State, data map[string]any) (*Payload, error) {
 	data["session"], data["to"] = id, to.String()
-	return payloadOf("session.transition", data)
+	return payloadOf(action.SessionTransition, data)
 }
 
 func payloadOf(action string, data map[string]any) (*Payload, error) {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/pci"
 )
@@ -43,7 +44,7 @@ func (g Grant) Payload() (*Payload, error) {
 	if err != nil {
 		return nil, fmt.Errorf("approve a call: %w", err)
 	}
-	return &Payload{Action: "approval.grant", Data: data}, nil
+	return &Payload{Action: action.ApprovalGrant, Data: data}, nil
 }
 
 func membersOf(effects []effect.Effect) []any {
@@ -72,7 +73,7 @@ func (c *Client) EndApproval(ctx context.Context, agentID, call string, s Sender
 	if err != nil {
 		return nil, fmt.Errorf("end an approval: %w", err)
 	}
-	return c.signAndSubmit(ctx, &Payload{Action: "approval.end", Data: data}, s)
+	return c.signAndSubmit(ctx, &Payload{Action: action.ApprovalEnd, Data: data}, s)
 }
 
 func (c *Client) signAndSubmit(ctx context.Context, p *Payload, s Sender) (*Receipt, error) {

@@ -7,12 +7,11 @@ import (
 	"slices"
 	"time"
 
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/pci"
 )
-
-const actionOpen = "session.open"
 
 // A Chain signs the steps of one session ahead of their receipts, and decides which of them may be signed again. It
 // lets a client record each step exactly once, whichever requests and answers are lost. It does no I/O and is not safe
@@ -167,7 +166,7 @@ func (c *Chain[T]) Sign(s Step[T], sign func(*Payload) (*Proof, error)) (Link[T]
 func (c *Chain[T]) place(s Step[T]) (_ *Payload, state string, err error) {
 	p := *s.Payload
 	switch {
-	case p.Action == actionOpen:
+	case p.Action == action.SessionOpen:
 		return &p, session.Init.String(), nil
 	case !p.Builds():
 		return nil, "", fmt.Errorf("sign a step: the action %s is not a step of a session", p.Action)
@@ -176,7 +175,7 @@ func (c *Chain[T]) place(s Step[T]) (_ *Payload, state string, err error) {
 	}
 
 	p.StateHash = new(c.ahead.Head)
-	if p.Action == "session.branch" || p.Action == "session.merge" {
+	if p.Action == action.SessionBranch || p.Action == action.SessionMerge {
 		return &p, c.ahead.State, nil
 	}
 
@@ -226,7 +225,7 @@ func linkOf[T any](id T, env *pci.Envelope, submission []byte) Link[T] {
 		digest:     hex.EncodeToString(digest[:]),
 		signed:     time.UnixMicro(env.TimestampMicros()),
 	}
-	if env.Payload.Action != actionOpen {
+	if env.Payload.Action != action.SessionOpen {
 		l.parent = env.Payload.StateHash
 	}
 	return l

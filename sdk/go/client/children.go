@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"strings"
+
+	"github.com/bizra/bizra/fsm/action"
 )
 
 // TreeSummary is a region's parent and all its children.
@@ -44,8 +46,8 @@ func (c *Client) TreeSummary(ctx context.Context) (*TreeSummary, error) {
 	}
 
 	var refused []Entry
-	for _, action := range []string{"child.adopt", "child.anchor"} {
-		if page, err := c.Entries(ctx, EntryQuery{Action: action, Outcome: OutcomeRefused}, ""); err == nil {
+	for _, actionName := range []string{action.ChildAdopt, action.ChildAnchor} {
+		if page, err := c.Entries(ctx, EntryQuery{Action: actionName, Outcome: OutcomeRefused}, ""); err == nil {
 			refused = append(refused, page.Entries...)
 		} else if !errors.Is(err, ErrNotFound) { // a node may have no index
 			return nil, err

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/pci"
@@ -96,27 +97,11 @@ func ParsePayload(text []byte) (*Payload, error) {
 }
 
 // Builds reports whether the action builds on a head of its session, and so needs a state_hash.
-func (p *Payload) Builds() bool {
-	switch p.Action {
-	case "session.transition", "session.branch", "session.merge", "session.rollback":
-		return true
-	}
-	return false
-}
-
-// needsOperator reports whether only operators may sign the action.
-func (p *Payload) needsOperator() bool {
-	switch p.Action {
-	case "agent.register", "agent.revoke", "text.erase", "member.invite", "region.voter", "region.recover", "federation.adopt", "federation.approve",
-		"child.register", "child.remove":
-		return true
-	}
-	return false
-}
+func (p *Payload) Builds() bool { return action.Of(p.Action).BuildsOnHead }
 
 // Session returns the session that the payload names, or "".
 func (p *Payload) Session() string {
-	if !strings.HasPrefix(p.Action, "session.") {
+	if !action.SessionFamily.Has(p.Action) {
 		return ""
 	}
 	return p.Data.At("session").String()
@@ -139,7 +124,7 @@ func Complete(p *Payload, s Sender, c Context) (*Proof, error) {
 	if err != nil {
 		return nil, err
 	}
-	if s.AgentID == "" && p.needsOperator() {
+	if s.AgentID == "" && action.NeedsOperator(p.Action) {
 		s.AgentID = Operator(s.Key).AgentID
 	}
 
@@ -154,7 +139,7 @@ func Complete(p *Payload, s Sender, c Context) (*Proof, error) {
 		SNRScore:   cmp.Or(s.SNRScore, SNRScoreDefault),
 		Urgency:    s.Urgency,
 	}
-	if p.Action == "session.open" && (p.StateHash == nil || *p.StateHash == "") {
+	if p.Action == action.SessionOpen && (p.StateHash == nil || *p.StateHash == "") {
 		d.StateHash = c.Document
 	}
 	if !p.Builds() && c.Region != "" && !p.has("region") {
@@ -267,7 +252,7 @@ var ErrNoEffects = errors.New("the step has a command in data.input, but no effe
 // for an input with the member command or cmd is [ErrNoEffects]. Any other step gets the effect [effect.UnknownTool],
 // unless its type is read, write, delete or send.
 func (p *Payload) WithEffects(s Sender, c Context) (*Payload, error) {
-	if p.Action != "session.transition" || p.has("effects") || p.Data.At("to").String() != "computing" {
+	if p.Action != action.SessionTransition || p.has("effects") || p.Data.At("to").String() != "computing" {
 		return p, nil
 	}
 

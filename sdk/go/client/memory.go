@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/memory"
@@ -126,7 +127,7 @@ func (c *Client) store(ctx context.Context, n Note, s Sender) (id string, err er
 		data["until"] = stored.Until
 	}
 
-	r, err := c.submitMemory(ctx, memory.ActionStore, data, s, text)
+	r, err := c.submitMemory(ctx, action.MemoryStore, data, s, text)
 	if err != nil {
 		return "", err
 	}
@@ -158,7 +159,7 @@ func (c *Client) submitMemory(
 // Forget erases a memory, by its whole id. The sender is its author, an agent of the same owner, or an [Operator].
 // When Forget has returned nil, no voter shows the text.
 func (c *Client) Forget(ctx context.Context, id string, s Sender) error {
-	r, err := c.submitMemory(ctx, memory.ActionForget, map[string]any{"memory": id}, s)
+	r, err := c.submitMemory(ctx, action.MemoryForget, map[string]any{"memory": id}, s)
 	if err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/pci"
 )
@@ -55,8 +56,8 @@ func (p *Payload) detach(mode string) (*Payload, []detached.Text, error) {
 }
 
 // freeTexts returns the members of payload.data that may have a digest instead of a text.
-func freeTexts(action string) []string {
-	if action == "session.transition" {
+func freeTexts(actionName string) []string {
+	if actionName == action.SessionTransition {
 		return []string{"reason", "intent", "input", "meta.description", "meta.rationale"}
 	}
 	return []string{"reason"}

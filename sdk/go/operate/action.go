@@ -10,10 +10,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/pci"
@@ -62,7 +62,7 @@ func (a Action) Submit(ctx context.Context, c *client.Client, by client.Sender) 
 // TakesAway reports whether an action can take a right or a text away. A restore from an earlier backup would undo
 // that.
 func (a Action) TakesAway() bool {
-	return slices.Contains([]string{fsm.ActionAgentRevoke, fsm.ActionTextErase, fsm.ActionChildRemove, fsm.ActionFederationAdopt, fsm.ActionFederationApprove}, a.Name) || a.leaves() != ""
+	return action.Of(a.Name).TakesAway || a.leaves() != ""
 }
 
 // leaves returns the key of the voter that an action removes or replaces, or "".
@@ -94,7 +94,7 @@ type Agent struct {
 // RegisterAgent makes the region accept an agent's proofs.
 func RegisterAgent(a Agent) Action {
 	return Action{
-		Name: fsm.ActionAgentRegister,
+		Name: action.AgentRegister,
 		Data: map[string]any{
 			"agent_id":   a.ID,
 			"agent_type": a.Type,
@@ -107,7 +107,7 @@ func RegisterAgent(a Agent) Action {
 
 // RevokeAgent makes the region refuse an agent's proofs. reason may be "".
 func RevokeAgent(id, reason string) Action {
-	return Action{Name: fsm.ActionAgentRevoke, Data: map[string]any{"agent_id": id}}.with("reason", reason)
+	return Action{Name: action.AgentRevoke, Data: map[string]any{"agent_id": id}}.with("reason", reason)
 }
 
 // Erasure names texts in one of three ways.
@@ -120,7 +120,7 @@ type Erasure struct {
 
 // Erase makes every voter erase texts.
 func Erase(e Erasure) Action {
-	a := Action{Name: fsm.ActionTextErase, Data: map[string]any{}}.with("session", e.Session).with("agent_id", e.AgentID).with("reason", e.Reason)
+	a := Action{Name: action.TextErase, Data: map[string]any{}}.with("session", e.Session).with("agent_id", e.AgentID).with("reason", e.Reason)
 	if len(e.Texts) > 0 {
 		a.Data["texts"] = e.Texts
 	}
@@ -131,7 +131,7 @@ func Erase(e Erasure) Action {
 // member until the given time.
 func InviteMember(token federation.Key, d *federation.Document, until time.Time) Action {
 	return Action{
-		Name: fsm.ActionMemberInvite,
+		Name: action.MemberInvite,
 		Data: map[string]any{"token": token.String(), "digest": digestOf(d), "until": until.UnixMilli()},
 	}
 }
@@ -139,31 +139,31 @@ func InviteMember(token federation.Key, d *federation.Document, until time.Time)
 // Pay pays millionths of a credit to an owner. An operator pays from the treasury, and an agent from the credits of its
 // owner.
 func Pay(owner string, micro int64) Action {
-	return Action{Name: fsm.ActionMarketPay, Data: map[string]any{"to": owner, "amount_micro": micro}}
+	return Action{Name: action.MarketPay, Data: map[string]any{"to": owner, "amount_micro": micro}}
 }
 
 // Issue gets a license for free units of a resource, and declares the price at which anybody may buy it.
 func Issue(resource string, units, priceMicro int64) Action {
 	return Action{
-		Name: fsm.ActionMarketIssue,
+		Name: action.MarketIssue,
 		Data: map[string]any{"resource": resource, "quantity": units, "price_micro": priceMicro},
 	}
 }
 
 // Reassess declares the price of a license again.
 func Reassess(license, priceMicro int64) Action {
-	return Action{Name: fsm.ActionMarketReassess, Data: map[string]any{"license": license, "price_micro": priceMicro}}
+	return Action{Name: action.MarketReassess, Data: map[string]any{"license": license, "price_micro": priceMicro}}
 }
 
 // Buy buys a license for at most limitMicro, and declares its new price.
 func Buy(license, limitMicro, priceMicro int64) Action {
 	return Action{
-		Name: fsm.ActionMarketBuy,
+		Name: action.MarketBuy,
 		Data: map[string]any{"license": license, "limit_micro": limitMicro, "price_micro": priceMicro},
 	}
 }
 
 // Release gives a license back, without payment.
 func Release(license int64) Action {
-	return Action{Name: fsm.ActionMarketRelease, Data: map[string]any{"license": license}}
+	return Action{Name: action.MarketRelease, Data: map[string]any{"license": license}}
 }

@@ -2,6 +2,7 @@ package operate
 
 import (
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/usage"
 )
@@ -10,10 +11,10 @@ import (
 func RegisterChild(name string, d *federation.Document) (Action, error) {
 	data, err := fsm.RegisterChildData("", name, d)
 	delete(data, "region") // Submit adds it
-	return Action{Name: fsm.ActionChildRegister, Data: data}, usage.Mark(err)
+	return Action{Name: action.ChildRegister, Data: data}, usage.Mark(err)
 }
 
 // RemoveChild makes the region refuse a child's anchors for good. Its earlier anchors stay valid.
 func RemoveChild(name string) Action {
-	return Action{Name: fsm.ActionChildRemove, Data: map[string]any{"child": name}}
+	return Action{Name: action.ChildRemove, Data: map[string]any{"child": name}}
 }

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/usage"
@@ -77,18 +77,18 @@ type Proposal struct {
 // operator's region instead.
 func (o *Operator) Propose(ctx context.Context, was, next *federation.Document) (Proposal, error) {
 	digest := digestOf(next)
-	send := func(action string) (*client.Receipt, error) {
-		return o.Do(ctx, Action{action, map[string]any{"version": next.Version, "digest": digest}, next.Canonical()})
+	send := func(actionName string) (*client.Receipt, error) {
+		return o.Do(ctx, Action{actionName, map[string]any{"version": next.Version, "digest": digest}, next.Canonical()})
 	}
 	if len(was.Regions) == 1 || len(next.Regions) == 1 && was.MayRemoveNewcomer(next.Regions[0].Name, o.Key.Public()) {
-		r, err := send(fsm.ActionFederationAdopt)
+		r, err := send(action.FederationAdopt)
 		if err == nil || len(was.Regions) == 1 || pci.CodeOf(err) != pci.RejectQuorumFailed {
 			return Proposal{Receipt: r, InForce: err == nil}, err
 		}
 		o.note("the other region has voted, so the recovery key alone cannot remove it")
 	}
 
-	r, err := send(fsm.ActionFederationApprove)
+	r, err := send(action.FederationApprove)
 	if err != nil {
 		return Proposal{Receipt: r}, err
 	}

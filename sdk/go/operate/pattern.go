@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/pattern"
 	"github.com/bizra/bizra/internal/usage"
@@ -27,7 +28,7 @@ func Elevate(ctx context.Context, c *client.Client, by client.Sender, p pattern.
 	if _, err := pattern.ReadData(data); err != nil {
 		return nil, usage.Errorf("the pattern is not valid: %w", err)
 	}
-	return Action{Name: pattern.Action, Data: p.Data()}.Submit(ctx, c, by)
+	return Action{Name: action.PatternElevate, Data: p.Data()}.Submit(ctx, c, by)
 }
 
 // Elevated returns a shared pattern and the key that signed it. It checks that the pattern's proof is signed and has

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/usage"
@@ -71,7 +72,7 @@ func (v VoterChange) Action() Action {
 		}
 	}
 
-	return Action{Name: fsm.ActionRegionVoter, Data: data}
+	return Action{Name: action.RegionVoter, Data: data}
 }
 
 // Await waits until the node's status shows a change from [Operator.Resolve]. It ignores errors, because a node that

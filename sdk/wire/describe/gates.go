@@ -5,6 +5,7 @@ import (
 	"math"
 	"strings"
 
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/fate"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/wire"
@@ -50,7 +51,7 @@ func Found(e *wire.Entry, gate wire.Gate) Finding {
 		return finding("valid Ed25519 signature, on time, no replay")
 	case gate == wire.GateClaims:
 		return finding("Ihsan _, SNR _", claimed(Score(e.Claims.Ihsan)), claimed(Score(e.Claims.SNR)))
-	case gate == wire.GateRules && (scored && e.To == "computing" || e.Action == "memory.store"):
+	case gate == wire.GateRules && (scored && e.To == "computing" || e.Action == action.MemoryStore):
 		return allowed(e)
 	case gate == wire.GateNTU && r.NTU != nil:
 		short := func(v float64) Part { return measured(fmt.Sprintf("%.2f", v)) }
@@ -89,7 +90,7 @@ func allowed(e *wire.Entry) Finding {
 	case ruling != nil && ruling.Rule != "":
 		return finding("may _"+asClaimed+": a person approved it, as rule _ requires",
 			claimed(ruling.Effect), Part{Text: ruling.Rule})
-	case e.Sent == nil, e.Action == "memory.store":
+	case e.Sent == nil, e.Action == action.MemoryStore:
 		return finding("no rule is against it")
 	case len(e.Sent.Effects) == 0:
 		return finding("_"+asClaimed, claimed("no effects"))

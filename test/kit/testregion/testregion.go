@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
@@ -77,8 +78,8 @@ func (r *Region) Session(agent, id string) (*fsmtest.Sender, fsm.Receipt) {
 	r.t.Helper()
 	a := r.Fed.Agent(agent, r.Now)
 	r.Accept(r.operator.Register(r.Name, a))
-	opened := r.Accept(a.Sign("session.open", map[string]any{"region": r.Name, "session": id}, ""))
-	return a, r.Accept(a.Sign("session.transition", fsmtest.Transition(id, "active"), opened.Head))
+	opened := r.Accept(a.Sign(action.SessionOpen, map[string]any{"region": r.Name, "session": id}, ""))
+	return a, r.Accept(a.Sign(action.SessionTransition, fsmtest.Transition(id, "active"), opened.Head))
 }
 
 // Seal seals the ledger. The test fails if nothing was appended since the last seal.
@@ -158,7 +159,7 @@ func Anchor(t testing.TB, parent *fsmtest.Federation, child *fsmtest.Child, b *c
 	r.Accept(child.Register(r.operator, r.Name))
 	sender := child.Sender("a", parent.Document, r.Now)
 	sender.Follow(parent.Document)
-	anchored := r.Accept(sender.Sign(fsm.ActionChildAnchor, fsm.AnchorData(r.Name, child.Name, b.Certificate, nil), ""))
+	anchored := r.Accept(sender.Sign(action.ChildAnchor, fsm.AnchorData(r.Name, child.Name, b.Certificate, nil), ""))
 	above := r.Bundle(r.Seal(), anchored.Index, "")
 	through := *b
 	through.Certificate = above.Certificate

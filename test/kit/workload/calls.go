@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"fmt"
 
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/outcome"
 )
 
@@ -83,7 +84,7 @@ func CallStep(id string, n int, head string) Step {
 	}
 
 	data["observation"] = 1.0
-	return Step{Action: "session.transition", Head: head, Data: data}
+	return Step{Action: action.SessionTransition, Head: head, Data: data}
 }
 
 // CheckGated returns an error unless the details of an accepted proof show that it was a transition that went through

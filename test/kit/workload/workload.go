@@ -15,6 +15,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -210,13 +211,13 @@ func (a *Agent) SubmitAll(ctx context.Context, steps []Step) ([]Acked, error) {
 
 // OpenStep returns the step that opens a session.
 func OpenStep(region, id string) Step {
-	return Step{Action: "session.open", Data: map[string]any{"region": region, "session": id}}
+	return Step{Action: action.SessionOpen, Data: map[string]any{"region": region, "session": id}}
 }
 
 // TransitionStep returns a step from a head to a state. It has the description that FATE requires, and the effect that
 // a step to computing must declare.
 func TransitionStep(id, to, head, reason string) Step {
-	step := Step{Action: "session.transition", Head: head, Data: map[string]any{
+	step := Step{Action: action.SessionTransition, Head: head, Data: map[string]any{
 		"session": id, "to": to, "reason": reason,
 		"operation": "load_step", "operation_type": "control", "intent": "load step", "input": map[string]any{"to": to},
 		"meta": map[string]any{"description": "one step of a session under load"},
@@ -229,7 +230,7 @@ func TransitionStep(id, to, head, reason string) Step {
 
 // RegisterStep returns the step with which an operator registers an agent of type PAT.
 func RegisterStep(region, id string, key [32]byte) Step {
-	return Step{Action: "agent.register", Data: map[string]any{
+	return Step{Action: action.AgentRegister, Data: map[string]any{
 		"region": region, "agent_id": id, "agent_type": pci.AgentPAT,
 		"public_key": hex.EncodeToString(key[:]), "owner": "owner of " + id,
 	}}
