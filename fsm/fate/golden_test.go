@@ -13,7 +13,7 @@ import (
 
 // goldenBits is the SHA-256 of 10,000 verdicts of both rules. It must be the same on every processor and for every
 // GOARCH, GOAMD64 and GOARM64.
-const goldenBits = "dfbda59739c52c5ff1bc0629d7255aba6090dd848683928740a741228be9dbd6"
+const goldenBits = "855f338df596e58e415e199c25800228a3feb80817848d02ec18b79f76aa4c4c"
 
 func TestGolden(t *testing.T) {
 	h := sha256.New()

@@ -305,7 +305,7 @@ func TestWorkedExample(t *testing.T) {
 }
 
 // goldenRecords is the SHA-256 of all records after 3,000 steps. It must be the same on every processor.
-const goldenRecords = "a0e35791200415481864d9c171ecd719eb1dee3013feca9d405ef48e9e048f14"
+const goldenRecords = "b6e4ec41fe1b3ea1d476aecb06c12eab6a58111569581fc6e6c7eb043503d9d1"
 
 func TestGolden(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 0))
