@@ -7,8 +7,6 @@ import (
 	"testing"
 
 	"github.com/prometheus/client_golang/prometheus"
-
-	"github.com/bizra/bizra/node/access"
 )
 
 // checkTable compares a table in a document with the one that the code gives. With -rewrite, it updates the document.
@@ -35,37 +33,15 @@ func checkTable(t *testing.T, path, name, want string) {
 	}
 }
 
-func TestRightsDocument(t *testing.T) {
-	all := append([]access.Role{access.Anybody}, access.Roles()...)
-	want := "| what |"
-	for _, role := range all {
-		want += " " + role.String() + " |"
-	}
-
-	want += "\n|" + strings.Repeat(" --- |", len(all)+1) + "\n"
-	for _, r := range rights() {
-		want += "| " + r.about + " |"
-		for _, role := range all {
-			if role >= r.role {
-				want += " ✓"
-			}
-			want += " |"
-		}
-		want += "\n"
-	}
-
-	checkTable(t, "../../docs/guides/access.md", "rights", want)
-}
-
 func TestEndpointsDocument(t *testing.T) {
 	s, err := New(struct{ Backend }{}, Config{Registry: prometheus.NewRegistry()})
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	want := "| method and path | what it does | query parameters |\n| --- | --- | --- |\n"
+	want := "| method and path | what it does | query parameters | role |\n| --- | --- | --- | --- |\n"
 	for _, section := range s.sections() {
-		want += "| **" + section.name + "** | | |\n"
+		want += "| **" + section.name + "** | | | |\n"
 		for _, rt := range section.routes {
 			var names []string
 			for _, p := range rt.params {
@@ -73,8 +49,8 @@ func TestEndpointsDocument(t *testing.T) {
 					names = append(names, "`"+p.name+"`")
 				}
 			}
-			want += fmt.Sprintf("| `%s %s` | %s | %s |\n",
-				rt.method, strings.Replace(rt.path, "{path...}", "…", 1), rt.about, strings.Join(names, ", "))
+			want += fmt.Sprintf("| `%s %s` | %s | %s | %v |\n",
+				rt.method, strings.Replace(rt.path, "{path...}", "…", 1), rt.about, strings.Join(names, ", "), rt.role)
 		}
 	}
 

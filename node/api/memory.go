@@ -14,6 +14,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	scopes "github.com/bizra/bizra/fsm/memory"
+	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/memory"
 	"github.com/bizra/bizra/storage/recall"
@@ -29,8 +30,8 @@ var memoryPattern = regexp.MustCompile(`^[0-9a-f]{4,64}$`)
 
 func (s *Server) memoryRoutes() []route {
 	return []route{
-		post("/v1/memories/search", "Search the memories that the caller may read, best first; without a query, list the newest", wire.MemoryQuery{}, wire.MemoryList{}, s.searchMemories).showing(),
-		get("/v1/memories/{id}", "Get a memory with its history", wire.MemoryHistory{}, s.memory,
+		post(access.Agent, "/v1/memories/search", "Search the memories that the caller may read, best first; without a query, list the newest", wire.MemoryQuery{}, wire.MemoryList{}, s.searchMemories).showing(),
+		get(access.Agent, "/v1/memories/{id}", "Get a memory with its history", wire.MemoryHistory{}, s.memory,
 			like(id("Id of the memory, or its first digits"), memoryPattern, "the id of a memory: 4 to 64 lower-case hexadecimal digits")).or(http.StatusNotFound, http.StatusConflict).showing(),
 	}
 }

@@ -49,10 +49,10 @@ func (s *Server) addPages(mux *http.ServeMux) error {
 			method:   http.MethodGet,
 			path:     pattern,
 			anyQuery: true,
-			role:     roleFor(pattern),
+			role:     pageRole(pattern),
 			serve: func(w http.ResponseWriter, r *http.Request, _ args) error {
 				r = r.WithContext(context.WithValue(r.Context(), openKey{}, s.isOpen(r))) // also a copy, because the pages have their own patterns
-				if r.Header.Get("Accept") == wire.MediaEvents && roleFor(pattern) != access.Anybody {
+				if r.Header.Get("Accept") == wire.MediaEvents && pageRole(pattern) != access.Anybody {
 					return s.streamPage(w, r, pages)
 				}
 				pages.ServeHTTP(w, r)

@@ -16,14 +16,13 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// roleFor returns the role that a path needs, or 0 if [rights] does not list the path.
-func roleFor(path string) access.Role {
-	for _, r := range rights() {
-		if slices.Contains(r.paths, path) {
-			return r.role
-		}
+// pageRole returns the role that a page needs. A page reads its contents through the API, whose routes check the
+// visitor's role again.
+func pageRole(pattern string) access.Role {
+	if pattern == "/docs" || pattern == "/static/" {
+		return access.Anybody
 	}
-	return 0
+	return access.Agent
 }
 
 // Keys of a request's context. The requests that a page sends for its contents have them too.

@@ -25,7 +25,9 @@ type route struct {
 	errors []int          // statuses of problem documents, besides those that every route can return
 	// decides is true if the response is a receipt. Its status then depends on the receipt's code.
 	decides bool
-	role    access.Role // role that a request needs, from [rights]
+	// role is the least role that a request needs. Without [Config.Access], everybody may do everything except read
+	// entries. Registered agents that connect over libp2p with their key have the role agent.
+	role access.Role
 	// showsEntries is true if the response has more for readers and for an entry's agent: see [view.mayShow].
 	showsEntries bool
 	// anyQuery is true if the route parses its query itself.
@@ -36,12 +38,18 @@ type route struct {
 	serve func(w http.ResponseWriter, r *http.Request, a args) error
 }
 
-func get(path, about string, answer any, h handler, params ...param) route {
-	return route{method: http.MethodGet, path: path, about: about, gives: inJSON(answer), handle: h, params: params}
+func get(role access.Role, path, about string, answer any, h handler, params ...param) route {
+	return route{
+		role: role, method: http.MethodGet, path: path, about: about,
+		gives: inJSON(answer), handle: h, params: params,
+	}
 }
 
-func post(path, about string, body, answer any, h handler) route {
-	return route{method: http.MethodPost, path: path, about: about, takes: inJSON(body), gives: inJSON(answer), handle: h}.
+func post(role access.Role, path, about string, body, answer any, h handler) route {
+	return route{
+		role: role, method: http.MethodPost, path: path, about: about,
+		takes: inJSON(body), gives: inJSON(answer), handle: h,
+	}.
 		or(http.StatusRequestTimeout, http.StatusRequestEntityTooLarge, http.StatusUnsupportedMediaType)
 }
 

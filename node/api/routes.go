@@ -133,7 +133,6 @@ func (s *Server) sections() []section {
 	for _, section := range all {
 		for i := range section.routes {
 			section.routes[i] = section.routes[i].withGeneration()
-			section.routes[i].role = roleFor(section.routes[i].path)
 		}
 	}
 
@@ -141,7 +140,7 @@ func (s *Server) sections() []section {
 }
 
 func (s *Server) proofRoutes() []route {
-	submit := post("/v1/proofs", "Submit a proof, or up to 512 proofs, one a line", oneOf{form("envelope"), form("submission")}, wire.Receipt{}, s.submit)
+	submit := post(access.Anybody, "/v1/proofs", "Submit a proof, or up to 512 proofs, one a line", oneOf{form("envelope"), form("submission")}, wire.Receipt{}, s.submit)
 	submit.takes[wire.MediaNDJSON] = submit.takes[wire.MediaJSON]
 	submit.gives[wire.MediaJSON] = oneOf{wire.Receipt{}, form("packed")}
 	submit.gives[wire.MediaNDJSON] = oneOf{wire.Receipt{}, form("packed"), wire.Problem{}}
@@ -154,10 +153,10 @@ func (s *Server) proofRoutes() []route {
 	submit.decides = true
 	return []route{
 		submit,
-		get("/v1/proofs/{id}", "Get the receipt of a proof on record", wire.Receipt{}, s.receipt, waiting(proofID())...).or(http.StatusNotFound, http.StatusConflict),
-		read(s, "/v1/proofs/{id}/inclusion", "Get the Merkle proof that a proof's entry is in the ledger", inclusion, proofID()).or(http.StatusNotFound),
-		get("/v1/proofs/{id}/bundle", "Get a bundle, to check a proof's entry offline", form("bundle"), s.bundle, waiting(proofID())...).or(http.StatusNotFound, http.StatusConflict).showing(),
-		get("/v1/proofs/{id}/texts", "Get the texts that the region keeps beside a proof", form("texts"), s.texts, proofID(), consistency()).or(http.StatusNotFound),
+		get(access.Agent, "/v1/proofs/{id}", "Get the receipt of a proof on record", wire.Receipt{}, s.receipt, waiting(proofID())...).or(http.StatusNotFound, http.StatusConflict),
+		read(s, access.Agent, "/v1/proofs/{id}/inclusion", "Get the Merkle proof that a proof's entry is in the ledger", inclusion, proofID()).or(http.StatusNotFound),
+		get(access.Agent, "/v1/proofs/{id}/bundle", "Get a bundle, to check a proof's entry offline", form("bundle"), s.bundle, waiting(proofID())...).or(http.StatusNotFound, http.StatusConflict).showing(),
+		get(access.Reader, "/v1/proofs/{id}/texts", "Get the texts that the region keeps beside a proof", form("texts"), s.texts, proofID(), consistency()).or(http.StatusNotFound),
 	}
 }
 
@@ -166,22 +165,22 @@ func (s *Server) sessionRoutes() []route {
 	agent := id("Id of the agent")
 	filter := func(name, about string) param { return param{in: inQuery, name: name, about: about} }
 	return []route{
-		read(s, "/v1/sessions", "List the sessions, sorted by id", sessions, after(), pageLimit()),
-		read(s, "/v1/sessions/{id}", "Get the current state of a session", oneSession, session).or(http.StatusNotFound),
-		get("/v1/sessions/{id}/history", "List the steps of a session, oldest first", wire.History{}, s.history,
+		read(s, access.Agent, "/v1/sessions", "List the sessions, sorted by id", sessions, after(), pageLimit()),
+		read(s, access.Agent, "/v1/sessions/{id}", "Get the current state of a session", oneSession, session).or(http.StatusNotFound),
+		get(access.Agent, "/v1/sessions/{id}/history", "List the steps of a session, oldest first", wire.History{}, s.history,
 			session, number(fromParam, "Number of the first step", numberMax), pageLimit(), consistency()).or(http.StatusNotFound).showing(),
-		get("/v1/sessions/{id}/trace", "Get a session's SNR, its belief and tokens over time, and the lanes of its graph", wire.Trace{}, s.trace,
+		get(access.Agent, "/v1/sessions/{id}/trace", "Get a session's SNR, its belief and tokens over time, and the lanes of its graph", wire.Trace{}, s.trace,
 			session, number(beforeParam, "Index of the entry at which a page of the graph begins", numberMax)).or(http.StatusNotFound).showing(),
-		get("/v1/sessions/{id}/bundle", "Get a bundle of a session's current state, to check it offline", form("bundle"), s.sessionBundle, waiting(session)...).
+		get(access.Agent, "/v1/sessions/{id}/bundle", "Get a bundle of a session's current state, to check it offline", form("bundle"), s.sessionBundle, waiting(session)...).
 			or(http.StatusNotFound, http.StatusConflict).showing(),
-		read(s, "/v1/agents", "List the registered agents, sorted by id", agents, after(), pageLimit()),
-		read(s, "/v1/agents/{id}", "Get an agent's registration, outcomes and limits", oneAgent, agent).or(http.StatusNotFound),
-		read(s, "/v1/agents/{id}/approvals", "List the approvals of an agent's calls, oldest first", approvals, agent),
+		read(s, access.Agent, "/v1/agents", "List the registered agents, sorted by id", agents, after(), pageLimit()),
+		read(s, access.Agent, "/v1/agents/{id}", "Get an agent's registration, outcomes and limits", oneAgent, agent).or(http.StatusNotFound),
+		read(s, access.Agent, "/v1/agents/{id}/approvals", "List the approvals of an agent's calls, oldest first", approvals, agent),
 		s.spendingRoute(),
-		get("/v1/patterns", "List the patterns that this node keeps, first those that most children report", wire.Patterns{}, s.patterns,
+		get(access.Agent, "/v1/patterns", "List the patterns that this node keeps, first those that most children report", wire.Patterns{}, s.patterns,
 			filter("region", "Only patterns of this region"), filter("agent", "Only patterns of this agent"), filter("name", "Only patterns of this name"),
 			number(fromParam, "Number of patterns to skip", patternsFromMax), pageLimit()),
-		get("/v1/patterns/{id}", "Get a pattern with its signed envelope", wire.PatternRecord{}, s.pattern, digestID("the envelope that elevated a pattern")).or(http.StatusNotFound),
+		get(access.Agent, "/v1/patterns/{id}", "Get a pattern with its signed envelope", wire.PatternRecord{}, s.pattern, digestID("the envelope that elevated a pattern")).or(http.StatusNotFound),
 	}
 }
 
@@ -215,57 +214,58 @@ func (s *Server) activityRoutes() []route {
 		number(afterParam, "Only calls with a greater number, in the order in which they were recorded", numberMax), pageLimit())
 	step := timeStep()
 	return []route{
-		get("/v1/activity", "List calls of agents, newest first", wire.Activity{}, s.calls, page...).or(http.StatusNotFound),
-		get("/v1/activity/agents", "List the agents that made such calls, with counts", agentList{}, s.callingAgents, filters...).or(http.StatusNotFound),
-		get("/v1/activity/counts", "Count calls by time, agent, decision, rule and label", callCounts{}, s.callCounts, append(slices.Clip(times), step)...).or(http.StatusNotFound),
-		get("/v1/activity/scores", "Average the FATE scores, belief and SNR of accepted calls by time", averageScores{}, s.averageScores, append(slices.Clip(times), step)...).or(http.StatusNotFound),
-		get("/v1/activity/models", "Sum up the newest answers of models by tier, backend and model, and list the newest audits", wire.Models{}, s.models).or(http.StatusNotFound),
-		get("/v1/activity/{id}", "Get a call", wire.Call{}, s.call, id("Index of the call's entry")).or(http.StatusNotFound),
+		get(access.Reader, "/v1/activity", "List calls of agents, newest first", wire.Activity{}, s.calls, page...).or(http.StatusNotFound),
+		get(access.Reader, "/v1/activity/agents", "List the agents that made such calls, with counts", agentList{}, s.callingAgents, filters...).or(http.StatusNotFound),
+		get(access.Reader, "/v1/activity/counts", "Count calls by time, agent, decision, rule and label", callCounts{}, s.callCounts, append(slices.Clip(times), step)...).or(http.StatusNotFound),
+		get(access.Reader, "/v1/activity/scores", "Average the FATE scores, belief and SNR of accepted calls by time", averageScores{}, s.averageScores, append(slices.Clip(times), step)...).or(http.StatusNotFound),
+		get(access.Reader, "/v1/activity/models", "Sum up the newest answers of models by tier, backend and model, and list the newest audits", wire.Models{}, s.models).or(http.StatusNotFound),
+		get(access.Reader, "/v1/activity/{id}", "Get a call", wire.Call{}, s.call, id("Index of the call's entry")).or(http.StatusNotFound),
 	}
 }
 
 func (s *Server) marketRoutes() []route {
 	return []route{
-		read(s, "/v1/market", "Get credits, Gini coefficient, resources and prices", marketNow).or(http.StatusNotFound),
-		read(s, "/v1/market/holders", "List the owners in the market, sorted by name", holders, after(), pageLimit()),
-		read(s, "/v1/market/holders/{id}", "Get the credits and licenses of an owner", oneHolder, id("The owner")).or(http.StatusNotFound),
-		read(s, "/v1/market/licenses", "List the licenses, in the order in which they were issued", licenses,
+		read(s, access.Agent, "/v1/market", "Get credits, Gini coefficient, resources and prices", marketNow).or(http.StatusNotFound),
+		read(s, access.Agent, "/v1/market/holders", "List the owners in the market, sorted by name", holders, after(), pageLimit()),
+		read(s, access.Agent, "/v1/market/holders/{id}", "Get the credits and licenses of an owner", oneHolder, id("The owner")).or(http.StatusNotFound),
+		read(s, access.Agent, "/v1/market/licenses", "List the licenses, in the order in which they were issued", licenses,
 			number(fromParam, "Number of the first license", numberMax), pageLimit()),
-		read(s, "/v1/market/licenses/{id}", "Get a license", oneLicense, like(id("Number of the license"), licensePattern, "the number of a license")).or(http.StatusNotFound),
-		read(s, "/v1/market/epochs", "List the settlements, newest first", epochs,
+		read(s, access.Agent, "/v1/market/licenses/{id}", "Get a license", oneLicense, like(id("Number of the license"), licensePattern, "the number of a license")).or(http.StatusNotFound),
+		read(s, access.Agent, "/v1/market/epochs", "List the settlements, newest first", epochs,
 			number(beforeParam, "Only settlements before this number", numberMax), pageLimit()),
 	}
 }
 
 func (s *Server) ruleRoutes() []route {
-	adopt := post("/v1/federation/adoptions", "Adopt or approve the next federation document", wire.Adoption{}, wire.Receipt{}, s.adopt)
+	adopt := post(access.Operator, "/v1/federation/adoptions", "Adopt or approve the next federation document", wire.Adoption{}, wire.Receipt{}, s.adopt)
 	adopt.decides = true
 	return []route{
-		read(s, "/v1/policy", "Get the constitution in force, and the policy_hash to sign", policy),
-		read(s, "/v1/federation", "Get the federation document in force", federation),
-		ask(s, "/v1/federation/status", "Get the proposed federation documents, and the progress of the regions in choosing one", s.backend.FederationStatus),
+		read(s, access.Anybody, "/v1/policy", "Get the constitution in force, and the policy_hash to sign", policy),
+		read(s, access.Agent, "/v1/federation", "Get the federation document in force", federation),
+		ask(s, access.Agent, "/v1/federation/status", "Get the proposed federation documents, and the progress of the regions in choosing one", s.backend.FederationStatus),
 		adopt,
-		get("/v1/documents/{id}", "Get a federation document that is or was in force, or is proposed, in canonical form", map[string]any{}, s.document, digestID("a federation document")).or(http.StatusNotFound),
+		get(access.Agent, "/v1/documents/{id}", "Get a federation document that is or was in force, or is proposed, in canonical form", map[string]any{}, s.document, digestID("a federation document")).or(http.StatusNotFound),
 	}
 }
 
 func (s *Server) ledgerRoutes() []route {
 	return []route{
-		read(s, "/v1/certificates", "List the region's certificates, by number of entries", certificates,
+		read(s, access.Agent, "/v1/certificates", "List the region's certificates, by number of entries", certificates,
 			number(afterParam, "Only certificates that cover more entries than this", math.MaxInt64), limit(wire.CertificatesMax, wire.CertificatesMax)),
-		get("/v1/texts", "List the texts that the region keeps beside its entries, by entry", wire.EntryTexts{}, s.entryTexts,
+		get(access.Reader, "/v1/texts", "List the texts that the region keeps beside its entries, by entry", wire.EntryTexts{}, s.entryTexts,
 			number(fromParam, "Index of the first entry", numberMax), consistency()),
 		{
 			method: http.MethodPost,
 			path:   "/v1/backups",
+			role:   access.Reader,
 			about:  "Report that a backup is up to date, for the metrics",
 			gives:  inJSON(struct{}{}),
 			handle: s.backedUp,
 		},
-		get("/checkpoint", "Get the newest certificate, as c2sp.org/tlog-tiles describes it", "", s.checkpoint).as(mediaNote).or(http.StatusNotFound),
-		get("/tile/{path...}", "Get hashes of the ledger, as c2sp.org/tlog-tiles describes it", []byte{}, s.hashTile,
+		get(access.Agent, "/checkpoint", "Get the newest certificate, as c2sp.org/tlog-tiles describes it", "", s.checkpoint).as(mediaNote).or(http.StatusNotFound),
+		get(access.Agent, "/tile/{path...}", "Get hashes of the ledger, as c2sp.org/tlog-tiles describes it", []byte{}, s.hashTile,
 			param{in: inPath, name: "path", about: "`<level>/<number>[.p/<width>]`, such as `0/x001/067`"}).as(mediaTile).or(http.StatusNotFound),
-		get("/tile/entries/{path...}", "Get entries of the ledger, as c2sp.org/tlog-tiles describes it", []byte{}, s.entryTile,
+		get(access.Reader, "/tile/entries/{path...}", "Get entries of the ledger, as c2sp.org/tlog-tiles describes it", []byte{}, s.entryTile,
 			param{in: inPath, name: "path", about: "`<number>[.p/<width>]`, such as `x001/067`"}).as(mediaTile).or(http.StatusNotFound),
 	}
 }
@@ -277,7 +277,8 @@ func (s *Server) nodeRoutes() []route {
 	})
 	return []route{
 		{
-			method: http.MethodGet, path: "/v1/events", about: "Follow events as they happen", serve: s.events,
+			method: http.MethodGet, path: "/v1/events",
+			role: access.Agent, about: "Follow events as they happen", serve: s.events,
 			gives: map[string]any{wire.MediaEvents: events{
 				wire.EventReceipt:     wire.Receipt{},
 				wire.EventCertificate: wire.CertificateEvent{},
@@ -303,9 +304,9 @@ func (s *Server) nodeRoutes() []route {
 				},
 			},
 		},
-		ask(s, "/v1/status", "Get the state of this node, and what it knows about the regions", s.backend.Status),
-		ask(s, "/v1/peers", "List the nodes that this node knows", s.backend.Peers),
-		get("/v1/network", "Get the regions with their newest certificates, the nodes of this region, and rates and latencies of the last hour", &wire.Network{},
+		ask(s, access.Agent, "/v1/status", "Get the state of this node, and what it knows about the regions", s.backend.Status),
+		ask(s, access.Agent, "/v1/peers", "List the nodes that this node knows", s.backend.Peers),
+		get(access.Agent, "/v1/network", "Get the regions with their newest certificates, the nodes of this region, and rates and latencies of the last hour", &wire.Network{},
 			func(r *http.Request, a args) (*reply, error) {
 				return s.work(r.Context(), func(context.Context) (*reply, error) {
 					return jsonReply(s.backend.Network(a["only"] != ""), nil)
@@ -316,103 +317,23 @@ func (s *Server) nodeRoutes() []route {
 				choices: []string{"samples"},
 				about:   "Leave the lists of regions and nodes empty",
 			}),
-		read(s, "/v1/evidence/{id}", "Get the evidence that a region signed contradicting checkpoints", evidence, id("Name of the region")).or(http.StatusNotFound),
-		ask(s, "/v1/reachability", "Test which voters of the region this node can connect to, and which can connect to it", s.backend.Reachability),
-		get("/healthz", "Check that the process answers", health{}, s.healthy),
-		get("/readyz", "Check that this node can serve", health{}, s.ready),
+		read(s, access.Agent, "/v1/evidence/{id}", "Get the evidence that a region signed contradicting checkpoints", evidence, id("Name of the region")).or(http.StatusNotFound),
+		ask(s, access.Agent, "/v1/reachability", "Test which voters of the region this node can connect to, and which can connect to it", s.backend.Reachability),
+		get(access.Anybody, "/healthz", "Check that the process answers", health{}, s.healthy),
+		get(access.Anybody, "/readyz", "Check that this node can serve", health{}, s.ready),
 		{
 			method:   http.MethodGet,
 			path:     "/metrics",
+			role:     access.Agent,
 			about:    "Get metrics for Prometheus",
 			gives:    map[string]any{"text/plain": ""},
 			anyQuery: true,
 			serve:    serveWith(metrics),
 		},
-		get("/openapi.json", "Get this description", map[string]any{}, s.openapi),
+		get(access.Anybody, "/openapi.json", "Get this description", map[string]any{}, s.openapi),
 	}
 }
 
 func (s *Server) openapi(*http.Request, args) (*reply, error) {
 	return &reply{status: http.StatusOK, media: wire.MediaJSON, body: []byte(wire.OpenAPI), applied: -1}, nil
-}
-
-type right struct {
-	role  access.Role
-	about string
-	paths []string // patterns of [http.ServeMux]
-}
-
-// rights lists the permissions of each role. A role also has those of the roles before it. docs/guides/access.md shows
-// the list.
-//
-// Without [Config.Access], everybody has all permissions except reading entries. Registered agents that
-// connect over libp2p with their key have the role agent.
-func rights() []right {
-	return []right{
-		{access.Anybody, "Check that a node runs", []string{"/healthz", "/readyz"}},
-		{
-			access.Anybody, "Read how to use the API, and the constitution",
-			[]string{"/openapi.json", "/docs", "/v1/policy"},
-		},
-		{access.Anybody, "Send proofs, which agents have signed", []string{"/v1/proofs"}},
-		{
-			access.Anybody, "Read the anchors of a child's region, with its cosign key",
-			[]string{"/v1/tree/{child}/{region}"},
-		},
-		{access.Anybody, "Sign in", append(access.Paths(), "/static/", "/")},
-		{
-			access.Agent, "Read the receipt of a proof, and check it",
-			[]string{"/v1/proofs/{id}", "/v1/proofs/{id}/inclusion"},
-		},
-		{
-			access.Agent, "Get the bundle of an entry, with the key that signed it",
-			[]string{"/v1/proofs/{id}/bundle", "/v1/sessions/{id}/bundle"},
-		},
-		{
-			access.Agent, "Read what an owner has spent on models, with the key of one of its agents",
-			[]string{"/v1/spending"},
-		},
-		{
-			access.Agent, "Recall the memories of an owner and of teams, with the key of one of the owner's agents",
-			[]string{"/v1/memories/search", "/v1/memories/{id}"},
-		},
-		{access.Agent, "Read the state of sessions, agents, patterns and the market", []string{
-			"/v1/sessions", "/v1/sessions/{id}", "/v1/sessions/{id}/history", "/v1/agents", "/v1/agents/{id}",
-			"/v1/agents/{id}/approvals", "/v1/patterns", "/v1/patterns/{id}", "/v1/market", "/v1/market/holders",
-			"/v1/market/holders/{id}", "/v1/market/licenses", "/v1/market/licenses/{id}", "/v1/market/epochs",
-		}},
-		{access.Agent, "List entries and their receipts, without what agents wrote", []string{
-			"/v1/entries", "/v1/entries/{id}", "/v1/entries/counts", "/v1/entries/sessions",
-			"/v1/sessions/{id}/trace",
-		}},
-		{
-			access.Agent, "Read certificates, documents and hashes",
-			[]string{
-				"/v1/certificates", "/v1/federation", "/v1/federation/status", "/v1/documents/{id}", "/checkpoint",
-				"/tile/{path...}",
-			},
-		},
-		{
-			access.Agent, "See the state of nodes and regions: status, events, metrics",
-			[]string{
-				"/v1/status", "/v1/peers", "/v1/network", "/v1/tree", "/v1/evidence/{id}", "/v1/reachability",
-				"/v1/events", "/metrics", "/network", "/network/",
-			},
-		},
-		{access.Agent, "See the pages, with calls only if they can read them", []string{
-			"/{$}", "/activity", "/activity/", "/approvals", "/approvals/",
-			"/ledger", "/ledger/", "/sessions", "/sessions/", "/governance", "/market", "/models", "/memory",
-			"/memory/", "/verify", "/verify/",
-		}},
-		{access.Reader, "Read what agents sent: entries, all bundles, reasons, texts, memories and calls", []string{
-			"/tile/entries/{path...}", "/v1/proofs/{id}/texts", "/v1/texts", "/v1/activity", "/v1/activity/{id}",
-			"/v1/activity/agents", "/v1/activity/counts", "/v1/activity/scores", "/v1/activity/models",
-		}},
-		{access.Reader, "Report a backup", []string{"/v1/backups"}},
-		{access.Approver, "Send approvals of calls, signed by an approver", nil},
-		{
-			access.Operator, "Send what an operator signed: agents, voters, erasures, payments, documents",
-			[]string{"/v1/federation/adoptions"},
-		},
-	}
 }

@@ -4,16 +4,29 @@ import (
 	"context"
 	"net"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/bizra/bizra/node/access"
+	"github.com/bizra/bizra/node/page"
 )
 
-// RouteRoles returns the pattern of every route and page with the role that it needs. TestEveryRouteHasARole shows that
-// none is missing.
+// RouteRoles returns the pattern of every route and page with the role that it needs.
 func RouteRoles() map[string]access.Role {
-	all := map[string]access.Role{}
-	for _, r := range rights() {
-		for _, path := range r.paths {
-			all[path] = r.role
+	s, err := New(struct{ Backend }{}, Config{Registry: prometheus.NewRegistry()})
+	if err != nil {
+		panic(err)
+	}
+
+	all := map[string]access.Role{"/": access.Anybody}
+	for _, pattern := range access.Paths() {
+		all[pattern] = access.Anybody
+	}
+	for _, pattern := range page.Paths() {
+		all[pattern] = pageRole(pattern)
+	}
+	for _, section := range s.sections() {
+		for _, rt := range section.routes {
+			all[rt.path] = rt.role
 		}
 	}
 	return all

@@ -169,7 +169,7 @@ func (s *Server) handler() (*http.ServeMux, error) {
 		for i := range section.routes {
 			rt := &section.routes[i]
 			if rt.role == 0 {
-				return nil, fmt.Errorf("api: function rights does not list %s: add it", rt.path)
+				return nil, fmt.Errorf("api: route %s has no role: give it one", rt.path)
 			}
 			mux.Handle(rt.path, s.wrap(rt))
 		}

@@ -9,13 +9,14 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
 const agentsParam = "agents"
 
 func (s *Server) spendingRoute() route {
-	return get("/v1/spending", "List what owners have spent on models, by day, with the limits; an agent sees only its own owner", wire.Spending{}, s.spending,
+	return get(access.Agent, "/v1/spending", "List what owners have spent on models, by day, with the limits; an agent sees only its own owner", wire.Spending{}, s.spending,
 		param{in: inQuery, name: agentsParam, about: "Only the owners of the first 1,000 agents whose ids begin with this, on one page, with the sums of these agents"},
 		after(), pageLimit(), consistency()).showing()
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -35,8 +36,8 @@ var errNotAtRoot = errors.New("not at the root")
 
 func (s *Server) treeRoutes() []route {
 	return []route{
-		get("/v1/tree", "Get the region's parent, and list its children, sorted by name", wire.Tree{}, s.tree, after(), pageLimit(), consistency()),
-		get("/v1/tree/{child}/{region}", "Get the last anchor and the newest chain of a child's region, with a token of its cosign key", wire.Link{}, s.link,
+		get(access.Agent, "/v1/tree", "Get the region's parent, and list its children, sorted by name", wire.Tree{}, s.tree, after(), pageLimit(), consistency()),
+		get(access.Anybody, "/v1/tree/{child}/{region}", "Get the last anchor and the newest chain of a child's region, with a token of its cosign key", wire.Link{}, s.link,
 			param{in: inPath, name: childParam, about: "Name under which the child is registered"}, param{in: inPath, name: regionParam, about: "A region of the child"},
 			number(haveParam, "Only a chain that covers more of that region's entries than this", numberMax),
 			number(patternsParam, "1: also the patterns of this federation, and the IDs of those that the region has reported", 1),
