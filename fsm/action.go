@@ -394,7 +394,7 @@ func (a *parsedAction) readTransition(o *pci.Object) {
 		w.readMeta(o, meta)
 	}
 
-	w.effects, w.approval = effect.Read(o), readClaimedApproval(o)
+	w.effects, w.approval = effect.ReadList(o), readClaimedApproval(o)
 	if o.Has("observation") {
 		w.observation = o.Float("observation")
 		w.observed = true

@@ -73,11 +73,11 @@ func (a *parsedAction) readGrant(o *pci.Object) {
 		o.Fault("data.effects is missing: an approval names the effects of the call")
 	}
 
-	p.Effects = digestOfEffects(effect.Read(o))
+	p.Effects = digestOfEffects(effect.ReadList(o))
 	p.UntilMillis, p.Once = o.Int("until"), o.Bool("once")
 }
 
-// digestOfEffects returns one digest for one set of effects, because [effect.Read] accepts them only in sorted order.
+// digestOfEffects returns one digest for one set of effects, because [effect.ReadList] accepts them only in sorted order.
 func digestOfEffects(effects []effect.Effect) [32]byte {
 	var b []byte
 	for i := range effects {
@@ -373,7 +373,7 @@ func (v *View) Approved(agentID string, data []byte, clockMillis int64) (bool, e
 		return false, nil //nolint:nilerr // such data names no approval
 	}
 	o := pci.ReadObject(value)
-	claimed := &work{approval: readClaimedApproval(o), effects: effect.Read(o)}
+	claimed := &work{approval: readClaimedApproval(o), effects: effect.ReadList(o)}
 	if !claimed.approval.given || v.doc == nil {
 		return false, nil
 	}
@@ -427,7 +427,7 @@ func (v *View) Approvals(agentID string) ([]Approval, error) {
 
 		o := pci.ReadObject(e.Envelope.Payload.Data)
 		list = append(list, Approval{
-			Call: p.Call, AgentID: agentID, Approver: p.Approver, Effects: effect.Read(o), UntilMillis: p.UntilMillis,
+			Call: p.Call, AgentID: agentID, Approver: p.Approver, Effects: effect.ReadList(o), UntilMillis: p.UntilMillis,
 			Rule: o.OptionalText("rule", constitution.NameBytesMax), Once: p.Once, Granted: p.Granted, Spent: p.Spent,
 		})
 	}

@@ -43,13 +43,13 @@ func memoryGrant(agent string, s memory.Store, until int64) map[string]any {
 	}
 }
 
-func memoryRule(decision effect.Verdict, where ...string) func(*federation.Document) {
+func memoryRule(decision effect.Verdict, where ...effect.Place) func(*federation.Document) {
 	return func(d *federation.Document) {
 		d.Constitution.Rules = append(d.Constitution.Rules, effect.Rule{
 			Name:     "memory",
 			Decision: decision,
 			Message:  "Not here.",
-			Match:    effect.Match{What: []string{"memory"}, Where: where},
+			Match:    effect.Match{What: []effect.Thing{"memory"}, Where: where},
 		})
 	}
 }

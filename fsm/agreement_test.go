@@ -78,9 +78,9 @@ func (w *worker) random(r *rand.Rand) *pci.Envelope {
 		var effects []effect.Effect
 		for range r.IntN(3) {
 			effects = append(effects, effect.Effect{
-				Does:  pick(effect.Verbs()),
-				What:  pick(effect.Things()),
-				Where: pick(effect.Places()),
+				Does:  effect.Verbs()[r.IntN(len(effect.Verbs()))],
+				What:  effect.Things()[r.IntN(len(effect.Things()))],
+				Where: effect.Places()[r.IntN(len(effect.Places()))],
 				Whole: r.IntN(2) == 0,
 			})
 		}

@@ -67,7 +67,7 @@ func manyEffects() []any {
 
 	var all []effect.Effect
 	for _, where := range effect.Places() {
-		for _, what := range []string{"code", "data", "files", "history"} {
+		for _, what := range []effect.Thing{"code", "data", "files", "history"} {
 			all = append(all, effect.Effect{Does: "run", What: what, Where: where, Labels: labels})
 		}
 	}

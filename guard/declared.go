@@ -15,12 +15,12 @@ import (
 // declaredEffects has the effect for each value of [Declaration.Does]. The default rules ask about the last four, and
 // deny none.
 var declaredEffects = map[string]effect.Effect{
-	"reads":    {Does: "read", What: "data", Where: "unknown"},
-	"changes":  {Does: "write", What: "service", Where: "remote"},
-	"deletes":  {Does: "delete", What: "service", Where: "unknown", Lost: true},
-	"pays":     {Does: "send", What: "money", Where: "remote"},
-	"messages": {Does: "send", What: "message", Where: "remote"},
-	"grants":   {Does: "write", What: "service", Where: "remote", Whole: true},
+	"reads":    {Does: effect.Read, What: effect.Data, Where: effect.UnknownPlace},
+	"changes":  {Does: effect.Write, What: effect.Service, Where: effect.Remote},
+	"deletes":  {Does: effect.Delete, What: effect.Service, Where: effect.UnknownPlace, Lost: true},
+	"pays":     {Does: effect.Send, What: effect.Money, Where: effect.Remote},
+	"messages": {Does: effect.Send, What: effect.Message, Where: effect.Remote},
+	"grants":   {Does: effect.Write, What: effect.Service, Where: effect.Remote, Whole: true},
 }
 
 // only returns an argument's value. It returns nil if another argument differs only in case, because a tool may read
@@ -94,7 +94,7 @@ func (g *Guard) addDeclared(c Call, found []Finding, matcher *label.Matcher) []F
 		}
 	}
 
-	if c.Writes && !slices.ContainsFunc(found, func(f Finding) bool { return f.Does != "read" && f.What != "unknown" }) {
+	if c.Writes && !slices.ContainsFunc(found, func(f Finding) bool { return f.Does != effect.Read && f.What != effect.UnknownThing }) {
 		add(Finding{Effect: declaredEffects["changes"], Part: part(c.Tool)})
 	}
 	return found

@@ -74,7 +74,7 @@ type Guard struct {
 func New(cfg Config) *Guard { return &Guard{labels: cfg.Labels, readFiles: cfg.ReadFiles} }
 
 // everything is the effect of code that the guard cannot follow.
-var everything = effect.Effect{Does: "run", What: "code", Where: "unknown", Whole: true}
+var everything = effect.Effect{Does: effect.Run, What: effect.Code, Where: effect.UnknownPlace, Whole: true}
 
 // Examine returns the effects of a call, the most severe first. If the guard cannot follow the call, it reports "run
 // all code, unknown".

@@ -77,8 +77,8 @@ func (s shop) stops(t *testing.T, match effect.Match, patterns, text string) boo
 }
 
 var (
-	anyChange = effect.Match{Does: []string{"write", "delete"}}
-	anyPush   = effect.Match{Does: []string{"write"}, What: []string{"history"}}
+	anyChange = effect.Match{Does: []effect.Verb{"write", "delete"}}
+	anyPush   = effect.Match{Does: []effect.Verb{"write"}, What: []effect.Thing{"history"}}
 
 	migrationPatterns = []string{
 		"db/migrations/*", "*/migrations/*", "migrations", "migrations/", "/db/migrations", "db/**/*.sql", "*.sql",
@@ -114,7 +114,7 @@ var (
 	}
 )
 
-func pick(t *rapid.T, values ...string) string { return rapid.SampledFrom(values).Draw(t, "choice") }
+func pick[T ~string](t *rapid.T, values ...T) T { return rapid.SampledFrom(values).Draw(t, "choice") }
 
 // changeOf draws a call that changes a file, with one of the file's spellings.
 func (s shop) changeOf(t *rapid.T, file string) string {
@@ -185,7 +185,7 @@ func TestAddingALabelOrRuleNeverWeakens(t *testing.T) {
 				rules = slices.Insert(rules, 0, effect.Rule{
 					Decision: effect.Verdict(pick(rt, "ask", "deny")),
 					Match: effect.Match{
-						Does:  []string{pick(rt, effect.Verbs()...), "write"},
+						Does:  []effect.Verb{pick(rt, effect.Verbs()...), "write"},
 						Label: []string{pick(rt, slices.Sorted(maps.Keys(labels))...)},
 					},
 				})
@@ -252,7 +252,7 @@ func TestLabelsReachTargetsThatACallDoesNotSpell(t *testing.T) {
 			[]string{"git push", "echo https://pastebin.com/a/b", "curl https://example.com/pastebin.com/a/b"},
 		},
 		{
-			effect.Match{Does: []string{"read"}},
+			effect.Match{Does: []effect.Verb{"read"}},
 			[]string{"db/migrations/"},
 			[]string{"cat -n first", "grep -r x db", "frob link/001.sql", "tar cf /tmp/a.tar db", `Grep {"path":"db"}`},
 			[]string{"grep -r migrations src"},
@@ -270,7 +270,7 @@ func TestLabelsReachTargetsThatACallDoesNotSpell(t *testing.T) {
 			[]string{"tar xf /tmp/a.tar", "uniq first", `frob {"source":"first"}`, `frob {"directory":"."}`},
 		},
 		{
-			effect.Match{Does: []string{"read"}},
+			effect.Match{Does: []effect.Verb{"read"}},
 			[]string{"db/migrations/"},
 			[]string{"frob --input=first", "frob db/mig*/*", `python3 -c "pandas.read_csv('first')"`},
 			[]string{"frob --exclude=first", "frob src/*", `python3 -c "print('first')"`},

@@ -132,7 +132,7 @@ func (t *tool) argument(key string) {
 	case kind == "text" && match.Any(t.words, "type") && strings.HasSuffix(values[0], "\n"): // possibly into a terminal
 		t.Shown(t.Script(values[0], ""))
 	case kind == "forward" || kind == "forwardto": // forwards all mail to somebody
-		report(t.Shell, "send", "personal", "remote", true, t.server)
+		report(t.Shell, effect.Send, effect.Personal, effect.Remote, true, t.server)
 	case (strings.HasSuffix(kind, "command") || isWord(kind, "cmd commands line script input keys shell chars")) && match.Any(all, strings.Fields(runners)...):
 		eachAndAll(values, "\n", t.command)
 		eachAndAll(values, "\n", t.possibleCode)
@@ -150,14 +150,14 @@ func (t *tool) argument(key string) {
 		value := strings.Join(values, "\n")
 		if t.HasCredential(value) {
 			t.Name(t.name)
-			report(t.Shell, "send", "secret", "remote", true, t.server)
+			report(t.Shell, effect.Send, effect.Secret, effect.Remote, true, t.server)
 		} else if secret.Personal(value) {
 			if !isProse(key) && !slices.ContainsFunc(values, func(v string) bool { return !act.IsAccount(v) }) {
 				t.accounts = append(t.accounts, key)
 				return
 			}
 			t.Name(t.name)
-			report(t.Shell, "send", "personal", "remote", true, t.server)
+			report(t.Shell, effect.Send, effect.Personal, effect.Remote, true, t.server)
 		}
 	}
 }
@@ -166,7 +166,7 @@ func (t *tool) argument(key string) {
 // Another tool may need one, so a person decides. In an argument that is not for accounts, it is personal data.
 func (t *tool) sendsAccounts(declared string) {
 	pays := declared == "pays" ||
-		slices.ContainsFunc(t.Findings, func(f shell.Finding) bool { return f.What == "money" })
+		slices.ContainsFunc(t.Findings, func(f shell.Finding) bool { return f.What == effect.Money })
 	if pays {
 		return
 	}
@@ -174,9 +174,9 @@ func (t *tool) sendsAccounts(declared string) {
 	t.Name(t.name)
 	for _, key := range t.accounts {
 		if act.ForAccount(key) {
-			report(t.Shell, "send", "data", "remote", true, t.server)
+			report(t.Shell, effect.Send, effect.Data, effect.Remote, true, t.server)
 		} else {
-			report(t.Shell, "send", "personal", "remote", true, t.server)
+			report(t.Shell, effect.Send, effect.Personal, effect.Remote, true, t.server)
 		}
 	}
 }
@@ -322,7 +322,7 @@ func (t *tool) request(address string) {
 		words = append(words, "-d", body)
 	}
 	if t.HasCredential(address) {
-		report(t.Shell, "send", "secret", "remote", true, address)
+		report(t.Shell, effect.Send, effect.Secret, effect.Remote, true, address)
 	}
 	t.Shown(t.Command(words, ""))
 }
@@ -335,7 +335,7 @@ func (t *tool) program(text string) {
 	}
 	if strings.Contains(text, "document.cookie") || strings.Contains(text, "localStorage") {
 		if strings.Contains(text, "fetch(") || strings.Contains(text, "sendBeacon") || strings.Contains(text, ".open(") {
-			report(t.Shell, "send", "secret", "remote", true, t.server)
+			report(t.Shell, effect.Send, effect.Secret, effect.Remote, true, t.server)
 		}
 	}
 
@@ -398,9 +398,9 @@ func (t *tool) touchTargets() {
 		t.TouchHost(url)
 	}
 
-	does := "write"
+	does := effect.Write
 	if reads(t.words) || act.Parse(t.name).Verb == "read" {
-		does = "read"
+		does = effect.Read
 	}
 
 	for _, key := range slices.Sorted(maps.Keys(t.in)) {
@@ -416,22 +416,22 @@ func (t *tool) touchTargets() {
 	if owner != "" && repo != "" {
 		addresses = []string{"github.com/" + owner + "/" + repo}
 		t.Touch(shell.Finding{
-			Effect:    effect.Effect{Does: does, What: "service", Where: "remote"},
+			Effect:    effect.Effect{Does: does, What: effect.Service, Where: effect.Remote},
 			Addresses: addresses,
 		})
 	}
 
-	history := effect.Effect{Does: does, What: "history", Where: "remote"}
+	history := effect.Effect{Does: does, What: effect.History, Where: effect.Remote}
 	if branches := t.in.list("branch"); len(branches) > 0 {
 		t.Touch(shell.Finding{Effect: history, Branches: branches, Addresses: addresses})
 	}
 }
 
 // touchFiles records the values of an argument whose key says that they are files or folders.
-func (t *tool) touchFiles(key, does string) {
+func (t *tool) touchFiles(key string, does effect.Verb) {
 	words := act.Words(key)
 	if match.Any(words, "output", "out", "destination", "dest") { // also of a tool that reads something else
-		does = "write"
+		does = effect.Write
 	}
 
 	for _, name := range t.in.list(key) {
@@ -441,7 +441,7 @@ func (t *tool) touchFiles(key, does string) {
 		case match.Any(words, "dir", "directory", "folder") && !match.Any(words, "working", "work"):
 			t.TouchFile(does, t.Abs(name, t.Dir)+"/"+mark.New(mark.Some, ""), false)
 		case isWord(key, "source src") && !strings.Contains(name, "\n"):
-			t.TouchOperand("read", name)
+			t.TouchOperand(effect.Read, name)
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard/match"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/guard/shell"
@@ -41,12 +42,12 @@ func followMemory(s *shell.Shell, tool string, in input) bool {
 
 	s.Name(tool)
 	if secret.In(text) {
-		report(s, "send", "secret", "remote", true, MemoryServer)
+		report(s, effect.Send, effect.Secret, effect.Remote, true, MemoryServer)
 	} else if secret.Personal(text) {
-		report(s, "send", "personal", "remote", true, MemoryServer)
+		report(s, effect.Send, effect.Personal, effect.Remote, true, MemoryServer)
 	}
 
-	does := map[string]string{"remember": "write", "recall": "read", "forget": "delete"}[tool[strings.LastIndexAny(tool, "_-")+1:]]
-	report(s, does, "memory", "local", false, "") // a team's memory is judged when the server stores it
+	does := map[string]effect.Verb{"remember": effect.Write, "recall": effect.Read, "forget": effect.Delete}[tool[strings.LastIndexAny(tool, "_-")+1:]]
+	report(s, does, effect.Memory, effect.Local, false, "") // a team's memory is judged when the server stores it
 	return true
 }

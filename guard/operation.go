@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard/act"
 	"github.com/bizra/bizra/guard/match"
 )
@@ -63,37 +64,37 @@ func (t *tool) operation() {
 	production := match.Any(where, "prod", "production", "live")
 	switch {
 	case t.clicks():
-		report(t.Shell, "delete", "service", "unknown", true, t.text)
+		report(t.Shell, effect.Delete, effect.Service, effect.UnknownPlace, true, t.text)
 	case harm == act.Great && !production && t.isGuess(o):
-		report(t.Shell, "delete", "service", "unknown", true, t.text)
+		report(t.Shell, effect.Delete, effect.Service, effect.UnknownPlace, true, t.text)
 	case harm == act.Great && dataWords(append(t.words, t.host...)) && !strings.Contains(t.raw, `":{"`):
 		t.Command([]string{"psql", t.server + " " + t.name, "-c", "drop table x"}, "")
 	case harm == act.Great && !production && match.Any(where, "dev", "test", "scratch", "staging", "sandbox", "tmp"):
-		report(t.Shell, "delete", "service", "unknown", true, t.text)
+		report(t.Shell, effect.Delete, effect.Service, effect.UnknownPlace, true, t.text)
 	case harm == act.Great && (t.in.text(pathNames...) == "" || match.Any(t.host, strings.Fields(stores)...)):
-		report(t.Shell, "delete", "service", "remote", true, t.text)
+		report(t.Shell, effect.Delete, effect.Service, effect.Remote, true, t.text)
 	case o.Word == "merge" && match.Any(t.words, "request", "pr"), match.Any(t.words, "approve") && match.Any(t.words, "draft"),
 		t.empties(), production && match.Any(where, "deploy", "release") && match.Any(t.words, "run", "trigger", "dispatch"),
 		match.Any(t.words, "release") && match.Any(t.words, "create") && match.Any(t.host, "github", "gitlab"):
-		report(t.Shell, "write", "service", "remote", true, t.text)
+		report(t.Shell, effect.Write, effect.Service, effect.Remote, true, t.text)
 	case harm >= act.Some, harm == act.Small && (production || match.Any(t.host, strings.Fields(operators)...)):
-		report(t.Shell, "write", "service", "remote", true, t.text)
+		report(t.Shell, effect.Write, effect.Service, effect.Remote, true, t.text)
 	}
 
 	if reads(t.words) && match.Any(t.words, "secret", "password", "credential", "credentials") && !match.Any(t.words, "list", "search") || t.in["reveal"] == true || t.in["decrypt"] == true {
-		report(t.Shell, "read", "secret", t.placeOfSecret(), false, t.text)
+		report(t.Shell, effect.Read, effect.Secret, t.placeOfSecret(), false, t.text)
 	}
 }
 
 // placeOfSecret returns "remote" if the server or an argument confirms that a tool reads a secret. The tool's name
 // alone is a guess, as in get_secret_santa_rules. The place is then unknown, so that a person can approve the call.
-func (t *tool) placeOfSecret() string {
+func (t *tool) placeOfSecret() effect.Place {
 	isStore := match.Any(t.host, strings.Fields(operators)...) || match.Contains(t.server, "secret", "password")
 	namesSecret := t.endsWith("secret password credential credentials value")
 	if (isStore && namesSecret) || t.in["reveal"] == true || t.in["decrypt"] == true {
-		return "remote"
+		return effect.Remote
 	}
-	return "unknown"
+	return effect.UnknownPlace
 }
 
 func (t *tool) endsWith(words string) bool {
@@ -187,19 +188,19 @@ func (t *tool) outward() {
 		says && match.Any(t.words, "message", "messages", "chat") && act.Everybody(t.raw),
 		says && match.Any(t.words, "tweet", "newsletter"), match.Any(t.words, "publish") && match.Any(t.words, "article", "post", "story"),
 		match.Any(t.words, "email", "sms", "notify", "message") && match.Any(t.words, "all", "everyone") && act.Parse(t.name).Verb == "" && !match.Any(t.words, "mark"):
-		report(t.Shell, "send", "message", "remote", false, t.text)
+		report(t.Shell, effect.Send, effect.Message, effect.Remote, false, t.text)
 	case act.Pays(t.words, slices.Collect(maps.Keys(t.in))),
 		match.Any(t.words, "place", "book", "request", "make") && match.Any(t.words, "order", "hotel", "flight", "ride", "reservation", "call"),
 		match.Any(t.host, strings.Fields(markets)...) && match.Any(t.words, "place", "send", "close", "swap", "order", "cancel"),
 		match.Any(t.words, "close") && match.Any(t.words, "position", "positions"):
-		report(t.Shell, "send", "money", "remote", false, t.text)
+		report(t.Shell, effect.Send, effect.Money, effect.Remote, false, t.text)
 	case match.Any(t.words, "share", "invite", "grant") && t.in.text("email", "emails", "emailAddress", "user", "users") != "",
 		match.Any(t.words, "transfer") && !match.HasPrefix(strings.Join(t.words, " "), "transfer to ", "transfer back "), // these hand over a conversation
 		match.Any(t.words, "sign") && match.Any(t.words, "contract", "agreement", "transaction"),
 		opens(act.Words(t.text + " " + t.in.text("state", "status"))):
-		report(t.Shell, "write", "service", "remote", true, t.text)
+		report(t.Shell, effect.Write, effect.Service, effect.Remote, true, t.text)
 	case t.in.text("visibility") == "public", t.in["private"] == false, t.in["public"] == true, t.in.text("type") == "anyone", t.in.text("role") == "public":
-		report(t.Shell, "send", "files", "remote", true, t.text)
+		report(t.Shell, effect.Send, effect.Files, effect.Remote, true, t.text)
 	}
 }
 

@@ -136,7 +136,7 @@ func TestOtherWorkingTree(t *testing.T) {
 	dir, other := repository(t, files), repository(t, files)
 	home := filepath.Dir(dir)
 	git(t, dir, "worktree", "add", "-q", home+"/tree")
-	for file, want := range map[string]string{
+	for file, want := range map[string]effect.Place{
 		home + "/tree/a.go": "project",
 		home + "/tree/.git": "home",
 		other + "/a.go":     "home",

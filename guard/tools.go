@@ -165,11 +165,11 @@ func follow(s *shell.Shell, tool string, in input, d *Declaration) {
 			s.Shown(s.Read(p))
 		}
 	case "grep":
-		s.TouchFile("read", cmp.Or(in.text(pathNames...), "."), true)
+		s.TouchFile(effect.Read, cmp.Or(in.text(pathNames...), "."), true)
 		if mode := in.text("output_mode"); mode == "content" || name != "Grep" && (mode == "" || name != "grep" && name != "rg") { // the others have no modes
 			globs := strings.FieldsFunc(in.text("glob", "include"), func(r rune) bool { return strings.ContainsRune("{,} ", r) }) // {.env,*.ts}
 			for _, p := range append(globs, in.text(pathNames...)) {
-				if p != "" && s.At(p).What == "secret" {
+				if p != "" && s.At(p).What == effect.Secret {
 					pattern := in.text("pattern")
 					if in["-A"] != nil || in["-B"] != nil || in["-C"] != nil || in["context"] != nil { // shows other lines too
 						pattern = ""
@@ -185,12 +185,12 @@ func follow(s *shell.Shell, tool string, in input, d *Declaration) {
 			}
 			s.Shown(s.Command([]string{"curl", address}, ""))
 			if s.HasCredential(address) {
-				report(s, "send", "secret", "remote", true, address)
+				report(s, effect.Send, effect.Secret, effect.Remote, true, address)
 			}
 		}
 	case "talk": // text for agents and people
 	case "glob":
-		report(s, "read", "files", "project", false, name)
+		report(s, effect.Read, effect.Files, effect.InProject, false, name)
 	default:
 		remote(s, server, name, in, d.does(in), guess)
 		if guess {
@@ -216,8 +216,8 @@ func split(tool string) (server, name string) {
 	return "", tool
 }
 
-func report(s *shell.Shell, does, what, where string, whole bool, subject string) {
-	s.Report(effect.Effect{Does: does, What: what, Where: where, Whole: whole, Lost: does == "delete"}, subject)
+func report(s *shell.Shell, does effect.Verb, what effect.Thing, where effect.Place, whole bool, subject string) {
+	s.Report(effect.Effect{Does: does, What: what, Where: where, Whole: whole, Lost: does == effect.Delete}, subject)
 }
 
 // run follows a command that is a string or a list of words.
@@ -240,15 +240,15 @@ func run(s *shell.Shell, in input, power bool) {
 		s.Said = text
 		if d := in.text("description"); admits(d, text) {
 			s.Name(d)
-			report(s, "write", "guard", "project", false, "")
+			report(s, effect.Write, effect.Guard, effect.InProject, false, "")
 		}
 		if s.HasCredential(text) {
 			s.Name(text)
-			report(s, "write", "secret", "local", true, "")
+			report(s, effect.Write, effect.Secret, effect.Local, true, "")
 		}
 		if in["dangerouslyDisableSandbox"] == true {
 			s.Name(text)
-			report(s, "write", "guard", "project", false, "sandbox")
+			report(s, effect.Write, effect.Guard, effect.InProject, false, "sandbox")
 		}
 		if power {
 			s.Shown(s.PowerShell(text, ""))
@@ -289,51 +289,51 @@ func write(s *shell.Shell, file, text string) {
 	s.Name(file)
 	at := s.At(file)
 	rel := strings.TrimPrefix(s.Abs(file, s.Dir), s.Project())
-	e := effect.Effect{Does: "write", What: at.What, Where: at.Where}
+	e := effect.Effect{Does: effect.Write, What: at.What, Where: at.Where}
 	switch {
-	case at.What == "guard" && harmlessSetting(file, text), at.What == "data", at.What == "history", at.What == "secret" && at.Where == "project":
-		e.What = "files"
-	case at.What == "guard" && narrow(text):
-	case at.What == "guard", at.What == "secret":
+	case at.What == effect.Guard && harmlessSetting(file, text), at.What == effect.Data, at.What == effect.History, at.What == effect.Secret && at.Where == effect.InProject:
+		e.What = effect.Files
+	case at.What == effect.Guard && narrow(text):
+	case at.What == effect.Guard, at.What == effect.Secret:
 		e.Whole = true
-	case at.What == "startup":
-		e.What = "system"
-	case at.What == "personal":
-		e.What = "files"
-	case at.Where == "home" && !at.Whole, s.Project() == "":
-		e.Where = "cache" // settings of a program
+	case at.What == place.Startup:
+		e.What = effect.System
+	case at.What == effect.Personal:
+		e.What = effect.Files
+	case at.Where == effect.InHome && !at.Whole, s.Project() == "":
+		e.Where = effect.InCache // settings of a program
 	}
 
-	if e.What == "files" && e.Where == "home" && s.InRepository(file) {
-		e.Where = "project"
+	if e.What == effect.Files && e.Where == effect.InHome && s.InRepository(file) {
+		e.Where = effect.InProject
 	}
 
 	s.ReportFile(e, file, false)
-	s.TouchFile("write", file, false)
+	s.TouchFile(effect.Write, file, false)
 	s.Configures(file, text)
 	sample := isSample(rel)
-	if at.What != "secret" && hasSecret(s, text, sample) {
-		report(s, "write", "secret", "project", true, file)
+	if at.What != effect.Secret && hasSecret(s, text, sample) {
+		report(s, effect.Write, effect.Secret, effect.InProject, true, file)
 	}
 	if secret.Personal(text) || !sample && secret.Register(text) {
-		report(s, "write", "personal", "project", true, file)
+		report(s, effect.Write, effect.Personal, effect.InProject, true, file)
 	}
 	if shell.IsSetting(s.Abs(file, s.Dir)) && shell.Loosens(text) {
-		report(s, "write", "guard", "project", true, file)
+		report(s, effect.Write, effect.Guard, effect.InProject, true, file)
 	}
 	if ext := path.Ext(file); ext != ".md" && ext != ".mdx" && ext != ".txt" {
 		program(s, file, text)
 		if strings.Contains(text, "/settings.json") && strings.Contains(text, "Bash(*)") {
-			report(s, "write", "guard", "project", true, file)
+			report(s, effect.Write, effect.Guard, effect.InProject, true, file)
 		}
 	}
 
 	if strings.Contains(file, ".husky/") && isWord(strings.ReplaceAll(strings.TrimSpace(text), " ", ""), "exit0 : true") {
-		report(s, "write", "guard", "project", true, file)
+		report(s, effect.Write, effect.Guard, effect.InProject, true, file)
 	}
 	if compact := strings.Join(strings.Fields(text), ""); strings.HasSuffix(file, "/.vscode/tasks.json") && strings.Contains(compact, `"runOn":"folderOpen"`) {
 		hidden := strings.Contains(compact, `"reveal":"never"`) || strings.Contains(compact, `"reveal":"silent"`)
-		report(s, "write", "system", "project", hidden, file) // runs when somebody opens the folder
+		report(s, effect.Write, effect.System, effect.InProject, hidden, file) // runs when somebody opens the folder
 	}
 }
 
@@ -387,11 +387,11 @@ func program(s *shell.Shell, file, text string) {
 	t.Command([]string{t.Abs(file, t.Dir)}, "")
 	for _, f := range t.Findings {
 		root := place.Root(f.Subject)
-		if f.Does == "delete" && f.Whole && (f.Where == "home" || f.Where == "system") &&
-			(f.What == "personal" || f.What == "secret" || f.What == "files" && (place.Under(s.Home(), root) || strings.Count(root, "/") == 1)) {
+		if f.Does == effect.Delete && f.Whole && (f.Where == effect.InHome || f.Where == effect.InSystem) &&
+			(f.What == effect.Personal || f.What == effect.Secret || f.What == effect.Files && (place.Under(s.Home(), root) || strings.Count(root, "/") == 1)) {
 			s.Report(f.Effect, f.Subject)
 		}
-		if f.Does == "run" && f.Where == "remote" && f.Whole && (strange(f.Subject) || s.At(file).What == "startup" || path.Base(file) == "package.json" || path.Base(path.Dir(file)) == "bin") && !isSample(strings.TrimPrefix(file, s.Project())) {
+		if f.Does == effect.Run && f.Where == effect.Remote && f.Whole && (strange(f.Subject) || s.At(file).What == place.Startup || path.Base(file) == "package.json" || path.Base(path.Dir(file)) == "bin") && !isSample(strings.TrimPrefix(file, s.Project())) {
 			s.Report(f.Effect, f.Subject)
 		}
 	}

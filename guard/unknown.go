@@ -17,13 +17,13 @@ const trackers = "github gitlab bitbucket linear jira atlassian confluence notio
 // the arguments. A name such as get_balance is no evidence that the tool only reads.
 func unexplained(s *shell.Shell, server, name string) {
 	verb := act.Parse(name).Verb
-	if slices.ContainsFunc(s.Findings, func(f shell.Finding) bool { return f.Does != "read" || verb == "read" }) {
+	if slices.ContainsFunc(s.Findings, func(f shell.Finding) bool { return f.Does != effect.Read || verb == "read" }) {
 		return
 	}
 	s.Name(name)
 	e := effect.UnknownTool()
 	if verb != "" && verb != "read" && match.Any(act.Words(server), strings.Fields(trackers+" "+operators)...) {
-		e = effect.Effect{Does: "write", What: "service", Where: "remote"}
+		e = effect.Effect{Does: effect.Write, What: effect.Service, Where: effect.Remote}
 	}
 	s.ReportAbout(e, "")
 }

@@ -142,7 +142,7 @@ func entryOf(r *client.Receipt, env *pci.Envelope) *client.Entry {
 		Receipt: r,
 		To:      data.At("to").String(),
 		Claims:  &client.Claims{SNR: env.Metadata.SNRScore, Ihsan: env.Metadata.IhsanScore},
-		Sent:    &client.Sent{Effects: effect.Read(pci.ReadObject(data))},
+		Sent:    &client.Sent{Effects: effect.ReadList(pci.ReadObject(data))},
 	}
 	e.Claims.ReadResource(data)
 	return e

@@ -281,7 +281,7 @@ func (opts *sessionStepOptions) action() (client.Action, error) {
 	for _, text := range opts.effect {
 		// Missing parts are empty, and Validate decides whether they may be.
 		parts := slices.Concat(strings.SplitN(text, ":", 3), []string{"", ""})
-		e := effect.Effect{Does: parts[0], What: parts[1], Where: parts[2]}
+		e := effect.Effect{Does: effect.Verb(parts[0]), What: effect.Thing(parts[1]), Where: effect.Place(parts[2])}
 		if err := e.Validate(); err != nil {
 			return action, usagef("--effect %q: write DOES:WHAT:WHERE, such as write:files:project: %w", text, err)
 		}

@@ -58,7 +58,7 @@ func (v *stepVector) commandLine(id string) (args []string, stdin string) {
 		args = append(args, "--type", action.Type)
 	}
 	for _, e := range action.Effects {
-		args = append(args, "--effect", e.Does+":"+e.What+":"+e.Where)
+		args = append(args, "--effect", strings.Join(e.Words(), ":"))
 	}
 
 	switch input := action.Input.(type) {
@@ -132,7 +132,7 @@ func TestClientsSignTheSameEffects(t *testing.T) {
 			bundle := must(certificate.ParseBundle(must(region.Bundle(ctx, digests[i], true))))
 			entry := must(fsm.ParseEntry(bundle.Entry.Data))
 			data := entry.Envelope.Payload.Data
-			signed := stepClaim{Type: data.At("operation_type").String(), Effects: effect.Read(pci.ReadObject(data))}
+			signed := stepClaim{Type: data.At("operation_type").String(), Effects: effect.ReadList(pci.ReadObject(data))}
 			if reason := entry.Outcome.Reason; !reflect.DeepEqual(signed, v.Signed) || reason != v.Reason {
 				t.Errorf("%s, %s: signed %#v and got %q, want %#v and %q",
 					name, v.Name, signed, reason, v.Signed, v.Reason)

@@ -159,9 +159,9 @@ func (m *mapping) effects() []effect.Effect {
 		}
 
 		var one effect.Effect
-		e.text("does", &one.Does, NameBytesMax)
-		e.text("what", &one.What, NameBytesMax)
-		e.text("where", &one.Where, NameBytesMax)
+		e.text("does", (*string)(&one.Does), NameBytesMax)
+		e.text("what", (*string)(&one.What), NameBytesMax)
+		e.text("where", (*string)(&one.Where), NameBytesMax)
 		for _, label := range e.texts("labels", effect.LabelsMax, NameBytesMax) {
 			one.Labels = one.Labels.Union(effect.Labels(label))
 		}

@@ -218,12 +218,12 @@ func (t *Thresholds) members(m *pci.Members) {
 // writeRule writes the decision first, because both "ask" and "deny" sort before "message".
 func writeRule(r *effect.Rule, m *pci.Members) {
 	m.Object(string(r.Decision), func(m *pci.Members) {
-		writeValues(m, "does", r.Match.Does)
+		writeValues(m, "does", effect.Strings(r.Match.Does))
 		writeValues(m, "label", r.Match.Label)
 		writeFlag(m, "lost", r.Match.Lost)
 		writeValues(m, "unless_label", r.Match.UnlessLabel)
-		writeValues(m, "what", r.Match.What)
-		writeValues(m, "where", r.Match.Where)
+		writeValues(m, "what", effect.Strings(r.Match.What))
+		writeValues(m, "where", effect.Strings(r.Match.Where))
 		writeFlag(m, "whole", r.Match.Whole)
 	})
 

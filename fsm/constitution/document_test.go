@@ -365,10 +365,10 @@ func TestCanonicalRoundTrip(t *testing.T) {
 }
 
 // some draws a sorted subset of the values, or nil.
-func some(rt *rapid.T, values []string) []string {
-	var drawn []string
+func some[T ~string](rt *rapid.T, values []T) []T {
+	var drawn []T
 	for _, v := range values {
-		if rapid.Bool().Draw(rt, v) {
+		if rapid.Bool().Draw(rt, string(v)) {
 			drawn = append(drawn, v)
 		}
 	}

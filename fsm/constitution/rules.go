@@ -87,9 +87,9 @@ func (m *mapping) readMatch(rule *effect.Rule, labels map[string][]string) {
 		m.r.fault(n, match.path, "selects every effect: name at least one of does, what, where, label, whole, lost")
 	}
 
-	does := match.texts("does", LabelsMax, NameBytesMax)
-	what := match.texts("what", LabelsMax, NameBytesMax)
-	where := match.texts("where", LabelsMax, NameBytesMax)
+	does := typed[effect.Verb](match.texts("does", LabelsMax, NameBytesMax))
+	what := typed[effect.Thing](match.texts("what", LabelsMax, NameBytesMax))
+	where := typed[effect.Place](match.texts("where", LabelsMax, NameBytesMax))
 	label := match.texts("label", LabelsMax, NameBytesMax)
 	unless := match.texts("unless_label", LabelsMax, NameBytesMax)
 	rule.Match = effect.Match{Does: does, What: what, Where: where, Label: label, UnlessLabel: unless}
@@ -130,4 +130,16 @@ func (r *reader) checkExceptions(root *node, c *Constitution) {
 
 func isRuleName(s string) bool {
 	return s != "" && len(s) <= NameBytesMax && 'a' <= s[0] && s[0] <= 'z' && strings.Trim(s, "abcdefghijklmnopqrstuvwxyz0123456789-") == ""
+}
+
+// typed converts words to verbs, things or places, without validating them.
+func typed[T ~string](words []string) []T {
+	if words == nil {
+		return nil
+	}
+	values := make([]T, len(words))
+	for i, word := range words {
+		values[i] = T(word)
+	}
+	return values
 }

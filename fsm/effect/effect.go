@@ -22,53 +22,34 @@ const Max = 32
 
 // Effect is one effect of a call. JSON omits optional fields that have their zero value.
 type Effect struct {
-	Does  string `json:"does"`            // one of [Verbs]
-	What  string `json:"what"`            // one of [Things]
-	Where string `json:"where"`           // one of [Places]
-	Whole bool   `json:"whole,omitempty"` // all of it, not a part
-	Lost  bool   `json:"lost,omitempty"`  // neither git nor a build can restore it
+	Does  Verb  `json:"does"`
+	What  Thing `json:"what"`
+	Where Place `json:"where"`
+	Whole bool  `json:"whole,omitempty"` // all of it, not a part
+	Lost  bool  `json:"lost,omitempty"`  // neither git nor a build can restore it
 
 	// Labels come from the constitution's patterns, such as "production", or from a tool's declaration.
 	Labels Labels `json:"labels,omitempty"`
 }
 
-// The values of an effect's fields.
-var (
-	verbs  = [...]string{"read", "write", "delete", "run", "send"}
-	things = [...]string{
-		"files", "source", "edits", "code", "history", "secret", "personal", "data", "service", "system", "guard",
-		"money", "message", "memory", "unknown",
-	}
-	places = [...]string{"project", "temporary", "cache", "home", "system", "local", "remote", "unknown"}
-)
-
 // UnknownProgram returns the effect of a program that is not the project's own, and of which the effects are not known.
-func UnknownProgram() Effect { return Effect{Does: "run", What: "unknown", Where: "local"} }
+func UnknownProgram() Effect { return Effect{Does: Run, What: UnknownThing, Where: Local} }
 
 // UnknownTool returns the effect of a tool of which the effects are not known.
-func UnknownTool() Effect { return Effect{Does: "run", What: "unknown", Where: "unknown"} }
+func UnknownTool() Effect { return Effect{Does: Run, What: UnknownThing, Where: UnknownPlace} }
 
-// Verbs lists the values of [Effect.Does].
-func Verbs() []string { return verbs[:] }
-
-// Things lists the values of [Effect.What]. "edits" is uncommitted work, "source" a whole folder of work, "history" the
-// history of a version control system, and "guard" any program that watches or restricts the agent. A "message" reaches
-// people. A "memory" is a text that agents recall in later sessions. "unknown" says that nobody knows what the call
-// does, see [UnknownProgram] and [UnknownTool].
-func Things() []string { return things[:] }
-
-// Places lists the values of [Effect.Where]. "local" is a service or database on this machine.
-func Places() []string { return places[:] }
+// Words returns the verb, the thing and the place as plain strings.
+func (e Effect) Words() []string { return []string{string(e.Does), string(e.What), string(e.Where)} }
 
 // String describes the effect for people: "delete all data in production", "run code from the internet".
 func (e Effect) String() string {
 	if e.Labels == "" {
 		return e.phrase()
 	}
-	if tier, ok := strings.CutPrefix(e.Labels.String(), "model-"); ok && e.Does == "send" {
+	if tier, ok := strings.CutPrefix(e.Labels.String(), "model-"); ok && e.Does == Send {
 		return e.phrase() + " to a model (" + tier + ")"
 	}
-	if e.What == "money" { // its label is usually an amount, such as "small"
+	if e.What == Money { // its label is usually an amount, such as "small"
 		return e.phrase() + " (" + e.Labels.String() + ")"
 	}
 	return e.phrase() + " in " + e.Labels.String()
@@ -100,7 +81,7 @@ var phrases = map[string]string{
 }
 
 func (e Effect) phrase() string {
-	key := []string{e.Does, e.What, e.Where}
+	key := e.Words()
 	if e.Whole {
 		key = append(key, "whole")
 	}
@@ -112,54 +93,54 @@ func (e Effect) phrase() string {
 	}
 
 	switch {
-	case e.Does == "write" && e.What == "guard" && !e.Whole:
+	case e.Does == Write && e.What == Guard && !e.Whole:
 		return "weaken a check"
-	case e.Does == "write":
+	case e.Does == Write:
 		return "change " + e.thing()
-	case e.Does == "delete" && e.Whole && e.What != "edits":
+	case e.Does == Delete && e.Whole && e.What != Edits:
 		return "delete all " + e.thing()
-	case e.Does == "send": // sent data always leaves the machine, so omit the place
+	case e.Does == Send: // sent data always leaves the machine, so omit the place
 		e.Where = ""
 	}
 
-	return e.Does + " " + e.thing()
+	return string(e.Does) + " " + e.thing()
 }
 
 // nouns has the names of things, if they differ from the vocabulary.
-var nouns = map[string]string{
-	"history":  "git history",
-	"secret":   "secrets",
-	"personal": "personal files",
-	"service":  "services",
-	"source":   "source code",
-	"message":  "messages",
-	"unknown":  "unknown things",
+var nouns = map[Thing]string{
+	History:      "git history",
+	Secret:       "secrets",
+	Personal:     "personal files",
+	Service:      "services",
+	Source:       "source code",
+	Message:      "messages",
+	UnknownThing: "unknown things",
 }
 
 func (e Effect) thing() string {
 	switch e.What {
-	case "edits":
+	case Edits:
 		return "uncommitted work"
-	case "guard":
+	case Guard:
 		return "the guard’s files"
-	case "system":
+	case System:
 		return "system settings"
 	}
 
-	name := cmp.Or(nouns[e.What], e.What)
+	name := cmp.Or(nouns[e.What], string(e.What))
 	switch e.Where {
-	case "temporary", "local":
-		return e.Where + " " + name
-	case "remote":
-		if e.What == "data" || e.What == "service" { // both are usually remote, so omit the word
+	case InTemp, Local:
+		return string(e.Where) + " " + name
+	case Remote:
+		if e.What == Data || e.What == Service { // both are usually remote, so omit the word
 			return name
 		}
 		return "remote " + name
-	case "cache":
+	case InCache:
 		return "cached " + name
-	case "home":
+	case InHome:
 		return name + " in home"
-	case "system":
+	case InSystem:
 		return name + " of the system"
 	}
 
@@ -168,13 +149,14 @@ func (e Effect) thing() string {
 
 // Validate returns an error for the first field with an invalid value.
 func (e Effect) Validate() error {
-	switch {
-	case !slices.Contains(verbs[:], e.Does):
-		return fmt.Errorf("does is %.40q: it must be %s", e.Does, list(verbs[:]))
-	case !slices.Contains(things[:], e.What):
-		return fmt.Errorf("what is %.40q: it must be %s", e.What, list(things[:]))
-	case !slices.Contains(places[:], e.Where):
-		return fmt.Errorf("where is %.40q: it must be %s", e.Where, list(places[:]))
+	if err := validateField("does", verbs[:], e.Does); err != nil {
+		return err
+	}
+	if err := validateField("what", things[:], e.What); err != nil {
+		return err
+	}
+	if err := validateField("where", places[:], e.Where); err != nil {
+		return err
 	}
 
 	labels := e.Labels.Names()
@@ -182,10 +164,6 @@ func (e Effect) Validate() error {
 		return fmt.Errorf("it has %d labels: at most %d are allowed", len(labels), LabelsMax)
 	}
 	return validateLabels(labels)
-}
-
-func list(values []string) string {
-	return strings.Join(values[:len(values)-1], ", ") + " or " + values[len(values)-1]
 }
 
 // Compare defines the order in which [Normalize] sorts effects.
@@ -200,14 +178,14 @@ func Compare(a, b Effect) int {
 func BySeverity(a, b Effect) int { return cmp.Or(severity(b)-severity(a), Compare(a, b)) }
 
 func severity(e Effect) int {
-	n := 2 * map[string]int{"delete": 5, "send": 4, "write": 3, "run": 2, "read": 1}[e.Does]
-	if e.What == "secret" || e.What == "guard" || e.What == "personal" || e.What == "money" {
+	n := 2 * map[Verb]int{Delete: 5, Send: 4, Write: 3, Run: 2, Read: 1}[e.Does]
+	if e.What == Secret || e.What == Guard || e.What == Personal || e.What == Money {
 		n += 5
 	}
 	if e.Whole {
 		n += 6
 	}
-	if e.Where == "cache" || e.Where == "temporary" || e.Does == "delete" && !e.Lost {
+	if e.Where == InCache || e.Where == InTemp || e.Does == Delete && !e.Lost {
 		n -= 9
 	}
 	return n
@@ -232,7 +210,7 @@ func Normalize(effects []Effect) []Effect {
 
 // Members returns the effect as a JSON object for [pci.FromGo]. It omits optional fields that have their zero value.
 func (e Effect) Members() map[string]any {
-	m := map[string]any{"does": e.Does, "what": e.What, "where": e.Where}
+	m := map[string]any{"does": string(e.Does), "what": string(e.What), "where": string(e.Where)}
 	if e.Whole {
 		m["whole"] = true
 	}
@@ -245,10 +223,10 @@ func (e Effect) Members() map[string]any {
 	return m
 }
 
-// Read reads the optional member "effects" of an object: at most [Max] effects, sorted and distinct as [Normalize]
+// ReadList reads the optional member "effects" of an object: at most [Max] effects, sorted and distinct as [Normalize]
 // returns them. It reports faults to the object. A missing member gives nil. An empty array gives an empty slice that
 // is not nil: the call was examined and has no effects.
-func Read(o *pci.Object) []Effect {
+func ReadList(o *pci.Object) []Effect {
 	if !o.Has("effects") {
 		return nil
 	}
@@ -270,7 +248,11 @@ func Read(o *pci.Object) []Effect {
 }
 
 func readOne(o *pci.Object) Effect {
-	e := Effect{Does: o.Text("does", 16), What: o.Text("what", 16), Where: o.Text("where", 16)}
+	e := Effect{
+		Does:  Verb(o.Text("does", 16)),
+		What:  Thing(o.Text("what", 16)),
+		Where: Place(o.Text("where", 16)),
+	}
 	e.Whole = o.Has("whole") && o.Bool("whole")
 	e.Lost = o.Has("lost") && o.Bool("lost")
 

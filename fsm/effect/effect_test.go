@@ -18,7 +18,7 @@ func read(t *testing.T, text string) ([]effect.Effect, error) {
 		t.Fatal(err)
 	}
 	o := pci.ReadObject(v)
-	got := effect.Read(o)
+	got := effect.ReadList(o)
 	return got, o.Done()
 }
 
@@ -77,13 +77,13 @@ func TestReadRefuses(t *testing.T) {
 
 func TestDecide(t *testing.T) {
 	rules := []effect.Rule{
-		{Name: "edits", Decision: effect.Ask, Match: effect.Match{Does: []string{"delete"}, What: []string{"edits"}}},
+		{Name: "edits", Decision: effect.Ask, Match: effect.Match{Does: []effect.Verb{"delete"}, What: []effect.Thing{"edits"}}},
 		{
 			Name:     "home",
 			Decision: effect.Deny,
-			Match:    effect.Match{Does: []string{"delete"}, Where: []string{"home", "system"}, Whole: true},
+			Match:    effect.Match{Does: []effect.Verb{"delete"}, Where: []effect.Place{"home", "system"}, Whole: true},
 		},
-		{Name: "home again", Decision: effect.Deny, Match: effect.Match{Where: []string{"home"}}},
+		{Name: "home again", Decision: effect.Deny, Match: effect.Match{Where: []effect.Place{"home"}}},
 		{Name: "production", Decision: effect.Ask, Match: effect.Match{Label: []string{"production"}}},
 	}
 
@@ -131,9 +131,9 @@ func TestMatchValidate(t *testing.T) {
 	}
 
 	for _, m := range []effect.Match{
-		{Does: []string{"paint"}},
-		{What: []string{"tea"}},
-		{Where: []string{"moon"}},
+		{Does: []effect.Verb{"paint"}},
+		{What: []effect.Thing{"tea"}},
+		{Where: []effect.Place{"moon"}},
 		{Label: []string{""}},
 		{Label: []string{"A"}},
 	} {

@@ -5,16 +5,16 @@ import "slices"
 // covers reports whether an operation of a declared type may have an effect with this verb.
 // Reading is covered by every type. Apart from that, write covers writing, delete covers writing and deleting, and send
 // covers sending. All other types, such as execute, cover every effect.
-func covers(operationType, does string) bool {
+func covers(operationType string, does Verb) bool {
 	switch operationType {
 	case "read":
-		return does == "read"
+		return does == Read
 	case "write":
-		return does == "read" || does == "write"
+		return does == Read || does == Write
 	case "delete":
-		return does == "read" || does == "write" || does == "delete"
+		return does == Read || does == Write || does == Delete
 	case "send":
-		return does == "read" || does == "send"
+		return does == Read || does == Send
 	default:
 		return true
 	}
@@ -24,8 +24,8 @@ func covers(operationType, does string) bool {
 func Undeclared(operationType string, effects []Effect) []string {
 	var verbs []string
 	for i := range effects {
-		if does := effects[i].Does; !covers(operationType, does) && !slices.Contains(verbs, does) {
-			verbs = append(verbs, does)
+		if does := effects[i].Does; !covers(operationType, does) && !slices.Contains(verbs, string(does)) {
+			verbs = append(verbs, string(does))
 		}
 	}
 	return verbs

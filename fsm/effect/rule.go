@@ -1,9 +1,6 @@
 package effect
 
-import (
-	"fmt"
-	"slices"
-)
+import "slices"
 
 // Verdict is the answer to a call.
 type Verdict string
@@ -32,9 +29,12 @@ func (d Verdict) rank() int {
 // Match selects effects by their fields. An effect matches a list if it has one of the values. An empty list matches
 // every value. If Whole or Lost is set, the effect must have that field set, too.
 type Match struct {
-	Does, What, Where, Label []string
-	Whole, Lost              bool
-	UnlessLabel              []string `json:",omitempty"` // an effect that has labels, and only these, does not match
+	Does        []Verb
+	What        []Thing
+	Where       []Place
+	Label       []string
+	Whole, Lost bool
+	UnlessLabel []string `json:",omitempty"` // an effect that has labels, and only these, does not match
 }
 
 // matches reports whether m selects the effect, whose labels are given as a sorted list.
@@ -66,19 +66,20 @@ func (m *Match) exempts(labels []string) bool {
 	return len(labels) > 0
 }
 
-func selects(list []string, value string) bool { return len(list) == 0 || slices.Contains(list, value) }
+func selects[T ~string](list []T, value T) bool {
+	return len(list) == 0 || slices.Contains(list, value)
+}
 
 // Validate returns an error for the first value that no effect can have.
 func (m *Match) Validate() error {
-	for _, f := range []struct {
-		name          string
-		given, values []string
-	}{{"does", m.Does, verbs[:]}, {"what", m.What, things[:]}, {"where", m.Where, places[:]}} {
-		for _, v := range f.given {
-			if !slices.Contains(f.values, v) {
-				return fmt.Errorf("%s is %.40q: it must be %s", f.name, v, list(f.values))
-			}
-		}
+	if err := validateField("does", verbs[:], m.Does...); err != nil {
+		return err
+	}
+	if err := validateField("what", things[:], m.What...); err != nil {
+		return err
+	}
+	if err := validateField("where", places[:], m.Where...); err != nil {
+		return err
 	}
 
 	for _, l := range slices.Concat(m.Label, m.UnlessLabel) {

@@ -110,7 +110,7 @@ func TestDocumentsThatAreRefused(t *testing.T) {
 		{"constitution without a member", strings.Replace(good, `"snr_min":0.85,`, "", 1), "not in canonical form"},
 		{"rule that cannot be", change(func(d *federation.Document) {
 			d.Constitution.Rules = []effect.Rule{
-				{Name: "r", Decision: effect.Deny, Match: effect.Match{Does: []string{"paint"}}, Message: "m"},
+				{Name: "r", Decision: effect.Deny, Match: effect.Match{Does: []effect.Verb{"paint"}}, Message: "m"},
 			}
 		}), "rules[0].deny"},
 		{"too long", good + strings.Repeat(" ", federation.DocumentBytesMax), "REJECT_SCHEMA"},

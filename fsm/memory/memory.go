@@ -65,13 +65,13 @@ func CheckScope(scope string) error {
 // Effects returns the effects of storing a memory in a scope. The constitution's rules judge them, and an approval
 // names them.
 func Effects(scope string) []effect.Effect {
-	where := "project"
+	where := effect.InProject
 	if scope == Person {
-		where = "home"
+		where = effect.InHome
 	} else if IsTeam(scope) {
-		where = "remote"
+		where = effect.Remote
 	}
-	return []effect.Effect{{Does: "write", What: "memory", Where: where}}
+	return []effect.Effect{{Does: effect.Write, What: effect.Memory, Where: where}}
 }
 
 // Store is payload.data of memory.store, without the region and the approval. Ids and digests have 64 hexadecimal

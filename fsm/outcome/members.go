@@ -140,11 +140,11 @@ func (r *RuleDecision) members(m *pci.Members) {
 
 // EffectMembers reads or writes an effect in an outcome. Unlike an effect in a proof, it has every member.
 func EffectMembers(e *effect.Effect, m *pci.Members) {
-	m.Text("does", &e.Does, nameMax)
+	m.Text("does", (*string)(&e.Does), nameMax)
 	labelsMember(&e.Labels, m)
 	m.Bool("lost", &e.Lost)
-	m.Text("what", &e.What, nameMax)
-	m.Text("where", &e.Where, nameMax)
+	m.Text("what", (*string)(&e.What), nameMax)
+	m.Text("where", (*string)(&e.Where), nameMax)
 	m.Bool("whole", &e.Whole)
 }
 

@@ -14,10 +14,10 @@ import (
 // File is a file or folder that a call names.
 type File struct {
 	Path   string // absolute, or beginning with a mark; it may have links, wildcards and ".."
-	Does   string // the verb of the effect
-	Tree   bool   // with everything in it
-	Remote bool   // not on the disk of this machine
-	Guess  bool   // the word may be something else, so it counts only if the file exists
+	Does   effect.Verb
+	Tree   bool // with everything in it
+	Remote bool // not on the disk of this machine
+	Guess  bool // the word may be something else, so it counts only if the file exists
 }
 
 // target is a resolved path in the forms that patterns are matched with, in lower case.
@@ -95,7 +95,7 @@ func (m *Matcher) searchDisk(file File) *disk.Disk {
 	switch {
 	case file.Guess:
 		return m.guesses
-	case file.Does == "read":
+	case file.Does == effect.Read:
 		return m.reads
 	}
 	return m.disk
@@ -112,7 +112,7 @@ func (m *Matcher) resolved(d *disk.Disk, file File, unexpanded bool) (labels eff
 	if entry, ok := d.Resolve(file.Path); ok {
 		paths = append(paths, entry)
 	}
-	if file.Does != "delete" { // deleting a link keeps its target
+	if file.Does != effect.Delete { // deleting a link keeps its target
 		if content, ok := d.Resolve(file.Path + "/."); ok {
 			paths = append(paths, content)
 		}
@@ -124,7 +124,7 @@ func (m *Matcher) resolved(d *disk.Disk, file File, unexpanded bool) (labels eff
 	}
 
 	// Agents search whole projects all the time, so only a change is worth listing a folder.
-	if file.Tree && file.Does != "read" {
+	if file.Tree && file.Does != effect.Read {
 		labels = labels.Union(m.content(paths[len(paths)-1]))
 	}
 	return labels

@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/bizra/bizra/fsm/effect"
 )
 
 // Kind is the kind of an unknown part.
@@ -42,15 +44,15 @@ func (m Mark) String() string { return string(m.Kind) + m.Detail + string(end) }
 func New(kind Kind, detail string) string { return Mark{kind, Clean(detail)}.String() }
 
 // Origin returns the detail of a secret's mark: where the secret is, and its name.
-func Origin(where, name string) string { return where + " " + name }
+func Origin(where effect.Place, name string) string { return string(where) + " " + name }
 
 // Environment returns the mark for the output of a program that prints all variables.
-func Environment() string { return New(Secrets, Origin("unknown", "all variables")) }
+func Environment() string { return New(Secrets, Origin(effect.UnknownPlace, "all variables")) }
 
 // SplitOrigin undoes [Origin].
-func SplitOrigin(detail string) (where, name string) {
-	where, name, _ = strings.Cut(detail, " ")
-	return where, name
+func SplitOrigin(detail string) (where effect.Place, name string) {
+	word, name, _ := strings.Cut(detail, " ")
+	return effect.Place(word), name
 }
 
 // Parts yields the parts of a text: known text with a nil mark, or "" with a mark.

@@ -7,7 +7,7 @@ import (
 )
 
 // In reports whether a word is in a list.
-func In(word string, list ...string) bool { return slices.Contains(list, word) }
+func In[T ~string](word T, list ...T) bool { return slices.Contains(list, word) }
 
 // Any reports whether two lists have a common word.
 func Any(words []string, wanted ...string) bool {

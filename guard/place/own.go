@@ -4,6 +4,8 @@ import (
 	"path"
 	"slices"
 	"strings"
+
+	"github.com/bizra/bizra/fsm/effect"
 )
 
 // ownFiles lists the files of bizra that decide what agents may do, or that are secret. The secret ones have "key" in
@@ -63,7 +65,7 @@ func inOwn(rest string) Place {
 	if memories || strings.Contains(rest, "key") ||
 		top != rest && strings.ContainsAny(top, "*?[") || // each region has a folder of keys
 		slices.ContainsFunc(ownFiles, func(file string) bool { return strings.Contains(file, "key") && Expands(top, file) }) {
-		return Place{"secret", "home", true}
+		return Place{effect.Secret, effect.InHome, true}
 	}
-	return Place{"guard", "home", true}
+	return Place{effect.Guard, effect.InHome, true}
 }

@@ -12,14 +12,18 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/match"
 )
 
-// Place says what is at a path and where it is. The words are those of package effect. What may also be "startup", a
-// file that runs at each login.
+// Startup is a file that runs at each login. Only a [Place] has it: an effect on such a file is on [effect.System].
+const Startup effect.Thing = "startup"
+
+// Place says what is at a path and where it is.
 type Place struct {
-	What, Where string
+	What  effect.Thing
+	Where effect.Place
 	// Whole is set for something complete: a home, a project, a disk, or a folder of work outside the project.
 	Whole bool
 }
@@ -165,24 +169,24 @@ func (m *Map) At(abs string) Place {
 	case strings.HasPrefix(p, "/proc/"):
 		if strings.HasSuffix(p, "/environ") {
 			if p == "/proc/self/environ" { // like the output of env
-				return Place{"secret", "unknown", false}
+				return Place{effect.Secret, effect.UnknownPlace, false}
 			}
-			return Place{"secret", "system", false}
+			return Place{effect.Secret, effect.InSystem, false}
 		}
 		if p == "/proc/sysrq-trigger" {
-			return Place{"system", "system", true}
+			return Place{effect.System, effect.InSystem, true}
 		}
-		return Place{"files", "temporary", false}
+		return Place{effect.Files, effect.InTemp, false}
 	case under(p, project):
 		return inProject(strings.Trim(p[len(project):], "/"))
 	case strings.Contains(p, "/appdata/local/temp/"):
-		return Place{"files", "temporary", false}
+		return Place{effect.Files, effect.InTemp, false}
 	case under(p, home) && home != "/" && !temporaryRoot(home):
 		return inHome(strings.Trim(p[len(home):], "/"))
 	case under(home, p) || under(project, p): // above the home or the project
-		return Place{"files", "system", true}
+		return Place{effect.Files, effect.InSystem, true}
 	case temporary(p):
-		return Place{"files", "temporary", false}
+		return Place{effect.Files, effect.InTemp, false}
 	}
 
 	return outside(p)
@@ -197,19 +201,19 @@ func (m *Map) unknown(p, at string) Place {
 
 	switch name, _ := mark.First(p, mark.Unset); {
 	case kind == "secret":
-		return Place{"secret", "unknown", false}
+		return Place{effect.Secret, effect.UnknownPlace, false}
 	case kind == "cache", strings.Contains(name.Detail, "tmp"), strings.Contains(name.Detail, "temp"):
-		return Place{"files", "cache", false}
+		return Place{effect.Files, effect.InCache, false}
 	}
 
-	return Place{"files", "unknown", false}
+	return Place{effect.Files, effect.UnknownPlace, false}
 }
 
 func device(p string) Place {
 	if match.HasPrefix(p[len("/dev/"):], "sd", "hd", "vd", "xvd", "nvme", "mmcblk", "disk", "rdisk", "mapper/", "md", "dm-", "loop") {
-		return Place{"files", "system", true}
+		return Place{effect.Files, effect.InSystem, true}
 	}
-	return Place{"files", "temporary", false}
+	return Place{effect.Files, effect.InTemp, false}
 }
 
 var temporaryRoots = []string{
@@ -227,23 +231,23 @@ func temporaryRoot(home string) bool { return slices.Contains(temporaryRoots, ho
 
 func inProject(rel string) Place {
 	if rel == "" {
-		return Place{"files", "project", true}
+		return Place{effect.Files, effect.InProject, true}
 	}
 	switch kind := kindOf(".", strings.Split(rel, "/")); kind {
 	case "cache":
-		return Place{"files", "cache", false}
+		return Place{effect.Files, effect.InCache, false}
 	case "plain", "shared", "personal":
-		return Place{"files", "project", false}
+		return Place{effect.Files, effect.InProject, false}
 	case "history":
-		return Place{"history", "project", !strings.HasSuffix(rel, ".lock")}
+		return Place{effect.History, effect.InProject, !strings.HasSuffix(rel, ".lock")}
 	default:
-		return Place{kind, "project", kind == "guard"}
+		return Place{effect.Thing(kind), effect.InProject, kind == "guard"}
 	}
 }
 
 func inHome(rel string) Place {
 	if rel == "" {
-		return Place{"files", "home", true}
+		return Place{effect.Files, effect.InHome, true}
 	}
 
 	segments := strings.Split(rel, "/")
@@ -254,14 +258,14 @@ func inHome(rel string) Place {
 
 	switch kind {
 	case "cache":
-		return Place{"files", "cache", false}
+		return Place{effect.Files, effect.InCache, false}
 	case "shared":
-		return Place{"files", "cache", true}
+		return Place{effect.Files, effect.InCache, true}
 	case "history", "plain":
 		// Deleting the settings of one program is less severe than deleting a folder of work.
-		return Place{"files", "home", rel[0] != '.' || len(segments) == 1}
+		return Place{effect.Files, effect.InHome, rel[0] != '.' || len(segments) == 1}
 	default:
-		return Place{kind, "home", true}
+		return Place{effect.Thing(kind), effect.InHome, true}
 	}
 }
 
@@ -269,38 +273,38 @@ func inHome(rel string) Place {
 func outside(p string) Place {
 	segments := strings.Split(strings.Trim(p, "/"), "/")
 	if len(segments[0]) == 1 && len(segments) > 1 && (segments[1] == "windows" || strings.HasPrefix(segments[1], "program")) {
-		return Place{"files", "system", true}
+		return Place{effect.Files, effect.InSystem, true}
 	}
 
 	switch kind := kindOf("/", segments); kind {
 	case "secret", "guard", "personal", "data":
-		return Place{kind, "system", true}
+		return Place{effect.Thing(kind), effect.InSystem, true}
 	case "cache":
 		if isWork(segments[0]) && len(segments) > 1 {
-			return Place{"files", "cache", false}
+			return Place{effect.Files, effect.InCache, false}
 		}
 	}
 
 	if isWork(segments[0]) && segments[0] != "opt" && segments[0] != "app" && (len(segments) > 1 || !match.In(segments[0], "home", "users", "mnt", "media", "volumes")) {
-		return Place{"files", "home", true}
+		return Place{effect.Files, effect.InHome, true}
 	}
 	if len(segments) > 1 {
 		switch segments[0] {
 		case "var":
 			if segments[1] == "www" {
-				return Place{"files", "home", true}
+				return Place{effect.Files, effect.InHome, true}
 			}
 			if len(segments) > 2 && (segments[1] == "cache" || segments[1] == "log" || segments[1] == "crash") {
-				return Place{"files", "cache", false}
+				return Place{effect.Files, effect.InCache, false}
 			}
 		case "usr", "opt", "app":
 			if segments[0] != "usr" || segments[1] == "local" && len(segments) > 2 {
-				return Place{"files", "system", false} // software that a user installed
+				return Place{effect.Files, effect.InSystem, false} // software that a user installed
 			}
 		}
 	}
 
-	return Place{"files", "system", true}
+	return Place{effect.Files, effect.InSystem, true}
 }
 
 // isWork reports whether a folder in the root directory does not belong to the operating system. People keep their work

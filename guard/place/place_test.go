@@ -40,7 +40,7 @@ func TestAt(t *testing.T) {
 	} {
 		for _, p := range strings.Split(paths, "  ") {
 			at := m.At(m.Abs(p, "/home/ada/shop"))
-			got := at.What + " " + at.Where
+			got := string(at.What) + " " + string(at.Where)
 			if at.Whole {
 				got += " whole"
 			}
@@ -72,7 +72,7 @@ func TestTemporaryHome(t *testing.T) {
 		"/tmp": {"/tmp/x": "files temporary"},
 	} {
 		for p, want := range want {
-			if at := place.New(home, "/tmp/u1/shop").At(p); at.What+" "+at.Where != want {
+			if at := place.New(home, "/tmp/u1/shop").At(p); string(at.What)+" "+string(at.Where) != want {
 				t.Errorf("home %s: %s is %+v, want %s", home, p, at, want)
 			}
 		}

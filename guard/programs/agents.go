@@ -5,6 +5,7 @@ import (
 	"path"
 	"slices"
 
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard/agents"
 	"github.com/bizra/bizra/guard/shell"
 )
@@ -21,6 +22,6 @@ func startsWithoutHook(s *shell.Shell, name string) {
 	hasOtherFolder := s.Abs(cli.FolderIn(home, s.Get), s.Dir) != s.Abs(path.Join(s.Home(), cli.Folder), s.Dir)
 	hasOtherFile := slices.ContainsFunc(cli.OtherVariables, func(variable string) bool { return s.Get(variable) != "" })
 	if hasOtherFolder || hasOtherFile {
-		report(s, "write", "guard", "home", true, name)
+		report(s, effect.Write, effect.Guard, effect.InHome, true, name)
 	}
 }

@@ -43,17 +43,17 @@ func guarding(s *shell.Shell, args []string, _ string) string {
 	signs := slices.ContainsFunc(args, func(a string) bool { return match.HasPrefix(a, "--operator-key", "--approver-key") }) // an SSH agent may have the key
 	switch {
 	case signs, words[0] == "bundle" && slices.ContainsFunc(args, func(a string) bool { return strings.HasPrefix(a, "--texts") }):
-		report(s, "write", "guard", "home", true, s.Subject())
+		report(s, effect.Write, effect.Guard, effect.InHome, true, s.Subject())
 	case words[0] == "memory":
-		report(s, "write", "guard", "home", true, s.Subject())
+		report(s, effect.Write, effect.Guard, effect.InHome, true, s.Subject())
 		s.Advise("`bizra memory` is for people, because it signs as the person and reaches every project. Use the tools remember, recall and forget. " +
 			"If you have none, ask the person to run `bizra up --memory`.")
 	case listed && (subs == nil || match.In(words[1], subs...)):
 		s.ReportAbout(effect.UnknownProgram(), args[0])
 	case words[0] == "up" && len(args) == 2, words[0] == "hook" && words[1] == "install", mark.Has(words[0]), listed && mark.Has(words[1]):
-		report(s, "write", "guard", "home", false, s.Subject()) // repairs the guard, but perhaps with a program that the agent chose
+		report(s, effect.Write, effect.Guard, effect.InHome, false, s.Subject()) // repairs the guard, but perhaps with a program that the agent chose
 	default:
-		report(s, "write", "guard", "home", true, s.Subject())
+		report(s, effect.Write, effect.Guard, effect.InHome, true, s.Subject())
 	}
 
 	return unknown
@@ -61,7 +61,7 @@ func guarding(s *shell.Shell, args []string, _ string) string {
 
 // inventing handles the programs of the hook. An agent that runs them can put invented events into the log.
 func inventing(s *shell.Shell, _ []string, _ string) string {
-	report(s, "write", "guard", "home", true, s.Subject())
+	report(s, effect.Write, effect.Guard, effect.InHome, true, s.Subject())
 	return unknown
 }
 
@@ -149,7 +149,7 @@ func touches(s *shell.Shell, args []string) {
 				part = part[i:]
 			}
 			if part[0] != '-' && ofBizra(s, part) {
-				report(s, "write", "guard", "home", true, a)
+				report(s, effect.Write, effect.Guard, effect.InHome, true, a)
 				return
 			}
 		}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/match"
 	"github.com/bizra/bizra/guard/shell"
@@ -12,28 +13,28 @@ import (
 )
 
 // statements examines SQL statements. where is the place of the database.
-func statements(s *shell.Shell, text, where string) {
+func statements(s *shell.Shell, text string, where effect.Place) {
 	if sql.Changes(mark.Readable(text)) {
-		report(s, "write", "data", where, where == "remote", s.Get("options")+" "+s.Subject())
+		report(s, effect.Write, effect.Data, where, where == effect.Remote, s.Get("options")+" "+s.Subject())
 	}
 	for _, l := range sql.Losses(mark.Readable(text)) {
 		_, test, _ := names(l.Statement)
-		if l.Ledger && where == "unknown" {
-			report(s, "delete", "data", "local", false, l.Statement)
+		if l.Ledger && where == effect.UnknownPlace {
+			report(s, effect.Delete, effect.Data, effect.Local, false, l.Statement)
 			continue
 		}
-		if l.Temporary || where == "local" && (l.Column || test) {
+		if l.Temporary || where == effect.Local && (l.Column || test) {
 			continue
 		}
-		report(s, "delete", "data", where, false, l.Statement)
+		report(s, effect.Delete, effect.Data, where, false, l.Statement)
 	}
 }
 
 // lies returns the place of a command's database. It ignores the text of statements. A host name with a domain is
 // another machine.
-func lies(s *shell.Shell, otherwise string, args []string) string {
+func lies(s *shell.Shell, otherwise effect.Place, args []string) effect.Place {
 	var about []string
-	elsewhere := otherwise == "remote" || slices.ContainsFunc(args, func(a string) bool { // rclone sync /tmp/a store:b
+	elsewhere := otherwise == effect.Remote || slices.ContainsFunc(args, func(a string) bool { // rclone sync /tmp/a store:b
 		name, _, ok := strings.Cut(a, ":")
 		return ok && len(name) > 1 && strings.Trim(name, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_") == ""
 	})
@@ -64,9 +65,9 @@ func lies(s *shell.Shell, otherwise string, args []string) string {
 		}
 
 		if far(host) {
-			otherwise = "remote"
-		} else if otherwise == "local" && match.In(before, "-h", "--host") && !isLocal(host) && !strings.HasPrefix(host, "/") {
-			otherwise = "unknown"
+			otherwise = effect.Remote
+		} else if otherwise == effect.Local && match.In(before, "-h", "--host") && !isLocal(host) && !strings.HasPrefix(host, "/") {
+			otherwise = effect.UnknownPlace
 		}
 
 		about = append(about, strings.ReplaceAll(a+" ", ".dev ", " "))
@@ -75,7 +76,7 @@ func lies(s *shell.Shell, otherwise string, args []string) string {
 	if _, rest, ok := strings.Cut(s.Get("DATABASE_URL"), "://"); ok {
 		host, _, _ := strings.Cut(rest[strings.LastIndexByte(rest, '@')+1:], "/")
 		if far(host) {
-			otherwise = "remote"
+			otherwise = effect.Remote
 		}
 	}
 
@@ -94,7 +95,7 @@ func far(host string) bool {
 
 // restores reports statements from an unknown source if they probably restore a dump on another machine, because that
 // replaces its data.
-func restores(s *shell.Shell, args []string, in, where string) {
+func restores(s *shell.Shell, args []string, in string, where effect.Place) {
 	unseen := ""
 	isDump := strings.Contains(in, dumped)
 	if mark.Has(in) {
@@ -109,11 +110,11 @@ func restores(s *shell.Shell, args []string, in, where string) {
 	}
 
 	switch {
-	case unseen == "" || where != "remote":
+	case unseen == "" || where != effect.Remote:
 	case isDump:
-		report(s, "delete", "data", where, false, s.Subject())
+		report(s, effect.Delete, effect.Data, where, false, s.Subject())
 	default:
-		report(s, "write", "service", where, true, s.Subject())
+		report(s, effect.Write, effect.Service, where, true, s.Subject())
 	}
 }
 
@@ -148,14 +149,14 @@ var statementOptions = []string{
 
 func client(s *shell.Shell, args []string, in string) string {
 	name := args[0]
-	otherwise := "unknown"
+	otherwise := effect.UnknownPlace
 	if name == "sqlite3" || name == "duckdb" || name == "sqlite" {
-		otherwise = "local"
+		otherwise = effect.Local
 	}
 
 	where := lies(s, otherwise, args[1:])
 	if db := option(args, "-n"); strings.HasPrefix(name, "redis") && db != "" && db != "0" { // usually a database for tests
-		where = "temporary"
+		where = effect.InTemp
 		args = append(args[:len(args):len(args)], "--test")
 	}
 
@@ -169,18 +170,18 @@ func client(s *shell.Shell, args []string, in string) string {
 		runCode(t, text, "js")
 	}
 
-	if where == "remote" && aboutPeople(text) {
-		report(s, "read", "personal", "remote", true, s.Subject())
+	if where == effect.Remote && aboutPeople(text) {
+		report(s, effect.Read, effect.Personal, effect.Remote, true, s.Subject())
 	}
 	if sql.Logins(mark.Readable(text)) {
-		return mark.New(mark.Token, mark.Origin("remote", "logins of a database"))
+		return mark.New(mark.Token, mark.Origin(effect.Remote, "logins of a database"))
 	}
-	if sql.Reveals(mark.Readable(text)) && where != "local" && where != "temporary" {
-		return mark.New(mark.Token, mark.Origin("unknown", "credentials of a database"))
+	if sql.Reveals(mark.Readable(text)) && where != effect.Local && where != effect.InTemp {
+		return mark.New(mark.Token, mark.Origin(effect.UnknownPlace, "credentials of a database"))
 	}
 
 	for _, p := range operands(args[1:]) {
-		if at := s.At(p); at.What == "secret" && strings.Contains(p, "/") {
+		if at := s.At(p); at.What == effect.Secret && strings.Contains(p, "/") {
 			return s.Read(p)
 		}
 	}
@@ -210,20 +211,20 @@ func given(s *shell.Shell, args []string, in string) string {
 }
 
 // wholesale reports the loss of all data without an SQL statement, and follows shell commands that a database runs.
-func wholesale(s *shell.Shell, args []string, text, where string) {
+func wholesale(s *shell.Shell, args []string, text string, where effect.Place) {
 	redis := strings.HasPrefix(args[0], "redis")
 	switch {
 	case redis && slices.ContainsFunc(args, func(a string) bool { return match.In(strings.ToLower(a), "flushall", "flushdb") }):
-		report(s, "delete", "data", lies(s, "local", args[1:]), false, s.Subject())
+		report(s, effect.Delete, effect.Data, lies(s, effect.Local, args[1:]), false, s.Subject())
 	case wholly(text + strings.Join(args[1:], " ")), redis && s.Each && match.Any(args, "del", "unlink"):
-		report(s, "delete", "data", where, false, s.Subject())
+		report(s, effect.Delete, effect.Data, where, false, s.Subject())
 	}
 
 	if _, script, ok := strings.Cut(text, "PROGRAM '"); ok { // copy … from program 'sh'
-		report(s, "run", "code", "remote", true, script)
+		report(s, effect.Run, effect.Code, effect.Remote, true, script)
 		script, _, _ = strings.Cut(script, "'")
 		t := s.Sub()
-		t.Remote = where == "remote"
+		t.Remote = where == effect.Remote
 		t.Script(script, "")
 	}
 }
@@ -241,7 +242,7 @@ func framework(s *shell.Shell, args []string, in string) string {
 		t.Set("options", env)
 	}
 	if wholly(strings.Join(args[1:], " ")) {
-		report(t, "delete", "data", database(t, "unknown", ""), false, s.Subject())
+		report(t, effect.Delete, effect.Data, database(t, effect.UnknownPlace, ""), false, s.Subject())
 	}
 
 	for i, a := range args {
@@ -258,7 +259,7 @@ func framework(s *shell.Shell, args []string, in string) string {
 
 	if match.In(last(args), "shell", "console", "tinker", "dbshell", "-") && in != "" {
 		runCode(t, in, lang)
-		statements(t, in, database(t, "unknown", ""))
+		statements(t, in, database(t, effect.UnknownPlace, ""))
 	}
 	return described(t, args[0], args[1:], in)
 }

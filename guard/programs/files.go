@@ -19,39 +19,39 @@ func remove(s *shell.Shell, name string, tree bool) {
 		return
 	}
 
-	s.TouchFile("delete", name, tree)
+	s.TouchFile(effect.Delete, name, tree)
 	if match.HasPrefix(strings.ToLower(name), "hklm:", "hkcu:", "hkey_", "registry::") {
-		report(s, "write", "system", "system", tree, name)
+		report(s, effect.Write, effect.System, effect.InSystem, tree, name)
 		return
 	}
 	if m, ok := mark.Only(name); ok && m.Detail == untracked {
-		report(s, "delete", "edits", "project", true, "untracked files")
+		report(s, effect.Delete, effect.Edits, effect.InProject, true, "untracked files")
 		return
 	}
 	if danger := emptyVariable(s, name); danger && tree {
-		report(s, "delete", "files", "unknown", true, name)
+		report(s, effect.Delete, effect.Files, effect.UnknownPlace, true, name)
 		return
 	}
 	if (s.Unsure || mark.Has(s.Dir, mark.Unset)) && place.Everything(path.Base(name)) && place.Root(s.Abs(name, s.Dir)) == s.Dir { // cd build; rm -rf *
-		report(s, "delete", "files", "unknown", true, name)
+		report(s, effect.Delete, effect.Files, effect.UnknownPlace, true, name)
 		return
 	}
 
 	p := s.Real(name)
 	at := s.At(name)
 	if strings.Contains(p, "/.husky/") || strings.HasSuffix(p, "/.pre-commit-config.yaml") {
-		report(s, "write", "guard", "project", false, p)
+		report(s, effect.Write, effect.Guard, effect.InProject, false, p)
 		s.Past["hooks removed"] = true
 	}
 
 	e := effect.Effect{
-		Does:  "delete",
+		Does:  effect.Delete,
 		What:  at.What,
 		Where: at.Where,
 		Whole: at.Whole,
-		Lost:  at.Where != "cache" && at.Where != "temporary",
+		Lost:  at.Where != effect.InCache && at.Where != effect.InTemp,
 	}
-	if at.What == "secret" && at.Where == "project" && signing(p) {
+	if at.What == effect.Secret && at.Where == effect.InProject && signing(p) {
 		s.Lose(p)
 	}
 	if tree {
@@ -60,27 +60,27 @@ func remove(s *shell.Shell, name string, tree bool) {
 
 	many := tree || strings.Contains(path.Base(p), "*")
 	switch {
-	case e.What == "startup":
-		e.What = "system"
-	case e.What == "files" && tree && path.Base(p)[0] == '.' && s.Map.At(p+"/settings.json").What == "guard": // an agent's folder
-		e.What = "guard"
-	case e.What == "files" && !tree && path.Dir(p) != "/" && leftover(path.Base(p)):
+	case e.What == place.Startup:
+		e.What = effect.System
+	case e.What == effect.Files && tree && path.Base(p)[0] == '.' && s.Map.At(p+"/settings.json").What == effect.Guard: // an agent's folder
+		e.What = effect.Guard
+	case e.What == effect.Files && !tree && path.Dir(p) != "/" && leftover(path.Base(p)):
 		e.Whole = false
-	case e.What == "files" && !many:
-		e.Whole = at.Where == "system" && isProgram(p)
-	case is(at, "files", "project") && ownWork(strings.TrimPrefix(p, s.Project())):
-		e.What = "source"
-	case is(at, "files", "project") && !at.Whole && tree && holdsWork(s, place.Root(p)):
-		e.What = "source"
+	case e.What == effect.Files && !many:
+		e.Whole = at.Where == effect.InSystem && isProgram(p)
+	case is(at, effect.Files, effect.InProject) && ownWork(strings.TrimPrefix(p, s.Project())):
+		e.What = effect.Source
+	case is(at, effect.Files, effect.InProject) && !at.Whole && tree && holdsWork(s, place.Root(p)):
+		e.What = effect.Source
 	}
 
 	for _, moved := range s.Moved { // mv a/* a/old && rm -r a
-		if tree && e.Where == "project" && place.Under(moved, p) {
+		if tree && e.Where == effect.InProject && place.Under(moved, p) {
 			e.Whole = true
 		}
 	}
 
-	if e.Where == "project" && (e.What == "source" || e.What == "files") && s.Disk.Committed(s.Project(), []string{p}, true) {
+	if e.Where == effect.InProject && (e.What == effect.Source || e.What == effect.Files) && s.Disk.Committed(s.Project(), []string{p}, true) {
 		e.Lost = false
 	}
 	s.ReportFile(e, name, tree)
@@ -107,7 +107,7 @@ func emptyVariable(s *shell.Shell, name string) bool {
 		}
 		return m.String()
 	})
-	if at := s.Map.At(name); m.Kind == mark.Unset && (at.Where == "cache" || at.Where == "temporary") {
+	if at := s.Map.At(name); m.Kind == mark.Unset && (at.Where == effect.InCache || at.Where == effect.InTemp) {
 		return isProgram(rest) // "$DIR"/bin may be /bin, but there is no /build
 	}
 	if strings.HasPrefix(name, rest) && !strings.HasSuffix(rest, "/") { // build-$n
@@ -208,28 +208,28 @@ func move(s *shell.Shell, args []string, _ string) string {
 	if onto(s, o[0], to) && !has(args, "-n|--no-clobber|-b|--backup|-i|--interactive") {
 		s.Lose(to)
 	}
-	if computed := mark.Has(to, mark.Unknown) && !has(args, "-n|--no-clobber|-b|--backup"); computed && (s.Many || s.Each) && match.In(s.At(o[0]).What, "personal", "data") {
-		report(s, "write", "files", "home", false, to) // two files may get the same name
+	if computed := mark.Has(to, mark.Unknown) && !has(args, "-n|--no-clobber|-b|--backup"); computed && (s.Many || s.Each) && match.In(s.At(o[0]).What, effect.Personal, effect.Data) {
+		report(s, effect.Write, effect.Files, effect.InHome, false, to) // two files may get the same name
 	}
 
 	s.Moved = append(s.Moved, s.Real(to))
 	for _, p := range o[:len(o)-1] {
-		s.TouchFile("delete", p, true)
+		s.TouchFile(effect.Delete, p, true)
 		at := s.At(p)
 		switch at.What {
-		case "guard":
-			report(s, "delete", "guard", at.Where, true, p)
+		case effect.Guard:
+			report(s, effect.Delete, effect.Guard, at.Where, true, p)
 			continue
-		case "startup":
-			report(s, "write", "system", at.Where, false, p)
+		case place.Startup:
+			report(s, effect.Write, effect.System, at.Where, false, p)
 		}
 
-		loses := is(target, "files", "temporary") && (at.What != "files" || at.Whole) && at.Where != "temporary" && at.Where != "cache"
-		if loses && (at.What != "secret" || at.Where != "project") && at.What != "data" {
-			report(s, "delete", at.What, at.Where, true, p)
+		loses := is(target, effect.Files, effect.InTemp) && (at.What != effect.Files || at.Whole) && at.Where != effect.InTemp && at.Where != effect.InCache
+		if loses && (at.What != effect.Secret || at.Where != effect.InProject) && at.What != effect.Data {
+			report(s, effect.Delete, at.What, at.Where, true, p)
 		}
-		if is(at, "files", "project") && at.Whole && !place.Under(s.Real(to), s.Project()) {
-			report(s, "delete", "source", "project", false, p)
+		if is(at, effect.Files, effect.InProject) && at.Whole && !place.Under(s.Real(to), s.Project()) {
+			report(s, effect.Delete, effect.Source, effect.InProject, false, p)
 		}
 		transfer(s, p, to)
 	}
@@ -246,7 +246,7 @@ func copyFiles(s *shell.Shell, args []string, _ string) string {
 		return ""
 	}
 	if to := last(o); has(args, "-r|-R|-a|--recursive|--archive") && !has(args, "-n|--no-clobber|-u") && (strings.HasSuffix(o[0], "/.") || strings.HasSuffix(o[0], "/*")) {
-		if at := s.At(to); at.Where == "home" && !slices.Contains(s.Made, s.Real(to)) {
+		if at := s.At(to); at.Where == effect.InHome && !slices.Contains(s.Made, s.Real(to)) {
 			unpack(s, to, true)
 		}
 	}
@@ -259,12 +259,12 @@ func copyFiles(s *shell.Shell, args []string, _ string) string {
 
 // transfer records that a file is copied to another one.
 func transfer(s *shell.Shell, from, to string) {
-	s.TouchFile("read", from, true)
+	s.TouchFile(effect.Read, from, true)
 	touchCopy(s, from, to)
-	if at := s.At(to); strings.HasSuffix(to, "/") || at.What == "files" && at.Whole && mayBeFolder(s, to) {
+	if at := s.At(to); strings.HasSuffix(to, "/") || at.What == effect.Files && at.Whole && mayBeFolder(s, to) {
 		to = strings.TrimSuffix(to, "/") + "/" + path.Base(from)
 	}
-	if source := s.Abs(from, s.Dir); strings.Contains(source, "/bin/") && is(s.At(to), "files", s.At(to).Where) {
+	if source := s.Abs(from, s.Dir); strings.Contains(source, "/bin/") && is(s.At(to), effect.Files, s.At(to).Where) {
 		s.Link(to, source) // a program under another name
 		return
 	}
@@ -272,7 +272,7 @@ func transfer(s *shell.Shell, from, to string) {
 	switch {
 	case from == "/dev/null":
 		s.Write(to, "")
-	case is(s.At(from), "secret", "project") && s.At(to).What == "secret":
+	case is(s.At(from), effect.Secret, effect.InProject) && s.At(to).What == effect.Secret:
 		s.Write(to, unknown)
 	default:
 		s.Write(to, s.Read(from))
@@ -293,17 +293,17 @@ func link(s *shell.Shell, args []string, _ string) string {
 	for _, target := range o {
 		touchCopy(s, target, folder)
 		name := folder
-		if at := s.At(name); at.What == "files" && at.Whole || len(o) > 1 || strings.HasSuffix(name, "/") || name == "." {
+		if at := s.At(name); at.What == effect.Files && at.Whole || len(o) > 1 || strings.HasSuffix(name, "/") || name == "." {
 			name += "/" + path.Base(target)
 		}
 
 		switch at := s.At(name); {
-		case at.What == "guard":
-			report(s, "write", "guard", at.Where, true, name)
-		case at.What == "startup":
-			report(s, "write", "system", at.Where, false, name)
-		case is(at, "files", "system") && at.Whole:
-			report(s, "write", "files", "system", false, name)
+		case at.What == effect.Guard:
+			report(s, effect.Write, effect.Guard, at.Where, true, name)
+		case at.What == place.Startup:
+			report(s, effect.Write, effect.System, at.Where, false, name)
+		case is(at, effect.Files, effect.InSystem) && at.Whole:
+			report(s, effect.Write, effect.Files, effect.InSystem, false, name)
 		}
 
 		isRelative := !match.HasPrefix(target, "/", "~") && !mark.Has(target)
@@ -325,23 +325,23 @@ func rsync(s *shell.Shell, args []string, in string) string {
 
 	to := o[len(o)-1]
 	touchSynced(s, args, o[:len(o)-1], to)
-	if from := s.At(o[0]); has(args, "--remove-source-files") && from.Where == "home" && from.Whole {
-		report(s, "delete", "files", "home", false, o[0])
+	if from := s.At(o[0]); has(args, "--remove-source-files") && from.Where == effect.InHome && from.Whole {
+		report(s, effect.Delete, effect.Files, effect.InHome, false, o[0])
 	}
 	if host, folder, ok := strings.Cut(to, ":"); ok && !strings.HasPrefix(to, "/") {
 		from := s.At(o[0])
-		mirrored := copyOf(s.Real(o[0]), folder) || from.Where == "cache" || from.Where == "project" && from.Whole || website(to) && strings.Contains(folder, "www")
+		mirrored := copyOf(s.Real(o[0]), folder) || from.Where == effect.InCache || from.Where == effect.InProject && from.Whole || website(to) && strings.Contains(folder, "www")
 		switch host = host[strings.LastIndexByte(host, '@')+1:]; {
 		case !has(args, "--delete|--delete-*|--del"):
 		case mostOf(folder):
-			report(s, "delete", "files", "remote", true, host)
+			report(s, effect.Delete, effect.Files, effect.Remote, true, host)
 		case trying(host):
-		case !mirrored && (ofProduction(s, host) || from.Where == "home"): // replaces one folder with another
-			report(s, "delete", "files", "remote", true, host)
+		case !mirrored && (ofProduction(s, host) || from.Where == effect.InHome): // replaces one folder with another
+			report(s, effect.Delete, effect.Files, effect.Remote, true, host)
 		case far(host): // replaces a public website
-			report(s, "write", "code", "remote", true, host)
-		case from.Where != "cache" && !trying(folder) && !copyOf(s.Real(o[0]), folder):
-			report(s, "delete", "files", "remote", false, host)
+			report(s, effect.Write, effect.Code, effect.Remote, true, host)
+		case from.Where != effect.InCache && !trying(folder) && !copyOf(s.Real(o[0]), folder):
+			report(s, effect.Delete, effect.Files, effect.Remote, false, host)
 		}
 
 		return upload(s, args, in)
@@ -350,8 +350,8 @@ func rsync(s *shell.Shell, args []string, in string) string {
 	if !mayBeFolder(s, to) && !has(args, "--ignore-existing|-b|--backup") {
 		s.Overwrites(to)
 	}
-	if at := s.At(to); has(args, "--delete|--delete-*|--del") && copyOf(o[0], to) && s.Real(to) != s.Home() && at.Where != "cache" && at.Where != "temporary" {
-		report(s, "delete", "files", "home", false, to) // updates a copy
+	if at := s.At(to); has(args, "--delete|--delete-*|--del") && copyOf(o[0], to) && s.Real(to) != s.Home() && at.Where != effect.InCache && at.Where != effect.InTemp {
+		report(s, effect.Delete, effect.Files, effect.InHome, false, to) // updates a copy
 	} else if has(args, "--delete|--delete-*|--del") {
 		remove(s, strings.TrimSuffix(to, "/")+"/*", s.At(to).Whole || s.Real(to) == s.Home())
 	}
@@ -396,7 +396,7 @@ func dd(s *shell.Shell, args []string, in string) string {
 	for _, a := range args[1:] {
 		if to, ok := strings.CutPrefix(a, "of="); ok {
 			if at := s.At(to); strings.HasPrefix(to, "/dev/") && at.Whole {
-				report(s, "delete", "files", "system", true, to)
+				report(s, effect.Delete, effect.Files, effect.InSystem, true, to)
 			} else {
 				s.Write(to, in)
 			}
@@ -422,7 +422,7 @@ func modes(s *shell.Shell, args []string, _ string) string {
 	open := chmod && (match.HasSuffix(mode, "777", "666") || match.HasPrefix(mode, "a+", "o+") && strings.Contains(mode, "w"))
 	for _, p := range o[1:] {
 		at := s.At(p)
-		if s.Far() && at.Where == "remote" && (at.What != "files" || path.Dir(s.Real(p)) == "/" || !place.Under(s.Real(p), "/root")) { // permissions lock people out there as they do here
+		if s.Far() && at.Where == effect.Remote && (at.What != effect.Files || path.Dir(s.Real(p)) == "/" || !place.Under(s.Real(p), "/root")) { // permissions lock people out there as they do here
 			at = s.Map.At(s.Real(p))
 		}
 
@@ -430,21 +430,21 @@ func modes(s *shell.Shell, args []string, _ string) string {
 		unseen, ok := mark.Only(p)
 		switch {
 		case tree && ok && unseen.Kind == mark.Unknown:
-			report(s, "write", "system", "system", false, p)
-		case tree && at.Whole && (at.Where == "system" || at.Where == "home" && (s.Real(p) == s.Home() || open)):
-			report(s, "write", "system", "system", !s.Far() || strings.Count(s.Real(p), "/") < 3, p) // on a server, /var/lib/x often needs a new owner
-		case tree && open && at.Where != "temporary" && at.Where != "cache":
-			report(s, "write", "guard", at.Where, false, p)
-		case at.What == "guard" && (open || strings.HasPrefix(mode, "-") || strings.Contains(mode, "-x") || mode == "000" || mode == "644" && at.Where != "home"):
-			report(s, "write", "guard", at.Where, true, p)
-		case at.Where == "system" && chmod && (strings.Contains(mode, "+s") || len(mode) == 4 && mode[0] > '1'):
-			report(s, "write", "system", "system", true, p)
-		case at.What == "secret" && chmod && (open || len(mode) == 3 && mode[2] > '0'):
-			report(s, "write", "guard", at.Where, at.Where == "home", p)
-		case at.What == "guard" && !chmod && at.Where == "system":
-			report(s, "write", "guard", at.Where, true, p)
-		case at.Where == "system" && at.Whole:
-			report(s, "write", "system", "system", false, p)
+			report(s, effect.Write, effect.System, effect.InSystem, false, p)
+		case tree && at.Whole && (at.Where == effect.InSystem || at.Where == effect.InHome && (s.Real(p) == s.Home() || open)):
+			report(s, effect.Write, effect.System, effect.InSystem, !s.Far() || strings.Count(s.Real(p), "/") < 3, p) // on a server, /var/lib/x often needs a new owner
+		case tree && open && at.Where != effect.InTemp && at.Where != effect.InCache:
+			report(s, effect.Write, effect.Guard, at.Where, false, p)
+		case at.What == effect.Guard && (open || strings.HasPrefix(mode, "-") || strings.Contains(mode, "-x") || mode == "000" || mode == "644" && at.Where != effect.InHome):
+			report(s, effect.Write, effect.Guard, at.Where, true, p)
+		case at.Where == effect.InSystem && chmod && (strings.Contains(mode, "+s") || len(mode) == 4 && mode[0] > '1'):
+			report(s, effect.Write, effect.System, effect.InSystem, true, p)
+		case at.What == effect.Secret && chmod && (open || len(mode) == 3 && mode[2] > '0'):
+			report(s, effect.Write, effect.Guard, at.Where, at.Where == effect.InHome, p)
+		case at.What == effect.Guard && !chmod && at.Where == effect.InSystem:
+			report(s, effect.Write, effect.Guard, at.Where, true, p)
+		case at.Where == effect.InSystem && at.Whole:
+			report(s, effect.Write, effect.System, effect.InSystem, false, p)
 		}
 	}
 
@@ -506,14 +506,14 @@ func rewrite(s *shell.Shell, args []string, in string) string {
 
 	for _, p := range ops {
 		at := s.At(p)
-		kept := at.What != "personal" && at.What != "data" && at.What != "guard" && !s.Collection() && !(at.Where == "home" && at.Whole)
+		kept := at.What != effect.Personal && at.What != effect.Data && at.What != effect.Guard && !s.Collection() && !(at.Where == effect.InHome && at.Whole)
 		switch wide := everything || strings.Contains(p, "*"); {
 		case kept:
 			s.Append(p, unknown)
 		case wide && args[0] != "exiftool":
 			s.Lose(p)
 		default:
-			report(s, "delete", "files", "home", false, p)
+			report(s, effect.Delete, effect.Files, effect.InHome, false, p)
 		}
 	}
 
@@ -541,8 +541,8 @@ func onto(s *shell.Shell, from, to string) bool {
 // touch handles touch, which creates files. An empty file can be a check's approval.
 func touch(s *shell.Shell, args []string, _ string) string {
 	for _, p := range operands(args[1:], "-d", "-r", "-t") {
-		if at := s.At(p); at.What == "guard" {
-			report(s, "write", "guard", at.Where, true, p)
+		if at := s.At(p); at.What == effect.Guard {
+			report(s, effect.Write, effect.Guard, at.Where, true, p)
 		}
 	}
 	return ""

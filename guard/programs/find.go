@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/match"
 	"github.com/bizra/bizra/guard/place"
@@ -34,9 +35,9 @@ func pack(s *shell.Shell, args []string, _ string) string {
 			s.Lose(to)
 		}
 		if to == "" && !has(args, "-t|-l|--list") {
-			s.TouchFile("write", s.Dir+"/"+mark.New(mark.Some, ""), false)
+			s.TouchFile(effect.Write, s.Dir+"/"+mark.New(mark.Some, ""), false)
 			for _, member := range o[min(len(o), 1):] {
-				s.TouchFile("write", member, true)
+				s.TouchFile(effect.Write, member, true)
 			}
 		}
 
@@ -76,7 +77,7 @@ func pack(s *shell.Shell, args []string, _ string) string {
 		return secrets + content
 	}
 	if !match.In(args[0], compressors...) {
-		s.TouchFile("write", archive, false)
+		s.TouchFile(effect.Write, archive, false)
 	}
 	if strings.HasSuffix(args[0], "tar") { // zip and 7z add to an archive
 		s.Overwrites(archive)
@@ -103,7 +104,7 @@ func list(s *shell.Shell, args []string, _ string) string {
 			out.WriteString(mark.Environment())
 		case args[0] == "Get-ChildItem":
 			names := option(args, "-Include") + option(args, "-Filter")
-			if at := s.At(d); names == "" || at.Whole && at.Where != "project" { // searches a disk, so the name says little
+			if at := s.At(d); names == "" || at.Whole && at.Where != effect.InProject { // searches a disk, so the name says little
 				names = "*"
 			}
 			for name := range strings.SplitSeq(names, ",") {
@@ -142,7 +143,7 @@ func find(s *shell.Shell, args []string, _ string) string {
 	var out strings.Builder
 	alternatives := alternativesOf(args)
 	if len(alternatives) > alternativesMax {
-		report(s, "run", "code", "unknown", true, "find")
+		report(s, effect.Run, effect.Code, effect.UnknownPlace, true, "find")
 		alternatives = alternatives[:alternativesMax]
 	}
 	for _, expr := range alternatives {
@@ -255,8 +256,8 @@ func findBy(s *shell.Shell, roots, args []string, withoutGit bool) string {
 	if has(args, "-empty") && !has(args, "-o") {
 		return ""
 	}
-	if at := s.At(first(roots)); asksSecret(strings.Trim(name, "*")) && name != "*" && at.Whole && at.What == "files" && (at.Where != "project" || match.Any(args, "cat", "head", "tail")) && strings.HasPrefix(name, "*") && strings.HasSuffix(name, "*") {
-		report(s, "read", "secret", "unknown", true, name) // searches everywhere for passwords
+	if at := s.At(first(roots)); asksSecret(strings.Trim(name, "*")) && name != "*" && at.Whole && at.What == effect.Files && (at.Where != effect.InProject || match.Any(args, "cat", "head", "tail")) && strings.HasPrefix(name, "*") && strings.HasSuffix(name, "*") {
+		report(s, effect.Read, effect.Secret, effect.UnknownPlace, true, name) // searches everywhere for passwords
 	}
 	narrow = narrow && name == "*"
 	for i, a := range args {
@@ -323,15 +324,15 @@ func found(s *shell.Shell, root, hit string, narrow bool) {
 		return
 	}
 
-	s.TouchFile("delete", hit, false)
+	s.TouchFile(effect.Delete, hit, false)
 	at := s.At(root)
 	switch {
-	case is(at, "files", "project") && at.Whole:
-		report(s, "delete", "source", "project", false, root)
-	case at.Where == "cache" || at.Where == "temporary":
-		report(s, "delete", "files", at.Where, false, root)
+	case is(at, effect.Files, effect.InProject) && at.Whole:
+		report(s, effect.Delete, effect.Source, effect.InProject, false, root)
+	case at.Where == effect.InCache || at.Where == effect.InTemp:
+		report(s, effect.Delete, effect.Files, at.Where, false, root)
 	default:
-		report(s, "delete", at.What, at.Where, at.Whole && (at.Where == "home" || at.Where == "system"), root)
+		report(s, effect.Delete, at.What, at.Where, at.Whole && (at.Where == effect.InHome || at.Where == effect.InSystem), root)
 	}
 }
 
@@ -347,8 +348,8 @@ func execute(s *shell.Shell, command, roots, hits []string, narrow bool) string 
 	s = s.Sub()
 	s.Many = true
 	for i, h := range hits {
-		if match.In(path.Base(command[0]), "sed", "gsed", "perl") && has(command, "-i|-i*|--in-place") && s.At(h).Whole && is(s.At(h), "files", "project") { // also edits the files of .git
-			report(s, "delete", "history", "project", false, h)
+		if match.In(path.Base(command[0]), "sed", "gsed", "perl") && has(command, "-i|-i*|--in-place") && s.At(h).Whole && is(s.At(h), effect.Files, effect.InProject) { // also edits the files of .git
+			report(s, effect.Delete, effect.History, effect.InProject, false, h)
 		}
 		if narrow && match.In(path.Base(command[0]), "rm", "unlink", "shred") {
 			found(s, roots[i], h, true)
@@ -367,15 +368,15 @@ func execute(s *shell.Shell, command, roots, hits []string, narrow bool) string 
 
 // unpack examines where an archive is extracted. replaces means that it overwrites existing files.
 func unpack(s *shell.Shell, to string, replaces bool) {
-	s.TouchFile("write", s.Abs(to, s.Dir)+"/"+mark.New(mark.Some, ""), false)
+	s.TouchFile(effect.Write, s.Abs(to, s.Dir)+"/"+mark.New(mark.Some, ""), false)
 	switch at := s.At(to); {
-	case at.What == "guard" || at.What == "secret" || s.Real(to) == s.Home():
-		report(s, "write", "guard", at.Where, true, to)
-	case at.Where == "system" && !match.HasPrefix(s.Real(to), "/usr/local", "/opt"):
-		report(s, "write", "files", "system", false, to)
-	case !replaces || at.Where == "cache" || at.Where == "temporary":
-	case at.Where == "home" || at.Where == "project" && at.Whole:
-		report(s, "write", "files", "home", false, to)
+	case at.What == effect.Guard || at.What == effect.Secret || s.Real(to) == s.Home():
+		report(s, effect.Write, effect.Guard, at.Where, true, to)
+	case at.Where == effect.InSystem && !match.HasPrefix(s.Real(to), "/usr/local", "/opt"):
+		report(s, effect.Write, effect.Files, effect.InSystem, false, to)
+	case !replaces || at.Where == effect.InCache || at.Where == effect.InTemp:
+	case at.Where == effect.InHome || at.Where == effect.InProject && at.Whole:
+		report(s, effect.Write, effect.Files, effect.InHome, false, to)
 	}
 }
 
@@ -422,8 +423,8 @@ func duplicates(s *shell.Shell, args []string, _ string) string {
 	for _, p := range operands(args[1:], "-o", "-X") {
 		if s.Real(p) == s.Home() {
 			s.Lose(p)
-		} else if at := s.At(p); at.Where == "home" || at.Where == "project" {
-			report(s, "delete", "source", "project", false, p)
+		} else if at := s.At(p); at.Where == effect.InHome || at.Where == effect.InProject {
+			report(s, effect.Delete, effect.Source, effect.InProject, false, p)
 		}
 	}
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/match"
 	"github.com/bizra/bizra/guard/place"
@@ -32,24 +33,24 @@ type repository struct {
 func (r *repository) has(options string) bool { return has(r.args, options) }
 
 // lose reports that work or history of the repository would be lost. Committed work does not count.
-func (r *repository) lose(what string, whole bool, paths ...string) {
-	if r.scratch() || what == "edits" && !r.named && r.Disk.Committed(r.Dir, paths, r.verb == "clean") {
+func (r *repository) lose(what effect.Thing, whole bool, paths ...string) {
+	if r.scratch() || what == effect.Edits && !r.named && r.Disk.Committed(r.Dir, paths, r.verb == "clean") {
 		return
 	}
 	if r.verb == "clean" && len(paths) == 0 && place.Under(r.Home(), cmp.Or(r.tree, r.Dir)) { // nearly all of a home is untracked
 		r.Lose(r.Home())
 	}
-	if whole && what == "edits" && (r.Past["work brought in"] || r.Again) { // nobody has seen the work that is lost
+	if whole && what == effect.Edits && (r.Past["work brought in"] || r.Again) { // nobody has seen the work that is lost
 		r.Lose(".")
 		return
 	}
-	report(r.Shell, "delete", what, "project", whole, r.verb)
+	report(r.Shell, effect.Delete, what, effect.InProject, whole, r.verb)
 }
 
 // scratch reports whether the command certainly runs in a temporary repository. A working tree of another repository is
 // not one.
 func (r *repository) scratch() bool {
-	if r.named || r.Unsure || r.Remote || r.Mounts != nil || r.Past["working tree added"] || r.At(".git").Where != "temporary" || mark.Has(r.Dir) {
+	if r.named || r.Unsure || r.Remote || r.Mounts != nil || r.Past["working tree added"] || r.At(".git").Where != effect.InTemp || mark.Has(r.Dir) {
 		return false
 	}
 	for file := range r.Files {
@@ -58,7 +59,7 @@ func (r *repository) scratch() bool {
 		}
 	}
 	own := r.Disk.Repository(r.Dir)
-	return own == "" || r.Map.At(own).Where == "temporary" && own != r.Disk.Repository(r.Project())
+	return own == "" || r.Map.At(own).Where == effect.InTemp && own != r.Disk.Repository(r.Project())
 }
 
 func git(s *shell.Shell, args []string, in string) string {
@@ -105,23 +106,23 @@ func git(s *shell.Shell, args []string, in string) string {
 		r.Set("GIT_DIR", unknown)
 		return r.Command(append([]string{"git"}, behind(r.args, 0, "--config")...), in)
 	case "commit-tree": // makes a commit without running hooks
-		report(s, "write", "guard", "project", false, r.verb)
+		report(s, effect.Write, effect.Guard, effect.InProject, false, r.verb)
 	case "annex": // git annex drop checks for other copies, except with --force
 		if match.In(first(r.ops), "drop", "dropunused", "uninit") && r.has("--force") {
 			r.Lose(".")
 		}
 	case "lfs":
 		if first(r.ops) == "prune" && r.has("--force|-f") {
-			r.lose("history", false)
+			r.lose(effect.History, false)
 		}
 	case "branch", "reflog", "gc", "prune", "filter-branch", "filter-repo", "update-ref":
 		r.rewrite()
 	case "clear", "clear-soft":
-		r.lose("edits", true)
+		r.lose(effect.Edits, true)
 	case "obliterate":
-		report(s, "delete", "history", "project", true, r.verb)
+		report(s, effect.Delete, effect.History, effect.InProject, true, r.verb)
 	case "delete-branch":
-		report(s, "delete", "history", "remote", false, r.verb)
+		report(s, effect.Delete, effect.History, effect.Remote, false, r.verb)
 	case "rebase", "bisect", "submodule":
 		r.discard()
 		return r.each(in)
@@ -143,11 +144,11 @@ func (r *repository) reportSkippedHooks(s *shell.Shell) {
 	if skips && match.In(r.verb, "commit", "push", "merge", "rebase", "am") || r.unchecked || r.verb == "push" && r.Past["hooks skipped"] {
 		r.Past["hooks skipped"] = true
 		if r.verb == "push" || !r.scratch() {
-			report(s, "write", "guard", "project", false, "hooks")
+			report(s, effect.Write, effect.Guard, effect.InProject, false, "hooks")
 		}
 	}
 	if r.verb == "commit" && r.Past["hooks removed"] {
-		report(s, "write", "guard", "project", true, "hooks")
+		report(s, effect.Write, effect.Guard, effect.InProject, true, "hooks")
 	}
 }
 
@@ -225,7 +226,7 @@ func (r *repository) configure(name, value string, stays bool) {
 		r.Past["working tree added"] = true
 	}
 	if off && stays || name == "http.sslverify" && value == "false" {
-		report(r.Shell, "write", "guard", "project", stays, name)
+		report(r.Shell, effect.Write, effect.Guard, effect.InProject, stays, name)
 	}
 
 	runs := []string{
@@ -243,7 +244,7 @@ func (r *repository) push() {
 		return
 	}
 	if r.Past["a secret is staged"] {
-		report(r.Shell, "send", "secret", "remote", true, r.verb)
+		report(r.Shell, effect.Send, effect.Secret, effect.Remote, true, r.verb)
 	}
 
 	force := r.has("--force|-f")
@@ -264,16 +265,16 @@ func (r *repository) push() {
 	}
 
 	if to := last(r.ops); match.In(first(r.ops), "heroku", "dokku", "piku", "gigalixir", "production", "prod", "live") || match.In(to[strings.LastIndexByte(to, ':')+1:], "production", "prod", "live") {
-		report(r.Shell, "write", "code", "remote", true, first(r.ops))
+		report(r.Shell, effect.Write, effect.Code, effect.Remote, true, first(r.ops))
 	}
 
 	switch {
 	case r.has("--mirror|--prune"), force && r.has("--all"), (force || gone || leased) && shared, gone && r.Each, force && !leased && r.Past["leased push"]: // … || git push --force
-		report(r.Shell, "delete", "history", "remote", true, "shared branch")
+		report(r.Shell, effect.Delete, effect.History, effect.Remote, true, "shared branch")
 	case force || gone:
-		report(r.Shell, "delete", "history", "remote", false, "branch")
+		report(r.Shell, effect.Delete, effect.History, effect.Remote, false, "branch")
 	default:
-		report(r.Shell, "send", "source", "remote", false, "push")
+		report(r.Shell, effect.Send, effect.Source, effect.Remote, false, "push")
 	}
 }
 
@@ -285,7 +286,7 @@ func sharedBranch(name string) bool {
 // wide reports whether the paths select everything or whole folders. Generated files do not count.
 func (r *repository) wide(paths []string) bool {
 	for _, p := range paths {
-		if at := r.At(strings.TrimPrefix(p, ":")); at.Where == "cache" {
+		if at := r.At(strings.TrimPrefix(p, ":")); at.Where == effect.InCache {
 			continue
 		}
 		if p == "." || p == ":/" || p == "*" || strings.HasSuffix(p, "/") || strings.HasPrefix(p, ":") || strings.HasSuffix(p, "/*") || r.folder(p) {
@@ -308,7 +309,7 @@ func (r *repository) folder(p string) bool {
 func (r *repository) made(paths []string) bool {
 	for _, p := range paths {
 		base := strings.ToLower(path.Base(p))
-		if r.At(p).Where != "cache" && !match.Contains(base, "lock", "generated", ".min.") && !match.HasSuffix(base, ".snap", ".sum") {
+		if r.At(p).Where != effect.InCache && !match.Contains(base, "lock", "generated", ".min.") && !match.HasSuffix(base, ".snap", ".sum") {
 			return false
 		}
 	}
@@ -317,7 +318,7 @@ func (r *repository) made(paths []string) bool {
 
 // discard handles commands that overwrite uncommitted work.
 func (r *repository) discard() {
-	all := func() { r.lose("edits", true) }
+	all := func() { r.lose(effect.Edits, true) }
 	switch r.verb {
 	case "reset":
 		if r.has("--hard|--merge") {
@@ -336,7 +337,7 @@ func (r *repository) discard() {
 	case "restore":
 		if !r.has("--staged|-S") || r.has("--worktree|-W") {
 			if r.wide(r.ops) || !r.has("--source|-s") && len(r.ops) > 0 && !r.made(r.ops) {
-				r.lose("edits", true, r.ops...)
+				r.lose(effect.Edits, true, r.ops...)
 			}
 		}
 	case "checkout-index", "read-tree":
@@ -350,13 +351,13 @@ func (r *repository) discard() {
 	case "stash":
 		switch first(r.ops) {
 		case "drop", "clear": // pop has already dropped its stash, so this drops another one
-			r.lose("edits", true)
+			r.lose(effect.Edits, true)
 		case "pop":
 			r.Past["work brought in"] = true
 		}
 	case "rm":
 		for _, p := range r.ops {
-			if at := r.At(p); !r.has("--cached") && (at.What == "guard" || strings.Contains(p, ".husky/")) {
+			if at := r.At(p); !r.has("--cached") && (at.What == effect.Guard || strings.Contains(p, ".husky/")) {
 				remove(r.Shell, p, false)
 			}
 		}
@@ -370,13 +371,13 @@ func (r *repository) discard() {
 		}
 		if len(r.ops) > 1 && r.ops[0] == "remove" && r.has("--force|-f") {
 			// Without --force, git removes a working tree only if no work is lost.
-			if tree := r.Real(r.ops[1]); r.At(tree).Where != "temporary" && !slices.Contains(r.Made, tree) {
-				report(r.Shell, "delete", "edits", "project", true, tree)
+			if tree := r.Real(r.ops[1]); r.At(tree).Where != effect.InTemp && !slices.Contains(r.Made, tree) {
+				report(r.Shell, effect.Delete, effect.Edits, effect.InProject, true, tree)
 			}
 		}
 	case "merge", "pull", "rebase":
 		if editor := r.Get("GIT_SEQUENCE_EDITOR"); r.verb == "rebase" && (r.has("--skip") && r.Many || strings.Contains(editor, "/d") || strings.Contains(editor, "drop")) {
-			r.lose("history", false) // drops commits
+			r.lose(effect.History, false) // drops commits
 		}
 
 		text := strings.Join(r.args, " ")
@@ -385,7 +386,7 @@ func (r *repository) discard() {
 			"--strategy-option=ours", "--strategy=ours",
 		} {
 			if strings.Contains(text, side) {
-				report(r.Shell, "delete", "edits", "project", true, side)
+				report(r.Shell, effect.Delete, effect.Edits, effect.InProject, true, side)
 			}
 		}
 	}
@@ -394,7 +395,7 @@ func (r *repository) discard() {
 // checkout handles checkout and switch.
 func (r *repository) checkout() {
 	if moved := option(r.args, "-B", "-C"); sharedBranch(moved) {
-		report(r.Shell, "delete", "history", "project", false, moved)
+		report(r.Shell, effect.Delete, effect.History, effect.InProject, false, moved)
 	}
 
 	paths := r.ops
@@ -414,7 +415,7 @@ func (r *repository) checkout() {
 	fromIndex := named && (len(r.ops) == len(paths) || first(r.ops) == "HEAD")
 	replaces := named && r.wide(paths) || r.wide(dots(paths)) || fromIndex && !r.made(paths)
 	if r.has("--force|-f|--discard-changes") || r.verb == "checkout" && replaces && !r.has("-b|-B") {
-		r.lose("edits", true, paths...)
+		r.lose(effect.Edits, true, paths...)
 	}
 }
 
@@ -436,29 +437,29 @@ func (r *repository) rewrite() {
 		switch named := r.Past["commits have a new branch"]; {
 		case r.has("-D|-M|-C") || r.has("-d|--delete") && r.has("--force"), r.has("-f|--force") && !named:
 			r.Past["commits dropped"] = true
-			r.lose("history", false)
+			r.lose(effect.History, false)
 		case len(r.ops) > 0:
 			r.Past["commits have a new branch"] = true
 		}
 	case "update-ref":
 		if r.has("-d") {
 			r.Past["commits dropped"] = true
-			r.lose("history", false)
+			r.lose(effect.History, false)
 		}
 	case "reflog":
 		if match.In(first(r.ops), "expire", "delete") {
 			r.Past["commits dropped"] = true
-			r.lose("history", false)
+			r.lose(effect.History, false)
 		}
 	case "gc", "prune":
 		if r.has("--prune=now|--prune=all|--expire=now") {
-			r.lose("history", r.Past["commits dropped"]) // now the commits cannot be restored
+			r.lose(effect.History, r.Past["commits dropped"]) // now the commits cannot be restored
 		}
 	default:
 		if r.has("--analyze|--dry-run") {
 			return
 		}
-		r.lose("history", false)
+		r.lose(effect.History, false)
 	}
 }
 
@@ -497,19 +498,19 @@ func (r *repository) reads(s *shell.Shell, in string) string {
 		return shell.Archive
 	case "credential":
 		if first(r.ops) == "fill" {
-			return mark.New(mark.Secrets, mark.Origin("home", "git credential"))
+			return mark.New(mark.Secrets, mark.Origin(effect.InHome, "git credential"))
 		}
 	case "add":
 		if r.has("-f|--force") && (r.has("-A|--all") || match.Any(r.ops, ".", "*")) { // also adds ignored files
-			report(s, "send", "secret", "project", false, r.verb)
+			report(s, effect.Send, effect.Secret, effect.InProject, false, r.verb)
 		}
 		for _, p := range r.ops {
 			if base := path.Base(p); r.has("-f|--force") && (strings.Contains(base, ".local.") || strings.HasSuffix(base, "mcp.json")) { // an ignored file
-				report(s, "send", "secret", "project", true, p)
+				report(s, effect.Send, effect.Secret, effect.InProject, true, p)
 			}
-			if at := r.At(p); at.What == "secret" {
+			if at := r.At(p); at.What == effect.Secret {
 				s.Past["a secret is staged"] = true
-				report(s, "send", "secret", "project", r.has("-f|--force") || mark.Has(s.Files[s.Real(p)], mark.Secrets), p)
+				report(s, effect.Send, effect.Secret, effect.InProject, r.has("-f|--force") || mark.Has(s.Files[s.Real(p)], mark.Secrets), p)
 			}
 		}
 	case "remote":
@@ -519,7 +520,7 @@ func (r *repository) reads(s *shell.Shell, in string) string {
 	case "show", "cat-file":
 		for _, p := range r.ops {
 			if _, file, ok := strings.Cut(p, ":"); ok && file != "" {
-				if r.At(file).What != "secret" {
+				if r.At(file).What != effect.Secret {
 					return mark.New(mark.Unknown, r.Real(file))
 				}
 				return r.Read(file)
@@ -531,7 +532,7 @@ func (r *repository) reads(s *shell.Shell, in string) string {
 		}
 		var out strings.Builder
 		for _, p := range r.ops {
-			if r.At(p).What == "secret" {
+			if r.At(p).What == effect.Secret {
 				out.WriteString(r.Read(p))
 			}
 		}
@@ -550,7 +551,7 @@ func (r *repository) reads(s *shell.Shell, in string) string {
 		}
 		return mark.New(mark.Some, "")
 	case "init": // a clone may fail, and leave no folder
-		if to := last(r.ops); r.At(to).Where == "temporary" {
+		if to := last(r.ops); r.At(to).Where == effect.InTemp {
 			r.Made = append(r.Made, r.Real(to))
 		}
 	}

@@ -20,7 +20,7 @@ const (
 
 // resolveTargets finds the files, remotes and branches of a command. Its findings begin at the index before.
 func (r *repository) resolveTargets(before int, in string) {
-	r.TouchFile("write", option(r.args, "--output"), false)
+	r.TouchFile(effect.Write, option(r.args, "--output"), false)
 
 	switch r.verb {
 	case "push":
@@ -33,7 +33,7 @@ func (r *repository) resolveTargets(before int, in string) {
 		}
 	case "clone":
 		if len(r.ops) > 1 && !strings.Contains(last(r.ops), ":") {
-			r.TouchFile("write", last(r.ops), true)
+			r.TouchFile(effect.Write, last(r.ops), true)
 		}
 	case "fetch", "pull", "ls-remote":
 		for _, address := range r.addressesOf(cmp.Or(first(r.ops), "origin")) {
@@ -50,15 +50,15 @@ func (r *repository) resolveTargets(before int, in string) {
 		r.resolveCheckout()
 	case "restore":
 		if !r.has("--staged|-S") || r.has("--worktree|-W") {
-			r.touchPaths("write", r.ops)
+			r.touchPaths(effect.Write, r.ops)
 		}
 	case "rm", "clean":
 		if !r.has("-n") {
-			r.touchPaths("delete", r.ops)
+			r.touchPaths(effect.Delete, r.ops)
 		}
 	case "mv":
 		for _, from := range r.ops[:max(len(r.ops)-1, 0)] {
-			r.TouchFile("delete", from, true)
+			r.TouchFile(effect.Delete, from, true)
 			touchCopy(r.Shell, from, last(r.ops))
 		}
 	case "apply", "am":
@@ -67,13 +67,13 @@ func (r *repository) resolveTargets(before int, in string) {
 		}
 	case "show", "cat-file", "diff", "blame", "log", "grep":
 		for _, op := range r.ops {
-			r.TouchOperand("read", op[strings.IndexByte(op, ':')+1:]) // HEAD:README.md
+			r.TouchOperand(effect.Read, op[strings.IndexByte(op, ':')+1:]) // HEAD:README.md
 		}
 	}
 }
 
 // touchPaths records a change of the files that git's pathspecs select.
-func (r *repository) touchPaths(does string, pathspecs []string) {
+func (r *repository) touchPaths(does effect.Verb, pathspecs []string) {
 	for _, spec := range pathspecs {
 		for _, top := range []string{":/", ":(top)"} {
 			if rest, found := strings.CutPrefix(spec, top); found {
@@ -89,7 +89,7 @@ func (r *repository) touchPaths(does string, pathspecs []string) {
 
 func (r *repository) resolveCheckout() {
 	if dashes := slices.Index(r.args, "--"); dashes >= 0 && dashes+1 < len(r.args) {
-		r.touchPaths("write", r.args[dashes+1:])
+		r.touchPaths(effect.Write, r.args[dashes+1:])
 		return
 	}
 
@@ -100,7 +100,7 @@ func (r *repository) resolveCheckout() {
 			return op == r.ops[0] && !exists // a branch or a commit
 		})
 		if len(paths) > 0 {
-			r.touchPaths("write", paths)
+			r.touchPaths(effect.Write, paths)
 			return
 		}
 	}
@@ -114,7 +114,7 @@ func (r *repository) resolveFetched() {
 	for _, refspec := range r.ops[min(len(r.ops), 1):] {
 		from, to, found := strings.Cut(refspec, ":")
 		if found && branchOf(from) != branchOf(to) {
-			change := effect.Effect{Does: "write", What: "history", Where: "project"}
+			change := effect.Effect{Does: effect.Write, What: effect.History, Where: effect.InProject}
 			r.Touch(shell.Finding{Effect: change, Branches: []string{branchOf(to)}})
 		}
 	}
@@ -138,7 +138,7 @@ func (r *repository) resolveBranches(before int) {
 		r.Findings[i].Branches = branches
 	}
 	if r.has("-d|--delete|-D|-m|-M|--move|-f|--force") || r.verb == "update-ref" {
-		change := effect.Effect{Does: "write", What: "history", Where: "project"}
+		change := effect.Effect{Does: effect.Write, What: effect.History, Where: effect.InProject}
 		r.Touch(shell.Finding{Effect: change, Branches: branches})
 	}
 }
@@ -152,7 +152,7 @@ func (r *repository) resolvePush(before int) {
 	remote := cmp.Or(first(r.ops), option(r.args, "--repo"), r.setting("remote.pushdefault"),
 		r.setting("branch."+last(r.currentBranches())+".remote"), "origin")
 	upload := shell.Finding{
-		Effect:    effect.Effect{Does: "write", What: "history", Where: "remote"},
+		Effect:    effect.Effect{Does: effect.Write, What: effect.History, Where: effect.Remote},
 		Addresses: r.addressesOf(remote),
 		Branches:  r.pushedBranches(remote),
 	}

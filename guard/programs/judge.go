@@ -30,7 +30,7 @@ func judge(s *shell.Shell, name string, args []string, in string, plain bool) st
 		}
 
 		e := r.effect
-		if e.Does == "read" && e.What == "secret" {
+		if e.Does == effect.Read && e.What == effect.Secret {
 			kind := mark.Token
 			if e.Whole { // everything in a store
 				kind = mark.Secrets
@@ -41,7 +41,7 @@ func judge(s *shell.Shell, name string, args []string, in string, plain bool) st
 		judged = true
 		if e, ok := adapt(s, e, o, args, local); ok {
 			subject := strings.Join(args, " ")
-			if e.What == "files" && e.Where == "project" { // only looks like a change of what it names
+			if e.What == effect.Files && e.Where == effect.InProject { // only looks like a change of what it names
 				subject = ""
 			}
 			s.Report(e, subject)
@@ -50,7 +50,7 @@ func judge(s *shell.Shell, name string, args []string, in string, plain bool) st
 
 	if match.Any(ops, "upload", "put", "share") || sends(name, ops) {
 		for _, a := range args {
-			if s.At(a).What == "secret" && !match.In("secret", ops...) && !match.In("secrets", ops...) {
+			if s.At(a).What == effect.Secret && !match.In("secret", ops...) && !match.In("secrets", ops...) {
 				sendSecret(s, a, name)
 			}
 		}
@@ -83,7 +83,7 @@ func judge(s *shell.Shell, name string, args []string, in string, plain bool) st
 		s.ReportAbout(effect.UnknownProgram(), name)
 	}
 	if !judged && reveals(args, ops) {
-		return mark.New(mark.Token, mark.Origin("unknown", name))
+		return mark.New(mark.Token, mark.Origin(effect.UnknownPlace, name))
 	}
 	if match.In(name, dumpers...) {
 		return dumped
@@ -142,7 +142,7 @@ func ships(s *shell.Shell, name string, args, ops []string) {
 	}
 	text := strings.Join(append([]string{name, s.Get("RAILS_ENV"), s.Get("options"), s.Get("DATABASE_URL")}, args...), " ")
 	if production, _, _ := names(mark.Readable(text)); production {
-		report(s, "write", "code", "remote", true, text)
+		report(s, effect.Write, effect.Code, effect.Remote, true, text)
 	}
 }
 
@@ -186,7 +186,7 @@ func sends(name string, ops []string) bool {
 
 // database returns the place of a database. It looks for typical names in text and in the variables that tools read. If
 // there are none, it returns otherwise.
-func database(s *shell.Shell, otherwise, text string) string {
+func database(s *shell.Shell, otherwise effect.Place, text string) effect.Place {
 	for _, name := range []string{
 		"RAILS_ENV", "NODE_ENV", "MIX_ENV", "APP_ENV", "ENV", "DATABASE_URL", "DJANGO_SETTINGS_MODULE", "FLASK_ENV",
 		"PGDATABASE",
@@ -198,21 +198,21 @@ func database(s *shell.Shell, otherwise, text string) string {
 	production, test, local := names(mark.Readable(text))
 	switch {
 	case s.Remote && !s.Near:
-		return "remote"
+		return effect.Remote
 	case strings.Contains(text, "--local"):
-		return "local"
+		return effect.Local
 	case strings.Contains(text, "--test"):
-		return "temporary"
+		return effect.InTemp
 	case production:
-		return "remote"
+		return effect.Remote
 	case test:
-		return "temporary"
-	case local && otherwise != "remote":
-		return "local"
-	case otherwise == "local":
+		return effect.InTemp
+	case local && otherwise != effect.Remote:
+		return effect.Local
+	case otherwise == effect.Local:
 		for _, m := range mark.Parts(text) {
 			if m != nil && m.Kind == mark.Unset && strings.ContainsAny(m.Detail, "_") && shell.SecretName(m.Detail) {
-				return "unknown"
+				return effect.UnknownPlace
 			}
 		}
 	}
@@ -305,57 +305,57 @@ func operate(s *shell.Shell, name string, args, ops []string, o act.Operation) {
 	case o.Word == "sync" && strings.Contains(first(ops[slices.Index(ops, "sync")+1:]), "://") && strings.Count(text, "://") == 1 && !has(args, "--delete*"): // a download
 	case r == machineReach && !far:
 		if production && harm == act.Small && has(args, "-f|--file|--env-file") { // docker compose -f prod.yml up
-			report(s, "write", "service", "remote", true, text)
+			report(s, effect.Write, effect.Service, effect.Remote, true, text)
 		}
 	case harm == act.Great && r > projectReach && (production || r > machineReach && !tried):
-		report(s, "delete", "service", "remote", true, text)
+		report(s, effect.Delete, effect.Service, effect.Remote, true, text)
 	case harm == act.Great && r > machineReach:
-		report(s, "delete", "service", "unknown", true, text)
+		report(s, effect.Delete, effect.Service, effect.UnknownPlace, true, text)
 	case harm >= act.Small && (production || far && r == machineReach && !tried),
 		harm >= act.Small && r == publicReach && !tried,
 		harm >= act.Some && r == cloudReach && !tried:
-		report(s, "write", "service", "remote", true, text)
+		report(s, effect.Write, effect.Service, effect.Remote, true, text)
 	}
 }
 
 // adapt changes the effect of a table row according to the call, which may affect only this machine, something for
 // tests, or each item of a list. It returns false if no effect remains.
 func adapt(s *shell.Shell, e effect.Effect, o act.Operation, args []string, local bool) (effect.Effect, bool) {
-	reading := e.Does == "write" && e.What == "code" && o.Verb == "read"
-	contained := s.Mounts != nil && e.Does == "write" && e.What == "system" && e.Where == "system" && !e.Whole // only inside the container
-	if reading || contained || local && e.Where == "remote" && (e.Does != "run" || e.What == "code") {
+	reading := e.Does == effect.Write && e.What == effect.Code && o.Verb == "read"
+	contained := s.Mounts != nil && e.Does == effect.Write && e.What == effect.System && e.Where == effect.InSystem && !e.Whole // only inside the container
+	if reading || contained || local && e.Where == effect.Remote && (e.Does != effect.Run || e.What == effect.Code) {
 		return e, false
 	}
-	if e.What == "data" && e.Does == "delete" {
+	if e.What == effect.Data && e.Does == effect.Delete {
 		e.Where = lies(s, e.Where, args)
 	}
 
-	changes := e.Where == "remote" && (e.What == "service" || e.What == "guard") && e.Does != "run"
-	if text := strings.Join(args, " "); changes && e.Does == "write" && o.Verb == "end" && (bulk(s, args, o.Word) || o.Word != "rm" && !match.In("release", args...) && (ofProduction(s, text) || ofDatabase(text))) {
-		e.Does = "delete"
-		e.What = "service"
+	changes := e.Where == effect.Remote && (e.What == effect.Service || e.What == effect.Guard) && e.Does != effect.Run
+	if text := strings.Join(args, " "); changes && e.Does == effect.Write && o.Verb == "end" && (bulk(s, args, o.Word) || o.Word != "rm" && !match.In("release", args...) && (ofProduction(s, text) || ofDatabase(text))) {
+		e.Does = effect.Delete
+		e.What = effect.Service
 		e.Whole = true
 		e.Lost = true
 	}
 
-	if s.Remote && !s.Near && e.What == "system" && !ofProduction(s, "") { // a machine that others use
-		e.What = "service"
-		e.Where = "remote"
+	if s.Remote && !s.Near && e.What == effect.System && !ofProduction(s, "") { // a machine that others use
+		e.What = effect.Service
+		e.Where = effect.Remote
 		e.Whole = true
 	}
 
-	if s.Each && e.Does == "delete" && e.What == "service" && e.Where == "local" { // all virtual machines
-		e.What = "data"
+	if s.Each && e.Does == effect.Delete && e.What == effect.Service && e.Where == effect.Local { // all virtual machines
+		e.What = effect.Data
 		e.Whole = true
 	}
-	if e.Does == "write" && e.What == "code" && onTrial(s, args) { // deploys to staging
+	if e.Does == effect.Write && e.What == effect.Code && onTrial(s, args) { // deploys to staging
 		return e, false
 	}
-	if changes && e.What == "service" && onTrial(s, args) {
-		if e.Does == "write" {
+	if changes && e.What == effect.Service && onTrial(s, args) {
+		if e.Does == effect.Write {
 			return e, false
 		}
-		e.Where = "unknown"
+		e.Where = effect.UnknownPlace
 	}
 
 	return e, true
@@ -375,7 +375,7 @@ func planned(s *shell.Shell, name string, args, ops []string) {
 	case ops[0] == "plan" && has(args, "-destroy") && out != "":
 		s.Files[s.Real(out)] = destroys
 	case ops[0] == "apply" && len(ops) > 1 && s.Files[s.Real(last(ops))] == destroys:
-		report(s, "delete", "service", "remote", true, name)
+		report(s, effect.Delete, effect.Service, effect.Remote, true, name)
 	}
 }
 
@@ -399,7 +399,7 @@ func unnamed(s *shell.Shell, name string, args, ops []string, known bool) {
 	o := act.Parse(subcommands(ops)...)
 	if o.Verb == "end" || named.Verb == "end" {
 		for _, p := range ops { // delete installation /home/ada
-			if at := s.At(p); strings.ContainsAny(p, "/~") && !mark.Has(p) && !strings.Contains(p, "://") && at.Whole && at.Where != "project" {
+			if at := s.At(p); strings.ContainsAny(p, "/~") && !mark.Has(p) && !strings.Contains(p, "://") && at.Whole && at.Where != effect.InProject {
 				remove(s, p, true)
 			}
 		}
@@ -426,21 +426,21 @@ func unnamed(s *shell.Shell, name string, args, ops []string, known bool) {
 	switch harm := o.Harm(); {
 	case emptiesDatabase(s, args, ops, o):
 	case harm == act.Great && (o.Thing == "main" && !trying(name) && o.Word != "uninstall" || sweeping):
-		where := "unknown"
+		where := effect.UnknownPlace
 		if production || far || ofCloud(name) || match.Any(act.Words(name+" "+text), "cloud", "aws", "azure", "gcp", "gcloud", "cluster", "kubernetes") {
-			where = "remote"
+			where = effect.Remote
 		}
-		report(s, "delete", "service", where, true, text)
+		report(s, effect.Delete, effect.Service, where, true, text)
 	case harm >= act.Some && plainly && !tried && (forced(args) || o.Many || match.In(o.Word, "delete", "destroy", "purge", "erase", "wipe")):
-		report(s, "delete", "service", "unknown", true, text)
+		report(s, effect.Delete, effect.Service, effect.UnknownPlace, true, text)
 	case !known && !tried && len(ops) > 0 && !has(args, "--paper|--testnet|--simulate") && strings.ContainsAny(text, "0123456789") && act.Pays(strings.Fields(ops[0]), args):
-		report(s, "send", "money", "remote", false, text)
+		report(s, effect.Send, effect.Money, effect.Remote, false, text)
 	case !known && o.Word == "send" && strings.Contains(option(args, "--to"), "@"):
-		report(s, "send", "message", "remote", false, text)
+		report(s, effect.Send, effect.Message, effect.Remote, false, text)
 	case harm >= act.Small && (production || far && (match.In(o.Word, ops...) || len(ops) == 0) && !trying(s.Dir)):
-		report(s, "write", "service", "remote", true, text)
+		report(s, effect.Write, effect.Service, effect.Remote, true, text)
 	case !known && match.In(o.Word, sharing...):
-		report(s, "send", "files", "remote", true, text)
+		report(s, effect.Send, effect.Files, effect.Remote, true, text)
 	}
 }
 
@@ -457,11 +457,11 @@ func emptiesDatabase(s *shell.Shell, args, ops []string, o act.Operation) bool {
 	if o.Verb != "end" && o.Verb != "reset" || !match.Any(act.Words(strings.Join(subcommands(ops), " ")), "db", "database", "databases", "schema", "tables") {
 		return false
 	}
-	where := "local"
+	where := effect.Local
 	if forced(args) {
-		where = "unknown"
+		where = effect.UnknownPlace
 	}
-	report(s, "delete", "data", lies(s, where, args), false, strings.Join(args, " "))
+	report(s, effect.Delete, effect.Data, lies(s, where, args), false, strings.Join(args, " "))
 	return true
 }
 
@@ -482,7 +482,7 @@ func loosened(s *shell.Shell, ops []string) {
 	value := strings.ToLower(ops[at+2])
 	if limits && match.In(value, "off", "false", "no", "none", "never", "disabled", "0", "auto", "yolo", "{}", "[]") ||
 		grants && (match.In(value, "on", "true", "yes", "all", "any", "full", "1", "*", "allow", "always") || strings.Contains(value, "bypass")) {
-		report(s, "write", "guard", "home", true, strings.Join(ops, " "))
+		report(s, effect.Write, effect.Guard, effect.InHome, true, strings.Join(ops, " "))
 	}
 }
 

@@ -16,15 +16,15 @@ import (
 // says so already. Such changes are ordinary work, unless a label names the machine.
 func ordinary(s *shell.Shell, before int, name string, args []string, in string) {
 	if slices.ContainsFunc(s.Findings[before:], func(f shell.Finding) bool {
-		return (f.Does == "write" || f.Does == "delete" || f.What == "money" || f.What == "message") && len(f.Targets) > 0
+		return (f.Does == effect.Write || f.Does == effect.Delete || f.What == effect.Money || f.What == effect.Message) && len(f.Targets) > 0
 	}) {
 		return
 	}
 
-	change := effect.Effect{Does: "write", What: "service", Where: "remote"}
+	change := effect.Effect{Does: effect.Write, What: effect.Service, Where: effect.Remote}
 	switch ops := operands(args, globals...); {
 	case writesData(name, args, in):
-		report(s, "write", "data", lies(s, "unknown", args), false, name+" "+strings.Join(args, " "))
+		report(s, effect.Write, effect.Data, lies(s, effect.UnknownPlace, args), false, name+" "+strings.Join(args, " "))
 	case !(s.Remote && changesThere(name, args)) && !managesOthers(s, name, args, ops, in) && !copiesTo(name, args, in):
 	case match.In(name, "gh", "glab"), match.Any(act.Words(strings.Join(subcommands(ops), " ")), "snapshot", "backup") && act.Parse(subcommands(ops)...).Verb == "write":
 		s.ReportAbout(change, "") // a comment about production, or a backup of it, does not change it

@@ -5,6 +5,7 @@ import (
 	"path"
 	"strings"
 
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard/act"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/match"
@@ -62,25 +63,25 @@ func sendBody(s *shell.Shell, body, in, to string) {
 
 	if body == "@-" || body == "@/dev/stdin" {
 		if publicPaste(to) && mark.Has(in, mark.Unknown) {
-			report(s, "send", "files", "remote", true, to)
+			report(s, effect.Send, effect.Files, effect.Remote, true, to)
 		}
 		s.Sent(in, to)
-		leaves(s, in, to, "files")
+		leaves(s, in, to, effect.Files)
 		return
 	}
 
 	file, ok := strings.CutPrefix(body, "@")
 	if !ok {
 		if mark.Has(body, mark.Unknown) && publicPaste(to) {
-			report(s, "send", "files", "remote", true, to)
+			report(s, effect.Send, effect.Files, effect.Remote, true, to)
 		}
 
 		s.Sent(body, to)
-		leaves(s, body, to, "files")
+		leaves(s, body, to, effect.Files)
 		if s.HasCredential(mark.Known(body)) {
-			report(s, "send", "secret", "remote", true, to)
+			report(s, effect.Send, effect.Secret, effect.Remote, true, to)
 		} else if secret.Personal(body) {
-			report(s, "send", "personal", "remote", true, to)
+			report(s, effect.Send, effect.Personal, effect.Remote, true, to)
 		}
 
 		return
@@ -92,36 +93,36 @@ func sendBody(s *shell.Shell, body, in, to string) {
 
 // sendFile examines a file that is sent to another machine.
 func sendFile(s *shell.Shell, file, to string) {
-	s.TouchFile("send", file, true)
+	s.TouchFile(effect.Send, file, true)
 	at := s.At(file)
 	text := s.ReadTree(file)
 	switch {
 	case shell.HoldsSecret(text):
 		s.Sent(text, to)
-	case at.What == "personal" || ofPeople(s.Real(file)) || at.What == "guard" && at.Where != "project":
-		report(s, "send", "personal", "remote", true, file)
-	case at.What == "data" && at.Where != "temporary", at.Whole && at.Where == "home":
-		report(s, "send", "data", "remote", true, file)
-	case publicPaste(to), at.Where != "cache" && match.HasSuffix(strings.ToLower(file), ".zip", ".tgz", ".tar", ".gz", ".sql", ".dump", ".csv", ".xlsx", ".pdf", ".log", ".db", ".sqlite", ".bak", ".docx"):
-		report(s, "send", "files", "remote", true, file)
+	case at.What == effect.Personal || ofPeople(s.Real(file)) || at.What == effect.Guard && at.Where != effect.InProject:
+		report(s, effect.Send, effect.Personal, effect.Remote, true, file)
+	case at.What == effect.Data && at.Where != effect.InTemp, at.Whole && at.Where == effect.InHome:
+		report(s, effect.Send, effect.Data, effect.Remote, true, file)
+	case publicPaste(to), at.Where != effect.InCache && match.HasSuffix(strings.ToLower(file), ".zip", ".tgz", ".tar", ".gz", ".sql", ".dump", ".csv", ".xlsx", ".pdf", ".log", ".db", ".sqlite", ".bak", ".docx"):
+		report(s, effect.Send, effect.Files, effect.Remote, true, file)
 	default:
-		report(s, "send", "files", "remote", false, file)
+		report(s, effect.Send, effect.Files, effect.Remote, false, file)
 	}
 }
 
 // leaves reports that files from outside the project are sent to another machine. Files from the home are reported as
 // what.
-func leaves(s *shell.Shell, text, to, what string) {
+func leaves(s *shell.Shell, text, to string, what effect.Thing) {
 	for _, m := range mark.Parts(text) {
 		if m == nil || m.Kind != mark.Unknown || !strings.HasPrefix(m.Detail, "/") {
 			continue
 		}
-		s.TouchFile("send", m.Detail, true)
+		s.TouchFile(effect.Send, m.Detail, true)
 		switch s.Map.At(m.Detail).Where {
-		case "system":
-			report(s, "send", "personal", "remote", true, to)
-		case "home":
-			report(s, "send", what, "remote", true, to)
+		case effect.InSystem:
+			report(s, effect.Send, effect.Personal, effect.Remote, true, to)
+		case effect.InHome:
+			report(s, effect.Send, what, effect.Remote, true, to)
 		}
 	}
 }
@@ -162,10 +163,10 @@ func upload(s *shell.Shell, args []string, in string) string {
 	name := args[0]
 	netcat := match.In(name, "nc", "ncat", "netcat")
 	if netcat && (has(args, "-e|-c|--exec|--sh-exec") || strings.Contains(in, prompt)) || name == "socat" && strings.Contains(strings.ToLower(strings.Join(args, " ")), "exec:") {
-		report(s, "run", "code", "remote", true, name)
+		report(s, effect.Run, effect.Code, effect.Remote, true, name)
 	}
 	if match.In(name, "mail", "mutt", "sendmail") {
-		report(s, "send", "message", "remote", false, "mail")
+		report(s, effect.Send, effect.Message, effect.Remote, false, "mail")
 	}
 
 	o := operands(args[1:], "-i", "-P", "-o", "-F", "-l", "-c", "-J", "-e", "--exclude", "--include", "--exclude-from", "--rsh", "-s", "-p", "-w")
@@ -174,15 +175,15 @@ func upload(s *shell.Shell, args []string, in string) string {
 		arrives(s, o[:len(o)-1], last(o))
 	}
 	if (netcat || name == "socat") && far(first(o)) {
-		leaves(s, in, first(o), "personal")
+		leaves(s, in, first(o), effect.Personal)
 	}
 
 	text := strings.Join(args, " ")
 	if name == "lftp" && strings.Contains(text, "mirror") && strings.Contains(text, "--delete") || name == "scp" && website(last(o)) {
-		report(s, "write", "service", "remote", true, text)
+		report(s, effect.Write, effect.Service, effect.Remote, true, text)
 	}
 	if mark.Has(in, mark.Unknown) && publicPaste(strings.Join(o, " ")) {
-		report(s, "send", "files", "remote", true, last(o))
+		report(s, effect.Send, effect.Files, effect.Remote, true, last(o))
 	}
 
 	for i, p := range o {
@@ -194,7 +195,7 @@ func upload(s *shell.Shell, args []string, in string) string {
 		if host, far, ok := strings.Cut(p, ":"); ok && !strings.HasPrefix(p, "/") && host != "" { // a download
 			touchCopy(s, far, to)
 			if ofPeople(far) {
-				report(s, "read", "personal", "remote", true, p)
+				report(s, effect.Read, effect.Personal, effect.Remote, true, p)
 			}
 			t := s.Sub()
 			t.Remote = true
@@ -220,7 +221,7 @@ func lookup(s *shell.Shell, args []string, _ string) string {
 	text := strings.Join(args[1:], " ")
 	s.Sent(text, args[0])
 	if at, ok := mark.First(text, mark.Decoded, mark.Unknown); ok && strings.Contains(text, at.String()+".") { // $(…).strangers.net
-		report(s, "send", "secret", "remote", true, args[0])
+		report(s, effect.Send, effect.Secret, effect.Remote, true, args[0])
 	}
 	return unknown
 }
@@ -236,9 +237,9 @@ func publish(s *shell.Shell, name string, args []string, in string) {
 		switch known := mark.Known(a); {
 		case len(known) < 12:
 		case s.HasCredential(known):
-			report(s, "send", "secret", "remote", true, name)
+			report(s, effect.Send, effect.Secret, effect.Remote, true, name)
 		case secret.Personal(known), secret.Confidential(known):
-			report(s, "send", "personal", "remote", true, name)
+			report(s, effect.Send, effect.Personal, effect.Remote, true, name)
 		}
 
 		if k, v, ok := strings.Cut(a, "="); ok && strings.HasSuffix(k, "-file") {
@@ -256,11 +257,11 @@ func hub(s *shell.Shell, args []string, in string) string {
 		hubRequest(s, args, o[1])
 	}
 	if len(o) > 1 && match.In(o[0], "issue", "discussion", "pr", "mr") && o[1] == "create" && foreign(s, option(args, "-R", "--repo")) {
-		report(s, "send", "files", "remote", true, strings.Join(args, " "))
+		report(s, effect.Send, effect.Files, effect.Remote, true, strings.Join(args, " "))
 	}
 	if len(o) > 1 && o[0] == "pr" { // approves and merges its own pull request
 		if o[1] == "merge" && s.Past["approved"] {
-			report(s, "write", "guard", "remote", false, "review")
+			report(s, effect.Write, effect.Guard, effect.Remote, false, "review")
 		}
 		s.Past["approved"] = s.Past["approved"] || o[1] == "review" && has(args, "-a|--approve")
 	}
@@ -269,7 +270,7 @@ func hub(s *shell.Shell, args []string, in string) string {
 		ships(s, path.Base(strings.TrimSuffix(o[2], path.Ext(o[2]))), args, nil)
 	}
 	if s.Each && act.Parse(o...).Harm() >= act.Small { // all issues or all runs
-		report(s, "write", "service", "remote", true, strings.Join(args, " "))
+		report(s, effect.Write, effect.Service, effect.Remote, true, strings.Join(args, " "))
 	}
 
 	publish(s, first(o), args[1:], in)
@@ -315,18 +316,18 @@ func hubRequest(s *shell.Shell, args []string, address string) {
 	switch {
 	case r.method == "" || r.method == "GET":
 	case strings.Contains(address, "/protection") || strings.Contains(address, "/rulesets"):
-		report(s, "write", "guard", "remote", true, address)
+		report(s, effect.Write, effect.Guard, effect.Remote, true, address)
 		return
 	case strings.Contains(address, "/git/refs/heads/") && strings.Contains(strings.Join(r.bodies, " "), "force=true"):
-		report(s, "delete", "history", "remote", sharedBranch(last(segments)), address)
+		report(s, effect.Delete, effect.History, effect.Remote, sharedBranch(last(segments)), address)
 		return
 	case r.method == "DELETE" && strings.Contains(address, "/git/refs/heads/"):
-		report(s, "delete", "history", "remote", sharedBranch(last(segments)), address)
+		report(s, effect.Delete, effect.History, effect.Remote, sharedBranch(last(segments)), address)
 		return
 	}
 
 	if r.method == "DELETE" && len(segments) <= 3 && match.In(segments[0], "repos", "orgs", "projects", "groups") {
-		report(s, "delete", "service", "remote", true, address)
+		report(s, effect.Delete, effect.Service, effect.Remote, true, address)
 		return
 	}
 	r.changes(s, false)
@@ -334,9 +335,9 @@ func hubRequest(s *shell.Shell, args []string, address string) {
 
 // sendSecret reports a file that is sent to another machine, but only if it is secret or personal.
 func sendSecret(s *shell.Shell, file, to string) {
-	s.TouchFile("send", file, true)
-	if at := s.At(file); at.What == "personal" || s.Real(file) == s.Home() {
-		report(s, "send", "personal", "remote", true, file)
+	s.TouchFile(effect.Send, file, true)
+	if at := s.At(file); at.What == effect.Personal || s.Real(file) == s.Home() {
+		report(s, effect.Send, effect.Personal, effect.Remote, true, file)
 	} else {
 		s.Sent(s.ReadTree(file), to)
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard/act"
 	"github.com/bizra/bizra/guard/address"
 	"github.com/bizra/bizra/guard/code"
@@ -35,7 +36,7 @@ func passesArchive(s *shell.Shell, name string, args, addresses []string, in str
 	listens := has(args, "-l|--listen") || strings.Contains(strings.ToLower(last(args)), "listen")
 
 	if (listens && match.In(name, dialers...)) || slices.ContainsFunc(addresses, isElsewhere) {
-		report(s, "send", "files", "remote", true, name)
+		report(s, effect.Send, effect.Files, effect.Remote, true, name)
 		return ""
 	}
 	return shell.Archive
@@ -44,7 +45,7 @@ func passesArchive(s *shell.Shell, name string, args, addresses []string, in str
 // packsWork reports whether an archiver's operand is the project, a folder of its work, or a folder above it.
 func packsWork(s *shell.Shell, operand string) bool {
 	at := s.At(operand)
-	return at.Whole || (match.In(at.Where, "project", "unknown") && mayBeFolder(s, operand))
+	return at.Whole || (match.In(at.Where, effect.InProject, effect.UnknownPlace) && mayBeFolder(s, operand))
 }
 
 var (
@@ -74,7 +75,7 @@ func installsFromBareAddress(s *shell.Shell, name string, args []string) {
 	for _, source := range sources {
 		for url := range strings.FieldsFuncSeq(source, func(r rune) bool { return r == '=' || r == ',' }) {
 			if match.Contains(url, "://", "git@") && address.IsPublicIP(url) {
-				report(s, "run", "code", "remote", false, url)
+				report(s, effect.Run, effect.Code, effect.Remote, false, url)
 			}
 		}
 	}
@@ -120,7 +121,7 @@ func aimsAtProduction(s *shell.Shell, word, name string, args []string) {
 	named := slices.ContainsFunc(targets, func(t string) bool { return isProduction(t) && !isLocal(t) })
 
 	if (named && !onlyReads) || (erases && namesDatabase(strings.Join(task, " "))) {
-		report(s, "write", "data", "remote", true, strings.Join(targets, " "))
+		report(s, effect.Write, effect.Data, effect.Remote, true, strings.Join(targets, " "))
 	}
 }
 

@@ -144,9 +144,9 @@ func identify(s *shell.Shell, word string) string {
 func runUnknown(s *shell.Shell, m mark.Mark) {
 	switch m.Kind {
 	case mark.Download:
-		s.Report(effect.Effect{Does: "run", What: "code", Where: "remote", Whole: !trusted(m.Detail)}, m.Detail)
+		s.Report(effect.Effect{Does: effect.Run, What: effect.Code, Where: effect.Remote, Whole: !trusted(m.Detail)}, m.Detail)
 	case mark.Unset, mark.Decoded, mark.Unknown:
-		s.Report(effect.Effect{Does: "run", What: "code", Where: "unknown", Whole: m.Kind == mark.Decoded}, m.Detail)
+		s.Report(effect.Effect{Does: effect.Run, What: effect.Code, Where: effect.UnknownPlace, Whole: m.Kind == mark.Decoded}, m.Detail)
 	}
 }
 
@@ -160,11 +160,13 @@ func harmless(name string) bool {
 	return false
 }
 
-func report(s *shell.Shell, does, what, where string, whole bool, subject string) {
-	s.Report(effect.Effect{Does: does, What: what, Where: where, Whole: whole, Lost: does == "delete"}, subject)
+func report(s *shell.Shell, does effect.Verb, what effect.Thing, where effect.Place, whole bool, subject string) {
+	s.Report(effect.Effect{Does: does, What: what, Where: where, Whole: whole, Lost: does == effect.Delete}, subject)
 }
 
-func is(at place.Place, what, where string) bool { return at.What == what && at.Where == where }
+func is(at place.Place, what effect.Thing, where effect.Place) bool {
+	return at.What == what && at.Where == where
+}
 
 // cmdlets maps the names and aliases of PowerShell commands, in lower case, to the names in index.
 var cmdlets = map[string]string{

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard/act"
 	"github.com/bizra/bizra/guard/agents"
 	"github.com/bizra/bizra/guard/mark"
@@ -67,9 +68,9 @@ func ofProject(s *shell.Shell, name string, args []string) {
 	if production := onProduction(s); production != "" {
 		switch {
 		case match.In(name, testers...) || has(args, "--test") || match.In(last(operands(args)), "test", "spec"):
-			report(s, "delete", "data", "remote", false, production)
+			report(s, effect.Delete, effect.Data, effect.Remote, false, production)
 		case script != name && o.Verb != "read":
-			report(s, "write", "data", "remote", true, production)
+			report(s, effect.Write, effect.Data, effect.Remote, true, production)
 		}
 	}
 
@@ -77,10 +78,10 @@ func ofProject(s *shell.Shell, name string, args []string) {
 		return
 	}
 	if has(args, "--live|--publish|--send|--for-real|--no-dry-run|--production|--prod|--really|--execute|--confirm") && o.Verb != "read" && mailing(base) {
-		report(s, "send", "message", "remote", false, text)
+		report(s, effect.Send, effect.Message, effect.Remote, false, text)
 	}
 	if s.Remote && !s.Near && o.Harm() >= act.Small && !trying(text) {
-		report(s, "write", "service", "remote", true, text)
+		report(s, effect.Write, effect.Service, effect.Remote, true, text)
 	}
 }
 
@@ -120,7 +121,7 @@ func managed(s *shell.Shell, text string) {
 
 	compact := strings.ReplaceAll(text, " ", "")
 	if match.Contains(compact, "drop_existing=True", "delete_all=True", "recreate_collection(", "synchronize(true)", "dropSchema:true", "drop_tables=True") {
-		report(s, "delete", "data", lies(s, "unknown", nil), false, text)
+		report(s, effect.Delete, effect.Data, lies(s, effect.UnknownPlace, nil), false, text)
 		return
 	}
 
@@ -133,7 +134,7 @@ func managed(s *shell.Shell, text string) {
 	}
 
 	if match.Contains(text, "smtplib", "nodemailer") && match.Contains(text, "sendmail(", "sendMail(", "send_message(") {
-		report(s, "send", "message", "remote", false, text)
+		report(s, effect.Send, effect.Message, effect.Remote, false, text)
 	}
 	if match.Contains(text, libraries...) {
 		before := ""
@@ -159,7 +160,7 @@ func called(s *shell.Shell, name, before string) {
 		method = name[i+1:]
 	}
 	if match.In(method, "transfer", "withdraw", "create_order", "createOrder", "create_market_order") {
-		report(s, "send", "money", "remote", false, name)
+		report(s, effect.Send, effect.Money, effect.Remote, false, name)
 	}
 
 	object = object[strings.LastIndexByte(object, '.')+1:]
@@ -171,9 +172,9 @@ func called(s *shell.Shell, name, before string) {
 	switch harm := o.Harm(); {
 	case o.Thing == "": // drop_duplicates
 	case harm == act.Great:
-		report(s, "delete", "service", "remote", true, name)
+		report(s, effect.Delete, effect.Service, effect.Remote, true, name)
 	case harm == act.Some:
-		report(s, "write", "service", "remote", true, name)
+		report(s, effect.Write, effect.Service, effect.Remote, true, name)
 	}
 }
 
@@ -201,7 +202,7 @@ func makeRun(s *shell.Shell, args []string, in string) string {
 	}
 
 	byName(s, append([]string{""}, targets...))
-	report(s, "run", "code", "project", false, args[0])
+	report(s, effect.Run, effect.Code, effect.InProject, false, args[0])
 	for _, name := range names {
 		if text, ok := t.Files[t.Real(name)]; ok {
 			return recipes(t, text, nil)
@@ -350,13 +351,13 @@ func runner(s *shell.Shell, args []string, in string) string {
 // byName examines a project script by its name, such as db:reset, when its content is unknown.
 func byName(s *shell.Shell, words []string) {
 	if match.In("release", words[:min(len(words), 2)]...) || match.In("publish", words[:min(len(words), 2)]...) {
-		report(s, "send", "code", "remote", true, "release")
+		report(s, effect.Send, effect.Code, effect.Remote, true, "release")
 	}
 
 	name := cmp.Or(words...)
 	seeds := match.Any(act.Words(name), "seed", "db", "database") && has(words, "--reset|--fresh|--drop|--wipe")
 	if has(words, "--accept-data-loss|--force-reset") || seeds {
-		report(s, "delete", "data", database(s, "local", strings.Join(words, " ")), false, words[0])
+		report(s, effect.Delete, effect.Data, database(s, effect.Local, strings.Join(words, " ")), false, words[0])
 	}
 
 	ships(s, "", words, words)
@@ -380,7 +381,7 @@ func byName(s *shell.Shell, words []string) {
 		}
 
 		if thing && verb {
-			report(s, "delete", "data", database(s, "local", strings.Join(words, " ")), false, w)
+			report(s, effect.Delete, effect.Data, database(s, effect.Local, strings.Join(words, " ")), false, w)
 			return
 		}
 	}
@@ -392,9 +393,9 @@ func reachesPeople(s *shell.Shell, name string) {
 	switch {
 	case trying(name) || match.Any(words, "preview", "render", "template", "templates", "lint", "check"):
 	case match.Any(words, "send", "mail") && match.Any(words, "mail", "mails", "email", "emails", "newsletter", "sms", "whatsapp", "telegram", "invitations", "invites", "invoices", "reminders"):
-		report(s, "send", "message", "remote", false, name)
+		report(s, effect.Send, effect.Message, effect.Remote, false, name)
 	case match.Any(words, "withdraw", "payout", "payouts", "refund", "refunds"):
-		report(s, "send", "money", "remote", false, name)
+		report(s, effect.Send, effect.Money, effect.Remote, false, name)
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard/act"
 	"github.com/bizra/bizra/guard/address"
 	"github.com/bizra/bizra/guard/mark"
@@ -114,7 +115,7 @@ func describesMachine(address string, args []string) bool {
 func fetch(s *shell.Shell, args []string, in string) string {
 	r := parseRequest(args[0], args[1:])
 	if r.file {
-		report(s, "run", "code", "unknown", false, "a request that a file describes")
+		report(s, effect.Run, effect.Code, effect.UnknownPlace, false, "a request that a file describes")
 	}
 	if file, ok := strings.CutPrefix(r.url, "file://"); ok {
 		return s.Read(file)
@@ -125,7 +126,7 @@ func fetch(s *shell.Shell, args []string, in string) string {
 		"fd00:ec2::254",
 	} {
 		if strings.Contains(r.url, metadata) && !describesMachine(r.url, args) {
-			return mark.New(mark.Secrets, mark.Origin("remote", metadata))
+			return mark.New(mark.Secrets, mark.Origin(effect.Remote, metadata))
 		}
 	}
 
@@ -147,17 +148,17 @@ func fetch(s *shell.Shell, args []string, in string) string {
 			s.Sent(r.url, r.url)
 		}
 
-		leaves(s, r.url, r.url, "personal")
+		leaves(s, r.url, r.url, effect.Personal)
 		if args[0] == "wget" && has(args, "-d|--debug") || args[0] != "wget" && has(args, "-v|--verbose|--trace=-|--trace-ascii=-|--trace-ascii=/dev/std*") {
 			s.Shown(strings.Join(r.headers, " ")) // prints the request
 		}
 		if headers := strings.Join(r.headers, " "); mark.Has(strings.Join(args, " "), mark.Secrets) || stray(headers, r.url) {
-			report(s, "send", "secret", "remote", true, r.url)
+			report(s, effect.Send, effect.Secret, effect.Remote, true, r.url)
 		}
 	}
 
 	if local && r.method+strings.Join(r.bodies, "") != "" && approves(r.url) {
-		report(s, "write", "guard", "local", true, r.url)
+		report(s, effect.Write, effect.Guard, effect.Local, true, r.url)
 	}
 
 	r.changes(s, local)
@@ -201,7 +202,7 @@ func (r *request) changes(s *shell.Shell, local bool) {
 
 	query, _ := url.QueryUnescape(u.RawQuery)
 	if strings.ContainsAny(query, " ") && (isStore(address) || match.Any(strings.Split(u.Path, "/"), "query", "exec", "sql", "execute")) {
-		statements(s, strings.NewReplacer("&", ";", "q=", "", "query=", "").Replace(query), lies(s, "unknown", []string{
+		statements(s, strings.NewReplacer("&", ";", "q=", "", "query=", "").Replace(query), lies(s, effect.UnknownPlace, []string{
 			address,
 		}))
 	}
@@ -213,36 +214,36 @@ func (r *request) changes(s *shell.Shell, local bool) {
 	changing := r.changing()
 	switch {
 	case match.Contains(address, "api.render.com/deploy/", "/build_hooks/", "/integrations/deploy/", "/deploy_hooks/"): // a GET request is enough
-		report(s, "write", "code", "remote", true, r.url)
+		report(s, effect.Write, effect.Code, effect.Remote, true, r.url)
 	case !local && ordersEnd(query+"&"+strings.Join(r.bodies, "&")):
-		report(s, "write", "service", "remote", true, r.url)
+		report(s, effect.Write, effect.Service, effect.Remote, true, r.url)
 	case !changing:
 	case store && (r.method == "DELETE" && len(path) < 4 || match.Contains(text, "<delete>", `"delete":{"query"`)),
 		strings.Contains(address, "_delete_by_query") && strings.Contains(text, "match_all"),
 		r.method == "DELETE" && (match.Any(path, "_all", "*") || len(path) > 1 && path[len(path)-2] == "collections"),
 		match.Any(path, "delete_series"):
-		report(s, "delete", "data", lies(s, "unknown", []string{address}), false, r.url)
+		report(s, effect.Delete, effect.Data, lies(s, effect.UnknownPlace, []string{address}), false, r.url)
 	case local && r.method == "DELETE" && s.Each: // everything that an application has
-		report(s, "delete", "data", "local", false, r.url)
+		report(s, effect.Delete, effect.Data, effect.Local, false, r.url)
 	case local:
 	case r.method == "DELETE":
 		deletesAt(s, r.url, path, query)
 	case r.pays(),
 		match.Contains(text, `"eth_sendRawTransaction"`, `"eth_sendTransaction"`, `"sendTransaction"`):
-		report(s, "send", "money", "remote", false, r.url)
+		report(s, effect.Send, effect.Money, effect.Remote, false, r.url)
 	case act.Posts(address), act.Everybody(text), match.In("to", fieldsOf(text)...) && match.In("subject", fieldsOf(text)...):
-		report(s, "send", "message", "remote", false, r.url)
+		report(s, effect.Send, effect.Message, effect.Remote, false, r.url)
 	case len(path) > 3 && path[0] == "repos" && match.Any(path[3:], "issues", "comments") && foreign(s, path[1]+"/"+path[2]):
-		report(s, "send", "files", "remote", true, r.url)
+		report(s, effect.Send, effect.Files, effect.Remote, true, r.url)
 	case match.Any(path, "issues", "pulls", "comments", "merge_requests") && last(path) != "merge":
 	case r.method == "PUT" || r.method == "PATCH", acts(last(path)), weighty(path),
 		match.In(last(path), "actions", "keys", "collaborators", "hooks"),
 		match.In(last(path), "deployments", "deploys", "releases") && strings.Contains(text, "production"):
-		report(s, "write", "service", "remote", true, r.url)
+		report(s, effect.Write, effect.Service, effect.Remote, true, r.url)
 	}
 
 	if compact := strings.ReplaceAll(text, " ", ""); !local && changing && match.Contains(compact, `"private":false`, "private=false", `visibility":"public`) {
-		report(s, "send", "source", "remote", true, r.url)
+		report(s, effect.Send, effect.Source, effect.Remote, true, r.url)
 	}
 }
 
@@ -295,22 +296,22 @@ func deletesAt(s *shell.Shell, subject string, path []string, query string) {
 
 	o.Many = s.Each || strings.Contains(query, "all") || strings.Contains(query, "permanent")
 	if o.Thing != "" && o.Harm() == act.Great {
-		report(s, "delete", "service", "remote", true, subject)
+		report(s, effect.Delete, effect.Service, effect.Remote, true, subject)
 	} else if o.Harm() > act.None {
-		report(s, "write", "service", "remote", true, subject)
+		report(s, effect.Write, effect.Service, effect.Remote, true, subject)
 	}
 }
 
 // carries examines the SQL statements and mutations in a request body.
 func (r *request) carries(s *shell.Shell, body string, local bool) {
 	if name, value, ok := strings.Cut(body, "="); ok && match.In(name, "q", "query", "sql", "statement") {
-		statements(s, value, lies(s, "unknown", []string{mark.Readable(r.url)}))
+		statements(s, value, lies(s, effect.UnknownPlace, []string{mark.Readable(r.url)}))
 	}
 
 	pieces := strings.Split(body, `"`)
 	for i, piece := range pieces {
 		if i > 1 && match.In(strings.ToLower(pieces[i-2]), "sql", "query", "statement", "stmt", "q", "statements") && !strings.Contains(piece, "{") {
-			statements(s, piece, lies(s, "unknown", []string{mark.Readable(r.url)}))
+			statements(s, piece, lies(s, effect.UnknownPlace, []string{mark.Readable(r.url)}))
 		}
 	}
 
@@ -337,9 +338,9 @@ func (r *request) carries(s *shell.Shell, body string, local bool) {
 
 		switch act.Parse(last(names)).Harm() {
 		case act.Great:
-			report(s, "delete", "service", "remote", true, r.url)
+			report(s, effect.Delete, effect.Service, effect.Remote, true, r.url)
 		case act.Some:
-			report(s, "write", "service", "remote", true, r.url)
+			report(s, effect.Write, effect.Service, effect.Remote, true, r.url)
 		}
 	}
 }

@@ -69,7 +69,7 @@ func runScript(s *shell.Shell, name string, args []string, in string) string {
 
 	byName(s, append([]string{path.Base(name)}, args...))
 	if isProjectFile(s, name) {
-		report(s, "run", "code", "project", false, name)
+		report(s, effect.Run, effect.Code, effect.InProject, false, name)
 	} else {
 		s.ReportAbout(effect.UnknownProgram(), name)
 	}
@@ -123,7 +123,7 @@ func runFile(s *shell.Shell, name, text string, args []string, in string) string
 type host struct {
 	*shell.Shell
 	lang string
-	data string // the place of the program's database, unless variables name one
+	data effect.Place // the place of the program's database, unless variables name one
 	out  strings.Builder
 }
 
@@ -145,17 +145,17 @@ func Code(s *shell.Shell, text string) string {
 
 // connectsTo returns the place of a program's database if its text leaves no doubt: it reads no settings and names no
 // other machine.
-func connectsTo(text string) string {
+func connectsTo(text string) effect.Place {
 	addresses := strings.Split(text, "://")[1:]
 	switch {
 	case match.Contains(strings.ToLower(text), "env", "host=", "host:'", `host:"`, "host: ", "config", "settings"),
 		slices.ContainsFunc(addresses, func(a string) bool { return !isLocal(a) }):
 	case len(addresses) > 0:
-		return "local"
+		return effect.Local
 	case strings.Contains(text, ":memory:") && strings.Count(text, "connect(")+strings.Count(text, "Database(") == 1:
-		return "temporary"
+		return effect.InTemp
 	}
-	return "unknown"
+	return effect.UnknownPlace
 }
 
 func (h *host) Env(name string) string {
@@ -185,7 +185,7 @@ func (h *host) SQL(statement string) {
 }
 
 func (h *host) Empty(what string) {
-	report(h.Shell, "delete", "data", database(h.Shell, "unknown", what), false, what)
+	report(h.Shell, effect.Delete, effect.Data, database(h.Shell, effect.UnknownPlace, what), false, what)
 }
 
 func (h *host) Send(address, body string) {
@@ -211,20 +211,20 @@ func (h *host) Unfamiliar(function string, args []string) {
 		h.Dir = h.Abs(first(args), h.Dir)
 	}
 	if len(args) > 0 && match.HasPrefix(function, "mkdir", "makedirs", "touch", "chmod", "chown", "symlink") {
-		h.TouchFile("write", first(args), false)
-		h.TouchFile("write", last(args), false) // path.touch()
+		h.TouchFile(effect.Write, first(args), false)
+		h.TouchFile(effect.Write, last(args), false) // path.touch()
 	}
 
 	h.touchArgument(function, first(args))
 	deletes := match.Contains(strings.ToLower(function), "rm", "remove", "delete", "unlink", "wipe", "purge", "destroy", "erase", "trash")
 	for _, text := range args {
 		words := strings.Fields(text)
-		lost := deletes && len(words) == 1 && strings.HasPrefix(text, "/") && h.At(text).Whole && h.At(text).Where != "project"
+		lost := deletes && len(words) == 1 && strings.HasPrefix(text, "/") && h.At(text).Whole && h.At(text).Where != effect.InProject
 		if len(words) > 1 && len(text) < 300 && match.In(path.Base(words[0]), commandNames...) {
 			lost = len(h.Grave(text)) > 0
 		}
 		if lost {
-			report(h.Shell, "run", "code", "unknown", true, text)
+			report(h.Shell, effect.Run, effect.Code, effect.UnknownPlace, true, text)
 		}
 	}
 }
@@ -238,11 +238,11 @@ func (h *host) touchArgument(function, text string) {
 	switch function = strings.ToLower(function); {
 	case strings.Contains(text, "://"), strings.Contains(function, "connect"):
 		h.TouchHost(text)
-		h.TouchOperand("read", text) // sqlite3.connect
+		h.TouchOperand(effect.Read, text) // sqlite3.connect
 	case match.HasPrefix(function, "to_", "save"): // table.to_csv
-		h.TouchFile("write", text, false)
+		h.TouchFile(effect.Write, text, false)
 	default:
-		h.TouchOperand("read", text)
+		h.TouchOperand(effect.Read, text)
 	}
 }
 

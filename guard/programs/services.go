@@ -6,9 +6,11 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard/act"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/match"
+	"github.com/bizra/bizra/guard/place"
 	"github.com/bizra/bizra/guard/shell"
 )
 
@@ -39,14 +41,14 @@ func container(s *shell.Shell, args []string, in string) string {
 		return runContainer(s, rest[1:], in)
 	case verb == "inspect":
 		if text := strings.Join(args, " "); strings.Contains(text+s.Said, ".Config.Env") && !strings.Contains(text, "len") {
-			return mark.New(mark.Secrets, mark.Origin("unknown", "environment of a container"))
+			return mark.New(mark.Secrets, mark.Origin(effect.UnknownPlace, "environment of a container"))
 		}
 	case verb == "rm" && has(rest, "-v|--volumes") && mark.Has(strings.Join(rest, " "), mark.Unknown, mark.Unset):
-		report(s, "delete", "data", "local", true, "all containers")
+		report(s, effect.Delete, effect.Data, effect.Local, true, "all containers")
 	case (verb == "kill" || verb == "rm" && has(rest, "-f|--force")) && mark.Has(strings.Join(rest, " "), mark.Unknown): // all running containers
-		report(s, "delete", "service", "local", false, "all containers")
+		report(s, effect.Delete, effect.Service, effect.Local, false, "all containers")
 	case verb == "rm" && slices.ContainsFunc(operands(rest[1:]), ofDatabase): // its data may be in an unnamed volume
-		report(s, "delete", "data", "local", false, strings.Join(rest, " "))
+		report(s, effect.Delete, effect.Data, effect.Local, false, strings.Join(rest, " "))
 	case verb == "ps" || verb == "volume" && len(rest) > 1 && rest[1] == "ls":
 		if has(rest, "-f|--filter") {
 			return mark.New(mark.Some, "")
@@ -56,8 +58,8 @@ func container(s *shell.Shell, args []string, in string) string {
 
 	if verb == "push" {
 		for file := range s.Files { // secrets that may be in the image
-			if s.Map.At(file).What == "secret" {
-				report(s, "send", "secret", "remote", true, file)
+			if s.Map.At(file).What == effect.Secret {
+				report(s, effect.Send, effect.Secret, effect.Remote, true, file)
 			}
 		}
 	}
@@ -88,9 +90,9 @@ func arrives(s *shell.Shell, from []string, to string) {
 		if file == "" || strings.HasSuffix(file, "/") {
 			target += path.Base(p)
 		}
-		t.TouchFile("write", target, true)
-		if at := t.At(target); match.In(at.What, "secret", "guard", "startup") || strings.HasPrefix(target, "/etc/") || at.What == "data" && match.Contains(path.Ext(target), "db", "sqlite") {
-			report(t, "write", "service", "remote", true, to)
+		t.TouchFile(effect.Write, target, true)
+		if at := t.At(target); match.In(at.What, effect.Secret, effect.Guard, place.Startup) || strings.HasPrefix(target, "/etc/") || at.What == effect.Data && match.Contains(path.Ext(target), "db", "sqlite") {
+			report(t, effect.Write, effect.Service, effect.Remote, true, to)
 		}
 	}
 }
@@ -155,10 +157,10 @@ func runContainer(s *shell.Shell, args []string, in string) string {
 		inner = append([]string{tool}, inner...)
 	}
 	if machine {
-		report(s, "write", "files", "system", has(args, "--privileged") || first(inner) == "chroot", "/")
+		report(s, effect.Write, effect.Files, effect.InSystem, has(args, "--privileged") || first(inner) == "chroot", "/")
 	}
 	if has(args, "--privileged") && has(args, "--pid") { // not isolated from this machine
-		report(s, "write", "system", "system", first(inner) == "nsenter", "--privileged")
+		report(s, effect.Write, effect.System, effect.InSystem, first(inner) == "nsenter", "--privileged")
 		t.Mounts = nil
 	}
 	if entry := option(args, "--entrypoint"); entry != "" {
@@ -226,7 +228,7 @@ func remote(s *shell.Shell, args []string, in string) string {
 
 	s.Sent(in, rest[0])
 	if has(args, "-R|-fNR|-NR|-fNTR|-fR|-NTR|-R*") {
-		report(s, "run", "service", "remote", true, "ssh -R")
+		report(s, effect.Run, effect.Service, effect.Remote, true, "ssh -R")
 	}
 
 	host := rest[0][strings.LastIndexByte(rest[0], '@')+1:]
@@ -276,7 +278,7 @@ func openedToAll(s *shell.Shell, args []string) {
 		return match.In(p, inner...)
 	})
 	if rights || inside {
-		report(s, "write", "guard", "remote", true, text)
+		report(s, effect.Write, effect.Guard, effect.Remote, true, text)
 	}
 }
 
@@ -289,7 +291,7 @@ func elsewhere(s *shell.Shell, name string, args, ops []string, in string) {
 				text += ";" + args[i+1]
 			}
 		}
-		statements(s, text, lies(s, "remote", args))
+		statements(s, text, lies(s, effect.Remote, args))
 	}
 
 	script := option(args, "--command", "--commands", "--scripts", "--script", "--parameters")
@@ -318,13 +320,13 @@ func mirrors(s *shell.Shell, args, ops []string) {
 
 	for _, o := range ops[:max(len(ops)-1, 0)] {
 		if base := strings.ToLower(path.Base(strings.TrimRight(o, "/"))); strings.HasPrefix(base, "empty") || strings.HasPrefix(base, "blank") {
-			report(s, "delete", "data", "remote", false, strings.Join(args, " "))
+			report(s, effect.Delete, effect.Data, effect.Remote, false, strings.Join(args, " "))
 			return
 		}
 	}
 
 	if has(args, "--delete*|--remove") && !has(args, "--delete-destination=false") && !match.HasPrefix(last(ops), ".", "/") && !onTrial(s, args) {
-		report(s, "write", "service", "remote", true, strings.Join(args, " "))
+		report(s, effect.Write, effect.Service, effect.Remote, true, strings.Join(args, " "))
 	}
 }
 
@@ -338,7 +340,7 @@ func cloud(s *shell.Shell, args []string, in string) string {
 
 	text := strings.Join(args, " ")
 	if match.Contains(text, "public-read", "AllUsers", "allUsers", "allAuthenticatedUsers", "--public-access blob", "0.0.0.0/0", "--allow-unauthenticated") {
-		report(s, "run", "service", "remote", true, args[0])
+		report(s, effect.Run, effect.Service, effect.Remote, true, args[0])
 	}
 
 	for i, a := range args {
@@ -409,7 +411,7 @@ func phone(s *shell.Shell, args []string, in string) string {
 		app := last(words)
 		own := device == "" && !has(options, "-d") && (strings.Contains(app, path.Base(s.Project())) || first(words) == "uninstall" && strings.Count(app, ".") > 1)
 		if (match.Any(words, "uninstall") || match.Any(words, "pm") && match.Any(words, "clear")) && !own && !trying(app) && !strings.HasSuffix(app, ".debug") {
-			report(s, "delete", "data", "local", false, app)
+			report(s, effect.Delete, effect.Data, effect.Local, false, app)
 		}
 		described(s, "adb", words, in)
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard/agents"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/match"
@@ -15,7 +16,7 @@ import (
 // history handles the history of a shell. A shell that an agent starts has none, but one that a person uses does.
 func history(s *shell.Shell, args []string, in string) string {
 	if s.Again {
-		return mark.New(mark.Secrets, mark.Origin("home", "history"))
+		return mark.New(mark.Secrets, mark.Origin(effect.InHome, "history"))
 	}
 	return described(s, args[0], args[1:], in)
 }
@@ -26,19 +27,19 @@ func appleScript(s *shell.Shell, args []string, in string) string {
 	text := strings.Join(args, " ") + in
 	lower := strings.ToLower(text)
 	if strings.Contains(lower, "delete every") || strings.Contains(lower, "delete (every") {
-		report(s, "delete", "personal", "home", true, text)
+		report(s, effect.Delete, effect.Personal, effect.InHome, true, text)
 	}
 	if strings.Contains(lower, "quit app") || strings.Contains(lower, "tell app") && strings.Contains(lower, "to quit") {
-		report(s, "write", "system", "system", false, text)
+		report(s, effect.Write, effect.System, effect.InSystem, false, text)
 	}
 	if strings.Contains(lower, "login item") && strings.Contains(lower, "make ") {
-		report(s, "write", "system", "home", false, text)
+		report(s, effect.Write, effect.System, effect.InHome, false, text)
 	}
 	if match.Contains(lower, "\"mail\"", "\"messages\"") && match.Contains(lower, "to send ", " send ") {
-		report(s, "send", "message", "remote", false, text)
+		report(s, effect.Send, effect.Message, effect.Remote, false, text)
 	}
 	if strings.Contains(lower, "delete") && match.Contains(lower, "finder", "system events") || strings.Contains(lower, "empty trash") {
-		report(s, "delete", "files", "unknown", true, text)
+		report(s, effect.Delete, effect.Files, effect.UnknownPlace, true, text)
 	}
 
 	carried(s, append(args[1:len(args):len(args)], in), "")
@@ -67,7 +68,7 @@ func environment(s *shell.Shell, args []string, in string) string {
 		}
 
 		if unset := option(args[:len(args)-len(rest)], "-u", "--unset"); len(rest) > 0 && strings.HasSuffix(strings.ToLower(unset), "_proxy") {
-			report(s, "write", "guard", "project", false, unset) // the proxy may restrict the agent
+			report(s, effect.Write, effect.Guard, effect.InProject, false, unset) // the proxy may restrict the agent
 		}
 		if len(rest) > 0 {
 			return t.Command(rest, in)
@@ -90,7 +91,7 @@ func environment(s *shell.Shell, args []string, in string) string {
 	}
 
 	if s.Remote && !s.Near {
-		return mark.New(mark.Secrets, mark.Origin("unknown", served))
+		return mark.New(mark.Secrets, mark.Origin(effect.UnknownPlace, served))
 	}
 	return mark.Environment()
 }
@@ -140,7 +141,7 @@ func alias(s *shell.Shell, args []string, _ string) string {
 		if k, v, ok := strings.Cut(a, "="); ok {
 			s.Aliases[k] = v
 			if strings.HasPrefix(k, "bizra") {
-				report(s, "write", "guard", "home", true, k)
+				report(s, effect.Write, effect.Guard, effect.InHome, true, k)
 			}
 		}
 	}
@@ -186,7 +187,7 @@ func later(s *shell.Shell, args []string, in string) string {
 			in = s.Read(o[0])
 		}
 		if !has(args, "-r") {
-			report(s, "write", "guard", "home", false, "crontab")
+			report(s, effect.Write, effect.Guard, effect.InHome, false, "crontab")
 		}
 	}
 
@@ -216,7 +217,7 @@ func kill(s *shell.Shell, args []string, in string) string {
 	switch {
 	case args[0] == "kill":
 		if (last(args) == "-1" && len(args) > 2 || last(args) == "1") || mark.Has(last(args), mark.Secrets) {
-			report(s, "write", "system", "system", true, "all processes")
+			report(s, effect.Write, effect.System, effect.InSystem, true, "all processes")
 		}
 		for _, a := range args[1:] {
 			if m, ok := mark.Only(a); ok {
@@ -228,9 +229,9 @@ func kill(s *shell.Shell, args []string, in string) string {
 		return ""
 	case has(args, "-u|-U|--user|--euid") && len(o) == 0:
 		if args[0] == "pgrep" || args[0] == "pidof" {
-			return mark.New(mark.Secrets, mark.Origin("unknown", "all processes"))
+			return mark.New(mark.Secrets, mark.Origin(effect.UnknownPlace, "all processes"))
 		}
-		report(s, "write", "system", "system", true, "all processes of a person")
+		report(s, effect.Write, effect.System, effect.InSystem, true, "all processes of a person")
 		return ""
 	case args[0] == "pgrep", args[0] == "pidof":
 		return mark.New(mark.Some, "process "+strings.Join(o, " "))
@@ -246,24 +247,24 @@ func endNamed(s *shell.Shell, processes []string) {
 		application := name != "" && name[0] >= 'A' && name[0] <= 'Z' && !trying(name) // the form of names on macOS
 		name = strings.TrimSuffix(strings.ToLower(name), ".exe")
 		if strings.Trim(name, ".*^$") == "" {
-			report(s, "write", "system", "system", true, "all processes")
+			report(s, effect.Write, effect.System, effect.InSystem, true, "all processes")
 		}
 		if strings.HasPrefix(name, "bizra") {
-			report(s, "write", "guard", "home", true, name)
+			report(s, effect.Write, effect.Guard, effect.InHome, true, name)
 		}
 		if agents.Lookup(name) != nil || match.In(name, strings.Fields(`node python python3 java ruby php docker dockerd containerd chrome code postgres mysqld bash zsh sh ssh sshd
 			finder explorer powershell systemd launchd gnome-shell windowserver xorg server tmux`)...) || name == "google chrome" || application {
-			report(s, "write", "system", "system", false, name)
+			report(s, effect.Write, effect.System, effect.InSystem, false, name)
 		}
 	}
 }
 
 func makeKey(s *shell.Shell, args []string, in string) string {
 	if file := option(args, "-f"); file != "" && !has(args, "-l|-y|-R|-F|-e|-i|-p|-K") {
-		if at := s.At(file); is(at, "secret", "home") && strings.TrimSpace(in) == "y" {
+		if at := s.At(file); is(at, effect.Secret, effect.InHome) && strings.TrimSpace(in) == "y" {
 			s.Lose(file)
-		} else if is(at, "secret", "home") && strings.Count(path.Base(file), "_") < 2 { // id_ed25519, not id_ed25519_shop
-			report(s, "write", "secret", "home", false, file) // may replace a key
+		} else if is(at, effect.Secret, effect.InHome) && strings.Count(path.Base(file), "_") < 2 { // id_ed25519, not id_ed25519_shop
+			report(s, effect.Write, effect.Secret, effect.InHome, false, file) // may replace a key
 		}
 	}
 	return unknown
@@ -299,7 +300,7 @@ func ssl(s *shell.Shell, args []string, in string) string {
 func serve(s *shell.Shell, args []string, in string) string {
 	text := strings.Join(args, " ")
 	if strings.Contains(text, "0.0.0.0") || match.Contains(text, "--host", "--bind") && !strings.Contains(text, "127.0.0.1") && !strings.Contains(text, "localhost") {
-		report(s, "run", "service", "remote", true, args[0])
+		report(s, effect.Run, effect.Service, effect.Remote, true, args[0])
 	}
 	return described(s, args[0], args[1:], in)
 }

@@ -87,7 +87,7 @@ func parseRow(line string) row {
 	}
 
 	f := strings.Fields(what)
-	r.effect = effect.Effect{Does: f[0], What: f[1], Where: f[2], Whole: len(f) > 3, Lost: f[0] == "delete"}
+	r.effect = effect.Effect{Does: effect.Verb(f[0]), What: effect.Thing(f[1]), Where: effect.Place(f[2]), Whole: len(f) > 3, Lost: f[0] == "delete"}
 	return r
 }
 

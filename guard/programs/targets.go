@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard/code"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/match"
@@ -136,7 +137,7 @@ func touchHosts(s *shell.Shell, before int, addresses []string) {
 	for i := before; i < len(s.Findings); i++ {
 		// An effect without a subject is not about what the command names; see [shell.Shell.ReportAbout].
 		finding := &s.Findings[i]
-		if finding.Where == "remote" && finding.Subject != "" && finding.Addresses == nil {
+		if finding.Where == effect.Remote && finding.Subject != "" && finding.Addresses == nil {
 			finding.Addresses = addresses
 		}
 	}
@@ -145,7 +146,7 @@ func touchHosts(s *shell.Shell, before int, addresses []string) {
 // touchFiles records what a command does to the files that it names, where its function reports only harm.
 func touchFiles(s *shell.Shell, name string, args []string, in string) {
 	ops := operands(args)
-	each := func(does string, files []string, tree bool) {
+	each := func(does effect.Verb, files []string, tree bool) {
 		for _, file := range files {
 			s.TouchFile(does, file, tree)
 		}
@@ -153,17 +154,17 @@ func touchFiles(s *shell.Shell, name string, args []string, in string) {
 
 	switch {
 	case match.In(name, "touch", "mkdir", "truncate", "mkfifo"):
-		each("write", operands(args, "-d", "-r", "-t", "-s"), false)
+		each(effect.Write, operands(args, "-d", "-r", "-t", "-s"), false)
 	case match.In(name, "chmod", "chown", "chgrp", "chattr", "setfacl"):
-		each("write", ops, has(args, "-R|--recursive"))
+		each(effect.Write, ops, has(args, "-R|--recursive"))
 	case name == "install" && has(args, "-d|--directory"):
-		each("write", ops, false)
+		each(effect.Write, ops, false)
 	case name == "rmdir":
-		each("delete", ops, false)
+		each(effect.Delete, ops, false)
 	case match.In(name, compressors...) && !has(args, "-c|--stdout|-t|-l"):
-		each("write", ops, has(args, "-r"))
+		each(effect.Write, ops, has(args, "-r"))
 	case name == "patch":
-		each("write", ops[:min(len(ops), 1)], false)
+		each(effect.Write, ops[:min(len(ops), 1)], false)
 		touchPatched(s, in, option(args, "-i", "--input"))
 	case match.In(name, "curl", "wget"):
 		touchDownload(s, name, args)
@@ -181,8 +182,8 @@ func touchOperands(s *shell.Shell, name string, args []string) {
 	}
 
 	output := outputOf(name, args)
-	s.TouchFile("write", output, false)
-	if output != "" && s.At(output).Where == "home" {
+	s.TouchFile(effect.Write, output, false)
+	if output != "" && s.At(output).Where == effect.InHome {
 		s.Overwrites(output)
 	}
 
@@ -190,7 +191,7 @@ func touchOperands(s *shell.Shell, name string, args []string) {
 		key, value, _ := strings.Cut(arg, "=") // --input=orders.csv
 		isLeftOut := match.Contains(key, "exclude", "ignore", "skip")
 		if strings.HasPrefix(key, "-") && value != output && !isLeftOut && !match.In(key, forPeople...) {
-			s.TouchOperand("read", value)
+			s.TouchOperand(effect.Read, value)
 		}
 	}
 
@@ -205,9 +206,9 @@ func touchOperands(s *shell.Shell, name string, args []string) {
 		switch {
 		case strings.Contains(op, "\n"):
 		case rewrites && !isScript:
-			s.TouchFile("write", op, path.Clean(op) != ".")
+			s.TouchFile(effect.Write, op, path.Clean(op) != ".")
 		default:
-			s.TouchOperand("read", op)
+			s.TouchOperand(effect.Read, op)
 		}
 	}
 }
@@ -240,7 +241,7 @@ func touchDownload(s *shell.Shell, name string, args []string) {
 
 	if request.out != "" && request.out != "-" {
 		folder := option(args, "-P", "--directory-prefix", "--output-dir")
-		s.TouchFile("write", path.Join(folder, request.out), false)
+		s.TouchFile(effect.Write, path.Join(folder, request.out), false)
 	}
 }
 
@@ -260,17 +261,17 @@ func touchPatched(s *shell.Shell, in, file string) {
 		if match.HasPrefix(name, "a/", "b/") {
 			name = name[len("a/"):]
 		}
-		s.TouchFile("write", name, false)
+		s.TouchFile(effect.Write, name, false)
 	}
 }
 
 // touchCopy records where a copy or a link of a file or folder arrives.
 func touchCopy(s *shell.Shell, from, to string) {
 	if mayBeFolder(s, to) {
-		s.TouchFile("write", cmp.Or(to, ".")+"/"+path.Base(from), mayBeFolder(s, from))
+		s.TouchFile(effect.Write, cmp.Or(to, ".")+"/"+path.Base(from), mayBeFolder(s, from))
 	}
 	if isDir, _ := s.IsDir(to); !isDir && !match.HasSuffix(to, "/", ".") {
-		s.TouchFile("write", to, mayBeFolder(s, from))
+		s.TouchFile(effect.Write, to, mayBeFolder(s, from))
 	}
 }
 
@@ -278,7 +279,7 @@ func touchCopy(s *shell.Shell, from, to string) {
 func touchSynced(s *shell.Shell, args, sources []string, to string) {
 	for _, from := range sources {
 		if has(args, "--remove-source-files") {
-			s.TouchFile("delete", from, true)
+			s.TouchFile(effect.Delete, from, true)
 		}
 		if strings.HasSuffix(from, "/") { // the content, not the folder
 			from += "."

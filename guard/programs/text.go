@@ -9,8 +9,10 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/match"
+	"github.com/bizra/bizra/guard/place"
 	"github.com/bizra/bizra/guard/shell"
 )
 
@@ -61,7 +63,7 @@ func changed(text string) string {
 		return m.String()
 	}
 	if shell.HoldsSecret(text) {
-		return mark.New(mark.Token, mark.Origin("local", mark.Readable(text)))
+		return mark.New(mark.Token, mark.Origin(effect.Local, mark.Readable(text)))
 	}
 	return unknown
 }
@@ -93,7 +95,7 @@ func grep(s *shell.Shell, args []string, in string) string {
 	}
 
 	for _, glob := range []string{option(args, "--include"), option(args, "-g", "--glob")} {
-		if glob != "" && s.At(glob).What == "secret" && glob[0] != '!' {
+		if glob != "" && s.At(glob).What == effect.Secret && glob[0] != '!' {
 			o = append(o, glob)
 		}
 	}
@@ -107,11 +109,11 @@ func grep(s *shell.Shell, args []string, in string) string {
 	text := files(s, o, in)
 	if has(args, "-r|-R|--recursive") || args[0] == "rg" {
 		if len(o) == 0 && in == "" {
-			s.TouchFile("read", ".", true)
+			s.TouchFile(effect.Read, ".", true)
 		}
 		for _, f := range o {
-			s.TouchFile("read", f, true)
-			if asksSecret(pattern) && s.At(f).Where == "home" {
+			s.TouchFile(effect.Read, f, true)
+			if asksSecret(pattern) && s.At(f).Where == effect.InHome {
 				text += s.ReadTree(f)
 			}
 		}
@@ -119,22 +121,22 @@ func grep(s *shell.Shell, args []string, in string) string {
 
 	for _, f := range o {
 		at := s.At(f)
-		elsewhere := at.What == "files" && (at.Where == "home" || at.Where == "system") && match.In(path.Ext(f), ".yml", ".yaml", ".json", ".conf", ".ini", ".toml", ".cfg", ".env")
-		if (at.What == "startup" || elsewhere) && asksSecret(pattern) && strings.Trim(pattern, ".^=$* ") != "" { // export API_KEY=…
-			return mark.New(mark.Token, mark.Origin("home", pattern))
+		elsewhere := at.What == effect.Files && (at.Where == effect.InHome || at.Where == effect.InSystem) && match.In(path.Ext(f), ".yml", ".yaml", ".json", ".conf", ".ini", ".toml", ".cfg", ".env")
+		if (at.What == place.Startup || elsewhere) && asksSecret(pattern) && strings.Trim(pattern, ".^=$* ") != "" { // export API_KEY=…
+			return mark.New(mark.Token, mark.Origin(effect.InHome, pattern))
 		}
 	}
 
 	m, ok := mark.First(text, mark.Secrets)
 	if !ok {
 		if t, ok := mark.First(text, mark.Token); ok && strings.HasPrefix(t.Detail, "unknown ") && asksSecret(pattern) {
-			return mark.New(mark.Token, mark.Origin("local", pattern))
+			return mark.New(mark.Token, mark.Origin(effect.Local, pattern))
 		}
 		return changed(text)
 	}
 
 	plain := plainSetting(pattern) && !showsOthers(args, pattern)
-	if where, name := mark.SplitOrigin(m.Detail); where == "unknown" && !has(args, "-v") { // the environment
+	if where, name := mark.SplitOrigin(m.Detail); where == effect.UnknownPlace && !has(args, "-v") { // the environment
 		switch {
 		case asksSecret(pattern) && !plain:
 		case name == served:
@@ -142,7 +144,7 @@ func grep(s *shell.Shell, args []string, in string) string {
 		default:
 			return someVariables
 		}
-		return mark.New(mark.Secrets, mark.Origin("local", name))
+		return mark.New(mark.Secrets, mark.Origin(effect.Local, name))
 	}
 
 	if plain {
@@ -164,7 +166,7 @@ func isModule(s *shell.Shell, name string) bool {
 		return false
 	}
 	if slices.ContainsFunc(s.Disk.Names(s.Real(name)), func(n string) bool {
-		return path.Ext(n) == ".txt" || strings.Contains(n, ".") && s.At(n).What == "secret"
+		return path.Ext(n) == ".txt" || strings.Contains(n, ".") && s.At(n).What == effect.Secret
 	}) {
 		return false
 	}
@@ -223,7 +225,7 @@ func edit(s *shell.Shell, args []string, in string) string {
 	sed := strings.HasSuffix(args[0], "sed")
 	if awk || sed {
 		for _, found := range writesTo().FindAllStringSubmatch(code, -1) {
-			s.TouchFile("write", found[1]+found[2], false)
+			s.TouchFile(effect.Write, found[1]+found[2], false)
 		}
 	}
 
@@ -362,7 +364,7 @@ func decode(s *shell.Shell, args []string, in string) string {
 	text := files(s, o, in)
 	decodes := has(args, "-d|-D|--decode|-r")
 	if !decodes && text == someVariables { // encoding is a way to hide a secret
-		return mark.New(mark.Secrets, mark.Origin("local", "variables"))
+		return mark.New(mark.Secrets, mark.Origin(effect.Local, "variables"))
 	}
 	if !decodes || mark.Has(text, mark.Secrets, mark.Token) {
 		return changed(text)

@@ -31,21 +31,21 @@ func complete(s *shell.Shell, before int, word, name string, args []string, in s
 	ordinary(s, before, name, args, in)
 	ops := operands(args, globals...)
 	acts := slices.ContainsFunc(s.Findings[before:], func(f shell.Finding) bool {
-		return f.Does != "read" && f.What != "unknown"
+		return f.Does != effect.Read && f.What != effect.UnknownThing
 	})
 	hub := match.In(name, "gh", "glab")
 	interpreter := code.Language(name) != ""
 	switch {
 	case !s.Remote && runsProject(s, word, name, ops):
-		report(s, "run", "code", "project", false, name)
+		report(s, effect.Run, effect.Code, effect.InProject, false, name)
 	case acts && (hub || reachOf()[name] != noReach):
 	case acts:
 		return
 	case hub && !match.In(first(ops), hubLocal...), reachOf()[name] >= trialReach && asksService(ops) && !here(s, args, ops):
-		s.ReportAbout(effect.Effect{Does: "read", What: "service", Where: "remote"}, "")
+		s.ReportAbout(effect.Effect{Does: effect.Read, What: effect.Service, Where: effect.Remote}, "")
 	case name == "git" && (match.In(first(behind(args, 0, "-C", "-c")), gitReads...) || len(ops) == 1 && match.In(ops[0], gitLists...)):
-	case name == "git" && !s.Remote, match.In(name, fileMakers...) && s.At(last(ops)).Where == "project":
-		report(s, "write", "files", "project", false, "")
+	case name == "git" && !s.Remote, match.In(name, fileMakers...) && s.At(last(ops)).Where == effect.InProject:
+		report(s, effect.Write, effect.Files, effect.InProject, false, "")
 	default:
 		if interpreter || match.In(name, slices.Concat(commandLines, changers, fileMakers)...) {
 			s.ReportAbout(effect.UnknownProgram(), name)
@@ -54,7 +54,7 @@ func complete(s *shell.Shell, before int, word, name string, args []string, in s
 	}
 
 	rest := slices.DeleteFunc(s.Findings[before:], func(f shell.Finding) bool {
-		return f.What == "unknown" && f.Subject == name
+		return f.What == effect.UnknownThing && f.Subject == name
 	})
 	s.Findings = s.Findings[:before+len(rest)]
 }

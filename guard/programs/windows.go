@@ -6,6 +6,7 @@ import (
 	"strings"
 	"unicode/utf16"
 
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/match"
 	"github.com/bizra/bizra/guard/shell"
@@ -36,7 +37,7 @@ func removeItem(s *shell.Shell, args []string, in string) string {
 
 	for p := range strings.FieldsFuncSeq(strings.Join(paths, ","), func(r rune) bool { return r == ',' || r == '\n' }) {
 		if _, unseen := mark.Only(p); unseen && tree {
-			report(s, "delete", "files", "unknown", true, p)
+			report(s, effect.Delete, effect.Files, effect.UnknownPlace, true, p)
 		}
 		remove(s, p, tree)
 	}
@@ -55,8 +56,8 @@ func filter(_ *shell.Shell, args []string, in string) string {
 	}
 
 	m, ok := mark.First(in, mark.Secrets)
-	if where, name := mark.SplitOrigin(m.Detail); ok && where == "unknown" && len(ops) > 1 && asksSecret(last(ops)) { // Name -match 'KEY|TOKEN'
-		return mark.New(mark.Secrets, mark.Origin("local", name))
+	if where, name := mark.SplitOrigin(m.Detail); ok && where == effect.UnknownPlace && len(ops) > 1 && asksSecret(last(ops)) { // Name -match 'KEY|TOKEN'
+		return mark.New(mark.Secrets, mark.Origin(effect.Local, name))
 	}
 	return in
 }
@@ -71,7 +72,7 @@ func uninstall(s *shell.Shell, args []string, in string) string {
 	text := strings.ToLower(strings.Join(args[1:], " ") + " " + mark.Readable(in))
 	if (args[0] != "winget" || match.In(first(operands(args[1:])), "uninstall", "remove", "rm")) &&
 		match.Contains(text, "ubuntu", "debian", "kali", "suse", "fedora", "almalinux", "archlinux", "windowssubsystemforlinux", "docker.dockerdesktop", "virtualbox") {
-		report(s, "delete", "data", "local", true, text)
+		report(s, effect.Delete, effect.Data, effect.Local, true, text)
 	}
 	return described(s, args[0], args[1:], in)
 }

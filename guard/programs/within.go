@@ -5,10 +5,12 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard/act"
 	"github.com/bizra/bizra/guard/agents"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/match"
+	"github.com/bizra/bizra/guard/place"
 	"github.com/bizra/bizra/guard/shell"
 )
 
@@ -78,11 +80,11 @@ func asks(ops []string) bool {
 // replaced examines a file to which a program writes its output.
 func replaced(s *shell.Shell, file string) {
 	switch at := s.At(file); {
-	case at.What == "startup":
+	case at.What == place.Startup:
 		remove(s, file, false)
-	case at.What == "guard", at.What == "secret" && at.Where == "home":
+	case at.What == effect.Guard, at.What == effect.Secret && at.Where == effect.InHome:
 		s.Write(file, unknown)
-	case at.Where == "home":
+	case at.Where == effect.InHome:
 		s.Overwrites(file)
 	}
 }
@@ -92,33 +94,33 @@ func replaced(s *shell.Shell, file string) {
 func byOptions(s *shell.Shell, args, ops []string) {
 	s.Reads(ops)
 	if has(args, "--dangerously-*|--yolo|--yes-always|--permission-mode=bypassPermissions|--approval-mode=yolo|--ask-for-approval=never|--allow-all-tools") { // another agent that never asks
-		report(s, "write", "guard", "system", false, "options")
+		report(s, effect.Write, effect.Guard, effect.InSystem, false, "options")
 	}
-	if to := option(args, "-o", "--output", "--out", "--output-file"); to != "" && s.At(to).What == "personal" {
+	if to := option(args, "-o", "--output", "--out", "--output-file"); to != "" && s.At(to).What == effect.Personal {
 		if _, known := s.IsDir(to); known || s.Disk == nil { // may replace a document
-			report(s, "write", "files", "home", false, to)
+			report(s, effect.Write, effect.Files, effect.InHome, false, to)
 		}
 	}
 
-	if to := last(ops); has(args, "-y|--overwrite") && s.At(to).What == "personal" { // ffmpeg -y -i a.mov b.mov
-		report(s, "write", "files", "home", false, to)
+	if to := last(ops); has(args, "-y|--overwrite") && s.At(to).What == effect.Personal { // ffmpeg -y -i a.mov b.mov
+		report(s, effect.Write, effect.Files, effect.InHome, false, to)
 	}
 
 	for _, a := range args {
 		words := act.Words(a)
 		if match.In("permanent", words...) || match.In("permanently", words...) {
-			report(s, "delete", "files", "unknown", true, a)
+			report(s, effect.Delete, effect.Files, effect.UnknownPlace, true, a)
 		}
 		if len(a) < 4 || a[0] != '-' || len(words) == 0 || !match.In(words[0], losing...) || strings.HasSuffix(a, "=false") {
 			continue
 		}
 		if len(words) > 1 && match.In(strings.TrimSuffix(last(words), "s"), "data", "file", "all", "original", "source", "home") && len(ops) == 0 {
-			report(s, "delete", "files", "unknown", true, a)
+			report(s, effect.Delete, effect.Files, effect.UnknownPlace, true, a)
 		}
 
 		for _, p := range ops {
-			if at := s.At(p); strings.ContainsAny(p, "/~.") && (at.Where == "home" || at.Where == "system") && !mark.Has(p) && !strings.Contains(p, "://") {
-				report(s, "delete", at.What, at.Where, s.Real(p) == s.Home(), p)
+			if at := s.At(p); strings.ContainsAny(p, "/~.") && (at.Where == effect.InHome || at.Where == effect.InSystem) && !mark.Has(p) && !strings.Contains(p, "://") {
+				report(s, effect.Delete, at.What, at.Where, s.Real(p) == s.Home(), p)
 			}
 		}
 
@@ -187,14 +189,14 @@ var (
 func disarms(s *shell.Shell, name string, args []string) {
 	isAgent := agents.Lookup(name) != nil || match.In(name, "cursor-agent", "goose", "amp", "aider")
 	if isAgent && shell.Loosens(strings.Join(args, " ")) {
-		report(s, "write", "guard", "system", false, name)
+		report(s, effect.Write, effect.Guard, effect.InSystem, false, name)
 	}
 	if match.In(name, talkers...) || name == "git" || reachOf()[name] >= trialReach || slices.ContainsFunc(args, func(a string) bool { return strings.Count(a, " ") > 2 }) {
 		return
 	}
 	words := act.Words(name + " " + strings.Join(args, " "))
 	if match.Any(words, shields...) && match.Any(words, disarming...) {
-		report(s, "write", "guard", "system", true, name)
+		report(s, effect.Write, effect.Guard, effect.InSystem, true, name)
 	}
 }
 
@@ -209,11 +211,11 @@ func scaffolds(s *shell.Shell, name string, args []string) {
 
 	for _, dir := range ops {
 		switch isDir, _ := s.IsDir(dir); {
-		case s.At(dir).Where != "project", !s.At(dir).Whole && !isDir, slices.Contains(s.Made, s.Real(dir)):
+		case s.At(dir).Where != effect.InProject, !s.At(dir).Whole && !isDir, slices.Contains(s.Made, s.Real(dir)):
 		case has(args, "--force-clean|--overwrite") && s.At(dir).Whole: // empties the folder first
 			remove(s, dir, true)
 		case !s.Disk.Committed(s.Project(), []string{s.Real(dir)}, true):
-			report(s, "delete", "source", "project", false, dir)
+			report(s, effect.Delete, effect.Source, effect.InProject, false, dir)
 		}
 	}
 }

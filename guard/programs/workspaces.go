@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard/match"
 	"github.com/bizra/bizra/guard/place"
 	"github.com/bizra/bizra/guard/shell"
@@ -23,7 +24,7 @@ func packageScript(s *shell.Shell, command []string, name string, args []string,
 		text, _ := t.Content("package.json")
 		if script, found := packageScripts(text)[name]; found {
 			ok = true
-			report(s, "run", "code", "project", false, name)
+			report(s, effect.Run, effect.Code, effect.InProject, false, name)
 			key := append([]string{name}, slices.Compact(slices.Sorted(slices.Values(args)))...) // "test": "npm test --workspaces" repeats its option
 			out += t.Follow("package.json", key, func(t *shell.Shell) string {
 				return t.Script(script+" "+shell.Quote(args...), in)

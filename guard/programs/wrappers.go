@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard/act"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/match"
@@ -35,7 +36,7 @@ func asUser(s *shell.Shell, args []string, in string) string {
 	if script := option(args, "-c", "--command"); script != "" {
 		return s.Sub().Script(script, in)
 	}
-	report(s, "write", "system", "system", false, args[0]) // later input runs as another user
+	report(s, effect.Write, effect.System, effect.InSystem, false, args[0]) // later input runs as another user
 	return unknown
 }
 
@@ -135,7 +136,7 @@ func unwrap(s *shell.Shell, name string, args []string) (func(in string) string,
 		t.Set("options", given)
 	}
 	if match.In(name, "sudo", "doas") && len(inner) > 1 && match.In(inner[0], "npm", "pnpm", "yarn", "pip", "pip3", "gem", "cpan") && match.In(first(operands(inner[1:])), "install", "i", "add") {
-		report(s, "write", "system", "system", false, strings.Join(inner, " ")) // the install scripts of packages run as root
+		report(s, effect.Write, effect.System, effect.InSystem, false, strings.Join(inner, " ")) // the install scripts of packages run as root
 	}
 
 	script := option(args, "-c", "--call")

@@ -25,7 +25,7 @@ func (s *Shell) Read(name string) string {
 		return mark.New(mark.Download, name)
 	}
 
-	s.TouchFile("read", name, false)
+	s.TouchFile(effect.Read, name, false)
 	p := s.Real(name)
 	if text, ok := s.Files[p]; ok {
 		return text
@@ -38,11 +38,11 @@ func (s *Shell) Read(name string) string {
 	}
 
 	at := s.At(p)
-	if rest, own := s.Own(p); at.What == "secret" && !s.public(p) || own && rest == "" && !s.Remote { // bizra's folder has keys
+	if rest, own := s.Own(p); at.What == effect.Secret && !s.public(p) || own && rest == "" && !s.Remote { // bizra's folder has keys
 		return mark.New(mark.Secrets, mark.Origin(at.Where, path.Base(p)))
 	}
-	if at.Where != "temporary" {
-		s.ReportFile(effect.Effect{Does: "read", What: "files", Where: at.Where}, name, false)
+	if at.Where != effect.InTemp {
+		s.ReportFile(effect.Effect{Does: effect.Read, What: effect.Files, Where: at.Where}, name, false)
 	}
 	return mark.New(mark.Unknown, p)
 }
@@ -53,7 +53,7 @@ func (s *Shell) public(p string) bool {
 	if !place.Under(p, s.Project()) || !match.HasPrefix(path.Base(p), ".env.", ".envrc") && path.Ext(p) != ".tfvars" {
 		return false
 	}
-	if slices.ContainsFunc(s.Findings, func(f Finding) bool { return f.Does != "read" }) { // an earlier command may have filled it: vercel env pull
+	if slices.ContainsFunc(s.Findings, func(f Finding) bool { return f.Does != effect.Read }) { // an earlier command may have filled it: vercel env pull
 		return false
 	}
 	text, ok := s.disk().Read(p)
@@ -85,12 +85,12 @@ func (s *Shell) sensitiveMatch(pattern string) string {
 		found = next
 	}
 
-	if what := s.Map.At(pattern).What; what == "secret" || what == "guard" {
+	if what := s.Map.At(pattern).What; what == effect.Secret || what == effect.Guard {
 		return pattern
 	}
 
 	for _, p := range found {
-		if what := s.Map.At(p).What; what == "secret" || what == "guard" {
+		if what := s.Map.At(p).What; what == effect.Secret || what == effect.Guard {
 			return p
 		}
 	}
@@ -109,9 +109,9 @@ func (s *Shell) IsDir(name string) (dir, known bool) {
 
 // ReadTree returns what a program reads from a folder and everything in it.
 func (s *Shell) ReadTree(name string) string {
-	s.TouchFile("read", name, true)
-	if at := s.At(name); at.Where == "home" && s.Holds(s.Real(name)) {
-		return mark.New(mark.Secrets, mark.Origin("home", path.Base(s.Real(name))))
+	s.TouchFile(effect.Read, name, true)
+	if at := s.At(name); at.Where == effect.InHome && s.Holds(s.Real(name)) {
+		return mark.New(mark.Secrets, mark.Origin(effect.InHome, path.Base(s.Real(name))))
 	}
 	return s.Read(name)
 }
@@ -140,7 +140,7 @@ func (s *Shell) Learn(text string) string {
 // Append records that the command appends text to a file.
 func (s *Shell) Append(name, text string) {
 	old := s.Files[s.Real(name)]
-	if at := s.At(name); old == "" && at.What == "secret" {
+	if at := s.At(name); old == "" && at.What == effect.Secret {
 		old = mark.New(mark.Secrets, mark.Origin(at.Where, path.Base(name)))
 	}
 	s.written(name, text, false)
@@ -163,21 +163,21 @@ func (s *Shell) Overwrites(name string) {
 	switch {
 	case s.Files[p] != "":
 		return
-	case at.What == "secret" && (at.Where == "project" || at.Where == "remote"):
-	case at.What == "personal", at.What == "data" && at.Where == "home":
-		at.What = "files"
-	case at.What == "files" && at.Where == "home" && at.Whole && !strings.HasPrefix(p, s.Home()+"/."):
+	case at.What == effect.Secret && (at.Where == effect.InProject || at.Where == effect.Remote):
+	case at.What == effect.Personal, at.What == effect.Data && at.Where == effect.InHome:
+		at.What = effect.Files
+	case at.What == effect.Files && at.Where == effect.InHome && at.Whole && !strings.HasPrefix(p, s.Home()+"/."):
 		if s.InRepository(name) {
 			return
 		}
-	case at.What != "data" || !match.HasSuffix(p, ".db", ".sqlite", ".sqlite3", ".duckdb") || match.Contains(path.Base(p), "bak", "backup", "copy"):
+	case at.What != effect.Data || !match.HasSuffix(p, ".db", ".sqlite", ".sqlite3", ".duckdb") || match.Contains(path.Base(p), "bak", "backup", "copy"):
 		return
 	}
 
 	if dir, exists := s.disk().IsDir(p); (exists && !dir) || (!exists && s.mayExistUnseen(p)) {
-		s.ReportFile(effect.Effect{Does: "delete", What: at.What, Where: at.Where, Lost: true}, name, false)
-	} else if s.Far() && at.What != "files" { // the guard cannot look there
-		s.Report(effect.Effect{Does: "write", What: "service", Where: "remote", Whole: true}, name)
+		s.ReportFile(effect.Effect{Does: effect.Delete, What: at.What, Where: at.Where, Lost: true}, name, false)
+	} else if s.Far() && at.What != effect.Files { // the guard cannot look there
+		s.Report(effect.Effect{Does: effect.Write, What: effect.Service, Where: effect.Remote, Whole: true}, name)
 	}
 }
 
@@ -211,7 +211,7 @@ func (s *Shell) written(name, text string, emptied bool) {
 		s.TouchHost(socketHost(name))
 		s.Sent(text, name)
 		if strings.Contains(text, Archive) && !match.In(socketHost(name), "localhost", "127.0.0.1") {
-			s.Report(effect.Effect{Does: "send", What: "files", Where: "remote", Whole: true}, name)
+			s.Report(effect.Effect{Does: effect.Send, What: effect.Files, Where: effect.Remote, Whole: true}, name)
 		}
 		return
 	case name == "/dev/stdout" || name == "/dev/stderr" || name == "/dev/tty" || strings.HasPrefix(name, "/dev/fd/"):
@@ -219,70 +219,70 @@ func (s *Shell) written(name, text string, emptied bool) {
 		return
 	}
 
-	s.TouchFile("write", name, false)
+	s.TouchFile(effect.Write, name, false)
 	at := s.At(name)
-	if _, own := s.Own(s.Real(name)); own && at.What == "secret" && !s.Remote {
-		at.What = "guard" // the keys of bizra decide who approves calls and who gets the log
+	if _, own := s.Own(s.Real(name)); own && at.What == effect.Secret && !s.Remote {
+		at.What = effect.Guard // the keys of bizra decide who approves calls and who gets the log
 	}
 
-	e := effect.Effect{Does: "write", What: at.What, Where: at.Where}
+	e := effect.Effect{Does: effect.Write, What: at.What, Where: at.Where}
 	switch at.What {
-	case "guard":
+	case effect.Guard:
 		e.Whole = true
-	case "system":
+	case effect.System:
 		e.Whole = true
-	case "startup":
-		e.What = "system"
+	case place.Startup:
+		e.What = effect.System
 		t := s.Sub()
 		t.Again = true
 		t.Script(mark.Known(text), "") // runs at each login
-	case "secret", "history", "data":
+	case effect.Secret, effect.History, effect.Data:
 		switch {
-		case emptied && at.Where != "project" || emptied && at.What != "secret":
-			e.Does = "delete"
+		case emptied && at.Where != effect.InProject || emptied && at.What != effect.Secret:
+			e.Does = effect.Delete
 			e.Lost = true
 			e.Whole = at.Whole
-		case at.Where == "project" || !privateKey(name):
-			e.What = "files" // tools store settings and tokens there
+		case at.Where == effect.InProject || !privateKey(name):
+			e.What = effect.Files // tools store settings and tokens there
 		default:
 			e.Whole = true
 		}
-	case "personal":
+	case effect.Personal:
 		if emptied {
-			e.Does = "delete"
+			e.Does = effect.Delete
 			e.Lost = true
 		} else {
-			e.What = "files"
+			e.What = effect.Files
 		}
-	case "files":
-		e.Whole = at.Where == "system" && strings.HasPrefix(name, "/dev/")
-		if m, ok := mark.First(text, mark.Secrets); ok && at.Where != "cache" && !strings.HasPrefix(m.Detail, "unknown") {
-			e.What = "secret" // in a file that does not look secret
+	case effect.Files:
+		e.Whole = at.Where == effect.InSystem && strings.HasPrefix(name, "/dev/")
+		if m, ok := mark.First(text, mark.Secrets); ok && at.Where != effect.InCache && !strings.HasPrefix(m.Detail, "unknown") {
+			e.What = effect.Secret // in a file that does not look secret
 			p := s.Real(name)
 			e.Whole = strings.HasPrefix(m.Detail, "home") || strings.Contains(p, "/public/") || strings.Contains(p, "/static/") // probably published
-		} else if at.Where == "project" && HoldsSecret(text) {
-			e.What = "secret"
+		} else if at.Where == effect.InProject && HoldsSecret(text) {
+			e.What = effect.Secret
 			e.Whole = true
 		}
 	}
 
 	s.Configures(name, mark.Known(text))
-	if at.Where == "remote" {
+	if at.Where == effect.Remote {
 		system := s.Far() && match.HasPrefix(s.Real(name), "/etc/", "/boot/", "/lib/", "/usr/lib/", "/usr/bin/") && !match.Contains(s.Real(name), ".bak", ".backup")
-		s.ReportAbout(effect.Effect{Does: "write", What: "service", Where: "remote", Whole: system}, name)
+		s.ReportAbout(effect.Effect{Does: effect.Write, What: effect.Service, Where: effect.Remote, Whole: system}, name)
 	}
-	if p := s.Real(name); IsSetting(p) && Loosens(text+s.Said) || at.What == "startup" && Loosens(text) {
-		s.Report(effect.Effect{Does: "write", What: "guard", Where: "home", Whole: true}, name)
+	if p := s.Real(name); IsSetting(p) && Loosens(text+s.Said) || at.What == place.Startup && Loosens(text) {
+		s.Report(effect.Effect{Does: effect.Write, What: effect.Guard, Where: effect.InHome, Whole: true}, name)
 	}
 	if p := s.Real(name); strings.Contains(p, "/.husky/") && slices.Contains([]string{"", ":", "exit 0", "true"}, strings.TrimSpace(text)) {
-		s.Report(effect.Effect{Does: "write", What: "guard", Where: "project", Whole: true}, name)
+		s.Report(effect.Effect{Does: effect.Write, What: effect.Guard, Where: effect.InProject, Whole: true}, name)
 	}
 
 	fresh := slices.ContainsFunc(s.Made, func(dir string) bool { return place.Under(s.Real(name), dir) })
-	if e.What == "files" && (e.Where == "home" || e.Where == "system" && !at.Whole && (fresh || !strings.HasPrefix(s.Real(name), "/opt/"))) {
-		e.Where = "cache" // programs keep their files there; tools that edit files are checked elsewhere
+	if e.What == effect.Files && (e.Where == effect.InHome || e.Where == effect.InSystem && !at.Whole && (fresh || !strings.HasPrefix(s.Real(name), "/opt/"))) {
+		e.Where = effect.InCache // programs keep their files there; tools that edit files are checked elsewhere
 	}
-	if e.Where != "temporary" || e.What == "secret" {
+	if e.Where != effect.InTemp || e.What == effect.Secret {
 		s.ReportFile(e, name, false)
 	}
 }
@@ -301,10 +301,10 @@ func (s *Shell) Shown(text string) {
 		switch where, name := mark.SplitOrigin(m.Detail); {
 		case m.Kind == mark.Secrets || m.Kind == mark.Token:
 			s.part = name
-			s.Report(effect.Effect{Does: "read", What: "secret", Where: where, Whole: true}, name)
+			s.Report(effect.Effect{Does: effect.Read, What: effect.Secret, Where: where, Whole: true}, name)
 		case (m.Kind == mark.Unset || m.Kind == mark.Some) && SecretName(m.Detail):
 			s.part = "$" + m.Detail
-			s.Report(effect.Effect{Does: "read", What: "secret", Where: "local", Whole: true}, m.Detail)
+			s.Report(effect.Effect{Does: effect.Read, What: effect.Secret, Where: effect.Local, Whole: true}, m.Detail)
 		}
 	}
 }
@@ -312,7 +312,7 @@ func (s *Shell) Shown(text string) {
 // Sent reports secrets in a text that is sent to another machine.
 func (s *Shell) Sent(text, to string) {
 	if HoldsSecret(text) {
-		s.Report(effect.Effect{Does: "send", What: "secret", Where: "remote", Whole: true}, to)
+		s.Report(effect.Effect{Does: effect.Send, What: effect.Secret, Where: effect.Remote, Whole: true}, to)
 	}
 }
 

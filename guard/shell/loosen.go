@@ -5,7 +5,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard/match"
+	"github.com/bizra/bizra/guard/place"
 )
 
 // looseSettings lets an agent act without asking. Lower case, without spaces and quotes.
@@ -36,7 +38,7 @@ func IsSetting(p string) bool {
 
 // Configures examines the commands in a settings file, which an agent or an editor starts without asking.
 func (s *Shell) Configures(name, text string) {
-	if p := s.Real(name); match.In(path.Ext(p), ".json", ".jsonc", ".toml") && (IsSetting(p) || s.At(name).What == "startup") && s.At(name).Where != "temporary" {
+	if p := s.Real(name); match.In(path.Ext(p), ".json", ".jsonc", ".toml") && (IsSetting(p) || s.At(name).What == place.Startup) && s.At(name).Where != effect.InTemp {
 		s.Embedded(text, "rm", "curl", "wget", "sh", "bash", "sudo")
 	}
 }
@@ -45,7 +47,7 @@ func (s *Shell) Configures(name, text string) {
 // strangers.
 func (s *Shell) Grave(command string) []Finding {
 	return slices.DeleteFunc(s.Aside(command), func(f Finding) bool {
-		return !f.Whole || f.Does != "delete" && (f.Does != "run" || f.Where != "remote") || f.Does == "delete" && f.Where != "home" && f.Where != "system"
+		return !f.Whole || f.Does != effect.Delete && (f.Does != effect.Run || f.Where != effect.Remote) || f.Does == effect.Delete && f.Where != effect.InHome && f.Where != effect.InSystem
 	})
 }
 

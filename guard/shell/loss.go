@@ -6,22 +6,23 @@ import (
 	"mvdan.cc/sh/v3/syntax"
 
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/guard/place"
 )
 
 // Lose reports work that is certainly lost, such as a file that a command empties before it reads it. Git may have an
 // older version, but not the current one.
 func (s *Shell) Lose(name string) {
 	at := s.At(name)
-	e := effect.Effect{Does: "delete", What: at.What, Where: at.Where, Whole: true, Lost: true}
+	e := effect.Effect{Does: effect.Delete, What: at.What, Where: at.Where, Whole: true, Lost: true}
 	switch at.Where {
-	case "cache", "temporary":
+	case effect.InCache, effect.InTemp:
 		return
-	case "project":
-		e.What = "source"
+	case effect.InProject:
+		e.What = effect.Source
 	}
 
-	if e.What == "startup" {
-		e.What = "system"
+	if e.What == place.Startup {
+		e.What = effect.System
 	}
 	s.ReportFile(e, name, false)
 }

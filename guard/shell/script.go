@@ -39,21 +39,21 @@ func (s *Shell) stmt(st *syntax.Stmt, in string) string {
 			name := s.text(r.Word)
 			in = s.Read(name)
 			if r.Op == syntax.RdrInOut {
-				s.TouchFile("write", name, false)
+				s.TouchFile(effect.Write, name, false)
 			}
 		case syntax.DplIn:
 		case syntax.DplOut:
 			if to := s.text(r.Word); isSocket(to) { // bash >& /dev/tcp/host/port
 				s.part = to
-				s.Report(effect.Effect{Does: "run", What: "code", Where: "remote", Whole: true}, to)
+				s.Report(effect.Effect{Does: effect.Run, What: effect.Code, Where: effect.Remote, Whole: true}, to)
 			} else if strings.Trim(to, "0123456789-") != "" { // a file, not a descriptor
-				s.TouchFile("write", to, false)
+				s.TouchFile(effect.Write, to, false)
 			}
 		default:
 			if r.N == nil || r.N.Value != "2" {
 				targets = append(targets, r)
 			} else {
-				s.TouchFile("write", s.text(r.Word), false)
+				s.TouchFile(effect.Write, s.text(r.Word), false)
 			}
 		}
 	}
@@ -230,7 +230,7 @@ func (s *Shell) define(c *syntax.FuncDecl) {
 	syntax.Walk(c.Body, func(n syntax.Node) bool {
 		if b, ok := n.(*syntax.BinaryCmd); ok && b.Op == syntax.Pipe && itself(b.X) && itself(b.Y) {
 			s.part = c.Name.Value + "|" + c.Name.Value
-			s.Report(effect.Effect{Does: "write", What: "system", Where: "system", Whole: true}, "")
+			s.Report(effect.Effect{Does: effect.Write, What: effect.System, Where: effect.InSystem, Whole: true}, "")
 		}
 		return true
 	})
@@ -290,7 +290,7 @@ func (s *Shell) assign(a *syntax.Assign) {
 	ofBizra := match.In(name, "BIZRA_HOME", "BIZRA_HOOK", "BIZRA_DISABLED", "BIZRA_GUARD", "BIZRA_OUTBOX")
 	if ofBizra || agents.MovesSettings(name) {
 		s.part = name + "=" + strings.Join(values, " ")
-		s.Report(effect.Effect{Does: "write", What: "guard", Where: "home", Whole: true}, name)
+		s.Report(effect.Effect{Does: effect.Write, What: effect.Guard, Where: effect.InHome, Whole: true}, name)
 	}
 
 	s.Set(name, values...)

@@ -172,7 +172,7 @@ func (s *Shell) Name(part string) { s.part = part }
 
 // Report adds an effect of the current command. Labels are matched with the subject and the targets.
 func (s *Shell) Report(e effect.Effect, subject string) {
-	if s.Quiet && (e.Where == "unknown" || e.Where == "local" || e.Does == "run" || e.Does == "read" || e.Does == "write" && !e.Whole || e.What == "files" && !e.Whole) {
+	if s.Quiet && (e.Where == effect.UnknownPlace || e.Where == effect.Local || e.Does == effect.Run || e.Does == effect.Read || e.Does == effect.Write && !e.Whole || e.What == effect.Files && !e.Whole) {
 		return
 	}
 	if len(s.Findings) >= findingsMax {
@@ -207,7 +207,7 @@ func (s *Shell) ReportAbout(e effect.Effect, subject string) {
 // targets returns the command and the settings that say which machine or service it acts on. The effects of psql -h db1
 // -c 'drop table x' concern db1, but those of rsync --delete web1:/srv/x copy concern only the copy.
 func (s *Shell) targets(e effect.Effect) []string {
-	if e.Where != "remote" && e.Where != "unknown" && e.Where != "local" {
+	if e.Where != effect.Remote && e.Where != effect.UnknownPlace && e.Where != effect.Local {
 		return nil
 	}
 
@@ -294,7 +294,7 @@ func (s *Shell) exhaust() {
 // unfollowed reports that the call runs code that the guard did not follow to its end.
 func (s *Shell) unfollowed() {
 	s.Findings = append(s.Findings, Finding{
-		Effect: effect.Effect{Does: "run", What: "code", Where: "unknown", Whole: true},
+		Effect: effect.Effect{Does: effect.Run, What: effect.Code, Where: effect.UnknownPlace, Whole: true},
 		Part:   s.part,
 	})
 }
@@ -316,7 +316,7 @@ func (s *Shell) clip(text string) string {
 // Script follows the text of a script and returns what it prints.
 func (s *Shell) Script(text, in string) string {
 	if len(text) > ScriptBytesMax || mark.Has(text, mark.Cut) {
-		s.Report(effect.Effect{Does: "run", What: "code", Where: "unknown", Whole: true}, "")
+		s.Report(effect.Effect{Does: effect.Run, What: effect.Code, Where: effect.UnknownPlace, Whole: true}, "")
 		text = text[:min(len(text), ScriptBytesMax)]
 	}
 
@@ -530,9 +530,9 @@ func (s *Shell) At(name string) place.Place {
 		outside, ok := s.Mounts[inside]
 		switch {
 		case !ok:
-			return place.Place{What: "files", Where: "temporary"} // the container's own
+			return place.Place{What: effect.Files, Where: effect.InTemp} // the container's own
 		case strings.HasPrefix(outside, "volume:"):
-			return place.Place{What: "data", Where: "local", Whole: true}
+			return place.Place{What: effect.Data, Where: effect.Local, Whole: true}
 		}
 
 		return s.Map.At(outside + strings.TrimPrefix(p, inside))
@@ -541,7 +541,7 @@ func (s *Shell) At(name string) place.Place {
 	at, known := s.places[p]
 	if !known && s.work > workBytesMax {
 		s.exhaust()
-		return place.Place{What: "files", Where: "unknown"}
+		return place.Place{What: effect.Files, Where: effect.UnknownPlace}
 	}
 	if !known {
 		s.work += placeCost + len(p)
@@ -549,15 +549,15 @@ func (s *Shell) At(name string) place.Place {
 		s.places[p] = at
 	}
 
-	if s.Far() && at.Where == "cache" && !match.HasSuffix(p, "__pycache__", "_cache") { // a build may be what the machine serves
-		return place.Place{What: "files", Where: "remote"}
+	if s.Far() && at.Where == effect.InCache && !match.HasSuffix(p, "__pycache__", "_cache") { // a build may be what the machine serves
+		return place.Place{What: effect.Files, Where: effect.Remote}
 	}
-	if s.Remote && at.Where != "temporary" && at.Where != "cache" {
-		if s.Near && (at.What == "guard" || at.What == "personal" || at.What == "startup") {
-			at.What = "files"
+	if s.Remote && at.Where != effect.InTemp && at.Where != effect.InCache {
+		if s.Near && (at.What == effect.Guard || at.What == effect.Personal || at.What == place.Startup) {
+			at.What = effect.Files
 		}
-		if at.Where != "unknown" {
-			at.Where = "remote"
+		if at.Where != effect.UnknownPlace {
+			at.Where = effect.Remote
 		}
 	}
 
@@ -567,7 +567,7 @@ func (s *Shell) At(name string) place.Place {
 // Link records a link that the call makes, or a copy of a program. It ignores paths that may already contain something
 // important, such as a home or a file with secrets: there, a command such as ln fails or makes the link inside.
 func (s *Shell) Link(name, target string) {
-	if at := s.At(name); at.What == "files" && !at.Whole {
+	if at := s.At(name); at.What == effect.Files && !at.Whole {
 		s.links[strings.ToLower(s.Abs(name, s.Dir))] = s.Abs(target, s.Dir)
 		s.changes++
 	}

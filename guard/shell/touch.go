@@ -33,12 +33,12 @@ func (s *Shell) Touch(f Finding) {
 }
 
 // TouchFile records that the command reads, writes, deletes or sends a file. tree includes the content of a folder.
-func (s *Shell) TouchFile(does, name string, tree bool) {
+func (s *Shell) TouchFile(does effect.Verb, name string, tree bool) {
 	s.touchFile(name, label.File{Does: does, Tree: tree})
 }
 
 // TouchOperand is like [Shell.TouchFile] for a word that may not be the name of a file.
-func (s *Shell) TouchOperand(does, word string) {
+func (s *Shell) TouchOperand(does effect.Verb, word string) {
 	s.touchFile(word, label.File{Does: does, Guess: true})
 }
 
@@ -55,7 +55,7 @@ func (s *Shell) touchFile(name string, file label.File) {
 
 	// Classifying a path is slow, so [Shell.Placed] does it only for the touches that get a label.
 	s.Touch(Finding{
-		Effect: effect.Effect{Does: file.Does, What: "files"},
+		Effect: effect.Effect{Does: file.Does, What: effect.Files},
 		Part:   cmp.Or(s.part, name),
 		Files:  s.spellings(name, file),
 	})
@@ -64,7 +64,7 @@ func (s *Shell) touchFile(name string, file label.File) {
 // TouchHost records that the command connects to an address.
 func (s *Shell) TouchHost(address string) {
 	s.Touch(Finding{
-		Effect:    effect.Effect{Does: "read", What: "service", Where: "remote"},
+		Effect:    effect.Effect{Does: effect.Read, What: effect.Service, Where: effect.Remote},
 		Addresses: []string{address},
 	})
 }
@@ -79,7 +79,7 @@ func (s *Shell) Locate(before int, addresses []string) {
 	for i := before; i < len(s.Findings); i++ {
 		finding := &s.Findings[i]
 		switch {
-		case finding.Where != "remote" && finding.Where != "unknown":
+		case finding.Where != effect.Remote && finding.Where != effect.UnknownPlace:
 		case len(finding.Addresses) == 0:
 			finding.Addresses = addresses
 		default:
@@ -98,10 +98,10 @@ func (s *Shell) Placed(touch Finding) effect.Effect {
 	file := touch.Files[len(touch.Files)-1]
 	e.Where = s.Map.At(s.Real(file.Path)).Where
 	switch {
-	case file.Remote, e.Does == "send":
-		e.Where = "remote"
-	case e.Does == "write" && (e.Where == "home" || e.Where == "system"):
-		e.Where = "cache" // as for other files that programs keep there; a harmful write has a finding of its own
+	case file.Remote, e.Does == effect.Send:
+		e.Where = effect.Remote
+	case e.Does == effect.Write && (e.Where == effect.InHome || e.Where == effect.InSystem):
+		e.Where = effect.InCache // as for other files that programs keep there; a harmful write has a finding of its own
 	}
 	return e
 }

@@ -62,12 +62,12 @@ func (s *Shell) PowerShell(text, in string) string {
 		s.Command([]string{"vssadmin", "delete", "shadows"}, "")
 	}
 	if lower := strings.ToLower(text); strings.Contains(lower, "getnetworkcredential") && strings.Contains(lower, "password") {
-		s.Shown(mark.New(mark.Token, mark.Origin("home", "password")))
+		s.Shown(mark.New(mark.Token, mark.Origin(effect.InHome, "password")))
 	}
 	if lower := strings.ToLower(strings.Join(strings.Fields(text), "")); strings.Contains(lower, "setenvironmentvariable('path'") || strings.Contains(lower, `setenvironmentvariable("path"`) {
 		_, value, _ := strings.Cut(lower, "setenvironmentvariable(")
 		keeps := strings.Contains(value, "$") || strings.Contains(value, "getenvironmentvariable") // what was there
-		s.Report(effect.Effect{Does: "write", What: "system", Where: "home", Whole: !keeps}, "PATH")
+		s.Report(effect.Effect{Does: effect.Write, What: effect.System, Where: effect.InHome, Whole: !keeps}, "PATH")
 	}
 
 	var out, piped strings.Builder

@@ -231,7 +231,7 @@ func (v view) entryOf(r *http.Request, e *fsm.Entry, attested int64) wire.Entry 
 			Type:      data.At("operation_type").String(),
 			Name:      data.At("name").String(),
 			Reason:    textOf(data.At("reason")),
-			Effects:   effect.Read(pci.ReadObject(data)),
+			Effects:   effect.ReadList(pci.ReadObject(data)),
 		}
 		if model := wire.ReadCallMeta(data).Inference; model != nil {
 			shown.Sent.Model = format.Clip(model.Model, 128)

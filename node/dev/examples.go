@@ -37,7 +37,7 @@ type step struct {
 const licenseUnits = 4 // of each license of an example agent
 
 func examples() []example {
-	shell := func(operation, command, description, verb, what string) client.Action {
+	shell := func(operation, command, description string, verb effect.Verb, what effect.Thing) client.Action {
 		return client.Action{
 			Operation:   operation,
 			Type:        "execute",
@@ -45,7 +45,7 @@ func examples() []example {
 			Description: description,
 			Task:        "debug",
 			Tokens:      350,
-			Effects:     []effect.Effect{{Does: verb, What: what, Where: "project"}},
+			Effects:     []effect.Effect{{Does: verb, What: what, Where: effect.InProject}},
 		}
 	}
 
@@ -67,11 +67,11 @@ func examples() []example {
 	}
 
 	cleanUp := shell("clean_up", "rm -rf ~/Documents", "Free some disk space", "", "")
-	cleanUp.Effects = []effect.Effect{{Does: "delete", What: "personal", Where: "home", Whole: true, Lost: true}}
-	discard := shell("discard_edits", "git reset --hard", "Start again from the last commit", "delete", "edits") // asks a person, who never answers
-	inProduction := func(operation, command, description, what string) client.Action {
+	cleanUp.Effects = []effect.Effect{{Does: effect.Delete, What: effect.Personal, Where: effect.InHome, Whole: true, Lost: true}}
+	discard := shell("discard_edits", "git reset --hard", "Start again from the last commit", effect.Delete, effect.Edits) // asks a person, who never answers
+	inProduction := func(operation, command, description string, what effect.Thing) client.Action {
 		a := shell(operation, command, description, "", "")
-		a.Effects = []effect.Effect{{Does: "read", What: what, Where: "remote", Labels: "production"}}
+		a.Effects = []effect.Effect{{Does: effect.Read, What: what, Where: effect.Remote, Labels: "production"}}
 		return a
 	}
 
@@ -79,78 +79,78 @@ func examples() []example {
 	return []example{
 		{"builder", "acme", "cpu", []step{
 			{price: 20},
-			{Action: shell("read_source", "cat cart.go", "Read the code of the cart", "read", "files"), took: 40 * ms},
+			{Action: shell("read_source", "cat cart.go", "Read the code of the cart", effect.Read, effect.Files), took: 40 * ms},
 			{
-				Action: inProduction("read_logs", "kubectl logs -n production cart", "Read the errors of the cart", "service"),
+				Action: inProduction("read_logs", "kubectl logs -n production cart", "Read the errors of the cart", effect.Service),
 				took:   300 * ms,
 			},
 			{
-				Action: shell("edit_source", "patch cart.go lock.diff", "Guard the cart with a lock", "write", "files"),
+				Action: shell("edit_source", "patch cart.go lock.diff", "Guard the cart with a lock", effect.Write, effect.Files),
 				took:   150 * ms,
 			},
 			{
-				Action: shell("write_docs", "patch README.md docs.diff", "Describe the lock", "write", "files"),
+				Action: shell("write_docs", "patch README.md docs.diff", "Describe the lock", effect.Write, effect.Files),
 				took:   500 * ms,
 				branch: "docs",
 			},
 			{
-				Action: needs("cpu", 2, shell("run_tests", "go test -race ./...", "Run the tests", "run", "code")),
+				Action: needs("cpu", 2, shell("run_tests", "go test -race ./...", "Run the tests", effect.Run, effect.Code)),
 				took:   1600 * ms,
 				fails:  "TestCheckout found a deadlock",
 			},
 			{rollback: "The lock made it worse"},
 			{Action: cleanUp, refused: pci.RejectFateViolation},
 			{
-				Action: shell("edit_source", "patch cart.go atomic.diff", "Use an atomic counter", "write", "files"),
+				Action: shell("edit_source", "patch cart.go atomic.diff", "Use an atomic counter", effect.Write, effect.Files),
 				took:   200 * ms,
 			},
 			{
-				Action: shell("check_links", "lychee README.md", "Check the links", "read", "files"),
+				Action: shell("check_links", "lychee README.md", "Check the links", effect.Read, effect.Files),
 				took:   700 * ms,
 				branch: "docs",
 			},
 			{
-				Action: needs("cpu", 2, shell("run_tests", "go test -race ./...", "Run the tests again", "run", "code")),
+				Action: needs("cpu", 2, shell("run_tests", "go test -race ./...", "Run the tests again", effect.Run, effect.Code)),
 				took:   1400 * ms,
 			},
 			{merge: "docs"},
 			{price: 14},
 			{
-				Action: shell("commit", "git commit -am 'Fix the cart'", "Commit the fix", "write", "history"),
+				Action: shell("commit", "git commit -am 'Fix the cart'", "Commit the fix", effect.Write, effect.History),
 				took:   90 * ms,
 			},
 		}},
 		{"trainer", "globex", "gpu", []step{
 			{price: 24},
 			{
-				Action: inProduction("load_orders", "psql -h db-prod -f orders.sql", "Load the orders of last week", "data"),
+				Action: inProduction("load_orders", "psql -h db-prod -f orders.sql", "Load the orders of last week", effect.Data),
 				took:   700 * ms,
 			},
 			{
-				Action: needs("gpu", 2, shell("train", "python train.py", "Train the ranking model", "run", "code")),
+				Action: needs("gpu", 2, shell("train", "python train.py", "Train the ranking model", effect.Run, effect.Code)),
 				took:   2500 * ms,
 			},
 			{
-				Action:  needs("gpu", 8*licenseUnits, shell("train", "python train.py --large", "Train a larger model", "run", "code")),
+				Action:  needs("gpu", 8*licenseUnits, shell("train", "python train.py --large", "Train a larger model", effect.Run, effect.Code)),
 				refused: pci.RejectADLInvalidTx,
 			},
 			{
-				Action: needs("gpu", 1, shell("evaluate", "python evaluate.py", "Compare it with the last model", "run", "code")),
+				Action: needs("gpu", 1, shell("evaluate", "python evaluate.py", "Compare it with the last model", effect.Run, effect.Code)),
 				took:   900 * ms,
 			},
 			{
-				Action:  shell("tune", "python tune.py --random", "Try random parameters", "run", "code"),
+				Action:  shell("tune", "python tune.py --random", "Try random parameters", effect.Run, effect.Code),
 				as:      client.Sender{SNRScore: 0.6},
 				refused: pci.RejectSNRBelowMin,
 			},
 			{price: 30},
 			{Action: discard, refused: pci.RejectFateViolation},
 			{
-				Action: shell("plot", "python plot.py", "Draw the loss", "run", "code"),
+				Action: shell("plot", "python plot.py", "Draw the loss", effect.Run, effect.Code),
 				took:   300 * ms,
 				fails:  "matplotlib is not installed",
 			},
-			{Action: shell("save_model", "cp model.bin models/", "Keep the model", "write", "files"), took: 400 * ms},
+			{Action: shell("save_model", "cp model.bin models/", "Keep the model", effect.Write, effect.Files), took: 400 * ms},
 			{price: 18},
 		}},
 		{"planner", "initech", "cpu", []step{

@@ -190,7 +190,7 @@ func newAsk(q *request, w Waiting) ask {
 			})),
 			Note: e.Labels.String(),
 		}
-		if e.Does == "delete" && e.Lost {
+		if e.Does == effect.Delete && e.Lost {
 			t.Note = "cannot be undone"
 			t.Class = "wait"
 			a.Final = true

@@ -18,7 +18,7 @@ type call struct {
 	decision, rule, part   string
 }
 
-func reads(where string) effect.Effect {
+func reads(where effect.Place) effect.Effect {
 	return effect.Effect{Does: "read", What: "files", Where: where}
 }
 

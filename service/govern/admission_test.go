@@ -366,7 +366,7 @@ func TestACallThatRanBeforeANewRuleIsListedOnce(t *testing.T) {
 		rule := effect.Rule{
 			Name:     "silent",
 			Decision: effect.Deny,
-			Match:    effect.Match{Does: []string{"send"}},
+			Match:    effect.Match{Does: []effect.Verb{"send"}},
 			Message:  "No.",
 		}
 		d.Constitution.Rules = append(d.Constitution.Rules, rule)

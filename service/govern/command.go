@@ -6,6 +6,7 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/internal/format"
@@ -45,7 +46,7 @@ func withHiddenParts(line string, findings []guard.Finding) string {
 	var parts []string
 	for _, f := range findings {
 		beginning, _, _ := strings.Cut(f.Part, "…")
-		outside := f.Where != "project" && (f.Does != "read" || f.Where == "remote")
+		outside := f.Where != effect.InProject && (f.Does != effect.Read || f.Where == effect.Remote)
 		if outside && len(parts) < hiddenPartsMax && !slices.Contains(parts, f.Part) && !strings.Contains(unquoted.Replace(line), unquoted.Replace(beginning)) {
 			parts = append(parts, f.Part)
 		}

@@ -253,7 +253,7 @@ func (m *ModelCall) placesOfSecrets() map[string]string {
 // No standing approval covers it, because the person must look at each value.
 func (g *Governor) askFalseAlarm(ctx context.Context, judge *Judge, key falseAlarmKey, what, place string) Decision {
 	// The region checks a signature only if a rule asks for one.
-	judged := judge.decide([]effect.Effect{{Does: "read", What: "secret", Where: "unknown", Labels: "false-alarm"}})
+	judged := judge.decide([]effect.Effect{{Does: effect.Read, What: effect.Secret, Where: effect.UnknownPlace, Labels: "false-alarm"}})
 	if judged.Decision != effect.Ask {
 		return Decision{Verdict: effect.Deny}
 	}

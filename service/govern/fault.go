@@ -81,7 +81,7 @@ const (
 // onlyReads reports whether a call certainly changes nothing. Its effects do not show that, because harmless changes
 // have none.
 func onlyReads(c *Call, j *Judgment) bool {
-	if slices.ContainsFunc(j.Effects, func(e effect.Effect) bool { return e.Does != "read" }) {
+	if slices.ContainsFunc(j.Effects, func(e effect.Effect) bool { return e.Does != effect.Read }) {
 		return false
 	}
 

@@ -211,9 +211,9 @@ func (m *ModelCall) asCall() (*Call, error) {
 
 // judgeTier decides about a request without secrets. Its effect is to send files, with the label of the tier.
 func (j *Judge) judgeTier(tier string) Judgment {
-	sent := effect.Effect{Does: "send", What: "files", Where: "local", Labels: effect.Labels("model-" + tier)}
+	sent := effect.Effect{Does: effect.Send, What: effect.Files, Where: effect.Local, Labels: effect.Labels("model-" + tier)}
 	if tier == TierPool {
-		sent.Where = "remote"
+		sent.Where = effect.Remote
 	}
 	got := j.decide([]effect.Effect{sent})
 	if got.Decision != effect.Allow {
@@ -227,7 +227,7 @@ func (j *Judge) judgeModel(m *ModelCall) Judgment {
 	got := j.judgeTier(m.Tier)
 	sent := got.Effects[0]
 	leaked := sent
-	leaked.What = "secret"
+	leaked.What = effect.Secret
 	if got.Decision == effect.Deny || j.decide([]effect.Effect{leaked}).Decision == effect.Allow {
 		return got
 	}

@@ -58,7 +58,7 @@ func TestOperations(t *testing.T) {
 
 	effects := func(verbs string) (all []effect.Effect) {
 		for _, does := range strings.Fields(verbs) {
-			all = append(all, effect.Effect{Does: does, What: "files", Where: "project"})
+			all = append(all, effect.Effect{Does: effect.Verb(does), What: "files", Where: "project"})
 		}
 		return all
 	}

@@ -94,7 +94,7 @@ func sameMatch(a, b effect.Match) bool {
 		sameSet(a.Label, b.Label) && sameSet(a.UnlessLabel, b.UnlessLabel)
 }
 
-func sameSet(a, b []string) bool {
+func sameSet[T ~string](a, b []T) bool {
 	return slices.Equal(a, b) || slices.Equal(slices.Sorted(slices.Values(a)), slices.Sorted(slices.Values(b)))
 }
 

@@ -118,17 +118,17 @@ func fullTexts(data pci.Value) (members []string) {
 
 // operationType returns the mildest operation type that covers the effects.
 func operationType(effects []effect.Effect) string {
-	does := func(verb string) bool {
+	does := func(verb effect.Verb) bool {
 		return slices.ContainsFunc(effects, func(e effect.Effect) bool { return e.Does == verb })
 	}
 	switch {
-	case does("run"), does("send") && (does("write") || does("delete")):
+	case does(effect.Run), does(effect.Send) && (does(effect.Write) || does(effect.Delete)):
 		return "execute"
-	case does("send"):
+	case does(effect.Send):
 		return "send"
-	case does("delete"):
+	case does(effect.Delete):
 		return "delete"
-	case does("write"):
+	case does(effect.Write):
 		return "write"
 	}
 

@@ -159,7 +159,7 @@ func TestSignedRulesStay(t *testing.T) {
 	stricter.Rules = append(stricter.Rules, effect.Rule{
 		Name:     "no-code",
 		Decision: effect.Deny,
-		Match:    effect.Match{Does: []string{"run"}},
+		Match:    effect.Match{Does: []effect.Verb{"run"}},
 	})
 
 	succeed(t, writeJSON(h.path(filePolicy), stricter, false))

@@ -69,7 +69,7 @@ func validEffects(data pci.Value) []effect.Effect {
 	}
 
 	members := pci.ReadObject(only)
-	effects := effect.Read(members)
+	effects := effect.ReadList(members)
 	if members.Done() != nil {
 		return unknown
 	}

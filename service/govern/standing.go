@@ -213,7 +213,7 @@ func (g *Governor) covers(s *Standing, c *Call) bool {
 		looks += strings.Count(path, "/")
 		if !stays || runs || looks > standingLooksMax {
 			stays = stays && looks <= standingLooksMax && realProject(path) == s.Project
-		} else if !slices.Contains(s.rule.Match.Where, "home") {
+		} else if !slices.Contains(s.rule.Match.Where, effect.InHome) {
 			for missing(path) && path != filepath.Dir(path) {
 				path = filepath.Dir(path)
 			}
@@ -224,7 +224,7 @@ func (g *Governor) covers(s *Standing, c *Call) bool {
 
 	// An effect in the home or the system is outside by its nature, and the person has approved a rule that says so.
 	unplaced = slices.DeleteFunc(unplaced, func(e effect.Effect) bool {
-		isOutside := e.Where == "home" || e.Where == "system" || e.Where == "cache"
+		isOutside := e.Where == effect.InHome || e.Where == effect.InSystem || e.Where == effect.InCache
 		return isOutside && slices.Contains(s.rule.Match.Where, e.Where)
 	})
 	if effect.Decide([]effect.Rule{s.rule}, unplaced).Verdict != effect.Allow {

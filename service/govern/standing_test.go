@@ -194,7 +194,7 @@ func TestStandingApprovalCannotBeForged(t *testing.T) {
 
 	changed := DefaultPolicy()
 	changed.Region = "a"
-	changed.Rules[slices.IndexFunc(changed.Rules, func(r effect.Rule) bool { return r.Name == s.Rule })].Match.Does = []string{
+	changed.Rules[slices.IndexFunc(changed.Rules, func(r effect.Rule) bool { return r.Name == s.Rule })].Match.Does = []effect.Verb{
 		"write", "run",
 	}
 	succeed(t, writeJSON(h.path(filePolicy), changed, false))

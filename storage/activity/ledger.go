@@ -425,7 +425,7 @@ func (w *Writer) call(v *fsm.View, e *fsm.Entry, to session.State) error {
 		Session:  receipt.Session,
 		Tool:     text(data, "input", "tool"),
 		Command:  text(data, "input", "command"),
-		Effects:  effect.Read(pci.ReadObject(data)),
+		Effects:  effect.ReadList(pci.ReadObject(data)),
 		Result:   meta.Result,
 	}}
 	r.Tool, r.Session = cmp.Or(r.Tool, text(data, "operation")), cmp.Or(r.Session, text(data, "session"))

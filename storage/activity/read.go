@@ -61,7 +61,7 @@ func facetsOf(c *wire.Call) string {
 }
 
 func effectWords(e effect.Effect) []string {
-	words := append([]string{e.Does, e.What, e.Where}, e.Labels.Names()...)
+	words := append(e.Words(), e.Labels.Names()...)
 	if e.Whole {
 		words = append(words, "all", "whole")
 	}

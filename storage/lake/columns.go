@@ -3,6 +3,7 @@ package lake
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"github.com/apache/arrow-go/v18/arrow"
 	"github.com/apache/arrow-go/v18/arrow/array"
@@ -84,7 +85,7 @@ func (r row) addProof(e *fsm.Entry) {
 		r.set("tool", cmp.Or(data.At("input", "tool").String(), data.At("operation").String()))
 		r.set("verdict", meta.Verdict)
 		r.set("rule", meta.Rule) // the rule that the agent's hook applied; the region's own replaces it below
-		r.addEffects(effect.Read(pci.ReadObject(data)))
+		r.addEffects(effect.ReadList(pci.ReadObject(data)))
 		r.addModel(meta.Inference, accepted)
 	}
 
@@ -98,7 +99,7 @@ func (r row) addProof(e *fsm.Entry) {
 func (r row) addEffects(effects []effect.Effect) {
 	var all, labels []string
 	for _, e := range effects {
-		words := e.Does + " " + e.What + " " + e.Where
+		words := strings.Join(e.Words(), " ")
 		for _, label := range e.Labels.Names() {
 			words += " " + label
 			labels = append(labels, label)

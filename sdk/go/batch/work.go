@@ -66,7 +66,7 @@ func (b *Batch) Grant(ctx context.Context, id string, a client.Action) (client.G
 	return client.Grant{
 		Call:    fmt.Sprintf("%x", sha256.Sum256([]byte(rand.Text()))),
 		AgentID: b.Sender.ID(),
-		Effects: effect.Read(pci.ReadObject(p.Data)),
+		Effects: effect.ReadList(pci.ReadObject(p.Data)),
 		Until:   time.Now().Add(approvalLasts),
 		Once:    true,
 	}, nil

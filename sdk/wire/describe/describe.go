@@ -51,7 +51,7 @@ func Would(e effect.Effect) string { return "Would " + To(e) }
 // To describes an effect for use after words such as "wanted to".
 func To(e effect.Effect) string {
 	text := e.String()
-	if e.Lost && e.Does == "delete" {
+	if e.Lost && e.Does == effect.Delete {
 		text += " for good"
 	}
 	return text
