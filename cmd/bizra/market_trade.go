@@ -14,10 +14,9 @@ import (
 )
 
 // addTradeFlags adds the flags of a command with which an agent acts in the market for its owner.
-func (opts *signerOptions) addTradeFlags(cmd *cobra.Command) *cobra.Command {
+func (opts *signerOptions) addTradeFlags(cmd *cobra.Command) {
 	opts.addNodeFlag(cmd)
 	opts.addSignerFlags(cmd)
-	return cmd
 }
 
 // optionalCredits returns the amount in a flag from [addCreditsFlag]. given is false if the flag is missing.
@@ -32,13 +31,12 @@ type priceOptions struct {
 }
 
 // addNeededPrice adds a --price without which the command cannot run.
-func (opts *priceOptions) addNeededPrice(cmd *cobra.Command) *cobra.Command {
+func (opts *priceOptions) addNeededPrice(cmd *cobra.Command) {
 	addCreditsFlag(cmd, &opts.price, "price", "`credits` at which you would sell it")
 	checkFirst(cmd, func() error {
 		return need("price", opts.price,
 			"declare the price in credits at which you would sell the license; you pay 5 % of it in tax each hour")
 	})
-	return cmd
 }
 
 // creditsOrPrice returns the amount in a flag, or the present price of a license if the flag is missing.
@@ -83,7 +81,8 @@ func (opts *signerOptions) onLicense(
 		}
 		return step(cmd, c, number)
 	})
-	return opts.addTradeFlags(c)
+	opts.addTradeFlags(c)
+	return c
 }
 
 type marketIssueOptions struct {
@@ -93,13 +92,17 @@ type marketIssueOptions struct {
 
 func newMarketIssueCommand() *cobra.Command {
 	opts := &marketIssueOptions{}
-	return opts.addNeededPrice(opts.addTradeFlags(&cobra.Command{
+	cmd := &cobra.Command{
 		Use:     "issue RESOURCE UNITS --price CREDITS --key FILE",
 		Short:   "Get a license for free units, at the region's price",
 		Args:    takes("a resource", "units"),
 		Example: "  bizra market issue gpu 4 --price 20 --key builder.key --agent-id builder",
 		RunE:    opts.onNode(opts.run),
-	}))
+	}
+
+	opts.addTradeFlags(cmd)
+	opts.addNeededPrice(cmd)
+	return cmd
 }
 
 func (opts *marketIssueOptions) run(cmd *cobra.Command, region *client.Client, args []string) error {
@@ -132,8 +135,7 @@ func newMarketReassessCommand() *cobra.Command {
 		Short: "Declare a new price for a license, or renew it at the old one",
 		Example: "  bizra market reassess 7 --key builder.key --agent-id builder             # the same price for " +
 			"another day\n  bizra market reassess 7 --price 25 --key builder.key --agent-id builder",
-	},
-		opts.run)
+	}, opts.run)
 
 	addCreditsFlag(cmd, &opts.price, "price", "`credits` at which you would sell it (default: as before)")
 	return cmd
@@ -163,8 +165,7 @@ func newMarketBuyCommand() *cobra.Command {
 		Short: "Buy a license from its holder, who cannot refuse",
 		Example: "  bizra market buy 7 --price 25 --key builder.key --agent-id builder\n" +
 			"  bizra market buy 7 --max-price 30 --price 25 --key builder.key --agent-id builder",
-	},
-		opts.run)
+	}, opts.run)
 
 	opts.addNeededPrice(cmd)
 	addCreditsFlag(cmd, &opts.maxPrice, "max-price", "maximum of `credits` to pay for it (default: its current price)")
@@ -204,14 +205,16 @@ type marketPayOptions struct {
 
 func newMarketPayCommand() *cobra.Command {
 	opts := &marketPayOptions{}
-	cmd := opts.addTradeFlags(&cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "pay OWNER CREDITS (--key FILE | --operator-key FILE)",
 		Short: "Pay credits to an owner; operators pay from the treasury",
 		Args:  takes("an owner", "credits"),
 		Example: "  bizra market pay acme 500 --operator-key operators/eu.key\n" +
 			"  bizra market pay acme 2.5 --key builder.key --agent-id builder",
 		RunE: opts.onNode(opts.run),
-	})
+	}
+
+	opts.addTradeFlags(cmd)
 
 	cmd.Flags().StringVar(&opts.operatorKey, "operator-key", "", "key file of an operator of the region")
 	return cmd

@@ -169,42 +169,64 @@ func explainFlagError(cmd *cobra.Command, err error) error {
 
 // addCommandGroups adds the commands in the order and under the headings that the help shows.
 func addCommandGroups(root *cobra.Command) {
-	groups := []struct {
-		id, title string
-		commands  []*cobra.Command
-	}{
-		{
-			"network", "Start or join a network:",
-			[]*cobra.Command{newDevCommand(), newNodeCommand(), newPeersCommand(), newStatusCommand()},
-		},
-		{"records", "Submit and check proofs:", []*cobra.Command{
-			newKeygenCommand(), newSessionCommand(), newSubmitCommand(), newEventsCommand(), newBundleCommand(),
-			newVerifyCommand(),
-			newAuditCommand(), newTextCommand(), newPatternsCommand(), newMarketCommand(),
-		}},
-		{"agents", "Guard your agents:", []*cobra.Command{
-			newUpCommand(), newDownCommand(), newLogCommand(), newOpenCommand(), newApprovalsCommand(),
-			newApproveCommand(),
-			newCheckCommand(), newReplayCommand(), newConstitutionCommand(), newDoctorCommand(), newJoinCommand(),
-			newHookCommand(),
-		}},
-		{
-			"doors", "Connect tools, models and memory:",
-			[]*cobra.Command{newMCPCommand(), newModelsCommand(), newMemoryCommand(), newGuardCommand()},
-		},
-		{"regions", "Operate regions and federations:", []*cobra.Command{
-			newFederationCommand(), newConfigCommand(), newAgentCommand(), newTokenCommand(), newVoterCommand(),
-			newChildCommand(), newBackupCommand(), newRestoreCommand(), newFsckCommand(), newRegionCommand(),
-		}},
-	}
-
-	for _, g := range groups {
-		root.AddGroup(&cobra.Group{ID: g.id, Title: g.title})
-		for _, c := range g.commands {
-			c.GroupID = g.id
-			root.AddCommand(c)
+	add := func(id, title string, commands ...*cobra.Command) {
+		root.AddGroup(&cobra.Group{ID: id, Title: title})
+		for _, cmd := range commands {
+			cmd.GroupID = id
+			root.AddCommand(cmd)
 		}
 	}
+
+	add("network", "Start or join a network:",
+		newDevCommand(),
+		newNodeCommand(),
+		newPeersCommand(),
+		newStatusCommand(),
+	)
+	add("records", "Submit and check proofs:",
+		newKeygenCommand(),
+		newSessionCommand(),
+		newSubmitCommand(),
+		newEventsCommand(),
+		newBundleCommand(),
+		newVerifyCommand(),
+		newAuditCommand(),
+		newTextCommand(),
+		newPatternsCommand(),
+		newMarketCommand(),
+	)
+	add("agents", "Guard your agents:",
+		newUpCommand(),
+		newDownCommand(),
+		newLogCommand(),
+		newOpenCommand(),
+		newApprovalsCommand(),
+		newApproveCommand(),
+		newCheckCommand(),
+		newReplayCommand(),
+		newConstitutionCommand(),
+		newDoctorCommand(),
+		newJoinCommand(),
+		newHookCommand(),
+	)
+	add("integrations", "Connect tools, models and memory:",
+		newMCPCommand(),
+		newModelsCommand(),
+		newMemoryCommand(),
+		newGuardCommand(),
+	)
+	add("regions", "Operate regions and federations:",
+		newFederationCommand(),
+		newConfigCommand(),
+		newAgentCommand(),
+		newTokenCommand(),
+		newVoterCommand(),
+		newChildCommand(),
+		newBackupCommand(),
+		newRestoreCommand(),
+		newFsckCommand(),
+		newRegionCommand(),
+	)
 }
 
 // group returns a command that only has subcommands.

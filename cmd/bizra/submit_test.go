@@ -223,12 +223,12 @@ func TestSubmitWaits(t *testing.T) {
 			t.Fatal(err)
 		}
 		if n := asked.Load(); n < c.asked || c.failed == "" && n != c.asked {
-			t.Errorf("%s: asked %d times", finality, n)
+			t.Errorf("%s: the node was asked %d times, want %d", finality, n, c.asked)
 		}
 
 		lines := strings.Split(strings.TrimSpace(out.String()), "\n")
 		if len(lines) != proofs {
-			t.Fatalf("%s: %d receipts", finality, len(lines))
+			t.Fatalf("%s: %d receipts, want %d", finality, len(lines), proofs)
 		}
 
 		for i, line := range lines {
@@ -239,7 +239,7 @@ func TestSubmitWaits(t *testing.T) {
 
 		err := s.verdict()
 		if c.failed == "" && err != nil || c.failed != "" && (err == nil || !strings.Contains(err.Error(), c.failed) || exitCode(err) != exitFailure) {
-			t.Errorf("%s: %v", finality, err)
+			t.Errorf("%s: the run ended with the error %v, want %q", finality, err, c.failed)
 		}
 	}
 }

@@ -124,9 +124,11 @@ func (opts *voterReplaceOptions) run(cmd *cobra.Command, args []string) error {
 	if args[0] == "" {
 		return usagef("name the voter to replace")
 	}
-	return opts.changeVoters(cmd, operate.VoterChange{Joins: opts.newVoter(opts.name), Leaves: args[0]},
-		fmt.Sprintf("replace voter %s with %s", args[0], opts.name), fmt.Sprintf("%s replaces %s as a voter",
-			opts.name, args[0]))
+
+	change := operate.VoterChange{Joins: opts.newVoter(opts.name), Leaves: args[0]}
+	what := fmt.Sprintf("replace voter %s with %s", args[0], opts.name)
+	result := fmt.Sprintf("%s replaces %s as a voter", opts.name, args[0])
+	return opts.changeVoters(cmd, change, what, result)
 }
 
 func newVoterTransferCommand() *cobra.Command {
