@@ -255,7 +255,7 @@ func TestEventsEnd(t *testing.T) {
 		}, 3, "more than 262144 bytes"},
 		"a line too long": {func(r *http.Request) (*http.Response, error) {
 			return streamOf(r.Context(), "data: "+strings.Repeat("x", 300<<10), false), nil
-		}, 3, "token too long"},
+		}, 3, "more than 262144 bytes"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
