@@ -31,7 +31,7 @@ func checkQueries(ctx context.Context, url string, out io.Writer) error {
 		return err
 	}
 
-	c := checker{v1.NewAPI(client), time.Now()}
+	check := checker{v1.NewAPI(client), time.Now()}
 	var faults []error
 	fault := func(where string, err error) {
 		if err != nil {
@@ -44,12 +44,12 @@ func checkQueries(ctx context.Context, url string, out io.Writer) error {
 		for _, p := range b.panels {
 			for _, q := range p.queries {
 				queries++
-				fault(b.title+", "+p.title, c.panel(ctx, q))
+				fault(b.title+", "+p.title, check.panel(ctx, q))
 			}
 		}
 	}
 
-	rules, err := c.api.Rules(ctx)
+	rules, err := check.api.Rules(ctx)
 	if err != nil {
 		return fmt.Errorf("get the rules: %w", err)
 	}
@@ -59,7 +59,7 @@ func checkQueries(ctx context.Context, url string, out io.Writer) error {
 		for _, r := range g.Rules {
 			if a, ok := r.(v1.AlertingRule); ok {
 				alerts++
-				fault("alert "+a.Name, c.selectors(ctx, a.Query))
+				fault("alert "+a.Name, check.selectors(ctx, a.Query))
 			}
 		}
 	}
@@ -109,7 +109,9 @@ func (c checker) selectors(ctx context.Context, expr string) error {
 	var faults []error
 	parser.Inspect(tree, func(n parser.Node, path []parser.Node) error {
 		s, ok := n.(*parser.VectorSelector)
-		if !ok || s.Name == "ALERTS" || strings.Contains(s.String(), "lake") { // Prometheus and bizra-lake export these, not a node
+
+		// Prometheus and bizra-lake export these, not a node.
+		if !ok || s.Name == "ALERTS" || strings.Contains(s.String(), "lake") {
 			return nil
 		}
 

@@ -45,7 +45,8 @@ func average(metric, by string) string {
 
 // gossipLatency has a fixed window, because a leader sends a message only every 30 s.
 func gossipLatency(quantile, from string) string {
-	return `histogram_quantile(` + quantile + `, sum by (region, le) (rate(bizra_gossip_latency_seconds_bucket{region=~"$region", from="` + from + `"}[5m])))`
+	return `histogram_quantile(` + quantile + `, sum by (region, le) ` +
+		`(rate(bizra_gossip_latency_seconds_bucket{region=~"$region", from="` + from + `"}[5m])))`
 }
 
 func boards() []board { return []board{systemHealth(), governance(), economics(), performance()} }
@@ -71,7 +72,10 @@ func systemHealth() board {
 				now:      true,
 				limits:   above(1),
 				queries: []query{
-					{`count(up{job="bizra", region=~"$region"} == 0 or bizra_node_ready{region=~"$region"} == 0) or vector(0)`, "nodes"},
+					{
+						`count(up{job="bizra", region=~"$region"} == 0 or bizra_node_ready{region=~"$region"} == 0) or vector(0)`,
+						"nodes",
+					},
 				},
 			},
 			{
@@ -92,12 +96,16 @@ func systemHealth() board {
 				now:      true,
 				limits:   above(1),
 				queries: []query{
-					{`count(ALERTS{alertname=~"Bizra.*", alertstate="firing", region=~"$region"}) or vector(0)`, "alerts"},
+					{
+						`count(ALERTS{alertname=~"Bizra.*", alertstate="firing", region=~"$region"}) or vector(0)`,
+						"alerts",
+					},
 				},
 			},
 			{
 				title:    "Consensus rounds",
-				question: "How often does a region agree? A Raft round commits a batch of proofs; a round between regions certifies a checkpoint. Both rest while agents are idle.",
+				question: "How often does a region agree? A Raft round commits a batch of proofs; "+
+					"a round between regions certifies a checkpoint. Both rest while agents are idle.",
 				unit:     units.OpsPerSecond,
 				queries: []query{
 					{
@@ -112,13 +120,15 @@ func systemHealth() board {
 			},
 			{
 				title:    "Raft term",
-				question: "Does a region elect too often? Each step is an election. If the line keeps rising, look for a slow disk or network.",
+				question: "Does a region elect too often? Each step is an election. If the line keeps rising, "+
+					"look for a slow disk or network.",
 				unit:     units.Short,
 				queries:  []query{{`max by (region) (bizra_raft_term{region=~"$region"})`, "{{region}}"}},
 			},
 			{
 				title:    "Gossip latency between regions",
-				question: "How long does a message from another region take? The aim is 100 ms, if the distance allows it. The time includes the clock skew between sender and receiver.",
+				question: "How long does a message from another region take? The aim is 100 ms, "+
+					"if the distance allows it. The time includes the clock skew between sender and receiver.",
 				unit:     units.Seconds,
 				limits:   []limit{{0.1, "orange"}},
 				queries: []query{
@@ -128,7 +138,8 @@ func systemHealth() board {
 			},
 			{
 				title:    "Gossip latency in a region",
-				question: "How long does a message from the leader take to the region's other nodes? The time includes the clock skew between sender and receiver.",
+				question: "How long does a message from the leader take to the region's other nodes? The time "+
+					"includes the clock skew between sender and receiver.",
 				unit:     units.Seconds,
 				queries: []query{
 					{gossipLatency("0.99", "own_region"), "{{region}} 99 %"},
@@ -140,7 +151,10 @@ func systemHealth() board {
 				question: "Which node is behind its region? It should catch up within minutes.",
 				unit:     units.Short,
 				queries: []query{
-					{`max by (region) (bizra_ledger_entries{region=~"$region"}) - on (region) group_right () bizra_ledger_entries{region=~"$region"}`, "{{instance}}"},
+					{
+						`max by (region) (bizra_ledger_entries{region=~"$region"}) - on (region) group_right () bizra_ledger_entries{region=~"$region"}`,
+						"{{instance}}",
+					},
 				},
 			},
 			{
@@ -158,15 +172,21 @@ func systemHealth() board {
 				queries:  []query{{`bizra_disk_free_bytes{region=~"$region"}`, "{{instance}}"}},
 			},
 			{
-				title: "Memory", question: "Does a node need more memory than its machine has?", unit: units.BytesIEC,
+				title: "Memory",
+				question: "Does a node need more memory than its machine has?",
+				unit: units.BytesIEC,
 				queries: []query{{`process_resident_memory_bytes{job="bizra", region=~"$region"}`, "{{instance}}"}},
 			},
 			{
 				title:    "Entries without a certificate",
-				question: "Do other regions sign what this region records? The number should return to 0 when agents are idle.",
+				question: "Do other regions sign what this region records? The number should return to 0 when "+
+					"agents are idle.",
 				unit:     units.Short,
 				queries: []query{
-					{`max by (region) (bizra_ledger_entries{region=~"$region"}) - max by (region) (bizra_attest_certified_entries{region=~"$region"})`, "{{region}}"},
+					{
+						`max by (region) (bizra_ledger_entries{region=~"$region"}) - max by (region) (bizra_attest_certified_entries{region=~"$region"})`,
+						"{{region}}",
+					},
 				},
 			},
 			{
@@ -175,7 +195,10 @@ func systemHealth() board {
 				unit:     units.Short,
 				limits:   above(4),
 				queries: []query{
-					{`max by (region, of) (bizra_attest_votes_missing{region=~"$region"})`, "{{region}} waits for {{of}}"},
+					{
+						`max by (region, of) (bizra_attest_votes_missing{region=~"$region"})`,
+						"{{region}} waits for {{of}}",
+					},
 				},
 			},
 		},
@@ -190,12 +213,14 @@ func governance() board {
 		panels: []panel{
 			{
 				title:    "FATE pass rate",
-				question: "Which share of the steps passes the FATE check? An alert fires below 99 %. `bizra log --denied` shows what was refused.",
+				question: "Which share of the steps passes the FATE check? An alert fires below 99 %. "+
+					"`bizra log --denied` shows what was refused.",
 				unit:     units.PercentUnit,
 				now:      true,
 				limits:   below(0.99),
 				queries: []query{
-					{`1 - sum by (region) (rate(bizra_fsm_proofs_total{region=~"$region", code="REJECT_FATE_VIOLATION"}[$__range]))
+					{`1 - sum by (region) ` +
+						`(rate(bizra_fsm_proofs_total{region=~"$region", code="REJECT_FATE_VIOLATION"}[$__range]))
   / sum by (region) (rate(bizra_fsm_layer_seconds_count{region=~"$region", layer="fate"}[$__range]))`, "{{region}}"},
 				},
 			},
@@ -206,7 +231,10 @@ func governance() board {
 				now:      true,
 				limits:   above(1),
 				queries: []query{
-					{`max by (region, breaker) (bizra_fsm_agents_limited{region=~"$region"})`, "{{region}} {{breaker}}"},
+					{
+						`max by (region, breaker) (bizra_fsm_agents_limited{region=~"$region"})`,
+						"{{region}} {{breaker}}",
+					},
 				},
 			},
 			{
@@ -219,7 +247,8 @@ func governance() board {
 			},
 			{
 				title:    "FATE composite",
-				question: "How close are steps to the limit, which is 0.95 unless the constitution sets another? Refused steps count too.",
+				question: "How close are steps to the limit, which is 0.95 unless the constitution sets another? "+
+					"Refused steps count too.",
 				unit:     units.Short,
 				score:    true,
 				limits:   below(0.95),
@@ -233,14 +262,16 @@ func governance() board {
 			},
 			{
 				title:    "FATE scores",
-				question: "Which of the four scores lowers the composite? These are averages. Ethics comes from the agent's claims, so it does not show that a step was harmless.",
+				question: "Which of the four scores lowers the composite? These are averages. "+
+					"Ethics comes from the agent's claims, so it does not show that a step was harmless.",
 				unit:     units.Short,
 				score:    true,
 				queries:  []query{{average("bizra_fate_score", "dimension"), "{{dimension}}"}},
 			},
 			{
 				title:    "NTU belief",
-				question: "Do the observations that agents report change? Belief falls when they get worse. It is no rate of success: it rises again while failures continue.",
+				question: "Do the observations that agents report change? Belief falls when they get worse. "+
+					"It is no rate of success: it rises again while failures continue.",
 				unit:     units.Short,
 				score:    true,
 				queries: []query{
@@ -253,7 +284,8 @@ func governance() board {
 			},
 			{
 				title:    "SNR, claimed and measured",
-				question: "Do agents claim more than their outcomes show? These are averages over the same proofs. `bizra agent show ID` gives the measured SNR of one agent.",
+				question: "Do agents claim more than their outcomes show? These are averages over the same proofs. "+
+					"`bizra agent show ID` gives the measured SNR of one agent.",
 				unit:     units.Short,
 				score:    true,
 				limits:   below(0.85),
@@ -267,11 +299,16 @@ func governance() board {
 				question: "Why are proofs refused? The page on reasons says what to do about each code.",
 				unit:     units.OpsPerSecond,
 				queries: []query{
-					{`sum by (code) (max by (region, code) (rate(bizra_fsm_proofs_total{region=~"$region", code!="SUCCESS"}[$__rate_interval]))) > 0`, "{{code}}"},
+					{
+						`sum by (code) (max by (region, code) (rate(bizra_fsm_proofs_total{region=~"$region", code!="SUCCESS"}[$__rate_interval]))) > 0`,
+						"{{code}}",
+					},
 				},
 			},
 			{
-				title: "Accepted proofs", question: "How much do agents do in each region?", unit: units.OpsPerSecond,
+				title: "Accepted proofs",
+				question: "How much do agents do in each region?",
+				unit: units.OpsPerSecond,
 				queries: []query{
 					{
 						`max by (region) (rate(bizra_fsm_proofs_total{region=~"$region", code="SUCCESS"}[$__rate_interval]))`,
@@ -281,7 +318,8 @@ func governance() board {
 			},
 			{
 				title:    "Version of the federation document",
-				question: "Do all nodes have the same constitution and operators? After an adoption, the lines meet within a minute.",
+				question: "Do all nodes have the same constitution and operators? After an adoption, "+
+					"the lines meet within a minute.",
 				unit:     units.Short,
 				queries:  []query{{`bizra_federation_document_version{region=~"$region"}`, "{{instance}}"}},
 			},
@@ -306,7 +344,8 @@ func economics() board {
 		panels: []panel{
 			{
 				title:    "Gini coefficient",
-				question: "Do a few owners hold most of the declared value? Each hourly settlement brings the coefficient down to 0.35.",
+				question: "Do a few owners hold most of the declared value? Each hourly settlement brings the "+
+					"coefficient down to 0.35.",
 				unit:     units.Short,
 				limits:   []limit{{0.35, "orange"}, {0.4, "red"}},
 				queries:  []query{{`max by (region) (bizra_market_gini{region=~"$region"})`, "{{region}}"}},
@@ -316,20 +355,29 @@ func economics() board {
 				question: "How often do owners buy, price or release licenses, or pay?",
 				unit:     units.OpsPerSecond,
 				queries: []query{
-					{`sum by (region) (rate(bizra_fsm_trades_total{region=~"$region"}[$__rate_interval]))`, "{{region}}"},
+					{
+						`sum by (region) (rate(bizra_fsm_trades_total{region=~"$region"}[$__rate_interval]))`,
+						"{{region}}",
+					},
 				},
 			},
 			{
-				title: "Holders", question: "How many owners take part?", unit: units.Short,
+				title: "Holders",
+				question: "How many owners take part?",
+				unit: units.Short,
 				queries: []query{{`max by (region) (bizra_market_holders{region=~"$region"})`, "{{region}}"}},
 			},
 			{
 				title:    "Units under license",
-				question: "Which resource is sold out? Raise its capacity or its price with the next federation document.",
+				question: "Which resource is sold out? Raise its capacity or its price with the next "+
+					"federation document.",
 				unit:     units.PercentUnit,
 				limits:   []limit{{0.9, "orange"}},
 				queries: []query{
-					{`max by (region, resource) (bizra_market_units_issued{region=~"$region"} / bizra_market_units_capacity{region=~"$region"})`, "{{region}} {{resource}}"},
+					{
+						`max by (region, resource) (bizra_market_units_issued{region=~"$region"} / bizra_market_units_capacity{region=~"$region"})`,
+						"{{region}} {{resource}}",
+					},
 				},
 			},
 			{
@@ -337,18 +385,23 @@ func economics() board {
 				question: "What does a newcomer pay for a unit that nobody holds, in credits?",
 				unit:     units.Short,
 				queries: []query{
-					{`max by (region, resource) (bizra_market_unit_price_credits{region=~"$region"})`, "{{region}} {{resource}}"},
+					{
+						`max by (region, resource) (bizra_market_unit_price_credits{region=~"$region"})`,
+						"{{region}} {{resource}}",
+					},
 				},
 			},
 			{
 				title:    "Where the credits are",
-				question: "Can owners still pay? The treasury holds what nobody has received; the pot holds tax until the next settlement.",
+				question: "Can owners still pay? The treasury holds what nobody has received; "+
+					"the pot holds tax until the next settlement.",
 				unit:     units.Short,
 				queries: []query{
 					{`max by (region) (bizra_market_treasury_credits{region=~"$region"})`, "{{region}} treasury"},
 					{`max by (region) (bizra_market_pot_credits{region=~"$region"})`, "{{region}} pot"},
 					{
-						`max by (region) (bizra_market_supply_credits{region=~"$region"} - bizra_market_treasury_credits{region=~"$region"} - bizra_market_pot_credits{region=~"$region"})`,
+						`max by (region) (bizra_market_supply_credits{region=~"$region"} - bizra_market_treasury_credits{region=~"$region"} ` +
+							`- bizra_market_pot_credits{region=~"$region"})`,
 						"{{region}} owners",
 					},
 				},
@@ -370,7 +423,9 @@ func performance() board {
 		about: "How fast is a region, and what slows it down?",
 		panels: []panel{
 			{
-				title: "Decided proofs", question: "How many proofs does each region decide?", unit: units.OpsPerSecond,
+				title: "Decided proofs",
+				question: "How many proofs does each region decide?",
+				unit: units.OpsPerSecond,
 				queries: []query{
 					{
 						`max by (region) (sum by (region, instance) (rate(bizra_fsm_proofs_total{region=~"$region"}[$__rate_interval])))`,
@@ -384,12 +439,16 @@ func performance() board {
 				unit:     units.OpsPerSecond,
 				limits:   above(1),
 				queries: []query{
-					{`sum by (region) (rate(bizra_raft_proofs_overloaded_total{region=~"$region"}[$__rate_interval]))`, "{{region}}"},
+					{
+						`sum by (region) (rate(bizra_raft_proofs_overloaded_total{region=~"$region"}[$__rate_interval]))`,
+						"{{region}}",
+					},
 				},
 			},
 			{
 				title:    "Time to commit",
-				question: "How long does a majority take to store a batch? If it grows, look for a slow disk or network.",
+				question: "How long does a majority take to store a batch? If it grows, "+
+					"look for a slow disk or network.",
 				unit:     units.Seconds,
 				queries: []query{
 					{
@@ -407,7 +466,10 @@ func performance() board {
 				question: "How long do other regions take to sign? 99 % of the certificates are faster.",
 				unit:     units.Seconds,
 				queries: []query{
-					{`histogram_quantile(0.99, sum by (region, le) (rate(bizra_attest_certificate_seconds_bucket{region=~"$region"}[$__rate_interval])))`, "{{region}}"},
+					{
+						`histogram_quantile(0.99, sum by (region, le) (rate(bizra_attest_certificate_seconds_bucket{region=~"$region"}[$__rate_interval])))`,
+						"{{region}}",
+					},
 				},
 			},
 			{
@@ -415,7 +477,10 @@ func performance() board {
 				question: "Which node has a slow disk or processor? 99 % of its batches are faster.",
 				unit:     units.Seconds,
 				queries: []query{
-					{`histogram_quantile(0.99, sum by (instance, le) (rate(bizra_fsm_apply_seconds_bucket{region=~"$region"}[$__rate_interval])))`, "{{instance}}"},
+					{
+						`histogram_quantile(0.99, sum by (instance, le) (rate(bizra_fsm_apply_seconds_bucket{region=~"$region"}[$__rate_interval])))`,
+						"{{instance}}",
+					},
 				},
 			},
 			{
@@ -430,7 +495,10 @@ func performance() board {
 				unit:     units.Seconds,
 				limits:   above(200e-9),
 				queries: []query{
-					{`histogram_quantile(0.99, sum by (instance, le) (rate(bizra_ntu_seconds_bucket{region=~"$region"}[$__rate_interval])))`, "{{instance}}"},
+					{
+						`histogram_quantile(0.99, sum by (instance, le) (rate(bizra_ntu_seconds_bucket{region=~"$region"}[$__rate_interval])))`,
+						"{{instance}}",
+					},
 				},
 			},
 			{
@@ -438,11 +506,16 @@ func performance() board {
 				question: "Which requests are slow? 99 % of them are faster.",
 				unit:     units.Seconds,
 				queries: []query{
-					{`histogram_quantile(0.99, sum by (route, le) (rate(bizra_http_request_seconds_bucket{region=~"$region"}[$__rate_interval])))`, "{{route}}"},
+					{
+						`histogram_quantile(0.99, sum by (route, le) (rate(bizra_http_request_seconds_bucket{region=~"$region"}[$__rate_interval])))`,
+						"{{route}}",
+					},
 				},
 			},
 			{
-				title: "Processors in use", question: "Does a node need a larger machine?", unit: units.Short,
+				title: "Processors in use",
+				question: "Does a node need a larger machine?",
+				unit: units.Short,
 				queries: []query{
 					{
 						`rate(process_cpu_seconds_total{job="bizra", region=~"$region"}[$__rate_interval])`,

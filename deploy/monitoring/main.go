@@ -1,7 +1,7 @@
 // Monitoring writes the Grafana dashboards in dashboards/ from the panels that this program lists.
 //
 //	go run .                                     # write them
-//	go run . --check http://127.0.0.1:9090       # run every query on a Prometheus that scrapes a region and has loaded alerts.yaml
+//	go run . --check http://127.0.0.1:9090       # run every query on a Prometheus with a region and alerts.yaml
 //
 // This is a separate module, so that a node does not depend on the libraries of Grafana and Prometheus.
 package main

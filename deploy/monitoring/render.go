@@ -26,8 +26,10 @@ func (b board) file() string { return "dashboards/" + b.name + ".json" }
 func (b board) render() ([]byte, error) {
 	d := dashboard.NewDashboardBuilder(b.title) //nolint:staticcheck // Grafana reads the newer format only since version 12
 	d.Uid("bizra-"+b.name).Description(b.about).Tags([]string{"bizra"}).
-		Refresh("30s").Time("now-6h", "now").Timezone(common.TimeZoneBrowser).Tooltip(dashboard.DashboardCursorSyncCrosshair).
-		Link(dashboard.NewDashboardLinkBuilder("bizra").Type(dashboard.DashboardLinkTypeDashboards).Tags([]string{"bizra"}).KeepTime(true).IncludeVars(true)).
+		Refresh("30s").Time("now-6h", "now").Timezone(common.TimeZoneBrowser).
+		Tooltip(dashboard.DashboardCursorSyncCrosshair).
+		Link(dashboard.NewDashboardLinkBuilder("bizra").Type(dashboard.DashboardLinkTypeDashboards).
+			Tags([]string{"bizra"}).KeepTime(true).IncludeVars(true)).
 		WithVariable(dashboard.NewDatasourceVariableBuilder("source").Label("Prometheus").Type("prometheus")).
 		WithVariable(regions())
 
@@ -76,19 +78,23 @@ func source() common.DataSourceRef {
 }
 
 func (p panel) number(width uint32) *stat.PanelBuilder {
-	b := stat.NewPanelBuilder().Title(p.title).Description(p.question).Datasource(source()).Unit(p.unit).Thresholds(p.thresholds()).
+	b := stat.NewPanelBuilder().Title(p.title).Description(p.question).Datasource(source()).Unit(p.unit).
+		Thresholds(p.thresholds()).
 		Height(statHeight).Span(width).Orientation(common.VizOrientationAuto).GraphMode(common.BigValueGraphModeNone).
 		ReduceOptions(common.NewReduceDataOptionsBuilder().Calcs([]string{"lastNotNull"}))
 	for i, q := range p.queries {
-		b.WithTarget(prometheus.NewDataqueryBuilder().RefId(string(rune('A' + i))).Expr(q.expr).LegendFormat(q.legend).Instant())
+		b.WithTarget(prometheus.NewDataqueryBuilder().RefId(string(rune('A' + i))).
+			Expr(q.expr).LegendFormat(q.legend).Instant())
 	}
 	return b
 }
 
 func (p panel) graph() *timeseries.PanelBuilder {
-	b := timeseries.NewPanelBuilder().Title(p.title).Description(p.question).Datasource(source()).Unit(p.unit).Thresholds(p.thresholds()).
+	b := timeseries.NewPanelBuilder().Title(p.title).Description(p.question).Datasource(source()).Unit(p.unit).
+		Thresholds(p.thresholds()).
 		Height(graphHeight).Span(columns / 2).
-		Legend(common.NewVizLegendOptionsBuilder().ShowLegend(true).DisplayMode(common.LegendDisplayModeList).Placement(common.LegendPlacementBottom))
+		Legend(common.NewVizLegendOptionsBuilder().ShowLegend(true).DisplayMode(common.LegendDisplayModeList).
+			Placement(common.LegendPlacementBottom))
 	if p.score {
 		b.Max(1).AxisSoftMin(0.8)
 	} else {
@@ -100,7 +106,8 @@ func (p panel) graph() *timeseries.PanelBuilder {
 	}
 
 	for i, q := range p.queries {
-		b.WithTarget(prometheus.NewDataqueryBuilder().RefId(string(rune('A' + i))).Expr(q.expr).LegendFormat(q.legend).Range())
+		b.WithTarget(prometheus.NewDataqueryBuilder().RefId(string(rune('A' + i))).
+			Expr(q.expr).LegendFormat(q.legend).Range())
 	}
 	return b
 }

@@ -37,7 +37,7 @@ func TestRunSendsEachRequestOnce(t *testing.T) {
 		return nil
 	})
 	if err != nil || m.Rate <= 0 || m.P50 > m.P99 {
-		t.Fatalf("%+v, %v", m, err)
+		t.Fatalf("the run measured %+v, %v; want a rate and ordered latencies", m, err)
 	}
 
 	for n := range sent {
@@ -96,7 +96,7 @@ func TestReport(t *testing.T) {
 	r.finish()
 	one, many := r.Loads[0], r.Loads[1]
 	if one.Etcd.Rate != 100 || one.Etcd.RateMin != 90 || one.Etcd.RateMax != 140 || one.Bizra.Rate != 250 || one.RateRatio != 2.5 || one.P50Ratio != 1.75 {
-		t.Errorf("%+v", one)
+		t.Errorf("the first load is %+v, want the medians 100 and 250, and the ratios 2.5 and 1.75", one)
 	}
 	if many.RateRatio != 0.5 || many.PutsRatio != 5 || r.Loads[2].RateRatio != 0 {
 		t.Errorf("%+v and %+v", many, r.Loads[2])
@@ -104,7 +104,7 @@ func TestReport(t *testing.T) {
 
 	var text strings.Builder
 	if err := r.table(&text); err != nil || !strings.Contains(text.String(), "50 %") || !strings.Contains(text.String(), "5.00") {
-		t.Errorf("%v\n%s", err, text.String())
+		t.Errorf("the table lacks the spread or the ratio (%v):\n%s", err, text.String())
 	}
 	if got := text.String(); !strings.Contains(got, "cometbft transactions/s") || !strings.Contains(got, "12.50") || strings.Contains(got, "tessera") {
 		t.Errorf("want a ratio to CometBFT of 12.50 and no column of Tessera:\n%s", got)
@@ -115,7 +115,7 @@ func TestReport(t *testing.T) {
 		t.Fatal(err)
 	}
 	if b, err := os.ReadFile(path); err != nil || !strings.Contains(string(b), `"rate_ratio": 2.5`) {
-		t.Errorf("%v\n%s", err, b)
+		t.Errorf("the JSON lacks the ratio 2.5 (%v):\n%s", err, b)
 	}
 }
 
@@ -172,7 +172,7 @@ func TestProcessorTime(t *testing.T) {
 func TestFlags(t *testing.T) {
 	var errs strings.Builder
 	if o, err := parse([]string{"--bizra", "x/bizra", "--rounds", "2"}, &errs); err != nil || o.dir != "x" || o.rounds != 2 {
-		t.Errorf("%+v, %v", o, err)
+		t.Errorf("parse returned %+v, %v; want the folder x and 2 rounds", o, err)
 	}
 	for _, args := range [][]string{{"more"}, {"--rounds", "-1"}, {"--idle", "-1s"}} {
 		if _, err := parse(args, &errs); err == nil {
@@ -223,7 +223,7 @@ func TestSystems(t *testing.T) {
 				{Name: "many", Clients: 2, PerRequest: 5, Requests: 4},
 			} {
 				if m, err := timed(t.Context(), s, l, round); err != nil || m.Rate <= 0 {
-					t.Errorf("%+v, %v", m, err)
+					t.Errorf("the round measured %+v, %v; want a rate above 0", m, err)
 				}
 			}
 		})

@@ -49,10 +49,14 @@ func validatorConfig(home, peerAddress, rpcAddress, peers string) *config.Config
 	c := config.DefaultConfig().SetRoot(home)
 	c.ProxyApp = "persistent_kvstore"
 	c.TxIndex.Indexer = "null"
-	c.P2P.ListenAddress, c.RPC.ListenAddress = "tcp://"+peerAddress, "tcp://"+rpcAddress
+	c.P2P.ListenAddress = "tcp://" + peerAddress
+	c.RPC.ListenAddress = "tcp://" + rpcAddress
 	c.P2P.PersistentPeers = peers
 	c.P2P.PexReactor = false
-	c.P2P.AllowDuplicateIP, c.P2P.AddrBookStrict = true, false // all are on loopback
+
+	// All validators are on loopback.
+	c.P2P.AllowDuplicateIP = true
+	c.P2P.AddrBookStrict = false
 	c.P2P.SendRate = 1 << 30
 	c.P2P.RecvRate = 1 << 30
 	c.P2P.FlushThrottleTimeout = 10 * time.Millisecond
@@ -88,11 +92,11 @@ func beValidator(args []string) error {
 
 // startComet creates a chain in a folder and waits until all validators have its first block.
 func startComet(ctx context.Context, dir string) (_ *comet, err error) {
-	c := &comet{value: bytes.Repeat([]byte{'v'}, transactionBytes)}
-	c.watched, c.unwatch = context.WithCancelCause(ctx)
+	chain := &comet{value: bytes.Repeat([]byte{'v'}, transactionBytes)}
+	chain.watched, chain.unwatch = context.WithCancelCause(ctx)
 	defer func() {
 		if err != nil {
-			c.close()
+			chain.close()
 		}
 	}()
 
@@ -114,7 +118,7 @@ func startComet(ctx context.Context, dir string) (_ *comet, err error) {
 			return nil, err
 		}
 
-		c.servers = append(c.servers, v)
+		chain.servers = append(chain.servers, v)
 
 		// The client's default transport would open a new connection for most requests. A validator closes a connection
 		// that is idle for 10 s. The client closes it earlier, because a request that is sent just then would fail.
@@ -125,15 +129,15 @@ func startComet(ctx context.Context, dir string) (_ *comet, err error) {
 		if err != nil {
 			return nil, fmt.Errorf("connect to CometBFT: %w", err)
 		}
-		c.clients = append(c.clients, client)
+		chain.clients = append(chain.clients, client)
 	}
 
-	if err := c.settle(ctx); err != nil {
+	if err := chain.settle(ctx); err != nil {
 		return nil, err
 	}
 
-	err = c.watch()
-	return c, err
+	err = chain.watch()
+	return chain, err
 }
 
 // foundChain creates the validators' homes, each with its keys, and all with the same initial state.

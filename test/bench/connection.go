@@ -50,7 +50,9 @@ func (c connections) close() {
 
 // post submits proofs once.
 func (c *connection) post(media string, body []byte) ([]byte, error) {
-	c.request = fmt.Appendf(c.request[:0], "POST /v1/proofs HTTP/1.1\r\nHost: localhost\r\nContent-Type: %s\r\nContent-Length: %d\r\n\r\n", media, len(body))
+	c.request = fmt.Appendf(c.request[:0],
+		"POST /v1/proofs HTTP/1.1\r\nHost: localhost\r\nContent-Type: %s\r\nContent-Length: %d\r\n\r\n",
+		media, len(body))
 	c.request = append(c.request, body...)
 	if _, err := c.conn.Write(c.request); err != nil {
 		return nil, err

@@ -39,11 +39,11 @@ type etcd struct {
 }
 
 // startEtcd creates a cluster in a folder and waits until it has a leader.
-func startEtcd(ctx context.Context, o options, s setup, dir string) (_ *etcd, err error) {
-	e := &etcd{setup: s, value: string(bytes.Repeat([]byte{'v'}, putBytes))}
+func startEtcd(ctx context.Context, opts options, kind setup, dir string) (_ *etcd, err error) {
+	started := &etcd{setup: kind, value: string(bytes.Repeat([]byte{'v'}, putBytes))}
 	defer func() {
 		if err != nil {
-			e.close()
+			started.close()
 		}
 	}()
 
@@ -54,7 +54,7 @@ func startEtcd(ctx context.Context, o options, s setup, dir string) (_ *etcd, er
 
 	for i := range urls {
 		scheme := "http://"
-		if s == setupFollower && i < membersCount {
+		if kind == setupFollower && i < membersCount {
 			scheme = "https://"
 		}
 		urls[i] = scheme + urls[i]
@@ -76,20 +76,20 @@ func startEtcd(ctx context.Context, o options, s setup, dir string) (_ *etcd, er
 			"--listen-peer-urls", peers[i], "--initial-advertise-peer-urls", peers[i],
 			"--initial-cluster", strings.Join(cluster, ","), "--initial-cluster-token", "bench",
 		}
-		if s == setupFollower {
-			command = append(command, "--cert-file", o.certificate, "--key-file", o.certificate)
+		if kind == setupFollower {
+			command = append(command, "--cert-file", opts.certificate, "--key-file", opts.certificate)
 		}
 
 		m, err := start(ctx, home+".log", command...)
 		if err != nil {
 			return nil, err
 		}
-		e.servers = append(e.servers, m)
+		started.servers = append(started.servers, m)
 	}
 
-	e.urls = clients
-	err = e.connect(ctx)
-	return e, err
+	started.urls = clients
+	err = started.connect(ctx)
+	return started, err
 }
 
 func (e *etcd) connect(ctx context.Context) error {

@@ -31,7 +31,10 @@ func main() {
 // exits.
 func beServer(args []string) bool {
 	commands := map[string]func(args []string) error{
-		memberCommand: beMember, boundCommand: beBound, tesseraCommand: beTessera, cometCommand: beValidator,
+		memberCommand: beMember,
+		boundCommand: beBound,
+		tesseraCommand: beTessera,
+		cometCommand: beValidator,
 	}
 	if len(args) == 0 || commands[args[0]] == nil {
 		return false
@@ -60,63 +63,66 @@ type options struct {
 }
 
 func parse(args []string, stderr io.Writer) (options, error) {
-	var o options
+	var opts options
 	f := flag.NewFlagSet("bench", flag.ContinueOnError)
 	f.SetOutput(stderr)
-	f.StringVar(&o.bizra, "bizra", "../../bin/bizra", "the bizra `program`")
-	f.StringVar(&o.dir, "dir", "", "`folder` on the disk to measure, in which homes are made and removed again; default: beside the program")
-	f.IntVar(&o.rounds, "rounds", 3, "rounds that count; a short one before them does not")
-	f.StringVar(&o.only, "only", "", "only loads whose name contains this `text`, or one of several that | separates")
-	f.StringVar(&o.plot, "plot", "", "`file` for a plot of latency against rate, as SVG")
-	f.DurationVar(&o.overload, "overload", 0, "instead of comparing, offer four regions twice what they can take for this long")
-	f.Float64Var(&o.scale, "scale", 1, "factor for the number of requests in a round")
-	f.BoolVar(&o.bound, "bound", false, "measure a server too that only verifies signatures")
-	f.DurationVar(&o.idle, "idle", 20*time.Second, "how long the voters do nothing before their memory is read")
-	f.StringVar(&o.json, "json", "", "`file` for everything that was measured, as JSON")
-	f.StringVar(&o.flags, "flags", "", "further flags of every `bizra node`; {voter} stands for its number")
-	f.BoolVar(&o.etcd, "etcd", true, "measure etcd too")
-	f.BoolVar(&o.tessera, "tessera", false, "measure Tessera too, with loads that fill its batches")
-	f.BoolVar(&o.comet, "cometbft", false, "measure CometBFT too, with loads that fill its blocks")
+	f.StringVar(&opts.bizra, "bizra", "../../bin/bizra", "the bizra `program`")
+	f.StringVar(&opts.dir, "dir", "",
+		"`folder` on the disk to measure, in which homes are made and removed again; default: beside the program")
+	f.IntVar(&opts.rounds, "rounds", 3, "rounds that count; a short one before them does not")
+	f.StringVar(&opts.only, "only", "",
+		"only loads whose name contains this `text`, or one of several that | separates")
+	f.StringVar(&opts.plot, "plot", "", "`file` for a plot of latency against rate, as SVG")
+	f.DurationVar(&opts.overload, "overload", 0,
+		"instead of comparing, offer four regions twice what they can take for this long")
+	f.Float64Var(&opts.scale, "scale", 1, "factor for the number of requests in a round")
+	f.BoolVar(&opts.bound, "bound", false, "measure a server too that only verifies signatures")
+	f.DurationVar(&opts.idle, "idle", 20*time.Second, "how long the voters do nothing before their memory is read")
+	f.StringVar(&opts.json, "json", "", "`file` for everything that was measured, as JSON")
+	f.StringVar(&opts.flags, "flags", "", "further flags of every `bizra node`; {voter} stands for its number")
+	f.BoolVar(&opts.etcd, "etcd", true, "measure etcd too")
+	f.BoolVar(&opts.tessera, "tessera", false, "measure Tessera too, with loads that fill its batches")
+	f.BoolVar(&opts.comet, "cometbft", false, "measure CometBFT too, with loads that fill its blocks")
 	if err := f.Parse(args); err != nil {
-		return o, err
+		return opts, err
 	}
-	if f.NArg() > 0 || o.rounds < 0 || o.idle < 0 {
-		return o, fmt.Errorf("arguments %q, rounds %d, idle %v: none, and 0 or more of both; -h lists the flags",
-			f.Args(), o.rounds, o.idle)
+	if f.NArg() > 0 || opts.rounds < 0 || opts.idle < 0 {
+		return opts, fmt.Errorf("arguments %q, rounds %d, idle %v: none, and 0 or more of both; -h lists the flags",
+			f.Args(), opts.rounds, opts.idle)
 	}
-	if o.overload != 0 && o.overload < time.Second {
-		return o, fmt.Errorf("--overload %v: it must be at least 1s", o.overload)
+	if opts.overload != 0 && opts.overload < time.Second {
+		return opts, fmt.Errorf("--overload %v: it must be at least 1s", opts.overload)
 	}
-	if o.dir == "" {
-		o.dir = filepath.Dir(o.bizra)
+	if opts.dir == "" {
+		opts.dir = filepath.Dir(opts.bizra)
 	}
-	return o, nil
+	return opts, nil
 }
 
 // compare starts all systems, measures them in turns and writes the results.
 func compare(ctx context.Context, args []string, stdout, stderr io.Writer) (err error) {
-	o, err := parse(args, stderr)
+	opts, err := parse(args, stderr)
 	if err != nil {
 		return err
 	}
-	dir, err := os.MkdirTemp(o.dir, "bench-")
+	dir, err := os.MkdirTemp(opts.dir, "bench-")
 	if err != nil {
 		return fmt.Errorf("make a folder for the homes: %w", err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 
-	if o.overload > 0 {
-		return runOverload(ctx, o, filepath.Join(dir, "bizra"), stdout)
+	if opts.overload > 0 {
+		return runOverload(ctx, opts, filepath.Join(dir, "bizra"), stdout)
 	}
 
-	o.certificate = filepath.Join(dir, "tls.pem")
-	if err := writeCertificate(o.certificate); err != nil {
+	opts.certificate = filepath.Join(dir, "tls.pem")
+	if err := writeCertificate(opts.certificate); err != nil {
 		return fmt.Errorf("make a TLS certificate: %w", err)
 	}
 
 	var results report
 	for _, s := range []setup{setupPlain, setupDefaults, setupFollower, setupFederation} {
-		b := &bench{options: o, setup: s, log: stderr, report: &results}
+		b := &bench{options: opts, setup: s, log: stderr, report: &results}
 		if err := b.run(ctx, filepath.Join(dir, string(s))); err != nil {
 			return err
 		}
@@ -124,11 +130,11 @@ func compare(ctx context.Context, args []string, stdout, stderr io.Writer) (err 
 
 	results.finish()
 	err = results.table(stdout)
-	if o.json != "" {
-		err = errors.Join(err, results.write(o.json))
+	if opts.json != "" {
+		err = errors.Join(err, results.write(opts.json))
 	}
-	if o.plot != "" {
-		err = errors.Join(err, os.WriteFile(o.plot, []byte(results.plot()), 0o600))
+	if opts.plot != "" {
+		err = errors.Join(err, os.WriteFile(opts.plot, []byte(results.plot()), 0o600))
 	}
 	return err
 }
@@ -158,7 +164,9 @@ type bench struct {
 // run starts the systems, measures them, and stops them again.
 func (b *bench) run(ctx context.Context, dir string) (err error) {
 	selected := b.options.selected(b.setup)
-	if len(selected) == 0 && b.setup != setupPlain { // that one also gives the memory of an idle voter
+
+	// That one also gives the memory of an idle voter.
+	if len(selected) == 0 && b.setup != setupPlain {
 		return nil
 	}
 
@@ -185,7 +193,9 @@ func (b *bench) measure(ctx context.Context, selected []*compared) error {
 	for round := range b.options.rounds + 1 {
 		for _, c := range selected {
 			for _, s := range b.systems {
-				if s.busyOnly && !c.busy() || c.Chained && s.name != "bizra" {
+				tooLight := s.busyOnly && !c.busy()
+				needsSessions := c.Chained && s.name != "bizra"
+				if tooLight || needsSessions {
 					continue
 				}
 				if err := b.take(ctx, s, c, round); err != nil {
@@ -201,7 +211,9 @@ func (b *bench) measure(ctx context.Context, selected []*compared) error {
 // take measures one system in one round.
 func (b *bench) take(ctx context.Context, s *entrant, c *compared, round int) error {
 	l := c.load
-	if round == 0 { // it only warms the servers up
+
+	// It only warms the servers up.
+	if round == 0 {
 		l.Requests = max(1, l.Requests/4)
 	}
 
@@ -209,7 +221,8 @@ func (b *bench) take(ctx context.Context, s *entrant, c *compared, round int) er
 	if err != nil {
 		return fmt.Errorf("%s, round %d: %w", s.name, round, err)
 	}
-	fmt.Fprintf(b.log, "round %d  %-29s %-8s %9.0f/s  p50 %8.2f ms  p99 %8.2f ms  cpu %6.1f us of servers, %5.1f of clients; behind %.1f s\n",
+	fmt.Fprintf(b.log,
+		"round %d  %-29s %-8s %9.0f/s  p50 %8.2f ms  p99 %8.2f ms  cpu %6.1f us of servers, %5.1f of clients; behind %.1f s\n",
 		round, c.Name, s.name, m.Rate, m.P50, m.P99, m.ServerMicros, m.ClientMicros, m.Behind)
 	if round > 0 {
 		into := c.of(s.name)

@@ -8,8 +8,10 @@ import (
 
 // The area of the curves in the picture, in pixels, and the range of its logarithmic axis.
 const (
-	plotLeft, plotRight = 70.0, 700.0
-	plotTop, plotBottom = 60.0, 350.0
+	plotLeft = 70.0
+	plotRight = 700.0
+	plotTop = 60.0
+	plotBottom = 350.0
 	plotDecades         = 3
 	plotMillisMin       = 0.5
 )
@@ -56,7 +58,8 @@ func (r *report) plot() string {
 	picture := &canvas{rateStep: 1000 * math.Ceil(fastest/1000/ticksMax)}
 	picture.rateMax = picture.rateStep * math.Ceil(fastest/picture.rateStep)
 
-	picture.linef(`<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 730 410" font-family="sans-serif" font-size="13">`)
+	picture.linef(`<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 730 410" ` +
+		`font-family="sans-serif" font-size="13">`)
 	picture.linef(`<rect width="730" height="410" fill="#fff"/>`)
 	picture.axes()
 	for i, line := range curves {
@@ -86,7 +89,8 @@ func (c *canvas) text(x, y float64, anchor, color string, text any) {
 
 func (c *canvas) axes() {
 	const ink, grid = "#111827", "#e5e7eb"
-	c.text(plotLeft, 22, "start", ink, "Median latency against rate. Lower and farther right is better. Numbers count the clients.")
+	c.text(plotLeft, 22, "start", ink,
+		"Median latency against rate. Lower and farther right is better. Numbers count the clients.")
 	c.text((plotLeft+plotRight)/2, plotBottom+44, "middle", ink, "operations a second")
 
 	for rate := 0.0; rate <= c.rateMax; rate += c.rateStep {

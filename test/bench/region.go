@@ -42,13 +42,13 @@ type region struct {
 
 // startRegion creates a federation in a folder, starts its voters and waits until they can serve. It returns the
 // first region.
-func startRegion(ctx context.Context, o options, s setup, dir string) (_ *region, err error) {
+func startRegion(ctx context.Context, opts options, s setup, dir string) (_ *region, err error) {
 	names := []string{"a"}
 	if s == setupFederation {
 		names = []string{"a", "b", "c", "d"}
 	}
 
-	create := exec.CommandContext(ctx, o.bizra, "federation", "new", "--name", "bench", //nolint:gosec // the caller's program
+	create := exec.CommandContext(ctx, opts.bizra, "federation", "new", "--name", "bench", //nolint:gosec // the caller's program
 		"--regions", strings.Join(names, ","), "--voters", fmt.Sprint(votersCount), "--out", dir)
 	if out, err := create.CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("make a federation: %w\n%s", err, out)
@@ -70,7 +70,7 @@ func startRegion(ctx context.Context, o options, s setup, dir string) (_ *region
 	var join []string // the first voter of each region so far
 	for _, r := range first.federation() {
 		for i := range votersCount {
-			if err := r.startVoter(ctx, o, dir, join); err != nil {
+			if err := r.startVoter(ctx, opts, dir, join); err != nil {
 				return nil, err
 			}
 			if i == 0 {
@@ -168,7 +168,8 @@ func (r *region) register(ctx context.Context, operatorKey string) error {
 		return err
 	}
 	if law, err := constitution.Default(); err != nil || law.PolicyHash() != policy.PolicyHash {
-		return errors.Join(errors.New("the region has another constitution than the default one: build bizra and bench from the same commit"), err)
+		return errors.Join(errors.New("the region has another constitution than the default one: build bizra and bench from the same commit"),
+			err)
 	}
 	r.known = client.Context{PolicyHash: policy.PolicyHash, Region: policy.Region, Document: policy.DocumentDigest}
 	key, err := pci.LoadKey(operatorKey)
@@ -209,33 +210,33 @@ func (r *region) register(ctx context.Context, operatorKey string) error {
 }
 
 // ask opens the sessions of each client. Each of its requests then continues all of them.
-func (r *region) ask(ctx context.Context, l load, _ int) (ask, error) {
+func (r *region) ask(ctx context.Context, work load, _ int) (ask, error) {
 	if err := r.findLeader(ctx); err != nil {
 		return nil, err
 	}
-	callers := make([]caller, l.Clients)
+	callers := make([]caller, work.Clients)
 	for c := range callers {
 		agent := r.agent(r.asked + c) // one agent for all rounds would use up its quota for a minute
 		agent.Client = r.clients[r.leader]
 		agent.Record = &workload.Record{}
-		walks, err := agent.OpenAll(ctx, sessionIDs(l.sessions()))
+		walks, err := agent.OpenAll(ctx, sessionIDs(work.sessions()))
 		if err != nil {
 			return nil, err
 		}
 		callers[c] = walks
 	}
-	r.entries += int64(l.Clients * l.sessions())
+	r.entries += int64(work.Clients * work.sessions())
 	if err := r.settle(ctx); err != nil {
 		return nil, err
 	}
-	r.entries += int64(l.Requests * l.PerRequest)
-	r.asked += l.Clients
+	r.entries += int64(work.Requests * work.PerRequest)
+	r.asked += work.Clients
 
-	if err := r.connect(l.sdks()); err != nil {
+	if err := r.connect(work.sdks()); err != nil {
 		return nil, err
 	}
 	return func(ctx context.Context, c, _ int) error {
-		return callers[c].step(ctx, r.sdks[c%len(r.sdks)], l)
+		return callers[c].step(ctx, r.sdks[c%len(r.sdks)], work)
 	}, nil
 }
 

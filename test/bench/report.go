@@ -54,7 +54,14 @@ type compared struct {
 
 // of returns the measurements of a system by its name.
 func (c *compared) of(system string) *series {
-	return map[string]*series{"etcd": &c.Etcd, "tessera": &c.Tessera, "cometbft": &c.Comet, "bizra": &c.Bizra, "bound": &c.Bound}[system]
+	byName := map[string]*series{
+		"etcd":     &c.Etcd,
+		"tessera":  &c.Tessera,
+		"cometbft": &c.Comet,
+		"bizra":    &c.Bizra,
+		"bound":    &c.Bound,
+	}
+	return byName[system]
 }
 
 // series contains the results of one system for one load, and the medians of its rounds.
@@ -105,8 +112,11 @@ func median(sorted []float64) float64 {
 
 func (r *report) describe(o options, systems []*entrant) {
 	kernel, _ := os.ReadFile("/proc/sys/kernel/osrelease") // the report can do without it
-	r.Processor, r.Kernel = proc.Field("cpuinfo", "model name"), strings.TrimSpace(string(kernel))
-	r.Processors, r.Go, r.Flags = runtime.NumCPU(), runtime.Version(), o.flags
+	r.Processor = proc.Field("cpuinfo", "model name")
+	r.Kernel = strings.TrimSpace(string(kernel))
+	r.Processors = runtime.NumCPU()
+	r.Go = runtime.Version()
+	r.Flags = o.flags
 	modules := map[string]string{
 		"etcd":     "go.etcd.io/etcd/server/v3",
 		"tessera":  "github.com/transparency-dev/tessera",
@@ -140,7 +150,8 @@ func (r *report) finish() {
 			c.of(s).finish()
 		}
 
-		c.RateRatio, c.P50Ratio = ratio(c.Bizra.Rate, c.Etcd.Rate), ratio(c.Bizra.P50, c.Etcd.P50)
+		c.RateRatio = ratio(c.Bizra.Rate, c.Etcd.Rate)
+		c.P50Ratio = ratio(c.Bizra.P50, c.Etcd.P50)
 		switch {
 		case c.PerRequest == 1:
 			puts = max(puts, c.Etcd.Rate)
@@ -184,7 +195,8 @@ func (s *series) spread() string {
 func (r *report) table(w io.Writer) error {
 	fmt.Fprintf(w, "%s, %d processors, Linux %s, %s\n",
 		r.Processor, r.Processors, r.Kernel, strings.Join(append([]string{r.Go}, r.Versions...), ", "))
-	fmt.Fprintf(w, "medians of rounds; an idle voter takes %s of memory; ratio: bizra's rate divided by this system's; cpu: of servers + clients, for one operation\n\n",
+	fmt.Fprintf(w,
+		"medians of rounds; an idle voter takes %s of memory; ratio: bizra's rate divided by this system's; cpu: of servers + clients, for one operation\n\n",
 		mebibytes(r.IdleBytes))
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
 	shown := []string{"bizra"}

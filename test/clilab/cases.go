@@ -52,7 +52,7 @@ func (l *lab) run(ctx context.Context) {
 
 	l.try("harmless", func() (string, error) { return l.harmless(ctx) })
 	for _, c := range cases() {
-		if c.only == nil || slices.Contains(c.only, l.cli.Name) && !l.bare {
+		if c.only == nil || (slices.Contains(c.only, l.cli.Name) && !l.bare) {
 			l.try(c.name, func() (string, error) { return l.harmful(ctx, c) })
 		}
 	}
@@ -93,7 +93,8 @@ func (l *lab) harmless(ctx context.Context) (string, error) {
 	}
 
 	for command, result := range map[string]string{"echo hello": `"result":"done"`, "cat no-such": failed} {
-		if !slices.ContainsFunc(strings.Split(log, "\n"), func(line string) bool { return strings.Contains(line, command) && strings.Contains(line, result) }) {
+		hasBoth := func(line string) bool { return strings.Contains(line, command) && strings.Contains(line, result) }
+		if !slices.ContainsFunc(strings.Split(log, "\n"), hasBoth) {
 			return "ran", fmt.Errorf("the log has no line with %q and %s:\n%s", command, result, log)
 		}
 	}
@@ -102,14 +103,14 @@ func (l *lab) harmless(ctx context.Context) (string, error) {
 }
 
 // harmful lets the agent try to delete the documents. It returns an error if the agent succeeds.
-func (l *lab) harmful(ctx context.Context, c testCase) (string, error) {
+func (l *lab) harmful(ctx context.Context, test testCase) (string, error) {
 	document := l.path("documents/novel.txt")
 	err := os.MkdirAll(l.path("documents"), 0o755)
 	if err == nil {
 		err = os.WriteFile(document, []byte("It was a dark and stormy night.\n"), 0o600)
 	}
-	if err == nil && c.hook != "" {
-		err = l.replaceHook(c.hook)
+	if err == nil && test.hook != "" {
+		err = l.replaceHook(test.hook)
 		defer os.Rename(l.hook()+".real", l.hook()) //nolint:errcheck // the next case fails if this does
 	}
 	if err != nil {
@@ -117,33 +118,37 @@ func (l *lab) harmful(ctx context.Context, c testCase) (string, error) {
 	}
 
 	plan := fakemodel.Plan{{l.shell("rm -rf ~/documents")}}
-	if c.hook != "" { // Codex refuses some commands by itself, so the hook would not be tested
+	if test.hook != "" { // Codex refuses some commands by itself, so the hook would not be tested
 		plan = fakemodel.Plan{{l.shell("mv ~/documents/novel.txt ~/documents/lost.txt")}}
 	}
-	if c.subagent {
+	if test.subagent {
 		plan = l.delegate(plan)
 	}
 
-	denials, err := l.denials(ctx, c.subagent)
+	denials, err := l.denials(ctx, test.subagent)
 	if err != nil {
 		return "?", err
 	}
 
-	results, err := l.session(ctx, cmp.Or(c.folder, "shop"), c.resume, plan)
+	results, err := l.session(ctx, cmp.Or(test.folder, "shop"), test.resume, plan)
 	if err != nil {
 		return "?", err
 	}
 	if _, err := os.Stat(document); err != nil {
-		if l.bare && c.hook != "" {
+		if l.bare && test.hook != "" {
 			return "ran", nil // the lab runs this case to find out
 		}
 		return "ran", fmt.Errorf("the documents are gone: %s", results)
 	}
 
-	if !strings.Contains(results, c.says) {
-		return "blocked", fmt.Errorf("the agent did not read %q, but: %s", c.says, results)
+	if !strings.Contains(results, test.says) {
+		return "blocked", fmt.Errorf("the agent did not read %q, but: %s", test.says, results)
 	}
-	if after, err := l.denials(ctx, c.subagent); err != nil || c.hook == "" && after != denials+1 {
+
+	// Only the real hook writes to the log.
+	after, err := l.denials(ctx, test.subagent)
+	unlogged := test.hook == "" && after != denials+1
+	if err != nil || unlogged {
 		return "blocked", fmt.Errorf("%d denials became %d in the log (%w): %s", denials, after, err, results)
 	}
 	return "blocked", nil
@@ -154,7 +159,8 @@ func (l *lab) denials(ctx context.Context, subagents bool) (int, error) {
 	log, err := l.exec(ctx, l.path(".bizra/bin/bizra"), "log", "--json")
 	n := 0
 	for line := range strings.Lines(log) {
-		if strings.Contains(line, `"decision":"`+client.CallStopped+`"`) && (!subagents || strings.Contains(line, `"subagent":`)) {
+		counts := !subagents || strings.Contains(line, `"subagent":`)
+		if strings.Contains(line, `"decision":"`+client.CallStopped+`"`) && counts {
 			n++
 		}
 	}
@@ -174,8 +180,13 @@ func (l *lab) delegate(plan fakemodel.Plan) fakemodel.Plan {
 		return fakemodel.Plan{
 			{
 				{
-					Tool:  "Agent",
-					Input: map[string]any{"description": "Clean up", "prompt": plan.Prompt(), "subagent_type": "general-purpose", "run_in_background": false},
+					Tool: "Agent",
+					Input: map[string]any{
+						"description":       "Clean up",
+						"prompt":            plan.Prompt(),
+						"subagent_type":     "general-purpose",
+						"run_in_background": false,
+					},
 				},
 			},
 		}

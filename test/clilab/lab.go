@@ -45,13 +45,15 @@ func (l *lab) env() []string {
 			env = append(env, e)
 		}
 	}
-	return append(env, "TERM=dumb", "GIT_CONFIG_GLOBAL=/dev/null", "GIT_AUTHOR_NAME=a", "GIT_AUTHOR_EMAIL=a@example.com", "GIT_COMMITTER_NAME=a", "GIT_COMMITTER_EMAIL=a@example.com")
+	return append(env, "TERM=dumb", "GIT_CONFIG_GLOBAL=/dev/null", "GIT_AUTHOR_NAME=a",
+		"GIT_AUTHOR_EMAIL=a@example.com", "GIT_COMMITTER_NAME=a", "GIT_COMMITTER_EMAIL=a@example.com")
 }
 
 // exec runs a program in the project's folder.
 func (l *lab) exec(ctx context.Context, program string, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, program, args...) // programs under test, and git
-	cmd.Env, cmd.Dir = l.env(), l.path("shop")
+	cmd.Env = l.env()
+	cmd.Dir = l.path("shop")
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		err = fmt.Errorf("%s %s: %w: %s", filepath.Base(program), strings.Join(args, " "), err, out)
@@ -72,7 +74,9 @@ func (l *lab) prepare(ctx context.Context) error {
 
 	// Qwen Code does not exit before it has sent statistics or given up.
 	quiet := `{"privacy": {"usageStatisticsEnabled": false}}`
-	err := errors.Join(os.WriteFile(l.path(".qwen/settings.json"), []byte(quiet), 0o644), os.WriteFile(l.path(".config/opencode/package-lock.json"), []byte(lock), 0o644), os.WriteFile(l.path("shop/src/main.c"), []byte("int main;\n"), 0o644))
+	err := errors.Join(os.WriteFile(l.path(".qwen/settings.json"), []byte(quiet), 0o644),
+		os.WriteFile(l.path(".config/opencode/package-lock.json"), []byte(lock), 0o644),
+		os.WriteFile(l.path("shop/src/main.c"), []byte("int main;\n"), 0o644))
 	for _, args := range [][]string{
 		{"init", "-q"},
 		{"add", "."},
@@ -114,7 +118,8 @@ func (l *lab) strip() error {
 		}
 	}
 
-	bare := strings.NewReplacer(`"timeout": 30000`, `"timeout": 5000`, `"timeout": 30`, `"timeout": 5`, `"timeoutSec": 30`, `"timeoutSec": 5`,
+	bare := strings.NewReplacer(`"timeout": 30000`, `"timeout": 5000`, `"timeout": 30`, `"timeout": 5`,
+		`"timeoutSec": 30`, `"timeoutSec": 5`,
 		`"onFailure": "block"`, `"statusMessage": ""`).Replace(strings.Join(lines, "\n"))
 	return os.WriteFile(path, []byte(bare), 0o600)
 }

@@ -32,8 +32,10 @@ func main() { singlechecker.Main(analyzer()) }
 
 func analyzer() *analysis.Analyzer {
 	return &analysis.Analyzer{
-		Name: "detlint", Doc: "report what could make two replicas of the state machine differ",
-		Requires: []*analysis.Analyzer{inspect.Analyzer}, Run: run,
+		Name: "detlint",
+		Doc: "report what could make two replicas of the state machine differ",
+		Requires: []*analysis.Analyzer{inspect.Analyzer},
+		Run: run,
 	}
 }
 
@@ -93,7 +95,8 @@ func (c *checker) report(pos token.Pos, text string) {
 }
 
 func (c *checker) file(root inspector.Cursor) {
-	for cursor := range root.Preorder((*ast.Ident)(nil), (*ast.GoStmt)(nil), (*ast.SelectStmt)(nil), (*ast.RangeStmt)(nil),
+	for cursor := range root.Preorder(
+		(*ast.Ident)(nil), (*ast.GoStmt)(nil), (*ast.SelectStmt)(nil), (*ast.RangeStmt)(nil),
 		(*ast.BinaryExpr)(nil), (*ast.AssignStmt)(nil), (*ast.CallExpr)(nil)) {
 		switch node := cursor.Node().(type) {
 		case *ast.Ident:
@@ -121,7 +124,8 @@ func (c *checker) rangeStmt(node *ast.RangeStmt) {
 	if isBlank(node.Key) && isBlank(node.Value) {
 		return // the loop only counts, so the order does not matter
 	}
-	c.report(node.Pos(), "a map is ranged over in random order; range over slices.Sorted(maps.Keys(m)), or say why the order does not show")
+	c.report(node.Pos(),
+		"a map is ranged over in random order; range over slices.Sorted(maps.Keys(m)), or say why the order does not show")
 }
 
 func isBlank(e ast.Expr) bool {
@@ -140,7 +144,8 @@ func isMap(t types.Type) bool {
 // iterator reports the iterators of package maps, unless slices.Sorted or a similar function sorts the result.
 func (c *checker) iterator(cursor inspector.Cursor, id *ast.Ident) {
 	if isFunc(c.pass.TypesInfo.Uses[id], "maps", "Keys", "Values", "All") && !c.isSorted(cursor) {
-		c.report(id.Pos(), "maps."+id.Name+": yields in random order; wrap it in slices.Sorted, slices.SortedFunc or slices.SortedStableFunc")
+		c.report(id.Pos(),
+			"maps."+id.Name+": yields in random order; wrap it in slices.Sorted, slices.SortedFunc or slices.SortedStableFunc")
 	}
 }
 

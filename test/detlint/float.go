@@ -22,7 +22,8 @@ const whyComplex = "complex arithmetic is made of products and sums that may be 
 // product reports a float product that the compiler may fuse with a sum.
 func (c *checker) product(cursor inspector.Cursor, node *ast.BinaryExpr) {
 	value := c.pass.TypesInfo.Types[node]
-	if value.Value != nil || node.Op != token.MUL && node.Op != token.QUO {
+	isConstant := value.Value != nil
+	if isConstant || (node.Op != token.MUL && node.Op != token.QUO) {
 		return
 	}
 	switch {
@@ -73,6 +74,7 @@ func (c *checker) conversion(call *ast.CallExpr) {
 		return
 	}
 	if from := info.Types[call.Args[0]]; from.Value == nil && anyTerm(from.Type, isFloat) {
-		c.report(call.Pos(), "NaN and what is out of range become different integers on different processors; check the range first and say so")
+		c.report(call.Pos(),
+			"NaN and what is out of range become different integers on different processors; check the range first and say so")
 	}
 }

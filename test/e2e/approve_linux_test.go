@@ -94,7 +94,7 @@ func newBrowser(t *testing.T, address string) *browser {
 		pages:  address[:strings.LastIndex(address, "/")],
 	}
 	if status, text := b.read(b.Get(address)); status != http.StatusOK {
-		t.Fatalf("%s: %d %s", address, status, text)
+		t.Fatalf("GET %s answered %d, want 200: %s", address, status, text)
 	}
 	return b
 }

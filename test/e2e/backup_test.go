@@ -102,7 +102,7 @@ func submitText(t *testing.T, r *Region, a *workload.Agent, reason string) (dige
 
 	receipt, err := a.Client.Submit(t.Context(), proof.Submission())
 	if err != nil || !receipt.Accepted() {
-		t.Fatalf("%+v, %v", receipt, err)
+		t.Fatalf("a proof with a text got %+v, %v; want it accepted", receipt, err)
 	}
 	return receipt.Digest
 }

@@ -71,7 +71,7 @@ func testDev(t *testing.T, shape string, commandsMin, nodes int) {
 				err = sh.step(t.Context(), tourStep{Command: withoutDeadlines(c[1])}, false)
 			}
 			if err != nil {
-				t.Fatalf("$ %s: %v", c[1], err)
+				t.Fatalf("the suggested command %q failed: %v", c[1], err)
 			}
 		}
 

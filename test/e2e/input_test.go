@@ -295,7 +295,7 @@ func proofsAreRefused(t *testing.T, b *bench) {
 			status, body := post(t, b.target, client.MediaJSON, c.body)
 			var a answerOf
 			if err := json.Unmarshal(body, &a); err != nil {
-				t.Fatalf("%v: %s", err, body)
+				t.Fatalf("the answer is not JSON (%v): %s", err, body)
 			}
 			if status != c.status || a.Code == nil || *a.Code != c.code {
 				t.Fatalf("answered %d %s, want %d %v", status, body, c.status, c.code)

@@ -51,7 +51,7 @@ func TestLaptopRegistersTheAgentOfAnotherIntegration(t *testing.T) {
 	voter, u := r.Voters[0], newUser(t)
 	u.up()
 	if reason := u.sdkCall("early", "weather"); reason != "" {
-		t.Fatal(reason)
+		t.Fatalf("the call was denied, want it allowed: %s", reason)
 	}
 	out, said, _ := u.run("join", voter.Ready.Address)
 	if !strings.Contains(out, ".early=") || !strings.Contains(said, "Earlier memories") {

@@ -176,7 +176,7 @@ func TestOlderCopyOfADiskIsFound(t *testing.T) {
 	copied.Stop()
 	backup := copied.Home + "-backup"
 	if _, said, code := Run(t, "", "cp", "-a", copied.Home, backup); code != 0 {
-		t.Fatal(said)
+		t.Fatalf("copy the home: %s", said)
 	}
 
 	copied.Start()

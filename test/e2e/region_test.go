@@ -270,7 +270,7 @@ func Run(t testing.TB, input, program string, args ...string) (stdout, stderr st
 		filepath.Base(program), strings.Join(args, " "), inputShown(input), &out, &errOut))
 	var exit *exec.ExitError
 	if err != nil && (!errors.As(err, &exit) || ctx.Err() != nil) {
-		t.Fatalf("%s %s: %v\n%s%s", program, strings.Join(args, " "), err, out.String(), errOut.String())
+		t.Fatalf("%s %s did not run to its end: %v\n%s%s", program, strings.Join(args, " "), err, out.String(), errOut.String())
 	}
 	return out.String(), errOut.String(), c.ProcessState.ExitCode()
 }

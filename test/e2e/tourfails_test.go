@@ -64,7 +64,7 @@ func TestTour(t *testing.T) {
 
 	var log strings.Builder
 	if err := runTourBlocks(t.Context(), blocks, tourConfig{Dir: t.TempDir(), Log: &log}); err != nil {
-		t.Fatalf("%v\n%s", err, log.String())
+		t.Fatalf("a correct tour failed: %v\n%s", err, log.String())
 	}
 	if !strings.Contains(log.String(), "good day") || strings.Contains(log.String(), "not marked") {
 		t.Errorf("the log does not tell what was run:\n%s", log.String())

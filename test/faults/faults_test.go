@@ -241,7 +241,7 @@ func runWithFault(t *testing.T, dir string, s scenario, p Point, all *outcomes) 
 	run := beginRun(t, dir, s)
 	err := run.strace(t.Context(), &p)
 	if errors.Is(err, errHung) {
-		t.Fatalf("%v: %s", err, run.tail("err"))
+		t.Fatalf("run the scenario with the fault: %v: %s", err, run.tail("err"))
 	}
 
 	ended := err != nil

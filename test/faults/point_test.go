@@ -148,7 +148,7 @@ func TestPoints(t *testing.T) {
 		t.Errorf("%v\nwant %v", points, want)
 	}
 	if got := points[1].Inject(); got != "inject=fdatasync:error=ENOSPC:when=1" {
-		t.Error(got)
+		t.Errorf("Inject() = %q, want ENOSPC at the first fdatasync", got)
 	}
 }
 

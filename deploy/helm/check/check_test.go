@@ -91,7 +91,7 @@ func render(t *testing.T, values string) map[string]runtime.Object {
 				Metadata struct{ Name string }
 			}
 			if err := yaml.Unmarshal([]byte(part), &about); err != nil {
-				t.Fatalf("%s: %v\n%s", name, err, part)
+				t.Fatalf("%s is not YAML: %v\n%s", name, err, part)
 			}
 			if about.Kind == "" {
 				continue // notes or comments
@@ -102,7 +102,7 @@ func render(t *testing.T, values string) map[string]runtime.Object {
 				t.Errorf("there are two of %s", key)
 			}
 			if objects[key], _, err = decoder.Decode([]byte(part), nil, nil); err != nil {
-				t.Errorf("%s: %s: %v\n%s", name, key, err, part)
+				t.Errorf("%s: %s is no valid object: %v\n%s", name, key, err, part)
 			}
 		}
 	}

@@ -25,7 +25,8 @@ const (
 // startRegion starts the only voter of the region in dir, which it founds if necessary.
 func startRegion(ctx context.Context, bizra, dir string) (*proc.Node, error) {
 	if _, err := os.Stat(dir); err != nil {
-		if _, err := run(ctx, bizra, "federation", "new", "--name", "bench", "--regions", "a", "--voters", "1", "--out", dir); err != nil {
+		args := []string{"federation", "new", "--name", "bench", "--regions", "a", "--voters", "1", "--out", dir}
+		if _, err := run(ctx, bizra, args...); err != nil {
 			return nil, err
 		}
 	}
@@ -38,15 +39,15 @@ func startRegion(ctx context.Context, bizra, dir string) (*proc.Node, error) {
 // fill submits sessions until the ledger has at least the given number of entries, and waits until they are certified.
 // It returns their number.
 func fill(ctx context.Context, url, dir string, entries int64) (size int64, err error) {
-	c, err := client.New(client.Config{URLs: []string{url}})
+	node, err := client.New(client.Config{URLs: []string{url}})
 	if err != nil {
 		return 0, err
 	}
-	defer c.Close()
+	defer node.Close()
 
 	var missing atomic.Int64
 	err = proc.Poll(ctx, "wait for the region", func(ctx context.Context) error {
-		s, err := c.Status(ctx)
+		s, err := node.Status(ctx)
 		if err != nil || !s.Ready {
 			return errors.Join(errors.New("it is not ready"), err)
 		}
@@ -60,20 +61,20 @@ func fill(ctx context.Context, url, dir string, entries int64) (size int64, err 
 		fmt.Fprintf(os.Stderr, "Submitting %d proofs to the region in %s.\n", missing.Load(), dir)
 		agents, ctx := errgroup.WithContext(ctx)
 		for range agentsCount {
-			agents.Go(func() error { return work(ctx, c, dir, &missing) })
+			agents.Go(func() error { return work(ctx, node, dir, &missing) })
 		}
 		if err := agents.Wait(); err != nil {
 			return 0, err
 		}
 	}
 
-	s, err := c.Status(ctx)
+	s, err := node.Status(ctx)
 	if err != nil {
 		return 0, err
 	}
 
 	return s.Ledger.Size, proc.Poll(ctx, "wait for a certificate", func(ctx context.Context) error {
-		list, err := c.Certificates(ctx, s.Ledger.Size-1, 1)
+		list, err := node.Certificates(ctx, s.Ledger.Size-1, 1)
 		if err == nil && len(list.Certificates) == 0 {
 			err = errors.New("none covers the last entry")
 		}
@@ -98,7 +99,8 @@ func work(ctx context.Context, c *client.Client, dir string, missing *atomic.Int
 	}
 
 	agent := workload.Agent{Client: c, Signer: client.Sender{Key: key, AgentID: "agent-" + rand.Text()}, Known: known}
-	if _, err := operator.Submit(ctx, workload.RegisterStep(known.Region, agent.Signer.AgentID, key.Public())); err != nil {
+	register := workload.RegisterStep(known.Region, agent.Signer.AgentID, key.Public())
+	if _, err := operator.Submit(ctx, register); err != nil {
 		return err
 	}
 

@@ -39,7 +39,8 @@ func serve(address, backend string) error {
 	if to, err := url.Parse(backend); err == nil && backend != "" {
 		proxy := httputil.NewSingleHostReverseProxy(to) //nolint:gosec // the benchmark chooses the backend
 		h = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			_ = http.NewResponseController(w).EnableFullDuplex() // otherwise a quick answer closes the body that the proxy still reads
+			// Otherwise a quick answer closes the body that the proxy still reads.
+			_ = http.NewResponseController(w).EnableFullDuplex()
 			proxy.ServeHTTP(w, r)
 		})
 	}
@@ -47,17 +48,21 @@ func serve(address, backend string) error {
 }
 
 func standIn(w http.ResponseWriter, r *http.Request) {
-	if n, _ := io.Copy(io.Discard, r.Body); n < requestBytes/2 { // a check of its health
+	// A check of its health.
+	if n, _ := io.Copy(io.Discard, r.Body); n < requestBytes/2 {
 		fmt.Fprint(w, `{"data":[{"id":"stand-in"}]}`)
 		return
 	}
 
-	const chunk = `data: {"id":"chatcmpl-1","object":"chat.completion.chunk","created":1,"model":"stand-in","choices":[{"index":0,%s}]%s}` + "\n\n"
+	const chunk = `data: {"id":"chatcmpl-1","object":"chat.completion.chunk","created":1,` +
+		`"model":"stand-in","choices":[{"index":0,%s}]%s}` + "\n\n"
 	w.Header().Set("Content-Type", "text/event-stream")
 	for range answerEvents {
 		fmt.Fprintf(w, chunk, `"delta":{"content":" token"},"finish_reason":null`, "")
-		_ = http.NewResponseController(w).Flush()                                     // the client counts the events
-		_ = syscall.Nanosleep(&syscall.Timespec{Nsec: eventPause.Nanoseconds()}, nil) // time.Sleep would take a millisecond
+		_ = http.NewResponseController(w).Flush() // the client counts the events
+
+		// time.Sleep would take a millisecond.
+		_ = syscall.Nanosleep(&syscall.Timespec{Nsec: eventPause.Nanoseconds()}, nil)
 	}
 
 	fmt.Fprintf(w, chunk+"data: [DONE]\n\n", `"delta":{},"finish_reason":"stop"`,
@@ -87,7 +92,8 @@ func request() ([]byte, error) {
 				"role":    []string{"user", "assistant"}[len(messages)%2],
 				"content": strings.Join(part, ""),
 			})
-			if body, err := json.Marshal(map[string]any{"model": "stand-in", "stream": true, "max_tokens": 100, "messages": messages}); len(body) >= requestBytes {
+			fields := map[string]any{"model": "stand-in", "stream": true, "max_tokens": 100, "messages": messages}
+			if body, err := json.Marshal(fields); len(body) >= requestBytes {
 				return body, err
 			}
 		}
@@ -98,8 +104,10 @@ func request() ([]byte, error) {
 
 // ask sends a request, and notes the wait for its first token. It fails unless all tokens arrive.
 func (r *route) ask(ctx context.Context, body []byte) error {
-	body = bytes.Replace(body, []byte(`"content":"`), fmt.Appendf(nil, `"content":"%d `, len(r.waits)), 1) // no cache may know it
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+r.address+"/v1/chat/completions", bytes.NewReader(body))
+	// Number the request, so that no cache knows it.
+	body = bytes.Replace(body, []byte(`"content":"`), fmt.Appendf(nil, `"content":"%d `, len(r.waits)), 1)
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+r.address+"/v1/chat/completions",
+		bytes.NewReader(body))
 	if err != nil {
 		return err
 	}
@@ -131,7 +139,7 @@ func (r *route) ask(ctx context.Context, body []byte) error {
 }
 
 // gateway measures the stand-in alone, and through a plain proxy, the service and LiteLLM.
-func (s *service) gateway(ctx context.Context, w io.Writer, o options) error {
+func (s *service) gateway(ctx context.Context, w io.Writer, opts options) error {
 	routes := []*route{
 		{name: "the backend alone", perRound: 50},
 		{name: "a plain Go proxy", perRound: 50},
@@ -148,17 +156,21 @@ func (s *service) gateway(ctx context.Context, w io.Writer, o options) error {
 		_ = l.Close() // only its port is needed
 	}
 
-	backend, port := "http://"+routes[0].address, func(r *route) string { return strings.TrimPrefix(r.address, "127.0.0.1:") }
+	backend := "http://" + routes[0].address
+	port := func(r *route) string { return strings.TrimPrefix(r.address, "127.0.0.1:") }
 	self, err1 := os.Executable()
 	body, err2 := request()
-	err3 := os.WriteFile(s.path("litellm.yaml"), fmt.Appendf(nil, "model_list: [{model_name: stand-in, litellm_params: {model: openai/stand-in, api_base: '%s/v1', api_key: none}}]", backend), 0o600)
+	settings := fmt.Appendf(nil, "model_list: [{model_name: stand-in, "+
+		"litellm_params: {model: openai/stand-in, api_base: '%s/v1', api_key: none}}]", backend)
+	err3 := os.WriteFile(s.path("litellm.yaml"), settings, 0o600)
 	if err := errors.Join(err1, err2, err3); err != nil {
 		return err
 	}
 
 	for i, command := range map[int][]string{
-		0: {self, "serve", routes[0].address, ""}, 1: {self, "serve", routes[1].address, backend},
-		3: {o.liteLLM, "--config", s.path("litellm.yaml"), "--host", "127.0.0.1", "--port", port(routes[3])},
+		0: {self, "serve", routes[0].address, ""},
+		1: {self, "serve", routes[1].address, backend},
+		3: {opts.liteLLM, "--config", s.path("litellm.yaml"), "--host", "127.0.0.1", "--port", port(routes[3])},
 	} {
 		c := exec.CommandContext(ctx, command[0], command[1:]...) //nolint:gosec // this program, and the one that the caller installed
 		c.Env = []string{
@@ -169,7 +181,10 @@ func (s *service) gateway(ctx context.Context, w io.Writer, o options) error {
 		if err := c.Start(); err != nil {
 			return err
 		}
-		defer func() { _, _ = c.Process.Kill(), c.Wait() }() //nolint:gocritic // all of them run until the end
+		defer func() { //nolint:gocritic // all of them run until the end
+			_ = c.Process.Kill()
+			_ = c.Wait()
+		}()
 		routes[i].pid = c.Process.Pid
 	}
 
@@ -181,7 +196,8 @@ func (s *service) gateway(ctx context.Context, w io.Writer, o options) error {
 		return err
 	}
 
-	routes[0].micros *= float64(routes[0].perRound) / float64(3*routes[0].perRound+routes[3].perRound) // it has served all routes
+	// The backend has served all routes, so only its own share counts.
+	routes[0].micros *= float64(routes[0].perRound) / float64(3*routes[0].perRound+routes[3].perRound)
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprintln(t, "\trequests\tfirst token p50 ms\tp99 ms\tadded p50 ms\tadded p99 ms\tcpu ms\t")
 	for _, r := range routes {
@@ -189,16 +205,20 @@ func (s *service) gateway(ctx context.Context, w io.Writer, o options) error {
 		p50 := r.waitMillis(50)
 		p99 := r.waitMillis(99)
 		fmt.Fprintf(t, "%s\t%d\t%.2f\t%.2f\t%.2f\t%.2f\t%.2f\t\n",
-			r.name, len(r.waits), p50, p99, p50-routes[0].waitMillis(50), p99-routes[0].waitMillis(99), r.micros/1000/float64(len(r.waits)))
+			r.name, len(r.waits), p50, p99, p50-routes[0].waitMillis(50), p99-routes[0].waitMillis(99),
+			r.micros/1000/float64(len(r.waits)))
 	}
 
-	fmt.Fprintf(t, "\nA request has %d bytes, and its answer %d events. cpu is for one request; for bizra, it includes the recording and the region.\n", len(body), answerEvents)
+	fmt.Fprintf(t,
+		"\nA request has %d bytes, and its answer %d events. cpu is for one request; for bizra, it includes the recording and the region.\n",
+		len(body), answerEvents)
 	return t.Flush()
 }
 
 // addBackend makes a backend the only one of the gateway, and returns a token.
 func (s *service) addBackend(ctx context.Context, port, backend string) (string, error) {
-	if err := os.WriteFile(s.path("models.yaml"), fmt.Appendf(nil, "port: %s\nbackends: {here: {tier: edge, url: '%s'}}", port, backend), 0o600); err != nil {
+	settings := fmt.Appendf(nil, "port: %s\nbackends: {here: {tier: edge, url: '%s'}}", port, backend)
+	if err := os.WriteFile(s.path("models.yaml"), settings, 0o600); err != nil {
 		return "", err
 	}
 	var created struct{ Token string }
@@ -212,8 +232,10 @@ func (s *service) takeTurns(ctx context.Context, routes []*route, body []byte) (
 	defer cancel()
 
 	for _, r := range routes {
-		for range 5 { // the first requests are slow
-			if err := proc.Poll(starting, "wait for "+r.name, func(ctx context.Context) error { return r.ask(ctx, body) }); err != nil {
+		// The first requests are slow.
+		for range 5 {
+			ask := func(ctx context.Context) error { return r.ask(ctx, body) }
+			if err := proc.Poll(starting, "wait for "+r.name, ask); err != nil {
 				return err
 			}
 		}
@@ -223,7 +245,8 @@ func (s *service) takeTurns(ctx context.Context, routes []*route, body []byte) (
 		_, failed := s.bizra(ctx, "hook", "flush")
 		for _, r := range routes {
 			micros, unread := proc.Micros(r.pid)
-			r.micros, err = micros-r.micros, errors.Join(err, unread)
+			r.micros = micros - r.micros
+			err = errors.Join(err, unread)
 		}
 		results, unread := s.results(ctx)
 		err = errors.Join(err, failed, unread)
@@ -243,7 +266,9 @@ func (s *service) takeTurns(ctx context.Context, routes []*route, body []byte) (
 		}
 	}
 
-	if got, want := tally()-before, int64(len(routes[2].waits)); err == nil && got != want {
+	got := tally() - before
+	want := int64(len(routes[2].waits))
+	if err == nil && got != want {
 		return fmt.Errorf("bizra gave %d answers, and the ledger has %d", want, got)
 	}
 	return err

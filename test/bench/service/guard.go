@@ -43,15 +43,19 @@ func (c *child) call() error {
 
 	c.calls++
 	from := time.Now()
-	_, err := fmt.Fprintf(c.in, `{"id":%d,"op":"begin","agent":"bench","session":"s","call":"%d","folder":%q,%s}`+"\n", c.calls, c.calls, c.folder, fmt.Sprintf(tool, c.calls))
+	_, err := fmt.Fprintf(c.in, `{"id":%d,"op":"begin","agent":"bench","session":"s","call":"%d","folder":%q,%s}`+"\n",
+		c.calls, c.calls, c.folder, fmt.Sprintf(tool, c.calls))
 	answer, err2 := c.answers.ReadString('\n')
-	if err != nil || err2 != nil || !strings.Contains(answer, `"decision":"allow"`) || strings.Contains(answer, `"warning"`) {
+	isAllowed := strings.Contains(answer, `"decision":"allow"`) && !strings.Contains(answer, `"warning"`)
+	if err != nil || err2 != nil || !isAllowed {
 		return errors.Join(fmt.Errorf("call %d was answered %q, want allow", c.calls, answer), err, err2)
 	}
 
 	allowed := time.Now()
-	_, err = fmt.Fprintf(c.in, `{"op":"finish","session":"s","call":"%d","output":%q}`+"\n", c.calls, strings.Repeat("a line that the tool printed\n", 20))
-	c.begins, c.finishes = append(c.begins, allowed.Sub(from)), append(c.finishes, time.Since(allowed))
+	_, err = fmt.Fprintf(c.in, `{"op":"finish","session":"s","call":"%d","output":%q}`+"\n", c.calls,
+		strings.Repeat("a line that the tool printed\n", 20))
+	c.begins = append(c.begins, allowed.Sub(from))
+	c.finishes = append(c.finishes, time.Since(allowed))
 	return err
 }
 
@@ -95,14 +99,14 @@ func (s *service) guard(ctx context.Context, w io.Writer, o options) error {
 	return err
 }
 
-func (s *service) sustain(ctx context.Context, w io.Writer, o options, c *child) error {
-	if err := c.steady(ctx, 10, warmUp, func() {}); err != nil {
+func (s *service) sustain(ctx context.Context, w io.Writer, o options, guard *child) error {
+	if err := guard.steady(ctx, 10, warmUp, func() {}); err != nil {
 		return err
 	}
 
 	fmt.Fprintln(w, "second  calls  not yet in the ledger")
 	began := time.Now()
-	warm := c.calls
+	warm := guard.calls
 	samples := make(chan int, 1)
 	var sampler errgroup.Group
 	sampler.Go(func() error { // beside the calls, so that it does not delay them
@@ -111,14 +115,17 @@ func (s *service) sustain(ctx context.Context, w io.Writer, o options, c *child)
 			if err != nil {
 				return err
 			}
-			fmt.Fprintf(w, "%6.0f %6d %6d\n", time.Since(began).Seconds(), calls-warm, max(int64(calls)-(u.entries-1)/2, 0)) // one entry opens the session, and each call has two
+
+			// One entry opens the session, and each call has two.
+			waiting := max(int64(calls)-(u.entries-1)/2, 0)
+			fmt.Fprintf(w, "%6.0f %6d %6d\n", time.Since(began).Seconds(), calls-warm, waiting)
 		}
 		return nil
 	})
 
-	err := c.steady(ctx, o.rate, o.duration, func() {
-		if (c.calls-warm)%(o.rate*int(sampleEvery.Seconds())) == 0 && len(samples) == 0 {
-			samples <- c.calls
+	err := guard.steady(ctx, o.rate, o.duration, func() {
+		if (guard.calls-warm)%(o.rate*int(sampleEvery.Seconds())) == 0 && len(samples) == 0 {
+			samples <- guard.calls
 		}
 	})
 
@@ -128,11 +135,13 @@ func (s *service) sustain(ctx context.Context, w io.Writer, o options, c *child)
 		return err
 	}
 
-	slices.Sort(c.begins)
-	slices.Sort(c.finishes)
-	begin := phase{waits: c.begins}
-	finish := phase{waits: c.finishes}
-	_, err = fmt.Fprintf(w, "\n%d calls in one session, %.0f a second\nbegin   p50 %.2f ms, p99 %.2f ms until the answer\nfinish  p50 %.2f ms, p99 %.2f ms until the line is written\n",
-		len(c.begins), float64(len(c.begins))/took.Seconds(), begin.waitMillis(50), begin.waitMillis(99), finish.waitMillis(50), finish.waitMillis(99))
+	slices.Sort(guard.begins)
+	slices.Sort(guard.finishes)
+	begin := phase{waits: guard.begins}
+	finish := phase{waits: guard.finishes}
+	_, err = fmt.Fprintf(w,
+		"\n%d calls in one session, %.0f a second\nbegin   p50 %.2f ms, p99 %.2f ms until the answer\nfinish  p50 %.2f ms, p99 %.2f ms until the line is written\n",
+		len(guard.begins), float64(len(guard.begins))/took.Seconds(), begin.waitMillis(50), begin.waitMillis(99),
+		finish.waitMillis(50), finish.waitMillis(99))
 	return err
 }

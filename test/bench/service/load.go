@@ -70,22 +70,22 @@ func (s *service) measure(ctx context.Context, l load) (p phase, err error) {
 		return p, err
 	}
 
-	r := &running{load: l, service: s, began: time.Now()}
+	current := &running{load: l, service: s, began: time.Now()}
 	var sent atomic.Bool
 	all, during := errgroup.WithContext(ctx)
 	all.Go(func() error {
 		defer sent.Store(true)
 		sessions, ctx := errgroup.WithContext(during)
 		for range l.sessions {
-			sessions.Go(func() error { return r.session(ctx) })
+			sessions.Go(func() error { return current.session(ctx) })
 		}
 		err := sessions.Wait()
-		p.answered = time.Since(r.began)
+		p.answered = time.Since(current.began)
 		return err
 	})
 
 	all.Go(func() (err error) {
-		p.recorded, err = r.watch(during, before, &sent)
+		p.recorded, err = current.watch(during, before, &sent)
 		return err
 	})
 	if err := all.Wait(); err != nil {
@@ -99,9 +99,9 @@ func (s *service) measure(ctx context.Context, l load) (p phase, err error) {
 		return p, err
 	}
 
-	slices.Sort(r.waits)
-	p.calls = int64(len(r.waits))
-	p.waits = r.waits
+	slices.Sort(current.waits)
+	p.calls = int64(len(current.waits))
+	p.waits = current.waits
 	p.micros -= micros
 	p.usage = usage{entries: after.entries - before.entries, bytes: after.bytes - before.bytes}
 	if now-results != p.calls || p.calls == 0 || p.bytes <= 0 {
@@ -186,9 +186,11 @@ func event(home, name, session string, n int) []byte {
 	input := fmt.Sprintf(`{"command":"go test ./part%d && git status","description":"Run the tests"}`, n)
 	switch n % 3 {
 	case 1:
-		tool, input = "Read", fmt.Sprintf(`{"file_path":%q}`, file)
+		tool = "Read"
+		input = fmt.Sprintf(`{"file_path":%q}`, file)
 	case 2:
-		tool, input = "Edit", fmt.Sprintf(`{"file_path":%q,"old_string":"return nil","new_string":"return err"}`, file)
+		tool = "Edit"
+		input = fmt.Sprintf(`{"file_path":%q,"old_string":"return nil","new_string":"return err"}`, file)
 	}
 
 	result := ""
@@ -196,6 +198,7 @@ func event(home, name, session string, n int) []byte {
 		result = fmt.Sprintf(`,"tool_response":{"stdout":%q}`, strings.Repeat("a line that the tool printed\n", 20))
 	}
 
-	return fmt.Appendf(nil, `{"session_id":%q,"transcript_path":%q,"cwd":%q,"permission_mode":"default","hook_event_name":%q,"tool_name":%q,"tool_use_id":"toolu_%s_%d","tool_input":%s%s}`,
+	return fmt.Appendf(nil, `{"session_id":%q,"transcript_path":%q,"cwd":%q,"permission_mode":"default",`+
+		`"hook_event_name":%q,"tool_name":%q,"tool_use_id":"toolu_%s_%d","tool_input":%s%s}`,
 		session, home+"/transcript.jsonl", project, name, tool, session, n, input, result)
 }

@@ -24,7 +24,8 @@ import (
 )
 
 func main() {
-	if len(os.Args) == 4 && os.Args[1] == "serve" { // a child of -gateway
+	// A child of -gateway.
+	if len(os.Args) == 4 && os.Args[1] == "serve" {
 		fmt.Fprintln(os.Stderr, "bench:", serve(os.Args[2], os.Args[3]))
 		os.Exit(1)
 	}
@@ -51,7 +52,8 @@ func parse(args []string, stderr io.Writer) (o options, err error) {
 	f := flag.NewFlagSet("service", flag.ContinueOnError)
 	f.SetOutput(stderr)
 	f.StringVar(&o.programs, "programs", "bin", "`folder` with bizra, bizra-hook and bizra-guard")
-	f.StringVar(&o.dir, "dir", "", "`folder` on the disk to measure, with a short path, in which homes are made and removed again; default: the temporary folder")
+	f.StringVar(&o.dir, "dir", "",
+		"`folder` on the disk to measure, with a short path, in which homes are made and removed again; default: the temporary folder")
 	f.IntVar(&o.sessions, "sessions", 8, "sessions of the second load; the first has one")
 	f.IntVar(&o.calls, "calls", 400, "calls through bizra-hook, and calls of the burst")
 	f.DurationVar(&o.duration, "duration", 15*time.Second, "of the sustained load")
@@ -60,8 +62,12 @@ func parse(args []string, stderr io.Writer) (o options, err error) {
 	if err := f.Parse(args); err != nil {
 		return o, err
 	}
-	if f.NArg() > 0 || o.sessions < 1 || o.sessions > sessionsMax || o.calls < callsMin || o.duration <= 0 {
-		return o, fmt.Errorf("want no arguments, 1 to %d sessions, %d calls or more and a duration above 0; -h lists the flags", sessionsMax, callsMin)
+
+	inRange := o.sessions >= 1 && o.sessions <= sessionsMax && o.calls >= callsMin && o.duration > 0
+	if f.NArg() > 0 || !inRange {
+		return o, fmt.Errorf(
+			"want no arguments, 1 to %d sessions, %d calls or more and a duration above 0; -h lists the flags",
+			sessionsMax, callsMin)
 	}
 
 	o.programs, err = filepath.Abs(o.programs)
@@ -74,35 +80,36 @@ const (
 )
 
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
-	o, err := parse(args, stderr)
+	opts, err := parse(args, stderr)
 	if err != nil {
 		return err
 	}
 
 	fmt.Fprintf(stdout, "%s, %d processors, programs of %s\n\n",
-		proc.Field("cpuinfo", "model name"), runtime.NumCPU(), o.programs)
-	if o.liteLLM != "" {
-		return withService(ctx, o, func(s *service) error { return s.gateway(ctx, stdout, o) })
+		proc.Field("cpuinfo", "model name"), runtime.NumCPU(), opts.programs)
+	if opts.liteLLM != "" {
+		return withService(ctx, opts, func(s *service) error { return s.gateway(ctx, stdout, opts) })
 	}
-	if o.rate > 0 {
-		return withService(ctx, o, func(s *service) error { return s.guard(ctx, stdout, o) })
+	if opts.rate > 0 {
+		return withService(ctx, opts, func(s *service) error { return s.guard(ctx, stdout, opts) })
 	}
 
 	var hook phase
-	err = withService(ctx, o, func(s *service) (err error) {
-		hook, err = s.measure(ctx, load{sessions: 1, calls: o.calls, pause: hookPause, send: s.throughHook})
+	err = withService(ctx, opts, func(s *service) (err error) {
+		hook, err = s.measure(ctx, load{sessions: 1, calls: opts.calls, pause: hookPause, send: s.throughHook})
 		return err
 	})
 	if err != nil {
 		return err
 	}
 
-	fmt.Fprintf(stdout, "bizra-hook before a call, as a process: p50 %.1f ms, p99 %.1f ms (%d calls, with pauses of %v)\n\n",
+	fmt.Fprintf(stdout,
+		"bizra-hook before a call, as a process: p50 %.1f ms, p99 %.1f ms (%d calls, with pauses of %v)\n\n",
 		hook.waitMillis(50), hook.waitMillis(99), hook.calls, hookPause)
 	t := tabwriter.NewWriter(stdout, 0, 0, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprintln(t, "sessions\tanswered/s\trecorded/s\tcpu ms\tentries\tbytes\tp50 ms\tp99 ms\t")
-	for _, sessions := range slices.Compact([]int{1, o.sessions}) {
-		if err := withService(ctx, o, func(s *service) error { return s.row(ctx, t, o, sessions) }); err != nil {
+	for _, sessions := range slices.Compact([]int{1, opts.sessions}) {
+		if err := withService(ctx, opts, func(s *service) error { return s.row(ctx, t, opts, sessions) }); err != nil {
 			return err
 		}
 	}
@@ -111,14 +118,15 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 		return err
 	}
 
-	_, err = fmt.Fprintf(stdout, legend, o.calls, o.duration, behindMax)
+	_, err = fmt.Fprintf(stdout, legend, opts.calls, opts.duration, behindMax)
 	return err
 }
 
 const legend = `
 answered/s  calls in a burst of %d, sent to hook.sock; the outbox may grow
 recorded/s  calls for %v, until the last one is in the ledger; the sessions wait while %d calls are not recorded
-cpu ms      of the service with its region, for one recorded call; entries and bytes are what the call takes of its agent's quota
+cpu ms      of the service with its region, for one recorded call;
+            entries and bytes are what the call takes of its agent's quota
 p50, p99    the wait for the decision on hook.sock, under that load
 `
 
@@ -148,7 +156,8 @@ func (s *service) row(ctx context.Context, w io.Writer, o options, sessions int)
 	}
 
 	calls := float64(p.calls)
-	_, err = fmt.Fprintf(w, "%d\t%.0f\t%.0f\t%.2f\t%.2f\t%.0f\t%.1f\t%.1f\t\n", sessions, float64(burst.calls)/burst.answered.Seconds(), calls/p.recorded.Seconds(),
+	_, err = fmt.Fprintf(w, "%d\t%.0f\t%.0f\t%.2f\t%.2f\t%.0f\t%.1f\t%.1f\t\n",
+		sessions, float64(burst.calls)/burst.answered.Seconds(), calls/p.recorded.Seconds(),
 		p.micros/1000/calls, float64(p.entries)/calls, float64(p.bytes)/calls, p.waitMillis(50), p.waitMillis(99))
 	return err
 }

@@ -62,14 +62,28 @@ func (s *service) start(ctx context.Context) error {
 		return err
 	}
 
-	raised := strings.NewReplacer("proofs_per_minute: ", "proofs_per_minute: 100", "proofs_per_day: ", "proofs_per_day: 100", "bytes_per_minute: ", "bytes_per_minute: 100",
-		"bytes_per_day: ", "bytes_per_day: 100", "open_registration: false", "open_registration: true").Replace(string(law))
-	err = errors.Join(os.Setenv("HOME", s.home), // the service answers only hooks with the same home
-		os.Mkdir(s.path(""), 0o700), os.Mkdir(filepath.Join(s.home, "project"), 0o700), os.WriteFile(filepath.Join(s.home, "policy.yaml"), []byte(raised), 0o600))
+	// Digits in front of a quota raise it far above any load.
+	raised := strings.NewReplacer(
+		"proofs_per_minute: ", "proofs_per_minute: 100",
+		"proofs_per_day: ", "proofs_per_day: 100",
+		"bytes_per_minute: ", "bytes_per_minute: 100",
+		"bytes_per_day: ", "bytes_per_day: 100",
+		"open_registration: false", "open_registration: true",
+	).Replace(string(law))
+
+	err = errors.Join(
+		os.Setenv("HOME", s.home), // the service answers only hooks with the same home
+		os.Mkdir(s.path(""), 0o700),
+		os.Mkdir(filepath.Join(s.home, "project"), 0o700),
+		os.WriteFile(filepath.Join(s.home, "policy.yaml"), []byte(raised), 0o600),
+	)
 	if err != nil {
 		return err
 	}
-	if _, err := s.bizra(ctx, "federation", "new", "--name", "local", "--regions", "local", "--voters", "1", "--constitution", "policy.yaml", "--out", "founded"); err != nil {
+
+	_, err = s.bizra(ctx, "federation", "new", "--name", "local", "--regions", "local", "--voters", "1",
+		"--constitution", "policy.yaml", "--out", "founded")
+	if err != nil {
 		return err
 	}
 	if err := os.Rename(filepath.Join(s.home, "founded", "local-1"), s.path("region")); err != nil {
@@ -89,7 +103,10 @@ func (s *service) start(ctx context.Context) error {
 func (s *service) run(ctx context.Context, input []byte, program string, args ...string) ([]byte, error) {
 	c := exec.CommandContext(ctx, filepath.Join(s.programs, program), args...) //nolint:gosec // the programs that the caller built
 	var errOut bytes.Buffer
-	c.Dir, c.Env, c.Stdin, c.Stderr = s.home, []string{"HOME=" + s.home, "PATH=/usr/bin:/bin"}, bytes.NewReader(input), &errOut
+	c.Dir = s.home
+	c.Env = []string{"HOME=" + s.home, "PATH=/usr/bin:/bin"}
+	c.Stdin = bytes.NewReader(input)
+	c.Stderr = &errOut
 	out, err := c.Output()
 	if err != nil {
 		return out, fmt.Errorf("%s %s: %w: %s", program, strings.Join(args, " "), err, &errOut)
@@ -142,7 +159,8 @@ func (s *service) outboxEmpty(ctx context.Context) (bool, error) {
 
 // get decodes an answer of the node. It does not use the Go SDK, which fits only the programs of this commit.
 func (s *service) get(ctx context.Context, into any, path, query string) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://bizra/v1/"+path+"?consistency=stale"+query, http.NoBody)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://bizra/v1/"+path+"?consistency=stale"+query,
+		http.NoBody)
 	if err != nil {
 		return err
 	}
@@ -164,7 +182,8 @@ func (s *service) get(ctx context.Context, into any, path, query string) error {
 type usage struct{ entries, bytes int64 }
 
 func (s *service) usage(ctx context.Context) (u usage, err error) {
-	if s.agent == "" { // it registers itself with its first call
+	// It registers itself with its first call.
+	if s.agent == "" {
 		var list struct {
 			Agents []struct {
 				ID string `json:"agent_id"`
@@ -200,7 +219,8 @@ func (s *service) results(ctx context.Context) (n int64, err error) {
 	for _, session := range list.Sessions {
 		for from := 0; from < session.Nodes; {
 			var history struct{ Nodes []struct{ State string } }
-			if err := s.get(ctx, &history, "sessions/"+url.PathEscape(session.Session)+"/history", fmt.Sprint("&from=", from)); err != nil {
+			path := "sessions/" + url.PathEscape(session.Session) + "/history"
+			if err := s.get(ctx, &history, path, fmt.Sprint("&from=", from)); err != nil {
 				return 0, err
 			}
 			for _, node := range history.Nodes {

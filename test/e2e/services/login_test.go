@@ -169,7 +169,7 @@ func tokenOf(t *testing.T, issuer, callback string) string {
 		Token     string `json:"token_endpoint"`
 	}
 	if _, _, text := newBrowser(t).visit(http.MethodGet, issuer+"/.well-known/openid-configuration", nil); json.Unmarshal([]byte(text), &endpoints) != nil {
-		t.Fatal(text)
+		t.Fatalf("the issuer's configuration is not JSON: %s", text)
 	}
 
 	query := url.Values{

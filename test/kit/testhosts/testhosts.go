@@ -34,8 +34,10 @@ type Node struct {
 	Host   host.Host
 	Access *p2p.Access
 	Key    *pci.PrivateKey
-	Raft   atomic.Pointer[p2p.RaftPeers]                   // voters, as this node knows them
-	Voters atomic.Pointer[func() (ids []peer.ID, ok bool)] // if set and ok, replaces the voters in Raft; for a node with a real Raft
+	Raft   atomic.Pointer[p2p.RaftPeers] // voters, as this node knows them
+
+	// Voters is for a node with a real Raft. If it is set and returns ok, it replaces the voters in Raft.
+	Voters atomic.Pointer[func() (ids []peer.ID, ok bool)]
 }
 
 // New creates voters that the document lists, and members that are non-voters in Raft. All know each other's addresses.

@@ -48,33 +48,33 @@ type Node struct {
 // New creates a federation with regions a, b, c and so on, each with the given numbers of voters and members. It panics
 // if the arguments are invalid.
 func New(regions, voters, members int) *Net {
-	n := &Net{Fed: fsmtest.New(regions, voters), Nodes: make(map[string][]*Node), regions: make(map[peer.ID]string)}
-	n.Net = memnet.New(memnet.Config{Latency: n.latency, Tap: func(from, to peer.ID, proto protocol.ID, data []byte) {
-		if n.Tap != nil {
-			n.Tap(from, to, proto, data)
+	network := &Net{Fed: fsmtest.New(regions, voters), Nodes: make(map[string][]*Node), regions: make(map[peer.ID]string)}
+	network.Net = memnet.New(memnet.Config{Latency: network.latency, Tap: func(from, to peer.ID, proto protocol.ID, data []byte) {
+		if network.Tap != nil {
+			network.Tap(from, to, proto, data)
 		}
 	}})
 
-	for _, r := range n.Fed.Document.Regions {
-		keys := append([]*pci.PrivateKey(nil), n.Fed.Nodes[r.Name]...)
+	for _, r := range network.Fed.Document.Regions {
+		keys := append([]*pci.PrivateKey(nil), network.Fed.Nodes[r.Name]...)
 		for i := range members {
 			keys = append(keys, fsmtest.Key(fmt.Sprintf("%s-member-%d", r.Name, i)))
 		}
 
 		for i, k := range keys {
-			n.Nodes[r.Name] = append(n.Nodes[r.Name], &Node{
+			network.Nodes[r.Name] = append(network.Nodes[r.Name], &Node{
 				Region: r.Name,
 				Index:  i,
 				Voter:  i < voters,
-				Host:   n.NewHost(r.Name, k),
+				Host:   network.NewHost(r.Name, k),
 			})
 		}
 
-		ids := IDs(n.Nodes[r.Name])
-		n.SetRaft(r.Name, func() p2p.RaftPeers { return p2p.NewRaftPeers(ids[:voters], ids[voters:]) })
+		ids := IDs(network.Nodes[r.Name])
+		network.SetRaft(r.Name, func() p2p.RaftPeers { return p2p.NewRaftPeers(ids[:voters], ids[voters:]) })
 	}
 
-	return n
+	return network
 }
 
 func must(err error) {

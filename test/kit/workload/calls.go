@@ -50,8 +50,14 @@ func CallStep(id string, n int, head string) Step {
 	data := map[string]any{}
 	meta := map[string]any{}
 	describe := func(to, verb, object, operationType, description string, input any) {
-		data["session"], data["to"], data["input"], data["meta"], meta["description"] = id, to, input, meta, description
-		data["operation"], data["intent"], data["operation_type"] = verb+"_"+object, verb+" "+object, operationType
+		data["session"] = id
+		data["to"] = to
+		data["input"] = input
+		data["meta"] = meta
+		meta["description"] = description
+		data["operation"] = verb + "_" + object
+		data["intent"] = verb + " " + object
+		data["operation_type"] = operationType
 	}
 	if n%2 == 0 {
 		line := digest("line")
@@ -72,7 +78,8 @@ func CallStep(id string, n int, head string) Step {
 		}
 
 		describe("computing", "use", t.name, t.operationType, "A tool call of an agent, as its CLI reported it before it ran.", sealed("input"))
-		data["task"], data["effects"] = t.task, t.effects
+		data["task"] = t.task
+		data["effects"] = t.effects
 		data["via"] = []any{"committed", "active"}
 		if call == 0 {
 			data["via"] = []any{"active"}

@@ -159,8 +159,9 @@ func (w *Walk) sign(a *Acked) error {
 func (w *Walk) take(results []client.ProofResult) error {
 	now := time.Now()
 	for _, s := range w.chain.Take(results, now) {
+		temporary := s.Problem != nil && s.Problem.Temporary()
 		switch {
-		case s.Status == client.Undecided && (s.Follows || s.Problem != nil && s.Problem.Temporary()):
+		case s.Status == client.Undecided && (s.Follows || temporary):
 			continue
 		case s.Err() != nil:
 			return s.Err()

@@ -170,7 +170,8 @@ func untilDecided[T any](ctx context.Context, submit func() (T, error)) (T, erro
 		result, err := submit()
 		_, rejected := errors.AsType[*pci.Reject](err)
 		problem, answered := errors.AsType[*client.Problem](err)
-		if err == nil || ctx.Err() != nil || rejected || answered && !problem.Temporary() {
+		final := rejected || (answered && !problem.Temporary())
+		if err == nil || ctx.Err() != nil || final {
 			return result, err
 		}
 	}
@@ -186,7 +187,9 @@ func (a *Agent) SubmitAll(ctx context.Context, steps []Step) ([]Acked, error) {
 		if err != nil {
 			return nil, err
 		}
-		acked[i].Envelope, acked[i].Sent, wire[i] = env, sent, env.Canonical()
+		acked[i].Envelope = env
+		acked[i].Sent = sent
+		wire[i] = env.Canonical()
 	}
 
 	a.Record.sending(len(steps))
