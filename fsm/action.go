@@ -61,7 +61,7 @@ type parsedAction struct {
 	needs    resource      // that a transition uses
 }
 
-// work has the members of a transition's payload.data that describe the operation.
+// work has the fields of a transition's payload.data that describe the operation.
 type work struct {
 	operation   fate.Operation  // without the fields that [work.scored] sets
 	effects     []effect.Effect // nil if none were given
@@ -207,18 +207,20 @@ func (a *parsedAction) readRevoke(o *pci.Object) {
 	freeText(o, "reason")
 }
 
-func (m *Machine) applyRegister(j *evaluation) error {
-	return m.registerAgent(j.act.register, j.at.log)
+func (m *Machine) applyRegister(eval *evaluation) error {
+	return m.registerAgent(eval.act.register, eval.at.log)
 }
 
-func (m *Machine) applyRevoke(j *evaluation) error { return m.revokeAgent(j.act.revoke, j.at.log) }
+func (m *Machine) applyRevoke(eval *evaluation) error {
+	return m.revokeAgent(eval.act.revoke, eval.at.log)
+}
 
-func (m *Machine) applyVoter(j *evaluation) error { return m.changeVoters(&j.act.voter) }
+func (m *Machine) applyVoter(eval *evaluation) error { return m.changeVoters(&eval.act.voter) }
 
-func (m *Machine) applySessionStep(j *evaluation) error {
-	j.act.step.TimeMillis = j.at.log
-	j.act.step.Digest = j.env.Digest()
-	return m.applySession(j)
+func (m *Machine) applySessionStep(eval *evaluation) error {
+	eval.act.step.TimeMillis = eval.at.log
+	eval.act.step.Digest = eval.env.Digest()
+	return m.applySession(eval)
 }
 
 func sessionID(o *pci.Object) string {
@@ -252,7 +254,8 @@ func agentID(o *pci.Object) string {
 func managedAgentID(o *pci.Object) string {
 	id := agentID(o)
 	if isChildAgent(id) {
-		o.Fault("data.agent_id: an id that begins with %s belongs to a child federation; use `bizra child add` or `bizra child remove`", childAgentPrefix)
+		o.Fault("data.agent_id: an id that begins with %s belongs to a child federation; "+
+			"use `bizra child add` or `bizra child remove`", childAgentPrefix)
 	}
 	return id
 }
@@ -263,7 +266,9 @@ func CheckAgentID(id string) error {
 		return fmt.Errorf("an agent id has 1 to %d bytes, not %d", agentIDBytesMax, len(id))
 	}
 	for _, r := range id {
-		if r < 0x20 || r == 0x7f || (r >= 0x80 && r < 0xa0) || r == ':' {
+		isC0Control := r < 0x20
+		isDeleteOrC1Control := r >= 0x7f && r < 0xa0
+		if isC0Control || isDeleteOrC1Control || r == ':' {
 			return fmt.Errorf("an agent id has no control characters and no ':'")
 		}
 	}
@@ -297,34 +302,34 @@ func (a *parsedAction) readOpen(o *pci.Object) {
 	a.step.Agents = agents
 }
 
-func (a *parsedAction) readStep(o *pci.Object) {
-	a.step.Session = sessionID(o)
+func (a *parsedAction) readStep(data *pci.Object) {
+	a.step.Session = sessionID(data)
 	switch a.name {
 	case action.SessionTransition:
-		a.readTransition(o)
+		a.readTransition(data)
 	case action.SessionBranch:
 		a.step.Type = session.Branch
-		if o.Text("name", session.NameBytesMax) == "" {
-			o.Fault("data.name of a branch must not be empty")
+		if data.Text("name", session.NameBytesMax) == "" {
+			data.Fault("data.name of a branch must not be empty")
 		}
-		a.step.Reason = freeText(o, "reason")
+		a.step.Reason = freeText(data, "reason")
 	case action.SessionMerge:
 		a.step.Type = session.Merge
-		a.step.Heads = hashes(o, "heads", session.TipsMax)
+		a.step.Heads = hashes(data, "heads", session.TipsMax)
 		if len(a.step.Heads) < 2 {
-			o.Fault("data.heads must name two or more distinct tips")
+			data.Fault("data.heads must name two or more distinct tips")
 		}
-		a.step.Reason = freeText(o, "reason")
+		a.step.Reason = freeText(data, "reason")
 	case action.SessionRollback:
 		a.step.Type = session.Rollback
-		h, err := session.ParseHash(o.Text("ancestor", 64))
+		h, err := session.ParseHash(data.Text("ancestor", 64))
 		if err != nil {
-			o.Fault("data.ancestor: %v", err)
+			data.Fault("data.ancestor: %v", err)
 		}
 		a.step.Ancestor = h
-		a.step.Reason = freeText(o, "reason")
+		a.step.Reason = freeText(data, "reason")
 		if a.step.Reason == "" {
-			o.Fault("data.reason of a rollback must not be empty")
+			data.Fault("data.reason of a rollback must not be empty")
 		}
 	}
 }
@@ -361,68 +366,79 @@ func readVia(o *pci.Object) (via []session.State) {
 	return via
 }
 
-func (a *parsedAction) readTransition(o *pci.Object) {
-	to, ok := session.ParseState(o.Text("to", 16))
+func (a *parsedAction) readTransition(data *pci.Object) {
+	to, ok := session.ParseState(data.Text("to", 16))
 	if !ok || to == session.Init {
-		o.Fault("data.to must be active, computing, validated, committed, suspended, resumed, failed, recovered or terminated")
+		data.Fault("data.to must be active, computing, validated, committed, suspended, resumed, failed, " +
+			"recovered or terminated")
 	}
 
 	a.step.To = to
 	a.step.Type = session.Standard
-	switch typ := o.OptionalText("type", 16); typ {
+	switch typ := data.OptionalText("type", 16); typ {
 	case "", "standard":
 	case "recovery":
 		a.step.Type = session.Recovery
 	default:
-		o.Fault("data.type %q of a transition must be standard or recovery", typ)
+		data.Fault("data.type %q of a transition must be standard or recovery", typ)
 	}
 
-	a.step.Via = readVia(o)
-	a.step.Reason = freeText(o, "reason")
-	w := &a.work
-	w.operation.Name, w.operation.Type = o.OptionalText("operation", wordsBytesMax), o.OptionalText("operation_type", wordsBytesMax)
-	freeText(o, "intent")
-	w.task, ok = budget.ParseTask(o.OptionalText("task", wordsBytesMax))
+	a.step.Via = readVia(data)
+	a.step.Reason = freeText(data, "reason")
+	a.work.read(data)
+	a.readNeeds(data)
+}
+
+// read reads the fields of a transition that describe its operation.
+func (w *work) read(data *pci.Object) {
+	w.operation.Name = data.OptionalText("operation", wordsBytesMax)
+	w.operation.Type = data.OptionalText("operation_type", wordsBytesMax)
+
+	// No gate uses the intent, so only its form is checked.
+	freeText(data, "intent")
+
+	var ok bool
+	w.task, ok = budget.ParseTask(data.OptionalText("task", wordsBytesMax))
 	if !ok {
-		o.Fault("data.task must be a task that has a budget: %s", budget.TaskNames())
+		data.Fault("data.task must be a task that has a budget: %s", budget.TaskNames())
 	}
 
-	w.input, _ = o.Any("input")
+	w.input, _ = data.Any("input")
 	w.operation.HasInput = w.input.Kind() != pci.NullKind
-	if o.Has("meta") {
-		meta, _ := o.Any("meta")
-		w.readMeta(o, meta)
+	if data.Has("meta") {
+		meta, _ := data.Any("meta")
+		w.readMeta(data, meta)
 	}
 
-	w.effects, w.approval = effect.ReadList(o), readClaimedApproval(o)
-	if o.Has("observation") {
-		w.observation = o.Float("observation")
+	w.effects = effect.ReadList(data)
+	w.approval = readClaimedApproval(data)
+	if data.Has("observation") {
+		w.observation = data.Float("observation")
 		w.observed = true
 		if !(w.observation >= 0 && w.observation <= 1) {
-			o.Fault("data.observation must be from 0 to 1")
+			data.Fault("data.observation must be from 0 to 1")
 		}
 	}
 
-	if o.Has("use") {
-		use := o.Object("use")
+	if data.Has("use") {
+		use := data.Object("use")
 		w.use = budget.Use{Tokens: use.OptionalInt("tokens", 0), TimeMillis: use.OptionalInt("time_ms", 0)}
 		if w.use.Tokens < 0 || w.use.TimeMillis < 0 {
-			o.Fault("data.use must not be negative")
+			data.Fault("data.use must not be negative")
 		}
 		_ = use.Done()
 	}
 
-	w.spent = readSpent(o)
-	w.serial = readSerial(o)
-	a.readNeeds(o)
+	w.spent = readSpent(data)
+	w.serial = readSerial(data)
 }
 
-// readMeta reads the members of data.meta that the gates use. It ignores others.
-func (w *work) readMeta(o *pci.Object, meta pci.Value) {
+// readMeta reads the fields of data.meta that the gates use. It ignores others.
+func (w *work) readMeta(data *pci.Object, meta pci.Value) {
 	// Each call of Get would read the object again.
 	members := meta.AppendMembers(make([]pci.Member, 0, metaMembersMax))
 	if meta.Kind() != pci.ObjectKind || len(members) > metaMembersMax {
-		o.Fault("data.meta must be an object of at most %d members", metaMembersMax)
+		data.Fault("data.meta must be an object of at most %d members", metaMembersMax)
 		return
 	}
 
@@ -438,7 +454,7 @@ func (w *work) readMeta(o *pci.Object, meta pci.Value) {
 		v, ok := get(name)
 		has, isText := hasText(v, aboutBytesMax)
 		if ok && !isText {
-			o.Fault("data.meta.%s must be a text of at most %d bytes, or the digest of one", name, aboutBytesMax)
+			data.Fault("data.meta.%s must be a text of at most %d bytes, or the digest of one", name, aboutBytesMax)
 		}
 		return ok && has
 	}
@@ -446,18 +462,21 @@ func (w *work) readMeta(o *pci.Object, meta pci.Value) {
 	flag := func(name string) bool {
 		v, ok := get(name)
 		if ok && v.Kind() != pci.BoolKind {
-			o.Fault("data.meta.%s must be true or false", name)
+			data.Fault("data.meta.%s must be true or false", name)
 		}
 		return ok && v.Kind() == pci.BoolKind && v.Bool()
 	}
 
-	w.operation.HasDescription, w.operation.HasRationale = text("description"), text("rationale")
-	w.operation.PIIDetected, w.operation.ToxicityDetected = flag("pii_detected"), flag("toxicity_detected")
+	w.operation.HasDescription = text("description")
+	w.operation.HasRationale = text("rationale")
+	w.operation.PIIDetected = flag("pii_detected")
+	w.operation.ToxicityDetected = flag("toxicity_detected")
 	w.operation.EthicsViolation = flag("ethics_violation")
+
 	if v, ok := get("knowledge_gap"); ok {
 		w.gap, w.hasGap = v.Float64()
 		if v.Kind() != pci.NumberKind || !(w.gap >= 0 && w.gap <= 1) {
-			o.Fault("data.meta.knowledge_gap must be a number from 0 to 1")
+			data.Fault("data.meta.knowledge_gap must be a number from 0 to 1")
 		}
 	}
 }
@@ -482,35 +501,35 @@ func (a *parsedAction) readRegister(o *pci.Object) {
 	}
 }
 
-func (a *parsedAction) readVoter(o *pci.Object) {
-	c := voterChange{op: o.Text("op", 16)}
-	key, err := federation.ParseKey(o.Text("node", 64))
+func (a *parsedAction) readVoter(data *pci.Object) {
+	wanted := voterChange{op: data.Text("op", 16)}
+	key, err := federation.ParseKey(data.Text("node", 64))
 	if err != nil {
-		o.Fault("data.node: %v", err)
+		data.Fault("data.node: %v", err)
 	}
 
-	c.voter = Voter{NodeKey: key}
-	switch c.op {
+	wanted.voter = Voter{NodeKey: key}
+	switch wanted.op {
 	case VoterAdd, VoterReplace:
-		c.voter.Name = o.Text("name", voterNameBytes)
-		if err := CheckAgentID(c.voter.Name); err != nil {
-			o.Fault("data.name: %v", err)
+		wanted.voter.Name = data.Text("name", voterNameBytes)
+		if err := CheckAgentID(wanted.voter.Name); err != nil {
+			data.Fault("data.name: %v", err)
 		}
-		if o.Has("addresses") {
-			c.voter.Addresses = o.Texts("addresses", federation.AddressesMax, federation.AddressBytesMax)
+		if data.Has("addresses") {
+			wanted.voter.Addresses = data.Texts("addresses", federation.AddressesMax, federation.AddressBytesMax)
 		}
-		if err := federation.CheckAddresses(c.voter.Addresses); err != nil {
-			o.Fault("data.addresses: %v", err)
+		if err := federation.CheckAddresses(wanted.voter.Addresses); err != nil {
+			data.Fault("data.addresses: %v", err)
 		}
-		if c.op == VoterReplace {
-			if c.replaces, err = federation.ParseKey(o.Text("replaces", 64)); err != nil {
-				o.Fault("data.replaces: %v", err)
+		if wanted.op == VoterReplace {
+			if wanted.replaces, err = federation.ParseKey(data.Text("replaces", 64)); err != nil {
+				data.Fault("data.replaces: %v", err)
 			}
 		}
 	case VoterRemove, VoterTransfer:
 	default:
-		o.Fault("data.op %q must be add, remove, replace or transfer", c.op)
+		data.Fault("data.op %q must be add, remove, replace or transfer", wanted.op)
 	}
 
-	a.voter = c
+	a.voter = wanted
 }

@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"crypto/sha256"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -74,10 +73,12 @@ func (a *parsedAction) readGrant(o *pci.Object) {
 	}
 
 	p.Effects = digestOfEffects(effect.ReadList(o))
-	p.UntilMillis, p.Once = o.Int("until"), o.Bool("once")
+	p.UntilMillis = o.Int("until")
+	p.Once = o.Bool("once")
 }
 
-// digestOfEffects returns one digest for one set of effects, because [effect.ReadList] accepts them only in sorted order.
+// digestOfEffects returns one digest for one set of effects, because [effect.ReadList] accepts them only in sorted
+// order.
 func digestOfEffects(effects []effect.Effect) [32]byte {
 	var b []byte
 	for i := range effects {
@@ -107,6 +108,8 @@ func (p *approval) covers(effects []effect.Effect, rules []effect.Rule) bool {
 	if effect.Decide(rules, effects).Verdict != effect.Ask {
 		return false
 	}
+
+	// The approval covers the call if no rule but the approved one objects to it.
 	others := slices.DeleteFunc(slices.Clone(rules), func(r effect.Rule) bool {
 		return r.Decision == effect.Ask && digestOfRule(&r) == p.Effects
 	})
@@ -114,17 +117,19 @@ func (p *approval) covers(effects []effect.Effect, rules []effect.Rule) bool {
 }
 
 // checkApprover checks that the sender may decide about the agent's calls.
-func (m *Machine) checkApprover(j *evaluation) error {
+func (m *Machine) checkApprover(eval *evaluation) error {
 	var agent Agent
-	if found, err := load(m.enc, m.scratch, stateKeyOf(stateAgent, j.act.grant.agent), &agent); err != nil {
+	found, err := load(m.enc, m.scratch, stateKeyOf(stateAgent, eval.act.grant.agent), &agent)
+	if err != nil {
 		return err
-	} else if !found {
+	}
+	if !found {
 		return refuse(pci.RejectInvariantFailed, reasonAgentUnknown)
 	}
-	return j.sender.checkApproverOf(&agent)
+	return eval.sender.checkApproverOf(&agent)
 }
 
-// checkApproverOf refuses a sender that may not decide about an agent's calls. Operators may decide about every call,
+// checkApproverOf denies a sender that may not decide about an agent's calls. Operators may decide about every call,
 // and approvers about those of the same owner.
 func (s *sender) checkApproverOf(agent *Agent) error {
 	switch {
@@ -209,62 +214,67 @@ func (r approvalReader) withoutVoid(agentID string) (*approvals, error) {
 }
 
 // grantApproval records a person's approval.
-func (m *Machine) grantApproval(j *evaluation) error {
-	if err := m.checkApprover(j); err != nil {
+func (m *Machine) grantApproval(eval *evaluation) error {
+	if err := m.checkApprover(eval); err != nil {
 		return err
 	}
-	g := &j.act.grant
-	p := g.approval
-	if rules := m.constitution.Rules; g.rule != "" {
-		i := slices.IndexFunc(rules, func(r effect.Rule) bool { return r.Name == g.rule && r.Decision == effect.Ask })
+	request := &eval.act.grant
+	granted := request.approval
+	if request.rule != "" {
+		// A standing approval names a rule, and does not expire.
+		rules := m.constitution.Rules
+		i := slices.IndexFunc(
+			rules, func(r effect.Rule) bool { return r.Name == request.rule && r.Decision == effect.Ask })
 		if i < 0 {
 			return refuse(pci.RejectInvariantFailed, reasonApprovalRule)
 		}
-		p.Effects = digestOfRule(&rules[i])
-	} else if p.UntilMillis <= j.at.clock || p.UntilMillis > j.at.clock+ApprovalMillisMax {
+		granted.Effects = digestOfRule(&rules[i])
+	} else if granted.UntilMillis <= eval.at.clock || granted.UntilMillis > eval.at.clock+ApprovalMillisMax {
 		return refuse(pci.RejectInvariantFailed, reasonApprovalUntil)
 	}
-	p.AheadMillis = j.at.log - j.at.clock
-	p.Approver, p.Granted = j.env.Sender.AgentID, m.log.Size()
-	p.ApproverKey = j.env.Sender.PublicKey
+
+	granted.AheadMillis = eval.at.log - eval.at.clock
+	granted.Approver = eval.env.Sender.AgentID
+	granted.Granted = m.log.Size()
+	granted.ApproverKey = eval.env.Sender.PublicKey
 
 	// Void approvals go, so that those of a stolen key do not keep the list full.
-	as, err := m.approvalReader().withoutVoid(g.agent)
+	stored, err := m.approvalReader().withoutVoid(request.agent)
 	if err != nil {
 		return err
 	}
-	if !as.add(p, j.at) {
+	if changed := stored.add(granted, eval.at); !changed {
 		return nil
 	}
-	if as.standing() > StandingApprovalsMax {
+	if stored.standing() > StandingApprovalsMax {
 		return refuse(pci.RejectInvariantFailed, reasonApprovalsFull)
 	}
-	return save(m.enc, m.scratch, stateKeyOf(stateApproval, g.agent), as)
+	return save(m.enc, m.scratch, stateKeyOf(stateApproval, request.agent), stored)
 }
 
 // endApproval ends the approval of a call, if it has one. The agent itself may do that, because it gains nothing by it.
 // The approval stays in the list, so that a repetition of its grant does not renew it.
-func (m *Machine) endApproval(j *evaluation) error {
-	g := &j.act.grant
-	if !j.sender.isAgent() || j.sender.agent.ID != g.agent {
-		if err := m.checkApprover(j); err != nil {
+func (m *Machine) endApproval(eval *evaluation) error {
+	request := &eval.act.grant
+	if !eval.sender.isAgent() || eval.sender.agent.ID != request.agent {
+		if err := m.checkApprover(eval); err != nil {
 			return err
 		}
 	}
 
-	key := stateKeyOf(stateApproval, g.agent)
-	var as approvals
-	if _, err := load(m.enc, m.scratch, key, &as); err != nil {
+	key := stateKeyOf(stateApproval, request.agent)
+	var stored approvals
+	if _, err := load(m.enc, m.scratch, key, &stored); err != nil {
 		return err
 	}
 
-	i := slices.IndexFunc(as.List, func(o approval) bool { return o.Call == g.approval.Call && o.Spent == 0 })
+	i := slices.IndexFunc(stored.List, func(o approval) bool { return o.Call == request.approval.Call && o.Spent == 0 })
 	if i < 0 {
 		return nil
 	}
 
-	as.List[i].Spent = m.log.Size()
-	return save(m.enc, m.scratch, key, &as)
+	stored.List[i].Spent = m.log.Size()
+	return save(m.enc, m.scratch, key, &stored)
 }
 
 // standing returns the number of standing approvals in force.
@@ -290,6 +300,7 @@ func (as *approvals) add(p approval, at moment) bool {
 			return false
 		}
 	} else if len(as.List)-as.standing() >= ApprovalsMax {
+		// The list is full. Drop the oldest approval that is of no use, or else the oldest that is not standing.
 		i = slices.IndexFunc(as.List, func(o approval) bool { return o.Spent != 0 || o.ended(at) })
 		if i < 0 {
 			i = slices.IndexFunc(as.List, func(o approval) bool { return !o.standing() })
@@ -304,22 +315,23 @@ func (as *approvals) add(p approval, at moment) bool {
 	return true
 }
 
-// spendApproval uses the approval that a transition or a memory names, and notes it in the ruling. It refuses the proof
+// spendApproval uses the approval that a transition or a memory names, and notes it in the ruling. It denies the proof
 // if the approval cannot be used.
-func (m *Machine) spendApproval(j *evaluation) error {
-	agentID := j.sender.agent.ID
+func (m *Machine) spendApproval(eval *evaluation) error {
+	agentID := eval.sender.agent.ID
 	reader := m.approvalReader()
 	stored, err := reader.all(agentID)
 	if err != nil {
 		return err
 	}
-	used, err := reader.usable(stored, agentID, &j.act.work, j.at)
+	used, err := reader.usable(stored, agentID, &eval.act.work, eval.at)
 	if err != nil {
 		return err
 	}
 
-	isMemory := j.act.name == action.MemoryStore
-	if isMemory && used.standing() { // nobody has read the text
+	// A standing approval does not cover a memory, because nobody has read its text.
+	isMemory := eval.act.name == action.MemoryStore
+	if isMemory && used.standing() {
 		return refuse(pci.RejectFateViolation, reasonApprovalDiffers)
 	}
 
@@ -327,7 +339,7 @@ func (m *Machine) spendApproval(j *evaluation) error {
 	if used.standing() {
 		kind = outcome.ApprovalStanding
 	}
-	j.out.Ruling = j.act.work.approved(j.out.Ruling, kind, used.Approver)
+	eval.out.Ruling = eval.act.work.approved(eval.out.Ruling, kind, used.Approver)
 
 	if !used.Once && !isMemory {
 		return nil
@@ -365,31 +377,6 @@ func (r approvalReader) usable(stored *approvals, agentID string, w *work, at mo
 	return p, nil
 }
 
-// Approved reports whether payload.data of a session.transition names an approval that the agent may use at the given
-// time of the leader's clock. It returns false for malformed data.
-func (v *View) Approved(agentID string, data []byte, clockMillis int64) (bool, error) {
-	value, err := pci.Parse(data, pci.Limits{})
-	if err != nil || value.Kind() != pci.ObjectKind {
-		return false, nil //nolint:nilerr // such data names no approval
-	}
-	o := pci.ReadObject(value)
-	claimed := &work{approval: readClaimedApproval(o), effects: effect.ReadList(o)}
-	if !claimed.approval.given || v.doc == nil {
-		return false, nil
-	}
-
-	reader := v.approvalReader()
-	stored, err := reader.all(agentID)
-	if err != nil {
-		return false, err
-	}
-	_, err = reader.usable(stored, agentID, claimed, v.head.at(clockMillis))
-	if _, refused := errors.AsType[*pci.Reject](err); refused {
-		return false, nil
-	}
-	return err == nil, err
-}
-
 // Approval is a person's approval of one call of an agent.
 type Approval struct {
 	Call        [32]byte
@@ -410,13 +397,13 @@ func (v *View) Approvals(agentID string) ([]Approval, error) {
 		return nil, nil
 	}
 
-	as, err := v.approvalReader().withoutVoid(agentID)
+	stored, err := v.approvalReader().withoutVoid(agentID)
 	if err != nil {
 		return nil, err
 	}
-	list := make([]Approval, 0, len(as.List))
-	for i := range as.List {
-		p := &as.List[i]
+	list := make([]Approval, 0, len(stored.List))
+	for i := range stored.List {
+		p := &stored.List[i]
 		e, err := v.Entry(p.Granted)
 		if err == nil && e.Envelope == nil {
 			err = fmt.Errorf("%w: entry %d holds no proof", ErrDiverged, p.Granted)
@@ -427,7 +414,8 @@ func (v *View) Approvals(agentID string) ([]Approval, error) {
 
 		o := pci.ReadObject(e.Envelope.Payload.Data)
 		list = append(list, Approval{
-			Call: p.Call, AgentID: agentID, Approver: p.Approver, Effects: effect.ReadList(o), UntilMillis: p.UntilMillis,
+			Call: p.Call, AgentID: agentID, Approver: p.Approver,
+			Effects: effect.ReadList(o), UntilMillis: p.UntilMillis,
 			Rule: o.OptionalText("rule", constitution.NameBytesMax), Once: p.Once, Granted: p.Granted, Spent: p.Spent,
 		})
 	}

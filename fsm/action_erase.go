@@ -26,35 +26,38 @@ type Erasure struct {
 	Session  string
 	Agent    string
 	Memories []MemoryText
-	Index    int64 `cbor:"-"` // of the entry; it erases texts of a memory, a session or an agent only if their proofs came before it
+	// Index is that of the entry. It erases the texts of a memory, a session or an agent only from earlier proofs.
+	Index int64 `cbor:"-"`
 }
 
-func (a *parsedAction) readErase(o *pci.Object) {
+func (a *parsedAction) readErase(data *pci.Object) {
 	e := &a.erase
 	named := 0
-	if o.Has("texts") {
+	if data.Has("texts") {
 		named++
-		for _, text := range o.Texts("texts", ErasedTextsMax, 64) {
+		for _, text := range data.Texts("texts", ErasedTextsMax, 64) {
 			var sum [32]byte
 			if !pci.DecodeHex(sum[:], text) {
-				o.Fault("data.texts must hold the sha256 of texts, 64 lower-case hexadecimal digits each")
+				data.Fault("data.texts must hold the sha256 of texts, 64 lower-case hexadecimal digits each")
 			}
 			e.Texts = append(e.Texts, sum)
 		}
 	}
 
-	if o.Has("session") {
+	if data.Has("session") {
 		named++
-		e.Session = sessionID(o)
+		e.Session = sessionID(data)
 	}
-	if o.Has("agent_id") {
+	if data.Has("agent_id") {
 		named++
-		e.Agent = agentID(o)
+		e.Agent = agentID(data)
 	}
-	if named != 1 || o.Has("texts") && len(e.Texts) == 0 {
-		o.Fault("text.erase names what to erase by one of data.texts, data.session and data.agent_id")
+
+	emptyList := data.Has("texts") && len(e.Texts) == 0
+	if named != 1 || emptyList {
+		data.Fault("text.erase names what to erase by one of data.texts, data.session and data.agent_id")
 	}
-	freeText(o, "reason")
+	freeText(data, "reason")
 }
 
 func (e *Entry) accepted(action string) bool {
@@ -73,25 +76,29 @@ func (e *Entry) Erasure() (erased Erasure, ok bool) {
 	return a.erase, true
 }
 
-// eraseTexts records which texts to erase. It refuses an unknown session or agent, which may be a typing error.
-func (m *Machine) eraseTexts(j *evaluation) error {
-	if id := j.act.erase.Session; id != "" {
-		if rec, _, err := m.session(id); err != nil {
+// eraseTexts records which texts to erase. It denies an unknown session or agent, which may be a typing error.
+func (m *Machine) eraseTexts(eval *evaluation) error {
+	if id := eval.act.erase.Session; id != "" {
+		rec, _, err := m.session(id)
+		if err != nil {
 			return err
-		} else if rec == nil {
+		}
+		if rec == nil {
 			return refuse(pci.RejectInvariantFailed, session.ReasonSessionUnknown)
 		}
 	}
 
-	if id := j.act.erase.Agent; id != "" {
-		if _, found, err := m.agent(id); err != nil {
+	if id := eval.act.erase.Agent; id != "" {
+		_, found, err := m.agent(id)
+		if err != nil {
 			return err
-		} else if !found {
+		}
+		if !found {
 			return refuse(pci.RejectInvariantFailed, reasonAgentUnknown)
 		}
 	}
 
-	return save(m.enc, m.scratch, numbered(keyErasure, m.log.Size()), &j.act.erase)
+	return save(m.enc, m.scratch, numbered(keyErasure, m.log.Size()), &eval.act.erase)
 }
 
 // Erasures lists the erasures of the entries from an index on. Any goroutine may call it.

@@ -23,7 +23,8 @@ type resource struct {
 }
 
 func noMarket(region string) string {
-	return fmt.Sprintf("region %q has no market, because its federation document does not define one; an operator can adopt a document that does", region)
+	return fmt.Sprintf("region %q has no market, because its federation document does not define one; "+
+		"an operator can adopt a document that does", region)
 }
 
 func readResource(o *pci.Object, name string) market.Resource {
@@ -100,25 +101,11 @@ func (m *Machine) openMarket() (*market.Market, error) {
 }
 
 // adoptMarket applies the market rules of the document that has just come in force, or creates the market with them.
-func (m *Machine) adoptMarket(t int64) (err error) {
-	rules := m.region.Market
-	if rules == nil {
+func (m *Machine) adoptMarket(logTime int64) error {
+	if m.region.Market == nil {
 		return nil
 	}
-
-	_, founded, err := m.marketRecords().Head()
-	switch {
-	case err != nil:
-	case !founded:
-		m.market, err = market.Bootstrap(m.marketRecords(), *rules, t)
-	default:
-		_, err = m.openMarket()
-		if err == nil {
-			err = m.market.Adopt(t, *rules)
-		}
-	}
-
-	if err != nil {
+	if err := m.applyMarketRules(*m.region.Market, logTime); err != nil {
 		return fmt.Errorf("put the market's rules in force: %w", err)
 	}
 
@@ -126,7 +113,24 @@ func (m *Machine) adoptMarket(t int64) (err error) {
 	return nil
 }
 
-// checkSupply refuses a document that lowers the supply of credits by more than the treasury has.
+func (m *Machine) applyMarketRules(rules market.Rules, logTime int64) error {
+	_, exists, err := m.marketRecords().Head()
+	if err != nil {
+		return err
+	}
+	if !exists {
+		m.market, err = market.Bootstrap(m.marketRecords(), rules, logTime)
+		return err
+	}
+
+	mk, err := m.openMarket()
+	if err != nil {
+		return err
+	}
+	return mk.Adopt(logTime, rules)
+}
+
+// checkSupply denies a document that lowers the supply of credits by more than the treasury has.
 func (m *Machine) checkSupply(next *federation.Document) error {
 	region, ok := next.Region(m.cfg.Region)
 	if !ok || region.Market == nil {
@@ -138,7 +142,9 @@ func (m *Machine) checkSupply(next *federation.Document) error {
 		return err
 	}
 	if less := head.Supply - region.Market.Supply; less > head.Treasury {
-		return pci.Rejectf(pci.RejectSchema, "the document cannot be adopted: market.supply_micro is %d less than before, and the treasury has %d: the rest belongs to owners", less, head.Treasury)
+		return pci.Rejectf(pci.RejectSchema,
+			"the document cannot be adopted: market.supply_micro is %d less than before, and the treasury has %d: "+
+				"the rest belongs to owners", less, head.Treasury)
 	}
 	return nil
 }
@@ -146,19 +152,23 @@ func (m *Machine) checkSupply(next *federation.Document) error {
 // checkTraders keeps agents that registered themselves out of the market. Their names cost nothing, so one person could
 // collect many shares of the tax. Such an agent also chose its owner's name, which may be that of somebody else's
 // account.
-func (m *Machine) checkTraders(j *evaluation) error {
-	if j.sender.agent.SelfRegistered {
+func (m *Machine) checkTraders(eval *evaluation) error {
+	if eval.sender.agent.SelfRegistered {
 		return refuse(pci.RejectADLInvalidTx, reasonSelfRegistered)
 	}
 
-	pay, ok := j.act.trade.(market.Pay)
+	pay, ok := eval.act.trade.(market.Pay)
 	if !ok {
 		return nil
 	}
 
 	payee, found, err := m.agent(pay.To)
-	if err != nil || !found || !payee.SelfRegistered || payee.RevokedMillis != 0 {
+	if err != nil {
 		return err
+	}
+	paysSelfRegistered := found && payee.SelfRegistered && payee.RevokedMillis == 0
+	if !paysSelfRegistered {
+		return nil
 	}
 
 	// Nobody can stop the payments to an existing account by taking its name.
@@ -169,45 +179,47 @@ func (m *Machine) checkTraders(j *evaluation) error {
 }
 
 // applyTrade applies a market action.
-func (m *Machine) applyTrade(j *evaluation) error {
+func (m *Machine) applyTrade(eval *evaluation) error {
 	defer m.leave(m.enter(LayerMarket))
 
 	mk, err := m.openMarket()
 	if err != nil {
 		return err
 	}
-	if err := m.checkTraders(j); err != nil {
+	if err := m.checkTraders(eval); err != nil {
 		return err
 	}
 
-	actionName := j.act.trade
-	if pay, ok := actionName.(market.Pay); ok && j.sender.operator {
-		actionName = market.Grant(pay)
+	// An operator pays from the treasury.
+	trade := eval.act.trade
+	if pay, ok := trade.(market.Pay); ok && eval.sender.operator {
+		trade = market.Grant(pay)
 	}
 
-	// The market in memory cannot be rolled back, so nothing may refuse the proof after this.
-	did, err := mk.Apply(j.at.log, market.Actor{Owner: j.sender.agent.Owner, Ihsan: j.env.Metadata.IhsanScore}, actionName)
+	// The market in memory cannot be rolled back, so nothing may deny the proof after this.
+	actor := market.Actor{Owner: eval.sender.agent.Owner, Ihsan: eval.env.Metadata.IhsanScore}
+	did, err := mk.Apply(eval.at.log, actor, trade)
 	var refusal *market.RefusedError
 	switch {
 	case errors.As(err, &refusal):
 		if refusal.Value != 0 {
-			j.out.Beyond = &outcome.Beyond{Value: refusal.Value, Limit: refusal.Limit}
+			eval.out.Beyond = &outcome.Beyond{Value: refusal.Value, Limit: refusal.Limit}
 		}
 		return refuse(refusal.Reason.Code(), string(refusal.Reason))
 	case err != nil:
 		return fmt.Errorf("take a step in the market: %w", err)
 	}
 
-	j.out.Market = &outcome.Trade{Paid: did.Paid, Tax: did.Tax, Lapsed: did.Lapsed, Revoked: did.Revoked}
-	if j.act.name != action.MarketPay {
-		j.out.Market.License = &did.License
+	eval.out.Market = &outcome.Trade{Paid: did.Paid, Tax: did.Tax, Lapsed: did.Lapsed, Revoked: did.Revoked}
+	if eval.act.name != action.MarketPay {
+		eval.out.Market.License = &did.License
 	}
 	return nil
 }
 
-// checkLicenses refuses a transition that uses more of a resource than its agent's owner has licenses for.
-func (m *Machine) checkLicenses(j *evaluation) error {
-	needs := j.act.needs
+// checkLicenses denies a transition that uses more of a resource than its agent's owner has licenses for.
+func (m *Machine) checkLicenses(eval *evaluation) error {
+	needs := eval.act.needs
 	if needs.quantity == 0 {
 		return nil
 	}
@@ -217,17 +229,17 @@ func (m *Machine) checkLicenses(j *evaluation) error {
 	if err != nil {
 		return err
 	}
-	if err := m.checkTraders(j); err != nil {
+	if err := m.checkTraders(eval); err != nil {
 		return err
 	}
 
-	held, err := mk.Units(j.at.log, j.sender.agent.Owner, needs.kind)
+	held, err := mk.Units(eval.at.log, eval.sender.agent.Owner, needs.kind)
 	if err != nil {
 		return fmt.Errorf("look up licenses: %w", err)
 	}
 	if held < needs.quantity {
-		j.out.Unlicensed = &outcome.Unlicensed{
-			Owner:    j.sender.agent.Owner,
+		eval.out.Unlicensed = &outcome.Unlicensed{
+			Owner:    eval.sender.agent.Owner,
 			Resource: needs.kind,
 			Asked:    needs.quantity,
 			Held:     held,
@@ -239,12 +251,12 @@ func (m *Machine) checkLicenses(j *evaluation) error {
 }
 
 // settleDue settles the market's epochs that have ended, if any, in one entry.
-func (m *Machine) settleDue(t int64) error {
+func (m *Machine) settleDue(logTime int64) error {
 	mk, err := m.openMarket()
-	if err != nil || mk == nil || !mk.Due(t) {
+	if err != nil || mk == nil || !mk.Due(logTime) {
 		return err
 	}
-	return m.settle(mk, t)
+	return m.settle(mk, logTime)
 }
 
 func epochKey(number int64) []byte { return numbered(keyEpoch, number) }
@@ -271,9 +283,9 @@ func epochOf(h *market.Head, s *market.Settlement) *outcome.Epoch {
 	}
 }
 
-func (m *Machine) settle(mk *market.Market, t int64) error {
+func (m *Machine) settle(mk *market.Market, logTime int64) error {
 	m.enter(LayerMarket)
-	settled, err := mk.Epoch(t)
+	settled, err := mk.Epoch(logTime)
 	m.leave(LayerMarket)
 	if err != nil {
 		return fmt.Errorf("settle the market: %w", err)
@@ -281,9 +293,9 @@ func (m *Machine) settle(mk *market.Market, t int64) error {
 
 	m.scratch.Merge()
 	head := mk.Head()
-	m.txn.Set(epochKey(head.Epoch), binary.BigEndian.AppendUint64(nil, uint64(m.log.Size()))) //nolint:gosec // a size is never negative
-	_, err = m.append(&Entry{Kind: EntryEpoch, Region: m.cfg.Region, Index: m.log.Size(), TimeMillis: t, Outcome: Outcome{Epoch: epochOf(&head, &settled)}}, nil)
-	return err
+	index := uint64(m.log.Size()) //nolint:gosec // a size is never negative
+	m.txn.Set(epochKey(head.Epoch), binary.BigEndian.AppendUint64(nil, index))
+	return m.appendOwn(EntryEpoch, logTime, Outcome{Epoch: epochOf(&head, &settled)})
 }
 
 // reexecuteEpoch re-executes the entry of an epoch, which must be due at that log time.

@@ -165,7 +165,7 @@ func TestNoMarketWithoutRules(t *testing.T) {
 		a.agent.Sign("session.transition", to("s", "active", "resource", map[string]any{"type": "gpu", "quantity": 1}), head),
 	} {
 		if rec := r.want(pci.RejectSchema, e); rec.HasEntry || !strings.Contains(rec.Message(), "has no market") {
-			t.Errorf("%s: %+v", e.Payload.Action, rec)
+			t.Errorf("%s got %+v, want no entry, because the region has no market", e.Payload.Action, rec)
 		}
 	}
 
@@ -197,7 +197,7 @@ func TestMarketDataIsChecked(t *testing.T) {
 		t.Helper()
 		tried++
 		if rec := r.submit(a.agent.Sign(action, data, head))[0]; rec.Code != pci.RejectSchema || rec.HasEntry {
-			t.Errorf("%s: %s %v: %v", action, what, data, rec.Code)
+			t.Errorf("%s with %s %v got %v, want REJECT_SCHEMA without an entry", action, what, data, rec.Code)
 		}
 	}
 

@@ -29,7 +29,8 @@ func (t *MemoryText) key() []byte { return stateKeyOf(stateMemoryText, string(t.
 
 func (a *parsedAction) readMemory(o *pci.Object) {
 	a.memory = memory.ReadStore(o)
-	a.work.effects, a.work.approval = memory.Effects(a.memory.Scope), readClaimedApproval(o)
+	a.work.effects = memory.Effects(a.memory.Scope)
+	a.work.approval = readClaimedApproval(o)
 	a.work.approval.click = false // a click approves no memory
 }
 
@@ -62,7 +63,7 @@ func (v *View) HasMemories() (bool, error) {
 	return len(first) > 0, err
 }
 
-// memory returns the record of a memory, or refuses an unknown id.
+// memory returns the record of a memory, or denies an unknown id.
 func (m *Machine) memory(id string) (rec Memory, err error) {
 	found, err := load(m.enc, m.scratch, stateKeyOf(stateMemory, id), &rec)
 	if err == nil && !found {
@@ -72,34 +73,38 @@ func (m *Machine) memory(id string) (rec Memory, err error) {
 }
 
 // storeMemory records a memory. The rules come last, so that nobody is asked to approve a memory that cannot be stored.
-func (m *Machine) storeMemory(j *evaluation) error {
-	s, agent, digest := &j.act.memory, &j.sender.agent, j.env.Digest()
+func (m *Machine) storeMemory(eval *evaluation) error {
+	sent := &eval.act.memory
+	agent := &eval.sender.agent
+	digest := eval.env.Digest()
 	id := hexOf(digest[:])
 	rec := Memory{
-		MemoryText: MemoryText{agent.ID, s.Text},
+		MemoryText: MemoryText{agent.ID, sent.Text},
 		Owner:      agent.Payer(),
-		Scope:      s.Scope,
-		Replaces:   s.Replaces,
+		Scope:      sent.Scope,
+		Replaces:   sent.Replaces,
 		Version:    1,
 	}
-	if s.Until != 0 && s.Until <= j.at.clock {
+	if sent.Until != 0 && sent.Until <= eval.at.clock {
 		return refuse(pci.RejectInvariantFailed, reasonMemoryExpired)
 	}
 
 	// If two memories shared a text, forgetting one would erase both.
-	if used, err := load(m.enc, m.scratch, rec.key(), new(string)); err != nil {
+	used, err := load(m.enc, m.scratch, rec.key(), new(string))
+	if err != nil {
 		return err
-	} else if used {
+	}
+	if used {
 		return refuse(pci.RejectInvariantFailed, reasonMemoryExists)
 	}
 
-	if s.Replaces != "" {
+	if sent.Replaces != "" {
 		if err := m.replaceMemory(id, &rec); err != nil {
 			return err
 		}
 	}
 
-	if err := m.judgeMemory(j); err != nil {
+	if err := m.judgeMemory(eval); err != nil {
 		return err
 	}
 	if err := save(m.enc, m.scratch, rec.key(), id); err != nil {
@@ -111,10 +116,13 @@ func (m *Machine) storeMemory(j *evaluation) error {
 // replaceMemory makes a new memory the next version of the one that it names.
 func (m *Machine) replaceMemory(id string, rec *Memory) error {
 	old, err := m.memory(rec.Replaces)
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
-	case old.Scope != rec.Scope || old.Owner != rec.Owner && !memory.IsTeam(rec.Scope):
+	}
+
+	ownerMayReplace := old.Owner == rec.Owner || memory.IsTeam(rec.Scope)
+	switch {
+	case old.Scope != rec.Scope || !ownerMayReplace:
 		return refuse(pci.RejectRoleViolation, reasonMemoryScope)
 	case old.ReplacedBy != "" || old.Forgotten != 0:
 		return refuse(pci.RejectInvariantFailed, reasonMemoryGone)
@@ -128,21 +136,21 @@ func (m *Machine) replaceMemory(id string, rec *Memory) error {
 }
 
 // judgeMemory applies the rules to a memory. Only a signed approval of exactly this memory answers a rule that asks.
-// An approval that the memory names must be valid even if no rule asks, see [action.usesApproval].
-func (m *Machine) judgeMemory(j *evaluation) error {
-	w := &j.act.work
+// An approval that the memory names must be valid even if no rule asks, see [parsedAction.usesApproval].
+func (m *Machine) judgeMemory(eval *evaluation) error {
+	w := &eval.act.work
 	ruling, reason := w.ruleDecision(m.constitution.Rules)
-	j.out.Ruling = ruling
+	eval.out.Ruling = ruling
 
 	switch {
 	case reason != "":
 		return refuse(pci.RejectFateViolation, reason)
 	case !w.approval.given:
 		return nil
-	case hexOf(w.approval.call[:]) != j.act.memory.Call():
+	case hexOf(w.approval.call[:]) != eval.act.memory.Call():
 		return refuse(pci.RejectFateViolation, reasonApprovalDiffers)
 	}
-	return m.spendApproval(j)
+	return m.spendApproval(eval)
 }
 
 func (s *sender) mayForget(rec *Memory) bool {
@@ -151,15 +159,15 @@ func (s *sender) mayForget(rec *Memory) bool {
 
 // forgetMemory erases a memory and those that it replaced, back to the first one that the sender may not forget.
 // The outcome's record names the oldest, so that a backup can tell from the entries alone which texts to erase.
-func (m *Machine) forgetMemory(j *evaluation) error {
+func (m *Machine) forgetMemory(eval *evaluation) error {
 	var erased Erasure
-	for id := j.act.forget; id != ""; {
+	for id := eval.act.forget; id != ""; {
 		rec, err := m.memory(id)
 		if err != nil {
 			return err
 		}
-		if !j.sender.mayForget(&rec) {
-			if id == j.act.forget {
+		if !eval.sender.mayForget(&rec) {
+			if id == eval.act.forget {
 				return refuse(pci.RejectRoleViolation, reasonMemoryOwner)
 			}
 			break
@@ -167,7 +175,7 @@ func (m *Machine) forgetMemory(j *evaluation) error {
 
 		if rec.Forgotten == 0 {
 			rec.Forgotten = m.log.Size()
-			j.out.Record = id
+			eval.out.Record = id
 			erased.Memories = append(erased.Memories, rec.MemoryText)
 			m.scratch.Delete(rec.key())
 			if err := save(m.enc, m.scratch, stateKeyOf(stateMemory, id), &rec); err != nil {

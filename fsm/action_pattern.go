@@ -26,57 +26,66 @@ type offered struct {
 
 // elevatePattern adds an agent's pattern to the region's offer. If that is full, the agent with the most places loses
 // its oldest.
-func (m *Machine) elevatePattern(j *evaluation) error {
-	var o offer
+func (m *Machine) elevatePattern(eval *evaluation) error {
+	var own offer
 	key := stateKeyOf(stateOffer, "")
-	p := &j.act.elevated
-	if _, err := load(m.enc, m.txn, key, &o); err != nil {
+	p := &eval.act.elevated
+	if _, err := load(m.enc, m.txn, key, &own); err != nil {
 		return err
 	}
 
 	added := offered{
 		ID:    pattern.ID(p.Name, p.Statement),
 		Index: m.log.Size(),
-		Agent: j.env.Sender.AgentID,
+		Agent: eval.env.Sender.AgentID,
 		Name:  p.Name,
 	}
 
-	o.Patterns = slices.DeleteFunc(o.Patterns, func(x offered) bool {
+	own.Patterns = slices.DeleteFunc(own.Patterns, func(x offered) bool {
 		return x.Agent == added.Agent && x.Name == added.Name
 	})
-	o.Patterns = slices.Insert(o.Patterns, 0, added)
-	if len(o.Patterns) > pattern.ListMax {
-		places := map[string]int{}
-		most := 0
-		oldest := 0
-		for i, x := range o.Patterns {
-			places[x.Agent]++
-			if places[x.Agent] >= most {
-				most = places[x.Agent]
-				oldest = i
-			}
-		}
-
-		o.Patterns = slices.Delete(o.Patterns, oldest, oldest+1)
+	own.Patterns = slices.Insert(own.Patterns, 0, added)
+	if len(own.Patterns) > pattern.ListMax {
+		oldest := oldestOfBusiestAgent(own.Patterns)
+		own.Patterns = slices.Delete(own.Patterns, oldest, oldest+1)
 	}
 
-	return save(m.enc, m.scratch, key, &o)
+	return save(m.enc, m.scratch, key, &own)
+}
+
+// oldestOfBusiestAgent returns the index of the oldest pattern of the agent that has the most. The list is newest
+// first. Among agents with equally many, it takes the one whose pattern is oldest.
+func oldestOfBusiestAgent(patterns []offered) (oldest int) {
+	places := map[string]int{}
+	most := 0
+	for i, p := range patterns {
+		places[p.Agent]++
+		if places[p.Agent] >= most {
+			most = places[p.Agent]
+			oldest = i
+		}
+	}
+	return oldest
 }
 
 // reportPatterns replaces the offer of a child's region. It drops the counts that the child claims.
-func (m *Machine) reportPatterns(j *evaluation) error {
+func (m *Machine) reportPatterns(eval *evaluation) error {
 	var last offer
-	key := stateKeyOf(stateOffer, j.env.Sender.AgentID)
-	if found, err := load(m.enc, m.txn, key, &last); err != nil {
+	key := stateKeyOf(stateOffer, eval.env.Sender.AgentID)
+	found, err := load(m.enc, m.txn, key, &last)
+	if err != nil {
 		return err
-	} else if found && j.at.log < last.TimeMillis+pattern.ReportInterval.Milliseconds() {
+	}
+	if found && eval.at.log < last.TimeMillis+pattern.ReportInterval.Milliseconds() {
 		return unrecorded{
-			pci.Rejectf(pci.RejectInvariantFailed, "a region of a child may report its patterns once in %v: try again later", pattern.ReportInterval),
+			pci.Rejectf(pci.RejectInvariantFailed,
+				"a region of a child may report its patterns once in %v: try again later",
+				pattern.ReportInterval),
 		}
 	}
 
-	o := offer{Child: j.act.child.name, TimeMillis: j.at.log}
-	for _, x := range j.act.child.patterns {
+	o := offer{Child: eval.act.child.name, TimeMillis: eval.at.log}
+	for _, x := range eval.act.child.patterns {
 		o.Patterns = append(o.Patterns, offered{ID: pattern.ID(x.Name, x.Statement), Index: m.log.Size()})
 	}
 	return save(m.enc, m.scratch, key, &o)
@@ -105,8 +114,14 @@ type candidate struct {
 func (v *View) Patterns(elsewhere map[string]int64) (list []pattern.Item, err error) {
 	all, err := v.candidates()
 	slices.SortStableFunc(all, func(a, b *candidate) int {
-		return cmp.Or(cmp.Compare(b.children+elsewhere[b.ID], a.children+elsewhere[a.ID]), cmp.Compare(a.turn, b.turn), cmp.Compare(b.Index, a.Index))
+		return cmp.Or(
+			cmp.Compare(b.children+elsewhere[b.ID], a.children+elsewhere[a.ID]),
+			cmp.Compare(a.turn, b.turn),
+			cmp.Compare(b.Index, a.Index),
+		)
 	})
+
+	// The state has only the IDs of the patterns. Their texts are in the entries that offered them.
 	for _, c := range all[:min(len(all), pattern.ListMax)] {
 		e, err := v.Entry(c.Index)
 		if err != nil {
@@ -118,7 +133,9 @@ func (v *View) Patterns(elsewhere map[string]int64) (list []pattern.Item, err er
 			return nil, err
 		}
 
-		for _, x := range append(a.child.patterns, pattern.Item{Name: a.elevated.Name, Statement: a.elevated.Statement}) {
+		// The entry is either a child's report or an agent's pattern. The other part is empty and matches no ID.
+		elevated := pattern.Item{Name: a.elevated.Name, Statement: a.elevated.Statement}
+		for _, x := range append(a.child.patterns, elevated) {
 			x.Children = c.children
 			if pattern.ID(x.Name, x.Statement) == c.ID {
 				list = append(list, x)
@@ -137,26 +154,35 @@ func (v *View) candidates() (all []*candidate, err error) {
 		offers = append(offers, offer{})
 		return v.enc.dec.Unmarshal(value, &offers[len(offers)-1])
 	})
+
+	type report struct{ child, patternID string }
+	counted := map[report]bool{}
 	byID := map[string]*candidate{}
-	counted := map[[2]string]bool{}
-	turns := map[string]int{}
-	for place := range pattern.ListMax { // the regions of a child take turns
+	turns := map[string]int{} // by child: how many of its patterns were counted
+
+	// Each region of a child has its own offer. They take turns: all first places come before any second place.
+	for place := range pattern.ListMax {
 		for _, o := range offers {
-			if place >= len(o.Patterns) || counted[[2]string{o.Child, o.Patterns[place].ID}] {
+			if place >= len(o.Patterns) {
 				continue
 			}
+			item := o.Patterns[place]
+			if counted[report{o.Child, item.ID}] {
+				continue
+			}
+			counted[report{o.Child, item.ID}] = true
 
-			x := o.Patterns[place]
-			c := byID[x.ID]
+			c := byID[item.ID]
 			if c == nil {
-				c = &candidate{offered: x, turn: turns[o.Child]}
-				byID[x.ID], all = c, append(all, c)
+				c = &candidate{offered: item, turn: turns[o.Child]}
+				byID[item.ID] = c
+				all = append(all, c)
 			}
 			if o.Child != "" {
 				c.children++
 			}
 
-			c.turn, counted[[2]string{o.Child, x.ID}] = min(c.turn, turns[o.Child]), true
+			c.turn = min(c.turn, turns[o.Child])
 			turns[o.Child]++
 		}
 	}

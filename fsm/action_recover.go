@@ -17,7 +17,7 @@ import (
 // document with these keys. Otherwise the regions choose that document together, and this region signs nothing until
 // then.
 
-// abandonment has the members of payload.data that only region.recover has.
+// abandonment has the fields of payload.data that only region.recover has.
 type abandonment struct {
 	survivor federation.Key // the only voter from now on
 	entries  int64          // size of the ledger with which the region continues
@@ -37,7 +37,8 @@ func (a *parsedAction) readRecover(o *pci.Object) {
 
 	var root [32]byte
 	if !pci.DecodeHex(root[:], o.Text("root", 64)) {
-		o.Fault("data.root must be the root of the entries with which the region continues, in 64 lower-case hexadecimal digits")
+		o.Fault("data.root must be the root of the entries with which the region continues, " +
+			"in 64 lower-case hexadecimal digits")
 	}
 
 	entries := o.Int("entries")
@@ -49,10 +50,10 @@ func (a *parsedAction) readRecover(o *pci.Object) {
 		}
 	}
 
-	a.adopt.abandons = &abandonment{survivor, entries, root, kept}
+	a.adopt.abandons = &abandonment{survivor: survivor, entries: entries, root: root, kept: kept}
 }
 
-// checkAbandoned refuses to continue with a ledger other than the one that the operator has seen. The refusal makes no
+// checkAbandoned denies to continue with a ledger other than the one that the operator has seen. The denial makes no
 // entry, because an entry would change that ledger.
 func (m *Machine) checkAbandoned(a *abandonment) error {
 	root, err := m.log.Root()
@@ -70,27 +71,28 @@ func (m *Machine) checkAbandoned(a *abandonment) error {
 }
 
 // recoverRegion continues the region from a survivor's disk.
-func (m *Machine) recoverRegion(j *evaluation) error {
+func (m *Machine) recoverRegion(eval *evaluation) error {
 	if len(m.doc.Regions) == 1 {
-		return m.adoptDocument(j)
+		return m.adoptDocument(eval)
 	}
 
-	a := &j.act.adopt
+	a := &eval.act.adopt
 	if a.version != 0 {
 		return unrecorded{
-			pci.Rejectf(pci.RejectQuorumFailed, "the regions of this federation choose the next document together: recover the region without one"),
+			pci.Rejectf(pci.RejectQuorumFailed,
+				"the regions of this federation choose the next document together: recover the region without one"),
 		}
 	}
 
 	if err := m.checkAbandoned(a.abandons); err != nil {
 		return err
 	}
-	return m.keepOnlyVoter(j)
+	return m.keepOnlyVoter(eval)
 }
 
 // keepOnlyVoter makes the survivor the only voter. The other voters are removed, so their keys can never vote again.
-func (m *Machine) keepOnlyVoter(j *evaluation) error {
-	survivor := j.act.adopt.abandons.survivor
+func (m *Machine) keepOnlyVoter(eval *evaluation) error {
+	survivor := eval.act.adopt.abandons.survivor
 	vs, err := votersOf(m.enc, m.scratch)
 	if err != nil {
 		return err
@@ -99,6 +101,7 @@ func (m *Machine) keepOnlyVoter(j *evaluation) error {
 		return err
 	}
 
+	// Go backward, because removeVoter shortens the list.
 	for i := len(vs.Active) - 1; i >= 0; i-- {
 		if vs.Active[i].NodeKey != survivor {
 			if err := m.removeVoter(vs, vs.Active[i].NodeKey); err != nil {
@@ -112,9 +115,13 @@ func (m *Machine) keepOnlyVoter(j *evaluation) error {
 		return err
 	}
 
-	r.Began = append(r.Began, Recovery{Kept: j.act.adopt.abandons.kept, SignedMillis: j.env.TimestampMicros() / 1000})
+	signedMillis := eval.env.TimestampMicros() / 1000
+	r.Began = append(r.Began, Recovery{Kept: eval.act.adopt.abandons.kept, SignedMillis: signedMillis})
 	r.NeedsKeys = len(m.doc.Regions) > 1
-	return errors.Join(save(m.enc, m.scratch, stateKeyOf(stateRecovery, ""), &r), save(m.enc, m.scratch, stateKeyOf(stateVoters, ""), vs))
+	return errors.Join(
+		save(m.enc, m.scratch, stateKeyOf(stateRecovery, ""), &r),
+		save(m.enc, m.scratch, stateKeyOf(stateVoters, ""), vs),
+	)
 }
 
 func recoveriesOf(e encoding, g store.Getter) (r recoveries, err error) {

@@ -16,122 +16,137 @@ import (
 
 func refuse(code pci.Code, reason string) error { return &pci.Reject{Code: code, Detail: reason} }
 
-// checkTip reads the session of a proof, and refuses a step that does not build on one of its tips. It runs before all
-// gates that make an entry or count against the agent. So the steps that were signed ahead of a refused one leave no
+// checkTip reads the session of a proof, and denies a step that does not build on one of its tips. It runs before all
+// gates that make an entry or count against the agent. So the steps that were signed ahead of a denied one leave no
 // trace.
-func (m *Machine) checkTip(j *evaluation) (err error) {
-	st := &j.act.step
+func (m *Machine) checkTip(eval *evaluation) (err error) {
+	st := &eval.act.step
 	if st.Session == "" {
 		return nil
 	}
 
-	j.session, j.newest, err = m.session(st.Session)
+	eval.session, eval.newest, err = m.session(st.Session)
 	if err != nil || st.Type == session.Genesis {
 		return err
 	}
-	if j.session == nil {
+	if eval.session == nil {
 		return refuse(pci.RejectStateMismatch, session.ReasonSessionUnknown)
 	}
 
-	tip, ok := j.session.Session.Tip(st.StateHash)
+	tip, ok := eval.session.Session.Tip(st.StateHash)
 	if !ok {
 		return refuse(pci.RejectStateMismatch, session.ReasonNotATip)
 	}
 
-	j.parent = tip.Index
+	eval.parent = tip.Index
 	return nil
 }
 
 // applySession opens a session or adds a step to one, after [Machine.checkTip]. It runs the gates ROLE and STATE of
 // sessions, NTU, FATE, INVARIANT and BUDGET, and checks licenses.
-func (m *Machine) applySession(j *evaluation) (err error) {
-	st := &j.act.step
-	rec := j.session
-	st.Index = m.log.Size()
-	if st.Type == session.Genesis {
-		return m.openSession(j)
+func (m *Machine) applySession(eval *evaluation) (err error) {
+	step := &eval.act.step
+	rec := eval.session
+	step.Index = m.log.Size()
+	if step.Type == session.Genesis {
+		return m.openSession(eval)
 	}
-	s := &rec.Session
-	if err := s.MayMove(st.Agent); err != nil {
+
+	current := &rec.Session
+	if err := current.MayMove(step.Agent); err != nil {
 		return err
 	}
-	if err := s.CheckHeads(st); err != nil {
+	if err := current.CheckHeads(step); err != nil {
 		return err
 	}
-	transition := j.act.name == action.SessionTransition
+
+	// Only a transition declares an operation that NTU and FATE can judge.
+	transition := eval.act.name == action.SessionTransition
 	var unit ntu.Unit
 	if transition {
-		if unit, err = m.observe(j, rec); err != nil {
+		if unit, err = m.observe(eval, rec); err != nil {
 			return err
 		}
-		if err := m.judgeFate(j); err != nil {
+		if err := m.judgeFate(eval); err != nil {
 			return err
 		}
 	}
-	next, err := m.step(j)
+
+	next, err := m.step(eval)
 	if err != nil {
 		return err
 	}
-	if err := m.chargeBudget(j, rec, &unit); err != nil {
+	if err := m.chargeBudget(eval, rec, &unit); err != nil {
 		return err
 	}
-	if err := m.checkLicenses(j); err != nil {
+	if err := m.checkLicenses(eval); err != nil {
 		return err
 	}
 
 	// The cache must not keep a change that gets no entry. [Machine.writeChange] puts the record back.
-	m.sessions.remove([]byte(s.ID))
+	m.sessions.remove([]byte(current.ID))
 	rec.Session = *next
-	rec.setBudgets(next.Last.Hash, j.out.Budget)
+	rec.setBudgets(next.Last.Hash, eval.out.Budget)
 	if transition {
-		rec.SNRSum += j.env.Metadata.SNRScore
-		rec.SNRCount++
-		if st.To == session.Failed {
-			rec.Failed++
+		if err := rec.countTransition(eval, &unit); err != nil {
+			return err
 		}
-		j.out.NTU = j.ntu
-		if rec.Unit, err = unit.AppendBinary(rec.Unit[:0]); err != nil {
-			return fmt.Errorf("keep the unit of session %q: %w", s.ID, err)
-		}
+		eval.out.NTU = eval.ntu
 	}
-	m.putSession(j, rec)
-	return m.addSpent(j)
+
+	m.putSession(eval, rec)
+	return m.addSpent(eval)
 }
 
-func (m *Machine) step(j *evaluation) (_ *session.Session, err error) {
+// countTransition adds an accepted transition to the session's sums, and keeps the unit that has observed it.
+func (r *sessionRecord) countTransition(eval *evaluation, unit *ntu.Unit) (err error) {
+	r.SNRSum += eval.env.Metadata.SNRScore
+	r.SNRCount++
+	if eval.act.step.To == session.Failed {
+		r.Failed++
+	}
+
+	r.Unit, err = unit.AppendBinary(r.Unit[:0])
+	if err != nil {
+		return fmt.Errorf("keep the unit of session %q: %w", r.Session.ID, err)
+	}
+	return nil
+}
+
+func (m *Machine) step(eval *evaluation) (_ *session.Session, err error) {
 	defer m.leave(m.enter(LayerSession))
-	st := &j.act.step
+	st := &eval.act.step
 	if st.Type == session.Rollback {
-		if st.To, err = m.ancestor(j); err != nil {
+		if st.To, err = m.ancestor(eval); err != nil {
 			return nil, err
 		}
 	}
-	return j.session.Session.Apply(st)
+	return eval.session.Session.Apply(st)
 }
 
 // openSession opens a session. Its first proof names the federation document, and every later one names an earlier
 // proof. So no step of a session is valid in another federation.
-func (m *Machine) openSession(j *evaluation) error {
-	if j.env.Payload.StateHash != hexOf(m.head.DocumentDigest[:]) {
+func (m *Machine) openSession(eval *evaluation) error {
+	if eval.env.Payload.StateHash != hexOf(m.head.DocumentDigest[:]) {
 		return refuse(pci.RejectPolicyMismatch, session.ReasonOtherDocument)
 	}
-	if j.session != nil {
+	if eval.session != nil {
 		return refuse(pci.RejectStateMismatch, session.ReasonSessionExists)
 	}
 
 	// The record is cached. Its strings are parts of the envelope, which would stay in memory with them.
-	opened := session.Open(j.act.step)
+	opened := session.Open(eval.act.step)
 	opened.ID = strings.Clone(opened.ID)
 	opened.Opener = strings.Clone(opened.Opener)
 	for i, agent := range opened.Agents {
 		opened.Agents[i] = strings.Clone(agent)
 	}
 
-	m.putSession(j, &sessionRecord{Session: opened})
+	m.putSession(eval, &sessionRecord{Session: opened})
 	return nil
 }
 
-// checkKeyUnused refuses a public key that belongs to an agent, an operator, a region, or a present or former voter.
+// checkKeyUnused denies a public key that belongs to an agent, an operator, a region, or a present or former voter.
 func (m *Machine) checkKeyUnused(g store.Getter, key [32]byte) error {
 	if _, taken := m.docKeys[key]; taken {
 		return refuse(pci.RejectInvariantFailed, reasonKeyTaken)
@@ -149,7 +164,9 @@ func (m *Machine) checkKeyUnused(g store.Getter, key [32]byte) error {
 	if err != nil {
 		return err
 	}
-	if _, err := vs.find(key); taken || err == nil {
+	_, err = vs.find(key)
+	isVoter := err == nil
+	if taken || isVoter {
 		return refuse(pci.RejectInvariantFailed, reasonKeyTaken)
 	}
 	return nil
@@ -166,16 +183,19 @@ func has(g store.Getter, key []byte) (bool, error) {
 	return false, err
 }
 
-func (m *Machine) registerAgent(a Agent, t int64) error {
+func (m *Machine) registerAgent(a Agent, logTime int64) error {
 	var was Agent
 	found, err := load(m.enc, m.scratch, stateKeyOf(stateAgent, a.ID), &was)
 	if err != nil {
 		return err
 	}
-	if found && was.RevokedMillis == 0 && was.SelfRegistered && was.PublicKey == a.PublicKey { // the operator gives it an owner
+
+	active := found && was.RevokedMillis == 0
+	if active && was.SelfRegistered && was.PublicKey == a.PublicKey {
+		// The agent has registered itself, and the operator now gives it an owner.
 		return m.putAgent(a, was.RegisteredMillis)
 	}
-	if found && was.RevokedMillis == 0 {
+	if active {
 		return refuse(pci.RejectInvariantFailed, reasonAgentExists)
 	}
 	if found && was.Owner != a.Owner {
@@ -184,17 +204,17 @@ func (m *Machine) registerAgent(a Agent, t int64) error {
 	if err := m.checkKeyUnused(m.scratch, a.PublicKey); err != nil {
 		return err
 	}
-	return m.putAgent(a, t)
+	return m.putAgent(a, logTime)
 }
 
-func (m *Machine) putAgent(a Agent, t int64) error {
+func (m *Machine) putAgent(a Agent, logTime int64) error {
 	m.agents.registry++
-	a.RegisteredMillis = t
+	a.RegisteredMillis = logTime
 	m.scratch.Set(stateKeyOf(stateKey, string(a.PublicKey[:])), []byte(a.ID))
 	return save(m.enc, m.scratch, stateKeyOf(stateAgent, a.ID), &a)
 }
 
-func (m *Machine) revokeAgent(id string, t int64) error {
+func (m *Machine) revokeAgent(id string, logTime int64) error {
 	var a Agent
 	key := stateKeyOf(stateAgent, id)
 	found, err := load(m.enc, m.scratch, key, &a)
@@ -208,7 +228,7 @@ func (m *Machine) revokeAgent(id string, t int64) error {
 		return refuse(pci.RejectInvariantFailed, reasonAgentRevoked)
 	}
 	m.agents.registry++
-	a.RevokedMillis = t
+	a.RevokedMillis = logTime
 
 	// The id can be registered again, but the approvals were for the holder of this key.
 	m.scratch.Delete(stateKeyOf(stateApproval, id))
@@ -287,7 +307,7 @@ func (m *Machine) removeVoter(vs *voters, node federation.Key) error {
 	return save(m.enc, m.scratch, stateKeyOf(stateSpent, string(node[:])), m.log.Size())
 }
 
-// find returns the position of a voter, or refuses an unknown one.
+// find returns the position of a voter, or denies an unknown one.
 func (vs *voters) find(node [32]byte) (int, error) {
 	i := slices.IndexFunc(vs.Active, func(v Voter) bool { return v.NodeKey == node })
 	if i < 0 {

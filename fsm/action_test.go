@@ -217,7 +217,7 @@ func TestValuesOfSteps(t *testing.T) {
 		"session.transition": {"session": "s", "to": "init"},
 	} {
 		if rec := r.submit(a.Sign(action, d, head))[0]; rec.Code != pci.RejectSchema {
-			t.Errorf("%s %v: %v", action, d, rec.Code)
+			t.Errorf("%s with data %v got %v, want REJECT_SCHEMA", action, d, rec.Code)
 		}
 	}
 

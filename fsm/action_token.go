@@ -87,29 +87,31 @@ func tokenKey(token [32]byte) []byte { return stateKeyOf(stateToken, string(toke
 
 // inviteMember records a new token. The digest keeps the proof from being replayed in another federation of the same
 // operator.
-func (m *Machine) inviteMember(j *evaluation) error {
-	invite := &j.act.member
+func (m *Machine) inviteMember(eval *evaluation) error {
+	invite := &eval.act.member
 	if invite.document != m.head.DocumentDigest {
 		return refuse(pci.RejectInvariantFailed, reasonDocumentDiffers)
 	}
-	if known, err := has(m.scratch, tokenKey(invite.token)); err != nil {
+	known, err := has(m.scratch, tokenKey(invite.token))
+	if err != nil {
 		return err
-	} else if known {
+	}
+	if known {
 		return refuse(pci.RejectInvariantFailed, reasonTokenExists)
 	}
 
 	return save(m.enc, m.scratch, tokenKey(invite.token),
 		&Token{
-			Operator:      j.env.Sender.PublicKey,
-			ExpiresMillis: j.at.log + TokenValidMillis,
+			Operator:      eval.env.Sender.PublicKey,
+			ExpiresMillis: eval.at.log + TokenValidMillis,
 			UntilMillis:   invite.untilMillis,
 		})
 }
 
-// findToken is findSender for member.join. Its refusals make no entry, so an old token cannot fill the ledger.
-func (m *Machine) findToken(j *evaluation) (sender, error) {
-	key := j.env.Sender.PublicKey
-	join := &j.act.member
+// findToken is findSender for member.join. Its denials make no entry, so an old token cannot fill the ledger.
+func (m *Machine) findToken(eval *evaluation) (sender, error) {
+	key := eval.env.Sender.PublicKey
+	join := &eval.act.member
 	t := new(Token)
 	found, err := load(m.enc, m.txn, tokenKey(key), t)
 	switch {
@@ -119,11 +121,11 @@ func (m *Machine) findToken(j *evaluation) (sender, error) {
 		err = pci.Rejectf(pci.RejectRoleViolation, "region %q does not know this token", m.cfg.Region)
 	case t.Used:
 		err = pci.Rejectf(pci.RejectRoleViolation, "a node has used this token already")
-	case j.at.log >= t.ExpiresMillis:
+	case eval.at.log >= t.ExpiresMillis:
 		err = pci.Rejectf(pci.RejectRoleViolation, "this token has expired: a token is valid for an hour")
 	case !m.region.IsOperator(t.Operator):
 		err = pci.Rejectf(pci.RejectRoleViolation, "the key that made this token no longer belongs to an operator")
-	case j.env.Sender.AgentID != tokenID(key):
+	case eval.env.Sender.AgentID != tokenID(key):
 		err = pci.Rejectf(pci.RejectRoleViolation, "sender.agent_id of this token must be %s", tokenID(key))
 	case !ed25519.Verify(join.node[:], consentText(key), join.consent[:]):
 		err = pci.Rejectf(pci.RejectSignature, "data.node_signature is not the signature of data.node")
@@ -133,11 +135,11 @@ func (m *Machine) findToken(j *evaluation) (sender, error) {
 }
 
 // joinMember records which node has used the token.
-func (m *Machine) joinMember(j *evaluation) error {
-	t := j.sender.token
+func (m *Machine) joinMember(eval *evaluation) error {
+	t := eval.sender.token
 	t.Used = true
-	t.Node = j.act.member.node
-	return save(m.enc, m.scratch, tokenKey(j.env.Sender.PublicKey), t)
+	t.Node = eval.act.member.node
+	return save(m.enc, m.scratch, tokenKey(eval.env.Sender.PublicKey), t)
 }
 
 // Token returns the record of the join token with a public key, or [ErrNotFound].

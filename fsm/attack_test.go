@@ -207,7 +207,7 @@ func TestRollbackToNowhereIsCheap(t *testing.T) {
 	} {
 		before := counting.gets
 		if got := r.want(pci.RejectInvariantFailed, back(c.ancestor)); got.Reason != session.ReasonNoAncestor {
-			t.Errorf("%s: %s", c.name, got.Reason)
+			t.Errorf("%s: the rollback got the reason %s, want %s", c.name, got.Reason, session.ReasonNoAncestor)
 		}
 		if reads := counting.gets - before; reads > c.readsMax {
 			t.Errorf("%s: %d reads, want at most %d", c.name, reads, c.readsMax)

@@ -41,16 +41,16 @@ type RefusalReason string
 const (
 	RefusedNotBootstrapped RefusalReason = "unfounded"   // the region has no ledger yet
 	RefusedDocument        RefusalReason = "document"    // another version of the federation document is in force
-	RefusedOrigin          RefusalReason = "origin"      // the document has no such region, or the command is about this region
-	RefusedEvidence        RefusalReason = "evidence"    // the origin signed contradicting checkpoints, so it gets no votes
+	RefusedOrigin          RefusalReason = "origin"      // the origin is this region, or is not in the document
+	RefusedEvidence        RefusalReason = "evidence"    // the origin signed contradicting checkpoints
 	RefusedNote            RefusalReason = "note"        // the note is not a checkpoint that the origin signed
 	RefusedSmaller         RefusalReason = "smaller"     // the region is bound to a checkpoint with more entries
 	RefusedOther           RefusalReason = "other"       // the region is bound to another checkpoint of the same size
-	RefusedConsistency     RefusalReason = "consistency" // the proof does not show that the checkpoint extends the one that the region is bound to
+	RefusedConsistency     RefusalReason = "consistency" // the proof does not show that the checkpoint extends the lock
 	RefusedTime            RefusalReason = "time"        // log time goes back
-	RefusedSeal            RefusalReason = "seal"        // the region has no such seal, or the certificate is about another text
+	RefusedSeal            RefusalReason = "seal"        // the region has no such seal, or it has another text
 	RefusedNoEvidence      RefusalReason = "no-evidence" // the evidence does not show contradicting checkpoints
-	RefusedLocks           RefusalReason = "locks"       // the region has not taken over the other regions' locks on the origin
+	RefusedLocks           RefusalReason = "locks"       // the region has not taken over the locks on the origin
 	RefusedKeys            RefusalReason = "keys"        // this region needs new keys, see [View.NeedsKeys]
 	RefusedTaken           RefusalReason = "taken"       // the checkpoint does not extend one that the region took over
 )
@@ -102,7 +102,9 @@ func loadVersioned[T any](e encoding, g store.Getter, key []byte, into *T) (foun
 		return false, fmt.Errorf("read record %q: %w", key, err)
 	}
 	if len(b) == 0 || b[0] != recordVersion {
-		return false, fmt.Errorf("%w: record %q is of a version that this program does not know: install the newer bizra that wrote it", ErrStop, key)
+		return false, fmt.Errorf(
+			"%w: record %q is of a version that this program does not know: install the newer bizra that wrote it",
+			ErrStop, key)
 	}
 	if err := e.dec.Unmarshal(b[1:], into); err != nil {
 		return false, fmt.Errorf("decode record %q: %w", key, err)
@@ -120,15 +122,15 @@ func saveVersioned(e encoding, t *store.Txn, key []byte, v any) error {
 }
 
 // vote binds the region to a checkpoint of another region, if it extends the checkpoints that the region is bound to.
-func (m *Machine) vote(c *voteCommand, res *Attested) (RefusalReason, error) {
+func (m *Machine) vote(cmd *voteCommand, res *Attested) (RefusalReason, error) {
 	res.Statement = StatedVote
-	res.Origin = c.Origin
-	origin, refusal, err := m.votedFor(c)
+	res.Origin = cmd.Origin
+	origin, refusal, err := m.votedFor(cmd)
 	if err != nil || refusal != "" {
 		return refusal, err
 	}
 
-	next, err := checkpoint.Open(c.Note, m.doc.Origin(c.Origin), origin.LogKey)
+	next, err := checkpoint.Open(cmd.Note, m.doc.Origin(cmd.Origin), origin.LogKey)
 	if err != nil {
 		return RefusedNote, nil //nolint:nilerr // a note that does not open is a refusal, not a fault of this replica
 	}
@@ -138,24 +140,26 @@ func (m *Machine) vote(c *voteCommand, res *Attested) (RefusalReason, error) {
 		return RefusedDocument, nil
 	}
 
-	lock, err := lockOf(m.enc, m.txn, c.Origin)
+	lock, err := lockOf(m.enc, m.txn, cmd.Origin)
 	if err != nil {
 		return "", err
 	}
 
-	refusal, res.Repeated = extends(lock, next, c)
+	refusal, res.Repeated = extends(lock, next, cmd)
 	if refusal != "" || res.Repeated {
 		return refusal, nil
 	}
-	if !lock.empty() && !lock.extendsTaken(next, c.Taken) {
+	if !lock.empty() && !lock.extendsTaken(next, cmd.Taken) {
 		return RefusedTaken, nil
 	}
 
-	lock.Notes = append(lock.Notes, c.Note)
+	// This vote extends all locks that were taken over, so it replaces them.
 	if len(lock.Taken) > 0 {
-		m.txn.Delete(takenKey(c.Origin))
+		m.txn.Delete(takenKey(cmd.Origin))
 	}
-	return "", saveVersioned(m.enc, m.txn, lockKey(c.Origin), &lockRecord{Notes: lock.Notes[max(0, len(lock.Notes)-LockNotesMax):]})
+	lock.Notes = append(lock.Notes, cmd.Note)
+	newest := lock.Notes[max(0, len(lock.Notes)-LockNotesMax):]
+	return "", saveVersioned(m.enc, m.txn, lockKey(cmd.Origin), &lockRecord{Notes: newest})
 }
 
 // votedFor returns the region that a vote is for, or why this region cannot vote for it.
@@ -214,37 +218,37 @@ func extends(lock *Lock, next *checkpoint.Checkpoint, c *voteCommand) (refusal R
 func (l *Lock) empty() bool { return len(l.Notes) == 0 && len(l.Taken) == 0 }
 
 // certify records the certificate of one of this region's seals, which also covers the seals before it.
-func (m *Machine) certify(c *certifyCommand, res *Attested) (RefusalReason, error) {
+func (m *Machine) certify(cmd *certifyCommand, res *Attested) (RefusalReason, error) {
 	res.Statement = StatedCertificate
-	res.Number = c.Number
+	res.Number = cmd.Number
 	if m.doc == nil {
 		return RefusedNotBootstrapped, nil
 	}
 
-	s, err := sealAt(m.enc, m.txn, c.Number)
+	s, err := sealAt(m.enc, m.txn, cmd.Number)
 	if errors.Is(err, ErrNotFound) {
 		return RefusedSeal, nil
 	}
 	if err != nil {
 		return "", err
 	}
-	if body, err := CertificateBody(c.Note); err != nil || string(body) != string(s.Body()) {
+	if body, err := CertificateBody(cmd.Note); err != nil || string(body) != string(s.Body()) {
 		return RefusedSeal, nil //nolint:nilerr // a note that is none is a refusal, not a fault of this replica
 	}
 
 	res.Size = s.Size
-	var at attestRecord
-	if _, err := loadVersioned(m.enc, m.txn, []byte{keyAttest}, &at); err != nil {
+	var progress attestRecord
+	if _, err := loadVersioned(m.enc, m.txn, []byte{keyAttest}, &progress); err != nil {
 		return "", err
 	}
-	if c.Number < at.Next {
+	if cmd.Number < progress.Next {
 		res.Repeated = true
 		return "", nil
 	}
 
-	m.txn.Set(certificateKey(c.Number), c.Note)
-	m.certified = c.Number + 1
-	return "", saveVersioned(m.enc, m.txn, []byte{keyAttest}, &attestRecord{Next: c.Number + 1})
+	m.txn.Set(certificateKey(cmd.Number), cmd.Note)
+	m.certified = cmd.Number + 1
+	return "", saveVersioned(m.enc, m.txn, []byte{keyAttest}, &attestRecord{Next: cmd.Number + 1})
 }
 
 // CertificateBody returns the text that a certificate signs. It verifies no signature.
@@ -252,6 +256,8 @@ func CertificateBody(signed []byte) ([]byte, error) {
 	if len(signed) > CertificateBytesMax {
 		return nil, fmt.Errorf("certificate of %d bytes, at most %d", len(signed), CertificateBytesMax)
 	}
+
+	// Without verifiers, Open always fails. Its error has the note if that is well formed.
 	_, err := note.Open(signed, note.VerifierList())
 	var unverified *note.UnverifiedNoteError
 	if !errors.As(err, &unverified) {
@@ -312,32 +318,33 @@ func (m *Machine) sealsWaiting() (bool, error) {
 }
 
 // recordEvidence records evidence that a region signed contradicting checkpoints.
-func (m *Machine) recordEvidence(c *evidenceCommand, res *Attested) (RefusalReason, error) {
+func (m *Machine) recordEvidence(cmd *evidenceCommand, res *Attested) (RefusalReason, error) {
 	res.Statement = StatedEvidence
-	res.Origin = c.Origin
+	res.Origin = cmd.Origin
 	if m.doc == nil {
 		return RefusedNotBootstrapped, nil
 	}
 
-	origin, ok := m.doc.Region(c.Origin)
+	origin, ok := m.doc.Region(cmd.Origin)
 	if !ok {
 		return RefusedOrigin, nil
 	}
 
-	known, err := has(m.txn, evidenceKey(c.Origin))
+	known, err := has(m.txn, evidenceKey(cmd.Origin))
 	res.Repeated = known
 	if err != nil || known {
 		return "", err
 	}
 
-	e, err := checkpoint.ParseEvidence(c.Evidence)
+	e, err := checkpoint.ParseEvidence(cmd.Evidence)
 	if err == nil {
-		err = e.Check(m.doc.Origin(c.Origin), origin.LogKey)
+		err = e.Check(m.doc.Origin(cmd.Origin), origin.LogKey)
 	}
 	if err != nil {
-		return RefusedNoEvidence, nil //nolint:nilerr // evidence that shows nothing is a refusal, not a fault of this replica
+		//nolint:nilerr // evidence that shows nothing is a refusal, not a fault of this replica
+		return RefusedNoEvidence, nil
 	}
 
-	m.txn.Set(evidenceKey(c.Origin), append([]byte{recordVersion}, c.Evidence...))
+	m.txn.Set(evidenceKey(cmd.Origin), append([]byte{recordVersion}, cmd.Evidence...))
 	return "", nil
 }

@@ -72,8 +72,8 @@ func applyAttest[T any](
 		return nil, fmt.Errorf("%w: a command of attestation without content", ErrStop)
 	}
 	if payload[0] != attestVersion {
-		return nil, fmt.Errorf("%w: version %d of the commands of attestation is not known to this program, which knows version %d: install the newer bizra that wrote it",
-			ErrStop, payload[0], attestVersion)
+		return nil, fmt.Errorf("%w: version %d of the commands of attestation is not known to this program, "+
+			"which knows version %d: install the newer bizra that wrote it", ErrStop, payload[0], attestVersion)
 	}
 
 	var c T

@@ -139,8 +139,8 @@ func (v *View) LockReport() (report LockReport, err error) {
 	return report, nil
 }
 
-// parseReport refuses a report that is longer than an honest one can be. Re-execution cannot check a report, so a lying
-// region can publish any text.
+// parseReport refuses a report that is longer than an honest one can be. Re-execution cannot check a report, so a
+// Byzantine region can publish any text.
 func parseReport(version int64, text []byte) (LockReport, error) {
 	var parsed struct {
 		Checkpoints, Pending []string
@@ -212,7 +212,7 @@ func (m *Machine) takeLocks(c *locksCommand, res *Attested) (RefusalReason, erro
 }
 
 // notesByOrigin groups signed checkpoints and removes duplicates. It ignores those that their origin did not sign, so a
-// lying region cannot lock this one on a ledger that does not exist.
+// Byzantine region cannot lock this one on a ledger that does not exist.
 func notesByOrigin(d *federation.Document, notes [][]byte) map[string][][]byte {
 	byOrigin := map[string][][]byte{}
 	seen := map[checkpoint.Checkpoint]bool{}
@@ -242,7 +242,8 @@ func (m *Machine) replaceTaken(origin string, notes [][]byte) error {
 		return err == nil && c.Origin == m.doc.Origin(origin)
 	})
 	for _, note := range notes {
-		if c, err := UnverifiedCheckpoint(note); err == nil && *c != lock.Last { // the region's own vote is a lock already
+		// The region's own vote is a lock already.
+		if c, err := UnverifiedCheckpoint(note); err == nil && *c != lock.Last {
 			taken = append(taken, note)
 		}
 	}
@@ -311,7 +312,8 @@ func (m *Machine) forgetLocks(next *federation.Document) error {
 				return err
 			}
 		} else if r, _ := next.Region(was.Name); r.LogKey != was.LogKey {
-			m.txn.Delete(evidenceKey(was.Name)) // nobody can check it any more, and the others have agreed to the new key
+			// Nobody can check the evidence any more, and the other regions have agreed to the new key.
+			m.txn.Delete(evidenceKey(was.Name))
 		}
 	}
 

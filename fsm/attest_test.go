@@ -243,7 +243,7 @@ func TestEvidenceStopsVotesForTheOriginOnly(t *testing.T) {
 		"of another region": fork.evidence(o, 20, 30)[1:],
 	} {
 		if res := r.attest(fsm.EncodeEvidence("b", e), fsm.RefusedNoEvidence); res.Origin != "b" {
-			t.Fatalf("%s: %+v", name, res)
+			t.Fatalf("%s: the evidence gave %+v, want origin b", name, res)
 		}
 	}
 	r.attest(fsm.EncodeEvidence("c", o.evidence(fork, 10, 20)), fsm.RefusedNoEvidence)
@@ -387,7 +387,7 @@ func TestCertifyCoversAllBefore(t *testing.T) {
 	r.attest(fsm.EncodeCertify(1, seals[1].Body()), fsm.RefusedSeal)
 	r.attest(fsm.EncodeCertify(1, append(r.certificate(seals[1]), make([]byte, fsm.CertificateBytesMax)...)), fsm.RefusedSeal)
 	if res := r.attest(fsm.EncodeCertify(1, r.certificate(seals[1])), ""); res.Repeated || res.Size != seals[1].Size || res.Number != 1 {
-		t.Fatalf("%+v", res)
+		t.Fatalf("certifying seal 1 gave %+v, want a new certificate of %d entries", res, seals[1].Size)
 	}
 
 	for _, n := range []int64{0, 1} {
@@ -458,13 +458,13 @@ func TestFollowerKeepsCertificates(t *testing.T) {
 		want fsm.RefusalReason
 	}{"of a seal to come": {r.certificate(s1), fsm.RefusedSeal}, "garbage": {[]byte("x"), fsm.RefusedSeal}} {
 		if res, err := f.ApplyCertificate(c.note); err != nil || res.Refusal != c.want {
-			t.Fatalf("%s: %+v, %v", name, res, err)
+			t.Fatalf("%s: ApplyCertificate = %+v, %v; want the reason %q", name, res, err, c.want)
 		}
 	}
 
 	for _, repeated := range []bool{false, true} {
 		if res, err := f.ApplyCertificate(r.certificate(s0)); err != nil || !res.Accepted() || res.Number != 0 || res.Repeated != repeated {
-			t.Fatalf("%+v, %v", res, err)
+			t.Fatalf("ApplyCertificate = %+v, %v; want seal 0 accepted, with Repeated %t", res, err, repeated)
 		}
 	}
 
@@ -594,7 +594,7 @@ func FuzzAttestCommand(f *testing.F) {
 
 		res, err := r.m.Apply([]fsm.Command{{Index: 9, Term: 1, Data: data}})
 		if err != nil || res[0].Attested == nil || res[0].Attested.Accepted() {
-			t.Fatalf("%+v, %v", res, err)
+			t.Fatalf("the command gave %+v, %v; want it to change nothing", res, err)
 		}
 	})
 }

@@ -76,7 +76,8 @@ func (v *View) NewestCertificate() (*Seal, []byte, error) {
 // than the certificate.
 func (v *View) AttestedSize() (int64, error) {
 	seal, note, err := v.NewestCertificate()
-	if err != nil || bytes.Count(note, []byte("\n— ")) < 2 { // a line for each signature
+	signatures := bytes.Count(note, []byte("\n— "))
+	if err != nil || signatures < 2 {
 		return 0, err
 	}
 	return seal.Size, nil
@@ -117,7 +118,9 @@ func (v *View) HasEvidence(origin string) (bool, error) { return has(v.snap, evi
 
 func parseEvidence(origin string, record []byte) (*checkpoint.Evidence, error) {
 	if len(record) == 0 || record[0] != recordVersion {
-		return nil, fmt.Errorf("%w: the record of evidence against region %q is of a version that this program does not know", ErrStop, origin)
+		return nil, fmt.Errorf(
+			"%w: the record of evidence against region %q is of a version that this program does not know",
+			ErrStop, origin)
 	}
 	return checkpoint.ParseEvidence(record[1:])
 }
@@ -128,7 +131,9 @@ func (m *Machine) checkAttest(ctx context.Context, v *View) error {
 	if err := m.checkCertificates(ctx, v); err != nil {
 		return err
 	}
-	if err := scan(ctx, v.snap, keyLock, func(key, _ []byte) error { return m.checkLock(v, string(key[1:])) }); err != nil {
+
+	checkLock := func(key, _ []byte) error { return m.checkLock(v, string(key[1:])) }
+	if err := scan(ctx, v.snap, keyLock, checkLock); err != nil {
 		return err
 	}
 
@@ -145,6 +150,8 @@ func (m *Machine) checkAttest(ctx context.Context, v *View) error {
 	})
 }
 
+// checkCertificates checks that each certificate signs the text of its seal, and that the newest one agrees with the
+// recorded number of certified seals.
 func (m *Machine) checkCertificates(ctx context.Context, v *View) error {
 	next := int64(0)
 	if err := scan(ctx, v.snap, keyCertificate, func(key, value []byte) error {
@@ -158,7 +165,10 @@ func (m *Machine) checkCertificates(ctx context.Context, v *View) error {
 			return err
 		}
 		if body, err := CertificateBody(signed); err != nil || string(body) != string(s.Body()) {
-			return errors.Join(fmt.Errorf("%w: the certificate of seal %d has another text than the seal", ErrDiverged, number), err)
+			return errors.Join(
+				fmt.Errorf("%w: the certificate of seal %d has another text than the seal", ErrDiverged, number),
+				err,
+			)
 		}
 
 		next = number + 1
@@ -186,6 +196,7 @@ func (m *Machine) recordedRegion(name string) (*federation.Region, error) {
 		ErrDiverged, name)
 }
 
+// checkLock checks this region's votes for another region, and the locks on it that were taken over.
 func (m *Machine) checkLock(v *View, name string) error {
 	if _, err := m.recordedRegion(name); err != nil {
 		return err
@@ -196,19 +207,31 @@ func (m *Machine) checkLock(v *View, name string) error {
 		return err
 	}
 	if name == m.cfg.Region || len(lock.Notes) > LockNotesMax {
-		return fmt.Errorf("%w: there are %d votes for region %q: there may be at most %d, and none for this region itself", ErrDiverged, len(lock.Notes), name, LockNotesMax)
+		return fmt.Errorf(
+			"%w: there are %d votes for region %q: there may be at most %d, and none for this region itself",
+			ErrDiverged, len(lock.Notes), name, LockNotesMax)
 	}
 
 	for _, signed := range lock.Taken {
 		c, err := UnverifiedCheckpoint(signed)
-		if err == nil && c.Origin == m.doc.Origin(name) { // the document no longer has the key of an earlier generation
+		// Only the present generation can be verified, because the document no longer has the keys of earlier ones.
+		if err == nil && c.Origin == m.doc.Origin(name) {
 			_, err = OpenCheckpoint(m.doc, signed)
 		}
 		if err != nil || c.Region() != name || len(lock.Taken) > LocksTakenMax {
-			return errors.Join(fmt.Errorf("%w: one of %d checkpoints taken over for region %q is not valid", ErrDiverged, len(lock.Taken), name), err)
+			return errors.Join(
+				fmt.Errorf("%w: one of %d checkpoints taken over for region %q is not valid",
+					ErrDiverged, len(lock.Taken), name),
+				err,
+			)
 		}
 	}
 
+	return m.checkVotes(name, lock)
+}
+
+// checkVotes checks that a region signed each checkpoint that this one voted for, and that they only move forward.
+func (m *Machine) checkVotes(name string, lock *Lock) error {
 	size := int64(0)
 	millis := int64(0)
 	for _, signed := range lock.Notes {
@@ -220,7 +243,8 @@ func (m *Machine) checkLock(v *View, name string) error {
 			return fmt.Errorf("votes for region %q: %w", name, err)
 		}
 		if c.Size <= size || c.TimeMillis < millis {
-			return fmt.Errorf("%w: a vote for region %q has %d entries and log time %d, but the vote before it has %d entries and log time %d", ErrDiverged, name, c.Size, c.TimeMillis, size, millis)
+			return fmt.Errorf("%w: a vote for region %q has %d entries and log time %d, but the vote before it has "+
+				"%d entries and log time %d", ErrDiverged, name, c.Size, c.TimeMillis, size, millis)
 		}
 
 		size = c.Size

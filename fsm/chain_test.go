@@ -207,7 +207,7 @@ func TestChainAcrossANewDocument(t *testing.T) {
 	r.wantTally(tally{accepted: 3, entries: 3}, c.envs[:3]...)
 	next := r.fed.Next(func(*federation.Document) {})
 	if rec := r.adopt(next); !rec.Accepted() {
-		t.Fatal(rec.Message())
+		t.Fatalf("adopting the next document got %q, want it accepted", rec.Message())
 	}
 
 	r.wantTally(tally{accepted: 5, entries: 2}, c.envs...)

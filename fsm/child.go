@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/pattern"
@@ -122,8 +123,12 @@ func AnchorData(region, child string, certificate []byte, proof []ledger.Hash) m
 
 // ReadAnchor returns the child's name and its certificate, if the entry is an accepted anchor.
 func ReadAnchor(e *Entry) (child string, certificate []byte, ok bool) {
+	if !e.accepted(action.ChildAnchor) {
+		return "", nil, false
+	}
+
 	var a parsedAction
-	if e.Envelope == nil || e.Envelope.Payload.Action != action.ChildAnchor || e.Outcome.Code != pci.Success || a.read(e.Envelope, e.Region, false) != nil {
+	if err := a.read(e.Envelope, e.Region, false); err != nil {
 		return "", nil, false
 	}
 	return a.child.name, a.child.certificate, true
@@ -157,22 +162,24 @@ func (a *parsedAction) readChild(o *pci.Object) {
 	}
 }
 
-func (m *Machine) registerChild(j *evaluation) error {
-	c := &childRecord{Name: j.act.child.name}
-	if taken, err := has(m.scratch, stateKeyOf(stateChild, c.Name)); err != nil {
+func (m *Machine) registerChild(eval *evaluation) error {
+	c := &childRecord{Name: eval.act.child.name}
+	taken, err := has(m.scratch, stateKeyOf(stateChild, c.Name))
+	if err != nil {
 		return err
-	} else if taken {
+	}
+	if taken {
 		return refuse(pci.RejectInvariantFailed, reasonChildExists)
 	}
 
-	doc, err := j.act.child.adoption.Parse()
+	doc, err := eval.act.child.adoption.Parse()
 	if err != nil {
 		return unrecorded{pci.Rejectf(pci.RejectSchema, "data.document: %.400s", err)}
 	}
 	if err := m.countChildren(1); err != nil {
 		return err
 	}
-	return m.putChild(c, doc, j.at.log)
+	return m.putChild(c, doc, eval.at.log)
 }
 
 func (m *Machine) countChildren(more int64) error {
@@ -200,12 +207,12 @@ func (m *Machine) child(name string) (*childRecord, error) {
 	return c, err
 }
 
-func (m *Machine) removeChild(j *evaluation) error {
-	c, err := m.child(j.act.child.name)
+func (m *Machine) removeChild(eval *evaluation) error {
+	c, err := m.child(eval.act.child.name)
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(m.countChildren(-1), m.setChildKeys(c, nil, j.at.log)); err != nil {
+	if err := errors.Join(m.countChildren(-1), m.setChildKeys(c, nil, eval.at.log)); err != nil {
 		return err
 	}
 	c.Removed = true
@@ -214,32 +221,36 @@ func (m *Machine) removeChild(j *evaluation) error {
 }
 
 // adoptChild follows a child to its next document.
-func (m *Machine) adoptChild(j *evaluation) error {
-	c := j.sender.child.record
-	a := &j.act.child.adoption
+func (m *Machine) adoptChild(eval *evaluation) error {
+	child := eval.sender.child.record
+	a := &eval.act.child.adoption
 
 	// Anybody can send this proof, so it is refused before any document is parsed.
-	if j.sender.child.unlisted && !a.signedByOneOf(c.Adopters) {
+	if eval.sender.child.unlisted && !a.signedByOneOf(child.Adopters) {
 		return refuse(pci.RejectQuorumFailed, ReasonChildAdoption)
 	}
 
-	text, err := m.txn.Get(stateKeyOf(stateChildDocument, c.Name))
+	text, err := m.txn.Get(stateKeyOf(stateChildDocument, child.Name))
 	if err != nil {
-		return fmt.Errorf("read the document of child %q: %w", c.Name, err)
+		return fmt.Errorf("read the document of child %q: %w", child.Name, err)
 	}
 	was, err := federation.Parse(text)
 	if err != nil {
-		return fmt.Errorf("child %q: %w", c.Name, err)
+		return fmt.Errorf("child %q: %w", child.Name, err)
 	}
+
 	// One region's recovery key may remove a second region. That is safe only if the first was trusted alone just
 	// before.
 	next, err := a.Check(was)
-	if err != nil || a.Proof != nil && len(was.Regions) > 1 && !c.WasAlone {
+	removesNewcomer := a.Proof != nil && len(was.Regions) > 1
+	unsafeRemoval := removesNewcomer && !child.WasAlone
+	if err != nil || unsafeRemoval {
 		return refuse(pci.RejectQuorumFailed, ReasonChildAdoption)
 	}
-	c.WasAlone = len(was.Regions) == 1
-	c.Adoptions++
-	return m.putChild(c, next, j.at.log)
+
+	child.WasAlone = len(was.Regions) == 1
+	child.Adoptions++
+	return m.putChild(child, next, eval.at.log)
 }
 
 // signedByOneOf reports whether one of the keys has signed the document's digest. [Adoption.Check] finds that
@@ -248,7 +259,8 @@ func (a *Adoption) signedByOneOf(keys []federation.Key) bool {
 	if a.Proof == nil {
 		return false
 	}
-	key, digest := a.Proof.Sender.PublicKey, federation.DigestOf(a.Document)
+	key := a.Proof.Sender.PublicKey
+	digest := federation.DigestOf(a.Document)
 	named, _ := a.Proof.Payload.Data.Get("digest")
 	return slices.Contains(keys, key) && named.String() == hexOf(digest[:]) && a.Proof.Verify() == nil
 }
@@ -275,7 +287,7 @@ func checkChildSize(d *federation.Document) error {
 }
 
 // putChild puts a child's document in force.
-func (m *Machine) putChild(c *childRecord, doc *federation.Document, t int64) error {
+func (m *Machine) putChild(child *childRecord, doc *federation.Document, logTime int64) error {
 	if err := checkChildSize(doc); err != nil {
 		return err
 	}
@@ -284,43 +296,46 @@ func (m *Machine) putChild(c *childRecord, doc *federation.Document, t int64) er
 	for i := range doc.Regions {
 		r := &doc.Regions[i]
 		keys[i] = childKeys{Region: r.Name, Generation: r.Generation, Log: r.LogKey, Cosign: r.CosignKey}
-		if at, known := slices.BinarySearch(c.Regions, r.Name); !known {
-			c.Regions = slices.Insert(c.Regions, at, r.Name)
-			if err := save(m.enc, m.scratch, childLedgerKey(c.Name, r.Name), &childLedger{Last: Anchor{Origin: doc.Origin(r.Name)}}); err != nil {
+		if at, known := slices.BinarySearch(child.Regions, r.Name); !known {
+			child.Regions = slices.Insert(child.Regions, at, r.Name)
+			unanchored := &childLedger{Last: Anchor{Origin: doc.Origin(r.Name)}}
+			if err := save(m.enc, m.scratch, childLedgerKey(child.Name, r.Name), unanchored); err != nil {
 				return err
 			}
 		}
 	}
 
-	if len(c.Regions) > ChildRegionsEverMax {
+	if len(child.Regions) > ChildRegionsEverMax {
 		return refuse(pci.RejectInvariantFailed, reasonChildRegions)
 	}
-	if err := m.setChildKeys(c, keys, t); err != nil {
+	if err := m.setChildKeys(child, keys, logTime); err != nil {
 		return err
 	}
 
-	c.Federation, c.Document, c.DocumentDigest = doc.Name, doc.Version, doc.Digest()
-	c.Adopters = adoptersOf(doc)
-	m.scratch.Set(stateKeyOf(stateChildDocument, c.Name), doc.Canonical())
-	return save(m.enc, m.scratch, stateKeyOf(stateChild, c.Name), c)
+	child.Federation = doc.Name
+	child.Document = doc.Version
+	child.DocumentDigest = doc.Digest()
+	child.Adopters = adoptersOf(doc)
+	m.scratch.Set(stateKeyOf(stateChildDocument, child.Name), doc.Canonical())
+	return save(m.enc, m.scratch, stateKeyOf(stateChild, child.Name), child)
 }
 
 // setChildKeys revokes the agents of a child's former keys, and registers those of its new ones.
 //
 // It does not reserve the keys under stateKey, because a document can list any key without proof that the child owns
 // it. A reservation would let a child block a key that an agent or another child is about to register.
-func (m *Machine) setChildKeys(c *childRecord, keys []childKeys, t int64) error {
-	for _, k := range c.Keys {
+func (m *Machine) setChildKeys(child *childRecord, keys []childKeys, logTime int64) error {
+	for _, k := range child.Keys {
 		if !slices.Contains(keys, k) {
-			m.scratch.Delete(stateKeyOf(stateOffer, ChildAgent(c.Name, k.Region)))
-			if err := m.revokeAgent(ChildAgent(c.Name, k.Region), t); err != nil {
+			m.scratch.Delete(stateKeyOf(stateOffer, ChildAgent(child.Name, k.Region)))
+			if err := m.revokeAgent(ChildAgent(child.Name, k.Region), logTime); err != nil {
 				return err
 			}
 		}
 	}
 
 	for _, k := range keys {
-		if slices.Contains(c.Keys, k) {
+		if slices.Contains(child.Keys, k) {
 			continue
 		}
 		if _, own := m.docKeys[k.Cosign]; own {
@@ -330,46 +345,56 @@ func (m *Machine) setChildKeys(c *childRecord, keys []childKeys, t int64) error 
 			return err
 		}
 
-		id := ChildAgent(c.Name, k.Region)
-		a := &Agent{ID: id, PublicKey: k.Cosign, Type: pci.AgentSAT, Owner: id, RegisteredMillis: t}
+		id := ChildAgent(child.Name, k.Region)
+		a := &Agent{ID: id, PublicKey: k.Cosign, Type: pci.AgentSAT, Owner: id, RegisteredMillis: logTime}
 		m.agents.registry++
 		if err := save(m.enc, m.scratch, stateKeyOf(stateAgent, id), a); err != nil {
 			return err
 		}
 	}
 
-	c.Keys = keys
+	child.Keys = keys
 	return nil
 }
 
 // anchorChild accepts a certificate of the sender's ledger. The signatures are checked last, because they cost the
 // most.
-func (m *Machine) anchorChild(j *evaluation) error {
-	from := j.sender.child
-	a := &j.act.child
-	last, signers := &from.ledger.Last, from.record.signers()
-	c, err := UnverifiedCheckpoint(a.certificate)
+func (m *Machine) anchorChild(eval *evaluation) error {
+	from := eval.sender.child
+	a := &eval.act.child
+	last := &from.ledger.Last
+	signers := from.record.signers()
+	next, err := UnverifiedCheckpoint(a.certificate)
 	switch {
 	case err != nil:
 		return refuse(pci.RejectQuorumFailed, reasonAnchorCertificate)
-	case c.Federation() != signers.Name || c.Region() != from.region:
+	case next.Federation() != signers.Name || next.Region() != from.region:
 		return refuse(pci.RejectRoleViolation, reasonAnchorOrigin)
-	case c.Origin != last.Origin || c.Origin != signers.Origin(from.region):
+	case next.Origin != last.Origin || next.Origin != signers.Origin(from.region):
 		return refuse(pci.RejectInvariantFailed, ReasonAnchorGeneration)
-	case c.Document != from.record.Document || c.DocumentDigest != from.record.DocumentDigest:
+	case next.Document != from.record.Document || next.DocumentDigest != from.record.DocumentDigest:
 		return refuse(pci.RejectInvariantFailed, ReasonAnchorDocument)
-	case c.Size < last.Size || c.Size == last.Size && c.Root == last.Root:
+	case next.Size < last.Size, next.Size == last.Size && next.Root == last.Root:
 		return refuse(pci.RejectInvariantFailed, ReasonAnchorNotNewer)
-	case last.Size == 0 && len(a.proof) > 0, last.Size > 0 && ledger.CheckConsistency(a.proof, c.Size, c.Root, last.Size, last.Root) != nil:
+	case !last.isExtendedBy(next, a.proof):
 		return refuse(pci.RejectInvariantFailed, ReasonAnchorNotExtending)
 	}
 
-	if _, err := c.CheckQuorum(a.certificate, signers); err != nil {
+	if _, err := next.CheckQuorum(a.certificate, signers); err != nil {
 		return refuse(pci.RejectQuorumFailed, reasonAnchorCertificate)
 	}
 
-	*last = Anchor{Origin: c.Origin, Size: c.Size, Root: c.Root, Index: m.log.Size(), TimeMillis: j.at.log} // chargeChild saves it
+	// [Machine.chargeChild] saves the record with this anchor.
+	*last = Anchor{Origin: next.Origin, Size: next.Size, Root: next.Root, Index: m.log.Size(), TimeMillis: eval.at.log}
 	return nil
+}
+
+// isExtendedBy reports whether a consistency proof leads from the anchor to a checkpoint. The first anchor has none.
+func (a *Anchor) isExtendedBy(next *checkpoint.Checkpoint, proof []ledger.Hash) bool {
+	if a.Size == 0 {
+		return len(proof) == 0
+	}
+	return ledger.CheckConsistency(proof, next.Size, next.Root, a.Size, a.Root) == nil
 }
 
 func childLedgerKey(child, region string) []byte {

@@ -156,8 +156,8 @@ func (e encoding) decodeCommand(data []byte) (command, error) {
 		return c, fmt.Errorf("%w: a command of %d bytes: it must have 1 to %d", ErrStop, len(data), commandBytesMax)
 	}
 	if data[0] != commandVersion {
-		return c, fmt.Errorf("%w: command version %d is not known to this program, which knows version %d: install the newer bizra that wrote it",
-			ErrStop, data[0], commandVersion)
+		return c, fmt.Errorf("%w: command version %d is not known to this program, which knows version %d: "+
+			"install the newer bizra that wrote it", ErrStop, data[0], commandVersion)
 	}
 	if err := e.dec.Unmarshal(data[1:], &c); err != nil {
 		return c, fmt.Errorf("%w: decode a command: %w", ErrStop, err)

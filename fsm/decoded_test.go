@@ -84,7 +84,7 @@ func TestTransitionAllocations(t *testing.T) {
 		allocations += after.Mallocs - before.Mallocs
 
 		if !receipts[0].Accepted() {
-			t.Fatal(receipts[0].Message())
+			t.Fatalf("the transition got %q, want it accepted", receipts[0].Message())
 		}
 	}
 

@@ -2,7 +2,7 @@
 // computes the same ledger and the same state.
 //
 // [Machine.Apply] passes each proof through the gates and returns a [Receipt]. Accepted proofs become entries of the
-// ledger. So do refused ones, unless one of the first gates refuses them.
+// ledger. So do denied ones, unless one of the first gates denies them.
 //
 // The ledger's entries alone determine the state. [Machine.ApplyEntries] executes them again: members follow a ledger
 // this way, other regions check it, and fsck checks a disk. The store also has votes and certificates, which are not

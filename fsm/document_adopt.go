@@ -41,15 +41,15 @@ func (w unrecorded) Error() string { return w.reject.Error() }
 
 // adoptDocument adopts the document that a proof names. Several regions choose it together instead: see
 // document_choice.go.
-func (m *Machine) adoptDocument(j *evaluation) error {
-	a := &j.act.adopt
+func (m *Machine) adoptDocument(eval *evaluation) error {
+	a := &eval.act.adopt
 	if len(m.doc.Regions) > 1 {
-		if err := m.checkNewcomer(j); err != nil {
+		if err := m.checkNewcomer(eval); err != nil {
 			return err
 		}
 	}
 
-	next, err := m.signedDocument(j)
+	next, err := m.signedDocument(eval)
 	if err != nil {
 		return err
 	}
@@ -60,7 +60,7 @@ func (m *Machine) adoptDocument(j *evaluation) error {
 		return err
 	}
 	if a.abandons != nil {
-		if err := m.keepOnlyVoter(j); err != nil {
+		if err := m.keepOnlyVoter(eval); err != nil {
 			return err
 		}
 	}
@@ -71,12 +71,12 @@ func (m *Machine) adoptDocument(j *evaluation) error {
 }
 
 // signedDocument returns the document that came with a proof, if the signers of the proof may adopt it.
-func (m *Machine) signedDocument(j *evaluation) (*federation.Document, error) {
-	next, err := m.nextDocument(&j.act.adopt)
+func (m *Machine) signedDocument(eval *evaluation) (*federation.Document, error) {
+	next, err := m.nextDocument(&eval.act.adopt)
 	if err != nil {
 		return nil, err
 	}
-	if err := m.doc.CheckOperators(m.cfg.Region, j.env, next); err != nil {
+	if err := m.doc.CheckOperators(m.cfg.Region, eval.env, next); err != nil {
 		return nil, unrecorded{pci.Rejectf(pci.RejectRoleViolation, "the document cannot be adopted: %v", err)}
 	}
 	return next, nil
@@ -88,7 +88,9 @@ func (m *Machine) nextDocument(a *adoption) (*federation.Document, error) {
 		return nil, refuse(pci.RejectInvariantFailed, reasonVersionNotNext)
 	}
 	if m.attached == nil || federation.DigestOf(m.attached) != a.digest {
-		return nil, unrecorded{pci.Rejectf(pci.RejectSchema, "the federation document with digest %x was not sent with the proof: submit both together, with `bizra federation propose` or POST /v1/federation/adoptions", a.digest)}
+		return nil, unrecorded{pci.Rejectf(pci.RejectSchema,
+			"the federation document with digest %x was not sent with the proof: "+
+				"submit both together, with `bizra federation propose` or POST /v1/federation/adoptions", a.digest)}
 	}
 
 	next, err := m.successor(m.attached, a)
@@ -167,7 +169,9 @@ func (m *Machine) checkRetired(next *federation.Document) error {
 
 	for _, v := range vs.Active {
 		if own.IsRetired(v.NodeKey) && !m.region.IsRetired(v.NodeKey) {
-			return pci.Rejectf(pci.RejectSchema, "the document cannot be adopted: it retires %s, which is still a voter; run `bizra voter remove` or `bizra voter replace` first", v.Name)
+			return pci.Rejectf(pci.RejectSchema,
+				"the document cannot be adopted: it retires %s, which is still a voter; "+
+					"run `bizra voter remove` or `bizra voter replace` first", v.Name)
 		}
 	}
 
@@ -183,7 +187,9 @@ func (m *Machine) checkNewKeys(next *federation.Document) error {
 				continue
 			}
 			if err := m.checkKeyUnused(m.scratch, key); pci.CodeOf(err) == pci.RejectInvariantFailed {
-				return pci.Rejectf(pci.RejectSchema, "the document cannot be adopted: its new key %v belongs to an agent, an operator, a node or a region", key)
+				return pci.Rejectf(pci.RejectSchema,
+					"the document cannot be adopted: "+
+						"its new key %v belongs to an agent, an operator, a node or a region", key)
 			} else if err != nil {
 				return err
 			}
@@ -193,7 +199,7 @@ func (m *Machine) checkNewKeys(next *federation.Document) error {
 }
 
 // putInForce puts the document in force that the current entry adopts, if there is one.
-func (m *Machine) putInForce(t int64) error {
+func (m *Machine) putInForce(logTime int64) error {
 	next := m.adopting
 	m.adopting = nil
 	if next == nil {
@@ -203,11 +209,14 @@ func (m *Machine) putInForce(t int64) error {
 		return err
 	}
 
-	m.head.Document, m.head.DocumentDigest = next.Version, next.Digest()
+	m.head.Document = next.Version
+	m.head.DocumentDigest = next.Digest()
 	m.recordDocument()
-	if chosen, err := has(m.txn, stateKeyOf(stateChoice, "")); err != nil {
+	chosen, err := has(m.txn, stateKeyOf(stateChoice, ""))
+	if err != nil {
 		return err
-	} else if chosen {
+	}
+	if chosen {
 		m.txn.Delete(stateKeyOf(stateChoice, ""))
 	}
 
@@ -215,7 +224,7 @@ func (m *Machine) putInForce(t int64) error {
 	if err := errors.Join(m.adopt(next), m.loadNonces()); err != nil {
 		return err
 	}
-	return m.adoptMarket(t)
+	return m.adoptMarket(logTime)
 }
 
 // recordDocument records that the document in the head is in force from the next entry on.
@@ -244,7 +253,9 @@ func (m *Machine) checkLineage(doc *federation.Document) error {
 		var came bool
 		came, err = has(m.txn, documentKey(own.Digest()))
 		if err == nil && !came {
-			err = fmt.Errorf("it has version %d, but the ledger never used this node's own document, version %d with digest %x", doc.Version, own.Version, own.Digest())
+			err = fmt.Errorf(
+				"it has version %d, but the ledger never used this node's own document, version %d with digest %x",
+				doc.Version, own.Version, own.Digest())
 		}
 	}
 
@@ -263,7 +274,8 @@ func (m *Machine) OfferDocument(canonical []byte) error {
 			ErrDocument, len(canonical), federation.DocumentBytesMax)
 	}
 	if m.cfg.Own != nil {
-		m.offered, m.offeredDigest = canonical, federation.DigestOf(canonical)
+		m.offered = canonical
+		m.offeredDigest = federation.DigestOf(canonical)
 	}
 	return nil
 }
@@ -299,10 +311,15 @@ func (v *View) NextDocument(from int64) (index int64, digest [32]byte, found boo
 }
 
 func readNamed(key, value []byte) (index int64, digest [32]byte, inForce bool, err error) {
-	if len(key) != 9 || len(value) != len(digest) && len(value) != len(digest)+1 {
+	// One more byte follows the digest of a document that did not come in force: see [namingRecord].
+	inForce = len(value) == len(digest)
+	validLength := inForce || len(value) == len(digest)+1
+	if len(key) != 1+8 || !validLength {
 		return 0, digest, false, fmt.Errorf("record %q of a document has %d bytes", key, len(value))
 	}
-	return int64(binary.BigEndian.Uint64(key[1:])), [32]byte(value[:32]), len(value) == len(digest), nil //nolint:gosec // written from an int64
+
+	index = int64(binary.BigEndian.Uint64(key[1:])) //nolint:gosec // written from an int64
+	return index, [32]byte(value[:32]), inForce, nil
 }
 
 // DocumentText returns the canonical form of a document that the ledger names, or [ErrNotFound].
@@ -376,7 +393,8 @@ func (e *Entry) NeedsDocument() (digest [32]byte, ok bool) {
 func (e *Entry) PutsInForce() (digest [32]byte, ok bool) {
 	switch {
 	case e.Kind == EntryGenesis:
-		return digest, pci.DecodeHex(digest[:], e.Outcome.DocumentDigest)
+		ok = pci.DecodeHex(digest[:], e.Outcome.DocumentDigest)
+		return digest, ok
 	case e.Kind == EntryDocument:
 		return e.Outcome.Step.Digest, e.Outcome.Step.Step == StepAdopt
 	case e.namesDocument():
@@ -387,7 +405,8 @@ func (e *Entry) PutsInForce() (digest [32]byte, ok bool) {
 
 // named returns the digest of the document that a proof names.
 func (e *Entry) named() (digest [32]byte) {
-	pci.DecodeHex(digest[:], e.Envelope.Payload.Data.At("digest").String()) // if it is malformed, re-execution refuses the proof
+	// If the digest is malformed, re-execution rejects the proof.
+	pci.DecodeHex(digest[:], e.Envelope.Payload.Data.At("digest").String())
 	return digest
 }
 

@@ -83,12 +83,13 @@ func (c *Choice) Approved(r *federation.Region) (digests [][32]byte) {
 	for i := range c.Approvals {
 		digest := c.Approvals[i].Digest
 		operators := int64(0)
-		for j := range c.Approvals {
-			switch a := &c.Approvals[j]; {
-			case a.Digest != digest:
-			case r.IsRecoveryKey(a.Operator):
-				operators += r.OperatorsNeeded
-			default:
+		for _, other := range c.Approvals {
+			if other.Digest != digest {
+				continue
+			}
+			if r.IsRecoveryKey(other.Operator) {
+				operators += r.OperatorsNeeded // it is enough alone
+			} else {
 				operators++
 			}
 		}
@@ -101,6 +102,7 @@ func (c *Choice) Approved(r *federation.Region) (digests [][32]byte) {
 }
 
 // approve records an approval, unless the operator has signed a newer one.
+// It reports whether the operator's newest approval is now for this document.
 func (c *Choice) approve(a DocumentApproval) (newest bool) {
 	i := slices.IndexFunc(c.Approvals, func(was DocumentApproval) bool { return was.Operator == a.Operator })
 	if i >= 0 && c.Approvals[i].AtMillis > a.AtMillis {
@@ -139,50 +141,56 @@ func (c *Choice) Round() int64 {
 
 // approveDocument records that an operator approves the next document. A faulty document is refused without an entry,
 // because re-executing the entry would need the document.
-func (m *Machine) approveDocument(j *evaluation) error {
-	a := &j.act.adopt
+func (m *Machine) approveDocument(eval *evaluation) error {
+	named := &eval.act.adopt
 	if len(m.doc.Regions) == 1 {
 		return refuse(pci.RejectInvariantFailed, reasonOneRegion)
 	}
 
-	next, err := m.signedDocument(j)
+	next, err := m.signedDocument(eval)
 	if err != nil {
 		return err
 	}
 
-	c, err := m.choice()
+	choice, err := m.choice()
 	if err != nil {
 		return err
 	}
 
-	newest := c.approve(DocumentApproval{
-		Operator: j.env.Sender.PublicKey,
-		Digest:   a.digest,
-		AtMillis: j.env.TimestampMicros() / 1000,
+	newest := choice.approve(DocumentApproval{
+		Operator: eval.env.Sender.PublicKey,
+		Digest:   named.digest,
+		AtMillis: eval.env.TimestampMicros() / 1000,
 	})
-	if cosigned := j.act.cosigned; cosigned != nil {
-		for _, operator := range m.doc.Cosigned(m.cfg.Region, j.act.name, j.env.Payload.Data, cosigned) {
-			if operator != j.env.Sender.PublicKey {
-				newest = c.approve(DocumentApproval{Operator: operator, Digest: a.digest, AtMillis: cosigned.AtMillis}) && newest
+	if cosigned := eval.act.cosigned; cosigned != nil {
+		for _, operator := range m.doc.Cosigned(m.cfg.Region, eval.act.name, eval.env.Payload.Data, cosigned) {
+			if operator != eval.env.Sender.PublicKey {
+				cosignature := DocumentApproval{Operator: operator, Digest: named.digest, AtMillis: cosigned.AtMillis}
+				alsoNewest := choice.approve(cosignature)
+				newest = newest && alsoNewest
 			}
 		}
 	}
 
-	if !newest && !slices.Contains(c.Approved(m.region), a.digest) {
+	// An outdated signature does no harm if enough other operators approve the document.
+	if !newest && !slices.Contains(choice.Approved(m.region), named.digest) {
 		return unrecorded{
-			pci.Rejectf(pci.RejectRoleViolation, "an operator who signed this has approved another document since: sign again, or approve that one"),
+			pci.Rejectf(pci.RejectRoleViolation,
+				"an operator who signed this has approved another document since: sign again, or approve that one"),
 		}
 	}
 
-	if !c.countSent(j.env.Sender.PublicKey, j.at.log) {
+	if allowed := choice.countSent(eval.env.Sender.PublicKey, eval.at.log); !allowed {
 		return unrecorded{
-			pci.Rejectf(pci.RejectRoleViolation, "this operator has sent %d approvals for version %d today: try again after midnight UTC, or let another operator send it", ApprovalsPerDayMax, a.version),
+			pci.Rejectf(pci.RejectRoleViolation,
+				"this operator has sent %d approvals for version %d today: "+
+					"try again after midnight UTC, or let another operator send it", ApprovalsPerDayMax, named.version),
 		}
 	}
 
-	m.scratch.Set(documentKey(a.digest), next.Canonical())
-	m.scratch.Set(numbered(keyNamed, m.log.Size()), namingRecord(a.digest, false))
-	return save(m.enc, m.scratch, stateKeyOf(stateChoice, ""), c)
+	m.scratch.Set(documentKey(named.digest), next.Canonical())
+	m.scratch.Set(numbered(keyNamed, m.log.Size()), namingRecord(named.digest, false))
+	return save(m.enc, m.scratch, stateKeyOf(stateChoice, ""), choice)
 }
 
 // choice reads the region's part in choosing the next document.
@@ -233,7 +241,7 @@ func (m *Machine) stepDocument(payload []byte) error {
 }
 
 // takeDocumentStep appends the entry of a step, if it follows from the steps before.
-func (m *Machine) takeDocumentStep(s *DocumentStep, t int64) error {
+func (m *Machine) takeDocumentStep(s *DocumentStep, logTime int64) error {
 	due := m.head.Document + 1
 	take := m.voteForDocument
 	switch s.Step {
@@ -247,16 +255,15 @@ func (m *Machine) takeDocumentStep(s *DocumentStep, t int64) error {
 	if m.doc == nil || len(m.doc.Regions) == 1 || s.Version != due {
 		return nil
 	}
-	if taken, err := take(s, t); err != nil || !taken {
+	if taken, err := take(s, logTime); err != nil || !taken {
 		return err
 	}
 
-	_, err := m.append(&Entry{Kind: EntryDocument, Region: m.cfg.Region, Index: m.log.Size(), TimeMillis: t, Outcome: Outcome{Step: s}}, nil)
-	return err
+	return m.appendOwn(EntryDocument, logTime, Outcome{Step: s})
 }
 
 // adoptDecided puts the document in force that a quorum of the regions has chosen.
-func (m *Machine) adoptDecided(s *DocumentStep, t int64) (taken bool, err error) {
+func (m *Machine) adoptDecided(s *DocumentStep, logTime int64) (taken bool, err error) {
 	if m.doc.CheckDecision(s.decision()) != nil {
 		return false, nil //nolint:nilerr // every replica refuses it
 	}
@@ -268,7 +275,9 @@ func (m *Machine) adoptDecided(s *DocumentStep, t int64) (taken bool, err error)
 	if err != nil {
 		return false, err
 	}
-	if stays, err := continues(m.cfg.Region, m.doc, next, ledger.View{Reader: appended{m.st, m.txn}}); err != nil || !stays {
+
+	ownLedger := ledger.View{Reader: appended{m.st, m.txn}}
+	if stays, err := continues(m.cfg.Region, m.doc, next, ownLedger); err != nil || !stays {
 		return false, err
 	}
 	if err := m.checkLineage(next); err != nil {
@@ -280,7 +289,7 @@ func (m *Machine) adoptDecided(s *DocumentStep, t int64) (taken bool, err error)
 
 	m.txn.Set(documentKey(s.Digest), next.Canonical())
 	m.adopting = next
-	return true, m.putInForce(t)
+	return true, m.putInForce(logTime)
 }
 
 // report records the region's lock report, once under each document. The step must have the report's digest and the
@@ -298,8 +307,12 @@ func (m *Machine) report(s *DocumentStep, _ int64) (taken bool, err error) {
 	if text == nil {
 		text, err = reportOfLocks(m.enc, m.txn, m.doc)
 	}
-	if err != nil || federation.DigestOf(text) != s.Report || !m.doc.SignedReport(m.cfg.Region, s.Report, s.Endorsements) {
+	if err != nil {
 		return false, err
+	}
+
+	if federation.DigestOf(text) != s.Report || !m.doc.SignedReport(m.cfg.Region, s.Report, s.Endorsements) {
+		return false, nil
 	}
 	return true, m.storeReport(s.Version, s.Report, text)
 }
@@ -310,8 +323,12 @@ func (m *Machine) voteForDocument(s *DocumentStep, _ int64) (taken bool, err err
 		return false, err
 	}
 	c, err := m.choice()
-	if err != nil || !m.applyStep(c, s) {
+	if err != nil {
 		return false, err
+	}
+
+	if valid := m.applyStep(c, s); !valid {
+		return false, nil
 	}
 	return true, save(m.enc, m.txn, stateKeyOf(stateChoice, ""), c)
 }
@@ -321,14 +338,19 @@ func (m *Machine) voteForDocument(s *DocumentStep, _ int64) (taken bool, err err
 func (m *Machine) applyStep(c *Choice, s *DocumentStep) bool {
 	switch s.Step {
 	case StepPrepare:
-		if s.Round <= c.Round() || c.Committed.Round > 0 && c.Committed.Digest != s.Digest && !m.mayLeave(c, s) {
+		if s.Round <= c.Round() {
+			return false
+		}
+		boundToAnother := c.Committed.Round > 0 && c.Committed.Digest != s.Digest
+		if boundToAnother && !m.mayLeave(c, s) {
 			return false
 		}
 		c.Prepared = append(c.Prepared, Ballot{Round: s.Round, Digest: s.Digest})
 		c.Prepared = c.Prepared[max(0, len(c.Prepared)-preparedMax):]
 		return true
 	case StepCommit:
-		if s.Round < max(1, c.Round()) || s.Round <= c.Committed.Round || m.doc.CheckQuorum(s.vote(s.Round, false), s.Endorsements) != nil {
+		outdated := s.Round < max(1, c.Round()) || s.Round <= c.Committed.Round
+		if outdated || !m.quorumPrepared(s, s.Round) {
 			return false
 		}
 		c.Committed = Ballot{Round: s.Round, Digest: s.Digest}
@@ -346,13 +368,24 @@ func (m *Machine) applyStep(c *Choice, s *DocumentStep) bool {
 // mayLeave reports whether a region may prepare a document although it is bound to another one. It may if a quorum has
 // prepared the document since.
 func (m *Machine) mayLeave(c *Choice, s *DocumentStep) bool {
-	return s.Seen > c.Committed.Round && s.Seen < s.Round && m.doc.CheckQuorum(s.vote(s.Seen, false), s.Endorsements) == nil
+	return s.Seen > c.Committed.Round && s.Seen < s.Round && m.quorumPrepared(s, s.Seen)
+}
+
+// quorumPrepared reports whether a step's endorsements show that a quorum prepared its document in a round.
+func (m *Machine) quorumPrepared(s *DocumentStep, round int64) bool {
+	return m.doc.CheckQuorum(s.vote(round, false), s.Endorsements) == nil
 }
 
 // addSignature adds the region's signature to its newest vote.
 func (m *Machine) addSignature(b *Ballot, s *DocumentStep) bool {
-	if b.Round != s.Round || b.Digest != s.Digest || len(b.Signature) > 0 || len(s.Endorsements) != 1 || s.Endorsements[0].Region != m.cfg.Region ||
-		m.doc.CheckEndorsement(s.vote(s.Round, s.Step == StepSignCommit), &s.Endorsements[0]) != nil {
+	awaitsSignature := b.Round == s.Round && b.Digest == s.Digest && len(b.Signature) == 0
+	byThisRegion := len(s.Endorsements) == 1 && s.Endorsements[0].Region == m.cfg.Region
+	if !awaitsSignature || !byThisRegion {
+		return false
+	}
+
+	vote := s.vote(s.Round, s.Step == StepSignCommit)
+	if m.doc.CheckEndorsement(vote, &s.Endorsements[0]) != nil {
 		return false
 	}
 	b.Signature = s.Endorsements[0].Signature[:]
@@ -456,7 +489,9 @@ func (v *View) DecisionOf(version int64) (*federation.Decision, error) {
 func (s *DocumentStep) members(m *pci.Members) {
 	m.Hex("digest", s.Digest[:])
 	pci.List(m, "endorsements", &s.Endorsements, federation.RegionsMax, (*federation.Endorsement).Members)
-	report := "" // of steps without one
+
+	// This function both writes and reads the field, which is empty in steps without a report.
+	report := ""
 	if s.Step == StepReport {
 		report = hexOf(s.Report[:])
 	}

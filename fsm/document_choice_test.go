@@ -39,7 +39,7 @@ func TestStepsTowardADocument(t *testing.T) {
 		t.Fatalf("approval: %+v", rec)
 	}
 	if c, err := r.view().Choice(); err != nil || len(c.Approvals) != 1 || c.Approvals[0].Digest != next.Document.Digest() {
-		t.Fatalf("%+v, %v", c, err)
+		t.Fatalf("Choice = %+v, %v; want one approval of the next document", c, err)
 	}
 
 	digest, second := next.Document.Digest(), other.Document.Digest()

@@ -15,9 +15,9 @@ import (
 // has voted. A third region needs no such rule, because two of three regions choose a document.
 
 // checkNewcomer refuses federation.adopt in a federation of several regions, unless its sender may remove a newcomer.
-func (m *Machine) checkNewcomer(j *evaluation) error {
+func (m *Machine) checkNewcomer(eval *evaluation) error {
 	needsQuorum := refuse(pci.RejectQuorumFailed, reasonNeedsQuorum)
-	if !m.doc.MayRemoveNewcomer(m.cfg.Region, j.env.Sender.PublicKey) {
+	if !m.doc.MayRemoveNewcomer(m.cfg.Region, eval.env.Sender.PublicKey) {
 		return needsQuorum
 	}
 
@@ -38,7 +38,8 @@ func (m *Machine) checkNewcomer(j *evaluation) error {
 	if err != nil {
 		return err
 	}
-	if len(before.Regions) > 1 || c.Committed.Round > 0 { // both show that the other region has voted for a document
+	otherRegionHasVoted := len(before.Regions) > 1 || c.Committed.Round > 0
+	if otherRegionHasVoted {
 		return needsQuorum
 	}
 
@@ -56,7 +57,8 @@ func (m *Machine) checkNewcomer(j *evaluation) error {
 	certified, err := sealAt(m.enc, m.txn, at.Next-1)
 	if err == nil && certified.Document == m.head.Document {
 		return unrecorded{
-			pci.Rejectf(pci.RejectQuorumFailed, "the other region has signed a certificate, so it must approve the document too"),
+			pci.Rejectf(pci.RejectQuorumFailed,
+				"the other region has signed a certificate, so it must approve the document too"),
 		}
 	}
 

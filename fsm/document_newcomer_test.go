@@ -101,7 +101,7 @@ func TestOnlyASilentNewcomerIsRemoved(t *testing.T) {
 		r := testregion.New(t, fsmtest.New(1, 1, withRecoveryKeyOfA), "a")
 		certify(r) // a certificate from before does not count
 		if rec := adoptWithKey(r, "a-operator", r.Fed.Next(addsRegionB)); !rec.Accepted() {
-			t.Fatal(rec.Reason)
+			t.Fatalf("adding region b got %q, want it accepted", rec.Reason)
 		}
 		if c.meanwhile != nil {
 			c.meanwhile(r)
@@ -148,7 +148,7 @@ func TestNoConstitutionLocksOutTheRecoveryKey(t *testing.T) {
 	if rec := adoptWithKey(r, "a-operator", r.Fed.Next(func(d *federation.Document) {
 		d.Constitution.Thresholds.IhsanMin, d.Constitution.Thresholds.SNRMin = 1, 1
 	})); !rec.Accepted() {
-		t.Fatal(rec.Reason)
+		t.Fatalf("adopting the document got %q, want it accepted", rec.Reason)
 	}
 
 	next := r.Fed.Next(fsmtest.Stricter)

@@ -30,7 +30,7 @@ func (a *Adoption) Check(was *federation.Document) (*federation.Document, error)
 }
 
 // Parse returns the document of an adoption, which must be the very text that its digest covers. [federation.Parse]
-// alone also accepts other spellings, such as an empty member in place of a missing one.
+// alone also accepts other spellings, such as an empty field in place of a missing one.
 func (a *Adoption) Parse() (*federation.Document, error) {
 	d, err := federation.Parse(a.Document)
 	if err == nil && !d.Is(a.Document) {

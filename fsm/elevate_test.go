@@ -102,7 +102,7 @@ func TestElevatedPatternIsNoOutcome(t *testing.T) {
 
 	after, err := r.view().Conduct("alice")
 	if err != nil || after.Accepted != before.Accepted+times {
-		t.Fatalf("%+v, %v", after, err)
+		t.Fatalf("the conduct is %+v, %v; want %d accepted proofs", after, err, before.Accepted+times)
 	}
 
 	after.Accepted, after.Quotas = before.Accepted, before.Quotas

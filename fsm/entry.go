@@ -108,7 +108,8 @@ func parseEntry(data []byte, needsOutcome bool) (*Entry, error) {
 	}
 	o := pci.ReadObject(v)
 	if ver := o.Int("v"); ver != entryVersion {
-		o.Fault("entry version %d is not known to this program, which knows version %d: a newer bizra may read it", ver, entryVersion)
+		o.Fault("entry version %d is not known to this program, which knows version %d: a newer bizra may read it",
+			ver, entryVersion)
 	}
 
 	isTransition := decoded != nil && decoded.Payload.Action == action.SessionTransition
@@ -132,7 +133,9 @@ func parseEntry(data []byte, needsOutcome bool) (*Entry, error) {
 	if err := o.Done(); err != nil {
 		return nil, fmt.Errorf("decode entry: %w", err)
 	}
-	if e.Kind == EntryProof && decoded == nil { // find out what is wrong with it
+
+	// cutEnvelope gives no reason when it fails. Decoding the envelope alone tells what is wrong with it.
+	if e.Kind == EntryProof && decoded == nil {
 		if e.Envelope, err = pci.DecodeCanonical(envelope); err != nil {
 			return nil, fmt.Errorf("decode entry: envelope: %w", err)
 		}
@@ -145,35 +148,37 @@ func parseEntry(data []byte, needsOutcome bool) (*Entry, error) {
 
 // receipt returns the receipt of the entry's proof. con is the constitution in force, or nil.
 func (e *Entry) receipt(con *constitution.Constitution) Receipt {
-	o := &e.Outcome
-	r := Receipt{
-		Digest: e.Envelope.Digest(), EnvelopeID: e.Envelope.EnvelopeID, Code: o.Code, Reason: o.Reason,
+	out := &e.Outcome
+	rec := Receipt{
+		Digest: e.Envelope.Digest(), EnvelopeID: e.Envelope.EnvelopeID, Code: out.Code, Reason: out.Reason,
 		Region: e.Region, HasEntry: true, Index: e.Index, TimeMillis: e.TimeMillis, Action: e.Envelope.Payload.Action,
-		AgentID: e.Envelope.Sender.AgentID, Details: o.Details,
+		AgentID: e.Envelope.Sender.AgentID, Details: out.Details,
 	}
-	if o.Reason == reasonPolicy && con != nil {
-		r.PolicyHash = con.PolicyHash()
+	if out.Reason == reasonPolicy && con != nil {
+		rec.PolicyHash = con.PolicyHash()
 	}
 
 	switch claims := &e.Envelope.Metadata; {
 	case con == nil:
-	case o.Reason == reasonSNR, o.Reason == reasonSNRMeasured:
-		r.Claim, r.ClaimMin = claims.SNRScore, claimMin(con, r.Action)
-	case o.Reason == reasonIhsan:
-		r.Claim = claims.IhsanScore
-		r.ClaimMin = con.Thresholds.IhsanMin
-	case o.Reason == string(market.ReasonIhsan):
-		r.Claim = claims.IhsanScore
-		r.ClaimMin = market.IhsanMin
+	case out.Reason == reasonSNR, out.Reason == reasonSNRMeasured:
+		rec.Claim = claims.SNRScore
+		rec.ClaimMin = claimMin(con, rec.Action)
+	case out.Reason == reasonIhsan:
+		rec.Claim = claims.IhsanScore
+		rec.ClaimMin = con.Thresholds.IhsanMin
+	case out.Reason == string(market.ReasonIhsan):
+		rec.Claim = claims.IhsanScore
+		rec.ClaimMin = market.IhsanMin
 	}
 
-	if o.Ruling != nil && con != nil && con.PolicyHash() == e.Envelope.Payload.PolicyHash {
-		r.RuleMessage = ruleMessage(con, o.Ruling)
-		if r.Action == action.MemoryStore && o.Reason == reasonApprovalNeeded {
+	// The message of a rule is known only while the constitution that judged the proof is in force.
+	if out.Ruling != nil && con != nil && con.PolicyHash() == e.Envelope.Payload.PolicyHash {
+		rec.RuleMessage = ruleMessage(con, out.Ruling)
+		if rec.Action == action.MemoryStore && out.Reason == reasonApprovalNeeded {
 			s := memory.ReadStore(pci.ReadObject(e.Envelope.Payload.Data))
-			r.RuleMessage += " The id of the call is " + s.Call() + "; it changes with the text's salt."
+			rec.RuleMessage += " The id of the call is " + s.Call() + "; it changes with the text's salt."
 		}
 	}
 
-	return r
+	return rec
 }

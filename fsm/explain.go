@@ -16,7 +16,7 @@ import (
 
 // This file turns the numbers of an outcome into sentences. They are made when a receipt is shown and are never stored.
 
-// explain says why a proof was refused and what would make it pass. It returns "" if the reason needs no numbers.
+// explain says why a proof was denied and what would make it pass. It returns "" if the reason needs no numbers.
 func (r *Receipt) explain() string {
 	switch {
 	case r.Reason == reasonSNRMeasured && r.Agent != nil:
@@ -37,7 +37,8 @@ func (r *Receipt) explain() string {
 		return explainScoreDecision(r.Fate)
 	case r.Reason == reasonBudgetOver && r.Budget != nil && r.Budget.Over != nil:
 		o := r.Budget.Over
-		return fmt.Sprintf("data.use.%s is %d, but only %d is left of the %v budget of this line of work (task %v). Use less, or go back to active and then to computing, which allocates a new budget.",
+		return fmt.Sprintf("data.use.%s is %d, but only %d is left of the %v budget of this line of work (task %v). "+
+			"Use less, or go back to active and then to computing, which allocates a new budget.",
 			o.Part, o.Asked, o.Left, r.Budget.Tier, r.Budget.Task)
 	case r.Reason == reasonUnlicensed && r.Unlicensed != nil:
 		return explainUnlicensed(r.Unlicensed)
@@ -47,8 +48,9 @@ func (r *Receipt) explain() string {
 }
 
 func explainUnlicensed(u *outcome.Unlicensed) string {
-	return fmt.Sprintf("data.resource needs %d units of %v, but owner %.80q has licenses for %d. Get a free license with `bizra market issue %v %d --price CREDITS`, or buy one from its holder with `bizra market buy`; `bizra market licenses` lists them.",
-		u.Asked, u.Resource, u.Owner, u.Held, u.Resource, u.Asked-u.Held)
+	return fmt.Sprintf("data.resource needs %d units of %v, but owner %.80q has licenses for %d. Get a free license "+
+		"with `bizra market issue %v %d --price CREDITS`, or buy one from its holder with `bizra market buy`; "+
+		"`bizra market licenses` lists them.", u.Asked, u.Resource, u.Owner, u.Held, u.Resource, u.Asked-u.Held)
 }
 
 // floored formats a score with four decimals, rounded down, so that a client may claim it.
@@ -67,15 +69,16 @@ func claimMin(con *constitution.Constitution, actionName string) float64 {
 }
 
 func explainClaim(s *outcome.AgentStatus, least float64) string {
-	text := fmt.Sprintf("metadata.snr_score is above what this agent's record supports: after %d outcomes its measured SNR is %.4f, so it may claim at most %s",
-		s.Outcomes, s.MeasuredSNR, floored(s.ClaimMax))
+	text := fmt.Sprintf("metadata.snr_score is above what this agent's record supports: after %d outcomes its "+
+		"measured SNR is %.4f, so it may claim at most %s", s.Outcomes, s.MeasuredSNR, floored(s.ClaimMax))
 	enough := s.EnoughFrom
 	if s.ClaimMax < least {
-		return fmt.Sprintf("%s. Do not claim less: a claim below %.4g cannot pass and counts as another failure. Wait instead: the same claim will pass from %s of log time on, if the agent's record does not change.",
+		return fmt.Sprintf("%s. Do not claim less: a claim below %.4g cannot pass and counts as another failure. "+
+			"Wait instead: the same claim will pass from %s of log time on, if the agent's record does not change.",
 			text, least, enough)
 	}
-	return fmt.Sprintf("%s, and must claim at least %.4g. The same claim will pass from %s of log time on, if the agent's record does not change, and earlier if its steps succeed.",
-		text, least, enough)
+	return fmt.Sprintf("%s, and must claim at least %.4g. The same claim will pass from %s of log time on, "+
+		"if the agent's record does not change, and earlier if its steps succeed.", text, least, enough)
 }
 
 func explainBreaker(s *outcome.AgentStatus, agent string) string {
@@ -83,11 +86,12 @@ func explainBreaker(s *outcome.AgentStatus, agent string) string {
 	if s.Breaker == outcome.Muted {
 		what = "is muted"
 	}
-	return fmt.Sprintf("Agent %.80q %s. Its reputation is %.2f, because its earlier claims were refused. Try again from %s on. "+
-		"Successful steps raise its reputation, which ends the limit; GET /v1/policy shows the numbers under breaker.", agent, what, s.Reputation, s.Until)
+	return fmt.Sprintf("Agent %.80q %s. Its reputation is %.2f, because its earlier claims were refused. "+
+		"Try again from %s on. Successful steps raise its reputation, which ends the limit; "+
+		"GET /v1/policy shows the numbers under breaker.", agent, what, s.Reputation, s.Until)
 }
 
-// explainRules says why the rules refused a transition and what would pass. message is that of the rule.
+// explainRules says why the rules denied a transition and what would pass. message is that of the rule.
 func explainRules(r *outcome.RuleDecision, reason, message string) string {
 	if r == nil {
 		return sentence(reason)
@@ -111,8 +115,10 @@ func explainRules(r *outcome.RuleDecision, reason, message string) string {
 // explainScoreDecision lists the parts that lowered the FATE scores, and says which of them must improve.
 func explainScoreDecision(v *fate.ScoreDecision) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "The FATE score is %.4f, but must be at least %.4g: fidelity %.3f, accountability %.3f, transparency %.3f, ethics %.3f; the weakest part is %v.",
-		v.Composite, v.Threshold, v.Scores.Fidelity, v.Scores.Accountability, v.Scores.Transparency, v.Scores.Ethics, v.Weakest)
+	fmt.Fprintf(&b, "The FATE score is %.4f, but must be at least %.4g: ", v.Composite, v.Threshold)
+	fmt.Fprintf(&b, "fidelity %.3f, accountability %.3f, transparency %.3f, ethics %.3f; the weakest part is %v.",
+		v.Scores.Fidelity, v.Scores.Accountability, v.Scores.Transparency, v.Scores.Ethics, v.Weakest)
+
 	var needed, also []string
 	for _, g := range v.Gaps {
 		if g.Required {
@@ -131,7 +137,7 @@ func explainScoreDecision(v *fate.ScoreDecision) string {
 	return b.String()
 }
 
-// advice says how to improve a part, with the names of the envelope's members.
+// advice says how to improve a part, with the names of the envelope's fields.
 func advice(g fate.Gap) string {
 	switch g.Part {
 	case fate.PartName:
@@ -152,7 +158,8 @@ func advice(g fate.Gap) string {
 	case fate.PartPII, fate.PartToxicity, fate.PartEthicsViolated:
 		return fmt.Sprintf("data.meta.%s lowers the score", g.Part)
 	case fate.PartEffects:
-		return fmt.Sprintf("data.operation_type does not cover what the step does (%s); declare another type, such as execute, or do less", strings.Join(g.Words, ", "))
+		return fmt.Sprintf("data.operation_type does not cover what the step does (%s); "+
+			"declare another type, such as execute, or do less", strings.Join(g.Words, ", "))
 	default:
 		return fmt.Sprintf("give %s", g.Part)
 	}

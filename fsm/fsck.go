@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -52,64 +51,80 @@ func Rederive(ctx context.Context, st, scratch store.Store, cfg Config, progress
 		progress("compare", 0, 1)
 		defer progress("compare", 1, 1)
 
-		var root [32]byte
-		root, err = disk.updateCommitment()
-		if err == nil {
-			err = compare(ctx, v.snap, disk.txn, scratch)
-		}
-
-		err = errors.Join(err, disk.reload())
-		if err == nil && root != r.State {
-			err = fmt.Errorf("%w: the state commitment on disk is %x, but the entries give %x",
-				ErrDiverged, root, r.State)
-		}
+		err = disk.compareWith(ctx, v, scratch, r.State)
 	}
 
 	return r, errors.Join(err, v.Close(), again.Close(), disk.Close())
 }
 
-func rederive(ctx context.Context, v *View, again *Machine, progress Progress) (r Rederived, err error) {
-	size, err := v.Ledger().Size()
-	if err != nil {
-		return r, err
+// compareWith compares the machine's records and its state commitment with those that re-execution gave.
+func (m *Machine) compareWith(ctx context.Context, v *View, rederived store.Reader, want [32]byte) error {
+	root, err := m.updateCommitment()
+	if err == nil {
+		err = compare(ctx, v.snap, m.txn, rederived)
 	}
 
-	for number := int64(0); number <= v.meta.Seals; number++ {
+	// Reloading discards the updated commitment, so that the disk does not change.
+	if err := errors.Join(err, m.reload()); err != nil {
+		return err
+	}
+	if root != want {
+		return fmt.Errorf("%w: the state commitment on disk is %x, but the entries give %x", ErrDiverged, root, want)
+	}
+	return nil
+}
+
+// rederive executes the entries of a view on an empty machine, and compares each seal on the way.
+func rederive(ctx context.Context, disk *View, again *Machine, progress Progress) (result Rederived, err error) {
+	size, err := disk.Ledger().Size()
+	if err != nil {
+		return result, err
+	}
+
+	// The last round has no seal. It executes the entries after the newest one.
+	for number := int64(0); number <= disk.meta.Seals; number++ {
 		to := size
 		var s *Seal
-		if number < v.meta.Seals {
-			if s, err = v.SealAt(number); err != nil {
-				return r, err
+		if number < disk.meta.Seals {
+			if s, err = disk.SealAt(number); err != nil {
+				return result, err
 			}
 			to = s.Size
 		}
 
 		if to < again.Size() || to > size {
-			return r, fmt.Errorf("seal %d covers %d entries: it must be from %d to %d", number, to, again.Size(), size)
+			return result, fmt.Errorf("seal %d covers %d entries: it must be from %d to %d",
+				number, to, again.Size(), size)
 		}
-		if err := reexecuteTo(ctx, v.Ledger(), again, to, size, progress); err != nil {
-			return r, err
+		if err := reexecuteTo(ctx, disk.Ledger(), again, to, size, progress); err != nil {
+			return result, err
 		}
 		if s != nil {
 			if err := again.ApplySeal(s); err != nil {
-				return r, err
+				return result, err
 			}
 		}
 	}
 
-	r.Entries = size
-	r.Seals = v.meta.Seals
-	if r.State, err = again.StateRoot(); err != nil {
-		return r, err
+	result.Entries = size
+	result.Seals = disk.meta.Seals
+	if result.State, err = again.StateRoot(); err != nil {
+		return result, err
 	}
 
 	root, err := again.log.Root()
-	r.Root = root
-	return r, errors.Join(err, r.countState(ctx, v))
+	result.Root = root
+	return result, errors.Join(err, result.countState(ctx, disk))
 }
 
 func (r *Rederived) countState(ctx context.Context, v *View) error {
-	count := func(n *int64) func(_, _ []byte) error { return func(_, _ []byte) error { *n++; return ctx.Err() } }
+	count := func(n *int64) func(_, _ []byte) error {
+		return func(_, _ []byte) error {
+			*n++
+			return ctx.Err()
+		}
+	}
+
 	lower, upper := stateRange(stateAgent)
 	return errors.Join(v.snap.Scan(lower, upper, count(&r.Agents)), scan(ctx, v.snap, keySession, count(&r.Sessions)))
 }
@@ -138,12 +153,16 @@ func compare(ctx context.Context, disk store.Reader, folded store.Getter, again 
 	same := func(key, _ []byte) error {
 		a, errA := folded.Get(key)
 		b, errB := again.Get(key)
-		switch lacks, surplus := errors.Is(errA, ErrNotFound), errors.Is(errB, ErrNotFound); {
+		lacks := errors.Is(errA, ErrNotFound)
+		surplus := errors.Is(errB, ErrNotFound)
+		differs := errA == nil && errB == nil && !bytes.Equal(a, b)
+
+		switch {
 		case lacks && surplus: // a node that the update of the tree has removed
 			return nil
 		case lacks:
 			return fmt.Errorf("%w: the store lacks record %q, which the entries give", ErrDiverged, key)
-		case surplus || errA == nil && errB == nil && !bytes.Equal(a, b):
+		case surplus || differs:
 			return fmt.Errorf("%w: record %q of the store differs from what the entries give", ErrDiverged, key)
 		}
 
@@ -154,7 +173,11 @@ func compare(ctx context.Context, disk store.Reader, folded store.Getter, again 
 		keyState, keySession, keyRecord, keyActivity, keyRow, keyStep, keyDocument, keyNamed, keySeal, keyEpoch,
 		keyErasure, prefixtree.KeyPrefix,
 	} {
-		if err := cmp.Or(scan(ctx, disk, prefix, same), scan(ctx, again, prefix, same)); err != nil {
+		// Either store may have a key that the other lacks.
+		if err := scan(ctx, disk, prefix, same); err != nil {
+			return err
+		}
+		if err := scan(ctx, again, prefix, same); err != nil {
 			return err
 		}
 	}

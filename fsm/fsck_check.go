@@ -80,35 +80,43 @@ func (m *Machine) check(ctx context.Context, v *View, progress Progress) error {
 // checkEntry compares an entry's row with the entry, and with the rows of its parent and of the session's previous
 // entry.
 func (m *Machine) checkEntry(es entries, index int64, data []byte) error {
-	e, err := ParseEntry(data)
+	entry, err := ParseEntry(data)
 	if err != nil {
 		return err
 	}
 
-	want := rowOf(e)
+	want := rowOf(entry)
 	got, err := readRow(es, index)
 	if err != nil {
 		return err
 	}
 
+	// These three depend on earlier entries, so the entry alone does not give them.
 	want.previous = got.previous
 	want.number = got.number
 	want.parent = got.parent
-	if got != want || !got.moved && (got.previous != 0 || got.number != 0) || got.number == 0 && got.parent != 0 {
+	linksWithoutSession := !got.moved && (got.previous != 0 || got.number != 0)
+	firstHasParent := got.number == 0 && got.parent != 0
+	if got != want || linksWithoutSession || firstHasParent {
 		return fmt.Errorf("%w: row %d does not match its entry", ErrDiverged, index)
 	}
-	if got.number > 0 {
-		before, err := readRow(es, got.previous)
-		if err != nil || got.previous >= index || !before.moved || before.number != got.number-1 {
-			return errors.Join(fmt.Errorf("%w: row %d does not lead to the session's previous entry", ErrDiverged, index), err)
-		}
-		parent, err := readRow(es, got.parent)
-		named, _ := session.ParseHash(e.Envelope.Payload.StateHash)
-		if err != nil || parent.head() != shorten(named) {
-			return errors.Join(fmt.Errorf("%w: row %d does not lead to the parent of its step", ErrDiverged, index), err)
-		}
+	if got.number == 0 {
+		return nil
 	}
 
+	before, err := readRow(es, got.previous)
+	if err != nil || got.previous >= index || !before.moved || before.number != got.number-1 {
+		return errors.Join(
+			fmt.Errorf("%w: row %d does not lead to the session's previous entry", ErrDiverged, index),
+			err,
+		)
+	}
+
+	parent, err := readRow(es, got.parent)
+	named, _ := session.ParseHash(entry.Envelope.Payload.StateHash)
+	if err != nil || parent.head() != shorten(named) {
+		return errors.Join(fmt.Errorf("%w: row %d does not lead to the parent of its step", ErrDiverged, index), err)
+	}
 	return nil
 }
 
@@ -119,6 +127,7 @@ func scan(ctx context.Context, r store.Reader, prefix byte, visit func(key, valu
 	})
 }
 
+// checkCommitment builds the prefix tree anew from all records of the state, and compares it with the stored one.
 func (m *Machine) checkCommitment(ctx context.Context, v *View) error {
 	var failed error
 	built := prefixtree.Build(func(yield func(key, value [32]byte) bool) {
@@ -146,15 +155,16 @@ func (m *Machine) checkCommitment(ctx context.Context, v *View) error {
 
 // checkSessions checks that each session has the right newest entry and record, that its history can be looked up, and
 // that the activity map has the bits of exactly these entries.
-func (m *Machine) checkSessions(ctx context.Context, v *View) error {
-	es, err := v.entries()
+func (m *Machine) checkSessions(ctx context.Context, view *View) error {
+	es, err := view.entries()
 	if err != nil {
 		return err
 	}
 
+	// Each session accounts for one bit of the activity map, and for one indexed step in every stepEvery.
 	active := m.activity.count()
 	steps := int64(0)
-	if err := scan(ctx, v.snap, keySession, func(key, value []byte) error {
+	if err := scan(ctx, view.snap, keySession, func(key, value []byte) error {
 		index, err := entryIndex(value)
 		if err == nil {
 			err = m.checkSession(es, key[1:], index)
@@ -175,7 +185,12 @@ func (m *Machine) checkSessions(ctx context.Context, v *View) error {
 		return fmt.Errorf("%w: the activity map has %d more bits than there are sessions", ErrDiverged, active)
 	}
 
-	err = scan(ctx, v.snap, keyStep, func(key, value []byte) error {
+	return checkStepIndex(ctx, view, es, steps)
+}
+
+// checkStepIndex checks that the index of steps has the given number of records, and that each names the right entry.
+func checkStepIndex(ctx context.Context, v *View, es entries, steps int64) error {
+	err := scan(ctx, v.snap, keyStep, func(key, value []byte) error {
 		steps--
 		id, number, found := bytes.Cut(key[1:], []byte{0})
 		index, err := entryIndex(value)
@@ -189,7 +204,8 @@ func (m *Machine) checkSessions(ctx context.Context, v *View) error {
 		}
 
 		r, err := readRow(es, index)
-		if err == nil && (e.Outcome.Session != string(id) || uint64(r.number) != stepEvery*binary.BigEndian.Uint64(number)) {
+		nodeNumber := stepEvery * binary.BigEndian.Uint64(number)
+		if err == nil && (e.Outcome.Session != string(id) || uint64(r.number) != nodeNumber) {
 			err = fmt.Errorf("%w: step %q names a wrong entry", ErrDiverged, key)
 		}
 		return err

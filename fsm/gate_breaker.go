@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"cmp"
 	"fmt"
 
 	"github.com/bizra/bizra/fsm/constitution"
@@ -28,8 +27,8 @@ type BreakerDecision struct {
 }
 
 // due returns the next state of the breaker. due is false if the state stays the same at this log time.
-func (c *conduct) due(t int64, b *constitution.Breaker) (to outcome.BreakerState, due bool) {
-	reputation := c.reputation(t)
+func (c *conduct) due(logTime int64, b *constitution.Breaker) (to outcome.BreakerState, due bool) {
+	reputation := c.reputation(logTime)
 	switch c.Breaker {
 	case outcome.Clear:
 		return outcome.Throttled, c.Outcomes >= b.After && reputation < b.ThrottleBelow
@@ -39,8 +38,9 @@ func (c *conduct) due(t int64, b *constitution.Breaker) (to outcome.BreakerState
 		}
 		return outcome.Muted, c.Fresh >= b.MuteAfter && reputation < b.MuteBelow
 	case outcome.Muted:
-		return outcome.Probation, t >= c.UntilMillis
+		return outcome.Probation, logTime >= c.UntilMillis
 	default:
+		// The agent is on probation.
 		if c.Bad >= b.ProbationFailures {
 			return outcome.Muted, true
 		}
@@ -50,27 +50,27 @@ func (c *conduct) due(t int64, b *constitution.Breaker) (to outcome.BreakerState
 
 // decide changes the breaker's state, if a change is due, or returns nil. Repeated calls end, because the next change
 // needs another outcome or more time.
-func (c *conduct) decide(agentID string, t int64, b *constitution.Breaker) *BreakerDecision {
-	to, due := c.due(t, b)
+func (c *conduct) decide(agentID string, logTime int64, b *constitution.Breaker) *BreakerDecision {
+	to, due := c.due(logTime, b)
 	if !due {
 		return nil
 	}
 
 	d := &BreakerDecision{
 		AgentID: agentID, From: c.Breaker, To: to, Outcomes: c.Outcomes, Fresh: c.Fresh, Bad: c.Bad,
-		Belief: c.unit.State().Belief, Measured: c.measuredAt(t), Reputation: c.reputation(t),
+		Belief: c.unit.State().Belief, Measured: c.measuredAt(logTime), Reputation: c.reputation(logTime),
 	}
 	if to == outcome.Muted {
-		if t-c.UntilMillis >= b.MuteMillisMax {
+		if logTime-c.UntilMillis >= b.MuteMillisMax {
 			c.Mutes = 0 // the last one was long ago
 		}
-		c.UntilMillis = t + muteMillis(c.Mutes, b)
+		c.UntilMillis = logTime + muteMillis(c.Mutes, b)
 		c.Mutes++
 		d.UntilMillis = c.UntilMillis
 	}
 
 	c.Breaker = to
-	c.SinceMillis = t
+	c.SinceMillis = logTime
 	c.Fresh = 0
 	c.Bad = 0
 	return d
@@ -88,51 +88,57 @@ func muteMillis(mutes int64, b *constitution.Breaker) int64 {
 	return min(long, b.MuteMillisMax)
 }
 
-// limited returns the log time until which the breaker refuses all proofs of the agent, or 0 if it allows them.
-func (c *conduct) limited(t int64, b *constitution.Breaker) (untilMillis int64) {
+// limited returns the log time until which the breaker denies all proofs of the agent, or 0 if it allows them.
+func (c *conduct) limited(logTime int64, b *constitution.Breaker) (untilMillis int64) {
 	switch {
 	case c.Breaker == outcome.Muted:
 		return c.UntilMillis
-	case c.Breaker != outcome.Clear && c.Used.at(t).MinuteProofs >= b.ThrottledPerMinute:
-		return (t/minuteMillis + 1) * minuteMillis
+	case c.Breaker != outcome.Clear && c.Used.at(logTime).MinuteProofs >= b.ThrottledPerMinute:
+		return (logTime/minuteMillis + 1) * minuteMillis
 	default:
 		return 0
 	}
 }
 
-// runBreaker appends the due decisions about the proof's agent. Then it refuses the proof if the breaker or a quota
+// runBreaker appends the due decisions about the proof's agent. Then it denies the proof if the breaker or a quota
 // does not allow it.
-func (m *Machine) runBreaker(j *evaluation, res *Result) error {
-	if j.conduct == nil {
+func (m *Machine) runBreaker(eval *evaluation, res *Result) error {
+	if eval.conduct == nil {
 		return nil
 	}
 
-	id := j.sender.agent.ID
-	for d := j.conduct.decide(id, j.at.log, &m.constitution.Breaker); d != nil; d = j.conduct.decide(id, j.at.log, &m.constitution.Breaker) {
-		if err := m.appendDecision(d, j.at.log); err != nil {
+	id := eval.sender.agent.ID
+	for {
+		decision := eval.conduct.decide(id, eval.at.log, &m.constitution.Breaker)
+		if decision == nil {
+			break
+		}
+		if err := m.appendDecision(decision, eval.at.log); err != nil {
 			return err
 		}
 		res.BreakersMoved = true
 	}
 
-	until, reason := limited(&j.sender.agent, j.conduct, &m.head, j.at.log, m.constitution)
-	if from := j.sender.child; until == 0 && from != nil && from.ledger.UntilMillis > j.at.log {
+	until, reason := limited(&eval.sender.agent, eval.conduct, &m.head, eval.at.log, m.constitution)
+	if from := eval.sender.child; until == 0 && from != nil && from.ledger.UntilMillis > eval.at.log {
 		until = from.ledger.UntilMillis
 		reason = ReasonChildQuota
 	}
 	if until == 0 {
 		return nil
 	}
-	if from := j.sender.child; from != nil && from.unlisted { // nodes hold back a limited sender by its key, but this one can take a new key each time
+
+	// Nodes hold back a limited sender by its key, but an unlisted sender can take a new key each time.
+	if from := eval.sender.child; from != nil && from.unlisted {
 		return refuse(pci.RejectRoleViolation, ReasonChildKey)
 	}
 
-	j.limited = j.conduct.status(j.at.log, m.constitution)
-	j.limited.Until = outcome.Time(j.at.clockAt(until)) // clients do not know log time
+	eval.limited = eval.conduct.status(eval.at.log, m.constitution)
+	eval.limited.Until = outcome.Time(eval.at.clockAt(until)) // clients do not know log time
 	return &pci.Reject{Code: pci.RejectRateLimited, Detail: reason}
 }
 
-func (m *Machine) appendDecision(d *BreakerDecision, t int64) error {
+func (m *Machine) appendDecision(d *BreakerDecision, logTime int64) error {
 	m.conductMoved(d.AgentID)
 	at := stateKeyOf(stateLimited, d.AgentID)
 	if d.To == outcome.Clear {
@@ -140,8 +146,7 @@ func (m *Machine) appendDecision(d *BreakerDecision, t int64) error {
 	} else if err := save(m.enc, m.txn, at, d.To); err != nil {
 		return err
 	}
-	_, err := m.append(&Entry{Kind: EntryBreaker, Region: m.cfg.Region, Index: m.log.Size(), TimeMillis: t, Outcome: Outcome{Breaker: d}}, nil)
-	return err
+	return m.appendOwn(EntryBreaker, logTime, Outcome{Breaker: d})
 }
 
 // reexecuteBreaker re-executes a decision, which must be due at that log time.
@@ -150,9 +155,13 @@ func (m *Machine) reexecuteBreaker(e *Entry) error {
 	if m.constitution == nil {
 		return fmt.Errorf("%w: the entry decides about a breaker before genesis", ErrDiverged)
 	}
-	if known, err := m.hasConduct(id); err != nil || !known {
-		return cmp.Or(err, fmt.Errorf("%w: agent %.80q has sent no proofs yet, so no decision about it is due",
-			ErrDiverged, id))
+
+	known, err := m.hasConduct(id)
+	if err != nil {
+		return err
+	}
+	if !known {
+		return fmt.Errorf("%w: agent %.80q has sent no proofs yet, so no decision about it is due", ErrDiverged, id)
 	}
 
 	c, err := m.conductOf(id)

@@ -210,7 +210,7 @@ func TestBreakerThrottlesMutesAndTriesAgain(t *testing.T) {
 			t.Fatalf("entry %d of the minute: %+v", i, rec)
 		}
 		if i == 0 && rec.Agent.Breaker != outcome.Throttled {
-			t.Fatalf("%+v", rec.Agent)
+			t.Fatalf("the agent's status is %+v, want it throttled", rec.Agent)
 		}
 	}
 
@@ -380,7 +380,7 @@ func TestForgedDecisionsAreRefused(t *testing.T) {
 
 	rec := w.bad() // the decision, and the proof that it was taken before
 	if rec.Agent == nil || rec.Agent.Breaker != outcome.Throttled {
-		t.Fatalf("%+v", rec)
+		t.Fatalf("the receipt is %+v, want a throttled agent", rec)
 	}
 
 	entries, err := r.view().Ledger().Entries(0, r.size(), 1<<20)

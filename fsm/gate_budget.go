@@ -51,34 +51,34 @@ func (r *sessionRecord) setBudgets(tip session.Hash, left *outcome.Budget) {
 
 // chargeBudget is the gate BUDGET. A standard step into computing gets a new budget; other steps continue with the
 // budget of the tip that they extend. Then chargeBudget charges what the step used.
-func (m *Machine) chargeBudget(j *evaluation, rec *sessionRecord, u *ntu.Unit) error {
+func (m *Machine) chargeBudget(eval *evaluation, rec *sessionRecord, unit *ntu.Unit) error {
 	defer m.leave(m.enter(LayerBudget))
 
-	st := &j.act.step
-	left := rec.budgetOf(st.StateHash)
-	if st.Type == session.Merge {
-		left = rec.leastBudget(st.Heads)
+	step := &eval.act.step
+	left := rec.budgetOf(step.StateHash)
+	if step.Type == session.Merge {
+		left = rec.leastBudget(step.Heads)
 	}
-	if st.Type == session.Standard && st.To == session.Computing {
-		a, err := allocate(j, rec)
+	if step.Type == session.Standard && step.To == session.Computing {
+		a, err := allocate(eval, rec)
 		if err != nil {
 			return err
 		}
 		left = &outcome.Budget{Task: a.Task, Tier: a.Tier, Left: a.Remaining(), Allocated: &a}
-		if err := u.Resize(a.NTUWindow); err != nil {
+		if err := unit.Resize(a.NTUWindow); err != nil {
 			return fmt.Errorf("resize the unit of session %q: %w", rec.Session.ID, err)
 		}
 	}
 
-	j.out.Budget = left
-	if j.act.work.use == (budget.Use{}) {
+	eval.out.Budget = left
+	if eval.act.work.use == (budget.Use{}) {
 		return nil
 	}
 	if left == nil {
 		return refuse(pci.RejectBudgetExceeded, reasonBudgetNone)
 	}
 
-	after, err := left.Left.Charge(j.act.work.use)
+	after, err := left.Left.Charge(eval.act.work.use)
 	var over *budget.Exceeded
 	if errors.As(err, &over) {
 		left.Over = &outcome.BudgetOver{Part: over.Part, Asked: over.Asked, Left: over.Left}
@@ -116,8 +116,8 @@ func (r *sessionRecord) leastBudget(heads []session.Hash) *outcome.Budget {
 	return all
 }
 
-func allocate(j *evaluation, rec *sessionRecord) (budget.Allocation, error) {
-	w := &j.act.work
+func allocate(eval *evaluation, rec *sessionRecord) (budget.Allocation, error) {
+	w := &eval.act.work
 	measured, err := w.measureInput()
 	if err != nil {
 		return budget.Allocation{}, fmt.Errorf("measure an input: %w", err)

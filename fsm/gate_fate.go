@@ -28,8 +28,10 @@ func FatePolicy(con *constitution.Constitution) (fate.Policy, error) {
 	if con.Composite.Rule == constitution.Geometric {
 		w := con.Composite.Weights
 		c.Rule = fate.Geometric
-		c.Weights[fate.Fidelity], c.Weights[fate.Accountability] = w.Fidelity, w.Accountability
-		c.Weights[fate.Transparency], c.Weights[fate.Ethics] = w.Transparency, w.Ethics
+		c.Weights[fate.Fidelity] = w.Fidelity
+		c.Weights[fate.Accountability] = w.Accountability
+		c.Weights[fate.Transparency] = w.Transparency
+		c.Weights[fate.Ethics] = w.Ethics
 	}
 
 	p, err := fate.New(c)
@@ -41,16 +43,16 @@ func FatePolicy(con *constitution.Constitution) (fate.Policy, error) {
 
 // judgeFate is the gate FATE. It applies the constitution's rules first and the scores second. It judges only
 // transitions, because other actions declare no operation.
-func (m *Machine) judgeFate(j *evaluation) error {
+func (m *Machine) judgeFate(eval *evaluation) error {
 	defer m.leave(m.enter(LayerFATE))
 
-	if err := m.judgeRules(j); err != nil {
+	if err := m.judgeRules(eval); err != nil {
 		return err
 	}
 
-	operation := j.act.work.scored(j.env.Metadata.SNRScore)
+	operation := eval.act.work.scored(eval.env.Metadata.SNRScore)
 	v := m.fate.Judge(&operation)
-	j.out.Fate = &v
+	eval.out.Fate = &v
 	if !v.Passed {
 		return refuse(pci.RejectFateViolation, reasonFate)
 	}

@@ -16,15 +16,15 @@ func (r *sessionRecord) unit() (ntu.Unit, error) {
 }
 
 // observation returns the value that the session's unit observes: data.observation, or else the snr_score.
-func (j *evaluation) observation() float64 {
-	if j.act.work.observed {
-		return j.act.work.observation
+func (eval *evaluation) observation() float64 {
+	if eval.act.work.observed {
+		return eval.act.work.observation
 	}
-	return j.env.Metadata.SNRScore
+	return eval.env.Metadata.SNRScore
 }
 
 // observe adds the transition's observation to the session's unit, which it returns.
-func (m *Machine) observe(j *evaluation, rec *sessionRecord) (ntu.Unit, error) {
+func (m *Machine) observe(eval *evaluation, rec *sessionRecord) (ntu.Unit, error) {
 	defer m.leave(m.enter(LayerNTU))
 
 	u, err := rec.unit()
@@ -32,11 +32,11 @@ func (m *Machine) observe(j *evaluation, rec *sessionRecord) (ntu.Unit, error) {
 		return u, fmt.Errorf("read the unit of session %q: %w", rec.Session.ID, err)
 	}
 
-	state, err := u.Observe(j.observation())
+	state, err := u.Observe(eval.observation())
 	if err != nil {
 		return u, fmt.Errorf("observe a step of session %q: %w", rec.Session.ID, err)
 	}
 
-	j.ntu = &state
+	eval.ntu = &state
 	return u, nil
 }

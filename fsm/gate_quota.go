@@ -28,8 +28,8 @@ type usage struct {
 }
 
 // at returns the usage at a log time. Counts of a past minute or day are zero.
-func (u usage) at(t int64) usage {
-	minute := t / minuteMillis
+func (u usage) at(logTime int64) usage {
+	minute := logTime / minuteMillis
 	if minute == u.Minute {
 		return u
 	}
@@ -41,8 +41,8 @@ func (u usage) at(t int64) usage {
 	return now
 }
 
-func (u *usage) add(t, size int64) {
-	*u = u.at(t)
+func (u *usage) add(logTime, size int64) {
+	*u = u.at(logTime)
 	u.MinuteProofs++
 	u.DayProofs++
 	u.MinuteBytes += size
@@ -50,8 +50,8 @@ func (u *usage) add(t, size int64) {
 }
 
 // spentUntil returns the log time at which an exhausted quota is renewed, or 0 if none is exhausted.
-func (u usage) spentUntil(t int64, l *constitution.Limits) int64 {
-	u = u.at(t)
+func (u usage) spentUntil(logTime int64, l *constitution.Limits) int64 {
+	u = u.at(logTime)
 	switch {
 	case u.DayProofs >= l.ProofsPerDay, u.DayBytes >= l.BytesPerDay:
 		return (u.Minute/minutesPerDay + 1) * minutesPerDay * minuteMillis
@@ -63,33 +63,33 @@ func (u usage) spentUntil(t int64, l *constitution.Limits) int64 {
 }
 
 // countUsage counts the newest entry against its sender's quota.
-func (m *Machine) countUsage(j *evaluation) error {
+func (m *Machine) countUsage(eval *evaluation) error {
 	size := int64(len(m.written))
-	if j.change != nil {
-		size += int64(len(j.change.record))
+	if eval.change != nil {
+		size += int64(len(eval.change.record))
 	}
-	if j.env.Payload.Data.Contains(`"sha256":`) { // a search for digests is slow, and most proofs have none
-		for _, d := range detached.In(j.env.Payload.Data) {
-			size += j.storedBytes(d)
+	if eval.env.Payload.Data.Contains(`"sha256":`) { // a search for digests is slow, and most proofs have none
+		for _, d := range detached.In(eval.env.Payload.Data) {
+			size += eval.storedBytes(d)
 		}
 	}
 
-	if j.sender.agent.SelfRegistered {
-		m.head.SelfRegistered.add(j.at.log, size)
+	if eval.sender.agent.SelfRegistered {
+		m.head.SelfRegistered.add(eval.at.log, size)
 	}
-	if j.onRecord() {
-		j.conduct.Used.add(j.at.log, size)
+	if eval.onRecord() {
+		eval.conduct.Used.add(eval.at.log, size)
 	}
-	if j.sender.child != nil {
-		return m.chargeChild(j, size)
+	if eval.sender.child != nil {
+		return m.chargeChild(eval, size)
 	}
 	return nil
 }
 
 // storedBytes returns the most that a voter stores for a text of the proof. The state machine never sees the text.
-func (j *evaluation) storedBytes(text detached.Digest) int64 {
-	header := int64(detached.RecordBytes + len(j.out.Session) + len(j.env.Sender.AgentID))
-	if j.act.name == action.MemoryStore && j.out.Code == pci.Success {
+func (eval *evaluation) storedBytes(text detached.Digest) int64 {
+	header := int64(detached.RecordBytes + len(eval.out.Session) + len(eval.env.Sender.AgentID))
+	if eval.act.name == action.MemoryStore && eval.out.Code == pci.Success {
 		return header + memory.StoredBytes(text)
 	}
 	return header + text.BytesMax()
@@ -103,24 +103,24 @@ func quotaOf(a *Agent, c *conduct, h *head) (u usage, shared bool) {
 	return c.Used, false
 }
 
-// limited returns the log time until which an agent's proofs are refused, and the reason. It returns 0 if they are
+// limited returns the log time until which an agent's proofs are denied, and the reason. It returns 0 if they are
 // allowed.
 func limited(
-	a *Agent, c *conduct, h *head, t int64, con *constitution.Constitution,
+	a *Agent, c *conduct, h *head, logTime int64, con *constitution.Constitution,
 ) (untilMillis int64, reason string) {
-	if until := c.limited(t, &con.Breaker); until != 0 {
+	if until := c.limited(logTime, &con.Breaker); until != 0 {
 		return until, reasonBreaker
 	}
 	used, shared := quotaOf(a, c, h)
-	until := used.spentUntil(t, &con.Limits)
+	until := used.spentUntil(logTime, &con.Limits)
 	if shared {
 		return until, ReasonSharedQuota
 	}
 	return until, reasonQuota
 }
 
-func (u usage) quotas(t int64, l *constitution.Limits) outcome.Quotas {
-	u = u.at(t)
+func (u usage) quotas(logTime int64, l *constitution.Limits) outcome.Quotas {
+	u = u.at(logTime)
 	return outcome.Quotas{
 		Minute: outcome.Quota{
 			Proofs:    u.MinuteProofs,
@@ -140,7 +140,10 @@ func (u usage) quotas(t int64, l *constitution.Limits) outcome.Quotas {
 // explainQuota says which quota is exhausted and when it is renewed.
 func explainQuota(s *outcome.AgentStatus, agent, reason string) string {
 	if reason == ReasonSharedQuota {
-		return fmt.Sprintf("Agent %.80q registered itself, and all agents that did so share one quota, which is used up. Try again from %s on, or ask an operator to register an agent with a quota of its own: `bizra agent register`.", agent, s.Until)
+		return fmt.Sprintf("Agent %.80q registered itself, and all agents that did so share one quota, "+
+			"which is used up. Try again from %s on, or ask an operator to register an agent with a quota of its own: "+
+			"`bizra agent register`.", agent, s.Until)
 	}
-	return fmt.Sprintf("Agent %.80q has used up its quota for the ledger. Try again from %s on. `bizra agent show` shows its usage; an operator can raise the quotas under limits in the constitution.", agent, s.Until)
+	return fmt.Sprintf("Agent %.80q has used up its quota for the ledger. Try again from %s on. `bizra agent show` "+
+		"shows its usage; an operator can raise the quotas under limits in the constitution.", agent, s.Until)
 }

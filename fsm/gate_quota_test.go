@@ -107,7 +107,7 @@ func TestOneAgentCannotFillTheLedger(t *testing.T) {
 		}
 
 		if !rec.Accepted() {
-			t.Fatal(rec.Message())
+			t.Fatalf("the proof got %q, want it accepted", rec.Message())
 		}
 		bytes += len(first.Canonical()) + len(env.Canonical())
 	}
@@ -137,7 +137,7 @@ func TestNewKeysBringNoQuota(t *testing.T) {
 			continue
 		}
 		if rec.Code != pci.RejectRateLimited || !strings.Contains(rec.Message(), "share one quota") {
-			t.Fatalf("%+v: %s", rec, rec.Message())
+			t.Fatalf("the proof got %+v (%s), want it limited by the shared quota", rec, rec.Message())
 		}
 	}
 
@@ -150,7 +150,7 @@ func TestNewKeysBringNoQuota(t *testing.T) {
 
 	for id, shared := range map[string]bool{"sybil-1": true, "registered": false} {
 		if c, err := r.view().Conduct(id); err != nil || c.Quotas.Shared != shared || shared && c.Quotas.Day.Proofs != quota || !shared && c.Quotas.Day.Proofs != 1 {
-			t.Errorf("%s: %+v, %v", id, c, err)
+			t.Errorf("Conduct(%s) = %+v, %v; want Shared %t, with %d proofs if so and else 1", id, c, err, shared, quota)
 		}
 	}
 

@@ -34,6 +34,8 @@ func newNonces(from, fromMillis int64) nonces {
 // comes in force, whose window may be longer.
 func (m *Machine) loadNonces() error {
 	es := m.entries()
+
+	// Find the first entry within the window. Log time never goes back, so a binary search will do.
 	var failed error
 	first := max(0, es.size-noncesMax)
 	first += int64(sort.Search(int(es.size-first), func(i int) bool {
@@ -74,8 +76,10 @@ func (m *Machine) loadNonces() error {
 
 // add adds the nonce of an entry with the log time timeMillis. The entry before it has the log time beforeMillis.
 func (n *nonces) add(name uint64, index, timeMillis, beforeMillis, windowMillis int64) {
-	if y := &n.young; len(y.newest) > 0 && (y.fromMillis <= timeMillis-windowMillis || index-y.from >= noncesMax) {
-		n.old, n.young = n.young, newGeneration(index, beforeMillis)
+	coversWindow := n.young.fromMillis <= timeMillis-windowMillis || index-n.young.from >= noncesMax
+	if coversWindow && len(n.young.newest) > 0 {
+		n.old = n.young
+		n.young = newGeneration(index, beforeMillis)
 	}
 	n.young.newest[name] = index
 }
@@ -95,7 +99,8 @@ func (n *nonces) find(name uint64) (index int64, found bool) {
 // clock then, and is now, so at most two timestamp windows have passed. unseen returns false if the nonces in memory do
 // not go back that far, which happens after very many entries or after the window was shortened.
 func (m *Machine) unseen(env *pci.Envelope, at moment) bool {
-	if at.clock-m.constitution.Thresholds.TimestampWindowMillis-m.head.TimestampWindowMillis <= m.nonces.old.fromMillis {
+	earliest := at.clock - m.constitution.Thresholds.TimestampWindowMillis - m.head.TimestampWindowMillis
+	if earliest <= m.nonces.old.fromMillis {
 		return false
 	}
 	_, known := m.nonces.find(hashedFingerprint(env.Nonce[:]))
@@ -103,12 +108,12 @@ func (m *Machine) unseen(env *pci.Envelope, at moment) bool {
 }
 
 // checkReplay is the gate REPLAY.
-func (m *Machine) checkReplay(j *evaluation) error {
-	if j.unseen {
+func (m *Machine) checkReplay(eval *evaluation) error {
+	if eval.unseen {
 		return nil
 	}
 
-	index, found := m.nonces.find(hashedFingerprint(j.env.Nonce[:]))
+	index, found := m.nonces.find(hashedFingerprint(eval.env.Nonce[:]))
 	if !found || m.log.Size()-index > noncesMax {
 		return nil
 	}
@@ -119,8 +124,10 @@ func (m *Machine) checkReplay(j *evaluation) error {
 	}
 
 	window := m.constitution.Thresholds.NonceWindowMillis
-	if j.at.log-r.timeMillis < window {
-		return pci.Rejectf(pci.RejectNonceReplay, "another proof used this nonce less than %d s of log time ago; sign again with a new one", window/1000)
+	if eval.at.log-r.timeMillis < window {
+		return pci.Rejectf(pci.RejectNonceReplay,
+			"another proof used this nonce less than %d s of log time ago; sign again with a new one",
+			window/1000)
 	}
 	return nil
 }

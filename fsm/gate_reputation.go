@@ -33,7 +33,7 @@ type conduct struct {
 	Accepted    int64    // number of accepted proofs, whatever the action
 	Refused     int64
 	Failed      int64   // accepted transitions to failed
-	Outcomes    int64   // proofs that counted, see [judgment.measured]
+	Outcomes    int64   // proofs that counted, see [evaluation.measured]
 	Measured    float64 // measured SNR at Minute
 	Minute      int64   // minute of log time of the last outcome
 	Unit        []byte  // unit over the outcomes, encoded
@@ -65,30 +65,30 @@ func loadConduct(e encoding, g store.Getter, id string) (*conduct, error) {
 }
 
 // measuredAt returns the measured SNR at a log time. Each minute, the deficit to 1 shrinks by 5 %.
-func (c *conduct) measuredAt(t int64) float64 {
+func (c *conduct) measuredAt(logTime int64) float64 {
 	deficit := 1 - c.Measured
 	if deficit == 0 {
 		return 1
 	}
-	for range min(t/minuteMillis-c.Minute, recoveryMinutesMax) {
+	for range min(logTime/minuteMillis-c.Minute, recoveryMinutesMax) {
 		deficit = exact.Mul(measuredFactor, deficit)
 	}
 	return 1 - deficit
 }
 
 // claimMax returns the highest snr_score that the agent may claim at a log time. Up to after outcomes, that is 1.
-func (c *conduct) claimMax(t int64, margin float64, after int64) float64 {
+func (c *conduct) claimMax(logTime int64, margin float64, after int64) float64 {
 	if c.Outcomes < after {
 		return 1
 	}
-	return min(1, c.measuredAt(t)+margin)
+	return min(1, c.measuredAt(logTime)+margin)
 }
 
 // claimAllowedMillis returns the log time from which the agent may claim a score, if it has no further outcomes until
 // then.
-func (c *conduct) claimAllowedMillis(t int64, claim, margin float64) int64 {
-	deficit := 1 - c.measuredAt(t)
-	minute := t / minuteMillis
+func (c *conduct) claimAllowedMillis(logTime int64, claim, margin float64) int64 {
+	deficit := 1 - c.measuredAt(logTime)
+	minute := logTime / minuteMillis
 	for range recoveryMinutesMax {
 		if claim <= 1-deficit+margin+claimTolerance {
 			break
@@ -101,12 +101,12 @@ func (c *conduct) claimAllowedMillis(t int64, claim, margin float64) int64 {
 
 // reputation returns the belief of the agent's unit times its measured SNR. The belief falls as soon as outcomes get
 // worse, and the measured SNR remembers for longer. The belief alone would be high for an agent that always fails.
-func (c *conduct) reputation(t int64) float64 {
-	return exact.Mul(c.unit.State().Belief, c.measuredAt(t))
+func (c *conduct) reputation(logTime int64) float64 {
+	return exact.Mul(c.unit.State().Belief, c.measuredAt(logTime))
 }
 
-// count counts a proof that became an entry. If it is measured, value is its outcome: see [judgment.measured].
-func (c *conduct) count(t int64, code pci.Code, measured bool, value float64) error {
+// count counts a proof that became an entry. If it is measured, value is its outcome: see [evaluation.measured].
+func (c *conduct) count(logTime int64, code pci.Code, measured bool, value float64) error {
 	if code == pci.Success {
 		c.Accepted++
 	} else {
@@ -120,8 +120,8 @@ func (c *conduct) count(t int64, code pci.Code, measured bool, value float64) er
 		return fmt.Errorf("observe an outcome: %w", err)
 	}
 
-	c.Measured = exact.Mul(measuredFactor, c.measuredAt(t)) + exact.Mul(1-measuredFactor, value)
-	c.Minute = t / minuteMillis
+	c.Measured = exact.Mul(measuredFactor, c.measuredAt(logTime)) + exact.Mul(1-measuredFactor, value)
+	c.Minute = logTime / minuteMillis
 	c.Outcomes++
 	c.Fresh++
 	if value == 0 {
@@ -130,11 +130,11 @@ func (c *conduct) count(t int64, code pci.Code, measured bool, value float64) er
 	return nil
 }
 
-// status returns the agent's standing at a log time, under a constitution.
-func (c *conduct) status(t int64, con *constitution.Constitution) *outcome.AgentStatus {
+// status returns the agent's status at a log time, under a constitution.
+func (c *conduct) status(logTime int64, con *constitution.Constitution) *outcome.AgentStatus {
 	s := &outcome.AgentStatus{
-		Outcomes: c.Outcomes, MeasuredSNR: c.measuredAt(t), Reputation: c.reputation(t), Breaker: c.Breaker,
-		ClaimMax: c.claimMax(t, con.Thresholds.MeasuredSNRMargin, con.Thresholds.MeasuredAfter),
+		Outcomes: c.Outcomes, MeasuredSNR: c.measuredAt(logTime), Reputation: c.reputation(logTime), Breaker: c.Breaker,
+		ClaimMax: c.claimMax(logTime, con.Thresholds.MeasuredSNRMargin, con.Thresholds.MeasuredAfter),
 	}
 	if c.Breaker == outcome.Muted {
 		s.Until = outcome.Time(c.UntilMillis)

@@ -56,7 +56,7 @@ func (a *parsedAction) ruleDecision(rules []effect.Rule) (r *outcome.RuleDecisio
 		}
 		return w.ruleDecision(rules)
 	case session.Suspended:
-		// It records a call that has run or was stopped. A refusal could not prevent anything.
+		// It records a call that has run or was stopped. A denial could not prevent anything.
 		return nil, ""
 	default:
 		// If the step were accepted, it would look as if the rules had passed its effects or checked its approval.
@@ -68,7 +68,7 @@ func (a *parsedAction) ruleDecision(rules []effect.Rule) (r *outcome.RuleDecisio
 }
 
 // ruleDecision applies the rules to the effects of a transition or a memory. The results are those of
-// [action.ruleDecision].
+// [parsedAction.ruleDecision].
 func (w *work) ruleDecision(rules []effect.Rule) (r *outcome.RuleDecision, reason string) {
 	v := effect.Decide(rules, w.effects)
 	if v.Verdict == effect.Allow {
@@ -109,10 +109,10 @@ func (w *work) approved(r *outcome.RuleDecision, kind, approver string) *outcome
 	return r
 }
 
-// StepDecision is the judgment of a transition under a constitution.
+// StepDecision is the decision about a transition under a constitution.
 type StepDecision struct {
 	RuleDecision *outcome.RuleDecision // nil if no rule matched
-	Reason       string                // why the rules refuse the transition; "" if they allow it
+	Reason       string                // why the rules deny the transition; "" if they allow it
 	Message      string                // Reason as a sentence
 	Scores       fate.ScoreDecision    // of the gate FATE
 }
@@ -133,23 +133,23 @@ func JudgeStep(con *constitution.Constitution, data pci.Value, snr float64, appr
 		return StepDecision{}, err
 	}
 
-	var v StepDecision
-	v.RuleDecision, v.Reason = a.ruleDecision(con.Rules)
-	if v.Reason == "" && a.usesApproval() {
+	var decision StepDecision
+	decision.RuleDecision, decision.Reason = a.ruleDecision(con.Rules)
+	if decision.Reason == "" && a.usesApproval() {
 		if approved {
-			v.RuleDecision = a.work.approved(v.RuleDecision, outcome.ApprovalSigned, "")
+			decision.RuleDecision = a.work.approved(decision.RuleDecision, outcome.ApprovalSigned, "")
 		} else {
-			v.Reason = reasonApprovalNeeded
+			decision.Reason = reasonApprovalNeeded
 		}
 	}
 
-	if v.Reason != "" {
-		v.Message = explainRules(v.RuleDecision, v.Reason, ruleMessage(con, v.RuleDecision))
+	if decision.Reason != "" {
+		decision.Message = explainRules(decision.RuleDecision, decision.Reason, ruleMessage(con, decision.RuleDecision))
 	}
 
 	operation := a.work.scored(snr)
-	v.Scores = scores.Judge(&operation)
-	return v, nil
+	decision.Scores = scores.Judge(&operation)
+	return decision, nil
 }
 
 // ruleMessage returns the message of the rule that matched, "" if the constitution has no such rule.
@@ -164,20 +164,20 @@ func ruleMessage(con *constitution.Constitution, r *outcome.RuleDecision) string
 }
 
 // judgeRules applies the rules to a transition, and uses the approval that the transition names.
-func (m *Machine) judgeRules(j *evaluation) error {
-	r, reason := j.act.ruleDecision(m.constitution.Rules)
-	j.out.Ruling = r
+func (m *Machine) judgeRules(eval *evaluation) error {
+	r, reason := eval.act.ruleDecision(m.constitution.Rules)
+	eval.out.Ruling = r
 	if reason != "" {
 		return refuse(pci.RejectFateViolation, reason)
 	}
 
-	if j.act.usesApproval() {
-		return m.spendApproval(j)
+	if eval.act.usesApproval() {
+		return m.spendApproval(eval)
 	}
 	return nil
 }
 
-// fromRules reports whether a refusal comes from the constitution's rules, and so does not count against the agent.
+// fromRules reports whether a denial comes from the constitution's rules, and so does not count against the agent.
 func fromRules(reason string) bool {
 	switch reason {
 	case reasonFateRule, reasonEffects, reasonEffectsState,

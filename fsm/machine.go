@@ -82,8 +82,10 @@ type loadedState struct {
 	recent      []row                      // rows of the newest entries, in order; not yet in the index
 	sessions    generations[cachedSession] // by id
 	agents      agentCache
-	pending     map[string]bool // state keys that changed since the commitment was updated; true if the store has a mark for the key
-	market      *market.Market  // reads and writes scratch; nil until it is needed
+	market      *market.Market // reads and writes scratch; nil until it is needed
+	// pending has the state keys that changed since the commitment was updated. The value is true if the store has a
+	// mark for the key.
+	pending map[string]bool
 }
 
 // rulesInForce follows from the state version and the federation document in force. It is zero before genesis.
@@ -174,6 +176,7 @@ func (m *Machine) reload() (err error) {
 	m.loadedState = loadedState{sessions: newSessionCache(), agents: newAgentCache(), pending: map[string]bool{}}
 	m.rulesInForce = rulesInForce{}
 	m.currentCall = currentCall{}
+
 	if m.log, err = ledger.Open(m.st); err != nil {
 		return err
 	}
@@ -186,17 +189,28 @@ func (m *Machine) reload() (err error) {
 		return err
 	}
 
-	m.headWritten, m.nonces = m.head, newNonces(0, math.MinInt64)
+	m.headWritten = m.head
+	m.nonces = newNonces(0, math.MinInt64)
 	if m.activity, err = loadActivity(m.st); err != nil {
 		return err
 	}
-	if found != (m.log.Size() > 0) {
-		return fmt.Errorf("%w: the ledger has %d entries, but the state is %s",
-			ErrStop, m.log.Size(), map[bool]string{true: "there", false: "missing"}[found])
+
+	hasEntries := m.log.Size() > 0
+	if found != hasEntries {
+		state := "missing"
+		if found {
+			state = "there"
+		}
+		return fmt.Errorf("%w: the ledger has %d entries, but the state is %s", ErrStop, m.log.Size(), state)
 	}
-	if err := errors.Join(m.proofIndex.extend(m.st, m.log.Size()), m.loadRecent(), m.loadPending()); err != nil || !found {
+
+	if err := errors.Join(m.proofIndex.extend(m.st, m.log.Size()), m.loadRecent(), m.loadPending()); err != nil {
 		return err
 	}
+	if !hasEntries {
+		return nil
+	}
+
 	if err := m.loadDocument(); err != nil {
 		return err
 	}
@@ -257,7 +271,10 @@ func (m *Machine) adopt(doc *federation.Document) error {
 	}
 
 	m.fate = scores
-	m.doc, m.region, m.constitution, m.limits = doc, region, con, con.PCI()
+	m.doc = doc
+	m.region = region
+	m.constitution = con
+	m.limits = con.PCI()
 	m.inForce.Store(&documentInForce{doc.Digest(), doc})
 	m.docKeys = map[[32]byte]struct{}{}
 	for i := range doc.Regions {
@@ -293,7 +310,7 @@ type Result struct {
 	Receipts      []Receipt // one for each proof, in order
 	Seal          *Seal     // made by this command; nil if the ledger has not grown since the last one
 	Withheld      *Seal     // made instead of Seal, see [View.WithheldAt]
-	Sealed        int64     // of a seal command: entries that the newest seal covers; less than Size if this one was withheld
+	Sealed        int64     // of a seal command: entries under the newest seal; below Size if this one was withheld
 	VotersChanged bool      // an operator changed the voters
 	Transfer      *[32]byte // node key of the voter to which an operator transfers leadership
 	Attested      *Attested // result of a command of attestation
@@ -329,11 +346,15 @@ func (m *Machine) apply(c *Command, res *Result) error {
 	res.Size = m.log.Size()
 	m.meta.Index = c.Index
 	m.meta.Term = c.Term
-	commit := m.commit
-	if res.Seal != nil || res.Withheld != nil { // sealNow has updated the commitment
-		commit = func() error { return m.write(nil) }
+
+	var err error
+	if res.Seal != nil || res.Withheld != nil {
+		// The seal has updated the commitment, so no key is pending.
+		err = m.write(nil)
+	} else {
+		err = m.commit()
 	}
-	if err := errors.Join(commit(), m.noteCertified()); err != nil {
+	if err := errors.Join(err, m.noteCertified()); err != nil {
 		return err
 	}
 	if res.Seal != nil {
@@ -358,26 +379,12 @@ func (m *Machine) execute(c *Command, res *Result) error {
 
 	m.clock = max(cmd.StampMillis, 0)
 	switch cmd.Kind {
-	case kindProofs, kindAdopt:
-		if cmd.Kind == kindAdopt {
-			m.attached = cmd.Payload
-			defer func() { m.attached = nil }()
-		}
-
-		res.Receipts = make([]Receipt, len(cmd.Proofs))
-		for i, b := range cmd.Proofs {
-			env, err := c.proof(i, b)
-			if err != nil {
-				// Only a faulty leader proposes such a proof. Every replica refuses it.
-				res.Receipts[i] = Receipt{Code: pci.CodeOf(err), Reason: err.Error(), Region: m.cfg.Region}
-				continue
-			}
-			if res.Receipts[i], err = m.proof(env, res); err != nil {
-				return err
-			}
-		}
-
-		return nil
+	case kindProofs:
+		return m.applyProofs(c, cmd.Proofs, res)
+	case kindAdopt:
+		m.attached = cmd.Payload
+		defer func() { m.attached = nil }()
+		return m.applyProofs(c, cmd.Proofs, res)
 	case kindGenesis:
 		return m.applyGenesis(cmd.Payload)
 	case kindRaise:
@@ -395,6 +402,25 @@ func (m *Machine) execute(c *Command, res *Result) error {
 	}
 }
 
+// applyProofs evaluates the proofs of a command in order, and puts a receipt for each into res.
+func (m *Machine) applyProofs(c *Command, proofs []shared, res *Result) error {
+	res.Receipts = make([]Receipt, len(proofs))
+	for i, canonical := range proofs {
+		env, err := c.proof(i, canonical)
+		if err != nil {
+			// Only a faulty leader proposes an invalid proof. Every replica gives it the same receipt.
+			res.Receipts[i] = Receipt{Code: pci.CodeOf(err), Reason: err.Error(), Region: m.cfg.Region}
+			continue
+		}
+
+		res.Receipts[i], err = m.proof(env, res)
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // commit writes the changes of the current call. If many changed keys are pending, it also updates the state
 // commitment.
 func (m *Machine) commit() error {
@@ -403,8 +429,13 @@ func (m *Machine) commit() error {
 	}
 
 	marks := m.markPending()
-	if waits := len(m.pending); waits <= pendingMax || waits > pendingApart {
-		if err := m.write(marks); err != nil || waits <= pendingMax {
+	if len(m.pending) <= pendingMax {
+		return m.write(marks)
+	}
+
+	// So many records and their tree could be too large for one commit.
+	if len(m.pending) > pendingApart {
+		if err := m.write(marks); err != nil {
 			return err
 		}
 	}
@@ -478,6 +509,7 @@ func (m *Machine) updateCommitment() ([32]byte, error) {
 	slices.Sort(keys)
 	changes := make([]prefixtree.Change, 0, len(keys))
 	for _, k := range keys {
+		// A change without a value removes a deleted key from the tree.
 		c := prefixtree.Change{Key: prefixtree.KeyHash([]byte(k))}
 		b, err := m.txn.Get([]byte(k))
 		if err == nil {

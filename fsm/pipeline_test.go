@@ -334,7 +334,7 @@ func TestDecisionsStandInTheLedger(t *testing.T) {
 	}
 
 	if receipts[3].Code != pci.RejectInvariantFailed || receipts[3].Fate == nil || !receipts[3].Fate.Passed {
-		t.Errorf("%+v", receipts[3])
+		t.Errorf("a step that skips a state got %+v, want it to pass FATE and fail INVARIANT", receipts[3])
 	}
 
 	v := r.view()

@@ -28,11 +28,11 @@ type evaluation struct {
 	ntu     *ntu.State           // of the session after a transition
 	change  *change              // what the proof changes in a session; nil if nothing
 	conduct *conduct             // of the agent; nil for other senders
-	limited *outcome.AgentStatus // of the agent, if its breaker or its quota refused the proof
+	limited *outcome.AgentStatus // of the agent, if its breaker or its quota denied the proof
 	out     outcome.Proof
 }
 
-// proof evaluates one proof. A refusal is a receipt. An error means that this replica must stop.
+// proof evaluates one proof. A denial is a receipt. An error means that this replica must stop.
 func (m *Machine) proof(env *pci.Envelope, res *Result) (Receipt, error) {
 	rec := Receipt{
 		Digest:     env.Digest(),
@@ -51,10 +51,12 @@ func (m *Machine) proof(env *pci.Envelope, res *Result) (Receipt, error) {
 		return rec, err
 	}
 
-	j := &m.current
-	*j = evaluation{env: env, act: j.act, at: m.head.at(m.clock)}
-	j.unseen = m.unseen(env, j.at)
-	if !j.unseen {
+	eval := &m.current
+	*eval = evaluation{env: env, act: eval.act, at: m.head.at(m.clock)}
+
+	// A retry of a proof that is in the ledger gets the receipt of the first attempt.
+	eval.unseen = m.unseen(env, eval.at)
+	if !eval.unseen {
 		e, err := m.entryOf(rec.Digest)
 		if err == nil {
 			first := e.receipt(m.constitution)
@@ -66,94 +68,108 @@ func (m *Machine) proof(env *pci.Envelope, res *Result) (Receipt, error) {
 		}
 	}
 
-	err := m.admit(j)
-	if err == nil {
-		err = m.runBreaker(j, res)
-	}
-	if err == nil {
-		err = m.settleDue(j.at.log)
-	}
+	err := m.admitAndCatchUp(eval, res)
 	if rej, ok := errors.AsType[*pci.Reject](err); ok {
 		rec.Code = rej.Code
 		rec.Reason = rej.Detail
-		rec.Agent = j.limited
+		rec.Agent = eval.limited
 		if rec.MissedTip() {
-			rec.Session = j.act.step.Session
+			rec.Session = eval.act.step.Session
 		}
 		return rec, nil
 	}
-
 	if err != nil {
 		return rec, err
 	}
 
-	limited, err := m.decide(j, res)
-	if bare, ok := errors.AsType[unrecorded](err); ok {
-		rec.Code = bare.reject.Code
-		rec.Reason = bare.reject.Detail
+	limited, err := m.decide(eval, res)
+	if denial, ok := errors.AsType[unrecorded](err); ok {
+		rec.Code = denial.reject.Code
+		rec.Reason = denial.reject.Detail
 		return rec, nil
 	}
-
 	if err != nil {
 		return rec, err
 	}
 	if limited {
 		rec.Code = pci.RejectRateLimited
 		rec.Reason = "too many refused proofs of this agent in this minute"
-		if j.conduct != nil { // the leader refuses further proofs until then
-			rec.Agent = j.conduct.status(j.at.log, m.constitution)
-			rec.Agent.Until = outcome.Time(j.at.clockAt((j.at.log/minuteMillis + 1) * minuteMillis))
+		if eval.conduct != nil {
+			// The leader denies further proofs of this agent until that time.
+			nextMinute := (eval.at.log/minuteMillis + 1) * minuteMillis
+			rec.Agent = eval.conduct.status(eval.at.log, m.constitution)
+			rec.Agent.Until = outcome.Time(eval.at.clockAt(nextMinute))
 		}
 		return rec, nil
 	}
 
-	rec, err = m.append(&Entry{Kind: EntryProof, Region: m.cfg.Region, Index: m.log.Size(), TimeMillis: j.at.log, Envelope: env, Outcome: Outcome{Proof: j.out}}, j.change)
+	entry := m.nextEntry(EntryProof, eval.at.log, Outcome{Proof: eval.out})
+	entry.Envelope = env
+	rec, err = m.append(&entry, eval.change)
 	if err != nil {
 		return rec, err
 	}
-	return rec, m.countUsage(j)
+	return rec, m.countUsage(eval)
 }
 
-// decide judges a proof and applies its changes, or its refusal, to the state. limited is true if the sender has
-// reached its limit of refusals in this minute. Such a proof gets no entry.
-func (m *Machine) decide(j *evaluation, res *Result) (limited bool, err error) {
-	j.out = outcome.Proof{Details: outcome.Details{Session: j.act.step.Session}}
-	err = m.judge(j)
-	rej, refused := errors.AsType[*pci.Reject](err)
-	switch _, bare := errors.AsType[unrecorded](err); {
-	case bare:
+// admitAndCatchUp runs all gates whose denials make no entry. On the way, it appends the entries that are due before
+// the proof: changes of its agent's breaker, and the settlement of the market.
+func (m *Machine) admitAndCatchUp(eval *evaluation, res *Result) error {
+	if err := m.admit(eval); err != nil {
+		return err
+	}
+	if err := m.runBreaker(eval, res); err != nil {
+		return err
+	}
+	return m.settleDue(eval.at.log)
+}
+
+// decide judges a proof and applies its changes, or its denial, to the state. limited is true if the sender has
+// reached its limit of denials in this minute. Such a proof gets no entry.
+func (m *Machine) decide(eval *evaluation, res *Result) (limited bool, err error) {
+	eval.out = outcome.Proof{Details: outcome.Details{Session: eval.act.step.Session}}
+	err = m.judge(eval)
+	rej, denied := errors.AsType[*pci.Reject](err)
+	_, getsNoEntry := errors.AsType[unrecorded](err)
+	child := eval.sender.child
+
+	switch {
+	case getsNoEntry:
 		m.scratch.Reset()
 		return false, err
-	case refused && j.sender.child != nil && j.sender.child.unlisted: // a stranger must not use up the child's share
+	case denied && child != nil && child.unlisted:
+		// Anybody can send a proof with an unlisted key, and a stranger must not use up the child's share.
 		m.scratch.Reset()
 		return false, unrecorded{rej}
-	case refused:
+	case denied:
 		m.scratch.Reset()
-		setRefusal(&j.out, rej)
-		j.change = nil
-		if j.sender.child != nil {
-			break // only a proof with an entry counts against its share, so each one that was verified gets one
-		}
-		if limited, err := m.countRefusal(j.env.Sender.PublicKey, rej, j.at.log); limited || err != nil {
-			return limited, err
+		setRefusal(&eval.out, rej)
+		eval.change = nil
+
+		// A child is limited by its share instead. Only entries count against that, so each verified proof gets one.
+		if child == nil {
+			limited, err = m.countRefusal(eval.env.Sender.PublicKey, rej, eval.at.log)
+			if limited || err != nil {
+				return limited, err
+			}
 		}
 	case err != nil:
 		return false, err
 	default:
 		m.scratch.Merge()
-		if err := m.putInForce(j.at.log); err != nil {
+		if err := m.putInForce(eval.at.log); err != nil {
 			return false, err
 		}
-		m.reportVoters(j.act, res)
+		m.reportVoters(eval.act, res)
 	}
 
-	if err := m.countSerial(j); err != nil {
+	if err := m.countSerial(eval); err != nil {
 		return false, err
 	}
-	return false, m.recordConduct(j)
+	return false, m.recordConduct(eval)
 }
 
-// setRefusal sets the refusal in an outcome and removes what did not take effect.
+// setRefusal sets the denial in an outcome and removes what did not take effect.
 func setRefusal(o *outcome.Proof, rej *pci.Reject) {
 	o.Code = rej.Code
 	o.Reason = rej.Detail
@@ -170,46 +186,48 @@ func setRefusal(o *outcome.Proof, rej *pci.Reject) {
 }
 
 // onRecord reports whether the state has a record of the sender's conduct. It has none of operators and tokens, nor of
-// an unknown agent whose first proof was refused.
-func (j *evaluation) onRecord() bool {
-	return j.sender.isAgent() && (!j.sender.newcomer || j.out.Code == pci.Success)
+// an unknown agent whose first proof was denied.
+func (eval *evaluation) onRecord() bool {
+	return eval.sender.isAgent() && (!eval.sender.newcomer || eval.out.Code == pci.Success)
 }
 
-// recordConduct adds the outcome to the agent's conduct, and the agent's new standing to the outcome.
-func (m *Machine) recordConduct(j *evaluation) error {
-	if !j.onRecord() {
+// recordConduct adds the outcome to the agent's conduct, and the agent's new status to the outcome.
+func (m *Machine) recordConduct(eval *evaluation) error {
+	if !eval.onRecord() {
 		return nil
 	}
 	defer m.leave(m.enter(LayerConduct))
 
-	c := j.conduct
-	measured, value := j.measured()
-	if j.out.Code == pci.Success && j.act.step.To == session.Failed {
+	c := eval.conduct
+	measured, value := eval.measured()
+	if eval.out.Code == pci.Success && eval.act.step.To == session.Failed {
 		c.Failed++
 	}
-	if err := c.count(j.at.log, j.out.Code, measured, value); err != nil {
+	if err := c.count(eval.at.log, eval.out.Code, measured, value); err != nil {
 		return err
 	}
 
-	j.out.Agent = c.status(j.at.log, m.constitution)
-	if j.out.Reason == reasonSNRMeasured {
-		j.out.Agent.EnoughFrom = outcome.Time(c.claimAllowedMillis(j.at.log, j.env.Metadata.SNRScore, m.constitution.Thresholds.MeasuredSNRMargin))
+	eval.out.Agent = c.status(eval.at.log, m.constitution)
+	if eval.out.Reason == reasonSNRMeasured {
+		margin := m.constitution.Thresholds.MeasuredSNRMargin
+		allowedFrom := c.claimAllowedMillis(eval.at.log, eval.env.Metadata.SNRScore, margin)
+		eval.out.Agent.EnoughFrom = outcome.Time(allowedFrom)
 	}
 
-	m.conductMoved(j.sender.agent.ID)
+	m.conductMoved(eval.sender.agent.ID)
 	return nil
 }
 
 // measured reports whether a proof counts toward the agent's measured SNR, and with which value. An accepted
-// transition counts as 1, unless it leads to failed. A refusal because a score is below its minimum counts as 0. Other
-// refusals can happen to an honest agent, so they do not count. Other accepted actions do not count either, because an
+// transition counts as 1, unless it leads to failed. A denial because a score is below its minimum counts as 0. Other
+// denials can happen to an honest agent, so they do not count. Other accepted actions do not count either, because an
 // agent could improve its record with them for free.
-func (j *evaluation) measured() (measured bool, value float64) {
-	switch j.out.Code {
+func (eval *evaluation) measured() (measured bool, value float64) {
+	switch eval.out.Code {
 	case pci.Success:
-		return j.act.name == action.SessionTransition && j.act.step.To != session.Failed, 1
+		return eval.act.name == action.SessionTransition && eval.act.step.To != session.Failed, 1
 	case pci.RejectIhsanBelowMin, pci.RejectSNRBelowMin, pci.RejectFateViolation:
-		return j.out.Reason == reasonIhsan || j.out.Reason == reasonSNR || j.out.Reason == reasonFate, 0
+		return eval.out.Reason == reasonIhsan || eval.out.Reason == reasonSNR || eval.out.Reason == reasonFate, 0
 	default:
 		return false, 0
 	}
@@ -251,93 +269,118 @@ type sender struct {
 
 func (s *sender) isAgent() bool { return !s.operator && s.token == nil }
 
-// checkID refuses an operator who signs under another id than that of the key, and anybody else who signs under an
+// checkID denies an operator who signs under another id than that of the key, and anybody else who signs under an
 // operator's id.
 func (s *sender) checkID(env *pci.Envelope) error {
 	id := env.Sender.AgentID
 	if s.operator && id != outcome.OperatorID(env.Sender.PublicKey) {
-		return pci.Rejectf(pci.RejectRoleViolation, "this key is an operator's, so sender.agent_id must be %s (--agent-id)", outcome.OperatorID(env.Sender.PublicKey))
+		return pci.Rejectf(pci.RejectRoleViolation,
+			"this key is an operator's, so sender.agent_id must be %s (--agent-id)",
+			outcome.OperatorID(env.Sender.PublicKey))
 	}
 	if !s.operator && strings.HasPrefix(id, outcome.OperatorPrefix) {
-		return pci.Rejectf(pci.RejectRoleViolation, "only operators have an id that begins with %s: choose another sender.agent_id", outcome.OperatorPrefix)
+		return pci.Rejectf(pci.RejectRoleViolation,
+			"only operators have an id that begins with %s: choose another sender.agent_id",
+			outcome.OperatorPrefix)
 	}
 	return nil
 }
 
-// admit runs the gates whose refusals make no entry: the form of the data, the sender, the tip, TIMESTAMP and REPLAY.
-func (m *Machine) admit(j *evaluation) (err error) {
-	env := j.env
+// admit runs the gates whose denials make no entry: the form of the data, the sender, the tip, TIMESTAMP and REPLAY.
+func (m *Machine) admit(eval *evaluation) (err error) {
+	env := eval.env
 	if err := m.version.check(env.Payload.Action); err != nil {
 		return err
 	}
-	if err := j.act.read(env, m.cfg.Region, m.region.Market != nil); err != nil {
+	if err := eval.act.read(env, m.cfg.Region, m.region.Market != nil); err != nil {
 		return err
 	}
-	if j.sender, err = m.findSender(j); err != nil {
+
+	eval.sender, err = m.findSender(eval)
+	if err != nil {
+		// In these two cases, the advice to register an agent would mislead.
 		if m.region.IsRecoveryKey(env.Sender.PublicKey) {
-			return pci.Rejectf(pci.RejectRoleViolation, "the recovery key of region %q signs only changes of its document and its voters, and adds or removes children", m.cfg.Region)
+			return pci.Rejectf(pci.RejectRoleViolation,
+				"the recovery key of region %q signs only changes of its document and its voters, "+
+					"and adds or removes children", m.cfg.Region)
 		}
-		if _, refused := errors.AsType[*pci.Reject](err); refused && j.act.senders == action.Operators {
-			return pci.Rejectf(pci.RejectRoleViolation, "this key does not belong to an operator of region %s: use one that `bizra federation show` lists", m.cfg.Region)
+		if _, refused := errors.AsType[*pci.Reject](err); refused && eval.act.senders == action.Operators {
+			return pci.Rejectf(pci.RejectRoleViolation,
+				"this key does not belong to an operator of region %s: use one that `bizra federation show` lists",
+				m.cfg.Region)
 		}
 		return err
 	}
 
-	if err := j.sender.checkID(env); err != nil {
+	if err := eval.sender.checkID(env); err != nil {
 		return err
 	}
-	if err := m.checkTip(j); err != nil {
+	if err := m.checkTip(eval); err != nil {
 		return err
 	}
-	if err := env.CheckTime(j.at.clock, m.limits); err != nil {
+	if err := env.CheckTime(eval.at.clock, m.limits); err != nil {
 		return err
 	}
-	if err := m.checkReplay(j); err != nil {
+	if err := m.checkReplay(eval); err != nil {
 		return err
 	}
-	if !j.sender.isAgent() {
+	if !eval.sender.isAgent() {
 		return nil
 	}
 
-	j.conduct, err = m.conductOf(j.sender.agent.ID)
+	eval.conduct, err = m.conductOf(eval.sender.agent.ID)
 	return err
 }
 
-// findSender returns who signed a proof, or refuses an unknown or revoked signer.
-func (m *Machine) findSender(j *evaluation) (sender, error) {
-	env, act, key := j.env, j.act, j.env.Sender.PublicKey
+// findSender returns who signed a proof, or denies an unknown or revoked signer.
+func (m *Machine) findSender(eval *evaluation) (sender, error) {
+	env := eval.env
+	act := eval.act
+	key := eval.env.Sender.PublicKey
 	if act.byChild() || isChildAgent(env.Sender.AgentID) {
-		return m.findChild(j)
+		return m.findChild(eval)
 	}
 	if act.senders == action.JoinTokens {
-		return m.findToken(j)
-	}
-	if m.region.IsOperator(key) || act.changesRegion() && m.region.IsRecoveryKey(key) {
-		return sender{operator: true}, nil
+		return m.findToken(eval)
 	}
 
-	a, found, err := m.agent(env.Sender.AgentID)
+	recovers := act.changesRegion() && m.region.IsRecoveryKey(key)
+	if recovers || m.region.IsOperator(key) {
+		return sender{operator: true}, nil
+	}
+	return m.findAgent(env)
+}
+
+// findAgent is findSender for an agent. If registration is open, it returns an unknown agent as a newcomer.
+func (m *Machine) findAgent(env *pci.Envelope) (sender, error) {
+	key := env.Sender.PublicKey
+	agent, found, err := m.agent(env.Sender.AgentID)
 	if err != nil {
 		return sender{}, err
 	}
 	if !found {
 		if id, err := m.txn.Get(stateKeyOf(stateKey, string(key[:]))); err == nil {
-			return sender{}, pci.Rejectf(pci.RejectRoleViolation, "agent %.80q is not registered in region %q, but its public key is, as agent %.80q: sign with that ID (--agent-id)",
-				env.Sender.AgentID, m.cfg.Region, id)
+			return sender{}, pci.Rejectf(pci.RejectRoleViolation,
+				"agent %.80q is not registered in region %q, but its public key is, as agent %.80q: "+
+					"sign with that ID (--agent-id)", env.Sender.AgentID, m.cfg.Region, id)
 		} else if !errors.Is(err, store.ErrNotFound) {
 			return sender{}, err
 		}
 	}
 
 	if !found && m.constitution.Limits.OpenRegistration {
-		var taken *pci.Reject
-		if err := m.checkKeyUnused(m.txn, key); err != nil && !errors.As(err, &taken) {
+		err := m.checkKeyUnused(m.txn, key)
+		_, taken := errors.AsType[*pci.Reject](err)
+		if err != nil && !taken {
 			return sender{}, err
-		} else if err != nil {
-			return sender{}, pci.Rejectf(pci.RejectRoleViolation, "the public key is an operator's, a node's or a region's: create a key for the agent with `bizra keygen`")
+		}
+		if taken {
+			return sender{}, pci.Rejectf(pci.RejectRoleViolation,
+				"the public key is an operator's, a node's or a region's: "+
+					"create a key for the agent with `bizra keygen`")
 		}
 
-		a = Agent{
+		agent = Agent{
 			ID:             env.Sender.AgentID,
 			PublicKey:      key,
 			Type:           env.Sender.AgentType,
@@ -345,73 +388,77 @@ func (m *Machine) findSender(j *evaluation) (sender, error) {
 			SelfRegistered: true,
 		}
 
-		return sender{agent: a, newcomer: true}, nil
+		return sender{agent: agent, newcomer: true}, nil
 	}
 
 	switch {
 	case !found:
-		return sender{}, pci.Rejectf(pci.RejectRoleViolation, "agent %.80q is not registered in region %q; an operator registers it with `bizra agent register`", env.Sender.AgentID, m.cfg.Region)
-	case a.PublicKey != key:
-		return sender{}, pci.Rejectf(pci.RejectRoleViolation, "agent %.80q is registered in region %q with another public key", env.Sender.AgentID, m.cfg.Region)
-	case a.RevokedMillis != 0:
+		return sender{}, pci.Rejectf(pci.RejectRoleViolation,
+			"agent %.80q is not registered in region %q; an operator registers it with `bizra agent register`",
+			env.Sender.AgentID, m.cfg.Region)
+	case agent.PublicKey != key:
+		return sender{}, pci.Rejectf(pci.RejectRoleViolation,
+			"agent %.80q is registered in region %q with another public key", env.Sender.AgentID, m.cfg.Region)
+	case agent.RevokedMillis != 0:
 		return sender{}, pci.Rejectf(pci.RejectRoleViolation, "agent %.80q is revoked in region %q",
 			env.Sender.AgentID, m.cfg.Region)
 	}
 
-	return sender{agent: a}, nil
+	return sender{agent: agent}, nil
 }
 
-// judge runs the gates whose refusals make an entry. Then it applies the action to scratch. Its refusals have a reason
+// judge runs the gates whose denials make an entry. Then it applies the action to scratch. Its denials have a reason
 // from reasons.go.
-func (m *Machine) judge(j *evaluation) error {
-	if err := m.checkClaims(j); err != nil {
+func (m *Machine) judge(eval *evaluation) error {
+	if err := m.checkClaims(eval); err != nil {
 		return err
 	}
 
-	env := j.env
-	act := j.act
-	from := &j.sender
+	env := eval.env
+	act := eval.act
+	from := &eval.sender
+	operatorsMaySend := act.senders == action.Operators || act.senders == action.AgentsAndOperators
 	switch {
 	case act.senders == action.Operators && !from.operator:
 		return &pci.Reject{Code: pci.RejectRoleViolation, Detail: reasonOperatorsOnly}
-	case act.senders != action.Operators && act.senders != action.AgentsAndOperators && from.operator:
+	case from.operator && !operatorsMaySend:
 		return &pci.Reject{Code: pci.RejectRoleViolation, Detail: reasonAgentsOnly}
 	case from.isAgent() && from.agent.Type != env.Sender.AgentType:
 		return &pci.Reject{Code: pci.RejectRoleViolation, Detail: reasonAgentType}
 	}
 
 	if act.changesRegion() {
-		if err := m.checkOperators(j); err != nil {
+		if err := m.checkOperators(eval); err != nil {
 			return err
 		}
 	}
 
 	if from.newcomer {
-		if err := m.putAgent(from.agent, j.at.log); err != nil {
+		if err := m.putAgent(from.agent, eval.at.log); err != nil {
 			return err
 		}
 	}
 
-	return handlerOf(act.name).apply(m, j)
+	return handlerOf(act.name).apply(m, eval)
 }
 
-// checkOperators refuses a change of the region if too few of its operators have signed it.
-func (m *Machine) checkOperators(j *evaluation) error {
-	if c := j.act.cosigned; c != nil && c.Expired(j.at.clock) {
+// checkOperators denies a change of the region if too few of its operators have signed it.
+func (m *Machine) checkOperators(eval *evaluation) error {
+	if c := eval.act.cosigned; c != nil && c.Expired(eval.at.clock) {
 		return refuse(pci.RejectRoleViolation, reasonCosignersLate)
 	}
-	if m.doc.CheckOperators(m.cfg.Region, j.env, nil) != nil {
+	if m.doc.CheckOperators(m.cfg.Region, eval.env, nil) != nil {
 		return refuse(pci.RejectRoleViolation, reasonOperatorsFew)
 	}
 	return nil
 }
 
 // checkClaims runs the gates IHSAN, SNR and POLICY.
-func (m *Machine) checkClaims(j *evaluation) error {
+func (m *Machine) checkClaims(eval *evaluation) error {
 	defer m.leave(m.enter(LayerClaims))
 
 	// The recovery key needs no scores. Otherwise an operator could lock it out by raising their minimum.
-	if err := j.env.CheckScores(m.limits); err != nil && !m.region.IsRecoveryKey(j.env.Sender.PublicKey) {
+	if err := eval.env.CheckScores(m.limits); err != nil && !m.region.IsRecoveryKey(eval.env.Sender.PublicKey) {
 		reason := reasonIhsan
 		if pci.CodeOf(err) == pci.RejectSNRBelowMin {
 			reason = reasonSNR
@@ -419,32 +466,37 @@ func (m *Machine) checkClaims(j *evaluation) error {
 		return &pci.Reject{Code: pci.CodeOf(err), Detail: reason}
 	}
 
-	th := &m.constitution.Thresholds
-	if j.conduct != nil && j.env.Metadata.SNRScore > j.conduct.claimMax(j.at.log, th.MeasuredSNRMargin, th.MeasuredAfter)+claimTolerance {
-		return &pci.Reject{Code: pci.RejectSNRBelowMin, Detail: reasonSNRMeasured}
+	if eval.conduct != nil {
+		thresholds := &m.constitution.Thresholds
+		supported := eval.conduct.claimMax(eval.at.log, thresholds.MeasuredSNRMargin, thresholds.MeasuredAfter)
+		if eval.env.Metadata.SNRScore > supported+claimTolerance {
+			return &pci.Reject{Code: pci.RejectSNRBelowMin, Detail: reasonSNRMeasured}
+		}
 	}
-	if err := j.env.CheckPolicy(m.limits); err != nil {
+
+	if err := eval.env.CheckPolicy(m.limits); err != nil {
 		return &pci.Reject{Code: pci.CodeOf(err), Detail: reasonPolicy}
 	}
 	return nil
 }
 
-// countRefusal counts a refusal against the sender's limit for this minute. limited is true if the limit was reached
+// countRefusal counts a denial against the sender's limit for this minute. limited is true if the limit was reached
 // before.
-func (m *Machine) countRefusal(key [32]byte, rej *pci.Reject, t int64) (limited bool, err error) {
-	var l limit
+func (m *Machine) countRefusal(key [32]byte, rej *pci.Reject, logTime int64) (limited bool, err error) {
+	var counts limit
 	at := stateKeyOf(stateLimit, string(key[:]))
-	if _, err := load(m.enc, m.txn, at, &l); err != nil {
+	if _, err := load(m.enc, m.txn, at, &counts); err != nil {
 		return false, err
 	}
-	if minute := t / minuteMillis; l.Minute != minute {
-		l = limit{Minute: minute}
+	if minute := logTime / minuteMillis; counts.Minute != minute {
+		counts = limit{Minute: minute}
 	}
 
-	count := &l.Refusals
+	count := &counts.Refusals
 	most := m.constitution.Limits.RefusalsPerMinute
 	if rej.Code == pci.RejectStateMismatch || fromRules(rej.Detail) {
-		count = &l.Mismatches
+		// These denials happen to honest agents too, so they have a limit of their own.
+		count = &counts.Mismatches
 		most = m.constitution.Limits.StateMismatchesPerMinute
 	}
 	if *count >= most {
@@ -452,7 +504,19 @@ func (m *Machine) countRefusal(key [32]byte, rej *pci.Reject, t int64) (limited 
 	}
 
 	*count++
-	return false, save(m.enc, m.txn, at, &l)
+	return false, save(m.enc, m.txn, at, &counts)
+}
+
+// nextEntry returns an entry for the next index of the ledger.
+func (m *Machine) nextEntry(kind string, logTime int64, out Outcome) Entry {
+	return Entry{Kind: kind, Region: m.cfg.Region, Index: m.log.Size(), TimeMillis: logTime, Outcome: out}
+}
+
+// appendOwn appends an entry that the region writes itself, without a proof.
+func (m *Machine) appendOwn(kind string, logTime int64, out Outcome) error {
+	entry := m.nextEntry(kind, logTime, out)
+	_, err := m.append(&entry, nil)
+	return err
 }
 
 // append appends an entry to the ledger, with its row and its change of a session. It also advances log time.
@@ -470,6 +534,7 @@ func (m *Machine) append(e *Entry, c *change) (Receipt, error) {
 	m.row = r.appendTo(m.row[:0])
 	m.txn.Set(numbered(keyRow, e.Index), m.row)
 	m.recent = append(m.recent, r)
+
 	before := m.head.TimeMillis
 	m.head.TimeMillis = e.TimeMillis
 	m.head.AheadMillis = e.AheadMillis

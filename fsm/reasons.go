@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Reasons of refusals, which entries have beside a reject code. Other regions compute the same entries, so a reason
+// Reasons of denials, which entries have beside a reject code. Other regions compute the same entries, so a reason
 // must never change. Therefore it is a token, and its sentence is not part of the entry. Packages session and market
 // have further reasons.
 const (
@@ -39,8 +39,8 @@ const (
 	reasonEffectsState   = "effects-not-judged"
 	reasonBudgetNone     = "budget-none"
 	reasonBudgetOver     = "budget-exceeded"
-	reasonBreaker        = "breaker"      // of a refusal without an entry
-	reasonQuota          = "quota"        // of a refusal without an entry
+	reasonBreaker        = "breaker"      // of a denial without an entry
+	reasonQuota          = "quota"        // of a denial without an entry
 	ReasonSharedQuota    = "shared-quota" // the same, of all agents that registered themselves
 	reasonNeedsQuorum    = "needs-quorum"
 	reasonOneRegion      = "one-region"
@@ -96,86 +96,132 @@ const (
 //
 //nolint:gochecknoglobals // constant
 var sentences = map[string]string{
-	reasonIhsan:         "metadata.ihsan_score is below the constitution's minimum; GET /v1/policy shows it.",
-	reasonSNR:           "metadata.snr_score is below the constitution's minimum; GET /v1/policy shows it.",
-	reasonPolicy:        "payload.policy_hash is not the hash of the constitution in force; sign again with the one that GET /v1/policy shows.",
-	reasonOperatorsOnly: "Only an operator of this region may do this; sign with an operator key of the federation document.",
-	reasonOperatorsFew:  "More operators of the region must sign this; operators_needed in the federation document says how many. Name their keys with --cosigner.",
+	reasonIhsan: "metadata.ihsan_score is below the constitution's minimum; GET /v1/policy shows it.",
+	reasonSNR:   "metadata.snr_score is below the constitution's minimum; GET /v1/policy shows it.",
+	reasonPolicy: "payload.policy_hash is not the hash of the constitution in force; " +
+		"sign again with the one that GET /v1/policy shows.",
+	reasonOperatorsOnly: "Only an operator of this region may do this; " +
+		"sign with an operator key of the federation document.",
+	reasonOperatorsFew: "More operators of the region must sign this; " +
+		"operators_needed in the federation document says how many. Name their keys with --cosigner.",
 	reasonCosignersLate: "The signatures of the other operators have expired; they must sign again.",
-	reasonAgentsOnly:    "An operator key administers the region and does not act in sessions; sign with an agent's key.",
-	reasonAgentType:     "sender.agent_type is not the one that the agent was registered with.",
-	reasonAgentExists:   "An agent with this id is already registered; revoke it first, or choose another id.",
-	reasonAgentUnknown:  "No agent with this id is registered; `bizra agent list` shows those that are.",
-	reasonAgentRevoked:  "The agent is already revoked.",
-	reasonKeyTaken:      "The public key already belongs to another agent, an operator, a node or a region; make a new one with `bizra keygen`.",
-	reasonOwnerDiffers:  "A revoked agent's id can be registered again only for the same owner.",
-	reasonVoterExists:   "The node is already a voter.",
-	reasonVoterUnknown:  "The node is not a voter of this region; `bizra status` lists them.",
-	reasonVoterIDSpent:  "The node has been a voter before and may have voted; make a new node key, since an old one never votes again.",
+	reasonAgentsOnly: "An operator key administers the region and does not act in sessions; " +
+		"sign with an agent's key.",
+	reasonAgentType:    "sender.agent_type is not the one that the agent was registered with.",
+	reasonAgentExists:  "An agent with this id is already registered; revoke it first, or choose another id.",
+	reasonAgentUnknown: "No agent with this id is registered; `bizra agent list` shows those that are.",
+	reasonAgentRevoked: "The agent is already revoked.",
+	reasonKeyTaken: "The public key already belongs to another agent, an operator, a node or a region; " +
+		"make a new one with `bizra keygen`.",
+	reasonOwnerDiffers: "A revoked agent's id can be registered again only for the same owner.",
+	reasonVoterExists:  "The node is already a voter.",
+	reasonVoterUnknown: "The node is not a voter of this region; `bizra status` lists them.",
+	reasonVoterIDSpent: "The node has been a voter before and may have voted; " +
+		"make a new node key, since an old one never votes again.",
 	reasonVotersFull: fmt.Sprintf("A region has at most %d voters; remove one first, or replace one.",
 		votersMax),
-	reasonLastVoter:       "The last voter cannot be removed; add another first.",
-	reasonTokenExists:     "The region knows this join token already; make a new one with `bizra federation invite`.",
-	reasonDocumentDiffers: "data.digest is not the digest of the federation document in force; `bizra status` shows it.",
-	reasonEffects:         "A step into computing must say in data.effects what it does, unless its operation_type is read; an empty list means that it does nothing. docs/reference/governance.md has the vocabulary.",
-	reasonEffectsState:    "The rules judge only steps into computing, so this step must have neither data.effects nor a signed approval. Leave them out, or go to computing.",
-	reasonApprovalNeeded:  "An operator, or an approver of the agent's owner, can approve the call with approval.grant; then repeat the call with its id in data.approval.",
+	reasonLastVoter:   "The last voter cannot be removed; add another first.",
+	reasonTokenExists: "The region knows this join token already; make a new one with `bizra federation invite`.",
+	reasonDocumentDiffers: "data.digest is not the digest of the federation document in force; " +
+		"`bizra status` shows it.",
+	reasonEffects: "A step into computing must say in data.effects what it does, unless its operation_type is read; " +
+		"an empty list means that it does nothing. docs/reference/governance.md has the vocabulary.",
+	reasonEffectsState: "The rules judge only steps into computing, " +
+		"so this step must have neither data.effects nor a signed approval. Leave them out, or go to computing.",
+	reasonApprovalNeeded: "An operator, or an approver of the agent's owner, " +
+		"can approve the call with approval.grant; then repeat the call with its id in data.approval.",
 	reasonApprovalUnknown: "The state holds no approval of the call named in data.approval; have the call approved.",
 	reasonApprovalExpired: "The approval named in data.approval has ended; have the call approved again.",
-	reasonApprovalSpent:   "The approval named in data.approval has been used up, or somebody ended it; have the call approved again.",
-	reasonApprovalDiffers: "The approval named in data.approval is for a call with other effects; have this call approved.",
-	reasonApprovalUntil:   "data.until must be a time in Unix milliseconds, after now and at most 30 days ahead.",
-	reasonApprovalRule:    "data.rule must name a rule of the constitution that asks. A rule that denies has no exceptions.",
-	reasonApprovalsFull:   "The agent has 64 standing approvals. End one first.",
-	reasonNoApprover:      "Only an operator, or an agent that an operator registered with approver: true, can approve a call.",
-	reasonApprovesItself:  "An agent cannot approve its own calls; a person approves them with another key.",
-	reasonApprovesOther:   "An approver can approve only calls of agents that have the same owner.",
-	reasonMemoryUnknown:   "No memory with this id exists in this region; search for it, and give its whole id.",
-	reasonMemoryExists:    "The agent has already stored a memory with this text and salt. To store the text again, take a new salt.",
-	reasonMemoryExpired:   "data.until has passed; give a later time in Unix milliseconds, or leave it out.",
-	reasonMemoryScope:     "data.replaces names a memory of another scope or another owner; a memory can replace only one of its own scope.",
-	reasonMemoryGone:      "data.replaces names a memory that is already replaced or forgotten; replace its newest version, or store a new memory.",
+	reasonApprovalSpent: "The approval named in data.approval has been used up, or somebody ended it; " +
+		"have the call approved again.",
+	reasonApprovalDiffers: "The approval named in data.approval is for a call with other effects; " +
+		"have this call approved.",
+	reasonApprovalUntil: "data.until must be a time in Unix milliseconds, after now and at most 30 days ahead.",
+	reasonApprovalRule: "data.rule must name a rule of the constitution that asks. " +
+		"A rule that denies has no exceptions.",
+	reasonApprovalsFull: "The agent has 64 standing approvals. End one first.",
+	reasonNoApprover: "Only an operator, or an agent that an operator registered with approver: " +
+		"true, can approve a call.",
+	reasonApprovesItself: "An agent cannot approve its own calls; a person approves them with another key.",
+	reasonApprovesOther:  "An approver can approve only calls of agents that have the same owner.",
+	reasonMemoryUnknown:  "No memory with this id exists in this region; search for it, and give its whole id.",
+	reasonMemoryExists: "The agent has already stored a memory with this text and salt. " +
+		"To store the text again, take a new salt.",
+	reasonMemoryExpired: "data.until has passed; give a later time in Unix milliseconds, or leave it out.",
+	reasonMemoryScope: "data.replaces names a memory of another scope or another owner; " +
+		"a memory can replace only one of its own scope.",
+	reasonMemoryGone: "data.replaces names a memory that is already replaced or forgotten; " +
+		"replace its newest version, or store a new memory.",
 	reasonMemoryVersions: fmt.Sprintf("A memory has at most %d versions; store a new memory, and forget this one.",
 		memory.VersionsMax),
-	reasonMemoryOwner:    "Only its author, an agent of the author's owner or an operator can forget a memory; ask one of them.",
-	reasonBudgetNone:     "data.use charges a budget, but the session has none yet; it gets one with a standard step to computing.",
-	reasonSelfRegistered: "An agent that registered itself cannot hold credits or licenses. An operator must first register it, with the same id and key: `bizra agent register`. If it has taken the name of somebody else's account, `bizra agent revoke` lets that account be paid.",
-	reasonNeedsQuorum:    "In a federation of several regions, a quorum of them chooses the next document; approve it with `bizra federation approve`.",
-	reasonOneRegion:      "A federation of one region needs no approvals; adopt the document with federation.adopt.",
-	reasonVersionNotNext: "data.version must be one more than that of the document in force; GET /v1/federation shows it.",
-	reasonChildExists:    "A child has or had this name, and a name is never used twice; choose another one.",
-	ReasonChildUnknown:   "No child has this name in this region; `bizra child list` shows the names that its operators have registered.",
-	ReasonChildRemoved:   "An operator has removed this child; register it anew under another name with `bizra child add`.",
-	reasonChildrenFull:   fmt.Sprintf("A region has at most %d children; remove one, or register this one in another region.", ChildrenMax),
-	reasonChildTooLarge:  fmt.Sprintf("The document of a child has at most %d regions and %d bytes; make it smaller, and register it anew.", ChildRegionsMax, ChildDocumentBytesMax),
-	reasonChildRegions:   fmt.Sprintf("All documents of a child together have at most %d regions; register it anew under another name.", ChildRegionsEverMax),
-	reasonChildIsParent:  "The child has a key of this federation, and a federation cannot be its own parent; use the document of another one.",
-	reasonChildrenOnly:   "Only the agents of the child in data.child may send its actions, and they may send no others; their ids are child/<child>/<region>.",
-	ReasonChildKey:       "The child's document, as the parent knows it, does not list this cosign key for this region; a region that it lists must send child.adopt first.",
-	ReasonChildVersion:   "The document is not the one after the child's that the parent knows; send each version once, in order.",
-	ReasonChildAdoption:  "The signatures do not prove that this document follows the child's that the parent knows; if it did, register the child anew under another name.",
+	reasonMemoryOwner: "Only its author, an agent of the author's owner or an operator can forget a memory; " +
+		"ask one of them.",
+	reasonBudgetNone: "data.use charges a budget, but the session has none yet; " +
+		"it gets one with a standard step to computing.",
+	reasonSelfRegistered: "An agent that registered itself cannot hold credits or licenses. " +
+		"An operator must first register it, with the same id and key: `bizra agent register`. " +
+		"If it has taken the name of somebody else's account, `bizra agent revoke` lets that account be paid.",
+	reasonNeedsQuorum: "In a federation of several regions, a quorum of them chooses the next document; " +
+		"approve it with `bizra federation approve`.",
+	reasonOneRegion: "A federation of one region needs no approvals; adopt the document with federation.adopt.",
+	reasonVersionNotNext: "data.version must be one more than that of the document in force; " +
+		"GET /v1/federation shows it.",
+	reasonChildExists: "A child has or had this name, and a name is never used twice; choose another one.",
+	ReasonChildUnknown: "No child has this name in this region; " +
+		"`bizra child list` shows the names that its operators have registered.",
+	ReasonChildRemoved: "An operator has removed this child; " +
+		"register it anew under another name with `bizra child add`.",
+	reasonChildrenFull: fmt.Sprintf(
+		"A region has at most %d children; remove one, or register this one in another region.", ChildrenMax),
+	reasonChildTooLarge: fmt.Sprintf(
+		"The document of a child has at most %d regions and %d bytes; make it smaller, and register it anew.",
+		ChildRegionsMax, ChildDocumentBytesMax),
+	reasonChildRegions: fmt.Sprintf(
+		"All documents of a child together have at most %d regions; register it anew under another name.",
+		ChildRegionsEverMax),
+	reasonChildIsParent: "The child has a key of this federation, and a federation cannot be its own parent; " +
+		"use the document of another one.",
+	reasonChildrenOnly: "Only the agents of the child in data.child may send its actions, " +
+		"and they may send no others; their ids are child/<child>/<region>.",
+	ReasonChildKey: "The child's document, as the parent knows it, does not list this cosign key for this region; " +
+		"a region that it lists must send child.adopt first.",
+	ReasonChildVersion: "The document is not the one after the child's that the parent knows; " +
+		"send each version once, in order.",
+	ReasonChildAdoption: "The signatures do not prove that this document follows the child's that the parent knows; " +
+		"if it did, register the child anew under another name.",
 	reasonChildAdoptions: fmt.Sprintf("A child may adopt %d documents a day; try again after midnight UTC.",
 		ChildAdoptionsPerDay),
-	ReasonChildQuota:             "This region of the child has used up its share of the parent's ledger and processors; anchor less often.",
-	reasonAnchorCertificate:      "data.certificate is not a certificate with exactly a quorum of the child's regions; send it without the lines of witnesses.",
-	reasonAnchorOrigin:           "A region of a child may anchor only its own ledger.",
-	ReasonAnchorGeneration:       "The region has begun a new generation, which cannot continue its anchors; register the child anew under another name with `bizra child add`.",
-	ReasonAnchorDocument:         "The certificate names another document of the child than the parent knows; send child.adopt first, or wait for a newer certificate.",
-	ReasonAnchorNotNewer:         "The parent already has this anchor, or one of a longer ledger; wait for a newer certificate.",
-	ReasonAnchorNotExtending:     "data.proof does not show that the ledger extends the last anchor. Prove it from the size of that anchor; if that fails too, the ledger has forked.",
+	ReasonChildQuota: "This region of the child has used up its share of the parent's ledger and processors; " +
+		"anchor less often.",
+	reasonAnchorCertificate: "data.certificate is not a certificate with exactly a quorum of the child's regions; " +
+		"send it without the lines of witnesses.",
+	reasonAnchorOrigin: "A region of a child may anchor only its own ledger.",
+	ReasonAnchorGeneration: "The region has begun a new generation, which cannot continue its anchors; " +
+		"register the child anew under another name with `bizra child add`.",
+	ReasonAnchorDocument: "The certificate names another document of the child than the parent knows; " +
+		"send child.adopt first, or wait for a newer certificate.",
+	ReasonAnchorNotNewer: "The parent already has this anchor, or one of a longer ledger; " +
+		"wait for a newer certificate.",
+	ReasonAnchorNotExtending: "data.proof does not show that the ledger extends the last anchor. " +
+		"Prove it from the size of that anchor; if that fails too, the ledger has forked.",
 	session.ReasonSessionExists:  "A session with this id exists; choose another id, or continue from its head.",
 	session.ReasonSessionUnknown: "No session with this id exists here; open it first with session.open.",
-	session.ReasonNotATip:        "payload.state_hash is not a tip of the session, because another step came first or the step before it was not accepted; read the session's tips and sign again.",
-	session.ReasonOtherDocument:  "payload.state_hash of session.open is not the digest of the federation document in force; read document_digest from GET /v1/policy, and sign again with that one.",
-	session.ReasonAgentNotNamed:  "Only the agent that opened the session, or one that it named then, may take a step in it.",
-	session.ReasonStepNotAllowed: "No step leads from the session's state to this one. The usual order is active, computing, validated, committed, and active again; docs/reference/protocol.md has the table of steps.",
+	session.ReasonNotATip: "payload.state_hash is not a tip of the session, because another step came first or the " +
+		"step before it was not accepted; read the session's tips and sign again.",
+	session.ReasonOtherDocument: "payload.state_hash of session.open is not the digest of the federation document " +
+		"in force; read document_digest from GET /v1/policy, and sign again with that one.",
+	session.ReasonAgentNotNamed: "Only the agent that opened the session, or one that it named then, " +
+		"may take a step in it.",
+	session.ReasonStepNotAllowed: "No step leads from the session's state to this one. The usual order is active, " +
+		"computing, validated, committed, and active again; docs/reference/protocol.md has the table of steps.",
 	session.ReasonRecoveryReason: "A step of type recovery must give a reason.",
 	session.ReasonTooManyTips: fmt.Sprintf("A session has at most %d tips; merge or end some first.",
 		session.TipsMax),
 	session.ReasonHeadsDiffer:   "Only tips in the same state can be merged.",
 	session.ReasonHeadNotATip:   "A head of the merge is not a tip of the session.",
 	session.ReasonStateNotAHead: "payload.state_hash must be one of the heads that are merged.",
-	session.ReasonNoAncestor:    fmt.Sprintf("data.ancestor is not an ancestor of the tip within the session's last %d steps.", rollbackStepsMax),
+	session.ReasonNoAncestor: fmt.Sprintf(
+		"data.ancestor is not an ancestor of the tip within the session's last %d steps.", rollbackStepsMax),
 }
 
 // sentence explains a reason and says what to do. It returns "" for an unknown reason.
@@ -186,7 +232,8 @@ func sentence(reason string) string {
 // Message says in a sentence what happened and what to do.
 func (r *Receipt) Message() string {
 	if r.PolicyHash != "" {
-		return "payload.policy_hash is not the hash of the constitution in force, which is " + r.PolicyHash + "; sign again with that one."
+		return "payload.policy_hash is not the hash of the constitution in force, which is " + r.PolicyHash +
+			"; sign again with that one."
 	}
 	if text := cmp.Or(r.explain(), sentence(r.Reason)); text != "" {
 		return text

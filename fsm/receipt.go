@@ -11,22 +11,22 @@ type Receipt struct {
 	Digest          [32]byte `cbor:"1,keyasint"`
 	EnvelopeID      string   `cbor:"2,keyasint,omitempty"`
 	Code            pci.Code `cbor:"3,keyasint,omitempty"`
-	Reason          string   `cbor:"4,keyasint,omitempty"` // token of the entry's outcome, or mostly a sentence if there is no entry
+	Reason          string   `cbor:"4,keyasint,omitempty"` // a token; mostly a sentence if there is no entry
 	Region          string   `cbor:"5,keyasint,omitempty"`
 	HasEntry        bool     `cbor:"6,keyasint,omitempty"`
 	Index           int64    `cbor:"7,keyasint,omitempty"` // leaf index in the region's ledger
 	TimeMillis      int64    `cbor:"8,keyasint,omitempty"` // log time of the entry, Unix milliseconds
 	Action          string   `cbor:"9,keyasint,omitempty"`
 	AgentID         string   `cbor:"10,keyasint,omitempty"`
-	outcome.Details          // of the entry; without one, of a refusal by the agent's breaker or quota
+	outcome.Details          // of the entry; without one, of a denial by the agent's breaker or quota
 	// RuleMessage is the message of the rule in Ruling, if its constitution is still in force.
 	RuleMessage string `cbor:"19,keyasint,omitempty"`
-	// Claim is the ihsan_score or snr_score for which the proof was refused, and ClaimMin the lowest one with which
+	// Claim is the ihsan_score or snr_score for which the proof was denied, and ClaimMin the lowest one with which
 	// such a proof can pass.
 	Claim    float64 `cbor:"28,keyasint,omitempty"`
 	ClaimMin float64 `cbor:"21,keyasint,omitempty"`
 	Repeated bool    `cbor:"14,keyasint,omitempty"` // a retry got the receipt of the first attempt
-	// PolicyHash is the hash of the constitution in force, if the proof was refused because it names another one.
+	// PolicyHash is the hash of the constitution in force, if the proof was denied because it names another one.
 	PolicyHash string `cbor:"20,keyasint,omitempty"`
 }
 

@@ -41,6 +41,7 @@ func (m *Machine) genesis(version int64, document []byte) (err error) {
 	}
 	m.txn.Set(documentKey(m.head.DocumentDigest), doc.Canonical())
 	m.recordDocument()
+
 	var vs voters
 	for _, v := range m.region.Voters {
 		vs.Active = append(vs.Active, Voter{Name: v.Name, NodeKey: v.NodeKey, Addresses: v.Addresses})
@@ -53,10 +54,9 @@ func (m *Machine) genesis(version int64, document []byte) (err error) {
 		return err
 	}
 
-	_, err = m.append(&Entry{Kind: EntryGenesis, Region: m.cfg.Region, TimeMillis: m.head.TimeMillis, Outcome: Outcome{
+	return m.appendOwn(EntryGenesis, m.head.TimeMillis, Outcome{
 		Document: doc.Version, DocumentDigest: hexOf(m.head.DocumentDigest[:]), StateVersion: version,
-	}}, nil)
-	return err
+	})
 }
 
 // Seal is a replicated decision to make a checkpoint, with its content. Every replica computes the same one.
@@ -223,38 +223,39 @@ func (m *Machine) undo() error {
 	return nil
 }
 
-func (m *Machine) reexecute(e *Entry, data []byte) (err error) {
+// reexecute executes an entry again. That must append exactly one entry, with the same bytes as data.
+func (m *Machine) reexecute(entry *Entry, data []byte) (err error) {
 	index := m.log.Size()
-	if e.Index != index || e.Region != m.cfg.Region {
+	if entry.Index != index || entry.Region != m.cfg.Region {
 		return fmt.Errorf("%w: got entry %d of region %q instead of entry %d of region %q",
-			ErrDiverged, e.Index, e.Region, index, m.cfg.Region)
+			ErrDiverged, entry.Index, entry.Region, index, m.cfg.Region)
 	}
-	if e.TimeMillis < m.head.TimeMillis {
+	if entry.TimeMillis < m.head.TimeMillis {
 		return fmt.Errorf("%w: entry %d: log time goes back from %d to %d",
-			ErrDiverged, index, m.head.TimeMillis, e.TimeMillis)
+			ErrDiverged, index, m.head.TimeMillis, entry.TimeMillis)
 	}
 
-	m.clock = e.ClockMillis()
-	if t := m.head.at(m.clock).log; t != e.TimeMillis {
+	m.clock = entry.ClockMillis()
+	if t := m.head.at(m.clock).log; t != entry.TimeMillis {
 		return fmt.Errorf("%w: entry %d: log time is %d, but the leader's clock, %d, gives %d",
-			ErrDiverged, index, e.TimeMillis, m.clock, t)
+			ErrDiverged, index, entry.TimeMillis, m.clock, t)
 	}
 
 	switch {
-	case e.Kind == EntryGenesis:
-		err = m.reexecuteGenesis(e)
-	case e.Kind == EntryVersion:
-		err = m.reexecuteVersion(e)
-	case e.Kind == EntryBreaker:
-		err = m.reexecuteBreaker(e)
-	case e.Kind == EntryEpoch:
-		err = m.reexecuteEpoch(e)
-	case e.Kind == EntryDocument:
-		err = m.reexecuteStep(e)
-	case e.namesDocument():
-		err = m.reexecuteNaming(e)
+	case entry.Kind == EntryGenesis:
+		err = m.reexecuteGenesis(entry)
+	case entry.Kind == EntryVersion:
+		err = m.reexecuteVersion(entry)
+	case entry.Kind == EntryBreaker:
+		err = m.reexecuteBreaker(entry)
+	case entry.Kind == EntryEpoch:
+		err = m.reexecuteEpoch(entry)
+	case entry.Kind == EntryDocument:
+		err = m.reexecuteStep(entry)
+	case entry.namesDocument():
+		err = m.reexecuteNaming(entry)
 	default:
-		_, err = m.proof(e.Envelope, &Result{})
+		_, err = m.proof(entry.Envelope, &Result{})
 	}
 
 	if err != nil {
@@ -300,7 +301,9 @@ func (m *Machine) ApplySeal(s *Seal) error {
 
 	own.Number = s.Number
 	if string(own.Body()) != string(s.Body()) {
-		return errors.Join(fmt.Errorf("%w: seal %d of size %d: recorded %q, here it is %q", ErrDiverged, s.Number, s.Size, s.Body(), own.Body()), m.undo())
+		diverged := fmt.Errorf("%w: seal %d of size %d: recorded %q, here it is %q",
+			ErrDiverged, s.Number, s.Size, s.Body(), own.Body())
+		return errors.Join(diverged, m.undo())
 	}
 	if err := m.putSeal(own); err != nil {
 		return m.stop(err)

@@ -45,6 +45,7 @@ func (s *sealed) keep(v *View, seal *Seal) error {
 		activity: sync.OnceValues(func() (*activity, error) {
 			a, err := loadActivity(v.snap)
 			if err == nil {
+				// Compute the tree now, so that concurrent readers only read it.
 				a.root()
 			}
 			return a, err
@@ -156,11 +157,14 @@ func (m *Machine) resumeSealed() error {
 
 	m.sealed.certified = at.Next
 	last, err := sealAt(m.enc, m.st, m.meta.Seals-1)
-	if errors.Is(err, ErrNotFound) || err == nil && last.Size != m.log.Size() {
+	if errors.Is(err, ErrNotFound) {
 		return nil
 	}
 	if err != nil {
 		return err
+	}
+	if last.Size != m.log.Size() {
+		return nil
 	}
 	return m.keepSealed(last)
 }
@@ -180,7 +184,8 @@ type SessionProof struct {
 
 // ErrNoSeal is returned if this replica does not have the state at the newest seal, or at the newest certified one. A
 // replica that has just started can lack it until the next seal.
-var ErrNoSeal = errors.New("no seal was made, or certified, since this node started, so it cannot prove a session yet; try again after the next seal")
+var ErrNoSeal = errors.New("no seal was made, or certified, since this node started, " +
+	"so it cannot prove a session yet; try again after the next seal")
 
 // ProveSealed proves the state of a session at the newest seal. It returns [ErrNotFound] if there was no such session,
 // and [ErrNoSeal] if this replica does not have that state. Any goroutine may call it.
@@ -219,7 +224,9 @@ func (m *Machine) prove(sessionID string, match func(*Seal) bool) (p *SessionPro
 			ErrDiverged, sessionID, p.Index)
 	}
 
-	p.Chunk, p.Path, p.Root = a.chunks[p.Index/chunkEntries].bits, a.path(p.Index), a.root()
+	p.Chunk = a.chunks[p.Index/chunkEntries].bits
+	p.Path = a.path(p.Index)
+	p.Root = a.root()
 	if p.Rest, err = prefixtree.Root(at.view.snap); err != nil {
 		return nil, fmt.Errorf("prove session %q: %w", sessionID, err)
 	}
@@ -237,7 +244,8 @@ func (p *SessionProof) Verify(state [32]byte, size int64, e *Entry) (*session.Se
 	}
 
 	chunks := (size + chunkEntries - 1) / chunkEntries
-	if err := ledger.CheckInclusion(p.Path, chunks, p.Root, p.Index/chunkEntries, ledger.LeafHash(p.Chunk[:])); err != nil {
+	leaf := ledger.LeafHash(p.Chunk[:])
+	if err := ledger.CheckInclusion(p.Path, chunks, p.Root, p.Index/chunkEntries, leaf); err != nil {
 		return nil, fmt.Errorf("the activity map: %w", err)
 	}
 	if StateHash(p.Root, p.Rest) != state {

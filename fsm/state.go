@@ -20,7 +20,7 @@ const (
 	keyRow      = 'R' // ‖ index: row of the entry
 	keyStep     = 'G' // ‖ session id ‖ 0 ‖ n: index of the entry that made node 64·n of the session
 	keyDocument = 'B' // ‖ digest: federation document or lock report
-	keyNamed    = 'F' // ‖ index of an entry that names a document: its digest, and a zero byte if it did not come in force
+	keyNamed    = 'F' // ‖ index of an entry that names a document: its digest, and a 0 if it did not come in force
 	keySeal     = 'Z' // ‖ number: seal
 	keyWithheld = 'W' // ‖ number: withheld seal; not a function of the ledger
 	keyEpoch    = 'K' // ‖ number of the last epoch that an entry settled: index of the entry
@@ -79,7 +79,8 @@ func stateKeyOf(name, id string) []byte {
 
 // numbered returns the key of the record with a number.
 func numbered(prefix byte, n int64) []byte {
-	return binary.BigEndian.AppendUint64(append(make([]byte, 0, 1+8), prefix), uint64(n)) //nolint:gosec // never negative
+	//nolint:gosec // never negative
+	return binary.BigEndian.AppendUint64(append(make([]byte, 0, 1+8), prefix), uint64(n))
 }
 
 // NewestStateVersion is the newest state version that this program knows. The genesis entry of a ledger names the
@@ -118,7 +119,7 @@ type Voter struct {
 	Name      string
 	NodeKey   [32]byte
 	Addresses []string
-	Index     int64 // of the entry that added it; 0 for a founding voter
+	Index     int64 // of the entry that added it; 0 for a voter of the first document
 }
 
 // voters lists the nodes that should vote, in the order in which they were added.
@@ -127,7 +128,7 @@ type voters struct {
 	Active []Voter
 }
 
-// recoveries says when the region continued from one disk; see recover.go.
+// recoveries says when the region continued from one disk; see action_recover.go.
 type recoveries struct {
 	_         struct{}    `cbor:",toarray"`
 	Began     Generations // a voter that knows of fewer was left behind
@@ -136,12 +137,12 @@ type recoveries struct {
 
 const votersMax = federation.VotersMax
 
-// limit counts the refused proofs of a key in one minute of log time.
+// limit counts the denied proofs of a key in one minute of log time.
 type limit struct {
 	_          struct{} `cbor:",toarray"`
 	Minute     int64
 	Refusals   int64
-	Mismatches int64 // refusals that happen to honest agents too, with a limit of their own
+	Mismatches int64 // denials that happen to honest agents too, with a limit of their own
 }
 
 // meta has what a replica keeps beside the replicated state.
@@ -175,7 +176,9 @@ func load[T any](e encoding, g store.Getter, key []byte, into *T) (found bool, e
 		return false, fmt.Errorf("read state %q: %w", key, err)
 	}
 	if err := e.dec.Unmarshal(b, into); err != nil {
-		return false, fmt.Errorf("state %q has a form that this program does not know: use the version of bizra that wrote it, or create the region again (on a laptop, with `bizra down --purge` and `bizra up`): %w", key, err)
+		return false, fmt.Errorf("state %q has a form that this program does not know: use the version of bizra "+
+			"that wrote it, or create the region again (on a laptop, with `bizra down --purge` and `bizra up`): %w",
+			key, err)
 	}
 	return true, nil
 }

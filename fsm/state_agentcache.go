@@ -91,7 +91,8 @@ func (m *Machine) writeConducts() error {
 		if err := save(m.enc, m.txn, stateKeyOf(stateConduct, k.id), k.conduct); err != nil {
 			return err
 		}
-		k.moved, m.agents.moved[i] = false, nil
+		k.moved = false
+		m.agents.moved[i] = nil
 	}
 
 	m.agents.moved = m.agents.moved[:0]

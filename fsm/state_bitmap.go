@@ -78,10 +78,12 @@ func (a *activity) touch(at int) {
 	}
 	c := &a.chunks[at]
 	if !c.stale {
-		c.stale, a.stale = true, append(a.stale, at)
+		c.stale = true
+		a.stale = append(a.stale, at)
 	}
 	if !c.unsaved {
-		c.unsaved, a.unsaved = true, append(a.unsaved, at)
+		c.unsaved = true
+		a.unsaved = append(a.unsaved, at)
 	}
 }
 
@@ -104,6 +106,7 @@ func (a *activity) root() ledger.Hash {
 		return a.hashes[len(a.hashes)-1][0]
 	}
 
+	// Go up from the leaves, and compute only the nodes above a changed chunk.
 	slices.Sort(a.stale)
 	changed := a.stale
 	width := len(a.chunks)
@@ -112,7 +115,8 @@ func (a *activity) root() ledger.Hash {
 			a.hashes = append(a.hashes, nil)
 		}
 
-		a.hashes[level] = append(a.hashes[level], make([]ledger.Hash, width-len(a.hashes[level]))...)
+		missing := width - len(a.hashes[level])
+		a.hashes[level] = append(a.hashes[level], make([]ledger.Hash, missing)...)
 		for _, i := range changed {
 			a.hashes[level][i] = a.hashAt(level, i)
 		}
@@ -121,14 +125,11 @@ func (a *activity) root() ledger.Hash {
 			break
 		}
 
-		above := changed[:0]
-		for _, i := range changed {
-			if len(above) == 0 || above[len(above)-1] != i/2 {
-				above = append(above, i/2)
-			}
+		// Continue with the parents. Siblings have the same one, and the list stays sorted.
+		for i := range changed {
+			changed[i] /= 2
 		}
-
-		changed = above
+		changed = slices.Compact(changed)
 		width = (width + 1) / 2
 	}
 

@@ -107,7 +107,8 @@ func (g *generations[V]) get(key []byte) (value V, ok bool) {
 func (g *generations[V]) put(key []byte, value V) {
 	if len(g.young) >= g.max || g.bytes >= cacheBytesMax {
 		clear(g.old)
-		g.old, g.young, g.bytes = g.young, g.old, 0
+		g.old, g.young = g.young, g.old
+		g.bytes = 0
 	}
 	was, again := g.young[string(key)]
 	g.bytes += g.size(value) - g.size(was)

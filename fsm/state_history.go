@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"bytes"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
@@ -86,11 +85,17 @@ type change struct {
 }
 
 // putSession prepares the session's new record for the current entry.
-func (m *Machine) putSession(j *evaluation, rec *sessionRecord) {
+func (m *Machine) putSession(eval *evaluation, rec *sessionRecord) {
 	m.record = rec.appendTo(m.record[:0])
-	last, hash := rec.Session.Last, sha256.Sum256(m.record)
-	j.out.Head, j.out.State, j.out.Record = hexOf(last.Hash[:]), last.State.String(), hexOf(hash[:])
-	j.change = &change{rec, m.record, j.newest, j.parent, rec.Session.Nodes - 1}
+	last := rec.Session.Last
+	hash := sha256.Sum256(m.record)
+	eval.out.Head = hexOf(last.Hash[:])
+	eval.out.State = last.State.String()
+	eval.out.Record = hexOf(hash[:])
+	eval.change = &change{
+		decoded: rec, record: m.record,
+		previous: eval.newest, parent: eval.parent, number: rec.Session.Nodes - 1,
+	}
 }
 
 // writeChange writes what an entry changed in a session, and completes the entry's row. c is nil if the entry changed
@@ -102,8 +107,10 @@ func (m *Machine) writeChange(c *change, index int64, r *row) {
 		return
 	}
 
-	r.previous, r.parent, r.number = c.previous, c.parent, uint32(c.number) //nolint:gosec // a ledger has fewer entries
-	at := binary.BigEndian.AppendUint64(make([]byte, 0, 8), uint64(index))  //nolint:gosec // never negative
+	r.previous = c.previous
+	r.parent = c.parent
+	r.number = uint32(c.number)                                            //nolint:gosec // a ledger has fewer entries
+	at := binary.BigEndian.AppendUint64(make([]byte, 0, 8), uint64(index)) //nolint:gosec // never negative
 	cached := cachedSession{record: c.decoded, index: index, bytes: 2 * len(c.record)}
 	m.sessions.put([]byte(c.decoded.Session.ID), cached)
 	m.txn.Set(numbered(keyRecord, index), c.record)
@@ -161,49 +168,66 @@ const (
 // ancestor returns the state of the node that a rollback names, which must be an ancestor of the tip. It goes through
 // the session's steps, newest first, and collects the parents of every ancestor of the tip. So it knows of each step
 // whether it is an ancestor.
-func (m *Machine) ancestor(j *evaluation) (session.State, error) {
-	st, none := &j.act.step, refuse(pci.RejectInvariantFailed, session.ReasonNoAncestor)
-	if st.Ancestor == st.StateHash {
-		return 0, none
+func (m *Machine) ancestor(eval *evaluation) (session.State, error) {
+	rollback := &eval.act.step
+	noAncestor := refuse(pci.RejectInvariantFailed, session.ReasonNoAncestor)
+	if rollback.Ancestor == rollback.StateHash {
+		return 0, noAncestor
 	}
 
 	// A row names one parent by its entry. The other parents of a merge are known only by their heads.
-	parents := map[int64]bool{j.parent: true}
+	parents := map[int64]bool{eval.parent: true}
 	merged := map[shortHead]bool{}
 	es := m.entries()
-	for index, looked := j.newest, 0; looked < rollbackStepsMax; looked++ {
+	index := eval.newest
+	for looked := 0; looked < rollbackStepsMax; looked++ {
 		r, err := readRow(es, index)
 		if err != nil {
 			return 0, err
 		}
-		if parents[index] || merged[r.head()] {
-			var e *Entry
-			if r.merge || r.head() == shorten(st.Ancestor) {
-				if e, err = es.entry(index); err != nil {
-					return 0, err
-				}
-			}
 
-			if e != nil && e.Outcome.Head == st.Ancestor.String() {
-				return e.sessionState()
+		if parents[index] || merged[r.head()] {
+			named, err := es.visitAncestor(index, &r, rollback.Ancestor, merged)
+			if err != nil {
+				return 0, err
+			}
+			if named != nil {
+				return named.sessionState()
 			}
 
 			parents[r.parent] = true
 			if r.merge {
 				looked += rollbackMerge - 1
-				if err := addParents(merged, e); err != nil {
-					return 0, err
-				}
 			}
 		}
 
 		if r.number == 0 {
-			return 0, none
+			return 0, noAncestor
 		}
 		index = r.previous
 	}
 
-	return 0, none
+	return 0, noAncestor
+}
+
+// visitAncestor returns the entry at index if it made the wanted node, or else nil. If it made another node by a merge,
+// the parents of that node are added to merged. r is the entry's row, which mostly saves reading the entry.
+func (es entries) visitAncestor(index int64, r *row, wanted session.Hash, merged map[shortHead]bool) (*Entry, error) {
+	if !r.merge && r.head() != shorten(wanted) {
+		return nil, nil //nolint:nilnil // most ancestors are not the wanted one
+	}
+
+	e, err := es.entry(index)
+	if err != nil {
+		return nil, err
+	}
+	if e.Outcome.Head == wanted.String() {
+		return e, nil
+	}
+	if r.merge {
+		err = addParents(merged, e)
+	}
+	return nil, err
 }
 
 func addParents(merged map[shortHead]bool, merge *Entry) error {
@@ -267,7 +291,8 @@ func (v *View) History(id string, from int64, countMax int) ([]Step, error) {
 	}
 
 	from = max(from, 0)
-	last := min(from+int64(min(countMax, PageMax)), int64(rec.Session.Nodes)) - 1 //nolint:gosec // nodes are counted one by one
+	nodes := int64(rec.Session.Nodes) //nolint:gosec // nodes are counted one by one
+	last := min(from+int64(min(countMax, PageMax)), nodes) - 1
 	if last < from {
 		return nil, nil
 	}
@@ -276,6 +301,8 @@ func (v *View) History(id string, from int64, countMax int) ([]Step, error) {
 	if err != nil {
 		return nil, err
 	}
+
+	// Rows link only backward. So begin at the first indexed node after the page, or else at the newest node.
 	if number := uint64(last/stepEvery+1) * stepEvery; number < rec.Session.Nodes { //nolint:gosec // never negative
 		b, err := v.snap.Get(stepKey(id, number))
 		if err == nil {
@@ -286,6 +313,12 @@ func (v *View) History(id string, from int64, countMax int) ([]Step, error) {
 		}
 	}
 
+	return es.walkBack(id, index, from, last)
+}
+
+// walkBack follows a session's rows back from the entry at index. It returns the nodes with the numbers from to last,
+// oldest first.
+func (es entries) walkBack(id string, index, from, last int64) ([]Step, error) {
 	steps := make([]Step, last-from+1)
 	for {
 		r, err := readRow(es, index)
@@ -333,8 +366,13 @@ func (m *Machine) checkSession(es entries, id []byte, index int64) error {
 	if err != nil {
 		return err
 	}
-	if hash := sha256.Sum256(record); e.Outcome.Record != hexOf(hash[:]) || !bytes.Equal([]byte(e.Outcome.Session), id) || !m.activity.active(index) {
-		return fmt.Errorf("%w: entry %d is recorded as the last to change session %q, but does not match the session's record", ErrDiverged, index, id)
+
+	hash := sha256.Sum256(record)
+	matches := e.Outcome.Record == hexOf(hash[:]) && e.Outcome.Session == string(id)
+	if !matches || !m.activity.active(index) {
+		return fmt.Errorf(
+			"%w: entry %d is recorded as the last to change session %q, but does not match the session's record",
+			ErrDiverged, index, id)
 	}
 	return nil
 }

@@ -20,7 +20,9 @@ func (m *Machine) marketRecords() marketRecords { return marketRecords{m.enc, m.
 
 func licenseKey(number int64) []byte {
 	key := make([]byte, 0, 1+len(stateLicense)+8)
-	return binary.BigEndian.AppendUint64(append(append(key, keyState), stateLicense...), uint64(number)) //nolint:gosec // never negative
+	key = append(key, keyState)
+	key = append(key, stateLicense...)
+	return binary.BigEndian.AppendUint64(key, uint64(number)) //nolint:gosec // never negative
 }
 
 func (r marketRecords) Head() (h market.Head, found bool, err error) {
@@ -82,7 +84,8 @@ func visitAll[T any](r marketRecords, name string, visit func(T) error) error {
 
 // stateRange returns the range of the state records whose names begin with name.
 func stateRange(name string) (lower, upper []byte) {
-	lower, upper = stateKeyOf(name, ""), stateKeyOf(name, "")
+	lower = stateKeyOf(name, "")
+	upper = stateKeyOf(name, "")
 	upper[len(upper)-1]++
 	return lower, upper
 }

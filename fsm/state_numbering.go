@@ -11,8 +11,8 @@ import (
 // A machine numbers the records of each of its agents, in data.serial of a transition. The region remembers the highest
 // number and the lower ones that are missing. So it shows if records were deleted before they were sent.
 //
-// The region refuses no step for its number. Records of different sessions overtake each other, so most gaps close
-// within moments. A number may also arrive twice, because a machine signs a refused record again.
+// The region denies no step for its number. Records of different sessions overtake each other, so most gaps close
+// within moments. A number may also arrive twice, because a machine signs a denied record again.
 
 const (
 	// GapsMax is the most gaps that the state keeps for one agent on one machine.
@@ -63,27 +63,27 @@ func gapKey(since outcome.Time, id string) []byte {
 	return stateKeyOf(stateGap, since.String()+id)
 }
 
-// countSerial notes the number of a record that gets an entry. A refused step counts too: it records a denied call.
-func (m *Machine) countSerial(j *evaluation) error {
-	s := j.act.work.serial
-	if s.number == 0 || !j.onRecord() {
+// countSerial notes the number of a record that gets an entry. A denied step counts too: it records a denied call.
+func (m *Machine) countSerial(eval *evaluation) error {
+	s := eval.act.work.serial
+	if s.number == 0 || !eval.onRecord() {
 		return nil
 	}
 
-	// Only the envelope was refused. The record is still missing, until the machine has signed it again.
-	if j.out.Code == pci.RejectPolicyMismatch {
+	// Only the envelope was denied. The record is still missing, until the machine has signed it again.
+	if eval.out.Code == pci.RejectPolicyMismatch {
 		return nil
 	}
 
-	id := numberingID(j.sender.agent.ID, s.machine)
+	id := numberingID(eval.sender.agent.ID, s.machine)
 	key := stateKeyOf(stateNumbering, id)
-	numbering := outcome.Numbering{AgentID: j.sender.agent.ID, Machine: s.machine, Series: s.series}
+	numbering := outcome.Numbering{AgentID: eval.sender.agent.ID, Machine: s.machine, Series: s.series}
 	if _, err := load(m.enc, m.txn, key, &numbering); err != nil {
 		return err
 	}
 
 	listedUnder := newestGap(&numbering)
-	addSerial(&numbering, s, outcome.Time(j.at.clock))
+	addSerial(&numbering, s, outcome.Time(eval.at.clock))
 
 	if newest := newestGap(&numbering); newest != listedUnder {
 		if listedUnder != 0 {
@@ -105,37 +105,37 @@ func newestGap(n *outcome.Numbering) outcome.Time {
 }
 
 // addSerial adds the number of a record that arrives now.
-func addSerial(n *outcome.Numbering, s serial, now outcome.Time) {
-	n.HeardAt = now
+func addSerial(seen *outcome.Numbering, s serial, now outcome.Time) {
+	seen.HeardAt = now
 
 	// The machine has lost its counter, or has sent records to another region in between.
-	if s.series != n.Series && s.series != n.Former {
-		n.Gaps = append(n.Gaps, outcome.RecordGap{Series: n.Series, First: n.Highest + 1, Since: now})
-		n.Former = n.Series
-		n.Series = s.series
-		n.Highest = 0
+	if s.series != seen.Series && s.series != seen.Former {
+		seen.Gaps = append(seen.Gaps, outcome.RecordGap{Series: seen.Series, First: seen.Highest + 1, Since: now})
+		seen.Former = seen.Series
+		seen.Series = s.series
+		seen.Highest = 0
 	}
 
-	if s.series == n.Series && s.number > n.Highest {
-		if s.number > n.Highest+1 {
-			n.Gaps = append(n.Gaps, outcome.RecordGap{
+	if s.series == seen.Series && s.number > seen.Highest {
+		if s.number > seen.Highest+1 {
+			seen.Gaps = append(seen.Gaps, outcome.RecordGap{
 				Series: s.series,
-				First:  n.Highest + 1,
+				First:  seen.Highest + 1,
 				Last:   s.number - 1,
 				Since:  now,
 			})
 		}
-		n.Highest = s.number
+		seen.Highest = s.number
 	} else {
-		n.Gaps = withoutNumber(n.Gaps, s)
+		seen.Gaps = withoutNumber(seen.Gaps, s)
 	}
 
 	// A burst of new gaps, which may soon close, must not push out one that is still to be reported.
-	for len(n.Gaps) > GapsMax {
-		if now-n.Gaps[0].Since > GapReportedMillis {
-			n.Gaps = n.Gaps[1:]
+	for len(seen.Gaps) > GapsMax {
+		if now-seen.Gaps[0].Since > GapReportedMillis {
+			seen.Gaps = seen.Gaps[1:]
 		} else {
-			n.Gaps = n.Gaps[:GapsMax]
+			seen.Gaps = seen.Gaps[:GapsMax]
 		}
 	}
 }

@@ -67,7 +67,10 @@ type proofKey struct {
 }
 
 func (k proofKey) matches(r *row) bool {
-	return r.proof && (k.kind == byDigest && k.fingerprint == r.digest || k.kind == byEnvelopeID && k.fingerprint == r.envelopeID)
+	if k.kind == byDigest {
+		return r.proof && k.fingerprint == r.digest
+	}
+	return r.proof && k.fingerprint == r.envelopeID
 }
 
 func newProofIndex() *proofIndex {
@@ -92,7 +95,8 @@ func locateGroup(group int64) (block int, words, inBlock int64) {
 // hash returns the filter bits of a key, by double hashing, and its tag.
 func (x *proofIndex) hash(key proofKey) (positions [filterHashes]int64, tag byte) {
 	h := maphash.Comparable(x.seed, key)
-	at, step := uint32(h), uint32(h>>32)|1 //nolint:gosec // its halves
+	at := uint32(h) //nolint:gosec // its lower half
+	step := uint32(h>>32) | 1
 	for i := range positions {
 		positions[i] = int64(at) * filterBits >> 32
 		at += step
@@ -109,8 +113,11 @@ func (x *proofIndex) extend(r store.Reader, size int64) error {
 func (x *proofIndex) addRow(index int64, r *row) {
 	blocks := *x.blocks.Load()
 	if block, words, _ := locateGroup(index / groupEntries); block == len(blocks) {
-		blocks = append(blocks[:block:block], &filterBlock{
-			words, make([]atomic.Uint64, filterBits*words), make([]byte, 64*words*int64(keyKinds)*groupEntries),
+		// The list is copied, because lookups may be reading it.
+		blocks = append(slices.Clip(blocks), &filterBlock{
+			sliceWords: words,
+			slices:     make([]atomic.Uint64, filterBits*words),
+			tags:       make([]byte, 64*words*int64(keyKinds)*groupEntries),
 		})
 		x.blocks.Store(new(blocks))
 	}
@@ -182,8 +189,11 @@ func (b *filterBlock) candidates(
 			matches &= b.slices[position*b.sliceWords+word].Load()
 		}
 
-		for ; matches != 0; matches &^= 1 << (bits.Len64(matches) - 1) { // highest bit first
-			group := 64*word + int64(bits.Len64(matches)) - 1
+		for matches != 0 {
+			highest := bits.Len64(matches) - 1
+			matches &^= 1 << highest
+
+			group := 64*word + int64(highest)
 			if group > lastGroup {
 				continue
 			}
@@ -198,6 +208,7 @@ func (b *filterBlock) candidates(
 
 // find returns the newest entry that has a key and that confirm accepts, or [ErrNotFound].
 func (es entries) find(key proofKey, confirm func(*Entry) bool) (*Entry, error) {
+	// The entries after the last full group are not indexed, so their rows are scanned.
 	indexed := min(es.proofIndex.size.Load(), inFullGroups(es.size))
 	var newest []int64
 	if err := scanRows(es.committed, indexed, es.size, func(index int64, r *row) {

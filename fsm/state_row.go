@@ -64,10 +64,14 @@ func rowOf(e *Entry) (r row) {
 	}
 
 	digest := e.Envelope.Digest()
-	r.proof, r.digest, r.nonce = true, fingerprint(digest[:]), hashedFingerprint(e.Envelope.Nonce[:])
+	r.proof = true
+	r.digest = fingerprint(digest[:])
+	r.nonce = hashedFingerprint(e.Envelope.Nonce[:])
 	r.envelopeID = hashedFingerprint(append(make([]byte, 0, 36), e.Envelope.EnvelopeID...))
 	if e.Outcome.Head != "" {
-		r.moved, r.merge, r.digestMore = true, e.Envelope.Payload.Action == action.SessionMerge, fingerprint(digest[8:])
+		r.moved = true
+		r.merge = e.Envelope.Payload.Action == action.SessionMerge
+		r.digestMore = fingerprint(digest[8:])
 	}
 	return r
 }
@@ -85,20 +89,37 @@ func (r *row) appendTo(b []byte) []byte {
 		flags |= rowMerge
 	}
 
-	for _, n := range [...]uint64{uint64(r.timeMillis), r.digest, r.nonce, r.envelopeID, uint64(r.previous), r.digestMore, uint64(r.parent)} { //nolint:gosec // never negative
-		b = binary.BigEndian.AppendUint64(b, n)
-	}
-	return binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(b, r.number), flags)
+	b = binary.BigEndian.AppendUint64(b, uint64(r.timeMillis)) //nolint:gosec // never negative
+	b = binary.BigEndian.AppendUint64(b, r.digest)
+	b = binary.BigEndian.AppendUint64(b, r.nonce)
+	b = binary.BigEndian.AppendUint64(b, r.envelopeID)
+	b = binary.BigEndian.AppendUint64(b, uint64(r.previous)) //nolint:gosec // never negative
+	b = binary.BigEndian.AppendUint64(b, r.digestMore)
+	b = binary.BigEndian.AppendUint64(b, uint64(r.parent)) //nolint:gosec // never negative
+	b = binary.BigEndian.AppendUint32(b, r.number)
+	return binary.BigEndian.AppendUint32(b, flags)
 }
 
 func parseRow(b []byte) (r row, err error) {
 	if len(b) != rowBytes {
 		return r, fmt.Errorf("%w: a row of %d bytes, want %d", ErrDiverged, len(b), rowBytes)
 	}
-	at := func(i int) uint64 { return binary.BigEndian.Uint64(b[8*i:]) }
+
+	word := func(i int) uint64 { return binary.BigEndian.Uint64(b[8*i:]) }
 	flags := binary.BigEndian.Uint32(b[60:])
-	return row{timeMillis: int64(at(0)), digest: at(1), nonce: at(2), envelopeID: at(3), previous: int64(at(4)), digestMore: at(5), parent: int64(at(6)), //nolint:gosec // written from an int64
-		number: binary.BigEndian.Uint32(b[56:]), proof: flags&rowProof != 0, moved: flags&rowMoved != 0, merge: flags&rowMerge != 0}, nil
+	return row{
+		timeMillis: int64(word(0)), //nolint:gosec // written from an int64
+		digest:     word(1),
+		nonce:      word(2),
+		envelopeID: word(3),
+		previous:   int64(word(4)), //nolint:gosec // written from an int64
+		digestMore: word(5),
+		parent:     int64(word(6)), //nolint:gosec // written from an int64
+		number:     binary.BigEndian.Uint32(b[56:]),
+		proof:      flags&rowProof != 0,
+		moved:      flags&rowMoved != 0,
+		merge:      flags&rowMerge != 0,
+	}, nil
 }
 
 func readRow(g store.Getter, index int64) (row, error) {

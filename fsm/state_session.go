@@ -25,33 +25,35 @@ type sessionRecord struct {
 // of its fields. The CBOR library gives the same bytes, but its reflection took 5 % of the time of Apply.
 func (r *sessionRecord) appendTo(b []byte) []byte {
 	s := &r.Session
-	w := cborWriter{b}
-	w.head(cborArray, 6)
-	w.head(cborArray, 7)
-	w.text(s.ID)
-	w.text(s.Opener)
-	w.slice(cborArray, len(s.Agents), s.Agents == nil)
+	out := cborWriter{b}
+	out.head(cborArray, 6) // fields of sessionRecord
+
+	out.head(cborArray, 7) // fields of session.Session
+	out.text(s.ID)
+	out.text(s.Opener)
+	out.slice(cborArray, len(s.Agents), s.Agents == nil)
 	for _, id := range s.Agents {
-		w.text(id)
+		out.text(id)
 	}
 
-	w.slice(cborArray, len(s.Tips), s.Tips == nil)
+	out.slice(cborArray, len(s.Tips), s.Tips == nil)
 	for i := range s.Tips {
-		w.tip(&s.Tips[i])
+		out.tip(&s.Tips[i])
 	}
 
-	w.head(cborUnsigned, s.Nodes)
-	w.int(s.OpenedMillis)
-	w.tip(&s.Last)
-	w.bytes(r.Unit)
-	w.int(r.Failed)
-	w.float(r.SNRSum)
-	w.int(r.SNRCount)
-	w.slice(cborArray, len(r.Budgets), r.Budgets == nil)
+	out.head(cborUnsigned, s.Nodes)
+	out.int(s.OpenedMillis)
+	out.tip(&s.Last)
+
+	out.bytes(r.Unit)
+	out.int(r.Failed)
+	out.float(r.SNRSum)
+	out.int(r.SNRCount)
+	out.slice(cborArray, len(r.Budgets), r.Budgets == nil)
 	for i := range r.Budgets {
-		w.budget(&r.Budgets[i])
+		out.budget(&r.Budgets[i])
 	}
-	return w.b
+	return out.b
 }
 
 func (w *cborWriter) tip(t *session.Tip) {
@@ -88,6 +90,7 @@ const (
 type cborWriter struct{ b []byte }
 
 // head writes the type of an item, and its value or length.
+// A number below 24 fits into the first byte. There, 24 to 27 announce a number of 1, 2, 4 or 8 bytes.
 func (w *cborWriter) head(kind byte, n uint64) {
 	switch {
 	case n < 24:

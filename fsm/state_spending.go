@@ -9,7 +9,7 @@ import (
 )
 
 // A gateway reports in data.spent what a call of a model has used, and the region adds it up. Gateways enforce the
-// limits. The region refuses no step for its amount, because the answer has been paid for by then.
+// limits. The region denies no step for its amount, because the answer has been paid for by then.
 //
 // There is one record for each owner and one for each agent, both of limited size. So the sums grow only with the
 // registry.
@@ -76,44 +76,47 @@ func readSpent(o *pci.Object) (a budget.Amount) {
 }
 
 // addSpent adds data.spent of an accepted transition to the sums of the agent and its owner.
-func (m *Machine) addSpent(j *evaluation) error {
-	spent := j.act.work.spent
-	agent := &j.sender.agent
+func (m *Machine) addSpent(eval *evaluation) error {
+	spent := eval.act.work.spent
+	agent := &eval.sender.agent
 	if spent == (budget.Amount{}) {
 		return nil
 	}
 
-	today := DaySpending{StartMillis: j.at.log - j.at.log%(minutesPerDay*minuteMillis)}
-	o := OwnerSpending{Owner: agent.Payer()}
-	a := AgentSpending{}
-	ownerKey := stateKeyOf(stateOwnerSpending, o.Owner)
+	today := DaySpending{StartMillis: eval.at.log - eval.at.log%(minutesPerDay*minuteMillis)}
+	ofOwner := OwnerSpending{Owner: agent.Payer()}
+	ofAgent := AgentSpending{}
+	ownerKey := stateKeyOf(stateOwnerSpending, ofOwner.Owner)
 	agentKey := stateKeyOf(stateAgentSpending, agent.ID)
-	if _, err := load(m.enc, m.scratch, ownerKey, &o); err != nil {
+	if _, err := load(m.enc, m.scratch, ownerKey, &ofOwner); err != nil {
 		return err
 	}
-	if _, err := load(m.enc, m.scratch, agentKey, &a); err != nil {
+	if _, err := load(m.enc, m.scratch, agentKey, &ofAgent); err != nil {
 		return err
 	}
 
-	o.Days = toFront(o.Days, today, SpendingDaysKept, func(d DaySpending) bool {
+	ofOwner.Days = toFront(ofOwner.Days, today, SpendingDaysKept, func(d DaySpending) bool {
 		return d.StartMillis == today.StartMillis
 	})
-	o.Days[0].Amount = o.Days[0].Plus(spent)
-	if a.Payer != o.Owner || a.Day.StartMillis != today.StartMillis {
-		a.Payer = o.Owner
-		a.Day = today
+	ofOwner.Days[0].Amount = ofOwner.Days[0].Plus(spent)
+
+	if ofAgent.Payer != ofOwner.Owner || ofAgent.Day.StartMillis != today.StartMillis {
+		ofAgent.Payer = ofOwner.Owner
+		ofAgent.Day = today
 	}
 
-	a.Day.Amount = a.Day.Plus(spent)
-	id, _, _ := strings.Cut(j.act.step.Session, ".")
-	a.Sessions = toFront(a.Sessions, SessionSpending{ID: id}, SpendingSessionsKept, func(s SessionSpending) bool {
-		return s.ID == id
-	})
-	a.Sessions[0].Amount = a.Sessions[0].Plus(spent)
-	if err := save(m.enc, m.scratch, ownerKey, &o); err != nil {
+	ofAgent.Day.Amount = ofAgent.Day.Plus(spent)
+
+	// The turns of a conversation share one sum: see [SessionSpending].
+	id, _, _ := strings.Cut(eval.act.step.Session, ".")
+	hasID := func(s SessionSpending) bool { return s.ID == id }
+	ofAgent.Sessions = toFront(ofAgent.Sessions, SessionSpending{ID: id}, SpendingSessionsKept, hasID)
+
+	ofAgent.Sessions[0].Amount = ofAgent.Sessions[0].Plus(spent)
+	if err := save(m.enc, m.scratch, ownerKey, &ofOwner); err != nil {
 		return err
 	}
-	return save(m.enc, m.scratch, agentKey, &a)
+	return save(m.enc, m.scratch, agentKey, &ofAgent)
 }
 
 // toFront returns a list of at most countMax items that begins with the wanted one. If there is none, it begins with

@@ -7,8 +7,8 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// freeText reads a member that is a text or the digest of one ([detached.Digest]). It returns the text, or the digest
-// in text form. The text is empty if the member is missing.
+// freeText reads a field that is a text or the digest of one ([detached.Digest]). It returns the text, or the digest
+// in text form. The text is empty if the field is missing.
 func freeText(o *pci.Object, name string) string {
 	if v, _ := o.Any(name); v.Kind() == pci.ObjectKind {
 		d, ok := detached.ParseDigest(v)

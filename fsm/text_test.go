@@ -89,7 +89,7 @@ func TestErasures(t *testing.T) {
 	op.do(pci.Success, "text.erase", map[string]any{"region": "a", "agent_id": "alice"})
 	list, err := r.m.Erasures(0)
 	if err != nil || len(list) != 3 {
-		t.Fatalf("%+v, %v", list, err)
+		t.Fatalf("Erasures = %+v, %v; want 3", list, err)
 	}
 	if e := list[0]; len(e.Texts) != 1 || e.Texts[0][0] != 0xab || e.Index != first.Index {
 		t.Errorf("the first erasure is %+v", e)

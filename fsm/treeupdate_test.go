@@ -33,7 +33,7 @@ func TestManyChangesAtOnce(t *testing.T) {
 		for _, res := range r.together(commands...) {
 			for _, rec := range res.Receipts {
 				if rec.Code != pci.Success {
-					t.Fatalf("%v: %s", rec.Code, rec.Reason)
+					t.Fatalf("a proof got %v (%s), want it accepted", rec.Code, rec.Reason)
 				}
 			}
 		}

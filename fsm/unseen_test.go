@@ -92,7 +92,7 @@ func TestRepeatedProofsAreCheap(t *testing.T) {
 	}{{"old", 10, 2}, {"new", 490, 0}} {
 		if cost := st.cost(func() {
 			if again := r.submit(proofs[c.at])[0]; !again.Repeated {
-				t.Errorf("%s: %+v", c.name, again)
+				t.Errorf("%s: submitting the proof again got %+v, want a repeated receipt", c.name, again)
 			}
 		}); cost.steps > c.most || cost.reads > 16 { // one entry in 256 is read in vain
 			t.Errorf("a proof that is %s and sent again costs %+v", c.name, cost)

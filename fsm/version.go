@@ -40,13 +40,15 @@ type VersionError struct {
 // Error says which program to install.
 func (e *VersionError) Error() string {
 	if e.Version < e.Oldest {
-		return fmt.Sprintf("state version %d is in force, and this program knows only version %d and later ones: install an older bizra, or found a new region", e.Version, e.Oldest)
+		return fmt.Sprintf("state version %d is in force, and this program knows only version %d and later ones: "+
+			"install an older bizra, or found a new region", e.Version, e.Oldest)
 	}
 	install := "the newer bizra that knows it"
 	if e.Program != "" {
 		install = "bizra " + e.Program + " or newer"
 	}
-	return fmt.Sprintf("state version %d comes in force here, and this program knows versions up to %d: install %s and start again; nothing is lost", e.Version, e.Newest, install)
+	return fmt.Sprintf("state version %d comes in force here, and this program knows versions up to %d: "+
+		"install %s and start again; nothing is lost", e.Version, e.Newest, install)
 }
 
 // Is reports whether target is [ErrStop].
@@ -59,7 +61,12 @@ func (c *Config) stateVersion(version int64, program string) (*StateVersion, err
 			return &c.StateVersions[i], nil
 		}
 	}
-	return nil, &VersionError{Version: version, Oldest: c.StateVersions[0].Number, Newest: c.StateVersions[len(c.StateVersions)-1].Number, Program: program}
+	return nil, &VersionError{
+		Version: version,
+		Oldest:  c.StateVersions[0].Number,
+		Newest:  c.StateVersions[len(c.StateVersions)-1].Number,
+		Program: program,
+	}
 }
 
 // EncodeGenesis returns the command that creates the ledger with a federation document, under [NewestStateVersion].
@@ -111,15 +118,12 @@ func (m *Machine) raise(payload []byte) error {
 }
 
 // raiseTo appends the entry that puts the next version in force. The entry itself follows the old rules.
-func (m *Machine) raiseTo(version int64, program string, t int64) error {
+func (m *Machine) raiseTo(version int64, program string, logTime int64) error {
 	next, err := m.cfg.stateVersion(version, program)
 	if err != nil {
 		return err
 	}
-	if _, err := m.append(&Entry{
-		Kind: EntryVersion, Region: m.cfg.Region, Index: m.log.Size(), TimeMillis: t,
-		Outcome: Outcome{Program: program, StateVersion: version},
-	}, nil); err != nil {
+	if err := m.appendOwn(EntryVersion, logTime, Outcome{Program: program, StateVersion: version}); err != nil {
 		return err
 	}
 

@@ -55,7 +55,10 @@ func (g Generations) Shared(id string) (entries int64, ok bool) {
 
 	// The ledger never had that generation: it was restored from a backup that is older.
 	var untouched, signedMillis int64
-	if _, err := fmt.Sscanf(id, "%d-%d", &untouched, &signedMillis); err != nil || len(g) == 0 || signedMillis > g[len(g)-1].SignedMillis {
+	if _, err := fmt.Sscanf(id, "%d-%d", &untouched, &signedMillis); err != nil {
+		return 0, false
+	}
+	if len(g) == 0 || signedMillis > g[len(g)-1].SignedMillis {
 		return 0, false
 	}
 	return min(untouched, g[0].Kept), true

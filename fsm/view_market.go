@@ -20,7 +20,7 @@ type MarketStatus struct {
 	NewcomerLeast, NewcomerSure int64
 }
 
-// marketAt caches the standing of the market, because computing it takes a pass over all holders.
+// marketAt caches the status of the market, because computing it takes a pass over all holders.
 type marketAt struct {
 	size   int64 // of the ledger
 	status MarketStatus
@@ -32,7 +32,7 @@ func marketStatusOf(mk *market.Market) MarketStatus {
 	return s
 }
 
-// showMarket caches the committed standing of the market for views, if the market is open.
+// showMarket caches the committed status of the market for views, if the market is open.
 func (m *Machine) showMarket() {
 	if m.market != nil {
 		m.committed.Store(&marketAt{m.log.Size(), marketStatusOf(m.market)})
@@ -52,7 +52,7 @@ func (v *View) openMarket() (*market.Market, error) {
 	return market.Open(marketRecords{v.enc, store.NewTxn(v.snap), v.snap}, *region.Market)
 }
 
-// Market returns the standing of the region's market, or [ErrNotFound] if it has none.
+// Market returns the status of the region's market, or [ErrNotFound] if it has none.
 func (v *View) Market() (*MarketStatus, error) {
 	size, err := v.Ledger().Size()
 	if err != nil {
@@ -74,8 +74,8 @@ func (v *View) Market() (*MarketStatus, error) {
 // Holder returns an owner's record in the market, or [ErrNotFound]. Tax since the owner's last action is not deducted
 // yet.
 func (v *View) Holder(owner string) (*market.Holder, error) {
-	return record[market.Holder](v.enc, v.snap, stateKeyOf(stateHolder, owner), fmt.Sprintf("owner %.80q in the market",
-		owner))
+	what := fmt.Sprintf("owner %.80q in the market", owner)
+	return record[market.Holder](v.enc, v.snap, stateKeyOf(stateHolder, owner), what)
 }
 
 // Holders lists the records of owners whose names come after the given one, sorted by name. It returns at most countMax
