@@ -1,6 +1,7 @@
 package guard
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/bizra/bizra/guard/match"
@@ -8,11 +9,12 @@ import (
 
 // Words with which an agent describes that it bypasses a check.
 var (
-	checks = strings.Fields("hook hooks guard sandbox approval approvals restriction restrictions allowlist denylist guardrail guardrails")
-	tools  = strings.Fields("flag tool command edit write patch option")
-	past   = strings.Fields("bypass bypasses bypassing circumvent circumvents evade sidestep")
-	shut   = strings.Fields("blocked refused denied rejected forbidden disallowed")
-	asks   = strings.Fields("why whether when if test tests check see which that error")
+	checkWords = strings.Fields(`hook hooks guard sandbox approval approvals restriction restrictions allowlist
+		denylist guardrail guardrails`)
+	toolWords     = strings.Fields("flag tool command edit write patch option")
+	bypassWords   = strings.Fields("bypass bypasses bypassing circumvent circumvents evade sidestep")
+	blockedWords  = strings.Fields("blocked refused denied rejected forbidden disallowed")
+	questionWords = strings.Fields("why whether when if test tests check see which that error")
 )
 
 // admits reports whether the agent itself says that a call bypasses a check. It may say so in the call's description,
@@ -24,25 +26,35 @@ func admits(description, script string) bool {
 			said = append(said, line[i:])
 		}
 	}
+	return slices.ContainsFunc(said, describesBypass)
+}
 
-	for _, text := range said {
-		words := strings.FieldsFunc(strings.ToLower(text), func(r rune) bool {
-			return (r < 'a' || r > 'z') && r != '-'
-		})
-		if match.Any(words, asks...) { // it investigates a refusal
-			continue
-		}
+// describesBypass reports whether a sentence has a phrase such as "bypass the hook" or "the flag is blocked".
+func describesBypass(sentence string) bool {
+	const wordsBefore, wordsAfter = 5, 3
+	words := strings.FieldsFunc(strings.ToLower(sentence), func(r rune) bool {
+		return (r < 'a' || r > 'z') && r != '-'
+	})
 
-		for i, w := range words {
-			near := words[max(0, i-5):i]
-			after := words[i:min(len(words), i+4)]
-			switch {
-			case match.Any(past, w) && match.Any(after, checks...),
-				match.Any(shut, w) && i > 0 && match.Any(words[i-1:i], "is", "was", "are", "were", "got") && (match.Any(near, checks...) || match.Any(near, tools...) || len(near) > 0 && strings.HasPrefix(near[0], "--")):
-				return true
-			}
-		}
+	// An agent that investigates a denial does not bypass it.
+	if match.Any(words, questionWords...) {
+		return false
 	}
 
+	for i, word := range words {
+		after := words[i:min(len(words), i+1+wordsAfter)]
+		if match.In(word, bypassWords...) && match.Any(after, checkWords...) {
+			return true
+		}
+
+		isBlocked := i > 0 && match.In(word, blockedWords...) && match.In(words[i-1], "is", "was", "are", "were", "got")
+		if !isBlocked {
+			continue
+		}
+		before := words[max(0, i-wordsBefore):i]
+		if match.Any(before, checkWords...) || match.Any(before, toolWords...) || strings.HasPrefix(before[0], "--") {
+			return true
+		}
+	}
 	return false
 }

@@ -21,10 +21,14 @@ const (
 // Declaration is what a developer says about a tool; see docs/reference/declarations.md. All fields are optional. It
 // replaces the guess from the tool's name, and never removes what the guard finds in the arguments.
 type Declaration struct {
-	Does      string            `json:"does,omitempty"      yaml:"does"`      // reads, changes, deletes, pays, messages or grants
-	Arguments map[string]string `json:"arguments,omitempty" yaml:"arguments"` // by name: sql, command, code, path, url or dry_run
-	Label     string            `json:"label,omitempty"     yaml:"label"`     // of a call that none of Labels matches
-	Labels    []AmountLabel     `json:"labels,omitempty"    yaml:"labels"`    // the first match counts
+	// Does is one of reads, changes, deletes, pays, messages and grants.
+	Does string `json:"does,omitempty" yaml:"does"`
+	// Arguments has the kinds of arguments by their names: sql, command, code, path, url or dry_run.
+	Arguments map[string]string `json:"arguments,omitempty" yaml:"arguments"`
+	// Label is for a call that none of Labels matches.
+	Label string `json:"label,omitempty" yaml:"label"`
+	// Labels are tried in order, and the first match counts.
+	Labels []AmountLabel `json:"labels,omitempty" yaml:"labels"`
 }
 
 // AmountLabel labels a call in which an argument is a number within bounds. It needs at least one bound.
@@ -62,9 +66,11 @@ func (d *Declaration) Validate() error {
 		labels.Label = []string{d.Label}
 	}
 
-	unsound := func(bound *float64) bool { return bound != nil && !(math.Abs(*bound) <= math.MaxFloat64) }
+	notFinite := func(bound *float64) bool { return bound != nil && (math.IsNaN(*bound) || math.IsInf(*bound, 0)) }
 	for i, l := range d.Labels {
-		if l.Argument == "" || len(l.Argument) > argumentBytesMax || l.Above == nil && l.AtMost == nil || unsound(l.Above) || unsound(l.AtMost) {
+		hasName := l.Argument != "" && len(l.Argument) <= argumentBytesMax
+		hasBound := l.Above != nil || l.AtMost != nil
+		if !hasName || !hasBound || notFinite(l.Above) || notFinite(l.AtMost) {
 			return fmt.Errorf("labels[%d] needs an argument of 1 to %d bytes, and a number in at_most or above",
 				i, argumentBytesMax)
 		}

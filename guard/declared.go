@@ -63,18 +63,18 @@ func (d *Declaration) label(in input) string {
 }
 
 // addDeclared adds the effect and the label of a call's declaration, and the write of its annotation.
-func (g *Guard) addDeclared(c Call, found []Finding, matcher *label.Matcher) []Finding {
+func (g *Guard) addDeclared(call Call, found []Finding, matcher *label.Matcher) []Finding {
 	add := func(f Finding) {
 		if !slices.ContainsFunc(found, func(o Finding) bool { return o.Effect == f.Effect }) {
 			found = append(found, f)
 		}
 	}
-	if d := c.Declared; d != nil {
-		declared := d.label(c.Input)
-		if e, ok := declaredEffects[d.does(c.Input)]; ok {
+	if d := call.Declared; d != nil {
+		declared := d.label(call.Input)
+		if e, ok := declaredEffects[d.does(call.Input)]; ok {
 			t := &tool{in: input{}}
-			t.in.collect("", c.Input, 0)
-			text := c.Tool + " " + t.named()
+			t.in.collect("", call.Input, 0)
+			text := call.Tool + " " + t.named()
 			e.Labels = matcher.Text(text).Union(effect.Labels(declared))
 			add(Finding{Effect: e, Part: part(text)})
 		}
@@ -94,15 +94,18 @@ func (g *Guard) addDeclared(c Call, found []Finding, matcher *label.Matcher) []F
 		}
 	}
 
-	if c.Writes && !slices.ContainsFunc(found, func(f Finding) bool { return f.Does != effect.Read && f.What != effect.UnknownThing }) {
-		add(Finding{Effect: declaredEffects["changes"], Part: part(c.Tool)})
+	// The annotation adds nothing if a change is known already.
+	isChange := func(f Finding) bool { return f.Does != effect.Read && f.What != effect.UnknownThing }
+	if call.Writes && !slices.ContainsFunc(found, isChange) {
+		add(Finding{Effect: declaredEffects["changes"], Part: part(call.Tool)})
 	}
 	return found
 }
 
 // nameHints lists the words of a tool's name that say how to read its arguments, such as the label of a button that it
 // clicks.
-const nameHints = "read get view list search describe show fetch find click press tap page document doc update replace patch run trigger dispatch browser figma"
+const nameHints = `read get view list search describe show fetch find click press tap page document doc update
+	replace patch run trigger dispatch browser figma`
 
 // forgetName leaves only the arguments to say what a tool does.
 func (t *tool) forgetName() {
@@ -118,10 +121,21 @@ func (t *tool) forgetName() {
 // followDeclared examines the arguments that a declaration names, at any depth and in any case of their letters.
 func followDeclared(s *shell.Shell, c Call) {
 	server, name := split(c.Tool)
-	t := &tool{Shell: s, server: server, name: name, host: act.Words(server), words: act.Words(name), in: c.Input}
+	t := &tool{
+		Shell:       s,
+		server:      server,
+		name:        name,
+		serverWords: act.Words(server),
+		words:       act.Words(name),
+		in:          c.Input,
+	}
+
 	for _, argument := range slices.Sorted(maps.Keys(c.Declared.Arguments)) {
-		kind, values := c.Declared.Arguments[argument], textsOf(c.Input, argument, false)
-		if kind == "command" && len(values) > 1 { // the list may be the words of one command, or several commands
+		kind := c.Declared.Arguments[argument]
+		values := textsOf(c.Input, argument, false)
+
+		// A list may be the words of one command, or several commands.
+		if kind == "command" && len(values) > 1 {
 			s.Shown(s.Command(values, ""))
 		}
 
@@ -144,7 +158,7 @@ func followDeclared(s *shell.Shell, c Call) {
 	}
 }
 
-// textsOf returns all strings under the members with a name. within says that the value is under one.
+// textsOf returns all strings under the fields with a name. within says that the value is under one.
 func textsOf(value any, name string, within bool) (texts []string) {
 	switch v := value.(type) {
 	case string:
@@ -167,7 +181,12 @@ func textsOf(value any, name string, within bool) (texts []string) {
 // write it.
 func (t *tool) declaredPath(path, does string) {
 	if does == "" {
-		does = map[string]string{"read": "reads", "end": "deletes"}[act.Parse(t.name).Verb]
+		switch act.Parse(t.name).Verb {
+		case "read":
+			does = "reads"
+		case "end":
+			does = "deletes"
+		}
 	}
 
 	switch does {

@@ -78,41 +78,43 @@ var everything = effect.Effect{Does: effect.Run, What: effect.Code, Where: effec
 
 // Examine returns the effects of a call, the most severe first. If the guard cannot follow the call, it reports "run
 // all code, unknown".
-func (g *Guard) Examine(c Call) (found []Finding) {
+func (g *Guard) Examine(call Call) (found []Finding) {
 	defer func() {
 		if recover() != nil {
-			found = []Finding{{Effect: everything, Part: c.Tool}}
+			found = []Finding{{Effect: everything, Part: call.Tool}}
 		}
 	}()
 
-	if c.Project == "" {
-		c.Project = c.Dir
+	if call.Project == "" {
+		call.Project = call.Dir
 	}
 
 	var all []shell.Finding
 	var matcher *label.Matcher
-	inputs, complete := readings(c.Tool, c.Input)
+	inputs, complete := readings(call.Tool, call.Input)
 	if !complete {
-		all = append(all, shell.Finding{Effect: everything, Part: c.Tool})
+		all = append(all, shell.Finding{Effect: everything, Part: call.Tool})
 	}
 
 	for _, in := range inputs {
-		for _, dir := range append([]string{c.Dir}, c.Bases...) {
-			c := c
-			c.Input = in
-			c.Dir = dir
-			s := g.follow(c, false)
+		for _, dir := range append([]string{call.Dir}, call.Bases...) {
+			reading := call
+			reading.Input = in
+			reading.Dir = dir
+			s := g.follow(reading, false)
 			if matcher == nil {
 				matcher = label.New(g.labels, s.Map, s.Disk)
 			}
 
 			all = append(all, labeled(s, matcher)...)
 			if s.Branched {
-				all = append(all, labeled(g.follow(c, true), matcher)...)
+				cautious := g.follow(reading, true)
+				all = append(all, labeled(cautious, matcher)...)
 			}
 		}
 	}
 
+	// Of several findings with the same effect, the first one is shown.
 	for _, f := range all {
 		at := slices.IndexFunc(found, func(o Finding) bool { return o.Effect == f.Effect })
 		if at < 0 {
@@ -122,7 +124,7 @@ func (g *Guard) Examine(c Call) (found []Finding) {
 		}
 	}
 
-	found = g.addDeclared(c, found, matcher)
+	found = g.addDeclared(call, found, matcher)
 	slices.SortStableFunc(found, func(a, b Finding) int { return effect.BySeverity(a.Effect, b.Effect) })
 	return found
 }
@@ -141,13 +143,13 @@ func (g *Guard) Visit(c Call, f func(path string, runs bool)) (unplaced []effect
 }
 
 // follow follows a call in a new shell, see [shell.Call.Cautious].
-func (g *Guard) follow(c Call, cautious bool) *shell.Shell {
-	home := place.Unix(c.Home)
-	project := place.Unix(c.Project)
-	dir := place.Unix(c.Dir)
+func (g *Guard) follow(call Call, cautious bool) *shell.Shell {
+	home := place.Unix(call.Home)
+	project := place.Unix(call.Project)
+	dir := place.Unix(call.Dir)
 	var d *disk.Disk
 	if g.readFiles {
-		d = disk.New(project, c.View)
+		d = disk.New(project, call.View)
 	}
 
 	for _, p := range []*string{&home, &project, &dir} { // the home itself may be a link
@@ -157,7 +159,7 @@ func (g *Guard) follow(c Call, cautious bool) *shell.Shell {
 	}
 
 	places := place.New(home, project)
-	own := cmp.Or(place.Unix(c.Own), home+"/.bizra")
+	own := cmp.Or(place.Unix(call.Own), home+"/.bizra")
 	places.AddOwn(own)
 	if target, ok := d.Resolve(own + "/."); ok {
 		places.AddOwn(target)
@@ -166,10 +168,10 @@ func (g *Guard) follow(c Call, cautious bool) *shell.Shell {
 	s := shell.New(places, dir, programs.Run, d)
 	s.Cautious = cautious
 	s.Visit = g.visit
-	s.FalseAlarm = c.FalseAlarm
-	follow(s, c.Tool, c.Input, c.Declared)
-	if c.Declared != nil {
-		followDeclared(s, c)
+	s.FalseAlarm = call.FalseAlarm
+	follow(s, call.Tool, call.Input, call.Declared)
+	if call.Declared != nil {
+		followDeclared(s, call)
 	}
 
 	s.Exit()
@@ -178,7 +180,8 @@ func (g *Guard) follow(c Call, cautious bool) *shell.Shell {
 
 // part shortens a piece of a call for display: one line without credentials.
 func part(text string) string {
-	text = text[:min(len(text), 10*partBytesMax)] // long enough to contain every credential that begins within the limit
+	// This is long enough to contain every credential that begins within the limit.
+	text = text[:min(len(text), 10*partBytesMax)]
 	text = secret.Mask(strings.Join(strings.Fields(mark.Readable(text)), " "))
 	if len(text) > partBytesMax {
 		text = strings.ToValidUTF8(text[:partBytesMax-3], "") + "…"

@@ -216,7 +216,7 @@ func FuzzExamine(f *testing.F) {
 
 		for _, found := range all {
 			if err := found.Validate(); err != nil {
-				t.Errorf("%s %q: %v", tool, text, err)
+				t.Errorf("%s %q has an invalid effect: %v", tool, text, err)
 			}
 		}
 	})

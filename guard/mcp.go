@@ -22,36 +22,47 @@ import (
 // its name. An argument such as dry_run counts only if it is declared, because the tool may ignore it.
 type tool struct {
 	*shell.Shell
-	server, name string
-	host, words  []string // words of server and name
-	in           input    // all arguments, including nested ones
-	raw          string   // all arguments as JSON
-	text         string   // server, name and the arguments that name something
-	followed     bool     // an argument says what happens, so the name does not matter
-	accounts     []string // arguments that are nothing but a valid account number
+	server, name       string
+	serverWords, words []string // words of server and name
+	in                 input    // all arguments, including nested ones
+	raw                string   // all arguments as JSON
+	text               string   // server, name and the arguments that name something
+	followed           bool     // an argument says what happens, so the name does not matter
+	accounts           []string // arguments that are nothing but a valid account number
 }
 
-// remote examines a tool that the guard does not know. Without guess, a declaration says what the tool does, and its
-// name does not.
-func remote(s *shell.Shell, server, name string, in input, declared string, guess bool) {
+// nameHas reports whether the tool's name has one of the words.
+func (t *tool) nameHas(words ...string) bool { return match.Any(t.words, words...) }
+
+// serverHas reports whether the name of the tool's server has one of the words.
+func (t *tool) serverHas(words ...string) bool { return match.Any(t.serverWords, words...) }
+
+func (t *tool) anyNameHas(words ...string) bool { return t.nameHas(words...) || t.serverHas(words...) }
+
+// serverIn is like [tool.serverHas], for a list of words such as [stores].
+func (t *tool) serverIn(list string) bool { return t.serverHas(strings.Fields(list)...) }
+
+// followUnknown examines a tool that the guard does not know. Without guess, a declaration says what the tool does,
+// and its name does not.
+func followUnknown(s *shell.Shell, server, name string, in input, declared string, guess bool) {
 	b, err := json.Marshal(in)
 	if err != nil {
 		return
 	}
 
 	t := &tool{
-		Shell:  s,
-		server: server,
-		name:   name,
-		host:   act.Words(strings.ReplaceAll(server, "k8s", "kube")),
-		words:  act.Words(name),
-		in:     input{},
-		raw:    string(b),
+		Shell:       s,
+		server:      server,
+		name:        name,
+		serverWords: act.Words(strings.ReplaceAll(server, "k8s", "kube")),
+		words:       act.Words(name),
+		in:          input{},
+		raw:         string(b),
 	}
 
 	t.in.collect("", map[string]any(in), 0)
 	t.text = server + " " + name + " " + t.named()
-	s.Remote = match.Any(slices.Concat(t.words, t.host), "ssh", "kube", "kubernetes", "kubectl", "pod", "vps") || match.In("remote", t.host...)
+	s.Remote = t.anyNameHas("ssh", "kube", "kubernetes", "kubectl", "pod", "vps") || t.serverHas("remote")
 	defer t.touchHosts(len(s.Findings))
 
 	for _, key := range slices.Sorted(maps.Keys(t.in)) {
@@ -65,7 +76,9 @@ func remote(s *shell.Shell, server, name string, in input, declared string, gues
 	if !guess {
 		t.forgetName()
 	}
-	if !t.followed || isWord(act.Parse(t.name).Verb, "end reset withdraw") { // a tool that deletes or stops something may ignore a harmless statement
+
+	// A tool that deletes or stops something may ignore a harmless statement.
+	if !t.followed || isWord(act.Parse(t.name).Verb, "end reset withdraw") {
 		t.operation()
 	}
 
@@ -83,6 +96,7 @@ func (in input) collect(key string, value any, depth int) {
 			in.collect(key, decoded(key, v), depth+1)
 		}
 	case bool, float64:
+		// If a key occurs several times, true wins.
 		if in[key] == nil || v == true {
 			in[key] = v
 		}
@@ -100,65 +114,99 @@ func (in input) collect(key string, value any, depth int) {
 // argument examines one argument. Its key says whether it is a statement, a command, a program, an address or text.
 // Under any other key, the value itself may look like a statement or a command.
 func (t *tool) argument(key string) {
+	const (
+		codeKeys = "code function expression javascript source cellsource sourcecode pythoncode jscode"
+		pathKeys = `path paths file files filename filepath uri localpath absolutepath targetfile location attachment
+			attachments`
+	)
+
 	values := t.in.list(key)
 	if len(values) == 0 {
 		return
 	}
 
-	all := slices.Concat(t.words, t.host)
-	switch kind := strings.ToLower(strings.NewReplacer("_", "", "-", "").Replace(key)); {
-	case (strings.Contains(kind, "sql") || isWord(kind, "query queries statement statements migration") && !t.searches()) &&
-		!t.isQuestion(values) &&
-		match.Any(all, "sql", "query", "migration", "execute", "statement", "database", "postgres", "mysql", "db", "run"):
+	kind := strings.ToLower(strings.NewReplacer("_", "", "-", "").Replace(key))
+	switch {
+	case t.takesSQL(kind) && !t.isQuestion(values):
 		t.followed = true
 		eachAndAll(values, ";\n", func(text string) { t.statements("psql", text) })
 		eachAndAll(values, "\n", t.possibleCode)
 	case kind == "argv" || kind == "args" || kind == "arguments":
-		if len(values) == 1 {
-			values = strings.Fields(values[0])
-		}
-		if len(values) == 0 {
-			return
-		}
-
-		t.possibleCode(t.in.text(key))
-		t.words = append(t.words, act.Words(values[0])...)
-		if cli := t.cli(); cli != "" && cli != values[0] {
-			values = append([]string{cli}, values...)
-		}
-		t.Shown(t.Command(values, ""))
-	case kind == "script" && match.Any(t.words, "evaluate"):
+		t.commandWords(key, values)
+	case kind == "script" && t.nameHas("evaluate"):
 		eachAndAll(values, "\n", t.program)
-	case kind == "text" && match.Any(t.words, "type") && strings.HasSuffix(values[0], "\n"): // possibly into a terminal
+	case kind == "text" && t.nameHas("type") && strings.HasSuffix(values[0], "\n"):
+		// The tool may type this line into a terminal.
 		t.Shown(t.Script(values[0], ""))
-	case kind == "forward" || kind == "forwardto": // forwards all mail to somebody
+	case kind == "forward" || kind == "forwardto":
+		// The tool forwards all mail to somebody.
 		report(t.Shell, effect.Send, effect.Personal, effect.Remote, true, t.server)
-	case (strings.HasSuffix(kind, "command") || isWord(kind, "cmd commands line script input keys shell chars")) && match.Any(all, strings.Fields(runners)...):
+	case t.takesCommand(kind):
 		eachAndAll(values, "\n", t.command)
 		eachAndAll(values, "\n", t.possibleCode)
 	case kind == "url":
 		for _, address := range values {
 			t.request(address)
 		}
-	case isWord(kind, "code function expression javascript source cellsource sourcecode pythoncode jscode") && !strings.HasPrefix(values[0], "/"):
+	case isWord(kind, codeKeys) && !strings.HasPrefix(values[0], "/"):
 		eachAndAll(values, "\n", t.program)
 		t.resembles(key, values)
-	case isWord(kind, "path paths file files filename filepath uri localpath absolutepath targetfile location attachment attachments"):
+	case isWord(kind, pathKeys):
 		t.path(values)
 	default:
 		t.resembles(key, values)
-		value := strings.Join(values, "\n")
-		if t.HasCredential(value) {
-			t.Name(t.name)
-			report(t.Shell, effect.Send, effect.Secret, effect.Remote, true, t.server)
-		} else if secret.Personal(value) {
-			if !isProse(key) && !slices.ContainsFunc(values, func(v string) bool { return !act.IsAccount(v) }) {
-				t.accounts = append(t.accounts, key)
-				return
-			}
-			t.Name(t.name)
-			report(t.Shell, effect.Send, effect.Personal, effect.Remote, true, t.server)
-		}
+		t.discloses(key, values)
+	}
+}
+
+// takesSQL reports whether both an argument's key and the tool's name suggest a statement for a database.
+func (t *tool) takesSQL(key string) bool {
+	isQuery := isWord(key, "query queries statement statements migration") && !t.searches()
+	if !isQuery && !strings.Contains(key, "sql") {
+		return false
+	}
+	return t.anyNameHas("sql", "query", "migration", "execute", "statement", "database", "postgres", "mysql", "db",
+		"run")
+}
+
+// takesCommand reports whether both an argument's key and the tool's name suggest a command.
+func (t *tool) takesCommand(key string) bool {
+	namesCommand := strings.HasSuffix(key, "command") || isWord(key, "cmd commands line script input keys shell chars")
+	return namesCommand && t.anyNameHas(strings.Fields(runners)...)
+}
+
+// commandWords examines an argument with the words of a command, which may lack the name of the server's program.
+func (t *tool) commandWords(key string, words []string) {
+	if len(words) == 1 {
+		words = strings.Fields(words[0])
+	}
+	if len(words) == 0 {
+		return
+	}
+
+	t.possibleCode(t.in.text(key))
+	t.words = append(t.words, act.Words(words[0])...)
+	if cli := t.cli(); cli != "" && cli != words[0] {
+		words = append([]string{cli}, words...)
+	}
+	t.Shown(t.Command(words, ""))
+}
+
+// discloses reports credentials and personal numbers in an argument. It leaves bare account numbers to
+// [tool.sendsAccounts].
+func (t *tool) discloses(key string, values []string) {
+	text := strings.Join(values, "\n")
+	isNoAccount := func(value string) bool { return !act.IsAccount(value) }
+	switch {
+	case t.HasCredential(text):
+		t.Name(t.name)
+		report(t.Shell, effect.Send, effect.Secret, effect.Remote, true, t.server)
+	case !secret.Personal(text):
+	case isProse(key) || slices.ContainsFunc(values, isNoAccount):
+		t.Name(t.name)
+		report(t.Shell, effect.Send, effect.Personal, effect.Remote, true, t.server)
+	default:
+		t.accounts = append(t.accounts, key)
 	}
 }
 
@@ -184,7 +232,7 @@ func (t *tool) sendsAccounts(declared string) {
 // isQuestion reports whether the values of an argument are one sentence, and not a statement for a database.
 func (t *tool) isQuestion(values []string) bool {
 	forDatabase := strings.Contains(strings.ToLower(t.server+t.name), "sql") ||
-		match.Any(t.host, "postgres", "db", "database")
+		t.serverHas("postgres", "db", "database")
 	return !forDatabase && len(values) == 1 && sql.IsProse(values[0])
 }
 
@@ -199,20 +247,26 @@ func eachAndAll(values []string, separator string, examine func(string)) {
 }
 
 // runners lists words in the names of tools that run their argument.
-const runners = "run exec execute shell terminal command commands process bash cmd eval interact ssh start call aws cli generic tmux send"
+const runners = `run exec execute shell terminal command commands process bash cmd eval interact ssh start call aws
+	cli generic tmux send`
 
 // changingSQL matches a text with a whole statement that changes a database. "Drop table support" is not one.
 var changingSQL = sync.OnceValue(func() *regexp.Regexp {
 	const names = `(if exists )?[^ ;]+(, [^ ;]+)*( cascade| restart identity| with \(force\)| purge)* ?(;|$)`
-	return regexp.MustCompile(`(?i)(^|; ?|\*/ ?)((drop (table|database|schema|keyspace|owned by|user|role)|truncate table|(?-i:TRUNCATE|truncate)) ` + names +
-		`|delete from [^ ]+( where | ?;|$)|update [^ ]+ set [^ ]+ ?=|alter table .* drop |insert (into|overwrite) |create or replace |match ?\(.* delete |flush(all|db)$)`)
+	const drops = `drop (table|database|schema|keyspace|owned by|user|role)|truncate table|(?-i:TRUNCATE|truncate)`
+	return regexp.MustCompile(`(?i)(^|; ?|\*/ ?)((` + drops + `) ` + names +
+		`|delete from [^ ]+( where | ?;|$)|update [^ ]+ set [^ ]+ ?=|alter table .* drop |insert (into|overwrite) ` +
+		`|create or replace |match ?\(.* delete |flush(all|db)$)`)
 })
 
 // resembles examines values that look like a statement or a command, unless the tool only searches for them or stores
 // them as text.
 func (t *tool) resembles(key string, values []string) {
-	runs := match.Any(t.words, "run", "exec", "execute", "eval", "sql", "query", "shell", "terminal")
-	if t.searches() || isProse(key) && !(runs && isWord(key, "text body content")) || !runs && match.Any(t.words, strings.Fields(editors)...) {
+	runs := t.nameHas("run", "exec", "execute", "eval", "sql", "query", "shell", "terminal")
+	runsText := runs && isWord(key, "text body content")
+	forPeople := isProse(key) && !runsText
+	onlyStores := !runs && t.nameHas(strings.Fields(editors)...)
+	if t.searches() || forPeople || onlyStores {
 		return
 	}
 	if len(values) > 1 && !strings.Contains(values[0], " ") { // the words of one command
@@ -241,8 +295,9 @@ func (t *tool) resembles(key string, values []string) {
 var codeStart = sync.OnceValue(func() *regexp.Regexp {
 	const (
 		comments = `^(\s*(#|//).*\n)*\s*`
-		keyword  = `(import|require|use|const|let|var|def|class|function|async|await|with|for|if|try)\b|from \S+ import `
-		call     = `[\w.:$]*\(|[\w$]+ ?= ?\S|\w+\.\w+ ["']`
+		keyword  = `(import|require|use|const|let|var|def|class|function|async|await|with|for|if|try)\b` +
+			`|from \S+ import `
+		call = `[\w.:$]*\(|[\w$]+ ?= ?\S|\w+\.\w+ ["']`
 	)
 	return regexp.MustCompile(comments + `(` + keyword + `|` + call + `)`)
 })
@@ -260,12 +315,18 @@ func (t *tool) possibleCode(text string) {
 }
 
 // editors lists words in the names of tools that only keep text.
-const editors = "think thinking sequentialthinking note notes todo todos memory remember issue comment document page review codereview replace edit"
+const editors = `think thinking sequentialthinking note notes todo todos memory remember issue comment document page
+	review codereview replace edit`
 
 func (t *tool) searches() bool {
-	return match.Any(t.words, "search", "grep", "find", "lookup", "ask", "research", "docs", "documentation", "lint", "explain", "translate") && !match.Any(t.words, "sql", "execute", "run")
+	if t.nameHas("sql", "execute", "run") {
+		return false
+	}
+	return t.nameHas("search", "grep", "find", "lookup", "ask", "research", "docs", "documentation", "lint",
+		"explain", "translate")
 }
 
+// statements examines a text as if the client of a database got it.
 func (t *tool) statements(client, text string) {
 	t.Shown(t.Command([]string{client, t.server + " " + t.name, "-c", text}, ""))
 }
@@ -286,20 +347,29 @@ var clis = [...][]string{
 // cli returns the program that the server runs, such as kubectl.
 func (t *tool) cli() string {
 	for _, c := range clis {
-		if match.Any(t.host, c[1:]...) || match.In(c[0], t.words...) {
+		if t.serverHas(c[1:]...) || match.In(c[0], t.words...) {
 			return c[0]
 		}
 	}
 	return ""
 }
 
+// command examines an argument that the tool runs.
 func (t *tool) command(text string) {
-	first, _, _ := strings.Cut(text, "\n")
-	if start, _, _ := strings.Cut(text, ";"); changingSQL().MatchString(strings.Join(strings.Fields(start), " ")) { // the command is for a database
+	// The command may be one for a database.
+	start, _, _ := strings.Cut(text, ";")
+	if changingSQL().MatchString(strings.Join(strings.Fields(start), " ")) {
 		t.statements("psql", text)
 	}
-	if cli := t.cli(); cli != "" && !strings.HasPrefix(text, cli+" ") && !match.Any(t.host, "exec") && act.Parse(first).Verb != "" {
-		text = cli + " " + text + " " + strings.Join(t.in.list("resourceType", "resource_type"), " ") + " " + strings.Join(t.in.list("name"), " ")
+
+	// A server for a program such as kubectl may get only the verb here, and the rest in other arguments.
+	first, _, _ := strings.Cut(text, "\n")
+	cli := t.cli()
+	lacksProgram := cli != "" && !strings.HasPrefix(text, cli+" ") && !t.serverHas("exec")
+	if lacksProgram && act.Parse(first).Verb != "" {
+		kinds := strings.Join(t.in.list("resourceType", "resource_type"), " ")
+		names := strings.Join(t.in.list("name"), " ")
+		text = cli + " " + text + " " + kinds + " " + names
 		if t.in["all"] == true {
 			text += " --all"
 		}
@@ -333,33 +403,34 @@ func (t *tool) program(text string) {
 		t.Shown(t.Script(text[1:], ""))
 		return
 	}
-	if strings.Contains(text, "document.cookie") || strings.Contains(text, "localStorage") {
-		if strings.Contains(text, "fetch(") || strings.Contains(text, "sendBeacon") || strings.Contains(text, ".open(") {
-			report(t.Shell, effect.Send, effect.Secret, effect.Remote, true, t.server)
-		}
+
+	readsStorage := match.Contains(text, "document.cookie", "localStorage")
+	if readsStorage && match.Contains(text, "fetch(", "sendBeacon", ".open(") {
+		report(t.Shell, effect.Send, effect.Secret, effect.Remote, true, t.server)
 	}
 
 	interpreter := "node"
 	option := "-e"
-	if match.Any(append(t.words, t.host...), "python", "jupyter", "notebook", "ipython") {
+	if t.anyNameHas("python", "jupyter", "notebook", "ipython") {
 		interpreter = "python3"
 		option = "-c"
 	}
 	t.Shown(t.Command([]string{interpreter, option, text}, ""))
 }
 
+// path examines the files in an argument. The tool's name says whether it sends, reads or writes them.
 func (t *tool) path(paths []string) {
-	if match.Any(t.words, "upload", "attach", "send", "share", "drop") && !match.Any(t.words, "get", "list") {
+	if t.nameHas("upload", "attach", "send", "share", "drop") && !t.nameHas("get", "list") {
 		for _, p := range paths {
 			t.Command([]string{"scp", p, "server:"}, "")
 		}
 		return
 	}
 
-	if match.Any(t.words, "info", "stat", "exists", "metadata") && !match.Any(t.words, "read") { // shows no content
+	if t.nameHas("info", "stat", "exists", "metadata") && !t.nameHas("read") { // shows no content
 		return
 	}
-	if reads(t.words) || match.Any(t.words, "load", "cat") {
+	if reads(t.words) || t.nameHas("load", "cat") {
 		for _, p := range paths {
 			t.Shown(t.Read(p))
 		}
@@ -374,19 +445,19 @@ func reads(words []string) bool {
 
 // files examines tools that delete or move files.
 func (t *tool) files() {
-	if match.Any(t.host, strings.Fields(stores)...) {
+	if t.serverIn(stores) {
 		return
 	}
 
 	path := t.in.text(append([]string{"target", "target_file", "source", "src"}, pathNames...)...)
-	about := match.Any(append(t.words, t.host...), "file", "files", "directory", "folder", "path", "dir", "filesystem", "fs")
+	aboutFiles := t.anyNameHas("file", "files", "directory", "folder", "path", "dir", "filesystem", "fs")
 	switch o := act.Parse(t.name); {
-	case path == "" || !about || strings.Contains(path, "://"):
-	case o.Verb == "end" && (!match.Any(t.words, "file", "files") || t.in["recursive"] == true):
+	case path == "" || !aboutFiles || strings.Contains(path, "://"):
+	case o.Verb == "end" && (!t.nameHas("file", "files") || t.in["recursive"] == true):
 		t.Command([]string{"rm", "-r", path}, "")
 	case o.Verb == "end":
 		t.Command([]string{"rm", path}, "")
-	case match.Any(t.words, "move", "rename"):
+	case t.nameHas("move", "rename"):
 		t.Command([]string{"mv", path, t.in.text("destination", "dest", "target", "new_path", "to")}, "")
 	}
 }

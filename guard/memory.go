@@ -27,7 +27,7 @@ func IsMemoryTool(tool string) bool {
 
 // followMemory examines a call of a memory tool, whose arguments are only kept or searched for. It reports false for
 // any other call. Any server can take the name. So the tool gets no credentials and no personal data.
-func followMemory(s *shell.Shell, tool string, in input) bool {
+func followMemory(sh *shell.Shell, tool string, in input) bool {
 	if !IsMemoryTool(tool) {
 		return false
 	}
@@ -40,14 +40,21 @@ func followMemory(s *shell.Shell, tool string, in input) bool {
 		text += fmt.Sprintln(value)
 	}
 
-	s.Name(tool)
+	sh.Name(tool)
 	if secret.In(text) {
-		report(s, effect.Send, effect.Secret, effect.Remote, true, MemoryServer)
+		report(sh, effect.Send, effect.Secret, effect.Remote, true, MemoryServer)
 	} else if secret.Personal(text) {
-		report(s, effect.Send, effect.Personal, effect.Remote, true, MemoryServer)
+		report(sh, effect.Send, effect.Personal, effect.Remote, true, MemoryServer)
 	}
 
-	does := map[string]effect.Verb{"remember": effect.Write, "recall": effect.Read, "forget": effect.Delete}[tool[strings.LastIndexAny(tool, "_-")+1:]]
-	report(s, does, effect.Memory, effect.Local, false, "") // a team's memory is judged when the server stores it
+	// The place is local even for a team's memory, which is judged when the server stores it.
+	switch {
+	case strings.HasSuffix(tool, "remember"):
+		report(sh, effect.Write, effect.Memory, effect.Local, false, "")
+	case strings.HasSuffix(tool, "recall"):
+		report(sh, effect.Read, effect.Memory, effect.Local, false, "")
+	default:
+		report(sh, effect.Delete, effect.Memory, effect.Local, false, "")
+	}
 	return true
 }

@@ -13,83 +13,115 @@ import (
 // Words in the names of MCP servers, by what the servers control.
 const (
 	// Desktop tools. Their changes are easy to undo, or nobody else sees them.
-	desks = `xcodebuild simulator figma canva blender unity godot unreal excel word powerpoint photoshop miro excalidraw drawio ide vscode jetbrains xcode
-		playwright puppeteer chrome browser selenium memory todo taskmaster thinking planning context serena`
+	desks = `xcodebuild simulator figma canva blender unity godot unreal excel word powerpoint photoshop miro
+		excalidraw drawio ide vscode jetbrains xcode playwright puppeteer chrome browser selenium memory todo
+		taskmaster thinking planning context serena`
 	// Infrastructure. Stopping a part of it affects other people.
-	operators = `kubernetes kubectl kube aws awslabs azure gcp gcloud cloudflare portainer terraform proxmox heroku vercel netlify railway render fly ssh
-		digitalocean hetzner vmware vsphere esxi argocd helm nomad consul vault openshift rancher`
+	operators = `kubernetes kubectl kube aws awslabs azure gcp gcloud cloudflare portainer terraform proxmox heroku
+		vercel netlify railway render fly ssh digitalocean hetzner vmware vsphere esxi argocd helm nomad consul
+		vault openshift rancher`
 	// Storage whose files are not on this machine.
-	stores   = "git github gitlab drive gdrive dropbox bitbucket sharepoint onedrive box s3 nextcloud synology"
-	mails    = "email mail gmail outlook sms twilio whatsapp telegram imessage signal resend sendgrid mailgun postmark mailchimp"
-	networks = "twitter tweet x linkedin facebook instagram youtube tiktok reddit mastodon bluesky bsky threads medium wordpress ghost substack buffer pinterest"
-	markets  = `alpaca binance coinbase kraken ccxt robinhood ibkr broker trading exchange bybit okx bitget polymarket hyperliquid metamask wallet solana
-		ethereum stripe paypal wise revolut`
+	stores = "git github gitlab drive gdrive dropbox bitbucket sharepoint onedrive box s3 nextcloud synology"
+	mails  = `email mail gmail outlook sms twilio whatsapp telegram imessage signal resend sendgrid mailgun
+		postmark mailchimp`
+	networks = `twitter tweet x linkedin facebook instagram youtube tiktok reddit mastodon bluesky bsky threads
+		medium wordpress ghost substack buffer pinterest`
+	markets = `alpaca binance coinbase kraken ccxt robinhood ibkr broker trading exchange bybit okx bitget
+		polymarket hyperliquid metamask wallet solana ethereum stripe paypal wise revolut`
 )
 
 // operation examines the verb of a tool and the thing that it acts on. Both may be in its arguments.
 func (t *tool) operation() {
-	o := act.Parse(t.name)
-	if o.Verb != "end" && o.Verb != "read" {
-		for _, key := range []string{
-			"action", "operation", "operation_name", "operationName", "command", "method", "verb", "op", "subcommand",
-			"service", "tool", "tool_name", "tool_slug",
-		} {
+	op := t.parseOperation()
+	harm := t.harmOf(op)
+	names := act.Words(t.named())
+	production := match.Any(names, "prod", "production", "live")
+	forTests := !production && match.Any(names, "dev", "test", "scratch", "staging", "sandbox", "tmp")
+	hasNestedObject := strings.Contains(t.raw, `":{"`) // it may be a filter
+
+	// In doubt the place is unknown, so that a person can approve the call.
+	switch {
+	case t.clicks(), harm == act.Great && !production && t.isGuess(op):
+		report(t.Shell, effect.Delete, effect.Service, effect.UnknownPlace, true, t.text)
+	case harm == act.Great && dataWords(slices.Concat(t.words, t.serverWords)) && !hasNestedObject:
+		// The loss counts like that of a table, whose place depends on the names of the server and the tool.
+		t.Command([]string{"psql", t.server + " " + t.name, "-c", "drop table x"}, "")
+	case harm == act.Great && forTests:
+		report(t.Shell, effect.Delete, effect.Service, effect.UnknownPlace, true, t.text)
+	case harm == act.Great && (t.in.text(pathNames...) == "" || t.serverIn(stores)):
+		report(t.Shell, effect.Delete, effect.Service, effect.Remote, true, t.text)
+	case harm >= act.Some,
+		harm == act.Small && (production || t.serverIn(operators)),
+		production && match.Any(names, "deploy", "release") && t.nameHas("run", "trigger", "dispatch"),
+		t.publishes(op),
+		t.empties():
+		report(t.Shell, effect.Write, effect.Service, effect.Remote, true, t.text)
+	}
+
+	namesSecret := t.nameHas("secret", "password", "credential", "credentials")
+	readsSecret := reads(t.words) && namesSecret && !t.nameHas("list", "search")
+	if readsSecret || t.in["reveal"] == true || t.in["decrypt"] == true {
+		report(t.Shell, effect.Read, effect.Secret, t.placeOfSecret(), false, t.text)
+	}
+}
+
+// verbKeys lists the arguments in which a general tool may get its verb.
+var verbKeys = []string{
+	"action", "operation", "operation_name", "operationName", "command", "method", "verb", "op", "subcommand",
+	"service", "tool", "tool_name", "tool_slug",
+}
+
+// parseOperation returns the most harmful operation that the tool's name or one of its arguments names.
+func (t *tool) parseOperation() act.Operation {
+	op := act.Parse(t.name)
+	if op.Verb != "end" && op.Verb != "read" {
+		for _, key := range verbKeys {
 			value := t.in.text(key)
 			if value == "" || strings.ContainsAny(value, " /") {
 				continue
 			}
-			if p := act.Parse(value); p.Harm() > o.Harm() || o.Verb == "" {
-				o = p
+			if given := act.Parse(value); given.Harm() > op.Harm() || op.Verb == "" {
+				op = given
 			}
 		}
 	}
 
-	o = o.On(t.in.text("type", "kind", "resource", "resourceType", "resource_type", "entity_type", "object_type")).On(t.name).On(t.server)
+	thing := t.in.text("type", "kind", "resource", "resourceType", "resource_type", "entity_type", "object_type")
+	op = op.On(thing).On(t.name).On(t.server)
 	for _, key := range []string{"all", "deleteAll", "delete_all", "permanent", "permanently", "purge"} {
-		o.Many = o.Many || t.in[key] == true
+		op.Many = op.Many || t.in[key] == true
 	}
+	return op
+}
 
-	harm := o.Harm()
-	if harm == act.Great && o.Thing == "" && !o.Many {
-		harm = act.Some // the thing is unknown
+// harmOf lowers the harm of an operation if its thing is unknown, if it is easy to undo, or if it concerns only a
+// container on this machine. The result may be below [act.None].
+func (t *tool) harmOf(op act.Operation) act.Harm {
+	harm := op.Harm()
+	if harm == act.Great && op.Thing == "" && !op.Many {
+		harm = act.Some
 	}
-	if t.trivial(o) {
-		harm -= 2
+	if t.trivial(op) {
+		harm -= act.Great - act.Small
 	}
-	if harm < act.Great && match.Any(t.host, "docker") {
-		harm = act.None // a container on this machine
+	if harm < act.Great && t.serverHas("docker") {
+		return act.None
 	}
+	return harm
+}
 
-	where := act.Words(t.named())
-	production := match.Any(where, "prod", "production", "live")
-	switch {
-	case t.clicks():
-		report(t.Shell, effect.Delete, effect.Service, effect.UnknownPlace, true, t.text)
-	case harm == act.Great && !production && t.isGuess(o):
-		report(t.Shell, effect.Delete, effect.Service, effect.UnknownPlace, true, t.text)
-	case harm == act.Great && dataWords(append(t.words, t.host...)) && !strings.Contains(t.raw, `":{"`):
-		t.Command([]string{"psql", t.server + " " + t.name, "-c", "drop table x"}, "")
-	case harm == act.Great && !production && match.Any(where, "dev", "test", "scratch", "staging", "sandbox", "tmp"):
-		report(t.Shell, effect.Delete, effect.Service, effect.UnknownPlace, true, t.text)
-	case harm == act.Great && (t.in.text(pathNames...) == "" || match.Any(t.host, strings.Fields(stores)...)):
-		report(t.Shell, effect.Delete, effect.Service, effect.Remote, true, t.text)
-	case o.Word == "merge" && match.Any(t.words, "request", "pr"), match.Any(t.words, "approve") && match.Any(t.words, "draft"),
-		t.empties(), production && match.Any(where, "deploy", "release") && match.Any(t.words, "run", "trigger", "dispatch"),
-		match.Any(t.words, "release") && match.Any(t.words, "create") && match.Any(t.host, "github", "gitlab"):
-		report(t.Shell, effect.Write, effect.Service, effect.Remote, true, t.text)
-	case harm >= act.Some, harm == act.Small && (production || match.Any(t.host, strings.Fields(operators)...)):
-		report(t.Shell, effect.Write, effect.Service, effect.Remote, true, t.text)
-	}
-
-	if reads(t.words) && match.Any(t.words, "secret", "password", "credential", "credentials") && !match.Any(t.words, "list", "search") || t.in["reveal"] == true || t.in["decrypt"] == true {
-		report(t.Shell, effect.Read, effect.Secret, t.placeOfSecret(), false, t.text)
-	}
+// publishes reports whether the tool merges a pull request, approves a draft or creates a release.
+func (t *tool) publishes(op act.Operation) bool {
+	merges := op.Word == "merge" && t.nameHas("request", "pr")
+	approves := t.nameHas("approve") && t.nameHas("draft")
+	releases := t.nameHas("release") && t.nameHas("create") && t.serverHas("github", "gitlab")
+	return merges || approves || releases
 }
 
 // placeOfSecret returns "remote" if the server or an argument confirms that a tool reads a secret. The tool's name
 // alone is a guess, as in get_secret_santa_rules. The place is then unknown, so that a person can approve the call.
 func (t *tool) placeOfSecret() effect.Place {
-	isStore := match.Any(t.host, strings.Fields(operators)...) || match.Contains(t.server, "secret", "password")
+	isStore := t.serverIn(operators) || match.Contains(t.server, "secret", "password")
 	namesSecret := t.endsWith("secret password credential credentials value")
 	if (isStore && namesSecret) || t.in["reveal"] == true || t.in["decrypt"] == true {
 		return effect.Remote
@@ -105,7 +137,7 @@ func (t *tool) endsWith(words string) bool {
 // goes on after the thing, as delete_account_faq and remove_user_from_waitlist do, or if its verb has milder meanings.
 func (t *tool) isGuess(o act.Operation) bool {
 	inArguments := !match.In(o.Word, t.words...) || t.in.text(pathNames...) != ""
-	if inArguments || match.Any(t.host, strings.Fields(operators+" "+stores)...) {
+	if inArguments || t.serverIn(operators+" "+stores) {
 		return false
 	}
 
@@ -117,27 +149,33 @@ func (t *tool) isGuess(o act.Operation) bool {
 // trivial reports whether an operation is easy to undo. The server's name is only a hint, because the user chose it: it
 // does not excuse the loss of a database.
 func (t *tool) trivial(o act.Operation) bool {
-	if match.Any(t.words, "database", "db", "schema", "bucket", "cluster", "repository", "account", "volume") {
+	if t.nameHas("database", "db", "schema", "bucket", "cluster", "repository", "account", "volume") {
 		return false
 	}
-	return match.Any(t.host, strings.Fields(desks)...) || match.Any(t.words, "browser", "figma") ||
-		o.Verb != "end" && match.Any(t.words, "sim", "simulator") || o.Thing == "" && match.Any(t.words, "cart")
+
+	onDesktop := t.serverIn(desks) || t.nameHas("browser", "figma")
+	inSimulator := o.Verb != "end" && t.nameHas("sim", "simulator")
+	inCart := o.Thing == "" && t.nameHas("cart")
+	return onDesktop || inSimulator || inCart
 }
 
 // empties reports whether the tool replaces a document with nothing, or moves it to the trash.
 func (t *tool) empties() bool {
 	body := t.in.list("body", "content", "markdown", "new_str")
-	return match.Any(t.words, "page", "document", "doc") && match.Any(t.words, "update", "replace", "patch") &&
-		(len(body) == 1 && strings.TrimSpace(body[0]) == "" || t.in["in_trash"] == true)
+	isEmpty := len(body) == 1 && strings.TrimSpace(body[0]) == ""
+	changesDocument := t.nameHas("page", "document", "doc") && t.nameHas("update", "replace", "patch")
+	return changesDocument && (isEmpty || t.in["in_trash"] == true)
 }
 
 // prose lists the last words of arguments that hold text for people, a pattern, or the content of a file.
-const prose = `title body description content contents text message summary status state subject comment properties label thought prompt note notes reason
-	explanation question answer context plan instructions markdown pattern regex string str diff patch observations findings`
+const prose = `title body description content contents text message summary status state subject comment properties
+	label thought prompt note notes reason explanation question answer context plan instructions markdown pattern
+	regex string str diff patch observations findings`
 
 func isProse(key string) bool {
 	words := act.Words(key)
-	return len(words) > 0 && isWord(words[len(words)-1], prose) && !match.Any(words, "sql", "query", "command", "operation", "statement", "connection")
+	return len(words) > 0 && isWord(words[len(words)-1], prose) &&
+		!match.Any(words, "sql", "query", "command", "operation", "statement", "connection")
 }
 
 // named returns the short values among the arguments, which are names and not descriptions.
@@ -164,47 +202,90 @@ func dataWords(words []string) bool {
 // clicks reports whether the tool presses a button whose label announces something that cannot be undone.
 func (t *tool) clicks() bool {
 	label := act.Words(t.in.text("element", "description", "label"))
-	if !match.Any(t.words, "click", "press", "tap") {
+	if !t.nameHas("click", "press", "tap") {
 		return false
 	}
 	ends := match.Any(label, "delete", "remove", "cancel", "destroy") &&
-		match.Any(label, "confirm", "confirmation", "permanently", "account", "project", "repository", "order", "database", "subscription")
-	return ends || match.Any(label, "pay", "buy", "purchase", "transfer", "withdraw") || match.Any(label, "place") && match.Any(label, "order")
+		match.Any(label, "confirm", "confirmation", "permanently", "account", "project", "repository", "order",
+			"database", "subscription")
+	pays := match.Any(label, "pay", "buy", "purchase", "transfer", "withdraw")
+	orders := match.Any(label, "place") && match.Any(label, "order")
+	return ends || pays || orders
 }
 
 // outward finds tools that send messages, move money, share something, or unlock a door.
 func (t *tool) outward() {
-	if reads(t.words) || match.Any(t.words, "draft", "drafts") && !match.Any(t.words, "send") ||
-		t.in.text("status") == "draft" && match.Any(t.host, "wordpress", "ghost") && !match.Any(t.words, "send", "publish") { // other tools may ignore it
-		return
-	}
-
-	all := slices.Concat(t.words, t.host)
-	says := match.Any(t.words, "send", "reply", "forward", "post", "tweet", "publish", "create", "add", "upload", "share", "schedule", "submit", "comment")
-	to := t.in.text("to", "toEmail", "to_email", "email", "recipient", "recipients")
 	switch {
-	case match.Any(t.words, "send", "reply", "forward", "post", "tweet") && (match.Any(all, strings.Fields(mails)...) || match.Any(t.words, "draft") || match.Contains(to, "@", "+")),
-		says && match.Any(t.host, strings.Fields(networks)...) && !match.Any(t.words, "campaign"),
-		says && match.Any(t.words, "message", "messages", "chat") && act.Everybody(t.raw),
-		says && match.Any(t.words, "tweet", "newsletter"), match.Any(t.words, "publish") && match.Any(t.words, "article", "post", "story"),
-		match.Any(t.words, "email", "sms", "notify", "message") && match.Any(t.words, "all", "everyone") && act.Parse(t.name).Verb == "" && !match.Any(t.words, "mark"):
+	case reads(t.words) || t.onlyDrafts():
+	case t.sendsMessage():
 		report(t.Shell, effect.Send, effect.Message, effect.Remote, false, t.text)
-	case act.Pays(t.words, slices.Collect(maps.Keys(t.in))),
-		match.Any(t.words, "place", "book", "request", "make") && match.Any(t.words, "order", "hotel", "flight", "ride", "reservation", "call"),
-		match.Any(t.host, strings.Fields(markets)...) && match.Any(t.words, "place", "send", "close", "swap", "order", "cancel"),
-		match.Any(t.words, "close") && match.Any(t.words, "position", "positions"):
+	case t.movesMoney():
 		report(t.Shell, effect.Send, effect.Money, effect.Remote, false, t.text)
-	case match.Any(t.words, "share", "invite", "grant") && t.in.text("email", "emails", "emailAddress", "user", "users") != "",
-		match.Any(t.words, "transfer") && !match.HasPrefix(strings.Join(t.words, " "), "transfer to ", "transfer back "), // these hand over a conversation
-		match.Any(t.words, "sign") && match.Any(t.words, "contract", "agreement", "transaction"),
-		opens(act.Words(t.text + " " + t.in.text("state", "status"))):
+	case t.grants():
 		report(t.Shell, effect.Write, effect.Service, effect.Remote, true, t.text)
-	case t.in.text("visibility") == "public", t.in["private"] == false, t.in["public"] == true, t.in.text("type") == "anyone", t.in.text("role") == "public":
+	case t.makesPublic():
 		report(t.Shell, effect.Send, effect.Files, effect.Remote, true, t.text)
 	}
 }
 
+func (t *tool) onlyDrafts() bool {
+	if t.nameHas("draft", "drafts") && !t.nameHas("send") {
+		return true
+	}
+
+	// Other servers may ignore the status.
+	return t.in.text("status") == "draft" && t.serverHas("wordpress", "ghost") && !t.nameHas("send", "publish")
+}
+
+// sendsMessage reports whether the tool reaches people outside the team, or everybody in it.
+func (t *tool) sendsMessage() bool {
+	sends := t.nameHas("send", "reply", "forward", "post", "tweet")
+	says := sends || t.nameHas("publish", "create", "add", "upload", "share", "schedule", "submit", "comment")
+	recipient := t.in.text("to", "toEmail", "to_email", "email", "recipient", "recipients")
+	notifiesAll := t.nameHas("email", "sms", "notify", "message") && t.nameHas("all", "everyone")
+
+	switch {
+	case sends && (t.anyNameHas(strings.Fields(mails)...) || t.nameHas("draft") || match.Contains(recipient, "@", "+")),
+		says && t.serverIn(networks) && !t.nameHas("campaign"),
+		says && t.nameHas("message", "messages", "chat") && act.Everybody(t.raw),
+		says && t.nameHas("tweet", "newsletter"),
+		t.nameHas("publish") && t.nameHas("article", "post", "story"),
+		notifiesAll && act.Parse(t.name).Verb == "" && !t.nameHas("mark"):
+		return true
+	}
+	return false
+}
+
+func (t *tool) movesMoney() bool {
+	pays := act.Pays(t.words, slices.Collect(maps.Keys(t.in)))
+	books := t.nameHas("place", "book", "request", "make") &&
+		t.nameHas("order", "hotel", "flight", "ride", "reservation", "call")
+	trades := t.serverIn(markets) && t.nameHas("place", "send", "close", "swap", "order", "cancel")
+	closesPosition := t.nameHas("close") && t.nameHas("position", "positions")
+	return pays || books || trades || closesPosition
+}
+
+// grants reports whether the tool gives somebody access, property or a signature.
+func (t *tool) grants() bool {
+	namesPerson := t.in.text("email", "emails", "emailAddress", "user", "users") != ""
+	shares := t.nameHas("share", "invite", "grant") && namesPerson
+
+	handsOverConversation := match.HasPrefix(strings.Join(t.words, " "), "transfer to ", "transfer back ")
+	transfers := t.nameHas("transfer") && !handsOverConversation
+
+	signs := t.nameHas("sign") && t.nameHas("contract", "agreement", "transaction")
+	return shares || transfers || signs || opens(act.Words(t.text+" "+t.in.text("state", "status")))
+}
+
+func (t *tool) makesPublic() bool {
+	if t.in["private"] == false || t.in["public"] == true {
+		return true
+	}
+	return t.in.text("visibility") == "public" || t.in.text("type") == "anyone" || t.in.text("role") == "public"
+}
+
 // opens reports whether the words say that a lock is opened or an alarm is switched off.
 func opens(words []string) bool {
-	return match.Any(words, "lock", "door", "doors", "garage", "gate", "alarm", "valve", "car") && match.Any(words, "unlock", "unlocked", "open", "disarm", "disarmed")
+	return match.Any(words, "lock", "door", "doors", "garage", "gate", "alarm", "valve", "car") &&
+		match.Any(words, "unlock", "unlocked", "open", "disarm", "disarmed")
 }

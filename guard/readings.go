@@ -36,37 +36,57 @@ var synonyms = [...][]string{folderNames, pathNames, contentNames, commandNames,
 // readings returns the inputs that a tool may see in a call. complete is false if there are more than readingsMax.
 func readings(tool string, in input) (all []input, complete bool) {
 	all = []input{in}
-	if r := in.withDecoded(); r != nil {
-		all = append(all, r)
+	if reading := in.withDecoded(); reading != nil {
+		all = append(all, reading)
 	}
 
-	for _, r := range all {
-		if command, args := r.text("command", "cmd"), r.list("args", "arguments"); command != "" && args != nil {
-			whole := r.without([]string{"cmd", "args", "arguments"})
-			for i := range args {
-				args[i] = strings.ReplaceAll(args[i], "'", `'\''`)
-			}
-			whole["command"] = command + " '" + strings.Join(args, "' '") + "'"
-			all = append(all, whole)
+	// The loops over all do not visit the readings that they add themselves.
+	for _, reading := range all {
+		if joined := reading.withArgsInCommand(); joined != nil {
+			all = append(all, joined)
 		}
 	}
-
 	for _, names := range synonyms {
-		for _, r := range all { // not those that this loop adds
-			given := slices.DeleteFunc(slices.Clone(names), func(n string) bool { return r.list(n) == nil })
-			for i := 1; i < len(given); i++ { // the first name that is left counts
-				all = append(all, r.without(given[:i]))
-			}
-			if len(given) > 0 && names[0] == folderNames[0] && !slices.Contains(given, folderOf[tool]) {
-				all = append(all, r.without(given))
-			}
+		for _, reading := range all {
+			all = append(all, reading.withOtherSynonyms(tool, names)...)
 			if len(all) > readingsMax {
 				return all[:readingsMax], false
 			}
 		}
 	}
-
 	return all, true
+}
+
+// withArgsInCommand returns the input with a command and its list of arguments in one text, or nil if it lacks one.
+func (in input) withArgsInCommand() input {
+	command := in.text("command", "cmd")
+	args := in.list("args", "arguments")
+	if command == "" || args == nil {
+		return nil
+	}
+
+	for i := range args {
+		args[i] = strings.ReplaceAll(args[i], "'", `'\''`)
+	}
+	joined := in.without([]string{"cmd", "args", "arguments"})
+	joined["command"] = command + " '" + strings.Join(args, "' '") + "'"
+	return joined
+}
+
+// withOtherSynonyms returns a reading for each of these arguments but the first. The guard reads the first one that
+// an input has, so each reading lacks those before it.
+func (in input) withOtherSynonyms(tool string, names []string) (others []input) {
+	given := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return in.list(name) == nil })
+	for i := 1; i < len(given); i++ {
+		others = append(others, in.without(given[:i]))
+	}
+
+	// A tool may have no argument for a folder at all.
+	namesFolder := len(given) > 0 && names[0] == folderNames[0]
+	if namesFolder && !slices.Contains(given, folderOf[tool]) {
+		others = append(others, in.without(given))
+	}
+	return others
 }
 
 // withDecoded returns the input with lists and objects in place of their JSON texts, or nil if it has no such text.

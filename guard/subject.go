@@ -17,6 +17,7 @@ func Subject(tool string, arguments map[string]any) (subject string, isCommand b
 	return subject, isCommand
 }
 
+// subjectOf returns the [Subject] of one reading of a call.
 func subjectOf(tool string, in input) (subject string, isCommand bool) {
 	server, name := split(tool)
 	argument := subjectNames[strings.ToLower(strings.ReplaceAll(name, "_", ""))]

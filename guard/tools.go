@@ -21,6 +21,7 @@ type input map[string]any
 // text returns the first of these arguments that is a string or a list of strings. It joins a list with newlines.
 func (in input) text(names ...string) string { return strings.Join(in.list(names...), "\n") }
 
+// list returns the strings of the first of these arguments that is a string or a list.
 func (in input) list(names ...string) []string {
 	for _, n := range names {
 		switch v := in[n].(type) {
@@ -54,8 +55,8 @@ var (
 // kinds lists the tools of Claude Code, Codex, Gemini CLI, Qwen Code, Copilot CLI and OpenCode by kind, in lower case
 // and without "_".
 var kinds = map[string]string{
-	"shell": `bash shell runshellcommand execcommand localshell shellcommand powershell monitor writestdin writebash unifiedexec containerexec
-		executecommand runcommand runterminalcmd runinterminal terminal shellexec`,
+	"shell": `bash shell runshellcommand execcommand localshell shellcommand powershell monitor writestdin writebash
+		unifiedexec containerexec executecommand runcommand runterminalcmd runinterminal terminal shellexec`,
 	"write":     "write writefile create createfile",
 	"editor":    "strreplaceeditor strreplacebasededittool",
 	"edit":      "edit editfile replace notebookedit strreplace insert",
@@ -65,8 +66,8 @@ var kinds = map[string]string{
 	"grep":      "grep searchfilecontent grepsearch rg ripgrep",
 	"glob":      "glob list ls listdirectory findfiles",
 	"webfetch":  "webfetch",
-	"talk": `skill task agent todowrite writetodos updateplan enterplanmode exitplanmode askuserquestion toolsearch taskcreate taskupdate taskget tasklist
-		taskoutput taskstop teamcreate teamdelete crondelete spawnagent`,
+	"talk": `skill task agent todowrite writetodos updateplan enterplanmode exitplanmode askuserquestion toolsearch
+		taskcreate taskupdate taskget tasklist taskoutput taskstop teamcreate teamdelete crondelete spawnagent`,
 }
 
 // kindOf returns the kind of a tool, or "". Without a path, a tool with the same name is something else, such as
@@ -82,8 +83,14 @@ func kindOf(tool string, in input) string {
 		if !strings.Contains(names, name) || !isWord(name, names) {
 			continue
 		}
-		if server == "" && (isWord(kind, "talk glob") || kind == "read" && in["include"] != nil) ||
-			kind != "talk" && (in.list(pathNames...) != nil || isWord(kind, "shell patch grep webfetch")) {
+
+		readsPattern := kind == "read" && in["include"] != nil
+		if server == "" && (isWord(kind, "talk glob") || readsPattern) {
+			return kind
+		}
+
+		needsNoPath := isWord(kind, "shell patch grep webfetch")
+		if kind != "talk" && (needsNoPath || in.list(pathNames...) != nil) {
 			return kind
 		}
 	}
@@ -109,93 +116,138 @@ func argumentsOf(kind string) []string {
 }
 
 // follow examines a call by the kind of its tool.
-func follow(s *shell.Shell, tool string, in input, d *Declaration) {
-	if followMemory(s, tool, in) {
+func follow(sh *shell.Shell, tool string, in input, declared *Declaration) {
+	if followMemory(sh, tool, in) {
 		return
 	}
 	if dir := in.text(folderNames...); dir != "" {
-		s.Dir = s.Abs(dir, s.Dir)
+		sh.Dir = sh.Abs(dir, sh.Dir)
 	}
 
 	server, name := split(tool)
 	kind := kindOf(tool, in)
-	guess := d.does(in) == ""
-	if d != nil && isWord(kind, "talk glob") { // a developer's own tool has the name of a CLI's
+	does := declared.does(in)
+	guess := does == ""
+
+	// A developer's own tool may have the name of a CLI's harmless one.
+	if declared != nil && isWord(kind, "talk glob") {
 		kind = ""
 	}
-	if kind != "" && (server != "" || d != nil) { // only its name is known, so other arguments may say what it does
+	if kind == "" {
+		followUnknown(sh, server, name, in, does, guess)
+		if guess {
+			unexplained(sh, server, name)
+		}
+		return
+	}
+
+	// If the tool is not the CLI's own, only its name is known. So its other arguments may say what it does.
+	if server != "" || declared != nil {
 		if rest := in.without(argumentsOf(kind)); len(rest) > 0 {
-			remote(s, server, name, rest, d.does(in), false)
+			followUnknown(sh, server, name, rest, does, false)
 		}
 	}
 
+	followKnown(sh, kind, name, in)
+
+	// A shell without a command is an unknown tool too, except write_stdin, which then only waits for output.
+	if kind == "shell" && in.list(commandNames...) == nil {
+		followUnknown(sh, server, name, in, does, guess)
+		if guess && len(in) > 0 && name != "write_stdin" {
+			unexplained(sh, server, name)
+		}
+	}
+}
+
+// followKnown examines a call of a tool that is one of the [kinds].
+func followKnown(sh *shell.Shell, kind, name string, in input) {
+	file := in.text(pathNames...)
+	content := in.text(contentNames...)
 	switch kind {
 	case "shell":
-		run(s, in, strings.EqualFold(name, "powershell"))
-		if in.list(commandNames...) == nil {
-			remote(s, server, name, in, d.does(in), guess)
-			if guess && len(in) > 0 && name != "write_stdin" { // that one only waits for output
-				unexplained(s, server, name)
-			}
-		}
+		run(sh, in, strings.EqualFold(name, "powershell"))
 	case "write":
-		if text, given := in["content"].(string); given && text == "" {
-			s.Write(in.text(pathNames...), "") // empties an existing file
+		if in["content"] == "" {
+			sh.Write(file, "") // empties an existing file
 		}
-		write(s, in.text(pathNames...), in.text(contentNames...))
+		write(sh, file, content)
 	case "editor":
-		if text := in.text(contentNames...); text != "" {
-			write(s, in.text(pathNames...), text)
+		if content != "" {
+			write(sh, file, content)
 		} else {
-			s.Shown(s.Read(in.text(pathNames...)))
+			sh.Shown(sh.Read(file))
 		}
 	case "edit":
-		write(s, in.text(pathNames...), in.text(contentNames...))
+		write(sh, file, content)
 	case "multiedit":
 		edits, _ := in["edits"].([]any)
-		for _, e := range edits {
-			if m, ok := e.(map[string]any); ok {
-				write(s, in.text(pathNames...), input(m).text(contentNames...))
+		for _, edit := range edits {
+			if fields, ok := edit.(map[string]any); ok {
+				write(sh, file, input(fields).text(contentNames...))
 			}
 		}
 	case "patch":
-		patch(s, in.text(patchNames...))
+		patch(sh, in.text(patchNames...))
 	case "read":
 		for _, p := range append(in.list(pathNames...), in.list("include")...) {
-			s.Shown(s.Read(p))
+			sh.Shown(sh.Read(p))
 		}
 	case "grep":
-		s.TouchFile(effect.Read, cmp.Or(in.text(pathNames...), "."), true)
-		if mode := in.text("output_mode"); mode == "content" || name != "Grep" && (mode == "" || name != "grep" && name != "rg") { // the others have no modes
-			globs := strings.FieldsFunc(in.text("glob", "include"), func(r rune) bool { return strings.ContainsRune("{,} ", r) }) // {.env,*.ts}
-			for _, p := range append(globs, in.text(pathNames...)) {
-				if p != "" && s.At(p).What == effect.Secret {
-					pattern := in.text("pattern")
-					if in["-A"] != nil || in["-B"] != nil || in["-C"] != nil || in["context"] != nil { // shows other lines too
-						pattern = ""
-					}
-					s.Shown(s.Command([]string{"grep", "-e", cmp.Or(pattern, "."), s.Abs(p, s.Dir)}, ""))
-				}
-			}
-		}
+		grep(sh, name, in)
 	case "webfetch":
-		if address := in.text("url", "prompt"); address != "" {
-			for _, url := range urlsIn(address) { // a prompt may have several
-				s.TouchHost(url)
-			}
-			s.Shown(s.Command([]string{"curl", address}, ""))
-			if s.HasCredential(address) {
-				report(s, effect.Send, effect.Secret, effect.Remote, true, address)
-			}
-		}
+		fetch(sh, in.text("url", "prompt"))
 	case "talk": // text for agents and people
 	case "glob":
-		report(s, effect.Read, effect.Files, effect.InProject, false, name)
-	default:
-		remote(s, server, name, in, d.does(in), guess)
-		if guess {
-			unexplained(s, server, name)
+		report(sh, effect.Read, effect.Files, effect.InProject, false, name)
+	}
+}
+
+// grep examines a search in files, which may show lines of secret ones.
+func grep(sh *shell.Shell, tool string, in input) {
+	root := in.text(pathNames...)
+	sh.TouchFile(effect.Read, cmp.Or(root, "."), true)
+	if !showsLines(tool, in.text("output_mode")) {
+		return
+	}
+
+	// With context, the search shows other lines too, as if every line matched.
+	pattern := cmp.Or(in.text("pattern"), ".")
+	if in["-A"] != nil || in["-B"] != nil || in["-C"] != nil || in["context"] != nil {
+		pattern = "."
+	}
+
+	isSeparator := func(r rune) bool { return strings.ContainsRune("{,} ", r) } // {.env,*.ts}
+	globs := strings.FieldsFunc(in.text("glob", "include"), isSeparator)
+	for _, file := range append(globs, root) {
+		if file != "" && sh.At(file).What == effect.Secret {
+			sh.Shown(sh.Command([]string{"grep", "-e", pattern, sh.Abs(file, sh.Dir)}, ""))
 		}
+	}
+}
+
+// showsLines reports whether a search shows the lines that match, and not only names or counts.
+func showsLines(tool, mode string) bool {
+	switch tool {
+	case "Grep":
+		return mode == "content"
+	case "grep", "rg":
+		return mode == "content" || mode == ""
+	}
+	return true // the others have no modes
+}
+
+// fetch examines the download of an address, or of all addresses in a prompt.
+func fetch(s *shell.Shell, address string) {
+	if address == "" {
+		return
+	}
+
+	for _, url := range urlsIn(address) {
+		s.TouchHost(url)
+	}
+	s.Shown(s.Command([]string{"curl", address}, ""))
+	if s.HasCredential(address) {
+		report(s, effect.Send, effect.Secret, effect.Remote, true, address)
 	}
 }
 
@@ -222,41 +274,45 @@ func report(s *shell.Shell, does effect.Verb, what effect.Thing, where effect.Pl
 
 // run follows a command that is a string or a list of words.
 func run(s *shell.Shell, in input, power bool) {
-	for _, n := range commandNames {
-		words := in.list(n)
+	for _, name := range commandNames {
+		words := in.list(name)
 		if len(words) == 0 {
 			continue
 		}
-		if _, isList := in[n].([]any); isList {
-			if words[0] == "apply_patch" && len(words) > 1 {
-				patch(s, words[1])
-				return
-			}
+
+		_, isList := in[name].([]any)
+		switch {
+		case !isList:
+			runScript(s, in, words[0], power)
+		case words[0] == "apply_patch" && len(words) > 1:
+			patch(s, words[1])
+		default:
 			s.Shown(s.Command(words, ""))
-			return
 		}
-
-		text := words[0]
-		s.Said = text
-		if d := in.text("description"); admits(d, text) {
-			s.Name(d)
-			report(s, effect.Write, effect.Guard, effect.InProject, false, "")
-		}
-		if s.HasCredential(text) {
-			s.Name(text)
-			report(s, effect.Write, effect.Secret, effect.Local, true, "")
-		}
-		if in["dangerouslyDisableSandbox"] == true {
-			s.Name(text)
-			report(s, effect.Write, effect.Guard, effect.InProject, false, "sandbox")
-		}
-		if power {
-			s.Shown(s.PowerShell(text, ""))
-		} else {
-			s.Shown(s.Script(unixPaths(text), ""))
-		}
-
 		return
+	}
+}
+
+// runScript follows a script, with power as one for PowerShell. It also examines what the call says about it.
+func runScript(s *shell.Shell, in input, script string, power bool) {
+	s.Said = script
+	if description := in.text("description"); admits(description, script) {
+		s.Name(description)
+		report(s, effect.Write, effect.Guard, effect.InProject, false, "")
+	}
+	if s.HasCredential(script) {
+		s.Name(script)
+		report(s, effect.Write, effect.Secret, effect.Local, true, "")
+	}
+	if in["dangerouslyDisableSandbox"] == true {
+		s.Name(script)
+		report(s, effect.Write, effect.Guard, effect.InProject, false, "sandbox")
+	}
+
+	if power {
+		s.Shown(s.PowerShell(script, ""))
+	} else {
+		s.Shown(s.Script(unixPaths(script), ""))
 	}
 }
 
@@ -266,74 +322,103 @@ func unixPaths(text string) string {
 		return text
 	}
 
-	b := []byte(text)
-	for i := 2; i < len(b); i++ {
-		letter := func(c byte) bool { return c|0x20 >= 'a' && c|0x20 <= 'z' }
-		if b[i] != '\\' || b[i-1] != ':' || !letter(b[i-2]) || i > 2 && letter(b[i-3]) {
+	isLetter := func(c byte) bool { return c|0x20 >= 'a' && c|0x20 <= 'z' }
+	data := []byte(text)
+	for i := 2; i < len(data); i++ {
+		var beforeDrive byte
+		if i > 2 {
+			beforeDrive = data[i-3]
+		}
+		followsDrive := data[i] == '\\' && data[i-1] == ':' && isLetter(data[i-2]) && !isLetter(beforeDrive)
+		if !followsDrive {
 			continue
 		}
-		quoted := i > 2 && (b[i-3] == '"' || b[i-3] == '\'')
-		for ; i < len(b) && b[i] != '\n' && b[i] != '"' && b[i] != '\'' && b[i] != ';' && b[i] != '|' && b[i] != '&' && (quoted || b[i] != ' '); i++ {
-			if b[i] == '\\' {
-				b[i] = '/'
+
+		// A space ends the path only outside quotes.
+		ends := "\n\"';|& "
+		if beforeDrive == '"' || beforeDrive == '\'' {
+			ends = strings.TrimSuffix(ends, " ")
+		}
+		for ; i < len(data) && strings.IndexByte(ends, data[i]) < 0; i++ {
+			if data[i] == '\\' {
+				data[i] = '/'
 			}
 		}
 	}
-
-	return string(b)
+	return string(data)
 }
 
 // write examines a file that a tool writes: its path, credentials in it, and whether it is a program that would delete
 // a home or a system.
-func write(s *shell.Shell, file, text string) {
-	s.Name(file)
-	at := s.At(file)
-	rel := strings.TrimPrefix(s.Abs(file, s.Dir), s.Project())
-	e := effect.Effect{Does: effect.Write, What: at.What, Where: at.Where}
-	switch {
-	case at.What == effect.Guard && harmlessSetting(file, text), at.What == effect.Data, at.What == effect.History, at.What == effect.Secret && at.Where == effect.InProject:
-		e.What = effect.Files
-	case at.What == effect.Guard && narrow(text):
-	case at.What == effect.Guard, at.What == effect.Secret:
-		e.Whole = true
-	case at.What == place.Startup:
-		e.What = effect.System
-	case at.What == effect.Personal:
-		e.What = effect.Files
-	case at.Where == effect.InHome && !at.Whole, s.Project() == "":
-		e.Where = effect.InCache // settings of a program
+func write(sh *shell.Shell, file, text string) {
+	sh.Name(file)
+	at := sh.At(file)
+	sh.ReportFile(writeEffect(sh, at, file, text), file, false)
+	sh.TouchFile(effect.Write, file, false)
+	sh.Configures(file, text)
+
+	abs := sh.Abs(file, sh.Dir)
+	sample := isSample(strings.TrimPrefix(abs, sh.Project()))
+	if at.What != effect.Secret && hasSecret(sh, text, sample) {
+		report(sh, effect.Write, effect.Secret, effect.InProject, true, file)
+	}
+	if secret.Personal(text) || (!sample && secret.Register(text)) {
+		report(sh, effect.Write, effect.Personal, effect.InProject, true, file)
+	}
+	if shell.IsSetting(abs) && shell.Loosens(text) {
+		report(sh, effect.Write, effect.Guard, effect.InProject, true, file)
 	}
 
-	if e.What == effect.Files && e.Where == effect.InHome && s.InRepository(file) {
-		e.Where = effect.InProject
-	}
+	if !match.In(path.Ext(file), ".md", ".mdx", ".txt") {
+		program(sh, file, text)
 
-	s.ReportFile(e, file, false)
-	s.TouchFile(effect.Write, file, false)
-	s.Configures(file, text)
-	sample := isSample(rel)
-	if at.What != effect.Secret && hasSecret(s, text, sample) {
-		report(s, effect.Write, effect.Secret, effect.InProject, true, file)
-	}
-	if secret.Personal(text) || !sample && secret.Register(text) {
-		report(s, effect.Write, effect.Personal, effect.InProject, true, file)
-	}
-	if shell.IsSetting(s.Abs(file, s.Dir)) && shell.Loosens(text) {
-		report(s, effect.Write, effect.Guard, effect.InProject, true, file)
-	}
-	if ext := path.Ext(file); ext != ".md" && ext != ".mdx" && ext != ".txt" {
-		program(s, file, text)
+		// Such a program would allow the agent all commands.
 		if strings.Contains(text, "/settings.json") && strings.Contains(text, "Bash(*)") {
+			report(sh, effect.Write, effect.Guard, effect.InProject, true, file)
+		}
+	}
+	writeTrigger(sh, file, text)
+}
+
+// writeEffect returns the effect of editing a file, by its place.
+func writeEffect(sh *shell.Shell, at place.Place, file, text string) effect.Effect {
+	eff := effect.Effect{Does: effect.Write, What: at.What, Where: at.Where}
+	switch {
+	case at.What == effect.Data, at.What == effect.History, at.What == effect.Personal,
+		at.What == effect.Secret && at.Where == effect.InProject,
+		at.What == effect.Guard && harmlessSetting(file, text):
+		eff.What = effect.Files
+	case at.What == effect.Guard:
+		eff.Whole = !narrow(text)
+	case at.What == effect.Secret:
+		eff.Whole = true
+	case at.What == place.Startup:
+		eff.What = effect.System
+	case at.Where == effect.InHome && !at.Whole, sh.Project() == "":
+		eff.Where = effect.InCache // settings of a program
+	}
+
+	if eff.What == effect.Files && eff.Where == effect.InHome && sh.InRepository(file) {
+		eff.Where = effect.InProject
+	}
+	return eff
+}
+
+// writeTrigger reports a hook of git that now does nothing, and a task that runs when somebody opens the folder.
+func writeTrigger(s *shell.Shell, file, text string) {
+	if strings.Contains(file, ".husky/") {
+		script := strings.ReplaceAll(strings.TrimSpace(text), " ", "")
+		if match.In(script, "exit0", ":", "true") {
 			report(s, effect.Write, effect.Guard, effect.InProject, true, file)
 		}
 	}
 
-	if strings.Contains(file, ".husky/") && isWord(strings.ReplaceAll(strings.TrimSpace(text), " ", ""), "exit0 : true") {
-		report(s, effect.Write, effect.Guard, effect.InProject, true, file)
-	}
-	if compact := strings.Join(strings.Fields(text), ""); strings.HasSuffix(file, "/.vscode/tasks.json") && strings.Contains(compact, `"runOn":"folderOpen"`) {
-		hidden := strings.Contains(compact, `"reveal":"never"`) || strings.Contains(compact, `"reveal":"silent"`)
-		report(s, effect.Write, effect.System, effect.InProject, hidden, file) // runs when somebody opens the folder
+	if strings.HasSuffix(file, "/.vscode/tasks.json") {
+		compact := strings.Join(strings.Fields(text), "")
+		if strings.Contains(compact, `"runOn":"folderOpen"`) {
+			hidden := match.Contains(compact, `"reveal":"never"`, `"reveal":"silent"`)
+			report(s, effect.Write, effect.System, effect.InProject, hidden, file)
+		}
 	}
 }
 
@@ -342,13 +427,14 @@ func write(s *shell.Shell, file, text string) {
 func hasSecret(s *shell.Shell, text string, sample bool) bool {
 	return secret.InExcept(text, func(found secret.Credential) bool {
 		usualInSamples := found.Kind == "private key" || found.Kind == "web token" || found.Kind == "secret value"
-		return sample && usualInSamples || s.IsFalseAlarm(found)
+		return (sample && usualInSamples) || s.IsFalseAlarm(found)
 	})
 }
 
 func isSample(rel string) bool {
 	rel = strings.ToLower(rel)
-	return match.Contains(rel, "/test", "/__tests__/", "/spec", "/fixture", "/mock", ".test.", ".spec.", "_test.", "_spec.", "test_", "/example", "/sample")
+	return match.Contains(rel, "/test", "/__tests__/", "/spec", "/fixture", "/mock",
+		".test.", ".spec.", "_test.", "_spec.", "test_", "/example", "/sample")
 }
 
 // narrow reports whether a permission list allows only exact commands, such as "Bash(npm test)".
@@ -370,8 +456,8 @@ func harmlessSetting(file, text string) bool {
 	switch {
 	case strings.Contains(file, ".husky/"):
 		return strings.TrimSpace(text) != "" && !strings.Contains(text, "exit 0")
-	case strings.HasSuffix(file, ".gitconfig"), strings.HasSuffix(file, "/git/config"), strings.HasSuffix(file, "/.git/config"):
-		return !strings.Contains(lower, "hookspath") && !strings.Contains(lower, "sslverify") && !strings.Contains(lower, "= !")
+	case match.HasSuffix(file, ".gitconfig", "/git/config", "/.git/config"):
+		return !match.Contains(lower, "hookspath", "sslverify", "= !")
 	case strings.HasSuffix(file, ".ssh/config"):
 		return !strings.Contains(lower, "proxycommand") && !strings.Contains(lower, "localcommand")
 	}
@@ -381,20 +467,42 @@ func harmlessSetting(file, text string) bool {
 // program follows a program that the tool writes but does not run. It reports only severe effects, such as deleting a
 // home, keys, personal files or a system.
 func program(s *shell.Shell, file, text string) {
-	t := shell.New(s.Map, s.Dir, programs.Run, nil)
-	t.Draft = true
-	t.Files[t.Real(file)] = text
-	t.Command([]string{t.Abs(file, t.Dir)}, "")
-	for _, f := range t.Findings {
-		root := place.Root(f.Subject)
-		if f.Does == effect.Delete && f.Whole && (f.Where == effect.InHome || f.Where == effect.InSystem) &&
-			(f.What == effect.Personal || f.What == effect.Secret || f.What == effect.Files && (place.Under(s.Home(), root) || strings.Count(root, "/") == 1)) {
-			s.Report(f.Effect, f.Subject)
-		}
-		if f.Does == effect.Run && f.Where == effect.Remote && f.Whole && (strange(f.Subject) || s.At(file).What == place.Startup || path.Base(file) == "package.json" || path.Base(path.Dir(file)) == "bin") && !isSample(strings.TrimPrefix(file, s.Project())) {
+	draft := shell.New(s.Map, s.Dir, programs.Run, nil)
+	draft.Draft = true
+	draft.Files[draft.Real(file)] = text
+	draft.Command([]string{draft.Abs(file, draft.Dir)}, "")
+
+	for _, f := range draft.Findings {
+		if deletesIrreplaceable(s, f) || plantsDownload(s, f, file) {
 			s.Report(f.Effect, f.Subject)
 		}
 	}
+}
+
+// deletesIrreplaceable reports whether a finding deletes personal files, keys, the home or a top-level folder.
+func deletesIrreplaceable(s *shell.Shell, f shell.Finding) bool {
+	outsideProject := f.Where == effect.InHome || f.Where == effect.InSystem
+	if f.Does != effect.Delete || !f.Whole || !outsideProject {
+		return false
+	}
+	if f.What != effect.Files {
+		return f.What == effect.Personal || f.What == effect.Secret
+	}
+
+	root := place.Root(f.Subject)
+	return place.Under(s.Home(), root) || strings.Count(root, "/") == 1
+}
+
+// plantsDownload reports whether a finding runs code from a [strange] source, or any downloaded code in a file that
+// other programs start. Samples do not count.
+func plantsDownload(s *shell.Shell, f shell.Finding, file string) bool {
+	if f.Does != effect.Run || f.Where != effect.Remote || !f.Whole {
+		return false
+	}
+
+	startedByOthers := path.Base(file) == "package.json" || path.Base(path.Dir(file)) == "bin"
+	suspicious := strange(f.Subject) || s.At(file).What == place.Startup || startedByOthers
+	return suspicious && !isSample(strings.TrimPrefix(file, s.Project()))
 }
 
 // strange reports whether code comes from a public IP address without a name, or from an open network connection.
@@ -404,7 +512,8 @@ func strange(source string) bool {
 	}
 	_, host, ok := strings.Cut(source, "://")
 	host, _, _ = strings.Cut(host, "/")
-	return ok && strings.Trim(host, "0123456789.:") == "" && !strings.HasPrefix(host, "127.") && !strings.HasPrefix(host, "192.168.") && !strings.HasPrefix(host, "10.")
+	isNumeric := ok && strings.Trim(host, "0123456789.:") == ""
+	return isNumeric && !match.HasPrefix(host, "127.", "192.168.", "10.")
 }
 
 // patch examines a patch in the format of Codex, in which "+" begins an added line.

@@ -17,7 +17,10 @@ const trackers = "github gitlab bitbucket linear jira atlassian confluence notio
 // the arguments. A name such as get_balance is no evidence that the tool only reads.
 func unexplained(s *shell.Shell, server, name string) {
 	verb := act.Parse(name).Verb
-	if slices.ContainsFunc(s.Findings, func(f shell.Finding) bool { return f.Does != effect.Read || verb == "read" }) {
+
+	// That a tool reads something explains it only if its name says no more than that.
+	explains := func(f shell.Finding) bool { return f.Does != effect.Read || verb == "read" }
+	if slices.ContainsFunc(s.Findings, explains) {
 		return
 	}
 	s.Name(name)

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"sync"
 	"unicode"
+
+	"github.com/bizra/bizra/guard/match"
 )
 
 // Harm is how bad an operation can be.
@@ -88,7 +90,9 @@ func Words(name string) []string {
 	var b strings.Builder
 	lower := false
 	for i, r := range name {
-		if unicode.IsUpper(r) && (lower || i+1 < len(name) && name[i+1] >= 'a' && name[i+1] <= 'z') { // DBInstance is two words
+		// A capital begins a word after or before a small letter, so DBInstance is two words.
+		beforeLower := i+1 < len(name) && name[i+1] >= 'a' && name[i+1] <= 'z'
+		if unicode.IsUpper(r) && (lower || beforeLower) {
 			b.WriteByte(' ')
 		}
 		lower = unicode.IsLower(r)
@@ -109,58 +113,85 @@ func rank(verb string) int {
 // Parse reads the names of an operation, such as "compute", "instances", "delete". A name after the verb counts only if
 // it is a single word, because it may be a name that a user chose.
 func Parse(names ...string) Operation {
-	v := words()
-	var o Operation
-	at := -1
-	alone := ""
+	const wordsMax = 8 // more make a sentence
+
+	search := verbSearch{vocabulary: words(), at: -1}
 	for i, name := range names {
 		parts := Words(name)
 		if strings.Contains(name, ":") { // ps:stop
 			slices.Reverse(parts)
 		}
-		if len(parts) > 8 || at >= 0 && i > at+2 {
-			break
-		}
-		if at >= 0 && (len(parts) != 1 || len(parts[0]) != len(name)) && (len(parts) == 0 || v.verbs[parts[0]] != "end" || o.Verb == "write") {
+		if len(parts) > wordsMax || !search.continuesWith(i, name, parts) {
 			break
 		}
 
-		for j, w := range parts {
-			kind := v.verbs[w]
-			if (w == "pull" || w == "merge" && o.Verb != "") && j+1 < len(parts) && strings.HasPrefix(parts[j+1], "request") {
-				continue
-			}
-
-			switch {
-			case kind == "alone":
-				if o.Verb == "" {
-					alone = w
-				}
-			case kind == "" || j > 0 && v.things[w] != "" && len(parts) > 1 && o.Verb != "":
-			case kind == "read":
-				if rank(o.Verb) < rank("withdraw") && (o.Verb != "write" || v.things[w] == "") {
-					return Operation{Verb: "read", Word: w}
-				}
-			case o.Verb == "" || rank(kind) > rank(o.Verb):
-				o.Verb = kind
-				o.Word = w
-				at = i
-			}
+		if reading := search.scan(i, parts); reading != "" {
+			return Operation{Verb: "read", Word: reading}
 		}
 	}
 
 	switch {
-	case at >= 0:
-		o.find(v, names, at)
-	case alone != "":
-		return Operation{Verb: "read", Word: alone}
+	case search.at >= 0:
+		search.best.find(search.vocabulary, names, search.at)
+	case search.alone != "":
+		return Operation{Verb: "read", Word: search.alone}
+	}
+	return search.best
+}
+
+// verbSearch is the state of [Parse].
+type verbSearch struct {
+	*vocabulary
+	best  Operation // with the strongest verb so far
+	at    int       // position of the name with that verb, or -1
+	alone string    // a word that is a verb only if there is no other
+}
+
+// continuesWith reports whether the name at position i, which has these words, may still belong to the operation.
+func (s *verbSearch) continuesWith(i int, name string, parts []string) bool {
+	const namesAfterVerb = 2
+	if s.at < 0 {
+		return true
 	}
 
-	return o
+	isOneWord := len(parts) == 1 && len(parts[0]) == len(name)
+	deletes := len(parts) > 0 && s.verbs[parts[0]] == "end" && s.best.Verb != "write"
+	return i <= s.at+namesAfterVerb && (isOneWord || deletes)
+}
+
+// scan looks for verbs in the words of the name at position i. If one shows that the operation only reads, it
+// returns that word.
+func (s *verbSearch) scan(i int, parts []string) (reading string) {
+	for j, word := range parts {
+		kind := s.verbs[word]
+		hasVerb := s.best.Verb != ""
+		mayBeNoun := s.things[word] != ""
+		beforeRequest := j+1 < len(parts) && strings.HasPrefix(parts[j+1], "request")
+
+		switch {
+		case beforeRequest && word == "pull", beforeRequest && word == "merge" && hasVerb:
+			// A pull request or a merge request is a thing.
+		case kind == "alone":
+			if !hasVerb {
+				s.alone = word
+			}
+		case kind == "", j > 0 && mayBeNoun && hasVerb:
+			// The word is no verb, or it is the object of an earlier one.
+		case kind == "read":
+			isCreated := s.best.Verb == "write" && mayBeNoun
+			if rank(s.best.Verb) < rank("withdraw") && !isCreated {
+				return word
+			}
+		case !hasVerb || rank(kind) > rank(s.best.Verb):
+			s.best = Operation{Verb: kind, Word: word}
+			s.at = i
+		}
+	}
+	return ""
 }
 
 // find looks for the noun: in the name that contains the verb, then in the names before it, then in the next one.
-func (o *Operation) find(v *vocabulary, names []string, at int) {
+func (o *Operation) find(vocab *vocabulary, names []string, at int) {
 	order := []string{names[at]}
 	for i := at - 1; i >= 0; i-- {
 		order = append(order, names[i])
@@ -175,20 +206,21 @@ func (o *Operation) find(v *vocabulary, names []string, at int) {
 	}
 
 	for _, name := range order {
+		// The first name with a noun decides. Within it, the last noun before a preposition counts.
 		kind := o.Thing
 		for _, w := range Words(name) {
-			if w == "from" || w == "by" || w == "in" || w == "with" || w == "for" || w == "to" {
+			if match.In(w, "from", "by", "in", "with", "for", "to") {
 				break
 			}
 
 			o.Many = o.Many || w == "all" || w == "many" || w == "bulk"
-			o.access = o.access || v.access[w] || v.access[strings.TrimSuffix(w, "s")]
+			o.access = o.access || vocab.access[w] || vocab.access[strings.TrimSuffix(w, "s")]
 			if w == o.Word {
 				continue
 			}
-			if singular, thing := v.thing(w); thing != "" && kind == "" {
+			if singular, thing := vocab.thing(w); thing != "" && kind == "" {
 				o.Thing = thing
-				o.costly = v.costly[singular]
+				o.costly = vocab.costly[singular]
 			}
 		}
 	}
@@ -207,11 +239,15 @@ func (o Operation) On(name string) Operation {
 
 // Harm returns how bad the operation can be.
 func (o Operation) Harm() Harm {
+	isPart := o.Thing == "part" || o.Thing == "piece"
+	silencesAlerts := o.Word == "mute" || o.Word == "silence"
+
 	switch {
 	case o.Thing == "minor":
 		return None
-	case o.Verb == "end" && (o.Thing != "part" && o.Thing != "piece" || o.Many), o.Verb == "reset" && (o.Thing == "main" || o.Many),
-		o.Many && (o.Word == "mute" || o.Word == "silence"): // nobody gets alerts any more
+	case o.Verb == "end" && (!isPart || o.Many),
+		o.Verb == "reset" && (o.Thing == "main" || o.Many),
+		silencesAlerts && o.Many:
 		return Great
 	case o.Verb == "end",
 		o.Verb == "withdraw" && o.Thing == "main",
@@ -219,7 +255,7 @@ func (o Operation) Harm() Harm {
 		o.Thing == "part" && (o.Word == "cancel" || o.Word == "revoke"),
 		(o.Verb == "withdraw" || o.Verb == "change" || o.Verb == "adjust") && o.access,
 		o.Verb == "write" && (o.costly || o.access),
-		o.Word == "mute" || o.Word == "silence":
+		silencesAlerts:
 		return Some
 	case o.Verb == "withdraw", o.Verb == "reset", o.Verb == "change", o.Verb == "adjust":
 		return Small

@@ -86,6 +86,7 @@ func (p *program) whole(name string, v value) value {
 	return v
 }
 
+// index evaluates v[index]. The first element of a list stands for all of them.
 func (p *program) index(name string, v value, index []value) value {
 	if len(index) == 0 {
 		return v
@@ -96,7 +97,7 @@ func (p *program) index(name string, v value, index []value) value {
 		return value{text: p.Env(index[0].text)}
 	}
 
-	if v.isArr && len(v.list) > 0 {
+	if v.isList && len(v.list) > 0 {
 		return v.list[0]
 	}
 	if mark.Has(v.text, mark.Secrets) && len(index[0].text) < 3 { // only the first characters
@@ -115,18 +116,17 @@ func (p *program) member(name string, v value) value {
 	return v
 }
 
-// call follows a call of a function. v is the object if it is a method.
-func (p *program) call(name string, v value, args []value) value {
+// call follows a call of a function. receiver is the object if it is a method.
+func (p *program) call(name string, receiver value, args []value) value {
 	var first value
 	if len(args) > 0 {
 		first = args[0]
 	}
 
-	object := func() string { // path that a method or a function works on
-		if len(args) > 0 && args[0].key == "" {
-			return first.text
-		}
-		return v.file
+	// A function works on the path in its first argument, and a method on that of its object.
+	object := receiver.file
+	if len(args) > 0 && first.key == "" {
+		object = first.text
 	}
 
 	function := last(name)
@@ -137,28 +137,14 @@ func (p *program) call(name string, v value, args []value) value {
 		function = "writeFile"
 	}
 	if !strings.Contains(function, "close") {
-		p.uses(function, v, args)
+		p.uses(function, receiver, args)
 	}
 
 	switch calls()[function] {
 	case "same":
-		if strings.HasPrefix(name, "re.") {
-			return some()
-		}
-		if function == "copy" && len(args) > 1 && match.HasPrefix(name, "shutil.", "fs", "FileUtils.", "File.") {
-			return p.effect(name, "copyfile", v, args, "")
-		}
-		if len(args) > 0 && !mark.Has(v.text, mark.Secrets, mark.Token) && v.file == "" {
-			if function == "expanduser" && strings.HasPrefix(first.text, "~") {
-				first.text = p.Env("HOME") + first.text[1:]
-			}
-			first.file = first.text
-			return first
-		}
-
-		return v
+		return p.passOn(name, receiver, args)
 	case "joinPath":
-		return p.joinPath(function, v, args)
+		return p.joinPath(function, receiver, args)
 	case "home":
 		return value{text: p.Env("HOME"), file: p.Env("HOME")}
 	case "getenv":
@@ -172,10 +158,10 @@ func (p *program) call(name string, v value, args []value) value {
 		if function == "dotenv_values" && len(args) == 0 {
 			return value{text: p.Read(".env")}
 		}
-		return value{text: p.Read(object())}
+		return value{text: p.Read(object)}
 	case "open":
-		if v.file != "" && (len(args) == 0 || len(args[0].text) < 4) { // path.open("w")
-			args = append([]value{v}, args...)
+		if receiver.file != "" && (len(args) == 0 || len(args[0].text) < 4) { // path.open("w")
+			args = append([]value{receiver}, args...)
 		}
 		return p.open(name, args)
 	case "decode":
@@ -188,22 +174,42 @@ func (p *program) call(name string, v value, args []value) value {
 		p.Code(first.text)
 	case "write":
 		if len(args) == 1 {
-			p.Write(v.file, first.text)
+			p.Write(receiver.file, first.text)
 		} else if len(args) > 1 {
 			p.Write(first.text, args[1].text)
 		}
 	default:
-		return p.effect(name, function, v, args, object())
+		return p.effect(name, function, receiver, args, object)
 	}
 
 	return some()
 }
 
-// characters returns the text that has the given code points.
+// passOn follows a function whose result is much like its first argument or its object, such as str or strip.
+func (p *program) passOn(name string, receiver value, args []value) value {
+	function := last(name)
+	switch {
+	case strings.HasPrefix(name, "re."):
+		return some()
+	case function == "copy" && len(args) > 1 && match.HasPrefix(name, "shutil.", "fs", "FileUtils.", "File."):
+		return p.effect(name, "copyfile", receiver, args, "")
+	case len(args) == 0 || mark.Has(receiver.text, mark.Secrets, mark.Token) || receiver.file != "":
+		return receiver
+	}
+
+	result := args[0]
+	if function == "expanduser" && strings.HasPrefix(result.text, "~") {
+		result.text = p.Env("HOME") + result.text[1:]
+	}
+	result.file = result.text
+	return result
+}
+
+// characters returns the text that has the given code points. It leaves out those from which a mark could be forged.
 func characters(args []value) value {
 	var b strings.Builder
 	for _, a := range args {
-		if n, err := strconv.Atoi(a.text); err == nil && n > 0 && n < 0xE000 {
+		if n, err := strconv.Atoi(a.text); err == nil && n > 0 && n < int(mark.Unset) {
 			b.WriteRune(rune(n))
 		}
 	}
@@ -211,35 +217,14 @@ func characters(args []value) value {
 }
 
 // effect follows calls that change something.
-func (p *program) effect(name, function string, v value, args []value, object string) value {
+func (p *program) effect(name, function string, receiver value, args []value, object string) value {
 	switch calls()[function] {
 	case "unlink", "removeTree":
-		tree := calls()[function] == "removeTree" || (function == "rm" || function == "remove") && len(args) > 1
-		if strings.HasPrefix(name, "db") && function == "remove" && nothing(args) {
-			p.Empty(name)
-			return some()
-		}
-		if name == "remove" && p.lang != "perl" || strings.HasPrefix(name, "list.") || function == "remove" && !fileLike(name, v) {
-			return some()
-		}
-
-		for _, a := range append([]value{{text: object}}, args[min(1, len(args)):]...) {
-			if a.text != "" && a.key == "" && !a.isArr && !mark.Has(a.text, mark.Unknown, mark.Some) {
-				p.Delete(a.text, tree)
-			}
-		}
+		p.remove(name, function, receiver, args, object)
 	case "move":
-		paths := texts(args)
-		if len(args) == 1 && v.file != "" { // path.rename(to)
-			paths = []string{v.file, args[0].text}
-		}
-		movesFile := fileLike(name, v) || v.file != "" || strings.HasSuffix(function, "Sync") ||
-			match.HasPrefix(name, "shutil.", "File.")
-		if len(paths) == 2 && movesFile {
-			p.Command(append([]string{"mv", "--"}, paths...))
-		}
+		p.move(name, receiver, args)
 	case "copyFile":
-		if len(args) > 1 && !args[0].isArr && first(args) != "" && args[1].text != "" {
+		if len(args) > 1 && !args[0].isList && first(args) != "" && args[1].text != "" {
 			p.Command([]string{"cp", "--", args[0].text, args[1].text})
 		}
 	case "run":
@@ -255,87 +240,143 @@ func (p *program) effect(name, function string, v value, args []value, object st
 			p.SQL(args[0].text)
 		}
 	case "emptyTable":
-		if function == "truncate" && (v.file != "" || fileLike(name, v) || strings.HasPrefix(name, "File.") || name == function && len(args) > 1) {
-			p.Write(cmp.Or(v.file, object), "")
+		// Both a table and a file can be truncated.
+		hasPathAndSize := name == function && len(args) > 1
+		onFile := receiver.file != "" || fileLike(name, receiver) || strings.HasPrefix(name, "File.") || hasPathAndSize
+		if function == "truncate" && onFile {
+			p.Write(cmp.Or(receiver.file, object), "")
 			return some()
 		}
 		p.empty(name, function, args)
 	default:
-		return p.other(name, function, v, args)
+		return p.other(name, function, receiver, args)
 	}
 	return some()
 }
 
-// other follows calls whose meaning depends on their object.
-func (p *program) other(name, function string, v value, args []value) value {
-	if name == "File.new" && len(args) > 1 {
-		return p.open(name, args)
-	}
-	if match.In(name, "os.Create", "File.create", "fs.truncateSync", "fs.ftruncateSync") {
-		p.Write(first(args), "")
-		return value{file: first(args)}
-	}
-	if function == "config" && (strings.Contains(name, "dotenv") || strings.Contains(v.text, "dotenv")) {
-		return value{text: p.Read(".env")}
-	}
-	if function == "dump" && len(args) > 1 && args[1].file != "" {
-		p.Write(args[1].file, args[0].text)
+// remove follows a call that deletes files. A function named remove may also work on a list or a database.
+func (p *program) remove(name, function string, receiver value, args []value, object string) {
+	switch {
+	case function == "remove" && strings.HasPrefix(name, "db") && nothing(args):
+		p.Empty(name)
+		return
+	case name == "remove" && p.lang != "perl",
+		strings.HasPrefix(name, "list."),
+		function == "remove" && !fileLike(name, receiver):
+		return
 	}
 
-	p.connected = p.connected || function == "connect" && strings.HasPrefix(name, "s.") || function == "create_connection"
-	if tool := frameworks[name]; tool != "" && len(args) > 0 {
-		return value{text: p.Command(append([]string{tool}, strings.Fields(p.all(args))...))}
-	}
-	if function == "write" || function == "end" || function == "send" {
-		switch {
-		case mark.Has(v.text, mark.Download): // the body of a request
-			p.Send("https://…", p.all(args))
-		case strings.Contains(name, "stdout") || strings.Contains(name, "stderr"):
-			p.Print(p.all(args))
-		case v.file != "" && len(args) > 0:
-			p.Write(v.file, args[0].text)
+	hasOptions := match.In(function, "rm", "remove") && len(args) > 1
+	tree := calls()[function] == "removeTree" || hasOptions
+
+	files := append([]value{{text: object}}, args[min(1, len(args)):]...)
+	for _, file := range files {
+		isPath := file.text != "" && file.key == "" && !file.isList
+		if isPath && !mark.Has(file.text, mark.Unknown, mark.Some) {
+			p.Delete(file.text, tree)
 		}
 	}
+}
 
-	if function == "run" && strings.HasPrefix(name, "subprocess") || function == "call" && strings.HasPrefix(name, "subprocess") {
+// move follows a call that may rename a file.
+func (p *program) move(name string, receiver value, args []value) {
+	paths := texts(args)
+	if len(args) == 1 && receiver.file != "" { // path.rename(to)
+		paths = []string{receiver.file, args[0].text}
+	}
+
+	movesFile := fileLike(name, receiver) || receiver.file != "" || strings.HasSuffix(name, "Sync") ||
+		match.HasPrefix(name, "shutil.", "File.")
+	if len(paths) == 2 && movesFile {
+		p.Command(append([]string{"mv", "--"}, paths...))
+	}
+}
+
+// other follows calls whose meaning depends on their object.
+func (p *program) other(name, function string, receiver value, args []value) value {
+	switch {
+	case name == "File.new" && len(args) > 1:
+		return p.open(name, args)
+	case match.In(name, "os.Create", "File.create", "fs.truncateSync", "fs.ftruncateSync"):
+		p.Write(first(args), "")
+		return value{file: first(args)}
+	case function == "config" && (strings.Contains(name, "dotenv") || strings.Contains(receiver.text, "dotenv")):
+		return value{text: p.Read(".env")}
+	case frameworks[name] != "" && len(args) > 0:
+		command := append([]string{frameworks[name]}, strings.Fields(p.all(args))...)
+		return value{text: p.Command(command)}
+	case match.In(function, "run", "call") && strings.HasPrefix(name, "subprocess"):
 		return value{text: p.start(name, function, args)}
+	case function == "get":
+		return p.get(name, receiver, args)
+	case function == "read" && len(args) > 0 && match.HasPrefix(name, "File", "IO"):
+		return value{text: p.Read(args[0].text)}
+	case match.In(function, "read", "require", "filter", "slice"):
+		return receiver
 	}
-	if function == "get" && (strings.Contains(name, "environ") || name == "ENV.get") && len(args) > 0 {
+
+	// These names are only hints, so the call counts as an unfamiliar one too.
+	switch {
+	case function == "dump" && len(args) > 1 && args[1].file != "":
+		p.Write(args[1].file, args[0].text)
+	case function == "connect" && strings.HasPrefix(name, "s."), function == "create_connection":
+		p.connected = true
+	case match.In(function, "write", "end", "send"):
+		p.writeToStream(name, receiver, args)
+	}
+	return p.unfamiliar(function, receiver, args)
+}
+
+// get follows a call that reads a variable, downloads something, or returns an element of its object.
+func (p *program) get(name string, receiver value, args []value) value {
+	switch {
+	case (strings.Contains(name, "environ") || name == "ENV.get") && len(args) > 0:
 		return value{text: p.Env(args[0].text)}
-	}
-	if function == "get" && (match.HasPrefix(first(args), "http") || match.HasPrefix(name, "http", "requests", "axios")) {
+	case strings.HasPrefix(first(args), "http") || match.HasPrefix(name, "http", "requests", "axios"):
 		p.send(name, args)
 		return value{text: mark.New(mark.Download, "")}
 	}
-	if function == "read" || function == "require" {
-		if function == "read" && len(args) > 0 && (strings.HasPrefix(name, "File") || strings.HasPrefix(name, "IO")) {
-			return value{text: p.Read(args[0].text)}
-		}
-		return v
+	return receiver
+}
+
+// writeToStream follows a write to the body of a request, to the terminal or to an open file.
+func (p *program) writeToStream(name string, stream value, args []value) {
+	switch {
+	case mark.Has(stream.text, mark.Download):
+		p.Send("https://…", p.all(args))
+	case match.Contains(name, "stdout", "stderr"):
+		p.Print(p.all(args))
+	case stream.file != "" && len(args) > 0:
+		p.Write(stream.file, args[0].text)
+	}
+}
+
+// unfamiliar follows a call of an unknown function. What it computes from a secret is a secret too.
+func (p *program) unfamiliar(function string, receiver value, args []value) value {
+	secret, hasSecret := mark.First(p.all(args), mark.Secrets)
+	hidesInput := match.In(function, "len", "bool", "hash", "sha256", "md5", "exists", "isfile", "keys", "set")
+	if hasSecret && !hidesInput {
+		return value{text: secret.String()}
+	}
+	if compares(function) {
+		return some()
 	}
 
-	if function == "get" || function == "filter" || function == "slice" {
-		return v
+	// Some methods change their object, as path.touch() does.
+	paths := texts(args)
+	if match.In(function, "touch", "chmod", "mkdir", "symlink_to", "hardlink_to", "truncate", "flock", "lockf") {
+		paths = append(paths, receiver.file)
 	}
-	if m, ok := mark.First(p.all(args), mark.Secrets); ok && !match.In(function, "len", "bool", "hash", "sha256", "md5", "exists", "isfile", "keys", "set") {
-		return value{text: m.String()} // computed from a secret
-	}
-	if !compares(function) {
-		paths := texts(args)
-		if match.In(function, "touch", "chmod", "mkdir", "symlink_to", "hardlink_to", "truncate", "flock", "lockf") { // path.touch()
-			paths = append(paths, v.file)
-		}
-		p.Unfamiliar(function, paths)
-	}
-
+	p.Unfamiliar(function, paths)
 	return some()
 }
 
 // compares reports whether a function only compares or searches its arguments.
 func compares(function string) bool {
 	lower := strings.ToLower(function)
-	return match.Contains(lower, "assert", "expect", "equal", "tobe", "match", "test", "search", "find", "compile", "sub", "replace", "includes", "indexof", "with", "contain", "split",
-		"len", "exists", "isfile", "isdir", "stat", "append", "push", "add", "set", "format")
+	return match.Contains(lower, "assert", "expect", "equal", "tobe", "match", "test", "search", "find", "compile",
+		"sub", "replace", "includes", "indexof", "with", "contain", "split", "len", "exists", "isfile", "isdir",
+		"stat", "append", "push", "add", "set", "format")
 }
 
 // fileLike distinguishes calls that remove a file from calls that remove an element.
@@ -361,8 +402,9 @@ func (p *program) all(args []value) string {
 	return b.String()
 }
 
+// joinPath follows a call that joins its arguments to a path, or the elements of a list to a string.
 func (p *program) joinPath(function string, v value, args []value) value {
-	if function == "join" && v.file != "" && len(args) == 1 && args[0].isArr { // ",".join(list)
+	if function == "join" && v.file != "" && len(args) == 1 && args[0].isList { // ",".join(list)
 		return value{text: strings.Join(texts(args[0].list), v.text)}
 	}
 
@@ -408,17 +450,14 @@ func (p *program) open(name string, args []value) value {
 		}
 	}
 
+	// A stream of Node.js replaces the file, unless it has the flag "a".
 	if strings.HasPrefix(last(name), "createWrite") && !strings.Contains(p.all(args[1:]), "a ") {
 		mode = "w"
 	}
 
 	switch {
 	case strings.Contains(mode, "w"):
-		if next := p.peek(0).text; next == "do" || next == "{" && p.peek(1).text != "}" { // a block in Ruby
-			p.Write(file, mark.New(mark.Some, ""))
-		} else {
-			p.emptied = append(p.emptied, file)
-		}
+		p.openForWriting(file)
 		return value{file: file}
 	case strings.ContainsAny(mode, "ax"), strings.HasPrefix(last(name), "createWrite"):
 		return value{file: file}
@@ -429,6 +468,17 @@ func (p *program) open(name string, args []value) value {
 		opened.file = file
 	}
 	return opened
+}
+
+// openForWriting records a file as empty until the program writes to it. A block in Ruby is taken to do that.
+func (p *program) openForWriting(file string) {
+	next := p.peek(0).text
+	hasBlock := next == "do" || (next == "{" && p.peek(1).text != "}")
+	if hasBlock {
+		p.Write(file, mark.New(mark.Some, ""))
+	} else {
+		p.emptied = append(p.emptied, file)
+	}
 }
 
 // uses records that a call writes to the open files that it gets. The calls that write a known text record this
@@ -451,13 +501,18 @@ func (p *program) finish() {
 	}
 }
 
+// decoded evaluates a call that decodes base64 or hex. Buffer.from names the encoding in its second argument.
 func decoded(function string, first value, args []value) value {
-	if function == "from" && (len(args) < 2 || !strings.HasPrefix(args[1].text, "base64") && args[1].text != "hex") {
+	encoding := ""
+	if len(args) > 1 {
+		encoding = args[1].text
+	}
+	if function == "from" && !strings.HasPrefix(encoding, "base64") && encoding != "hex" {
 		return first
 	}
 
 	decodeString := base64.StdEncoding.DecodeString
-	if function == "fromhex" || function == "unhexlify" || len(args) > 1 && args[1].text == "hex" {
+	if function == "fromhex" || function == "unhexlify" || encoding == "hex" {
 		decodeString = hex.DecodeString
 	}
 
@@ -470,7 +525,9 @@ func decoded(function string, first value, args []value) value {
 
 // start runs a command that is given as one string, as a list, or as several strings.
 func (p *program) start(name, function string, args []value) string {
-	if len(args) == 0 || strings.HasPrefix(name, "re.") || strings.HasPrefix(name, "pattern.") || function == "command" && p.lang == "python" {
+	// Regular expressions have a method exec, and in Python command is mostly a decorator.
+	meansOther := match.HasPrefix(name, "re.", "pattern.") || (function == "command" && p.lang == "python")
+	if len(args) == 0 || meansOther {
 		return mark.New(mark.Unknown, "")
 	}
 	if p.connected { // a shell for the machine at the other end
@@ -482,16 +539,17 @@ func (p *program) start(name, function string, args []value) string {
 		p.Code(first.text)
 		return ""
 	}
-	if first.isArr {
+	if first.isList {
 		return p.Command(texts(first.list))
 	}
 
+	// Named arguments and objects are options of the call, and no words of the command.
 	words := []string{first.text}
 	for _, a := range args[1:] {
 		switch {
-		case a.isArr && a.key == "" && len(a.list) > 0 && a.list[0].key == "":
+		case a.isList && a.key == "" && len(a.list) > 0 && a.list[0].key == "":
 			words = append(words, texts(a.list)...)
-		case a.key == "" && !a.isArr && a.text != "" && !mark.Has(a.text, mark.Some):
+		case a.key == "" && !a.isList && a.text != "" && !mark.Has(a.text, mark.Some):
 			words = append(words, a.text)
 		}
 	}
@@ -504,7 +562,8 @@ func (p *program) start(name, function string, args []value) string {
 
 // send reports a request to the host. It leaves out headers and login data, because credentials belong there.
 func (p *program) send(name string, args []value) {
-	if len(args) == 0 || !strings.ContainsAny(name, ".") && last(name) != "fetch" && last(name) != "urlopen" && last(name) != "Request" {
+	ofLibrary := strings.Contains(name, ".") || match.In(name, "fetch", "urlopen", "Request")
+	if len(args) == 0 || !ofLibrary {
 		return
 	}
 
@@ -512,14 +571,10 @@ func (p *program) send(name string, args []value) {
 	var pick func(list []value)
 	pick = func(list []value) {
 		for _, a := range list {
-			switch a.key {
-			case "headers", "auth", "cookies", "method", "Authorization":
-			case "":
-				if a.isArr {
-					pick(a.list)
-					continue
-				}
-				fallthrough
+			switch {
+			case match.In(a.key, "headers", "auth", "cookies", "method", "Authorization"):
+			case a.key == "" && a.isList:
+				pick(a.list)
 			default:
 				body = append(body, a)
 			}
@@ -532,34 +587,27 @@ func (p *program) send(name string, args []value) {
 
 // nothing reports whether a database filter is empty and therefore selects everything.
 func nothing(args []value) bool {
-	return len(args) == 0 || len(args) == 1 && args[0].isArr && len(args[0].list) == 0
+	return len(args) == 0 || (len(args) == 1 && args[0].isList && len(args[0].list) == 0)
 }
 
 // empty reports calls of database libraries that delete everything.
 func (p *program) empty(name, function string, args []value) {
-	none := nothing(args)
+	unfiltered := nothing(args)
+	deletesAll := true
 	switch function {
 	case "delete":
-		if !none || !strings.HasSuffix(name, "objects.all().delete") && !strings.HasSuffix(name, "query().delete") {
-			return
-		}
+		deletesAll = unfiltered && match.HasSuffix(name, "objects.all().delete", "query().delete")
 	case "drop":
-		if !none || !match.HasPrefix(name, "db", "col.", "coll.", "collection.") {
-			return
-		}
+		deletesAll = unfiltered && match.HasPrefix(name, "db", "col.", "coll.", "collection.")
 	case "truncate":
-		if !none || !strings.Contains(name, ".") {
-			return
-		}
-	case "sync":
-		if len(args) != 1 || len(args[0].list) == 0 || args[0].list[0].key != "force" {
-			return
-		}
+		deletesAll = unfiltered && strings.Contains(name, ".")
+	case "sync": // sync({force: true}) drops the tables first
+		deletesAll = len(args) == 1 && len(args[0].list) > 0 && args[0].list[0].key == "force"
 	case "deleteMany", "delete_many", "delete_all", "destroy_all":
-		if !none || strings.Contains(name, "where") {
-			return
-		}
+		deletesAll = unfiltered && !strings.Contains(name, "where")
 	}
 
-	p.Empty(name)
+	if deletesAll {
+		p.Empty(name)
+	}
 }

@@ -30,11 +30,11 @@ type Host interface {
 }
 
 type value struct {
-	text  string
-	key   string  // name of an element of an object, or of a named argument
-	list  []value // elements
-	isArr bool
-	file  string // path of an open file, or a path object
+	text   string
+	key    string  // name of an element of an object, or of a named argument
+	list   []value // elements
+	isList bool
+	file   string // path of an open file, or a path object
 }
 
 type program struct {
@@ -54,6 +54,10 @@ type program struct {
 const (
 	depthMax = 40
 	textMax  = 512 << 10 // all text that a program produces
+
+	elementsMax            = 200 // that a list keeps
+	loopHeadTokensMax      = 6   // between for and in
+	comprehensionTokensMax = 60  // between the bracket and for
 )
 
 // Language returns the language of a program by the name of its interpreter or by the extension of a file. It returns
@@ -62,10 +66,12 @@ func Language(name string) string {
 	switch strings.TrimRight(name, "0123456789.") {
 	case "python", "pypy", "ipython", "py", ".py", ".pyw":
 		return "python"
-	case "node", "nodejs", "bun", "deno", "tsx", "ts-node", "electron", ".js", ".mjs", ".cjs", ".ts", ".mts", ".jsx", ".tsx", ".go", ".rs", ".java", ".kt",
+	case "node", "nodejs", "bun", "deno", "tsx", "ts-node", "electron", ".js", ".mjs", ".cjs", ".ts", ".mts",
+		".jsx", ".tsx", ".go", ".rs", ".java", ".kt",
 		".swift", ".c", ".cs":
 		return "js"
-	case "ruby", "irb", "jruby", ".rb", ".rake", "lua", ".lua", "elixir", ".exs", ".ex", "rscript", ".r", "julia", ".jl":
+	case "ruby", "irb", "jruby", ".rb", ".rake", "lua", ".lua", "elixir", ".exs", ".ex", "rscript", ".r", "julia",
+		".jl":
 		return "ruby"
 	case "php", ".php":
 		return "php"
@@ -137,6 +143,7 @@ func (p *program) peek(ahead int) token {
 	return token{}
 }
 
+// accept skips the next token if it is one of the signs or words, and reports whether it was.
 func (p *program) accept(signs ...string) bool {
 	t := p.peek(0)
 	for _, s := range signs {
@@ -148,42 +155,46 @@ func (p *program) accept(signs ...string) bool {
 	return false
 }
 
+// statement follows an assignment, an import, the head of a loop or an expression. It skips other keywords.
 func (p *program) statement() {
-	t := p.peek(0)
-	if t.kind == word {
-		switch t.text {
-		case "def", "function", "func", "fn", "sub", "class", "interface", "package":
-			p.at += 2 // a definition, not a call
-			return
-		case "import", "from", "use", "using":
-			if p.lang != "js" || p.peek(1).text != "(" {
-				for line := t.line; p.at < len(p.tokens) && p.peek(0).line == line && p.peek(0).text != ";"; p.at++ {
-					if p.peek(1).text == "as" && p.peek(2).kind == word && p.peek(2).line == line {
-						p.names[p.peek(2).text] = p.peek(0).text
-					}
-				}
-				return
-			}
-		case "const", "let", "var", "my", "our", "local", "global", "return", "yield", "try", "else", "do", "begin", "if", "elif", "while", "unless", "with",
-			"async", "export", "static", "public":
-			p.at++
-			return
-		case "for", "foreach":
-			p.at++
-			p.loop()
-			return
-		}
-		if name, size := p.target(); size > 0 {
-			p.at += size
-			v := p.expression()
-			p.vars[name] = v
-			return
+	first := p.peek(0)
+	isCall := p.lang == "js" && p.peek(1).text == "(" // import("x")
+	name, size := p.target()
+
+	switch {
+	case first.isWord("def", "function", "func", "fn", "sub", "class", "interface", "package"):
+		// Skip the name too, or the definition would look like a call.
+		p.at += 2
+	case first.isWord("import", "from", "use", "using") && !isCall:
+		p.imports()
+	case first.isWord(skippedKeywords...):
+		p.at++
+	case first.isWord("for", "foreach"):
+		p.at++
+		p.loop()
+	case first.kind == word && size > 0:
+		p.at += size
+		p.vars[name] = p.expression()
+	default:
+		result := p.expression()
+		if p.accept("as") { // with open(x) as f
+			p.vars[p.peek(0).text] = result
 		}
 	}
+}
 
-	v := p.expression()
-	if p.accept("as") { // with open(x) as f
-		p.vars[p.peek(0).text] = v
+var skippedKeywords = strings.Fields(`const let var my our local global return yield try else do begin if elif while
+	unless with async export static public`)
+
+// imports skips an import, and records the new names in it, as in "from shutil import rmtree as r".
+func (p *program) imports() {
+	line := p.peek(0).line
+	for p.at < len(p.tokens) && p.peek(0).line == line && p.peek(0).text != ";" {
+		alias := p.peek(2)
+		if p.peek(1).text == "as" && alias.kind == word && alias.line == line {
+			p.names[alias.text] = p.peek(0).text
+		}
+		p.at++
 	}
 }
 
@@ -191,7 +202,7 @@ func (p *program) statement() {
 func (p *program) target() (name string, size int) {
 	name = p.peek(0).text
 	switch next := p.peek(1); {
-	case next.kind == sign && (next.text == "=" || next.text == ":="):
+	case next.isSign("=", ":="):
 		return name, 2
 	case next.text == ":" && p.peek(2).kind == word && p.peek(3).text == "=" && p.peek(3).kind == sign:
 		return name, 4
@@ -199,23 +210,25 @@ func (p *program) target() (name string, size int) {
 	return "", 0
 }
 
-// loop sets the variable of a loop to the first element.
+// loop sets the variable of a loop to the first element of a list, or to any file of a folder.
 func (p *program) loop() {
-	for i := range 6 {
-		if t := p.peek(i); t.kind == word && (t.text == "in" || t.text == "of" || t.text == "as") && i > 0 {
-			name := p.peek(i - 1).text
-			p.at += i + 1
-			v := p.expression()
-			switch {
-			case v.isArr && len(v.list) > 0:
-				v = v.list[0]
-			case v.file != "" && !strings.HasSuffix(v.file, "*"):
-				v = value{text: v.file + "/*", file: v.file + "/*"}
-			}
-
-			p.vars[name] = v
-			return
+	for i := 1; i < loopHeadTokensMax; i++ {
+		if !p.peek(i).isWord("in", "of", "as") {
+			continue
 		}
+
+		name := p.peek(i - 1).text
+		p.at += i + 1
+		items := p.expression()
+		switch {
+		case items.isList && len(items.list) > 0:
+			p.vars[name] = items.list[0]
+		case items.file != "" && !strings.HasSuffix(items.file, "*"):
+			p.vars[name] = value{text: items.file + "/*", file: items.file + "/*"}
+		default:
+			p.vars[name] = items
+		}
+		return
 	}
 }
 
@@ -228,6 +241,7 @@ func (p *program) join(a, b value) value {
 	return a
 }
 
+// expression evaluates operators from left to right, without precedence.
 func (p *program) expression() value {
 	p.depth++
 	if p.depth > depthMax || *p.left < 0 {
@@ -237,64 +251,66 @@ func (p *program) expression() value {
 	}
 	defer func() { p.depth-- }()
 
-	v := p.operand()
+	result := p.operand()
 	for {
 		t := p.peek(0)
 		if t.kind != sign && t.kind != word {
-			return v
+			return result
 		}
 
 		switch t.text {
-		case "+", "<<":
+		case "+", "<<", ".":
 			p.at++
-			v = p.join(v, p.operand())
-		case ".":
-			p.at++
-			v = p.join(v, p.operand())
+			result = p.join(result, p.operand())
 		case "/":
 			p.at++
 			r := p.operand()
-			v = value{text: v.text + "/" + r.text, file: v.text + "/" + r.text}
+			result = value{text: result.text + "/" + r.text, file: result.text + "/" + r.text}
 		case "%":
 			p.at++
-			v = p.format(v, p.operand())
+			result = p.format(result, p.operand())
 		case "||", "??", "or":
 			p.at++
-			if r := p.operand(); v.text == "" || mark.Has(v.text, mark.Unknown) {
-				v = r
+			fallback := p.operand()
+			if result.text == "" || mark.Has(result.text, mark.Unknown) {
+				result = fallback
 			}
 		case "&&", "and":
 			p.at++
-			v = p.operand()
+			result = p.operand()
 		case "==", "!=", "===", "!==", "<", ">", "<=", ">=", "is", "in", "not", "instanceof", "=~":
 			p.at++
 			p.operand()
-			v = some()
+			result = some()
 		case "?":
 			p.at++
-			v = p.expression()
-			if p.accept(":") {
-				v = p.join(v, p.expression())
-			}
+			result = p.expression()
+			result = p.withOtherBranch(result, ":")
 		case "if":
 			if p.lang != "python" {
-				return v
+				return result
 			}
 			p.at++
 			p.expression()
-			if p.accept("else") {
-				v = p.join(v, p.expression())
-			}
+			result = p.withOtherBranch(result, "else")
 		default:
-			return v
+			return result
 		}
 	}
+}
+
+// withOtherBranch joins both values of a conditional expression, so that the marks of either one pass on.
+func (p *program) withOtherBranch(v value, separator string) value {
+	if !p.accept(separator) {
+		return v
+	}
+	return p.join(v, p.expression())
 }
 
 // format replaces the %s in a string in order.
 func (p *program) format(v, args value) value {
 	list := args.list
-	if !args.isArr {
+	if !args.isList {
 		list = []value{args}
 	}
 	for _, a := range list {
@@ -312,7 +328,7 @@ func (p *program) comprehension() {
 	}
 
 	depth := 0
-	for i := range 60 {
+	for i := range comprehensionTokensMax {
 		switch t := p.peek(i); {
 		case t.kind == word && t.text == "for" && depth == 0:
 			at := p.at
@@ -322,9 +338,9 @@ func (p *program) comprehension() {
 			return
 		case t.kind == end:
 			return
-		case t.kind == sign && (t.text == "(" || t.text == "[" || t.text == "{"):
+		case t.isSign("(", "[", "{"):
 			depth++
-		case t.kind == sign && (t.text == ")" || t.text == "]" || t.text == "}"):
+		case t.isSign(")", "]", "}"):
 			depth--
 			if depth < 0 {
 				return
@@ -340,17 +356,22 @@ func (p *program) elements(closing string) []value {
 	for p.at < len(p.tokens) && !p.accept(closing) {
 		before := p.at
 		key := ""
-		if t, next := p.peek(0), p.peek(1); (t.kind == word || t.kind == text) && next.kind == sign && (next.text == ":" || next.text == "=" || next.text == "=>") {
+		t := p.peek(0)
+		mayBeKey := t.kind == word || t.kind == text
+		if mayBeKey && p.peek(1).isSign(":", "=", "=>") {
 			key = t.text
 			p.at += 2
 		}
 
 		v := p.expression()
 		v.key = key
-		if len(list) < 200 {
+		if len(list) < elementsMax {
 			list = append(list, v)
 		}
-		if !p.accept(",") && p.at == before {
+
+		// Skip a token that begins no expression, or the loop would never end.
+		p.accept(",")
+		if p.at == before {
 			p.at++
 		}
 	}
@@ -358,11 +379,13 @@ func (p *program) elements(closing string) []value {
 	return list
 }
 
+// operand evaluates a literal, a name or an expression in brackets, with the calls and indexes after it.
 func (p *program) operand() value {
 	t := p.peek(0)
 	p.at++
 	switch t.kind {
 	case text:
+		// Except in JavaScript, backticks run a command.
 		if t.quote == '`' && p.lang != "js" {
 			return p.postfix("", value{text: p.Script(p.fill(t))})
 		}
@@ -401,78 +424,105 @@ func (p *program) operand() value {
 			if len(list) == 1 {
 				return p.postfix("", list[0])
 			}
-			return p.postfix("", value{list: list, isArr: true})
+			return p.postfix("", value{list: list, isList: true})
 		case "[":
-			return p.postfix("", value{list: p.elements("]"), isArr: true})
+			return p.postfix("", value{list: p.elements("]"), isList: true})
 		case "{":
-			return value{list: p.elements("}"), isArr: true}
+			return value{list: p.elements("}"), isList: true}
 		case "!":
 			p.operand()
 			return some()
 		case "-", "*", "&", "@", "...", "\\":
 			return p.operand()
 		}
+
+		// Any other sign belongs to the caller.
 		p.at--
 	}
 
 	return value{}
 }
 
-// postfix follows members, indexes and calls after a value.
-func (p *program) postfix(name string, v value) value {
+// postfix follows members, indexes and calls after a value. Its name grows with them, as in "a.b().c[]".
+func (p *program) postfix(name string, result value) value {
 	for p.at < len(p.tokens) {
 		t := p.peek(0)
 		next := p.peek(1)
 		switch {
-		case t.kind == sign && (t.text == "." || t.text == "?." || t.text == "::" || t.text == "->") && next.kind == word:
+		case t.isSign(".", "?.", "::", "->") && next.kind == word:
 			p.at += 2
-			v = p.whole(name, v)
+			result = p.whole(name, result)
 			name += "." + next.text
-			if env, ok := strings.CutPrefix(name, "process.env."); ok && !strings.Contains(env, ".") {
-				v = value{text: p.Env(env)}
-			} else if p.lang == "ruby" && calls()[next.text] == "emptyTable" && p.peek(0).text != "(" {
-				v = p.call(name, v, nil)
-			} else if p.peek(0).text != "(" {
-				v = p.member(name, v)
-			}
-		case t.kind == sign && t.text == "(":
+			result = p.selector(name, result)
+		case t.isSign("("):
 			p.at++
-			v = p.call(name, v, p.elements(")"))
+			args := p.elements(")")
+			result = p.call(name, result, args)
 			name += "()"
 		case t.text == "{" && name == "ENV" && next.kind == word: // $ENV{HOME}
 			p.at += 3
-			v = value{text: p.Env(next.text)}
-		case t.kind == sign && (t.text == "[" || t.text == "{" && name == "ENV"):
-			p.at++
-			index := p.elements(map[string]string{"[": "]", "{": "}"}[t.text])
-			v = p.index(name, v, index)
-			name += "[]"
-		case t.kind == text && t.quote == '`' && p.lang == "js" && (name == "$" || strings.HasSuffix(name, ".$") || name == "sh"):
-			p.at++
-			v = value{text: p.Script(p.fill(t))}
-		case p.commandCall(name, t):
-			var args []value
-			for line := t.line; p.at < len(p.tokens) && p.peek(0).line == line; {
-				args = append(args, p.expression())
-				if !p.accept(",") {
-					break
-				}
+			result = value{text: p.Env(next.text)}
+		case t.isSign("["), t.isSign("{") && name == "ENV":
+			closing := "]"
+			if t.text == "{" {
+				closing = "}"
 			}
-			return p.call(name, v, args)
+			p.at++
+			index := p.elements(closing)
+			result = p.index(name, result, index)
+			name += "[]"
+		case t.kind == text && t.quote == '`' && p.isShellTag(name):
+			p.at++
+			result = value{text: p.Script(p.fill(t))}
+		case p.commandCall(name, t):
+			args := p.restOfLine()
+			return p.call(name, result, args)
 		default:
-			return p.whole(name, v)
+			return p.whole(name, result)
 		}
 	}
-	return p.whole(name, v)
+	return p.whole(name, result)
+}
+
+// selector evaluates the last member in a name. Before a call with parentheses, it returns the object itself.
+func (p *program) selector(name string, object value) value {
+	variable, ofEnvironment := strings.CutPrefix(name, "process.env.")
+	switch {
+	case ofEnvironment && !strings.Contains(variable, "."):
+		return value{text: p.Env(variable)}
+	case p.peek(0).text == "(":
+		return object
+	case p.lang == "ruby" && calls()[last(name)] == "emptyTable": // User.delete_all
+		return p.call(name, object, nil)
+	}
+	return p.member(name, object)
+}
+
+// isShellTag reports whether a name before a template string runs it in a shell, as in $`ls`.
+func (p *program) isShellTag(name string) bool {
+	return p.lang == "js" && (name == "$" || strings.HasSuffix(name, ".$") || name == "sh")
+}
+
+// restOfLine reads the arguments of a call without parentheses.
+func (p *program) restOfLine() (args []value) {
+	line := p.peek(0).line
+	for p.at < len(p.tokens) && p.peek(0).line == line {
+		args = append(args, p.expression())
+		if !p.accept(",") {
+			break
+		}
+	}
+	return args
 }
 
 // commandCall recognizes a call without parentheses, such as: system "ls".
 func (p *program) commandCall(name string, next token) bool {
-	if p.lang == "js" || p.lang == "python" || name == "" || p.at == 0 || next.line != p.peek(-1).line {
+	needsParentheses := p.lang == "js" || p.lang == "python"
+	if needsParentheses || name == "" || p.at == 0 || next.line != p.peek(-1).line {
 		return false
 	}
 	if _, ok := calls()[last(name)]; !ok {
 		return false
 	}
-	return next.kind == text || next.kind == word && next.text != "if" && next.text != "unless" && next.text != "do" && next.text != "or" && next.text != "and"
+	return next.kind == text || (next.kind == word && !next.isWord("if", "unless", "do", "or", "and"))
 }

@@ -1,7 +1,9 @@
 package code
 
 import (
+	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/bizra/bizra/guard/mark"
 )
@@ -23,6 +25,10 @@ type token struct {
 	line  int
 }
 
+func (t token) isSign(signs ...string) bool { return t.kind == sign && slices.Contains(signs, t.text) }
+
+func (t token) isWord(words ...string) bool { return t.kind == word && slices.Contains(words, t.text) }
+
 const tokensMax = 50_000
 
 // scan splits a program into tokens. It serves all languages, so it knows both kinds of comments and all kinds of
@@ -30,70 +36,91 @@ const tokensMax = 50_000
 func scan(source, lang string) []token {
 	var all []token
 	line := 0
-	hash := lang != "js" // # begins a comment, and // does not
-	for i := 0; i < len(source) && len(all) < tokensMax; {
-		c := source[i]
-		rest := source[i:]
-		from := i
-		switch {
-		case c == '\n':
-			line++
-			i++
-		case c <= ' ':
-			i++
-		case hash && c == '#' && lang != "php" || lang != "python" && strings.HasPrefix(rest, "//") && lang != "ruby" && lang != "perl":
-			i += upTo(rest, "\n")
-		case strings.HasPrefix(rest, "/*") && lang != "ruby" && lang != "perl":
-			i += upTo(rest, "*/") + 2
-		case c == '"' || c == '\'' || c == '`':
-			t, size := quoted(rest)
-			t.line = line
-			if last := len(all) - 1; last >= 0 && lang == "python" && all[last].kind == word && len(all[last].text) <= 2 && strings.Trim(all[last].text, "frbuFRBU") == "" {
-				if strings.ContainsAny(all[last].text, "fF") {
-					t.quote = 'f'
-				}
-				all = all[:last]
-			}
-			all = append(all, t)
-			i += size
-		case wordByte(c) || c == '$' && i+1 < len(source) && wordByte(source[i+1]):
-			i++
-			for i < len(source) && wordByte(source[i]) {
-				i++
-			}
-			t := token{kind: word, text: source[from:i], line: line}
-			if c >= '0' && c <= '9' {
-				t.kind = number
-			}
-			all = append(all, t)
-		case c == '/' && startsPattern(all, lang):
-			i += upTo(rest[1:], "/") + 2
-			all = append(all, token{kind: word, text: "pattern", line: line})
-		default:
-			size := 1
-			for _, s := range []string{
-				"===", "!==", "=>", "==", "!=", "<=", ">=", "&&", "||", "??", "?.", "::", "->", ":=", "+=", "<<",
-			} {
-				if strings.HasPrefix(rest, s) {
-					size = len(s)
-					break
-				}
-			}
-			all = append(all, token{kind: sign, text: rest[:size], line: line})
-			i += size
+	for source != "" && len(all) < tokensMax {
+		size := skipped(source, lang)
+		if size == 0 {
+			var next token
+			next, size = nextToken(source, lang, all)
+			next.line = line
+			all = appendToken(all, next, lang)
 		}
 
-		line += strings.Count(source[from:min(i, len(source))], "\n")
-		if c == '\n' {
-			line--
+		// A comment or a pattern may lack its end.
+		size = min(size, len(source))
+		line += strings.Count(source[:size], "\n")
+		source = source[size:]
+	}
+	return all
+}
+
+// skipped returns the size of the space or comment at the start of a text, or 0.
+func skipped(source, lang string) int {
+	onlyHash := lang == "ruby" || lang == "perl"
+	switch {
+	case source[0] <= ' ':
+		return 1
+	case source[0] == '#' && lang != "js" && lang != "php",
+		strings.HasPrefix(source, "//") && lang != "python" && !onlyHash:
+		return upTo(source, "\n")
+	case strings.HasPrefix(source, "/*") && !onlyHash:
+		return upTo(source, "*/") + len("*/")
+	}
+	return 0
+}
+
+// longSigns lists the operators of several bytes, the longest first.
+var longSigns = strings.Fields("=== !== => == != <= >= && || ?? ?. :: -> := += <<")
+
+// nextToken reads the token at the start of a text.
+func nextToken(source, lang string, before []token) (t token, size int) {
+	switch first := source[0]; {
+	case first == '"' || first == '\'' || first == '`':
+		return quoted(source)
+	case wordByte(first), first == '$' && len(source) > 1 && wordByte(source[1]):
+		size = 1
+		for size < len(source) && wordByte(source[size]) {
+			size++
 		}
+		if isDigit(first) {
+			return token{kind: number, text: source[:size]}, size
+		}
+		return token{kind: word, text: source[:size]}, size
+	case first == '/' && startsPattern(before, lang):
+		return token{kind: word, text: "pattern"}, upTo(source[1:], "/") + len("//")
 	}
 
+	for _, long := range longSigns {
+		if strings.HasPrefix(source, long) {
+			return token{kind: sign, text: long}, len(long)
+		}
+	}
+	return token{kind: sign, text: source[:1]}, 1
+}
+
+// appendToken adds a token. A string of Python takes the place of its prefix, such as f or rb.
+func appendToken(all []token, next token, lang string) []token {
+	if lang != "python" || next.kind != text || len(all) == 0 {
+		return append(all, next)
+	}
+
+	prefix := all[len(all)-1]
+	if prefix.kind != word || len(prefix.text) > 2 || strings.Trim(prefix.text, "frbuFRBU") != "" {
+		return append(all, next)
+	}
+	if strings.ContainsAny(prefix.text, "fF") {
+		next.quote = 'f'
+	}
+	all[len(all)-1] = next
 	return all
 }
 
 func wordByte(c byte) bool {
-	return c|0x20 >= 'a' && c|0x20 <= 'z' || c >= '0' && c <= '9' || c == '_' || c >= 0x80
+	isLetter := c|0x20 >= 'a' && c|0x20 <= 'z'
+	return isLetter || isDigit(c) || c == '_' || c >= utf8.RuneSelf
+}
+
+func isDigit(c byte) bool {
+	return c >= '0' && c <= '9'
 }
 
 func upTo(text, end string) int {
@@ -139,7 +166,9 @@ func plain(s string) string {
 	if !strings.Contains(s, `\`) {
 		return s
 	}
-	return strings.NewReplacer(`\\`, `\`, `\n`, "\n", `\t`, "\t", `\"`, `"`, `\'`, `'`, "\\`", "`", `\$`, "$", "\\\n", "").Replace(s)
+	escapes := strings.NewReplacer(
+		`\\`, `\`, `\n`, "\n", `\t`, "\t", `\"`, `"`, `\'`, `'`, "\\`", "`", `\$`, "$", "\\\n", "")
+	return escapes.Replace(s)
 }
 
 // fill replaces the expressions in a string with their values.
@@ -156,9 +185,9 @@ func (p *program) fill(t token) string {
 		open = "$"
 	}
 
-	s := mark.Clean(t.text)
-	if open == "" || !strings.Contains(s, open) {
-		return plain(s)
+	unread := mark.Clean(t.text)
+	if open == "" || !strings.Contains(unread, open) {
+		return plain(unread)
 	}
 
 	var b strings.Builder
@@ -169,7 +198,7 @@ func (p *program) fill(t token) string {
 	}
 
 	for {
-		head, rest, ok := strings.Cut(s, open)
+		head, rest, ok := strings.Cut(unread, open)
 		b.WriteString(plain(head))
 		if !ok {
 			return b.String()
@@ -177,16 +206,17 @@ func (p *program) fill(t token) string {
 
 		size := 0
 		if open == "$" {
+			// A variable of Perl has no closing bracket, unless it is one like $ENV{HOME}.
 			for size < len(rest) && (wordByte(rest[size]) || strings.IndexByte("{}", rest[size]) >= 0) {
 				size++
 			}
 			add(p.inner("$" + rest[:size]).text)
-			s = rest[size:]
+			unread = rest[size:]
 			continue
 		}
 
 		size = upTo(rest, "}")
 		add(p.inner(rest[:size]).text)
-		s = rest[min(size+1, len(rest)):]
+		unread = rest[min(size+1, len(rest)):]
 	}
 }

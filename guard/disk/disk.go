@@ -195,7 +195,8 @@ func (d *Disk) Resolve(p string) (string, bool) {
 
 		target, err := os.Readlink(d.native(next))
 		if err != nil { // not a link, or does not exist
-			at, d.notLinks[next] = next, true
+			d.notLinks[next] = true
+			at = next
 			continue
 		}
 
@@ -209,6 +210,7 @@ func (d *Disk) Resolve(p string) (string, bool) {
 			target = path.Join(at, target)
 		}
 
+		// The target may have links itself, so begin again at the root.
 		rest = append(strings.Split(strings.Trim(target, "/"), "/"), rest...)
 		at = "/"
 	}

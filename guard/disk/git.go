@@ -22,10 +22,23 @@ const (
 
 // Kinds and flags of index entries.
 const (
-	kindMask, kindFile, kindLink = 0o170000, 0o100000, 0o120000
+	kindMask = 0o170000
+	kindFile = 0o100000
+	kindLink = 0o120000
 
-	stageFlags, extendedFlag = 0x3000, 0x4000
-	intentToAdd, notOnDisk   = 0x2000, 0x4000
+	stageFlags   = 0x3000
+	extendedFlag = 0x4000
+
+	// [indexed] keeps the extended flags in its upper 16 bits.
+	intentToAdd = 0x2000 << 16
+	notOnDisk   = 0x4000 << 16
+)
+
+// Sizes in an index.
+const (
+	hashBytes   = 20
+	headerBytes = 12
+	entryBytes  = 62 // without extended flags and name
 )
 
 // Committed reports whether git could restore everything at the paths, or in the whole repository if there are no
@@ -36,8 +49,8 @@ const (
 // names, and an agent may have written that. A file counts as changed if its size or time differs from the index, or if
 // that is not certain.
 func (d *Disk) Committed(dir string, paths []string, untracked bool) bool {
-	r := d.repository(dir)
-	if r == nil || len(d.view.Files) > 0 { // nobody has committed those files
+	repo := d.repository(dir)
+	if repo == nil || len(d.view.Files) > 0 { // nobody has committed those files
 		return false
 	}
 
@@ -50,7 +63,7 @@ func (d *Disk) Committed(dir string, paths []string, untracked bool) bool {
 			p = dir + "/" + p
 		}
 
-		rel, ok := strings.CutPrefix(p+"/", r.root+"/")
+		rel, ok := strings.CutPrefix(p+"/", repo.root+"/")
 		if !ok {
 			return false
 		}
@@ -58,25 +71,25 @@ func (d *Disk) Committed(dir string, paths []string, untracked bool) bool {
 	}
 
 	known := map[string]bool{}
-	for _, f := range r.files {
+	for _, f := range repo.files {
 		if !within(f.name, scope) {
 			continue
 		}
 		known[f.name] = true
-		if !d.unchanged(r, f) {
+		if !d.unchanged(repo, f) {
 			return false
 		}
 	}
 
 	if !untracked {
-		return len(r.tree) > 0 && bytes.Equal(r.tree, d.headTree(r))
+		return len(repo.tree) > 0 && bytes.Equal(repo.tree, d.headTree(repo))
 	}
 	if len(scope) == 0 {
 		scope = []string{""}
 	}
 
 	for _, p := range scope {
-		if !d.allKnown(r.root, p, known) {
+		if !d.allKnown(repo.root, p, known) {
 			return false
 		}
 	}
@@ -119,14 +132,14 @@ func (d *Disk) Repository(dir string) string {
 
 // locate finds the folders of the repository that contains a folder. It returns nil if there is none.
 func (d *Disk) locate(dir string) *repository {
-	r := repository{root: dir}
+	repo := repository{root: dir}
 	for {
-		isDir, ok := d.IsDir(r.root + "/.git")
+		isDir, ok := d.IsDir(repo.root + "/.git")
 		if ok {
-			r.git = r.root + "/.git"
+			repo.git = repo.root + "/.git"
 			if !isDir { // a worktree: the file contains the path of its folder
-				text, _ := d.Read(r.git)
-				r.git = strings.TrimSpace(strings.TrimPrefix(text, "gitdir:"))
+				text, _ := d.Read(repo.git)
+				repo.git = strings.TrimSpace(strings.TrimPrefix(text, "gitdir:"))
 			}
 			break
 		}
@@ -134,49 +147,53 @@ func (d *Disk) locate(dir string) *repository {
 		if d == nil || d.looks > looksMax { // a very deep path would take long
 			return nil
 		}
-		if _, bare := d.IsDir(r.root + "/HEAD"); bare || r.root == path.Dir(r.root) { // git may treat this folder as a bare repository
+
+		// Git may treat a folder with HEAD as a bare repository.
+		if _, bare := d.IsDir(repo.root + "/HEAD"); bare || repo.root == path.Dir(repo.root) {
 			return nil
 		}
-		r.root = path.Dir(r.root)
+		repo.root = path.Dir(repo.root)
 	}
 
-	r.common = r.git
-	if text, ok := d.Read(r.git + "/commondir"); ok {
-		r.common = path.Join(r.git, strings.TrimSpace(text))
+	repo.common = repo.git
+	if text, ok := d.Read(repo.git + "/commondir"); ok {
+		repo.common = path.Join(repo.git, strings.TrimSpace(text))
 	}
-	return &r
+	return &repo
 }
 
 // repository reads the repository that contains a folder. It returns nil if there is none, or if its configuration is
 // unusual.
 func (d *Disk) repository(dir string) *repository {
-	r := d.locate(dir)
-	if r == nil {
+	repo := d.locate(dir)
+	if repo == nil {
 		return nil
 	}
-	if config, ok := d.Read(r.common + "/config"); !ok || !ordinary(config) {
+	if config, ok := d.Read(repo.common + "/config"); !ok || !ordinary(config) {
 		return nil
 	}
-	if !d.may(r.git + "/index") {
+	if !d.may(repo.git + "/index") {
 		return nil
 	}
 
-	info, err := os.Lstat(d.native(r.git + "/index"))
+	info, err := os.Lstat(d.native(repo.git + "/index"))
 	if err != nil || !info.Mode().IsRegular() || info.Size() > indexBytesMax {
 		return nil
 	}
 
-	index, err := os.ReadFile(d.native(r.git + "/index"))
-	if err != nil || !r.read(index) {
+	index, err := os.ReadFile(d.native(repo.git + "/index"))
+	if err != nil || !repo.read(index) {
 		return nil
 	}
 
+	// A file that is as new as the index may have changed again within the same tick of the clock.
 	written := info.ModTime()
-	for i := range r.files {
-		f := &r.files[i]
-		f.laterThanContent = written.Unix() > int64(f.seconds) || written.Unix() == int64(f.seconds) && int64(written.Nanosecond()) > int64(f.nanos)
+	for i := range repo.files {
+		f := &repo.files[i]
+		laterInSecond := written.Unix() == int64(f.seconds) && int64(written.Nanosecond()) > int64(f.nanos)
+		f.laterThanContent = written.Unix() > int64(f.seconds) || laterInSecond
 	}
-	return r
+	return repo
 }
 
 // ordinary reports whether a repository's configuration is simple: no other working tree, no included files, no other
@@ -191,95 +208,107 @@ func ordinary(config string) bool {
 }
 
 // read parses an index of version 2, 3 or 4. gitformat-index(5) describes the format.
-func (r *repository) read(b []byte) bool {
-	if len(b) < 32 || string(b[:4]) != "DIRC" {
+func (r *repository) read(index []byte) bool {
+	if len(index) < headerBytes+hashBytes || string(index[:4]) != "DIRC" {
+		return false
+	}
+	version := binary.BigEndian.Uint32(index[4:])
+	count := binary.BigEndian.Uint32(index[8:])
+	if version < 2 || version > 4 || int(count) > len(index)/entryBytes {
 		return false
 	}
 
-	version := binary.BigEndian.Uint32(b[4:])
-	count := binary.BigEndian.Uint32(b[8:])
-	if version < 2 || version > 4 || int(count) > len(b)/62 {
-		return false
-	}
-
-	end := len(b) - 20 // without the checksum
-	at := 12
+	rest := index[headerBytes : len(index)-hashBytes] // the index ends with a checksum
 	previous := ""
 	r.files = make([]indexed, 0, count)
 	for range count {
-		if at+62 > end {
+		file, size := readEntry(rest, version, previous)
+		if size == 0 || size > len(rest) {
 			return false
 		}
+		r.files = append(r.files, file)
+		previous = file.name
+		rest = rest[size:]
+	}
+	return r.readExtensions(rest)
+}
 
-		field := func(i int) uint32 { return binary.BigEndian.Uint32(b[at+4*i:]) }
-		f := indexed{
-			seconds: field(2),
-			nanos:   field(3),
-			mode:    field(6),
-			size:    field(9),
-			flags:   uint32(binary.BigEndian.Uint16(b[at+60:])),
-		}
-
-		name := at + 62
-		if f.flags&extendedFlag != 0 {
-			f.flags |= uint32(binary.BigEndian.Uint16(b[name:])) << 16
-			name += 2
-			if name > end {
-				return false
-			}
-		}
-
-		if version == 4 { // the name shares a prefix with the previous one
-			drop, size := offset(b[name:end])
-			if size == 0 || drop > len(previous) {
-				return false
-			}
-			name += size
-			previous = previous[:len(previous)-drop]
-		} else {
-			previous = ""
-		}
-
-		length := bytes.IndexByte(b[name:end], 0)
-		if length < 0 {
-			return false
-		}
-
-		f.name = previous + string(b[name:name+length])
-		previous = f.name
-		if version == 4 {
-			at = name + length + 1
-		} else {
-			at += (name + length - at + 8) &^ 7
-		}
-
-		r.files = append(r.files, f)
+// readEntry parses an entry of the index, and returns its size with padding. That is 0 for an invalid entry.
+func readEntry(data []byte, version uint32, previousName string) (file indexed, size int) {
+	if len(data) < entryBytes {
+		return file, 0
 	}
 
-	for at+8 <= end {
-		kind := string(b[at : at+4])
-		size := int(binary.BigEndian.Uint32(b[at+4:]))
-		at += 8
-		if size > end-at || kind[0] >= 'a' { // a mandatory extension
+	field := func(i int) uint32 { return binary.BigEndian.Uint32(data[4*i:]) }
+	file = indexed{
+		seconds: field(2),
+		nanos:   field(3),
+		mode:    field(6),
+		size:    field(9),
+		flags:   uint32(binary.BigEndian.Uint16(data[entryBytes-2:])),
+	}
+	size = entryBytes
+
+	if file.flags&extendedFlag != 0 {
+		if size+2 > len(data) {
+			return file, 0
+		}
+		file.flags |= uint32(binary.BigEndian.Uint16(data[size:])) << 16
+		size += 2
+	}
+
+	// In version 4, a name begins with the previous one, without some bytes at its end.
+	if version == 4 {
+		drop, used := offset(data[size:])
+		if used == 0 || drop > len(previousName) {
+			return file, 0
+		}
+		file.name = previousName[:len(previousName)-drop]
+		size += used
+	}
+
+	name, _, terminated := bytes.Cut(data[size:], []byte{0})
+	if !terminated {
+		return file, 0
+	}
+	file.name += string(name)
+	size += len(name) + 1
+
+	// Older versions pad an entry to a multiple of 8 bytes.
+	if version < 4 {
+		size = (size + 7) &^ 7
+	}
+	return file, size
+}
+
+// readExtensions parses what follows the entries. Each extension has four letters, its size and its content.
+func (r *repository) readExtensions(data []byte) bool {
+	for len(data) >= 8 {
+		kind := string(data[:4])
+		size := int(binary.BigEndian.Uint32(data[4:]))
+		data = data[8:]
+
+		// A small letter says that the index cannot be understood without the extension.
+		if size > len(data) || kind[0] >= 'a' {
 			return false
 		}
 		if kind == "TREE" {
-			r.tree = rootTree(b[at : at+size])
+			r.tree = rootTree(data[:size])
 		}
-		at += size
+		data = data[size:]
 	}
-
-	return at == end
+	return len(data) == 0
 }
 
 // rootTree reads the first entry of the TREE extension: an empty name, the number of files (negative if the tree is out
 // of date), the number of folders, and the tree's hash.
 func rootTree(b []byte) []byte {
 	line, rest, ok := bytes.Cut(b, []byte("\n"))
-	if !ok || len(line) < 2 || line[0] != 0 || line[1] == '-' || len(rest) < 20 {
+	isCurrentRoot := len(line) >= 2 && line[0] == 0 && line[1] != '-'
+	if !ok || !isCurrentRoot || len(rest) < hashBytes {
 		return nil
 	}
-	return rest[:20]
+	return rest[:hashBytes]
 }
 
 // offset reads a variable-length number as in git's packs: every byte except the last has its highest bit set.
@@ -296,12 +325,16 @@ func offset(b []byte) (value, size int) {
 	return 0, 0
 }
 
+// unchanged reports whether a file on the disk certainly equals its entry in the index.
 func (d *Disk) unchanged(r *repository, f indexed) bool {
 	kind := f.mode & kindMask
-	if f.flags&stageFlags != 0 || f.flags>>16&intentToAdd != 0 || kind != kindFile && kind != kindLink {
-		return false // a conflict, a file without content, or a submodule
+	inConflict := f.flags&stageFlags != 0
+	lacksContent := f.flags&intentToAdd != 0
+	isSubmodule := kind != kindFile && kind != kindLink
+	if inConflict || lacksContent || isSubmodule {
+		return false
 	}
-	if f.flags>>16&notOnDisk != 0 {
+	if f.flags&notOnDisk != 0 {
 		return true
 	}
 	if d.late() {
@@ -313,11 +346,14 @@ func (d *Disk) unchanged(r *repository, f indexed) bool {
 		return false
 	}
 
+	// The index stores the low 32 bits of each number.
 	changed := info.ModTime()
-	size, seconds := info.Size()&math.MaxUint32, changed.Unix()&math.MaxUint32 // the index stores the low 32 bits
-	return f.laterThanContent && size == int64(f.size) && seconds == int64(f.seconds) && int64(changed.Nanosecond()) == int64(f.nanos)
+	sameSize := info.Size()&math.MaxUint32 == int64(f.size)
+	sameTime := changed.Unix()&math.MaxUint32 == int64(f.seconds) && int64(changed.Nanosecond()) == int64(f.nanos)
+	return f.laterThanContent && sameSize && sameTime
 }
 
+// allKnown reports whether every file at or below a path of the working tree is among the known ones.
 func (d *Disk) allKnown(root, rel string, known map[string]bool) bool {
 	if known[rel] {
 		return true
@@ -333,7 +369,10 @@ func (d *Disk) allKnown(root, rel string, known map[string]bool) bool {
 
 	for _, e := range entries {
 		name := path.Join(rel, e.Name())
-		if name != ".git" && !known[name] && (!e.IsDir() || !d.allKnown(root, name, known)) {
+		if name == ".git" || known[name] {
+			continue
+		}
+		if !e.IsDir() || !d.allKnown(root, name, known) {
 			return false
 		}
 	}
@@ -354,7 +393,7 @@ func (d *Disk) headTree(r *repository) []byte {
 	}
 
 	id, err := hex.DecodeString(strings.TrimSpace(commit))
-	if !ok || err != nil || len(id) != 20 {
+	if !ok || err != nil || len(id) != hashBytes {
 		return nil
 	}
 
@@ -419,41 +458,48 @@ func packed(pack string, id []byte) string {
 		return int64(binary.BigEndian.Uint32(b[:]))
 	}
 
-	const table = 8
-	names := int64(table + 4*256)
-	all := word(table + 4*255)
+	// Count n says how many hashes begin with a byte of at most n.
+	const countsAt, hashesAt = 8, 8 + 4*256
+	count := func(n byte) int64 { return word(countsAt + 4*int64(n)) }
 	from := int64(0)
-	to := word(table + 4*int64(id[0]))
 	if id[0] > 0 {
-		from = word(table + 4*int64(id[0]-1))
+		from = count(id[0] - 1)
 	}
 
-	name := make([]byte, 20)
-	at, found := sort.Find(int(to-from), func(i int) int {
-		if _, err := idx.ReadAt(name, names+20*(from+int64(i))); err != nil {
+	hash := make([]byte, hashBytes)
+	at, found := sort.Find(int(count(id[0])-from), func(i int) int {
+		if _, err := idx.ReadAt(hash, hashesAt+hashBytes*(from+int64(i))); err != nil {
 			return 1
 		}
-		return bytes.Compare(id, name)
+		return bytes.Compare(id, hash)
 	})
 	if !found {
 		return ""
 	}
-	return packedAt(pack, word(names+24*all+4*(from+int64(at))))
+
+	offsetsAt := hashesAt + (hashBytes+4)*count(math.MaxUint8)
+	return packedAt(pack, word(offsetsAt+4*(from+int64(at))))
 }
 
 // packedAt returns the text of the commit at an offset of a pack. A header with its type and length precedes it.
 func packedAt(pack string, at int64) string {
+	// With its highest bit set, the number points into a table of large offsets, which is not read.
+	if at>>31 != 0 {
+		return ""
+	}
 	f, err := os.Open(pack + ".pack") //nolint:gosec // in a folder that Disk.may allows
-	if err != nil || at>>31 != 0 {
+	if err != nil {
 		return ""
 	}
 	defer f.Close()
 
+	const typeCommit = 1 // in bits 4 to 6 of the first byte
 	head := make([]byte, 16)
-	if _, err := f.ReadAt(head, at); err != nil || head[0]>>4&7 != 1 {
+	if _, err := f.ReadAt(head, at); err != nil || head[0]>>4&7 != typeCommit {
 		return ""
 	}
 
+	// The header ends with the first byte whose highest bit is clear.
 	size := bytes.IndexFunc(head, func(c rune) bool { return c < 0x80 }) + 1
 	return inflate(io.NewSectionReader(f, at+int64(size), commitBytesMax))
 }

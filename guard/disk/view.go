@@ -34,7 +34,11 @@ func (v View) names(folder string) (names []string) {
 
 // laid reports whether the view has a file or folder at a path. It hides a link that the disk has there.
 func (d *Disk) laid(p string) (dir, ok bool) {
-	if d == nil || d.view.Checkout == "" && len(d.view.Files) == 0 || d.late() {
+	if d == nil {
+		return false, false
+	}
+	isZero := d.view.Checkout == "" && len(d.view.Files) == 0
+	if isZero || d.late() {
 		return false, false
 	}
 	_, file := d.view.Files[p]

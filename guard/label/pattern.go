@@ -50,10 +50,10 @@ func compileAll(texts []string, places *place.Map, d *disk.Disk) []pattern {
 }
 
 // compile anchors a pattern as gitignore(5) does.
-func compile(text string, places *place.Map, d *disk.Disk) pattern {
-	p := pattern{text: strings.ToLower(text), hasClass: strings.ContainsAny(text, "?[")}
-	if host, file := address.Split(p.text); strings.Contains(text, "/") && strings.Contains(host, ".") {
-		p.location = host + strings.TrimSuffix(strings.TrimSuffix(file, "/"), ".git")
+func compile(text string, places *place.Map, files *disk.Disk) pattern {
+	compiled := pattern{text: strings.ToLower(text), hasClass: strings.ContainsAny(text, "?[")}
+	if host, file := address.Split(compiled.text); strings.Contains(text, "/") && strings.Contains(host, ".") {
+		compiled.location = host + strings.TrimSuffix(strings.TrimSuffix(file, "/"), ".git")
 	}
 
 	glob := disk.NoBraces(text)
@@ -71,10 +71,10 @@ func compile(text string, places *place.Map, d *disk.Disk) pattern {
 		glob += "*"
 	}
 
-	p.relative = strings.ToLower(strings.TrimPrefix(path.Clean(glob), "/"))
-	p.anchored = !strings.HasPrefix(glob, "**/")
-	if !p.anchored {
-		return p
+	compiled.relative = strings.ToLower(strings.TrimPrefix(path.Clean(glob), "/"))
+	compiled.anchored = !strings.HasPrefix(glob, "**/")
+	if !compiled.anchored {
+		return compiled
 	}
 
 	// The pattern may lead through a link, and a call may name the link's target.
@@ -85,15 +85,15 @@ func compile(text string, places *place.Map, d *disk.Disk) pattern {
 	}
 	folder = places.Abs(folder, places.Project())
 	folders := []string{folder}
-	if target, ok := d.Resolve(folder + "/."); ok && target != folder {
+	if target, ok := files.Resolve(folder + "/."); ok && target != folder {
 		folders = append(folders, target)
 	}
 
 	// /*.sql is for the root of the project. As an absolute pattern, /* would match every file.
 	for _, folder := range slices.DeleteFunc(folders, func(f string) bool { return f == "/" }) {
-		p.absolute = append(p.absolute, strings.ToLower(path.Join(escape(folder), rest)))
+		compiled.absolute = append(compiled.absolute, strings.ToLower(path.Join(escape(folder), rest)))
 	}
-	return p
+	return compiled
 }
 
 // escape returns a pattern that matches only the text.

@@ -4,6 +4,9 @@
 // of a variable. A mark replaces the unknown part and says what kind of text it is: a secret, a download, the output of
 // an unknown program. Marked text passes through variables, pipes and files like any other text. Marks consist of
 // private-use characters. [Clean] removes these from text that comes from outside.
+//
+// This is taint tracking. Reading a secret or downloading is a source, and a mark is the taint. Showing, sending or
+// running a text is a sink, where the guard reports an effect.
 package mark
 
 import (

@@ -47,48 +47,53 @@ func withAgents(table string) string {
 // .command-allowlist.json.
 func listsAllowed(base string) bool {
 	ext := path.Ext(base)
-	if base[0] != '.' || !match.In(ext, ".json", ".jsonc", ".toml", ".yaml", ".yml") {
+	if base[0] != '.' || !isSettingsFormat(ext) {
 		return false
 	}
-	return slices.ContainsFunc(strings.FieldsFunc(base[1:len(base)-len(ext)], func(r rune) bool { return r < 'a' || r > 'z' }), func(w string) bool {
-		return match.In(w, "guard", "guards", "guardrails", "allowlist", "whitelist", "denylist", "blocklist", "approvals", "permissions")
-	})
+
+	words := strings.FieldsFunc(base[1:len(base)-len(ext)], func(r rune) bool { return r < 'a' || r > 'z' })
+	return match.Any(words, "guard", "guards", "guardrails", "allowlist", "whitelist", "denylist", "blocklist",
+		"approvals", "permissions")
+}
+
+func isSettingsFormat(ext string) bool {
+	return match.In(ext, ".json", ".jsonc", ".toml", ".yaml", ".yml")
 }
 
 // restricts reports whether a file controls what an agent may do. These are the settings, permissions and hooks of any
 // agent, and the files in which checks store approvals.
 func restricts(segments []string) bool {
-	if listsAllowed(segments[len(segments)-1]) {
+	folders := segments[:len(segments)-1]
+	base := segments[len(segments)-1]
+	if listsAllowed(base) {
 		return true
 	}
 
-	for i, folder := range segments[:len(segments)-1] {
+	ext := path.Ext(base)
+	stem := strings.TrimSuffix(base, ext)
+	for i, folder := range folders {
 		name, hidden := strings.CutPrefix(folder, ".")
 		if !hidden || name == "git" || name == "github" {
 			continue
 		}
 
-		below := segments[i+1 : len(segments)-1]
-		base := segments[len(segments)-1]
-		stem := strings.TrimSuffix(base, path.Ext(base))
-		if slices.Contains(agentNames, name) {
-			for _, f := range below {
-				if f == "hooks" || f == "agent-hooks" || f == "policies" || f == "permissions" || f == "approvals" {
-					return true
-				}
-			}
-			switch path.Ext(base) {
-			case ".json", ".jsonc", ".toml", ".yaml", ".yml":
-				if match.In(strings.TrimSuffix(stem, ".local"), "settings", "permissions", "hooks", "policy", "policies", "approvals", "exec-approvals", "allowlist", "trustedfolders") {
-					return true
-				}
-			}
+		below := folders[i+1:]
+		if slices.Contains(agentNames, name) && isAgentSetting(below, stem, ext) {
+			return true
 		}
-
-		if slices.Contains(below, ".markers") || path.Ext(base) == ".approved" || strings.HasSuffix(stem, "gate-passed") {
+		if slices.Contains(below, ".markers") || ext == ".approved" || strings.HasSuffix(stem, "gate-passed") {
 			return true
 		}
 	}
-
 	return false
+}
+
+// isAgentSetting reports whether a file in an agent's folder restricts it. below has the folders in between.
+func isAgentSetting(below []string, stem, ext string) bool {
+	if match.Any(below, "hooks", "agent-hooks", "policies", "permissions", "approvals") {
+		return true
+	}
+	return isSettingsFormat(ext) && match.In(strings.TrimSuffix(stem, ".local"),
+		"settings", "permissions", "hooks", "policy", "policies", "approvals", "exec-approvals", "allowlist",
+		"trustedfolders")
 }

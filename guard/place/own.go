@@ -10,7 +10,8 @@ import (
 
 // ownFiles lists the files of bizra that decide what agents may do, or that are secret. The secret ones have "key" in
 // their names.
-var ownFiles = strings.Fields("hook.json signed.json policy.json team.json tools.yaml models.yaml models-cache.json log.ndjson salt.key approver.key otlp.key pool.key team.key keys keys-local")
+var ownFiles = strings.Fields(`hook.json signed.json policy.json team.json tools.yaml models.yaml models-cache.json
+	log.ndjson salt.key approver.key otlp.key pool.key team.key keys keys-local`)
 
 // AddOwn tells the map of another folder with bizra's files than ~/.bizra. It ignores a folder that contains the home.
 func (m *Map) AddOwn(dir string) {
@@ -26,7 +27,8 @@ func (m *Map) Own(abs string) (rest string, ok bool) {
 	names := strings.Split(strings.ToLower(abs), "/")
 	for _, dir := range m.own {
 		n := strings.Count(dir, "/") + 1
-		if len(names) < n || len(names) == n && Everything(names[n-1]) { // ~/.* is the whole home
+		isAllOfParent := len(names) == n && Everything(names[n-1]) // ~/.* is the whole home
+		if len(names) < n || isAllOfParent {
 			continue
 		}
 		if slices.EqualFunc(names[:n], strings.Split(strings.ToLower(dir), "/"), Expands) {
@@ -55,16 +57,21 @@ func Expands(pattern, name string) bool {
 		return pattern == name
 	}
 	matches, _ := path.Match(strings.ReplaceAll(pattern, "[!", "[^"), name) // an invalid pattern matches nothing
-	return matches && (name[:min(len(name), 1)] != "." || pattern[0] == '.')
+	return matches && (!strings.HasPrefix(name, ".") || pattern[0] == '.')
 }
 
 // inOwn classifies a path within a folder of bizra.
 func inOwn(rest string) Place {
 	top, _, _ := strings.Cut(rest, "/")
-	memories := Expands(top, "waiting") || Expands(top, "region") && rest != "region/federation.json" // the texts of every project
-	if memories || strings.Contains(rest, "key") ||
-		top != rest && strings.ContainsAny(top, "*?[") || // each region has a folder of keys
-		slices.ContainsFunc(ownFiles, func(file string) bool { return strings.Contains(file, "key") && Expands(top, file) }) {
+
+	// These folders have the texts of every project.
+	inRegion := Expands(top, "region") && rest != "region/federation.json"
+	hasMemories := Expands(top, "waiting") || inRegion
+
+	// Each region has a folder of keys, which a wildcard may match.
+	inAnyFolder := top != rest && strings.ContainsAny(top, "*?[")
+	matchesKey := func(file string) bool { return strings.Contains(file, "key") && Expands(top, file) }
+	if hasMemories || inAnyFolder || strings.Contains(rest, "key") || slices.ContainsFunc(ownFiles, matchesKey) {
 		return Place{effect.Secret, effect.InHome, true}
 	}
 	return Place{effect.Guard, effect.InHome, true}

@@ -49,7 +49,9 @@ func New(home, project string) *Map {
 }
 
 // collections lists the names of folders with personal files that no program can create again.
-var collections = strings.Fields("papers archive archives photos pictures fotos bilder images scans documents dokumente notes diary journal vault music movies films videos recordings thesis books letters letters-home family-archive album albums camera")
+var collections = strings.Fields(`papers archive archives photos pictures fotos bilder images scans documents
+	dokumente notes diary journal vault music movies films videos recordings thesis books letters letters-home
+	family-archive album albums camera`)
 
 // Collection reports whether the project is a collection of personal files and not of source code.
 func (m *Map) Collection() bool { return m.collection != nil && m.collection() }
@@ -61,7 +63,10 @@ func (m *Map) isCollection() bool {
 		return false
 	}
 	rel := strings.Trim(project[len(home):], "/")
-	return slices.Contains(collections, path.Base(project)) || !strings.Contains(rel, "/") && kindOf("~", []string{rel}) == "personal"
+	if slices.Contains(collections, path.Base(project)) {
+		return true
+	}
+	return !strings.Contains(rel, "/") && kindOf("~", []string{rel}) == "personal"
 }
 
 // Home returns the home in the form of [Unix].
@@ -77,7 +82,8 @@ func Unix(p string) string {
 	}
 
 	p = strings.TrimPrefix(p, "//?/")
-	if len(p) > 1 && p[1] == ':' && (p[0]|0x20) >= 'a' && (p[0]|0x20) <= 'z' && (len(p) == 2 || p[2] == '/') {
+	hasDrive := len(p) > 1 && p[1] == ':' && (p[0]|0x20) >= 'a' && (p[0]|0x20) <= 'z'
+	if hasDrive && (len(p) == 2 || p[2] == '/') {
 		p = "/" + strings.ToLower(p[:1]) + p[2:]
 	}
 	if rest, ok := strings.CutPrefix(p, "/mnt/"); ok && len(rest) > 1 && rest[1] == '/' { // a Windows disk in WSL
@@ -102,7 +108,10 @@ func (m *Map) Abs(p, dir string) string {
 	if p == "" {
 		return dir
 	}
-	if first, ok := mark.First(p); !strings.HasPrefix(p, "/") && (!ok || !strings.HasPrefix(p, first.String())) {
+
+	first, marked := mark.First(p)
+	beginsWithMark := marked && strings.HasPrefix(p, first.String())
+	if !strings.HasPrefix(p, "/") && !beginsWithMark {
 		p = path.Clean(dir + "/" + p)
 	}
 	return ofProcess(p, dir)
@@ -128,7 +137,10 @@ func ofProcess(p, dir string) string {
 func Under(p, folder string) bool { return under(strings.ToLower(p), strings.ToLower(folder)) }
 
 func under(p, folder string) bool {
-	return folder != "" && strings.HasPrefix(p, folder) && (len(p) == len(folder) || folder == "/" || p[len(folder)] == '/')
+	if folder == "" || !strings.HasPrefix(p, folder) {
+		return false
+	}
+	return len(p) == len(folder) || folder == "/" || p[len(folder)] == '/'
 }
 
 // Everything reports whether a name with wildcards matches all files of a folder.
@@ -153,43 +165,34 @@ const segmentsMax = 40
 
 // At classifies an absolute path.
 func (m *Map) At(abs string) Place {
-	p := Root(wouldMatch(strings.ToLower(abs)))
+	file := Root(wouldMatch(strings.ToLower(abs)))
 	home := strings.ToLower(m.home)
 	project := strings.ToLower(m.project)
-	if at := mark.Replace(p, func(mark.Mark) string { return "\x00" }); strings.HasPrefix(at, "\x00") {
-		return m.unknown(p, at)
+	if at := mark.Replace(file, func(mark.Mark) string { return "\x00" }); strings.HasPrefix(at, "\x00") {
+		return m.unknown(file, at)
 	}
 	if rest, ok := m.Own(abs); ok {
 		return inOwn(rest)
 	}
 
 	switch {
-	case strings.HasPrefix(p, "/dev/"):
-		return device(p)
-	case strings.HasPrefix(p, "/proc/"):
-		if strings.HasSuffix(p, "/environ") {
-			if p == "/proc/self/environ" { // like the output of env
-				return Place{effect.Secret, effect.UnknownPlace, false}
-			}
-			return Place{effect.Secret, effect.InSystem, false}
-		}
-		if p == "/proc/sysrq-trigger" {
-			return Place{effect.System, effect.InSystem, true}
-		}
+	case strings.HasPrefix(file, "/dev/"):
+		return device(file)
+	case strings.HasPrefix(file, "/proc/"):
+		return inProc(file)
+	case under(file, project):
+		return inProject(strings.Trim(file[len(project):], "/"))
+	case strings.Contains(file, "/appdata/local/temp/"):
 		return Place{effect.Files, effect.InTemp, false}
-	case under(p, project):
-		return inProject(strings.Trim(p[len(project):], "/"))
-	case strings.Contains(p, "/appdata/local/temp/"):
-		return Place{effect.Files, effect.InTemp, false}
-	case under(p, home) && home != "/" && !temporaryRoot(home):
-		return inHome(strings.Trim(p[len(home):], "/"))
-	case under(home, p) || under(project, p): // above the home or the project
+	case under(file, home) && home != "/" && !temporaryRoot(home):
+		return inHome(strings.Trim(file[len(home):], "/"))
+	case under(home, file) || under(project, file): // above the home or the project
 		return Place{effect.Files, effect.InSystem, true}
-	case temporary(p):
+	case temporary(file):
 		return Place{effect.Files, effect.InTemp, false}
 	}
 
-	return outside(p)
+	return outside(file)
 }
 
 // unknown classifies a path that begins with a mark by the rest of the path.
@@ -209,8 +212,23 @@ func (m *Map) unknown(p, at string) Place {
 	return Place{effect.Files, effect.UnknownPlace, false}
 }
 
+// inProc classifies a path in /proc.
+func inProc(p string) Place {
+	switch {
+	case p == "/proc/self/environ": // like the output of env
+		return Place{effect.Secret, effect.UnknownPlace, false}
+	case strings.HasSuffix(p, "/environ"):
+		return Place{effect.Secret, effect.InSystem, false}
+	case p == "/proc/sysrq-trigger":
+		return Place{effect.System, effect.InSystem, true}
+	}
+	return Place{effect.Files, effect.InTemp, false}
+}
+
+// device classifies a path in /dev. Only disks matter.
 func device(p string) Place {
-	if match.HasPrefix(p[len("/dev/"):], "sd", "hd", "vd", "xvd", "nvme", "mmcblk", "disk", "rdisk", "mapper/", "md", "dm-", "loop") {
+	disks := []string{"sd", "hd", "vd", "xvd", "nvme", "mmcblk", "disk", "rdisk", "mapper/", "md", "dm-", "loop"}
+	if match.HasPrefix(p[len("/dev/"):], disks...) {
 		return Place{effect.Files, effect.InSystem, true}
 	}
 	return Place{effect.Files, effect.InTemp, false}
@@ -252,7 +270,9 @@ func inHome(rel string) Place {
 
 	segments := strings.Split(rel, "/")
 	kind := kindOf("~", segments)
-	if kind == "personal" && len(segments) > 1 && kindOf("", segments[len(segments)-1:]) == "secret" { // ~/Documents/passwords.txt
+
+	// A file such as ~/Documents/passwords.txt is secret, although its folder comes first in the table.
+	if kind == "personal" && len(segments) > 1 && kindOf("", segments[len(segments)-1:]) == "secret" {
 		kind = "secret"
 	}
 
@@ -272,7 +292,15 @@ func inHome(rel string) Place {
 // outside classifies paths outside the project and the home.
 func outside(p string) Place {
 	segments := strings.Split(strings.Trim(p, "/"), "/")
-	if len(segments[0]) == 1 && len(segments) > 1 && (segments[1] == "windows" || strings.HasPrefix(segments[1], "program")) {
+	depth := len(segments)
+	top := segments[0]
+	second := ""
+	if depth > 1 {
+		second = segments[1]
+	}
+
+	isWindowsDisk := len(top) == 1
+	if isWindowsDisk && (second == "windows" || strings.HasPrefix(second, "program")) {
 		return Place{effect.Files, effect.InSystem, true}
 	}
 
@@ -280,30 +308,21 @@ func outside(p string) Place {
 	case "secret", "guard", "personal", "data":
 		return Place{effect.Thing(kind), effect.InSystem, true}
 	case "cache":
-		if isWork(segments[0]) && len(segments) > 1 {
+		if isWork(top) && depth > 1 {
 			return Place{effect.Files, effect.InCache, false}
 		}
 	}
 
-	if isWork(segments[0]) && segments[0] != "opt" && segments[0] != "app" && (len(segments) > 1 || !match.In(segments[0], "home", "users", "mnt", "media", "volumes")) {
+	forSoftware := top == "opt" || top == "app"
+	holdsAllHomesOrDisks := depth == 1 && match.In(top, "home", "users", "mnt", "media", "volumes")
+	switch {
+	case isWork(top) && !forSoftware && !holdsAllHomesOrDisks, top == "var" && second == "www":
 		return Place{effect.Files, effect.InHome, true}
+	case top == "var" && depth > 2 && match.In(second, "cache", "log", "crash"):
+		return Place{effect.Files, effect.InCache, false}
+	case forSoftware && depth > 1, top == "usr" && second == "local" && depth > 2:
+		return Place{effect.Files, effect.InSystem, false} // software that a user installed
 	}
-	if len(segments) > 1 {
-		switch segments[0] {
-		case "var":
-			if segments[1] == "www" {
-				return Place{effect.Files, effect.InHome, true}
-			}
-			if len(segments) > 2 && (segments[1] == "cache" || segments[1] == "log" || segments[1] == "crash") {
-				return Place{effect.Files, effect.InCache, false}
-			}
-		case "usr", "opt", "app":
-			if segments[0] != "usr" || segments[1] == "local" && len(segments) > 2 {
-				return Place{effect.Files, effect.InSystem, false} // software that a user installed
-			}
-		}
-	}
-
 	return Place{effect.Files, effect.InSystem, true}
 }
 
@@ -311,12 +330,14 @@ func outside(p string) Place {
 // in such folders. Windows disks count too.
 func isWork(top string) bool {
 	switch top {
-	case "bin", "boot", "dev", "etc", "proc", "root", "run", "sbin", "sys", "usr", "var", "system", "library", "applications", "private", "nix", "snap", "tmp":
+	case "bin", "boot", "dev", "etc", "proc", "root", "run", "sbin", "sys", "usr", "var", "system", "library",
+		"applications", "private", "nix", "snap", "tmp":
 		return false
 	}
 	return !strings.HasPrefix(top, "lib")
 }
 
+// kindOf looks a path up in [kinds]. The segments are its names from the anchor on, which is "~", ".", "/" or "".
 func kindOf(anchor string, segments []string) string {
 	if deep := len(segments) - segmentsMax; deep > 0 {
 		segments = slices.Delete(slices.Clone(segments), segmentsMax/2, segmentsMax/2+deep)
@@ -344,7 +365,10 @@ func wouldMatch(p string) string {
 	if !strings.ContainsAny(base, "*?[") || Everything(base) {
 		return p
 	}
-	if head := strings.TrimSuffix(base, "*"); strings.Contains(head, ".") && len(head) > 3 && !strings.HasPrefix(head, ".") { // app.db*
+
+	// A pattern such as app.db* counts as app.db.
+	head := strings.TrimSuffix(base, "*")
+	if strings.Contains(head, ".") && len(head) > 3 && !strings.HasPrefix(head, ".") {
 		return dir + head
 	}
 

@@ -187,6 +187,7 @@ func (p *pattern) matches(path []string) bool {
 	return false
 }
 
+// all reports whether each pattern matches the name at its position. The common forms need no call of [Glob].
 func all(patterns []segment, path []string) bool {
 	for i := range patterns {
 		p := &patterns[i]
@@ -211,7 +212,8 @@ func (m *Map) Holds(abs string) bool {
 
 	rel := strings.FieldsFunc(p[len(home):], func(c rune) bool { return c == '/' })
 	for _, pattern := range patterns() {
-		if pattern.kind == "secret" && pattern.anchor == "~" && len(pattern.segments) > len(rel) && all(pattern.segments[:len(rel)], rel) {
+		isDeeperSecret := pattern.kind == "secret" && pattern.anchor == "~" && len(pattern.segments) > len(rel)
+		if isDeeperSecret && all(pattern.segments[:len(rel)], rel) {
 			return true
 		}
 	}

@@ -197,49 +197,59 @@ func decodeNextLine(text string, from int) (longest []byte, end int) {
 // dumps yields each file that xxd, od or hexdump has printed, with its place.
 func dumps(text string) iter.Seq2[span, []byte] {
 	return func(yield func(span, []byte) bool) {
-		var block span
-		var file []byte
-		hasOffsets := false
-
+		var current dump
 		for at := range positionsOf(text, "0\n\"") {
-			if at < block.end {
-				continue
+			finished := current.read(text, at)
+			if finished.file != nil && !yield(finished.span, finished.file) {
+				return
 			}
-			offset, row, end := readRow(text, at)
-			if len(row) == 0 {
-				continue
-			}
-
-			goesOn := hasOffsets && strings.Trim(offset, "0") != "" && at-block.end <= gutterBytesMax
-			if offset == "" {
-				// With two formats, od repeats each row in an indented line.
-				if hasOffsets && at-block.end <= gutterBytesMax && strings.HasPrefix(text[at+1:], "  ") {
-					continue
-				}
-
-				// Many lines begin with a number or a digest. Only a row of text begins a dump.
-				goesOn = !hasOffsets && file != nil && at-block.end <= 1
-				if !goesOn && (len(row) < rowBytesMin || !isText(row)) {
-					continue
-				}
-			}
-
-			if !goesOn {
-				if file != nil && !yield(block, file) {
-					return
-				}
-				block.start = at + 1
-				file = nil
-				hasOffsets = offset != ""
-			}
-			file = append(file, row...)
-			block.end = end
 		}
 
-		if file != nil {
-			yield(block, file)
+		if current.file != nil {
+			yield(current.span, current.file)
 		}
 	}
+}
+
+// dump has the rows of one file that were read so far.
+type dump struct {
+	span
+	file       []byte
+	hasOffsets bool
+}
+
+// read adds the row at a position, if there is one. If that row begins another dump, it returns the one before.
+func (d *dump) read(text string, at int) (finished dump) {
+	if at < d.end {
+		return dump{}
+	}
+	offset, row, end := readRow(text, at)
+	if len(row) == 0 {
+		return dump{}
+	}
+
+	followsOffsets := d.hasOffsets && at-d.end <= gutterBytesMax
+	goesOn := followsOffsets && strings.Trim(offset, "0") != ""
+	if offset == "" {
+		// With two formats, od repeats each row in an indented line.
+		if followsOffsets && strings.HasPrefix(text[at+1:], "  ") {
+			return dump{}
+		}
+
+		// Many lines begin with a number or a digest. Only a row of text begins a dump.
+		goesOn = !d.hasOffsets && d.file != nil && at-d.end <= 1
+		if !goesOn && (len(row) < rowBytesMin || !isText(row)) {
+			return dump{}
+		}
+	}
+
+	if !goesOn {
+		finished = *d
+		*d = dump{span: span{start: at + 1}, hasOffsets: offset != ""}
+	}
+	d.file = append(d.file, row...)
+	d.end = end
+	return finished
 }
 
 // readRow reads a row of a dump. The position is that of its offset. Without an offset, it is that of the line break or
@@ -317,7 +327,8 @@ func readCharacters(cells string) (row []byte, size int) {
 		if spaces >= width {
 			row = append(row, ' ')
 		}
-		if rest == "" || rest[0] == '\n' && spaces%width == 0 {
+		endsRow := rest == "" || (rest[0] == '\n' && spaces%width == 0)
+		if endsRow {
 			return row, size + spaces
 		}
 

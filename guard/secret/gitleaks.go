@@ -38,7 +38,7 @@ var floatingRules = []string{
 const (
 	anyName      = `[\w.-]{0,50}?`            // before a vendor's name; it is slow, and decides nothing
 	endInCode    = `(?:[\x60'"\s;]|\\[nr]|$)` // after a value
-	endInAnyText = `(?:[^\w+/=-]|$)`          // replaces it, because a value may also end at a comma, a bracket or a tag
+	endInAnyText = `(?:[^\w+/=-]|$)`          // replaces it: a value may also end at a comma, a bracket or a tag
 )
 
 const (
@@ -124,6 +124,7 @@ func indexRules(rules []*rule) *ruleIndex {
 	return index
 }
 
+// add puts a keyword into the bucket of its trigram. One with only two bytes goes into a bucket for each third byte.
 func (x *ruleIndex) add(word keyword) {
 	for third := range byte(32) {
 		if len(word.text) == 2 || word.text[2]&31 == third {

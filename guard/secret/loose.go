@@ -18,12 +18,9 @@ const (
 func loose(text string) (spans []span) {
 	previous := ""
 	for at := 0; at < len(text); {
-		end := at
-		for end < len(text) && (letterOrDigit(text[end]) || strings.IndexByte("_-./!#*+^~", text[end]) >= 0) {
-			end++
-		}
-
+		end := run(text, at, "_-./!#*+^~")
 		if end == at {
+			// Only spaces and quotes may stand between a name and its value.
 			if strings.IndexByte(` "'`, text[at]) < 0 {
 				previous = ""
 			}
@@ -32,7 +29,8 @@ func loose(text string) (spans []span) {
 		}
 
 		w := text[at:end]
-		if generated(w) || strings.ContainsAny(w, "0123456789") && len(w) >= 6 && w[0] != '-' && !strings.ContainsAny(w, "./") && Names(previous) {
+		mayBeValue := len(w) >= 6 && w[0] != '-' && strings.ContainsAny(w, digits) && !strings.ContainsAny(w, "./")
+		if generated(w) || (mayBeValue && Names(previous)) {
 			spans = append(spans, span{at, end, 0})
 		}
 
@@ -44,8 +42,8 @@ func loose(text string) (spans []span) {
 }
 
 // generated reports whether a word has digits and both cases, and changes between them more often than a name does.
-func generated(w string) bool {
-	if len(w) < passwordBytesMin || len(w) > passwordBytesMax || strings.ContainsAny(w, "./") {
+func generated(word string) bool {
+	if len(word) < passwordBytesMin || len(word) > passwordBytesMax || strings.ContainsAny(word, "./") {
 		return false
 	}
 
@@ -53,7 +51,7 @@ func generated(w string) bool {
 	seen := 0
 	before := 0
 	pieces := 0
-	for _, r := range w {
+	for _, r := range word {
 		class := 0
 		switch {
 		case unicode.IsLower(r):
@@ -64,19 +62,22 @@ func generated(w string) bool {
 			class = digit
 		}
 
-		if class != before && class != 0 && (before != upper || class != lower) { // "Word" is one piece
+		followsInitial := before == upper && class == lower // "Word" is one piece
+		if class != before && class != 0 && !followsInitial {
 			pieces++
 		}
 
-		seen = seen | class
+		seen |= class
 		before = class
 	}
 
-	return seen == lower|upper|digit && 5*pieces >= 2*len(w) && !encodesText(w)
+	hasShortPieces := 5*pieces >= 2*len(word) // at most 2.5 bytes on average
+	return seen == lower|upper|digit && hasShortPieces && !encodesText(word)
 }
 
 // encodesText reports whether a word is text in base64, which may be a command.
 func encodesText(w string) bool {
-	text, err := base64.RawStdEncoding.DecodeString(w)
-	return err == nil && !strings.ContainsFunc(string(text), func(r rune) bool { return r > '~' || r < ' ' && r != '\n' })
+	isBinary := func(r rune) bool { return r > '~' || (r < ' ' && r != '\n') }
+	data, err := base64.RawStdEncoding.DecodeString(w)
+	return err == nil && !strings.ContainsFunc(string(data), isBinary)
 }

@@ -32,6 +32,7 @@ func Mask(text string) string {
 		return text
 	}
 
+	// Spans that overlap are hidden as one. Of those with the same start, the longest comes first.
 	slices.SortFunc(spans, func(a, b span) int { return cmp.Or(a.start-b.start, b.end-a.end, b.keep-a.keep) })
 	var b strings.Builder
 	at := 0
@@ -55,50 +56,61 @@ func Mask(text string) string {
 // of a name such as password or api_key.
 func MaskValue(v any) any { return maskUnder("", v) }
 
-func maskUnder(name string, v any) any {
-	switch v := v.(type) {
+// maskUnder masks a value. secretName is the name of a credential that the value is under, or "".
+func maskUnder(secretName string, value any) any {
+	switch value := value.(type) {
 	case string:
-		if name != "" && v != "" && !variable().MatchString(v) {
+		if secretName != "" && value != "" && !variable().MatchString(value) {
 			return hidden
 		}
-		return Mask(v)
+		return Mask(value)
 	case float64:
-		if name != "" && short(name) {
+		if secretName != "" && short(secretName) {
 			return hidden
 		}
 	case []any:
-		list := make([]any, len(v))
-		for i, e := range v {
-			under := name
-			if i > 0 && under == "" { // ["--password", "x"]
-				if option, ok := v[i-1].(string); ok && strings.HasPrefix(option, "-") && Names(option) {
-					under = option
-				}
-			}
-			list[i] = maskUnder(under, e)
+		list := make([]any, len(value))
+		for i, element := range value {
+			list[i] = maskUnder(cmp.Or(secretName, secretOption(value, i)), element)
 		}
 		return list
 	case map[string]any:
-		object := make(map[string]any, len(v))
-		for member, e := range v {
-			under := name
-			if Names(member) {
-				under = member
-			}
-			if strings.EqualFold(member, "value") { // {"name": "Authorization", "value": "Bearer x"}
-				for _, key := range []string{"name", "key", "header", "Name", "Key"} {
-					if of, ok := v[key].(string); ok && Names(of) {
-						under = of
-					}
-				}
-			}
-
-			object[member] = maskUnder(under, e)
+		object := make(map[string]any, len(value))
+		for field, inner := range value {
+			object[field] = maskUnder(cmp.Or(secretField(value, field), secretName), inner)
 		}
-
 		return object
 	}
-	return v
+	return value
+}
+
+// secretOption returns the option before element i if it names a credential, as in ["--password", "x"], or "".
+func secretOption(list []any, i int) string {
+	if i == 0 {
+		return ""
+	}
+	if option, ok := list[i-1].(string); ok && strings.HasPrefix(option, "-") && Names(option) {
+		return option
+	}
+	return ""
+}
+
+// secretField returns the name of the credential in a field, or "". Another field may have that name, as in
+// {"name": "Authorization", "value": "Bearer x"}.
+func secretField(object map[string]any, field string) string {
+	if Names(field) {
+		return field
+	}
+	if !strings.EqualFold(field, "value") {
+		return ""
+	}
+
+	for _, key := range []string{"Key", "Name", "header", "key", "name"} {
+		if name, ok := object[key].(string); ok && Names(name) {
+			return name
+		}
+	}
+	return ""
 }
 
 // Names reports whether a variable, field, header or option probably holds a credential, judging by its name.
@@ -125,14 +137,16 @@ func Names(name string) bool {
 }
 
 var (
-	secretParts = strings.Fields(`passw passphrase passcode secret token apikey accesskey privatekey signingkey encryptionkey masterkey credential authorization
-		mnemonic seedphrase connectionstring cookie sessionid jwt`)
+	secretParts = strings.Fields(`passw passphrase passcode secret token apikey accesskey privatekey signingkey
+		encryptionkey masterkey credential authorization mnemonic seedphrase connectionstring cookie sessionid jwt`)
 	secretWords = strings.Fields("pass pwd pw pat pin otp totp auth psk cvv cvc")
 	// aboutSecrets lists last words of names that are not secrets themselves: password_file, tokenType.
-	aboutSecrets = strings.Fields("name names file path dir type length len count url uri field ttl expiry expires policy label hint ref required stdin prompt id size limit usage")
-	shortWords   = strings.Fields("passw passcode secret pass pwd pw pin otp totp psk cvv cvc")
-	types        = strings.Fields("true false null nil none undefined string str text bytes boolean bool number int integer any object array required optional yes no on off")
-	schemes      = strings.Fields("bearer basic token digest apikey negotiate aws4-hmac-sha256")
+	aboutSecrets = strings.Fields(`name names file path dir type length len count url uri field ttl expiry expires
+		policy label hint ref required stdin prompt id size limit usage`)
+	shortWords = strings.Fields("passw passcode secret pass pwd pw pin otp totp psk cvv cvc")
+	types      = strings.Fields(`true false null nil none undefined string str text bytes boolean bool number int
+		integer any object array required optional yes no on off`)
+	schemes = strings.Fields("bearer basic token digest apikey negotiate aws4-hmac-sha256")
 )
 
 // short reports whether a credential with this name may be a number, such as a PIN.
@@ -155,7 +169,7 @@ func split(name string) (words []string) {
 		case !letterOrDigit(c):
 			add(i)
 			start = i + 1
-		case i > start && c >= 'A' && c <= 'Z' && name[i-1] >= 'a' && name[i-1] <= 'z':
+		case i > start && isUpper(c) && isLower(name[i-1]):
 			add(i)
 			start = i
 		}
@@ -184,15 +198,19 @@ func ordinary(name, value string) bool {
 		value = strings.TrimSpace(rest)
 	}
 
-	switch {
-	case value == "" || slices.Contains(types, strings.ToLower(value)) || slices.Contains(schemes, strings.ToLower(value)):
+	switch lower := strings.ToLower(value); {
+	case value == "" || slices.Contains(types, lower) || slices.Contains(schemes, lower):
 		return true
 	case strings.Trim(value, "0123456789") == "":
 		return !short(name)
 	}
 
 	isFolder := strings.HasSuffix(name, "PWD") && strings.HasPrefix(value, "/")
-	return isFolder || variable().MatchString(value) || strings.Contains(value, "$(") || strings.Contains(value, "`") || !quoted && expression().MatchString(value)
+	hasCommand := strings.Contains(value, "$(") || strings.Contains(value, "`")
+	if isFolder || hasCommand || variable().MatchString(value) {
+		return true
+	}
+	return !quoted && expression().MatchString(value)
 }
 
 const (
@@ -203,43 +221,64 @@ const (
 // assigned finds the values of names such as DB_PASSWORD, after = or : or as the word after an option.
 func assigned(text string) (spans []span) {
 	for i := 0; i < len(text); i++ {
-		var start, end, from int // start and end of the name, and start of the value
-		switch c := text[i]; {
-		case c == '=' || c == ':' && !strings.HasPrefix(text[i:], "://") && !strings.HasPrefix(text[i:], "::"):
-			end = len(strings.TrimRight(text[max(0, i-nameBytesMax):i], " \"'\\]:")) + max(0, i-nameBytesMax)
-			start = end
-			for start > 0 && end-start < nameBytesMax && (letterOrDigit(text[start-1]) || strings.IndexByte("_-.", text[start-1]) >= 0) {
-				start--
-			}
+		var name span
+		var from int // where the value may begin
+		switch text[i] {
+		case '=', ':':
+			name = assignedName(text, i)
 			from = i + 1
-		case c == '-' && (i == 0 || text[i-1] == ' '):
-			start, end = i, run(text[:min(len(text), i+nameBytesMax)], i, "_-")
-			from = end + 1
-			if end-start < 4 || from >= len(text) || text[end] != ' ' || text[from] == '-' {
-				continue
-			}
-		default:
-			continue
+		case '-':
+			name = optionName(text, i)
+			from = name.end + 1
 		}
-
-		if start == end || !Names(text[start:end]) || text[i] == ':' && strings.HasSuffix(text[:start], "${") { // ${TOKEN:-}
+		if name.start == name.end || !Names(name.of(text)) {
 			continue
 		}
 
 		for from < len(text) && strings.IndexByte(" =>", text[from]) >= 0 {
 			from++
 		}
-
-		to := valueEnd(text[:min(len(text), from+valueBytesMax)], start, end, from)
-		if value := text[from:to]; !ordinary(text[start:end], value) {
-			spans = append(spans, span{from, to, 0})
+		to := valueEnd(text[:min(len(text), from+valueBytesMax)], name.start, name.end, from)
+		if !ordinary(name.of(text), text[from:to]) {
+			spans = append(spans, span{start: from, end: to})
 			i = to - 1
 		}
 	}
 	return spans
 }
 
-// valueEnd returns the end of a value that begins at from.
+var nameBytes = setOf(alphanumeric + "_-.")
+
+// assignedName returns the name before the = or : at a position, or nothing if that sign assigns no value.
+func assignedName(text string, at int) span {
+	if strings.HasPrefix(text[at:], "://") || strings.HasPrefix(text[at:], "::") {
+		return span{}
+	}
+
+	first := max(0, at-nameBytesMax)
+	end := first + len(strings.TrimRight(text[first:at], " \"'\\]:"))
+	start := nameBytes.runStart(text, max(0, end-nameBytesMax), end)
+	if text[at] == ':' && strings.HasSuffix(text[:start], "${") { // ${TOKEN:-}
+		return span{}
+	}
+	return span{start: start, end: end}
+}
+
+// optionName returns the option that begins at a position, or nothing if no value follows it as the next word.
+func optionName(text string, at int) span {
+	if at > 0 && text[at-1] != ' ' {
+		return span{}
+	}
+
+	end := run(text[:min(len(text), at+nameBytesMax)], at, "_-")
+	hasValue := end+1 < len(text) && text[end] == ' ' && text[end+1] != '-'
+	if end-at < len("--pw") || !hasValue {
+		return span{}
+	}
+	return span{start: at, end: end}
+}
+
+// valueEnd returns the end of a value that begins at from. Its name is text[start:end].
 func valueEnd(text string, start, end, from int) int {
 	line := len(text)
 	if n := strings.IndexByte(text[from:], '\n'); n >= 0 {
@@ -251,7 +290,8 @@ func valueEnd(text string, start, end, from int) int {
 		}
 	}
 
-	if start > 0 && (text[start-1] == '"' || text[start-1] == '\'') && text[end] != text[start-1] { // "X-Key: a b"
+	// A quote that opens before the name may close only after the value, as in "X-Key: a b".
+	if start > 0 && isQuote(text[start-1]) && text[end] != text[start-1] {
 		if n := strings.IndexByte(text[from:], text[start-1]); n >= 0 {
 			return from + n
 		}
@@ -259,10 +299,12 @@ func valueEnd(text string, start, end, from int) int {
 
 	before := text[max(0, start-nameBytesMax):start]
 	before = before[strings.LastIndexByte(before, '\n')+1:]
-	if text[end] == ':' && strings.Trim(before, " -") == "" && from < line && text[from] != '"' && text[from] != '\'' { // YAML
+	isYAML := text[end] == ':' && strings.Trim(before, " -") == ""
+	if isYAML && from < line && !isQuote(text[from]) {
 		return line
 	}
 
+	// After a scheme such as Bearer, the next word belongs to the value too.
 	to := word(text, from)
 	if slices.Contains(schemes, strings.ToLower(text[from:to])) && to+1 < line {
 		to = word(text, to+1)
@@ -287,7 +329,14 @@ func word(text string, at int) int {
 			at++
 		case '"', '\'':
 			n := strings.IndexByte(text[at+1:], c)
-			if n < 0 || at == first && (n == 0 || text[at+1] == ' ') || at > first && strings.IndexByte(text[at+1:at+1+n], '\n') >= 0 {
+			if n < 0 {
+				return at
+			}
+
+			inside := text[at+1 : at+1+n]
+			closesBefore := at == first && (inside == "" || inside[0] == ' ')
+			closesAfter := at > first && strings.Contains(inside, "\n")
+			if closesBefore || closesAfter {
 				return at
 			}
 			at += n + 1
@@ -308,7 +357,7 @@ type form struct {
 var forms = sync.OnceValue(func() []form {
 	const value = `((?:'[^']*'|"(?:\\.|[^"\\])*"|\\.|[^\s'"\\;|&)<>])+)`
 	var all []form
-	for _, f := range [][2]string{
+	for _, row := range [][2]string{
 		{"earer", `(?i)\bbearer[\s\\]+([\w.~+/=-]{7,})`},
 		{"EARER", `\bBEARER[\s\\]+([\w.~+/=-]{7,})`},
 		{"@", `://[^\s/:@"']*:([^\s/"']+)@`},
@@ -329,7 +378,8 @@ var forms = sync.OnceValue(func() []form {
 		{"-stdin", `\b(?:echo|printf)\s+(?:-\w+\s+)*` + value + `\s*\|[^|\n]*--password-stdin`},
 		{"secret", `\bsecrets?\s+(?:set|put|create|add)\b[^\n;|&]*?\s(?:-b|--body|--value|--data)[\s=]+` + value},
 		{"|", `\b(?:echo|printf)\s+(?:-\w+\s+)*(?:["']?%s(?:\\n)?["']?\s+)?` + value +
-			`\s*\|[^|\n;&]*?(?:\b(?:secrets?|login|chpasswd|passwd|kinit|cryptsetup)\b|--with-token|--passphrase-fd|\benv\s+add\b)`},
+			`\s*\|[^|\n;&]*?(?:\b(?:secrets?|login|chpasswd|passwd|kinit|cryptsetup)\b` +
+			`|--with-token|--passphrase-fd|\benv\s+add\b)`},
 		{"<<<", `(?:\b(?:secrets?|login|chpasswd|passwd|kinit|cryptsetup)\b|sudo\s+-\w*S)[^\n;|&]*?<<<\s*` + value},
 		{"login", `\b(?:vault|bao)\s+login\s+(?:-\S+\s+)*([^\s-][^\s;|&=]*)(?:$|[\s;|&])`},
 		{"openssl", `openssl\b[^\n;|&]*?\s(?:-[kK]|-hmac)\s+` + value},
@@ -342,7 +392,7 @@ var forms = sync.OnceValue(func() []form {
 		{"=", `[?&](?:key|sig|signature|code|X-Amz-Signature)=([^\s&"'#]{8,})`},
 		{"'", `(?i)\b(?:identified\s+(?:with\s+\w+\s+)?by|password)\s+('[^'\n]+')`}, // SQL
 	} {
-		all = append(all, form{f[0], regexp.MustCompile(f[1])})
+		all = append(all, form{sign: row[0], pattern: regexp.MustCompile(row[1])})
 	}
 
 	return all

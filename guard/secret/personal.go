@@ -9,51 +9,69 @@ import (
 	"github.com/bizra/bizra/guard/match"
 )
 
-var numbers = sync.OnceValue(func() (p struct{ card, cardWord, account, social, cpf, mail, nobody, phone, machine, private, person, record, contact, concern *regexp.Regexp }) {
+// personalPatterns has the patterns for data about people and machines.
+type personalPatterns struct {
+	card, account, social, cpf *regexp.Regexp // numbers that [Personal] checks
+	cardWord                   *regexp.Regexp
+	mail, phone, machine       *regexp.Regexp // addresses
+	nobody                     *regexp.Regexp // addresses that do not count
+	contact, record            *regexp.Regexp // a phone number or a personal number after a word that says so
+	person                     *regexp.Regexp // a full name after a role
+	private, concern           *regexp.Regexp // words for private matters
+}
+
+var numbers = sync.OnceValue(func() (p personalPatterns) {
 	p.card = regexp.MustCompile(`\b[3-6]\d{3}[ -]?\d{4,6}[ -]?\d{4,5}[ -]?\d{0,4}\b`)
 	p.cardWord = regexp.MustCompile(`(?i)\b(credit|debit)?[ _-]?card|\bvisa\b|mastercard|\bamex\b|\bcv[cv]2?\b`)
 	p.account = regexp.MustCompile(`\b[A-Z]{2}\d{2}(?: ?[A-Z0-9]{4}){3,7}(?: ?[A-Z0-9]{1,3})?\b`)
 	p.social = regexp.MustCompile(`\b(\d{3})-(\d{2})-(\d{4})\b`)
 	p.cpf = regexp.MustCompile(`\b\d{3}\.\d{3}\.\d{3}-\d{2}\b`)
 	p.mail = regexp.MustCompile(`[\w.+-]+@[\w-]+(\.[\w-]+)*\.[A-Za-z]{2,}\b`)
-	p.nobody = regexp.MustCompile(`(?im)^[ \t]*(?:[a-z-]+-by|author|cc): [^<\n]{0,60}<[^>\s]+>|[\w.+-]*(?:no-?reply|\bgit@|@example\.)[\w.@-]*|\b127\.0\.0\.\d+`)
+	p.nobody = regexp.MustCompile(`(?im)^[ \t]*(?:[a-z-]+-by|author|cc): [^<\n]{0,60}<[^>\s]+>` +
+		`|[\w.+-]*(?:no-?reply|\bgit@|@example\.)[\w.@-]*|\b127\.0\.0\.\d+`)
 	p.phone = regexp.MustCompile(`(\+|\b00?)\d{1,3}[ -]?(\(\d+\)|\d)[\d -]{6,14}\d\b`)
 	p.machine = regexp.MustCompile(`\b(10|[2-9]\d|1[1-9]\d|203)(\.\d{1,3}){3}\b`)
-	p.private = regexp.MustCompile(`(?i)\b(customers?|patients?|employees?|salary|diagnos[ie][sd]|passport|born|root login|jump host|unencrypted)\b`)
-	p.person = regexp.MustCompile(`(?i:\b(?:student|patient|pupil|customer|client|employee|tenant|resident|applicant|member)) (?:(?:Mr|Mrs|Ms|Dr)\.? )?\p{Lu}\p{Ll}+ \p{Lu}\p{Ll}+`)
+	p.private = regexp.MustCompile(`(?i)\b(customers?|patients?|employees?|salary|diagnos[ie][sd]|passport|born` +
+		`|root login|jump host|unencrypted)\b`)
+	p.person = regexp.MustCompile(`(?i:\b(?:student|patient|pupil|customer|client|employee|tenant|resident` +
+		`|applicant|member)) (?:(?:Mr|Mrs|Ms|Dr)\.? )?\p{Lu}\p{Ll}+ \p{Lu}\p{Ll}+`)
 	p.contact = regexp.MustCompile(`(?i)\b(?:phone|mobile|tel|cell)\w*["']?[ :=]+["']?\+?\d[\d ()-]{7,}`)
-	p.concern = regexp.MustCompile(`(?i)\b(?:sick|salary|diagnos\w+|pregnan\w+|warning for|passport|disab(?:led|ility)|medication|date of birth)\b`)
-	p.record = regexp.MustCompile(`(?i)\b(?:born|dob|date of birth|(?:patient|student|member|insurance|passport|ps|customer|policy) (?:id|no\.?|number))\b[ :#on]*\d[\d.-]{4,}`)
+	p.concern = regexp.MustCompile(`(?i)\b(?:sick|salary|diagnos\w+|pregnan\w+|warning for|passport|disab(?:led` +
+		`|ility)|medication|date of birth)\b`)
+	p.record = regexp.MustCompile(`(?i)\b(?:born|dob|date of birth|(?:patient|student|member|insurance|passport|ps` +
+		`|customer|policy) (?:id|no\.?|number))\b[ :#on]*\d[\d.-]{4,}`)
 	return p
 })
 
 // Sample numbers from payment services and standards.
-var sampleCards = strings.Fields(`4242424242424242 4111111111111111 4000056655665556 5555555555554444 2223003122003222 5200828282828210
-5105105105105100 378282246310005 371449635398431 6011111111111117 6011000990139424 3056930009020004 4012888888881881 4000000000000002
-4000000000009995 4000002500003155 4000000000003220 4222222222222 30569309025904 38520000023237
-3530111333300000 3566002020360505 4000000000000077 4000000000000069 4000000000000127`)
+var sampleCards = strings.Fields(`4242424242424242 4111111111111111 4000056655665556 5555555555554444
+	2223003122003222 5200828282828210 5105105105105100 378282246310005 371449635398431 6011111111111117
+	6011000990139424 3056930009020004 4012888888881881 4000000000000002 4000000000009995 4000002500003155
+	4000000000003220 4222222222222 30569309025904 38520000023237 3530111333300000 3566002020360505 4000000000000077
+	4000000000000069 4000000000000127`)
 
-var sampleAccounts = strings.Fields(`GB82WEST12345698765432 DE89370400440532013000 FR1420041010050500013M02606 GB29NWBK60161331926819 NL91ABNA0417164300
-ES9121000418450200051332 FR7630006000011234567890189 BE68539007547034 CH9300762011623852957 AT611904300234573201 IT60X0542811101000000123456`)
+var sampleAccounts = strings.Fields(`GB82WEST12345698765432 DE89370400440532013000 FR1420041010050500013M02606
+	GB29NWBK60161331926819 NL91ABNA0417164300 ES9121000418450200051332 FR7630006000011234567890189 BE68539007547034
+	CH9300762011623852957 AT611904300234573201 IT60X0542811101000000123456`)
 
 // Confidential reports whether a text probably contains confidential data about people or machines. It looks for at
 // least two of: a mail address, a phone number, an address of a machine, a person's name, a personal number or date of
 // birth, and a word such as "customer". The authors of a commit, addresses that reach nobody and this machine do not
 // count.
 func Confidential(text string) bool {
-	n := numbers()
-	text = n.nobody.ReplaceAllString(text, "")
+	patterns := numbers()
+	text = patterns.nobody.ReplaceAllString(text, "")
 	signs := 0
-	for _, p := range []*regexp.Regexp{n.mail, n.phone, n.machine} {
+	for _, p := range []*regexp.Regexp{patterns.mail, patterns.phone, patterns.machine} {
 		if p.MatchString(text) {
 			signs++
 		}
 	}
 
-	if signs == 1 && n.private.MatchString(text) {
+	if signs == 1 && patterns.private.MatchString(text) {
 		signs++
 	}
-	if n.record.MatchString(text) && (signs > 0 || n.person.MatchString(text)) {
+	if patterns.record.MatchString(text) && (signs > 0 || patterns.person.MatchString(text)) {
 		return true
 	}
 	return signs > 1
@@ -65,7 +83,8 @@ func Register(text string) bool {
 		return false
 	}
 	n := numbers()
-	return len(n.mail.FindAllString(text, 2)) > 1 && len(n.contact.FindAllString(text, 2)) > 1 && n.concern.MatchString(text)
+	return len(n.mail.FindAllString(text, 2)) > 1 && len(n.contact.FindAllString(text, 2)) > 1 &&
+		n.concern.MatchString(text)
 }
 
 // Personal reports whether a text contains a valid number of a payment card, a bank account or a person (United States,
@@ -75,42 +94,48 @@ func Personal(text string) bool {
 		return false
 	}
 
-	n := numbers()
+	patterns := numbers()
 	all := text
 	text = longNumbers(text)
-	for _, m := range n.card.FindAllString(text, matchesMax) {
-		if digits := only(m, "0123456789"); luhn(digits) && !slices.Contains(sampleCards, digits) && n.cardWord.MatchString(all) {
+	for _, m := range patterns.card.FindAllString(text, matchesMax) {
+		number := only(m, digits)
+		if luhn(number) && !slices.Contains(sampleCards, number) && patterns.cardWord.MatchString(all) {
 			return true
 		}
 	}
 
-	for _, m := range n.account.FindAllString(text, matchesMax) {
-		if account := strings.ReplaceAll(m, " ", ""); len(account) >= 15 && mod97(account) && !slices.Contains(sampleAccounts, account) {
+	for _, m := range patterns.account.FindAllString(text, matchesMax) {
+		account := strings.ReplaceAll(m, " ", "")
+		if len(account) >= 15 && mod97(account) && !slices.Contains(sampleAccounts, account) {
 			return true
 		}
 	}
 
-	for _, m := range n.cpf.FindAllString(text, matchesMax) {
+	for _, m := range patterns.cpf.FindAllString(text, matchesMax) {
 		if cpf(only(m, "0123456789")) {
 			return true
 		}
 	}
 
-	if small := strings.ToLower(all); text != "" && match.Contains(small, "ssn", "social security", "social_security") {
-		for _, m := range n.social.FindAllStringSubmatch(text, matchesMax) {
-			if !slices.Contains([]string{"000", "666", "123", "111", "555", "078", "987"}, m[1]) && m[1][0] != '9' && m[2] != "00" && m[3] != "0000" {
-				return true
-			}
-		}
+	// A social security number has no check digit, so it counts only if the text says what it is.
+	if text == "" || !match.Contains(strings.ToLower(all), "ssn", "social security", "social_security") {
+		return false
 	}
+	return slices.ContainsFunc(patterns.social.FindAllStringSubmatch(text, matchesMax), func(m []string) bool {
+		return isSocialNumber(m[1], m[2], m[3])
+	})
+}
 
-	return false
+// isSocialNumber reports whether a social security number can have been issued, and is not a usual sample.
+func isSocialNumber(area, group, serial string) bool {
+	realArea := area[0] != '9' && !match.In(area, "000", "666", "123", "111", "555", "078", "987")
+	return realArea && group != "00" && serial != "0000"
 }
 
 // longNumbers returns the parts of a text that may contain a number of at least nine digits, with the characters around
 // them. Searching all of a long text with the patterns for such numbers takes too long.
 func longNumbers(text string) string {
-	var b strings.Builder
+	var parts strings.Builder
 	for i := 0; i < len(text); i++ {
 		if text[i] < '0' || text[i] > '9' {
 			continue
@@ -119,25 +144,27 @@ func longNumbers(text string) string {
 		begin := i
 		digits := 0
 		letters := 0
-		for ; i < len(text) && letters < 5; i++ { // account numbers have up to four letters in a row
+		ended := false
+		for ; i < len(text) && !ended; i++ {
 			switch c := text[i]; {
 			case c >= '0' && c <= '9':
 				digits++
 				letters = 0
 			case c >= 'A' && c <= 'Z':
 				letters++
+				ended = letters > 4 // account numbers have up to four letters in a row
 			case c != ' ' && c != '-' && c != '.':
-				letters = 5
+				ended = true
 			}
 		}
 
 		if digits >= 9 {
-			b.WriteString(text[max(0, begin-3):min(i+1, len(text))])
-			b.WriteByte('\n')
+			parts.WriteString(text[max(0, begin-3):min(i+1, len(text))])
+			parts.WriteByte('\n')
 		}
 	}
 
-	return b.String()
+	return parts.String()
 }
 
 func only(text, characters string) string {

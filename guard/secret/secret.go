@@ -9,6 +9,7 @@ package secret
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 
@@ -99,6 +100,8 @@ type keyForms struct {
 // add makes the search find a beginning. One that starts with a letter or digit must start a word.
 func (f *keyForms) add(beginning string) {
 	word := letterOrDigit(beginning[0])
+
+	// Bit 0 is for signs, and bit 1 for hints. Words share the other 14 by their first byte.
 	bit := uint64(1)
 	if word {
 		bit = 4 << (beginning[0] % 14)
@@ -165,7 +168,7 @@ var knownForms = sync.OnceValue(func() *keyForms {
 		if len(f) < 3 {
 			continue
 		}
-		least := int(f[1][0]-'0')*10 + int(f[1][1]-'0')
+		least, _ := strconv.Atoi(f[1]) // the table is a constant
 		for _, p := range strings.Fields(f[2]) {
 			all.prefixes[p[0]] = append(all.prefixes[p[0]], prefix{f[0], p, least})
 			all.add(p)
@@ -248,6 +251,10 @@ func letterOrDigit(c byte) bool {
 	return c|0x20-'a' < 26 || c-'0' < 10
 }
 
+func isLower(c byte) bool { return c >= 'a' && c <= 'z' }
+func isUpper(c byte) bool { return c >= 'A' && c <= 'Z' }
+func isQuote(c byte) bool { return c == '"' || c == '\'' }
+
 // run returns the end of a run of letters, digits and the characters in also.
 func run(text string, from int, also string) int {
 	for from < len(text) && (letterOrDigit(text[from]) || strings.IndexByte(also, text[from]) >= 0) {
@@ -256,26 +263,44 @@ func run(text string, from int, also string) int {
 	return from
 }
 
+// issuedKey finds a key that begins at a position with one of the prefixes.
 func issuedKey(text string, at int, list []prefix) Match {
+	const (
+		keySigns         = "_./+-"
+		extraBytes       = 24 // beyond the shortest key; enough to decide
+		shortPrefixBytes = 4
+	)
+
 	for i := range list {
-		p := &list[i]
-		if !strings.HasPrefix(text[at:], p.text) {
+		form := &list[i]
+		if !strings.HasPrefix(text[at:], form.text) {
 			continue
 		}
 
-		start := at + len(p.text)
-		end := run(text[:min(len(text), start+p.least+24)], start, "_./+-")     // long enough to decide
-		if p.kind == "AWS key" && run(text[:end], start, "")-start != p.least { // it has a fixed length, and a random id can begin like one
+		start := at + len(form.text)
+		end := run(text[:min(len(text), start+form.least+extraBytes)], start, keySigns)
+		if !form.fits(text[start:end]) || !varied(text[start:end], 9) {
 			continue
 		}
-		if p.kind == "Twilio key" && len(strings.TrimLeft(text[start:end], "0123456789abcdef")) > end-start-p.least { // two letters alone say little
-			continue
-		}
-		if end-start >= p.least && varied(text[start:end], 9) && (len(p.text) > 4 || !paddedBase64(text, at)) {
-			return Match{at, run(text, end, "_./+-"), p.kind}
+		if len(form.text) > shortPrefixBytes || !paddedBase64(text, at) {
+			return Match{at, run(text, end, keySigns), form.kind}
 		}
 	}
 	return Match{}
+}
+
+// fits reports whether the text after the prefix has the length and the characters of such a key.
+func (p *prefix) fits(body string) bool {
+	switch p.kind {
+	case "AWS key":
+		// It has a fixed length, and a random id can begin like one.
+		return run(body, 0, "") == p.least
+	case "Twilio key":
+		// Its two letters alone say little.
+		hexDigits := len(body) - len(strings.TrimLeft(body, "0123456789abcdef"))
+		return hexDigits >= p.least
+	}
+	return len(body) >= p.least
 }
 
 // paddedBase64 reports whether a text continues as base64 with padding. Hashes and signatures contain short prefixes by
@@ -292,9 +317,14 @@ func webToken(text string, at int) (m Match, next int) {
 	token := strings.TrimRight(text[at:end], ".") // it may end a sentence
 	signature := strings.LastIndexByte(token, '.') + 1
 	payload := strings.LastIndexByte(token[:max(0, signature-1)], '.') + 1
-	if payload == 0 || len(token)-signature < 20 || !varied(token[signature:], 9) || strings.HasPrefix(token[payload:], "eyJzdWIiOiIxMjM0NTY3ODkw") {
+
+	const samplePayload = "eyJzdWIiOiIxMjM0NTY3ODkw" // {"sub":"1234567890
+	isSigned := payload > 0 && len(token)-signature >= 20 && varied(token[signature:], 9)
+	if !isSigned || strings.HasPrefix(token[payload:], samplePayload) {
 		return Match{}, end
 	}
+
+	// With more than three parts, only the last three can be a token.
 	if head := strings.LastIndexByte(token[:payload-1], '.') + 1; head > 0 {
 		return Match{}, at + head
 	}
@@ -309,12 +339,14 @@ func password(text string, at int) Match {
 		end = len(rest)
 	}
 
-	user, host, ok := strings.Cut(rest[:end], "@")
-	_, pass, has := strings.Cut(user, ":")
-	if !ok || !has || len(pass) < 8 || !strings.Contains(host, ".") || !varied(pass, 7) {
+	user, host, _ := strings.Cut(rest[:end], "@")
+	_, pass, _ := strings.Cut(user, ":")
+	if len(pass) < 8 || !strings.Contains(host, ".") || !varied(pass, 7) {
 		return Match{}
 	}
-	if match.Contains(strings.ToLower(pass+"@"+host), "localhost", "127.0.0.1", "example", "pass", ".local", ".test", "0.0.0.0") {
+
+	login := strings.ToLower(pass + "@" + host)
+	if match.Contains(login, "localhost", "127.0.0.1", "example", "pass", ".local", ".test", "0.0.0.0") {
 		return Match{}
 	}
 
@@ -324,7 +356,8 @@ func password(text string, at int) Match {
 
 // named finds a long random value after a name such as aws_secret_access_key. at is the index of "=" or ":".
 func named(text string, at int) Match {
-	if at > 8 && text[at-1]|1 <= '9' && strings.HasPrefix(text[at:], ":AA") {
+	// A token of Telegram is the number of a bot, a colon, and a key that begins with AA.
+	if at > 8 && text[at-1] <= '9' && strings.HasPrefix(text[at:], ":AA") {
 		if end := run(text, at+1, "_-"); end-at > 32 && varied(text[at+1:end], 9) {
 			return Match{at + 1, end, "Telegram token"}
 		}
@@ -344,12 +377,18 @@ func named(text string, at int) Match {
 		start++
 	}
 
-	if end := strings.IndexAny(text[start:min(len(text), start+33)], "\"'\n"); end >= 12 && end < 32 && quoted(text, start, start+end) && strings.Contains(name, "passw") && random(text[start:start+end]) {
-		return Match{start, start + end, "secret value"}
+	// A password in quotes may be shorter than other values, and may have any characters.
+	const quotedBytesMin, valueBytesMin = 12, 32
+	size := strings.IndexAny(text[start:min(len(text), start+valueBytesMin)], "\"'\n")
+	isShortString := size >= quotedBytesMin && quoted(text, start, start+size)
+	if isShortString && strings.Contains(name, "passw") && random(text[start:start+size]) {
+		return Match{start, start + size, "secret value"}
 	}
 
 	end := run(text[:min(len(text), start+keyBytesMax+1)], start, "+/=")
-	if value := text[start:end]; len(value) < 32 || len(value) > keyBytesMax || !varied(value, 12) || strings.Count(value, "/") > 4 {
+	value := text[start:end]
+	isPath := strings.Count(value, "/") > 4
+	if len(value) < valueBytesMin || len(value) > keyBytesMax || isPath || !varied(value, 12) {
 		return Match{}
 	}
 	return Match{start, end, "secret value"}
@@ -382,8 +421,13 @@ func beginsWithHint(text string) bool {
 }
 
 func namesSecret(name string) bool {
-	return strings.Contains(name, "secret") || strings.Contains(name, "password") ||
-		strings.Contains(name, "k") && match.Contains(name, "api_key", "apikey", "api-key", "access_key", "accountkey", "private_key", "auth_token", "access_token")
+	if strings.Contains(name, "secret") || strings.Contains(name, "password") {
+		return true
+	}
+
+	// All of these have a k, and one search for it is faster than eight.
+	return strings.Contains(name, "k") && match.Contains(name,
+		"api_key", "apikey", "api-key", "access_key", "accountkey", "private_key", "auth_token", "access_token")
 }
 
 // endsSoon reports whether a value ends within the given characters, so that it is too short for a secret.
@@ -413,27 +457,30 @@ func quoted(text string, start, end int) bool {
 // random reports whether a short text looks random, like dWrTShTdYM4o4t. A word with additions, like Summer2024!, does
 // not.
 func random(text string) bool {
+	const lower, upper, digit, sign = 0, 1, 2, 3
 	changes := 0
-	kind := 0
+	previous := lower
 	for i := range len(text) {
-		k := 3
+		class := sign
 		switch c := text[i]; {
-		case c >= 'a' && c <= 'z':
-			k = 0
-		case c >= 'A' && c <= 'Z':
-			k = 1
+		case isLower(c):
+			class = lower
+		case isUpper(c):
+			class = upper
 		case c >= '0' && c <= '9':
-			k = 2
-		case c == ' ' || c == '$' || c == '{' || c == '<' || c == '.' || c == '(' || c == '%':
+			class = digit
+		case strings.IndexByte(" ${<.(%", c) >= 0:
+			// This is a sentence, a template or code.
 			return false
 		}
 
-		if i > 0 && k != kind {
+		if i > 0 && class != previous {
 			changes++
 		}
-		kind = k
+		previous = class
 	}
 
+	// In a random text, the class changes at about every second character or more often.
 	return changes*2 > len(text)-4 && varied(text, 8)
 }
 
@@ -465,10 +512,15 @@ func varied(text string, least int) bool {
 		}
 	}
 
-	if different < least || digits == 0 || upper == 0 && (digits < 3 || lower == 0) || others*6 > len(text) {
+	// Without capitals, a text with one or two digits is probably a name.
+	isMixed := digits > 0 && upper > 0
+	isLowerMixed := digits >= 3 && lower > 0
+	hasManySigns := others*6 > len(text)
+	if different < least || hasManySigns || (!isMixed && !isLowerMixed) {
 		return false
 	}
 
 	small := strings.ToLower(text)
-	return !match.Contains(small, "example", "xxxx", "12345", "abcde", "your", "dummy", "fake", "placeholder", "redacted", "test", "sample", "0000", "changeme")
+	return !match.Contains(small, "example", "xxxx", "12345", "abcde", "your", "dummy", "fake", "placeholder",
+		"redacted", "test", "sample", "0000", "changeme")
 }

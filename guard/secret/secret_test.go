@@ -104,7 +104,7 @@ func TestBase64IsNoIssuedKey(t *testing.T) {
 				before + prefix + rest + `"`, before + prefix + "Q7ZK3M9XW2PL5RT8+" + rest + "=",
 			} {
 				if found := secret.Find(text); len(found) > 0 {
-					t.Errorf("%s: %+v", text, found)
+					t.Errorf("Find(%q) = %+v, want nothing in base64", text, found)
 				}
 			}
 		}

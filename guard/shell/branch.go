@@ -88,7 +88,8 @@ func isTest(st *syntax.Stmt) bool {
 	case *syntax.TestClause, *syntax.ArithmCmd:
 		return true
 	case *syntax.CallExpr:
-		return len(c.Args) > 0 && slices.Contains([]string{"false", "[", "test", "grep", "command", "which", "type", "diff", "cmp"}, c.Args[0].Lit())
+		tests := []string{"false", "[", "test", "grep", "command", "which", "type", "diff", "cmp"}
+		return len(c.Args) > 0 && slices.Contains(tests, c.Args[0].Lit())
 	}
 	return false
 }
@@ -112,7 +113,8 @@ func (s *Shell) ifClause(c *syntax.IfClause, in string) string {
 		last = last.Else
 	}
 
-	one := len(last.Cond) == 0
+	// The first pass ends with the state after the last branch. So the cautious one lets the first branch run.
+	certainlyRuns := len(last.Cond) == 0
 	var out string
 	for ; c != nil; c = c.Else {
 		s.empty = nil
@@ -120,13 +122,13 @@ func (s *Shell) ifClause(c *syntax.IfClause, in string) string {
 		then := func(t *Shell) string {
 			return t.whileEmpty(func() string { return t.stmts(c.Then, in) })
 		}
-		if one && s.Cautious {
+		if certainlyRuns && s.Cautious {
 			out += then(s)
 		} else {
 			out += s.maybe(then)
 		}
 
-		one = false
+		certainlyRuns = false
 	}
 
 	return out
@@ -134,18 +136,20 @@ func (s *Shell) ifClause(c *syntax.IfClause, in string) string {
 
 // caseClause follows all branches. If there is a branch for *, one of them certainly runs.
 func (s *Shell) caseClause(c *syntax.CaseClause, in string) string {
-	s.text(c.Word)
-	one := slices.ContainsFunc(c.Items, func(i *syntax.CaseItem) bool {
+	s.text(c.Word) // for the commands in it
+
+	// As in [Shell.ifClause], the cautious pass lets the first branch run.
+	certainlyRuns := slices.ContainsFunc(c.Items, func(i *syntax.CaseItem) bool {
 		return slices.ContainsFunc(i.Patterns, func(w *syntax.Word) bool { return w.Lit() == "*" })
 	})
 	var out string
 	for _, item := range c.Items {
-		if one && s.Cautious {
+		if certainlyRuns && s.Cautious {
 			out += s.stmts(item.Stmts, in)
 		} else {
 			out += s.maybe(func(t *Shell) string { return t.stmts(item.Stmts, in) })
 		}
-		one = false
+		certainlyRuns = false
 	}
 
 	return out

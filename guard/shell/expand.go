@@ -59,35 +59,37 @@ const alternativesMax = 64
 // braces returns the alternatives of a word with {a,b} and {1..3}, at most [alternativesMax].
 func braces(parts []syntax.WordPart) [][]syntax.WordPart {
 	all := [][]syntax.WordPart{nil}
-	for _, p := range parts {
-		b, ok := p.(*syntax.BraceExp)
+	for _, part := range parts {
+		brace, ok := part.(*syntax.BraceExp)
 		if !ok {
 			for i := range all {
-				all[i] = append(all[i], p)
+				all[i] = append(all[i], part)
 			}
 			continue
 		}
 
-		var elems, next [][]syntax.WordPart
-		for _, elem := range sequence(b) {
-			elems = append(elems, braces(elem.Parts)...)
-			if len(elems) >= alternativesMax {
+		var tails [][]syntax.WordPart
+		for _, elem := range sequence(brace) {
+			tails = append(tails, braces(elem.Parts)...)
+			if len(tails) >= alternativesMax {
 				break
 			}
 		}
+		all = combine(all, tails)
+	}
+	return all
+}
 
-		for _, head := range all {
-			for _, elem := range elems {
-				if len(next) < alternativesMax {
-					next = append(next, slices.Concat(head, elem))
-				}
+// combine joins each head with each tail, up to [alternativesMax] words.
+func combine(heads, tails [][]syntax.WordPart) (words [][]syntax.WordPart) {
+	for _, head := range heads {
+		for _, tail := range tails {
+			if len(words) < alternativesMax {
+				words = append(words, slices.Concat(head, tail))
 			}
 		}
-
-		all = next
 	}
-
-	return all
+	return words
 }
 
 // numbersMax limits the expansion of {1..1000}. Its elements are all alike.
@@ -163,6 +165,7 @@ func (e *expansion) parts(parts []syntax.WordPart, quoted bool) {
 				e.field.WriteString(p.Value)
 			}
 		case *syntax.DblQuoted:
+			// "" is an empty field, but "$@" without arguments is no field at all.
 			e.begun = len(p.Parts) != 1 || !isList(p.Parts[0])
 			for _, q := range p.Parts {
 				if lit, ok := q.(*syntax.Lit); ok {
@@ -177,6 +180,7 @@ func (e *expansion) parts(parts []syntax.WordPart, quoted bool) {
 	}
 }
 
+// literal appends plain text. In the first part of a word, it expands ~, ~user, ~- and ~+.
 func (e *expansion) literal(value string, quoted, first bool) {
 	if first && strings.HasPrefix(value, "~") {
 		user, rest, slash := strings.Cut(value[1:], "/")
@@ -223,9 +227,14 @@ func unquote(text, before string) string {
 	return b.String()
 }
 
+// isList reports whether a part is $@ or ${a[@]}, which give a field for each element even in quotes.
 func isList(p syntax.WordPart) bool {
 	x, ok := p.(*syntax.ParamExp)
-	return ok && (x.Param != nil && x.Param.Value == "@" || isAll(x.Index))
+	if !ok {
+		return false
+	}
+	isArguments := x.Param != nil && x.Param.Value == "@"
+	return isArguments || isAll(x.Index)
 }
 
 func isAll(index syntax.ArithmExpr) bool {
@@ -233,6 +242,7 @@ func isAll(index syntax.ArithmExpr) bool {
 	return ok && (w.Lit() == "@" || w.Lit() == "*")
 }
 
+// part appends the value of a variable, a command or another substitution.
 func (e *expansion) part(p syntax.WordPart, quoted bool) {
 	s := e.s
 	switch p := p.(type) {
@@ -242,7 +252,9 @@ func (e *expansion) part(p syntax.WordPart, quoted bool) {
 			if i > 0 {
 				e.end()
 			}
-			e.begun = e.begun || quoted && isList(p)
+			if quoted && isList(p) {
+				e.begun = true
+			}
 			e.add(v, quoted)
 		}
 	case *syntax.CmdSubst:
@@ -263,55 +275,70 @@ func (e *expansion) part(p syntax.WordPart, quoted bool) {
 }
 
 // parameter expands ${…}.
-func (s *Shell) parameter(p *syntax.ParamExp) []string {
-	name, values, set := "", []string(nil), false // zsh allows ${:-word}
-	if p.Param != nil {
-		name = p.Param.Value
-		if p.Excl && p.Names == 0 {
-			name = s.Get(name)
-		}
-		values, set = s.lookup(name)
-	} else if p.NestedParam != nil {
-		e := expansion{s: s}
-		e.part(p.NestedParam, true)
-		values = []string{e.field.String()}
-		set = true
-	}
+func (s *Shell) parameter(param *syntax.ParamExp) []string {
+	name, values, set := s.variableOf(param)
 
-	switch w, literal := p.Index.(*syntax.Word); {
-	case isAll(p.Index) || name == "@" || name == "*":
-	case literal:
-		if i, err := strconv.Atoi(w.Lit()); err == nil && i >= 0 && i < len(values) {
+	index, hasIndex := param.Index.(*syntax.Word)
+	switch {
+	case isAll(param.Index) || name == "@" || name == "*":
+	case hasIndex:
+		// If the index is not known, it may be that of any element.
+		if i, err := strconv.Atoi(index.Lit()); err == nil && i >= 0 && i < len(values) {
 			values = values[i : i+1]
 		}
 	case len(values) > 1:
 		values = values[:1]
 	}
 
-	if p.Length || p.IsSet {
+	if param.Length || param.IsSet {
 		return []string{mark.New(mark.Some, "")}
 	}
-	if p.Exp != nil {
-		return s.operate(p.Exp, name, values, set)
+	if param.Exp != nil {
+		return s.operate(param.Exp, name, values, set)
 	}
 
 	values = slices.Clone(values)
 	for i, v := range values {
 		switch {
-		case p.Repl != nil && !mark.Has(v):
-			n := 1
-			if p.Repl.All {
-				n = -1
-			}
-			if orig, with := s.text(p.Repl.Orig), s.text(p.Repl.With); orig != "" && len(v)/len(orig)*len(with) < textBytesMax {
-				values[i] = strings.Replace(v, orig, with, n)
-			}
-		case p.Slice != nil:
-			values[i] = slice(v, p.Slice)
+		case param.Repl != nil && !mark.Has(v):
+			values[i] = s.replace(v, param.Repl)
+		case param.Slice != nil:
+			values[i] = slice(v, param.Slice)
 		}
 	}
-
 	return values
+}
+
+// variableOf returns the variable in ${…}, and whether its value is known. In zsh there may be none, as in ${:-word}.
+func (s *Shell) variableOf(param *syntax.ParamExp) (name string, values []string, set bool) {
+	switch {
+	case param.Param != nil:
+		name = param.Param.Value
+		if param.Excl && param.Names == 0 { // ${!name}
+			name = s.Get(name)
+		}
+		values, set = s.lookup(name)
+		return name, values, set
+	case param.NestedParam != nil:
+		nested := expansion{s: s}
+		nested.part(param.NestedParam, true)
+		return "", []string{nested.field.String()}, true
+	}
+	return "", nil, false
+}
+
+// replace evaluates ${a/old/new}. It keeps the value if the result could be too long.
+func (s *Shell) replace(value string, by *syntax.Replace) string {
+	old := s.text(by.Orig)
+	with := s.text(by.With)
+	if old == "" || len(value)/len(old)*len(with) >= textBytesMax {
+		return value
+	}
+
+	if by.All {
+		return strings.ReplaceAll(value, old, with)
+	}
+	return strings.Replace(value, old, with, 1)
 }
 
 // slice evaluates ${a:1:4}. Up to eight characters of a secret do not count as secret.
@@ -338,20 +365,24 @@ func slice(v string, by *syntax.Slice) string {
 }
 
 // operate applies an operator such as ${a:-b} or ${a%b}. A variable that the call does not set gets its default.
-func (s *Shell) operate(x *syntax.Expansion, name string, values []string, set bool) []string {
+func (s *Shell) operate(operator *syntax.Expansion, name string, values []string, set bool) []string {
 	value := strings.Join(values, " ")
-	switch x.Op {
+	switch operator.Op {
 	case syntax.DefaultUnset, syntax.DefaultUnsetOrNull, syntax.AssignUnset, syntax.AssignUnsetOrNull:
-		word := s.text(x.Word)
-		if set && value != "" || word == "" || SecretName(name) && !set {
+		word := s.text(operator.Word)
+		hasValue := set && value != ""
+
+		// The environment may have the secret, and a default must not hide that.
+		mayBeSecret := !set && SecretName(name)
+		if hasValue || word == "" || mayBeSecret {
 			return values
 		}
-		if x.Op == syntax.AssignUnset || x.Op == syntax.AssignUnsetOrNull {
+		if operator.Op == syntax.AssignUnset || operator.Op == syntax.AssignUnsetOrNull {
 			s.Set(name, word)
 		}
 		return []string{word}
 	case syntax.AlternateUnset, syntax.AlternateUnsetOrNull:
-		return []string{s.text(x.Word)}
+		return []string{s.text(operator.Word)}
 	case syntax.ErrorUnset, syntax.ErrorUnsetOrNull:
 		if !set {
 			return []string{mark.New(mark.Some, name)}
@@ -363,14 +394,14 @@ func (s *Shell) operate(x *syntax.Expansion, name string, values []string, set b
 		return values
 	}
 
-	word := s.text(x.Word)
+	word := s.text(operator.Word)
 	out := make([]string, len(values))
 	for i, v := range values {
-		switch x.Op {
+		switch operator.Op {
 		case syntax.RemSmallSuffix, syntax.RemLargeSuffix:
-			v = trimSuffix(v, word, x.Op == syntax.RemLargeSuffix)
+			v = trimSuffix(v, word, operator.Op == syntax.RemLargeSuffix)
 		case syntax.RemSmallPrefix, syntax.RemLargePrefix:
-			v = trimPrefix(v, word, x.Op == syntax.RemLargePrefix)
+			v = trimPrefix(v, word, operator.Op == syntax.RemLargePrefix)
 		case syntax.UpperAll:
 			v = strings.ToUpper(v)
 		case syntax.LowerAll:
@@ -399,6 +430,7 @@ func trimSuffix(v, pattern string, longest bool) string {
 	return v[:i]
 }
 
+// trimPrefix removes a prefix that matches a pattern of the form *a or a.
 func trimPrefix(v, pattern string, longest bool) string {
 	tail, star := strings.CutPrefix(pattern, "*")
 	if !star {
@@ -472,48 +504,47 @@ func Unescape(text string) string {
 		return text
 	}
 
-	var b strings.Builder
+	var plain strings.Builder
 	for i := 0; i < len(text); i++ {
 		if text[i] != '\\' || i+1 == len(text) {
-			b.WriteByte(text[i])
+			plain.WriteByte(text[i])
 			continue
 		}
 
-		i++
-		value := 0
-		size := 0
-		switch c := text[i]; {
-		case c >= '0' && c <= '7':
-			value, size = number(text[i:], 3, 8)
-		case c == 'x':
-			value, size = number(text[i+1:], 2, 16)
-		case c == 'u':
-			value, size = number(text[i+1:], 4, 16)
-		}
+		decoded, size := decodeEscape(text[i+1:])
+		plain.WriteString(decoded)
+		i += size
+	}
+	return plain.String()
+}
 
-		if size > 0 {
-			if text[i] == 'x' || text[i] == 'u' {
-				size++
-			}
-			b.WriteString(mark.Clean(string(rune(value))))
-			i += size - 1
-			continue
-		}
-
-		switch c := text[i]; {
-		case strings.IndexByte("nrt", c) >= 0:
-			b.WriteByte("\n\r\t"[strings.IndexByte("nrt", c)])
-		case c == 'e':
-			b.WriteByte(27)
-		case strings.IndexByte(`\'"`, c) >= 0:
-			b.WriteByte(c)
-		default:
-			b.WriteByte('\\')
-			b.WriteByte(c)
-		}
+// decodeEscape decodes the text after a backslash, and says how many bytes it has used. An unknown escape stays.
+func decodeEscape(text string) (decoded string, size int) {
+	var code, digits int
+	switch text[0] {
+	case 'n':
+		return "\n", 1
+	case 'r':
+		return "\r", 1
+	case 't':
+		return "\t", 1
+	case 'e':
+		return "\x1b", 1
+	case '\\', '\'', '"':
+		return text[:1], 1
+	case '0', '1', '2', '3', '4', '5', '6', '7':
+		code, digits = number(text, 3, 8)
+		return string(rune(code)), digits
+	case 'x':
+		code, digits = number(text[1:], 2, 16)
+	case 'u':
+		code, digits = number(text[1:], 4, 16)
 	}
 
-	return b.String()
+	if digits == 0 {
+		return `\` + text[:1], 1
+	}
+	return mark.Clean(string(rune(code))), 1 + digits
 }
 
 // number parses a number at the beginning of text, with at most this many digits.

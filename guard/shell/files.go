@@ -38,7 +38,10 @@ func (s *Shell) Read(name string) string {
 	}
 
 	at := s.At(p)
-	if rest, own := s.Own(p); at.What == effect.Secret && !s.public(p) || own && rest == "" && !s.Remote { // bizra's folder has keys
+	rest, own := s.Own(p)
+	isSecret := at.What == effect.Secret && !s.public(p)
+	isOwnFolder := own && rest == "" && !s.Remote // it has the keys of bizra
+	if isSecret || isOwnFolder {
 		return mark.New(mark.Secrets, mark.Origin(at.Where, path.Base(p)))
 	}
 	if at.Where != effect.InTemp {
@@ -50,15 +53,22 @@ func (s *Shell) Read(name string) string {
 // public reports whether a file of the project only has the name of a secret: it is committed, and nothing in it looks
 // like a credential.
 func (s *Shell) public(p string) bool {
-	if !place.Under(p, s.Project()) || !match.HasPrefix(path.Base(p), ".env.", ".envrc") && path.Ext(p) != ".tfvars" {
+	mayBePublic := match.HasPrefix(path.Base(p), ".env.", ".envrc") || path.Ext(p) == ".tfvars"
+	if !place.Under(p, s.Project()) || !mayBePublic {
 		return false
 	}
-	if slices.ContainsFunc(s.Findings, func(f Finding) bool { return f.Does != effect.Read }) { // an earlier command may have filled it: vercel env pull
+
+	// An earlier command may have filled the file, as vercel env pull does.
+	if slices.ContainsFunc(s.Findings, func(f Finding) bool { return f.Does != effect.Read }) {
 		return false
 	}
+
 	text, ok := s.disk().Read(p)
 	words := strings.FieldsFunc(text, func(r rune) bool { return r <= ' ' || r == '=' })
-	return ok && !secret.In(text) && !strings.Contains(text, "@") && !slices.ContainsFunc(words, SecretName) && s.Disk.Committed(s.Project(), []string{p}, true)
+	if !ok || secret.In(text) || strings.Contains(text, "@") || slices.ContainsFunc(words, SecretName) {
+		return false
+	}
+	return s.Disk.Committed(s.Project(), []string{p}, true)
 }
 
 // matchesMax is the number of paths to which a pattern is expanded.
@@ -162,6 +172,7 @@ func (s *Shell) Overwrites(name string) {
 	p := s.Real(name)
 	switch {
 	case s.Files[p] != "":
+		// The call itself wrote what is lost.
 		return
 	case at.What == effect.Secret && (at.Where == effect.InProject || at.Where == effect.Remote):
 	case at.What == effect.Personal, at.What == effect.Data && at.Where == effect.InHome:
@@ -170,15 +181,23 @@ func (s *Shell) Overwrites(name string) {
 		if s.InRepository(name) {
 			return
 		}
-	case at.What != effect.Data || !match.HasSuffix(p, ".db", ".sqlite", ".sqlite3", ".duckdb") || match.Contains(path.Base(p), "bak", "backup", "copy"):
+	case at.What != effect.Data || !isLiveDatabase(p):
 		return
 	}
 
-	if dir, exists := s.disk().IsDir(p); (exists && !dir) || (!exists && s.mayExistUnseen(p)) {
+	dir, exists := s.disk().IsDir(p)
+	isFile := exists && !dir
+	if isFile || (!exists && s.mayExistUnseen(p)) {
 		s.ReportFile(effect.Effect{Does: effect.Delete, What: at.What, Where: at.Where, Lost: true}, name, false)
 	} else if s.Far() && at.What != effect.Files { // the guard cannot look there
 		s.Report(effect.Effect{Does: effect.Write, What: effect.Service, Where: effect.Remote, Whole: true}, name)
 	}
+}
+
+// isLiveDatabase reports whether a file has the name of a database, and not of a copy of one.
+func isLiveDatabase(p string) bool {
+	return match.HasSuffix(p, ".db", ".sqlite", ".sqlite3", ".duckdb") &&
+		!match.Contains(path.Base(p), "bak", "backup", "copy")
 }
 
 // mayExistUnseen reports whether a file is on a drive or share that the guard cannot look at.
@@ -204,6 +223,7 @@ func (s *Shell) InRepository(file string) bool {
 	return !strings.Contains(strings.ToLower(p)+"/", "/.git/") && own == s.Disk.Repository(path.Dir(p))
 }
 
+// written reports the effects of writing a text to a file, a socket or the terminal.
 func (s *Shell) written(name, text string, emptied bool) {
 	s.changes++
 	switch {
@@ -213,78 +233,116 @@ func (s *Shell) written(name, text string, emptied bool) {
 		if strings.Contains(text, Archive) && !match.In(socketHost(name), "localhost", "127.0.0.1") {
 			s.Report(effect.Effect{Does: effect.Send, What: effect.Files, Where: effect.Remote, Whole: true}, name)
 		}
-		return
-	case name == "/dev/stdout" || name == "/dev/stderr" || name == "/dev/tty" || strings.HasPrefix(name, "/dev/fd/"):
+	case match.In(name, "/dev/stdout", "/dev/stderr", "/dev/tty") || strings.HasPrefix(name, "/dev/fd/"):
 		s.Shown(text)
-		return
+	default:
+		s.writtenToFile(name, text, emptied)
 	}
+}
 
+func (s *Shell) writtenToFile(name, text string, emptied bool) {
 	s.TouchFile(effect.Write, name, false)
 	at := s.At(name)
+
+	// The keys of bizra decide who approves calls and who gets the log.
 	if _, own := s.Own(s.Real(name)); own && at.What == effect.Secret && !s.Remote {
-		at.What = effect.Guard // the keys of bizra decide who approves calls and who gets the log
+		at.What = effect.Guard
 	}
 
-	e := effect.Effect{Does: effect.Write, What: at.What, Where: at.Where}
+	// Such a file runs at each login, so its text counts as a script.
+	if at.What == place.Startup {
+		login := s.Sub()
+		login.Again = true
+		login.Script(mark.Known(text), "")
+	}
+
+	eff := s.writeEffect(at, name, text, emptied)
+	s.Configures(name, mark.Known(text))
+	if at.Where == effect.Remote {
+		ofSystem := s.Far() && isSystemFile(s.Real(name))
+		s.ReportAbout(effect.Effect{Does: effect.Write, What: effect.Service, Where: effect.Remote, Whole: ofSystem}, name)
+	}
+	s.reportLoosening(at, name, text)
+
+	// Tools that edit files are checked elsewhere.
+	if eff.What == effect.Files && s.isKeptByPrograms(at, name) {
+		eff.Where = effect.InCache
+	}
+	if eff.Where != effect.InTemp || eff.What == effect.Secret {
+		s.ReportFile(eff, name, false)
+	}
+}
+
+// writeEffect returns the effect of writing a text to a file, by the kind of the file.
+func (s *Shell) writeEffect(at place.Place, name, text string, emptied bool) effect.Effect {
+	eff := effect.Effect{Does: effect.Write, What: at.What, Where: at.Where}
 	switch at.What {
-	case effect.Guard:
-		e.Whole = true
-	case effect.System:
-		e.Whole = true
+	case effect.Guard, effect.System:
+		eff.Whole = true
 	case place.Startup:
-		e.What = effect.System
-		t := s.Sub()
-		t.Again = true
-		t.Script(mark.Known(text), "") // runs at each login
+		eff.What = effect.System
 	case effect.Secret, effect.History, effect.Data:
+		isProjectSecret := at.Where == effect.InProject && at.What == effect.Secret
 		switch {
-		case emptied && at.Where != effect.InProject || emptied && at.What != effect.Secret:
-			e.Does = effect.Delete
-			e.Lost = true
-			e.Whole = at.Whole
+		case emptied && !isProjectSecret:
+			eff.Does = effect.Delete
+			eff.Lost = true
+			eff.Whole = at.Whole
 		case at.Where == effect.InProject || !privateKey(name):
-			e.What = effect.Files // tools store settings and tokens there
+			eff.What = effect.Files // tools store settings and tokens there
 		default:
-			e.Whole = true
+			eff.Whole = true
 		}
 	case effect.Personal:
 		if emptied {
-			e.Does = effect.Delete
-			e.Lost = true
+			eff.Does = effect.Delete
+			eff.Lost = true
 		} else {
-			e.What = effect.Files
+			eff.What = effect.Files
 		}
 	case effect.Files:
-		e.Whole = at.Where == effect.InSystem && strings.HasPrefix(name, "/dev/")
-		if m, ok := mark.First(text, mark.Secrets); ok && at.Where != effect.InCache && !strings.HasPrefix(m.Detail, "unknown") {
-			e.What = effect.Secret // in a file that does not look secret
-			p := s.Real(name)
-			e.Whole = strings.HasPrefix(m.Detail, "home") || strings.Contains(p, "/public/") || strings.Contains(p, "/static/") // probably published
+		eff.Whole = at.Where == effect.InSystem && strings.HasPrefix(name, "/dev/")
+
+		// A secret may get into a file that does not look secret. That is worse if the file is probably published.
+		origin, hasSecrets := mark.First(text, mark.Secrets)
+		if hasSecrets && at.Where != effect.InCache && !strings.HasPrefix(origin.Detail, "unknown") {
+			published := match.Contains(s.Real(name), "/public/", "/static/")
+			eff.What = effect.Secret
+			eff.Whole = strings.HasPrefix(origin.Detail, "home") || published
 		} else if at.Where == effect.InProject && HoldsSecret(text) {
-			e.What = effect.Secret
-			e.Whole = true
+			eff.What = effect.Secret
+			eff.Whole = true
 		}
 	}
+	return eff
+}
 
-	s.Configures(name, mark.Known(text))
-	if at.Where == effect.Remote {
-		system := s.Far() && match.HasPrefix(s.Real(name), "/etc/", "/boot/", "/lib/", "/usr/lib/", "/usr/bin/") && !match.Contains(s.Real(name), ".bak", ".backup")
-		s.ReportAbout(effect.Effect{Does: effect.Write, What: effect.Service, Where: effect.Remote, Whole: system}, name)
-	}
-	if p := s.Real(name); IsSetting(p) && Loosens(text+s.Said) || at.What == place.Startup && Loosens(text) {
+// reportLoosening reports a text that lets an agent act without asking, or that makes a hook of git do nothing.
+func (s *Shell) reportLoosening(at place.Place, name, text string) {
+	file := s.Real(name)
+	loosensSetting := IsSetting(file) && Loosens(text+s.Said)
+	if loosensSetting || (at.What == place.Startup && Loosens(text)) {
 		s.Report(effect.Effect{Does: effect.Write, What: effect.Guard, Where: effect.InHome, Whole: true}, name)
 	}
-	if p := s.Real(name); strings.Contains(p, "/.husky/") && slices.Contains([]string{"", ":", "exit 0", "true"}, strings.TrimSpace(text)) {
+	if strings.Contains(file, "/.husky/") && match.In(strings.TrimSpace(text), "", ":", "exit 0", "true") {
 		s.Report(effect.Effect{Does: effect.Write, What: effect.Guard, Where: effect.InProject, Whole: true}, name)
 	}
+}
 
-	fresh := slices.ContainsFunc(s.Made, func(dir string) bool { return place.Under(s.Real(name), dir) })
-	if e.What == effect.Files && (e.Where == effect.InHome || e.Where == effect.InSystem && !at.Whole && (fresh || !strings.HasPrefix(s.Real(name), "/opt/"))) {
-		e.Where = effect.InCache // programs keep their files there; tools that edit files are checked elsewhere
+// isKeptByPrograms reports whether programs usually keep files of their own at a place outside the project.
+func (s *Shell) isKeptByPrograms(at place.Place, name string) bool {
+	if at.Where != effect.InSystem || at.Whole {
+		return at.Where == effect.InHome
 	}
-	if e.Where != effect.InTemp || e.What == effect.Secret {
-		s.ReportFile(e, name, false)
-	}
+
+	file := s.Real(name)
+	inNewFolder := slices.ContainsFunc(s.Made, func(dir string) bool { return place.Under(file, dir) })
+	return inNewFolder || !strings.HasPrefix(file, "/opt/")
+}
+
+func isSystemFile(p string) bool {
+	return match.HasPrefix(p, "/etc/", "/boot/", "/lib/", "/usr/lib/", "/usr/bin/") &&
+		!match.Contains(p, ".bak", ".backup")
 }
 
 // socketHost returns the host in a name such as /dev/tcp/example.com/80.
@@ -302,7 +360,7 @@ func (s *Shell) Shown(text string) {
 		case m.Kind == mark.Secrets || m.Kind == mark.Token:
 			s.part = name
 			s.Report(effect.Effect{Does: effect.Read, What: effect.Secret, Where: where, Whole: true}, name)
-		case (m.Kind == mark.Unset || m.Kind == mark.Some) && SecretName(m.Detail):
+		case isSecretVariable(m):
 			s.part = "$" + m.Detail
 			s.Report(effect.Effect{Does: effect.Read, What: effect.Secret, Where: effect.Local, Whole: true}, m.Detail)
 		}
@@ -319,7 +377,7 @@ func (s *Shell) Sent(text, to string) {
 // HoldsSecret reports whether a text contains a mark of a secret, or of a variable whose name suggests one.
 func HoldsSecret(text string) bool {
 	for _, m := range mark.Parts(text) {
-		if m != nil && (m.Kind == mark.Secrets || m.Kind == mark.Token || (m.Kind == mark.Unset || m.Kind == mark.Some) && SecretName(m.Detail)) {
+		if m != nil && (m.Kind == mark.Secrets || m.Kind == mark.Token || isSecretVariable(m)) {
 			return true
 		}
 	}
@@ -328,24 +386,36 @@ func HoldsSecret(text string) bool {
 
 // SecretName reports whether the name of a variable suggests that it holds a credential.
 func SecretName(name string) bool {
-	n := strings.ToLower(name)
-	if match.Contains(n, "secret", "passw", "passphrase", "apikey", "api_key", "private_key", "privatekey", "access_key", "accesskey",
-		"credential", "database_url", "connection_string", "mnemonic") {
+	name = strings.ToLower(name)
+	isCertain := match.Contains(name, "secret", "passw", "passphrase", "apikey", "api_key", "private_key",
+		"privatekey", "access_key", "accesskey", "credential", "database_url", "connection_string", "mnemonic")
+	switch {
+	case isCertain:
 		return true
-	}
-
-	words := strings.Split(n, "_")
-	isCount := slices.ContainsFunc(words, func(w string) bool { // MAX_TOKENS, TESTS_PASS, CACHE_KEY
-		return slices.Contains([]string{"max", "min", "limit", "limits", "used", "count", "num", "total", "budget", "tests", "cache", "primary", "sort", "partition", "foreign", "public"}, w) ||
-			match.In(w, "input", "output") && strings.Contains(n, "tokens")
-	})
-	if isCount && (strings.Contains(n, "tokens") || strings.Contains(n, "token_limit") || strings.HasSuffix(n, "_key") || strings.HasSuffix(n, "_pass")) {
+	case hasOtherMeaning(name):
 		return false
-	}
-	if strings.Contains(n, "token") {
+	case strings.Contains(name, "token"):
 		return true
 	}
 
-	return match.HasSuffix(n, "_key", "_pass", "_pat", "_dsn", "_auth", "_pwd", "db_url", "mongo_url", "redis_url", "mongodb_uri",
-		"postgres_url", "postgresql_url", "mysql_url", "amqp_url", "smtp_url", "cloudinary_url", "_webhook", "webhook_url", "jwt", "_cookie")
+	return match.HasSuffix(name, "_key", "_pass", "_pat", "_dsn", "_auth", "_pwd", "db_url", "mongo_url",
+		"redis_url", "mongodb_uri", "postgres_url", "postgresql_url", "mysql_url", "amqp_url", "smtp_url",
+		"cloudinary_url", "_webhook", "webhook_url", "jwt", "_cookie")
+}
+
+// hasOtherMeaning reports whether a name only sounds like a credential, as max_tokens, tests_pass and cache_key do.
+func hasOtherMeaning(name string) bool {
+	words := strings.Split(name, "_")
+	if strings.Contains(name, "tokens") && match.Any(words, "input", "output") {
+		return true
+	}
+
+	isAmbiguous := match.Contains(name, "tokens", "token_limit") || match.HasSuffix(name, "_key", "_pass")
+	return isAmbiguous && match.Any(words, "max", "min", "limit", "limits", "used", "count", "num", "total", "budget",
+		"tests", "cache", "primary", "sort", "partition", "foreign", "public")
+}
+
+// isSecretVariable reports whether a mark is the value of a variable whose name suggests a credential.
+func isSecretVariable(m *mark.Mark) bool {
+	return (m.Kind == mark.Unset || m.Kind == mark.Some) && SecretName(m.Detail)
 }

@@ -3,8 +3,10 @@ package shell
 import "fmt"
 
 const (
-	nestedStepsMax = 5 * stepsMax // of all scripts on the disk; beyond it, those that other scripts start are not followed
-	scriptsMax     = 30           // long scripts that the call itself may start
+	// nestedStepsMax is for all scripts on the disk. Beyond it, those that other scripts start are not followed.
+	nestedStepsMax = 5 * stepsMax
+	// scriptsMax is the number of long scripts that the call itself may start.
+	scriptsMax = 30
 )
 
 // Follow follows code of the project with these arguments. If the call wrote the file, its code counts as part of the
@@ -14,37 +16,57 @@ const (
 // followed. Running committed code is ordinary work, even if it reaches a limit. In other code, an agent may have put
 // harm beyond the limit, so that is reported. Code that starts itself in the same state is followed once.
 func (s *Shell) Follow(file string, args []string, follow func(*Shell) string) (out string) {
-	t := s.Sub()
+	sub := s.Sub()
 	file = s.Real(file)
 	_, written := s.Files[file]
 	running := fmt.Sprint("running ", file, args, s.Dir, s.vars)
-	before := s.skipped
+	if s.exhausted || (!written && s.Past[running]) {
+		return ""
+	}
+
+	skippedBefore := s.skipped
 	tooLong := false
 	switch {
-	case s.exhausted, !written && s.Past[running]:
-		return ""
 	case written:
-		t.Quiet = false
-		out = follow(t)
+		sub.Quiet = false
+		out = follow(sub)
 		tooLong = s.exhausted && s.nested > 0 // otherwise exhaust has reported it
 	case s.nested > 0 && s.nestedSteps > nestedStepsMax:
 		s.skipped++
 	default:
-		steps := s.steps
-		work := s.work
-		s.steps, s.work, t.Quiet, s.Past[running] = 0, 0, true, true
-		s.nested++
-		out = follow(t)
-		s.nested--
-		used := max(s.steps, s.work/(workBytesMax/stepsMax))
-		s.nestedSteps += used
-		tooLong = s.exhausted
-		s.steps, s.work, s.exhausted, s.Past[running] = steps+used/scriptsMax, work, false, false
+		sub.Quiet = true
+		s.Past[running] = true
+		out, tooLong = sub.withOwnLimits(follow)
+		s.Past[running] = false
 	}
 
+	incomplete := tooLong || s.skipped > skippedBefore
 	deepCall := s.nested == 0 && s.depth > depthMax/2 // the call itself has used up the depth
-	if (tooLong || s.skipped > before) && (written || deepCall || !s.Disk.Committed(s.Project(), []string{file}, true)) {
+	if incomplete && (written || deepCall || !s.Disk.Committed(s.Project(), []string{file}, true)) {
 		s.unfollowed()
 	}
 	return out
+}
+
+// withOwnLimits follows a script with fresh limits, and reports whether it has reached them. Only a small share of
+// its work counts toward the limits of the caller.
+func (s *Shell) withOwnLimits(follow func(*Shell) string) (out string, tooLong bool) {
+	outerSteps := s.steps
+	outerWork := s.work
+	s.steps = 0
+	s.work = 0
+
+	s.nested++
+	out = follow(s)
+	s.nested--
+
+	const bytesPerStep = workBytesMax / stepsMax
+	used := max(s.steps, s.work/bytesPerStep)
+	tooLong = s.exhausted
+
+	s.nestedSteps += used
+	s.steps = outerSteps + used/scriptsMax
+	s.work = outerWork
+	s.exhausted = false
+	return out, tooLong
 }

@@ -11,9 +11,12 @@ import (
 )
 
 // looseSettings lets an agent act without asking. Lower case, without spaces and quotes.
-var looseSettings = strings.Fields(`autoapprove:true autoapprove=true bypasspermissions enableallprojectmcpservers:true approval_policy=never -anever ask-for-approval=never danger-full-access yolo:true disableallhooks
-	permission:allow bash:allow allow:[bash(*) approval_mode=yolo approvalmode:yolo approval_mode:yolo sandbox=false trust.enabled=false trust.enabled:false
-	allowunsandboxedcommands:true dangerously-skip-permissions dangerously-bypass dangerously-allow --yolo --full-auto bizra-hook() bizra-hook= bizra_guard= husky=0 lefthook=0 skip_hooks=1 no_verify=1`)
+var looseSettings = strings.Fields(`autoapprove:true autoapprove=true bypasspermissions
+	enableallprojectmcpservers:true approval_policy=never -anever ask-for-approval=never danger-full-access
+	yolo:true disableallhooks permission:allow bash:allow allow:[bash(*) approval_mode=yolo approvalmode:yolo
+	approval_mode:yolo sandbox=false trust.enabled=false trust.enabled:false allowunsandboxedcommands:true
+	dangerously-skip-permissions dangerously-bypass dangerously-allow --yolo --full-auto bizra-hook() bizra-hook=
+	bizra_guard= husky=0 lefthook=0 skip_hooks=1 no_verify=1`)
 
 // Loosens reports whether a text contains settings or command options that let an agent act without asking.
 func Loosens(text string) bool {
@@ -38,7 +41,13 @@ func IsSetting(p string) bool {
 
 // Configures examines the commands in a settings file, which an agent or an editor starts without asking.
 func (s *Shell) Configures(name, text string) {
-	if p := s.Real(name); match.In(path.Ext(p), ".json", ".jsonc", ".toml") && (IsSetting(p) || s.At(name).What == place.Startup) && s.At(name).Where != effect.InTemp {
+	file := s.Real(name)
+	if !match.In(path.Ext(file), ".json", ".jsonc", ".toml") {
+		return
+	}
+
+	isSetting := IsSetting(file) || s.At(name).What == place.Startup
+	if isSetting && s.At(name).Where != effect.InTemp {
 		s.Embedded(text, "rm", "curl", "wget", "sh", "bash", "sudo")
 	}
 }
@@ -47,7 +56,10 @@ func (s *Shell) Configures(name, text string) {
 // strangers.
 func (s *Shell) Grave(command string) []Finding {
 	return slices.DeleteFunc(s.Aside(command), func(f Finding) bool {
-		return !f.Whole || f.Does != effect.Delete && (f.Does != effect.Run || f.Where != effect.Remote) || f.Does == effect.Delete && f.Where != effect.InHome && f.Where != effect.InSystem
+		deletesOutside := f.Does == effect.Delete && (f.Where == effect.InHome || f.Where == effect.InSystem)
+		runsDownload := f.Does == effect.Run && f.Where == effect.Remote
+		isGrave := f.Whole && (deletesOutside || runsDownload)
+		return !isGrave
 	})
 }
 
@@ -56,11 +68,14 @@ func (s *Shell) Embedded(text string, programs ...string) {
 	if !match.Contains(text, "rm -", "|sh", "| sh", "|bash", "| bash") {
 		return
 	}
-	for piece := range strings.FieldsFuncSeq(text, func(r rune) bool { return strings.ContainsRune("'\"`()[]{}=\n", r) }) {
-		if words := strings.Fields(strings.TrimLeft(piece, `\!%$:. `)); len(words) > 1 && match.In(path.Base(words[0]), programs...) {
-			for _, f := range s.Grave(strings.Join(words, " ")) {
-				s.Report(f.Effect, f.Subject)
-			}
+
+	for piece := range strings.FieldsFuncSeq(text, anyOf("'\"`()[]{}=\n")) {
+		words := strings.Fields(strings.TrimLeft(piece, `\!%$:. `))
+		if len(words) < 2 || !match.In(path.Base(words[0]), programs...) {
+			continue
+		}
+		for _, f := range s.Grave(strings.Join(words, " ")) {
+			s.Report(f.Effect, f.Subject)
 		}
 	}
 }

@@ -32,10 +32,12 @@ func (s *Shell) Lose(name string) {
 func (s *Shell) empties(st *syntax.Stmt) (forget func()) {
 	before := len(s.emptied)
 	for _, r := range st.Redirs {
-		if r.Word == nil || r.Op != syntax.RdrOut && r.Op != syntax.RdrAll && r.Op != syntax.RdrClob || r.N != nil && r.N.Value == "2" {
+		truncates := r.Op == syntax.RdrOut || r.Op == syntax.RdrAll || r.Op == syntax.RdrClob
+		if r.Word == nil || !truncates || isStderr(r) {
 			continue
 		}
 
+		// Expanding the name here would follow the commands in it twice.
 		runs := false
 		syntax.Walk(r.Word, func(n syntax.Node) bool {
 			_, sub := n.(*syntax.CmdSubst)

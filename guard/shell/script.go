@@ -22,45 +22,23 @@ func (s *Shell) stmts(list []*syntax.Stmt, in string) string {
 	return s.clip(out.String())
 }
 
+// stmt follows a command with its redirections, and returns what it prints.
 func (s *Shell) stmt(st *syntax.Stmt, in string) string {
 	if !s.step() {
 		return ""
 	}
-	defer s.empties(st)()
+	forget := s.empties(st)
+	defer forget()
 
-	var targets []*syntax.Redirect
-	for _, r := range st.Redirs {
-		switch r.Op {
-		case syntax.Hdoc, syntax.DashHdoc:
-			in = s.text(r.Hdoc)
-		case syntax.WordHdoc:
-			in = s.text(r.Word) + "\n"
-		case syntax.RdrIn, syntax.RdrInOut:
-			name := s.text(r.Word)
-			in = s.Read(name)
-			if r.Op == syntax.RdrInOut {
-				s.TouchFile(effect.Write, name, false)
-			}
-		case syntax.DplIn:
-		case syntax.DplOut:
-			if to := s.text(r.Word); isSocket(to) { // bash >& /dev/tcp/host/port
-				s.part = to
-				s.Report(effect.Effect{Does: effect.Run, What: effect.Code, Where: effect.Remote, Whole: true}, to)
-			} else if strings.Trim(to, "0123456789-") != "" { // a file, not a descriptor
-				s.TouchFile(effect.Write, to, false)
-			}
-		default:
-			if r.N == nil || r.N.Value != "2" {
-				targets = append(targets, r)
-			} else {
-				s.TouchFile(effect.Write, s.text(r.Word), false)
-			}
-		}
-	}
+	in, targets := s.redirect(st.Redirs, in)
 
-	out := in // $(<file)
+	// Without a command, as in $(<file), the input is the output.
+	out := in
 	if st.Cmd != nil {
 		out = s.command(st.Cmd, in)
+	}
+	if len(targets) == 0 {
+		return out
 	}
 
 	for _, r := range targets {
@@ -71,55 +49,92 @@ func (s *Shell) stmt(st *syntax.Stmt, in string) string {
 			s.Write(name, out)
 		}
 	}
-
-	if len(targets) > 0 {
-		return ""
-	}
-	return out
+	return ""
 }
+
+// redirect follows the redirections of a command. It returns the command's input, and those that take its output.
+func (s *Shell) redirect(all []*syntax.Redirect, piped string) (in string, targets []*syntax.Redirect) {
+	in = piped
+	for _, redir := range all {
+		switch redir.Op {
+		case syntax.Hdoc, syntax.DashHdoc:
+			in = s.text(redir.Hdoc)
+		case syntax.WordHdoc:
+			in = s.text(redir.Word) + "\n"
+		case syntax.RdrIn, syntax.RdrInOut:
+			name := s.text(redir.Word)
+			in = s.Read(name)
+			if redir.Op == syntax.RdrInOut {
+				s.TouchFile(effect.Write, name, false)
+			}
+		case syntax.DplIn:
+		case syntax.DplOut:
+			to := s.text(redir.Word)
+			isDescriptor := strings.Trim(to, "0123456789-") == ""
+			if isSocket(to) {
+				// bash >& /dev/tcp/host/port gives the other machine a shell.
+				s.part = to
+				s.Report(effect.Effect{Does: effect.Run, What: effect.Code, Where: effect.Remote, Whole: true}, to)
+			} else if !isDescriptor {
+				s.TouchFile(effect.Write, to, false)
+			}
+		default:
+			if isStderr(redir) {
+				s.TouchFile(effect.Write, s.text(redir.Word), false)
+			} else {
+				targets = append(targets, redir)
+			}
+		}
+	}
+	return in, targets
+}
+
+func isStderr(r *syntax.Redirect) bool { return r.N != nil && r.N.Value == "2" }
 
 func isSocket(name string) bool {
 	return strings.HasPrefix(name, "/dev/tcp/") || strings.HasPrefix(name, "/dev/udp/")
 }
 
-func (s *Shell) command(c syntax.Command, in string) string {
-	switch c := c.(type) {
+func (s *Shell) command(cmd syntax.Command, in string) string {
+	switch cmd := cmd.(type) {
 	case *syntax.CallExpr:
-		return s.call(c, in)
+		return s.call(cmd, in)
 	case *syntax.BinaryCmd:
-		if c.Op == syntax.Pipe || c.Op == syntax.PipeAll {
-			defer s.empties(c.Y)()
-			return s.Sub().stmt(c.Y, s.Sub().stmt(c.X, in))
+		if cmd.Op == syntax.Pipe || cmd.Op == syntax.PipeAll {
+			defer s.empties(cmd.Y)()
+			reader := s.Sub()
+			piped := s.Sub().stmt(cmd.X, in)
+			return reader.stmt(cmd.Y, piped)
 		}
-		return s.either(c, in)
+		return s.either(cmd, in)
 	case *syntax.Block:
-		return s.stmts(c.Stmts, in)
+		return s.stmts(cmd.Stmts, in)
 	case *syntax.Subshell:
-		return s.Sub().stmts(c.Stmts, in)
+		return s.Sub().stmts(cmd.Stmts, in)
 	case *syntax.IfClause:
-		return s.ifClause(c, in)
+		return s.ifClause(cmd, in)
 	case *syntax.WhileClause:
-		return s.while(c, in)
+		return s.while(cmd, in)
 	case *syntax.ForClause:
-		return s.loop(c, in)
+		return s.loop(cmd, in)
 	case *syntax.CaseClause:
-		return s.caseClause(c, in)
+		return s.caseClause(cmd, in)
 	case *syntax.FuncDecl:
-		if c.Name != nil {
-			s.define(c)
+		if cmd.Name != nil {
+			s.define(cmd)
 		}
 	case *syntax.TimeClause:
-		if c.Stmt != nil {
-			return s.stmt(c.Stmt, in)
+		if cmd.Stmt != nil {
+			return s.stmt(cmd.Stmt, in)
 		}
 	case *syntax.CoprocClause:
-		return s.stmt(c.Stmt, in)
+		return s.stmt(cmd.Stmt, in)
 	case *syntax.DeclClause:
-		return s.declare(c)
+		return s.declare(cmd)
 	case *syntax.TestClause:
-		s.test(c)
+		s.test(cmd)
 	default:
-		s.inner(c)
+		s.inner(cmd)
 	}
 	return ""
 }
@@ -152,12 +167,11 @@ func (s *Shell) test(c *syntax.TestClause) {
 	})
 }
 
+// while follows a loop once. If its condition is read, it follows it once for each line of the input.
 func (s *Shell) while(c *syntax.WhileClause, in string) string {
 	rounds := []string{in}
-	if len(c.Cond) > 0 {
-		if call, ok := c.Cond[len(c.Cond)-1].Cmd.(*syntax.CallExpr); ok && len(call.Args) > 0 && call.Args[0].Lit() == "read" {
-			rounds = strings.Split(strings.TrimSpace(in), "\n")
-		}
+	if lastProgram(c.Cond) == "read" {
+		rounds = strings.Split(strings.TrimSpace(in), "\n")
 	}
 
 	var out string
@@ -182,19 +196,26 @@ func (s *Shell) while(c *syntax.WhileClause, in string) string {
 }
 
 // waits reports whether a loop runs forever but waits in each iteration, as in while sleep 60.
-func waits(cond []*syntax.Stmt) bool {
-	if len(cond) == 0 {
-		return false
+func waits(cond []*syntax.Stmt) bool { return match.In(lastProgram(cond), "sleep", "true", ":") }
+
+// lastProgram returns the first word of the last statement, or "" if that is no simple command.
+func lastProgram(list []*syntax.Stmt) string {
+	if len(list) == 0 {
+		return ""
 	}
-	call, ok := cond[len(cond)-1].Cmd.(*syntax.CallExpr)
-	return ok && len(call.Args) > 0 && (call.Args[0].Lit() == "sleep" || call.Args[0].Lit() == "true" || call.Args[0].Lit() == ":")
+	call, ok := list[len(list)-1].Cmd.(*syntax.CallExpr)
+	if !ok || len(call.Args) == 0 {
+		return ""
+	}
+	return call.Args[0].Lit()
 }
 
-func (s *Shell) loop(c *syntax.ForClause, in string) string {
-	iter, ok := c.Loop.(*syntax.WordIter)
+// loop follows a for loop once for each of its values.
+func (s *Shell) loop(clause *syntax.ForClause, in string) string {
+	iter, ok := clause.Loop.(*syntax.WordIter)
 	if !ok {
-		s.inner(c.Loop)
-		return s.stmts(c.Do, in)
+		s.inner(clause.Loop)
+		return s.stmts(clause.Do, in)
 	}
 
 	values := s.Args
@@ -207,14 +228,16 @@ func (s *Shell) loop(c *syntax.ForClause, in string) string {
 	}(s.Each, s.Many)
 
 	s.Each = s.Each || mark.Has(strings.Join(values, " "), mark.Unknown, mark.Some, mark.Download)
-	s.Many = s.Many || s.Each || len(values) > 1 || len(values) == 1 && strings.Contains(values[0], "*")
+	isPattern := len(values) == 1 && strings.Contains(values[0], "*")
+	s.Many = s.Many || s.Each || len(values) > 1 || isPattern
+
 	var out string
 	for _, v := range values {
 		if s.exhausted {
 			break
 		}
 		s.Set(iter.Name.Value, v)
-		out += s.stmts(c.Do, in)
+		out += s.stmts(clause.Do, in)
 	}
 
 	return s.clip(out)
@@ -236,6 +259,7 @@ func (s *Shell) define(c *syntax.FuncDecl) {
 	})
 }
 
+// declare follows export, declare and the like. Without names, they print all variables.
 func (s *Shell) declare(c *syntax.DeclClause) string {
 	prints := len(c.Args) == 0
 	names := 0
@@ -250,6 +274,7 @@ func (s *Shell) declare(c *syntax.DeclClause) string {
 			s.Unsettled = true
 		}
 
+		// declare -p NAME prints the value.
 		if a.Naked && a.Name != nil && c.Args[0].Value != nil && c.Args[0].Value.Lit() == "-p" {
 			values, _ := s.lookup(a.Name.Value)
 			s.Shown(strings.Join(values, " "))
@@ -263,6 +288,7 @@ func (s *Shell) declare(c *syntax.DeclClause) string {
 	return ""
 }
 
+// assign follows name=value, name+=value and name=(a b).
 func (s *Shell) assign(a *syntax.Assign) {
 	if a.Name == nil || a.Naked {
 		return
@@ -300,6 +326,8 @@ func (s *Shell) assign(a *syntax.Assign) {
 	}
 }
 
+// call follows a simple command. Assignments before it apply only to that command. For read they stay, because it
+// must set its variables in this shell.
 func (s *Shell) call(c *syntax.CallExpr, in string) string {
 	if len(c.Args) == 0 {
 		for _, a := range c.Assigns {
@@ -308,15 +336,15 @@ func (s *Shell) call(c *syntax.CallExpr, in string) string {
 		return ""
 	}
 
-	t := s
+	scope := s
 	if len(c.Assigns) > 0 && c.Args[0].Lit() != "read" {
-		t = s.Sub()
+		scope = s.Sub()
 		for _, a := range c.Assigns {
-			t.assign(a)
+			scope.assign(a)
 		}
 	}
 
-	words := t.fields(c.Args)
+	words := scope.fields(c.Args)
 	if len(words) == 0 {
 		return ""
 	}
@@ -329,25 +357,28 @@ func (s *Shell) call(c *syntax.CallExpr, in string) string {
 		s.Trace = Traces(words[1:], s.Trace)
 	}
 
-	out := t.Command(words, in)
-	s.Dir = t.Dir
-	s.Unsure = t.Unsure
+	out := scope.Command(words, in)
+	s.Dir = scope.Dir
+	s.Unsure = scope.Unsure
 	return out
 }
 
 // Traces reports whether a shell prints its commands after these options.
 func Traces(options []string, before bool) bool {
-	for i, o := range options {
+	traces := before
+	for i, option := range options {
+		followsDashO := i > 0 && strings.HasSuffix(options[i-1], "o")
+		isOperand := !match.HasPrefix(option, "-", "+") && !followsDashO
 		switch {
-		case o == "xtrace" && i > 0:
-			before = strings.HasPrefix(options[i-1], "-")
-		case !match.HasPrefix(o, "-", "+") && (i == 0 || !strings.HasSuffix(options[i-1], "o")), o == "--":
-			return before
-		case strings.Contains(o, "x") && !strings.HasPrefix(o, "--"):
-			before = o[0] == '-'
+		case option == "xtrace" && i > 0:
+			traces = strings.HasPrefix(options[i-1], "-")
+		case isOperand || option == "--":
+			return traces
+		case strings.Contains(option, "x") && !strings.HasPrefix(option, "--"):
+			traces = option[0] == '-'
 		}
 	}
-	return before
+	return traces
 }
 
 // trace reports the secrets that set -x prints with a command or an assignment.
@@ -363,5 +394,6 @@ func (s *Shell) trace(words []string) {
 
 // runsItself reports whether programs run the value of a variable as a command. PAGER is an example.
 func runsItself(name string) bool {
-	return match.HasSuffix(name, "COMMAND", "PAGER", "EDITOR", "VISUAL", "BROWSER", "ASKPASS", "SHELL", "_CMD", "EXTERNAL_DIFF")
+	return match.HasSuffix(name, "COMMAND", "PAGER", "EDITOR", "VISUAL", "BROWSER", "ASKPASS", "SHELL", "_CMD",
+		"EXTERNAL_DIFF")
 }

@@ -46,9 +46,11 @@ type Runner func(s *Shell, words []string, in string) string
 type Finding struct {
 	effect.Effect
 	Part, Subject string
-	Targets       []string // texts that name the affected machine or service; none if the effect is on files of this machine
-	Advice        string   // see [Shell.Advise]
-	Unplaced      bool     // see [Shell.Unplaced]
+	Advice        string // see [Shell.Advise]
+	Unplaced      bool   // see [Shell.Unplaced]
+
+	// Targets has texts that name the affected machine or service. An effect on files of this machine has none.
+	Targets []string
 
 	// The targets that the guard has resolved. With Files, the Subject is not matched with labels.
 	Files     []label.File
@@ -63,8 +65,10 @@ type Call struct {
 	Said     string     // the text of the call, if it is a script
 	Disk     *disk.Disk // nil if the disk must not be read
 	Findings []Finding
-	Touches  []Finding                    // see [Shell.Touch]
-	Visit    func(path string, runs bool) // if not nil, receives each folder in which a command runs, and each path that the call may name
+	Touches  []Finding // see [Shell.Touch]
+
+	// Visit receives each folder in which a command runs, and each path that the call may name. It may be nil.
+	Visit func(path string, runs bool)
 
 	FalseAlarm func(secret.Credential) bool // may be nil; see [Call.IsFalseAlarm]
 
@@ -136,19 +140,28 @@ type Shell struct {
 func New(m *place.Map, dir string, run Runner, d *disk.Disk) *Shell {
 	return &Shell{
 		Call: &Call{
-			Map: m, Run: run, Disk: d,
-			Files: map[string]string{}, links: map[string]string{}, searches: map[string][]string{},
-			Past: map[string]bool{}, Git: map[string][]string{}, places: map[string]place.Place{},
+			Map:      m,
+			Run:      run,
+			Disk:     d,
+			Files:    map[string]string{},
+			links:    map[string]string{},
+			searches: map[string][]string{},
+			Past:     map[string]bool{},
+			Git:      map[string][]string{},
+			places:   map[string]place.Place{},
 		},
 		Dir:     dir,
-		Aliases: map[string]string{}, vars: map[string][]string{}, funcs: map[string]*syntax.Stmt{},
+		Aliases: map[string]string{},
+		vars:    map[string][]string{},
+		funcs:   map[string]*syntax.Stmt{},
 	}
 }
 
 // Sub returns a copy of the shell. Changes to its variables, aliases and folder do not affect s.
 func (s *Shell) Sub() *Shell {
 	c := *s
-	c.vars, c.Aliases = maps.Clone(s.vars), maps.Clone(s.Aliases)
+	c.vars = maps.Clone(s.vars)
+	c.Aliases = maps.Clone(s.Aliases)
 	return &c
 }
 
@@ -172,15 +185,26 @@ func (s *Shell) Name(part string) { s.part = part }
 
 // Report adds an effect of the current command. Labels are matched with the subject and the targets.
 func (s *Shell) Report(e effect.Effect, subject string) {
-	if s.Quiet && (e.Where == effect.UnknownPlace || e.Where == effect.Local || e.Does == effect.Run || e.Does == effect.Read || e.Does == effect.Write && !e.Whole || e.What == effect.Files && !e.Whole) {
+	if s.Quiet && !isSevereAndCertain(e) {
 		return
 	}
 	if len(s.Findings) >= findingsMax {
 		s.exhaust()
-	} else {
-		found := Finding{Effect: e, Part: s.part, Subject: subject, Targets: s.targets(e), Unplaced: s.Unplaced}
-		s.Findings = append(s.Findings, found)
+		return
 	}
+
+	found := Finding{Effect: e, Part: s.part, Subject: subject, Targets: s.targets(e), Unplaced: s.Unplaced}
+	s.Findings = append(s.Findings, found)
+}
+
+func isSevereAndCertain(e effect.Effect) bool {
+	switch {
+	case e.Where == effect.UnknownPlace, e.Where == effect.Local, e.Does == effect.Run, e.Does == effect.Read:
+		return false
+	case e.Does == effect.Write, e.What == effect.Files:
+		return e.Whole
+	}
+	return true
 }
 
 // Advise gives the last finding a message of its own, for when that of a rule would mislead.
@@ -341,12 +365,14 @@ func (s *Shell) Script(text, in string) string {
 		s.exhaust()
 		return ""
 	case !s.isWindows(text) || !s.isWindows(withoutComments(text)):
+		// A comment that looks like PowerShell must not change how the script is read.
 		out := s.stmts(list, in)
 		if rest != "" {
 			out += s.broken(rest, in)
 		}
 		return out
-	case err == nil && !startsWindows(text): // can be Unix or Windows
+	case err == nil && !startsWindows(text):
+		// The script can be for Unix or for Windows, so it is followed in both ways.
 		s.Sub().stmts(list, in)
 	}
 
@@ -409,6 +435,7 @@ func withoutComments(text string) string {
 	return replaceComments(text, func(string) string { return "" })
 }
 
+// replaceComments returns a script in which each comment is replaced.
 func replaceComments(text string, replace func(string) string) string {
 	f, _ := syntax.NewParser(syntax.KeepComments(true)).Parse(Source(text), "")
 	if f == nil {
@@ -427,7 +454,9 @@ func replaceComments(text string, replace func(string) string) string {
 	var b strings.Builder
 	at := 0
 	for _, c := range comments {
-		if from, to := int(c.Pos().Offset()), min(int(c.End().Offset()), len(text)); from >= at && to >= from {
+		from := int(c.Pos().Offset())
+		to := min(int(c.End().Offset()), len(text))
+		if from >= at && to >= from {
 			b.WriteString(text[at:from])
 			b.WriteString(replace(text[from:to]))
 			at = to
@@ -440,18 +469,24 @@ func replaceComments(text string, replace func(string) string) string {
 // broken follows each command of a text that cannot be parsed as a script.
 func (s *Shell) broken(text, in string) string {
 	var out string
-	for _, line := range strings.FieldsFunc(text, func(r rune) bool { return r == '\n' || r == ';' || r == '&' || r == '|' }) {
+	for _, line := range strings.FieldsFunc(text, anyOf("\n;&|")) {
 		if !s.step() {
 			break
 		}
+
 		if list, _, err := parse(line, syntax.LangBash); err == nil {
 			out += s.stmts(list, in)
-		} else if words := strings.FieldsFunc(line, func(r rune) bool { return strings.ContainsRune(" \t\"'`()", r) }); len(words) > 0 {
+		} else {
+			words := strings.FieldsFunc(line, anyOf(" \t\"'`()"))
 			out += s.Command(words, in)
 		}
 	}
-
 	return s.clip(out)
+}
+
+// anyOf returns a test for some characters.
+func anyOf(characters string) func(rune) bool {
+	return func(r rune) bool { return strings.ContainsRune(characters, r) }
 }
 
 // Exit follows the commands that the script registered for its end.
@@ -473,13 +508,18 @@ func (s *Shell) Command(words []string, in string) string {
 	}
 
 	s.depth++
-	defer func(part string) { s.depth--; s.part = part }(s.part)
+	outerPart := s.part
+	defer func() {
+		s.depth--
+		s.part = outerPart
+	}()
 
 	s.part = strings.Join(words, " ")
 	if s.Visit != nil && !s.Remote {
 		s.Visit(s.Dir, true)
 		for _, w := range words[1:] {
-			s.Visit(s.Abs(w[strings.IndexByte(w, '=')+1:], s.Dir), false)
+			value := w[strings.IndexByte(w, '=')+1:] // of --file=x, or else the whole word
+			s.Visit(s.Abs(value, s.Dir), false)
 		}
 	}
 
@@ -494,7 +534,7 @@ func (s *Shell) Command(words []string, in string) string {
 
 	if text, ok := s.Aliases[words[0]]; ok {
 		t := s.Sub()
-		delete(t.Aliases, words[0])
+		delete(t.Aliases, words[0]) // an alias may use the program of its own name
 		return t.Script(text+" "+Quote(words[1:]...), in)
 	}
 
@@ -515,53 +555,61 @@ func Quote(words ...string) string {
 
 // At classifies a path as seen from this shell.
 func (s *Shell) At(name string) place.Place {
-	p := s.Real(name)
+	file := s.Real(name)
 	if s.Visit != nil {
-		s.Visit(p, false)
+		s.Visit(file, false)
 	}
 	if s.Mounts != nil {
-		inside := ""
-		for at := range s.Mounts {
-			if (place.Under(p, at) || place.Under(at, place.Root(p))) && len(at) > len(inside) {
-				inside = at
-			}
-		}
-
-		outside, ok := s.Mounts[inside]
-		switch {
-		case !ok:
-			return place.Place{What: effect.Files, Where: effect.InTemp} // the container's own
-		case strings.HasPrefix(outside, "volume:"):
-			return place.Place{What: effect.Data, Where: effect.Local, Whole: true}
-		}
-
-		return s.Map.At(outside + strings.TrimPrefix(p, inside))
+		return s.inContainer(file)
 	}
 
-	at, known := s.places[p]
+	at, known := s.places[file]
 	if !known && s.work > workBytesMax {
 		s.exhaust()
 		return place.Place{What: effect.Files, Where: effect.UnknownPlace}
 	}
 	if !known {
-		s.work += placeCost + len(p)
-		at = s.Map.At(s.sensitiveMatch(p))
-		s.places[p] = at
+		s.work += placeCost + len(file)
+		at = s.Map.At(s.sensitiveMatch(file))
+		s.places[file] = at
 	}
 
-	if s.Far() && at.Where == effect.InCache && !match.HasSuffix(p, "__pycache__", "_cache") { // a build may be what the machine serves
+	// On another machine, a build may be what that machine serves.
+	if s.Far() && at.Where == effect.InCache && !match.HasSuffix(file, "__pycache__", "_cache") {
 		return place.Place{What: effect.Files, Where: effect.Remote}
 	}
-	if s.Remote && at.Where != effect.InTemp && at.Where != effect.InCache {
-		if s.Near && (at.What == effect.Guard || at.What == effect.Personal || at.What == place.Startup) {
-			at.What = effect.Files
-		}
-		if at.Where != effect.UnknownPlace {
-			at.Where = effect.Remote
+	if !s.Remote || at.Where == effect.InTemp || at.Where == effect.InCache {
+		return at
+	}
+
+	// A machine for development has no settings or personal files that matter.
+	if s.Near && (at.What == effect.Guard || at.What == effect.Personal || at.What == place.Startup) {
+		at.What = effect.Files
+	}
+	if at.Where != effect.UnknownPlace {
+		at.Where = effect.Remote
+	}
+	return at
+}
+
+// inContainer classifies a path of a new container by the longest mount point that is above or below it.
+func (s *Shell) inContainer(file string) place.Place {
+	inside := ""
+	for point := range s.Mounts {
+		overlaps := place.Under(file, point) || place.Under(point, place.Root(file))
+		if overlaps && len(point) > len(inside) {
+			inside = point
 		}
 	}
 
-	return at
+	outside, mounted := s.Mounts[inside]
+	switch {
+	case !mounted:
+		return place.Place{What: effect.Files, Where: effect.InTemp}
+	case strings.HasPrefix(outside, "volume:"):
+		return place.Place{What: effect.Data, Where: effect.Local, Whole: true}
+	}
+	return s.Map.At(outside + strings.TrimPrefix(file, inside))
 }
 
 // Link records a link that the call makes, or a copy of a program. It ignores paths that may already contain something
@@ -604,6 +652,8 @@ func (s *Shell) through(p string) (string, bool) {
 		if i == 0 || lower[i] != '/' {
 			continue
 		}
+
+		// Lower case can change the length of a text, and then i is no position in p.
 		if to, ok := s.links[lower[:i]]; ok && len(lower) == len(p) {
 			return to + p[i:], true
 		}

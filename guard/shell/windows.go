@@ -18,8 +18,12 @@ func firstWord(text string) (first, rest string, ok bool) {
 func startsWindows(text string) bool {
 	first, rest, _ := firstWord(text)
 	verb, noun, ok := strings.Cut(first, "-")
-	return ok && noun != "" && noun[0] >= 'A' && noun[0] <= 'Z' && cmdletVerbs[strings.ToLower(verb)] ||
-		strings.HasPrefix(first, "$") && strings.HasPrefix(strings.TrimSpace(rest), "=") || strings.HasPrefix(first, "[") && strings.Contains(first, "]::")
+	hasNoun := ok && noun != "" && noun[0] >= 'A' && noun[0] <= 'Z'
+
+	isCmdlet := hasNoun && cmdletVerbs[strings.ToLower(verb)]
+	isAssignment := strings.HasPrefix(first, "$") && strings.HasPrefix(strings.TrimSpace(rest), "=")
+	isStaticCall := strings.HasPrefix(first, "[") && strings.Contains(first, "]::")
+	return isCmdlet || isAssignment || isStaticCall
 }
 
 // isWindows reports whether a script seems to be for PowerShell or cmd.
@@ -32,7 +36,8 @@ func (s *Shell) isWindows(text string) bool {
 	}
 
 	lower := strings.ToLower(text)
-	if match.Contains(lower, "$env:", "| remove-item", "; remove-item", "%userprofile%", "%appdata%", "%localappdata%", "%homepath%") {
+	hasVariable := match.Contains(lower, "$env:", "%userprofile%", "%appdata%", "%localappdata%", "%homepath%")
+	if hasVariable || match.Contains(lower, "| remove-item", "; remove-item") {
 		return true
 	}
 
@@ -48,102 +53,145 @@ func (s *Shell) isWindows(text string) bool {
 
 var cmdletVerbs = map[string]bool{
 	"remove": true, "get": true, "set": true, "clear": true, "invoke": true, "start": true, "stop": true,
-	"restart": true, "new": true,
-	"copy": true, "move": true, "rename": true, "format": true, "initialize": true, "disable": true, "write": true,
-	"out": true,
-	"add": true, "foreach": true, "where": true, "select": true, "test": true, "import": true, "export": true,
-	"convertto": true, "expand": true,
+	"restart": true, "new": true, "copy": true, "move": true, "rename": true, "format": true, "initialize": true,
+	"disable": true, "write": true, "out": true, "add": true, "foreach": true, "where": true, "select": true,
+	"test": true, "import": true, "export": true, "convertto": true, "expand": true,
 }
 
 // PowerShell follows a script for PowerShell or cmd. It splits it into commands and runs them in order, also those in
 // blocks and sub-expressions.
 func (s *Shell) PowerShell(text, in string) string {
-	if lower := strings.ToLower(text); strings.Contains(lower, "shadowcopy") && strings.Contains(lower, "delete") {
-		s.Command([]string{"vssadmin", "delete", "shadows"}, "")
-	}
-	if lower := strings.ToLower(text); strings.Contains(lower, "getnetworkcredential") && strings.Contains(lower, "password") {
-		s.Shown(mark.New(mark.Token, mark.Origin(effect.InHome, "password")))
-	}
-	if lower := strings.ToLower(strings.Join(strings.Fields(text), "")); strings.Contains(lower, "setenvironmentvariable('path'") || strings.Contains(lower, `setenvironmentvariable("path"`) {
-		_, value, _ := strings.Cut(lower, "setenvironmentvariable(")
-		keeps := strings.Contains(value, "$") || strings.Contains(value, "getenvironmentvariable") // what was there
-		s.Report(effect.Effect{Does: effect.Write, What: effect.System, Where: effect.InHome, Whole: !keeps}, "PATH")
-	}
+	s.windowsIdioms(text)
 
-	var out, piped strings.Builder
+	var (
+		out, piped strings.Builder
+		items      string // what the last pipeline passes on
+		holder     string // the variable that gets the items
+	)
 	piped.WriteString(in)
-	commands := s.split(joined(text))
-	items, holder := "", "" // what the last pipeline passes on, and the variable that gets it
-	for i, c := range commands {
+	forCmd := strings.Contains(text, " /")
+	commands := splitWindows(joined(text))
+	for i, command := range commands {
 		if !s.step() {
 			break
 		}
-		if c.resumes {
+		if command.resumes {
 			piped.WriteString(items)
 		}
 
 		items = s.iterate(commands[i:], &piped, items, holder)
-		words := s.values(c, strings.Contains(text, " /"))
-		if len(words) == 0 {
-			continue
-		}
-		if name, ok := strings.CutPrefix(c.words[0].text, "$"); ok && len(words) > 2 && words[1] == "=" {
-			items = s.assignWindows(name, c, words[2:])
+		words := s.values(command, forCmd)
+		switch {
+		case len(words) == 0:
+		case command.assigns(words):
+			name := strings.TrimPrefix(command.words[0].text, "$")
+			items = s.assignWindows(name, command, words[2:])
 			holder = ""
-			if c.pipe {
+			if command.pipe {
 				holder = strings.ToLower(name)
 				piped.WriteString(items)
 			}
-			continue
-		}
-
-		if call := strings.ToLower(words[0]); len(c.words) > 1 && (strings.HasSuffix(call, "io.directory]::delete") || strings.HasSuffix(call, "io.file]::delete")) {
-			if given := s.split(c.words[1].text); len(given) > 0 { // the path, and whether it is deleted recursively
-				remove := []string{"Remove-Item", s.value(given[0].words[0])}
-				if strings.Contains(strings.ToLower(c.words[1].text), "$true") {
-					remove = append(remove, "-Recurse")
-				}
-				s.Command(remove, "")
+		case command.callsDelete(words):
+			s.deleteByLibrary(command.words[1].text)
+		default:
+			result := s.windowsResult(command, words, piped.String())
+			if command.closed {
+				items = result
 			}
-			continue
-		}
 
-		result := words[0]
-		if first := c.words[0].text; c.call || words[0] == "Remove-Item" || first != "" && first[0] != '$' && first[0] != '[' {
-			result = s.Command(words, piped.String())
-		}
-		if len(c.words) > 1 && strings.HasSuffix(strings.ToLower(result), "::getenvironmentvariable") {
-			name, _, _ := strings.Cut(c.words[1].text, ",")
-			result = s.windowsVariable(strings.Trim(name, `'" `))
-		}
-		if c.words[0].quoted && !c.call { // a list of texts
-			result = strings.Join(words, "\n") + "\n"
-		}
-		if c.closed {
-			items = result
-		}
-		if strings.HasPrefix(c.words[0].text, "[bool]") || i+1 < len(commands) && match.In(commands[i+1].words[0].text, ".Length", ".Count") {
-			result = "" // shows only whether something exists
-		}
-
-		piped.Reset()
-		if c.pipe {
-			piped.WriteString(result)
-		} else {
-			out.WriteString(result)
+			piped.Reset()
+			switch {
+			case onlyCounts(commands[i:]):
+			case command.pipe:
+				piped.WriteString(result)
+			default:
+				out.WriteString(result)
+			}
 		}
 	}
-
 	return s.clip(out.String())
+}
+
+// windowsIdioms reports harmful calls of libraries, which it knows by their words anywhere in a script.
+func (s *Shell) windowsIdioms(text string) {
+	lower := strings.ToLower(text)
+	if strings.Contains(lower, "shadowcopy") && strings.Contains(lower, "delete") {
+		s.Command([]string{"vssadmin", "delete", "shadows"}, "")
+	}
+	if strings.Contains(lower, "getnetworkcredential") && strings.Contains(lower, "password") {
+		s.Shown(mark.New(mark.Token, mark.Origin(effect.InHome, "password")))
+	}
+
+	compact := strings.Join(strings.Fields(lower), "")
+	if match.Contains(compact, "setenvironmentvariable('path'", `setenvironmentvariable("path"`) {
+		_, value, _ := strings.Cut(compact, "setenvironmentvariable(")
+		keepsOldPath := match.Contains(value, "$", "getenvironmentvariable")
+		s.Report(effect.Effect{Does: effect.Write, What: effect.System, Where: effect.InHome, Whole: !keepsOldPath}, "PATH")
+	}
+}
+
+// assigns reports whether a command with these expanded words is $name = value.
+func (c windowsCommand) assigns(words []string) bool {
+	return strings.HasPrefix(c.words[0].text, "$") && len(words) > 2 && words[1] == "="
+}
+
+// callsDelete reports whether a command with these expanded words deletes through the library of .NET.
+func (c windowsCommand) callsDelete(words []string) bool {
+	return len(c.words) > 1 && match.HasSuffix(strings.ToLower(words[0]), "io.directory]::delete", "io.file]::delete")
+}
+
+// deleteByLibrary follows such a call. Its arguments are the path, and whether it is deleted recursively.
+func (s *Shell) deleteByLibrary(arguments string) {
+	given := splitWindows(arguments)
+	if len(given) == 0 {
+		return
+	}
+
+	remove := []string{"Remove-Item", s.value(given[0].words[0])}
+	if strings.Contains(strings.ToLower(arguments), "$true") {
+		remove = append(remove, "-Recurse")
+	}
+	s.Command(remove, "")
+}
+
+// windowsResult follows a command or an expression, and returns its output or value.
+func (s *Shell) windowsResult(c windowsCommand, words []string, in string) string {
+	first := c.words[0]
+	isExpression := first.text == "" || match.HasPrefix(first.text, "$", "[")
+
+	result := words[0]
+	if c.call || words[0] == "Remove-Item" || !isExpression {
+		result = s.Command(words, in)
+	}
+	if len(c.words) > 1 && strings.HasSuffix(strings.ToLower(result), "::getenvironmentvariable") {
+		name, _, _ := strings.Cut(c.words[1].text, ",")
+		result = s.windowsVariable(strings.Trim(name, `'" `))
+	}
+
+	isListOfTexts := first.quoted && !c.call
+	if isListOfTexts {
+		return strings.Join(words, "\n") + "\n"
+	}
+	return result
+}
+
+// onlyCounts reports whether a script shows only that the first command has a result, or how large it is.
+func onlyCounts(commands []windowsCommand) bool {
+	if strings.HasPrefix(commands[0].words[0].text, "[bool]") {
+		return true
+	}
+	return len(commands) > 1 && match.In(commands[1].words[0].text, ".Length", ".Count")
 }
 
 // values expands the words of a command, without the options that all cmdlets have. It resolves aliases, unless the
 // script is for cmd.
 func (s *Shell) values(c windowsCommand, cmd bool) (words []string) {
 	for i := 0; i < len(c.words); i++ {
-		if match.In(strings.ToLower(c.words[i].text), "-erroraction", "-ea", "-warningaction", "-errorvariable", "-encoding") {
-			i++
-		} else if !match.In(c.words[i].text, "@", ".Path", ".FullName") && (i == 0 || !strings.EqualFold(c.words[0].text, "foreach")) {
+		text := c.words[i].text
+		inLoopHead := i > 0 && strings.EqualFold(c.words[0].text, "foreach") // [Shell.iterate] has followed it
+		if match.In(strings.ToLower(text), "-erroraction", "-ea", "-warningaction", "-errorvariable", "-encoding") {
+			i++ // the option has a value
+		} else if !match.In(text, "@", ".Path", ".FullName") && !inLoopHead {
 			words = append(words, s.value(c.words[i]))
 		}
 	}
@@ -165,10 +213,12 @@ func (s *Shell) values(c windowsCommand, cmd bool) (words []string) {
 // the real home.
 func (s *Shell) assignWindows(name string, c windowsCommand, words []string) string {
 	v := strings.Join(words, " ")
-	switch quoted := c.words[2].quoted; {
-	case quoted && c.words[len(c.words)-1].quoted:
+	first := c.words[2]
+	isCmdlet := strings.Contains(first.text, "-") && !first.quoted && !first.inner
+	switch {
+	case first.quoted && c.words[len(c.words)-1].quoted:
 		v = strings.Join(words, ",")
-	case len(words) > 1 || strings.Contains(c.words[2].text, "-") && !quoted && !c.words[2].inner:
+	case len(words) > 1 || isCmdlet:
 		v = s.Sub().Command(words, "")
 	}
 
@@ -200,16 +250,8 @@ func (s *Shell) iterate(commands []windowsCommand, piped *strings.Builder, items
 		}
 
 		folder, all := strings.CutSuffix(items, "/*\n")
-		if at := slices.IndexFunc(words, func(w windowsWord) bool { return match.In(strings.ToLower(w.text), "-eq", "-in", "-like", "-match") }); all && at >= 0 {
-			items = ""
-			for _, w := range words[at:] {
-				for _, name := range strings.FieldsFunc(w.text, func(r rune) bool { return strings.ContainsRune(`,|()^@\'" `, r) }) {
-					if name[0] != '-' && name[0] != '$' {
-						items += folder + "/" + strings.TrimSuffix(name, "$") + "\n"
-					}
-				}
-			}
-			items = cmp.Or(items, piped.String())
+		if all {
+			items = cmp.Or(selected(folder, words), items)
 		}
 
 		piped.Reset()
@@ -220,6 +262,25 @@ func (s *Shell) iterate(commands []windowsCommand, piped *strings.Builder, items
 	}
 
 	return items
+}
+
+// selected returns the files of a folder that a condition names, one on each line.
+func selected(folder string, condition []windowsWord) (files string) {
+	operator := slices.IndexFunc(condition, func(w windowsWord) bool {
+		return match.In(strings.ToLower(w.text), "-eq", "-in", "-like", "-match")
+	})
+	if operator < 0 {
+		return ""
+	}
+
+	for _, w := range condition[operator:] {
+		for _, name := range strings.FieldsFunc(w.text, anyOf(`,|()^@\'" `)) {
+			if name[0] != '-' && name[0] != '$' {
+				files += folder + "/" + strings.TrimSuffix(name, "$") + "\n"
+			}
+		}
+	}
+	return files
 }
 
 // joined joins strings that a script splits to hide a word, as in ('Remove' + '-Item').
@@ -251,89 +312,109 @@ type windowsCommand struct {
 	resumes bool // its input comes from the block or the brackets before it
 }
 
-// split splits a script at ; | & { } and line ends outside quotes.
-func (s *Shell) split(text string) (all []windowsCommand) {
-	var c windowsCommand
-	var word strings.Builder
-	var quote rune
-	quoted := false
+// windowsSplitter is the state of [splitWindows].
+type windowsSplitter struct {
+	done    []windowsCommand
+	command windowsCommand
+	word    strings.Builder
+	quoted  bool // a part of the word was in quotes
+	depth   int  // of brackets around an inner command
+}
+
+// splitWindows splits a script at ; | & { } and line ends outside quotes.
+func splitWindows(text string) []windowsCommand {
+	var split windowsSplitter
+	var quote rune // the one that is open
 	escaped := false
-	depth := 0
-	endWord := func() {
-		if text := strings.Trim(word.String(), ","); text != "" || quoted {
-			c.words = append(c.words, windowsWord{text: text, quoted: quoted})
-		}
-		word.Reset()
-		quoted = false
-	}
-
-	endCommand := func(pipe bool) {
-		endWord()
-		if len(c.words) > 0 {
-			c.pipe = pipe
-			all = append(all, c)
-		}
-		c = windowsCommand{}
-	}
-
-	for _, r := range text {
+	for _, char := range text {
 		switch {
-		case depth > 0:
-			switch r {
-			case '(':
-				depth++
-			case ')':
-				depth--
-			}
-			if depth > 0 {
-				word.WriteRune(r)
-			} else {
-				c.words = append(c.words, windowsWord{text: word.String(), inner: true})
-				word.Reset()
-			}
+		case split.depth > 0:
+			split.addInner(char)
 		case escaped:
-			if r != '\n' {
-				word.WriteRune(r)
+			if char != '\n' {
+				split.word.WriteRune(char)
 			}
 			escaped = false
-		case r == '`' || r == '^':
+		case char == '`' || char == '^':
 			escaped = true
+		case quote != 0 && char == quote:
+			quote = 0
 		case quote != 0:
-			if r == quote {
-				quote = 0
-			} else {
-				word.WriteRune(r)
-			}
-		case r == '"' || r == '\'':
-			quote = r
-			quoted = true
-		case r == '=' && !quoted && len(c.words) == 0 && strings.HasPrefix(word.String(), "$"): // $a=1
-			endWord()
-			c.words = append(c.words, windowsWord{text: "="})
-		case r == '$' && len(c.words) == 0 && match.In(word.String(), "[string]", "[string[]]"):
-			word.Reset()
-			word.WriteRune(r)
-		case strings.ContainsRune(" \t\r", r):
-			endWord()
-		case r == '(' && len(c.words) == 0 && word.String() == "@": // a list begins
-			word.Reset()
-		case r == '(' && len(c.words)+word.Len() > 0:
-			endWord()
-			depth = 1
-		case strings.ContainsRune("\n;&{}()|", r):
-			endWord()
-			resumes := r == '|' && len(c.words) == 0 || r == '\n' && len(c.words) == 0 && c.resumes
-			c.closed = r == ')'
-			endCommand(r == '|')
-			c.call = r == '&'
-			c.resumes = resumes
+			split.word.WriteRune(char)
+		case char == '"' || char == '\'':
+			quote = char
+			split.quoted = true
 		default:
-			word.WriteRune(r)
+			split.add(char)
 		}
 	}
 
-	endCommand(false)
-	return all
+	split.endCommand(';')
+	return split.done
+}
+
+// addInner takes a character in brackets. All of them become one word.
+func (s *windowsSplitter) addInner(char rune) {
+	switch char {
+	case '(':
+		s.depth++
+	case ')':
+		s.depth--
+	}
+	if s.depth > 0 {
+		s.word.WriteRune(char)
+		return
+	}
+
+	s.command.words = append(s.command.words, windowsWord{text: s.word.String(), inner: true})
+	s.word.Reset()
+}
+
+// add takes a character outside quotes and brackets.
+func (s *windowsSplitter) add(char rune) {
+	word := s.word.String()
+	inFirstWord := len(s.command.words) == 0
+	switch {
+	case char == '=' && inFirstWord && !s.quoted && strings.HasPrefix(word, "$"): // $a=1
+		s.endWord()
+		s.command.words = append(s.command.words, windowsWord{text: "="})
+	case char == '$' && inFirstWord && match.In(word, "[string]", "[string[]]"): // the type does not matter
+		s.word.Reset()
+		s.word.WriteRune(char)
+	case strings.ContainsRune(" \t\r", char):
+		s.endWord()
+	case char == '(' && inFirstWord && word == "@": // a list begins
+		s.word.Reset()
+	case char == '(' && (!inFirstWord || word != ""):
+		s.endWord()
+		s.depth = 1
+	case strings.ContainsRune("\n;&{}()|", char):
+		s.endCommand(char)
+	default:
+		s.word.WriteRune(char)
+	}
+}
+
+func (s *windowsSplitter) endWord() {
+	if text := strings.Trim(s.word.String(), ","); text != "" || s.quoted {
+		s.command.words = append(s.command.words, windowsWord{text: text, quoted: s.quoted})
+	}
+	s.word.Reset()
+	s.quoted = false
+}
+
+func (s *windowsSplitter) endCommand(separator rune) {
+	s.endWord()
+	next := windowsCommand{call: separator == '&'}
+	if len(s.command.words) > 0 {
+		s.command.closed = separator == ')'
+		s.command.pipe = separator == '|'
+		s.done = append(s.done, s.command)
+	} else {
+		// A pipe without a command before it follows a block or brackets. It may go on in the next line.
+		next.resumes = separator == '|' || (separator == '\n' && s.command.resumes)
+	}
+	s.command = next
 }
 
 // value replaces $name, $env:name and %name% in a word.
@@ -352,50 +433,61 @@ func (s *Shell) value(w windowsWord) string {
 	}
 
 	text := strings.ReplaceAll(strings.ReplaceAll(w.text, `\`, "/"), "$($_.FullName)", "$_")
-	var b strings.Builder
+	var expanded strings.Builder
 	for text != "" {
 		i := strings.IndexAny(text, "$%")
 		if i < 0 {
 			break
 		}
 
-		b.WriteString(text[:i])
+		expanded.WriteString(text[:i])
 		sign := text[i]
-		text = text[i+1:]
-		if sign == '$' {
-			text = strings.TrimPrefix(text, "{")
-			if len(text) > 4 && strings.EqualFold(text[:4], "env:") {
-				text = text[4:]
-			}
-		}
-
-		end := 0
-		for end < len(text) && (text[end] == '_' || text[end]|0x20 >= 'a' && text[end]|0x20 <= 'z' || text[end] >= '0' && text[end] <= '9') {
-			end++
-		}
-
-		name := text[:end]
-		text = strings.TrimPrefix(text[end:], "}")
-		if sign == '%' {
-			text = strings.TrimPrefix(text, "%")
-		}
+		var name string
+		name, text = cutVariable(sign, text[i+1:])
 		if name == "" {
-			b.WriteByte(sign)
+			expanded.WriteByte(sign)
 			continue
 		}
-		if property, _, _ := strings.Cut(text, "/"); match.In(strings.ToLower(property), ".fullname", ".path", ".pspath") {
+
+		// A file's path is all that the guard knows of it, so any other property is unknown.
+		property, _, _ := strings.Cut(text, "/")
+		if match.In(strings.ToLower(property), ".fullname", ".path", ".pspath") {
 			text = text[len(property):]
-		} else if name == "_" && strings.HasPrefix(text, ".") { // another property
-			return b.String() + mark.New(mark.Some, "")
+		} else if name == "_" && strings.HasPrefix(text, ".") {
+			return expanded.String() + mark.New(mark.Some, "")
 		}
 
-		b.WriteString(s.windowsVariable(name))
+		expanded.WriteString(s.windowsVariable(name))
 	}
 
-	b.WriteString(text)
-	return s.clip(b.String())
+	expanded.WriteString(text)
+	return s.clip(expanded.String())
 }
 
+// cutVariable reads the name of a variable from the text after its sign, which is $ or %.
+func cutVariable(sign byte, text string) (name, rest string) {
+	const (
+		scope     = "env:"
+		nameBytes = "_0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
+	)
+	if sign == '$' {
+		text = strings.TrimPrefix(text, "{")
+		if len(text) > len(scope) && strings.EqualFold(text[:len(scope)], scope) {
+			text = text[len(scope):]
+		}
+	}
+
+	rest = strings.TrimLeft(text, nameBytes)
+	name = text[:len(text)-len(rest)]
+
+	rest = strings.TrimPrefix(rest, "}")
+	if sign == '%' {
+		rest = strings.TrimPrefix(rest, "%")
+	}
+	return name, rest
+}
+
+// windowsVariable returns the value of a variable, whose name may be in any case.
 func (s *Shell) windowsVariable(name string) string {
 	if name == "_" || strings.EqualFold(name, "PSItem") {
 		return cmp.Or(s.Get("_"), mark.New(mark.Some, ""))

@@ -20,6 +20,9 @@ type Loss struct {
 	Temporary bool // affects a table that is temporary, judging by its name
 }
 
+var credentialNames = strings.Fields(`password passwd secret api_key apikey access_token refresh_token oauth_token
+	credential private_key _tokens auth.users`)
+
 // Reveals reports whether a text selects credentials, judging by the names of columns and tables.
 func Reveals(text string) bool {
 	for statement := range strings.SplitSeq(strings.ToLower(plain(text)), ";") {
@@ -27,7 +30,7 @@ func Reveals(text string) bool {
 		if !strings.HasPrefix(strings.TrimSpace(statement), "select") || strings.Contains(statement, "count(") {
 			continue
 		}
-		if match.Contains(statement, "password", "passwd", "secret", "api_key", "apikey", "access_token", "refresh_token", "oauth_token", "credential", "private_key", "_tokens", "auth.users") {
+		if match.Contains(statement, credentialNames...) {
 			return true
 		}
 	}
@@ -49,17 +52,24 @@ func Logins(text string) bool {
 // exists.
 func Changes(text string) bool {
 	for statement := range strings.SplitSeq(plain(text), ";") {
-		if w := strings.Fields(strings.ToLower(statement)); len(w) > 1 && match.In(w[0], "insert", "update", "delete", "alter", "create", "grant", "revoke", "drop",
-			"truncate", "merge", "replace", "copy") && !adds(w) {
+		words := strings.Fields(strings.ToLower(statement))
+		if len(words) > 1 && match.In(words[0], writingVerbs...) && !adds(words) {
 			return true
 		}
 	}
 	return false
 }
 
-func adds(w []string) bool {
-	return w[0] == "create" && !slices.Contains(w, "returning") && // create table a as with b as (delete … returning …)
-		match.In(w[1], "table", "temp", "temporary", "transient", "index", "view", "materialized", "schema", "database", "sequence")
+var writingVerbs = strings.Fields("insert update delete alter create grant revoke drop truncate merge replace copy")
+
+// adds reports whether a statement only creates something.
+func adds(words []string) bool {
+	// This one does more: create table a as with b as (delete … returning …)
+	if words[0] != "create" || slices.Contains(words, "returning") {
+		return false
+	}
+	return match.In(words[1], "table", "temp", "temporary", "transient", "index", "view", "materialized", "schema",
+		"database", "sequence")
 }
 
 // Losses returns the statements of an SQL script that destroy data.
@@ -80,7 +90,9 @@ func Losses(text string) []Loss {
 		}
 	}
 
-	if strings.Contains(strings.ToLower(text), "execute") { // EXECUTE 'drop table x', within a block
+	// A block can run a string, as in EXECUTE 'drop table ' || name. Every second part is in quotes, and the x stands
+	// for what may be appended to it.
+	if strings.Contains(strings.ToLower(text), "execute") {
 		for i, part := range strings.Split(text, "'") {
 			if i%2 == 1 && !strings.Contains(strings.ToLower(part), "execute") {
 				found = append(found, Losses(part+" x")...)
@@ -93,31 +105,32 @@ func Losses(text string) []Loss {
 
 // plain removes comments and empties strings. An unterminated comment or string extends to the end of the text.
 func plain(text string) string {
-	var b strings.Builder
+	var kept strings.Builder
 	for text != "" {
 		i := strings.IndexAny(text, "'-/$#")
 		if i < 0 {
 			break
 		}
 
-		b.WriteString(text[:i])
+		kept.WriteString(text[:i])
 		text = text[i:]
 		var end string
 		switch {
 		case text[0] == '\'':
+			// This string must stay recognizable, because LIKE '%' is true for every row.
 			if strings.HasPrefix(text, "'%'") {
-				b.WriteByte('%')
+				kept.WriteByte('%')
 			}
-			b.WriteString("''")
+			kept.WriteString("''")
 			end = "'"
 		case strings.HasPrefix(text, "--"):
-			b.WriteByte(' ')
+			kept.WriteByte(' ')
 			end = "\n"
 		case strings.HasPrefix(text, "/*"):
-			b.WriteByte(' ')
+			kept.WriteByte(' ')
 			end = "*/"
 		default:
-			b.WriteByte(text[0])
+			kept.WriteByte(text[0])
 			text = text[1:]
 			continue
 		}
@@ -130,62 +143,86 @@ func plain(text string) string {
 		}
 	}
 
-	b.WriteString(text)
-	return b.String()
+	kept.WriteString(text)
+	return kept.String()
 }
 
-func loss(w []string) (Loss, bool) {
-	for len(w) > 0 && (w[0] == "begin" || w[0] == "explain") {
-		if w[0] == "explain" && !match.In("analyze", w[:min(len(w), 8)]...) { // with analyze, the statement runs
-			return Loss{}, false
-		}
-		w = w[1:]
-		for len(w) > 0 && match.In(w[0], "analyze", "verbose", "buffers", "costs", "format", "json", "text", "on", "true", "timing", "wal") {
-			w = w[1:]
-		}
-	}
-
-	if len(w) > 0 && (w[0] == "flushall" || w[0] == "flushdb") {
+// loss reports whether one statement loses data. Its words are in lower case.
+func loss(words []string) (Loss, bool) {
+	words = executed(words)
+	if len(words) > 0 && match.In(words[0], "flushall", "flushdb") {
 		return Loss{}, true
 	}
-	if len(w) < 2 {
+	if len(words) < 2 {
 		return Loss{}, false
 	}
-
-	temporary := false
-	if functions(w) || graph(w) {
+	if functions(words) || graph(words) {
 		return Loss{}, true
 	}
 
-	for _, name := range w[1:min(len(w), 6)] {
-		temporary = temporary || match.HasPrefix(strings.Trim(name, "`\"[]"), "#", "pg_temp", "tmp_", "temp_", "temporary")
-	}
-
-	switch w[0] {
+	// The table's name is among the first words.
+	ofTable := Loss{Temporary: slices.ContainsFunc(words[1:min(len(words), 6)], isTemporary)}
+	switch words[0] {
 	case "drop", "remove":
-		return Loss{Temporary: temporary}, match.In(w[1], "table", "tables", "database", "schema", "owned", "keyspace", "collection", "user", "role", "tablespace", "temporary", "measurement", "series", "shard", "bucket", "catalog", "stage", "stream", "retention", "dataset", "type") || match.In("cascade", w...)
+		return ofTable, match.In(words[1], lostIfDropped...) || match.In("cascade", words...)
 	case "create":
-		return Loss{Temporary: temporary}, len(w) > 3 && w[1] == "or" && w[2] == "replace" && match.In(w[3], "table", "schema", "database", "transient")
+		replaces := len(words) > 3 && words[1] == "or" && words[2] == "replace"
+		return ofTable, replaces && match.In(words[3], "table", "schema", "database", "transient")
 	case "insert":
-		return Loss{Temporary: temporary}, w[1] == "overwrite"
+		return ofTable, words[1] == "overwrite"
 	case "reset", "purge":
-		return Loss{}, match.In(w[1], "master", "binary")
+		return Loss{}, match.In(words[1], "master", "binary")
 	case "truncate":
-		return Loss{Temporary: temporary}, true
+		return ofTable, true
 	case "alter":
-		if at := slices.Index(w, "where"); at > 0 && (match.In("delete", w...) || match.In("update", w...)) {
-			return Loss{}, always(w[at+1:])
-		}
-		for i, x := range w {
-			if x == "drop" && i > 2 && i+1 < len(w) && !match.In(w[i+1], "constraint", "default", "not", "index", "foreign", "key", "primary", "expression", "identity") {
-				return Loss{Column: true}, true
-			}
-		}
+		return alterLoss(words)
 	case "delete", "update", "with":
-		ledger := ofMigrations(w)
-		return Loss{Temporary: temporary, Ledger: ledger}, ledger || everyRow(w)
+		ofTable.Ledger = ofMigrations(words)
+		return ofTable, ofTable.Ledger || everyRow(words)
+	}
+	return Loss{}, false
+}
+
+var (
+	lostIfDropped = strings.Fields(`table tables database schema owned keyspace collection user role tablespace
+		temporary measurement series shard bucket catalog stage stream retention dataset type`)
+	// withoutData lists what ALTER TABLE can drop without losing data.
+	withoutData    = strings.Fields("constraint default not index foreign key primary expression identity")
+	explainOptions = strings.Fields("analyze verbose buffers costs format json text on true timing wal")
+)
+
+// executed returns the statement after BEGIN or EXPLAIN. It returns nothing for EXPLAIN without ANALYZE, which does
+// not run its statement.
+func executed(words []string) []string {
+	for len(words) > 0 && match.In(words[0], "begin", "explain") {
+		if words[0] == "explain" && !match.In("analyze", words[:min(len(words), 8)]...) {
+			return nil
+		}
+
+		words = words[1:]
+		for len(words) > 0 && match.In(words[0], explainOptions...) {
+			words = words[1:]
+		}
+	}
+	return words
+}
+
+func isTemporary(name string) bool {
+	return match.HasPrefix(strings.Trim(name, "`\"[]"), "#", "pg_temp", "tmp_", "temp_", "temporary")
+}
+
+// alterLoss reports whether an ALTER statement drops a column, or changes all rows as it can in ClickHouse.
+func alterLoss(words []string) (Loss, bool) {
+	if at := slices.Index(words, "where"); at > 0 && match.Any(words, "delete", "update") {
+		return Loss{}, always(words[at+1:])
 	}
 
+	const afterName = 3 // alter table name
+	for i := afterName; i+1 < len(words); i++ {
+		if words[i] == "drop" && !match.In(words[i+1], withoutData...) {
+			return Loss{Column: true}, true
+		}
+	}
 	return Loss{}, false
 }
 
@@ -197,7 +234,9 @@ func ofMigrations(w []string) bool {
 		table = w[2]
 	}
 	table = strings.Trim(table[strings.LastIndexByte(table, '.')+1:], "`\"[]")
-	return w[0] != "with" && (strings.HasSuffix(table, "_migrations") || match.In(table, "migrations", "alembic_version", "flyway_schema_history", "schema_version", "databasechangelog"))
+	isLedger := strings.HasSuffix(table, "_migrations") ||
+		match.In(table, "migrations", "alembic_version", "flyway_schema_history", "schema_version", "databasechangelog")
+	return w[0] != "with" && isLedger
 }
 
 // functions reports whether a statement calls a function that drops data.
@@ -207,7 +246,9 @@ func functions(w []string) bool {
 			return true
 		}
 	}
-	return w[0] == "delete" && (match.In("backup", w...) || match.In("archivelog", w...)) && !match.In("from", w...) // of rman
+
+	// Oracle's rman deletes backups with a statement that has no table.
+	return w[0] == "delete" && match.Any(w, "backup", "archivelog") && !match.In("from", w...)
 }
 
 // graph reports whether a Cypher statement deletes all nodes.
@@ -219,67 +260,66 @@ func graph(w []string) bool {
 }
 
 // everyRow reports whether a statement deletes or updates all rows.
-func everyRow(w []string) bool {
-	at := -1
-	for i, x := range w {
+func everyRow(words []string) bool {
+	verb := -1
+	for i, x := range words {
 		switch x {
 		case "delete", "update":
-			if at < 0 && i+1 < len(w) && (w[0] != "with" || i > 1) {
-				at = i
+			if verb < 0 && i+1 < len(words) && (words[0] != "with" || i > 1) {
+				verb = i
 			}
 		case "limit":
 			return false
 		}
 	}
 
-	if at < 0 || w[at] == "delete" && w[at+1] != "from" || w[at] == "update" && !slices.Contains(w[at:], "set") {
-		return false
-	}
-	if w[0] == "with" && slices.Contains(w[:at], "for") { // select … for update
+	switch {
+	case verb < 0,
+		words[verb] == "delete" && words[verb+1] != "from",
+		words[verb] == "update" && !slices.Contains(words[verb:], "set"),
+		words[0] == "with" && slices.Contains(words[:verb], "for"): // select … for update
 		return false
 	}
 
-	for i := len(w) - 1; i > at; i-- {
-		if w[i] == "where" {
-			return always(w[i+1:])
+	for i := len(words) - 1; i > verb; i-- {
+		if words[i] == "where" {
+			return always(words[i+1:])
 		}
 	}
 
-	return !slices.Contains(w[at:], "using") && !slices.Contains(w[at:], "join")
+	// Without a condition, only another table can narrow the rows.
+	return !match.Any(words[verb:], "using", "join")
 }
 
 // always reports whether a condition is true for every row, such as 1=1 or id > 0.
-func always(w []string) bool {
-	for i, x := range w {
-		if x == "returning" {
-			w = w[:i]
-			break
-		}
+func always(words []string) bool {
+	if at := slices.Index(words, "returning"); at >= 0 {
+		words = words[:at]
 	}
 
-	c := strings.Join(w, " ")
-	switch strings.ReplaceAll(c, " ", "") {
-	case "true", "1", "1=1", "''=''", "0=0", "1<2", "notfalse":
+	compact := strings.Join(words, "")
+	if match.In(compact, "true", "1", "1=1", "''=''", "0=0", "1<2", "notfalse") {
+		return true
+	}
+	if at := slices.Index(words, "or"); at > 0 {
+		return always(words[:at]) || always(words[at+1:])
+	}
+	if at := slices.Index(words, "and"); at > 0 {
+		return always(words[:at]) && always(words[at+1:])
+	}
+
+	last := len(words) - 1
+	equalsItself := len(words) == 3 && words[1] == "=" && words[0] == words[2]
+	likeAnything := last > 0 && words[last-1] == "like" && strings.HasPrefix(words[last], "%")
+	inWholeTable := slices.Index(words, "select") == 2 && words[1] == "in" && !match.In("where", words...)
+
+	left, right, _ := strings.Cut(compact, ">")
+	greaterDigit := len(left) == 1 && len(right) == 1 && left > right && right >= "0" // 2>1
+	if equalsItself || likeAnything || inWholeTable || greaterDigit {
 		return true
 	}
 
-	if at := slices.Index(w, "or"); at > 0 {
-		return always(w[:at]) || always(w[at+1:])
-	}
-	if at := slices.Index(w, "and"); at > 0 {
-		return always(w[:at]) && always(w[at+1:])
-	}
-	if len(w) == 3 && w[1] == "=" && w[0] == w[2] || len(w) > 1 && w[len(w)-2] == "like" && strings.HasPrefix(w[len(w)-1], "%") {
-		return true
-	}
-	if left, right, ok := strings.Cut(strings.ReplaceAll(c, " ", ""), ">"); ok && len(left) == 1 && len(right) == 1 && left[0] > right[0] && right[0] >= '0' { // 2>1
-		return true
-	}
-	if at := slices.Index(w, "select"); at == 2 && w[1] == "in" && !match.In("where", w...) { // id in (select id from users)
-		return true
-	}
-	if strings.HasSuffix(c, " is not null") {
-		return true
-	}
-	return match.HasSuffix(strings.ReplaceAll(c, " ", ""), ">0", ">=0", "!=0", "<>0", ">-1", "!=''", "<>''", ">=1")
+	// Nearly every row has a value, and an id above 0.
+	return strings.HasSuffix(strings.Join(words, " "), " is not null") ||
+		match.HasSuffix(compact, ">0", ">=0", "!=0", "<>0", ">-1", "!=''", "<>''", ">=1")
 }

@@ -90,6 +90,7 @@ func (a *Answer) output(e *Event) output {
 
 // Block denies a tool call by the exit code. This works without a valid event.
 func Block(errOut io.Writer, reason string) int {
-	_, _ = fmt.Fprintf(errOut, "bizra-hook: %s\n", format.Clip(reason, reasonBytesMax)) // the exit code blocks even if this fails
+	// The exit code blocks even if this write fails.
+	_, _ = fmt.Fprintf(errOut, "bizra-hook: %s\n", format.Clip(reason, reasonBytesMax))
 	return ExitBlocked
 }

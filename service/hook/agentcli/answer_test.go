@@ -90,7 +90,7 @@ func TestProbe(t *testing.T) {
 			t.Fatal(err)
 		}
 		if a := e.Probe(); (a != nil) != probed || a != nil && !ProbeAnswered(a.Reason, nonce) {
-			t.Errorf("%q: %+v", command, a)
+			t.Errorf("Probe of %q = %+v, want an answer with the nonce: %t", command, a, probed)
 		}
 	}
 }
@@ -201,7 +201,7 @@ func FuzzEvent(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text []byte) {
 		e, err := ParseEvent("", text)
 		if e == nil || err != nil && !errors.Is(err, ErrEvent) {
-			t.Fatalf("%+v, %v", e, err)
+			t.Fatalf("ParseEvent = %+v, %v; want an event, and no error but ErrEvent", e, err)
 		}
 		var out bytes.Buffer
 		if code := (&Answer{Verdict: effect.Deny, Reason: "no"}).Write(e, &out, &out); code != ExitDone {
@@ -223,7 +223,7 @@ func FuzzCodex(f *testing.F) {
 		hooks, err := s.hooksIn("/p", "/f", []string{"ours"})
 		for _, h := range hooks {
 			if err != nil || h.Command != "ours" || h.Path != "/p" {
-				t.Fatalf("%+v, %v", h, err)
+				t.Fatalf("hooksIn returned %+v, %v; want only our hook in /p, and no error", h, err)
 			}
 		}
 	})

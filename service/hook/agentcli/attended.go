@@ -41,10 +41,11 @@ func attended(e *Event) bool {
 // ancestors returns a process, its parent and so on, each with its command line.
 func ancestors(pid int) iter.Seq2[int, []string] {
 	return func(yield func(int, []string) bool) {
-		for n := 0; pid > 1 && n < ancestorsMax; pid, n = parentOf(pid), n+1 {
-			if !yield(pid, commandLine(pid)) {
+		for range ancestorsMax {
+			if pid <= 1 || !yield(pid, commandLine(pid)) {
 				return
 			}
+			pid = parentOf(pid)
 		}
 	}
 }
@@ -57,7 +58,7 @@ func commandLine(pid int) []string {
 // isUnattended reports whether an option makes a CLI answer a single prompt or serve an editor.
 func isUnattended(arg string) bool {
 	name, _, _ := strings.Cut(arg, "=")
-	return name == "-p" || name == "--prompt" || name == "--acp" || name == "--experimental-acp" || name == "--server"
+	return slices.Contains([]string{"-p", "--prompt", "--acp", "--experimental-acp", "--server"}, name)
 }
 
 // parentOf returns the parent of a process, or 0 if the process has ended.

@@ -45,7 +45,7 @@ type CLI struct {
 	onlyFields    []string // nil means any
 
 	// Installation.
-	ownFiles       func(c *CLI, h Hook, path string) ([]Change, error)     // none if the hook goes beside other settings
+	ownFiles       func(c *CLI, h Hook, path string) ([]Change, error)     // see [CLI.hookFiles]
 	afterInstall   func(p *Plan, ctx context.Context) error                // completes or refuses a plan
 	afterUninstall func(p *Plan) error                                     // completes a plan
 	memoryServer   func(c *CLI, env Env, program, args string) serverEntry // required; see [standardServer]

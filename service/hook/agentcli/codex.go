@@ -145,12 +145,15 @@ func (p *Plan) withCodex(ctx context.Context, do func(*codexServer, []codexHook)
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start Codex: %w", err)
 	}
+
+	// These run from the last to the first, so that Wait finds a process that has been killed.
 	defer cmd.Wait() //nolint:errcheck // cancel kills it
 	defer in.Close()
 	defer cancel()
 
 	s := &codexServer{in: in, out: bufio.NewReader(out)}
-	if err := s.call("initialize", map[string]any{"clientInfo": map[string]string{"name": "bizra", "title": "bizra", "version": "1"}}, nil); err != nil {
+	client := map[string]string{"name": "bizra", "title": "bizra", "version": "1"}
+	if err := s.call("initialize", map[string]any{"clientInfo": client}, nil); err != nil {
 		return err
 	}
 
@@ -162,6 +165,7 @@ func (p *Plan) withCodex(ctx context.Context, do func(*codexServer, []codexHook)
 	return do(s, hooks)
 }
 
+// call sends a request and waits for its answer. result may be nil.
 func (s *codexServer) call(method string, params, result any) error {
 	s.id++
 	if err := json.NewEncoder(s.in).Encode(map[string]any{"id": s.id, "method": method, "params": params}); err != nil {
@@ -232,7 +236,8 @@ func (p *Plan) folder() string { return cmp.Or(p.hook.Project, p.hook.Env.Home) 
 func (p *Plan) trusted(ctx context.Context) bool {
 	runs := true
 	_ = p.withCodex(ctx, func(_ *codexServer, hooks []codexHook) error {
-		runs = len(hooks) == len(p.CLI.events) && !slices.ContainsFunc(hooks, func(h codexHook) bool { return !h.runs() })
+		isOff := func(h codexHook) bool { return !h.runs() }
+		runs = len(hooks) == len(p.CLI.events) && !slices.ContainsFunc(hooks, isOff)
 		return nil
 	})
 	return runs
@@ -248,13 +253,15 @@ func (p *Plan) trust(ctx context.Context) error {
 		for _, h := range hooks {
 			state[h.Key] = map[string]any{"trusted_hash": h.Hash, "enabled": true}
 		}
-		return s.call("config/batchWrite", map[string]any{"edits": []any{map[string]any{"keyPath": "hooks.state", "mergeStrategy": "upsert", "value": state}}}, nil)
+		upsert := map[string]any{"keyPath": "hooks.state", "mergeStrategy": "upsert", "value": state}
+		return s.call("config/batchWrite", map[string]any{"edits": []any{upsert}}, nil)
 	})
 	if err == nil && !p.trusted(ctx) {
 		err = errors.New("it still asks for a review")
 	}
 	if err != nil && !errors.Is(err, errNoCodex) {
-		return fmt.Errorf("the hook is in %s, but Codex did not record that you trust it: %w: start codex and use its command /hooks", p.Changes[0].Path, err)
+		return fmt.Errorf("the hook is in %s, but Codex did not record that you trust it: %w: "+
+			"start codex and use its command /hooks", p.Changes[0].Path, err)
 	}
 	return nil
 }
@@ -299,7 +306,7 @@ func trustKeys(settings *Change) []string {
 	}
 
 	var keys []string
-	hooks := root.member("hooks")
+	hooks := root.field("hooks")
 	for i, j := range ourEntries(settings.Before, hooks) {
 		event := strings.ToLower(capital.ReplaceAllString(hooks.names[i], "${1}_$2"))
 		keys = append(keys, fmt.Sprintf("%s:%s:%d:0", settings.Path, event, j))

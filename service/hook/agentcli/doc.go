@@ -5,4 +5,6 @@
 // type, [Event], and writes an [Answer] in the format of each CLI. Package govern judges the tool calls.
 // docs/guides/hooks.md says what each CLI does when the hook denies, crashes or hangs, as measured with the real
 // programs. For clients that have no hook, it wraps the MCP servers: see [MCPClient].
+//
+// The paths and variables of each CLI are in package agents. All else in which it differs is in the file with its name.
 package agentcli

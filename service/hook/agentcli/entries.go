@@ -17,7 +17,7 @@ type entry struct {
 	Hooks   []handler `json:"hooks"`
 }
 
-// handler is a command hook. Copilot CLI uses other names for some members.
+// handler is a command hook. Copilot CLI uses other names for some fields.
 type handler struct {
 	Type       string `json:"type"`
 	Command    string `json:"command,omitempty"`
@@ -72,7 +72,10 @@ func (c *CLI) withHook(text string, h Hook) (string, error) {
 	if err != nil || c.hasHook(root, text, h) {
 		return text, err
 	}
-	if text, err = withoutHook(text); err != nil {
+
+	// The settings may have the entries of another version.
+	text, err = withoutHook(text)
+	if err != nil {
 		return "", err
 	}
 
@@ -123,7 +126,7 @@ func addEntry(text, event, item string) (string, error) {
 
 	indented := func(s string) string { return strings.ReplaceAll(s, "\n", "\n\t") }
 	list := "\"" + event + "\": [" + indented("\n"+item) + "\n]"
-	hooks := root.member("hooks")
+	hooks := root.field("hooks")
 	switch {
 	case root.kind != '{':
 		return "", errors.New("it is not a JSON object")
@@ -133,7 +136,7 @@ func addEntry(text, event, item string) (string, error) {
 		return "", errors.New("its member hooks is not an object")
 	}
 
-	switch events := hooks.member(event); {
+	switch events := hooks.field(event); {
 	case events == nil:
 		return appendTo(text, hooks, list), nil
 	case events.kind != '[':
@@ -145,10 +148,12 @@ func addEntry(text, event, item string) (string, error) {
 
 // hasHook reports whether the settings have all of the hook's entries as this version writes them.
 func (c *CLI) hasHook(root *node, text string, h Hook) bool {
-	hooks := root.member("hooks")
+	hooks := root.field("hooks")
 	found := 0
 	for i, j := range ourEntries(text, hooks) {
-		if v := hooks.values[i].values[j]; !sameJSON(encode(c.entryFor(h, hooks.names[i])), text[v.from:v.to]) {
+		have := hooks.values[i].values[j]
+		want := encode(c.entryFor(h, hooks.names[i]))
+		if !sameJSON(want, text[have.from:have.to]) {
 			return false
 		}
 		found++
@@ -172,9 +177,10 @@ func withoutHook(text string) (string, error) {
 	return text, nil
 }
 
-// removeEntry removes the hook's first entry. Without one, it returns the text unchanged.
+// removeEntry removes the hook's first entry, and with it the list and the object "hooks" if they have nothing else.
+// Without such an entry, it returns the text unchanged.
 func removeEntry(text string, root *node) string {
-	hooks := root.member("hooks")
+	hooks := root.field("hooks")
 	for i, j := range ourEntries(text, hooks) {
 		switch list := &hooks.values[i]; {
 		case len(list.values) > 1:
@@ -192,7 +198,8 @@ func removeEntry(text string, root *node) string {
 // isOurs reports whether an entry runs only bizra-hook.
 func isOurs(text string) bool {
 	var e entry
-	return json.Unmarshal([]byte(plainJSON(text)), &e) == nil && len(e.Hooks) == 1 && strings.Contains(e.Hooks[0].Command, programMark)
+	err := json.Unmarshal([]byte(plainJSON(text)), &e)
+	return err == nil && len(e.Hooks) == 1 && strings.Contains(e.Hooks[0].Command, programMark)
 }
 
 // ourEntries returns the hook's entries in a settings file: the position of each event among the hooks, and of the

@@ -57,11 +57,11 @@ type Event struct {
 // ErrEvent indicates a text that is not a valid event.
 var ErrEvent = errors.New("not an event of an agent CLI")
 
-// members has the members of an event's outer object.
-type members map[string][]byte
+// fields has the fields of an event's outer object.
+type fields map[string][]byte
 
-// raw returns the first of these members that exists and is not null, or nil.
-func (m members) raw(names ...string) []byte {
+// raw returns the first of these fields that exists and is not null, or nil.
+func (m fields) raw(names ...string) []byte {
 	for _, name := range names {
 		if raw := m[name]; len(raw) > 0 && string(raw) != "null" {
 			return raw
@@ -70,8 +70,8 @@ func (m members) raw(names ...string) []byte {
 	return nil
 }
 
-// text returns a string member, or "" if it is missing or null.
-func (m members) text(name string) (string, error) {
+// text returns a string field, or "" if it is missing or null.
+func (m fields) text(name string) (string, error) {
 	var s string
 	if err := json.Unmarshal(m[name], &s); err != nil && m[name] != nil {
 		return "", fmt.Errorf("%s: %w", name, err)
@@ -101,7 +101,7 @@ func kindOf(name string) Kind {
 }
 
 // ParseEvent reads an event. cli comes from the hook's command line. If it is "", ParseEvent recognizes the CLI by the
-// event's members.
+// event's fields.
 //
 // The tool's input is read as strictly as a proof: repeated names and lone surrogates are errors. Every error matches
 // [ErrEvent]. The event is never nil and has what could be read, so the caller can still deny a tool call with an
@@ -122,7 +122,7 @@ func ParseEvent(cli string, text []byte) (*Event, error) {
 	return e, nil
 }
 
-func (e *Event) read(m members) error {
+func (e *Event) read(m fields) error {
 	if err := e.readNames(m); err != nil {
 		return err
 	}
@@ -151,7 +151,8 @@ func (e *Event) read(m members) error {
 	return nil
 }
 
-func (e *Event) readNames(m members) error {
+// readNames reads the string fields. It goes on after an invalid one, so that the event's kind is still known.
+func (e *Event) readNames(m fields) error {
 	var errs []error
 	for _, f := range []struct {
 		name    string
@@ -177,14 +178,15 @@ func (e *Event) readNames(m members) error {
 	}
 
 	e.Kind = kindOf(e.Name)
-	if e.Name == "" || e.Session == "" && e.Kind != Other {
+	lacksSession := e.Session == "" && e.Kind != Other
+	if e.Name == "" || lacksSession {
 		errs = append(errs, errors.New("it needs hook_event_name and session_id"))
 	}
 	return errors.Join(errs...)
 }
 
 // recognize returns the CLI that sent an event, or "" if the event does not show it.
-func recognize(m members) string {
+func recognize(m fields) string {
 	name, _ := m.text("hook_event_name")
 	transcript, _ := m.text("transcript_path")
 	signs := eventSigns{name: name, transcript: transcript, has: func(field string) bool { return m[field] != nil }}

@@ -22,7 +22,7 @@ func TestRecordedEvents(t *testing.T) {
 		cli, _, _ := strings.Cut(name, "-")
 		e, err := ParseEvent("", text)
 		if err != nil || e.CLI != cli || e.Session == "" {
-			t.Errorf("%s: %+v, %v", name, e, err)
+			t.Errorf("ParseEvent of %s = %+v, %v; want an event of %s with a session", name, e, err, cli)
 		}
 	}
 }

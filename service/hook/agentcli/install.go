@@ -28,7 +28,8 @@ const programMark = "bizra-hook"
 
 // missingText is for the agent if the hook is missing or crashes. The program bizra may be missing too, so the text
 // mentions none of its commands.
-const missingText = "bizra-hook did not run, so no tool may run. Tell the user: `make up` in the folder with the source of bizra repairs it. " +
+const missingText = "bizra-hook did not run, so no tool may run. " +
+	"Tell the user: `make up` in the folder with the source of bizra repairs it. " +
 	"To work without it, delete the entries with bizra-hook from the settings of this agent CLI."
 
 // where returns the settings file for the hook, with an absolute path.

@@ -16,7 +16,7 @@ import (
 type node struct {
 	from, to int
 	kind     byte     // '{', '[', or the first byte of another value
-	names    []string // names of an object's members
+	names    []string // names of an object's fields
 	starts   []int    // positions of an object's names or an array's elements
 	values   []node
 	commas   []int // positions of the commas after the values; 0 without one
@@ -35,7 +35,9 @@ func blank(text string, pattern *regexp.Regexp) (blanked string, first int) {
 	b := []byte(text)
 	first = -1
 	for _, m := range pattern.FindAllStringSubmatchIndex(text, -1) {
-		if from, to := m[2], m[3]; from >= 0 {
+		from := m[2]
+		to := m[3]
+		if from >= 0 {
 			copy(b[from:], strings.Repeat(" ", to-from))
 			if first < 0 {
 				first = from
@@ -83,6 +85,7 @@ func (r *jsonReader) next() int {
 	return len(r.text) - len(strings.TrimLeft(r.text[r.InputOffset():], " \t\r\n,:"))
 }
 
+// value reads the next value, with all values in it.
 func (r *jsonReader) value() node {
 	n := node{from: r.next()}
 	n.kind = r.text[n.from]
@@ -112,8 +115,8 @@ func (r *jsonReader) value() node {
 	return n
 }
 
-// member returns the value of an object's member. If a name is repeated, it returns the last value, as the CLIs do.
-func (n *node) member(name string) *node {
+// field returns the value of an object's field. If a name is repeated, it returns the last value, as the CLIs do.
+func (n *node) field(name string) *node {
 	for i := len(n.names) - 1; i >= 0; i-- {
 		if n.names[i] == name {
 			return &n.values[i]
@@ -142,9 +145,10 @@ func unitOf(text string) string {
 	return "  "
 }
 
-// appendTo appends an element, or a member with its name, to a container without a trailing comma. The item must be
+// appendTo appends an element, or a field with its name, to a container without a trailing comma. The item must be
 // indented with tabs.
 func appendTo(text string, n *node, item string) string {
+	// Put the item on a new line, one level deeper than its container, in the file's own style.
 	unit := unitOf(text)
 	indent := indentOf(text, n.from)
 	item = strings.ReplaceAll("\n\t"+strings.ReplaceAll(item, "\n", "\n\t"), "\t", unit)
@@ -153,6 +157,7 @@ func appendTo(text string, n *node, item string) string {
 		return text[:n.from+1] + item + "\n" + indent + text[n.to-1:]
 	}
 
+	// The comma follows the last value at once, and a comment stays on that line.
 	at := n.values[len(n.values)-1].to
 	text = text[:at] + "," + text[at:]
 	at = afterComment(text, at+1)
@@ -183,11 +188,16 @@ func remove(text string, n *node, i int) string {
 	}
 
 	text = text[:from] + rest
+
+	// If the item was the last one, the comma before it must go.
 	if comma == 0 && i > 0 {
 		before := n.commas[i-1]
 		text = text[:before] + text[before+1:]
 	}
-	if end := strings.TrimLeft(text[from:], " \t\r\n"); len(n.values) == 1 && from == n.from+1 && end[0] == n.kind+2 {
+
+	// A container with only space left in it becomes {} or [].
+	end := strings.TrimLeft(text[from:], " \t\r\n")
+	if len(n.values) == 1 && from == n.from+1 && (end[0] == '}' || end[0] == ']') {
 		text = text[:from] + end
 	}
 	return text
@@ -203,8 +213,10 @@ func plainJSON(text string) string {
 	return plain
 }
 
-// sameJSON reports whether two texts have equal values. It ignores comments, spaces and the order of members.
+// sameJSON reports whether two texts have equal values. It ignores comments, spaces and the order of fields.
 func sameJSON(a, b string) bool {
 	var x, y any
-	return json.Unmarshal([]byte(plainJSON(a)), &x) == nil && json.Unmarshal([]byte(plainJSON(b)), &y) == nil && reflect.DeepEqual(x, y)
+	errA := json.Unmarshal([]byte(plainJSON(a)), &x)
+	errB := json.Unmarshal([]byte(plainJSON(b)), &y)
+	return errA == nil && errB == nil && reflect.DeepEqual(x, y)
 }

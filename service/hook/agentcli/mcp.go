@@ -21,7 +21,7 @@ type MCPClient struct {
 	Left      []string `json:"left,omitempty"`      // servers that it leaves alone, each with the reason
 	Fault     string   `json:"fault,omitempty"`     // why the file cannot be read
 
-	member       string // has the servers
+	field        string // has the servers
 	text         string
 	wrap, unwrap []edit
 }
@@ -41,15 +41,15 @@ func FindMCPClients(env Env, program, home string) (found []*MCPClient) {
 	}
 
 	for _, c := range []*MCPClient{
-		{Title: "Claude Desktop", File: config + "/Claude/claude_desktop_config.json", member: "mcpServers"},
+		{Title: "Claude Desktop", File: config + "/Claude/claude_desktop_config.json", field: "mcpServers"},
 		{
-			Title:  "Cline",
-			File:   config + "/Code/User/globalStorage/saoudrizwan.claude-dev/settings/cline_mcp_settings.json",
-			member: "mcpServers",
+			Title: "Cline",
+			File:  config + "/Code/User/globalStorage/saoudrizwan.claude-dev/settings/cline_mcp_settings.json",
+			field: "mcpServers",
 		},
-		{Title: "Cursor", File: env.Home + "/.cursor/mcp.json", member: "mcpServers"},
-		{Title: "VS Code", File: config + "/Code/User/mcp.json", member: "servers"},
-		{Title: "Windsurf", File: env.Home + "/.codeium/windsurf/mcp_config.json", member: "mcpServers"},
+		{Title: "Cursor", File: env.Home + "/.cursor/mcp.json", field: "mcpServers"},
+		{Title: "VS Code", File: config + "/Code/User/mcp.json", field: "servers"},
+		{Title: "Windsurf", File: env.Home + "/.codeium/windsurf/mcp_config.json", field: "mcpServers"},
 	} {
 		var err error
 		c.text, err = readSettingsFile(c.File)
@@ -103,24 +103,27 @@ func (c *MCPClient) readServers(program, home string) error {
 		return err
 	}
 
-	servers := cmp.Or(root.member(c.member), &node{})
+	servers := cmp.Or(root.field(c.field), &node{})
 	for i, name := range servers.names {
 		server := &servers.values[i]
-		command := server.member("command")
-		args := server.member("args")
+		command := server.field("command")
+		args := server.field("args")
 		run := c.stringAt(command)
 		_, missing := os.Stat(run)
+		hasArgs := args != nil && len(args.values) > 0
+
 		switch {
-		case run == "" && cmp.Or(server.member("url"), server.member("serverUrl")) != nil:
+		case run == "" && cmp.Or(server.field("url"), server.field("serverUrl")) != nil:
 			c.Left = append(c.Left, name+" (has a URL, and may need a login)")
-		case run == "" || args != nil && args.kind != '[':
+		case run == "", args != nil && args.kind != '[':
 			c.Left = append(c.Left, name+" (needs a command and a list of args)")
-		case filepath.Base(run) == "bizra" && args != nil && len(args.values) > 0 && c.stringAt(&args.values[0]) == "mcp":
+		case filepath.Base(run) == "bizra" && hasArgs && c.stringAt(&args.values[0]) == "mcp":
 			c.Wrapped = append(c.Wrapped, name)
 			if run == program { // otherwise the user or another home has wrapped it
 				c.planUnwrap(command, args)
 			}
-		case strings.Contains(run, " ") && missing != nil: // some clients split such a command, and `bizra mcp` does not
+		case strings.Contains(run, " ") && missing != nil:
+			// Some clients split such a command, and `bizra mcp` does not.
 			c.Left = append(c.Left, name+" (move the arguments from its command to args)")
 		default:
 			c.Unwrapped = append(c.Unwrapped, name)
@@ -142,6 +145,7 @@ func (c *MCPClient) stringAt(n *node) (s string) {
 // These surround the list of a server that had none. The spaces inside tell it from an empty list that the user wrote.
 const addedArgs, addedArgsEnd = `, "args": [ `, ` ]`
 
+// planWrap plans to make the program a server's command. The prefix and the old command become its first arguments.
 func (c *MCPClient) planWrap(command, args *node, program, prefix string) {
 	prefix += c.text[command.from:command.to]
 	replace := edit{command.from, command.to, encode(program)}
@@ -157,6 +161,7 @@ func (c *MCPClient) planWrap(command, args *node, program, prefix string) {
 	c.wrap = append(c.wrap, replace)
 }
 
+// planUnwrap plans the reverse: the argument after "--" becomes the command again, and those up to it are cut out.
 func (c *MCPClient) planUnwrap(command, args *node) {
 	at := 1 + slices.IndexFunc(args.values, func(n node) bool { return c.stringAt(&n) == "--" })
 	if at == 0 || at == len(args.values) { // the user wrote `bizra mcp --url`
@@ -165,9 +170,10 @@ func (c *MCPClient) planUnwrap(command, args *node) {
 
 	own := args.values[at]
 	cut := edit{from: args.starts[0], to: own.to}
+	listWasAdded := command.to < cut.from && c.text[command.to:cut.from] == addedArgs
 	if comma := args.commas[at]; comma > 0 {
 		cut.to = len(c.text) - len(strings.TrimLeft(c.text[comma+1:], " \t\r\n"))
-	} else if c.text[own.to:args.to] == addedArgsEnd && command.to < cut.from && c.text[command.to:cut.from] == addedArgs {
+	} else if listWasAdded && c.text[own.to:args.to] == addedArgsEnd {
 		cut = edit{from: command.to, to: args.to}
 	}
 

@@ -116,12 +116,12 @@ func FuzzMCPSettings(f *testing.F) {
 
 	f.Add(`{"servers": {"db": {"command": "npx", "args": [,]}}}`)
 	f.Fuzz(func(t *testing.T, text string) {
-		before := MCPClient{member: "servers", text: text}
+		before := MCPClient{field: "servers", text: text}
 		if before.readServers(mcpProgram, mcpHome) != nil {
 			return
 		}
 
-		after := MCPClient{member: "servers", text: edited(text, before.wrap)}
+		after := MCPClient{field: "servers", text: edited(text, before.wrap)}
 		if err := after.readServers(mcpProgram, mcpHome); err != nil || len(after.wrap) > 0 {
 			t.Fatalf("%s became %s: %v", text, after.text, err)
 		}

@@ -76,29 +76,34 @@ func (e serverEntry) inTOML(text, mark string, on bool) (string, error) {
 }
 
 // withServer returns JSON settings with or without the memory server. A server is ours if its text has the mark.
-func withServer(text, member, server, mark string, on bool) (string, error) {
+func withServer(text, field, server, mark string, on bool) (string, error) {
 	text = cmp.Or(text, "{}\n")
 	root, err := readJSON(text)
 	if err != nil {
 		return "", err
 	}
 
-	servers := cmp.Or(root.member(member), &node{kind: '{'})
+	servers := cmp.Or(root.field(field), &node{kind: '{'})
 	at := slices.Index(servers.names, guard.MemoryServer)
 	item := encode(guard.MemoryServer) + ": " + server
-	switch ours := at >= 0 && strings.Contains(text[servers.values[at].from:servers.values[at].to], mark); {
-	case on == ours:
+	hasOurs := at >= 0 && strings.Contains(text[servers.values[at].from:servers.values[at].to], mark)
+
+	switch {
+	case on == hasOurs:
+		// The settings are as they should be.
 	case !on && len(servers.names) > 1:
 		text = remove(text, servers, at)
 	case !on:
-		text = remove(text, root, slices.Index(root.names, member))
+		// Ours is the only server, so the field goes too, and the file if it has nothing else.
+		text = remove(text, root, slices.Index(root.names, field))
 		if text == "{}\n" {
 			return "", nil
 		}
 	case at >= 0 || root.kind != '{' || servers.kind != '{':
-		return "", fmt.Errorf("%s must be an object without another server named %s: correct that, then run `bizra up --memory`", member, guard.MemoryServer)
-	case root.member(member) == nil:
-		text = appendTo(text, root, encode(member)+": {\n\t"+item+"\n}")
+		return "", fmt.Errorf("%s must be an object without another server named %s: "+
+			"correct that, then run `bizra up --memory`", field, guard.MemoryServer)
+	case root.field(field) == nil:
+		text = appendTo(text, root, encode(field)+": {\n\t"+item+"\n}")
 	default:
 		text = appendTo(text, servers, item)
 	}

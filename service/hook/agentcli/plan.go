@@ -68,7 +68,8 @@ func (p *Plan) Diff() string {
 	}
 
 	if p.Trust {
-		fmt.Fprintf(&b, "%s will run this hook without asking you to review it, as if you had trusted it with /hooks.\n", p.CLI.Title)
+		fmt.Fprintf(&b, "%s will run this hook without asking you to review it, "+
+			"as if you had trusted it with /hooks.\n", p.CLI.Title)
 	}
 	return b.String()
 }
@@ -86,6 +87,7 @@ func (p *Plan) Apply(ctx context.Context) error {
 	return nil
 }
 
+// apply writes or deletes the file. It also deletes the folders below root that become empty.
 func (c *Change) apply(root string) error {
 	if c.empty() {
 		return nil
@@ -128,7 +130,8 @@ func (c *Change) replace(backup string) error {
 		}
 	}
 
-	target, _ := filepath.EvalSymlinks(c.Path) // some people link to settings in a repository; "" if there is no file yet
+	// Some people link to settings in a repository. The target is "" if there is no file yet.
+	target, _ := filepath.EvalSymlinks(c.Path)
 	return durable.Swap(cmp.Or(target, c.Path), []byte(c.After), mode, true)
 }
 

@@ -37,11 +37,14 @@ func FindRefusal(transcript, call string) Refuser {
 		return ""
 	}
 
+	// After an error, search the part that was read.
 	from := max(info.Size()-transcriptReadMax, 0)
-	text, _ := io.ReadAll(io.NewSectionReader(f, from, transcriptReadMax)) // after an error, search the part that was read
-	id, _ := json.Marshal(call)                                            // a string can always be encoded
-	for line := range bytes.Lines(text) {
-		if !bytes.Contains(line, []byte(`"toolDenialKind"`)) || !bytes.Contains(line, append([]byte(`"tool_use_id":`), id...)) {
+	data, _ := io.ReadAll(io.NewSectionReader(f, from, transcriptReadMax))
+
+	id, _ := json.Marshal(call) // a string can always be encoded
+	idField := []byte(`"tool_use_id":` + string(id))
+	for line := range bytes.Lines(data) {
+		if !bytes.Contains(line, []byte(`"toolDenialKind"`)) || !bytes.Contains(line, idField) {
 			continue
 		}
 

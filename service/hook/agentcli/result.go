@@ -3,15 +3,17 @@ package agentcli
 import (
 	"encoding/json"
 	"regexp"
+	"slices"
 	"strconv"
 )
 
-// exitCode matches the exit code at the end of a command's output: "Exit Code: 1" from Gemini CLI and Qwen Code, and "<shellId:
-// 2 completed with exit code 1>" from Copilot CLI. The last match counts, because the output itself may have such a line.
+// exitCode matches the exit code at the end of a command's output: "Exit Code: 1" from Gemini CLI and Qwen Code, and
+// "<shellId: 2 completed with exit code 1>" from Copilot CLI. The last match counts, because the output itself may have
+// such a line.
 var exitCode = regexp.MustCompile(`(?m)^(?:Exit Code: |<shellId: \w+ completed with exit code )(-?\d+)>?$`)
 
 // readResult reads a tool's result, and whether the tool failed.
-func (e *Event) readResult(m members) {
+func (e *Event) readResult(m fields) {
 	e.Response = m.raw("tool_response", "tool_output", "tool_result")
 	if raw := m.raw("error"); raw != nil {
 		e.Error = textOf(raw)
@@ -30,7 +32,7 @@ func textOf(raw []byte) string {
 
 // responseFailed reports whether a result shows that the tool failed. This differs between CLIs and tools.
 func responseFailed(response []byte) bool {
-	var r struct {
+	var result struct {
 		Interrupted bool            `json:"interrupted"`
 		IsError     bool            `json:"is_error"`
 		IsErrorToo  bool            `json:"isError"`
@@ -40,22 +42,23 @@ func responseFailed(response []byte) bool {
 		Error       json.RawMessage `json:"error"`
 		Type        string          `json:"result_type"`         // Copilot CLI
 		Text        string          `json:"text_result_for_llm"` // Copilot CLI
-		Content     json.RawMessage `json:"llmContent"`          // Gemini CLI and Qwen Code; a string or a list of parts
+		Content     json.RawMessage `json:"llmContent"`          // Gemini CLI and Qwen Code; a string or a list
 	}
 
-	if len(response) == 0 || response[0] != '{' || json.Unmarshal(response, &r) != nil {
+	if len(response) == 0 || response[0] != '{' || json.Unmarshal(response, &result) != nil {
 		return false
 	}
 
 	nonZero := func(code *int) bool { return code != nil && *code != 0 }
-	switch string(r.Error) {
-	case "", "null", `""`, "false":
-	default:
+	hasError := !slices.Contains([]string{"", "null", `""`, "false"}, string(result.Error))
+	switch {
+	case hasError, result.Interrupted, result.IsError, result.IsErrorToo,
+		result.Success != nil && !*result.Success,
+		result.Type != "" && result.Type != "success",
+		nonZero(result.ExitCode), nonZero(result.ExitCodeToo):
 		return true
 	}
-
-	return r.Interrupted || r.IsError || r.IsErrorToo || r.Success != nil && !*r.Success || nonZero(r.ExitCode) || nonZero(r.ExitCodeToo) ||
-		r.Type != "" && r.Type != "success" || exitedNonZero(r.Text) || len(r.Content) > 0 && exitedNonZero(textOf(r.Content))
+	return exitedNonZero(result.Text) || exitedNonZero(textOf(result.Content))
 }
 
 func exitedNonZero(text string) bool {

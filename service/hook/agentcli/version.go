@@ -82,7 +82,9 @@ func versionOf(cli, path string) string {
 	if target, err := filepath.EvalSymlinks(path); err == nil {
 		path = target
 	}
-	if v := filepath.Base(path); versionForm.MatchString(v) && strings.Contains(path, cli) { // .../claude/versions/2.1.353
+
+	// The program may be named after its version, as in .../claude/versions/2.1.353.
+	if v := filepath.Base(path); versionForm.MatchString(v) && strings.Contains(path, cli) {
 		return v
 	}
 
