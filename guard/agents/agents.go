@@ -43,6 +43,7 @@ type CLI struct {
 	UserSettings    []string // further files that decide what the agent may do, relative to Folder
 	ProjectSettings []string // the same, relative to a project
 	Credentials     []string // relative to the home
+	SecretSettings  string   // one of the Credentials that also has settings, such as MCP servers; may be ""
 	Transcripts     []string // folders, relative to the home
 }
 
@@ -62,6 +63,7 @@ var table = []CLI{
 		UserSettings:    []string{"settings.local.json", "hooks/", "plugins/"},
 		ProjectSettings: []string{".claude", ".claude/settings.local.json", ".claude/hooks/"},
 		Credentials:     []string{".claude/.credentials.json", ".claude.json"},
+		SecretSettings:  ".claude.json",
 		Transcripts:     []string{".claude/projects"},
 	},
 	{

@@ -43,6 +43,17 @@ func withAgents(table string) string {
 	return strings.Replace(table, "AGENT_CREDENTIALS", strings.ToLower(strings.Join(credentials, " ")), 1)
 }
 
+// IsSecretSetting reports whether a secret file also decides what an agent may do, so that a change of it is one of
+// the guard. For example, the keys of bizra decide who approves calls and who gets the log.
+func (m *Map) IsSecretSetting(abs string) bool {
+	if _, own := m.Own(abs); own {
+		return true
+	}
+	return slices.ContainsFunc(agents.All(), func(cli agents.CLI) bool {
+		return cli.SecretSettings != "" && strings.EqualFold(abs, path.Join(m.home, cli.SecretSettings))
+	})
+}
+
 // listsAllowed reports whether the name of a hidden file says that it restricts commands, such as
 // .command-allowlist.json.
 func listsAllowed(base string) bool {

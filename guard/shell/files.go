@@ -244,8 +244,7 @@ func (s *Shell) writtenToFile(name, text string, emptied bool) {
 	s.TouchFile(effect.Write, name, false)
 	at := s.At(name)
 
-	// The keys of bizra decide who approves calls and who gets the log.
-	if _, own := s.Own(s.Real(name)); own && at.What == effect.Secret && !s.Remote {
+	if at.What == effect.Secret && !s.Remote && s.IsSecretSetting(s.Real(name)) {
 		at.What = effect.Guard
 	}
 
