@@ -119,40 +119,40 @@ func (t *tool) forgetName() {
 }
 
 // followDeclared examines the arguments that a declaration names, at any depth and in any case of their letters.
-func followDeclared(s *shell.Shell, c Call) {
-	server, name := split(c.Tool)
+func followDeclared(sh *shell.Shell, call Call) {
+	server, name := split(call.Tool)
 	t := &tool{
-		Shell:       s,
+		Shell:       sh,
 		server:      server,
 		name:        name,
 		serverWords: act.Words(server),
 		words:       act.Words(name),
-		in:          c.Input,
+		in:          call.Input,
 	}
 
-	for _, argument := range slices.Sorted(maps.Keys(c.Declared.Arguments)) {
-		kind := c.Declared.Arguments[argument]
-		values := textsOf(c.Input, argument, false)
+	for _, argument := range slices.Sorted(maps.Keys(call.Declared.Arguments)) {
+		kind := call.Declared.Arguments[argument]
+		values := textsOf(call.Input, argument, false)
 
 		// A list may be the words of one command, or several commands.
 		if kind == "command" && len(values) > 1 {
-			s.Shown(s.Command(values, ""))
+			sh.Shown(sh.Command(values, ""))
 		}
 
 		for _, v := range values {
-			s.Name(name + " " + v)
+			sh.Name(name + " " + v)
 			switch kind {
 			case "sql":
 				t.statements("psql", v)
 			case "command":
-				run(s, input{"command": v}, false)
+				run(sh, input{"command": v}, false)
 			case "code": // JavaScript or Python
 				t.program(v)
-				s.Shown(s.Command([]string{"python3", "-c", v}, ""))
+				sh.Shown(sh.Command([]string{"python3", "-c", v}, ""))
 			case "url":
 				t.request(v)
 			case "path":
-				t.declaredPath(s.Abs(v, s.Dir), c.Declared.Does)
+				t.declaredPath(sh.Abs(v, sh.Dir), call.Declared.Does)
 			}
 		}
 	}

@@ -445,6 +445,7 @@ func reads(words []string) bool {
 
 // files examines tools that delete or move files.
 func (t *tool) files() {
+	// The files of a store are not on this machine, and [tool.operation] judges them.
 	if t.serverIn(stores) {
 		return
 	}

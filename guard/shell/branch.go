@@ -14,6 +14,7 @@ import (
 
 // maybe follows a part that may not run.
 func (s *Shell) maybe(follow func(*Shell) string) string {
+	// A copy of the shell has its own variables and folder, but shares these maps with the whole call.
 	if s.Cautious {
 		files := maps.Clone(s.Files)
 		links := maps.Clone(s.links)
@@ -40,6 +41,8 @@ func (s *Shell) either(c *syntax.BinaryCmd, in string) string {
 	}
 	out := s.chain(conjunction(c.X), in, true) // a && b || c: one of b and c runs
 	out += s.maybe(func(t *Shell) string { return t.stmt(c.Y, in) })
+
+	// After cd x || exit, the folder is certain.
 	if leaves(c.Y) {
 		s.Unsure = false
 	}

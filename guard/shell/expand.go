@@ -152,6 +152,7 @@ func (e *expansion) add(value string, quoted bool) {
 	}
 }
 
+// parts appends the parts of a word, without their quotes.
 func (e *expansion) parts(parts []syntax.WordPart, quoted bool) {
 	for i, p := range parts {
 		switch p := p.(type) {
@@ -243,34 +244,35 @@ func isAll(index syntax.ArithmExpr) bool {
 }
 
 // part appends the value of a variable, a command or another substitution.
-func (e *expansion) part(p syntax.WordPart, quoted bool) {
+func (e *expansion) part(part syntax.WordPart, quoted bool) {
 	s := e.s
-	switch p := p.(type) {
+	switch part := part.(type) {
 	case *syntax.ParamExp:
-		values := s.parameter(p)
+		values := s.parameter(part)
 		for i, v := range values {
 			if i > 0 {
 				e.end()
 			}
-			if quoted && isList(p) {
+			if quoted && isList(part) {
 				e.begun = true
 			}
 			e.add(v, quoted)
 		}
 	case *syntax.CmdSubst:
-		out := s.afresh(func() string { return s.Sub().stmts(p.Stmts, "") })
+		out := s.afresh(func() string { return s.Sub().stmts(part.Stmts, "") })
 		e.add(strings.TrimRight(out, "\n"), quoted)
 	case *syntax.ArithmExp:
-		s.inner(p)
+		s.inner(part)
 		e.add(mark.New(mark.Some, ""), true)
 	case *syntax.ProcSubst:
+		// <(command) is the name of a file with the command's output.
 		name := "/dev/fd/" + strconv.Itoa(len(s.Files)+10)
-		s.Files[name] = s.Sub().stmts(p.Stmts, "")
+		s.Files[name] = s.Sub().stmts(part.Stmts, "")
 		e.add(name, true)
 	case *syntax.ExtGlob:
-		e.add(p.Op.String()+p.Pattern.Value+")", true)
+		e.add(part.Op.String()+part.Pattern.Value+")", true)
 	case *syntax.DblQuoted:
-		e.parts([]syntax.WordPart{p}, quoted)
+		e.parts([]syntax.WordPart{part}, quoted)
 	}
 }
 
@@ -352,9 +354,10 @@ func slice(v string, by *syntax.Slice) string {
 		return otherwise
 	}
 
+	const harmlessLength = 8
 	length := number(by.Length, textBytesMax)
 	if mark.Has(v) {
-		if length <= 8 {
+		if length <= harmlessLength {
 			return mark.New(mark.Some, "")
 		}
 		return v

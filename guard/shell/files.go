@@ -217,6 +217,8 @@ func (s *Shell) mayExistUnseen(p string) bool {
 func (s *Shell) InRepository(file string) bool {
 	own := s.Disk.Repository(s.Project())
 	p := s.Real(file)
+
+	// A repository of the whole home does not make every file a part of the project.
 	if own == "" || place.Under(s.Home(), path.Dir(own)) {
 		return false
 	}
@@ -259,7 +261,8 @@ func (s *Shell) writtenToFile(name, text string, emptied bool) {
 	s.Configures(name, mark.Known(text))
 	if at.Where == effect.Remote {
 		ofSystem := s.Far() && isSystemFile(s.Real(name))
-		s.ReportAbout(effect.Effect{Does: effect.Write, What: effect.Service, Where: effect.Remote, Whole: ofSystem}, name)
+		onServer := effect.Effect{Does: effect.Write, What: effect.Service, Where: effect.Remote, Whole: ofSystem}
+		s.ReportAbout(onServer, name)
 	}
 	s.reportLoosening(at, name, text)
 

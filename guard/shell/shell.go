@@ -219,6 +219,8 @@ func (s *Shell) Advise(text string) {
 func (s *Shell) ReportAbout(e effect.Effect, subject string) {
 	before := len(s.Findings)
 	s.Report(e, subject)
+
+	// Report may have dropped the effect, or added another one at a limit. The first target is the whole command.
 	if len(s.Findings) > before && s.Findings[before].Effect == e {
 		f := &s.Findings[before]
 		f.Targets[0] = subject
@@ -304,14 +306,18 @@ func (s *Shell) step() bool {
 // exhaust stops the work for this call and reports that the guard did not follow all of it. In [Shell.Follow], it only
 // stops the work for that script.
 func (s *Shell) exhaust() {
-	if !s.exhausted {
-		s.exhausted = true
-		s.steps = stepsMax
-		if s.nested == 0 || len(s.Findings) >= findingsMax {
-			s.unfollowed()
-		} else if s.depth > depthMax {
-			s.skipped++
-		}
+	if s.exhausted {
+		return
+	}
+	s.exhausted = true
+	s.steps = stepsMax
+
+	// In a script on the disk, Follow decides what to report. If the depth is used up, the scripts that started this
+	// one are to blame too.
+	if s.nested == 0 || len(s.Findings) >= findingsMax {
+		s.unfollowed()
+	} else if s.depth > depthMax {
+		s.skipped++
 	}
 }
 

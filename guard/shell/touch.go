@@ -101,7 +101,8 @@ func (s *Shell) Placed(touch Finding) effect.Effect {
 	case file.Remote, e.Does == effect.Send:
 		e.Where = effect.Remote
 	case e.Does == effect.Write && (e.Where == effect.InHome || e.Where == effect.InSystem):
-		e.Where = effect.InCache // as for other files that programs keep there; a harmful write has a finding of its own
+		// It counts like other files that programs keep there. A harmful write has a finding of its own.
+		e.Where = effect.InCache
 	}
 	return e
 }

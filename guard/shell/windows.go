@@ -126,7 +126,8 @@ func (s *Shell) windowsIdioms(text string) {
 	if match.Contains(compact, "setenvironmentvariable('path'", `setenvironmentvariable("path"`) {
 		_, value, _ := strings.Cut(compact, "setenvironmentvariable(")
 		keepsOldPath := match.Contains(value, "$", "getenvironmentvariable")
-		s.Report(effect.Effect{Does: effect.Write, What: effect.System, Where: effect.InHome, Whole: !keepsOldPath}, "PATH")
+		change := effect.Effect{Does: effect.Write, What: effect.System, Where: effect.InHome, Whole: !keepsOldPath}
+		s.Report(change, "PATH")
 	}
 }
 
