@@ -27,7 +27,7 @@ func (opts *submissionOptions) streamKey(cmd *cobra.Command, signer pci.Signer) 
 	key, ok := signer.(*pci.PrivateKey)
 	if !ok {
 		return nil, usagef("a connection to a multiaddr needs a private key, and an SSH agent does not reveal it: " +
-			"name a key file with --node-key, or an http:// URL with --node")
+			"name a key file with --connection-key, or an http:// URL with --node")
 	}
 	return key, nil
 }

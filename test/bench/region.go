@@ -168,7 +168,8 @@ func (r *region) register(ctx context.Context, operatorKey string) error {
 		return err
 	}
 	if law, err := constitution.Default(); err != nil || law.PolicyHash() != policy.PolicyHash {
-		return errors.Join(errors.New("the region has another constitution than the default one: build bizra and bench from the same commit"),
+		return errors.Join(errors.New("the region has another constitution than the default one: "+
+			"build bizra and bench from the same commit"),
 			err)
 	}
 	r.known = client.Context{PolicyHash: policy.PolicyHash, Region: policy.Region, Document: policy.DocumentDigest}

@@ -196,7 +196,8 @@ func (r *report) table(w io.Writer) error {
 	fmt.Fprintf(w, "%s, %d processors, Linux %s, %s\n",
 		r.Processor, r.Processors, r.Kernel, strings.Join(append([]string{r.Go}, r.Versions...), ", "))
 	fmt.Fprintf(w,
-		"medians of rounds; an idle voter takes %s of memory; ratio: bizra's rate divided by this system's; cpu: of servers + clients, for one operation\n\n",
+		"medians of rounds; an idle voter takes %s of memory; ratio: bizra's rate divided by this system's; cpu: "+
+			"of servers + clients, for one operation\n\n",
 		mebibytes(r.IdleBytes))
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
 	shown := []string{"bizra"}

@@ -32,10 +32,10 @@ func main() { singlechecker.Main(analyzer()) }
 
 func analyzer() *analysis.Analyzer {
 	return &analysis.Analyzer{
-		Name: "detlint",
-		Doc: "report what could make two replicas of the state machine differ",
+		Name:     "detlint",
+		Doc:      "report what could make two replicas of the state machine differ",
 		Requires: []*analysis.Analyzer{inspect.Analyzer},
-		Run: run,
+		Run:      run,
 	}
 }
 
@@ -125,7 +125,8 @@ func (c *checker) rangeStmt(node *ast.RangeStmt) {
 		return // the loop only counts, so the order does not matter
 	}
 	c.report(node.Pos(),
-		"a map is ranged over in random order; range over slices.Sorted(maps.Keys(m)), or say why the order does not show")
+		"a map is ranged over in random order; range over slices.Sorted(maps.Keys(m)), "+
+			"or say why the order does not show")
 }
 
 func isBlank(e ast.Expr) bool {
@@ -145,7 +146,8 @@ func isMap(t types.Type) bool {
 func (c *checker) iterator(cursor inspector.Cursor, id *ast.Ident) {
 	if isFunc(c.pass.TypesInfo.Uses[id], "maps", "Keys", "Values", "All") && !c.isSorted(cursor) {
 		c.report(id.Pos(),
-			"maps."+id.Name+": yields in random order; wrap it in slices.Sorted, slices.SortedFunc or slices.SortedStableFunc")
+			"maps."+id.Name+": yields in random order; wrap it in slices.Sorted, "+
+				"slices.SortedFunc or slices.SortedStableFunc")
 	}
 }
 

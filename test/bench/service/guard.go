@@ -140,7 +140,8 @@ func (s *service) sustain(ctx context.Context, w io.Writer, o options, guard *ch
 	begin := phase{waits: guard.begins}
 	finish := phase{waits: guard.finishes}
 	_, err = fmt.Fprintf(w,
-		"\n%d calls in one session, %.0f a second\nbegin   p50 %.2f ms, p99 %.2f ms until the answer\nfinish  p50 %.2f ms, p99 %.2f ms until the line is written\n",
+		"\n%d calls in one session, %.0f a second\nbegin   p50 %.2f ms, p99 %.2f ms until the answer\n"+
+			"finish  p50 %.2f ms, p99 %.2f ms until the line is written\n",
 		len(guard.begins), float64(len(guard.begins))/took.Seconds(), begin.waitMillis(50), begin.waitMillis(99),
 		finish.waitMillis(50), finish.waitMillis(99))
 	return err

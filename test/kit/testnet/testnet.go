@@ -48,12 +48,19 @@ type Node struct {
 // New creates a federation with regions a, b, c and so on, each with the given numbers of voters and members. It panics
 // if the arguments are invalid.
 func New(regions, voters, members int) *Net {
-	network := &Net{Fed: fsmtest.New(regions, voters), Nodes: make(map[string][]*Node), regions: make(map[peer.ID]string)}
-	network.Net = memnet.New(memnet.Config{Latency: network.latency, Tap: func(from, to peer.ID, proto protocol.ID, data []byte) {
-		if network.Tap != nil {
-			network.Tap(from, to, proto, data)
-		}
-	}})
+	network := &Net{
+		Fed:     fsmtest.New(regions, voters),
+		Nodes:   make(map[string][]*Node),
+		regions: make(map[peer.ID]string),
+	}
+	network.Net = memnet.New(memnet.Config{
+		Latency: network.latency,
+		Tap: func(from, to peer.ID, proto protocol.ID, data []byte) {
+			if network.Tap != nil {
+				network.Tap(from, to, proto, data)
+			}
+		},
+	})
 
 	for _, r := range network.Fed.Document.Regions {
 		keys := append([]*pci.PrivateKey(nil), network.Fed.Nodes[r.Name]...)

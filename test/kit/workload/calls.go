@@ -10,8 +10,10 @@ import (
 )
 
 // Description describes the steps of [CallStep], for the report of a benchmark.
-const Description = "FATE-gated session transitions, with the members that the hook sends for tool calls of an agent CLI. A call has two: " +
-	"to computing, through committed and active (its effects meet the rules, and it gets a budget), and to validated (its result, charged to that budget)."
+const Description = "FATE-gated session transitions, with the members that the hook sends for tool calls of an agent " +
+	"CLI. A call has two: " +
+	"to computing, through committed and active (its effects meet the rules, and it gets a budget), " +
+	"and to validated (its result, charged to that budget)."
 
 // tool is a kind of tool call that the default constitution allows.
 type tool struct {
@@ -77,7 +79,8 @@ func CallStep(id string, n int, head string) Step {
 			"permission_mode": "default",
 		}
 
-		describe("computing", "use", t.name, t.operationType, "A tool call of an agent, as its CLI reported it before it ran.", sealed("input"))
+		describe("computing", "use", t.name, t.operationType,
+			"A tool call of an agent, as its CLI reported it before it ran.", sealed("input"))
 		data["task"] = t.task
 		data["effects"] = t.effects
 		data["via"] = []any{"committed", "active"}
@@ -86,7 +89,8 @@ func CallStep(id string, n int, head string) Step {
 		}
 	} else {
 		meta = map[string]any{"record": "digest", "event": "PostToolUse", "result": "done", "took_ms": 120}
-		describe("validated", "return", t.name, "read", "What a tool call of an agent returned, as its CLI reported it.", sealed("output"))
+		describe("validated", "return", t.name, "read",
+			"What a tool call of an agent returned, as its CLI reported it.", sealed("output"))
 		data["use"] = map[string]any{"tokens": 200, "time_ms": 120} // the hook reports no use, but other agents do
 	}
 
