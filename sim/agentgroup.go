@@ -14,7 +14,7 @@ import (
 	"github.com/bizra/bizra/sim/report"
 )
 
-// Size of a crew. It grows with the workload, so that no agent uses up its quota.
+// Size of an agent group. It grows with the workload, so that no agent uses up its quota.
 const (
 	agentsMin, agentsMax = 4, 400
 	proofsPerAgent       = 15_000
@@ -123,7 +123,8 @@ func (s *jobs) push(j *job) { *s = append(*s, j) }
 
 func (s *jobs) pop() (j *job) {
 	if n := len(*s); n > 0 {
-		j, *s = (*s)[n-1], (*s)[:n-1]
+		j = (*s)[n-1]
+		*s = (*s)[:n-1]
 	}
 	return j
 }
@@ -154,12 +155,13 @@ func (c *agentGroup) prepare(ctx context.Context) error {
 		}
 	}
 
-	for s, more := c.urgent.pop().script, true; more; {
-		r, err := c.mustAccept(ctx, s.next())
+	preparation := c.urgent.pop().script
+	for more := true; more; {
+		r, err := c.mustAccept(ctx, preparation.next())
 		if err != nil {
 			return err
 		}
-		more = s.accepted(r)
+		more = preparation.accepted(r)
 	}
 
 	return nil
@@ -169,7 +171,8 @@ func (c *agentGroup) prepare(ctx context.Context) error {
 func (c *agentGroup) mustAccept(ctx context.Context, proofs ...*proof) (last *fsm.Receipt, err error) {
 	outcomes, err := c.world.Voters(c.region)[0].Running().Submit(ctx, submissions(proofs))
 	for i := 0; i < len(outcomes) && err == nil; i++ {
-		last, err = &outcomes[i].Receipt, refusal(outcomes[i], nil)
+		last = &outcomes[i].Receipt
+		err = refusal(outcomes[i], nil)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("sim: prepare the agents of %s: %w", c.region, err)
@@ -180,12 +183,14 @@ func (c *agentGroup) mustAccept(ctx context.Context, proofs ...*proof) (last *fs
 // decided lets a job continue after an answer. For each proof, it reports whether it failed only because an earlier one
 // did.
 func (c *agentGroup) decided(j *job, outcomes []submit.Decided) (follows []bool) {
-	follows, more := []bool{false}, j.script != nil
+	follows = []bool{false}
+	more := j.script != nil
 	if j.session != nil {
 		follows = j.session.take(outcomes)
 		more = len(j.session.steps) > 0
 	} else if more && refusedBy(&outcomes[0]) == "" {
-		c.recent, more = j.pending[0], j.script.accepted(&outcomes[0].Receipt)
+		c.recent = j.pending[0]
+		more = j.script.accepted(&outcomes[0].Receipt)
 	}
 
 	j.pending = nil

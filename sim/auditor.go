@@ -60,7 +60,7 @@ type firstAlarm struct {
 type observer func(n *Node, res *fsm.Result, l *attest.NewCertificate)
 
 func newAuditor(w *World) *Auditor {
-	a := &Auditor{
+	auditor := &Auditor{
 		world:  w,
 		began:  time.Now(),
 		alarms: map[attest.AlarmKind]map[string]int{},
@@ -68,32 +68,32 @@ func newAuditor(w *World) *Auditor {
 		sizes:  map[string]int64{},
 	}
 
-	named := func(name string) invariantBase { return invariantBase{name: name, auditor: a} }
-	a.survival = &survival{
+	named := func(name string) invariantBase { return invariantBase{name: name, auditor: auditor} }
+	auditor.survival = &survival{
 		invariantBase: named(InvariantSurvival),
 		proofs:        map[string][]acknowledged{},
 		entries:       map[[32]byte][]byte{},
 	}
 
-	a.states = &states{invariantBase: named(InvariantStates), sealed: map[string]map[int64][]byte{}}
-	a.contradiction = &contradiction{
+	auditor.states = &states{invariantBase: named(InvariantStates), sealed: map[string]map[int64][]byte{}}
+	auditor.contradiction = &contradiction{
 		invariantBase: named(InvariantContradiction),
 		certified:     map[string]map[int64]certified{},
 		doubled:       map[string]int{},
 		verified:      map[string]*checkpoint.Checkpoint{},
 	}
 
-	a.reexecution = &reexecution{invariantBase: named(InvariantReexecution), replicas: map[string]*fsm.Machine{}}
-	a.bundles = &bundles{named(InvariantBundles)}
-	a.sessions = &sessions{invariantBase: named(InvariantSessions), of: map[string]*sessionHistory{}}
-	a.bounds = &bounds{invariantBase: named(InvariantBounds), liveHeap: liveHeap}
-	a.bounds.measure = a.bounds.measureWorld
-	a.progress = &progress{named(InvariantProgress)}
-	a.valid = &invariantBase{name: InvariantValid, auditor: a}
-	a.bad = &invariantBase{name: InvariantBad, auditor: a}
-	a.equality = &equality{invariantBase: named(InvariantGini), epochs: settledEpochs}
-	a.conservation = &conservation{invariantBase: named(InvariantCredits), holdings: readHoldings}
-	return a
+	auditor.reexecution = &reexecution{invariantBase: named(InvariantReexecution), replicas: map[string]*fsm.Machine{}}
+	auditor.bundles = &bundles{named(InvariantBundles)}
+	auditor.sessions = &sessions{invariantBase: named(InvariantSessions), of: map[string]*sessionHistory{}}
+	auditor.bounds = &bounds{invariantBase: named(InvariantBounds), liveHeap: liveHeap}
+	auditor.bounds.measure = auditor.bounds.measureWorld
+	auditor.progress = &progress{named(InvariantProgress)}
+	auditor.valid = &invariantBase{name: InvariantValid, auditor: auditor}
+	auditor.bad = &invariantBase{name: InvariantBad, auditor: auditor}
+	auditor.equality = &equality{invariantBase: named(InvariantGini), epochs: settledEpochs}
+	auditor.conservation = &conservation{invariantBase: named(InvariantCredits), holdings: readHoldings}
+	return auditor
 }
 
 // Invariants returns the invariants that apply to this world, in the order of [Invariants].
@@ -108,20 +108,21 @@ func (a *Auditor) Invariants() []Invariant {
 	return append(all, a.ofTree...)
 }
 
-func (a *Auditor) watch(n *Node) node.Hooks {
+// watch returns the hooks through which a node reports its seals, certificates and alarms.
+func (a *Auditor) watch(watched *Node) node.Hooks {
 	return node.Hooks{
 		Applied: func(res *fsm.Result) {
 			if res.Seal != nil {
-				a.states.seal(n, n.Region, res.Seal)
+				a.states.seal(watched, watched.Region, res.Seal)
 				a.mu.Lock()
-				a.sizes[n.Region] = max(a.sizes[n.Region], res.Seal.Size)
+				a.sizes[watched.Region] = max(a.sizes[watched.Region], res.Seal.Size)
 				a.mu.Unlock()
 			}
-			a.report(n, res, nil)
+			a.report(watched, res, nil)
 		},
 		Certificate: func(l attest.NewCertificate) {
-			a.contradiction.learned(n, l)
-			a.report(n, nil, &l)
+			a.contradiction.learned(watched, l)
+			a.report(watched, nil, &l)
 		},
 		Alarm: func(alarm attest.Alarm) {
 			a.mu.Lock()
@@ -131,12 +132,12 @@ func (a *Auditor) watch(n *Node) node.Hooks {
 
 			a.alarms[alarm.Kind][alarm.Region]++
 			first := a.alarms[alarm.Kind][alarm.Region] == 1
-			if key := (accusation{alarm.Kind, n.Region, alarm.Region}); a.raised[key].at.IsZero() {
+			if key := (accusation{alarm.Kind, watched.Region, alarm.Region}); a.raised[key].at.IsZero() {
 				a.raised[key] = firstAlarm{time.Now(), alarm.Detail}
 			}
 			a.mu.Unlock()
 			if first {
-				a.Note("%s raised an alarm about %s: %s", n.Name(), alarm.Region, alarm.Kind)
+				a.Note("%s raised an alarm about %s: %s", watched.Name(), alarm.Region, alarm.Kind)
 			}
 		},
 	}

@@ -13,14 +13,14 @@ func (r *run) availability() *report.Availability {
 		return nil
 	}
 
-	a := &report.Availability{Seconds: r.plan.Work.Duration.Seconds(), Due: r.plan.proofs()}
+	result := &report.Availability{Seconds: r.plan.Work.Duration.Seconds(), Due: r.plan.proofs()}
 	var regions [][]report.Request
 	for _, c := range r.work.agentGroupsOf(true) { // a liar promises nothing
-		a.Due -= c.tally.due
+		result.Due -= c.tally.due
 	}
 
 	for _, c := range r.work.agentGroupsOf(false) {
-		a.Due -= c.tally.dueBad
+		result.Due -= c.tally.dueBad
 		var requests []report.Request
 		for _, x := range c.tally.served {
 			q := report.Request{Proofs: x.proofs, Sent: x.submitted.Sub(r.measure.began)}
@@ -37,9 +37,10 @@ func (r *run) availability() *report.Availability {
 	var faults []time.Duration
 	for i, f := range r.plan.Faults {
 		switch {
+		// Recovery counts from the start of a fault. If the fault takes a majority away, it counts from the end.
 		case !r.faults[i].TookEffect, !f.Fault.interruptsVoters(r.world):
 		case len(f.Fault.regions) > 0 && !slices.ContainsFunc(f.Fault.regions, r.work.worksIn):
-			a.Untimed++ // the receipts of other regions show nothing
+			result.Untimed++ // the receipts of other regions show nothing
 		case !f.Fault.takesMajority(r.world):
 			faults = append(faults, f.From)
 		case f.Until == 0:
@@ -49,8 +50,8 @@ func (r *run) availability() *report.Availability {
 		}
 	}
 
-	a.Measure(regions, faults)
-	return a
+	result.Measure(regions, faults)
+	return result
 }
 
 // interruptsVoters reports whether the fault has stopped honest voters or cut their links. Only then do receipts and
@@ -68,7 +69,11 @@ func (f *Fault) interruptsVoters(w *World) bool {
 // takesMajority reports whether the fault leaves a region without a majority of its voters, or cuts it off from a
 // quorum of regions.
 func (f *Fault) takesMajority(w *World) bool {
-	return f.Name() == "cut-region" || f.Name() == "halves" || slices.ContainsFunc(f.regions, func(region string) bool {
+	if f.Name() == "cut-region" || f.Name() == "halves" {
+		return true
+	}
+
+	return slices.ContainsFunc(f.regions, func(region string) bool {
 		spared := slices.DeleteFunc(slices.Clone(w.Voters(region)), func(n *Node) bool {
 			return slices.Contains(f.victims, n)
 		})

@@ -110,8 +110,10 @@ func (l *ByzantineRegion) tellFrom(
 			continue
 		}
 		var response attest.Exchange
-		if e := p2p.CallLimit(ctx, from, n.ID, p2p.ProtocolAttest, attest.ExchangeBytesMax+32<<10, request, &response); e != nil {
-			err = errors.Join(err, e)
+		const bytesMax = attest.ExchangeBytesMax + 32<<10
+		callErr := p2p.CallLimit(ctx, from, n.ID, p2p.ProtocolAttest, bytesMax, request, &response)
+		if callErr != nil {
+			err = errors.Join(err, callErr)
 			continue
 		}
 		told++
@@ -136,6 +138,7 @@ func (l *ByzantineRegion) changeTimes(logs []*raft.Log) error {
 			continue
 		}
 
+		// After its first byte, a command is a CBOR array with the time in the second place.
 		var command []cbor.RawMessage
 		if err := cbor.Unmarshal(log.Data[1:], &command); err != nil {
 			return err

@@ -154,7 +154,7 @@ func TestAnOriginThatRewrites(t *testing.T) {
 			n.disk = newDisk()
 			for _, step := range []error{os.RemoveAll(n.dir), os.MkdirAll(n.dir, 0o700), n.bootstrap()} {
 				if step != nil {
-					t.Fatal(step)
+					t.Fatalf("wipe and bootstrap the node: %v", step)
 				}
 			}
 			if err := n.Start(t.Context()); err != nil {

@@ -22,7 +22,7 @@ const (
 	sessionSteps     = 25
 	clientChainMax   = 3                      // steps in one request
 	clientPause      = 400 * time.Millisecond // between operations, on average
-	clientStepsMin   = 10                     // if clients have little time, they pause less to try this many operations
+	clientStepsMin   = 10                     // clients with little time pause less, to try this many operations
 	clientTimeout    = 3 * time.Second        // of one operation
 	clientTimeMax    = 2 * time.Minute        // in total: the auditor must check all their operations in the end
 	clientCycle      = time.Minute            // in a longer run, clients work for a part of each cycle
@@ -69,7 +69,8 @@ func (w *World) startClients(ctx context.Context, region string, duration time.D
 	for i := range c.agents {
 		own := rand.New(rand.NewPCG(rng.Uint64(), uint64(i))) //nolint:gosec // not a secret
 		all.Go(func() {
-			(&sessionClient{sharedSessions: c, number: i, rng: own, known: map[string]linear.Tip{}}).run(ctx)
+			client := &sessionClient{sharedSessions: c, number: i, rng: own, known: map[string]linear.Tip{}}
+			client.run(ctx)
 		})
 	}
 
@@ -120,7 +121,8 @@ type sessionClient struct {
 
 func (c *sessionClient) run(ctx context.Context) {
 	for ready := false; ctx.Err() == nil; {
-		if periodic.Sleep(ctx, c.idleTime()+time.Duration((0.5+c.rng.Float64())*float64(c.pause))) != nil {
+		pause := c.idleTime() + time.Duration((0.5+c.rng.Float64())*float64(c.pause))
+		if err := periodic.Sleep(ctx, pause); err != nil {
 			return
 		}
 
@@ -134,6 +136,7 @@ func (c *sessionClient) run(ctx context.Context) {
 			continue
 		}
 
+		// A client that knows a tip continues from it seven times in ten. Otherwise it reads the session.
 		slot, id := c.choose(c.rng)
 		if t, ok := c.known[id]; ok && c.rng.IntN(10) < 7 {
 			c.step(ctx, n, slot, id, t)
@@ -151,7 +154,9 @@ func (c *sessionClient) register(ctx context.Context, n *Node) bool {
 		}
 		c.registered = true // by this proof, or by an earlier one whose answer was lost
 	}
-	r, err := c.send(ctx, n, c.sign(action.SessionOpen, map[string]any{"region": c.region, "session": fmt.Sprintf("own-%s-%d", c.region, c.number)}, ""))
+
+	data := map[string]any{"region": c.region, "session": fmt.Sprintf("own-%s-%d", c.region, c.number)}
+	r, err := c.send(ctx, n, c.sign(action.SessionOpen, data, ""))
 	return err == nil && (r.Accepted() || r.Repeated)
 }
 
@@ -173,6 +178,7 @@ func (c *sessionClient) send(ctx context.Context, n *Node, proof *pci.Envelope) 
 
 func (c *sessionClient) now() int64 { return int64(c.world.Auditor.age()) }
 
+// read reads a session's tip at a node, and reports the operation to the auditor.
 func (c *sessionClient) read(ctx context.Context, n *Node, id string) {
 	op := linear.Operation{ClientId: c.number, Input: linear.Input{Read: true}, Call: c.now()}
 	up := n.Running()
@@ -202,14 +208,15 @@ func (c *sessionClient) read(ctx context.Context, n *Node, id string) {
 		return // a failed read proves nothing
 	}
 
-	op.Output, op.Return = linear.Output{Head: t.Head}, c.now()
+	op.Output = linear.Output{Head: t.Head}
+	op.Return = c.now()
 	c.world.Auditor.sessions.seen(c.region, id, op)
 	c.known[id] = t
 }
 
 // step sends a chain of steps in one request. Each is an operation of its own, because a request can span several Raft
 // entries.
-func (c *sessionClient) step(ctx context.Context, n *Node, slot int, id string, t linear.Tip) {
+func (c *sessionClient) step(ctx context.Context, target *Node, slot int, id string, tip linear.Tip) {
 	others := []any{}
 	for i, a := range c.agents {
 		if i != c.number {
@@ -217,13 +224,17 @@ func (c *sessionClient) step(ctx context.Context, n *Node, slot int, id string, 
 		}
 	}
 
-	up, agent, called := n.Running(), c.agents[c.number], c.now()
+	up := target.Running()
+	agent := c.agents[c.number]
+	called := c.now()
 	if up == nil {
 		return
 	}
 
 	agent.NowMillis = c.world.wallMillis()
-	chain := linear.Chain(agent, map[string]any{"region": c.region, "session": id, "agents": others}, t, 1+c.rng.IntN(clientChainMax))
+	opening := map[string]any{"region": c.region, "session": id, "agents": others}
+	length := 1 + c.rng.IntN(clientChainMax)
+	chain := linear.Chain(agent, opening, tip, length)
 	var raw [][]byte
 	for _, s := range chain {
 		raw = append(raw, s.Envelope.Canonical())
@@ -247,12 +258,13 @@ func (c *sessionClient) step(ctx context.Context, n *Node, slot int, id string, 
 			continue // refused for a reason that has nothing to do with the session
 		}
 
-		op.Output, op.Return = linear.Output{Won: won, Head: r.Head}, c.now()
+		op.Output = linear.Output{Won: won, Head: r.Head}
+		op.Return = c.now()
 		c.world.Auditor.sessions.seen(c.region, id, op)
 		if won {
 			c.known[id] = s.To
 			c.stepped(slot, id)
-			if n.byzantine.Load() == nil {
+			if target.byzantine.Load() == nil {
 				c.world.Auditor.acknowledged(acknowledged{c.region, r.Index, r.Digest})
 			}
 		}

@@ -62,16 +62,18 @@ type Config struct {
 	Logger *slog.Logger // of the nodes; default: none
 
 	configure  func(*Node, *node.Config)             // changes the configuration of a node that starts; may be nil
-	ownLedgers bool                                  // nodes share results, but no copies of ledgers: each executes all entries
+	ownLedgers bool                                  // nodes share results, but each executes all entries itself
 	rules      []fsm.StateVersion                    // that the auditor knows; nil: those of this program
-	times      func(region int, raft *region.Config) // changes the Raft settings of one region, by its position in the document
+	times      func(region int, raft *region.Config) // changes the Raft settings of the region at a position
 	started    func()                                // called for each node that New has started
 	publishing func(n *Node, t attest.Topic)         // called before a node publishes an attestation message
 	behind     time.Duration                         // how far all wall clocks are behind at the start
 }
 
 func (c Config) withDefaults() Config {
-	c.Regions, c.Voters, c.Logger = cmp.Or(c.Regions, 4), cmp.Or(c.Voters, 3), cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
+	c.Regions = cmp.Or(c.Regions, 4)
+	c.Voters = cmp.Or(c.Voters, 3)
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	if c.times == nil {
 		c.times = func(int, *region.Config) {}
 	}
@@ -96,12 +98,22 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-func (c Config) validate() error {
-	switch {
-	case c.Dir == "":
-		return errors.New("sim: Dir is missing: set it to an empty directory")
-	case c.Regions < 1 || c.Regions > RegionsMax:
+func (c Config) validateRegions() error {
+	if c.Regions < 1 || c.Regions > RegionsMax {
 		return fmt.Errorf("sim: Regions is %d, want 1 to %d", c.Regions, RegionsMax)
+	}
+	return nil
+}
+
+func (c Config) validate() error {
+	if c.Dir == "" {
+		return errors.New("sim: Dir is missing: set it to an empty directory")
+	}
+	if err := c.validateRegions(); err != nil {
+		return err
+	}
+
+	switch {
 	case c.Voters < 1 || c.Voters > VotersMax || c.Voters%2 == 0:
 		return fmt.Errorf("a region is founded with 1, 3 or 5 voters, not %d", c.Voters)
 	case c.StartWindow < 0 || c.StartWindow > time.Hour:
@@ -111,7 +123,8 @@ func (c Config) validate() error {
 	case c.Members < 0 || c.Members > MembersMax:
 		return fmt.Errorf("sim: Members is %d, want 0 to %d", c.Members, MembersMax)
 	case c.Nodes != 0 && (c.Nodes < c.Regions*c.Voters || c.Nodes > c.Regions*(c.Voters+MembersMax)):
-		return fmt.Errorf("%d × %d voters and their members are %d to %d nodes, not %d: change --nodes, --regions or --voters",
+		return fmt.Errorf("%d × %d voters and their members are %d to %d nodes, not %d: change --nodes, "+
+			"--regions or --voters",
 			c.Regions, c.Voters, c.Regions*c.Voters, c.Regions*(c.Voters+MembersMax), c.Nodes)
 	}
 	return nil
@@ -148,7 +161,9 @@ func (c Config) nodes() int {
 
 // federation returns the keys and the first document.
 func (c Config) federation(change ...func(*federation.Document)) *fsmtest.Federation {
-	return fsmtest.NewDrawn(c.keyLabel(""), c.Regions, c.Voters, append([]func(*federation.Document){fsmtest.Open, fsmtest.Lenient, setAddresses}, change...)...)
+	changes := []func(*federation.Document){fsmtest.Open, fsmtest.Lenient, setAddresses}
+	changes = append(changes, change...)
+	return fsmtest.NewDrawn(c.keyLabel(""), c.Regions, c.Voters, changes...)
 }
 
 // keyLabel returns the label from which a key is derived.

@@ -50,7 +50,10 @@ func (r *run) finding(format string, args ...any) {
 
 // decided reports whether the result of the run is known: a promise was violated, unexpectedly or as the plan expects.
 func (r *run) decided() bool {
-	return r.foundViolation() || r.plan.Expect.Broken != "" && len(r.findings) > 0
+	if r.foundViolation() {
+		return true
+	}
+	return r.plan.Expect.Broken != "" && len(r.findings) > 0
 }
 
 // checkStall looks for the stall that the plan expects, while the faults still last.
@@ -61,7 +64,8 @@ func (r *run) checkStall() {
 	since := r.world.Auditor.age() - r.world.Auditor.contradiction.newest()
 	p := r.work.counts()
 	if waiting := p.Committed - p.Attested; since > stallTime && waiting > 0 {
-		r.finding("stalled as expected: nothing was certified for %v while %d of %d proofs waited", since, waiting, p.Committed)
+		r.finding("stalled as expected: nothing was certified for %v while %d of %d proofs waited",
+			since, waiting, p.Committed)
 	}
 }
 
@@ -93,7 +97,8 @@ func (r *run) startClients(ctx context.Context) (stop func()) {
 	regions := min(3, r.plan.workers())
 	duration := r.plan.Work.Duration
 	if len(r.plan.Faults) == 0 {
-		regions, duration = min(1, regions), r.plan.turn()
+		regions = min(1, regions)
+		duration = r.plan.turn()
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, duration)

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 )
 
 // errNoTarget is returned by a fault that finds no node to affect.
@@ -111,6 +112,18 @@ func (f *Fault) checkRegions(all []string) error {
 	return nil
 }
 
+// asksFor reports whether the fault asks for a region by position or by name. The number counts from 0.
+func (f *Fault) asksFor(number, regions int) bool {
+	switch position := f.cfg.Position; {
+	case position > 0:
+		return number == position-1
+	case position < 0:
+		return number == regions+position
+	default:
+		return len(f.cfg.Named) > 0 && slices.Contains(f.cfg.Named, fsmtest.RegionNames(regions)[number])
+	}
+}
+
 // fixedRegions returns the regions that the fault asks for by position or by name. It returns none if they are drawn.
 func (f *Fault) fixedRegions(all []string) []string {
 	switch position := f.cfg.Position; {
@@ -140,28 +153,9 @@ func (f *Fault) chooseRegions(w *World) []string {
 // chooseNodes chooses running nodes that no other fault affects.
 func (f *Fault) chooseNodes(w *World) error {
 	f.victims = nil
-	for _, r := range f.chooseRegions(w) {
-		var candidates []*Node
-		switch f.cfg.Target {
-		case Leaders:
-			if n := w.Leader(r); n != nil {
-				candidates = []*Node{n}
-			}
-		case Voters:
-			candidates = w.Voters(r)
-		case Members:
-			candidates = w.regions[r][w.cfg.Voters:]
-		default:
-			candidates = w.regions[r]
-		}
-
-		count := max(1, f.cfg.Nodes)
-		switch {
-		case f.cfg.Target == Members && f.cfg.Part > 0:
-			count = max(1, int(f.cfg.Part*float64(len(candidates))))
-		case f.cfg.Target == All && f.cfg.Nodes == 0:
-			count = len(candidates)
-		}
+	for _, region := range f.chooseRegions(w) {
+		candidates := f.candidates(w, region)
+		count := f.victimCount(len(candidates))
 
 		order := f.random.Perm(len(candidates))
 		if f.cfg.Turn > 0 && len(candidates) > 0 {
@@ -169,7 +163,11 @@ func (f *Fault) chooseNodes(w *World) error {
 		}
 
 		for _, i := range order {
-			if n := candidates[i]; count > 0 && n.Running() != nil && n.fault.CompareAndSwap(nil, f) {
+			n := candidates[i]
+			if count <= 0 || n.Running() == nil {
+				continue
+			}
+			if claimed := n.fault.CompareAndSwap(nil, f); claimed {
 				f.victims = append(f.victims, n)
 				count--
 			}
@@ -180,6 +178,35 @@ func (f *Fault) chooseNodes(w *World) error {
 		return fmt.Errorf("%w: %s of %s (%s)", errNoTarget, f.cfg.Target, strings.Join(f.regions, ", "), f.cfg.Kind)
 	}
 	return nil
+}
+
+// candidates returns the nodes of a region that match the fault's target.
+func (f *Fault) candidates(w *World, region string) []*Node {
+	switch f.cfg.Target {
+	case Leaders:
+		if leader := w.Leader(region); leader != nil {
+			return []*Node{leader}
+		}
+		return nil
+	case Voters:
+		return w.Voters(region)
+	case Members:
+		return w.regions[region][w.cfg.Voters:]
+	default:
+		return w.regions[region]
+	}
+}
+
+// victimCount returns how many of a region's candidates the fault affects.
+func (f *Fault) victimCount(candidates int) int {
+	switch {
+	case f.cfg.Target == Members && f.cfg.Part > 0:
+		return max(1, int(f.cfg.Part*float64(candidates)))
+	case f.cfg.Target == All && f.cfg.Nodes == 0:
+		return candidates
+	default:
+		return max(1, f.cfg.Nodes)
+	}
 }
 
 func (f *Fault) affects(n *Node) bool { return n.fault.Load() == f }

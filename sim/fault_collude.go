@@ -22,46 +22,57 @@ type collusion struct {
 	right   map[string]bool // and in the second
 }
 
-func collude(f *Fault, w *World) error {
-	n := len(w.names)
-	q := federation.Quorum(len(w.names))
-	c := &collusion{Fault: f, world: w, backups: map[*Node]*backup{}, left: map[string]bool{}, right: map[string]bool{}}
-	f.end = c.startAll
-	c.cfg.Regions = 2*q - n
-	colluding := c.chooseRegions(w)
-	if len(colluding) < c.cfg.Regions {
-		return fmt.Errorf("sim: collude: %d of %d regions must collude, but some lie already", c.cfg.Regions, n)
+func collude(f *Fault, world *World) error {
+	n := len(world.names)
+	quorum := federation.Quorum(len(world.names))
+	plot := &collusion{
+		Fault:   f,
+		world:   world,
+		backups: map[*Node]*backup{},
+		left:    map[string]bool{},
+		right:   map[string]bool{},
+	}
+	f.end = plot.startAll
+	plot.cfg.Regions = 2*quorum - n
+	colluding := plot.chooseRegions(world)
+	if len(colluding) < plot.cfg.Regions {
+		return fmt.Errorf("sim: collude: %d of %d regions must collude, but some lie already", plot.cfg.Regions, n)
 	}
 
-	colludes := c.inRegion()
-	for i, r := range w.names {
+	colludes := plot.inRegion()
+	for i, r := range world.names {
 		switch {
-		case colludes(w.regions[r][0]):
-			w.MakeByzantine(r)
-		case len(c.left) < n-q:
-			c.left[w.names[i]] = true
+		case colludes(world.regions[r][0]):
+			world.MakeByzantine(r)
+		case len(plot.left) < n-quorum:
+			plot.left[world.names[i]] = true
 		default:
-			c.right[w.names[i]] = true
+			plot.right[world.names[i]] = true
 		}
 	}
 
-	if err := c.restart(func(n *Node) (err error) { c.backups[n], err = n.backup(); return err }); err != nil {
+	backUp := func(n *Node) (err error) {
+		plot.backups[n], err = n.backup()
 		return err
 	}
-	if err := c.certify(c.right, "once"); err != nil {
+	if err := plot.restart(backUp); err != nil {
 		return err
 	}
-	if err := c.restart(func(n *Node) error { return n.restore(c.backups[n]) }); err != nil {
+	if err := plot.certify(plot.right, "once"); err != nil {
+		return err
+	}
+	if err := plot.restart(func(n *Node) error { return n.restore(plot.backups[n]) }); err != nil {
 		return err
 	}
 
-	before := len(w.Auditor.Violations())
-	if err := c.certify(c.left, "twice"); err != nil && len(w.Auditor.Violations()) == before {
+	// The second history is meant to violate an invariant, so an error that comes with a new violation is no failure.
+	before := len(world.Auditor.Violations())
+	if err := plot.certify(plot.left, "twice"); err != nil && len(world.Auditor.Violations()) == before {
 		return err
 	}
 
-	c.effects.Add(1)
-	if err := w.Auditor.Audit(); err != nil && len(w.Auditor.Violations()) == before {
+	plot.effects.Add(1)
+	if err := world.Auditor.Audit(); err != nil && len(world.Auditor.Violations()) == before {
 		return err
 	}
 	return nil
@@ -102,9 +113,11 @@ func (c *collusion) certify(cutOff map[string]bool, session string) error {
 		return fmt.Errorf("sim: collude: %w", err)
 	}
 
-	before := w.Auditor.contradiction.count(c.regions[0])
-	return w.Within(context.Background(), collusionMax, "a certificate for the proof that "+c.regions[0]+" committed "+session, func() (bool, error) {
-		return w.Auditor.Certified(c.regions[0]) > o.Receipt.Index && w.Auditor.contradiction.count(c.regions[0]) > before, nil
+	region := c.regions[0]
+	before := w.Auditor.contradiction.count(region)
+	what := "a certificate for the proof that " + region + " committed " + session
+	return w.Within(context.Background(), collusionMax, what, func() (bool, error) {
+		return w.Auditor.Certified(region) > o.Receipt.Index && w.Auditor.contradiction.count(region) > before, nil
 	})
 }
 

@@ -12,17 +12,22 @@ import (
 
 // FaultConfig describes a fault and what it affects.
 type FaultConfig struct {
-	Kind     string        `yaml:"kind"`     // one of FaultKinds
-	Regions  int           `yaml:"regions"`  // number of affected regions; default: 1
-	Share    float64       `yaml:"share"`    // or the share of all regions, rounded down, at least 1
-	Named    []string      `yaml:"named"`    // or the regions by name
-	Position int           `yaml:"position"` // or one region by its position: 1 is the first, -1 the last
-	Target   string        `yaml:"target"`   // for faults of nodes: leaders, voters, members or all; the default depends on the kind
-	Nodes    int           `yaml:"nodes"`    // number of nodes in each region; default: 1
-	Part     float64       `yaml:"part"`     // or the share of its members, rounded down, at least 1; for faults of links the share of writes
-	Delay    time.Duration `yaml:"-"`        // the default depends on the kind
-	Turn     int           `yaml:"-"`        // for repeated faults: affect the n-th node, counted from 1; 0: a random one
-	Seed     uint64        `yaml:"-"`        // for random choices
+	Kind     string   `yaml:"kind"`     // one of FaultKinds
+	Regions  int      `yaml:"regions"`  // number of affected regions; default: 1
+	Share    float64  `yaml:"share"`    // or the share of all regions, rounded down, at least 1
+	Named    []string `yaml:"named"`    // or the regions by name
+	Position int      `yaml:"position"` // or one region by its position: 1 is the first, -1 the last
+
+	// Target is for faults of nodes: leaders, voters, members or all. The default depends on the kind.
+	Target string `yaml:"target"`
+	// Nodes is the number of affected nodes in each region. Default: 1.
+	Nodes int `yaml:"nodes"`
+	// Part replaces Nodes by a share of the members, rounded down, at least 1. For links, it is the share of writes.
+	Part float64 `yaml:"part"`
+
+	Delay time.Duration `yaml:"-"` // the default depends on the kind
+	Turn  int           `yaml:"-"` // for repeated faults: affect the n-th node, counted from 1; 0: a random one
+	Seed  uint64        `yaml:"-"` // for random choices
 }
 
 // Limits of a fault.
@@ -74,7 +79,7 @@ func FaultKinds() map[string]string {
 
 // NewFault creates a fault. It does not begin yet.
 func NewFault(cfg FaultConfig) (*Fault, error) {
-	k, ok := kinds()[cfg.Kind]
+	defaults, ok := kinds()[cfg.Kind]
 	if !ok {
 		return nil, fmt.Errorf("there is no fault %q; the faults are %s",
 			cfg.Kind, strings.Join(slices.Sorted(maps.Keys(kinds())), ", "))
@@ -91,17 +96,21 @@ func NewFault(cfg FaultConfig) (*Fault, error) {
 		return nil, fmt.Errorf("nodes is %d, want 1 to %d in each region", cfg.Nodes, FaultNodesMax)
 	case cfg.Delay.Abs() > FaultDelayMax:
 		return nil, fmt.Errorf("delay is %v, want at most %v", cfg.Delay, FaultDelayMax)
-	case cfg.Target != "" && k.target == "":
+	case cfg.Target != "" && defaults.target == "":
 		return nil, fmt.Errorf("%s does not affect single nodes: remove target", cfg.Kind)
 	case cfg.Target != "" && !slices.Contains([]string{Leaders, Voters, Members, All}, cfg.Target):
 		return nil, fmt.Errorf("target is %q, want %s, %s, %s or %s", cfg.Target, Leaders, Voters, Members, All)
 	}
 
-	cfg.Target, cfg.Delay, cfg.Part = cmp.Or(cfg.Target, k.target), cmp.Or(cfg.Delay, k.delay), cmp.Or(cfg.Part, k.part)
-	if k.everywhere && cfg.Regions == 0 && cfg.Share == 0 && len(cfg.Named) == 0 {
+	cfg.Target = cmp.Or(cfg.Target, defaults.target)
+	cfg.Delay = cmp.Or(cfg.Delay, defaults.delay)
+	cfg.Part = cmp.Or(cfg.Part, defaults.part)
+	if defaults.everywhere && cfg.Regions == 0 && cfg.Share == 0 && len(cfg.Named) == 0 {
 		cfg.Share = 1
 	}
-	return &Fault{cfg: cfg, begin: k.begin, random: rand.New(rand.NewPCG(cfg.Seed, uint64(cfg.Turn)))}, nil //nolint:gosec // not a secret
+
+	random := rand.New(rand.NewPCG(cfg.Seed, uint64(cfg.Turn))) //nolint:gosec // not a secret
+	return &Fault{cfg: cfg, begin: defaults.begin, random: random}, nil
 }
 
 func isPart(x float64) bool { return x >= 0 && x <= 1 } // false for NaN

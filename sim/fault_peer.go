@@ -102,38 +102,40 @@ type attack struct {
 
 // attack begins a fault. When it ends, the attackers become honest nodes again, though their peers may still penalize
 // them.
-func (m method) attack(f *Fault, w *World) error {
-	a := &attack{Fault: f, method: m, world: w}
-	if a.surround {
-		for _, n := range w.regions[f.victims[0].Region][w.cfg.Voters:] {
-			if n.Running() != nil && !f.affects(n) {
-				a.victim = n
+func (m method) attack(fault *Fault, w *World) error {
+	active := &attack{Fault: fault, method: m, world: w}
+	if active.surround {
+		for _, n := range w.regions[fault.victims[0].Region][w.cfg.Voters:] {
+			if n.Running() != nil && !fault.affects(n) {
+				active.victim = n
 			}
 		}
-		if a.victim == nil {
-			return errors.Join(fmt.Errorf("%w: no member is left to surround (eclipse)", errNoTarget), f.repair())
+		if active.victim == nil {
+			return errors.Join(fmt.Errorf("%w: no member is left to surround (eclipse)", errNoTarget), fault.repair())
 		}
 	}
 
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
-	f.end = func() error {
+	fault.end = func() error {
 		cancel()
 		running.Wait()
-		for _, n := range f.victims {
-			a.effects.Add(n.attacker.Swap(&attacker{}).dropped.Load())
+		for _, n := range fault.victims {
+			// An empty attacker drops nothing, but still marks the node as one that has attacked.
+			ended := n.attacker.Swap(&attacker{})
+			active.effects.Add(ended.dropped.Load())
 		}
 		return nil
 	}
 
-	for _, n := range f.victims {
-		n.attacker.Store(&attacker{drops: a.drops})
-		if a.victim != nil {
-			if err := n.host.Connect(ctx, peer.AddrInfo{ID: a.victim.ID}); err != nil {
-				return fmt.Errorf("sim: eclipse %s: %w", a.victim.Name(), err)
+	for _, n := range fault.victims {
+		n.attacker.Store(&attacker{drops: active.drops})
+		if active.victim != nil {
+			if err := n.host.Connect(ctx, peer.AddrInfo{ID: active.victim.ID}); err != nil {
+				return fmt.Errorf("sim: eclipse %s: %w", active.victim.Name(), err)
 			}
 		}
-		running.Go(func() { a.run(ctx, n) })
+		running.Go(func() { active.run(ctx, n) })
 	}
 
 	return nil
@@ -230,7 +232,8 @@ func iwants(a *attack, _ int) []*pb.RPC {
 	var ids []string
 	for _, c := range a.world.Auditor.contradiction.some(100) {
 		m := &attest.Message{Kind: attest.KindCertificate, Document: a.world.Fed.Document.Version, Payload: c.note}
-		ids = append(ids, gossip.MessageID(a.message(gossip.Topic{Kind: gossip.Certificates}, 0, m.Encode()).Publish[0]))
+		rpc := a.message(gossip.Topic{Kind: gossip.Certificates}, 0, m.Encode())
+		ids = append(ids, gossip.MessageID(rpc.Publish[0]))
 	}
 	if len(ids) == 0 {
 		return nil

@@ -104,7 +104,8 @@ func (a *Auditor) eachLedger(region string, fn func(n *Node, v *fsm.View) error)
 			err = up.ReadMirror(region, read)
 		}
 
-		if err != nil && n.Running() == up && up.Failure() == nil { // otherwise the node stopped meanwhile
+		// An error does not count if the node has stopped meanwhile.
+		if err != nil && n.Running() == up && up.Failure() == nil {
 			return fmt.Errorf("sim: audit %s at %s: %w", region, n.Name(), err)
 		}
 	}

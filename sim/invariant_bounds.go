@@ -49,10 +49,14 @@ func (b *bounds) audit() error {
 	now := b.measure()
 	baseline := b.baseline
 	w := b.auditor.world
-	allowed := baseline.heapBytes + int64(heapGrowthMax*float64(baseline.heapBytes)) + heapSlackBytes + (now.entries-baseline.entries)*entryBytesMax +
-		int64(len(w.names))*int64(len(w.All()))*certificateBytes
-	if now.heapBytes > allowed { // including garbage
-		if now.collections == baseline.collections { // a collection takes seconds in a large world
+
+	allowed := baseline.heapBytes + int64(heapGrowthMax*float64(baseline.heapBytes)) + heapSlackBytes
+	allowed += (now.entries - baseline.entries) * entryBytesMax
+	allowed += int64(len(w.names)) * int64(len(w.All())) * certificateBytes
+	if now.heapBytes > allowed {
+		// That figure includes garbage. A collection takes seconds in a large world, so force one only if there has
+		// been none since the baseline.
+		if now.collections == baseline.collections {
 			runtime.GC()
 		}
 		now.heapBytes = b.liveHeap()
@@ -62,8 +66,11 @@ func (b *bounds) audit() error {
 		b.violated("the heap has grown from %d MiB to %d MiB with %d new ledger entries, allowed are %d MiB",
 			baseline.heapBytes>>20, now.heapBytes>>20, now.entries-baseline.entries, allowed>>20)
 	}
-	if limit := baseline.goroutines + int(goroutineGrowthMax*float64(baseline.goroutines)) + goroutineSlack; now.goroutines > limit {
-		b.violated("the number of goroutines has grown from %d to %d, allowed are %d", baseline.goroutines, now.goroutines, limit)
+
+	limit := baseline.goroutines + int(goroutineGrowthMax*float64(baseline.goroutines)) + goroutineSlack
+	if now.goroutines > limit {
+		b.violated("the number of goroutines has grown from %d to %d, allowed are %d",
+			baseline.goroutines, now.goroutines, limit)
 	}
 	if limit := w.net.QueueBytesMax(); now.queueBytes > limit {
 		b.violated("a stream holds %d unread bytes, allowed are %d", now.queueBytes, limit)
@@ -81,7 +88,12 @@ func (b *bounds) measureWorld() size {
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	w := b.auditor.world
-	s := size{heapBytes: int64(m.HeapAlloc), goroutines: runtime.NumGoroutine(), queueBytes: w.net.QueueBytes(), collections: m.NumGC} //nolint:gosec // a heap of less than 8 EiB
+	s := size{
+		heapBytes:   int64(m.HeapAlloc), //nolint:gosec // a heap of less than 8 EiB
+		goroutines:  runtime.NumGoroutine(),
+		queueBytes:  w.net.QueueBytes(),
+		collections: m.NumGC,
+	}
 	for _, region := range w.names {
 		holders := len(w.regions[region]) + (len(w.names)-1)*w.cfg.Voters
 		if w.sharesLedgers() {

@@ -31,39 +31,41 @@ type certified struct {
 }
 
 // learned checks a certificate that a node reports.
-func (c *contradiction) learned(n *Node, l attest.NewCertificate) {
+func (c *contradiction) learned(reporter *Node, cert attest.NewCertificate) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
 	// Nearly every node reports the very bytes that the first one did.
-	if first, ok := c.certified[l.Origin][l.Size]; ok && bytes.Equal(first.note, l.Note) {
+	if first, ok := c.certified[cert.Origin][cert.Size]; ok && bytes.Equal(first.note, cert.Note) {
 		c.checks.Add(1)
 		return
 	}
 
-	cp := c.verified[string(l.Note)]
+	cp := c.verified[string(cert.Note)]
 	if cp == nil {
 		var err error
-		if cp, _, err = certificate.Verify(l.Note, c.auditor.world.documentOf(l.Note)); err != nil {
-			c.violated("%s accepted an invalid certificate of %s: %w", n.Name(), l.Origin, err)
+		if cp, _, err = certificate.Verify(cert.Note, c.auditor.world.documentOf(cert.Note)); err != nil {
+			c.violated("%s accepted an invalid certificate of %s: %w", reporter.Name(), cert.Origin, err)
 			return
 		}
-		c.verified[string(l.Note)] = cp
+		c.verified[string(cert.Note)] = cp
 	}
-	if cp.Region() != l.Origin || cp.Size != l.Size {
-		c.violated("%s accepted a certificate as one of %s with %d entries, but it is for something else", n.Name(), l.Origin, l.Size)
+	if cp.Region() != cert.Origin || cp.Size != cert.Size {
+		c.violated("%s accepted a certificate as one of %s with %d entries, but it is for something else",
+			reporter.Name(), cert.Origin, cert.Size)
 		return
 	}
 	c.checks.Add(1)
 	body := cp.Body()
-	first := getOrMake(c.certified, l.Origin, cp.Size, func() certified {
+	first := getOrMake(c.certified, cert.Origin, cp.Size, func() certified {
 		c.newestAt = c.auditor.age()
-		c.auditor.Note("%s received a certificate of %s with %d entries", n.Name(), l.Origin, cp.Size)
-		return certified{l.Note, body, cp.Root}
+		c.auditor.Note("%s received a certificate of %s with %d entries", reporter.Name(), cert.Origin, cp.Size)
+		return certified{cert.Note, body, cp.Root}
 	})
 	if !bytes.Equal(first.body, body) {
-		c.doubled[l.Origin]++
-		c.violated("two certificates of %s with %d entries contradict each other: %q and %q", l.Origin, cp.Size, first.body, body)
+		c.doubled[cert.Origin]++
+		c.violated("two certificates of %s with %d entries contradict each other: %q and %q",
+			cert.Origin, cp.Size, first.body, body)
 	}
 }
 
@@ -84,7 +86,9 @@ func (c *contradiction) prefixes(region string, size int64, root func(size int64
 
 		c.checks.Add(1)
 		if is != x.root {
-			c.violated("two certificates of %s contradict each other: the one with %d entries does not match the ledger under one with %d or more entries, whose root is %v", region, at, size, is)
+			c.violated("two certificates of %s contradict each other: "+
+				"the one with %d entries does not match the ledger under one with %d or more entries, whose root is %v",
+				region, at, size, is)
 		}
 	}
 

@@ -40,26 +40,36 @@ func (s *survival) audit() error {
 				return nil
 			}
 
-			size, err := v.Ledger().Size()
-			if err != nil {
-				return err
-			}
-			entries := ledger.View{Reader: &reusingReader{Reader: v.Ledger().Reader}}
-			for _, x := range list {
-				if x.index >= size {
-					if n == leader {
-						s.violated("entry %d of %s was acknowledged, but its leader %s has only %d entries", x.index, region, n.Name(), size)
-					}
-					continue
-				}
-				s.checks.Add(1)
-				if err := s.find(v, entries, x); err != nil {
-					s.violated("entry %d of %s was acknowledged, but is lost from the ledger with %d entries at %s: %w", x.index, region, size, n.Name(), err)
-				}
-			}
-			return nil
+			return s.auditLedger(n, v, list, n == leader)
 		})
 	})
+}
+
+// auditLedger looks for acknowledged proofs in one node's ledger. Only the leader must have all of them, because other
+// nodes may lag behind.
+func (s *survival) auditLedger(n *Node, v *fsm.View, proofs []acknowledged, isLeader bool) error {
+	size, err := v.Ledger().Size()
+	if err != nil {
+		return err
+	}
+
+	entries := ledger.View{Reader: &reusingReader{Reader: v.Ledger().Reader}}
+	for _, x := range proofs {
+		if x.index >= size {
+			if isLeader {
+				s.violated("entry %d of %s was acknowledged, but its leader %s has only %d entries",
+					x.index, x.region, n.Name(), size)
+			}
+			continue
+		}
+
+		s.checks.Add(1)
+		if err := s.find(v, entries, x); err != nil {
+			s.violated("entry %d of %s was acknowledged, but is lost from the ledger with %d entries at %s: %w",
+				x.index, x.region, size, n.Name(), err)
+		}
+	}
+	return nil
 }
 
 // find returns an error unless a ledger has the entry of an acknowledged proof. The first time, it looks for the proof.
@@ -94,7 +104,10 @@ type reusingReader struct {
 
 func (r *reusingReader) Get(key []byte) ([]byte, error) {
 	missing := store.ErrNotFound
-	r.upper = append(append(r.upper[:0], key...), 0)
+
+	// The key with a zero byte is the next possible one, so the scan finds this key or nothing.
+	r.upper = append(r.upper[:0], key...)
+	r.upper = append(r.upper, 0)
 	err := r.Scan(key, r.upper, func(_, value []byte) error {
 		r.value = append(r.value[:0], value...)
 		missing = nil
@@ -133,7 +146,10 @@ func (s *states) seal(n *Node, region string, seal *fsm.Seal) {
 	body := seal.Body()
 	first := false
 	s.auditor.mu.Lock()
-	was := getOrMake(s.sealed, region, seal.Number, func() []byte { first = true; return body })
+	was := getOrMake(s.sealed, region, seal.Number, func() []byte {
+		first = true
+		return body
+	})
 	s.auditor.mu.Unlock()
 	if first {
 		return

@@ -30,7 +30,8 @@ func (e *equality) audit() error {
 		for i := range epochs {
 			e.checks.Add(1)
 			if after := epochs[i].GiniAfter; after > market.GiniLimitPercent*1e4 {
-				e.violated("at %s, the Gini coefficient of %s is %.6f after epoch %d", n.Name(), region, float64(after)/1e6, epochs[i].Number)
+				e.violated("at %s, the Gini coefficient of %s is %.6f after epoch %d",
+					n.Name(), region, float64(after)/1e6, epochs[i].Number)
 			}
 		}
 
@@ -44,7 +45,8 @@ func (e *equality) audit() error {
 			return err
 		}
 		if gini, err := market.GiniOf(h.values); err != nil || gini != s.Gini {
-			e.violated("%s reports a Gini coefficient of %v for %s, but the records give %v: %v", n.Name(), s.Gini.Float64(), region, gini.Float64(), err)
+			e.violated("%s reports a Gini coefficient of %v for %s, but the records give %v: %v",
+				n.Name(), s.Gini.Float64(), region, gini.Float64(), err)
 		}
 		return nil
 	})

@@ -18,7 +18,7 @@ import (
 type reexecution struct {
 	invariantBase
 	replicas map[string]*fsm.Machine // by region
-	from     *fsm.View               // ledger whose entries are being executed; it contains the documents that they name
+	from     *fsm.View               // has the entries being executed, and the documents that they name
 }
 
 func (r *reexecution) audit() error { return r.auditor.eachRegion(r.auditRegion) }
@@ -30,10 +30,10 @@ func (r *reexecution) auditRegion(region string) error {
 		return nil
 	}
 
-	m := r.replicas[region]
-	if m == nil {
+	replica := r.replicas[region]
+	if replica == nil {
 		var err error
-		m, err = fsm.Open(store.NewMemory(), fsm.Config{
+		replica, err = fsm.Open(store.NewMemory(), fsm.Config{
 			Region:        region,
 			StateVersions: r.auditor.world.cfg.rules,
 			Document: func(digest [32]byte) ([]byte, bool) {
@@ -44,13 +44,14 @@ func (r *reexecution) auditRegion(region string) error {
 		if err != nil {
 			return err
 		}
-		r.replicas[region] = m
+		r.replicas[region] = replica
 	}
 
-	if m.Size() >= newest {
-		return r.prefixes(m, region)
+	if replica.Size() >= newest {
+		return r.prefixes(replica, region)
 	}
 
+	// The entries come from the first node that holds the newest certified checkpoint.
 	up := 0
 	found := false
 	err := r.auditor.eachLedger(region, func(_ *Node, v *fsm.View) error {
@@ -59,10 +60,13 @@ func (r *reexecution) auditRegion(region string) error {
 			return nil
 		}
 		found = true
-		if err := r.auditor.contradiction.prefixes(region, newest, v.Ledger().Root); err != nil || r.forked(m, v) {
-			return err // a fork, which is reported already
+		if err := r.auditor.contradiction.prefixes(region, newest, v.Ledger().Root); err != nil {
+			return err
 		}
-		return r.execute(m, v, region, newest)
+		if r.forked(replica, v) {
+			return nil // the fork is reported already
+		}
+		return r.execute(replica, v, region, newest)
 	})
 	if err == nil && up > 0 && !found {
 		r.violated("%d entries of %s are certified, but no running node holds them", newest, region)
@@ -125,7 +129,8 @@ func (r *reexecution) execute(m *fsm.Machine, from *fsm.View, region string, to 
 
 		r.checks.Add(1)
 		if !bytes.Equal(c.body, s.Body()) {
-			r.auditor.contradiction.violated("a certificate of %s says %q, but re-execution gives %q", region, c.body, s.Body())
+			r.auditor.contradiction.violated("a certificate of %s says %q, but re-execution gives %q",
+				region, c.body, s.Body())
 		}
 		if err := r.auditor.bundles.check(from, c.note, s.Checkpoint()); err != nil {
 			return fmt.Errorf("make a bundle of %s: %w", region, err)

@@ -79,7 +79,8 @@ func (s *sessions) audit() error {
 		s.checks.Add(int64(len(history)))
 		switch linear.Explained(history, sessionCheckMax) {
 		case porcupine.Illegal:
-			s.violated("session %s of %s is not linearizable: no order explains its %d operations", id, h.region, len(history))
+			s.violated("session %s of %s is not linearizable: no order explains its %d operations",
+				id, h.region, len(history))
 		case porcupine.Unknown:
 			return fmt.Errorf("sim: session %s: not decided within %v whether its history is linearizable",
 				id, sessionCheckMax)

@@ -49,19 +49,23 @@ type fleet struct {
 // another record at a random time of the third minute. It fails if a laptop is starved, or if a node loses its
 // connection to a voter.
 func (r *run) runLaptops(ctx context.Context) error {
-	w := r.world
-	r.update(func(p *Progress) { p.Phase, p.Planned = PhaseLaptops, time.Since(r.started)+3*time.Minute })
-	r.laptops = &report.Laptops{Laptops: w.cfg.Laptops, PeakConnections: map[string]int{}}
-	f := &fleet{world: w, region: w.names[0], result: r.laptops}
-	agents := make([]*fsmtest.Sender, w.cfg.Laptops)
+	world := r.world
+	r.update(func(p *Progress) {
+		p.Phase = PhaseLaptops
+		p.Planned = time.Since(r.started) + 3*time.Minute
+	})
+
+	r.laptops = &report.Laptops{Laptops: world.cfg.Laptops, PeakConnections: map[string]int{}}
+	laptops := &fleet{world: world, region: world.names[0], result: r.laptops}
+	agents := make([]*fsmtest.Sender, world.cfg.Laptops)
 	proofs := [][]byte{}
 	for i := range agents {
-		agents[i] = w.Fed.Agent(fmt.Sprintf("laptop-%d", i), 0)
-		proofs = append(proofs, w.register(f.region, agents[i]).Canonical())
+		agents[i] = world.Fed.Agent(fmt.Sprintf("laptop-%d", i), 0)
+		proofs = append(proofs, world.register(laptops.region, agents[i]).Canonical())
 	}
 
 	for batch := range slices.Chunk(proofs, client.BatchLinesMax) {
-		if _, err := w.Voters(f.region)[0].Running().Submit(ctx, batch); err != nil {
+		if _, err := world.Voters(laptops.region)[0].Running().Submit(ctx, batch); err != nil {
 			return fmt.Errorf("register the laptops: %w", err)
 		}
 	}
@@ -70,29 +74,34 @@ func (r *run) runLaptops(ctx context.Context) error {
 		return err
 	}
 
-	for _, n := range w.Nodes(f.region) {
-		defer f.watch(n)() //nolint:gocritic // each watch lasts until the function returns
+	for _, n := range world.Nodes(laptops.region) {
+		defer laptops.watch(n)() //nolint:gocritic // each watch lasts until the function returns
 	}
 
 	var all sync.WaitGroup
-	f.began = time.Now()
-	rng, errs := rand.New(rand.NewPCG(w.cfg.Seed, 0)), make([]error, len(agents)) //nolint:gosec // not a secret
+	laptops.began = time.Now()
+	rng := rand.New(rand.NewPCG(world.cfg.Seed, 0)) //nolint:gosec // not a secret
+	errs := make([]error, len(agents))
 	for i, agent := range agents {
 		second := 2*time.Minute + time.Duration(rng.IntN(60_000))*time.Millisecond
-		all.Go(func() { errs[i] = f.laptop(ctx, agent, i%2 == 0, second) })
+		all.Go(func() { errs[i] = laptops.laptop(ctx, agent, i%2 == 0, second) })
 	}
 
 	all.Wait()
 	errs = slices.DeleteFunc(errs, func(err error) bool { return err == nil || ctx.Err() != nil })
-	f.mu.Lock()
-	defer f.mu.Unlock()
+	laptops.mu.Lock()
+	defer laptops.mu.Unlock()
 
-	f.result.AtOnceMS, f.result.WorkingMS, f.result.RulesAgeMS = report.QuantilesOf(f.storm), report.QuantilesOf(f.working), report.QuantilesOf(f.gaps)
-	switch f.result.Starved = len(errs); {
+	laptops.result.AtOnceMS = report.QuantilesOf(laptops.storm)
+	laptops.result.WorkingMS = report.QuantilesOf(laptops.working)
+	laptops.result.RulesAgeMS = report.QuantilesOf(laptops.gaps)
+	laptops.result.Starved = len(errs)
+
+	switch {
 	case len(errs) > 0:
 		return fmt.Errorf("%d laptops were starved; for example, %w", len(errs), errs[0])
-	case f.result.Displaced > 0:
-		return fmt.Errorf("nodes lost %d connections to the voters of the laptops", f.result.Displaced)
+	case laptops.result.Displaced > 0:
+		return fmt.Errorf("nodes lost %d connections to the voters of the laptops", laptops.result.Displaced)
 	}
 
 	return context.Cause(ctx)
@@ -110,7 +119,8 @@ func (f *fleet) watch(n *Node) (stop func()) {
 			defer f.mu.Unlock()
 			open += change
 			f.result.PeakConnections[n.Name()] = max(f.result.PeakConnections[n.Name()], open)
-			if change < 0 && n.Votes && c.Stat().Direction == network.DirInbound && f.world.node(c.RemotePeer()) != nil {
+			voterLostInbound := change < 0 && n.Votes && c.Stat().Direction == network.DirInbound
+			if voterLostInbound && f.world.node(c.RemotePeer()) != nil {
 				f.result.Displaced++
 			}
 		}
@@ -180,14 +190,18 @@ type laptop struct {
 // long for either.
 func (l *laptop) record(ctx context.Context, at time.Time, took *[]time.Duration) (err error) {
 	l.agent.NowMillis = at.UnixMilli()
-	proof := l.agent.Sign(action.SessionOpen, map[string]any{"region": l.region, "session": fmt.Sprint(l.agent.AgentID, "-", at.Unix())}, "").Canonical()
-	for submit := at; max(time.Since(at), time.Since(l.read)) <= starvedAfter && ctx.Err() == nil; {
+	data := map[string]any{"region": l.region, "session": fmt.Sprint(l.agent.AgentID, "-", at.Unix())}
+	proof := l.agent.Sign(action.SessionOpen, data, "").Canonical()
+
+	isStarved := func() bool { return max(time.Since(at), time.Since(l.read)) > starvedAfter }
+	nextSubmit := at
+	for !isStarved() && ctx.Err() == nil {
 		if !time.Now().Before(l.refresh) {
 			_, err = l.reader.Policy(ctx)
 			wait, back := l.pace.Refreshed(err)
 			l.refresh = time.Now().Add(wait)
 			if back {
-				submit = at
+				nextSubmit = at
 			}
 			if err == nil {
 				l.note(&l.gaps, l.read)
@@ -195,20 +209,20 @@ func (l *laptop) record(ctx context.Context, at time.Time, took *[]time.Duration
 			}
 		}
 
-		if !time.Now().Before(submit) {
+		if !time.Now().Before(nextSubmit) {
 			var results []client.ProofResult
 			results, err = l.writer.SubmitAll(ctx, [][]byte{proof})
 			if err == nil && results[0].Problem != nil {
 				err = results[0].Problem
 			}
-			submit = time.Now().Add(l.pace.Submitted(err))
+			nextSubmit = time.Now().Add(l.pace.Submitted(err))
 			if err == nil {
 				l.note(took, at)
 				return results[0].Receipt.Err()
 			}
 		}
 
-		_ = periodic.Sleep(ctx, min(time.Until(l.refresh), time.Until(submit))) // the loop checks the context
+		_ = periodic.Sleep(ctx, min(time.Until(l.refresh), time.Until(nextSubmit))) // the loop checks the context
 	}
 
 	return errors.Join(fmt.Errorf("%s waited more than %v", l.agent.AgentID, starvedAfter), err)

@@ -41,7 +41,7 @@ func ReadMatrix(r io.Reader) (*Matrix, error) {
 		return nil, fmt.Errorf("sim: read latencies: %w", err)
 	}
 
-	m := &Matrix{oneWay: map[[2]string]time.Duration{}}
+	matrix := &Matrix{oneWay: map[[2]string]time.Duration{}}
 	for i, row := range rows {
 		if i == 0 {
 			continue
@@ -54,30 +54,30 @@ func ReadMatrix(r io.Reader) (*Matrix, error) {
 		}
 
 		quarter := time.Duration(millis * float64(time.Millisecond) / 4)
-		m.oneWay[[2]string{row[0], row[1]}] += quarter
-		m.oneWay[[2]string{row[1], row[0]}] += quarter
-		if !slices.Contains(m.Places, row[0]) {
-			m.Places = append(m.Places, row[0])
+		matrix.oneWay[[2]string{row[0], row[1]}] += quarter
+		matrix.oneWay[[2]string{row[1], row[0]}] += quarter
+		if !slices.Contains(matrix.Places, row[0]) {
+			matrix.Places = append(matrix.Places, row[0])
 		}
 	}
 
-	slices.Sort(m.Places)
-	for _, a := range m.Places {
-		for _, b := range m.Places {
-			if m.oneWay[[2]string{a, b}] == 0 {
+	slices.Sort(matrix.Places)
+	for _, a := range matrix.Places {
+		for _, b := range matrix.Places {
+			if matrix.oneWay[[2]string{a, b}] == 0 {
 				return nil, fmt.Errorf("sim: read latencies: the latency from %s to %s is missing", a, b)
 			}
 		}
 	}
 
-	m.shortest = maps.Clone(m.oneWay)
-	for _, via := range m.Places { // the Floyd–Warshall algorithm
-		for pair, d := range m.shortest {
-			m.shortest[pair] = min(d, m.Shortest(pair[0], via)+m.Shortest(via, pair[1]))
+	matrix.shortest = maps.Clone(matrix.oneWay)
+	for _, via := range matrix.Places { // the Floyd–Warshall algorithm
+		for pair, d := range matrix.shortest {
+			matrix.shortest[pair] = min(d, matrix.Shortest(pair[0], via)+matrix.Shortest(via, pair[1]))
 		}
 	}
 
-	return m, nil
+	return matrix, nil
 }
 
 // OneWay returns the one-way latency between two places, or inside one.
@@ -154,7 +154,10 @@ func (w *World) partition(key string, rule func(from, to *Node) bool) {
 	w.net.Partition(func(from, to peer.ID) bool {
 		a := w.node(from)
 		b := w.node(to)
-		return a != nil && b != nil && slices.ContainsFunc(rules, func(r func(from, to *Node) bool) bool { return r(a, b) })
+		if a == nil || b == nil {
+			return false
+		}
+		return slices.ContainsFunc(rules, func(cuts func(from, to *Node) bool) bool { return cuts(a, b) })
 	})
 }
 

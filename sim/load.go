@@ -54,8 +54,8 @@ type LoadRun struct {
 
 // RunLoad runs a load in virtual time, and then measures a voter's work on the same ledgers. It fails if a valid proof
 // is refused, or if certificates fall behind. Nothing else may run in this process meanwhile.
-func RunLoad(ctx context.Context, l Load) (*LoadRun, error) {
-	places, err := NewPlacement(l.Regions, 1)
+func RunLoad(ctx context.Context, load Load) (*LoadRun, error) {
+	places, err := NewPlacement(load.Regions, 1)
 	if err != nil {
 		return nil, err
 	}
@@ -66,8 +66,8 @@ func RunLoad(ctx context.Context, l Load) (*LoadRun, error) {
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
 
-	r := &loadRun{
-		LoadRun: LoadRun{Load: l, Processor: machine().Model},
+	result := &loadRun{
+		LoadRun: LoadRun{Load: load, Processor: machine().Model},
 		ended:   ctx.Err,
 		measure: newMeasures(),
 		before:  map[string][]sealed{},
@@ -77,29 +77,33 @@ func RunLoad(ctx context.Context, l Load) (*LoadRun, error) {
 	var doc *federation.Document
 	err = Run(func() error {
 		w, err := New(context.Background(), Config{
-			Regions: l.Regions, Dir: dir, Latency: places.OneWay, Change: governed, publishing: r.measure.publishing,
-			Tap: func(_, _ peer.ID, proto protocol.ID, data []byte) { r.measure.traffic.tap(proto, data) },
+			Regions:    load.Regions,
+			Dir:        dir,
+			Latency:    places.OneWay,
+			Change:     governed,
+			publishing: result.measure.publishing,
+			Tap:        func(_, _ peer.ID, proto protocol.ID, data []byte) { result.measure.traffic.tap(proto, data) },
 		})
 		if err != nil {
 			return err
 		}
 		doc = w.Fed.Document
-		return errors.Join(r.run(context.Background(), w), w.Close())
+		return errors.Join(result.run(context.Background(), w), w.Close())
 	})
 	if err != nil {
-		return nil, fmt.Errorf("sim: %d proofs a second in %d regions: %w", l.Rate, l.Regions, err)
+		return nil, fmt.Errorf("sim: %d proofs a second in %d regions: %w", load.Rate, load.Regions, err)
 	}
 
 	voter := filepath.Join(dir, "voter")
-	_, before, err := executeOnDisk(voter, doc, r.before)
+	_, before, err := executeOnDisk(voter, doc, result.before)
 	if err != nil {
 		return nil, err
 	}
 
-	cpu, after, err := executeOnDisk(voter, doc, r.during)
-	r.CPUSeconds = cpu.Seconds()
-	r.DiskBytes = after - before
-	return &r.LoadRun, err
+	cpu, after, err := executeOnDisk(voter, doc, result.during)
+	result.CPUSeconds = cpu.Seconds()
+	result.DiskBytes = after - before
+	return &result.LoadRun, err
 }
 
 type loadRun struct {
@@ -109,21 +113,23 @@ type loadRun struct {
 	before, during map[string][]sealed // the ledgers, by region
 }
 
-func (r *loadRun) run(ctx context.Context, w *World) error {
+// run sends the proofs at an even rate and waits for their certificates. It fails if the federation does not keep up.
+func (r *loadRun) run(ctx context.Context, world *World) error {
 	rate := r.Rate
 	duration := time.Duration(r.Seconds) * time.Second
 	if r.Children == 0 {
 		rate += rate/(badEvery-1) + 2 // bad proofs come on top
 	}
 
-	k := newWork(w, Plan{Config: w.cfg, Work: Workload{Turns: loadTurns * r.Seconds, Rate: rate, Duration: duration}})
+	workload := Workload{Turns: loadTurns * r.Seconds, Rate: rate, Duration: duration}
+	k := newWork(world, Plan{Config: world.cfg, Work: workload})
 	send, err := r.prepare(ctx, k)
 	if err != nil {
 		return err
 	}
 
 	<-time.After(keepUpLimit + connectTime) // the preparation is certified, and is not counted
-	r.measure.begin(w)
+	r.measure.begin(world)
 	for i := 0; i < rate*r.Seconds && r.ended() == nil; i++ {
 		at := time.Duration(i) * time.Second / time.Duration(rate)
 		<-time.After(time.Until(r.measure.began.Add(at)))
@@ -131,7 +137,7 @@ func (r *loadRun) run(ctx context.Context, w *World) error {
 	}
 
 	k.wg.Wait()
-	err = w.Within(ctx, livenessDefault, "certificates", func() (bool, error) {
+	err = world.Within(ctx, livenessDefault, "certificates", func() (bool, error) {
 		p := k.counts()
 		return p.Attested == p.Committed && r.measure.everywhere(), r.ended()
 	})
@@ -148,43 +154,48 @@ func (r *loadRun) run(ctx context.Context, w *World) error {
 		}
 	}
 
-	r.Accepted, r.AttestedMS, r.NetworkBytes = len(took), report.QuantilesOf(took), r.measure.report(len(w.All()), 0).BytesPerNode
+	r.Accepted = len(took)
+	r.AttestedMS = report.QuantilesOf(took)
+	r.NetworkBytes = r.measure.report(len(world.All()), 0).BytesPerNode
 	if want := r.Rate * r.Seconds; r.Accepted < want || r.AttestedMS.Max > report.Millis(keepUpLimit) {
-		return fmt.Errorf("the federation does not keep up: it accepted %d of %d proofs, and a certificate took %.0f ms", r.Accepted, want, r.AttestedMS.Max)
+		return fmt.Errorf("the federation does not keep up: it accepted %d of %d proofs, "+
+			"and a certificate took %.0f ms", r.Accepted, want, r.AttestedMS.Max)
 	}
-	return r.readLedgers(w)
+	return r.readLedgers(world)
 }
 
 // prepare registers the agents or the children. It returns the function that sends the next proof.
-func (r *loadRun) prepare(ctx context.Context, k *work) (send func(context.Context, time.Duration), err error) {
+func (r *loadRun) prepare(ctx context.Context, workload *work) (send func(context.Context, time.Duration), err error) {
 	if r.Children == 0 {
-		return k.submit, k.prepare(ctx)
+		return workload.submit, workload.prepare(ctx)
 	}
 
-	w := k.world
+	world := workload.world
 	children := make([]*fsmtest.Child, r.Children)
-	crewOf := func(i int) *agentGroup { return k.agentGroups[i%len(children)%len(k.agentGroups)] }
+
+	// The children anchor in turn, and with each round move on to their next region. i counts the anchors.
+	groupOf := func(i int) *agentGroup { return workload.agentGroups[i%len(children)%len(workload.agentGroups)] }
 	anchor := func(i int) *proof {
-		c := crewOf(i)
+		c := groupOf(i)
 		child := children[i%len(children)]
 		region := child.Document.Regions[i/len(children)%r.ChildRegions].Name
 		last := child.Anchored[region]
-		e := child.Anchor(region, w.Fed.Document, c.region, w.wallMillis())
+		e := child.Anchor(region, world.Fed.Document, c.region, world.wallMillis())
 		r.ProofHashes = len(child.Ledger.Consistency(last, child.Anchored[region]))
 		return c.signed(e, purposeOther)
 	}
 
 	first := map[*agentGroup][]*proof{}
 	for i := range children {
-		c := crewOf(i)
+		c := groupOf(i)
 		children[i] = fsmtest.NewChild(fmt.Sprintf("c%03d", i), r.ChildRegions)
-		w.byOperator(c.region, func(s *fsmtest.Sender) {
+		world.byOperator(c.region, func(s *fsmtest.Sender) {
 			first[c] = append(first[c], c.signed(children[i].Register(s, c.region), purposeOther))
 		})
 	}
 
 	for i := range r.Rate * r.Seconds { // a ledger's first anchor has no consistency proof, so it is not counted
-		first[crewOf(i)] = append(first[crewOf(i)], anchor(i))
+		first[groupOf(i)] = append(first[groupOf(i)], anchor(i))
 	}
 
 	for c, proofs := range first {
@@ -195,16 +206,16 @@ func (r *loadRun) prepare(ctx context.Context, k *work) (send func(context.Conte
 
 	sent := 0
 	return func(ctx context.Context, _ time.Duration) {
-		c := crewOf(sent)
+		c := groupOf(sent)
 		p := anchor(sent)
 		submitted := time.Now()
-		n := w.Voters(c.region)[k.draw.IntN(w.cfg.Voters)]
+		n := world.Voters(c.region)[workload.draw.IntN(world.cfg.Voters)]
 		sent++
-		k.wg.Go(func() {
+		workload.wg.Go(func() {
 			if o, err := n.submit(ctx, p.raw); err == nil {
-				k.mu.Lock()
-				defer k.mu.Unlock()
-				k.answered(&c.tally, n, p, submitted, &o)
+				workload.mu.Lock()
+				defer workload.mu.Unlock()
+				workload.answered(&c.tally, n, p, submitted, &o)
 			}
 		})
 	}, nil
@@ -225,7 +236,9 @@ func (r *loadRun) readLedgers(w *World) (err error) {
 
 		for _, p := range r.during[region] {
 			r.CertificateBytes += len(p.certificate)
-			certificates += min(1, len(p.certificate))
+			if len(p.certificate) > 0 {
+				certificates++
+			}
 			for _, e := range p.entries {
 				r.EntryBytes += len(e)
 				entries++

@@ -101,6 +101,7 @@ func (w *World) copies() (sum gossip.Copies) {
 	return sum
 }
 
+// observe records when a seal is first applied, and when each node first learns of a certificate.
 func (m *measures) observe(n *Node, res *fsm.Result, l *attest.NewCertificate) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -121,7 +122,8 @@ func (m *measures) observe(n *Node, res *fsm.Result, l *attest.NewCertificate) {
 			}
 		})
 		if i := m.numbers[n]; !a.known[i] {
-			a.took[i], a.known[i] = time.Since(a.at), true
+			a.took[i] = time.Since(a.at)
+			a.known[i] = true
 			a.count++
 		}
 	}
@@ -211,7 +213,8 @@ func (m *measures) fillSkipped() {
 			next := of[sizes[s+1]]
 			for i := range a.took {
 				if next.known[i] && !a.known[i] {
-					a.took[i], a.known[i] = next.at.Add(next.took[i]).Sub(a.at), true
+					a.took[i] = next.at.Add(next.took[i]).Sub(a.at)
+					a.known[i] = true
 				}
 			}
 		}
@@ -265,6 +268,7 @@ func (t *traffic) messages() (sum int64) {
 	return sum
 }
 
+// report sums up the traffic by protocol, per node and per certificate.
 func (m *measures) report(nodes, certificates int) (r report.Traffic) {
 	t := &m.traffic
 	var bytes int64
@@ -279,7 +283,8 @@ func (m *measures) report(nodes, certificates int) (r report.Traffic) {
 	slices.SortFunc(r.Protocols, func(a, b report.Protocol) int { return cmp.Compare(b.Messages, a.Messages) })
 	r.MessagesPerNode = float64(t.messages()) / float64(nodes)
 	r.BytesPerNode = float64(bytes) / float64(nodes)
-	r.Copies, r.Duplicates = int64(m.copies.Received), int64(m.copies.Duplicates) //nolint:gosec // counts of one run
+	r.Copies = int64(m.copies.Received)       //nolint:gosec // counts of one run
+	r.Duplicates = int64(m.copies.Duplicates) //nolint:gosec // counts of one run
 	if certificates > 0 {
 		r.CopiesPerNodeCertificate = float64(r.Copies) / float64(nodes*certificates)
 	}

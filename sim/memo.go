@@ -232,6 +232,7 @@ func (m *memo) OpenPattern(payload []byte) (*pci.Envelope, error) {
 
 // OpenEntries does the same as [follow.ParseEntries].
 func (m *memo) OpenEntries(entries [][]byte, verify bool) (parsed []*fsm.Entry, good int, flaw error) {
+	// Known entries are reused up to the first unknown one. The rest is parsed, and its good part is stored.
 	key := func(entry []byte) entryKey { return entryKey{m.fingerprint(entry), verify} }
 	for _, entry := range entries {
 		e, ok := m.entries.Get(key(entry))

@@ -113,7 +113,7 @@ func TestForgedStatementsAreNotMemoized(t *testing.T) {
 		}
 
 		if got := m.counts[kind]; got != (memoCount{1, 1}) {
-			t.Fatalf("%s: %+v", kind, got)
+			t.Fatalf("counts of %s = %+v, want one computed and one reused", kind, got)
 		}
 		if _, err := m.OpenStatement(message, later); err == nil {
 			t.Errorf("a %s under one document holds under another", kind)
@@ -207,12 +207,12 @@ func TestForgedEntriesAreNotMemoized(t *testing.T) {
 	dice, m := seeded(t), newMemo()
 	for range 2 {
 		if _, good, err := m.OpenEntries(entries, true); err != nil || good != len(entries) {
-			t.Fatal(good, err)
+			t.Fatalf("OpenEntries = %d good entries, %v; want %d", good, err, len(entries))
 		}
 	}
 
 	if got := m.counts[memoEntry]; got != (memoCount{int64(len(entries)), int64(len(entries))}) {
-		t.Fatalf("%+v", got)
+		t.Fatalf("counts after opening twice = %+v, want %d of each", got, len(entries))
 	}
 
 	refused := 0

@@ -53,7 +53,7 @@ type Node struct {
 	running   atomic.Pointer[node.Node]
 	starts    int
 	patterns  atomic.Int32                    // that its store has added
-	rules     []fsm.StateVersion              // rules that its program knows at the next start; nil: those of this program
+	rules     []fsm.StateVersion              // that its program knows at the next start; nil: those of this program
 	byzantine atomic.Pointer[ByzantineRegion] // nil for an honest region
 	attacker  atomic.Pointer[attacker]        // nil for a node that has never attacked
 	gossip    openStreams

@@ -38,43 +38,52 @@ func gates() []gate {
 	draft := func(change func(*pci.Draft)) func(*offender) *proof {
 		return func(o *offender) *proof { return o.step(nil, change) }
 	}
-	member := func(name string, value any) func(*offender) *proof {
+	field := func(name string, value any) func(*offender) *proof {
 		return func(o *offender) *proof { return o.step(map[string]any{name: value}) }
 	}
 	return []gate{
-		{"signature", pci.RejectSignature, "", false, (*offender).forge},
-		{"schema", pci.RejectSchema, "", false, member("to", "nowhere")},
-		{"sender", pci.RejectRoleViolation, "", false, draft(func(d *pci.Draft) { d.AgentID = "stranger" })},
+		{name: "signature", code: pci.RejectSignature, fail: (*offender).forge},
+		{name: "schema", code: pci.RejectSchema, fail: field("to", "nowhere")},
+		{name: "sender", code: pci.RejectRoleViolation, fail: draft(func(d *pci.Draft) { d.AgentID = "stranger" })},
 		{
-			gateTimestamp, pci.RejectTimestampStale, "", false,
-			draft(func(d *pci.Draft) { d.Timestamp = d.Timestamp.Add(-24 * time.Hour) }),
+			name: gateTimestamp, code: pci.RejectTimestampStale,
+			fail: draft(func(d *pci.Draft) { d.Timestamp = d.Timestamp.Add(-24 * time.Hour) }),
 		},
-		{gateReplay, pci.RejectNonceReplay, "", false, (*offender).replay},
-		{"ihsan", pci.RejectIhsanBelowMin, "ihsan-below-min", true, draft(func(d *pci.Draft) { d.IhsanScore = 0.94 })},
-		{"snr", pci.RejectSNRBelowMin, "snr-below-min", true, draft(func(d *pci.Draft) { d.SNRScore = 0.84 })},
+		{name: gateReplay, code: pci.RejectNonceReplay, fail: (*offender).replay},
 		{
-			"policy", pci.RejectPolicyMismatch, "policy-hash-differs", false,
-			draft(func(d *pci.Draft) { d.PolicyHash = strings.Repeat("a", 64) }),
+			name: "ihsan", code: pci.RejectIhsanBelowMin, reason: "ihsan-below-min", measured: true,
+			fail: draft(func(d *pci.Draft) { d.IhsanScore = 0.94 }),
 		},
 		{
-			"head", pci.RejectStateMismatch, "", false,
-			draft(func(d *pci.Draft) { d.StateHash = strings.Repeat("a", 64) }),
+			name: "snr", code: pci.RejectSNRBelowMin, reason: "snr-below-min", measured: true,
+			fail: draft(func(d *pci.Draft) { d.SNRScore = 0.84 }),
 		},
 		{
-			"rules", pci.RejectFateViolation, "fate-rule-denies", false,
-			member("effects", []any{map[string]any{"does": "send", "what": "secret", "where": "remote"}}),
-		},
-		{"fate", pci.RejectFateViolation, "fate-below-min", true, member("operation_type", "read")}, // but it runs code
-		{"step", pci.RejectInvariantFailed, session.ReasonStepNotAllowed, false, (*offender).skip},
-		{
-			"budget", pci.RejectBudgetExceeded, "budget-exceeded", false,
-			member("use", map[string]any{"tokens": 1_000_000}),
+			name: "policy", code: pci.RejectPolicyMismatch, reason: "policy-hash-differs",
+			fail: draft(func(d *pci.Draft) { d.PolicyHash = strings.Repeat("a", 64) }),
 		},
 		{
-			"license", pci.RejectADLInvalidTx, "unlicensed", false,
-			member("resource", map[string]any{"type": "gpu", "quantity": 1}),
+			name: "head", code: pci.RejectStateMismatch,
+			fail: draft(func(d *pci.Draft) { d.StateHash = strings.Repeat("a", 64) }),
 		},
-		{gateGini, pci.RejectADLGiniExceeded, string(market.ReasonGini), false, (*offender).hoard},
+		{
+			name: "rules", code: pci.RejectFateViolation, reason: "fate-rule-denies",
+			fail: field("effects", []any{map[string]any{"does": "send", "what": "secret", "where": "remote"}}),
+		},
+		{
+			name: "fate", code: pci.RejectFateViolation, reason: "fate-below-min", measured: true,
+			fail: field("operation_type", "read"), // but it runs code
+		},
+		{name: "step", code: pci.RejectInvariantFailed, reason: session.ReasonStepNotAllowed, fail: (*offender).skip},
+		{
+			name: "budget", code: pci.RejectBudgetExceeded, reason: "budget-exceeded",
+			fail: field("use", map[string]any{"tokens": 1_000_000}),
+		},
+		{
+			name: "license", code: pci.RejectADLInvalidTx, reason: "unlicensed",
+			fail: field("resource", map[string]any{"type": "gpu", "quantity": 1}),
+		},
+		{name: gateGini, code: pci.RejectADLGiniExceeded, reason: string(market.ReasonGini), fail: (*offender).hoard},
 	}
 }
 
@@ -150,7 +159,8 @@ func (o *offender) next() *proof {
 	case stageOpen:
 		return o.open(o.agent, o.agent.AgentID)
 	default:
-		return o.sign(o.agent, purposeStep, action.SessionTransition, fsmtest.Transition(o.agent.AgentID, session.Active.String()), o.head)
+		data := fsmtest.Transition(o.agent.AgentID, session.Active.String())
+		return o.sign(o.agent, purposeStep, action.SessionTransition, data, o.head)
 	}
 }
 
@@ -160,13 +170,18 @@ func (o *offender) accepted(r *fsm.Receipt) bool {
 	return o.stage < stageReady
 }
 
+// hasFreshNonce reports whether the region must still remember the nonce of the last accepted proof.
+func (c *agentGroup) hasFreshNonce() bool {
+	return c.recent != nil && c.world.wallMillis()-c.recent.signedMillis <= clockErrorMax.Milliseconds()
+}
+
 // offend returns a job with a proof that only one gate must refuse, or nil if there is no such proof now.
 func (c *agentGroup) offend(g *gate, clocksWrong bool) *job {
 	o := c.offender
 	switch {
 	case o.stage < stageReady, g.name == gateGini && !c.licensed():
 		return nil
-	case g.name == gateReplay && (clocksWrong || c.recent == nil || c.world.wallMillis()-c.recent.signedMillis > clockErrorMax.Milliseconds()):
+	case g.name == gateReplay && (clocksWrong || !c.hasFreshNonce()):
 		return nil // the region may have forgotten every nonce
 	}
 
@@ -182,10 +197,10 @@ func (c *agentGroup) offend(g *gate, clocksWrong bool) *job {
 	return &job{pending: []*proof{p}}
 }
 
-// step signs a step into computing. Without other members and changes, it would pass every gate.
-func (o *offender) step(members map[string]any, change ...func(*pci.Draft)) *proof {
+// step signs a step into computing. Without other fields and changes, it would pass every gate.
+func (o *offender) step(fields map[string]any, change ...func(*pci.Draft)) *proof {
 	data := fsmtest.Transition(o.agent.AgentID, session.Computing.String())
-	maps.Copy(data, members)
+	maps.Copy(data, fields)
 	return o.sign(o.agent, purposeStep, action.SessionTransition, data, o.head, change...)
 }
 

@@ -45,7 +45,7 @@ func (t *tree) timePatterns(ctx context.Context) (report.Timing, error) {
 	return timePatterns(ctx, "a node of a leaf", slices.Collect(maps.Values(from)), to)
 }
 
-// timePatterns elevates a pattern in the region of each crew, and measures when each node of to lists it.
+// timePatterns elevates a pattern in the region of each agent group, and measures when each node of to lists it.
 func timePatterns(ctx context.Context, where string, from []*agentGroup, to []*Node) (report.Timing, error) {
 	var wg sync.WaitGroup
 	took := make([][]time.Duration, len(from))
@@ -67,7 +67,10 @@ func timePatterns(ctx context.Context, where string, from []*agentGroup, to []*N
 func (c *agentGroup) timePattern(ctx context.Context, name string, to []*Node) (took []time.Duration, err error) {
 	ctx, cancel := context.WithTimeout(ctx, patternTimeMax)
 	defer cancel()
-	nodes, agent := c.world.Nodes(c.region), c.agents[0] // other regions ignore an agent until their copies have its registration
+
+	// A new agent would not do: other regions ignore it until their mirrors have its registration.
+	agent := c.agents[0]
+	nodes := c.world.Nodes(c.region)
 	n := nodes[len(nodes)-1]
 	agent.NowMillis = n.world.wallMillis()
 	p := pattern.Pattern{Region: n.Region, Name: name, Statement: "This pattern is timed.", Observations: 1}

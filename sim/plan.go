@@ -81,18 +81,22 @@ type Expect struct {
 func (p Plan) withDefaults() Plan {
 	p.Config = p.Config.withDefaults()
 	w := &p.Work
-	w.Turns, w.Rate = cmp.Or(w.Turns, turnsDefault), cmp.Or(w.Rate, proofRateDefault)
+	w.Turns = cmp.Or(w.Turns, turnsDefault)
+	w.Rate = cmp.Or(w.Rate, proofRateDefault)
 	w.Duration = cmp.Or(w.Duration, min(durationDefaultMax, time.Duration(w.Turns)*time.Second))
-	p.Settle, p.Liveness = cmp.Or(p.Settle, settleDefault), cmp.Or(p.Liveness, livenessDefault)
+	p.Settle = cmp.Or(p.Settle, settleDefault)
+	p.Liveness = cmp.Or(p.Liveness, livenessDefault)
 	p.Name = cmp.Or(p.Name, "calm")
 	return p
 }
 
 func (p Plan) validate() error {
+	if err := p.Config.validateRegions(); err != nil {
+		return err
+	}
+
 	w := p.Work
 	switch {
-	case p.Config.Regions < 1 || p.Config.Regions > RegionsMax:
-		return fmt.Errorf("sim: Regions is %d, want 1 to %d", p.Config.Regions, RegionsMax)
 	case w.Turns < 1 || w.Turns > TurnsMax:
 		return fmt.Errorf("sim: Work.Turns is %d, want 1 to %d", w.Turns, TurnsMax)
 	case w.Rate < 1 || w.Rate > ProofRateMax:
@@ -109,15 +113,17 @@ func (p Plan) validate() error {
 		return fmt.Errorf("sim: the plan has %d faults, at most %d are allowed", len(p.Faults), FaultsMax)
 	}
 
+	regions := fsmtest.RegionNames(p.Config.Regions)
 	for _, f := range p.Faults {
 		if f.From >= w.Duration {
 			return fmt.Errorf("fault %s begins after %v, so the duration must be longer than that, not %v",
 				f.Fault.Name(), f.From, w.Duration)
 		}
-		if f.From < 0 || f.Until != 0 && f.Until < f.From {
+		endsBeforeStart := f.Until != 0 && f.Until < f.From
+		if f.From < 0 || endsBeforeStart {
 			return fmt.Errorf("sim: fault %s cannot last from %v to %v", f.Fault.Name(), f.From, f.Until)
 		}
-		if err := f.Fault.checkRegions(fsmtest.RegionNames(p.Config.Regions)); err != nil {
+		if err := f.Fault.checkRegions(regions); err != nil {
 			return err
 		}
 	}
@@ -158,18 +164,16 @@ func (p Plan) sealInterval(number int) time.Duration {
 
 // isVictim reports whether a fault asks for a region by name or position.
 func (p Plan) isVictim(number int) bool {
-	all := fsmtest.RegionNames(p.Config.Regions)
-	return slices.ContainsFunc(p.Faults, func(f Planned) bool {
-		return slices.Contains(f.Fault.fixedRegions(all), all[number])
-	})
+	return slices.ContainsFunc(p.Faults, func(f Planned) bool { return f.Fault.asksFor(number, p.Config.Regions) })
 }
 
 // Raft settings for quiet regions. By default, a leader sends each follower the commit index 20 times a second while
 // there is work, and seven heartbeats. Nobody needs either in a region where no voter fails and nobody reads from
 // followers. Seals are always sent at once.
 const (
-	commitQuiet    = 500 * time.Millisecond
-	heartbeatQuiet = 2 * time.Second // Raft sends heartbeats up to a fifth of this apart, which must be less than the lease
+	commitQuiet = 500 * time.Millisecond
+	// Raft sends heartbeats up to a fifth of heartbeatQuiet apart, which must be less than the lease.
+	heartbeatQuiet = 2 * time.Second
 )
 
 // quiet reports whether a region has no faults and no competing clients. Without faults, clients compete in the first
@@ -211,7 +215,7 @@ func Swarm(seed uint64) (Plan, error) {
 	between := func(lowest, highest int) int { return lowest + rng.IntN(highest-lowest+1) }
 	regions := between(swarmRegionsMin, swarmRegionsMax)
 	voters := 3 + 2*rng.IntN(2)
-	p := Plan{
+	plan := Plan{
 		Name: fmt.Sprintf("swarm-%d", seed), Liveness: swarmLiveness,
 		Config: Config{
 			Regions: regions,
@@ -244,14 +248,14 @@ func Swarm(seed uint64) (Plan, error) {
 		}
 
 		at := swarmCalm + time.Duration(rng.Int64N(int64(swarmDuration-2*swarmCalm)))
-		p.Faults = append(p.Faults, Planned{
+		plan.Faults = append(plan.Faults, Planned{
 			From:  at,
 			Until: at + time.Second + time.Duration(rng.Int64N(int64(10*time.Second))),
 			Fault: fault,
 		})
 	}
 
-	return p, nil
+	return plan, nil
 }
 
 // swarmKinds returns the faults that the swarm draws from, sorted. Collusion is missing because it must break a

@@ -62,11 +62,15 @@ func (r *run) report() *report.Report {
 	m.fillSkipped()
 	r.work.addTo(rep)
 	rep.Availability = r.availability()
-	rep.Lies, rep.Traffic = r.lies(), m.report(rep.Nodes, m.certificates())
+	rep.Lies = r.lies()
+	rep.Traffic = m.report(rep.Nodes, m.certificates())
 	commit, attested := r.follow(false, func(m *report.Moment) *report.Stages { return &m.Stages })
 	r.follow(true, func(m *report.Moment) *report.Stages { return &m.Byzantine })
+
+	// The remaining figures cover only the certificates of honest regions.
 	maps.DeleteFunc(m.spread, func(region string, _ map[int64]*arrivals) bool { return r.world.isByzantine(region) })
-	rep.Certificates, rep.Example = m.certificates(), m.example(r.places)
+	rep.Certificates = m.certificates()
+	rep.Example = m.example(r.places)
 	spread, everyNode := m.pairs(r.places).summary()
 	rep.Spread = spread
 	rep.PropagationMS = everyNode.Took
@@ -120,6 +124,7 @@ func (r *run) follow(liars bool, stages func(*report.Moment) *report.Stages) (co
 		}
 	}
 
+	// So far, each moment counts what happened since the one before. The timeline shows running totals.
 	for i := 1; i < len(r.moments); i++ {
 		s := stages(&r.moments[i])
 		before := stages(&r.moments[i-1])
@@ -139,33 +144,7 @@ func (r *run) lies() (list []report.Lie) {
 			continue
 		}
 		lie := report.Lie{Regions: slices.Sorted(slices.Values(f.Regions)), Did: did, At: f.From}
-		found := func(at float64, by, what string) {
-			if lie.Found == nil || at < lie.Found.At {
-				lie.Found = &report.Event{At: at, What: what}
-				lie.FoundBy = by
-			}
-		}
-		convicted := map[string]bool{}
-		judges := map[string]bool{}
-		for a, first := range r.world.Auditor.raised {
-			at := first.at.Sub(r.measure.began).Seconds()
-			if !slices.Contains(f.Regions, a.about) || r.world.isByzantine(a.by) || a.kind == attest.AlarmRefused || at < f.From {
-				continue
-			}
-			what := "it raised an alarm about " + a.about + " at " + first.detail
-			if a.kind == attest.AlarmEvidence {
-				what = "it recorded two checkpoints of " + a.about + " that contradict each other"
-				convicted[a.about], judges[a.by], lie.ConvictedAt = true, true, max(lie.ConvictedAt, at)
-			}
-			found(at, "region "+a.by, what)
-		}
-		for _, v := range r.world.Auditor.Violations() {
-			if f.Name == "collude" && v.Invariant == InvariantContradiction {
-				found(r.world.Auditor.began.Add(v.At).Sub(r.measure.began).Seconds(), "the auditor", "two certificates contradict each other")
-			}
-		}
-		lie.Convicted = slices.Sorted(maps.Keys(convicted))
-		lie.ConvictedBy = len(judges)
+		r.addDiscovery(&lie, f)
 
 		// A convicted region stays out for good. Any other one helps to make certificates again once its fault ends.
 		until := f.Until
@@ -178,6 +157,44 @@ func (r *run) lies() (list []report.Lie) {
 		list = append(list, lie)
 	}
 	return list
+}
+
+// addDiscovery records who found a lie first, and which regions were convicted of it.
+func (r *run) addDiscovery(lie *report.Lie, fault report.Fault) {
+	found := func(at float64, by, what string) {
+		if lie.Found == nil || at < lie.Found.At {
+			lie.Found = &report.Event{At: at, What: what}
+			lie.FoundBy = by
+		}
+	}
+
+	convicted := map[string]bool{}
+	judges := map[string]bool{}
+	for alarm, first := range r.world.Auditor.raised {
+		at := first.at.Sub(r.measure.began).Seconds()
+		concernsFault := slices.Contains(fault.Regions, alarm.about) && at >= fault.From
+		if !concernsFault || r.world.isByzantine(alarm.by) || alarm.kind == attest.AlarmRefused {
+			continue
+		}
+
+		what := "it raised an alarm about " + alarm.about + " at " + first.detail
+		if alarm.kind == attest.AlarmEvidence {
+			what = "it recorded two checkpoints of " + alarm.about + " that contradict each other"
+			convicted[alarm.about] = true
+			judges[alarm.by] = true
+			lie.ConvictedAt = max(lie.ConvictedAt, at)
+		}
+		found(at, "region "+alarm.by, what)
+	}
+	lie.Convicted = slices.Sorted(maps.Keys(convicted))
+	lie.ConvictedBy = len(judges)
+
+	for _, v := range r.world.Auditor.Violations() {
+		if fault.Name == "collude" && v.Invariant == InvariantContradiction {
+			at := r.world.Auditor.began.Add(v.At).Sub(r.measure.began).Seconds()
+			found(at, "the auditor", "two certificates contradict each other")
+		}
+	}
 }
 
 // example returns how a typical certificate spread: the median one, by the time that it took to its last node.
@@ -215,7 +232,8 @@ func (m *measures) example(places *Placement) *report.Example {
 		x := e.Places[places.Place(n.Region)]
 		x.Nodes++
 		if a.known[i] {
-			x.Reached, x.LastMS = x.Reached+1, max(x.LastMS, report.Millis(a.took[i]))
+			x.Reached++
+			x.LastMS = max(x.LastMS, report.Millis(a.took[i]))
 		}
 		e.Places[places.Place(n.Region)] = x
 	}
@@ -257,6 +275,7 @@ func (m *measures) pairs(places *Placement) (p pairs) {
 			for i, n := range nodes {
 				switch {
 				case a.known[i] && n.Region == region && i == a.by:
+					// This node published it.
 				case a.known[i]:
 					p.all = append(p.all, pair{
 						a.took[i], places.OneWay(region, n.Region), places.Limit(region, n.Region),
@@ -274,39 +293,52 @@ func (m *measures) pairs(places *Placement) (p pairs) {
 	return p
 }
 
+// summary compares the time of each pair with what its distance allows.
 func (p pairs) summary() (report.Spread, report.Timing) {
-	s := report.Spread{Pairs: len(p.all), Missing: p.missing, InReach: p.missingInReach, WithinFactor: spreadFactor}
+	spread := report.Spread{
+		Pairs:        len(p.all),
+		Missing:      p.missing,
+		InReach:      p.missingInReach,
+		WithinFactor: spreadFactor,
+	}
 	within := 0
 	var took, limit []time.Duration
 	var ratio []float64
 	for _, x := range p.all {
-		took, limit, ratio = append(took, x.took), append(limit, x.shortest), append(ratio, float64(x.took)/float64(max(1, x.shortest)))
+		took = append(took, x.took)
+		limit = append(limit, x.shortest)
+		ratio = append(ratio, float64(x.took)/float64(max(1, x.shortest)))
 		if float64(x.took) <= spreadFactor*float64(x.direct)+float64(spreadMargin) {
 			within++
 		}
 		if x.shortest < nearBound {
-			s.InReach++
+			spread.InReach++
 		}
 		if x.took < nearBound {
-			s.InTime++
+			spread.InTime++
 		}
 		if x.shortest < nearLimit {
-			s.NearPairs++
+			spread.NearPairs++
 			if x.took >= nearBound {
-				s.NearLate++
+				spread.NearLate++
 			}
 		}
 	}
 
 	if len(p.all) > 0 {
-		s.WithinPart = float64(within) / float64(len(p.all))
+		spread.WithinPart = float64(within) / float64(len(p.all))
 	}
 
-	s.Curve, s.Limit = curve(took, p.missing), curve(limit, 0)
+	spread.Curve = curve(took, p.missing)
+	spread.Limit = curve(limit, 0)
 	slices.Sort(ratio)
-	return s, report.Timing{
-		Name: "every node", What: "certificate published → a node has verified it", Count: len(p.all), Took: report.QuantilesOf(took),
-		Limit: report.QuantilesOf(limit), Ratio: report.Rank(ratio, 0.5),
+	return spread, report.Timing{
+		Name:  "every node",
+		What:  "certificate published → a node has verified it",
+		Count: len(p.all),
+		Took:  report.QuantilesOf(took),
+		Limit: report.QuantilesOf(limit),
+		Ratio: report.Rank(ratio, 0.5),
 	}
 }
 
@@ -326,7 +358,7 @@ func (m *measures) regions(places *Placement) (list []report.Region, all report.
 	var took, limits []time.Duration
 	var ratios []float64
 	for _, name := range m.world.names {
-		r := report.Region{
+		row := report.Region{
 			Name:         name,
 			Place:        places.Place(name),
 			Certificates: len(m.spread[name]),
@@ -350,14 +382,20 @@ func (m *measures) regions(places *Placement) (list []report.Region, all report.
 			ratios = append(ratios, float64(d)/float64(limit))
 		}
 
-		r.MedianMS, r.LastMS = report.QuantilesOf(own).P50, report.QuantilesOf(last).P50
-		list = append(list, r)
+		row.MedianMS = report.QuantilesOf(own).P50
+		row.LastMS = report.QuantilesOf(last).P50
+		list = append(list, row)
 	}
 
 	slices.Sort(ratios)
+	regions := len(m.world.names)
 	return list, report.Timing{
-		Name: "certificate", What: fmt.Sprintf("seal proposed → certificate of %d of %d regions", federation.Quorum(len(m.world.names)), len(m.world.names)),
-		Count: len(took), Took: report.QuantilesOf(took), Limit: report.QuantilesOf(limits), Ratio: report.Rank(ratios, 0.5),
+		Name:  "certificate",
+		What:  fmt.Sprintf("seal proposed → certificate of %d of %d regions", federation.Quorum(regions), regions),
+		Count: len(took),
+		Took:  report.QuantilesOf(took),
+		Limit: report.QuantilesOf(limits),
+		Ratio: report.Rank(ratios, 0.5),
 	}
 }
 
@@ -380,42 +418,47 @@ func (r *run) invariants() (list []report.Invariant) {
 }
 
 // settings lists how the run differs from a node started by `bizra node`.
-func settings(p Plan) (list []report.Setting) {
+func settings(plan Plan) (list []report.Setting) {
 	add := func(name, simulated, def, why string) {
 		list = append(list, report.Setting{Name: name, Simulated: simulated, Default: def, Why: why})
 	}
-	first := p.sealInterval(0)
-	last := p.sealInterval(p.workers() - 1)
+	first := plan.sealInterval(0)
+	last := plan.sealInterval(plan.workers() - 1)
 	switch {
-	case p.Seal > 0:
-		add("seal interval", fmt.Sprintf("%v, or half of that in a region with a fault", p.Seal), "1s",
+	case plan.Seal > 0:
+		add("seal interval", fmt.Sprintf("%v, or half of that in a region with a fault", plan.Seal), "1s",
 			"each certificate costs time on every node")
 	case first != last:
-		add("seal interval", fmt.Sprintf("%v to %v, depending on the region; regions without work do not seal", first, last), "1s",
-			fmt.Sprintf("the plan asks for %d certificates, one after the other", p.Work.Turns))
+		intervals := fmt.Sprintf("%v to %v, depending on the region; regions without work do not seal", first, last)
+		add("seal interval", intervals, "1s",
+			fmt.Sprintf("the plan asks for %d certificates, one after the other", plan.Work.Turns))
 	case first != time.Second:
-		add("seal interval", first.String(), "1s", fmt.Sprintf("the plan asks for %d certificates", p.Work.Turns))
+		add("seal interval", first.String(), "1s", fmt.Sprintf("the plan asks for %d certificates", plan.Work.Turns))
 	}
 
 	var times region.Config
-	p.times(p.Config.Regions-1, &times)
+	plan.times(plan.Config.Regions-1, &times)
 	if times.HeartbeatTimeout == heartbeatQuiet {
-		add("raft: heartbeat, election, commit", fmt.Sprintf("%v, %v, %v in all regions but the first", times.HeartbeatTimeout, times.ElectionTimeout, times.CommitTimeout), "1s, 1s, 50ms",
+		timeouts := fmt.Sprintf("%v, %v, %v in all regions but the first",
+			times.HeartbeatTimeout, times.ElectionTimeout, times.CommitTimeout)
+		add("raft: heartbeat, election, commit", timeouts, "1s, 1s, 50ms",
 			"no voter fails there, and nobody reads from followers")
 	}
-	if !p.Config.NoMemo {
-		add("identical work", "done once for all nodes", "done by each node", "all nodes share this machine's processors")
+	if !plan.Config.NoMemo {
+		add("identical work", "done once for all nodes", "done by each node",
+			"all nodes share this machine's processors")
 	}
 
 	add("network, disks, clock", "in memory, in virtual time", "the machine's", "processor time does not count")
 	http := "off"
-	if p.isTree() {
+	if plan.isTree() {
 		http = "in memory, and only for children"
 	}
 
 	add("HTTP interface", http, "on", "agents submit proofs to the node directly")
-	if p.Config.Laptops > 0 {
-		add("laptops", "use HTTP over libp2p, with records in memory", "an outbox on disk", "there are thousands in one process")
+	if plan.Config.Laptops > 0 {
+		add("laptops", "use HTTP over libp2p, with records in memory", "an outbox on disk",
+			"there are thousands in one process")
 	}
 
 	add("wall clocks", "an hour forward before the workload", "steady", "so that an epoch of each market ends")

@@ -165,7 +165,7 @@ func (s *Scenario) Plan(large bool) (Plan, error) {
 		other = "small"
 	}
 
-	p := Plan{
+	plan := Plan{
 		Name:     s.Name,
 		Config:   size.config(),
 		Work:     size.workload(),
@@ -175,19 +175,21 @@ func (s *Scenario) Plan(large bool) (Plan, error) {
 		Seal:     time.Duration(s.Seal),
 		Liveness: time.Duration(s.Liveness),
 	}
-	p.Config.Seed = s.Seed
-	p.Config.StartWindow = time.Duration(s.Start)
-	p.Work.Trading = s.Trading
-	p.Work.Patterns = s.Patterns
+	plan.Config.Seed = s.Seed
+	plan.Config.StartWindow = time.Duration(s.Start)
+	plan.Work.Trading = s.Trading
+	plan.Work.Patterns = s.Patterns
 
 	fail := func(format string, args ...any) (Plan, error) {
 		return Plan{}, fmt.Errorf("scenario %s: "+format, append([]any{s.Name}, args...)...)
 	}
-	if size.Nodes < 0 || size.Nodes > scenarioNodesMax && !p.isTree() {
+	tooMany := size.Nodes > scenarioNodesMax && !plan.isTree()
+	if size.Nodes < 0 || tooMany {
 		return fail("nodes is %d, want at most %d", size.Nodes, scenarioNodesMax)
 	}
 	if b := s.Expect.Broken; b != "" && !slices.Contains(Invariants(), b) {
-		return fail("expect: broken: there is no invariant %q; the invariants are %s", b, strings.Join(Invariants(), ", "))
+		return fail("expect: broken: there is no invariant %q; the invariants are %s",
+			b, strings.Join(Invariants(), ", "))
 	}
 	for i := range s.Faults {
 		if s.Faults[i].Only == other {
@@ -198,16 +200,16 @@ func (s *Scenario) Plan(large bool) (Plan, error) {
 		if err != nil {
 			return fail("line %d: fault %d: %w", s.Faults[i].line, i+1, err)
 		}
-		if s.Faults[i].IfTolerated && !planned[0].Fault.toleratedBy(p.Config.withDefaults()) {
+		if s.Faults[i].IfTolerated && !planned[0].Fault.toleratedBy(plan.Config.withDefaults()) {
 			continue
 		}
-		p.Faults = append(p.Faults, planned...)
+		plan.Faults = append(plan.Faults, planned...)
 	}
-	check := p.withDefaults()
+	check := plan.withDefaults()
 	if err := cmp.Or(check.CheckSize(), check.validate()); err != nil {
 		return fail("%w", err)
 	}
-	return p, nil
+	return plan, nil
 }
 
 // plan returns the fault once for each repetition.

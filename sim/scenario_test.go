@@ -40,7 +40,7 @@ func TestScenarios(t *testing.T) {
 			}
 
 			for _, b := range rep.Broken {
-				t.Errorf("%s: %s\n%v", b.Invariant, b.What, b.Last)
+				t.Errorf("the scenario violated %q: %s\nlast events: %v", b.Invariant, b.What, b.Last)
 			}
 
 			for _, f := range rep.Faults {
@@ -249,7 +249,7 @@ func TestScenarioPlans(t *testing.T) {
 		t.Fatal(err)
 	}
 	if p.Config.Nodes != 1000 || p.Config.Regions != 20 || len(p.Faults) != 3 {
-		t.Fatalf("%+v", p)
+		t.Fatalf("plan = %+v, want 1000 nodes, 20 regions and 3 faults", p)
 	}
 
 	for i, f := range p.Faults {

@@ -61,7 +61,8 @@ func toolCalls() []toolCall {
 
 // data returns payload.data of the step into computing.
 func (t toolCall) data(id string) map[string]any {
-	return fsmtest.Transition(id, session.Computing.String(), "operation", t.operation, "operation_type", t.kind, "intent", "work on the task",
+	return fsmtest.Transition(id, session.Computing.String(),
+		"operation", t.operation, "operation_type", t.kind, "intent", "work on the task",
 		"task", t.task, "input", t.input, "effects", []any{
 			map[string]any{"does": t.does, "what": t.what, "where": t.where},
 		})
@@ -85,29 +86,38 @@ func (s *agentSession) sign(n int) []*proof {
 	}
 
 	for _, to := range s.steps[:min(n, len(s.steps), s.chain.Room())] {
-		what, action, data := s.step(to)
-		p := new(proof)
-		snr := claimedSNRMin + float64(s.draw.IntN(5))/100
-		value, err := pci.FromGo(data)
-		if err == nil {
-			_, err = s.chain.Sign(client.Step[*proof]{ID: p, Payload: &client.Payload{Action: action, Data: value}}, func(placed *client.Payload) (*client.Proof, error) {
-				s.agent.NowMillis = s.world.wallMillis()
-				e := s.agent.Sign(action, nil, s.chain.Ahead().Head, func(d *pci.Draft) {
-					d.Data = placed.Data
-					d.SNRScore = snr
-				})
-				*p = *s.signed(e, what)
-				return &client.Proof{Envelope: e}, nil
-			})
-		}
-
-		if err != nil {
-			s.world.Auditor.valid.violated("session %s of %s cannot go on after the receipts that it got: %w", s.id, s.region, err)
+		if err := s.signStep(to); err != nil {
+			s.world.Auditor.valid.violated("session %s of %s cannot go on after the receipts that it got: %w",
+				s.id, s.region, err)
 			break
 		}
 	}
 
 	return s.pending()
+}
+
+// signStep signs the step into a state, and appends it to the chain.
+func (s *agentSession) signStep(to session.State) error {
+	what, actionName, data := s.step(to)
+	snr := claimedSNRMin + float64(s.draw.IntN(5))/100
+	value, err := pci.FromGo(data)
+	if err != nil {
+		return err
+	}
+
+	// The proof identifies the step in the chain. It is filled in once the chain has placed the payload.
+	signed := new(proof)
+	step := client.Step[*proof]{ID: signed, Payload: &client.Payload{Action: actionName, Data: value}}
+	_, err = s.chain.Sign(step, func(placed *client.Payload) (*client.Proof, error) {
+		s.agent.NowMillis = s.world.wallMillis()
+		envelope := s.agent.Sign(actionName, nil, s.chain.Ahead().Head, func(d *pci.Draft) {
+			d.Data = placed.Data
+			d.SNRScore = snr
+		})
+		*signed = *s.signed(envelope, what)
+		return &client.Proof{Envelope: envelope}, nil
+	})
+	return err
 }
 
 func (s *agentSession) pending() (all []*proof) {
@@ -119,7 +129,8 @@ func (s *agentSession) pending() (all []*proof) {
 
 // step returns the step into a state.
 func (s *agentSession) step(to session.State) (what purpose, actionName string, data map[string]any) {
-	what, data = purposeStep, fsmtest.Transition(s.id, to.String())
+	what = purposeStep
+	data = fsmtest.Transition(s.id, to.String())
 	switch to {
 	case session.Init:
 		return purposeOther, action.SessionOpen, map[string]any{"region": s.region, "session": s.id}
@@ -127,7 +138,8 @@ func (s *agentSession) step(to session.State) (what purpose, actionName string, 
 		calls := toolCalls()
 		data = calls[s.draw.IntN(len(calls))].data(s.id)
 		if s.licensed() {
-			what, data["resource"] = purposeLicensedStep, map[string]any{"type": "cpu", "quantity": 1 + s.draw.IntN(licensedUnits)}
+			what = purposeLicensedStep
+			data["resource"] = map[string]any{"type": "cpu", "quantity": 1 + s.draw.IntN(licensedUnits)}
 		}
 	case session.Validated:
 		data["use"] = map[string]any{"tokens": 1 + s.draw.IntN(useTokensMax), "time_ms": 1 + s.draw.IntN(useMillisMax)}

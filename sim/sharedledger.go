@@ -134,9 +134,12 @@ func (l *sharedLedger) advance(
 	if err := l.moveTo(from); err != nil {
 		return from, err
 	}
-	if err := execute(l.machine); errors.Is(err, errUnchanged) {
+
+	err := execute(l.machine)
+	if errors.Is(err, errUnchanged) {
 		return from, nil
-	} else if err != nil {
+	}
+	if err != nil {
 		l.at = nil // the machine may have changed
 		return from, err
 	}
@@ -147,7 +150,10 @@ func (l *sharedLedger) advance(
 	}
 
 	l.at = &snapshot{key: key, st: st, view: l.machine.Viewer(), size: l.machine.Size(), document: l.machine.InForce()}
-	l.recent = append(slices.Delete(l.recent, 0, max(0, len(l.recent)+1-snapshotsMax)), l.at)
+	surplus := max(0, len(l.recent)+1-snapshotsMax)
+	l.recent = slices.Delete(l.recent, 0, surplus)
+	l.recent = append(l.recent, l.at)
+
 	l.snapshots[key] = weak.Make(l.at)
 	if len(l.snapshots)%sweepEvery == 0 {
 		maps.DeleteFunc(l.snapshots, func(_ snapshotKey, s weak.Pointer[snapshot]) bool { return s.Value() == nil })
@@ -213,7 +219,9 @@ func (c *sharedMirror) ApplyParsed(parsed []*fsm.Entry, entries [][]byte) (err e
 	if err := c.mount.check(); err != nil {
 		return err
 	}
-	if c.offered != nil && len(entries) > 0 { // for any of the entries
+
+	// Any of the entries may need the offered document, so they are applied together.
+	if c.offered != nil && len(entries) > 0 {
 		return c.apply(parsed, entries)
 	}
 
@@ -229,6 +237,7 @@ func (c *sharedMirror) ApplyParsed(parsed []*fsm.Entry, entries [][]byte) (err e
 	return nil
 }
 
+// apply moves the mirror to the snapshot after the entries and the offered document. The caller holds mu.
 func (c *sharedMirror) apply(parsed []*fsm.Entry, entries [][]byte) (err error) {
 	key := c.at.key.fed
 	if c.offered != nil {
@@ -239,7 +248,8 @@ func (c *sharedMirror) apply(parsed []*fsm.Entry, entries [][]byte) (err error) 
 		key = c.ledger.memo.extend(key, "entry", e)
 	}
 
-	c.at, err = c.ledger.advance(c.at, snapshotKey{key, c.at.key.certified}, memoReexecution, func(m *fsm.Machine) error {
+	next := snapshotKey{fed: key, certified: c.at.key.certified}
+	c.at, err = c.ledger.advance(c.at, next, memoReexecution, func(m *fsm.Machine) error {
 		if c.offered != nil {
 			if err := m.OfferDocument(c.offered); err != nil {
 				return err
@@ -259,7 +269,9 @@ func (c *sharedMirror) ApplySeal(seal *fsm.Seal) (err error) {
 	if err := c.mount.check(); err != nil {
 		return err
 	}
-	key := c.ledger.memo.extend(c.at.key.fed, "seal", binary.BigEndian.AppendUint64(seal.Body(), uint64(seal.Number))) //nolint:gosec // never negative
+
+	input := binary.BigEndian.AppendUint64(seal.Body(), uint64(seal.Number)) //nolint:gosec // never negative
+	key := c.ledger.memo.extend(c.at.key.fed, "seal", input)
 	c.at, err = c.ledger.advance(c.at, snapshotKey{key, c.at.key.certified}, memoSeal, func(m *fsm.Machine) error {
 		return m.ApplySeal(seal)
 	})

@@ -257,14 +257,16 @@ func (r *run) runPhases(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return r.audit(r.operate(ctx, work))
+	err = r.operate(ctx, work)
+	return r.audit(err)
 }
 
 // settle prepares the workload, and waits until it may begin.
 func (r *run) settle(ctx context.Context) (*work, error) {
 	settle := max(connectTime, r.plan.Settle-time.Since(r.started))
 	r.update(func(p *Progress) {
-		p.Phase, p.Planned = PhaseSettle, time.Since(r.started)+settle+r.plan.Work.Duration
+		p.Phase = PhaseSettle
+		p.Planned = time.Since(r.started) + settle + r.plan.Work.Duration
 	})
 	work := newWork(r.world, r.plan)
 	begins := time.Now().Add(settle)
@@ -369,7 +371,9 @@ func (r *run) updateFaults(at time.Duration) error {
 			r.faults[i].From = at.Seconds()
 			r.event("begins: " + f.Fault.Name())
 			r.sample() // some faults take seconds to begin
-			switch err := f.Fault.Begin(r.world); {
+
+			err := f.Fault.Begin(r.world)
+			switch {
 			case errors.Is(err, errNoTarget):
 				r.phases[i] = faultOver
 				r.event(err.Error())
@@ -404,14 +408,17 @@ func (r *run) endFault(i int) error {
 	if f.Name() == "crash" && f.cfg.Target == Leaders {
 		r.faults[i].LeadersLost = f.TookEffect()
 	}
-	r.faults[i].Until, r.faults[i].Count, r.faults[i].TookEffect = r.elapsed().Seconds(), f.TookEffect(), f.TookEffect() > 0
+	r.faults[i].Until = r.elapsed().Seconds()
+	r.faults[i].Count = f.TookEffect()
+	r.faults[i].TookEffect = f.TookEffect() > 0
 	return err
 }
 
 // liveness waits until everything committed is attested and every node knows it.
 func (r *run) liveness(ctx context.Context) error {
 	next := r.elapsed() + time.Second
-	err := r.world.Auditor.progress.within(ctx, r.plan.Liveness, "everything committed to be attested and known to every node", func() (bool, error) {
+	const what = "everything committed to be attested and known to every node"
+	err := r.world.Auditor.progress.within(ctx, r.plan.Liveness, what, func() (bool, error) {
 		if r.elapsed() >= next {
 			next += time.Second
 			r.sample()

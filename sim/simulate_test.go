@@ -51,7 +51,7 @@ func TestSimulate(t *testing.T) {
 
 	for _, i := range rep.Invariants {
 		if i.Checks == 0 || i.Violations != 0 {
-			t.Errorf("%+v", i)
+			t.Errorf("invariant after the run = %+v, want checks and no violation", i)
 		}
 	}
 }
@@ -65,7 +65,7 @@ func TestSimulateInterrupted(t *testing.T) {
 		}
 	})
 	if !errors.Is(err, context.Canceled) || rep == nil || !rep.Interrupted || rep.OK() || rep.Proofs.Committed < 20 {
-		t.Fatalf("%v, %+v", err, rep)
+		t.Fatalf("canceled Simulate = %v, %+v; want context.Canceled and an interrupted report of 20 proofs or more", err, rep)
 	}
 }
 

@@ -166,7 +166,7 @@ func simulateFaults(t *testing.T, tap func(from, to peer.ID, proto protocol.ID, 
 		t.Fatal(err)
 	}
 	for _, broken := range rep.Broken {
-		t.Errorf("%s: %s", broken.Invariant, broken.What)
+		t.Errorf("the run violated %q: %s", broken.Invariant, broken.What)
 	}
 	for _, fault := range rep.Faults {
 		if !fault.TookEffect {

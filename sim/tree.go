@@ -99,7 +99,9 @@ func (p Plan) layout() (all []*branch) {
 	}
 
 	for i := range leaves {
-		b := add(fmt.Sprint("leaf-", i), leafDepth, p.Config.Regions, (p.Config.Nodes-(1+middles)*parentNodes+i)/leaves)
+		// Adding i before the division gives the remainder to the last leaves.
+		nodes := (p.Config.Nodes - (1+middles)*parentNodes + i) / leaves
+		b := add(fmt.Sprint("leaf-", i), leafDepth, p.Config.Regions, nodes)
 		b.parent = all[1+i%middles]
 		b.under = regions[i/middles%len(regions)]
 		b.alive = p.Tree.Replay == "" && (p.Tree.Out == "" || i%p.Tree.Shares == p.Tree.Share)
@@ -113,11 +115,13 @@ func (p Plan) CheckSize() error {
 	p = p.withDefaults()
 	p.Config.Dir = "set later"
 	t := p.Tree
+	regionsFit := t.ParentRegions >= 1 && max(t.ParentRegions, p.Config.Regions) <= fsm.ChildRegionsMax
 	switch {
 	case !p.isTree():
 		return p.Config.validate()
-	case t.LeafNodes < 1 || t.ParentRegions < 1 || t.ParentRegions > fsm.ChildRegionsMax || p.Config.Regions > fsm.ChildRegionsMax || len(p.Faults) > 0:
-		return fmt.Errorf("sim: a tree needs leaf-nodes, 1 to %d regions in each federation, and no faults; see the scenario tree", fsm.ChildRegionsMax)
+	case t.LeafNodes < 1 || !regionsFit || len(p.Faults) > 0:
+		return fmt.Errorf("sim: a tree needs leaf-nodes, 1 to %d regions in each federation, and no faults; "+
+			"see the scenario tree", fsm.ChildRegionsMax)
 	case p.Config.Nodes > treeNodesMax || p.Config.Nodes/t.LeafNodes > leavesMax:
 		return fmt.Errorf("sim: a tree has at most %d nodes and %d leaves", treeNodesMax, leavesMax)
 	case t.Out != "" && (t.Share < 0 || t.Share >= t.Shares):
@@ -222,7 +226,8 @@ func (t *tree) simulate(ctx context.Context) error {
 		return b.world.Close()
 	}))
 
-	switch t.summed = t.sum(); {
+	t.summed = t.sum()
+	switch {
 	case t.summed.Violations > 0:
 		return nil // the report contains them
 	case err == nil && t.plan.Tree.Out != "":
@@ -240,7 +245,11 @@ func (t *tree) runPhases(ctx context.Context) error {
 	}
 
 	t.shareBounds()
-	if err := t.each(PhaseSettle, t.live, func(b *branch) (err error) { b.ready, err = b.settle(ctx); return err }); err != nil {
+	settle := func(b *branch) (err error) {
+		b.ready, err = b.settle(ctx)
+		return err
+	}
+	if err := t.each(PhaseSettle, t.live, settle); err != nil {
 		return err
 	}
 
@@ -277,21 +286,26 @@ func (t *tree) runPhases(ctx context.Context) error {
 		err = cmp.Or(t.reachRoot(ctx), <-timed)
 	}
 
-	return cmp.Or(err, t.each(PhaseAudit, t.live, func(b *branch) error { return b.audit(err) }))
+	auditErr := t.each(PhaseAudit, t.live, func(b *branch) error { return b.audit(err) })
+	return cmp.Or(err, auditErr)
 }
 
 // bootstrap starts a federation. Its voters know the voters of one region of its parent.
 func (t *tree) bootstrap(ctx context.Context, b *branch) error {
 	b.started = t.started
 	b.poll = t.poll
-	b.plan.Config.behind = market.EpochMillis * time.Millisecond // anchors carry the true time, so the leap must end there
+
+	// Anchors carry the true time, so the leap of the wall clocks must end there.
+	b.plan.Config.behind = market.EpochMillis * time.Millisecond
 	b.plan.Config.configure = func(n *Node, cfg *node.Config) {
 		if b.depth < leafDepth {
 			cfg.HTTP = node.HTTPInMemory
 		}
 		if n.Votes && b.parent != nil && b.parent.alive {
-			draw := rand.New(rand.NewPCG(b.plan.Config.Seed, uint64(slices.Index(n.world.names, n.Region)))) //nolint:gosec // not a secret
-			cfg.Parent.Transport = &uplink{t, b, n.Region, time.Duration(draw.Int64N(int64(anchor.IntervalDefault)))}
+			number := slices.Index(n.world.names, n.Region)
+			draw := rand.New(rand.NewPCG(b.plan.Config.Seed, uint64(number))) //nolint:gosec // not a secret
+			opens := time.Duration(draw.Int64N(int64(anchor.IntervalDefault)))
+			cfg.Parent.Transport = &uplink{tree: t, child: b, region: n.Region, opens: opens}
 			for i := range b.plan.Config.Voters {
 				cfg.Parent.URLs = append(cfg.Parent.URLs, fmt.Sprintf("https://%s-%d", b.under, i+1))
 			}
@@ -339,7 +353,9 @@ type uplink struct {
 	tree   *tree
 	child  *branch
 	region string
-	opens  time.Duration // after the workload begins. So regions anchor at all moments of the interval, as in a tree that has run for long
+	// opens counts from the beginning of the workload. It makes regions anchor at all moments of the interval, as in
+	// a tree that has run for long.
+	opens time.Duration
 }
 
 func (u *uplink) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -422,39 +438,39 @@ func (t *tree) sum() *report.Report {
 
 // addLevel adds the federations of one depth to a report.
 func (t *tree) addLevel(rep *report.Report, depth int) {
-	f := &t.figures[depth-1]
-	l := report.Level{
+	measured := &t.figures[depth-1]
+	level := report.Level{
 		Name:        []string{"root", "middle", "leaves"}[depth-1],
 		Depth:       depth,
-		ToRootMS:    report.QuantilesOf(f.toRoot),
-		Anchors:     f.anchors,
-		Bundles:     f.bundles,
-		BundleBytes: f.bundleBytes,
-		Entries:     f.entries,
+		ToRootMS:    report.QuantilesOf(measured.toRoot),
+		Anchors:     measured.anchors,
+		Bundles:     measured.bundles,
+		BundleBytes: measured.bundleBytes,
+		Entries:     measured.entries,
 	}
 
 	for _, b := range t.all {
 		if b.depth == depth && (b.alive || b.record != nil) {
-			l.Federations++
-			l.Regions = b.plan.Config.Regions
-			l.Nodes += b.plan.Config.Nodes
+			level.Federations++
+			level.Regions = b.plan.Config.Regions
+			level.Nodes += b.plan.Config.Nodes
 		}
 	}
 
-	if l.Federations > 0 {
-		rep.Tree.Levels = append(rep.Tree.Levels, l)
+	if level.Federations > 0 {
+		rep.Tree.Levels = append(rep.Tree.Levels, level)
 	}
 
 	what := fmt.Sprintf("proof handed to a node at depth %d → a certificate of the root covers it", depth)
 	if depth == leafDepth && len(t.shares) > 0 {
 		what += "; the replay does not wait for the leaf's next anchor"
 	}
-	if len(f.toRoot) > 0 {
+	if len(measured.toRoot) > 0 {
 		rep.Timings = append(rep.Timings, report.Timing{
 			Name:  fmt.Sprint("root from depth ", depth),
 			What:  what,
-			Count: len(f.toRoot),
-			Took:  l.ToRootMS,
+			Count: len(measured.toRoot),
+			Took:  level.ToRootMS,
 		})
 	}
 }

@@ -67,7 +67,11 @@ func (t *tree) reachRoot(ctx context.Context) error {
 			for _, p := range proofs {
 				reaches.checks.Add(1)
 				what := fmt.Sprintf("entry %d of %s/%s to reach the root", p.index, b.name, region)
-				if err := t.await(ctx, reaches, what, func() bool { hops = b.climb(region, p.index); return hops != nil }); err != nil {
+				reached := func() bool {
+					hops = b.climb(region, p.index)
+					return hops != nil
+				}
+				if err := t.await(ctx, reaches, what, reached); err != nil {
 					return err
 				}
 				at, _ := t.all[0].measure.attestedAt(hops[0].region, hops[0].index)
@@ -103,7 +107,9 @@ func (t *tree) laggards() (text string) {
 		for _, region := range b.world.names {
 			certified := b.world.Auditor.Certified(region)
 			leader := b.world.Leader(region)
-			if leader != nil && len(text) < 1000 && !slices.ContainsFunc(b.anchors[region], func(a anchored) bool { return a.size == certified }) {
+			const textBytesMax = 1000
+			isAnchored := slices.ContainsFunc(b.anchors[region], func(a anchored) bool { return a.size == certified })
+			if leader != nil && len(text) < textBytesMax && !isAnchored {
 				status, _ := leader.Running().Status() // it has the parent's part even after an error
 				text += fmt.Sprintf("; %s/%s has not anchored its %d entries: %q",
 					b.name, region, certified, status.Parent.Error)
@@ -127,9 +133,14 @@ func (t *tree) scan() (err error) {
 	return err
 }
 
+// scanLedger gives each child the anchors that a region of its parent has accepted since the last call.
 func (t *tree) scanLedger(b *branch, region string, v ledger.View) error {
 	size, err := v.Size()
-	for ; err == nil && b.scanned[region] < size; b.scanned[region]++ {
+	if err != nil {
+		return err
+	}
+
+	for ; b.scanned[region] < size; b.scanned[region]++ {
 		data, unread := v.Entry(b.scanned[region])
 		e, malformed := fsm.ParseEntry(data)
 		if err := cmp.Or(unread, malformed); err != nil {
@@ -143,7 +154,7 @@ func (t *tree) scanLedger(b *branch, region string, v ledger.View) error {
 		}
 	}
 
-	return err
+	return nil
 }
 
 // proofs returns the committed proofs of the workload, by region. Of a leaf that is replayed, only the samples are
@@ -221,7 +232,8 @@ func (t *tree) checkBundle(p *invariantBase, hops []hop) error {
 	root := hops[0]
 	last := hops[len(hops)-1]
 	top, _ := root.world.Auditor.contradiction.of(root.region, root.size)
-	text, err := (&certificate.Bundle{Certificate: top.note, Anchors: chain[:len(chain)-1], Entry: chain[len(chain)-1]}).Marshal()
+	bundle := &certificate.Bundle{Certificate: top.note, Anchors: chain[:len(chain)-1], Entry: chain[len(chain)-1]}
+	text, err := bundle.Marshal()
 	if err != nil {
 		return err
 	}
@@ -248,27 +260,30 @@ func (b *branch) sendAnchor(
 	ctx context.Context, from *fsmtest.Child, region string, note []byte, proof []ledger.Hash,
 ) (submit.Decided, error) {
 	w := b.parent.world
-	signed := from.Sender(region, w.Fed.Document, w.wallMillis()).Sign(action.ChildAnchor, fsm.AnchorData(b.under, b.name, note, proof), "")
+	sender := from.Sender(region, w.Fed.Document, w.wallMillis())
+	signed := sender.Sign(action.ChildAnchor, fsm.AnchorData(b.under, b.name, note, proof), "")
 	return w.Voters(b.under)[0].submit(ctx, signed.Canonical())
 }
 
 // forkLeaf lets a thief with all keys of a leaf rewrite the last anchored entry of a region. A quorum signs the fork,
 // at the anchored size and at a larger one. The parent must refuse both as forks, and then accept the true ledger.
-func (t *tree) forkLeaf(ctx context.Context, p *invariantBase, b *branch) error {
-	whole := func(region string) bool { // so no honest anchor can overtake the thief's
-		return slices.ContainsFunc(b.anchors[region], func(a anchored) bool {
-			return a.size == b.world.Auditor.ledgerSize(region)
+func (t *tree) forkLeaf(ctx context.Context, invariant *invariantBase, leaf *branch) error {
+	// The thief waits until a whole ledger is anchored, so that no honest anchor can overtake the forged one.
+	whole := func(region string) bool {
+		return slices.ContainsFunc(leaf.anchors[region], func(a anchored) bool {
+			return a.size == leaf.world.Auditor.ledgerSize(region)
 		})
 	}
-	if err := t.await(ctx, p, "an anchor of a whole ledger of "+b.name, func() bool { return slices.ContainsFunc(b.world.names, whole) }); err != nil {
+	anyWhole := func() bool { return slices.ContainsFunc(leaf.world.names, whole) }
+	if err := t.await(ctx, invariant, "an anchor of a whole ledger of "+leaf.name, anyWhole); err != nil {
 		return err
 	}
 
-	region := b.world.names[max(0, slices.IndexFunc(b.world.names, whole))]
-	size := b.world.Auditor.ledgerSize(region)
-	thief := fsmtest.AsChild(b.name, b.fed)
+	region := leaf.world.names[max(0, slices.IndexFunc(leaf.world.names, whole))]
+	size := leaf.world.Auditor.ledgerSize(region)
+	thief := fsmtest.AsChild(leaf.name, leaf.fed)
 	for i := range size {
-		in, err := hop{b, region, i, size}.include()
+		in, err := hop{leaf, region, i, size}.include()
 		if err != nil {
 			return err
 		}
@@ -277,34 +292,41 @@ func (t *tree) forkLeaf(ctx context.Context, p *invariantBase, b *branch) error 
 
 	thief.Ledger[size-1] = []byte("rewritten")
 	for _, forked := range []int64{size, 2 * size} {
-		note := b.fed.Certificate(region, forked, thief.Ledger.Root(forked), b.world.wallMillis())
-		if _, _, err := certificate.Verify(note, b.fed.Document); err != nil {
+		note := leaf.fed.Certificate(region, forked, thief.Ledger.Root(forked), leaf.world.wallMillis())
+		if _, _, err := certificate.Verify(note, leaf.fed.Document); err != nil {
 			return fmt.Errorf("the thief's certificate: %w", err)
 		}
 
-		o, err := b.sendAnchor(ctx, thief, region, note, thief.Ledger.Consistency(size, forked))
+		o, err := leaf.sendAnchor(ctx, thief, region, note, thief.Ledger.Consistency(size, forked))
 		if err != nil {
 			return err
 		}
 
-		p.checks.Add(1)
+		invariant.checks.Add(1)
 		if o.Receipt.Reason != fsm.ReasonAnchorNotExtending {
-			p.violated("%s answered a fork of %s/%s at %d entries with %v %s", b.parent.name, b.name, region, forked, o.Receipt.Code, o.Receipt.Reason)
+			invariant.violated("%s answered a fork of %s/%s at %d entries with %v %s",
+				leaf.parent.name, leaf.name, region, forked, o.Receipt.Code, o.Receipt.Reason)
 			return errDecided
 		}
 	}
 
-	r, err := b.world.Submit(ctx, b.world.Voters(region)[0])
+	r, err := leaf.world.Submit(ctx, leaf.world.Voters(region)[0])
 	if err != nil {
 		return err
 	}
 
-	p.checks.Add(1)
-	if err := t.await(ctx, p, "an honest anchor after the fork", func() bool { return b.anchors[region][len(b.anchors[region])-1].size > r.Index }); err != nil {
+	invariant.checks.Add(1)
+	anchoredAgain := func() bool {
+		anchors := leaf.anchors[region]
+		return anchors[len(anchors)-1].size > r.Index
+	}
+	if err := t.await(ctx, invariant, "an honest anchor after the fork", anchoredAgain); err != nil {
 		return err
 	}
 
-	t.fork = fmt.Sprintf("A thief with all keys of %s rewrote entry %d of region %s, and signed that with a full quorum at %d and %d entries. "+
-		"The parent refused both (%s), and accepted the next honest anchor.", b.name, size-1, region, size, 2*size, fsm.ReasonAnchorNotExtending)
+	t.fork = fmt.Sprintf("A thief with all keys of %s rewrote entry %d of region %s, "+
+		"and signed that with a full quorum at %d and %d entries. "+
+		"The parent refused both (%s), and accepted the next honest anchor.",
+		leaf.name, size-1, region, size, 2*size, fsm.ReasonAnchorNotExtending)
 	return nil
 }

@@ -44,9 +44,19 @@ type leafRecord struct {
 }
 
 type regionRecord struct {
-	Certificates []certificateRecord  `json:"certificates"`
-	Sample       certificate.Included `json:"sample"` // the last proof of the workload, under the first certificate that covers it
-	SampleAt     time.Duration        `json:"sample_at_ns"`
+	Certificates []certificateRecord `json:"certificates"`
+	// Sample is the last proof of the workload, under the first certificate that covers it.
+	Sample   certificate.Included `json:"sample"`
+	SampleAt time.Duration        `json:"sample_at_ns"`
+}
+
+// inRange reports whether the record has an allowed number of certificates, and all its times are from 0 to end.
+func (r regionRecord) inRange(end time.Duration) bool {
+	outside := func(at time.Duration) bool { return at < 0 || at > end }
+	if len(r.Certificates) == 0 || len(r.Certificates) > certificatesKept || outside(r.SampleAt) {
+		return false
+	}
+	return !slices.ContainsFunc(r.Certificates, func(c certificateRecord) bool { return outside(c.At) })
 }
 
 type certificateRecord struct {
@@ -58,7 +68,8 @@ type certificateRecord struct {
 // identity returns everything that determines the federations of a tree, and their work.
 func (p Plan) identity() string {
 	return fmt.Sprintf("seed %d, %d nodes, regions %d and %d, %d voters, leaves of %d, %d proofs a second for %v",
-		p.Config.Seed, p.Config.Nodes, p.Config.Regions, p.Tree.ParentRegions, p.Config.Voters, p.Tree.LeafNodes, p.Work.Rate, p.Work.Duration)
+		p.Config.Seed, p.Config.Nodes, p.Config.Regions, p.Tree.ParentRegions, p.Config.Voters, p.Tree.LeafNodes,
+		p.Work.Rate, p.Work.Duration)
 }
 
 func sharePath(dir string, share int) string {
@@ -129,6 +140,8 @@ func (t *tree) writeShare() error {
 // must agree with it.
 func (t *tree) readShares() error {
 	leaves := t.all[len(t.live):]
+
+	// The first share says how many there are.
 	for i := 0; i == 0 || i < t.shares[0].Shares; i++ {
 		path := sharePath(t.plan.Tree.Replay, i)
 		f, err := os.Open(path) //nolint:gosec // the user names the directory
@@ -147,30 +160,29 @@ func (t *tree) readShares() error {
 
 // readShare checks the form of a share. The parents check its certificates, and a bundle checks each sample.
 func (t *tree) readShare(r io.Reader, share int, leaves []*branch) (*shareFile, error) {
-	var s shareFile
-	switch err := json.NewDecoder(io.LimitReader(r, shareBytesMax)).Decode(&s); {
+	var file shareFile
+	switch err := json.NewDecoder(io.LimitReader(r, shareBytesMax)).Decode(&file); {
 	case err != nil:
 		return nil, fmt.Errorf("it is not a share of at most %d bytes: %w", shareBytesMax, err)
-	case s.Run != t.plan.identity():
+	case file.Run != t.plan.identity():
 		return nil, fmt.Errorf("it is a share of %.200q, but this run has %q; use the same flags for all",
-			s.Run, t.plan.identity())
-	case s.Shares < 1 || s.Shares > len(leaves) || share > 0 && s.Shares != t.shares[0].Shares:
-		return nil, fmt.Errorf("it is one of %d shares, which does not fit the others; use an empty directory for each tree", s.Shares)
+			file.Run, t.plan.identity())
+	case file.Shares < 1, file.Shares > len(leaves), share > 0 && file.Shares != t.shares[0].Shares:
+		return nil, fmt.Errorf("it is one of %d shares, which does not fit the others; "+
+			"use an empty directory for each tree", file.Shares)
 	}
 
 	nodes := 0
-	for i := share; i < len(leaves); i += s.Shares {
+	for i := share; i < len(leaves); i += file.Shares {
 		b := leaves[i]
 		b.fed = b.plan.Config.federation(governed, b.plan.Config.Change)
-		b.record = s.Leaves[b.name]
+		b.record = file.Leaves[b.name]
 		if b.record == nil || !bytes.Equal(b.record.Document, b.fed.Document.Canonical()) {
 			return nil, fmt.Errorf("it lacks the document of %s; run share %d again with this program", b.name, share)
 		}
 
-		outside := func(at time.Duration) bool { return at < 0 || at > t.plan.Work.Duration+t.plan.Liveness }
 		for region, r := range b.record.Regions {
-			if b.fed.Cosign[region] == nil || len(r.Certificates) == 0 || len(r.Certificates) > certificatesKept || outside(r.SampleAt) ||
-				slices.ContainsFunc(r.Certificates, func(c certificateRecord) bool { return outside(c.At) }) {
+			if b.fed.Cosign[region] == nil || !r.inRange(t.plan.Work.Duration+t.plan.Liveness) {
 				return nil, fmt.Errorf("region %.64q of %s is unknown, or its certificates are out of range",
 					region, b.name)
 			}
@@ -182,10 +194,11 @@ func (t *tree) readShare(r io.Reader, share int, leaves []*branch) (*shareFile, 
 		}
 	}
 
-	if s.Report == nil || !s.Report.OK() || s.Report.Count(report.StatusBroken) > 0 || s.Report.Nodes != nodes {
+	succeeded := file.Report != nil && file.Report.OK() && file.Report.Count(report.StatusBroken) == 0
+	if !succeeded || file.Report.Nodes != nodes {
 		return nil, fmt.Errorf("it lacks the report of a complete run of %d nodes", nodes)
 	}
-	return &s, nil
+	return &file, nil
 }
 
 // replay anchors the certificates of a leaf, each at the time when it was complete. The parent must accept them.
@@ -202,7 +215,9 @@ func (b *branch) replay(ctx context.Context) error {
 		wg.Go(func() {
 			keys := fsmtest.AsChild(b.name, b.fed)
 			for _, c := range b.record.Regions[region].Certificates {
-				errs[i] = cmp.Or(errs[i], periodic.Sleep(ctx, time.Until(b.started.Add(c.At))), refusal(b.sendAnchor(ctx, keys, region, []byte(c.Note), c.Proof)))
+				waitErr := periodic.Sleep(ctx, time.Until(b.started.Add(c.At)))
+				outcome, err := b.sendAnchor(ctx, keys, region, []byte(c.Note), c.Proof)
+				errs[i] = cmp.Or(errs[i], waitErr, refusal(outcome, err))
 			}
 		})
 	}

@@ -114,7 +114,7 @@ func TestSharesAreReplayed(t *testing.T) {
 	}
 	rep, err := Simulate(t.Context(), replay, nil)
 	if err != nil || !rep.OK() {
-		t.Fatalf("%v, %+v", err, rep)
+		t.Fatalf("replay the shares: %v, %+v; want a successful run", err, rep)
 	}
 	if rep.Nodes != 8 || rep.Tree.NodesAlive != 4 || rep.Tree.Levels[2].Bundles != 4 || rep.Proofs.Committed != committed+rep.Timings[0].Count+rep.Timings[1].Count {
 		t.Errorf("the replay has %d nodes, the proofs %+v and the tree %+v; the shares committed %d",

@@ -47,7 +47,7 @@ func (w *World) branch(t *testing.T, region string) fsm.Receipt {
 		agent.Sign("session.branch", map[string]any{"session": opened.Session, "name": "b"}, opened.Head).Canonical(),
 	})
 	if err != nil || outcomes[0].Reject != nil {
-		t.Fatalf("%v, %+v", err, outcomes)
+		t.Fatalf("submit a branch: %v, %+v; want a receipt", err, outcomes)
 	}
 	return outcomes[0].Receipt
 }

@@ -58,7 +58,10 @@ func watchRun(s shape, progress func(Progress)) (stop func() used) {
 }
 
 func (u used) addTo(r *report.Report) {
-	r.WallSeconds, r.CPUSeconds, r.GoroutinesMax, r.PeakRSSBytes = u.wall.Seconds(), u.cpu.Seconds(), u.goroutines, peakMemory()
+	r.WallSeconds = u.wall.Seconds()
+	r.CPUSeconds = u.cpu.Seconds()
+	r.GoroutinesMax = u.goroutines
+	r.PeakRSSBytes = peakMemory()
 	r.Phases = u.phases
 }
 

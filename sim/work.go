@@ -53,7 +53,9 @@ func (w *World) open(ctx context.Context, n *Node, session string, change ...fun
 		o, err = n.submit(ctx, proof)
 	}
 
-	if up := n.Running(); err == nil && up != nil && o.Receipt.Code == pci.RejectPolicyMismatch && agent.Document != fmt.Sprintf("%x", up.Document().Digest()) {
+	up := n.Running()
+	mismatched := err == nil && o.Receipt.Code == pci.RejectPolicyMismatch
+	if mismatched && up != nil && agent.Document != fmt.Sprintf("%x", up.Document().Digest()) {
 		agent.Follow(up.Document())
 		return w.open(ctx, n, session, change...)
 	}
@@ -126,5 +128,6 @@ func (w *World) wallMillis() int64 { return time.Now().Add(time.Duration(w.leape
 func (w *World) opening(region, session string, change ...func(*pci.Draft)) []byte {
 	agent := w.agent(region)
 	agent.NowMillis = w.wallMillis()
-	return agent.Sign(action.SessionOpen, map[string]any{"region": region, "session": session}, "", change...).Canonical()
+	data := map[string]any{"region": region, "session": session}
+	return agent.Sign(action.SessionOpen, data, "", change...).Canonical()
 }

@@ -45,7 +45,7 @@ type work struct {
 	wg          sync.WaitGroup // pending submissions
 	ahead       int            // calls of submit whose proofs were already sent with a chain
 
-	mu          sync.Mutex           // guards the fields below, and the crews
+	mu          sync.Mutex           // guards the fields below, and the agent groups
 	agentGroups []*agentGroup        // of the regions that have work
 	sent        int                  // proofs
 	bad         int                  // of them
@@ -115,31 +115,34 @@ func (k *work) submit(ctx context.Context, at time.Duration) {
 		return
 	}
 
-	c := k.agentGroups[int(at/k.plan.turn())%len(k.agentGroups)]
-	up := k.world.runningIn(c.region)
+	group := k.agentGroups[int(at/k.plan.turn())%len(k.agentGroups)]
+	up := k.world.runningIn(group.region)
 	if len(up) == 0 {
 		return
 	}
 
-	n := up[k.draw.IntN(len(up))]
-	running := n.Running()
+	target := up[k.draw.IntN(len(up))]
+	running := target.Running()
 	submitted := time.Now()
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
 	k.sent++
 	k.open++
-	k.countRegion(c, at)
-	j := k.next(c)
+	k.countRegion(group, at)
+
+	job := k.next(group)
 	room := k.room(at)
-	sent := j.request(room)
+	sent := job.request(room)
 	k.sent += len(sent) - 1
-	c.tally.sentAt = append(c.tally.sentAt, slices.Repeat([]time.Time{submitted}, len(sent))...)
+	group.tally.sentAt = append(group.tally.sentAt, slices.Repeat([]time.Time{submitted}, len(sent))...)
+
+	// The request stands for this many calls of submit. One that is sent again can be longer than the room.
 	due := min(len(sent), room)
 	k.ahead = due - 1
-	c.tally.due += due
+	group.tally.due += due
 	if sent[0].gate != "" {
-		c.tally.dueBad += due
+		group.tally.dueBad += due
 	}
 	k.wg.Go(func() {
 		ctx, cancel := context.WithTimeout(ctx, receiptTimeout)
@@ -151,22 +154,22 @@ func (k *work) submit(ctx context.Context, at time.Duration) {
 
 		k.open--
 		if err != nil {
-			c.tally.proofs.Failed += len(sent)
-			c.urgent.push(j) // the same bytes again, so that each proof takes effect only once
+			group.tally.proofs.Failed += len(sent)
+			group.urgent.push(job) // the same bytes again, so that each proof takes effect only once
 			return
 		}
 
-		before := len(c.tally.acked)
-		for i, follows := range c.decided(j, outcomes) {
+		before := len(group.tally.acked)
+		for i, follows := range group.decided(job, outcomes) {
 			if follows {
-				c.tally.proofs.Failed++
+				group.tally.proofs.Failed++
 			} else {
-				k.answered(&c.tally, n, sent[i], submitted, &outcomes[i])
+				k.answered(&group.tally, target, sent[i], submitted, &outcomes[i])
 			}
 		}
 
-		if acked := c.tally.acked[before:]; len(acked) == len(sent) {
-			c.tally.served = append(c.tally.served, servedRequest{acked[len(acked)-1], due})
+		if acked := group.tally.acked[before:]; len(acked) == len(sent) {
+			group.tally.served = append(group.tally.served, servedRequest{acked[len(acked)-1], due})
 		}
 	})
 }
@@ -191,10 +194,13 @@ func (k *work) next(c *agentGroup) *job {
 	if j := c.urgent.pop(); j != nil {
 		return j
 	}
+
+	// A bad proof is due in the middle of each series of badEvery proofs.
 	if k.bad < (k.sent+badEvery/2)/badEvery {
 		all := gates()
 		for i := range all { // the gates take turns; one that cannot be tried now is left out
-			if j := c.offend(&all[(k.plan.Work.firstGate+k.bad+i)%len(all)], k.clocksWrong); j != nil {
+			turn := (k.plan.Work.firstGate + k.bad + i) % len(all)
+			if j := c.offend(&all[turn], k.clocksWrong); j != nil {
 				k.bad++
 				c.tally.proofs.Bad++
 				return j
@@ -212,20 +218,20 @@ func (k *work) next(c *agentGroup) *job {
 }
 
 // answered counts an answer, and lets the auditor check it.
-func (k *work) answered(t *tally, n *Node, p *proof, submitted time.Time, o *submit.Decided) {
+func (k *work) answered(t *tally, from *Node, sent *proof, submitted time.Time, o *submit.Decided) {
 	by := refusedBy(o)
 	switch {
-	case n.byzantine.Load() != nil:
+	case from.byzantine.Load() != nil:
 		t.proofs.Ignored++
 		return
-	case k.tooLate(p, o):
+	case k.tooLate(sent, o):
 		t.proofs.Failed++
 		return
 	}
 
-	k.world.Auditor.decided(n.Region, p, o)
+	k.world.Auditor.decided(from.Region, sent, o)
 	r := &o.Receipt
-	if p.gate == "" && p.purpose.transition() {
+	if sent.gate == "" && sent.purpose.transition() {
 		t.judged++
 		if r.Fate != nil && r.Fate.Passed {
 			t.passed++
@@ -239,10 +245,10 @@ func (k *work) answered(t *tally, n *Node, p *proof, submitted time.Time, o *sub
 	}
 
 	t.acked = append(t.acked, timedProof{
-		acknowledged{n.Region, r.Index, r.Digest},
-		p.purpose,
-		submitted,
-		time.Since(submitted),
+		acknowledged: acknowledged{from.Region, r.Index, r.Digest},
+		purpose:      sent.purpose,
+		submitted:    submitted,
+		took:         time.Since(submitted),
 	})
 }
 
@@ -250,7 +256,8 @@ func (k *work) answered(t *tally, n *Node, p *proof, submitted time.Time, o *sub
 // changed.
 func (k *work) tooLate(p *proof, o *submit.Decided) bool {
 	code := o.Receipt.Code
-	if p.gate == gateTimestamp || code != pci.RejectTimestampStale && code != pci.RejectTimestampFuture {
+	aboutTimestamp := code == pci.RejectTimestampStale || code == pci.RejectTimestampFuture
+	if p.gate == gateTimestamp || !aboutTimestamp {
 		return false
 	}
 	return k.clocksWrong || k.world.wallMillis()-p.signedMillis > clockErrorMax.Milliseconds()
@@ -263,7 +270,8 @@ func (k *work) countRegion(c *agentGroup, at time.Duration) {
 		k.working = map[*agentGroup]bool{}
 		k.atOnce = append(k.atOnce, 0)
 	}
-	k.working[c], c.worked = true, true
+	k.working[c] = true
+	c.worked = true
 	k.atOnce[len(k.atOnce)-1] = len(k.working)
 }
 
@@ -278,7 +286,7 @@ func (k *work) worksIn(region string) bool {
 	return slices.ContainsFunc(k.agentGroups, func(c *agentGroup) bool { return c.region == region })
 }
 
-// agentGroupsOf returns the crews of the regions that have lied, or those of the honest ones.
+// agentGroupsOf returns the agent groups of the regions that have lied, or those of the honest ones.
 func (k *work) agentGroupsOf(liars bool) []*agentGroup {
 	return slices.DeleteFunc(slices.Clone(k.agentGroups), func(c *agentGroup) bool {
 		return k.world.isByzantine(c.region) != liars
@@ -289,12 +297,13 @@ func (k *work) agentGroupsOf(liars bool) []*agentGroup {
 func (k *work) counts() report.Proofs { return k.sum(k.agentGroupsOf(false)) }
 
 // sum adds up the proofs of some regions. A proof is attested if the newest certificate of its region covers its entry.
-func (k *work) sum(crews []*agentGroup) (p report.Proofs) {
+func (k *work) sum(groups []*agentGroup) (p report.Proofs) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
-	for _, c := range crews {
-		t, certified := &c.tally, k.world.Auditor.Certified(c.region)
+	for _, c := range groups {
+		t := &c.tally
+		certified := k.world.Auditor.Certified(c.region)
 		p.Submitted += len(t.sentAt)
 		p.Bad += t.proofs.Bad
 		p.Refused += t.proofs.Refused
@@ -312,34 +321,36 @@ func (k *work) sum(crews []*agentGroup) (p report.Proofs) {
 }
 
 // addTo adds the workload's figures to a report. All submissions must have ended.
-func (k *work) addTo(r *report.Report) {
-	r.Proofs, r.ByzantineProofs, r.RefusedByGate = k.counts(), k.sum(k.agentGroupsOf(true)), map[string]int{}
+func (k *work) addTo(rep *report.Report) {
+	rep.Proofs = k.counts()
+	rep.ByzantineProofs = k.sum(k.agentGroupsOf(true))
+	rep.RefusedByGate = map[string]int{}
 	for _, g := range gates() {
-		r.RefusedByGate[g.name] = 0
+		rep.RefusedByGate[g.name] = 0
 	}
 
 	passed := 0
 	for _, c := range k.agentGroupsOf(false) {
-		r.FateJudged += c.tally.judged
+		rep.FateJudged += c.tally.judged
 		passed += c.tally.passed
 		for gate, n := range c.tally.refused {
-			r.RefusedByGate[gate] += n
+			rep.RefusedByGate[gate] += n
 		}
 	}
 
-	if r.FateJudged > 0 {
-		r.FatePassRate = new(float64(passed) / float64(r.FateJudged))
+	if rep.FateJudged > 0 {
+		rep.FatePassRate = new(float64(passed) / float64(rep.FateJudged))
 	}
 
 	for _, c := range k.agentGroups {
 		if c.worked {
-			r.Working.Regions++
+			rep.Working.Regions++
 		}
 	}
 
 	slices.Sort(k.atOnce)
-	r.Working.AtOnce = report.Rank(k.atOnce, 0.5)
-	r.Working.Share = float64(r.Working.AtOnce) / float64(r.Regions)
+	rep.Working.AtOnce = report.Rank(k.atOnce, 0.5)
+	rep.Working.Share = float64(rep.Working.AtOnce) / float64(rep.Regions)
 }
 
 // gini returns the highest Gini coefficient among the markets of honest regions that have accepted a proof of the

@@ -59,9 +59,14 @@ func New(ctx context.Context, cfg Config) (w *World, err error) {
 	}
 
 	w = &World{
-		cfg: cfg, memo: newMemo(), metrics: instrument.NewShared(), regions: make(map[string][]*Node),
-		agents: make(map[string]*fsmtest.Sender), operators: make(map[string]*fsmtest.Sender),
-		partitions: make(map[string]func(from, to *Node) bool), impairments: make(map[string]impairmentRule),
+		cfg:         cfg,
+		memo:        newMemo(),
+		metrics:     instrument.NewShared(),
+		regions:     make(map[string][]*Node),
+		agents:      make(map[string]*fsmtest.Sender),
+		operators:   make(map[string]*fsmtest.Sender),
+		partitions:  make(map[string]func(from, to *Node) bool),
+		impairments: make(map[string]impairmentRule),
 	}
 
 	w.Fed = cfg.federation(cfg.Change)

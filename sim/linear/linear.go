@@ -38,7 +38,8 @@ func Model() porcupine.Model {
 	return porcupine.Model{
 		Init: func() any { return "" },
 		Step: func(state, input, output any) (bool, any) {
-			in, out := input.(Input), output.(Output) //nolint:errcheck // operations are made of these alone
+			in := input.(Input)    //nolint:errcheck // operations are made of these alone
+			out := output.(Output) //nolint:errcheck // operations are made of these alone
 			switch {
 			case in.Read:
 				return out.Head == state, state
@@ -49,7 +50,8 @@ func Model() porcupine.Model {
 			}
 		},
 		DescribeOperation: func(input, output any) string {
-			in, out := input.(Input), output.(Output) //nolint:errcheck // operations are made of these alone
+			in := input.(Input)    //nolint:errcheck // operations are made of these alone
+			out := output.(Output) //nolint:errcheck // operations are made of these alone
 			if in.Read {
 				return fmt.Sprintf("read %.6s", out.Head)
 			}
@@ -103,7 +105,8 @@ func Chain(agent *fsmtest.Sender, open map[string]any, from Tip, n int) []Step {
 		case "init":
 			data = fsmtest.Transition(id, to, "via", []any{"active"})
 		case "computing":
-			to, data = "validated", fsmtest.Transition(id, "validated")
+			to = "validated"
+			data = fsmtest.Transition(id, "validated")
 		default:
 			data = fsmtest.Transition(id, to, "via", []any{"committed", "active"})
 		}

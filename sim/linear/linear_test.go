@@ -42,7 +42,7 @@ func TestModel(t *testing.T) {
 		}, porcupine.Ok},
 	} {
 		if got := Explained(c.ops, time.Minute); got != c.want {
-			t.Errorf("%s: %v", name, got)
+			t.Errorf("%s: Explained = %v, want %v", name, got, c.want)
 		}
 	}
 }

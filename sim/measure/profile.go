@@ -7,6 +7,7 @@ import (
 	"os"
 	"runtime"
 	"runtime/pprof"
+	"slices"
 	"strings"
 
 	"github.com/bizra/bizra/sim"
@@ -35,10 +36,15 @@ func (p *Profiles) End() error {
 
 // Saw must be called with the current phase. It returns all errors so far.
 func (p *Profiles) Saw(phase string) error {
-	if p.Prefix == "" || phase == p.phase || p.End() != nil {
+	if p.Prefix == "" || phase == p.phase {
 		return p.err
 	}
-	if !p.taken && (phase == sim.PhaseLive || phase == sim.PhaseAnchor || phase == sim.PhaseAudit || phase == sim.PhaseClose) {
+	if err := p.End(); err != nil {
+		return err
+	}
+
+	afterWork := []string{sim.PhaseLive, sim.PhaseAnchor, sim.PhaseAudit, sim.PhaseClose}
+	if !p.taken && slices.Contains(afterWork, phase) {
 		p.taken = true
 		runtime.GC()
 		for _, name := range []string{"heap", "goroutine"} {

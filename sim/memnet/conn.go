@@ -31,6 +31,7 @@ type conn struct {
 
 // join creates a connection unless the hosts are connected already.
 func join(dialer, listener *Host, there, back time.Duration, release func()) (c *conn, made bool, err error) {
+	// Lock the hosts in the order of their IDs, because each may dial the other at the same time.
 	first := dialer
 	second := listener
 	if first.id > second.id {
@@ -54,8 +55,10 @@ func join(dialer, listener *Host, there, back time.Duration, release func()) (c 
 	now := time.Now()
 	near := &conn{host: dialer, latency: there, dir: network.DirOutbound, opened: now, id: id}
 	far := &conn{host: listener, latency: back, dir: network.DirInbound, opened: now, id: id, release: release}
-	near.far, far.far = far, near
-	dialer.conns[listener.id], listener.conns[dialer.id] = near, far
+	near.far = far
+	far.far = near
+	dialer.conns[listener.id] = near
+	listener.conns[dialer.id] = far
 	return near, true, nil
 }
 
@@ -131,7 +134,8 @@ func (c *conn) CloseWithError(network.ConnErrorCode) error { return c.Close() }
 // closeEnd reports whether this end was open.
 func (c *conn) closeEnd() bool {
 	c.mu.Lock()
-	wasClosed, streams := c.closed, slices.Clone(c.streams)
+	wasClosed := c.closed
+	streams := slices.Clone(c.streams)
 	c.closed = true
 	c.mu.Unlock()
 	if wasClosed {

@@ -122,7 +122,9 @@ func (n *Network) Partition(cut func(from, to peer.ID) bool) {
 	}
 
 	for _, c := range n.connections() {
-		if from, to := c.far.host.id, c.host.id; (*old)(from, to) && !n.isCut(from, to) {
+		from := c.far.host.id
+		to := c.host.id
+		if restored := (*old)(from, to) && !n.isCut(from, to); restored {
 			for _, s := range c.openStreams() {
 				s.in.wakeReaders()
 			}

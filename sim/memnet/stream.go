@@ -63,7 +63,8 @@ func (s *stream) ResetWithError(code network.StreamErrorCode) error {
 func (s *stream) end(err error) {
 	ended := s.in.fail(err)
 	s.conn.remove(s)
-	if !s.out.abandon() && !ended {
+	abandoned := s.out.abandon()
+	if !abandoned && !ended {
 		return
 	}
 
@@ -152,7 +153,8 @@ func (p *pipe) read(b []byte) (int, error) {
 
 // scheduleWake schedules a wake-up for those who wait, unless at is zero. The caller holds mu.
 func (p *pipe) scheduleWake(at time.Time) {
-	if at.IsZero() || !p.wakeAt.IsZero() && !at.Before(p.wakeAt) {
+	wakesInTime := !p.wakeAt.IsZero() && !at.Before(p.wakeAt)
+	if at.IsZero() || wakesInTime {
 		return
 	}
 	p.wakeAt = at
@@ -182,6 +184,7 @@ func (p *pipe) take(b []byte) (n int, at time.Time, err error) {
 
 	switch {
 	case p.cut():
+		// Nothing arrives. Network.Partition wakes the readers when it restores the link.
 	case len(p.segments) > 0:
 		at = p.segments[0].at
 		if !now.Before(at) {
@@ -255,6 +258,8 @@ func (p *pipe) write(b []byte) (int, error) {
 func (p *pipe) send(b []byte) {
 	impairment := p.conn.host.net.impairmentOf(p)
 	at := p.arrival(impairment.Delay)
+
+	// A stream is ordered, so a write cannot arrive before the previous one.
 	if k := len(p.segments); k > 0 && at.Before(p.segments[k-1].at) {
 		at = p.segments[k-1].at
 	}
@@ -264,7 +269,8 @@ func (p *pipe) send(b []byte) {
 	if k := len(p.segments); impairment.Swap && k > 1 && !p.segments[k-2].started {
 		last := &p.segments[k-1]
 		before := &p.segments[k-2]
-		last.data, last.buffer, before.data, before.buffer = before.data, before.buffer, last.data, last.buffer
+		last.data, before.data = before.data, last.data
+		last.buffer, before.buffer = before.buffer, last.buffer
 	}
 
 	if impairment.Duplicate {
@@ -288,7 +294,8 @@ func (p *pipe) finish() {
 	if p.finished || p.readErr != nil {
 		return
 	}
-	p.finished, p.eofAt = true, p.arrival(0)
+	p.finished = true
+	p.eofAt = p.arrival(0)
 	p.changed.Broadcast()
 }
 

@@ -131,8 +131,11 @@ func (r *Report) workFigures(add func(measure, of string, value float64)) {
 	}
 
 	for _, t := range r.Targets() {
-		if met, tested := map[string]float64{Met: 1, Missed: 0}[t.Verdict]; tested {
-			add("target met", t.Name, met)
+		switch t.Verdict {
+		case Met:
+			add("target met", t.Name, 1)
+		case Missed:
+			add("target met", t.Name, 0)
 		}
 	}
 

@@ -10,22 +10,22 @@ type Fit struct {
 
 // FitLine computes an ordinary least-squares line. The confidence band uses Student's t-distribution with n−2 degrees
 // of freedom.
-func FitLine(x, y []float64) (f Fit) {
-	n := float64(len(x))
-	if n < 2 {
+func FitLine(xs, ys []float64) (f Fit) {
+	points := float64(len(xs))
+	if points < 2 {
 		return f
 	}
 
 	var meanX, meanY, spreadX float64
-	for i := range x {
-		meanX += x[i] / n
-		meanY += y[i] / n
+	for i := range xs {
+		meanX += xs[i] / points
+		meanY += ys[i] / points
 	}
 
 	var xy float64
-	for i := range x {
-		spreadX += (x[i] - meanX) * (x[i] - meanX)
-		xy += (x[i] - meanX) * (y[i] - meanY)
+	for i := range xs {
+		spreadX += (xs[i] - meanX) * (xs[i] - meanX)
+		xy += (xs[i] - meanX) * (ys[i] - meanY)
 	}
 
 	if spreadX == 0 {
@@ -34,17 +34,17 @@ func FitLine(x, y []float64) (f Fit) {
 
 	f.Slope = xy / spreadX
 	f.Intercept = meanY - f.Slope*meanX
-	if n < 3 {
+	if points < 3 {
 		return f
 	}
 
 	var squares float64
-	for i := range x {
-		d := y[i] - f.Intercept - f.Slope*x[i]
+	for i := range xs {
+		d := ys[i] - f.Intercept - f.Slope*xs[i]
 		squares += d * d
 	}
 
-	f.Band = student95(len(x)-2) * math.Sqrt(squares/(n-2)/spreadX)
+	f.Band = student95(len(xs)-2) * math.Sqrt(squares/(points-2)/spreadX)
 	return f
 }
 

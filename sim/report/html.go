@@ -28,11 +28,19 @@ var (
 // render writes a template of page.html.
 func render(w io.Writer, name string, data any) error {
 	t, err := template.New("report").Funcs(template.FuncMap{
-		"css": func() template.CSS { return template.CSS(theme.CSS()) }, //nolint:gosec // our own stylesheet
-		"n":   func(n any) string { return sprintf("%d", n) },
-		"pct": func(part float64) string { return fmt.Sprintf("%.1f%%", 100*part) },
-		"of":  func(part, all int) float64 { return float64(part) / float64(max(1, all)) },
-		"ms":  ms, "size": size, "duration": duration, "percent": percent, "sprintf": sprintf, "capital": format.Capital, "count": count, "share": share, "list": format.List,
+		"css":      func() template.CSS { return template.CSS(theme.CSS()) }, //nolint:gosec // our own stylesheet
+		"n":        func(n any) string { return sprintf("%d", n) },
+		"pct":      func(part float64) string { return fmt.Sprintf("%.1f%%", 100*part) },
+		"of":       func(part, all int) float64 { return float64(part) / float64(max(1, all)) },
+		"ms":       ms,
+		"size":     size,
+		"duration": duration,
+		"percent":  percent,
+		"sprintf":  sprintf,
+		"capital":  format.Capital,
+		"count":    count,
+		"share":    share,
+		"list":     format.List,
 	}).Parse(page)
 	if err != nil {
 		return fmt.Errorf("report: page: %w", err)
@@ -125,6 +133,7 @@ type place struct {
 // area has the earliest and the latest place of a continent.
 type area struct{ First, Last place }
 
+// drawMap shows when the example certificate reached each place. Earlier places get their labels first.
 func (d *drawn) drawMap() error {
 	var known map[string]place
 	if err := json.Unmarshal(placesJSON, &known); err != nil || d.Example == nil {
@@ -138,7 +147,10 @@ func (d *drawn) drawMap() error {
 		o := d.Origin
 		p.Arrival = d.Example.Places[name]
 		p.Late = p.LastMS >= gossipTargetMS || p.Reached < p.Nodes
-		p.Ray = fmt.Sprintf("M%d %dQ%d %d %d %d", o.X, o.Y, (o.X+p.X)/2, (o.Y+p.Y)/2-max(o.X-p.X, p.X-o.X)/5, p.X, p.Y)
+
+		// The ray is an SVG curve. Its control point is above the middle, by a fifth of the horizontal distance.
+		lift := max(o.X-p.X, p.X-o.X) / 5
+		p.Ray = fmt.Sprintf("M%d %dQ%d %d %d %d", o.X, o.Y, (o.X+p.X)/2, (o.Y+p.Y)/2-lift, p.X, p.Y)
 		d.Dots = append(d.Dots, p)
 	}
 
@@ -148,7 +160,10 @@ func (d *drawn) drawMap() error {
 			d.Soon++
 		}
 		if p.Reached > 0 {
-			d.Areas[p.Area] = &area{cmp.Or(d.Areas[p.Area], &area{First: p}).First, p}
+			if d.Areas[p.Area] == nil {
+				d.Areas[p.Area] = &area{First: p}
+			}
+			d.Areas[p.Area].Last = p
 		}
 
 		for _, side := range []int{-1, 1} {
@@ -165,13 +180,19 @@ func (d *drawn) drawMap() error {
 func (d *drawn) fits(p place, side int) bool {
 	const height = 13
 	span := func(p place, side int) (left, right int) {
-		end := p.X + side*(7*len(p.City)+36)
+		const letterWidth, restWidth = 7, 36 // estimates, in the units of the map
+		end := p.X + side*(letterWidth*len(p.City)+restWidth)
 		return min(p.X, end), max(p.X, end)
 	}
 	left, right := span(p, side)
-	return left > -20 && right < 1020 && !slices.ContainsFunc(d.Dots, func(o place) bool {
-		l, r := span(o, o.Side)
-		return o.City != p.City && max(o.Y-p.Y, p.Y-o.Y) < height && l <= right && left <= r
+	if onMap := left > -20 && right < 1020; !onMap {
+		return false
+	}
+
+	return !slices.ContainsFunc(d.Dots, func(other place) bool {
+		otherLeft, otherRight := span(other, other.Side)
+		sameRow := max(other.Y-p.Y, p.Y-other.Y) < height
+		return other.City != p.City && sameRow && otherLeft <= right && left <= otherRight
 	})
 }
 
@@ -210,6 +231,8 @@ func addLine[T any](p *plot, name, class string, items []T, point func(T) (x, y 
 // ticks returns round numbers from 0 to at least most.
 func ticks(most float64, unit string) (list []theme.Tick) {
 	most = cmp.Or(most, 1)
+
+	// The step grows to 2, 5, 10, 20 and 50 times a power of ten, until five steps are enough.
 	step := math.Pow(10, math.Floor(math.Log10(most))-1)
 	for _, factor := range []float64{2, 2.5, 2, 2, 2.5} {
 		if most/step > 5 {
@@ -302,13 +325,13 @@ func (d *drawn) drawTimeline() {
 	}
 
 	p := d.Proofs
-	d.Plots["proofs"] = proofs("Proofs", sprintf("%d submitted: %d committed, %d refused, %d without an answer. %d attested.", p.Submitted, p.Committed, p.Refused, p.Failed, p.Attested),
-		func(m Moment) Stages { return m.Stages })
+	text := sprintf("%d submitted: %d committed, %d refused, %d without an answer. %d attested.",
+		p.Submitted, p.Committed, p.Refused, p.Failed, p.Attested)
+	d.Plots["proofs"] = proofs("Proofs", text, func(m Moment) Stages { return m.Stages })
 	if len(d.Lies) > 0 {
 		d.Plots["proofs"].Title = "Proofs of " + count(d.Honest(), "honest region")
-		d.Plots["liars"] = proofs("Proofs of "+count(d.Regions-d.Honest(), "lying region")+", counted apart", d.byzantineProofs(), func(m Moment) Stages {
-			return m.Byzantine
-		})
+		title := "Proofs of " + count(d.Regions-d.Honest(), "lying region") + ", counted apart"
+		d.Plots["liars"] = proofs(title, d.byzantineProofs(), func(m Moment) Stages { return m.Byzantine })
 	}
 
 	if slices.ContainsFunc(d.Timeline, func(m Moment) bool { return m.NodesUp != d.Nodes }) {

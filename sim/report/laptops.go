@@ -10,11 +10,11 @@ import (
 // Laptops describes how the first region served its laptops.
 type Laptops struct {
 	Laptops         int            `json:"laptops"`
-	AtOnceMS        Quantiles      `json:"at_once_ms"`       // from a record to its receipt, when all laptops start together
+	AtOnceMS        Quantiles      `json:"at_once_ms"`       // from a record to its receipt, when all start together
 	WorkingMS       Quantiles      `json:"working_ms"`       // the same in the third minute
-	RulesAgeMS      Quantiles      `json:"rules_age_ms"`     // how long a laptop had not read the constitution when it read it
+	RulesAgeMS      Quantiles      `json:"rules_age_ms"`     // between two readings of the constitution
 	PeakConnections map[string]int `json:"peak_connections"` // by node
-	Starved         int            `json:"starved"`          // laptops that waited too long for a receipt or for the constitution
+	Starved         int            `json:"starved"`          // waited too long for a receipt or for the constitution
 	Displaced       int            `json:"displaced"`        // connections from nodes to voters that ended
 }
 

@@ -88,7 +88,7 @@ type Report struct {
 // OK reports whether the run was completed without a violation.
 func (r *Report) OK() bool { return !r.Interrupted && r.Failure == "" && r.Violations == 0 }
 
-// MarshalJSON implements json.Marshaler. It adds the members summary and targets.
+// MarshalJSON implements json.Marshaler. It adds the fields summary and targets.
 func (r *Report) MarshalJSON() ([]byte, error) {
 	type fields Report
 	return json.Marshal(struct {
@@ -264,7 +264,7 @@ type Violation struct {
 	Last      []Event `json:"last"` // before the violation; times count from the start of the run
 }
 
-// Invariant is a promise, and how often it was checked. Its JSON also has the member status.
+// Invariant is a promise, and how often it was checked. Its JSON also has the field status.
 type Invariant struct {
 	Name       string `json:"name"`
 	Checks     int    `json:"checks"`

@@ -399,7 +399,7 @@ func TestEmpty(t *testing.T) {
 	} {
 		var b bytes.Buffer
 		if err := write(&b); err != nil || b.Len() == 0 || strings.Contains(b.String(), "NaN") {
-			t.Errorf("%v, %q", err, b.String())
+			t.Errorf("write an empty report: %v, %q; want some output without NaN", err, b.String())
 		}
 	}
 }
@@ -473,7 +473,7 @@ func TestQuantiles(t *testing.T) {
 	}
 
 	if q := QuantilesOf(d); q != (Quantiles{500, 900, 990, 1000}) {
-		t.Errorf("%+v", q)
+		t.Errorf("QuantilesOf = %+v, want 500, 900, 990 and 1000", q)
 	}
 	if q := QuantilesOf(nil); q != (Quantiles{}) {
 		t.Errorf("of nothing: %+v", q)
@@ -488,13 +488,13 @@ func TestFit(t *testing.T) {
 	t.Parallel()
 	near := func(a, b float64) bool { return math.Abs(a-b) < 1e-3 }
 	if f := FitLine([]float64{1, 2, 3, 4}, []float64{3, 5, 7, 9}); !near(f.Slope, 2) || !near(f.Intercept, 1) || !near(f.Band, 0) {
-		t.Errorf("%+v", f)
+		t.Errorf("FitLine of exact points = %+v, want slope 2, intercept 1 and no band", f)
 	}
 
 	// Slope 0.6, residuals 0.2, −0.4, 0.2… : sum of squares 0.8 over 3 degrees, t 3.182, over √10.
 	f := FitLine([]float64{1, 2, 3, 4, 5}, []float64{1, 2, 2, 4, 3})
 	if !near(f.Slope, 0.6) || !near(f.Intercept, 0.6) || !near(f.Band, 3.182*math.Sqrt(1.6/3)/math.Sqrt(10)) {
-		t.Errorf("%+v", f)
+		t.Errorf("FitLine of scattered points = %+v, want slope 0.6, intercept 0.6 and band 0.735", f)
 	}
 
 	for _, x := range [][]float64{nil, {1}, {2, 2}} {
@@ -548,7 +548,7 @@ func TestBenchmarks(t *testing.T) {
 
 	var b bytes.Buffer
 	if err := WriteBenchmarks(&b, Measure("x", good, bounds)); err != nil || !strings.Contains(b.String(), "the ambitious bound of 4") || strings.Contains(b.String(), "MISSED") {
-		t.Errorf("%v, %s", err, b.String())
+		t.Errorf("WriteBenchmarks = %v, %s; want the ambitious bound met and none missed", err, b.String())
 	}
 
 	for power, met := range map[float64]bool{0.5: true, 1: true, 2: false} {

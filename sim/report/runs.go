@@ -32,7 +32,7 @@ type Varied struct {
 // NewRuns compares runs.
 func NewRuns(runs []*Report) *Runs {
 	all := &Runs{Schema: Schema, Runs: runs}
-	for _, m := range []struct {
+	for _, metric := range []struct {
 		name string
 		of   func(*Report) float64
 	}{
@@ -56,11 +56,11 @@ func NewRuns(runs []*Report) *Runs {
 	} {
 		var values []float64
 		for _, r := range runs {
-			values = append(values, m.of(r))
+			values = append(values, metric.of(r))
 		}
 		slices.SortFunc(values, cmp.Compare)
 		if len(values) > 0 {
-			all.Spread = append(all.Spread, Varied{m.name, values[0], Rank(values, 0.5), values[len(values)-1]})
+			all.Spread = append(all.Spread, Varied{metric.name, values[0], Rank(values, 0.5), values[len(values)-1]})
 		}
 	}
 
@@ -125,59 +125,72 @@ type Bounds struct {
 }
 
 // Measure compares a run with all bounds.
-func Measure(of string, r *Report, b Bounds) (list []Benchmark) {
+func Measure(of string, run *Report, bounds Bounds) (list []Benchmark) {
 	add := func(y Benchmark) {
 		y.Of = of
-		y.Met = y.AtLeast && y.Measured >= y.Bound || !y.AtLeast && y.Measured <= y.Bound
+		if y.AtLeast {
+			y.Met = y.Measured >= y.Bound
+		} else {
+			y.Met = y.Measured <= y.Bound
+		}
 		list = append(list, y)
 	}
 
-	violations := float64(r.Violations)
-	if !r.OK() {
+	violations := float64(run.Violations)
+	if !run.OK() {
 		violations = max(1, violations)
 	}
 
 	add(Benchmark{Name: "violations, or 1 if the run failed", Measured: violations})
-	add(Benchmark{Name: "promises that were not checked", Measured: float64(r.Count(StatusNotChecked))})
+	add(Benchmark{Name: "promises that were not checked", Measured: float64(run.Count(StatusNotChecked))})
 	add(Benchmark{
 		Name:     "committed transitions, % of all proofs",
-		Measured: 100 * float64(r.Proofs.Transitions) / float64(max(1, r.Proofs.Submitted)),
+		Measured: 100 * float64(run.Proofs.Transitions) / float64(max(1, run.Proofs.Submitted)),
 		Bound:    transitionsLeast,
 		AtLeast:  true,
 	})
 
 	add(Benchmark{
 		Name:     "FATE pass rate, %",
-		Measured: 100 * *cmp.Or(r.FatePassRate, new(0.0)),
+		Measured: 100 * *cmp.Or(run.FatePassRate, new(0.0)),
 		Bound:    fatePassLeast,
 		AtLeast:  true,
 	})
 
-	add(Benchmark{Name: "Gini coefficient, or 1 if not measured", Measured: *cmp.Or(r.Gini, new(1.0)), Bound: giniMost})
-	if b.WallSeconds > 0 {
-		add(Benchmark{Name: "wall, s", Measured: r.WallSeconds, Bound: b.WallSeconds, Moonshot: b.WallMoonshot})
+	add(Benchmark{
+		Name:     "Gini coefficient, or 1 if not measured",
+		Measured: *cmp.Or(run.Gini, new(1.0)),
+		Bound:    giniMost,
+	})
+	if bounds.WallSeconds > 0 {
+		add(Benchmark{
+			Name:     "wall, s",
+			Measured: run.WallSeconds,
+			Bound:    bounds.WallSeconds,
+			Moonshot: bounds.WallMoonshot,
+		})
 	}
-	if b.GiB > 0 {
+	if bounds.GiB > 0 {
 		add(Benchmark{
 			Name:     "peak memory, GiB",
-			Measured: float64(r.PeakRSSBytes) / (1 << 30),
-			Bound:    b.GiB,
-			Moonshot: b.GiBMoonshot,
+			Measured: float64(run.PeakRSSBytes) / (1 << 30),
+			Bound:    bounds.GiB,
+			Moonshot: bounds.GiBMoonshot,
 		})
 	}
 
 	add(Benchmark{
 		Name:     "pairs within 1.25 × direct + 10 ms, %",
-		Measured: 100 * r.Spread.WithinPart,
+		Measured: 100 * run.Spread.WithinPart,
 		Bound:    spreadPartLeast,
 		AtLeast:  true,
 	})
 
-	late := 100 * float64(r.Spread.NearLate) / float64(max(1, r.Spread.NearPairs))
+	late := 100 * float64(run.Spread.NearLate) / float64(max(1, run.Spread.NearPairs))
 	add(Benchmark{Name: "near pairs that took 100 ms or longer, %", Measured: late, Bound: nearLateMost})
 	add(Benchmark{
 		Name:     "certificate time / limit, median",
-		Measured: r.timing("certificate").Ratio,
+		Measured: run.timing("certificate").Ratio,
 		Bound:    certificateMost,
 	})
 
@@ -189,7 +202,8 @@ func MeasureGrowth(runs []*Report) Benchmark {
 	var x, y []float64
 	for _, r := range runs {
 		if copies := r.Traffic.CopiesPerNodeCertificate; copies > 0 && r.Nodes > 1 {
-			x, y = append(x, math.Log(math.Log(float64(r.Nodes)))), append(y, math.Log(copies))
+			x = append(x, math.Log(math.Log(float64(r.Nodes))))
+			y = append(y, math.Log(copies))
 		}
 	}
 

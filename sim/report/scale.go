@@ -70,7 +70,8 @@ func (s *Scale) Summary() string {
 		voters += l.Voters
 	}
 	return sprintf("%s: %s, %s, %d voters",
-		count(int(s.Assumptions.Devices), "device"), count(len(s.Levels), "level"), count(int(federations), "federation"), voters)
+		count(int(s.Assumptions.Devices), "device"), count(len(s.Levels), "level"),
+		count(int(federations), "federation"), voters)
 }
 
 // Assumed lists the assumptions.
@@ -88,7 +89,9 @@ type Grid struct {
 
 // figure formats a number with three significant digits or more.
 func figure(v float64) string {
-	return sprintf(fmt.Sprintf("%%.%df", max(0, min(3, 2-int(math.Floor(math.Log10(max(v, 1e-3))))))), v)
+	magnitude := int(math.Floor(math.Log10(max(v, 1e-3))))
+	decimals := max(0, min(3, 2-magnitude))
+	return sprintf(fmt.Sprintf("%%.%df", decimals), v)
 }
 
 // Grids returns the table of the levels, and that of the formulas' errors.
@@ -155,6 +158,23 @@ func (s *Scale) HTML(w io.Writer) error {
 	}{s, s.plots()})
 }
 
+// addRun draws a cost of a real run as a dot, unless the run did not measure it.
+func (p *plot) addRun(run *Compared, cost float64) {
+	if cost <= 0 {
+		return
+	}
+
+	class := "ln bold"
+	if run.Unseen {
+		class = "m ink"
+	}
+
+	const exponentMax = 12 // where the axis ends
+	at := theme.Point{X: min(exponentMax, math.Log10(run.Devices)), Y: cost}
+	p.Dots = append(p.Dots, dot{Point: at, Class: class, Text: run.Name + ": " + figure(cost)})
+	p.most.Y = max(p.most.Y, cost)
+}
+
 // plots draws each cost against the logarithm of the number of devices.
 func (s *Scale) plots() (list []*plot) {
 	const ofVoter = 3 // the first costs; the others are those of a proof
@@ -162,15 +182,16 @@ func (s *Scale) plots() (list []*plot) {
 		"Cores of one voter", "Network of one voter, in Mbit/s", "Disk of one voter, in GB a day", "Bundle, in KB",
 		"Time to the root, in seconds",
 	} {
-		p := &plot{Title: title, Text: "It stops growing when the federation is full."}
+		chart := &plot{Title: title, Text: "It stops growing when the federation is full."}
 		names := []string{"Leaf", "Parent of leaves", "Parent of parents"}
 		if i >= ofVoter {
-			p.Text = "For a proof in a leaf. A run of a tree is drawn at its depth; it has shorter ledgers and fewer children."
+			chart.Text = "For a proof in a leaf. A run of a tree is drawn at its depth; " +
+				"it has shorter ledgers and fewer children."
 			names = names[:1]
 		}
 
 		for k, text := range []string{"1", "1,000", "a million", "a billion", "10¹²"} {
-			p.xTicks = append(p.xTicks, theme.Tick{At: float64(3 * k), Text: text})
+			chart.xTicks = append(chart.xTicks, theme.Tick{At: float64(3 * k), Text: text})
 		}
 
 		for level, name := range names {
@@ -180,24 +201,16 @@ func (s *Scale) plots() (list []*plot) {
 					trees = append(trees, levels)
 				}
 			}
-			addLine(p, name, []string{"", "good", "wait"}[level], trees, func(l []ScaleLevel) (float64, float64) {
+			addLine(chart, name, []string{"", "good", "wait"}[level], trees, func(l []ScaleLevel) (float64, float64) {
 				return math.Log10(float64(l[0].Devices)), l[level].List()[i]
 			})
 		}
 
 		for _, r := range s.Runs {
-			if v := r.Measured.List()[i]; v > 0 {
-				class := map[bool]string{false: "ln bold", true: "m ink"}[r.Unseen]
-				p.Dots = append(p.Dots, dot{
-					theme.Point{X: min(12, math.Log10(r.Devices)), Y: v},
-					class,
-					r.Name + ": " + figure(v),
-				})
-				p.most.Y = max(p.most.Y, v)
-			}
+			chart.addRun(&r, r.Measured.List()[i])
 		}
 
-		list = append(list, p)
+		list = append(list, chart)
 	}
 
 	return list

@@ -181,7 +181,8 @@ type Target struct {
 
 // Targets judges the run by the blueprint's gates. A run that ended early can miss a target, but cannot meet one.
 func (r *Report) Targets() []Target {
-	all := append([]Target{r.nodesTarget(), r.consensusTarget(), r.gossipTarget(), r.giniTarget(), r.fateTarget()}, r.Availability.targets()...)
+	all := []Target{r.nodesTarget(), r.consensusTarget(), r.gossipTarget(), r.giniTarget(), r.fateTarget()}
+	all = append(all, r.Availability.targets()...)
 	if r.Tree != nil { // consensus and gossip are figures of one federation
 		all = []Target{r.nodesTarget(), r.giniTarget(), r.fateTarget()}
 	}
@@ -301,11 +302,13 @@ func (r *Report) gossipTarget() Target {
 			Note:     "To test it, use a longer --duration.",
 		}
 	case 100*s.Missing > s.Pairs+s.Missing:
-		t.Verdict, t.Of = Missed, sprintf("for 99 %% of the deliveries, but %d never arrived", s.Missing)
+		t.Verdict = Missed
+		t.Of = sprintf("for 99 %% of the deliveries, but %d never arrived", s.Missing)
 	case p99 >= gossipTargetMS:
 		t.Verdict = Missed
 	case r.Regions < placesAll:
-		t.Verdict, t.Note = NotTested, sprintf("Only some places took part; use --regions %d. %s", placesAll, t.Note)
+		t.Verdict = NotTested
+		t.Note = sprintf("Only some places took part; use --regions %d. %s", placesAll, t.Note)
 	}
 
 	return t

@@ -101,21 +101,27 @@ func (t *table) lies(r *Report) {
 
 func (t *table) head(r *Report) {
 	t.section("scenario", "%s, seed %s, engine %s", r.Scenario, fmt.Sprint(r.Seed), r.Engine)
-	t.section("machine", "%d\u00a0× %s, %s, %s %s/%s", r.Machine.CPUs, strings.Join(strings.Fields(r.Machine.Model), "\u00a0"), size(r.Machine.Memory), r.Machine.Go, r.Machine.OS, r.Machine.Arch)
-	t.section("nodes", "%d (%d running GossipSub routers) in %d regions; %d voters, %d members", r.Nodes, r.Routers, r.Regions, r.Voters, r.Members)
-	t.section("regions", "%d of %d worked at once (%s); %d had work at some time", r.Working.AtOnce, r.Regions, percent(r.Working.Share), r.Working.Regions)
+	t.section("machine", "%d\u00a0× %s, %s, %s %s/%s",
+		r.Machine.CPUs, strings.Join(strings.Fields(r.Machine.Model), "\u00a0"), size(r.Machine.Memory), r.Machine.Go,
+		r.Machine.OS, r.Machine.Arch)
+	t.section("nodes", "%d (%d running GossipSub routers) in %d regions; %d voters, %d members",
+		r.Nodes, r.Routers, r.Regions, r.Voters, r.Members)
+	t.section("regions", "%d of %d worked at once (%s); %d had work at some time",
+		r.Working.AtOnce, r.Regions, percent(r.Working.Share), r.Working.Regions)
 }
 
 func (t *table) work(r *Report) {
 	p := r.Proofs
 	t.linef("")
-	t.section("proofs", "%d submitted, %d committed, %d refused, %d without an answer; %d\u00a0attested by %d certificates", p.Submitted,
+	t.section("proofs", "%d submitted, %d committed, %d refused, %d without an answer; "+
+		"%d\u00a0attested by %d certificates", p.Submitted,
 		p.Committed, p.Refused, p.Failed, p.Attested, r.Certificates)
 	if len(r.Lies) > 0 {
 		t.section("liars", "counted apart, and in no other figure: %s", r.byzantineProofs())
 	}
 
-	t.section("committed", "%d transitions (%d used a license, %d ended a session), %d\u00a0trades, %d others, such as openings of sessions",
+	t.section("committed", "%d transitions (%d used a license, %d ended a session), %d\u00a0trades, %d others, "+
+		"such as openings of sessions",
 		p.Transitions, p.Licensed, p.Sessions, p.Trades, p.Committed-p.Transitions-p.Trades)
 	var gates []string
 	for _, name := range slices.Sorted(maps.Keys(r.RefusedByGate)) {
@@ -130,7 +136,8 @@ func (t *table) work(r *Report) {
 
 func (r *Report) byzantineProofs() string {
 	p := r.ByzantineProofs
-	return sprintf("%d submitted: %d committed and %d refused before the lie, %d answers ignored after it, %d without an answer. %d attested.",
+	return sprintf("%d submitted: %d committed and %d refused before the lie, %d answers ignored after it, "+
+		"%d without an answer. %d attested.",
 		p.Submitted, p.Committed, p.Refused, p.Ignored, p.Failed, p.Attested)
 }
 
@@ -167,7 +174,8 @@ func (t *table) times(r *Report) {
 		if x.Limit.P99 > 0 {
 			ratio = fmt.Sprintf("%.2f", x.Took.P99/x.Limit.P99)
 		}
-		t.linef(row, x.Name, sprintf("%d", x.Count), ms(x.Took.P50), ms(x.Took.P90), ms(x.Took.P99), ms(x.Took.Max), limit, ratio)
+		t.linef(row, x.Name, sprintf("%d", x.Count),
+			ms(x.Took.P50), ms(x.Took.P90), ms(x.Took.P99), ms(x.Took.Max), limit, ratio)
 	}
 
 	for _, x := range r.Timings {
@@ -199,10 +207,13 @@ func (t *table) spread(r *Report) {
 		return
 	}
 
-	t.section("spread", "%s of %d deliveries of a certificate took at most %.2f × the direct latency + 10 ms", percent(s.WithinPart), s.Pairs, s.WithinFactor)
-	t.wrap(indent, sprintf("%d of the %d deliveries over less than 80 ms of distance took 100 ms or longer; certificates that never reached a node: %d", s.NearLate, s.NearPairs, s.Missing))
+	t.section("spread", "%s of %d deliveries of a certificate took at most %.2f × the direct latency + 10 ms",
+		percent(s.WithinPart), s.Pairs, s.WithinFactor)
+	t.wrap(indent, sprintf("%d of the %d deliveries over less than 80 ms of distance took 100 ms or longer; "+
+		"certificates that never reached a node: %d", s.NearLate, s.NearPairs, s.Missing))
 	x := r.Traffic
-	t.section("traffic", "per node: %.0f messages, %s; per certificate: %.2f copies per node, %.2f duplicates per delivery", x.MessagesPerNode,
+	t.section("traffic", "per node: %.0f messages, %s; per certificate: %.2f copies per node, "+
+		"%.2f duplicates per delivery", x.MessagesPerNode,
 		size(int64(x.BytesPerNode)), x.CopiesPerNodeCertificate, x.DuplicatesPerDelivery)
 	for _, p := range x.Protocols {
 		t.linef("%s%-24s %12d messages %10s", indent, p.Name, p.Messages, size(p.Bytes))
@@ -210,7 +221,8 @@ func (t *table) spread(r *Report) {
 }
 
 func (t *table) costs(r *Report) {
-	t.section("cost", "wall %s, CPU %s, peak memory %s, %d goroutines; %s of virtual time", duration(r.WallSeconds), duration(r.CPUSeconds),
+	t.section("cost", "wall %s, CPU %s, peak memory %s, %d goroutines; %s of virtual time",
+		duration(r.WallSeconds), duration(r.CPUSeconds),
 		size(r.PeakRSSBytes), r.GoroutinesMax, duration(r.VirtualSeconds))
 	parts := make([]string, len(r.Phases))
 	for i, p := range r.Phases {
@@ -267,19 +279,20 @@ func (t *table) settings(r *Report) {
 	}
 }
 
-func (t *table) verdict(r *Report) {
+func (t *table) verdict(run *Report) {
 	t.linef("")
-	for _, f := range r.Findings {
+	for _, f := range run.Findings {
 		t.section("found", "%s", f)
 	}
 
-	last := r.Events
-	for _, b := range r.Broken {
-		t.section("BROKEN", "%s, at %s of virtual time, seed %s: %s", b.Invariant, duration(b.At), fmt.Sprint(r.Seed), b.What)
+	last := run.Events
+	for _, b := range run.Broken {
+		t.section("BROKEN", "%s, at %s of virtual time, seed %s: %s",
+			b.Invariant, duration(b.At), fmt.Sprint(run.Seed), b.What)
 		last = b.Last
 	}
 
-	if !r.OK() && len(last) > 0 {
+	if !run.OK() && len(last) > 0 {
 		t.section("before", "last events, with their virtual time:")
 		for _, e := range last[max(0, len(last)-eventsShown):] {
 			t.wrap(fmt.Sprintf("%9.3fs ", e.At), e.What)
@@ -287,18 +300,20 @@ func (t *table) verdict(r *Report) {
 	}
 
 	switch {
-	case r.Interrupted:
+	case run.Interrupted:
 		t.wrap("INTERRUPTED ", "results so far")
-	case r.Failure != "":
-		t.section("FAILED", "%s", r.Failure)
-	case r.Violations > 0:
-		t.section("result", "%s broken", count(r.Violations, "promise"))
-	case r.Count(StatusBroken) > 0:
+	case run.Failure != "":
+		t.section("FAILED", "%s", run.Failure)
+	case run.Violations > 0:
+		t.section("result", "%s broken", count(run.Violations, "promise"))
+	case run.Count(StatusBroken) > 0:
 		t.section("result", "a promise was broken, as the scenario expects")
-	case r.Count(StatusNotChecked) > 0:
-		t.section("result", "%d promises held, %d %s; a longer run checks more", r.Count(StatusHeld), r.Count(StatusNotChecked), StatusNotChecked)
+	case run.Count(StatusNotChecked) > 0:
+		t.section("result", "%d promises held, %d %s; a longer run checks more",
+			run.Count(StatusHeld), run.Count(StatusNotChecked), StatusNotChecked)
 	default:
-		t.section("result", "every promise held: %d proofs attested, %d bad ones refused", r.Proofs.Attested, r.Proofs.Refused)
+		t.section("result", "every promise held: %d proofs attested, %d bad ones refused",
+			run.Proofs.Attested, run.Proofs.Refused)
 	}
 }
 

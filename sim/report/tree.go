@@ -64,7 +64,8 @@ func (t *Tree) Facts() (facts []Step) {
 	case t.Replayed > 0:
 		facts = append(facts, Step{
 			Title: "replay",
-			Text: sprintf("The leaves ran earlier, in %s, and nothing flowed down to them. Only the %d nodes of the parents were alive in this run.",
+			Text: sprintf("The leaves ran earlier, in %s, and nothing flowed down to them. "+
+				"Only the %d nodes of the parents were alive in this run.",
 				count(t.Replayed, "share"), t.NodesAlive),
 		})
 	}
@@ -72,41 +73,49 @@ func (t *Tree) Facts() (facts []Step) {
 	return facts
 }
 
+func (p *Proofs) add(other Proofs) {
+	p.Submitted += other.Submitted
+	p.Committed += other.Committed
+	p.Attested += other.Attested
+	p.Refused += other.Refused
+	p.Failed += other.Failed
+	p.Ignored += other.Ignored
+	p.Bad += other.Bad
+	p.Transitions += other.Transitions
+	p.Licensed += other.Licensed
+	p.Sessions += other.Sessions
+	p.Trades += other.Trades
+}
+
 // Add adds the counts of other federations. It takes only numbers, for the gates and promises that r has.
-func (r *Report) Add(o *Report) {
-	p := &r.Proofs
-	q := o.Proofs
-	*p = Proofs{
-		p.Submitted + q.Submitted, p.Committed + q.Committed, p.Attested + q.Attested, p.Refused + q.Refused,
-		p.Failed + q.Failed, p.Ignored + q.Ignored,
-		p.Bad + q.Bad, p.Transitions + q.Transitions, p.Licensed + q.Licensed, p.Sessions + q.Sessions,
-		p.Trades + q.Trades,
-	}
+func (r *Report) Add(other *Report) {
+	r.Proofs.add(other.Proofs)
 
-	r.Nodes += o.Nodes
-	r.Regions += o.Regions
-	r.Voters += o.Voters
-	r.Members += o.Members
-	r.Routers += o.Routers
-	r.Certificates += o.Certificates
-	r.Working.Regions += o.Working.Regions
-	r.Working.AtOnce += o.Working.AtOnce
+	r.Nodes += other.Nodes
+	r.Regions += other.Regions
+	r.Voters += other.Voters
+	r.Members += other.Members
+	r.Routers += other.Routers
+	r.Certificates += other.Certificates
+	r.Working.Regions += other.Working.Regions
+	r.Working.AtOnce += other.Working.AtOnce
 	for gate := range r.RefusedByGate {
-		r.RefusedByGate[gate] += o.RefusedByGate[gate]
+		r.RefusedByGate[gate] += other.RefusedByGate[gate]
 	}
 
-	if o.FatePassRate != nil && r.FatePassRate != nil {
-		r.FatePassRate = new((*r.FatePassRate*float64(r.FateJudged) + *o.FatePassRate*float64(o.FateJudged)) / float64(max(1, r.FateJudged+o.FateJudged)))
-	} else if o.FatePassRate != nil {
-		r.FatePassRate = o.FatePassRate
+	if other.FatePassRate != nil && r.FatePassRate != nil {
+		passed := *r.FatePassRate*float64(r.FateJudged) + *other.FatePassRate*float64(other.FateJudged)
+		r.FatePassRate = new(passed / float64(max(1, r.FateJudged+other.FateJudged)))
+	} else if other.FatePassRate != nil {
+		r.FatePassRate = other.FatePassRate
 	}
 
-	r.FateJudged += o.FateJudged
-	if o.Gini != nil && (r.Gini == nil || *o.Gini > *r.Gini) {
-		r.Gini = o.Gini
+	r.FateJudged += other.FateJudged
+	if other.Gini != nil && (r.Gini == nil || *other.Gini > *r.Gini) {
+		r.Gini = other.Gini
 	}
 
-	for _, x := range o.Invariants {
+	for _, x := range other.Invariants {
 		if i := slices.IndexFunc(r.Invariants, func(own Invariant) bool { return own.Name == x.Name }); i >= 0 {
 			r.Invariants[i].Checks += x.Checks
 			r.Invariants[i].Violations += x.Violations

@@ -12,7 +12,7 @@ func TestRoundTrip(t *testing.T) {
 	b := Encode(&pb.RPC{Publish: []*pb.Message{{Topic: &topic, Data: []byte("x")}, {Topic: &topic, Data: []byte("y")}}})
 	rpc := Decode(b)
 	if rpc == nil || len(rpc.Publish) != 2 || rpc.Publish[1].GetTopic() != "t" || !bytes.Equal(rpc.Publish[1].GetData(), []byte("y")) || Empty(rpc) {
-		t.Fatalf("%v", rpc)
+		t.Fatalf("Decode = %v, want two messages, the second with topic t and data y", rpc)
 	}
 
 	for _, bad := range [][]byte{nil, b[:len(b)-1], append(bytes.Clone(b), 0), {2, 0xff, 0xff}} {
@@ -22,7 +22,7 @@ func TestRoundTrip(t *testing.T) {
 	}
 
 	if rpc = Decode([]byte{0}); rpc == nil || !Empty(rpc) {
-		t.Errorf("%v", rpc)
+		t.Errorf("Decode of length 0 = %v, want an empty RPC", rpc)
 	}
 
 	control := Graft("a", "b")

@@ -39,11 +39,13 @@ func Default() report.Assumptions {
 
 // model has the fitted formulas.
 type model struct {
-	voter       map[int][3]report.Fit // cores, network and disk over entries a second, by the regions of a child; 0 for a leaf
-	certificate report.Fit            // bytes over the quorum
-	step        float64               // bytes of an agent's entry
-	anchor      float64               // bytes of an anchor's entry, without its certificate and proof
-	attested    float64               // median seconds from a proof to its certificate
+	// voter has cores, network and disk over entries a second. Its key is the regions of a child, or 0 for a leaf.
+	voter map[int][3]report.Fit
+
+	certificate report.Fit // bytes over the quorum
+	step        float64    // bytes of an agent's entry
+	anchor      float64    // bytes of an anchor's entry, without its certificate and proof
+	attested    float64    // median seconds from a proof to its certificate
 }
 
 func rateOf(r sim.LoadRun) float64 { return float64(r.Accepted) / float64(r.Seconds) }
@@ -71,13 +73,16 @@ func mean(runs []sim.LoadRun, of func(sim.LoadRun) float64) (sum float64) {
 	return sum
 }
 
+// fit derives the formulas from runs. It needs at least two runs of each level.
 func fit(runs []sim.LoadRun) (*model, error) {
-	m := &model{
+	fitted := &model{
 		voter:    map[int][3]report.Fit{},
 		attested: mean(runs, func(r sim.LoadRun) float64 { return r.AttestedMS.P50 / 1000 }),
 	}
-	m.certificate = report.FitLine(column(runs, func(r sim.LoadRun) float64 { return float64(federation.Quorum(r.Regions)) }),
-		column(runs, func(r sim.LoadRun) float64 { return float64(r.CertificateBytes) }))
+	quorums := column(runs, func(r sim.LoadRun) float64 { return float64(federation.Quorum(r.Regions)) })
+	sizes := column(runs, func(r sim.LoadRun) float64 { return float64(r.CertificateBytes) })
+	fitted.certificate = report.FitLine(quorums, sizes)
+
 	kinds := map[int][]sim.LoadRun{}
 	for _, r := range runs {
 		kinds[r.ChildRegions] = append(kinds[r.ChildRegions], r)
@@ -93,14 +98,14 @@ func fit(runs []sim.LoadRun) (*model, error) {
 				return voterCosts(r).List()[i]
 			}))
 		}
-		m.voter[kind] = lines
+		fitted.voter[kind] = lines
 	}
 
-	m.step = mean(kinds[0], func(r sim.LoadRun) float64 { return float64(r.EntryBytes) })
-	m.anchor = mean(slices.Concat(kinds[leafRegions], kinds[parentRegions]), func(r sim.LoadRun) float64 {
-		return float64(r.EntryBytes-proofHashBytes*r.ProofHashes) - m.certificateBytes(r.ChildRegions)
+	fitted.step = mean(kinds[0], func(r sim.LoadRun) float64 { return float64(r.EntryBytes) })
+	fitted.anchor = mean(slices.Concat(kinds[leafRegions], kinds[parentRegions]), func(r sim.LoadRun) float64 {
+		return float64(r.EntryBytes-proofHashBytes*r.ProofHashes) - fitted.certificateBytes(r.ChildRegions)
 	})
-	return m, nil
+	return fitted, nil
 }
 
 func (m *model) certificateBytes(regions int) float64 {
@@ -139,21 +144,30 @@ func (m *model) path(up []Ledger) (bundleKB, seconds float64) {
 // levels returns the tree. Federations are filled one after the other.
 func (m *model) levels(a report.Assumptions) (levels []report.ScaleLevel) {
 	var up []Ledger
-	below := a.Devices
-	most := a.LeafDevices
+	senders := a.Devices
+	sendersMax := a.LeafDevices
 	regions := leafRegions
 	childRegions := 0
-	for each := float64(a.ProofsPerDay) / daySeconds; len(levels) == 0 || below > 1; each = float64(childRegions) / anchorSeconds {
+	senderRate := float64(a.ProofsPerDay) / daySeconds
+
+	for len(levels) == 0 || senders > 1 {
 		l := report.ScaleLevel{
 			Name:        "middle",
-			Federations: (below + most - 1) / most,
-			Rate:        float64(min(below, most)) * each,
+			Federations: (senders + sendersMax - 1) / sendersMax,
+			Rate:        float64(min(senders, sendersMax)) * senderRate,
 			Devices:     a.Devices,
 		}
-		l.Voters, l.Costs = l.Federations*int64(regions*regionVoters), m.load(childRegions, l.Rate)
+		l.Voters = l.Federations * int64(regions*regionVoters)
+		l.Costs = m.load(childRegions, l.Rate)
 		levels = append(levels, l)
 		up = append(up, Ledger{regions, l.Rate / float64(regions) * ledgerSeconds})
-		below, most, regions, childRegions = l.Federations, a.Children, parentRegions, regions
+
+		// The next level serves the federations of this one. Each of their regions sends anchors.
+		senders = l.Federations
+		sendersMax = a.Children
+		childRegions = regions
+		regions = parentRegions
+		senderRate = float64(childRegions) / anchorSeconds
 	}
 
 	levels[len(levels)-1].Name = "root"
@@ -165,37 +179,45 @@ func (m *model) levels(a report.Assumptions) (levels []report.ScaleLevel) {
 }
 
 // Tree fits the formulas, and computes the tree and the errors.
-func (r *Runs) Tree(a report.Assumptions) (*report.Scale, error) {
-	m, err := fit(r.Fitted)
+func (r *Runs) Tree(assumed report.Assumptions) (*report.Scale, error) {
+	fitted, err := fit(r.Fitted)
 	if err != nil {
 		return nil, err
 	}
 
-	s := &report.Scale{Schema: report.Schema, Assumptions: a, Levels: m.levels(a)}
-	if len(s.Levels) > certificate.LevelsMax {
-		return nil, fmt.Errorf("this tree needs %d levels, but a bundle can have at most %d: raise --children or --leaf", len(s.Levels), certificate.LevelsMax)
+	tree := &report.Scale{Schema: report.Schema, Assumptions: assumed, Levels: fitted.levels(assumed)}
+	if len(tree.Levels) > certificate.LevelsMax {
+		return nil, fmt.Errorf("this tree needs %d levels, but a bundle can have at most %d: "+
+			"raise --children or --leaf", len(tree.Levels), certificate.LevelsMax)
 	}
 
-	s.Note = fmt.Sprintf("Cores (%s) and disk cover verifying, executing and storing all ledgers, but not Raft, encryption or HTTP. "+
-		"The network is what a voter receives from other voters. Bundle and median time are for a proof at that level, in ledgers that are a year old.", cmp.Or(r.Fitted[0].Processor, "an unknown processor"))
+	tree.Note = fmt.Sprintf("Cores (%s) and disk cover verifying, executing and storing all ledgers, but not Raft, "+
+		"encryption or HTTP. "+
+		"The network is what a voter receives from other voters. "+
+		"Bundle and median time are for a proof at that level, in ledgers that are a year old.",
+		cmp.Or(r.Fitted[0].Processor, "an unknown processor"))
 	var allGB float64
-	for _, l := range s.Levels {
+	for _, l := range tree.Levels {
 		allGB += l.DiskGB * float64(l.Voters)
 	}
 
-	s.Note += fmt.Sprintf(" Ledgers are never pruned: a voter of a leaf fills %s a year, and all voters together %s a day.", disk(s.Levels[0].DiskGB*365), disk(allGB))
-	if d := Default(); a.ProofsPerDay*a.LeafDevices > d.ProofsPerDay*d.LeafDevices || a.Children > d.Children {
-		s.Note += " These assumptions allow more load than any run had."
+	tree.Note += fmt.Sprintf(" Ledgers are never pruned: a voter of a leaf fills %s a year, "+
+		"and all voters together %s a day.", disk(tree.Levels[0].DiskGB*365), disk(allGB))
+	tested := Default()
+	leafLoad := assumed.ProofsPerDay * assumed.LeafDevices
+	if leafLoad > tested.ProofsPerDay*tested.LeafDevices || assumed.Children > tested.Children {
+		tree.Note += " These assumptions allow more load than any run had."
 	}
 
+	// The curve has 20 points for each power of ten.
 	for step := 0.0; step <= 20*math.Log10(DevicesMax); step++ {
-		at := a
+		at := assumed
 		at.Devices = int64(math.Round(math.Pow(10, step/20)))
-		s.Curve = append(s.Curve, m.levels(at))
+		tree.Curve = append(tree.Curve, fitted.levels(at))
 	}
 
-	s.Runs = r.compare(m, a)
-	return s, nil
+	tree.Runs = r.compare(fitted, assumed)
+	return tree, nil
 }
 
 func disk(gb float64) string {
@@ -204,7 +226,7 @@ func disk(gb float64) string {
 }
 
 // compare returns every run, with what the formulas compute for it.
-func (r *Runs) compare(m *model, a report.Assumptions) (list []report.Compared) {
+func (r *Runs) compare(fitted *model, a report.Assumptions) (list []report.Compared) {
 	leaf := float64(a.LeafDevices)
 	fan := float64(a.Children)
 	for i, x := range slices.Concat(r.Fitted, r.Full) {
@@ -219,10 +241,11 @@ func (r *Runs) compare(m *model, a report.Assumptions) (list []report.Compared) 
 			Unseen:   i >= len(r.Fitted),
 			Devices:  devices[x.ChildRegions],
 			Measured: voterCosts(x),
-			Computed: m.load(x.ChildRegions, rateOf(x)),
+			Computed: fitted.load(x.ChildRegions, rateOf(x)),
 		}
 		if x.Children == 0 { // a leaf without a parent is a root
-			c.Measured.RootSeconds, c.Computed.RootSeconds = x.AttestedMS.P50/1000, m.attested
+			c.Measured.RootSeconds = x.AttestedMS.P50 / 1000
+			c.Computed.RootSeconds = fitted.attested
 		}
 		list = append(list, c)
 	}
@@ -234,7 +257,7 @@ func (r *Runs) compare(m *model, a report.Assumptions) (list []report.Compared) 
 			Devices:  leaf * math.Pow(fan, float64(len(x.Path))-1.5),
 			Measured: report.Costs{BundleKB: x.BundleBytes / 1000, RootSeconds: x.RootSeconds},
 		}
-		c.Computed.BundleKB, c.Computed.RootSeconds = m.path(x.Path)
+		c.Computed.BundleKB, c.Computed.RootSeconds = fitted.path(x.Path)
 		list = append(list, c)
 	}
 

@@ -104,7 +104,8 @@ func (r *Runs) Measure(ctx context.Context, level string, notef func(format stri
 		return list
 	}
 
-	r.Fitted, r.Full = replace(r.Fitted, runs[:2]...), replace(r.Full, runs[2])
+	r.Fitted = replace(r.Fitted, runs[:2]...)
+	r.Full = replace(r.Full, runs[2])
 	return nil
 }
 
@@ -124,7 +125,8 @@ func (r *Runs) AddFile(path string) error {
 // AddTree adds a run of the scenario tree. It replaces an earlier one with as many nodes.
 func (r *Runs) AddTree(rep *report.Report) error {
 	if rep.Tree == nil || !rep.OK() || rep.Tree.Share != "" || rep.Tree.Replayed > 0 {
-		return errors.New("this is not a successful run of a whole tree: make one with `bizra-sim --scenario tree --json`, without shares")
+		return errors.New("this is not a successful run of a whole tree: " +
+			"make one with `bizra-sim --scenario tree --json`, without shares")
 	}
 
 	r.Trees = slices.DeleteFunc(r.Trees, func(x TreeRun) bool { return x.Nodes == rep.Nodes })
