@@ -42,9 +42,10 @@ type Call struct {
 
 	// At is when the call ran, as the agent claims. If it claims no time, or one that is not plausible, At is when the
 	// call was recorded.
-	At       string `json:"at"`
-	Recorded string `json:"recorded,omitempty"` // when the region recorded it, by its clock; the agent cannot choose this time
-	Claimed  string `json:"claimed,omitempty"`  // the time that the agent claims, only if it is not plausible
+	At string `json:"at"`
+	// when the region recorded it, by its clock; the agent cannot choose this time
+	Recorded string `json:"recorded,omitempty"`
+	Claimed  string `json:"claimed,omitempty"` // the time that the agent claims, only if it is not plausible
 
 	AgentID  string `json:"agent_id"`
 	Agent    string `json:"agent,omitempty"` // program, such as "claude-code"
@@ -58,14 +59,16 @@ type Call struct {
 	Tool    string          `json:"tool,omitempty"`
 	Command string          `json:"command,omitempty"` // the call in one line
 	Effects []effect.Effect `json:"effects"`
-	Main    *effect.Effect  `json:"main,omitempty"` // the effect that the rule matched; without a rule, the most severe one
+	// the effect that the rule matched; without a rule, the most severe one
+	Main *effect.Effect `json:"main,omitempty"`
 
 	Decision string `json:"decision"`
 	Rule     string `json:"rule,omitempty"` // or the check that refused the call
 	Gate     Gate   `json:"gate,omitempty"` // that refused the call, unless a rule did
 	Message  string `json:"message,omitempty"`
-	Part     string `json:"part,omitempty"`     // part of the command that the rule matched
-	Approver string `json:"approver,omitempty"` // "click" if approved in the agent CLI, otherwise the agent_id of the signer
+	Part     string `json:"part,omitempty"` // part of the command that the rule matched
+	// "click" if approved in the agent CLI, otherwise the agent_id of the signer
+	Approver string `json:"approver,omitempty"`
 	// ApprovedBy is the person whose key signed the approval, such as "ada@laptop".
 	ApprovedBy string `json:"approved_by,omitempty"`
 	Standing   bool   `json:"standing,omitempty"` // that person approved the rule for the whole project, not this call
@@ -155,8 +158,9 @@ type ActivityQuery struct {
 	Result       string
 	Text         string // words of the command, the folder or another text; "ord*" matches all words with this prefix
 	Before       int64  // only calls that ran before the one with this number
-	After        int64  // only calls with a greater number, in the order of their numbers; this includes old calls that arrive late
-	Limit        int    // 0: 100
+	// only calls with a greater number, in the order of their numbers; this includes old calls that arrive late
+	After int64
+	Limit int // 0: 100
 
 	RecordedSince time.Time // only calls that reached the index from this time on, whenever they ran
 }

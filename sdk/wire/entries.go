@@ -14,7 +14,8 @@ type Gate string
 
 // The gates. Those up to GateLicense are the way of a session's step.
 const (
-	GateProof   Gate = "proof"  // signature, form, sender, time, replay, tip and quota: all checks whose refusals make no entry
+	// GateProof checks signature, form, sender, time, replay, tip and quota: all checks whose refusals make no entry.
+	GateProof   Gate = "proof"
 	GateClaims  Gate = "claims" // SNR, Ihsan and the hash of the constitution
 	GateRules   Gate = "rules"
 	GateNTU     Gate = "ntu" // it only observes
@@ -38,8 +39,17 @@ func Gates() []Gate {
 // Title returns the gate's name for people.
 func (g Gate) Title() string {
 	return map[Gate]string{
-		GateProof: "Signature", GateClaims: "SNR, Ihsan", GateRules: "Rules", GateNTU: "NTU belief", GateFATE: "FATE", GateStep: "Session step",
-		GateBudget: "Budget tier", GateLicense: "License", GateGini: "Gini limit", GateMarket: "Market", GateAction: "Action",
+		GateProof:   "Signature",
+		GateClaims:  "SNR, Ihsan",
+		GateRules:   "Rules",
+		GateNTU:     "NTU belief",
+		GateFATE:    "FATE",
+		GateStep:    "Session step",
+		GateBudget:  "Budget tier",
+		GateLicense: "License",
+		GateGini:    "Gini limit",
+		GateMarket:  "Market",
+		GateAction:  "Action",
 	}[g]
 }
 
@@ -114,9 +124,10 @@ func (c *Claims) ReadResource(data pci.Value) {
 // Sent is what an agent wrote into a proof. A text is "sha256:" and its digest if it was erased, or if this node is no
 // voter. A list has such digests too, except for the reasons of its first four rollbacks.
 type Sent struct {
-	Operation   string          `json:"operation,omitempty"`
-	Type        string          `json:"operation_type,omitempty"`
-	Name        string          `json:"name,omitempty"` // of a branch, a pattern or a voter, or the agent or owner that an action is about
+	Operation string `json:"operation,omitempty"`
+	Type      string `json:"operation_type,omitempty"`
+	// of a branch, a pattern or a voter, or the agent or owner that an action is about
+	Name        string          `json:"name,omitempty"`
 	Reason      string          `json:"reason,omitempty"`
 	Description string          `json:"description,omitempty"` // not in lists
 	Effects     []effect.Effect `json:"effects,omitempty"`
@@ -127,7 +138,8 @@ type Sent struct {
 // Entries is one page of entries.
 type Entries struct {
 	Entries []Entry `json:"entries"`
-	Next    int64   `json:"next,omitempty"` // the `before` of the next page, or its `from` if the oldest come first; 0 on the last
+	// the `before` of the next page, or its `from` if the oldest come first; 0 on the last
+	Next int64 `json:"next,omitempty"`
 
 	Behind *IndexLag `json:"behind,omitempty"` // set if the index lacks the newest entries
 }

@@ -28,7 +28,8 @@ type CertificateEvent struct {
 
 // LocalEvent says whether this region can reach other regions.
 type LocalEvent struct {
-	Local bool   `json:"local"`           // true: no other region can be reached, and committed entries are attested later
+	// true: no other region can be reached, and committed entries are attested later
+	Local bool   `json:"local"`
 	Since string `json:"since,omitempty"` // RFC 3339
 }
 
@@ -74,5 +75,6 @@ type Restored struct {
 
 // String says what happened.
 func (r *Restored) String() string {
-	return fmt.Sprintf("the region was restored, and its ledger continues at entry %d as generation %s; what you read from that entry on may be lost", r.Continues, r.Generation)
+	return fmt.Sprintf("the region was restored, and its ledger continues at entry %d as generation %s; "+
+		"what you read from that entry on may be lost", r.Continues, r.Generation)
 }

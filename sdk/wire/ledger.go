@@ -26,9 +26,10 @@ type Approval struct {
 	Rule     string          `json:"rule,omitempty"` // of a standing approval, which has no effects and does not expire
 	Effects  []effect.Effect `json:"effects,omitzero"`
 	Until    outcome.Time    `json:"until,omitzero"`
-	Once     bool            `json:"once"`            // it is valid for one transition only
-	Granted  int64           `json:"granted"`         // index of the entry
-	Spent    *int64          `json:"spent,omitempty"` // index of the entry that used it up or ended it; nil while it is open
+	Once     bool            `json:"once"`    // it is valid for one transition only
+	Granted  int64           `json:"granted"` // index of the entry
+	// index of the entry that used it up or ended it; nil while it is open
+	Spent *int64 `json:"spent,omitempty"`
 }
 
 // Approvals are the approvals that the region's state has for one agent, oldest first. They include used and expired

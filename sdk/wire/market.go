@@ -4,9 +4,10 @@ import "github.com/bizra/bizra/fsm/outcome"
 
 // Market is the state of a region's market.
 type Market struct {
-	Region    string           `json:"region"`
-	Supply    int64            `json:"supply_micro"`
-	Treasury  int64            `json:"treasury_micro"` // credits that were not granted, or were paid for licenses without an owner
+	Region string `json:"region"`
+	Supply int64  `json:"supply_micro"`
+	// credits that were not granted, or were paid for licenses without an owner
+	Treasury  int64            `json:"treasury_micro"`
 	Pot       int64            `json:"pot_micro"`      // tax that is paid out at the next epoch
 	Holders   int64            `json:"holders"`        // number of owners with a license
 	Declared  int64            `json:"declared_micro"` // sum of the prices of all licenses

@@ -76,38 +76,39 @@ type packer struct {
 	damaged bool
 }
 
-func (p *packer) receipt(r *Receipt) {
-	p.texts(&r.Digest, &r.EnvelopeID, &r.Name, &r.Reason, &r.Message, &r.Region, &r.Action, &r.AgentID)
-	p.texts(&r.Session, &r.State, &r.Record, &r.Finality, &r.PolicyHash)
-	packInts(p, &r.Version)
-	packInts(p, &r.Time)
-	p.flag(&r.Repeated)
+func (p *packer) receipt(receipt *Receipt) {
+	p.texts(&receipt.Digest, &receipt.EnvelopeID, &receipt.Name, &receipt.Reason, &receipt.Message, &receipt.Region,
+		&receipt.Action, &receipt.AgentID)
+	p.texts(&receipt.Session, &receipt.State, &receipt.Record, &receipt.Finality, &receipt.PolicyHash)
+	packInts(p, &receipt.Version)
+	packInts(p, &receipt.Time)
+	p.flag(&receipt.Repeated)
 
-	if packPresence(p, &r.Index) {
-		packInts(p, r.Index)
+	if packPresence(p, &receipt.Index) {
+		packInts(p, receipt.Index)
 	}
 
-	if packPresence(p, &r.NTU) {
-		p.floats(&r.NTU.Belief, &r.NTU.Entropy, &r.NTU.Potential)
+	if packPresence(p, &receipt.NTU) {
+		p.floats(&receipt.NTU.Belief, &receipt.NTU.Entropy, &receipt.NTU.Potential)
 	}
 
-	if packPresence(p, &r.Fate) {
-		scores := &r.Fate.Scores
+	if packPresence(p, &receipt.Fate) {
+		scores := &receipt.Fate.Scores
 		p.floats(&scores.Fidelity, &scores.Accountability, &scores.Transparency, &scores.Ethics)
-		p.floats(&r.Fate.Composite, &r.Fate.Threshold)
-		p.token(&r.Fate.Weakest)
-		p.flag(&r.Fate.Passed)
+		p.floats(&receipt.Fate.Composite, &receipt.Fate.Threshold)
+		p.token(&receipt.Fate.Weakest)
+		p.flag(&receipt.Fate.Passed)
 	}
 
-	if packPresence(p, &r.Agent) {
-		p.floats(&r.Agent.MeasuredSNR, &r.Agent.ClaimMax, &r.Agent.Reputation)
-		packInts(p, &r.Agent.Outcomes)
-		packInts(p, &r.Agent.EnoughFrom, &r.Agent.Until)
-		p.token(&r.Agent.Breaker)
+	if packPresence(p, &receipt.Agent) {
+		p.floats(&receipt.Agent.MeasuredSNR, &receipt.Agent.ClaimMax, &receipt.Agent.Reputation)
+		packInts(p, &receipt.Agent.Outcomes)
+		packInts(p, &receipt.Agent.EnoughFrom, &receipt.Agent.Until)
+		p.token(&receipt.Agent.Breaker)
 	}
 
-	if packPresence(p, &r.Budget) {
-		p.budget(r.Budget)
+	if packPresence(p, &receipt.Budget) {
+		p.budget(receipt.Budget)
 	}
 }
 

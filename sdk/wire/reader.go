@@ -54,8 +54,10 @@ func CheckReaderToken(token, origin string, now time.Time) (key [32]byte, err er
 	var public [32]byte
 	var sig [ed25519.SignatureSize]byte
 	expires, err := strconv.ParseInt(parts[1], 10, 64)
-	if err != nil || !pci.DecodeHex(public[:], parts[0]) || !pci.DecodeHex(sig[:], parts[2]) || token != readerText(public, expires, sig) {
-		return key, fmt.Errorf("%w: it must be KEY.EXPIRY.SIGNATURE, key and signature in hexadecimal, expiry in seconds since 1970", ErrReaderToken)
+	parsed := err == nil && pci.DecodeHex(public[:], parts[0]) && pci.DecodeHex(sig[:], parts[2])
+	if !parsed || token != readerText(public, expires, sig) {
+		return key, fmt.Errorf("%w: it must be KEY.EXPIRY.SIGNATURE, key and signature in hexadecimal, "+
+			"expiry in seconds since 1970", ErrReaderToken)
 	}
 	if !ed25519.Verify(public[:], readerMessage(origin, expires), sig[:]) {
 		return key, fmt.Errorf("%w: its signature is not valid for %s", ErrReaderToken, origin)

@@ -17,9 +17,10 @@ type Spending struct {
 
 // OwnerSpending has the sums of `data.spent` of an owner's agents.
 type OwnerSpending struct {
-	Owner  string          `json:"owner"`            // `:self-registered` for all agents that registered themselves
-	Days   []DaySpending   `json:"days"`             // the last 31 days on which it spent, newest first
-	Agents []AgentSpending `json:"agents,omitempty"` // only those that the parameter `agents` selects, and that have spent
+	Owner string        `json:"owner"` // `:self-registered` for all agents that registered themselves
+	Days  []DaySpending `json:"days"`  // the last 31 days on which it spent, newest first
+	// only those that the parameter `agents` selects, and that have spent
+	Agents []AgentSpending `json:"agents,omitempty"`
 }
 
 // DaySpending is the sum of one day of log time, in UTC.

@@ -40,10 +40,13 @@ type Status struct {
 	Disk    *DiskStatus    `json:"disk,omitempty"`    // on a voter
 	Twins   []TwinStatus   `json:"twins,omitempty"`   // what ran twice in the last ten minutes
 
-	ReloadFailed bool     `json:"reload_failed,omitempty"` // the node could not apply its configuration at the last SIGHUP; its log says why
-	WordsOnly    bool     `json:"words_only,omitempty"`    // the last request to the embedding endpoint failed, so memories are found by their words alone
-	Expiries     []Expiry `json:"expiries,omitempty"`
-	Unretired    []string `json:"unretired,omitempty"` // founding voters that were removed, and whose keys still read the ledgers
+	// the node could not apply its configuration at the last SIGHUP; its log says why
+	ReloadFailed bool `json:"reload_failed,omitempty"`
+	// the last request to the embedding endpoint failed, so memories are found by their words alone
+	WordsOnly bool     `json:"words_only,omitempty"`
+	Expiries  []Expiry `json:"expiries,omitempty"`
+	// founding voters that were removed, and whose keys still read the ledgers
+	Unretired []string `json:"unretired,omitempty"`
 
 	StateVersion StateVersionStatus `json:"state_version"`
 
@@ -72,8 +75,9 @@ type StateVersionStatus = outcome.StateVersionStatus
 
 // Kinds of a [TwinStatus].
 const (
-	TwinNode   = "node"   // two processes have one node key; the first one started earlier
-	TwinRegion = "region" // two generations of the region take proofs; the first address is that of the node that answers
+	TwinNode = "node" // two processes have one node key; the first one started earlier
+	// TwinRegion means that two generations of the region take proofs; the first address is that of the node that answers.
+	TwinRegion = "region"
 )
 
 // TwinStatus names a node or a region that runs twice.
@@ -179,12 +183,16 @@ type RegionStatus struct {
 	LagMillis  int64       `json:"lag_ms"`      // the same in log time
 	AgeMillis  int64       `json:"age_ms"`      // the copy had all committed entries at most this long ago
 	Seal       *SealStatus `json:"seal,omitempty"`
-	EarlyUntil string      `json:"early_until,omitempty"` // RFC 3339; the next entry's time is too far ahead of this node's clock until then
-	Refused    string      `json:"refused,omitempty"`     // last entry or seal from one of its nodes that failed re-execution
-	Blamed     string      `json:"blamed,omitempty"`      // entry or seal from most of its nodes that failed re-execution
-	Rebuilt    int         `json:"rebuilt,omitempty"`     // how often the copy was discarded since the node started
-	Reason     string      `json:"reason,omitempty"`      // why the copy does not follow the region
-	Denied     bool        `json:"denied,omitempty"`      // the region does not accept this node as a voter of the federation
+	// RFC 3339; the next entry's time is too far ahead of this node's clock until then
+	EarlyUntil string `json:"early_until,omitempty"`
+	// last entry or seal from one of its nodes that failed re-execution
+	Refused string `json:"refused,omitempty"`
+	// entry or seal from most of its nodes that failed re-execution
+	Blamed  string `json:"blamed,omitempty"`
+	Rebuilt int    `json:"rebuilt,omitempty"` // how often the copy was discarded since the node started
+	Reason  string `json:"reason,omitempty"`  // why the copy does not follow the region
+	// the region does not accept this node as a voter of the federation
+	Denied bool `json:"denied,omitempty"`
 
 	Voted     int64  `json:"voted"`               // number of its entries that this region voted for
 	Certified int64  `json:"certified"`           // number of its entries that its newest known certificate covers
@@ -243,7 +251,8 @@ type Peer struct {
 	Addresses []string `json:"addresses"` // multiaddrs with /p2p/ID
 	RTTMillis float64  `json:"rtt_ms,omitempty"`
 
-	State       string   `json:"state,omitempty"`    // alive, suspect, left or unknown, from its heartbeats or its region's digest
+	// alive, suspect, left or unknown, from its heartbeats or its region's digest
+	State       string   `json:"state,omitempty"`
 	Seen        string   `json:"seen,omitempty"`     // time of that message, RFC 3339
 	Version     string   `json:"version,omitempty"`  // version of its program, as it claims
 	Entries     uint64   `json:"entries,omitempty"`  // entries in its ledger, as it claims
@@ -271,25 +280,28 @@ type Peers struct {
 
 // Network is what a node knows about the federation and about the last hour of its region.
 type Network struct {
-	Regions        []NetworkRegion `json:"regions"`                   // all, in the order of the federation document
-	Nodes          []Peer          `json:"nodes"`                     // the other nodes of this region, without addresses
-	Samples        []Sample        `json:"samples"`                   // oldest first
-	Commit         Latency         `json:"commit"`                    // of all samples
-	Certificate    Latency         `json:"certificate"`               // the same
-	OpenMembership bool            `json:"open_membership,omitempty"` // nodes on this machine may join without a token
+	Regions []NetworkRegion `json:"regions"` // all, in the order of the federation document
+	// the other nodes of this region, without addresses
+	Nodes          []Peer   `json:"nodes"`
+	Samples        []Sample `json:"samples"`                   // oldest first
+	Commit         Latency  `json:"commit"`                    // of all samples
+	Certificate    Latency  `json:"certificate"`               // the same
+	OpenMembership bool     `json:"open_membership,omitempty"` // nodes on this machine may join without a token
 }
 
 // NetworkRegion describes a region by its last digest and its newest certificate.
 type NetworkRegion struct {
-	Region      string       `json:"region"`
-	Leader      string       `json:"leader,omitempty"` // name or peer ID of the sender of its digest; "": this node has no recent one
-	Voters      int          `json:"voters"`
-	VotersAlive int          `json:"voters_alive"`
-	Alive       int          `json:"alive"`            // voters and members
-	RTTMillis   float64      `json:"rtt_ms,omitempty"` // to the nearest of its connected nodes
-	Certified   int64        `json:"certified"`        // number of entries that the certificate covers; 0: there is none
-	Time        outcome.Time `json:"time,omitempty"`   // log time in the certificate, RFC 3339
-	Cosigners   []string     `json:"cosigners"`        // other regions that signed the certificate
+	Region string `json:"region"`
+	// name or peer ID of the sender of its digest; "": this node has no recent one
+	Leader      string  `json:"leader,omitempty"`
+	Voters      int     `json:"voters"`
+	VotersAlive int     `json:"voters_alive"`
+	Alive       int     `json:"alive"`            // voters and members
+	RTTMillis   float64 `json:"rtt_ms,omitempty"` // to the nearest of its connected nodes
+	// number of entries that the certificate covers; 0: there is none
+	Certified int64        `json:"certified"`
+	Time      outcome.Time `json:"time,omitempty"` // log time in the certificate, RFC 3339
+	Cosigners []string     `json:"cosigners"`      // other regions that signed the certificate
 }
 
 // Sample is what a node measured since the sample before.

@@ -61,8 +61,12 @@ func (l *Lanes) Add(e *Entry) (lane int, from []int) {
 			(*l)[i] = ""
 		}
 		lane = slices.Min(from)
-	} else if lane = slices.Index(*l, ""); lane < 0 {
-		lane, *l = len(*l), append(*l, "")
+	} else {
+		lane = slices.Index(*l, "")
+		if lane < 0 {
+			lane = len(*l)
+			*l = append(*l, "")
+		}
 	}
 
 	if e.Gate == "" && e.Receipt.State != "terminated" {

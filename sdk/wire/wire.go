@@ -33,9 +33,10 @@ const (
 
 // Limits of the HTTP API.
 const (
-	BatchLinesMax    = 512                                      // proofs in one NDJSON request
-	BatchBytesMax    = 8 << 20                                  // body of an NDJSON request
-	ProofBytesMax    = detached.SubmissionBytesMax + 1<<10      // body with one envelope and its texts, with some space around them
+	BatchLinesMax = 512     // proofs in one NDJSON request
+	BatchBytesMax = 8 << 20 // body of an NDJSON request
+	// ProofBytesMax limits a body with one envelope and its texts, with some space around them.
+	ProofBytesMax    = detached.SubmissionBytesMax + 1<<10
 	DocumentBytesMax = 1 << 20                                  // a federation document in canonical form
 	AdoptionBytesMax = DocumentBytesMax + ProofBytesMax + 1<<10 // body with a document and the proof that adopts it
 	PageItemsMax     = 500                                      // items on one page of a list
@@ -81,7 +82,8 @@ type Problem struct {
 	Instance string    `json:"instance,omitempty"` // URN with the request's id, which is also in the node's log
 	Code     *pci.Code `json:"code,omitempty"`     // reject code, if a gate refused the proof
 	Name     string    `json:"name,omitempty"`     // name of the code
-	Restored *Restored `json:"restored,omitempty"` // with status 412: the position in the request is from another generation
+	// with status 412: the position in the request is from another generation
+	Restored *Restored `json:"restored,omitempty"`
 	// ChildDocument comes with status 403 if the parent does not know the key of a child. It is the version of the
 	// child's document that the parent has.
 	ChildDocument int64 `json:"child_document,omitempty"`
@@ -112,7 +114,8 @@ func (p *Problem) Unwrap() error {
 // Temporary reports whether the same request may succeed later, because there was no decision.
 func (p *Problem) Temporary() bool {
 	switch p.Status {
-	case http.StatusTooManyRequests, http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout, http.StatusRequestTimeout:
+	case http.StatusTooManyRequests, http.StatusBadGateway, http.StatusServiceUnavailable,
+		http.StatusGatewayTimeout, http.StatusRequestTimeout:
 		return true
 	}
 	return false
@@ -125,6 +128,7 @@ type ProofResult struct {
 }
 
 // Err returns nil if the proof was accepted.
+// If a gate denied it, the error is or wraps a [*pci.Reject]. An answer without a receipt gives a [*Problem].
 func (o ProofResult) Err() error {
 	switch {
 	case o.Receipt != nil:
@@ -240,7 +244,8 @@ type Agent struct {
 	Registered outcome.Time `json:"registered"`         // log time, RFC 3339
 	Revoked    outcome.Time `json:"revoked,omitempty"`  // log time; missing unless revoked
 
-	SelfRegistered bool `json:"self_registered,omitempty"` // it chose its owner's name, so it cannot use that owner's licenses
+	// it chose its owner's name, so it cannot use that owner's licenses
+	SelfRegistered bool `json:"self_registered,omitempty"`
 }
 
 // Agents is one page of the registered agents, sorted by agent_id.

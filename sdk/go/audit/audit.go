@@ -74,6 +74,7 @@ type audit struct {
 }
 
 // Run audits the ledger up to the newest certificate. The report says how far it got, even if there is an error.
+// The error matches [ErrNotValid] if the ledger is wrong, and [client.ErrNotFound] if it has no certificate yet.
 func Run(ctx context.Context, cfg Config) (report Report, err error) {
 	if cfg.Source == nil || cfg.Store == nil {
 		return Report{}, errors.New("audit: Source and Store must be set")
@@ -89,7 +90,8 @@ func Run(ctx context.Context, cfg Config) (report Report, err error) {
 	defer func() { err = errors.Join(err, a.machine.Close()) }()
 
 	err = a.run(ctx)
-	a.report.Entries, a.report.Document = a.machine.Size(), a.machine.InForce()
+	a.report.Entries = a.machine.Size()
+	a.report.Document = a.machine.InForce()
 	return a.report, err
 }
 
@@ -100,7 +102,8 @@ func (a *audit) begin(ctx context.Context) error {
 		return err
 	}
 	if !federation.IsName(fed.Federation) || !federation.IsName(fed.Region) {
-		return fmt.Errorf("audit: the node says that it belongs to region %.70q of federation %.70q: is this the address of a bizra node?", fed.Region, fed.Federation)
+		return fmt.Errorf("audit: the node says that it belongs to region %.70q of federation %.70q: "+
+			"is this the address of a bizra node?", fed.Region, fed.Federation)
 	}
 
 	a.report.Federation = fed.Federation
@@ -108,7 +111,9 @@ func (a *audit) begin(ctx context.Context) error {
 	a.origin = checkpoint.Origin(fed.Federation, fed.Region)
 	if d := a.cfg.Document; d != nil {
 		if _, known := d.Region(fed.Region); d.Name != fed.Federation || !known {
-			return fmt.Errorf("audit: the node belongs to region %q of federation %q, but the given federation document is that of %q, with the regions %v", fed.Region, fed.Federation, d.Name, d.RegionNames())
+			return fmt.Errorf("audit: the node belongs to region %q of federation %q, "+
+				"but the given federation document is that of %q, with the regions %v",
+				fed.Region, fed.Federation, d.Name, d.RegionNames())
 		}
 	}
 
@@ -121,7 +126,8 @@ func (a *audit) begin(ctx context.Context) error {
 		Document: func(digest [32]byte) ([]byte, bool) { return a.document(ctx, digest) },
 	})
 	if err != nil {
-		return fmt.Errorf("audit: continue the earlier audit in this directory: %w; use another directory to start again", err)
+		return fmt.Errorf("audit: continue the earlier audit in this directory: %w; "+
+			"use another directory to start again", err)
 	}
 	if err := a.resume(ctx); err != nil {
 		return errors.Join(err, a.machine.Close())
@@ -174,22 +180,35 @@ func (a *audit) resume(ctx context.Context) error {
 		return err
 	}
 
-	first, err := v.Entry(0)
-	if err == nil && (first.Region != a.report.Region || a.machine.InForce().Name != a.report.Federation) {
-		err = fmt.Errorf("audit: this directory has an audit of region %q of federation %q: use another directory",
+	err = a.continueFrom(ctx, v, size)
+	return errors.Join(err, v.Close())
+}
+
+// continueFrom compares the state of an earlier audit with the node's ledger, and skips the certificates in that state.
+func (a *audit) continueFrom(ctx context.Context, earlier *fsm.View, size int64) error {
+	first, err := earlier.Entry(0)
+	if err != nil {
+		return err
+	}
+	if first.Region != a.report.Region || a.machine.InForce().Name != a.report.Federation {
+		return fmt.Errorf("audit: this directory has an audit of region %q of federation %q: use another directory",
 			first.Region, a.machine.InForce().Name)
 	}
-	if err == nil && size > a.tree.N {
-		err = notValid("an earlier audit executed %d entries, but the node's newest certificate covers only %d: this is another ledger, or an older copy", size, a.tree.N)
+	if size > a.tree.N {
+		return notValid("an earlier audit executed %d entries, but the node's newest certificate covers only %d: "+
+			"this is another ledger, or an older copy", size, a.tree.N)
 	}
-	if err == nil {
-		a.after, err = v.CertifiedSize()
-		a.listedTo = a.after
+
+	a.after, err = earlier.CertifiedSize()
+	if err != nil {
+		return err
 	}
-	if err == nil && size < a.tree.N {
-		err = a.extends(ctx, v, size)
+	a.listedTo = a.after
+
+	if size == a.tree.N {
+		return nil
 	}
-	return errors.Join(err, v.Close())
+	return a.extends(ctx, earlier, size)
 }
 
 // extends checks that the ledger begins with the entries that an earlier audit executed.
@@ -201,6 +220,7 @@ func (a *audit) extends(ctx context.Context, v *fsm.View, size int64) error {
 	return NewTiles(ctx, a.cfg.Source, "", a.tree).CheckExtends(tlog.Tree{N: size, Hash: root})
 }
 
+// document gets a federation document for the state machine. If it cannot, it keeps the reason in a.failed.
 func (a *audit) document(ctx context.Context, digest [32]byte) ([]byte, bool) {
 	if d := a.cfg.Document; d != nil && d.Digest() == digest {
 		return d.Canonical(), true
@@ -218,6 +238,7 @@ func (a *audit) document(ctx context.Context, digest [32]byte) ([]byte, bool) {
 	return text, true
 }
 
+// run executes the ledger from one certificate to the next, and checks each against the result.
 func (a *audit) run(ctx context.Context) error {
 	if a.after == a.tree.N {
 		return a.recheck()
@@ -233,30 +254,38 @@ func (a *audit) run(ctx context.Context) error {
 			return err
 		}
 
-		for a.machine.Size() < size {
-			if ctx.Err() != nil { // the next audit reads the remaining entries again
-				return fmt.Errorf("audit: interrupted: %w", context.Cause(ctx))
-			}
-			if len(left.entries) == 0 {
-				left = <-bundles
-				if left.err != nil {
-					return left.err
-				}
-				continue
-			}
-
-			if err := a.execute(&left, size); err != nil {
-				return err
-			}
-			a.cfg.Progress(a.machine.Size(), a.tree.N)
+		if err := a.executeTo(ctx, size, &left, bundles); err != nil {
+			return err
 		}
-
 		if err := a.certified(note, size); err != nil {
 			return err
 		}
 	}
 
 	return a.trusted()
+}
+
+// executeTo applies entries until the ledger has a size. left has the entries that were read but not applied yet.
+func (a *audit) executeTo(ctx context.Context, size int64, left *bundle, bundles <-chan bundle) error {
+	for a.machine.Size() < size {
+		if ctx.Err() != nil {
+			// The next audit reads the remaining entries again.
+			return fmt.Errorf("audit: interrupted: %w", context.Cause(ctx))
+		}
+		if len(left.entries) == 0 {
+			*left = <-bundles
+			if left.err != nil {
+				return left.err
+			}
+			continue
+		}
+
+		if err := a.execute(left, size); err != nil {
+			return err
+		}
+		a.cfg.Progress(a.machine.Size(), a.tree.N)
+	}
+	return nil
 }
 
 // execute applies the entries of a bundle up to a size, and removes them from it.
@@ -276,7 +305,7 @@ func (a *audit) execute(b *bundle, size int64) error {
 		return fmt.Errorf("audit: execute entries from %d on: %w", a.machine.Size(), err)
 	}
 
-	// Either the store failed, or the entry is invalid.
+	// Either the store failed, or the entry is invalid. An empty batch fails only in the first case.
 	if serr := a.machine.ApplyParsed(nil, nil); serr != nil {
 		return fmt.Errorf("audit: execute entries from %d on: %w", a.machine.Size(), serr)
 	}
@@ -290,14 +319,19 @@ func (a *audit) next(ctx context.Context) (note []byte, size int64, err error) {
 			c := a.due[0]
 			a.due = a.due[1:]
 			if c.Size <= a.listedTo {
-				return nil, 0, notValid("the node lists a certificate of %d entries after one of %d", c.Size, a.listedTo)
+				return nil, 0, notValid("the node lists a certificate of %d entries after one of %d",
+					c.Size, a.listedTo)
 			}
 
 			a.listedTo = c.Size
 			if c.Size >= a.tree.N {
 				a.due = nil
 				a.more = false
-			} else if c.Size >= a.machine.Size() { // an earlier audit went past this certificate, because the node did not show it
+				break
+			}
+
+			// An earlier audit may have gone past this certificate, if the node did not show it then.
+			if c.Size >= a.machine.Size() {
 				return []byte(c.Note), c.Size, nil
 			}
 		}
@@ -308,7 +342,9 @@ func (a *audit) next(ctx context.Context) (note []byte, size int64, err error) {
 
 		page, err := a.cfg.Source.Certificates(ctx, a.listedTo, client.CertificatesMax)
 		if errors.Is(err, client.ErrNotFound) {
-			page, err = &client.Certificates{}, nil // an older node without this route
+			// An older node does not have this route.
+			page = &client.Certificates{}
+			err = nil
 		}
 		if err != nil {
 			return nil, 0, err
@@ -321,10 +357,10 @@ func (a *audit) next(ctx context.Context) (note []byte, size int64, err error) {
 
 // certified compares a certificate with the result of the entries up to its size.
 func (a *audit) certified(served []byte, size int64) error {
-	signed, c, cosigners, err := certificate.WithoutWitnesses(served, a.machine.InForce())
-	if err == nil && (ledgerOf(c) != a.origin || c.Size != size) {
+	signed, claimed, cosigners, err := certificate.WithoutWitnesses(served, a.machine.InForce())
+	if err == nil && (ledgerOf(claimed) != a.origin || claimed.Size != size) {
 		err = fmt.Errorf("it covers %d entries of %q, but the node listed it as a certificate of %q",
-			c.Size, c.Origin, a.origin)
+			claimed.Size, claimed.Origin, a.origin)
 	}
 	if err != nil {
 		return notValid("the certificate of %d entries: %w", size, err)
@@ -341,8 +377,14 @@ func (a *audit) certified(served []byte, size int64) error {
 	}
 
 	err = a.machine.ApplySeal(&fsm.Seal{
-		Number: number, Origin: c.Origin, Size: c.Size, Root: c.Root, State: c.State, TimeMillis: c.TimeMillis,
-		Document: c.Document, DocumentDigest: c.DocumentDigest,
+		Number:         number,
+		Origin:         claimed.Origin,
+		Size:           claimed.Size,
+		Root:           claimed.Root,
+		State:          claimed.State,
+		TimeMillis:     claimed.TimeMillis,
+		Document:       claimed.Document,
+		DocumentDigest: claimed.DocumentDigest,
 	})
 	if errors.Is(err, fsm.ErrDiverged) {
 		return notValid("the certificate of %d entries does not match the entries: %w", size, err)
@@ -361,7 +403,7 @@ func (a *audit) certified(served []byte, size int64) error {
 
 	a.after = size
 	a.report.Certificates++
-	a.report.Certified = &Certified{Checkpoint: *c, Cosigners: cosigners}
+	a.report.Certified = &Certified{Checkpoint: *claimed, Cosigners: cosigners}
 	return nil
 }
 
@@ -382,7 +424,8 @@ func (a *audit) recheck() error {
 		return err
 	}
 	if string(seal.Body()) != string(c.Body()) {
-		return notValid("an earlier audit found the certified checkpoint %q, but the node now has %q: two certificates of the region contradict each other", seal.Body(), c.Body())
+		return notValid("an earlier audit found the certified checkpoint %q, but the node now has %q: "+
+			"two certificates of the region contradict each other", seal.Body(), c.Body())
 	}
 
 	a.report.Certificates++
@@ -399,7 +442,8 @@ func (a *audit) trusted() error {
 		return nil
 	}
 	if a.machine.InForce().Version < d.Version {
-		return notValid("version %d of the federation document is in force in the ledger, but the given one has version %d: use the version in force, or a node that is up to date",
+		return notValid("version %d of the federation document is in force in the ledger, "+
+			"but the given one has version %d: use the version in force, or a node that is up to date",
 			a.machine.InForce().Version, d.Version)
 	}
 	if len(d.Regions) == 1 {

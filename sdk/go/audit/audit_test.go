@@ -121,7 +121,7 @@ func (s *served) grow(t *testing.T, label string, sessions int) {
 
 		for _, rec := range s.region.Submit(proofs...) {
 			if !rec.Accepted() {
-				t.Fatalf("%v", rec.Message())
+				t.Fatalf("grow the ledger: a proof was denied: %v", rec.Message())
 			}
 		}
 
@@ -137,7 +137,7 @@ func (s *served) certify(t *testing.T, seal *fsm.Seal) {
 	t.Helper()
 	note := s.region.Certify(seal)
 	if res := s.region.Apply(fsm.EncodeCertify(seal.Number, note)); !res.Attested.Accepted() {
-		t.Fatalf("%+v", res.Attested)
+		t.Fatalf("record a certificate: got %+v, want it accepted", res.Attested)
 	}
 	s.newest = note
 	s.certs = append(s.certs, client.Certificate{Size: seal.Size, Note: string(note)})
@@ -211,7 +211,7 @@ func TestAuditInterruptedAndResumed(t *testing.T) {
 		report, err := run(3)
 		if err == nil {
 			if report.Entries != total || report.Certified == nil || report.Certified.Checkpoint.Size != total || len(report.Certified.Cosigners) != 2 {
-				t.Fatalf("%+v", report)
+				t.Fatalf("finished audit = %+v, want %d entries, certified by 2 cosigners", report, total)
 			}
 			break
 		}
@@ -229,7 +229,7 @@ func TestAuditInterruptedAndResumed(t *testing.T) {
 	s.grow(t, "more", 700)
 	report, err := run(0)
 	if err != nil || report.Resumed != total || report.Entries != s.certs[len(s.certs)-1].Size {
-		t.Fatalf("%+v, %v", report, err)
+		t.Fatalf("next audit = %+v, %v; want it to go from %d to the newest certificate", report, err, total)
 	}
 
 	report, err = run(0)
@@ -248,7 +248,7 @@ func TestAuditEndsWithItsContext(t *testing.T) {
 		}
 	}
 	if _, err := audit.Run(ctx, cfg); !errors.Is(err, context.Canceled) || errors.Is(err, audit.ErrNotValid) {
-		t.Errorf("%v", err)
+		t.Errorf("canceled audit = %v, want context.Canceled and not ErrNotValid", err)
 	}
 }
 
@@ -452,7 +452,7 @@ func TestAuditOfAForkedLedger(t *testing.T) {
 	}
 
 	if other.certs[len(other.certs)-1].Size <= 601 {
-		t.Fatalf("%+v", other.certs)
+		t.Fatalf("certificates of the fork = %+v, want one of more than 601 entries", other.certs)
 	}
 	if report := other.wantInvalid(t, st, "the region has two ledgers"); report.Entries != 0 || other.entries != 0 {
 		t.Errorf("something of the fork was executed: %+v", report)
@@ -474,7 +474,7 @@ func TestAuditUnderDocuments(t *testing.T) {
 	next := r.Fed.Next(fsmtest.Stricter)
 	adopt := r.Fed.Operator("a", r.Now).Sign("federation.adopt", next.Adopts(), "")
 	if rec := r.Apply(fsm.EncodeAdopt(r.Now, adopt.Canonical(), next.Document.Canonical())).Receipts[0]; !rec.Accepted() {
-		t.Fatal(rec.Message())
+		t.Fatalf("adopt the next document: %s", rec.Message())
 	}
 
 	r.Fed = next
@@ -498,9 +498,9 @@ func TestAuditUnderDocuments(t *testing.T) {
 			report, err := audit.Run(t.Context(), cfg)
 			switch {
 			case c.valid && (err != nil || report.Document.Version != 2 || report.Certificates != 2):
-				t.Errorf("%+v, %v", report, err)
+				t.Errorf("audit = %+v, %v; want document version 2 and 2 certificates", report, err)
 			case !c.valid && !errors.Is(err, audit.ErrNotValid):
-				t.Errorf("%+v, %v", report, err)
+				t.Errorf("audit = %+v, %v; want ErrNotValid", report, err)
 			}
 		})
 	}
@@ -564,7 +564,7 @@ func TestAuditOfWitnessedCertificates(t *testing.T) {
 	}
 	s.newest = certificate.WithWitnesses(s.newest, line)
 	if report, err := audit.Run(t.Context(), s.config(store.NewMemory())); err != nil || report.Certificates != 1 {
-		t.Errorf("%+v, %v", report, err)
+		t.Errorf("audit with a witness = %+v, %v; want 1 certificate", report, err)
 	}
 }
 

@@ -75,7 +75,7 @@ type Tiles struct {
 	source Source
 	token  string
 	tree   tlog.Tree
-	kept   map[tlog.Tile][]byte // checked tiles of hashes that are needed again: those above the lowest level, and partial ones
+	kept   map[tlog.Tile][]byte // checked tiles that are needed again: partial ones, and those above level 0
 	fresh  []tlog.Tile          // requested since reading was called
 	failed error                // why a tile could not be read
 }
@@ -114,7 +114,8 @@ func (t *Tiles) Entries(number int64) (data []byte, entries [][]byte, err error)
 	base := number * torchwood.TileWidth
 	for i, entry := range entries {
 		if ledger.LeafHash(entry) != hashes[i] {
-			return nil, nil, notValid("entry %d: its hash is not the one in the certified tree of %d entries", base+int64(i), t.tree.N)
+			return nil, nil, notValid("entry %d: its hash is not the one in the certified tree of %d entries",
+				base+int64(i), t.tree.N)
 		}
 	}
 
@@ -143,14 +144,17 @@ type Entry struct {
 // Backward returns the entries, newest first. An error is the last element.
 func (t *Tiles) Backward() iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
-		for number := (t.tree.N+torchwood.TileWidth-1)/torchwood.TileWidth - 1; number >= 0; number-- {
+		bundles := (t.tree.N + torchwood.TileWidth - 1) / torchwood.TileWidth
+		for number := bundles - 1; number >= 0; number-- {
 			_, texts, err := t.Entries(number)
 			if err = cmp.Or(err, context.Cause(t.ctx)); err != nil {
 				yield(Entry{}, err)
 				return
 			}
 			for _, text := range slices.Backward(texts) {
-				if e, err := ParseEntry(text); !yield(Entry{e, text}, err) || err != nil {
+				entry, err := ParseEntry(text)
+				more := yield(Entry{entry, text}, err)
+				if !more || err != nil {
 					return
 				}
 			}
@@ -187,11 +191,13 @@ func (t *Tiles) CheckExtends(earlier tlog.Tree) error {
 	}
 
 	if err := ledger.CheckConsistency(proof, t.tree.N, t.tree.Hash, earlier.N, earlier.Hash); err != nil {
-		return notValid("the ledger of %d entries does not begin with the %d entries that it had before: the region has two ledgers (%w)", t.tree.N, earlier.N, err)
+		return notValid("the ledger of %d entries does not begin with the %d entries that it had before: "+
+			"the region has two ledgers (%w)", t.tree.N, earlier.N, err)
 	}
 	return nil
 }
 
+// cut splits a tile into exactly count entries.
 func cut(data []byte, count int) ([][]byte, error) {
 	entries := make([][]byte, 0, count)
 	for i := range count {
@@ -212,6 +218,7 @@ func cut(data []byte, count int) ([][]byte, error) {
 	return entries, nil
 }
 
+// parse parses the entries and verifies the signatures of their proofs. It sets b.err if one is invalid.
 func (b *bundle) parse() {
 	envelopes := make([]*pci.Envelope, 0, len(b.entries))
 	at := make([]int64, 0, len(b.entries))
@@ -252,7 +259,8 @@ func (t *Tiles) reading(read func(tlog.HashReader) error) error {
 		for i, tile := range t.fresh {
 			paths[i] = torchwood.TilePath(tile)
 		}
-		return notValid("one of the hash tiles %v does not match the certified root of %d entries: %w", paths, t.tree.N, err)
+		return notValid("one of the hash tiles %v does not match the certified root of %d entries: %w",
+			paths, t.tree.N, err)
 	}
 
 	return nil

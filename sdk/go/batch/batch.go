@@ -73,7 +73,7 @@ func (b *Batch) AddSigned(ctx context.Context, submission []byte) error {
 }
 
 // Add adds a bare payload. A step without a state_hash builds on the step of its session before it, or on the session's
-// only tip.
+// only tip. The error is [ErrNoKey] if the batch has no key. Add may flush, and then has the errors of [Batch.Flush].
 func (b *Batch) Add(ctx context.Context, p *client.Payload) error {
 	switch {
 	case b.Sender.Key == nil:
@@ -134,7 +134,7 @@ func (b *Batch) chainOf(session string) *chain {
 }
 
 // Flush sends the proofs that were added, and reports their results. If a step cannot be signed, Flush sends those
-// before it, and returns an [*ItemError].
+// before it, and returns an [*ItemError]. That matches [ErrOffline] if the step needs a tip and there is no Region.
 func (b *Batch) Flush(ctx context.Context) error {
 	for len(b.items) > 0 && b.broken == nil {
 		b.sign(ctx)
@@ -143,16 +143,18 @@ func (b *Batch) Flush(ctx context.Context) error {
 			b.items = slices.DeleteFunc(b.items, func(it *item) bool { return !it.done })
 		}
 
-		for ; len(b.items) > 0 && b.items[0].done && b.broken == nil; b.items = b.items[1:] {
+		for len(b.items) > 0 && b.items[0].done && b.broken == nil {
 			b.broken = b.Report(b.items[0].Result)
 			b.reported++
+			b.items = b.items[1:]
 		}
 
 		if err != nil {
 			if b.reported > 0 {
 				err = fmt.Errorf("after %d proofs were decided: %w", b.reported, err)
 			}
-			b.broken = fmt.Errorf("%w (you can submit signed envelopes again without harm: `bizra submit --sign-only` prints them)", err)
+			b.broken = fmt.Errorf("%w (you can submit signed envelopes again without harm: "+
+				"`bizra submit --sign-only` prints them)", err)
 		}
 	}
 
@@ -181,15 +183,16 @@ func (b *Batch) sign(ctx context.Context) {
 	})
 }
 
+// signStep signs a step at the end of its session's chain. If the chain has no room, the step stays unsigned.
 func (b *Batch) signStep(ctx context.Context, it *item) error {
-	c := b.chainOf(it.step.Session())
-	if c.Outdated() {
-		c.Reset(client.Tip{})
+	steps := b.chainOf(it.step.Session())
+	if steps.Outdated() {
+		steps.Reset(client.Tip{})
 	}
-	if c.Room() == 0 {
+	if steps.Room() == 0 {
 		return nil
 	}
-	if it.step.Builds() && c.Ahead().Head == "" {
+	if it.step.Builds() && steps.Ahead().Head == "" {
 		if b.Region == nil {
 			return fmt.Errorf("the head of session %s is needed to sign this step, and %w",
 				it.step.Session(), ErrOffline)
@@ -198,21 +201,23 @@ func (b *Batch) signStep(ctx context.Context, it *item) error {
 		if err != nil {
 			return err
 		}
-		c.Reset(tip)
+		steps.Reset(tip)
 	}
 
-	l, err := c.Sign(client.Step[*item]{ID: it, Payload: it.step, AsIs: !it.route}, func(p *client.Payload) (*client.Proof, error) {
-		return b.complete(ctx, p)
-	})
-	it.Submission = l.Submission
+	step := client.Step[*item]{ID: it, Payload: it.step, AsIs: !it.route}
+	link, err := steps.Sign(step, func(p *client.Payload) (*client.Proof, error) { return b.complete(ctx, p) })
+	it.Submission = link.Submission
+
+	// With SignOnly no receipt comes, so the chain goes on as if the step were accepted.
 	if b.SignOnly {
-		c.Reset(c.Ahead())
+		steps.Reset(steps.Ahead())
 	}
 	return err
 }
 
 func (b *Batch) complete(ctx context.Context, p *client.Payload) (*client.Proof, error) {
-	if p.Action == action.MemoryStore || p.Action == action.MemoryForget { // guarded agents may run `bizra submit`, which knows no projects
+	// Guarded agents may run `bizra submit`, which knows no projects.
+	if p.Action == action.MemoryStore || p.Action == action.MemoryForget {
 		return nil, fmt.Errorf("%s is not signed here: use `bizra memory`, its tools for agents, or an SDK", p.Action)
 	}
 	known, err := b.context(ctx)
@@ -277,19 +282,26 @@ func (b *Batch) send(ctx context.Context) error {
 // settle finds the steps of a session whose results are not their own, and has them sent or signed again.
 func (b *Batch) settle(session string, results []client.ProofResult) {
 	var undecided *client.ProofResult // of the first step that the region did not decide
-	for _, s := range b.chains[session].Take(results, time.Now()) {
-		switch it := s.ID; {
-		case s.Status == client.Undecided && !s.Follows:
-			undecided = &s.ProofResult
+	for _, settled := range b.chains[session].Take(results, time.Now()) {
+		it := settled.ID
+		mayUseNewPolicy := b.Known == nil && it.step.PolicyHash == nil && !it.cured
+
+		switch {
+		case settled.Status == client.Undecided && !settled.Follows:
+			// A batch does not wait. It reports this result, and reads the session's tip again for later steps.
+			undecided = &settled.ProofResult
 			delete(b.chains, session)
-		case s.Status == client.Undecided && undecided == nil:
+		case settled.Status == client.Undecided && undecided == nil:
+			// The step arrived before its parent had an entry. Send the same bytes again.
 			it.done = false
-		case s.Status == client.Undecided && undecided.Problem != nil:
+		case settled.Status == client.Undecided && undecided.Problem != nil:
+			// The earlier step's problem explains more than this step's own refusal.
 			it.ProofResult = *undecided
-		case s.Status == client.Dead && s.Follows:
+		case settled.Status == client.Dead && settled.Follows:
+			// The parent made no node. Sign the step again, on the last accepted one.
 			it.Submission = nil
 			it.done = false
-		case pci.CodeOf(s.Err()) == pci.RejectPolicyMismatch && b.Known == nil && it.step.PolicyHash == nil && !it.cured:
+		case pci.CodeOf(settled.Err()) == pci.RejectPolicyMismatch && mayUseNewPolicy:
 			it.Submission = nil
 			it.done = false
 			it.cured = true

@@ -3,7 +3,6 @@ package batch
 import (
 	"bufio"
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -17,7 +16,8 @@ import (
 const itemBytesMax = 1 << 20
 
 // ErrNoProof indicates an object that is something else than a proof.
-var ErrNoProof = errors.New(`it is neither a signed envelope (it has no "payload") nor a bare payload (it has no "action")`)
+var ErrNoProof = errors.New(`it is neither a signed envelope (it has no "payload") ` +
+	`nor a bare payload (it has no "action")`)
 
 // ItemError says which item of the input could not be submitted.
 type ItemError struct {
@@ -32,15 +32,19 @@ func (e *ItemError) Unwrap() error { return e.Err }
 // Read submits the JSON objects of an input: signed envelopes and bare payloads. It sends what it has before it waits
 // for more, so the input may be a slow pipe. At an invalid item, it sends those before it and stops. It calls progress
 // before it adds an item.
+//
+// For valid JSON that cannot be submitted, the error is an [*ItemError]. It may match [ErrNoProof], [ErrNoKey] or
+// [ErrOffline].
 func (b *Batch) Read(ctx context.Context, in io.Reader, progress func(number int, offset int64)) error {
 	var unsent error
-	limited := &io.LimitedReader{R: bufio.NewReaderSize(readerFunc(func(p []byte) (int, error) {
+	flushThenRead := readerFunc(func(p []byte) (int, error) {
 		unsent = b.Flush(ctx)
 		if unsent != nil {
 			return 0, unsent
 		}
 		return in.Read(p)
-	}), itemBytesMax)}
+	})
+	limited := &io.LimitedReader{R: bufio.NewReaderSize(flushThenRead, itemBytesMax)}
 
 	dec := json.NewDecoder(limited)
 	for n := 1; ; n++ {
@@ -59,13 +63,19 @@ func (b *Batch) Read(ctx context.Context, in io.Reader, progress func(number int
 		case errors.Is(err, io.EOF):
 			return b.Flush(ctx)
 		case err != nil:
-			return cmp.Or(b.Flush(ctx),
-				fmt.Errorf("item %d of the input, near byte %d, is not valid JSON: %w (the %d items before it were processed)", n, dec.InputOffset(), err, n-1))
+			if flushErr := b.Flush(ctx); flushErr != nil {
+				return flushErr
+			}
+			return fmt.Errorf("item %d of the input, near byte %d, is not valid JSON: %w "+
+				"(the %d items before it were processed)", n, dec.InputOffset(), err, n-1)
 		}
 
 		progress(n, dec.InputOffset())
 		if err := b.addText(ctx, bytes.TrimSpace(text)); err != nil {
-			return cmp.Or[error](b.Flush(ctx), &ItemError{Number: n, Text: text, Err: err})
+			if flushErr := b.Flush(ctx); flushErr != nil {
+				return flushErr
+			}
+			return &ItemError{Number: n, Text: text, Err: err}
 		}
 	}
 }

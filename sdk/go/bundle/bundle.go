@@ -74,7 +74,10 @@ func DocumentVersion(text []byte, doc *federation.Document) (version int64, know
 
 	path, _ := b.Chain().Path() // a broken chain has no levels
 	for _, l := range path {
-		if c := l.Checkpoint; c.DocumentDigest == doc.Digest() || !known && c.Federation() == doc.Name {
+		// Several levels may have the federation's name. The first one counts, unless one names this very document.
+		c := l.Checkpoint
+		firstWithName := !known && c.Federation() == doc.Name
+		if c.DocumentDigest == doc.Digest() || firstWithName {
 			version = c.Document
 			known = true
 		}
@@ -85,6 +88,7 @@ func DocumentVersion(text []byte, doc *federation.Document) (version int64, know
 
 // Earlier returns an earlier version of a trusted document. read need not be trusted, because each version has the
 // digest of the one before. Keys that were replaced since that version can forge a bundle that is valid under it.
+// The error matches [ErrDocument].
 func Earlier(
 	doc *federation.Document, version int64, read func(version int64) (*federation.Document, error),
 ) (*federation.Document, error) {

@@ -16,7 +16,7 @@ import (
 // outside the ledger, and can be erased.
 type Action struct {
 	Operation   string // what the agent does, such as "deploy the shop"; it stays in the ledger for ever
-	Type        string // read, write, delete, send, or another word if the action may do several of these; default: execute
+	Type        string // read, write, delete, send, or another word if it may do several of these; default: execute
 	Input       any    // arguments of the action; encoding/json must be able to encode them
 	Description string // for people who read the record
 	// Effects are what the action changes or reads. If they are nil, they are derived from a command, or signed as
@@ -80,7 +80,8 @@ func Opening(id string) (*Payload, error) {
 }
 
 func transition(id string, to session.State, data map[string]any) (*Payload, error) {
-	data["session"], data["to"] = id, to.String()
+	data["session"] = id
+	data["to"] = to.String()
 	return payloadOf(action.SessionTransition, data)
 }
 

@@ -12,9 +12,12 @@ import (
 
 // activityValues returns the query parameters for the HTTP API.
 func activityValues(q ActivityQuery) url.Values {
-	return query("agent", q.Agent, "person", q.Person, "decision", q.Decision, "effect", q.Effect, "by", q.By, "tool", q.Tool,
-		"session", q.Session, "result", q.Result, "text", q.Text, "since", moment(q.Since), "until", moment(q.Until),
-		"recorded_since", moment(q.RecordedSince), "before", number(q.Before), "after", number(q.After), "limit", number(q.Limit))
+	return query(
+		"agent", q.Agent, "person", q.Person, "decision", q.Decision, "effect", q.Effect, "by", q.By,
+		"tool", q.Tool, "session", q.Session, "result", q.Result, "text", q.Text,
+		"since", moment(q.Since), "until", moment(q.Until), "recorded_since", moment(q.RecordedSince),
+		"before", number(q.Before), "after", number(q.After), "limit", number(q.Limit),
+	)
 }
 
 // moment formats a time as a query parameter. The zero time gives "".
@@ -63,13 +66,15 @@ func (c *Calls) Agents(ctx context.Context, q ActivityQuery) ([]AgentCalls, erro
 
 // Counts counts the calls between two times. The step is 5 minutes or a multiple of that.
 func (c *Calls) Counts(ctx context.Context, since, until time.Time, step time.Duration) ([]CallCount, error) {
-	a, err := read[struct{ Counts []CallCount }](ctx, c.client, "count the calls", c.inSteps("/v1/activity/counts", since, until, step))
+	a, err := read[struct{ Counts []CallCount }](ctx, c.client, "count the calls",
+		c.inSteps("/v1/activity/counts", since, until, step))
 	return a.Counts, err
 }
 
 // Scores returns average scores between two times, with the same steps as [Calls.Counts].
 func (c *Calls) Scores(ctx context.Context, since, until time.Time, step time.Duration) ([]AverageScores, error) {
-	a, err := read[struct{ Scores []AverageScores }](ctx, c.client, "average the scores", c.inSteps("/v1/activity/scores", since, until, step))
+	a, err := read[struct{ Scores []AverageScores }](ctx, c.client, "average the scores",
+		c.inSteps("/v1/activity/scores", since, until, step))
 	return a.Scores, err
 }
 

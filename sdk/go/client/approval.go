@@ -13,7 +13,8 @@ import (
 
 // Approvals lists the approvals of an agent's calls. The list is empty for an unknown agent.
 func (c *Client) Approvals(ctx context.Context, agentID string) (*Approvals, error) {
-	return get[Approvals](ctx, c, "list the approvals of agent "+agentID, "/v1/agents/"+escape(agentID)+"/approvals", nil)
+	path := "/v1/agents/" + escape(agentID) + "/approvals"
+	return get[Approvals](ctx, c, "list the approvals of agent "+agentID, path, nil)
 }
 
 // Grant describes an approval to give.
@@ -23,24 +24,29 @@ type Grant struct {
 	Effects []effect.Effect
 	Until   time.Time // at most 30 days from now
 	Once    bool      // it is valid for one transition only
-	Rule    string    // makes it a standing approval for all calls that only this rule asks about; Effects, Until and Once are then ignored
+
+	// Rule makes it a standing approval for all calls that only this rule asks about. Effects, Until and Once are
+	// then ignored.
+	Rule string
 }
 
 // Payload returns the payload to sign. The signer must be an operator of the region, or an agent that an operator
 // registered as an approver for the same owner. If there is no answer, submit the same grant again: the region
 // recognizes it by its call and Until, and does not renew a used approval.
 func (g Grant) Payload() (*Payload, error) {
-	members := map[string]any{"agent_id": g.AgentID, "call": g.Call}
+	fields := map[string]any{"agent_id": g.AgentID, "call": g.Call}
 	switch {
 	case g.Rule != "":
-		members["rule"] = g.Rule
+		fields["rule"] = g.Rule
 	case g.Until.IsZero():
 		return nil, errors.New("approve a call: Until is not set")
 	default:
-		members["effects"], members["until"], members["once"] = membersOf(effect.Normalize(g.Effects)), g.Until.UnixMilli(), g.Once
+		fields["effects"] = membersOf(effect.Normalize(g.Effects))
+		fields["until"] = g.Until.UnixMilli()
+		fields["once"] = g.Once
 	}
 
-	data, err := pci.FromGo(members)
+	data, err := pci.FromGo(fields)
 	if err != nil {
 		return nil, fmt.Errorf("approve a call: %w", err)
 	}

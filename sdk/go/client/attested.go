@@ -18,8 +18,12 @@ const waitMargin = 5 * time.Second
 // ErrNotYet indicates that a wait ended before the finality was reached.
 var ErrNotYet = errors.New("not reached yet")
 
+// reached reports whether a receipt has a finality. An attested proof is also committed.
 func reached(r *Receipt, finality string) bool {
-	return r.Finality == finality || r.Finality == FinalityAttested && finality == FinalityCommitted
+	if r.Finality == finality {
+		return true
+	}
+	return r.Finality == FinalityAttested && finality == FinalityCommitted
 }
 
 // Await waits until a proof has a finality, [FinalityCommitted], [FinalityAttested] or [FinalityRoot]. The id is that
@@ -50,7 +54,8 @@ func (c *Client) Await(ctx context.Context, id, finality string) (*Receipt, erro
 			return last, err
 		}
 
-		if periodic.Sleep(ctx, c.cfg.BackoffMin) != nil { // pause, because a node that is shutting down answers early
+		// Pause, because a node that is shutting down answers early.
+		if err := periodic.Sleep(ctx, c.cfg.BackoffMin); err != nil {
 			return last, fmt.Errorf("wait until %s is %s: %w: %w", id, finality, ErrNotYet, context.Cause(ctx))
 		}
 	}
@@ -97,8 +102,10 @@ func (c *Client) bundle(ctx context.Context, what, path, finality string) ([]byt
 		text, err := getOwn[json.RawMessage](ctx, c, what, path, q)
 		if p, ok := errors.AsType[*Problem](err); ok && p.Status == http.StatusConflict {
 			err = fmt.Errorf("%w: %w", ErrNotYet, err)
-			if wait && periodic.Sleep(ctx, c.cfg.BackoffMin) == nil {
-				continue
+			if wait {
+				if ended := periodic.Sleep(ctx, c.cfg.BackoffMin); ended == nil {
+					continue
+				}
 			}
 		}
 
@@ -112,7 +119,8 @@ func (c *Client) bundle(ctx context.Context, what, path, finality string) ([]byt
 // Certificates returns at most limit certificates that cover more than after entries, sorted by size.
 // A limit of 0 means the node's default.
 func (c *Client) Certificates(ctx context.Context, after int64, limit int) (*Certificates, error) {
-	return get[Certificates](ctx, c, "list the certificates", "/v1/certificates", query("after", number(after), "limit", number(limit)))
+	return get[Certificates](ctx, c, "list the certificates", "/v1/certificates",
+		query("after", number(after), "limit", number(limit)))
 }
 
 // DocumentText returns the canonical form of a present or former federation document. The digest is in hexadecimal.

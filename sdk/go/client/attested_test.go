@@ -119,13 +119,13 @@ func TestBundle(t *testing.T) {
 		s := &script{reply: after(began, 40*time.Second, func() *http.Response { return problem(409) }, bundle)}
 		text, err := newClient(t, s, client.Config{}).Bundle(t.Context(), "ab", true)
 		if err != nil || string(text) != `{"format":1}` || len(s.calls) != 2 || s.calls[0].path != "/v1/proofs/ab/bundle?timeout=25s&wait=attested" {
-			t.Errorf("%s, %v, %v", text, err, s.calls)
+			t.Errorf("Bundle = %s, %v after requests %v; want the bundle after two that wait", text, err, s.calls)
 		}
 
 		s.reply = func(int, *http.Request, string) (*http.Response, error) { return problem(409), nil }
 		s.calls = nil
 		if _, err := newClient(t, s, client.Config{}).SessionBundle(t.Context(), "s/1", false); !errors.Is(err, client.ErrNotYet) || len(s.calls) != 1 || s.calls[0].path != "/v1/sessions/s%2F1/bundle" {
-			t.Errorf("%v, %v", err, s.calls)
+			t.Errorf("SessionBundle = %v after requests %v; want ErrNotYet after one with an escaped id", err, s.calls)
 		}
 
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
@@ -133,7 +133,7 @@ func TestBundle(t *testing.T) {
 
 		s.reply = after(time.Now(), time.Hour, func() *http.Response { return problem(409) }, bundle)
 		if _, err := newClient(t, s, client.Config{RetriesMax: -1}).SessionBundle(ctx, "s", true); !errors.Is(err, client.ErrNotYet) {
-			t.Errorf("%v", err)
+			t.Errorf("SessionBundle until the context ends = %v, want ErrNotYet", err)
 		}
 	})
 }

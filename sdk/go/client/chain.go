@@ -20,10 +20,12 @@ import (
 // The caller repeats this loop, with one request of the session in flight at a time:
 //
 //  1. If [Chain.Outdated], read the policy and the session, and call [Chain.Reset].
-//  2. While there is [Chain.Room], call [Chain.Sign] with the oldest step that has no envelope. Sign just before you send: envelopes expire.
+//  2. While there is [Chain.Room], call [Chain.Sign] with the oldest step that has no envelope. Sign just before you
+//     send: envelopes expire.
 //  3. To survive a crash, sync the new envelopes to disk. After the crash, give them to [Chain.Restore].
-//  4. Send [Chain.Pending] in order, alone or with the envelopes of other sessions. If there is no answer, send them again.
-//  5. Give the results to [Chain.Take], and act on the [Status] of each step.
+//  4. Send [Chain.Pending] in order, alone or with the envelopes of other sessions. If there is no answer, send them
+//     again.
+//  5. Give the results to [Chain.Take], and act on the [StepStatus] of each step.
 //
 // The zero Chain is that of a session that is not open yet. Its first step must be a session.open.
 type Chain[T any] struct {
@@ -43,10 +45,11 @@ type Step[T any] struct {
 	// Denied predicts that the region refuses the step. The step then makes no node, and the next one names the same
 	// parent. Predict by the policy that you sign. A wrong prediction costs time, but does no harm.
 	Denied bool
-	AsIs   bool // do not add data.via, and leave it to the region to refuse a transition that the session's table forbids
+	// AsIs adds no data.via, and leaves it to the region to refuse a transition that the session's table forbids.
+	AsIs bool
 }
 
-// Link is a signed step whose fate is open.
+// Link is a signed step that is not settled yet.
 type Link[T any] struct {
 	ID         T
 	Submission []byte // the envelope with its texts
@@ -59,7 +62,7 @@ type Link[T any] struct {
 // StepStatus says what became of an envelope.
 type StepStatus uint8
 
-// The fates of an envelope. All but Undecided are final, and the chain forgets the envelope.
+// The statuses of an envelope. All but Undecided are final, and the chain forgets the envelope.
 const (
 	// Undecided means that the envelope may be in the ledger, or may still get there. Send the same bytes again, after
 	// a pause if the result is a temporary refusal. Never sign the step again.
@@ -77,7 +80,7 @@ func (f StepStatus) String() string {
 	return [...]string{"undecided", "recorded", "dead", "invalid"}[f]
 }
 
-// Settlement is the fate of a step's envelope, with the region's answer.
+// Settlement is the status of a step's envelope, with the region's answer.
 type Settlement[T any] struct {
 	ID     T
 	Status StepStatus
@@ -136,6 +139,7 @@ func (c *Chain[T]) Via(to session.State) (via []string, err error) {
 
 // Sign adds state_hash and data.via to a step, has it signed, and appends it to the pending envelopes. The function
 // sign usually calls [Complete]. After an error, the chain is unchanged.
+// The error matches [ErrNoRoute] if the session cannot reach the step's state. An error of sign is returned as it is.
 func (c *Chain[T]) Sign(s Step[T], sign func(*Payload) (*Proof, error)) (Link[T], error) {
 	if c.Room() == 0 {
 		return Link[T]{}, errors.New("sign a step: the chain has no room until its pending steps are settled")
@@ -163,44 +167,45 @@ func (c *Chain[T]) Sign(s Step[T], sign func(*Payload) (*Proof, error)) (Link[T]
 
 // place returns the payload of a step at the end of the chain, and the state of its node. That of a rollback is
 // unknown.
-func (c *Chain[T]) place(s Step[T]) (_ *Payload, state string, err error) {
-	p := *s.Payload
+func (c *Chain[T]) place(next Step[T]) (_ *Payload, state string, err error) {
+	payload := *next.Payload
 	switch {
-	case p.Action == action.SessionOpen:
-		return &p, session.Init.String(), nil
-	case !p.Builds():
-		return nil, "", fmt.Errorf("sign a step: the action %s is not a step of a session", p.Action)
+	case payload.Action == action.SessionOpen:
+		return &payload, session.Init.String(), nil
+	case !payload.Builds():
+		return nil, "", fmt.Errorf("sign a step: the action %s is not a step of a session", payload.Action)
 	case c.ahead.Head == "":
 		return nil, "", errors.New("sign a step: the session is not open")
 	}
 
-	p.StateHash = new(c.ahead.Head)
-	if p.Action == action.SessionBranch || p.Action == action.SessionMerge {
-		return &p, c.ahead.State, nil
+	payload.StateHash = new(c.ahead.Head)
+	if payload.Action == action.SessionBranch || payload.Action == action.SessionMerge {
+		return &payload, c.ahead.State, nil
 	}
 
-	name := p.Data.At("to").String()
+	name := payload.Data.At("to").String()
 	to, known := session.ParseState(name)
-	if _, has := p.Data.Get("via"); has || !known || s.AsIs {
-		return &p, name, nil
+	if _, has := payload.Data.Get("via"); has || !known || next.AsIs {
+		return &payload, name, nil
 	}
 
+	// The region applies its rules before the session's table, so a step that they deny needs no route.
 	via, err := c.Via(to)
-	if err != nil && !s.Denied { // the rules come before the table, so a denial needs no route
+	if err != nil && !next.Denied {
 		return nil, "", err
 	}
 	if len(via) > 0 {
-		if p.Data, err = withMember(p.Data, "via", via); err != nil {
+		if payload.Data, err = withMember(payload.Data, "via", via); err != nil {
 			return nil, "", fmt.Errorf("sign a step: %w", err)
 		}
 	}
 
-	return &p, to.String(), nil
+	return &payload, to.String(), nil
 }
 
 // Restore appends an envelope that an earlier process signed and may have sent. Call it after [Chain.Reset], in the
-// order of signing, for every envelope whose fate was not stored. If the tip was not stored either, the chain learns it
-// from the receipts.
+// order of signing, for every envelope whose status was not stored. If the tip was not stored either, the chain learns
+// it from the receipts.
 func (c *Chain[T]) Restore(id T, submission []byte) error {
 	envelope, _, err := detached.Split(submission)
 	if err != nil {
@@ -231,58 +236,96 @@ func linkOf[T any](id T, env *pci.Envelope, submission []byte) Link[T] {
 	return l
 }
 
-// Take settles the pending envelopes. results[i] is the answer to Pending()[i]. A missing or zero result means that
-// there was no answer. Take returns one settlement for each envelope that was pending, in order. now is the time on the
-// signer's clock.
+// Take settles the pending envelopes and returns one settlement for each, in order. Only the [Undecided] ones stay
+// pending. Refusals are reported in the settlements; see [StepStatus] for what to do about each.
 //
-// Steps are recorded in the order of signing, with one exception: a predicted denial can die while the steps after it
-// are recorded.
+// results[i] is the answer to Pending()[i]. A missing or zero result means that there was no answer. now is the time
+// on the signer's clock. It matters only for an envelope that was refused with [pci.RejectTimestampFuture].
+//
+// Steps are recorded in the order of signing, with one exception: a predicted denial can die while the steps after
+// it are recorded.
 func (c *Chain[T]) Take(results []ProofResult, now time.Time) []Settlement[T] {
-	settled := make([]Settlement[T], len(c.links))
-	noNode := make(map[string]bool, len(c.links)) // by the digest of each earlier link: it will never be a node
-	var open []Link[T]
-	for i, l := range c.links {
-		s := &settled[i]
-		s.ID = l.ID
+	settlements := make([]Settlement[T], len(c.links))
+	neverNode := make(map[string]bool, len(c.links))
+	var undecided []Link[T]
+
+	for i, link := range c.links {
+		var result ProofResult
 		if i < len(results) {
-			s.ProofResult = results[i]
+			result = results[i]
+		}
+		status, follows := c.statusInBatch(&link, result, neverNode, now)
+		settlements[i] = Settlement[T]{ID: link.ID, Status: status, Follows: follows, ProofResult: result}
+
+		if status == Undecided {
+			neverNode[link.digest] = false
+			undecided = append(undecided, link)
+			continue
 		}
 
-		orphan, parentPending := noNode[l.parent]
-		s.Status = c.stepStatus(&l, s.ProofResult, now)
-		switch {
-		case s.Status == Recorded || s.Status == Invalid:
-		case orphan:
-			s.Status = Dead
-			s.Follows = true
-		case parentPending && namesNoTip(s.ProofResult):
-			// The parent may have got its entry after this refusal. Only a refusal in a later request proves that it is
-			// no longer a tip.
-			s.Status = Undecided
-			s.Follows = true
-		case s.Status == Dead && namesNoTip(s.ProofResult):
-			c.outdated = c.outdated || l.parent == c.tip.Head || l.parent == ""
+		// A refusal can have an entry too, but only an accepted step makes a node that others can build on.
+		accepted := status == Recorded && result.Receipt.Accepted()
+		neverNode[link.digest] = !accepted
+		if accepted {
+			c.advanceTip(&link, result.Receipt)
 		}
 
-		accepted := s.Status == Recorded && s.Receipt.Accepted()
-		if accepted && (c.tip.Head == "" || *s.Receipt.Index > c.tip.Index || l.parent == c.tip.Head) {
-			c.tip = Tip{Head: s.Receipt.Head, State: s.Receipt.State, Index: *s.Receipt.Index}
-		}
-
-		noNode[l.digest] = s.Status != Undecided && !accepted
-		if s.Status == Undecided {
-			open = append(open, l)
-		} else if s.Status != Recorded || accepted == l.denied {
+		// A wrong prediction wastes the envelopes that were signed after it, so the next batch is smaller.
+		predictedAccepted := !link.denied
+		if status != Recorded || accepted != predictedAccepted {
 			c.surprise = true
 		}
 	}
 
-	c.links = slices.Clip(open)
-	c.sent = len(open) > 0
-	if !c.sent {
+	c.links = slices.Clip(undecided)
+	c.sent = len(undecided) > 0
+	if len(undecided) == 0 {
 		c.endBatch()
 	}
-	return settled
+	return settlements
+}
+
+// statusInBatch corrects [Chain.stepStatus] by what became of the link's parent, and may mark the chain as outdated.
+// neverNode has the digest of every earlier link of the batch, with true if that link can no longer become a node.
+// For follows, see [Settlement.Follows].
+func (c *Chain[T]) statusInBatch(
+	link *Link[T], result ProofResult, neverNode map[string]bool, now time.Time,
+) (status StepStatus, follows bool) {
+	status = c.stepStatus(link, result, now)
+	if status == Recorded || status == Invalid {
+		return status, false
+	}
+
+	parentNeverNode, parentInBatch := neverNode[link.parent]
+	if parentNeverNode {
+		// No copy of this envelope can be accepted any more, so it is safe to sign the step again.
+		return Dead, true
+	}
+	if !namesNoTip(result) {
+		return status, false
+	}
+	if parentInBatch {
+		// The parent may have got its entry after this refusal, and a delayed copy of this envelope may
+		// follow it. Signing again could then record the step twice. Only a refusal in a later request
+		// proves that the parent is no longer a tip.
+		return Undecided, true
+	}
+
+	// If the region refuses the newest tip that we know, another client has changed the session.
+	buildsOnKnownTip := link.parent == c.tip.Head || link.parent == ""
+	if status == Dead && buildsOnKnownTip {
+		c.outdated = true
+	}
+	return status, false
+}
+
+// advanceTip moves the tip to the node of an accepted link, unless a newer node is known. That can happen because
+// a repeated envelope gets its first receipt, however old that is.
+func (c *Chain[T]) advanceTip(link *Link[T], receipt *Receipt) {
+	isNewer := *receipt.Index > c.tip.Index || link.parent == c.tip.Head
+	if c.tip.Head == "" || isNewer {
+		c.tip = Tip{Head: receipt.Head, State: receipt.State, Index: *receipt.Index}
+	}
 }
 
 // halvedMax leaves room for two steps: a call and its result.
@@ -302,7 +345,7 @@ func (c *Chain[T]) endBatch() {
 // back by more, the envelope counts as dead: the session will have moved on before the region would accept it.
 const futureMax = 10 * time.Minute
 
-// stepStatus returns the fate of an envelope by its own result, as if its parent got an entry before the request.
+// stepStatus returns the status of an envelope by its own result, as if its parent got an entry before the request.
 func (c *Chain[T]) stepStatus(l *Link[T], r ProofResult, now time.Time) StepStatus {
 	code, answered := codeOf(r)
 	switch {
@@ -323,7 +366,8 @@ func (c *Chain[T]) stepStatus(l *Link[T], r ProofResult, now time.Time) StepStat
 			return Dead
 		}
 		return Undecided
-	case pci.Success, pci.RejectRateLimited, pci.RejectInternalError, pci.RejectRoleViolation: // a delayed copy may still be accepted
+	case pci.Success, pci.RejectRateLimited, pci.RejectInternalError, pci.RejectRoleViolation:
+		// A delayed copy may still be accepted.
 		return Undecided
 	default:
 		return Invalid

@@ -47,11 +47,14 @@ func (c *Client) TreeSummary(ctx context.Context) (*TreeSummary, error) {
 
 	var refused []Entry
 	for _, actionName := range []string{action.ChildAdopt, action.ChildAnchor} {
-		if page, err := c.Entries(ctx, EntryQuery{Action: actionName, Outcome: OutcomeRefused}, ""); err == nil {
-			refused = append(refused, page.Entries...)
-		} else if !errors.Is(err, ErrNotFound) { // a node may have no index
+		page, err := c.Entries(ctx, EntryQuery{Action: actionName, Outcome: OutcomeRefused}, "")
+		if errors.Is(err, ErrNotFound) {
+			continue // a node may have no index
+		}
+		if err != nil {
 			return nil, err
 		}
+		refused = append(refused, page.Entries...)
 	}
 
 	for _, child := range children {
@@ -60,24 +63,37 @@ func (c *Client) TreeSummary(ctx context.Context) (*TreeSummary, error) {
 	return tree, nil
 }
 
+// summarize adds up a child's anchors, and finds the first refusal that is newer than its region's last anchor.
 func summarize(child Child, refused []Entry) ChildSummary {
-	c, anchored := ChildSummary{Child: child}, map[string]int64{} // index of the last anchor, by region
-	for _, a := range c.Anchors {
-		region, _, _ := strings.Cut(strings.TrimPrefix(a.Origin, c.Federation+"/"), "/")
-		c.Entries, anchored[region] = c.Entries+a.Size, a.Index
-		if a.Index > c.Last.Index {
-			c.Last = a
+	summary := ChildSummary{Child: child}
+	anchored := map[string]int64{} // index of the last anchor, by region
+	for _, a := range summary.Anchors {
+		region, _, _ := strings.Cut(strings.TrimPrefix(a.Origin, summary.Federation+"/"), "/")
+		summary.Entries += a.Size
+		anchored[region] = a.Index
+		if a.Index > summary.Last.Index {
+			summary.Last = a
 		}
 	}
 
-	agents := "child/" + c.Name + "/"
-	for i := 0; i < len(refused) && c.Problem == "" && !c.Removed; i++ {
+	if summary.Removed {
+		return summary
+	}
+
+	agents := "child/" + summary.Name + "/"
+	for i := range refused {
 		e := &refused[i]
+		region, own := strings.CutPrefix(e.AgentID, agents)
+		if !own || e.Index <= anchored[region] || e.Receipt == nil {
+			continue
+		}
+
 		// A new leader may repeat the last anchor. That is harmless.
-		if region, own := strings.CutPrefix(e.AgentID, agents); own && e.Index > anchored[region] && e.Receipt != nil && e.Receipt.Reason != "anchor-not-newer" {
-			c.Problem = "Region " + region + " was refused: " + e.Receipt.Message
+		if e.Receipt.Reason != "anchor-not-newer" {
+			summary.Problem = "Region " + region + " was refused: " + e.Receipt.Message
+			break
 		}
 	}
 
-	return c
+	return summary
 }

@@ -80,6 +80,22 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
+// isNodeURL reports whether a URL names a Unix socket or an HTTP server, and has no query or fragment.
+func isNodeURL(u *url.URL) bool {
+	if u.RawQuery != "" || u.Fragment != "" {
+		return false
+	}
+
+	switch u.Scheme {
+	case "unix":
+		return u.Host == "" && len(u.Path) > 1
+	case "http", "https":
+		return u.Host != "" && u.User == nil
+	default:
+		return false
+	}
+}
+
 func (c Config) validate() error {
 	if len(c.URLs) == 0 {
 		return errors.New("client: URLs is empty: name at least one node, such as http://127.0.0.1:8420")
@@ -87,19 +103,18 @@ func (c Config) validate() error {
 
 	for _, raw := range c.URLs {
 		u, err := url.Parse(raw)
-		if err == nil && u.Scheme == "unix" && u.Host == "" && len(u.Path) > 1 && u.RawQuery == "" && u.Fragment == "" {
-			continue
-		}
-		if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" || u.RawQuery != "" || u.Fragment != "" || u.User != nil {
+		if err != nil || !isNodeURL(u) {
 			if err == nil {
 				raw = u.Redacted()
 			}
-			return fmt.Errorf("client: URL %q: it must be like http://127.0.0.1:8420 or unix:///path/of/socket, without user, query or fragment", raw)
+			return fmt.Errorf("client: URL %q: it must be like http://127.0.0.1:8420 or unix:///path/of/socket, "+
+				"without user, query or fragment", raw)
 		}
 	}
 
 	if c.BackoffMin < 0 || c.BackoffMax < c.BackoffMin || c.RetryAfterMax < 0 || c.AttemptTimeout < 0 {
-		return fmt.Errorf("client: BackoffMin %v, BackoffMax %v, RetryAfterMax %v, AttemptTimeout %v: none may be negative, nor BackoffMax below BackoffMin",
+		return fmt.Errorf("client: BackoffMin %v, BackoffMax %v, RetryAfterMax %v, AttemptTimeout %v: "+
+			"none may be negative, nor BackoffMax below BackoffMin",
 			c.BackoffMin, c.BackoffMax, c.RetryAfterMax, c.AttemptTimeout)
 	}
 	return nil
@@ -147,7 +162,7 @@ func (c Config) endpoint(node string) endpoint {
 		TLSHandshakeTimeout:   5 * time.Second,
 		MaxIdleConnsPerHost:   16,
 		WriteBufferSize:       64 << 10,         // a shared request in one write
-		IdleConnTimeout:       30 * time.Second, // shorter than the node's, which would close connections that we still use
+		IdleConnTimeout:       30 * time.Second, // less than the node's, so that it closes no connection in use
 		ResponseHeaderTimeout: c.AttemptTimeout,
 	}
 
@@ -188,7 +203,8 @@ func (c *Client) Close() {
 // current returns the node to try first. Call skip if it fails, so that later requests go to the next one.
 func (c *Client) current() (node *endpoint, skip func()) {
 	at := c.at.Load()
-	return &c.nodes[at], func() { c.at.CompareAndSwap(at, (at+1)%uint32(len(c.nodes))) } //nolint:gosec // nobody lists 2^32 nodes
+	next := (at + 1) % uint32(len(c.nodes)) //nolint:gosec // nobody lists 2^32 nodes
+	return &c.nodes[at], func() { c.at.CompareAndSwap(at, next) }
 }
 
 // backoff returns the pause before a retry. earlier is the number of pauses so far.
@@ -221,48 +237,58 @@ type answer struct {
 
 // do sends a request until it gets a final answer. It tries the next node after each failure, and pauses after the last
 // one.
-func (c *Client) do(ctx context.Context, r request) (*answer, error) {
-	r.method = cmp.Or(r.method, http.MethodGet)
+func (c *Client) do(ctx context.Context, req request) (*answer, error) {
+	req.method = cmp.Or(req.method, http.MethodGet)
 	for attempts := 1; ; attempts++ {
 		node, skip := c.current()
 
 		var ans *answer
-		var last error
-		if r.shared {
-			ans, last = c.sharerFor(node).attempt(ctx, r)
+		var failure error
+		if req.shared {
+			ans, failure = c.sharerFor(node).attempt(ctx, req)
 
 			// Another call's proof may have caused a failure, so a retry goes alone. But an overloaded node should not
 			// get more requests than before.
-			r.shared = last == nil && ans.status == http.StatusTooManyRequests
+			req.shared = failure == nil && ans.status == http.StatusTooManyRequests
 		} else {
-			ans, last = c.attempt(ctx, node, r)
+			ans, failure = c.attempt(ctx, node, req)
 		}
 
 		var asked time.Duration
-		if last == nil {
+		if failure == nil {
 			p := ans.problem()
 			if p == nil || !p.Temporary() || ans.receipt() != nil { // a refusal is final
 				return ans, nil
 			}
-			last, asked = p, wire.RetryAfter(ans.header.Get("Retry-After"), time.Now())
+			failure = p
+			asked = wire.RetryAfter(ans.header.Get("Retry-After"), time.Now())
 		}
+
 		if ctx.Err() == nil {
 			skip()
 			if attempts > c.cfg.RetriesMax || asked > c.cfg.RetryAfterMax {
 				return nil, fmt.Errorf("%s %s at %s: no decision after %d attempts: %w",
-					r.method, r.path, strings.Join(c.cfg.URLs, ", "), attempts, last)
+					req.method, req.path, strings.Join(c.cfg.URLs, ", "), attempts, failure)
 			}
-			if attempts%len(c.nodes) == 0 {
-				pause := max(asked, c.backoff(attempts/len(c.nodes)-1))
-				c.cfg.OnPause(last, pause)
-				_ = periodic.Sleep(ctx, pause) // the context is checked below
-			}
+			c.pauseAfterRound(ctx, attempts, asked, failure)
 		}
 		if ctx.Err() != nil {
 			return nil, fmt.Errorf("%s %s: gave up after %d attempts: %w (last answer: %w)",
-				r.method, r.path, attempts, context.Cause(ctx), last)
+				req.method, req.path, attempts, context.Cause(ctx), failure)
 		}
 	}
+}
+
+// pauseAfterRound pauses if every node has had its attempt, for at least as long as the last one asked.
+func (c *Client) pauseAfterRound(ctx context.Context, attempts int, asked time.Duration, why error) {
+	if attempts%len(c.nodes) != 0 {
+		return
+	}
+
+	rounds := attempts / len(c.nodes)
+	pause := max(asked, c.backoff(rounds-1))
+	c.cfg.OnPause(why, pause)
+	_ = periodic.Sleep(ctx, pause) // the caller checks the context
 }
 
 // send sends a request to a node. The caller closes the body of the response.
@@ -298,6 +324,7 @@ func (c *Client) send(ctx context.Context, node *endpoint, r request) (*http.Res
 	return res, err
 }
 
+// attempt sends a request once, and reads the whole answer. No HTTP status counts as an error here.
 func (c *Client) attempt(ctx context.Context, node *endpoint, r request) (*answer, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.AttemptTimeout)
 	defer cancel()
@@ -365,9 +392,11 @@ func (a *answer) problem() *Problem {
 		}
 	}
 
-	detail := strings.ToValidUTF8(strings.Join(strings.Fields(string(a.body[:min(len(a.body), problemTextMaxLen)])), " "), "\ufffd")
+	excerpt := string(a.body[:min(len(a.body), problemTextMaxLen)])
+	detail := strings.ToValidUTF8(strings.Join(strings.Fields(excerpt), " "), "\ufffd")
 	if a.status >= 300 && a.status < 400 {
-		detail = "the address answers with a redirect to " + a.header.Get("Location") + ": give the URL of the node itself"
+		location := a.header.Get("Location")
+		detail = "the address answers with a redirect to " + location + ": give the URL of the node itself"
 	}
 	return &Problem{Type: "about:blank", Title: http.StatusText(a.status), Status: a.status, Detail: detail}
 }

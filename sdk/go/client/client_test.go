@@ -179,7 +179,7 @@ func TestRetries(t *testing.T) {
 				cl := newClient(t, s, client.Config{RetriesMax: 3})
 				st, err := cl.Status(t.Context())
 				if c.err == "" && (err != nil || st.Node != "a-1") {
-					t.Errorf("%+v, %v", st, err)
+					t.Errorf("Status = %+v, %v; want that of node a-1", st, err)
 				}
 				if c.err != "" && (err == nil || !strings.Contains(err.Error(), c.err)) {
 					t.Errorf("error %v, want one that says %q", err, c.err)
@@ -301,14 +301,14 @@ func TestSubmit(t *testing.T) {
 			}
 			if c.status == 0 {
 				if err != nil || r.Code != c.code || pci.CodeOf(r.Err()) != c.code {
-					t.Errorf("%+v, %v", r, err)
+					t.Errorf("Submit = %+v, %v; want a receipt with code %v", r, err, c.code)
 				}
 				return
 			}
 
 			p, ok := errors.AsType[*client.Problem](err)
 			if !ok || p.Status != c.status || pci.CodeOf(err) != c.code {
-				t.Errorf("%v", err)
+				t.Errorf("Submit = %v, want a problem with status %d and code %v", err, c.status, c.code)
 			}
 		})
 	}

@@ -23,8 +23,10 @@ const (
 
 // Sender has the key that signs proofs, and the claims in them.
 type Sender struct {
-	Key        pci.Signer
-	AgentID    string  // default: "agent-" and the first 16 hexadecimal digits of the public key; "operator-" for an operator's action
+	Key pci.Signer
+	// AgentID defaults to "agent-" and the first 16 hexadecimal digits of the public key. For an operator's action,
+	// the default begins with "operator-".
+	AgentID    string
 	AgentType  string  // PAT or SAT; default: PAT
 	IhsanScore float64 // default: [IhsanScoreDefault]
 	SNRScore   float64 // default: [SNRScoreDefault]
@@ -69,7 +71,7 @@ type Payload struct {
 	StateHash  *string // nil: left out
 }
 
-// ParsePayload reads a JSON object with the members action and data, and optionally policy_hash and state_hash.
+// ParsePayload reads a JSON object with the fields action and data, and optionally policy_hash and state_hash.
 func ParsePayload(text []byte) (*Payload, error) {
 	v, err := pci.Parse(text, pci.Limits{})
 	if err != nil {
@@ -83,11 +85,11 @@ func ParsePayload(text []byte) (*Payload, error) {
 		o.Fault("member data is required and must be an object")
 	}
 
-	for name, into := range map[string]**string{"policy_hash": &p.PolicyHash, "state_hash": &p.StateHash} {
-		if o.Has(name) {
-			text := o.Text(name, 128)
-			*into = &text
-		}
+	if o.Has("policy_hash") {
+		p.PolicyHash = new(o.Text("policy_hash", 128))
+	}
+	if o.Has("state_hash") {
+		p.StateHash = new(o.Text("state_hash", 128))
 	}
 
 	if err := o.Done(); err != nil {
@@ -110,45 +112,46 @@ func (p *Payload) Session() string {
 // Complete adds what the payload left out, and signs it. Actions that do not build on a session's head get data.region.
 // Free text is handled as [Sender.Texts] says, and missing effects as [Payload.WithEffects] says.
 // This function sends no requests; [Client.Complete] does.
-func Complete(p *Payload, s Sender, c Context) (*Proof, error) {
-	if s.Key == nil {
+// The error matches [ErrNoEffects] for a shell command whose effects are neither declared nor derived.
+func Complete(payload *Payload, sender Sender, known Context) (*Proof, error) {
+	if sender.Key == nil {
 		return nil, errors.New("sign a payload: no key was given")
 	}
 
-	p, err := p.WithEffects(s, c)
+	payload, err := payload.WithEffects(sender, known)
 	if err != nil {
 		return nil, err
 	}
 
-	p, texts, err := p.detach(s.Texts)
+	payload, texts, err := payload.detach(sender.Texts)
 	if err != nil {
 		return nil, err
 	}
-	if s.AgentID == "" && action.NeedsOperator(p.Action) {
-		s.AgentID = Operator(s.Key).AgentID
+	if sender.AgentID == "" && action.NeedsOperator(payload.Action) {
+		sender.AgentID = Operator(sender.Key).AgentID
 	}
 
-	d := pci.Draft{
-		AgentType:  cmp.Or(s.AgentType, pci.AgentPAT),
-		AgentID:    s.ID(),
-		Action:     p.Action,
-		Data:       p.Data,
-		PolicyHash: *cmp.Or(p.PolicyHash, &c.PolicyHash),
-		StateHash:  *cmp.Or(p.StateHash, &c.StateHash),
-		IhsanScore: cmp.Or(s.IhsanScore, IhsanScoreDefault),
-		SNRScore:   cmp.Or(s.SNRScore, SNRScoreDefault),
-		Urgency:    s.Urgency,
+	draft := pci.Draft{
+		AgentType:  cmp.Or(sender.AgentType, pci.AgentPAT),
+		AgentID:    sender.ID(),
+		Action:     payload.Action,
+		Data:       payload.Data,
+		PolicyHash: *cmp.Or(payload.PolicyHash, &known.PolicyHash),
+		StateHash:  *cmp.Or(payload.StateHash, &known.StateHash),
+		IhsanScore: cmp.Or(sender.IhsanScore, IhsanScoreDefault),
+		SNRScore:   cmp.Or(sender.SNRScore, SNRScoreDefault),
+		Urgency:    sender.Urgency,
 	}
-	if p.Action == action.SessionOpen && (p.StateHash == nil || *p.StateHash == "") {
-		d.StateHash = c.Document
+	if payload.Action == action.SessionOpen && (payload.StateHash == nil || *payload.StateHash == "") {
+		draft.StateHash = known.Document
 	}
-	if !p.Builds() && c.Region != "" && !p.has("region") {
-		if d.Data, err = withMember(p.Data, "region", c.Region); err != nil {
+	if !payload.Builds() && known.Region != "" && !payload.has("region") {
+		if draft.Data, err = withMember(payload.Data, "region", known.Region); err != nil {
 			return nil, fmt.Errorf("complete a payload: %w", err)
 		}
 	}
 
-	env, err := pci.Sign(d, s.Key)
+	env, err := pci.Sign(draft, sender.Key)
 	if err != nil {
 		return nil, err
 	}
@@ -160,7 +163,7 @@ func (p *Payload) has(member string) bool {
 	return has
 }
 
-// withMember adds a member to an object that does not have it.
+// withMember adds a field to an object that does not have it.
 func withMember(object pci.Value, name string, value any) (pci.Value, error) {
 	members := map[string]any{name: value}
 	for _, m := range object.Members() {
@@ -171,6 +174,7 @@ func withMember(object pci.Value, name string, value any) (pci.Value, error) {
 
 // Complete reads the policy_hash from the region and calls the function [Complete]. If an action builds on a session
 // and has no state_hash, it uses the session's only tip.
+// The error matches [ErrNotFound] if that session is not open.
 func (c *Client) Complete(ctx context.Context, p *Payload, s Sender) (*Proof, error) {
 	known, err := c.Context(ctx)
 	if err != nil {
@@ -188,6 +192,7 @@ func (c *Client) Complete(ctx context.Context, p *Payload, s Sender) (*Proof, er
 }
 
 // Tip returns the only tip of a session. It returns an error if the session has no tip, or several.
+// The error matches [ErrNotFound] if there is no such session.
 func (c *Client) Tip(ctx context.Context, id string) (Tip, error) {
 	if id == "" {
 		return Tip{}, errors.New("the payload has neither state_hash nor data.session: add one of them")
@@ -195,7 +200,8 @@ func (c *Client) Tip(ctx context.Context, id string) (Tip, error) {
 
 	s, err := c.Session(ctx, id)
 	if errors.Is(err, ErrNotFound) {
-		return Tip{}, fmt.Errorf("the region has no session %q: open it first, with `bizra session open` or the action session.open (%w)", id, ErrNotFound)
+		return Tip{}, fmt.Errorf("the region has no session %q: open it first, "+
+			"with `bizra session open` or the action session.open (%w)", id, ErrNotFound)
 	}
 	if err != nil {
 		return Tip{}, err
@@ -219,10 +225,10 @@ func (c *Client) Tip(ctx context.Context, id string) (Tip, error) {
 
 // Context returns the context of a proof under this policy, without StateHash.
 func (p *Policy) Context() (Context, error) {
-	var law struct {
+	var constitution struct {
 		Labels map[string][]string
 	}
-	if err := json.Unmarshal(p.Constitution, &law); err != nil && len(p.Constitution) > 0 {
+	if err := json.Unmarshal(p.Constitution, &constitution); err != nil && len(p.Constitution) > 0 {
 		return Context{}, fmt.Errorf("read the constitution: %w", err)
 	}
 
@@ -230,7 +236,7 @@ func (p *Policy) Context() (Context, error) {
 		PolicyHash: p.PolicyHash,
 		Region:     p.Region,
 		Document:   p.DocumentDigest,
-		Labels:     law.Labels,
+		Labels:     constitution.Labels,
 	}, nil
 }
 
@@ -244,12 +250,13 @@ func (c *Client) Context(ctx context.Context) (Context, error) {
 }
 
 // ErrNoEffects indicates a step that runs a shell command, but does not say what the command does.
-var ErrNoEffects = errors.New("the step has a command in data.input, but no effects: declare them, or set Sender.Effects to shell.Effects of package sdk/go/shell")
+var ErrNoEffects = errors.New("the step has a command in data.input, but no effects: declare them, " +
+	"or set Sender.Effects to shell.Effects of package sdk/go/shell")
 
 // WithEffects adds data.effects to a transition to computing that has none. It returns all other payloads unchanged.
 //
 // [Sender.Effects] derives the effects of a shell command, whatever type the step claims. If that is not set, the error
-// for an input with the member command or cmd is [ErrNoEffects]. Any other step gets the effect [effect.UnknownTool],
+// for an input with the field command or cmd is [ErrNoEffects]. Any other step gets the effect [effect.UnknownTool],
 // unless its type is read, write, delete or send.
 func (p *Payload) WithEffects(s Sender, c Context) (*Payload, error) {
 	if p.Action != action.SessionTransition || p.has("effects") || p.Data.At("to").String() != "computing" {

@@ -14,5 +14,17 @@
 // with package sdk/go/bundle, or a whole ledger with package sdk/go/audit. Package node/nodetest runs a node in a test.
 // Package sdk/go/shell derives the effects of shell commands.
 //
-// The types of the API are aliases of those in sdk/wire. A Client ignores JSON members that it does not know.
+// # Errors
+//
+// Test errors with [errors.Is] and [errors.As]. Every method that sends a request can return:
+//   - a [*Problem], if a node answered with an error. It matches [ErrNotFound] for status 404, and wraps a
+//     [*pci.Reject] if a gate denied a proof. Its method Temporary reports whether a later request may succeed;
+//   - the cause of the context, if that ended first;
+//   - the last error of the network, once [Config.RetriesMax] retries have failed.
+//
+// [WasRestored] recognizes the error for a cursor from before a restore. Each method names its further errors.
+//
+// # Types
+//
+// The types of the API are aliases of those in sdk/wire. A Client ignores JSON fields that it does not know.
 package client

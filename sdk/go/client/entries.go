@@ -9,8 +9,11 @@ import (
 // token ([ReaderToken]), or else that of the client, allows it. If the node's index lacks the newest entries, the
 // result has Behind.
 func (c *Client) Entries(ctx context.Context, q EntryQuery, token string) (*Entries, error) {
-	values := query("since", moment(q.Since), "until", moment(q.Until), "from", number(q.From), "before", number(q.Before), "outcome", q.Outcome,
-		"gate", string(q.Gate), "agent", q.Agent, "action", q.Action, "session", q.Session, "search", q.Search, "limit", number(q.Limit))
+	values := query(
+		"since", moment(q.Since), "until", moment(q.Until), "from", number(q.From), "before", number(q.Before),
+		"outcome", q.Outcome, "gate", string(q.Gate), "agent", q.Agent, "action", q.Action, "session", q.Session,
+		"search", q.Search, "limit", number(q.Limit),
+	)
 	if q.OldestFirst {
 		values.Set("order", "oldest")
 	}

@@ -74,7 +74,10 @@ func (c *Client) Events(ctx context.Context, from EventsFrom) iter.Seq2[Event, e
 			if moved {
 				failures = 0
 			}
-			if p, ok := errors.AsType[*Problem](err); ok && !p.Temporary() || failures >= c.cfg.RetriesMax {
+
+			problem, answered := errors.AsType[*Problem](err)
+			permanent := answered && !problem.Temporary()
+			if permanent || failures >= c.cfg.RetriesMax {
 				yield(Event{}, fmt.Errorf("events of %s: %w", strings.Join(c.cfg.URLs, ", "), err))
 				return
 			}
@@ -108,7 +111,9 @@ func (c *Client) stream(
 	}
 	defer res.Body.Close()
 
-	if ans := (&answer{status: res.StatusCode, header: res.Header}); ans.expect(MediaEvents) != nil {
+	ans := &answer{status: res.StatusCode, header: res.Header}
+	if ans.expect(MediaEvents) != nil {
+		// The answer is no stream. Its body may say why.
 		ans.body, err = io.ReadAll(io.LimitReader(res.Body, problemBytesMax))
 		return false, cmp.Or(err, ans.expect(MediaEvents))
 	}
@@ -151,21 +156,37 @@ func (r *watchedReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
+// fieldForKind returns a pointer to the field that the event's kind uses, or nil for an unknown kind.
+func (e *Event) fieldForKind() any {
+	switch e.Kind {
+	case EventReceipt:
+		return &e.Receipt
+	case EventCertificate:
+		return &e.Certificate
+	case EventLocal:
+		return &e.Local
+	case EventAlarm:
+		return &e.Alarm
+	case EventRestored:
+		return &e.Restored
+	default:
+		return nil
+	}
+}
+
 // decodeEvent decodes an event, and advances from. known is false for an event without data, or of a kind that only
 // newer programs know.
 func decodeEvent(raw sse.Event, from *EventsFrom) (event Event, known bool, err error) {
 	digits, _, _ := strings.Cut(raw.LastEventID, "@")
 	index, err := strconv.ParseInt(digits, 10, 64)
 	numbered := err == nil && index >= 0
-	if raw.Data == "" && numbered && from.Index == nil { // it says where the stream begins
+	if raw.Data == "" && numbered && from.Index == nil {
+		// An id without data says where the stream begins.
 		from.Index = new(index + 1)
 	}
 
 	event.Kind = raw.Type
-	into := map[string]any{
-		EventReceipt: &event.Receipt, EventCertificate: &event.Certificate, EventLocal: &event.Local, EventAlarm: &event.Alarm,
-		EventRestored: &event.Restored,
-	}[raw.Type]
+	into := event.fieldForKind()
 	if into == nil || raw.Data == "" {
 		return event, false, nil
 	}
@@ -181,12 +202,16 @@ func decodeEvent(raw sse.Event, from *EventsFrom) (event Event, known bool, err 
 			from.Index = new(min(*from.Index, event.Restored.Continues))
 		}
 	case raw.Type != EventReceipt:
+		// The other kinds do not move the cursor.
 	case !numbered:
 		return event, false, fmt.Errorf("decode a receipt: its id %.40q is not the index of an entry", raw.LastEventID)
 	case from.Index != nil && index < *from.Index:
-		return event, false, fmt.Errorf("the node sent the receipt of entry %d instead of that of entry %d or a later one", index, *from.Index)
+		return event, false, fmt.Errorf("the node sent the receipt of entry %d instead of that of entry %d "+
+			"or a later one", index, *from.Index)
 	default:
-		event.Index, event.Generation, from.Index = index, from.Generation, new(index+1)
+		event.Index = index
+		event.Generation = from.Generation
+		from.Index = new(index + 1)
 	}
 
 	return event, true, nil

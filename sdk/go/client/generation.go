@@ -39,10 +39,13 @@ type generations struct {
 func (g *generations) name(r *request) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
+	hasCursor := r.query.Has("after") || r.query.Has("before") || r.query.Has("from")
 	switch {
-	case r.tile && g.tiles != "" && g.tiles != FirstGeneration: // so that a cache cannot answer with a lost tile
+	case r.tile && g.tiles != "" && g.tiles != FirstGeneration:
+		// With another URL, a cache cannot answer with a tile that the restore has lost.
 		r.query = query(GenerationParam, g.tiles)
-	case g.positions != "" && r.path != "/v1/patterns" && (r.query.Has("after") || r.query.Has("before") || r.query.Has("from")):
+	case g.positions != "" && r.path != "/v1/patterns" && hasCursor:
 		r.query.Set(GenerationParam, g.positions)
 	}
 }
@@ -53,7 +56,8 @@ func (g *generations) learn(r *request, a *answer) {
 	defer g.mu.Unlock()
 
 	switch p := a.problem(); {
-	case r.tile: // it may come from a cache
+	case r.tile:
+		// A tile may come from a cache, so its generation may be an old one.
 	case p != nil && p.Restored != nil:
 		g.positions = p.Restored.Generation
 	case r.path == "/checkpoint":

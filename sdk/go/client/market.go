@@ -32,10 +32,12 @@ func (c *Client) License(ctx context.Context, number int64) (*License, error) {
 
 // Licenses returns at most limit licenses, beginning with a number. A limit of 0 means the node's default.
 func (c *Client) Licenses(ctx context.Context, from int64, limit int) (*Licenses, error) {
-	return get[Licenses](ctx, c, "list the licenses", "/v1/market/licenses", query("from", number(from), "limit", number(limit)))
+	return get[Licenses](ctx, c, "list the licenses", "/v1/market/licenses",
+		query("from", number(from), "limit", number(limit)))
 }
 
 // Epochs returns at most limit settlements before an epoch, newest first. If before is 0, it begins with the newest.
 func (c *Client) Epochs(ctx context.Context, before int64, limit int) (*Epochs, error) {
-	return get[Epochs](ctx, c, "list the epochs", "/v1/market/epochs", query("before", number(before), "limit", number(limit)))
+	return get[Epochs](ctx, c, "list the epochs", "/v1/market/epochs",
+		query("before", number(before), "limit", number(limit)))
 }

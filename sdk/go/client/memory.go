@@ -55,44 +55,48 @@ func (e *ApprovalError) Error() string {
 
 // Remember masks the secrets in a note with [Sender.Mask], and stores it. It is safe to repeat after any error. The
 // error is an [*ApprovalError] if a person must approve the note, and a [*pci.Reject] if the region refuses it.
-func (c *Client) Remember(ctx context.Context, n Note, s Sender) (*Remembered, error) {
-	if s.Mask == nil {
+func (c *Client) Remember(ctx context.Context, note Note, sender Sender) (*Remembered, error) {
+	if sender.Mask == nil {
 		return nil, errors.New("remember: set Sender.Mask to Mask of package guard/secret, so that no secret is stored")
 	}
 
-	given := strings.TrimSpace(n.Text)
-	n.Text = s.Mask(given)
-	if n.Text == "" || len(n.Text) > wire.MemoryBytesMax {
+	given := strings.TrimSpace(note.Text)
+	note.Text = sender.Mask(given)
+	if note.Text == "" || len(note.Text) > wire.MemoryBytesMax {
 		return nil, fmt.Errorf("a memory has 1 to %d bytes, not %d: store one short fact in each",
-			wire.MemoryBytesMax, len(n.Text))
+			wire.MemoryBytesMax, len(note.Text))
 	}
-	if err := memory.CheckScope(n.Scope); err != nil {
+	if err := memory.CheckScope(note.Scope); err != nil {
 		return nil, err
 	}
 
-	for _, id := range append([]string{n.Replaces}, n.Sources...) {
-		if id != "" && !pci.DecodeHex(make([]byte, sha256.Size), id) { // the ledger would keep it unmasked, also in a refused proof
-			return nil, errors.New("remember: Replaces and Sources take whole ids, of 64 lower-case hexadecimal digits: put other words into the text")
+	for _, id := range append([]string{note.Replaces}, note.Sources...) {
+		// The ledger would keep any other text unmasked, even if the proof is denied.
+		if id != "" && !pci.DecodeHex(make([]byte, sha256.Size), id) {
+			return nil, errors.New("remember: Replaces and Sources take whole ids, " +
+				"of 64 lower-case hexadecimal digits: put other words into the text")
 		}
 	}
 
-	similar, err := c.Recall(ctx, MemoryQuery{Query: n.Text, Scopes: []string{n.Scope}, Limit: similarMax}, s.Key)
-	if err != nil && !isRefusal(err) { // an agent may register itself with this proof
+	// An unknown agent may not search yet, but it may register itself with the proof that stores the note.
+	search := MemoryQuery{Query: note.Text, Scopes: []string{note.Scope}, Limit: similarMax}
+	similar, err := c.Recall(ctx, search, sender.Key)
+	if err != nil && !isRefusal(err) {
 		return nil, err
 	}
 
-	r := &Remembered{Masked: n.Text != given}
+	r := &Remembered{Masked: note.Text != given}
 	for _, m := range similar {
-		if m.Text == n.Text && (n.Replaces == "" || n.Replaces == m.Replaces) {
+		if m.Text == note.Text && (note.Replaces == "" || note.Replaces == m.Replaces) {
 			r.ID = m.ID
 			r.Known = true
-		} else if m.ID != n.Replaces {
+		} else if m.ID != note.Replaces {
 			r.Similar = append(r.Similar, m)
 		}
 	}
 
 	if !r.Known {
-		if r.ID, err = c.store(ctx, n, s); err != nil {
+		if r.ID, err = c.store(ctx, note, sender); err != nil {
 			return nil, err
 		}
 	}
@@ -100,45 +104,47 @@ func (c *Client) Remember(ctx context.Context, n Note, s Sender) (*Remembered, e
 	return r, nil
 }
 
-func (c *Client) store(ctx context.Context, n Note, s Sender) (id string, err error) {
-	if n.Salt == [detached.SaltBytes]byte{} {
-		_, _ = rand.Read(n.Salt[:]) // it never fails
+// store submits a masked note and returns its id. The proof has only a salted digest; the text travels beside it.
+func (c *Client) store(ctx context.Context, note Note, sender Sender) (id string, err error) {
+	if note.Salt == [detached.SaltBytes]byte{} {
+		_, _ = rand.Read(note.Salt[:]) // it never fails
 	}
 
-	text := detached.Text{Salt: n.Salt, Text: n.Text}
+	text := detached.Text{Salt: note.Salt, Text: note.Text}
 	digest, err := text.Digest()
 	if err != nil {
 		return "", err
 	}
 
-	stored := memory.Store{Scope: n.Scope, Text: digest.SHA256, Replaces: n.Replaces, Sources: n.Sources}
-	data := map[string]any{"scope": n.Scope, "text": digest}
-	for name, value := range map[string]string{"replaces": n.Replaces, "approval": n.Approval} {
-		if value != "" {
-			data[name] = value
-		}
+	stored := memory.Store{Scope: note.Scope, Text: digest.SHA256, Replaces: note.Replaces, Sources: note.Sources}
+	data := map[string]any{"scope": note.Scope, "text": digest}
+	if note.Replaces != "" {
+		data["replaces"] = note.Replaces
 	}
-
-	if len(n.Sources) > 0 {
-		data["sources"] = n.Sources
+	if note.Approval != "" {
+		data["approval"] = note.Approval
 	}
-	if !n.Until.IsZero() {
-		stored.Until = n.Until.UnixMilli()
+	if len(note.Sources) > 0 {
+		data["sources"] = note.Sources
+	}
+	if !note.Until.IsZero() {
+		stored.Until = note.Until.UnixMilli()
 		data["until"] = stored.Until
 	}
 
-	r, err := c.submitMemory(ctx, action.MemoryStore, data, s, text)
+	receipt, err := c.submitMemory(ctx, action.MemoryStore, data, sender, text)
 	if err != nil {
 		return "", err
 	}
-	if r.Accepted() {
-		return r.Digest, nil
+	if receipt.Accepted() {
+		return receipt.Digest, nil
 	}
-	if r.Ruling != nil && r.Ruling.Verdict == effect.Ask && r.Ruling.Approval == "" {
-		n.Approval = stored.Call()
-		return "", &ApprovalError{n, Grant{Call: n.Approval, AgentID: s.ID(), Effects: memory.Effects(n.Scope), Once: true}, r}
+	if receipt.Ruling != nil && receipt.Ruling.Verdict == effect.Ask && receipt.Ruling.Approval == "" {
+		note.Approval = stored.Call()
+		grant := Grant{Call: note.Approval, AgentID: sender.ID(), Effects: memory.Effects(note.Scope), Once: true}
+		return "", &ApprovalError{Note: note, Grant: grant, Receipt: receipt}
 	}
-	return "", r.Err()
+	return "", receipt.Err()
 }
 
 func (c *Client) submitMemory(
@@ -157,7 +163,7 @@ func (c *Client) submitMemory(
 }
 
 // Forget erases a memory, by its whole id. The sender is its author, an agent of the same owner, or an [Operator].
-// When Forget has returned nil, no voter shows the text.
+// When Forget has returned nil, no voter shows the text. The error is a [*pci.Reject] if the region denies it.
 func (c *Client) Forget(ctx context.Context, id string, s Sender) error {
 	r, err := c.submitMemory(ctx, action.MemoryForget, map[string]any{"memory": id}, s)
 	if err != nil {
@@ -172,11 +178,13 @@ func (c *Client) Recall(ctx context.Context, q MemoryQuery, key pci.Signer) ([]M
 	if err != nil {
 		return nil, err
 	}
-	list, err := readAs[wire.MemoryList](ctx, c, "recall", request{method: http.MethodPost, path: "/v1/memories/search", contentType: MediaJSON, body: body}, key)
+	list, err := readAs[wire.MemoryList](ctx, c, "recall",
+		request{method: http.MethodPost, path: "/v1/memories/search", contentType: MediaJSON, body: body}, key)
 	return list.Memories, err
 }
 
 // Memory returns a memory with its history, by its id or a unique prefix. key is that of [Client.Recall].
+// The error matches [ErrNotFound] if there is none.
 func (c *Client) Memory(ctx context.Context, id string, key pci.Signer) (*MemoryHistory, error) {
 	return readAs[MemoryHistory](ctx, c, "read memory "+id, request{path: "/v1/memories/" + escape(id)}, key)
 }

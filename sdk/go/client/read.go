@@ -116,7 +116,8 @@ func (c *Client) Sessions(ctx context.Context, after string, limit int) (*Sessio
 
 // History returns at most limit steps of a session, beginning with a number, in the order in which they were made.
 func (c *Client) History(ctx context.Context, id string, from int64, limit int) (*History, error) {
-	return get[History](ctx, c, "read the history of session "+id, "/v1/sessions/"+escape(id)+"/history", query("from", number(from), "limit", number(limit)))
+	return get[History](ctx, c, "read the history of session "+id, "/v1/sessions/"+escape(id)+"/history",
+		query("from", number(from), "limit", number(limit)))
 }
 
 // Agents returns at most limit registered agents, beginning with the first id after the given one.
@@ -136,19 +137,25 @@ const agentPagesMax = 10
 // is not the default one and not among the first ten pages of agents.
 func (c *Client) AgentOf(ctx context.Context, key pci.Signer) (string, error) {
 	public := fmt.Sprintf("%x", key.Public())
-	if a, err := c.Agent(ctx, Sender{Key: key}.ID()); err == nil && a.PublicKey == public {
-		return a.AgentID, nil
-	} else if err != nil && !errors.Is(err, ErrNotFound) {
+	agent, err := c.Agent(ctx, Sender{Key: key}.ID())
+	if err == nil && agent.PublicKey == public {
+		return agent.AgentID, nil
+	}
+	if err != nil && !errors.Is(err, ErrNotFound) {
 		return "", err
 	}
 
-	for after, pages := "", 0; pages == 0 || after != "" && pages < agentPagesMax; pages++ {
+	after := ""
+	for range agentPagesMax {
 		page, err := c.Agents(ctx, after, PageItemsMax)
 		if err != nil {
 			return "", err
 		}
 		if i := slices.IndexFunc(page.Agents, func(a Agent) bool { return a.PublicKey == public }); i >= 0 {
 			return page.Agents[i].AgentID, nil
+		}
+		if page.Next == "" {
+			break
 		}
 		after = page.Next
 	}
@@ -245,7 +252,8 @@ func (c *Client) Tile(ctx context.Context, t tlog.Tile, token string) ([]byte, e
 
 // ReportBackup tells the node that a backup is up to date, for its metrics. The token is the same as for [Client.Tile].
 func (c *Client) ReportBackup(ctx context.Context, token string) error {
-	_, err := c.raw(ctx, "report the backup", request{method: http.MethodPost, path: "/v1/backups", token: token}, MediaJSON)
+	req := request{method: http.MethodPost, path: "/v1/backups", token: token}
+	_, err := c.raw(ctx, "report the backup", req, MediaJSON)
 	return err
 }
 

@@ -50,7 +50,7 @@ type Recorder struct {
 // step is a step of a recorder's session.
 type step struct {
 	payload *Payload
-	own     bool  // it is not an action of the agent; its texts are constants of this file, so they stay in the envelope
+	own     bool  // it is no action of the agent; its texts are constants of this file, so they stay in the envelope
 	once    bool  // it is not signed again
 	call    *step // of a result: its action
 
@@ -61,6 +61,7 @@ type step struct {
 
 // OpenSession opens a session and returns a recorder for it. If the session exists already, the recorder continues it,
 // for example after a restart of the process. A sender without an AgentID gets the one that the region has for its key.
+// The error wraps a [*pci.Reject] if the region denies the opening, for example because it does not know the agent.
 func (c *Client) OpenSession(ctx context.Context, id string, s Sender) (*Recorder, error) {
 	if s.Key == nil {
 		return nil, errors.New("open a session: no key was given")
@@ -90,16 +91,16 @@ func (c *Client) OpenSession(ctx context.Context, id string, s Sender) (*Recorde
 //
 // If the region refuses the action, Do does not call run, and the error is a [*pci.Reject]. The receipt then says what
 // to change. Otherwise Do returns the error of run, joined with another error if it could not record the result.
-func (r *Recorder) Do(ctx context.Context, a Action, run func(context.Context) error) (*Receipt, error) {
+func (r *Recorder) Do(ctx context.Context, act Action, run func(context.Context) error) (*Receipt, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	p, err := a.Transition(r.id, session.Computing)
+	p, err := act.Transition(r.id, session.Computing)
 	if err == nil {
 		err = r.record(ctx)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("record %q: %w", a.Operation, err)
+		return nil, fmt.Errorf("record %q: %w", act.Operation, err)
 	}
 
 	call := &step{payload: p}
@@ -110,7 +111,7 @@ func (r *Recorder) Do(ctx context.Context, a Action, run func(context.Context) e
 		return receipt, err
 	}
 	if err := cmp.Or(err, call.result.Err()); err != nil {
-		return nil, fmt.Errorf("ask whether %q may run: %w", a.Operation, err)
+		return nil, fmt.Errorf("ask whether %q may run: %w", act.Operation, err)
 	}
 
 	began := time.Now()
@@ -126,7 +127,7 @@ func (r *Recorder) Do(ctx context.Context, a Action, run func(context.Context) e
 		err = r.record(ctx)
 	}
 	if err != nil {
-		return receipt, errors.Join(failure, fmt.Errorf("record the result of %q: %w", a.Operation, err))
+		return receipt, errors.Join(failure, fmt.Errorf("record the result of %q: %w", act.Operation, err))
 	}
 	return receipt, failure
 }
@@ -158,13 +159,16 @@ type Finished struct {
 // Add adds a finished action to those that [Recorder.Flush] records. It sends nothing. The region still judges the
 // action, and records it as refused if it should not have run. Use [Recorder.Do] for an action that must not run
 // without the region's consent.
+//
+// The error matches [ErrNoEffects] for a shell command whose effects are neither declared nor derived.
 func (r *Recorder) Add(f Finished) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
 	switch {
 	case f.Approval != "":
-		return fmt.Errorf("add %q: only the region knows whether an approval is still valid: ask it with Do before the action runs", f.Operation)
+		return fmt.Errorf("add %q: only the region knows whether an approval is still valid: "+
+			"ask it with Do before the action runs", f.Operation)
 	case r.chain.Tip().State == session.Terminated.String():
 		return fmt.Errorf("add %q: session %s has ended: open a new one", f.Operation, r.id)
 	case len(r.added) >= AddedMax:
@@ -177,7 +181,7 @@ func (r *Recorder) Add(f Finished) error {
 	}
 
 	call := &step{payload: p}
-	result := (*step)(nil)
+	var result *step
 	if err == nil {
 		result, err = r.resultOf(call, reasonOf(f.Failed), f.Took)
 	}
@@ -199,13 +203,16 @@ func (r *Recorder) Flush(ctx context.Context) (decisions []ProofResult, err erro
 	if err = r.record(ctx); err != nil {
 		err = fmt.Errorf("record the actions of session %s: %w", r.id, err)
 	}
-	for ; len(r.added) > 0 && r.added[0].done; r.added = r.added[1:] {
+
+	for len(r.added) > 0 && r.added[0].done {
 		decisions = append(decisions, r.added[0].result)
+		r.added = r.added[1:]
 	}
 	return decisions, err
 }
 
 // Close records what was added, and ends the session. Nothing can be recorded in it afterward.
+// The error wraps a [*pci.Reject] if the region denies the last step.
 func (r *Recorder) Close(ctx context.Context) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -236,9 +243,12 @@ func reasonOf(failed bool) string {
 func (r *Recorder) resultOf(call *step, failure string, took time.Duration) (*step, error) {
 	to := session.Validated
 	data := ownAction("record_result", "Records what came of the action.").data()
-	data["input"], data["observation"] = map[string]any{"took_ms": took.Milliseconds()}, observedSuccess
+	data["input"] = map[string]any{"took_ms": took.Milliseconds()}
+	data["observation"] = observedSuccess
 	if failure != "" {
-		to, data["observation"], data["reason"] = session.Failed, observedFailure, failure
+		to = session.Failed
+		data["observation"] = observedFailure
+		data["reason"] = failure
 	}
 	p, err := transition(r.id, to, data)
 	return &step{payload: p, own: true, call: call}, err
@@ -254,7 +264,7 @@ func (r *Recorder) record(ctx context.Context) error {
 		}
 
 		before := len(r.queue)
-		died := error(nil)
+		var died error
 		err := r.sign()
 		if err == nil {
 			died, err = r.send(ctx)
@@ -276,43 +286,53 @@ func (r *Recorder) record(ctx context.Context) error {
 
 // sign signs the oldest steps without an envelope. It drops a step that cannot be signed.
 func (r *Recorder) sign() error {
-	for _, s := range r.queue {
-		if s.head != "" {
+	for _, next := range r.queue {
+		if next.head != "" {
 			continue
 		}
-		if s.call == nil && s.payload.Builds() && r.chain.Ahead().State == session.Computing.String() && r.chain.Room() > 0 {
-			// An earlier action has no result: its process ended, or it never got the region's decision.
-			unknown, err := r.resultOf(nil, "no result was recorded", 0)
-			if err == nil {
-				err = r.signStep(unknown)
-			}
-			if err != nil {
-				return err
-			}
+		if err := r.endOpenAction(next); err != nil {
+			return err
 		}
 
 		var err error
 		switch ahead := r.chain.Ahead(); {
 		case r.chain.Room() == 0:
 			return nil
-		case !s.payload.Builds() && ahead.Head != "": // the session is open already
-			s.done = true
-		case s.call != nil && s.call.done && s.call.result.Err() != nil: // a refused action has no result
-			s.done = true
-		case s.call != nil && s.call.head != ahead.Head:
+		case !next.payload.Builds() && ahead.Head != "": // the session is open already
+			next.done = true
+		case next.call != nil && next.call.done && next.call.result.Err() != nil: // a refused action has no result
+			next.done = true
+		case next.call != nil && next.call.head != ahead.Head:
 			err = errors.New("another client has continued the session since the action began")
 		case ahead.State == session.Terminated.String():
 			err = fmt.Errorf("session %s is terminated: open another one", r.id)
 		default:
-			err = r.signStep(s)
+			err = r.signStep(next)
 		}
 
 		if err != nil {
-			s.done, s.result = true, ProofResult{Problem: badRequest(err.Error())}
+			next.done = true
+			next.result = ProofResult{Problem: badRequest(err.Error())}
 			return err
 		}
 	}
 	return nil
+}
+
+// endOpenAction signs a result before the next step, if an earlier action has none: its process ended, or it never
+// got the region's decision.
+func (r *Recorder) endOpenAction(next *step) error {
+	isComputing := r.chain.Ahead().State == session.Computing.String()
+	isResult := next.call != nil
+	if !isComputing || isResult || !next.payload.Builds() || r.chain.Room() == 0 {
+		return nil
+	}
+
+	unknown, err := r.resultOf(nil, "no result was recorded", 0)
+	if err != nil {
+		return err
+	}
+	return r.signStep(unknown)
 }
 
 func (r *Recorder) signStep(s *step) error {
@@ -339,24 +359,26 @@ func (r *Recorder) send(ctx context.Context) (died, err error) {
 	}
 
 	results, err := r.client.SubmitAll(ctx, lines)
-	for _, t := range r.chain.Take(results, time.Now()) {
-		s := t.ID
-		s.result = t.ProofResult
-		if t.Follows {
+	for _, settled := range r.chain.Take(results, time.Now()) {
+		s := settled.ID
+		s.result = settled.ProofResult
+		if settled.Follows {
 			s.result = ProofResult{}
 		}
 
-		switch t.Status {
+		switch settled.Status {
 		case Recorded, Invalid:
 			s.done = true
 			if s.own {
-				err = cmp.Or(err, t.Err())
+				err = cmp.Or(err, settled.Err())
 			}
 		case Dead:
-			s.head, s.done, died = "", s.once, cmp.Or(died, t.Err())
+			s.head = ""
+			s.done = s.once
+			died = cmp.Or(died, settled.Err())
 		case Undecided:
-			if !t.Follows {
-				err = cmp.Or(err, t.Err())
+			if !settled.Follows {
+				err = cmp.Or(err, settled.Err())
 			}
 		}
 	}

@@ -128,7 +128,7 @@ func TestRecorderRecordsWhatCameOfEachAction(t *testing.T) {
 			with = ctx
 		}
 		if receipt, err := s.Do(with, command("make"), c.run); !errors.Is(err, c.want) || receipt == nil || !receipt.Accepted() {
-			t.Errorf("%s: %+v, %v", name, receipt, err)
+			t.Errorf("%s: Do = %+v, %v; want an accepted receipt and error %v", name, receipt, err, c.want)
 		}
 	}
 
@@ -156,7 +156,7 @@ func TestRecorderDoesNotRunWhatIsRefused(t *testing.T) {
 	})
 	var reject *pci.Reject
 	if !errors.As(err, &reject) || receipt.Reason != "fate-rule-denies" {
-		t.Errorf("%+v, %v", receipt, err)
+		t.Errorf("Do = %+v, %v; want a pci.Reject for fate-rule-denies", receipt, err)
 	}
 	if _, err := s.Do(t.Context(), command("make"), succeeds); err != nil {
 		t.Errorf("the next action: %v", err)

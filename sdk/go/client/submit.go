@@ -2,7 +2,6 @@ package client
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/hex"
 	"encoding/json"
@@ -26,7 +25,7 @@ const lineRoundsMax = 8
 // proof, Submit returns a receipt and no error: see [Receipt.Err].
 //
 // An error means that there was no decision, or that the node refused the request with a [*Problem].
-// It is always safe to submit the same envelope again.
+// It matches [ErrOtherProof] if the receipt is for another proof. It is always safe to submit the same envelope again.
 //
 // Concurrent calls share requests, and wait up to 20 ms for each other. A lone call never waits. Each call keeps its
 // own result, context and retries. See also [Config.HTTPClient].
@@ -74,7 +73,8 @@ func checkOf(r *Receipt, submission []byte) error {
 }
 
 func checkDigest(r *Receipt, digest string) error {
-	if r.Digest == digest || r.Digest == "" && r.Index == nil && !r.Accepted() {
+	unnamedRefusal := r.Digest == "" && r.Index == nil && !r.Accepted()
+	if r.Digest == digest || unnamedRefusal {
 		return nil
 	}
 	return fmt.Errorf("%w: its digest is %.64q, not %s", ErrOtherProof, r.Digest, digest)
@@ -89,7 +89,10 @@ func (c *Client) post(ctx context.Context, req request, envelope []byte) (*Recei
 
 	r := ans.receipt() // a refusal has one too, whatever its status
 	if r == nil {
-		err = cmp.Or(ans.expect(MediaJSON), errors.New("the answer is not a receipt: is this the address of a bizra node?"))
+		err = ans.expect(MediaJSON)
+		if err == nil {
+			err = errors.New("the answer is not a receipt: is this the address of a bizra node?")
+		}
 	} else {
 		err = checkOf(r, envelope)
 	}
@@ -106,17 +109,11 @@ func (c *Client) post(ctx context.Context, req request, envelope []byte) (*Recei
 // REJECT_STATE_MISMATCH. A [Chain] tells them apart.
 //
 // If there is an error, SubmitAll also returns the outcomes of the requests before it. It is safe to submit all
-// envelopes again.
+// envelopes again. The errors are those of [Client.Submit].
 func (c *Client) SubmitAll(ctx context.Context, envelopes [][]byte) ([]ProofResult, error) {
 	outcomes := make([]ProofResult, 0, len(envelopes))
 	for len(envelopes) > 0 {
-		n := 0
-		size := 0
-		for n < len(envelopes) && n < BatchLinesMax && (n == 0 || size+len(envelopes[n]) < requestBytesMax) {
-			size += len(envelopes[n]) + 1
-			n++
-		}
-
+		n := linesThatFit(envelopes)
 		part, err := c.submitLines(ctx, envelopes[:n])
 		if err != nil {
 			return outcomes, fmt.Errorf("submit proofs %d to %d: %w", len(outcomes)+1, len(outcomes)+n, err)
@@ -127,6 +124,19 @@ func (c *Client) SubmitAll(ctx context.Context, envelopes [][]byte) ([]ProofResu
 	}
 
 	return outcomes, nil
+}
+
+// linesThatFit returns how many of the first envelopes go into one request. The first one does, however long it is.
+func linesThatFit(envelopes [][]byte) int {
+	size := 0
+	for i, envelope := range envelopes {
+		tooLong := i > 0 && size+len(envelope) >= requestBytesMax
+		if i == BatchLinesMax || tooLong {
+			return i
+		}
+		size += len(envelope) + 1
+	}
+	return len(envelopes)
 }
 
 // submitLines sends one request, and repeats the lines that the node did not decide.
@@ -142,30 +152,12 @@ func (c *Client) submitLines(ctx context.Context, envelopes [][]byte) ([]ProofRe
 	}
 
 	for round := 0; len(open) > 0; round++ {
-		sent := make([][]byte, len(open)+1) // one more, so that the last line ends with a break too
-		for k, i := range open {
-			sent[k] = lines[i]
-		}
-
-		answers, err := c.postLines(ctx, bytes.Join(sent, []byte{'\n'}), len(open))
+		var err error
+		open, err = c.submitRound(ctx, lines, open, outcomes)
 		if err != nil {
 			return nil, err
 		}
 
-		var again []int
-		for k, i := range open {
-			if r := answers[k].Receipt; r != nil {
-				if err := checkOf(r, lines[i]); err != nil {
-					return nil, fmt.Errorf("line %d of the answer: %w", k+1, err)
-				}
-			}
-			outcomes[i] = answers[k]
-			if p := answers[k].Problem; p != nil && p.Temporary() || len(again) > 0 && namesNoTip(answers[k]) {
-				again = append(again, i)
-			}
-		}
-
-		open = again
 		if len(open) == 0 || round >= min(lineRoundsMax, c.cfg.RetriesMax) {
 			break
 		}
@@ -175,6 +167,38 @@ func (c *Client) submitLines(ctx context.Context, envelopes [][]byte) ([]ProofRe
 	}
 
 	return outcomes, nil
+}
+
+// submitRound sends the lines with the indexes in open, and stores their outcomes. It returns the indexes to repeat.
+func (c *Client) submitRound(ctx context.Context, lines [][]byte, open []int, outcomes []ProofResult) ([]int, error) {
+	sent := make([][]byte, len(open)+1) // one more, so that the last line ends with a break too
+	for k, i := range open {
+		sent[k] = lines[i]
+	}
+
+	answers, err := c.postLines(ctx, bytes.Join(sent, []byte{'\n'}), len(open))
+	if err != nil {
+		return nil, err
+	}
+
+	var again []int
+	for k, i := range open {
+		result := answers[k]
+		if result.Receipt != nil {
+			if err := checkOf(result.Receipt, lines[i]); err != nil {
+				return nil, fmt.Errorf("line %d of the answer: %w", k+1, err)
+			}
+		}
+		outcomes[i] = result
+
+		// A step may have missed its parent only because an earlier line is undecided.
+		undecided := result.Problem != nil && result.Problem.Temporary()
+		missedParent := len(again) > 0 && namesNoTip(result)
+		if undecided || missedParent {
+			again = append(again, i)
+		}
+	}
+	return again, nil
 }
 
 func (c *Client) postLines(ctx context.Context, body []byte, count int) ([]ProofResult, error) {

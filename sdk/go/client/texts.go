@@ -34,6 +34,7 @@ type Proof struct {
 // Submission returns the envelope and its texts as one message for [Client.Submit].
 func (p *Proof) Submission() []byte { return detached.Join(p.Canonical(), p.Texts) }
 
+// detach handles the payload's free text in a mode of [Sender.Texts]. It returns the texts to send.
 func (p *Payload) detach(mode string) (*Payload, []detached.Text, error) {
 	switch mode {
 	case "", TextsBeside, TextsNone:
@@ -46,16 +47,18 @@ func (p *Payload) detach(mode string) (*Payload, []detached.Text, error) {
 
 	operation, _ := p.Data.Get("operation")
 	intent, _ := p.Data.Get("intent")
-	p, texts, err := p.Detach(slices.DeleteFunc(freeTexts(p.Action), func(member string) bool {
-		return member == "intent" && intent.String() == operation.String() // the operation's name is public anyway
-	})...)
+	fields := slices.DeleteFunc(freeTexts(p.Action), func(field string) bool {
+		return field == "intent" && intent.String() == operation.String() // the operation's name is public anyway
+	})
+
+	p, texts, err := p.Detach(fields...)
 	if mode == TextsNone {
 		texts = nil
 	}
 	return p, texts, err
 }
 
-// freeTexts returns the members of payload.data that may have a digest instead of a text.
+// freeTexts returns the fields of payload.data that may have a digest instead of a text.
 func freeTexts(actionName string) []string {
 	if actionName == action.SessionTransition {
 		return []string{"reason", "intent", "input", "meta.description", "meta.rationale"}
@@ -63,12 +66,12 @@ func freeTexts(actionName string) []string {
 	return []string{"reason"}
 }
 
-// Detach replaces texts in payload.data by their digests, and returns the texts. Name a member like "input",
-// or like "meta.notes" if it is inside another one. For data.input and every member that is not a string, the text is
-// its canonical JSON. Members that are missing or empty, or have digests already, stay unchanged.
-func (p *Payload) Detach(members ...string) (*Payload, []detached.Text, error) {
+// Detach replaces texts in payload.data by their digests, and returns the texts. Name a field like "input",
+// or like "meta.notes" if it is inside another one. For data.input and every field that is not a string, the text is
+// its canonical JSON. Fields that are missing or empty, or have digests already, stay unchanged.
+func (p *Payload) Detach(fields ...string) (*Payload, []detached.Text, error) {
 	d := detacher{data: make([]byte, 0, dataUsualBytes)}
-	err := d.object(p.Data, "", members)
+	err := d.object(p.Data, "", fields)
 	if err != nil {
 		return nil, nil, fmt.Errorf("digest the texts of a payload: %w", err)
 	}
@@ -92,7 +95,7 @@ type detacher struct {
 	texts []detached.Text
 }
 
-// object copies the object at a path. The names of the members to detach are relative to it.
+// object copies the object at a path. The names of the fields to detach are relative to it.
 func (d *detacher) object(v pci.Value, path string, names []string) error {
 	d.data = append(d.data, '{')
 	for i, m := range v.AppendMembers(make([]pci.Member, 0, 16)) {
@@ -121,7 +124,7 @@ func (d *detacher) object(v pci.Value, path string, names []string) error {
 	return nil
 }
 
-// namesInside returns the names that lead into a member, relative to it.
+// namesInside returns the names that lead into a field, relative to it.
 func namesInside(m pci.Member, names []string) (inner []string) {
 	if m.Value.Kind() != pci.ObjectKind {
 		return nil
@@ -136,6 +139,7 @@ func namesInside(m pci.Member, names []string) (inner []string) {
 	return inner
 }
 
+// digest appends the salted digest of a value, and keeps its text. It copies a value that is empty or has digests.
 func (d *detacher) digest(name string, v pci.Value) error {
 	t := detached.Text{Text: v.String()}
 	if v.Kind() != pci.StringKind || name == "input" {

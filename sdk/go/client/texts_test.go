@@ -74,7 +74,7 @@ func TestTextsAreBesideTheLedger(t *testing.T) {
 		t.Fatal(err)
 	}
 	if r, err := c.Submit(t.Context(), proof.Submission()); err != nil || !r.Accepted() {
-		t.Fatalf("%+v, %v", r, err)
+		t.Fatalf("Submit = %+v, %v; want it accepted", r, err)
 	}
 	check.Eventually(t, check.Patience, "the region has erased the texts", func() bool { return len(texts()) == 0 })
 }

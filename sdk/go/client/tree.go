@@ -19,7 +19,7 @@ func (c *Client) Tree(ctx context.Context, after string, limit int) (*Tree, erro
 type LinkQuery struct {
 	Child, Region string
 	Have          int64   // the answer has a chain only if that covers more of the region's entries
-	Pending       []int64 // indexes of anchors that have no chain yet, besides the last one; at most [wire.PendingAnchorsMax]
+	Pending       []int64 // indexes of earlier anchors without a chain; at most [wire.PendingAnchorsMax]
 	Patterns      bool    // the answer has patterns
 	Stale         bool    // as [Config.Stale]
 }
@@ -48,6 +48,7 @@ func (c *Client) Link(ctx context.Context, q LinkQuery) (*ChildLink, error) {
 
 // RootBundle is like [Client.Bundle], but the federation document of the tree's root is enough to verify its result. It
 // waits until the root has certified an anchor that covers the entry.
+// If the context ends first, the error matches [ErrNotYet].
 func (c *Client) RootBundle(ctx context.Context, id string) ([]byte, error) {
 	return c.bundle(ctx, "get the bundle of "+id, "/v1/proofs/"+escape(id)+"/bundle", FinalityRoot)
 }

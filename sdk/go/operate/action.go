@@ -76,7 +76,7 @@ func (a Action) leaves() (key string) {
 	return key
 }
 
-// with adds a member to the data, unless it is empty.
+// with adds a field to the data, unless it is empty.
 func (a Action) with(member, text string) Action {
 	if text != "" {
 		a.Data[member] = text
@@ -120,7 +120,8 @@ type Erasure struct {
 
 // Erase makes every voter erase texts.
 func Erase(e Erasure) Action {
-	a := Action{Name: action.TextErase, Data: map[string]any{}}.with("session", e.Session).with("agent_id", e.AgentID).with("reason", e.Reason)
+	a := Action{Name: action.TextErase, Data: map[string]any{}}
+	a = a.with("session", e.Session).with("agent_id", e.AgentID).with("reason", e.Reason)
 	if len(e.Texts) > 0 {
 		a.Data["texts"] = e.Texts
 	}

@@ -39,7 +39,8 @@ func RegionChanges(was, next *federation.Document, copied map[string]int64) (lin
 					fmt.Sprintf("returns with new keys and the first %d entries of its ledger", r.Keeps.Entries),
 				}
 				if lost := copied[r.Name] - r.Keeps.Entries; lost > 0 {
-					changes = append(changes, fmt.Sprintf("may change or drop the %d entries after them that were copied here", lost))
+					changes = append(changes, fmt.Sprintf("may change or drop the %d entries after them that "+
+						"were copied here", lost))
 				}
 			}
 		case old.LogKey != r.LogKey || old.CosignKey != r.CosignKey:
@@ -80,17 +81,20 @@ func partChanges(was, next *federation.Region) (changes []string) {
 	add(removed != "", "removes operators %s", removed)
 	retired := keysBeside(next.Retired, was.Retired)
 	add(retired != "", "retires nodes %s", retired)
-	add(max(next.OperatorsNeeded, 1) != max(was.OperatorsNeeded, 1), "needs %d operators for a change", max(next.OperatorsNeeded, 1))
+	needed := max(next.OperatorsNeeded, 1)
+	add(needed != max(was.OperatorsNeeded, 1), "needs %d operators for a change", needed)
 	add(next.RecoveryKey != was.RecoveryKey, "has the recovery key %.16s…", next.RecoveryKey)
 	for _, v := range next.Voters {
 		same := func(old federation.Voter) bool {
 			return old.Name == v.Name && old.NodeKey == v.NodeKey && slices.Equal(old.Addresses, v.Addresses)
 		}
-		add(!slices.ContainsFunc(was.Voters, same), "lists voter %s", strings.Join(append([]string{v.Name, fmt.Sprintf("%.16s…", v.NodeKey)}, v.Addresses...), " "))
+		details := append([]string{v.Name, fmt.Sprintf("%.16s…", v.NodeKey)}, v.Addresses...)
+		add(!slices.ContainsFunc(was.Voters, same), "lists voter %s", strings.Join(details, " "))
 	}
 
 	for _, v := range was.Voters {
-		add(!slices.ContainsFunc(next.Voters, func(now federation.Voter) bool { return now.Name == v.Name }), "no longer lists voter %s", v.Name)
+		stays := slices.ContainsFunc(next.Voters, func(now federation.Voter) bool { return now.Name == v.Name })
+		add(!stays, "no longer lists voter %s", v.Name)
 	}
 
 	if next.Market != nil {

@@ -40,7 +40,8 @@ func Proposed(ctx context.Context, c *client.Client, digits string) (*federation
 		return !strings.HasPrefix(p.Digest, digits)
 	})
 	if len(found) == 0 {
-		return nil, usage.Errorf("this node knows no proposed document whose digest begins with %q: `bizra federation status` lists them, and a new one arrives within seconds", digits)
+		return nil, usage.Errorf("this node knows no proposed document whose digest begins with %q: "+
+			"`bizra federation status` lists them, and a new one arrives within seconds", digits)
 	}
 	if len(found) > 1 {
 		return nil, usage.Errorf("%d proposed documents have a digest that begins with %q: give more digits",
@@ -74,15 +75,20 @@ type Proposal struct {
 }
 
 // Propose puts the next document in force. In a federation of several regions, it approves the document for the
-// operator's region instead.
+// operator's region instead. The errors are those of [Operator.Do].
 func (o *Operator) Propose(ctx context.Context, was, next *federation.Document) (Proposal, error) {
 	digest := digestOf(next)
 	send := func(actionName string) (*client.Receipt, error) {
-		return o.Do(ctx, Action{actionName, map[string]any{"version": next.Version, "digest": digest}, next.Canonical()})
+		data := map[string]any{"version": next.Version, "digest": digest}
+		return o.Do(ctx, Action{Name: actionName, Data: data, document: next.Canonical()})
 	}
-	if len(was.Regions) == 1 || len(next.Regions) == 1 && was.MayRemoveNewcomer(next.Regions[0].Name, o.Key.Public()) {
+
+	// A region adopts a document by itself if it is alone, or if its recovery key removes a newcomer.
+	isAlone := len(was.Regions) == 1
+	removesNewcomer := !isAlone && len(next.Regions) == 1 && was.MayRemoveNewcomer(next.Regions[0].Name, o.Key.Public())
+	if isAlone || removesNewcomer {
 		r, err := send(action.FederationAdopt)
-		if err == nil || len(was.Regions) == 1 || pci.CodeOf(err) != pci.RejectQuorumFailed {
+		if err == nil || isAlone || pci.CodeOf(err) != pci.RejectQuorumFailed {
 			return Proposal{Receipt: r, InForce: err == nil}, err
 		}
 		o.note("the other region has voted, so the recovery key alone cannot remove it")
@@ -97,7 +103,8 @@ func (o *Operator) Propose(ctx context.Context, was, next *federation.Document) 
 	if st, err := o.Client.FederationStatus(ctx); err == nil { // without it, the list is only less complete
 		for _, p := range st.Proposals {
 			if p.Digest == digest {
-				approved = append(slices.DeleteFunc(p.Approved, func(name string) bool { return name == r.Region }), r.Region)
+				approved = slices.DeleteFunc(p.Approved, func(name string) bool { return name == r.Region })
+				approved = append(approved, r.Region)
 			}
 		}
 		if st.Version >= next.Version {
@@ -110,9 +117,9 @@ func (o *Operator) Propose(ctx context.Context, was, next *federation.Document) 
 
 // WithConstitution returns the next version of a document with another constitution. It keeps whether unknown agents
 // are registered. It returns nil if that constitution is in force already.
-func WithConstitution(was *federation.Document, law *constitution.Constitution) (*federation.Document, error) {
+func WithConstitution(was *federation.Document, rules *constitution.Constitution) (*federation.Document, error) {
 	next := was.Next()
-	next.Constitution = *law
+	next.Constitution = *rules
 	next.Constitution.Limits.OpenRegistration = was.Constitution.Limits.OpenRegistration
 	if next.Constitution.PolicyHash() == was.Constitution.PolicyHash() {
 		return nil, nil //nolint:nilnil // nothing changes

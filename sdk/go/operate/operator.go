@@ -47,6 +47,9 @@ func (e *UnfinishedError) Error() string {
 }
 
 // Do is [Action.Submit] with the signatures of all operators that the action needs.
+//
+// The error is an [*UnfinishedError] if more operators must sign. It matches [ErrCosignature] if [Operator.Signed] is
+// for another action, and [ErrRefused] if the region denies the action.
 func (o *Operator) Do(ctx context.Context, a Action) (*client.Receipt, error) {
 	a.Data = maps.Clone(a.Data) // it gets the signatures
 	if err := o.cosign(ctx, a); err != nil {
@@ -69,8 +72,8 @@ func (o *Operator) note(format string, args ...any) {
 func (o *Operator) continues() bool { return o.Signed != nil && len(o.Signed.Signatures) > 0 }
 
 // cosign adds the signatures of further operators to an action's data.
-func (o *Operator) cosign(ctx context.Context, a Action) error {
-	if op, _ := a.Data["op"].(string); !fsm.ChangesRegion(a.Name, op) {
+func (o *Operator) cosign(ctx context.Context, act Action) error {
+	if op, _ := act.Data["op"].(string); !fsm.ChangesRegion(act.Name, op) {
 		return nil
 	}
 
@@ -86,39 +89,42 @@ func (o *Operator) cosign(ctx context.Context, a Action) error {
 
 	signed := &federation.Cosigners{AtMillis: time.Now().UnixMilli()}
 	if o.continues() {
-		signed.AtMillis, signed.Signatures = o.Signed.AtMillis, slices.Clone(o.Signed.Signatures)
+		signed.AtMillis = o.Signed.AtMillis
+		signed.Signatures = slices.Clone(o.Signed.Signatures)
 		o.note("you sign for region %s of federation %s, with %d others", region, doc.Name, len(signed.Signatures))
 	}
 
 	for _, k := range o.Cosigners {
 		if !own.IsOperator(k.Public()) {
-			return fmt.Errorf("--cosigner: the key %v does not belong to an operator of region %s: `bizra federation show` lists them", federation.Key(k.Public()), region)
+			return fmt.Errorf("--cosigner: the key %v does not belong to an operator of region %s: "+
+				"`bizra federation show` lists them", federation.Key(k.Public()), region)
 		}
 	}
 
-	if err := doc.Cosign(region, a.Name, a.Data, signed, o.Cosigners...); err != nil {
+	if err := doc.Cosign(region, act.Name, act.Data, signed, o.Cosigners...); err != nil {
 		return err
 	}
 
-	plain, err := pci.FromGo(a.Data)
+	plain, err := pci.FromGo(act.Data)
 	if err != nil {
 		return err
 	}
 
-	operators := doc.Cosigned(region, a.Name, plain, signed)
+	operators := doc.Cosigned(region, act.Name, plain, signed)
 	if len(operators) < len(signed.Signatures) {
 		return ErrCosignature
 	}
 
-	again := slices.Contains(operators, o.Key.Public())
-	if !again {
+	// This operator counts by signing the proof. A cosignature is needed only if another operator will submit it.
+	hasCosigned := slices.Contains(operators, o.Key.Public())
+	if !hasCosigned {
 		operators = append(operators, o.Key.Public())
 	}
 	if int64(len(operators)) >= own.OperatorsNeeded {
 		return nil
 	}
-	if !again {
-		if err := doc.Cosign(region, a.Name, a.Data, signed, o.Key); err != nil {
+	if !hasCosigned {
+		if err := doc.Cosign(region, act.Name, act.Data, signed, o.Key); err != nil {
 			return err
 		}
 	}
@@ -129,6 +135,6 @@ func (o *Operator) cosign(ctx context.Context, a Action) error {
 		Needed:     own.OperatorsNeeded,
 		Have:       int64(len(operators)),
 		Signed:     signed,
-		Leaves:     a.leaves(),
+		Leaves:     act.leaves(),
 	}
 }

@@ -14,13 +14,15 @@ import (
 )
 
 // Elevate shares a pattern in the node's region. It fills in the pattern's region and potential.
+// The error matches [ErrRefused] if the region denies it.
 func Elevate(ctx context.Context, c *client.Client, by client.Sender, p pattern.Pattern) (*client.Receipt, error) {
 	policy, err := c.Policy(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	p.Region, p.Potential = policy.Region, pattern.Potential(p.Belief, p.Entropy)
+	p.Region = policy.Region
+	p.Potential = pattern.Potential(p.Belief, p.Entropy)
 	data, err := pci.FromGo(p.Data())
 	if err != nil {
 		return nil, err
@@ -32,7 +34,7 @@ func Elevate(ctx context.Context, c *client.Client, by client.Sender, p pattern.
 }
 
 // Elevated returns a shared pattern and the key that signed it. It checks that the pattern's proof is signed and has
-// this digest.
+// this digest. The error matches [client.ErrNotFound] if the node does not have the pattern.
 func Elevated(ctx context.Context, c *client.Client, digest string) (*client.PatternRecord, federation.Key, error) {
 	p, err := c.Pattern(ctx, digest)
 	if err != nil {

@@ -39,11 +39,13 @@ func (o *Operator) Resolve(v VoterChange, s *client.Status) (_ VoterChange, err 
 	case v.Leads != "":
 		v.Leads, err = voterKey(s, v.Leads)
 	case v.Leaves == "" && v.Joins != nil:
+		// A voter only joins, and comes with its key.
 	case notKey == nil:
 		if !listed(s, v.Leaves) {
 			err = fmt.Errorf("region %s has no voter with the key %s: `bizra status` lists them", s.Region, v.Leaves)
 		}
-	case o.continues(): // the others signed for a key, which must not depend on a name from a node that may lie
+	case o.continues():
+		// The others signed for a key, which must not depend on a name from a node that may lie.
 		err = usage.Errorf("%q: with --cosigner, name the voter by its key, as in the other operator's command",
 			v.Leaves)
 	default:
@@ -68,7 +70,8 @@ func (v VoterChange) Action() Action {
 			"addresses": append([]string{}, v.Joins.Addresses...),
 		}
 		if v.Leaves != "" {
-			data["op"], data["replaces"] = fsm.VoterReplace, v.Leaves
+			data["op"] = fsm.VoterReplace
+			data["replaces"] = v.Leaves
 		}
 	}
 
@@ -97,7 +100,10 @@ func (v VoterChange) complete(s *client.Status) bool {
 	votes := func(is client.VoterStatus) bool {
 		return is.NodeKey == v.Joins.Key.String() && is.Suffrage == client.RoleVoter
 	}
-	return (v.Joins == nil || slices.ContainsFunc(s.Voters, votes)) && (v.Leaves == "" || !listed(s, v.Leaves)) && (v.Leads == "" || s.Raft.Leader == v.Leads)
+	joined := v.Joins == nil || slices.ContainsFunc(s.Voters, votes)
+	left := v.Leaves == "" || !listed(s, v.Leaves)
+	leads := v.Leads == "" || s.Raft.Leader == v.Leads
+	return joined && left && leads
 }
 
 // voterKey returns the key of a voter by its name, key or peer ID.

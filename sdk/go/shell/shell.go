@@ -24,7 +24,7 @@ func Effects(operation string, input pci.Value, labels map[string][]string) ([]e
 // constitution. The result is nil if the step has no command, and empty if the command does nothing that matters.
 //
 // A step has a command if its operation is a shell that the guard knows, such as Bash or run_command, or if its input
-// has the member command or cmd. A command is a string or a list of words.
+// has the field command or cmd. A command is a string or a list of words.
 func EffectsIn(folder, operation string, input pci.Value, labels map[string][]string) ([]effect.Effect, error) {
 	var decoded any
 	if err := json.Unmarshal(input.AppendCanonical(nil), &decoded); err != nil {

@@ -43,38 +43,45 @@ func finding(text string, values ...Part) (f Finding) {
 
 // Found says what a gate found in the proof of an entry, if no earlier gate refused it. It returns nil if the gate did
 // not judge the proof.
-func Found(e *wire.Entry, gate wire.Gate) Finding {
-	r := e.Receipt
-	scored := r.Fate != nil // only transitions are
+func Found(entry *wire.Entry, gate wire.Gate) Finding {
+	receipt := entry.Receipt
+	scored := receipt.Fate != nil // only transitions have scores
+	beginsCall := scored && entry.To == "computing"
+
 	switch {
 	case gate == wire.GateProof:
 		return finding("valid Ed25519 signature, on time, no replay")
 	case gate == wire.GateClaims:
-		return finding("Ihsan _, SNR _", claimed(Score(e.Claims.Ihsan)), claimed(Score(e.Claims.SNR)))
-	case gate == wire.GateRules && (scored && e.To == "computing" || e.Action == action.MemoryStore):
-		return allowed(e)
-	case gate == wire.GateNTU && r.NTU != nil:
+		return finding("Ihsan _, SNR _", claimed(Score(entry.Claims.Ihsan)), claimed(Score(entry.Claims.SNR)))
+	case gate == wire.GateRules && (beginsCall || entry.Action == action.MemoryStore):
+		return allowed(entry)
+	case gate == wire.GateNTU && receipt.NTU != nil:
 		short := func(v float64) Part { return measured(fmt.Sprintf("%.2f", v)) }
-		return finding("belief _, entropy _, potential _", short(r.NTU.Belief), short(r.NTU.Entropy), short(r.NTU.Potential))
+		return finding("belief _, entropy _, potential _", short(receipt.NTU.Belief), short(receipt.NTU.Entropy),
+			short(receipt.NTU.Potential))
 	case gate == wire.GateFATE && scored:
 		text := "F _ × A _ × T _ × E _ = _ (at least _)"
-		s := r.Fate.Scores
-		if !IsProduct(r.Fate) {
+		s := receipt.Fate.Scores
+		if !IsProduct(receipt.Fate) {
 			text = "F _, A _, T _, E _: geometric mean _ (at least _)"
 		}
-		return finding(text, measured(Score(s.Fidelity)), measured(Score(s.Accountability)), measured(Score(s.Transparency)), claimed(Score(s.Ethics)),
-			measured(Score(r.Fate.Composite)), Part{Text: Score(r.Fate.Threshold)})
-	case gate == wire.GateStep && r.State != "":
-		return finding("the session is in state _", measured(r.State))
+		return finding(text,
+			measured(Score(s.Fidelity)), measured(Score(s.Accountability)), measured(Score(s.Transparency)),
+			claimed(Score(s.Ethics)), measured(Score(receipt.Fate.Composite)),
+			Part{Text: Score(receipt.Fate.Threshold)})
+	case gate == wire.GateStep && receipt.State != "":
+		return finding("the session is in state _", measured(receipt.State))
 	case gate == wire.GateStep, gate == wire.GateMarket, gate == wire.GateGini, gate == wire.GateAction:
 		return finding("allowed")
-	case gate == wire.GateBudget && r.Budget != nil:
-		left := r.Budget.Left
-		return finding("tier _: _ tokens and _ s left", measured(r.Budget.Tier), measured(left.Tokens), measured(fmt.Sprintf("%.1f", float64(left.TimeMillis)/1000)))
+	case gate == wire.GateBudget && receipt.Budget != nil:
+		left := receipt.Budget.Left
+		seconds := fmt.Sprintf("%.1f", float64(left.TimeMillis)/1000)
+		return finding("tier _: _ tokens and _ s left",
+			measured(receipt.Budget.Tier), measured(left.Tokens), measured(seconds))
 	case gate == wire.GateBudget && scored:
 		return finding("not exceeded")
-	case gate == wire.GateLicense && scored && e.Claims.Units > 0:
-		return finding("the owner holds _", claimed(fmt.Sprint(e.Claims.Units, " ", e.Claims.Resource)))
+	case gate == wire.GateLicense && scored && entry.Claims.Units > 0:
+		return finding("the owner holds _", claimed(fmt.Sprint(entry.Claims.Units, " ", entry.Claims.Resource)))
 	case gate == wire.GateLicense && scored:
 		return finding("none needed")
 	}
@@ -139,6 +146,7 @@ func SessionSNR(t *wire.Trace) string {
 	if t.SNR == nil {
 		return ""
 	}
-	return fmt.Sprintf("Session SNR %.2f: %d of %s failed, repeated or reverted. This is not the agent's measured SNR, and limits nothing.",
+	return fmt.Sprintf("Session SNR %.2f: %d of %s failed, repeated or reverted. "+
+		"This is not the agent's measured SNR, and limits nothing.",
 		*t.SNR, t.Total.Noise, format.Count(t.Total.Calls, "call", "calls"))
 }

@@ -12,59 +12,65 @@ import (
 // Story describes a call in sentences: what the agent wanted, the decision, and the result.
 func Story(c *wire.Call) []string {
 	if c.Changed {
-		return append([]string{"The log of this machine was changed after this call: the signed proof in the ledger says something else."}, story(c)...)
+		const warning = "The log of this machine was changed after this call: " +
+			"the signed proof in the ledger says something else."
+		return append([]string{warning}, story(c)...)
 	}
 	return story(c)
 }
 
-func story(c *wire.Call) []string {
+func story(call *wire.Call) []string {
 	wanted := "make this call"
-	if c.Main != nil {
-		wanted = To(*c.Main)
+	if call.Main != nil {
+		wanted = To(*call.Main)
 	}
 
-	who := Agent(c)
-	switch c.Decision {
+	who := Agent(call)
+	approver := cmp.Or(call.ApprovedBy, approvedBy(call.Approver))
+	switch call.Decision {
 	case wire.CallStopped:
 		return []string{
-			who + " wanted to " + wanted + ". The call was stopped before it ran, so nothing was changed." + result(c),
-			c.Message,
+			who + " wanted to " + wanted + ". The call was stopped before it ran, so nothing was changed." +
+				result(call),
+			call.Message,
 		}
 	case wire.CallWaiting:
-		return []string{who + " wants to " + wanted + ". The call has not run: it waits for a person.", c.Message}
+		return []string{who + " wants to " + wanted + ". The call has not run: it waits for a person.", call.Message}
 	case wire.CallAsked:
-		if c.Approver == "" {
+		if call.Approver == "" {
 			return []string{
 				who + " asked again to " + wanted + ". This attempt did not run. The first attempt shows the answer.",
-				c.Message,
+				call.Message,
 			}
 		}
 		return []string{
-			who + " asked to " + wanted + ", and " + cmp.Or(c.ApprovedBy, approvedBy(c.Approver)) + " approved it. This attempt did not run: an approval is for the next one.",
-			c.Message,
+			who + " asked to " + wanted + ", and " + approver + " approved it. " +
+				"This attempt did not run: an approval is for the next one.",
+			call.Message,
 		}
 	case wire.CallApproved:
-		if c.Standing {
+		if call.Standing {
 			return []string{
-				who + " wanted to " + wanted + ". It ran under a standing approval that " + cmp.Or(c.ApprovedBy, c.Approver) + " signed for this rule and project." + result(c),
-				c.Message,
+				who + " wanted to " + wanted + ". It ran under a standing approval that " +
+					cmp.Or(call.ApprovedBy, call.Approver) + " signed for this rule and project." + result(call),
+				call.Message,
 			}
 		}
 		return []string{
-			who + " wanted to " + wanted + ", and " + cmp.Or(c.ApprovedBy, approvedBy(c.Approver)) + " approved it." + result(c),
-			c.Message,
+			who + " wanted to " + wanted + ", and " + approver + " approved it." + result(call),
+			call.Message,
 		}
 	case wire.CallObserved:
 		return []string{
-			"A rule is against this call. The guard only observed, so it did not stop it." + result(c), c.Message,
+			"A rule is against this call. The guard only observed, so it did not stop it." + result(call), call.Message,
 		}
 	case wire.CallUnjudged:
-		return []string{"The region only recorded this call, and did not apply its rules to it." + result(c)}
+		return []string{"The region only recorded this call, and did not apply its rules to it." + result(call)}
 	case wire.CallUnchecked:
-		return []string{"The agent’s program did not ask before the call ran." + result(c)}
+		return []string{"The agent’s program did not ask before the call ran." + result(call)}
 	}
 
-	return []string{"No rule is against this call, so nobody was asked." + result(c)}
+	return []string{"No rule is against this call, so nobody was asked." + result(call)}
 }
 
 // Agent returns the name of a call's agent for display.
