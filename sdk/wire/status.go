@@ -76,7 +76,8 @@ type StateVersionStatus = outcome.StateVersionStatus
 // Kinds of a [TwinStatus].
 const (
 	TwinNode = "node" // two processes have one node key; the first one started earlier
-	// TwinRegion means that two generations of the region take proofs; the first address is that of the node that answers.
+	// TwinRegion means that two generations of the region take proofs.
+	// The first address is that of the node that answers.
 	TwinRegion = "region"
 )
 

@@ -47,7 +47,7 @@ func (b *Batch) Read(ctx context.Context, in io.Reader, progress func(number int
 	limited := &io.LimitedReader{R: bufio.NewReaderSize(flushThenRead, itemBytesMax)}
 
 	dec := json.NewDecoder(limited)
-	for n := 1; ; n++ {
+	for itemNumber := 1; ; itemNumber++ {
 		limited.N = itemBytesMax
 		var text json.RawMessage
 		err := dec.Decode(&text)
@@ -58,7 +58,7 @@ func (b *Batch) Read(ctx context.Context, in io.Reader, progress func(number int
 		switch {
 		case unsent != nil:
 			return unsent
-		case errors.Is(err, io.EOF) && n == 1 && !b.SignOnly:
+		case errors.Is(err, io.EOF) && itemNumber == 1 && !b.SignOnly:
 			return errors.New("the input is empty: give one JSON object a line")
 		case errors.Is(err, io.EOF):
 			return b.Flush(ctx)
@@ -67,15 +67,15 @@ func (b *Batch) Read(ctx context.Context, in io.Reader, progress func(number int
 				return flushErr
 			}
 			return fmt.Errorf("item %d of the input, near byte %d, is not valid JSON: %w "+
-				"(the %d items before it were processed)", n, dec.InputOffset(), err, n-1)
+				"(the %d items before it were processed)", itemNumber, dec.InputOffset(), err, itemNumber-1)
 		}
 
-		progress(n, dec.InputOffset())
+		progress(itemNumber, dec.InputOffset())
 		if err := b.addText(ctx, bytes.TrimSpace(text)); err != nil {
 			if flushErr := b.Flush(ctx); flushErr != nil {
 				return flushErr
 			}
-			return &ItemError{Number: n, Text: text, Err: err}
+			return &ItemError{Number: itemNumber, Text: text, Err: err}
 		}
 	}
 }
