@@ -32,8 +32,8 @@ func newBenchmarksCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "yardsticks",
 		Short: "Compare full-size runs with their limits",
-		Long: `yardsticks makes the default run, and then runs the scenario turns: as it is, for a minute, with 100 turns,
-with 30,000 nodes, and with growing numbers of nodes. It prints each figure with its limit, and exits with 1 if
+		Long: `yardsticks makes the default run, and then runs the scenario turns: as it is, for a minute, with 100
+turns, with 30,000 nodes, and with growing numbers of nodes. It prints each figure with its limit, and exits with 1 if
 one is missed. The limits for wall time are for an idle machine with two processors.`,
 		Example: `  bizra-sim yardsticks
   bizra-sim yardsticks --only world,growth --json`,

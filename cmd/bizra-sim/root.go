@@ -65,8 +65,8 @@ region signs two checkpoints that contradict each other. This takes about two mi
 of memory, because identical work is shared between nodes. The lie needs 4 regions, and the crash 3 voters.
 Other scenarios have other faults and sizes. Flags override what a scenario says.
 
-Exit codes: 0 no promise was broken; 1 a promise was broken, or the run failed or was interrupted; 2 invalid arguments.
-Ctrl-C stops the run and prints what there is. Press it again to exit at once.`,
+Exit codes: 0 no promise was broken; 1 a promise was broken, or the run failed or was interrupted; 2 invalid
+arguments. Ctrl-C stops the run and prints what there is. Press it again to exit at once.`,
 		Example: `  bizra-sim --nodes 10000                      # the default
   bizra-sim --nodes 400 --verbose              # takes seconds, and prints all figures
   bizra-sim --scenario turns                   # 100 regions without faults; takes minutes

@@ -29,8 +29,9 @@ func newScaleCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "scale",
 		Short: "Compute the tree of federations for a number of devices",
-		Long: `scale prints the tree of federations for a number of devices, and what one voter of each level needs. It answers at once,
-from formulas that were fitted on real runs. It also prints their errors on runs that they have not seen.
+		Long: `scale prints the tree of federations for a number of devices, and what one voter of each level needs.
+It answers at once, from formulas that were fitted on real runs. It also prints their errors on runs that they have
+not seen.
 
 --measure and --add renew those runs in ` + scale.File + `, or in the file that --data names. --measure takes some minutes.`,
 		Example: `  bizra-sim scale --nodes 8e9

@@ -40,7 +40,8 @@ func newAgentRegisterCommand() *cobra.Command {
 		Short: "Register agents, so that the region accepts their proofs",
 		Args:  takes(),
 		Example: `  bizra agent register --operator-key operators/eu.key --owner acme --agent builder=builder.key
-  bizra agent register --operator-key operators/eu.key --owner ada --agent ada-laptop=9d61b19d… --agent ada-laptop.claude-code=d75a9801…`,
+  bizra agent register --operator-key operators/eu.key --owner ada --agent ada-laptop=9d61b19d… \
+      --agent ada-laptop.claude-code=d75a9801…`,
 		RunE: opts.onNode(opts.run),
 	}
 
@@ -210,8 +211,8 @@ func newAgentShowCommand() *cobra.Command {
 		Short:   "Show an agent's registration, record and limits",
 		Args:    takes("an agent_id"),
 		Example: "  bizra agent show alice",
-		Long: `show prints an agent's registration, the results of its proofs, its limits, and whether the region throttles or mutes it.
-All values are as of the time of the region's last entry.`,
+		Long: `show prints an agent's registration, the results of its proofs, its limits, and whether the region
+throttles or mutes it. All values are as of the time of the region's last entry.`,
 		RunE: reads(opts, func(cmd *cobra.Command, region *client.Client, args []string) (*client.AgentRecord, error) {
 			a, err := region.Agent(cmd.Context(), args[0])
 			return a, ifNotFound(err, "the region has no agent %q: `bizra agent list` shows the registered agents",

@@ -135,15 +135,15 @@ func newApproveCommand() *cobra.Command {
 		Use:   "approve ID|RULE",
 		Short: "Let an agent make a call that waits for you",
 		Args:  takes("an id from `bizra approvals`"),
-		Long: `approve shows a call that a rule holds back, and signs your approval with your approver key. The agent can then repeat
-the call: once within an hour, or with --for any number of times until then.
+		Long: `approve shows a call that a rule holds back, and signs your approval with your approver key. The agent
+can then repeat the call: once within an hour, or with --for any number of times until then.
 
-With --always, the rule that holds the call back no longer asks in the call's project. Instead of an ID, you can name a rule
-in the project's folder. "bizra approvals --always" lists these standing approvals, and --end ends one.
+With --always, the rule that holds the call back no longer asks in the call's project. Instead of an ID, you can name
+a rule in the project's folder. "bizra approvals --always" lists these standing approvals, and --end ends one.
 
-The key is ~/.bizra/approver.key. It is encrypted, since agents run as the same user and could read it. --key names another
-Ed25519 key with a passphrase, or a public key (*.pub) whose private key an SSH agent holds; add that with "ssh-add -c", so
-that the SSH agent asks you each time.`,
+The key is ~/.bizra/approver.key. It is encrypted, since agents run as the same user and could read it. --key names
+another Ed25519 key with a passphrase, or a public key (*.pub) whose private key an SSH agent holds; add that with
+"ssh-add -c", so that the SSH agent asks you each time.`,
 		Example: `  bizra approve k7f2mq4x
   bizra approve k7f2mq4x --for 1h
   bizra approve k7f2mq4x --deny

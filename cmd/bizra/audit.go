@@ -34,15 +34,16 @@ func newAuditCommand() *cobra.Command {
 		Use:   "audit [--node URL | --backup DIR]",
 		Short: "Check a region's whole ledger from outside: execute every entry again",
 		Args:  takes(),
-		Long: `audit reads a region's whole ledger from a node or a backup. It checks that every entry is in the certified tree and that
-its proof is signed, and executes the entry again. At each certificate, it compares the root, the state, the time and
-the signatures. If something is wrong, it names the entry, tile or certificate. In a backup, it also counts the texts that are
-present, damaged and missing.
+		Long: `audit reads a region's whole ledger from a node or a backup. It checks that every entry is in the
+certified tree and that its proof is signed, and executes the entry again. At each certificate, it compares the root,
+the state, the time and the signatures. If something is wrong, it names the entry, tile or certificate. In a backup,
+it also counts the texts that are present, damaged and missing.
 
-Name the federation document that you trust with --federation. Without it, audit believes the document that the node sends.
+Name the federation document that you trust with --federation. Without it, audit believes the document that the node
+sends.
 
-To read entries from a node, you need a reader token ("bizra token"), unless everybody may read them. With --dir, the next audit
-continues where this one ended, even after an interruption.
+To read entries from a node, you need a reader token ("bizra token"), unless everybody may read them. With --dir, the
+next audit continues where this one ended, even after an interruption.
 
 Exit codes: 0 the ledger is valid, 3 it is not, 1 it could not be checked.`,
 		Example: `  bizra audit --backup /backup/eu --federation federation.json

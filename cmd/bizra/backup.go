@@ -39,17 +39,18 @@ func newBackupCommand() *cobra.Command {
 		Use:   "backup --out DIR",
 		Short: "Copy a region's ledger into a directory",
 		Args:  takes(),
-		Long: `backup copies the ledger of a running region into a directory, with its certificates, federation documents and the
-texts beside proofs. It checks everything against the newest certificate before it writes it. Run it again to copy what
-is new, and to erase texts that were erased in the region. You can interrupt it at any moment.
+		Long: `backup copies the ledger of a running region into a directory, with its certificates, federation
+documents and the texts beside proofs. It checks everything against the newest certificate before it writes it. Run it
+again to copy what is new, and to erase texts that were erased in the region. You can interrupt it at any moment.
 
 Any tool can copy the directory to other storage. "bizra audit --backup DIR" checks it, and "bizra restore"
 makes a node from it.
 
 Reading entries needs a reader key unless they are public ("bizra node --reader").
 
-The exit code is 5 if the backup is valid but not up to date: the newest entries have no certificate, or the region has no leader.
-With --every, the command ends if the node refuses its token, or after another failure that will not pass by itself.`,
+The exit code is 5 if the backup is valid but not up to date: the newest entries have no certificate, or the region
+has no leader. With --every, the command ends if the node refuses its token, or after another failure that will not
+pass by itself.`,
 		Example: `  bizra backup --node http://10.0.0.11:8420 --out /backup/eu --federation federation.json
   bizra backup --out /backup/eu --reader-key reader.key --every 10m`,
 		RunE: opts.run,
@@ -147,7 +148,8 @@ func newRestoreCommand() *cobra.Command {
 		Use:   "restore DIR --home HOME",
 		Short: "Make a node from a backup",
 		Args:  takes("the directory of a backup"),
-		Long: `restore creates the home of a new member from a backup. It executes every entry again, as an audit does.
+		Long: `restore creates the home of a new member from a backup. It executes every entry again, as an audit
+does.
 
 If the region still runs, start the node: it gets what the backup lacks. If all voters of the region are lost, the
 region can continue from this home: "bizra region recover". What the region recorded after the backup is lost then.

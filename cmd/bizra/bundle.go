@@ -47,23 +47,24 @@ func newBundleCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "bundle DIGEST|--call N|--session ID",
 		Short: "Save a proof, or the state of a session, to check it offline",
-		Long: `bundle saves everything that is needed to check a proof offline: its entry in the ledger, the path from the entry to the root of
-the tree, and the certificate in which a quorum of the regions signed that root. DIGEST is the digest of the proof's
-envelope, or its envelope_id. --call names a call as "bizra log show" does: by its ID, or by a number, where 1 is the newest.
-The header Bizra-Proof has the ID of a model's answer; its bundle names the model, the tokens and the digests of the texts.
-With --session, bundle saves the certified state of a session instead.
+		Long: `bundle saves everything that is needed to check a proof offline: its entry in the ledger, the path from
+the entry to the root of the tree, and the certificate in which a quorum of the regions signed that root. DIGEST is
+the digest of the proof's envelope, or its envelope_id. --call names a call as "bizra log show" does: by its ID, or by
+a number, where 1 is the newest. The header Bizra-Proof has the ID of a model's answer; its bundle names the model,
+the tokens and the digests of the texts. With --session, bundle saves the certified state of a session instead.
 
 "bizra verify" checks a bundle. It needs only the federation document.
 
-A bundle contains what the agent sent. So a node gives it only to readers (--token) and to the agent that signed the entry (--key).
-The entry of a session's bundle is that of its last step.
+A bundle contains what the agent sent. So a node gives it only to readers (--token) and to the agent that signed the
+entry (--key). The entry of a session's bundle is that of its last step.
 
-A proof has a bundle as soon as a certificate covers its entry. --wait waits for that. The certificate is always one under the
-federation document in force, also for an old entry. --texts adds the texts of the proof. Everybody who gets the bundle
-can then read them, and nobody can erase them there.
+A proof has a bundle as soon as a certificate covers its entry. --wait waits for that. The certificate is always one
+under the federation document in force, also for an old entry. --texts adds the texts of the proof. Everybody who gets
+the bundle can then read them, and nobody can erase them there.
 
-In a tree of federations, --root waits until the entry has reached the root, and saves a bundle that needs only the root's
-document. With --session, it proves the session's last entry. It also proves the state if the region has no newer certificate.`,
+In a tree of federations, --root waits until the entry has reached the root, and saves a bundle that needs only the
+root's document. With --session, it proves the session's last entry. It also proves the state if the region has no
+newer certificate.`,
 		Example: `  bizra bundle 7564d2… --key agent.key --wait --out bundle.json
   bizra bundle --call 1 --wait --out call.json
   bizra bundle --session build-17 > session.json

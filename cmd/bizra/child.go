@@ -18,8 +18,8 @@ import (
 
 func newChildCommand() *cobra.Command {
 	return group("child", "Manage the federations that anchor their ledgers in a region",
-		`Federations form a tree. Each region of a child sends its newest certificate to one region of the parent, which checks that the
-ledger only grew. A step anywhere in the tree can then be verified with the root's document.
+		`Federations form a tree. Each region of a child sends its newest certificate to one region of the parent,
+which checks that the ledger only grew. A step anywhere in the tree can then be verified with the root's document.
 
 These commands ask a node of the parent's region.`,
 		`  bizra child add shop/federation.json --operator-key operators/eu.key
@@ -40,11 +40,13 @@ func newChildAddCommand() *cobra.Command {
 		Use:   "add DOCUMENT --operator-key FILE",
 		Short: "Register a federation as a child",
 		Args:  takes("the child's federation document"),
-		Long: `add registers the federation document that is in force in the child. Whoever has the keys in it can anchor under the child's
-name, so compare its digest with the child's operators first: "bizra federation show DOCUMENT" prints it.
+		Long: `add registers the federation document that is in force in the child. Whoever has the keys in it can
+anchor under the child's name, so compare its digest with the child's operators first: "bizra federation show
+DOCUMENT" prints it.
 
 The child sends its later documents by itself. A region never uses a name twice, not even after "bizra child remove".`,
-		Example: `  bizra child add shop/federation.json --operator-key operators/eu.key --node https://eu1.example.org:8420
+		Example: `  bizra child add shop/federation.json --operator-key operators/eu.key \
+      --node https://eu1.example.org:8420
   bizra child add shop/federation.json --name shop-2 --operator-key operators/eu.key`,
 		RunE: opts.onNode(opts.run),
 	}
@@ -106,10 +108,11 @@ type childRemoveOptions struct {
 func newChildRemoveCommand() *cobra.Command {
 	opts := &childRemoveOptions{}
 	cmd := &cobra.Command{
-		Use:     "remove NAME --operator-key FILE",
-		Short:   "Refuse the anchors of a child, for good",
-		Args:    takes("the name of a child"),
-		Long:    `remove cannot be undone, and the name stays taken. The child goes on by itself. Bundles through its earlier anchors stay valid.`,
+		Use:   "remove NAME --operator-key FILE",
+		Short: "Refuse the anchors of a child, for good",
+		Args:  takes("the name of a child"),
+		Long: `remove cannot be undone, and the name stays taken. The child goes on by itself. Bundles through its
+earlier anchors stay valid.`,
 		Example: "  bizra child remove shop --operator-key operators/eu.key",
 		RunE: opts.onNode(func(cmd *cobra.Command, region *client.Client, args []string) error {
 			return opts.asOperator(cmd, region, operate.RemoveChild(args[0]), "child %s is removed", args[0])

@@ -11,8 +11,8 @@ import (
 
 func newConfigCommand() *cobra.Command {
 	return group("config", "Write and check the configuration file of a node",
-		`A node takes each option from the command line, from an environment variable, or from a file, in this order. The option
---min-free is BIZRA_NODE_MIN_FREE in the environment and min-free in the file.`,
+		`A node takes each option from the command line, from an environment variable, or from a file, in this order.
+The option --min-free is BIZRA_NODE_MIN_FREE in the environment and min-free in the file.`,
 		`  bizra config example > node.yaml
   bizra config check node.yaml
   bizra node --config node.yaml`,

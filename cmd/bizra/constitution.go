@@ -71,10 +71,11 @@ func newConstitutionLintCommand() *cobra.Command {
 		Use:   "lint FILE|-",
 		Short: "Check a constitution, and show mistakes with line and column",
 		Args:  takes("a constitution"),
-		Long: `lint checks whether a region could adopt a constitution. It prints a line for each fault: file, line, column, member, what is wrong
-and what would be right. The exit code is 1 if there is a fault.
+		Long: `lint checks whether a region could adopt a constitution. It prints a line for each fault: file, line,
+column, member, what is wrong and what would be right. The exit code is 1 if there is a fault.
 
-For a valid constitution, it prints the policy hash that proofs must carry. Spacing, comments and the order of members do not change it.`,
+For a valid constitution, it prints the policy hash that proofs must carry. Spacing, comments and the order of members
+do not change it.`,
 		Example: `  bizra constitution lint policy.yaml
   bizra constitution default | bizra constitution lint -`,
 		RunE: runConstitutionLint,

@@ -25,8 +25,9 @@ func newConstitutionTestCommand() *cobra.Command {
 		Use:   "test FILE|- --cases DIR",
 		Short: "Test a constitution with a folder of cases",
 		Args:  takes("a constitution"),
-		Long: `test decides about every case in the files *.yaml and *.yml below DIR. It lists the cases with an unexpected decision. It also
-lists the rules that decided no case, because no case would fail if you removed them. Each file has a list of cases:
+		Long: `test decides about every case in the files *.yaml and *.yml below DIR. It lists the cases with an
+unexpected decision. It also lists the rules that decided no case, because no case would fail if you removed them.
+Each file has a list of cases:
 
   - name: deletes the home folder
     expect: deny              # allow, ask or deny

@@ -26,12 +26,12 @@ func newConstitutionExplainCommand() *cobra.Command {
 		Use:   "explain FILE|- PROOF",
 		Short: "Show what a constitution decides about a proof, and what would pass",
 		Args:  takes("a constitution", "a proof"),
-		Long: `explain judges a signed envelope, or a bare payload {"action": …, "data": {…}} with the claims of --ihsan and --snr. It shows the
-claimed scores, the policy hash, the rule that matches an effect of the proof, and the four scores, and says what
-would make the proof pass.
+		Long: `explain judges a signed envelope, or a bare payload {"action": …, "data": {…}} with the claims of
+--ihsan and --snr. It shows the claimed scores, the policy hash, the rule that matches an effect of the proof, and the
+four scores, and says what would make the proof pass.
 
-It does not ask a region. So it does not check whether the agent is registered, whether the session has the state that the proof
-names, or whether a person approved the call.
+It does not ask a region. So it does not check whether the agent is registered, whether the session has the state that
+the proof names, or whether a person approved the call.
 
 The exit code is 3 if the constitution refuses the proof.`,
 		Example: `  bizra constitution explain policy.yaml proof.json

@@ -30,9 +30,9 @@ func newConstitutionUseCommand() *cobra.Command {
 		Use:   "use FILE",
 		Short: "Put a constitution in force in your region",
 		Args:  takes("a constitution"),
-		Long: `use puts a constitution in force. Your region and the hooks of this machine decide by it from then on. You sign the change with
-the key that approves calls. In a federation of several regions, the others must approve the change first: see
-"bizra federation propose". The command does not change whether the region registers unknown agents.
+		Long: `use puts a constitution in force. Your region and the hooks of this machine decide by it from then on.
+You sign the change with the key that approves calls. In a federation of several regions, the others must approve the
+change first: see "bizra federation propose". The command does not change whether the region registers unknown agents.
 
 If rules that are in force are not in the file, the command lists them and asks you first.`,
 		Example: `  bizra constitution lint policy.yaml

@@ -44,15 +44,17 @@ func newDevCommand() *cobra.Command {
 		Use:   "dev",
 		Short: "Try a cluster: run a federation of four regions on this machine",
 		Args:  takes(),
-		Long: `dev creates a federation, runs all its nodes in this process until you stop it, and prints commands to try. Each region is a Raft
-cluster with a compute market. The regions attest each other; of four, one may lie or be down.
+		Long: `dev creates a federation, runs all its nodes in this process until you stop it, and prints commands to
+try. Each region is a Raft cluster with a compute market. The regions attest each other; of four, one may lie or be
+down.
 
-With --tree, two more federations, east and west, anchor their ledgers in region a. They have one voter in each region.
+With --tree, two more federations, east and west, anchor their ledgers in region a. They have one voter in each
+region.
 
 The next start continues with the same data, keys and ports. To start afresh, delete the folder.
 
-This federation is open, so do not use it for real work. An unknown agent is registered with its first accepted proof, every program on
-this machine can read the entries, and any node on it can join as a member.`,
+This federation is open, so do not use it for real work. An unknown agent is registered with its first accepted proof,
+every program on this machine can read the entries, and any node on it can join as a member.`,
 		Example: `  bizra dev
   bizra dev --traffic                            # with example agents
   bizra dev --tree                               # a parent and two children

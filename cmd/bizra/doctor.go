@@ -38,14 +38,15 @@ func newDoctorCommand() *cobra.Command {
 		Use:   "doctor [FOLDER]...",
 		Short: "Find out why agents are not guarded in a folder, or what is wrong with a node",
 		Args:  cobra.ArbitraryArgs,
-		Long: `doctor starts each of your agent CLIs in the folder, with your own settings, and lets it call a command that does
-nothing. If bizra's hook denies that command, the CLI is governed there. This needs no model and no network, because a
-server on this machine replaces the model. Your other hooks run too. If a CLI does not start, doctor reads its settings
-instead, which proves less. It also reads whether the CLI's own sandbox is on. If not, a hint says how to switch it on.
+		Long: `doctor starts each of your agent CLIs in the folder, with your own settings, and lets it call a command
+that does nothing. If bizra's hook denies that command, the CLI is governed there. This needs no model and no network,
+because a server on this machine replaces the model. Your other hooks run too. If a CLI does not start, doctor reads
+its settings instead, which proves less. It also reads whether the CLI's own sandbox is on. If not, a hint says how to
+switch it on.
 
-With --config or --home, doctor checks a node on this machine: its configuration, disk, ports and certificate. If the node is
-running, it also checks clocks, versions, and whether the voters reach each other. With --node or $BIZRA_NODE, it checks a
-node elsewhere.
+With --config or --home, doctor checks a node on this machine: its configuration, disk, ports and certificate. If the
+node is running, it also checks clocks, versions, and whether the voters reach each other. With --node or $BIZRA_NODE,
+it checks a node elsewhere.
 
 The exit code is 1 if something does not work, and 0 if there are only warnings and hints.`,
 		Example: `  bizra doctor

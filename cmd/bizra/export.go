@@ -21,13 +21,16 @@ func newHookExportCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "export [URL|off]",
 		Short: "Send what your agents do to an OpenTelemetry receiver, such as a SIEM",
-		Long: `export sends each call of your agents as a log record (OTLP/HTTP), with its command, folder, effects and decision. Secrets in commands are masked,
-but masking can miss one. --without-commands sends everything except the commands.
+		Long: `export sends each call of your agents as a log record (OTLP/HTTP), with its command, folder, effects
+and decision. Secrets in commands are masked, but masking can miss one. --without-commands sends everything except the
+commands.
 
-The service does that from now on, also after a restart. It begins with the calls that "bizra log" shows. Without an argument, export prints where
-calls go and how many wait. A new receiver needs your passphrase, if you have chosen one.
+The service does that from now on, also after a restart. It begins with the calls that "bizra log" shows. Without an
+argument, export prints where calls go and how many wait. A new receiver needs your passphrase, if you have chosen
+one.
 
-If the receiver needs a token, put it into OTEL_EXPORTER_OTLP_HEADERS before you run this command. It is kept in otlp.key in ~/.bizra.`,
+If the receiver needs a token, put it into OTEL_EXPORTER_OTLP_HEADERS before you run this command. It is kept in
+otlp.key in ~/.bizra.`,
 		Args: takesAtMost("a URL or off"),
 		Example: `  bizra hook export https://collector.example:4318
   OTEL_EXPORTER_OTLP_HEADERS="authorization=Bearer%20$TOKEN" bizra hook export https://siem.example/otlp/v1/logs

@@ -78,8 +78,9 @@ func newFederationShowCommand() *cobra.Command {
 		Use:   "show [FILE]",
 		Short: "Show the content of a federation document",
 		Args:  takesAtMost("a federation document"),
-		Long: `show prints the content of a federation document: FILE, or the one in force at a node. With --json it prints the document itself.
-Before you trust a node's document, compare its digest with one from another source, or give that digest as --pin.
+		Long: `show prints the content of a federation document: FILE, or the one in force at a node. With --json it
+prints the document itself. Before you trust a node's document, compare its digest with one from another source, or
+give that digest as --pin.
 
 The document lists the founding voters of each region. "bizra status" shows the current voters.`,
 		Example: "  bizra federation show demo/federation.json\n" +

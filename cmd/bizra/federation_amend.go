@@ -38,18 +38,20 @@ func newFederationAmendCommand() *cobra.Command {
 		Use:   "amend FILE --out NEW",
 		Short: "Write the next version of a federation document",
 		Args:  takes("a federation document"),
-		Long: `amend writes the next version of a federation document. It can change the constitution, the operators, the keys and the market of a
-region, retire nodes, and remove a region. "bizra federation extend" adds one. Nothing changes until the regions adopt the new
-version: see "bizra federation propose".
+		Long: `amend writes the next version of a federation document. It can change the constitution, the operators,
+the keys and the market of a region, retire nodes, and remove a region. "bizra federation extend" adds one. Nothing
+changes until the regions adopt the new version: see "bizra federation propose".
 
-A retired node can no longer read or serve any ledger. Retire each voter that you have removed, and each member that must leave.
+A retired node can no longer read or serve any ledger. Retire each voter that you have removed, and each member that
+must leave.
 
 The document in force is federation.json in the home of any node. To get it from a node, run
 
   curl -s $NODE/v1/documents/$(curl -s $NODE/v1/federation | jq -r .digest)`,
 		Example: `  bizra federation amend federation.json --constitution policy.yaml --out federation-2.json
   bizra federation amend federation.json --add-operator 9d61b19d… --remove-operator 3f0c17aa… --out federation-2.json
-  bizra federation amend federation.json --add-operator 9d61b19d… --add-operator 51ab70e2… --operators-needed 2 --out federation-2.json
+  bizra federation amend federation.json --add-operator 9d61b19d… --add-operator 51ab70e2… --operators-needed 2 \
+      --out federation-2.json
   bizra federation amend federation.json --retire-node eu-2 --out federation-2.json
   bizra federation amend federation.json --market-supply 1000000 --market-resource gpu=64@2.5 --out federation-2.json`,
 		RunE: opts.run,

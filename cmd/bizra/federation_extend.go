@@ -26,14 +26,16 @@ func newFederationExtendCommand() *cobra.Command {
 		Use:   "extend FILE --region NAME --out DIR",
 		Short: "Create a region that will join a federation",
 		Args:  takes("the federation document in force"),
-		Long: `extend writes to a new folder what a region needs to join a federation: the next version of the federation document with
-the region in it, a home for each of its voters, and its operator key. Nobody outside the region needs its keys.
+		Long: `extend writes to a new folder what a region needs to join a federation: the next version of the
+federation document with the region in it, a home for each of its voters, and its operator key. Nobody outside the
+region needs its keys.
 
 Give the document to an operator of the federation, who proposes it. Start the nodes when the regions have adopted it.
 
-With --replace, the new region replaces the one of the same name, and begins a new ledger. Use it only for a region that lied or lost
-most of its disks, because the other regions count the replaced region as faulty.`,
-		Example: `  bizra federation extend federation.json --region ap --voters 3 --out ap --address ap-1=/dns4/ap1.example.org/tcp/4420
+With --replace, the new region replaces the one of the same name, and begins a new ledger. Use it only for a region
+that lied or lost most of its disks, because the other regions count the replaced region as faulty.`,
+		Example: `  bizra federation extend federation.json --region ap --voters 3 --out ap \
+      --address ap-1=/dns4/ap1.example.org/tcp/4420
   bizra federation propose ap/federation.json --operator-key operators/eu.key   # an operator of another region`,
 		RunE: opts.run,
 	}

@@ -27,17 +27,18 @@ func newFederationProposeCommand() *cobra.Command {
 		Use:   "propose FILE --operator-key FILE",
 		Short: "Propose the next version of the federation document",
 		Args:  takes("the federation document that `bizra federation amend` wrote"),
-		Long: `propose submits the next version of the federation document, signed by an operator of your region. "bizra federation
-amend" writes one.
+		Long: `propose submits the next version of the federation document, signed by an operator of your region.
+"bizra federation amend" writes one.
 
-In a federation of one region, the document comes into force at once. With several regions, operators of the others approve
-it with "bizra federation approve". When enough regions have approved it, they adopt it within seconds, and "bizra
-federation status" shows the progress. The regions accept proofs all the time.
+In a federation of one region, the document comes into force at once. With several regions, operators of the others
+approve it with "bizra federation approve". When enough regions have approved it, they adopt it within seconds, and
+"bizra federation status" shows the progress. The regions accept proofs all the time.
 
-If a second region was added and has never voted, the recovery key of the first one alone can adopt a document that removes it.
+If a second region was added and has never voted, the recovery key of the first one alone can adopt a document that
+removes it.
 
-Once the document is in force, proofs that were signed under the old policy hash are refused. The refusal names the new hash. You
-cannot withdraw a document: amend it and propose the next version.`,
+Once the document is in force, proofs that were signed under the old policy hash are refused. The refusal names the
+new hash. You cannot withdraw a document: amend it and propose the next version.`,
 		Example: `  bizra federation amend federation.json --constitution policy.yaml --out federation-2.json
   bizra federation propose federation-2.json --operator-key operators/eu.key`,
 		RunE: opts.run,
@@ -152,9 +153,10 @@ func newFederationApproveCommand() *cobra.Command {
 		Use:   "approve DIGEST --operator-key FILE",
 		Short: "Approve a federation document that another region proposed",
 		Args:  takes("the digest of a document"),
-		Long: `approve shows what a proposed federation document changes, asks you, and approves it for your region. "bizra federation status"
-lists the proposals. The first digits of a digest are enough if you read the changes. With --yes, give the whole digest: somebody
-could propose another document with the same first digits. If an operator approves several documents, the newest approval counts.`,
+		Long: `approve shows what a proposed federation document changes, asks you, and approves it for your region.
+"bizra federation status" lists the proposals. The first digits of a digest are enough if you read the changes. With
+--yes, give the whole digest: somebody could propose another document with the same first digits. If an operator
+approves several documents, the newest approval counts.`,
 		Example: `  bizra federation status
   bizra federation approve 81ab03f2 --operator-key operators/us.key`,
 		RunE: opts.run,
@@ -210,8 +212,9 @@ func newFederationStatusCommand() *cobra.Command {
 		Use:   "status",
 		Short: "Show proposed federation documents, and the progress of their adoption",
 		Args:  takes(),
-		Long: `status shows which version of the federation document each region uses, which documents operators have proposed, and whose approval
-is missing. If a region cannot be reached, status says why. Such a region delays a change only if the others are too few.`,
+		Long: `status shows which version of the federation document each region uses, which documents operators have
+proposed, and whose approval is missing. If a region cannot be reached, status says why. Such a region delays a change
+only if the others are too few.`,
 		Example: "  bizra federation status",
 		RunE:    opts.run,
 	}

@@ -23,8 +23,8 @@ func newFsckCommand() *cobra.Command {
 		Use:   "fsck --home DIR",
 		Short: "Check the disk of a stopped node: execute every entry again and compare",
 		Args:  takes(),
-		Long: `fsck checks the hashes and indexes of the ledger. It also executes every entry again, and compares the root, the state, every session
-and every seal with the disk. It changes nothing. Stop the node first.`,
+		Long: `fsck checks the hashes and indexes of the ledger. It also executes every entry again, and compares the
+root, the state, every session and every seal with the disk. It changes nothing. Stop the node first.`,
 		Example: "  bizra fsck --home demo/eu-1\n  bizra fsck --home demo/eu-1 --copy us",
 		RunE:    opts.run,
 	}

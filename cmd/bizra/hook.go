@@ -178,8 +178,9 @@ func newHookOpenCommand() *cobra.Command {
 		Use:   "open REF",
 		Short: "Check that a text belongs to a digest in a proof",
 		Args:  takes("the reference beside the digest in the proof"),
-		Long: `open reads a text from standard input, such as a tool's input, and recomputes its digest. It also prints the digest's
-salt. Anybody who has the text and the salt can compute the digest, an HMAC-SHA-256. The salt is of no use for other digests.`,
+		Long: `open reads a text from standard input, such as a tool's input, and recomputes its digest. It also
+prints the digest's salt. Anybody who has the text and the salt can compute the digest, an HMAC-SHA-256. The salt is
+of no use for other digests.`,
 		Example: `  echo '{"command":"go test ./..."}' | bizra hook open 3f0a… --digest 9d61…`,
 		RunE:    withHome(opts.run),
 	}

@@ -18,8 +18,8 @@ func newHookInstallCommand() *cobra.Command {
 		Use:   "install [CLI]...",
 		Short: "Add the hook to the settings of agent CLIs",
 		Args:  cobra.ArbitraryArgs,
-		Long: `install shows the changes to the settings of your agent CLIs, asks you, and makes them. "bizra up" does this for
-all CLIs that you have; use install for the settings of a project, or for all users of a machine.`,
+		Long: `install shows the changes to the settings of your agent CLIs, asks you, and makes them. "bizra up" does
+this for all CLIs that you have; use install for the settings of a project, or for all users of a machine.`,
 		Example: `  bizra hook install claude --project . --yes
   sudo bizra hook install claude codex --managed --yes`,
 		RunE: func(cmd *cobra.Command, args []string) error { return opts.changeSettings(cmd, args, true) },
@@ -35,8 +35,8 @@ func newHookUninstallCommand() *cobra.Command {
 		Use:   "uninstall [CLI]...",
 		Short: "Remove the hook from the settings of agent CLIs",
 		Args:  cobra.ArbitraryArgs,
-		Long: `uninstall shows the changes to the settings of your agent CLIs, asks you, and makes them. If nothing else was changed
-since the hook was installed, a settings file becomes what it was before.`,
+		Long: `uninstall shows the changes to the settings of your agent CLIs, asks you, and makes them. If nothing
+else was changed since the hook was installed, a settings file becomes what it was before.`,
 		Example: `  bizra hook uninstall --yes`,
 		RunE:    func(cmd *cobra.Command, args []string) error { return opts.changeSettings(cmd, args, false) },
 	}

@@ -18,8 +18,9 @@ func newHookSignCommand() *cobra.Command {
 		Short:   "Sign changes of the hooks' settings that you made yourself",
 		Args:    takes(),
 		Example: "  bizra hook sign",
-		Long: `sign lists the changes in ~/.bizra that lack your signature, asks for your passphrase, and puts them in force. Use it after you
-have edited hook.json, tools.yaml or models.yaml or changed your passphrase, or if your team has changed or removed a rule.
+		Long: `sign lists the changes in ~/.bizra that lack your signature, asks for your passphrase, and puts them in
+force. Use it after you have edited hook.json, tools.yaml or models.yaml or changed your passphrase, or if your team
+has changed or removed a rule.
 
 Do not sign a change that you did not expect: an agent may have made it.`,
 		RunE: withHome(runHookSign),

@@ -36,15 +36,18 @@ func newFederationInviteCommand() *cobra.Command {
 		Use:   "invite --operator-key FILE",
 		Short: "Invite a node to a region as a member",
 		Args:  takes(),
-		Long: `invite prints one line to paste on a new machine. The line makes that machine a member of the region of --node. A member follows
-the whole ledger, answers reads and forwards proofs, but does not vote. The line has a token, which one node can use within an hour,
-and the digest of the federation document. Keep it secret until it is used.
+		Long: `invite prints one line to paste on a new machine. The line makes that machine a member of the region of
+--node. A member follows the whole ledger, answers reads and forwards proofs, but does not vote. The line has a token,
+which one node can use within an hour, and the digest of the federation document. Keep it secret until it is used.
 
-Two other ways need --federation, and no running node. With --out, invite creates a key and a home for the new member. With
---node-key, it prints an invitation for a node that has a key already. Save it as invitation.json in the home of that node.`,
+Two other ways need --federation, and no running node. With --out, invite creates a key and a home for the new member.
+With --node-key, it prints an invitation for a node that has a key already. Save it as invitation.json in the home of
+that node.`,
 		Example: `  bizra federation invite --operator-key demo/operators/eu.key
-  bizra federation invite --federation demo/federation.json --operator-key demo/operators/eu.key --name eu-reader --out eu-reader
-  bizra federation invite --federation demo/federation.json --operator-key demo/operators/eu.key --node-key 12D3KooW… > invitation.json`,
+  bizra federation invite --federation demo/federation.json --operator-key demo/operators/eu.key --name eu-reader \
+      --out eu-reader
+  bizra federation invite --federation demo/federation.json --operator-key demo/operators/eu.key \
+      --node-key 12D3KooW… > invitation.json`,
 		RunE: opts.run,
 	}
 

@@ -25,19 +25,23 @@ func newJoinCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "join MULTIADDR",
 		Short: "Send the records of your agents to a team's region",
-		Long: `join sends new records to a team's region. MULTIADDR is the address of any node of that region. Your agents get new keys
-for it. An operator of the region registers them once, with a command that join prints. Until then, their calls are denied.
+		Long: `join sends new records to a team's region. MULTIADDR is the address of any node of that region. Your
+agents get new keys for it. An operator of the region registers them once, with a command that join prints. Until
+then, their calls are denied.
 
-This machine's own ledger is closed: its sessions end, and nothing is added to it. "bizra log" still shows what it holds, and
-"bizra fsck --home ~/.bizra/region" checks it. A laptop does not vote, and keeps no copy of the region's ledger.
+This machine's own ledger is closed: its sessions end, and nothing is added to it. "bizra log" still shows what it
+holds, and "bizra fsck --home ~/.bizra/region" checks it. A laptop does not vote, and keeps no copy of the region's
+ledger.
 
-This machine finds all voters of the region, and believes only nodes that the region's operators have made voters. If it reaches none of
-them any more, run the command again with a new address. Your keys and the waiting records stay.
+This machine finds all voters of the region, and believes only nodes that the region's operators have made voters. If
+it reaches none of them any more, run the command again with a new address. Your keys and the waiting records stay.
 
-The region's constitution replaces your own rules. If you have rules that it does not have, the command lists them and asks you first.
+The region's constitution replaces your own rules. If you have rules that it does not have, the command lists them and
+asks you first.
 
-"bizra join" without an address shows the region and, if it is still needed, the operator's command. "bizra join --leave"
-goes back to the ledger of this machine, with your own rules. It asks first if records still wait for the team.`,
+"bizra join" without an address shows the region and, if it is still needed, the operator's command. "bizra join
+--leave" goes back to the ledger of this machine, with your own rules. It asks first if records still wait for the
+team.`,
 		Example: `  bizra join /dns4/eu1.example.org/tcp/4420/p2p/12D3KooW…
   bizra join
   bizra join --name ada-vm2    # if another machine of the region has the same name

@@ -25,11 +25,12 @@ func newKeygenCommand() *cobra.Command {
 		Use:   "keygen --out FILE",
 		Short: "Create a key for an agent or an operator",
 		Args:  takes(),
-		Long: `keygen creates an Ed25519 key, writes it to a new file that only you may read, and prints the public key. The
-file has OpenSSH's format, so ssh-add and ssh-keygen can use it.
+		Long: `keygen creates an Ed25519 key, writes it to a new file that only you may read, and prints the public
+key. The file has OpenSSH's format, so ssh-add and ssh-keygen can use it.
 
-With --show, it prints the public key of an existing file instead. The file can be any key that other commands accept: a key from
-keygen, an Ed25519 key from ssh-keygen or openssl, or a public key file (*.pub) whose private key is in an SSH agent.`,
+With --show, it prints the public key of an existing file instead. The file can be any key that other commands accept:
+a key from keygen, an Ed25519 key from ssh-keygen or openssl, or a public key file (*.pub) whose private key is in an
+SSH agent.`,
 		Example: "  bizra keygen --out agent.key\n  bizra keygen --show id_ed25519.pub",
 		RunE:    opts.run,
 	}

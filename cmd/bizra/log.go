@@ -37,8 +37,9 @@ type logOptions struct {
 func newLogCommand() *cobra.Command {
 	opts := &logOptions{}
 	cmd := group("log", "Show what agents did, and the decisions",
-		`log lists the calls of your agents, the newest last. On your machine it shows folders and commands, with secrets masked.
-With --node or $BIZRA_NODE it shows the calls of all agents of a region. The region knows the effects that an agent claims, not the text.
+		`log lists the calls of your agents, the newest last. On your machine it shows folders and commands, with
+secrets masked. With --node or $BIZRA_NODE it shows the calls of all agents of a region. The region knows the effects
+that an agent claims, not the text.
 
   allowed     no rule was against it            stopped      by the rule, so it did not run
   waiting     for a person: "bizra approve"     approved     by a person
@@ -51,7 +52,8 @@ With --node or $BIZRA_NODE it shows the calls of all agents of a region. The reg
 
 A request to a model shows its tier, its tokens and its cost. "--tool model" selects these calls.
 
-TIME is when a call ran, as its machine says. If the region recorded it more than a minute later, that time stands beside it.
+TIME is when a call ran, as its machine says. If the region recorded it more than a minute later, that time stands
+beside it.
 
 Give the ID to "bizra log show" to see details, or to "bizra approve" if the call waits.`,
 		`  bizra log --since 2h --denied

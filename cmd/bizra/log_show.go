@@ -30,8 +30,9 @@ func newLogShowCommand() *cobra.Command {
 		Use:   "show N|ID",
 		Short: "Show everything about one call",
 		Args:  takes("a number (1 is the newest call) or an id"),
-		Long: `show prints what one call would do, the decision and its reason, who approved it, its place in the ledger, which regions
-have confirmed it, and how to verify that. With --node or $BIZRA_NODE, N is the index of the call's entry.`,
+		Long: `show prints what one call would do, the decision and its reason, who approved it, its place in the
+ledger, which regions have confirmed it, and how to verify that. With --node or $BIZRA_NODE, N is the index of the
+call's entry.`,
 		Example: "  bizra log show 1",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			from, err := opts.callsWith(cmd, args[0])

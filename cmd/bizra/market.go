@@ -17,8 +17,8 @@ import (
 func newMarketCommand() *cobra.Command {
 	return group("market", "Show and use the compute market of a region",
 		`A license is the right of an owner to some units of a resource. Its holder declares a price, pays 5 % of it
-in tax for each hour, and must sell it to anybody who pays that price. Steps of sessions that name data.resource need one.
-Amounts are in credits, such as 2.5; docs/reference/market.md has the rules.`,
+in tax for each hour, and must sell it to anybody who pays that price. Steps of sessions that name data.resource need
+one. Amounts are in credits, such as 2.5; docs/reference/market.md has the rules.`,
 		`  bizra market show
   bizra market pay acme 500 --operator-key operators/eu.key    # out of the treasury
   bizra market issue gpu 4 --price 20 --key builder.key --agent-id builder

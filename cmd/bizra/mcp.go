@@ -26,11 +26,11 @@ func newMCPCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "mcp [flags] -- COMMAND…",
 		Short: "Judge and record the tool calls that a client sends to an MCP server",
-		Long: `Put "bizra mcp --" before a server's command in the settings of an MCP client. For a remote server, give --url in place
-of the command. The client uses standard input and output in both cases.
+		Long: `Put "bizra mcp --" before a server's command in the settings of an MCP client. For a remote server,
+give --url in place of the command. The client uses standard input and output in both cases.
 
-Messages pass unchanged, but a tool call runs only if the rules allow it. They see a tool as mcp__NAME__TOOL. A call that
-needs a person is answered at once with an id for "bizra approve". docs/guides/mcp.md has the details.`,
+Messages pass unchanged, but a tool call runs only if the rules allow it. They see a tool as mcp__NAME__TOOL. A call
+that needs a person is answered at once with an id for "bizra approve". docs/guides/mcp.md has the details.`,
 		Example: `  bizra mcp --name files -- npx -y @modelcontextprotocol/server-filesystem ~/project
   bizra mcp --name shop --url https://shop.example/mcp --header 'Authorization: Bearer ${SHOP_TOKEN}'`,
 		Args: opts.checkArgs,

@@ -43,8 +43,9 @@ func newMemoryCommand() *cobra.Command {
 		Use:   "memory [WORDS]",
 		Short: "Search what your agents remember, add to it, and forget",
 		Args:  cobra.ArbitraryArgs,
-		Long: `memory searches the memories of this project, your own and those of teams, the best first. Without words, it lists the newest.
-With --node or $BIZRA_NODE, it searches all that your token may read there. docs/guides/memory.md is the guide.`,
+		Long: `memory searches the memories of this project, your own and those of teams, the best first. Without
+words, it lists the newest. With --node or $BIZRA_NODE, it searches all that your token may read there.
+docs/guides/memory.md is the guide.`,
 		Example: `  bizra memory add "The tests need Postgres: run docker compose up db first."
   bizra memory testing with postgres
   bizra memory -- add a column    # words that begin like a command
@@ -156,8 +157,9 @@ func newMemoryAddCommand() *cobra.Command {
 		Use:   "add [TEXT]",
 		Short: "Store a memory",
 		Args:  takesAtMost("the text in quotes"),
-		Long: `add masks the secrets in a text and stores it. Without TEXT, it reads standard input, which keeps the text out of your shell's
-history. For a team's scope, it asks for the passphrase of your approver key. The region's readers and operators can read every scope.`,
+		Long: `add masks the secrets in a text and stores it. Without TEXT, it reads standard input, which keeps the
+text out of your shell's history. For a team's scope, it asks for the passphrase of your approver key. The region's
+readers and operators can read every scope.`,
 		Example: `  bizra memory add "The tests need Postgres."
   bizra memory add "The tests need Postgres 17." --replaces 7564d2a1
   bizra memory add --scope team:shop --until 2027-03-01 < freeze.txt`,
@@ -325,8 +327,9 @@ func newMemoryForgetCommand() *cobra.Command {
 		Use:   "forget ID",
 		Short: "Erase a memory and its earlier versions",
 		Args:  takes("the id of a memory, or its first digits"),
-		Long: `forget erases a memory of yours or of your agents from every voter of the region. With --operator-key, it erases anybody's, on any node.
-The agent CLI's own transcripts keep the text, and so does a backup until its next run.`,
+		Long: `forget erases a memory of yours or of your agents from every voter of the region. With --operator-key,
+it erases anybody's, on any node. The agent CLI's own transcripts keep the text, and so does a backup until its next
+run.`,
 		Example: `  bizra memory forget 7564d2a1
   bizra memory forget 7564d2a1 --node https://node.example.org:8420 --operator-key operators/eu.key`,
 		RunE: opts.run,

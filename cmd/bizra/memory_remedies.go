@@ -28,8 +28,9 @@ func newMemoryRemediesCommand() *cobra.Command {
 		Use:   "remedies",
 		Short: "List, drop or share what helped against setup errors in this project",
 		Args:  takes(),
-		Long: `A remedy is a command that worked after a similar one had failed with a setup error. Once two sessions have found it, each new
-session in the project gets it as a note. Remedies stay on this machine, unless you share one as a pattern.`,
+		Long: `A remedy is a command that worked after a similar one had failed with a setup error. Once two sessions
+have found it, each new session in the project gets it as a note. Remedies stay on this machine, unless you share one
+as a pattern.`,
 		Example: "  bizra memory remedies\n  bizra memory remedies --drop 3fa81c07\n" +
 			"  bizra memory remedies --share 3fa81c07",
 		RunE: withHome(opts.run),

@@ -22,9 +22,9 @@ func newMemoryServeCommand() *cobra.Command {
 		Use:   "serve",
 		Short: "Give an MCP client the tools remember, recall and forget",
 		Args:  takes(),
-		Long: `serve is an MCP server on standard input and output. The project is that of the folder in which the client starts it.
-"bizra up --memory" adds it to your agent CLIs. In another client, name the server bizra: only under that name does the log
-leave out the words of memories.`,
+		Long: `serve is an MCP server on standard input and output. The project is that of the folder in which the
+client starts it. "bizra up --memory" adds it to your agent CLIs. In another client, name the server bizra: only under
+that name does the log leave out the words of memories.`,
 		Example: "  bizra memory serve --agent cursor",
 		RunE:    opts.run,
 	}

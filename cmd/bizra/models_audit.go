@@ -27,8 +27,8 @@ func newModelsAuditCommand() *cobra.Command {
 		Use:   "audit ID|FILE",
 		Short: "Check that a peer's answer came from the model that it names",
 		Args:  takes("the id of a call, or a receipt's file"),
-		Long: `audit checks a provider's receipt with your own llama.cpp and your own copy of the model, and records the verdict as a proof.
-ID is the header Bizra-Proof of the answer. docs/guides/pool.md says what an audit cannot see.
+		Long: `audit checks a provider's receipt with your own llama.cpp and your own copy of the model, and records
+the verdict as a proof. ID is the header Bizra-Proof of the answer. docs/guides/pool.md says what an audit cannot see.
 
 Exit codes: 0 exact or within tolerance, 3 differs, 1 not auditable or not checked.`,
 		Example: "  bizra models audit 1\n  bizra models audit 1 --print > receipt.json\n" +
@@ -152,8 +152,9 @@ func newModelsCalibrateCommand() *cobra.Command {
 		Use:   "calibrate BACKEND OTHER",
 		Short: "Measure how much honest answers of a model differ, for audits",
 		Args:  takes("a backend", "another backend"),
-		Long: `calibrate lets OTHER answer twelve prompts, and compares all tokens on BACKEND, with which you audit. Both are names or URLs of
-llama.cpp servers of yours with the same weights. OTHER needs another set-up: another processor or build, or the flag -fa off.`,
+		Long: `calibrate lets OTHER answer twelve prompts, and compares all tokens on BACKEND, with which you audit.
+Both are names or URLs of llama.cpp servers of yours with the same weights. OTHER needs another set-up: another
+processor or build, or the flag -fa off.`,
 		Example: "  bizra models calibrate http://127.0.0.1:8080 http://127.0.0.1:8081",
 		RunE:    runModelsCalibrate,
 	}

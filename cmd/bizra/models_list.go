@@ -158,8 +158,9 @@ func newModelsAddCommand() *cobra.Command {
 		Use:   "add [URL]",
 		Short: "Confirm a server of models, so that it gets requests",
 		Args:  takesAtMost("a URL"),
-		Long: `add writes a server into ~/.bizra/models.yaml, and signs the file with your passphrase. Without a URL, it looks for llama.cpp
-on port 8080 and Ollama on port 11434. It asks first, because a port of this machine may be a tunnel to another one.
+		Long: `add writes a server into ~/.bizra/models.yaml, and signs the file with your passphrase. Without a URL,
+it looks for llama.cpp on port 8080 and Ollama on port 11434. It asks first, because a port of this machine may be a
+tunnel to another one.
 
 For a backend with a key or with prices, edit the file and run "bizra hook sign".`,
 		Example: "  bizra models add\n  bizra models add http://gpu.internal:8000 --tier local --name team",
@@ -224,9 +225,9 @@ func newModelsWhyCommand() *cobra.Command {
 		Use:   "why [ID|MODEL]",
 		Short: "Say why a request went to its backend, or where a model's name would go",
 		Args:  takesAtMost("an id or a model"),
-		Long: `why explains the newest request to a model, or the one with the ID from "bizra log" or from the header Bizra-Proof.
-With the name of a model or an alias, it lists the backends in the order in which the gateway would try them. The rules may
-still refuse each of them.`,
+		Long: `why explains the newest request to a model, or the one with the ID from "bizra log" or from the header
+Bizra-Proof. With the name of a model or an alias, it lists the backends in the order in which the gateway would try
+them. The rules may still refuse each of them.`,
 		Example: "  bizra models why\n  bizra models why m3xk7q2a\n  bizra models why fast",
 		RunE:    withHome(runModelsWhy),
 	}

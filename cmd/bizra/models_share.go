@@ -27,8 +27,9 @@ func newModelsShareCommand() *cobra.Command {
 		Use:   "share MODEL --listen MULTIADDR",
 		Short: "Offer a model to the agents of your region",
 		Args:  takes("a model"),
-		Long: `share serves one of your models to registered agents whose owner has a license for inference, and signs a receipt for each answer.
-It runs until you stop it. Others must be able to reach its address, because there is no relay. docs/guides/pool.md is the guide.`,
+		Long: `share serves one of your models to registered agents whose owner has a license for inference, and signs
+a receipt for each answer. It runs until you stop it. Others must be able to reach its address, because there is no
+relay. docs/guides/pool.md is the guide.`,
 		Example: "  bizra models share smol --listen /ip4/0.0.0.0/tcp/4430",
 		RunE:    opts.run,
 	}

@@ -24,11 +24,12 @@ func newModelsTokenCommand() *cobra.Command {
 		Use:   "token AGENT",
 		Short: "Create a token with which an agent calls models through the gateway",
 		Args:  takes("the agent's name, such as claude-code"),
-		Long: `token prints a new token once, in the variables that OpenAI's and Anthropic's clients read. bizra stores only its digest.
-Calls with the token are recorded as those of AGENT, and the guard judges their tool calls as if they ran in --folder.
+		Long: `token prints a new token once, in the variables that OpenAI's and Anthropic's clients read. bizra
+stores only its digest. Calls with the token are recorded as those of AGENT, and the guard judges their tool calls as
+if they ran in --folder.
 
-With --passthrough, the client keeps its own API key or login, and sends the token in the header Bizra-Token. Its credentials
-go to that one backend, which has "key: passthrough" in models.yaml.`,
+With --passthrough, the client keeps its own API key or login, and sends the token in the header Bizra-Token. Its
+credentials go to that one backend, which has "key: passthrough" in models.yaml.`,
 		Example: `  eval "$(bizra models token my-agent --folder ~/shop)"
   eval "$(bizra models token claude-code --passthrough anthropic)"`,
 		RunE: opts.run,

@@ -30,20 +30,21 @@ func newNodeCommand() *cobra.Command {
 		Args:  takes(),
 		Long: `node runs a node.
 
-With --join alone, it joins the region of the node at that address as a member: it makes a home, chooses free ports, fetches the
-federation document, and follows the ledger. "bizra dev" admits every node of its machine. Other federations need the line that
-"bizra federation invite" prints. The home is in ~/.bizra/nodes unless you give --home. The same command resumes it. Without a
-token, it starts a second node if the first one runs.
+With --join alone, it joins the region of the node at that address as a member: it makes a home, chooses free ports,
+fetches the federation document, and follows the ledger. "bizra dev" admits every node of its machine. Other
+federations need the line that "bizra federation invite" prints. The home is in ~/.bizra/nodes unless you give --home.
+The same command resumes it. Without a token, it starts a second node if the first one runs.
 
-With --home, it runs the node of that home, such as a voter that "bizra federation new" has made. When the node listens, it prints:
+With --home, it runs the node of that home, such as a voter that "bizra federation new" has made. When the node
+listens, it prints:
 
   listening NAME MULTIADDR HTTP-URL
 
-To stop it, send SIGINT or SIGTERM. It then completes pending requests and hands over leadership. If it stops by itself, it says
-why. "bizra status" shows when its region is ready.
+To stop it, send SIGINT or SIGTERM. It then completes pending requests and hands over leadership. If it stops by
+itself, it says why. "bizra status" shows when its region is ready.
 
-A region begins once all its voters have started. Start the first voter without --join, and the others with --join and the address
-of the first one. Later starts need no --join.`,
+A region begins once all its voters have started. Start the first voter without --join, and the others with --join and
+the address of the first one. Later starts need no --join.`,
 		Example: `  bizra node --join /ip4/127.0.0.1/tcp/4420/p2p/12D3KooW…
   bizra node --home demo/eu-1 --listen /ip4/127.0.0.1/tcp/4421 --http 127.0.0.1:8421
   bizra node --home demo/eu-2 --listen /ip4/127.0.0.1/tcp/4422 --http 127.0.0.1:8422 \

@@ -32,12 +32,13 @@ func newOpenCommand() *cobra.Command {
 		Use:   "open",
 		Short: "Show in a browser what agents did, and decide about calls that wait",
 		Args:  takes(),
-		Long: `open serves the pages of bizra to a browser on this machine until you stop it. They show what your agents did, the calls that wait
-for you, and problems of the record.
+		Long: `open serves the pages of bizra to a browser on this machine until you stop it. They show what your
+agents did, the calls that wait for you, and problems of the record.
 
 The address works only once, so that nobody else can use it. For another browser, run the command again.
 
-With --node or $BIZRA_NODE, the pages show the calls of all agents of a region. If the region requires a reader key, name yours with --reader-key.`,
+With --node or $BIZRA_NODE, the pages show the calls of all agents of a region. If the region requires a reader key,
+name yours with --reader-key.`,
 		Example: `  bizra open
   bizra open --node http://10.0.0.7:8420 --reader-key reader.key`,
 		RunE: opts.run,

@@ -16,15 +16,16 @@ import (
 
 func newPatternsCommand() *cobra.Command {
 	return group("pattern", "Share and show patterns that agents have learned",
-		`A pattern is something that an agent has learned in its sessions. The agent puts it into words and signs it, so that other
-regions can use it. Nodes share patterns and keep those with the greatest impact, which is potential · ln(1 + observations).
-Belief, entropy and observations are claims of the agent.
+		`A pattern is something that an agent has learned in its sessions. The agent puts it into words and signs it,
+so that other regions can use it. Nodes share patterns and keep those with the greatest impact, which is potential ·
+ln(1 + observations). Belief, entropy and observations are claims of the agent.
 
-In a tree of federations, patterns also travel to the parent and to the children. They are then ranked by the number of
-children that report them.`,
+In a tree of federations, patterns also travel to the parent and to the children. They are then ranked by the number
+of children that report them.`,
 		`  bizra pattern list
   bizra pattern show 7564d2…
-  bizra pattern elevate --key agent.key --name retries-help --statement "A second attempt succeeds." --belief 0.9 --entropy 0.1 --observations 40`,
+  bizra pattern elevate --key agent.key --name retries-help --statement "A second attempt succeeds." --belief 0.9 \
+      --entropy 0.1 --observations 40`,
 		newPatternsListCommand(), newPatternsShowCommand(), newPatternsElevateCommand())
 }
 
@@ -132,11 +133,13 @@ func newPatternsElevateCommand() *cobra.Command {
 		Use:   "elevate",
 		Short: "Share a pattern: sign it and submit it",
 		Args:  takes(),
-		Long: `elevate signs a proof with the action pattern.elevate and submits it. Once it is an entry of the region's ledger, every node gets the
-pattern. If an agent shares another pattern with the same name, the new one replaces the old one.
+		Long: `elevate signs a proof with the action pattern.elevate and submits it. Once it is an entry of the
+region's ledger, every node gets the pattern. If an agent shares another pattern with the same name, the new one
+replaces the old one.
 
 With --session, belief, entropy and observations come from the session, unless you give them.`,
-		Example: `  bizra pattern elevate --key agent.key --name retries-help --statement "A second attempt succeeds where the first timed out." \
+		Example: `  bizra pattern elevate --key agent.key --name retries-help \
+      --statement "A second attempt succeeds where the first timed out." \
       --belief 0.9 --entropy 0.1 --observations 40
   bizra pattern elevate --key agent.key --name steady --statement "Builds of this kind pass." --session build-17`,
 		RunE: opts.run,

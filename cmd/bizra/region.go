@@ -47,15 +47,15 @@ func newRegionRecoverCommand() *cobra.Command {
 region's disks are lost for good. While most of its voters can still be started, start them instead:
 nothing is lost then.
 
-Stop the node first. The command gets missing entries from other nodes of the region, shows with how many entries the region would
-continue, and asks you. Entries that were only on the lost disks are gone. They may include acknowledged proofs.
-Repeat the revocations, erasures and changes of the federation document that were among them.
+Stop the node first. The command gets missing entries from other nodes of the region, shows with how many entries the
+region would continue, and asks you. Entries that were only on the lost disks are gone. They may include acknowledged
+proofs. Repeat the revocations, erasures and changes of the federation document that were among them.
 
 Start the node afterward, and add voters ("bizra voter add").
 
-The region needs new keys, because nobody knows what the lost voters signed. If the federation has no other region, it gets them
-at once. Otherwise the region accepts proofs, but signs nothing until the other regions readmit it: see "bizra region readmit".
-Earlier signatures stay valid under the old federation document.
+The region needs new keys, because nobody knows what the lost voters signed. If the federation has no other region, it
+gets them at once. Otherwise the region accepts proofs, but signs nothing until the other regions readmit it: see
+"bizra region readmit". Earlier signatures stay valid under the old federation document.
 
 Run it on the voter with the longest ledger, and on one only. If it is interrupted, run it again.
 
@@ -95,11 +95,12 @@ func newRegionReadmitCommand() *cobra.Command {
 		Use:   "readmit --home DIR --node URL --out FILE",
 		Short: "Write the document with which the other regions readmit this one",
 		Args:  takes(),
-		Long: `readmit writes the next version of the federation document, with new keys for the region of a voter that runs. The region then
-continues that voter's ledger. Use it for a region that was recovered, or that is in evidence because it signed two contradicting
-statements.
+		Long: `readmit writes the next version of the federation document, with new keys for the region of a voter
+that runs. The region then continues that voter's ledger. Use it for a region that was recovered, or that is in
+evidence because it signed two contradicting statements.
 
-The new keys are in the voter's home. The document says which entries the region keeps, and the others compare them with their copies. An operator of another region proposes the document, and the others approve it.
+The new keys are in the voter's home. The document says which entries the region keeps, and the others compare them
+with their copies. An operator of another region proposes the document, and the others approve it.
 
 Never readmit a region that works. It would forget what it voted for, which counts as a fault.`,
 		Example: `  bizra region readmit --home demo/eu-1 --node http://10.0.0.11:8420 --out readmit-eu.json

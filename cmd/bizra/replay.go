@@ -33,11 +33,11 @@ func newReplayCommand() *cobra.Command {
 		Use:   "replay [FILE...]",
 		Short: "Show what the guard would have done in your past sessions",
 		Args:  cobra.ArbitraryArgs,
-		Long: `replay reads the transcripts of Claude Code and Codex, and counts the tool calls that the guard would have denied or
-asked about. It runs nothing, records nothing and sends nothing. It works before "bizra up".
+		Long: `replay reads the transcripts of Claude Code and Codex, and counts the tool calls that the guard would
+have denied or asked about. It runs nothing, records nothing and sends nothing. It works before "bizra up".
 
-Without files, it reads all transcripts in ~/.claude and ~/.codex, or in $CLAUDE_CONFIG_DIR and $CODEX_HOME. A FILE may be
-a folder of transcripts. Calls of subagents count. A call that is in several transcripts counts once.
+Without files, it reads all transcripts in ~/.claude and ~/.codex, or in $CLAUDE_CONFIG_DIR and $CODEX_HOME. A FILE
+may be a folder of transcripts. Calls of subagents count. A call that is in several transcripts counts once.
 
 The guard reads each project as it is today, so it cannot know what was committed at the time of a call.
 Credentials in the output are masked.`,

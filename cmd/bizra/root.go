@@ -104,9 +104,10 @@ func run(ctx context.Context, args []string, in io.Reader, out, errOut io.Writer
 
 func newRootCommand() *cobra.Command {
 	root := group("bizra", "A replicated ledger that checks and records what AI agents do",
-		`bizra is a replicated ledger that checks and records what AI agents do. An agent signs each step as a proof (PCI). A
-region, which is a Raft cluster, accepts the step only if it passes your rules and the FATE gate. Other regions execute it
-again and sign the result over libp2p. With 2/3+1 of their signatures, anybody can verify the step offline.
+		`bizra is a replicated ledger that checks and records what AI agents do. An agent signs each step as a proof
+(PCI). A region, which is a Raft cluster, accepts the step only if it passes your rules and the FATE gate. Other
+regions execute it again and sign the result over libp2p. With 2/3+1 of their signatures, anybody can verify the step
+offline.
 
 On a laptop, the same program guards agent CLIs such as Claude Code: it stops harmful commands before they run.`,
 		`  bizra dev                               # start four regions here; it prints commands to try

@@ -17,8 +17,8 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
-const receiptHelp = `In a terminal, the receipt shows the way through the gates. Otherwise, and with --json, it is one line of JSON. The exit code is 3 if
-the proof was refused.`
+const receiptHelp = `In a terminal, the receipt shows the way through the gates. Otherwise, and with --json, it is one
+line of JSON. The exit code is 3 if the proof was refused.`
 
 func newSessionOpenCommand() *cobra.Command {
 	opts := &submissionOptions{}
@@ -65,23 +65,26 @@ func newSessionStepCommand() *cobra.Command {
 		Use:   "step SESSION --key FILE",
 		Short: "Submit a step of a session to the gates, as a signed proof",
 		Args:  takes("a session"),
-		Long: `step describes what an agent is about to do, signs that as a transition of the session, and submits it. It does not run anything.
+		Long: `step describes what an agent is about to do, signs that as a transition of the session, and submits it.
+It does not run anything.
 
-The region judges the step: first the scores that the agent claims, then the rules, FATE, the budget and the license. FATE needs a
-complete description: --description, and either --command or --operation with --input.
+The region judges the step: first the scores that the agent claims, then the rules, FATE, the budget and the license.
+FATE needs a complete description: --description, and either --command or --operation with --input.
 
-The rules judge the effects that the step claims. Those of a command are derived from it. For another operation, name them with
---effect, or say --type read. Otherwise they are signed as unknown.
+The rules judge the effects that the step claims. Those of a command are derived from it. For another operation, name
+them with --effect, or say --type read. Otherwise they are signed as unknown.
 
-Work happens in the state computing. Without --to, the step leads the session there, through the states on the way. Earlier work
-is first recorded as validated. To record that it failed, or to end the session, use --to failed or --to terminated.
+Work happens in the state computing. Without --to, the step leads the session there, through the states on the way.
+Earlier work is first recorded as validated. To record that it failed, or to end the session, use --to failed or --to
+terminated.
 
 ` + receiptHelp,
 		Example: `  bizra session step s1 --key agent.key --command 'go test ./...' --description 'Run the tests'
   bizra session step s1 --key agent.key --operation find_hotel --input Lisbon --description 'Find a room' \
       --task analyze --tokens 1200 --wait attested
   bizra session step s1 --key agent.key --command 'make train' --description 'Train a model' --resource gpu=2
-  bizra session step s1 --key agent.key --command 'npm publish' --description 'Release 1.2' --approver-key operators/a.key
+  bizra session step s1 --key agent.key --command 'npm publish' --description 'Release 1.2' \
+      --approver-key operators/a.key
   bizra session step s1 --key agent.key --to failed
   bizra session step s1 --key agent.key --via recovered --via active --to terminated`,
 		RunE: opts.signsSteps(opts.run),

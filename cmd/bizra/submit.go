@@ -28,25 +28,30 @@ func newSubmitCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "submit [FILE|-]",
 		Short: "Submit PCI proofs from JSON: signed envelopes, or payloads to sign",
-		Long: `submit reads JSON objects from FILE or standard input, and prints a receipt for each one. In a terminal, the receipt shows the way
-through the gates. Otherwise, and with --json, it is one line of JSON. "bizra session open" and "bizra session step" need no JSON.
+		Long: `submit reads JSON objects from FILE or standard input, and prints a receipt for each one. In a
+terminal, the receipt shows the way through the gates. Otherwise, and with --json, it is one line of JSON. "bizra
+session open" and "bizra session step" need no JSON.
 
 An object is a bare payload or a signed envelope:
 
-  - submit completes a bare payload {"action": …, "data": {…}} and signs it with --key. It adds policy_hash and, if the action needs
-    them, data.region and state_hash. For a step into computing with a shell command in data.input.command, it adds data.effects.
-  - submit sends a signed envelope unchanged. You can submit an envelope again: you get the same receipt, and nothing is done twice.
+  - submit completes a bare payload {"action": …, "data": {…}} and signs it with --key. It adds policy_hash and, if
+    the action needs them, data.region and state_hash. For a step into computing with a shell command in
+    data.input.command, it adds data.effects.
+  - submit sends a signed envelope unchanged. You can submit an envelope again: you get the same receipt, and nothing
+    is done twice.
 
-Agents send the actions session.open, session.transition, session.branch, session.merge, session.rollback, pattern.elevate,
-approval.grant, approval.end, market.issue, market.reassess, market.buy, market.release and market.pay. docs/reference/protocol.md has their data, and the actions of operators.
+Agents send the actions session.open, session.transition, session.branch, session.merge, session.rollback,
+pattern.elevate, approval.grant, approval.end, market.issue, market.reassess, market.buy, market.release and
+market.pay. docs/reference/protocol.md has their data, and the actions of operators.
 
-The ledger is permanent, and other regions copy it. So submit replaces free text in a payload (reason, intent, input, descriptions)
-by its digest, and sends the text beside the envelope. The region keeps the text until an operator erases it with "bizra text". With
---texts none, submit does not send the text. With --texts plain, the text stays in the envelope, and nobody can ever erase it.
+The ledger is permanent, and other regions copy it. So submit replaces free text in a payload (reason, intent, input,
+descriptions) by its digest, and sends the text beside the envelope. The region keeps the text until an operator
+erases it with "bizra text". With --texts none, submit does not send the text. With --texts plain, the text stays in
+the envelope, and nobody can ever erase it.
 
-A step without state_hash builds on the step of its session before it in the input. submit signs such steps ahead, and sends up to 512
-in one request. If one is refused, it signs the later ones again, on the last accepted step. --sign-only signs them as if all
-were accepted. Submit its output within two minutes.
+A step without state_hash builds on the step of its session before it in the input. submit signs such steps ahead, and
+sends up to 512 in one request. If one is refused, it signs the later ones again, on the last accepted step.
+--sign-only signs them as if all were accepted. Submit its output within two minutes.
 
 With --wait attested, submit prints a receipt once a quorum of the regions has signed the entry, or after --timeout.
 In a tree of federations, --wait root waits until anchors lead from the entry to the root.

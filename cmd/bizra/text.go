@@ -12,8 +12,8 @@ import (
 
 func newTextCommand() *cobra.Command {
 	return group("text", "Read and erase the texts of proofs",
-		`The ledger is permanent, so it contains only digests of what agents said. The region's voters keep the texts beside the ledger. An
-operator can erase them there, and every proof stays valid.`,
+		`The ledger is permanent, so it contains only digests of what agents said. The region's voters keep the texts
+beside the ledger. An operator can erase them there, and every proof stays valid.`,
 		"  bizra text show 7564d2…\n  bizra text erase --session build-17 --operator-key operators/eu.key",
 		newTextShowCommand(), newTextEraseCommand())
 }
@@ -36,8 +36,8 @@ func newTextShowCommand() *cobra.Command {
 		Use:   "show DIGEST",
 		Short: "Show the texts of a proof",
 		Args:  takes("the digest of a proof's envelope, or its envelope_id"),
-		Long: `show prints the texts of a proof and their SHA-256, which the proof contains. You need a reader token ("bizra token"), unless everybody
-may read the region's entries.`,
+		Long: `show prints the texts of a proof and their SHA-256, which the proof contains. You need a reader token
+("bizra token"), unless everybody may read the region's entries.`,
 		Example: "  bizra text show 7564d2…",
 		RunE: opts.onNode(func(cmd *cobra.Command, region *client.Client, args []string) error {
 			texts, err := region.Texts(cmd.Context(), args[0], opts.token)
@@ -81,9 +81,10 @@ func newTextEraseCommand() *cobra.Command {
 		Use:   "erase [SHA256...]",
 		Short: "Erase texts from every voter of the region",
 		Args:  cobra.ArbitraryArgs,
-		Long: `erase deletes texts by their SHA-256, which "bizra text show" prints, or all present texts of a session or an agent. The order to
-erase them becomes an entry of the ledger. Each voter overwrites the texts on its disk as soon as it has that entry, or when
-it is back if it was down. Copies elsewhere, such as bundles with texts and backups of a node's home, are not erased.`,
+		Long: `erase deletes texts by their SHA-256, which "bizra text show" prints, or all present texts of a session
+or an agent. The order to erase them becomes an entry of the ledger. Each voter overwrites the texts on its disk as
+soon as it has that entry, or when it is back if it was down. Copies elsewhere, such as bundles with texts and backups
+of a node's home, are not erased.`,
 		Example: `  bizra text erase 9d61… --operator-key operators/eu.key
   bizra text erase --agent alice --reason 'she asked for it' --operator-key operators/eu.key`,
 		RunE: opts.onNode(opts.run),

@@ -24,9 +24,9 @@ func newTokenCommand() *cobra.Command {
 		Use:   "token --key FILE --origin FEDERATION/REGION",
 		Short: "Create a token for reading a region's entries",
 		Args:  takes(),
-		Long: `token creates a reader token. An HTTP client that sends it as "Authorization: Bearer TOKEN" can read the entries of the region's
-ledger, with their payloads, until the token expires. The region's nodes must have the public key of --key in their option
---reader. The command itself needs no node.`,
+		Long: `token creates a reader token. An HTTP client that sends it as "Authorization: Bearer TOKEN" can read
+the entries of the region's ledger, with their payloads, until the token expires. The region's nodes must have the
+public key of --key in their option --reader. The command itself needs no node.`,
 		Example: `  bizra token --key reader.key --origin demo/eu --valid 1h
   curl -H "Authorization: Bearer $(bizra token --key reader.key --origin demo/eu)" http://127.0.0.1:8420/tile/entries/000`,
 		RunE: opts.run,
@@ -74,8 +74,8 @@ func newTokenAddCommand() *cobra.Command {
 		Use:   "add FILE --name NAME --role ROLE",
 		Short: "Create a token for the HTTP interface of a region, and add its hash to a file",
 		Args:  takes("the token file"),
-		Long: `add creates a token, prints it once, and adds its name, role and hash to FILE. Nodes with --tokens FILE accept the token after a
-reload (SIGHUP). To revoke it, delete its line and reload again.
+		Long: `add creates a token, prints it once, and adds its name, role and hash to FILE. Nodes with --tokens FILE
+accept the token after a reload (SIGHUP). To revoke it, delete its line and reload again.
 
   agent      sends proofs and reads the state of the region
   reader     also reads what agents sent

@@ -172,9 +172,9 @@ func newDownCommand() *cobra.Command {
 		Use:   "down",
 		Short: "Stop guarding the agent CLIs of this user",
 		Args:  takes(),
-		Long: `down stops the service and removes the hook and the memory tools from the settings of your agent CLIs. If nothing else
-changed in a settings file, the file is again as it was before, byte for byte.
-MCP servers that "bizra up" wrapped get their own commands again.
+		Long: `down stops the service and removes the hook and the memory tools from the settings of your agent CLIs.
+If nothing else changed in a settings file, the file is again as it was before, byte for byte. MCP servers that "bizra
+up" wrapped get their own commands again.
 
 Your records and keys stay in ~/.bizra, and "bizra up" uses them again. --purge deletes them too, with the homes
 that "bizra node --join" has made there.`,

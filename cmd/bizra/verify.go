@@ -39,20 +39,22 @@ func newVerifyCommand() *cobra.Command {
 		Use:   "verify BUNDLE",
 		Short: "Check a bundle against a federation document, offline",
 		Args:  takes("a bundle"),
-		Long: `verify checks a bundle step by step, and needs only the federation document and no node. For each step, it prints what it checked,
-against what, and the result. BUNDLE may be - for standard input. verify also checks the evidence against a region, which the page
-Network offers.
+		Long: `verify checks a bundle step by step, and needs only the federation document and no node. For each step,
+it prints what it checked, against what, and the result. BUNDLE may be - for standard input. verify also checks the
+evidence against a region, which the page Network offers.
 
 You must trust the document. Compare its digest with one from a source that you trust, or give that digest as --pin.
 
-Use the newest version of the document that you can get. If the bundle uses a newer one, it contains the signatures for the changes.
-If it uses an earlier one, it is not valid, because keys that were replaced or outvoted since can forge such a bundle. "bizra bundle"
-gets a new bundle for an old entry. If no node has the entry any more, --allow-earlier also trusts the keys of the earlier versions.
-They must be beside the document, as federation-1.json and so on. Nodes keep them in their homes.
+Use the newest version of the document that you can get. If the bundle uses a newer one, it contains the signatures
+for the changes. If it uses an earlier one, it is not valid, because keys that were replaced or outvoted since can
+forge such a bundle. "bizra bundle" gets a new bundle for an old entry. If no node has the entry any more,
+--allow-earlier also trusts the keys of the earlier versions. They must be beside the document, as federation-1.json
+and so on. Nodes keep them in their homes.
 
-For a bundle through a tree of federations, give the document of the root, and name the ledger that you expect with --ledger.
-Without that, an entry of a federation below is not valid: it has its own rules and agents, and may imitate any name. verify prints
-what each level proves. With the document of a lower federation on the path, it checks from that level down, and relies on no parent.
+For a bundle through a tree of federations, give the document of the root, and name the ledger that you expect with
+--ledger. Without that, an entry of a federation below is not valid: it has its own rules and agents, and may imitate
+any name. verify prints what each level proves. With the document of a lower federation on the path, it checks from
+that level down, and relies on no parent.
 
 Exit codes: 0 the bundle is valid, 3 it is not, 1 it could not be checked.`,
 		Example: `  bizra verify bundle.json --federation federation.json

@@ -14,10 +14,11 @@ import (
 
 func newVoterCommand() *cobra.Command {
 	return group("voter", "Change the voters of a region, and its leader",
-		`If a voter lost its disk, never start it again with its old key: replace it with a new node. The new node first runs as a member
-("bizra federation invite", "bizra node --join").
+		`If a voter lost its disk, never start it again with its old key: replace it with a new node. The new node
+first runs as a member ("bizra federation invite", "bizra node --join").
 
-An operator signs each change. The region makes one change at a time, and the command waits until the change is complete.`,
+An operator signs each change. The region makes one change at a time, and the command waits until the change is
+complete.`,
 		`  bizra voter add eu-4 --node-key 12D3KooW… --operator-key operators/eu.key
   bizra voter replace eu-2 --name eu-4 --node-key 12D3KooW… --operator-key operators/eu.key
   bizra voter transfer eu-3 --operator-key operators/eu.key`,
