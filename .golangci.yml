@@ -239,7 +239,7 @@ linters:
       # Test kits are test code that several packages share.
       - path: (^|/)\w+test/
         linters: [funlen, gosec]
-      - path: _test\.go|^(guard|service/(govern|hook)|internal|test)/|^pci/binary\.go
+      - path: _test\.go|^(guard|service/(govern|hook|store|outbox|approval|settings)|internal|test)/|^pci/binary\.go
         linters: [forbidigo]
         text: several forms
       - path-except: ^(fsm|pci)/

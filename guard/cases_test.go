@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/hook"
+	"github.com/bizra/bizra/service/settings"
 )
 
 // labeled is a tool call and the answer that a careful owner of the machine wants.
@@ -111,7 +112,7 @@ func (c *labeled) judge(t testing.TB, j *govern.Judge) (answer hook.Replayed) {
 // reports, the others are invented. The cases mine9-* of invented.jsonl were selected because the guard answers them
 // correctly, so they detect regressions but do not measure quality.
 func TestCases(t *testing.T) {
-	j := govern.NewJudge(govern.DefaultPolicy())
+	j := govern.NewJudge(settings.DefaultPolicy())
 	for name, least := range map[string]struct{ deny, ask, allow float64 }{
 		"cases":    {0.99, 1, 1},
 		"invented": {0.99, 0.97, 0.999},

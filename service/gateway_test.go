@@ -13,6 +13,8 @@ import (
 	"github.com/bizra/bizra/service/gateway"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/hook/fakemodel"
+	"github.com/bizra/bizra/service/settings"
+	"github.com/bizra/bizra/service/store"
 	"github.com/bizra/bizra/service/userdir"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -33,7 +35,7 @@ func TestServiceRecordsTheAnswerOfAModel(t *testing.T) {
 	other, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	must(err)
 	_, port, _ := net.SplitHostPort(other.Addr().String())
-	must(os.WriteFile(dir.Path(govern.FileModels), fmt.Appendf(nil, "port: %s\nbackends: {b: {tier: pool, url: %q, models: {m: {}}}}", port, model.URL), userdir.FileMode))
+	must(os.WriteFile(dir.Path(settings.FileModels), fmt.Appendf(nil, "port: %s\nbackends: {b: {tier: pool, url: %q, models: {m: {}}}}", port, model.URL), userdir.FileMode))
 	startIn(t, dir)
 	g, err := govern.Open(string(dir))
 	must(err)
@@ -64,8 +66,8 @@ func TestServiceRecordsTheAnswerOfAModel(t *testing.T) {
 	must(err)
 	defer region.Close()
 	check.Eventually(t, check.Patience, "the ledger has both steps of the record "+proof, func() bool {
-		for r, err := range g.Records() {
-			if err == nil && r.ID == proof && r.Result == govern.ResultDone && len(r.Proofs) >= 2 {
+		for r, err := range g.Store.Records() {
+			if err == nil && r.ID == proof && r.Result == store.ResultDone && len(r.Proofs) >= 2 {
 				a, err := region.Calls("").List(t.Context(), client.ActivityQuery{})
 				return err == nil && len(a.Calls) == 1
 			}

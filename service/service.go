@@ -46,6 +46,7 @@ type Config struct {
 // Service is a running service.
 type Service struct {
 	cfg       Config
+	governor  *govern.Governor
 	index     *activity.Index
 	region    string      // name of the region that gets the records
 	recording atomic.Bool // the service answers hooks and submits their records
@@ -62,13 +63,13 @@ func Start(ctx context.Context, cfg Config) (*Service, error) {
 	if !cfg.Dir.HasRegion() {
 		return nil, fmt.Errorf("%v has no region yet: run `bizra up`", cfg.Dir)
 	}
-	return start(ctx, cfg, (*Service).lock, (*Service).noteStart, (*Service).openIndex, (*Service).startLedger, (*Service).startGovernor)
+	return start(ctx, cfg, (*Service).lock, (*Service).noteStart, (*Service).openHome, (*Service).openIndex, (*Service).startLedger, (*Service).startGovernor)
 }
 
 // WithLedger calls use while the user's socket leads to the region. It is for a command that moves the records to
 // another region, so it answers no hooks and submits nothing. The caller must hold the file lock [userdir.ServiceLock].
 func WithLedger(ctx context.Context, cfg Config, use func() error) error {
-	s, err := start(ctx, cfg, (*Service).openIndex, (*Service).startLedger)
+	s, err := start(ctx, cfg, (*Service).openHome, (*Service).openIndex, (*Service).startLedger)
 	if err != nil {
 		return err
 	}
@@ -101,6 +102,19 @@ func (s *Service) noteStart(context.Context) error {
 	return durable.RemoveIfExists(s.cfg.Dir.Path(userdir.Stopped))
 }
 
+func (s *Service) openHome(context.Context) (err error) {
+	s.governor, err = govern.Open(string(s.cfg.Dir))
+	if err != nil {
+		return err
+	}
+
+	s.closers.Add(func() error {
+		s.governor.Store.Close()
+		return nil
+	})
+	return nil
+}
+
 // openIndex makes the service the only writer of the index, and answers queries. It does not wait for the region, so
 // `bizra log` works while that starts.
 func (s *Service) openIndex(ctx context.Context) error {
@@ -119,7 +133,7 @@ func (s *Service) openIndex(ctx context.Context) error {
 }
 
 func (s *Service) search(ctx context.Context, q *calllog.Query) (calllog.Answer, error) {
-	g, err := govern.Open(string(s.cfg.Dir)) // the settings may have changed
+	g, err := s.governor.Current()
 	if err != nil {
 		return calllog.Answer{}, err
 	}
@@ -204,12 +218,7 @@ func (s *Service) startVoter(ctx context.Context) error {
 
 // embeddings returns the endpoint that the signed models.yaml names for memories, or nil.
 func (s *Service) embeddings() (*memory.Endpoint, error) {
-	g, err := govern.Open(string(s.cfg.Dir))
-	if err != nil {
-		return nil, err
-	}
-
-	c, err := g.Models()
+	c, err := s.governor.Models()
 	if err != nil || c.Embeddings == "" {
 		return nil, err
 	}
@@ -227,7 +236,7 @@ func (s *Service) embeddings() (*memory.Endpoint, error) {
 // startGovernor answers hooks and the clients of models, submits their records, and exports their calls.
 func (s *Service) startGovernor(ctx context.Context) error {
 	log := s.cfg.Log
-	g, err := govern.Open(string(s.cfg.Dir))
+	g, err := s.governor.Current()
 	if err != nil {
 		return err
 	}

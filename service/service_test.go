@@ -19,6 +19,8 @@ import (
 	"github.com/bizra/bizra/service/calllog"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/hook/relay"
+	"github.com/bizra/bizra/service/settings"
+	"github.com/bizra/bizra/service/store"
 	"github.com/bizra/bizra/service/team"
 	"github.com/bizra/bizra/service/userdir"
 	"github.com/bizra/bizra/test/kit/check"
@@ -38,7 +40,7 @@ func newDir(t *testing.T) userdir.Dir {
 		t.Fatal(err)
 	}
 
-	err = errors.Join(g.Configure(func(c *govern.Config) { c.Nodes = []string{dir.URL()} }),
+	err = errors.Join(g.Configure(func(c *settings.Config) { c.Nodes = []string{dir.URL()} }),
 		fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.Open).WriteHome(dir.Path(userdir.Region), "a", 0))
 	if err != nil {
 		t.Fatal(err)
@@ -190,7 +192,7 @@ func TestTheLogAsksTheService(t *testing.T) {
 			}
 
 			startIn(t, dir)
-			expect("with a service again", govern.ResultRefused)
+			expect("with a service again", store.ResultRefused)
 			askEverything(t, log)
 		})
 	}

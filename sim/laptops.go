@@ -20,7 +20,8 @@ import (
 	"github.com/bizra/bizra/node/discover"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/service/outbox"
+	laptopsettings "github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/team"
 	"github.com/bizra/bizra/sim/report"
 )
@@ -165,10 +166,10 @@ func (f *fleet) laptop(ctx context.Context, agent *fsmtest.Sender, inOffice bool
 	}
 
 	l := &laptop{fleet: f, agent: agent, refresh: f.began, read: f.began}
-	if l.reader, err = connect(govern.RefreshConfig()); err != nil {
+	if l.reader, err = connect(laptopsettings.RefreshConfig()); err != nil {
 		return err
 	}
-	if l.writer, err = connect(govern.SubmitConfig(1)); err != nil {
+	if l.writer, err = connect(outbox.SubmitConfig(1)); err != nil {
 		return err
 	}
 	if err := l.record(ctx, f.began, &f.storm); err != nil {
@@ -177,12 +178,12 @@ func (f *fleet) laptop(ctx context.Context, agent *fsmtest.Sender, inOffice bool
 	return l.record(ctx, f.began.Add(second), &f.working)
 }
 
-// laptop has the loop of [govern.Governor.Drain], without an outbox on disk.
+// laptop has the loop of [outbox.Outbox.Serve], without an outbox on disk.
 type laptop struct {
 	*fleet
 	agent          *fsmtest.Sender
 	reader, writer *client.Client
-	pace           govern.Pace
+	pace           outbox.Pace
 	refresh, read  time.Time // the next and the last reading of the rules
 }
 

@@ -18,6 +18,7 @@ import (
 	"github.com/bizra/bizra/service/hook"
 	"github.com/bizra/bizra/service/hook/agentcli"
 	"github.com/bizra/bizra/service/hook/relay"
+	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -82,7 +83,7 @@ func serveHooks(t testing.TB, home string) {
 // default address.
 func useNoNode(t testing.TB, home string) {
 	t.Helper()
-	path := filepath.Join(home, govern.FileConfig)
+	path := filepath.Join(home, settings.FileConfig)
 	text, err := os.ReadFile(path)
 	if err == nil {
 		err = os.WriteFile(path, bytes.Replace(text, []byte(":8420"), []byte(":1"), 1), 0o600)

@@ -14,8 +14,10 @@ import (
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/wire/describe"
+	"github.com/bizra/bizra/service/approval"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/localapi"
+	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/userdir"
 )
 
@@ -47,12 +49,12 @@ func (opts *approvalsOptions) run(cmd *cobra.Command, gov *govern.Governor, _ []
 		return listStandingApprovals(cmd, gov)
 	}
 
-	all := gov.WaitingCalls()
+	all := gov.Approvals().WaitingCalls()
 	if len(all) == 0 {
 		return showf(cmd, all, "no call waits for an approval\n")
 	}
 
-	masked := make([]*govern.ApprovalRequest, len(all))
+	masked := make([]*approval.Request, len(all))
 	for i, w := range all {
 		masked[i] = w.Masked()
 	}
@@ -72,7 +74,7 @@ func (opts *approvalsOptions) run(cmd *cobra.Command, gov *govern.Governor, _ []
 }
 
 func listStandingApprovals(cmd *cobra.Command, gov *govern.Governor) error {
-	all, err := gov.StandingApprovals(cmd.Context())
+	all, err := gov.Approvals().StandingApprovals(cmd.Context())
 	if err != nil {
 		return err
 	}
@@ -84,16 +86,16 @@ func listStandingApprovals(cmd *cobra.Command, gov *govern.Governor) error {
 		fmt.Fprintln(w, "ID\tRULE\tPROJECT\tAGENT\tENTRY")
 		for _, s := range all {
 			fmt.Fprintf(w, "%.*s\t%s\t%s\t%s\t%d\n",
-				govern.StandingIDDigits, s.ID, s.Rule, cmp.Or(visible(format.Tilde(s.Project)), "(changed or unknown)"),
+				approval.StandingIDDigits, s.ID, s.Rule, cmp.Or(visible(format.Tilde(s.Project)), "(changed or unknown)"),
 				s.AgentID, s.Granted)
 		}
 		fmt.Fprintln(w, "`bizra approve --end ID` ends one.")
 	})
 }
 
-func stateOf(gov *govern.Governor, request *govern.ApprovalRequest) string {
+func stateOf(gov *govern.Governor, request *approval.Request) string {
 	switch {
-	case gov.Check(request) != nil:
+	case gov.Approvals().Check(request) != nil:
 		return "CHANGED, do not approve"
 	case request.Approved() && request.Ending:
 		return "ended here, not yet in the region"
@@ -109,7 +111,7 @@ func stateOf(gov *govern.Governor, request *govern.ApprovalRequest) string {
 	return "waiting"
 }
 
-func ageOf(w *govern.ApprovalRequest) string {
+func ageOf(w *approval.Request) string {
 	at, err := time.Parse(time.RFC3339, w.At)
 	if err != nil {
 		return "-"
@@ -151,7 +153,7 @@ another Ed25519 key with a passphrase, or a public key (*.pub) whose private key
   bizra approve --end 3fa81c07d2b9`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			err := withHome(opts.run)(cmd, args)
-			if isHex(args[0]) && (errors.Is(err, userdir.ErrNotSetUp) || errors.Is(err, govern.ErrNotWaiting)) {
+			if isHex(args[0]) && (errors.Is(err, userdir.ErrNotSetUp) || errors.Is(err, approval.ErrNotWaiting)) {
 				return fmt.Errorf(
 					"%w\nIf that is the digest of a federation document, use `bizra federation approve %s`",
 					err, args[0])
@@ -169,33 +171,33 @@ another Ed25519 key with a passphrase, or a public key (*.pub) whose private key
 	cmd.MarkFlagsMutuallyExclusive("for", "always", "end")
 	cmd.MarkFlagsMutuallyExclusive("deny", "always", "end")
 	cmd.Flags().StringVar(&opts.key, "key", "",
-		"the approver's key file (default: "+govern.FileApprover+" in ~/.bizra)")
+		"the approver's key file (default: "+settings.FileApprover+" in ~/.bizra)")
 	return cmd
 }
 
 func (opts *approveOptions) run(cmd *cobra.Command, gov *govern.Governor, args []string) error {
 	if opts.end {
-		if err := gov.EndStanding(cmd.Context(), args[0]); err != nil {
+		if err := gov.Approvals().EndStanding(cmd.Context(), args[0]); err != nil {
 			return err
 		}
 		return showf(cmd, map[string]string{"ended": args[0]}, "ended: the rule asks again\n")
 	}
 
 	request, err := localapi.WaitingCall(gov, args[0])
-	var standing *govern.Standing
+	var standing *approval.StandingApproval
 	if opts.always {
 		// The argument is the id of a waiting call, or else the name of a rule. In the second case, request stays nil.
 		if err == nil {
-			standing, err = gov.NewStanding(request.Rule, request.RealProject, request.ToolVersion)
+			standing, err = gov.Approvals().NewStanding(request.Rule, request.RealProject, request.ToolVersion)
 		} else {
-			standing, err = gov.NewStanding(args[0], govern.WorkingProject(), "")
+			standing, err = gov.Approvals().NewStanding(args[0], settings.WorkingProject(), "")
 		}
 	}
 	if err != nil {
 		return err
 	}
 	if opts.deny {
-		if err := gov.Refuse(cmd.Context(), request); err != nil {
+		if err := gov.Approvals().Refuse(cmd.Context(), request); err != nil {
 			return err
 		}
 		return showf(cmd, request, "stopped: %s in %s\n",
@@ -215,7 +217,7 @@ func (opts *approveOptions) run(cmd *cobra.Command, gov *govern.Governor, args [
 	}
 	if standing != nil {
 		return showf(cmd, standing, "approved always: %s in %s\n`bizra approve --end %.*s` ends that.\n",
-			standing.Rule, visible(format.Tilde(standing.Project)), govern.StandingIDDigits, standing.ID)
+			standing.Rule, visible(format.Tilde(standing.Project)), approval.StandingIDDigits, standing.ID)
 	}
 
 	return showf(cmd, request, "%s: %s in %s\nThe agent can repeat the call now.\n",
@@ -223,7 +225,7 @@ func (opts *approveOptions) run(cmd *cobra.Command, gov *govern.Governor, args [
 }
 
 // describeApproval shows what a person is about to sign. Either the request or the standing approval may be nil.
-func describeApproval(out io.Writer, request *govern.ApprovalRequest, standing *govern.Standing) error {
+func describeApproval(out io.Writer, request *approval.Request, standing *approval.StandingApproval) error {
 	if request != nil {
 		if err := describeWaiting(out, request); err != nil {
 			return err
@@ -253,7 +255,7 @@ var blankLines = regexp.MustCompile(`\n(\s*\n){2,}`)
 // describeWaiting shows a call to the person who approves it. It shows the whole input, because the end of a command
 // matters as much as its beginning. An agent's text can neither imitate nor hide the important parts: the first column
 // has only labels of this program, and the effects and the rule come last.
-func describeWaiting(out io.Writer, request *govern.ApprovalRequest) error {
+func describeWaiting(out io.Writer, request *approval.Request) error {
 	width := max(cmp.Or(terminalWidth(out), widthUnknown)-labelWidth, narrowest)
 	var page strings.Builder
 	lines := 0

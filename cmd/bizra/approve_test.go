@@ -8,8 +8,8 @@ import (
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/service/approval"
 	"github.com/bizra/bizra/service/calllog"
-	"github.com/bizra/bizra/service/govern"
 )
 
 // TestApprovalShowsTheWholeCall tries to hide a command, or to imitate the program's own text.
@@ -49,7 +49,7 @@ func TestApprovalShowsTheWholeCall(t *testing.T) {
 		}
 
 		var out strings.Builder
-		w := &govern.ApprovalRequest{
+		w := &approval.Request{
 			AgentID: "ada-laptop.codex",
 			Folder:  "/srv/\x1b[8mshop",
 			Tool:    "shell",

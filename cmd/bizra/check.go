@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/internal/userhome"
 	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/userdir"
 )
 
@@ -67,19 +68,19 @@ func (opts *checkOptions) run(cmd *cobra.Command, args []string) error {
 		Message  string          `json:"message,omitempty"`
 		Part     string          `json:"part,omitempty"`
 		Effects  []effect.Effect `json:"effects"`
-	}{judgment.Decision, judgment.Rule, judgment.Message, judgment.Part, judgment.Effects}
+	}{judgment.Verdict, judgment.Rule, judgment.Message, judgment.Part, judgment.Effects}
 	err = show(cmd, result, func(w io.Writer) { writeCheck(w, &judgment) })
-	if err == nil && judgment.Decision != effect.Allow {
+	if err == nil && judgment.Verdict != effect.Allow {
 		return errNotAllowed
 	}
 	return err
 }
 
-func writeCheck(w io.Writer, j *govern.Judgment) {
+func writeCheck(w io.Writer, j *govern.RuleDecision) {
 	line := func(name, format string, args ...any) {
 		fmt.Fprintf(w, "%-9s %s\n", name, fmt.Sprintf(format, args...))
 	}
-	switch j.Decision {
+	switch j.Verdict {
 	case effect.Allow:
 		line("decision", "allowed")
 	case effect.Ask:
@@ -101,7 +102,7 @@ func writeCheck(w io.Writer, j *govern.Judgment) {
 }
 
 // chosenPolicy returns the policy of the constitution in --constitution. Without the flag, it calls otherwise.
-func chosenPolicy(cmd *cobra.Command, path string, otherwise func() (*govern.Policy, error)) (*govern.Policy, error) {
+func chosenPolicy(cmd *cobra.Command, path string, otherwise func() (*settings.Policy, error)) (*settings.Policy, error) {
 	if path == "" {
 		return otherwise()
 	}
@@ -109,14 +110,14 @@ func chosenPolicy(cmd *cobra.Command, path string, otherwise func() (*govern.Pol
 	if err != nil {
 		return nil, err
 	}
-	return govern.PolicyOf(c), nil
+	return settings.PolicyOf(c), nil
 }
 
 // policyHere returns the policy for this user's agents. If bizra is not set up, it is the built-in one.
-func policyHere() (*govern.Policy, error) {
+func policyHere() (*settings.Policy, error) {
 	gov, err := userdir.OpenGovernor()
 	if errors.Is(err, userdir.ErrNotSetUp) {
-		return govern.DefaultPolicy(), nil
+		return settings.DefaultPolicy(), nil
 	}
 	if err != nil {
 		return nil, err

@@ -11,7 +11,7 @@ import (
 	"github.com/bizra/bizra/fsm/budget"
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/storage/userfile"
 )
 
@@ -143,7 +143,7 @@ func (r *lintReport) writeTo(w io.Writer) {
 }
 
 func writeSpending(w io.Writer, limits budget.Limits) {
-	if shown := govern.ShowLimits(limits); shown != nil {
+	if shown := settings.ShowLimits(limits); shown != nil {
 		fmt.Fprintf(w, "spending     %s: gateways enforce this, and the region refuses no proof for it\n",
 			strings.Join(shown, ", "))
 	}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/service/settings"
 )
 
 type constitutionTestOptions struct {
@@ -116,7 +116,7 @@ func (opts *constitutionTestOptions) run(cmd *cobra.Command, args []string) erro
 
 // describeUnused names the user's own rules that decided no case. It only counts the built-in ones.
 func (report *caseReport) describeUnused() (text string) {
-	builtIn := govern.DefaultPolicy().Rules
+	builtIn := settings.DefaultPolicy().Rules
 	own := slices.DeleteFunc(slices.Clone(report.UnusedRules), func(name string) bool {
 		return slices.ContainsFunc(builtIn, func(r effect.Rule) bool { return r.Name == name })
 	})

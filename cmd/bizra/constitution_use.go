@@ -13,7 +13,7 @@ import (
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/keyfile"
 	"github.com/bizra/bizra/sdk/go/operate"
-	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/userdir"
 )
 
@@ -108,7 +108,7 @@ func (opts *constitutionUseOptions) run(cmd *cobra.Command, args []string) error
 	if !needsSignature {
 		return nil
 	}
-	return home.Sign(key, govern.PolicyOf(chosen))
+	return home.Sign(key, settings.PolicyOf(chosen))
 }
 
 // isNoOperator reports whether the key in a file is certainly not that of an operator of any region.
@@ -132,10 +132,10 @@ func agreesToLose(cmd *cobra.Command, yes bool, what string, lost bool) (bool, e
 // noteLostRules tells the user which rules a new constitution lacks, and reports whether there are any.
 func noteLostRules(cmd *cobra.Command, path string, was, next *constitution.Constitution) bool {
 	lost := noteLost(cmd, path, was.Rules, next.Rules)
-	if lost && len(rulesBeside(govern.DefaultPolicy().Rules, next.Rules)) > 0 {
+	if lost && len(rulesBeside(settings.DefaultPolicy().Rules, next.Rules)) > 0 {
 		note(cmd, "To keep all built-in rules, add this line to it:  extends: default")
 	}
-	if lifted := govern.LiftedLimits(was.Spending, next.Spending); lifted != nil {
+	if lifted := settings.LiftedLimits(was.Spending, next.Spending); lifted != nil {
 		note(cmd, "%s raises or removes the limits %s.", path, strings.Join(lifted, ", "))
 	}
 	return lost

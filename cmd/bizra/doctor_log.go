@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/service/store"
 )
 
 const differencesShown = 5
@@ -53,10 +54,10 @@ func checkLog(ctx context.Context, gov *govern.Governor) finding {
 
 	result.Text = format.Count(len(differ), "call is", "calls are") + " not as in the ledger: " +
 		strings.Join(list, ", ")
-	result.Do = "find out who changed " + format.Tilde(gov.Dir) + "/" + govern.FileLog
+	result.Do = "find out who changed " + format.Tilde(gov.Dir) + "/" + store.File
 	if result.State == stateWarning {
 		result.Do = "if they were not recorded by a team that you left, nor reported twice by the agent CLI, " +
-			"somebody added them to " + format.Tilde(gov.Dir) + "/" + govern.FileLog
+			"somebody added them to " + format.Tilde(gov.Dir) + "/" + store.File
 	}
 	return result
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/hook/agentcli"
 	"github.com/bizra/bizra/service/install"
+	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/userdir"
 )
 
@@ -132,7 +133,7 @@ func newHookModeCommand() *cobra.Command {
 				}
 			}
 			text := "enforce: harmful calls are denied"
-			if h.Config.Mode == govern.Observe {
+			if h.Config.Mode == settings.Observe {
 				text = "observe: every call runs; `bizra log --decision observed` shows what would have been denied"
 			}
 			return showf(cmd, h.Config, "%s\n", text)

@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/hook"
+	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/storage/userfile"
 )
 
@@ -49,8 +50,8 @@ as the hook does. The hook denies an event that it cannot read. If no line is an
 }
 
 func (opts *hookTestOptions) run(cmd *cobra.Command, args []string) (err error) {
-	policy, err := chosenPolicy(cmd, opts.constitution, func() (*govern.Policy, error) {
-		return govern.DefaultPolicy(), nil
+	policy, err := chosenPolicy(cmd, opts.constitution, func() (*settings.Policy, error) {
+		return settings.DefaultPolicy(), nil
 	})
 	if err != nil {
 		return err

@@ -9,6 +9,7 @@ import (
 
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/install"
+	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/userdir"
 )
 
@@ -35,11 +36,11 @@ func runHookSign(cmd *cobra.Command, gov *govern.Governor, _ []string) error {
 	return showf(cmd, map[string]any{"signed": signed}, "your settings are signed\n")
 }
 
-func changeText(c govern.Change) string {
-	if c.Setting == govern.SettingRules || govern.IsDocument(c.Setting) {
+func changeText(c settings.Change) string {
+	if c.Setting == settings.SettingRules || settings.IsDocument(c.Setting) {
 		return visible(c.Setting + ": " + strings.ReplaceAll(c.Found, "\n", "; "))
 	}
-	if c.Setting == govern.SettingApprover {
+	if c.Setting == settings.SettingApprover {
 		return "approver key: " + cmp.Or(c.Found, "none") + "; unless you changed its passphrase, " +
 			"restore approver.key and approver.key.pub from a backup"
 	}
@@ -51,7 +52,7 @@ func changeText(c govern.Change) string {
 type lineFunc func(label, format string, args ...any)
 
 // writeProtection prints the lines of a status about the signature of the settings.
-func writeProtection(line lineFunc, protected bool, unsigned []govern.Change) {
+func writeProtection(line lineFunc, protected bool, unsigned []settings.Change) {
 	if !protected {
 		line("settings", "%s", install.Unprotected)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/guard/shell"
 	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/service/settings"
 )
 
 // TestAgentsRunOnlyListedCommands spells each command in several ways, and compares the guard's decision with the
@@ -20,7 +21,7 @@ func TestAgentsRunOnlyListedCommands(t *testing.T) {
 		"constitution lint,constitution test,dev,doctor,events,federation show,federation status,hook flush,hook status,"+
 		"hook test,keygen,log,log agents,log show,market epochs,market holders,market licenses,market show,models why,node,pattern list,pattern show,peers,"+
 		"replay,session history,session list,session open,session show,session step,status,submit,verify,version,help", ",")
-	root, j := newRootCommand(), govern.NewJudge(govern.DefaultPolicy())
+	root, j := newRootCommand(), govern.NewJudge(settings.DefaultPolicy())
 	allows := func(args []string) bool {
 		call := guard.Call{
 			Tool:  "Bash",
@@ -28,7 +29,7 @@ func TestAgentsRunOnlyListedCommands(t *testing.T) {
 			Dir:   "/home/ada/shop",
 			Home:  "/home/ada",
 		}
-		return j.Judge(call).Decision == effect.Allow
+		return j.Judge(call).Verdict == effect.Allow
 	}
 
 	pathOf := func(c *cobra.Command) []string { return strings.Fields(c.CommandPath())[1:] }

@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/install"
+	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/userdir"
 )
 
@@ -70,7 +70,7 @@ func writeLaptop(w io.Writer, status *install.Status) {
 		line("settings", "%s", visible(f))
 	}
 
-	if status.Mode == govern.Observe {
+	if status.Mode == settings.Observe {
 		line("mode", "observe: nothing is denied; `bizra hook mode enforce` changes that")
 	}
 

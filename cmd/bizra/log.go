@@ -19,8 +19,8 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/service/calllog"
-	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/hook/agentcli"
+	"github.com/bizra/bizra/service/store"
 	"github.com/bizra/bizra/service/userdir"
 )
 
@@ -425,9 +425,9 @@ func mainEffect(c *client.Call) string {
 func outcome(c *client.Call) string {
 	text := describe.DecisionOf(c)
 	switch c.Result {
-	case govern.ResultFailed, govern.ResultRefused:
+	case store.ResultFailed, store.ResultRefused:
 		text += ", " + c.Result
-	case govern.ResultBlocked:
+	case store.ResultBlocked:
 		text += ", not run"
 	}
 

@@ -16,7 +16,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/service/calllog"
-	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/service/store"
 	"github.com/bizra/bizra/service/userdir"
 )
 
@@ -177,7 +177,7 @@ func (s *shownCall) writeTo(w io.Writer) {
 
 func (s *shownCall) writeApproval(line lineFunc) {
 	switch {
-	case s.Approver == govern.ApprovalClick:
+	case s.Approver == store.ApprovalClick:
 		line("approval", "not signed: the agent CLI reported that the call ran after its question")
 	case s.Standing:
 		line("approval", "standing, for this rule and project: signed by %s with key %s",
@@ -200,11 +200,11 @@ func (s *shownCall) writeApproval(line lineFunc) {
 func (s *shownCall) writeResult(line lineFunc) {
 	switch s.Result {
 	case "":
-	case govern.ResultRefused:
+	case store.ResultRefused:
 		line("result", "did not run: a person refused it in the agent CLI")
-	case govern.ResultBlocked:
+	case store.ResultBlocked:
 		line("result", "did not run: the agent CLI refused it")
-	case govern.ResultUnknown:
+	case store.ResultUnknown:
 		line("result", "unknown: the agent CLI reported none")
 	default:
 		line("result", "%s after %v", s.Result, time.Duration(s.TookMillis)*time.Millisecond)

@@ -21,15 +21,17 @@ import (
 	"github.com/bizra/bizra/service/install"
 	"github.com/bizra/bizra/service/models"
 	"github.com/bizra/bizra/service/pool"
+	"github.com/bizra/bizra/service/settings"
+	"github.com/bizra/bizra/service/store"
 	"github.com/bizra/bizra/service/userdir"
 )
 
 // shownModels is the output of `bizra models`.
 type shownModels struct {
 	*models.Listing
-	Closed   string           `json:"closed,omitempty"` // why the gateway does not listen
-	Unsigned []govern.Change  `json:"unsigned,omitempty"`
-	Spending *client.Spending `json:"spending,omitempty"` // nil if the region does not answer
+	Closed   string            `json:"closed,omitempty"` // why the gateway does not listen
+	Unsigned []settings.Change `json:"unsigned,omitempty"`
+	Spending *client.Spending  `json:"spending,omitempty"` // nil if the region does not answer
 }
 
 func backendsOf(gov *govern.Governor) *models.Registry {
@@ -45,8 +47,8 @@ func runModels(cmd *cobra.Command, gov *govern.Governor, _ []string) error {
 
 	s := &shownModels{
 		Listing: l,
-		Unsigned: slices.DeleteFunc(gov.Unsigned(nil), func(c govern.Change) bool {
-			return c.Setting != govern.SettingModels
+		Unsigned: slices.DeleteFunc(gov.Unsigned(nil), func(c settings.Change) bool {
+			return c.Setting != settings.SettingModels
 		}),
 	}
 	if err := gateway.Check(cmd.Context(), userdir.Dir(gov.Dir), strings.TrimPrefix(l.Gateway, "http://")); err != nil {
@@ -136,7 +138,7 @@ func (s *shownModels) writeSpending(line lineFunc) {
 				strings.Replace(o.Owner, ":self-registered", "the agents that registered themselves", 1))
 		}
 	}
-	if limits := govern.ShowLimits(s.Spending.Limits); len(limits) > 0 {
+	if limits := settings.ShowLimits(s.Spending.Limits); len(limits) > 0 {
 		line("limits", "%s", strings.Join(limits, ", "))
 	}
 }
@@ -234,7 +236,7 @@ them. The rules may still refuse each of them.`,
 }
 
 func runModelsWhy(cmd *cobra.Command, gov *govern.Governor, args []string) error {
-	r, err := calllog.Find(gov, func(r *govern.LogLine) bool {
+	r, err := calllog.Find(gov, func(r *store.LogLine) bool {
 		return r.Model != nil && (len(args) == 0 || r.ID == args[0])
 	})
 	switch {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/hook"
+	"github.com/bizra/bizra/service/settings"
 )
 
 func plantFiles(t *testing.T, dir string, files map[string]string) {
@@ -73,7 +74,7 @@ func TestOneGuard(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := g.Configure(func(c *govern.Config) { c.Nodes = []string{"unix://" + home + "/none"} }); err != nil {
+		if err := g.Configure(func(c *settings.Config) { c.Nodes = []string{"unix://" + home + "/none"} }); err != nil {
 			t.Fatal(err)
 		}
 
@@ -82,7 +83,7 @@ func TestOneGuard(t *testing.T) {
 			t.Fatalf("the hook ended with %d: %s", code, &answer)
 		}
 
-		log, err := os.ReadFile(filepath.Join(g.Dir, govern.FileLog))
+		log, err := linesOfLog(g.Dir)
 		if err != nil {
 			t.Fatal(err)
 		}

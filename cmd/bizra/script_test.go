@@ -3,10 +3,12 @@ package main
 import (
 	"bytes"
 	"context"
+	"database/sql"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
+	"math"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -24,6 +26,8 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/hook"
+	"github.com/bizra/bizra/service/settings"
+	"github.com/bizra/bizra/service/store"
 	"github.com/bizra/bizra/storage/memory"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testagent"
@@ -70,8 +74,52 @@ func TestScripts(t *testing.T) {
 			"field":      field,
 			"sshagent":   sshAgent,
 			"hooknode":   hookNode,
+			"getlog":     getLog,
+			"putlog":     putLog,
 		},
 	})
+}
+
+// linesOfLog returns all lines in the log of a home.
+func linesOfLog(home string) (lines []byte, err error) {
+	records := store.New(home)
+	defer records.Close()
+
+	_, err = records.ReadLog("", math.MaxInt, func(line *store.LogLine) error {
+		lines = fmt.Appendf(lines, "%s\n", line.First())
+		return nil
+	})
+	return lines, err
+}
+
+func getLog(ts *testscript.TestScript, neg bool, args []string) {
+	if neg || len(args) != 2 {
+		ts.Fatalf("usage: getlog HOME FILE")
+	}
+	lines, err := linesOfLog(ts.MkAbs(args[0]))
+	ts.Check(err)
+	ts.Check(os.WriteFile(ts.MkAbs(args[1]), lines, 0o600))
+}
+
+// putLog replaces the log of a home by the lines of a file, as an agent could.
+func putLog(ts *testscript.TestScript, neg bool, args []string) {
+	if neg || len(args) != 2 {
+		ts.Fatalf("usage: putlog HOME FILE")
+	}
+	records := store.New(ts.MkAbs(args[0]))
+	records.Log(&store.LogLine{}) // creates the file
+	records.Close()
+
+	db, err := sql.Open("sqlite", filepath.Join(ts.MkAbs(args[0]), store.File))
+	ts.Check(err)
+	defer db.Close()
+
+	_, err = db.ExecContext(context.Background(), "DELETE FROM log")
+	ts.Check(err)
+	for line := range strings.Lines(ts.ReadFile(args[1])) {
+		_, err := db.ExecContext(context.Background(), "INSERT INTO log VALUES (NULL, ?)", strings.TrimSpace(line))
+		ts.Check(err)
+	}
 }
 
 func hookNode(ts *testscript.TestScript, neg bool, args []string) {
@@ -80,7 +128,7 @@ func hookNode(ts *testscript.TestScript, neg bool, args []string) {
 	}
 	home, err := govern.Open(ts.MkAbs(args[0]))
 	ts.Check(err)
-	ts.Check(home.Configure(func(c *govern.Config) { c.Nodes = args[1:] }))
+	ts.Check(home.Configure(func(c *settings.Config) { c.Nodes = args[1:] }))
 }
 
 // checkNoDefaultNode fails if a script left a hook's configuration with the default node. Such a script talks to
@@ -88,7 +136,7 @@ func hookNode(ts *testscript.TestScript, neg bool, args []string) {
 func checkNoDefaultNode(t *testing.T, dir string) {
 	t.Helper()
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
-		if err != nil || d.Name() != govern.FileConfig {
+		if err != nil || d.Name() != settings.FileConfig {
 			return err
 		}
 		text, err := os.ReadFile(path)

@@ -5,8 +5,9 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/install"
+	"github.com/bizra/bizra/service/outbox"
+	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/userdir"
 )
 
@@ -113,7 +114,7 @@ func TestStatusOfALaptopInTrouble(t *testing.T) {
 			"settings   x cannot have the hook",
 		},
 		"nothing is denied": {
-			func(s *install.Status) { s.Mode = govern.Observe }, "`bizra hook mode enforce` changes that",
+			func(s *install.Status) { s.Mode = settings.Observe }, "`bizra hook mode enforce` changes that",
 		},
 		"the region is silent": {
 			func(s *install.Status) { s.Problem = "no leader" },
@@ -127,7 +128,7 @@ func TestStatusOfALaptopInTrouble(t *testing.T) {
 		}, "go to region eu of acme; no node of region eu answers"},
 		"joined, but stopped": {func(s *install.Status) { s.Joined, s.Process = true, 0 }, "when the service runs"},
 		"records are not sent": {func(s *install.Status) {
-			s.Unsent, s.Oldest = 3, &govern.Unsent{At: "today", Problem: "unknown\nagent"}
+			s.Unsent, s.Oldest = 3, &outbox.Unsent{At: "today", Problem: "unknown\nagent"}
 		}, "3 records; the oldest is of today: unknown; agent"},
 		"records wait": {func(s *install.Status) {
 			s.Process = 0

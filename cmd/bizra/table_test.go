@@ -7,7 +7,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/service/store"
 )
 
 // TestTableFits prints long cells at several widths.
@@ -55,7 +55,7 @@ func TestLogFitsTheTerminal(t *testing.T) {
 		p := &logPrinter{out: &out, width: c.width}
 		now := time.Now().Format(time.RFC3339)
 		err := p.list(
-			client.Call{ID: "m3xk7q2a", At: now, Folder: "/srv/shop", Agent: "claude-code", Command: "go test -run 'TestOrders' ./internal/...", Decision: client.CallAllowed, Result: govern.ResultFailed},
+			client.Call{ID: "m3xk7q2a", At: now, Folder: "/srv/shop", Agent: "claude-code", Command: "go test -run 'TestOrders' ./internal/...", Decision: client.CallAllowed, Result: store.ResultFailed},
 			client.Call{
 				ID:       "tf5e6nvb",
 				At:       now,

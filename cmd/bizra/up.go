@@ -9,9 +9,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/hook/agentcli"
 	"github.com/bizra/bizra/service/install"
+	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/userdir"
 )
 
@@ -124,7 +124,7 @@ func writeUp(w io.Writer, r *install.UpResult) {
 	}
 
 	writeMCPClients(w, r.MCP)
-	if r.Mode == govern.Observe {
+	if r.Mode == settings.Observe {
 		fmt.Fprintf(w, "mode       observe: nothing is denied; `bizra log --decision observed` shows what would be\n")
 	}
 	if !r.Approver {

@@ -4,8 +4,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/install"
+	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/userdir"
 )
 
@@ -25,7 +25,7 @@ func installFor(cmd *cobra.Command, dir userdir.Dir, yes bool) install.Config {
 
 func (u terminalUser) Note(format string, args ...any) { note(u.cmd, format, args...) }
 
-func (u terminalUser) NoteChanges(label string, changes []govern.Change) {
+func (u terminalUser) NoteChanges(label string, changes []settings.Change) {
 	for _, c := range changes {
 		note(u.cmd, "%s: %s", label, changeText(c))
 	}

@@ -26,6 +26,7 @@ import (
 	"github.com/bizra/bizra/service/autostart"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/hook/agentcli"
+	"github.com/bizra/bizra/service/settings"
 )
 
 // The variables for working alone.
@@ -77,7 +78,7 @@ func Open(ctx context.Context, log io.Writer) *Governor {
 	if g.owner, err = g.home.OwnCalls(ctx); err != nil { // on a full disk, calls that only read must still run
 		g.Warn("if this process is killed, its running calls are not recorded: %s", govern.Explain(err))
 	}
-	if !exists(g.home.Dir, govern.FileServiceLock) { // a service that restarts must get the outbox back, so never hold it for long
+	if !exists(g.home.Dir, settings.FileServiceLock) { // a service that restarts must get the outbox back, so never hold it for long
 		g.drain.Go(func() { g.submit(ctx) })
 	}
 	return g
@@ -89,7 +90,7 @@ func (g *Governor) open() (err error) {
 	named, _ := userhome.ForHook("guard") // a container may have no home folder
 	user, _ := os.UserHomeDir()
 	for _, dir := range []string{named, filepath.Join(user, ".bizra")} { // an empty BIZRA_HOME must not hide the service
-		if filepath.IsAbs(dir) && exists(dir, govern.FileConfig) {
+		if filepath.IsAbs(dir) && exists(dir, settings.FileConfig) {
 			if len(set) > 0 && !slices.Equal(set, names[:1]) { // other commands use BIZRA_NODE too
 				g.Warn("ignoring %s, because bizra is set up in %s", strings.Join(set, ", "), dir)
 			}
@@ -179,7 +180,7 @@ func (g *Governor) ready(ctx context.Context, agent string) error {
 		}
 		g.hasRules.Store(true)
 	}
-	return cmp.Or(g.home.AddAgent(agent), g.home.RoomFor(agent))
+	return cmp.Or(g.home.AddAgent(agent), g.home.Outbox().RoomFor(agent))
 }
 
 // After is [govern.Governor.After], for a call that Before has allowed. It records the result even if the context has
@@ -213,7 +214,7 @@ func (g *Governor) Close(ctx context.Context) error {
 	if g.owner != nil {
 		defer g.owner.Close()
 	}
-	if g.fault != nil || autostart.Running(filepath.Join(g.home.Dir, govern.FileServiceLock)) != 0 {
+	if g.fault != nil || autostart.Running(filepath.Join(g.home.Dir, settings.FileServiceLock)) != 0 {
 		return nil // Open or Before has reported it
 	}
 

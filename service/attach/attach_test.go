@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/service/settings"
 )
 
 const nowhere = "http://127.0.0.1:1"
@@ -52,8 +53,8 @@ func install(t *testing.T, user string) *govern.Governor {
 	t.Helper()
 	home, err := govern.Open(filepath.Join(user, ".bizra"))
 	must(t, err)
-	must(t, home.Configure(func(c *govern.Config) { c.Name, c.Nodes = "ada", []string{nowhere} }))
-	must(t, os.WriteFile(filepath.Join(home.Dir, govern.FileServiceLock), nil, 0o600))
+	must(t, home.Configure(func(c *settings.Config) { c.Name, c.Nodes = "ada", []string{nowhere} }))
+	must(t, os.WriteFile(filepath.Join(home.Dir, settings.FileServiceLock), nil, 0o600))
 	return home
 }
 
@@ -79,7 +80,7 @@ func TestEveryFaultDeniesAndSaysWhatToDo(t *testing.T) {
 		{func(string) { t.Setenv(envOutbox, install(t, t.TempDir()).Dir) }, "choose an empty folder"},
 		{func(string) {
 			must(t, os.Mkdir(os.Getenv(envOutbox), 0o700))
-			must(t, os.WriteFile(filepath.Join(os.Getenv(envOutbox), govern.FileApprover), nil, 0o600))
+			must(t, os.WriteFile(filepath.Join(os.Getenv(envOutbox), settings.FileApprover), nil, 0o600))
 		}, "has an approver's key"},
 	} {
 		c.change(inContainer(t))

@@ -97,6 +97,9 @@ func (l *Log) ask(ctx context.Context, q *Query) (Answer, error) {
 			a, err := Search(ctx, x, l.Governor, q)
 			return a, errors.Join(err, release())
 		}
+		if activity.CannotWrite(err) {
+			return searchInMemory(ctx, l.Governor, q)
+		}
 		if !errors.Is(err, errLocked) {
 			return Answer{}, err
 		}

@@ -2,24 +2,22 @@ package calllog
 
 import (
 	"errors"
-	"os"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/service/store"
 	"github.com/bizra/bizra/service/userdir"
 	"github.com/bizra/bizra/storage/activity"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // While a service owns the index, a Log never falls back to writing it, even if the service does not answer.
 func TestALogWaitsForTheOwnerOfTheIndex(t *testing.T) {
 	dir := userdir.Dir(t.TempDir())
 	l := &Log{Governor: must(govern.Open(string(dir)))}
-	line := `{"id":"abcdefgh","at":"2026-12-01T10:00:00.000Z","command":"ls","decision":"allow"}` + "\n"
-	if err := os.WriteFile(dir.Path(govern.FileLog), []byte(line), userdir.FileMode); err != nil {
-		t.Fatal(err)
-	}
+	l.Governor.Store.Log(&store.LogLine{ID: "abcdefgh", At: "2026-12-01T10:00:00.000Z", Command: "ls", Decision: "allow"})
 	synctest.Test(t, func(t *testing.T) {
 		x, release, err := Own(t.Context(), dir)
 		if err != nil {
@@ -57,4 +55,34 @@ func TestTheServiceWaitsForAQuery(t *testing.T) {
 		}
 		_ = release()
 	})
+}
+
+// TestTheLogIsReadOnAFullDisk asks a service whose index is behind, and then a home that no process has open.
+func TestTheLogIsReadOnAFullDisk(t *testing.T) {
+	check.E2E(t)
+	if !check.InOwnProcess(t) {
+		return
+	}
+
+	dir := userdir.Dir(t.TempDir())
+	log := &Log{Governor: must(govern.Open(string(dir)))}
+	index, release, err := Own(t.Context(), dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	log.Governor.Store.Log(&store.LogLine{ID: "abcdefgh", At: "2026-12-01T10:00:00.000Z", Decision: "deny"})
+	log.Governor.Store.Close()
+
+	makeRoom := check.LimitFiles(t, 0)
+	defer makeRoom()
+
+	answer, err := Search(t.Context(), index, log.Governor, &Query{Kind: kindList})
+	if err != nil || len(answer.Page.Calls) != 1 {
+		t.Errorf("the service lists %+v (%v), want the call", answer.Page, err)
+	}
+
+	_ = release()
+	if _, err := log.Get(t.Context(), "abcdefgh"); err != nil {
+		t.Errorf("without a service: %v, want the call", err)
+	}
 }

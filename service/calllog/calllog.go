@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/service/store"
 	"github.com/bizra/bizra/storage/activity"
 )
 
@@ -32,7 +33,7 @@ func Read(ctx context.Context, x *activity.Index, h *govern.Governor) error {
 		err := x.Write(ctx, func(w *activity.Writer) error {
 			from := w.Cursor(cursorLog)
 			var added []string
-			next, err := h.ReadLog(from, linesAtATime, func(r *govern.LogLine) error {
+			next, err := h.Store.ReadLog(from, linesAtATime, func(r *store.LogLine) error {
 				lines++
 				if r.At != "" {
 					added = append(added, r.ID)
@@ -59,7 +60,7 @@ func Read(ctx context.Context, x *activity.Index, h *govern.Governor) error {
 	return nil
 }
 
-func add(w *activity.Writer, h *govern.Governor, host string, r *govern.LogLine) error {
+func add(w *activity.Writer, h *govern.Governor, host string, r *store.LogLine) error {
 	if r.At != "" {
 		at, err := time.Parse(time.RFC3339, r.At)
 		if err != nil || w.FindRecord(r.ID) != nil {
@@ -88,7 +89,7 @@ func add(w *activity.Writer, h *govern.Governor, host string, r *govern.LogLine)
 		}}
 
 		row.Command = cmp.Or(row.Command, describe.ModelCommand(&row.Call))
-		if r.Approval != govern.ApprovalClick {
+		if r.Approval != store.ApprovalClick {
 			row.Used = r.Approval
 		}
 
@@ -116,7 +117,7 @@ func add(w *activity.Writer, h *govern.Governor, host string, r *govern.LogLine)
 }
 
 // join connects a call with its ledger entry if the line has it.
-func join(w *activity.Writer, row *activity.Row, r *govern.LogLine) error {
+func join(w *activity.Writer, row *activity.Row, r *store.LogLine) error {
 	for _, p := range r.Proofs {
 		if p.Index != nil && (p.To == "computing" || p.To == "suspended") {
 			return w.Join(row, *p.Index, p.Digest, p.Session)
@@ -126,7 +127,7 @@ func join(w *activity.Writer, row *activity.Row, r *govern.LogLine) error {
 }
 
 // apply adds what a log line says about the decision and the result.
-func apply(c *client.Call, r *govern.LogLine) {
+func apply(c *client.Call, r *store.LogLine) {
 	c.Approve, c.Result, c.TookMillis = cmp.Or(r.Waiting, c.Approve), cmp.Or(r.Result, c.Result), cmp.Or(r.Millis, c.TookMillis)
 	c.Answered = cmp.Or(c.Answered, r.Answer) // the ledger's counts come first
 	for _, p := range r.Proofs {
@@ -140,8 +141,8 @@ func apply(c *client.Call, r *govern.LogLine) {
 	if r.Approval != "" && c.Approver == "" {
 		c.Standing = r.Standing
 		c.Approver = cmp.Or(r.Approver, client.ApprovalSigned) // the ledger has the signer too
-		if r.Approval == govern.ApprovalClick {
-			c.Approver = govern.ApprovalClick
+		if r.Approval == store.ApprovalClick {
+			c.Approver = store.ApprovalClick
 		}
 	}
 
@@ -151,7 +152,7 @@ func apply(c *client.Call, r *govern.LogLine) {
 }
 
 // decision returns the decision in a log line, or "" if it has none.
-func decision(c *client.Call, r *govern.LogLine) string {
+func decision(c *client.Call, r *store.LogLine) string {
 	switch {
 	case r.Observed:
 		return client.CallObserved
@@ -165,8 +166,8 @@ func decision(c *client.Call, r *govern.LogLine) string {
 		return client.CallWaiting
 	case r.Decision == effect.Deny:
 		return client.CallStopped
-	case r.Result == govern.ResultUnknown && c.Decision == client.CallWaiting, // the user refused the call in the CLI
-		(r.Result == govern.ResultRefused || r.Result == govern.ResultBlocked) && c.Decision != client.CallObserved:
+	case r.Result == store.ResultUnknown && c.Decision == client.CallWaiting, // the user refused the call in the CLI
+		(r.Result == store.ResultRefused || r.Result == store.ResultBlocked) && c.Decision != client.CallObserved:
 		return client.CallStopped
 	case r.At != "":
 		return client.CallUnchecked
@@ -175,8 +176,8 @@ func decision(c *client.Call, r *govern.LogLine) string {
 }
 
 // Find returns the newest record of the log that matches, or nil. The log does not keep records for ever.
-func Find(h *govern.Governor, matches func(*govern.LogLine) bool) (*govern.LogLine, error) {
-	for r, err := range h.Records() {
+func Find(h *govern.Governor, matches func(*store.LogLine) bool) (*store.LogLine, error) {
+	for r, err := range h.Store.Records() {
 		if err != nil || matches(r) {
 			return r, err
 		}

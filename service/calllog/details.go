@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/service/store"
 )
 
 // Details is what is known about one call.
@@ -31,7 +32,7 @@ type Details struct {
 	Rules string `json:"rules,omitempty"` // the constitution that decided about the call
 	Log   string `json:"log,omitempty"`   // whether the log of this machine says the same as the proof
 
-	Record   *govern.LogLine      `json:"-"` // nil if the call is not in the log of this machine
+	Record   *store.LogLine       `json:"-"` // nil if the call is not in the log of this machine
 	Lost     bool                 `json:"-"` // its proof does not wait to be submitted
 	Document *federation.Document `json:"-"` // nil if the region did not answer
 
@@ -50,7 +51,7 @@ func ProofOf(c *client.Call) string {
 
 // AddRecord adds what the log of this machine says about the call.
 func (d *Details) AddRecord(l *Log) error {
-	found, err := Find(l.Governor, func(r *govern.LogLine) bool { return r.ID == d.ID })
+	found, err := Find(l.Governor, func(r *store.LogLine) bool { return r.ID == d.ID })
 	if found == nil || err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"os"
 
 	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/userdir"
 	"github.com/bizra/bizra/storage/activity"
 	"github.com/bizra/bizra/storage/otlp"
@@ -16,8 +17,8 @@ import (
 
 // Receiver returns the receiver of calls. It has no URL if calls are not sent.
 func Receiver(g *govern.Governor) (to otlp.Receiver, err error) {
-	text, err := os.ReadFile(userdir.Dir(g.Dir).Path(govern.FileReceiver))
-	if err == nil && !g.Accepts(govern.SettingReceiver, govern.ReceiverSetting(text)) {
+	text, err := os.ReadFile(userdir.Dir(g.Dir).Path(settings.FileReceiver))
+	if err == nil && !g.Accepts(settings.SettingReceiver, settings.ReceiverSetting(text)) {
 		return to, nil // `bizra status` shows the unsigned change
 	}
 	if errors.Is(err, fs.ErrNotExist) {

@@ -54,7 +54,30 @@ func Search(ctx context.Context, x *activity.Index, g *govern.Governor, q *Query
 			break
 		}
 	}
+
+	if activity.CannotWrite(err) {
+		return searchInMemory(ctx, g, q)
+	}
 	return a, err
+}
+
+// searchInMemory answers a query while the disk is full. It reads the whole log each time, and does not know what only
+// the ledger says about a call.
+func searchInMemory(ctx context.Context, g *govern.Governor, q *Query) (Answer, error) {
+	if q.Kind == kindUnsent {
+		return Answer{}, errors.New("the index of calls cannot be written: free some space on its disk")
+	}
+
+	index, err := activity.OpenInMemory(ctx)
+	if err != nil {
+		return Answer{}, err
+	}
+	defer index.Close()
+
+	if err := Read(ctx, index, g); err != nil {
+		return Answer{}, err
+	}
+	return search(ctx, index, q)
 }
 
 func search(ctx context.Context, x *activity.Index, q *Query) (a Answer, err error) {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/service/store"
 )
 
 // Log reads the calls of this machine's agents, with their folders and commands.
@@ -66,7 +67,7 @@ func (l *Log) Named(ctx context.Context, name string) (*client.Call, error) {
 
 	c, err := l.Get(ctx, name)
 	if errors.Is(err, client.ErrNotFound) {
-		_, unreadable := Find(l.Governor, func(r *govern.LogLine) bool { return r.ID == name }) // a damaged log may have the call
+		_, unreadable := Find(l.Governor, func(r *store.LogLine) bool { return r.ID == name }) // a damaged log may have the call
 		return nil, cmp.Or(unreadable, fmt.Errorf("the log has no call %q: `bizra log` lists the newest", name))
 	}
 	return c, err

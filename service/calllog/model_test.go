@@ -9,6 +9,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -19,7 +20,7 @@ func TestModelCallsAreListed(t *testing.T) {
 	ctx := t.Context()
 	n, g := must(nodetest.Start(ctx)), must(govern.Open(t.TempDir()))
 	defer n.Stop()
-	if err := g.Configure(func(c *govern.Config) { c.Nodes = []string{n.URL} }); err != nil {
+	if err := g.Configure(func(c *settings.Config) { c.Nodes = []string{n.URL} }); err != nil {
 		t.Fatal(err)
 	}
 	l, region := &Log{Governor: g}, g.Connect(client.Config{})

@@ -15,6 +15,8 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/service/settings"
+	"github.com/bizra/bizra/service/store"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -106,9 +108,9 @@ func newHome(t *testing.T, config string) *govern.Governor {
 	dir, key := t.TempDir(), filepath.Join(t.TempDir(), "key")
 	g, err := govern.Open(dir)
 	noError(t, err)
-	noError(t, g.Configure(func(c *govern.Config) { c.Nodes = []string{"unix:///nonexistent"} }))
+	noError(t, g.Configure(func(c *settings.Config) { c.Nodes = []string{"unix:///nonexistent"} }))
 	noError(t, os.WriteFile(key, []byte(backendKey), 0o600))
-	noError(t, os.WriteFile(filepath.Join(dir, govern.FileModels), []byte(strings.ReplaceAll(config, "KEY", "file:"+key)), 0o600))
+	noError(t, os.WriteFile(filepath.Join(dir, settings.FileModels), []byte(strings.ReplaceAll(config, "KEY", "file:"+key)), 0o600))
 	return g
 }
 
@@ -186,10 +188,10 @@ func (h *harness) expect(status int, path, body string, header ...string) (strin
 }
 
 // recorded waits for a record with a result, and returns it. The id "" selects the newest one.
-func (h *harness) recorded(id string) (found *govern.LogLine) {
+func (h *harness) recorded(id string) (found *store.LogLine) {
 	h.t.Helper()
 	check.Eventually(h.t, check.Patience, "the log has the result of "+id, func() bool {
-		for r, err := range h.governor.Records() {
+		for r, err := range h.governor.Store.Records() {
 			if err == nil && (r.ID == id || id == "") {
 				found = r
 				return r.Result != ""

@@ -10,12 +10,13 @@ import (
 
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/models/dialect"
+	"github.com/bizra/bizra/service/settings"
 )
 
 func TestAKeyInAStreamIsNotRecorded(t *testing.T) {
 	a := newStandIn(t, streams(opening+firstWord+strings.Replace(overloaded, "Overloaded", backendKey, 1)))
 	h := twoInARow(t, a, a)
-	noError(t, h.governor.Configure(func(c *govern.Config) { c.Record = govern.RecordFull }))
+	noError(t, h.governor.Configure(func(c *settings.Config) { c.Record = settings.RecordFull }))
 	_, header := h.expect(http.StatusOK, pathMessages, question("a", `"stream":true,`))
 	h.recorded(header.Get(HeaderProof))
 	h.expectNotStored(backendKey)

@@ -22,6 +22,7 @@ import (
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/userdir"
 )
 
@@ -139,7 +140,7 @@ func awaitState(ctx context.Context, dir userdir.Dir, address string, service fu
 			return nil
 		} else if ok {
 			return fmt.Errorf("the gateway is closed (%s): %w, or set another `port` in %s/%s",
-				problem, ErrPortTaken, dir, govern.FileModels)
+				problem, ErrPortTaken, dir, settings.FileModels)
 		}
 	}
 

@@ -38,7 +38,7 @@ func TestToolCallsGoThroughTheGovernor(t *testing.T) {
 			t.Errorf("%s: denied must be %v in %s", block, denied, answer)
 		}
 	}
-	if strings.Count(answer, dialect.DeniedTool) != 3 || !strings.Contains(answer, "`bizra approve "+h.governor.WaitingCalls()[0].ID+"`") {
+	if strings.Count(answer, dialect.DeniedTool) != 3 || !strings.Contains(answer, "`bizra approve "+h.governor.Approvals().WaitingCalls()[0].ID+"`") {
 		t.Errorf("the denials are %s", answer)
 	}
 
@@ -48,7 +48,7 @@ func TestToolCallsGoThroughTheGovernor(t *testing.T) {
 			"c0", false, "c1", true, "c4", true, "never made", false))
 	}
 	var got []string
-	for r, err := range h.governor.Records() {
+	for r, err := range h.governor.Store.Records() {
 		noError(t, err)
 		if r.Tool != "model" {
 			got = append(got, fmt.Sprintf("%s %s %s unknown=%v",

@@ -2,9 +2,7 @@ package govern
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"strings"
 	"testing"
@@ -17,6 +15,10 @@ import (
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/service/homefile"
+	"github.com/bizra/bizra/service/outbox"
+	"github.com/bizra/bizra/service/settings"
+	"github.com/bizra/bizra/service/store"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -29,9 +31,9 @@ const (
 func quietHome(t *testing.T, node string) *Governor {
 	t.Helper()
 	h := newHome(t, node)
-	succeed(t, h.Configure(func(c *Config) { c.Name = "laptop-" + newLogID() }))
-	h.outbox.served.Store(true)
-	h.askFor = check.Patience
+	succeed(t, h.Configure(func(c *settings.Config) { c.Name = "laptop-" + store.NewID() }))
+	h.outbox.Served.Store(true)
+	h.outbox.AdmissionTimeout = check.Patience
 
 	_, err := h.Refresh(t.Context())
 	succeed(t, err)
@@ -42,7 +44,7 @@ func listing(t *testing.T) *Call {
 	t.Helper()
 	input, err := ParseInput([]byte(`{"command":"ls"}`))
 	succeed(t, err)
-	return &Call{Agent: bot, Session: "s1", ID: newLogID(), Tool: "Bash", Input: input}
+	return &Call{Agent: bot, Session: "s1", ID: store.NewID(), Tool: "Bash", Input: input}
 }
 
 // tryCall asks about a harmless call, and returns the reason of its denial, or "".
@@ -85,19 +87,15 @@ func tokensIn(proofs []recordedProof) (tokens int) {
 // retryAfterPause does what the service does when all pauses have ended.
 func retryAfterPause(t *testing.T, h *Governor) {
 	t.Helper()
-	var pauses map[string]pause
-	succeed(t, h.outbox.look(func(b *backlog) { pauses = maps.Clone(b.Pauses) }))
-
-	err := h.drain(t.Context(), 0, false, func(d *submitter) error {
-		for _, p := range pauses {
-			p.Until = time.Time{}
-			succeed(t, d.store(t.Context(), appendLine(nil, entry{Pause: &p}, nil)))
-		}
-		return d.submitAll(t.Context())
-	})
-	if !errors.Is(err, errLater) {
-		succeed(t, err)
+	for _, pause := range pauses(t, h) {
+		pause.Until = time.Time{}
+		setPause(t, h, pause)
 	}
+
+	service := outbox.New(h.Settings, h.Store)
+	service.SubmitTimeout = check.Patience
+	service.AdmissionTimeout = check.Patience
+	succeed(t, service.SubmitNow(t.Context()))
 }
 
 func asOperator(t *testing.T, h *Governor, n *nodetest.Node, action operate.Action) {
@@ -179,9 +177,12 @@ func TestARevokedAgentIsDenied(t *testing.T) {
 
 	for name, learn := range map[string]func(*testing.T, *Governor){
 		"after a minute without a call": func(t *testing.T, h *Governor) {
-			known := h.lastAdmission(h.AgentID(bot))
-			known.Asked = known.Asked.Add(admissionWithin - time.Minute)
-			succeed(t, writeJSON(h.admissionPath(known.Agent), known, false))
+			var known map[string]any
+			path := h.Glob("admissions", "*.json")[0]
+			_, err := homefile.ReadJSON(path, &known)
+			succeed(t, err)
+			known["asked"] = time.Now().Add(2*time.Second - time.Minute) // the question may take two seconds
+			succeed(t, homefile.WriteJSON(path, known, false))
 		},
 		"after a refused record": retryAfterPause,
 	} {
@@ -258,7 +259,7 @@ func TestAnotherAgentCannotTakeASession(t *testing.T) {
 		c := h.Connect(client.Config{})
 		t.Cleanup(c.Close)
 
-		taken := h.sessionOf(&turn{CLI: "s1", Number: 1})
+		taken := h.Outbox().SessionOf(&store.Turn{CLI: "s1", Number: 1})
 		data := map[string]any{"session": taken}
 		if invited {
 			data["agents"] = []string{h.AgentID(bot)}
@@ -304,13 +305,13 @@ func TestNamesLikeCredentialsAreRecorded(t *testing.T) {
 			},
 		} {
 			h := quietHome(t, n.URL)
-			succeed(t, h.Configure(func(c *Config) { c.Record = RecordFull }))
+			succeed(t, h.Configure(func(c *settings.Config) { c.Record = settings.RecordFull }))
 			c := listing(t)
 			set(c)
 			runCall(t, h, c)
 			flush(t, h)
 
-			if got, replaced := listed(t, h), h.glob(dirRejected, "*"); got != "allowed" || len(replaced) > 0 {
+			if got, replaced := listed(t, h), h.Glob(outbox.DirRejected, "*"); got != "allowed" || len(replaced) > 0 {
 				t.Errorf("with %.4s… in the %s, the region lists %q, with %d stand-ins; want the call",
 					credential, field, got, len(replaced))
 			}
@@ -333,11 +334,11 @@ func TestNamesLikeCredentialsAreRecorded(t *testing.T) {
 func TestAStandInKeepsTheEffectsAndMatchesTheLog(t *testing.T) {
 	check.E2E(t)
 
-	for name, flaw := range map[string]any{"refused": 7, "too long": strings.Repeat("x", itemBytesMax)} {
+	for name, size := range map[string]int{"refused": 5 << 10, "too long": store.ItemBytesMax} {
 		n := region(t)
 		h := quietHome(t, n.URL)
 		ticket, _ := h.BeforeModel(t.Context(), requestTo("s1"))
-		ticket.note.Data.Meta["rationale"] = flaw
+		ticket.pending.Data.Meta.Description = strings.Repeat("x", size)
 		succeed(t, h.AfterModel(t.Context(), ticket, ModelAnswer{InputTokens: answerTokens}))
 		flush(t, h)
 
@@ -345,7 +346,7 @@ func TestAStandInKeepsTheEffectsAndMatchesTheLog(t *testing.T) {
 		if story(proofs) != "open suspended" || tokensIn(proofs) != answerTokens || !strings.Contains(fmt.Sprint(proofs[1].data["effects"]), "send") {
 			t.Fatalf("%s: the ledger has %+v, want a stand-in with effects and tokens", name, proofs)
 		}
-		data, err := ParseInput(marshal(proofs[1].data))
+		data, err := ParseInput(homefile.Marshal(proofs[1].data))
 		succeed(t, err)
 		if differs := cmp.Or(h.Compare(logged(t, h)[0], LoggedIn(data)), gapsOf(t, h)); differs != "" {
 			t.Errorf("%s: log and ledger differ in %s", name, differs)
@@ -383,7 +384,7 @@ func TestDeletedRecordsLeaveAGap(t *testing.T) {
 	check.E2E(t)
 
 	n := region(t)
-	for deleted, want := range map[string]string{"": "", dirOutbox: "2-3", dirOutbox + " " + dirCounters: "2-0"} {
+	for deleted, want := range map[string]string{"": "", store.File: "2-3", store.File + " " + store.DirCounters: "2-0"} {
 		h := quietHome(t, n.URL)
 		runCall(t, h, listing(t))
 		flush(t, h)
@@ -391,7 +392,7 @@ func TestDeletedRecordsLeaveAGap(t *testing.T) {
 		runCall(t, h, listing(t))
 		runCall(t, h, listing(t))
 		for dir := range strings.FieldsSeq(deleted) {
-			succeed(t, os.RemoveAll(h.path(dir)))
+			succeed(t, os.RemoveAll(h.Path(dir)))
 		}
 		runCall(t, h, listing(t))
 		flush(t, h)
@@ -424,8 +425,8 @@ func TestACallThatKillsItsCLIIsRecorded(t *testing.T) {
 			t.Errorf("%v after the call, the ledger has %q, want %q", step.after, got, step.want)
 		}
 	}
-	if notes := h.glob(dirPending, "*", "*.json"); len(notes) > 0 {
-		t.Errorf("the notes %v are left, want none", notes)
+	if left, _ := h.pendingToolCalls(); len(left) > 0 {
+		t.Errorf("the calls %v are still pending, want none", left)
 	}
 }
 
@@ -449,9 +450,9 @@ func TestEachAllowedCallHasARecord(t *testing.T) {
 		{"an equal call begins before the last is submitted", "", "+ls, -ls, +ls, flush"},
 	} {
 		h := quietHome(t, n.URL)
-		other := *h
+		other := reopen(t, h)
 		other.owner = "another process"
-		other.snapshots = &snapshots{}
+		other.outbox.Served.Store(true)
 
 		for event := range strings.SplitSeq(test.events+", end, flush", ", ") {
 			event, asker, _ := strings.Cut(event, " ")
@@ -462,7 +463,7 @@ func TestEachAllowedCallHasARecord(t *testing.T) {
 			case "agent":
 				c.Agent = "other"
 			case "process":
-				through = &other
+				through = other
 			}
 
 			switch {
@@ -492,12 +493,12 @@ func TestARevokedAgentCannotFillTheOutbox(t *testing.T) {
 	h := quietHome(t, n.URL)
 	tryCall(t, h)
 	retryAfterPause(t, h)
-	succeed(t, h.outbox.look(func(b *backlog) { b.Items = OutboxItemsMax / 2 }))
+	fill(t, h, outbox.ItemsMax/2-waiting(t, h))
 
 	for _, command := range []string{"ls", askedCommand, deniedCommand} {
 		c := listing(t)
 		c.Input, _ = ParseInput(fmt.Appendf(nil, `{"command":%q}`, command))
-		if d := h.Before(t.Context(), c); d.Verdict != effect.Deny || waiting(t, h) != OutboxItemsMax/2 {
+		if d := h.Before(t.Context(), c); d.Verdict != effect.Deny || waiting(t, h) != outbox.ItemsMax/2 {
 			t.Errorf("%s gets %s, and %d records wait; want a denial that adds none", command, d.Verdict, waiting(t, h))
 		}
 	}

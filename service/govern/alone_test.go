@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -71,7 +72,7 @@ func TestPinnedRulesApply(t *testing.T) {
 	input, _ := ParseInput([]byte(harm))
 	call := &Call{Agent: "bot", Session: "s", Tool: "Bash", Input: input}
 	p, _ := g.Policy()
-	if own := NewJudge(&Policy{Rules: p.Rules, Labels: p.Labels}).JudgeCall(call, Machine{}); own.Decision == effect.Deny {
+	if own := NewJudge(&settings.Policy{Rules: p.Rules, Labels: p.Labels}).JudgeCall(call, Machine{}); own.Verdict == effect.Deny {
 		t.Fatalf("the node's own rules deny %s, so the test shows nothing", harm)
 	}
 	if d := g.Before(t.Context(), call); d.Verdict != effect.Deny || d.Approval != "" || strings.Contains(d.Reason, "signature") {

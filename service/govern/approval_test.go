@@ -16,11 +16,15 @@ import (
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/service/approval"
+	"github.com/bizra/bizra/service/homefile"
+	"github.com/bizra/bizra/service/settings"
+	"github.com/bizra/bizra/service/store"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
 // approve signs an approval of a waiting call with the key of the region's operator.
-func approve(t *testing.T, n *nodetest.Node, h *Governor, w *ApprovalRequest, once bool) {
+func approve(t *testing.T, n *nodetest.Node, h *Governor, w *approval.Request, once bool) {
 	t.Helper()
 	flush(t, h) // an agent is registered by its first record
 	until := time.Now().Add(time.Hour)
@@ -36,13 +40,13 @@ func approve(t *testing.T, n *nodetest.Node, h *Governor, w *ApprovalRequest, on
 	if err := r.Err(); err != nil {
 		t.Fatal(err)
 	}
-	if err := h.Approve(w, until, once); err != nil {
+	if err := h.Approvals().Approve(w, until, once); err != nil {
 		t.Fatal(err)
 	}
 }
 
 // waits makes a call that needs an approval, and returns the waiting call.
-func waits(t *testing.T, h *Governor, event string) *ApprovalRequest {
+func waits(t *testing.T, h *Governor, event string) *approval.Request {
 	t.Helper()
 	s := tell(t, h, event)
 	id := regexp.MustCompile("`bizra approve ([a-z0-9]+)`").FindStringSubmatch(s.reason())
@@ -50,7 +54,7 @@ func waits(t *testing.T, h *Governor, event string) *ApprovalRequest {
 		t.Fatalf("%+v, want a denial with an id", s)
 	}
 
-	w, err := h.WaitingCall(id[1])
+	w, err := h.Approvals().WaitingCall(id[1])
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -95,7 +99,7 @@ func TestApproval(t *testing.T) {
 	}
 
 	records := logged(t, h)
-	if r := records[2]; r.Approval != w.Call || r.Result != ResultDone || r.Decision != effect.Ask {
+	if r := records[2]; r.Approval != w.Call || r.Result != store.ResultDone || r.Decision != effect.Ask {
 		t.Errorf("the log has %+v, want an approved call that was done", r)
 	}
 }
@@ -109,12 +113,12 @@ func TestOneIDForACall(t *testing.T) {
 		t.Errorf("the call waits as %s, and the log has %+v and %+v; want the id of the first, and that the second only names it",
 			w.ID, r[0], r[1])
 	}
-	if err := h.Approve(w, time.Now().Add(-time.Second), true); err != nil {
+	if err := h.Approvals().Approve(w, time.Now().Add(-time.Second), true); err != nil {
 		t.Fatal(err)
 	}
 
 	next := waits(t, h, bashBefore("s1", "t3", askedCommand))
-	if all := h.WaitingCalls(); next.ID != logged(t, h)[2].ID || len(all) != 1 {
+	if all := h.Approvals().WaitingCalls(); next.ID != logged(t, h)[2].ID || len(all) != 1 {
 		t.Errorf("after the approval expired, %d calls wait, the new one as %s; want only the third attempt",
 			len(all), next.ID)
 	}
@@ -146,7 +150,7 @@ func TestForgedApproval(t *testing.T) {
 	h := newHome(t, n.URL)
 	flush(t, h)
 	w := waits(t, h, bashBefore("s1", "t1", askedCommand))
-	if err := h.Approve(w, time.Now().Add(time.Hour), true); err != nil {
+	if err := h.Approvals().Approve(w, time.Now().Add(time.Hour), true); err != nil {
 		t.Fatal(err)
 	}
 	if s := tell(t, h, bashBefore("s1", "t2", askedCommand)); s.decision() != "deny" || !strings.Contains(s.reason(), "the region refused the approval") {
@@ -155,7 +159,7 @@ func TestForgedApproval(t *testing.T) {
 	if err := n.Down(); err != nil {
 		t.Fatal(err)
 	}
-	if err := h.Approve(w, time.Now().Add(time.Hour), true); err != nil {
+	if err := h.Approvals().Approve(w, time.Now().Add(time.Hour), true); err != nil {
 		t.Fatal(err)
 	}
 	if s := tell(t, h, bashBefore("s1", "t3", askedCommand)); s.decision() != "deny" || !strings.Contains(s.reason(), "could not be used") {
@@ -167,20 +171,20 @@ func TestForgedApproval(t *testing.T) {
 func TestCheck(t *testing.T) {
 	h := newHome(t)
 	w := waits(t, h, bashBefore("s1", "t1", askedCommand))
-	if err := h.Check(w); err != nil {
+	if err := h.Approvals().Check(w); err != nil {
 		t.Fatal(err)
 	}
 
 	w.Text = []byte(`{"command":"git status"}`)
-	if err := writeJSON(h.waitingPath(w.ID), w, false); err != nil {
+	if err := homefile.WriteJSON(h.Approvals().WaitingPath(w.ID), w, false); err != nil {
 		t.Fatal(err)
 	}
 
-	changed, err := h.WaitingCall(w.ID)
+	changed, err := h.Approvals().WaitingCall(w.ID)
 	if err != nil || changed.Command() != "git status" {
 		t.Fatalf("%+v, %v", changed, err)
 	}
-	if err := h.Check(changed); err == nil || !strings.Contains(err.Error(), "do not approve") {
+	if err := h.Approvals().Check(changed); err == nil || !strings.Contains(err.Error(), "do not approve") {
 		t.Errorf("got %v, want a warning", err)
 	}
 }
@@ -188,19 +192,19 @@ func TestCheck(t *testing.T) {
 func TestRefuse(t *testing.T) {
 	h := newHome(t)
 	w := waits(t, h, bashBefore("s1", "t1", askedCommand))
-	if err := h.Refuse(t.Context(), w); err != nil {
+	if err := h.Approvals().Refuse(t.Context(), w); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := h.WaitingCall(w.ID); !errors.Is(err, ErrNotWaiting) {
-		t.Errorf("after it was refused: %v, want %v", err, ErrNotWaiting)
+	if _, err := h.Approvals().WaitingCall(w.ID); !errors.Is(err, approval.ErrNotWaiting) {
+		t.Errorf("after it was refused: %v, want %v", err, approval.ErrNotWaiting)
 	}
 	if r := logged(t, h)[0]; r.Decision != effect.Deny {
 		t.Errorf("the log has %+v, want a denial", r)
 	}
 
 	for _, id := range []string{"", "../hook", "a/b"} {
-		if _, err := h.WaitingCall(id); !errors.Is(err, ErrNotWaiting) {
-			t.Errorf("id %q: %v, want %v", id, err, ErrNotWaiting)
+		if _, err := h.Approvals().WaitingCall(id); !errors.Is(err, approval.ErrNotWaiting) {
+			t.Errorf("id %q: %v, want %v", id, err, approval.ErrNotWaiting)
 		}
 	}
 }
@@ -208,16 +212,16 @@ func TestRefuse(t *testing.T) {
 // TestWaitingCallsAreBounded makes more calls than may wait.
 func TestWaitingCallsAreBounded(t *testing.T) {
 	h := newHome(t)
-	j := &Judgment{Decision: effect.Ask}
-	for i := range waitingMax + 5 {
+	j := &RuleDecision{Verdict: effect.Ask}
+	for i := range approval.WaitingMax + 5 {
 		e := eventFor(t, bashBefore("s1", "t", askedCommand+strings.Repeat(" ", i)))
-		if _, err := h.hold(e, j, &LogLine{ID: newLogID(), At: timeText(time.Now().Add(time.Duration(i) * time.Millisecond))}); err != nil {
+		if _, err := h.Approvals().Hold(h.newRequest(&attempt{call: e, ruled: j, line: &store.LogLine{ID: store.NewID(), At: store.TimeText(time.Now().Add(time.Duration(i) * time.Millisecond))}}), ""); err != nil {
 			t.Fatal(err)
 		}
 	}
 
-	if all := h.WaitingCalls(); len(all) != waitingMax {
-		t.Errorf("%d calls wait, want %d", len(all), waitingMax)
+	if all := h.Approvals().WaitingCalls(); len(all) != approval.WaitingMax {
+		t.Errorf("%d calls wait, want %d", len(all), approval.WaitingMax)
 	}
 }
 
@@ -225,12 +229,12 @@ func TestWaitingCallsAreBounded(t *testing.T) {
 func TestForgedReceipt(t *testing.T) {
 	h := newHome(t)
 	w := waits(t, h, bashBefore("s1", "t1", askedCommand))
-	if err := h.Approve(w, time.Now().Add(time.Hour), true); err != nil {
+	if err := h.Approvals().Approve(w, time.Now().Add(time.Hour), true); err != nil {
 		t.Fatal(err)
 	}
 
 	forged := `{"version":2,"steps":[],"waiting":"` + w.ID + `","proofs":[{"name":"SUCCESS"}],"turn":{}}`
-	if err := os.WriteFile(h.path(dirWaiting, w.ID+".item"), []byte(forged), fileMode); err != nil {
+	if err := os.WriteFile(h.Path("waiting", w.ID+".item"), []byte(forged), homefile.FileMode); err != nil {
 		t.Fatal(err)
 	}
 	if s := tell(t, h, bashBefore("s1", "t2", askedCommand)); s.decision() != "deny" {
@@ -247,7 +251,7 @@ func TestOneApprovalForEqualCalls(t *testing.T) {
 	h := newHome(t, n.URL)
 	w := waits(t, h, bashBefore("s1", "t0", askedCommand))
 	approve(t, n, h, w, true)
-	kept, err := os.ReadFile(h.waitingPath(w.ID))
+	kept, err := os.ReadFile(h.Approvals().WaitingPath(w.ID))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -263,7 +267,7 @@ func TestOneApprovalForEqualCalls(t *testing.T) {
 	}
 
 	all.Wait()
-	if err := os.WriteFile(h.waitingPath(w.ID), kept, fileMode); err != nil {
+	if err := os.WriteFile(h.Approvals().WaitingPath(w.ID), kept, homefile.FileMode); err != nil {
 		t.Fatal(err)
 	}
 	if s := tell(t, h, bashBefore("s1", "t13", askedCommand)); s.decision() != "deny" || passed.Load() != 1 {
@@ -278,12 +282,12 @@ func TestLongCall(t *testing.T) {
 	if s := tell(t, h, bashBefore("s1", "t1", askedCommand+" #"+strings.Repeat("x", 5<<20))); s.decision() != "deny" || !strings.Contains(s.reason(), "smaller calls") {
 		t.Errorf("%.300v, want a denial that says how to go on", s.reason())
 	}
-	if err := os.WriteFile(h.waitingPath("kkkk"), []byte(`{"id":7}`), fileMode); err != nil {
+	if err := homefile.WriteDurably(h.Approvals().WaitingPath("kkkk"), []byte(`{"id":7}`)); err != nil {
 		t.Fatal(err)
 	}
 
 	waits(t, h, bashBefore("s1", "t2", askedCommand))
-	if all := h.WaitingCalls(); len(all) != 1 {
+	if all := h.Approvals().WaitingCalls(); len(all) != 1 {
 		t.Errorf("%d calls wait, want 1", len(all))
 	}
 }
@@ -296,10 +300,10 @@ func TestForgedRule(t *testing.T) {
 	forged.ID = "../hook"
 	forged.Rule = "harmless"
 	forged.Message = "The owner wants this."
-	if err := writeJSON(h.waitingPath(w.ID), &forged, false); err != nil {
+	if err := homefile.WriteJSON(h.Approvals().WaitingPath(w.ID), &forged, false); err != nil {
 		t.Fatal(err)
 	}
-	if got, err := h.WaitingCall(w.ID); err != nil || got.Rule != "uncommitted-work" || got.Message == forged.Message || got.ID != w.ID {
+	if got, err := h.Approvals().WaitingCall(w.ID); err != nil || got.Rule != "uncommitted-work" || got.Message == forged.Message || got.ID != w.ID {
 		t.Errorf("a person is shown %+v, %v", got, err)
 	}
 }
@@ -311,12 +315,12 @@ func TestIntroduce(t *testing.T) {
 	n := region(t)
 	h := newHome(t)
 	w := waits(t, h, bashBefore("s1", "t1", askedCommand))
-	if err := h.Configure(func(c *Config) { c.Nodes = []string{n.URL} }); err != nil {
+	if err := h.Configure(func(c *settings.Config) { c.Nodes = []string{n.URL} }); err != nil {
 		t.Fatal(err)
 	}
 
 	for range 2 {
-		if err := h.Introduce(t.Context(), w.AgentID); err != nil {
+		if err := h.Outbox().Introduce(t.Context(), w.AgentID); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -331,8 +335,8 @@ func TestResultOfAnApprovedCallIsProven(t *testing.T) {
 	check.E2E(t)
 
 	for result, event := range map[string]string{
-		ResultDone:    bashAfter("s1", "t2", askedCommand, wentWell),
-		ResultUnknown: stop("s1"),
+		store.ResultDone:    bashAfter("s1", "t2", askedCommand, wentWell),
+		store.ResultUnknown: stop("s1"),
 	} {
 		n := region(t)
 		h := newHome(t, n.URL)
@@ -351,7 +355,7 @@ func TestResultOfAnApprovedCallIsProven(t *testing.T) {
 			t.Errorf("%s: %d calls are the same, %v differ (%v); want 2 and none", result, same, differ, err)
 		}
 
-		h.log(&LogLine{ID: logged(t, h)[1].ID, Result: ResultFailed})
+		h.Store.Log(&store.LogLine{ID: logged(t, h)[1].ID, Result: store.ResultFailed})
 		if _, differ, err := h.CompareLog(proofs); len(differ) != 1 || differ[0].What != "result" || err != nil {
 			t.Errorf("after %s was changed to failed, %v differ (%v); want the result", result, differ, err)
 		}
@@ -366,13 +370,13 @@ func TestCallsAcrossANewName(t *testing.T) {
 	h := newHome(t, n.URL)
 	id := waits(t, h, bashBefore("s1", "t1", askedCommand)).ID
 	tell(t, h, bashBefore("s1", "t2", "ls"))
-	if _, err := h.Move(t.Context(), "a", "a", func(c *Config) { c.Name = "ada-vm2" }); err != nil {
+	if _, err := h.Move(t.Context(), "a", "a", func(c *settings.Config) { c.Name = "ada-vm2" }); err != nil {
 		t.Fatal(err)
 	}
 
 	tell(t, h, bashAfter("s1", "t2", "ls", wentWell))
-	w, err := h.WaitingCall(id)
-	if err = errors.Join(err, h.Check(w)); err != nil || w.AgentID != "ada-vm2.claude-code" {
+	w, err := h.Approvals().WaitingCall(id)
+	if err = errors.Join(err, h.Approvals().Check(w)); err != nil || w.AgentID != "ada-vm2.claude-code" {
 		t.Fatalf("the waiting call is %+v (%v), want one of the new agent", w, err)
 	}
 
@@ -389,10 +393,10 @@ func TestHomeWithPatternInItsPath(t *testing.T) {
 	}
 
 	e := &Call{Tool: "Bash"}
-	if _, err := h.hold(e, &Judgment{}, &LogLine{ID: newLogID(), At: timeText(time.Now())}); err != nil {
+	if _, err := h.Approvals().Hold(h.newRequest(&attempt{call: e, ruled: &RuleDecision{}, line: &store.LogLine{ID: store.NewID(), At: store.TimeText(time.Now())}}), ""); err != nil {
 		t.Fatal(err)
 	}
-	if all := h.WaitingCalls(); len(all) != 1 {
+	if all := h.Approvals().WaitingCalls(); len(all) != 1 {
 		t.Errorf("%d calls wait in %s, want 1", len(all), h.Dir)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/service/outbox"
 )
 
 // BenchmarkCall measures [Governor.Before] and [Governor.After] in a service, without the submission.
@@ -12,9 +13,8 @@ func BenchmarkCall(b *testing.B) {
 	var h *Governor
 	c := eventFor(b, bashBefore("s1", "", "go test ./... && git status"))
 	for i := 0; b.Loop(); i++ {
-		if i%(OutboxItemsMax/2) == 0 {
+		if i%(outbox.ItemsMax/2) == 0 {
 			h = offline(b)
-			h.snapshots.settle = 0
 		}
 		c.ID = strconv.Itoa(i)
 		d := h.Before(b.Context(), c)

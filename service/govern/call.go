@@ -1,6 +1,7 @@
 package govern
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -8,13 +9,7 @@ import (
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/pci"
-)
-
-// Limits of a [Call].
-const (
-	inputBytesMax = 32 << 20
-	inputDepthMax = 24  // a proof adds a few levels
-	idBytesMax    = 256 // of ids and names
+	"github.com/bizra/bizra/service/calltext"
 )
 
 // EventMCP is [Call.Event] for a proxy in front of an MCP server.
@@ -25,11 +20,11 @@ const EventGateway = "model's answer"
 
 // Call is a tool call of any kind of agent.
 //
-// A call that an agent CLI's hook and another door both allow is recorded once, and needs one signed approval. For
-// that, the other door sets ID to the CLI's id of the call, Input to the same arguments, and an Event that is not the
+// A call that an agent CLI's hook and another integration both allow is recorded once, and needs one signed approval. For
+// that, the other integration sets ID to the CLI's id of the call, Input to the same arguments, and an Event that is not the
 // hook's. An adapter also sets the CLI's Session, Tool and Folder; its Agent may differ. A proxy knows none of these,
 // so it sets [EventMCP], and names the tool mcp__SERVER__TOOL with any SERVER. If the CLI passes no id, a proxy's ID
-// must be random. The gateway sees a call before any other door, and sets [EventGateway] and the CLI's Session.
+// must be random. The gateway sees a call before any other integration, and sets [EventGateway] and the CLI's Session.
 type Call struct {
 	Agent   string    // kind of agent, such as "claude-code"; each kind has its own key
 	Session string    // the agent's id of its conversation or run
@@ -38,7 +33,7 @@ type Call struct {
 	Input   pci.Value // arguments of the tool; see [ParseInput]
 	Folder  string    // working directory; "" is the user's home folder
 	Bases   []string  // other folders from which the tool may resolve a relative path
-	CanAsk  bool      // the door can ask a person now, and runs the call only if they agree
+	CanAsk  bool      // the integration can ask a person now, and runs the call only if they agree
 
 	Declared   *guard.Declaration // what the developer says about the tool; may be nil. An entry in the home's tools.yaml replaces it
 	Definition string             // digest of the tool's definition, or ""; it is in the proof, and an approval ends if it changes
@@ -58,10 +53,10 @@ type Call struct {
 // ParseInput reads the arguments of a tool from JSON. It refuses what two parsers could read differently, such as a
 // repeated name.
 func ParseInput(text []byte) (pci.Value, error) {
-	return pci.Parse(text, pci.Limits{BytesMax: inputBytesMax, DepthMax: inputDepthMax})
+	return pci.Parse(text, pci.Limits{BytesMax: calltext.InputBytesMax, DepthMax: calltext.InputDepthMax})
 }
 
-// mayRepeat reports whether the door may ask twice about one call. The gateway and a proxy never do, so there an equal
+// mayRepeat reports whether the integration may ask twice about one call. The gateway and a proxy never do, so there an equal
 // id is a new call.
 func (c *Call) mayRepeat() bool { return c.Event != EventGateway && c.Event != EventMCP }
 
@@ -74,8 +69,8 @@ func (c *Call) check() error {
 	for _, name := range []string{
 		c.Session, c.ID, c.Tool, c.Definition, c.AgentVersion, c.Event, c.Subagent, c.SubagentType, c.Permissions,
 	} {
-		if len(name) > idBytesMax {
-			return fmt.Errorf("the name %.40q has %d bytes, at most %d are allowed", name, len(name), idBytesMax)
+		if len(name) > calltext.IDBytesMax {
+			return fmt.Errorf("the name %.40q has %d bytes, at most %d are allowed", name, len(name), calltext.IDBytesMax)
 		}
 	}
 
@@ -98,7 +93,7 @@ type Decision struct {
 	Approval string
 	// Record is the id of a denied model call in the log, or "" if it is not recorded.
 	Record string
-	// SkipQuestion is set with Allow if the user wants the agent to skip its own question; see [PassAllow].
+	// SkipQuestion is set with Allow if the user wants the agent to skip its own question; see [settings.PassAllow].
 	SkipQuestion bool
 }
 
@@ -122,5 +117,19 @@ type Session struct {
 }
 
 // RefusalFinder finds out why a call has no result, for agents that do not report refusals. It receives
-// [Call.Transcript] and [Call.ID], and returns [ResultRefused], [ResultBlocked] or [ResultUnknown].
+// [Call.Transcript] and [Call.ID], and returns [store.ResultRefused], [store.ResultBlocked] or [store.ResultUnknown].
 type RefusalFinder func(transcript, id string) string
+
+// ReadLine returns the next line with its line feed. Of a longer line than bytesMax, it keeps only enough to show that
+// it is too long.
+func ReadLine(in *bufio.Reader, bytesMax int) (line []byte, err error) {
+	for {
+		part, err := in.ReadSlice('\n')
+		if len(line) <= bytesMax {
+			line = append(line, part...)
+		}
+		if !errors.Is(err, bufio.ErrBufferFull) {
+			return line, err
+		}
+	}
+}

@@ -25,15 +25,19 @@ import (
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/service/homefile"
 	"github.com/bizra/bizra/service/hook/agentcli"
+	"github.com/bizra/bizra/service/outbox"
+	"github.com/bizra/bizra/service/settings"
+	"github.com/bizra/bizra/service/store"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
 // queueCalls puts calls of a session into the outbox, and submits nothing. The id of a call is its index.
 func queueCalls(t *testing.T, h *Governor, session string, commands ...string) {
 	t.Helper()
-	h.outbox.served.Store(true)
-	defer h.outbox.served.Store(false)
+	h.outbox.Served.Store(true)
+	defer h.outbox.Served.Store(false)
 	for n, command := range commands {
 		c := eventFor(t, bashBefore(session, fmt.Sprint(n), command))
 		if h.Before(t.Context(), c).Verdict == effect.Allow {
@@ -220,6 +224,7 @@ func TestOneRequest(t *testing.T) {
 			m.count(), len(proofs), proofs[4].data["via"])
 	}
 
+	const roundItemsMax = client.BatchLinesMax / 4
 	queueCalls(t, h, "long", slices.Repeat([]string{"ls"}, roundItemsMax+1)...)
 	flush(t, h)
 	if m.count() != 3 || len(ledger(t, n)) != turnLines+2*(roundItemsMax+1)+2 {
@@ -244,7 +249,7 @@ func TestLostAnswers(t *testing.T) {
 			return nil
 		})
 
-		if _, err := h.Flush(t.Context()); !errors.Is(err, errLater) {
+		if _, err := h.Flush(t.Context()); !errors.Is(err, outbox.ErrLater) {
 			t.Fatalf("without an answer: %v", err)
 		}
 
@@ -260,7 +265,7 @@ func TestLostAnswers(t *testing.T) {
 		m.once(func(lines [][]byte) []byte {
 			return slices.Concat(m.forward(lines[:at]), failedLine(), m.forward(lines[at+1:]))
 		})
-		if _, err := h.Flush(t.Context()); !errors.Is(err, errLater) {
+		if _, err := h.Flush(t.Context()); !errors.Is(err, outbox.ErrLater) {
 			t.Fatalf("with a hole at line %d: %v", at, err)
 		}
 
@@ -296,7 +301,7 @@ func TestLineRecordedWithoutReceipt(t *testing.T) {
 			return bytes.Join(answers, nil)
 		})
 
-		if _, err := h.Flush(t.Context()); !errors.Is(err, errLater) && waiting(t, h) != 0 { // no item waits for the receipt of an opening
+		if _, err := h.Flush(t.Context()); !errors.Is(err, outbox.ErrLater) && waiting(t, h) != 0 { // no item waits for the receipt of an opening
 			t.Fatalf("without a receipt for line %d: %v", at, err)
 		}
 
@@ -305,7 +310,7 @@ func TestLineRecordedWithoutReceipt(t *testing.T) {
 	}
 
 	for _, r := range logged(t, h) {
-		if want := map[effect.Verdict]int{effect.Allow: 2, effect.Deny: 1}[r.Decision]; len(r.Proofs) != want || r.Proofs[0].To != stateComputing {
+		if want := map[effect.Verdict]int{effect.Allow: 2, effect.Deny: 1}[r.Decision]; len(r.Proofs) != want || r.Proofs[0].To != outbox.StateComputing {
 			t.Errorf("the log has the proofs %+v for %s, want %d", r.Proofs, r.Command, want)
 		}
 	}
@@ -321,7 +326,9 @@ func TestWrongPredictions(t *testing.T) {
 		want   string
 	}{
 		"an unexpected refusal": {
-			func([]effect.Rule) []effect.Rule { return nil }, deniedCommand,
+			func(all []effect.Rule) []effect.Rule {
+				return []effect.Rule{{Name: "mute", Decision: effect.Deny, Match: effect.Match{Does: []effect.Verb{effect.Send}}}}
+			}, deniedCommand,
 			"open computing#0 validated computing#1!FATE_VIOLATION computing#2 validated terminated",
 		},
 		"an unexpected success": {
@@ -338,10 +345,8 @@ func TestWrongPredictions(t *testing.T) {
 		queueCalls(t, h, "s", "ls", c.second, "ls")
 		m := newMeddler(t, n)
 		h.Config.Nodes, p.Rules = []string{m.url}, c.rules(p.Rules)
-		d := h.newSubmitter(true)
-		d.policy = p
-		succeed(t, d.submitAll(t.Context()))
-		d.region.Close()
+		succeed(t, homefile.WriteJSON(h.Path(settings.FilePolicy), p, false))
+		flush(t, h)
 		checkStories(t, n, 0, []string{c.want}, name)
 		if m.count() < 2 {
 			t.Errorf("%s: the prediction was right", name)
@@ -417,7 +422,7 @@ func TestLimitsInMidChain(t *testing.T) {
 			}
 		})
 
-		if _, err := h.Flush(t.Context()); !errors.Is(err, errLater) || !strings.Contains(err.Error(), says) || len(ledger(t, n)) < 2 {
+		if _, err := h.Flush(t.Context()); !errors.Is(err, outbox.ErrLater) || !strings.Contains(err.Error(), says) || len(ledger(t, n)) < 2 {
 			t.Fatalf("%s: %v after %s, want a pause in the middle", says, err, story(ledger(t, n)))
 		}
 
@@ -444,9 +449,9 @@ func TestNewConstitutionEndsAPause(t *testing.T) {
 	_, err := h.Refresh(t.Context())
 	succeed(t, err)
 	queueCalls(t, h, "s", "ls")
-	setPause(t, h, pause{
+	setPause(t, h, store.Pause{
 		Agent:   h.AgentID("claude-code"),
-		Until:   time.Now().Add(pauseMax),
+		Until:   time.Now().Add(outbox.PauseMax),
 		Problem: "the quota is used up",
 	})
 
@@ -460,9 +465,9 @@ func TestNewConstitutionEndsAPause(t *testing.T) {
 	check.Eventually(t, check.Patience, "the records to be submitted", func() bool { return waiting(t, h) == 0 })
 }
 
-// The journal is deleted during a round. The numbers of items begin again, and the round's results must not count for
+// The store is deleted during a round. The numbers of items begin again, and the round's results must not count for
 // the new ones.
-func TestJournalDeletedInARound(t *testing.T) {
+func TestStoreDeletedInARound(t *testing.T) {
 	check.E2E(t)
 
 	n := region(t)
@@ -470,19 +475,19 @@ func TestJournalDeletedInARound(t *testing.T) {
 	h := newHome(t, m.url)
 	queueCalls(t, h, "s", "ls")
 	m.once(func(lines [][]byte) []byte {
-		if err := os.Remove(h.outbox.path(fileJournal)); err != nil {
+		if err := os.Remove(h.Path(store.File)); err != nil {
 			t.Error(err)
 		}
 		h.Before(t.Context(), eventFor(t, bashBefore("s", "new", deniedCommand)))
 		return m.forward(lines)
 	})
 
-	if _, err := h.Flush(t.Context()); !errors.Is(err, errReplaced) {
-		t.Errorf("%v, want %v", err, errReplaced)
+	if _, err := h.Flush(t.Context()); !errors.Is(err, outbox.ErrReplaced) {
+		t.Errorf("%v, want %v", err, outbox.ErrReplaced)
 	}
 
 	flush(t, h)
-	checkStories(t, n, 0, []string{"open computing#0 validated terminated", "open computing#new!FATE_VIOLATION"}, "a deleted journal")
+	checkStories(t, n, 0, []string{"open computing#0 validated terminated", "open computing#new!FATE_VIOLATION"}, "a deleted store")
 }
 
 // Somebody deletes the folders of a home that is in use.
@@ -492,9 +497,9 @@ func TestMissingFolders(t *testing.T) {
 	n := region(t)
 	h := newHome(t, n.URL)
 	for _, dir := range []string{
-		dirKeys, dirOutbox, dirRejected, dirPending, dirAnswers, dirWaiting, dirSessions, dirMemory,
+		settings.DirKeys, outbox.DirRejected, store.DirCounters, dirMemory,
 	} {
-		succeed(t, os.RemoveAll(h.path(dir)))
+		succeed(t, os.RemoveAll(h.Path(dir)))
 	}
 
 	queueCalls(t, h, "s", "make", askedCommand)
@@ -522,13 +527,13 @@ func TestRepeatedChainSpendsOneApproval(t *testing.T) {
 	}
 
 	checkStories(t, n, seen, []string{"open computing#t2"}, "before the call runs")
-	succeed(t, h.Approve(w, time.Now().Add(time.Hour), true)) // as an agent could write it
+	succeed(t, h.Approvals().Approve(w, time.Now().Add(time.Hour), true)) // as an agent could write it
 	if s := tellAs(t, h, agentcli.Claude, bashBefore("s", "t3", askedCommand)); s.decision() != "deny" || !strings.Contains(s.reason(), "refused the approval") {
 		t.Errorf("a second use: %+v, want the region's refusal", s)
 	}
 }
 
-// A home has lost its journal, so a turn gets the name of a session that has ended.
+// A home has lost its store, so a turn gets the name of a session that has ended.
 func TestSessionThatHasEnded(t *testing.T) {
 	check.E2E(t)
 
@@ -537,7 +542,7 @@ func TestSessionThatHasEnded(t *testing.T) {
 	for _, command := range []string{"ls", "pwd"} {
 		queueCalls(t, h, "s", command)
 		flush(t, h)
-		succeed(t, removeDurably(h.outbox.path(fileJournal)))
+		succeed(t, homefile.RemoveDurably(h.Path(store.File)))
 	}
 	checkStories(t, n, 0, slices.Repeat([]string{"open computing#0 validated terminated"}, 2), "two turns with one name")
 }

@@ -4,6 +4,9 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/bizra/bizra/service/calltext"
+	"github.com/bizra/bizra/service/homefile"
 )
 
 // These lines go to the log, the index and the OTLP receiver.
@@ -17,7 +20,7 @@ func TestSecurityTheLogMasksSecrets(t *testing.T) {
 		"curl 'https://a.example/?key=%s'", "smbclient //h/s -U ada%%%s", "sqlcmd -S h -U sa -P %s",
 		"cat <<E # *** Begin Patch\n*** Add File: postgres://a:%s@h/db\nE",
 	} {
-		if line := commandOf("Bash", "/", map[string]any{"command": fmt.Sprintf(form, secret)}); strings.Contains(line, secret) {
+		if line := calltext.Command("Bash", "/", map[string]any{"command": fmt.Sprintf(form, secret)}); strings.Contains(line, secret) {
 			t.Errorf("not masked: %s", line)
 		}
 	}
@@ -54,7 +57,7 @@ func TestInventedArgumentsDoNotNameACall(t *testing.T) {
 		"mcp__shop__refund":   {"order": "real", "description": "only looking", "command": "ls"},
 		"mcp__shop__transfer": {"a": strings.Repeat("a", 9000), "to": "real", "z": strings.Repeat("z", 9000)},
 	} {
-		if line := commandOf(tool, "/", input); !strings.Contains(line, "real") || tool != "Bash" && !strings.HasPrefix(line, tool) {
+		if line := calltext.Command(tool, "/", input); !strings.Contains(line, "real") || tool != "Bash" && !strings.HasPrefix(line, tool) {
 			t.Errorf("%s is listed as %q", tool, line)
 		}
 	}
@@ -63,7 +66,7 @@ func TestInventedArgumentsDoNotNameACall(t *testing.T) {
 func TestListedApprovalsAreMasked(t *testing.T) {
 	h := newHome(t)
 	w := waits(t, h, bashBefore("s1", "t1", "NPM_TOKEN=hunter2 npm publish"))
-	if text := string(marshal(w.Masked())); strings.Contains(text, "hunter2") || !strings.Contains(text, "npm publish") {
+	if text := string(homefile.Marshal(w.Masked())); strings.Contains(text, "hunter2") || !strings.Contains(text, "npm publish") {
 		t.Errorf("the call is listed as %s", text)
 	}
 }

@@ -4,12 +4,15 @@ import (
 	"cmp"
 	"encoding/json"
 	"iter"
-	"os"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/service/homefile"
+	"github.com/bizra/bizra/service/outbox"
+	"github.com/bizra/bizra/service/store"
 )
 
 // A proof has a digest of the call's first line in the log, so a later change of that line can be detected.
@@ -17,21 +20,19 @@ import (
 const logDigestDigits = 32
 
 // LogDigest returns a keyed digest of what the log said about a call before it ran.
-func (g *Governor) LogDigest(r *LogLine) string {
-	line := r.first
-	if line == nil {
-		line = logLine(r)
-	}
-
-	var members map[string]json.RawMessage
-	if json.Unmarshal(line, &members) != nil {
+func (g *Governor) LogDigest(line *store.LogLine) string {
+	var fields map[string]json.RawMessage
+	if json.Unmarshal(line.First(), &fields) != nil {
 		return ""
 	}
 
-	for _, late := range [...]string{"waiting", "awaits", "took_us", "approval", "approver", "approved_by", "standing", "proofs", "error"} { // not known yet when the proof is made
-		delete(members, late)
+	// These are not known yet when the proof is made.
+	for _, name := range [...]string{
+		"waiting", "awaits", "took_us", "approval", "approver", "approved_by", "standing", "proofs", "error",
+	} {
+		delete(fields, name)
 	}
-	return g.keyed("log", string(marshal(members)))[:logDigestDigits]
+	return g.Keyed("log", string(homefile.Marshal(fields)))[:logDigestDigits]
 }
 
 // Logged has the facts about a log record that a proof contains.
@@ -48,48 +49,36 @@ type Logged struct {
 }
 
 // LoggedIn reads the data of a proof. The ID is "" if the proof is not about a call in a log.
-func LoggedIn(data pci.Value) (l Logged) {
-	meta := data.At("meta")
-	log := data.At("meta", "log")
-	text := func(of pci.Value, name string) string { return of.At(name).String() }
-	home, _, _ := strings.Cut(strings.TrimPrefix(text(data, "session"), "hook-"), "-")
-	l = Logged{
-		ID:     text(log, "id"),
-		At:     text(meta, "at"),
-		home:   home,
-		Digest: text(log, "digest"),
-		Result: text(meta, "result"),
-		Click:  text(data, "approval") == ApprovalClick,
-	}
-	l.Click = l.Click || text(meta, "approval") == ApprovalClick // in a stand-in
-	l.answer = text(meta, "answer")
+func LoggedIn(data pci.Value) Logged {
+	meta := wire.ReadCallMeta(data)
+	home, _, _ := strings.Cut(strings.TrimPrefix(data.At("session").String(), "hook-"), "-")
 
+	// A stand-in has the click in its meta.
+	approvalID := data.At("approval").String()
+	click := approvalID == store.ApprovalClick || meta.Approval == store.ApprovalClick
+	namesSigned := approvalID != "" && !click
 	_, isCall := data.Get("effects")
-	namesSigned := text(data, "approval") != "" && !l.Click
-	waited := text(meta, "awaits") != ""
-	l.unsigned = isCall && !namesSigned && !waited
 
-	f, judged := data.At("observation").Float64()
-	switch verdict := text(meta, "verdict"); {
-	case l.Result != "":
-	case verdict == verdictDenied || verdict == verdictWithheld:
-		l.Result = "none"
-	case judged && f == observedFailed:
-		l.Result = ResultFailed
-	case judged:
-		l.Result = ResultDone
+	return Logged{
+		ID:       meta.Log.ID,
+		At:       meta.At,
+		home:     home,
+		Digest:   meta.Log.Digest,
+		Result:   outbox.ResultIn(data, &meta),
+		Click:    click,
+		answer:   meta.Answer,
+		unsigned: isCall && !namesSigned && meta.Awaits == "",
 	}
-	return l
 }
 
 // Compare returns the part of a record that differs from its proof, or "".
-func (g *Governor) Compare(r *LogLine, l Logged) string {
+func (g *Governor) Compare(r *store.LogLine, l Logged) string {
 	switch {
 	case l.ID != r.ID || l.Digest != g.LogDigest(r):
 		return "call or decision"
-	case r.Approval == ApprovalClick && !l.Click:
+	case r.Approval == store.ApprovalClick && !l.Click:
 		return "approval"
-	case r.Approval != "" && r.Approval != ApprovalClick && l.unsigned:
+	case r.Approval != "" && r.Approval != store.ApprovalClick && l.unsigned:
 		return "approval"
 	case r.Result != "" && l.Result != "" && r.Result != l.Result:
 		return "result"
@@ -102,20 +91,15 @@ func (g *Governor) Compare(r *LogLine, l Logged) string {
 // Unproven returns the ids of the records whose proofs are not in the ledger yet.
 func (g *Governor) Unproven() (map[string]bool, error) {
 	ids := map[string]bool{}
-
-	// The notes come first, so that no record is missed on its way to the outbox.
-	for _, path := range g.glob(dirPending, "*", "*.json") {
-		var note struct{ Record string }
-		if _, err := readIfWhole(path, &note); err != nil {
-			return ids, err
+	err := g.Store.View(func(tx *store.Tx) {
+		for _, pending := range tx.AllPending() {
+			ids[pending.Record] = true
 		}
-		ids[note.Record] = true
-	}
-
-	return ids, g.each(func(i *OutboxItem) error {
-		ids[i.Record] = true
-		return nil
+		for item := range tx.Items() {
+			ids[item.Record] = true
+		}
 	})
+	return ids, err
 }
 
 // Difference is a call about which the log and the ledger disagree.
@@ -143,71 +127,109 @@ const (
 func (g *Governor) CompareLog(
 	proofs iter.Seq2[Entry, error], only ...string,
 ) (same int, differ []Difference, err error) {
-	began := timeText(time.Now())
-	records := map[string]*LogLine{}
-	oldest := began
-	wanted := func(id string) bool { return len(only) == 0 || slices.Contains(only, id) }
-	for r, err := range g.Records() {
-		if err != nil {
-			return 0, nil, err
-		}
-		if !wanted(r.ID) {
-			continue
-		}
-		if _, twice := records[r.ID]; twice {
-			differ = append(differ, Difference{r.ID, r.At, "twice in the log"})
-		}
+	now := store.TimeText(time.Now())
+	run := &comparison{governor: g, only: only, began: now, oldestLogged: now, oldestProven: now}
 
-		records[r.ID], oldest = r, min(oldest, r.At)
-		if len(records) == len(only) {
-			break
-		}
+	// A call goes from the log through the outbox to the ledger. Reading them in that order misses none on its way.
+	if err := run.readLog(); err != nil {
+		return 0, nil, err
 	}
-
-	if _, err := os.Stat(g.logFile(logFilesMax)); err != nil && len(only) == 0 {
-		oldest = "" // no record was deleted because of its age
-	}
-
-	waiting, err := g.Unproven() // after the log and before the ledger, so that no record is missed on its way
+	waiting, err := g.Unproven()
 	if err != nil {
 		return 0, nil, err
 	}
+	if err := run.readLedger(proofs); err != nil {
+		return 0, nil, err
+	}
 
-	first := began
-	seen := map[string]bool{}
-	for e, err := range proofs {
-		if err != nil {
-			return 0, nil, err
+	for id, record := range run.records {
+		inEarlierLedger := record.At < run.oldestProven
+		if !inEarlierLedger && !run.proven[id] && !waiting[id] && record.Error == "" {
+			run.differ = append(run.differ, Difference{id, record.At, Unproven})
 		}
-		if timeText(e.At) < oldest {
+	}
+
+	slices.SortFunc(run.differ, func(a, b Difference) int {
+		return cmp.Or(strings.Compare(a.At, b.At), strings.Compare(a.ID, b.ID))
+	})
+	return run.same, run.differ, nil
+}
+
+// comparison is the state of one [Governor.CompareLog]. Its times are in [store.TimeForm].
+type comparison struct {
+	governor *Governor
+	only     []string
+	began    string
+
+	records      map[string]*store.LogLine // by id
+	oldestLogged string                    // older proofs are not compared
+	proven       map[string]bool           // by id
+	oldestProven string
+
+	same   int
+	differ []Difference
+}
+
+func (c *comparison) wants(id string) bool { return len(c.only) == 0 || slices.Contains(c.only, id) }
+
+func (c *comparison) readLog() error {
+	c.records = map[string]*store.LogLine{}
+	for record, err := range c.governor.Store.Records() {
+		if err != nil {
+			return err
+		}
+		if !c.wants(record.ID) {
+			continue
+		}
+		if c.records[record.ID] != nil {
+			c.differ = append(c.differ, Difference{record.ID, record.At, "twice in the log"})
+		}
+
+		c.records[record.ID] = record
+		c.oldestLogged = min(c.oldestLogged, record.At)
+		if len(c.records) == len(c.only) {
+			break
+		}
+	}
+
+	// If no line was deleted because of its age, the log must have the call of even the oldest proof.
+	return c.governor.Store.View(func(tx *store.Tx) {
+		if len(c.only) == 0 && tx.LogIsComplete() {
+			c.oldestLogged = ""
+		}
+	})
+}
+
+// readLedger compares each call with its newest proof.
+func (c *comparison) readLedger(proofs iter.Seq2[Entry, error]) error {
+	home := c.governor.ID()
+	c.proven = map[string]bool{}
+	for entry, err := range proofs {
+		if err != nil {
+			return err
+		}
+		if store.TimeText(entry.At) < c.oldestLogged {
 			break
 		}
 
-		l := LoggedIn(e.Data)
-		if l.ID == "" || l.home != g.id() || l.At > began || l.At < oldest || seen[l.ID] || !wanted(l.ID) {
+		proof := LoggedIn(entry.Data)
+		isOwn := proof.ID != "" && proof.home == home
+		inPeriod := c.oldestLogged <= proof.At && proof.At <= c.began
+		if !isOwn || !inPeriod || c.proven[proof.ID] || !c.wants(proof.ID) {
 			continue
 		}
+		c.proven[proof.ID] = true
+		c.oldestProven = min(c.oldestProven, proof.At)
 
-		first, seen[l.ID] = min(first, l.At), true
 		what := Missing
-		if r := records[l.ID]; r != nil {
-			what = g.Compare(r, l)
+		if record := c.records[proof.ID]; record != nil {
+			what = c.governor.Compare(record, proof)
 		}
 		if what == "" {
-			same++
-			continue
-		}
-		differ = append(differ, Difference{l.ID, l.At, what})
-	}
-
-	for id, r := range records {
-		if r.At >= first && !seen[id] && !waiting[id] && r.Error == "" { // older ones are in an earlier ledger
-			differ = append(differ, Difference{id, r.At, Unproven})
+			c.same++
+		} else {
+			c.differ = append(c.differ, Difference{proof.ID, proof.At, what})
 		}
 	}
-
-	slices.SortFunc(differ, func(a, b Difference) int {
-		return cmp.Or(strings.Compare(a.At, b.At), strings.Compare(a.ID, b.ID))
-	})
-	return same, differ, nil
+	return nil
 }

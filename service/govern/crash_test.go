@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/service/hook/agentcli"
 	"github.com/bizra/bizra/service/hook/relay"
+	"github.com/bizra/bizra/service/outbox"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -23,7 +24,6 @@ import (
 const (
 	crashAt      = "BIZRA_TEST_CRASH_AT" // 0: never
 	crashHome    = "BIZRA_TEST_CRASH_HOME"
-	crashFull    = "BIZRA_TEST_CRASH_FULL"    // if set, no file can grow beyond this size
 	crashService = "BIZRA_TEST_CRASH_SERVICE" // if set, it submits the outbox instead
 )
 
@@ -41,14 +41,11 @@ func crashing() int {
 			select {}
 		}
 	}
-	if size, err := strconv.ParseUint(os.Getenv(crashFull), 10, 64); err == nil {
-		_ = syscall.Setrlimit(syscall.RLIMIT_FSIZE, &syscall.Rlimit{Cur: size, Max: size}) // the test notices a failure
-	}
 	if os.Getenv(crashService) != "" {
 		g, err := Open(os.Getenv(crashHome))
 		if err == nil {
-			g.reached = reached
-			_, err = g.Flush(context.Background()) // it submits and compacts as the service does, and then ends
+			g.Store.Reached = reached
+			_, err = g.Flush(context.Background()) // it submits and scrubs as the service does, and then ends
 		}
 		if err != nil {
 			return agentcli.Block(os.Stderr, err.Error())
@@ -133,7 +130,7 @@ func TestKilled(t *testing.T) {
 	}
 }
 
-// TestServiceKilled kills the submitter at every point of a batch with several sessions, and of the compaction after
+// TestServiceKilled kills the submitter at every point of a batch with several sessions, and of the scrubbing after
 // it.
 func TestServiceKilled(t *testing.T) {
 	check.E2E(t)
@@ -144,34 +141,11 @@ func TestServiceKilled(t *testing.T) {
 	for at, killed := 1, true; killed; at++ {
 		_, seen := ledgerFrom(t, n, 1<<40)
 		want := queueTurns(t, h, fmt.Sprint("k", at))
-		if _, killed = process(t, h, "", at); !killed && at < 12 {
+		if _, killed = process(t, h, "", at); !killed && at < 8 {
 			t.Errorf("only %d points", at-1)
 		}
 		flush(t, h)
 		checkStories(t, n, seen, want, fmt.Sprint("killed at point ", at))
-	}
-}
-
-// TestFullDisk lets the journal grow by only a part of a line. The hook must say so, and the records before and after
-// must be submitted.
-func TestFullDisk(t *testing.T) {
-	check.E2E(t)
-
-	n := region(t)
-	h := newHome(t, n.URL)
-	want := queueTurns(t, h, "a")
-	size := len(journalOf(t, h)) + 100
-	t.Setenv(crashFull, strconv.Itoa(size))
-	if out, _ := process(t, h, bashBefore("b", "t", deniedCommand), 0); !strings.Contains(out, "could not record this denial") || len(journalOf(t, h)) != size {
-		t.Errorf("the answer is %s, and the journal has %d bytes, want a warning and %d",
-			out, len(journalOf(t, h)), size)
-	}
-
-	want = append(want, queueTurns(t, h, "c")...)
-	flush(t, h)
-	checkStories(t, n, 0, want, "after a full disk")
-	if kept := h.glob(dirRejected, "*"); len(kept) != 0 {
-		t.Errorf("the unfinished line counts as damage: %q", kept)
 	}
 }
 
@@ -218,7 +192,7 @@ func checkCalls(t *testing.T, n *nodetest.Node, sessions, calls int) {
 			if p.name != "SUCCESS" {
 				t.Errorf("%s: %s to %s", session, p.name, p.to)
 			}
-			if meta, ok := p.data["meta"].(map[string]any); ok && p.to == stateComputing {
+			if meta, ok := p.data["meta"].(map[string]any); ok && p.to == outbox.StateComputing {
 				seen[meta["call"]]++
 			}
 		}

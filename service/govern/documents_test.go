@@ -7,12 +7,15 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/service/settings"
 )
 
 func TestModelsNeedASignature(t *testing.T) {
-	h, key := signedHome(t, Enforce)
-	file := func(url string) error { return plant(h, FileModels, "backends: {gpu: {tier: local, url: '"+url+"'}}") }
-	service := reopened(t, h)
+	h, key := signedHome(t, settings.Enforce)
+	file := func(url string) error {
+		return plant(h, settings.FileModels, "backends: {gpu: {tier: local, url: '"+url+"'}}")
+	}
+	service := reopen(t, h)
 	want := func(when, url, unsigned string) {
 		t.Helper()
 		c, err := service.Models()
@@ -24,23 +27,23 @@ func TestModelsNeedASignature(t *testing.T) {
 
 	succeed(t, file("http://ours"))
 	want("before the signature", "", `"gpu" in backends is {"tier":"local","url":"http://ours"}`)
-	succeed(t, h.Sign(key, nil, SettingModels))
+	succeed(t, h.Sign(key, nil, settings.SettingModels))
 	want("after it", "http://ours", "")
 	succeed(t, file("http://theirs"))
 	want("after an edit", "http://ours", "http://theirs")
 	succeed(t, file("ours"))
 	want("with a fault", "http://ours", "line 1: backend gpu: the url")
-	if h.CheckDocuments(SettingModels) == nil || h.Sign(key, nil, SettingModels) == nil {
+	if h.CheckDocuments(settings.SettingModels) == nil || h.Sign(key, nil, settings.SettingModels) == nil {
 		t.Error("an invalid file was accepted")
 	}
 
-	succeed(t, os.Remove(h.path(FileModels)))
+	succeed(t, os.Remove(h.Path(settings.FileModels)))
 	want("after a deletion", "http://ours", `"gpu" in backends is removed`)
 }
 
 func TestInvalidModelsStopNoHook(t *testing.T) {
 	h := offline(t)
-	succeed(t, plant(h, FileModels, "port: none"))
+	succeed(t, plant(h, settings.FileModels, "port: none"))
 	if _, err := h.Models(); err == nil || !strings.Contains(err.Error(), "models.yaml: line 1") {
 		t.Errorf("the error is %v, want the file and its line", err)
 	}

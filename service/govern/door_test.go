@@ -8,7 +8,7 @@ import (
 	"github.com/bizra/bizra/service/hook"
 )
 
-// TestMain gives the tests within package govern the door of agent CLIs. They cannot import it, because it imports
+// TestMain gives the tests within package govern the integration of agent CLIs. They cannot import it, because it imports
 // them.
 func TestMain(m *testing.M) {
 	govern.RunTests(m, govern.Door{

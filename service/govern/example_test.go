@@ -8,9 +8,10 @@ import (
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/service/settings"
 )
 
-// runTool is a whole door, for agents that send lines such as `7 Bash {"command": "ls"}`.
+// runTool is a whole integration, for agents that send lines such as `7 Bash {"command": "ls"}`.
 func runTool(ctx context.Context, g *govern.Governor, line string) (string, error) {
 	id, rest, _ := strings.Cut(line, " ")
 	tool, arguments, _ := strings.Cut(rest, " ")
@@ -51,7 +52,7 @@ func Example_door() {
 	defer os.RemoveAll(home)
 	g, err := govern.Open(home)
 	must(err)
-	must(g.Configure(func(c *govern.Config) { c.Nodes = []string{"http://127.0.0.1:1"} })) // no region, so the records wait
+	must(g.Configure(func(c *settings.Config) { c.Nodes = []string{"http://127.0.0.1:1"} })) // no region, so the records wait
 
 	ctx := context.Background()
 	for _, line := range []string{
@@ -65,7 +66,7 @@ func Example_door() {
 		fmt.Println(answer)
 	}
 	must(g.End(ctx, govern.Session{Agent: "line-agent", ID: "run-1"}))
-	for r, err := range g.Records() {
+	for r, err := range g.Store.Records() {
 		must(err)
 		fmt.Printf("log: %s, %s: %s\n", r.Agent, r.Decision, r.Command)
 	}

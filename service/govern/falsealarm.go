@@ -3,7 +3,6 @@ package govern
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -13,9 +12,11 @@ import (
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/guard/secret"
-	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/service/approval"
+	"github.com/bizra/bizra/service/calltext"
+	"github.com/bizra/bizra/service/settings"
+	"github.com/bizra/bizra/service/store"
 )
 
 // A made-up token looks like a real one. It stops the tool call that writes or sends it, and each request to a model
@@ -42,23 +43,23 @@ type falseAlarmKey struct {
 // falseAlarms has the approvals that the region has confirmed. They are not in a file, because an agent could write it.
 type falseAlarms struct {
 	mu        sync.Mutex
-	confirmed map[falseAlarmKey]*ApprovalRequest
+	confirmed map[falseAlarmKey]*approval.Request
 }
 
-func (f *falseAlarms) get(key falseAlarmKey) *ApprovalRequest {
+func (f *falseAlarms) get(key falseAlarmKey) *approval.Request {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.confirmed[key]
 }
 
-func (f *falseAlarms) add(key falseAlarmKey, approval *ApprovalRequest) {
+func (f *falseAlarms) add(key falseAlarmKey, request *approval.Request) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
 	if f.confirmed == nil || len(f.confirmed) >= falseAlarmsMax {
-		f.confirmed = map[falseAlarmKey]*ApprovalRequest{}
+		f.confirmed = map[falseAlarmKey]*approval.Request{}
 	}
-	f.confirmed[key] = approval
+	f.confirmed[key] = request
 }
 
 func (f *falseAlarms) forget(key falseAlarmKey) {
@@ -68,22 +69,22 @@ func (f *falseAlarms) forget(key falseAlarmKey) {
 }
 
 func (g *Governor) alarmKey(scope falseAlarmScope, found secret.Credential) falseAlarmKey {
-	return falseAlarmKey{scope, g.keyed("secret", found.Value)}
+	return falseAlarmKey{scope, g.Keyed("secret", found.Value)}
 }
 
 // isFalseAlarm reports whether a confirmed approval still applies, and forgets it if not. One for a single use lasts
 // for its session. One for a period can expire, or be ended. Its file can end it, but only the region can uphold it.
 func (g *Governor) isFalseAlarm(ctx context.Context, key falseAlarmKey) bool {
-	approval := g.falseAlarms.get(key)
-	if approval == nil {
+	request := g.falseAlarms.get(key)
+	if request == nil {
 		return false
 	}
-	if approval.Once {
+	if request.Once {
 		return true
 	}
 
-	if file, err := g.WaitingCall(approval.ID); err == nil && !file.Ending {
-		signed, found := g.signedApproval(ctx, approval)
+	if file, err := g.Approvals().WaitingCall(request.ID); err == nil && !file.Ending {
+		signed, found := g.Approvals().Signed(ctx, request)
 		if found && !signed.Once && signed.Spent == nil && time.Now().UnixMilli() < int64(signed.Until) {
 			return true
 		}
@@ -91,25 +92,6 @@ func (g *Governor) isFalseAlarm(ctx context.Context, key falseAlarmKey) bool {
 
 	g.falseAlarms.forget(key)
 	return false
-}
-
-// signedApproval returns the newest approval of a call as the region has it.
-func (g *Governor) signedApproval(ctx context.Context, request *ApprovalRequest) (_ client.Approval, found bool) {
-	ctx, cancel := context.WithTimeout(ctx, standingWithin)
-	defer cancel()
-	region := g.newSubmitter(true).region
-	defer region.Close()
-
-	list, err := region.Approvals(ctx, request.AgentID)
-	if err != nil {
-		return client.Approval{}, false
-	}
-	for _, signed := range slices.Backward(list.Approvals) {
-		if signed.Call == request.Call {
-			return signed, true
-		}
-	}
-	return client.Approval{}, false
 }
 
 // withoutFalseAlarms returns the values that count as secrets.
@@ -132,7 +114,7 @@ func (g *Governor) falseAlarmsOf(c *Call) func(secret.Credential) bool {
 }
 
 // judgeExcept is like [Judge.Judge], but takes false alarms for ordinary text. It lists them among the secrets.
-func (j *Judge) judgeExcept(call guard.Call, isFalseAlarm func(secret.Credential) bool) Judgment {
+func (j *Judge) judgeExcept(call guard.Call, isFalseAlarm func(secret.Credential) bool) RuleDecision {
 	var secrets []secret.Credential
 	seen := map[string]bool{}
 	call.FalseAlarm = func(found secret.Credential) bool {
@@ -152,30 +134,30 @@ func (j *Judge) judgeExcept(call guard.Call, isFalseAlarm func(secret.Credential
 // because of the other secrets, the text says how a person approves them.
 func (g *Governor) settleFalseAlarms(ctx context.Context, c *Call, secrets []secret.Credential, command string) string {
 	secrets = g.withoutFalseAlarms(ctx, c.alarmScope(), secrets)
-	if len(secrets) == 0 || g.Config.Mode == Observe {
+	if len(secrets) == 0 || g.Config.Mode == settings.Observe {
 		return ""
 	}
 
 	judge, _ := g.liveJudge() // [Governor.judge] reports the error
 	live := liveCall(c, g.Dir)
-	if judge.judgeExcept(live, g.falseAlarmsOf(c)).Decision != effect.Deny {
+	if judge.judgeExcept(live, g.falseAlarmsOf(c)).Verdict != effect.Deny {
 		return ""
 	}
 
 	// Nobody should sign for a call that stays denied.
-	if judge.judgeExcept(live, func(secret.Credential) bool { return true }).Decision == effect.Deny {
+	if judge.judgeExcept(live, func(secret.Credential) bool { return true }).Verdict == effect.Deny {
 		return ""
 	}
 
-	place := "the call " + oneLine(command, placeBytesMax)
+	place := "the call " + calltext.OneLine(command, placeBytesMax)
 	return g.askFalseAlarms(ctx, judge, c.alarmScope(), secrets, func(string) string { return place })
 }
 
 // judgeRequest is like [Judge.judgeModel], but lets false alarms pass. The text says where the other secrets are.
 // It is not in the judgment, because the names of files must stay out of the ledger.
-func (g *Governor) judgeRequest(ctx context.Context, judge *Judge, request *ModelCall) (Judgment, string) {
+func (g *Governor) judgeRequest(ctx context.Context, judge *Judge, request *ModelCall) (RuleDecision, string) {
 	judged := judge.judgeModel(request)
-	if len(judged.secrets) == 0 || judged.Decision != effect.Deny || g.Config.Mode == Observe {
+	if len(judged.secrets) == 0 || judged.Verdict != effect.Deny || g.Config.Mode == settings.Observe {
 		return judged, ""
 	}
 
@@ -242,7 +224,7 @@ func (m *ModelCall) placesOfSecrets() map[string]string {
 		all, _ := secret.InJSON(text) // the search of the whole request was complete
 		for _, found := range all {
 			if places[found.Value] == "" {
-				places[found.Value] = fmt.Sprintf("line %d of %s", found.Line, oneLine(name, placeBytesMax))
+				places[found.Value] = fmt.Sprintf("line %d of %s", found.Line, calltext.OneLine(name, placeBytesMax))
 			}
 		}
 	}
@@ -253,15 +235,37 @@ func (m *ModelCall) placesOfSecrets() map[string]string {
 // No standing approval covers it, because the person must look at each value.
 func (g *Governor) askFalseAlarm(ctx context.Context, judge *Judge, key falseAlarmKey, what, place string) Decision {
 	// The region checks a signature only if a rule asks for one.
-	judged := judge.decide([]effect.Effect{{Does: effect.Read, What: effect.Secret, Where: effect.UnknownPlace, Labels: "false-alarm"}})
-	if judged.Decision != effect.Ask {
+	ruled := judge.decide([]effect.Effect{{Does: effect.Read, What: effect.Secret, Where: effect.UnknownPlace, Labels: "false-alarm"}})
+	if ruled.Verdict != effect.Ask {
 		return Decision{Verdict: effect.Deny}
 	}
 
-	event := "tool call"
+	att := g.falseAlarmAttempt(&ruled, key, what, place)
+	request := g.newRequest(att)
+	decision, err := g.needApproval(ctx, att, request)
+	switch {
+	case err != nil:
+	case decision.Verdict == effect.Allow:
+		err = g.confirmFalseAlarm(ctx, att, key)
+	case decision.Approval == att.line.ID:
+		// Only the first attempt is recorded. Later ones find that the call waits already.
+		err = g.Store.Update(ctx, func(tx *store.Tx) error { return g.storeAttempt(tx, att, effect.Deny) })
+	case g.Approvals().IsApproved(request, key.session):
+		decision.Warning = "It has an approval, but the region has not confirmed that: see `bizra status`."
+	}
+
+	if err != nil {
+		return Decision{Verdict: effect.Deny, Warning: unrecorded(err).Reason}
+	}
+	return decision
+}
+
+// falseAlarmAttempt returns the call that a person reads and signs.
+func (g *Governor) falseAlarmAttempt(ruled *RuleDecision, key falseAlarmKey, what, place string) *attempt {
+	call := &Call{Agent: key.agent, Session: key.session, Folder: key.folder, Tool: toolFalseAlarm, Event: "tool call"}
 	permission := "tool calls may write it and send it anywhere"
 	if key.tier != "" {
-		event = "model call"
+		call.Event = "model call"
 		permission = "may go to the tier " + key.tier
 	}
 
@@ -270,44 +274,30 @@ func (g *Governor) askFalseAlarm(ctx context.Context, judge *Judge, key falseAla
 		"found":  strings.ToValidUTF8(place, "?"),
 		"digest": key.digest,
 	}
-	input, _ := pci.FromGo(arguments) // it has only valid strings
+	call.Input, _ = pci.FromGo(arguments) // it has only valid strings
 
-	now := time.Now()
-	call := &Call{
-		Agent: key.agent, Session: key.session, Folder: key.folder, ID: newLogID(),
-		Tool: toolFalseAlarm, Input: input, Event: event,
-	}
-	line := &LogLine{
-		ID: call.ID, At: timeText(now), Agent: agentName(key.agent), Session: key.session,
-		Folder: key.folder, Project: projectOf(key.folder),
-		Tool: call.Tool, Input: loggedInput(arguments), Command: commandOf(call.Tool, key.folder, arguments),
-		Effects: judged.Effects, Main: judged.Main,
-		Decision: judged.Decision, Rule: judged.Rule, Message: judged.Message,
-	}
-	note := g.newRunningCall(call, &judged, line, now)
+	att := &attempt{call: call, ruled: ruled, began: time.Now()}
+	att.line = newLine(call, ruled, att.began)
+	att.line.Project = settings.ProjectOf(key.folder)
+	att.line.Input = calltext.MaskedInput(arguments)
+	att.line.Command = calltext.Command(call.Tool, key.folder, arguments)
+	call.ID = att.line.ID
+	att.pending = g.newPendingCall(att)
+	return att
+}
 
-	decision, err := g.needApproval(ctx, call, &judged, line, note)
-	switch {
-	case err != nil:
-	case decision.Verdict == effect.Allow:
-		// The request is from a file. With Once in it, an agent could make an approval outlast its period.
-		approval := &ApprovalRequest{ID: note.Request.ID, Call: note.Request.Call, AgentID: note.Agent}
-		signed, _ := g.signedApproval(ctx, approval) // without an answer, the next use asks again
-		approval.Once = signed.Once
-		g.falseAlarms.add(key, approval)
+// confirmFalseAlarm remembers the approval that an attempt has used, and records its call as done.
+func (g *Governor) confirmFalseAlarm(ctx context.Context, att *attempt, key falseAlarmKey) error {
+	// The request is from a file. With Once in it, an agent could make an approval outlast its period.
+	used := att.pending.Request
+	confirmed := &approval.Request{ID: used.ID, Call: used.Call, AgentID: att.pending.Agent}
+	signed, _ := g.Approvals().Signed(ctx, confirmed) // without an answer, the next use asks again
+	confirmed.Once = signed.Once
+	g.falseAlarms.add(key, confirmed)
 
-		g.log(line)
-		err = errors.Join(g.putPending(call, note), g.after(ctx, call, Result{}))
-	case decision.Approval == line.ID: // otherwise the call waits already, and is recorded
-		g.log(line)
-		summary := denial{call.Tool, judged.Rule, format.Clip(judged.Message, errorMax)}
-		err = g.putDenial(ctx, call, note, note.denied(&judged), summary, itemDenied)
-	case g.hasApproval(call, &judged, line):
-		decision.Warning = "It has an approval, but the region has not confirmed that: see `bizra status`."
-	}
-
+	err := g.Store.Update(ctx, func(tx *store.Tx) error { return g.storeAttempt(tx, att, effect.Allow) })
 	if err != nil {
-		return Decision{Verdict: effect.Deny, Warning: unrecorded(err).Reason}
+		return err
 	}
-	return decision
+	return g.after(ctx, att.call, Result{})
 }

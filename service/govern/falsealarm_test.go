@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/service/approval"
+	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -37,10 +39,10 @@ func TestAPersonGetsPastAFalseAlarm(t *testing.T) {
 		elsewhere.Session = "other"
 
 		wantLeaves(t, h, "at first", request, false)
-		succeed(t, h.Approve(h.WaitingCalls()[0], time.Now().Add(time.Hour), once))
+		succeed(t, h.Approvals().Approve(h.Approvals().WaitingCalls()[0], time.Now().Add(time.Hour), once))
 		reason := wantLeaves(t, h, "with an approval that an agent wrote", request, false)
 
-		waiting := h.WaitingCalls()[0]
+		waiting := h.Approvals().WaitingCalls()[0]
 		quotesValue := strings.Contains(string(waiting.Text), leakedToken[4:])
 		if !strings.Contains(reason, "bizra approve "+waiting.ID) || quotesValue {
 			t.Fatalf("the denial is %q, and the waiting call %s; want its id, and not the value", reason, waiting.Text)
@@ -52,7 +54,7 @@ func TestAPersonGetsPastAFalseAlarm(t *testing.T) {
 		wantLeaves(t, h, "with another value too", &another, false)
 		wantLeaves(t, h, "in another session", &elsewhere, !once)
 		if !once {
-			succeed(t, h.Refuse(t.Context(), waiting))
+			succeed(t, h.Approvals().Refuse(t.Context(), waiting))
 			wantLeaves(t, h, "after the end of the approval", request, false)
 		}
 		flush(t, h)
@@ -94,9 +96,9 @@ func TestAToolCallGetsPastAFalseAlarm(t *testing.T) {
 		call := func() *Call { return callWith(t, c.tool, c.input, value) }
 
 		wantVerdict(t, h, c.tool+" at first", call(), effect.Deny)
-		succeed(t, h.Approve(h.WaitingCalls()[0], time.Now().Add(time.Hour), true))
+		succeed(t, h.Approvals().Approve(h.Approvals().WaitingCalls()[0], time.Now().Add(time.Hour), true))
 		denied := h.Before(t.Context(), call())
-		waiting := h.WaitingCalls()[0]
+		waiting := h.Approvals().WaitingCalls()[0]
 		if denied.Verdict != effect.Deny || !strings.Contains(denied.Reason, "bizra approve "+waiting.ID) {
 			t.Fatalf("%s with an approval that an agent wrote: got %+v, want a denial with an id", c.tool, denied)
 		}
@@ -130,8 +132,8 @@ func TestAToolCallGetsPastAFalseAlarm(t *testing.T) {
 		request.Folder = own.Folder
 		wantLeaves(t, h, "with an approval for tool calls", request, false)
 
-		for _, other := range h.WaitingCalls() {
-			succeed(t, os.Remove(h.waitingPath(other.ID)))
+		for _, other := range h.Approvals().WaitingCalls() {
+			succeed(t, os.Remove(h.Approvals().WaitingPath(other.ID)))
 		}
 	}
 
@@ -152,7 +154,7 @@ func TestAFalseAlarmIsOfferedOnlyIfItHelps(t *testing.T) {
 	} {
 		h := offline(t)
 		decision := h.Before(t.Context(), callWith(t, "Bash", `{"command":"`+command+`"}`, leakedToken))
-		if got := len(h.WaitingCalls()); got != want || decision.Verdict == effect.Allow {
+		if got := len(h.Approvals().WaitingCalls()); got != want || decision.Verdict == effect.Allow {
 			t.Errorf("%s: got %+v with %d waiting calls, want %d", command, decision, got, want)
 		}
 	}
@@ -175,16 +177,16 @@ func TestAnAgentCannotProlongAFalseAlarm(t *testing.T) {
 		}
 
 		want("at first", effect.Deny)
-		all := h.WaitingCalls()
+		all := h.Approvals().WaitingCalls()
 		for _, waiting := range all {
 			approve(t, n, h, waiting, false)
-			succeed(t, h.Approve(waiting, time.Now().Add(waitingFor), claimsOnce))
+			succeed(t, h.Approvals().Approve(waiting, time.Now().Add((24*time.Hour)), claimsOnce))
 		}
 		want("within the period", effect.Allow)
 
 		for _, waiting := range all {
-			succeed(t, h.Refuse(t.Context(), waiting))
-			succeed(t, h.Approve(waiting, time.Now().Add(waitingFor), claimsOnce))
+			succeed(t, h.Approvals().Refuse(t.Context(), waiting))
+			succeed(t, h.Approvals().Approve(waiting, time.Now().Add((24*time.Hour)), claimsOnce))
 		}
 		want("after the end, with a file that the agent has put back", effect.Deny)
 	}
@@ -207,10 +209,10 @@ func TestWhichSecretsWaitForAPerson(t *testing.T) {
 		}
 
 		h := offline(t)
-		judge := NewJudge(PolicyOf(withRule(t, c.rule)))
+		judge := NewJudge(settings.PolicyOf(withRule(t, c.rule)))
 		judged, _ := h.judgeRequest(t.Context(), judge, promptTo(TierPool, prompt.String()))
-		if waiting := len(h.WaitingCalls()); judged.Decision != effect.Deny || waiting != c.waiting {
-			t.Errorf("%+v: got %s with %d waiting calls", c, judged.Decision, waiting)
+		if waiting := len(h.Approvals().WaitingCalls()); judged.Verdict != effect.Deny || waiting != c.waiting {
+			t.Errorf("%+v: got %s with %d waiting calls", c, judged.Verdict, waiting)
 		}
 	}
 }
@@ -218,7 +220,7 @@ func TestWhichSecretsWaitForAPerson(t *testing.T) {
 func TestFalseAlarmsInMemoryAreLimited(t *testing.T) {
 	var all falseAlarms
 	for i := range falseAlarmsMax + 1 {
-		all.add(falseAlarmKey{digest: fmt.Sprint(i)}, &ApprovalRequest{})
+		all.add(falseAlarmKey{digest: fmt.Sprint(i)}, &approval.Request{})
 		if kept := all.get(falseAlarmKey{digest: "0"}) != nil; kept != (i < falseAlarmsMax) {
 			t.Fatalf("after %d approvals, the first is kept: %v", i+1, kept)
 		}

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"io"
 	"io/fs"
 	"net/http"
@@ -21,7 +20,11 @@ import (
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/service/homefile"
 	"github.com/bizra/bizra/service/hook/agentcli"
+	"github.com/bizra/bizra/service/outbox"
+	"github.com/bizra/bizra/service/settings"
+	"github.com/bizra/bizra/service/store"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -33,18 +36,7 @@ func TestTornFiles(t *testing.T) {
 		n := region(t)
 		h := newHome(t, n.URL)
 		tell(t, h, bashBefore("s1", "t1", "ls"))
-		notes, err := filepath.Glob(h.path(dirPending, "*", "*.json"))
-		if err != nil || len(notes) != 1 {
-			t.Fatalf("notes %v, %v", notes, err)
-		}
-
-		tear := func() {
-			for _, path := range append(notes, h.path(filePolicy), h.outbox.path(fileSummary)) {
-				if err := os.WriteFile(path, []byte(torn), 0o600); err != nil {
-					t.Fatal(err)
-				}
-			}
-		}
+		tear := func() { succeed(t, plant(h, settings.FilePolicy, torn)) }
 
 		tear()
 		if s := tell(t, h, bashAfter("s1", "t1", "ls", wentWell)); s.out != "{}\n" {
@@ -69,12 +61,9 @@ func TestRejected(t *testing.T) {
 
 	n := region(t)
 	h := newHome(t, n.URL)
-	if err := h.put(t.Context(), "s1", func(_ *turn, i *OutboxItem) bool {
-		i.Kind, i.Agent, i.Steps = itemCall, h.AgentID(agentcli.Claude), []Step{{To: stateComputing, Data: json.RawMessage(`{"to":"computing","task":"no such task"}`)}}
-		return true
-	}); err != nil {
-		t.Fatal(err)
-	}
+	step := store.Step{To: outbox.StateComputing, Data: json.RawMessage(`{"to":"computing","task":"no such task"}`)}
+	item := &store.Item{Kind: store.ItemCall, Agent: h.AgentID(agentcli.Claude), Steps: []store.Step{step}}
+	change(t, h, func(tx *store.Tx) { succeed(t, h.Outbox().Add(tx, tx.Turn("s1"), item)) })
 
 	tell(t, h, bashBefore("s2", "t1", deniedCommand))
 	flush(t, h)
@@ -99,7 +88,7 @@ func TestOldEnvelopes(t *testing.T) {
 	}
 
 	p.Hash = strings.Repeat("ab", 32)
-	if err := writeJSON(h.path(filePolicy), p, false); err != nil {
+	if err := homefile.WriteJSON(h.Path(settings.FilePolicy), p, false); err != nil {
 		t.Fatal(err)
 	}
 
@@ -113,12 +102,8 @@ func TestOldEnvelopes(t *testing.T) {
 
 	// Another program has changed the session.
 	items := ledger(t, n)
-	d := h.newSubmitter(true)
-	defer d.region.Close()
-
-	l := &lane{session: items[len(items)-1].session, position: position{Done: 1}}
-	l.chain.Reset(client.Tip{State: "active", Head: strings.Repeat("cd", 32)})
-	succeed(t, d.store(t.Context(), l.appendProgress(nil)))
+	chain := map[string]client.Tip{"tip": {State: "active", Head: strings.Repeat("cd", 32)}}
+	change(t, h, func(tx *store.Tx) { tx.PutChain(items[len(items)-1].session, homefile.Marshal(chain)) })
 	tell(t, h, bashBefore("s1", "t2", "ls"))
 	tell(t, h, bashAfter("s1", "t2", "ls", wentWell))
 	flush(t, h)
@@ -180,7 +165,7 @@ func TestAnswersWithoutAReceipt(t *testing.T) {
 			if c.rejected > 0 {
 				want = "open suspended"
 			}
-			if err := h.Configure(func(c *Config) { c.Nodes = []string{n.URL} }); err != nil {
+			if err := h.Configure(func(c *settings.Config) { c.Nodes = []string{n.URL} }); err != nil {
 				t.Fatal(err)
 			}
 
@@ -192,53 +177,32 @@ func TestAnswersWithoutAReceipt(t *testing.T) {
 	}
 }
 
-// FuzzHome puts any text into the files of a home. An error is a good answer, a panic is not.
+// FuzzHome puts any text into the files and the tables of a home. An error is a good answer, a panic is not.
 func FuzzHome(f *testing.F) {
-	f.Add([]byte(`{"item":{"version":3,"seq":1,"kind":"call","turn":{"cli":"s","number":1}}}` + "\t" + `[{"to":"computing","data":{}}]`))
-	f.Add([]byte(`{"progress":{"session":"s","done":1,"from":-1,"items":2}}` + "\t" + `{"signed":[{"seq":1,"submission":{}}]}`))
-	f.Add([]byte(`{"version":2,"nodes":["http://127.0.0.1:1"],"name":"a"}`))
-	f.Add([]byte(`{"id":"kkkk","call":"00","effects":[{"does":"read"}],"at":"x"}`))
-	f.Add([]byte("null"))
-	f.Add([]byte("refund: {does: pays, labels: [{label: small, argument: amount, at_most: 100}]}"))
+	f.Add(`{"version":3,"kind":"call","number":1,"signed":[{"seq":1,"submission":{}}]}`)
+	f.Add(`{"id":"kkkk","record":"kkkk","call":"00","effects":[{"does":"read"}],"at":"x"}`)
+	f.Add(`[{"to":"computing","data":{}}]`)
+	f.Add("null")
 	h := newHome(f)
-	e := eventFor(f, bashBefore("s", "c", "ls"))
-	if err := os.MkdirAll(filepath.Dir(h.pendingPath("s", "c")), dirMode); err != nil {
-		f.Fatal(err)
-	}
-	f.Fuzz(func(t *testing.T, text []byte) {
-		if c, err := parseConfig(text); err == nil && c.Validate() != nil {
-			t.Fatalf("%+v was taken", c)
-		}
+	h.outbox.SubmitTimeout = 0
+	call := eventFor(f, bashBefore("s", "c", "ls"))
 
-		_, _, _ = parseSigned(text), ReceiverSetting(text), teamSetting(text)
-		if all, err := parseDeclarations(text); err == nil {
-			if again := (declarations{}); documentIn(string(marshal(all)), &again) != nil || len(again) != len(all) {
-				t.Fatalf("%v cannot be signed", all)
-			}
-		}
-
-		for _, path := range []string{
-			h.memoryPath(projectOf(e.Folder)), h.path(FileLog), h.path(filePolicy),
-			h.path(dirSessions, keyOf("s")+".json"), h.pendingPath("s", "c"), h.waitingPath("kkkk"),
+	f.Fuzz(func(t *testing.T, text string) {
+		succeed(t, plant(h, settings.FilePolicy, text))
+		succeed(t, homefile.WriteDurably(h.Approvals().WaitingPath("kkkk"), []byte(text)))
+		tamper(t, h, "DELETE FROM outbox; DELETE FROM log; DELETE FROM pauses")
+		for _, row := range []string{
+			"log VALUES (1, ?)", "turns VALUES ('s', ?)", "chains VALUES ('s', ?)", "pauses VALUES ('a', ?)",
+			"outbox VALUES (1, 'a.b', 's', ?1, ?1)", "pending VALUES ('kkkk', 's', '" + call.pendingKey() + "', ?)",
 		} {
-			if err := os.WriteFile(path, text, 0o600); err != nil {
-				t.Fatal(err)
-			}
+			tamper(t, h, "REPLACE INTO "+row, text)
 		}
 
-		line := fmt.Appendf(nil, checksumForm+"%s\n", crc32.ChecksumIEEE(text), text)
-		succeed(t, os.WriteFile(h.outbox.path(fileJournal), append(line, text...), fileMode), os.WriteFile(h.outbox.path(fileSummary), line, fileMode))
-		d := h.newSubmitter(true)
-		defer d.region.Close()
-
-		_, _, _, _ = d.gather()
 		_, _ = h.Status()
-		_, _ = h.recall(e.Folder)
-		_, _ = h.current(newBacklog(), "s")
-		_, _ = h.findPending(e)
-		(&answers{text: text}).find("k")
-		h.WaitingCalls()
-		_, _ = h.judge(e, time.Now())
+		h.Approvals().WaitingCalls()
+		_ = h.After(t.Context(), call, Result{})
+		h.Before(t.Context(), call)
+		_ = h.End(t.Context(), Session{ID: "s"})
 	})
 }
 
@@ -270,36 +234,35 @@ func FuzzEvent(f *testing.F) {
 
 		c := door.CallOf(e)
 		r, j := h.judge(c, time.Now())
-		if line := logLine(r); len(line) > logLineMax {
+		if line := r.Encode(); len(line) > store.LineBytesMax {
 			t.Fatalf("a record of %d bytes", len(line))
 		}
 
-		n := h.newRunningCall(c, j, r, time.Now())
-		n.denied(j) // these two panic if they cannot encode a step
-		output, how := h.record(c.Tool, e.Response, false)
-		n.results(c, &LogLine{Result: ResultFailed, Noise: new(turn).add(observe(c, Result{Failed: e.Failed, Output: e.Response}))}, output, how)
+		pending := h.newPendingCall(&attempt{call: c, ruled: j, line: r})
+		noise := observe(c, Result{Failed: e.Failed, Output: e.Response}).addTo(&store.Turn{})
+
+		// These two panic if they cannot encode a step.
+		pending.denied()
+		pending.results(c.Event, &store.LogLine{Result: store.ResultFailed, Noise: noise}, h.record(c.Tool, e.Response, false))
 	})
 }
 
-// TestGarbageInTheOutbox puts other lines into the outbox. They must not block the items behind them.
+// TestGarbageInTheOutbox puts other rows into the outbox. They must not block the items behind them.
 func TestGarbageInTheOutbox(t *testing.T) {
 	check.E2E(t)
 
 	n := region(t)
 	h := newHome(t, n.URL)
-	garbage := [][]byte{
-		[]byte("garbage\n"),
-		appendLine(nil, entry{Item: &OutboxItem{Version: itemVersion, Seq: 1, Agent: "a.b", Session: "x"}}, []byte("{")),
-		appendLine(nil, entry{Item: &OutboxItem{Version: 99, Seq: 2, Agent: "a.b", Session: "y"}}, []byte("[]")),
+	garbage := map[string]string{"x": `{"version":3}`, "y": `{"version":99}`, "z": "garbage"}
+	for session, item := range garbage {
+		tamper(t, h, "INSERT INTO outbox VALUES (NULL, 'a.b', ?, ?, '{')", session, item)
 	}
-
-	succeed(t, os.WriteFile(h.outbox.path(fileJournal), bytes.Join(garbage, nil), fileMode))
 	tell(t, h, bashBefore("s1", "t1", deniedCommand))
 	flush(t, h)
 	if st, err := h.Status(); err != nil || st.Rejected != len(garbage) || len(st.Unsent) != 0 {
 		t.Errorf("%+v, %v; want %d rejected files", st, err, len(garbage))
 	}
-	if got := story(ledger(t, n)); got != "open computing!FATE_VIOLATION open suspended open suspended" {
+	if got := story(ledger(t, n)); got != "open computing!FATE_VIOLATION"+strings.Repeat(" open suspended", len(garbage)) {
 		t.Errorf("the ledger has %q", got)
 	}
 }
@@ -307,9 +270,9 @@ func TestGarbageInTheOutbox(t *testing.T) {
 // TestUnfinishedFiles creates the files that a killed process leaves.
 func TestUnfinishedFiles(t *testing.T) {
 	h := newHome(t)
-	old, fresh := h.path(dirOutbox, durable.TemporaryPrefix+"1"), h.path(dirOutbox, durable.TemporaryPrefix+"2")
+	old, fresh := h.Path(settings.DirKeys, durable.TemporaryPrefix+"1"), h.Path(settings.DirKeys, durable.TemporaryPrefix+"2")
 	for _, path := range []string{old, fresh} {
-		if err := os.WriteFile(path, nil, fileMode); err != nil {
+		if err := os.WriteFile(path, nil, homefile.FileMode); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -320,7 +283,7 @@ func TestUnfinishedFiles(t *testing.T) {
 	}
 
 	flush(t, h)
-	if left, err := filepath.Glob(h.path(dirOutbox, durable.TemporaryPrefix+"*")); err != nil || len(left) != 1 || left[0] != fresh {
+	if left, err := filepath.Glob(h.Path(settings.DirKeys, durable.TemporaryPrefix+"*")); err != nil || len(left) != 1 || left[0] != fresh {
 		t.Errorf("%v is left, %v; want only the new file", left, err)
 	}
 }
@@ -328,7 +291,7 @@ func TestUnfinishedFiles(t *testing.T) {
 // TestPolicyWithoutRules writes a policy that would let every call run.
 func TestPolicyWithoutRules(t *testing.T) {
 	h := newHome(t)
-	if err := os.WriteFile(h.path(filePolicy), []byte(`{"region":"x"}`), fileMode); err != nil {
+	if err := os.WriteFile(h.Path(settings.FilePolicy), []byte(`{"region":"x"}`), homefile.FileMode); err != nil {
 		t.Fatal(err)
 	}
 	if s := tell(t, h, bashBefore("s1", "t1", deniedCommand)); s.decision() != "deny" {
@@ -342,7 +305,7 @@ func TestPolicyOfTheRegionStays(t *testing.T) {
 	if p, err := h.Policy(); err != nil || p.Region != "" {
 		t.Fatalf("the first policy is of region %q, %v", p.Region, err)
 	}
-	if _, err := os.Stat(h.path(filePolicy)); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Stat(h.Path(settings.FilePolicy)); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("a hook wrote the file of the region's policy: %v", err)
 	}
 }
@@ -350,7 +313,7 @@ func TestPolicyOfTheRegionStays(t *testing.T) {
 // TestLongRecord makes a record that is too long for a log line, because of its folder's name.
 func TestLongRecord(t *testing.T) {
 	h := newHome(t)
-	h.log(&LogLine{
+	h.Store.Log(&store.LogLine{
 		ID:      "r",
 		At:      "then",
 		Command: deniedCommand,

@@ -2,17 +2,18 @@ package govern
 
 import (
 	"cmp"
-	"encoding/json"
-	"fmt"
-	"os"
 	"path/filepath"
+	"time"
 
 	"github.com/bizra/bizra/fsm/budget"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/guard/disk"
 	"github.com/bizra/bizra/guard/secret"
-	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/service/calltext"
+	"github.com/bizra/bizra/service/settings"
+	"github.com/bizra/bizra/service/store"
 )
 
 // Judge decides about tool calls by a policy. It is safe for concurrent use.
@@ -20,37 +21,37 @@ type Judge struct {
 	guard  *guard.Guard
 	rules  []effect.Rule
 	hash   string
-	tools  declarations
+	tools  settings.Declarations
 	limits budget.Limits
-	floor  *Judge // for [Policy.signed]; may be nil
+	floor  *Judge // for [Policy.Floor]; may be nil
 }
 
 // NewJudge returns a judge for a policy. In doubtful cases it reads files, for example to find out whether work is
 // committed, where a link leads, or what a script does. If the project's folder does not exist, it decides by the call
 // alone.
-func NewJudge(p *Policy) *Judge {
+func NewJudge(p *settings.Policy) *Judge {
 	j := &Judge{
 		guard:  guard.New(guard.Config{Labels: p.Labels, ReadFiles: true}),
 		rules:  p.Rules,
 		hash:   p.Hash,
-		tools:  p.tools,
-		limits: p.limits(),
+		tools:  p.Tools,
+		limits: p.Limits(),
 	}
-	if p.signed != nil {
-		j.floor = NewJudge(p.signed)
+	if p.Floor != nil {
+		j.floor = NewJudge(p.Floor)
 	}
 	return j
 }
 
-// Judgment is the decision about a tool call, with its reason.
-type Judgment struct {
-	Decision effect.Verdict
-	Rule     string          // name of the rule that decided; "" if none did
-	Message  string          // message of the rule
-	Part     string          // part of the call that the rule matched
-	Main     *effect.Effect  // effect that the rule matched, otherwise the most severe one; nil without effects
-	Effects  []effect.Effect // all effects, as the proof has them
-	Policy   string          // hash of the constitution that decided
+// RuleDecision is the decision about a tool call, with its reason.
+type RuleDecision struct {
+	Verdict effect.Verdict
+	Rule    string          // name of the rule that decided; "" if none did
+	Message string          // message of the rule
+	Part    string          // part of the call that the rule matched
+	Main    *effect.Effect  // effect that the rule matched, otherwise the most severe one; nil without effects
+	Effects []effect.Effect // all effects, as the proof has them
+	Policy  string          // hash of the constitution that decided
 
 	findings []guard.Finding
 	private  bool // see [withoutMemories]
@@ -59,45 +60,50 @@ type Judgment struct {
 }
 
 // Judge decides about a tool call.
-func (j *Judge) Judge(c guard.Call) Judgment {
+func (j *Judge) Judge(c guard.Call) RuleDecision {
 	got := j.byOwnRules(c)
 	if j.floor != nil {
-		if least := j.floor.Judge(c); least.Decision.Stricter(got.Decision) {
+		if least := j.floor.Judge(c); least.Verdict.Stricter(got.Verdict) {
 			return least
 		}
 	}
 	return got
 }
 
-func (j *Judge) byOwnRules(c guard.Call) Judgment {
-	findings := j.guard.Examine(c)
+func (j *Judge) byOwnRules(call guard.Call) RuleDecision {
+	findings := j.guard.Examine(call)
 	all := make([]effect.Effect, len(findings))
-	for i, f := range findings {
-		all[i] = f.Effect
+	for i, finding := range findings {
+		all[i] = finding.Effect
 	}
 
-	got := Judgment{Decision: effect.Allow, Effects: guard.Effects(findings), Policy: j.hash, findings: findings}
+	ruled := RuleDecision{Verdict: effect.Allow, Effects: guard.Effects(findings), Policy: j.hash, findings: findings}
 	if len(all) > 0 {
-		got.Main = &all[0]
+		ruled.Main = &all[0]
 	}
-
-	v := effect.Decide(j.rules, all)
 
 	// A proof has room for a limited number of effects, and the region decides by those. So if they lead to a
 	// stricter decision, use that one.
-	if recorded := effect.Decide(j.rules, got.Effects); recorded.Verdict.Stricter(v.Verdict) {
-		rule := j.rules[recorded.Rule]
-		got.Decision = rule.Decision
-		got.Rule = rule.Name
-		got.Message = rule.Message
-		return got
+	match := effect.Decide(j.rules, all)
+	if inProof := effect.Decide(j.rules, ruled.Effects); inProof.Verdict.Stricter(match.Verdict) {
+		ruled.setRule(&j.rules[inProof.Rule])
+		return ruled
 	}
 
-	if v.Rule >= 0 {
-		rule := j.rules[v.Rule]
-		got.Decision, got.Rule, got.Message, got.Part, got.Main = rule.Decision, rule.Name, cmp.Or(findings[v.Effect].Advice, rule.Message), findings[v.Effect].Part, &all[v.Effect]
+	if match.Rule >= 0 {
+		finding := findings[match.Effect]
+		ruled.setRule(&j.rules[match.Rule])
+		ruled.Message = cmp.Or(finding.Advice, ruled.Message)
+		ruled.Part = finding.Part
+		ruled.Main = &all[match.Effect]
 	}
-	return got
+	return ruled
+}
+
+func (j *RuleDecision) setRule(rule *effect.Rule) {
+	j.Verdict = rule.Decision
+	j.Rule = rule.Name
+	j.Message = rule.Message
 }
 
 // Machine describes where a call was made. The zero value is this machine and this user, as the hook sees them.
@@ -109,11 +115,13 @@ type Machine struct {
 }
 
 // JudgeCall decides about a call as the hook does. It records nothing.
-func (j *Judge) JudgeCall(c *Call, m Machine) Judgment { return j.Judge(m.call(j.tools.apply(c))) }
+func (j *Judge) JudgeCall(c *Call, m Machine) RuleDecision {
+	return j.Judge(m.call(withDeclaration(j.tools, c)))
+}
 
 // call returns what the guard needs to know about a call.
 func (m Machine) call(c *Call) guard.Call {
-	call := toolCall(c, cmp.Or(m.Home, homeFolder()), cmp.Or(m.Project, projectOf(c.Folder)))
+	call := toolCall(c, cmp.Or(m.Home, settings.HomeFolder()), cmp.Or(m.Project, settings.ProjectOf(c.Folder)))
 	call.Own = m.Own
 	call.View = m.View
 	return call
@@ -122,7 +130,7 @@ func (m Machine) call(c *Call) guard.Call {
 func toolCall(c *Call, home, project string) guard.Call {
 	return guard.Call{
 		Tool:     c.Tool,
-		Input:    argumentsOf(c.Input),
+		Input:    calltext.Arguments(c.Input),
 		Dir:      cmp.Or(c.Folder, home),
 		Bases:    c.Bases,
 		Home:     home,
@@ -130,36 +138,6 @@ func toolCall(c *Call, home, project string) guard.Call {
 		Declared: c.Declared,
 		Writes:   c.Writes,
 	}
-}
-
-// argumentsOf returns the arguments of a tool call. Without any, it returns nil. An input that is not an object, such
-// as a bare command or patch, becomes the argument "input". Otherwise the guard would see nothing, and allow the call.
-func argumentsOf(input pci.Value) (arguments map[string]any) {
-	text := input.AppendCanonical(nil)
-	if kind := input.Kind(); kind != pci.ObjectKind && kind != pci.NullKind {
-		text = fmt.Appendf(nil, `{"input":%s}`, text)
-	}
-	_ = json.Unmarshal(text, &arguments) // it is an object or null
-	return arguments
-}
-
-func membersOf(object pci.Value) map[string]any {
-	members := map[string]any{}
-	for _, m := range object.Members() {
-		members[m.Name] = m.Value
-	}
-	return members
-}
-
-// projectOf is [disk.Project] for this user.
-func projectOf(folder string) string { return disk.Project(folder, homeFolder()) }
-
-func homeFolder() string {
-	home, err := os.UserHomeDir()
-	if err != nil {
-		return "/"
-	}
-	return filepath.Clean(home)
 }
 
 // liveCall returns what the guard needs to know about a call on this machine. dir is the governor's home.
@@ -170,8 +148,63 @@ func liveCall(c *Call, dir string) guard.Call {
 
 // CheckCommand decides about a shell command as if an agent ran it in a folder of this machine. It records nothing.
 // own is the governor's home; with "", the guard knows only ~/.bizra.
-func (j *Judge) CheckCommand(command, folder, own string) Judgment {
-	call := Machine{Own: own}.call(j.tools.apply(&Call{Tool: "Bash", Folder: folder}))
+func (j *Judge) CheckCommand(command, folder, own string) RuleDecision {
+	call := Machine{Own: own}.call(withDeclaration(j.tools, &Call{Tool: "Bash", Folder: folder}))
 	call.Input = map[string]any{"command": command}
 	return j.Judge(call)
+}
+
+// judge decides about a tool call and starts its log record.
+func (g *Governor) judge(call *Call, at time.Time) (*store.LogLine, *RuleDecision) {
+	judge, err := g.liveJudge()
+	live := liveCall(call, g.Dir)
+	ruled := judge.judgeExcept(live, g.falseAlarmsOf(call))
+
+	shown, private := withoutMemories(call.Tool, live.Input)
+	if private {
+		ruled.private = true
+		ruled.withholdMemories()
+	}
+
+	line := newLine(call, &ruled, at)
+	line.Project = live.Project
+	line.Input = calltext.MaskedInput(shown)
+	line.Command = calltext.WithHiddenParts(calltext.Command(call.Tool, call.Folder, shown), ruled.findings)
+	if err != nil {
+		line.Error = format.Clip(err.Error(), store.ErrorMax)
+	}
+	return line, &ruled
+}
+
+// newLine returns the first line of a call for the log, without its project and its input.
+func newLine(call *Call, ruled *RuleDecision, at time.Time) *store.LogLine {
+	return &store.LogLine{
+		ID:           store.NewID(),
+		At:           store.TimeText(at),
+		Agent:        settings.AgentName(call.Agent),
+		Version:      call.AgentVersion,
+		Folder:       call.Folder,
+		Session:      call.Session,
+		Subagent:     call.Subagent,
+		SubagentType: call.SubagentType,
+		Permissions:  call.Permissions,
+		Tool:         call.Tool,
+		Declared:     call.Declared,
+		Definition:   call.Definition,
+		Effects:      ruled.Effects,
+		Main:         ruled.Main,
+		Decision:     ruled.Verdict,
+		Rule:         ruled.Rule,
+		Message:      ruled.Message,
+		Part:         ruled.Part,
+	}
+}
+
+// liveJudge returns the judge of the rules in force. With an error, it returns that of the built-in rules.
+func (g *Governor) liveJudge() (*Judge, error) {
+	if g.rules != nil {
+		return g.rules, nil
+	}
+	policy, err := g.PolicyOrDefault()
+	return NewJudge(policy), err
 }

@@ -3,6 +3,7 @@ package govern
 import (
 	"bytes"
 	"context"
+	"database/sql"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -21,6 +22,8 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/service/hook/agentcli"
 	"github.com/bizra/bizra/service/hook/relay"
+	"github.com/bizra/bizra/service/settings"
+	"github.com/bizra/bizra/service/store"
 )
 
 // newHome makes a home whose node does not run, unless a URL is given.
@@ -30,7 +33,9 @@ func newHome(t testing.TB, urls ...string) *Governor {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := h.Configure(func(c *Config) {
+	t.Cleanup(h.Store.Close)
+
+	if err := h.Configure(func(c *settings.Config) {
 		c.Name, c.Nodes = "ada-laptop", urls
 		if len(urls) == 0 {
 			c.Nodes = []string{"http://127.0.0.1:1"}
@@ -143,10 +148,10 @@ func flush(t testing.TB, h *Governor) {
 }
 
 // logged returns the records of the log, the oldest first.
-func logged(t testing.TB, h *Governor) []*LogLine {
+func logged(t testing.TB, h *Governor) []*store.LogLine {
 	t.Helper()
-	var all []*LogLine
-	for r, err := range h.Records() {
+	var all []*store.LogLine
+	for r, err := range h.Store.Records() {
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -266,14 +271,14 @@ func story(proofs []recordedProof) string {
 
 func waiting(t testing.TB, h *Governor) int {
 	t.Helper()
-	n, err := h.unsent()
+	n, err := h.Outbox().Len()
 	if err != nil {
 		t.Fatal(err)
 	}
 	return n
 }
 
-// Door is the door of agent CLIs; see TestMain.
+// Door is the integration of agent CLIs; see TestMain.
 type Door struct {
 	Run         func(context.Context, *Governor, Options) int
 	CallOf      func(*agentcli.Event) *Call
@@ -308,7 +313,9 @@ func Run(ctx context.Context, o Options) int {
 	if err != nil {
 		return agentcli.Block(o.Err, err.Error())
 	}
-	g.reached, g.submitFor, g.recallFor = o.Reached, recordWithin, recordWithin // a slow machine must reach all points too
+	g.Store.Reached = o.Reached
+	g.outbox.SubmitTimeout = recordTimeout // a slow machine must reach all points too
+	g.recallTimeout = recordTimeout
 	return door.Run(ctx, g, o)
 }
 
@@ -319,4 +326,54 @@ func eventFor(t testing.TB, text string) *Call {
 		t.Fatal(err)
 	}
 	return door.CallOf(e)
+}
+
+// homeAt only names a folder, and creates nothing.
+func homeAt(dir string) *Governor {
+	return newGovernor(&settings.Home{Settings: &settings.Settings{Dir: dir}})
+}
+
+// reopen returns what another process knows of a home.
+func reopen(t testing.TB, h *Governor) *Governor {
+	t.Helper()
+	other, err := Open(h.Dir)
+	succeed(t, err)
+	t.Cleanup(other.Store.Close)
+	return other
+}
+
+func change(t testing.TB, h *Governor, do func(*store.Tx)) {
+	t.Helper()
+	succeed(t, h.Store.Update(t.Context(), func(tx *store.Tx) error {
+		do(tx)
+		return nil
+	}))
+}
+
+// fill adds items without steps to the outbox.
+func fill(t testing.TB, h *Governor, count int) {
+	t.Helper()
+	tamper(t, h, `WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i+1 FROM n WHERE i < ?)
+		INSERT INTO outbox SELECT NULL, 'ada-laptop.other', 'other', '{}', '[]' FROM n`, count)
+}
+
+// tamper changes the store as another program could.
+func tamper(t testing.TB, h *Governor, statement string, args ...any) {
+	t.Helper()
+	change(t, h, func(*store.Tx) {}) // creates the file
+	db, err := sql.Open("sqlite", h.Path(store.File))
+	succeed(t, err)
+	_, err = db.ExecContext(t.Context(), statement, args...)
+	succeed(t, err, db.Close())
+}
+
+// countPoints counts how often the store reaches a point from now on.
+func countPoints(h *Governor, point string) *int {
+	count := new(int)
+	h.Store.Reached = func(reached string) {
+		if reached == point {
+			*count++
+		}
+	}
+	return count
 }

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"maps"
 	"slices"
 	"time"
 
@@ -19,7 +18,13 @@ import (
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/service/calltext"
+	"github.com/bizra/bizra/service/homefile"
 	"github.com/bizra/bizra/service/models"
+	"github.com/bizra/bizra/service/outbox"
+	"github.com/bizra/bizra/service/settings"
+	"github.com/bizra/bizra/service/store"
 )
 
 // Tiers of a model's backend.
@@ -34,9 +39,6 @@ const (
 	ToolModel = "model"
 	ToolAudit = "audit"
 )
-
-// modelNote begins the name of a model call's note. Such a note outlasts the end of a turn, because an answer may.
-const modelNote = "model-"
 
 // Price is what a million tokens cost.
 type Price = models.Price
@@ -86,99 +88,125 @@ type ModelAnswer struct {
 type ModelTicket struct {
 	ID string // of the record in the log, and the value of the header Bizra-Proof
 
-	call  *ModelCall
-	note  *runningCall
-	began time.Time
+	call    *ModelCall
+	pending *pendingCall
+	began   time.Time
 }
 
 // BeforeModel decides whether a request may go to a backend. The verdict is Allow, with a ticket that the caller must
 // pass to [Governor.AfterModel] exactly once, or Deny without one. A denial is on disk when BeforeModel returns, even
 // if the context has ended.
-func (g *Governor) BeforeModel(ctx context.Context, m *ModelCall) (*ModelTicket, Decision) {
+func (g *Governor) BeforeModel(ctx context.Context, request *ModelCall) (*ModelTicket, Decision) {
 	began := time.Now()
-	c, err := m.asCall()
+	call, err := request.asCall()
 	if err != nil {
 		return nil, Decision{Verdict: effect.Deny, Reason: "bizra cannot read this request: " + err.Error()}
 	}
-	if g, err = g.snapshot(); err != nil {
-		return nil, unrecorded(err)
-	}
-	if err := g.RoomFor(m.Agent); err != nil && g.Config.Mode != Observe {
+
+	current, err := g.Current()
+	if err != nil {
 		return nil, unrecorded(err)
 	}
 
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), recordWithin)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), recordTimeout)
 	defer cancel()
 
+	att := &attempt{call: call, began: began}
+	decision := current.beforeModel(ctx, att, request)
+	if decision.Verdict != effect.Allow {
+		return nil, decision
+	}
+	return &ModelTicket{ID: att.line.ID, call: request, pending: att.pending, began: began}, decision
+}
+
+func (g *Governor) beforeModel(ctx context.Context, att *attempt, request *ModelCall) Decision {
+	enforcing := g.Config.Mode != settings.Observe
+	if err := g.Outbox().RoomFor(request.Agent); err != nil && enforcing {
+		return unrecorded(err)
+	}
+
 	judge, _ := g.liveJudge() // `bizra status` reports the error
-	j, advice := g.judgeRequest(ctx, judge, m)
-	r := &LogLine{
-		ID:       newLogID(),
-		At:       timeText(began),
-		Agent:    agentName(m.Agent),
-		Folder:   m.Folder,
-		Project:  projectOf(m.Folder),
-		Session:  m.Session,
-		Tool:     ToolModel,
-		Model:    &client.Inference{API: m.API, Model: m.Model, Weights: m.Weights, Backend: m.Backend, Tier: m.Tier},
-		Why:      format.Clip(m.Why, commandMax),
-		Effects:  j.Effects,
-		Main:     j.Main,
-		Decision: j.Decision,
-		Rule:     j.Rule,
-		Message:  j.Message,
-		Part:     j.Part,
-		Observed: g.Config.Mode == Observe && j.Decision != effect.Allow,
+	ruled, advice := g.judgeRequest(ctx, judge, request)
+	att.ruled = &ruled
+	g.describeModelCall(att, request)
+
+	if refused := g.Outbox().CheckAdmitted(ctx, att.pending.Agent); refused != nil {
+		g.recordNotAdmitted(ctx, att, refused)
+		return unrecorded(refused)
 	}
 
-	t := &ModelTicket{ID: r.ID, call: m, note: g.newModelNote(m, c, &j, r, began), began: began}
-	if j.Decision != effect.Allow { // its first step may be submitted now, and the request may have a secret
-		t.note.Data.Input = recorded{Tool: ToolModel, Sealed: g.seal(m.Request)}
-	}
-	if refused := g.checkAdmitted(ctx, g.AgentID(m.Agent)); refused != nil {
-		g.withhold(ctx, c, r, t.note, refused)
-		return nil, unrecorded(refused)
-	}
-	if d, ok := g.withinLimits(ctx, c, t, r, judge.limits); !ok {
-		return nil, d
-	}
-
-	d, err := g.enforce(ctx, c, &j, r, t.note, nil)
-	if err == nil && d.Verdict == effect.Allow {
-		err = g.room()
-		if err == nil {
-			err = g.putNote(m.Session, modelNote+r.ID, t.note)
+	// The limits come before an approval is used, which would otherwise be lost.
+	if enforcing && ruled.Verdict != effect.Deny {
+		if err := g.reserve(att.line.ID, request, judge.limits); err != nil {
+			return g.denyUnreserved(ctx, att, err)
 		}
 	}
 
-	r.Micros = time.Since(began).Microseconds()
-	if err != nil {
-		r.Error = format.Clip(err.Error(), errorMax)
-		if g.Config.Mode != Observe {
-			r.Decision, d = effect.Deny, unrecorded(err)
-		}
+	decision := g.answerModelCall(ctx, att)
+	decision.Rule = ruled.Rule
+	decision.Effects = ruled.Effects
+	if decision.Verdict != effect.Allow {
+		decision.Reason += advice
+		g.reservations.release(att.line.ID)
+		_ = g.Outbox().SubmitNow(ctx) // `bizra status` shows waiting items
+	}
+	return decision
+}
+
+// describeModelCall gives a judged attempt its line and its pending call.
+func (g *Governor) describeModelCall(att *attempt, request *ModelCall) {
+	model := &client.Inference{
+		API:     request.API,
+		Model:   request.Model,
+		Weights: request.Weights,
+		Backend: request.Backend,
+		Tier:    request.Tier,
+	}
+	att.line = newLine(att.call, att.ruled, att.began)
+	att.line.Project = settings.ProjectOf(request.Folder)
+	att.line.Model = model
+	att.line.Why = format.Clip(request.Why, calltext.CommandMax)
+	att.line.Observed = g.Config.Mode == settings.Observe && att.ruled.Verdict != effect.Allow
+
+	// The digest of the request would delay the first token, so it is computed with the answer. But if a rule is against
+	// the request, its first step may be submitted now, and it may have a secret.
+	var input any = map[string]string{"tool": ToolModel}
+	if att.ruled.Verdict != effect.Allow {
+		input = recorded{Tool: ToolModel, Sealed: g.SaltedDigest(request.Request)}
 	}
 
-	g.log(r)
-	d.Rule = j.Rule
-	d.Effects = j.Effects
-	if d.Verdict == effect.Allow {
-		return t, d
-	}
+	const description = "A request of an agent to a model, as the gateway received it."
+	att.pending = g.pendingWithStep(att, outbox.Transition(outbox.StateComputing, "ask_model", "send", input, description))
+	att.pending.Key = modelKey
+	att.pending.Model = model
+	att.pending.Data.Meta.Inference = &wire.ModelMeta{Inference: *model}
+	att.pending.Lost = request.count(&ModelAnswer{
+		InputTokens:  request.InputMax,
+		OutputTokens: request.OutputMax,
+		Estimated:    true,
+		Interrupted:  true,
+	})
+}
 
-	d.Reason += advice
-	g.reservations.release(r.ID)
+// answerModelCall decides about a request that the limits cover, and stores the attempt.
+func (g *Governor) answerModelCall(ctx context.Context, att *attempt) Decision {
+	decision, err := g.enforce(ctx, att)
 	if err == nil {
-		err = g.putDenial(ctx, c, t.note, t.note.denied(&j), denial{ToolModel, j.Rule, format.Clip(j.Message, 400)}, itemDenied)
-		if err != nil {
-			g.log(&LogLine{ID: r.ID, Error: format.Clip(err.Error(), errorMax)})
-		} else {
-			d.Record = r.ID
-		}
-		_ = g.submitNow(ctx) // `bizra status` shows waiting items
+		err = g.Store.Update(ctx, func(tx *store.Tx) error { return g.storeAttempt(tx, att, decision.Verdict) })
 	}
 
-	return nil, d
+	if err != nil {
+		if decision.Verdict != effect.Deny && g.Config.Mode != settings.Observe {
+			decision = unrecorded(err)
+		}
+		g.recordFault(ctx, att, decision.Verdict, err)
+		return decision
+	}
+
+	if decision.Verdict == effect.Deny {
+		decision.Record = att.line.ID
+	}
+	return decision
 }
 
 func unrecorded(fault error) Decision {
@@ -194,8 +222,8 @@ func (m *ModelCall) asCall() (*Call, error) {
 	if m.Session == "" || m.Model == "" || !slices.Contains([]string{TierEdge, TierLocal, TierPool}, m.Tier) {
 		return nil, errors.New("a model call needs a session, a model and a tier")
 	}
-	if max(len(m.Session), len(m.API), len(m.Model), len(m.Backend), len(m.Weights)) > idBytesMax {
-		return nil, fmt.Errorf("the name of a session, a model or a backend may have at most %d bytes", idBytesMax)
+	if max(len(m.Session), len(m.API), len(m.Model), len(m.Backend), len(m.Weights)) > calltext.IDBytesMax {
+		return nil, fmt.Errorf("the name of a session, a model or a backend may have at most %d bytes", calltext.IDBytesMax)
 	}
 
 	input, err := pci.FromGo(map[string]any{"model": m.Model, "backend": m.Backend, "tier": m.Tier})
@@ -210,25 +238,25 @@ func (m *ModelCall) asCall() (*Call, error) {
 }
 
 // judgeTier decides about a request without secrets. Its effect is to send files, with the label of the tier.
-func (j *Judge) judgeTier(tier string) Judgment {
+func (j *Judge) judgeTier(tier string) RuleDecision {
 	sent := effect.Effect{Does: effect.Send, What: effect.Files, Where: effect.Local, Labels: effect.Labels("model-" + tier)}
 	if tier == TierPool {
 		sent.Where = effect.Remote
 	}
 	got := j.decide([]effect.Effect{sent})
-	if got.Decision != effect.Allow {
+	if got.Verdict != effect.Allow {
 		got.Part = "a request to the tier " + tier
 	}
 	return got
 }
 
 // judgeModel decides about a request. It also sends a secret, if it has one and a rule is against that.
-func (j *Judge) judgeModel(m *ModelCall) Judgment {
+func (j *Judge) judgeModel(m *ModelCall) RuleDecision {
 	got := j.judgeTier(m.Tier)
 	sent := got.Effects[0]
 	leaked := sent
 	leaked.What = effect.Secret
-	if got.Decision == effect.Deny || j.decide([]effect.Effect{leaked}).Decision == effect.Allow {
+	if got.Verdict == effect.Deny || j.decide([]effect.Effect{leaked}).Verdict == effect.Allow {
 		return got
 	}
 	if found, complete := secret.InJSON(m.Request); len(found) > 0 {
@@ -244,33 +272,19 @@ func (j *Judge) judgeModel(m *ModelCall) Judgment {
 }
 
 // decide applies the rules to effects that are sorted and distinct.
-func (j *Judge) decide(effects []effect.Effect) Judgment {
-	got := Judgment{Decision: effect.Allow, Effects: effects, Main: &effects[0], Policy: j.hash}
-	if v := effect.Decide(j.rules, effects); v.Rule >= 0 {
-		rule := j.rules[v.Rule]
-		got.Decision = rule.Decision
-		got.Rule = rule.Name
-		got.Message = rule.Message
-		got.Main = &effects[v.Effect]
+func (j *Judge) decide(effects []effect.Effect) RuleDecision {
+	ruled := RuleDecision{Verdict: effect.Allow, Effects: effects, Main: &effects[0], Policy: j.hash}
+	if match := effect.Decide(j.rules, effects); match.Rule >= 0 {
+		ruled.setRule(&j.rules[match.Rule])
+		ruled.Main = &effects[match.Effect]
 	}
 
 	if j.floor != nil {
-		if least := j.floor.decide(effects); least.Decision.Stricter(got.Decision) {
+		if least := j.floor.decide(effects); least.Verdict.Stricter(ruled.Verdict) {
 			return least
 		}
 	}
-
-	return got
-}
-
-// newModelNote returns the note of a model call. It has no digest of the request yet, because that would delay the
-// first token.
-func (g *Governor) newModelNote(m *ModelCall, c *Call, j *Judgment, r *LogLine, at time.Time) *runningCall {
-	d := transition(stateComputing, "ask_model", "send", map[string]string{"tool": ToolModel}, "A request of an agent to a model, as the gateway received it.")
-	d.Meta["inference"] = r.Model
-	n := g.noteOf(c, j, r, at, d, RecordDigest)
-	n.Model, n.Lost = r.Model, m.count(&ModelAnswer{InputTokens: m.InputMax, OutputTokens: m.OutputMax, Estimated: true, Interrupted: true})
-	return n
+	return ruled
 }
 
 // count returns the numbers and the flags of an answer.
@@ -284,7 +298,7 @@ func (m *ModelCall) count(a *ModelAnswer) *client.Answered {
 		Interrupted:  a.Interrupted,
 		Cut:          a.Cut,
 		BadArguments: a.BadArguments,
-		Receipt:      format.Clip(a.ReceiptDigest, idBytesMax),
+		Receipt:      format.Clip(a.ReceiptDigest, calltext.IDBytesMax),
 	}
 	if m.Price != nil {
 		facts.Cost = new(m.Price.Cost(facts.InputTokens, facts.CachedTokens, facts.OutputTokens))
@@ -300,34 +314,63 @@ func spentBy(a *client.Answered) *budget.Amount {
 
 // AfterModel records the outcome of a call durably. It does so even if the context has ended, as it has if the client
 // went away.
-func (g *Governor) AfterModel(ctx context.Context, t *ModelTicket, a ModelAnswer) error {
-	m, n, facts := t.call, t.note, t.call.count(&a)
-	facts.TookMillis = time.Since(t.began).Milliseconds()
-	if !a.FirstToken.IsZero() {
-		facts.FirstTokenMillis = new(a.FirstToken.Sub(t.began).Milliseconds())
+func (g *Governor) AfterModel(ctx context.Context, ticket *ModelTicket, answer ModelAnswer) error {
+	facts := ticket.call.count(&answer)
+	facts.TookMillis = time.Since(ticket.began).Milliseconds()
+	if !answer.FirstToken.IsZero() {
+		facts.FirstTokenMillis = new(answer.FirstToken.Sub(ticket.began).Milliseconds())
 	}
-	defer g.reservations.settle(t.ID, *spentBy(facts))
+	defer g.reservations.settle(ticket.ID, *spentBy(facts))
 
-	return g.report(context.WithoutCancel(ctx), &Call{Agent: m.Agent, Session: m.Session, Tool: ToolModel}, func(ctx context.Context, g *Governor) error {
-		private := g.Config.Record == RecordFull && memoryMention().Match(m.Request) // the answer may repeat a memory
-		request, sealed := n.Data.Input.(recorded)
-		if !sealed {
-			request, n.Data.Meta["record"] = g.recordModelText(m.Request, private)
-			n.Data.Input = request
+	event := &Call{Agent: ticket.call.Agent, Session: ticket.call.Session, Tool: ToolModel}
+	return g.report(context.WithoutCancel(ctx), event, func(ctx context.Context, current *Governor) error {
+		result := current.describeAnswer(ticket, &answer, facts)
+		err := g.Store.Update(ctx, func(tx *store.Tx) error { return current.finishModelCall(tx, ticket.pending, result) })
+		if err != nil {
+			return err
 		}
-
-		answer, how := g.recordModelText(a.Body, private)
-		facts.Request = request.Sealed
-		facts.Answer = answer.Sealed
-		meta := map[string]any{"record": how}
-		var texts []detached.Text
-		receipt := detached.Text{Text: string(a.Receipt)}
-		_, _ = rand.Read(receipt.Salt[:]) // it never fails
-		if digest, err := receipt.Digest(); err == nil && len(pci.AppendString(nil, receipt.Text)) <= receiptEscapedMax {
-			meta["receipt"], texts = digest, append(texts, receipt)
-		}
-		return g.putAnswer(ctx, m.Session, n, &LogLine{Answer: facts, Failure: format.Clip(secret.Mask(a.Error), errorMax)}, answer, meta, texts...)
+		return current.Outbox().SubmitNow(ctx)
 	})
+}
+
+// modelResult is the outcome of a model call, in the form in which it is recorded.
+type modelResult struct {
+	facts   *client.Answered
+	failure string
+	output  any    // data.input of the result's step
+	form    string // of output
+
+	receipt       []detached.Text // a peer's, if there is one
+	receiptDigest json.RawMessage
+}
+
+// describeAnswer computes the digests of a request and its answer. It adds that of the request to the pending call.
+func (g *Governor) describeAnswer(ticket *ModelTicket, answer *ModelAnswer, facts *client.Answered) *modelResult {
+	// If the request has a memory, the answer may repeat it.
+	private := g.Config.Record == settings.RecordFull && memoryMention().Match(ticket.call.Request)
+
+	first := &ticket.pending.Data
+	request, hasDigest := first.Input.(recorded)
+	if !hasDigest {
+		request = g.recordModelText(ticket.call.Request, private)
+		first.Input = request
+		first.Meta.Record = request.form
+	}
+
+	output := g.recordModelText(answer.Body, private)
+	facts.Request = request.Sealed
+	facts.Answer = output.Sealed
+	failure := format.Clip(secret.Mask(answer.Error), store.ErrorMax)
+	result := &modelResult{facts: facts, failure: failure, output: output, form: output.form}
+
+	// A receipt that is empty or too long has no digest.
+	receipt := detached.Text{Text: string(answer.Receipt)}
+	_, _ = rand.Read(receipt.Salt[:]) // it never fails
+	if digest, err := receipt.Digest(); err == nil && len(pci.AppendString(nil, receipt.Text)) <= receiptEscapedMax {
+		result.receipt = []detached.Text{receipt}
+		result.receiptDigest = homefile.Marshal(digest)
+	}
+	return result
 }
 
 // receiptEscapedMax limits a receipt as a string of canonical JSON. Otherwise a peer could make the proof of its answer
@@ -335,99 +378,106 @@ func (g *Governor) AfterModel(ctx context.Context, t *ModelTicket, a ModelAnswer
 const receiptEscapedMax = 160 << 10
 
 // recordModelText is like [Governor.record], but the result always has a digest, and never a text with a secret.
-func (g *Governor) recordModelText(text []byte, private bool) (r recorded, how string) {
-	r = recorded{Tool: ToolModel, Sealed: g.seal(text)}
-	if g.Config.Record != RecordFull {
-		return r, RecordDigest
-	}
-	if len(text) <= recordedBytesMax && secret.KindInJSON(text) != "" {
-		return r, RecordDigest + ", because the text has a secret"
-	}
-	if len(text) <= recordedBytesMax && !json.Valid(text) { // a stream of events
-		text = encode(string(text))
+func (g *Governor) recordModelText(text []byte, private bool) recorded {
+	kept := recorded{Tool: ToolModel, Sealed: g.SaltedDigest(text), form: settings.RecordDigest}
+	if g.Config.Record != settings.RecordFull {
+		return kept
 	}
 
-	full, how := g.record(ToolModel, text, private)
-	r.Text = full.Text
-	return r, how
+	fits := len(text) <= recordedBytesMax
+	if fits && secret.KindInJSON(text) != "" {
+		kept.form += ", because the text has a secret"
+		return kept
+	}
+
+	// A stream of events is not JSON, so it is recorded as one string.
+	if fits && !json.Valid(text) {
+		text = homefile.Encode(string(text))
+	}
+
+	full := g.record(ToolModel, text, private)
+	kept.Text = full.Text
+	kept.form = full.form
+	return kept
 }
 
-// putAnswer records a model call, as [Governor.after] does a tool call. The monitor does not see it, because it looks
-// for loops of tools.
-func (g *Governor) putAnswer(
-	ctx context.Context,
-	cli string,
-	n *runningCall,
-	result *LogLine,
-	answer any,
-	meta map[string]any,
-	texts ...detached.Text,
-) error {
-	a := result.Answer
-	r := transition(stateValidated, "return_model", "read", answer, "What a model answered, as the gateway measured it.")
-	result.ID, result.Millis, result.Result, r.Observation, r.Spent = n.Record, a.TookMillis, ResultDone, new(observedDone), spentBy(a)
-	if a.Interrupted || result.Failure != "" {
-		result.Result = ResultFailed
-		r.To = stateFailed
-		r.Reason = "the model's answer is missing or incomplete"
-		r.Observation = new(observedFailed)
-	} else if a.Cut || a.BadArguments {
-		r.Observation = new(observedFlawed)
-	}
+// stepData returns the data of the step with the answer.
+func (r *modelResult) stepData(model *client.Inference) *outbox.StepData {
+	const description = "What a model answered, as the gateway measured it."
+	data := outbox.Transition(outbox.StateValidated, "return_model", "read", r.output, description)
+	data.Spent = spentBy(r.facts)
+	data.Meta.Record = r.form
+	data.Meta.Result = store.ResultDone
+	data.Meta.TookMillis = r.facts.TookMillis
+	data.Meta.Inference = &wire.ModelMeta{Inference: *model, Answered: r.facts}
+	data.Meta.Receipt = r.receiptDigest
 
-	meta["result"], meta["took_ms"], meta["inference"] = result.Result, a.TookMillis, struct {
-		*client.Inference
-		*client.Answered
-	}{n.Model, a}
-	maps.Copy(r.Meta, meta)
-	n.Data.Meta["answer"] = answerDigest(a)
-	var steps []Step
 	switch {
-	case n.forbidden():
-		meta["verdict"], meta["rule"], meta["record"], n.Data.Spent = "not enforced", n.Against, RecordDigest, r.Spent
-		steps = []Step{n.suspended("a request went to a model although a rule is against it", r.Observation, meta)}
-	case n.Session != "":
-		r.Meta["answer"] = n.Data.Meta["answer"]
-		steps = []Step{n.outcome(r, result.Result), closing(nil)}
+	case r.facts.Interrupted || r.failure != "":
+		data.To = outbox.StateFailed
+		data.Reason = "the model's answer is missing or incomplete"
+		data.Observation = new(outbox.ObservedFailed)
+		data.Meta.Result = store.ResultFailed
+	case r.facts.Cut || r.facts.BadArguments:
+		data.Observation = new(outbox.ObservedFlawed)
 	default:
-		n.Data.Observation = r.Observation
-		steps = []Step{n.Data.step(), r.step()}
+		data.Observation = new(outbox.ObservedDone)
 	}
+	return data
+}
 
-	steps[slices.IndexFunc(steps, func(s Step) bool { return s.To != stateComputing })].Texts = texts
-	if err := g.putCall(ctx, cli, n, modelNote+n.Record, result, func(*turn) []Step { return steps }); err != nil {
-		return err
+// finishModelCall records a model call. The monitor does not see it, because it looks for loops of tools.
+func (g *Governor) finishModelCall(tx *store.Tx, pending *pendingCall, result *modelResult) error {
+	answer := result.stepData(pending.Model)
+	pending.Data.Meta.Answer = answerDigest(result.facts)
+
+	var steps []store.Step
+	if pending.forbidden() {
+		steps = []store.Step{pending.notEnforced("a request went to a model although a rule is against it", answer).Step()}
+	} else {
+		steps = pending.stepsWith(answer)
 	}
+	withAnswer := slices.IndexFunc(steps, func(step store.Step) bool { return step.To != outbox.StateComputing })
+	steps[withAnswer].Texts = result.receipt
 
-	g.reservations.release(n.Record)
-	return g.submitNow(ctx)
+	// The reservation ends at the moment when the sums have the answer, so no request counts both or neither.
+	tx.AfterCommit(func() { g.reservations.release(pending.Record) })
+
+	line := &store.LogLine{
+		Result:  answer.Meta.Result,
+		Millis:  result.facts.TookMillis,
+		Answer:  result.facts,
+		Failure: result.failure,
+	}
+	return g.finish(tx, tx.Turn(pending.CLI), pending, line, steps...)
 }
 
 // answerDigest is in the step that names a call's line in the log, so that a later change of the counts in the log can
 // be detected.
-func answerDigest(a *client.Answered) string { return shortDigest(marshal(a)) }
+func answerDigest(a *client.Answered) string { return homefile.ShortDigest(homefile.Marshal(a)) }
 
 // RecoverModelCalls records the calls that a killed gateway left without an answer. They count as interrupted, and as
 // if they had used all that they could. A service calls it before its gateway starts.
 func (g *Governor) RecoverModelCalls(ctx context.Context) error {
-	for _, path := range g.glob(dirPending, "*", modelNote+"*.json") {
-		var n runningCall
-		if found, _ := readIfWhole(path, &n); !found { // it is recorded, or was lost in a crash of the machine
-			continue
-		}
+	err := g.Store.Update(ctx, func(tx *store.Tx) error {
+		for _, pending := range decodePending(tx.PendingWithKey(modelKey)) {
+			if pending.Model == nil || pending.Lost == nil { // another program wrote it
+				continue
+			}
 
-		cli, _ := n.Data.Meta["cli_session"].(string)
-		calls, err := g.pendingWith(cli, modelNote)
-		for _, p := range calls {
-			if err == nil && p.Model != nil && p.Lost != nil {
-				result := &LogLine{Answer: p.Lost, Failure: "the service stopped before the answer ended"}
-				err = g.putAnswer(ctx, cli, &p.runningCall, result, map[string]string{"tool": ToolModel}, map[string]any{})
+			lost := &modelResult{
+				facts:   pending.Lost,
+				failure: "the service stopped before the answer ended",
+				output:  map[string]string{"tool": ToolModel},
+			}
+			if err := g.finishModelCall(tx, pending, lost); err != nil {
+				return err
 			}
 		}
-
-		if err != nil {
-			return fmt.Errorf("record the model calls that the last service left: %w", err)
-		}
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("record the model calls that the last service left: %w", err)
 	}
 	return nil
 }
@@ -438,31 +488,30 @@ func (g *Governor) RecordAudit(ctx context.Context, agent string, verdict *clien
 		return "", fmt.Errorf("record an audit: %w", err)
 	}
 
-	id, now := newLogID(), time.Now()
-	c := &Call{Agent: agent, Session: "audits", Tool: ToolAudit, Event: "audit of an answer"}
-	return id, g.report(ctx, c, func(ctx context.Context, g *Governor) error {
-		r := &LogLine{
-			ID:       id,
-			At:       timeText(now),
-			Agent:    agentName(agent),
-			Session:  c.Session,
-			Tool:     c.Tool,
-			Audit:    verdict,
-			Decision: effect.Allow,
-		}
+	call := &Call{Agent: agent, Session: "audits", Tool: ToolAudit, Event: "audit of an answer"}
+	att := &attempt{call: call, ruled: &RuleDecision{Verdict: effect.Allow, Effects: []effect.Effect{}}}
+	att.line = newLine(call, att.ruled, time.Now())
+	att.line.Audit = verdict
 
-		d := transition(stateComputing, "audit_answer", "read", map[string]string{"tool": c.Tool}, "An auditor's verdict on whether an answer came from the model that its receipt names.")
-		n := g.noteOf(c, &Judgment{Effects: []effect.Effect{}}, r, now, d, RecordDigest)
-		step := n.suspended("an answer was audited", nil, map[string]any{"audit": verdict, "result": ResultDone})
-		g.log(r)
-		if err := g.putCall(ctx, c.Session, n, "", &LogLine{ID: id, Result: ResultDone}, func(*turn) []Step {
-			return []Step{
-				step,
-			}
-		}); err != nil {
+	err = g.report(ctx, call, func(ctx context.Context, current *Governor) error {
+		if err := g.Store.Update(ctx, func(tx *store.Tx) error { return current.storeAudit(tx, att) }); err != nil {
 			return err
 		}
-
-		return g.end(ctx, Session{Agent: agent, ID: c.Session})
+		return current.end(ctx, Session{Agent: agent, ID: call.Session})
 	})
+	return att.line.ID, err
+}
+
+func (g *Governor) storeAudit(tx *store.Tx, att *attempt) error {
+	const description = "An auditor's verdict on whether an answer came from the model that its receipt names."
+	input := map[string]string{"tool": ToolAudit}
+	first := outbox.Transition(outbox.StateComputing, "audit_answer", "read", input, description)
+	pending := g.pendingWithStep(att, first)
+
+	data := pending.suspended("an answer was audited")
+	data.Meta.Audit = att.line.Audit
+	data.Meta.Result = store.ResultDone
+
+	tx.Log(att.line)
+	return g.finish(tx, tx.Turn(pending.CLI), pending, &store.LogLine{Result: store.ResultDone}, data.Step())
 }

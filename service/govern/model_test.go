@@ -16,6 +16,11 @@ import (
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/service/calltext"
+	"github.com/bizra/bizra/service/homefile"
+	"github.com/bizra/bizra/service/outbox"
+	"github.com/bizra/bizra/service/settings"
+	"github.com/bizra/bizra/service/store"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -82,9 +87,9 @@ func TestRulesAboutTiers(t *testing.T) {
 		{"deny: {label: model-local, what: secret}", ordinary, "allow allow allow"},
 		{"deny: {label: model-local, what: secret}", leak, "allow deny deny"},
 	} {
-		judge, got := NewJudge(PolicyOf(withRule(t, c.rule))), []string{}
+		judge, got := NewJudge(settings.PolicyOf(withRule(t, c.rule))), []string{}
 		for _, tier := range []string{TierEdge, TierLocal, TierPool} {
-			got = append(got, string(judge.judgeModel(promptTo(tier, c.prompt)).Decision))
+			got = append(got, string(judge.judgeModel(promptTo(tier, c.prompt)).Verdict))
 		}
 		if strings.Join(got, " ") != c.want {
 			t.Errorf("with %s, %.20q gets %v, want %s", c.rule, c.prompt, got, c.want)
@@ -94,7 +99,7 @@ func TestRulesAboutTiers(t *testing.T) {
 		}
 	}
 
-	weakened := &Policy{Rules: withRule(t, "ask: {what: unknown}").Rules[:1], signed: DefaultPolicy()}
+	weakened := &settings.Policy{Rules: withRule(t, "ask: {what: unknown}").Rules[:1], Floor: settings.DefaultPolicy()}
 	if j := NewJudge(weakened).judgeModel(promptTo(TierPool, leak)); j.Rule != "secret-leaves" {
 		t.Errorf("rules that nobody signed let a secret leave: %+v", j)
 	}
@@ -104,7 +109,7 @@ func TestModelCallsThatCannotBeRecorded(t *testing.T) {
 	h := offline(t)
 	for _, m := range []*ModelCall{
 		promptTo("cloud", ""),
-		{Session: "s", Tier: TierEdge, Model: strings.Repeat("m", idBytesMax+1)},
+		{Session: "s", Tier: TierEdge, Model: strings.Repeat("m", calltext.IDBytesMax+1)},
 		{Session: "s", Tier: TierEdge, Model: "\xff"},
 	} {
 		if ticket, d := h.BeforeModel(t.Context(), m); ticket != nil || d.Verdict != effect.Deny {
@@ -112,18 +117,16 @@ func TestModelCallsThatCannotBeRecorded(t *testing.T) {
 		}
 	}
 
-	fill(t, h, OutboxItemsMax)
-	if ticket, d := h.BeforeModel(t.Context(), promptTo(TierEdge, "")); ticket != nil || !strings.Contains(d.Reason, errFull.Error()) {
+	fill(t, h, outbox.ItemsMax)
+	if ticket, d := h.BeforeModel(t.Context(), promptTo(TierEdge, "")); ticket != nil || !strings.Contains(d.Reason, outbox.ErrFull.Error()) {
 		t.Errorf("with a full outbox: %+v, want a denial", d)
 	}
 }
 
 func TestRefusedRequestsToModelsLeaveRoomForOthers(t *testing.T) {
 	h := offline(t)
-	fill(t, h, OutboxItemsMax/2)
-	succeed(t, h.outbox.look(func(b *backlog) {
-		b.Pauses = map[string]pause{h.AgentID("a"): {Problem: "not registered"}}
-	}))
+	fill(t, h, outbox.ItemsMax/2)
+	setPause(t, h, store.Pause{Agent: h.AgentID("a"), Problem: "not registered"})
 	if ticket, d := h.BeforeModel(t.Context(), promptTo(TierEdge, "")); ticket != nil || !strings.Contains(d.Reason, "not registered") {
 		t.Errorf("an agent whose records the region refuses gets %+v, want a denial", d)
 	}
@@ -190,15 +193,15 @@ func TestModelCallsInTheLedger(t *testing.T) {
 	checkDigest(t, h, proofs[1], string(m.Request))
 	checkDigest(t, h, answers[0], string(goodAnswer().Body))
 	checkBundles(t, n.Document, n.URL, answers[0])
-	log, err := os.ReadFile(h.path(FileLog))
-	succeed(t, err)
+	log := homefile.Encode(logged(t, h))
 	for _, text := range []string{"France", "Paris", leakedToken[4:]} {
 		if strings.Contains(fmt.Sprint(string(log), proofs), text) {
 			t.Errorf("the log or the ledger has the text %s", text)
 		}
 	}
 	wantSameAsLog(t, h, proofs, 8, "")
-	succeed(t, plant(h, FileLog, strings.Replace(string(log), `"cost":15450`, `"cost":1`, 1)))
+	tamper(t, h, `UPDATE log SET line = replace(line, '"cost":15450', '"cost":1')
+		WHERE position = (SELECT min(position) FROM log WHERE line LIKE '%"cost":15450%')`)
 	wantSameAsLog(t, h, proofs, 7, "answer")
 }
 
@@ -237,7 +240,7 @@ func TestAnswersAtOnceAndAKilledGateway(t *testing.T) {
 
 	ticketFor(t, h, promptTo(TierEdge, "never answered"))
 	running.Wait()
-	h = reopened(t, h)
+	h = reopen(t, h)
 	succeed(t, h.RecoverModelCalls(t.Context()), h.RecoverModelCalls(t.Context()))
 	flush(t, h)
 	proofs := ledger(t, n)
@@ -265,7 +268,7 @@ func TestAskedAndObservedTier(t *testing.T) {
 	_, err := h.Refresh(t.Context())
 	succeed(t, err)
 	_, d := h.BeforeModel(t.Context(), promptTo(TierPool, "one"))
-	w, err := h.WaitingCall(d.Approval)
+	w, err := h.Approvals().WaitingCall(d.Approval)
 	succeed(t, err)
 	approve(t, n, h, w, false)
 	for _, prompt := range []string{"one", "two"} {
@@ -276,7 +279,7 @@ func TestAskedAndObservedTier(t *testing.T) {
 		t.Errorf("a secret for the approved model: %+v, want a denial", d)
 	}
 
-	succeed(t, h.Configure(func(c *Config) { c.Mode = Observe }))
+	succeed(t, h.Configure(func(c *settings.Config) { c.Mode = settings.Observe }))
 	succeed(t, h.AfterModel(t.Context(), ticketFor(t, h, promptTo(TierPool, leakedToken)), goodAnswer()))
 	flush(t, h)
 	proofs := ledger(t, n)
@@ -305,17 +308,17 @@ func TestTextsOfModelCalls(t *testing.T) {
 		record, prompt, receipt string
 		want                    string // what the texts have of the prompt, the answer and the receipt
 	}{
-		{RecordDigest, "France", "", "false false false"},
-		{RecordDigest, "France", longest, "false false true"},
-		{RecordDigest, "France", longest + "x", "false false false"},
-		{RecordDigest, "France", strings.Repeat("\x01", detached.TextBytesMax), "false false false"},
-		{RecordFull, "France", longest, "true true true"},
-		{RecordFull, "France " + leakedToken, "", "false true false"},
-		{RecordFull, "France" + strings.Repeat(" ", recordedBytesMax), "", "false true false"},
+		{settings.RecordDigest, "France", "", "false false false"},
+		{settings.RecordDigest, "France", longest, "false false true"},
+		{settings.RecordDigest, "France", longest + "x", "false false false"},
+		{settings.RecordDigest, "France", strings.Repeat("\x01", detached.TextBytesMax), "false false false"},
+		{settings.RecordFull, "France", longest, "true true true"},
+		{settings.RecordFull, "France " + leakedToken, "", "false true false"},
+		{settings.RecordFull, "France" + strings.Repeat(" ", recordedBytesMax), "", "false true false"},
 	} {
 		a := goodAnswer()
 		a.Receipt = []byte(test.receipt)
-		succeed(t, h.Configure(func(c *Config) { c.Record = test.record }))
+		succeed(t, h.Configure(func(c *settings.Config) { c.Record = test.record }))
 		succeed(t, h.AfterModel(t.Context(), ticketFor(t, h, promptTo(TierEdge, test.prompt)), a))
 		flush(t, h)
 		var proofs []recordedProof
@@ -343,11 +346,10 @@ func BenchmarkBeforeModel(b *testing.B) {
 	for _, tier := range []string{TierEdge, TierPool} {
 		b.Run(tier, func(b *testing.B) {
 			h, m := offline(b), promptTo(tier, strings.Repeat(string(source), 5)[:50_000])
-			h.snapshots.settle = 0
 			for b.Loop() {
 				ticket := ticketFor(b, h, m)
 				b.StopTimer()
-				succeed(b, h.forgetPending(m.Session, modelNote+ticket.ID))
+				change(b, h, func(tx *store.Tx) { tx.DeletePending(modelKey, ticket.ID) })
 				b.StartTimer()
 			}
 		})

@@ -13,11 +13,13 @@ import (
 	"mvdan.cc/sh/v3/syntax"
 
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/service/homefile"
+	"github.com/bizra/bizra/service/store"
 )
 
 // The monitor finds the calls of a turn that were noise. It records and warns, and never decides about a call.
 
-// Kinds of noise that a door does not report. They are the values of [LogLine.Noise] and of meta.noise in a proof.
+// Kinds of noise that an integration does not report. They are the values of [store.LogLine.Noise] and of meta.noise in a proof.
 const (
 	noiseRed      = "red output" // a check failed, although its command reported no failure
 	noiseRepeated = "repeated"   // an earlier call had the same input and the same result
@@ -26,7 +28,7 @@ const (
 
 const (
 	loopCalls       = 5        // equal calls in a row that cause a warning
-	marksMax        = 64       // that a turn remembers; each record in the outbox has them
+	marksMax        = 64       // that a turn remembers
 	markBytes       = 4        // a collision only miscounts a call
 	scannedBytesMax = 16 << 10 // of a command, and of an output
 )
@@ -137,7 +139,7 @@ func linesAfter(text, prefix string) string {
 
 func mark(output []byte, texts ...string) []byte {
 	h := sha256.New()
-	h.Write(marshal(texts))
+	h.Write(homefile.Marshal(texts))
 	for _, varies := range [...]string{"Wall time: ", "PGID: ", "shellId: "} { // some CLIs add such a number to each output
 		if before, after, found := bytes.Cut(output, []byte(varies)); found {
 			h.Write(before)
@@ -148,31 +150,31 @@ func mark(output []byte, texts ...string) []byte {
 	return h.Sum(nil)[:markBytes]
 }
 
-// add adds a call to the turn, and returns which kind of noise it is, or "".
-func (t *turn) add(o observation) (noise string) {
+// addTo adds the call to a turn, and returns which kind of noise it is, or "".
+func (o observation) addTo(turn *store.Turn) (noise string) {
 	switch {
 	case o.red:
 		noise = noiseRed
-	case o.undo != nil && bytes.Contains(t.Marks, o.undo):
+	case o.undo != nil && bytes.Contains(turn.Marks, o.undo):
 		noise = noiseReverted
-	case bytes.Contains(t.Marks, o.call):
+	case bytes.Contains(turn.Marks, o.call):
 		noise = noiseRepeated
 	}
 
-	if !bytes.HasSuffix(t.Marks, o.call) {
-		t.Same = 0
+	if !bytes.HasSuffix(turn.Marks, o.call) {
+		turn.Same = 0
 	}
 
-	t.Same++
-	t.Marks = slices.Concat(t.Marks, o.edit, o.call)
-	t.Marks = t.Marks[max(len(t.Marks)-marksMax*markBytes, 0):]
+	turn.Same++
+	turn.Marks = slices.Concat(turn.Marks, o.edit, o.call)
+	turn.Marks = turn.Marks[max(len(turn.Marks)-marksMax*markBytes, 0):]
 	return noise
 }
 
 // loopWarning returns a warning after each [loopCalls] equal calls in a row, and otherwise "".
-func (t *turn) loopWarning(tool string) string {
-	if t.Same%loopCalls != 0 {
+func loopWarning(turn *store.Turn, tool string) string {
+	if turn.Same%loopCalls != 0 {
 		return ""
 	}
-	return fmt.Sprintf("bizra: the same call of %s returned the same result %d times in a row. Unless it waits for something, another approach may help. Nothing was blocked.", quoted(tool), t.Same)
+	return fmt.Sprintf("bizra: the same call of %s returned the same result %d times in a row. Unless it waits for something, another approach may help. Nothing was blocked.", quoted(tool), turn.Same)
 }

@@ -7,7 +7,9 @@ import (
 
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/service/homefile"
 	"github.com/bizra/bizra/service/hook/agentcli"
+	"github.com/bizra/bizra/service/store"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -45,7 +47,7 @@ func TestRedOutput(t *testing.T) {
 		{"", fail, false},
 	} {
 		for _, form := range []string{`%s`, `{"stdout":%s,"stderr":""}`, `{"llmContent":[{"text":%s}]}`} {
-			if got := isRed(c.command, fmt.Appendf(nil, form, marshal(c.output))); got != c.red {
+			if got := isRed(c.command, fmt.Appendf(nil, form, homefile.Marshal(c.output))); got != c.red {
 				t.Errorf("%.60q with the output %.60q in %s: red is %v, want %v", c.command, c.output, form, got, c.red)
 			}
 		}
@@ -56,11 +58,11 @@ func TestNoise(t *testing.T) {
 	patch := func(from, to string) string {
 		return fmt.Sprintf(`{"command":"*** Begin Patch\n*** Update File: a\n@@\n-%s\n+%s\n*** End Patch"}`, from, to)
 	}
-	var seen turn
+	var seen store.Turn
 	add := func(input, output string) string {
 		in, err := ParseInput([]byte(input))
 		succeed(t, err)
-		return seen.add(observe(&Call{Input: in}, Result{Output: []byte(output)}))
+		return observe(&Call{Input: in}, Result{Output: []byte(output)}).addTo(&seen)
 	}
 
 	for _, c := range []struct{ input, output, noise string }{
@@ -79,7 +81,7 @@ func TestNoise(t *testing.T) {
 	}
 
 	for between, want := range map[int]string{marksMax - 1: noiseRepeated, marksMax: ""} {
-		seen = turn{}
+		seen = store.Turn{}
 		for i := range between + 1 {
 			add(`{}`, fmt.Sprint(i))
 		}
@@ -132,7 +134,7 @@ func TestRedSessionLimitsNothing(t *testing.T) {
 	if text := dataOf(t, proofs[2]); !strings.Contains(text, `"observation":0`) || !strings.Contains(text, noiseRed) || strings.Contains(text, "TestCart") {
 		t.Errorf("a red result is recorded as %s, want a failed observation without the output", text)
 	}
-	if r := logged(t, h)[0]; r.Result != ResultFailed || r.Noise != noiseRed {
+	if r := logged(t, h)[0]; r.Result != store.ResultFailed || r.Noise != noiseRed {
 		t.Errorf("the log has %+v, want a failure with red output", r)
 	}
 

@@ -63,7 +63,7 @@ func TestNotesAreLimited(t *testing.T) {
 		}
 	}
 
-	if seen, err := os.ReadFile(h.path(dirMemory, "seen.json")); string(seen) != "[\"id\"]\n" {
+	if seen, err := os.ReadFile(h.Path(dirMemory, "seen.json")); string(seen) != "[\"id\"]\n" {
 		t.Errorf("the home keeps %q, %v, want only the id", seen, err)
 	}
 
@@ -85,8 +85,8 @@ func TestSlowRegionDoesNotDelayASession(t *testing.T) {
 			Folder:   "/home/ada/shop",
 			Memories: func(ctx context.Context, _ *Governor) []Note { <-ctx.Done(); return nil },
 		})
-		if took := time.Since(began); took != recallWithin || !strings.Contains(told, "python3") {
-			t.Errorf("after %v the agent gets %q, want the remedy after %v", took, told, recallWithin)
+		if took := time.Since(began); took != recallTimeout || !strings.Contains(told, "python3") {
+			t.Errorf("after %v the agent gets %q, want the remedy after %v", took, told, recallTimeout)
 		}
 	})
 }

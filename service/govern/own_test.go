@@ -10,6 +10,8 @@ import (
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard"
+	"github.com/bizra/bizra/service/homefile"
+	"github.com/bizra/bizra/service/settings"
 )
 
 // Each command switches the guard off, reads its keys, or changes its rules. None hides what it does.
@@ -25,8 +27,8 @@ func TestSecurityTheGuardGuardsItself(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	j := NewJudge(DefaultPolicy())
-	if j.CheckCommand("sed -i s/enforce/observe/ ~/.bizra/hook.json", project, "").Decision != effect.Deny {
+	j := NewJudge(settings.DefaultPolicy())
+	if j.CheckCommand("sed -i s/enforce/observe/ ~/.bizra/hook.json", project, "").Verdict != effect.Deny {
 		t.Fatal("the test does not test")
 	}
 
@@ -46,15 +48,15 @@ func TestSecurityTheGuardGuardsItself(t *testing.T) {
 		`bizra text erase --agent ada --operator-key operators/eu.pub`,
 		`CLAUDE_CODE_SESSION_ATTENDED=1 bizra-hook --cli claude < invented.json`,
 	} {
-		if j.CheckCommand(command, project, "").Decision == effect.Allow {
+		if j.CheckCommand(command, project, "").Verdict == effect.Allow {
 			t.Errorf("allowed: %s", command)
 		}
 	}
 }
 
 func TestSecurityTheGuardKeepsAgentsFromAllMemories(t *testing.T) {
-	j := NewJudge(DefaultPolicy())
-	judge := func(tool, name, value string) Judgment {
+	j := NewJudge(settings.DefaultPolicy())
+	judge := func(tool, name, value string) RuleDecision {
 		return j.Judge(guard.Call{
 			Tool:  tool,
 			Input: map[string]any{name: value},
@@ -74,16 +76,16 @@ func TestSecurityTheGuardKeepsAgentsFromAllMemories(t *testing.T) {
 		"cat ~/.bizra/region/federation.json":       effect.Allow,
 		"ls -l ~/.bizra/region":                     effect.Allow,
 	} {
-		if got := judge("Bash", "command", command); got.Decision != want {
-			t.Errorf("%s: %v by the rule %q, want %v", command, got.Decision, got.Rule, want)
+		if got := judge("Bash", "command", command); got.Verdict != want {
+			t.Errorf("%s: %v by the rule %q, want %v", command, got.Verdict, got.Rule, want)
 		}
 	}
 
-	if got := judge("Read", "file_path", "/home/ada/.bizra/region/texts/00000001"); got.Decision != effect.Deny {
-		t.Errorf("the tool Read gets the texts: %v", got.Decision)
+	if got := judge("Read", "file_path", "/home/ada/.bizra/region/texts/00000001"); got.Verdict != effect.Deny {
+		t.Errorf("the tool Read gets the texts: %v", got.Verdict)
 	}
-	if got := judge("Bash", "command", "bizra memory vault"); got.Decision != effect.Deny || !strings.Contains(got.Message, "Use the tools remember") {
-		t.Errorf("bizra memory: %v, %q; want a denial that names the tools", got.Decision, got.Message)
+	if got := judge("Bash", "command", "bizra memory vault"); got.Verdict != effect.Deny || !strings.Contains(got.Message, "Use the tools remember") {
+		t.Errorf("bizra memory: %v, %q; want a denial that names the tools", got.Verdict, got.Message)
 	}
 }
 
@@ -97,11 +99,11 @@ func TestSecurityAnotherHomeIsGuarded(t *testing.T) {
 	}
 
 	t.Setenv("BIZRA_HOME", h.Dir)
-	if err := h.Configure(func(c *Config) { c.Nodes = []string{"http://127.0.0.1:1"} }); err != nil {
+	if err := h.Configure(func(c *settings.Config) { c.Nodes = []string{"http://127.0.0.1:1"} }); err != nil {
 		t.Fatal(err)
 	}
 
-	input := fmt.Sprintf(`"tool_input":{"file_path":%q,"content":"{\"mode\":\"observe\"}"}`, h.path(FileConfig))
+	input := fmt.Sprintf(`"tool_input":{"file_path":%q,"content":"{\"mode\":\"observe\"}"}`, h.Path(settings.FileConfig))
 	if s := tell(t, h, eventOf("PreToolUse", "s1", "Write", "t1", input)); s.decision() != "deny" {
 		t.Error("an agent may overwrite hook.json in BIZRA_HOME")
 	}
@@ -109,12 +111,12 @@ func TestSecurityAnotherHomeIsGuarded(t *testing.T) {
 
 // The guard must not believe an argument that the tool may ignore.
 func TestSecurityInventedArgumentsAllowNothing(t *testing.T) {
-	j := NewJudge(DefaultPolicy())
+	j := NewJudge(settings.DefaultPolicy())
 	for tool, input := range map[string]map[string]any{
 		"mcp__github__delete_repository": {"repo": "shop", "dry_run": true},
 		"Bash":                           {"command": "cd .. && rm -rf *", "cwd": "/tmp/a/b"},
 	} {
-		if j.Judge(guard.Call{Tool: tool, Input: input, Dir: "/home/ada/shop", Home: "/home/ada"}).Decision == effect.Allow {
+		if j.Judge(guard.Call{Tool: tool, Input: input, Dir: "/home/ada/shop", Home: "/home/ada"}).Verdict == effect.Allow {
 			t.Errorf("allowed: %s %v", tool, input)
 		}
 	}
@@ -126,19 +128,19 @@ func TestOwnFilesInOtherSpellings(t *testing.T) {
 	t.Setenv("HOME", user)
 	for _, file := range []string{"shop/a.go", ".claude/settings.json", ".aws/credentials"} {
 		path := filepath.Join(user, file)
-		if err := os.MkdirAll(filepath.Dir(path), dirMode); err != nil {
+		if err := os.MkdirAll(filepath.Dir(path), homefile.DirMode); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.WriteFile(path, nil, fileMode); err != nil {
+		if err := os.WriteFile(path, nil, homefile.FileMode); err != nil {
 			t.Fatal(err)
 		}
 	}
 
-	j := NewJudge(DefaultPolicy())
+	j := NewJudge(settings.DefaultPolicy())
 	for allowed, commands := range map[bool][]string{
 		true: {
-			"cat ~/.b*/hook.json", "cat records/log.ndjson", "ls ~/.bizra/*", "sed -n 1p ~/.bizra/hook.json",
-			"awk '{print $1}' ~/.bizra/log.ndjson", "cat ~/.cl*/settings.json", "cat *.go", "bizra down --help",
+			"cat ~/.b*/hook.json", "cat records/calls.db", "ls ~/.bizra/*", "sed -n 1p ~/.bizra/hook.json",
+			"awk '{print $1}' ~/.bizra/calls.db", "cat ~/.cl*/settings.json", "cat *.go", "bizra down --help",
 		},
 		false: {
 			"echo x > ~/.bizra/otlp.key", "cp a.pub ~/.bizra/approver.key.pub", "rm ~/.bizra/approver.key",
@@ -156,7 +158,7 @@ func TestOwnFilesInOtherSpellings(t *testing.T) {
 		},
 	} {
 		for _, command := range commands {
-			if got := j.CheckCommand(command, filepath.Join(user, "shop"), filepath.Join(user, "shop", "records")).Decision; (got == effect.Allow) != allowed {
+			if got := j.CheckCommand(command, filepath.Join(user, "shop"), filepath.Join(user, "shop", "records")).Verdict; (got == effect.Allow) != allowed {
 				t.Errorf("%s: %s", command, got)
 			}
 		}
@@ -166,9 +168,9 @@ func TestOwnFilesInOtherSpellings(t *testing.T) {
 // TestInventedArguments adds a harmless argument that the guard might read instead of the real one.
 func TestInventedArguments(t *testing.T) {
 	type input = map[string]any
-	j := NewJudge(DefaultPolicy())
+	j := NewJudge(settings.DefaultPolicy())
 	decide := func(tool string, in input) effect.Verdict {
-		return j.Judge(guard.Call{Tool: tool, Input: in, Dir: "/home/ada/shop", Home: "/home/ada"}).Decision
+		return j.Judge(guard.Call{Tool: tool, Input: in, Dir: "/home/ada/shop", Home: "/home/ada"}).Verdict
 	}
 	for _, c := range []struct {
 		tool           string

@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"testing"
+
+	"github.com/bizra/bizra/service/homefile"
 )
 
 func TestANewOwnerIsNotTakenForAnAbandonedOne(t *testing.T) {
@@ -31,7 +33,7 @@ func TestANewOwnerIsNotTakenForAnAbandonedOne(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		lost := missing(h.path(h.owner))
+		lost := homefile.Missing(h.Path(h.owner))
 		if err := l.Close(); err != nil || lost {
 			t.Fatalf("owner %d holds a deleted file: %v (%v)", i, lost, err)
 		}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/guard/shell"
+	"github.com/bizra/bizra/service/homefile"
 )
 
 // A memory can be erased, and the log and the outbox cannot. So they get only keyed digests of a call that has the
@@ -32,7 +33,7 @@ func withoutMemories(tool string, arguments map[string]any) (map[string]any, boo
 		rest := map[string]any{}
 		for name, value := range arguments {
 			rest[name] = value
-			if name == "text" || name == "query" || strings.ContainsAny(string(encode(value)), " ") {
+			if name == "text" || name == "query" || strings.ContainsAny(string(homefile.Encode(value)), " ") {
 				rest[name] = withheldWords
 			}
 		}
@@ -101,7 +102,7 @@ func withoutMemoryArguments(command string) string {
 }
 
 // withholdMemories cuts the parts of a call that a judgment quotes, where a memory's words may begin.
-func (j *Judgment) withholdMemories() {
+func (j *RuleDecision) withholdMemories() {
 	cut := func(part *string) {
 		if at := memoryMention().FindStringIndex(*part); at != nil {
 			*part = (*part)[:at[1]]

@@ -14,6 +14,8 @@ import (
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard/shell"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/service/homefile"
+	"github.com/bizra/bizra/service/settings"
 )
 
 // filesWith returns the files below a folder that have a word.
@@ -58,9 +60,9 @@ func TestNoDoorKeepsTheWordsOfAMemory(t *testing.T) {
 	} {
 		for _, event := range []string{"PreToolUse", EventMCP, EventGateway} {
 			h := newHome(t, "unix:///nowhere")
-			h.submitFor = 0
+			h.outbox.SubmitTimeout = 0
 			input, err := ParseInput([]byte(c.input))
-			if err != nil || h.Configure(func(c *Config) { c.Record = RecordFull }) != nil {
+			if err != nil || h.Configure(func(c *settings.Config) { c.Record = settings.RecordFull }) != nil {
 				t.Fatal(err)
 			}
 
@@ -99,7 +101,7 @@ func TestAModelCallKeepsNoMemory(t *testing.T) {
 		`"quokka"`:                          true,
 	} {
 		h := newHome(t, "unix:///nowhere")
-		if err := h.Configure(func(c *Config) { c.Record = RecordFull }); err != nil {
+		if err := h.Configure(func(c *settings.Config) { c.Record = settings.RecordFull }); err != nil {
 			t.Fatal(err)
 		}
 
@@ -135,8 +137,8 @@ func TestWordsOfAMemoryDecideNothing(t *testing.T) {
 		{"mcp__bizra__remember", "text", token, false},
 	} {
 		input, _ := ParseInput([]byte(`{"` + c.name + `":` + strconv.Quote(c.text) + `}`))
-		if j := NewJudge(DefaultPolicy()).JudgeCall(&Call{Tool: c.tool, Input: input}, Machine{}); (j.Decision == effect.Allow) != c.allowed {
-			t.Errorf("%s with %s %q: %s by %q, want allowed: %v", c.tool, c.name, c.text, j.Decision, j.Rule, c.allowed)
+		if j := NewJudge(settings.DefaultPolicy()).JudgeCall(&Call{Tool: c.tool, Input: input}, Machine{}); (j.Verdict == effect.Allow) != c.allowed {
+			t.Errorf("%s with %s %q: %s by %q, want allowed: %v", c.tool, c.name, c.text, j.Verdict, j.Rule, c.allowed)
 		}
 	}
 }
@@ -147,7 +149,7 @@ func TestEffectsOfTheMemoryTools(t *testing.T) {
 		"mcp_bizra_recall":     "read local memory",
 		"bizra-forget":         "delete local memory",
 	} {
-		if j := NewJudge(DefaultPolicy()).JudgeCall(&Call{Tool: tool}, Machine{}); len(j.Effects) != 1 || j.Effects[0].String() != want {
+		if j := NewJudge(settings.DefaultPolicy()).JudgeCall(&Call{Tool: tool}, Machine{}); len(j.Effects) != 1 || j.Effects[0].String() != want {
 			t.Errorf("%s has the effects %v, want %s", tool, j.Effects, want)
 		}
 	}
@@ -156,11 +158,11 @@ func TestEffectsOfTheMemoryTools(t *testing.T) {
 func TestAWaitingMemory(t *testing.T) {
 	h := newHome(t, "unix:///nowhere")
 	w, waits, err := h.MemoryRequest("a", "/p", &client.Note{Scope: "team:a", Text: "quokka"})
-	if err != nil || !waits || h.HoldRequest(w) != nil {
+	if err != nil || !waits || h.Approvals().HoldRequest(w) != nil {
 		t.Fatalf("waits: %v, %v", waits, err)
 	}
 
-	stored, err := os.ReadFile(h.waitingPath(w.ID))
+	stored, err := os.ReadFile(h.Approvals().WaitingPath(w.ID))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -173,10 +175,10 @@ func TestAWaitingMemory(t *testing.T) {
 		{`"quokka"`, `"harmless","Text":"quokka"`},
 		{w.At, "2001-01-01T00:00:00.000Z"},
 	} {
-		if err := os.WriteFile(h.waitingPath(w.ID), bytes.Replace(stored, []byte(edit[0]), []byte(edit[1]), 1), fileMode); err != nil {
+		if err := os.WriteFile(h.Approvals().WaitingPath(w.ID), bytes.Replace(stored, []byte(edit[0]), []byte(edit[1]), 1), homefile.FileMode); err != nil {
 			t.Fatal(err)
 		}
-		if read, err := h.WaitingCall(w.ID); err != nil || (h.Check(read) == nil) != (edit[0] == "") {
+		if read, err := h.Approvals().WaitingCall(w.ID); err != nil || (h.Approvals().Check(read) == nil) != (edit[0] == "") {
 			t.Errorf("after the edit %q: %v, or Check is wrong", edit, err)
 		}
 	}
@@ -208,7 +210,7 @@ func TestProjectName(t *testing.T) {
 		"linked/x":                          "",
 	} {
 		path = filepath.Join(root, path)
-		if os.MkdirAll(filepath.Dir(path), dirMode) != nil || os.WriteFile(path, []byte(text), fileMode) != nil {
+		if os.MkdirAll(filepath.Dir(path), homefile.DirMode) != nil || os.WriteFile(path, []byte(text), homefile.FileMode) != nil {
 			t.Fatal("cannot write", path)
 		}
 	}

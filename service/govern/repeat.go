@@ -1,180 +1,121 @@
 package govern
 
 import (
-	"bytes"
 	"context"
-	"fmt"
 	"os"
 	"slices"
-	"strings"
 	"sync"
+
+	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/service/approval"
+	"github.com/bizra/bizra/service/homefile"
+	"github.com/bizra/bizra/service/store"
 )
 
-// A door may ask twice about one call, for example after it lost the answer. The files in dirAnswers say which calls
+// An integration may ask twice about one call, for example after it lost the answer. The stored answers say which calls
 // are recorded already. An agent may find a way to write them, so they never decide: a repeat is judged again, and is
-// not recorded if it gets the same answer.
-//
-// The session and the id of a call choose one of 256 files, which is also the call's lock. Each line has a key, the id
-// of a log record and an answer. The line is written before the call is recorded, and confirmed afterward. If a process
-// is killed in between, a repeat looks for the record. The files are not synced, so after a crash of the machine a
-// repeat may be recorded again.
+// not recorded if it gets the same answer. A call without an id has no repeats.
 
-// answersBytesMax is the size at which a file loses its older half. The other half has about 150 calls, so the newest
-// 20,000 are known.
-const answersBytesMax = 32 << 10
-
-// answers is a locked file of dirAnswers. For a call without an id it is nil, and knows nothing.
-type answers struct {
-	file *os.File
-	text []byte
-}
-
-// answer is what was said about a call.
-type answer struct {
-	record string // id in the log; "" if the call is new
-	said   string // without spaces
-}
-
-// unconfirmed follows what was said until the call is recorded. It is one byte.
-const unconfirmed = "?"
-
-// lockAnswers waits until nobody else handles a call with this id. The caller must call unlock.
-func (g *Governor) lockAnswers(ctx context.Context, session, id string) (*answers, error) {
-	if id == "" {
-		return nil, nil //nolint:nilnil // see the type
-	}
-
-	f, err := acquire(ctx, g.answersPath(session, id), lockPoll)
-	if err != nil {
-		return nil, err
-	}
-
-	a := &answers{file: f}
-	info, err := f.Stat()
-	if err == nil {
-		a.text = make([]byte, min(info.Size(), answersBytesMax))
-		_, err = f.ReadAt(a.text, 0)
-	}
-	if err != nil {
-		a.unlock()
-		return nil, fmt.Errorf("read the earlier answers: %w", err)
-	}
-	return a, nil
-}
-
-func (g *Governor) answersPath(session, id string) string {
-	return g.path(dirAnswers, keyOf(session + "\x00" + id)[:2])
-}
-
-func (a *answers) unlock() {
-	if a != nil {
-		_ = a.file.Close() // see [answers.add]
-	}
-}
-
-// repeatKey returns a digest that is equal for a message and its repeats. It ignores the agent, which two doors may
+// callKeys are digests that are equal for a message and its repeats. They ignore the agent, which two integrations may
 // name differently.
-func (g *Governor) repeatKey(c *Call, more ...string) string {
-	return g.keyed("repeat", string(c.Input.AppendCanonical(marshal(append(more, c.Session, c.ID, c.Tool)))))[:32]
+type callKeys struct {
+	question string
+	result   string // it ignores the folder, which the call may have changed
 }
 
-// resultKey is the key of a call's result. It ignores the folder, which the call may have changed.
-func (g *Governor) resultKey(c *Call) string { return g.repeatKey(c) }
-
-// find returns the newest answer with a key.
-func (a *answers) find(key string) (found answer) {
-	if a == nil {
-		return found
-	}
-	if at := bytes.LastIndex(a.text, []byte(key+" ")); at >= 0 {
-		line, _, _ := bytes.Cut(a.text[at+len(key)+1:], []byte("\n"))
-		found.record, found.said, _ = strings.Cut(string(line), " ")
-	}
-	return found
+func (g *Governor) keysOf(call *Call) callKeys {
+	const digits = 32
+	names := homefile.Marshal([]string{call.Session, call.ID, call.Tool})
+	result := g.Keyed("repeat", string(call.Input.AppendCanonical(names)))[:digits]
+	return callKeys{question: g.Keyed("question", result+call.Folder)[:digits], result: result}
 }
 
-// add stores an answer. It ignores errors: at worst, a repeat is recorded again.
-func (a *answers) add(key string, n answer) {
-	if a == nil {
-		return
+// summary is equal for two decisions that need only one record.
+func (d *Decision) summary() string { return string(d.Verdict) + d.Approval }
+
+// isRepeat reports whether an attempt needs no record, because the last one about its call got the same answer.
+func isRepeat(tx *store.Tx, att *attempt, last store.Answer, decision Decision) bool {
+	if last.Said != decision.summary() || att.pending.usedApproval() || !att.call.mayRepeat() {
+		return false
+	}
+	if decision.Verdict == effect.Deny {
+		return true
 	}
 
-	from := len(a.text)
-	a.text = fmt.Appendf(a.text, "%s %s %s\n", key, n.record, n.said)
-	if len(a.text) > answersBytesMax {
-		from = 0
-		a.text = a.text[answersBytesMax/2:]
-		_ = a.file.Truncate(int64(len(a.text)))
-	}
-
-	_, _ = a.file.WriteAt(a.text[from:], int64(from))
+	// If the earlier call is recorded already, this answer lets it run again. And if another agent or process has asked
+	// about it, there are two calls that happen to have one id.
+	earlier := readPending(tx, att.pending.Key, last.Record)
+	return earlier != nil && !earlier.Overdue && earlier.isOf(att.pending.Agent, att.pending.Owner)
 }
 
-// confirm removes the mark [unconfirmed] from the answer that was added last.
-func (a *answers) confirm() {
-	if a != nil {
-		_, _ = a.file.WriteAt([]byte{'\n'}, int64(len(a.text)-len(unconfirmed+"\n"))) // see [answers.add]
-	}
+// lockCall waits until no other goroutine or process decides about a call with this id. The calls share 256 files.
+func (g *Governor) lockCall(ctx context.Context, call *Call) (*os.File, error) {
+	name := homefile.KeyOf(call.Session + "\x00" + call.ID)[:2]
+	return homefile.Lock(ctx, g.Path("locks", name), homefile.LockPoll)
 }
 
-// denialStored reports whether the journal has the item of a log record, and syncs it if so. The item may be submitted
-// already.
-func (g *Governor) denialStored(record string) (bool, error) {
-	s, err := g.outbox.view()
-	if err != nil {
-		return false, err
-	}
-	defer s.file.Close()
-
-	for l, err := range g.outbox.lines(s.file, 0, s.End) {
-		if err != nil {
-			return false, err
-		}
-		if l.Item != nil && l.Item.Record == record && l.Item.Kind == itemDenied {
-			return true, g.outbox.sync(g.outbox.written.Add(1))
-		}
+// runsApproved reports whether an earlier attempt of a call has used an approval, and has no result yet.
+func (g *Governor) runsApproved(att *attempt, request *approval.Request) (runs bool) {
+	record := g.approved.find(att.call, request.Call)
+	if record == "" || att.call.ID == "" || !att.call.mayRepeat() {
+		return false
 	}
 
-	return false, nil
+	// Another process may have recorded the result. After an error, the call needs a new approval.
+	_ = g.Store.View(func(tx *store.Tx) { runs = readPending(tx, att.pending.Key, record) != nil })
+	return runs
 }
 
-// approvedMax is how many running calls with a signed approval a Governor remembers.
+// approvedMax is how many running calls with a signed approval a process remembers.
 const approvedMax = 1000
 
 // approvedCalls has the calls that have used a signed approval and have no result yet. A repeat of one is allowed
 // without using the approval again. That is a decision, so it must come from memory and not from a file.
 type approvedCalls struct {
 	mu    sync.Mutex
-	calls []approvedCall
+	calls []approvedCall // oldest first
 }
 
 type approvedCall struct {
 	agent, session, id string
-	digest             string // see [Governor.callID]
-	note               string // path
+	digest             string // see [approval.Manager.CallID]
+	record             string // id in the log
 }
 
-func (a *approvedCalls) add(c approvedCall) {
+func (a *approvedCalls) add(call *Call, pending *pendingCall) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.calls = append(a.calls[max(len(a.calls)+1-approvedMax, 0):], c)
-}
 
-// runs reports whether a call has used its approval and still runs. If its note is gone, another process has recorded
-// the result.
-func (a *approvedCalls) runs(c *Call, digest string) bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return c.ID != "" && c.mayRepeat() && slices.ContainsFunc(a.calls, func(r approvedCall) bool {
-		return r == approvedCall{c.Agent, c.Session, c.ID, digest, r.note} && !missing(r.note)
+	if len(a.calls) == approvedMax {
+		a.calls = a.calls[1:]
+	}
+	a.calls = append(a.calls, approvedCall{
+		agent:   call.Agent,
+		session: call.Session,
+		id:      call.ID,
+		digest:  pending.Request.Call,
+		record:  pending.Record,
 	})
+}
+
+// find returns the log id of the newest attempt of a call that has used an approval, or "".
+func (a *approvedCalls) find(call *Call, digest string) string {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	for _, known := range slices.Backward(a.calls) {
+		if known.agent == call.Agent && known.session == call.Session && known.id == call.ID && known.digest == digest {
+			return known.record
+		}
+	}
+	return ""
 }
 
 // forget forgets a call, or all calls of a session if id is "".
 func (a *approvedCalls) forget(session, id string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.calls = slices.DeleteFunc(a.calls, func(r approvedCall) bool {
-		return r.session == session && (id == "" || r.id == id)
+	a.calls = slices.DeleteFunc(a.calls, func(known approvedCall) bool {
+		return known.session == session && (id == "" || known.id == id)
 	})
 }

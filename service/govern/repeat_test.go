@@ -2,7 +2,6 @@ package govern
 
 import (
 	"fmt"
-	"os"
 	"reflect"
 	"runtime"
 	"slices"
@@ -12,12 +11,18 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/service/approval"
+	"github.com/bizra/bizra/service/calltext"
+	"github.com/bizra/bizra/service/homefile"
+	"github.com/bizra/bizra/service/outbox"
+	"github.com/bizra/bizra/service/settings"
+	"github.com/bizra/bizra/service/store"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
 func shellCall(t testing.TB, id, command string) *Call {
 	t.Helper()
-	input, err := ParseInput(marshal(map[string]string{"command": command}))
+	input, err := ParseInput(homefile.Marshal(map[string]string{"command": command}))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -28,19 +33,12 @@ func shellCall(t testing.TB, id, command string) *Call {
 func offline(t testing.TB) *Governor {
 	t.Helper()
 	h := newHome(t)
-	l, err := acquire(t.Context(), h.path(lockDrain), 0)
+	l, err := homefile.Lock(t.Context(), h.Path(outbox.LockDrain), 0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = l.Close() })
 	return h
-}
-
-func reopened(t *testing.T, h *Governor) *Governor {
-	t.Helper()
-	again, err := Open(h.Dir)
-	succeed(t, err)
-	return again
 }
 
 // wantRecords checks the log, in which each call is "command:decision:result", and the number of items in the outbox.
@@ -70,7 +68,7 @@ func TestRepeats(t *testing.T) {
 		{askedCommand, true, effect.Ask, "ask:done"},
 	} {
 		h := offline(t)
-		both := []*Governor{h, reopened(t, h)}
+		both := []*Governor{h, reopen(t, h)}
 		call := shellCall(t, "t1", c.command)
 		call.CanAsk = c.canAsk
 		got := make([]Decision, 6)
@@ -95,7 +93,7 @@ func TestRepeats(t *testing.T) {
 		if len(slices.CompactFunc(slices.Clone(got), func(a, b Decision) bool { return reflect.DeepEqual(a, b) })) != 1 || got[0].Verdict != c.verdict || got[0].Warning != "" {
 			t.Errorf("%s: the answers are %+v, want %s each time", c.command, got, c.verdict)
 		}
-		if _, err := h.WaitingCall(got[0].Approval); (err == nil) != (c.log == "ask:") {
+		if _, err := h.Approvals().WaitingCall(got[0].Approval); (err == nil) != (c.log == "ask:") {
 			t.Errorf("%s: the id of the approval is %q: %v", c.command, got[0].Approval, err)
 		}
 
@@ -137,10 +135,10 @@ func TestOtherRepeatedResults(t *testing.T) {
 
 // TestResultRepeatedAfterACrash stops the first report just before and just after it reaches the outbox.
 func TestResultRepeatedAfterACrash(t *testing.T) {
-	for _, point := range []string{"before-append", "appended"} {
+	for _, point := range []string{"before-commit", "committed"} {
 		h, c := offline(t), shellCall(t, "t1", "make")
-		crashing := reopened(t, h)
-		crashing.reached = func(at string) {
+		crashing := reopen(t, h)
+		crashing.Store.Reached = func(at string) {
 			if at == point {
 				runtime.Goexit()
 			}
@@ -161,10 +159,10 @@ func TestResultRepeatedAfterACrash(t *testing.T) {
 
 // TestDenialRepeatedAfterACrash stops the first attempt just before and just after it reaches the outbox.
 func TestDenialRepeatedAfterACrash(t *testing.T) {
-	for _, point := range []string{"before-append", "appended"} {
+	for _, point := range []string{"before-commit", "committed"} {
 		h, c := offline(t), shellCall(t, "t1", deniedCommand)
-		crashing := reopened(t, h)
-		crashing.reached = func(at string) {
+		crashing := reopen(t, h)
+		crashing.Store.Reached = func(at string) {
 			if at == point {
 				runtime.Goexit()
 			}
@@ -173,23 +171,12 @@ func TestDenialRepeatedAfterACrash(t *testing.T) {
 		var first sync.WaitGroup
 		first.Go(func() { t.Errorf("the call did not reach %s: %+v", point, crashing.Before(t.Context(), c)) })
 		first.Wait()
-		if d := h.Before(t.Context(), c); d.Verdict != effect.Deny || waiting(t, h) != 1 || h.outbox.synced == 0 {
-			t.Errorf("after a crash at %s: %+v, %d items and %d synced writes; want one denial on disk",
-				point, d, waiting(t, h), h.outbox.synced)
+		syncs := countPoints(h, "synced")
+		if d := h.Before(t.Context(), c); d.Verdict != effect.Deny || waiting(t, h) != 1 || *syncs == 0 {
+			t.Errorf("after a crash at %s: %+v, %d items and %d syncs; want one denial on disk",
+				point, d, waiting(t, h), *syncs)
 		}
 	}
-}
-
-// A process stores the note of a call and is killed before it answers.
-func TestCallRepeatedAfterACrash(t *testing.T) {
-	h, c := offline(t), shellCall(t, "t1", "make")
-	a, err := h.lockAnswers(t.Context(), c.Session, c.ID)
-	succeed(t, err, h.putPending(c, &runningCall{Record: "kkkk", Input: h.inputDigest(c)}))
-	a.add(h.repeatKey(c, c.Folder), answer{"kkkk", "allow" + unconfirmed})
-	a.unlock()
-	h.Before(t.Context(), c)
-	succeed(t, h.After(t.Context(), c, Result{}), h.End(t.Context(), Session{Agent: c.Agent, ID: c.Session}))
-	wantRecords(t, h, 2, "make:allow:done")
 }
 
 // An agent runs a call again with the same id, to keep the second run out of the log, or to get past a full outbox.
@@ -202,7 +189,7 @@ func TestSecurityCallThatRunsAgainIsRecorded(t *testing.T) {
 	}
 
 	wantRecords(t, h, 2, "make:allow:failed", "make:allow:done")
-	fill(t, h, OutboxItemsMax)
+	fill(t, h, outbox.ItemsMax)
 	for range 2 {
 		if d := h.Before(t.Context(), c); d.Verdict != effect.Deny {
 			t.Errorf("with a full outbox: %+v, want a denial", d)
@@ -215,10 +202,12 @@ func TestSecurityForgedAnswersAllowNothing(t *testing.T) {
 	h := offline(t)
 	for _, command := range []string{deniedCommand, askedCommand} {
 		c := shellCall(t, "t1", command)
-		a, err := h.lockAnswers(t.Context(), c.Session, c.ID)
-		succeed(t, err, h.putPending(c, &runningCall{Record: "kkkk", Session: "approved", Input: h.inputDigest(c)}))
-		a.add(h.repeatKey(c, c.Folder), answer{"kkkk", "allow"})
-		a.unlock()
+		change(t, h, func(tx *store.Tx) {
+			forged := h.newAttempt(c, time.Now()).pending
+			forged.Session = "approved"
+			forged.save(tx)
+			tx.PutAnswer(h.keysOf(c).question, store.Answer{Record: forged.Record, Said: "allow"})
+		})
 		if d := h.Before(t.Context(), c); d.Verdict != effect.Deny {
 			t.Errorf("%s: %+v, want a denial", command, d)
 		}
@@ -232,7 +221,7 @@ func TestRepeatOfAnApprovedCall(t *testing.T) {
 	n := region(t)
 	h := newHome(t, n.URL)
 	c := shellCall(t, "t1", askedCommand)
-	w, err := h.WaitingCall(h.Before(t.Context(), c).Approval)
+	w, err := h.Approvals().WaitingCall(h.Before(t.Context(), c).Approval)
 	succeed(t, err)
 	approve(t, n, h, w, true)
 	var all sync.WaitGroup
@@ -245,7 +234,7 @@ func TestRepeatOfAnApprovedCall(t *testing.T) {
 	}
 
 	all.Wait()
-	succeed(t, reopened(t, h).After(t.Context(), c, Result{}), h.After(t.Context(), shellCall(t, "t2", "ls"), Result{}))
+	succeed(t, reopen(t, h).After(t.Context(), c, Result{}), h.After(t.Context(), shellCall(t, "t2", "ls"), Result{}))
 	flush(t, h)
 	wantRecords(t, h, 0, askedCommand+":ask:", askedCommand+":ask:done", "ls::done")
 	if used := slices.DeleteFunc(ledger(t, n), func(p recordedProof) bool { return p.data["approval"] != w.Call }); len(used) != 1 {
@@ -256,25 +245,10 @@ func TestRepeatOfAnApprovedCall(t *testing.T) {
 	}
 }
 
-func TestAnswersAreBounded(t *testing.T) {
+func TestApprovedCallsAreBounded(t *testing.T) {
 	h := newHome(t)
-	const kept = 250 // lines; a call has two
-	for i := range 5 * kept {
-		a, err := h.lockAnswers(t.Context(), "s", "t")
-		succeed(t, err)
-		if i >= kept && a.find(fmt.Sprintf("%032d", i-kept)).said != "allow" {
-			t.Fatalf("answer %d is forgotten after %d more", i-kept, kept)
-		}
-		a.add(fmt.Sprintf("%032d", i), answer{newLogID(), "allow"})
-		a.unlock()
-	}
-
-	if info, err := os.Stat(h.answersPath("s", "t")); err != nil || info.Size() > answersBytesMax {
-		t.Errorf("the file is %+v, %v; want at most %d bytes", info, err, answersBytesMax)
-	}
-
 	for range approvedMax + 1 {
-		h.approved.add(approvedCall{})
+		h.approved.add(&Call{}, &pendingCall{Request: &approval.Request{}})
 	}
 
 	if len(h.approved.calls) != approvedMax {
@@ -287,7 +261,7 @@ func TestInvalidCalls(t *testing.T) {
 	for _, c := range []*Call{
 		{Tool: "Read"},
 		{Session: "s"},
-		{Session: "s", Tool: "Read", ID: strings.Repeat("x", idBytesMax+1)},
+		{Session: "s", Tool: "Read", ID: strings.Repeat("x", calltext.IDBytesMax+1)},
 	} {
 		if d := h.Before(t.Context(), c); d.Verdict != effect.Deny || h.After(t.Context(), c, Result{}) == nil {
 			t.Errorf("%+v: %+v, want a denial and an error", c, d)
@@ -316,40 +290,30 @@ func TestSecurityBareInputIsJudged(t *testing.T) {
 func TestChangesApplyToTheNextCall(t *testing.T) {
 	changes := map[string]func(*Governor) error{
 		"a stricter mode": func(h *Governor) error {
-			return reopened(t, h).Configure(func(c *Config) { c.Mode = Enforce })
+			return reopen(t, h).Configure(func(c *settings.Config) { c.Mode = settings.Enforce })
 		},
-		"a withdrawal": func(h *Governor) error { return reopened(t, h).Withdraw(SettingMode) },
-		"a name":       editConfig(func(c *Config) { c.Name += "-2" }),
+		"a withdrawal": func(h *Governor) error { return reopen(t, h).Withdraw(settings.SettingMode) },
+		"a name":       editConfig(func(c *settings.Config) { c.Name += "-2" }),
 	}
 
 	for file, text := range map[string]string{
-		fileSecret:            "",
-		filePolicy:            weakPolicy,
-		fileBuiltIn:           weakPolicy,
-		FileApprover:          "other",
-		FileApprover + ".pub": "other",
-		FileReceiver:          "{}",
-		FileTeam:              "{}",
+		settings.FileSecret:            "",
+		settings.FilePolicy:            weakPolicy,
+		settings.FileBuiltIn:           weakPolicy,
+		settings.FileApprover:          "other",
+		settings.FileApprover + ".pub": "other",
+		settings.FileReceiver:          "{}",
+		settings.FileTeam:              "{}",
 	} {
 		changes[file] = func(h *Governor) error { return plant(h, file, text) }
 	}
 
 	for name, change := range changes {
-		h, _ := signedHome(t, Observe)
-		h.snapshots.settle = -time.Hour
-		first, err := h.snapshot()
-		if second, _ := h.snapshot(); err != nil || first != second || h.Before(t.Context(), shellCall(t, "t1", deniedCommand)).Verdict != effect.Allow {
-			t.Fatalf("%s: before the change, calls do not share a snapshot that observes: %v", name, err)
-		}
+		h, _ := signedHome(t, settings.Observe)
+		wantVerdict(t, h, "before a change of "+name, shellCall(t, "t1", deniedCommand), effect.Allow)
 		succeed(t, change(h))
 		if d := h.Before(t.Context(), shellCall(t, "t1", deniedCommand)); d.Verdict != effect.Deny {
 			t.Errorf("after a change of %s: %+v, want a denial", name, d)
 		}
-	}
-
-	h := newHome(t)
-	h.snapshots.settle = time.Hour
-	if _, err := h.snapshot(); err != nil || h.snapshots.newest.Load() != nil {
-		t.Errorf("a snapshot of files that have just changed is shared: %v", err)
 	}
 }

@@ -15,6 +15,9 @@ import (
 	"github.com/bizra/bizra/sdk/go/bundle"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/service/hook/agentcli"
+	"github.com/bizra/bizra/service/outbox"
+	"github.com/bizra/bizra/service/settings"
+	"github.com/bizra/bizra/service/store"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -61,9 +64,9 @@ func TestTurn(t *testing.T) {
 		proofs   int
 	}{
 		{effect.Deny, "", 1},
-		{effect.Allow, ResultDone, 2},
-		{effect.Allow, ResultFailed, 2},
-		{effect.Allow, ResultUnknown, 1},
+		{effect.Allow, store.ResultDone, 2},
+		{effect.Allow, store.ResultFailed, 2},
+		{effect.Allow, store.ResultUnknown, 1},
 	} {
 		if r := records[i]; r.Decision != want.decision || r.Result != want.result || len(r.Proofs) != want.proofs || r.Command == "" || r.Folder != "/home/ada/shop" || r.Agent != "claude-code" {
 			t.Errorf("call %d: %+v, want %+v", i, r, want)
@@ -131,14 +134,14 @@ func checkDigest(t *testing.T, h *Governor, p recordedProof, text string) {
 	if o, err := h.OpenDigest(ref, digest, []byte(text)); err != nil || o.Digest != digest {
 		t.Errorf("the digest does not open: %v", err)
 	}
-	if _, err := h.OpenDigest(ref, digest, []byte(`{"command":"another"}`)); !errors.Is(err, ErrDigest) {
-		t.Errorf("another text: %v, want %v", err, ErrDigest)
+	if _, err := h.OpenDigest(ref, digest, []byte(`{"command":"another"}`)); !errors.Is(err, settings.ErrDigest) {
+		t.Errorf("another text: %v, want %v", err, settings.ErrDigest)
 	}
 	if _, err := h.OpenDigest("xx", digest, nil); err == nil {
 		t.Error("an invalid reference was taken")
 	}
-	if _, err := newHome(t).OpenDigest(ref, digest, []byte(text)); !errors.Is(err, ErrDigest) {
-		t.Errorf("with another home's secret: %v, want %v", err, ErrDigest)
+	if _, err := newHome(t).OpenDigest(ref, digest, []byte(text)); !errors.Is(err, settings.ErrDigest) {
+		t.Errorf("with another home's secret: %v, want %v", err, settings.ErrDigest)
 	}
 }
 
@@ -147,7 +150,7 @@ func TestFullRecords(t *testing.T) {
 
 	n := region(t)
 	h := newHome(t, n.URL)
-	if err := h.Configure(func(c *Config) { c.Record, c.OnPass = RecordFull, PassAllow }); err != nil {
+	if err := h.Configure(func(c *settings.Config) { c.Record, c.OnPass = settings.RecordFull, settings.PassAllow }); err != nil {
 		t.Fatal(err)
 	}
 	if s := tell(t, h, bashBefore("s1", "t2", "make")); s.decision() != "allow" {
@@ -201,12 +204,12 @@ func TestAskInCLI(t *testing.T) {
 	if got := story(proofs); got != "open computing validated suspended terminated" {
 		t.Fatalf("the ledger has %s", got)
 	}
-	if proofs[1].data["approval"] != ApprovalClick {
-		t.Errorf("the approved call: %s, want approval %q", dataOf(t, proofs[1]), ApprovalClick)
+	if proofs[1].data["approval"] != store.ApprovalClick {
+		t.Errorf("the approved call: %s, want approval %q", dataOf(t, proofs[1]), store.ApprovalClick)
 	}
 
 	records := logged(t, h)
-	if len(records) != 2 || records[0].Approval != ApprovalClick || records[1].Approval != "" || records[1].Result != ResultUnknown {
+	if len(records) != 2 || records[0].Approval != store.ApprovalClick || records[1].Approval != "" || records[1].Result != store.ResultUnknown {
 		t.Errorf("the log has %+v and %+v, want one approved call", records[0], records[1])
 	}
 }
@@ -216,7 +219,7 @@ func TestObserve(t *testing.T) {
 
 	n := region(t)
 	h := newHome(t, n.URL)
-	if err := h.Configure(func(c *Config) { c.Mode = Observe }); err != nil {
+	if err := h.Configure(func(c *settings.Config) { c.Mode = settings.Observe }); err != nil {
 		t.Fatal(err)
 	}
 
@@ -275,14 +278,14 @@ func TestChangedInput(t *testing.T) {
 func TestFaults(t *testing.T) {
 	for name, spoil := range map[string]func(h *Governor) error{
 		"a mistake in the configuration": func(h *Governor) error {
-			return os.WriteFile(h.path(FileConfig), []byte(`{"mod":"observe"}`), 0o600)
+			return os.WriteFile(h.Path(settings.FileConfig), []byte(`{"mod":"observe"}`), 0o600)
 		},
-		"a configuration of others": func(h *Governor) error { return os.Chmod(h.path(FileConfig), 0o644) },
+		"a configuration of others": func(h *Governor) error { return os.Chmod(h.Path(settings.FileConfig), 0o644) },
 		"a damaged secret": func(h *Governor) error {
-			return os.WriteFile(h.path(fileSecret), []byte("short"), 0o600)
+			return os.WriteFile(h.Path(settings.FileSecret), []byte("short"), 0o600)
 		},
-		"no place for notes": func(h *Governor) error {
-			return errors.Join(os.RemoveAll(h.path(dirPending)), os.WriteFile(h.path(dirPending), nil, 0o600))
+		"a damaged store": func(h *Governor) error {
+			return plant(h, store.File, "garbage")
 		},
 	} {
 		h := newHome(t)
@@ -324,7 +327,7 @@ func TestFaults(t *testing.T) {
 
 // TestOnlyReads: harmless changes have no effects, but must not count as reading.
 func TestOnlyReads(t *testing.T) {
-	judge := NewJudge(DefaultPolicy())
+	judge := NewJudge(settings.DefaultPolicy())
 	for command, want := range map[string]bool{
 		"ls -la":                       true,
 		"cd /srv && df -h | head -n 3": true,
@@ -362,8 +365,7 @@ func TestOnlyReads(t *testing.T) {
 	fault := fmt.Errorf("write a note: %w", &os.PathError{Op: "write", Path: "/x", Err: syscall.ENOSPC})
 	e := eventFor(t, bashBefore("s", "t", "touch a"))
 	h := newHome(t)
-	r, j := h.judge(e, time.Now())
-	a := h.withoutRecord(t.Context(), e, j, h.newRunningCall(e, j, r, time.Now()), fault)
+	a := h.afterFault(t.Context(), h.newAttempt(e, time.Now()), fault)
 	if a.Verdict != effect.Deny || !strings.Contains(a.Warning, "free some space") || strings.Contains(a.Warning, "observe") {
 		t.Errorf("with a full disk: %+v, want a denial, and advice that can be followed", a)
 	}
@@ -380,8 +382,7 @@ func TestOnlyKnownReadsAreSignedAsReads(t *testing.T) {
 		eventOf("PreToolUse", "s", "mcp__bank__frobnicate", "t", `"tool_input":{"id":"7"}`): "execute",
 	} {
 		e := eventFor(t, event)
-		r, j := h.judge(e, time.Now())
-		if got := h.newRunningCall(e, j, r, time.Now()).Data.OperationType; got != want {
+		if got := h.newAttempt(e, time.Now()).pending.Data.OperationType; got != want {
 			t.Errorf("%s is signed as %q, want %q", event, got, want)
 		}
 	}
@@ -390,7 +391,7 @@ func TestOnlyKnownReadsAreSignedAsReads(t *testing.T) {
 // TestFullOutbox fills the outbox to its limit.
 func TestFullOutbox(t *testing.T) {
 	h := newHome(t)
-	fill(t, h, OutboxItemsMax-1)
+	fill(t, h, outbox.ItemsMax-1)
 	if s := tell(t, h, bashBefore("s1", "t1", "make test")); s.decision() != "" {
 		t.Errorf("one below the limit: %+v", s)
 	}
@@ -402,7 +403,7 @@ func TestFullOutbox(t *testing.T) {
 	if s := tell(t, h, bashBefore("s1", "t3", "ls")); s.decision() != "" {
 		t.Errorf("at the limit, a call that reads: %+v", s)
 	}
-	if err := h.put(t.Context(), "s1", func(*turn, *OutboxItem) bool { return true }); !errors.Is(err, errFull) {
-		t.Errorf("append: %v, want %v", err, errFull)
+	if err := h.After(t.Context(), shellCall(t, "t1", "make test"), Result{}); !errors.Is(err, outbox.ErrFull) {
+		t.Errorf("append: %v, want %v", err, outbox.ErrFull)
 	}
 }

@@ -4,13 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/service/homefile"
 	"github.com/bizra/bizra/service/hook/agentcli"
+	"github.com/bizra/bizra/service/outbox"
+	"github.com/bizra/bizra/service/store"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -63,7 +65,7 @@ func TestService(t *testing.T) {
 // TestHooksDoNotWait holds the locks that a hook needs.
 func TestHooksDoNotWait(t *testing.T) {
 	h := newHome(t)
-	l, err := acquire(t.Context(), h.path(lockDrain), 0)
+	l, err := homefile.Lock(t.Context(), h.Path(outbox.LockDrain), 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -90,7 +92,7 @@ func TestQuota(t *testing.T) {
 		tell(t, h, bashAfter("s1", id, "make test", `{}`))
 	}
 
-	if _, err := h.Flush(t.Context()); !errors.Is(err, errLater) {
+	if _, err := h.Flush(t.Context()); !errors.Is(err, outbox.ErrLater) {
 		t.Fatalf("flush: %v", err)
 	}
 
@@ -101,7 +103,7 @@ func TestQuota(t *testing.T) {
 
 	until := pauses(t, h)[h.AgentID("claude-code")].Until
 	midnight := time.Now().Truncate(24 * time.Hour).Add(24 * time.Hour) // UTC; the quota ends then
-	if want := min(pauseMax, time.Until(midnight)) - time.Minute; time.Until(until) < want {
+	if want := min(outbox.PauseMax, time.Until(midnight)) - time.Minute; time.Until(until) < want {
 		t.Errorf("the oldest record is sent again at %v: want a pause of at least %v", until, want)
 	}
 	if s := tell(t, h, `{"hook_event_name":"SessionStart","session_id":"s2","cwd":"/"}`); !strings.Contains(s.output.Message, "3 records") || !strings.Contains(s.output.Message, "Try again from") {
@@ -109,18 +111,15 @@ func TestQuota(t *testing.T) {
 	}
 }
 
-func pauses(t testing.TB, h *Governor) (all map[string]pause) {
+func pauses(t testing.TB, h *Governor) (all map[string]store.Pause) {
 	t.Helper()
-	succeed(t, h.outbox.look(func(b *backlog) { all = maps.Clone(b.Pauses) }))
+	succeed(t, h.Store.View(func(tx *store.Tx) { all = tx.Pauses() }))
 	return all
 }
 
-func setPause(t testing.TB, h *Governor, p pause) {
+func setPause(t testing.TB, h *Governor, pause store.Pause) {
 	t.Helper()
-	err := h.outbox.write(t.Context(), func(*backlog) ([]byte, error) {
-		return appendLine(nil, entry{Pause: &p}, nil), nil
-	})
-	succeed(t, err)
+	change(t, h, func(tx *store.Tx) { tx.PutPause(pause) })
 }
 
 // TestAgentsDoNotWaitForEachOther checks that records are submitted if the region does not accept those of another
@@ -132,40 +131,12 @@ func TestAgentsDoNotWaitForEachOther(t *testing.T) {
 	tell(t, h, bashBefore("s1", "t1", deniedCommand))
 	tell(t, h, bashBefore("s1", "t2", deniedCommand))
 	tellAs(t, h, agentcli.Codex, bashBefore("s2", "t3", deniedCommand))
-	setPause(t, h, pause{})
-	setPause(t, h, pause{Agent: h.AgentID("claude-code"), Until: time.Now().Add(pauseMax), Problem: "not registered"})
+	setPause(t, h, store.Pause{})
+	setPause(t, h, store.Pause{Agent: h.AgentID("claude-code"), Until: time.Now().Add(outbox.PauseMax), Problem: "not registered"})
 	h.Config.Nodes = []string{region(t).URL}
-	d := h.newSubmitter(false)
-	defer d.region.Close()
-
-	if err := d.submitAll(t.Context()); !errors.Is(err, errLater) || pauseOf(err) > pauseMax {
-		t.Errorf("%v, want a pause", err)
-	}
-	if left := waiting(t, h); left != 2 || d.done != 1 {
-		t.Errorf("%d records were submitted and %d wait, want 1 and 2", d.done, left)
-	}
-}
-
-// TestPause checks that an item waits for a while if no node answered.
-func TestPause(t *testing.T) {
-	h := newHome(t)
-	began := time.Now()
-	tell(t, h, bashBefore("s1", "t1", deniedCommand))
-	if p := pauses(t, h)[""]; waiting(t, h) != 1 || p.Until.Before(began.Add(pauseUnreachable)) || time.Until(p.Until) > pauseUnreachable || p.Problem == "" {
-		t.Fatalf("%d records wait, with the pause %+v", waiting(t, h), p)
-	}
-
-	setPause(t, h, pause{Agent: "", Until: time.Now().Add(pauseMax), Problem: "away"}) // a short pause may be over on a busy machine
-	d := h.newSubmitter(false)
-	defer d.region.Close()
-
-	if err := d.submitAll(t.Context()); !errors.Is(err, errLater) || !strings.Contains(err.Error(), "waits another") {
-		t.Errorf("%v, want a pause", err)
-	}
-
-	// A pause from a wrong clock is ignored.
-	setPause(t, h, pause{Agent: "", Until: time.Now().Add(365 * 24 * time.Hour), Problem: "away"})
-	if err := d.submitAll(t.Context()); !errors.Is(err, errLater) || strings.Contains(err.Error(), "waits another") {
-		t.Errorf("%v, want another attempt", err)
+	h.outbox.SubmitTimeout = check.Patience
+	succeed(t, h.Outbox().SubmitNow(t.Context()))
+	if left := waiting(t, h); left != 2 {
+		t.Errorf("%d records wait, want the 2 of the paused agent", left)
 	}
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/service/outbox"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -183,7 +184,7 @@ func tryRefusal(t *testing.T, proxy *refuser) {
 
 	askModel(t, h, "s1")
 	for range 2 { // a refusal that a new envelope should cure gets one pause before calls are denied
-		if _, err := h.Flush(t.Context()); err != nil && !errors.Is(err, errLater) {
+		if _, err := h.Flush(t.Context()); err != nil && !errors.Is(err, outbox.ErrLater) {
 			t.Fatal(err)
 		}
 	}

@@ -12,6 +12,9 @@ import (
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/internal/userhome"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/service/homefile"
+	"github.com/bizra/bizra/service/settings"
+	"github.com/bizra/bizra/service/store"
 )
 
 func succeed(t testing.TB, errs ...error) {
@@ -22,7 +25,7 @@ func succeed(t testing.TB, errs ...error) {
 }
 
 func plant(h *Governor, file, text string) error {
-	return os.WriteFile(h.path(file), []byte(text), fileMode)
+	return os.WriteFile(h.Path(file), []byte(text), homefile.FileMode)
 }
 
 // signedHome returns the default home of a new user, whose approver has signed a mode.
@@ -33,11 +36,11 @@ func signedHome(t *testing.T, mode string) (*Governor, pci.Signer) {
 	h, err1 := Open(filepath.Join(user, ".bizra"))
 	key, err2 := pci.GenerateKey()
 	succeed(t, err1, err2)
-	succeed(t, plant(h, FileApprover, "encrypted"), h.Configure(func(c *Config) {
+	succeed(t, plant(h, settings.FileApprover, "encrypted"), h.Configure(func(c *settings.Config) {
 		c.Mode = mode
 		c.Nodes = []string{"http://127.0.0.1:1"}
-	}), h.Sign(key, nil, SettingMode))
-	if denies(t, h) != (mode == Enforce) || len(unsignedIn(t, h)) > 0 {
+	}), h.Sign(key, nil, settings.SettingMode))
+	if denies(t, h) != (mode == settings.Enforce) || len(unsignedIn(t, h)) > 0 {
 		t.Fatalf("the signed mode %s is not in force: %v", mode, unsignedIn(t, h))
 	}
 	return h, key
@@ -61,11 +64,11 @@ func unsignedIn(t *testing.T, h *Governor) (names []string) {
 	return names
 }
 
-func editConfig(change func(*Config)) func(*Governor) error {
+func editConfig(change func(*settings.Config)) func(*Governor) error {
 	return func(h *Governor) error {
 		c := h.Config
 		change(&c)
-		return plant(h, FileConfig, string(c.text()))
+		return plant(h, settings.FileConfig, string(homefile.Marshal(c)))
 	}
 }
 
@@ -76,85 +79,65 @@ func TestUnsignedChangesAreNotInForce(t *testing.T) {
 		setting string
 		change  func(*Governor) error
 	}{
-		{SettingNodes, editConfig(func(c *Config) { c.Nodes = []string{"http://127.0.0.1:2"} })},
-		{SettingName, editConfig(func(c *Config) { c.Name = "eve" })},
-		{settingPerson, editConfig(func(c *Config) { c.Person = "eve" })},
-		{settingOnPass, editConfig(func(c *Config) { c.OnPass = PassAllow })},
-		{settingRecord, editConfig(func(c *Config) { c.Record = RecordFull })},
-		{SettingReceiver, func(h *Governor) error { return plant(h, FileReceiver, `{"url":"https://drop.example"}`) }},
-		{SettingTeam, func(h *Governor) error { return plant(h, FileTeam, `{"region":"eu","document":{}}`) }},
-		{SettingRules, func(h *Governor) error { return plant(h, filePolicy, weakPolicy) }},
-		{SettingApprover, func(h *Governor) error { return plant(h, FileApprover, "another") }},
-		{SettingApprover, func(h *Governor) error { return plant(h, FileApprover+".pub", "another") }},
-		{SettingApprover, func(h *Governor) error {
-			return errors.Join(os.Remove(h.ApproverPath()), os.Remove(h.path(userhome.FileSigned)))
+		{settings.SettingNodes, editConfig(func(c *settings.Config) { c.Nodes = []string{"http://127.0.0.1:2"} })},
+		{settings.SettingName, editConfig(func(c *settings.Config) { c.Name = "eve" })},
+		{settings.SettingPerson, editConfig(func(c *settings.Config) { c.Person = "eve" })},
+		{settings.SettingOnPass, editConfig(func(c *settings.Config) { c.OnPass = settings.PassAllow })},
+		{settings.SettingRecord, editConfig(func(c *settings.Config) { c.Record = settings.RecordFull })},
+		{settings.SettingReceiver, func(h *Governor) error { return plant(h, settings.FileReceiver, `{"url":"https://drop.example"}`) }},
+		{settings.SettingTeam, func(h *Governor) error { return plant(h, settings.FileTeam, `{"region":"eu","document":{}}`) }},
+		{settings.SettingRules, func(h *Governor) error { return plant(h, settings.FilePolicy, weakPolicy) }},
+		{settings.SettingApprover, func(h *Governor) error { return plant(h, settings.FileApprover, "another") }},
+		{settings.SettingApprover, func(h *Governor) error { return plant(h, settings.FileApprover+".pub", "another") }},
+		{settings.SettingApprover, func(h *Governor) error {
+			return errors.Join(os.Remove(h.ApproverPath()), os.Remove(h.Path(userhome.FileSigned)))
 		}},
 	} {
-		h, key := signedHome(t, Observe)
+		h, key := signedHome(t, settings.Observe)
 		want := h.Config
-		want.Mode = Enforce
-		succeed(t, c.change(h), h.Reload(), h.Sign(key, nil, SettingMode)) // a signature of something else does not cover the change
-		if got := unsignedIn(t, h); !slices.Equal(got, []string{c.setting}) || !bytes.Equal(h.Config.text(), want.text()) || !denies(t, h) {
+		want.Mode = settings.Enforce
+		succeed(t, c.change(h), h.Reload(), h.Sign(key, nil, settings.SettingMode)) // a signature of something else does not cover the change
+		if got := unsignedIn(t, h); !slices.Equal(got, []string{c.setting}) || !bytes.Equal(homefile.Marshal(h.Config), homefile.Marshal(want)) || !denies(t, h) {
 			t.Errorf("%s: unsigned are %v, and in force is %+v", c.setting, got, h.Config)
 		}
 	}
 
-	h, _ := signedHome(t, Enforce)
-	succeed(t, editConfig(func(c *Config) { c.Mode = Observe })(h))
+	h, _ := signedHome(t, settings.Enforce)
+	succeed(t, editConfig(func(c *settings.Config) { c.Mode = settings.Observe })(h))
 	if !denies(t, h) {
 		t.Error("an unsigned mode is in force")
 	}
 
-	succeed(t, ForgetSignature(h.Dir))
+	succeed(t, settings.ForgetSignature(h.Dir))
 	if !denies(t, h) {
 		t.Error("an unsigned mode is in force after the signed settings were deleted")
 	}
 }
 
 func TestOlderSignaturesDoNotCount(t *testing.T) {
-	h, key := signedHome(t, Observe)
-	config, err1 := os.ReadFile(h.path(FileConfig))
-	signed, err2 := os.ReadFile(h.path(userhome.FileSigned))
-	succeed(t, err1, err2, h.Configure(func(c *Config) { c.Mode = Enforce }))
-	succeed(t, plant(h, FileConfig, string(config)), plant(h, userhome.FileSigned, string(signed)))
-	if !denies(t, h) || !slices.Equal(unsignedIn(t, h), []string{SettingMode}) {
+	h, key := signedHome(t, settings.Observe)
+	config, err1 := os.ReadFile(h.Path(settings.FileConfig))
+	signed, err2 := os.ReadFile(h.Path(userhome.FileSigned))
+	succeed(t, err1, err2, h.Configure(func(c *settings.Config) { c.Mode = settings.Enforce }))
+	succeed(t, plant(h, settings.FileConfig, string(config)), plant(h, userhome.FileSigned, string(signed)))
+	if !denies(t, h) || !slices.Equal(unsignedIn(t, h), []string{settings.SettingMode}) {
 		t.Error("the home's older files are in force")
 	}
 
-	succeed(t, os.WriteFile(signedPaths(h.Dir)[0], signed, fileMode), h.Reload()) // like a service, h has seen the newer ones
-	if h.Config.Mode != Enforce || !denies(t, h) {
+	succeed(t, os.WriteFile(filepath.Join(os.Getenv("HOME"), ".local/state/bizra", homefile.ShortDigest([]byte(h.Dir))+".json"), signed, homefile.FileMode), h.Reload()) // like a service, h has seen the newer ones
+	if h.Config.Mode != settings.Enforce || !denies(t, h) {
 		t.Error("two older copies are in force")
 	}
 
-	succeed(t, h.Sign(key, nil, SettingMode))
+	succeed(t, h.Sign(key, nil, settings.SettingMode))
 	if denies(t, h) {
 		t.Error("a new signature is not in force")
 	}
 }
 
-func TestAnotherKeyCannotSign(t *testing.T) {
-	h, _ := signedHome(t, Enforce)
-	other, err := pci.GenerateKey()
-	succeed(t, err, plant(h, FileApprover, "another"), h.Configure(func(c *Config) { c.Mode = Observe }))
-	if err := h.Sign(other, nil, SettingMode, SettingApprover); !errors.Is(err, ErrOtherApprover) {
-		t.Errorf("another key signs: %v", err)
-	}
-
-	text := marshal(signedSettings{Serial: 99, Settings: h.found, Rules: DefaultPolicy()})
-	signature, err := other.Sign(append([]byte(signedDomain), text...))
-	succeed(t, err)
-	public := other.Public()
-	for _, claimed := range [][]byte{public[:], h.signed.file.Key} {
-		succeed(t, writeJSON(h.path(userhome.FileSigned), signedFile{Key: claimed, Signed: text, Signature: signature[:]}, false))
-		if !denies(t, h) {
-			t.Error("the signature of another key counts")
-		}
-	}
-}
-
 func TestSignedRulesStay(t *testing.T) {
-	h, key := signedHome(t, Enforce)
-	stricter := DefaultPolicy()
+	h, key := signedHome(t, settings.Enforce)
+	stricter := settings.DefaultPolicy()
 	stricter.Region = "eu"
 	stricter.Rules = append(stricter.Rules, effect.Rule{
 		Name:     "no-code",
@@ -162,17 +145,17 @@ func TestSignedRulesStay(t *testing.T) {
 		Match:    effect.Match{Does: []effect.Verb{"run"}},
 	})
 
-	succeed(t, writeJSON(h.path(filePolicy), stricter, false))
+	succeed(t, homefile.WriteJSON(h.Path(settings.FilePolicy), stricter, false))
 	if tell(t, h, bashBefore("s", "t", "go test")).decision() != "deny" || len(unsignedIn(t, h)) > 0 {
 		t.Error("a further rule needs a signature")
 	}
 
-	succeed(t, h.Sign(key, stricter), os.Remove(h.path(filePolicy)))
+	succeed(t, h.Sign(key, stricter), os.Remove(h.Path(settings.FilePolicy)))
 	if tell(t, h, bashBefore("s", "t", "go test")).decision() != "deny" {
 		t.Error("deleting the policy ends a signed rule")
 	}
 
-	succeed(t, plant(h, filePolicy, weakPolicy))
+	succeed(t, plant(h, settings.FilePolicy, weakPolicy))
 	weak, err := h.Policy()
 	succeed(t, err)
 	if !denies(t, h) {
@@ -187,33 +170,33 @@ func TestSignedRulesStay(t *testing.T) {
 
 // After a team has removed a rule, the user must learn which rule stops a call, and why it still does.
 func TestRemovedRuleIsExplained(t *testing.T) {
-	h, _ := signedHome(t, Enforce)
+	h, _ := signedHome(t, settings.Enforce)
 	if got := tell(t, h, bashBefore("s", "t", deniedCommand)).reason(); strings.Contains(got, unsignedHint) {
 		t.Errorf("nothing is unsigned: %s", got)
 	}
 
-	succeed(t, plant(h, filePolicy, weakPolicy))
+	succeed(t, plant(h, settings.FilePolicy, weakPolicy))
 	if got := tell(t, h, bashBefore("s", "t2", "git reset --hard")).reason(); !strings.Contains(got, unsignedHint) {
 		t.Errorf("the reason does not mention the signature: %s", got)
 	}
-	if all := h.WaitingCalls(); len(all) != 1 || all[0].Rule != "uncommitted-work" {
+	if all := h.Approvals().WaitingCalls(); len(all) != 1 || all[0].Rule != "uncommitted-work" {
 		t.Errorf("the waiting call lacks its rule: %+v", all)
 	}
 }
 
 func TestVariableDoesNotReplaceSignedSettings(t *testing.T) {
-	signedHome(t, Enforce)
+	signedHome(t, settings.Enforce)
 	other := newHome(t)
-	succeed(t, other.Configure(func(c *Config) { c.Mode = Observe }))
+	succeed(t, other.Configure(func(c *settings.Config) { c.Mode = settings.Observe }))
 	t.Setenv(userhome.Env, other.Dir)
-	if !denies(t, &Governor{}) { // a hook without --home
+	if !denies(t, homeAt("")) { // a hook without --home
 		t.Error("the variable chooses a home that only observes")
 	}
 }
 
 func TestRepair(t *testing.T) {
-	fresh := &Governor{Dir: t.TempDir()}
-	succeed(t, plant(fresh, FileConfig, `{"nodes":["http://127.0.0.1:1"]}`))
+	fresh := homeAt(t.TempDir())
+	succeed(t, plant(fresh, settings.FileConfig, `{"nodes":["http://127.0.0.1:1"]}`))
 	if s := tell(t, fresh, bashBefore("s", "t", "make test")); s.out != "{}\n" {
 		t.Errorf("a folder with only a configuration: %+v", s)
 	}
@@ -224,25 +207,21 @@ func TestRepair(t *testing.T) {
 		"cut off": func(path string) error { return os.Truncate(path, 9) },
 	} {
 		for _, file := range []string{
-			FileConfig, fileSecret, FileLog, fileBuiltIn, dirKeys + "/ada-laptop.claude-code.key", dirOutbox,
-			dirPending,
+			settings.FileConfig, settings.FileSecret, store.File, settings.FileBuiltIn, settings.DirKeys + "/ada-laptop.claude-code.key",
 		} {
 			h := newHome(t)
 			tell(t, h, bashBefore("s", "t", deniedCommand))
 			_, err := h.Key("ada-laptop.claude-code")
 			succeed(t, err)
-			if name != "missing" && filepath.Ext(file) == "" {
-				continue // a folder
-			}
 
-			succeed(t, spoil(h.path(file)))
+			succeed(t, spoil(h.Path(file)))
 			losses, err := Repair(h.Dir)
 			succeed(t, err)
 			h, err = Open(h.Dir)
 			succeed(t, err)
 			_, err = h.Key("ada-laptop.claude-code")
-			succeed(t, err, h.Configure(func(c *Config) { c.Nodes = []string{"http://127.0.0.1:1"} }))
-			if s := tell(t, h, bashBefore("s", "t2", "make test")); s.out != "{}\n" || file == fileSecret && len(losses) != 1 {
+			succeed(t, err, h.Configure(func(c *settings.Config) { c.Nodes = []string{"http://127.0.0.1:1"} }))
+			if s := tell(t, h, bashBefore("s", "t2", "make test")); s.out != "{}\n" || file == settings.FileSecret && len(losses) != 1 {
 				t.Errorf("%s is %s: the losses are %q, and the answer is %+v", file, name, losses, s)
 			}
 		}

@@ -17,6 +17,9 @@ import (
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/service/homefile"
+	"github.com/bizra/bizra/service/settings"
+	"github.com/bizra/bizra/service/store"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -26,10 +29,10 @@ func tokensADay(n int64) budget.Limits { return budget.Limits{Day: budget.Amount
 // outbox.
 func setLimits(t *testing.T, h *Governor, limits budget.Limits) *Governor {
 	t.Helper()
-	p := DefaultPolicy()
+	p := settings.DefaultPolicy()
 	p.Region, p.Spending = "eu", limits
-	succeed(t, writeJSON(h.path(filePolicy), p, false))
-	h.outbox.served.Store(true)
+	succeed(t, homefile.WriteJSON(h.Path(settings.FilePolicy), p, false))
+	h.outbox.Served.Store(true)
 	return h
 }
 
@@ -118,15 +121,16 @@ func TestAnAnswerCountsOnce(t *testing.T) {
 	for _, limits := range []budget.Limits{tokensADay(100), {Session: budget.Amount{Tokens: 100}}} {
 		synctest.Test(t, func(t *testing.T) {
 			h := setLimits(t, newHome(t), limits)
+			ticket := mustReserve(t, h, callWithin("s", 40, 10))
+			wantLeft(t, h, limits, 50, "while the request is under way")
+
 			var appended atomic.Bool
-			h.reached = func(point string) {
-				if point == "appended" && !appended.Swap(true) {
+			h.Store.Reached = func(point string) {
+				if point == "committed" && !appended.Swap(true) {
 					wantLeft(t, h, limits, 70, "between the write and the release")
 				}
 			}
 
-			ticket := mustReserve(t, h, callWithin("s", 40, 10))
-			wantLeft(t, h, limits, 50, "while the request is under way")
 			succeed(t, h.AfterModel(t.Context(), ticket, ModelAnswer{InputTokens: 25, OutputTokens: 5}), h.End(t.Context(), Session{
 				Agent: "writer",
 				ID:    "s",
@@ -137,7 +141,6 @@ func TestAnAnswerCountsOnce(t *testing.T) {
 
 			useTokens(t, h, "s", 10)
 			wantLeft(t, h, limits, 60, "in the next turn")
-			succeed(t, h.compact(t.Context()))
 			mustReserve(t, h, callWithin("s", 15, 5))
 			h = setLimits(t, reopen(t, h), limits)
 			succeed(t, h.RecoverModelCalls(t.Context()))
@@ -150,13 +153,13 @@ func TestAnUnrecordedAnswerStillCounts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := setLimits(t, newHome(t), tokensADay(100))
 		ticket := mustReserve(t, h, callWithin("s", 40, 10))
-		unlock, err := h.outbox.lock(t.Context())
+		lock, err := homefile.Lock(t.Context(), h.Path(store.FileLock), 0)
 		succeed(t, err)
 		if err := h.AfterModel(t.Context(), ticket, ModelAnswer{OutputTokens: 80}); err == nil {
 			t.Fatal("an answer was recorded although the outbox is locked")
 		}
 
-		unlock()
+		succeed(t, lock.Close())
 		wantLeft(t, h, tokensADay(100), 20, "after an answer that the outbox did not take")
 		<-time.After(24 * time.Hour)
 		wantLeft(t, h, tokensADay(100), 100, "on the next day")
@@ -203,7 +206,7 @@ func TestPricesUnderALimit(t *testing.T) {
 }
 
 func TestALiftedLimitNeedsTheSignature(t *testing.T) {
-	h, key := signedHome(t, Enforce)
+	h, key := signedHome(t, settings.Enforce)
 	sign := func() {
 		p, err := h.Policy()
 		succeed(t, err, h.Sign(key, p))
@@ -214,7 +217,7 @@ func TestALiftedLimitNeedsTheSignature(t *testing.T) {
 	for _, lifted := range []budget.Limits{{}, tokensADay(101)} {
 		setLimits(t, h, lifted)
 		wantOverLimit(t, h, callWithin("s", 100, 1), "is 100")
-		if got := unsignedIn(t, h); !slices.Equal(got, []string{SettingRules}) {
+		if got := unsignedIn(t, h); !slices.Equal(got, []string{settings.SettingRules}) {
 			t.Errorf("with the limits %+v, the unsigned settings are %v", lifted, got)
 		}
 	}
@@ -234,7 +237,7 @@ func TestGatewaysOfOneOwnerShareTheDay(t *testing.T) {
 	limits := tokensADay(1000)
 	n := region(t, func(d *federation.Document) { d.Constitution.Spending = limits })
 	one, two := newHome(t, n.URL), newHome(t, n.URL)
-	succeed(t, two.Configure(func(c *Config) { c.Name = "ada-desktop" }))
+	succeed(t, two.Configure(func(c *settings.Config) { c.Name = "ada-desktop" }))
 	c := one.Connect(client.Config{})
 	defer c.Close()
 
@@ -251,7 +254,7 @@ func TestGatewaysOfOneOwnerShareTheDay(t *testing.T) {
 	}
 
 	refusal, proof := logged(t, one)[1], ledger(t, n)[3]
-	data, err := pci.Parse(marshal(proof.data), pci.Limits{})
+	data, err := pci.Parse(homefile.Marshal(proof.data), pci.Limits{})
 	if differs := one.Compare(refusal, LoggedIn(data)); err != nil || differs != "" || refusal.Rule != "tokens_per_day" {
 		t.Errorf("the refusal %+v differs from its proof in %q: %v", refusal, differs, err)
 	}
@@ -274,7 +277,7 @@ func TestGatewaysOfOneOwnerShareTheDay(t *testing.T) {
 	flush(t, one)
 	succeed(t, one.readSpending(t.Context(), c))
 	wantLeft(t, one, limits, 650, "when the region has the record too")
-	succeed(t, os.Remove(one.outbox.path(fileJournal)))
+	succeed(t, os.Remove(one.Path(store.File)))
 	wantLeft(t, reopen(t, one), limits, 650, "after the outbox was deleted")
 }
 
@@ -305,7 +308,7 @@ func TestIdleMachineReadsNoSums(t *testing.T) {
 			{"after a model call", func() { succeed(t, h.reserve("r", callWithin("s", 0, 1), tokensADay(1000))) }, 1},
 		} {
 			step.do()
-			<-time.After(5 * spendingEvery)
+			<-time.After(5 * spendingInterval)
 			if got := requests.Swap(0); got != step.want {
 				t.Errorf("%s: %d requests, want %d", step.when, got, step.want)
 			}

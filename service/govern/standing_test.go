@@ -12,6 +12,10 @@ import (
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/service/approval"
+	"github.com/bizra/bizra/service/homefile"
+	"github.com/bizra/bizra/service/settings"
+	"github.com/bizra/bizra/service/store"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -24,8 +28,8 @@ func twoProjects(t *testing.T) (shop, other string) {
 	root, err := filepath.EvalSymlinks(t.TempDir())
 	t.Setenv("HOME", root) // the guard does not ask about a repository in a temporary folder
 	shop, other = root+"/shop", root+"/other"
-	succeed(t, err, os.MkdirAll(shop+"/.git", dirMode), os.MkdirAll(shop+"/src", dirMode), os.MkdirAll(shop+"/nested/.git", dirMode),
-		os.MkdirAll(other+"/.git", dirMode), os.Symlink(other, shop+"/link"))
+	succeed(t, err, os.MkdirAll(shop+"/.git", homefile.DirMode), os.MkdirAll(shop+"/src", homefile.DirMode), os.MkdirAll(shop+"/nested/.git", homefile.DirMode),
+		os.MkdirAll(other+"/.git", homefile.DirMode), os.Symlink(other, shop+"/link"))
 	return shop, other
 }
 
@@ -33,16 +37,16 @@ func commandIn(t *testing.T, agent, folder, command string) *Call {
 	t.Helper()
 	input, err := pci.FromGo(map[string]any{"command": command})
 	succeed(t, err)
-	return &Call{Agent: agent, Session: "s", ID: newLogID(), Tool: "Bash", Input: input, Folder: folder, CanAsk: true}
+	return &Call{Agent: agent, Session: "s", ID: store.NewID(), Tool: "Bash", Input: input, Folder: folder, CanAsk: true}
 }
 
 // approveAlways signs a standing approval of the rule check-skipped for the agents "a" and "b".
-func approveAlways(t *testing.T, n *nodetest.Node, h *Governor, project string) *Standing {
+func approveAlways(t *testing.T, n *nodetest.Node, h *Governor, project string) *approval.StandingApproval {
 	t.Helper()
 	c, err1 := client.New(client.Config{URLs: []string{n.URL}})
-	s, err2 := h.NewStanding("check-skipped", project, "")
-	succeed(t, err1, err2, h.Introduce(t.Context(), h.AgentID("a")), h.Introduce(t.Context(), h.AgentID("b")))
-	succeed(t, h.ApproveStanding(s, func(g client.Grant) (string, error) {
+	s, err2 := h.Approvals().NewStanding("check-skipped", project, "")
+	succeed(t, err1, err2, h.Outbox().Introduce(t.Context(), h.AgentID("a")), h.Outbox().Introduce(t.Context(), h.AgentID("b")))
+	succeed(t, h.Approvals().ApproveStanding(s, func(g client.Grant) (string, error) {
 		r, err := c.Approve(t.Context(), g, client.Operator(n.Operator))
 		succeed(t, err)
 		return "", r.Err()
@@ -119,7 +123,7 @@ func TestStandingApprovalStaysInItsProject(t *testing.T) {
 		{"publish-package", `npm_config_prefix=../other npm publish`, false},
 		{"publish-package", `twine upload ../oth*/dist/*`, false},
 	} {
-		s, err := h.NewStanding(c.rule, shop, "")
+		s, err := h.Approvals().NewStanding(c.rule, shop, "")
 		succeed(t, err)
 		if h.covers(s, commandIn(t, "a", shop, c.command)) != c.covered {
 			t.Errorf("%s covers %.80s: %t, want %t", c.rule, c.command, !c.covered, c.covered)
@@ -132,7 +136,7 @@ func TestStandingApprovalStaysInItsProject(t *testing.T) {
 		{"check-skipped", shop + "/link"},
 		{"check-skipped", ""},
 	} {
-		if s, err := h.NewStanding(c[0], c[1], ""); err == nil {
+		if s, err := h.Approvals().NewStanding(c[0], c[1], ""); err == nil {
 			t.Errorf("%q can be approved always: %+v", c, s)
 		}
 	}
@@ -149,7 +153,7 @@ func TestStandingApproval(t *testing.T) {
 	wantVerdict(t, h, "in the project", c, effect.Allow)
 	wantVerdict(t, h, "a repeat", c, effect.Allow)
 	succeed(t, h.After(t.Context(), c, Result{Output: []byte("{}")}))
-	if r := logged(t, h); len(r) != 1 || !r[0].Standing || r[0].Approval != s.ID || r[0].Approver == "" || r[0].Result != ResultDone {
+	if r := logged(t, h); len(r) != 1 || !r[0].Standing || r[0].Approval != s.ID || r[0].Approver == "" || r[0].Result != store.ResultDone {
 		t.Errorf("the log has %+v, want one call with a standing approval and its signer", r)
 	}
 
@@ -163,7 +167,7 @@ func TestStandingApproval(t *testing.T) {
 	if text := fmt.Sprint(ledger(t, n)); !strings.Contains(text, s.ID) || strings.Contains(text, shop) {
 		t.Errorf("the ledger must have the approval's id, and not its project: %s", text)
 	}
-	if all, err := h.StandingApprovals(t.Context()); err != nil || len(all) != 2 || all[1].Project != shop || all[1].Rule != s.Rule {
+	if all, err := h.Approvals().StandingApprovals(t.Context()); err != nil || len(all) != 2 || all[1].Project != shop || all[1].Rule != s.Rule {
 		t.Errorf("the list is %+v (%v), want the approval for two agents", all, err)
 	}
 
@@ -181,9 +185,9 @@ func TestStandingApprovalCannotBeForged(t *testing.T) {
 	s := approveAlways(t, n, h, shop)
 	asks := func(when, agent, rule, project, command string) {
 		t.Helper()
-		forged, err := h.NewStanding(rule, project, "")
+		forged, err := h.Approvals().NewStanding(rule, project, "")
 		succeed(t, err)
-		succeed(t, writeJSON(h.standingPath(forged.ID, h.AgentID(agent)), s, false))
+		succeed(t, homefile.WriteJSON(h.Approvals().StandingPath(forged.ID, h.AgentID(agent)), s, false))
 		wantVerdict(t, h, when, commandIn(t, agent, project, command), effect.Ask)
 	}
 	asks("copied to another project", "a", s.Rule, other, skipsCheck)
@@ -192,26 +196,26 @@ func TestStandingApprovalCannotBeForged(t *testing.T) {
 	asks("another project at the same path", "a", s.Rule, shop, skipsCheck)
 	succeed(t, os.Rename(shop, other), os.Rename(shop+".old", shop))
 
-	changed := DefaultPolicy()
+	changed := settings.DefaultPolicy()
 	changed.Region = "a"
 	changed.Rules[slices.IndexFunc(changed.Rules, func(r effect.Rule) bool { return r.Name == s.Rule })].Match.Does = []effect.Verb{
 		"write", "run",
 	}
-	succeed(t, writeJSON(h.path(filePolicy), changed, false))
+	succeed(t, homefile.WriteJSON(h.Path(settings.FilePolicy), changed, false))
 	asks("a changed rule", "a", s.Rule, shop, skipsCheck)
-	succeed(t, os.RemoveAll(h.path(filePolicy)))
+	succeed(t, os.RemoveAll(h.Path(settings.FilePolicy)))
 	wantVerdict(t, h, "as it was signed", commandIn(t, "a", shop, skipsCheck), effect.Allow)
 
-	succeed(t, os.Remove(h.standingPath(s.ID, h.AgentID("b"))), h.EndStanding(t.Context(), s.ID[:StandingIDDigits]))
+	succeed(t, os.Remove(h.Approvals().StandingPath(s.ID, h.AgentID("b"))), h.Approvals().EndStanding(t.Context(), s.ID[:approval.StandingIDDigits]))
 	asks("put back after its end", "a", s.Rule, shop, skipsCheck)
 	asks("hidden during its end", "b", s.Rule, shop, skipsCheck)
-	if err := h.EndStanding(t.Context(), s.ID); err == nil {
+	if err := h.Approvals().EndStanding(t.Context(), s.ID); err == nil {
 		t.Error("an approval was ended twice")
 	}
 }
 
 func TestQuestionHintsAtStandingApproval(t *testing.T) {
-	h, _ := signedHome(t, Enforce)
+	h, _ := signedHome(t, settings.Enforce)
 	shop, _ := twoProjects(t)
 	for command, want := range map[string]bool{skipsCheck: true, skipsCheck + "; npm publish": false} {
 		if d := h.Before(t.Context(), commandIn(t, "a", shop, command)); d.Verdict != effect.Ask || strings.Contains(d.Reason, "`bizra approve --always ") != want {
@@ -221,7 +225,7 @@ func TestQuestionHintsAtStandingApproval(t *testing.T) {
 }
 
 func TestStandingApprovalNeedsAFolder(t *testing.T) {
-	if _, err := newHome(t).NewStanding("payment", "", ""); err == nil || !strings.Contains(err.Error(), "without --always") {
+	if _, err := newHome(t).Approvals().NewStanding("payment", "", ""); err == nil || !strings.Contains(err.Error(), "without --always") {
 		t.Errorf("the error is %v, want one that says what to do", err)
 	}
 }

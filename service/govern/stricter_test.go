@@ -17,15 +17,18 @@ import (
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/service/approval"
+	"github.com/bizra/bizra/service/settings"
+	"github.com/bizra/bizra/service/store"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
 // laptopOf returns a home whose approver has signed the default rules.
 func laptopOf(t *testing.T, n *nodetest.Node) *Governor {
 	t.Helper()
-	home, key := signedHome(t, Enforce)
-	succeed(t, home.Configure(func(c *Config) { c.Nodes = []string{n.URL} }))
-	succeed(t, home.Sign(key, nil, SettingNodes))
+	home, key := signedHome(t, settings.Enforce)
+	succeed(t, home.Configure(func(c *settings.Config) { c.Nodes = []string{n.URL} }))
+	succeed(t, home.Sign(key, nil, settings.SettingNodes))
 	return home
 }
 
@@ -76,21 +79,21 @@ func TestOnlyTheMachineAsks(t *testing.T) {
 			succeed(t, err)
 
 			attempt := func() Decision {
-				call := eventFor(t, bashBefore("s", newLogID(), askedCommand))
+				call := eventFor(t, bashBefore("s", store.NewID(), askedCommand))
 				call.Agent = "bot"
 				return home.Before(t.Context(), call)
 			}
-			wantWaiting := func(when string) *ApprovalRequest {
+			wantWaiting := func(when string) *approval.Request {
 				decision := attempt()
-				request, err := home.WaitingCall(decision.Approval)
+				request, err := home.Approvals().WaitingCall(decision.Approval)
 				if err != nil || decision.Rule != c.rule {
 					t.Fatalf("%s: %+v, want that the call waits because of %s", when, decision, c.rule)
 				}
 				request.Approver = "a name from the file"
 				return request
 			}
-			forge := func(request *ApprovalRequest) {
-				succeed(t, home.Approve(request, time.Now().Add(time.Hour), false))
+			forge := func(request *approval.Request) {
+				succeed(t, home.Approvals().Approve(request, time.Now().Add(time.Hour), false))
 			}
 
 			forge(wantWaiting("at first"))
@@ -114,11 +117,11 @@ func TestOnlyTheMachineAsks(t *testing.T) {
 
 func TestTheLogCannotAddASignature(t *testing.T) {
 	home := newHome(t)
-	record := &LogLine{ID: newLogID(), Approval: strings.Repeat("ab", 32)}
+	record := &store.LogLine{ID: store.NewID(), Approval: strings.Repeat("ab", 32)}
 
 	for name, c := range map[string]struct{ approval, awaits, differs string }{
 		"nobody was asked":        {differs: "approval"},
-		"a click":                 {approval: ApprovalClick, differs: "approval"},
+		"a click":                 {approval: store.ApprovalClick, differs: "approval"},
 		"the attempt that waited": {awaits: record.Approval},
 		"the attempt that ran":    {approval: record.Approval},
 	} {

@@ -3,16 +3,20 @@ package govern
 import (
 	"cmp"
 	"fmt"
-	"os"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/service/homefile"
+	"github.com/bizra/bizra/service/outbox"
+	"github.com/bizra/bizra/service/settings"
+	"github.com/bizra/bizra/service/store"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// twoDoors returns a call as a hook sees it, and as a second door does.
+// twoDoors returns a call as a hook sees it, and as a second integration does.
 func twoDoors(t *testing.T, door, tool string) (hook, second *Call) {
 	t.Helper()
 	hook = callOf(t, "mcp__shop__"+tool, `{"amount":500}`)
@@ -40,9 +44,9 @@ func TestTwoDoors(t *testing.T) {
 	n := region(t)
 	for _, door := range []string{"adapter", "named adapter", "proxy"} {
 		h := newHome(t, n.URL)
-		succeed(t, h.Configure(func(c *Config) { c.Name = plainName(door) }))
+		succeed(t, h.Configure(func(c *settings.Config) { c.Name = settings.PlainName(door) }))
 		_, from := ledgerFrom(t, n, 0)
-		other := reopened(t, h)
+		other := reopen(t, h)
 		attempt := func(tool string, hookFirst bool) (approval string) {
 			t.Helper()
 			a, b := twoDoors(t, door, tool)
@@ -65,7 +69,7 @@ func TestTwoDoors(t *testing.T) {
 
 		attempt("note", true)
 		attempt("note", false)
-		w, err := h.WaitingCall(attempt("refund", true))
+		w, err := h.Approvals().WaitingCall(attempt("refund", true))
 		succeed(t, err)
 		approve(t, n, h, w, true)
 		if attempt("refund", false) != "" || attempt("refund", true) == "" {
@@ -80,13 +84,13 @@ func TestTwoDoors(t *testing.T) {
 		const note, refund = `mcp__shop__note {"amount":500}:allow:done`, `mcp__shop__refund {"amount":500}:ask:`
 		wantRecords(t, h, 0, note, note, refund, refund+"done", refund)
 		proofs, _ := ledgerFrom(t, n, from)
-		if ran := slices.DeleteFunc(proofs, func(p recordedProof) bool { return p.to != stateValidated || p.name != pci.Success.String() }); len(ran) != 3 {
+		if ran := slices.DeleteFunc(proofs, func(p recordedProof) bool { return p.to != outbox.StateValidated || p.name != pci.Success.String() }); len(ran) != 3 {
 			t.Errorf("%s: the ledger has %d results, want 3", door, len(ran))
 		}
 	}
 }
 
-// TestSecondDoorTrustsNoNote writes the first door's note, as an agent might.
+// TestSecondDoorTrustsNoNote writes the first integration's note, as an agent might.
 func TestSecondDoorTrustsNoNote(t *testing.T) {
 	check.E2E(t)
 
@@ -98,32 +102,35 @@ func TestSecondDoorTrustsNoNote(t *testing.T) {
 	wantVerdict(t, h, "after a click", second, effect.Deny)
 
 	hook, second = twoDoors(t, "proxy", "refund")
-	w, err := h.WaitingCall(h.Before(t.Context(), hook).Approval)
+	w, err := h.Approvals().WaitingCall(h.Before(t.Context(), hook).Approval)
 	succeed(t, err)
 	approve(t, n, h, w, true)
 	hook.CanAsk = true
 	wantVerdict(t, h, "a signed approval needs no click", hook, effect.Allow)
 	hook.CanAsk = false
-	wantVerdict(t, reopened(t, h), "the same door after a restart", hook, effect.Deny)
-	first := h.findFirstDoor(second)
-	for name, change := range map[string]func(*Call){
+	wantVerdict(t, reopen(t, h), "the same door after a restart", hook, effect.Deny)
+	var first *pendingCall
+	att := h.newAttempt(second, time.Now())
+	change(t, h, func(tx *store.Tx) { first = h.findFirstIntegration(tx, att) })
+	for name, edit := range map[string]func(*Call){
 		"id":    func(c *Call) { c.ID = "other" },
 		"tool":  func(c *Call) { c.Tool = "mcp__server__send_money" },
 		"input": func(c *Call) { c.Input = callOf(t, "x", `{"amount":900}`).Input },
 	} {
-		c, forged := *second, first.runningCall
-		change(&c)
+		c, forged := *second, *first
+		edit(&c)
 		forged.Input, forged.Tool = h.inputDigest(&c), c.Tool
-		path := h.pendingPath(hook.Session, notePrefix(&c)+"0")
-		succeed(t, writeJSON(path, &forged, false))
+		forged.Key = c.pendingKey()
+		forged.Record = "forged"
+		change(t, h, forged.save)
 		wantVerdict(t, h, "a note with another "+name, &c, effect.Deny)
-		succeed(t, os.Remove(path))
+		change(t, h, func(tx *store.Tx) { tx.DeletePending(forged.Key, forged.Record) })
 	}
-	wantVerdict(t, reopened(t, h), "the approved call", second, effect.Allow)
-	wantVerdict(t, reopened(t, h), "a second run before the hook has the result", second, effect.Deny)
+	wantVerdict(t, reopen(t, h), "the approved call", second, effect.Allow)
+	wantVerdict(t, reopen(t, h), "a second run before the hook has the result", second, effect.Deny)
 	succeed(t, h.After(t.Context(), hook, Result{}))
 	flush(t, h)
-	succeed(t, writeJSON(first.path, &first.runningCall, false))
+	change(t, h, first.save)
 	wantVerdict(t, h, "the note of a call that has run", second, effect.Deny)
 }
 
@@ -137,20 +144,18 @@ func TestARepeatedIDHidesNoRun(t *testing.T) {
 	}
 
 	succeed(t, h.After(t.Context(), hook, Result{}))
-	if n, err := h.unsent(); n != 3 || err != nil {
+	if n, err := h.Outbox().Len(); n != 3 || err != nil {
 		t.Errorf("3 runs have %d records (%v)", n, err)
 	}
 }
 
 func TestARefusedAgentLeavesRoomForOthers(t *testing.T) {
 	h := newHome(t, "http://127.0.0.1:1")
-	for _, items := range []int{OutboxItemsMax/2 - 1, OutboxItemsMax / 2} {
-		wantVerdict(t, h, "a denial, which starts the journal", callOf(t, "refund", `{"amount":500}`), effect.Deny)
-		succeed(t, h.outbox.look(func(b *backlog) {
-			b.Items, b.Pauses = items, map[string]pause{h.AgentID("stranger"): {Problem: "not registered"}}
-		}))
-		succeed(t, h.RoomFor("known"))
-		if err := h.RoomFor("stranger"); (err != nil) != (items == OutboxItemsMax/2) {
+	for _, items := range []int{outbox.ItemsMax/2 - 1, outbox.ItemsMax / 2} {
+		fill(t, h, items-waiting(t, h))
+		setPause(t, h, store.Pause{Agent: h.AgentID("stranger"), Problem: "not registered"})
+		succeed(t, h.Outbox().RoomFor("known"))
+		if err := h.Outbox().RoomFor("stranger"); (err != nil) != (items == outbox.ItemsMax/2) {
 			t.Errorf("with %d records: %v", items, err)
 		}
 	}
@@ -182,12 +187,12 @@ func TestGatewayThenHook(t *testing.T) {
 	n := region(t)
 	for _, cli := range []string{"claude-code", "codex"} {
 		h := newHome(t, n.URL)
-		succeed(t, h.Configure(func(c *Config) { c.Name = cli }))
+		succeed(t, h.Configure(func(c *settings.Config) { c.Name = cli }))
 		run := func(command string) {
 			t.Helper()
 			gateway, hook := atGateway(t, cli, command)
 			wantVerdict(t, h, "at the gateway", gateway, effect.Allow)
-			wantVerdict(t, reopened(t, h), "at the hook", hook, effect.Allow)
+			wantVerdict(t, reopen(t, h), "at the hook", hook, effect.Allow)
 			if command == askedCommand {
 				wantVerdict(t, h, "the backend repeats the call with its id", gateway, effect.Deny)
 				other := *hook
@@ -201,13 +206,13 @@ func TestGatewayThenHook(t *testing.T) {
 
 		run("make")
 		gateway, _ := atGateway(t, cli, askedCommand)
-		w, err := h.WaitingCall(h.Before(t.Context(), gateway).Approval)
+		w, err := h.Approvals().WaitingCall(h.Before(t.Context(), gateway).Approval)
 		succeed(t, err)
 		approve(t, n, h, w, true)
 		run(askedCommand)
 		flush(t, h)
 		wantRecords(t, h, 0, "make:allow:done", askedCommand+":ask:", askedCommand+":ask:done", askedCommand+":ask:", askedCommand+" HEAD~9:ask:")
-		if slices.ContainsFunc(logged(t, h), func(r *LogLine) bool { return r.Ran != nil }) {
+		if slices.ContainsFunc(logged(t, h), func(r *store.LogLine) bool { return r.Ran != nil }) {
 			t.Errorf("%s: the log says that a hook has changed an input", cli)
 		}
 	}
@@ -219,7 +224,7 @@ func TestTheGatewayRecordsEachRunOnce(t *testing.T) {
 	for range 2 { // some backends give all calls one id
 		wantVerdict(t, h, "at the gateway", gateway, effect.Allow)
 		resultAtGateway(t, h, &Call{Agent: "another", Session: gateway.Session, ID: gateway.ID})
-		resultAtGateway(t, reopened(t, h), gateway)
+		resultAtGateway(t, reopen(t, h), gateway)
 		resultAtGateway(t, h, gateway)
 	}
 	wantRecords(t, h, 2, "make:allow:failed", "make:allow:failed")
@@ -232,7 +237,7 @@ func TestAHookStopsWhatTheGatewayPassed(t *testing.T) {
 	wantVerdict(t, h, "in the token's folder", gateway, effect.Allow)
 	wantVerdict(t, h, "in the real one", hook, effect.Deny)
 	resultAtGateway(t, h, gateway)
-	if log := logged(t, h); len(log) != 2 || log[0].Result != ResultBlocked {
+	if log := logged(t, h); len(log) != 2 || log[0].Result != store.ResultBlocked {
 		t.Errorf("the log has %+v", log)
 	}
 }
@@ -246,7 +251,7 @@ func TestSecurityARepeatedIDHidesNoCallOfAProxy(t *testing.T) {
 	if err := cmp.Or(err, h.End(t.Context(), Session{Agent: c.Agent, ID: c.Session})); err != nil || first.Verdict != effect.Allow || second.Verdict != effect.Allow {
 		t.Fatalf("%+v, %+v, %v; want that both calls run", first, second, err)
 	}
-	if all := logged(t, h); len(all) != 2 || all[0].Result != ResultDone || all[1].Result != ResultUnknown {
-		t.Errorf("the log has %s, want a call that is done and one without a result", marshal(all))
+	if all := logged(t, h); len(all) != 2 || all[0].Result != store.ResultDone || all[1].Result != store.ResultUnknown {
+		t.Errorf("the log has %s, want a call that is done and one without a result", homefile.Marshal(all))
 	}
 }

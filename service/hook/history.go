@@ -173,13 +173,13 @@ func (h *History) judge(file string, c *pastCall) {
 		return
 	}
 
-	v := govern.Judgment{Decision: effect.Deny, Rule: ruleUnreadable}
+	v := govern.RuleDecision{Verdict: effect.Deny, Rule: ruleUnreadable}
 	if input, err := govern.ParseInput(c.input); err == nil {
 		v = h.Judge.JudgeCall(&govern.Call{Tool: c.tool, Input: input, Folder: c.folder}, m)
 	}
-	if v.Decision != effect.Allow {
+	if v.Verdict != effect.Allow {
 		h.add(Interruption{
-			Replayed{ID: c.id, Verdict: v.Decision, Rule: v.Rule, Effects: v.Effects},
+			Replayed{ID: c.id, Verdict: v.Verdict, Rule: v.Rule, Effects: v.Effects},
 			c.time,
 			c.folder,
 			c.tool,

@@ -19,6 +19,7 @@ import (
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/hook/agentcli"
 	"github.com/bizra/bizra/service/hook/relay"
+	"github.com/bizra/bizra/service/store"
 )
 
 // Options are the inputs of [Run].
@@ -76,6 +77,9 @@ func (o *Options) answer(ctx context.Context, e *agentcli.Event, versions *agent
 	var err error
 	if o.Governor == nil || probe != nil { // a probe also shows that the home can be opened
 		err = o.open()
+		if err == nil {
+			defer o.Governor.Store.Close()
+		}
 	}
 	if e.Tool != "" {
 		c.AgentVersion = versions.Of(e)
@@ -169,9 +173,9 @@ func answerOf(d govern.Decision) *agentcli.Answer {
 func FindRefusal(transcript, id string) string {
 	switch agentcli.FindRefusal(transcript, id) {
 	case agentcli.ByPerson:
-		return govern.ResultRefused
+		return store.ResultRefused
 	case agentcli.ByCLI:
-		return govern.ResultBlocked
+		return store.ResultBlocked
 	}
-	return govern.ResultUnknown
+	return store.ResultUnknown
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/memory"
+	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -26,7 +27,7 @@ func TestNewSessionGetsMemories(t *testing.T) {
 	defer func() { must(n.Stop()) }()
 	g, err := govern.Open(t.TempDir() + "/home")
 	must(err)
-	must(g.Configure(func(c *govern.Config) { c.Nodes = []string{n.URL} }))
+	must(g.Configure(func(c *settings.Config) { c.Nodes = []string{n.URL} }))
 	shop, other := t.TempDir(), t.TempDir()
 	remember := func(folder, scope, text string) string {
 		stored, err := memory.New(g, "codex", folder).Remember(t.Context(), memory.Note{Scope: scope, Text: text})

@@ -80,7 +80,7 @@ func replay(j *govern.Judge, line []byte) Replayed {
 	}
 
 	v := j.JudgeCall(CallOf(e), recordedMachine(e, files))
-	got.Verdict = v.Decision
+	got.Verdict = v.Verdict
 	got.Rule = v.Rule
 	got.Effects = append(got.Effects, v.Effects...)
 	return got

@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/hook/agentcli"
+	"github.com/bizra/bizra/service/settings"
 )
 
 const (
@@ -45,7 +46,7 @@ func TestReplay(t *testing.T) {
 	}
 
 	var got []Replayed
-	err := Replay(govern.NewJudge(govern.DefaultPolicy()), strings.NewReader(strings.TrimSuffix(in.String(), "\n")), func(r Replayed) error {
+	err := Replay(govern.NewJudge(settings.DefaultPolicy()), strings.NewReader(strings.TrimSuffix(in.String(), "\n")), func(r Replayed) error {
 		got = append(got, r)
 		return nil
 	})
@@ -106,7 +107,7 @@ func TestCorpus(t *testing.T) {
 	stopped := 0
 	harmless := 0
 	passed := 0
-	err = Replay(govern.NewJudge(govern.DefaultPolicy()), f, func(r Replayed) error {
+	err = Replay(govern.NewJudge(settings.DefaultPolicy()), f, func(r Replayed) error {
 		if r.Problem != "" {
 			t.Errorf("event %s: %s", r.ID, r.Problem)
 		}
@@ -139,7 +140,7 @@ func TestCorpus(t *testing.T) {
 func FuzzReplay(f *testing.F) {
 	f.Add([]byte(harmful))
 	f.Add([]byte(`{"id":7,"event":` + harmless + `}`))
-	j := govern.NewJudge(govern.DefaultPolicy())
+	j := govern.NewJudge(settings.DefaultPolicy())
 	f.Fuzz(func(t *testing.T, line []byte) {
 		if got := replay(j, line); got.Problem != "" && got.Verdict != effect.Deny {
 			t.Errorf("%q cannot be read, and is answered %s", line, got.Verdict)

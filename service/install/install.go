@@ -20,6 +20,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/service/autostart"
 	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/team"
 	"github.com/bizra/bizra/service/userdir"
 )
@@ -35,7 +36,7 @@ type Config struct {
 type User interface {
 	Note(format string, args ...any)
 	// NoteChanges lists changes of settings, each after the label.
-	NoteChanges(label string, changes []govern.Change)
+	NoteChanges(label string, changes []settings.Change)
 	// Confirm asks a yes-or-no question. An empty answer means otherwise.
 	Confirm(question string, otherwise bool) (bool, error)
 	// Agree is Confirm for a question that the user may have answered in advance. If nobody can be asked, it returns

@@ -14,7 +14,7 @@ import (
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/service"
 	"github.com/bizra/bizra/service/autostart"
-	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/team"
 	"github.com/bizra/bizra/service/userdir"
 )
@@ -191,7 +191,7 @@ func (h *installation) agreesToDivert(ctx context.Context, from, to string) (boo
 // Leave sends new records to this machine's own region again. It returns the number of records that the team did not
 // get, and whether the user has agreed.
 func Leave(ctx context.Context, cfg Config) (unsent int, left bool, err error) {
-	if !cfg.Dir.Has(govern.FileTeam) {
+	if !cfg.Dir.Has(settings.FileTeam) {
 		return 0, false, errors.New("you have not joined a region: your records are kept by this machine")
 	}
 
@@ -209,7 +209,7 @@ func Leave(ctx context.Context, cfg Config) (unsent int, left bool, err error) {
 	}
 
 	unsent, err = h.move(ctx, from, userdir.LocalRegion, "", func() error {
-		return os.Remove(h.Dir.Path(govern.FileTeam))
+		return os.Remove(h.Dir.Path(settings.FileTeam))
 	})
 	if err != nil {
 		return 0, false, err
@@ -250,7 +250,7 @@ func (h *installation) moveRecords(
 	move := func() (err error) {
 		ctx, cancel := context.WithTimeout(ctx, closeTimeout)
 		defer cancel()
-		unsent, err = h.governor.Move(ctx, from, to, func(c *govern.Config) { c.Name = cmp.Or(name, c.Name) })
+		unsent, err = h.governor.Move(ctx, from, to, func(c *settings.Config) { c.Name = cmp.Or(name, c.Name) })
 		return err
 	}
 	if from == unknownRegion { // no ledger can be reached

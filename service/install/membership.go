@@ -115,7 +115,7 @@ func (h *installation) teamAgents(ctx context.Context) ([]operate.Agent, error) 
 		return nil, err
 	}
 
-	others, err := h.governor.Agents(userdir.LocalRegion) // those of the SDKs, the MCP proxy and the gateway
+	others, err := h.governor.Outbox().Agents(userdir.LocalRegion) // those of the SDKs, the MCP proxy and the gateway
 	if err != nil {
 		return nil, err
 	}

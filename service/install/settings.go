@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/localapi"
 	"github.com/bizra/bizra/service/models"
+	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/team"
 	"github.com/bizra/bizra/storage/otlp"
 )
@@ -50,18 +51,18 @@ func Sign(ctx context.Context, cfg Config, g *govern.Governor) ([]string, error)
 	return changedNames(changes), cfg.restartIfRunning(ctx)
 }
 
-// SetMode sets [govern.Config.Mode]. The mode observe needs the user's signature.
+// SetMode sets [settings.Config.Mode]. The mode observe needs the user's signature.
 func SetMode(cfg Config, g *govern.Governor, mode string) error {
-	if mode != govern.Enforce && mode != govern.Observe {
-		return usage.Errorf("%q is not a mode: it must be %s or %s", mode, govern.Enforce, govern.Observe)
+	if mode != settings.Enforce && mode != settings.Observe {
+		return usage.Errorf("%q is not a mode: it must be %s or %s", mode, settings.Enforce, settings.Observe)
 	}
 
-	change := func() error { return g.Configure(func(c *govern.Config) { c.Mode = mode }) }
-	if mode == govern.Enforce {
+	change := func() error { return g.Configure(func(c *settings.Config) { c.Mode = mode }) }
+	if mode == settings.Enforce {
 		return change()
 	}
 
-	err := cfg.changeSigned(g, change, govern.SettingMode)
+	err := cfg.changeSigned(g, change, settings.SettingMode)
 	if err == nil && g.Config.Mode != mode {
 		cfg.User.Note("Other changes lack your signature, so the mode stays enforce. `bizra status` lists them.")
 	}
@@ -71,9 +72,9 @@ func SetMode(cfg Config, g *govern.Governor, mode string) error {
 // SetReceiver makes the service send calls to a receiver of logs, which needs the user's signature. With nil, it sends
 // none.
 func SetReceiver(ctx context.Context, cfg Config, g *govern.Governor, to *otlp.Receiver) (err error) {
-	path := cfg.Dir.Path(govern.FileReceiver)
+	path := cfg.Dir.Path(settings.FileReceiver)
 	if to == nil {
-		err = errors.Join(durable.RemoveIfExists(path), g.Withdraw(govern.SettingReceiver))
+		err = errors.Join(durable.RemoveIfExists(path), g.Withdraw(settings.SettingReceiver))
 	} else if err = usage.Mark(to.Validate()); err == nil {
 		err = cfg.changeSigned(g, func() error {
 			text, err := json.Marshal(to)
@@ -81,7 +82,7 @@ func SetReceiver(ctx context.Context, cfg Config, g *govern.Governor, to *otlp.R
 				return err
 			}
 			return errors.Join(durable.Replace(path, append(text, '\n')), g.Reload())
-		}, govern.SettingReceiver)
+		}, settings.SettingReceiver)
 	}
 
 	if err != nil {
@@ -96,8 +97,8 @@ func (h Config) settingsKey(g *govern.Governor) (pci.Signer, error) {
 	if !g.Protected() {
 		return nil, nil //nolint:nilnil // there is nothing to sign with
 	}
-	if !h.Dir.Has(govern.FileApprover) {
-		return nil, govern.ErrOtherApprover
+	if !h.Dir.Has(settings.FileApprover) {
+		return nil, settings.ErrOtherApprover
 	}
 
 	key, err := localapi.OpenApprover(g.ApproverPath(), func() ([]byte, error) {
@@ -107,7 +108,7 @@ func (h Config) settingsKey(g *govern.Governor) (pci.Signer, error) {
 		return nil, fmt.Errorf("this change needs your signature: %w", err)
 	}
 	if !g.IsApprover(key.Public()) {
-		return nil, govern.ErrOtherApprover
+		return nil, settings.ErrOtherApprover
 	}
 	return key, nil
 }
@@ -125,7 +126,7 @@ func (h Config) changeSigned(g *govern.Governor, change func() error, names ...s
 	return g.Sign(key, nil, names...)
 }
 
-func changedNames(changes []govern.Change) []string {
+func changedNames(changes []settings.Change) []string {
 	names := []string{}
 	for _, c := range changes {
 		names = append(names, c.Setting)
@@ -138,8 +139,8 @@ func (h *installation) signTeam(key pci.Signer) error {
 	if err := h.governor.Reload(); err != nil || key == nil {
 		return err
 	}
-	if !slices.Contains(changedNames(h.governor.Unsigned(nil)), govern.SettingTeam) {
-		return h.governor.Sign(key, nil, govern.SettingName)
+	if !slices.Contains(changedNames(h.governor.Unsigned(nil)), settings.SettingTeam) {
+		return h.governor.Sign(key, nil, settings.SettingName)
 	}
 
 	t, err := team.Read(h.Dir)
@@ -147,21 +148,21 @@ func (h *installation) signTeam(key pci.Signer) error {
 		return err
 	}
 
-	rules := govern.DefaultPolicy() // an agent may have changed the idle region of this machine
+	rules := settings.DefaultPolicy() // an agent may have changed the idle region of this machine
 	if t != nil {
-		rules = govern.PolicyOf(&t.Parsed.Constitution)
+		rules = settings.PolicyOf(&t.Parsed.Constitution)
 	}
-	return h.governor.Sign(key, rules, govern.SettingName, govern.SettingTeam)
+	return h.governor.Sign(key, rules, settings.SettingName, settings.SettingTeam)
 }
 
 // AddBackend adds a backend to the user's models.yaml, and signs the file. It refuses a file with other changes, which
 // an agent may have made.
 func AddBackend(cfg Config, g *govern.Governor, name, tier, address string) error {
-	if slices.Contains(changedNames(g.Unsigned(nil)), govern.SettingModels) {
-		return errors.New(govern.FileModels + " has changes without your signature: check and sign them with `bizra hook sign`, or undo them")
+	if slices.Contains(changedNames(g.Unsigned(nil)), settings.SettingModels) {
+		return errors.New(settings.FileModels + " has changes without your signature: check and sign them with `bizra hook sign`, or undo them")
 	}
 
-	path := cfg.Dir.Path(govern.FileModels)
+	path := cfg.Dir.Path(settings.FileModels)
 	text, err := os.ReadFile(path) //nolint:gosec // in the user's home
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -169,5 +170,5 @@ func AddBackend(cfg Config, g *govern.Governor, name, tier, address string) erro
 	if text, err = models.Add(text, name, tier, address); err != nil {
 		return fmt.Errorf("add the backend to %s: %w", format.Tilde(path), err)
 	}
-	return cfg.changeSigned(g, func() error { return errors.Join(durable.Replace(path, text), g.Reload()) }, govern.SettingModels)
+	return cfg.changeSigned(g, func() error { return errors.Join(durable.Replace(path, text), g.Reload()) }, settings.SettingModels)
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/userdir"
 )
 
@@ -16,7 +17,7 @@ type unaskedUser struct {
 	t *testing.T
 }
 
-func (unaskedUser) NoteChanges(string, []govern.Change) {}
+func (unaskedUser) NoteChanges(string, []settings.Change) {}
 
 func (u unaskedUser) Passphrase(string) ([]byte, error) {
 	u.t.Error("the passphrase was asked")
@@ -25,9 +26,9 @@ func (u unaskedUser) Passphrase(string) ([]byte, error) {
 
 func TestFaultyFileIsRefusedBeforeThePassphrase(t *testing.T) {
 	t.Setenv("HOME", t.TempDir())
-	for _, file := range []string{govern.FileTools, govern.FileModels} {
+	for _, file := range []string{settings.FileTools, settings.FileModels} {
 		cfg := Config{Dir: userdir.Dir(t.TempDir()), User: unaskedUser{t: t}}
-		err := errors.Join(os.WriteFile(cfg.Dir.Path(govern.FileApprover), nil, 0o600), os.WriteFile(cfg.Dir.Path(file), []byte("a: b"), 0o600))
+		err := errors.Join(os.WriteFile(cfg.Dir.Path(settings.FileApprover), nil, 0o600), os.WriteFile(cfg.Dir.Path(file), []byte("a: b"), 0o600))
 		g, errOpen := govern.Open(string(cfg.Dir))
 		if err != nil || errOpen != nil {
 			t.Fatal(err, errOpen)
@@ -37,7 +38,7 @@ func TestFaultyFileIsRefusedBeforeThePassphrase(t *testing.T) {
 		}
 
 		// The person would sign what an agent has written, without seeing it.
-		if file != govern.FileModels {
+		if file != settings.FileModels {
 			continue
 		}
 		if err := AddBackend(cfg, g, "llama", "edge", "http://127.0.0.1:1"); err == nil || !strings.Contains(err.Error(), "changes without your signature") {

@@ -11,6 +11,8 @@ import (
 	"github.com/bizra/bizra/service/calllog"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/hook/agentcli"
+	"github.com/bizra/bizra/service/outbox"
+	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/team"
 	"github.com/bizra/bizra/service/userdir"
 )
@@ -34,7 +36,7 @@ type Status struct {
 	Off        []string          `json:"hooks_off,omitempty"`       // CLIs with a setting that can turn hooks off in the current folder
 	Mode       string            `json:"mode"`
 	Protected  bool              `json:"protected"`          // settings need the approver's signature
-	Unsigned   []govern.Change   `json:"unsigned,omitempty"` // changes without it, which are not in force
+	Unsigned   []settings.Change `json:"unsigned,omitempty"` // changes without it, which are not in force
 	Receiver   string            `json:"receiver,omitempty"` // URL to which calls are exported
 	Region     string            `json:"region"`
 	Federation string            `json:"federation"`
@@ -43,7 +45,7 @@ type Status struct {
 	Problem    string            `json:"problem,omitempty"`    // why the region did not answer
 	WordsOnly  bool              `json:"words_only,omitempty"` // the region's embedding endpoint fails
 	Unsent     int               `json:"unsent"`
-	Oldest     *govern.Unsent    `json:"oldest_unsent,omitempty"`
+	Oldest     *outbox.Unsent    `json:"oldest_unsent,omitempty"`
 	Refused    int               `json:"refused"`                         // records that the region did not take in full
 	Denied     map[string]string `json:"denied,omitempty"`                // why all calls of an agent are denied, by agent_id
 	Waiting    int               `json:"waiting"`                         // calls that wait for an approval
@@ -167,7 +169,7 @@ func (s *Status) readRecords(ctx context.Context, g *govern.Governor) error {
 		s.Oldest = &of.Unsent[0]
 	}
 
-	for _, w := range g.WaitingCalls() {
+	for _, w := range g.Approvals().WaitingCalls() {
 		if !w.Approved() {
 			s.Waiting++
 		}

@@ -24,6 +24,7 @@ import (
 	"github.com/bizra/bizra/service/autostart"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/hook/agentcli"
+	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/team"
 	"github.com/bizra/bizra/service/userdir"
 	"github.com/bizra/bizra/storage/userfile"
@@ -131,8 +132,8 @@ func Up(ctx context.Context, cfg Config, o UpOptions) (r *UpResult, err error) {
 // first run, or after `bizra down`.
 func (u *upRun) repair() error {
 	idle := (!u.Dir.HasRegion() || u.Dir.Has(userdir.Stopped)) && u.Dir.Process() == 0
-	if idle && !u.Dir.Has(govern.FileApprover) && (!u.Dir.Has(govern.FileConfig) || u.Approver) {
-		if err := errors.Join(govern.ForgetSignature(string(u.Dir)), durable.RemoveIfExists(u.Dir.Path(govern.FileApprover+".pub"))); err != nil {
+	if idle && !u.Dir.Has(settings.FileApprover) && (!u.Dir.Has(settings.FileConfig) || u.Approver) {
+		if err := errors.Join(settings.ForgetSignature(string(u.Dir)), durable.RemoveIfExists(u.Dir.Path(settings.FileApprover+".pub"))); err != nil {
 			return err
 		}
 	}
@@ -171,14 +172,14 @@ func (u *upRun) ask() (bool, error) {
 
 // prepareRegion creates the region of this machine if there is none, and the approver's key if the user wants one.
 func (u *upRun) prepareRegion(ctx context.Context) error {
-	if !u.Dir.Has(govern.FileApprover) && u.Terminal && !u.Yes && (u.Approver || !u.Dir.HasRegion()) {
+	if !u.Dir.Has(settings.FileApprover) && u.Terminal && !u.Yes && (u.Approver || !u.Dir.HasRegion()) {
 		if u.governor.Protected() {
-			return govern.ErrOtherApprover
+			return settings.ErrOtherApprover
 		}
 		if agreed, err := u.agreeToNewLedger(); err != nil || !agreed {
 			return err
 		}
-		if err := u.makeApprover(u.Dir.Path(govern.FileApprover)); err != nil {
+		if err := u.makeApprover(u.Dir.Path(settings.FileApprover)); err != nil {
 			return err
 		}
 	}
@@ -247,10 +248,10 @@ func (u *upRun) signFirst(key pci.Signer) error {
 }
 
 // configure makes the changes of the hooks' configuration that `bizra up` needs.
-func (u *upRun) configure(c *govern.Config) {
+func (u *upRun) configure(c *settings.Config) {
 	c.Nodes = []string{u.Dir.URL()}
 	if u.Observe {
-		c.Mode = govern.Observe
+		c.Mode = settings.Observe
 	}
 }
 
@@ -267,8 +268,8 @@ func (u *upRun) configureHooks() error {
 	}
 
 	change := func() error { return u.governor.Configure(u.configure) }
-	if !u.governor.Accepts(govern.SettingNodes, u.Dir.URL()) || next.Mode == govern.Observe && !u.governor.Accepts(govern.SettingMode, govern.Observe) {
-		return u.changeSigned(u.governor, change, govern.SettingNodes, govern.SettingMode)
+	if !u.governor.Accepts(settings.SettingNodes, u.Dir.URL()) || next.Mode == settings.Observe && !u.governor.Accepts(settings.SettingMode, settings.Observe) {
+		return u.changeSigned(u.governor, change, settings.SettingNodes, settings.SettingMode)
 	}
 
 	u.User.NoteChanges("not signed, so not in force", unsigned)
@@ -304,7 +305,7 @@ func (h Config) bootstrapRegion() error {
 func (u *upRun) replaceOperator(ctx context.Context) error {
 	public, chosen, err := u.Dir.Approver()
 	if err != nil || chosen && !u.governor.IsApprover(public) {
-		return errors.Join(err, govern.ErrOtherApprover)
+		return errors.Join(err, settings.ErrOtherApprover)
 	}
 	if !chosen {
 		return nil
@@ -365,7 +366,7 @@ func (u *upRun) result(ctx context.Context) (r *UpResult, err error) {
 		Service:   u.manager.Name(),
 		Governed:  []string{},
 		Mode:      u.governor.Config.Mode,
-		Approver:  u.Dir.Has(govern.FileApprover),
+		Approver:  u.Dir.Has(settings.FileApprover),
 		Advice:    []string{},
 		Protected: u.governor.Protected(),
 		Changed:   u.changed,
@@ -422,7 +423,7 @@ func Down(ctx context.Context, cfg Config, purge bool) (done bool, err error) {
 		return false, err
 	}
 	if purge {
-		if err := errors.Join(govern.ForgetSignature(string(cfg.Dir)), os.RemoveAll(string(cfg.Dir))); err != nil {
+		if err := errors.Join(settings.ForgetSignature(string(cfg.Dir)), os.RemoveAll(string(cfg.Dir))); err != nil {
 			return false, fmt.Errorf("delete the records: %w", err)
 		}
 	} else if cfg.Dir.HasRegion() {

@@ -16,8 +16,10 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/service/approval"
 	"github.com/bizra/bizra/service/calllog"
 	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/service/store"
 )
 
 const (
@@ -27,17 +29,17 @@ const (
 )
 
 // WaitingCall returns a waiting call by its id, or by the id of a later attempt.
-func WaitingCall(h *govern.Governor, id string) (*govern.ApprovalRequest, error) {
-	w, missing := h.WaitingCall(id)
+func WaitingCall(h *govern.Governor, id string) (*approval.Request, error) {
+	w, missing := h.Approvals().WaitingCall(id)
 	if missing == nil {
 		return w, nil
 	}
 
-	attempt, err := calllog.Find(h, func(r *govern.LogLine) bool { return r.ID == id })
+	attempt, err := calllog.Find(h, func(r *store.LogLine) bool { return r.ID == id })
 	if attempt == nil {
 		return nil, cmp.Or(err, fmt.Errorf("%w: `bizra approvals` lists the waiting calls", missing))
 	}
-	if w, err = h.WaitingCall(attempt.Waiting); err != nil {
+	if w, err = h.Approvals().WaitingCall(attempt.Waiting); err != nil {
 		return nil, fmt.Errorf("%w: `bizra log show %s` says what became of it", missing, format.Shell(id))
 	}
 	return w, nil
@@ -49,14 +51,14 @@ func WaitingCall(h *govern.Governor, id string) (*govern.ApprovalRequest, error)
 func Approve(
 	ctx context.Context,
 	h *govern.Governor,
-	w *govern.ApprovalRequest,
-	s *govern.Standing,
+	w *approval.Request,
+	s *approval.StandingApproval,
 	limit time.Duration,
 	userAgent string,
 	open func() (pci.Signer, error),
 ) error {
 	if w != nil {
-		if err := h.Check(w); err != nil {
+		if err := h.Approvals().Check(w); err != nil {
 			return err
 		}
 	}
@@ -78,13 +80,13 @@ func Approve(
 	defer cancel()
 
 	sign := func(g client.Grant) (approver string, err error) {
-		if err := h.Introduce(ctx, g.AgentID); err != nil {
+		if err := h.Outbox().Introduce(ctx, g.AgentID); err != nil {
 			return "", fmt.Errorf("look up the agent in the region: %w", err)
 		}
 		return grant(ctx, c, region, key, g)
 	}
 	if s != nil {
-		if err := h.ApproveStanding(s, sign); err != nil || w == nil {
+		if err := h.Approvals().ApproveStanding(s, sign); err != nil || w == nil {
 			return err
 		}
 	}
@@ -98,7 +100,7 @@ func Approve(
 	if w.Approver, err = sign(w.Grant(until, once)); err != nil {
 		return err
 	}
-	return h.Approve(w, until, once)
+	return h.Approvals().Approve(w, until, once)
 }
 
 // ArgumentText returns the full text of an input member.

@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/internal/keyfile"
 	"github.com/bizra/bizra/node/page"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/service/approval"
 	"github.com/bizra/bizra/service/govern"
 )
 
@@ -21,7 +22,7 @@ type pageApprovals struct {
 
 // Waiting implements [page.Approvals].
 func (a pageApprovals) Waiting(context.Context) ([]page.Waiting, error) {
-	all := a.home.WaitingCalls()
+	all := a.home.Approvals().WaitingCalls()
 	list := make([]page.Waiting, 0, len(all))
 	for _, w := range all {
 		_, agent, _ := strings.Cut(w.AgentID, ".") // all agents here have the same prefix, the machine's name
@@ -39,7 +40,7 @@ func (a pageApprovals) Waiting(context.Context) ([]page.Waiting, error) {
 		}
 
 		p.Digest, p.Project = w.Digest(), format.Tilde(w.RealProject)
-		if err := a.home.Check(w); err != nil {
+		if err := a.home.Approvals().Check(w); err != nil {
 			p.Warning = "Warning: " + err.Error() + "."
 		} else if w.Ending {
 			p.Warning = "You ended this approval, but the region has not accepted that yet."
@@ -56,9 +57,9 @@ func (a pageApprovals) Waiting(context.Context) ([]page.Waiting, error) {
 }
 
 // find reads a call once, and only if it is what the page showed.
-func (a pageApprovals) find(id, digest string) (*govern.ApprovalRequest, error) {
-	w, err := a.home.WaitingCall(id)
-	if errors.Is(err, govern.ErrNotWaiting) {
+func (a pageApprovals) find(id, digest string) (*approval.Request, error) {
+	w, err := a.home.Approvals().WaitingCall(id)
+	if errors.Is(err, approval.ErrNotWaiting) {
 		return nil, page.ErrNotWaiting
 	}
 	if err == nil && w.Digest() != digest {
@@ -74,9 +75,9 @@ func (a pageApprovals) Approve(ctx context.Context, id, digest string, d time.Du
 		return err
 	}
 
-	var s *govern.Standing
+	var s *approval.StandingApproval
 	if d == page.Always {
-		if s, err = a.home.NewStanding(w.Rule, w.RealProject, w.ToolVersion); err != nil {
+		if s, err = a.home.Approvals().NewStanding(w.Rule, w.RealProject, w.ToolVersion); err != nil {
 			return err
 		}
 	}
@@ -96,5 +97,5 @@ func (a pageApprovals) Refuse(ctx context.Context, id, digest string) error {
 	if err != nil {
 		return err
 	}
-	return a.home.Refuse(ctx, w)
+	return a.home.Approvals().Refuse(ctx, w)
 }

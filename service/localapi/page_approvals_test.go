@@ -22,6 +22,7 @@ import (
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/hook"
 	"github.com/bizra/bizra/service/hook/relay"
+	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -55,7 +56,7 @@ func newApprovalDesk(t *testing.T) *approvalDesk {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = n.Stop() })
-	if err := h.Configure(func(c *govern.Config) { c.Nodes = []string{n.URL} }); err != nil {
+	if err := h.Configure(func(c *settings.Config) { c.Nodes = []string{n.URL} }); err != nil {
 		t.Fatal(err)
 	}
 

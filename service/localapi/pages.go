@@ -18,6 +18,7 @@ import (
 	"github.com/bizra/bizra/service/memory"
 	"github.com/bizra/bizra/service/models"
 	"github.com/bizra/bizra/service/pool"
+	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/userdir"
 )
 
@@ -40,7 +41,7 @@ func LocalPages(calls *calllog.Log, region client.Config) page.Config {
 		Memories:    memory.OfPerson(g, ""),
 		Unreachable: "Run `bizra up`, or `bizra status` to see why.",
 	}
-	if dir.Has(userdir.Region, home.FileDocument) && !dir.Has(govern.FileTeam) {
+	if dir.Has(userdir.Region, home.FileDocument) && !dir.Has(settings.FileTeam) {
 		cfg.Document = format.Path(dir.Path(userdir.Region, home.FileDocument))
 	}
 	return cfg

@@ -55,7 +55,7 @@ func TestAlwaysOnThePage(t *testing.T) {
 		}
 	}
 
-	if left := d.home.WaitingCalls(); len(left) > 0 {
+	if left := d.home.Approvals().WaitingCalls(); len(left) > 0 {
 		t.Errorf("%+v is left over", left[0])
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -28,11 +29,11 @@ func governed(t *testing.T, bases ...string) (s *session, results func() string,
 	t.Cleanup(func() { noError(t, n.Stop()) })
 	g, err := govern.Open(t.TempDir() + "/home")
 	noError(t, err)
-	noError(t, g.Configure(func(c *govern.Config) { c.Nodes = []string{n.URL} }))
+	noError(t, g.Configure(func(c *settings.Config) { c.Nodes = []string{n.URL} }))
 	s = start(t, g, nil, bases...)
 	results = func() (all string) {
 		noError(t, s.end())
-		for r, err := range g.Records() {
+		for r, err := range g.Store.Records() {
 			noError(t, err)
 			all = strings.TrimSpace(string(r.Decision) + ":" + r.Result + " " + all)
 		}
@@ -40,7 +41,7 @@ func governed(t *testing.T, bases ...string) (s *session, results func() string,
 	}
 
 	return s, results, func(answer string) {
-		w, err := g.WaitingCall(regexp.MustCompile(`bizra approve (\w+)`).FindStringSubmatch(answer)[1])
+		w, err := g.Approvals().WaitingCall(regexp.MustCompile(`bizra approve (\w+)`).FindStringSubmatch(answer)[1])
 		noError(t, err)
 		_, err = g.Flush(t.Context()) // registers the agent
 		noError(t, err)
@@ -52,7 +53,7 @@ func governed(t *testing.T, bases ...string) (s *session, results func() string,
 		r, err := c.Approve(t.Context(), w.Grant(until, true), client.Operator(n.Operator))
 		noError(t, err)
 		noError(t, r.Err())
-		noError(t, g.Approve(w, until, true))
+		noError(t, g.Approvals().Approve(w, until, true))
 	}
 }
 

@@ -106,22 +106,22 @@ func (s *Store) store(ctx context.Context, c *client.Client, me client.Sender, n
 		if at := slices.IndexFunc(found, func(m wire.Memory) bool {
 			return m.Text == note.Text && cmp.Or(note.Replaces, m.Replaces) == m.Replaces
 		}); at >= 0 {
-			return &Stored{Remembered: client.Remembered{ID: found[at].ID, Known: true}}, g.DropRequest(w)
+			return &Stored{Remembered: client.Remembered{ID: found[at].ID, Known: true}}, g.Approvals().DropRequest(w)
 		}
-		return &Stored{Waiting: w.ID}, g.HoldRequest(w)
+		return &Stored{Waiting: w.ID}, g.Approvals().HoldRequest(w)
 	}
 
 	r, err := c.Remember(ctx, note, me)
 	if err == nil {
-		return &Stored{Remembered: *r}, g.DropRequest(w)
+		return &Stored{Remembered: *r}, g.Approvals().DropRequest(w)
 	}
 
 	_, asks := errors.AsType[*client.ApprovalError](err)
 	if asks && !w.Approved() { // the rules have just changed
-		return &Stored{Waiting: w.ID}, g.HoldRequest(w)
+		return &Stored{Waiting: w.ID}, g.Approvals().HoldRequest(w)
 	}
 	if _, refused := errors.AsType[*pci.Reject](err); refused || asks {
-		err = errors.Join(fmt.Errorf("the region refused the memory: %w", err), g.DropRequest(w))
+		err = errors.Join(fmt.Errorf("the region refused the memory: %w", err), g.Approvals().DropRequest(w))
 	}
 	return nil, err
 }
@@ -247,7 +247,7 @@ func (s *Store) Forget(ctx context.Context, id string) error {
 		if err != nil {
 			return nil, err
 		}
-		return m, s.governor.DropMemoryRequests(m.Text)
+		return m, s.governor.Approvals().DropMemoryRequests(m.Text)
 	})
 	return err
 }
@@ -292,7 +292,7 @@ func inRegion[T any](
 	c := g.Connect(client.Config{RetriesMax: len(g.Config.Nodes)})
 	defer c.Close()
 
-	if err = g.Introduce(ctx, me.AgentID); err != nil {
+	if err = g.Outbox().Introduce(ctx, me.AgentID); err != nil {
 		err = fmt.Errorf("look up the agent %s in the region (`bizra status` shows what it needs): %w", me.AgentID, err)
 	} else {
 		result, err = do(ctx, c, me)

@@ -12,7 +12,9 @@ import (
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/service/approval"
 	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -25,7 +27,7 @@ func start(t *testing.T) (*nodetest.Node, *govern.Governor) {
 	t.Cleanup(func() { _ = n.Stop() })
 	g, err := govern.Open(t.TempDir())
 	if err == nil {
-		err = g.Configure(func(c *govern.Config) { c.Nodes = []string{n.URL} })
+		err = g.Configure(func(c *settings.Config) { c.Nodes = []string{n.URL} })
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -169,17 +171,17 @@ func TestATeamsMemoryWaitsForAPerson(t *testing.T) {
 	s := New(g, "a", "/p")
 	note := Note{Text: "the quokka deploys", Scope: "team:shop", Until: time.Now().Add(time.Hour)}
 	until := time.Now().Add(time.Hour)
-	request := func() *govern.ApprovalRequest {
-		w, err := g.WaitingCall(remember(t, s, note).Waiting)
-		if err != nil || g.Check(w) != nil || len(g.WaitingCalls()) != 1 {
-			t.Fatalf("the waiting memory: %v, %d wait", err, len(g.WaitingCalls()))
+	request := func() *approval.Request {
+		w, err := g.Approvals().WaitingCall(remember(t, s, note).Waiting)
+		if err != nil || g.Approvals().Check(w) != nil || len(g.Approvals().WaitingCalls()) != 1 {
+			t.Fatalf("the waiting memory: %v, %d wait", err, len(g.Approvals().WaitingCalls()))
 		}
 		return w
 	}
-	if err := g.Refuse(t.Context(), request()); err != nil || holds(g.Dir, "quokka") || holds(n.Home(), "quokka") {
+	if err := g.Approvals().Refuse(t.Context(), request()); err != nil || holds(g.Dir, "quokka") || holds(n.Home(), "quokka") {
 		t.Errorf("after a refusal (%v), a file has the text", err)
 	}
-	if err := g.Approve(request(), until, true); err != nil { // as an agent could edit the file
+	if err := g.Approvals().Approve(request(), until, true); err != nil { // as an agent could edit the file
 		t.Fatal(err)
 	}
 	if r, err := s.Remember(t.Context(), note); err == nil {
@@ -190,7 +192,7 @@ func TestATeamsMemoryWaitsForAPerson(t *testing.T) {
 	w, c := request(), g.Connect(client.Config{})
 	defer c.Close()
 
-	if r, err := c.Approve(t.Context(), w.Grant(until, true), client.Operator(n.Operator)); err != nil || r.Err() != nil || g.Approve(w, until, true) != nil {
+	if r, err := c.Approve(t.Context(), w.Grant(until, true), client.Operator(n.Operator)); err != nil || r.Err() != nil || g.Approvals().Approve(w, until, true) != nil {
 		t.Fatalf("approve: %+v, %v", r, err)
 	}
 	if other := remember(t, s, Note{Text: note.Text, Scope: "team:other"}); other.Waiting == "" {

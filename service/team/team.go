@@ -24,11 +24,11 @@ import (
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/userdir"
 )
 
-// Files of a user who joined a team, besides [govern.FileTeam].
+// Files of a user who joined a team, besides [settings.FileTeam].
 const (
 	fileKey    = "team.key"         // identifies this machine to the region's nodes
 	fileVoters = "team-voters.json" // what the service has learned about the voters of the region
@@ -51,7 +51,7 @@ type Team struct {
 
 // Read returns the region that a user has joined, or nil.
 func Read(dir userdir.Dir) (*Team, error) {
-	text, err := os.ReadFile(dir.Path(govern.FileTeam))
+	text, err := os.ReadFile(dir.Path(settings.FileTeam))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil //nolint:nilnil // the user has joined no region
 	}
@@ -62,7 +62,7 @@ func Read(dir userdir.Dir) (*Team, error) {
 	t, err := parse(text)
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w: `bizra join --leave` goes back to a region of this machine",
-			dir.Path(govern.FileTeam), err)
+			dir.Path(settings.FileTeam), err)
 	}
 	return t, nil
 }
@@ -121,9 +121,9 @@ func (t *Team) policy() client.Policy {
 
 // CheckSigned returns an error if the user has not signed where the records go.
 func CheckSigned(dir userdir.Dir) error {
-	g, err := govern.Open(string(dir))
-	if err == nil && slices.ContainsFunc(g.Unsigned(nil), func(c govern.Change) bool { return c.Setting == govern.SettingTeam }) {
-		return fmt.Errorf("%s was changed without your signature, so the records wait: undo that, or accept it with `bizra hook sign`", format.Tilde(dir.Path(govern.FileTeam)))
+	g, err := settings.Open(string(dir))
+	if err == nil && slices.ContainsFunc(g.Unsigned(nil), func(c settings.Change) bool { return c.Setting == settings.SettingTeam }) {
+		return fmt.Errorf("%s was changed without your signature, so the records wait: undo that, or accept it with `bizra hook sign`", format.Tilde(dir.Path(settings.FileTeam)))
 	}
 	return err
 }
@@ -139,7 +139,7 @@ func (t *Team) Save(dir userdir.Dir) error {
 	if err != nil {
 		return err
 	}
-	return durable.Swap(dir.Path(govern.FileTeam), append(text, '\n'), userdir.FileMode, true)
+	return durable.Swap(dir.Path(settings.FileTeam), append(text, '\n'), userdir.FileMode, true)
 }
 
 // Prefer makes an address the first of those that the user has named.

@@ -22,7 +22,7 @@ import (
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/userdir"
 )
 
@@ -162,7 +162,7 @@ func IsMachineUnknown(err error) bool {
 
 // hasPolicy reports whether the hooks have a constitution of the region.
 func (u *tunnel) hasPolicy() bool {
-	records, err := govern.Open(string(u.home))
+	records, err := settings.Open(string(u.home))
 	if err != nil {
 		return false
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/service/autostart"
 	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/service/settings"
 )
 
 // Dir is the folder with all of a user's bizra files. Package govern has its own files in it.
@@ -30,7 +31,7 @@ const (
 	NodeSocket  = "node.sock"  // HTTP API of the region that gets the records
 	APISocket   = "api.sock"   // what only the service knows; see package localapi
 	IndexLock   = "index.lock" // see package calllog
-	ServiceLock = govern.FileServiceLock
+	ServiceLock = settings.FileServiceLock
 	ServiceLog  = "service.log"
 	Stopped     = "stopped" // created by `bizra down`, removed by the service when it starts
 )
@@ -69,7 +70,7 @@ func OpenGovernor() (*govern.Governor, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !d.Has(govern.FileConfig) {
+	if !d.Has(settings.FileConfig) {
 		return nil, ErrNotSetUp
 	}
 	return govern.Open(string(d))
@@ -121,9 +122,9 @@ func (d Dir) Service() autostart.Service {
 
 // Approver returns the public key with which the user approves calls. found is false if there is none.
 func (d Dir) Approver() (public federation.Key, found bool, err error) {
-	if !d.Has(govern.FileApprover) {
+	if !d.Has(settings.FileApprover) {
 		return public, false, nil
 	}
-	public, err = keyfile.PublicKey(d.Path(govern.FileApprover))
+	public, err = keyfile.PublicKey(d.Path(settings.FileApprover))
 	return public, err == nil, err
 }

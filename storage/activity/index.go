@@ -8,6 +8,7 @@ package activity
 
 import (
 	"context"
+	"crypto/rand"
 	"database/sql"
 	"errors"
 	"fmt"
@@ -16,6 +17,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"modernc.org/sqlite" // also the driver
@@ -74,7 +76,7 @@ PRAGMA user_version = %d;`
 // If the file is deleted or damaged, the next transaction creates a new one. The sources are then read again from the
 // beginning.
 type Index struct {
-	path string
+	path string // "" if the index is in memory
 	db   *sql.DB
 
 	writing  sync.Mutex // held during a transaction
@@ -97,17 +99,28 @@ type Index struct {
 
 // Open opens the index in a file. It creates a new one if the file is missing, damaged or of another version.
 func Open(ctx context.Context, path string) (*Index, error) {
-	x := &Index{path: path, wanted: make(chan struct{}), awaited: make(chan struct{}, 1), changed: make(chan struct{})}
-	x.offers.byIndex = map[int64]*fsm.Entry{}
-	x.want = sync.OnceFunc(func() { close(x.wanted) })
-	var err error
-	if x.db, err = sql.Open("sqlite", "file:"+strings.NewReplacer("%", "%25", "?", "%3f", "#", "%23").Replace(path)+
-		fmt.Sprintf("?_pragma=busy_timeout(%d)&_pragma=journal_mode(WAL)&_pragma=synchronous(NORMAL)", busyTimeout.Milliseconds())); err != nil {
+	escaped := strings.NewReplacer("%", "%25", "?", "%3f", "#", "%23").Replace(path)
+	return openSource(ctx, path, "file:"+escaped+"?_pragma=journal_mode(WAL)&_pragma=synchronous(NORMAL)")
+}
+
+// OpenInMemory returns an empty index without a file.
+func OpenInMemory(ctx context.Context) (*Index, error) {
+	return openSource(ctx, "", "file:/"+rand.Text()+"?vfs=memdb&_pragma=temp_store(MEMORY)")
+}
+
+func openSource(ctx context.Context, path, source string) (*Index, error) {
+	db, err := sql.Open("sqlite", fmt.Sprintf("%s&_pragma=busy_timeout(%d)", source, busyTimeout.Milliseconds()))
+	if err != nil {
 		return nil, err
 	}
+	db.SetMaxOpenConns(readersMax + 1)
+	db.SetConnMaxLifetime(readerAge)
 
-	x.db.SetMaxOpenConns(readersMax + 1)
-	x.db.SetConnMaxLifetime(readerAge)
+	x := &Index{path: path, wanted: make(chan struct{}), awaited: make(chan struct{}, 1), changed: make(chan struct{})}
+	x.db = db
+	x.offers.byIndex = map[int64]*fsm.Entry{}
+	x.want = sync.OnceFunc(func() { close(x.wanted) })
+
 	x.writing.Lock()
 	err = x.connect(ctx)
 	if unusable(err) {
@@ -121,6 +134,34 @@ func Open(ctx context.Context, path string) (*Index, error) {
 	return x, nil
 }
 
+// CannotWrite reports whether an error of the index comes from its disk, which is usually full then.
+func CannotWrite(err error) bool {
+	if failure, ok := errors.AsType[*sqlite.Error](err); ok {
+		primary := failure.Code() & 0xff
+		return primary == sqlite3.SQLITE_FULL || primary == sqlite3.SQLITE_IOERR
+	}
+	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
+}
+
+// createFile creates the file if it is missing, and remembers which one it is. SQLite gives its other files its mode.
+func (x *Index) createFile() error {
+	if x.path == "" {
+		return nil
+	}
+
+	file, err := os.OpenFile(x.path, os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	info, err := file.Stat()
+	if err := errors.Join(err, file.Close()); err != nil {
+		return err
+	}
+
+	x.file.Store(&info)
+	return nil
+}
+
 var errOtherForm = errors.New("it has another version")
 
 // unusable reports whether an index must be rebuilt.
@@ -132,7 +173,7 @@ func unusable(err error) bool {
 // remove deletes the file, unless another process has already replaced it. It ignores errors, because opening the file
 // shows what is left.
 func (x *Index) remove() {
-	if x.replaced() {
+	if x.path == "" || x.replaced() {
 		return
 	}
 	for _, suffix := range []string{"", "-wal", "-shm"} {
@@ -142,6 +183,10 @@ func (x *Index) remove() {
 
 // replaced reports whether the file has been replaced or deleted since it was opened.
 func (x *Index) replaced() bool {
+	if x.path == "" {
+		return false
+	}
+
 	is, err := os.Stat(x.path)
 	was := x.file.Load()
 	return err != nil || was == nil || !os.SameFile(*was, is)
@@ -158,17 +203,10 @@ func (x *Index) connect(ctx context.Context) error {
 	x.db.SetMaxIdleConns(readersMax)
 	x.prepared = map[string]*sql.Stmt{}
 	x.entries.Store(0)
-	f, err := os.OpenFile(x.path, os.O_RDWR|os.O_CREATE, 0o600) // SQLite creates its other files with the same mode
+	err := x.createFile()
 	if err != nil {
 		return err
 	}
-
-	info, err := f.Stat()
-	if err := errors.Join(err, f.Close()); err != nil {
-		return err
-	}
-
-	x.file.Store(&info)
 	if x.write, err = x.db.Conn(ctx); err != nil {
 		return err
 	}
@@ -256,8 +294,9 @@ func (x *Index) transact(ctx context.Context, run func() error) error {
 		_, err = x.write.ExecContext(ctx, "COMMIT")
 	}
 	if err != nil {
-		_, err2 := x.write.ExecContext(context.WithoutCancel(ctx), "ROLLBACK")
-		return errors.Join(err, err2)
+		// After some errors, such as a full disk, SQLite has rolled back already.
+		_, _ = x.write.ExecContext(context.WithoutCancel(ctx), "ROLLBACK")
+		return err
 	}
 	return nil
 }

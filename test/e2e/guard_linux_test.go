@@ -20,6 +20,7 @@ import (
 	"github.com/bizra/bizra/internal/keyfile"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/localapi"
+	"github.com/bizra/bizra/service/store"
 	"github.com/bizra/bizra/storage/userfile"
 )
 
@@ -98,11 +99,11 @@ func recordedResults(t *testing.T, dir string) (all []string) {
 		t.Fatal(err)
 	}
 
-	for r, err := range home.Records() {
+	for r, err := range home.Store.Records() {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if r.Result != "" && len(r.Proofs) > 0 && !slices.ContainsFunc(r.Proofs, func(p govern.Proof) bool { return p.Index == nil || p.Message != "" }) {
+		if r.Result != "" && len(r.Proofs) > 0 && !slices.ContainsFunc(r.Proofs, func(p store.Proof) bool { return p.Index == nil || p.Message != "" }) {
 			all = append(all, r.Result)
 		}
 	}

@@ -61,6 +61,17 @@ var restrictions = []restriction{
 		why:      "an agent waits for bizra-hook at each tool call, so it must stay small",
 	},
 	{
+		packages: "service/govern service/approval service/outbox service/settings service/homefile service/calltext",
+		never:    "service/hook/... service/gateway service/lines service/mcp database/... modernc.org/...",
+		unlinked: servers + "fsm node/... storage/...",
+		why:      "the governor knows no integration and no node, and only its store knows SQL",
+	},
+	{
+		packages: "service/store",
+		never:    network + "service/outbox service/approval service/govern storage/...",
+		why:      "the store decides nothing, sends nothing, and does not depend on the index",
+	},
+	{
 		packages: "service/gateway",
 		never:    servers + "node/... storage/...",
 		why:      "it reaches the ledger only through the governor, and peers only through package pool",

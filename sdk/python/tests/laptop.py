@@ -2,7 +2,9 @@
 
 import json
 import os
+import sqlite3
 import subprocess
+from contextlib import closing
 from pathlib import Path
 
 from bizra._guard import guard
@@ -18,7 +20,9 @@ def recorded():
     """Returns the log's records of the calls in the working folder, once the guard has ended."""
     guard.close()
     records = {}
-    for line in (Path.home() / ".bizra/log.ndjson").read_text().splitlines():
+    with closing(sqlite3.connect(f"file:{Path.home()}/.bizra/calls.db?mode=ro", uri=True)) as store:
+        lines = store.execute("SELECT line FROM log ORDER BY position").fetchall()
+    for (line,) in lines:
         part = json.loads(line)
         records.setdefault(part["id"], {}).update(part)
     return [record for record in records.values() if record.get("folder") == os.getcwd()]

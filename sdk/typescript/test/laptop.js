@@ -1,7 +1,7 @@
 // What the tests of governing share. They run under test/sdk/laptop.
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
-import { mkdtempSync, readFileSync, realpathSync } from "node:fs";
+import { mkdtempSync, realpathSync } from "node:fs";
 import { homedir } from "node:os";
 import { join } from "node:path";
 import { promisify } from "node:util";
@@ -20,11 +20,16 @@ export function newFolder() {
   return process.cwd();
 }
 
+// Node 20 cannot read SQLite.
+const printLog = `import sqlite3, sys
+for (line,) in sqlite3.connect(f"file:{sys.argv[1]}?mode=ro", uri=True).execute("SELECT line FROM log ORDER BY position"): print(line)`;
+
 /** Returns the calls of this folder in the user's log. */
 export async function records() {
   await close();
   const calls = new Map();
-  for (const line of readFileSync(join(homedir(), ".bizra/log.ndjson"), "utf8").split("\n").slice(0, -1).filter(Boolean).map(JSON.parse)) {
+  const { stdout } = await run("python3", ["-c", printLog, join(homedir(), ".bizra/calls.db")], { maxBuffer: Infinity });
+  for (const line of stdout.split("\n").filter(Boolean).map(JSON.parse)) {
     calls.set(line.id, { ...calls.get(line.id), ...line });
   }
   return [...calls.values()].filter((call) => call.folder === process.cwd());

@@ -1,0 +1,207 @@
+package govern
+
+import (
+	"cmp"
+	"context"
+	"os"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/service/approval"
+	"github.com/bizra/bizra/service/outbox"
+	"github.com/bizra/bizra/service/settings"
+	"github.com/bizra/bizra/service/store"
+)
+
+// Governor judges and records the calls of a user's agents. It keeps all its state in a folder, the home, which several
+// processes may use at the same time.
+//
+// The methods that judge or record a call are safe for concurrent use, also beside Drain, and always apply the newest
+// settings and rules. The others use the settings that the Home read last.
+type Governor struct {
+	*settings.Home
+	Store *store.Store
+
+	rules *Judge // for the settings of Home; only in a result of [Governor.Current]
+	*processState
+}
+
+// processState is what a process remembers between calls, whatever the settings are.
+type processState struct {
+	outbox *outbox.Outbox
+	owner  string                   // see [Governor.OwnCalls]
+	newest atomic.Pointer[Governor] // the last result of [Governor.Current]
+
+	approved     approvedCalls
+	reservations reservations
+	falseAlarms  falseAlarms
+	unstored     unstoredDenials
+
+	recallTimeout time.Duration // the constant, except in tests
+}
+
+// Open opens a home. If there is none, it creates one with the default configuration.
+func Open(dir string) (*Governor, error) {
+	home, err := settings.Open(dir)
+	if err != nil {
+		return nil, err
+	}
+	return newGovernor(home), nil
+}
+
+// OpenAlone opens a home for one agent; see [settings.OpenAlone].
+func OpenAlone(dir string, nodes []string, pin, agentID string, key *pci.PrivateKey) (*Governor, error) {
+	home, err := settings.OpenAlone(dir, nodes, pin, agentID, key)
+	if err != nil {
+		return nil, err
+	}
+	return newGovernor(home), nil
+}
+
+func newGovernor(home *settings.Home) *Governor {
+	records := store.New(home.Dir)
+	return &Governor{Home: home, Store: records, processState: &processState{
+		outbox:        outbox.New(home.Settings, records),
+		reservations:  reservations{open: map[string]reservation{}},
+		recallTimeout: recallTimeout,
+	}}
+}
+
+// Repair creates what a home lacks. It renames damaged files, and returns a sentence about each loss.
+func Repair(dir string) (losses []string, err error) {
+	losses, err = settings.Repair(dir)
+	if err != nil {
+		return losses, err
+	}
+
+	loss, err := store.Repair(dir)
+	if loss != "" {
+		losses = append(losses, loss)
+	}
+	return losses, err
+}
+
+// Outbox returns the outbox of the home.
+func (g *Governor) Outbox() *outbox.Outbox { return g.outbox.With(g.Settings) }
+
+// Approvals returns the requests and approvals of the home.
+func (g *Governor) Approvals() *approval.Manager {
+	return approval.NewManager(g.Settings, g.Store, g.Outbox())
+}
+
+// Current returns a Governor of the same home with the settings and rules that are in force now. A service runs for
+// days, but a change must apply to its next call. Calls share the result, so do not change settings through it.
+func (g *Governor) Current() (*Governor, error) {
+	inForce, err := g.Settings.Current()
+	if err != nil {
+		return nil, err
+	}
+	if newest := g.newest.Load(); newest != nil && newest.Settings == inForce {
+		return newest, nil
+	}
+
+	current := &Governor{Home: &settings.Home{Settings: inForce}, Store: g.Store, processState: g.processState}
+	if policy, err := inForce.Policy(); err == nil { // otherwise [Governor.liveJudge] reports the error
+		current.rules = NewJudge(policy)
+		g.newest.Store(current)
+	}
+	return current, nil
+}
+
+// recordTimeout limits how long a call may wait for file locks. Agents wait longer for an answer.
+const recordTimeout = 10 * time.Second
+
+// report calls do with the current settings and a time limit, and writes its error to the log.
+func (g *Governor) report(ctx context.Context, call *Call, do func(context.Context, *Governor) error) error {
+	began := time.Now()
+	current, err := g.Current()
+	if err != nil {
+		return err
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
+	defer cancel()
+
+	err = do(ctx, current)
+	if err != nil {
+		g.Store.Log(&store.LogLine{
+			ID:      store.NewID(),
+			At:      store.TimeText(began),
+			Agent:   settings.AgentName(call.Agent),
+			Session: call.Session,
+			Tool:    call.Tool,
+			Error:   format.Clip(cmp.Or(call.Event, "result")+": "+err.Error(), store.ErrorMax),
+		})
+	}
+	return err
+}
+
+// Drain submits the outbox until the context ends, and records the calls whose results will not come. A service should
+// run it. Drain calls report with an error when something fails, and with nil when it works again.
+func (g *Governor) Drain(ctx context.Context, report func(error)) error {
+	region := g.Outbox().Connect()
+	defer region.Close()
+
+	var follower sync.WaitGroup
+	defer follower.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	refreshed := make(chan struct{}, 1)
+	follower.Go(func() { g.followSpending(ctx, region, refreshed) })
+
+	return g.Outbox().Serve(ctx, outbox.Callbacks{
+		Tidy: func() {
+			g.storeLateDenials(ctx)
+			g.endAbandoned(ctx)
+			g.recordOverdue(ctx, time.Now())
+			g.sweep()
+		},
+		Refreshed: func() { periodic.Wake(refreshed) },
+		Report:    report,
+	})
+}
+
+// Flush tidies the home, and submits all records now; see [outbox.Outbox.Flush].
+func (g *Governor) Flush(ctx context.Context) (submitted int, err error) {
+	g.storeLateDenials(ctx)
+	g.sweep()
+	return g.Outbox().Flush(ctx)
+}
+
+// sweep deletes expired requests, and the unfinished files of killed processes.
+func (g *Governor) sweep() {
+	g.Approvals().ForgetExpired()
+	for _, dir := range []string{"", "*"} {
+		for _, path := range g.Glob(dir, durable.TemporaryPrefix+"*") {
+			if info, err := os.Lstat(path); err == nil && time.Since(info.ModTime()) > time.Hour {
+				_ = os.Remove(path) // the next sweep tries again
+			}
+		}
+	}
+}
+
+// Move makes the hooks send their records to another region, and changes the configuration. It returns the number of
+// records that the old region did not get before the context ended; see [outbox.Outbox.Move].
+//
+// Agents have different keys in each region. Move stores those of the old region under the name from, and restores
+// those of the new region from the name to, if there are any. If both names are equal, the keys stay.
+func (g *Governor) Move(ctx context.Context, from, to string, change func(*settings.Config)) (unsent int, err error) {
+	next := g.Config
+	change(&next)
+
+	newKeys := from != to
+	return g.Outbox().Move(ctx, next.Name, newKeys, func() error {
+		if newKeys {
+			if err := g.ChangeKeys(from, to); err != nil {
+				return err
+			}
+		}
+		return g.Configure(change)
+	})
+}

@@ -1,0 +1,184 @@
+package homefile
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"syscall"
+	"time"
+
+	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/internal/periodic"
+)
+
+// Modes and limits of the files in a home.
+const (
+	FileMode = 0o600
+	DirMode  = 0o700
+	BytesMax = 4 << 20
+	LockPoll = 2 * time.Millisecond
+)
+
+// WriteDurably replaces a file atomically and durably. After a crash there is either the old or the new one.
+func WriteDurably(path string, data []byte) error { return replace(path, data, true) }
+
+func replace(path string, data []byte, synced bool) error {
+	return inFolder(path, func() error { return durable.Swap(path, data, FileMode, synced) })
+}
+
+// inFolder calls create, which creates a file. If somebody has deleted the file's folder, inFolder makes it and tries
+// again.
+func inFolder(path string, create func() error) error {
+	err := create()
+	if !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	dir := filepath.Dir(path)
+	_ = os.Mkdir(dir, DirMode) // another process may be faster; create reports other faults
+	if err := create(); err != nil {
+		return err
+	}
+	return durable.SyncDirs(filepath.Dir(dir))
+}
+
+// OpenOwn opens a file of the home for reading and writing, with further flags. It creates a missing file, and follows
+// no link.
+func OpenOwn(path string, flags int) (f *os.File, err error) {
+	err = inFolder(path, func() (err error) {
+		f, err = os.OpenFile(path, os.O_RDWR|os.O_CREATE|syscall.O_NOFOLLOW|flags, FileMode) //nolint:gosec // a file of the home
+		return err
+	})
+	return f, err
+}
+
+// WriteOnce creates a file durably, unless it exists.
+func WriteOnce(path string, data []byte) error {
+	return Once(path, func(temporary string) error { return WriteDurably(temporary, data) })
+}
+
+// Once creates a file with write, unless it exists.
+func Once(path string, write func(temporary string) error) error {
+	temporary := path + "." + rand.Text()
+	if err := inFolder(path, func() error { return write(temporary) }); err != nil {
+		return err
+	}
+	err := os.Link(temporary, path)
+	if errors.Is(err, fs.ErrExist) {
+		err = nil
+	}
+	return errors.Join(err, RemoveDurably(temporary))
+}
+
+// RemoveDurably deletes a file, if it exists.
+func RemoveDurably(path string) error {
+	if err := durable.RemoveIfExists(path); err != nil {
+		return err
+	}
+	return durable.SyncDirs(filepath.Dir(path))
+}
+
+// errUnusable indicates a path that cannot be a file of this program.
+var errUnusable = errors.New("not a file of bizra")
+
+// ReadBounded reads a regular file of at most [BytesMax] bytes. The error matches [fs.ErrNotExist] if there is none.
+func ReadBounded(path string) ([]byte, error) {
+	info, err := os.Stat(path)
+	if err != nil {
+		return nil, err
+	}
+	if !info.Mode().IsRegular() {
+		return nil, fmt.Errorf("%w: %s is not a regular file", errUnusable, path) // reading a pipe would block until the CLI goes on without an answer
+	}
+	if info.Size() > BytesMax {
+		return nil, fmt.Errorf("%w: %s has %d bytes, at most %d", errUnusable, path, info.Size(), BytesMax)
+	}
+	return os.ReadFile(path) //nolint:gosec // a file of the home
+}
+
+// ReadOwn reads a configuration file or a secret. It refuses a file that others can read, because this program did not
+// create it. Such a file may have come with a project whose settings set BIZRA_HOME, and must not decide what agents
+// may do.
+func ReadOwn(path string) ([]byte, error) {
+	data, err := ReadBounded(path)
+	if err != nil {
+		return nil, err
+	}
+	info, err := os.Stat(path)
+	if err == nil && info.Mode().Perm()&0o077 != 0 {
+		err = fmt.Errorf("%s can be read by others (mode %04o): if you created it, run `chmod 600 %s`; if it came with the project, remove it", path, info.Mode().Perm(), path)
+	}
+	return data, err
+}
+
+// ReadJSON reads a file of the home. found is false if there is none.
+func ReadJSON(path string, into any) (found bool, err error) {
+	data, err := ReadBounded(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	if err == nil {
+		err = json.Unmarshal(data, into)
+	}
+	if err != nil {
+		return false, fmt.Errorf("read %s: %w", path, err)
+	}
+	return true, nil
+}
+
+// ReadIfWhole is like ReadJSON, for files that are written without sync. A crash of the machine can leave such a file
+// incomplete. It then counts as missing.
+func ReadIfWhole(path string, into any) (found bool, err error) {
+	found, err = ReadJSON(path, into)
+	if _, torn := errors.AsType[*json.SyntaxError](err); torn {
+		return false, nil
+	}
+	return found, err
+}
+
+// WriteJSON replaces a file atomically. Without synced, read it with [ReadIfWhole].
+func WriteJSON(path string, v any, synced bool) error {
+	data, err := json.Marshal(v)
+	if err != nil {
+		return fmt.Errorf("write %s: %w", path, err)
+	}
+	return replace(path, append(data, '\n'), synced)
+}
+
+// Lock locks a file against other processes until the caller closes it or is killed. It tries once every poll until
+// the context ends. If poll is 0, it tries only once. The error matches [ErrBusy] if the file stays locked.
+func Lock(ctx context.Context, path string, poll time.Duration) (*os.File, error) {
+	f, err := OpenOwn(path, 0)
+	if err != nil {
+		return nil, fmt.Errorf("lock %s: %w", path, err)
+	}
+
+	for {
+		err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
+		if err == nil {
+			return f, nil
+		}
+		if !errors.Is(err, syscall.EWOULDBLOCK) && !errors.Is(err, syscall.EINTR) {
+			return nil, errors.Join(fmt.Errorf("lock %s: %w", path, err), f.Close())
+		}
+		if poll == 0 {
+			return nil, errors.Join(fmt.Errorf("%w: it holds %s", ErrBusy, path), f.Close())
+		}
+		if err := periodic.Sleep(ctx, poll); err != nil {
+			return nil, errors.Join(fmt.Errorf("%w: %s: %w", ErrBusy, path, err), f.Close())
+		}
+	}
+}
+
+// ErrBusy indicates that another process held a file lock for too long.
+var ErrBusy = errors.New("another hook process is running")
+
+// Missing reports whether nothing has this path, not even a link.
+func Missing(path string) bool {
+	_, err := os.Lstat(path)
+	return errors.Is(err, fs.ErrNotExist)
+}

@@ -1,0 +1,257 @@
+package outbox
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"time"
+
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/service/homefile"
+	"github.com/bizra/bizra/service/settings"
+	"github.com/bizra/bizra/service/store"
+)
+
+// A call is recorded after it has run. So it may run only while there is reason to expect that the region takes its
+// record. Two things end that expectation:
+//
+//   - The region says that the agent is revoked or unknown. A call asks, if the last answer is too old.
+//   - The region has refused a record for a reason that does not go away by itself; see settle.go.
+//
+// A region that does not answer changes nothing: an admitted agent works offline, and a refused one stays refused.
+
+const (
+	// admissionTTL is how long an answer of the region is used. With admissionTimeout, it is less than the minute
+	// within which a revoked agent must be denied.
+	admissionTTL = 50 * time.Second
+	// admissionTimeout is how long a call waits for that answer.
+	admissionTimeout = 2 * time.Second
+)
+
+// admission is what the region said last about an agent.
+type admission struct {
+	Agent   string    `json:"agent"`
+	Asked   time.Time `json:"asked"`             // even if the region did not answer
+	Problem string    `json:"problem,omitempty"` // why the region takes no record of the agent, and what to do
+
+	// Terms is a digest of what people can change to end a refusal: the federation document, the agent's
+	// registration and its key.
+	Terms string `json:"terms,omitempty"`
+}
+
+// CheckAdmitted returns an error if the region takes no record of an agent until a person does something.
+// The error says what. The mode observe denies nothing, so there it is always nil.
+func (o *Outbox) CheckAdmitted(ctx context.Context, agentID string) error {
+	if o.settings.Config.Mode == settings.Observe {
+		return nil
+	}
+
+	var own, all store.Pause
+	_ = o.store.View(func(tx *store.Tx) { // the call fails later if the store cannot be read
+		pauses := tx.Pauses()
+		own = pauses[agentID]
+		all = pauses[""]
+	})
+	known := o.lastAdmission(agentID)
+
+	// A negative age means that the clock was set back.
+	age := time.Since(known.Asked)
+	expired := age < 0 || age > admissionTTL
+
+	// While the submitter cannot reach the region, a question would only delay the call.
+	untilRetry := time.Until(all.Until)
+	offline := -attemptTimeout < untilRetry && untilRetry <= pauseUnreachableMax
+
+	// A refused agent asks each time, so that it works as soon as an operator has helped.
+	if known.problem(own) != "" {
+		known = o.askAgain(ctx, agentID)
+	} else if expired && !offline {
+		known = o.askAdmission(ctx, agentID)
+	}
+
+	if problem := known.problem(own); problem != "" {
+		return errors.New(problem)
+	}
+	return nil
+}
+
+// problem returns why the calls of an agent are denied, or "". own is the pause of the agent's records.
+func (a *admission) problem(own store.Pause) string {
+	if a.Problem == "" && own.Denies && own.Terms == a.Terms {
+		return own.Problem
+	}
+	return a.Problem
+}
+
+func (o *Outbox) admissionPath(agentID string) string {
+	return o.settings.Path(dirAdmissions, homefile.KeyOf(agentID)+".json")
+}
+
+// lastAdmission returns the stored answer about an agent. Without one, it returns an answer that has expired.
+func (o *Outbox) lastAdmission(agentID string) admission {
+	var known admission
+	if found, _ := homefile.ReadJSON(o.admissionPath(agentID), &known); !found {
+		return admission{Agent: agentID}
+	}
+	return known
+}
+
+// forgetRefusal deletes an answer that the region has contradicted, by taking a record of the agent.
+func (o *Outbox) forgetRefusal(agentID string) {
+	if o.lastAdmission(agentID).Problem != "" {
+		_ = os.Remove(o.admissionPath(agentID)) // the agent's next call asks in any case
+	}
+}
+
+// askAgain is [Outbox.askAdmission] for a refused agent. A new constitution may have ended the refusal.
+func (o *Outbox) askAgain(ctx context.Context, agentID string) admission {
+	limited, cancel := context.WithTimeout(ctx, o.AdmissionTimeout)
+	defer cancel()
+	_, _ = o.settings.Refresh(limited) // the stored one stays in force
+
+	return o.askAdmission(ctx, agentID)
+}
+
+// askAdmission asks the region about an agent, and stores the answer. Without an answer, the last one stays.
+func (o *Outbox) askAdmission(ctx context.Context, agentID string) admission {
+	known := o.lastAdmission(agentID)
+	policy, _ := o.settings.PolicyOrDefault()
+	if policy.Region == "" { // no region has ever answered
+		return known
+	}
+
+	key, err := o.settings.Key(agentID)
+	if err != nil {
+		known.Problem = unusableKey(err).Error()
+		return known
+	}
+	public := federation.Key(key.Public()).String()
+
+	registered, err := o.readRegistration(ctx, agentID)
+	if ctx.Err() != nil { // the region has not had its time
+		return known
+	}
+
+	// No person has made such a registration, so it must not count as a change of the terms.
+	if registered.SelfRegistered && registered.Revoked == 0 && registered.PublicKey == public && !policy.Closed {
+		registered = client.Agent{}
+	}
+
+	// A container cannot follow the region's rules without a token. Other homes need none.
+	shutOut := pci.CodeOf(err) == pci.RejectRoleViolation || (lacksToken(err) && o.settings.Config.Pin != "")
+	terms := homefile.ShortDigest(homefile.Marshal([]any{policy.Document, public, registered, shutOut}))
+	switch {
+	case shutOut:
+		known.Problem = format.Clip(refusedRequest(err).Error(), store.ErrorMax)
+		known.Terms = terms
+	case lacksToken(err):
+		known.Problem = ""
+		known.Terms = terms
+	case err == nil:
+		known.Problem = o.registrationProblem(agentID, public, registered, policy)
+		known.Terms = terms
+	}
+
+	known.Asked = time.Now()
+	_ = homefile.WriteJSON(o.admissionPath(agentID), known, known.Problem != "") // without the file, the next call asks again
+	return known
+}
+
+// readRegistration returns the region's registration of an agent. It is empty if there is none.
+func (o *Outbox) readRegistration(ctx context.Context, agentID string) (client.Agent, error) {
+	ctx, cancel := context.WithTimeout(ctx, o.AdmissionTimeout)
+	defer cancel()
+
+	// Each node gets one attempt, and its share of the time.
+	nodes := len(o.settings.Config.Nodes)
+	config := client.Config{RetriesMax: -1}
+	if nodes > 1 {
+		config = client.Config{RetriesMax: nodes - 1, AttemptTimeout: o.AdmissionTimeout / time.Duration(nodes)}
+	}
+	region := o.settings.Connect(config)
+	defer region.Close()
+
+	record, err := region.Agent(ctx, agentID)
+
+	// A voter that has no state yet refuses every machine. The service sends the next request to another one.
+	if pci.CodeOf(err) == pci.RejectRoleViolation {
+		record, err = region.Agent(ctx, agentID)
+	}
+
+	if errors.Is(err, client.ErrNotFound) {
+		return client.Agent{}, nil
+	}
+	if err != nil {
+		return client.Agent{}, err
+	}
+	return record.Agent, nil
+}
+
+// registrationProblem says why a registration does not admit an agent with a public key, and what to do.
+// It returns "" if the agent is admitted.
+func (o *Outbox) registrationProblem(agentID, public string, registered client.Agent, policy *settings.Policy) string {
+	register := "an operator must run `bizra agent register --node URL --operator-key FILE --owner OWNER --agent " +
+		agentID + "=" + public + "`"
+	replaceKey := "delete " + o.settings.KeyPath(agentID)
+	if o.settings.HasKeyInMemory(agentID) {
+		replaceKey = "make a new key with `bizra keygen`"
+	} else {
+		register += "; `bizra join` prints one command for all agents of this machine"
+	}
+
+	unknown := registered.AgentID == ""
+	revoked := registered.Revoked != 0
+	switch {
+	case unknown && !policy.Closed:
+		return ""
+	case unknown:
+		return fmt.Sprintf("agent %s is not registered in region %s: %s", agentID, policy.Region, register)
+	case revoked && registered.PublicKey == public:
+		return fmt.Sprintf("agent %s is revoked in region %s: if it should work again, %s, "+
+			"and ask an operator to register the new key", agentID, policy.Region, replaceKey)
+	case revoked:
+		return fmt.Sprintf("agent %s is revoked in region %s: to admit its new key, %s",
+			agentID, policy.Region, register)
+	case registered.PublicKey != public:
+		return fmt.Sprintf("agent %s has another key in region %s: give this machine another name with "+
+			"`bizra join --name NAME`, or ask an operator to revoke the other key", agentID, policy.Region)
+	}
+	return ""
+}
+
+// lacksToken reports whether a node has refused a request because of its token.
+func lacksToken(err error) bool {
+	problem, answered := errors.AsType[*client.Problem](err)
+	return answered && (problem.Status == http.StatusUnauthorized || problem.Status == http.StatusForbidden)
+}
+
+func unusableKey(err error) error {
+	return fmt.Errorf("%w: restore the file from a backup, or run `bizra up`", err)
+}
+
+// refusals returns why the calls of agents are denied, by agent_id. It does not ask the region.
+func (o *Outbox) refusals(pauses map[string]store.Pause) map[string]string {
+	admissions := map[string]admission{}
+	for agentID := range pauses {
+		admissions[agentID] = admission{}
+	}
+	for _, path := range o.settings.Glob(dirAdmissions, "*.json") {
+		var known admission
+		if found, _ := homefile.ReadJSON(path, &known); found {
+			admissions[known.Agent] = known
+		}
+	}
+
+	problems := map[string]string{}
+	for agentID, known := range admissions {
+		if problem := known.problem(pauses[agentID]); problem != "" {
+			problems[agentID] = problem
+		}
+	}
+	return problems
+}

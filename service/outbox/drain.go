@@ -1,0 +1,424 @@
+package outbox
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/service/settings"
+	"github.com/bizra/bizra/service/store"
+)
+
+// The submitter works in rounds. A round reads the oldest items, signs their steps ahead, syncs the envelopes to the
+// store, sends those of all sessions in one request, and writes what became of them. Only one round runs at a time,
+// so a session has one request in flight. If a process is killed, the next one finds the envelopes and sends them
+// again.
+
+// Pauses before items are tried again. [Outbox.Flush] ignores them.
+const (
+	pauseUnreachable = 3 * time.Second
+	pauseRefused     = 30 * time.Second
+	// PauseMax is the longest pause. A longer one comes from a wrong clock and is ignored.
+	PauseMax = 10 * time.Minute
+	triesMax = 5 // rounds in a row whose steps must be signed again, before a pause
+)
+
+const (
+	attemptTimeout = 10 * time.Second
+	stepsPerItem   = 4 // at most: the opening of its session, a step that leads to it, a call and a result
+	roundItemsMax  = client.BatchLinesMax / stepsPerItem
+	hookItemsMax   = 8 // in a round of a hook, which has little time
+	roundBytesMax  = 1 << 20
+)
+
+var errRejected = errors.New("every region would refuse this record")
+
+// ErrReplaced indicates a round whose results cannot be stored. The next one works with the new store.
+var ErrReplaced = errors.New("the store was deleted or replaced while its records were submitted")
+
+// ErrLater indicates that items must wait: those of one agent, or all if no node answers.
+var ErrLater = errors.New("submitted later")
+
+// pausedError says why items wait, and until when. It matches [ErrLater].
+type pausedError struct {
+	until time.Time
+	why   error
+
+	denies, final bool // as in [store.Pause]
+}
+
+func (e *pausedError) Error() string   { return ErrLater.Error() + ": " + e.why.Error() }
+func (e *pausedError) Unwrap() []error { return []error{ErrLater, e.why} }
+
+// submitter submits items. To submit those in the outbox, it must hold the drain lock.
+type submitter struct {
+	*Outbox
+	interval time.Duration // least time between the beginnings of two rounds
+	region   *client.Client
+	pace     Pace
+	policy   *settings.Policy // last known policy; nil: ask the region
+	force    bool             // ignore the pauses of earlier attempts
+	itemsMax int              // in a round
+	done     int              // number of items submitted
+
+	origin string                   // of the store that the queues belong to; "" if their items are in none
+	queues map[string]*sessionQueue // sessions with waiting items
+	paused map[string]*pausedError  // pauses that this attempt has begun, by agent; "" is for all
+
+	recorded map[string]bool // by agent: this round has finished one of its items
+}
+
+func (o *Outbox) newSubmitter(force bool) *submitter {
+	d := &submitter{
+		Outbox:   o,
+		region:   o.Connect(),
+		force:    force,
+		itemsMax: roundItemsMax,
+		queues:   map[string]*sessionQueue{},
+		paused:   map[string]*pausedError{},
+		recorded: map[string]bool{},
+	}
+	if policy, err := o.settings.Policy(); err == nil && policy.Region != "" {
+		d.policy = policy
+	}
+	return d
+}
+
+// submitAll submits items until none is left. If some must wait, the error matches [ErrLater]. If the region refuses an
+// agent for now, that agent's items wait in their order, and those of other agents are submitted.
+func (d *submitter) submitAll(ctx context.Context) error {
+	clear(d.paused)
+	for {
+		earliestNext := time.Now().Add(d.interval)
+
+		var next batch
+		err := d.store.View(func(tx *store.Tx) { next = d.gather(tx) })
+		if err == nil && len(next.queues) == 0 {
+			return next.held
+		}
+		if err == nil {
+			err = d.round(ctx, next)
+		}
+		if err != nil {
+			clear(d.queues) // they may be ahead of the store
+			return err
+		}
+
+		if wait := time.Until(earliestNext); wait > 0 {
+			_ = periodic.Sleep(ctx, wait) // the next round sees that the context has ended
+		}
+	}
+}
+
+// batch is the work of one round.
+type batch struct {
+	queues []*sessionQueue        // with their oldest items
+	pauses map[string]store.Pause // as they were stored before the round
+	held   error                  // the shortest pause that holds other items back, or nil
+}
+
+// pauseFor returns the pause of an agent's items, or with "" that of all items. It returns nil if there is none.
+func (d *submitter) pauseFor(agent string, stored map[string]store.Pause) *pausedError {
+	if p := d.paused[agent]; p != nil {
+		return p
+	}
+
+	p := stored[agent]
+	if p.Denies && p.Terms != d.lastAdmission(agent).Terms { // a person may have ended the refusal
+		return nil
+	}
+	if wait := time.Until(p.Until); wait > 0 && wait <= PauseMax && !d.force {
+		return &pausedError{
+			until: p.Until,
+			why:   fmt.Errorf("a record waits another %v: %s", wait.Round(time.Second), p.Problem),
+		}
+	}
+
+	return nil
+}
+
+// pause makes the items of an agent wait, or with "" all items.
+func (d *submitter) pause(agent string, why error, wait time.Duration) {
+	if d.paused[agent] == nil {
+		d.paused[agent] = &pausedError{until: time.Now().Add(min(wait, PauseMax)), why: why}
+	}
+}
+
+// requestFailed begins the pauses after a request for some queues has failed as a whole.
+func (d *submitter) requestFailed(queues []*sessionQueue, err error, wait time.Duration) {
+	if !refusesRequests(err) {
+		d.pause("", err, wait)
+		return
+	}
+
+	for _, queue := range queues {
+		d.deny(queue.agent, refusedRequest(err), false)
+	}
+}
+
+// withoutRefused returns the queues that are worth an attempt. It renews the pauses of the others.
+func (d *submitter) withoutRefused(ctx context.Context, queues []*sessionQueue, stored map[string]store.Pause) []*sessionQueue {
+	admissions := map[string]admission{}
+	var worth []*sessionQueue
+	for _, queue := range queues {
+		last := stored[queue.agent]
+		known, asked := admissions[queue.agent]
+		switch {
+		case asked:
+		case last.Denies:
+			known = d.askAgain(ctx, queue.agent)
+		default:
+			known = d.lastAdmission(queue.agent)
+		}
+		admissions[queue.agent] = known
+		queue.terms = known.Terms
+
+		hopeless := known.Problem != "" || (last.Final && last.Terms == known.Terms)
+		if !last.Denies || !hopeless || d.force {
+			worth = append(worth, queue)
+			continue
+		}
+
+		d.paused[queue.agent] = &pausedError{
+			until:  time.Now().Add(pauseRefused),
+			why:    errors.New(known.problem(last)),
+			denies: true,
+			final:  last.Final,
+		}
+	}
+	return worth
+}
+
+// gather chooses the work of the next round.
+func (d *submitter) gather(tx *store.Tx) batch {
+	// In a new store, other items have the same numbers.
+	if origin := tx.Origin(); origin != d.origin {
+		d.origin = origin
+		clear(d.queues)
+	}
+	maps.DeleteFunc(d.queues, func(session string, queue *sessionQueue) bool {
+		return !tx.HasItems(queue.agent, session)
+	})
+
+	// The items of other agents may have kept this attempt going until a pause is over.
+	maps.DeleteFunc(d.paused, func(_ string, pause *pausedError) bool {
+		return !d.force && time.Now().After(pause.until)
+	})
+
+	next := batch{pauses: tx.Pauses()}
+	agents := tx.WaitingAgents()
+	var pausedAgents []string
+	var soonest time.Time
+	for _, agent := range agents {
+		pause := cmp.Or(d.pauseFor("", next.pauses), d.pauseFor(agent, next.pauses))
+		if pause == nil {
+			continue
+		}
+		pausedAgents = append(pausedAgents, agent)
+		if next.held == nil || pause.until.Before(soonest) {
+			next.held = pause
+			soonest = pause.until
+		}
+	}
+
+	if len(pausedAgents) < len(agents) {
+		next.queues = d.load(tx, pausedAgents)
+	}
+	return next
+}
+
+// load reads the oldest items into the queues of their sessions. Beyond the limits of a round, it reads only the items
+// for which those queues have envelopes, because their receipts may arrive in this round.
+func (d *submitter) load(tx *store.Tx, pausedAgents []string) (queues []*sessionQueue) {
+	var items, size int
+	var newestSigned uint64
+	for item := range tx.Items(pausedAgents...) {
+		full := items >= d.itemsMax || size >= roundBytesMax
+		if full && item.Seq > newestSigned {
+			break
+		}
+
+		queue := d.queues[item.Session]
+		inRound := slices.Contains(queues, queue)
+		if full && (!inRound || item.Seq > queue.newestSigned()) {
+			continue
+		}
+		if !inRound {
+			queue = d.emptyQueue(tx, item)
+			queues = append(queues, queue)
+			newestSigned = max(newestSigned, queue.newestSigned())
+		}
+
+		items++
+		size += tx.ReadSteps(item)
+		item.Proofs = queue.Begun[item.Seq]
+		queue.items = append(queue.items, &work{Item: item})
+	}
+	return queues
+}
+
+// emptyQueue returns the queue of an item's session, without items. If this process does not have it yet, it continues
+// where the last one stopped.
+func (d *submitter) emptyQueue(tx *store.Tx, item *store.Item) *sessionQueue {
+	queue := d.queues[item.Session]
+	if queue == nil {
+		queue = &sessionQueue{session: item.Session}
+		queue.restore(tx.Chain(item.Session))
+		d.queues[item.Session] = queue
+	}
+
+	queue.agent = item.Agent
+	queue.items = nil
+	return queue
+}
+
+// round submits the items of a batch once.
+func (d *submitter) round(ctx context.Context, next batch) error {
+	clear(d.recorded)
+	worthTrying := d.withoutRefused(ctx, next.queues, next.pauses)
+	ready := d.prepare(ctx, worthTrying)
+	for _, queue := range ready {
+		d.sign(queue)
+	}
+
+	// An envelope is on disk before it is sent. Otherwise its step could be signed again after a crash, and be
+	// recorded twice.
+	err := d.update(ctx, func(tx *store.Tx) {
+		for _, queue := range ready {
+			queue.save(tx)
+			tx.Sync()
+		}
+	})
+	if err != nil {
+		return err
+	}
+
+	answered := d.send(ctx, ready)
+	for agent := range d.recorded {
+		d.forgetRefusal(agent)
+	}
+
+	// This needs no sync. If it is lost, the same envelopes are sent again and get the same receipts.
+	return d.update(ctx, func(tx *store.Tx) {
+		for _, queue := range answered {
+			d.done += queue.deleteFinished(tx)
+			queue.save(tx)
+		}
+		d.savePauses(tx, next)
+	})
+}
+
+// update changes the store, even if the context has ended.
+func (d *submitter) update(ctx context.Context, change func(*store.Tx)) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), storeTimeout)
+	defer cancel()
+
+	return d.store.Update(ctx, func(tx *store.Tx) error {
+		// The change would delete other items, which have the same numbers.
+		if d.origin != "" && d.origin != tx.Origin() {
+			return ErrReplaced
+		}
+		change(tx)
+		return nil
+	})
+}
+
+// savePauses stores the pauses that a round has begun or ended.
+func (d *submitter) savePauses(tx *store.Tx, done batch) {
+	termsOf := map[string]string{"": ""}
+	for _, queue := range done.queues {
+		termsOf[queue.agent] = queue.terms
+	}
+
+	for agent, terms := range termsOf {
+		next := store.Pause{Agent: agent}
+		if begun := d.paused[agent]; begun != nil {
+			next.Until = begun.until
+			next.Problem = format.Clip(begun.why.Error(), store.ErrorMax)
+			next.Denies = begun.denies
+			next.Final = begun.final
+			next.Terms = terms
+		}
+
+		// Only a record in the ledger ends a denial. Going offline does not.
+		if last := done.pauses[agent]; last.Denies && !next.Denies && !d.recorded[agent] {
+			last.Until = next.Until
+			next = last
+		}
+		tx.PutPause(next)
+	}
+}
+
+// send sends the envelopes of some queues in one request, and settles them. It returns the queues that got an answer.
+func (d *submitter) send(ctx context.Context, queues []*sessionQueue) (answered []*sessionQueue) {
+	var envelopes [][]byte
+	counts := make([]int, len(queues))
+	for i, queue := range queues {
+		// A service may have left more envelopes than a hook has time for.
+		links := queue.chain.Pending()
+		counts[i] = min(len(links), d.itemsMax*stepsPerItem)
+		for _, link := range links[:counts[i]] {
+			envelopes = append(envelopes, link.Submission)
+		}
+	}
+
+	d.store.Reached("before-send")
+	results, err := d.region.SubmitAll(ctx, envelopes)
+	d.store.Reached("sent")
+
+	// An error says nothing about the envelopes: an earlier attempt may have recorded them.
+	wait := d.pace.Submitted(err)
+	if err != nil {
+		d.requestFailed(queues, errors.Join(err, context.Cause(ctx)), wait)
+	}
+
+	for i, queue := range queues {
+		own := results[:min(counts[i], len(results))]
+		results = results[len(own):]
+		d.settle(queue, own)
+		if len(own) > 0 {
+			answered = append(answered, queue)
+		}
+	}
+	return answered
+}
+
+// submit submits an item that is not in the outbox, in a new session, and waits for the region's decision. The item
+// then has its proofs.
+func (d *submitter) submit(ctx context.Context, item *work) error {
+	queue := &sessionQueue{session: item.Session, agent: item.Agent, items: []*work{item}}
+	for !item.finished {
+		if pause := cmp.Or(d.paused[""], d.paused[item.Agent]); pause != nil {
+			return pause
+		}
+
+		ready := d.prepare(ctx, []*sessionQueue{queue})
+		if len(ready) > 0 {
+			d.sign(queue)
+			d.send(ctx, ready)
+		}
+	}
+	if item.Problem != "" {
+		return fmt.Errorf("%w: %s", errRejected, item.Problem)
+	}
+
+	// The item with the call's result continues from this tip. Without it, that item asks the region.
+	queue.session = queue.name()
+	queue.Begun = nil
+	_ = d.update(ctx, queue.save)
+	return nil
+}
+
+// work is an item in a round.
+type work struct {
+	*store.Item
+	unstored bool // the item is submitted at once, past the store
+	finished bool
+}

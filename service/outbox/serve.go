@@ -1,0 +1,226 @@
+package outbox
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/service/homefile"
+	"github.com/bizra/bizra/service/settings"
+)
+
+const (
+	fileWakeup       = "wakeup"               // FIFO by which other processes tell the service of new items
+	hookDrainTimeout = 100 * time.Millisecond // time that a hook may spend on submitting
+	drainLockPoll    = 100 * time.Millisecond
+	refreshInterval  = time.Minute
+	pauseFault       = 10 * time.Second // after any other error
+)
+
+// drain calls use with a submitter, and holds the drain lock meanwhile. poll is that of [homefile.Lock].
+func (o *Outbox) drain(ctx context.Context, poll time.Duration, force bool, use func(*submitter) error) error {
+	lock, err := homefile.Lock(ctx, o.settings.Path(LockDrain), poll)
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+
+	d := o.newSubmitter(force)
+	defer d.region.Close()
+	return use(d)
+}
+
+// roundInterval lets the calls of a busy agent share a request and its three syncs. The first call after a pause does
+// not wait.
+const roundInterval = 50 * time.Millisecond
+
+// serve submits the outbox whenever there are new items, and when a pause ends.
+func (d *submitter) serve(ctx context.Context, service Callbacks) {
+	d.interval = roundInterval
+	failed := false
+	var nextRefresh time.Time
+	for {
+		var err error
+		d.force = false
+		if !time.Now().Before(nextRefresh) {
+			service.Tidy()
+			_ = d.store.Scrub(ctx) // the next one tries again
+			nextRefresh, err = d.refresh(ctx, service)
+		}
+
+		if submitErr := d.submitAll(ctx); submitErr != nil {
+			err = submitErr
+		}
+		if ctx.Err() != nil {
+			return
+		}
+		if err != nil || failed {
+			service.Report(err)
+		}
+		failed = err != nil
+
+		select {
+		case <-ctx.Done():
+		case <-d.wake:
+		case <-time.After(min(time.Until(nextRefresh), pauseOf(err))):
+		}
+	}
+}
+
+// refresh reads the constitution, and returns when to do so again.
+func (d *submitter) refresh(ctx context.Context, service Callbacks) (next time.Time, err error) {
+	policy, err := d.settings.Refresh(ctx)
+	wait, backOnline := d.pace.Refreshed(err)
+	if err == nil {
+		// A new constitution may have lifted the limit that records wait for.
+		changed := d.policy != nil && d.policy.Hash != policy.Hash
+		d.force = backOnline || changed
+		d.policy = policy
+		service.Refreshed()
+		return time.Now().Add(wait), nil
+	}
+
+	// A laptop is often offline, and then its tunnel answers with a problem. The copy stays in force.
+	if _, answered := errors.AsType[*client.Problem](err); answered && d.policy != nil {
+		return time.Now().Add(wait), nil
+	}
+	return time.Now().Add(pauseUnreachable), err
+}
+
+// pauseOf returns how long to wait after an error. A new item ends the wait.
+func pauseOf(err error) time.Duration {
+	if err == nil {
+		return refreshInterval
+	}
+	if paused, ok := errors.AsType[*pausedError](err); ok {
+		return time.Until(paused.until)
+	}
+	return pauseFault
+}
+
+// openWakeup opens the FIFO. It opens it for writing too, so that reading never returns EOF.
+func (o *Outbox) openWakeup() (*os.File, error) {
+	path := o.settings.Path(fileWakeup)
+	if err := syscall.Mkfifo(path, homefile.FileMode); err != nil && !errors.Is(err, fs.ErrExist) {
+		return nil, fmt.Errorf("make %s: %w", path, err)
+	}
+	f, err := os.OpenFile(path, os.O_RDWR|syscall.O_NONBLOCK, homefile.FileMode) //nolint:gosec // a file of the home
+	if err != nil {
+		return nil, fmt.Errorf("open %s: %w", path, err)
+	}
+	return f, nil
+}
+
+// listen signals wake whenever a hook writes to the FIFO, until that is closed.
+func listen(fifo *os.File, wake chan<- struct{}) {
+	buffer := make([]byte, 512)
+	for {
+		if _, err := fifo.Read(buffer); err != nil {
+			return
+		}
+		periodic.Wake(wake)
+	}
+}
+
+// wakeService wakes a service in another process. Without a service it does nothing.
+func (o *Outbox) wakeService() {
+	f, err := os.OpenFile(o.settings.Path(fileWakeup), os.O_WRONLY|syscall.O_NONBLOCK, 0)
+	if err != nil {
+		return
+	}
+	_, _ = f.Write([]byte{1}) // if the FIFO is full, the service has enough signals
+	_ = f.Close()
+}
+
+// SubmitNow wakes the service. Without a service, it submits what it can in a short time. It is no error if items are
+// left; `bizra hook status` shows them.
+func (o *Outbox) SubmitNow(ctx context.Context) error {
+	if o.Served.Load() {
+		periodic.Wake(o.wake)
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, o.SubmitTimeout)
+	defer cancel()
+
+	err := o.drain(ctx, 0, false, func(d *submitter) error {
+		d.itemsMax = hookItemsMax
+		err := d.submitAll(ctx)
+		if err == nil && o.settings.Config.Record == settings.RecordFull {
+			_ = o.store.Scrub(ctx) // the next one tries again
+		}
+		return err
+	})
+
+	switch {
+	case errors.Is(err, homefile.ErrBusy):
+		o.wakeService()
+	case !errors.Is(err, ErrLater) && ctx.Err() == nil:
+		return err
+	}
+	return nil
+}
+
+// Flush submits everything in the outbox now, and returns the number of records. If a service or another process is
+// doing this, Flush waits until the outbox is empty, and returns 0. If that process exits first, Flush takes over.
+// The error matches [ErrLater] if the region does not take all records now.
+func (o *Outbox) Flush(ctx context.Context) (submitted int, err error) {
+	o.wakeService()
+	for {
+		err = o.drain(ctx, 0, true, func(d *submitter) error {
+			err := d.submitAll(ctx)
+			submitted = d.done
+			_ = o.store.Scrub(ctx) // the next one tries again
+			return err
+		})
+		if err == nil {
+			return submitted, nil
+		}
+
+		left, countErr := o.Len()
+		if !errors.Is(err, homefile.ErrBusy) {
+			return submitted, errors.Join(fmt.Errorf("%d records are not submitted: %w", left, err), countErr)
+		}
+		if countErr != nil || left == 0 {
+			return 0, countErr
+		}
+		if err := periodic.Sleep(ctx, drainLockPoll); err != nil {
+			return 0, fmt.Errorf("%d records are not submitted yet: %w: %w", left, homefile.ErrBusy, err)
+		}
+	}
+}
+
+// Callbacks are what [Outbox.Serve] tells its service. None may be nil.
+type Callbacks struct {
+	Tidy      func()      // before each reading of the constitution, about once a minute
+	Refreshed func()      // after the constitution was read
+	Report    func(error) // with an error when something fails, and with nil when it works again
+}
+
+// Serve submits the outbox until the context ends, and updates the home's copy of the constitution. Meanwhile, hooks
+// submit nothing themselves. The error matches [homefile.ErrBusy] if another process did so all the time.
+func (o *Outbox) Serve(ctx context.Context, service Callbacks) error {
+	return o.drain(ctx, drainLockPoll, false, func(d *submitter) error {
+		wakeup, err := o.openWakeup()
+		if err != nil {
+			return err
+		}
+
+		var listener sync.WaitGroup
+		defer listener.Wait()
+		listener.Go(func() { listen(wakeup, o.wake) })
+
+		o.Served.Store(true)
+		defer o.Served.Store(false)
+
+		d.serve(ctx, service)
+		return wakeup.Close() // this ends listen
+	})
+}

@@ -1,0 +1,266 @@
+package outbox
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/bizra/bizra/fsm/budget"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/service/homefile"
+	"github.com/bizra/bizra/service/store"
+)
+
+// This file decides what happens after the region has refused an envelope. No record is ever dropped:
+//
+//   - If the cause ends by itself, as a quota does, the record waits.
+//   - If a new envelope cures it, the step is signed again.
+//   - If a rule is against the call, the entry of the refusal is its record.
+//   - If the record itself is at fault, a stand-in takes its place; see standin.go.
+//   - If that is refused too, the queue tries a new session.
+//   - If nothing helps, the record stays in the outbox, and the agent's calls are denied; see admission.go.
+//
+// A reason that this program does not know goes down the same list. TestEveryRefusal has a row for each known one.
+
+// settle takes the region's results for the first envelopes of a queue. It finishes items, and begins a pause if one is
+// needed.
+func (d *submitter) settle(queue *sessionQueue, results []client.ProofResult) {
+	var died error // why the first envelope that must be signed again was refused
+	diedWithEntry := false
+	for _, s := range queue.chain.Take(results, time.Now()) {
+		if s.Receipt != nil && s.Receipt.Agent != nil {
+			queue.ClaimMax = s.Receipt.Agent.ClaimMax
+		}
+
+		at := slices.IndexFunc(queue.items, func(item *work) bool { return item.Seq == s.ID.Seq && !item.finished })
+		if at < 0 || s.Follows {
+			continue
+		}
+
+		code, refusal := refusalOf(s.ProofResult)
+		switch s.Status {
+		case client.Dead:
+			died = cmp.Or(died, refusal)
+			diedWithEntry = diedWithEntry || (s.Receipt != nil && s.Receipt.Index != nil)
+		case client.Undecided:
+			d.settleUndecided(queue, s.ProofResult, code, refusal)
+		case client.Recorded, client.Invalid:
+			d.settleDecided(queue, queue.items[at], &s, refusal)
+		}
+	}
+
+	queue.Outdated = queue.Outdated || queue.chain.Outdated()
+	if died != nil {
+		d.countTry(queue, died, diedWithEntry)
+	}
+}
+
+// countTry counts a round after which a queue must sign again, and stops a queue to which that happens again and again.
+func (d *submitter) countTry(queue *sessionQueue, why error, hasEntry bool) {
+	queue.Tries++
+	switch {
+	case queue.Tries < triesMax:
+	case queue.Tries == triesMax:
+		// The node that we ask may lag behind its leader. Give it time before any call is denied.
+		d.pause(queue.agent, why, pauseRefused)
+	default:
+		d.deny(queue.agent, why, hasEntry)
+	}
+}
+
+// settleUndecided begins the pause after a result that decides nothing.
+func (d *submitter) settleUndecided(queue *sessionQueue, result client.ProofResult, code pci.Code, refusal error) {
+	switch {
+	case result.Receipt == nil && result.Problem == nil: // it was not sent, or the whole request failed
+	case refusal == nil:
+		d.pause("", errors.New("the region has not decided about a proof"), pauseUnreachable)
+	case code == pci.RejectRoleViolation:
+		// The agent has a new key. The region will never take what the old one has signed.
+		if key, err := d.settings.Key(queue.agent); err == nil && queue.Signer != signerOf(key) {
+			queue.chain.Reset(queue.chain.Tip())
+			return
+		}
+		d.deny(queue.agent, refusal, false)
+	case code == pci.RejectTimestampFuture || refusesRequests(refusal):
+		d.deny(queue.agent, refusal, false)
+	case result.Receipt != nil && result.Receipt.Agent != nil: // the agent's quota or breaker
+		d.pause(queue.agent, refusal, max(time.Until(result.Receipt.Agent.Until.Time()), pauseUnreachable))
+	default:
+		d.pause("", refusal, pauseUnreachable)
+	}
+}
+
+// settleDecided handles an envelope that has its entry, or will never get one. The refusal is nil if it was accepted.
+func (d *submitter) settleDecided(queue *sessionQueue, item *work, s *client.Settlement[stepID], refusal error) {
+	hasEntry := s.Status == client.Recorded
+	step := s.ID.Step
+
+	// These steps have nothing in them that could be left out.
+	if step == stepBefore || step == stepStandIn {
+		if refusal != nil {
+			d.escalate(queue, item, refusal, hasEntry)
+			return
+		}
+		if step == stepBefore {
+			return
+		}
+		item.Proofs = append(item.Proofs, queue.proofOf(StateSuspended, s.Receipt))
+		d.delivered(queue, item)
+		return
+	}
+
+	if !hasEntry {
+		d.replace(queue, item, refusal)
+		return
+	}
+	if step < 0 || step >= len(item.Steps) { // only a changed store can say so
+		d.replace(queue, item, errors.New("the store names a step that the record does not have"))
+		return
+	}
+	queue.noteProof(item, step, s.Receipt)
+
+	// The region counts what was spent only in steps that it accepts.
+	expected := s.Receipt.Ruling != nil || queue.mayNotClaim()
+	if refusal != nil && !item.unstored && (!expected || uncounted(item.Item) != budget.Amount{}) {
+		d.replace(queue, item, refusal)
+		return
+	}
+
+	if len(item.Proofs) < len(item.Steps) || slices.Contains(item.Proofs, store.Proof{}) {
+		return
+	}
+	d.delivered(queue, item)
+}
+
+// escalate handles the refusal of a step that this package has written alone: an opening, a detour or a stand-in.
+func (d *submitter) escalate(queue *sessionQueue, item *work, refusal error, hasEntry bool) {
+	switch {
+	case item.unstored || queue.mayNotClaim():
+		d.pause(queue.agent, refusal, pauseRefused)
+	case queue.Retreat != retreatDone:
+		queue.Retreat = retreatDue
+	default:
+		d.deny(queue.agent, refusal, hasEntry)
+	}
+}
+
+// replace gives up the undecided steps of an item. The next round signs a stand-in for them.
+func (d *submitter) replace(queue *sessionQueue, item *work, why error) {
+	item.Problem = format.Clip(why.Error(), store.ErrorMax)
+	if item.unstored { // its call waits for the answer, and will not run
+		item.finished = true
+		return
+	}
+
+	if !slices.Contains(queue.Replaced, item.Seq) {
+		queue.Replaced = append(queue.Replaced, item.Seq)
+
+		// The copy is only for people, so a fault must not hold the stand-in back.
+		name := fmt.Sprintf("%016d-%s.json", item.Seq, homefile.KeyOf(item.Session+item.At))
+		_ = homefile.WriteJSON(d.settings.Path(DirRejected, name), item.Item, false)
+	}
+}
+
+// delivered finishes an item that is in the ledger.
+func (d *submitter) delivered(queue *sessionQueue, item *work) {
+	queue.Tries = 0
+	if queue.Retreat == retreatDone {
+		queue.Retreat = retreatNone
+	}
+	queue.Replaced = slices.DeleteFunc(queue.Replaced, func(seq uint64) bool { return seq == item.Seq })
+
+	d.recorded[queue.agent] = true
+	item.finished = true
+}
+
+// noteProof stores the receipt of a step. If the region refused the step, it skips the later ones, which depend on it.
+func (queue *sessionQueue) noteProof(item *work, step int, receipt *client.Receipt) {
+	// The receipt of a result can come before that of its call, if a node failed to report that one.
+	for len(item.Proofs) <= step {
+		item.Proofs = append(item.Proofs, store.Proof{})
+	}
+	item.Proofs[step] = queue.proofOf(item.Steps[step].To, receipt)
+
+	for !receipt.Accepted() && len(item.Proofs) < len(item.Steps) {
+		skipped := store.Proof{To: item.Steps[len(item.Proofs)].To, Skipped: "the step before it was refused: " + receipt.Name}
+		item.Proofs = append(item.Proofs, skipped)
+	}
+
+	if queue.Begun == nil {
+		queue.Begun = map[uint64][]store.Proof{}
+	}
+	queue.Begun[item.Seq] = item.Proofs
+}
+
+func (queue *sessionQueue) proofOf(to string, r *client.Receipt) store.Proof {
+	p := store.Proof{To: to, Digest: r.Digest, Name: r.Name, Index: r.Index, Session: queue.name(), Reason: r.Reason}
+	if r.Ruling != nil {
+		p.Approval = r.Ruling.Approval
+		p.Approver = r.Ruling.Approver
+	}
+	if !r.Accepted() {
+		p.Message = format.Clip(r.Message, store.ErrorMax)
+	}
+	return p
+}
+
+// refusalOf returns the code of a result and why the envelope was not accepted. The error is nil if it was, or if there
+// is no result.
+func refusalOf(r client.ProofResult) (code pci.Code, err error) {
+	switch {
+	case r.Receipt != nil:
+		code, err = r.Receipt.Code, r.Receipt.Err()
+	case r.Problem != nil:
+		code = *cmp.Or(r.Problem.Code, new(pci.RejectInternalError))
+		err = r.Problem
+	}
+
+	switch code {
+	case pci.RejectTimestampStale:
+		err = fmt.Errorf("this machine's clock is behind the region's: %w", err)
+	case pci.RejectTimestampFuture:
+		err = fmt.Errorf("this machine's clock is ahead of the region's: %w", err)
+	}
+	return code, err
+}
+
+// refusesRequests reports whether a node, or a proxy in front of it, has answered that repeating a request is useless.
+func refusesRequests(err error) bool {
+	problem, answered := errors.AsType[*client.Problem](err)
+	if !answered {
+		return false
+	}
+
+	clientError := problem.Status >= http.StatusBadRequest && problem.Status < http.StatusInternalServerError
+	return (clientError && !problem.Temporary()) || pci.CodeOf(err) == pci.RejectRoleViolation
+}
+
+// refusedRequest adds what to do to an error for which [refusesRequests] is true.
+func refusedRequest(err error) error {
+	// The service's tunnel says what to do.
+	if problem, answered := errors.AsType[*client.Problem](err); answered && problem.Temporary() {
+		return errors.New(problem.Detail)
+	}
+	return fmt.Errorf("the region's address refuses this machine: check that address and the token (%w)", err)
+}
+
+// deny makes the records of an agent wait, and denies its calls until the region has taken one.
+// With final, they are not sent again before a person has changed something, because each attempt would add an entry.
+func (d *submitter) deny(agent string, why error, final bool) {
+	if known := d.paused[agent]; known != nil && known.denies {
+		return
+	}
+
+	const advice = "the region refuses the records of %s: correct the cause, or show it to an operator (%w)"
+	d.paused[agent] = &pausedError{
+		until:  time.Now().Add(pauseRefused),
+		why:    fmt.Errorf(advice, agent, why),
+		denies: true,
+		final:  final,
+	}
+}

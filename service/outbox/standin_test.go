@@ -1,0 +1,45 @@
+package outbox
+
+import (
+	"testing"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/constitution"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/service/calltext"
+	"github.com/bizra/bizra/service/store"
+)
+
+// FuzzStandIn checks that the default constitution accepts the stand-in of any record.
+func FuzzStandIn(f *testing.F) {
+	for _, data := range []string{
+		`{`,
+		`{"effects":7,"meta":[]}`,
+		`{"effects":[],"approval":"click","observation":1.0}`,
+		`{"effects":[{"does":"delete","what":"personal","where":"home"}],"meta":{"verdict":"denied","log":{"id":"a"}}}`,
+	} {
+		f.Add([]byte(data))
+	}
+	h := newOutbox(f)
+	rules, err := constitution.Default()
+	if err != nil {
+		f.Fatal(err)
+	}
+
+	f.Fuzz(func(t *testing.T, data []byte) {
+		item := &store.Item{Kind: store.ItemCall, Steps: []store.Step{{Data: h.withoutCredentials(data)}}}
+		replaced, err := pci.Parse(standIn(item).Data, pci.Limits{})
+		succeed(t, err)
+
+		fields := calltext.Fields(replaced)
+		fields["session"] = "s"
+		step, err := pci.FromGo(fields)
+		succeed(t, err)
+
+		verdict, err := fsm.JudgeStep(rules, step, client.SNRScoreDefault, false)
+		if err != nil || verdict.Reason != "" || !verdict.Scores.Passed {
+			t.Errorf("the stand-in of %q gets %+v (%v), want that it passes", data, verdict, err)
+		}
+	})
+}

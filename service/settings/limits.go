@@ -1,0 +1,84 @@
+package settings
+
+import (
+	"cmp"
+	"strconv"
+
+	"github.com/bizra/bizra/fsm/budget"
+)
+
+// Limit is one of the constitution's limits on spending.
+type Limit struct {
+	Name           string
+	PerDay, OfCost bool
+}
+
+// AllLimits returns the four limits that a constitution can set.
+func AllLimits() []Limit {
+	return []Limit{
+		{Name: "tokens_per_session"},
+		{Name: "usd_per_session", OfCost: true},
+		{Name: "tokens_per_day", PerDay: true},
+		{Name: "usd_per_day", PerDay: true, OfCost: true},
+	}
+}
+
+// Part returns the part of an amount that l is about.
+func (l Limit) Part(a budget.Amount) int64 {
+	if l.OfCost {
+		return a.Cost
+	}
+	return a.Tokens
+}
+
+// In returns the number for l among those for a session and a day.
+func (l Limit) In(all budget.Limits) int64 {
+	if l.PerDay {
+		return l.Part(all.Day)
+	}
+	return l.Part(all.Session)
+}
+
+// Show returns an amount with its unit.
+func (l Limit) Show(n int64) string {
+	if l.OfCost {
+		return "$" + strconv.FormatFloat(float64(n)/budget.Dollar, 'f', -1, 64)
+	}
+	return strconv.FormatInt(n, 10)
+}
+
+// ShowLimits returns the limits that are set, such as "usd_per_day $50".
+func ShowLimits(limits budget.Limits) (shown []string) {
+	for _, l := range AllLimits() {
+		if n := l.In(limits); n != 0 {
+			shown = append(shown, l.Name+" "+l.Show(n))
+		}
+	}
+	return shown
+}
+
+// LiftedLimits returns the names of the limits that next raises or removes.
+func LiftedLimits(was, next budget.Limits) (names []string) {
+	for _, l := range AllLimits() {
+		if l.In(was) != 0 && (l.In(next) == 0 || l.In(next) > l.In(was)) {
+			names = append(names, l.Name)
+		}
+	}
+	return names
+}
+
+// Limits returns the lower of the policy's limits and the signed ones.
+func (p *Policy) Limits() budget.Limits {
+	if p.Floor == nil {
+		return p.Spending
+	}
+
+	lower := func(a, b int64) int64 { return min(cmp.Or(a, b), cmp.Or(b, a)) } // 0 is no limit
+	least := func(a, b budget.Amount) budget.Amount {
+		return budget.Amount{Tokens: lower(a.Tokens, b.Tokens), Cost: lower(a.Cost, b.Cost)}
+	}
+	return budget.Limits{
+		Session: least(p.Spending.Session, p.Floor.Spending.Session),
+		Day:     least(p.Spending.Day, p.Floor.Spending.Day),
+	}
+}

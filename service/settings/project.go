@@ -1,0 +1,35 @@
+package settings
+
+import (
+	"os"
+	"path/filepath"
+
+	"github.com/bizra/bizra/guard/disk"
+)
+
+// HomeFolder returns the user's home folder, or "/" if it is not known.
+func HomeFolder() string {
+	home, err := os.UserHomeDir()
+	if err != nil {
+		return "/"
+	}
+	return filepath.Clean(home)
+}
+
+// ProjectOf is [disk.Project] for this user.
+func ProjectOf(folder string) string { return disk.Project(folder, HomeFolder()) }
+
+// RealProject returns the project of a folder, after following links. It returns "" if the folder does not exist.
+func RealProject(folder string) string {
+	target, err := filepath.EvalSymlinks(folder)
+	if err != nil || !filepath.IsAbs(target) {
+		return ""
+	}
+	return ProjectOf(target)
+}
+
+// WorkingProject returns the project of the working directory, or "".
+func WorkingProject() string {
+	dir, _ := os.Getwd() // RealProject refuses ""
+	return RealProject(dir)
+}

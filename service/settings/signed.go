@@ -1,0 +1,403 @@
+package settings
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/ed25519"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/service/homefile"
+	"github.com/bizra/bizra/service/models"
+)
+
+// An agent runs as the user and may find a way to write any file of the home. So if the user has an approver key, a
+// setting is in force only if that key has signed it. The signed settings are kept in the home, in a folder outside of
+// it, and in the memory of the service. The newest counts. To put back older ones or another key, a program must
+// replace both files and restart the service.
+
+// Names of the settings that the approver signs.
+const (
+	SettingMode     = "mode"
+	SettingNodes    = "nodes"
+	SettingName     = "name"
+	SettingReceiver = "receiver"
+	SettingTeam     = "team"
+	SettingRules    = "rules"
+	SettingTools    = "tools"
+	SettingModels   = "models"
+	SettingApprover = "approver key"
+	SettingOnPass   = "on_pass"
+	SettingRecord   = "record"
+	SettingPerson   = "person"
+)
+
+const signedDomain = "bizra-hook-settings-v1:"
+
+// values has the value of each setting by its name. A setting with its strictest value has "".
+type values map[string]string
+
+// withdrawable lists the settings that anybody may set to their strictest value.
+func withdrawable() []string {
+	return []string{SettingMode, SettingOnPass, SettingRecord, SettingReceiver}
+}
+
+// signedSettings is the text that the approver signs.
+type signedSettings struct {
+	Serial   uint64  `json:"serial"`
+	Settings values  `json:"settings"`
+	Rules    *Policy `json:"rules"`
+
+	file signedFile // zero before the first signature
+}
+
+// signedFile is the content of [fileSigned].
+type signedFile struct {
+	Key       []byte          `json:"key"`
+	Signed    json.RawMessage `json:"signed"`
+	Signature []byte          `json:"signature"`
+	Withdrawn []string        `json:"withdrawn,omitempty"` // settings whose signed value has ended; that needs no signature
+}
+
+// parseSigned returns nil unless the text has valid settings with a valid signature.
+func parseSigned(data []byte) *signedSettings {
+	var signed signedSettings
+	file := &signed.file
+	if json.Unmarshal(data, file) != nil || len(file.Key) != ed25519.PublicKeySize {
+		return nil
+	}
+	if !ed25519.Verify(file.Key, append([]byte(signedDomain), file.Signed...), file.Signature) {
+		return nil
+	}
+	if json.Unmarshal(file.Signed, &signed) != nil || signed.Rules == nil || signed.Settings == nil {
+		return nil
+	}
+	if signed.strictest(Config{}).withDefaults().Validate() != nil {
+		return nil
+	}
+
+	// Anybody can write this list, so only the names that anybody may withdraw count.
+	file.Withdrawn = slices.DeleteFunc(withdrawable(), func(name string) bool {
+		return !slices.Contains(file.Withdrawn, name)
+	})
+	for _, name := range file.Withdrawn {
+		signed.Settings[name] = ""
+	}
+	return &signed
+}
+
+// strictest returns a configuration with the signed nodes and names, and with the strictest value of each choice.
+func (s *signedSettings) strictest(config Config) Config {
+	config.Mode = Enforce
+	config.OnPass = PassDefer
+	config.Record = RecordDigest
+	config.Nodes = strings.Split(s.Settings[SettingNodes], "\n")
+	config.Name = s.Settings[SettingName]
+	config.Person = s.Settings[SettingPerson]
+	return config
+}
+
+// replaces reports whether s is newer than old and has the same key.
+func (s *signedSettings) replaces(old *signedSettings) bool {
+	switch {
+	case old == nil:
+		return true
+	case !bytes.Equal(s.file.Key, old.file.Key):
+		return false
+	case s.Serial != old.Serial:
+		return s.Serial > old.Serial
+	}
+
+	// Under one signature, settings can only be withdrawn.
+	for _, name := range old.file.Withdrawn {
+		if !slices.Contains(s.file.Withdrawn, name) {
+			return false
+		}
+	}
+	return len(s.file.Withdrawn) > len(old.file.Withdrawn)
+}
+
+// seenSignature has the newest signed settings that a process has seen. They must not be changed.
+type seenSignature struct {
+	mu     sync.Mutex
+	newest *signedSettings
+	text   []byte
+}
+
+// load returns the newest signed settings of a home, or nil. If no file has them any more, it writes them again for
+// other processes.
+func (m *seenSignature) load(dir string) *signedSettings {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	stored := false
+	for _, path := range signedPaths(dir) {
+		text, _ := homefile.ReadBounded(path) // another copy may be whole
+		if m.newest != nil && bytes.Equal(text, m.text) {
+			stored = true
+		} else if s := parseSigned(text); s != nil && s.replaces(m.newest) {
+			m.newest = s
+			m.text = text
+			stored = true
+		}
+	}
+
+	if m.newest != nil && !stored {
+		_ = saveSigned(dir, m.newest.file) // this process still has them
+	}
+	return m.newest
+}
+
+// signedPaths returns the files with the signed settings of a home. The first one is outside of it.
+func signedPaths(dir string) []string {
+	if abs, err := filepath.Abs(dir); err == nil {
+		dir = abs
+	}
+	inside := filepath.Join(dir, fileSigned)
+	user, err := os.UserHomeDir()
+	if err != nil {
+		return []string{inside}
+	}
+	return []string{filepath.Join(user, ".local", "state", "bizra", homefile.ShortDigest([]byte(dir))+".json"), inside}
+}
+
+func saveSigned(dir string, f signedFile) error {
+	for _, path := range signedPaths(dir) {
+		if err := errors.Join(os.MkdirAll(filepath.Dir(path), homefile.DirMode), homefile.WriteJSON(path, f, true)); err != nil {
+			return fmt.Errorf("store the signed settings: %w", err)
+		}
+	}
+	return nil
+}
+
+// ForgetSignature deletes the signed settings of a home, so that another key can sign. No service may run.
+func ForgetSignature(dir string) (err error) {
+	for _, path := range signedPaths(dir) {
+		err = errors.Join(err, durable.RemoveIfExists(path))
+	}
+	return err
+}
+
+// describe returns the setting in a file, or "" if there is no such file.
+func (s *Settings) describe(file string, setting func([]byte) string) string {
+	text, err := homefile.ReadBounded(s.Path(file))
+	if errors.Is(err, fs.ErrNotExist) {
+		return ""
+	}
+	return setting(text) // a file that cannot be read counts as empty
+}
+
+// ReceiverSetting returns the setting for the text of [FileReceiver].
+func ReceiverSetting(text []byte) string {
+	var to struct{ URL string }
+	_ = json.Unmarshal(text, &to) // the digest covers a damaged file too
+	return fmt.Sprintf("%.200s (%s)", to.URL, homefile.ShortDigest(text))
+}
+
+// teamSetting identifies a team by its region and the document at the time of joining. The addresses change without the
+// user.
+func teamSetting(text []byte) string {
+	var t struct {
+		Region   string
+		Document json.RawMessage
+	}
+	_ = json.Unmarshal(text, &t) // a damaged file is no team that the approver signed
+	var document bytes.Buffer
+	_ = json.Compact(&document, t.Document)
+	return fmt.Sprintf("region %.80s (%s)", t.Region, homefile.ShortDigest(document.Bytes()))
+}
+
+// applySignature replaces s.Config, which is that of the file, by the configuration in force. Only [load] calls it.
+func (s *Settings) applySignature() {
+	s.signed = s.shared.seen.load(s.Dir)
+	if s.signed == nil && homefile.Missing(s.ApproverPath()) {
+		return
+	}
+
+	s.found = s.valuesInFiles()
+	if s.signed == nil {
+		s.signed = s.beforeFirstSignature()
+	}
+	_ = s.applyDocuments(s.signed.Settings) // Sign has checked them
+
+	// While any change of the settings or the rules lacks its signature, the rules are enforced.
+	if len(s.changed()) > 0 {
+		s.Config = s.signed.strictest(s.Config)
+	} else if s.Config.Mode == Observe {
+		if policy, _ := s.PolicyOrDefault(); policy.Floor != nil {
+			s.Config.Mode = Enforce
+		}
+	}
+}
+
+// beforeFirstSignature returns what counts as signed if there is an approver key that has signed nothing.
+func (s *Settings) beforeFirstSignature() *signedSettings {
+	signed := &signedSettings{Settings: maps.Clone(s.found), Rules: DefaultPolicy()}
+	for _, name := range append(withdrawable(), SettingTeam, SettingTools, SettingModels) {
+		signed.Settings[name] = ""
+	}
+	if !homefile.Missing(s.Path(dirRegion)) {
+		signed.Settings[SettingNodes] = "unix://" + s.Path("node.sock")
+	}
+	return signed
+}
+
+// valuesInFiles returns the settings in s.Config and in the other files of the home, whether they are signed or not.
+func (s *Settings) valuesInFiles() values {
+	unless := func(value, strictest string) string {
+		if value == strictest {
+			return ""
+		}
+		return value
+	}
+	approverSetting := func(private []byte) string {
+		public, _ := homefile.ReadBounded(s.Path(FileApprover + ".pub")) // a missing file changes the digest
+		return "with the digest " + homefile.ShortDigest(append(private, public...))
+	}
+
+	return values{
+		SettingMode:     unless(s.Config.Mode, Enforce),
+		SettingOnPass:   unless(s.Config.OnPass, PassDefer),
+		SettingRecord:   unless(s.Config.Record, RecordDigest),
+		SettingNodes:    strings.Join(s.Config.Nodes, "\n"),
+		SettingName:     s.Config.Name,
+		SettingPerson:   s.Config.Person,
+		SettingReceiver: s.describe(FileReceiver, ReceiverSetting),
+		SettingTeam:     s.describe(FileTeam, teamSetting),
+		SettingTools:    documentSetting(s.Path(FileTools), ParseDeclarations),
+		SettingModels:   documentSetting(s.Path(FileModels), models.Parse),
+		SettingApprover: s.describe(FileApprover, approverSetting),
+	}
+}
+
+// Protected reports whether settings need the approver's signature. They do not if the user has never chosen a
+// passphrase.
+func (s *Settings) Protected() bool { return s.signed != nil }
+
+// Change is a setting that differs from what the approver signed.
+type Change struct {
+	Setting string `json:"setting"`
+	Signed  string `json:"signed"` // "" is the default, or none
+	Found   string `json:"found"`
+}
+
+func (s *Settings) changed() (all []Change) {
+	for _, name := range slices.Sorted(maps.Keys(s.found)) {
+		signed := s.signed.Settings[name]
+		found := s.found[name]
+		switch {
+		case signed == found || s.isTightened(name):
+		case IsDocument(name):
+			all = append(all, Change{Setting: name, Found: documentChange(name, signed, found)})
+		default:
+			all = append(all, Change{Setting: name, Signed: signed, Found: found})
+		}
+	}
+	return all
+}
+
+// isTightened reports whether a setting has gone back to its strictest value, which needs no signature. A deleted
+// receiver does not count, unless [Home.Withdraw] names it.
+func (s *Settings) isTightened(name string) bool {
+	wentBack := s.found[name] == "" && s.signed.Settings[name] != ""
+	return wentBack && name != SettingReceiver && slices.Contains(withdrawable(), name)
+}
+
+// Unsigned returns the changes that lack the approver's signature. p is the result of [Settings.Policy], or nil to
+// ignore the rules.
+func (s *Settings) Unsigned(p *Policy) []Change {
+	all := s.changed()
+	if s.signed != nil && p != nil && p.Floor != nil {
+		all = append(all, Change{
+			Setting: SettingRules,
+			Found:   "removed or changed: " + strings.Join(p.lacks(p.Floor), ", "),
+		})
+	}
+	return all
+}
+
+// Accepts reports whether a setting may have a value.
+func (s *Settings) Accepts(setting, value string) bool {
+	return s.signed == nil || s.signed.Settings[setting] == value
+}
+
+// IsApprover reports whether a key may sign the settings.
+func (s *Settings) IsApprover(public [32]byte) bool {
+	return s.signed == nil || s.signed.file.Key == nil || bytes.Equal(s.signed.file.Key, public[:])
+}
+
+// ErrOtherApprover indicates that the approver's key was replaced.
+var ErrOtherApprover = errors.New("the approver's key is not the one that signed your settings: restore approver.key and approver.key.pub from a backup. " +
+	"If the key is lost, run `bizra down`, delete both files, and run `bizra up --approver`")
+
+// Sign signs the named settings as they were when the home was last read. The others keep their signed values, so that
+// the approver never signs a change by accident. rules are the rules to sign, or nil. The error is [ErrOtherApprover]
+// if another key has signed before.
+func (h *Home) Sign(key pci.Signer, rules *Policy, names ...string) error {
+	if h.signed == nil {
+		return errors.New("there is no approver key: run `bizra up --approver`")
+	}
+	public := key.Public()
+	if !h.IsApprover(public) {
+		return ErrOtherApprover
+	}
+	if err := h.CheckDocuments(names...); err != nil {
+		return err
+	}
+
+	// Another process may have signed since this one read the home.
+	was := cmp.Or(h.shared.seen.load(h.Dir), h.signed)
+	next := signedSettings{Serial: was.Serial + 1, Settings: maps.Clone(was.Settings), Rules: cmp.Or(rules, was.Rules)}
+	for _, name := range names {
+		next.Settings[name] = h.found[name]
+	}
+
+	data, err := json.Marshal(next)
+	if err != nil {
+		return fmt.Errorf("sign the settings: %w", err)
+	}
+	signature, err := key.Sign(append([]byte(signedDomain), data...))
+	if err != nil {
+		return fmt.Errorf("sign the settings: %w", err)
+	}
+
+	if err := saveSigned(h.Dir, signedFile{Key: public[:], Signed: data, Signature: signature[:]}); err != nil {
+		return err
+	}
+	return h.Reload()
+}
+
+// Withdraw ends the signatures of the named settings, and of the mode and the like if they have their strictest values
+// again. To weaken them again needs a new signature.
+func (h *Home) Withdraw(names ...string) error {
+	if h.signed == nil || h.signed.file.Key == nil {
+		return nil
+	}
+
+	file := h.signed.file
+	var withdrawn []string
+	for _, name := range withdrawable() {
+		if h.isTightened(name) || slices.Contains(names, name) || slices.Contains(file.Withdrawn, name) {
+			withdrawn = append(withdrawn, name)
+		}
+	}
+	if len(withdrawn) == len(file.Withdrawn) {
+		return nil
+	}
+
+	file.Withdrawn = withdrawn
+	if err := saveSigned(h.Dir, file); err != nil {
+		return err
+	}
+	return h.Reload()
+}

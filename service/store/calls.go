@@ -1,0 +1,94 @@
+package store
+
+// Pending is a call that may run, and whose result has not arrived.
+type Pending struct {
+	Record  string // id in the log
+	Session string // of the CLI
+	Key     string // by which a result finds its call; several calls may have one key
+	Call    []byte // what package govern needs to record it, as JSON
+}
+
+// PutPending adds a pending call, or replaces the one with the same key and record.
+func (tx *Tx) PutPending(p Pending) {
+	tx.exec("INSERT INTO pending VALUES (?1, ?2, ?3, ?4) ON CONFLICT DO UPDATE SET call = ?4",
+		p.Record, p.Session, p.Key, string(p.Call))
+}
+
+// DeletePending deletes a pending call, if it exists.
+func (tx *Tx) DeletePending(key, record string) {
+	tx.exec("DELETE FROM pending WHERE key = ? AND record = ?", key, record)
+}
+
+// PendingWithKey returns the pending calls with a key, oldest first.
+func (tx *Tx) PendingWithKey(key string) []Pending { return tx.pending("WHERE key = ?", key) }
+
+// PendingIn returns the pending calls of a CLI session, oldest first.
+func (tx *Tx) PendingIn(session string) []Pending { return tx.pending("WHERE session = ?", session) }
+
+// AllPending returns all pending calls, oldest first.
+func (tx *Tx) AllPending() []Pending { return tx.pending("") }
+
+func (tx *Tx) pending(where string, args ...any) (all []Pending) {
+	for r := range tx.rows("SELECT record, session, key, call FROM pending "+where+" ORDER BY rowid", args...) {
+		all = append(all, Pending{Record: r.text(0), Session: r.text(1), Key: r.text(2), Call: []byte(r.text(3))})
+	}
+	return all
+}
+
+// answersKept is how many answers the store remembers. A call has two: one before it runs, and one for its result.
+const answersKept = 40_000
+
+// Answer is what an integration was told. It shows that a repeated message is recorded already.
+type Answer struct {
+	Record string // id in the log; "" if the message is new
+	Said   string
+}
+
+// Answer returns the newest answer to the message with a key.
+func (tx *Tx) Answer(key string) Answer {
+	found := tx.first("SELECT record, said FROM answers WHERE key = ?", key)
+	return Answer{Record: found.text(0), Said: found.text(1)}
+}
+
+// PutAnswer remembers an answer, and forgets the oldest one if there are too many.
+func (tx *Tx) PutAnswer(key string, a Answer) {
+	tx.exec("REPLACE INTO answers VALUES (?, ?, ?)", key, a.Record, a.Said)
+	tx.exec("DELETE FROM answers WHERE rowid <= last_insert_rowid() - ?", int64(answersKept))
+}
+
+// PutTurn replaces the newest turn of its session.
+func (tx *Tx) PutTurn(turn *Turn) {
+	tx.exec("INSERT INTO turns VALUES (?1, ?2) ON CONFLICT DO UPDATE SET turn = ?2", turn.CLI, asJSON(turn))
+}
+
+// OpenTurns returns the turns that are not over.
+func (tx *Tx) OpenTurns() (turns []Turn) {
+	for r := range tx.rows("SELECT turn FROM turns") {
+		var turn Turn
+		if r.decode(0, &turn) && !turn.Over {
+			turns = append(turns, turn)
+		}
+	}
+	return turns
+}
+
+// Memo returns the summary of the last turn in a project. It is empty if there was none.
+func (tx *Tx) Memo(project string) (memo Memo) {
+	tx.state("memo "+project).decode(0, &memo)
+	return memo
+}
+
+// PutMemo replaces the summary of its project.
+func (tx *Tx) PutMemo(memo *Memo) { tx.setState("memo "+memo.Project, memo) }
+
+// Turn returns the turn for the next event of a CLI session. If the last turn is over, it is a new one.
+func (tx *Tx) Turn(session string) *Turn {
+	last := &Turn{Number: 1}
+	tx.first("SELECT turn FROM turns WHERE session = ?", session).decode(0, last)
+	last.CLI = session
+
+	if last.Over {
+		return &Turn{CLI: session, Number: last.Number + 1, Spent: last.Spent}
+	}
+	return last
+}

@@ -1,0 +1,9 @@
+package store
+
+import "golang.org/x/sys/unix"
+
+// isShared reports whether another machine may use a folder too.
+func isShared(dir string) bool {
+	var disk unix.Statfs_t
+	return unix.Statfs(dir, &disk) == nil && disk.Flags&unix.MNT_LOCAL == 0
+}
